@@ -73,9 +73,6 @@ func (s *Server) auditEvents(events []forestall.Event) {
 
 // Audit implements rpc.SecurityBackend.
 func (b api) Audit(m *forestallpb.AuditRecord) {
-	if b.crossSite { // the caller's datacenter records the call
-		return
-	}
 	b.addAudit(audit.Record{
 		At: time.Now().UTC(), ID: string(b.cfg.ID) + "-" + raftlog.RandomID(4), Actor: m.GetActor(), Action: m.GetAction(), Target: m.GetTarget(),
 		Result: m.GetResult(), Message: m.GetMessage(), Reason: m.GetReason(), From: m.GetFrom(), Approver: m.GetApprover(),

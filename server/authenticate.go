@@ -16,13 +16,14 @@ import (
 	"github.com/forestall/forestall/api/rpc"
 	"github.com/forestall/forestall/internal/net/tlsx"
 	"github.com/forestall/forestall/server/internal/federation/wan"
+	"github.com/forestall/forestall/server/internal/trust"
 	"github.com/forestall/forestall/server/port"
 )
 
 // identify returns the caller of a gRPC call.
 func (s *Server) identify(ctx context.Context) (rpc.Caller, bool) {
 	if datacenter := wan.Caller(ctx); datacenter != "" {
-		return s.federation.peerCaller(datacenter)
+		return s.peerCaller(datacenter)
 	}
 	p, found := peer.FromContext(ctx)
 	if !found {
@@ -85,7 +86,7 @@ func (s *Server) proved(cs tls.ConnectionState) (rpc.Caller, bool) {
 // server may not have heard yet that a newer one was made, or that c has used it.
 func (s *Server) revoked(c rpc.Caller) bool {
 	if c.Datacenter != "" { // its own datacenter checks the credentials
-		return !s.crossSite && !slices.Contains(forestall.UserRoles, s.federation.record().Access[c.Datacenter])
+		return !slices.Contains(forestall.UserRoles, s.node.State().Federation().Access[c.Datacenter])
 	}
 	if _, removed := s.removedServer(c); removed || s.grantEnded(c) {
 		return true
@@ -94,11 +95,17 @@ func (s *Server) revoked(c rpc.Caller) bool {
 	if !known || c.Role != rpc.RoleOperator {
 		return false
 	}
-	switch holder(c.Name, c.Key) {
+	switch trust.Holder(c.Name, c.Key) {
 	case t.UsedBy:
 		return t.Role == forestall.Revoked
 	case t.Former:
 		return true
 	}
 	return c.Issued.Before(t.CreatedAt.Truncate(time.Second)) // a certificate knows no less
+}
+
+// peerCaller identifies a server of another datacenter, with the access that its users have.
+func (s *Server) peerCaller(datacenter string) (rpc.Caller, bool) {
+	r := s.node.State().Federation()
+	return rpc.Caller{Name: datacenter, Role: rpc.RoleDatacenter, Access: rpc.Access(r.Access[datacenter])}, r.Datacenter(datacenter) != nil
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/forestall/forestall/server/consensus"
 	"github.com/forestall/forestall/server/fsm"
 	"github.com/forestall/forestall/server/internal/raftlog"
+	"github.com/forestall/forestall/server/internal/trust"
 )
 
 func (b api) CreateToken(ctx context.Context, w rpc.Write, role, name string, env forestall.EnvironmentID, ttl time.Duration) (forestall.JoinToken, string, error) {
@@ -69,7 +70,7 @@ func (b api) Enroll(ctx context.Context, from string, req *forestallpb.EnrollReq
 		return nil, err
 	}
 	w := rpc.Write{Caller: rpc.Caller{Name: id.Role + " " + id.Name, From: from}}
-	commands := []fsm.Command{fsm.UseToken{ID: t.ID, Hash: t.Hash(), Role: j.Role, By: holder(id.Name, key)}}
+	commands := []fsm.Command{fsm.UseToken{ID: t.ID, Hash: t.Hash(), Role: j.Role, By: trust.Holder(id.Name, key)}}
 	if j.Role == tlsx.RoleAgent {
 		commands = append(commands, fsm.PutNode{Node: forestall.Node{
 			ID: forestall.NodeID(req.GetName()), Environment: j.Environment, Address: req.GetAddress(), Slots: int(req.GetSlots()),
@@ -95,6 +96,3 @@ func (b api) Enroll(ctx context.Context, from string, req *forestallpb.EnrollReq
 	}
 	return out, nil
 }
-
-// holder is who used a token: a name, and the key that goes by it from then on.
-func holder(name, key string) string { return fmt.Sprintf("%s (key %s)", name, key) }

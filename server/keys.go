@@ -17,6 +17,7 @@ import (
 	"github.com/forestall/forestall/internal/net/tlsx"
 	"github.com/forestall/forestall/server/internal/agentlink"
 	"github.com/forestall/forestall/server/internal/keyring"
+	"github.com/forestall/forestall/server/internal/trust"
 )
 
 // keyringRecord is the key of the replicated keyring.
@@ -88,7 +89,7 @@ func (s *Server) followKeys(ctx context.Context) error {
 }
 
 // keyHolder identifies a caller in keyring.Ring.Holders.
-func keyHolder(c rpc.Caller) string { return c.Role + " " + holder(c.Name, c.Key) }
+func keyHolder(c rpc.Caller) string { return c.Role + " " + trust.Holder(c.Name, c.Key) }
 
 // registered reports whether the cluster has recorded c's key, role and scope.
 func (s *Server) registered(r keyring.Ring, c rpc.Caller) bool {
@@ -99,7 +100,7 @@ func (s *Server) registered(r keyring.Ring, c rpc.Caller) bool {
 		return err == nil
 	case c.Role == rpc.RoleOperator && c.Name != forestall.FirstAdmin:
 		t, _ := state.Token(c.Name)
-		return t.UsedBy == holder(c.Name, c.Key) && t.Role == string(c.Access) && reflect.DeepEqual(scopeUnits(t.Scope), scopeUnits(c.Scope))
+		return t.UsedBy == trust.Holder(c.Name, c.Key) && t.Role == string(c.Access) && reflect.DeepEqual(scopeUnits(t.Scope), scopeUnits(c.Scope))
 	}
 	return slices.Contains(r.Holders, keyHolder(c))
 }

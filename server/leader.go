@@ -22,14 +22,14 @@ func (s *Server) lead(ctx context.Context, term uint64) error {
 	return s.replica.Lead(ctx, term, replica.Duties{
 		Cluster: s.identity.Identity().Cluster, LeaseTTL: s.cfg.LeaseTTL.D(), FenceDevices: s.cfg.fenceDevices(),
 		Receivers: s.cfg.receivers(), Client: s.webhooks, Provider: s.provider,
-		CA: func() []byte { return s.keys().Bundle() }, StillDelegated: s.federation.stillDelegated,
+		CA: func() []byte { return s.keys().Bundle() }, StillDelegated: s.federation.StillDelegated,
 		Begin: func() {
 			for _, m := range s.gossip.Members() {
 				s.gossiped(gossip.Event{Member: m})
 			}
 		},
 		Health: func(h *alerting.ServerHealth) {
-			h.Clocks, h.Alerts = s.skews.sure(), slices.Concat(s.federationAlerts(), h.Alerts)
+			h.Clocks, h.Alerts = s.skews.sure(), slices.Concat(s.federation.Alerts(), h.Alerts)
 		},
 		Run: s.manageDatacenter,
 	})
@@ -38,7 +38,7 @@ func (s *Server) lead(ctx context.Context, term uint64) error {
 // manageDatacenter is the leader's work on the datacenter's own servers, keys and gossip.
 func (s *Server) manageDatacenter(ctx context.Context, term uint64) error {
 	g, ctx := errgroup.WithContext(ctx)
-	g.Go(func() error { return s.federation.lead(ctx) })
+	g.Go(func() error { return s.federation.Lead(ctx) })
 	g.Go(func() error { return s.admitServers(ctx) })
 	g.Go(func() error { s.gate.InviteAgents(ctx, s.gossip); return nil })
 	g.Go(func() error { s.driveRotation(ctx); return nil })

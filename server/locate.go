@@ -2,7 +2,6 @@ package server
 
 import (
 	"context"
-	"slices"
 	"sync"
 	"time"
 
@@ -11,7 +10,6 @@ import (
 	"github.com/forestall/forestall/internal/net/gossip"
 	"github.com/forestall/forestall/internal/net/tlsx"
 	"github.com/forestall/forestall/server/consensus"
-	"github.com/forestall/forestall/server/internal/federation/wan"
 	"github.com/forestall/forestall/server/internal/peers"
 )
 
@@ -84,20 +82,5 @@ func (s *Server) recordAddresses(ctx context.Context) {
 		if err := s.node.AddServer(ctx, m.ID, m.Address); err != nil && ctx.Err() == nil {
 			s.log.Warn("the new address of a server was not recorded yet", "peer", m.ID, "err", err)
 		}
-	}
-}
-
-// locateInPool returns consensus.Config.Locate for the federation log. Only authenticated
-// servers take part in the WAN pool, and a Raft connection names the member that it is for.
-func locateInPool(pool *gossip.Gossip) func(forestall.ServerID) string {
-	return func(id forestall.ServerID) string {
-		members := pool.Members()
-		i := slices.IndexFunc(members, func(m gossip.Member) bool {
-			return m.Status == gossip.Alive && !m.Ambiguous && wan.ParseMember(m.Tags[tagMember]).ID() == string(id)
-		})
-		if i < 0 {
-			return ""
-		}
-		return members[i].Tags[tagMember]
 	}
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/forestall/forestall/server/consensus"
 	"github.com/forestall/forestall/server/fsm"
 	"github.com/forestall/forestall/server/internal/keyring"
+	"github.com/forestall/forestall/server/internal/trust"
 )
 
 const (
@@ -67,7 +68,7 @@ func (s *Server) removedServer(c rpc.Caller) (time.Time, bool) {
 	replaced := false
 	for t := range state.Tokens() {
 		if joined(t, id) {
-			if t.UsedBy == holder(c.Name, c.Key) {
+			if t.UsedBy == trust.Holder(c.Name, c.Key) {
 				return r.At, false
 			}
 			replaced = true

@@ -130,7 +130,7 @@ func (s *Server) rotationProgress(ctx context.Context, r keyring.Ring) (p rotati
 			p.servers = append(p.servers, keyHolder(rpc.Caller{Role: rpc.RoleServer, Name: string(m.ID), Key: keys.GetKeyId()}))
 		}
 	}
-	for _, name := range s.federation.lacking(r.Bundle()) {
+	for _, name := range s.federation.Lacking(r.Bundle()) {
 		p.waiting = append(p.waiting, "datacenter "+name)
 	}
 	if r.Step == keyring.Distribute && time.Now().Before(r.Wait) {

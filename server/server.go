@@ -44,6 +44,7 @@ import (
 	"github.com/forestall/forestall/server/fsm"
 	"github.com/forestall/forestall/server/internal/admission"
 	"github.com/forestall/forestall/server/internal/alerting"
+	"github.com/forestall/forestall/server/internal/federation"
 	"github.com/forestall/forestall/server/internal/keyring"
 	"github.com/forestall/forestall/server/internal/peers"
 	"github.com/forestall/forestall/server/internal/raftlog"
@@ -80,8 +81,7 @@ type Server struct {
 	ui       fs.FS
 	provider provider.Func
 
-	federation *federation
-	crossSite  bool // this Server runs the federation log; see openLog
+	federation *federation.Participant
 }
 
 // Parts lets in-process tests replace a server's external dependencies. The zero value
@@ -156,10 +156,10 @@ func open(cfg Config, log *slog.Logger, parts Parts) (_ *Server, err error) {
 	s.replica, err = replica.New(replica.Config{
 		ID: cfg.ID, Alive: s.Alive, Peers: s.peers, Registry: s.registry, Log: log,
 		Servers:   func() []string { return s.replica.Addresses() },
-		CrossSite: func() fsm.State { return s.federation.state() },
+		CrossSite: func() fsm.State { return s.federation.State() },
 		Applied: func(events []forestall.Event) {
 			s.auditEvents(events)
-			notify(s.federation.localChanged)
+			s.federation.LocalChanged()
 		},
 	})
 	if err != nil {
@@ -168,10 +168,15 @@ func open(cfg Config, log *slog.Logger, parts Parts) (_ *Server, err error) {
 	s.node = s.replica.Raft
 	s.replica.Agents.KeyGeneration, s.replica.Agents.ValidEpochs = func() uint64 { return s.keys().Generation }, s.replica.Leases.ValidEpochs
 	pc := port.Config{Listen: cfg.Listen, Advertise: cfg.advertise(), Identity: s.identity, AdmitRaft: s.admitRaft, Log: log, Metrics: s.registry, Dial: parts.Dial}
-	s.federation = newFederation(s, parts)
-	s.replica.Leases.AssumedRenewed = s.federation.noteRenewal
-	s.gate = &admission.Gate{ID: cfg.ID, Raft: s.node, Agents: s.replica.Agents, Owners: &s.replica.Owners, Leading: s.replica.Leases.Leading, Tap: s.federation.relay.Tap, Log: log}
-	pc.Extension = s.federation.network
+	s.federation = federation.New(s.replica, federation.Config{
+		Name: s.identity.Identity().Cluster, DataDir: cfg.DataDir, Address: cfg.advertise(),
+		Witness: cfg.Witness, JoinToken: cfg.JoinToken, Servers: cfg.Servers,
+		Identity: s.identity, CA: func() []byte { return s.keys().Bundle() }, Tokens: api{Server: s}, Audit: s.auditEvents,
+		Dial: parts.Dial, Raft: parts.FederationRaft,
+	})
+	s.replica.Leases.AssumedRenewed = s.federation.NoteRenewal
+	s.gate = &admission.Gate{ID: cfg.ID, Raft: s.node, Agents: s.replica.Agents, Owners: &s.replica.Owners, Leading: s.replica.Leases.Leading, Tap: s.federation.Relay().Tap, Log: log}
+	pc.Extension = s.federation.Network()
 	if parts.Port != nil {
 		parts.Port(&pc)
 	}
@@ -259,7 +264,7 @@ func (s *Server) run(ctx context.Context) error {
 	g.Go(func() error { return handler.Run(ctx) })
 	g.Go(func() error { return s.port.Serve(ctx, grpcServer, handler) })
 	g.Go(func() error { return s.gossip.Run(ctx) })
-	g.Go(func() error { s.federation.run(ctx, grpcServer); return nil })
+	g.Go(func() error { s.federation.Run(ctx, grpcServer); return nil })
 	g.Go(func() error { return s.bootstrap(ctx) })
 	g.Go(func() error { return s.watchMembership(ctx) })
 	g.Go(func() error { s.locateServers(ctx); return nil })

@@ -2,15 +2,10 @@ package server
 
 import (
 	"cmp"
-	"context"
 	"crypto/rand"
 	"errors"
-	"fmt"
 	"os"
-	"time"
 
-	"github.com/forestall/forestall/api/forestallpb"
-	"github.com/forestall/forestall/internal/backoff"
 	"github.com/forestall/forestall/internal/net/gossip"
 	"github.com/forestall/forestall/internal/net/tlsx"
 )
@@ -51,22 +46,4 @@ func initWitness(cfg Config) error {
 		return err
 	}
 	return issue(ca, dir, tlsx.Identity{Cluster: name, Role: tlsx.RoleServer, Name: name}, tlsx.ServerValidity)
-}
-
-// joinAsWitness retries while no server responds. A rejected token stops the server.
-func (f *federation) joinAsWitness(ctx context.Context) error {
-	cfg := f.local.cfg
-	for f.record().ID == "" && ctx.Err() == nil {
-		attempt, cancel := context.WithTimeout(ctx, 30*time.Second)
-		_, err := federationAPI{federation: f}.JoinFederation(attempt, &forestallpb.JoinFederationRequest{Token: cfg.JoinToken, Servers: cfg.Servers})
-		cancel()
-		switch {
-		case errors.Is(err, errNoAdmission):
-			f.local.log.Warn("cannot join the federation yet", "err", err)
-			backoff.Sleep(ctx, 2*time.Second)
-		case err != nil:
-			return fmt.Errorf("join the federation with join_token and servers: %w", err)
-		}
-	}
-	return nil
 }

@@ -1,8 +1,12 @@
-package server
+// Package federation manages groups that span datacenters. They live in the federation
+// log, a second Raft group with voters at every site. A second replica in each server runs
+// it with the same state machine, planner and lease clock (docs/adr/0309).
+package federation
 
 import (
 	"context"
 	"crypto/sha256"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"net"
@@ -16,6 +20,7 @@ import (
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/api/rpc"
 	"github.com/forestall/forestall/internal/backoff"
 	"github.com/forestall/forestall/internal/net/gossip"
 	"github.com/forestall/forestall/server/consensus"
@@ -23,26 +28,43 @@ import (
 	"github.com/forestall/forestall/server/internal/federation/relay"
 	"github.com/forestall/forestall/server/internal/federation/sites"
 	"github.com/forestall/forestall/server/internal/federation/wan"
+	"github.com/forestall/forestall/server/internal/peers"
+	"github.com/forestall/forestall/server/internal/replica"
 )
 
-// Groups that span datacenters live in the federation log, a second Raft group with voters at
-// every site. A second Server in the same process runs it with the same state machine, planner
-// and lease clock (docs/adr/0309).
+// Config holds what a server contributes to a federation.
+type Config struct {
+	// Name is that of this datacenter.
+	Name    string
+	DataDir string
+	// Address is where other servers reach this one.
+	Address string
+	// Witness is true for a server that only breaks ties. It joins with JoinToken and Servers.
+	Witness   bool
+	JoinToken string
+	Servers   []string
 
-// Tags of the WAN gossip pool.
-const (
-	tagMember     = "member" // wan.Member
-	tagGeneration = "generation"
-	tagSeed       = "seed"
-)
+	Identity interface {
+		Certificate() *tls.Certificate
+		TrustBundle() (string, error)
+	}
+	// CA returns the trust bundle for new hosts.
+	CA     func() []byte
+	Tokens rpc.TokenIssuer
+	// Audit records the events of the federation log.
+	Audit func([]forestall.Event)
+	// Dial connects to other datacenters. The default is TCP.
+	Dial peers.DialFunc
+	// Raft lets tests change the configuration of the federation log. It may be nil.
+	Raft func(*consensus.Config)
+}
 
-// federation is a server's part in a federation. It is idle until the cluster joins one.
-type federation struct {
-	local   *Server
-	name    string // of this datacenter
+// Participant is a server's part in a federation. It is idle until the cluster joins one.
+type Participant struct {
+	cfg     Config
+	local   *replica.Replica           // the datacenter's own log
+	log     atomic.Pointer[logReplica] // the federation log; nil if it is not open
 	network *wan.Network
-	raft    func(*consensus.Config) // see Parts.FederationRaft
-	log     atomic.Pointer[Server]  // runs the federation log; nil if it is not open
 	relay   relay.Relay
 	epochs  epochCache
 	reports localReports
@@ -54,39 +76,56 @@ type federation struct {
 	changing                 chan struct{} // held while the leader joins, leaves or transfers groups
 }
 
-func newFederation(s *Server, parts Parts) *federation {
-	f := &federation{
-		local: s, name: s.identity.Identity().Cluster, raft: parts.FederationRaft,
+// New returns the participant of the server whose own log is local.
+func New(local *replica.Replica, cfg Config) *Participant {
+	f := &Participant{
+		cfg: cfg, local: local,
 		localChanged: make(chan struct{}, 1), logChanged: make(chan struct{}, 1), changing: make(chan struct{}, 1),
 	}
 	f.relay.Config = relay.Config{
-		Local: func() fsm.State { return s.node.State() }, Log: f.state, SendTo: s.replica.Agents.SendTo, Observer: observer{f}, Logger: s.log,
+		Local: func() fsm.State { return local.Raft.State() }, Log: f.State, SendTo: local.Agents.SendTo, Observer: observer{f}, Logger: local.Log,
 	}
-	f.network = &wan.Network{Certificate: s.identity.Certificate, Bundle: f.bundle, Dial: parts.Dial}
-	if parts.Dial == nil {
+	f.network = &wan.Network{Certificate: cfg.Identity.Certificate, Bundle: f.bundle, Dial: cfg.Dial}
+	if cfg.Dial == nil {
 		f.network.Dial = new(net.Dialer).DialContext
 	}
 	return f
 }
 
-// record returns this datacenter's federation record.
-func (f *federation) record() fsm.Federation { return f.local.node.State().Federation() }
+// Network returns the part of the server's port that other datacenters use.
+func (f *Participant) Network() *wan.Network { return f.network }
 
-// state returns this server's copy of the federation log, which may be stale or empty.
-func (f *federation) state() fsm.State {
+// Relay returns the relay for this datacenter's agents.
+func (f *Participant) Relay() *relay.Relay { return &f.relay }
+
+// LocalChanged must be called after each entry of the datacenter's own log.
+func (f *Participant) LocalChanged() { notify(f.localChanged) }
+
+// Tags of the WAN gossip pool.
+const (
+	tagMember     = "member" // wan.Member
+	tagGeneration = "generation"
+	tagSeed       = "seed"
+)
+
+// record returns this datacenter's federation record.
+func (f *Participant) record() fsm.Federation { return f.local.Raft.State().Federation() }
+
+// State returns this server's copy of the federation log, which may be stale or empty.
+func (f *Participant) State() fsm.State {
 	if log := f.log.Load(); log != nil {
-		return log.node.State()
+		return log.Raft.State()
 	}
 	return fsm.New()
 }
 
-func (f *federation) bundle(datacenter string) string {
+func (f *Participant) bundle(datacenter string) string {
 	d := f.record().Datacenter(datacenter)
 	if d == nil {
 		return ""
 	}
-	if datacenter == f.name {
-		if own, err := f.local.identity.TrustBundle(); err == nil {
+	if datacenter == f.cfg.Name {
+		if own, err := f.cfg.Identity.TrustBundle(); err == nil {
 			return own
 		}
 	}
@@ -101,7 +140,7 @@ func notify(c chan<- struct{}) {
 }
 
 // exclusively runs change while no other change of membership or transfer is running.
-func (f *federation) exclusively(ctx context.Context, change func() error) error {
+func (f *Participant) exclusively(ctx context.Context, change func() error) error {
 	select {
 	case f.changing <- struct{}{}:
 		defer func() { <-f.changing }()
@@ -111,9 +150,9 @@ func (f *federation) exclusively(ctx context.Context, change func() error) error
 	}
 }
 
-// run keeps the federation log open while the cluster is a member. A failure of that log never
+// Run keeps the federation log open while the cluster is a member. A failure of that log never
 // stops the server, because local groups do not depend on it.
-func (f *federation) run(ctx context.Context, api *grpc.Server) {
+func (f *Participant) Run(ctx context.Context, api *grpc.Server) {
 	defer f.network.Close()
 	for ctx.Err() == nil {
 		record := f.record()
@@ -121,7 +160,7 @@ func (f *federation) run(ctx context.Context, api *grpc.Server) {
 		var running sync.WaitGroup
 		running.Go(func() {
 			for err := f.takePart(session, record, api); err != nil && session.Err() == nil; err = f.takePart(session, record, api) {
-				f.local.log.Error("the federation log failed on this server; local groups are not affected", "err", err)
+				f.local.Log.Error("the federation log failed on this server; local groups are not affected", "err", err)
 				backoff.Sleep(session, 5*time.Second)
 			}
 		})
@@ -143,7 +182,7 @@ func generationOf(r fsm.Federation) string {
 }
 
 // takePart serves one generation of the federation log until ctx ends.
-func (f *federation) takePart(ctx context.Context, record fsm.Federation, api *grpc.Server) (err error) {
+func (f *Participant) takePart(ctx context.Context, record fsm.Federation, api *grpc.Server) (err error) {
 	self, member, err := f.prepare(record)
 	if err != nil || !member || ctx.Err() != nil {
 		return err
@@ -157,7 +196,7 @@ func (f *federation) takePart(ctx context.Context, record fsm.Federation, api *g
 	pool, err := gossip.Open(gossip.Config{
 		Name: self.Datacenter + "." + self.Server, Cluster: sites.LogName, Bind: self.Address, Advertise: self.Address, Key: key[:],
 		Tags: map[string]string{tagMember: self.String(), tagGeneration: fmt.Sprint(record.Generation), tagSeed: record.Seed},
-		Log:  f.local.log.With("log", sites.LogName), Transport: f.network.Gossip(), Snapshot: f.path(""),
+		Log:  f.local.Log.With("log", sites.LogName), Transport: f.network.Gossip(), Snapshot: f.path(""),
 	})
 	if err != nil {
 		return err
@@ -186,15 +225,15 @@ func (f *federation) takePart(ctx context.Context, record fsm.Federation, api *g
 	running.Go(func() { _ = pool.Run(ctx) })
 	running.Go(func() { f.joinPool(ctx, pool) })
 	running.Go(func() { f.confirmCopy(ctx) })
-	return log.node.Run(ctx, log.leadFederation)
+	return log.Raft.Run(ctx, log.leadFederation)
 }
 
 // joinPool contacts the members' servers that the WAN pool does not list as alive.
-func (f *federation) joinPool(ctx context.Context, pool *gossip.Gossip) {
+func (f *Participant) joinPool(ctx context.Context, pool *gossip.Gossip) {
 	for turn := 0; backoff.Sleep(ctx, 500*time.Millisecond); turn++ {
-		missing := f.local.replica.Addresses() // the record is outdated if these servers have moved
+		missing := f.local.Addresses() // the record is outdated if these servers have moved
 		for _, d := range f.record().Datacenters {
-			if d.Name != f.name {
+			if d.Name != f.cfg.Name {
 				missing = append(missing, d.Servers...)
 			}
 		}
@@ -208,32 +247,32 @@ func (f *federation) joinPool(ctx context.Context, pool *gossip.Gossip) {
 }
 
 // pool returns the live members of the WAN pool that belong to the federation.
-func (f *federation) pool() []gossip.Member {
+func (f *Participant) pool() []gossip.Member {
 	log, record := f.log.Load(), f.record()
 	if log == nil {
 		return nil
 	}
-	return slices.DeleteFunc(log.gossip.Members(), func(m gossip.Member) bool {
+	return slices.DeleteFunc(log.pool.Members(), func(m gossip.Member) bool {
 		return m.Status != gossip.Alive || record.Datacenter(wan.ParseMember(m.Tags[tagMember]).Datacenter) == nil
 	})
 }
 
-func (f *federation) alive() (all []wan.Member) {
+func (f *Participant) alive() (all []wan.Member) {
 	for _, m := range f.pool() {
 		all = append(all, wan.ParseMember(m.Tags[tagMember]))
 	}
 	return all
 }
 
-func (f *federation) reachable(datacenter string) bool {
-	return datacenter == f.name || slices.ContainsFunc(f.alive(), func(m wan.Member) bool { return m.Datacenter == datacenter })
+func (f *Participant) reachable(datacenter string) bool {
+	return datacenter == f.cfg.Name || slices.ContainsFunc(f.alive(), func(m wan.Member) bool { return m.Datacenter == datacenter })
 }
 
 // leader returns the leader of the federation log, or the zero value.
-func (f *federation) leader() wan.Member {
+func (f *Participant) leader() wan.Member {
 	var address string
 	if log := f.log.Load(); log != nil {
-		_, address = log.node.Leader()
+		_, address = log.Raft.Leader()
 	}
 	return wan.ParseMember(address)
 }
@@ -241,7 +280,7 @@ func (f *federation) leader() wan.Member {
 var errNoFederationLeader = fmt.Errorf("%w: no leader of the federation log is reachable; see forestall federation status", forestall.ErrUnavailable)
 
 // toLeader returns a connection to the leader of the federation log.
-func (f *federation) toLeader(protocol string) (*grpc.ClientConn, error) {
+func (f *Participant) toLeader(protocol string) (*grpc.ClientConn, error) {
 	m := f.leader()
 	if m.Address == "" {
 		return nil, errNoFederationLeader

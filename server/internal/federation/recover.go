@@ -1,4 +1,4 @@
-package server
+package federation
 
 import (
 	"context"
@@ -25,12 +25,12 @@ func (a federationAPI) RecoverFederation(ctx context.Context, r *forestallpb.Rec
 		return nil, errNotFederated
 	case strings.TrimSpace(r.GetReason()) == "":
 		return nil, &forestall.FieldError{Field: "reason", Remedy: "give a reason for the event log"}
-	case lost != a.name && slices.Contains(a.state().Unreported(), lost):
+	case lost != a.cfg.Name && slices.Contains(a.State().Unreported(), lost):
 		if a.reachable(lost) {
 			return nil, errNotLost(lost)
 		}
 		err = a.markReported(ctx, actor, lost, fmt.Sprintf("the federation log is rebuilt without %s: %.1024s", lost, r.GetReason()))
-	case lost != allLost && record.Datacenter(lost) == nil || lost == a.name:
+	case lost != allLost && record.Datacenter(lost) == nil || lost == a.cfg.Name:
 		return nil, &forestall.FieldError{Field: "lost", Value: lost, Remedy: "name the other datacenter; see forestall datacenter list"}
 	case a.leader().Address != "":
 		return nil, fmt.Errorf("%w: the federation log has a leader (%s) and needs no recovery", forestall.ErrRefused, a.leader().Name())
@@ -51,15 +51,15 @@ func errNotLost(datacenter string) error {
 
 // continueWithout starts a generation from the newest local copy. The lost datacenter cannot
 // continue the old generation, because it has no majority there.
-func (f *federation) continueWithout(ctx context.Context, actor, lost, reason string) error {
+func (f *Participant) continueWithout(ctx context.Context, actor, lost, reason string) error {
 	record := f.record()
 	if slices.ContainsFunc(f.copies(ctx, lost, record.Datacenter(lost).Servers), func(c sites.Copy) bool { return c.Index > 0 }) { // restored servers have an empty log
 		return errNotLost(lost)
 	}
-	newest, complete := sites.Newest(f.copies(ctx, f.name, f.local.replica.Addresses()))
+	newest, complete := sites.Newest(f.copies(ctx, f.cfg.Name, f.local.Addresses()))
 	if !complete {
 		return fmt.Errorf("%w: the responding servers of %s have less than half of the votes (%s), so the others may have continued without them; bring another voter back, or if their data is lost, run: forestall federation recover --lost all",
-			forestall.ErrRefused, f.name, strings.Join(newest.Voters, ", "))
+			forestall.ErrRefused, f.cfg.Name, strings.Join(newest.Voters, ", "))
 	}
 	return f.changeLocal(ctx, actor, fmt.Sprintf("the federation log continues without %s: %.1024s", lost, reason), func(next *fsm.Federation) error {
 		if next.Generation == record.Generation {
@@ -70,7 +70,7 @@ func (f *federation) continueWithout(ctx context.Context, actor, lost, reason st
 }
 
 // copies describes the log on each responding server of a datacenter.
-func (f *federation) copies(ctx context.Context, datacenter string, addresses []string) []sites.Copy {
+func (f *Participant) copies(ctx context.Context, datacenter string, addresses []string) []sites.Copy {
 	all := make([]sites.Copy, len(addresses))
 	var calls sync.WaitGroup
 	for i, address := range addresses {

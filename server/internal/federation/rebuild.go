@@ -1,4 +1,4 @@
-package server
+package federation
 
 import (
 	"context"
@@ -25,13 +25,13 @@ const allLost = "all"
 
 // rebuildLog starts a generation of the federation log without a copy of the previous one. A
 // datacenter that was restored without its membership founds a new federation in this way.
-func (f *federation) rebuildLog(ctx context.Context, actor, reason string) error {
+func (f *Participant) rebuildLog(ctx context.Context, actor, reason string) error {
 	record := f.record()
 	self, err := f.describeSelf()
 	if err != nil {
 		return err
 	}
-	if err := f.local.node.State().MayWrite(fsm.PutFederation{Federation: fsm.Federation{Rebuilding: true}}); err != nil {
+	if err := f.local.Raft.State().MayWrite(fsm.PutFederation{Federation: fsm.Federation{Rebuilding: true}}); err != nil {
 		return err
 	}
 	for _, d := range record.Datacenters {
@@ -49,13 +49,13 @@ func (f *federation) rebuildLog(ctx context.Context, actor, reason string) error
 }
 
 // seedsRebuild reports whether rebuildLog chose this server to start the generation of record.
-func (f *federation) seedsRebuild(record fsm.Federation) bool {
+func (f *Participant) seedsRebuild(record fsm.Federation) bool {
 	seed := wan.ParseMember(record.Seed)
-	return record.Generation > 1 && record.Synced == 0 && seed.Datacenter == f.name && seed.Server == string(f.local.cfg.ID)
+	return record.Generation > 1 && record.Synced == 0 && seed.Datacenter == f.cfg.Name && seed.Server == string(f.local.ID)
 }
 
 // markReported records that the rebuild no longer waits for a datacenter.
-func (f *federation) markReported(ctx context.Context, actor, datacenter, message string) error {
+func (f *Participant) markReported(ctx context.Context, actor, datacenter, message string) error {
 	return f.changeLog(ctx, actor, message, func(r *fsm.Federation) error {
 		if r.Rebuilding && !slices.Contains(r.Reported, datacenter) {
 			r.Reported = append(r.Reported, datacenter)
@@ -82,9 +82,9 @@ func needsInventories(log fsm.State) bool {
 }
 
 // noteInventory keeps the cross-site part of an agent's first message.
-func (f *federation) noteInventory(node forestall.NodeID, h *forestallpb.Hello) {
-	local := f.local.node.State()
-	if !needsInventories(f.state()) || len(local.Delegations()) > 0 { // the groups are about to be given up
+func (f *Participant) noteInventory(node forestall.NodeID, h *forestallpb.Hello) {
+	local := f.local.Raft.State()
+	if !needsInventories(f.State()) || len(local.Delegations()) > 0 { // the groups are about to be given up
 		return
 	}
 	h = proto.CloneOf(h)
@@ -109,7 +109,7 @@ func (f *federation) noteInventory(node forestall.NodeID, h *forestallpb.Hello) 
 }
 
 // inventoryOf returns a node's inventory for the current generation of the log, or nil.
-func (f *federation) inventoryOf(node forestall.NodeID) *inventory {
+func (f *Participant) inventoryOf(node forestall.NodeID) *inventory {
 	f.inventories.mu.Lock()
 	defer f.inventories.mu.Unlock()
 	if x := f.inventories.byNode[node]; x != nil && x.generation == generationOf(f.record()) {
@@ -119,8 +119,8 @@ func (f *federation) inventoryOf(node forestall.NodeID) *inventory {
 }
 
 // missingInventory describes what keeps this datacenter's report incomplete, or returns "".
-func (f *federation) missingInventory() string {
-	local, log := f.local.node.State(), f.state()
+func (f *Participant) missingInventory() string {
+	local, log := f.local.Raft.State(), f.State()
 	for n := range local.Nodes() {
 		x := f.inventoryOf(n.ID)
 		published, _ := log.Node(n.ID)
@@ -139,15 +139,15 @@ func (f *federation) missingInventory() string {
 
 // reportInventories commits new inventories to the federation log, and then completes this
 // datacenter's part of a rebuild.
-func (f *federation) reportInventories(ctx context.Context) error {
-	local, log := f.local.node.State(), f.state()
+func (f *Participant) reportInventories(ctx context.Context) error {
+	local, log := f.local.Raft.State(), f.State()
 	if !needsInventories(log) {
 		return nil
 	}
 	complete := f.missingInventory() == ""
 	for n := range local.Nodes() {
 		x := f.inventoryOf(n.ID)
-		if published, _ := f.state().Node(n.ID); x == nil || x.committed || !x.hello.GetComplete() || published.InstanceID != n.InstanceID || x.hello.GetInstanceId() != n.InstanceID {
+		if published, _ := f.State().Node(n.ID); x == nil || x.committed || !x.hello.GetComplete() || published.InstanceID != n.InstanceID || x.hello.GetInstanceId() != n.InstanceID {
 			continue
 		}
 		found, err := admission.Inventory(n.ID, n.Key, x.hello)
@@ -162,15 +162,15 @@ func (f *federation) reportInventories(ctx context.Context) error {
 	if !complete {
 		return nil
 	}
-	return f.markReported(ctx, fsm.ActorLeader, f.name, f.name+" reported its cross-site resources")
+	return f.markReported(ctx, fsm.ActorLeader, f.cfg.Name, f.cfg.Name+" reported its cross-site resources")
 }
 
 // rebuildAdvice describes the next step of a rebuild, or returns "" if there is none.
-func (f *federation) rebuildAdvice() string {
-	log := f.state()
+func (f *Participant) rebuildAdvice() string {
+	log := f.State()
 	switch waiting, groups := log.Unreported(), log.Recovering(); {
-	case slices.Contains(waiting, f.name):
-		return strings.TrimSuffix("the federation log is being rebuilt and is waiting for "+f.name+": "+f.missingInventory(), ": ")
+	case slices.Contains(waiting, f.cfg.Name):
+		return strings.TrimSuffix("the federation log is being rebuilt and is waiting for "+f.cfg.Name+": "+f.missingInventory(), ": ")
 	case len(waiting) > 0:
 		return fmt.Sprintf("the federation log is being rebuilt and is waiting for %s; restore that datacenter, or if all its hosts are powered off, run: forestall federation recover --lost %s", strings.Join(waiting, ", "), waiting[0])
 	case len(groups) > 0:

@@ -1,4 +1,4 @@
-package server
+package federation
 
 import (
 	"context"
@@ -15,7 +15,6 @@ import (
 	"github.com/forestall/forestall/internal/spec/conf"
 	"github.com/forestall/forestall/server/fsm"
 	"github.com/forestall/forestall/server/internal/federation/sites"
-	"github.com/forestall/forestall/server/internal/federation/wan"
 )
 
 // reclaimAfter is how long a group must have used only one datacenter before it returns to that
@@ -24,12 +23,9 @@ const reclaimAfter = 15 * time.Second
 
 // ResolveSpec implements rpc.FederationBackend. Names without a datacenter belong to the one in
 // which the request was made.
-func (b api) ResolveSpec(ctx context.Context, spec forestall.GroupSpec) (forestall.GroupSpec, error) {
-	f, s := b.federation, b.node.State()
-	switch {
-	case b.crossSite:
-		return crossSiteSpec(s, wan.Caller(ctx), spec)
-	case s.Federation().ID == "":
+func (f *Participant) ResolveSpec(ctx context.Context, spec forestall.GroupSpec) (forestall.GroupSpec, error) {
+	s := f.local.Raft.State()
+	if s.Federation().ID == "" {
 		return spec, nil
 	}
 	spec = sites.Rename(func(e forestall.EnvironmentID) forestall.EnvironmentID {
@@ -44,12 +40,12 @@ func (b api) ResolveSpec(ctx context.Context, spec forestall.GroupSpec) (foresta
 	return spec, spec.Validate()
 }
 
-func (f *federation) qualified(e forestall.EnvironmentID) forestall.EnvironmentID {
-	return sites.Qualified(f.name, e)
+func (f *Participant) qualified(e forestall.EnvironmentID) forestall.EnvironmentID {
+	return sites.Qualified(f.cfg.Name, e)
 }
 
-func (f *federation) unqualified(e forestall.EnvironmentID) forestall.EnvironmentID {
-	return forestall.EnvironmentID(strings.TrimPrefix(string(e), f.name+"."))
+func (f *Participant) unqualified(e forestall.EnvironmentID) forestall.EnvironmentID {
+	return forestall.EnvironmentID(strings.TrimPrefix(string(e), f.cfg.Name+"."))
 }
 
 func crossSiteSpec(log fsm.State, from string, spec forestall.GroupSpec) (forestall.GroupSpec, error) {
@@ -74,8 +70,8 @@ func crossSiteSpec(log fsm.State, from string, spec forestall.GroupSpec) (forest
 }
 
 // Spans reports whether a spec names another datacenter or depends on a cross-site group.
-func (f *federation) Spans(spec forestall.GroupSpec) bool {
-	s := f.local.node.State()
+func (f *Participant) Spans(spec forestall.GroupSpec) bool {
+	s := f.local.Raft.State()
 	return slices.ContainsFunc(spec.DependsOn, s.Shares) || slices.ContainsFunc(sites.Named(spec), func(e forestall.EnvironmentID) bool {
 		_, own := s.Environment(e)
 		datacenter, _ := sites.Split(s.Federation(), e)
@@ -84,13 +80,13 @@ func (f *federation) Spans(spec forestall.GroupSpec) bool {
 }
 
 // ApplyGroup creates a cross-site group, or turns a running local group into one.
-func (f *federation) ApplyGroup(ctx context.Context, w rpc.Write, spec forestall.GroupSpec) (out rpc.Applied, err error) {
+func (f *Participant) ApplyGroup(ctx context.Context, w rpc.Write, spec forestall.GroupSpec) (out rpc.Applied, err error) {
 	err = f.exclusively(ctx, func() error {
 		if _, err := f.describe(ctx, f.leader(), &forestallpb.DescribeLogRequest{}); err != nil {
 			return err // an export would leave the group without a leader
 		}
-		log := f.state()
-		if spec, err = crossSiteSpec(log, f.name, spec); err != nil {
+		log := f.State()
+		if spec, err = crossSiteSpec(log, f.cfg.Name, spec); err != nil {
 			return err
 		}
 		put := fsm.PutGroup{Spec: spec, IfIndex: w.Etag}
@@ -103,7 +99,7 @@ func (f *federation) ApplyGroup(ctx context.Context, w rpc.Write, spec forestall
 		}
 		if !w.ValidateOnly {
 			for _, c := range exports {
-				if _, err := f.local.node.Change(ctx, rpc.Write{Caller: w.Caller}, c); err != nil {
+				if _, err := f.local.Raft.Change(ctx, rpc.Write{Caller: w.Caller}, c); err != nil {
 					return err
 				}
 				if err := f.completeExport(ctx); err != nil {
@@ -112,13 +108,13 @@ func (f *federation) ApplyGroup(ctx context.Context, w rpc.Write, spec forestall
 			}
 			actor := w.Caller.Name
 			if w.Caller.Datacenter == "" {
-				actor += "@" + f.name
+				actor += "@" + f.cfg.Name
 			}
 			res, err := f.propose(ctx, fsm.Request{ID: w.RequestID, Actor: actor, Commands: []fsm.Command{put}})
 			if err := errors.Join(err, res.Err, f.follow(ctx)); err != nil {
 				return err
 			}
-			if now := f.state(); now.Index() >= res.Index {
+			if now := f.State(); now.Index() >= res.Index {
 				log = now
 			}
 		}
@@ -131,8 +127,8 @@ func (f *federation) ApplyGroup(ctx context.Context, w rpc.Write, spec forestall
 
 // planExports returns the commands that export the local groups that spec involves, and the
 // federation log as it would be with them.
-func (f *federation) planExports(log fsm.State, spec forestall.GroupSpec) (exports []fsm.Command, _ fsm.State, _ error) {
-	local := f.local.node.State()
+func (f *Participant) planExports(log fsm.State, spec forestall.GroupSpec) (exports []fsm.Command, _ fsm.State, _ error) {
+	local := f.local.Raft.State()
 	var covered []forestall.GroupID
 	for _, id := range append([]forestall.GroupID{spec.ID}, spec.DependsOn...) {
 		if _, own := local.Group(id); !own || slices.Contains(covered, id) {
@@ -140,7 +136,7 @@ func (f *federation) planExports(log fsm.State, spec forestall.GroupSpec) (expor
 		}
 		if have, need := log.Cluster().Rules, local.Cluster().Rules; have < need { // the group's state may have fields that a member cannot read
 			return nil, log, fmt.Errorf("%w: group %s cannot become cross-site while the federation log has feature version %d and %s has %d; upgrade the other members (see forestall federation status)",
-				forestall.ErrRefused, id, have, f.name, need)
+				forestall.ErrRefused, id, have, f.cfg.Name, need)
 		}
 		c := fsm.ExportGroups{Group: id, To: sites.LogName}
 		after, err := sites.Try(local, c)
@@ -161,13 +157,13 @@ func (f *federation) planExports(log fsm.State, spec forestall.GroupSpec) (expor
 }
 
 // checkRelayed refuses a transfer that a node of the groups could not follow.
-func (f *federation) checkRelayed(local fsm.State, tr fsm.Transfer) error {
+func (f *Participant) checkRelayed(local fsm.State, tr fsm.Transfer) error {
 	for _, g := range tr.Groups {
 		if _, err := g.Spec.AcrossDatacenters(); err != nil && len(tr.Groups) > 1 {
 			return fmt.Errorf("group %s, which depends_on links with this one: %w", g.Spec.ID, err)
 		}
 		for n := range local.Nodes() {
-			routes := g.Spec.RoutedBy(n) && f.local.replica.Agents.Connected(n.ID)
+			routes := g.Spec.RoutedBy(n) && f.local.Agents.Connected(n.ID)
 			hosts := slices.ContainsFunc(tr.Resources, func(r forestall.Resource) bool { return r.Node == n.ID })
 			if (routes || hosts) && !f.relay.Relays(n.ID) {
 				return fmt.Errorf("%w: node %s runs or routes %s but is not connected to the federation; share its environment (forestall federation grant --share %s), start or upgrade its agent, and check forestall federation status",
@@ -189,7 +185,7 @@ func forgetTransfer(r *fsm.Federation, tr fsm.Transfer) {
 }
 
 // completeExport passes exported groups to the federation log.
-func (f *federation) completeExport(ctx context.Context) error {
+func (f *Participant) completeExport(ctx context.Context) error {
 	outgoing := f.record().Outgoing
 	if len(outgoing) == 0 {
 		return nil
@@ -197,7 +193,7 @@ func (f *federation) completeExport(ctx context.Context) error {
 	tr := outgoing[0]
 	res, err := f.propose(ctx, importRequest(sites.Rename(f.qualified).Transfer(tr)))
 	if err == nil && res.Err != nil {
-		err = f.local.node.Commit(ctx, fsm.ActorLeader, fsm.ImportGroups{Transfer: tr})
+		err = f.local.Raft.Commit(ctx, fsm.ActorLeader, fsm.ImportGroups{Transfer: tr})
 	}
 	if err != nil {
 		return err
@@ -211,16 +207,16 @@ func (f *federation) completeExport(ctx context.Context) error {
 
 // reclaim moves groups that have used only this datacenter for the given time back to the local
 // log. since holds when each was first found so.
-func (f *federation) reclaim(ctx context.Context, since map[forestall.GroupID]time.Time, after time.Duration) error {
+func (f *Participant) reclaim(ctx context.Context, since map[forestall.GroupID]time.Time, after time.Duration) error {
 	if err := f.completeImport(ctx); err != nil {
 		return err
 	}
-	log := f.state()
-	maps.DeleteFunc(since, func(id forestall.GroupID, _ time.Time) bool { return !log.Confined(id, f.name) })
+	log := f.State()
+	maps.DeleteFunc(since, func(id forestall.GroupID, _ time.Time) bool { return !log.Confined(id, f.cfg.Name) })
 	var refusals []error
 	for g := range log.Groups() {
 		id := g.Spec.ID
-		if !f.state().Confined(id, f.name) {
+		if !f.State().Confined(id, f.cfg.Name) {
 			continue
 		}
 		if since[id].IsZero() {
@@ -229,10 +225,10 @@ func (f *federation) reclaim(ctx context.Context, since map[forestall.GroupID]ti
 		if time.Since(since[id]) < after {
 			continue
 		}
-		c := fsm.ExportGroups{Group: id, To: f.name}
-		trial, err := sites.Try(f.state(), c)
+		c := fsm.ExportGroups{Group: id, To: f.cfg.Name}
+		trial, err := sites.Try(f.State(), c)
 		if outgoing := trial.Federation().Outgoing; err == nil {
-			_, err = sites.Try(f.local.node.State(), fsm.ImportGroups{Transfer: sites.Rename(f.unqualified).Transfer(outgoing[len(outgoing)-1])})
+			_, err = sites.Try(f.local.Raft.State(), fsm.ImportGroups{Transfer: sites.Rename(f.unqualified).Transfer(outgoing[len(outgoing)-1])})
 		}
 		if err != nil {
 			refusals = append(refusals, err)
@@ -244,12 +240,12 @@ func (f *federation) reclaim(ctx context.Context, since map[forestall.GroupID]ti
 }
 
 // completeImport takes the groups that the federation log has exported to this datacenter.
-func (f *federation) completeImport(ctx context.Context) error {
-	for _, tr := range f.state().Federation().Outgoing {
-		if tr.To != f.name {
+func (f *Participant) completeImport(ctx context.Context) error {
+	for _, tr := range f.State().Federation().Outgoing {
+		if tr.To != f.cfg.Name {
 			continue
 		}
-		res, err := f.local.node.Propose(ctx, importRequest(sites.Rename(f.unqualified).Transfer(tr)))
+		res, err := f.local.Raft.Propose(ctx, importRequest(sites.Rename(f.unqualified).Transfer(tr)))
 		if err == nil && res.Err != nil {
 			err = f.commit(ctx, fsm.ActorLeader, fsm.ImportGroups{Transfer: tr})
 		}

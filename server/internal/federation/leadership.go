@@ -1,4 +1,4 @@
-package server
+package federation
 
 import (
 	"context"
@@ -22,9 +22,9 @@ const outOfReachAfter = 700 * time.Millisecond
 
 // voterView returns the Raft IDs of the voters, and their description. Those that responded to
 // this leader within the given time are healthy.
-func (s *Server) voterView(within time.Duration) (ids []string, voters []sites.Server) {
+func (s *logReplica) voterView(within time.Duration) (ids []string, voters []sites.Server) {
 	record := s.federation.record()
-	for _, v := range s.node.Servers() {
+	for _, v := range s.Raft.Servers() {
 		if d := record.Datacenter(wan.ParseMember(v.Address).Datacenter); v.Voter && d != nil {
 			ids = append(ids, string(v.ID))
 			voters = append(voters, sites.Server{Site: d.Name, Witness: d.Witness, Voter: true, Healthy: v.Contact >= 0 && v.Contact <= within, Leader: v.Leader})
@@ -34,7 +34,7 @@ func (s *Server) voterView(within time.Duration) (ids []string, voters []sites.S
 }
 
 // followDemand transfers the leadership whenever another site would serve more instances.
-func (s *Server) followDemand(ctx context.Context) {
+func (s *logReplica) followDemand(ctx context.Context) {
 	for wait := outOfReachAfter; backoff.Sleep(ctx, wait); {
 		wait = 100 * time.Millisecond
 		ids, voters := s.voterView(outOfReachAfter)
@@ -42,9 +42,9 @@ func (s *Server) followDemand(ctx context.Context) {
 			continue
 		}
 		if to := s.betterLeader(ctx, ids, voters); to != "" {
-			s.log.Warn("transferring the leadership, because a datacenter with active groups is reachable only through another site", "to", to)
-			if err := s.node.TransferLeadership(ctx, forestall.ServerID(to)); err != nil {
-				s.log.Warn("the leadership was not transferred", "err", err)
+			s.Log.Warn("transferring the leadership, because a datacenter with active groups is reachable only through another site", "to", to)
+			if err := s.Raft.TransferLeadership(ctx, forestall.ServerID(to)); err != nil {
+				s.Log.Warn("the leadership was not transferred", "err", err)
 			}
 		}
 		wait = outOfReachAfter / 2
@@ -52,12 +52,12 @@ func (s *Server) followDemand(ctx context.Context) {
 }
 
 // betterLeader returns the ID of a voter through which more demand would be served, or "".
-func (s *Server) betterLeader(ctx context.Context, ids []string, voters []sites.Server) string {
-	demand := sites.DemandOf(s.node.State())
+func (s *logReplica) betterLeader(ctx context.Context, ids []string, voters []sites.Server) string {
+	demand := sites.DemandOf(s.Raft.State())
 	if demand.Served(voters) == demand.Served(reaching(voters, ids, ids)) {
 		return ""
 	}
-	asked := map[string]bool{s.federation.name: true}
+	asked := map[string]bool{s.federation.cfg.Name: true}
 	for i, v := range voters {
 		if !v.Healthy || asked[v.Site] {
 			continue
@@ -82,8 +82,8 @@ func reaching(voters []sites.Server, ids, reached []string) []sites.Server {
 }
 
 // member returns the member of the federation log with a Raft ID, or the zero value.
-func (s *Server) member(id string) wan.Member {
-	for _, m := range s.node.Servers() {
+func (s *logReplica) member(id string) wan.Member {
+	for _, m := range s.Raft.Servers() {
 		if string(m.ID) == id {
 			return wan.ParseMember(m.Address)
 		}
@@ -92,11 +92,11 @@ func (s *Server) member(id string) wan.Member {
 }
 
 // probeMembers returns the members of the federation log among ids that respond to this server.
-func (s *Server) probeMembers(ctx context.Context, ids []string) []string {
+func (s *logReplica) probeMembers(ctx context.Context, ids []string) []string {
 	ctx, cancel := context.WithTimeout(ctx, outOfReachAfter)
 	defer cancel()
 	var probes sync.WaitGroup
-	members := s.node.Servers()
+	members := s.Raft.Servers()
 	reached := make([]string, len(members))
 	for i, m := range members {
 		if !slices.Contains(ids, string(m.ID)) {
@@ -114,9 +114,9 @@ func (s *Server) probeMembers(ctx context.Context, ids []string) []string {
 
 // passLeadership ends a witness's leadership, so that its own loss causes no election. It
 // waits briefly for the datacenter with the most demand to respond.
-func (s *Server) passLeadership(ctx context.Context) {
+func (s *logReplica) passLeadership(ctx context.Context) {
 	for began := time.Now(); ; {
-		demand, waited := sites.DemandOf(s.node.State()), time.Since(began)
+		demand, waited := sites.DemandOf(s.Raft.State()), time.Since(began)
 		ids, voters := s.voterView(min(waited, outOfReachAfter))
 		to, i := "", demand.Successor(voters)
 		if i >= 0 && waited < 5*outOfReachAfter { // after that, any voter is better than the witness
@@ -124,7 +124,7 @@ func (s *Server) passLeadership(ctx context.Context) {
 		}
 		ideal := demand.Successor(reaching(voters, ids, ids))
 		ready := waited >= outOfReachAfter || ideal < 0 || i >= 0 && demand[voters[i].Site] == demand[voters[ideal].Site]
-		if ready && s.node.TransferLeadership(ctx, forestall.ServerID(to)) == nil || !backoff.Sleep(ctx, 25*time.Millisecond) {
+		if ready && s.Raft.TransferLeadership(ctx, forestall.ServerID(to)) == nil || !backoff.Sleep(ctx, 25*time.Millisecond) {
 			return
 		}
 	}

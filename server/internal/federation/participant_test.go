@@ -1,4 +1,4 @@
-package server
+package federation
 
 import (
 	"context"
@@ -13,6 +13,7 @@ import (
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/server/fsm"
 	"github.com/forestall/forestall/server/internal/renewal"
+	"github.com/forestall/forestall/server/internal/replica"
 )
 
 // distantLeader grants four seconds, and takes 100 ms to respond.
@@ -49,7 +50,7 @@ func TestFederationCachesOnlyEpochChecks(t *testing.T) {
 }
 
 func TestFederationFlippedBitInMembershipChangesRaftID(t *testing.T) {
-	f := &federation{local: &Server{cfg: Config{ID: "s1", DataDir: t.TempDir()}}, name: "east"}
+	f := &Participant{local: &replica.Replica{Config: replica.Config{ID: "s1"}}, cfg: Config{Name: "east", DataDir: t.TempDir()}}
 	id := func() string {
 		self, _, err := f.prepare(fsm.Federation{ID: "f", Generation: 2, Seed: "west/s1/a", Index: 5})
 		if err != nil {

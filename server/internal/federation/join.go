@@ -1,4 +1,4 @@
-package server
+package federation
 
 import (
 	"cmp"
@@ -24,17 +24,18 @@ import (
 	"github.com/forestall/forestall/server/fsm"
 	"github.com/forestall/forestall/server/internal/federation/sites"
 	"github.com/forestall/forestall/server/internal/raftlog"
+	"github.com/forestall/forestall/server/internal/trust"
 )
 
 // federationAPI implements the Federation service.
 type federationAPI struct {
 	forestallpb.UnimplementedFederationServer
-	*federation
+	*Participant
 }
 
 // Federation implements rpc.FederationBackend.
-func (b api) Federation() forestallpb.FederationServer {
-	return federationAPI{federation: b.federation}
+func (f *Participant) Federation() forestallpb.FederationServer {
+	return federationAPI{Participant: f}
 }
 
 var errNotFederated = fmt.Errorf("%w: this cluster is not federated; see forestall federation --help", forestall.ErrRefused)
@@ -56,20 +57,20 @@ func checkDatacenterName(name string, taken ...fsm.Datacenter) error {
 }
 
 // checkGrant validates the rights in a request.
-func (f *federation) checkGrant(access string, share []string) error {
-	s := f.local.node.State()
+func (f *Participant) checkGrant(access string, share []string) error {
+	s := f.local.Raft.State()
 	if access != "" && access != "none" && !slices.Contains(forestall.UserRoles, access) {
 		return &forestall.FieldError{Field: "access", Value: access, Remedy: "use none, " + strings.Join(forestall.UserRoles, ", ")}
 	}
 	for _, e := range sites.Retype[forestall.EnvironmentID](share) {
 		if _, ok := s.Environment(e); !ok {
-			return &forestall.FieldError{Field: "share", Value: string(e), Remedy: "use an environment of " + f.name + "; see forestall environment list"}
+			return &forestall.FieldError{Field: "share", Value: string(e), Remedy: "use an environment of " + f.cfg.Name + "; see forestall environment list"}
 		}
 		if err := forestall.CheckName("share", string(f.qualified(e))); err != nil {
 			return err
 		}
 	}
-	return cmp.Or(s.MayWrite(fsm.PutFederation{}), checkDatacenterName(f.name))
+	return cmp.Or(s.MayWrite(fsm.PutFederation{}), checkDatacenterName(f.cfg.Name))
 }
 
 func share(r *fsm.Federation, environments []string) {
@@ -107,7 +108,7 @@ func (a federationAPI) CreateFederationToken(ctx context.Context, r *forestallpb
 	if !a.await(ctx, func() bool { return a.record().Synced > 0 }) {
 		return nil, fmt.Errorf("%w: the federation log has not started; see the log of server %s", forestall.ErrUnavailable, a.record().Seed)
 	}
-	_, secret, err := a.local.api().CreateToken(ctx, w, fsm.RoleDatacenter, name+"-"+raftlog.RandomID(3), "", ttl)
+	_, secret, err := a.cfg.Tokens.CreateToken(ctx, w, fsm.RoleDatacenter, name+"-"+raftlog.RandomID(3), "", ttl)
 	return &forestallpb.CreateFederationTokenResponse{Secret: secret, Servers: self.Servers}, err
 }
 
@@ -115,7 +116,7 @@ func (a federationAPI) CreateFederationToken(ctx context.Context, r *forestallpb
 func invitee(t tlsx.JoinToken) string { return t.ID[:max(0, strings.LastIndexByte(t.ID, '-'))] }
 
 // await reports whether done became true in time.
-func (*federation) await(ctx context.Context, done func() bool) bool {
+func (*Participant) await(ctx context.Context, done func() bool) bool {
 	ctx, cancel := context.WithTimeout(ctx, 15*time.Second)
 	defer cancel()
 	for !done() {
@@ -131,7 +132,7 @@ func (a federationAPI) JoinFederation(ctx context.Context, r *forestallpb.JoinFe
 	return out, a.exclusively(ctx, func() error {
 		// A restored datacenter may have the membership of a federation that was since founded again.
 		if record := a.record(); record.ID != "" && (len(record.Unconfirmed) == 0 || a.leader().Address != "") {
-			return fmt.Errorf("%w: %s is already in a federation; leave it first: forestall federation leave", forestall.ErrRefused, a.name)
+			return fmt.Errorf("%w: %s is already in a federation; leave it first: forestall federation leave", forestall.ErrRefused, a.cfg.Name)
 		}
 		if err := a.checkGrant(r.GetAccess(), r.GetShare()); err != nil {
 			return err
@@ -147,7 +148,7 @@ func (a federationAPI) JoinFederation(ctx context.Context, r *forestallpb.JoinFe
 			record.ID, record.Generation, record.Seed, record.Datacenters = joined.ID, joined.Generation, joined.Seed, joined.Datacenters
 			record.Synced = joined.Synced
 			for _, d := range joined.Datacenters {
-				if d.Name != a.name && !d.Witness {
+				if d.Name != a.cfg.Name && !d.Witness {
 					record.Access[d.Name] = cmp.Or(r.GetAccess(), string(rpc.Viewer))
 				}
 			}
@@ -157,7 +158,7 @@ func (a federationAPI) JoinFederation(ctx context.Context, r *forestallpb.JoinFe
 	})
 }
 
-func (f *federation) requestAdmission(ctx context.Context, r *forestallpb.JoinFederationRequest) (joined fsm.Federation, err error) {
+func (f *Participant) requestAdmission(ctx context.Context, r *forestallpb.JoinFederationRequest) (joined fsm.Federation, err error) {
 	t, err := tlsx.ParseToken(r.GetToken())
 	if err != nil {
 		return joined, &forestall.FieldError{Field: "token", Remedy: "copy the whole token from the output of forestall federation token"}
@@ -176,7 +177,7 @@ func (f *federation) requestAdmission(ctx context.Context, r *forestallpb.JoinFe
 	}
 	defer c.Close()
 	res, err := c.Federation().AdmitDatacenter(ctx, &forestallpb.AdmitDatacenterRequest{
-		Token: r.GetToken(), Name: self.Name, Ca: []byte(self.CA), Servers: self.Servers, Witness: self.Witness, Rules: uint32(f.local.node.State().Cluster().Rules),
+		Token: r.GetToken(), Name: self.Name, Ca: []byte(self.CA), Servers: self.Servers, Witness: self.Witness, Rules: uint32(f.local.Raft.State().Cluster().Rules),
 		Rejoin: len(f.record().Unconfirmed) > 0,
 	})
 	if err != nil {
@@ -198,13 +199,13 @@ func checkAddresses(servers []string) error {
 func (a federationAPI) AdmitDatacenter(ctx context.Context, r *forestallpb.AdmitDatacenterRequest) (*forestallpb.AdmitDatacenterResponse, error) {
 	d := fsm.Datacenter{Name: r.GetName(), CA: string(r.GetCa()), Servers: r.GetServers(), Witness: r.GetWitness()}
 	t, err := tlsx.ParseToken(r.GetToken())
-	stored, known := a.local.node.State().Token(t.ID)
+	stored, known := a.local.Raft.State().Token(t.ID)
 	if err != nil || !known || !t.Matches(stored.Hash) || stored.Role != fsm.RoleDatacenter || a.record().Access[invitee(t)] == "" {
-		return nil, fmt.Errorf("%w: the token is mistyped, revoked or not a federation token; create one in %s: forestall federation token NAME", forestall.ErrPermissionDenied, a.name)
+		return nil, fmt.Errorf("%w: the token is mistyped, revoked or not a federation token; create one in %s: forestall federation token NAME", forestall.ErrPermissionDenied, a.cfg.Name)
 	}
 	add := func(record *fsm.Federation) error {
 		// Raising the log's version changes the record, so this check is then repeated.
-		if need := max(a.state().Cluster().Rules, fsm.Federated); fsm.FeatureVersion(r.GetRules()) < need {
+		if need := max(a.State().Cluster().Rules, fsm.Federated); fsm.FeatureVersion(r.GetRules()) < need {
 			return fmt.Errorf("%w: incompatible version: the federation requires cluster feature version %d, but %s has %d; upgrade its servers", forestall.ErrRefused, need, d.Name, r.GetRules())
 		}
 		if old := record.Datacenter(d.Name); old != nil && old.CA == d.CA {
@@ -212,7 +213,7 @@ func (a federationAPI) AdmitDatacenter(ctx context.Context, r *forestallpb.Admit
 			return nil
 		}
 		// Another federation's log would free the names of the groups that the cluster still runs.
-		if r.GetRejoin() && !a.state().Federation().Rebuilding {
+		if r.GetRejoin() && !a.State().Federation().Rebuilding {
 			return fmt.Errorf("%w: %s was restored and has cross-site groups, but is not a member of this federation; use a token of its own federation, or give up these groups in %[2]s: forestall federation leave --force", forestall.ErrRefused, d.Name)
 		}
 		err := checkDatacenterName(d.Name, record.Datacenters...)
@@ -229,7 +230,7 @@ func (a federationAPI) AdmitDatacenter(ctx context.Context, r *forestallpb.Admit
 		return nil, &forestall.FieldError{Field: "ca", Remedy: "send the cluster's CA certificates as PEM"}
 	}
 	actor := "datacenter " + d.Name
-	if err := a.local.node.Commit(ctx, actor, fsm.UseToken{ID: t.ID, Hash: t.Hash(), Role: fsm.RoleDatacenter, By: holder(d.Name, bundleDigest(d.CA))}); err != nil {
+	if err := a.local.Raft.Commit(ctx, actor, fsm.UseToken{ID: t.ID, Hash: t.Hash(), Role: fsm.RoleDatacenter, By: trust.Holder(d.Name, bundleDigest(d.CA))}); err != nil {
 		return nil, err
 	}
 	if err := a.changeLog(ctx, actor, d.Name+" joined the federation", add); err != nil {
@@ -250,12 +251,12 @@ func (a federationAPI) GrantFederation(ctx context.Context, r *forestallpb.Grant
 		return nil, errNotFederated
 	case (name == "") != (r.GetAccess() == ""):
 		return nil, &forestall.FieldError{Field: "access", Value: r.GetAccess(), Remedy: "give a datacenter together with its access"}
-	case name == a.name || name != "" && record.Datacenter(name) == nil:
+	case name == a.cfg.Name || name != "" && record.Datacenter(name) == nil:
 		return nil, &forestall.FieldError{Field: "datacenter", Value: name, Remedy: "name another member; see forestall datacenter list"}
 	}
 	for _, e := range unshare {
 		if !slices.Contains(a.record().Environments, e) {
-			return nil, &forestall.FieldError{Field: "unshare", Value: string(e), Remedy: "use an environment that " + a.name + " shares"}
+			return nil, &forestall.FieldError{Field: "unshare", Value: string(e), Remedy: "use an environment that " + a.cfg.Name + " shares"}
 		}
 	}
 	if err := cmp.Or(a.checkGrant(r.GetAccess(), r.GetShare()), a.checkUnused(func(e forestall.EnvironmentID) bool { return slices.Contains(unshare, a.unqualified(e)) })); err != nil {
@@ -276,8 +277,8 @@ func (a federationAPI) GrantFederation(ctx context.Context, r *forestallpb.Grant
 }
 
 // checkUnused returns an error if a cross-site group uses a matching environment.
-func (f *federation) checkUnused(matches func(forestall.EnvironmentID) bool) error {
-	log, record := f.state(), f.record()
+func (f *Participant) checkUnused(matches func(forestall.EnvironmentID) bool) error {
+	log, record := f.State(), f.record()
 	if len(record.Shared) > 0 && log.Index() < record.Synced || len(record.Outgoing) > 0 {
 		return fmt.Errorf("%w: this server's copy of the federation log is not current", forestall.ErrUnavailable)
 	}
@@ -305,4 +306,22 @@ func admissionError(servers string, err error) error {
 		return fmt.Errorf("%w at %s: %s", errNoAdmission, servers, err.Error())
 	}
 	return fmt.Errorf("%w by %s: %s", forestall.ErrRefused, servers, err.Error())
+}
+
+// joinAsWitness retries while no server responds. A rejected token stops the server.
+func (f *Participant) joinAsWitness(ctx context.Context) error {
+	cfg := f.cfg
+	for f.record().ID == "" && ctx.Err() == nil {
+		attempt, cancel := context.WithTimeout(ctx, 30*time.Second)
+		_, err := federationAPI{Participant: f}.JoinFederation(attempt, &forestallpb.JoinFederationRequest{Token: cfg.JoinToken, Servers: cfg.Servers})
+		cancel()
+		switch {
+		case errors.Is(err, errNoAdmission):
+			f.local.Log.Warn("cannot join the federation yet", "err", err)
+			backoff.Sleep(ctx, 2*time.Second)
+		case err != nil:
+			return fmt.Errorf("join the federation with join_token and servers: %w", err)
+		}
+	}
+	return nil
 }

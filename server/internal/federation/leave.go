@@ -1,4 +1,4 @@
-package server
+package federation
 
 import (
 	"cmp"
@@ -16,11 +16,11 @@ import (
 )
 
 func (a federationAPI) LeaveFederation(ctx context.Context, r *forestallpb.LeaveFederationRequest) (*forestallpb.LeaveFederationResponse, error) {
-	name, actor := cmp.Or(r.GetDatacenter(), a.name), rpc.CallerOf(ctx).Name
+	name, actor := cmp.Or(r.GetDatacenter(), a.cfg.Name), rpc.CallerOf(ctx).Name
 	return &forestallpb.LeaveFederationResponse{}, a.exclusively(ctx, func() error {
 		record := a.record()
 		switch {
-		case len(record.Unconfirmed) > 0 && name == a.name && r.GetForce() && a.leader().Address == "": // the rest of the federation is lost
+		case len(record.Unconfirmed) > 0 && name == a.cfg.Name && r.GetForce() && a.leader().Address == "": // the rest of the federation is lost
 			return a.forgetMembership(ctx, actor)
 		case len(record.Unconfirmed) > 0:
 			return fmt.Errorf("%w: %s", forestall.ErrRefused, a.rejoinAdvice())
@@ -28,20 +28,20 @@ func (a federationAPI) LeaveFederation(ctx context.Context, r *forestallpb.Leave
 			return errNotFederated
 		case record.Datacenter(name) == nil:
 			return fmt.Errorf("datacenter %q: %w; see forestall datacenter list", name, forestall.ErrUnknown)
-		case name == a.name && !r.GetForce():
+		case name == a.cfg.Name && !r.GetForce():
 			if err := a.reclaim(ctx, map[forestall.GroupID]time.Time{}, 0); err != nil {
 				return err
 			}
 		}
 		// With force, the state machine decides which resources of a lost datacenter it can forget.
 		if lost := r.GetForce() && !a.reachable(name); !lost {
-			if err := a.checkUnused(func(e forestall.EnvironmentID) bool { return a.state().DatacenterOf(e) == name }); err != nil {
+			if err := a.checkUnused(func(e forestall.EnvironmentID) bool { return a.State().DatacenterOf(e) == name }); err != nil {
 				return err
 			}
 		}
 		others := slices.ContainsFunc(record.Datacenters, func(d fsm.Datacenter) bool { return d.Name != name && !d.Witness })
-		if name != a.name || others && !r.GetForce() {
-			if err := a.remove(ctx, actor, name); err != nil || name != a.name {
+		if name != a.cfg.Name || others && !r.GetForce() {
+			if err := a.remove(ctx, actor, name); err != nil || name != a.cfg.Name {
 				return err
 			}
 		}
@@ -49,7 +49,7 @@ func (a federationAPI) LeaveFederation(ctx context.Context, r *forestallpb.Leave
 	})
 }
 
-func (f *federation) forgetMembership(ctx context.Context, actor string) error {
+func (f *Participant) forgetMembership(ctx context.Context, actor string) error {
 	return f.changeLocal(ctx, actor, "left the federation", func(record *fsm.Federation) error {
 		*record = fsm.Federation{Index: record.Index}
 		return nil
@@ -57,9 +57,9 @@ func (f *federation) forgetMembership(ctx context.Context, actor string) error {
 }
 
 // remove takes a datacenter's environments and votes away, and then its membership.
-func (f *federation) remove(ctx context.Context, actor, name string) error {
-	err := changeRecord(ctx, f.state, func(c fsm.PutFederation) error {
-		log, commands := f.state(), []fsm.Command{c}
+func (f *Participant) remove(ctx context.Context, actor, name string) error {
+	err := changeRecord(ctx, f.State, func(c fsm.PutFederation) error {
+		log, commands := f.State(), []fsm.Command{c}
 		for n := range log.Nodes() {
 			if log.DatacenterOf(n.Environment) == name {
 				commands = append(commands, fsm.DeleteNode{ID: n.ID, Gone: !f.reachable(name)})
@@ -88,8 +88,8 @@ func (f *federation) remove(ctx context.Context, actor, name string) error {
 }
 
 // removed reports whether a server of another datacenter knows that name has no votes left.
-func (f *federation) removed(ctx context.Context, name string) bool {
-	if name != f.name {
+func (f *Participant) removed(ctx context.Context, name string) bool {
+	if name != f.cfg.Name {
 		return f.record().Datacenter(name) == nil
 	}
 	return slices.ContainsFunc(f.alive(), func(m wan.Member) bool {

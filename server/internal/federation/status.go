@@ -1,4 +1,4 @@
-package server
+package federation
 
 import (
 	"context"
@@ -22,15 +22,15 @@ import (
 
 // describeFederation describes the federation log. Only its leader knows the replication lag and
 // the progress of evacuations. It also plans the evacuation of the datacenter named plan.
-func (s *Server) describeFederation(plan string) *forestallpb.GetFederationResponse {
-	log := s.node.State()
+func (s *logReplica) describeFederation(plan string) *forestallpb.GetFederationResponse {
+	log := s.Raft.State()
 	out := &forestallpb.GetFederationResponse{AutomaticFailover: log.Federation().Automatic}
-	if s.node.Leading() {
-		out.Leader = wan.ParseMember(string(s.cfg.ID)).Name()
+	if s.Raft.Leading() {
+		out.Leader = wan.ParseMember(string(s.ID)).Name()
 	}
 	for _, d := range log.Federation().Datacenters {
 		m := &forestallpb.Datacenter{Name: d.Name, Witness: d.Witness, Servers: int32(len(d.Servers)), Evacuated: d.Evacuation != nil}
-		for _, member := range s.node.Servers() {
+		for _, member := range s.Raft.Servers() {
 			if member.Voter && wan.ParseMember(member.Address).Datacenter == d.Name {
 				m.Voters++
 			}
@@ -47,7 +47,7 @@ func (s *Server) describeFederation(plan string) *forestallpb.GetFederationRespo
 	}
 	for g := range log.Groups() {
 		e := sites.Expose(log, g, time.Now(), func(id forestall.ResourceID) *forestall.DataState {
-			if o, ok := s.replica.Evidence.Observed(id); ok && time.Since(o.At) <= evidence.TTL {
+			if o, ok := s.Evidence.Observed(id); ok && time.Since(o.At) <= evidence.TTL {
 				return o.Data
 			}
 			return nil
@@ -77,8 +77,8 @@ func (a federationAPI) GetFederation(ctx context.Context, _ *forestallpb.GetFede
 	for _, d := range out.Datacenters {
 		d.Reachable, d.Access, d.FeatureVersion = a.reachable(d.GetName()), record.Access[d.GetName()], uint32(versions[d.GetName()])
 	}
-	out.FeatureVersion = uint32(a.state().Cluster().Rules)
-	out.Datacenter, out.Warnings = a.name, a.problems()
+	out.FeatureVersion = uint32(a.State().Cluster().Rules)
+	out.Datacenter, out.Warnings = a.cfg.Name, a.problems()
 	for _, alert := range a.ownAlerts() {
 		out.Warnings = append(out.Warnings, alert.Summary)
 	}
@@ -86,8 +86,8 @@ func (a federationAPI) GetFederation(ctx context.Context, _ *forestallpb.GetFede
 }
 
 // problems describes what limits the federation, other than outages.
-func (f *federation) problems() (all []string) {
-	local, log := f.local.node.State(), f.state()
+func (f *Participant) problems() (all []string) {
+	local, log := f.local.Raft.State(), f.State()
 	if !log.Federation().Log {
 		return nil
 	}
@@ -96,7 +96,7 @@ func (f *federation) problems() (all []string) {
 	}
 	for g := range log.Groups() {
 		if _, own := local.Group(g.Spec.ID); own && !f.assumed(g.Spec.ID) {
-			all = append(all, fmt.Sprintf("cross-site group %s cannot run in %s, which has a local group of that name; delete one of them", g.Spec.ID, f.name))
+			all = append(all, fmt.Sprintf("cross-site group %s cannot run in %s, which has a local group of that name; delete one of them", g.Spec.ID, f.cfg.Name))
 		}
 	}
 	_, warnings := sites.Publish(local, log)
@@ -104,11 +104,11 @@ func (f *federation) problems() (all []string) {
 }
 
 // ownAlerts describes this datacenter's connection to the federation.
-func (f *federation) ownAlerts() (all []forestall.Alert) {
+func (f *Participant) ownAlerts() (all []forestall.Alert) {
 	record := f.record()
 	for _, d := range record.Datacenters {
 		if !f.reachable(d.Name) {
-			all = append(all, forestall.Alert{Name: "DatacenterUnreachable", Subject: d.Name, Severity: "warning", Summary: fmt.Sprintf("%s is unreachable from %s", d.Name, f.name)})
+			all = append(all, forestall.Alert{Name: "DatacenterUnreachable", Subject: d.Name, Severity: "warning", Summary: fmt.Sprintf("%s is unreachable from %s", d.Name, f.cfg.Name)})
 		}
 	}
 	if advice := f.rebuildAdvice(); advice != "" {
@@ -119,17 +119,17 @@ func (f *federation) ownAlerts() (all []forestall.Alert) {
 	case len(record.Unconfirmed) > 0:
 		all = append(all, forestall.Alert{Name: "FederationLeaderLost", Severity: "critical", Summary: f.rejoinAdvice()})
 	case record.ID != "":
-		all = append(all, forestall.Alert{Name: "FederationLeaderLost", Severity: "critical", Summary: f.name + " cannot reach a leader of the federation log, so only the cross-site groups that are delegated to it can fail over here; local groups are not affected"})
+		all = append(all, forestall.Alert{Name: "FederationLeaderLost", Severity: "critical", Summary: f.cfg.Name + " cannot reach a leader of the federation log, so only the cross-site groups that are delegated to it can fail over here; local groups are not affected"})
 	}
 	return all
 }
 
-// federationAlerts returns the alerts that a datacenter raises for the federation. They include
+// Alerts returns the alerts that a datacenter raises for the federation. They include
 // those of the cross-site groups, so that each datacenter's receivers get them.
-func (s *Server) federationAlerts() []forestall.Alert {
-	all := append(s.federation.ownAlerts(), s.federation.isolationAlerts()...)
-	for _, a := range s.federation.state().Alerts() {
-		if (a.Group != "" || a.Name == alerting.EnvironmentLost) && a.Ended.IsZero() && !s.federation.assumed(a.Group) && !slices.ContainsFunc(all, func(own forestall.Alert) bool { return own.Key() == a.Key() }) {
+func (f *Participant) Alerts() []forestall.Alert {
+	all := append(f.ownAlerts(), f.isolationAlerts()...)
+	for _, a := range f.State().Alerts() {
+		if (a.Group != "" || a.Name == alerting.EnvironmentLost) && a.Ended.IsZero() && !f.assumed(a.Group) && !slices.ContainsFunc(all, func(own forestall.Alert) bool { return own.Key() == a.Key() }) {
 			all = append(all, forestall.Alert{Name: a.Name, Group: a.Group, Node: a.Node, Subject: a.Subject, Severity: a.Severity, Summary: a.Summary})
 		}
 	}
@@ -137,8 +137,7 @@ func (s *Server) federationAlerts() []forestall.Alert {
 }
 
 // AddCrossSite implements rpc.FederationBackend. Cross-site items follow the local ones.
-func (b api) AddCrossSite(ctx context.Context, method string, req, resp proto.Message) {
-	f := b.federation
+func (f *Participant) AddCrossSite(ctx context.Context, method string, req, resp proto.Message) {
 	if f.record().ID == "" {
 		return
 	}
@@ -154,7 +153,7 @@ func (b api) AddCrossSite(ctx context.Context, method string, req, resp proto.Me
 	case *forestallpb.ListResourcesResponse:
 		out.Resources = append(out.Resources, readLog(ctx, f, method, req, out).GetResources()...)
 	case *forestallpb.GetNodeResponse:
-		if more := readLog(ctx, f, method, req, out); f.state().DatacenterOf(forestall.EnvironmentID(more.GetNode().GetEnvironment())) == f.name {
+		if more := readLog(ctx, f, method, req, out); f.State().DatacenterOf(forestall.EnvironmentID(more.GetNode().GetEnvironment())) == f.cfg.Name {
 			out.Resources = append(out.Resources, more.GetResources()...)
 		}
 	case *forestallpb.ListOperationsResponse:
@@ -179,11 +178,11 @@ func (b api) AddCrossSite(ctx context.Context, method string, req, resp proto.Me
 }
 
 // unmirrored omits the copies of this datacenter's own holds.
-func (f *federation) unmirrored(holds []*forestallpb.Hold) []*forestallpb.Hold {
-	return slices.DeleteFunc(holds, func(h *forestallpb.Hold) bool { return strings.HasSuffix(h.GetActor(), " in "+f.name) })
+func (f *Participant) unmirrored(holds []*forestallpb.Hold) []*forestallpb.Hold {
+	return slices.DeleteFunc(holds, func(h *forestallpb.Hold) bool { return strings.HasSuffix(h.GetActor(), " in "+f.cfg.Name) })
 }
 
-func (f *federation) addStatus(out, more *forestallpb.GetStatusResponse) {
+func (f *Participant) addStatus(out, more *forestallpb.GetStatusResponse) {
 	add := func(into, from []*forestallpb.GroupsInState) []*forestallpb.GroupsInState {
 		for _, x := range from {
 			if i := slices.IndexFunc(into, func(y *forestallpb.GroupsInState) bool { return x.GetState() == y.GetState() }); i >= 0 {
@@ -214,11 +213,11 @@ func (f *federation) addStatus(out, more *forestallpb.GetStatusResponse) {
 // readLog repeats a read on the federation log, and returns all pages as one response of the same
 // type as like. If the leader is slow, it reads this server's copy: a WAN failure must not break
 // local lists.
-func readLog[M proto.Message](ctx context.Context, f *federation, method string, req proto.Message, like M) (all M) {
+func readLog[M proto.Message](ctx context.Context, f *Participant, method string, req proto.Message, like M) (all M) {
 	if len(f.record().Shared) == 0 {
 		return all
 	}
-	defer func() { omitAssumed(f.local.node.State(), all) }()
+	defer func() { omitAssumed(f.local.Raft.State(), all) }()
 	req = proto.Clone(req)
 	set := func(name protoreflect.Name, value string) {
 		if field := req.ProtoReflect().Descriptor().Fields().ByName(name); field != nil {
@@ -246,8 +245,8 @@ func readLog[M proto.Message](ctx context.Context, f *federation, method string,
 		return all
 	}
 	set("consistency", string(rpc.Stale))
-	if err := read(wan.Member{Datacenter: f.name, Address: f.local.cfg.advertise()}); err != nil {
-		f.local.log.Debug("cross-site groups are missing from a response", "method", method, "err", err)
+	if err := read(wan.Member{Datacenter: f.cfg.Name, Address: f.cfg.Address}); err != nil {
+		f.local.Log.Debug("cross-site groups are missing from a response", "method", method, "err", err)
 	}
 	markStale(all)
 	return all

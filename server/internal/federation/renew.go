@@ -1,4 +1,4 @@
-package server
+package federation
 
 import (
 	"context"
@@ -20,13 +20,13 @@ import (
 
 // routeRenewal returns the connection on which to forward a lease request for a cross-site group, or
 // nil if this datacenter's leader must see it first.
-func (f *federation) routeRenewal(ctx context.Context, req *forestallpb.RenewRequest) (grpc.ClientConnInterface, error) {
+func (f *Participant) routeRenewal(ctx context.Context, req *forestallpb.RenewRequest) (grpc.ClientConnInterface, error) {
 	id, unassumed := forestall.GroupID(req.GetGroup()), false
-	if _, delegated := f.state().Delegated(id); delegated && req.GetResource() != "" {
+	if _, delegated := f.State().Delegated(id); delegated && req.GetResource() != "" {
 		if f.behind() {
 			return nil, nil
 		}
-		s, err := f.local.node.Read(ctx, consensus.Linearizable)
+		s, err := f.local.Raft.Read(ctx, consensus.Linearizable)
 		unassumed = err == nil && s.Shares(id)
 	}
 	conn, err := f.toLeader(wan.Log)

@@ -1,4 +1,4 @@
-package server
+package federation
 
 import (
 	"context"
@@ -38,21 +38,21 @@ type continuity struct {
 	renewed sync.Map
 }
 
-// stillDelegated reports whether d is known not to have been revoked.
-func (f *federation) stillDelegated(d fsm.Delegation) bool {
+// StillDelegated reports whether d is known not to have been revoked.
+func (f *Participant) StillDelegated(d fsm.Delegation) bool {
 	if index, _ := f.continuity.renewed.Load(d.Group); index == d.Index {
 		return true
 	}
 	current := f.continuity.current.Load() // before the copy is read
-	known, ok := f.state().Delegated(d.Group)
+	known, ok := f.State().Delegated(d.Group)
 	return current && ok && known.Index == d.Index
 }
 
 // confirmCopy sets continuity.current as soon as this datacenter has a delegation.
-func (f *federation) confirmCopy(ctx context.Context) {
+func (f *Participant) confirmCopy(ctx context.Context) {
 	defer f.continuity.current.Store(false)
 	for backoff.Sleep(ctx, 500*time.Millisecond) {
-		if len(f.delegations(f.state())) > 0 && f.catchUp(ctx) == nil {
+		if len(f.delegations(f.State())) > 0 && f.catchUp(ctx) == nil {
 			f.continuity.current.Store(true)
 			<-ctx.Done()
 		}
@@ -60,18 +60,18 @@ func (f *federation) confirmCopy(ctx context.Context) {
 }
 
 // delegations returns those of log that name this datacenter.
-func (f *federation) delegations(log fsm.State) []fsm.Delegation {
-	return slices.DeleteFunc(log.Delegations(), func(d fsm.Delegation) bool { return d.Datacenter != f.name })
+func (f *Participant) delegations(log fsm.State) []fsm.Delegation {
+	return slices.DeleteFunc(log.Delegations(), func(d fsm.Delegation) bool { return d.Datacenter != f.cfg.Name })
 }
 
 // assumed reports whether this datacenter manages a cross-site group in its own log.
-func (f *federation) assumed(id forestall.GroupID) bool {
-	_, ok := f.local.node.State().Assumed(id)
+func (f *Participant) assumed(id forestall.GroupID) bool {
+	_, ok := f.local.Raft.State().Assumed(id)
 	return ok
 }
 
 // tendDelegations is one pass of the local leader, whose leadership began at began.
-func (f *federation) tendDelegations(ctx context.Context, began time.Time) error {
+func (f *Participant) tendDelegations(ctx context.Context, began time.Time) error {
 	switch since, last := f.relay.Contact(); {
 	case time.Since(last) <= relay.Timeout:
 		return errors.Join(f.returnGroups(ctx, time.Since(since)), f.endDelegations(ctx))
@@ -81,11 +81,11 @@ func (f *federation) tendDelegations(ctx context.Context, began time.Time) error
 	return nil
 }
 
-func (f *federation) assumeGroups(ctx context.Context) error {
+func (f *Participant) assumeGroups(ctx context.Context) error {
 	if !f.continuity.current.Load() {
 		return nil
 	}
-	local, log := f.local.node.State(), f.state()
+	local, log := f.local.Raft.State(), f.State()
 	var requests []fsm.Request
 	for _, d := range f.delegations(log) {
 		if d.Recalled || !local.Shares(d.Group) || f.mayHaveAssumed(local, log, d) {
@@ -99,12 +99,12 @@ func (f *federation) assumeGroups(ctx context.Context) error {
 	// The first commit restarts the leader, which ends ctx.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), linkTimeout)
 	defer cancel()
-	return errors.Join(f.local.node.ProposeAll(ctx, requests)...)
+	return errors.Join(f.local.Raft.ProposeAll(ctx, requests)...)
 }
 
 // mayHaveAssumed reports whether this datacenter may have promoted a standby under d, in a part of
 // its log that a restore has lost. The federation log's writer would then lack acknowledged writes.
-func (f *federation) mayHaveAssumed(local, log fsm.State, d fsm.Delegation) bool {
+func (f *Participant) mayHaveAssumed(local, log fsm.State, d fsm.Delegation) bool {
 	state := log.StateOf(d)
 	awaited := func(r forestall.Resource) bool {
 		n, known := local.Node(r.Node)
@@ -115,10 +115,10 @@ func (f *federation) mayHaveAssumed(local, log fsm.State, d fsm.Delegation) bool
 }
 
 // returnGroups gives the assumed groups back, after the relay has worked for the given time.
-func (f *federation) returnGroups(ctx context.Context, connected time.Duration) error {
+func (f *Participant) returnGroups(ctx context.Context, connected time.Duration) error {
 	var returns errgroup.Group
 	returns.SetLimit(32)
-	for _, d := range f.local.node.State().Delegations() {
+	for _, d := range f.local.Raft.State().Delegations() {
 		returns.Go(func() error { return f.returnGroup(ctx, d, connected) })
 	}
 	return returns.Wait()
@@ -126,21 +126,21 @@ func (f *federation) returnGroups(ctx context.Context, connected time.Duration) 
 
 // returnGroup keeps managing the group until the federation log has its latest state, so that a
 // WAN failure during the return interrupts nothing.
-func (f *federation) returnGroup(ctx context.Context, d fsm.Delegation, connected time.Duration) error {
-	revoked := func() bool { known, _ := f.state().Delegated(d.Group); return known.Index != d.Index }
-	state, forget := f.local.node.State().StateOf(d), fsm.ForgetAssumed{Group: d.Group}
+func (f *Participant) returnGroup(ctx context.Context, d fsm.Delegation, connected time.Duration) error {
+	revoked := func() bool { known, _ := f.State().Delegated(d.Group); return known.Index != d.Index }
+	state, forget := f.local.Raft.State().StateOf(d), fsm.ForgetAssumed{Group: d.Group}
 	switch {
 	case revoked():
 		if err := f.catchUp(ctx); err != nil || !revoked() { // the copy may have been outdated
 			return err
 		}
-		forget.Synced = f.state().Index()
+		forget.Synced = f.State().Index()
 	case connected < returnAfter, connected < returnBusyAfter && state.Group.Operation != "", state.Group.Recovery != nil:
 		return nil
 	default:
 		res, err := f.propose(ctx, fsm.Request{Actor: fsm.ActorLeader, Commands: []fsm.Command{fsm.ReturnGroup{State: sites.Rename(f.qualified).GroupState(state)}}})
 		if res.Err != nil {
-			f.local.log.Warn("the federation log has not taken a group back; retrying", "group", d.Group, "err", res.Err)
+			f.local.Log.Warn("the federation log has not taken a group back; retrying", "group", d.Group, "err", res.Err)
 			backoff.Sleep(ctx, time.Second)
 		}
 		if err := errors.Join(err, res.Err); err != nil {
@@ -149,12 +149,12 @@ func (f *federation) returnGroup(ctx context.Context, d fsm.Delegation, connecte
 		forget.Returned, forget.Synced = state.Revision, res.Index
 	}
 	defer f.relay.Reopen() // the last assignments lacked the group
-	return f.local.node.Commit(ctx, fsm.ActorLeader, forget)
+	return f.local.Raft.Commit(ctx, fsm.ActorLeader, forget)
 }
 
 // endDelegations gives up the recalled delegations of the groups that are not assumed.
-func (f *federation) endDelegations(ctx context.Context) error {
-	local, log := f.local.node.State(), f.state()
+func (f *Participant) endDelegations(ctx context.Context) error {
+	local, log := f.local.Raft.State(), f.State()
 	recalled := slices.DeleteFunc(f.delegations(log), func(d fsm.Delegation) bool {
 		g, _ := log.Group(d.Group)
 		op, _ := log.Operation(g.Operation)
@@ -168,7 +168,7 @@ func (f *federation) endDelegations(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	local = f.local.node.State()
+	local = f.local.Raft.State()
 	var commands []fsm.Command
 	for _, d := range recalled {
 		if _, assumed := local.Assumed(d.Group); !assumed {
@@ -184,17 +184,17 @@ func (f *federation) endDelegations(ctx context.Context) error {
 }
 
 // delegationProblems describes the cross-site groups that the federation log cannot manage now.
-func (f *federation) delegationProblems(local, log fsm.State) (all []string) {
+func (f *Participant) delegationProblems(local, log fsm.State) (all []string) {
 	for _, d := range f.delegations(log) {
 		if _, assumed := local.Assumed(d.Group); !assumed && d.Recalled && f.mayHaveAssumed(local, log, d) {
-			all = append(all, fmt.Sprintf("%[1]s may have failed over while %[2]s was isolated, and the restored state has no record of it; start or waive the group's nodes, or choose the primary: forestall group failover %[1]s --to RESOURCE --accept-data-loss", d.Group, f.name))
+			all = append(all, fmt.Sprintf("%[1]s may have failed over while %[2]s was isolated, and the restored state has no record of it; start or waive the group's nodes, or choose the primary: forestall group failover %[1]s --to RESOURCE --accept-data-loss", d.Group, f.cfg.Name))
 		}
 	}
 	if assumed := local.Delegations(); len(assumed) > 0 {
-		all = append(all, fmt.Sprintf("%s manages %d of the cross-site groups, such as %s, until the federation has been reachable for %s", f.name, len(assumed), assumed[0].Group, returnAfter))
+		all = append(all, fmt.Sprintf("%s manages %d of the cross-site groups, such as %s, until the federation has been reachable for %s", f.cfg.Name, len(assumed), assumed[0].Group, returnAfter))
 	}
 	return all
 }
 
-// noteRenewal records that a running writer has renewed its lease under d.
-func (f *federation) noteRenewal(d fsm.Delegation) { f.continuity.renewed.Store(d.Group, d.Index) }
+// NoteRenewal records that a running writer has renewed its lease under d.
+func (f *Participant) NoteRenewal(d fsm.Delegation) { f.continuity.renewed.Store(d.Group, d.Index) }

@@ -1,4 +1,4 @@
-package server
+package federation
 
 import (
 	"encoding/json"
@@ -24,12 +24,12 @@ type membership struct {
 	Index      uint64 `json:"index"`      // of the federation record for which it was written
 }
 
-func (f *federation) path(name string) string {
-	return filepath.Join(f.local.cfg.DataDir, "federation", name)
+func (f *Participant) path(name string) string {
+	return filepath.Join(f.cfg.DataDir, "federation", name)
 }
 
 // readMembership returns the zero value if the file is missing or damaged.
-func (f *federation) readMembership() (m membership, err error) {
+func (f *Participant) readMembership() (m membership, err error) {
 	b, err := os.ReadFile(f.path("member.json"))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return m, err
@@ -40,7 +40,7 @@ func (f *federation) readMembership() (m membership, err error) {
 	return m, nil
 }
 
-func (f *federation) writeMembership(m membership) error {
+func (f *Participant) writeMembership(m membership) error {
 	b, err := json.Marshal(m)
 	if err != nil {
 		return err
@@ -52,7 +52,7 @@ func (f *federation) writeMembership(m membership) error {
 }
 
 // setAside replaces the previous discarded copy of the log with the current one.
-func (f *federation) setAside() error {
+func (f *Participant) setAside() error {
 	dir := f.path("")
 	if _, err := os.Stat(dir); errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -60,16 +60,16 @@ func (f *federation) setAside() error {
 	return errors.Join(os.RemoveAll(dir+".old"), os.Rename(dir, dir+".old"))
 }
 
-func (f *federation) newID() string {
-	return wan.Member{Datacenter: f.name, Server: string(f.local.cfg.ID), Instance: raftlog.RandomID(4)}.ID()
+func (f *Participant) newID() string {
+	return wan.Member{Datacenter: f.cfg.Name, Server: string(f.local.ID), Instance: raftlog.RandomID(4)}.ID()
 }
 
-func (f *federation) member(id string) wan.Member {
-	return wan.ParseMember(id + "/" + f.local.cfg.advertise())
+func (f *Participant) member(id string) wan.Member {
+	return wan.ParseMember(id + "/" + f.cfg.Address)
 }
 
 // prepare makes the data directory fit record. It returns false if there is no log to open.
-func (f *federation) prepare(record fsm.Federation) (self wan.Member, open bool, err error) {
+func (f *Participant) prepare(record fsm.Federation) (self wan.Member, open bool, err error) {
 	m, err := f.readMembership()
 	switch {
 	case err != nil || record.Index == 0 || record.Index < m.Index:
@@ -91,10 +91,10 @@ func (f *federation) prepare(record fsm.Federation) (self wan.Member, open bool,
 	return f.member(m.ID), true, f.writeMembership(membership{generationOf(record), m.ID, record.Index})
 }
 
-func (f *federation) raftConfig(id string, applied func(fsm.State, []forestall.Event)) consensus.Config {
-	c := consensus.Config{ID: forestall.ServerID(id), Dir: f.path("raft"), Log: f.local.log.With("log", sites.LogName), OnApply: applied, ManualVoters: true}
-	if f.raft != nil {
-		f.raft(&c)
+func (f *Participant) raftConfig(id string, applied func(fsm.State, []forestall.Event)) consensus.Config {
+	c := consensus.Config{ID: forestall.ServerID(id), Dir: f.path("raft"), Log: f.local.Log.With("log", sites.LogName), OnApply: applied, ManualVoters: true}
+	if f.cfg.Raft != nil {
+		f.cfg.Raft(&c)
 	}
 	return c
 }

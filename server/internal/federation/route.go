@@ -1,4 +1,4 @@
-package server
+package federation
 
 import (
 	"context"
@@ -18,48 +18,32 @@ import (
 	"github.com/forestall/forestall/server/internal/federation/wan"
 )
 
-var _ rpc.FederationBackend = api{}
-
-// crossSiteMethods are the calls that the federation log answers.
-var crossSiteMethods = strings.Fields(`
-	GetStatus ListEnvironments ListNodes GetNode ListServers TransferLeadership ListEvents Watch Renew
-	ListGroups GetGroup ApplyGroup DeleteGroup ListGroupSummaries GetGroupDocument GetHistory ListResources GetResource
-	StartOperation ListOperations GetOperation ApproveOperation PauseOperation CancelOperation MarkOutcome
-	StartEnvironmentMove GetEnvironmentMove ListEnvironmentMoves CancelEnvironmentMove
-	Plan Explain ListDecisions ListHolds SetHold LiftHold ClearStorm AcceptGroup ListModels GetModel AddModel PromoteModel DemoteModel`)
-
 // Datacenter implements rpc.FederationBackend.
-func (b api) Datacenter() string { return b.federation.name }
+func (f *Participant) Datacenter() string { return f.cfg.Name }
 
 // Route implements rpc.FederationBackend. A call about a cross-site group goes to the leader of
 // the federation log.
-func (b api) Route(ctx context.Context, datacenter, method string, req any) (grpc.ClientConnInterface, error) {
-	f, s := b.federation, b.node.State()
-	here := datacenter == "" || datacenter == f.name
-	if here && s.Federation().ID == "" && !b.crossSite {
+func (f *Participant) Route(ctx context.Context, datacenter, method string, req any) (grpc.ClientConnInterface, error) {
+	s := f.local.Raft.State()
+	here := datacenter == "" || datacenter == f.cfg.Name
+	if here && s.Federation().ID == "" {
 		return nil, nil
 	}
 	supported := slices.Contains(crossSiteMethods, path.Base(method))
 	switch {
-	case (b.crossSite || datacenter == sites.LogName) && !supported:
-		return nil, fmt.Errorf("%w: %s is not available for the federation log; call it in a datacenter", forestall.ErrRefused, path.Base(method))
-	case b.crossSite:
-		renameMove(req, sites.Resolve(s, wan.Caller(ctx)))
-		if r, ok := req.(*forestallpb.StartOperationRequest); ok {
-			r.Environment = string(sites.Resolve(s, wan.Caller(ctx))(forestall.EnvironmentID(r.GetEnvironment())))
-		}
-		return nil, nil
+	case datacenter == sites.LogName && !supported:
+		return nil, errDatacenterOnly(path.Base(method))
 	case here && !(supported && f.concerns(s, req)):
 		return nil, nil
 	case !here && (datacenter != sites.LogName || s.Federation().ID == ""):
 		return f.toDatacenter(datacenter)
 	}
 	if r, ok := req.(*forestallpb.GetGroupRequest); ok && r.GetConsistency() != string(rpc.Linearizable) && f.leader().Address == "" {
-		conn, err := f.network.Client(wan.Log, f.name, b.cfg.advertise())
+		conn, err := f.network.Client(wan.Log, f.cfg.Name, f.cfg.Address)
 		return lastKnown{conn}, err
 	}
 	if r, ok := req.(interface{ GetConsistency() string }); ok && r.GetConsistency() == string(rpc.Stale) {
-		return f.network.Client(wan.Log, f.name, b.cfg.advertise())
+		return f.network.Client(wan.Log, f.cfg.Name, f.cfg.Address)
 	}
 	if r, renews := req.(*forestallpb.RenewRequest); renews {
 		return f.routeRenewal(ctx, r)
@@ -68,7 +52,7 @@ func (b api) Route(ctx context.Context, datacenter, method string, req any) (grp
 }
 
 // concerns reports whether a request is about a cross-site group.
-func (f *federation) concerns(s fsm.State, req any) bool {
+func (f *Participant) concerns(s fsm.State, req any) bool {
 	var name string
 	switch r := req.(type) {
 	case *forestallpb.PlanRequest:
@@ -77,12 +61,12 @@ func (f *federation) concerns(s fsm.State, req any) bool {
 		return s.Shares(forestall.GroupID(r.GetSpec().GetId()))
 	case *forestallpb.ClearStormRequest:
 		_, own := s.Environment(forestall.EnvironmentID(r.GetEnvironment()))
-		return !own && f.state().DatacenterOf(forestall.EnvironmentID(r.GetEnvironment())) != ""
+		return !own && f.State().DatacenterOf(forestall.EnvironmentID(r.GetEnvironment())) != ""
 	case *forestallpb.StartEnvironmentMoveRequest, *forestallpb.GetEnvironmentMoveRequest, *forestallpb.CancelEnvironmentMoveRequest:
 		return f.foreignMove(s, req)
 	case *forestallpb.GetNodeRequest:
 		_, own := s.Node(forestall.NodeID(r.GetId()))
-		_, shared := f.state().Node(forestall.NodeID(r.GetId()))
+		_, shared := f.State().Node(forestall.NodeID(r.GetId()))
 		return !own && shared
 	case interface{ GetGroup() string }:
 		return s.Shares(forestall.GroupID(r.GetGroup()))
@@ -99,14 +83,14 @@ func (f *federation) concerns(s fsm.State, req any) bool {
 		}
 	}
 	// An operation may be too new for this server's copy, but its ID starts with its group.
-	return !hasObject(s, name) && (hasObject(f.state(), name) ||
+	return !hasObject(s, name) && (hasObject(f.State(), name) ||
 		slices.ContainsFunc(s.SharedGroups(), func(g forestall.GroupID) bool { return strings.HasPrefix(name+"-", string(g)+"-") }) && !f.behind())
 }
 
 // behind reports whether this server may lack local objects. The local leader then decides.
-func (f *federation) behind() bool {
-	leader, _ := f.local.node.Leader()
-	return leader != "" && leader != f.local.cfg.ID
+func (f *Participant) behind() bool {
+	leader, _ := f.local.Raft.Leader()
+	return leader != "" && leader != f.local.ID
 }
 
 func hasObject(s fsm.State, name string) bool {
@@ -118,7 +102,7 @@ func hasObject(s fsm.State, name string) bool {
 }
 
 // toDatacenter returns a connection to the API of another datacenter.
-func (f *federation) toDatacenter(name string) (grpc.ClientConnInterface, error) {
+func (f *Participant) toDatacenter(name string) (grpc.ClientConnInterface, error) {
 	if f.record().Datacenter(name) == nil {
 		return nil, fmt.Errorf("datacenter %q: %w; see forestall datacenter list", name, forestall.ErrUnknown)
 	}
@@ -130,11 +114,5 @@ func (f *federation) toDatacenter(name string) (grpc.ClientConnInterface, error)
 			return conn, err
 		}
 	}
-	return nil, fmt.Errorf("%w: datacenter %s is unreachable from %s", forestall.ErrUnavailable, name, f.name)
-}
-
-// peerCaller identifies a server of another datacenter, with the access that its users have.
-func (f *federation) peerCaller(datacenter string) (rpc.Caller, bool) {
-	r := f.record()
-	return rpc.Caller{Name: datacenter, Role: rpc.RoleDatacenter, Access: rpc.Access(r.Access[datacenter])}, r.Datacenter(datacenter) != nil
+	return nil, fmt.Errorf("%w: datacenter %s is unreachable from %s", forestall.ErrUnavailable, name, f.cfg.Name)
 }

@@ -1,4 +1,4 @@
-package server
+package federation
 
 import (
 	"fmt"
@@ -60,31 +60,31 @@ func (l *localReports) epoch(group forestall.GroupID) (highest uint64) {
 
 // isolationAlerts raises GroupDown for the cross-site groups whose active instances are all in
 // this datacenter and have stopped, while the federation log cannot do so.
-func (f *federation) isolationAlerts() (all []forestall.Alert) {
+func (f *Participant) isolationAlerts() (all []forestall.Alert) {
 	if f.leader().Address != "" {
 		return nil
 	}
-	log := f.state()
+	log := f.State()
 	for g := range log.Groups() {
 		if why := f.downHere(log, g); why != "" && !f.assumed(g.Spec.ID) {
 			all = append(all, forestall.Alert{Name: alerting.GroupDown, Group: g.Spec.ID, Severity: "critical", Summary: fmt.Sprintf(
-				"%s is down in %s: %s, and no leader of the federation log is reachable; check whether another datacenter has taken over", g.Spec.ID, f.name, why)})
+				"%s is down in %s: %s, and no leader of the federation log is reachable; check whether another datacenter has taken over", g.Spec.ID, f.cfg.Name, why)})
 		}
 	}
 	return all
 }
 
-func (f *federation) downHere(log fsm.State, g forestall.Group) string {
+func (f *Participant) downHere(log fsm.State, g forestall.Group) string {
 	var causes []string
 	for _, r := range log.ResourcesOf(g.Spec.ID) {
 		_, maintained := log.HoldAt(time.Now(), forestall.Maintenance, r.Group, r.ID)
 		switch {
 		case !r.IsActive():
-		case g.Deleting || maintained || log.DatacenterOf(r.Environment) != f.name:
+		case g.Deleting || maintained || log.DatacenterOf(r.Environment) != f.cfg.Name:
 			return ""
 		case f.reports.stopped(r):
 			causes = append(causes, fmt.Sprintf("%s has stopped", r.ID))
-		case r.Fenceable != "" && !f.local.replica.Agents.Connected(r.Node): // without its agent, the lease expires
+		case r.Fenceable != "" && !f.local.Agents.Connected(r.Node): // without its agent, the lease expires
 			causes = append(causes, fmt.Sprintf("the agent of %s is not reporting", r.ID))
 		default:
 			return ""

@@ -1,4 +1,4 @@
-package server
+package federation
 
 import (
 	"context"
@@ -12,7 +12,7 @@ import (
 )
 
 // memberVersions returns the feature version of each reachable member's own cluster.
-func (f *federation) memberVersions(ctx context.Context) map[string]fsm.FeatureVersion {
+func (f *Participant) memberVersions(ctx context.Context) map[string]fsm.FeatureVersion {
 	versions := map[string]fsm.FeatureVersion{}
 	var mu sync.Mutex
 	var asking sync.WaitGroup
@@ -34,14 +34,14 @@ func (f *federation) memberVersions(ctx context.Context) map[string]fsm.FeatureV
 
 // raiseLogVersion raises the feature version of the federation log once every member has
 // raised its own. Each has then passed its time for a downgrade, so the log does not wait again.
-func (s *Server) raiseLogVersion(ctx context.Context) {
-	for s.node.State().Cluster().Rules < fsm.Newest && backoff.Sleep(ctx, 10*time.Second) {
-		commands := sites.RaiseVersion(s.node.State(), s.federation.memberVersions(ctx))
+func (s *logReplica) raiseLogVersion(ctx context.Context) {
+	for s.Raft.State().Cluster().Rules < fsm.Newest && backoff.Sleep(ctx, 10*time.Second) {
+		commands := sites.RaiseVersion(s.Raft.State(), s.federation.memberVersions(ctx))
 		if len(commands) == 0 {
 			continue
 		}
-		if err := s.node.Commit(ctx, fsm.ActorLeader, commands...); err != nil && ctx.Err() == nil {
-			s.log.Warn("failed to raise the feature version of the federation log", "err", err)
+		if err := s.Raft.Commit(ctx, fsm.ActorLeader, commands...); err != nil && ctx.Err() == nil {
+			s.Log.Warn("failed to raise the feature version of the federation log", "err", err)
 		}
 	}
 }

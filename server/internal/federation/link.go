@@ -1,4 +1,4 @@
-package server
+package federation
 
 import (
 	"context"
@@ -22,7 +22,7 @@ import (
 // federationLink serves the other servers of the federation.
 type federationLink struct {
 	forestallpb.UnimplementedFederationLinkServer
-	log *Server
+	log *logReplica
 }
 
 // caller returns the calling datacenter. Its connection may have outlived its membership.
@@ -37,9 +37,9 @@ func (l federationLink) DescribeLog(ctx context.Context, r *forestallpb.Describe
 	if _, err := l.caller(ctx); err != nil {
 		return nil, err
 	}
-	out := &forestallpb.DescribeLogResponse{Id: string(l.log.cfg.ID), ClusterRules: uint32(l.log.federation.local.node.State().Cluster().Rules)}
-	out.LastTerm, out.LastIndex = l.log.node.LastEntry()
-	for _, m := range l.log.node.Servers() {
+	out := &forestallpb.DescribeLogResponse{Id: string(l.log.ID), ClusterRules: uint32(l.log.federation.local.Raft.State().Cluster().Rules)}
+	out.LastTerm, out.LastIndex = l.log.Raft.LastEntry()
+	for _, m := range l.log.Raft.Servers() {
 		if out.Members = append(out.Members, string(m.ID)); m.Voter {
 			out.Voters = append(out.Voters, string(m.ID))
 		}
@@ -59,14 +59,14 @@ func (l federationLink) ProposeEntry(ctx context.Context, r *forestallpb.Propose
 	if err != nil || len(entry.Requests) != 1 {
 		return nil, convert.Status(errors.Join(fmt.Errorf("%w: the leader of the federation log cannot read the request; run the same release in all datacenters", forestall.ErrInvalid), err)).Err()
 	}
-	if err := l.log.node.State().MayWrite(entry.Requests[0].Commands...); err != nil {
+	if err := l.log.Raft.State().MayWrite(entry.Requests[0].Commands...); err != nil {
 		return nil, convert.Status(err).Err()
 	}
-	res, err := l.log.node.Propose(ctx, entry.Requests[0])
+	res, err := l.log.Raft.Propose(ctx, entry.Requests[0])
 	if err != nil {
 		return nil, convert.Status(err).Err()
 	}
-	l.log.node.Wake()
+	l.log.Raft.Wake()
 	out := &forestallpb.ProposeEntryResponse{Index: res.Index}
 	if res.Err != nil {
 		out.Refusal, err = proto.Marshal(convert.Status(res.Err).Proto())
@@ -79,7 +79,7 @@ const linkTimeout = 3 * time.Second
 
 // propose commits a request to the federation log. If it returns an error, the outcome is
 // unknown.
-func (f *federation) propose(ctx context.Context, r fsm.Request) (res fsm.Result, err error) {
+func (f *Participant) propose(ctx context.Context, r fsm.Request) (res fsm.Result, err error) {
 	entry, err := fsm.EncodeEntry(fsm.Entry{Requests: []fsm.Request{r}})
 	if err != nil {
 		return fsm.Result{Err: err}, nil
@@ -98,13 +98,13 @@ func (f *federation) propose(ctx context.Context, r fsm.Request) (res fsm.Result
 	if err := proto.Unmarshal(out.GetRefusal(), &refusal); err != nil {
 		return res, err
 	}
-	for wait := 0; wait < 50 && f.state().Index() < out.GetIndex(); wait++ { // so that callers usually read their write
+	for wait := 0; wait < 50 && f.State().Index() < out.GetIndex(); wait++ { // so that callers usually read their write
 		backoff.Sleep(ctx, 20*time.Millisecond)
 	}
 	return fsm.Result{Index: out.GetIndex(), Err: convert.FromError(status.ErrorProto(&refusal))}, nil
 }
 
-func (f *federation) commit(ctx context.Context, actor string, commands ...fsm.Command) error {
+func (f *Participant) commit(ctx context.Context, actor string, commands ...fsm.Command) error {
 	res, err := f.propose(ctx, fsm.Request{Actor: actor, Commands: commands})
 	if err != nil {
 		return err
@@ -113,7 +113,7 @@ func (f *federation) commit(ctx context.Context, actor string, commands ...fsm.C
 }
 
 // describe asks a server for its view of the federation log.
-func (f *federation) describe(ctx context.Context, m wan.Member, r *forestallpb.DescribeLogRequest) (*forestallpb.DescribeLogResponse, error) {
+func (f *Participant) describe(ctx context.Context, m wan.Member, r *forestallpb.DescribeLogRequest) (*forestallpb.DescribeLogResponse, error) {
 	if m.Address == "" {
 		return nil, errNoFederationLeader
 	}
@@ -133,6 +133,6 @@ func (l federationLink) Relay(stream forestallpb.FederationLink_RelayServer) err
 	if err != nil {
 		return err
 	}
-	r := l.log.replica
+	r := l.log
 	return relay.Leader{State: r.Raft.State, Leading: r.Raft.Leading, Agents: r.Agents, Owners: &r.Owners, Logger: r.Log}.Serve(from.Name, stream)
 }

@@ -1,4 +1,4 @@
-package server
+package federation
 
 import (
 	"cmp"
@@ -38,7 +38,7 @@ func (a federationAPI) EvacuateDatacenter(ctx context.Context, r *forestallpb.Ev
 		return nil, &forestall.FieldError{Field: "reason", Remedy: "give a reason of up to 512 bytes for the event log"}
 	}
 	if !r.GetValidateOnly() {
-		request, message := &fsm.Evacuation{By: actor, Reason: r.GetReason(), Since: a.state().Now()}, "started: "+r.GetReason()
+		request, message := &fsm.Evacuation{By: actor, Reason: r.GetReason(), Since: a.State().Now()}, "started: "+r.GetReason()
 		if r.GetCancel() {
 			request, message = nil, "ended"
 		}
@@ -59,8 +59,8 @@ func (a federationAPI) EvacuateDatacenter(ctx context.Context, r *forestallpb.Ev
 			out.Steps = d.GetEvacuation()
 		}
 	}
-	for g := range a.local.node.State().Groups() {
-		if name == a.name {
+	for g := range a.local.Raft.State().Groups() {
+		if name == a.cfg.Name {
 			out.Steps = append(out.Steps, &forestallpb.EvacuationStep{Group: string(g.Spec.ID), State: stepStays, Detail: "its spec names no other datacenter"})
 		}
 	}
@@ -76,21 +76,21 @@ func evacuates(op forestall.Operation, datacenter string) bool {
 
 // evacuate runs on the leader of the federation log. It starts the next operation of each
 // evacuation, and rolls back that of a cancelled one. It keeps no state of its own.
-func (s *Server) evacuate(ctx context.Context) {
+func (s *logReplica) evacuate(ctx context.Context) {
 	for backoff.Sleep(ctx, time.Second) {
-		for _, d := range s.node.State().Federation().Datacenters {
+		for _, d := range s.Raft.State().Federation().Datacenters {
 			var err error
 			if e := d.Evacuation; e == nil {
-				for _, op := range s.node.State().RunningOperations() {
+				for _, op := range s.Raft.State().RunningOperations() {
 					if evacuates(op, d.Name) && op.State == forestall.Running && !op.NoReturn {
-						_, err = s.api().CancelOperation(ctx, rpc.Write{Caller: rpc.Caller{Name: op.RequestedBy}, Reason: evacuationCancelled}, op.ID)
+						_, err = s.backend.CancelOperation(ctx, rpc.Write{Caller: rpc.Caller{Name: op.RequestedBy}, Reason: evacuationCancelled}, op.ID)
 					}
 				}
 			} else if _, next := s.planEvacuation(d); next != nil {
-				_, err = s.node.Change(ctx, rpc.Write{Caller: rpc.Caller{Name: e.By}}, next...)
+				_, err = s.Raft.Change(ctx, rpc.Write{Caller: rpc.Caller{Name: e.By}}, next...)
 			}
 			if err != nil && ctx.Err() == nil {
-				s.log.Warn("the evacuation did not advance", "peer", d.Name, "err", err)
+				s.Log.Warn("the evacuation did not advance", "peer", d.Name, "err", err)
 			}
 		}
 	}
@@ -98,8 +98,8 @@ func (s *Server) evacuate(ctx context.Context) {
 
 // planEvacuation returns a step for each group that uses d, in dependency order, and the
 // commands that start the next operation, if any. Groups move one at a time.
-func (s *Server) planEvacuation(d fsm.Datacenter) (steps []*forestallpb.EvacuationStep, next []fsm.Command) {
-	log, request := s.node.State(), cmp.Or(d.Evacuation, &fsm.Evacuation{By: "evacuation", Since: time.Now()})
+func (s *logReplica) planEvacuation(d fsm.Datacenter) (steps []*forestallpb.EvacuationStep, next []fsm.Command) {
+	log, request := s.Raft.State(), cmp.Or(d.Evacuation, &fsm.Evacuation{By: "evacuation", Since: time.Now()})
 	inside := func(e forestall.EnvironmentID) bool { return log.DatacenterOf(e) == d.Name }
 	job := bulkmove.Job{
 		Scope: bulkmove.Scope{
@@ -120,7 +120,7 @@ func (s *Server) planEvacuation(d fsm.Datacenter) (steps []*forestallpb.Evacuati
 			users = append(users, g.Spec.ID)
 		}
 	}
-	for _, step := range bulkmove.Plan(s.replica.MoveInput(log), job, users) {
+	for _, step := range bulkmove.Plan(s.MoveInput(log), job, users) {
 		steps = append(steps, &forestallpb.EvacuationStep{Group: string(step.Group), State: step.State, Detail: step.Detail})
 		if next == nil {
 			next = step.Commands

@@ -1,4 +1,4 @@
-package server
+package federation
 
 import (
 	"context"
@@ -39,7 +39,7 @@ func renameMove(req any, rename sites.Rename) forestall.EnvironmentID {
 
 // foreignMove reports whether req is about the move of another datacenter's environment. It
 // removes this datacenter's name from the environments in req.
-func (f *federation) foreignMove(s fsm.State, req any) bool {
+func (f *Participant) foreignMove(s fsm.State, req any) bool {
 	e := renameMove(req, func(e forestall.EnvironmentID) forestall.EnvironmentID {
 		if _, own := s.Environment(e); own {
 			return e
@@ -47,35 +47,35 @@ func (f *federation) foreignMove(s fsm.State, req any) bool {
 		return f.unqualified(e)
 	})
 	_, own := s.Environment(e)
-	return !own && f.state().DatacenterOf(e) != ""
+	return !own && f.State().DatacenterOf(e) != ""
 }
 
 // LatestMove returns the latest move of a local environment in this server's copy of the
 // federation log, or the zero value.
-func (f *federation) LatestMove(e forestall.EnvironmentID) fsm.Move {
-	m, _ := f.state().LatestMove(f.qualified(e))
+func (f *Participant) LatestMove(e forestall.EnvironmentID) fsm.Move {
+	m, _ := f.State().LatestMove(f.qualified(e))
 	return m
 }
 
 // Hosts reports whether cross-site groups may run in a local environment.
-func (f *federation) Hosts(e forestall.EnvironmentID) bool {
+func (f *Participant) Hosts(e forestall.EnvironmentID) bool {
 	record := f.record()
 	return len(record.Shared) > 0 && slices.Contains(record.Environments, e)
 }
 
 // StartMove repeats a request on the federation log, and adds the result to the local one.
 // A failure is a warning, because the local groups must not depend on the WAN.
-func (f *federation) StartMove(ctx context.Context, w rpc.Write, r fsm.MoveRequest, local *forestallpb.EnvironmentMove) *forestallpb.EnvironmentMove {
-	log := f.state()
+func (f *Participant) StartMove(ctx context.Context, w rpc.Write, r fsm.MoveRequest, local *forestallpb.EnvironmentMove) *forestallpb.EnvironmentMove {
+	log := f.State()
 	if !f.Hosts(r.Environment) && !f.LatestMove(r.Environment).Evacuated {
 		return local
 	}
 	request := &forestallpb.StartEnvironmentMoveRequest{
-		Id: r.ID, Environment: string(f.qualified(r.Environment)), Kind: string(r.Kind), To: string(sites.Resolve(log, f.name)(r.To)),
+		Id: r.ID, Environment: string(f.qualified(r.Environment)), Kind: string(r.Kind), To: string(sites.Resolve(log, f.cfg.Name)(r.To)),
 		AcceptDataLoss: r.AcceptDataLoss, Reason: r.Reason, RequestId: w.RequestID, ValidateOnly: w.ValidateOnly,
 	}
 	for _, id := range r.PoweredOff {
-		if n, _ := log.Node(id); log.DatacenterOf(n.Environment) == f.name {
+		if n, _ := log.Node(id); log.DatacenterOf(n.Environment) == f.cfg.Name {
 			request.PoweredOff = append(request.PoweredOff, string(id))
 		}
 	}
@@ -92,7 +92,7 @@ func (f *federation) StartMove(ctx context.Context, w rpc.Write, r fsm.MoveReque
 	return bulkmove.Merge(local, response.GetMove())
 }
 
-func (f *federation) GetMove(ctx context.Context, e forestall.EnvironmentID, id, consistency string) *forestallpb.EnvironmentMove {
+func (f *Participant) GetMove(ctx context.Context, e forestall.EnvironmentID, id, consistency string) *forestallpb.EnvironmentMove {
 	if id == "" || !f.Hosts(e) {
 		return nil
 	}
@@ -100,8 +100,8 @@ func (f *federation) GetMove(ctx context.Context, e forestall.EnvironmentID, id,
 	return f.localNames(readLog(ctx, f, forestallpb.EnvironmentMoves_GetEnvironmentMove_FullMethodName, request, &forestallpb.GetEnvironmentMoveResponse{}).GetMove())
 }
 
-func (f *federation) ListMoves(ctx context.Context, consistency string) []*forestallpb.EnvironmentMove {
-	if len(f.state().Moves()) == 0 {
+func (f *Participant) ListMoves(ctx context.Context, consistency string) []*forestallpb.EnvironmentMove {
+	if len(f.State().Moves()) == 0 {
 		return nil
 	}
 	request := &forestallpb.ListEnvironmentMovesRequest{Consistency: consistency}
@@ -112,7 +112,7 @@ func (f *federation) ListMoves(ctx context.Context, consistency string) []*fores
 	return all
 }
 
-func (f *federation) CancelMove(ctx context.Context, w rpc.Write, e forestall.EnvironmentID) (*forestallpb.EnvironmentMove, error) {
+func (f *Participant) CancelMove(ctx context.Context, w rpc.Write, e forestall.EnvironmentID) (*forestallpb.EnvironmentMove, error) {
 	var response *forestallpb.CancelEnvironmentMoveResponse
 	conn, err := f.toLeader(wan.Log)
 	if err == nil {
@@ -125,7 +125,7 @@ func (f *federation) CancelMove(ctx context.Context, w rpc.Write, e forestall.En
 	return f.localNames(response.GetMove()), nil
 }
 
-func (f *federation) localNames(m *forestallpb.EnvironmentMove) *forestallpb.EnvironmentMove {
+func (f *Participant) localNames(m *forestallpb.EnvironmentMove) *forestallpb.EnvironmentMove {
 	if m != nil {
 		m.Environment = string(f.unqualified(forestall.EnvironmentID(m.GetEnvironment())))
 	}
@@ -133,7 +133,7 @@ func (f *federation) localNames(m *forestallpb.EnvironmentMove) *forestallpb.Env
 }
 
 // HasEnvironment reports whether the federation log has an environment of that name.
-func (f *federation) HasEnvironment(e forestall.EnvironmentID) bool {
-	_, shared := f.state().Environment(e)
+func (f *Participant) HasEnvironment(e forestall.EnvironmentID) bool {
+	_, shared := f.State().Environment(e)
 	return shared
 }

@@ -1,4 +1,4 @@
-package server
+package federation
 
 import (
 	"context"
@@ -19,10 +19,10 @@ import (
 	"github.com/forestall/forestall/server/internal/federation/wan"
 )
 
-// lead is the local leader's work for the federation. It keeps the two logs in step and relays
+// Lead is the local leader's work for the federation. It keeps the two logs in step and relays
 // for the agents.
-func (f *federation) lead(ctx context.Context) error {
-	if f.local.cfg.Witness {
+func (f *Participant) Lead(ctx context.Context) error {
+	if f.cfg.Witness {
 		if err := f.joinAsWitness(ctx); err != nil {
 			return err
 		}
@@ -35,7 +35,7 @@ func (f *federation) lead(ctx context.Context) error {
 				if f.record().ID == "" {
 					backoff.Sleep(ctx, time.Second)
 				} else if err := work(); err != nil {
-					f.local.log.Debug("federation: "+what+" was interrupted", "err", err)
+					f.local.Log.Debug("federation: "+what+" was interrupted", "err", err)
 				}
 			}
 		})
@@ -48,9 +48,9 @@ func (f *federation) lead(ctx context.Context) error {
 	var published inputs
 	began := time.Now()
 	repeat(250*time.Millisecond, "publishing", func() (err error) {
-		local := f.local.node.State()
+		local := f.local.Raft.State()
 		restored := !local.Cluster().Known.IsZero()
-		if now := (inputs{local.Index(), f.state().Index(), restored && time.Since(began) < reportWithin}); now != published {
+		if now := (inputs{local.Index(), f.State().Index(), restored && time.Since(began) < reportWithin}); now != published {
 			if err = f.publish(ctx, now.keepNodes); err == nil {
 				published = now
 			}
@@ -72,7 +72,7 @@ func (f *federation) lead(ctx context.Context) error {
 		case <-time.After(time.Second):
 		}
 		if err := f.follow(ctx); err != nil && ctx.Err() == nil {
-			f.local.log.Warn("the federation record was not updated", "err", err)
+			f.local.Log.Warn("the federation record was not updated", "err", err)
 		}
 	}
 }
@@ -92,19 +92,19 @@ func changeRecord(ctx context.Context, state func() fsm.State, commit func(fsm.P
 }
 
 // changeLocal changes this datacenter's record.
-func (f *federation) changeLocal(ctx context.Context, actor, message string, change func(*fsm.Federation) error) error {
-	return changeRecord(ctx, f.local.node.State, func(c fsm.PutFederation) error {
-		c.Message, c.EpochFloor = message, f.state().Cluster().EpochFloor
-		return f.local.node.Commit(ctx, actor, c)
+func (f *Participant) changeLocal(ctx context.Context, actor, message string, change func(*fsm.Federation) error) error {
+	return changeRecord(ctx, f.local.Raft.State, func(c fsm.PutFederation) error {
+		c.Message, c.EpochFloor = message, f.State().Cluster().EpochFloor
+		return f.local.Raft.Commit(ctx, actor, c)
 	}, change)
 }
 
 // changeLog changes the record of the federation log.
-func (f *federation) changeLog(ctx context.Context, actor, message string, change func(*fsm.Federation) error) error {
-	if !f.state().Federation().Log {
+func (f *Participant) changeLog(ctx context.Context, actor, message string, change func(*fsm.Federation) error) error {
+	if !f.State().Federation().Log {
 		return fmt.Errorf("%w: this server has no copy of the federation log yet", forestall.ErrUnavailable)
 	}
-	return changeRecord(ctx, f.state, func(c fsm.PutFederation) error {
+	return changeRecord(ctx, f.State, func(c fsm.PutFederation) error {
 		c.Message = message
 		return f.commit(ctx, actor, c)
 	}, change)
@@ -112,12 +112,12 @@ func (f *federation) changeLog(ctx context.Context, actor, message string, chang
 
 // follow copies the member list and the names of the cross-site groups to the local log. It also
 // adopts a newer generation, which another datacenter began while this one was lost.
-func (f *federation) follow(ctx context.Context) error {
+func (f *Participant) follow(ctx context.Context) error {
 	if f.record().ID == "" {
 		return nil
 	}
 	return f.changeLocal(ctx, fsm.ActorLeader, "", func(r *fsm.Federation) error {
-		*r = sites.Follow(f.local.node.State(), f.state())
+		*r = sites.Follow(f.local.Raft.State(), f.State())
 		for _, m := range f.pool() {
 			if generation, _ := strconv.ParseUint(m.Tags[tagGeneration], 10, 64); generation > r.Generation && r.ID != "" {
 				r.Generation, r.Seed = generation, m.Tags[tagSeed]
@@ -129,9 +129,9 @@ func (f *federation) follow(ctx context.Context) error {
 
 // publish copies the shared environments and their nodes to the federation log. With keepNodes,
 // it removes no node that has resources there.
-func (f *federation) publish(ctx context.Context, keepNodes bool) error {
-	local, log := f.local.node.State(), f.state()
-	if d := log.Federation().Datacenter(f.name); d == nil || d.Leaving {
+func (f *Participant) publish(ctx context.Context, keepNodes bool) error {
+	local, log := f.local.Raft.State(), f.State()
+	if d := log.Federation().Datacenter(f.cfg.Name); d == nil || d.Leaving {
 		return nil
 	}
 	commands, _ := sites.Publish(local, log)
@@ -150,13 +150,13 @@ func (f *federation) publish(ctx context.Context, keepNodes bool) error {
 	return nil
 }
 
-func (f *federation) describeSelf() (fsm.Datacenter, error) {
-	ca, err := f.local.identity.TrustBundle()
-	return fsm.Datacenter{Name: f.name, CA: ca, Servers: f.local.replica.Addresses(), Witness: f.local.cfg.Witness}, err
+func (f *Participant) describeSelf() (fsm.Datacenter, error) {
+	ca, err := f.cfg.Identity.TrustBundle()
+	return fsm.Datacenter{Name: f.cfg.Name, CA: ca, Servers: f.local.Addresses(), Witness: f.cfg.Witness}, err
 }
 
 // publishSelf keeps this datacenter's trust bundle and addresses current in the federation log.
-func (f *federation) publishSelf(ctx context.Context) error {
+func (f *Participant) publishSelf(ctx context.Context) error {
 	self, err := f.describeSelf()
 	if err != nil {
 		return err
@@ -166,7 +166,7 @@ func (f *federation) publishSelf(ctx context.Context) error {
 		trusts[d.Name] = bundleDigest(d.CA)
 	}
 	return f.changeLog(ctx, fsm.ActorLeader, "", func(r *fsm.Federation) error {
-		if d := r.Datacenter(f.name); d != nil && !d.Leaving {
+		if d := r.Datacenter(f.cfg.Name); d != nil && !d.Leaving {
 			d.CA, d.Servers, d.Trusts = self.CA, self.Servers, trusts
 		}
 		return nil
@@ -175,10 +175,10 @@ func (f *federation) publishSelf(ctx context.Context) error {
 
 func bundleDigest(bundle string) string { return fmt.Sprintf("%.8x", sha256.Sum256([]byte(bundle))) }
 
-// lacking returns the other datacenters that have not stored this one's trust bundle yet.
-func (f *federation) lacking(bundle []byte) (names []string) {
+// Lacking returns the other datacenters that have not stored this one's trust bundle yet.
+func (f *Participant) Lacking(bundle []byte) (names []string) {
 	for _, d := range f.record().Datacenters {
-		if d.Name != f.name && d.Trusts[f.name] != bundleDigest(string(bundle)) {
+		if d.Name != f.cfg.Name && d.Trusts[f.cfg.Name] != bundleDigest(string(bundle)) {
 			names = append(names, d.Name)
 		}
 	}
@@ -186,7 +186,7 @@ func (f *federation) lacking(bundle []byte) (names []string) {
 }
 
 // relayTo relays until the link fails, or the leader or the trust bundles change.
-func (f *federation) relayTo(ctx context.Context, leader wan.Member) error {
+func (f *Participant) relayTo(ctx context.Context, leader wan.Member) error {
 	conn, err := f.toLeader(wan.Link)
 	if err != nil {
 		return err
@@ -195,7 +195,7 @@ func (f *federation) relayTo(ctx context.Context, leader wan.Member) error {
 }
 
 // observer implements relay.Observer.
-type observer struct{ f *federation }
+type observer struct{ f *Participant }
 
 func (o observer) Hello(node forestall.NodeID, h *forestallpb.Hello) {
 	o.f.noteInventory(node, h)
