@@ -8,6 +8,7 @@ import (
 	"github.com/forestall/forestall/api/rpc"
 	"github.com/forestall/forestall/server/internal/backend"
 	"github.com/forestall/forestall/server/internal/peers"
+	"github.com/forestall/forestall/server/internal/trust"
 )
 
 // api implements rpc.Backend and its optional extensions.
@@ -15,6 +16,8 @@ type api struct {
 	*Server
 	*backend.Backend
 	rpc.FederationBackend
+	*trust.Enrollment
+	*trust.Rotation
 }
 
 // members implements backend.Members.
@@ -40,5 +43,5 @@ func (b api) AgentStream(node forestall.NodeID, stream forestallpb.AgentLink_Con
 }
 
 func (s *Server) api() api {
-	return api{s, backend.New(s.replica, backend.Config{Members: members{s}, Revoked: s.revoked, CrossSite: s.federation}), s.federation}
+	return api{s, backend.New(s.replica, backend.Config{Members: members{s}, Revoked: s.revoked, CrossSite: s.federation}), s.federation, s.enrollment, s.rotation}
 }

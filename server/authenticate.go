@@ -64,15 +64,15 @@ func (s *Server) authenticate(ctx context.Context, cs *tls.ConnectionState, secr
 
 // sessionCookie includes the cluster's name, because browsers share cookies between
 // all ports of a host.
-func (s *Server) sessionCookie() string { return "forestall-session-" + s.identity.Identity().Cluster }
+func (s *Server) sessionCookie() string { return "forestall-session-" + s.keys.Cluster() }
 
 // proved is who the peer of a connection has proved to be. A person whose access was
 // revoked may do nothing.
 func (s *Server) proved(cs tls.ConnectionState) (rpc.Caller, bool) {
-	if _, ok := tlsx.IdentityOf(cs); !ok || s.identity.CheckIssuer(cs) != nil {
+	if _, ok := tlsx.IdentityOf(cs); !ok || s.keys.Identity.CheckIssuer(cs) != nil {
 		return rpc.Caller{}, false
 	}
-	c := certified(cs.VerifiedChains[0][0])
+	c := trust.CallerOf(cs.VerifiedChains[0][0])
 	if _, removed := s.removedServer(c); removed {
 		c.Role = rpc.RoleRemoved
 	}

@@ -114,7 +114,7 @@ func (c *clusterCheck) checkServer(ctx context.Context, server consensus.Server)
 	var remote peer.Peer
 	var status *forestallpb.GetStatusResponse
 	asked := time.Now()
-	fresh := c.peers.Fresh(c.identity.Credentials()) // shows the current certificate
+	fresh := c.peers.Fresh(c.keys.Identity.Credentials()) // shows the current certificate
 	defer fresh.Close()
 	conn, err := fresh.Conn(server.Address)
 	if err == nil {
@@ -177,7 +177,7 @@ func (c *clusterCheck) checkPeerPort(ctx context.Context, subject string, n fore
 		c.report.Problem(diagnose.Warning, "ports", subject, "the agent has no peer port"+effect, "set peer in its configuration to a free port")
 		return
 	}
-	leaf, err := c.report.Handshake(ctx, n.Peer, c.identity.AgentConfig(string(n.ID), n.Key, "h2"))
+	leaf, err := c.report.Handshake(ctx, n.Peer, c.keys.Identity.AgentConfig(string(n.ID), n.Key, "h2"))
 	if err != nil {
 		c.report.Problem(diagnose.Warning, "ports", subject, fmt.Sprintf("%s cannot use the peer port: %v%s", c.self, err, effect), "allow "+n.Peer+" in the firewall, and check the node's address")
 		return

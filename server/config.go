@@ -234,3 +234,20 @@ func claimDataDir(dir string, id forestall.ServerID, cluster string) error {
 	}
 	return nil
 }
+
+// hosts returns the names and IP addresses at which the API is served.
+func (c Config) hosts() ([]string, error) {
+	advertised, _, _ := net.SplitHostPort(c.advertise())
+	bound, _, _ := net.SplitHostPort(c.Listen)
+	hosts := []string{advertised, bound}
+	if bound != "" && !net.ParseIP(bound).IsUnspecified() {
+		return hosts, nil
+	}
+	addresses, err := net.InterfaceAddrs()
+	for _, a := range addresses {
+		if n, ok := a.(*net.IPNet); ok && !n.IP.IsLinkLocalUnicast() {
+			hosts = append(hosts, n.IP.String())
+		}
+	}
+	return append(hosts, "localhost"), err
+}

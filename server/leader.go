@@ -20,9 +20,9 @@ import (
 // lead is one leadership of the datacenter's own log. ctx ends when the leadership does.
 func (s *Server) lead(ctx context.Context, term uint64) error {
 	return s.replica.Lead(ctx, term, replica.Duties{
-		Cluster: s.identity.Identity().Cluster, LeaseTTL: s.cfg.LeaseTTL.D(), FenceDevices: s.cfg.fenceDevices(),
+		Cluster: s.keys.Cluster(), LeaseTTL: s.cfg.LeaseTTL.D(), FenceDevices: s.cfg.fenceDevices(),
 		Receivers: s.cfg.receivers(), Client: s.webhooks, Provider: s.provider,
-		CA: func() []byte { return s.keys().Bundle() }, StillDelegated: s.federation.StillDelegated,
+		CA: s.keys.Bundle, StillDelegated: s.federation.StillDelegated,
 		Begin: func() {
 			for _, m := range s.gossip.Members() {
 				s.gossiped(gossip.Event{Member: m})
@@ -41,7 +41,7 @@ func (s *Server) manageDatacenter(ctx context.Context, term uint64) error {
 	g.Go(func() error { return s.federation.Lead(ctx) })
 	g.Go(func() error { return s.admitServers(ctx) })
 	g.Go(func() error { s.gate.InviteAgents(ctx, s.gossip); return nil })
-	g.Go(func() error { s.driveRotation(ctx); return nil })
+	g.Go(func() error { s.rotation.Drive(ctx); return nil })
 	g.Go(func() error { return s.watchServers(ctx) })
 	g.Go(func() error { s.tellWhoLeads(ctx, term); return nil })
 	return g.Wait()

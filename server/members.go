@@ -331,7 +331,7 @@ func (s *Server) proves(ctx context.Context, found consensus.Server) error {
 		return err
 	}
 	defer raw.Close() //nolint:errcheck // nothing was asked
-	c := tls.Client(raw, s.identity.ClientConfig("h2"))
+	c := tls.Client(raw, s.keys.Identity.ClientConfig("h2"))
 	if err := c.HandshakeContext(ctx); err != nil {
 		return err
 	}

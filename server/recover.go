@@ -15,6 +15,7 @@ import (
 	"github.com/forestall/forestall/server/consensus"
 	"github.com/forestall/forestall/server/fsm"
 	"github.com/forestall/forestall/server/internal/peers"
+	"github.com/forestall/forestall/server/internal/trust"
 )
 
 // Recover makes the stopped server described by cfg the only member of its cluster
@@ -22,11 +23,12 @@ import (
 // Recover fails if any of them responds.
 func Recover(ctx context.Context, cfg Config, lost []forestall.ServerID, log *slog.Logger) error {
 	cfg = cfg.present()
-	s := &Server{cfg: cfg, log: log, peers: peers.NewPool(nil, nil)}
-	if err := errors.Join(cfg.Check(), s.trust()); err != nil {
+	keys, err := trust.Load(cfg.tlsDir(), cfg.ID, log)
+	if err := errors.Join(cfg.Check(), err); err != nil {
 		return err
 	}
-	lock, err := ownDataDir(cfg.DataDir, cfg.ID, s.identity.Identity().Cluster)
+	s := &Server{cfg: cfg, log: log, keys: keys, peers: peers.NewPool(nil, nil)}
+	lock, err := ownDataDir(cfg.DataDir, cfg.ID, s.keys.Cluster())
 	if err != nil {
 		return err
 	}

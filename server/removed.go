@@ -43,7 +43,7 @@ func (b api) removeAndRevoke(ctx context.Context, w rpc.Write, id forestall.Serv
 	if !state.Has(fsm.Security) || !b.isMember(id) {
 		return b.node.RemoveServer(ctx, id)
 	}
-	r := removal{At: time.Now().UTC(), CAs: tlsx.Fingerprints(b.keys().Bundle())}
+	r := removal{At: time.Now().UTC(), CAs: tlsx.Fingerprints(b.keys.Current().Bundle())}
 	if w.Caller.Role == rpc.RoleServer && w.Caller.Name == string(id) {
 		r = removal{At: r.At.Add(successionTime)}
 	}
@@ -81,7 +81,7 @@ func (s *Server) removedServer(c rpc.Caller) (time.Time, bool) {
 // is newer than the removal: a follower that is behind must not reject a leader that
 // has rejoined since.
 func (s *Server) admitRaft(cs tls.ConnectionState) error {
-	c := certified(cs.VerifiedChains[0][0])
+	c := trust.CallerOf(cs.VerifiedChains[0][0])
 	if at, removed := s.removedServer(c); removed && c.Issued.Before(at.Truncate(time.Second)) {
 		return fmt.Errorf("server %s was removed from the cluster", c.Name)
 	}

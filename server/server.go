@@ -31,7 +31,6 @@ import (
 	"google.golang.org/grpc/health/grpc_health_v1"
 
 	"github.com/forestall/forestall"
-	"github.com/forestall/forestall/api/forestallpb"
 	apihttp "github.com/forestall/forestall/api/http"
 	"github.com/forestall/forestall/api/rpc"
 	"github.com/forestall/forestall/internal/net/gossip"
@@ -45,31 +44,30 @@ import (
 	"github.com/forestall/forestall/server/internal/admission"
 	"github.com/forestall/forestall/server/internal/alerting"
 	"github.com/forestall/forestall/server/internal/federation"
-	"github.com/forestall/forestall/server/internal/keyring"
 	"github.com/forestall/forestall/server/internal/peers"
 	"github.com/forestall/forestall/server/internal/raftlog"
 	"github.com/forestall/forestall/server/internal/replica"
 	"github.com/forestall/forestall/server/internal/sso"
+	"github.com/forestall/forestall/server/internal/trust"
 	"github.com/forestall/forestall/server/port"
 )
 
 // Server is one running server.
 type Server struct {
-	cfg       Config
-	log       *slog.Logger
-	registry  *prometheus.Registry
-	identity  *tlsx.Keeper
-	ca        *tlsx.CA                     // as loaded at the start; see keys
-	gossipKey []byte                       // likewise
-	ring      atomic.Pointer[keyring.Ring] // nil until the first rotation
-	audit     *auditLog
-	sso       *sso.Client
-	port      *port.Port
-	replica   *replica.Replica
-	node      *raftlog.Log // of replica
-	gossip    *gossip.Gossip
-	peers     *peers.Pool
-	webhooks  *http.Client
+	cfg        Config
+	log        *slog.Logger
+	registry   *prometheus.Registry
+	keys       *trust.Keys
+	enrollment *trust.Enrollment
+	rotation   *trust.Rotation
+	audit      *auditLog
+	sso        *sso.Client
+	port       *port.Port
+	replica    *replica.Replica
+	node       *raftlog.Log // of replica
+	gossip     *gossip.Gossip
+	peers      *peers.Pool
+	webhooks   *http.Client
 
 	skews    skews
 	located  sync.Map // verified address by ID, of the servers that have moved; see locate
@@ -143,15 +141,15 @@ func open(cfg Config, log *slog.Logger, parts Parts) (_ *Server, err error) {
 			}
 		}
 	}()
-	if err := s.trust(); err != nil {
+	if s.keys, err = trust.Load(cfg.tlsDir(), cfg.ID, log); err != nil {
 		return nil, err
 	}
-	if s.lock, err = ownDataDir(cfg.DataDir, cfg.ID, s.identity.Identity().Cluster); err != nil {
+	if s.lock, err = ownDataDir(cfg.DataDir, cfg.ID, s.keys.Cluster()); err != nil {
 		return nil, err
 	}
 	undo = append(undo, func() { _ = s.lock.Close() })
-	s.certifyAddresses()
-	s.peers = peers.NewPool(s.identity.Credentials(), parts.Dial)
+	s.keys.CertifyAddresses(cfg.hosts)
+	s.peers = peers.NewPool(s.keys.Identity.Credentials(), parts.Dial)
 	s.registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	s.replica, err = replica.New(replica.Config{
 		ID: cfg.ID, Alive: s.Alive, Peers: s.peers, Registry: s.registry, Log: log,
@@ -166,16 +164,22 @@ func open(cfg Config, log *slog.Logger, parts Parts) (_ *Server, err error) {
 		return nil, err
 	}
 	s.node = s.replica.Raft
-	s.replica.Agents.KeyGeneration, s.replica.Agents.ValidEpochs = func() uint64 { return s.keys().Generation }, s.replica.Leases.ValidEpochs
-	pc := port.Config{Listen: cfg.Listen, Advertise: cfg.advertise(), Identity: s.identity, AdmitRaft: s.admitRaft, Log: log, Metrics: s.registry, Dial: parts.Dial}
+	s.keys.State = func() fsm.State { return s.node.State() }
+	s.enrollment = &trust.Enrollment{Keys: s.keys, Raft: s.node, Servers: s.replica.Addresses, Gossip: s.gossipAddresses, Log: log}
+	s.replica.Agents.KeyGeneration, s.replica.Agents.ValidEpochs = func() uint64 { return s.keys.Current().Generation }, s.replica.Leases.ValidEpochs
+	pc := port.Config{Listen: cfg.Listen, Advertise: cfg.advertise(), Identity: s.keys.Identity, AdmitRaft: s.admitRaft, Log: log, Metrics: s.registry, Dial: parts.Dial}
 	s.federation = federation.New(s.replica, federation.Config{
-		Name: s.identity.Identity().Cluster, DataDir: cfg.DataDir, Address: cfg.advertise(),
+		Name: s.keys.Cluster(), DataDir: cfg.DataDir, Address: cfg.advertise(),
 		Witness: cfg.Witness, JoinToken: cfg.JoinToken, Servers: cfg.Servers,
-		Identity: s.identity, CA: func() []byte { return s.keys().Bundle() }, Tokens: api{Server: s}, Audit: s.auditEvents,
+		Identity: s.keys.Identity, CA: s.keys.Bundle, Tokens: s.enrollment, Audit: s.auditEvents,
 		Dial: parts.Dial, Raft: parts.FederationRaft,
 	})
 	s.replica.Leases.AssumedRenewed = s.federation.NoteRenewal
 	s.gate = &admission.Gate{ID: cfg.ID, Raft: s.node, Agents: s.replica.Agents, Owners: &s.replica.Owners, Leading: s.replica.Leases.Leading, Tap: s.federation.Relay().Tap, Log: log}
+	s.rotation = &trust.Rotation{
+		ID: cfg.ID, Keys: s.keys, Raft: s.node, Peers: s.peers, Agents: s.replica.Agents, Lacking: s.federation.Lacking, ExposedTo: s.exposedTo,
+		RequiresApproval: api{Server: s}.ApprovalRequired, OIDCIssuer: cfg.OIDC.Issuer, Log: log,
+	}
 	pc.Extension = s.federation.Network()
 	if parts.Port != nil {
 		parts.Port(&pc)
@@ -196,7 +200,7 @@ func open(cfg Config, log *slog.Logger, parts Parts) (_ *Server, err error) {
 	}
 	undo = append(undo, func() { _ = s.node.Close() })
 	gc := gossip.Config{
-		Name: peers.ServerName(cfg.ID), Cluster: s.identity.Identity().Cluster, Bind: cfg.Gossip, Advertise: cfg.GossipAdvertise, Host: cfg.advertise(), Key: s.gossipKey,
+		Name: peers.ServerName(cfg.ID), Cluster: s.keys.Cluster(), Bind: cfg.Gossip, Advertise: cfg.GossipAdvertise, Host: cfg.advertise(), Key: s.keys.GossipKey(),
 		Tags: map[string]string{
 			gossip.TagRole: tlsx.RoleServer, gossip.TagID: string(cfg.ID), gossip.TagAPI: cfg.advertise(),
 			peers.TagExpect: fmt.Sprint(cfg.BootstrapExpect), peers.TagVersion: version.String(), peers.TagDomain: strings.Join(cfg.FailureDomain, "/"),
@@ -210,26 +214,6 @@ func open(cfg Config, log *slog.Logger, parts Parts) (_ *Server, err error) {
 		return nil, err
 	}
 	return s, nil
-}
-
-// trust loads the certificate, the CA and the gossip key, all made before by
-// `forestall-server init` or by joining.
-func (s *Server) trust() (err error) {
-	dir := s.cfg.tlsDir()
-	if s.identity, err = tlsx.Load(dir, s.log); err != nil {
-		return fmt.Errorf("%w; create certificates with forestall-server init, or set join_token and servers", err)
-	}
-	if id := s.identity.Identity(); id.Role != tlsx.RoleServer || id.Name != string(s.cfg.ID) {
-		return fmt.Errorf("the certificate in %s was issued to %s %s, but this is server %s", dir, id.Role, id.Name, s.cfg.ID)
-	}
-	if err := s.loadKeys(); err != nil {
-		return err
-	}
-	if s.ca, err = tlsx.LoadCA(dir); err != nil {
-		return err
-	}
-	s.gossipKey, err = gossip.LoadKey(dir)
-	return err
 }
 
 func (s *Server) run(ctx context.Context) error {
@@ -268,8 +252,8 @@ func (s *Server) run(ctx context.Context) error {
 	g.Go(func() error { return s.bootstrap(ctx) })
 	g.Go(func() error { return s.watchMembership(ctx) })
 	g.Go(func() error { s.locateServers(ctx); return nil })
-	g.Go(func() error { s.renewOwn(ctx); return nil })
-	g.Go(func() error { return s.followKeys(ctx) })
+	g.Go(func() error { s.keys.RenewOwn(ctx, s.serves); return nil })
+	g.Go(func() error { return s.keys.Follow(ctx, s.gossip) })
 	g.Go(func() error { s.writeAudit(ctx); return nil })
 	g.Go(func() error { s.replicateAudit(ctx); return nil })
 	g.Go(func() error { return s.tellHealth(ctx, health) })
@@ -395,37 +379,9 @@ func (s *Server) gossipAddresses() []string {
 	return out
 }
 
-// sign issues the certificate of one who joins, and says which key it is for.
-func (s *Server) sign(req *forestallpb.EnrollRequest, id tlsx.Identity, scope *forestall.AccessScope) (chain []byte, key string, err error) {
-	host, _, err := net.SplitHostPort(req.GetAddress())
-	if err != nil {
-		host = req.GetAddress()
-	}
-	var ips []net.IP
-	var names []string
-	if ip := net.ParseIP(host); ip != nil {
-		ips = append(ips, ip)
-	} else if host != "" {
-		names = append(names, host)
-	}
-	validity := tlsx.ServerValidity
-	if id.Role == tlsx.RoleAgent {
-		validity = tlsx.AgentValidity
-	}
-	id.Cluster = s.identity.Identity().Cluster
-	chain, err = s.keys().Signer().Issue(req.GetCsr(), id, names, ips, validity, scopeUnits(scope)...)
-	if err != nil {
-		return nil, "", fmt.Errorf("certificate request of %s: %w: %w", id.Name, forestall.ErrInvalid, err)
-	}
-	if key, err = tlsx.RequestKeyID(req.GetCsr()); err != nil {
-		return nil, "", err
-	}
-	return chain, key, nil
-}
-
 func (s *Server) notifyAlertmanager(ctx context.Context, to Webhook) error {
 	return alerting.NotifyAlertmanager(ctx, alerting.AlertmanagerConfig{
-		Receiver: alerting.Receiver(to), Client: s.webhooks, Server: s.cfg.ID, Cluster: s.identity.Identity().Cluster, Link: s.api().WebURL() + "/ui/",
+		Receiver: alerting.Receiver(to), Client: s.webhooks, Server: s.cfg.ID, Cluster: s.keys.Cluster(), Link: s.api().WebURL() + "/ui/",
 		Raft: s.node, QuorumLost: func() bool { return s.replica.Quorum().Lost() && s.serves() == nil }, WriteAlerts: s.replica.WriteAlerts,
 		Metrics: s.replica.AlertMetrics, Log: s.log,
 	})

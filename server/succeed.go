@@ -22,6 +22,7 @@ import (
 	"github.com/forestall/forestall/internal/backoff"
 	"github.com/forestall/forestall/internal/net/gossip"
 	"github.com/forestall/forestall/internal/net/tlsx"
+	"github.com/forestall/forestall/server/internal/trust"
 )
 
 // A server with a doubtful log or vote never votes again under its id (rule 12).
@@ -65,21 +66,22 @@ var succession = backoff.Policy{Min: time.Second, Max: 30 * time.Second}
 // and does not run. It asks until the others have done it: while they have no
 // leader, this host has no server. It returns nil also when ctx ends.
 func succeed(ctx context.Context, cfg, now Config, log *slog.Logger, parts Parts, damage error) error {
-	s := &Server{cfg: now, log: log}
-	if err := s.trust(); err != nil {
+	keys, err := trust.Load(now.tlsDir(), now.ID, log)
+	if err != nil {
 		return errors.Join(damage, err)
 	}
+	s := &Server{cfg: now, log: log, keys: keys}
 	if len(cfg.Join)+len(cfg.Servers) == 0 {
 		return fmt.Errorf("%w; cannot rejoin under a new ID because the configuration lists no other server; see docs/operations.md", damage)
 	}
-	lock, err := ownDataDir(now.DataDir, now.ID, s.identity.Identity().Cluster)
+	lock, err := ownDataDir(now.DataDir, now.ID, s.keys.Cluster())
 	if err != nil {
 		return err
 	}
 	defer lock.Close() //nolint:errcheck // nothing is written to it
 	gc := gossip.Config{
 		// Not by the server's name: it is not there.
-		Name: "doubt." + string(now.ID), Cluster: s.identity.Identity().Cluster, Bind: cfg.Gossip, Advertise: cfg.GossipAdvertise, Host: cfg.advertise(), Key: s.gossipKey,
+		Name: "doubt." + string(now.ID), Cluster: s.keys.Cluster(), Bind: cfg.Gossip, Advertise: cfg.GossipAdvertise, Host: cfg.advertise(), Key: s.keys.GossipKey(),
 		Join: cfg.Join, Log: log,
 	}
 	if parts.Gossip != nil {
@@ -125,7 +127,7 @@ func (s *Server) handOn(ctx context.Context, cfg Config, parts Parts, damage err
 	if parts.Dial != nil {
 		options = append(options, grpc.WithContextDialer(func(ctx context.Context, a string) (net.Conn, error) { return parts.Dial(ctx, "tcp", a) }))
 	}
-	api, err := client.Dial(client.Config{Addresses: servers, TLS: s.identity.ClientConfig("h2"), Options: options})
+	api, err := client.Dial(client.Config{Addresses: servers, TLS: s.keys.Identity.ClientConfig("h2"), Options: options})
 	if err != nil {
 		return next, err
 	}

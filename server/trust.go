@@ -2,159 +2,27 @@ package server
 
 import (
 	"context"
-	"crypto/rand"
-	"crypto/tls"
-	"errors"
-	"fmt"
-	"log/slog"
-	"net"
-	"os"
-	"path/filepath"
-	"time"
 
 	"google.golang.org/grpc"
 
-	"github.com/forestall/forestall"
-	"github.com/forestall/forestall/api/client"
-	"github.com/forestall/forestall/api/forestallpb"
-	"github.com/forestall/forestall/api/rpc"
-	"github.com/forestall/forestall/internal/net/gossip"
-	"github.com/forestall/forestall/internal/net/tlsx"
-	"github.com/forestall/forestall/internal/version"
-	"github.com/forestall/forestall/server/internal/keyring"
-	"github.com/forestall/forestall/server/internal/raftlog"
+	"github.com/forestall/forestall/server/internal/trust"
 )
 
 // InitTrust creates a new cluster's CA, gossip key and certificates, offline. It
 // writes each server's files to dir/<server>, to be copied to its tls_dir, and an
 // admin certificate to dir/operator. It never overwrites existing files.
-func InitTrust(dir, cluster string, servers []string) error {
-	if err := forestall.CheckName("cluster", cluster); err != nil {
-		return err
-	}
-	if _, err := os.Stat(dir); err == nil {
-		return fmt.Errorf("%s exists; init never overwrites certificates, so choose another directory", dir)
-	}
-	ca, err := tlsx.NewCA(cluster)
-	if err != nil {
-		return err
-	}
-	key := make([]byte, gossip.KeySize)
-	if _, err := rand.Read(key); err != nil {
-		return err
-	}
-	for _, id := range servers {
-		if err := forestall.CheckName("server", id); err != nil {
-			return err
-		}
-		at := filepath.Join(dir, id)
-		if err := issue(ca, at, tlsx.Identity{Cluster: cluster, Role: tlsx.RoleServer, Name: id}, tlsx.ServerValidity); err != nil {
-			return err
-		}
-		if err := ca.Save(at); err != nil {
-			return err
-		}
-		if err := gossip.SaveKey(at, key); err != nil {
-			return err
-		}
-	}
-	return issue(ca, filepath.Join(dir, "operator"), firstAdmin(cluster), tlsx.ServerValidity)
-}
-
-// firstAdmin is who made the cluster.
-func firstAdmin(cluster string) tlsx.Identity {
-	return tlsx.Identity{Cluster: cluster, Role: tlsx.RoleOperator, Access: string(rpc.Admin), Name: forestall.FirstAdmin}
-}
+func InitTrust(dir, cluster string, servers []string) error { return trust.Init(dir, cluster, servers) }
 
 // IssueAdmin writes a new certificate for the cluster's initial admin to a new
 // directory, using the local server's CA. The server does not need to be running.
-func IssueAdmin(cfg Config, dir string) error {
-	if _, err := os.Stat(dir); err == nil {
-		return fmt.Errorf("%s exists; choose another directory", dir)
-	}
-	k, err := tlsx.Load(cfg.tlsDir(), slog.New(slog.DiscardHandler))
-	if err != nil {
-		return err
-	}
-	ca, err := tlsx.LoadCA(cfg.tlsDir())
-	if err != nil {
-		return err
-	}
-	return issue(ca, dir, firstAdmin(k.Identity().Cluster), tlsx.ServerValidity)
-}
-
-// issue makes a key and a certificate for id in dir.
-func issue(ca *tlsx.CA, dir string, id tlsx.Identity, validity time.Duration) error {
-	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return err
-	}
-	key, req, err := tlsx.NewRequest(id)
-	if err != nil {
-		return err
-	}
-	chain, err := ca.Issue(req, id, nil, []net.IP{net.IPv4(127, 0, 0, 1), net.IPv6loopback}, validity)
-	if err != nil {
-		return err
-	}
-	return tlsx.SaveIdentity(dir, ca.CertificatePEM(), chain, key)
-}
+func IssueAdmin(cfg Config, dir string) error { return trust.IssueAdmin(cfg.tlsDir(), dir) }
 
 // Join uses the join token to obtain this server's certificate, the CA and the gossip
 // key from a running cluster. It does nothing if a certificate exists. options are
 // added to the connection's dial options.
 func Join(ctx context.Context, cfg Config, options ...grpc.DialOption) error {
 	if cfg.Witness {
-		return initWitness(cfg)
+		return trust.InitWitness(cfg.tlsDir(), string(cfg.ID))
 	}
-	dir := cfg.tlsDir()
-	if cfg.JoinToken == "" || tlsx.HasIdentity(dir) {
-		return nil
-	}
-	t, err := tlsx.ParseToken(cfg.JoinToken)
-	if err != nil {
-		return fmt.Errorf("join_token: %w", err)
-	}
-	key, req, err := tlsx.NewRequest(tlsx.Identity{Role: tlsx.RoleServer, Name: string(cfg.ID)})
-	if err != nil {
-		return err
-	}
-	pinned := tlsx.PinnedConfig(t.CAHash, "h2")
-	res, err := enroll(ctx, cfg.Servers, pinned, &forestallpb.EnrollRequest{
-		Token: cfg.JoinToken, Csr: req, Name: string(cfg.ID), InstanceId: raftlog.RandomID(8), Address: cfg.advertise(), Version: version.String(),
-	}, options)
-	if err != nil {
-		return fmt.Errorf("join %v: %w", cfg.Servers, err)
-	}
-	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return err
-	}
-	ca, err := tlsx.ParseCA(res.GetCa(), res.GetCaKey())
-	if err != nil {
-		return fmt.Errorf("join: not a server token (create one with forestall token create --role server): %w", err)
-	}
-	if err := ca.Save(dir); err != nil {
-		return err
-	}
-	if err := gossip.SaveKey(dir, res.GetGossipKey()); err != nil {
-		return err
-	}
-	if len(res.GetKeyring()) > 0 {
-		ring, err := keyring.Parse(res.GetKeyring())
-		if err != nil {
-			return err
-		}
-		if err := ring.Save(dir); err != nil {
-			return err
-		}
-	}
-	return tlsx.SaveIdentity(dir, res.GetCa(), res.GetCertificate(), key)
-}
-
-func enroll(ctx context.Context, servers []string, config *tls.Config, req *forestallpb.EnrollRequest, options []grpc.DialOption) (*forestallpb.EnrollResponse, error) {
-	c, err := client.Dial(client.Config{Addresses: servers, TLS: config, Options: options})
-	if err != nil {
-		return nil, err
-	}
-	res, err := c.Enrollment.Enroll(ctx, req)
-	return res, errors.Join(err, c.Close())
+	return trust.Join(ctx, trust.JoinConfig{ID: cfg.ID, Dir: cfg.tlsDir(), Address: cfg.advertise(), JoinToken: cfg.JoinToken, Servers: cfg.Servers}, options...)
 }

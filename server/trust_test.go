@@ -9,6 +9,7 @@ import (
 
 	"github.com/forestall/forestall/internal/testkit/bitrot"
 	"github.com/forestall/forestall/server/consensus"
+	"github.com/forestall/forestall/server/internal/trust"
 )
 
 func TestNoFlippedBitGoesUnnoticed(t *testing.T) {
@@ -23,18 +24,19 @@ func TestNoFlippedBitGoesUnnoticed(t *testing.T) {
 	}
 	read := func(dir string) (string, error) {
 		cfg.DataDir, cfg.TLSDir = dir, filepath.Join(dir, "trust", "s1")
-		s := &Server{cfg: cfg, log: slog.New(slog.DiscardHandler)}
-		if err := s.trust(); err != nil {
+		keys, err := trust.Load(cfg.tlsDir(), cfg.ID, slog.New(slog.DiscardHandler))
+		if err != nil {
 			return "", err
 		}
+		s := &Server{cfg: cfg, keys: keys}
 		if err := claimDataDir(dir, cfg.ID, "c1"); err != nil {
 			return "", err
 		}
 		if err := s.agreedBefore(); err != nil {
 			return "", err
 		}
-		key, err := s.ca.KeyPEM()
-		return fmt.Sprintf("%x %s %s %x %s", s.identity.Certificate().Leaf.Raw, s.ca.CertificatePEM(), key, s.gossipKey, s.agreedMembers()), err
+		key, err := s.keys.Current().Signer().KeyPEM()
+		return fmt.Sprintf("%x %s %s %x %s", s.keys.Identity.Certificate().Leaf.Raw, s.keys.Current().Signer().CertificatePEM(), key, s.keys.GossipKey(), s.agreedMembers()), err
 	}
 	if _, err := read(dir); err != nil { // the first start, which makes the rest
 		t.Fatal(err)

@@ -1,9 +1,10 @@
-package server
+package trust
 
 import (
 	"context"
 	"crypto/sha256"
 	"fmt"
+	"log/slog"
 	"slices"
 	"strings"
 	"time"
@@ -13,10 +14,37 @@ import (
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/api/rpc"
 	"github.com/forestall/forestall/internal/backoff"
+	"github.com/forestall/forestall/internal/net/tlsx"
 	"github.com/forestall/forestall/server/consensus"
 	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/internal/agentlink"
 	"github.com/forestall/forestall/server/internal/keyring"
+	"github.com/forestall/forestall/server/internal/peers"
+	"github.com/forestall/forestall/server/internal/raftlog"
 )
+
+// Agents reports the keys that the connected agents have.
+type Agents interface {
+	Connected(forestall.NodeID) bool
+	SecurityOf(forestall.NodeID) (generation uint64, rootWorkloads bool)
+}
+
+// Rotation replaces the CA and the gossip key, and reports the cluster's security status.
+type Rotation struct {
+	ID     forestall.ServerID
+	Keys   *Keys
+	Raft   *raftlog.Log
+	Peers  *peers.Pool
+	Agents Agents
+	// Lacking returns the other datacenters that have not stored a trust bundle yet.
+	Lacking func(bundle []byte) []string
+	// ExposedTo lists the removed servers that have the key of the signing CA.
+	ExposedTo func(keyring.Ring) []string
+	// RequiresApproval and OIDCIssuer are shown in the status.
+	RequiresApproval func() bool
+	OIDCIssuer       string
+	Log              *slog.Logger
+}
 
 const (
 	eventKeysRotated = "keys.rotated"
@@ -25,12 +53,10 @@ const (
 	maxNamed      = 10 // nodes in one message
 )
 
-var _ rpc.SecurityBackend = api{}
-
 // newestKeys returns the replicated keyring, or this server's if that is newer, as it
 // is after a recovery from an older state.
-func (s *Server) newestKeys(state fsm.State) (keyring.Ring, error) {
-	own, record := s.keys(), state.SecurityRecord(keyringRecord)
+func (s *Rotation) newestKeys(state fsm.State) (keyring.Ring, error) {
+	own, record := s.Keys.Current(), state.SecurityRecord(keyringRecord)
 	if record.Index == 0 {
 		return own, nil
 	}
@@ -41,12 +67,12 @@ func (s *Server) newestKeys(state fsm.State) (keyring.Ring, error) {
 }
 
 // RotateKeys implements rpc.SecurityBackend.
-func (b api) RotateKeys(ctx context.Context, w rpc.Write, ca, gossip bool, grace time.Duration) error {
-	state, err := b.node.Read(ctx, consensus.Default)
+func (s *Rotation) RotateKeys(ctx context.Context, w rpc.Write, ca, gossip bool, grace time.Duration) error {
+	state, err := s.Raft.Read(ctx, consensus.Default)
 	if err != nil {
 		return err
 	}
-	r, err := b.newestKeys(state)
+	r, err := s.newestKeys(state)
 	now, message := time.Now().UTC(), "key rotation started"
 	switch {
 	case err != nil:
@@ -61,23 +87,23 @@ func (b api) RotateKeys(ctx context.Context, w rpc.Write, ca, gossip bool, grace
 	if err != nil {
 		return err
 	}
-	return b.node.PutSecurity(ctx, w, state.SecurityRecord(keyringRecord), r, eventKeysRotated, message)
+	return s.Raft.PutSecurity(ctx, w, state.SecurityRecord(keyringRecord), r, eventKeysRotated, message)
 }
 
-// driveRotation advances rotations while this server is the leader.
-func (s *Server) driveRotation(ctx context.Context) {
+// Drive advances rotations while this server is the leader.
+func (s *Rotation) Drive(ctx context.Context) {
 	for wait := reconnectTime; backoff.Sleep(ctx, wait); wait = time.Second {
-		if own := s.keys(); own.Step == "" && own.Lingering == 0 {
+		if own := s.Keys.Current(); own.Step == "" && own.Lingering == 0 {
 			continue
 		}
 		if err := s.advanceRotation(ctx); err != nil && ctx.Err() == nil {
-			s.log.Warn("cannot advance the key rotation; retrying", "err", err)
+			s.Log.Warn("cannot advance the key rotation; retrying", "err", err)
 		}
 	}
 }
 
-func (s *Server) advanceRotation(ctx context.Context) error {
-	state := s.node.State()
+func (s *Rotation) advanceRotation(ctx context.Context) error {
+	state := s.Raft.State()
 	r, err := s.newestKeys(state)
 	if err != nil {
 		return err
@@ -95,7 +121,7 @@ func (s *Server) advanceRotation(ctx context.Context) error {
 	if stored, err := keyring.Parse(record.Value); err == nil && stored.Revision == next.Revision {
 		return nil
 	}
-	return s.node.PutSecurity(ctx, rpc.Write{Caller: rpc.Caller{Name: fsm.ActorLeader}}, record, next, event, message)
+	return s.Raft.PutSecurity(ctx, rpc.Write{Caller: rpc.Caller{Name: fsm.ActorLeader}}, record, next, event, message)
 }
 
 // rotationProgress describes which members have installed a keyring.
@@ -105,11 +131,11 @@ type rotationProgress struct {
 	behind  []forestall.NodeID // nodes that lack the keyring, or are offline
 }
 
-func (s *Server) rotationProgress(ctx context.Context, r keyring.Ring) (p rotationProgress) {
+func (s *Rotation) rotationProgress(ctx context.Context, r keyring.Ring) (p rotationProgress) {
 	var connected []string
-	for n := range s.node.State().Nodes() {
-		if generation, _ := s.replica.Agents.SecurityOf(n.ID); generation != r.Generation {
-			if p.behind = append(p.behind, n.ID); s.replica.Agents.Connected(n.ID) {
+	for n := range s.Raft.State().Nodes() {
+		if generation, _ := s.Agents.SecurityOf(n.ID); generation != r.Generation {
+			if p.behind = append(p.behind, n.ID); s.Agents.Connected(n.ID) {
 				connected = append(connected, string(n.ID))
 			}
 		}
@@ -120,7 +146,7 @@ func (s *Server) rotationProgress(ctx context.Context, r keyring.Ring) (p rotati
 	if len(connected) > 0 {
 		p.waiting = append(p.waiting, "agents on "+abridged(connected))
 	}
-	for _, m := range s.node.Servers() {
+	for _, m := range s.Raft.Servers() {
 		switch keys, err := s.keysOf(ctx, m); {
 		case err != nil:
 			p.waiting = append(p.waiting, fmt.Sprintf("server %s (unreachable: start it or remove it)", m.ID))
@@ -130,7 +156,7 @@ func (s *Server) rotationProgress(ctx context.Context, r keyring.Ring) (p rotati
 			p.servers = append(p.servers, keyHolder(rpc.Caller{Role: rpc.RoleServer, Name: string(m.ID), Key: keys.GetKeyId()}))
 		}
 	}
-	for _, name := range s.federation.Lacking(r.Bundle()) {
+	for _, name := range s.Lacking(r.Bundle()) {
 		p.waiting = append(p.waiting, "datacenter "+name)
 	}
 	if r.Step == keyring.Distribute && time.Now().Before(r.Wait) {
@@ -139,11 +165,11 @@ func (s *Server) rotationProgress(ctx context.Context, r keyring.Ring) (p rotati
 	return p
 }
 
-func (s *Server) keysOf(ctx context.Context, m consensus.Server) (*forestallpb.GetServerKeysResponse, error) {
-	if m.ID == s.cfg.ID {
-		return s.api().ServerKeys(), nil
+func (s *Rotation) keysOf(ctx context.Context, m consensus.Server) (*forestallpb.GetServerKeysResponse, error) {
+	if m.ID == s.ID {
+		return s.ServerKeys(), nil
 	}
-	conn, err := s.peers.Conn(m.Address)
+	conn, err := s.Peers.Conn(m.Address)
 	if err != nil {
 		return nil, err
 	}
@@ -160,31 +186,60 @@ func abridged(names []string) string {
 }
 
 // SecurityStatus implements rpc.SecurityBackend.
-func (b api) SecurityStatus(ctx context.Context) (*forestallpb.GetSecurityStatusResponse, error) {
-	state, own := b.node.State(), b.keys()
-	r, err := b.newestKeys(state)
+func (s *Rotation) SecurityStatus(ctx context.Context) (*forestallpb.GetSecurityStatusResponse, error) {
+	state, own := s.Raft.State(), s.Keys.Current()
+	r, err := s.newestKeys(state)
 	if err != nil {
 		return nil, err
 	}
 	out := &forestallpb.GetSecurityStatusResponse{
 		CaBundle: string(own.Bundle()), CaFingerprint: own.Signer().Fingerprint(), CaExpiresAt: convert.Time(own.Signer().Certificate().NotAfter),
 		GossipKeyId: fmt.Sprintf("%.4x", sha256.Sum256(own.Gossip[0])), Rotation: r.Step, RotatedAt: convert.Time(r.Started),
-		WaitingFor: b.rotationProgress(ctx, r).waiting, ApprovalRequired: b.ApprovalRequired(), OidcIssuer: b.cfg.OIDC.Issuer,
+		WaitingFor: s.rotationProgress(ctx, r).waiting, ApprovalRequired: s.RequiresApproval(), OidcIssuer: s.OIDCIssuer,
 	}
 	for _, n := range r.Outdated {
 		out.OutdatedNodes = append(out.OutdatedNodes, string(n))
 	}
 	var root []string
 	for n := range state.Nodes() {
-		if _, asRoot := b.replica.Agents.SecurityOf(n.ID); asRoot {
+		if _, asRoot := s.Agents.SecurityOf(n.ID); asRoot {
 			root = append(root, string(n.ID))
 		}
 	}
 	if len(root) > 0 {
 		out.Warnings = append(out.Warnings, "workloads run as root by default on "+abridged(root)+"; set workload_user in the agent configuration")
 	}
-	if exposed := b.exposedTo(own); len(exposed) > 0 {
+	if exposed := s.ExposedTo(own); len(exposed) > 0 {
 		out.Warnings = append(out.Warnings, "removed servers still have the CA key ("+abridged(exposed)+"); run forestall security rotate")
 	}
 	return out, nil
+}
+
+// CAFingerprints implements rpc.SecurityBackend.
+func (s *Rotation) CAFingerprints() (hashes []string) {
+	if r := s.Keys.ring.Load(); r != nil {
+		for _, ca := range r.CAs {
+			hashes = append(hashes, ca.Fingerprint())
+		}
+	}
+	return hashes
+}
+
+// ServerKeys implements rpc.SecurityBackend.
+func (s *Rotation) ServerKeys() *forestallpb.GetServerKeysResponse {
+	return &forestallpb.GetServerKeysResponse{Generation: s.Keys.Current().Generation, KeyId: tlsx.KeyID(s.Keys.Identity.Certificate().Leaf)}
+}
+
+// SyncKeys implements rpc.SecurityBackend.
+func (s *Rotation) SyncKeys(c rpc.Caller, workloadRequest []byte) (*forestallpb.SyncKeysResponse, error) {
+	n, err := agentlink.RegisteredNode(s.Raft.State(), forestall.NodeID(c.Name), c.Key)
+	if err != nil {
+		return nil, err
+	}
+	r := s.Keys.Current()
+	cert, err := r.Signer().IssueWorkload(workloadRequest, n.Address)
+	if err != nil {
+		return nil, fmt.Errorf("workload_csr: %w: %w", forestall.ErrInvalid, err)
+	}
+	return &forestallpb.SyncKeysResponse{Version: r.Generation, CaBundle: r.Bundle(), GossipKeys: r.Gossip, WorkloadCertificate: cert, WorkloadCaBundle: r.WorkloadBundle()}, nil
 }

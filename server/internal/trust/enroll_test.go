@@ -1,7 +1,8 @@
-package server
+package trust
 
 import (
 	"errors"
+	"log/slog"
 	"testing"
 	"time"
 
@@ -18,9 +19,10 @@ import (
 // client asks again.
 func TestASecretThatAdmitsNobodyIsNotGiven(t *testing.T) {
 	statetest.SingleServer(t, func(t *testing.T, n *consensus.Node, _ func(...fsm.Command)) {
-		b := api{Server: &Server{node: &raftlog.Log{Node: n}}}
+		b := &Enrollment{Keys: &Keys{}, Raft: raftlog.New(slog.New(slog.DiscardHandler))}
+		b.Raft.Node = n
 		var err error
-		if b.ca, err = tlsx.NewCA("test"); err != nil {
+		if b.Keys.ca, err = tlsx.NewCA("test"); err != nil {
 			t.Fatal(err)
 		}
 		w := rpc.Write{Caller: rpc.Caller{Name: "admin"}, RequestID: "r-1"}

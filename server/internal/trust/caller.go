@@ -1,7 +1,8 @@
-package server
+package trust
 
 import (
 	"crypto/x509"
+	"fmt"
 	"slices"
 	"strings"
 
@@ -32,8 +33,8 @@ func scopeUnits(scope *forestall.AccessScope) (units []string) {
 	return units
 }
 
-// certified returns the caller that a verified certificate describes.
-func certified(cert *x509.Certificate) rpc.Caller {
+// CallerOf returns the caller that a verified certificate describes.
+func CallerOf(cert *x509.Certificate) rpc.Caller {
 	id, err := tlsx.CertificateIdentity(cert)
 	if err != nil {
 		return rpc.Caller{}
@@ -52,3 +53,6 @@ func certified(cert *x509.Certificate) rpc.Caller {
 	}
 	return c
 }
+
+// Holder is who used a token: a name, and the key that goes by it from then on.
+func Holder(name, key string) string { return fmt.Sprintf("%s (key %s)", name, key) }
