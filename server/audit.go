@@ -135,7 +135,7 @@ func (s *Server) copyAudit(ctx context.Context) []string {
 	var wg sync.WaitGroup
 	for i, m := range members {
 		wg.Go(func() {
-			if m.ID != s.cfg.ID && s.serves() == nil && s.copyAuditFrom(ctx, m) != nil {
+			if m.ID != s.cfg.ID && s.members.Serves() == nil && s.copyAuditFrom(ctx, m) != nil {
 				failed[i] = string(m.ID)
 			}
 		})

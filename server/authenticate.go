@@ -73,7 +73,7 @@ func (s *Server) proved(cs tls.ConnectionState) (rpc.Caller, bool) {
 		return rpc.Caller{}, false
 	}
 	c := trust.CallerOf(cs.VerifiedChains[0][0])
-	if _, removed := s.removedServer(c); removed {
+	if _, removed := s.members.Removed(c); removed {
 		c.Role = rpc.RoleRemoved
 	}
 	if s.revoked(c) {
@@ -88,7 +88,7 @@ func (s *Server) revoked(c rpc.Caller) bool {
 	if c.Datacenter != "" { // its own datacenter checks the credentials
 		return !slices.Contains(forestall.UserRoles, s.node.State().Federation().Access[c.Datacenter])
 	}
-	if _, removed := s.removedServer(c); removed || s.grantEnded(c) {
+	if _, removed := s.members.Removed(c); removed || s.grantEnded(c) {
 		return true
 	}
 	t, known := s.node.State().Token(c.Name)

@@ -17,6 +17,7 @@ import (
 	"github.com/forestall/forestall/internal/install/diagnose"
 	"github.com/forestall/forestall/internal/net/gossip"
 	"github.com/forestall/forestall/server/consensus"
+	"github.com/forestall/forestall/server/internal/membership"
 	"github.com/forestall/forestall/server/internal/peers"
 	"github.com/forestall/forestall/server/internal/replica"
 )
@@ -24,6 +25,7 @@ import (
 const (
 	maxDomainBytes = 128
 	parallelChecks = 128
+	callTimeout    = 2 * time.Second
 	// checkBudget is the time after which no further node is checked.
 	checkBudget = 2 * time.Second
 )
@@ -109,7 +111,7 @@ func (c *clusterCheck) checkServer(ctx context.Context, server consensus.Server)
 	if !c.report.Port(ctx, subject, "API", server.Address, c.self) {
 		return false
 	}
-	ctx, cancel := context.WithTimeout(ctx, skewWithin)
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	var remote peer.Peer
 	var status *forestallpb.GetStatusResponse
@@ -128,7 +130,7 @@ func (c *clusterCheck) checkServer(ctx context.Context, server consensus.Server)
 		c.report.Problem(diagnose.Failed, "service", subject, fmt.Sprintf("server %s responds at its address %s", status.GetServer(), server.Address), "start it, and check join in its configuration")
 		return false
 	}
-	c.report.Clock(subject, c.self, estimate(asked, status.GetAt().AsTime(), time.Now()).sure())
+	c.report.Clock(subject, c.self, membership.CertainOffset(asked, status.GetAt().AsTime(), time.Now()))
 	if info, ok := remote.AuthInfo.(credentials.TLSInfo); ok && len(info.State.PeerCertificates) > 0 {
 		leaf := info.State.PeerCertificates[0]
 		c.report.Certificate(subject, leaf.NotBefore, leaf.NotAfter, diagnose.RenewServer)

@@ -2,7 +2,6 @@ package server
 
 import (
 	"errors"
-	"os"
 	"testing"
 
 	"github.com/forestall/forestall"
@@ -20,21 +19,6 @@ func FuzzConfig(f *testing.F) {
 		err := c.Check()
 		if _, named := errors.AsType[forestall.FieldErrors](err); err != nil && !named {
 			t.Errorf("%q: %v names no field", data, err)
-		}
-	})
-}
-
-func FuzzAFirstMemberListIsReadWholeOrNotAtAll(f *testing.F) {
-	f.Add([]byte(`[{"id":"s1","address":"10.0.0.1:7400"},{"id":"s2","address":"10.0.0.2:7400"}]`))
-	f.Add([]byte(`null`))
-	s := &Server{cfg: Config{DataDir: f.TempDir()}}
-	f.Fuzz(func(t *testing.T, data []byte) {
-		if err := os.WriteFile(s.agreement(), data, 0o600); err != nil {
-			t.Fatal(err)
-		}
-		s.agreed.Store(nil)
-		if err := s.agreedBefore(); (err == nil) != (s.agreed.Load() != nil) {
-			t.Errorf("%q: %v, and agreed to %s", data, err, s.agreedMembers())
 		}
 	})
 }

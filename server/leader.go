@@ -29,7 +29,7 @@ func (s *Server) lead(ctx context.Context, term uint64) error {
 			}
 		},
 		Health: func(h *alerting.ServerHealth) {
-			h.Clocks, h.Alerts = s.skews.sure(), slices.Concat(s.federation.Alerts(), h.Alerts)
+			h.Clocks, h.Alerts = s.members.CertainClockOffsets(), slices.Concat(s.federation.Alerts(), h.Alerts)
 		},
 		Run: s.manageDatacenter,
 	})
@@ -39,10 +39,10 @@ func (s *Server) lead(ctx context.Context, term uint64) error {
 func (s *Server) manageDatacenter(ctx context.Context, term uint64) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return s.federation.Lead(ctx) })
-	g.Go(func() error { return s.admitServers(ctx) })
+	g.Go(func() error { return s.members.AdmitServers(ctx) })
 	g.Go(func() error { s.gate.InviteAgents(ctx, s.gossip); return nil })
 	g.Go(func() error { s.rotation.Drive(ctx); return nil })
-	g.Go(func() error { return s.watchServers(ctx) })
+	g.Go(func() error { return s.members.WatchServers(ctx) })
 	g.Go(func() error { s.tellWhoLeads(ctx, term); return nil })
 	return g.Wait()
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/server/consensus"
 	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/internal/membership"
 	"github.com/forestall/forestall/server/internal/peers"
 	"github.com/forestall/forestall/server/internal/trust"
 )
@@ -27,8 +28,8 @@ func Recover(ctx context.Context, cfg Config, lost []forestall.ServerID, log *sl
 	if err := errors.Join(cfg.Check(), err); err != nil {
 		return err
 	}
-	s := &Server{cfg: cfg, log: log, keys: keys, peers: peers.NewPool(nil, nil)}
-	lock, err := ownDataDir(cfg.DataDir, cfg.ID, s.keys.Cluster())
+
+	lock, err := ownDataDir(cfg.DataDir, cfg.ID, keys.Cluster())
 	if err != nil {
 		return err
 	}
@@ -44,7 +45,7 @@ func Recover(ctx context.Context, cfg Config, lost []forestall.ServerID, log *sl
 			continue
 		}
 		others = append(others, m.ID)
-		if err := s.proves(ctx, m); err == nil {
+		if err := membership.Verify(ctx, peers.NewPool(nil, nil), keys.Identity, m); err == nil {
 			return fmt.Errorf("server %s responds at %s, so it is not lost: %w: start this server normally, or stop and wipe that one first", m.ID, m.Address, forestall.ErrRefused)
 		}
 	}

@@ -18,8 +18,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -44,6 +42,7 @@ import (
 	"github.com/forestall/forestall/server/internal/admission"
 	"github.com/forestall/forestall/server/internal/alerting"
 	"github.com/forestall/forestall/server/internal/federation"
+	"github.com/forestall/forestall/server/internal/membership"
 	"github.com/forestall/forestall/server/internal/peers"
 	"github.com/forestall/forestall/server/internal/raftlog"
 	"github.com/forestall/forestall/server/internal/replica"
@@ -69,12 +68,9 @@ type Server struct {
 	peers      *peers.Pool
 	webhooks   *http.Client
 
-	skews    skews
-	located  sync.Map // verified address by ID, of the servers that have moved; see locate
+	members  *membership.Members
 	gate     *admission.Gate
-	removed  atomic.Bool                        // from the cluster: see watchMembership
-	agreed   atomic.Pointer[[]consensus.Server] // the first member list that this server agreed to: see bootstrap
-	lock     io.Closer                          // of the data directory
+	lock     io.Closer // of the data directory
 	checking singleflight.Group
 	ui       fs.FS
 	provider provider.Func
@@ -165,9 +161,12 @@ func open(cfg Config, log *slog.Logger, parts Parts) (_ *Server, err error) {
 	}
 	s.node = s.replica.Raft
 	s.keys.State = func() fsm.State { return s.node.State() }
-	s.enrollment = &trust.Enrollment{Keys: s.keys, Raft: s.node, Servers: s.replica.Addresses, Gossip: s.gossipAddresses, Log: log}
+	s.members = &membership.Members{
+		ID: cfg.ID, Address: cfg.advertise(), DataDir: cfg.DataDir, Expect: cfg.BootstrapExpect, Raft: s.node, Peers: s.peers, Keys: s.keys, Log: log,
+	}
+	s.enrollment = &trust.Enrollment{Keys: s.keys, Raft: s.node, Servers: s.replica.Addresses, Gossip: s.members.GossipAddresses, Log: log}
 	s.replica.Agents.KeyGeneration, s.replica.Agents.ValidEpochs = func() uint64 { return s.keys.Current().Generation }, s.replica.Leases.ValidEpochs
-	pc := port.Config{Listen: cfg.Listen, Advertise: cfg.advertise(), Identity: s.keys.Identity, AdmitRaft: s.admitRaft, Log: log, Metrics: s.registry, Dial: parts.Dial}
+	pc := port.Config{Listen: cfg.Listen, Advertise: cfg.advertise(), Identity: s.keys.Identity, AdmitRaft: s.members.AdmitRaft, Log: log, Metrics: s.registry, Dial: parts.Dial}
 	s.federation = federation.New(s.replica, federation.Config{
 		Name: s.keys.Cluster(), DataDir: cfg.DataDir, Address: cfg.advertise(),
 		Witness: cfg.Witness, JoinToken: cfg.JoinToken, Servers: cfg.Servers,
@@ -177,7 +176,7 @@ func open(cfg Config, log *slog.Logger, parts Parts) (_ *Server, err error) {
 	s.replica.Leases.AssumedRenewed = s.federation.NoteRenewal
 	s.gate = &admission.Gate{ID: cfg.ID, Raft: s.node, Agents: s.replica.Agents, Owners: &s.replica.Owners, Leading: s.replica.Leases.Leading, Tap: s.federation.Relay().Tap, Log: log}
 	s.rotation = &trust.Rotation{
-		ID: cfg.ID, Keys: s.keys, Raft: s.node, Peers: s.peers, Agents: s.replica.Agents, Lacking: s.federation.Lacking, ExposedTo: s.exposedTo,
+		ID: cfg.ID, Keys: s.keys, Raft: s.node, Peers: s.peers, Agents: s.replica.Agents, Lacking: s.federation.Lacking, ExposedTo: s.members.ExposedTo,
 		RequiresApproval: api{Server: s}.ApprovalRequired, OIDCIssuer: cfg.OIDC.Issuer, Log: log,
 	}
 	pc.Extension = s.federation.Network()
@@ -190,7 +189,7 @@ func open(cfg Config, log *slog.Logger, parts Parts) (_ *Server, err error) {
 	undo = append(undo, func() { _ = s.port.Close() })
 	rc := consensus.Config{
 		ID: cfg.ID, Dir: filepath.Join(cfg.DataDir, "raft"), Storage: consensus.Storage(cfg.Storage), Profile: consensus.Profile(cfg.Profile), Log: log, Metrics: s.registry,
-		Stream: s.port.StreamLayer(), Locate: s.locate, Liveness: s, OnApply: s.replica.OnApply,
+		Stream: s.port.StreamLayer(), Locate: s.members.Locate, Liveness: s, OnApply: s.replica.OnApply,
 	}
 	if parts.Raft != nil {
 		parts.Raft(&rc)
@@ -213,6 +212,7 @@ func open(cfg Config, log *slog.Logger, parts Parts) (_ *Server, err error) {
 	if s.gossip, err = gossip.Open(gc); err != nil {
 		return nil, err
 	}
+	s.members.Gossip = s.gossip
 	return s, nil
 }
 
@@ -249,10 +249,10 @@ func (s *Server) run(ctx context.Context) error {
 	g.Go(func() error { return s.port.Serve(ctx, grpcServer, handler) })
 	g.Go(func() error { return s.gossip.Run(ctx) })
 	g.Go(func() error { s.federation.Run(ctx, grpcServer); return nil })
-	g.Go(func() error { return s.bootstrap(ctx) })
-	g.Go(func() error { return s.watchMembership(ctx) })
-	g.Go(func() error { s.locateServers(ctx); return nil })
-	g.Go(func() error { s.keys.RenewOwn(ctx, s.serves); return nil })
+	g.Go(func() error { return s.members.Bootstrap(ctx) })
+	g.Go(func() error { return s.members.WatchRemoval(ctx) })
+	g.Go(func() error { s.members.LocateServers(ctx); return nil })
+	g.Go(func() error { s.keys.RenewOwn(ctx, s.members.Serves); return nil })
 	g.Go(func() error { return s.keys.Follow(ctx, s.gossip) })
 	g.Go(func() error { s.writeAudit(ctx); return nil })
 	g.Go(func() error { s.replicateAudit(ctx); return nil })
@@ -306,7 +306,7 @@ func (s *Server) plainMetrics(ctx context.Context) error {
 
 // ready says what is missing before this server can answer.
 func (s *Server) ready(context.Context) error {
-	if err := s.serves(); err != nil {
+	if err := s.members.Serves(); err != nil {
 		return err
 	}
 	if id, _ := s.node.Leader(); id == "" {
@@ -333,56 +333,13 @@ func (s *Server) tellHealth(ctx context.Context, h *health.Server) error {
 	}
 }
 
-// Alive reports to autopilot whether gossip considers a server alive.
-func (s *Server) Alive(id forestall.ServerID) bool {
-	return id == s.cfg.ID || s.gossip.Alive(peers.ServerName(id))
-}
-
-// gossiping reports whether gossip ever heard of a server.
-func (s *Server) gossiping(id forestall.ServerID) bool {
-	return slices.ContainsFunc(s.gossip.Members(), func(m gossip.Member) bool { return m.Name == peers.ServerName(id) })
-}
-
-// servers are the alive servers by gossip, by id.
-func (s *Server) servers() []consensus.Server {
-	var out []consensus.Server
-	for _, m := range s.gossip.Members() {
-		if m.Status == gossip.Alive && m.Tags[gossip.TagRole] == tlsx.RoleServer {
-			out = append(out, consensus.Server{ID: forestall.ServerID(m.Tags[gossip.TagID]), Address: m.Tags[gossip.TagAPI]})
-		}
-	}
-	slices.SortFunc(out, func(a, b consensus.Server) int {
-		if a.ID < b.ID {
-			return -1
-		}
-		return 1
-	})
-	return out
-}
-
-func (s *Server) versionOf(id forestall.ServerID) string {
-	for _, m := range s.gossip.Members() {
-		if m.Name == peers.ServerName(id) {
-			return m.Tags[peers.TagVersion]
-		}
-	}
-	return ""
-}
-
-func (s *Server) gossipAddresses() []string {
-	var out []string
-	for _, m := range s.gossip.Members() {
-		if m.Status == gossip.Alive && m.Tags[gossip.TagRole] == tlsx.RoleServer {
-			out = append(out, m.Address)
-		}
-	}
-	return out
-}
-
 func (s *Server) notifyAlertmanager(ctx context.Context, to Webhook) error {
 	return alerting.NotifyAlertmanager(ctx, alerting.AlertmanagerConfig{
 		Receiver: alerting.Receiver(to), Client: s.webhooks, Server: s.cfg.ID, Cluster: s.keys.Cluster(), Link: s.api().WebURL() + "/ui/",
-		Raft: s.node, QuorumLost: func() bool { return s.replica.Quorum().Lost() && s.serves() == nil }, WriteAlerts: s.replica.WriteAlerts,
+		Raft: s.node, QuorumLost: func() bool { return s.replica.Quorum().Lost() && s.members.Serves() == nil }, WriteAlerts: s.replica.WriteAlerts,
 		Metrics: s.replica.AlertMetrics, Log: s.log,
 	})
 }
+
+// Alive reports whether gossip considers a server alive.
+func (s *Server) Alive(id forestall.ServerID) bool { return s.members.Alive(id) }

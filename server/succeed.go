@@ -22,6 +22,7 @@ import (
 	"github.com/forestall/forestall/internal/backoff"
 	"github.com/forestall/forestall/internal/net/gossip"
 	"github.com/forestall/forestall/internal/net/tlsx"
+	"github.com/forestall/forestall/server/internal/membership"
 	"github.com/forestall/forestall/server/internal/trust"
 )
 
@@ -116,7 +117,7 @@ func (s *Server) handOn(ctx context.Context, cfg Config, parts Parts, damage err
 	ctx, cancel := context.WithTimeout(ctx, 20*time.Second)
 	defer cancel()
 	servers := slices.Clone(cfg.Servers)
-	for _, m := range s.servers() {
+	for _, m := range membership.AliveServers(s.gossip) {
 		servers = append(servers, m.Address)
 	}
 	servers = slices.DeleteFunc(servers, func(a string) bool { return a == cfg.advertise() })

@@ -9,6 +9,7 @@ import (
 
 	"github.com/forestall/forestall/internal/testkit/bitrot"
 	"github.com/forestall/forestall/server/consensus"
+	"github.com/forestall/forestall/server/internal/membership"
 	"github.com/forestall/forestall/server/internal/trust"
 )
 
@@ -28,21 +29,21 @@ func TestNoFlippedBitGoesUnnoticed(t *testing.T) {
 		if err != nil {
 			return "", err
 		}
-		s := &Server{cfg: cfg, keys: keys}
+		s := &membership.Members{DataDir: dir}
 		if err := claimDataDir(dir, cfg.ID, "c1"); err != nil {
 			return "", err
 		}
-		if err := s.agreedBefore(); err != nil {
+		if err := s.LoadInitialMembers(); err != nil {
 			return "", err
 		}
-		key, err := s.keys.Current().Signer().KeyPEM()
-		return fmt.Sprintf("%x %s %s %x %s", s.keys.Identity.Certificate().Leaf.Raw, s.keys.Current().Signer().CertificatePEM(), key, s.keys.GossipKey(), s.agreedMembers()), err
+		key, err := keys.Current().Signer().KeyPEM()
+		return fmt.Sprintf("%x %s %s %x %s", keys.Identity.Certificate().Leaf.Raw, keys.Current().Signer().CertificatePEM(), key, keys.GossipKey(), s.InitialMembers()), err
 	}
 	if _, err := read(dir); err != nil { // the first start, which makes the rest
 		t.Fatal(err)
 	}
-	s := &Server{cfg: cfg}
-	if err := s.agree([]consensus.Server{{ID: "s1", Address: "10.0.0.1:7400"}, {ID: "s2", Address: "10.0.0.2:7400"}}); err != nil {
+	s := &membership.Members{DataDir: dir}
+	if err := s.StoreInitialMembers([]consensus.Server{{ID: "s1", Address: "10.0.0.1:7400"}, {ID: "s2", Address: "10.0.0.2:7400"}}); err != nil {
 		t.Fatal(err)
 	}
 	bitrot.Flip(t, dir, read)

@@ -1,8 +1,7 @@
-package server
+package membership
 
 import (
 	"context"
-	"crypto/tls"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -16,8 +15,6 @@ import (
 	"time"
 
 	"github.com/forestall/forestall"
-	"github.com/forestall/forestall/api/convert"
-	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/internal/file/durable"
 	"github.com/forestall/forestall/internal/net/gossip"
 	"github.com/forestall/forestall/internal/net/tlsx"
@@ -77,14 +74,14 @@ func listed(servers []consensus.Server) string {
 	return strings.Join(words, ", ")
 }
 
-// bootstrap makes the cluster, once (docs/adr/0057). A server agrees to the first
+// Bootstrap makes the cluster, once (docs/adr/0057). A server agrees to the first
 // member list that it finds whole, keeps that on disk and agrees to no other; it
 // makes the cluster when all on the list have agreed to it.
-func (s *Server) bootstrap(ctx context.Context) error {
-	if s.cfg.BootstrapExpect == 0 {
+func (s *Members) Bootstrap(ctx context.Context) error {
+	if s.Expect == 0 {
 		return nil
 	}
-	if err := s.agreedBefore(); err != nil {
+	if err := s.LoadInitialMembers(); err != nil {
 		return err
 	}
 	tick := time.NewTicker(100 * time.Millisecond)
@@ -92,26 +89,26 @@ func (s *Server) bootstrap(ctx context.Context) error {
 	var claims []claim
 	var told waiting
 	for {
-		if has, err := s.node.HasState(); has || err != nil {
+		if has, err := s.Raft.HasState(); has || err != nil {
 			return err
 		}
 		why := ""
 		if s.agreed.Load() == nil {
 			claims = s.claims(ctx, claims)
 			var list []consensus.Server
-			if list, why = first(claims, s.cfg.BootstrapExpect, time.Now()); list != nil {
-				if err := s.agree(list); err != nil {
+			if list, why = first(claims, s.Expect, time.Now()); list != nil {
+				if err := s.StoreInitialMembers(list); err != nil {
 					return err
 				}
 			}
 		}
 		if list := s.agreed.Load(); list != nil {
 			if why = s.disagrees(ctx, *list); why == "" {
-				s.log.Info("bootstrapping the cluster", "reason", fmt.Sprintf("all %d servers agree", len(*list)))
-				return s.node.Bootstrap(*list)
+				s.Log.Info("bootstrapping the cluster", "reason", fmt.Sprintf("all %d servers agree", len(*list)))
+				return s.Raft.Bootstrap(*list)
 			}
 		}
-		told = told.now(s.log, why, time.Now())
+		told = told.now(s.Log, why, time.Now())
 		select {
 		case <-ctx.Done():
 			return nil
@@ -143,14 +140,14 @@ func (w waiting) now(log *slog.Logger, why string, now time.Time) waiting {
 // agreement is the file with the member list that this server agreed to: one
 // that forgot it in a restart could agree to another, while somebody makes a
 // cluster with the first.
-func (s *Server) agreement() string { return filepath.Join(s.cfg.DataDir, "first-members.json") }
+func (s *Members) agreement() string { return filepath.Join(s.DataDir, "first-members.json") }
 
 type firstMember struct {
 	ID      forestall.ServerID `json:"id"`
 	Address string             `json:"address"`
 }
 
-func (s *Server) agree(list []consensus.Server) error {
+func (s *Members) StoreInitialMembers(list []consensus.Server) error {
 	var out []firstMember
 	for _, m := range list {
 		out = append(out, firstMember{m.ID, m.Address})
@@ -166,7 +163,7 @@ func (s *Server) agree(list []consensus.Server) error {
 	return nil
 }
 
-func (s *Server) agreedBefore() error {
+func (s *Members) LoadInitialMembers() error {
 	b, err := os.ReadFile(s.agreement())
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -189,8 +186,8 @@ func (s *Server) agreedBefore() error {
 	return nil
 }
 
-// agreedMembers is what this server agreed to, for those who ask.
-func (s *Server) agreedMembers() string {
+// InitialMembers is what this server agreed to, for those who ask.
+func (s *Members) InitialMembers() string {
 	if list := s.agreed.Load(); list != nil {
 		return listed(*list)
 	}
@@ -199,14 +196,14 @@ func (s *Server) agreedMembers() string {
 
 // disagrees says who on list has not agreed to it, or nothing. It asks on the
 // port where a certificate proves who answers: gossip could be forged.
-func (s *Server) disagrees(ctx context.Context, list []consensus.Server) string {
-	if !slices.Contains(list, consensus.Server{ID: s.cfg.ID, Address: s.cfg.advertise()}) {
-		return s.another("this server agreed to bootstrap with "+listed(list)+" but its address is now "+s.cfg.advertise(), list)
+func (s *Members) disagrees(ctx context.Context, list []consensus.Server) string {
+	if !slices.Contains(list, consensus.Server{ID: s.ID, Address: s.Address}) {
+		return s.another("this server agreed to bootstrap with "+listed(list)+" but its address is now "+s.Address, list)
 	}
 	answers := make([]string, len(list))
 	var wg sync.WaitGroup
 	for i, m := range list {
-		if m.ID != s.cfg.ID {
+		if m.ID != s.ID {
 			wg.Go(func() { answers[i] = s.agrees(ctx, m, list) })
 		}
 	}
@@ -216,7 +213,7 @@ func (s *Server) disagrees(ctx context.Context, list []consensus.Server) string 
 }
 
 // agrees asks m whether it agreed to list, and returns what is amiss.
-func (s *Server) agrees(ctx context.Context, m consensus.Server, list []consensus.Server) string {
+func (s *Members) agrees(ctx context.Context, m consensus.Server, list []consensus.Server) string {
 	r, err := s.statusOf(ctx, m)
 	switch {
 	case err != nil:
@@ -234,15 +231,15 @@ func (s *Server) agrees(ctx context.Context, m consensus.Server, list []consensu
 }
 
 // another is the remedy when servers agreed to different lists.
-func (s *Server) another(what string, list []consensus.Server) string {
+func (s *Members) another(what string, list []consensus.Server) string {
 	return fmt.Sprintf("%s, while this server's initial member list is %s; stop all servers, correct bootstrap_expect, join and the addresses, remove %s on each, and restart them", what, listed(list), filepath.Base(s.agreement()))
 }
 
 // claims is what gossip says of servers now, and what was proved of it: what the
 // certificate at that address said before, and, for the rest, says now.
-func (s *Server) claims(ctx context.Context, before []claim) []claim {
+func (s *Members) claims(ctx context.Context, before []claim) []claim {
 	var out []claim
-	for _, m := range s.gossip.Members() {
+	for _, m := range s.Gossip.Members() {
 		if m.Status != gossip.Alive || m.Tags[gossip.TagRole] != tlsx.RoleServer {
 			continue
 		}
@@ -250,7 +247,7 @@ func (s *Server) claims(ctx context.Context, before []claim) []claim {
 		if i := slices.IndexFunc(before, func(b claim) bool { return b.Server == c.Server }); i >= 0 {
 			c.since, c.proved, c.warned = before[i].since, before[i].proved, before[i].warned
 		}
-		c.proved = c.proved || c.ID == s.cfg.ID && c.Address == s.cfg.advertise()
+		c.proved = c.proved || c.ID == s.ID && c.Address == s.Address
 		out = append(out, c)
 	}
 	var wg sync.WaitGroup
@@ -259,7 +256,7 @@ func (s *Server) claims(ctx context.Context, before []claim) []claim {
 			wg.Go(func() {
 				err := s.proves(ctx, c.Server)
 				if c.proved = err == nil; !c.proved && ctx.Err() == nil {
-					s.log.Debug("cannot yet verify the identity of a server found by gossip", "peer", c.ID, "err", err)
+					s.Log.Debug("cannot yet verify the identity of a server found by gossip", "peer", c.ID, "err", err)
 				}
 			})
 		}
@@ -268,157 +265,9 @@ func (s *Server) claims(ctx context.Context, before []claim) []claim {
 	for i := range out {
 		if c := &out[i]; !c.proved && !c.warned && time.Since(c.since) >= doubt {
 			c.warned = true
-			s.log.Warn("ignoring a server found by gossip because its identity cannot be verified", "peer", c.ID, "reason", c.Address)
+			s.Log.Warn("ignoring a server found by gossip because its identity cannot be verified", "peer", c.ID, "reason", c.Address)
 		}
 	}
 	slices.SortFunc(out, func(a, b claim) int { return strings.Compare(string(a.ID), string(b.ID)) })
 	return out
-}
-
-// joined reports whether server id joined by token t.
-func joined(t forestall.JoinToken, id forestall.ServerID) bool {
-	return t.Role == tlsx.RoleServer && strings.HasPrefix(t.UsedBy, string(id)+" (key ")
-}
-
-// admitServers adds servers that joined by token, as non-voters that autopilot
-// promotes once they are stable, and follows members to new addresses. Gossip
-// only names them: the token's use is agreed, and Raft itself talks to nobody
-// without a server certificate of this cluster.
-func (s *Server) admitServers(ctx context.Context) error {
-	tick := time.NewTicker(2 * time.Second)
-	defer tick.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-tick.C:
-		}
-		s.recordAddresses(ctx)
-		for _, found := range s.servers() {
-			if s.isMember(found.ID) || !s.admits(found.ID) {
-				continue
-			}
-			if err := s.proves(ctx, found); err != nil {
-				if ctx.Err() == nil {
-					s.log.Warn("cannot verify the identity of a server found by gossip", "peer", found.ID, "err", err)
-				}
-				continue
-			}
-			if err := s.node.AddServer(ctx, found.ID, found.Address); err != nil && ctx.Err() == nil {
-				s.log.Warn("server not added yet", "peer", found.ID, "err", err)
-			}
-		}
-	}
-}
-
-// admits reports whether a server that is no member may become one.
-func (s *Server) admits(id forestall.ServerID) bool {
-	for t := range s.node.State().Tokens() {
-		if joined(t, id) {
-			return true
-		}
-	}
-	return false
-}
-
-// proves asks found's address for its certificate: every agent has the gossip
-// key, so gossip alone says nothing about who is a server.
-func (s *Server) proves(ctx context.Context, found consensus.Server) error {
-	ctx, cancel := context.WithTimeout(ctx, time.Second)
-	defer cancel()
-	raw, err := s.peers.Dial(ctx, "tcp", found.Address)
-	if err != nil {
-		return err
-	}
-	defer raw.Close() //nolint:errcheck // nothing was asked
-	c := tls.Client(raw, s.keys.Identity.ClientConfig("h2"))
-	if err := c.HandshakeContext(ctx); err != nil {
-		return err
-	}
-	if id, ok := tlsx.IdentityOf(c.ConnectionState()); !ok || id.Role != tlsx.RoleServer || id.Name != string(found.ID) {
-		return fmt.Errorf("%s presented the certificate of %s %s: %w", found.Address, id.Role, id.Name, forestall.ErrPermissionDenied)
-	}
-	return nil
-}
-
-// A server that was removed hears no leader any more, and perhaps never heard
-// why: it asks the others.
-const (
-	membershipEvery  = 2 * time.Second
-	membershipWithin = time.Second
-)
-
-// errRemoved is every answer of a server that was removed: what it has is old,
-// and gets older.
-var errRemoved = fmt.Errorf("this server was removed from the cluster; use another server: %w", forestall.ErrNotLeader)
-
-// serves is nil unless this server was removed.
-func (s *Server) serves() error {
-	if s.removed.Load() {
-		return errRemoved
-	}
-	return nil
-}
-
-// watchMembership finds out whether this server was removed.
-func (s *Server) watchMembership(ctx context.Context) error {
-	tick := time.NewTicker(membershipEvery)
-	defer tick.Stop()
-	for {
-		removed := s.isRemoved(ctx)
-		if was := s.removed.Swap(removed); removed && !was {
-			s.log.Error("this server was removed from the cluster and rejects all requests; stop it", "node", s.cfg.ID)
-		} else if was && !removed {
-			s.log.Info("this server is a member again", "node", s.cfg.ID)
-		}
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-tick.C:
-		}
-	}
-}
-
-// isRemoved reports whether this server has been a member and is none any more.
-// One that hears a leader is one, or is about to be: its log may be behind.
-func (s *Server) isRemoved(ctx context.Context) bool {
-	if leader, _ := s.node.Leader(); leader != "" {
-		return false
-	}
-	for _, m := range s.node.Servers() { // none before it was ever one
-		if m.ID == s.cfg.ID {
-			continue
-		}
-		if list, ok := s.membersBy(ctx, m); ok {
-			return !slices.Contains(list, string(s.cfg.ID))
-		}
-	}
-	return s.removed.Load() // nobody who knows a leader was reached: as before
-}
-
-// membersBy is the member list of a server that knows a leader.
-func (s *Server) membersBy(ctx context.Context, m consensus.Server) ([]string, bool) {
-	r, err := s.statusOf(ctx, m)
-	if errors.Is(convert.FromError(err), forestall.ErrPermissionDenied) { // m has revoked this server
-		return nil, true
-	}
-	if err != nil || r.GetLeader() == "" {
-		return nil, false
-	}
-	var out []string
-	for _, sv := range r.GetServers() {
-		out = append(out, sv.GetId())
-	}
-	return out, true
-}
-
-// statusOf is what m, or the leader it knows, says of the cluster.
-func (s *Server) statusOf(ctx context.Context, m consensus.Server) (*forestallpb.GetStatusResponse, error) {
-	conn, err := s.peers.Conn(m.Address)
-	if err != nil {
-		return nil, err
-	}
-	ctx, cancel := context.WithTimeout(ctx, membershipWithin)
-	defer cancel()
-	return forestallpb.NewControlPlaneClient(conn).GetStatus(ctx, &forestallpb.GetStatusRequest{})
 }

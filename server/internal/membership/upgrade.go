@@ -1,4 +1,4 @@
-package server
+package membership
 
 import (
 	"context"
@@ -46,10 +46,10 @@ func (u *upgrade) due(members []consensus.Server, current fsm.FeatureVersion, no
 }
 
 // raise has the cluster go by newer rules.
-func (s *Server) raise(ctx context.Context, rules fsm.FeatureVersion) {
-	c := s.node.State().Cluster()
-	res, err := s.node.Propose(ctx, fsm.Request{Actor: fsm.ActorLeader, Commands: []fsm.Command{fsm.InitCluster{ID: c.ID, LeaseTTL: c.LeaseTTL, Rules: rules}}})
+func (s *Members) raise(ctx context.Context, rules fsm.FeatureVersion) {
+	c := s.Raft.State().Cluster()
+	res, err := s.Raft.Propose(ctx, fsm.Request{Actor: fsm.ActorLeader, Commands: []fsm.Command{fsm.InitCluster{ID: c.ID, LeaseTTL: c.LeaseTTL, Rules: rules}}})
 	if err := errors.Join(err, res.Err); err != nil && ctx.Err() == nil {
-		s.log.Warn("failed to raise the cluster feature version", "reason", rules, "err", err)
+		s.Log.Warn("failed to raise the cluster feature version", "reason", rules, "err", err)
 	}
 }

@@ -1,4 +1,4 @@
-package server
+package membership
 
 import (
 	"context"
@@ -70,20 +70,20 @@ func (c *skews) sure() map[forestall.ServerID]time.Duration {
 	return out
 }
 
-// watchServers asks the other servers while we lead. Cool-downs, tokens and the age
+// WatchServers asks the other servers while we lead. Cool-downs, tokens and the age
 // of evidence go by the leader's clock, so that of the next leader must not differ;
 // and the rules of the cluster rise when all know newer ones.
-func (s *Server) watchServers(ctx context.Context) error {
+func (s *Members) WatchServers(ctx context.Context) error {
 	defer s.skews.set(nil)
-	rules := upgrade{known: map[forestall.ServerID]fsm.FeatureVersion{s.cfg.ID: fsm.Newest}}
+	rules := upgrade{known: map[forestall.ServerID]fsm.FeatureVersion{s.ID: fsm.Newest}}
 	tick := time.NewTicker(skewEvery)
 	defer tick.Stop()
 	for {
 		found := map[forestall.ServerID]skew{}
 		var mu sync.Mutex // guards found and rules
 		var wg sync.WaitGroup
-		for _, m := range s.node.Servers() {
-			if m.ID == s.cfg.ID {
+		for _, m := range s.Raft.Servers() {
+			if m.ID == s.ID {
 				continue
 			}
 			wg.Go(func() {
@@ -100,7 +100,7 @@ func (s *Server) watchServers(ctx context.Context) error {
 		}
 		wg.Wait()
 		s.skews.set(found)
-		if next := rules.due(s.node.Servers(), s.node.State().Cluster().Rules, time.Now(), s.log); next > 0 {
+		if next := rules.due(s.Raft.Servers(), s.Raft.State().Cluster().Rules, time.Now(), s.Log); next > 0 {
 			s.raise(ctx, next)
 		}
 		select {
@@ -112,8 +112,8 @@ func (s *Server) watchServers(ctx context.Context) error {
 }
 
 // ask has one server tell its status, and by that its clock.
-func (s *Server) ask(ctx context.Context, m consensus.Server) (*forestallpb.GetStatusResponse, skew, error) {
-	conn, err := s.peers.Conn(m.Address)
+func (s *Members) ask(ctx context.Context, m consensus.Server) (*forestallpb.GetStatusResponse, skew, error) {
+	conn, err := s.Peers.Conn(m.Address)
 	if err != nil {
 		return nil, skew{}, err
 	}
@@ -128,4 +128,9 @@ func (s *Server) ask(ctx context.Context, m consensus.Server) (*forestallpb.GetS
 		return nil, skew{}, fmt.Errorf("server %s has the address of %s", r.GetServer(), m.ID)
 	}
 	return r, estimate(asked, r.GetAt().AsTime(), time.Now()), nil
+}
+
+// CertainOffset returns how far a clock that read theirs during a call is at least ahead of ours.
+func CertainOffset(sent, theirs, received time.Time) time.Duration {
+	return estimate(sent, theirs, received).sure()
 }

@@ -1,11 +1,8 @@
-package server
+package membership
 
 import (
-	"errors"
 	"os"
-	"path/filepath"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
@@ -49,61 +46,36 @@ func TestOnlyServersThatProvedThemselvesMakeTheCluster(t *testing.T) {
 
 func TestWhatAServerAgreedToOutlivesARestart(t *testing.T) {
 	list := []consensus.Server{{ID: "s1", Address: "s1:7000"}, {ID: "s2", Address: "s2:7000"}}
-	s := &Server{cfg: Config{DataDir: t.TempDir()}}
-	if err := s.agreedBefore(); err != nil || s.agreedMembers() != "" {
-		t.Fatalf("before anything was agreed to: %q, %v", s.agreedMembers(), err)
+	s := &Members{DataDir: t.TempDir()}
+	if err := s.LoadInitialMembers(); err != nil || s.InitialMembers() != "" {
+		t.Fatalf("before anything was agreed to: %q, %v", s.InitialMembers(), err)
 	}
-	if err := s.agree(list); err != nil {
+	if err := s.StoreInitialMembers(list); err != nil {
 		t.Fatal(err)
 	}
-	again := &Server{cfg: s.cfg}
-	if err := again.agreedBefore(); err != nil || again.agreedMembers() != "s1 at s1:7000, s2 at s2:7000" {
-		t.Errorf("after a restart: %q, %v", again.agreedMembers(), err)
+	again := &Members{DataDir: s.DataDir}
+	if err := again.LoadInitialMembers(); err != nil || again.InitialMembers() != "s1 at s1:7000, s2 at s2:7000" {
+		t.Errorf("after a restart: %q, %v", again.InitialMembers(), err)
 	}
 	if err := os.WriteFile(s.agreement(), []byte("["), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if err := (&Server{cfg: s.cfg}).agreedBefore(); err == nil {
+	if err := (&Members{DataDir: s.DataDir}).LoadInitialMembers(); err == nil {
 		t.Error("what cannot be read was taken for nothing")
 	}
 }
 
-func TestADataDirectoryIsOneServersAndOneProcesss(t *testing.T) {
-	dir := filepath.Join(t.TempDir(), "data")
-	lock, err := ownDataDir(dir, "s1", "prod")
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := os.RemoveAll(filepath.Join(dir, "serf")); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := ownDataDir(dir, "s1", "prod"); err == nil || !strings.Contains(err.Error(), "another server running on this directory") {
-		t.Errorf("a second process: %v", err)
-	}
-	if _, err := os.Stat(filepath.Join(dir, "serf")); !errors.Is(err, os.ErrNotExist) {
-		t.Error("the second process touched what is the first one's")
-	}
-	if err := lock.Close(); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := ownDataDir(dir, "s2", "prod"); err == nil || !strings.Contains(err.Error(), "belongs to server s1 of cluster prod") {
-		t.Errorf("another server: %v", err)
-	}
-	again, err := ownDataDir(dir, "s1", "prod")
-	if err != nil {
-		t.Fatalf("the same server, later: %v", err)
-	}
-	if err := again.Close(); err != nil {
-		t.Fatal(err)
-	}
-}
-
-func TestALockThatCannotBeMadeIsNobodyElses(t *testing.T) {
-	dir := t.TempDir()
-	if err := os.Mkdir(filepath.Join(dir, "lock"), 0o700); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := ownDataDir(dir, "s1", "prod"); err == nil || strings.Contains(err.Error(), "another server") {
-		t.Errorf("%v", err)
-	}
+func FuzzAFirstMemberListIsReadWholeOrNotAtAll(f *testing.F) {
+	f.Add([]byte(`[{"id":"s1","address":"10.0.0.1:7400"},{"id":"s2","address":"10.0.0.2:7400"}]`))
+	f.Add([]byte(`null`))
+	s := &Members{DataDir: f.TempDir()}
+	f.Fuzz(func(t *testing.T, data []byte) {
+		if err := os.WriteFile(s.agreement(), data, 0o600); err != nil {
+			t.Fatal(err)
+		}
+		s.agreed.Store(nil)
+		if err := s.LoadInitialMembers(); (err == nil) != (s.agreed.Load() != nil) {
+			t.Errorf("%q: %v, and agreed to %s", data, err, s.InitialMembers())
+		}
+	})
 }

@@ -1,4 +1,4 @@
-package server
+package membership
 
 import (
 	"context"
@@ -18,23 +18,23 @@ import (
 
 const locateEvery = 500 * time.Millisecond
 
-// locate implements consensus.Config.Locate.
-func (s *Server) locate(id forestall.ServerID) string {
-	if id == s.cfg.ID {
-		return s.cfg.advertise()
+// Locate implements consensus.Config.Locate.
+func (s *Members) Locate(id forestall.ServerID) string {
+	if id == s.ID {
+		return s.Address
 	}
 	found, _ := s.located.Load(id)
 	address, _ := found.(string)
 	return address
 }
 
-// locateServers keeps the addresses of moved members current until ctx ends.
-func (s *Server) locateServers(ctx context.Context) {
+// LocateServers keeps the addresses of moved members current until ctx ends.
+func (s *Members) LocateServers(ctx context.Context) {
 	for backoff.Sleep(ctx, locateEvery) {
 		var checks sync.WaitGroup
 		announced := s.announced()
-		for _, m := range s.node.Servers() {
-			if m.ID != s.cfg.ID {
+		for _, m := range s.Raft.Servers() {
+			if m.ID != s.ID {
 				checks.Go(func() { s.locateServer(ctx, m, announced[m.ID]) })
 			}
 		}
@@ -43,9 +43,9 @@ func (s *Server) locateServers(ctx context.Context) {
 }
 
 // announced returns the servers that gossip lists as alive.
-func (s *Server) announced() map[forestall.ServerID]gossip.Member {
+func (s *Members) announced() map[forestall.ServerID]gossip.Member {
 	all := map[forestall.ServerID]gossip.Member{}
-	for _, m := range s.gossip.Members() {
+	for _, m := range s.Gossip.Members() {
 		if id := forestall.ServerID(m.Tags[gossip.TagID]); m.Status == gossip.Alive && m.Tags[gossip.TagRole] == tlsx.RoleServer && m.Name == peers.ServerName(id) {
 			all[id] = m
 		}
@@ -54,7 +54,7 @@ func (s *Server) announced() map[forestall.ServerID]gossip.Member {
 }
 
 // locateServer accepts the address that gossip announces for m if m's certificate is there.
-func (s *Server) locateServer(ctx context.Context, m consensus.Server, announced gossip.Member) {
+func (s *Members) locateServer(ctx context.Context, m consensus.Server, announced gossip.Member) {
 	address := announced.Tags[gossip.TagAPI]
 	switch {
 	case m.Previous == "" && (address == "" || address == m.Address):
@@ -67,20 +67,20 @@ func (s *Server) locateServer(ctx context.Context, m consensus.Server, announced
 	case announced.Ambiguous && s.proves(ctx, m) == nil:
 		// A copy of the server is running. The two must not alternate as one Raft member.
 	case s.proves(ctx, consensus.Server{ID: m.ID, Address: address}) == nil:
-		s.log.Info("a server has a new address", "peer", m.ID, "from", m.Address, "to", address)
+		s.Log.Info("a server has a new address", "peer", m.ID, "from", m.Address, "to", address)
 		s.located.Store(m.ID, address)
 	}
 }
 
 // recordAddresses writes the addresses of moved members to the member list. Only the leader
 // calls it.
-func (s *Server) recordAddresses(ctx context.Context) {
-	for _, m := range s.node.Servers() {
+func (s *Members) recordAddresses(ctx context.Context) {
+	for _, m := range s.Raft.Servers() {
 		if m.Previous == "" || s.proves(ctx, m) != nil {
 			continue
 		}
-		if err := s.node.AddServer(ctx, m.ID, m.Address); err != nil && ctx.Err() == nil {
-			s.log.Warn("the new address of a server was not recorded yet", "peer", m.ID, "err", err)
+		if err := s.Raft.AddServer(ctx, m.ID, m.Address); err != nil && ctx.Err() == nil {
+			s.Log.Warn("the new address of a server was not recorded yet", "peer", m.ID, "err", err)
 		}
 	}
 }

@@ -1,0 +1,111 @@
+// Package membership manages the servers of a datacenter. It bootstraps the cluster,
+// admits, locates and removes servers, compares their clocks, and raises the cluster
+// feature version.
+package membership
+
+import (
+	"context"
+	"log/slog"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/internal/net/gossip"
+	"github.com/forestall/forestall/internal/net/tlsx"
+	"github.com/forestall/forestall/server/consensus"
+	"github.com/forestall/forestall/server/internal/peers"
+	"github.com/forestall/forestall/server/internal/raftlog"
+	"github.com/forestall/forestall/server/internal/trust"
+)
+
+// Members is one server's view of the servers of its datacenter.
+type Members struct {
+	ID forestall.ServerID
+	// Address is where other servers reach this one.
+	Address string
+	DataDir string
+	// Expect is the number of servers that form a new cluster, or 0.
+	Expect int
+	Raft   *raftlog.Log
+	// Gossip must be set before any task runs.
+	Gossip *gossip.Gossip
+	Peers  *peers.Pool
+	Keys   *trust.Keys
+	Log    *slog.Logger
+
+	skews   skews
+	located sync.Map                           // verified address by ID, of the servers that have moved
+	removed atomic.Bool                        // from the cluster
+	agreed  atomic.Pointer[[]consensus.Server] // the initial member list
+}
+
+// ClockOffset returns how far a server's clock is ahead of the leader's, or 0 if it is unknown.
+func (s *Members) ClockOffset(id forestall.ServerID) time.Duration { return s.skews.of(id) }
+
+// CertainClockOffsets returns the offsets of the other servers' clocks, less the measurement error.
+func (s *Members) CertainClockOffsets() map[forestall.ServerID]time.Duration { return s.skews.sure() }
+
+// AgentAlive reports whether gossip considers an agent alive.
+func (s *Members) AgentAlive(id forestall.NodeID) bool { return s.Gossip.Alive(peers.AgentName(id)) }
+
+// Alive reports to autopilot whether gossip considers a server alive.
+func (s *Members) Alive(id forestall.ServerID) bool {
+	return id == s.ID || s.Gossip.Alive(peers.ServerName(id))
+}
+
+// InGossip reports whether gossip ever heard of a server.
+func (s *Members) InGossip(id forestall.ServerID) bool {
+	return slices.ContainsFunc(s.Gossip.Members(), func(m gossip.Member) bool { return m.Name == peers.ServerName(id) })
+}
+
+// AliveServers are the alive servers by gossip, by id.
+func AliveServers(pool *gossip.Gossip) []consensus.Server {
+	var out []consensus.Server
+	for _, m := range pool.Members() {
+		if m.Status == gossip.Alive && m.Tags[gossip.TagRole] == tlsx.RoleServer {
+			out = append(out, consensus.Server{ID: forestall.ServerID(m.Tags[gossip.TagID]), Address: m.Tags[gossip.TagAPI]})
+		}
+	}
+	slices.SortFunc(out, func(a, b consensus.Server) int {
+		if a.ID < b.ID {
+			return -1
+		}
+		return 1
+	})
+	return out
+}
+
+// Version returns the release that a server announces in gossip, or "".
+func (s *Members) Version(id forestall.ServerID) string {
+	for _, m := range s.Gossip.Members() {
+		if m.Name == peers.ServerName(id) {
+			return m.Tags[peers.TagVersion]
+		}
+	}
+	return ""
+}
+
+// GossipAddresses returns the gossip addresses of the live servers.
+func (s *Members) GossipAddresses() []string {
+	var out []string
+	for _, m := range s.Gossip.Members() {
+		if m.Status == gossip.Alive && m.Tags[gossip.TagRole] == tlsx.RoleServer {
+			out = append(out, m.Address)
+		}
+	}
+	return out
+}
+
+// statusOf is what m, or the leader it knows, says of the cluster.
+func (s *Members) statusOf(ctx context.Context, m consensus.Server) (*forestallpb.GetStatusResponse, error) {
+	conn, err := s.Peers.Conn(m.Address)
+	if err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, membershipWithin)
+	defer cancel()
+	return forestallpb.NewControlPlaneClient(conn).GetStatus(ctx, &forestallpb.GetStatusRequest{})
+}
