@@ -44,7 +44,7 @@ func (s *Server) callerOf(r *http.Request) (rpc.Caller, bool) {
 	c, ok := s.authenticate(r.Context(), r.TLS, apihttp.Secret(r, s.sessionCookie()))
 	c.From = r.RemoteAddr
 	if !ok {
-		s.auditUnauthenticated(r)
+		s.audit.RecordUnauthenticated(r)
 	}
 	return c, ok
 }

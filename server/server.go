@@ -41,6 +41,7 @@ import (
 	"github.com/forestall/forestall/server/fsm"
 	"github.com/forestall/forestall/server/internal/admission"
 	"github.com/forestall/forestall/server/internal/alerting"
+	"github.com/forestall/forestall/server/internal/auditor"
 	"github.com/forestall/forestall/server/internal/federation"
 	"github.com/forestall/forestall/server/internal/membership"
 	"github.com/forestall/forestall/server/internal/peers"
@@ -59,7 +60,7 @@ type Server struct {
 	keys       *trust.Keys
 	enrollment *trust.Enrollment
 	rotation   *trust.Rotation
-	audit      *auditLog
+	audit      *auditor.Auditor
 	sso        *sso.Client
 	port       *port.Port
 	replica    *replica.Replica
@@ -126,7 +127,7 @@ func open(cfg Config, log *slog.Logger, parts Parts) (_ *Server, err error) {
 		return nil, err
 	}
 	s := &Server{
-		cfg: cfg, log: log, registry: prometheus.NewRegistry(), ui: parts.UI, audit: newAuditLog(cfg), sso: cfg.OIDC.client(), provider: parts.Provider,
+		cfg: cfg, log: log, registry: prometheus.NewRegistry(), ui: parts.UI, sso: cfg.OIDC.client(), provider: parts.Provider,
 		webhooks: cmp.Or(parts.Webhooks, http.DefaultClient),
 	}
 	var undo []func()
@@ -152,7 +153,7 @@ func open(cfg Config, log *slog.Logger, parts Parts) (_ *Server, err error) {
 		Servers:   func() []string { return s.replica.Addresses() },
 		CrossSite: func() fsm.State { return s.federation.State() },
 		Applied: func(events []forestall.Event) {
-			s.auditEvents(events)
+			s.audit.RecordEvents(events)
 			s.federation.LocalChanged()
 		},
 	})
@@ -164,13 +165,17 @@ func open(cfg Config, log *slog.Logger, parts Parts) (_ *Server, err error) {
 	s.members = &membership.Members{
 		ID: cfg.ID, Address: cfg.advertise(), DataDir: cfg.DataDir, Expect: cfg.BootstrapExpect, Raft: s.node, Peers: s.peers, Keys: s.keys, Log: log,
 	}
+	s.audit = auditor.New(auditor.Config{
+		ID: cfg.ID, Dir: filepath.Join(cfg.DataDir, "audit"), Retention: cfg.AuditRetention.D(),
+		Servers: func() []consensus.Server { return s.node.Servers() }, Serves: s.members.Serves, Peers: s.peers, Log: log,
+	})
 	s.enrollment = &trust.Enrollment{Keys: s.keys, Raft: s.node, Servers: s.replica.Addresses, Gossip: s.members.GossipAddresses, Log: log}
 	s.replica.Agents.KeyGeneration, s.replica.Agents.ValidEpochs = func() uint64 { return s.keys.Current().Generation }, s.replica.Leases.ValidEpochs
 	pc := port.Config{Listen: cfg.Listen, Advertise: cfg.advertise(), Identity: s.keys.Identity, AdmitRaft: s.members.AdmitRaft, Log: log, Metrics: s.registry, Dial: parts.Dial}
 	s.federation = federation.New(s.replica, federation.Config{
 		Name: s.keys.Cluster(), DataDir: cfg.DataDir, Address: cfg.advertise(),
 		Witness: cfg.Witness, JoinToken: cfg.JoinToken, Servers: cfg.Servers,
-		Identity: s.keys.Identity, CA: s.keys.Bundle, Tokens: s.enrollment, Audit: s.auditEvents,
+		Identity: s.keys.Identity, CA: s.keys.Bundle, Tokens: s.enrollment, Audit: s.audit.RecordEvents,
 		Dial: parts.Dial, Raft: parts.FederationRaft,
 	})
 	s.replica.Leases.AssumedRenewed = s.federation.NoteRenewal
@@ -218,7 +223,7 @@ func open(cfg Config, log *slog.Logger, parts Parts) (_ *Server, err error) {
 
 func (s *Server) run(ctx context.Context) error {
 	defer s.lock.Close() //nolint:errcheck // nothing is written to it
-	defer s.flushAudit()
+	defer s.audit.Flush()
 	secret := make([]byte, 16)
 	if _, err := rand.Read(secret); err != nil {
 		return err
@@ -254,8 +259,8 @@ func (s *Server) run(ctx context.Context) error {
 	g.Go(func() error { s.members.LocateServers(ctx); return nil })
 	g.Go(func() error { s.keys.RenewOwn(ctx, s.members.Serves); return nil })
 	g.Go(func() error { return s.keys.Follow(ctx, s.gossip) })
-	g.Go(func() error { s.writeAudit(ctx); return nil })
-	g.Go(func() error { s.replicateAudit(ctx); return nil })
+	g.Go(func() error { s.audit.Write(ctx); return nil })
+	g.Go(func() error { s.audit.Replicate(ctx); return nil })
 	g.Go(func() error { return s.tellHealth(ctx, health) })
 	g.Go(func() error { return s.node.Run(ctx, s.lead) })
 	g.Go(func() error { <-ctx.Done(); s.peers.Close(); return nil })

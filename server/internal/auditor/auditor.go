@@ -1,12 +1,14 @@
-package server
+// Package auditor records API calls and Raft events in the audit log, and copies the
+// records of the other servers. Package audit stores them.
+package auditor
 
 import (
 	"cmp"
 	"context"
 	"fmt"
+	"log/slog"
 	"maps"
 	"net/http"
-	"path/filepath"
 	"slices"
 	"sync"
 	"time"
@@ -20,6 +22,7 @@ import (
 	"github.com/forestall/forestall/server/consensus"
 	"github.com/forestall/forestall/server/fsm"
 	"github.com/forestall/forestall/server/internal/audit"
+	"github.com/forestall/forestall/server/internal/peers"
 	"github.com/forestall/forestall/server/internal/raftlog"
 )
 
@@ -37,25 +40,41 @@ var routineEvents = []string{
 	fsm.EventResourcePhase, fsm.EventRouteChanged, fsm.EventAlertBegan, fsm.EventAlertEnded, fsm.EventAlarmRaised, fsm.EventAlarmLabelled,
 }
 
-// auditLog is this server's audit log and its position in the other servers' logs.
-type auditLog struct {
-	*audit.Log
+// Config holds the inputs of an Auditor.
+type Config struct {
+	ID  forestall.ServerID
+	Dir string
+	// Retention is how long records are kept. Zero selects the default.
+	Retention time.Duration
+	// Servers returns the members of the cluster.
+	Servers func() []consensus.Server
+	// Serves returns an error if this server was removed from the cluster.
+	Serves func() error
+	Peers  *peers.Pool
+	Log    *slog.Logger
+}
+
+// Auditor holds this server's audit log and its position in the other servers' logs.
+type Auditor struct {
+	cfg       Config
+	audit     *audit.Log
 	copied    sync.Map      // server ID to an immutable map of offsets by file
 	anonymous *rate.Limiter // of records about unauthenticated HTTP requests
 }
 
-func newAuditLog(cfg Config) *auditLog {
-	return &auditLog{anonymous: rate.NewLimiter(0.1, 1000), Log: audit.New(filepath.Join(cfg.DataDir, "audit"), cmp.Or(cfg.AuditRetention.D(), defaultAuditRetention))}
+// New returns an auditor that writes to cfg.Dir.
+func New(cfg Config) *Auditor {
+	return &Auditor{cfg: cfg, anonymous: rate.NewLimiter(0.1, 1000), audit: audit.New(cfg.Dir, cmp.Or(cfg.Retention, defaultAuditRetention))}
 }
 
-func (s *Server) addAudit(r audit.Record) {
+func (s *Auditor) addAudit(r audit.Record) {
 	if !s.audit.Add(r) {
-		s.log.Error("the audit log cannot be written; check the disk", "record", r)
+		s.cfg.Log.Error("the audit log cannot be written; check the disk", "record", r)
 	}
 }
 
-// auditEvents records the events of one Raft entry. All servers derive the same records.
-func (s *Server) auditEvents(events []forestall.Event) {
+// RecordEvents records the events of one Raft entry. All servers derive the same records.
+func (s *Auditor) RecordEvents(events []forestall.Event) {
 	for _, e := range events {
 		if (e.Actor == fsm.ActorLeader || e.Actor == fsm.ActorPlanner) && slices.Contains(routineEvents, e.Type) {
 			continue
@@ -72,70 +91,71 @@ func (s *Server) auditEvents(events []forestall.Event) {
 }
 
 // Audit implements rpc.SecurityBackend.
-func (b api) Audit(m *forestallpb.AuditRecord) {
-	b.addAudit(audit.Record{
-		At: time.Now().UTC(), ID: string(b.cfg.ID) + "-" + raftlog.RandomID(4), Actor: m.GetActor(), Action: m.GetAction(), Target: m.GetTarget(),
+func (s *Auditor) Audit(m *forestallpb.AuditRecord) {
+	s.addAudit(audit.Record{
+		At: time.Now().UTC(), ID: string(s.cfg.ID) + "-" + raftlog.RandomID(4), Actor: m.GetActor(), Action: m.GetAction(), Target: m.GetTarget(),
 		Result: m.GetResult(), Message: m.GetMessage(), Reason: m.GetReason(), From: m.GetFrom(), Approver: m.GetApprover(),
 	})
 }
 
-// auditUnauthenticated records an HTTP request that is denied before it becomes an RPC.
+// RecordUnauthenticated records an HTTP request that is denied before it becomes an RPC.
 // It skips reads without a bearer token, which every signed-out browser makes.
-func (s *Server) auditUnauthenticated(r *http.Request) {
-	if (r.Method != http.MethodGet || r.Header.Get("Authorization") != "") && s.audit.anonymous.Allow() {
-		s.api().Audit(&forestallpb.AuditRecord{
+func (s *Auditor) RecordUnauthenticated(r *http.Request) {
+	if (r.Method != http.MethodGet || r.Header.Get("Authorization") != "") && s.anonymous.Allow() {
+		s.Audit(&forestallpb.AuditRecord{
 			Actor: "anonymous", Action: r.Method, Target: fmt.Sprintf("%.128s", r.URL.EscapedPath()), Result: "denied", From: r.RemoteAddr,
 			Message: "the credentials are missing, expired or revoked",
 		})
 	}
 }
 
-func (s *Server) flushAudit() bool {
+// Flush writes the queued records, and reports whether it succeeded.
+func (s *Auditor) Flush() bool {
 	err := s.audit.Flush()
 	if err != nil {
-		s.log.Error("cannot write the audit log; retrying", "err", err)
+		s.cfg.Log.Error("cannot write the audit log; retrying", "err", err)
 	}
 	return err == nil
 }
 
-// writeAudit writes queued records and deletes expired ones until ctx ends.
-func (s *Server) writeAudit(ctx context.Context) {
+// Write writes queued records and deletes expired ones until ctx ends.
+func (s *Auditor) Write(ctx context.Context) {
 	hourly := time.NewTicker(time.Hour)
 	defer hourly.Stop()
 	for backoff.Sleep(ctx, auditBatch) {
 		select {
 		case <-ctx.Done():
 		case <-s.audit.Added:
-			for !s.flushAudit() {
+			for !s.Flush() {
 				if !backoff.Sleep(ctx, auditCopyEvery) {
 					return
 				}
 			}
 		case <-hourly.C:
 			if err := s.audit.ExpireOne(); err != nil {
-				s.log.Warn("cannot delete an expired audit file", "err", err)
+				s.cfg.Log.Warn("cannot delete an expired audit file", "err", err)
 			}
 		}
 	}
 }
 
-// replicateAudit copies the other servers' records until ctx ends.
-func (s *Server) replicateAudit(ctx context.Context) {
+// Replicate copies the other servers' records until ctx ends.
+func (s *Auditor) Replicate(ctx context.Context) {
 	for backoff.Sleep(ctx, auditCopyEvery) {
 		s.copyAudit(ctx)
 	}
 }
 
 // copyAudit returns the servers whose logs it could not copy completely.
-func (s *Server) copyAudit(ctx context.Context) []string {
+func (s *Auditor) copyAudit(ctx context.Context) []string {
 	ctx, cancel := context.WithTimeout(ctx, auditCopyTimeout)
 	defer cancel()
-	members := s.node.Servers()
+	members := s.cfg.Servers()
 	failed := make([]string, len(members))
 	var wg sync.WaitGroup
 	for i, m := range members {
 		wg.Go(func() {
-			if m.ID != s.cfg.ID && s.members.Serves() == nil && s.copyAuditFrom(ctx, m) != nil {
+			if m.ID != s.cfg.ID && s.cfg.Serves() == nil && s.copyAuditFrom(ctx, m) != nil {
 				failed[i] = string(m.ID)
 			}
 		})
@@ -144,14 +164,14 @@ func (s *Server) copyAudit(ctx context.Context) []string {
 	return slices.DeleteFunc(failed, func(id string) bool { return id == "" })
 }
 
-func (s *Server) copyAuditFrom(ctx context.Context, m consensus.Server) error {
-	conn, err := s.peers.Conn(m.Address)
+func (s *Auditor) copyAuditFrom(ctx context.Context, m consensus.Server) error {
+	conn, err := s.cfg.Peers.Conn(m.Address)
 	if err != nil {
 		return err
 	}
-	stored, _ := s.audit.copied.LoadOrStore(m.ID, map[string]int64{})
+	stored, _ := s.copied.LoadOrStore(m.ID, map[string]int64{})
 	offsets := maps.Clone(stored.(map[string]int64))
-	defer s.audit.copied.Store(m.ID, offsets)
+	defer s.copied.Store(m.ID, offsets)
 	for {
 		r, err := forestallpb.NewSecurityClient(conn).CopyAuditLog(ctx, &forestallpb.CopyAuditLogRequest{Offsets: offsets})
 		if err != nil || len(r.GetLines()) == 0 {
@@ -167,19 +187,19 @@ func (s *Server) copyAuditFrom(ctx context.Context, m consensus.Server) error {
 }
 
 // TailAudit implements rpc.SecurityBackend.
-func (b api) TailAudit(offsets map[string]int64) (*forestallpb.CopyAuditLogResponse, error) {
-	b.flushAudit()
-	lines, file, offset, err := b.audit.Tail(offsets)
+func (s *Auditor) TailAudit(offsets map[string]int64) (*forestallpb.CopyAuditLogResponse, error) {
+	s.Flush()
+	lines, file, offset, err := s.audit.Tail(offsets)
 	return &forestallpb.CopyAuditLogResponse{Lines: lines, File: file, Offset: offset}, err
 }
 
 // ListAudit implements rpc.SecurityBackend.
-func (b api) ListAudit(ctx context.Context, r *forestallpb.ListAuditRecordsRequest) (*forestallpb.ListAuditRecordsResponse, error) {
-	out := &forestallpb.ListAuditRecordsResponse{Unreachable: b.copyAudit(ctx)}
-	if !b.flushAudit() {
-		out.Unreachable = append(out.Unreachable, string(b.cfg.ID))
+func (s *Auditor) ListAudit(ctx context.Context, r *forestallpb.ListAuditRecordsRequest) (*forestallpb.ListAuditRecordsResponse, error) {
+	out := &forestallpb.ListAuditRecordsResponse{Unreachable: s.copyAudit(ctx)}
+	if !s.Flush() {
+		out.Unreachable = append(out.Unreachable, string(s.cfg.ID))
 	}
-	page, more, err := b.audit.List(audit.Query{
+	page, more, err := s.audit.List(audit.Query{
 		Since: convert.FromTime(r.GetSince()), Actor: r.GetActor(), NewestFirst: r.GetNewestFirst(), After: r.GetPageToken(), Limit: int(r.GetPageSize()),
 	})
 	if err != nil {
