@@ -6,6 +6,7 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/api/rpc"
+	"github.com/forestall/forestall/server/internal/access"
 	"github.com/forestall/forestall/server/internal/auditor"
 	"github.com/forestall/forestall/server/internal/backend"
 	"github.com/forestall/forestall/server/internal/trust"
@@ -19,6 +20,7 @@ type api struct {
 	*trust.Enrollment
 	*trust.Rotation
 	*auditor.Auditor
+	*access.Authenticator
 }
 
 var _ rpc.Backend = api{}
@@ -29,7 +31,7 @@ func (b api) AgentStream(node forestall.NodeID, stream forestallpb.AgentLink_Con
 }
 
 func (s *Server) api() api {
-	return api{s, backend.New(s.replica, backend.Config{Members: s.members, Revoked: s.revoked, CrossSite: s.federation}), s.federation, s.enrollment, s.rotation, s.audit}
+	return api{s, backend.New(s.replica, backend.Config{Members: s.members, Revoked: s.access.IsRevoked, CrossSite: s.federation}), s.federation, s.enrollment, s.rotation, s.audit, s.access}
 }
 
 // RemoveServer implements rpc.Backend.

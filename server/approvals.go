@@ -13,6 +13,7 @@ import (
 	"github.com/forestall/forestall/api/rpc"
 	"github.com/forestall/forestall/server/consensus"
 	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/internal/access"
 	"github.com/forestall/forestall/server/internal/raftlog"
 )
 
@@ -137,7 +138,7 @@ func (b api) RestoreApproval(ctx context.Context, c rpc.Caller, used rpc.Approva
 // person reduces an actor's name to the part that a user's certificate, single sign-on
 // account and name in another datacenter usually share.
 func person(name string) string {
-	name, _, _ = strings.Cut(strings.TrimPrefix(name, oidcPrefix), "@")
+	name, _, _ = strings.Cut(strings.TrimPrefix(name, access.OIDCPrefix), "@")
 	return strings.ToLower(name)
 }
 

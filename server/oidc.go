@@ -1,23 +1,15 @@
 package server
 
 import (
-	"context"
-	"crypto/rand"
 	"fmt"
 	"net"
 	"net/url"
 	"reflect"
-	"slices"
 
 	"github.com/forestall/forestall"
-	"github.com/forestall/forestall/api/forestallpb"
-	"github.com/forestall/forestall/api/rpc"
+	"github.com/forestall/forestall/server/internal/access"
 	"github.com/forestall/forestall/server/internal/sso"
 )
-
-// oidcPrefix starts the names of users who sign in through OIDC. No other name can
-// contain its colon.
-const oidcPrefix = "oidc:"
 
 // OIDCConfig configures single sign-on through an OpenID Connect issuer.
 type OIDCConfig struct {
@@ -90,43 +82,9 @@ func (o OIDCConfig) client() *sso.Client {
 	return &sso.Client{Issuer: o.Issuer, ID: o.ClientID, SecretFile: o.ClientSecretFile, CAFile: o.CAFile, Scopes: o.Scopes, UsernameClaim: o.UsernameClaim, GroupsClaim: o.GroupsClaim}
 }
 
-// caller maps a user's groups to roles. Access is the highest of them, or empty.
-func (o OIDCConfig) caller(user sso.User) rpc.Caller {
-	// Escaping keeps the name printable, and valid in gRPC metadata.
-	c := rpc.Caller{Name: oidcPrefix + url.PathEscape(user.Name), Role: rpc.RoleOperator, Scope: &forestall.AccessScope{}}
+func (o OIDCConfig) roles() (all []access.Role) {
 	for _, r := range o.Roles {
-		if slices.Contains(user.Groups, r.MemberOf) {
-			if c.Scope.Roles = append(c.Scope.Roles, r.binding()); !c.May(rpc.Access(r.Role)) {
-				c.Access = rpc.Access(r.Role)
-			}
-		}
+		all = append(all, access.Role{MemberOf: r.MemberOf, RoleBinding: r.binding()})
 	}
-	if !c.Limited(c.Access) {
-		c.Scope = nil
-	}
-	return c
-}
-
-// HasOIDC implements rpc.SecurityBackend.
-func (b api) HasOIDC() bool { return b.cfg.OIDC.Issuer != "" }
-
-// StartOIDC implements rpc.SecurityBackend.
-func (b api) StartOIDC(ctx context.Context, redirect string) (out *forestallpb.StartOIDCResponse, err error) {
-	out = &forestallpb.StartOIDCResponse{State: rand.Text()}
-	out.Url, out.Verifier, err = b.sso.Start(ctx, redirect, out.GetState())
-	return out, err
-}
-
-// FinishOIDC implements rpc.SecurityBackend.
-func (b api) FinishOIDC(ctx context.Context, r *forestallpb.FinishOIDCRequest) (string, error) {
-	user, err := b.sso.Finish(ctx, r.GetRedirectUri(), r.GetCode(), r.GetVerifier())
-	if err != nil {
-		return "", err
-	}
-	c := b.cfg.OIDC.caller(user)
-	if c.Access == "" {
-		return "", fmt.Errorf("%s: %w: none of your groups %q has a role; ask an admin to check oidc.roles", c.Name, forestall.ErrPermissionDenied, user.Groups)
-	}
-	_, code, err := b.CreateSignInCode(ctx, c)
-	return code, err
+	return all
 }

@@ -39,6 +39,7 @@ import (
 	"github.com/forestall/forestall/internal/version"
 	"github.com/forestall/forestall/server/consensus"
 	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/internal/access"
 	"github.com/forestall/forestall/server/internal/admission"
 	"github.com/forestall/forestall/server/internal/alerting"
 	"github.com/forestall/forestall/server/internal/auditor"
@@ -47,7 +48,6 @@ import (
 	"github.com/forestall/forestall/server/internal/peers"
 	"github.com/forestall/forestall/server/internal/raftlog"
 	"github.com/forestall/forestall/server/internal/replica"
-	"github.com/forestall/forestall/server/internal/sso"
 	"github.com/forestall/forestall/server/internal/trust"
 	"github.com/forestall/forestall/server/port"
 )
@@ -61,7 +61,7 @@ type Server struct {
 	enrollment *trust.Enrollment
 	rotation   *trust.Rotation
 	audit      *auditor.Auditor
-	sso        *sso.Client
+	access     *access.Authenticator
 	port       *port.Port
 	replica    *replica.Replica
 	node       *raftlog.Log // of replica
@@ -127,7 +127,7 @@ func open(cfg Config, log *slog.Logger, parts Parts) (_ *Server, err error) {
 		return nil, err
 	}
 	s := &Server{
-		cfg: cfg, log: log, registry: prometheus.NewRegistry(), ui: parts.UI, sso: cfg.OIDC.client(), provider: parts.Provider,
+		cfg: cfg, log: log, registry: prometheus.NewRegistry(), ui: parts.UI, provider: parts.Provider,
 		webhooks: cmp.Or(parts.Webhooks, http.DefaultClient),
 	}
 	var undo []func()
@@ -169,6 +169,10 @@ func open(cfg Config, log *slog.Logger, parts Parts) (_ *Server, err error) {
 		ID: cfg.ID, Dir: filepath.Join(cfg.DataDir, "audit"), Retention: cfg.AuditRetention.D(),
 		Servers: func() []consensus.Server { return s.node.Servers() }, Serves: s.members.Serves, Peers: s.peers, Log: log,
 	})
+	s.access = &access.Authenticator{
+		Identity: s.keys.Identity, Raft: s.node, Removed: s.members.Removed, Unauthenticated: s.audit.RecordUnauthenticated,
+		SSO: cfg.OIDC.client(), Roles: cfg.OIDC.roles(),
+	}
 	s.enrollment = &trust.Enrollment{Keys: s.keys, Raft: s.node, Servers: s.replica.Addresses, Gossip: s.members.GossipAddresses, Log: log}
 	s.replica.Agents.KeyGeneration, s.replica.Agents.ValidEpochs = func() uint64 { return s.keys.Current().Generation }, s.replica.Leases.ValidEpochs
 	pc := port.Config{Listen: cfg.Listen, Advertise: cfg.advertise(), Identity: s.keys.Identity, AdmitRaft: s.members.AdmitRaft, Log: log, Metrics: s.registry, Dial: parts.Dial}
@@ -229,14 +233,14 @@ func (s *Server) run(ctx context.Context) error {
 		return err
 	}
 	gateway := hex.EncodeToString(secret)
-	grpcServer, health := rpc.New(rpc.Config{Backend: s.api(), Identify: s.identify, GatewaySecret: gateway, Log: s.log, Metrics: s.registry})
+	grpcServer, health := rpc.New(rpc.Config{Backend: s.api(), Identify: s.access.Identify, GatewaySecret: gateway, Log: s.log, Metrics: s.registry})
 	handler, err := apihttp.New(apihttp.Config{
-		GRPC: grpcServer, UI: s.ui, SessionCookie: s.sessionCookie(),
+		GRPC: grpcServer, UI: s.ui, SessionCookie: s.access.SessionCookie(),
 		OnBehalf: func(ctx context.Context, r *http.Request) (context.Context, bool) {
-			c, ok := s.callerOf(r)
+			c, ok := s.access.CallerOf(r)
 			return rpc.Gateway(ctx, gateway, c), ok
 		},
-		MayView: func(r *http.Request) error { c, _ := s.callerOf(r); return c.MayView() },
+		MayView: func(r *http.Request) error { c, _ := s.access.CallerOf(r); return c.MayView() },
 		Ready:   s.ready,
 		Metrics: promhttp.HandlerFor(s.registry, promhttp.HandlerOpts{}),
 		Schemas: map[string][]byte{"group": conf.Schema("group"), "environment": conf.Schema("environment")},

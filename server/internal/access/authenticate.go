@@ -1,4 +1,6 @@
-package server
+// Package access identifies API callers by certificate, API token or session, and signs
+// users in. Package rpc decides what they may do.
+package access
 
 import (
 	"context"
@@ -16,12 +18,27 @@ import (
 	"github.com/forestall/forestall/api/rpc"
 	"github.com/forestall/forestall/internal/net/tlsx"
 	"github.com/forestall/forestall/server/internal/federation/wan"
+	"github.com/forestall/forestall/server/internal/raftlog"
+	"github.com/forestall/forestall/server/internal/sso"
 	"github.com/forestall/forestall/server/internal/trust"
 	"github.com/forestall/forestall/server/port"
 )
 
-// identify returns the caller of a gRPC call.
-func (s *Server) identify(ctx context.Context) (rpc.Caller, bool) {
+// Authenticator identifies the callers of a datacenter's API.
+type Authenticator struct {
+	Identity *tlsx.Keeper
+	Raft     *raftlog.Log
+	// Removed reports whether a caller is a server that was removed from the cluster.
+	Removed func(rpc.Caller) (since time.Time, removed bool)
+	// Unauthenticated is called for each HTTP request without valid credentials.
+	Unauthenticated func(*http.Request)
+	// SSO and Roles configure single sign-on. It is disabled if SSO has no issuer.
+	SSO   *sso.Client
+	Roles []Role
+}
+
+// Identify returns the caller of a gRPC call.
+func (s *Authenticator) Identify(ctx context.Context) (rpc.Caller, bool) {
 	if datacenter := wan.Caller(ctx); datacenter != "" {
 		return s.peerCaller(datacenter)
 	}
@@ -40,18 +57,19 @@ func (s *Server) identify(ctx context.Context) (rpc.Caller, bool) {
 	return s.authenticate(ctx, &t.State, secret)
 }
 
-func (s *Server) callerOf(r *http.Request) (rpc.Caller, bool) {
-	c, ok := s.authenticate(r.Context(), r.TLS, apihttp.Secret(r, s.sessionCookie()))
+// CallerOf returns the caller of an HTTP request.
+func (s *Authenticator) CallerOf(r *http.Request) (rpc.Caller, bool) {
+	c, ok := s.authenticate(r.Context(), r.TLS, apihttp.Secret(r, s.SessionCookie()))
 	c.From = r.RemoteAddr
 	if !ok {
-		s.audit.RecordUnauthenticated(r)
+		s.Unauthenticated(r)
 	}
 	return c, ok
 }
 
 // authenticate identifies a caller by its client certificate or, if it has none, by a
 // token. cs is nil for plain HTTP.
-func (s *Server) authenticate(ctx context.Context, cs *tls.ConnectionState, secret string) (rpc.Caller, bool) {
+func (s *Authenticator) authenticate(ctx context.Context, cs *tls.ConnectionState, secret string) (rpc.Caller, bool) {
 	if cs != nil && len(cs.VerifiedChains) > 0 {
 		return s.proved(*cs)
 	}
@@ -62,36 +80,38 @@ func (s *Server) authenticate(ctx context.Context, cs *tls.ConnectionState, secr
 	return c, ok
 }
 
-// sessionCookie includes the cluster's name, because browsers share cookies between
+// SessionCookie includes the cluster's name, because browsers share cookies between
 // all ports of a host.
-func (s *Server) sessionCookie() string { return "forestall-session-" + s.keys.Cluster() }
+func (s *Authenticator) SessionCookie() string {
+	return "forestall-session-" + s.Identity.Identity().Cluster
+}
 
 // proved is who the peer of a connection has proved to be. A person whose access was
 // revoked may do nothing.
-func (s *Server) proved(cs tls.ConnectionState) (rpc.Caller, bool) {
-	if _, ok := tlsx.IdentityOf(cs); !ok || s.keys.Identity.CheckIssuer(cs) != nil {
+func (s *Authenticator) proved(cs tls.ConnectionState) (rpc.Caller, bool) {
+	if _, ok := tlsx.IdentityOf(cs); !ok || s.Identity.CheckIssuer(cs) != nil {
 		return rpc.Caller{}, false
 	}
 	c := trust.CallerOf(cs.VerifiedChains[0][0])
-	if _, removed := s.members.Removed(c); removed {
+	if _, removed := s.Removed(c); removed {
 		c.Role = rpc.RoleRemoved
 	}
-	if s.revoked(c) {
+	if s.IsRevoked(c) {
 		c.Access = ""
 	}
 	return c, true
 }
 
-// revoked reports whether the newest token of that name ended what c may do. This
+// IsRevoked reports whether the newest token of that name ended what c may do. This
 // server may not have heard yet that a newer one was made, or that c has used it.
-func (s *Server) revoked(c rpc.Caller) bool {
+func (s *Authenticator) IsRevoked(c rpc.Caller) bool {
 	if c.Datacenter != "" { // its own datacenter checks the credentials
-		return !slices.Contains(forestall.UserRoles, s.node.State().Federation().Access[c.Datacenter])
+		return !slices.Contains(forestall.UserRoles, s.Raft.State().Federation().Access[c.Datacenter])
 	}
-	if _, removed := s.members.Removed(c); removed || s.grantEnded(c) {
+	if _, removed := s.Removed(c); removed || s.grantEnded(c) {
 		return true
 	}
-	t, known := s.node.State().Token(c.Name)
+	t, known := s.Raft.State().Token(c.Name)
 	if !known || c.Role != rpc.RoleOperator {
 		return false
 	}
@@ -105,7 +125,7 @@ func (s *Server) revoked(c rpc.Caller) bool {
 }
 
 // peerCaller identifies a server of another datacenter, with the access that its users have.
-func (s *Server) peerCaller(datacenter string) (rpc.Caller, bool) {
-	r := s.node.State().Federation()
+func (s *Authenticator) peerCaller(datacenter string) (rpc.Caller, bool) {
+	r := s.Raft.State().Federation()
 	return rpc.Caller{Name: datacenter, Role: rpc.RoleDatacenter, Access: rpc.Access(r.Access[datacenter])}, r.Datacenter(datacenter) != nil
 }

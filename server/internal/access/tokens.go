@@ -1,4 +1,4 @@
-package server
+package access
 
 import (
 	"context"
@@ -25,8 +25,6 @@ const (
 	// Raft. A client can present a new token to a follower that has not applied it yet.
 	grantLag = time.Second
 )
-
-var _ rpc.ConsoleBackend = api{}
 
 // newGrant returns a token and its secret. The secret is the token's ID, an
 // underscore and 130 random bits. Only its hash is stored.
@@ -55,63 +53,63 @@ func grantee(t forestall.JoinToken) rpc.Caller {
 }
 
 // bearer authenticates the secret of an API token or a session.
-func (s *Server) bearer(ctx context.Context, secret string) (rpc.Caller, bool) {
+func (s *Authenticator) bearer(ctx context.Context, secret string) (rpc.Caller, bool) {
 	if secret == "" {
 		return rpc.Caller{}, false
 	}
 	ctx, cancel := context.WithTimeout(ctx, grantLag)
 	defer cancel()
-	t, ok := findGrant(s.node.State(), secret)
+	t, ok := findGrant(s.Raft.State(), secret)
 	for t.ID == "" && backoff.Sleep(ctx, grantLag/50) {
-		t, ok = findGrant(s.node.State(), secret)
+		t, ok = findGrant(s.Raft.State(), secret)
 	}
-	if !ok || t.Role == forestall.TokenSignIn || s.revoked(grantee(t)) {
+	if !ok || t.Role == forestall.TokenSignIn || s.IsRevoked(grantee(t)) {
 		return rpc.Caller{}, false
 	}
 	return grantee(t), true
 }
 
 // grantEnded reports whether c used a token that has since been revoked or has expired.
-func (s *Server) grantEnded(c rpc.Caller) bool {
+func (s *Authenticator) grantEnded(c rpc.Caller) bool {
 	if c.Token == "" {
 		return false
 	}
-	t, _ := s.node.State().Token(c.Token)
+	t, _ := s.Raft.State().Token(c.Token)
 	return t.Grant == nil || !time.Now().Before(t.ExpiresAt) || !grantee(t).Issued.Equal(c.Issued)
 }
 
 // CreateAPIToken implements rpc.ConsoleBackend.
-func (b api) CreateAPIToken(ctx context.Context, w rpc.Write, name string, access rpc.Access, ttl time.Duration) (forestall.JoinToken, string, error) {
+func (s *Authenticator) CreateAPIToken(ctx context.Context, w rpc.Write, name string, access rpc.Access, ttl time.Duration) (forestall.JoinToken, string, error) {
 	t, secret := newGrant(forestall.TokenAPI, name, w.Caller.Name, forestall.Grant{Access: string(access)}, ttl)
 	t.Grant.Name, t.Scope = t.ID, w.Scope
-	_, err := b.node.Change(ctx, w, fsm.PutToken{Token: t})
+	_, err := s.Raft.Change(ctx, w, fsm.PutToken{Token: t})
 	return t, secret, err
 }
 
 // CreateSignInCode implements rpc.ConsoleBackend.
-func (b api) CreateSignInCode(ctx context.Context, c rpc.Caller) (forestall.JoinToken, string, error) {
+func (s *Authenticator) CreateSignInCode(ctx context.Context, c rpc.Caller) (forestall.JoinToken, string, error) {
 	grant := forestall.Grant{Name: c.Name, Access: string(c.Access), Key: c.Key, Issued: c.Issued.UTC()}
 	t, code := newGrant(forestall.TokenSignIn, raftlog.RandomID(6), c.Name, grant, signInCodeTTL)
 	t.Scope = c.Scope
-	_, err := b.node.Change(ctx, rpc.Write{Caller: c}, fsm.PutToken{Token: t})
+	_, err := s.Raft.Change(ctx, rpc.Write{Caller: c}, fsm.PutToken{Token: t})
 	return t, code, err
 }
 
 // SignIn implements rpc.ConsoleBackend. One Raft entry deletes the code and creates
 // the session, so a code works once even if it is presented twice at the same time.
-func (b api) SignIn(ctx context.Context, code string) (forestall.JoinToken, string, error) {
+func (s *Authenticator) SignIn(ctx context.Context, code string) (forestall.JoinToken, string, error) {
 	invalid := fmt.Errorf("%w: this sign-in link has expired or was already used; run forestall ui for a new one", forestall.ErrPermissionDenied)
-	s, err := b.node.Read(ctx, consensus.Default)
+	state, err := s.Raft.Read(ctx, consensus.Default)
 	if err != nil {
 		return forestall.JoinToken{}, "", err
 	}
-	t, ok := findGrant(s, code)
-	if !ok || t.Role != forestall.TokenSignIn || b.revoked(grantee(t)) {
+	t, ok := findGrant(state, code)
+	if !ok || t.Role != forestall.TokenSignIn || s.IsRevoked(grantee(t)) {
 		return forestall.JoinToken{}, "", invalid
 	}
 	session, secret := newGrant(forestall.TokenSession, raftlog.RandomID(6), t.CreatedBy, *t.Grant, sessionTTL)
 	session.Scope = t.Scope
-	_, err = b.node.Change(ctx, rpc.Write{Caller: grantee(t)}, fsm.DeleteToken{ID: t.ID}, fsm.PutToken{Token: session})
+	_, err = s.Raft.Change(ctx, rpc.Write{Caller: grantee(t)}, fsm.DeleteToken{ID: t.ID}, fsm.PutToken{Token: session})
 	if errors.Is(err, forestall.ErrUnknown) {
 		err = invalid
 	}
