@@ -7,6 +7,7 @@ import (
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/api/rpc"
 	"github.com/forestall/forestall/server/internal/access"
+	"github.com/forestall/forestall/server/internal/approvals"
 	"github.com/forestall/forestall/server/internal/auditor"
 	"github.com/forestall/forestall/server/internal/backend"
 	"github.com/forestall/forestall/server/internal/trust"
@@ -21,6 +22,7 @@ type api struct {
 	*trust.Rotation
 	*auditor.Auditor
 	*access.Authenticator
+	*approvals.Store
 }
 
 var _ rpc.Backend = api{}
@@ -31,7 +33,7 @@ func (b api) AgentStream(node forestall.NodeID, stream forestallpb.AgentLink_Con
 }
 
 func (s *Server) api() api {
-	return api{s, backend.New(s.replica, backend.Config{Members: s.members, Revoked: s.access.IsRevoked, CrossSite: s.federation}), s.federation, s.enrollment, s.rotation, s.audit, s.access}
+	return api{s, backend.New(s.replica, backend.Config{Members: s.members, Revoked: s.access.IsRevoked, CrossSite: s.federation}), s.federation, s.enrollment, s.rotation, s.audit, s.access, s.approvals}
 }
 
 // RemoveServer implements rpc.Backend.

@@ -42,6 +42,7 @@ import (
 	"github.com/forestall/forestall/server/internal/access"
 	"github.com/forestall/forestall/server/internal/admission"
 	"github.com/forestall/forestall/server/internal/alerting"
+	"github.com/forestall/forestall/server/internal/approvals"
 	"github.com/forestall/forestall/server/internal/auditor"
 	"github.com/forestall/forestall/server/internal/federation"
 	"github.com/forestall/forestall/server/internal/membership"
@@ -62,6 +63,7 @@ type Server struct {
 	rotation   *trust.Rotation
 	audit      *auditor.Auditor
 	access     *access.Authenticator
+	approvals  *approvals.Store
 	port       *port.Port
 	replica    *replica.Replica
 	node       *raftlog.Log // of replica
@@ -173,6 +175,7 @@ func open(cfg Config, log *slog.Logger, parts Parts) (_ *Server, err error) {
 		Identity: s.keys.Identity, Raft: s.node, Removed: s.members.Removed, Unauthenticated: s.audit.RecordUnauthenticated,
 		SSO: cfg.OIDC.client(), Roles: cfg.OIDC.roles(),
 	}
+	s.approvals = &approvals.Store{Raft: s.node, Roles: cfg.OIDC.roles()}
 	s.enrollment = &trust.Enrollment{Keys: s.keys, Raft: s.node, Servers: s.replica.Addresses, Gossip: s.members.GossipAddresses, Log: log}
 	s.replica.Agents.KeyGeneration, s.replica.Agents.ValidEpochs = func() uint64 { return s.keys.Current().Generation }, s.replica.Leases.ValidEpochs
 	pc := port.Config{Listen: cfg.Listen, Advertise: cfg.advertise(), Identity: s.keys.Identity, AdmitRaft: s.members.AdmitRaft, Log: log, Metrics: s.registry, Dial: parts.Dial}
@@ -186,7 +189,7 @@ func open(cfg Config, log *slog.Logger, parts Parts) (_ *Server, err error) {
 	s.gate = &admission.Gate{ID: cfg.ID, Raft: s.node, Agents: s.replica.Agents, Owners: &s.replica.Owners, Leading: s.replica.Leases.Leading, Tap: s.federation.Relay().Tap, Log: log}
 	s.rotation = &trust.Rotation{
 		ID: cfg.ID, Keys: s.keys, Raft: s.node, Peers: s.peers, Agents: s.replica.Agents, Lacking: s.federation.Lacking, ExposedTo: s.members.ExposedTo,
-		RequiresApproval: api{Server: s}.ApprovalRequired, OIDCIssuer: cfg.OIDC.Issuer, Log: log,
+		RequiresApproval: s.approvals.ApprovalRequired, OIDCIssuer: cfg.OIDC.Issuer, Log: log,
 	}
 	pc.Extension = s.federation.Network()
 	if parts.Port != nil {

@@ -1,4 +1,5 @@
-package server
+// Package approvals implements the policy that a second person must approve each change.
+package approvals
 
 import (
 	"context"
@@ -30,6 +31,13 @@ const (
 	maxApprovals = 32             // open requests of one user
 )
 
+// Store keeps the policy and the requests in the datacenter's log.
+type Store struct {
+	Raft *raftlog.Log
+	// Roles are those of single sign-on.
+	Roles []access.Role
+}
+
 // approval is the replicated record of a request for approval.
 type approval struct {
 	rpc.Approval
@@ -45,13 +53,13 @@ func readApproval(record fsm.SecurityRecord) (a approval, ok bool) {
 }
 
 // ApprovalRequired implements rpc.SecurityBackend.
-func (b api) ApprovalRequired() bool {
-	return string(b.node.State().SecurityRecord(policyRecord).Value) == "true"
+func (b *Store) ApprovalRequired() bool {
+	return string(b.Raft.State().SecurityRecord(policyRecord).Value) == "true"
 }
 
 // SetApprovalPolicy implements rpc.SecurityBackend.
-func (b api) SetApprovalPolicy(ctx context.Context, w rpc.Write, required bool) error {
-	state, err := b.node.Read(ctx, consensus.Default)
+func (b *Store) SetApprovalPolicy(ctx context.Context, w rpc.Write, required bool) error {
+	state, err := b.Raft.Read(ctx, consensus.Default)
 	if err != nil {
 		return err
 	}
@@ -62,10 +70,10 @@ func (b api) SetApprovalPolicy(ctx context.Context, w rpc.Write, required bool) 
 	if record.Backup = true; required {
 		message = "changes now require a second person's approval"
 	}
-	return b.node.PutSecurity(ctx, w, record, required, eventApprovalPolicy, message)
+	return b.Raft.PutSecurity(ctx, w, record, required, eventApprovalPolicy, message)
 }
 
-func (b api) hasSecondApprover(state fsm.State, c rpc.Caller) bool {
+func (b *Store) hasSecondApprover(state fsm.State, c rpc.Caller) bool {
 	approves := func(role string) bool { return role == string(rpc.Approver) || role == string(rpc.Admin) }
 	for t := range state.Tokens() {
 		if approves(t.Role) && t.UsedBy != "" && t.Scope == nil {
@@ -73,14 +81,14 @@ func (b api) hasSecondApprover(state fsm.State, c rpc.Caller) bool {
 		}
 	}
 	return c.Name != forestall.FirstAdmin && !isAPIToken(c) ||
-		slices.ContainsFunc(b.cfg.OIDC.Roles, func(r OIDCRole) bool { return approves(r.Role) && !r.binding().Limited() })
+		slices.ContainsFunc(b.Roles, func(r access.Role) bool { return approves(r.Role) && !r.Limited() })
 }
 
 func isAPIToken(c rpc.Caller) bool { return strings.HasPrefix(c.Name, forestall.TokenAPI+".") }
 
 // Approvals implements rpc.SecurityBackend.
-func (b api) Approvals() (open []rpc.Approval) {
-	for _, record := range b.node.State().SecurityRecords(approvalPrefix) {
+func (b *Store) Approvals() (open []rpc.Approval) {
+	for _, record := range b.Raft.State().SecurityRecords(approvalPrefix) {
 		if a, ok := readApproval(record); ok && !a.Used {
 			open = append(open, a.Approval)
 		}
@@ -90,8 +98,8 @@ func (b api) Approvals() (open []rpc.Approval) {
 }
 
 // UseApproval implements rpc.SecurityBackend.
-func (b api) UseApproval(ctx context.Context, c rpc.Caller, call rpc.Approval, requestID string) (rpc.Approval, error) {
-	state, err := b.node.Read(ctx, consensus.Default)
+func (b *Store) UseApproval(ctx context.Context, c rpc.Caller, call rpc.Approval, requestID string) (rpc.Approval, error) {
+	state, err := b.Raft.Read(ctx, consensus.Default)
 	if err != nil {
 		return call, err
 	}
@@ -103,7 +111,7 @@ func (b api) UseApproval(ctx context.Context, c rpc.Caller, call rpc.Approval, r
 		return a.Approval, nil
 	case exists && !a.Used:
 		a.Used, a.RequestID, record.Expires = true, requestID, now.Add(retryTime)
-		return a.Approval, b.node.PutSecurity(ctx, w, record, a, "", "")
+		return a.Approval, b.Raft.PutSecurity(ctx, w, record, a, "", "")
 	}
 	if own := slices.DeleteFunc(b.Approvals(), func(a rpc.Approval) bool { return a.Requester != c.Name }); len(own) >= maxApprovals {
 		return call, fmt.Errorf("%w: you have %d open requests; withdraw some with forestall approval reject", forestall.ErrRefused, len(own))
@@ -113,11 +121,11 @@ func (b api) UseApproval(ctx context.Context, c rpc.Caller, call rpc.Approval, r
 	if t, ok := state.Token(c.Token); ok && isAPIToken(c) {
 		a.Owner = t.CreatedBy
 	}
-	return a.Approval, b.node.PutSecurity(ctx, w, record, a, eventApprovalRequested, fmt.Sprintf("request %s by %s needs approval: %s", a.ID, c.Name, a))
+	return a.Approval, b.Raft.PutSecurity(ctx, w, record, a, eventApprovalRequested, fmt.Sprintf("request %s by %s needs approval: %s", a.ID, c.Name, a))
 }
 
-func (b api) findApproval(id string) (fsm.SecurityRecord, approval, error) {
-	for _, record := range b.node.State().SecurityRecords(approvalPrefix) {
+func (b *Store) findApproval(id string) (fsm.SecurityRecord, approval, error) {
+	for _, record := range b.Raft.State().SecurityRecords(approvalPrefix) {
 		if a, ok := readApproval(record); ok && a.ID == id {
 			return record, a, nil
 		}
@@ -126,13 +134,13 @@ func (b api) findApproval(id string) (fsm.SecurityRecord, approval, error) {
 }
 
 // RestoreApproval implements rpc.SecurityBackend.
-func (b api) RestoreApproval(ctx context.Context, c rpc.Caller, used rpc.Approval) error {
+func (b *Store) RestoreApproval(ctx context.Context, c rpc.Caller, used rpc.Approval) error {
 	record, a, err := b.findApproval(used.ID)
 	if err != nil || time.Until(used.Expires) <= retryTime { // a retry, whose first attempt may have succeeded
 		return err
 	}
 	a.Used, record.Expires = false, used.Expires
-	return b.node.PutSecurity(ctx, rpc.Write{Caller: c}, record, a, "", "")
+	return b.Raft.PutSecurity(ctx, rpc.Write{Caller: c}, record, a, "", "")
 }
 
 // person reduces an actor's name to the part that a user's certificate, single sign-on
@@ -143,12 +151,12 @@ func person(name string) string {
 }
 
 // ReviewApproval implements rpc.SecurityBackend.
-func (b api) ReviewApproval(ctx context.Context, w rpc.Write, id string, approve bool) (rpc.Approval, error) {
+func (b *Store) ReviewApproval(ctx context.Context, w rpc.Write, id string, approve bool) (rpc.Approval, error) {
 	record, a, err := b.findApproval(id)
 	switch reviewer := person(w.Caller.Name); {
 	case err != nil:
 	case !approve:
-		err = b.node.PutSecurity(ctx, w, record, nil, eventApprovalReviewed, fmt.Sprintf("request %s by %s rejected: %s", id, a.Requester, a))
+		err = b.Raft.PutSecurity(ctx, w, record, nil, eventApprovalReviewed, fmt.Sprintf("request %s by %s rejected: %s", id, a.Requester, a))
 	case isAPIToken(w.Caller):
 		err = fmt.Errorf("%w: an API token cannot approve a request", forestall.ErrPermissionDenied)
 	case reviewer == person(a.Requester) || reviewer == person(a.Owner):
@@ -156,7 +164,7 @@ func (b api) ReviewApproval(ctx context.Context, w rpc.Write, id string, approve
 	case a.Approver == "":
 		a.Approver, a.Expires = w.Caller.Name, time.Now().UTC().Add(approvalTTL)
 		record.Expires = a.Expires
-		err = b.node.PutSecurity(ctx, w, record, a, eventApprovalReviewed, fmt.Sprintf("request %s by %s approved: %s", id, a.Requester, a))
+		err = b.Raft.PutSecurity(ctx, w, record, a, eventApprovalReviewed, fmt.Sprintf("request %s by %s approved: %s", id, a.Requester, a))
 	}
 	return a.Approval, err
 }
