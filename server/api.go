@@ -7,36 +7,61 @@ import (
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/api/rpc"
 	"github.com/forestall/forestall/server/internal/access"
+	"github.com/forestall/forestall/server/internal/admission"
 	"github.com/forestall/forestall/server/internal/approvals"
 	"github.com/forestall/forestall/server/internal/auditor"
 	"github.com/forestall/forestall/server/internal/backend"
+	"github.com/forestall/forestall/server/internal/membership"
+	"github.com/forestall/forestall/server/internal/monitoring"
 	"github.com/forestall/forestall/server/internal/trust"
 )
 
-// api implements rpc.Backend and its optional extensions.
+// api is the API of a datacenter. Each embedded component implements its own calls.
 type api struct {
-	*Server
 	*backend.Backend
-	rpc.FederationBackend
+	*admission.Gate
 	*trust.Enrollment
 	*trust.Rotation
-	*auditor.Auditor
 	*access.Authenticator
 	*approvals.Store
+	*auditor.Auditor
+	rpc.FederationBackend
+
+	members    *membership.Members
+	monitoring *monitoring.Service
+	webURL     string
 }
 
-var _ rpc.Backend = api{}
-
-// AgentStream implements rpc.Backend.
-func (b api) AgentStream(node forestall.NodeID, stream forestallpb.AgentLink_ConnectServer) error {
-	return b.gate.AgentStream(node, stream)
-}
+// Package rpc registers a service only if the backend implements its interface, so a missing
+// method would otherwise go unnoticed.
+var _ interface {
+	rpc.Backend
+	rpc.ConsoleBackend
+	rpc.CostBackend
+	rpc.FederationBackend
+	rpc.ForecastBackend
+	rpc.MonitoringBackend
+	rpc.MoveBackend
+	rpc.ProtectionReporter
+	rpc.ScoringBackend
+	rpc.SecurityBackend
+} = api{}
 
 func (s *Server) api() api {
-	return api{s, backend.New(s.replica, backend.Config{Members: s.members, Revoked: s.access.IsRevoked, CrossSite: s.federation}), s.federation, s.enrollment, s.rotation, s.audit, s.access, s.approvals}
+	return api{
+		Backend: backend.New(s.replica, backend.Config{Members: s.members, Revoked: s.access.IsRevoked, CrossSite: s.federation}),
+		Gate:    s.gate, Enrollment: s.enrollment, Rotation: s.rotation, Authenticator: s.access, Store: s.approvals, Auditor: s.audit,
+		FederationBackend: s.federation, members: s.members, webURL: s.cfg.webURL(),
+		monitoring: &monitoring.Service{
+			ID: s.cfg.ID, Raft: s.node, Agents: s.replica.Agents, Gossip: s.gossip, Inbox: &s.replica.Inbox, Identity: s.keys.Identity, Peers: s.peers, Log: s.log,
+		},
+	}
 }
 
-// RemoveServer implements rpc.Backend.
-func (b api) RemoveServer(ctx context.Context, w rpc.Write, id forestall.ServerID) error {
-	return b.members.RemoveServer(ctx, w, id)
+func (a api) RemoveServer(ctx context.Context, w rpc.Write, id forestall.ServerID) error {
+	return a.members.RemoveServer(ctx, w, id)
 }
+
+func (a api) Monitoring() forestallpb.MonitoringServer { return a.monitoring }
+
+func (a api) WebURL() string { return a.webURL }

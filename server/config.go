@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net"
 	"path/filepath"
+	"strings"
 	"time"
 
 	"github.com/forestall/forestall"
@@ -206,4 +207,16 @@ func (c Config) hosts() ([]string, error) {
 		}
 	}
 	return append(hosts, "localhost"), err
+}
+
+// maxDomainBytes keeps a failure domain within the size of a gossip tag.
+const maxDomainBytes = 128
+
+func checkFailureDomain(domain []string, fault func(field, value, remedy string)) {
+	for _, part := range domain {
+		if path := strings.Join(domain, "/"); forestall.CheckName("", part) != nil || len(path) > maxDomainBytes {
+			fault("failure_domain", path, fmt.Sprintf("list names of a-z, 0-9, '-' and '.', with at most %d characters in all", maxDomainBytes))
+			return
+		}
+	}
 }

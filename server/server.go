@@ -24,7 +24,6 @@ import (
 	"github.com/prometheus/client_golang/prometheus/collectors"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 	"golang.org/x/sync/errgroup"
-	"golang.org/x/sync/singleflight"
 	"google.golang.org/grpc/health"
 	"google.golang.org/grpc/health/grpc_health_v1"
 
@@ -71,10 +70,10 @@ type Server struct {
 	peers      *peers.Pool
 	webhooks   *http.Client
 
-	members  *membership.Members
-	gate     *admission.Gate
-	lock     io.Closer // of the data directory
-	checking singleflight.Group
+	members *membership.Members
+	gate    *admission.Gate
+	lock    io.Closer // of the data directory
+
 	ui       fs.FS
 	provider provider.Func
 
@@ -347,7 +346,7 @@ func (s *Server) tellHealth(ctx context.Context, h *health.Server) error {
 
 func (s *Server) notifyAlertmanager(ctx context.Context, to Webhook) error {
 	return alerting.NotifyAlertmanager(ctx, alerting.AlertmanagerConfig{
-		Receiver: alerting.Receiver(to), Client: s.webhooks, Server: s.cfg.ID, Cluster: s.keys.Cluster(), Link: s.api().WebURL() + "/ui/",
+		Receiver: alerting.Receiver(to), Client: s.webhooks, Server: s.cfg.ID, Cluster: s.keys.Cluster(), Link: s.cfg.webURL() + "/ui/",
 		Raft: s.node, QuorumLost: func() bool { return s.replica.Quorum().Lost() && s.members.Serves() == nil }, WriteAlerts: s.replica.WriteAlerts,
 		Metrics: s.replica.AlertMetrics, Log: s.log,
 	})

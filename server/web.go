@@ -52,20 +52,20 @@ func (w WebConfig) check(fault func(field, value, remedy string)) {
 	}
 }
 
-// WebURL implements rpc.ConsoleBackend.
-func (b api) WebURL() string {
-	w := b.cfg.Web
+// webURL returns the address that links to the web UI use.
+func (c Config) webURL() string {
+	w := c.Web
 	switch {
 	case w.URL != "":
 		return strings.TrimSuffix(w.URL, "/")
 	case w.Listen == "":
-		return "https://" + b.cfg.advertise()
+		return "https://" + c.advertise()
 	case w.CertFile == "":
 		return "http://" + w.Listen
 	}
 	host, port, _ := net.SplitHostPort(w.Listen)
 	if host == "" || net.ParseIP(host).IsUnspecified() {
-		host, _, _ = net.SplitHostPort(b.cfg.advertise())
+		host, _, _ = net.SplitHostPort(c.advertise())
 	}
 	return "https://" + net.JoinHostPort(host, port)
 }

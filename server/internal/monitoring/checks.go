@@ -1,4 +1,4 @@
-package server
+package monitoring
 
 import (
 	"context"
@@ -23,24 +23,14 @@ import (
 )
 
 const (
-	maxDomainBytes = 128
 	parallelChecks = 128
 	callTimeout    = 2 * time.Second
 	// checkBudget is the time after which no further node is checked.
 	checkBudget = 2 * time.Second
 )
 
-func checkFailureDomain(domain []string, fault func(field, value, remedy string)) {
-	for _, part := range domain {
-		if path := strings.Join(domain, "/"); forestall.CheckName("", part) != nil || len(path) > maxDomainBytes {
-			fault("failure_domain", path, fmt.Sprintf("list names of a-z, 0-9, '-' and '.', with at most %d characters in all", maxDomainBytes))
-			return
-		}
-	}
-}
-
 // ListChecks runs the checks once for all concurrent callers.
-func (m monitoring) ListChecks(ctx context.Context, _ *forestallpb.ListChecksRequest) (*forestallpb.ListChecksResponse, error) {
+func (m *Service) ListChecks(ctx context.Context, _ *forestallpb.ListChecksRequest) (*forestallpb.ListChecksResponse, error) {
 	results, _, _ := m.checking.Do("", func() (any, error) { return m.checkCluster(context.WithoutCancel(ctx)), nil })
 	checks, err := convert.Messages(results.([]diagnose.Result), func() *forestallpb.CheckResult { return new(forestallpb.CheckResult) })
 	return &forestallpb.ListChecksResponse{Checks: checks}, err
@@ -48,26 +38,26 @@ func (m monitoring) ListChecks(ctx context.Context, _ *forestallpb.ListChecksReq
 
 // clusterCheck is one run of the checks.
 type clusterCheck struct {
-	*Server
+	*Service
 	report  diagnose.Report
 	self    string
 	members map[string]gossip.Member
 	tasks   errgroup.Group
 }
 
-func (s *Server) checkCluster(ctx context.Context) []diagnose.Result {
-	c := &clusterCheck{Server: s, report: diagnose.Report{Dial: s.peers.Dial}, self: "server " + string(s.cfg.ID), members: map[string]gossip.Member{}}
+func (s *Service) checkCluster(ctx context.Context) []diagnose.Result {
+	c := &clusterCheck{Service: s, report: diagnose.Report{Dial: s.Peers.Dial}, self: "server " + string(s.ID), members: map[string]gossip.Member{}}
 	c.tasks.SetLimit(parallelChecks)
-	for _, m := range s.gossip.Members() {
+	for _, m := range s.Gossip.Members() {
 		c.members[m.Name] = m
 	}
-	servers := s.node.Servers()
+	servers := s.Raft.Servers()
 	reached := make([]bool, len(servers))
 	for i, server := range servers {
 		c.tasks.Go(func() error { reached[i] = c.checkServer(ctx, server); return nil })
 		c.checkGossip(ctx, "server "+string(server.ID), peers.ServerName(server.ID))
 	}
-	if leader, _ := s.node.Leader(); leader == s.cfg.ID {
+	if leader, _ := s.Raft.Leader(); leader == s.ID {
 		c.checkNodes(ctx)
 	} else {
 		c.report.Problem(diagnose.Failed, "quorum", c.self, "there is no leader, so the nodes were not checked", "start a majority of the servers; see docs/troubleshooting.md")
@@ -97,7 +87,7 @@ func (c *clusterCheck) voter(server consensus.Server, alive bool) diagnose.Voter
 		v.Domain = strings.Split(domain, "/")
 		return v
 	}
-	state := c.node.State()
+	state := c.Raft.State()
 	for n := range state.Nodes() {
 		if e, ok := state.Environment(n.Environment); ok && n.Address == v.Host {
 			v.Domain = e.FailureDomain
@@ -116,7 +106,7 @@ func (c *clusterCheck) checkServer(ctx context.Context, server consensus.Server)
 	var remote peer.Peer
 	var status *forestallpb.GetStatusResponse
 	asked := time.Now()
-	fresh := c.peers.Fresh(c.keys.Identity.Credentials()) // shows the current certificate
+	fresh := c.Peers.Fresh(c.Identity.Credentials()) // shows the current certificate
 	defer fresh.Close()
 	conn, err := fresh.Conn(server.Address)
 	if err == nil {
@@ -152,9 +142,9 @@ func (c *clusterCheck) checkGossip(ctx context.Context, subject, name string) {
 
 func (c *clusterCheck) checkNodes(ctx context.Context) {
 	began, skipped := time.Now(), 0
-	for n := range c.node.State().Nodes() {
+	for n := range c.Raft.State().Nodes() {
 		subject := "node " + string(n.ID)
-		offset, connected := c.replica.Agents.ClockOffset(n.ID)
+		offset, connected := c.Agents.ClockOffset(n.ID)
 		if !connected {
 			c.report.Problem(diagnose.Failed, "service", subject, "the agent is not connected", "run forestall doctor on that host, or remove the node")
 			continue
@@ -179,7 +169,7 @@ func (c *clusterCheck) checkPeerPort(ctx context.Context, subject string, n fore
 		c.report.Problem(diagnose.Warning, "ports", subject, "the agent has no peer port"+effect, "set peer in its configuration to a free port")
 		return
 	}
-	leaf, err := c.report.Handshake(ctx, n.Peer, c.keys.Identity.AgentConfig(string(n.ID), n.Key, "h2"))
+	leaf, err := c.report.Handshake(ctx, n.Peer, c.Identity.AgentConfig(string(n.ID), n.Key, "h2"))
 	if err != nil {
 		c.report.Problem(diagnose.Warning, "ports", subject, fmt.Sprintf("%s cannot use the peer port: %v%s", c.self, err, effect), "allow "+n.Peer+" in the firewall, and check the node's address")
 		return

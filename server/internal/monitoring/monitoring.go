@@ -1,18 +1,27 @@
-package server
+// Package monitoring receives alerts from Alertmanager, lists scrape targets for
+// Prometheus, and runs the cluster checks of `forestall doctor`.
+package monitoring
 
 import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"math"
 	"net"
 	"net/url"
 	"time"
 
+	"golang.org/x/sync/singleflight"
+
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/convert"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/api/rpc"
+	"github.com/forestall/forestall/internal/net/gossip"
+	"github.com/forestall/forestall/internal/net/tlsx"
+	"github.com/forestall/forestall/server/consensus"
+	"github.com/forestall/forestall/server/fsm"
 	"github.com/forestall/forestall/server/internal/alerting"
 	"github.com/forestall/forestall/server/internal/inbox"
 	"github.com/forestall/forestall/server/internal/peers"
@@ -23,25 +32,37 @@ const (
 	maxIgnoredReasons = 100
 )
 
-// monitoring implements the Monitoring service.
-type monitoring struct {
+// Service implements the Monitoring service of a datacenter.
+type Service struct {
 	forestallpb.UnimplementedMonitoringServer
-	*Server
+	ID   forestall.ServerID
+	Raft interface {
+		State() fsm.State
+		Servers() []consensus.Server
+		Leader() (forestall.ServerID, string)
+	}
+	Agents interface {
+		ClockOffset(forestall.NodeID) (_ time.Duration, connected bool)
+	}
+	Gossip   interface{ Members() []gossip.Member }
+	Inbox    *inbox.Inbox
+	Identity *tlsx.Keeper
+	Peers    *peers.Pool
+	Log      *slog.Logger
+
+	checking singleflight.Group
 }
 
-// Monitoring implements rpc.MonitoringBackend.
-func (b api) Monitoring() forestallpb.MonitoringServer { return monitoring{Server: b.Server} }
-
-func (m monitoring) ReceiveAlerts(ctx context.Context, r *forestallpb.ReceiveAlertsRequest) (*forestallpb.ReceiveAlertsResponse, error) {
+func (m *Service) ReceiveAlerts(ctx context.Context, r *forestallpb.ReceiveAlertsRequest) (*forestallpb.ReceiveAlertsResponse, error) {
 	if n := len(r.GetAlerts()); n > maxReceivedAlerts {
 		return nil, &forestall.FieldError{Field: "alerts", Value: fmt.Sprint(n), Remedy: fmt.Sprintf("send at most %d at a time; see Alertmanager's group_by", maxReceivedAlerts)}
 	}
-	out, state := &forestallpb.ReceiveAlertsResponse{}, m.node.State()
+	out, state := &forestallpb.ReceiveAlertsResponse{}, m.Raft.State()
 	var denied error
 	for _, a := range r.GetAlerts() {
 		err := errors.New("it is one of Forestall's own alerts")
 		if a.GetLabels()[alerting.ClusterLabel] == "" {
-			err = m.replica.Inbox.Receive(state, inbox.Alert{
+			err = m.Inbox.Receive(state, inbox.Alert{
 				Labels: a.GetLabels(), Summary: a.GetSummary(), Sender: rpc.CallerOf(ctx).Name, Firing: a.GetFiring(), Received: time.Now(), Ends: convert.FromTime(a.GetEndsAt()),
 			})
 		}
@@ -59,13 +80,13 @@ func (m monitoring) ReceiveAlerts(ctx context.Context, r *forestallpb.ReceiveAle
 	if denied != nil {
 		return nil, denied // Alertmanager logs only errors
 	}
-	m.log.Debug("received alerts", "accepted", out.Accepted, "ignored", out.Ignored)
+	m.Log.Debug("received alerts", "accepted", out.Accepted, "ignored", out.Ignored)
 	return out, nil
 }
 
 // ListScrapeTargets uses this server's copy of the state, so it works without a quorum.
-func (m monitoring) ListScrapeTargets(_ context.Context, r *forestallpb.ListScrapeTargetsRequest) (*forestallpb.ListScrapeTargetsResponse, error) {
-	state, port := m.node.State(), r.GetPort()
+func (m *Service) ListScrapeTargets(_ context.Context, r *forestallpb.ListScrapeTargetsRequest) (*forestallpb.ListScrapeTargetsResponse, error) {
+	state, port := m.Raft.State(), r.GetPort()
 	if state.ClusterID() == "" { // an empty list would make Prometheus drop its targets
 		return nil, fmt.Errorf("this server has not loaded the cluster state yet: %w", forestall.ErrUnavailable)
 	}
@@ -81,7 +102,7 @@ func (m monitoring) ListScrapeTargets(_ context.Context, r *forestallpb.ListScra
 	}
 	switch r.GetKind() {
 	case "servers":
-		for _, server := range m.node.Servers() {
+		for _, server := range m.Raft.Servers() {
 			add(server.Address, map[string]string{"forestall_server": string(server.ID)})
 		}
 	case "nodes":
