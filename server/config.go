@@ -52,7 +52,7 @@ type Config struct {
 	// join_token comes from `forestall federation token`, and it needs no certificates or
 	// gossip address. Default: false.
 	Witness bool `json:"witness,omitempty"`
-	// Storage is the Raft log backend: bolt or wal (experimental). Default: bolt.
+	// Storage is the Raft log backend: bolt or wal (deprecated). Default: bolt.
 	Storage string `json:"storage,omitempty"`
 	// Profile selects the Raft election timeout: lan (1 s) or fast (500 ms). Default: lan.
 	Profile string `json:"profile,omitempty"`
@@ -146,7 +146,7 @@ func (c Config) Check() error {
 	switch c.Storage {
 	case "bolt", "wal":
 	default:
-		fault("storage", c.Storage, "use bolt, or wal (experimental)")
+		fault("storage", c.Storage, "use bolt, or wal (deprecated)")
 	}
 	switch c.Profile {
 	case "lan", "fast":

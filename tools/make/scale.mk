@@ -16,7 +16,7 @@ bench-gossip: ## Measure serf with MEMBERS (1000) members on an in-memory networ
 	GOGC=200 go test -count=1 -cpu 1 -v -timeout 0 -run '^TestLargePool$$' ./internal/net/gossip -members $(or $(MEMBERS),1000)
 
 bench-pass: ## Measure a reconcile pass after one change, with up to 10,000 nodes
-	go test -run '^$$' -bench PassAfterOneChange -benchtime 200x ./server
+	go test -run '^$$' -bench PassAfterOneChange -benchtime 200x ./server/internal/agentlink
 
 bench-writes: build ## Compare API writes with etcd from conda-forge (needs micromamba)
 	@test -x ~/.cache/forestall/etcd/bin/etcd || micromamba create -q -y -p ~/.cache/forestall/etcd --override-channels -c conda-forge etcd

@@ -360,6 +360,159 @@ var table = []row{
 		why:   "transports between datacenters know nothing about groups",
 	},
 	{
+		from:  "server/internal/statetest",
+		may:   []string{".", "server/consensus", "server/fsm", "internal/..."},
+		third: []string{anyone},
+		why:   "builds states for tests",
+	},
+	{
+		from: "server/internal/events",
+		may:  []string{"."},
+		why:  "stores events without interpreting them",
+	},
+	{
+		from:  "server/internal/peers",
+		may:   []string{"."},
+		third: []string{anyone},
+		why:   "connects to other servers without knowing why",
+	},
+	{
+		from: "server/internal/raftlog",
+		may:  []string{"server/consensus", "server/fsm", "api/..."},
+		why:  "proposes commands and decides nothing",
+	},
+	{
+		from: "server/internal/ownership",
+		may:  []string{"."},
+		why:  "a pure rule on the times and identities that it is given",
+	},
+	{
+		from: "server/internal/agentlink",
+		may: []string{
+			".", "routing", "server/evidence", "server/fsm", "server/internal/forecasts", "server/operation", "server/reconcile",
+			"server/scheduler", "api/...", "internal/...",
+		},
+		third: []string{anyone},
+		why:   "carries reports and assignments, and does not write to the log",
+	},
+	{
+		from: "server/internal/renewal",
+		may: []string{
+			".", "server/consensus", "server/fsm", "server/internal/agentlink", "server/internal/ownership",
+			"server/internal/peers", "server/lease", "server/reconcile", "api/...",
+		},
+		third: []string{anyone},
+		why:   "grants leases from the state and the lease clock alone",
+	},
+	{
+		from: "server/internal/admission",
+		may: []string{
+			".", "server/fsm", "server/internal/agentlink", "server/internal/federation/sites", "server/internal/ownership",
+			"server/internal/peers", "server/internal/raftlog", "api/...", "internal/...",
+		},
+		third: []string{anyone},
+		why:   "admits a datacenter's own agents",
+	},
+	{
+		from: "server/internal/alerting",
+		may: []string{
+			".", "server/evidence", "server/fsm", "server/internal/forecasts", "server/operation", "server/reconcile",
+			"server/scheduler", "internal/...",
+		},
+		third: []string{anyone},
+		why:   "reads what the planner reads, and starts no operation",
+	},
+	{
+		from: "server/internal/replica",
+		may: []string{
+			".", "server/consensus", "server/evidence", "server/fsm", "server/internal/agentlink", "server/internal/alerting",
+			"server/internal/bulkmove", "server/internal/capacity", "server/internal/events", "server/internal/forecasts",
+			"server/internal/history", "server/internal/inbox", "server/internal/ownership", "server/internal/peers",
+			"server/internal/power", "server/internal/raftlog", "server/internal/renewal", "server/lease", "server/operation",
+			"server/reconcile", "server/scheduler", "api/...", "internal/...",
+		},
+		third: []string{anyone},
+		why:   "runs either log, so it must not know about certificates, users or the federation",
+	},
+	{
+		from: "server/internal/backend",
+		may: []string{
+			".", "routing", "scoring/calibrate", "scoring/consolidate", "server/consensus", "server/evidence", "server/fsm",
+			"server/internal/bulkmove", "server/internal/capacity", "server/internal/federation/sites", "server/internal/forecasts",
+			"server/internal/history", "server/internal/raftlog", "server/internal/replica", "server/operation", "server/scheduler",
+			"api/...", "internal/...",
+		},
+		third: []string{anyone},
+		why:   "serves either log, so it must not know about certificates or users",
+	},
+	{
+		from: "server/internal/trust",
+		may: []string{
+			".", "server/consensus", "server/fsm", "server/internal/agentlink", "server/internal/keyring", "server/internal/peers",
+			"server/internal/raftlog", "api/...", "internal/...",
+		},
+		third: []string{anyone},
+		why:   "manages keys, and knows nothing about groups",
+	},
+	{
+		from: "server/internal/membership",
+		may: []string{
+			".", "server/consensus", "server/fsm", "server/internal/keyring", "server/internal/peers", "server/internal/raftlog",
+			"server/internal/trust", "api/...", "internal/...",
+		},
+		why: "manages servers, and knows nothing about groups",
+	},
+	{
+		from: "server/internal/auditor",
+		may: []string{
+			".", "server/consensus", "server/fsm", "server/internal/audit", "server/internal/peers", "server/internal/raftlog",
+			"api/...", "internal/...",
+		},
+		third: []string{anyone},
+		why:   "records calls and events without interpreting them",
+	},
+	{
+		from: "server/internal/access",
+		may: []string{
+			".", "server/consensus", "server/fsm", "server/internal/federation/wan", "server/internal/raftlog",
+			"server/internal/sso", "server/internal/trust", "server/port", "api/...", "internal/...",
+		},
+		third: []string{anyone},
+		why:   "identifies callers; api/rpc authorizes them",
+	},
+	{
+		from: "server/internal/approvals",
+		may:  []string{".", "server/consensus", "server/fsm", "server/internal/access", "server/internal/raftlog", "api/..."},
+		why:  "stores approval requests; api/rpc enforces them",
+	},
+	{
+		from: "server/internal/monitoring",
+		may: []string{
+			".", "server/consensus", "server/fsm", "server/internal/alerting", "server/internal/inbox",
+			"server/internal/membership", "server/internal/peers", "server/internal/replica", "api/...", "internal/...",
+		},
+		third: []string{anyone},
+		why:   "reads the state, and changes only the alert inbox",
+	},
+	{
+		from: "server/internal/federation",
+		may: []string{
+			".", "server/consensus", "server/evidence", "server/fsm", "server/internal/admission", "server/internal/agentlink",
+			"server/internal/alerting", "server/internal/backend", "server/internal/bulkmove", "server/internal/federation/relay",
+			"server/internal/federation/sites", "server/internal/federation/wan", "server/internal/peers",
+			"server/internal/raftlog", "server/internal/renewal", "server/internal/replica", "server/internal/trust", "api/...",
+			"internal/...",
+		},
+		third: []string{anyone},
+		why:   "runs the federation log as a replica beside that of the datacenter",
+	},
+	{
+		from:  "server/internal/federation/relay",
+		may:   []string{".", "server/fsm", "server/internal/agentlink", "server/internal/federation/sites", "server/internal/ownership", "api/...", "internal/..."},
+		third: []string{anyone},
+		why:   "forwards agents' messages, and does not write to either log",
+	},
+	{
 		from:  "server/internal/*",
 		may:   []string{".", "internal/..."},
 		third: []string{anyone},

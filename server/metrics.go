@@ -1,12 +1,39 @@
 package server
 
 import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
 	"net/http"
 	"runtime"
 	"runtime/pprof"
 	"strconv"
 	"time"
+
+	"github.com/prometheus/client_golang/prometheus/promhttp"
+
+	"github.com/forestall/forestall/internal/net/netlimit"
 )
+
+// plainMetrics serves /metrics without a certificate, on loopback only.
+func (s *Server) plainMetrics(ctx context.Context) error {
+	host, _, err := net.SplitHostPort(s.cfg.Metrics)
+	if err != nil || host != "localhost" && !net.ParseIP(host).IsLoopback() {
+		return fmt.Errorf("metrics: %s: use a loopback address, because this endpoint has no authentication", s.cfg.Metrics)
+	}
+	l, err := net.Listen("tcp", s.cfg.Metrics)
+	if err != nil {
+		return err
+	}
+	srv := netlimit.Server(withProfiles(promhttp.HandlerFor(s.registry, promhttp.HandlerOpts{MaxRequestsInFlight: 4})))
+	stop := context.AfterFunc(ctx, func() { _ = srv.Close() })
+	defer stop()
+	if err := srv.Serve(netlimit.Listener(l, 64, nil)); !errors.Is(err, http.ErrServerClosed) {
+		return err
+	}
+	return nil
+}
 
 // withProfiles adds the CPU and heap profiles for `go tool pprof` to the loopback metrics
 // listener. It avoids net/http/pprof, which also exposes the command line.

@@ -23,6 +23,7 @@ import (
 	"github.com/forestall/forestall/internal/net/gossip"
 	"github.com/forestall/forestall/internal/net/tlsx"
 	"github.com/forestall/forestall/server/internal/membership"
+	"github.com/forestall/forestall/server/internal/peers"
 	"github.com/forestall/forestall/server/internal/trust"
 )
 
@@ -63,6 +64,13 @@ func (c Config) successor(n int) Config {
 // succession is the pace at which a server in doubt asks the others.
 var succession = backoff.Policy{Min: time.Second, Max: 30 * time.Second}
 
+// rejoiner is a server that runs only gossip, to find the others.
+type rejoiner struct {
+	id     forestall.ServerID
+	keys   *trust.Keys
+	gossip *gossip.Gossip
+}
+
 // succeed makes the successor of now, which is cfg or the last of its successors
 // and does not run. It asks until the others have done it: while they have no
 // leader, this host has no server. It returns nil also when ctx ends.
@@ -71,7 +79,7 @@ func succeed(ctx context.Context, cfg, now Config, log *slog.Logger, parts Parts
 	if err != nil {
 		return errors.Join(damage, err)
 	}
-	s := &Server{cfg: now, log: log, keys: keys}
+	s := &rejoiner{id: now.ID, keys: keys}
 	if len(cfg.Join)+len(cfg.Servers) == 0 {
 		return fmt.Errorf("%w; cannot rejoin under a new ID because the configuration lists no other server; see docs/operations.md", damage)
 	}
@@ -113,7 +121,7 @@ func succeed(ctx context.Context, cfg, now Config, log *slog.Logger, parts Parts
 
 // handOn has the cluster remove this server, which makes room for another at its
 // address and is refused where too few would be left, and joins as that one.
-func (s *Server) handOn(ctx context.Context, cfg Config, parts Parts, damage error) (next Config, err error) {
+func (s *rejoiner) handOn(ctx context.Context, cfg Config, parts Parts, damage error) (next Config, err error) {
 	ctx, cancel := context.WithTimeout(ctx, 20*time.Second)
 	defer cancel()
 	servers := slices.Clone(cfg.Servers)
@@ -135,7 +143,7 @@ func (s *Server) handOn(ctx context.Context, cfg Config, parts Parts, damage err
 	defer func() { err = errors.Join(err, api.Close()) }()
 	members, err := api.ListServers(ctx, &forestallpb.ListServersRequest{})
 	if errors.Is(err, forestall.ErrPermissionDenied) {
-		return next, fmt.Errorf("%s was removed from the cluster: stop it", s.cfg.ID)
+		return next, fmt.Errorf("%s was removed from the cluster: stop it", s.id)
 	}
 	if err != nil {
 		return next, err
@@ -148,16 +156,16 @@ func (s *Server) handOn(ctx context.Context, cfg Config, parts Parts, damage err
 		n++
 	}
 	next = cfg.successor(n)
-	if !member(s.cfg.ID) {
+	if !member(s.id) {
 		if _, err := os.Stat(next.DataDir); err != nil { // not by us, before a crash
-			return next, fmt.Errorf("%s was removed from the cluster: stop it", s.cfg.ID)
+			return next, fmt.Errorf("%s was removed from the cluster: stop it", s.id)
 		}
 	} else {
 		if err := os.MkdirAll(next.DataDir, 0o700); err != nil {
 			return next, err
 		}
 		reason := fmt.Sprintf("replaced by %s: %.300s", next.ID, strings.Join(strings.Fields(damage.Error()), " "))
-		if _, err := api.RemoveServer(ctx, &forestallpb.RemoveServerRequest{Id: string(s.cfg.ID), Reason: reason}); err != nil && !errors.Is(err, forestall.ErrUnknown) {
+		if _, err := api.RemoveServer(ctx, &forestallpb.RemoveServerRequest{Id: string(s.id), Reason: reason}); err != nil && !errors.Is(err, forestall.ErrUnknown) {
 			return next, err
 		}
 	}
@@ -167,4 +175,21 @@ func (s *Server) handOn(ctx context.Context, cfg Config, parts Parts, damage err
 	}
 	next.JoinToken, next.Servers = token.GetSecret(), servers
 	return next, Join(ctx, next, options...)
+}
+
+// withSeeds fills an empty join list with the other servers in gossip's member cache.
+// The server that bootstrapped a cluster has no join list, but needs one to rejoin
+// under a new ID.
+func (c Config) withSeeds() Config {
+	if len(c.Join) > 0 {
+		return c
+	}
+	for _, generation := range []Config{c, c.present()} {
+		for _, m := range gossip.Cached(filepath.Join(generation.DataDir, "serf")) {
+			if strings.HasPrefix(m.Name, peers.ServerName("")) && m.Name != peers.ServerName(generation.ID) && !slices.Contains(c.Join, m.Address) {
+				c.Join = append(c.Join, m.Address)
+			}
+		}
+	}
+	return c
 }
