@@ -12,9 +12,8 @@ import (
 	"github.com/forestall/forestall/internal/file/durable"
 )
 
-// ownDataDir makes sure that the data directory is this server's and nobody
-// else's, until the returned lock is closed: a directory of another id or
-// cluster is refused, by name, and one in use before anything in it is touched.
+// ownDataDir locks the data directory until the result is closed. It rejects a directory that
+// belongs to another server or cluster, and changes nothing in one that is in use.
 func ownDataDir(dir string, id forestall.ServerID, cluster string) (io.Closer, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, fmt.Errorf("data_dir: %w", err)

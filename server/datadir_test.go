@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-func TestADataDirectoryIsOneServersAndOneProcesss(t *testing.T) {
+func TestDataDirectoryBelongsToOneServerAndProcess(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "data")
 	lock, err := ownDataDir(dir, "s1", "prod")
 	if err != nil {
@@ -21,7 +21,7 @@ func TestADataDirectoryIsOneServersAndOneProcesss(t *testing.T) {
 		t.Errorf("a second process: %v", err)
 	}
 	if _, err := os.Stat(filepath.Join(dir, "serf")); !errors.Is(err, os.ErrNotExist) {
-		t.Error("the second process touched what is the first one's")
+		t.Error("the second process changed the directory of the first")
 	}
 	if err := lock.Close(); err != nil {
 		t.Fatal(err)
@@ -38,7 +38,7 @@ func TestADataDirectoryIsOneServersAndOneProcesss(t *testing.T) {
 	}
 }
 
-func TestALockThatCannotBeMadeIsNobodyElses(t *testing.T) {
+func TestLockErrorDoesNotBlameAnotherServer(t *testing.T) {
 	dir := t.TempDir()
 	if err := os.Mkdir(filepath.Join(dir, "lock"), 0o700); err != nil {
 		t.Fatal(err)

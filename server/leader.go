@@ -25,7 +25,7 @@ func (s *Server) lead(ctx context.Context, term uint64) error {
 		CA: s.keys.Bundle, StillDelegated: s.federation.StillDelegated,
 		Begin: func() {
 			for _, m := range s.gossip.Members() {
-				s.gossiped(gossip.Event{Member: m})
+				s.onGossip(gossip.Event{Member: m})
 			}
 		},
 		Health: func(h *alerting.ServerHealth) {
@@ -43,20 +43,20 @@ func (s *Server) manageDatacenter(ctx context.Context, term uint64) error {
 	g.Go(func() error { s.gate.InviteAgents(ctx, s.gossip); return nil })
 	g.Go(func() error { s.rotation.Drive(ctx); return nil })
 	g.Go(func() error { return s.members.WatchServers(ctx) })
-	g.Go(func() error { s.tellWhoLeads(ctx, term); return nil })
+	g.Go(func() error { s.recordLeader(ctx, term); return nil })
 	return g.Wait()
 }
 
-// tellWhoLeads puts the change of leader in the log.
-func (s *Server) tellWhoLeads(ctx context.Context, term uint64) {
+// recordLeader writes the leader change to the log.
+func (s *Server) recordLeader(ctx context.Context, term uint64) {
 	lead := fsm.Request{ID: fmt.Sprintf("lead-%d", term), Actor: fsm.ActorLeader, Commands: []fsm.Command{fsm.TakeLead{Server: s.cfg.ID, Term: term}}}
 	if res, err := s.node.Propose(ctx, lead); errors.Join(err, res.Err) != nil && ctx.Err() == nil {
 		s.log.Warn("failed to record the leader change", "term", term, "err", errors.Join(err, res.Err))
 	}
 }
 
-// gossiped takes liveness hints about agents.
-func (s *Server) gossiped(e gossip.Event) {
+// onGossip records an agent's liveness in gossip, which is only a hint.
+func (s *Server) onGossip(e gossip.Event) {
 	if e.Member.Tags[gossip.TagRole] == tlsx.RoleAgent {
 		s.replica.Evidence.Alive(forestall.NodeID(e.Member.Tags[gossip.TagID]), e.Member.Status == gossip.Alive && !e.Gone, time.Now().UTC())
 	}

@@ -16,8 +16,8 @@ import (
 	"github.com/forestall/forestall/internal/net/netlimit"
 )
 
-// plainMetrics serves /metrics without a certificate, on loopback only.
-func (s *Server) plainMetrics(ctx context.Context) error {
+// serveMetrics serves /metrics without a certificate, on loopback only.
+func (s *Server) serveMetrics(ctx context.Context) error {
 	host, _, err := net.SplitHostPort(s.cfg.Metrics)
 	if err != nil || host != "localhost" && !net.ParseIP(host).IsLoopback() {
 		return fmt.Errorf("metrics: %s: use a loopback address, because this endpoint has no authentication", s.cfg.Metrics)

@@ -86,7 +86,7 @@ func open(cfg Config, log *slog.Logger, parts Parts) (_ *Server, err error) {
 			gossip.TagRole: tlsx.RoleServer, gossip.TagID: string(cfg.ID), gossip.TagAPI: cfg.advertise(),
 			peers.TagExpect: fmt.Sprint(cfg.BootstrapExpect), peers.TagVersion: version.String(), peers.TagDomain: strings.Join(cfg.FailureDomain, "/"),
 		},
-		Join: cfg.Join, Snapshot: filepath.Join(cfg.DataDir, "serf"), Log: log, OnEvent: s.gossiped,
+		Join: cfg.Join, Snapshot: filepath.Join(cfg.DataDir, "serf"), Log: log, OnEvent: s.onGossip,
 	}
 	if parts.Gossip != nil {
 		parts.Gossip(&gc)

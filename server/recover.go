@@ -23,7 +23,7 @@ import (
 // (docs/adr/0150). lost must list all other members, which must be permanently lost.
 // Recover fails if any of them responds.
 func Recover(ctx context.Context, cfg Config, lost []forestall.ServerID, log *slog.Logger) error {
-	cfg = cfg.present()
+	cfg = cfg.current()
 	keys, err := trust.Load(cfg.tlsDir(), cfg.ID, log)
 	if err := errors.Join(cfg.Check(), err); err != nil {
 		return err
@@ -33,7 +33,7 @@ func Recover(ctx context.Context, cfg Config, lost []forestall.ServerID, log *sl
 	if err != nil {
 		return err
 	}
-	defer lock.Close() //nolint:errcheck // nothing is written to it
+	defer lock.Close()
 	rc := consensus.Config{ID: cfg.ID, Dir: filepath.Join(cfg.DataDir, "raft"), Storage: consensus.Storage(cfg.Storage), Log: log}
 	members, err := consensus.Members(rc)
 	if err != nil {

@@ -27,24 +27,24 @@ import (
 	"github.com/forestall/forestall/server/internal/trust"
 )
 
-// A server with a doubtful log or vote never votes again under its id (rule 12).
-// So another takes its place, on the same host with the same file, by what a
-// person would do: remove the one, make a token, join with it (docs/adr/0145).
-// The successor of s1 is s1.2, with all that it has in DATA_DIR/s1.2; the next s1.3.
+// A server whose log or vote may be corrupt never votes again under its ID (safety rule 12).
+// It removes that ID from the cluster, creates a token, and joins under a new ID with the same
+// configuration file (docs/adr/0145). The successor of s1 is s1.2, which keeps its files in
+// DATA_DIR/s1.2. The next one is s1.3.
 
-// present is the configuration of who this server is now.
-func (c Config) present() Config {
+// current returns the configuration of the newest successor, or c if there is none.
+func (c Config) current() Config {
 	if n := c.generation(); n > 1 {
 		return c.successor(n)
 	}
 	return c
 }
 
-// generation counts this server and those who took its place. One counts once
-// its certificate is there, which Join writes last.
+// generation returns the number of the newest successor, or 1. A successor exists once it has
+// a certificate, which Join writes last.
 func (c Config) generation() int {
 	newest := 1
-	entries, _ := os.ReadDir(c.DataDir) // none before the first start
+	entries, _ := os.ReadDir(c.DataDir) // the directory is missing before the first start
 	for _, e := range entries {
 		after, _ := strings.CutPrefix(e.Name(), string(c.ID)+".")
 		if n, err := strconv.Atoi(after); err == nil && tlsx.HasIdentity(c.successor(n).tlsDir()) {
@@ -57,12 +57,12 @@ func (c Config) generation() int {
 func (c Config) successor(n int) Config {
 	c.ID = forestall.ServerID(fmt.Sprintf("%s.%d", c.ID, n))
 	c.DataDir, c.TLSDir = filepath.Join(c.DataDir, string(c.ID)), ""
-	c.BootstrapExpect = 0 // it joins
+	c.BootstrapExpect = 0 // a successor joins the existing cluster
 	return c
 }
 
-// succession is the pace at which a server in doubt asks the others.
-var succession = backoff.Policy{Min: time.Second, Max: 30 * time.Second}
+// rejoinRetry is the back-off between attempts to rejoin.
+var rejoinRetry = backoff.Policy{Min: time.Second, Max: 30 * time.Second}
 
 // rejoiner is a server that runs only gossip, to find the others.
 type rejoiner struct {
@@ -71,10 +71,9 @@ type rejoiner struct {
 	gossip *gossip.Gossip
 }
 
-// succeed makes the successor of now, which is cfg or the last of its successors
-// and does not run. It asks until the others have done it: while they have no
-// leader, this host has no server. It returns nil also when ctx ends.
-func succeed(ctx context.Context, cfg, now Config, log *slog.Logger, parts Parts, damage error) error {
+// rejoin creates the successor of now, which is the stopped server of cfg. It retries until
+// the other servers have a leader and admit the successor. It also returns nil when ctx ends.
+func rejoin(ctx context.Context, cfg, now Config, log *slog.Logger, parts Parts, damage error) error {
 	keys, err := trust.Load(now.tlsDir(), now.ID, log)
 	if err != nil {
 		return errors.Join(damage, err)
@@ -87,9 +86,9 @@ func succeed(ctx context.Context, cfg, now Config, log *slog.Logger, parts Parts
 	if err != nil {
 		return err
 	}
-	defer lock.Close() //nolint:errcheck // nothing is written to it
+	defer lock.Close()
 	gc := gossip.Config{
-		// Not by the server's name: it is not there.
+		// The server's own name would make the others count it as alive.
 		Name: "doubt." + string(now.ID), Cluster: s.keys.Cluster(), Bind: cfg.Gossip, Advertise: cfg.GossipAdvertise, Host: cfg.advertise(), Key: s.keys.GossipKey(),
 		Join: cfg.Join, Log: log,
 	}
@@ -104,24 +103,24 @@ func succeed(ctx context.Context, cfg, now Config, log *slog.Logger, parts Parts
 	go func() { done <- s.gossip.Run(ctx) }()
 	defer func() { stop(); <-done }()
 	for try := 0; ; try++ {
-		next, err := s.handOn(ctx, cfg, parts, damage)
+		next, err := s.replace(ctx, cfg, parts, damage)
 		if err == nil {
-			_ = s.gossip.Leave() // or others find that it failed
+			_ = s.gossip.Leave() // if this fails, gossip marks the member as failed
 			log.Warn("rejoining as a new server, which becomes a voter once it has caught up", "node", next.ID, "reason", fmt.Sprintf("the data of %s in %s is no longer used", now.ID, now.DataDir))
 			return nil
 		}
-		if try%10 == 3 { // after some seconds, then each 5 minutes
+		if try%10 == 3 { // after a few seconds, then every 5 minutes
 			log.Error("waiting to rejoin under a new ID; if the other servers have lost quorum, see docs/operations.md", "node", now.ID, "err", err)
 		}
-		if succession.Wait(ctx, try) != nil {
+		if rejoinRetry.Wait(ctx, try) != nil {
 			return nil
 		}
 	}
 }
 
-// handOn has the cluster remove this server, which makes room for another at its
-// address and is refused where too few would be left, and joins as that one.
-func (s *rejoiner) handOn(ctx context.Context, cfg Config, parts Parts, damage error) (next Config, err error) {
+// replace removes this server from the cluster, which frees its address, and joins as its
+// successor. The leader refuses the removal if too few servers would remain.
+func (s *rejoiner) replace(ctx context.Context, cfg Config, parts Parts, damage error) (next Config, err error) {
 	ctx, cancel := context.WithTimeout(ctx, 20*time.Second)
 	defer cancel()
 	servers := slices.Clone(cfg.Servers)
@@ -157,7 +156,7 @@ func (s *rejoiner) handOn(ctx context.Context, cfg Config, parts Parts, damage e
 	}
 	next = cfg.successor(n)
 	if !member(s.id) {
-		if _, err := os.Stat(next.DataDir); err != nil { // not by us, before a crash
+		if _, err := os.Stat(next.DataDir); err != nil { // this server did not remove itself before a crash
 			return next, fmt.Errorf("%s was removed from the cluster: stop it", s.id)
 		}
 	} else {
@@ -184,7 +183,7 @@ func (c Config) withSeeds() Config {
 	if len(c.Join) > 0 {
 		return c
 	}
-	for _, generation := range []Config{c, c.present()} {
+	for _, generation := range []Config{c, c.current()} {
 		for _, m := range gossip.Cached(filepath.Join(generation.DataDir, "serf")) {
 			if strings.HasPrefix(m.Name, peers.ServerName("")) && m.Name != peers.ServerName(generation.ID) && !slices.Contains(c.Join, m.Address) {
 				c.Join = append(c.Join, m.Address)

@@ -21,7 +21,7 @@ import (
 )
 
 func (s *Server) run(ctx context.Context) error {
-	defer s.lock.Close() //nolint:errcheck // nothing is written to it
+	defer s.lock.Close()
 	defer s.audit.Flush()
 	secret := make([]byte, 16)
 	if _, err := rand.Read(secret); err != nil {
@@ -60,7 +60,7 @@ func (s *Server) run(ctx context.Context) error {
 	g.Go(func() error { return s.keys.Follow(ctx, s.gossip) })
 	g.Go(func() error { s.audit.Write(ctx); return nil })
 	g.Go(func() error { s.audit.Replicate(ctx); return nil })
-	g.Go(func() error { return s.tellHealth(ctx, health) })
+	g.Go(func() error { return s.updateHealth(ctx, health) })
 	g.Go(func() error { return s.node.Run(ctx, s.lead) })
 	g.Go(func() error { <-ctx.Done(); s.peers.Close(); return nil })
 	g.Go(func() error { s.replica.ReplicateHistory(ctx); return nil })
@@ -71,14 +71,13 @@ func (s *Server) run(ctx context.Context) error {
 		g.Go(func() error { return s.serveWeb(ctx, handler) })
 	}
 	if s.cfg.Metrics != "" {
-		g.Go(func() error { return s.plainMetrics(ctx) })
+		g.Go(func() error { return s.serveMetrics(ctx) })
 	}
 	return g.Wait()
 }
 
-// leave has another server lead, if this one does: it is stopped on purpose, and
-// an election would cost the others seconds. Without a peer that can, or with a
-// disk that hangs, it gives up after leaveTimeout.
+// leave transfers the leadership before a planned stop, because an election would take
+// seconds. It gives up after leaveTimeout, for example if no peer can lead or the disk hangs.
 func (s *Server) leave() {
 	ctx, cancel := context.WithTimeout(context.Background(), leaveTimeout)
 	defer cancel()
@@ -89,7 +88,7 @@ func (s *Server) leave() {
 
 const leaveTimeout = 2 * time.Second
 
-// ready says what is missing before this server can answer.
+// ready returns an error if this server cannot serve requests.
 func (s *Server) ready(context.Context) error {
 	if err := s.members.Serves(); err != nil {
 		return err
@@ -100,8 +99,8 @@ func (s *Server) ready(context.Context) error {
 	return nil
 }
 
-// tellHealth keeps gRPC's health service as ready says.
-func (s *Server) tellHealth(ctx context.Context, h *health.Server) error {
+// updateHealth copies the result of ready to gRPC's health service every second.
+func (s *Server) updateHealth(ctx context.Context, h *health.Server) error {
 	tick := time.NewTicker(time.Second)
 	defer tick.Stop()
 	for {

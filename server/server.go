@@ -80,7 +80,7 @@ type Parts struct {
 func Run(ctx context.Context, cfg Config, log *slog.Logger, parts Parts) error {
 	cfg = cfg.asWitness()
 	for {
-		now := cfg.withSeeds().present()
+		now := cfg.withSeeds().current()
 		s, err := open(now, log, parts)
 		if err == nil {
 			err = s.run(ctx)
@@ -90,7 +90,7 @@ func Run(ctx context.Context, cfg Config, log *slog.Logger, parts Parts) error {
 			log.Warn("reopening the Raft log", "node", now.ID, "reason", err)
 		case errors.Is(err, consensus.ErrPossiblyCorrupt):
 			log.Error("Raft state may be corrupt; this server will rejoin under a new ID", "node", now.ID, "err", err)
-			if err := succeed(ctx, cfg.withSeeds(), now, log, parts, err); err != nil || ctx.Err() != nil {
+			if err := rejoin(ctx, cfg.withSeeds(), now, log, parts, err); err != nil || ctx.Err() != nil {
 				return err
 			}
 		default:

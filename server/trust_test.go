@@ -13,7 +13,7 @@ import (
 	"github.com/forestall/forestall/server/internal/trust"
 )
 
-func TestNoFlippedBitGoesUnnoticed(t *testing.T) {
+func TestFlippedBitInServerFilesIsDetected(t *testing.T) {
 	dir := t.TempDir()
 	cfg := DefaultConfig()
 	cfg.ID, cfg.DataDir = "s1", dir
@@ -39,7 +39,7 @@ func TestNoFlippedBitGoesUnnoticed(t *testing.T) {
 		key, err := keys.Current().Signer().KeyPEM()
 		return fmt.Sprintf("%x %s %s %x %s", keys.Identity.Certificate().Leaf.Raw, keys.Current().Signer().CertificatePEM(), key, keys.GossipKey(), s.InitialMembers()), err
 	}
-	if _, err := read(dir); err != nil { // the first start, which makes the rest
+	if _, err := read(dir); err != nil { // the first start creates the remaining files
 		t.Fatal(err)
 	}
 	s := &membership.Members{DataDir: dir}
