@@ -11,7 +11,7 @@ import (
 )
 
 func TestImportedLeaseIsExtendedOnlyUntilItIsShared(t *testing.T) {
-	story(t, func(t *testing.T, h *home) {
+	withNode(t, func(t *testing.T, h *testNode) {
 		h.l.loss, h.l.members, h.l.index = forestall.Failsafe, two, 9
 		if _, err := h.Hold(t.Context(), "pg", "db-1", 7); err != nil {
 			t.Fatal(err)
@@ -44,8 +44,8 @@ func TestImportedLeaseIsExtendedOnlyUntilItIsShared(t *testing.T) {
 			time.Sleep(time.Minute)
 			writes := h.MayWrite(t.Context(), "pg", "db-1", 7)
 			h.l.set(func() {
-				if writes != step.writes || h.l.knows != step.confirms {
-					t.Errorf("%s: may write %t and confirms revision %d, want %t and %d", step.name, writes, h.l.knows, step.writes, step.confirms)
+				if writes != step.writes || h.l.confirmed != step.confirms {
+					t.Errorf("%s: may write %t and confirms revision %d, want %t and %d", step.name, writes, h.l.confirmed, step.writes, step.confirms)
 				}
 			})
 		}

@@ -1,10 +1,9 @@
 // Package lease acquires and renews the writer leases of a node (safety rule 2,
-// docs/adr/0040). The guardian enforces them: it stops a writer whose lease is not
-// renewed. This package can therefore be killed or delayed at any point without
-// risking two writers.
+// docs/adr/0040). The guardian enforces them: it stops a writer whose lease is not renewed.
+// This package can therefore be killed or delayed at any point without risking two writers.
 //
-// State holds the protocol's decisions, and Keeper runs them. Standing tells the
-// node's routers which epochs are still valid.
+// State holds the protocol's decisions, and Keeper runs them. ValidEpochs tells the node's
+// routers which epochs are still valid.
 package lease
 
 import (
@@ -56,18 +55,18 @@ type Renew func(ctx context.Context, group forestall.GroupID, resource forestall
 // ErrLost is the cause with which the context returned by Hold is cancelled.
 var ErrLost = errors.New("the lease was lost")
 
-// Bounds.
+// Renewal timing.
 const (
-	// share of a lease, one part in so many, between two renewals; patience is the
-	// part for which one waits for its answer. A lease survives that nobody answers
-	// for what these and the guardian's tenth leave of it: two fifths.
-	share, patience = 3, 6
-	// firstTry bounds one request while no lease says how long it may take.
-	firstTry = time.Second
+	// A lease is renewed every TTL/renewalsPerTTL, and each request times out after
+	// TTL/timeoutDivisor. The guardian reserves another tenth of the TTL for stopping the
+	// writer, so a lease survives a leader outage of two fifths of the TTL.
+	renewalsPerTTL, timeoutDivisor = 3, 6
+	// firstTimeout limits a request while the TTL is not known yet.
+	firstTimeout = time.Second
 )
 
-// again is the pace of requests that got no answer.
-var again = backoff.Policy{Min: 20 * time.Millisecond, Max: 250 * time.Millisecond}
+// retryBackoff spaces out the retries of requests that got no response.
+var retryBackoff = backoff.Policy{Min: 20 * time.Millisecond, Max: 250 * time.Millisecond}
 
 // Keeper acquires and renews leases. It is safe for concurrent use. Run must be called
 // only once.
@@ -76,13 +75,13 @@ type Keeper struct {
 	renew    Renew
 	peers    Peers
 	log      *slog.Logger
-	kick     chan struct{} // holds one: something is due
-	asked    *prometheus.CounterVec
+	kick     chan struct{} // wakes Run when a renewal or release is due
+	requests *prometheus.CounterVec
 	shared   func() bool // see Import; nil in the agent
 
-	mu     sync.Mutex // guards what follows and what is in it
-	leases map[forestall.GroupID]*lease
-	owed   map[forestall.GroupID]Round // promises that are to be given back
+	mu              sync.Mutex // guards the maps below and their values
+	leases          map[forestall.GroupID]*lease
+	pendingReleases map[forestall.GroupID]Round // peer grants that must be released
 }
 
 // lease is a State with its renewal schedule.
@@ -97,13 +96,13 @@ type lease struct {
 // New returns a Keeper without leases. metrics may be nil.
 func New(g Guardian, renew Renew, peers Peers, log *slog.Logger, metrics prometheus.Registerer) *Keeper {
 	k := &Keeper{
-		guardian: g, renew: renew, peers: peers, log: log, kick: make(chan struct{}, 1), leases: map[forestall.GroupID]*lease{}, owed: map[forestall.GroupID]Round{},
-		asked: prometheus.NewCounterVec(prometheus.CounterOpts{
+		guardian: g, renew: renew, peers: peers, log: log, kick: make(chan struct{}, 1), leases: map[forestall.GroupID]*lease{}, pendingReleases: map[forestall.GroupID]Round{},
+		requests: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "forestall_lease_requests_total", Help: "Writer lease requests by outcome: granted, refused, unanswered, or alone (extended without the servers).",
 		}, []string{"outcome"}),
 	}
 	if metrics != nil {
-		metrics.MustRegister(k.asked)
+		metrics.MustRegister(k.requests)
 	}
 	return k
 }
@@ -117,10 +116,10 @@ func (k *Keeper) Hold(ctx context.Context, group forestall.GroupID, resource for
 	var why error // of the last request that was not cut short
 	for try := 0; ; try++ {
 		sent := time.Now()
-		a, err := k.ask(ctx, group, wanted, false)
+		a, err := k.request(ctx, group, wanted, false)
 		if err == nil {
 			held, lost := context.WithCancelCause(ctx)
-			k.put(&lease{State: wanted, group: group, due: next(sent, a.TTL), lost: lost}, a)
+			k.put(&lease{State: wanted, group: group, due: nextRenewal(sent, a.TTL), lost: lost}, a)
 			return held, nil
 		}
 		if Permanent(err) {
@@ -129,13 +128,13 @@ func (k *Keeper) Hold(ctx context.Context, group forestall.GroupID, resource for
 		if why == nil || ctx.Err() == nil {
 			why = err
 		}
-		if again.Wait(ctx, try) != nil {
+		if retryBackoff.Wait(ctx, try) != nil {
 			return nil, fmt.Errorf("epoch %d of %s for %s: %w: %w", epoch, group, resource, forestall.ErrUnavailable, why)
 		}
 	}
 }
 
-// put starts to renew l, which was granted by a.
+// put starts renewing l, which the response a has granted.
 func (k *Keeper) put(l *lease, a Answer) {
 	k.mu.Lock()
 	var before State
@@ -176,22 +175,23 @@ func (k *Keeper) Drop(ctx context.Context, group forestall.GroupID, resource for
 	return k.revoke(ctx, group, epoch, last)
 }
 
-// revoke burns epoch; once its holder was seen stopped it needs no promise.
+// revoke permanently revokes epoch. Once its holder has stopped, the peer grants in last are
+// released.
 func (k *Keeper) revoke(ctx context.Context, group forestall.GroupID, epoch uint64, last Round) error {
 	if err := k.guardian.Revoke(ctx, group, epoch); err != nil {
 		return err
 	}
 	k.mu.Lock()
-	k.owe(group, last)
+	k.queueRelease(group, last)
 	k.mu.Unlock()
 	signal(k.kick)
 	return nil
 }
 
-// owe has the promises of r given back; k.mu is held.
-func (k *Keeper) owe(group forestall.GroupID, r Round) {
+// queueRelease schedules the release of the peer grants in r. k.mu is held.
+func (k *Keeper) queueRelease(group forestall.GroupID, r Round) {
 	if r.ID != 0 {
-		k.owed[group] = r
+		k.pendingReleases[group] = r
 	}
 }
 
@@ -215,7 +215,7 @@ func (k *Keeper) Release(ctx context.Context, group forestall.GroupID, resource 
 	return nil
 }
 
-// forget ends what depends on l; k.mu is held.
+// forget stops renewing l and cancels the context that Hold returned for it. k.mu is held.
 func (k *Keeper) forget(l *lease) {
 	if k.leases[l.group] == l {
 		delete(k.leases, l.group)
@@ -225,8 +225,8 @@ func (k *Keeper) forget(l *lease) {
 	}
 }
 
-// ask takes a ticket, sends one request, and passes a grant to the guardian.
-func (k *Keeper) ask(ctx context.Context, group forestall.GroupID, s State, holds bool) (a Answer, err error) {
+// request takes a ticket, sends one request, and passes a grant to the guardian.
+func (k *Keeper) request(ctx context.Context, group forestall.GroupID, s State, holds bool) (a Answer, err error) {
 	ctx, cancel := context.WithTimeout(ctx, s.Timeout())
 	defer cancel()
 	ticket, err := k.guardian.Ticket(ctx, group)
@@ -234,20 +234,20 @@ func (k *Keeper) ask(ctx context.Context, group forestall.GroupID, s State, hold
 		return a, err
 	}
 	if a, err = k.renew(ctx, group, s.Resource, s.Epoch, s.Confirms(), holds); err != nil {
-		k.asked.WithLabelValues("unanswered").Inc()
+		k.requests.WithLabelValues("unanswered").Inc()
 		return a, err
 	}
 	if err := a.Err(); err != nil {
-		k.asked.WithLabelValues("refused").Inc()
+		k.requests.WithLabelValues("refused").Inc()
 		return a, err
 	}
-	k.asked.WithLabelValues("granted").Inc()
+	k.requests.WithLabelValues("granted").Inc()
 	return a, k.guardian.Grant(ctx, group, ticket, s.Resource, s.Epoch, a.TTL)
 }
 
-// next is when a lease that was asked for at sent is asked for again: a third
-// of it later, or up to a quarter of that earlier, so that many do not come together.
-func next(sent time.Time, ttl time.Duration) time.Time {
+// nextRenewal returns when to renew a lease that was requested at sent: a third of the TTL
+// later, minus up to 25 % of jitter to spread out the renewals.
+func nextRenewal(sent time.Time, ttl time.Duration) time.Time {
 	every := Interval(ttl)
 	return sent.Add(every - time.Duration(rand.Int64N(int64(every/4)+1)))
 }
@@ -263,19 +263,20 @@ func (k *Keeper) Run(ctx context.Context) error {
 	for {
 		due, wait := k.due(time.Now())
 		for _, l := range due {
-			wg.Go(func() { k.keep(ctx, l) })
+			wg.Go(func() { k.renewOnce(ctx, l) })
 		}
-		for group, r := range k.debts() {
-			wg.Go(func() { k.acquit(ctx, group, r) })
+		for group, r := range k.takePendingReleases() {
+			wg.Go(func() { k.releasePeerGrants(ctx, group, r) })
 		}
-		if !rest(ctx, wait, k.kick) {
+		if !waitForKick(ctx, wait, k.kick) {
 			return nil
 		}
 	}
 }
 
-// rest waits until kicked, or for wait where that is not 0; false: ctx ended.
-func rest(ctx context.Context, wait time.Duration, kick <-chan struct{}) bool {
+// waitForKick waits for a kick or, unless wait is 0, until wait has passed. It returns false
+// if ctx ends.
+func waitForKick(ctx context.Context, wait time.Duration, kick <-chan struct{}) bool {
 	var timer <-chan time.Time
 	if wait > 0 {
 		timer = time.After(wait)
@@ -289,7 +290,8 @@ func rest(ctx context.Context, wait time.Duration, kick <-chan struct{}) bool {
 	return true
 }
 
-// resume learns what is held; false: ctx ended.
+// resume takes over the leases that the guardian already holds. It returns false if ctx ends
+// first.
 func (k *Keeper) resume(ctx context.Context) bool {
 	for try := 0; ; try++ {
 		held, err := k.guardian.Leases(ctx)
@@ -303,13 +305,14 @@ func (k *Keeper) resume(ctx context.Context) bool {
 			k.mu.Unlock()
 			return true
 		}
-		if again.Wait(ctx, try) != nil {
+		if retryBackoff.Wait(ctx, try) != nil {
 			return false
 		}
 	}
 }
 
-// due takes the leases to renew now, and tells when to look again; 0: when kicked.
+// due marks the leases that must be renewed now as busy and returns them. wait is the time
+// until the next one is due, or 0 if none is scheduled.
 func (k *Keeper) due(now time.Time) (due []*lease, wait time.Duration) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -326,22 +329,22 @@ func (k *Keeper) due(now time.Time) (due []*lease, wait time.Duration) {
 	return due, wait
 }
 
-// debts takes what is to be given back.
-func (k *Keeper) debts() map[forestall.GroupID]Round {
+// takePendingReleases returns and clears the peer grants that must be released.
+func (k *Keeper) takePendingReleases() map[forestall.GroupID]Round {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if len(k.owed) == 0 {
+	if len(k.pendingReleases) == 0 {
 		return nil
 	}
-	owed := k.owed
-	k.owed = map[forestall.GroupID]Round{}
+	owed := k.pendingReleases
+	k.pendingReleases = map[forestall.GroupID]Round{}
 	return owed
 }
 
-// keep renews l once and performs the action that State.Renewed returns.
-func (k *Keeper) keep(ctx context.Context, l *lease) {
+// renewOnce renews l once and performs the action that State.Renewed returns.
+func (k *Keeper) renewOnce(ctx context.Context, l *lease) {
 	sent := time.Now()
-	a, err := k.renewal(ctx, l)
+	a, err := k.sendRenewal(ctx, l)
 	k.mu.Lock()
 	s, do, release := l.Renewed(a, err, sent)
 	log := k.log.With("group", l.group, "resource", s.Resource, "epoch", s.Epoch)
@@ -349,14 +352,14 @@ func (k *Keeper) keep(ctx context.Context, l *lease) {
 		log.Info("servers are reachable again")
 	}
 	l.State, l.busy = s, false
-	k.owe(l.group, release)
+	k.queueRelease(l.group, release)
 	switch do {
 	case RenewLater:
-		l.due = next(sent, s.TTL)
+		l.due = nextRenewal(sent, s.TTL)
 	case RenewNow:
 		l.due = time.Now()
 	case Extend, Retry:
-		l.due = time.Now().Add(again.Delay(s.Failed))
+		l.due = time.Now().Add(retryBackoff.Delay(s.Failed))
 		log.Debug("lease renewal failed; retrying", "err", err)
 	case Unguard:
 		log.Info("group was deleted; its writer keeps running without a lease")
@@ -384,8 +387,8 @@ func (k *Keeper) keep(ctx context.Context, l *lease) {
 	}
 }
 
-// renewal sends one renewal request, if the guardian still holds the lease.
-func (k *Keeper) renewal(ctx context.Context, l *lease) (Answer, error) {
+// sendRenewal sends one renewal request, if the guardian still holds the lease.
+func (k *Keeper) sendRenewal(ctx context.Context, l *lease) (Answer, error) {
 	held, err := k.guardian.Leases(ctx)
 	if err != nil {
 		return Answer{}, err
@@ -396,5 +399,5 @@ func (k *Keeper) renewal(ctx context.Context, l *lease) (Answer, error) {
 	if err := s.Check(held[l.group]); err != nil {
 		return Answer{}, err
 	}
-	return k.ask(ctx, l.group, s, true)
+	return k.request(ctx, l.group, s, true)
 }

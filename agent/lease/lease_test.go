@@ -15,26 +15,26 @@ import (
 
 const ttl = 4 * time.Second
 
-// leader answers requests as a test wants it.
+// leader is a fake leader with configurable responses.
 type leader struct {
-	mu    sync.Mutex // guards what follows
+	mu    sync.Mutex // guards the fields below
 	delay time.Duration
 	err   error
-	epoch uint64 // of every group; requests for others are refused
-	gone  bool   // there is no such group any more
+	epoch uint64 // current epoch of every group; other epochs are refused
+	gone  bool   // the group has been deleted
 	asked int
 
-	loss    string // on_control_loss
-	members []Member
-	index   uint64        // of the state
-	knows   uint64        // what the writer last said to go by
-	alone   time.Duration // for how long the writer goes on by itself, as its agent says
+	loss      string // on_control_loss
+	members   []Member
+	index     uint64        // revision of the cluster state
+	confirmed uint64        // revision that the writer confirmed last
+	alone     time.Duration // remaining lease that the writer's own agent reports
 }
 
 func (l *leader) renew(ctx context.Context, _ forestall.GroupID, _ forestall.ResourceID, epoch, revision uint64, _ bool) (Answer, error) {
 	l.mu.Lock()
 	l.asked++
-	l.knows = revision
+	l.confirmed = revision
 	delay, err, granted, gone := l.delay, l.err, epoch == l.epoch && !l.gone, l.gone
 	loss, members, index := l.loss, l.members, l.index
 	l.mu.Unlock()
@@ -60,24 +60,24 @@ func (l *leader) count() int {
 	return l.asked
 }
 
-// home is one node: a guardian whose stop is noted, and a keeper.
-type home struct {
+// testNode is a Keeper and a guardian that records its stops.
+type testNode struct {
 	*Keeper
 	l       *leader
-	o       *others
+	o       *fakePeers
 	g       *guardian.Guardian
 	mu      sync.Mutex // guards stopped
 	stopped []forestall.ResourceID
-	end     func() // of the keeper
+	end     func() // stops the Keeper
 }
 
-func (h *home) seen() int {
+func (h *testNode) stopCount() int {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return len(h.stopped)
 }
 
-func (h *home) keep(t *testing.T) {
+func (h *testNode) startKeeper(t *testing.T) {
 	h.Keeper = New(h.g, h.l.renew, h.o, slog.New(slog.DiscardHandler), nil)
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error, 1)
@@ -90,10 +90,10 @@ func (h *home) keep(t *testing.T) {
 	}
 }
 
-func story(t *testing.T, f func(t *testing.T, h *home)) {
+func withNode(t *testing.T, f func(t *testing.T, h *testNode)) {
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
-		h := &home{l: &leader{epoch: 7, delay: 5 * time.Millisecond}, o: &others{bound: map[forestall.NodeID]uint64{}}}
+		h := &testNode{l: &leader{epoch: 7, delay: 5 * time.Millisecond}, o: &fakePeers{grants: map[forestall.NodeID]uint64{}}}
 		began := time.Now()
 		var err error
 		h.g, err = guardian.New(guardian.Config{
@@ -115,7 +115,7 @@ func story(t *testing.T, f func(t *testing.T, h *home)) {
 		ctx, cancel := context.WithCancel(t.Context())
 		done := make(chan error, 1)
 		go func() { done <- h.g.Run(ctx) }()
-		h.keep(t)
+		h.startKeeper(t)
 		f(t, h)
 		h.end()
 		cancel()
@@ -125,14 +125,14 @@ func story(t *testing.T, f func(t *testing.T, h *home)) {
 	})
 }
 
-func TestALeaseIsRenewedWellBeforeItEndsAndNotMoreOften(t *testing.T) {
-	story(t, func(t *testing.T, h *home) {
+func TestLeaseIsRenewedAtExpectedRate(t *testing.T) {
+	withNode(t, func(t *testing.T, h *testNode) {
 		held, err := h.Hold(t.Context(), "pg", "db-1", 7)
 		if err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(time.Minute)
-		if held.Err() != nil || h.seen() > 0 || !h.MayWrite(t.Context(), "pg", "db-1", 7) {
+		if held.Err() != nil || h.stopCount() > 0 || !h.MayWrite(t.Context(), "pg", "db-1", 7) {
 			t.Error("lost although the leader granted every time")
 		}
 		if n := h.l.count(); n < 60*3/4 || n > 62 {
@@ -141,15 +141,15 @@ func TestALeaseIsRenewedWellBeforeItEndsAndNotMoreOften(t *testing.T) {
 	})
 }
 
-func TestALeaseSurvivesALeaderThatIsAwayForLessThanIt(t *testing.T) {
-	story(t, func(t *testing.T, h *home) {
+func TestLeaseSurvivesShortLeaderOutage(t *testing.T) {
+	withNode(t, func(t *testing.T, h *testNode) {
 		held, err := h.Hold(t.Context(), "pg", "db-1", 7)
 		if err != nil {
 			t.Fatal(err)
 		}
 		for _, trouble := range []func(){
-			func() { h.l.err = forestall.ErrUnavailable }, // says so
-			func() { h.l.delay = time.Hour },              // says nothing
+			func() { h.l.err = forestall.ErrUnavailable }, // responds with an error
+			func() { h.l.delay = time.Hour },              // does not respond
 		} {
 			time.Sleep(10 * time.Second)
 			h.l.set(trouble)
@@ -157,32 +157,32 @@ func TestALeaseSurvivesALeaderThatIsAwayForLessThanIt(t *testing.T) {
 			h.l.set(func() { h.l.err, h.l.delay = nil, time.Millisecond })
 		}
 		time.Sleep(10 * time.Second)
-		if held.Err() != nil || h.seen() > 0 {
+		if held.Err() != nil || h.stopCount() > 0 {
 			t.Error("lost within the lease")
 		}
 	})
 }
 
-func TestALeaseThatIsNotRenewedEndsByTheGuardianAndIsNotAskedForAnyMore(t *testing.T) {
-	story(t, func(t *testing.T, h *home) {
+func TestExpiredLeaseStopsWriterAndRenewals(t *testing.T) {
+	withNode(t, func(t *testing.T, h *testNode) {
 		held, err := h.Hold(t.Context(), "pg", "db-1", 7)
 		if err != nil {
 			t.Fatal(err)
 		}
 		h.l.set(func() { h.l.err = forestall.ErrUnavailable })
 		time.Sleep(ttl)
-		if h.seen() != 1 {
+		if h.stopCount() != 1 {
 			t.Fatal("the writer outlived its lease")
 		}
 		time.Sleep(time.Second)
 		if !errors.Is(context.Cause(held), ErrLost) {
-			t.Errorf("what depends on it goes on: %v", context.Cause(held))
+			t.Errorf("the context of Hold was not cancelled with ErrLost: %v", context.Cause(held))
 		}
 		h.l.set(func() { h.l.err = nil })
 		before := h.l.count()
 		time.Sleep(time.Minute)
 		if n := h.l.count() - before; n > 0 {
-			t.Errorf("%d requests for a lease that is over: a leader would wait for it", n)
+			t.Errorf("%d requests for an expired lease, which would delay a failover", n)
 		}
 		if _, err := h.Hold(t.Context(), "pg", "db-1", 7); !errors.Is(err, guardian.ErrRevoked) {
 			t.Errorf("the same epoch again: %v", err)
@@ -190,16 +190,16 @@ func TestALeaseThatIsNotRenewedEndsByTheGuardianAndIsNotAskedForAnyMore(t *testi
 	})
 }
 
-func TestARefusalBurnsTheEpochAndStopsTheWriterAtOnce(t *testing.T) {
-	story(t, func(t *testing.T, h *home) {
+func TestRefusedRenewalRevokesEpochAndStopsWriter(t *testing.T) {
+	withNode(t, func(t *testing.T, h *testNode) {
 		held, err := h.Hold(t.Context(), "pg", "db-1", 7)
 		if err != nil {
 			t.Fatal(err)
 		}
 		h.l.set(func() { h.l.epoch = 8 })
-		time.Sleep(ttl/share + 100*time.Millisecond)
-		if !errors.Is(context.Cause(held), ErrLost) || h.seen() != 1 {
-			t.Errorf("cause %v, stopped %d", context.Cause(held), h.seen())
+		time.Sleep(ttl/renewalsPerTTL + 100*time.Millisecond)
+		if !errors.Is(context.Cause(held), ErrLost) || h.stopCount() != 1 {
+			t.Errorf("cause %v, stopped %d", context.Cause(held), h.stopCount())
 		}
 		if _, err := h.Hold(t.Context(), "pg", "db-1", 7); !errors.Is(err, forestall.ErrRefused) {
 			t.Errorf("epoch 7 after a refusal: %v", err)
@@ -210,8 +210,8 @@ func TestARefusalBurnsTheEpochAndStopsTheWriterAtOnce(t *testing.T) {
 	})
 }
 
-func TestAnAgentThatRestartsGoesOnWithWhatItsGuardianHolds(t *testing.T) {
-	story(t, func(t *testing.T, h *home) {
+func TestRestartedAgentResumesGuardianLeases(t *testing.T) {
+	withNode(t, func(t *testing.T, h *testNode) {
 		if _, err := h.Hold(t.Context(), "pg", "db-1", 7); err != nil {
 			t.Fatal(err)
 		}
@@ -219,23 +219,23 @@ func TestAnAgentThatRestartsGoesOnWithWhatItsGuardianHolds(t *testing.T) {
 			time.Sleep(3 * time.Second)
 			h.end()
 			time.Sleep(time.Second)
-			h.keep(t)
+			h.startKeeper(t)
 		}
 		time.Sleep(3 * ttl)
-		if h.seen() > 0 || !h.MayWrite(t.Context(), "pg", "db-1", 7) {
+		if h.stopCount() > 0 || !h.MayWrite(t.Context(), "pg", "db-1", 7) {
 			t.Error("the lease was lost by a restart of the agent")
 		}
 	})
 }
 
-func TestADroppedLeaseIsBurnedStoppedAndNotAskedForAgain(t *testing.T) {
-	story(t, func(t *testing.T, h *home) {
+func TestDropStopsWriterAndRenewals(t *testing.T) {
+	withNode(t, func(t *testing.T, h *testNode) {
 		held, err := h.Hold(t.Context(), "pg", "db-1", 7)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := h.Drop(t.Context(), "pg", "db-1", 7); err != nil || h.seen() != 1 || held.Err() == nil {
-			t.Errorf("%v, stopped %d, %v", err, h.seen(), held.Err())
+		if err := h.Drop(t.Context(), "pg", "db-1", 7); err != nil || h.stopCount() != 1 || held.Err() == nil {
+			t.Errorf("%v, stopped %d, %v", err, h.stopCount(), held.Err())
 		}
 		before := h.l.count()
 		time.Sleep(time.Minute)
@@ -245,27 +245,27 @@ func TestADroppedLeaseIsBurnedStoppedAndNotAskedForAgain(t *testing.T) {
 	})
 }
 
-func TestAFenceOfAnotherResourceLeavesTheWriterBesideItAlone(t *testing.T) {
-	story(t, func(t *testing.T, h *home) {
+func TestDropOfAnotherResourceKeepsWriterLease(t *testing.T) {
+	withNode(t, func(t *testing.T, h *testNode) {
 		held, err := h.Hold(t.Context(), "pg", "db-1", 7)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := h.Drop(t.Context(), "pg", "db-2", 7); err != nil || h.seen() > 0 || held.Err() != nil || !h.MayWrite(t.Context(), "pg", "db-1", 7) {
-			t.Errorf("%v, stopped %d, %v", err, h.seen(), held.Err())
+		if err := h.Drop(t.Context(), "pg", "db-2", 7); err != nil || h.stopCount() > 0 || held.Err() != nil || !h.MayWrite(t.Context(), "pg", "db-1", 7) {
+			t.Errorf("%v, stopped %d, %v", err, h.stopCount(), held.Err())
 		}
 	})
 }
 
-func TestAWriterWhoseGroupIsNoMoreIsLetGoAndNotStopped(t *testing.T) {
-	story(t, func(t *testing.T, h *home) {
+func TestWriterOfDeletedGroupKeepsRunning(t *testing.T) {
+	withNode(t, func(t *testing.T, h *testNode) {
 		if _, err := h.Hold(t.Context(), "pg", "db-1", 7); err != nil {
 			t.Fatal(err)
 		}
 		h.l.set(func() { h.l.gone = true })
 		time.Sleep(3 * ttl)
-		if h.seen() > 0 || h.MayWrite(t.Context(), "pg", "db-1", 7) {
-			t.Errorf("stopped %d times, may write: %v", h.seen(), h.MayWrite(t.Context(), "pg", "db-1", 7))
+		if h.stopCount() > 0 || h.MayWrite(t.Context(), "pg", "db-1", 7) {
+			t.Errorf("stopped %d times, may write: %v", h.stopCount(), h.MayWrite(t.Context(), "pg", "db-1", 7))
 		}
 		before := h.l.count()
 		time.Sleep(time.Minute)
@@ -275,23 +275,23 @@ func TestAWriterWhoseGroupIsNoMoreIsLetGoAndNotStopped(t *testing.T) {
 	})
 }
 
-func TestAWriterThatIsHandedBackIsGuardedAndAskedForNoMore(t *testing.T) {
-	story(t, func(t *testing.T, h *home) {
+func TestReleaseEndsRenewalsWithoutStoppingWriter(t *testing.T) {
+	withNode(t, func(t *testing.T, h *testNode) {
 		if _, err := h.Hold(t.Context(), "pg", "db-1", 7); err != nil {
 			t.Fatal(err)
 		}
 		if err := h.Release(t.Context(), "pg", "db-2", 7); err != nil || !h.MayWrite(t.Context(), "pg", "db-1", 7) {
-			t.Errorf("a standby that is handed back takes the writer's lease along: %v", err)
+			t.Errorf("releasing a standby ended the writer's lease: %v", err)
 		}
-		for range 2 { // an order that was cut short comes again
+		for range 2 { // an interrupted task is sent again
 			if err := h.Release(t.Context(), "pg", "db-1", 7); err != nil {
 				t.Fatal(err)
 			}
 		}
 		asked := h.l.count()
 		time.Sleep(10 * ttl)
-		if n := h.seen(); n > 0 || h.l.count() > asked+1 {
-			t.Errorf("stopped %d times, asked for %d times more", n, h.l.count()-asked)
+		if n := h.stopCount(); n > 0 || h.l.count() > asked+1 {
+			t.Errorf("stopped %d times, %d further requests", n, h.l.count()-asked)
 		}
 		if _, err := h.Hold(t.Context(), "pg", "db-1", 7); !errors.Is(err, guardian.ErrRevoked) {
 			t.Errorf("held again: %v", err)
@@ -299,13 +299,13 @@ func TestAWriterThatIsHandedBackIsGuardedAndAskedForNoMore(t *testing.T) {
 	})
 }
 
-func TestHoldingWaitsForAnAnswerAndTakesARefusal(t *testing.T) {
-	story(t, func(t *testing.T, h *home) {
+func TestHoldRetriesErrorsButNotRefusals(t *testing.T) {
+	withNode(t, func(t *testing.T, h *testNode) {
 		h.l.set(func() { h.l.err = forestall.ErrNotLeader })
 		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
 		defer cancel()
 		if _, err := h.Hold(ctx, "pg", "db-1", 7); !errors.Is(err, forestall.ErrUnavailable) || !errors.Is(err, forestall.ErrNotLeader) {
-			t.Errorf("nobody answers: %v", err)
+			t.Errorf("without a leader: %v", err)
 		}
 		if n := h.l.count(); n < 10 || n > 60 {
 			t.Errorf("%d requests in 3 s", n)
@@ -320,8 +320,8 @@ func TestHoldingWaitsForAnAnswerAndTakesARefusal(t *testing.T) {
 	})
 }
 
-func TestALeaseCountsFromWhenItWasAskedFor(t *testing.T) {
-	story(t, func(t *testing.T, h *home) {
+func TestLeaseCountsFromRequestTime(t *testing.T) {
+	withNode(t, func(t *testing.T, h *testNode) {
 		h.l.set(func() { h.l.delay = 700 * time.Millisecond })
 		began := time.Now()
 		if _, err := h.Hold(t.Context(), "pg", "db-1", 7); err != nil {

@@ -52,9 +52,9 @@ const (
 )
 
 var (
-	errNotOurs  = fmt.Errorf("the leader refused the lease: %w", forestall.ErrRefused)
-	errReleased = fmt.Errorf("the group was released: %w", forestall.ErrRefused)
-	errAsking   = errors.New("peer grants have already been requested")
+	errLeaderRefused = fmt.Errorf("the leader refused the lease: %w", forestall.ErrRefused)
+	errReleased      = fmt.Errorf("the group was released: %w", forestall.ErrRefused)
+	errAsking        = errors.New("peer grants have already been requested")
 )
 
 // Err returns nil for a grant, and otherwise an error that wraps forestall.ErrRefused.
@@ -63,7 +63,7 @@ func (a Answer) Err() error {
 	case a.Released:
 		return errReleased
 	case !a.Granted:
-		return fmt.Errorf("%w: %s", errNotOurs, a.Reason)
+		return fmt.Errorf("%w: %s", errLeaderRefused, a.Reason)
 	}
 	return nil
 }
@@ -71,7 +71,7 @@ func (a Answer) Err() error {
 // Permanent reports whether a request for a new lease that failed with err
 // should be abandoned rather than retried.
 func Permanent(err error) bool {
-	return ended(err) || errors.Is(err, errNotOurs) || errors.Is(err, errReleased) || errors.Is(err, forestall.ErrPermissionDenied)
+	return ended(err) || errors.Is(err, errLeaderRefused) || errors.Is(err, errReleased) || errors.Is(err, forestall.ErrPermissionDenied)
 }
 
 func ended(err error) bool {
@@ -80,7 +80,7 @@ func ended(err error) bool {
 
 // Interval returns the longest time between two renewals of a lease of the given
 // TTL. It is also the timeout of a request for peer grants.
-func Interval(ttl time.Duration) time.Duration { return ttl / share }
+func Interval(ttl time.Duration) time.Duration { return ttl / renewalsPerTTL }
 
 // Resumed returns the state of a lease that the guardian held before this
 // process started. It cannot be extended until a server has renewed it.
@@ -99,9 +99,9 @@ func (s State) Acquired(a Answer, old State) State {
 // Timeout returns how long to wait for the response to one request.
 func (s State) Timeout() time.Duration {
 	if s.TTL == 0 {
-		return firstTry
+		return firstTimeout
 	}
-	return s.TTL / patience
+	return s.TTL / timeoutDivisor
 }
 
 // Confirms returns the revision to send with a request; 0 confirms nothing.
@@ -128,7 +128,7 @@ func (s State) Renewed(a Answer, err error, sent time.Time) (next State, do Acti
 	switch {
 	case errors.Is(err, errReleased):
 		return s, Unguard, release
-	case errors.Is(err, errNotOurs):
+	case errors.Is(err, errLeaderRefused):
 		return s, Revoke, release
 	case ended(err):
 		return s, Forget, release

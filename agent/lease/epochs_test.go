@@ -11,8 +11,9 @@ import (
 	"github.com/forestall/forestall/agent/guardian"
 )
 
-// standingStory has a Standing that asks l, on clocks that jump by *paused.
-func standingStory(t *testing.T, f func(t *testing.T, s *ValidEpochs, l *leader, paused *time.Duration)) {
+// withValidEpochs runs f with a ValidEpochs that queries l. Its wall clock is ahead by
+// *paused.
+func withValidEpochs(t *testing.T, f func(t *testing.T, s *ValidEpochs, l *leader, paused *time.Duration)) {
 	synctest.Test(t, func(t *testing.T) {
 		l, began, paused := &leader{epoch: 7, delay: 5 * time.Millisecond}, time.Now(), time.Duration(0)
 		ask := func(ctx context.Context, g forestall.GroupID, epoch uint64) (Answer, error) {
@@ -38,95 +39,95 @@ func standingStory(t *testing.T, f func(t *testing.T, s *ValidEpochs, l *leader,
 	})
 }
 
-func TestAnEpochStandsAsLongAsTheLeaderSaysSo(t *testing.T) {
-	standingStory(t, func(t *testing.T, s *ValidEpochs, l *leader, paused *time.Duration) {
+func TestEpochIsValidWhileLeaderConfirmsIt(t *testing.T) {
+	withValidEpochs(t, func(t *testing.T, s *ValidEpochs, l *leader, paused *time.Duration) {
 		if !s.Valid("shop", 3) {
 			t.Error("a group with many writers needs no lease")
 		}
 		s.Watch(t.Context(), map[forestall.GroupID]uint64{"pg": 7})
 		if !s.Valid("pg", 7) || s.Valid("pg", 6) {
-			t.Error("the epoch of the route does not stand, or another does")
+			t.Error("only the epoch of the route must be valid")
 		}
 		time.Sleep(time.Minute)
 		if !s.Valid("pg", 7) {
-			t.Error("it does not stand after a minute of questions")
+			t.Error("the epoch is invalid after a minute of confirmations")
 		}
 		if n := l.count(); n > 80 {
-			t.Errorf("%d questions in a minute", n)
+			t.Errorf("%d queries in a minute", n)
 		}
-		*paused = ttl // the host stood still, and only the wall clock saw it
+		*paused = ttl // a host pause that only the wall clock shows
 		if s.Valid("pg", 7) {
-			t.Error("an answer from before a pause still counts")
+			t.Error("a response from before a pause still counts")
 		}
 		time.Sleep(ttl)
 		if !s.Valid("pg", 7) {
-			t.Error("it does not stand when it was asked for again")
+			t.Error("the epoch is invalid after a new query")
 		}
 	})
 }
 
-func TestWithoutAnAnswerAnEpochStandsForOneLeaseAtMost(t *testing.T) {
-	standingStory(t, func(t *testing.T, s *ValidEpochs, l *leader, _ *time.Duration) {
+func TestUnconfirmedEpochExpiresAfterOneTTL(t *testing.T) {
+	withValidEpochs(t, func(t *testing.T, s *ValidEpochs, l *leader, _ *time.Duration) {
 		s.Watch(t.Context(), map[forestall.GroupID]uint64{"pg": 7})
 		l.set(func() { l.err = forestall.ErrNotLeader })
 		time.Sleep(ttl)
 		if s.Valid("pg", 7) {
-			t.Error("it stands, though nobody said so for a lease")
+			t.Error("the epoch is valid after a TTL without confirmation")
 		}
 		l.set(func() { l.err = nil })
 		time.Sleep(time.Second)
 		if !s.Valid("pg", 7) {
-			t.Error("the leader is back and it does not stand")
+			t.Error("the epoch is invalid after the leader returned")
 		}
 		l.set(func() { l.epoch = 8 })
 		time.Sleep(ttl)
 		if s.Valid("pg", 7) {
-			t.Error("it stands, though there is a later one")
+			t.Error("a superseded epoch is valid")
 		}
 		s.Watch(t.Context(), map[forestall.GroupID]uint64{"pg": 8})
 		if !s.Valid("pg", 8) {
-			t.Error("the later one does not stand at once")
+			t.Error("the new epoch is not valid immediately")
 		}
 	})
 }
 
-func TestAnEpochStandsWhileItsWriterGoesOnWithoutServers(t *testing.T) {
-	standingStory(t, func(t *testing.T, s *ValidEpochs, l *leader, _ *time.Duration) {
+func TestEpochStaysValidWhileWriterRunsWithoutServers(t *testing.T) {
+	withValidEpochs(t, func(t *testing.T, s *ValidEpochs, l *leader, _ *time.Duration) {
 		s.Watch(t.Context(), map[forestall.GroupID]uint64{"pg": 7})
 		for _, trouble := range []func(){
-			func() { l.err, l.delay = forestall.ErrUnavailable, time.Hour }, // no server answers
-			func() { l.err, l.delay, l.epoch = nil, 0, 6 },                  // or none has heard of the writer
+			func() { l.err, l.delay = forestall.ErrUnavailable, time.Hour }, // no server responds
+			func() { l.err, l.delay, l.epoch = nil, 0, 6 },                  // the servers have an older epoch
 		} {
 			l.set(func() { trouble(); l.alone = 2 * time.Second })
 			for range 600 {
 				if time.Sleep(100 * time.Millisecond); !s.Valid("pg", 7) {
-					t.Fatal("it does not stand, though its writer goes on")
+					t.Fatal("the epoch is invalid although its writer continues")
 				}
 			}
 		}
 		l.set(func() { l.alone = 0 })
 		time.Sleep(2 * time.Second)
 		if s.Valid("pg", 7) {
-			t.Error("it stands, though its writer does not go on")
+			t.Error("the epoch is valid although its writer has stopped")
 		}
 	})
 }
 
-func TestRoutesFromBeforeARestartStandOnlyWhenTheLeaderSaysSo(t *testing.T) {
-	standingStory(t, func(t *testing.T, s *ValidEpochs, _ *leader, _ *time.Duration) {
+func TestRestoredEpochIsInvalidUntilConfirmed(t *testing.T) {
+	withValidEpochs(t, func(t *testing.T, s *ValidEpochs, _ *leader, _ *time.Duration) {
 		s.Set(map[forestall.GroupID]uint64{"pg": 7})
 		if s.Valid("pg", 7) {
-			t.Error("it stands before anybody was asked")
+			t.Error("the epoch is valid before any query")
 		}
 		time.Sleep(time.Second)
 		if !s.Valid("pg", 7) {
-			t.Error("it does not stand after it was asked for")
+			t.Error("the epoch is invalid after a query")
 		}
 	})
 }
 
 func TestConfirmationCountsFromTheReportAndOnlyForItsEpoch(t *testing.T) {
-	standingStory(t, func(t *testing.T, s *ValidEpochs, l *leader, _ *time.Duration) {
+	withValidEpochs(t, func(t *testing.T, s *ValidEpochs, l *leader, _ *time.Duration) {
 		s.Watch(t.Context(), map[forestall.GroupID]uint64{"pg": 7})
 		l.mu.Lock()
 		l.err = forestall.ErrUnavailable

@@ -45,7 +45,7 @@ func (k *Keeper) extend(ctx context.Context, l *lease) {
 		return
 	}
 	if err == nil {
-		err = k.promised(ctx, l.group, s, r)
+		err = k.requestPeerGrants(ctx, l.group, s, r)
 	}
 	if err == nil {
 		err = k.guardian.Grant(ctx, l.group, ticket, s.Resource, s.Epoch, s.TTL)
@@ -65,17 +65,17 @@ func (k *Keeper) extend(ctx context.Context, l *lease) {
 		}
 		log.Log(ctx, level, "no server is reachable and the lease cannot be extended; the writer will be stopped when it expires", "err", err)
 	default:
-		k.asked.WithLabelValues("alone").Inc()
+		k.requests.WithLabelValues("alone").Inc()
 		if !s.Alone {
 			log.Warn("no server is reachable; the writer keeps running", "reason", reason(s.Terms))
 		}
-		l.due = next(sent, s.TTL)
+		l.due = nextRenewal(sent, s.TTL)
 	}
 }
 
-// promised asks all members of r at once; one that does not promise is enough for
-// a no. More time than until the servers are asked again would be of no use.
-func (k *Keeper) promised(ctx context.Context, group forestall.GroupID, s State, r Round) error {
+// requestPeerGrants asks all members of r concurrently, and fails if any of them does not
+// grant. It times out when the next renewal with the servers is due.
+func (k *Keeper) requestPeerGrants(ctx context.Context, group forestall.GroupID, s State, r Round) error {
 	ctx, cancel := context.WithTimeout(ctx, Interval(s.TTL))
 	defer cancel()
 	answers := make(chan error, len(r.Members))
@@ -102,10 +102,10 @@ func (k *Keeper) promised(ctx context.Context, group forestall.GroupID, s State,
 	return nil
 }
 
-// acquit gives the last promises back, so that a move need not wait for their
-// end; what does not arrive ends by itself.
-func (k *Keeper) acquit(ctx context.Context, group forestall.GroupID, r Round) {
-	ctx, cancel := context.WithTimeout(ctx, firstTry)
+// releasePeerGrants releases the grants of r, so that a move need not wait for their expiry.
+// If a request is lost, that grant expires normally.
+func (k *Keeper) releasePeerGrants(ctx context.Context, group forestall.GroupID, r Round) {
+	ctx, cancel := context.WithTimeout(ctx, firstTimeout)
 	defer cancel()
 	var wg sync.WaitGroup
 	defer wg.Wait()

@@ -20,30 +20,30 @@ type Ask func(ctx context.Context, group forestall.GroupID, epoch uint64) (Answe
 // remote writers are treated alike. It is safe for concurrent use. Run must be called
 // only once.
 type ValidEpochs struct {
-	ask    Ask // the leader
-	holder Ask // the writer's own agent, where the leader does not say that it stands
-	clock  func() guardian.Clock
-	log    *slog.Logger
-	kick   chan struct{} // holds one: something is due
+	askLeader Ask // queries the leader
+	askWriter Ask // queries the writer's agent if the leader does not confirm the epoch
+	clock     func() guardian.Clock
+	log       *slog.Logger
+	kick      chan struct{} // wakes Run when a query is due
 
-	mu     sync.Mutex // guards groups and what is in them
-	groups map[forestall.GroupID]*stand
+	mu     sync.Mutex // guards groups and its values
+	groups map[forestall.GroupID]*trackedEpoch
 }
 
-// stand is the epoch of one route.
-type stand struct {
+// trackedEpoch is the epoch of one route.
+type trackedEpoch struct {
 	epoch  uint64
-	sent   guardian.Clock // when that was asked for which the leader said that it stands
-	ttl    time.Duration  // for so long after sent; 0: it does not, as far as is known
+	sent   guardian.Clock // when the last successful query was sent
+	ttl    time.Duration  // validity counted from sent; 0 if the epoch is not known to be valid
 	due    time.Time
-	busy   bool // being asked for now
-	failed int  // questions in a row without an answer
+	busy   bool // a query is in flight
+	failed int  // consecutive queries without a response
 }
 
-// NewValidEpochs returns a Standing that queries the leader with ask, and falls back to
+// NewValidEpochs returns a ValidEpochs that queries the leader with ask, and falls back to
 // querying the writer's agent with holder.
 func NewValidEpochs(ask, holder Ask, clock func() guardian.Clock, log *slog.Logger) *ValidEpochs {
-	return &ValidEpochs{ask: ask, holder: holder, clock: clock, log: log, kick: make(chan struct{}, 1), groups: map[forestall.GroupID]*stand{}}
+	return &ValidEpochs{askLeader: ask, askWriter: holder, clock: clock, log: log, kick: make(chan struct{}, 1), groups: map[forestall.GroupID]*trackedEpoch{}}
 }
 
 // Valid reports whether epoch is still valid for group. It returns true for untracked
@@ -58,12 +58,12 @@ func (s *ValidEpochs) Valid(group forestall.GroupID, epoch uint64) bool {
 	case g.epoch != epoch || g.ttl == 0:
 		return false
 	}
-	return g.ttl > passed(g.sent, s.clock())
+	return g.ttl > elapsed(g.sent, s.clock())
 }
 
-// passed is the longest time that any of the host's clocks saw pass: one that was
-// paused must not take an old answer for a new one.
-func passed(since, now guardian.Clock) time.Duration {
+// elapsed returns the largest advance of any of the host's clocks, so that a host that was
+// paused does not treat an old response as fresh.
+func elapsed(since, now guardian.Clock) time.Duration {
 	return max(now.Mono-since.Mono, now.Boot-since.Boot, now.Wall-since.Wall, 0)
 }
 
@@ -84,11 +84,12 @@ func (s *ValidEpochs) Watch(ctx context.Context, epochs map[forestall.GroupID]ui
 	wg.Wait()
 }
 
-// set returns what is new; busy: the caller asks for that.
-func (s *ValidEpochs) set(epochs map[forestall.GroupID]uint64, busy bool) map[forestall.GroupID]*stand {
+// set replaces the tracked epochs and returns the new ones. busy is true if the caller queries
+// those itself.
+func (s *ValidEpochs) set(epochs map[forestall.GroupID]uint64, busy bool) map[forestall.GroupID]*trackedEpoch {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	fresh := map[forestall.GroupID]*stand{}
+	fresh := map[forestall.GroupID]*trackedEpoch{}
 	for group := range s.groups {
 		if _, ok := epochs[group]; !ok {
 			delete(s.groups, group)
@@ -98,7 +99,7 @@ func (s *ValidEpochs) set(epochs map[forestall.GroupID]uint64, busy bool) map[fo
 		if g := s.groups[group]; g != nil && g.epoch == epoch {
 			continue
 		}
-		g := &stand{epoch: epoch, busy: busy}
+		g := &trackedEpoch{epoch: epoch, busy: busy}
 		s.groups[group], fresh[group] = g, g
 	}
 	return fresh
@@ -114,21 +115,21 @@ func signal(c chan<- struct{}) {
 // expiresSoon is the remainder of a lease below which its writer has probably missed a renewal.
 const expiresSoon = time.Second
 
-// renew asks once and says when to ask again.
-func (s *ValidEpochs) renew(ctx context.Context, group forestall.GroupID, g *stand) {
+// renew queries one epoch and schedules its next query.
+func (s *ValidEpochs) renew(ctx context.Context, group forestall.GroupID, g *trackedEpoch) {
 	sent, began := s.clock(), time.Now()
 	s.mu.Lock()
-	within := firstTry
+	within := firstTimeout
 	if g.ttl > 0 {
-		within = max(g.ttl/patience, again.Min)
+		within = max(g.ttl/timeoutDivisor, retryBackoff.Min)
 	}
 	s.mu.Unlock()
-	a, err := timed(ctx, within, s.ask, group, g.epoch)
+	a, err := askWithTimeout(ctx, within, s.askLeader, group, g.epoch)
 	// A writer that is cut off from the servers may continue, and its guardian knows for how long.
 	// It is asked before the leader's lease expires, or the router would drop connections in between.
 	if granted := err == nil && a.Granted; !granted || a.TTL < expiresSoon {
 		at, from := s.clock(), time.Now()
-		if b, e := timed(ctx, within, s.holder, group, g.epoch); e == nil && b.Granted && (!granted || b.TTL > a.TTL) {
+		if b, e := askWithTimeout(ctx, within, s.askWriter, group, g.epoch); e == nil && b.Granted && (!granted || b.TTL > a.TTL) {
 			a, err, sent, began = b, nil, at, from
 		}
 	}
@@ -136,17 +137,17 @@ func (s *ValidEpochs) renew(ctx context.Context, group forestall.GroupID, g *sta
 	defer s.mu.Unlock()
 	g.busy = false
 	switch {
-	case err != nil: // says nothing
+	case err != nil: // no response, so the previous result stays
 		g.failed++
-		g.due = time.Now().Add(again.Delay(g.failed))
+		g.due = time.Now().Add(retryBackoff.Delay(g.failed))
 		s.log.Debug("cannot confirm the writer's epoch; retrying", "group", group, "epoch", g.epoch, "err", err)
 	case !a.Granted:
 		if g.ttl > 0 {
 			s.log.Info("the writer's epoch is no longer valid; the router stops forwarding its responses", "group", group, "epoch", g.epoch, "reason", a.Reason)
 		}
-		g.ttl, g.failed, g.due = 0, 0, began.Add(again.Max+time.Duration(rand.Int64N(int64(again.Max))))
-	default: // what is left by the writer's own word may be next to nothing
-		g.sent, g.ttl, g.failed, g.due = sent, a.TTL, 0, next(began, max(a.TTL, share*again.Min))
+		g.ttl, g.failed, g.due = 0, 0, began.Add(retryBackoff.Max+time.Duration(rand.Int64N(int64(retryBackoff.Max))))
+	default: // the writer's agent may report a lease that has almost expired
+		g.sent, g.ttl, g.failed, g.due = sent, a.TTL, 0, nextRenewal(began, max(a.TTL, renewalsPerTTL*retryBackoff.Min))
 	}
 	signal(s.kick)
 }
@@ -163,7 +164,7 @@ func (s *ValidEpochs) Begin() Confirm {
 		defer s.mu.Unlock()
 		now := s.clock()
 		if g := s.groups[group]; g != nil && g.epoch == epoch && g.ttl > 0 {
-			if ttl-passed(sent, now) > g.ttl-passed(g.sent, now) {
+			if ttl-elapsed(sent, now) > g.ttl-elapsed(g.sent, now) {
 				g.sent, g.ttl = sent, ttl
 			}
 			if due := began.Add(ttl * 9 / 20); due.After(g.due) { // just after the next report, at the default TTL
@@ -173,7 +174,7 @@ func (s *ValidEpochs) Begin() Confirm {
 	}
 }
 
-func timed(ctx context.Context, within time.Duration, ask Ask, group forestall.GroupID, epoch uint64) (Answer, error) {
+func askWithTimeout(ctx context.Context, within time.Duration, ask Ask, group forestall.GroupID, epoch uint64) (Answer, error) {
 	ctx, cancel := context.WithTimeout(ctx, within)
 	defer cancel()
 	return ask(ctx, group, epoch)
@@ -197,7 +198,7 @@ func (s *ValidEpochs) Run(ctx context.Context) error {
 			}
 		}
 		s.mu.Unlock()
-		if !rest(ctx, wait, s.kick) {
+		if !waitForKick(ctx, wait, s.kick) {
 			return nil
 		}
 	}
