@@ -9,7 +9,7 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// FuzzJournal: a damaged journal costs its results, never the agent.
+// FuzzJournal checks that a corrupt journal loses only its results and stays usable.
 func FuzzJournal(f *testing.F) {
 	f.Add([]byte(`[{"result":{"id":"op/stop/1","done":true},"acked":true},{"result":{"id":"op/fence/1"}}]`))
 	f.Add([]byte(`[null]`))
@@ -25,10 +25,10 @@ func FuzzJournal(f *testing.F) {
 		}
 		told := 0
 		if err := j.add(forestall.TaskResult{ID: "new"}, func(forestall.TaskResult) { told++ }); err != nil || told != 1 {
-			t.Fatalf("%q: told %d times: %v", data, told, err)
+			t.Fatalf("%q: reported %d times: %v", data, told, err)
 		}
-		if _, ok := j.again("new"); !ok {
-			t.Fatalf("%q: what came after it is lost", data)
+		if _, ok := j.replay("new"); !ok {
+			t.Fatalf("%q: the new result is missing", data)
 		}
 	})
 }

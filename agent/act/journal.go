@@ -14,9 +14,9 @@ import (
 	"github.com/forestall/forestall/internal/file/durable"
 )
 
-// journal keeps the results of tasks on disk, so that an order that comes
-// again after a restart gets the first answer. It is bounded: what is forgotten
-// and asked for again is done again, which every driver verb allows.
+// journal stores task results on disk, so that a task that is resent after a restart gets its
+// first result. Its size is bounded. A task whose result was evicted runs again, which every
+// driver method must allow.
 type journal struct {
 	path string
 	max  int
@@ -33,8 +33,9 @@ type entry struct {
 	running bool
 }
 
-// openJournal reads path; none is an empty one. A damaged one is set aside, which
-// is an error only if even that fails: results can be found out again.
+// openJournal loads the journal at path, or returns an empty one if there is no file. A
+// corrupt file is renamed and ignored, because its tasks can run again. That is an error only
+// if the rename fails.
 func openJournal(path string, limit int, log *slog.Logger) (*journal, error) {
 	j := &journal{path: path, max: limit}
 	data, err := os.ReadFile(path)
@@ -57,7 +58,7 @@ func openJournal(path string, limit int, log *slog.Logger) (*journal, error) {
 	return j, nil
 }
 
-// change edits the entries, says so, then writes them down.
+// change applies f to the entries, calls edited, and then writes the file.
 func (j *journal) change(f func([]entry) []entry, edited func()) error {
 	j.write.Lock()
 	defer j.write.Unlock()
@@ -75,8 +76,8 @@ func (j *journal) change(f func([]entry) []entry, edited func()) error {
 	return nil
 }
 
-// begin stores that a task which must not be repeated is about to start. It fails if the task has
-// started before.
+// begin stores that a task which must not be repeated is about to start. It fails if the task
+// has started before.
 func (j *journal) begin(id forestall.TaskID) error {
 	var again bool
 	err := j.change(func(es []entry) []entry {
@@ -92,7 +93,7 @@ func (j *journal) begin(id forestall.TaskID) error {
 	return err
 }
 
-// add takes a result, then has it told, then puts it on disk.
+// add records a result and passes it to tell before it is written to disk.
 func (j *journal) add(res forestall.TaskResult, tell func(forestall.TaskResult)) error {
 	return j.change(func(es []entry) []entry {
 		es = append(slices.DeleteFunc(es, func(e entry) bool { return e.running && e.Result.ID == res.ID }), entry{Result: res})
@@ -106,9 +107,9 @@ func (j *journal) add(res forestall.TaskResult, tell func(forestall.TaskResult))
 
 func (j *journal) ack(ids []forestall.TaskID) error {
 	j.mu.Lock()
-	news := slices.ContainsFunc(j.entries, func(e entry) bool { return !e.Acked && slices.Contains(ids, e.Result.ID) })
+	changed := slices.ContainsFunc(j.entries, func(e entry) bool { return !e.Acked && slices.Contains(ids, e.Result.ID) })
 	j.mu.Unlock()
-	if !news {
+	if !changed {
 		return nil
 	}
 	return j.change(func(es []entry) []entry {
@@ -119,9 +120,9 @@ func (j *journal) ack(ids []forestall.TaskID) error {
 	}, func() {})
 }
 
-// again gives the result of id, if it is known, and makes it pending once more:
-// whoever asks again has not got it.
-func (j *journal) again(id forestall.TaskID) (forestall.TaskResult, bool) {
+// replay returns the stored result of id and marks it as unacknowledged, because a resent task
+// means that the sender lacks the result.
+func (j *journal) replay(id forestall.TaskID) (forestall.TaskResult, bool) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	for i, e := range j.entries {

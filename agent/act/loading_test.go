@@ -23,11 +23,11 @@ func (d stuckDriver) Activate(ctx context.Context, _ drivers.Ref) (drivers.Resul
 
 func TestTimedOutTaskReportsProgressOnlyWhileLoading(t *testing.T) {
 	for err, want := range map[error]int{drivers.ErrLoading: loadingPercent, context.DeadlineExceeded: 0} {
-		story(t, func(t *testing.T, b *bench) {
+		withRunner(t, func(t *testing.T, b *harness) {
 			for name := range b.cfg.Drivers {
 				b.cfg.Drivers[name] = stuckDriver{b.d, err}
 			}
-			b.submit(t, order("1", forestall.VerbActivate, "r1", 1))
+			b.submit(t, newTask("1", forestall.VerbActivate, "r1", 1))
 			time.Sleep(11 * time.Second)
 			if got := b.result("1"); len(got) != 1 || got[0].OK || got[0].Progress != want {
 				t.Errorf("%v: %+v", err, got)

@@ -21,7 +21,7 @@ func (q *Queue) Has(id forestall.TaskID) bool {
 }
 
 // Busy reports whether a task that may change the resource is running or waiting.
-func (q *Queue) Busy() bool { return q.contains(acts) }
+func (q *Queue) Busy() bool { return q.contains(changesResource) }
 
 func (q *Queue) contains(f func(forestall.Task) bool) bool {
 	return q.Running != nil && f(*q.Running) || slices.ContainsFunc(q.Waiting, f)
@@ -71,8 +71,8 @@ func YieldsTo(running, next forestall.TaskVerb) bool {
 		next != running && next != forestall.VerbSynchronize
 }
 
-// acts reports whether t may start or stop its resource.
-func acts(t forestall.Task) bool {
+// changesResource reports whether t may start or stop its resource.
+func changesResource(t forestall.Task) bool {
 	return t.Verb != forestall.VerbAsk && t.Verb != verbReload && !isRemedy(t)
 }
 
@@ -85,7 +85,7 @@ type TaskEffect struct {
 
 // After returns s after task t has ended, successfully if ok.
 func (s TaskEffect) After(t forestall.Task, ok bool) TaskEffect {
-	if acts(t) {
+	if changesResource(t) {
 		s.Ended++
 	}
 	switch t.Verb {

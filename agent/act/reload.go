@@ -89,7 +89,7 @@ func reload(ctx context.Context, d drivers.Driver, ref drivers.Ref) ([]forestall
 func (r *Runner) reserve(id forestall.ResourceID, cancel context.CancelCauseFunc) (release func(), ok bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if q := r.queues[id]; r.standing[id].Down || q != nil && (q.Running != nil || len(q.Waiting) > 0) {
+	if q := r.queues[id]; r.effects[id].Down || q != nil && (q.Running != nil || len(q.Waiting) > 0) {
 		return nil, false
 	}
 	q := &queue{Queue: Queue{Running: &forestall.Task{Verb: verbReload}}, cancel: cancel}

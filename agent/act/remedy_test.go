@@ -16,7 +16,7 @@ import (
 )
 
 // remedy is a command that runs for the time in its first argument.
-func (b *bench) remedy(ctx context.Context, args []string, _ string) (string, error) {
+func (b *harness) remedy(ctx context.Context, args []string, _ string) (string, error) {
 	b.mu.Lock()
 	b.ran = append(b.ran, args)
 	b.mu.Unlock()
@@ -30,7 +30,7 @@ func (b *bench) remedy(ctx context.Context, args []string, _ string) (string, er
 }
 
 func remedyTask(takes string) forestall.Task {
-	t := order("op.remedy", forestall.VerbRemedy, "r1", 1)
+	t := newTask("op.remedy", forestall.VerbRemedy, "r1", 1)
 	t.Signal = "disk"
 	t.Spec, _ = json.Marshal(forestall.GroupSpec{
 		ID: "shop", Driver: "fake", WriterPolicy: forestall.Multi, Remedies: []forestall.RemedySpec{{Signal: "disk", Command: []string{"grow", takes, "${data}"}}},
@@ -38,7 +38,7 @@ func remedyTask(takes string) forestall.Task {
 	return t
 }
 
-func (b *bench) wantResult(t *testing.T, id string, ok bool, text string) {
+func (b *harness) wantResult(t *testing.T, id string, ok bool, text string) {
 	t.Helper()
 	synctest.Wait()
 	if got := b.result(id); len(got) == 0 || got[0].OK != ok || !strings.Contains(got[0].Message, text) {
@@ -47,7 +47,7 @@ func (b *bench) wantResult(t *testing.T, id string, ok bool, text string) {
 }
 
 func TestRemedyReportsOutputOrTimeout(t *testing.T) {
-	story(t, func(t *testing.T, b *bench) {
+	withRunner(t, func(t *testing.T, b *harness) {
 		slow := remedyTask("1h")
 		slow.ID = "slow.remedy"
 		b.submit(t, remedyTask("1s"), remedyTask("1s"), slow)
@@ -63,14 +63,14 @@ func TestRemedyReportsOutputOrTimeout(t *testing.T) {
 func TestRemedyIsNotRepeatedAfterAgentRestart(t *testing.T) {
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
-		b := begin(t, dir, &fake.Driver{}, newEpochs())
+		b := startRunner(t, dir, &fake.Driver{}, newEpochs())
 		b.submit(t, remedyTask("5s"))
 		time.Sleep(time.Second)
 		if b.submit(t, remedyTask("5s")); len(b.Results())+len(b.result("op.remedy")) > 0 {
 			t.Errorf("a running command has the result %+v", b.Results())
 		}
 		b.end()
-		b = begin(t, dir, &fake.Driver{}, newEpochs())
+		b = startRunner(t, dir, &fake.Driver{}, newEpochs())
 		defer b.end()
 		b.submit(t, remedyTask("5s"))
 		b.wantResult(t, "op.remedy", false, "not repeated")
@@ -81,13 +81,13 @@ func TestRemedyIsNotRepeatedAfterAgentRestart(t *testing.T) {
 }
 
 func TestRemedyDoesNotStartUnlessRecordedAndAllowed(t *testing.T) {
-	for want, change := range map[string]func(*bench){
-		"was not started": func(b *bench) { b.journal.path = filepath.Join(os.DevNull, "tasks.json") },
-		"not allowed": func(b *bench) {
+	for want, change := range map[string]func(*harness){
+		"was not started": func(b *harness) { b.journal.path = filepath.Join(os.DevNull, "tasks.json") },
+		"not allowed": func(b *harness) {
 			b.cfg.Restrict = func(s forestall.GroupSpec) (forestall.GroupSpec, error) { return s, errors.New("not allowed") }
 		},
 	} {
-		story(t, func(t *testing.T, b *bench) {
+		withRunner(t, func(t *testing.T, b *harness) {
 			change(b)
 			b.submit(t, remedyTask("0s"))
 			if b.wantResult(t, "op.remedy", false, want); b.ran != nil {
@@ -98,18 +98,18 @@ func TestRemedyDoesNotStartUnlessRecordedAndAllowed(t *testing.T) {
 }
 
 func TestRemedyDelaysNoOtherTaskAndStopsOnRequest(t *testing.T) {
-	story(t, func(t *testing.T, b *bench) {
+	withRunner(t, func(t *testing.T, b *harness) {
 		b.submit(t, remedyTask("5s"))
 		time.Sleep(time.Second)
 		if b.Effect("r1").Busy {
 			t.Error("a crash during a command would not be reported")
 		}
-		b.submit(t, order("restart", forestall.VerbRestart, "r1", 1), order("fence", forestall.VerbFence, "r1", 2))
+		b.submit(t, newTask("restart", forestall.VerbRestart, "r1", 1), newTask("fence", forestall.VerbFence, "r1", 2))
 		b.wantResult(t, "fence", true, "")
 		if len(b.result("restart")) != 1 || b.result("op.remedy") != nil {
-			t.Errorf("the restart must end while the command keeps running: %+v", b.said)
+			t.Errorf("the restart must end while the command keeps running: %+v", b.reported)
 		}
-		b.submit(t, order("op.undo", forestall.VerbStopRemedy, "r1", 1))
+		b.submit(t, newTask("op.undo", forestall.VerbStopRemedy, "r1", 1))
 		b.wantResult(t, "op.remedy", false, "killed")
 		b.wantResult(t, "op.undo", true, "")
 	})

@@ -69,13 +69,13 @@ type Config struct {
 	Restrict func(forestall.GroupSpec) (forestall.GroupSpec, error)
 }
 
-// Bounds.
+// Limits.
 const (
-	maxQueued    = 256             // tasks waiting; past it Submit refuses
-	maxJournal   = 512             // results kept; past it the oldest acknowledged goes first
-	lookFor      = 2 * time.Second // how long the look after a deadline may take
-	maxTimeout   = time.Hour       // of a task that states none
-	progressEach = time.Second
+	maxQueued        = 256             // waiting tasks; Submit rejects any more
+	maxJournal       = 512             // stored results; the oldest acknowledged one is evicted first
+	statusTimeout    = 2 * time.Second // for the status check after an interrupted task
+	maxTimeout       = time.Hour       // for a task without a timeout
+	progressInterval = time.Second
 )
 
 // loadingPercent is the progress of a task that timed out while its resource was loading
@@ -86,14 +86,14 @@ const loadingPercent = 90
 type Runner struct {
 	cfg     Config
 	journal *journal
-	kick    chan struct{} // holds one: a queue changed
+	kick    chan struct{} // wakes Run when a queue has changed
 	took    *prometheus.HistogramVec
 	refused prometheus.Counter
 
-	mu       sync.Mutex // guards what follows
-	queues   map[forestall.ResourceID]*queue
-	queued   int
-	standing map[forestall.ResourceID]TaskEffect // Busy is not kept
+	mu      sync.Mutex // guards the fields below
+	queues  map[forestall.ResourceID]*queue
+	queued  int
+	effects map[forestall.ResourceID]TaskEffect // Busy is computed by Effect
 
 	fallbacks sync.Map // digest of the saved spec, by resource
 	digests   sync.Map // *digested, by resource
@@ -103,7 +103,7 @@ type Runner struct {
 // queue is one resource's tasks.
 type queue struct {
 	Queue
-	cancel context.CancelCauseFunc // of the running one
+	cancel context.CancelCauseFunc // cancels the running task
 }
 
 // New returns a Runner with the task results stored in cfg.Dir.
@@ -113,7 +113,7 @@ func New(cfg Config) (*Runner, error) {
 		return nil, fmt.Errorf("act: %w", err)
 	}
 	r := &Runner{
-		cfg: cfg, journal: j, kick: make(chan struct{}, 1), queues: map[forestall.ResourceID]*queue{}, standing: map[forestall.ResourceID]TaskEffect{},
+		cfg: cfg, journal: j, kick: make(chan struct{}, 1), queues: map[forestall.ResourceID]*queue{}, effects: map[forestall.ResourceID]TaskEffect{},
 		took: prometheus.NewHistogramVec(prometheus.HistogramOpts{
 			Name: "forestall_task_duration_seconds", Help: "Duration of tasks on this node, by verb and outcome (ok, failed).",
 			Buckets: []float64{0.01, 0.1, 0.5, 1, 5, 15, 60, 300},
@@ -133,7 +133,7 @@ func New(cfg Config) (*Runner, error) {
 // When the queue is full, the error wraps forestall.ErrUnavailable and the call can be
 // retried.
 func (r *Runner) Submit(t forestall.Task) error {
-	if res, ok := r.journal.again(t.ID); ok {
+	if res, ok := r.journal.replay(t.ID); ok {
 		r.cfg.Progress(res)
 		return nil
 	}
@@ -171,7 +171,7 @@ func (r *Runner) Do(ctx context.Context, t forestall.Task) (forestall.TaskResult
 	ticks := time.NewTicker(20 * time.Millisecond)
 	defer ticks.Stop()
 	for {
-		if res, ok := r.journal.again(t.ID); ok {
+		if res, ok := r.journal.replay(t.ID); ok {
 			return res, nil
 		}
 		select {
@@ -199,7 +199,7 @@ func (r *Runner) Ack(ids ...forestall.TaskID) error {
 func (r *Runner) Effect(resource forestall.ResourceID) TaskEffect {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	s, q := r.standing[resource], r.queues[resource]
+	s, q := r.effects[resource], r.queues[resource]
 	s.Busy = q != nil && q.Busy()
 	return s
 }
@@ -216,7 +216,7 @@ func (r *Runner) Forget(resource forestall.ResourceID) {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	delete(r.standing, resource)
+	delete(r.effects, resource)
 }
 
 // Run executes tasks until ctx ends, which also cancels the running ones. Cancelled
@@ -237,7 +237,8 @@ func (r *Runner) Run(ctx context.Context) error {
 	}
 }
 
-// next takes the first task of each queue that runs none.
+// next starts the first waiting task of each idle queue, and returns those tasks with their
+// contexts.
 func (r *Runner) next(ctx context.Context) map[*forestall.Task]context.Context {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -254,22 +255,22 @@ func (r *Runner) next(ctx context.Context) map[*forestall.Task]context.Context {
 	return out
 }
 
-// run does one task and files its result. Only the end of run's own ctx, which
-// is the agent's, leaves it without one.
+// run executes one task and stores its result. There is no result only if the task fails
+// because ctx, the agent's context, has ended.
 func (r *Runner) run(ctx, tctx context.Context, t *forestall.Task) {
 	began := time.Now()
 	res := r.do(tctx, *t)
 	res.ID, res.Took = t.ID, forestall.Duration(time.Since(began))
-	cut := ctx.Err() != nil && !res.OK
-	if !cut {
+	interrupted := ctx.Err() != nil && !res.OK
+	if !interrupted {
 		res.Done = true
 		outcome := "ok"
 		if !res.OK {
 			outcome = "failed"
 		}
 		r.took.WithLabelValues(string(t.Verb), outcome).Observe(res.Took.D().Seconds())
-		// The leader goes on while this gets on disk.
-		if err := r.journal.add(res, r.cfg.Progress); err != nil { // it may be done again, which a driver allows
+		// The result is reported first, so that the leader does not wait for the disk.
+		if err := r.journal.add(res, r.cfg.Progress); err != nil { // the task may then run again, which drivers allow
 			r.cfg.Log.Error("cannot store the task's result", "resource", t.Resource, "operation", t.ID, "err", err)
 		}
 		r.cfg.Log.Info("task "+outcome, "group", t.Group, "resource", t.Resource, "operation", t.ID, "epoch", t.Epoch, "reason", res.Message, "took", res.Took.D())
@@ -278,7 +279,7 @@ func (r *Runner) run(ctx, tctx context.Context, t *forestall.Task) {
 	q := r.queues[lane(*t)]
 	q.cancel(nil)
 	q.Running = nil
-	r.standing[t.Resource] = r.standing[t.Resource].After(*t, res.OK)
+	r.effects[t.Resource] = r.effects[t.Resource].After(*t, res.OK)
 	r.mu.Unlock()
 	select {
 	case r.kick <- struct{}{}:
@@ -286,7 +287,8 @@ func (r *Runner) run(ctx, tctx context.Context, t *forestall.Task) {
 	}
 }
 
-// do admits t, calls the driver, and looks when the outcome is not known.
+// do checks the epoch of t and calls the driver. If the call is interrupted, the result
+// includes the resource's status.
 func (r *Runner) do(ctx context.Context, t forestall.Task) forestall.TaskResult {
 	no := func(err error) forestall.TaskResult { return forestall.TaskResult{Message: err.Error()} }
 	var spec forestall.GroupSpec
@@ -342,7 +344,7 @@ func (r *Runner) do(ctx context.Context, t forestall.Task) forestall.TaskResult 
 		return Result(got, nil)
 	}
 	switch {
-	case errors.Is(context.Cause(ctx), context.Canceled) && ctx.Err() != nil: // the agent ends: nothing is known
+	case errors.Is(context.Cause(ctx), context.Canceled) && ctx.Err() != nil: // the agent is shutting down, so the outcome is unknown
 		return no(err)
 	case ctx.Err() != nil:
 		err = context.Cause(ctx)
@@ -351,27 +353,28 @@ func (r *Runner) do(ctx context.Context, t forestall.Task) forestall.TaskResult 
 	default:
 		return Result(got, err)
 	}
-	res := no(fmt.Errorf("%w; status afterwards: %s", err, look(ctx, d, ref)))
+	res := no(fmt.Errorf("%w; status afterwards: %s", err, describeStatus(ctx, d, ref)))
 	if errors.Is(err, drivers.ErrLoading) {
 		res.Progress = loadingPercent
 	}
 	return res
 }
 
-// spread keeps questions that are due at the same time from coming at once.
-var spread = backoff.Policy{Min: time.Second, Max: time.Second}
+// approvalJitter spreads out approval requests that are due at the same time.
+var approvalJitter = backoff.Policy{Min: time.Second, Max: time.Second}
 
-// ask needs no epoch: it does nothing to the resource.
+// ask calls a rollout's approval URL. It needs no epoch check, because it does not change the
+// resource.
 func (r *Runner) ask(ctx context.Context, t forestall.Task) forestall.TaskResult {
-	err := spread.Wait(ctx, 0)
-	said := ""
+	err := approvalJitter.Wait(ctx, 0)
+	response := ""
 	if err == nil {
-		said, err = r.cfg.Ask(ctx, t.Ask)
+		response, err = r.cfg.Ask(ctx, t.Ask)
 	}
 	if err != nil {
 		return forestall.TaskResult{Message: err.Error()}
 	}
-	return forestall.TaskResult{OK: true, Message: said, Progress: 100}
+	return forestall.TaskResult{OK: true, Message: response, Progress: 100}
 }
 
 // Verb is a driver method that executes a task.
@@ -437,7 +440,7 @@ func (r *Runner) verbOf(d drivers.Driver, t forestall.Task) (Verb, error) {
 		return func(context.Context, drivers.Ref) (drivers.Result, error) {
 			return drivers.Result{Message: "left running unchanged"}, nil
 		}, nil
-	case forestall.VerbWithhold: // no driver's: single puts ours in its place
+	case forestall.VerbWithhold: // not a driver method; SingleWriter.Wrap replaces it
 		return func(context.Context, drivers.Ref) (drivers.Result, error) {
 			return drivers.Result{}, fmt.Errorf("multi-writer groups do not use peer lease grants: %w", forestall.ErrInvalid)
 		}, nil
@@ -445,10 +448,10 @@ func (r *Runner) verbOf(d drivers.Driver, t forestall.Task) (Verb, error) {
 	return nil, fmt.Errorf("this agent does not support task type %q; upgrade it: %w", t.Verb, forestall.ErrInvalid)
 }
 
-// look says what is there, in words; it has a deadline of its own, since that
-// of the verb is over.
-func look(ctx context.Context, d drivers.Driver, ref drivers.Ref) string {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), lookFor)
+// describeStatus describes the resource's current state. It has its own timeout, because that
+// of the task may have expired.
+func describeStatus(ctx context.Context, d drivers.Driver, ref drivers.Ref) string {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), statusTimeout)
 	defer cancel()
 	o, err := d.Monitor(ctx, ref)
 	if err != nil {
@@ -469,14 +472,14 @@ func look(ctx context.Context, d drivers.Driver, ref drivers.Ref) string {
 	return s + ", not ready (" + o.ReadyWhy + ")"
 }
 
-// progress reports at most once a second.
+// progress returns a callback that reports a task's progress at most once a second.
 func (r *Runner) progress(id forestall.TaskID) func(int, string) {
 	var mu sync.Mutex
 	var last time.Time
 	return func(percent int, message string) {
 		mu.Lock()
 		now := time.Now()
-		due := now.Sub(last) >= progressEach
+		due := now.Sub(last) >= progressInterval
 		if due {
 			last = now
 		}

@@ -25,7 +25,7 @@ import (
 	"github.com/forestall/forestall/internal/testkit/bitrot"
 )
 
-// epochs is a guardian that only compares.
+// epochs is an in-memory Admitter.
 type epochs struct {
 	mu   sync.Mutex
 	high map[forestall.GroupID]uint64
@@ -41,23 +41,23 @@ func (e *epochs) Admit(_ context.Context, g forestall.GroupID, epoch uint64, _ s
 	return nil
 }
 
-// leases is a guardian's mind as a test wants it, and what it was asked.
+// leases is a fake Leases with configurable results that records its calls.
 type leases struct {
-	mu sync.Mutex // guards what follows
-	mind
-	lose context.CancelCauseFunc
-	said []string
+	mu sync.Mutex // guards the fields below
+	behavior
+	lose  context.CancelCauseFunc
+	calls []string
 }
 
-type mind struct {
-	refuse error         // of Hold
-	void   bool          // MayWrite says no
-	stuck  error         // of Drop
-	bound  time.Duration // by a promise
+type behavior struct {
+	holdErr       error         // returned by Hold
+	denyWrite     bool          // MayWrite returns false
+	dropErr       error         // returned by Drop, Release and Withhold
+	peerGrantLeft time.Duration // returned once by Withhold
 }
 
 func (l *leases) note(format string, args ...any) {
-	l.said = append(l.said, fmt.Sprintf(format, args...))
+	l.calls = append(l.calls, fmt.Sprintf(format, args...))
 }
 
 func (l *leases) Hold(ctx context.Context, _ forestall.GroupID, r forestall.ResourceID, epoch uint64) (context.Context, error) {
@@ -65,60 +65,60 @@ func (l *leases) Hold(ctx context.Context, _ forestall.GroupID, r forestall.Reso
 	defer l.mu.Unlock()
 	l.note("hold %s %d", r, epoch)
 	ctx, l.lose = context.WithCancelCause(ctx)
-	return ctx, l.refuse
+	return ctx, l.holdErr
 }
 
 func (l *leases) MayWrite(context.Context, forestall.GroupID, forestall.ResourceID, uint64) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.note("may write")
-	return !l.void
+	return !l.denyWrite
 }
 
 func (l *leases) Drop(_ context.Context, _ forestall.GroupID, _ forestall.ResourceID, epoch uint64) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.note("drop %d", epoch)
-	return l.stuck
+	return l.dropErr
 }
 
 func (l *leases) Release(_ context.Context, _ forestall.GroupID, r forestall.ResourceID, epoch uint64) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.note("release %s %d", r, epoch)
-	return l.stuck
+	return l.dropErr
 }
 
 func (l *leases) Withhold(_ context.Context, _ forestall.GroupID, epoch uint64) (time.Duration, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.note("withhold %d", epoch)
-	left := l.bound
-	l.bound = 0
-	return left, l.stuck
+	left := l.peerGrantLeft
+	l.peerGrantLeft = 0
+	return left, l.dropErr
 }
 
-// bench is a runner on a fake driver with what it reported.
-type bench struct {
+// harness is a Runner with a fake driver that records the reported results.
+type harness struct {
 	*Runner
-	d    *fake.Driver
-	l    *leases
-	mu   sync.Mutex
-	said []forestall.TaskResult
-	end  func()
-	ran  [][]string // remedy commands
+	d        *fake.Driver
+	l        *leases
+	mu       sync.Mutex
+	reported []forestall.TaskResult
+	end      func()
+	ran      [][]string // remedy commands
 }
 
-func begin(t *testing.T, dir string, d *fake.Driver, e *epochs) *bench {
+func startRunner(t *testing.T, dir string, d *fake.Driver, e *epochs) *harness {
 	t.Helper()
-	b := &bench{d: d, l: &leases{}}
+	b := &harness{d: d, l: &leases{}}
 	r, err := New(Config{
 		Node: "n1", Host: "127.0.0.1", Drivers: map[string]drivers.Driver{"fake": d}, Guardian: e, Leases: b.l, Dir: dir,
 		Dirs: func(id forestall.ResourceID) string { return filepath.Join(dir, string(id)) },
 		Progress: func(r forestall.TaskResult) {
 			b.mu.Lock()
 			defer b.mu.Unlock()
-			b.said = append(b.said, r)
+			b.reported = append(b.reported, r)
 		},
 		Remedy: b.remedy,
 		Ask: func(ctx context.Context, url string) (string, error) {
@@ -147,7 +147,7 @@ func begin(t *testing.T, dir string, d *fake.Driver, e *epochs) *bench {
 
 func newEpochs() *epochs { return &epochs{high: map[forestall.GroupID]uint64{}} }
 
-func order(id string, verb forestall.TaskVerb, resource string, epoch uint64) forestall.Task {
+func newTask(id string, verb forestall.TaskVerb, resource string, epoch uint64) forestall.Task {
 	spec, err := json.Marshal(forestall.GroupSpec{ID: "shop", Driver: "fake", WriterPolicy: forestall.Multi})
 	if err != nil {
 		panic(err)
@@ -158,7 +158,7 @@ func order(id string, verb forestall.TaskVerb, resource string, epoch uint64) fo
 	}
 }
 
-func (b *bench) submit(t *testing.T, tasks ...forestall.Task) {
+func (b *harness) submit(t *testing.T, tasks ...forestall.Task) {
 	t.Helper()
 	for _, task := range tasks {
 		if err := b.Submit(task); err != nil {
@@ -167,11 +167,11 @@ func (b *bench) submit(t *testing.T, tasks ...forestall.Task) {
 	}
 }
 
-// result gives the final results of id that were reported.
-func (b *bench) result(id string) (out []forestall.TaskResult) {
+// result returns the final results that were reported for id.
+func (b *harness) result(id string) (out []forestall.TaskResult) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	for _, r := range b.said {
+	for _, r := range b.reported {
 		if string(r.ID) == id && r.Done {
 			out = append(out, r)
 		}
@@ -179,30 +179,30 @@ func (b *bench) result(id string) (out []forestall.TaskResult) {
 	return out
 }
 
-func (b *bench) verbs() (out []string) {
+func (b *harness) verbs() (out []string) {
 	for _, c := range b.d.Calls() {
 		out = append(out, fmt.Sprintf("%s %s", c.Verb, c.Resource))
 	}
 	return out
 }
 
-// story runs f in a bubble with a fresh runner.
-func story(t *testing.T, f func(t *testing.T, b *bench)) {
+// withRunner runs f in a synctest bubble with a new Runner.
+func withRunner(t *testing.T, f func(t *testing.T, b *harness)) {
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
-		b := begin(t, dir, &fake.Driver{}, newEpochs())
+		b := startRunner(t, dir, &fake.Driver{}, newEpochs())
 		defer b.end()
 		f(t, b)
 	})
 }
 
-func TestATaskIsDoneOnceAndAnswersAgainWithItsFirstResult(t *testing.T) {
-	story(t, func(t *testing.T, b *bench) {
-		task := order("op/1", forestall.VerbActivate, "r1", 1)
+func TestDuplicateTaskRunsOnceAndReplaysResult(t *testing.T) {
+	withRunner(t, func(t *testing.T, b *harness) {
+		task := newTask("op/1", forestall.VerbActivate, "r1", 1)
 		b.d.Next(forestall.VerbActivate, fake.Outcome{Delay: time.Second})
-		b.submit(t, task, task) // while it runs
+		b.submit(t, task, task) // a duplicate while it runs
 		time.Sleep(2 * time.Second)
-		b.submit(t, task) // after
+		b.submit(t, task) // a duplicate after it has finished
 		synctest.Wait()
 		got := b.result("op/1")
 		if len(b.d.Calls()) != 1 || len(got) != 2 || !got[0].OK {
@@ -218,44 +218,44 @@ func TestResultsSurviveARestartUntilTheyAreAcknowledged(t *testing.T) {
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
 		d, e := &fake.Driver{}, newEpochs()
-		b := begin(t, dir, d, e)
-		b.submit(t, order("a", forestall.VerbActivate, "r1", 1), order("b", forestall.VerbActivate, "r2", 1))
+		b := startRunner(t, dir, d, e)
+		b.submit(t, newTask("a", forestall.VerbActivate, "r1", 1), newTask("b", forestall.VerbActivate, "r2", 1))
 		synctest.Wait()
 		if err := b.Ack("a"); err != nil {
 			t.Fatal(err)
 		}
 		b.end()
-		b = begin(t, dir, d, e)
+		b = startRunner(t, dir, d, e)
 		defer b.end()
 		if got := b.Results(); len(got) != 1 || got[0].ID != "b" {
 			t.Errorf("pending %+v", got)
 		}
-		b.submit(t, order("a", forestall.VerbActivate, "r1", 1))
+		b.submit(t, newTask("a", forestall.VerbActivate, "r1", 1))
 		synctest.Wait()
 		if len(d.Calls()) != 2 || len(b.result("a")) != 1 {
 			t.Errorf("done again: %v", d.Calls())
 		}
 		if len(b.Results()) != 2 {
-			t.Error("whoever asks again has not got it")
+			t.Error("a resent task's result must be pending again")
 		}
 	})
 }
 
-func TestAnAgentThatEndsReportsNothingAndTheRepeatedTaskIsDone(t *testing.T) {
+func TestTaskInterruptedByShutdownRunsAgain(t *testing.T) {
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
 		d, e := &fake.Driver{}, newEpochs()
-		b := begin(t, dir, d, e)
+		b := startRunner(t, dir, d, e)
 		d.Next(forestall.VerbActivate, fake.Outcome{Delay: time.Hour})
-		b.submit(t, order("a", forestall.VerbActivate, "r1", 1))
+		b.submit(t, newTask("a", forestall.VerbActivate, "r1", 1))
 		synctest.Wait()
 		b.end()
 		if len(b.result("a"))+len(b.Results()) != 0 {
-			t.Fatal("a verb that was cut off has a result")
+			t.Fatal("an interrupted task has a result")
 		}
-		b = begin(t, dir, d, e)
+		b = startRunner(t, dir, d, e)
 		defer b.end()
-		b.submit(t, order("a", forestall.VerbActivate, "r1", 1))
+		b.submit(t, newTask("a", forestall.VerbActivate, "r1", 1))
 		synctest.Wait()
 		if got := b.result("a"); len(got) != 1 || !got[0].OK || !d.Serving("r1") {
 			t.Errorf("%+v", got)
@@ -263,12 +263,12 @@ func TestAnAgentThatEndsReportsNothingAndTheRepeatedTaskIsDone(t *testing.T) {
 	})
 }
 
-func TestTasksOfOneResourceComeOneAfterAnotherAndOthersDoNotWait(t *testing.T) {
-	story(t, func(t *testing.T, b *bench) {
+func TestTasksAreSerializedPerResource(t *testing.T) {
+	withRunner(t, func(t *testing.T, b *harness) {
 		b.d.Next(forestall.VerbProvision, fake.Outcome{Delay: 5 * time.Second})
-		b.submit(t, order("1", forestall.VerbProvision, "r1", 1))
+		b.submit(t, newTask("1", forestall.VerbProvision, "r1", 1))
 		synctest.Wait() // a drain queues behind a running provision, whereas an activation would cancel it
-		b.submit(t, order("2", forestall.VerbDrain, "r1", 1), order("3", forestall.VerbActivate, "r2", 1))
+		b.submit(t, newTask("2", forestall.VerbDrain, "r1", 1), newTask("3", forestall.VerbActivate, "r2", 1))
 		time.Sleep(time.Second)
 		if diff := cmp.Diff([]string{"activate r2", "provision r1"}, slices.Sorted(slices.Values(b.verbs()))); diff != "" {
 			t.Error(diff)
@@ -283,20 +283,20 @@ func TestTasksOfOneResourceComeOneAfterAnotherAndOthersDoNotWait(t *testing.T) {
 	})
 }
 
-func TestWhatAnOrderStoppedIsDownUntilAnotherStartsIt(t *testing.T) {
-	story(t, func(t *testing.T, b *bench) {
+func TestFencedResourceIsDownUntilRestarted(t *testing.T) {
+	withRunner(t, func(t *testing.T, b *harness) {
 		for i, test := range []struct {
 			verb  forestall.TaskVerb
 			epoch uint64
 			want  TaskEffect
 		}{
 			{forestall.VerbActivate, 2, TaskEffect{Ended: 1}},
-			{forestall.VerbFence, 1, TaskEffect{Ended: 2}}, // refused: of an epoch that is over
+			{forestall.VerbFence, 1, TaskEffect{Ended: 2}}, // rejected because of its stale epoch
 			{forestall.VerbFence, 2, TaskEffect{Ended: 3, Down: true}},
 			{forestall.VerbDrill, 2, TaskEffect{Ended: 4, Down: true}},
 			{forestall.VerbRestart, 2, TaskEffect{Ended: 5}},
 		} {
-			b.submit(t, order(fmt.Sprint(i), test.verb, "r1", test.epoch))
+			b.submit(t, newTask(fmt.Sprint(i), test.verb, "r1", test.epoch))
 			synctest.Wait()
 			if diff := cmp.Diff(test.want, b.Effect("r1")); diff != "" {
 				t.Errorf("after %s of epoch %d: %s", test.verb, test.epoch, diff)
@@ -309,12 +309,12 @@ func TestWhatAnOrderStoppedIsDownUntilAnotherStartsIt(t *testing.T) {
 	})
 }
 
-func TestAFenceGoesFirstAndEndsWhatRuns(t *testing.T) {
-	story(t, func(t *testing.T, b *bench) {
+func TestFenceJumpsQueueAndCancelsRunningTask(t *testing.T) {
+	withRunner(t, func(t *testing.T, b *harness) {
 		b.d.Next(forestall.VerbProvision, fake.Outcome{Delay: time.Hour})
-		b.submit(t, order("1", forestall.VerbProvision, "r1", 1), order("2", forestall.VerbActivate, "r1", 1))
+		b.submit(t, newTask("1", forestall.VerbProvision, "r1", 1), newTask("2", forestall.VerbActivate, "r1", 1))
 		synctest.Wait()
-		b.submit(t, order("3", forestall.VerbFence, "r1", 2))
+		b.submit(t, newTask("3", forestall.VerbFence, "r1", 2))
 		synctest.Wait()
 		if got := b.result("3"); len(got) != 1 || !got[0].Empty {
 			t.Fatalf("fence: %+v", got)
@@ -328,17 +328,17 @@ func TestAFenceGoesFirstAndEndsWhatRuns(t *testing.T) {
 	})
 }
 
-func TestNoOrderWaitsForADrill(t *testing.T) {
-	story(t, func(t *testing.T, b *bench) {
+func TestDrillYieldsToOtherTasks(t *testing.T) {
+	withRunner(t, func(t *testing.T, b *harness) {
 		b.d.Next(forestall.VerbDrill, fake.Outcome{Delay: time.Hour})
-		b.submit(t, order("1", forestall.VerbDrill, "r1", 1))
+		b.submit(t, newTask("1", forestall.VerbDrill, "r1", 1))
 		synctest.Wait()
-		b.submit(t, order("2", forestall.VerbDrill, "r1", 1))
+		b.submit(t, newTask("2", forestall.VerbDrill, "r1", 1))
 		synctest.Wait()
 		if got := b.result("1"); len(got) != 0 {
 			t.Fatalf("a second drill waits for the first: %+v", got)
 		}
-		b.submit(t, order("3", forestall.VerbProvision, "r1", 1))
+		b.submit(t, newTask("3", forestall.VerbProvision, "r1", 1))
 		synctest.Wait()
 		if got := b.result("1"); len(got) != 1 || got[0].OK || !strings.HasPrefix(got[0].Message, "superseded by provision 3") {
 			t.Errorf("drill: %+v", got)
@@ -350,10 +350,10 @@ func TestNoOrderWaitsForADrill(t *testing.T) {
 	})
 }
 
-func TestAQuestionDoesNothingToItsResourceAndNoOrderWaitsForIt(t *testing.T) {
-	story(t, func(t *testing.T, b *bench) {
+func TestApprovalRequestHasNoEffectAndYieldsToTasks(t *testing.T) {
+	withRunner(t, func(t *testing.T, b *harness) {
 		ask := func(id, url string) {
-			q := order(id, forestall.VerbAsk, "r1", 1)
+			q := newTask(id, forestall.VerbAsk, "r1", 1)
 			q.Ask = url
 			b.submit(t, q)
 			time.Sleep(2 * time.Second)
@@ -364,24 +364,24 @@ func TestAQuestionDoesNothingToItsResourceAndNoOrderWaitsForIt(t *testing.T) {
 		}
 		ask("2", "http://silent")
 		if s := b.Effect("r1"); s != (TaskEffect{}) {
-			t.Errorf("a question counts as an order that does something: %+v", s)
+			t.Errorf("an approval request counts as a change of the resource: %+v", s)
 		}
-		b.submit(t, order("3", forestall.VerbActivate, "r1", 1))
+		b.submit(t, newTask("3", forestall.VerbActivate, "r1", 1))
 		synctest.Wait()
 		if got := b.result("3"); len(got) != 1 || !got[0].OK {
-			t.Errorf("activate waits for the question: %+v", got)
+			t.Errorf("activate waits for the approval request: %+v", got)
 		}
 		ask("4", "http://silent")
 		time.Sleep(10 * time.Second)
 		for _, id := range []string{"2", "4"} {
 			if got := b.result(id); len(got) != 1 || got[0].OK || got[0].Message == "" {
-				t.Errorf("question %s without an answer: %+v", id, got)
+				t.Errorf("approval request %s without a response: %+v", id, got)
 			}
 		}
 	})
 }
 
-func TestWhatIsAskedBeforeAMoveIsAnsweredBeforeSynchronyChanges(t *testing.T) {
+func TestTaskPreemptionRules(t *testing.T) {
 	for _, c := range []struct {
 		running, next forestall.TaskVerb
 		gives         bool
@@ -395,16 +395,16 @@ func TestWhatIsAskedBeforeAMoveIsAnsweredBeforeSynchronyChanges(t *testing.T) {
 		{forestall.VerbActivate, forestall.VerbProvision, false},
 	} {
 		if YieldsTo(c.running, c.next) != c.gives {
-			t.Errorf("%s gives way to %s: %t", c.running, c.next, !c.gives)
+			t.Errorf("%s yields to %s: %t", c.running, c.next, !c.gives)
 		}
 	}
 }
 
-func TestAnOrderOfAnOlderEpochNeverReachesADriver(t *testing.T) {
-	story(t, func(t *testing.T, b *bench) {
-		b.submit(t, order("1", forestall.VerbActivate, "r1", 5))
+func TestStaleEpochTaskNeverReachesDriver(t *testing.T) {
+	withRunner(t, func(t *testing.T, b *harness) {
+		b.submit(t, newTask("1", forestall.VerbActivate, "r1", 5))
 		synctest.Wait()
-		b.submit(t, order("2", forestall.VerbActivate, "r2", 4))
+		b.submit(t, newTask("2", forestall.VerbActivate, "r2", 4))
 		synctest.Wait()
 		if got := b.result("2"); len(got) != 1 || got[0].OK || len(b.d.Calls()) != 1 {
 			t.Errorf("%+v, calls %v", got, b.d.Calls())
@@ -412,13 +412,13 @@ func TestAnOrderOfAnOlderEpochNeverReachesADriver(t *testing.T) {
 	})
 }
 
-func TestAVerbPastItsDeadlineIsFollowedByALook(t *testing.T) {
-	story(t, func(t *testing.T, b *bench) {
-		b.submit(t, order("0", forestall.VerbProvision, "r1", 1))
+func TestTimedOutTaskReportsResourceStatus(t *testing.T) {
+	withRunner(t, func(t *testing.T, b *harness) {
+		b.submit(t, newTask("0", forestall.VerbProvision, "r1", 1))
 		synctest.Wait()
 		b.d.Unready("r1", "503")
 		b.d.Next(forestall.VerbActivate, fake.Outcome{Delay: time.Hour})
-		b.submit(t, order("1", forestall.VerbActivate, "r1", 1))
+		b.submit(t, newTask("1", forestall.VerbActivate, "r1", 1))
 		time.Sleep(11 * time.Second)
 		got := b.result("1")
 		if len(got) != 1 || got[0].OK || got[0].Message != "timed out after 10s (context deadline exceeded); status afterwards: running, not ready (503)" || got[0].Took.D() != 10*time.Second {
@@ -427,7 +427,7 @@ func TestAVerbPastItsDeadlineIsFollowedByALook(t *testing.T) {
 	})
 }
 
-func TestBadOrdersAreAnsweredAndChangeNothing(t *testing.T) {
+func TestInvalidTasksFailWithoutCallingDriver(t *testing.T) {
 	for name, spoil := range map[string]func(*forestall.Task){
 		"has no driver":  func(t *forestall.Task) { t.Spec = []byte(`{"driver":"abacus"}`) },
 		"parse the task": func(t *forestall.Task) { t.Spec = []byte(`{"driver":`) },
@@ -435,8 +435,8 @@ func TestBadOrdersAreAnsweredAndChangeNothing(t *testing.T) {
 		"task type":      func(t *forestall.Task) { t.Verb = "dance" },
 	} {
 		t.Run(name, func(t *testing.T) {
-			story(t, func(t *testing.T, b *bench) {
-				task := order("1", forestall.VerbActivate, "r1", 1)
+			withRunner(t, func(t *testing.T, b *harness) {
+				task := newTask("1", forestall.VerbActivate, "r1", 1)
 				spoil(&task)
 				b.submit(t, task)
 				synctest.Wait()
@@ -448,15 +448,15 @@ func TestBadOrdersAreAnsweredAndChangeNothing(t *testing.T) {
 	}
 }
 
-func TestTooManyOrdersAreRefusedAndNoneIsLost(t *testing.T) {
-	story(t, func(t *testing.T, b *bench) {
+func TestFullQueueRejectsTasksAndKeepsQueuedOnes(t *testing.T) {
+	withRunner(t, func(t *testing.T, b *harness) {
 		b.d.Next(forestall.VerbActivate, fake.Outcome{Delay: time.Minute})
-		b.submit(t, order("first", forestall.VerbActivate, "r1", 1))
+		b.submit(t, newTask("first", forestall.VerbActivate, "r1", 1))
 		synctest.Wait()
 		for i := range maxQueued {
-			b.submit(t, order(fmt.Sprint(i), forestall.VerbActivate, "r1", 1))
+			b.submit(t, newTask(fmt.Sprint(i), forestall.VerbActivate, "r1", 1))
 		}
-		if err := b.Submit(order("more", forestall.VerbActivate, "r1", 1)); !errors.Is(err, forestall.ErrUnavailable) {
+		if err := b.Submit(newTask("more", forestall.VerbActivate, "r1", 1)); !errors.Is(err, forestall.ErrUnavailable) {
 			t.Errorf("got %v", err)
 		}
 		time.Sleep(2 * time.Minute)
@@ -466,7 +466,7 @@ func TestTooManyOrdersAreRefusedAndNoneIsLost(t *testing.T) {
 	})
 }
 
-func TestTheJournalForgetsAcknowledgedResultsFirst(t *testing.T) {
+func TestJournalEvictsAcknowledgedResultsFirst(t *testing.T) {
 	j, err := openJournal(filepath.Join(t.TempDir(), "tasks.json"), 3, slog.New(slog.DiscardHandler))
 	if err != nil {
 		t.Fatal(err)
@@ -482,8 +482,8 @@ func TestTheJournalForgetsAcknowledgedResultsFirst(t *testing.T) {
 	if err := j.ack([]forestall.TaskID{"b"}); err != nil {
 		t.Fatal(err)
 	}
-	add("d") // b goes
-	add("e") // then the oldest
+	add("d") // evicts b
+	add("e") // evicts the oldest
 	var ids []forestall.TaskID
 	for _, r := range j.pending() {
 		ids = append(ids, r.ID)
@@ -493,7 +493,7 @@ func TestTheJournalForgetsAcknowledgedResultsFirst(t *testing.T) {
 	}
 }
 
-func TestADamagedJournalIsSetAside(t *testing.T) {
+func TestCorruptJournalIsRenamed(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "tasks.json")
 	if err := os.WriteFile(path, []byte("[{"), 0o600); err != nil {
 		t.Fatal(err)
@@ -507,7 +507,7 @@ func TestADamagedJournalIsSetAside(t *testing.T) {
 	}
 }
 
-func TestNoFlippedBitOfTheJournalGoesUnnoticed(t *testing.T) {
+func TestJournalDetectsEveryFlippedBit(t *testing.T) {
 	dir := t.TempDir()
 	j, err := openJournal(filepath.Join(dir, "tasks.json"), 10, slog.New(slog.DiscardHandler))
 	if err != nil {

@@ -25,16 +25,16 @@ type SingleWriter struct {
 func (s SingleWriter) Wrap(t forestall.Task, do Verb) Verb {
 	switch {
 	case t.Verb == forestall.VerbWithhold:
-		return s.withhold
+		return s.stopPeerGrants
 	case t.Verb == forestall.VerbFence:
 		return func(ctx context.Context, ref drivers.Ref) (drivers.Result, error) { return s.fence(ctx, ref, do) }
 	case t.Verb == forestall.VerbActivate, (t.Verb == forestall.VerbRestart || t.Verb == forestall.VerbReconfigure) && t.Role == forestall.RoleWriter:
-		return func(ctx context.Context, ref drivers.Ref) (drivers.Result, error) { return s.write(ctx, ref, do) }
-	case t.Verb == forestall.VerbBreakGlass: // what the guardian lets write already
+		return func(ctx context.Context, ref drivers.Ref) (drivers.Result, error) { return s.promote(ctx, ref, do) }
+	case t.Verb == forestall.VerbBreakGlass: // the guardian already allows the writes, without a lease
 		return func(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
-			return s.writeWhile(ctx, ctx, ref, do)
+			return s.promoteWhile(ctx, ctx, ref, do)
 		}
-	case t.Verb == forestall.VerbDeprovision && t.Glass != "": // it writes, and nothing may be left that says so
+	case t.Verb == forestall.VerbDeprovision && t.Glass != "": // clear the break-glass promotion before removing its writer
 		return func(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
 			if err := s.Leases.Drop(ctx, ref.Group, ref.Resource, ref.Epoch); err != nil {
 				return drivers.Result{}, err
@@ -47,8 +47,9 @@ func (s SingleWriter) Wrap(t forestall.Task, do Verb) Verb {
 	return do
 }
 
-// release hands the resource back. Its driver says when the guard may end; at the
-// latest it does then, also where the driver has nothing to do.
+// release stops managing the resource. The driver may end the guardian's supervision early
+// through ref.LetGo. Otherwise it ends when the driver has succeeded, even if the driver had
+// nothing to do.
 func (s SingleWriter) release(ctx context.Context, ref drivers.Ref, do Verb) (drivers.Result, error) {
 	ref.LetGo = func(ctx context.Context) error {
 		return s.Leases.Release(ctx, ref.Group, ref.Resource, ref.Epoch)
@@ -60,20 +61,19 @@ func (s SingleWriter) release(ctx context.Context, ref drivers.Ref, do Verb) (dr
 	return got, ref.LetGo(ctx)
 }
 
-// write makes a writer under a lease.
-func (s SingleWriter) write(ctx context.Context, ref drivers.Ref, do Verb) (drivers.Result, error) {
+// promote acquires the lease and then makes the resource the writer.
+func (s SingleWriter) promote(ctx context.Context, ref drivers.Ref, do Verb) (drivers.Result, error) {
 	held, err := s.Leases.Hold(ctx, ref.Group, ref.Resource, ref.Epoch)
 	if err != nil {
 		return drivers.Result{}, fmt.Errorf("acquire the lease: %w", err)
 	}
-	return s.writeWhile(ctx, held, ref, do)
+	return s.promoteWhile(ctx, held, ref, do)
 }
 
-// writeWhile makes a writer while held lasts. Authority is looked at first, and
-// again when the driver is done; a writer that has none by then is fenced at once.
-// After any other failure it is left as it is: what may run is for the leader to
-// fence, or to try again.
-func (s SingleWriter) writeWhile(ctx, held context.Context, ref drivers.Ref, do Verb) (drivers.Result, error) {
+// promoteWhile makes the resource the writer while held lasts. It checks the right to write
+// before and after the driver call, and immediately fences a writer that has lost it. After
+// any other failure it leaves the resource as it is, for the leader to fence or retry.
+func (s SingleWriter) promoteWhile(ctx, held context.Context, ref drivers.Ref, do Verb) (drivers.Result, error) {
 	if !s.Leases.MayWrite(ctx, ref.Group, ref.Resource, ref.Epoch) {
 		return drivers.Result{}, fmt.Errorf("epoch %d: the guardian does not let %s write: %w", ref.Epoch, ref.Resource, forestall.ErrRefused)
 	}
@@ -85,22 +85,22 @@ func (s SingleWriter) writeWhile(ctx, held context.Context, ref drivers.Ref, do 
 	}
 	got, err := do(held, ref)
 	lost := held.Err() != nil && ctx.Err() == nil
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), lookFor)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), statusTimeout)
 	defer cancel()
 	if !lost && (err != nil || s.Leases.MayWrite(ctx, ref.Group, ref.Resource, ref.Epoch)) {
 		return got, err
 	}
-	err = fmt.Errorf("the lease of epoch %d was lost while %s was being promoted: %w", ref.Epoch, ref.Resource, cmp.Or(err, errLate))
+	err = fmt.Errorf("the lease of epoch %d was lost while %s was being promoted: %w", ref.Epoch, ref.Resource, cmp.Or(err, errMayHaveWritten))
 	ref.How = forestall.FenceImmediate
 	fenced, bad := s.fence(ctx, ref, s.Fence)
 	return drivers.Result{Empty: fenced.Empty}, errors.Join(err, bad)
 }
 
-// fence stops the resource as ordered, then has the guardian burn the epoch and
-// see for itself that nothing is left of its holder. Where the driver cannot do
-// it at once the guardian does, and the driver looks again. Where it was to be
-// graceful nothing is burned then, so that it can be repeated or undone. An epoch
-// that another resource of this node holds is not the fenced one's, and stays.
+// fence stops the resource through the driver. The guardian then revokes the epoch and
+// confirms that the holder's processes have exited. If the driver fails an immediate fence,
+// the guardian stops the writer and the driver is called again. If it fails a graceful fence,
+// the epoch is not revoked, so that the fence can be retried or rolled back. A lease that
+// another resource on this node holds is not affected.
 func (s SingleWriter) fence(ctx context.Context, ref drivers.Ref, do Verb) (drivers.Result, error) {
 	got, err := do(ctx, ref)
 	if err != nil && ref.How != forestall.FenceImmediate {
@@ -115,9 +115,9 @@ func (s SingleWriter) fence(ctx context.Context, ref drivers.Ref, do Verb) (driv
 	return got, nil
 }
 
-// withhold is done when no writer elsewhere may go on by this node's promise, now
-// or ever, in an epoch up to that of the order (docs/adr/0090).
-func (s SingleWriter) withhold(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
+// stopPeerGrants permanently stops peer grants for epochs up to that of the task, and waits
+// until the last grant has expired (docs/adr/0090).
+func (s SingleWriter) stopPeerGrants(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
 	for {
 		left, err := s.Leases.Withhold(ctx, ref.Group, ref.Epoch)
 		if err != nil {
@@ -133,8 +133,8 @@ func (s SingleWriter) withhold(ctx context.Context, ref drivers.Ref) (drivers.Re
 	}
 }
 
-// errLate is no refusal: it may have written.
-var errLate = errors.New("it may have accepted writes")
+// errMayHaveWritten does not wrap forestall.ErrRefused, because the promotion was attempted.
+var errMayHaveWritten = errors.New("it may have accepted writes")
 
 func sleep(ctx context.Context, d time.Duration) error {
 	select {
