@@ -17,17 +17,17 @@ import (
 // Clock tracks all leases during one leadership. It is safe for concurrent use.
 type Clock struct {
 	ttl   time.Duration
-	since time.Time // leadership began
+	since time.Time // start of the leadership
 
 	mu   sync.Mutex // guards held
 	held map[forestall.GroupID]hold
 }
 
 type hold struct {
-	epoch uint64
-	seen  time.Time // of the newest renewal's arrival
-	ended uint64    // up to this epoch none is renewed any more
-	knows uint64    // the state that the holder of epoch goes by, at least
+	epoch     uint64
+	renewedAt time.Time // arrival of the latest renewal
+	ended     uint64    // epochs up to this one are no longer renewed
+	confirmed uint64    // highest state revision that the holder of epoch has confirmed
 }
 
 // New returns the clock of a leadership that began at since.
@@ -48,11 +48,11 @@ func (c *Clock) Renewed(g forestall.GroupID, epoch uint64, now time.Time) bool {
 	if epoch < h.epoch || epoch <= h.ended {
 		return false
 	}
-	if now.After(h.seen) {
-		h.seen = now
+	if now.After(h.renewedAt) {
+		h.renewedAt = now
 	}
 	if epoch > h.epoch {
-		h.epoch, h.knows = epoch, 0
+		h.epoch, h.confirmed = epoch, 0
 	}
 	c.held[g] = h
 	return true
@@ -63,8 +63,8 @@ func (c *Clock) Renewed(g forestall.GroupID, epoch uint64, now time.Time) bool {
 func (c *Clock) Heard(g forestall.GroupID, now time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if h := c.held[g]; now.After(h.seen) {
-		h.seen = now
+	if h := c.held[g]; now.After(h.renewedAt) {
+		h.renewedAt = now
 		c.held[g] = h
 	}
 }
@@ -74,8 +74,8 @@ func (c *Clock) Heard(g forestall.GroupID, now time.Time) {
 func (c *Clock) Knows(g forestall.GroupID, epoch, revision uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if h := c.held[g]; h.epoch == epoch && revision > h.knows {
-		h.knows = revision
+	if h := c.held[g]; h.epoch == epoch && revision > h.confirmed {
+		h.confirmed = revision
 		c.held[g] = h
 	}
 }
@@ -85,7 +85,7 @@ func (c *Clock) Known(g forestall.GroupID, epoch uint64) uint64 {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if h := c.held[g]; h.epoch == epoch {
-		return h.knows
+		return h.confirmed
 	}
 	return 0
 }
@@ -104,8 +104,8 @@ func (c *Clock) Left(g forestall.GroupID, epoch uint64, now time.Time) time.Dura
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	last := c.since
-	if h := c.held[g]; h.epoch == epoch && h.seen.After(last) {
-		last = h.seen
+	if h := c.held[g]; h.epoch == epoch && h.renewedAt.After(last) {
+		last = h.renewedAt
 	}
 	return max(0, c.ttl-now.Sub(last))
 }
@@ -123,15 +123,15 @@ func (c *Clock) Idle(g forestall.GroupID, epoch uint64, now time.Time) time.Dura
 	h := c.held[g]
 	h.ended = max(h.ended, epoch)
 	c.held[g] = h
-	if monotonic(now) != monotonic(c.since) { // a clock that was set would end a lease
+	if monotonic(now) != monotonic(c.since) { // a wall clock step could otherwise expire a lease early
 		return 0
 	}
 	last := c.since
-	if h.seen.After(last) {
-		last = h.seen
+	if h.renewedAt.After(last) {
+		last = h.renewedAt
 	}
 	return now.Sub(last)
 }
 
-// monotonic reports whether t has such a reading, which UTC and Round take away.
+// monotonic reports whether t has a monotonic clock reading. UTC and Round strip it.
 func monotonic(t time.Time) bool { return t != t.Round(0) }

@@ -9,16 +9,16 @@ var t0 = time.Date(2026, 11, 23, 12, 0, 0, 0, time.UTC)
 
 func at(seconds float64) time.Time { return t0.Add(time.Duration(seconds * float64(time.Second))) }
 
-func TestANewLeaderCountsFromItsOwnBeginning(t *testing.T) {
+func TestIdleCountsFromStartOfLeadership(t *testing.T) {
 	c := New(4*time.Second, t0)
 	if got := c.Idle("pg", 7, at(3)); got != 3*time.Second {
 		t.Errorf("idle for %s, and it has led for 3 s", got)
 	}
 }
 
-func TestALeaseIsIdleSinceTheArrivalOfItsNewestRenewal(t *testing.T) {
+func TestIdleCountsFromLatestRenewal(t *testing.T) {
 	c := New(4*time.Second, t0)
-	for _, arrival := range []float64{1, 3, 2} { // a late one does not shorten it
+	for _, arrival := range []float64{1, 3, 2} { // an out-of-order renewal must not shorten the lease
 		if !c.Renewed("pg", 7, at(arrival)) {
 			t.Fatalf("the renewal at %v s was refused", arrival)
 		}
@@ -31,7 +31,7 @@ func TestALeaseIsIdleSinceTheArrivalOfItsNewestRenewal(t *testing.T) {
 	}
 }
 
-func TestANewEpochDoesNotMakeTheLeaseBeforeItShorter(t *testing.T) {
+func TestNewEpochDoesNotShortenPreviousLease(t *testing.T) {
 	c := New(4*time.Second, t0)
 	c.Renewed("pg", 7, at(3))
 	c.Renewed("pg", 8, at(2))
@@ -40,37 +40,37 @@ func TestANewEpochDoesNotMakeTheLeaseBeforeItShorter(t *testing.T) {
 	}
 }
 
-func TestWhatSomebodyReliesOnIsNotRenewedLate(t *testing.T) {
+func TestRenewalIsRejectedAfterIdle(t *testing.T) {
 	c := New(4*time.Second, t0)
 	c.Renewed("pg", 7, at(1))
 	c.Idle("pg", 7, at(6))
 	if c.Renewed("pg", 7, at(6)) {
-		t.Error("renewed after its end was relied on")
+		t.Error("renewed after Idle was called")
 	}
 	if !c.Renewed("pg", 8, at(6)) {
 		t.Error("the next epoch was not renewed")
 	}
 }
 
-func TestWhatAHolderKnowsIsForgottenWithItsEpoch(t *testing.T) {
+func TestConfirmedRevisionResetsWithNewEpoch(t *testing.T) {
 	c := New(4*time.Second, t0)
 	c.Renewed("pg", 7, at(1))
 	c.Knows("pg", 7, 40)
-	c.Knows("pg", 7, 30) // late
+	c.Knows("pg", 7, 30) // arrives out of order
 	if got := c.Known("pg", 7); got != 40 {
-		t.Errorf("it knows %d, not 40", got)
+		t.Errorf("confirmed revision %d, want 40", got)
 	}
 	c.Renewed("pg", 8, at(2))
 	c.Knows("pg", 7, 50)
 	if got := c.Known("pg", 7) + c.Known("pg", 8); got != 0 {
-		t.Errorf("the next one knows %d before it said anything", got)
+		t.Errorf("confirmed revision %d in a new epoch, want 0", got)
 	}
 }
 
-func TestWhoOnlyAsksLearnsForHowLongAnEpochStands(t *testing.T) {
+func TestLeftReportsRemainingLeaseWithoutSideEffects(t *testing.T) {
 	c := New(4*time.Second, t0)
 	if got := c.Left("pg", 7, at(1)); got != 3*time.Second {
-		t.Errorf("%s left of a lease that may have been renewed with the leader before", got)
+		t.Errorf("%s left of a lease that the previous leader may have renewed", got)
 	}
 	c.Renewed("pg", 7, at(10))
 	for _, x := range []struct {
@@ -83,11 +83,11 @@ func TestWhoOnlyAsksLearnsForHowLongAnEpochStands(t *testing.T) {
 		}
 	}
 	if !c.Renewed("pg", 7, at(12)) {
-		t.Error("to ask ended renewals")
+		t.Error("Left blocked further renewals")
 	}
 }
 
-func TestALeaseThatIsRenewedByAnothersWordEndsLater(t *testing.T) {
+func TestRenewalOfUnknownEpochPostponesExpiry(t *testing.T) {
 	c := New(4*time.Second, t0)
 	c.Heard("pg", at(10))
 	if got := c.Idle("pg", 7, at(12)); got != 2*time.Second {
@@ -95,7 +95,7 @@ func TestALeaseThatIsRenewedByAnothersWordEndsLater(t *testing.T) {
 	}
 }
 
-func TestAClockThatWasSetEndsNoLease(t *testing.T) {
+func TestWallClockStepDoesNotExpireLease(t *testing.T) {
 	c := New(4*time.Second, time.Now())
 	c.Renewed("pg", 7, time.Now())
 	if got := c.Idle("pg", 7, time.Now().Add(time.Hour).UTC()); got != 0 {
