@@ -21,7 +21,7 @@ import (
 	"github.com/forestall/forestall/internal/net/tlsx"
 )
 
-// dial opens a TLS connection that speaks protocol.
+// dial opens a TLS connection to the port.
 func (c *cluster) dial(t *testing.T, config *tls.Config) *tls.Conn {
 	t.Helper()
 	raw, err := c.net.Host("a1").Dial("s1:1", time.Second)
@@ -36,24 +36,24 @@ func (c *cluster) dial(t *testing.T, config *tls.Config) *tls.Conn {
 	return conn
 }
 
-// answers reports whether another client is served.
-func (c *cluster) answers(t *testing.T, who *tlsx.Keeper) {
+// checkStillServes checks that the port still serves a new client.
+func (c *cluster) checkStillServes(t *testing.T, who *tlsx.Keeper) {
 	t.Helper()
 	conn, err := grpc.NewClient("passthrough:///s1:1", grpc.WithTransportCredentials(credentials.NewTLS(who.ClientConfig("h2"))),
 		grpc.WithContextDialer(func(ctx context.Context, a string) (net.Conn, error) { return c.net.Host("a2").DialContext(ctx, "", a) }))
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer conn.Close() //nolint:errcheck // nothing is outstanding
+	defer conn.Close()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 	defer cancel()
 	if _, err := healthpb.NewHealthClient(conn).Check(ctx, &healthpb.HealthCheckRequest{}); err != nil {
-		t.Errorf("nobody else is served: %v", err)
+		t.Errorf("another client is not served: %v", err)
 	}
 }
 
-// trickle says a little now and then, as slowloris does, until the server has closed
-// the connection or an hour is over, and returns how long that took.
+// trickle sends a few bytes every five seconds, like a slowloris client, until the server
+// closes the connection or an hour has passed. It returns the elapsed time.
 func trickle(conn net.Conn, little string) time.Duration {
 	began, closed := time.Now(), make(chan struct{})
 	go func() {
@@ -71,22 +71,21 @@ func trickle(conn net.Conn, little string) time.Duration {
 	}
 }
 
-// TestWhoShowsNoCertificateKeepsNoConnection: what a stranger holds open is over
-// within a minute, however slowly it speaks.
-func TestWhoShowsNoCertificateKeepsNoConnection(t *testing.T) {
+// A connection without a certificate is closed within a minute, even if it keeps sending data.
+func TestAnonymousConnectionsExpire(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := serve(t)
 		agent := identity(t, c.ca, tlsx.RoleAgent, "a1")
-		for name, say := range map[string]struct{ protocol, text string }{
+		for name, input := range map[string]struct{ protocol, text string }{
 			"a header that never ends": {"http/1.1", "GET / HTTP/1.1\r\nHost: s1\r\nX: "},
 			"a body that never comes":  {"http/1.1", "POST / HTTP/1.1\r\nHost: s1\r\nContent-Length: 100000\r\n\r\nx"},
-			"streams that say nothing": {"h2", preface + strings.Repeat(settings, 2) + headers(1, "POST", "/grpc.health.v1.Health/Check") + headers(3, "POST", "/grpc.health.v1.Health/Check")},
+			"idle streams":             {"h2", preface + strings.Repeat(settings, 2) + headers(1, "POST", "/grpc.health.v1.Health/Check") + headers(3, "POST", "/grpc.health.v1.Health/Check")},
 		} {
-			conn := c.dial(t, anonymous(agent, say.protocol))
-			if _, err := io.WriteString(conn, say.text); err != nil {
+			conn := c.dial(t, anonymous(agent, input.protocol))
+			if _, err := io.WriteString(conn, input.text); err != nil {
 				t.Fatal(err)
 			}
-			if took := trickle(conn, map[string]string{"h2": ping, "http/1.1": "x"}[say.protocol]); took > strangersStay+time.Second {
+			if took := trickle(conn, map[string]string{"h2": ping, "http/1.1": "x"}[input.protocol]); took > anonymousLifetime+time.Second {
 				t.Errorf("%s: held for %s", name, took)
 			}
 		}
@@ -94,15 +93,15 @@ func TestWhoShowsNoCertificateKeepsNoConnection(t *testing.T) {
 		if _, err := io.WriteString(known, preface+settings+headers(1, "POST", "/grpc.health.v1.Health/Check")); err != nil {
 			t.Fatal(err)
 		}
-		if took := trickle(known, ping); took < 10*strangersStay {
+		if took := trickle(known, ping); took < 10*anonymousLifetime {
 			t.Errorf("an agent's connection was closed after %s", took)
 		}
 	})
 }
 
-// TestRequestsThatTwoReadersWouldReadDifferentlyAreRefused, with the connection: what
-// a proxy takes for a body must not become a request here.
-func TestRequestsThatTwoReadersWouldReadDifferentlyAreRefused(t *testing.T) {
+// Ambiguous requests are rejected and their connection is closed. Data that a proxy treats as
+// a body must not become a request here (request smuggling).
+func TestAmbiguousHTTPRequestsAreRejected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := serve(t)
 		agent := identity(t, c.ca, tlsx.RoleAgent, "a1")
@@ -113,7 +112,7 @@ func TestRequestsThatTwoReadersWouldReadDifferentlyAreRefused(t *testing.T) {
 			"an unknown transfer encoding": "Transfer-Encoding: xchunked\r\n",
 			"two transfer encodings":       "Transfer-Encoding: chunked\r\nTransfer-Encoding: identity\r\n",
 			"a space before the colon":     "Transfer-Encoding : chunked\r\n",
-			"a line that goes on":          "X: a\r\n b: c\r\nContent-Length : 5\r\n",
+			"a folded header line":         "X: a\r\n b: c\r\nContent-Length : 5\r\n",
 			"a NUL":                        "X: a\x00b\r\n",
 			"two hosts":                    "Host: other\r\n",
 		} {
@@ -133,16 +132,16 @@ func TestRequestsThatTwoReadersWouldReadDifferentlyAreRefused(t *testing.T) {
 				t.Errorf("%s: %s", name, res.Status)
 			}
 			if more, err := http.ReadResponse(r, nil); err == nil {
-				t.Errorf("%s: what was hidden in it was answered too: %s", name, more.Status)
+				t.Errorf("%s: the smuggled request got a response: %s", name, more.Status)
 				_ = more.Body.Close()
 			}
 			_ = conn.Close()
 		}
-		c.answers(t, agent)
+		c.checkStillServes(t, agent)
 	})
 }
 
-// What is left of HTTP/2 to say by hand what no client library says.
+// Raw HTTP/2 framing, for sending requests that no client library would send.
 const preface = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 
 var settings, ping = frame(4, 0, 0, ""), frame(6, 0, 0, "12345678")
@@ -152,7 +151,8 @@ func frame(kind, flags byte, stream uint32, payload string) string {
 	return string(binary.BigEndian.AppendUint32(append(head, kind, flags), stream)) + payload
 }
 
-// headers begin a gRPC call: literals without an index (RFC 7541, 6.2.2).
+// headers returns the HEADERS frame of a gRPC call, encoded as literals without indexing (RFC
+// 7541, 6.2.2).
 func headers(stream uint32, method, path string) string {
 	var b strings.Builder
 	for _, h := range [][2]string{{":method", method}, {":scheme", "https"}, {":path", path}, {":authority", "s1"}, {"content-type", "application/grpc"}, {"te", "trailers"}} {
@@ -165,9 +165,9 @@ func headers(stream uint32, method, path string) string {
 	return frame(1, 4, stream, b.String())
 }
 
-// TestAPathWithoutASlashReachesNoMethod (CVE-2026-33186): rules go by the method that
-// gRPC resolved, and such a path resolves to none.
-func TestAPathWithoutASlashReachesNoMethod(t *testing.T) {
+// Authorization uses the method that gRPC resolved, so a path without a leading slash must not
+// resolve to any method (CVE-2026-33186).
+func TestMalformedGRPCPathReachesNoMethod(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := serve(t)
 		agent := identity(t, c.ca, tlsx.RoleAgent, "a1")
@@ -184,12 +184,12 @@ func TestAPathWithoutASlashReachesNoMethod(t *testing.T) {
 			}
 			_ = conn.Close()
 		}
-		c.answers(t, agent)
+		c.checkStillServes(t, agent)
 	})
 }
 
-// TestAStormOfCancelledCallsHoldsUpNobodyElse (rapid reset, CVE-2023-44487).
-func TestAStormOfCancelledCallsHoldsUpNobodyElse(t *testing.T) {
+// A flood of cancelled streams must not delay other clients (CVE-2023-44487).
+func TestRapidResetDoesNotBlockOtherClients(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := serve(t)
 		agent := identity(t, c.ca, tlsx.RoleAgent, "a1")
@@ -206,13 +206,13 @@ func TestAStormOfCancelledCallsHoldsUpNobodyElse(t *testing.T) {
 				break
 			}
 		}
-		c.answers(t, agent)
+		c.checkStillServes(t, agent)
 		_ = conn.Close()
 		wg.Wait()
 	})
 }
 
-// TestIdleStreamsAreBoundedOnEachConnection: one client cannot have ten thousand.
+// One client must not be able to keep ten thousand streams open.
 func TestIdleStreamsAreBoundedOnEachConnection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := serve(t)
@@ -238,7 +238,7 @@ func TestIdleStreamsAreBoundedOnEachConnection(t *testing.T) {
 				break
 			}
 		}
-		c.answers(t, agent)
+		c.checkStillServes(t, agent)
 		_ = conn.SetReadDeadline(time.Now().Add(time.Second))
 		if n := <-refused; n < 10000-maxStreams {
 			t.Errorf("%d of 10000 were refused, %d may be open", n, maxStreams)

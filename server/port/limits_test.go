@@ -35,10 +35,10 @@ func FuzzPort(f *testing.F) {
 			_ = conn.SetDeadline(began.Add(time.Hour))
 			_, _ = io.WriteString(conn, data)
 			_, _ = io.Copy(io.Discard, conn)
-			if open := time.Since(began); open > 2*strangersStay {
+			if open := time.Since(began); open > 2*anonymousLifetime {
 				t.Errorf("the connection stayed open for %s", open)
 			}
-			c.answers(t, agent)
+			c.checkStillServes(t, agent)
 			time.Sleep(time.Second) // net/http lingers after some errors
 		})
 	})

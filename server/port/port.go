@@ -36,15 +36,15 @@ const RaftProtocol = "forestall-raft/1"
 // headers and no time-outs.
 const (
 	maxHeaderBytes    = 16 << 10
-	readHeaderTimeout = 10 * time.Second // and of the TLS handshake
+	readHeaderTimeout = 10 * time.Second // also limits the TLS handshake
 	idleTimeout       = 5 * time.Minute
 	maxStreams        = 250 // per HTTP/2 connection
 	pingInterval      = 30 * time.Second
 	pingTimeout       = 10 * time.Second
-	drainTimeout      = 3 * time.Second // for calls that run when Serve is told to stop
-	maxConns          = 8192            // in all; one more is closed at once
-	strangersStay     = time.Minute     // longest connection without a certificate: time to join, or to ask for /healthz
-	raftBacklog       = 64              // Raft connections not yet accepted; one more is closed
+	drainTimeout      = 3 * time.Second // for calls in flight at shutdown
+	maxConns          = 8192            // in total; further connections are closed immediately
+	anonymousLifetime = time.Minute     // for a connection without a certificate; enough to join or to call /healthz
+	raftBacklog       = 64              // Raft connections awaiting Accept; further ones are closed
 )
 
 // Config contains the parameters for [Listen]. Tests can replace TCP with Listener and
@@ -180,7 +180,7 @@ func (p *Port) expireAnonymous(ctx context.Context, conn net.Conn) context.Conte
 		return ctx
 	}
 	var authenticated atomic.Bool
-	time.AfterFunc(strangersStay, func() {
+	time.AfterFunc(anonymousLifetime, func() {
 		if !authenticated.Load() && len(c.ConnectionState().PeerCertificates) == 0 && c.NetConn().Close() == nil {
 			p.refused.WithLabelValues("stranger").Inc()
 		}
@@ -219,8 +219,8 @@ func route(rpc *grpc.Server, rest http.Handler) http.Handler {
 	})
 }
 
-// acceptRaft hands the connection of a server of our cluster to Raft and blocks
-// until Raft has closed it: net/http closes it when we return.
+// acceptRaft passes a connection from a server of this cluster to Raft. It blocks until Raft
+// has closed the connection, because net/http closes it on return.
 func (p *Port) acceptRaft(c *tls.Conn) {
 	err := tlsx.RequireServer(c.ConnectionState(), p.cfg.Identity.Identity().Cluster)
 	if err == nil && p.cfg.AdmitRaft != nil {
@@ -246,7 +246,7 @@ type streamLayer struct {
 	queue chan net.Conn
 	done  chan struct{}
 
-	mu     sync.Mutex // guards all below
+	mu     sync.Mutex // guards the fields below
 	closed bool
 	open   map[net.Conn]struct{} // accepted and dialled
 }
@@ -290,7 +290,7 @@ func (s *streamLayer) Dial(target raft.ServerAddress, timeout time.Duration) (ne
 	address, want, named := strings.Cut(string(target), "@")
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
-	go func() { // Close must not wait for a host that does not answer
+	go func() { // Close must not wait for an unresponsive host
 		select {
 		case <-s.done:
 			cancel()
@@ -359,7 +359,7 @@ func (s *streamLayer) forget(c net.Conn) {
 	s.mu.Unlock()
 }
 
-// raftConn tells when it was closed.
+// raftConn is a connection that signals when it is closed.
 type raftConn struct {
 	net.Conn
 	layer  *streamLayer
@@ -371,8 +371,8 @@ func (c *raftConn) Close() error {
 	var err error
 	c.once.Do(func() {
 		c.layer.forget(c)
-		// The raw connection first: closing TLS politely may wait 5 s for a peer
-		// that does not read.
+		// Close the raw connection, because a graceful TLS close can wait 5 s for a peer that does
+		// not read.
 		if t, ok := c.Conn.(*tls.Conn); ok {
 			err = t.NetConn().Close()
 		}
@@ -381,13 +381,13 @@ func (c *raftConn) Close() error {
 	return err
 }
 
-// address is a net.Addr in words.
+// address is a net.Addr given as a string.
 type address string
 
 func (address) Network() string  { return "tcp" }
 func (a address) String() string { return string(a) }
 
-// debugWriter takes net/http's complaints about clients: their fault, not ours.
+// debugWriter logs net/http's errors at debug level, because clients cause them.
 type debugWriter struct{ log *slog.Logger }
 
 func (w debugWriter) Write(b []byte) (int, error) {

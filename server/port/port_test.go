@@ -106,7 +106,7 @@ func serve(t *testing.T) *cluster {
 	return c
 }
 
-func TestOnePortCarriesRaftGRPCAndREST(t *testing.T) {
+func TestOnePortServesRaftGRPCAndREST(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := serve(t)
 		agent := identity(t, c.ca, tlsx.RoleAgent, "a1")
@@ -126,7 +126,7 @@ func TestOnePortCarriesRaftGRPCAndREST(t *testing.T) {
 				t.Errorf("gRPC: %v, %v", r, err)
 			}
 			if _, err := hc.Check(t.Context(), &healthpb.HealthCheckRequest{Service: "who"}); status.Convert(err).Message() != who.want {
-				t.Errorf("gRPC takes us for %v, want %s", err, who.want)
+				t.Errorf("gRPC identity is %v, want %s", err, who.want)
 			}
 			_ = conn.Close()
 		}
@@ -145,7 +145,7 @@ func TestOnePortCarriesRaftGRPCAndREST(t *testing.T) {
 			}
 		}
 
-		// Another server's Raft reaches ours, both ways on one connection.
+		// Another server's Raft connection reaches this server's stream layer.
 		other := &streamLayer{
 			cfg:  Config{Identity: identity(t, c.ca, tlsx.RoleServer, "s2"), Dial: c.net.Host("s2").DialContext},
 			done: make(chan struct{}), open: map[net.Conn]struct{}{},
@@ -180,13 +180,13 @@ func anonymous(k *tlsx.Keeper, protocols ...string) *tls.Config {
 	return c
 }
 
-func TestTheRaftProtocolIsForServersOfThisCluster(t *testing.T) {
+func TestRaftProtocolRequiresServerCertificate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := serve(t)
 		agent := identity(t, c.ca, tlsx.RoleAgent, "a1")
 		for name, config := range map[string]*tls.Config{
-			"an agent": agent.ClientConfig(RaftProtocol),
-			"nobody":   anonymous(agent, RaftProtocol),
+			"an agent":            agent.ClientConfig(RaftProtocol),
+			"an anonymous client": anonymous(agent, RaftProtocol),
 		} {
 			raw, err := c.net.Host("a1").Dial("s1:1", time.Second)
 			if err != nil {
@@ -198,7 +198,7 @@ func TestTheRaftProtocolIsForServersOfThisCluster(t *testing.T) {
 			}
 			_ = conn.SetDeadline(time.Now().Add(time.Minute))
 			if _, err := conn.Read(make([]byte, 1)); !errors.Is(err, io.EOF) {
-				t.Errorf("%s was not turned away: %v", name, err)
+				t.Errorf("%s was not rejected: %v", name, err)
 			}
 			_ = conn.Close()
 		}
@@ -208,7 +208,7 @@ func TestTheRaftProtocolIsForServersOfThisCluster(t *testing.T) {
 	})
 }
 
-func TestASilentClientIsCutOff(t *testing.T) {
+func TestIdleClientTimesOutBeforeHandshake(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := serve(t)
 		raw, err := c.net.Host("a1").Dial("s1:1", time.Second)
@@ -217,7 +217,7 @@ func TestASilentClientIsCutOff(t *testing.T) {
 		}
 		start := time.Now()
 		if _, err := raw.Read(make([]byte, 1)); err == nil {
-			t.Fatal("got an answer to nothing")
+			t.Fatal("got a response without sending anything")
 		}
 		if took := time.Since(start); took > 2*readHeaderTimeout {
 			t.Errorf("after %v", took)
@@ -246,12 +246,12 @@ func TestHugeHeadersAreRefused(t *testing.T) {
 	})
 }
 
-func TestAnAgentsCertificateCannotOpenAPort(t *testing.T) {
+func TestListenRejectsAgentCertificate(t *testing.T) {
 	ca, err := tlsx.NewCA("c1")
 	if err != nil {
 		t.Fatal(err)
 	}
 	if _, err := Listen(Config{Listen: "127.0.0.1:0", Identity: identity(t, ca, tlsx.RoleAgent, "a1")}); err == nil {
-		t.Error("it did")
+		t.Error("Listen accepted an agent's certificate")
 	}
 }
