@@ -33,7 +33,8 @@ func Deadlines(spec forestall.GroupSpec, took scheduler.Durations, now time.Time
 	return d
 }
 
-// deadlines returns those of a resource that has a long-term forecast.
+// deadlines returns the Deadlines of a resource that has a long-term forecast, and otherwise
+// the zero value.
 func (r *resource) deadlines(state State, spec forestall.GroupSpec, now time.Time) (d consolidate.Deadlines) {
 	if !slices.ContainsFunc(r.evidence, func(e forestall.Evidence) bool { return consolidate.IsOutlook(&e) }) {
 		return d

@@ -21,7 +21,7 @@ func (s *Store) SetExternal(id forestall.ResourceID, evidence []forestall.Eviden
 	}
 	r.evidence.remove(func(e forestall.Evidence) bool { return e.Vantage == externalVantage })
 	for _, e := range evidence {
-		e.Resource, e.Vantage, e.At, e.TTL = id, externalVantage, r.toldAt, forestall.Duration(TTL)
+		e.Resource, e.Vantage, e.At, e.TTL = id, externalVantage, r.reportedAt, forestall.Duration(TTL)
 		r.evidence.put(e)
 	}
 }

@@ -7,33 +7,34 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// apart is between two thresholds at which needless moves are counted, in percent.
-const apart = 5
+// thresholdStep is the distance, in percent, between the thresholds at which false-positive
+// moves are counted.
+const thresholdStep = 5
 
-// calls counts, for each threshold, how often the scores of a group called for a move
-// that no failure followed. It is the arithmetic behind a threshold: what it would cost
-// is known before anybody sets it.
-type calls struct {
-	since time.Time // of the first look
-	at    [100 / apart]call
+// falsePositiveCounter counts, for each threshold, how often a group's scores would have
+// triggered a move that no failure followed. It shows an operator the cost of a threshold
+// before it is set.
+type falsePositiveCounter struct {
+	since time.Time // time of the first sample
+	at    [100 / thresholdStep]thresholdState
 }
 
-type call struct {
-	last, open time.Time // the newest one, and that of which nobody knows yet whether it was needless
+type thresholdState struct {
+	last, open time.Time // the latest trigger, and the one whose outcome is still unknown
 	of         forestall.ResourceID
-	needless   int
+	falseMoves int
 }
 
-// look is what one resource of the group shows.
-type look struct {
-	id       forestall.ResourceID
-	called   int           // highest threshold, in percent, at which its score calls for a move; 0: none
-	failed   time.Time     // since when it does; zero: it works
-	horizon  time.Duration // in which a failure bears a score out
-	coolDown time.Duration // in which there is no second move
+// scoreSample is the state of one of the group's resources in one second.
+type scoreSample struct {
+	id        forestall.ResourceID
+	threshold int           // highest threshold, in percent, at which its score triggers a move; 0 if none
+	failed    time.Time     // when it failed; zero if it has not
+	horizon   time.Duration // a failure within this time confirms the prediction
+	coolDown  time.Duration // minimum time between two moves
 }
 
-func (c *calls) observe(l look, now time.Time) {
+func (c *falsePositiveCounter) observe(l scoreSample, now time.Time) {
 	if c.since.IsZero() {
 		c.since = now
 	}
@@ -41,21 +42,21 @@ func (c *calls) observe(l look, now time.Time) {
 		at := &c.at[i]
 		switch {
 		case at.open.IsZero():
-		case at.of == l.id && !l.failed.IsZero(): // it was right, or too late to be wrong
+		case at.of == l.id && !l.failed.IsZero(): // the resource failed, so this was no false positive
 			at.open = time.Time{}
 		case now.Sub(at.open) > l.horizon:
-			at.needless++
+			at.falseMoves++
 			at.open = time.Time{}
 		}
-		if l.called >= (i+1)*apart && l.failed.IsZero() && at.open.IsZero() && (at.last.IsZero() || now.Sub(at.last) >= l.coolDown) {
+		if l.threshold >= (i+1)*thresholdStep && l.failed.IsZero() && at.open.IsZero() && (at.last.IsZero() || now.Sub(at.last) >= l.coolDown) {
 			at.last, at.open, at.of = now, now, l.id
 		}
 	}
 }
 
-// calledAt is the highest threshold at which a score calls for a move: k of the last m
-// scores reach it, the newest among them, and the host is to blame.
-func calledAt(r *resource, of forestall.Suspicion) int {
+// moveThreshold returns the highest threshold at which a resource's score would trigger a
+// move: k of the last m scores, including the newest, reach it, and the cause is the host.
+func moveThreshold(r *resource, of forestall.Suspicion) int {
 	last := r.recent[:min(of.M, len(r.recent))]
 	if r.report.Score.Cause != forestall.CauseHost || of.K < 1 || len(last) < of.K {
 		return 0
@@ -70,13 +71,13 @@ func calledAt(r *resource, of forestall.Suspicion) int {
 func (s *Store) FalsePositiveMoves(id forestall.GroupID, now time.Time) forestall.FalsePositiveMoves {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	c := s.calls[id]
+	c := s.falsePositives[id]
 	if c == nil {
 		return forestall.FalsePositiveMoves{}
 	}
 	out := forestall.FalsePositiveMoves{Watched: forestall.Duration(now.Sub(c.since))}
 	for i, at := range c.at {
-		out.At = append(out.At, forestall.ThresholdMoves{Percent: (i + 1) * apart, Moves: at.needless})
+		out.At = append(out.At, forestall.ThresholdMoves{Percent: (i + 1) * thresholdStep, Moves: at.falseMoves})
 	}
 	return out
 }

@@ -34,6 +34,6 @@ func (s *Store) Passing(id forestall.ResourceID, now time.Time) bool {
 	if r == nil {
 		return false
 	}
-	_, passing, _ := s.vantages(r, now)
+	_, passing, _ := s.probeResults(r, now)
 	return len(passing) > 0
 }

@@ -89,8 +89,8 @@ func (s *Store) MarkUrgent(groups ...forestall.GroupID) {
 	}
 }
 
-// Urgent returns the groups that should not wait for their next periodic score, because
-// of a hard fault, a changed probe verdict or a call of Hurry. It clears the marks.
+// Urgent returns the groups that should not wait for their next periodic score, because of a
+// hard fault, a changed probe verdict or a call of MarkUrgent. It clears the marks.
 func (s *Store) Urgent() []forestall.GroupID {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -141,8 +141,8 @@ func (s *Store) dropGroup(id forestall.GroupID) {
 	s.setMembers(id, nil)
 	s.publish(slices.Values([]forestall.GroupID{id}), nil, nil)
 	delete(s.groups, id)
-	delete(s.calls, id)
-	delete(s.looks, id)
+	delete(s.falsePositives, id)
+	delete(s.repeats, id)
 	delete(s.routers, id)
 }
 

@@ -9,12 +9,12 @@ import (
 	"github.com/forestall/forestall/scoring/detect"
 )
 
-// idleScore is the last computed score of a resource whose fresh evidence
-// indicated nothing. It stays valid until that changes, so most resources of a healthy
-// fleet are not scored again each second.
+// idleScore is the last computed score of a resource whose fresh evidence showed no risk. It
+// stays valid until that changes, so most resources of a healthy fleet are not scored again
+// each second.
 type idleScore struct {
 	in      consolidate.Input // without the evidence
-	carries bool
+	active  bool
 	items   int // number of evidence items; 0 if there is no such score
 	anomaly []float32
 	expired []string // signals that only lower the confidence
@@ -22,8 +22,8 @@ type idleScore struct {
 }
 
 // idleness describes the current evidence of r, and returns the time of the newest item.
-func (r *resource) idleness(in consolidate.Input, carries bool) (idle idleScore, newest time.Time) {
-	idle = idleScore{in: in, carries: carries, items: len(r.evidence)}
+func (r *resource) idleness(in consolidate.Input, active bool) (idle idleScore, newest time.Time) {
+	idle = idleScore{in: in, active: active, items: len(r.evidence)}
 	for _, e := range r.evidence {
 		if !e.Fresh(in.Now, consolidate.Skew) && e.Signal != detect.SignalUnusual {
 			idle.expired = append(idle.expired, e.Signal)
@@ -48,7 +48,7 @@ func indicatesNothing(e *forestall.Evidence) bool {
 // covers reports whether scoring next would give the same result as a.
 func (a *idleScore) covers(next *idleScore) bool {
 	x, y := &a.in, &next.in
-	return a.items > 0 && a.items == next.items && a.carries == next.carries && slices.Equal(a.anomaly, next.anomaly) && slices.Equal(a.expired, next.expired) &&
+	return a.items > 0 && a.items == next.items && a.active == next.active && slices.Equal(a.anomaly, next.anomaly) && slices.Equal(a.expired, next.expired) &&
 		x.Kind == y.Kind && x.Workload == y.Workload && x.Horizon == y.Horizon && x.Scorer == y.Scorer && x.Anomaly == y.Anomaly &&
 		x.Promoted == y.Promoted && slices.Equal(x.Learned, y.Learned) && slices.Equal(x.Candidates, y.Candidates)
 }

@@ -64,8 +64,8 @@ func (s *Store) Node(id forestall.NodeID, now time.Time) (NodeInfo, bool) {
 	return NodeInfo{Alive: n.alive, Connected: connected, Since: since, LastReport: n.reported, FenceAgent: n.fenceAgent, FenceError: n.fenceError}, true
 }
 
-// reporting tells a stream that brings reports from one that merely stands, as
-// that of a frozen agent does, and since when it is so.
+// reporting reports whether the node's stream is open and delivering reports, and since when
+// that has been true or false. The stream of a frozen agent stays open without reports.
 func (n *node) reporting(now time.Time) (bool, time.Time) {
 	last := n.lastContact()
 	if n.connected && now.Sub(last) > TTL {
@@ -74,7 +74,8 @@ func (n *node) reporting(now time.Time) (bool, time.Time) {
 	return n.connected, n.since
 }
 
-// lastContact counts a new stream, whose first report is due within a second.
+// lastContact returns the time of the last report, or the start of a newer stream, whose first
+// report is due within a second.
 func (n *node) lastContact() time.Time {
 	if n.reported.After(n.since) {
 		return n.reported
@@ -82,8 +83,8 @@ func (n *node) lastContact() time.Time {
 	return n.since
 }
 
-// mute reports that what a node said last it could not take back by now: its
-// stream ended, or two reports did not come.
-func (n *node) mute(now time.Time) bool {
-	return !n.ended.IsZero() && !n.reported.After(n.ended) || now.Sub(n.reported) > muteAfter
+// notReporting reports whether the node's last report may be outdated, because its stream has
+// ended or it has missed two reports.
+func (n *node) notReporting(now time.Time) bool {
+	return !n.ended.IsZero() && !n.reported.After(n.ended) || now.Sub(n.reported) > reportTimeout
 }

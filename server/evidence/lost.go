@@ -50,7 +50,7 @@ func (l *Losses) Nodes(s *Store, state State, now time.Time) []forestall.NodeID 
 			newest = n.reported
 		}
 	}
-	resumed := newest.Sub(l.newest).Abs() > muteAfter // after an election or a gap, agents return one by one
+	resumed := newest.Sub(l.newest).Abs() > reportTimeout // after an election or a gap, agents return one by one
 	next := Losses{since: s.since, scanned: now, newest: newest, nodes: make(map[forestall.NodeID]contact, len(l.nodes))}
 	for listed := range state.Nodes() {
 		var n node

@@ -10,7 +10,7 @@ import (
 
 // Models returns the built-in models. They are in the roles that they have in an
 // upgraded cluster: the baseline, the anomaly model and the trained scoring model.
-func (s *Store) Models() []forestall.Model { return slices.Clone(s.ships) }
+func (s *Store) Models() []forestall.Model { return slices.Clone(s.builtin) }
 
 // Model returns the record with which to register a learned model.
 func Model(l *consolidate.Shadow, origin string) (forestall.Model, error) {
@@ -51,9 +51,9 @@ func decoded[T any](cache map[string]*T, m forestall.Model, parse func([]byte) (
 	return cache[m.Version]
 }
 
-// run returns an Input with the cluster's models, oldest first. The baseline computes the
+// modelInput returns an Input with the cluster's models, oldest first. The baseline computes the
 // score until models are registered, or if the selected one cannot run.
-func (s *Store) run(known []forestall.Model) consolidate.Input {
+func (s *Store) modelInput(known []forestall.Model) consolidate.Input {
 	slices.SortStableFunc(known, func(a, b forestall.Model) int { return a.Since.Compare(b.Since) })
 	in, acting := consolidate.Input{Anomaly: s.learned}, Acting(known)
 	for _, m := range known {

@@ -26,7 +26,7 @@ func (s *Store) ViewNodes(now time.Time) map[forestall.NodeID]scheduler.NodeObse
 	for id, n := range s.nodes {
 		connected, since := n.reporting(now)
 		// A node that reports is alive, because its agent may run without gossip.
-		lateAt, expiry := n.lastContact().Add(muteAfter), n.lastContact().Add(TTL)
+		lateAt, expiry := n.lastContact().Add(reportTimeout), n.lastContact().Add(TTL)
 		late := connected && now.After(lateAt)
 		v.nodes[id] = scheduler.NodeObservation{Alive: n.alive || connected, Connected: connected, Late: late, Since: since, Fence: n.usableFence(), Risk: n.risk(), DiskFree: n.diskFree(), ShutdownSince: n.shutdown.since}
 		n.silentInView = late || n.connected && !connected

@@ -101,13 +101,13 @@ func (r *resource) blocked(e, previous forestall.Evidence) bool {
 		return false
 	}
 	for _, own := range r.evidence {
-		if own.Vantage == r.owner && probing(own.Signal) && own.Value < 0.5 && previous.Value >= 0.5 && own.At.After(previous.At) {
+		if own.Vantage == r.owner && isProbeResult(own.Signal) && own.Value < 0.5 && previous.Value >= 0.5 && own.At.After(previous.At) {
 			r.setPath(e.Vantage, false)
 		}
 	}
 	// A substitute may begin to probe after the resource's agent has stopped reporting. The
 	// leader's TCP check then stands in for that agent's probe.
-	if previous.Value >= 0.5 && r.connectedAt.After(previous.At) && e.At.Sub(r.observed.At) > muteAfter && !r.holdsData {
+	if previous.Value >= 0.5 && r.connectedAt.After(previous.At) && e.At.Sub(r.observed.At) > reportTimeout && !r.holdsData {
 		r.setPath(e.Vantage, false)
 	}
 	_, firewalled := r.path[e.Vantage]
@@ -138,7 +138,7 @@ func (s *Store) Dials(now time.Time) map[forestall.ResourceID]string {
 	defer s.mu.Unlock()
 	due := map[forestall.ResourceID]string{}
 	for id, r := range s.resources {
-		suspect := !r.failingSince.IsZero() || s.node(r.owner).mute(now)
+		suspect := !r.failingSince.IsZero() || s.node(r.owner).notReporting(now)
 		if r.address != "" && (now.Sub(r.dialedAt) >= dialEvery || suspect && r.leaderHasPath()) {
 			due[id] = r.address
 		}
@@ -156,7 +156,7 @@ func (s *Store) Dialed(id forestall.ResourceID, connected bool, at time.Time) {
 	}
 	if connected {
 		r.connectedAt, r.firewalled = at, false
-	} else if failing, passing, _ := s.vantages(r, at); len(failing) == 0 && len(passing) > 0 {
+	} else if failing, passing, _ := s.probeResults(r, at); len(failing) == 0 && len(passing) > 0 {
 		r.firewalled = true
 	}
 	r.dialedAt = at
@@ -175,7 +175,7 @@ func (s *Store) observe(r *resource, seen *scheduler.Observation, now time.Time)
 		g.probesWork = true
 	}
 	r.failingFrom = seen.FailingFrom
-	grace := max(r.policy.Grace.D(), muteAfter)
+	grace := max(r.policy.Grace.D(), reportTimeout)
 	silent := now.Sub(s.node(r.owner).reported) >= grace && now.Sub(s.since) >= grace
 	seen.Silent, seen.StoppedByShutdown = silent, s.stoppedByShutdown(r)
 	if r.observed.Data != nil {
@@ -185,7 +185,7 @@ func (s *Store) observe(r *resource, seen *scheduler.Observation, now time.Time)
 		r.busyAt = r.observed.At
 	}
 	// Busy outlasts the command, because the agent may get a response before the probes do.
-	seen.Busy = r.serial && seen.Running == "yes" && now.Sub(r.busyAt) <= TTL && !s.node(r.owner).mute(now)
+	seen.Busy = r.serial && seen.Running == "yes" && now.Sub(r.busyAt) <= TTL && !s.node(r.owner).notReporting(now)
 	if g != nil && !seen.Ready {
 		flush := g.progress[r.observed.Resource]
 		seen.Flushing = flush.Flushing && now.Sub(flush.At) <= TTL
@@ -202,15 +202,15 @@ func (s *Store) observe(r *resource, seen *scheduler.Observation, now time.Time)
 	// A probe that never passed does not become evidence because the agent restarts.
 	chronic := witnesses == 0 && s.node(r.owner).reported.Sub(r.failingSince) > grace
 	remote := slices.ContainsFunc(seen.PassingFrom, func(n forestall.NodeID) bool { return n != r.owner })
-	if r.watched && s.node(r.owner).mute(now) {
+	if r.watched && s.node(r.owner).notReporting(now) {
 		r.withoutAgent(seen, remote, chronic && !refused)
 	}
 	if len(seen.FailingFrom) > 0 && (silent && !chronic || refused) {
 		seen.Confirmed = append(seen.Confirmed, leaderObserver)
 	}
-	// It is frozen, or it has stopped responding for a while.
+	// The resource is frozen, or has not responded for a while.
 	hangs := seen.Running == "unknown" || seen.Running == "yes" && g != nil && g.probesWork && len(seen.PassingFrom) == 0 && now.Sub(r.failingSince) >= grace+aloneFor
-	if r.address != "" && hangs && now.Sub(r.observed.At) <= muteAfter && slices.Equal(seen.FailingFrom, []forestall.NodeID{r.owner}) {
+	if r.address != "" && hangs && now.Sub(r.observed.At) <= reportTimeout && slices.Equal(seen.FailingFrom, []forestall.NodeID{r.owner}) {
 		seen.Confirmed = append(seen.Confirmed, agentObserver) // no other node is left to probe it
 	}
 	if clients {
@@ -251,7 +251,7 @@ func (r *resource) withoutAgent(seen *scheduler.Observation, reached, chronic bo
 func (s *Store) replication(r *resource, within time.Duration, now time.Time) (stalled, replicating bool) {
 	for _, m := range r.replicas {
 		switch standby := s.resources[m.ID]; {
-		case standby == nil || m.Role != forestall.RoleStandby || standby.observed.Data == nil || s.node(m.Node).mute(now):
+		case standby == nil || m.Role != forestall.RoleStandby || standby.observed.Data == nil || s.node(m.Node).notReporting(now):
 		case now.Sub(standby.advancedAt) < within:
 			replicating = true
 		default:

@@ -35,14 +35,14 @@ func (s *Store) Report(id forestall.NodeID, at time.Time, evidence []forestall.E
 	accepted := 0
 	for _, e := range evidence {
 		r := s.resources[e.Resource]
-		if class, why := unbelievable(r, id, e, at); why != "" {
+		if class, why := rejectionReason(r, id, e, at); why != "" {
 			refuse(class, "%s of %s: %s", e.Signal, e.Resource, why)
 			continue
 		}
 		e.Vantage, e.At, e.TTL = id, e.At.UTC(), min(e.TTL, forestall.Duration(TTL))
 		old, known := r.evidence.previous(&e)
 		switch {
-		case known && e.At.Before(old.At), began(e).Before(r.bornAt): // overtaken on the way
+		case known && e.At.Before(old.At), measurementStart(e).Before(r.startedAt): // out of order, or from before a restart
 			continue
 		case !known && len(r.evidence) >= MaxPerResource:
 			refuse("bound", "%s of %s: limit of %d signals reached", e.Signal, e.Resource, MaxPerResource)
@@ -52,18 +52,18 @@ func (s *Store) Report(id forestall.NodeID, at time.Time, evidence []forestall.E
 			r.evidence.remove(func(x forestall.Evidence) bool { return x.Signal == e.Signal && x.Vantage == id })
 			continue
 		}
-		if e.Signal == signalGone && id == r.owner && e.Value == 0 && old.Value > 0 { // it runs again, by whomever
-			*r = reborn(r.owner, e.At)
+		if e.Signal == signalGone && id == r.owner && e.Value == 0 && old.Value > 0 { // it is running again, even if started outside Forestall
+			*r = restartedResource(r.owner, e.At)
 		}
-		if e.Hard || probing(e.Signal) && (e.Value >= 0.5) != (old.Value >= 0.5) {
+		if e.Hard || isProbeResult(e.Signal) && (e.Value >= 0.5) != (old.Value >= 0.5) {
 			s.urgent[s.groupOf[e.Resource]] = true
 		}
 		r.evidence.put(e)
-		if e.At.After(old.At) { // not the same verdict once more
-			r.count(e)
+		if e.At.After(old.At) { // do not count a repeated result
+			r.countProbe(e)
 		}
 		if id == r.owner {
-			r.told(e.At)
+			r.noteReport(e.At)
 		}
 		accepted++
 	}
@@ -79,9 +79,9 @@ func (s *Store) Report(id forestall.NodeID, at time.Time, evidence []forestall.E
 			refuse("future", "observed %s: timestamp is %s in the future", o.Resource, o.At.Sub(at))
 		case o.Running != "yes" && o.Running != "no" && o.Running != "unknown":
 			refuse("absurd", "observed %s: invalid running state %q", o.Resource, o.Running)
-		case o.At.Before(r.observed.At), o.At.Before(r.bornAt):
+		case o.At.Before(r.observed.At), o.At.Before(r.startedAt):
 		default:
-			o = s.follows(o)
+			o = s.checkUpstream(o)
 			o.At = o.At.UTC()
 			if o.Commits {
 				r.committedAt = o.At
@@ -96,7 +96,7 @@ func (s *Store) Report(id forestall.NodeID, at time.Time, evidence []forestall.E
 				g.noteFlush(o)
 			}
 			r.observed = o
-			r.told(o.At)
+			r.noteReport(o.At)
 			if o.Ready {
 				r.readyAt = o.At
 			}
@@ -123,17 +123,18 @@ func (s *Store) Report(id forestall.NodeID, at time.Time, evidence []forestall.E
 	}
 }
 
-// began is when what e says began to be seen: a probe waited for its answer, and
-// speaks of the life in which it asked.
-func began(e forestall.Evidence) time.Time {
-	if probing(e.Signal) && e.Unit == "seconds" && e.Measure > 0 {
+// measurementStart returns when the measurement of e began. A probe that waited for a response
+// describes the process that was running when it was sent.
+func measurementStart(e forestall.Evidence) time.Time {
+	if isProbeResult(e.Signal) && e.Unit == "seconds" && e.Measure > 0 {
 		return e.At.Add(-time.Duration(min(e.Measure, TTL.Seconds()) * float64(time.Second)))
 	}
 	return e.At
 }
 
-// unbelievable says why e is refused; empty when it is not.
-func unbelievable(r *resource, from forestall.NodeID, e forestall.Evidence, now time.Time) (class, why string) {
+// rejectionReason returns the metric label and explanation for invalid evidence, or empty
+// strings if e is accepted.
+func rejectionReason(r *resource, from forestall.NodeID, e forestall.Evidence, now time.Time) (class, why string) {
 	switch t := e.ToLimit; {
 	case r == nil:
 		return "unknown", "no such resource"
@@ -157,10 +158,10 @@ func unbelievable(r *resource, from forestall.NodeID, e forestall.Evidence, now 
 	return "", ""
 }
 
-// count counts a probe's verdict, once the resource was ready: before, it was
-// only starting.
-func (r *resource) count(e forestall.Evidence) {
-	if !probing(e.Signal) || r.readyAt.IsZero() {
+// countProbe counts a probe result toward the resource's availability. Results from before it
+// first became ready are ignored.
+func (r *resource) countProbe(e forestall.Evidence) {
+	if !isProbeResult(e.Signal) || r.readyAt.IsZero() {
 		return
 	}
 	r.probed++
@@ -169,8 +170,8 @@ func (r *resource) count(e forestall.Evidence) {
 	}
 }
 
-// probing reports that a signal is a probe's verdict.
-func probing(signal string) bool {
+// isProbeResult reports whether a signal is the result of a probe, as opposed to a forecast.
+func isProbeResult(signal string) bool {
 	return strings.HasPrefix(signal, "probe.") && !strings.HasSuffix(signal, ".forecast")
 }
 

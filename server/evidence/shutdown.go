@@ -7,7 +7,7 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// shutdown is what a node's last report said about its host's shutdown.
+// shutdown is the state of a host's shutdown according to its node's last report.
 type shutdown struct {
 	since   time.Time              // when this leader learned of it; zero if there is none
 	stopped []forestall.ResourceID // by the current or the previous shutdown

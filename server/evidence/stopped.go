@@ -9,7 +9,7 @@ import (
 // activation completes before its next status check.
 func (r *resource) discardStopped(m forestall.Resource) {
 	if m.Role == forestall.RoleStandby && m.Tier != forestall.Hot && m.Tier != "" {
-		r.evidence.remove(func(e forestall.Evidence) bool { return probing(e.Signal) })
+		r.evidence.remove(func(e forestall.Evidence) bool { return isProbeResult(e.Signal) })
 	}
 	justActivated := r.standby // unlike a timestamp, this needs no common clock
 	r.standby = m.Role == forestall.RoleStandby

@@ -33,13 +33,13 @@ const (
 // TTL is the maximum lifetime of evidence. It caps the TTL that an agent reports.
 const TTL = 5 * time.Second
 
-// signalGone is the fact, from a resource's own agent, that its process set is
-// gone; with value 0, that it runs again.
+// signalGone is reported by a resource's own agent when all its processes have exited. The
+// value 0 means that it is running again.
 const signalGone = "process.gone"
 
-// muteAfter is how long a node may say nothing until its probes' verdicts count no
-// more: it reports each second.
-const muteAfter = 2500 * time.Millisecond
+// reportTimeout is how long a node may go without a report before its probe results are
+// ignored. Nodes report every second.
+const reportTimeout = 2500 * time.Millisecond
 
 // State is the part of the replicated state that the store reads. fsm.State implements
 // it.
@@ -54,30 +54,30 @@ type State interface {
 // methods may be called concurrently.
 type Store struct {
 	metrics metrics
-	learned *consolidate.Shadow // that this release came with
-	ships   []forestall.Model
+	learned *consolidate.Shadow // the built-in anomaly model
+	builtin []forestall.Model
 
-	mu        sync.Mutex // guards all below; never held across a callback or I/O
-	nodes     map[forestall.NodeID]*node
-	nodeView  nodeView
-	resources map[forestall.ResourceID]*resource
-	groups    map[forestall.GroupID]*group
-	groupOf   map[forestall.ResourceID]forestall.GroupID
-	urgent    map[forestall.GroupID]bool
-	routers   map[forestall.GroupID]map[forestall.NodeID]forestall.RouterStatus
-	tasks     map[forestall.TaskID]task
-	taskOrder []forestall.TaskID // oldest first
-	expected  map[forestall.TaskID]forestall.NodeID
-	activated map[forestall.Tier]time.Duration
-	waiting   map[forestall.OperationID]string
-	looks     map[forestall.GroupID]looks
-	calls     map[forestall.GroupID]*calls
-	since     time.Time                      // of the first Tick
-	ticked    time.Time                      // time of the last Tick
-	scorers   map[string]*consolidate.Scorer // decoded scoring models by version
-	trails    map[forestall.ResourceID]trail
-	episodes  map[forestall.ResourceID][]*episode
-	parsed    map[string]*consolidate.Shadow // learned models that are agreed on, by version; nil: not readable
+	mu             sync.Mutex // guards the fields below; never held across a callback or I/O
+	nodes          map[forestall.NodeID]*node
+	nodeView       nodeView
+	resources      map[forestall.ResourceID]*resource
+	groups         map[forestall.GroupID]*group
+	groupOf        map[forestall.ResourceID]forestall.GroupID
+	urgent         map[forestall.GroupID]bool
+	routers        map[forestall.GroupID]map[forestall.NodeID]forestall.RouterStatus
+	tasks          map[forestall.TaskID]task
+	taskOrder      []forestall.TaskID // oldest first
+	expected       map[forestall.TaskID]forestall.NodeID
+	activated      map[forestall.Tier]time.Duration
+	waiting        map[forestall.OperationID]string
+	repeats        map[forestall.GroupID]repeatCount
+	falsePositives map[forestall.GroupID]*falsePositiveCounter
+	since          time.Time                      // of the first Tick
+	ticked         time.Time                      // time of the last Tick
+	scorers        map[string]*consolidate.Scorer // decoded scoring models by version
+	trails         map[forestall.ResourceID]trail
+	episodes       map[forestall.ResourceID][]*episode
+	parsed         map[string]*consolidate.Shadow // decoded learned models by version; nil if one is unreadable
 }
 
 type node struct {
@@ -85,7 +85,7 @@ type node struct {
 	alive, connected       bool
 	silentInView           bool // Store.nodeView shows it as connected but not reporting
 	since, reported        time.Time
-	ended                  time.Time // of its last stream; zero while there is one
+	ended                  time.Time // when its last stream ended; zero while one is open
 	refusal                Refusal
 	shutdown               shutdown
 	fenceAgent, fenceError string
@@ -104,22 +104,22 @@ type resource struct {
 	owner        forestall.NodeID
 	evidence     set
 	observed     forestall.Observed
-	committedAt  time.Time // the newest look of the owner in which it did
+	committedAt  time.Time // time of its agent's last successful test commit
 	readyAt      time.Time
 	failingSince time.Time
-	probed       int // verdicts of probes since it was ready
-	passed       int // of them
+	probed       int // probe results since it first became ready
+	passed       int // number of those that passed
 	report       consolidate.Report
-	shown        forestall.FailureScore // the last that anything spoke for, to people
+	shown        forestall.FailureScore // the last score that had fresh evidence, for display
 	inputs       scheduler.Inputs       // of report
 	recent       []int                  // permille, newest first
-	scoredAt     time.Time              // the second of the newest of recent
+	scoredAt     time.Time              // the second to which recent[0] belongs
 	elevatedAt   time.Time              // see scheduler.Score
-	wasDegraded  bool                   // likewise
-	bornAt       time.Time              // of its present life; what was seen before speaks of another
+	wasDegraded  bool                   // see scheduler.Score
+	startedAt    time.Time              // last restart; earlier evidence describes the previous process
 	reserved     bool                   // a cold standby for which its driver has no readiness check
 	standby      bool                   // as of the last tick
-	toldAt       time.Time              // of the newest that its own agent said; at first, when it was first known
+	reportedAt   time.Time              // latest report from its own agent; initially, when it was added
 }
 
 // Refusal describes the most recently rejected item from an agent.
@@ -137,7 +137,7 @@ type metrics struct {
 	shadow   *prometheus.GaugeVec
 }
 
-// shipped reads the model once for all servers of a process: it takes a tenth of a second.
+// shipped loads the built-in model once per process, because that takes a tenth of a second.
 var shipped = sync.OnceValues(consolidate.Shipped)
 
 // NewStore makes an empty store and registers its metrics.
@@ -147,7 +147,7 @@ func NewStore(reg prometheus.Registerer) (*Store, error) {
 		return nil, err
 	}
 	origin := "release " + version.String()
-	second, err := Model(learned.Shadow(), origin)
+	anomaly, err := Model(learned.Shadow(), origin)
 	if err != nil {
 		return nil, err
 	}
@@ -159,8 +159,8 @@ func NewStore(reg prometheus.Registerer) (*Store, error) {
 	if err != nil {
 		return nil, err
 	}
-	ships := []forestall.Model{{Version: consolidate.ModelFor("", "").Version, Standing: forestall.ModelActive, Origin: origin}, second, trained}
-	s := &Store{learned: learned.Shadow(), ships: ships, metrics: metrics{
+	models := []forestall.Model{{Version: consolidate.ModelFor("", "").Version, Standing: forestall.ModelActive, Origin: origin}, anomaly, trained}
+	s := &Store{learned: learned.Shadow(), builtin: models, metrics: metrics{
 		accepted: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "forestall_evidence_accepted_total", Help: "Number of evidence items accepted by the leader.",
 		}),
@@ -194,8 +194,8 @@ func (s *Store) clear() {
 	s.expected = map[forestall.TaskID]forestall.NodeID{}
 	s.activated = map[forestall.Tier]time.Duration{}
 	s.waiting = map[forestall.OperationID]string{}
-	s.looks = map[forestall.GroupID]looks{}
-	s.calls = map[forestall.GroupID]*calls{}
+	s.repeats = map[forestall.GroupID]repeatCount{}
+	s.falsePositives = map[forestall.GroupID]*falsePositiveCounter{}
 	s.scorers = map[string]*consolidate.Scorer{}
 	s.trails = map[forestall.ResourceID]trail{}
 	s.parsed = map[string]*consolidate.Shadow{}
@@ -223,8 +223,8 @@ func (s *Store) Activated(tier forestall.Tier, took time.Duration) {
 	s.activated[tier] = took
 }
 
-// looks counts how often the planner came to the same decision again.
-type looks struct {
+// repeatCount counts how often the planner has repeated a decision.
+type repeatCount struct {
 	decision forestall.DecisionID
 	times    int
 }
@@ -234,14 +234,14 @@ type looks struct {
 func (s *Store) SetRepeats(g forestall.GroupID, d forestall.DecisionID, times int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.looks[g] = looks{d, times}
+	s.repeats[g] = repeatCount{d, times}
 }
 
-// Repeats returns the count recorded by Looked for a decision, or 0.
+// Repeats returns the count recorded by SetRepeats for a decision, or 0.
 func (s *Store) Repeats(g forestall.GroupID, d forestall.DecisionID) int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if l := s.looks[g]; l.decision == d {
+	if l := s.repeats[g]; l.decision == d {
 		return l.times
 	}
 	return 0
@@ -253,13 +253,14 @@ func (s *Store) Restarted(id forestall.ResourceID, at time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if r := s.resources[id]; r != nil {
-		*r = reborn(r.owner, at)
+		*r = restartedResource(r.owner, at)
 	}
 }
 
-// reborn is a resource of which nothing was seen yet in its present life.
-func reborn(owner forestall.NodeID, at time.Time) resource {
-	return resource{owner: owner, bornAt: at, toldAt: at}
+// restartedResource returns the empty record of a resource that was restarted at the given
+// time.
+func restartedResource(owner forestall.NodeID, at time.Time) resource {
+	return resource{owner: owner, startedAt: at, reportedAt: at}
 }
 
 // Score returns a resource's latest score with its age at now, or false if there has
@@ -272,15 +273,16 @@ func (s *Store) Score(id forestall.ResourceID, now time.Time) (forestall.Failure
 		return forestall.FailureScore{}, false
 	}
 	sc := r.shown
-	// Others' probes keep At fresh; of the host they know nothing.
-	sc.Age = forestall.Duration(max(0, now.Sub(r.toldAt)))
+	// Count the age from the last report of its own agent. Remote probes keep At fresh, but have
+	// no data about the host.
+	sc.Age = forestall.Duration(max(0, now.Sub(r.reportedAt)))
 	sc.Stale = sc.Age.D() > TTL
 	return sc, true
 }
 
-func (r *resource) told(at time.Time) {
-	if at.After(r.toldAt) {
-		r.toldAt = at
+func (r *resource) noteReport(at time.Time) {
+	if at.After(r.reportedAt) {
+		r.reportedAt = at
 	}
 }
 

@@ -60,7 +60,7 @@ func newStore(t *testing.T) *Store {
 	return s
 }
 
-// counted reads a counter by its only label.
+// counted returns the value of the counter whose only label has the given value.
 func counted(t *testing.T, reg *prometheus.Registry, name, label string) float64 {
 	t.Helper()
 	families, err := reg.Gather()
@@ -94,7 +94,7 @@ func report(s *Store, n forestall.NodeID, at time.Time, e ...forestall.Evidence)
 
 func at(seconds int) time.Time { return noon.Add(time.Duration(seconds) * time.Second) }
 
-func TestScoresReachThePlannerAsIntegers(t *testing.T) {
+func TestViewConvertsScoresToIntegers(t *testing.T) {
 	s := newStore(t)
 	for i, p := range []float64{0.2, 0.6, 0.85} {
 		report(s, "east-1", at(i), leak(at(i), p))
@@ -106,14 +106,14 @@ func TestScoresReachThePlannerAsIntegers(t *testing.T) {
 		t.Errorf("score %+v", got)
 	}
 	if e := s.Evidence("shop-1"); len(e) != 1 || e[0].Vantage != "east-1" {
-		t.Errorf("the vantage point came from the payload: %+v", e)
+		t.Errorf("the probing node came from the payload: %+v", e)
 	}
 	if sc, ok := s.Score("shop-1", at(2)); !ok || sc.Percent != 85 || sc.Stale {
 		t.Errorf("score %+v", sc)
 	}
 }
 
-func TestWhatAnAgentMayNotSayIsRefusedWithTheReason(t *testing.T) {
+func TestInvalidEvidenceIsRejectedWithReason(t *testing.T) {
 	with := func(f func(*forestall.Evidence)) forestall.Evidence {
 		e := leak(noon, 1)
 		f(&e)
@@ -125,8 +125,8 @@ func TestWhatAnAgentMayNotSayIsRefusedWithTheReason(t *testing.T) {
 		e                forestall.Evidence
 	}{
 		{"about another node's resource", "owner", "the resource is on east-1", "west-1", leak(noon, 1)},
-		{"a hard fact about another node's resource", "owner", "only the resource's own node", "west-1", with(func(e *forestall.Evidence) { e.Signal, e.Hard = "probe.work", true })},
-		{"about nothing known", "unknown", "no such resource", "east-1", with(func(e *forestall.Evidence) { e.Resource = "ghost" })},
+		{"a hard fault about another node's resource", "owner", "only the resource's own node", "west-1", with(func(e *forestall.Evidence) { e.Signal, e.Hard = "probe.work", true })},
+		{"about an unknown resource", "unknown", "no such resource", "east-1", with(func(e *forestall.Evidence) { e.Resource = "ghost" })},
 		{"from the future", "future", "3s ahead", "east-1", leak(at(3), 1)},
 		{"not a number", "absurd", "NaN", "east-1", leak(noon, math.NaN())},
 		{"over one", "absurd", "outside", "east-1", leak(noon, 1.01)},
@@ -144,7 +144,7 @@ func TestWhatAnAgentMayNotSayIsRefusedWithTheReason(t *testing.T) {
 			report(s, c.from, noon, c.e)
 			s.Tick(shop, noon)
 			if len(s.Evidence("shop-1")) != 0 || s.View(shop, noon).Scores["shop-1"].Permille != 0 {
-				t.Error("it was taken")
+				t.Error("the evidence was accepted")
 			}
 			if n := counted(t, reg, "forestall_evidence_refused_total", c.class); n != 1 {
 				t.Errorf("%v counted as %s", n, c.class)
@@ -156,7 +156,7 @@ func TestWhatAnAgentMayNotSayIsRefusedWithTheReason(t *testing.T) {
 	}
 }
 
-func TestProbesOfOthersCountFromTheirOwnVantagePoint(t *testing.T) {
+func TestProbeResultsAreTrackedPerNode(t *testing.T) {
 	s := newStore(t)
 	report(s, "east-1", at(0), probe(at(0), 1))
 	report(s, "west-1", at(1), probe(at(1), 1))
@@ -175,10 +175,10 @@ func TestProbesOfOthersCountFromTheirOwnVantagePoint(t *testing.T) {
 	}
 }
 
-func TestTheLastGoodWordOfAHostThatIsGoneHoldsUpNothing(t *testing.T) {
+func TestPassingProbeOfLostHostExpires(t *testing.T) {
 	for _, tt := range []struct {
 		name    string
-		ends    bool // its stream, at 1 s; else its reports stop
+		ends    bool // its stream ends after 1 s; otherwise only its reports stop
 		passing []int
 	}{
 		{"its agent's stream ended", true, []int{0}},
@@ -211,21 +211,21 @@ func TestTheLastGoodWordOfAHostThatIsGoneHoldsUpNothing(t *testing.T) {
 				}
 			}
 			if !slices.Equal(passing, tt.passing) {
-				t.Errorf("its last good probe held the resource up after %v s, want %v", passing, tt.passing)
+				t.Errorf("its last passing probe counted after %v s, want %v", passing, tt.passing)
 			}
-			s.Connected("east-1", true, at(5)) // the host was not gone at all
+			s.Connected("east-1", true, at(5)) // the host reconnects
 			report(s, "east-1", at(5), probe(at(5), 0))
 			if got := s.View(shop, at(5)).Seen["shop-1"].PassingFrom; !slices.Equal(got, []forestall.NodeID{"east-1"}) {
-				t.Errorf("it is heard again, and the resource passes from %v", got)
+				t.Errorf("after reconnecting, probes pass from %v", got)
 			}
 		})
 	}
 }
 
-func TestAWriterCommitsAsLongAsItDoesForItsOwnAgent(t *testing.T) {
+func TestCommitsFollowsAgentTestCommits(t *testing.T) {
 	s := newStore(t)
 	s.Connected("east-1", true, noon)
-	look := func(after int, running string, commits bool) bool {
+	observe := func(after int, running string, commits bool) bool {
 		s.Report("east-1", at(after), nil, []forestall.Observed{{Resource: "shop-1", Running: running, Commits: commits, At: at(after)}}, nil)
 		return s.View(shop, at(after)).Seen["shop-1"].Commits
 	}
@@ -236,19 +236,19 @@ func TestAWriterCommitsAsLongAsItDoesForItsOwnAgent(t *testing.T) {
 	}{
 		{0, "yes", false, false},
 		{1, "yes", true, true},
-		{2, "yes", false, true}, // once it was too slow
+		{2, "yes", false, true}, // one slow commit is tolerated
 		{3, "yes", false, true},
 		{4, "yes", false, false},
 		{5, "yes", true, true},
-		{6, "unknown", false, false}, // it is stopped
+		{6, "unknown", false, false}, // the process is suspended
 		{7, "yes", true, true},
 	} {
-		if got := look(c.after, c.running, c.commits); got != c.want {
+		if got := observe(c.after, c.running, c.commits); got != c.want {
 			t.Errorf("after %d s: %t", c.after, got)
 		}
 	}
 	if s.View(shop, at(10)).Seen["shop-1"].Commits {
-		t.Error("its agent says nothing any more")
+		t.Error("Commits is true although its agent stopped reporting")
 	}
 	s.Connected("east-1", false, at(8))
 	if s.View(shop, at(8)).Seen["shop-1"].Commits {
@@ -256,26 +256,26 @@ func TestAWriterCommitsAsLongAsItDoesForItsOwnAgent(t *testing.T) {
 	}
 }
 
-func TestWhoFallsSilentIsNoObserverEither(t *testing.T) {
+func TestFailingProbeOfDisconnectedNodeIsIgnored(t *testing.T) {
 	s := newStore(t)
 	report(s, "west-1", at(0), probe(at(0), 1))
 	s.Connected("west-1", false, at(1))
 	report(s, "east-2", at(1), probe(at(1), 1))
 	if got := s.View(shop, at(2)).Seen["shop-1"].FailingFrom; !slices.Equal(got, []forestall.NodeID{"east-2"}) {
-		t.Errorf("failing from %v: one of them cannot say so any more", got)
+		t.Errorf("failing from %v, want only the connected node", got)
 	}
 }
 
-func TestVerdictsOfProbesAreCountedOnceEachFromReadinessOn(t *testing.T) {
+func TestProbeResultsAreCountedOnceAfterReadiness(t *testing.T) {
 	s := newStore(t)
 	probe := func(n forestall.NodeID, second int, value float64) {
 		at := noon.Add(time.Duration(second) * time.Second)
 		s.Report(n, at, []forestall.Evidence{{Resource: "shop-2", Signal: "probe.work", Value: value, At: at, TTL: ttl}}, nil, nil)
 	}
-	probe("east-1", 0, 1) // it has not started
+	probe("east-1", 0, 1) // before it is ready
 	s.Report("west-1", noon.Add(time.Second), nil, []forestall.Observed{{Resource: "shop-2", Running: "yes", Ready: true, At: noon.Add(time.Second)}}, nil)
 	probe("east-1", 2, 0)
-	probe("east-1", 2, 0) // the same once more
+	probe("east-1", 2, 0) // a duplicate
 	probe("west-1", 2, 0)
 	probe("east-1", 3, 1)
 	at := noon.Add(3 * time.Second)
@@ -285,7 +285,7 @@ func TestVerdictsOfProbesAreCountedOnceEachFromReadinessOn(t *testing.T) {
 	}
 }
 
-func TestOldEvidenceIsNeitherGoodNorBadNews(t *testing.T) {
+func TestExpiredEvidenceDoesNotAffectScore(t *testing.T) {
 	s := newStore(t)
 	report(s, "east-1", at(0), leak(at(0), 0.9))
 	s.Tick(shop, at(0))
@@ -301,11 +301,11 @@ func TestOldEvidenceIsNeitherGoodNorBadNews(t *testing.T) {
 	report(s, "east-1", at(10), long)
 	s.Tick(shop, at(16))
 	if v := s.View(shop, at(16)).Scores["shop-1"]; v.Permille != 0 {
-		t.Errorf("evidence chose its own time to live: %+v", v)
+		t.Errorf("the agent's TTL was not capped: %+v", v)
 	}
 }
 
-func TestWhatAllCarriersSeeIsTheWorkloads(t *testing.T) {
+func TestSymptomOnAllInstancesHasCauseWorkload(t *testing.T) {
 	slow := func(r forestall.ResourceID) forestall.Evidence {
 		return forestall.Evidence{Resource: r, Signal: "app.p99.forecast", Value: 0.9, Cause: forestall.CauseHost, Unit: "seconds", At: noon, TTL: ttl}
 	}
@@ -313,25 +313,25 @@ func TestWhatAllCarriersSeeIsTheWorkloads(t *testing.T) {
 	report(s, "east-1", noon, slow("shop-1"))
 	s.Tick(shop, noon)
 	if c := s.View(shop, noon).Scores["shop-1"].Cause; c != forestall.CauseHost {
-		t.Errorf("one slow carrier: cause %q", c)
+		t.Errorf("one slow instance: cause %q", c)
 	}
 	report(s, "east-2", noon, slow("shop-3"))
 	s.Tick(shop, noon.Add(time.Second))
 	if c := s.View(shop, noon).Scores["shop-1"].Cause; c != forestall.CauseWorkload {
-		t.Errorf("all carriers slow: cause %q", c)
+		t.Errorf("all instances slow: cause %q", c)
 	}
 }
 
-func TestObservedIsTheOwnersNewestWord(t *testing.T) {
+func TestObservedReturnsLatestValidReportFromOwner(t *testing.T) {
 	s := newStore(t)
 	see := func(n forestall.NodeID, now time.Time, o forestall.Observed) {
 		s.Report(n, now, nil, []forestall.Observed{o}, nil)
 	}
 	see("east-1", at(1), forestall.Observed{Resource: "shop-1", Running: "yes", Ready: true, At: at(1)})
-	see("west-1", at(2), forestall.Observed{Resource: "shop-1", Running: "no", At: at(2)})      // not its owner
-	see("east-1", at(2), forestall.Observed{Resource: "shop-1", Running: "no", At: at(0)})      // overtaken
-	see("east-1", at(2), forestall.Observed{Resource: "shop-1", Running: "no", At: at(9)})      // future
-	see("east-1", at(2), forestall.Observed{Resource: "shop-1", Running: "perhaps", At: at(2)}) // absurd
+	see("west-1", at(2), forestall.Observed{Resource: "shop-1", Running: "no", At: at(2)})      // from another node
+	see("east-1", at(2), forestall.Observed{Resource: "shop-1", Running: "no", At: at(0)})      // out of order
+	see("east-1", at(2), forestall.Observed{Resource: "shop-1", Running: "no", At: at(9)})      // from the future
+	see("east-1", at(2), forestall.Observed{Resource: "shop-1", Running: "perhaps", At: at(2)}) // invalid state
 	if o, ok := s.Observed("shop-1"); !ok || o.Running != "yes" {
 		t.Errorf("observed %+v", o)
 	}
@@ -343,7 +343,7 @@ func TestObservedIsTheOwnersNewestWord(t *testing.T) {
 	}
 }
 
-func TestAResourceOnAnotherNodeBeginsAnew(t *testing.T) {
+func TestEvidenceIsDroppedWhenResourceChangesNode(t *testing.T) {
 	s := newStore(t)
 	report(s, "east-1", noon, leak(noon, 0.9))
 	moved := state{resources: slices.Clone(shop.resources)}
@@ -354,7 +354,7 @@ func TestAResourceOnAnotherNodeBeginsAnew(t *testing.T) {
 	}
 	s.Tick(state{}, at(2))
 	if _, ok := s.Score("shop-1", at(2)); ok || s.Evidence("shop-1") != nil {
-		t.Error("a resource that is gone is remembered")
+		t.Error("a removed resource still has evidence")
 	}
 }
 
@@ -363,7 +363,7 @@ func TestTaskResultsAreFinalAndBelongToTheirNode(t *testing.T) {
 	s.Expect("op-1/drain/1", "east-1")
 	s.TaskResult("west-1", forestall.TaskResult{ID: "op-1/drain/1", Done: true, OK: true, Empty: true})
 	if _, ok := s.Task("op-1/drain/1"); ok {
-		t.Fatal("another node answered for it")
+		t.Fatal("a result from another node was accepted")
 	}
 	s.TaskResult("east-1", forestall.TaskResult{ID: "op-1/drain/1", Progress: 40})
 	s.TaskResult("east-1", forestall.TaskResult{ID: "op-1/drain/1", Done: true, OK: true})
@@ -373,11 +373,11 @@ func TestTaskResultsAreFinalAndBelongToTheirNode(t *testing.T) {
 	}
 	for i := range MaxTasks + 5 {
 		id := forestall.TaskID(fmt.Sprint("t", i))
-		s.TaskResult("west-1", forestall.TaskResult{ID: id, Done: true, OK: true}) // nobody asked it
+		s.TaskResult("west-1", forestall.TaskResult{ID: id, Done: true, OK: true}) // unsolicited
 		s.Expect(id, "east-1")
 		s.TaskResult("east-1", forestall.TaskResult{ID: id})
 		if r, _ := s.Task(id); r.OK {
-			t.Fatal("a node answered for another's task before that was ordered")
+			t.Fatal("an unsolicited result was accepted")
 		}
 	}
 	if len(s.tasks) > MaxTasks || len(s.expected) > MaxTasks {
@@ -385,7 +385,7 @@ func TestTaskResultsAreFinalAndBelongToTheirNode(t *testing.T) {
 	}
 }
 
-func TestEverythingIsBounded(t *testing.T) {
+func TestEvidenceAndRecentScoresAreBounded(t *testing.T) {
 	s := newStore(t)
 	var flood []forestall.Evidence
 	for i := range MaxPerReport + 100 {
@@ -406,7 +406,7 @@ func TestEverythingIsBounded(t *testing.T) {
 	}
 }
 
-func TestAHardFaultBetweenTicksDoesNotCountTwice(t *testing.T) {
+func TestHardFaultReplacesScoreOfSameSecond(t *testing.T) {
 	s := newStore(t)
 	report(s, "east-1", at(0), leak(at(0), 0.5))
 	s.Tick(shop, at(0))
@@ -418,10 +418,10 @@ func TestAHardFaultBetweenTicksDoesNotCountTwice(t *testing.T) {
 	}
 }
 
-func TestASecondCountsOnceHoweverOftenTheLeaderLooks(t *testing.T) {
+func TestOneScoreIsKeptPerSecond(t *testing.T) {
 	s := newStore(t)
 	s.Tick(shop, at(0))
-	for i := range 12 { // three seconds, a look each 250 ms
+	for i := range 12 { // three seconds, with a tick every 250 ms
 		now := at(0).Add(time.Duration(i) * 250 * time.Millisecond)
 		report(s, "east-1", now, leak(now, 0.5))
 		s.Tick(shop, now)
@@ -431,7 +431,7 @@ func TestASecondCountsOnceHoweverOftenTheLeaderLooks(t *testing.T) {
 	}
 }
 
-func TestResetForgetsEverything(t *testing.T) {
+func TestResetClearsStore(t *testing.T) {
 	s := newStore(t)
 	report(s, "east-1", noon, leak(noon, 0.9))
 	s.Connected("east-1", true, noon)
@@ -449,7 +449,7 @@ func TestResetForgetsEverything(t *testing.T) {
 	}
 }
 
-func TestNodesAreSeenByGossipAndByTheirStream(t *testing.T) {
+func TestNodeLivenessCombinesGossipAndStream(t *testing.T) {
 	s := newStore(t)
 	s.Alive("east-1", true, at(1))
 	s.Connected("east-1", true, at(2))
@@ -463,7 +463,7 @@ func TestNodesAreSeenByGossipAndByTheirStream(t *testing.T) {
 	}
 }
 
-func TestAnAgentWithoutGossipIsAliveWhileItReports(t *testing.T) {
+func TestAgentWithoutGossipIsAliveWhileReporting(t *testing.T) {
 	s := newStore(t)
 	s.Connected("east-1", true, at(1))
 	s.Report("east-1", at(1), nil, nil, nil)
@@ -475,7 +475,7 @@ func TestAnAgentWithoutGossipIsAliveWhileItReports(t *testing.T) {
 	}
 }
 
-func TestAFrozenAgentIsNeitherConnectedNorItsScoreFresh(t *testing.T) {
+func TestFrozenAgentIsDisconnectedAndItsScoreStale(t *testing.T) {
 	s := newStore(t)
 	s.Connected("east-1", true, noon)
 	s.Report("east-1", noon, []forestall.Evidence{leak(noon, 0.4)}, nil, []forestall.RouterStatus{{Group: "shop", Error: "address already in use"}})
@@ -483,7 +483,7 @@ func TestAFrozenAgentIsNeitherConnectedNorItsScoreFresh(t *testing.T) {
 	if f := s.RouteFaults(at(1)); len(f) != 1 || f[0] != (forestall.RouteFault{Group: "shop", Node: "east-1", Error: "address already in use"}) {
 		t.Errorf("routes not offered: %+v", f)
 	}
-	for i := range 20 { // its stream stands, others probe on
+	for i := range 20 { // its stream stays open, and other nodes keep probing
 		report(s, "west-1", at(i), probe(at(i), 0))
 		s.Tick(shop, at(i))
 	}
@@ -500,7 +500,7 @@ func TestAFrozenAgentIsNeitherConnectedNorItsScoreFresh(t *testing.T) {
 		}
 	}
 	if f := s.RouteFaults(at(19)); len(f) != 0 {
-		t.Errorf("what a silent node said is held to be so: %+v", f)
+		t.Errorf("got route faults of a node that is not reporting: %+v", f)
 	}
 	report(s, "east-1", at(20), leak(at(20), 0.4))
 	s.Tick(shop, at(20))
@@ -512,7 +512,7 @@ func TestAFrozenAgentIsNeitherConnectedNorItsScoreFresh(t *testing.T) {
 	}
 }
 
-func TestAScoreThatNothingSpeaksForKeepsItsNumberAndSaysItsAge(t *testing.T) {
+func TestStaleScoreKeepsValueAndReportsAge(t *testing.T) {
 	s := newStore(t)
 	report(s, "east-1", noon, leak(noon, 0.4))
 	for i := range 90 {
@@ -523,7 +523,7 @@ func TestAScoreThatNothingSpeaksForKeepsItsNumberAndSaysItsAge(t *testing.T) {
 	}
 }
 
-func TestARouteThatIsNotReportedAnyMoreIsForgotten(t *testing.T) {
+func TestUnreportedRouteIsRemoved(t *testing.T) {
 	s := newStore(t)
 	s.Report("east-1", noon, nil, nil, []forestall.RouterStatus{{Group: "shop", Version: 3, Error: "in use"}})
 	s.Report("west-1", noon, nil, nil, []forestall.RouterStatus{{Group: "shop", Version: 3}})
@@ -533,7 +533,7 @@ func TestARouteThatIsNotReportedAnyMoreIsForgotten(t *testing.T) {
 	}
 }
 
-func TestManyAgentsMayReportAtOnce(t *testing.T) {
+func TestConcurrentReports(t *testing.T) {
 	s := newStore(t)
 	var wg sync.WaitGroup
 	for _, n := range []forestall.NodeID{"east-1", "west-1", "east-2"} {
@@ -552,30 +552,30 @@ func TestManyAgentsMayReportAtOnce(t *testing.T) {
 	}
 }
 
-func TestARestartedResourceIsNotJudgedByItsLastLife(t *testing.T) {
+func TestRestartDiscardsEarlierEvidence(t *testing.T) {
 	s := newStore(t)
 	report(s, "east-1", at(1), leak(at(1), 0.99))
 	s.Report("east-1", at(1), nil, []forestall.Observed{{Resource: "shop-1", Running: "no", At: at(1)}}, nil)
 	s.Tick(shop, at(1))
 	s.Restarted("shop-1", at(2))
-	report(s, "east-1", at(3), leak(at(1), 0.99)) // it was on its way
+	report(s, "east-1", at(3), leak(at(1), 0.99)) // delayed from before the restart
 	s.Report("east-1", at(3), nil, []forestall.Observed{{Resource: "shop-1", Running: "no", At: at(1)}}, nil)
 	s.Tick(shop, at(3))
 	v := s.View(shop, at(3))
 	if sc := v.Scores["shop-1"]; sc.Permille != 0 || len(sc.Recent) > 1 {
-		t.Errorf("scored %d permille, %v, by its last life", sc.Permille, sc.Recent)
+		t.Errorf("scored %d permille, %v, from evidence before the restart", sc.Permille, sc.Recent)
 	}
 	if seen := v.Seen["shop-1"]; seen.Running == "no" {
-		t.Errorf("seen %+v: that was its last life", seen)
+		t.Errorf("seen %+v, which is from before the restart", seen)
 	}
 	report(s, "east-1", at(4), leak(at(4), 0.99))
 	s.Tick(shop, at(4))
 	if sc := s.View(shop, at(4)).Scores["shop-1"]; sc.Permille < 500 {
-		t.Errorf("scored %d permille by evidence of this life", sc.Permille)
+		t.Errorf("scored %d permille from evidence after the restart", sc.Permille)
 	}
 }
 
-func TestAProbeSpeaksOfTheLifeInWhichItAsked(t *testing.T) {
+func TestProbeSentBeforeRestartIsIgnored(t *testing.T) {
 	s := newStore(t)
 	s.Restarted("shop-1", at(2))
 	timedOut := func(second int) forestall.Evidence {
@@ -584,44 +584,44 @@ func TestAProbeSpeaksOfTheLifeInWhichItAsked(t *testing.T) {
 		return e
 	}
 	for _, n := range []forestall.NodeID{"east-1", "west-1", "east-2"} {
-		report(s, n, at(3), timedOut(3)) // of whom it asked nothing is left
+		report(s, n, at(3), timedOut(3)) // these probes were sent to the previous process
 	}
 	s.Tick(shop, at(3))
 	if v := s.View(shop, at(3)); v.Scores["shop-1"].Permille != 0 || len(v.Seen["shop-1"].FailingFrom) != 0 {
-		t.Errorf("scored %d permille, failing from %v, by who asked before it was started", v.Scores["shop-1"].Permille, v.Seen["shop-1"].FailingFrom)
+		t.Errorf("scored %d permille, failing from %v, from probes sent before the restart", v.Scores["shop-1"].Permille, v.Seen["shop-1"].FailingFrom)
 	}
 	report(s, "west-1", at(4), timedOut(4))
 	if got := s.View(shop, at(4)).Seen["shop-1"].FailingFrom; !slices.Equal(got, []forestall.NodeID{"west-1"}) {
-		t.Errorf("failing from %v: it asked after the start", got)
+		t.Errorf("failing from %v, want the probe sent after the restart", got)
 	}
 }
 
-func TestWhatCameBackByItselfIsNotJudgedByItsLastLifeEither(t *testing.T) {
+func TestExternalRestartDiscardsEarlierEvidence(t *testing.T) {
 	s := newStore(t)
-	said := func(second int, v float64) forestall.Evidence {
+	exited := func(second int, v float64) forestall.Evidence {
 		return forestall.Evidence{Resource: "shop-1", Signal: "process.gone", Value: v, Hard: v > 0, At: at(second), TTL: forestall.Duration(5 * time.Second)}
 	}
-	report(s, "east-1", at(1), said(1, 1), leak(at(1), 0.9))
+	report(s, "east-1", at(1), exited(1, 1), leak(at(1), 0.9))
 	report(s, "west-1", at(1), probe(at(1), 1))
 	s.Tick(shop, at(1))
-	report(s, "west-1", at(2), said(2, 0)) // it is not its own agent, and its probes alone count
+	report(s, "west-1", at(2), exited(2, 0)) // rejected, because other nodes may only report probes
 	s.Tick(shop, at(2))
 	if sc := s.View(shop, at(2)).Scores["shop-1"]; sc.Permille != 1000 {
 		t.Errorf("scored %d permille while it is gone", sc.Permille)
 	}
-	report(s, "east-1", at(3), said(3, 0))
+	report(s, "east-1", at(3), exited(3, 0))
 	s.Tick(shop, at(3))
 	if v := s.View(shop, at(3)); v.Scores["shop-1"].Permille != 0 || len(v.Scores["shop-1"].Recent) != 1 || len(v.Seen["shop-1"].FailingFrom) != 0 {
-		t.Errorf("scored %v, failing from %v, by its last life", v.Scores["shop-1"].Recent, v.Seen["shop-1"].FailingFrom)
+		t.Errorf("scored %v, failing from %v, from evidence before the restart", v.Scores["shop-1"].Recent, v.Seen["shop-1"].FailingFrom)
 	}
-	report(s, "east-1", at(4), leak(at(4), 0.99), said(4, 1)) // it crashes again: that is seen at once
+	report(s, "east-1", at(4), leak(at(4), 0.99), exited(4, 1)) // a second crash shows immediately
 	s.Tick(shop, at(4))
 	if sc := s.View(shop, at(4)).Scores["shop-1"]; sc.Permille != 1000 || !sc.Hard {
 		t.Errorf("scored %+v: it is gone again", sc)
 	}
 }
 
-func TestWhatAnOperationWaitsForIsKeptUntilItDoesNot(t *testing.T) {
+func TestWaitingReasonIsSetAndCleared(t *testing.T) {
 	s := newStore(t)
 	s.SetWaiting("op", "soak")
 	if got := s.Waiting("op"); got != "soak" {
@@ -633,7 +633,7 @@ func TestWhatAnOperationWaitsForIsKeptUntilItDoesNot(t *testing.T) {
 	}
 }
 
-func TestALearnedModelRunsInShadow(t *testing.T) {
+func TestLearnedModelRunsInShadowMode(t *testing.T) {
 	reg := prometheus.NewRegistry()
 	s, err := NewStore(reg)
 	if err != nil {
@@ -647,7 +647,7 @@ func TestALearnedModelRunsInShadow(t *testing.T) {
 		report(s, "east-1", noon, unusual(bad...))
 	}
 	if r := s.Refusals(); len(r) != 1 || r[0].Count != 3 || len(s.Evidence("shop-1")) != 0 {
-		t.Errorf("signals that no model can read were refused so: %+v", r)
+		t.Errorf("rejections of unreadable signals: %+v", r)
 	}
 	report(s, "east-1", noon, leak(noon, 0.25), probe(noon, 0), unusual(slices.Repeat([]float32{2.5}, detect.Width)...))
 	s.Tick(shop, noon)
@@ -670,11 +670,11 @@ func TestALearnedModelRunsInShadow(t *testing.T) {
 		}
 	}
 	if shown != sc.Shadow.Percent/100 {
-		t.Errorf("the metric says %v, not %v %%", shown, sc.Shadow.Percent)
+		t.Errorf("the metric is %v, want %v %%", shown, sc.Shadow.Percent)
 	}
 	promoted := state{shop.resources, s.Models()}
 	promoted.models[1].Standing = forestall.Promoted
-	other := promoted.models[1] // newer, and the same but for its name
+	other := promoted.models[1] // a newer copy that differs only in its name
 	other.Version, other.Standing, other.Since = "learned/b", forestall.ModelShadow, noon
 	other.Parameters = bytes.Replace(other.Parameters, []byte(sc.Shadow.Model), []byte(other.Version), 1)
 	unreadable := forestall.Model{Version: "learned/c", Parameters: []byte(`{"experts":[{}]}`), Since: noon.Add(time.Hour)}
@@ -684,11 +684,11 @@ func TestALearnedModelRunsInShadow(t *testing.T) {
 		t.Errorf("promoted, it makes the score %v; kept with it: %+v", louder.Percent, s.View(promoted, noon).Scores["shop-1"].Inputs)
 	}
 	if others := s.View(promoted, noon).Scores["shop-1"].Inputs.Others; len(others) != 2 || others[s.Models()[2].Version] == 0 || others["learned/b"] != permille(sc.Shadow.Percent) {
-		t.Errorf("what runs beside it says %v", others)
+		t.Errorf("scores of the other models: %v", others)
 	}
 }
 
-func TestADecisionKeepsTheStrongestInputs(t *testing.T) {
+func TestInputsKeepStrongestSignals(t *testing.T) {
 	values := map[string]float64{"quiet": 0}
 	for i := range scheduler.MaxInputs + 5 {
 		values[fmt.Sprint(i)] = float64(i+1) / 100
@@ -699,7 +699,7 @@ func TestADecisionKeepsTheStrongestInputs(t *testing.T) {
 	}
 }
 
-func TestThePlannerSeesWhatRoutersKeepFromAnEndpoint(t *testing.T) {
+func TestViewReportsLargestWeightReduction(t *testing.T) {
 	s := newStore(t)
 	for node, lost := range map[forestall.NodeID]float64{"east-1": 40, "east-2": 93.7, "west-1": math.NaN()} {
 		s.Connected(node, true, noon)
@@ -708,10 +708,10 @@ func TestThePlannerSeesWhatRoutersKeepFromAnEndpoint(t *testing.T) {
 		})
 	}
 	if got := s.View(shop, noon).Seen["shop-1"].Avoided; got != 937 {
-		t.Errorf("%d permille, want 937: of the connected router that keeps most", got)
+		t.Errorf("%d permille, want 937, the largest reduction by a connected router", got)
 	}
 	s.Connected("east-2", false, noon)
 	if got := s.View(shop, noon).Seen["shop-1"].Avoided; got != 400 {
-		t.Errorf("%d permille, want 400: what a router said that is gone is not what is", got)
+		t.Errorf("%d permille, want 400, because a disconnected router does not count", got)
 	}
 }

@@ -31,7 +31,7 @@ func (s *Store) noteSymptoms(id forestall.ResourceID, symptoms []consolidate.Sym
 	if len(symptoms) == 0 && s.episodes[id] == nil {
 		return
 	}
-	episodes := slices.DeleteFunc(s.episodes[id], func(e *episode) bool { return now.Sub(e.seen) > gone })
+	episodes := slices.DeleteFunc(s.episodes[id], func(e *episode) bool { return now.Sub(e.seen) > dropAfter })
 	for _, symptom := range symptoms {
 		i := slices.IndexFunc(episodes, func(e *episode) bool { return e.Kind == symptom.Kind && e.Series == symptom.Series })
 		if i < 0 {

@@ -18,7 +18,7 @@ func (s *Store) SetWaiting(id forestall.OperationID, why string) {
 	s.waiting[id] = why
 }
 
-// Waiting returns the reason last recorded by Waits.
+// Waiting returns the reason last recorded by SetWaiting.
 func (s *Store) Waiting(id forestall.OperationID) string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -40,7 +40,7 @@ func (s *Store) TaskResult(n forestall.NodeID, res forestall.TaskResult) {
 	defer s.mu.Unlock()
 	old, known := s.tasks[res.ID]
 	want, asked := s.expected[res.ID]
-	if !asked { // by this leader: it will ask, and the agent answers from its journal
+	if !asked { // this leader has not sent the task yet; the agent will then replay the result from its journal
 		return
 	}
 	if want != n {

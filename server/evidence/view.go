@@ -15,29 +15,29 @@ import (
 	"github.com/forestall/forestall/server/scheduler"
 )
 
-// gone is after how long silent evidence is dropped; until then it lowers the
-// confidence, because it was expected.
-const gone = time.Minute
+// dropAfter is the age at which evidence is dropped. Until then, expired evidence lowers the
+// confidence, because an update was expected.
+const dropAfter = time.Minute
 
 // tick scores the existing groups, and drops those of the known ones that are not among them.
 func (s *Store) tick(state State, existing iter.Seq[forestall.Group], known []forestall.GroupID, now time.Time) {
 	type job struct {
 		in        consolidate.Input
 		group     forestall.GroupID
-		carries   bool
+		active    bool
 		reused    bool               // see idleScore
-		values    map[string]float64 // of what carries work
+		values    map[string]float64 // only for active resources
 		report    consolidate.Report
 		inputs    scheduler.Inputs
 		coolDown  time.Duration
 		suspicion forestall.Suspicion
 		clear     int       // percent
-		failed    time.Time // since when it does; zero: it works
+		failed    time.Time // when it failed; zero if it has not
 	}
 	jobs := make([]job, 0, 2*len(known))
 	groups := map[forestall.GroupID]bool{}
 	s.mu.Lock()
-	models := s.run(state.Models())
+	models := s.modelInput(state.Models())
 	if s.ticked = now; s.since.IsZero() {
 		s.since = now
 	}
@@ -53,8 +53,8 @@ func (s *Store) tick(state State, existing iter.Seq[forestall.Group], known []fo
 			if r != nil && spec.Capabilities().Unmanaged { // only the watching node can change
 				r.owner = m.Node
 			}
-			if r == nil || r.owner != m.Node { // new, or placed anew: nothing carries over
-				r = &resource{owner: m.Node, toldAt: now}
+			if r == nil || r.owner != m.Node { // new, or moved to another node: discard its evidence
+				r = &resource{owner: m.Node, reportedAt: now}
 				s.resources[m.ID] = r
 			}
 			if r.scoredAt.IsZero() && m.Health == forestall.HealthDegraded {
@@ -63,14 +63,14 @@ func (s *Store) tick(state State, existing iter.Seq[forestall.Group], known []fo
 			if m.Health != forestall.Unknown {
 				r.wasDegraded = m.Health == forestall.HealthDegraded
 			}
-			r.evidence.remove(func(e forestall.Evidence) bool { return now.Sub(e.At) > gone })
+			r.evidence.remove(func(e forestall.Evidence) bool { return now.Sub(e.At) > dropAfter })
 			r.discardStopped(m)
 			if !r.failingSince.IsZero() || r.evidence.indicatesFailure() {
-				s.failing(r, now)
+				s.trackFailing(r, now)
 			}
 			r.describe(m, spec, members)
 			r.reserved = m.Role == forestall.RoleStandby && m.Tier == forestall.Cold && spec.Process != nil
-			j := job{group: g.Spec.ID, carries: m.IsActive(), in: consolidate.Input{
+			j := job{group: g.Spec.ID, active: m.IsActive(), in: consolidate.Input{
 				Resource: m.ID, Kind: spec.Kind, Workload: spec.Workload, Horizon: spec.Policy.Horizon.D(), Now: now,
 				Learned: models.Learned, Promoted: models.Promoted, Scorer: models.Scorer, Candidates: models.Candidates, Anomaly: models.Anomaly,
 			}}
@@ -80,23 +80,23 @@ func (s *Store) tick(state State, existing iter.Seq[forestall.Group], known []fo
 			if m.Health == forestall.HealthFailed {
 				j.failed = m.HealthSince
 			}
-			if idle, newest := r.idleness(j.in, j.carries); r.idle.covers(&idle) {
+			if idle, newest := r.idleness(j.in, j.active); r.idle.covers(&idle) {
 				j.reused, j.values, j.report, j.inputs = true, r.idle.values, r.report, r.inputs
 				j.report.Score.At = newest
 			} else {
-				if j.in.Evidence = r.list(); j.carries {
+				if j.in.Evidence = r.list(); j.active {
 					j.values = values(j.in.Evidence, now)
 				}
 				r.idle, r.idle.values = idle, j.values
 			}
-			if j.carries {
+			if j.active {
 				peers = append(peers, consolidate.Peer{Resource: m.ID, Values: j.values})
 			}
 			jobs = append(jobs, j)
 		}
 		for i := first; i < len(jobs); i++ {
 			for _, p := range peers {
-				if p.Resource != jobs[i].in.Resource && jobs[i].carries {
+				if p.Resource != jobs[i].in.Resource && jobs[i].active {
 					jobs[i].in.Peers = append(jobs[i].in.Peers, p)
 				}
 			}
@@ -110,17 +110,17 @@ func (s *Store) tick(state State, existing iter.Seq[forestall.Group], known []fo
 	s.mu.Unlock()
 
 	worst, shadow := map[forestall.GroupID]float64{}, map[[2]string]float64{}
-	for i := range jobs { // the long part, without the lock
+	for i := range jobs { // the slow part, without the lock
 		j := &jobs[i]
 		if !j.reused {
 			j.report = consolidate.Consolidate(j.in)
 			j.inputs = inputs(j.values, j.report)
 		}
-		if j.carries && j.report.Fresh > 0 { // of what nobody knows there is no number
+		if j.active && j.report.Fresh > 0 { // publish no gauge without fresh evidence
 			worst[j.group] = math.Max(worst[j.group], j.report.Score.Percent/100)
 		}
 		for model, percent := range j.report.Learned {
-			if of := [2]string{string(j.group), model}; j.carries {
+			if of := [2]string{string(j.group), model}; j.active {
 				shadow[of] = math.Max(shadow[of], percent/100)
 			}
 		}
@@ -136,8 +136,8 @@ func (s *Store) tick(state State, existing iter.Seq[forestall.Group], known []fo
 		}
 		s.noteSymptoms(j.in.Resource, j.report.Symptoms, now)
 		if j.report.Fresh == 0 {
-			// Nothing known is neither good nor bad news: no score is added, and
-			// the last one keeps its date, by which it is stale.
+			// Without fresh evidence, add no score. The last one keeps its timestamp, so that it
+			// becomes stale.
 			j.report.Score.At = r.report.Score.At
 			if now.Sub(r.report.Score.At) > TTL {
 				r.recent = nil
@@ -158,21 +158,21 @@ func (s *Store) tick(state State, existing iter.Seq[forestall.Group], known []fo
 		s.keepExample(&j.in, &j.report)
 		r.recent = slices.Insert(r.recent, 0, permille(j.report.Score.Percent))
 		r.recent = r.recent[:min(len(r.recent), MaxRecent)]
-		l := look{id: j.in.Resource, failed: j.failed, horizon: j.report.Score.Horizon.D(), coolDown: j.coolDown}
-		if j.carries {
-			l.called = calledAt(r, j.suspicion)
+		l := scoreSample{id: j.in.Resource, failed: j.failed, horizon: j.report.Score.Horizon.D(), coolDown: j.coolDown}
+		if j.active {
+			l.threshold = moveThreshold(r, j.suspicion)
 		}
-		c := s.calls[j.group]
+		c := s.falsePositives[j.group]
 		if c == nil {
-			c = new(calls)
-			s.calls[j.group] = c
+			c = new(falsePositiveCounter)
+			s.falsePositives[j.group] = c
 		}
 		c.observe(l, now)
 	}
 	s.publish(maps.Keys(groups), worst, shadow)
 }
 
-// inputs are what a report was made of, for the record.
+// inputs returns the values from which a report was computed, to be stored with decisions.
 func inputs(values map[string]float64, r consolidate.Report) (in scheduler.Inputs) {
 	for signal, v := range values {
 		if p := permille(100 * v); p > 0 {
@@ -211,7 +211,7 @@ func inputs(values map[string]float64, r consolidate.Report) (in scheduler.Input
 	return in
 }
 
-// values is the highest fresh value of each signal.
+// values returns the highest fresh value of each signal.
 func values(list []forestall.Evidence, now time.Time) map[string]float64 {
 	out := map[string]float64{}
 	for _, e := range list {
@@ -225,19 +225,19 @@ func values(list []forestall.Evidence, now time.Time) map[string]float64 {
 	return out
 }
 
-// vantages sorts the points whose fresh probes fail from those that pass; one
-// failing probe makes a point fail. A point that is mute is neither: a host that
-// died cannot take its last good word back.
-func (s *Store) vantages(r *resource, now time.Time) (failing, passing []forestall.NodeID, newest time.Time) {
+// probeResults returns the nodes from which fresh probes fail, and those from which they pass.
+// One failing probe makes a node count as failing. A node that is not reporting is in neither
+// list, because a lost host cannot retract its last passing result.
+func (s *Store) probeResults(r *resource, now time.Time) (failing, passing []forestall.NodeID, newest time.Time) {
 	for _, e := range r.evidence {
-		if !probing(e.Signal) || !e.Fresh(now, consolidate.Skew) {
+		if !isProbeResult(e.Signal) || !e.Fresh(now, consolidate.Skew) {
 			continue
 		}
 		if e.At.After(newest) {
 			newest = e.At
 		}
 		switch seen := slices.Contains(failing, e.Vantage); {
-		case s.node(e.Vantage).mute(now) || seen:
+		case s.node(e.Vantage).notReporting(now) || seen:
 		case e.Value >= 0.5:
 			failing = append(failing, e.Vantage)
 			passing = slices.DeleteFunc(passing, func(n forestall.NodeID) bool { return n == e.Vantage })
@@ -250,9 +250,10 @@ func (s *Store) vantages(r *resource, now time.Time) (failing, passing []foresta
 	return failing, passing, newest
 }
 
-// failing is vantages, and keeps the time since when some point sees the resource fail.
-func (s *Store) failing(r *resource, now time.Time) (failing, passing []forestall.NodeID, newest time.Time) {
-	failing, passing, newest = s.vantages(r, now)
+// trackFailing is like probeResults, and also updates the time since which probes have been
+// failing.
+func (s *Store) trackFailing(r *resource, now time.Time) (failing, passing []forestall.NodeID, newest time.Time) {
+	failing, passing, newest = s.probeResults(r, now)
 	switch {
 	case len(failing) == 0:
 		r.failingSince = time.Time{}
@@ -283,16 +284,16 @@ func (s *Store) viewGroup(v *scheduler.View, group forestall.GroupID, now time.T
 	if g == nil {
 		return
 	}
-	avoided := s.avoided(group, now)
+	avoided := s.weightReductions(group, now)
 	for _, id := range g.members {
 		r := s.resources[id]
 		if r == nil {
 			continue
 		}
 		if sc := r.report.Score; !sc.At.IsZero() {
-			v.Scores[id] = r.integers()
+			v.Scores[id] = r.plannerScore()
 		}
-		failing, passing, newest := s.failing(r, now)
+		failing, passing, newest := s.trackFailing(r, now)
 		seen := scheduler.Observation{
 			Running: r.observed.Running, Ready: r.observed.Ready, ReadyAt: r.readyAt, Why: r.observed.ReadyWhy,
 			FailingFrom: failing, PassingFrom: passing, FailingSince: r.failingSince, At: newest,
@@ -304,14 +305,15 @@ func (s *Store) viewGroup(v *scheduler.View, group forestall.GroupID, now time.T
 		if r.observed.At.After(seen.At) {
 			seen.At = r.observed.At
 		}
-		if seen.Running == "" || now.Sub(r.observed.At) > TTL || r.observed.At.After(now.Add(consolidate.Skew)) { // old news is no news
+		if seen.Running == "" || now.Sub(r.observed.At) > TTL || r.observed.At.After(now.Add(consolidate.Skew)) { // the report is missing, expired or from the future
 			seen.Running, seen.Ready = "unknown", false
 		}
 		if r.reserved && seen.Running == "no" {
 			seen.Ready, seen.ReadyAt, seen.Why = true, r.observed.At, "cold standby; it starts when it is activated"
 		}
-		// One whose host has no CPU left may not commit for its agent each second.
-		seen.Commits = seen.Running == "yes" && now.Sub(r.committedAt) <= muteAfter && !s.node(r.owner).mute(now)
+		// Allow a missed test commit, because a host without spare CPU may not complete one every
+		// second.
+		seen.Commits = seen.Running == "yes" && now.Sub(r.committedAt) <= reportTimeout && !s.node(r.owner).notReporting(now)
 		if seen.Running == "yes" {
 			seen.Paused = r.observed.Paused
 		}
@@ -323,9 +325,9 @@ func (s *Store) viewGroup(v *scheduler.View, group forestall.GroupID, now time.T
 	}
 }
 
-// avoided returns the largest reduction of each endpoint's weight by a reporting router, in
+// weightReductions returns the largest reduction of each endpoint's weight by a reporting router, in
 // permille.
-func (s *Store) avoided(group forestall.GroupID, now time.Time) map[forestall.ResourceID]int {
+func (s *Store) weightReductions(group forestall.GroupID, now time.Time) map[forestall.ResourceID]int {
 	out := map[forestall.ResourceID]int{}
 	for node, st := range s.routers[group] {
 		for _, e := range st.Endpoints {
@@ -340,8 +342,8 @@ func (s *Store) avoided(group forestall.GroupID, now time.Time) map[forestall.Re
 	return out
 }
 
-// follows marks a standby as not ready if it replicates from a member other than the primary.
-func (s *Store) follows(o forestall.Observed) forestall.Observed {
+// checkUpstream marks a standby as not ready if it replicates from a member other than the primary.
+func (s *Store) checkUpstream(o forestall.Observed) forestall.Observed {
 	if d, g := o.Data, s.groups[s.groupOf[o.Resource]]; d != nil && g != nil && o.Ready && d.Role == forestall.RoleStandby {
 		if from := g.former[d.Source]; from != "" && from != o.Resource {
 			o.Ready, o.ReadyWhy = false, fmt.Sprintf("replicating from %s, which is not the primary", from)
@@ -350,18 +352,18 @@ func (s *Store) follows(o forestall.Observed) forestall.Observed {
 	return o
 }
 
-// integers is the score as the planner computes with it.
-func (r *resource) integers() scheduler.Score {
+// plannerScore converts the resource's score to the integer form that the planner uses.
+func (r *resource) plannerScore() scheduler.Score {
 	sc := r.report.Score
 	out := scheduler.Score{
 		Permille: permille(sc.Percent), Recent: slices.Clone(r.recent), Cause: sc.Cause, Model: sc.Model, At: sc.At,
-		Signals: r.report.Signals, Hard: r.report.Hard, Confident: int(math.Round(sc.Confidence * 1000)), Why: why(sc.Why), Inputs: r.inputs,
+		Signals: r.report.Signals, Hard: r.report.Hard, Confident: int(math.Round(sc.Confidence * 1000)), Why: describeContributions(sc.Why), Inputs: r.inputs,
 		AnomalyOnly: r.report.AnomalyOnly, ElevatedAt: r.elevatedAt, WasDegraded: r.wasDegraded,
 		Risks: r.risks(), LongHorizon: r.longHorizon(), Disk: r.disk(), WorkloadLimit: r.workloadLimit(),
 	}
 	out.Hypervisor = r.virtual && fromHypervisor(sc)
 	if f := sc.ToFailure; f != nil {
-		// 0 means none, so that "at once" is one millisecond.
+		// Use at least 1 ms, because 0 means that there is no forecast.
 		out.LowerMS, out.MedianMS = max(1, f.Lower.D().Milliseconds()), max(1, f.Median.D().Milliseconds())
 	}
 	return out
@@ -369,8 +371,8 @@ func (r *resource) integers() scheduler.Score {
 
 func permille(percent float64) int { return int(math.Round(percent * 10)) }
 
-// why is the largest contributions in words.
-func why(parts []forestall.Contribution) string {
+// describeContributions joins the reasons of the three largest contributions.
+func describeContributions(parts []forestall.Contribution) string {
 	var b strings.Builder
 	for i, c := range parts[:min(len(parts), 3)] {
 		if i > 0 {
