@@ -16,15 +16,16 @@ import (
 	"github.com/forestall/forestall/server/scheduler"
 )
 
-// call is a model that speaks of a resource.
-type call struct {
+// modelKey identifies one model's predictions for one resource.
+type modelKey struct {
 	resource forestall.ResourceID
 	model    string
 }
 
-// models keeps what the alarms of each model came to, on the same terms for all of them,
-// and demotes one that does worse than what it was promoted over.
-func (l *Loop) models(ctx context.Context, now time.Time) {
+// evaluateModels records each model's alarms and their outcomes, using the same criteria for
+// all models. It demotes a promoted model whose precision has fallen below the bar of its
+// promotion.
+func (l *Loop) evaluateModels(ctx context.Context, now time.Time) {
 	s := l.cfg.State()
 	if !s.Has(fsm.Models) {
 		return
@@ -35,7 +36,7 @@ func (l *Loop) models(ctx context.Context, now time.Time) {
 		if m.Standing != forestall.Promoted {
 			continue
 		}
-		if m.Reason = against(m, alarms); m.Reason != "" {
+		if m.Reason = demotionReason(m, alarms); m.Reason != "" {
 			m.Standing = forestall.ModelShadow
 			all = append(all, fsm.PutModel{Model: m})
 		}
@@ -46,13 +47,13 @@ func (l *Loop) models(ctx context.Context, now time.Time) {
 		}
 	}
 	if missing := missingModels(s, l.cfg.Seen.Models()); missing != nil {
-		commit(missing...) // together, so that exactly one acts
+		commit(missing...) // in one request, so that exactly one model is active
 	}
 	for _, c := range all {
 		commit(c)
 	}
 	var records []fsm.Command
-	for _, a := range l.alarms(s, alarms, l.notableSayings(), now) {
+	for _, a := range l.updatedAlarms(s, alarms, l.notablePredictions(), now) {
 		if s.Has(fsm.ScoringModels) {
 			a.Examples = l.cfg.Seen.Examples(a)
 		}
@@ -63,14 +64,14 @@ func (l *Loop) models(ctx context.Context, now time.Time) {
 	}
 }
 
-// notableSayings returns the predictions that are positive, or were recently.
-func (l *Loop) notableSayings() (notable []scheduler.ModelPredictions) {
-	for _, sayings := range l.sayings {
-		for i := range sayings {
-			say := &sayings[i]
-			for model, permille := range say.By {
-				if permille >= say.Policy.PreProvision*10 || l.calls[call{say.Resource.ID, model}] != 0 {
-					notable = append(notable, *say)
+// notablePredictions returns the predictions that are positive, or were recently.
+func (l *Loop) notablePredictions() (notable []scheduler.ModelPredictions) {
+	for _, predictions := range l.predictions {
+		for i := range predictions {
+			p := &predictions[i]
+			for model, permille := range p.By {
+				if permille >= p.Policy.PreProvision*10 || l.positives[modelKey{p.Resource.ID, model}] != 0 {
+					notable = append(notable, *p)
 					break
 				}
 			}
@@ -80,11 +81,12 @@ func (l *Loop) notableSayings() (notable []scheduler.ModelPredictions) {
 	return notable
 }
 
-// mostOpen alarms are followed at once; as many more that ended are kept.
-const mostOpen = 512
+// maxOpenAlarms limits the alarms that are tracked at once. The state keeps at least as many
+// ended ones.
+const maxOpenAlarms = 512
 
-// against is why a promoted model may have no say any more; empty: it may.
-func against(m forestall.Model, alarms []forestall.Alarm) string {
+// demotionReason explains why a promoted model must be demoted, or returns "".
+func demotionReason(m forestall.Model, alarms []forestall.Alarm) string {
 	if err := consolidate.Runnable(m); err != nil {
 		return "this release cannot run the model: " + err.Error()
 	}
@@ -94,16 +96,17 @@ func against(m forestall.Model, alarms []forestall.Alarm) string {
 	return ""
 }
 
-// alarms are those that are new, or of which more is known.
-func (l *Loop) alarms(s fsm.State, known []forestall.Alarm, sayings []scheduler.ModelPredictions, now time.Time) []forestall.Alarm {
-	open := map[forestall.ResourceID]forestall.Alarm{} // one of a resource at a time
-	last := map[call]time.Time{}
+// updatedAlarms returns the alarms that are new or have changed, for example by getting an
+// outcome.
+func (l *Loop) updatedAlarms(s fsm.State, known []forestall.Alarm, predictions []scheduler.ModelPredictions, now time.Time) []forestall.Alarm {
+	open := map[forestall.ResourceID]forestall.Alarm{} // at most one open alarm per resource
+	last := map[modelKey]time.Time{}
 	for _, a := range known {
 		if a.Outcome == nil {
 			open[a.Resource] = a
 		}
 		for _, model := range a.By {
-			if c := (call{a.Resource, model}); a.At.After(last[c]) {
+			if c := (modelKey{a.Resource, model}); a.At.After(last[c]) {
 				last[c] = a.At
 			}
 		}
@@ -115,9 +118,9 @@ func (l *Loop) alarms(s fsm.State, known []forestall.Alarm, sayings []scheduler.
 		out = append(out, a)
 	}
 	for _, id := range slices.Sorted(maps.Keys(l.failed)) {
-		a, foretold := open[id]
+		a, predicted := open[id]
 		why := fmt.Sprintf("%s failed %s later: %s", id, now.Sub(a.At).Round(time.Second), l.failed[id])
-		if !foretold {
+		if !predicted {
 			r, _ := s.Resource(id)
 			why = fmt.Sprintf("%s failed: %s", id, l.failed[id])
 			a = forestall.Alarm{ID: fmt.Sprintf("%s-failure-%d", id, now.Unix()), Group: r.Group, Resource: id, At: now, Reason: "no model predicted the failure"}
@@ -131,36 +134,36 @@ func (l *Loop) alarms(s fsm.State, known []forestall.Alarm, sayings []scheduler.
 			ended(a, o)
 		}
 	}
-	heard, room := map[call]bool{}, mostOpen-len(open)
-	for _, say := range sayings {
-		id := say.Resource.ID
+	current, room := map[modelKey]bool{}, maxOpenAlarms-len(open)
+	for _, p := range predictions {
+		id := p.Resource.ID
 		a, there := open[id]
 		if !there {
-			a = forestall.Alarm{ID: fmt.Sprintf("%s-alarm-%d", id, now.Unix()), Group: say.Resource.Group, Resource: id, At: now}
+			a = forestall.Alarm{ID: fmt.Sprintf("%s-alarm-%d", id, now.Unix()), Group: p.Resource.Group, Resource: id, At: now}
 		}
 		raised := false
-		for _, model := range slices.Sorted(maps.Keys(say.By)) {
-			c := call{id, model}
-			heard[c] = true
-			l.calls[c] <<= 1
-			if say.By[model] >= say.Policy.PreProvision*10 {
-				l.calls[c] |= 1
+		for _, model := range slices.Sorted(maps.Keys(p.By)) {
+			c := modelKey{id, model}
+			current[c] = true
+			l.positives[c] <<= 1
+			if p.By[model] >= p.Policy.PreProvision*10 {
+				l.positives[c] |= 1
 			}
-			again := !last[c].IsZero() && now.Sub(last[c]) < say.Policy.CoolDown.D() // as no second move would be made
-			if !calls(l.calls[c], say.Policy.Suspicion) || again || slices.Contains(a.By, model) || !there && room <= 0 {
+			coolingDown := !last[c].IsZero() && now.Sub(last[c]) < p.Policy.CoolDown.D() // the cool-down would prevent a second move too
+			if !sustained(l.positives[c], p.Policy.Suspicion) || coolingDown || slices.Contains(a.By, model) || !there && room <= 0 {
 				continue
 			}
 			if raised = true; a.Reason != "" {
 				a.Reason += "; "
 			}
 			a.By = append(slices.Clone(a.By), model)
-			a.Reason += fmt.Sprintf("%s predicts %.1f %%", model, float64(say.By[model])/10)
-			if model == say.Acting && say.Why != "" {
-				a.Reason += ": " + say.Why
+			a.Reason += fmt.Sprintf("%s predicts %.1f %%", model, float64(p.By[model])/10)
+			if model == p.Acting && p.Why != "" {
+				a.Reason += ": " + p.Why
 			}
 		}
-		if s.Has(fsm.Remedies) && say.Horizon > 0 && a.Horizon == 0 { // the long-term forecast may come later
-			a.Horizon, raised = forestall.Duration(now.Sub(a.At))+say.Horizon, raised || there
+		if s.Has(fsm.Remedies) && p.Horizon > 0 && a.Horizon == 0 { // the long-term forecast may come later
+			a.Horizon, raised = forestall.Duration(now.Sub(a.At))+p.Horizon, raised || there
 		}
 		if raised {
 			out = append(out, a)
@@ -169,11 +172,12 @@ func (l *Loop) alarms(s fsm.State, known []forestall.Alarm, sayings []scheduler.
 			}
 		}
 	}
-	maps.DeleteFunc(l.calls, func(c call, _ uint32) bool { return !heard[c] })
+	maps.DeleteFunc(l.positives, func(c modelKey, _ uint32) bool { return !current[c] })
 	return out
 }
 
-// calls is the planner's own suspicion: k of the last m seconds, the newest among them.
-func calls(seconds uint32, of forestall.Suspicion) bool {
+// sustained applies the planner's suspicion rule to a bitmap of seconds: k of the last m must
+// be set, including the newest.
+func sustained(seconds uint32, of forestall.Suspicion) bool {
 	return seconds&1 == 1 && bits.OnesCount32(seconds&(1<<of.M-1)) >= of.K
 }

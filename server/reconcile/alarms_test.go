@@ -17,8 +17,8 @@ import (
 	"github.com/forestall/forestall/server/scheduler"
 )
 
-// TestModelsAreJudgedByTheSameAlarms watches shop-1 for a while, second by second.
-func TestModelsAreJudgedByTheSameAlarms(t *testing.T) {
+// Each case feeds the scores of two models for shop-1 to the loop, second by second.
+func TestAlarmsAreRaisedAndLabelledPerModel(t *testing.T) {
 	const old, learned = "baseline/1", "learned/a"
 	type span struct {
 		seconds      int
@@ -27,22 +27,22 @@ func TestModelsAreJudgedByTheSameAlarms(t *testing.T) {
 	}
 	quiet := span{seconds: 60}
 	for name, c := range map[string]struct {
-		life []span
-		want []string // of each alarm: who raised it, what became of it, why
+		spans []span
+		want  []string // for each alarm: its models, outcome and reason
 	}{
-		"nobody says a thing": {[]span{quiet}, nil},
-		"one second is none":  {[]span{{2, 900, 900, false}, quiet}, nil},
-		"both say so, one later, and it fails": {
+		"no prediction":                {[]span{quiet}, nil},
+		"a short peak raises no alarm": {[]span{{2, 900, 900, false}, quiet}, nil},
+		"both models predict the failure": {
 			[]span{{10, 100, 700, false}, {5, 800, 700, false}, {1, 800, 700, true}, quiet},
 			[]string{"learned/a baseline/1 verified: shop-1 failed 13s later: killed"},
 		},
-		"only the learned one does, and it works on": {
+		"false prediction of the learned model": {
 			[]span{{10, 100, 700, false}, {41 * 60, 0, 0, false}},
 			[]string{"learned/a refuted: shop-1 had not failed 40m1s later"},
 		},
-		"it does so for long":              {[]span{{3 * 3600, 0, 700, false}}, []string{"learned/a refuted", "learned/a refuted", "learned/a refuted"}},
-		"it fails and nobody had said so":  {[]span{{60, 399, 399, false}, {1, 0, 0, true}, quiet}, []string{" verified: shop-1 failed: killed"}},
-		"it is not known yet what becomes": {[]span{{10, 700, 0, false}, quiet}, []string{"baseline/1 open"}},
+		"lasting false prediction": {[]span{{3 * 3600, 0, 700, false}}, []string{"learned/a refuted", "learned/a refuted", "learned/a refuted"}},
+		"missed failure":           {[]span{{60, 399, 399, false}, {1, 0, 0, true}, quiet}, []string{" verified: shop-1 failed: killed"}},
+		"outcome still open":       {[]span{{10, 700, 0, false}, quiet}, []string{"baseline/1 open"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s, now := fsm.New(), noon
@@ -62,15 +62,15 @@ func TestModelsAreJudgedByTheSameAlarms(t *testing.T) {
 				fsm.AddResource{Resource: forestall.Resource{ID: "shop-1", Group: "shop", Node: "e1", Tier: forestall.Hot}, Claim: "make"})
 			l := New(Config{State: func() fsm.State { return s }})
 			g, _ := s.Group("shop")
-			for _, part := range c.life {
+			for _, part := range c.spans {
 				for range part.seconds {
 					now = now.Add(time.Second)
 					if part.fails {
 						l.failed["shop-1"] = "killed"
 					}
 					r, _ := s.Resource("shop-1")
-					say := scheduler.ModelPredictions{Resource: r, Policy: g.Spec.WithDefaults().Policy, By: map[string]int{old: part.old, learned: part.learned}, Acting: old, Why: "memory"}
-					for _, a := range l.alarms(s, s.Alarms(), []scheduler.ModelPredictions{say}, now) {
+					predicted := scheduler.ModelPredictions{Resource: r, Policy: g.Spec.WithDefaults().Policy, By: map[string]int{old: part.old, learned: part.learned}, Acting: old, Why: "memory"}
+					for _, a := range l.updatedAlarms(s, s.Alarms(), []scheduler.ModelPredictions{predicted}, now) {
 						apply(fsm.RecordAlarm{Alarm: a})
 					}
 				}
@@ -93,8 +93,8 @@ func TestModelsAreJudgedByTheSameAlarms(t *testing.T) {
 	}
 }
 
-// TestAModelThatDoesWorseIsDemoted, at once and by nobody's hand.
-func TestAModelThatDoesWorseIsDemoted(t *testing.T) {
+// The leader demotes the model immediately, without an operator.
+func TestImpreciseModelIsDemoted(t *testing.T) {
 	s := fsm.New()
 	commit := func(_ context.Context, r fsm.Request) (fsm.Result, error) {
 		next, results, _ := s.Apply(s.Index()+1, fsm.Entry{At: noon, Requests: []fsm.Request{r}})
@@ -112,14 +112,14 @@ func TestAModelThatDoesWorseIsDemoted(t *testing.T) {
 		t.Fatal(err)
 	}
 	l := New(Config{State: func() fsm.State { return s }, Propose: commit, Seen: seen, Log: slog.New(slog.DiscardHandler)})
-	l.models(t.Context(), noon)
+	l.evaluateModels(t.Context(), noon)
 	if len(s.Models()) != 0 {
-		t.Error("servers of the release before would stop at a model in the log")
+		t.Error("a model was committed that servers of the previous release cannot apply")
 	}
 	must("ann", fsm.InitCluster{ID: "test", LeaseTTL: 4 * time.Second, Rules: fsm.Newest})
-	l.models(t.Context(), noon)
+	l.evaluateModels(t.Context(), noon)
 	if len(s.Models()) != 3 {
-		t.Fatalf("it knows %+v", s.Models())
+		t.Fatalf("registered models: %+v", s.Models())
 	}
 	learned := s.Models()[1]
 	learned.Standing, learned.Merit = forestall.Promoted, &forestall.Promotion{Known: 20, Least: 840, Bar: 800}
@@ -131,7 +131,7 @@ func TestAModelThatDoesWorseIsDemoted(t *testing.T) {
 		for n := range []int{16, 4, 1}[i] {
 			must("ann", fsm.RecordAlarm{Alarm: forestall.Alarm{ID: fmt.Sprint(i, n), At: noon.Add(time.Duration(i) * time.Hour), By: []string{learned.Version}, Outcome: &forestall.Outcome{Label: c.label}}})
 		}
-		l.models(t.Context(), noon)
+		l.evaluateModels(t.Context(), noon)
 		if m, _ := s.Model(learned.Version); m.Standing != c.want {
 			t.Errorf("after part %d it is %+v", i, m)
 		}
@@ -140,17 +140,17 @@ func TestAModelThatDoesWorseIsDemoted(t *testing.T) {
 	must("ann", fsm.PutModel{Model: strange})
 	strange.Standing, strange.Merit = forestall.Promoted, learned.Merit
 	must("ann", fsm.PutModel{Model: strange})
-	l.models(t.Context(), noon)
+	l.evaluateModels(t.Context(), noon)
 	if m, _ := s.Model("learned/b"); m.Standing != forestall.ModelShadow || !strings.Contains(m.Reason, "cannot run the model") {
-		t.Errorf("what nobody can read is %+v", m)
+		t.Errorf("an unreadable model is %+v", m)
 	}
 	if m, _ := s.Model(learned.Version); m.Actor != fsm.ActorLeader || !strings.Contains(m.Reason, "only 15 of its last 20 predictions were correct; its promotion required more than 80.0 %") {
-		t.Errorf("it says %q, by %q", m.Reason, m.Actor)
+		t.Errorf("demotion reason %q, by %q", m.Reason, m.Actor)
 	}
 }
 
-// TestOnlyWhatCarriesWorkFailsUnforeseen: models are not asked about standbys.
-func TestOnlyWhatCarriesWorkFailsUnforeseen(t *testing.T) {
+// Models do not predict for standbys, so a standby's failure is not a missed prediction.
+func TestOnlyActiveResourcesCountAsMissedFailures(t *testing.T) {
 	s, now := fsm.New(), noon.Add(-time.Hour)
 	commit := func(_ context.Context, r fsm.Request) (fsm.Result, error) {
 		next, results, _ := s.Apply(s.Index()+1, fsm.Entry{At: now, Requests: []fsm.Request{r}})
@@ -180,34 +180,34 @@ func TestOnlyWhatCarriesWorkFailsUnforeseen(t *testing.T) {
 		}
 	}
 	if len(l.failed) != 1 || l.failed["shop-1"] == "" {
-		t.Errorf("failed unforeseen: %v", l.failed)
+		t.Errorf("recorded failures: %v", l.failed)
 	}
 }
 
-// TestAlarmsAboutEverythingAreBounded: no more are raised than are kept until they end.
-func TestAlarmsAboutEverythingAreBounded(t *testing.T) {
-	l, kept, state := New(Config{}), map[string]forestall.Alarm{}, carrying(t, 2*mostOpen)
+// No more alarms are raised than can be tracked until their outcome.
+func TestOpenAlarmsAreBounded(t *testing.T) {
+	l, kept, state := New(Config{}), map[string]forestall.Alarm{}, stateWithGroups(t, 2*maxOpenAlarms)
 	for second := range 20 {
-		var say []scheduler.ModelPredictions
-		for i := range 2 * mostOpen {
+		var predicted []scheduler.ModelPredictions
+		for i := range 2 * maxOpenAlarms {
 			id := fmt.Sprintf("g%d", i)
-			say = append(say, scheduler.ModelPredictions{Resource: forestall.Resource{ID: forestall.ResourceID(id), Group: forestall.GroupID(id)}, Policy: (forestall.GroupSpec{}).WithDefaults().Policy, By: map[string]int{"baseline/1": 900}})
+			predicted = append(predicted, scheduler.ModelPredictions{Resource: forestall.Resource{ID: forestall.ResourceID(id), Group: forestall.GroupID(id)}, Policy: (forestall.GroupSpec{}).WithDefaults().Policy, By: map[string]int{"baseline/1": 900}})
 		}
 		var known []forestall.Alarm
 		for _, a := range kept {
 			known = append(known, a)
 		}
-		for _, a := range l.alarms(state, known, say, noon.Add(time.Duration(second)*time.Second)) {
+		for _, a := range l.updatedAlarms(state, known, predicted, noon.Add(time.Duration(second)*time.Second)) {
 			kept[a.ID] = a
 		}
 	}
-	if len(kept) != mostOpen {
+	if len(kept) != maxOpenAlarms {
 		t.Errorf("%d alarms", len(kept))
 	}
 }
 
-// carrying is a state with so many groups of one resource each.
-func carrying(t *testing.T, groups int) fsm.State {
+// stateWithGroups returns a state with the given number of groups, each with one resource.
+func stateWithGroups(t *testing.T, groups int) fsm.State {
 	all := []fsm.Command{
 		fsm.InitCluster{ID: "test", LeaseTTL: 4 * time.Second, Rules: fsm.Newest},
 		fsm.PutEnvironment{Environment: forestall.Environment{ID: "east", FailureDomain: []string{"r", "east"}}},

@@ -24,20 +24,20 @@ type Assigner struct {
 
 	lost    []forestall.NodeID // sorted; see SetLost
 	flipped []forestall.NodeID // lost or back since the last Update
-	running []forestall.Node   // nodes without lost
+	running []forestall.Node   // the nodes that are not lost
 }
 
 type cachedGroup struct {
 	spec           *forestall.GroupSpec
 	routed, hosted *AssignedGroup // with and without the route
 	resources      []cachedResource
-	nodes          []forestall.NodeID // that have a share
+	nodes          []forestall.NodeID // nodes that have a share in the group
 	substituted    bool               // a probing node is lost
 }
 
 type cachedResource struct {
 	*AssignedResource
-	vantage []forestall.NodeID // result of Vantage; nil until it is needed
+	probingNodes []forestall.NodeID // result of ProbingNodes; nil until it is needed
 }
 
 // share is one node's work for one group.
@@ -163,11 +163,11 @@ func (a *Assigner) updateNodes(s fsm.State) (groups []forestall.GroupID) {
 			if guest := g.spec.GuestNode(r.Resource); guest != "" && slices.ContainsFunc(joined, func(n forestall.Node) bool { return n.ID == guest }) {
 				groups = append(groups, id)
 			}
-			if r.vantage == nil {
+			if r.probingNodes == nil {
 				continue
 			}
 			candidates := joined // only a new node can outrank those already selected
-			for _, selected := range r.vantage {
+			for _, selected := range r.probingNodes {
 				if _, gone := left[selected]; gone {
 					candidates = a.nodes
 					break
@@ -175,8 +175,8 @@ func (a *Assigner) updateNodes(s fsm.State) (groups []forestall.GroupID) {
 				n, _ := s.Node(selected)
 				candidates = append(candidates, n)
 			}
-			if next := ProbingNodes(r.Resource, candidates); !slices.Equal(next, r.vantage) {
-				r.vantage, groups = next, append(groups, id)
+			if next := ProbingNodes(r.Resource, candidates); !slices.Equal(next, r.probingNodes) {
+				r.probingNodes, groups = next, append(groups, id)
 			}
 		}
 	}
@@ -201,7 +201,7 @@ func (a *Assigner) updateRunning() (groups []forestall.GroupID) {
 // substitutes returns the nodes that would probe r if the lost nodes did not exist.
 func (a *Assigner) substitutes(spec forestall.GroupSpec, r forestall.Resource, group []forestall.Resource) []forestall.NodeID {
 	group = slices.DeleteFunc(slices.Clone(group), func(m forestall.Resource) bool { return m.ID != r.ID && a.isLost(m.Node) })
-	return probers(r, group, ProbingNodes(r, reachedOf(spec, a.running)))
+	return probers(r, group, ProbingNodes(r, eligibleNodes(spec, a.running)))
 }
 
 func (a *Assigner) updateGroup(s fsm.State, id forestall.GroupID) {
@@ -219,7 +219,7 @@ func (a *Assigner) updateGroup(s fsm.State, id forestall.GroupID) {
 	}
 	resources := s.ResourcesOf(id)
 	c, shares := old.update(s, g, resources), map[forestall.NodeID]share{}
-	reached := reachedOf(g.Spec, a.nodes)
+	reached := eligibleNodes(g.Spec, a.nodes)
 	if c.routed != nil && len(g.Spec.Listen.Nodes) == 0 && !g.Spec.Confined {
 		a.everywhere[id] = c.routed
 	} else {
@@ -238,10 +238,10 @@ func (a *Assigner) updateGroup(s fsm.State, id forestall.GroupID) {
 	for _, r := range resources {
 		cached, nodes := old.resource(r, c.spec), []forestall.NodeID{r.Node}
 		if r.Address != "" {
-			if cached.vantage == nil || g.Spec.Confined || old.spec.Confined {
-				cached.vantage = ProbingNodes(r, reached)
+			if cached.probingNodes == nil || g.Spec.Confined || old.spec.Confined {
+				cached.probingNodes = ProbingNodes(r, reached)
 			}
-			nodes = append(nodes, probers(r, resources, cached.vantage)...)
+			nodes = append(nodes, probers(r, resources, cached.probingNodes)...)
 			if slices.ContainsFunc(nodes[1:], a.isLost) {
 				nodes, c.substituted = append(nodes, a.substitutes(g.Spec, r, resources)...), true
 				slices.Sort(nodes)
@@ -267,8 +267,8 @@ func (a *Assigner) updateGroup(s fsm.State, id forestall.GroupID) {
 	a.groups[id] = c
 }
 
-// reachedOf returns the candidates that may route or probe for a group without being named in it.
-func reachedOf(spec forestall.GroupSpec, candidates []forestall.Node) (nodes []forestall.Node) {
+// eligibleNodes returns the candidates that may route or probe for a group without being named in it.
+func eligibleNodes(spec forestall.GroupSpec, candidates []forestall.Node) (nodes []forestall.Node) {
 	if !spec.Confined {
 		return candidates
 	}

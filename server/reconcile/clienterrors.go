@@ -17,7 +17,7 @@ const (
 // rollout or switchover. Unlike the canary analysis it needs no instance with equal load,
 // so it also works when the destination has all traffic.
 type clientErrors struct {
-	last map[served]canary.Count // each router's counters
+	last map[endpointKey]canary.Count // each router's counters
 	step string
 
 	dst, others canary.Count // in the current step
@@ -32,14 +32,14 @@ func addCount(to *canary.Count, more canary.Count) {
 // observe counts the requests since the previous call.
 func (c *clientErrors) observe(routers map[forestall.NodeID]forestall.RouterStatus, op forestall.Operation) {
 	if c.last == nil {
-		c.last = map[served]canary.Count{}
+		c.last = map[endpointKey]canary.Count{}
 	}
 	if c.step != op.Step {
 		c.step, c.dst, c.others = op.Step, canary.Count{}, canary.Count{}
 	}
 	for node, st := range routers {
 		for _, e := range st.Endpoints {
-			at, now := served{node, e.Resource}, canary.Count{Total: e.Total + e.Failed, Failed: e.Failed + e.Errors}
+			at, now := endpointKey{node, e.Resource}, canary.Count{Total: e.Total + e.Failed, Failed: e.Failed + e.Errors}
 			old, known := c.last[at]
 			c.last[at] = now
 			if !known && e.Resource != op.Destination {

@@ -39,13 +39,13 @@ func delegatedState(t *testing.T) fsm.State {
 		fsm.DelegateGroup{Group: "db"})
 }
 
-func TestDelegatedWriterIsNotToldAnotherPolicy(t *testing.T) {
+func TestDelegatedWriterGetsNoUnconfirmedPolicyChange(t *testing.T) {
 	s := delegatedState(t)
 	g, _ := s.Group("db")
 	g.Spec.Policy.OnControlLoss = forestall.KeepWriting
 	s = stateAfter(t, s, fsm.PutGroup{Spec: g.Spec})
 	if grant := Renew(s, lease.New(4*time.Second, noon), Renewal{Group: "db", Resource: "db-1", Epoch: 1}, noon); !grant.Unknown {
-		t.Errorf("the writer is told %+v", grant)
+		t.Errorf("got grant %+v", grant)
 	}
 }
 

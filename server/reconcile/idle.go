@@ -21,16 +21,16 @@ func (l *Loop) IdleFor(now time.Time, most time.Duration) time.Duration {
 		return 0
 	}
 	v := l.cfg.Seen.View(s, now)
-	// What is due stays so until it is done: the first second in which something is due
-	// lies between one without and one with.
+	// Work stays due until it is done, so a binary search finds the first second in which any is
+	// due.
 	still, due := time.Duration(0), time.Second
-	for ; !l.due(s, v, now, due); due *= 4 {
+	for ; !l.changesAfter(s, v, now, due); due *= 4 {
 		if still = due; due >= most {
 			return most
 		}
 	}
 	for due-still > time.Second {
-		if mid := (still + (due-still)/2).Truncate(time.Second); l.due(s, v, now, mid) {
+		if mid := (still + (due-still)/2).Truncate(time.Second); l.changesAfter(s, v, now, mid) {
 			due = mid
 		} else {
 			still = mid
@@ -39,15 +39,15 @@ func (l *Loop) IdleFor(now time.Time, most time.Duration) time.Duration {
 	return min(still, most)
 }
 
-// due reports whether a round would change something ahead from now.
-func (l *Loop) due(s fsm.State, v scheduler.View, now time.Time, ahead time.Duration) bool {
+// changesAfter reports whether a reconcile pass at now+ahead would change anything.
+func (l *Loop) changesAfter(s fsm.State, v scheduler.View, now time.Time, ahead time.Duration) bool {
 	at := now.Add(ahead)
-	v = goneOn(v, now, ahead)
+	v = extrapolate(v, now, ahead)
 	if len(scheduler.Assess(s, v, at)) > 0 || len(l.outcomes(s, at)) > 0 {
 		return true
 	}
 	for d := range scheduler.Drafts(s, v, at) {
-		if prev, known := l.before(s, d.Group); d.Operation != "" || !known || scheduler.Changed(prev, d.Decision) {
+		if prev, known := l.lastRecorded(s, d.Group); d.Operation != "" || !known || scheduler.Changed(prev, d.Decision) {
 			return true
 		}
 	}
@@ -60,9 +60,9 @@ func (l *Loop) due(s fsm.State, v scheduler.View, now time.Time, ahead time.Dura
 		if !g.Spec.Capabilities().HoldsData {
 			continue
 		}
-		seen := l.sights(s, g.Spec.ID, operation.SyncTask(g))
+		seen := l.observations(s, g.Spec.ID, operation.SyncTask(g))
 		for id, x := range seen.Seen {
-			x.At = later(x.At, now, ahead)
+			x.At = extrapolateTime(x.At, now, ahead)
 			seen.Seen[id] = x
 		}
 		if step := operation.Synchronize(s, g.Spec.ID, seen, at); len(step.Commands)+len(step.Tasks) > 0 {
@@ -72,12 +72,13 @@ func (l *Loop) due(s fsm.State, v scheduler.View, now time.Time, ahead time.Dura
 	return false
 }
 
-// goneOn is v after agents went on as they do.
-func goneOn(v scheduler.View, now time.Time, ahead time.Duration) scheduler.View {
+// extrapolate returns v as it would be at now+ahead if the agents kept reporting the same
+// values.
+func extrapolate(v scheduler.View, now time.Time, ahead time.Duration) scheduler.View {
 	next := v
 	next.Scores, next.Seen = make(map[forestall.ResourceID]scheduler.Score, len(v.Scores)), make(map[forestall.ResourceID]scheduler.Observation, len(v.Seen))
 	for id, sc := range v.Scores {
-		if at := later(sc.At, now, ahead); at != sc.At {
+		if at := extrapolateTime(sc.At, now, ahead); at != sc.At {
 			sc.At = at
 			sc.Recent = append(slices.Repeat([]int{sc.Permille}, min(int(ahead/time.Second), evidence.MaxRecent)), sc.Recent...)
 			sc.Recent = sc.Recent[:min(len(sc.Recent), evidence.MaxRecent)]
@@ -85,16 +86,17 @@ func goneOn(v scheduler.View, now time.Time, ahead time.Duration) scheduler.View
 		next.Scores[id] = sc
 	}
 	for id, x := range v.Seen {
-		if x.At = later(x.At, now, ahead); x.Ready {
-			x.ReadyAt = later(x.ReadyAt, now, ahead)
+		if x.At = extrapolateTime(x.At, now, ahead); x.Ready {
+			x.ReadyAt = extrapolateTime(x.ReadyAt, now, ahead)
 		}
 		next.Seen[id] = x
 	}
 	return next
 }
 
-// later is when something was said last that was said at t, and is said each second.
-func later(t, now time.Time, ahead time.Duration) time.Time {
+// extrapolateTime advances the timestamp of a report that is repeated every second. A report
+// older than two seconds counts as stopped and keeps its timestamp.
+func extrapolateTime(t, now time.Time, ahead time.Duration) time.Time {
 	if now.Sub(t) > 2*time.Second {
 		return t
 	}

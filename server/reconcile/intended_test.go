@@ -50,7 +50,7 @@ func (l *labelling) apply(commands ...fsm.Command) {
 // labelAfter returns the label of the prediction at the given time after noon.
 func (l *labelling) labelAfter(d time.Duration) forestall.OutcomeLabel {
 	l.t.Helper()
-	switch all := l.alarms(l.s, l.s.Alarms(), nil, noon.Add(d)); len(all) {
+	switch all := l.updatedAlarms(l.s, l.s.Alarms(), nil, noon.Add(d)); len(all) {
 	case 0:
 		return ""
 	case 1:

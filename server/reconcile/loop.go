@@ -67,23 +67,23 @@ type Config struct {
 // Loop holds the in-memory state of one leadership. Everything durable is in the Raft
 // log. Except for Commit and Decision, its methods must be called from one goroutine.
 type Loop struct {
-	cfg      Config
-	schedule schedule
-	latest   sync.Map                                           // each group's newest forestall.Decision, recorded or not
-	sayings  map[forestall.GroupID][]scheduler.ModelPredictions // as of each group's last score
-	peersAt  time.Time                                          // when peer addresses were last compared
-	recorded map[forestall.GroupID]forestall.Decision
-	refused  map[forestall.GroupID]refusal
-	trials   map[forestall.OperationID]*trial               // of rollouts that run
-	probed   map[forestall.ResourceID]scheduler.Observation // of this pass
-	opSeq    int
-	labelled time.Time
-	advised  map[forestall.DecisionID]bool   // recommendations without an outcome; nil: not looked for yet
-	calls    map[call]uint32                 // the last seconds, a bit each: that model said enough
-	failed   map[forestall.ResourceID]string // since the last look at alarms, and why
-	clock    time.Time                       // of this round, with its monotonic reading: leases go by that
+	cfg             Config
+	schedule        schedule
+	latest          sync.Map                                           // each group's newest forestall.Decision, recorded or not
+	predictions     map[forestall.GroupID][]scheduler.ModelPredictions // as of each group's last score
+	peersAt         time.Time                                          // when peer addresses were last compared
+	recorded        map[forestall.GroupID]forestall.Decision
+	refused         map[forestall.GroupID]refusal
+	analyses        map[forestall.OperationID]*canaryAnalysis      // canary analyses of running rollouts and moves
+	probed          map[forestall.ResourceID]scheduler.Observation // observations of the current pass
+	opSeq           int
+	labelled        time.Time
+	recommendations map[forestall.DecisionID]bool   // recommendations without an outcome; nil until loaded from the state
+	positives       map[modelKey]uint32             // one bit per recent second, set if the model's prediction was positive
+	failed          map[forestall.ResourceID]string // failures since alarms were last updated, with their reasons
+	clock           time.Time                       // time of the current pass; keeps its monotonic reading for leases
 
-	blindSpots map[forestall.ResourceID]blindSpot // of the VMs that are not seen to run
+	blindSpots map[forestall.ResourceID]blindSpot // of the VMs that are not reported as running
 	losses     evidence.Losses
 	stopped    map[forestall.ResourceID]intendedStop
 	narrowing  map[forestall.GroupID]uint64 // revision since which a lease scope should be narrowed
@@ -93,21 +93,21 @@ type Loop struct {
 func New(cfg Config) *Loop {
 	return &Loop{
 		schedule: schedule{watched: map[forestall.GroupID]bool{}, replanAt: map[forestall.GroupID]time.Time{}, lateSince: map[forestall.GroupID]time.Time{}},
-		cfg:      cfg, sayings: map[forestall.GroupID][]scheduler.ModelPredictions{}, recorded: map[forestall.GroupID]forestall.Decision{},
-		narrowing: map[forestall.GroupID]uint64{}, refused: map[forestall.GroupID]refusal{}, trials: map[forestall.OperationID]*trial{},
-		calls: map[call]uint32{}, failed: map[forestall.ResourceID]string{}, blindSpots: map[forestall.ResourceID]blindSpot{},
+		cfg:      cfg, predictions: map[forestall.GroupID][]scheduler.ModelPredictions{}, recorded: map[forestall.GroupID]forestall.Decision{},
+		narrowing: map[forestall.GroupID]uint64{}, refused: map[forestall.GroupID]refusal{}, analyses: map[forestall.OperationID]*canaryAnalysis{},
+		positives: map[modelKey]uint32{}, failed: map[forestall.ResourceID]string{}, blindSpots: map[forestall.ResourceID]blindSpot{},
 		stopped: map[forestall.ResourceID]intendedStop{},
 	}
 }
 
-// refusal spaces out proposals that the FSM refused: the planner and the FSM
-// disagree then, which the log shows, and asking more often mends nothing.
+// refusal is the back-off of a group whose proposals the state machine rejects. The planner
+// and the state machine then disagree, which is logged, and retrying sooner would not help.
 type refusal struct {
 	times int
 	until time.Time
 }
 
-func (r refusal) again(now time.Time) refusal {
+func (r refusal) backOff(now time.Time) refusal {
 	r.times = min(r.times+1, 6)
 	r.until = now.Add(time.Duration(1<<r.times) * 500 * time.Millisecond) // 1 s to 32 s
 	return r
@@ -118,7 +118,7 @@ func (r refusal) again(now time.Time) refusal {
 func (l *Loop) Step(ctx context.Context, now time.Time) {
 	clear(l.schedule.replanAt)
 	l.peersAt = time.Time{}
-	l.reconcile(ctx, sorted(slices.AppendSeq(l.cfg.State().GroupIDs(), maps.Keys(l.sayings))), now) // with the deleted ones
+	l.reconcile(ctx, sorted(slices.AppendSeq(l.cfg.State().GroupIDs(), maps.Keys(l.predictions))), now) // includes deleted groups
 }
 
 // reconcile scores the given groups, and plans those that need it. Each stage reads the
@@ -130,27 +130,27 @@ func (l *Loop) reconcile(ctx context.Context, groups []forestall.GroupID, now ti
 	l.cfg.Agents.Assign(l.cfg.State())
 	view, quiet := l.score(groups, now)
 	l.probed = view.Seen
-	if active := slices.DeleteFunc(slices.Clone(groups), func(id forestall.GroupID) bool { return quiet[id] && l.schedule.rests(id, now) }); len(active) > 0 || len(l.cfg.State().Storms()) > 0 {
+	if active := slices.DeleteFunc(slices.Clone(groups), func(id forestall.GroupID) bool { return quiet[id] && l.schedule.canSkip(id, now) }); len(active) > 0 || len(l.cfg.State().Storms()) > 0 {
 		view.Nodes = l.cfg.Seen.ViewNodes(now)
 		l.assess(ctx, view, active, now)
 		if planning {
 			l.plan(ctx, view, slices.DeleteFunc(active, l.awaitsAgents), quiet, now)
 		}
 	}
-	l.fenceable(ctx, groups, now)
+	l.recordFencing(ctx, groups, now)
 	l.recordVMs(ctx, groups)
 	l.replaceWatchers(ctx, groups, now)
 	l.synchronize(ctx, groups, now)
-	l.clear(ctx, groups, now)
-	l.told(ctx, groups)
+	l.removeLeftovers(ctx, groups, now)
+	l.recordAgentState(ctx, groups)
 	l.scopeLeases(ctx, groups, now)
 	l.delegate(ctx, groups, now)
 	l.advance(ctx, groups, now)
 	l.cfg.Agents.Assign(l.cfg.State()) // send this pass's routes at once
 	if second := now.Truncate(time.Second); second != l.labelled {
 		l.labelled = second
-		l.label(ctx, now)
-		l.models(ctx, now)
+		l.labelOutcomes(ctx, now)
+		l.evaluateModels(ctx, now)
 	}
 }
 
@@ -161,19 +161,19 @@ func (l *Loop) score(groups []forestall.GroupID, now time.Time) (scheduler.View,
 	view, quiet := l.cfg.Seen.ViewGroups(groups, now), make(map[forestall.GroupID]bool, len(groups))
 	for _, id := range groups {
 		if g, exists := s.Group(id); exists {
-			quiet[id], l.sayings[id] = scheduler.Quiet(s, view, g, now), l.sayings[id][:0]
+			quiet[id], l.predictions[id] = scheduler.Quiet(s, view, g, now), l.predictions[id][:0]
 			l.schedule.noteLate(id, !quiet[id] && s.NodeCount() > passSize && scheduler.OnlyLate(s, view, g, now), l.clock)
 			continue
 		}
 		delete(l.schedule.lateSince, id)
 		l.schedule.forget(id)
 		l.latest.Delete(id)
-		delete(l.sayings, id)
+		delete(l.predictions, id)
 		delete(l.recorded, id)
 		delete(l.refused, id)
 	}
-	for _, say := range scheduler.PredictionsOf(s, view, groups, now) {
-		l.sayings[say.Resource.Group] = append(l.sayings[say.Resource.Group], say)
+	for _, p := range scheduler.PredictionsOf(s, view, groups, now) {
+		l.predictions[p.Resource.Group] = append(l.predictions[p.Resource.Group], p)
 	}
 	return view, quiet
 }
@@ -210,9 +210,9 @@ func (l *Loop) plan(ctx context.Context, view scheduler.View, groups []forestall
 		d := draft.Decision
 		l.latest.Store(d.Group, d)
 		l.schedule.planned(d.Group, quiet[d.Group] && d.Operation == "", now)
-		prev, known := l.before(s, d.Group)
+		prev, known := l.lastRecorded(s, d.Group)
 		if known && !scheduler.Changed(prev, d) && d.Operation == "" {
-			prev.Waited++ // rule 11: written with the next that differs
+			prev.Waited++ // safety rule 11: the count is committed with the next decision that differs
 			l.recorded[d.Group] = prev
 			l.cfg.Seen.SetRepeats(d.Group, prev.ID, prev.Waited)
 			continue
@@ -220,7 +220,7 @@ func (l *Loop) plan(ctx context.Context, view scheduler.View, groups []forestall
 		if wait, refused := l.refused[d.Group]; refused && now.Before(wait.until) {
 			continue
 		}
-		if d = draft.Sealed(); known && !scheduler.Changed(prev, d) && d.Operation == "" { // it has no canonical form
+		if d = draft.Sealed(); known && !scheduler.Changed(prev, d) && d.Operation == "" { // a repeat of the decision that reports an unencodable snapshot
 			continue
 		}
 		l.latest.Store(d.Group, d)
@@ -243,27 +243,27 @@ func (l *Loop) plan(ctx context.Context, view scheduler.View, groups []forestall
 			}
 			commands = append(commands, fsm.StartOperation{Operation: op})
 		}
-		b.add(func(err error) { l.decidedWith(d, err, now) }, commands...)
+		b.add(func(err error) { l.handleDecisionResult(d, err, now) }, commands...)
 	}
 	l.flush(ctx, &b)
 }
 
-// decidedWith handles the result of committing d.
-func (l *Loop) decidedWith(d forestall.Decision, err error, now time.Time) {
+// handleDecisionResult handles the result of committing d.
+func (l *Loop) handleDecisionResult(d forestall.Decision, err error, now time.Time) {
 	if err != nil {
-		l.refused[d.Group] = l.refused[d.Group].again(now)
+		l.refused[d.Group] = l.refused[d.Group].backOff(now)
 		l.cfg.Log.Warn("decision not committed", "group", d.Group, "operation", d.Operation, "reason", d.Reason, "err", err)
 		return
 	}
 	delete(l.refused, d.Group)
 	l.recorded[d.Group] = d
-	l.advise(d)
+	l.trackRecommendation(d)
 	l.cfg.Listener.Decided(d)
 	l.cfg.Log.Info("decided", "group", d.Group, "operation", d.Operation, "reason", d.Reason)
 }
 
-// before is the decision about a group that was recorded last.
-func (l *Loop) before(s fsm.State, g forestall.GroupID) (forestall.Decision, bool) {
+// lastRecorded returns the most recently committed decision for a group.
+func (l *Loop) lastRecorded(s fsm.State, g forestall.GroupID) (forestall.Decision, bool) {
 	if d, known := l.recorded[g]; known {
 		return d, true
 	}
@@ -273,8 +273,8 @@ func (l *Loop) before(s fsm.State, g forestall.GroupID) (forestall.Decision, boo
 	return forestall.Decision{}, false
 }
 
-// operationID is unique across leaders: group, kind, term and a count, which goes on
-// where a leader resumes its term after a stall.
+// operationID returns an ID that is unique across leaders, made of the group, kind, term and a
+// counter. It skips IDs in use, because a leader can resume the same term after a stall.
 func (l *Loop) operationID(d forestall.Decision) forestall.OperationID {
 	for {
 		l.opSeq++

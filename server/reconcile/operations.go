@@ -40,7 +40,7 @@ func (l *Loop) advanceOnce(ctx context.Context, ids []forestall.OperationID, now
 		}
 		seen := l.view(s, op.Group, operation.TasksOf(s, op, now)...)
 		if op.Rollout != nil || operation.Planned(op.Kind) {
-			seen.Verdict = l.judge(s, op, now)
+			seen.Verdict = l.verdict(s, op, now)
 		}
 		seen.Progressed = l.cfg.Seen.Progressed(operation.TaskOf(op))
 		if res := seen.Tasks[operation.TaskOf(op)]; op.Kind == forestall.Restart && res.Done && !res.OK {
@@ -49,11 +49,11 @@ func (l *Loop) advanceOnce(ctx context.Context, ids []forestall.OperationID, now
 		}
 		step := l.next(s, op, seen, now)
 		for i, t := range step.Tasks {
-			if b := l.decided(op, t.Resource); b != nil {
+			if b := l.breakGlassFor(op, t.Resource); b != nil {
 				step.Tasks[i].Glass, step.Tasks[i].Epoch = b.ID, max(t.Epoch, b.Epoch)
 			}
 		}
-		l.order(s, step.Tasks, now)
+		l.sendTasks(s, step.Tasks, now)
 		l.cfg.Seen.SetWaiting(op.ID, step.Waiting)
 		b.add(func(err error) {
 			if err != nil {
@@ -72,7 +72,7 @@ func (l *Loop) advanceOnce(ctx context.Context, ids []forestall.OperationID, now
 func (l *Loop) stepped(op forestall.Operation, now time.Time) {
 	id := op.ID
 	after, ok := l.cfg.State().Operation(id)
-	if !ok || after.State.Final() { // a deleted group takes its operation along
+	if !ok || after.State.Final() { // deleting a group also deletes its operation
 		l.cfg.Seen.SetWaiting(id, "")
 	}
 	if action, id := fsm.RestartStep(op); action == "restart" && after.Step != op.Step {
@@ -83,9 +83,9 @@ func (l *Loop) stepped(op forestall.Operation, now time.Time) {
 	}
 }
 
-// decided is the glass that was broken for a resource and about which op decides: its
-// agent then takes op's orders.
-func (l *Loop) decided(op forestall.Operation, r forestall.ResourceID) *forestall.BreakGlassPromotion {
+// breakGlassFor returns the break-glass promotion of r if op was requested after it, or nil.
+// The agent accepts the tasks of op only if they carry that promotion's ID.
+func (l *Loop) breakGlassFor(op forestall.Operation, r forestall.ResourceID) *forestall.BreakGlassPromotion {
 	o, _ := l.cfg.Seen.Observed(r)
 	if o.Glass == nil || !operation.RequestedAfter(op, o.Glass.At) {
 		return nil
@@ -107,17 +107,17 @@ func (l *Loop) finished(op forestall.Operation) {
 	}
 }
 
-// order has tasks be in flight.
-func (l *Loop) order(s fsm.State, tasks []forestall.Task, now time.Time) {
+// sendTasks ensures that the tasks have been sent to their agents.
+func (l *Loop) sendTasks(s fsm.State, tasks []forestall.Task, now time.Time) {
 	for _, t := range tasks {
 		l.cfg.Seen.Expect(t.ID, t.Node)
 		l.cfg.Agents.Order(s, t, now)
 	}
 }
 
-// view is what the leader sees of one group, and of some tasks.
+// view returns the leader's observations of one group and of the given tasks.
 func (l *Loop) view(s fsm.State, group forestall.GroupID, tasks ...forestall.TaskID) operation.View {
-	v := l.sights(s, group, tasks...)
+	v := l.observations(s, group, tasks...)
 	v.Routers, v.Connected = l.cfg.Seen.Routers(group), map[forestall.NodeID]bool{}
 	g, _ := s.Group(group)
 	v.SourceFails, v.ShuttingDown = l.sourceFails(s, g), map[forestall.NodeID]time.Time{}
@@ -129,8 +129,7 @@ func (l *Loop) view(s fsm.State, group forestall.GroupID, tasks ...forestall.Tas
 	}
 	for _, r := range s.ResourcesOf(group) {
 		v.Connected[r.Node], v.ShuttingDown[r.Node] = l.reporting(r.Node), l.cfg.Seen.ShuttingDown(r.Node)
-		// What may still renew, such as a source that stops gracefully, has a lease
-		// whose end nobody may rely on.
+		// Lease expiry proves nothing while the writer may still renew, as during a graceful stop.
 		if r.Phase == forestall.Fencing && s.MayRenew(r.ID, g.Epoch) != nil {
 			v.LeaseIdle = l.leaseIdle(s, g)
 			v.LeaseEpoch = l.cfg.Leases.Granted(group) // after Idle, which stops further grants
@@ -149,8 +148,9 @@ func (l *Loop) reporting(id forestall.NodeID) bool {
 	return l.cfg.Agents.Connected(id) && (!known || n.Connected)
 }
 
-// sights are what is seen of the resources of a group, and of some tasks, and no more.
-func (l *Loop) sights(s fsm.State, group forestall.GroupID, tasks ...forestall.TaskID) operation.View {
+// observations returns only the parts of the view that describe a group's resources and the
+// given tasks.
+func (l *Loop) observations(s fsm.State, group forestall.GroupID, tasks ...forestall.TaskID) operation.View {
 	v := operation.View{Since: l.cfg.Since, Tasks: map[forestall.TaskID]forestall.TaskResult{}, Seen: map[forestall.ResourceID]operation.Observation{}}
 	for _, id := range tasks {
 		if res, ok := l.cfg.Seen.Task(id); ok {
@@ -164,7 +164,7 @@ func (l *Loop) sights(s fsm.State, group forestall.GroupID, tasks ...forestall.T
 			o, ok = forestall.Observed{Running: probed.Running, Ready: probed.Ready, Address: r.Address, At: probed.At}, true
 		}
 		if ok {
-			seen := sight(o)
+			seen := toObservation(o)
 			seen.Failing = slices.Contains(probed.FailingFrom, r.Node) && len(probed.PassingFrom) == 0
 			seen.Isolated, seen.Flush = probed.Isolated, operation.Flush(l.cfg.Seen.Flush(r.ID))
 			remote := func(n forestall.NodeID) bool { return n != r.Node }
@@ -177,9 +177,9 @@ func (l *Loop) sights(s fsm.State, group forestall.GroupID, tasks ...forestall.T
 	return v
 }
 
-// sight is what an agent said of a resource. A driver that says nothing of data
-// has not said either that the end of a lease stops its resource.
-func sight(o forestall.Observed) operation.Observation {
+// toObservation converts an agent's report. Without a data state, the driver has not confirmed
+// that lease expiry stops the resource, so it counts as unfenceable.
+func toObservation(o forestall.Observed) operation.Observation {
 	s := operation.Observation{Running: o.Running, Ready: o.Ready, At: o.At, Why: o.ReadyWhy, Address: o.Address, CPU: o.CPU, CPUs: o.CPUs, Config: o.Config, Unreplayed: o.Unreplayed}
 	if o.Glass != nil {
 		s.Glass = o.Glass.At

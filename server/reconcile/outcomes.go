@@ -12,12 +12,13 @@ import (
 	"github.com/forestall/forestall/server/fsm"
 )
 
-// patience is how many horizons a source may outlive its prediction before that is
-// refuted: what was moved away from bears less than it did.
-const patience = 4
+// horizonsUntilRefuted is how many horizons a source must survive before its prediction is
+// refuted. It is more than one, because a source has less load after a move and so fails
+// later.
+const horizonsUntilRefuted = 4
 
-// label says what became of predictions, once it is known.
-func (l *Loop) label(ctx context.Context, now time.Time) {
+// labelOutcomes commits the outcomes of predictions as they become known.
+func (l *Loop) labelOutcomes(ctx context.Context, now time.Time) {
 	for _, c := range l.outcomes(l.cfg.State(), now) {
 		what := ""
 		switch c := c.(type) {
@@ -34,11 +35,11 @@ func (l *Loop) label(ctx context.Context, now time.Time) {
 	}
 }
 
-// outcomes are of the predictive operations that have ended, and of recommendations.
+// outcomes returns the commands that label ended predictive operations and recommendations.
 func (l *Loop) outcomes(s fsm.State, now time.Time) (all []fsm.Command) {
 	for op := range s.Unlabelled() {
 		p := prediction{group: op.Group, source: op.Source, id: op.ID, made: op.CreatedAt, from: op.EndedAt, horizon: op.Horizon}
-		if op.Kind == forestall.PreProvision { // which leaves the source alone
+		if op.Kind == forestall.PreProvision { // provisioning does not affect the source
 			p.from = op.CreatedAt
 		}
 		out, known := l.outcome(s, p, now)
@@ -58,16 +59,16 @@ func (l *Loop) outcomes(s fsm.State, now time.Time) (all []fsm.Command) {
 	if !s.Has(fsm.Outcomes) {
 		return all
 	}
-	if l.advised == nil { // by the leaders before
-		l.advised = map[forestall.DecisionID]bool{}
+	if l.recommendations == nil { // load those of earlier leaders
+		l.recommendations = map[forestall.DecisionID]bool{}
 		for d := range s.Decisions() {
-			l.advise(d)
+			l.trackRecommendation(d)
 		}
 	}
-	for _, id := range slices.Sorted(maps.Keys(l.advised)) {
+	for _, id := range slices.Sorted(maps.Keys(l.recommendations)) {
 		d, kept := s.Decision(id)
 		if !kept || d.Outcome != nil {
-			delete(l.advised, id)
+			delete(l.recommendations, id)
 			continue
 		}
 		if out, known := l.outcome(s, prediction{group: d.Group, source: d.Source, made: d.At, from: d.At, horizon: d.Horizon}, now); known {
@@ -78,18 +79,18 @@ func (l *Loop) outcomes(s fsm.State, now time.Time) (all []fsm.Command) {
 	return all
 }
 
-// advise remembers a recommendation whose outcome is to be watched.
-func (l *Loop) advise(d forestall.Decision) {
-	if l.advised != nil && d.Predictive && d.ForGroup == "" && d.Source != "" && d.Outcome == nil && strings.HasPrefix(d.Class, "recommend-") {
-		l.advised[d.ID] = true
+// trackRecommendation remembers a predictive recommendation until its outcome is known.
+func (l *Loop) trackRecommendation(d forestall.Decision) {
+	if l.recommendations != nil && d.Predictive && d.ForGroup == "" && d.Source != "" && d.Outcome == nil && strings.HasPrefix(d.Class, "recommend-") {
+		l.recommendations[d.ID] = true
 	}
 }
 
-// prediction is that source fails, within the horizon from then on.
+// prediction states that source will fail within the horizon, counted from the time from.
 type prediction struct {
 	group   forestall.GroupID
 	source  forestall.ResourceID
-	id      forestall.OperationID // that acted on it; empty: none did
+	id      forestall.OperationID // the operation that acted on it, if any
 	made    time.Time
 	from    time.Time
 	horizon forestall.Duration // of its long-term forecast, if any
@@ -123,15 +124,16 @@ func (p prediction) treated(s fsm.State, g forestall.Group) (by forestall.Operat
 	return by, false
 }
 
-// outcome is what became of p; false while that is open. At is when the source failed.
+// outcome returns the outcome of p, or false if it is not known yet. For a verified
+// prediction, At is when the source failed.
 func (p prediction) outcome(s fsm.State, now time.Time) (forestall.Outcome, bool) {
-	said := func(label forestall.OutcomeLabel, at time.Time, format string, args ...any) (forestall.Outcome, bool) {
+	result := func(label forestall.OutcomeLabel, at time.Time, format string, args ...any) (forestall.Outcome, bool) {
 		return forestall.Outcome{Label: label, Reason: fmt.Sprintf(format, args...), At: at}, true
 	}
 	g, _ := s.Group(p.group)
 	command, cured := p.treated(s, g)
 	if cured {
-		return said(forestall.Censored, now, "%s removed the risk, so it is unknown whether %s would have failed", command, p.source)
+		return result(forestall.Censored, now, "%s removed the risk, so it is unknown whether %s would have failed", command, p.source)
 	}
 	for op := range s.History(p.group) {
 		if op.Kind == forestall.RollingRestart && op.Source == "" {
@@ -142,34 +144,34 @@ func (p prediction) outcome(s fsm.State, now time.Time) (forestall.Outcome, bool
 		}
 		switch op.Kind {
 		case forestall.Restart, forestall.Failover, forestall.Switchover, forestall.Failback, forestall.Migrate, forestall.RollingRestart, forestall.Rollout:
-		default: // leaves the source as it is
+		default: // this kind does not affect the source
 			continue
 		}
 		switch {
 		case op.Outcome != nil:
-			return said(op.Outcome.Label, op.CreatedAt, "%s: %s", op.ID, op.Outcome.Reason)
-		case op.Predictive: // what becomes of it holds here too
+			return result(op.Outcome.Label, op.CreatedAt, "%s: %s", op.ID, op.Outcome.Reason)
+		case op.Predictive: // wait for the outcome of that operation, which applies here too
 			return forestall.Outcome{}, false
 		case op.RequestedBy == fsm.ActorPlanner && (op.Kind == forestall.Restart || op.Kind == forestall.Failover):
-			return said(forestall.Verified, op.CreatedAt, "%s failed %s later, which triggered %s", p.source, op.CreatedAt.Sub(p.from).Round(time.Millisecond), op.ID)
+			return result(forestall.Verified, op.CreatedAt, "%s failed %s later, which triggered %s", p.source, op.CreatedAt.Sub(p.from).Round(time.Millisecond), op.ID)
 		}
-		return said(forestall.Censored, op.CreatedAt, "%s by %s intervened, so it is unknown whether %s would have failed", op.ID, op.RequestedBy, p.source)
+		return result(forestall.Censored, op.CreatedAt, "%s by %s intervened, so it is unknown whether %s would have failed", op.ID, op.RequestedBy, p.source)
 	}
 	r, there := s.Resource(p.source)
 	// A long-term forecast's upper bound is exceeded one time in ten, so it gets twice as long.
-	due := max(patience*g.Spec.WithDefaults().Policy.Horizon.D(), 2*p.horizon.D())
+	due := max(horizonsUntilRefuted*g.Spec.WithDefaults().Policy.Horizon.D(), 2*p.horizon.D())
 	switch age := now.Sub(p.from); {
 	case !there || g.Deleting:
-		return said(forestall.Censored, now, "%s was removed, so the outcome is unknown", p.source)
-	case r.Phase == forestall.Retiring: // it ends by our doing
+		return result(forestall.Censored, now, "%s was removed, so the outcome is unknown", p.source)
+	case r.Phase == forestall.Retiring: // an intended stop is not a failure
 	case r.Tier == forestall.Warm && g.Spec.Capabilities().FixedMembers:
-		return said(forestall.Censored, now, "%s was stopped to become a standby, so the outcome is unknown", p.source)
+		return result(forestall.Censored, now, "%s was stopped to become a standby, so the outcome is unknown", p.source)
 	case r.Health == forestall.HealthFailed && r.HealthSince.After(p.from):
-		return said(forestall.Verified, r.HealthSince, "%s failed %s later: %s", p.source, r.HealthSince.Sub(p.from).Round(time.Millisecond), r.Reason)
+		return result(forestall.Verified, r.HealthSince, "%s failed %s later: %s", p.source, r.HealthSince.Sub(p.from).Round(time.Millisecond), r.Reason)
 	case age > due && command != "":
-		return said(forestall.Censored, now, "%s may have removed the risk, so it is unknown whether %s would have failed", command, p.source)
+		return result(forestall.Censored, now, "%s may have removed the risk, so it is unknown whether %s would have failed", command, p.source)
 	case age > due:
-		return said(forestall.Refuted, now, "%s had not failed %s later", p.source, age.Round(time.Second))
+		return result(forestall.Refuted, now, "%s had not failed %s later", p.source, age.Round(time.Second))
 	}
 	return forestall.Outcome{}, false
 }

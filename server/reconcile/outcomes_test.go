@@ -9,9 +9,8 @@ import (
 	"github.com/forestall/forestall/server/fsm"
 )
 
-// TestWhatBecameOfAPrediction foretells at noon that shop-1, which carries the work,
-// fails within ten minutes.
-func TestWhatBecameOfAPrediction(t *testing.T) {
+// Each case predicts at noon that the active instance shop-1 will fail within ten minutes.
+func TestPredictionOutcomes(t *testing.T) {
 	type request struct {
 		after    time.Duration
 		actor    string
@@ -32,12 +31,12 @@ func TestWhatBecameOfAPrediction(t *testing.T) {
 		label  forestall.OutcomeLabel
 		says   string
 	}{
-		"too early to know":     {"shop-1", nil, 39 * time.Minute, "", ""},
-		"it outlived it":        {"shop-1", nil, 41 * time.Minute, forestall.Refuted, "shop-1 had not failed 41m0s later"},
-		"it failed":             {"shop-1", []request{down}, 2 * time.Minute, forestall.Verified, "shop-1 failed 1m0s later: killed at its memory limit"},
-		"it was mended already": {"shop-1", restart(fsm.ActorPlanner), time.Hour, forestall.Verified, "shop-1 failed 1m1s later, which triggered again"},
-		"a person restarted it": {"shop-1", restart("ann"), time.Hour, forestall.Censored, "again by ann intervened"},
-		"it is gone":            {"shop-9", nil, time.Minute, forestall.Censored, "shop-9 was removed"},
+		"too early to know":               {"shop-1", nil, 39 * time.Minute, "", ""},
+		"source survived":                 {"shop-1", nil, 41 * time.Minute, forestall.Refuted, "shop-1 had not failed 41m0s later"},
+		"source failed":                   {"shop-1", []request{down}, 2 * time.Minute, forestall.Verified, "shop-1 failed 1m0s later: killed at its memory limit"},
+		"source failed and was restarted": {"shop-1", restart(fsm.ActorPlanner), time.Hour, forestall.Verified, "shop-1 failed 1m1s later, which triggered again"},
+		"operator restarted the source":   {"shop-1", restart("ann"), time.Hour, forestall.Censored, "again by ann intervened"},
+		"source was removed":              {"shop-9", nil, time.Minute, forestall.Censored, "shop-9 was removed"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := fsm.New()
@@ -61,7 +60,7 @@ func TestWhatBecameOfAPrediction(t *testing.T) {
 	}
 }
 
-// serving has shop-1 carry the work of shop, on e1.
+// serving returns the commands that create group shop with the active instance shop-1 on e1.
 func serving() []fsm.Command {
 	made := forestall.Operation{ID: "make", Kind: forestall.PreProvision, Group: "shop", State: forestall.Running, Step: "first", RequestedBy: "ann"}
 	place := made

@@ -44,11 +44,10 @@ func ProbingNodes(r forestall.Resource, nodes []forestall.Node) []forestall.Node
 	return out
 }
 
-// probers selects the other nodes that probe r. Nodes with an active or standby
-// member of r's group come first, because they have the group's credentials and a
-// network path to it. At most one of them is in r's environment. The remaining
-// places are filled from vantage.
-func probers(r forestall.Resource, group []forestall.Resource, vantage []forestall.NodeID) []forestall.NodeID {
+// probers selects the other nodes that probe r. Nodes with an active or standby member of r's
+// group come first, because they have the group's credentials and a network path to it. At
+// most one of them is in r's environment. The remaining places are filled from fallback.
+func probers(r forestall.Resource, group []forestall.Resource, fallback []forestall.NodeID) []forestall.NodeID {
 	out := make([]forestall.NodeID, 0, peersPerResource)
 	add := func(n forestall.NodeID) {
 		if n != r.Node && len(out) < peersPerResource && !slices.Contains(out, n) {
@@ -67,7 +66,7 @@ func probers(r forestall.Resource, group []forestall.Resource, vantage []foresta
 		}
 	}
 	add(near)
-	for _, n := range vantage {
+	for _, n := range fallback {
 		add(n)
 	}
 	return out

@@ -16,22 +16,21 @@ import (
 
 var noon = time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
 
-// crew are agents that only note what they are ordered.
-type crew struct{ ordered []forestall.TaskVerb }
+// fakeAgents implements Agents and Listener, and only records the tasks that are sent.
+type fakeAgents struct{ ordered []forestall.TaskVerb }
 
-func (*crew) Connected(forestall.NodeID) bool    { return true }
-func (*crew) Assign(fsm.State)                   {}
-func (*crew) Peers() map[forestall.NodeID]string { return nil }
-func (*crew) Decided(forestall.Decision)         {}
-func (*crew) Ended(forestall.Operation)          {}
-func (*crew) Foretold(time.Duration)             {}
-func (c *crew) Order(_ fsm.State, t forestall.Task, _ time.Time) {
+func (*fakeAgents) Connected(forestall.NodeID) bool    { return true }
+func (*fakeAgents) Assign(fsm.State)                   {}
+func (*fakeAgents) Peers() map[forestall.NodeID]string { return nil }
+func (*fakeAgents) Decided(forestall.Decision)         {}
+func (*fakeAgents) Ended(forestall.Operation)          {}
+func (*fakeAgents) Foretold(time.Duration)             {}
+func (c *fakeAgents) Order(_ fsm.State, t forestall.Task, _ time.Time) {
 	c.ordered = append(c.ordered, t.Verb)
 }
 
-// TestNobodyIsOrderedWhatIsNotCommitted leads while a standby is to be placed: that is
-// committed first, and provisioned then.
-func TestNobodyIsOrderedWhatIsNotCommitted(t *testing.T) {
+// The placement of a standby must be committed before its provision task is sent.
+func TestTasksAreSentOnlyAfterCommit(t *testing.T) {
 	for _, lost := range []bool{true, false} {
 		s := fsm.New()
 		commit := func(_ context.Context, r fsm.Request) (fsm.Result, error) {
@@ -61,20 +60,19 @@ func TestNobodyIsOrderedWhatIsNotCommitted(t *testing.T) {
 				return fsm.Result{}, forestall.ErrOutcomeUnknown
 			}
 		}
-		c := &crew{}
+		c := &fakeAgents{}
 		New(Config{
 			Term: 1, Since: noon, Propose: propose, State: func() fsm.State { return s }, Seen: seen, Leases: lease.New(4*time.Second, noon),
 			Agents: c, Listener: c, Log: slog.New(slog.DiscardHandler),
 		}).Step(t.Context(), noon.Add(time.Second))
 		if lost == (len(c.ordered) > 0) {
-			t.Errorf("the step is lost on its way: %t; ordered: %v", lost, c.ordered)
+			t.Errorf("commit failed: %t; tasks sent: %v", lost, c.ordered)
 		}
 	}
 }
 
-// TestALeaderThatGoesOnInItsTermGivesNoNameTwice: a stall of its disk that passes ends
-// its leadership for a moment, and no term.
-func TestALeaderThatGoesOnInItsTermGivesNoNameTwice(t *testing.T) {
+// A temporary disk stall restarts the leadership without starting a new term.
+func TestOperationIDsStayUniqueWithinResumedTerm(t *testing.T) {
 	s := fsm.New()
 	name := func() forestall.OperationID {
 		return New(Config{Term: 1, State: func() fsm.State { return s }}).operationID(forestall.Decision{Group: "shop", Operation: forestall.PreProvision})
@@ -94,6 +92,6 @@ func TestALeaderThatGoesOnInItsTermGivesNoNameTwice(t *testing.T) {
 	}
 	s = next
 	if again := name(); again == first {
-		t.Errorf("two operations are called %s: the second is refused", again)
+		t.Errorf("two operations have the ID %s", again)
 	}
 }

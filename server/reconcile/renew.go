@@ -36,12 +36,12 @@ type Grant struct {
 // linearizable read that began after the request arrived. Renew is safe for concurrent
 // use.
 func Renew(s fsm.State, clock *lease.Clock, ask Renewal, now time.Time) Grant {
-	if s.Recovers(ask.Group) { // its guardian knows better who writes than we do (docs/adr/0150)
+	if s.Recovers(ask.Group) { // after a restore, the guardian's state is newer than the leader's (docs/adr/0150)
 		if !ask.Holds {
 			return Grant{Unknown: true, Reason: "the cluster state was restored and the group has not been accepted yet; run forestall group accept"}
 		}
 		clock.Heard(ask.Group, now)
-		return Grant{TTL: clock.TTL()} // of no revision: it goes by what it was told before
+		return Grant{TTL: clock.TTL()} // without a revision, so that the writer keeps its previous terms
 	}
 	if g, _ := s.Group(ask.Group); s.PolicyChanged(g) {
 		return Grant{Unknown: true, Reason: "on_control_loss has changed, and the group's datacenter has not confirmed that yet"}

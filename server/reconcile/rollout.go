@@ -14,100 +14,102 @@ import (
 	"github.com/forestall/forestall/server/operation"
 )
 
-// warmUp is how long a new release serves before it is compared: what has just
-// started is slower for a while, whichever release it is of.
+// warmUp is how long a new instance serves before its latency is compared. Any instance is
+// slower just after it starts, whatever its release.
 const warmUp = 10 * time.Second
 
-// enough are the points of each side, of each probe, without which there is no verdict.
-const enough = 30
+// minSamples is the number of samples per side and per probe that a verdict requires.
+const minSamples = 30
 
-// unnoticed is how much longer an answer may take: two copies of one release, of which
-// one is busier, differ by parts of a millisecond, in seconds.
-const unnoticed = 0.001
+// latencySlack is the latency difference, in seconds, that is always tolerated. Two instances
+// of one release differ by fractions of a millisecond if one is busier.
+const latencySlack = 0.001
 
-// trial compares the new release of one rollout with those that do the same work, by
-// what this leader was told of both. A new leader begins anew.
-type trial struct {
+// canaryAnalysis compares the destination of a rollout or move with the instances that serve
+// the same traffic. It uses only the reports that this leader received, so a new leader starts
+// again.
+type canaryAnalysis struct {
 	canary.Trial
 	clients             *clientErrors
 	points              map[string]*canary.Points // by signal
-	copies              *canary.Errors            // nil: there were none
+	mirrored            *canary.Errors            // nil if no requests were mirrored
 	probes, connections *canary.Errors
-	counted             map[measured]time.Time // until when
-	served              map[served]canary.Count
-	copied              map[forestall.NodeID]forestall.MirrorStats
-	step                string  // in which it was looked at last
-	beside              bool    // the rollout's baseline, not the old copies
-	times               float64 // as long as elsewhere an answer may take; 0: as canary.Margin says
+	counted             map[signalKey]time.Time // time of the last sample that was counted
+	routerCounts        map[endpointKey]canary.Count
+	mirrorStats         map[forestall.NodeID]forestall.MirrorStats
+	step                string  // the operation's step at the last verdict
+	usesBaseline        bool    // latency is compared with the rollout's baseline instead of the old instances
+	maxLatencyRatio     float64 // tolerated latency ratio; 0 selects canary.Margin
 }
 
-type measured struct {
+type signalKey struct {
 	resource forestall.ResourceID
 	signal   string
 }
 
-type served struct {
+type endpointKey struct {
 	router   forestall.NodeID
 	resource forestall.ResourceID
 }
 
-func newTrial() *trial {
-	t := &trial{
+func newCanaryAnalysis() *canaryAnalysis {
+	t := &canaryAnalysis{
 		clients: &clientErrors{},
-		points:  map[string]*canary.Points{}, counted: map[measured]time.Time{}, served: map[served]canary.Count{}, copied: map[forestall.NodeID]forestall.MirrorStats{},
-		probes: &canary.Errors{Name: "probes", Least: enough}, connections: &canary.Errors{Name: "requests through the routers"},
+		points:  map[string]*canary.Points{}, counted: map[signalKey]time.Time{}, routerCounts: map[endpointKey]canary.Count{}, mirrorStats: map[forestall.NodeID]forestall.MirrorStats{},
+		probes: &canary.Errors{Name: "probes", Least: minSamples}, connections: &canary.Errors{Name: "requests through the routers"},
 	}
 	t.Errors = []*canary.Errors{t.probes, t.connections}
 	return t
 }
 
-// judge is what the new release of op comes to by now, or a move's destination.
-func (l *Loop) judge(s fsm.State, op forestall.Operation, now time.Time) forestall.Verdict {
-	t := l.trials[op.ID]
+// verdict returns the current result of the canary analysis for a rollout's new release or a
+// move's destination.
+func (l *Loop) verdict(s fsm.State, op forestall.Operation, now time.Time) forestall.Verdict {
+	t := l.analyses[op.ID]
 	if t == nil {
-		maps.DeleteFunc(l.trials, func(id forestall.OperationID, _ *trial) bool {
+		maps.DeleteFunc(l.analyses, func(id forestall.OperationID, _ *canaryAnalysis) bool {
 			old, ok := s.Operation(id)
 			return !ok || old.State.Final()
 		})
-		t = newTrial()
-		l.trials[op.ID] = t
+		t = newCanaryAnalysis()
+		l.analyses[op.ID] = t
 	}
 	g, _ := s.Group(op.Group)
 	dst, _ := s.Resource(op.Destination)
-	peers, alike := rivals(g.Route, op, s.Resource)
+	peers, alike := comparisonSet(g.Route, op, s.Resource)
 	limits := canary.Default()
 	if operation.Planned(op.Kind) {
 		limits.Beside = "elsewhere"
-		t.times = g.Spec.WithDefaults().Policy.Ramp.MaxLatency
-		t.Errors = nil // of those a move has a limit of its own
+		t.maxLatencyRatio = g.Spec.WithDefaults().Policy.Ramp.MaxLatency
+		t.Errors = nil // a move has its own error limit
 	}
-	if dst.IsActive() && len(peers) > 0 && op.Step != "warm" { // for that its caches are to fill
-		if beside := alike[0].ID == op.Baseline; beside != t.beside { // what was measured beside others says nothing of these
+	if dst.IsActive() && len(peers) > 0 && op.Step != "warm" { // the warm step only fills its caches
+		if beside := alike[0].ID == op.Baseline; beside != t.usesBaseline { // discard the samples that were compared with other instances
 			clients := t.clients
-			t = newTrial()
-			l.trials[op.ID], t.beside, t.clients = t, beside, clients
+			t = newCanaryAnalysis()
+			l.analyses[op.ID], t.usesBaseline, t.clients = t, beside, clients
 		}
 		if t.step != op.Step {
 			t.step = op.Step
 			t.More()
 		}
 		begins, routers := dst.PhaseSince, l.cfg.Seen.Routers(dst.Group)
-		if t.beside && alike[0].PhaseSince.After(begins) {
+		if t.usesBaseline && alike[0].PhaseSince.After(begins) {
 			begins = alike[0].PhaseSince
 		}
 		begins = begins.Add(warmUp)
-		t.look(l.cfg.Seen.Evidence, dst, alike, begins)
+		t.addEvidence(l.cfg.Seen.Evidence, dst, alike, begins)
 		if op.Step == "mirror" {
-			t.compare(routers, dst.ID, now.After(begins))
+			t.addMirrorStats(routers, dst.ID, now.After(begins))
 		} else {
-			t.connect(routers, dst, peers) // callers that get an error get it from the first second on
+			t.addRouterCounts(routers, dst, peers) // errors count during the warm-up too, because they reach clients
 		}
 	}
-	if t.copies != nil && op.Step != "mirror" {
-		t.copies.Least = 0 // there come no more
+	if t.mirrored != nil && op.Step != "mirror" {
+		t.mirrored.Least = 0 // mirroring has ended, so no more samples will arrive
 	}
 	v := t.Judge(limits)
-	if t.beside {
+	if t.usesBaseline {
 		v.Why += "; compared with " + string(op.Baseline)
 	}
 	t.clients.observe(l.cfg.Seen.Routers(op.Group), op)
@@ -117,17 +119,18 @@ func (l *Loop) judge(s fsm.State, op forestall.Operation, now time.Time) foresta
 	return t.clients.apply(v, g.Spec.WithDefaults().Policy.Ramp.MaxErrors)
 }
 
-// rivals are with whom the new release of op is compared: all that have at least as much
-// work, of another release if any are; and alike, by how long answers take, its baseline
-// alone while that is one of them. What fails callers is worse than the old copies are,
-// even where any new copy would.
-func rivals(route forestall.Route, op forestall.Operation, find func(forestall.ResourceID) (forestall.Resource, bool)) (all, alike []forestall.Resource) {
+// comparisonSet returns the instances that the destination of op is compared with. all, used
+// for errors, has those with at least as much traffic, limited to other releases if there are
+// any. alike, used for latency, is only the baseline while that is among them. Errors are
+// always compared with the old instances too, because they harm clients even if any new
+// instance would cause them.
+func comparisonSet(route forestall.Route, op forestall.Operation, find func(forestall.ResourceID) (forestall.Resource, bool)) (all, alike []forestall.Resource) {
 	dst, _ := find(op.Destination)
 	for _, id := range routing.Peers(route, dst.ID) {
 		r, _ := find(id)
 		all = append(all, r)
 	}
-	if slices.ContainsFunc(all, func(r forestall.Resource) bool { return r.Artifact != dst.Artifact }) { // others have been replaced before
+	if slices.ContainsFunc(all, func(r forestall.Resource) bool { return r.Artifact != dst.Artifact }) { // skip instances that the rollout has already replaced
 		all = slices.DeleteFunc(all, func(r forestall.Resource) bool { return r.Artifact == dst.Artifact })
 	}
 	if i := slices.IndexFunc(all, func(r forestall.Resource) bool { return r.ID == op.Baseline }); i >= 0 {
@@ -136,8 +139,9 @@ func rivals(route forestall.Route, op forestall.Operation, find func(forestall.R
 	return all, all
 }
 
-// look takes what agents measured since the last look, of both sides from begins on.
-func (t *trial) look(evidence func(forestall.ResourceID) []forestall.Evidence, dst forestall.Resource, peers []forestall.Resource, begins time.Time) {
+// addEvidence adds the probe results and latencies of both sides that are new since the last
+// call and not older than begins.
+func (t *canaryAnalysis) addEvidence(evidence func(forestall.ResourceID) []forestall.Evidence, dst forestall.Resource, peers []forestall.Resource, begins time.Time) {
 	var probes [2]canary.Count
 	took := map[string]*[2][]float64{} // by signal
 	for i, r := range append([]forestall.Resource{dst}, peers...) {
@@ -146,8 +150,8 @@ func (t *trial) look(evidence func(forestall.ResourceID) []forestall.Evidence, d
 			side = 1
 		}
 		for _, e := range evidence(r.ID) {
-			m := measured{r.ID, e.Signal}
-			// Each by its own host: from elsewhere the way there would be compared.
+			m := signalKey{r.ID, e.Signal}
+			// Use only measurements from each instance's own host, to exclude network latency.
 			if e.Vantage != r.Node || e.At.Before(begins) || !e.At.After(t.counted[m]) {
 				continue
 			}
@@ -159,7 +163,7 @@ func (t *trial) look(evidence func(forestall.ResourceID) []forestall.Evidence, d
 			if probe {
 				probes[side].Total++
 			}
-			if probe && e.Value >= 0.5 { // how long a failure takes says nothing
+			if probe && e.Value >= 0.5 { // ignore the latency of a failed probe
 				probes[side].Failed++
 				continue
 			}
@@ -174,7 +178,7 @@ func (t *trial) look(evidence func(forestall.ResourceID) []forestall.Evidence, d
 		p := t.points[signal]
 		if p == nil {
 			p = &canary.Points{Metric: metric(signal)}
-			p.Times = t.times
+			p.Times = t.maxLatencyRatio
 			t.points[signal], t.Points = p, append(t.Points, p)
 		}
 		p.Add(took[signal][0], took[signal][1])
@@ -183,14 +187,14 @@ func (t *trial) look(evidence func(forestall.ResourceID) []forestall.Evidence, d
 
 func metric(signal string) canary.Metric {
 	if probe, ok := strings.CutPrefix(signal, "probe."); ok {
-		return canary.Metric{Name: "probe " + probe + " takes", Unit: "seconds", Least: enough, Slack: unnoticed}
+		return canary.Metric{Name: "probe " + probe + " takes", Unit: "seconds", Least: minSamples, Slack: latencySlack}
 	}
-	return canary.Metric{Name: "the slowest 1 % of responses take", Unit: "seconds", Slack: unnoticed}
+	return canary.Metric{Name: "the slowest 1 % of responses take", Unit: "seconds", Slack: latencySlack}
 }
 
-// connect counts the connections that routers made since the last look, and those that
-// failed or were answered with an error.
-func (t *trial) connect(routers map[forestall.NodeID]forestall.RouterStatus, dst forestall.Resource, peers []forestall.Resource) {
+// addRouterCounts adds the connections that routers made since the last call, and those that
+// failed or got an error response.
+func (t *canaryAnalysis) addRouterCounts(routers map[forestall.NodeID]forestall.RouterStatus, dst forestall.Resource, peers []forestall.Resource) {
 	var sides [2]canary.Count
 	for node, st := range routers {
 		for _, e := range st.Endpoints {
@@ -201,10 +205,10 @@ func (t *trial) connect(routers map[forestall.NodeID]forestall.RouterStatus, dst
 			case !slices.ContainsFunc(peers, func(r forestall.Resource) bool { return r.ID == e.Resource }):
 				continue
 			}
-			at, now := served{node, e.Resource}, canary.Count{Total: e.Total + e.Failed, Failed: e.Failed + e.Errors}
-			old, known := t.served[at]
-			t.served[at] = now
-			if !known || now.Total < old.Total || now.Failed < old.Failed { // a router that started anew
+			at, now := endpointKey{node, e.Resource}, canary.Count{Total: e.Total + e.Failed, Failed: e.Failed + e.Errors}
+			old, known := t.routerCounts[at]
+			t.routerCounts[at] = now
+			if !known || now.Total < old.Total || now.Failed < old.Failed { // the router is new or has restarted
 				continue
 			}
 			sides[side].Total += now.Total - old.Total
@@ -214,14 +218,14 @@ func (t *trial) connect(routers map[forestall.NodeID]forestall.RouterStatus, dst
 	t.connections.Add(sides[0], sides[1])
 }
 
-// compare takes what came of copies of reads since the last look, beside the reads
-// themselves. Who has just started is not compared by how long it takes.
-func (t *trial) compare(routers map[forestall.NodeID]forestall.RouterStatus, dst forestall.ResourceID, warm bool) {
-	if t.copies == nil {
-		t.copies = &canary.Errors{Name: "mirrored requests", Least: enough}
-		t.Errors = append(t.Errors, t.copies)
-		t.points[copied] = &canary.Points{Metric: canary.Metric{Name: "a mirrored request takes", Unit: "seconds", Slack: unnoticed}}
-		t.Points = append(t.Points, t.points[copied])
+// addMirrorStats adds the results of mirrored requests and their originals since the last
+// call. Latency counts only once the destination is warm.
+func (t *canaryAnalysis) addMirrorStats(routers map[forestall.NodeID]forestall.RouterStatus, dst forestall.ResourceID, warm bool) {
+	if t.mirrored == nil {
+		t.mirrored = &canary.Errors{Name: "mirrored requests", Least: minSamples}
+		t.Errors = append(t.Errors, t.mirrored)
+		t.points[mirrorSignal] = &canary.Points{Metric: canary.Metric{Name: "a mirrored request takes", Unit: "seconds", Slack: latencySlack}}
+		t.Points = append(t.Points, t.points[mirrorSignal])
 	}
 	var reads, copies canary.Count
 	var took [2][]float64
@@ -230,9 +234,9 @@ func (t *trial) compare(routers map[forestall.NodeID]forestall.RouterStatus, dst
 			if e.Resource != dst || e.Copies == nil {
 				continue
 			}
-			old, now := t.copied[node], *e.Copies
-			t.copied[node] = now
-			if now.Total < old.Total || now.Failed < old.Failed || now.Without < old.Without { // a router that started anew
+			old, now := t.mirrorStats[node], *e.Copies
+			t.mirrorStats[node] = now
+			if now.Total < old.Total || now.Failed < old.Failed || now.Without < old.Without { // the router has restarted
 				continue
 			}
 			more := now.Total - old.Total
@@ -243,24 +247,25 @@ func (t *trial) compare(routers map[forestall.NodeID]forestall.RouterStatus, dst
 			}
 		}
 	}
-	t.copies.Add(reads, copies)
+	t.mirrored.Add(reads, copies)
 	if warm {
-		t.points[copied].Add(took[0], took[1])
+		t.points[mirrorSignal].Add(took[0], took[1])
 	}
 }
 
-// copied names what copies of reads take among the signals; no agent sends one of that name.
-const copied = "copies"
+// mirrorSignal is the key of the mirrored requests' latency in canaryAnalysis.points. No agent
+// sends a signal of that name.
+const mirrorSignal = "copies"
 
-// clear removes what rollouts have left behind.
-func (l *Loop) clear(ctx context.Context, groups []forestall.GroupID, now time.Time) {
+// removeLeftovers removes the instances that rollouts have left behind.
+func (l *Loop) removeLeftovers(ctx context.Context, groups []forestall.GroupID, now time.Time) {
 	s := l.cfg.State()
 	for res := range s.ResourcesIn(groups) {
 		if !operation.IsLeftover(res) || s.Recovers(res.Group) {
 			continue
 		}
 		step := operation.RemoveLeftover(s, res, l.view(s, res.Group, operation.ClearTasks(res, now)...), now)
-		l.order(s, step.Tasks, now)
+		l.sendTasks(s, step.Tasks, now)
 		if len(step.Commands) == 0 {
 			continue
 		}

@@ -15,36 +15,36 @@ import (
 	"github.com/forestall/forestall/server/fsm"
 )
 
-// TestAReleaseIsJudgedByWhatItsOwnHostMeasures looks five times a second at two copies
-// that are probed once a second, the new one also from elsewhere.
-func TestAReleaseIsJudgedByWhatItsOwnHostMeasures(t *testing.T) {
+// The analysis runs five times a second on two instances that are probed once a second. The
+// new one is also probed from another host.
+func TestCanaryAnalysisUsesLocalMeasurements(t *testing.T) {
 	old, dst := forestall.Resource{ID: "shop-1", Node: "e1"}, forestall.Resource{ID: "shop-2", Node: "e2"}
 	for _, c := range []struct {
 		name    string
 		seconds int
-		takes   time.Duration // of the new one
-		away    time.Duration // from another host
-		failing int           // every so many probes of the new one
-		cut     uint64        // connections of a hundred to the new one
-		errs    uint64        // of them are answered with an error
-		times   float64       // as long as the old one's its answers may take
+		takes   time.Duration // latency of the new instance, in ms
+		away    time.Duration // the same, measured from another host
+		failing int           // every nth probe of the new instance fails
+		cut     uint64        // percentage of its connections that fail
+		errs    uint64        // percentage of its responses that are errors
+		times   float64       // tolerated latency ratio
 		want    forestall.Judgement
 		why     string
 	}{
 		{"too early", 20, 20, 20, 0, 0, 0, 0, forestall.Inconclusive, "30 of each are needed"},
 		{"as good", 40, 20, 20, 0, 0, 0, 0, forestall.Pass, "probe work takes 20"},
-		{"far from others", 60, 20, 90, 0, 0, 0, 0, forestall.Pass, "probe work takes 20"},
+		{"slow only from another host", 60, 20, 90, 0, 0, 0, 0, forestall.Pass, "probe work takes 20"},
 		{"slower", 60, 30, 20, 0, 0, 0, 0, forestall.Fail, "probe work takes 30"},
 		{"it fails", 60, 20, 20, 3, 0, 0, 0, forestall.Fail, "probes fail"},
-		{"it answers with errors that no probe meets", 60, 20, 20, 0, 0, 5, 0, forestall.Fail, "5 % of"},
-		{"it cuts connections", 60, 20, 20, 0, 5, 0, 0, forestall.Fail, "requests through the routers fail"},
-		{"a move to where answers take longer", 60, 30, 20, 0, 0, 0, 2, forestall.Pass, "probe work takes 30"},
-		{"a move to where they take too long", 60, 50, 20, 0, 0, 0, 2, forestall.Fail, "probe work takes 50"},
+		{"errors that no probe sees", 60, 20, 20, 0, 0, 5, 0, forestall.Fail, "5 % of"},
+		{"failed connections", 60, 20, 20, 0, 5, 0, 0, forestall.Fail, "requests through the routers fail"},
+		{"move within the latency limit", 60, 30, 20, 0, 0, 0, 2, forestall.Pass, "probe work takes 30"},
+		{"move above the latency limit", 60, 50, 20, 0, 0, 0, 2, forestall.Fail, "probe work takes 50"},
 	} {
-		tr := newTrial()
-		tr.times = c.times
-		for look := range 5 * c.seconds {
-			second := look / 5
+		tr := newCanaryAnalysis()
+		tr.maxLatencyRatio = c.times
+		for tick := range 5 * c.seconds {
+			second := tick / 5
 			evidence := func(id forestall.ResourceID) []forestall.Evidence {
 				at := noon.Add(time.Duration(second) * time.Second)
 				e := func(from forestall.NodeID, ms time.Duration) forestall.Evidence {
@@ -62,9 +62,9 @@ func TestAReleaseIsJudgedByWhatItsOwnHostMeasures(t *testing.T) {
 				forecast.Signal, forecast.Measure = "probe.work.forecast", 99
 				return []forestall.Evidence{own, forecast, e("w1", c.away)}
 			}
-			tr.look(evidence, dst, []forestall.Resource{old}, noon)
+			tr.addEvidence(evidence, dst, []forestall.Resource{old}, noon)
 			n := uint64(second)
-			tr.connect(map[forestall.NodeID]forestall.RouterStatus{"e1": {Endpoints: []forestall.EndpointStatus{
+			tr.addRouterCounts(map[forestall.NodeID]forestall.RouterStatus{"e1": {Endpoints: []forestall.EndpointStatus{
 				{Resource: old.ID, Total: 1900 * n}, {Resource: dst.ID, Total: (100 - c.cut) * n, Failed: c.cut * n, Errors: c.errs * n},
 			}}}, dst, []forestall.Resource{old})
 		}
@@ -77,15 +77,15 @@ func TestAReleaseIsJudgedByWhatItsOwnHostMeasures(t *testing.T) {
 	}
 }
 
-// TestANewReleaseIsComparedWithItsBaselineWhileThatHasAsMuchWork, and else with the old
-// copies, which also tell what callers need not have suffered.
-func TestANewReleaseIsComparedWithItsBaselineWhileThatHasAsMuchWork(t *testing.T) {
+// Latency is compared with the baseline while that has as much traffic as the canary, and
+// otherwise with the old instances. Errors are always compared with the old instances too.
+func TestCanaryIsComparedWithBaselineOfEqualWeight(t *testing.T) {
 	release := map[forestall.ResourceID]string{"shop-1": "v1", "shop-2": "v1", "shop-3": "v2", "shop-4": "v2", "shop-4-base": "v1"}
 	find := func(id forestall.ResourceID) (forestall.Resource, bool) {
 		return forestall.Resource{ID: id, Artifact: release[id]}, true
 	}
 	for _, c := range []struct {
-		old, base int // weights, beside 25 of the new release
+		old, base int // weights; the new release has 25
 		baseline  forestall.ResourceID
 		want, all string
 	}{
@@ -106,37 +106,36 @@ func TestANewReleaseIsComparedWithItsBaselineWhileThatHasAsMuchWork(t *testing.T
 			slices.Sort(ids)
 			return strings.Join(ids, " ")
 		}
-		all, alike := rivals(route, forestall.Operation{Destination: "shop-4", Baseline: c.baseline}, find)
+		all, alike := comparisonSet(route, forestall.Operation{Destination: "shop-4", Baseline: c.baseline}, find)
 		if names(alike) != c.want || names(all) != c.all {
-			t.Errorf("%+v: compared with %s, and by what fails with %s", c, names(alike), names(all))
+			t.Errorf("%+v: latency compared with %s, errors with %s", c, names(alike), names(all))
 		}
 	}
 }
 
-// TestAReleaseIsJudgedByCopiesOfReadsBesideTheReads looks twice a second at two routers,
-// one of which starts anew on the way.
-func TestAReleaseIsJudgedByCopiesOfReadsBesideTheReads(t *testing.T) {
+// The analysis runs twice a second on two routers, one of which restarts halfway.
+func TestCanaryAnalysisOfMirroredRequests(t *testing.T) {
 	for _, c := range []struct {
 		name                  string
-		seconds, rate         int // of copies, each second, by each router
+		seconds, rate         int // rate: mirrored requests per second and router
 		takes                 float64
-		failed, without, cold int // of ten copies; of ten reads; seconds until it is compared by time
+		failed, without, cold int // failures per ten mirrored and per ten original requests; seconds of warm-up
 		want                  forestall.Judgement
 		why                   string
 	}{
-		{"nothing was copied", 60, 0, 0, 0, 0, 0, forestall.Inconclusive, "0 mirrored requests of the new release and 0 of the old, 30 of each are needed"},
+		{"nothing was mirrored", 60, 0, 0, 0, 0, 0, forestall.Inconclusive, "0 mirrored requests of the new release and 0 of the old, 30 of each are needed"},
 		{"as good", 30, 10, 0.02, 0, 0, 0, forestall.Pass, "a mirrored request takes 20ms, 20ms on the old release"},
 		{"slower", 30, 10, 0.03, 0, 0, 0, forestall.Fail, "a mirrored request takes 30ms, 20ms on the old release"},
 		{"slower when it has just started", 30, 10, 0.03, 0, 0, 30, forestall.Pass, "0 % of "},
 		{"it fails", 30, 10, 0.02, 3, 0, 0, forestall.Fail, "mirrored requests fail, 0 % of 595"},
-		{"it fails where the old one does", 30, 10, 0.02, 3, 3, 0, forestall.Pass, "mirrored requests fail, 29.9 % of 595"},
+		{"fails as often as the old release", 30, 10, 0.02, 3, 3, 0, forestall.Pass, "mirrored requests fail, 29.9 % of 595"},
 	} {
-		tr, totals := newTrial(), [2]int{}
-		tr.Errors = nil // of what is no copy
-		for look := range 2 * c.seconds {
+		tr, totals := newCanaryAnalysis(), [2]int{}
+		tr.Errors = nil // count only the errors of mirrored requests
+		for tick := range 2 * c.seconds {
 			routers := map[forestall.NodeID]forestall.RouterStatus{}
 			for i, node := range []forestall.NodeID{"e1", "w1"} {
-				if totals[i] += c.rate / 2; i == 1 && look == c.seconds {
+				if totals[i] += c.rate / 2; i == 1 && tick == c.seconds {
 					totals[i] = 0
 				}
 				n := uint64(totals[i])
@@ -146,7 +145,7 @@ func TestAReleaseIsJudgedByCopiesOfReadsBesideTheReads(t *testing.T) {
 				}
 				routers[node] = forestall.RouterStatus{Endpoints: []forestall.EndpointStatus{{Resource: "shop-1", Total: 99}, {Resource: "shop-2", Copies: copies}}}
 			}
-			tr.compare(routers, "shop-2", look >= 2*c.cold)
+			tr.addMirrorStats(routers, "shop-2", tick >= 2*c.cold)
 		}
 		if v := tr.Judge(canary.Default()); v.Judgement != c.want || !strings.Contains(v.Why, c.why) {
 			t.Errorf("%s: %s: %s", c.name, v.Judgement, v.Why)
@@ -154,14 +153,14 @@ func TestAReleaseIsJudgedByCopiesOfReadsBesideTheReads(t *testing.T) {
 	}
 }
 
-// TestCopiesOfARouterThatStartedAnewAreNotTakenAway: by the next look it may have made
-// more of them than before.
-func TestCopiesOfARouterThatStartedAnewAreNotTakenAway(t *testing.T) {
+// A restarted router may have mirrored more requests by the next report than before its
+// restart.
+func TestRouterRestartDoesNotUnderflowMirrorCounters(t *testing.T) {
 	for _, first := range []forestall.MirrorStats{{Total: 40, Failed: 1}, {Total: 40, Without: 1}} {
-		tr := newTrial()
+		tr := newCanaryAnalysis()
 		tr.Errors = nil
 		for _, c := range []forestall.MirrorStats{first, {Total: 80}, {Total: 160}} {
-			tr.compare(map[forestall.NodeID]forestall.RouterStatus{"e1": {Endpoints: []forestall.EndpointStatus{{Resource: "shop-2", Copies: &c}}}}, "shop-2", false)
+			tr.addMirrorStats(map[forestall.NodeID]forestall.RouterStatus{"e1": {Endpoints: []forestall.EndpointStatus{{Resource: "shop-2", Copies: &c}}}}, "shop-2", false)
 		}
 		if v := tr.Judge(canary.Default()); v.Judgement != forestall.Pass {
 			t.Errorf("after %+v: %s: %s", first, v.Judgement, v.Why)
@@ -169,9 +168,8 @@ func TestCopiesOfARouterThatStartedAnewAreNotTakenAway(t *testing.T) {
 	}
 }
 
-// TestADestinationThatWarmsUpIsNotComparedYet: it answers slowly for as long as its caches
-// are empty, and nobody waits for that.
-func TestADestinationThatWarmsUpIsNotComparedYet(t *testing.T) {
+// A destination responds slowly while its caches are empty, which must not fail the move.
+func TestDestinationIsNotComparedDuringWarmUp(t *testing.T) {
 	op := forestall.Operation{ID: "move", Kind: forestall.Switchover, Group: "shop", Source: "shop-1", Destination: "shop-2", State: forestall.Running, Step: "check", RequestedBy: "ann"}
 	beside := forestall.Operation{ID: "beside", Kind: forestall.PreProvision, Group: "shop", State: forestall.Running, Step: "first", RequestedBy: "ann"}
 	serves := fsm.Transition{Resource: "shop-2", Trigger: fsm.TriggerActivate, Operation: "move", Epoch: 2, Role: forestall.RoleServing, Phase: forestall.Steady, Address: "10.0.0.1:2"}
@@ -203,7 +201,7 @@ func TestADestinationThatWarmsUpIsNotComparedYet(t *testing.T) {
 				{Resource: "shop-1", Signal: "probe.work", Measure: 0.01, At: now, TTL: forestall.Duration(5 * time.Second), Vantage: "e1"},
 				{Resource: "shop-2", Signal: "probe.work", Measure: takes, At: now, TTL: forestall.Duration(5 * time.Second), Vantage: "e1"},
 			}, nil, nil)
-			v = l.judge(s, op, now)
+			v = l.verdict(s, op, now)
 		}
 		return v
 	}

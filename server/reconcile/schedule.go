@@ -116,8 +116,8 @@ func (q *schedule) planned(id forestall.GroupID, quiet bool, now time.Time) {
 	}
 }
 
-// rests reports whether a group that is still quiet need not be planned at now.
-func (q *schedule) rests(id forestall.GroupID, now time.Time) bool {
+// canSkip reports whether a group that is still quiet need not be planned at now.
+func (q *schedule) canSkip(id forestall.GroupID, now time.Time) bool {
 	wait := q.replanAt[id].Sub(now)
 	return wait > 0 && wait <= q.paced(replanQuiet) // the clock may have been set back
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/forestall/forestall/server/fsm"
 )
 
-func TestQuietGroupsAreScheduledAtThePaceOfTheFleet(t *testing.T) {
+func TestQuietGroupIntervalsScaleWithFleetSize(t *testing.T) {
 	for size, pace := range map[int]time.Duration{halfPaceAbove: time.Second, halfPaceAbove + 1: 2 * time.Second} {
 		commands := []fsm.Command{
 			fsm.InitCluster{ID: "test", LeaseTTL: 4 * time.Second},
@@ -30,7 +30,7 @@ func TestQuietGroupsAreScheduledAtThePaceOfTheFleet(t *testing.T) {
 		for now := noon; now.Before(noon.Add(rounds * pace)); now = now.Add(TickEvery) {
 			l.Tick()
 			for _, id := range l.schedule.due {
-				if scored[id]++; !l.schedule.rests(id, now) {
+				if scored[id]++; !l.schedule.canSkip(id, now) {
 					planned[id]++
 					l.schedule.planned(id, true, now)
 				}

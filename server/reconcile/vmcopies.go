@@ -19,7 +19,7 @@ const (
 	searchWidth = 32
 )
 
-// copies is what the other nodes have of a VM.
+// copies is the result of searching the other nodes for a VM.
 type copies struct {
 	pending  forestall.NodeID // has not responded yet
 	active   forestall.NodeID // has a QEMU process for it
@@ -61,7 +61,7 @@ func (l *Loop) search(s fsm.State, g forestall.Group, vm forestall.Resource, nam
 	}
 	n, _ := l.cfg.Seen.Node(node, now)
 	if n.Connected {
-		l.order(s, []forestall.Task{t}, now)
+		l.sendTasks(s, []forestall.Task{t}, now)
 	}
 	reconnecting := now.Sub(n.Since) < evidence.TTL || now.Sub(l.cfg.Since) < evidence.TTL
 	return res, n.Connected || reconnecting

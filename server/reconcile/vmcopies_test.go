@@ -21,7 +21,7 @@ const guestAddress = "192.0.2.10:22"
 
 // rack is a leader with the hypervisors h1, h2 and h3, and one VM that starts on h1.
 type rack struct {
-	crew
+	fakeAgents
 	t       *testing.T
 	s       fsm.State
 	now     time.Time

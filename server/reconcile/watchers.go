@@ -64,7 +64,7 @@ func (l *Loop) replaceWatchers(ctx context.Context, groups []forestall.GroupID, 
 				candidates = []forestall.Node{host}
 			case r.Environment != g.Spec.Home:
 				candidates = slices.DeleteFunc(slices.Collect(s.Nodes()), func(n forestall.Node) bool { return n.Environment != g.Spec.Home })
-			case !r.IsActive() && !hosted && watchesAnother(s, r, r.Node): // one host must not take both with it
+			case !r.IsActive() && !hosted && watchesAnother(s, r, r.Node): // the loss of one node must not affect both members
 				candidates = slices.DeleteFunc(slices.Collect(s.Nodes()), func(n forestall.Node) bool { return n.Environment != g.Spec.Home || watchesAnother(s, r, n.ID) })
 			}
 			candidates = slices.DeleteFunc(candidates, func(n forestall.Node) bool { return n.ID == r.Node || !l.mayWatch(s, g.Spec, n, settled, now) })
@@ -129,7 +129,7 @@ func (l *Loop) nextWatcher(s fsm.State, g forestall.Group, r forestall.Resource,
 		case res.OK:
 			return n.ID
 		case !res.Done:
-			l.order(s, []forestall.Task{t}, now)
+			l.sendTasks(s, []forestall.Task{t}, now)
 			return ""
 		}
 	}
@@ -137,7 +137,7 @@ func (l *Loop) nextWatcher(s fsm.State, g forestall.Group, r forestall.Resource,
 }
 
 // nextWithoutAgent completes the tasks of step that only confirm that an unattended member is
-// running, and returns the step that follows. See scheduler.Seen.Unattended.
+// running, and returns the step that follows. See scheduler.Observation.Unattended.
 func (l *Loop) nextWithoutAgent(s fsm.State, op forestall.Operation, step operation.Step, seen operation.View, now time.Time) operation.Step {
 	i := slices.IndexFunc(step.Tasks, func(t forestall.Task) bool {
 		return l.probed[t.Resource].Unattended && op.Kind != forestall.Restart &&

@@ -10,8 +10,8 @@ import (
 	"github.com/forestall/forestall/server/operation"
 )
 
-// fenceable notes what would stop each single writer at the end of its lease.
-func (l *Loop) fenceable(ctx context.Context, groups []forestall.GroupID, now time.Time) {
+// recordFencing commits how each single writer would be stopped when its lease expires.
+func (l *Loop) recordFencing(ctx context.Context, groups []forestall.GroupID, now time.Time) {
 	s := l.cfg.State()
 	var b batch
 	for g := range s.GroupsIn(groups) {
@@ -20,8 +20,8 @@ func (l *Loop) fenceable(ctx context.Context, groups []forestall.GroupID, now ti
 		}
 		seen := map[forestall.ResourceID]operation.Observation{}
 		for _, r := range s.ResourcesOf(g.Spec.ID) {
-			if o, ok := l.cfg.Seen.Observed(r.ID); ok && o.Data != nil { // one that does not answer is as fenceable as it was
-				seen[r.ID] = sight(o)
+			if o, ok := l.cfg.Seen.Observed(r.ID); ok && o.Data != nil { // a writer that does not respond keeps its stored fencing method
+				seen[r.ID] = toObservation(o)
 			}
 		}
 		for _, c := range operation.Fenceable(s, g.Spec.ID, seen, now) {
@@ -31,8 +31,8 @@ func (l *Loop) fenceable(ctx context.Context, groups []forestall.GroupID, now ti
 	l.flush(ctx, &b)
 }
 
-// synchronize has each writer wait for the standbys that its group asks for. It also
-// starts the standbys that can replace a failed one.
+// synchronize keeps each primary's synchronous standby set as its spec requires. It also
+// starts the standbys that can replace a failed primary.
 func (l *Loop) synchronize(ctx context.Context, groups []forestall.GroupID, now time.Time) {
 	s := l.cfg.State()
 	var b batch
@@ -40,8 +40,8 @@ func (l *Loop) synchronize(ctx context.Context, groups []forestall.GroupID, now 
 		if !g.Spec.Capabilities().HoldsData || g.Recovery != nil {
 			continue
 		}
-		step := operation.Synchronize(s, g.Spec.ID, l.sights(s, g.Spec.ID, operation.SyncTask(g)), now)
-		l.order(s, step.Tasks, now)
+		step := operation.Synchronize(s, g.Spec.ID, l.observations(s, g.Spec.ID, operation.SyncTask(g)), now)
+		l.sendTasks(s, step.Tasks, now)
 		if len(step.Commands) == 0 {
 			continue
 		}
@@ -50,9 +50,10 @@ func (l *Loop) synchronize(ctx context.Context, groups []forestall.GroupID, now 
 	l.flush(ctx, &b)
 }
 
-// told keeps in the state where agents ask each other, and what each writer was
-// told, as far as it must be known by who leads next.
-func (l *Loop) told(ctx context.Context, groups []forestall.GroupID) {
+// recordAgentState commits what the next leader must know about the agents: their peer
+// addresses, the highest epochs that they have seen, which standbys replicate again, and the
+// failsafe terms of each writer.
+func (l *Loop) recordAgentState(ctx context.Context, groups []forestall.GroupID) {
 	s := l.cfg.State()
 	var c []fsm.Command
 	if l.clock.Sub(l.peersAt) >= max(TickEvery, time.Duration(s.NodeCount())*2*time.Millisecond) {
@@ -69,7 +70,7 @@ func (l *Loop) told(ctx context.Context, groups []forestall.GroupID) {
 			continue
 		}
 		if g, ok := s.Group(r.Group); ok {
-			if seen := l.newest(r.ID); seen >= g.NextEpoch() {
+			if seen := l.highestEpoch(r.ID); seen >= g.NextEpoch() {
 				c = append(c, fsm.NoteEpoch{Group: r.Group, Epoch: seen})
 			}
 		}
@@ -94,8 +95,8 @@ func (l *Loop) told(ctx context.Context, groups []forestall.GroupID) {
 	l.flush(ctx, &b)
 }
 
-// newest is the highest epoch of r's group that its node has seen.
-func (l *Loop) newest(r forestall.ResourceID) uint64 {
+// highestEpoch returns the highest epoch of r's group that its node has seen.
+func (l *Loop) highestEpoch(r forestall.ResourceID) uint64 {
 	o, _ := l.cfg.Seen.Observed(r)
 	if o.Glass != nil {
 		return max(o.Epoch, o.Glass.Epoch)
