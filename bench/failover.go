@@ -14,7 +14,7 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/internal/host/local"
-	"github.com/forestall/forestall/test/smoke/cluster"
+	"github.com/forestall/forestall/internal/localcluster"
 )
 
 // failover kills a group's active instance and measures the time to the first successful
@@ -26,7 +26,7 @@ func failover(ctx context.Context, b *bench, args []string) error {
 	if err := b.parse(args); err != nil {
 		return err
 	}
-	return b.with(ctx, cluster.Config{Agents: map[string]string{"e1": "east", "e2": "east", "w1": "west"}}, func(c *cluster.Cluster) error {
+	return b.with(ctx, localcluster.Config{Agents: map[string]string{"e1": "east", "e2": "east", "w1": "west"}}, func(c *localcluster.Cluster) error {
 		var took []time.Duration
 		refused := 0
 		for i := range *runs {
@@ -43,7 +43,7 @@ func failover(ctx context.Context, b *bench, args []string) error {
 	})
 }
 
-func killSource(ctx context.Context, c *cluster.Cluster, group, action string) (time.Duration, int, error) {
+func killSource(ctx context.Context, c *localcluster.Cluster, group, action string) (time.Duration, int, error) {
 	ports, err := local.Ports(1)
 	if err != nil {
 		return 0, 0, err
@@ -105,7 +105,7 @@ policy: {autonomy: auto, on_failure: {action: %s}, drill_age: 0s}
 }
 
 // ready reports whether the group has a ready standby and no running operation.
-func ready(ctx context.Context, c *cluster.Cluster, group string) (bool, error) {
+func ready(ctx context.Context, c *localcluster.Cluster, group string) (bool, error) {
 	g, err := c.GetGroup(ctx, &forestallpb.GetGroupRequest{Id: group})
 	if err != nil {
 		return false, err

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/forestall/forestall/api/forestallpb"
-	"github.com/forestall/forestall/test/smoke/cluster"
+	"github.com/forestall/forestall/internal/localcluster"
 )
 
 // frontPort is the port on which both routers serve the group, each on its own host.
@@ -46,12 +46,12 @@ func near(ctx context.Context, b *bench, args []string) error {
 			return err
 		}
 	}
-	return b.with(ctx, cluster.Config{
+	return b.with(ctx, localcluster.Config{
 		Dir: dir, Agents: map[string]string{"e1": "east", "e2": "east", "w1": "west"},
-		On: func(name string) cluster.Host {
+		On: func(name string) localcluster.Host {
 			return privateHostsFile{host(hosts[name]), filepath.Join(dir, name+".hosts")}
 		},
-	}, func(c *cluster.Cluster) error {
+	}, func(c *localcluster.Cluster) error {
 		if _, err := startFlowGroup(ctx, c, fmt.Sprintf("{address: %q, nodes: [e1, w1], prefer: near}", "front.test:"+frontPort)); err != nil {
 			return err
 		}

@@ -34,8 +34,8 @@ import (
 	"time"
 
 	"github.com/forestall/forestall/bench/db"
+	"github.com/forestall/forestall/internal/localcluster"
 	"github.com/forestall/forestall/test/history"
-	"github.com/forestall/forestall/test/smoke/cluster"
 )
 
 // bench holds the flags that all benchmarks share.
@@ -79,7 +79,7 @@ func (b *bench) parse(args []string) (err error) {
 }
 
 // with runs f on a new cluster and then stops the cluster.
-func (b *bench) with(ctx context.Context, cfg cluster.Config, f func(*cluster.Cluster) error) error {
+func (b *bench) with(ctx context.Context, cfg localcluster.Config, f func(*localcluster.Cluster) error) error {
 	cfg.Bin, cfg.Profile = b.bin, b.profile
 	if cfg.Dir == "" {
 		dir, err := os.MkdirTemp(b.dir, "forestall-bench-")
@@ -89,7 +89,7 @@ func (b *bench) with(ctx context.Context, cfg cluster.Config, f func(*cluster.Cl
 		defer os.RemoveAll(dir)
 		cfg.Dir = dir
 	}
-	c, err := cluster.Up(ctx, cfg)
+	c, err := localcluster.Up(ctx, cfg)
 	defer c.Down()
 	if err != nil {
 		return err

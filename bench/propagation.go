@@ -19,7 +19,7 @@ import (
 
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/internal/host/local"
-	"github.com/forestall/forestall/test/smoke/cluster"
+	"github.com/forestall/forestall/internal/localcluster"
 )
 
 // routeConsumer is one mechanism that applies a route, such as the router or DNS.
@@ -130,7 +130,7 @@ func heaviestEndpoint(all *endpointv3.ClusterLoadAssignment) (host string) {
 // measurePropagation routes all traffic to the two endpoints in turn, and records when each
 // consumer applies the change. The time starts when the leader proposes the route, so it
 // includes the Raft commit.
-func measurePropagation(ctx context.Context, c *cluster.Cluster, ends []*forestallpb.Resource, planes []*routeConsumer, changes int) error {
+func measurePropagation(ctx context.Context, c *localcluster.Cluster, ends []*forestallpb.Resource, planes []*routeConsumer, changes int) error {
 	for i := range changes + 1 {
 		to, other := ends[i%2], ends[(i+1)%2]
 		host, _, err := net.SplitHostPort(to.GetAddress())
@@ -163,7 +163,7 @@ func measurePropagation(ctx context.Context, c *cluster.Cluster, ends []*foresta
 }
 
 // redirect sets weights, and returns when the leader proposed them.
-func redirect(ctx context.Context, c *cluster.Cluster, weights map[string]int32) (time.Time, error) {
+func redirect(ctx context.Context, c *localcluster.Cluster, weights map[string]int32) (time.Time, error) {
 	r, err := c.StartOperation(ctx, &forestallpb.StartOperationRequest{Group: "flow", Kind: "redirect", Reason: "measured", Weights: weights})
 	if err != nil {
 		return time.Time{}, err
@@ -173,7 +173,7 @@ func redirect(ctx context.Context, c *cluster.Cluster, weights map[string]int32)
 }
 
 // awaitOperation waits for an operation to end, and returns an error if it failed.
-func awaitOperation(ctx context.Context, c *cluster.Cluster, id string) (op *forestallpb.Operation, err error) {
+func awaitOperation(ctx context.Context, c *localcluster.Cluster, id string) (op *forestallpb.Operation, err error) {
 	err = local.Until(ctx, time.Minute, "the end of "+id, func(ctx context.Context) (bool, error) {
 		r, err := c.GetOperation(ctx, &forestallpb.GetOperationRequest{Id: id})
 		op = r.GetOperation()
@@ -213,7 +213,7 @@ type drainResult struct {
 }
 
 // drains runs switchovers while clients send rate requests per second, ten per connection.
-func drains(ctx context.Context, c *cluster.Cluster, moves, rate int) (d drainResult, err error) {
+func drains(ctx context.Context, c *localcluster.Cluster, moves, rate int) (d drainResult, err error) {
 	load, stop := context.WithCancel(ctx)
 	const callers, each = 50, 10
 	var mu sync.Mutex // guards d
@@ -248,7 +248,7 @@ func drains(ctx context.Context, c *cluster.Cluster, moves, rate int) (d drainRe
 }
 
 // move waits for a ready standby and switches one endpoint over to it.
-func move(ctx context.Context, c *cluster.Cluster) error {
+func move(ctx context.Context, c *localcluster.Cluster) error {
 	if err := local.Until(ctx, time.Minute, "standby", func(ctx context.Context) (bool, error) {
 		g, err := c.GetGroup(ctx, &forestallpb.GetGroupRequest{Id: "flow"})
 		return err == nil && standby(g) && g.GetGroup().GetOperation() == "", errors.Join(err, fmt.Errorf("%v: %s", g.GetGroup().GetResources(), g.GetDecision().GetReason()))

@@ -12,7 +12,7 @@ import (
 
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/internal/host/local"
-	"github.com/forestall/forestall/test/smoke/cluster"
+	"github.com/forestall/forestall/internal/localcluster"
 )
 
 // The releases in the demo. The second responds 20 ms slower.
@@ -21,11 +21,11 @@ const (
 	bad  = "1.1"
 )
 
-func release(c *cluster.Cluster, version string) string {
+func release(c *localcluster.Cluster, version string) string {
 	return filepath.Join(c.Dir, "releases", version)
 }
 
-func releases(c *cluster.Cluster) error {
+func releases(c *localcluster.Cluster) error {
 	for version, more := range map[string]string{good: "", bad: "--slower 20ms"} {
 		script := fmt.Sprintf("#!/bin/sh\nexec %s/shop \"$@\" %s\n", c.Bin, more)
 		if err := os.MkdirAll(release(c, version), 0o755); err != nil {
@@ -47,7 +47,7 @@ type rolloutRun struct {
 }
 
 // rollOut rolls the slower release out to g with the CLI, and records it until it ends.
-func rollOut(ctx context.Context, c *cluster.Cluster, g *trafficGroup, rate int) (*rolloutRun, error) {
+func rollOut(ctx context.Context, c *localcluster.Cluster, g *trafficGroup, rate int) (*rolloutRun, error) {
 	r := &rolloutRun{trafficGroup: &trafficGroup{id: g.id, address: g.address}}
 	fmt.Fprintf(os.Stderr, "forestall rollout start %s --artifact %s --steps 5,25,50,100\n", g.id, release(c, bad))
 	if out, err := c.Command("forestall", "rollout", "start", g.id, "--artifact", release(c, bad), "--steps", "5,25,50,100", "--soak", "15s", "--yes", "--detach").CombinedOutput(); err != nil {

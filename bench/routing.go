@@ -17,7 +17,7 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/internal/host/local"
-	"github.com/forestall/forestall/test/smoke/cluster"
+	"github.com/forestall/forestall/internal/localcluster"
 )
 
 // Performance targets of the router. Results are in docs/benchmarks.md.
@@ -38,7 +38,7 @@ const (
 // hosts maps each process to its address. Node e1 runs the measured router and the routing
 // integrations.
 var hosts = map[string]string{
-	"s1": "127.0.0.11", "s2": "127.0.0.12", "s3": "127.0.0.13", "e1": "127.0.0.1", "e2": "127.0.0.2", "w1": "127.0.0.3", cluster.Operator: "127.0.0.1",
+	"s1": "127.0.0.11", "s2": "127.0.0.12", "s3": "127.0.0.13", "e1": "127.0.0.1", "e2": "127.0.0.2", "w1": "127.0.0.3", localcluster.Operator: "127.0.0.1",
 }
 
 // host is a simulated host on a loopback address.
@@ -81,10 +81,10 @@ func routing(ctx context.Context, b *bench, args []string) error {
 	if *iface != "" {
 		follow += fmt.Sprintf("virtual_ips: [{group: flow, address: %s, interface: %s}]\n", virtualIP, *iface)
 	}
-	return b.with(ctx, cluster.Config{
+	return b.with(ctx, localcluster.Config{
 		Dir: dir, Agents: map[string]string{"e1": "east", "e2": "east", "w1": "west"}, More: map[string]string{"e1": follow},
-		On: func(name string) cluster.Host { return host(hosts[name]) },
-	}, func(c *cluster.Cluster) error {
+		On: func(name string) localcluster.Host { return host(hosts[name]) },
+	}, func(c *localcluster.Cluster) error {
 		ends, err := startFlowGroup(ctx, c, fmt.Sprintf("{address: %q, nodes: [e1]}", routerAt))
 		if err != nil {
 			return err
@@ -143,7 +143,7 @@ listen flow
 
 // startFlowGroup starts a group with two origins in east and a standby in west, and returns
 // the active resources.
-func startFlowGroup(ctx context.Context, c *cluster.Cluster, listen string) ([]*forestallpb.Resource, error) {
+func startFlowGroup(ctx context.Context, c *localcluster.Cluster, listen string) ([]*forestallpb.Resource, error) {
 	self, err := os.Executable()
 	if err != nil {
 		return nil, err

@@ -15,7 +15,7 @@ import (
 
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/internal/host/local"
-	"github.com/forestall/forestall/test/smoke/cluster"
+	"github.com/forestall/forestall/internal/localcluster"
 )
 
 // write is the measured API call. It changes one number.
@@ -39,7 +39,7 @@ func leader(ctx context.Context, b *bench, args []string) error {
 		return err
 	}
 	defer os.RemoveAll(dir)
-	cfg := cluster.Config{Dir: dir, DataDirs: map[string]string{}}
+	cfg := localcluster.Config{Dir: dir, DataDirs: map[string]string{}}
 	disks := map[string]string{}
 	switch *fault {
 	case "kill":
@@ -56,7 +56,7 @@ func leader(ctx context.Context, b *bench, args []string) error {
 	default:
 		return fmt.Errorf("-fault %s: use kill or hang", *fault)
 	}
-	return b.with(ctx, cfg, func(c *cluster.Cluster) error {
+	return b.with(ctx, cfg, func(c *localcluster.Cluster) error {
 		var took []time.Duration
 		failed := 0
 		for i := range *runs {
@@ -75,7 +75,7 @@ func leader(ctx context.Context, b *bench, args []string) error {
 
 // loseLeader hangs the leader's disk if it has its own, and kills the leader otherwise. It
 // undoes the fault before it returns.
-func loseLeader(ctx context.Context, c *cluster.Cluster, disks map[string]string) (took time.Duration, failed int, err error) {
+func loseLeader(ctx context.Context, c *localcluster.Cluster, disks map[string]string) (took time.Duration, failed int, err error) {
 	id, err := c.Leader(ctx, "")
 	if err != nil {
 		return 0, 0, err
@@ -154,7 +154,7 @@ func commit(ctx context.Context, b *bench, args []string) error {
 		}
 		clients = append(clients, n)
 	}
-	return b.with(ctx, cluster.Config{Storage: *storage}, func(c *cluster.Cluster) error {
+	return b.with(ctx, localcluster.Config{Storage: *storage}, func(c *localcluster.Cluster) error {
 		api := c.Client
 		if *to == "leader" {
 			id, err := c.Leader(ctx, "")

@@ -16,7 +16,7 @@ import (
 
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/internal/host/local"
-	"github.com/forestall/forestall/test/smoke/cluster"
+	"github.com/forestall/forestall/internal/localcluster"
 )
 
 // instances is the size of each group in the demo.
@@ -41,7 +41,7 @@ func traffic(ctx context.Context, b *bench, args []string) error {
 	if *each < time.Second || *rate < 1 || *rate > 1000 {
 		return fmt.Errorf("traffic: -each %s -rate %d: use at least 1s, and 1 to 1000", *each, *rate)
 	}
-	return b.with(ctx, cluster.Config{Agents: map[string]string{"e1": "east", "e2": "east"}}, func(c *cluster.Cluster) error {
+	return b.with(ctx, localcluster.Config{Agents: map[string]string{"e1": "east", "e2": "east"}}, func(c *localcluster.Cluster) error {
 		s := &trafficDemo{each: *each}
 		if err := releases(c); err != nil {
 			return err
@@ -110,7 +110,7 @@ type weightSample struct {
 }
 
 // startTrafficGroup starts a group with the given balancing mode.
-func startTrafficGroup(ctx context.Context, c *cluster.Cluster, balance string) (*trafficGroup, error) {
+func startTrafficGroup(ctx context.Context, c *localcluster.Cluster, balance string) (*trafficGroup, error) {
 	ports, err := local.Ports(1)
 	if err != nil {
 		return nil, err
@@ -136,7 +136,7 @@ policy: {autonomy: auto, drill_age: 0s}
 }
 
 // awaitInstances waits until all instances serve at their full weight.
-func (g *trafficGroup) awaitInstances(ctx context.Context, c *cluster.Cluster) error {
+func (g *trafficGroup) awaitInstances(ctx context.Context, c *localcluster.Cluster) error {
 	err := local.Until(ctx, 3*time.Minute, "five instances of "+g.id, func(ctx context.Context) (bool, error) {
 		r, err := c.GetGroup(ctx, &forestallpb.GetGroupRequest{Id: g.id})
 		if err != nil {
@@ -173,7 +173,7 @@ func (s *trafficDemo) faultPeriod(i int) (from, until time.Duration) {
 
 func (s *trafficDemo) lasts() time.Duration { return time.Duration(2*len(grayFaults)+2) * s.each }
 
-func (s *trafficDemo) run(ctx context.Context, c *cluster.Cluster, rate int) error {
+func (s *trafficDemo) run(ctx context.Context, c *localcluster.Cluster, rate int) error {
 	began := time.Now()
 	ctx, cancel := context.WithTimeout(ctx, s.lasts())
 	var all sync.WaitGroup
@@ -239,7 +239,7 @@ func (g *trafficGroup) request(ctx context.Context) error {
 }
 
 // watch polls the API for the weights that adaptive balancing has reduced.
-func (g *trafficGroup) watch(ctx context.Context, c *cluster.Cluster, began time.Time) {
+func (g *trafficGroup) watch(ctx context.Context, c *localcluster.Cluster, began time.Time) {
 	for ctx.Err() == nil {
 		if r, err := c.GetGroup(ctx, &forestallpb.GetGroupRequest{Id: g.id}); err == nil {
 			g.note(r, time.Since(began))

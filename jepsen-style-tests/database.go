@@ -11,8 +11,8 @@ import (
 
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/internal/host/local"
+	"github.com/forestall/forestall/internal/localcluster"
 	"github.com/forestall/forestall/test/history"
-	"github.com/forestall/forestall/test/smoke/cluster"
 )
 
 // database is one PostgreSQL group.
@@ -72,7 +72,7 @@ func (w *world) startWorkload(ctx context.Context, db database, round string, ru
 	}
 	l, clients := newWorkload(db, round, g.GetGroup().GetResources())
 	for _, c := range clients {
-		c.Dial = w.hosts[cluster.Operator].Dial
+		c.Dial = w.hosts[localcluster.Operator].Dial
 		running.Go(func() { _ = c.Write(ctx) }) // fails only for an invalid DSN, which the availability check reports
 	}
 	return l, nil
@@ -86,7 +86,7 @@ func (w *world) readBack(ctx context.Context, l workload) (final history.Final, 
 	err = local.Until(ctx, limit, "final read of "+l.id, func(ctx context.Context) (_ bool, err error) {
 		ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 		defer cancel()
-		final, err = history.ReadBack(ctx, dsn(history.Role, l.fronts[0]), w.hosts[cluster.Operator].Dial, l.run)
+		final, err = history.ReadBack(ctx, dsn(history.Role, l.fronts[0]), w.hosts[localcluster.Operator].Dial, l.run)
 		return err == nil, err
 	})
 	return final, err

@@ -19,9 +19,9 @@ import (
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/internal/host/local"
+	"github.com/forestall/forestall/internal/localcluster"
 	"github.com/forestall/forestall/jepsen-style-tests/host"
 	"github.com/forestall/forestall/jepsen-style-tests/lan"
-	"github.com/forestall/forestall/test/smoke/cluster"
 )
 
 // nemesis is one kind of fault.
@@ -164,7 +164,7 @@ func nemeses() []nemesis {
 			return w.hosts[h].Resume, w.hosts[h].Pause()
 		})},
 		{name: "node-unreachable", description: "only the servers can reach the primary's host", lasts: failover, inject: writer(func(w *world, h string) (func() error, error) {
-			return w.between([]string{h}, append(w.others(append([]string{h}, servers...)...), cluster.Operator), lan.Link{Cut: true}), nil
+			return w.between([]string{h}, append(w.others(append([]string{h}, servers...)...), localcluster.Operator), lan.Link{Cut: true}), nil
 		})},
 		{name: "standby-lost", description: "the standby's host loses power", inject: standby(func(_ context.Context, h *host.Host) (func() error, error) {
 			return h.Reboot, h.LosePower()
@@ -214,7 +214,7 @@ func garbage(ctx context.Context, w *world, _ database, _ *mathrand.Rand) (strin
 	for range 50 {
 		for _, h := range servers {
 			for _, at := range []struct{ network, port string }{{"tcp", "7501"}, {"tcp", "7502"}, {"udp", "7502"}} {
-				c, err := w.hosts[cluster.Operator].Dial(ctx, at.network, net.JoinHostPort(w.hosts[h].Address(), at.port))
+				c, err := w.hosts[localcluster.Operator].Dial(ctx, at.network, net.JoinHostPort(w.hosts[h].Address(), at.port))
 				if err != nil {
 					continue // a refused connection is acceptable
 				}

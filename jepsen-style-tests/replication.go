@@ -14,9 +14,9 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/internal/host/local"
+	"github.com/forestall/forestall/internal/localcluster"
 	"github.com/forestall/forestall/jepsen-style-tests/lan"
 	"github.com/forestall/forestall/test/history"
-	"github.com/forestall/forestall/test/smoke/cluster"
 )
 
 // replicationFaults returns the faults of a database's storage and replication. Each
@@ -75,7 +75,7 @@ func (w *world) query(ctx context.Context, on *forestallpb.Resource, sql string,
 	if err != nil {
 		return err
 	}
-	cfg.DialFunc = w.hosts[cluster.Operator].Dial
+	cfg.DialFunc = w.hosts[localcluster.Operator].Dial
 	c, err := pgx.ConnectConfig(ctx, cfg)
 	if err != nil {
 		return err

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/forestall/forestall/internal/host/local"
+	"github.com/forestall/forestall/internal/localcluster"
 	"github.com/forestall/forestall/test/history"
-	"github.com/forestall/forestall/test/smoke/cluster"
 )
 
 // shopLoad is the shop's load generator, which runs through all rounds and prints its totals
@@ -21,7 +21,7 @@ type shopLoad struct {
 
 func (w *world) startShopLoad(seed uint64) (*shopLoad, error) {
 	s := &shopLoad{began: time.Now(), process: local.Process{
-		Name: "shoppers", Log: filepath.Join(w.Dir, "shoppers.log"), On: w.hosts[cluster.Operator].Start,
+		Name: "shoppers", Log: filepath.Join(w.Dir, "shoppers.log"), On: w.hosts[localcluster.Operator].Start,
 		Args: []string{filepath.Join(w.Bin, "shop"), "load", "--target", w.shopAddress, "--rate", "10", "--timeout", "2s", "--seed", fmt.Sprint(seed)},
 	}}
 	return s, s.process.Start()

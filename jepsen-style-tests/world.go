@@ -15,10 +15,10 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/internal/host/local"
+	"github.com/forestall/forestall/internal/localcluster"
 	"github.com/forestall/forestall/jepsen-style-tests/host"
 	"github.com/forestall/forestall/jepsen-style-tests/lan"
 	"github.com/forestall/forestall/test/history"
-	"github.com/forestall/forestall/test/smoke/cluster"
 )
 
 var servers = []string{"s1", "s2", "s3"}
@@ -31,7 +31,7 @@ const shop = "shop"
 
 // world is a cluster on simulated hosts, with databases and a shop.
 type world struct {
-	*cluster.Cluster
+	*localcluster.Cluster
 	lan         *lan.Switch
 	hosts       map[string]*host.Host
 	journals    map[string]*journal // of the agents
@@ -45,11 +45,11 @@ type world struct {
 func build(ctx context.Context, bin, dir string, seed uint64, ipv6 bool) (*world, error) {
 	w := &world{lan: lan.New(seed), hosts: map[string]*host.Host{}, journals: map[string]*journal{}, scenario: scenarioOf(seed)}
 	environments := w.scenario.environments()
-	names := append(slices.Concat(slices.Collect(maps.Values(environments))...), cluster.Operator)
+	names := append(slices.Concat(slices.Collect(maps.Values(environments))...), localcluster.Operator)
 	slices.Sort(names)
 	for i, name := range names {
 		h := &host.Host{Name: name, Port: i + 1, LAN: w.lan, IPv6: ipv6, Home: filepath.Join(dir, name)}
-		if name != cluster.Operator {
+		if name != localcluster.Operator {
 			h.Size = diskSize
 		}
 		w.hosts[name] = h
@@ -66,9 +66,9 @@ func build(ctx context.Context, bin, dir string, seed uint64, ipv6 bool) (*world
 	}
 	w.shopAddress = net.JoinHostPort(w.hosts[routers[0]].Address(), "8080")
 	var err error
-	w.Cluster, err = cluster.Up(ctx, cluster.Config{
+	w.Cluster, err = localcluster.Up(ctx, localcluster.Config{
 		Bin: bin, Dir: dir,
-		On: func(name string) cluster.Host {
+		On: func(name string) localcluster.Host {
 			if j := w.journals[name]; j != nil {
 				return journaled{w.hosts[name], j}
 			}
@@ -125,7 +125,7 @@ func (w *world) populate(ctx context.Context) error {
 	}
 	for _, db := range w.databases {
 		if err := local.Until(ctx, time.Minute, "table in "+db.id, func(ctx context.Context) (bool, error) {
-			err := history.Prepare(ctx, dsn("postgres", db.fronts[0]), w.hosts[cluster.Operator].Dial)
+			err := history.Prepare(ctx, dsn("postgres", db.fronts[0]), w.hosts[localcluster.Operator].Dial)
 			return err == nil, err
 		}); err != nil {
 			return err
@@ -206,7 +206,7 @@ func (w *world) protected(ctx context.Context, group string, copies int) (active
 // others returns the cluster's hosts except the given ones.
 func (w *world) others(than ...string) (out []string) {
 	for _, name := range slices.Sorted(maps.Keys(w.hosts)) {
-		if name != cluster.Operator && !slices.Contains(than, name) {
+		if name != localcluster.Operator && !slices.Contains(than, name) {
 			out = append(out, name)
 		}
 	}

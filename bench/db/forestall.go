@@ -16,8 +16,8 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/internal/host/local"
+	"github.com/forestall/forestall/internal/localcluster"
 	"github.com/forestall/forestall/test/history"
-	"github.com/forestall/forestall/test/smoke/cluster"
 )
 
 const group = "bench"
@@ -30,7 +30,7 @@ type forestallContender struct {
 	lease        string        // lease_ttl; empty: the default, 4 s
 	sync         bool
 	dir, front   string
-	c            *cluster.Cluster
+	c            *localcluster.Cluster
 }
 
 // newForestall uses the defaults with the profile lan. With the profile fast, the Raft
@@ -79,12 +79,12 @@ func (o *forestallContender) Start(ctx context.Context, dir string) error {
 		return err
 	}
 	o.front = ports[0]
-	o.c, err = cluster.Up(ctx, cluster.Config{Bin: o.bin, Dir: dir, Profile: o.profile, LeaseTTL: o.lease, Agents: map[string]string{"e1": "east", "w1": "west"}})
+	o.c, err = localcluster.Up(ctx, localcluster.Config{Bin: o.bin, Dir: dir, Profile: o.profile, LeaseTTL: o.lease, Agents: map[string]string{"e1": "east", "w1": "west"}})
 	if err != nil {
 		return err
 	}
 	// The router has its own environment, so that no database is placed on its node.
-	if _, err := o.c.ApplyEnvironment(ctx, &forestallpb.ApplyEnvironmentRequest{Environment: &forestallpb.Environment{Id: "clients", FailureDomain: []string{"loopback", "clients"}}}); err != nil {
+	if err := o.c.AddEnvironment(ctx, "clients"); err != nil {
 		return err
 	}
 	if err := o.c.StartAgent(ctx, "c1", "clients"); err != nil {

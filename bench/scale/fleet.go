@@ -15,7 +15,7 @@ import (
 	"github.com/forestall/forestall/api/convert"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/internal/host/local"
-	"github.com/forestall/forestall/test/smoke/cluster"
+	"github.com/forestall/forestall/internal/localcluster"
 )
 
 // Nodes and groups are spread evenly over these environments.
@@ -30,7 +30,7 @@ type fleet struct {
 	results *table
 	unsafe  error // see reportFenced
 
-	cluster   *cluster.Cluster
+	cluster   *localcluster.Cluster
 	metricsOf map[string]string // address by server ID
 	world     world
 	nodes     []agent.Config
@@ -63,15 +63,15 @@ func (f *fleet) start(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	cfg := cluster.Config{Bin: f.bin, Dir: f.serverDir, LeaseTTL: f.leaseTTL.String(), More: map[string]string{}}
+	cfg := localcluster.Config{Bin: f.bin, Dir: f.serverDir, LeaseTTL: f.leaseTTL.String(), More: map[string]string{}}
 	f.metricsOf = map[string]string{"s1": ports[0], "s2": ports[1], "s3": ports[2]}
 	for id, address := range f.metricsOf {
 		cfg.More[id] = fmt.Sprintf("metrics: %q\n", address)
 	}
-	if f.cluster, err = cluster.Up(ctx, cfg); err != nil {
+	if f.cluster, err = localcluster.Up(ctx, cfg); err != nil {
 		return err
 	}
-	if _, err := f.cluster.ApplyEnvironment(ctx, &forestallpb.ApplyEnvironmentRequest{Environment: &forestallpb.Environment{Id: "north", FailureDomain: []string{"loopback", "north"}}}); err != nil {
+	if err := f.cluster.AddEnvironment(ctx, "north"); err != nil {
 		return err
 	}
 	began := time.Now()

@@ -17,10 +17,10 @@ import (
 
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/internal/host/local"
+	"github.com/forestall/forestall/internal/localcluster"
 	"github.com/forestall/forestall/jepsen-style-tests/host"
 	"github.com/forestall/forestall/jepsen-style-tests/lan"
 	"github.com/forestall/forestall/test/history"
-	"github.com/forestall/forestall/test/smoke/cluster"
 )
 
 const (
@@ -31,14 +31,14 @@ const (
 
 // site is a datacenter with three servers, one agent and a host for clients, or the witness.
 type site struct {
-	*cluster.Cluster // nil for the witness
-	name             string
-	hosts            map[string]*host.Host
-	processes        []*local.Process // named like their hosts
+	*localcluster.Cluster // nil for the witness
+	name                  string
+	hosts                 map[string]*host.Host
+	processes             []*local.Process // named like their hosts
 }
 
 func (s *site) node() string       { return s.name + "-1" }
-func (s *site) client() *host.Host { return s.hosts[cluster.Operator] }
+func (s *site) client() *host.Host { return s.hosts[localcluster.Operator] }
 
 // router returns the address of a port on the site's agent.
 func (s *site) router(port string) string { return net.JoinHostPort(s.hosts[s.node()].Address(), port) }
@@ -93,7 +93,7 @@ func (w *world) addHosts(s *site, hosts ...string) (err error) {
 	for _, id := range hosts {
 		w.ports++
 		h := &host.Host{Name: s.name + "." + id, Port: w.ports, LAN: w.lan, Home: filepath.Join(w.dir, s.name, id)}
-		if s.hosts[id] = h; id != cluster.Operator {
+		if s.hosts[id] = h; id != localcluster.Operator {
 			h.Size = diskSize
 		}
 		err = errors.Join(err, h.Boot())
@@ -103,12 +103,12 @@ func (w *world) addHosts(s *site, hosts ...string) (err error) {
 }
 
 func (w *world) addDatacenter(ctx context.Context, name string) (*site, error) {
-	s, err := w.addSite(name, "s1", "s2", "s3", name+"-1", cluster.Operator)
+	s, err := w.addSite(name, "s1", "s2", "s3", name+"-1", localcluster.Operator)
 	if err != nil {
 		return s, err
 	}
-	s.Cluster, err = cluster.Up(ctx, cluster.Config{
-		Name: name, Bin: w.bin, Dir: filepath.Join(w.dir, name), On: func(id string) cluster.Host { return s.hosts[id] },
+	s.Cluster, err = localcluster.Up(ctx, localcluster.Config{
+		Name: name, Bin: w.bin, Dir: filepath.Join(w.dir, name), On: func(id string) localcluster.Host { return s.hosts[id] },
 		More: map[string]string{s.node(): fmt.Sprintf("dns: {listen: %q, zone: db.test, groups: [ledger]}\n", s.router("53"))},
 	})
 	if err != nil {

@@ -16,10 +16,10 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/internal/host/local"
+	"github.com/forestall/forestall/internal/localcluster"
 	"github.com/forestall/forestall/jepsen-style-tests/host"
 	"github.com/forestall/forestall/jepsen-style-tests/lan"
 	"github.com/forestall/forestall/test/history"
-	"github.com/forestall/forestall/test/smoke/cluster"
 )
 
 // The hosts with agents. Server s1 is in east, s2 in west, and s3 at a third site.
@@ -75,7 +75,7 @@ type group struct {
 
 // world is the cluster and its hosts.
 type world struct {
-	*cluster.Cluster
+	*localcluster.Cluster
 	bin, dir string
 	lan      *lan.Switch
 	hosts    map[string]*host.Host
@@ -98,7 +98,7 @@ func (w *world) address(g group) string {
 }
 
 func (w *world) dial(ctx context.Context, network, address string) (net.Conn, error) {
-	return w.hosts[cluster.Operator].Dial(ctx, network, address)
+	return w.hosts[localcluster.Operator].Dial(ctx, network, address)
 }
 
 func dsn(role, address string) string {
@@ -107,9 +107,9 @@ func dsn(role, address string) string {
 
 // build starts the cluster and its groups, and makes s1 the leader.
 func (w *world) build(ctx context.Context) (err error) {
-	for i, name := range slices.Concat([]string{cluster.Operator, "s1", "s2", "s3"}, east, west) {
+	for i, name := range slices.Concat([]string{localcluster.Operator, "s1", "s2", "s3"}, east, west) {
 		h := &host.Host{Name: name, Port: i + 1, LAN: w.lan, Home: filepath.Join(w.dir, name)}
-		if name != cluster.Operator {
+		if name != localcluster.Operator {
 			h.Size = diskSize
 		}
 		w.hosts[name] = h
@@ -121,7 +121,7 @@ func (w *world) build(ctx context.Context) (err error) {
 	for i := range east {
 		agents[east[i]], agents[west[i]] = "east", "west"
 	}
-	w.Cluster, err = cluster.Up(ctx, cluster.Config{Bin: w.bin, Dir: w.dir, Agents: agents, On: func(name string) cluster.Host { return w.hosts[name] }})
+	w.Cluster, err = localcluster.Up(ctx, localcluster.Config{Bin: w.bin, Dir: w.dir, Agents: agents, On: func(name string) localcluster.Host { return w.hosts[name] }})
 	if err != nil {
 		return err
 	}

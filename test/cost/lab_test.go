@@ -17,9 +17,9 @@ import (
 	pb "github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/internal/host/local"
 	"github.com/forestall/forestall/internal/host/virt"
+	"github.com/forestall/forestall/internal/localcluster"
 	"github.com/forestall/forestall/internal/testkit/testdir"
 	"github.com/forestall/forestall/test/lab/libvirt"
-	"github.com/forestall/forestall/test/smoke/cluster"
 )
 
 // guestIP is the address of every guest. The tests use one at a time.
@@ -117,20 +117,20 @@ func (labAddress) Dial(ctx context.Context, network, address string) (net.Conn, 
 
 // site is three servers and the agent east-1, which is at 192.0.2.200.
 type site struct {
-	*cluster.Cluster
+	*localcluster.Cluster
 	t *testing.T
 }
 
 func startSite(t *testing.T, provider string) site {
 	t.Helper()
-	names := []string{"east-1", "s1", "s2", "s3", cluster.Operator}
-	on := func(name string) cluster.Host {
+	names := []string{"east-1", "s1", "s2", "s3", localcluster.Operator}
+	on := func(name string) localcluster.Host {
 		return labAddress(fmt.Sprint("192.0.2.", 200+slices.Index(names, name)))
 	}
 	for _, name := range names {
 		run(t, exec.Command("ip", "addr", "replace", on(name).Address()+"/24", "dev", "lan"))
 	}
-	c, err := cluster.Up(t.Context(), cluster.Config{Bin: repo(t, "bin"), Dir: testdir.New(t, "cost"), Agents: map[string]string{"east-1": "east"}, On: on})
+	c, err := localcluster.Up(t.Context(), localcluster.Config{Bin: repo(t, "bin"), Dir: testdir.New(t, "cost"), Agents: map[string]string{"east-1": "east"}, On: on})
 	t.Cleanup(func() {
 		if t.Failed() {
 			out, _ := c.Command("forestall", "events").CombinedOutput()

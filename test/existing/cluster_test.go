@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/internal/localcluster"
 	"github.com/forestall/forestall/test/lab/network"
-	"github.com/forestall/forestall/test/smoke/cluster"
 )
 
 const patience = 6 * time.Minute
@@ -45,26 +45,26 @@ func (host) Start(start func() error) error { return start() }
 // operator drives one group through the CLI.
 type operator struct {
 	t       testing.TB
-	cluster *cluster.Cluster
+	cluster *localcluster.Cluster
 	at      network.Namespace
 	group   string
 }
 
 // startCluster starts the given agents, and the servers on control with the addresses
 // prefix+"1" to prefix+"3". The configuration must set Dir.
-func startCluster(t testing.TB, cfg cluster.Config, control network.Namespace, prefix string, agents map[string]host) *operator {
+func startCluster(t testing.TB, cfg localcluster.Config, control network.Namespace, prefix string, agents map[string]host) *operator {
 	t.Helper()
 	cfg.Bin, cfg.Agents = repository(t, "bin"), map[string]string{}
 	for name := range agents {
 		cfg.Agents[name] = "east"
 	}
-	cfg.On = func(name string) cluster.Host {
+	cfg.On = func(name string) localcluster.Host {
 		if h, agent := agents[name]; agent {
 			return h
 		}
 		return host{control, prefix + name[1:]}
 	}
-	c, err := cluster.Up(t.Context(), cfg)
+	c, err := localcluster.Up(t.Context(), cfg)
 	t.Cleanup(c.Down)
 	check(t, err)
 	o := &operator{t: t, cluster: c, at: control}

@@ -9,9 +9,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/forestall/forestall/internal/localcluster"
 	"github.com/forestall/forestall/internal/testkit/testdir"
 	"github.com/forestall/forestall/test/lab/network"
-	"github.com/forestall/forestall/test/smoke/cluster"
 )
 
 // uplink is the FRR example with a cluster on its gateway.
@@ -30,7 +30,7 @@ func startUplink(t *testing.T) uplink {
 	check(t, lab.StartBGP(t.Context(), repository(t, "examples/frr")))
 	spec, err := os.ReadFile(repository(t, "examples/frr/uplink.yaml"))
 	check(t, err)
-	o := startCluster(t, cluster.Config{Dir: dir}, lab.Client, "127.0.1.", map[string]host{"gateway": {lab.Client, "127.0.0.1"}})
+	o := startCluster(t, localcluster.Config{Dir: dir}, lab.Client, "127.0.1.", map[string]host{"gateway": {lab.Client, "127.0.0.1"}})
 	o.group = "uplink"
 	return uplink{o, lab, string(spec)}
 }

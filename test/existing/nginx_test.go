@@ -14,10 +14,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/forestall/forestall/internal/localcluster"
 	"github.com/forestall/forestall/internal/testkit/testdir"
 	"github.com/forestall/forestall/test/lab/network"
 	"github.com/forestall/forestall/test/lab/systemd"
-	"github.com/forestall/forestall/test/smoke/cluster"
 )
 
 // site is two hosts with Debian's nginx, web1 and web2, and a third with the servers and a
@@ -63,7 +63,7 @@ func startSite(t *testing.T, unitSettings string) site {
 		h.Run("bash", "-ec", "sed -i 's/^worker_processes auto/worker_processes 1/' /etc/nginx/nginx.conf; mkdir /var/{log,lib}/nginx; systemctl enable nginx; ip route add default via "+subnet+"1")
 	}
 	s.web1.Run("systemctl", "start", "nginx")
-	s.operator = startCluster(t, cluster.Config{Dir: dir}, control, "10.0.0.", agents)
+	s.operator = startCluster(t, localcluster.Config{Dir: dir}, control, "10.0.0.", agents)
 	s.group = "web"
 	return s
 }

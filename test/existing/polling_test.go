@@ -13,11 +13,11 @@ import (
 
 	"github.com/prometheus/procfs"
 
+	"github.com/forestall/forestall/internal/localcluster"
 	"github.com/forestall/forestall/internal/net/snmp"
 	"github.com/forestall/forestall/internal/testkit/testdir"
 	"github.com/forestall/forestall/test/lab/network"
 	"github.com/forestall/forestall/test/lab/systemd"
-	"github.com/forestall/forestall/test/smoke/cluster"
 )
 
 const devices = 100
@@ -64,7 +64,7 @@ func measureAgent(b *testing.B, at network.Namespace, dir string, options map[st
 	const perGroup, window = 25, 30 * time.Second
 	settings, err := json.Marshal(options)
 	check(b, err)
-	o := startCluster(b, cluster.Config{Dir: dir, More: map[string]string{"poller": fmt.Sprintf("slots: %d\n", devices)}}, at, "127.0.1.", map[string]host{"poller": {at, "127.0.0.1"}})
+	o := startCluster(b, localcluster.Config{Dir: dir, More: map[string]string{"poller": fmt.Sprintf("slots: %d\n", devices)}}, at, "127.0.1.", map[string]host{"poller": {at, "127.0.0.1"}})
 	var specs strings.Builder
 	for i := range devices {
 		if i%perGroup == 0 {

@@ -16,7 +16,7 @@ import (
 func TestSeededForecast(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, 1)
-	node := "127.0.0.1:" + s.port()
+	node := s.freeAddress()
 	s.start("node-exporter", "prometheus-node-exporter", "--web.listen-address="+node, "--collector.disable-defaults",
 		"--collector.filesystem", "--collector.meminfo", "--collector.stat", "--collector.uname", "--collector.filesystem.mount-points-exclude=^/(proc|sys)")
 	current := s.await(`node_memory_MemTotal_bytes`, get("http://"+node+"/metrics"))

@@ -83,13 +83,13 @@ func TestMonitoringGuideExamples(t *testing.T) {
 	s.await(`"1"`, s.query(`up{job="forestall", forestall_server="s1"}`))
 	s.await(`"2"`, s.query(`sum(up{job="workloads", forestall_group="shop"})`))
 	const curl = `curl -sS --cacert forestall-ca.crt -H "Authorization: Bearer $(cat forestall.token)" https://`
-	s.await(`"forestall_node":"e1"},"targets":\["localhost:9100"\]`, s.output(curl+s.apis[0]+"/v1/prometheus/nodes?port=9100"))
-	s.await(`use servers, workloads or nodes`, s.output(curl+s.apis[0]+"/v1/prometheus/other"))
+	s.await(`"forestall_node":"e1"},"targets":\["localhost:9100"\]`, s.output(curl+s.api+"/v1/prometheus/nodes?port=9100"))
+	s.await(`use servers, workloads or nodes`, s.output(curl+s.api+"/v1/prometheus/other"))
 
 	t.Log("stale data and another sender's alert do not count")
 	s.await(`"1000"`, s.query(`sum(app_sessions)`))
 	s.await(`older than max_age`, instance, "at its limit")
-	s.await(`not from api.prometheus`, s.output(curl+s.apis[0]+`/v1/alertmanager -d '{"alerts": [{"status": "firing", "labels": {"alertname": "RAIDDegraded", "severity": "critical", "node": "e1"}}]}'`))
+	s.await(`not from api.prometheus`, s.output(curl+s.api+`/v1/alertmanager -d '{"alerts": [{"status": "firing", "labels": {"alertname": "RAIDDegraded", "severity": "critical", "node": "e1"}}]}'`))
 
 	t.Log("current data counts")
 	exporter.fix(sessions + "1000\n" + `raid_degraded{node="e1"} 1`)
@@ -193,8 +193,10 @@ func TestAlertsSurviveRestartsAndQuorumLoss(t *testing.T) {
 	s.await(`QuorumLost`, s.alerts())
 	t.Log(s.await(`the quorum is lost`, s.output("! forestall doctor")))
 
-	// The first server has no join list, and must still find the others to replace itself.
-	s.run("head -c 65536 /dev/urandom | dd of=s1/data/raft/raft.db conv=notrunc")
+	// A server that `forestall-server bootstrap` set up has no join list. It must still
+	// find the others to rejoin under a new ID.
+	s.run("sed -i -E '/^(join|bootstrap_expect):/d' s1.yaml")
+	s.run("head -c 65536 /dev/urandom | dd of=s1/raft/raft.db conv=notrunc")
 	for _, name := range []string{"s1", "s2", "w1"} {
 		s.check(s.processes[name].Start())
 	}

@@ -6,6 +6,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"maps"
 	"net/http"
 	"net/url"
 	"os"
@@ -18,67 +19,70 @@ import (
 	"time"
 
 	"github.com/forestall/forestall/internal/host/local"
+	"github.com/forestall/forestall/internal/localcluster"
 	"github.com/forestall/forestall/internal/testkit/testdir"
 )
 
 // site is a cluster with a Prometheus and an Alertmanager.
 type site struct {
 	*testing.T
-	dir, bin                       string
-	ports                          []string
-	apis                           []string
-	prometheus, alertmanager, otlp string // the last is node e1's
-	processes                      map[string]*local.Process
+	cluster                        *localcluster.Cluster
+	dir                            string
+	api                            string                    // address of s1
+	prometheus, alertmanager, otlp string                    // the last is node e1's
+	processes                      map[string]*local.Process // includes the servers and agents
 }
 
 func newSite(t *testing.T, servers int) *site {
-	s := &site{T: t, processes: map[string]*local.Process{}}
-	var err error
-	s.bin, err = filepath.Abs("../../bin")
+	s := &site{T: t, dir: testdir.New(t, "monitoring"), processes: map[string]*local.Process{}}
+	bin, err := filepath.Abs("../../bin")
 	s.check(err)
-	s.ports, err = local.Ports(16)
-	s.check(err)
-	s.dir = testdir.New(t, "monitoring")
-	t.Cleanup(func() {
-		for name, p := range s.processes {
-			if p.Kill(); t.Failed() {
-				log := p.Said()
-				t.Logf("%s:\n%s", name, log[max(0, len(log)-1500):])
-			}
-		}
-		s.check(local.Until(context.Background(), time.Minute, "exit of all processes", func(context.Context) (bool, error) {
-			local.Sweep(s.dir)
-			return len(local.Below(s.dir)) == 0, nil
-		}))
-	})
-	s.run("chmod 755 .; install %q shop", filepath.Join(s.bin, "shop"))
-	s.prometheus, s.alertmanager, s.otlp = "127.0.0.1:"+s.port(), "127.0.0.1:"+s.port(), "127.0.0.1:"+s.port()
+	s.prometheus, s.alertmanager, s.otlp = s.freeAddress(), s.freeAddress(), s.freeAddress()
+	agent := ""
+	if os.Geteuid() == 0 {
+		agent = "workload_user: nobody\n"
+	}
+	cfg := localcluster.Config{
+		Name: "prod", Bin: bin, Dir: s.dir, Servers: servers, Agents: map[string]string{"e1": "east", "w1": "west"},
+		Hostnames: map[string]string{"e1": "localhost", "w1": "localhost"},
+		More:      map[string]string{"e1": agent + fmt.Sprintf("otlp: %q\n", s.otlp), "w1": agent},
+	}
 	for i := range servers {
-		id, host, port := fmt.Sprint("s", i+1), fmt.Sprint("127.0.0.", i+2), s.port()
-		s.apis = append(s.apis, host+":"+port)
-		command := "bootstrap -cluster prod"
-		if i > 0 {
-			command = "join -token $(forestall token create --role server) -servers " + s.apis[0]
-		}
-		s.run("forestall-server %s -id %[2]s -config %[2]s/server.yaml -data-dir %[2]s/data -address %s -port %s -gossip-port %s", command, id, host, port, s.port())
-		s.run("cat >> %s/server.yaml <<'EOF'\n%sEOF", id, s.example("alertmanagers:"))
-		s.start(id, filepath.Join(s.bin, "forestall-server"), "-config", id+"/server.yaml")
-		s.await(id, s.output("forestall group list >/dev/null && forestall server list"))
+		id := fmt.Sprint("s", i+1)
+		cfg.Hostnames[id], cfg.More[id] = fmt.Sprint("127.0.0.", i+2), s.example("alertmanagers:")
 	}
-	for _, n := range [][3]string{{"e1", "east", s.otlp}, {"w1", "west", ""}} {
-		s.run(`forestall environment apply %[2]s --failure-domain %[2]s
-			forestall-agent join -node %[1]s -config %[1]s/agent.yaml -data-dir %[1]s/data -token $(forestall token create --environment %[2]s) \
-			-otlp=%s -servers %s -address localhost -gossip-port %s -peer-port %s`, n[0], n[1], n[2], s.apis[0], s.port(), s.port())
-		s.start(n[0], filepath.Join(s.bin, "forestall-agent"), "-config", n[0]+"/agent.yaml")
+	s.cluster, err = localcluster.Up(t.Context(), cfg)
+	maps.Copy(s.processes, s.cluster.Agents)
+	for _, p := range s.cluster.Servers {
+		s.processes[p.Name] = p
 	}
-	s.run("cp s1/tls/ca.crt forestall-ca.crt\n%s%s", s.example("forestall token create-api prometheus"), s.example("forestall token create-api alertmanager"))
+	t.Cleanup(s.stop)
+	s.check(err)
+	s.api = s.cluster.Addresses[0]
+	s.run("chmod 755 .; install %q shop", filepath.Join(bin, "shop"))
+	s.run("cp \"$FORESTALL_CACERT\" forestall-ca.crt\n%s%s", s.example("forestall token create-api prometheus"), s.example("forestall token create-api alertmanager"))
 	return s
 }
 
-func (s *site) port() string {
-	_, port, _ := strings.Cut(s.ports[0], ":")
-	s.ports = s.ports[1:]
-	return port
+// stop kills all processes, and prints the end of their logs if the test has failed.
+func (s *site) stop() {
+	for name, p := range s.processes {
+		if p.Kill(); s.Failed() {
+			log := p.Said()
+			s.Logf("%s:\n%s", name, log[max(0, len(log)-1500):])
+		}
+	}
+	s.cluster.Down()
+	s.check(local.Until(context.Background(), time.Minute, "exit of all processes", func(context.Context) (bool, error) {
+		local.Sweep(s.dir)
+		return len(local.Below(s.dir)) == 0, nil
+	}))
+}
+
+func (s *site) freeAddress() string {
+	addresses, err := local.Ports(1)
+	s.check(err)
+	return addresses[0]
 }
 
 func (s *site) check(err error) {
@@ -96,7 +100,7 @@ func (s *site) example(prefix string) string {
 	if block == nil {
 		s.Fatalf("the manual has no example that starts with %q", prefix)
 	}
-	return strings.NewReplacer("/etc/prometheus", s.dir, "s1:7400", s.apis[0], "prometheus:9090", s.prometheus, "alertmanager:9093", s.alertmanager,
+	return strings.NewReplacer("/etc/prometheus", s.dir, "s1:7400", s.api, "prometheus:9090", s.prometheus, "alertmanager:9093", s.alertmanager,
 		"refresh_interval: 15s", "refresh_interval: 1s").Replace(string(block[1]))
 }
 
@@ -115,7 +119,7 @@ type source func() (string, error)
 func (s *site) output(script string) source {
 	return func() (string, error) {
 		cmd := exec.CommandContext(s.Context(), "bash", "-ec", "umask 022\n"+script)
-		cmd.Dir, cmd.Env = s.dir, []string{"HOME=" + s.dir, "PATH=" + s.bin + ":" + os.Getenv("PATH"), "FORESTALL_ADDR=" + strings.Join(s.apis, ",")}
+		cmd.Dir, cmd.Env = s.dir, append(s.cluster.Env(), "HOME="+s.dir, "PATH="+s.cluster.Bin+":"+os.Getenv("PATH"))
 		out, err := cmd.CombinedOutput()
 		return string(out), err
 	}

@@ -19,7 +19,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/forestall/forestall/test/smoke/cluster"
+	"github.com/forestall/forestall/internal/localcluster"
 )
 
 const isolated = "FORESTALL_TEST_ISOLATED"
@@ -91,7 +91,7 @@ func (h *host) Dial(ctx context.Context, network, address string) (net.Conn, err
 }
 
 type lab struct {
-	*cluster.Cluster
+	*localcluster.Cluster
 	dir string
 
 	mu    sync.Mutex

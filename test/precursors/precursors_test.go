@@ -20,8 +20,8 @@ import (
 
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/internal/host/local"
+	"github.com/forestall/forestall/internal/localcluster"
 	"github.com/forestall/forestall/internal/testkit/testdir"
-	"github.com/forestall/forestall/test/smoke/cluster"
 )
 
 // learning is how long the agents need to learn normal levels, with a margin.
@@ -176,9 +176,9 @@ func TestEachInputMovesItsGroup(t *testing.T) {
 			s.prepare(t, l)
 		}
 	}
-	l.Cluster, err = cluster.Up(t.Context(), cluster.Config{
+	l.Cluster, err = localcluster.Up(t.Context(), localcluster.Config{
 		Bin: bin, Dir: l.dir, Agents: map[string]string{"west-1": "west", "west-2": "west"},
-		On: func(name string) cluster.Host { return l.host(name) },
+		On: func(name string) localcluster.Host { return l.host(name) },
 	})
 	t.Cleanup(l.Down)
 	check(t, err)

@@ -24,8 +24,8 @@ import (
 
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/internal/host/local"
+	"github.com/forestall/forestall/internal/localcluster"
 	"github.com/forestall/forestall/internal/testkit/testdir"
-	"github.com/forestall/forestall/test/smoke/cluster"
 )
 
 func TestMain(m *testing.M) {
@@ -71,7 +71,7 @@ policy: {horizon: %s}
 `
 
 type fixture struct {
-	*cluster.Cluster
+	*localcluster.Cluster
 	t *testing.T
 }
 
@@ -87,7 +87,7 @@ func start(t *testing.T) fixture {
 	bin, err := filepath.Abs("../../bin")
 	f.check(err)
 	dir := testdir.New(t, "prediction")
-	f.Cluster, err = cluster.Up(t.Context(), cluster.Config{Bin: bin, Dir: dir, Agents: map[string]string{"east-1": "east"}, More: map[string]string{"east-1": "record: 1h\nslots: 64\n"}})
+	f.Cluster, err = localcluster.Up(t.Context(), localcluster.Config{Bin: bin, Dir: dir, Agents: map[string]string{"east-1": "east"}, More: map[string]string{"east-1": "record: 1h\nslots: 64\n"}})
 	t.Cleanup(f.Down)
 	f.check(err)
 	return f

@@ -22,9 +22,9 @@ import (
 
 	pb "github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/internal/host/local"
+	"github.com/forestall/forestall/internal/localcluster"
 	"github.com/forestall/forestall/internal/testkit/pgtest"
 	"github.com/forestall/forestall/internal/testkit/testdir"
-	"github.com/forestall/forestall/test/smoke/cluster"
 )
 
 const secret = "correct-horse"
@@ -67,7 +67,7 @@ func TestMain(m *testing.M) {
 }
 
 type lab struct {
-	*cluster.Cluster
+	*localcluster.Cluster
 	t      *testing.T
 	expand func(string) string
 }
@@ -159,7 +159,7 @@ func start(t *testing.T) lab {
 	l.write("secrets/pgpass", "*:*:*:app:"+secret+"\n", 0o600)
 	l.write("secrets/env", "API_KEY="+secret+"\n", 0o600)
 	config := l.expand("workload_user: nobody\nallow: {programs: [{dir}/bin, {pg}, /usr/bin/touch], files: [{dir}/secrets]}\n")
-	l.Cluster, err = cluster.Up(t.Context(), cluster.Config{
+	l.Cluster, err = localcluster.Up(t.Context(), localcluster.Config{
 		Bin: bin, Dir: dir, LeaseTTL: "20s", Agents: map[string]string{"e1": "east", "w1": "west"}, More: map[string]string{"e1": config, "w1": config},
 	})
 	t.Cleanup(l.Down)

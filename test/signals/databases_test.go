@@ -14,8 +14,8 @@ import (
 
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/internal/db/resp"
+	"github.com/forestall/forestall/internal/localcluster"
 	"github.com/forestall/forestall/internal/testkit/testdir"
-	"github.com/forestall/forestall/test/smoke/cluster"
 )
 
 // exhaustion is a client that writes until a database reaches a limit.
@@ -35,7 +35,7 @@ func TestDatabaseLimitsAreForecastAndMoveNothing(t *testing.T) {
 	check(t, err)
 	dir := testdir.New(t, "limits")
 	check(t, os.Chmod(dir, 0o711)) // the databases run as their own users
-	c, err := cluster.Up(t.Context(), cluster.Config{Bin: bin, Dir: dir, Agents: map[string]string{"east-1": "east", "west-1": "west"}})
+	c, err := localcluster.Up(t.Context(), localcluster.Config{Bin: bin, Dir: dir, Agents: map[string]string{"east-1": "east", "west-1": "west"}})
 	t.Cleanup(c.Down)
 	check(t, err)
 	l := lab{c, t}

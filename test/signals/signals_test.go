@@ -15,8 +15,8 @@ import (
 	"time"
 
 	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/internal/localcluster"
 	"github.com/forestall/forestall/internal/testkit/testdir"
-	"github.com/forestall/forestall/test/smoke/cluster"
 )
 
 const failingDisk = `#!/bin/sh
@@ -26,7 +26,7 @@ echo '{"devices":[{"name":"/dev/sda","type":"sat"}],"smart_status":{"passed":fal
 const standby = "standbys: [{environment: west, when: {always: true}}]\npolicy: {autonomy: auto}\n"
 
 type lab struct {
-	*cluster.Cluster
+	*localcluster.Cluster
 	t *testing.T
 }
 
@@ -44,7 +44,7 @@ func start(t *testing.T) lab {
 	dir := testdir.New(t, "signals")
 	check(t, os.WriteFile(dir+"/smartctl", []byte(failingDisk), 0o755))
 	failing := "smartctl: " + dir + "/smartctl\n"
-	c, err := cluster.Up(t.Context(), cluster.Config{
+	c, err := localcluster.Up(t.Context(), localcluster.Config{
 		Bin: bin, Dir: dir,
 		Agents: map[string]string{"east-1": "east", "west-1": "west", "west-2": "west"},
 		More:   map[string]string{"north-1": failing, "west-1": failing},

@@ -20,7 +20,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/forestall/forestall/test/smoke/cluster"
+	"github.com/forestall/forestall/internal/localcluster"
 )
 
 // unmanagedPostgres is a PostgreSQL server that was set up without Forestall. It runs as the
@@ -149,7 +149,7 @@ func TestPostgresIsAdoptedMovedAndReleased(t *testing.T) {
 		t.Fatal(err)
 	}
 	s := newUnmanagedPostgres(t, dir)
-	c := up(t, cluster.Config{Dir: dir, Agents: map[string]string{"e1": "east", "e2": "east", "w1": "west"}})
+	c := up(t, localcluster.Config{Dir: dir, Agents: map[string]string{"e1": "east", "e2": "east", "w1": "west"}})
 	t.Cleanup(func() { logOperations(t, c) })
 	forestall := func(args ...string) *exec.Cmd { return c.Command("forestall", args...) }
 

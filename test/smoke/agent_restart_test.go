@@ -18,20 +18,20 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/internal/host/local"
-	"github.com/forestall/forestall/test/smoke/cluster"
+	"github.com/forestall/forestall/internal/localcluster"
 )
 
 // restartedPair is a PostgreSQL pair with the default policy apart from autonomy.
 // It has one client session, through the router of a third node.
 type restartedPair struct {
-	*cluster.Cluster
+	*localcluster.Cluster
 	t       *testing.T
 	listen  string
 	session *pgx.Conn
 	before  []string // operations that placed the group
 }
 
-func newRestartedPair(t *testing.T, c *cluster.Cluster, secret string) *restartedPair {
+func newRestartedPair(t *testing.T, c *localcluster.Cluster, secret string) *restartedPair {
 	p := &restartedPair{Cluster: c, t: t, listen: port(t)}
 	_, err := c.Apply(t.Context(), fmt.Sprintf(`schema: forestall.group/v1
 id: db

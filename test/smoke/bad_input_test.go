@@ -19,12 +19,12 @@ import (
 
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/internal/host/local"
+	"github.com/forestall/forestall/internal/localcluster"
 	"github.com/forestall/forestall/internal/net/tlsx"
-	"github.com/forestall/forestall/test/smoke/cluster"
 )
 
 // objects returns all declared objects with their etags. A rejected call must not change them.
-func objects(t *testing.T, c *cluster.Cluster) map[string]string {
+func objects(t *testing.T, c *localcluster.Cluster) map[string]string {
 	t.Helper()
 	out := map[string]string{}
 	keep := func(kind, id string, v any) {
@@ -69,7 +69,7 @@ func objects(t *testing.T, c *cluster.Cluster) map[string]string {
 }
 
 // runWithoutChanges runs a subtest and checks that it changes no object in the cluster.
-func runWithoutChanges(t *testing.T, c *cluster.Cluster, name string, f func(t *testing.T)) {
+func runWithoutChanges(t *testing.T, c *localcluster.Cluster, name string, f func(t *testing.T)) {
 	t.Run(name, func(t *testing.T) {
 		before := objects(t, c)
 		f(t)
@@ -96,7 +96,7 @@ func checkRejected(t *testing.T, got result, code int, words ...string) {
 // code and an error that names the problem.
 func TestBadInputIsRejected(t *testing.T) {
 	t.Parallel()
-	c := up(t, cluster.Config{Agents: map[string]string{"e1": "east", "w1": "west"}})
+	c := up(t, localcluster.Config{Agents: map[string]string{"e1": "east", "w1": "west"}})
 	listen := port(t)
 	document := shop(t, "shop", listen, "w1", "autonomy: observe")
 	apply := func(t *testing.T, text string) result {
@@ -116,7 +116,7 @@ func TestBadInputIsRejected(t *testing.T) {
 	}
 }
 
-func badGroups(t *testing.T, c *cluster.Cluster, apply func(*testing.T, string) result, document string) {
+func badGroups(t *testing.T, c *localcluster.Cluster, apply func(*testing.T, string) result, document string) {
 	for _, test := range []struct {
 		name     string
 		from, to string
@@ -154,7 +154,7 @@ func listenOf(document string) string {
 }
 
 // runUntilExit starts a daemon that must exit within 10 s, and returns its result.
-func runUntilExit(t *testing.T, c *cluster.Cluster, program, config string) result {
+func runUntilExit(t *testing.T, c *localcluster.Cluster, program, config string) result {
 	t.Helper()
 	dir := t.TempDir()
 	path := filepath.Join(dir, "config.yaml")
@@ -174,7 +174,7 @@ func runUntilExit(t *testing.T, c *cluster.Cluster, program, config string) resu
 }
 
 // config returns the configuration of a server or agent, with the given replacements.
-func config(t *testing.T, c *cluster.Cluster, name string, replace ...string) string {
+func config(t *testing.T, c *localcluster.Cluster, name string, replace ...string) string {
 	t.Helper()
 	data, err := os.ReadFile(filepath.Join(c.Dir, name+".yaml"))
 	if err != nil {
@@ -183,7 +183,7 @@ func config(t *testing.T, c *cluster.Cluster, name string, replace ...string) st
 	return strings.NewReplacer(replace...).Replace(string(data))
 }
 
-func badFiles(t *testing.T, c *cluster.Cluster) {
+func badFiles(t *testing.T, c *localcluster.Cluster) {
 	for _, test := range []struct {
 		name, program, of string
 		replace           []string
@@ -204,7 +204,7 @@ func badFiles(t *testing.T, c *cluster.Cluster) {
 	}
 }
 
-func badAgents(t *testing.T, c *cluster.Cluster) {
+func badAgents(t *testing.T, c *localcluster.Cluster) {
 	other := filepath.Join(t.TempDir(), "trust")
 	must(t, exec.Command(filepath.Join(c.Bin, "forestall-server"), "init", "-cluster", "other", "-servers", "s1", "-out", other))
 	ca, err := os.ReadFile(filepath.Join(other, "operator", "ca.crt"))
@@ -254,7 +254,7 @@ func badAgents(t *testing.T, c *cluster.Cluster) {
 	}
 }
 
-func badServers(t *testing.T, c *cluster.Cluster) {
+func badServers(t *testing.T, c *localcluster.Cluster) {
 	// elsewhere returns a server's configuration with free ports, so that startup fails on the
 	// data directory and not on a port.
 	elsewhere := func(t *testing.T, id string, replace ...string) string {

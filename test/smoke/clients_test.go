@@ -22,12 +22,10 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
-	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/internal/host/local"
+	"github.com/forestall/forestall/internal/localcluster"
 	"github.com/forestall/forestall/test/history"
-	"github.com/forestall/forestall/test/smoke/cluster"
 )
 
 // The number of switchovers, and how long each client writes around one.
@@ -154,7 +152,8 @@ func TestClientErrorsDuringSwitchover(t *testing.T) {
 		}
 		return path
 	}
-	c := up(t, cluster.Config{Dir: dir, Agents: map[string]string{"e1": "east", "w1": "west"}})
+	haproxy := fmt.Sprintf("haproxy:\n  socket: %s/haproxy.sock\n  backends:\n    - {group: db, backend: db}\n", dir)
+	c := up(t, localcluster.Config{Dir: dir, Agents: map[string]string{"e1": "east", "w1": "west"}, More: map[string]string{"c1": haproxy}})
 	t.Cleanup(func() { logOperations(t, c) })
 	ports, err := local.Ports(3)
 	if err != nil {
@@ -293,28 +292,13 @@ func startProgram(t *testing.T, program string, args ...string) {
 }
 
 // startHAProxy starts HAProxy and the agent c1, which applies the route of group db to it.
-func startHAProxy(t *testing.T, c *cluster.Cluster, config string) {
+func startHAProxy(t *testing.T, c *localcluster.Cluster, config string) {
 	t.Helper()
 	startProgram(t, "/usr/sbin/haproxy", "-db", "-f", config)
-	if _, err := c.ApplyEnvironment(t.Context(), &forestallpb.ApplyEnvironmentRequest{Environment: &forestallpb.Environment{Id: "clients", FailureDomain: []string{"loopback", "clients"}}}); err != nil {
+	if err := c.AddEnvironment(t.Context(), "clients"); err != nil {
 		t.Fatal(err)
 	}
-	token, err := c.CreateToken(t.Context(), &forestallpb.CreateTokenRequest{Role: "agent", Environment: "clients", Ttl: durationpb.New(time.Hour)})
-	if err != nil {
+	if err := c.StartAgent(t.Context(), "c1", "clients"); err != nil {
 		t.Fatal(err)
 	}
-	text, err := c.AgentConfig("c1", "clients", token.GetSecret())
-	if err != nil {
-		t.Fatal(err)
-	}
-	text += fmt.Sprintf("haproxy:\n  socket: %s/haproxy.sock\n  backends:\n    - {group: db, backend: db}\n", c.Dir)
-	file := filepath.Join(c.Dir, "c1.yaml")
-	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	p := &local.Process{Name: "c1", Args: []string{filepath.Join(c.Bin, "forestall-agent"), "-config", file}, Log: filepath.Join(c.Dir, "c1.log")}
-	if err := p.Start(); err != nil {
-		t.Fatal(err)
-	}
-	c.Agents["c1"] = p
 }

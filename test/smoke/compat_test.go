@@ -19,8 +19,8 @@ import (
 
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/internal/host/local"
+	"github.com/forestall/forestall/internal/localcluster"
 	"github.com/forestall/forestall/internal/testkit/releasedata"
-	"github.com/forestall/forestall/test/smoke/cluster"
 )
 
 // TestReleasedDataOpensIntact runs a PostgreSQL pair and a service on a release,
@@ -36,7 +36,7 @@ func TestReleasedDataOpensIntact(t *testing.T) {
 	); err != nil {
 		t.Fatal(err)
 	}
-	c, err := cluster.Up(t.Context(), cluster.Config{Bin: released, Dir: dir, Agents: map[string]string{"c1": "east", "w1": "west"}})
+	c, err := localcluster.Up(t.Context(), localcluster.Config{Bin: released, Dir: dir, Agents: map[string]string{"c1": "east", "w1": "west"}})
 	t.Cleanup(c.Down)
 	if err != nil {
 		t.Fatal(err)
@@ -127,7 +127,7 @@ func stopTogether(processes []*local.Process) {
 }
 
 // startCurrent starts stopped processes with the binaries in c.Bin.
-func startCurrent(t *testing.T, c *cluster.Cluster, processes []*local.Process) {
+func startCurrent(t *testing.T, c *localcluster.Cluster, processes []*local.Process) {
 	t.Helper()
 	for _, p := range processes {
 		p.Args[0] = filepath.Join(c.Bin, filepath.Base(p.Args[0]))
@@ -156,7 +156,7 @@ func untilRows(t *testing.T, listen, statement string, want int64) {
 	}
 }
 
-func storedRecords(t *testing.T, c *cluster.Cluster) releasedata.Records {
+func storedRecords(t *testing.T, c *localcluster.Cluster) releasedata.Records {
 	t.Helper()
 	r, err := releasedata.Read(t.Context(), c.Client)
 	if err != nil {

@@ -15,14 +15,14 @@ import (
 
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/internal/host/local"
-	"github.com/forestall/forestall/test/smoke/cluster"
+	"github.com/forestall/forestall/internal/localcluster"
 )
 
 // TestServerWithCorruptLogRejoins flips a bit in the Raft log of a follower and then of the
 // leader. After a plain restart, each must rejoin as a voter under a new server ID.
 func TestServerWithCorruptLogRejoins(t *testing.T) {
 	t.Parallel()
-	c := up(t, cluster.Config{})
+	c := up(t, localcluster.Config{})
 	members := []string{"s1", "s2", "s3"}
 	for _, leads := range []bool{false, true} {
 		leader, err := c.Leader(t.Context(), "")

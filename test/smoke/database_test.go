@@ -23,8 +23,8 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/internal/host/local"
+	"github.com/forestall/forestall/internal/localcluster"
 	"github.com/forestall/forestall/test/history"
-	"github.com/forestall/forestall/test/smoke/cluster"
 )
 
 const postgresBin = "/usr/lib/postgresql/15/bin"
@@ -55,7 +55,7 @@ policy: {autonomy: auto, on_failure: {action: move, grace: 2s}, drill_age: 0s, c
 
 // databaseCluster starts a cluster with the database nodes e1 (east) and w1 (west), and the
 // router node c1. secret and passes are the paths for a group's password_file and pass_file.
-func databaseCluster(t *testing.T) (c *cluster.Cluster, secret, passes string) {
+func databaseCluster(t *testing.T) (c *localcluster.Cluster, secret, passes string) {
 	t.Helper()
 	if _, err := os.Stat(filepath.Join(postgresBin, "postgres")); err != nil {
 		t.Skip("PostgreSQL 15 is not installed: make deps")
@@ -72,8 +72,8 @@ func databaseCluster(t *testing.T) (c *cluster.Cluster, secret, passes string) {
 	if err := os.WriteFile(passes, []byte("*:*:*:"+history.Role+":unused\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	c = up(t, cluster.Config{Dir: dir, Agents: map[string]string{"e1": "east", "w1": "west"}})
-	if _, err := c.ApplyEnvironment(t.Context(), &forestallpb.ApplyEnvironmentRequest{Environment: &forestallpb.Environment{Id: "clients", FailureDomain: []string{"loopback", "clients"}}}); err != nil {
+	c = up(t, localcluster.Config{Dir: dir, Agents: map[string]string{"e1": "east", "w1": "west"}})
+	if err := c.AddEnvironment(t.Context(), "clients"); err != nil {
 		t.Fatal(err)
 	}
 	if err := c.StartAgent(t.Context(), "c1", "clients"); err != nil {
@@ -90,12 +90,12 @@ func superuser(listen string) string {
 
 // awaitPair waits until group db has a primary, a standby and no running operation. If the
 // spec asks for synchronous replication, the standby must be synchronous.
-func awaitPair(t *testing.T, c *cluster.Cluster) (writer, standby *forestallpb.Resource) {
+func awaitPair(t *testing.T, c *localcluster.Cluster) (writer, standby *forestallpb.Resource) {
 	t.Helper()
 	return awaitPairIn(t, c, "db", time.Minute)
 }
 
-func awaitPairIn(t *testing.T, c *cluster.Cluster, group string, limit time.Duration) (writer, standby *forestallpb.Resource) {
+func awaitPairIn(t *testing.T, c *localcluster.Cluster, group string, limit time.Duration) (writer, standby *forestallpb.Resource) {
 	t.Helper()
 	err := local.Until(t.Context(), limit, "primary of "+group+" with a ready standby", func(ctx context.Context) (bool, error) {
 		g, err := c.GetGroup(ctx, &forestallpb.GetGroupRequest{Id: group})
@@ -263,7 +263,7 @@ func TestDatabaseMovesAndFailsOverUnderWrites(t *testing.T) {
 // checkBreakGlass kills the primary's node and all servers, and promotes the standby with
 // break-glass. The standby must stay primary after the servers return, and a manual failover
 // to it must keep its writes.
-func checkBreakGlass(t *testing.T, c *cluster.Cluster, writer, standby *forestallpb.Resource) {
+func checkBreakGlass(t *testing.T, c *localcluster.Cluster, writer, standby *forestallpb.Resource) {
 	t.Helper()
 	breakGlass := func(answer string) *exec.Cmd {
 		cmd := c.Command("forestall-agent", "break-glass", "-config", filepath.Join(c.Dir, standby.GetNode()+".yaml"), "-group", "db", "-reason", "smoke")
@@ -321,7 +321,7 @@ func checkBreakGlass(t *testing.T, c *cluster.Cluster, writer, standby *forestal
 }
 
 // logOperations logs the steps of every operation if the test has failed.
-func logOperations(t *testing.T, c *cluster.Cluster) {
+func logOperations(t *testing.T, c *localcluster.Cluster) {
 	if !t.Failed() {
 		return
 	}
@@ -340,7 +340,7 @@ func logOperations(t *testing.T, c *cluster.Cluster) {
 }
 
 // awaitActive waits until the resource with the given ID is active in group db.
-func awaitActive(t *testing.T, c *cluster.Cluster, id string) string {
+func awaitActive(t *testing.T, c *localcluster.Cluster, id string) string {
 	t.Helper()
 	if err := local.Until(t.Context(), 30*time.Second, "failover to "+id, func(ctx context.Context) (bool, error) {
 		g, err := c.GetGroup(ctx, &forestallpb.GetGroupRequest{Id: "db"})
@@ -361,7 +361,7 @@ func awaitActive(t *testing.T, c *cluster.Cluster, id string) string {
 
 // killNode kills all of a node's processes, as the loss of its host would. Both guardian
 // processes are killed before PostgreSQL, because they would clean up after it.
-func killNode(t *testing.T, c *cluster.Cluster, dir, node string) {
+func killNode(t *testing.T, c *localcluster.Cluster, dir, node string) {
 	t.Helper()
 	home := filepath.Join(dir, node)
 	var pids []int

@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/forestall/forestall/internal/host/local"
-	"github.com/forestall/forestall/test/smoke/cluster"
+	"github.com/forestall/forestall/internal/localcluster"
 )
 
 // TestDevRunsScenariosHeadless runs demo scenarios without a terminal. It checks the report
@@ -34,7 +34,7 @@ func TestDevRunsScenariosHeadless(t *testing.T) {
 			_ = p.Signal(syscall.SIGINT)
 		}
 		p.Stop(20 * time.Second)
-		(&cluster.Cluster{Dir: dir}).Down()
+		(&localcluster.Cluster{Dir: dir}).Down()
 	})
 	code, err := p.Wait(3 * time.Minute)
 	if err != nil {

@@ -15,7 +15,7 @@ import (
 
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/internal/host/local"
-	"github.com/forestall/forestall/test/smoke/cluster"
+	"github.com/forestall/forestall/internal/localcluster"
 )
 
 // TestLeaderWithFullDiskStepsDown checks that the leader logs the reason, that the other
@@ -36,7 +36,7 @@ func TestLeaderWithFullDiskStepsDown(t *testing.T) {
 			t.Error(err)
 		}
 	})
-	c := up(t, cluster.Config{Dir: dir, DataDirs: map[string]string{"s2": filepath.Join(small, "s2")}})
+	c := up(t, localcluster.Config{Dir: dir, DataDirs: map[string]string{"s2": filepath.Join(small, "s2")}})
 	n := 0
 	write := func(ctx context.Context) error {
 		n++

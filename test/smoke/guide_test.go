@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/forestall/forestall/internal/host/local"
-	"github.com/forestall/forestall/test/smoke/cluster"
+	"github.com/forestall/forestall/internal/localcluster"
 )
 
 // step is one instruction in a guide: a command to run or a file to write.
@@ -86,7 +86,7 @@ var (
 func newGuideRunner(t *testing.T, dir string) *guideRunner {
 	r := &guideRunner{t: t, dir: dir, bin: programs(t), ports: map[string]string{}, daemons: map[string]*local.Process{}}
 	t.Cleanup(func() {
-		c := cluster.Cluster{Dir: dir}
+		c := localcluster.Cluster{Dir: dir}
 		for _, p := range r.daemons {
 			c.Servers = append(c.Servers, p)
 		}

@@ -21,8 +21,8 @@ import (
 
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/internal/host/local"
+	"github.com/forestall/forestall/internal/localcluster"
 	"github.com/forestall/forestall/internal/testkit/testdir"
-	"github.com/forestall/forestall/test/smoke/cluster"
 )
 
 // programs returns the directory of the built programs, and fails the test if one is missing.
@@ -47,13 +47,13 @@ func tempDir(t *testing.T) string {
 }
 
 // up starts a cluster that stops when the test ends.
-func up(t *testing.T, cfg cluster.Config) *cluster.Cluster {
+func up(t *testing.T, cfg localcluster.Config) *localcluster.Cluster {
 	t.Helper()
 	cfg.Bin = programs(t)
 	if cfg.Dir == "" {
 		cfg.Dir = tempDir(t)
 	}
-	c, err := cluster.Up(t.Context(), cfg)
+	c, err := localcluster.Up(t.Context(), cfg)
 	t.Cleanup(func() { c.Down(); checkFilesDocumented(t, c.Dir) })
 	if err != nil {
 		t.Fatal(err)
@@ -123,7 +123,7 @@ policy: {%s}
 }
 
 // serve applies a shop spec and waits for the first response through the router.
-func serve(t *testing.T, c *cluster.Cluster, listen, document string) *forestallpb.Resource {
+func serve(t *testing.T, c *localcluster.Cluster, listen, document string) *forestallpb.Resource {
 	t.Helper()
 	active, err := c.Apply(t.Context(), document)
 	if err != nil {
@@ -222,7 +222,7 @@ func load(t *testing.T, dir, address string) (finish func() tally) {
 }
 
 // operations returns the kind, group and state of every operation.
-func operations(t *testing.T, c *cluster.Cluster) []string {
+func operations(t *testing.T, c *localcluster.Cluster) []string {
 	t.Helper()
 	r, err := c.ListOperations(t.Context(), &forestallpb.ListOperationsRequest{})
 	if err != nil {

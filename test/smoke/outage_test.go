@@ -12,7 +12,7 @@ import (
 
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/internal/host/local"
-	"github.com/forestall/forestall/test/smoke/cluster"
+	"github.com/forestall/forestall/internal/localcluster"
 )
 
 // TestServerOutageFailsNoRequest kills all servers. Agents must keep probing and routing, and
@@ -22,7 +22,7 @@ func TestServerOutageFailsNoRequest(t *testing.T) {
 	if os.Getenv("FORESTALL_SMOKE_LONG") == "1" {
 		outage = time.Minute
 	}
-	c := up(t, cluster.Config{Agents: map[string]string{"e1": "east", "e2": "east"}})
+	c := up(t, localcluster.Config{Agents: map[string]string{"e1": "east", "e2": "east"}})
 	listen := port(t)
 	active := serve(t, c, listen, shop(t, "shop", listen, "e2", "autonomy: auto"))
 	before := operations(t, c)
@@ -78,7 +78,7 @@ func TestServerOutageFailsNoRequest(t *testing.T) {
 // and that its router starts without any server.
 func TestWorkloadSurvivesAgentCrash(t *testing.T) {
 	t.Parallel()
-	c := up(t, cluster.Config{Agents: map[string]string{"e1": "east"}})
+	c := up(t, localcluster.Config{Agents: map[string]string{"e1": "east"}})
 	listen := port(t)
 	serve(t, c, listen, shop(t, "shop", listen, "e1", "autonomy: auto"))
 	before, workload := operations(t, c), local.Workloads(c.Dir, "shop")

@@ -19,15 +19,15 @@ import (
 
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/internal/host/local"
+	"github.com/forestall/forestall/internal/localcluster"
 	"github.com/forestall/forestall/test/history"
-	"github.com/forestall/forestall/test/smoke/cluster"
 )
 
 // operator runs the procedures of docs/operations.md line by line against local processes. It
 // adds --yes to skip prompts.
 type operator struct {
 	t     *testing.T
-	c     *cluster.Cluster
+	c     *localcluster.Cluster
 	steps []step
 	hosts []string // the servers that systemctl commands apply to
 }
@@ -224,7 +224,7 @@ func TestServerStateLossKeepsPrimaryRunning(t *testing.T) {
 	}
 }
 
-func epochOf(t *testing.T, c *cluster.Cluster) uint64 {
+func epochOf(t *testing.T, c *localcluster.Cluster) uint64 {
 	t.Helper()
 	g, err := c.GetGroup(t.Context(), &forestallpb.GetGroupRequest{Id: "db"})
 	if err != nil {

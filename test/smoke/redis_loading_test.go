@@ -15,7 +15,7 @@ import (
 
 	"github.com/forestall/forestall/internal/db/resp"
 	"github.com/forestall/forestall/internal/host/local"
-	"github.com/forestall/forestall/test/smoke/cluster"
+	"github.com/forestall/forestall/internal/localcluster"
 )
 
 // A primary needs about a minute to load its data after a crash.
@@ -37,7 +37,7 @@ func TestRedisPrimaryLoadsSlowlyAfterCrash(t *testing.T) {
 			document, password := redis(t, dir, listen, "w1")
 			document = strings.Replace(document, "redis: {", `redis: {settings: {key-load-delay: "2000"}, `, 1)
 			document = regexp.MustCompile(`(?m)^policy: .*$`).ReplaceAllString(document, "policy: {"+c.policy+"autonomy: auto, prediction: off, drill_age: 0s}")
-			site := up(t, cluster.Config{Dir: dir, Agents: map[string]string{"e1": "east", "w1": "west"}})
+			site := up(t, localcluster.Config{Dir: dir, Agents: map[string]string{"e1": "east", "w1": "west"}})
 			t.Cleanup(func() { logOperations(t, site) })
 			if _, err := site.Apply(t.Context(), document); err != nil {
 				t.Fatal(err)

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/forestall/forestall/internal/db/resp"
-	"github.com/forestall/forestall/test/smoke/cluster"
+	"github.com/forestall/forestall/internal/localcluster"
 )
 
 func TestMemoryOnlyRedisSurvivesSlowScriptAndCrash(t *testing.T) {
@@ -21,7 +21,7 @@ func TestMemoryOnlyRedisSurvivesSlowScriptAndCrash(t *testing.T) {
 	dir, listen := tempDir(t), port(t)
 	document, password := redis(t, dir, listen, "w1")
 	document = strings.NewReplacer("redis: {", `redis: {settings: {appendonly: "no"}, `, "on_failure: {action: move, grace: 2s}, ", "").Replace(document)
-	c := up(t, cluster.Config{Dir: dir, Agents: map[string]string{"e1": "east", "w1": "west"}})
+	c := up(t, localcluster.Config{Dir: dir, Agents: map[string]string{"e1": "east", "w1": "west"}})
 	t.Cleanup(func() { logOperations(t, c) })
 	if _, err := c.Apply(t.Context(), document); err != nil {
 		t.Fatal(err)

@@ -16,7 +16,7 @@ import (
 
 	"github.com/forestall/forestall/internal/db/resp"
 	"github.com/forestall/forestall/internal/host/local"
-	"github.com/forestall/forestall/test/smoke/cluster"
+	"github.com/forestall/forestall/internal/localcluster"
 )
 
 // setWriter adds increasing numbers to a Redis set, one at a time, through the router.
@@ -138,7 +138,7 @@ func TestRedisSwitchoverAndFailover(t *testing.T) {
 	}
 	dir, listen := tempDir(t), port(t)
 	document, password := redis(t, dir, listen, "w1")
-	c := up(t, cluster.Config{Dir: dir, Agents: map[string]string{"e1": "east", "w1": "west"}})
+	c := up(t, localcluster.Config{Dir: dir, Agents: map[string]string{"e1": "east", "w1": "west"}})
 	t.Cleanup(func() { logOperations(t, c) })
 	if _, err := c.Apply(t.Context(), document); err != nil {
 		t.Fatal(err)

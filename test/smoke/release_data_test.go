@@ -20,8 +20,8 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/internal/host/local"
+	"github.com/forestall/forestall/internal/localcluster"
 	"github.com/forestall/forestall/internal/testkit/releasedata"
-	"github.com/forestall/forestall/test/smoke/cluster"
 )
 
 // TestRecordReleaseData runs a release with PostgreSQL, Redis and a service, and archives the
@@ -44,20 +44,20 @@ func TestRecordReleaseData(t *testing.T) {
 	_, err := os.Stat(filepath.Join(release, "server/federation.go"))
 	formatV2 := err == nil
 
-	clusters := map[string]*cluster.Cluster{}
-	start := func(name string, agents map[string]string) *cluster.Cluster {
-		cfg := cluster.Config{Name: name, Bin: bin, Dir: filepath.Join(dir, name), Agents: agents}
+	clusters := map[string]*localcluster.Cluster{}
+	start := func(name string, agents map[string]string) *localcluster.Cluster {
+		cfg := localcluster.Config{Name: name, Bin: bin, Dir: filepath.Join(dir, name), Agents: agents}
 		if formatV2 {
 			cfg.More = map[string]string{"c1": "record: 1h\n"}
 		}
 		check(errors.Join(os.Chmod(dir, 0o711), os.Mkdir(cfg.Dir, 0o711))) // for the databases' users
-		c, err := cluster.Up(t.Context(), cfg)
+		c, err := localcluster.Up(t.Context(), cfg)
 		t.Cleanup(c.Down)
 		check(err)
 		clusters[name] = c
 		return c
 	}
-	cli := func(c *cluster.Cluster, args ...string) string {
+	cli := func(c *localcluster.Cluster, args ...string) string {
 		t.Helper()
 		return strings.TrimSpace(must(t, c.Command("forestall", args...)))
 	}

@@ -18,12 +18,12 @@ import (
 
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/internal/host/local"
-	"github.com/forestall/forestall/test/smoke/cluster"
+	"github.com/forestall/forestall/internal/localcluster"
 )
 
 // smallDisks starts a cluster with e1 in the east and w1 in the west. The named nodes keep
 // their data on a tmpfs of 512 MiB.
-func smallDisks(t *testing.T, nodes ...string) *cluster.Cluster {
+func smallDisks(t *testing.T, nodes ...string) *localcluster.Cluster {
 	t.Helper()
 	if os.Getenv("FORESTALL_TEST_REMEDIES") == "" {
 		t.Skip("it takes minutes: make test-remedies")
@@ -46,11 +46,11 @@ func smallDisks(t *testing.T, nodes ...string) *cluster.Cluster {
 			}
 		})
 	}
-	return up(t, cluster.Config{Dir: dir, Agents: map[string]string{"e1": "east", "w1": "west"}})
+	return up(t, localcluster.Config{Dir: dir, Agents: map[string]string{"e1": "east", "w1": "west"}})
 }
 
 // growUntil calls grow every second until the output of explain contains all of want, and returns that output.
-func growUntil(t *testing.T, c *cluster.Cluster, group string, grow func() error, want ...string) (explained string) {
+func growUntil(t *testing.T, c *localcluster.Cluster, group string, grow func() error, want ...string) (explained string) {
 	t.Helper()
 	for began := time.Now(); time.Since(began) < 5*time.Minute; time.Sleep(time.Second) {
 		err := grow()

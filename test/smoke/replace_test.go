@@ -12,14 +12,14 @@ import (
 
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/internal/host/local"
-	"github.com/forestall/forestall/test/smoke/cluster"
+	"github.com/forestall/forestall/internal/localcluster"
 )
 
 // TestServerReplacement follows docs/operations.md: a fourth server joins with a token and
 // becomes a voter, and the server that it replaces is removed.
 func TestServerReplacement(t *testing.T) {
 	t.Parallel()
-	c := up(t, cluster.Config{})
+	c := up(t, localcluster.Config{})
 	token := strings.TrimSpace(must(t, c.Command("forestall", "token", "create", "--role", "server", "--ttl", "1h")))
 	text := config(t, c, "s1", "id: s1", "id: s4", "tls_dir:", "# tls_dir:", "data_dir: "+filepath.Join(c.Dir, "s1"), "data_dir: "+filepath.Join(c.Dir, "s4"),
 		"bootstrap_expect: 3", fmt.Sprintf("join_token: %s\nservers: [%q, %q]", token, c.Addresses[0], c.Addresses[1]))
@@ -55,7 +55,7 @@ func TestServerReplacement(t *testing.T) {
 	}
 	must(t, c.Command("forestall", "server", "remove", "s1", "--reason", "replaced by s4", "--yes"))
 	voters("s2", "s3", "s4")
-	if _, err := c.ApplyEnvironment(t.Context(), &forestallpb.ApplyEnvironmentRequest{Environment: &forestallpb.Environment{Id: "south", FailureDomain: []string{"loopback", "south"}}}); err != nil {
+	if err := c.AddEnvironment(t.Context(), "south"); err != nil {
 		t.Error(err)
 	}
 }

@@ -16,7 +16,7 @@ import (
 
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/internal/host/local"
-	"github.com/forestall/forestall/test/smoke/cluster"
+	"github.com/forestall/forestall/internal/localcluster"
 )
 
 // TestRollout runs rollouts under load. A release that matches its baseline receives all
@@ -26,7 +26,7 @@ import (
 // mirrored requests, which no client notices.
 func TestRollout(t *testing.T) {
 	t.Parallel()
-	c := up(t, cluster.Config{Agents: map[string]string{"e1": "east", "e2": "east"}})
+	c := up(t, localcluster.Config{Agents: map[string]string{"e1": "east", "e2": "east"}})
 	releases, listen := tempDir(t), port(t)
 	for release, more := range map[string]string{"1.0": "", "1.1": "", "1.2": "--slower 20ms", "1.3": "--failing 0.3"} {
 		script := fmt.Sprintf("#!/bin/sh\nexec %s/shop \"$@\" %s\n", programs(t), more)
@@ -118,7 +118,7 @@ func TestRollout(t *testing.T) {
 // status shows the previous rejection and its reason.
 type gate struct {
 	t        *testing.T
-	c        *cluster.Cluster
+	c        *localcluster.Cluster
 	answered []string // requests arrive one at a time
 }
 
@@ -136,7 +136,7 @@ func (g *gate) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 }
 
 // route returns the weight and drain state of each of the shop's endpoints.
-func route(t *testing.T, c *cluster.Cluster) string {
+func route(t *testing.T, c *localcluster.Cluster) string {
 	t.Helper()
 	r, err := c.GetGroup(t.Context(), &forestallpb.GetGroupRequest{Id: "shop"})
 	if err != nil {

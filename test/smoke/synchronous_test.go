@@ -15,12 +15,12 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/internal/host/local"
-	"github.com/forestall/forestall/test/smoke/cluster"
+	"github.com/forestall/forestall/internal/localcluster"
 )
 
 // untilSynchronous waits until the primary of db has n synchronous standbys that
 // replicate directly from it, and returns the primary.
-func untilSynchronous(t *testing.T, c *cluster.Cluster, n int) (primary *forestallpb.Resource) {
+func untilSynchronous(t *testing.T, c *localcluster.Cluster, n int) (primary *forestallpb.Resource) {
 	t.Helper()
 	err := local.Until(t.Context(), 2*time.Minute, fmt.Sprint(n, " synchronous standbys"), func(ctx context.Context) (bool, error) {
 		r, err := c.GetGroup(ctx, &forestallpb.GetGroupRequest{Id: "db"})

@@ -19,7 +19,7 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/internal/host/local"
-	"github.com/forestall/forestall/test/smoke/cluster"
+	"github.com/forestall/forestall/internal/localcluster"
 )
 
 // TestUpgradeAndDowngradeFailNoRequest follows docs/upgrading.md with the programs of two
@@ -29,7 +29,7 @@ func TestUpgradeAndDowngradeFailNoRequest(t *testing.T) {
 	before := releasedPrograms(t)
 	dir, listen, database := tempDir(t), port(t), port(t)
 	document, password := redis(t, dir, database, "e2")
-	c, err := cluster.Up(t.Context(), cluster.Config{Bin: before, Dir: dir, Agents: map[string]string{"e1": "east", "w1": "west", "e2": "east"}})
+	c, err := localcluster.Up(t.Context(), localcluster.Config{Bin: before, Dir: dir, Agents: map[string]string{"e1": "east", "w1": "west", "e2": "east"}})
 	t.Cleanup(c.Down)
 	if err != nil {
 		t.Fatal(err)
@@ -75,7 +75,7 @@ func TestUpgradeAndDowngradeFailNoRequest(t *testing.T) {
 }
 
 type upgrade struct {
-	*cluster.Cluster
+	*localcluster.Cluster
 	t       *testing.T
 	callers *httpClients
 	moves   int

@@ -24,9 +24,9 @@ import (
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/internal/host/local"
 	"github.com/forestall/forestall/internal/host/virt"
+	"github.com/forestall/forestall/internal/localcluster"
 	"github.com/forestall/forestall/internal/testkit/testdir"
 	"github.com/forestall/forestall/test/lab/libvirt"
-	"github.com/forestall/forestall/test/smoke/cluster"
 )
 
 const (
@@ -63,7 +63,7 @@ fi
 // site is three servers, the hypervisors h1 (east) and h2 (west), and the router edge.
 type site struct {
 	*testing.T
-	*cluster.Cluster
+	*localcluster.Cluster
 	lab    *libvirt.Lab
 	h1, h2 *libvirt.Host
 	began  time.Time
@@ -126,9 +126,9 @@ func newSite(t *testing.T) *site {
 		s.must(exec.Command("ip", "addr", "replace", "192.0.2.25"+n+"/24", "dev", "lan").Run())
 	}
 	s.must(exec.Command("ip", "neigh", "flush", "all").Run()) // an earlier test's guests had the same addresses
-	s.Cluster, err = cluster.Up(t.Context(), cluster.Config{
+	s.Cluster, err = localcluster.Up(t.Context(), localcluster.Config{
 		Bin: bin, Dir: state, Agents: map[string]string{"h1": "east", "h2": "west"},
-		On: func(name string) cluster.Host { return hosts[name] },
+		On: func(name string) localcluster.Host { return hosts[name] },
 	})
 	t.Cleanup(s.stop)
 	s.must(err)

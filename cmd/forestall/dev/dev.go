@@ -105,7 +105,7 @@ func Run(ctx context.Context, o Options) (err error) {
 	}
 	res.Departs = conf.Departures(sample)
 	scr.printf("up in %.1f s, in %s; seed %d", res.ClusterUp, c.Dir, o.Seed)
-	link, _, err := c.conn.SignInLink(ctx)
+	link, _, err := c.launched.SignInLink(ctx)
 	if err != nil {
 		return err
 	}

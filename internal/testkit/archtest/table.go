@@ -22,11 +22,11 @@ var table = []row{
 		why: "runs the optimiser over a simulated year",
 	},
 	{
-		from: "bench/scale", may: []string{".", "agent/...", "drivers", "drivers/fake", "probes", "routing", "test/smoke/cluster", "api/...", "internal/..."}, third: []string{anyone},
+		from: "bench/scale", may: []string{".", "agent/...", "drivers", "drivers/fake", "probes", "routing", "api/...", "internal/..."}, third: []string{anyone},
 		why: "runs many agents in one process against real servers",
 	},
 	{
-		from: "bench/...", may: []string{".", "bench/db", "test/faults", "test/history", "test/smoke/cluster", "api/...", "internal/..."}, third: []string{anyone},
+		from: "bench/...", may: []string{".", "bench/db", "test/faults", "test/history", "api/...", "internal/..."}, third: []string{anyone},
 		why: "measures the built programs from outside",
 	},
 
@@ -304,7 +304,7 @@ var table = []row{
 	},
 	{
 		from:  "jepsen-style-tests/...",
-		may:   []string{".", "jepsen-style-tests/...", "test/faults", "test/history", "test/smoke/cluster", "api/...", "internal/..."},
+		may:   []string{".", "jepsen-style-tests/...", "test/faults", "test/history", "api/...", "internal/..."},
 		third: []string{anyone},
 		why:   "drives the built programs from outside",
 	},
@@ -521,6 +521,10 @@ var table = []row{
 	{
 		from: "internal/testkit/releasedata", may: []string{".", "api/..."}, third: []string{anyone},
 		why: "reads a cluster's records through the API, for the compatibility tests",
+	},
+	{
+		from: "internal/localcluster", may: []string{".", "api/...", "internal/..."}, third: []string{anyone},
+		why: "starts the built programs and observes them only through the API",
 	},
 	{
 		from: "internal/spec/specref",
