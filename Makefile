@@ -26,7 +26,7 @@ GENERATED := api/forestallpb/*.pb.go api/forestallpb/*.pb.gw.go api/openapi/open
 SUMS      := sha256sum api/proto/forestall/v1/*.proto server/fsm/wire/*.proto buf*.yaml tools/go.sum tools/package-lock.json tools/protoc-gen-openapi/*.go $(GENERATED) | LC_ALL=C sort -k 2
 
 AS_ROOT = $(if $(filter 0,$(shell id -u)),$(1))
-STEPS := deps generate-check build docs-check lint lint-ui check-tests compat sim check-clusters $(call AS_ROOT,test-existing-short test-vm-short)
+STEPS := deps generate-check build docs-check lint lint-ui check-tests sim check-clusters
 LONG  := deps build race fuzz bitrot mutants sim sim-availability sim-fleets storm replay upgrade-test clients smoke test-field jepsen
 LONG  += test-existing test-vm test-signals test-remedies test-precursors test-prediction test-cost test-packages test-monitoring test-security sim-federation jepsen-federation
 
@@ -343,12 +343,14 @@ check: export RAPID_SEED := 1
 check: ## Run everything CI runs
 	@$(call run,$(STEPS))
 
-# These suites mostly wait for timers, so two run side by side.
+# The smoke tests mostly wait for timers, so the other end-to-end suites run beside them,
+# one at a time. The smoke tests run one cluster until their last two minutes, when they
+# run two. The suites beside them should end by then, so the lightest is last.
 .PHONY: check-clusters check-beside-smoke
 check-clusters: build
 	@$(MAKE) -j2 --output-sync=recurse smoke check-beside-smoke
 check-beside-smoke:
-	@$(call run,test-ui $(call AS_ROOT,test-field-short jepsen-short))
+	@$(call run,test-ui $(call AS_ROOT,test-field-short jepsen-short) compat $(call AS_ROOT,test-vm-short test-existing-short))
 
 check-long: export FUZZTIME := 1m
 check-long: export SEARCH := 100

@@ -33,5 +33,6 @@ if grep -q 'raft-boltdb/v2 v2.2.2$' "$FORESTALL_RELEASE/go.mod"; then
 	)
 fi
 
-make --silent -C "$FORESTALL_RELEASE" build VERSION="$revision" COMMIT="$commit" UI= >/dev/null
+# `make check` runs this beside timing-sensitive tests.
+nice make --silent -C "$FORESTALL_RELEASE" build VERSION="$revision" COMMIT="$commit" UI= >/dev/null
 "$@"

@@ -32,6 +32,9 @@ func TestRedisPrimaryLoadsSlowlyAfterCrash(t *testing.T) {
 		"no failover": {"", false, 3 * time.Minute},
 	} {
 		t.Run(name, func(t *testing.T) {
+			if !c.failsOver && os.Getenv("FORESTALL_SMOKE_LONG") != "1" {
+				t.Skip("waits a minute for the primary to load: set FORESTALL_SMOKE_LONG=1")
+			}
 			t.Parallel()
 			dir, listen := tempDir(t), port(t)
 			document, password := redis(t, dir, listen, "w1")
