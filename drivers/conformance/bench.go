@@ -20,8 +20,8 @@ type Bench[D drivers.Driver] struct {
 	Driver D
 }
 
-// patience is how long any one step of a bench may take on a busy machine.
-const patience = time.Minute
+// stepTimeout limits each step of a Bench. It allows for a busy machine.
+const stepTimeout = time.Minute
 
 // NewBench creates a fixture. It skips the test in short mode or if program is
 // missing; needs then tells the reader what to install.
@@ -85,7 +85,7 @@ func (b *Bench[D]) Ref(name string, epoch uint64) drivers.Ref {
 // Try calls a driver method with a deadline.
 func (b *Bench[D]) Try(tb testing.TB, v func(D, context.Context, drivers.Ref) (drivers.Result, error), ref drivers.Ref) (drivers.Result, error) {
 	tb.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), stepTimeout)
 	defer cancel()
 	return v(b.Driver, ctx, ref)
 }
@@ -126,7 +126,7 @@ func (b *Bench[D]) Pair(tb testing.TB, one, two string) (writer, standby drivers
 // Observe calls Monitor once. It replaces a nil Data with the zero DataState.
 func (b *Bench[D]) Observe(tb testing.TB, ref drivers.Ref) forestall.Observed {
 	tb.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), stepTimeout)
 	defer cancel()
 	o, err := b.Driver.Monitor(ctx, ref)
 	if err != nil {
@@ -140,9 +140,9 @@ func (b *Bench[D]) Observe(tb testing.TB, ref drivers.Ref) forestall.Observed {
 
 // Subject returns the conformance Subject for the fixture's group, whose resources
 // hold data.
-func (b *Bench[D]) Subject(anew func() D, crash func(testing.TB, drivers.Ref), instances func(testing.TB, drivers.Ref) int, bad map[string]forestall.GroupSpec) Subject {
+func (b *Bench[D]) Subject(newDriver func() D, crash func(testing.TB, drivers.Ref), instances func(testing.TB, drivers.Ref) int, bad map[string]forestall.GroupSpec) Subject {
 	return Subject{
-		New:       func(*testing.T) drivers.Driver { return anew() },
+		New:       func(*testing.T) drivers.Driver { return newDriver() },
 		Ref:       func(_ *testing.T, name string) drivers.Ref { return b.Ref(name, 1) },
 		Crash:     func(t *testing.T, _ drivers.Driver, ref drivers.Ref) { crash(t, ref) },
 		Instances: func(t *testing.T, ref drivers.Ref) int { return instances(t, ref) },
@@ -154,7 +154,7 @@ func (b *Bench[D]) Subject(anew func() D, crash func(testing.TB, drivers.Ref), i
 // Until polls cond until it is true, and fails the test after one minute.
 func Until(tb testing.TB, what string, cond func() bool) {
 	tb.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), stepTimeout)
 	defer cancel()
 	for !cond() {
 		select {
@@ -168,7 +168,7 @@ func Until(tb testing.TB, what string, cond func() bool) {
 // Crash kills all processes that find returns.
 func Crash(tb testing.TB, find func() ([]procset.Proc, error)) {
 	tb.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), stepTimeout)
 	defer cancel()
 	if err := procset.Kill(ctx, find); err != nil {
 		tb.Fatal(err)

@@ -41,24 +41,24 @@ type Subject struct {
 	Stop func(ctx context.Context, dir string) error
 }
 
-// verb is a method of a driver.
-type verb func(drivers.Driver, context.Context, drivers.Ref) (drivers.Result, error)
+// driverMethod is a drivers.Driver method that runs a task, such as Provision.
+type driverMethod func(drivers.Driver, context.Context, drivers.Ref) (drivers.Result, error)
 
-// limit is how long any verb may take here.
-const limit = 30 * time.Second
+// callTimeout limits each driver call.
+const callTimeout = 30 * time.Second
 
 // Run runs the suite.
 func Run(t *testing.T, s Subject) {
-	t.Run("describes itself", s.describes)
-	t.Run("a resource's whole life, each step repeated by a new driver", s.life)
-	t.Run("every verb cut short anywhere can be repeated", s.cuts)
-	t.Run("an older epoch changes nothing", s.epochs)
-	t.Run("a death is delivered and a restart keeps the address", s.death)
-	t.Run("what it did not create stays", s.strangers)
-	t.Run("a drill leaves nothing and hurts nothing", s.drill)
-	t.Run("every tier can be activated", s.tiers)
+	t.Run("description is complete", s.testDescribe)
+	t.Run("every lifecycle step is idempotent across agent restarts", s.testLifecycle)
+	t.Run("an interrupted call can be retried", s.testInterruptedCalls)
+	t.Run("a stale epoch is rejected", s.testStaleEpoch)
+	t.Run("a crash is reported and a restart keeps the address", s.testCrash)
+	t.Run("foreign files are not removed", s.testForeignFiles)
+	t.Run("a drill has no side effects", s.testDrill)
+	t.Run("every tier can be activated", s.testTiers)
 	if s.Stop != nil {
-		t.Run("the guardian stops it without a driver", s.guardianStop)
+		t.Run("the guardian stops the resource without a driver", s.testGuardianStop)
 	}
 	for name, spec := range s.BadSpecs {
 		t.Run("refuses "+name, func(t *testing.T) {
@@ -70,15 +70,15 @@ func Run(t *testing.T, s Subject) {
 	}
 }
 
-func (s Subject) guardianStop(t *testing.T) {
-	ref := s.begin(t, "guarded")
+func (s Subject) testGuardianStop(t *testing.T) {
+	ref := s.newResource(t, "guarded")
 	ref.Tier, ref.Task = forestall.Hot, "guarded"
 	s.prepare(t, ref)
 	s.do(t, drivers.Driver.Activate, ref)
 	if !s.Owns(ref.Dir) || s.Owns(t.TempDir()) {
 		t.Error("Owns must be true for the resource's directory and false for an empty one")
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), limit)
+	ctx, cancel := context.WithTimeout(t.Context(), callTimeout)
 	defer cancel()
 	if err := s.Stop(ctx, ref.Dir); err != nil {
 		t.Fatal(err)
@@ -89,9 +89,9 @@ func (s Subject) guardianStop(t *testing.T) {
 }
 
 // do calls f with a deadline and a new driver.
-func (s Subject) do(t *testing.T, f verb, ref drivers.Ref) drivers.Result {
+func (s Subject) do(t *testing.T, f driverMethod, ref drivers.Ref) drivers.Result {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), limit)
+	ctx, cancel := context.WithTimeout(t.Context(), callTimeout)
 	defer cancel()
 	res, err := f(s.New(t), ctx, ref)
 	if err != nil {
@@ -100,7 +100,8 @@ func (s Subject) do(t *testing.T, f verb, ref drivers.Ref) drivers.Result {
 	return res
 }
 
-// prepare provisions what holds data; the rest is activated from nothing.
+// prepare provisions a resource that holds data. Other resources can be activated without
+// that.
 func (s Subject) prepare(t *testing.T, ref drivers.Ref) {
 	t.Helper()
 	if s.Data {
@@ -110,7 +111,7 @@ func (s Subject) prepare(t *testing.T, ref drivers.Ref) {
 
 func (s Subject) observe(t *testing.T, ref drivers.Ref) forestall.Observed {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), limit)
+	ctx, cancel := context.WithTimeout(t.Context(), callTimeout)
 	defer cancel()
 	o, err := s.New(t).Monitor(ctx, ref)
 	if err != nil {
@@ -119,12 +120,12 @@ func (s Subject) observe(t *testing.T, ref drivers.Ref) forestall.Observed {
 	return o
 }
 
-// begin makes a resource and has it removed at the end.
-func (s Subject) begin(t *testing.T, name string) drivers.Ref {
+// newResource returns a reference to a new resource and deprovisions it when the test ends.
+func (s Subject) newResource(t *testing.T, name string) drivers.Ref {
 	t.Helper()
 	ref := s.Ref(t, name)
 	t.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), limit)
+		ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
 		defer cancel()
 		last := ref
 		last.Epoch += 1000
@@ -135,7 +136,7 @@ func (s Subject) begin(t *testing.T, name string) drivers.Ref {
 	return ref
 }
 
-func (s Subject) describes(t *testing.T) {
+func (s Subject) testDescribe(t *testing.T) {
 	d := s.New(t)
 	desc := d.Describe()
 	if desc.Name == "" || len(desc.Kinds) == 0 || len(desc.Tiers) == 0 {
@@ -146,13 +147,13 @@ func (s Subject) describes(t *testing.T) {
 	}
 }
 
-func (s Subject) life(t *testing.T) {
-	ref := s.begin(t, "life")
+func (s Subject) testLifecycle(t *testing.T) {
+	ref := s.newResource(t, "life")
 	ref.Tier = forestall.Hot
 	address := ""
 	for i, step := range []struct {
 		name      string
-		verb      verb
+		verb      driverMethod
 		instances int
 		ready     bool
 	}{
@@ -172,7 +173,7 @@ func (s Subject) life(t *testing.T) {
 				t.Fatalf("%s: %d instances run, want %d", step.name, got, step.instances)
 			}
 			if step.instances == 0 && !res.Empty {
-				t.Errorf("%s: whole process set not reported empty", step.name)
+				t.Errorf("%s: Result.Empty is not set", step.name)
 			}
 			if step.instances == 0 {
 				continue
@@ -199,24 +200,24 @@ func (s Subject) life(t *testing.T) {
 	}
 }
 
-// cuts ends each verb's context after growing times, by a driver that is never
-// used again, and repeats the verb until it is done by another.
-func (s Subject) cuts(t *testing.T) {
+// testInterruptedCalls cancels each driver method after increasing delays, each time on a new
+// driver. It then checks that another driver can complete the call.
+func (s Subject) testInterruptedCalls(t *testing.T) {
 	for name, c := range map[string]struct {
-		before    []verb
-		verb      verb
+		before    []driverMethod
+		verb      driverMethod
 		instances int
 	}{
 		"provision":   {nil, drivers.Driver.Provision, 1},
 		"activate":    {nil, drivers.Driver.Activate, 1},
-		"restart":     {[]verb{drivers.Driver.Provision, drivers.Driver.Fence}, drivers.Driver.Restart, 1},
-		"drain":       {[]verb{drivers.Driver.Provision, drivers.Driver.Activate}, drivers.Driver.Drain, 1},
-		"fence":       {[]verb{drivers.Driver.Provision, drivers.Driver.Activate}, drivers.Driver.Fence, 0},
-		"drill":       {[]verb{drivers.Driver.Provision, drivers.Driver.Activate}, drivers.Driver.Drill, 1},
-		"deprovision": {[]verb{drivers.Driver.Provision, drivers.Driver.Activate}, drivers.Driver.Deprovision, 0},
+		"restart":     {[]driverMethod{drivers.Driver.Provision, drivers.Driver.Fence}, drivers.Driver.Restart, 1},
+		"drain":       {[]driverMethod{drivers.Driver.Provision, drivers.Driver.Activate}, drivers.Driver.Drain, 1},
+		"fence":       {[]driverMethod{drivers.Driver.Provision, drivers.Driver.Activate}, drivers.Driver.Fence, 0},
+		"drill":       {[]driverMethod{drivers.Driver.Provision, drivers.Driver.Activate}, drivers.Driver.Drill, 1},
+		"deprovision": {[]driverMethod{drivers.Driver.Provision, drivers.Driver.Activate}, drivers.Driver.Deprovision, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
-			ref := s.begin(t, "cut-"+name)
+			ref := s.newResource(t, "cut-"+name)
 			ref.Tier, ref.Task = forestall.Hot, "cut"
 			if name == "activate" {
 				s.prepare(t, ref)
@@ -226,9 +227,10 @@ func (s Subject) cuts(t *testing.T) {
 			}
 			for cut := 100 * time.Microsecond; cut < 100*time.Millisecond; cut *= 3 {
 				ctx, cancel := context.WithTimeout(t.Context(), cut)
-				c.verb(s.New(t), ctx, ref) //nolint:errcheck // done or not, that is the point
+				c.verb(s.New(t), ctx, ref) // it may or may not complete
 				cancel()
-				// A child that was just forked when its server was killed may look like one for a moment.
+				// A child that was forked just before its server was killed can briefly count as a
+				// second instance.
 				Until(t, "cut after "+cut.String()+": no second instance", func() bool { return s.Instances(t, ref) <= 1 })
 			}
 			s.do(t, c.verb, ref)
@@ -239,15 +241,15 @@ func (s Subject) cuts(t *testing.T) {
 	}
 }
 
-func (s Subject) epochs(t *testing.T) {
-	ref := s.begin(t, "epochs")
+func (s Subject) testStaleEpoch(t *testing.T) {
+	ref := s.newResource(t, "epochs")
 	ref.Tier, ref.Task = forestall.Hot, "new"
 	ref.Epoch = 5
 	s.prepare(t, ref)
 	s.do(t, drivers.Driver.Activate, ref)
 	old := ref
 	old.Epoch, old.Task = 4, "old"
-	for name, v := range map[string]verb{
+	for name, v := range map[string]driverMethod{
 		"provision": drivers.Driver.Provision, "activate": drivers.Driver.Activate, "drain": drivers.Driver.Drain, "fence": drivers.Driver.Fence,
 		"restart": drivers.Driver.Restart, "drill": drivers.Driver.Drill, "deprovision": drivers.Driver.Deprovision,
 	} {
@@ -260,8 +262,8 @@ func (s Subject) epochs(t *testing.T) {
 	}
 }
 
-func (s Subject) death(t *testing.T) {
-	ref := s.begin(t, "death")
+func (s Subject) testCrash(t *testing.T) {
+	ref := s.newResource(t, "death")
 	ref.Tier, ref.Task = forestall.Hot, "death"
 	s.prepare(t, ref)
 	d := s.New(t)
@@ -275,7 +277,7 @@ func (s Subject) death(t *testing.T) {
 		s.Crash(t, d, ref)
 		select {
 		case <-gone:
-		case <-time.After(limit):
+		case <-time.After(callTimeout):
 			t.Fatal("Gone did not report the crash")
 		}
 		if o := s.observe(t, ref); o.Running != "no" || o.Ready {
@@ -290,22 +292,22 @@ func (s Subject) death(t *testing.T) {
 		}
 	}
 	cancel()
-	for range gone { // until it is closed
+	for range gone { // drain the channel until it is closed
 	}
 }
 
-func (s Subject) strangers(t *testing.T) {
-	ref := s.begin(t, "strangers")
+func (s Subject) testForeignFiles(t *testing.T) {
+	ref := s.newResource(t, "strangers")
 	ref.Tier, ref.Task = forestall.Hot, "mine"
 	if err := os.MkdirAll(ref.Dir, 0o700); err != nil {
 		t.Fatal(err)
 	}
-	theirs := filepath.Join(ref.Dir, "theirs")
-	if err := os.WriteFile(theirs, []byte("precious"), 0o600); err != nil {
+	foreign := filepath.Join(ref.Dir, "theirs")
+	if err := os.WriteFile(foreign, []byte("precious"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := s.New(t).Deprovision(t.Context(), ref); !errors.Is(err, forestall.ErrRefused) {
-		t.Errorf("a directory that was never ours: %v", err)
+		t.Errorf("a directory without a state file: %v", err)
 	}
 	s.do(t, drivers.Driver.Provision, ref)
 	other := ref
@@ -314,19 +316,19 @@ func (s Subject) strangers(t *testing.T) {
 		t.Errorf("a directory of another resource: %v", err)
 	}
 	s.do(t, drivers.Driver.Deprovision, ref)
-	if b, err := os.ReadFile(theirs); err != nil || string(b) != "precious" {
+	if b, err := os.ReadFile(foreign); err != nil || string(b) != "precious" {
 		t.Errorf("%q %v", b, err)
 	}
 	if got := s.Instances(t, ref); got != 0 {
 		t.Errorf("%d instances", got)
 	}
-	if err := os.Remove(theirs); err != nil {
+	if err := os.Remove(foreign); err != nil {
 		t.Error(err)
 	}
 }
 
-func (s Subject) drill(t *testing.T) {
-	ref := s.begin(t, "drill")
+func (s Subject) testDrill(t *testing.T) {
+	ref := s.newResource(t, "drill")
 	ref.Tier, ref.Task = forestall.Hot, "drill"
 	s.do(t, drivers.Driver.Provision, ref)
 	before := s.observe(t, ref)
@@ -340,7 +342,7 @@ func (s Subject) drill(t *testing.T) {
 		t.Errorf("before %+v, after %+v", before, after)
 	}
 	if now := s.New(t).Processes(ref); !slices.ContainsFunc(now, func(pid int) bool { return slices.Contains(processes, pid) }) {
-		t.Errorf("it was restarted: processes %v, then %v", processes, now)
+		t.Errorf("the drill restarted the resource: processes %v, then %v", processes, now)
 	}
 	if now := list(t, ref.Dir); !slices.Equal(names, now) {
 		t.Errorf("before %v, after %v", names, now)
@@ -359,10 +361,10 @@ func list(t *testing.T, dir string) (out []string) {
 	return out
 }
 
-func (s Subject) tiers(t *testing.T) {
+func (s Subject) testTiers(t *testing.T) {
 	for _, tier := range s.New(t).Describe().Tiers {
 		t.Run(string(tier), func(t *testing.T) {
-			ref := s.begin(t, "tier-"+string(tier))
+			ref := s.newResource(t, "tier-"+string(tier))
 			ref.Tier, ref.Task = tier, "tier"
 			for range 2 {
 				s.do(t, drivers.Driver.Provision, ref)

@@ -14,13 +14,13 @@ import (
 // RunUnmanaged runs the suite for a driver with the capability Unmanaged. Subject.Ref must
 // return a resource that is already running on this host.
 func RunUnmanaged(t *testing.T, s Subject) {
-	s.Data = true // it must be adopted before it is activated
-	t.Run("describes itself", s.describes)
-	t.Run("an older epoch changes nothing", s.epochs)
-	t.Run("a drill leaves nothing and hurts nothing", s.drill)
-	t.Run("every tier can be activated", s.tiers)
-	t.Run("no method stops it or claims a fence", s.neverStops)
-	t.Run("a crash is reported and no method starts it", s.neverStarts)
+	s.Data = true // the resource must be adopted before it is activated
+	t.Run("description is complete", s.testDescribe)
+	t.Run("a stale epoch is rejected", s.testStaleEpoch)
+	t.Run("a drill has no side effects", s.testDrill)
+	t.Run("every tier can be activated", s.testTiers)
+	t.Run("no method stops it or claims a fence", s.testNeverStops)
+	t.Run("a crash is reported and no method starts it", s.testNeverStarts)
 	for name, spec := range s.BadSpecs {
 		if _, rejected := errors.AsType[forestall.FieldErrors](s.New(t).Check(spec)); !rejected {
 			t.Errorf("Check accepts %s", name)
@@ -28,9 +28,9 @@ func RunUnmanaged(t *testing.T, s Subject) {
 	}
 }
 
-func (s Subject) neverStops(t *testing.T) {
-	ref := s.begin(t, "kept")
-	for step, v := range []verb{drivers.Driver.Provision, drivers.Driver.Activate, drivers.Driver.Drain, drivers.Driver.Fence, drivers.Driver.Activate, drivers.Driver.Deprovision} {
+func (s Subject) testNeverStops(t *testing.T) {
+	ref := s.newResource(t, "kept")
+	for step, v := range []driverMethod{drivers.Driver.Provision, drivers.Driver.Activate, drivers.Driver.Drain, drivers.Driver.Fence, drivers.Driver.Activate, drivers.Driver.Deprovision} {
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
 		interrupted, err := v(s.New(t), ctx, ref)
@@ -45,8 +45,8 @@ func (s Subject) neverStops(t *testing.T) {
 	}
 }
 
-func (s Subject) neverStarts(t *testing.T) {
-	ref, d := s.begin(t, "crash"), s.New(t)
+func (s Subject) testNeverStarts(t *testing.T) {
+	ref, d := s.newResource(t, "crash"), s.New(t)
 	s.prepare(t, ref)
 	running := func(want string) func() bool {
 		return func() bool { o, err := d.Monitor(t.Context(), ref); return err == nil && o.Running == want }
@@ -56,7 +56,7 @@ func (s Subject) neverStarts(t *testing.T) {
 	Until(t, "the crash is reported", running("no"))
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	for name, v := range map[string]verb{"provision": drivers.Driver.Provision, "restart": drivers.Driver.Restart, "drill": drivers.Driver.Drill} {
+	for name, v := range map[string]driverMethod{"provision": drivers.Driver.Provision, "restart": drivers.Driver.Restart, "drill": drivers.Driver.Drill} {
 		if _, err := v(d, ctx, ref); err == nil || s.Instances(t, ref) != 0 {
 			t.Errorf("%s succeeded or started the resource: %v", name, err)
 		}
