@@ -48,7 +48,7 @@ func (p Place) At(name ...string) string {
 // same name.
 func (p Place) Marker() string { return "FORESTALL_DIR=" + string(p) }
 
-// maxLog is the size in bytes at which a log is set aside when its server starts.
+// maxLog is the size in bytes above which a log is rotated when its server starts.
 const maxLog = 16 << 20
 
 // OpenLog opens the named log file for appending. A file over 16 MiB is first renamed
@@ -70,7 +70,7 @@ func (p Place) LastLines() []string {
 	if err != nil {
 		return nil
 	}
-	defer f.Close() //nolint:errcheck // only read
+	defer f.Close()
 	st, err := f.Stat()
 	if err != nil {
 		return nil

@@ -25,23 +25,23 @@ import (
 	"github.com/forestall/forestall/internal/testkit/bitrot"
 )
 
-// note is the record of a driver that knows one thing of its own.
-type note struct {
+// testRecord is a state record with one driver-specific field.
+type testRecord struct {
 	Entry
 	Names []string `json:"names,omitempty"`
 }
 
-const notes Book[note, *note] = "note.json"
+const testFile Book[testRecord, *testRecord] = "note.json"
 
 func refIn(t *testing.T) drivers.Ref {
 	t.Helper()
 	return drivers.Ref{Task: "t/1", Group: "g", Resource: "r", Epoch: 7, Dir: filepath.Join(t.TempDir(), "r"), Host: "127.0.0.1"}
 }
 
-// stored is what a book has on disk.
+// stored returns the content of the state file without its checksum.
 func stored(t *testing.T, ref drivers.Ref) string {
 	t.Helper()
-	b, err := os.ReadFile(PlaceOf(ref.Dir).At(string(notes)))
+	b, err := os.ReadFile(PlaceOf(ref.Dir).At(string(testFile)))
 	if err == nil {
 		b, err = durable.Unseal(b)
 	}
@@ -51,30 +51,30 @@ func stored(t *testing.T, ref drivers.Ref) string {
 	return string(b)
 }
 
-func TestAnOrderIsOnDiskWhenItIsAdmitted(t *testing.T) {
+func TestAdmitStoresTaskAndEpoch(t *testing.T) {
 	ref := refIn(t)
-	if notes.In(PlaceOf(ref.Dir)) {
-		t.Error("there is a record of nothing")
+	if testFile.In(PlaceOf(ref.Dir)) {
+		t.Error("a state file exists before the first task")
 	}
-	r, err := notes.AdmitAnd(ref, func(r *note) error { r.Port, r.Names = 80, []string{"a"}; return nil })
-	if err != nil || !notes.In(PlaceOf(ref.Dir)) {
+	r, err := testFile.AdmitAnd(ref, func(r *testRecord) error { r.Port, r.Names = 80, []string{"a"}; return nil })
+	if err != nil || !testFile.In(PlaceOf(ref.Dir)) {
 		t.Fatal(err)
 	}
-	// The words on disk are for ever: an agent finds what the one before it wrote.
+	// The stored format must not change: an agent reads state files written by earlier releases.
 	if got, want := stored(t, ref), `{"resource":"r","group":"g","epoch":7,"task":"t/1","port":80,"names":["a"]}`; got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}
 	ref.Epoch, ref.Task = 8, "t/2"
-	if r, err = notes.Admit(ref); err != nil || r.Epoch != 8 || r.Task != "t/2" || r.Port != 80 {
+	if r, err = testFile.Admit(ref); err != nil || r.Epoch != 8 || r.Task != "t/2" || r.Port != 80 {
 		t.Errorf("%+v %v", r, err)
 	}
-	again, err := notes.Read(PlaceOf(ref.Dir))
-	if diff := cmp.Diff(r, again, cmp.AllowUnexported(note{})); diff != "" || err != nil {
+	again, err := testFile.Read(PlaceOf(ref.Dir))
+	if diff := cmp.Diff(r, again, cmp.AllowUnexported(testRecord{})); diff != "" || err != nil {
 		t.Errorf("%s %v", diff, err)
 	}
 }
 
-func TestWhatIsNotForAnOrderToChangeItDoesNotChange(t *testing.T) {
+func TestRejectedTaskLeavesStateFileUnchanged(t *testing.T) {
 	refused := errors.New("no")
 	for _, c := range []struct {
 		name string
@@ -89,12 +89,12 @@ func TestWhatIsNotForAnOrderToChangeItDoesNotChange(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			ref := refIn(t)
-			if _, err := notes.Admit(ref); err != nil {
+			if _, err := testFile.Admit(ref); err != nil {
 				t.Fatal(err)
 			}
 			was := stored(t, ref)
 			c.ref(&ref)
-			r, err := notes.AdmitAnd(ref, func(r *note) error { r.Port = 1; return c.edit })
+			r, err := testFile.AdmitAnd(ref, func(r *testRecord) error { r.Port = 1; return c.edit })
 			if !errors.Is(err, c.want) || r.Port != 0 || r.Epoch != 7 || stored(t, ref) != was {
 				t.Errorf("%+v %v: %s", r, err, stored(t, ref))
 			}
@@ -102,28 +102,28 @@ func TestWhatIsNotForAnOrderToChangeItDoesNotChange(t *testing.T) {
 	}
 }
 
-func TestALookTellsWhatTheRecordSaysAndRefusesAnothers(t *testing.T) {
+func TestObserveReadsStateFileAndRejectsOtherResource(t *testing.T) {
 	ref := refIn(t)
-	if _, o, err := notes.Observe(ref); err != nil || o.Running != "unknown" || o.Address != "" || o.Epoch != 0 {
+	if _, o, err := testFile.Observe(ref); err != nil || o.Running != "unknown" || o.Address != "" || o.Epoch != 0 {
 		t.Errorf("%+v %v", o, err)
 	}
-	if _, err := notes.AdmitAnd(ref, func(r *note) error { r.Port = 80; return nil }); err != nil {
+	if _, err := testFile.AdmitAnd(ref, func(r *testRecord) error { r.Port = 80; return nil }); err != nil {
 		t.Fatal(err)
 	}
-	ref.Epoch = 0 // a look bears no epoch
-	if r, o, err := notes.Observe(ref); err != nil || o.Address != "127.0.0.1:80" || o.Epoch != 7 || r.Port != 80 {
+	ref.Epoch = 0 // a status check has no epoch
+	if r, o, err := testFile.Observe(ref); err != nil || o.Address != "127.0.0.1:80" || o.Epoch != 7 || r.Port != 80 {
 		t.Errorf("%+v %+v %v", r, o, err)
 	}
 	ref.Resource = "other"
-	if _, _, err := notes.Observe(ref); !errors.Is(err, forestall.ErrRefused) {
+	if _, _, err := testFile.Observe(ref); !errors.Is(err, forestall.ErrRefused) {
 		t.Error(err)
 	}
 }
 
-func TestOnlyWhatIsOursIsRemoved(t *testing.T) {
+func TestRemovalKeepsForeignFiles(t *testing.T) {
 	ref := refIn(t)
 	p := PlaceOf(ref.Dir)
-	if _, there, err := notes.Leave(ref); there || err != nil {
+	if _, there, err := testFile.Leave(ref); there || err != nil {
 		t.Errorf("no directory: %t %v", there, err)
 	}
 	write := func(name string) {
@@ -135,21 +135,21 @@ func TestOnlyWhatIsOursIsRemoved(t *testing.T) {
 		t.Fatal(err)
 	}
 	write("lock")
-	if _, there, err := notes.Leave(ref, "lock"); !there || err != nil {
-		t.Errorf("a lock of ours: %t %v", there, err)
+	if _, there, err := testFile.Leave(ref, "lock"); !there || err != nil {
+		t.Errorf("only the driver's lock file: %t %v", there, err)
 	}
 	write(".theirs")
-	if _, _, err := notes.Leave(ref, "lock"); !errors.Is(err, forestall.ErrRefused) {
-		t.Errorf("a stranger's directory: %v", err)
+	if _, _, err := testFile.Leave(ref, "lock"); !errors.Is(err, forestall.ErrRefused) {
+		t.Errorf("a directory with a foreign file: %v", err)
 	}
-	if _, err := notes.Admit(ref); err != nil {
+	if _, err := testFile.Admit(ref); err != nil {
 		t.Fatal(err)
 	}
-	if _, there, err := notes.Leave(ref, "lock"); !there || err != nil {
-		t.Errorf("our own: %t %v", there, err)
+	if _, there, err := testFile.Leave(ref, "lock"); !there || err != nil {
+		t.Errorf("a directory with a state file: %t %v", there, err)
 	}
-	for range 2 { // and again, as one does that was cut short
-		if err := notes.Remove(p, p.At("lock"), p.Data()); err != nil {
+	for range 2 { // an interrupted removal can be repeated
+		if err := testFile.Remove(p, p.At("lock"), p.Data()); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -159,23 +159,23 @@ func TestOnlyWhatIsOursIsRemoved(t *testing.T) {
 	}
 }
 
-func TestARecordThatIsNotWholeIsNeverTakenForNone(t *testing.T) {
+func TestCorruptStateFileIsAnError(t *testing.T) {
 	ref := refIn(t)
 	if err := os.Mkdir(ref.Dir, 0o700); err != nil {
 		t.Fatal(err)
 	}
-	if err := os.WriteFile(PlaceOf(ref.Dir).At(string(notes)), []byte("{"), 0o600); err != nil {
+	if err := os.WriteFile(PlaceOf(ref.Dir).At(string(testFile)), []byte("{"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	_, admitted := notes.Admit(ref)
-	_, _, seen := notes.Observe(ref)
-	_, _, left := notes.Leave(ref)
+	_, admitted := testFile.Admit(ref)
+	_, _, seen := testFile.Observe(ref)
+	_, _, left := testFile.Leave(ref)
 	if admitted == nil || seen == nil || left == nil || stored(t, ref) != "{" {
 		t.Errorf("%v, %v, %v", admitted, seen, left)
 	}
 }
 
-func TestAPortIsTheSpecsOrTheOneBeforeOrOneThatIsFree(t *testing.T) {
+func TestFreePortPrefersSpecThenPreviousPort(t *testing.T) {
 	ref := refIn(t)
 	first, err := FreePort(ref, 0, 0)
 	if err != nil || first < firstPort || first > lastPort {
@@ -193,14 +193,14 @@ func TestAPortIsTheSpecsOrTheOneBeforeOrOneThatIsFree(t *testing.T) {
 		t.Errorf("%d %v", second, err)
 	}
 	if _, err := FreePort(ref, 0, first); err == nil {
-		t.Error("a kept port that is taken was kept")
+		t.Error("the previous port was returned although it is in use")
 	}
 	if _, err := FreePort(ref, first, first+1); !errors.Is(err, syscall.EADDRINUSE) {
 		t.Errorf("the spec's port is taken: %v", err)
 	}
 }
 
-func TestALargeLogIsSetAsideAtTheNextStart(t *testing.T) {
+func TestOpenLogRotatesLargeFile(t *testing.T) {
 	p := PlaceOf(t.TempDir())
 	if err := os.Mkdir(p.Log(), 0o700); err != nil {
 		t.Fatal(err)
@@ -221,7 +221,7 @@ func TestALargeLogIsSetAsideAtTheNextStart(t *testing.T) {
 	}
 }
 
-func TestTheLastLinesAreThoseOfTheLastFourKiB(t *testing.T) {
+func TestLastLinesReadsLastFourKiB(t *testing.T) {
 	p := PlaceOf(t.TempDir())
 	if got := p.LastLines(); got != nil {
 		t.Errorf("%q", got)
@@ -229,22 +229,22 @@ func TestTheLastLinesAreThoseOfTheLastFourKiB(t *testing.T) {
 	if err := os.Mkdir(p.Log(), 0o700); err != nil {
 		t.Fatal(err)
 	}
-	for said, want := range map[string][]string{
+	for output, want := range map[string][]string{
 		"":              nil,
 		"one\ntwo\n":    {"one", "two"},
 		"\n only \n\n ": {"only"},
 		strings.Repeat("long", 2<<10) + "\nlast\n": {strings.Repeat("long", 1<<10)[6:], "last"},
 	} {
-		if err := os.WriteFile(filepath.Join(p.Log(), "stderr"), []byte(said), 0o600); err != nil {
+		if err := os.WriteFile(filepath.Join(p.Log(), "stderr"), []byte(output), 0o600); err != nil {
 			t.Fatal(err)
 		}
 		if got := p.LastLines(); !slices.Equal(got, want) {
-			t.Errorf("%.20q: got %.40q, want %.40q", said, got, want)
+			t.Errorf("%.20q: got %.40q, want %.40q", output, got, want)
 		}
 	}
 }
 
-func TestAStartEndsTheWaitForOneAndItsEndIsToldOnce(t *testing.T) {
+func TestGoneReportsEachExitOnce(t *testing.T) {
 	p := PlaceOf(t.TempDir())
 	if err := os.Mkdir(p.Log(), 0o700); err != nil {
 		t.Fatal(err)
@@ -258,8 +258,8 @@ func TestAStartEndsTheWaitForOneAndItsEndIsToldOnce(t *testing.T) {
 		}
 		return first, all, err
 	}
-	looks, saw := 0, make(chan struct{}, 100)
-	counted := func() (procset.Proc, []procset.Proc, error) { looks++; return look() }
+	scans, saw := 0, make(chan struct{}, 100)
+	counted := func() (procset.Proc, []procset.Proc, error) { scans++; return look() }
 	watched := func() (procset.Proc, []procset.Proc, error) {
 		first, all, err := look()
 		if len(all) > 0 {
@@ -279,13 +279,13 @@ func TestAStartEndsTheWaitForOneAndItsEndIsToldOnce(t *testing.T) {
 		if err != nil || !child.Alive() || w.Exit("r") != "" {
 			t.Fatalf("%+v %q %v", child, w.Exit("r"), err)
 		}
-		looks = 0
+		scans = 0
 		for range 3 {
-			if pids, err := w.PIDs("r", counted); err != nil || !slices.Equal(pids, []int{child.PID}) || looks != 1 {
-				t.Errorf("%v %v after %d looks", pids, err, looks)
+			if pids, err := w.PIDs("r", counted); err != nil || !slices.Equal(pids, []int{child.PID}) || scans != 1 {
+				t.Errorf("%v %v after %d scans", pids, err, scans)
 			}
 		}
-		<-saw // an end before that is its starter's to tell
+		<-saw // Gone reports only exits of processes that it has seen
 		if round == 0 {
 			if err := child.Signal(syscall.SIGTERM); err != nil {
 				t.Fatal(err)
@@ -294,7 +294,7 @@ func TestAStartEndsTheWaitForOneAndItsEndIsToldOnce(t *testing.T) {
 			t.Fatal(err)
 		}
 		if _, open := <-gone; !open {
-			t.Fatal("its end was not told")
+			t.Fatal("the exit was not reported")
 		}
 		if pids, err := w.PIDs("r", counted); err != nil || len(pids) != 0 {
 			t.Errorf("%v %v", pids, err)
@@ -305,11 +305,11 @@ func TestAStartEndsTheWaitForOneAndItsEndIsToldOnce(t *testing.T) {
 	}
 	cancel()
 	if _, open := <-gone; open {
-		t.Error("one end was told twice")
+		t.Error("one exit was reported twice")
 	}
 }
 
-func TestHowAProcessEndedIsKnownAlsoWhenItEndedBeforeItWasAnnounced(t *testing.T) {
+func TestExitStatusIsKeptIfProcessExitsBeforeAnnounce(t *testing.T) {
 	var w Watch
 	short := func(status string) {
 		t.Helper()
@@ -320,22 +320,22 @@ func TestHowAProcessEndedIsKnownAlsoWhenItEndedBeforeItWasAnnounced(t *testing.T
 		}
 		p, ok := procset.Look(cmd.Process.Pid)
 		if !ok || p.Ended(t.Context()) != nil {
-			t.Fatal("its end was not seen")
+			t.Fatal("the process was not seen to exit")
 		}
-		w.Reap("r", p) // as who waits for its end does, at any time
+		w.Reap("r", p) // a goroutine that waits for the exit can do this at any time
 		w.Announce("r")
 	}
 	short("3")
 	if how := w.Exit("r"); how != "exited with status 3" {
-		t.Errorf("it ended %q", how)
+		t.Errorf("exit status %q", how)
 	}
 	w.Begin("r")
 	if how := w.Exit("r"); how != "" {
-		t.Errorf("started again, it ended %q", how)
+		t.Errorf("exit status %q after a new start", how)
 	}
 }
 
-func TestAServerThatIsNotThereIsNamed(t *testing.T) {
+func TestLaunchReportsMissingProgram(t *testing.T) {
 	p := PlaceOf(t.TempDir())
 	if err := os.Mkdir(p.Log(), 0o700); err != nil {
 		t.Fatal(err)
@@ -346,33 +346,33 @@ func TestAServerThatIsNotThereIsNamed(t *testing.T) {
 	}
 }
 
-func TestNoFlippedBitOfARecordGoesUnnoticed(t *testing.T) {
+func TestStateFileDetectsFlippedBit(t *testing.T) {
 	ref := refIn(t)
-	if _, err := notes.AdmitAnd(ref, func(n *note) error { n.Port, n.Names = 5432, []string{"a"}; return nil }); err != nil {
+	if _, err := testFile.AdmitAnd(ref, func(n *testRecord) error { n.Port, n.Names = 5432, []string{"a"}; return nil }); err != nil {
 		t.Fatal(err)
 	}
 	bitrot.Flip(t, ref.Dir, func(dir string) (string, error) {
-		n, err := notes.Read(PlaceOf(dir))
+		n, err := testFile.Read(PlaceOf(dir))
 		return fmt.Sprintf("%+v", n), err
 	})
 }
 
-func FuzzARecordIsReadWholeOrNotAtAll(f *testing.F) {
+func FuzzStateFileRoundTrip(f *testing.F) {
 	f.Add([]byte(`{"resource":"r","group":"g","epoch":7,"task":"t/1","port":5432,"names":["a"]}`))
 	f.Add([]byte(`{"epoch":-1}`))
 	p := PlaceOf(f.TempDir())
 	f.Fuzz(func(t *testing.T, data []byte) {
-		if err := os.WriteFile(p.At(string(notes)), data, 0o600); err != nil {
+		if err := os.WriteFile(p.At(string(testFile)), data, 0o600); err != nil {
 			t.Fatal(err)
 		}
-		n, err := notes.Read(p)
+		n, err := testFile.Read(p)
 		if err != nil {
 			return
 		}
-		if err := notes.Edit(p, &n, func(n *note) { n.Port++ }); err != nil {
+		if err := testFile.Edit(p, &n, func(n *testRecord) { n.Port++ }); err != nil {
 			t.Fatal(err)
 		}
-		if again, err := notes.Read(p); err != nil || !reflect.DeepEqual(again, n) {
+		if again, err := testFile.Read(p); err != nil || !reflect.DeepEqual(again, n) {
 			t.Errorf("%q: %+v became %+v, %v", data, n, again, err)
 		}
 	})

@@ -22,8 +22,8 @@ func Address(host string, port int) string {
 	return net.JoinHostPort(host, strconv.Itoa(port))
 }
 
-// The ports that are given out: below the kernel's usual range for outgoing
-// connections (32768 on), where a port that was free a moment ago is often not.
+// The range of automatically chosen ports. It is below the kernel's default ephemeral range
+// (from 32768), in which an outgoing connection can take a free port at any time.
 const firstPort, lastPort = 20000, 32767
 
 // FreePort returns the port for a server and checks that it is free. It uses the port
@@ -39,7 +39,7 @@ func FreePort(ref drivers.Ref, spec, had int) (int, error) {
 		return want, nil
 	}
 	h := fnv.New32a()
-	fmt.Fprint(h, ref.Dir) //nolint:errcheck // a hash's Write returns no error
+	fmt.Fprint(h, ref.Dir)
 	const n = lastPort - firstPort + 1
 	for i := range uint32(1000) {
 		port := firstPort + int((h.Sum32()+i*7919)%n)

@@ -19,10 +19,10 @@ type ProcessLister func() (first procset.Proc, all []procset.Proc, err error)
 // Watch tracks when the processes of an agent's resources start and exit. The zero
 // value is ready to use and safe for concurrent use.
 type Watch struct {
-	mu     sync.Mutex                             // guards what follows
+	mu     sync.Mutex                             // guards the fields below
 	starts map[forestall.ResourceID]chan struct{} // closed at the next start
-	sets   map[forestall.ResourceID]set           // as last looked at
-	exits  map[forestall.ResourceID]string        // how the last first process ended, where we are its parent
+	sets   map[forestall.ResourceID]set           // the result of the last scan
+	exits  map[forestall.ResourceID]string        // exit status of the last main process, if it was the agent's child
 }
 
 // set is a process set, cached for monitoring and telemetry. Tasks never use the cache.
@@ -30,7 +30,7 @@ type set struct {
 	first procset.Proc
 	pids  []int
 	at    time.Time
-	since time.Time // when first was first seen
+	since time.Time // when the main process was first seen
 }
 
 // maxAge returns how long the set may be cached. Scanning all processes of the host is
@@ -81,7 +81,7 @@ func (w *Watch) Launch(id forestall.ResourceID, p Place, cmd *exec.Cmd) (procset
 	if err != nil {
 		return procset.Proc{}, err
 	}
-	defer log.Close() //nolint:errcheck // the child has its own
+	defer log.Close()
 	cmd.Stdout, cmd.Stderr = log, log
 	w.Begin(id)
 	if err := cmd.Start(); err != nil {
@@ -119,8 +119,8 @@ func (w *Watch) Begin(id forestall.ResourceID) {
 	delete(w.exits, id)
 }
 
-// startOf gives the channel that is closed at the next start of id.
-func (w *Watch) startOf(id forestall.ResourceID) <-chan struct{} {
+// nextStart returns a channel that is closed at the next start of resource id.
+func (w *Watch) nextStart(id forestall.ResourceID) <-chan struct{} {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	c, ok := w.starts[id]
@@ -139,16 +139,16 @@ func (w *Watch) startOf(id forestall.ResourceID) <-chan struct{} {
 // been received yet are merged into one.
 func (w *Watch) Gone(ctx context.Context, id forestall.ResourceID, look ProcessLister) <-chan struct{} {
 	out := make(chan struct{}, 1)
-	go func() { // ends with ctx, and closes out then, which is what its caller waits for
+	go func() { // exits and closes out when ctx ends
 		defer close(out)
 		for ctx.Err() == nil {
-			started := w.startOf(id)
-			if w.outlive(ctx, id, look) {
+			started := w.nextStart(id)
+			if w.awaitExit(ctx, id, look) {
 				select {
 				case out <- struct{}{}:
 				default:
 				}
-				continue // it may have been started again meanwhile
+				continue // the resource may have been restarted meanwhile
 			}
 			select {
 			case <-started:
@@ -159,9 +159,9 @@ func (w *Watch) Gone(ctx context.Context, id forestall.ResourceID, look ProcessL
 	return out
 }
 
-// outlive waits until id's set, if there is one, has ended; false: there was none,
-// or ctx ended.
-func (w *Watch) outlive(ctx context.Context, id forestall.ResourceID, look ProcessLister) bool {
+// awaitExit waits until all processes of resource id have exited. It returns false if there
+// were none, if they cannot be listed or if ctx ended.
+func (w *Watch) awaitExit(ctx context.Context, id forestall.ResourceID, look ProcessLister) bool {
 	for saw := false; ; saw = true {
 		first, all, err := look()
 		switch {
@@ -174,7 +174,7 @@ func (w *Watch) outlive(ctx context.Context, id forestall.ResourceID, look Proce
 			w.Reap(id, first)
 		case len(all) == 0:
 			return saw
-		default: // it may be a tool of ours, for which its verb waits: the status is its own
+		default: // do not reap it: it may be a tool whose exit status a running task needs
 			if all[0].Ended(ctx) != nil {
 				return false
 			}

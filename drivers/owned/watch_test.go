@@ -9,7 +9,7 @@ import (
 	"github.com/forestall/forestall/internal/host/procset"
 )
 
-func TestPIDsFollowsAStartingServerAndCachesASettledOne(t *testing.T) {
+func TestPIDsAreCachedLongerAfterStartup(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		self, _ := procset.Look(os.Getpid())
 		var w Watch

@@ -85,7 +85,7 @@ func (b Book[R, P]) Admit(ref drivers.Ref) (R, error) {
 // is stored.
 func (b Book[R, P]) AdmitAnd(ref drivers.Ref, edit func(P) error) (R, error) {
 	p := PlaceOf(ref.Dir)
-	// The server's user must pass through, and may read nothing of ours.
+	// The server's user must be able to traverse the directory, but not to list it.
 	if err := os.MkdirAll(string(p), 0o711); err != nil {
 		return *new(R), err
 	}
@@ -178,6 +178,6 @@ func (b Book[R, P]) Remove(p Place, paths ...string) error {
 	if err := durable.Remove(p.At(string(b))); err != nil {
 		return err
 	}
-	os.Remove(string(p)) //nolint:errcheck // not empty: someone else's things are in it, and stay
+	os.Remove(string(p)) // fails, harmlessly, if the directory holds foreign files
 	return nil
 }
