@@ -19,23 +19,23 @@ type Data struct {
 	// Cut reports whether replication between two addresses is interrupted. It may be nil.
 	Cut func(from, to string) bool
 
-	mu     sync.Mutex // guards what follows
-	copies map[forestall.ResourceID]*replica
-	epochs map[uint64]forestall.ResourceID // who wrote under it
-	acked  forestall.Position              // the newest acknowledged write
-	epoch  uint64                          // the highest under which anybody wrote
-	faults []string
+	mu         sync.Mutex // guards the fields below
+	copies     map[forestall.ResourceID]*replica
+	epochs     map[uint64]forestall.ResourceID // the resource that was primary in each epoch
+	acked      forestall.Position              // the newest acknowledged write
+	epoch      uint64                          // the highest epoch in which a resource was promoted
+	violations []string
 }
 
-// replica is what one resource has.
+// replica is one resource's copy of the data and its replication state.
 type replica struct {
-	at      forestall.Position
-	address string
-	source  string // whom it follows
-	running bool
-	writes  bool
-	was     bool // the last order made it a writer
-	waits   forestall.SyncSet
+	at       forestall.Position
+	address  string
+	source   string // address that it replicates from
+	running  bool
+	writes   bool
+	promoted bool // activated and not fenced since, so a restart promotes it again
+	syncSet  forestall.SyncSet
 }
 
 // Write performs one write on the current primary and replicates it. The write is
@@ -48,26 +48,26 @@ func (d *Data) Write() {
 			c.at.Offset++
 			d.replicate(c)
 			have := 0
-			for _, m := range c.waits.Members {
+			for _, m := range c.syncSet.Members {
 				if d.get(m).at == c.at {
 					have++
 				}
 			}
-			if have >= c.waits.K {
+			if have >= c.syncSet.K {
 				d.acked = c.at
 			}
 		}
 	}
 }
 
-// wait sets for whom the writes of id wait.
-func (d *Data) wait(id forestall.ResourceID, s forestall.SyncSet) {
+// setSyncSet sets the synchronous standbys of resource id.
+func (d *Data) setSyncSet(id forestall.ResourceID, s forestall.SyncSet) {
 	if d == nil {
 		return
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.get(id).waits = s
+	d.get(id).syncSet = s
 }
 
 // Written returns the position of the latest acknowledged write.
@@ -109,7 +109,7 @@ func (d *Data) Writers() (all []forestall.ResourceID) {
 func (d *Data) Faults() []string {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return slices.Clone(d.faults)
+	return slices.Clone(d.violations)
 }
 
 func (d *Data) cut(from, to *replica) bool { return d.Cut != nil && d.Cut(from.address, to.address) }
@@ -122,8 +122,8 @@ func (d *Data) replicate(w *replica) {
 	}
 }
 
-func (d *Data) fault(format string, args ...any) {
-	d.faults = append(d.faults, fmt.Sprintf(format, args...))
+func (d *Data) violate(format string, args ...any) {
+	d.violations = append(d.violations, fmt.Sprintf(format, args...))
 }
 
 func (d *Data) get(id forestall.ResourceID) *replica {
@@ -138,8 +138,8 @@ func (d *Data) get(id forestall.ResourceID) *replica {
 	return c
 }
 
-// ended says that the processes of id are gone.
-func (d *Data) ended(id forestall.ResourceID) {
+// markStopped records that the processes of resource id have exited.
+func (d *Data) markStopped(id forestall.ResourceID) {
 	if d == nil {
 		return
 	}
@@ -149,8 +149,8 @@ func (d *Data) ended(id forestall.ResourceID) {
 	c.running, c.writes = false, false
 }
 
-// is says where id is reached, and whether it runs.
-func (d *Data) is(id forestall.ResourceID, address string, running bool) {
+// setStatus records the address of resource id and whether it is running.
+func (d *Data) setStatus(id forestall.ResourceID, address string, running bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	c := d.get(id)
@@ -158,31 +158,31 @@ func (d *Data) is(id forestall.ResourceID, address string, running bool) {
 	c.writes = c.writes && running
 }
 
-// verb is what an order does to the data.
-func (d *Data) verb(ctx context.Context, v forestall.TaskVerb, ref drivers.Ref, address string) (forestall.Position, error) {
+// applyTask applies the effect of a task to the resource's data and returns its position.
+func (d *Data) applyTask(ctx context.Context, v forestall.TaskVerb, ref drivers.Ref, address string) (forestall.Position, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	c := d.get(ref.Resource)
 	switch {
 	case v == forestall.VerbProvision:
-		c.source, c.was, c.writes = ref.Source, false, false
+		c.source, c.promoted, c.writes = ref.Source, false, false
 		if c.at == (forestall.Position{}) {
 			c.at = forestall.Position{Timeline: 1, Offset: 1}
 		}
 		for _, other := range d.copies {
 			if other.address == ref.Source && ref.Source != "" {
-				c.at = other.at // what it had more than that is taken back
+				c.at = other.at // writes that the source lacks are discarded
 			}
 		}
 	case v == forestall.VerbFence:
 		if c.writes && ref.How == forestall.FenceGraceful {
 			d.replicate(c)
-			c.writes, c.was = false, false
-			return c.at, nil // the final one
+			c.writes, c.promoted = false, false
+			return c.at, nil // the final position
 		}
-		c.writes, c.was = false, false
+		c.writes, c.promoted = false, false
 		return forestall.Position{}, nil
-	case v == forestall.VerbActivate, v == forestall.VerbRestart && c.was:
+	case v == forestall.VerbActivate, v == forestall.VerbRestart && c.promoted:
 		return c.at, d.promote(ctx, ref, c)
 	case v == forestall.VerbDeprovision:
 		delete(d.copies, ref.Resource)
@@ -201,28 +201,28 @@ func (d *Data) promote(ctx context.Context, ref drivers.Ref, c *replica) error {
 	}
 	for id, other := range d.copies {
 		if other != c && other.writes && other.running {
-			d.fault("%s begins to write as epoch %d while %s writes", ref.Resource, ref.Epoch, id)
+			d.violate("%s begins to write as epoch %d while %s writes", ref.Resource, ref.Epoch, id)
 		}
 	}
 	if holder := d.epochs[ref.Epoch]; holder != "" && holder != ref.Resource {
-		d.fault("epoch %d was that of %s, and is given to %s", ref.Epoch, holder, ref.Resource)
+		d.violate("epoch %d was that of %s, and is given to %s", ref.Epoch, holder, ref.Resource)
 	}
 	if ref.Epoch < d.epoch {
-		d.fault("%s writes as epoch %d, and %d was there before", ref.Resource, ref.Epoch, d.epoch)
+		d.violate("%s writes as epoch %d, and %d was there before", ref.Resource, ref.Epoch, d.epoch)
 	}
 	if c.at.Offset < d.acked.Offset {
-		d.fault("%s begins to write at %s as epoch %d; acknowledged is %s", ref.Resource, c.at, ref.Epoch, d.acked)
+		d.violate("%s begins to write at %s as epoch %d; acknowledged is %s", ref.Resource, c.at, ref.Epoch, d.acked)
 	}
 	d.epochs[ref.Epoch], d.epoch = ref.Resource, max(d.epoch, ref.Epoch)
 	if !c.writes {
 		c.at.Timeline++
 	}
-	c.writes, c.was, c.running, c.source = true, true, true, ""
+	c.writes, c.promoted, c.running, c.source = true, true, true, ""
 	return nil
 }
 
-// look says what a resource has.
-func (d *Data) look(o *forestall.Observed) {
+// observe adds the resource's role and replication state to o.
+func (d *Data) observe(o *forestall.Observed) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	c := d.get(o.Resource)
@@ -233,7 +233,7 @@ func (d *Data) look(o *forestall.Observed) {
 	}
 	switch {
 	case c.writes && c.running:
-		waits := c.waits
+		waits := c.syncSet
 		state.Role, state.Waits = forestall.RoleWriter, &waits
 	case o.Ready && !followed:
 		o.Ready, o.ReadyWhy = false, "not replicating from "+c.source

@@ -23,7 +23,7 @@ type Driver struct {
 	// nil, resources hold no data.
 	Data *Data
 
-	mu        sync.Mutex // guards what follows
+	mu        sync.Mutex // guards the fields below
 	resources map[forestall.ResourceID]*resource
 	script    map[forestall.TaskVerb][]Outcome
 	calls     []Call
@@ -51,8 +51,7 @@ type resource struct {
 	pid     int // 0: not running
 	serving bool
 	epoch   uint64
-	// watchers get one value each time it dies; one that has not taken the
-	// last yet misses nothing.
+	// watchers receive a value each time the resource exits. Unread values are merged into one.
 	watchers []chan struct{}
 }
 
@@ -71,7 +70,7 @@ func (d *Driver) Kill(id forestall.ResourceID) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.kill(d.get(id))
-	d.Data.ended(id)
+	d.Data.markStopped(id)
 }
 
 // Unready makes resource id report that it is not ready, with the reason why. An empty
@@ -134,8 +133,9 @@ func (d *Driver) start(r *resource, ref drivers.Ref) {
 	}
 }
 
-// verb runs one verb by the script; do changes the resource, d.mu held.
-func (d *Driver) verb(ctx context.Context, v forestall.TaskVerb, ref drivers.Ref, do func(*resource) drivers.Result) (drivers.Result, error) {
+// call records a driver call and applies its scripted Outcome. do changes the resource and
+// runs with d.mu held.
+func (d *Driver) call(ctx context.Context, v forestall.TaskVerb, ref drivers.Ref, do func(*resource) drivers.Result) (drivers.Result, error) {
 	d.mu.Lock()
 	d.calls = append(d.calls, Call{v, ref.Resource, ref.Task, ref.Epoch})
 	var o Outcome
@@ -166,13 +166,13 @@ func (d *Driver) verb(ctx context.Context, v forestall.TaskVerb, ref drivers.Ref
 	if d.Data == nil || ref.Spec.WriterPolicy == forestall.Multi {
 		return do(r), o.Late
 	}
-	at, err := d.Data.verb(ctx, v, ref, r.address)
+	at, err := d.Data.applyTask(ctx, v, ref, r.address)
 	if err != nil {
 		return drivers.Result{}, err
 	}
 	res := do(r)
 	res.Position = at
-	d.Data.is(ref.Resource, r.address, r.pid != 0)
+	d.Data.setStatus(ref.Resource, r.address, r.pid != 0)
 	return res, o.Late
 }
 
@@ -190,7 +190,7 @@ func (d *Driver) Check(forestall.GroupSpec) error { return nil }
 
 // Provision implements drivers.Driver.
 func (d *Driver) Provision(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
-	return d.verb(ctx, forestall.VerbProvision, ref, func(r *resource) drivers.Result {
+	return d.call(ctx, forestall.VerbProvision, ref, func(r *resource) drivers.Result {
 		if d.start(r, ref); ref.Tier == forestall.Cold {
 			d.kill(r)
 		}
@@ -220,14 +220,14 @@ func (d *Driver) Monitor(_ context.Context, ref drivers.Ref) (forestall.Observed
 		o.Ready = o.ReadyWhy == ""
 	}
 	if d.Data != nil && ref.Spec.WriterPolicy != forestall.Multi {
-		d.Data.look(&o)
+		d.Data.observe(&o)
 	}
 	return o, nil
 }
 
 // Activate implements drivers.Driver.
 func (d *Driver) Activate(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
-	return d.verb(ctx, forestall.VerbActivate, ref, func(r *resource) drivers.Result {
+	return d.call(ctx, forestall.VerbActivate, ref, func(r *resource) drivers.Result {
 		d.start(r, ref)
 		r.serving = true
 		return drivers.Result{Address: r.address, Message: "serves"}
@@ -237,15 +237,15 @@ func (d *Driver) Activate(ctx context.Context, ref drivers.Ref) (drivers.Result,
 // Synchronize implements drivers.Synchronizer. Afterwards, Data acknowledges a write
 // only if the required standbys have it.
 func (d *Driver) Synchronize(ctx context.Context, ref drivers.Ref, want forestall.SyncSet) (drivers.Result, error) {
-	return d.verb(ctx, forestall.VerbSynchronize, ref, func(r *resource) drivers.Result {
-		d.Data.wait(ref.Resource, want)
+	return d.call(ctx, forestall.VerbSynchronize, ref, func(r *resource) drivers.Result {
+		d.Data.setSyncSet(ref.Resource, want)
 		return drivers.Result{Address: r.address, Message: "waits for " + want.String()}
 	})
 }
 
 // Drain implements drivers.Driver.
 func (d *Driver) Drain(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
-	return d.verb(ctx, forestall.VerbDrain, ref, func(r *resource) drivers.Result {
+	return d.call(ctx, forestall.VerbDrain, ref, func(r *resource) drivers.Result {
 		r.serving = false
 		return drivers.Result{Address: r.address, Message: "drained"}
 	})
@@ -253,7 +253,7 @@ func (d *Driver) Drain(ctx context.Context, ref drivers.Ref) (drivers.Result, er
 
 // Fence implements drivers.Driver.
 func (d *Driver) Fence(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
-	return d.verb(ctx, forestall.VerbFence, ref, func(r *resource) drivers.Result {
+	return d.call(ctx, forestall.VerbFence, ref, func(r *resource) drivers.Result {
 		d.kill(r)
 		return drivers.Result{Empty: true, Message: "process set empty"}
 	})
@@ -261,7 +261,7 @@ func (d *Driver) Fence(ctx context.Context, ref drivers.Ref) (drivers.Result, er
 
 // Restart implements drivers.Driver.
 func (d *Driver) Restart(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
-	return d.verb(ctx, forestall.VerbRestart, ref, func(r *resource) drivers.Result {
+	return d.call(ctx, forestall.VerbRestart, ref, func(r *resource) drivers.Result {
 		d.start(r, ref)
 		r.serving = true
 		return drivers.Result{Address: r.address, Message: "restarted"}
@@ -270,7 +270,7 @@ func (d *Driver) Restart(ctx context.Context, ref drivers.Ref) (drivers.Result, 
 
 // Drill implements drivers.Driver.
 func (d *Driver) Drill(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
-	return d.verb(ctx, forestall.VerbDrill, ref, func(r *resource) drivers.Result {
+	return d.call(ctx, forestall.VerbDrill, ref, func(r *resource) drivers.Result {
 		return drivers.Result{Address: r.address, Message: "drill passed"}
 	})
 }
@@ -281,7 +281,7 @@ func (d *Driver) Deprovision(ctx context.Context, ref drivers.Ref) (drivers.Resu
 	if _, err := os.Stat(ref.Dir); err == nil && !d.knows(ref.Resource) {
 		return drivers.Result{}, fmt.Errorf("deprovision %s: not ours: %w", ref.Resource, forestall.ErrRefused)
 	}
-	return d.verb(ctx, forestall.VerbDeprovision, ref, func(r *resource) drivers.Result {
+	return d.call(ctx, forestall.VerbDeprovision, ref, func(r *resource) drivers.Result {
 		d.kill(r)
 		r.address = ""
 		return drivers.Result{Empty: true, Message: "removed"}

@@ -18,7 +18,7 @@ import (
 type World struct {
 	reaches func(from, to string) bool
 
-	mu        sync.Mutex // guards all below, and the fields of every instance and workload
+	mu        sync.Mutex // guards the fields below, and those of every instance and workload
 	off       map[string]bool
 	workloads map[forestall.GroupID]*workload
 	placed    map[placement]*instance
@@ -238,10 +238,10 @@ func (w *World) Workload(id forestall.GroupID) Workload {
 // Reply is the outcome of a request to an address.
 type Reply int
 
-// The replies.
+// Values of Reply.
 const (
 	Unknown   Reply = iota // no instance has ever had the address
-	Silence                // nothing comes back
+	Silence                // the request times out
 	Refusal                // the host refuses the connection
 	Connected              // the kernel accepts the connection, but the workload does not respond
 	Response               // the workload responds
@@ -263,7 +263,7 @@ func (w *World) request(from, address string) Reply {
 		return Silence
 	case i.Responds():
 		return Response
-	case i.workload.spec.Kind == forestall.VM, i.workload.spec.Kind == forestall.Network: // the address is the instance's own
+	case i.workload.spec.Kind == forestall.VM, i.workload.spec.Kind == forestall.Network: // a VM or device has its own IP address, so no host refuses for it
 		return Silence
 	case i.PID == 0:
 		return Refusal

@@ -73,7 +73,7 @@ func (d nodeDriver) Settle(ctx context.Context, ref drivers.Ref) (drivers.Result
 	})
 }
 
-// checkHost asks the guest, and then its hypervisor, to respond.
+// checkHost checks whether the guest or, failing that, its hypervisor responds.
 func (t *task) checkHost(ctx context.Context) error {
 	switch {
 	case t.request(t.node, t.ref.VM.Definition) == Response:
