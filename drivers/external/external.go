@@ -99,7 +99,7 @@ func (d *Driver) Provision(ctx context.Context, ref drivers.Ref) (drivers.Result
 	return drivers.Result{Address: e.Address, Message: "adopted unchanged"}, err
 }
 
-// verify checks everything that the spec says about an endpoint.
+// verify checks an endpoint's fence target, files, SNMP settings and probes.
 func (d *Driver) verify(ctx context.Context, ref drivers.Ref, e forestall.ExternalEndpoint, r record) error {
 	if err := cmp.Or(checkFenceTarget(ref, r), checkFiles(e)); err != nil {
 		return err
@@ -124,7 +124,7 @@ func checkFenceTarget(ref drivers.Ref, r record) error {
 	return nil
 }
 
-// admit accepts a task for an adopted endpoint.
+// admit checks and stores the task's epoch. It fails if the endpoint has not been adopted.
 func admit(ref drivers.Ref) (record, error) {
 	return stateFile.AdmitAnd(ref, func(r *record) error {
 		if r.Endpoint == "" {

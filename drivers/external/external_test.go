@@ -87,7 +87,7 @@ func TestCommandsRunOncePerRoleChange(t *testing.T) {
 		want   string
 	}{
 		{(*Driver).Provision, forestall.RoleServing, ""},
-		{(*Driver).Activate, forestall.RoleServing, ""}, // it was adopted as active
+		{(*Driver).Activate, forestall.RoleServing, ""}, // the endpoint was adopted as active
 		{(*Driver).Fence, forestall.RoleServing, "/a2"},
 		{(*Driver).Provision, forestall.RoleStandby, "/a2"},
 		{(*Driver).Activate, forestall.RoleServing, "/a2+a4"},

@@ -14,7 +14,7 @@ func TestNewWatcherDeactivatesOnlyAnActiveEndpoint(t *testing.T) {
 	d, mark := newDriver(), filepath.Join(t.TempDir(), "deactivated")
 	ref.Spec.External.Deactivate = []string{"touch", mark}
 	ref.Spec.External.Activate = []string{"false"}
-	for _, role := range []forestall.Role{forestall.RoleStandby, forestall.RoleServing} { // the second finds an outdated state file
+	for _, role := range []forestall.Role{forestall.RoleStandby, forestall.RoleServing} { // the second iteration finds an outdated state file
 		ref.Role = role
 		_, err := d.Watch(t.Context(), ref)
 		check(t, err)
@@ -32,7 +32,7 @@ func TestNewWatcherDeactivatesOnlyAnActiveEndpoint(t *testing.T) {
 	}
 }
 
-func TestNodeThatCannotReachAnEndpointWatchesItOnlyIfItHasFailed(t *testing.T) {
+func TestWatchAcceptsUnreachableEndpointOnlyAfterFailure(t *testing.T) {
 	ref, _ := serve(t)
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	check(t, err)
