@@ -20,7 +20,7 @@ import (
 // stoppedHere lists the shut-off reasons which show that a domain last ran on this node.
 var stoppedHere = []lv.DomainShutoffReason{lv.DomainShutoffShutdown, lv.DomainShutoffDestroyed, lv.DomainShutoffCrashed, lv.DomainShutoffSaved}
 
-// findCopy reports what this node has of a VM.
+// findCopy reports whether the VM's domain exists on this node, and in which state.
 func findCopy(ctx context.Context, ref drivers.Ref, id identity) (drivers.Result, error) {
 	v, err := connect(ctx, ref, record{identity: id})
 	if neverRanLibvirt(err) {
@@ -63,7 +63,7 @@ func neverRanLibvirt(err error) bool {
 // hasNotLeft reports whether an inactive domain stopped on this node, failed to start on it, or
 // has yet to be started after a failover.
 func (v *vm) hasNotLeft() bool {
-	if rec, err := book.Read(owned.PlaceOf(v.ref.Dir)); err == nil && rec.UUID == v.UUID && rec.Incoming != "" {
+	if rec, err := stateFile.Read(owned.PlaceOf(v.ref.Dir)); err == nil && rec.UUID == v.UUID && rec.Incoming != "" {
 		return true
 	}
 	stopped, err := v.stoppedOrFailedHere()
@@ -105,7 +105,7 @@ func (v *vm) takeOver() error {
 			return err
 		}
 	}
-	_, err = book.AdmitAnd(v.ref, func(r *record) error {
+	_, err = stateFile.AdmitAnd(v.ref, func(r *record) error {
 		if r.UUID != v.UUID {
 			*r = record{Entry: r.Entry, identity: v.identity, Activated: true}
 		}
@@ -114,8 +114,8 @@ func (v *vm) takeOver() error {
 	return err
 }
 
-// stays records that a failed migration left the VM running on this node.
-func (v *vm) stays() error {
-	_, err := book.AdmitAnd(v.ref, func(r *record) error { r.Sent = false; return nil })
+// clearSent records that a failed migration left the VM running on this node.
+func (v *vm) clearSent() error {
+	_, err := stateFile.AdmitAnd(v.ref, func(r *record) error { r.Sent = false; return nil })
 	return err
 }

@@ -117,7 +117,8 @@ func (v *vm) disks(d *libvirtxml.Domain) ([]disk, error) {
 	return all, nil
 }
 
-// exists reports whether the hypervisor has path. It asks libvirt if the agent may not look.
+// exists reports whether path exists on the hypervisor. It queries libvirt if the agent lacks
+// the permission to check.
 func (v *vm) exists(path string) (bool, error) {
 	_, err := os.Stat(path)
 	if errors.Is(err, fs.ErrPermission) {

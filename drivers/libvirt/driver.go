@@ -32,7 +32,7 @@ type Driver struct {
 	watch owned.Watch
 }
 
-// Allow returns errors for what a node forbids.
+// Allow checks files and domain XML against the node's allow lists.
 type Allow interface {
 	PermitFile(field, path string) error
 	PermitDomain(field, xml string) error
@@ -69,10 +69,10 @@ type record struct {
 	Sent bool `json:"sent,omitempty"`
 }
 
-const book = owned.Book[record, *record]("libvirt.json")
+const stateFile = owned.Book[record, *record]("libvirt.json")
 
 // Owns reports whether dir belongs to a resource of this driver.
-func Owns(dir string) bool { return book.In(owned.PlaceOf(dir)) }
+func Owns(dir string) bool { return stateFile.In(owned.PlaceOf(dir)) }
 
 // Describe implements drivers.Driver.
 func (*Driver) Describe() drivers.Description {
@@ -104,9 +104,10 @@ func connect(ctx context.Context, ref drivers.Ref, rec record) (*vm, error) {
 	return v, err
 }
 
-// task admits ref, connects to libvirt and runs do, which describes what it did.
+// task checks the epoch of ref, connects to libvirt and runs do, which returns the result's
+// message.
 func (d *Driver) task(ctx context.Context, ref drivers.Ref, verb string, do func(*vm, context.Context) (string, error)) (drivers.Result, error) {
-	rec, err := book.Admit(ref)
+	rec, err := stateFile.Admit(ref)
 	if err != nil {
 		return drivers.Result{}, ref.Wrap(verb, err)
 	}
@@ -122,7 +123,7 @@ func (d *Driver) task(ctx context.Context, ref drivers.Ref, verb string, do func
 }
 
 func (v *vm) save(edit func(*record)) error {
-	return book.Edit(owned.PlaceOf(v.ref.Dir), &v.record, edit)
+	return stateFile.Edit(owned.PlaceOf(v.ref.Dir), &v.record, edit)
 }
 
 func (i identity) domain() lv.Domain { return lv.Domain{Name: i.Name, UUID: lv.UUID(i.UUID)} }

@@ -135,7 +135,7 @@ func (m *migration) run(ctx context.Context, abort context.CancelCauseFunc) erro
 	if err != nil {
 		return confirm(nil, fmt.Errorf("the destination rejected the VM: %w", err))
 	}
-	if len(stream) > 0 { // it now includes the port
+	if len(stream) > 0 { // the returned URI includes the port
 		m.params = slices.DeleteFunc(m.params, func(p lv.TypedParam) bool { return p.Field == "migrate_uri" })
 		m.set("migrate_uri", stream[0])
 	}

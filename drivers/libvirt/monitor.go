@@ -25,7 +25,7 @@ const readWithin = 2 * time.Second
 // Monitor reports the domain's state. If libvirt does not respond, or no longer has the
 // domain, the state is unknown: the VM may be running here or elsewhere.
 func (d *Driver) Monitor(ctx context.Context, ref drivers.Ref) (forestall.Observed, error) {
-	rec, o, err := book.Observe(ref)
+	rec, o, err := stateFile.Observe(ref)
 	if err != nil {
 		return o, err
 	}
@@ -53,7 +53,7 @@ func (v *vm) observe(ctx context.Context, o *forestall.Observed) error {
 	if err != nil {
 		return fmt.Errorf("libvirt does not respond: %w", err)
 	}
-	v.recordSighting(s)
+	v.recordLastSeen(s)
 	switch {
 	case s == undefined && v.Incoming != "":
 		o.Running = "no"
@@ -80,7 +80,7 @@ func (v *vm) observe(ctx context.Context, o *forestall.Observed) error {
 
 // Processes returns the domain's QEMU process.
 func (d *Driver) Processes(ref drivers.Ref) []int {
-	pids, _ := d.watch.PIDs(ref.Resource, findQEMU(ref)) // they are never proof of a fence
+	pids, _ := d.watch.PIDs(ref.Resource, findQEMU(ref)) // an error is harmless: these PIDs never prove a fence
 	return pids
 }
 
@@ -91,7 +91,7 @@ func (d *Driver) Gone(ctx context.Context, ref drivers.Ref) <-chan struct{} {
 
 func findQEMU(ref drivers.Ref) owned.ProcessLister {
 	return func() (first procset.Proc, all []procset.Proc, err error) {
-		rec, err := book.Read(owned.PlaceOf(ref.Dir))
+		rec, err := stateFile.Read(owned.PlaceOf(ref.Dir))
 		if err != nil || rec.UUID == uuid.Nil {
 			return first, nil, err
 		}
@@ -109,7 +109,7 @@ func findQEMU(ref drivers.Ref) owned.ProcessLister {
 
 // read runs do with a deadline if the resource's domain is running.
 func read(ctx context.Context, ref drivers.Ref, do func(*vm) error) error {
-	rec, err := book.Read(owned.PlaceOf(ref.Dir))
+	rec, err := stateFile.Read(owned.PlaceOf(ref.Dir))
 	if err != nil || rec.UUID == uuid.Nil {
 		return err
 	}
@@ -173,7 +173,7 @@ func (s *sampler) read(v *vm, t *drivers.Telemetry) error {
 	if err != nil {
 		return err
 	}
-	if dom.ID != s.id && v.DomainSetMemoryStatsPeriod(dom, 1, lv.DomainMemLive) == nil { // otherwise they are never updated
+	if dom.ID != s.id && v.DomainSetMemoryStatsPeriod(dom, 1, lv.DomainMemLive) == nil { // otherwise the memory statistics are never updated
 		s.id = dom.ID
 	}
 	samples, err := s.Sample(v.Conn, dom, time.Now())

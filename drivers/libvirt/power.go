@@ -56,7 +56,7 @@ func (d *Driver) Restart(ctx context.Context, ref drivers.Ref) (drivers.Result, 
 
 // Drain does nothing in the guest. The routers drain its connections.
 func (d *Driver) Drain(_ context.Context, ref drivers.Ref) (drivers.Result, error) {
-	rec, err := book.Admit(ref)
+	rec, err := stateFile.Admit(ref)
 	v := vm{record: rec, spec: ref.Spec.Libvirt.Resolved()}
 	return drivers.Result{Address: v.address()}, ref.Wrap("drain", err)
 }
@@ -145,7 +145,7 @@ func (v *vm) resize(d *libvirtxml.Domain) (changes []forestall.PendingChange) {
 		changes = append(changes, forestall.PendingChange{Field: "libvirt.cpus", Detail: fmt.Sprintf("%d -> %d", d.VCPU.Value, cpus)})
 		d.VCPU.Value, d.VCPU.Current, d.VCPUs = cpus, min(d.VCPU.Current, cpus), nil
 	}
-	const mib = 1 << 20 // libvirt rounds up to it
+	const mib = 1 << 20 // libvirt rounds memory up to whole MiB
 	if kib := uint((v.spec.Memory+mib-1)/mib) << 10; kib > 0 && kib != d.Memory.Value {
 		changes = append(changes, forestall.PendingChange{Field: "libvirt.memory", Detail: fmt.Sprintf("%s -> %s", forestall.Bytes(d.Memory.Value)<<10, v.spec.Memory)})
 		if d.Memory.Value = kib; !v.Reduced || d.CurrentMemory.Value > kib {

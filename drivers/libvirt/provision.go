@@ -200,7 +200,7 @@ func (d *Driver) Release(ctx context.Context, ref drivers.Ref) (drivers.Result, 
 
 // leave runs cleanUp if the resource has a domain, and then removes its state file.
 func leave(ctx context.Context, ref drivers.Ref, cleanUp func(*vm) error) error {
-	rec, there, err := book.Leave(ref)
+	rec, there, err := stateFile.Leave(ref)
 	if err != nil || !there {
 		return err
 	}
@@ -214,5 +214,5 @@ func leave(ctx context.Context, ref drivers.Ref, cleanUp func(*vm) error) error 
 			return err
 		}
 	}
-	return book.Remove(owned.PlaceOf(ref.Dir), sightingFile(ref))
+	return stateFile.Remove(owned.PlaceOf(ref.Dir), lastSeenFile(ref))
 }

@@ -51,7 +51,7 @@ func (d *Driver) Receive(ctx context.Context, ref drivers.Ref) (drivers.Result, 
 
 func (v *vm) checkMemory(d *libvirtxml.Domain) error {
 	if d.MemoryBacking != nil && d.MemoryBacking.MemoryHugePages != nil {
-		return nil // QEMU reserves them when it starts
+		return nil // QEMU reserves huge pages when it starts
 	}
 	const fields, allCells = 4, -1
 	stats, _, err := v.NodeGetMemoryStats(fields, allCells, 0)
@@ -130,7 +130,7 @@ func (d *Driver) Settle(ctx context.Context, ref drivers.Ref) (drivers.Result, e
 		case destination && s != undefined:
 			return v.takeOver()
 		case !destination && s == running:
-			return v.stays()
+			return v.clearSent()
 		}
 		return nil
 	})

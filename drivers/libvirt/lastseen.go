@@ -9,13 +9,13 @@ import (
 	"github.com/forestall/forestall/internal/host/procset"
 )
 
-// sightingFile holds the ID of the boot in which the VM was last seen on this node. After a
+// lastSeenFile holds the ID of the boot in which the VM was last seen on this node. After a
 // reboot, libvirt no longer knows whether the domain stopped here or was migrated. The file is
 // separate from the state file, because status checks run concurrently with tasks.
-func sightingFile(ref drivers.Ref) string { return owned.PlaceOf(ref.Dir).At("boot") }
+func lastSeenFile(ref drivers.Ref) string { return owned.PlaceOf(ref.Dir).At("boot") }
 
 func (v *vm) lastSeenIn() string {
-	boot, _ := os.ReadFile(sightingFile(v.ref)) // an unreadable file is no evidence
+	boot, _ := os.ReadFile(lastSeenFile(v.ref)) // an unreadable file counts as never seen
 	return string(boot)
 }
 
@@ -25,17 +25,17 @@ func (v *vm) seenBeforeReboot() bool {
 	return last != "" && now != "" && last != now
 }
 
-// recordSighting updates the file from the domain's state. It ignores errors, because a full
-// disk must not make a running VM unready.
-func (v *vm) recordSighting(s state) {
+// recordLastSeen updates lastSeenFile from the domain's state. It ignores errors, because a
+// full disk must not make a running VM unready.
+func (v *vm) recordLastSeen(s state) {
 	switch last, now := v.lastSeenIn(), procset.BootID(); {
 	case s != shutOff && s != migrated && s != undefined:
 		if last != now {
-			_ = durable.WriteFile(sightingFile(v.ref), []byte(now), 0o600)
+			_ = durable.WriteFile(lastSeenFile(v.ref), []byte(now), 0o600)
 		}
 	case last == "":
 	case s != shutOff, last == now && v.shutOffReasonLost():
-		_ = durable.Remove(sightingFile(v.ref))
+		_ = durable.Remove(lastSeenFile(v.ref))
 	}
 }
 
