@@ -50,7 +50,7 @@ func (f serverFiles) accessBlocks(spec *forestall.PostgresSpec, a owned.Account,
 			hbaBlock += strings.Join(spec.HBA, "\n") + "\n"
 		}
 	}
-	return []change{{f.hba, hba.text, headed(hba.text, hbaBlock)}, {f.ident, ident.text, headed(ident.text, identBlock)}}, nil
+	return []change{{f.hba, hba.text, withBlock(hba.text, hbaBlock)}, {f.ident, ident.text, withBlock(ident.text, identBlock)}}, nil
 }
 
 // admitAgent brings Forestall's block in the operator's access files up to date.
@@ -86,7 +86,7 @@ func (f *accessFile) read(path string) (err error) {
 func (f *accessFile) expand(path string, depth int) error {
 	text, err := readNested(path, depth)
 	f.files = append(f.files, path)
-	for line := range strings.Lines(strings.ReplaceAll(headed(text, ""), "\\\n", "")) {
+	for line := range strings.Lines(strings.ReplaceAll(withBlock(text, ""), "\\\n", "")) {
 		if w := accessWords(line); len(w) == 2 && isInclude(w[0]) {
 			files, listErr := includedFiles(path, w[0], strings.Trim(w[1], `"`))
 			for _, file := range files {
@@ -134,7 +134,7 @@ func (f accessFile) replace(shared string) []change {
 	}
 	_, rest, _ := strings.Cut(f.text, blockBegin)
 	block, _, _ := strings.Cut(rest, blockEnd)
-	return []change{{f.path, f.text, headed(f.local+shared, block)}}
+	return []change{{f.path, f.text, withBlock(f.local+shared, block)}}
 }
 
 func accessWords(text string) []string {

@@ -38,11 +38,11 @@ type adopted struct {
 // takenOver reports whether the server has the operator's data, and its adoption has gone
 // too far for undo. A replica's former slot, for example, has been dropped.
 func (r *record) takenOver() bool {
-	return r.Adopted != nil && r.Adopted.Taken && !r.Adopted.Copied && !r.theirs()
+	return r.Adopted != nil && r.Adopted.Taken && !r.Adopted.Copied && !r.adoptionPending()
 }
 
 // include returns the line that makes the server read Forestall's settings.
-func (ad adopted) include(p place) string {
+func (ad adopted) include(p resourceDir) string {
 	return fmt.Sprintf("include %s %s", setting(filepath.Join(p.Conf(), ourConf)), ourMark)
 }
 
@@ -53,9 +53,9 @@ const (
 	blockEnd   = "# Forestall ends.\n"
 )
 
-// headed returns content with Forestall's block replaced by block and placed first. An
+// withBlock returns content with Forestall's block replaced by block and placed first. An
 // empty block removes it.
-func headed(content, block string) string {
+func withBlock(content, block string) string {
 	before, rest, found := strings.Cut(content, blockBegin)
 	if _, after, ended := strings.Cut(rest, blockEnd); found && ended {
 		content = before + after
@@ -66,36 +66,36 @@ func headed(content, block string) string {
 	return blockBegin + block + blockEnd + content
 }
 
-// reading returns the edit that makes the server read Forestall's settings, or stop reading them.
-func (ad adopted) reading(p place, out bool) (change, error) {
+// includeChange returns the edit that makes the server read Forestall's settings, or stop reading them.
+func (ad adopted) includeChange(p resourceDir, out bool) (change, error) {
 	was, err := os.ReadFile(ad.Config)
 	line := ad.include(p)
 	if out {
 		line = ""
 	}
-	return change{ad.Config, string(was), included(string(was), line)}, err
+	return change{ad.Config, string(was), withInclude(string(was), line)}, err
 }
 
 // links lists the symbolic links to the data and the socket, as pairs of name and
 // target.
-func (ad adopted) links(p place, port int) [][2]string {
+func (ad adopted) links(p resourceDir, port int) [][2]string {
 	socket := fmt.Sprintf(".s.PGSQL.%d", port)
 	return [][2]string{{p.Data(), ad.Data}, {filepath.Join(p.Run(), socket), filepath.Join(ad.Sockets, socket)}}
 }
 
 // changes returns the edits that add Forestall's lines to the operator's files or,
 // with out, remove them.
-func (ad adopted) changes(spec *forestall.PostgresSpec, p place, a owned.Account, out bool) ([]change, error) {
+func (ad adopted) changes(spec *forestall.PostgresSpec, p resourceDir, a owned.Account, out bool) ([]change, error) {
 	list, err := ad.files().accessBlocks(spec, a, out)
 	if err != nil {
 		return nil, err
 	}
-	reads, err := ad.reading(p, out)
+	reads, err := ad.includeChange(p, out)
 	return append(list, reads), err
 }
 
-// arrange applies the edits that changes returns.
-func (ad adopted) arrange(spec *forestall.PostgresSpec, p place, a owned.Account, out bool) error {
+// applyChanges applies the edits that changes returns.
+func (ad adopted) applyChanges(spec *forestall.PostgresSpec, p resourceDir, a owned.Account, out bool) error {
 	list, err := ad.changes(spec, p, a, out)
 	if err != nil {
 		return err
@@ -105,7 +105,7 @@ func (ad adopted) arrange(spec *forestall.PostgresSpec, p place, a owned.Account
 
 // adopt takes over a running primary, or with ref.Source a running replica, by reloading
 // it twice. If anything blocks the adoption, adopt reverts its changes.
-func (d *Driver) adopt(ctx context.Context, ref drivers.Ref, p place, r *record, target forestall.AdoptSpec) error {
+func (d *Driver) adopt(ctx context.Context, ref drivers.Ref, p resourceDir, r *record, target forestall.AdoptSpec) error {
 	if r.Adopted != nil && r.Adopted.Taken {
 		return d.start(ctx, ref, p, r)
 	}
@@ -143,7 +143,7 @@ func (d *Driver) adopt(ctx context.Context, ref drivers.Ref, p place, r *record,
 }
 
 // examine admits Forestall's role to the server and repeats the preflight checks.
-func (d *Driver) examine(ctx context.Context, ref drivers.Ref, p place, r record) (f Facts, err error) {
+func (d *Driver) examine(ctx context.Context, ref drivers.Ref, p resourceDir, r record) (f Facts, err error) {
 	a, err := d.layOut(ctx, ref, p)
 	if err != nil {
 		return f, err
@@ -166,10 +166,10 @@ func (d *Driver) examine(ctx context.Context, ref drivers.Ref, p place, r record
 		return f, err
 	}
 	ref.Report(20, "connecting as role "+ref.Spec.Postgres.User)
-	if err := d.admitted(ctx, ref, p, r.Port); err != nil {
+	if err := d.awaitLogin(ctx, ref, p, r.Port); err != nil {
 		return f, err
 	}
-	cfg, err := inside(ref, p, r.Port)
+	cfg, err := localConnConfig(ref, p, r.Port)
 	if err != nil {
 		return f, err
 	}
@@ -192,7 +192,7 @@ func (d *Driver) examine(ctx context.Context, ref drivers.Ref, p place, r record
 }
 
 // takeOver puts Forestall's settings into effect on the running server.
-func (d *Driver) takeOver(ctx context.Context, ref drivers.Ref, p place, r *record, a owned.Account, f Facts) error {
+func (d *Driver) takeOver(ctx context.Context, ref drivers.Ref, p resourceDir, r *record, a owned.Account, f Facts) error {
 	err := r.change(p, func(r *record) {
 		if r.Source = ref.Source; r.Source == "" {
 			r.SyncHandover = handover(ref.Spec.Postgres, f.Settings["synchronous_standby_names"])
@@ -212,7 +212,7 @@ func (d *Driver) takeOver(ctx context.Context, ref drivers.Ref, p place, r *reco
 	if err := d.configure(ref, p, *r, a, mode{}); err != nil {
 		return err
 	}
-	if err := r.Adopted.arrange(ref.Spec.Postgres, p, a, false); err != nil {
+	if err := r.Adopted.applyChanges(ref.Spec.Postgres, p, a, false); err != nil {
 		return err
 	}
 	if err := d.takeSettings(ctx, ref, p, r, a); err != nil {
@@ -221,7 +221,7 @@ func (d *Driver) takeOver(ctx context.Context, ref drivers.Ref, p place, r *reco
 	if err := reload(p); err != nil {
 		return err
 	}
-	if err := d.inForce(ctx, ref, p, r.Port, d.lastly(p, *r)); err != nil {
+	if err := d.awaitSettings(ctx, ref, p, r.Port, d.gateSettings(p, *r)); err != nil {
 		return err
 	}
 	if r.Source != "" {
@@ -235,13 +235,13 @@ func (d *Driver) takeOver(ctx context.Context, ref drivers.Ref, p place, r *reco
 	return d.statement(ctx, ref, p, r.Port, "SET LOCAL synchronous_commit = local; DELETE FROM forestall.writer")
 }
 
-// admitted waits briefly until the reloaded access rules admit Forestall's role.
-func (d *Driver) admitted(ctx context.Context, ref drivers.Ref, p place, port int) error {
+// awaitLogin waits briefly until the reloaded access rules admit Forestall's role.
+func (d *Driver) awaitLogin(ctx context.Context, ref drivers.Ref, p resourceDir, port int) error {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
 	for {
 		var one int
-		err := ask(ctx, ref, p, port, "SELECT 1", &one)
+		err := queryLocal(ctx, ref, p, port, "SELECT 1", &one)
 		if err == nil {
 			return nil
 		}
@@ -251,11 +251,11 @@ func (d *Driver) admitted(ctx context.Context, ref drivers.Ref, p place, port in
 	}
 }
 
-// inForce waits until a new session has these settings.
-func (d *Driver) inForce(ctx context.Context, ref drivers.Ref, p place, port int, settings [][2]string) error {
+// awaitSettings waits until a new session has these settings.
+func (d *Driver) awaitSettings(ctx context.Context, ref drivers.Ref, p resourceDir, port int, settings [][2]string) error {
 	for _, s := range settings {
 		for is := ""; ; {
-			if err := ask(ctx, ref, p, port, "SHOW "+s[0], &is); err != nil {
+			if err := queryLocal(ctx, ref, p, port, "SHOW "+s[0], &is); err != nil {
 				return err
 			}
 			if is == s[1] {
@@ -269,9 +269,9 @@ func (d *Driver) inForce(ctx context.Context, ref drivers.Ref, p place, port int
 	return nil
 }
 
-// leave removes Forestall's lines from the operator's files and restores the displaced
+// restoreOperatorFiles removes Forestall's lines from the operator's files and restores the displaced
 // settings.
-func (d *Driver) leave(ref drivers.Ref, p place, r record) error {
+func (d *Driver) restoreOperatorFiles(ref drivers.Ref, p resourceDir, r record) error {
 	a, err := accountOf(ref.Spec.Postgres)
 	if err != nil {
 		return err
@@ -281,11 +281,11 @@ func (d *Driver) leave(ref drivers.Ref, p place, r record) error {
 			return err
 		}
 	}
-	return r.Adopted.arrange(ref.Spec.Postgres, p, a, true)
+	return r.Adopted.applyChanges(ref.Spec.Postgres, p, a, true)
 }
 
 // undo reverts an adoption while the server keeps running.
-func (d *Driver) undo(ctx context.Context, ref drivers.Ref, p place, r *record) error {
+func (d *Driver) undo(ctx context.Context, ref drivers.Ref, p resourceDir, r *record) error {
 	ours := []string{sharedFile}
 	if !r.Adopted.Standby { // without the signal, a replica would restart as a primary
 		ours = append(ours, standbySignal)
@@ -295,7 +295,7 @@ func (d *Driver) undo(ctx context.Context, ref drivers.Ref, p place, r *record) 
 			return err
 		}
 	}
-	if err := d.leave(ref, p, *r); err != nil {
+	if err := d.restoreOperatorFiles(ref, p, *r); err != nil {
 		return err
 	}
 	if _, runs := p.server(); runs {
@@ -327,18 +327,18 @@ func (d *Driver) Release(ctx context.Context, ref drivers.Ref) (drivers.Result, 
 	if err != nil {
 		return drivers.Result{}, ref.Wrap("release", err)
 	}
-	said, err := d.release(ctx, ref, placeOf(ref), &r)
-	return drivers.Result{Address: r.Address(ref.Host), Message: said}, ref.Wrap("release", err)
+	message, err := d.release(ctx, ref, dirOf(ref), &r)
+	return drivers.Result{Address: r.Address(ref.Host), Message: message}, ref.Wrap("release", err)
 }
 
-func (d *Driver) release(ctx context.Context, ref drivers.Ref, p place, r *record) (said string, err error) {
-	if said = "an earlier attempt released the server"; !r.Released {
-		if said, err = d.handBack(ctx, ref, p, r); err != nil {
+func (d *Driver) release(ctx context.Context, ref drivers.Ref, p resourceDir, r *record) (message string, err error) {
+	if message = "an earlier attempt released the server"; !r.Released {
+		if message, err = d.stopManaging(ctx, ref, p, r); err != nil {
 			return "", err
 		}
 	}
-	alone := r.Adopted != nil && (r.Source == "" || r.Writer) // otherwise it still needs Forestall's settings
-	if _, runs := p.server(); alone && runs {
+	standalone := r.Adopted != nil && (r.Source == "" || r.Writer) // a standby still needs Forestall's settings
+	if _, runs := p.server(); standalone && runs {
 		if err := reload(p); err != nil {
 			return "", err
 		}
@@ -348,19 +348,19 @@ func (d *Driver) release(ctx context.Context, ref drivers.Ref, p place, r *recor
 			return "", err
 		}
 	}
-	if alone {
+	if standalone {
 		for _, name := range []string{p.Run(), p.Conf(), p.Drill().String(), p.copy(), p.Data()} {
 			if err := os.RemoveAll(name); err != nil {
 				return "", err
 			}
 		}
 	}
-	return said, durable.Remove(p.At(string(book)))
+	return message, durable.Remove(p.At(string(stateFile)))
 }
 
-// handBack makes the server independent of Forestall and records that. It is
+// stopManaging makes the server independent of Forestall and records that. It is
 // idempotent.
-func (d *Driver) handBack(ctx context.Context, ref drivers.Ref, p place, r *record) (string, error) {
+func (d *Driver) stopManaging(ctx context.Context, ref drivers.Ref, p resourceDir, r *record) (string, error) {
 	if !p.exists() || r.Rewinding {
 		return "", fmt.Errorf("%s has no complete data directory to release; deprovision the resource instead: %w", p.Data(), forestall.ErrRefused)
 	}
@@ -375,9 +375,9 @@ func (d *Driver) handBack(ctx context.Context, ref drivers.Ref, p place, r *reco
 	if err := d.configure(ref, p, *r, a, mode{released: true}); err != nil {
 		return "", err
 	}
-	said := []string{"the server was not running"}
+	notes := []string{"the server was not running"}
 	if runs {
-		if said, err = d.letGo(ctx, ref, p, r); err != nil {
+		if notes, err = d.detachStandbys(ctx, ref, p, r); err != nil {
 			return "", err
 		}
 	}
@@ -389,43 +389,43 @@ func (d *Driver) handBack(ctx context.Context, ref drivers.Ref, p place, r *reco
 	if err := a.Write(p.Data(), "postmaster.opts", []byte(opts+"\n")); err != nil {
 		return "", err
 	}
-	if r.Writer || r.theirs() && !r.Adopted.Standby {
+	if r.Writer || r.adoptionPending() && !r.Adopted.Standby {
 		if err := os.Remove(filepath.Join(p.Data(), standbySignal)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return "", err
 		}
 	}
 	switch {
 	case r.Adopted == nil:
-		said = append(said, fmt.Sprintf("its data is in %s and its settings are in %s", p.Data(), filepath.Join(p.Conf(), ourConf)))
+		notes = append(notes, fmt.Sprintf("its data is in %s and its settings are in %s", p.Data(), filepath.Join(p.Conf(), ourConf)))
 	case r.Source == "" || r.Writer:
-		said = append(said, "Forestall's lines were removed from its files")
+		notes = append(notes, "Forestall's lines were removed from its files")
 		// This takes effect at the reload after the release is recorded. Until then
 		// the agent must be able to connect.
-		err = errors.Join(d.leave(ref, p, *r), os.RemoveAll(filepath.Join(r.Adopted.Data, sharedFile)))
+		err = errors.Join(d.restoreOperatorFiles(ref, p, *r), os.RemoveAll(filepath.Join(r.Adopted.Data, sharedFile)))
 		if err == nil && len(ref.Spec.Postgres.AdoptReplicas) > 0 && r.SyncHandover == "" {
 			// The replicas no longer use the names that commits would wait for.
-			said = append(said, "commits are asynchronous until you set synchronous_standby_names")
+			notes = append(notes, "commits are asynchronous until you set synchronous_standby_names")
 			err = r.files(p).edit(a, func(settings, system map[string]string) {
 				delete(settings, "synchronous_standby_names")
 				delete(system, "synchronous_standby_names")
 			})
 		}
 	default:
-		said = append(said, "it keeps replicating with the settings in "+p.Conf())
+		notes = append(notes, "it keeps replicating with the settings in "+p.Conf())
 	}
 	if err != nil {
 		return "", err
 	}
-	return strings.Join(said, "; "), r.change(p, func(r *record) { r.Released = true })
+	return strings.Join(notes, "; "), r.change(p, func(r *record) { r.Released = true })
 }
 
-// letGo stops the server from waiting for Forestall's standbys, and drops their unused
-// slots so that they cannot fill the disk.
-func (d *Driver) letGo(ctx context.Context, ref drivers.Ref, p place, r *record) ([]string, error) {
+// detachStandbys stops the server from waiting for Forestall's standbys, and drops their
+// unused slots so that they cannot fill the disk.
+func (d *Driver) detachStandbys(ctx context.Context, ref drivers.Ref, p resourceDir, r *record) ([]string, error) {
 	if err := reload(p); err != nil {
 		return nil, err
 	}
-	if err := d.inForce(ctx, ref, p, r.Port, [][2]string{{"synchronous_standby_names", r.handover(ref.Spec.Postgres)}}); err != nil {
+	if err := d.awaitSettings(ctx, ref, p, r.Port, [][2]string{{"synchronous_standby_names", r.handover(ref.Spec.Postgres)}}); err != nil {
 		return nil, err
 	}
 	if err := dropSlotsOf(ctx, ref, p, r.Port); err != nil {
@@ -433,16 +433,16 @@ func (d *Driver) letGo(ctx context.Context, ref drivers.Ref, p place, r *record)
 	}
 	var used int
 	var crash string
-	err := ask(ctx, ref, p, r.Port, "SELECT (SELECT count(*) FROM pg_replication_slots WHERE left(slot_name, length('"+slotPrefix+"')) = '"+slotPrefix+"'), current_setting('restart_after_crash')", &used, &crash)
+	err := queryLocal(ctx, ref, p, r.Port, "SELECT (SELECT count(*) FROM pg_replication_slots WHERE left(slot_name, length('"+slotPrefix+"')) = '"+slotPrefix+"'), current_setting('restart_after_crash')", &used, &crash)
 	if err != nil {
 		return nil, err
 	}
-	said := []string{"the server keeps running"}
+	notes := []string{"the server keeps running"}
 	if used > 0 {
-		said = append(said, fmt.Sprintf("%d standby slots are still in use; drop them when you remove those standbys", used))
+		notes = append(notes, fmt.Sprintf("%d standby slots are still in use; drop them when you remove those standbys", used))
 	}
-	if crash == "off" { // on its command line
-		said = append(said, "restart_after_crash stays off until the next restart, so a backend crash stops the server")
+	if crash == "off" { // set on the server's command line
+		notes = append(notes, "restart_after_crash stays off until the next restart, so a backend crash stops the server")
 	}
-	return said, nil
+	return notes, nil
 }

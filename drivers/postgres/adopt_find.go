@@ -46,7 +46,7 @@ func findPostmaster(dataDir string) (foreignServer, error) {
 
 // find locates the server to adopt and refuses one that another tool manages. It
 // changes nothing.
-func (d *Driver) find(ctx context.Context, ref drivers.Ref, p place, a owned.Account, target forestall.AdoptSpec) (adopted, error) {
+func (d *Driver) find(ctx context.Context, ref drivers.Ref, p resourceDir, a owned.Account, target forestall.AdoptSpec) (adopted, error) {
 	s, err := findPostmaster(target.DataDir)
 	if err != nil {
 		return adopted{}, err
@@ -83,7 +83,7 @@ func (d *Driver) find(ctx context.Context, ref drivers.Ref, p place, a owned.Acc
 		}
 		*into = cmp.Or(options[name], strings.TrimSpace(out))
 	}
-	h, _ := lookAround(s.pid, ad.Data, ad.Config)
+	h, _ := inspectHost(s.pid, ad.Data, ad.Config)
 	var managed []string
 	for _, m := range managersOf(h, nil, nil) {
 		if !m.Rests {

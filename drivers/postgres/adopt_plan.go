@@ -51,7 +51,7 @@ func localTarget(spec *forestall.PostgresSpec) forestall.AdoptSpec {
 }
 
 func (d *Driver) adoption(ctx context.Context, ref drivers.Ref) (Adoption, error) {
-	p, spec := placeOf(ref), ref.Spec.Postgres
+	p, spec := dirOf(ref), ref.Spec.Postgres
 	out := Adoption{
 		Roles:  fmt.Sprintf("unchanged; create role %s beforehand with the SQL from: forestall preflight postgres --sql", spec.User),
 		Slots:  fmt.Sprintf("each standby gets a slot named %sNAME, which retains at most %s of WAL; an adopted replica's former slot is dropped", slotPrefix, spec.MaxSlotWAL),

@@ -54,8 +54,8 @@ func adoptionTarget(ref drivers.Ref, r record) *forestall.AdoptSpec {
 }
 
 // checkReplica refuses a replica that cannot become a standby of ref.Source.
-func (d *Driver) checkReplica(ctx context.Context, ref drivers.Ref, p place, r record, a owned.Account) error {
-	source, err := originOf(ctx, ref)
+func (d *Driver) checkReplica(ctx context.Context, ref drivers.Ref, p resourceDir, r record, a owned.Account) error {
+	source, err := querySource(ctx, ref)
 	if err != nil {
 		return fmt.Errorf("query the primary at %s: %w", ref.Source, err)
 	}
@@ -84,12 +84,12 @@ func (d *Driver) checkReplica(ctx context.Context, ref drivers.Ref, p place, r r
 }
 
 // awaitOwnSlot waits until an adopted replica streams through Forestall's slot.
-func awaitOwnSlot(ctx context.Context, ref drivers.Ref, p place, port int) error {
+func awaitOwnSlot(ctx context.Context, ref drivers.Ref, p resourceDir, port int) error {
 	ctx, cancel := context.WithTimeout(ctx, 20*time.Second)
 	defer cancel()
 	for {
 		var slot string
-		err := ask(ctx, ref, p, port, "SELECT coalesce(max(slot_name), '') FROM pg_stat_wal_receiver WHERE status = 'streaming'", &slot)
+		err := queryLocal(ctx, ref, p, port, "SELECT coalesce(max(slot_name), '') FROM pg_stat_wal_receiver WHERE status = 'streaming'", &slot)
 		if slot == slotName(ref.Resource) {
 			return nil
 		}
@@ -102,7 +102,7 @@ func awaitOwnSlot(ctx context.Context, ref drivers.Ref, p place, port int) error
 // alignReplica completes the adoption of a replica. It drops the slot that the replica
 // used before, and applies the primary's configuration. It restarts the replica only if
 // a setting that is in effect on the primary requires that.
-func (d *Driver) alignReplica(ctx context.Context, ref drivers.Ref, p place, r *record, oldSlot string) error {
+func (d *Driver) alignReplica(ctx context.Context, ref drivers.Ref, p resourceDir, r *record, oldSlot string) error {
 	var restart []string
 	err := errors.Join(dropFormerSlot(ctx, ref, oldSlot), d.shareConfig(ctx, ref, p, r),
 		d.withPeer(ctx, ref, p, r.Port, func(standby, primary *pgx.Conn) (err error) {
@@ -128,7 +128,7 @@ func dropFormerSlot(ctx context.Context, ref drivers.Ref, name string) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
-	c, err := there(ctx, ref, ref.Source, true)
+	c, err := connectRemote(ctx, ref, ref.Source, true)
 	if err == nil {
 		defer pglogin.Close(c)
 		_, err = c.PgConn().Exec(ctx, "DROP_REPLICATION_SLOT "+pgx.Identifier{name}.Sanitize()+" WAIT").ReadAll()

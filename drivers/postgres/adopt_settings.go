@@ -40,16 +40,16 @@ func (f serverFiles) edit(a owned.Account, edit func(settings, system map[string
 // takeSettings removes the replicationSettings from postgresql.auto.conf, after saving
 // them in the record. It writes settings from the server's command line to its files,
 // because the agent starts the server without them.
-func (d *Driver) takeSettings(ctx context.Context, ref drivers.Ref, p place, r *record, a owned.Account) error {
+func (d *Driver) takeSettings(ctx context.Context, ref drivers.Ref, p resourceDir, r *record, a owned.Account) error {
 	ad := *r.Adopted
 	c, err := ad.files().read(a)
 	if err != nil {
 		return err
 	}
 	var options map[string]string
-	err = d.lines.use(ctx, ref, p, r.Port, func(c *pgx.Conn) error {
+	err = d.pool.use(ctx, ref, p, r.Port, func(c *pgx.Conn) error {
 		return c.QueryRow(ctx, `SELECT coalesce(json_object_agg(lower(name), reset_val), '{}') FROM pg_settings
-			WHERE source IN ('command line', 'environment variable') AND name <> ALL($1)`, decided).Scan(&options)
+			WHERE source IN ('command line', 'environment variable') AND name <> ALL($1)`, managedSettings).Scan(&options)
 	})
 	if err != nil {
 		return err

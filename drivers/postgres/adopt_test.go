@@ -17,20 +17,20 @@ import (
 	"github.com/forestall/forestall/internal/db/pglogin"
 )
 
-func TestOurLinesComeAndGoAndAllElseStays(t *testing.T) {
+func TestManagedConfigLinesAreAddedAndRemovedCleanly(t *testing.T) {
 	for _, theirs := range []string{"", "one\n", "one\ntwo", blockBegin, "a\n" + blockEnd + "b\n"} {
-		with := headed(theirs, "x\n")
-		if !strings.HasPrefix(with, blockBegin+"x\n"+blockEnd) || headed(with, "x\n") != with || headed(with, "") != theirs {
-			t.Errorf("%q became %q, and %q again", theirs, with, headed(with, ""))
+		with := withBlock(theirs, "x\n")
+		if !strings.HasPrefix(with, blockBegin+"x\n"+blockEnd) || withBlock(with, "x\n") != with || withBlock(with, "") != theirs {
+			t.Errorf("%q became %q, and %q again", theirs, with, withBlock(with, ""))
 		}
 	}
 	for _, theirs := range []string{"", "port = 1\n", "port = 1\nshared_buffers = 1MB\n"} {
-		with := included(theirs, includeLine)
-		if !strings.HasSuffix(with, includeLine) || included(with, includeLine) != with || included(with, "") != theirs {
-			t.Errorf("%q became %q, and %q again", theirs, with, included(with, ""))
+		with := withInclude(theirs, includeLine)
+		if !strings.HasSuffix(with, includeLine) || withInclude(with, includeLine) != with || withInclude(with, "") != theirs {
+			t.Errorf("%q became %q, and %q again", theirs, with, withInclude(with, ""))
 		}
 	}
-	if got := included("include '/another/host/forestall.conf' "+ourMark+"port = 1", includeLine); got != "port = 1\n"+includeLine {
+	if got := withInclude("include '/another/host/forestall.conf' "+ourMark+"port = 1", includeLine); got != "port = 1\n"+includeLine {
 		t.Errorf("got %q", got)
 	}
 	for want, args := range map[string][]string{
@@ -42,9 +42,9 @@ func TestOurLinesComeAndGoAndAllElseStays(t *testing.T) {
 	}
 }
 
-func TestARunningServerIsAdoptedMovedAndReleasedWithoutARestart(t *testing.T) {
+func TestAdoptionAndReleaseNeedNoRestart(t *testing.T) {
 	b := newBench(t)
-	s := newStranger(t, b, "listen_addresses = '127.0.0.1, ::1'\nwal_log_hints = on\n")
+	s := newUnmanagedServer(t, b, "listen_addresses = '127.0.0.1, ::1'\nwal_log_hints = on\n")
 	b.Spec.Postgres.Adopt = &forestall.AdoptSpec{Node: "node-1", DataDir: s.data, Port: s.port}
 	one := b.Ref("pg-1", 1)
 	pid := func() string {
@@ -90,7 +90,7 @@ func TestARunningServerIsAdoptedMovedAndReleasedWithoutARestart(t *testing.T) {
 		t.Helper()
 		before := files()
 		if _, err := b.Try(t, (*Driver).Provision, one); err == nil || !strings.Contains(err.Error(), word) {
-			t.Errorf("got %v, want a refusal that says %q", err, word)
+			t.Errorf("got %v, want a refusal that mentions %q", err, word)
 		}
 		if d := cmp.Diff(before, files()); d != "" {
 			t.Errorf("a refused adoption leaves something behind: %s", d)
@@ -99,18 +99,18 @@ func TestARunningServerIsAdoptedMovedAndReleasedWithoutARestart(t *testing.T) {
 	s.sql(t, "CREATE TABLE t (n serial)")
 	ours, running := session(), pid()
 
-	refused("preflight postgres --sql") // there is no role
+	refused("preflight postgres --sql") // the role does not exist yet
 	s.sql(t, Rights("forestall"))
 	s.sql(t, `ALTER ROLE forestall PASSWORD 'cafe:\'' au lait'`)
 	s.sql(t, "REVOKE pg_checkpoint FROM forestall")
 	refused("pg_checkpoint")
 	s.sql(t, "GRANT pg_checkpoint TO forestall")
-	planted := filepath.Join(s.data, "patroni.dynamic.json")
-	if err := os.WriteFile(planted, []byte("{}"), 0o600); err != nil {
+	patroniFile := filepath.Join(s.data, "patroni.dynamic.json")
+	if err := os.WriteFile(patroniFile, []byte("{}"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	refused("Patroni manages this server")
-	if err := os.Remove(planted); err != nil {
+	if err := os.Remove(patroniFile); err != nil {
 		t.Fatal(err)
 	}
 	b.Spec.Postgres.Adopt.Port++
@@ -127,14 +127,14 @@ func TestARunningServerIsAdoptedMovedAndReleasedWithoutARestart(t *testing.T) {
 		planned[f.Path] = strings.Join(f.Lines, "\n")
 	}
 	for path, line := range map[string]string{
-		"pg_hba.conf": "+ host replication forestall all scram-sha-256", mainConf: "+ include '" + placeOf(one).Conf() + "/forestall.conf' ", standbySignal: "+ (empty file", "pg_ident.conf": "forestall",
+		"pg_hba.conf": "+ host replication forestall all scram-sha-256", mainConf: "+ include '" + dirOf(one).Conf() + "/forestall.conf' ", standbySignal: "+ (empty file", "pg_ident.conf": "forestall",
 	} {
 		if got := planned[filepath.Join(s.data, path)]; !strings.Contains(got, line) || strings.Contains(got, "- ") {
 			t.Errorf("the plan for %s: %q", path, got)
 		}
 	}
-	if got := planned[filepath.Join(placeOf(one).Conf(), ourConf)]; !strings.Contains(got, "+ recovery_end_command = ") || strings.Contains(got, "listen_addresses") {
-		t.Errorf("the plan for our own file: %s", got)
+	if got := planned[filepath.Join(dirOf(one).Conf(), ourConf)]; !strings.Contains(got, "+ recovery_end_command = ") || strings.Contains(got, "listen_addresses") {
+		t.Errorf("the plan for forestall.conf: %s", got)
 	}
 	if d := cmp.Diff(before, files()); d != "" {
 		t.Errorf("the plan changed %s", d)
@@ -143,17 +143,17 @@ func TestARunningServerIsAdoptedMovedAndReleasedWithoutARestart(t *testing.T) {
 	t.Cleanup(func() {
 		end := one
 		end.Epoch = 1000
-		b.Try(t, (*Driver).Deprovision, end) //nolint:errcheck // it may have been released
+		b.Try(t, (*Driver).Deprovision, end) // fails if it was released
 	})
 	s.sql(t, "INSERT INTO forestall.writer VALUES (true, 99, 'another life', now())")
 	b.Do(t, (*Driver).Provision, one)
 	if o := b.Observe(t, one); !o.Ready {
 		t.Errorf("not ready to be made the writer: %+v", o)
 	}
-	b.Do(t, (*Driver).Deprovision, one) // what went wrong on the way is not its fault
+	b.Do(t, (*Driver).Deprovision, one) // rolling back an adoption must not stop the server
 	alive(ours)
 	if d := cmp.Diff(before, files()); d != "" || pid() != running {
-		t.Errorf("it was adopted for nothing, and is not as it was: %s", d)
+		t.Errorf("the rollback of the adoption did not restore the server: %s", d)
 	}
 	b.Do(t, (*Driver).Provision, one)
 	b.Do(t, (*Driver).Provision, one)
@@ -166,7 +166,7 @@ func TestARunningServerIsAdoptedMovedAndReleasedWithoutARestart(t *testing.T) {
 		t.Errorf("restarted: %s, was %s", now, running)
 	}
 	now := files()
-	for _, f := range plan.Files { // what was planned is what was done
+	for _, f := range plan.Files { // every planned line was written
 		for _, line := range f.Lines {
 			if content, theirs := now[filepath.Base(f.Path)]; theirs && filepath.Base(f.Path) != standbySignal && !strings.Contains(content, strings.TrimPrefix(line, "+ ")+"\n") {
 				t.Errorf("planned for %s and not done: %s", f.Path, line)
@@ -179,7 +179,7 @@ func TestARunningServerIsAdoptedMovedAndReleasedWithoutARestart(t *testing.T) {
 		t.Error(drilled.Message)
 	}
 
-	// It moves as any other, in both directions, on its own data.
+	// The adopted server can be switched over in both directions and keeps its data.
 	move := func(from, to *drivers.Ref) {
 		t.Helper()
 		from.Epoch++
@@ -199,17 +199,17 @@ func TestARunningServerIsAdoptedMovedAndReleasedWithoutARestart(t *testing.T) {
 	if n := s.sql(t, "SELECT count(*) FROM t"); n != "2" {
 		t.Errorf("%s rows", n)
 	}
-	// A stock start of it, after a crash, is no writer.
-	if err := placeOf(one).kill(t.Context()); err != nil {
+	// After a crash, pg_ctl starts it read-only.
+	if err := dirOf(one).kill(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	if said, err := stock(t, one); err != nil {
-		t.Fatalf("%v: %s", err, said)
+	if output, err := startWithPgCtl(t, one); err != nil {
+		t.Fatalf("%v: %s", err, output)
 	}
 	refusesWrites(t, one)
 	b.Do(t, (*Driver).Activate, one)
 
-	// Released, it is its owner's as it was, with every session.
+	// A release restores the original files and keeps all sessions open.
 	ours, running = session(), pid()
 	b.Do(t, (*Driver).Fence, two)
 	if _, err := b.Driver.Synchronize(t.Context(), one, forestall.SyncSet{K: 1, Members: []forestall.ResourceID{"pg-2"}}); err != nil {
@@ -222,18 +222,18 @@ func TestARunningServerIsAdoptedMovedAndReleasedWithoutARestart(t *testing.T) {
 	}
 	res := b.Do(t, (*Driver).Release, one)
 	b.Do(t, (*Driver).Release, one)
-	alive(ours) // and waits for no standby
+	alive(ours) // commits no longer wait for the standby
 	if now := pid(); now != running {
 		t.Errorf("restarted: %s, was %s", now, running)
 	}
 	if d := cmp.Diff(before, files()); d != "" {
-		t.Errorf("%s; it is not as it was: %s", res.Message, d)
+		t.Errorf("%s; the original files were not restored: %s", res.Message, d)
 	}
 	if n := s.sql(t, "SELECT count(*) FROM pg_replication_slots"); n != "0" {
 		t.Errorf("%s slots are left", n)
 	}
 	if Owns(one.Dir) {
-		t.Error("it is still ours")
+		t.Error("the server is still managed")
 	}
 	s.run(t, "pg_ctl", "-D", s.data, "-w", "-m", "fast", "-l", filepath.Join(filepath.Dir(s.data), "log"), "restart")
 	s.sql(t, "INSERT INTO t DEFAULT VALUES")
@@ -242,7 +242,7 @@ func TestARunningServerIsAdoptedMovedAndReleasedWithoutARestart(t *testing.T) {
 	}
 }
 
-func TestAServerThatWeMadeIsReleasedWithItsSessionsAndStartsAsAWriterByStockMeans(t *testing.T) {
+func TestReleaseKeepsSessionsAndPrimaryRestartsWritable(t *testing.T) {
 	b := newBench(t)
 	one, two := b.pair(t)
 	must(t, one, "CREATE TABLE t (n serial); CREATE ROLE app LOGIN PASSWORD 'app'; GRANT ALL ON t, t_n_seq TO app")
@@ -251,10 +251,10 @@ func TestAServerThatWeMadeIsReleasedWithItsSessionsAndStartsAsAWriterByStockMean
 		t.Fatal(err)
 	}
 	port := b.Observe(t, one).Address
-	t.Cleanup(func() { // it is nobody's: put the record back, so that the bench can remove it
+	t.Cleanup(func() { // restore the state files, so that the fixture can remove the released servers
 		for _, ref := range []drivers.Ref{one, two} {
 			var r record
-			if err := r.change(placeOf(ref), func(r *record) { r.Resource, r.Group, r.OwnData = ref.Resource, ref.Group, true }); err != nil {
+			if err := r.change(dirOf(ref), func(r *record) { r.Resource, r.Group, r.OwnData = ref.Resource, ref.Group, true }); err != nil {
 				t.Error(err)
 			}
 		}
@@ -262,22 +262,22 @@ func TestAServerThatWeMadeIsReleasedWithItsSessionsAndStartsAsAWriterByStockMean
 	for _, ref := range []drivers.Ref{two, one} {
 		b.Do(t, (*Driver).Release, ref)
 		if Owns(ref.Dir) {
-			t.Errorf("%s is still ours", ref.Resource)
+			t.Errorf("%s is still managed", ref.Resource)
 		}
 	}
 	if _, err := b.Try(t, (*Driver).Provision, one); !errors.Is(err, forestall.ErrRefused) {
-		t.Errorf("taken back without a word: %v", err)
+		t.Errorf("a released server was provisioned again: %v", err)
 	}
 	if _, err := c.Exec(t.Context(), "INSERT INTO t DEFAULT VALUES"); err != nil {
 		t.Errorf("a session ended, or cannot write: %v", err)
 	}
-	// The standby is one still, until its owner promotes it.
+	// A released standby keeps replicating until the operator promotes it.
 	psql := func(ref drivers.Ref, statement string) (string, error) {
 		a, err := accountOf(ref.Spec.Postgres)
 		if err != nil {
 			t.Fatal(err)
 		}
-		p := placeOf(ref)
+		p := dirOf(ref)
 		sockets, err := filepath.Glob(filepath.Join(p.Run(), ".s.PGSQL.*[0-9]"))
 		if err != nil || len(sockets) != 1 {
 			t.Fatal(sockets, err)
@@ -286,7 +286,7 @@ func TestAServerThatWeMadeIsReleasedWithItsSessionsAndStartsAsAWriterByStockMean
 		out, err := run(cmd)
 		return strings.TrimSpace(out), err
 	}
-	conformance.Until(t, "the standby follows", func() bool { out, err := psql(two, "SELECT count(*) FROM t"); return err == nil && out == "1" })
+	conformance.Until(t, "the standby replicates", func() bool { out, err := psql(two, "SELECT count(*) FROM t"); return err == nil && out == "1" })
 	if out, err := psql(two, "SELECT pg_is_in_recovery()"); err != nil || out != "t" {
 		t.Error(out, err)
 	}
@@ -294,7 +294,7 @@ func TestAServerThatWeMadeIsReleasedWithItsSessionsAndStartsAsAWriterByStockMean
 	if err != nil {
 		t.Fatal(err)
 	}
-	restart := b.Driver.command(t.Context(), one, placeOf(one), a, "pg_ctl", "-D", placeOf(one).Data(), "-w", "-m", "fast", "-l", filepath.Join(placeOf(one).Run(), "their.log"), "restart")
+	restart := b.Driver.command(t.Context(), one, dirOf(one), a, "pg_ctl", "-D", dirOf(one).Data(), "-w", "-m", "fast", "-l", filepath.Join(dirOf(one).Run(), "their.log"), "restart")
 	if err := restart.Run(); err != nil {
 		t.Fatal(err)
 	}

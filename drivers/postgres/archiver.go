@@ -14,12 +14,12 @@ import (
 	"github.com/forestall/forestall/internal/host/procset"
 )
 
-// archiverPatience is how long the archiver may take for one file before a shutdown
+// archiverTimeout is how long the archiver may take for one file before a shutdown
 // stops waiting for it.
-const archiverPatience = 8 * time.Second
+const archiverTimeout = 8 * time.Second
 
 // unarchived lists the WAL files that wait for the archiver.
-func (p place) unarchived() (names []string) {
+func (p resourceDir) unarchived() (names []string) {
 	entries, err := os.ReadDir(filepath.Join(p.Data(), "pg_wal", "archive_status"))
 	if err != nil {
 		return nil
@@ -40,7 +40,7 @@ type backlog struct {
 
 // archiverStall returns how long the archiver has been seen with work and without
 // progress. It is 0 if the archiver has finished a file since the last call.
-func (d *Driver) archiverStall(p place) time.Duration {
+func (d *Driver) archiverStall(p resourceDir) time.Duration {
 	now := p.unarchived()
 	before, _ := d.backlogs.get(p)
 	archived := func(name string) bool { _, waits := slices.BinarySearch(now, name); return !waits }
@@ -52,19 +52,19 @@ func (d *Driver) archiverStall(p place) time.Duration {
 	return time.Since(before.since)
 }
 
-func (p place) runsBackend(kind string) bool {
+func (p resourceDir) runsBackend(kind string) bool {
 	set, err := p.members()
 	return err != nil || slices.ContainsFunc(set, func(q procset.Proc) bool { return isBackend(q, kind) })
 }
 
 // checkArchiver finds out whether the archiver is stuck while clients can still
 // write, so that the shutdown need not wait to find out. It returns a warning, or "".
-func (d *Driver) checkArchiver(ctx context.Context, ref drivers.Ref, p place) string {
+func (d *Driver) checkArchiver(ctx context.Context, ref drivers.Ref, p resourceDir) string {
 	if len(p.unarchived()) == 0 || !p.runsBackend("archiver") {
 		return ""
 	}
 	ref.Report(30, "waiting for the WAL archiver")
-	for stall := d.archiverStall(p); stall < d.archiverPatience; {
+	for stall := d.archiverStall(p); stall < d.archiverTimeout; {
 		if owned.Sleep(ctx, 20*time.Millisecond) != nil {
 			return ""
 		}
@@ -72,13 +72,13 @@ func (d *Driver) checkArchiver(ctx context.Context, ref drivers.Ref, p place) st
 			return ""
 		}
 	}
-	return fmt.Sprintf("; warning: WAL archiving made no progress for %v, so the shutdown will not wait for it; check archive_command", d.archiverPatience)
+	return fmt.Sprintf("; warning: WAL archiving made no progress for %v, so the shutdown will not wait for it; check archive_command", d.archiverTimeout)
 }
 
 // heldByArchiver reports whether a stuck archiver is all that delays a shutdown: the
 // shutdown checkpoint is on disk, and every connected standby has confirmed it.
-func (d *Driver) heldByArchiver(p place) bool {
-	if d.archiverStall(p) < d.archiverPatience {
+func (d *Driver) heldByArchiver(p resourceDir) bool {
+	if d.archiverStall(p) < d.archiverTimeout {
 		return false
 	}
 	_, shutDown, err := p.controlHeader()
@@ -86,7 +86,7 @@ func (d *Driver) heldByArchiver(p place) bool {
 }
 
 // archiveWarning describes the WAL that a stopped primary did not archive, if any.
-func (p place) archiveWarning() string {
+func (p resourceDir) archiveWarning() string {
 	files := p.unarchived()
 	if len(files) == 0 {
 		return ""

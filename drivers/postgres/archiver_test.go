@@ -13,14 +13,14 @@ func TestSwitchoverWaitsOnlyForAWorkingArchiver(t *testing.T) {
 	b.Spec.Postgres.StopGrace = forestall.Duration(time.Hour)
 	b.Spec.Postgres.Settings["archive_mode"] = "on"
 	b.Spec.Postgres.Settings["archive_command"] = `if [ "$FORESTALL_RESOURCE" = pg-1 ]; then sleep 600; else sleep 0.2; fi`
-	b.Driver.archiverPatience = 200 * time.Millisecond
+	b.Driver.archiverTimeout = 200 * time.Millisecond
 	one, two := b.pair(t)
 	must(t, one, "CREATE TABLE t AS SELECT 1 AS n; SELECT pg_switch_wal()")
 
 	if res := b.Do(t, (*Driver).Prepare, one); !strings.Contains(res.Message, "archiving made no progress") {
 		t.Errorf("prepare: %s", res.Message)
 	}
-	if !b.Driver.stopFast(t.Context(), placeOf(one), limit) {
+	if !b.Driver.stopFast(t.Context(), dirOf(one), stepTimeout) {
 		t.Fatal("the shutdown waited for the stuck archiver")
 	}
 	final := b.Do(t, (*Driver).Fence, one)
@@ -31,9 +31,9 @@ func TestSwitchoverWaitsOnlyForAWorkingArchiver(t *testing.T) {
 	b.Do(t, (*Driver).Activate, two)
 	wantSQL(t, two, "SELECT n FROM t", "1")
 
-	b.Driver.archiverPatience = limit
+	b.Driver.archiverTimeout = stepTimeout
 	must(t, two, "SELECT pg_switch_wal()")
-	for _, v := range []verb{(*Driver).Prepare, (*Driver).Fence} {
+	for _, v := range []driverMethod{(*Driver).Prepare, (*Driver).Fence} {
 		if res := b.Do(t, v, two); strings.Contains(res.Message, "warning") {
 			t.Errorf("with a slow archiver: %s", res.Message)
 		}

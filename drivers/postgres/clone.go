@@ -22,7 +22,7 @@ import (
 // clone copies the data of p to a self-contained data directory: pg_wal and the
 // tablespaces become plain directories. A running server is copied in backup mode. The
 // copy takes no space on a file system that supports reflinks.
-func (d *Driver) clone(ctx context.Context, ref drivers.Ref, p place, r record, to place) (forestall.Bytes, error) {
+func (d *Driver) clone(ctx context.Context, ref drivers.Ref, p resourceDir, r record, to resourceDir) (forestall.Bytes, error) {
 	a, err := accountOf(ref.Spec.Postgres)
 	if err != nil {
 		return 0, err
@@ -47,16 +47,16 @@ func (d *Driver) clone(ctx context.Context, ref drivers.Ref, p place, r record, 
 	if _, runs := p.server(); !runs {
 		return size, copyTree(ctx, p, to.Data(), a, nil)
 	}
-	c, err := here(ctx, ref, p, r.Port)
+	c, err := connectLocal(ctx, ref, p, r.Port)
 	if err != nil {
 		return 0, err
 	}
-	defer pglogin.Close(c) // which ends the backup, if it has not ended
+	defer pglogin.Close(c) // closing the session also aborts an unfinished backup
 	if _, err := c.Exec(ctx, "SELECT pg_backup_start('forestall drill', true)"); err != nil {
 		return 0, err
 	}
-	// The log last: it must reach the end of the backup. The control file after
-	// the data, for a standby's says how far it must be replayed.
+	// Copy the WAL last, because it must reach the end of the backup. Copy pg_control after the
+	// data, because on a standby it holds the minimum recovery point.
 	late := func(name string) bool { return name == "pg_wal" || name == "global/pg_control" }
 	if err := copyTree(ctx, p, to.Data(), a, late); err != nil {
 		return 0, err
@@ -74,7 +74,8 @@ func (d *Driver) clone(ctx context.Context, ref drivers.Ref, p place, r record, 
 	return size, copyTree(ctx, p, to.Data(), a, func(name string) bool { return name != "pg_wal" && !strings.HasPrefix(name, "pg_wal/") })
 }
 
-// notCopied are files of the running server, or of its ties to others.
+// notCopied reports whether a clone omits a file: the running server's state, its replication
+// slots and temporary files.
 func notCopied(name string) bool {
 	switch name {
 	case "postmaster.pid", "postmaster.opts", "backup_label", "tablespace_map", promoteFile:
@@ -94,7 +95,7 @@ type dataEntry struct {
 // walkData visits what a copy needs, except the names for which skip is true. It
 // follows the links that move part of a cluster to another disk. Files that vanish
 // during the walk are ignored, because replay recreates or removes them.
-func walkData(ctx context.Context, p place, a owned.Account, skip func(string) bool, visit func(dataEntry) error) error {
+func walkData(ctx context.Context, p resourceDir, a owned.Account, skip func(string) bool, visit func(dataEntry) error) error {
 	major, err := p.major()
 	if err != nil {
 		return err
@@ -140,7 +141,7 @@ func relocatable(name string) bool {
 	return name == "pg_wal" || name == "base" || name == "pg_stat_tmp" || path.Dir(name) == "pg_tblspc" || path.Dir(name) == "base"
 }
 
-func copyTree(ctx context.Context, from place, to string, a owned.Account, skip func(string) bool) error {
+func copyTree(ctx context.Context, from resourceDir, to string, a owned.Account, skip func(string) bool) error {
 	target, err := os.OpenRoot(to)
 	if err != nil {
 		return err
@@ -166,13 +167,13 @@ func copyFile(e dataEntry, target *os.Root, a owned.Account) error {
 	if err != nil {
 		return errors.Join(err, in.Close())
 	}
-	if unix.IoctlFileClone(int(out.Fd()), int(in.Fd())) != nil { // no reflinks here
+	if unix.IoctlFileClone(int(out.Fd()), int(in.Fd())) != nil { // the file system does not support reflinks
 		_, err = io.Copy(out, in)
 	}
 	return errors.Join(err, out.Close(), in.Close())
 }
 
-func sizeOf(ctx context.Context, p place, a owned.Account) (size forestall.Bytes, err error) {
+func sizeOf(ctx context.Context, p resourceDir, a owned.Account) (size forestall.Bytes, err error) {
 	err = walkData(ctx, p, a, nil, func(e dataEntry) error {
 		info, err := e.Info()
 		if errors.Is(err, fs.ErrNotExist) {

@@ -67,7 +67,7 @@ func TestAccessFileExpandsReferencesAndKeepsLocalRules(t *testing.T) {
 	const local = "host all ops 10.1.0.0/16 md5 " + localMark + "\n"
 	var f accessFile
 	noError(t, f.read(filepath.Join(writeTree(t, map[string]string{
-		"hba":   headed("hostssl all @users,\"@x\" \\\n all md5 # @comment\n"+local+"include more", "ours\n"),
+		"hba":   withBlock("hostssl all @users,\"@x\" \\\n all md5 # @comment\n"+local+"include more", "ours\n"),
 		"users": "ann, bob # staff\n\"c d\"\n",
 		"more":  "local  all all peer",
 	}), "hba")))
@@ -77,7 +77,7 @@ func TestAccessFileExpandsReferencesAndKeepsLocalRules(t *testing.T) {
 	if got := f.replace("# only a comment differs\n" + f.shared); got != nil {
 		t.Errorf("equal rules were rewritten: %q", got)
 	}
-	if got := f.replace("new\n")[0].after; got != headed(local+"new\n", "ours\n") {
+	if got := f.replace("new\n")[0].after; got != withBlock(local+"new\n", "ours\n") {
 		t.Errorf("got %q", got)
 	}
 }

@@ -20,22 +20,22 @@ import (
 
 // mode selects a variant of the generated configuration.
 type mode struct {
-	armed bool // block any start: standby.signal is briefly absent during a promotion
-	drill bool // isolate the server from the network
+	blockStart bool // block any start: standby.signal is briefly absent during a promotion
+	drill      bool // isolate the server from the network
 	// released lets the operator promote the server.
 	released bool
-	// between is an intermediate value of synchronous_standby_names, if not empty.
-	between string
+	// interimSyncNames is an intermediate value of synchronous_standby_names, if not empty.
+	interimSyncNames string
 }
 
 // settings returns the content of forestall.conf.
-func (d *Driver) settings(ref drivers.Ref, p place, r record, m mode) (string, error) {
+func (d *Driver) settings(ref drivers.Ref, p resourceDir, r record, m mode) (string, error) {
 	spec := ref.Spec.Postgres
 	var b strings.Builder
 	set := func(name, value string) { fmt.Fprintf(&b, "%s = %s\n", name, setting(value)) }
 	b.WriteString("# Written by Forestall at every start and change of role; edit the group's postgres section instead.\n")
-	set("recovery_init_sync_method", "syncfs") // one call, instead of one a file, before a crashed server recovers
-	set("track_wal_io_timing", "on")           // the agent watches how long commits wait for the disk
+	set("recovery_init_sync_method", "syncfs") // sync with one call instead of one per file before crash recovery
+	set("track_wal_io_timing", "on")           // the agent monitors how long commits wait for the disk
 	set("wal_receiver_timeout", "10s")
 	set("wal_sender_timeout", "10s")
 	if r.SlotSync {
@@ -48,7 +48,7 @@ func (d *Driver) settings(ref drivers.Ref, p place, r record, m mode) (string, e
 	for _, name := range slices.Sorted(maps.Keys(spec.Settings)) {
 		set(name, spec.Settings[name])
 	}
-	if r.Adopted == nil { // an adopted server keeps its own
+	if r.Adopted == nil { // an adopted server keeps its own values
 		set("listen_addresses", ref.Host)
 		set("port", strconv.Itoa(r.Port))
 		set("unix_socket_directories", "../run")
@@ -66,25 +66,26 @@ func (d *Driver) settings(ref drivers.Ref, p place, r record, m mode) (string, e
 		set("ssl_key_file", filepath.Join(p.Run(), issuedPair))
 	}
 	set("hot_standby", "on")
-	set("wal_log_hints", "on") // pg_rewind needs it, or checksums
+	set("wal_log_hints", "on") // pg_rewind needs this or data checksums
 	set("recovery_target_timeline", "latest")
 	set("max_slot_wal_keep_size", fmt.Sprintf("%dMB", int64(spec.MaxSlotWAL)>>20))
-	set("synchronous_standby_names", cmp.Or(m.between, anyOf(r.Sync), r.handover(spec)))
+	set("synchronous_standby_names", cmp.Or(m.interimSyncNames, anyOf(r.Sync), r.handover(spec)))
 	if !m.released {
-		for _, s := range d.lastly(p, r) {
+		for _, s := range d.gateSettings(p, r) {
 			set(s[0], s[1])
 		}
 	}
 	if m.drill {
-		set("primary_conninfo", "") // whatever the copied configuration says
+		set("primary_conninfo", "") // override the copied configuration
 		set("primary_slot_name", "")
 		set("listen_addresses", "")
 		set("archive_mode", "off")
 		set("synchronous_standby_names", "")
 		r.Source = ""
 	}
-	// A promotion asked for while the default of 5 s runs waits for its end. With
-	// nothing to follow nothing is retried, and the log need not say so each time.
+	// A promotion waits for the current retry interval to end, so shorten the default of 5 s.
+	// Without a source there is nothing to retry, and a shorter interval would only fill the
+	// log.
 	set("wal_retrieve_retry_interval", "1s")
 	if r.Source != "" && !r.Writer {
 		set("wal_retrieve_retry_interval", "50ms")
@@ -96,15 +97,15 @@ func (d *Driver) settings(ref drivers.Ref, p place, r record, m mode) (string, e
 		set("primary_conninfo", conninfo("host", host, "port", strconv.Itoa(int(port)), "user", spec.User, "dbname", database, "application_name", string(ref.Resource),
 			"passfile", filepath.Join(p.Run(), passFile))+" "+sslOptions(ref)+" "+conninfo("connect_timeout", "2"))
 	}
-	if m.armed {
-		// The running server has the true one on its command line.
+	if m.blockStart {
+		// The running server is not affected: its real data_directory is on its command line.
 		set("data_directory", filepath.Join(p.String(), "a-promotion-was-cut-short-so-only-the-agent-may-start-this"))
 	}
 	return b.String(), nil
 }
 
 // configure writes Forestall's settings and access rules. It is idempotent.
-func (d *Driver) configure(ref drivers.Ref, p place, r record, a owned.Account, m mode) error {
+func (d *Driver) configure(ref drivers.Ref, p resourceDir, r record, a owned.Account, m mode) error {
 	ours, err := d.settings(ref, p, r, m)
 	if err != nil {
 		return err
@@ -134,27 +135,28 @@ func (d *Driver) configure(ref drivers.Ref, p place, r record, a owned.Account, 
 	return nil
 }
 
-// include makes our file the last that postgresql.conf reads.
-func include(data string, a owned.Account) error {
+// ensureInclude makes forestall.conf the last file that postgresql.conf includes.
+func ensureInclude(data string, a owned.Account) error {
 	root, err := os.OpenRoot(data)
 	if err != nil {
 		return err
 	}
-	defer root.Close() //nolint:errcheck // only read
+	defer root.Close()
 	b, err := root.ReadFile(mainConf)
-	if err != nil && !errors.Is(err, fs.ErrNotExist) { // Debian's has none beside the data, and neither has its copy
+	if err != nil && !errors.Is(err, fs.ErrNotExist) { // Debian keeps it outside the data directory, so copies lack it too
 		return err
 	}
-	with := included(string(b), includeLine)
+	with := withInclude(string(b), includeLine)
 	if with == string(b) {
 		return nil
 	}
 	return a.Write(data, mainConf, []byte(with))
 }
 
-// included is a configuration whose last line is line, with no other of ours: a
-// copy brings its source's. Without a line: as its owner has it.
-func included(conf, line string) string {
+// withInclude returns conf with line as its last line. It removes every other Forestall
+// include, such as one copied from the source server. With an empty line, the result is the
+// operator's original text.
+func withInclude(conf, line string) string {
 	var out strings.Builder
 	for l := range strings.Lines(conf) {
 		if !strings.HasSuffix(l, ourMark) {
@@ -170,16 +172,15 @@ func included(conf, line string) string {
 	return out.String() + line
 }
 
-// decided are the settings that ALTER SYSTEM must not set: the server reads
-// those after our file.
-var decided = []string{
+// managedSettings must not be set with ALTER SYSTEM, which would override forestall.conf.
+var managedSettings = []string{
 	"recovery_end_command", "restart_after_crash", "primary_conninfo", "primary_slot_name", "recovery_target_timeline",
 	"synchronous_standby_names", "hot_standby", "wal_log_hints",
 }
 
-// overruled names the settings of the gate's kind that ALTER SYSTEM has set, of
-// the file in which it keeps them.
-func overruled(auto string, names []string) []string {
+// settingsSetIn returns those of names that are set in auto, the content of
+// postgresql.auto.conf.
+func settingsSetIn(auto string, names []string) []string {
 	var out []string
 	for line := range strings.Lines(auto) {
 		name, _, _ := parseConfLine(line)

@@ -16,13 +16,13 @@ import (
 	"github.com/forestall/forestall/internal/db/pglogin"
 )
 
-// askFor is how long one look may take, connecting included.
-const askFor = time.Second
+// queryTimeout limits one status query, including the connection.
+const queryTimeout = time.Second
 
-// database holds the schema forestall, with the epoch of the writer.
+// database is the database that holds the schema forestall, which stores the primary's epoch.
 const database = "postgres"
 
-// loginOf is as whom we come in.
+// loginOf returns the credentials of Forestall's role.
 func loginOf(spec *forestall.PostgresSpec) pglogin.Login {
 	return pglogin.Login{
 		User: spec.User, Database: database, SSLMode: spec.SSLMode, PasswordFile: spec.PasswordFile, PasswordCommand: spec.PasswordCommand,
@@ -30,19 +30,18 @@ func loginOf(spec *forestall.PostgresSpec) pglogin.Login {
 	}
 }
 
-// here connects to the server in p through its socket, where the kernel says
-// who we are: no password. It is a fresh connection each time; a query of it
-// ends with ctx.
-func here(ctx context.Context, ref drivers.Ref, p place, port int) (*pgx.Conn, error) {
-	cfg, err := inside(ref, p, port)
+// connectLocal opens a new connection to the server in p through its Unix socket. It uses peer
+// authentication, so it needs no password. A query on it is canceled when its context ends.
+func connectLocal(ctx context.Context, ref drivers.Ref, p resourceDir, port int) (*pgx.Conn, error) {
+	cfg, err := localConnConfig(ref, p, port)
 	if err != nil {
 		return nil, err
 	}
 	return pgx.ConnectConfig(ctx, cfg)
 }
 
-// inside is the configuration of here.
-func inside(ref drivers.Ref, p place, port int) (*pgx.ConnConfig, error) {
+// localConnConfig returns the connection settings for connectLocal.
+func localConnConfig(ref drivers.Ref, p resourceDir, port int) (*pgx.ConnConfig, error) {
 	local := loginOf(ref.Spec.Postgres)
 	local.SSLMode = "disable"
 	cfg, err := local.Config("forestall")
@@ -51,27 +50,27 @@ func inside(ref drivers.Ref, p place, port int) (*pgx.ConnConfig, error) {
 	}
 	cfg.LookupFunc = func(context.Context, string) ([]string, error) { return []string{"localhost"}, nil }
 	cfg.DialFunc = func(ctx context.Context, _, _ string) (net.Conn, error) {
-		// A socket's path may have 107 bytes; through its open directory it has 30.
+		// A socket path is limited to 107 bytes, so go through the open directory.
 		dir, err := os.Open(p.Run())
 		if err != nil {
 			return nil, err
 		}
-		defer dir.Close() //nolint:errcheck // only passed through
+		defer dir.Close()
 		return (&net.Dialer{}).DialContext(ctx, "unix", fmt.Sprintf("/proc/self/fd/%d/.s.PGSQL.%d", dir.Fd(), port))
 	}
 	return cfg, nil
 }
 
-// there connects to the source at address with the password.
-func there(ctx context.Context, ref drivers.Ref, address string, replication bool) (*pgx.Conn, error) {
+// connectRemote connects to the server at address with the replication password.
+func connectRemote(ctx context.Context, ref drivers.Ref, address string, replication bool) (*pgx.Conn, error) {
 	var settings map[string]string
 	if replication {
 		settings = map[string]string{"replication": "true"}
 	}
-	var fresh pglogin.Opener // orders are rare: each asks for the password anew
+	var fresh pglogin.Opener // tasks are rare, so the password is not cached
 	login := loginOf(ref.Spec.Postgres)
 	if ref.Spec.Postgres.TLS == forestall.TLSIssued {
-		login.SSLMode, login.CAFile = "verify-full", placeOf(ref).workload().CAFile()
+		login.SSLMode, login.CAFile = "verify-full", dirOf(ref).workload().CAFile()
 	}
 	return fresh.Open(ctx, login, address, string(ref.Resource), settings)
 }
@@ -88,24 +87,24 @@ func split(address string) (string, uint16, error) {
 	return host, uint16(port), nil
 }
 
-// password reads the secret where the spec says it is.
+// password reads the replication password from the spec's file or command.
 func password(ctx context.Context, spec *forestall.PostgresSpec) (string, error) {
 	var fresh pglogin.Opener
 	return fresh.Password(ctx, loginOf(spec))
 }
 
-// errNotYet says that a server runs and does not answer queries yet.
-var errNotYet = errors.New("the server is starting, recovering or shutting down")
+// errNotAccepting means that the server is running but does not accept queries.
+var errNotAccepting = errors.New("the server is starting, recovering or shutting down")
 
-// starting reports whether err is the answer of a server that is still coming
-// up: SQLSTATE 57P03 (cannot_connect_now).
+// starting reports whether err is SQLSTATE 57P03 (cannot_connect_now), which a server returns
+// while it starts, recovers or shuts down.
 func starting(err error) bool { return pglogin.Code(err) == "57P03" }
 
-// ask runs one query that gives one row, on a fresh connection to the server in p.
-func ask(ctx context.Context, ref drivers.Ref, p place, port int, query string, into ...any) error {
-	ctx, cancel := context.WithTimeout(ctx, askFor)
+// queryLocal runs a single-row query on a new connection to the server in p.
+func queryLocal(ctx context.Context, ref drivers.Ref, p resourceDir, port int, query string, into ...any) error {
+	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
-	c, err := here(ctx, ref, p, port)
+	c, err := connectLocal(ctx, ref, p, port)
 	if err != nil {
 		return err
 	}
@@ -113,26 +112,26 @@ func ask(ctx context.Context, ref drivers.Ref, p place, port int, query string, 
 	return c.QueryRow(ctx, query).Scan(into...)
 }
 
-// originOf asks the source which system, timeline and past it has.
-func originOf(ctx context.Context, ref drivers.Ref) (origin, error) {
-	c, err := there(ctx, ref, ref.Source, true)
+// querySource returns the system identifier, timeline and timeline history of ref.Source.
+func querySource(ctx context.Context, ref drivers.Ref) (sourceInfo, error) {
+	c, err := connectRemote(ctx, ref, ref.Source, true)
 	if err != nil {
-		return origin{}, err
+		return sourceInfo{}, err
 	}
 	defer pglogin.Close(c)
-	id, err := replicate(ctx, c, "IDENTIFY_SYSTEM")
+	id, err := replicationCommand(ctx, c, "IDENTIFY_SYSTEM")
 	if err != nil {
-		return origin{}, err
+		return sourceInfo{}, err
 	}
 	n, err := strconv.ParseUint(string(id[1]), 10, 32)
 	if err != nil {
-		return origin{}, fmt.Errorf("IDENTIFY_SYSTEM returned the invalid timeline %q", id[1])
+		return sourceInfo{}, fmt.Errorf("IDENTIFY_SYSTEM returned the invalid timeline %q", id[1])
 	}
-	o := origin{system: string(id[0]), timeline: uint32(n)}
+	o := sourceInfo{system: string(id[0]), timeline: uint32(n)}
 	if o.timeline == 1 {
-		return o, nil // the first has no past
+		return o, nil // timeline 1 has no history file
 	}
-	file, err := replicate(ctx, c, fmt.Sprintf("TIMELINE_HISTORY %d", o.timeline))
+	file, err := replicationCommand(ctx, c, fmt.Sprintf("TIMELINE_HISTORY %d", o.timeline))
 	if err != nil {
 		return o, err
 	}
@@ -140,8 +139,8 @@ func originOf(ctx context.Context, ref drivers.Ref) (origin, error) {
 	return o, err
 }
 
-// replicate gives a replication command and returns its one row.
-func replicate(ctx context.Context, c *pgx.Conn, command string) ([][]byte, error) {
+// replicationCommand runs a replication protocol command and returns its single row.
+func replicationCommand(ctx context.Context, c *pgx.Conn, command string) ([][]byte, error) {
 	results, err := c.PgConn().Exec(ctx, command).ReadAll()
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", command, err)
@@ -152,15 +151,15 @@ func replicate(ctx context.Context, c *pgx.Conn, command string) ([][]byte, erro
 	return results[0].Rows[0], nil
 }
 
-// makeSlot has the source keep, from now on, the log that our standby needs.
+// makeSlot creates this standby's replication slot on ref.Source, unless it exists.
 func makeSlot(ctx context.Context, ref drivers.Ref) error {
-	c, err := there(ctx, ref, ref.Source, false)
+	c, err := connectRemote(ctx, ref, ref.Source, false)
 	if err != nil {
 		return err
 	}
 	defer pglogin.Close(c)
 	name := slotName(ref.Resource)
-	// One that lost its log is of no use: the bound on its size was reached.
+	// Drop a slot that was invalidated because it exceeded max_slot_wal_keep_size.
 	if _, err := c.Exec(ctx, "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name = $1 AND wal_status = 'lost'", name); err != nil {
 		return fmt.Errorf("create replication slot %s: %w", name, err)
 	}
@@ -171,10 +170,10 @@ func makeSlot(ctx context.Context, ref drivers.Ref) error {
 	return nil
 }
 
-// dropSlot removes our slot at address. The sender that uses it may take a
-// moment to notice that its standby is gone.
+// dropSlot drops this standby's replication slot on the server at address. It waits while the
+// slot is active, because the WAL sender may take a moment to notice the disconnect.
 func dropSlot(ctx context.Context, ref drivers.Ref, address string) error {
-	c, err := there(ctx, ref, address, false)
+	c, err := connectRemote(ctx, ref, address, false)
 	if err != nil {
 		return err
 	}
@@ -203,10 +202,10 @@ func dropSlot(ctx context.Context, ref drivers.Ref, address string) error {
 	}
 }
 
-// hasLog reports whether the source still has the segment that a standby at
-// position needs next.
-func hasLog(ctx context.Context, ref drivers.Ref, at uint64) (bool, error) {
-	c, err := there(ctx, ref, ref.Source, false)
+// sourceHasWAL reports whether ref.Source still has the WAL segment that a standby at LSN at
+// needs next.
+func sourceHasWAL(ctx context.Context, ref drivers.Ref, at uint64) (bool, error) {
+	c, err := connectRemote(ctx, ref, ref.Source, false)
 	if err != nil {
 		return false, err
 	}
@@ -220,11 +219,11 @@ func hasLog(ctx context.Context, ref drivers.Ref, at uint64) (bool, error) {
 	return has, err
 }
 
-// nudge has the source write a commit of nothing. A standby counts what it receives
-// once more only from the first that is new, and an idle writer may write nothing
-// for a minute.
-func nudge(ctx context.Context, ref drivers.Ref) error {
-	c, err := there(ctx, ref, ref.Source, false)
+// commitEmptyTransaction makes ref.Source write a commit record. A standby that receives a
+// segment again advances its received position only when new WAL arrives, and an idle primary
+// may write nothing for a minute.
+func commitEmptyTransaction(ctx context.Context, ref drivers.Ref) error {
+	c, err := connectRemote(ctx, ref, ref.Source, false)
 	if err != nil {
 		return err
 	}
@@ -233,10 +232,10 @@ func nudge(ctx context.Context, ref drivers.Ref) error {
 	return err
 }
 
-// checkpoint has the source write its control file, by which pg_rewind finds
-// out that it was promoted (PostgreSQL before 16).
+// checkpoint runs a checkpoint on ref.Source. Before PostgreSQL 16, pg_rewind detects the
+// source's promotion only from the pg_control that a checkpoint writes.
 func checkpoint(ctx context.Context, ref drivers.Ref) error {
-	c, err := there(ctx, ref, ref.Source, false)
+	c, err := connectRemote(ctx, ref, ref.Source, false)
 	if err != nil {
 		return err
 	}

@@ -36,7 +36,7 @@ func (c control) cleanWriter() bool { return c.State == "shut down" }
 // runTool runs a read-only PostgreSQL program as the server's user. The program is
 // not part of the resource's process set, so a concurrent fence does not kill it and
 // Monitor does not take it for the server.
-func (d *Driver) runTool(ctx context.Context, ref drivers.Ref, p place, args ...string) (string, error) {
+func (d *Driver) runTool(ctx context.Context, ref drivers.Ref, p resourceDir, args ...string) (string, error) {
 	a, err := accountOf(ref.Spec.Postgres)
 	if err != nil {
 		return "", err
@@ -45,12 +45,12 @@ func (d *Driver) runTool(ctx context.Context, ref drivers.Ref, p place, args ...
 	return strings.TrimSpace(out), err
 }
 
-func unmarked(cmd *exec.Cmd, p place) *exec.Cmd {
+func unmarked(cmd *exec.Cmd, p resourceDir) *exec.Cmd {
 	cmd.Env = slices.DeleteFunc(cmd.Env, func(s string) bool { return s == p.Marker() })
 	return cmd
 }
 
-func (d *Driver) control(ctx context.Context, ref drivers.Ref, p place) (control, error) {
+func (d *Driver) control(ctx context.Context, ref drivers.Ref, p resourceDir) (control, error) {
 	out, err := d.runTool(ctx, ref, p, "pg_controldata", "-D", p.Data())
 	if err != nil {
 		return control{}, err
@@ -86,7 +86,7 @@ func parseControl(out string) (control, error) {
 
 // controlHeader reads the first fields of pg_control, which are the same in every
 // supported version. It avoids running pg_controldata while clients are waiting.
-func (p place) controlHeader() (system []byte, shutDown bool, err error) {
+func (p resourceDir) controlHeader() (system []byte, shutDown bool, err error) {
 	const stateAt, shutDownAsPrimary, shutDownInRecovery = 16, 1, 2
 	b, err := readInside(p.Data(), controlFile)
 	if err != nil {
@@ -101,7 +101,7 @@ func (p place) controlHeader() (system []byte, shutDown bool, err error) {
 
 // endOfWAL returns the position that recovery reaches with the WAL on disk. It reads
 // from the record at from or, if that is 0, from the last position in pg_control.
-func (d *Driver) endOfWAL(ctx context.Context, ref drivers.Ref, p place, from uint64) (forestall.Position, error) {
+func (d *Driver) endOfWAL(ctx context.Context, ref drivers.Ref, p resourceDir, from uint64) (forestall.Position, error) {
 	a, err := accountOf(ref.Spec.Postgres)
 	if err != nil {
 		return forestall.Position{}, err

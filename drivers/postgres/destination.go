@@ -24,7 +24,7 @@ const destinationWait = 8 * time.Second
 // checkDestination compares the primary with the standby at ref.Source before a
 // planned move. It refuses the move if the standby would behave differently and the
 // operator can fix that. note lists what the move loses or what could not be checked.
-func (d *Driver) checkDestination(ctx context.Context, ref drivers.Ref, p place, r *record) (note string, err error) {
+func (d *Driver) checkDestination(ctx context.Context, ref drivers.Ref, p resourceDir, r *record) (note string, err error) {
 	if ref.Source == "" {
 		return "", nil
 	}
@@ -55,13 +55,13 @@ func (d *Driver) checkDestination(ctx context.Context, ref drivers.Ref, p place,
 }
 
 // withPeer calls f with sessions on the local server and on the one at ref.Source.
-func (d *Driver) withPeer(ctx context.Context, ref drivers.Ref, p place, port int, f func(local, peer *pgx.Conn) error) error {
-	peer, err := there(ctx, ref, ref.Source, false)
+func (d *Driver) withPeer(ctx context.Context, ref drivers.Ref, p resourceDir, port int, f func(local, peer *pgx.Conn) error) error {
+	peer, err := connectRemote(ctx, ref, ref.Source, false)
 	if err != nil {
 		return err
 	}
 	defer pglogin.Close(peer)
-	return d.lines.use(ctx, ref, p, port, func(local *pgx.Conn) error { return f(local, peer) })
+	return d.pool.use(ctx, ref, p, port, func(local *pgx.Conn) error { return f(local, peer) })
 }
 
 func configProblem(ctx context.Context, ref drivers.Ref, want sharedConfig, primary, standby *pgx.Conn) (string, error) {
@@ -95,7 +95,7 @@ func awaitingRestart(ctx context.Context, primary, standby *pgx.Conn) ([]string,
 	return slices.DeleteFunc(names, func(name string) bool { return slices.Contains(both, name) }), nil
 }
 
-func slotProblem(ctx context.Context, p place, primary, standby *pgx.Conn) (problem, note string, err error) {
+func slotProblem(ctx context.Context, p resourceDir, primary, standby *pgx.Conn) (problem, note string, err error) {
 	const logical = "SELECT slot_name FROM pg_replication_slots WHERE slot_type = 'logical' AND NOT temporary AND wal_status IS DISTINCT FROM 'lost'"
 	slots, err := texts(ctx, primary, logical+" ORDER BY 1")
 	if err != nil || len(slots) == 0 {

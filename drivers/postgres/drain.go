@@ -13,11 +13,11 @@ import (
 	"github.com/forestall/forestall/drivers/owned"
 )
 
-// vetoQuery lists what a move must not cut off, in words: a backup begun anew
-// costs hours, a prepared transaction holds its locks until its coordinator
-// comes back, and a long index build or rewrite is lost whole. A backup by the
-// functions has no view of its own: the session that began one says so by its
-// last statement. $1 is how long a statement runs before it is long.
+// vetoQuery describes the work that a switchover must not interrupt. A base backup takes hours
+// to repeat, a prepared transaction holds its locks until its coordinator returns, and a long
+// index build or table rewrite loses all progress. No view lists backups started with
+// pg_backup_start, so they are recognized by the session's last statement. $1 is the duration
+// after which DDL counts as long.
 const vetoQuery = `
 SELECT 'base backup of process ' || pid || ', ' || phase FROM pg_stat_progress_basebackup
 UNION ALL SELECT 'base backup that process ' || pid || ' (' || application_name || ') began with pg_backup_start' FROM pg_stat_activity
@@ -29,22 +29,22 @@ UNION ALL SELECT 'long DDL of process ' || pid || ', for ' || date_trunc('second
 	AND pid NOT IN (SELECT pid FROM pg_stat_progress_create_index UNION SELECT pid FROM pg_stat_progress_cluster)
 UNION ALL SELECT 'prepared transaction ' || quote_literal(gid) || ' of ' || owner || ', in ' || database || ' for ' || date_trunc('second', now() - prepared) FROM pg_prepared_xacts`
 
-// longDDL is how long a statement of DDL runs before it vetoes a move: a short
-// one is waited for like any transaction.
+// longDDL is how long a DDL statement must have run to block a switchover. A shorter one is
+// waited for like any transaction.
 const longDDL = 5 * time.Second
 
-// vetoFor is how long the user's own check may take.
-const vetoFor = 10 * time.Second
+// vetoTimeout limits the postgres.veto command.
+const vetoTimeout = 10 * time.Second
 
-// vetoes asks, before a planned move and while all still runs, what forbids it,
-// each in its own words; none: nothing does. It changes nothing. A server or a
-// check that does not answer is a veto too: a planned move can wait.
-func (d *Driver) vetoes(ctx context.Context, ref drivers.Ref, p place, r record) (out []string) {
+// vetoes returns the reasons that block a switchover, if any. It runs while the server is
+// still serving and changes nothing. A server or veto command that does not respond also
+// blocks it, because a planned move can wait.
+func (d *Driver) vetoes(ctx context.Context, ref drivers.Ref, p resourceDir, r record) (out []string) {
 	if _, runs := p.server(); runs {
-		soon, cancel := context.WithTimeout(ctx, askFor)
+		soon, cancel := context.WithTimeout(ctx, queryTimeout)
 		defer cancel()
-		// One that lets nobody new in is just what is to be left.
-		err := d.lines.use(soon, ref, p, r.Port, func(c *pgx.Conn) (err error) {
+		// Use a pooled connection: the move may be needed because the server rejects new logins.
+		err := d.pool.use(soon, ref, p, r.Port, func(c *pgx.Conn) (err error) {
 			out, err = texts(soon, c, vetoQuery, longDDL.String())
 			return err
 		})
@@ -53,16 +53,17 @@ func (d *Driver) vetoes(ctx context.Context, ref drivers.Ref, p place, r record)
 		}
 	}
 	if veto := ref.Spec.Postgres.Veto; len(veto) > 0 {
-		if said := d.check(ctx, ref, p, veto); said != "" {
-			out = append(out, said)
+		if objection := d.runVetoCommand(ctx, ref, p, veto); objection != "" {
+			out = append(out, objection)
 		}
 	}
 	return out
 }
 
-// check runs the user's own check; empty: it has no objection.
-func (d *Driver) check(ctx context.Context, ref drivers.Ref, p place, words []string) string {
-	ctx, cancel := context.WithTimeout(ctx, vetoFor)
+// runVetoCommand runs the postgres.veto command. It returns the objection, or "" if there is
+// none.
+func (d *Driver) runVetoCommand(ctx context.Context, ref drivers.Ref, p resourceDir, words []string) string {
+	ctx, cancel := context.WithTimeout(ctx, vetoTimeout)
 	defer cancel()
 	args, vars := make([]string, len(words)), map[string]string{"group": string(ref.Group), "resource": string(ref.Resource)}
 	for i, w := range words {
@@ -81,16 +82,16 @@ func (d *Driver) check(ctx context.Context, ref drivers.Ref, p place, words []st
 	case err == nil:
 		return ""
 	case ctx.Err() != nil:
-		return fmt.Sprintf("veto command %s did not finish within %v", args[0], vetoFor)
+		return fmt.Sprintf("veto command %s did not finish within %v", args[0], vetoTimeout)
 	}
-	said := strings.TrimSpace(string(out))
-	said = said[strings.LastIndexByte(said, '\n')+1:]
-	return fmt.Sprintf("veto command %s objected (%v): %s", args[0], err, said[:min(len(said), 200)])
+	output := strings.TrimSpace(string(out))
+	output = output[strings.LastIndexByte(output, '\n')+1:]
+	return fmt.Sprintf("veto command %s objected (%v): %s", args[0], err, output[:min(len(output), 200)])
 }
 
-// aheadFor is how long what is in memory may take to get to disk ahead of a stop: it
-// saves time later, and a sick disk may never get there.
-const aheadFor = 5 * time.Second
+// prepareTimeout limits the checkpoint and the configuration check before a planned stop. The
+// checkpoint only shortens the shutdown, and a failing disk may never complete either.
+const prepareTimeout = 5 * time.Second
 
 // Prepare implements drivers.Preparer. It rejects a switchover that would be unsafe or
 // would interrupt long-running work, and warns about a stuck archiver. While clients can
@@ -100,13 +101,13 @@ func (d *Driver) Prepare(ctx context.Context, ref drivers.Ref) (drivers.Result, 
 	if err != nil {
 		return drivers.Result{}, ref.Wrap("prepare", err)
 	}
-	p := placeOf(ref)
+	p := dirOf(ref)
 	if ref.Role == forestall.RoleStandby {
 		message, err := d.prepareStandby(ctx, ref, p, &r)
 		return drivers.Result{Message: message}, ref.Wrap("prepare", err)
 	}
 	if vetoes := d.vetoes(ctx, ref, p, r); len(vetoes) > 0 {
-		return drivers.Result{}, ref.Wrap("prepare", inTheWay(vetoes))
+		return drivers.Result{}, ref.Wrap("prepare", blockedError(vetoes))
 	}
 	if err := d.checkStart(ctx, ref, p, r); err != nil {
 		return drivers.Result{}, ref.Wrap("prepare", err)
@@ -117,23 +118,23 @@ func (d *Driver) Prepare(ctx context.Context, ref drivers.Ref) (drivers.Result, 
 	}
 	if checksOnly(ref) {
 		var open string
-		err := d.lines.use(ctx, ref, p, r.Port, func(c *pgx.Conn) (err error) {
+		err := d.pool.use(ctx, ref, p, r.Port, func(c *pgx.Conn) (err error) {
 			open, err = checkTransactions(ctx, c, ref.Spec.Postgres)
 			return err
 		})
 		return drivers.Result{Message: "the checks passed" + open + warning}, ref.Wrap("prepare", err)
 	}
 	warning += d.checkArchiver(ctx, ref, p)
-	if err := d.lines.use(ctx, ref, p, r.Port, func(c *pgx.Conn) error {
+	if err := d.pool.use(ctx, ref, p, r.Port, func(c *pgx.Conn) error {
 		_, _, err := awaitTransactions(ctx, c, ref, longTransaction, 0)
 		return err
 	}); err != nil {
 		return drivers.Result{}, ref.Wrap("prepare", err)
 	}
 	began := time.Now()
-	soon, cancel := context.WithTimeout(ctx, aheadFor)
+	soon, cancel := context.WithTimeout(ctx, prepareTimeout)
 	defer cancel()
-	if err := d.lines.use(soon, ref, p, r.Port, func(c *pgx.Conn) error {
+	if err := d.pool.use(soon, ref, p, r.Port, func(c *pgx.Conn) error {
 		_, err := c.Exec(soon, "CHECKPOINT")
 		return err
 	}); err != nil {
@@ -145,14 +146,14 @@ func (d *Driver) Prepare(ctx context.Context, ref drivers.Ref) (drivers.Result, 
 // checksOnly reports whether Prepare is called for a dry run.
 func checksOnly(ref drivers.Ref) bool { return ref.How == forestall.FenceImmediate }
 
-func inTheWay(vetoes []string) error {
+func blockedError(vetoes []string) error {
 	return fmt.Errorf("blocked by: %s: %w", strings.Join(vetoes, "; "), forestall.ErrRefused)
 }
 
-// openQuery counts the transactions that clients began before $1.
+// openQuery is the FROM and WHERE clause that selects client transactions begun before $1.
 const openQuery = `FROM pg_stat_activity WHERE backend_type = 'client backend' AND pid <> pg_backend_pid() AND usename IS DISTINCT FROM current_user AND xact_start < $1`
 
-// describeOpen lists those transactions.
+// describeOpen describes each transaction that openQuery selects.
 const describeOpen = "SELECT 'process ' || pid || ' of ' || coalesce(usename, '?') || ', ' || state || ' for ' || date_trunc('second', now() - xact_start) " + openQuery
 
 // checkTransactions predicts the result of awaitTransactions without waiting. It assumes
@@ -187,15 +188,15 @@ func (d *Driver) Drain(ctx context.Context, ref drivers.Ref) (drivers.Result, er
 	if err != nil {
 		return drivers.Result{}, ref.Wrap("drain", err)
 	}
-	p := placeOf(ref)
+	p := dirOf(ref)
 	res := drivers.Result{Address: r.Address(ref.Host), Message: "the server is not running, so there is nothing to drain"}
 	if _, runs := p.server(); !runs {
 		return res, nil
 	}
-	if err := checkAlterSystem(p, r); err != nil { // it may have changed since Prepare
+	if err := checkAlterSystem(p, r); err != nil { // postgresql.auto.conf may have changed since Prepare
 		return res, ref.Wrap("drain", err)
 	}
-	err = d.lines.use(ctx, ref, p, r.Port, func(c *pgx.Conn) (err error) {
+	err = d.pool.use(ctx, ref, p, r.Port, func(c *pgx.Conn) (err error) {
 		res.Message, err = drain(ctx, c, ref)
 		return err
 	})
@@ -208,11 +209,11 @@ func drain(ctx context.Context, c *pgx.Conn, ref drivers.Ref) (string, error) {
 		return "", err
 	}
 	if len(vetoes) > 0 {
-		return "", inTheWay(vetoes)
+		return "", blockedError(vetoes)
 	}
 	began := time.Now()
 	var limit time.Duration
-	if l := ref.Spec.Listen; l != nil { // the other half is for the stop and the promotion
+	if l := ref.Spec.Listen; l != nil { // the other half of hold_for is for the stop and the promotion
 		limit = l.HoldFor.D() / 2
 	}
 	from, left, err := awaitTransactions(ctx, c, ref, 0, limit)
@@ -220,7 +221,7 @@ func drain(ctx context.Context, c *pgx.Conn, ref drivers.Ref) (string, error) {
 	case err != nil:
 		return "", err
 	case len(left) > 0:
-		return end(ctx, c, from, left)
+		return terminateTransactions(ctx, c, from, left)
 	}
 	return fmt.Sprintf("open transactions finished after %v", time.Since(began).Round(time.Millisecond)), nil
 }
@@ -270,9 +271,9 @@ func awaitTransactions(ctx context.Context, c *pgx.Conn, ref drivers.Ref, age, q
 	}
 }
 
-// end terminates the sessions of the transactions that began before from.
-func end(ctx context.Context, c *pgx.Conn, from time.Time, left []string) (string, error) {
-	// pg_signal_backend may end all but a superuser's.
+// terminateTransactions terminates the sessions of the transactions that began before from.
+func terminateTransactions(ctx context.Context, c *pgx.Conn, from time.Time, left []string) (string, error) {
+	// pg_signal_backend can terminate any session except a superuser's.
 	_, err := c.Exec(ctx, "SELECT pg_terminate_backend(pid, 1000) "+openQuery, from)
 	if err != nil {
 		return "", fmt.Errorf("terminate %s: %w", strings.Join(left, "; "), err)

@@ -53,7 +53,7 @@ func TestPrepareWaitsForLongTransactions(t *testing.T) {
 	b.Do(t, (*Driver).Prepare, policy(forestall.TerminateTransactions, 20*time.Millisecond))
 	var commit sync.Once
 	committed := false
-	waits := policy(forestall.WaitForTransactions, limit)
+	waits := policy(forestall.WaitForTransactions, stepTimeout)
 	waits.Progress = func(int, string) {
 		commit.Do(func() {
 			_, err := c.Exec(context.Background(), "COMMIT")
@@ -64,7 +64,7 @@ func TestPrepareWaitsForLongTransactions(t *testing.T) {
 		t.Fatal("Prepare did not wait for the transaction to commit")
 	}
 
-	// Clients are not queued for a transaction that has already had its time.
+	// Drain does not wait for a transaction that is already older than drain_for.
 	begin()
 	ends := policy(forestall.TerminateTransactions, time.Second)
 	ends.Progress = func(_ int, message string) { t.Errorf("Drain reported %q, want no wait", message) }

@@ -49,7 +49,7 @@ func isolation() [][2]string {
 		{"log_line_prefix", ""},
 		{"log_error_verbosity", "default"},
 		{"lc_messages", "C"},
-		// Little of the memory that the real server needs.
+		// Leave the memory to the real server.
 		{"shared_buffers", "128MB"},
 		{"huge_pages", "off"},
 	}
@@ -63,13 +63,13 @@ func (d *Driver) Drill(ctx context.Context, ref drivers.Ref) (drivers.Result, er
 	if err != nil {
 		return drivers.Result{}, ref.Wrap("drill", err)
 	}
-	p, began := placeOf(ref), time.Now()
-	outcome, err := d.rehearse(ctx, ref, p, r)
+	p, began := dirOf(ref), time.Now()
+	outcome, err := d.runDrill(ctx, ref, p, r)
 	if errors.Is(err, errNewTablespace) && replayCheckpoint(ctx, ref, p, r) == nil {
-		outcome, err = d.rehearse(ctx, ref, p, r)
+		outcome, err = d.runDrill(ctx, ref, p, r)
 	}
 	err = errors.Join(err, p.clearDrill(ctx))
-	d.launched.delete(place{p.Drill()})
+	d.launched.delete(resourceDir{p.Drill()})
 	return drivers.Result{
 		Address: r.Address(ref.Host),
 		Message: fmt.Sprintf("%s; copy removed after %v", outcome, time.Since(began).Round(time.Millisecond)),
@@ -77,10 +77,10 @@ func (d *Driver) Drill(ctx context.Context, ref drivers.Ref) (drivers.Result, er
 }
 
 // clearDrill stops and removes the scratch server, even if ctx has ended.
-func (p place) clearDrill(ctx context.Context) error {
+func (p resourceDir) clearDrill(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
 	defer cancel()
-	scratch := place{p.Drill()}
+	scratch := resourceDir{p.Drill()}
 	// Unlike a kill, an immediate shutdown frees the server's shared memory segments.
 	if q, ok := scratch.server(); ok && q.Signal(syscall.SIGQUIT) == nil {
 		soon, cancel := context.WithTimeout(ctx, 2*time.Second)
@@ -92,17 +92,17 @@ func (p place) clearDrill(ctx context.Context) error {
 	return errors.Join(Stop(ctx, scratch.String()), os.RemoveAll(scratch.String()))
 }
 
-func (d *Driver) rehearse(ctx context.Context, ref drivers.Ref, p place, r record) (string, error) {
+func (d *Driver) runDrill(ctx context.Context, ref drivers.Ref, p resourceDir, r record) (string, error) {
 	if err := p.clearDrill(ctx); err != nil {
 		return "", err
 	}
 	if !p.exists() || r.Rewinding {
 		return "", fmt.Errorf("%s is not a complete data directory; provision the resource first: %w", p.Data(), forestall.ErrRefused)
 	}
-	scratch, aside := place{p.Drill()}, ref
+	scratch, aside := resourceDir{p.Drill()}, ref
 	aside.Dir, aside.MinPosition = scratch.String(), forestall.Position{}
 	aside.Resource += "+drill" // not a valid resource ID, so it cannot collide
-	copied, err := book.Admit(aside)
+	copied, err := stateFile.Admit(aside)
 	if err != nil {
 		return "", err
 	}
@@ -124,7 +124,7 @@ func (d *Driver) rehearse(ctx context.Context, ref drivers.Ref, p place, r recor
 	return fmt.Sprintf("a copy of %s was promoted and committed a write at %s", size, done.position), nil
 }
 
-func (d *Driver) launchCopy(ctx context.Context, ref drivers.Ref, p place, r *record) error {
+func (d *Driver) launchCopy(ctx context.Context, ref drivers.Ref, p resourceDir, r *record) error {
 	s, err := d.prepareStart(ctx, ref, p, r, mode{drill: true})
 	if err != nil {
 		return err
@@ -152,7 +152,7 @@ func (d *Driver) launchCopy(ctx context.Context, ref drivers.Ref, p place, r *re
 
 // checkReplayIsContained reads the WAL that the copy in p will replay, and returns
 // errNewTablespace if that would reach outside the copy.
-func (d *Driver) checkReplayIsContained(ctx context.Context, ref drivers.Ref, p place, a owned.Account) error {
+func (d *Driver) checkReplayIsContained(ctx context.Context, ref drivers.Ref, p resourceDir, a owned.Account) error {
 	c, err := d.control(ctx, ref, p)
 	if err != nil {
 		return err
@@ -182,7 +182,7 @@ func (d *Driver) checkReplayIsContained(ctx context.Context, ref drivers.Ref, p 
 }
 
 // backupStart returns the LSN at which backup_label has replay start.
-func (p place) backupStart() (uint64, error) {
+func (p resourceDir) backupStart() (uint64, error) {
 	label, err := readInside(p.Data(), "backup_label")
 	if err != nil {
 		return 0, err
@@ -194,13 +194,13 @@ func (p place) backupStart() (uint64, error) {
 
 // replayCheckpoint has the primary write a checkpoint and waits until the standby in p
 // has replayed it. The next copy of the standby then starts from that checkpoint.
-func replayCheckpoint(ctx context.Context, ref drivers.Ref, p place, r record) error {
-	standby, err := here(ctx, ref, p, r.Port)
+func replayCheckpoint(ctx context.Context, ref drivers.Ref, p resourceDir, r record) error {
+	standby, err := connectLocal(ctx, ref, p, r.Port)
 	if err != nil {
 		return err
 	}
 	defer pglogin.Close(standby)
-	primary, err := there(ctx, ref, r.Source, false)
+	primary, err := connectRemote(ctx, ref, r.Source, false)
 	if err != nil {
 		return err
 	}
@@ -212,6 +212,6 @@ func replayCheckpoint(ctx context.Context, ref drivers.Ref, p place, r record) e
 	if err := primary.QueryRow(ctx, "SELECT (checkpoint_lsn - '0/0')::bigint FROM pg_control_checkpoint()").Scan(&lsn); err != nil {
 		return err
 	}
-	_, err = awaitReplay(ctx, standby, p, seen{}, func() {}, func(s seen) bool { return s.data.Replayed.Offset > lsn })
+	_, err = awaitReplay(ctx, standby, p, serverStatus{}, func() {}, func(s serverStatus) bool { return s.data.Replayed.Offset > lsn })
 	return err
 }

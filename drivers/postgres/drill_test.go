@@ -38,7 +38,7 @@ func stampTree(t *testing.T, dir string) (stamps []string) {
 func TestDrillHasNoEffectOutsideItsCopy(t *testing.T) {
 	b := newBench(t)
 	ref, _ := b.Server(t, "pg-1", "", 1)
-	outside, data := b.serverDir(t, "outside"), placeOf(ref).Data()
+	outside, data := b.serverDir(t, "outside"), dirOf(ref).Data()
 	b.Do(t, (*Driver).Fence, ref)
 	if err := errors.Join(os.Rename(data+"/pg_wal", outside+"/wal"), os.Symlink(outside+"/wal", data+"/pg_wal")); err != nil {
 		t.Fatal(err)
@@ -61,7 +61,7 @@ func TestDrillHasNoEffectOutsideItsCopy(t *testing.T) {
 	}
 	drill(ref, errNewTablespace)
 	b.Do(t, (*Driver).Restart, ref)
-	b.Do(t, (*Driver).Drill, ref) // of a running server
+	b.Do(t, (*Driver).Drill, ref) // drill a running server
 
 	must(t, ref, "CREATE SUBSCRIPTION s CONNECTION 'host="+b.Dir+" port=1' PUBLICATION p WITH (connect = false); ALTER SUBSCRIPTION s ENABLE")
 	for name, value := range map[string]string{
@@ -74,15 +74,15 @@ func TestDrillHasNoEffectOutsideItsCopy(t *testing.T) {
 	drill(ref, nil)
 
 	// Neither the subscription's worker nor that of the extension can run in the copy.
-	r, err := book.Read(placeOf(ref).Place)
+	r, err := stateFile.Read(dirOf(ref).Place)
 	if err == nil {
-		_, err = b.Driver.rehearse(t.Context(), ref, placeOf(ref), r)
+		_, err = b.Driver.runDrill(t.Context(), ref, dirOf(ref), r)
 	}
 	if err != nil {
 		t.Fatal(err)
 	}
 	copied := ref
-	copied.Dir = placeOf(ref).Drill().String()
+	copied.Dir = dirOf(ref).Drill().String()
 	wantSQL(t, copied, "SELECT current_setting('max_worker_processes'), current_setting('listen_addresses'), count(*) FROM pg_stat_activity WHERE backend_type ~ 'logical|prewarm'", "0||0")
 }
 

@@ -34,20 +34,20 @@ type Driver struct {
 	cfg   Config
 	gate  string // the recovery_end_command
 	watch owned.Watch
-	lines lines
+	pool  connPool
 
-	archiverPatience time.Duration
-	logins           pglogin.Opener
-	versions         memo[string, int]    // by the fileStamp of the postgres binary
-	handoffs         memo[string, func()] // ends the WAL handoff at an address
-	launched         memo[place, procset.Proc]
-	backlogs         memo[place, backlog]
-	reloads          memo[place, reloaded]
+	archiverTimeout time.Duration
+	logins          pglogin.Opener
+	versions        memo[string, int]    // by the fileStamp of the postgres binary
+	handoffs        memo[string, func()] // ends the WAL handoff at an address
+	launched        memo[resourceDir, procset.Proc]
+	backlogs        memo[resourceDir, backlog]
+	reloads         memo[resourceDir, reloaded]
 }
 
 // New returns a PostgreSQL driver.
 func New(cfg Config) *Driver {
-	return &Driver{cfg: cfg, gate: gate, archiverPatience: archiverPatience}
+	return &Driver{cfg: cfg, gate: gate, archiverTimeout: archiverTimeout}
 }
 
 // Describe implements drivers.Driver. The driver supports fencing. Monitor reports a
@@ -130,19 +130,19 @@ func (d *Driver) Activate(ctx context.Context, ref drivers.Ref) (drivers.Result,
 	if err != nil {
 		return drivers.Result{}, ref.Wrap("activate", err)
 	}
-	res, err := d.write(ctx, ref, r)
+	res, err := d.makePrimary(ctx, ref, r)
 	return res, ref.Wrap("activate", err)
 }
 
-// write makes the resource the writer, whatever it was.
-func (d *Driver) write(ctx context.Context, ref drivers.Ref, r record) (drivers.Result, error) {
-	began, p := time.Now(), placeOf(ref)
+// makePrimary starts the server if necessary, promotes it and commits the epoch.
+func (d *Driver) makePrimary(ctx context.Context, ref drivers.Ref, r record) (drivers.Result, error) {
+	began, p := time.Now(), dirOf(ref)
 	found, ran := p.server()
 	at, err := d.upAndPromote(ctx, ref, p, &r)
-	if !ran && err != nil && strings.Contains(p.lastWords(), "insufficient parameter settings") {
+	if !ran && err != nil && strings.Contains(p.logSummary(), "insufficient parameter settings") {
 		found, ran = d.launched.get(p)
 	}
-	if err != nil && ran && !errors.Is(err, forestall.ErrRefused) && !errors.Is(err, forestall.ErrStaleEpoch) && d.ends(ctx, ref, p, r.Port, found) {
+	if err != nil && ran && !errors.Is(err, forestall.ErrRefused) && !errors.Is(err, forestall.ErrStaleEpoch) && d.awaitExit(ctx, ref, p, r.Port, found) {
 		// The server exits if an interrupted promotion finds its permit gone, or if the
 		// last of the WAL raises a limit. A new start repairs both.
 		at, err = d.upAndPromote(ctx, ref, p, &r)
@@ -156,7 +156,7 @@ func (d *Driver) write(ctx context.Context, ref drivers.Ref, r record) (drivers.
 }
 
 // upAndPromote starts the server if necessary and promotes it.
-func (d *Driver) upAndPromote(ctx context.Context, ref drivers.Ref, p place, r *record) (promotion, error) {
+func (d *Driver) upAndPromote(ctx context.Context, ref drivers.Ref, p resourceDir, r *record) (promotion, error) {
 	q, runs := p.server()
 	if !runs {
 		if err := d.lowerLimits(ctx, ref, p, r); err != nil {
@@ -178,10 +178,10 @@ func (d *Driver) upAndPromote(ctx context.Context, ref drivers.Ref, p place, r *
 	}
 }
 
-// ends waits until q, whose server has just failed us, has ended, and reports
-// that; false: it answers, or ctx ended. A server that loses its startup process
-// takes as long to end as its children do, and refuses whoever comes meanwhile.
-func (d *Driver) ends(ctx context.Context, ref drivers.Ref, p place, port int, q procset.Proc) bool {
+// awaitExit waits for the postmaster q to exit after a failed promotion. It returns false if
+// the server responds to a query instead, or if ctx ends. A postmaster whose startup process
+// has died exits only after its children, and rejects connections meanwhile.
+func (d *Driver) awaitExit(ctx context.Context, ref drivers.Ref, p resourceDir, port int, q procset.Proc) bool {
 	for {
 		soon, cancel := context.WithTimeout(ctx, 50*time.Millisecond)
 		err := q.Ended(soon)
@@ -192,7 +192,7 @@ func (d *Driver) ends(ctx context.Context, ref drivers.Ref, p place, port int, q
 			return false
 		case err == nil:
 			return true
-		case ask(ctx, ref, p, port, "SELECT 1", &one) == nil:
+		case queryLocal(ctx, ref, p, port, "SELECT 1", &one) == nil:
 			return false
 		}
 	}
@@ -206,15 +206,15 @@ func (d *Driver) Restart(ctx context.Context, ref drivers.Ref) (drivers.Result, 
 		return drivers.Result{}, ref.Wrap("restart", err)
 	}
 	if r.Writer {
-		res, err := d.write(ctx, ref, r)
+		res, err := d.makePrimary(ctx, ref, r)
 		return res, ref.Wrap("restart", err)
 	}
-	p := placeOf(ref)
+	p := dirOf(ref)
 	if err = d.killHungStandby(ctx, ref, p, &r); err == nil {
 		err = d.start(ctx, ref, p, &r)
 	}
 	res := drivers.Result{Address: r.Address(ref.Host), Message: "running as a standby"}
-	if s, lerr := look(ctx, ref, p, r.Port); err == nil && lerr == nil {
+	if s, lerr := queryStatus(ctx, ref, p, r.Port); err == nil && lerr == nil {
 		res.Position = s.data.Replayed
 		_, err = d.raiseLimits(ctx, ref, p, &r, s)
 	}
@@ -226,7 +226,7 @@ func (d *Driver) Restart(ctx context.Context, ref drivers.Ref) (drivers.Result, 
 // to the standby that replaces it.
 func (d *Driver) Fence(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
 	r, err := admit(&ref)
-	began, p := time.Now(), placeOf(ref)
+	began, p := time.Now(), dirOf(ref)
 	handoff := ref.How == forestall.FenceImmediate && (r.Writer || r.Fenced)
 	if err != nil {
 		// A full or read-only disk cannot store the epoch, but its WAL is still readable.
@@ -235,11 +235,11 @@ func (d *Driver) Fence(ctx context.Context, ref drivers.Ref) (drivers.Result, er
 		}
 		return drivers.Result{}, ref.Wrap("fence", err)
 	}
-	patience := time.Duration(0)
+	stopGrace := time.Duration(0)
 	if ref.How != forestall.FenceImmediate {
-		patience = grace(ctx, ref)
+		stopGrace = grace(ctx, ref)
 	}
-	if err := d.stop(ctx, p, patience); err != nil {
+	if err := d.stop(ctx, p, stopGrace); err != nil {
 		return drivers.Result{}, ref.Wrap("fence", err)
 	}
 	res := drivers.Result{Address: r.Address(ref.Host), Empty: true}
@@ -276,29 +276,29 @@ func (d *Driver) Fence(ctx context.Context, ref drivers.Ref) (drivers.Result, er
 // keeps running.
 func (d *Driver) Deprovision(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
 	if ref.Role == forestall.RoleNone { // the rollback of an adoption
-		if r, err := book.Read(placeOf(ref).Place); !Owns(ref.Dir) || err == nil && r.takenOver() {
+		if r, err := stateFile.Read(dirOf(ref).Place); !Owns(ref.Dir) || err == nil && r.takenOver() {
 			return d.Release(ctx, ref)
 		}
 	}
-	said, err := d.remove(ctx, ref)
+	note, err := d.remove(ctx, ref)
 	if err != nil {
 		return drivers.Result{}, ref.Wrap("deprovision", err)
 	}
-	return drivers.Result{Empty: true, Message: "stopped the server and removed its directory" + said}, nil
+	return drivers.Result{Empty: true, Message: "stopped the server and removed its directory" + note}, nil
 }
 
-// remove stops ref's set, then takes away what the driver made: the record
-// last, so that it can be repeated.
-func (d *Driver) remove(ctx context.Context, ref drivers.Ref) (said string, err error) {
-	r, there, err := book.Leave(ref)
+// remove stops the resource's processes and deletes the files that the driver created. It
+// deletes the state file last, so an interrupted call can be repeated.
+func (d *Driver) remove(ctx context.Context, ref drivers.Ref) (note string, err error) {
+	r, there, err := stateFile.Leave(ref)
 	if err != nil {
 		return "", err
 	}
-	p := placeOf(ref)
+	p := dirOf(ref)
 	if !there {
 		return "", Stop(ctx, ref.Dir)
 	}
-	if r.theirs() {
+	if r.adoptionPending() {
 		if err := d.undo(ctx, ref, p, &r); err != nil {
 			return "", err
 		}
@@ -310,17 +310,17 @@ func (d *Driver) remove(ctx context.Context, ref drivers.Ref) (said string, err 
 		soon, cancel := context.WithTimeout(ctx, 3*time.Second)
 		defer cancel()
 		if err := dropSlot(soon, ref, r.Source); err != nil {
-			said = fmt.Sprintf("; its replication slot may remain on %s and retain up to %s of WAL (%v)", r.Source, ref.Spec.Postgres.MaxSlotWAL, err)
+			note = fmt.Sprintf("; its replication slot may remain on %s and retain up to %s of WAL (%v)", r.Source, ref.Spec.Postgres.MaxSlotWAL, err)
 		}
 	}
 	if err := Stop(ctx, p.Drill().String()); err != nil {
 		return "", err
 	}
 	if r.Adopted != nil {
-		if err := d.leave(ref, p, r); err != nil {
+		if err := d.restoreOperatorFiles(ref, p, r); err != nil {
 			return "", err
 		}
-		said += fmt.Sprintf("; the adopted data remains in %s and is read-only until %s is removed", r.Adopted.Data, standbySignal)
+		note += fmt.Sprintf("; the adopted data remains in %s and is read-only until %s is removed", r.Adopted.Data, standbySignal)
 	}
 	paths := []string{p.copy(), p.Drill().String(), p.Run(), p.Conf(), p.Log()}
 	if err := discardData(ref, p, &r); err != nil {
@@ -330,26 +330,26 @@ func (d *Driver) remove(ctx context.Context, ref drivers.Ref) (said string, err 
 	d.launched.delete(p)
 	d.backlogs.delete(p)
 	d.reloads.delete(p)
-	return said, book.Remove(p.Place, paths...)
+	return note, stateFile.Remove(p.Place, paths...)
 }
 
 // Processes implements drivers.Driver.
 func (d *Driver) Processes(ref drivers.Ref) []int {
-	pids, _, err := d.pids(ref, placeOf(ref))
+	pids, _, err := d.pids(ref, dirOf(ref))
 	if err != nil {
 		return nil
 	}
 	return pids
 }
 
-// pids gives the set, and whether there is a server.
-func (d *Driver) pids(ref drivers.Ref, p place) (pids []int, whole bool, err error) {
-	_, whole = p.server()
-	pids, err = d.watch.PIDs(ref.Resource, p.look)
-	return pids, whole, err
+// pids returns the resource's process IDs, and whether the postmaster is running.
+func (d *Driver) pids(ref drivers.Ref, p resourceDir) (pids []int, hasPostmaster bool, err error) {
+	_, hasPostmaster = p.server()
+	pids, err = d.watch.PIDs(ref.Resource, p.listProcesses)
+	return pids, hasPostmaster, err
 }
 
 // Gone implements drivers.Driver.
 func (d *Driver) Gone(ctx context.Context, ref drivers.Ref) <-chan struct{} {
-	return d.watch.Gone(ctx, ref.Resource, placeOf(ref).look)
+	return d.watch.Gone(ctx, ref.Resource, dirOf(ref).listProcesses)
 }

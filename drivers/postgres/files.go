@@ -35,7 +35,7 @@ func filesIn(data string) serverFiles {
 
 func (ad adopted) files() serverFiles { return serverFiles{ad.Data, ad.Config, ad.HBA, ad.Ident} }
 
-func (r record) files(p place) serverFiles {
+func (r record) files(p resourceDir) serverFiles {
 	if r.Adopted != nil {
 		return r.Adopted.files()
 	}
@@ -144,7 +144,7 @@ func (f serverFiles) apply(a owned.Account, backup bool, changes ...change) erro
 		}
 		dir, name := filepath.Split(path)
 		if _, err := os.Lstat(path + originalSuffix); backup && errors.Is(err, fs.ErrNotExist) {
-			if err := replaceFile(owner, dir, name+originalSuffix, headed(included(c.before, ""), ""), mode); err != nil {
+			if err := replaceFile(owner, dir, name+originalSuffix, withBlock(withInclude(c.before, ""), ""), mode); err != nil {
 				return err
 			}
 		}
@@ -181,12 +181,12 @@ func syncDir(path string) error {
 }
 
 // savedFiles holds the host's configuration files while the data directory is replaced.
-func (p place) savedFiles() string { return filepath.Join(p.Conf(), "saved.json") }
+func (p resourceDir) savedFiles() string { return filepath.Join(p.Conf(), "saved.json") }
 
 // saveHostFiles saves the configuration and TLS files that are inside the data
 // directory, because pg_rewind and a new copy replace them with the source's. An
 // earlier save that was never restored takes precedence.
-func saveHostFiles(p place, f serverFiles, a owned.Account) error {
+func saveHostFiles(p resourceDir, f serverFiles, a owned.Account) error {
 	if _, err := os.Stat(p.savedFiles()); err == nil {
 		return nil
 	}
@@ -225,7 +225,7 @@ func saveHostFiles(p place, f serverFiles, a owned.Account) error {
 }
 
 // restoreHostFiles writes the files that saveHostFiles saved into a data directory.
-func restoreHostFiles(p place, data string, a owned.Account) error {
+func restoreHostFiles(p resourceDir, data string, a owned.Account) error {
 	b, err := os.ReadFile(p.savedFiles())
 	if err != nil {
 		return err

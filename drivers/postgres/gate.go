@@ -20,18 +20,18 @@ import (
 	"github.com/forestall/forestall/internal/host/procset"
 )
 
-// promoteFile is where a server looks when it gets SIGUSR1.
+// promoteFile is the file that makes a standby promote itself when it receives SIGUSR1.
 const promoteFile = "promote"
 
-// permitPrefix begins the names of permits; the gate takes the one that names
-// the server's own life.
+// permitPrefix starts the file name of a promotion permit. The gate accepts only the permit
+// that is named after the postmaster's PID and start time.
 const permitPrefix = "promote."
 
-// errTooFew says that a standby has not replayed what it must have.
-var errTooFew = errors.New("the standby has not replayed the primary's final position")
+// errReplayBehind means that a standby has not replayed up to ref.MinPosition.
+var errReplayBehind = errors.New("the standby has not replayed the primary's final position")
 
-// dropPermits takes every permit back.
-func dropPermits(p place) error {
+// dropPermits deletes all promotion permits.
+func dropPermits(p resourceDir) error {
 	entries, err := os.ReadDir(p.Run())
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -49,8 +49,8 @@ var (
 	errRestarted = errors.New("the standby was restarted to resume its replay")
 )
 
-// replayPatience is how long a promotion waits for a replay that makes no progress.
-const replayPatience = 2 * time.Second
+// replayStallTimeout is how long a promotion waits for a replay that makes no progress.
+const replayStallTimeout = 2 * time.Second
 
 // promotion is the outcome of a promotion.
 type promotion struct {
@@ -61,7 +61,7 @@ type promotion struct {
 // promoteWithoutSession promotes a server that admits no session during recovery. The
 // position is checked against the WAL on disk. The epoch in the data can be read only
 // afterwards; the lease and the epoch in the state file are checked before, as always.
-func (d *Driver) promoteWithoutSession(ctx context.Context, ref drivers.Ref, p place, r *record, m mode) (promotion, error) {
+func (d *Driver) promoteWithoutSession(ctx context.Context, ref drivers.Ref, p resourceDir, r *record, m mode) (promotion, error) {
 	a, err := accountOf(ref.Spec.Postgres)
 	if err != nil {
 		return promotion{}, err
@@ -85,14 +85,14 @@ func (d *Driver) promoteWithoutSession(ctx context.Context, ref drivers.Ref, p p
 			return promotion{}, err
 		}
 		if end.Less(ref.MinPosition) {
-			return promotion{}, fmt.Errorf("%w: its WAL ends at %s, required %s: %w", errTooFew, end, ref.MinPosition, forestall.ErrRefused)
+			return promotion{}, fmt.Errorf("%w: its WAL ends at %s, required %s: %w", errReplayBehind, end, ref.MinPosition, forestall.ErrRefused)
 		}
 	}
-	err = d.open(ctx, ref, p, r, a, m, func(recovering *bool) error {
+	err = d.promoteWithPermit(ctx, ref, p, r, a, m, func(recovering *bool) error {
 		if err := d.awaitServer(ctx, ref, p, r.Port, func(error, []procset.Proc) error { return nil }); err != nil {
 			return err
 		}
-		c, err := here(ctx, ref, p, r.Port)
+		c, err := connectLocal(ctx, ref, p, r.Port)
 		if err != nil {
 			return err
 		}
@@ -111,8 +111,8 @@ func (d *Driver) promoteWithoutSession(ctx context.Context, ref drivers.Ref, p p
 
 // promote makes the running standby the primary and returns when it has committed its
 // epoch. It can be interrupted and repeated; on a primary it only commits the epoch.
-func (d *Driver) promote(ctx context.Context, ref drivers.Ref, p place, r *record, m mode) (done promotion, err error) {
-	c, err := d.lines.open(ctx, ref, p, r.Port)
+func (d *Driver) promote(ctx context.Context, ref drivers.Ref, p resourceDir, r *record, m mode) (done promotion, err error) {
+	c, err := d.pool.open(ctx, ref, p, r.Port)
 	if err != nil {
 		return done, fmt.Errorf("%w: %w", errNoSession, err)
 	}
@@ -121,20 +121,20 @@ func (d *Driver) promote(ctx context.Context, ref drivers.Ref, p place, r *recor
 	if err := c.QueryRow(ctx, "SELECT pg_is_in_recovery()").Scan(&standby); err != nil {
 		return done, err
 	}
-	if err := newer(ctx, c, ref); err != nil {
+	if err := checkDataEpoch(ctx, c, ref); err != nil {
 		return done, err
 	}
 	a, err := accountOf(ref.Spec.Postgres)
 	if err != nil {
 		return done, err
 	}
-	if !standby { // it is ordered to be what it is, as an adopted one was before
+	if !standby { // already a primary, as after an adoption
 		if err := r.change(p, func(r *record) { r.Writer = true }); err != nil {
 			return done, err
 		}
 	}
 	if standby {
-		s, err := d.replayed(ctx, ref, p, r, c)
+		s, err := d.awaitMinPosition(ctx, ref, p, r, c)
 		if err != nil {
 			return done, err
 		}
@@ -142,7 +142,7 @@ func (d *Driver) promote(ctx context.Context, ref drivers.Ref, p place, r *recor
 			done.note = d.fetchWAL(ctx, ref, p, c, s)
 		}
 		unblock := d.unblocker(ctx, ref, p, c)
-		if err := d.open(ctx, ref, p, r, a, m, func(recovering *bool) error {
+		if err := d.promoteWithPermit(ctx, ref, p, r, a, m, func(recovering *bool) error {
 			unblock() // a promotion replays all received WAL first
 			return c.QueryRow(ctx, "SELECT pg_is_in_recovery()").Scan(recovering)
 		}); err != nil {
@@ -152,29 +152,29 @@ func (d *Driver) promote(ctx context.Context, ref drivers.Ref, p place, r *recor
 	if _, err := os.Lstat(filepath.Join(p.Data(), standbySignal)); err != nil {
 		return done, fmt.Errorf("the primary is unfenceable: %s is missing from its data directory (%w)", standbySignal, err)
 	}
-	// From here on it may be started by any means again. Our write need not wait
-	// for that to be on disk.
-	disarmed := make(chan error, 1)
-	go func() { disarmed <- errors.Join(d.configure(ref, p, *r, a, m), reload(p)) }()
-	done.position, err = stamp(ctx, c, ref)
-	return done, errors.Join(err, <-disarmed)
+	// standby.signal is back, so starts outside Forestall are safe again. Remove the start block
+	// concurrently, so that the epoch's commit does not wait for that write.
+	unblocked := make(chan error, 1)
+	go func() { unblocked <- errors.Join(d.configure(ref, p, *r, a, m), reload(p)) }()
+	done.position, err = commitEpoch(ctx, c, ref)
+	return done, errors.Join(err, <-unblocked)
 }
 
-// open promotes the server through the start-up write block. It stores the role and a
+// promoteWithPermit promotes the server through the start-up write block. It stores the role and a
 // configuration that prevents outside starts, creates the permit, signals the server
 // and calls poll until recovery has ended. From then on, Restart promotes the server
 // again.
-func (d *Driver) open(ctx context.Context, ref drivers.Ref, p place, r *record, a owned.Account, m mode, poll func(recovering *bool) error) (err error) {
-	m.armed = true
+func (d *Driver) promoteWithPermit(ctx context.Context, ref drivers.Ref, p resourceDir, r *record, a owned.Account, m mode, poll func(recovering *bool) error) (err error) {
+	m.blockStart = true
 	writer := *r
 	writer.Writer = true
-	armed := make(chan error, 1)
-	go func() { armed <- d.configure(ref, p, writer, a, m) }() // two files, on disk at the same time
+	blocked := make(chan error, 1)
+	go func() { blocked <- d.configure(ref, p, writer, a, m) }() // write the configuration and the state file concurrently
 	err = r.change(p, func(r *record) { r.Writer, r.Fenced = true, false })
-	if err = errors.Join(err, <-armed); err != nil {
+	if err = errors.Join(err, <-blocked); err != nil {
 		return err
 	}
-	pid, began, err := p.life()
+	pid, began, err := p.readPIDFile()
 	if err != nil {
 		return err
 	}
@@ -182,14 +182,14 @@ func (d *Driver) open(ctx context.Context, ref drivers.Ref, p place, r *record, 
 	if !ok || q.PID != pid {
 		return errors.New("the server has exited")
 	}
-	defer func() { err = errors.Join(err, dropPermits(p)) }() // none is left to a promotion that nobody waits for
-	// What took so long until here may have outlasted the lease.
+	defer func() { err = errors.Join(err, dropPermits(p)) }() // an abandoned promotion must not keep its permit
+	// The lease may have expired during the steps above.
 	if ref.MayWrite != nil {
 		if err := ref.MayWrite(ctx); err != nil {
 			return err
 		}
 	}
-	// Both are for this life of the server only, so neither must outlast the host's.
+	// Both files are valid only for this postmaster process, so they need no fsync.
 	if err := a.Touch(p.Run(), fmt.Sprintf("%s%d.%s", permitPrefix, pid, began)); err != nil {
 		return err
 	}
@@ -202,31 +202,31 @@ func (d *Driver) open(ctx context.Context, ref drivers.Ref, p place, r *record, 
 	for {
 		standby := true
 		if err := poll(&standby); err != nil {
-			return fmt.Errorf("promotion failed: %w; server log: %s", err, p.lastWords())
+			return fmt.Errorf("promotion failed: %w; server log: %s", err, p.logSummary())
 		}
 		if !standby {
 			return nil
 		}
-		if err := owned.Sleep(ctx, time.Millisecond); err != nil { // each is a tenth of one, and clients wait
+		if err := owned.Sleep(ctx, time.Millisecond); err != nil { // poll often: a query takes about 0.1 ms, and clients are waiting
 			return fmt.Errorf("wait for the promotion: %w", err)
 		}
 	}
 }
 
-// replayed waits until the standby has replayed ref.MinPosition and can be promoted.
+// awaitMinPosition waits until the standby has replayed ref.MinPosition and can be promoted.
 // It resumes paused replay and ends sessions that block it, and fails if replay still
 // makes no progress.
-func (d *Driver) replayed(ctx context.Context, ref drivers.Ref, p place, r *record, c *pgx.Conn) (seen, error) {
+func (d *Driver) awaitMinPosition(ctx context.Context, ref drivers.Ref, p resourceDir, r *record, c *pgx.Conn) (serverStatus, error) {
 	var was forestall.Position
 	since, unblock := time.Now(), d.unblocker(ctx, ref, p, c)
 	for {
 		unblock()
-		s, err := lookBy(ctx, c, p)
+		s, err := queryStatusOn(ctx, c, p)
 		if err != nil {
 			return s, err
 		}
 		if restarted, err := d.raiseLimits(ctx, ref, p, r, s); restarted {
-			return s, errRestarted // the caller starts over, and meets any error again
+			return s, errRestarted // the caller starts over, so a lasting error recurs
 		} else if err != nil {
 			return s, err
 		}
@@ -238,14 +238,14 @@ func (d *Driver) replayed(ctx context.Context, ref drivers.Ref, p place, r *reco
 			}
 		}
 		switch {
-		case enough && s.holed == "":
+		case enough && s.partialSegment == "":
 			return s, nil
 		case enough && s.status == "":
-			// Nobody fills it any more, and an older timeline's file has all that was
-			// replayed: what only this file would have, nobody here ever read.
-			d.cfg.Log.Warn("renaming a partially received WAL segment before the promotion", "group", ref.Group, "resource", ref.Resource, "epoch", ref.Epoch, "reason", s.holed)
-			file := filepath.Join(p.Data(), "pg_wal", s.holed)
-			if err := os.Rename(file, file+".partial"); err != nil { // as PostgreSQL calls such files, and leaves them alone
+			// No WAL receiver will complete this segment. An older timeline's file has all the
+			// replayed WAL, so nothing that this server has read is lost by setting it aside.
+			d.cfg.Log.Warn("renaming a partially received WAL segment before the promotion", "group", ref.Group, "resource", ref.Resource, "epoch", ref.Epoch, "reason", s.partialSegment)
+			file := filepath.Join(p.Data(), "pg_wal", s.partialSegment)
+			if err := os.Rename(file, file+".partial"); err != nil { // PostgreSQL ignores files with this suffix
 				return s, err
 			}
 			continue
@@ -253,8 +253,8 @@ func (d *Driver) replayed(ctx context.Context, ref drivers.Ref, p place, r *reco
 		if s.data.Replayed != was {
 			was, since = s.data.Replayed, time.Now()
 		}
-		if s.idle && s.data.Source == "" || time.Since(since) > replayPatience {
-			return s, fmt.Errorf("%w: replayed %s, needed %s: %w", errTooFew, s.data.Replayed, ref.MinPosition, forestall.ErrRefused)
+		if s.idle && s.data.Source == "" || time.Since(since) > replayStallTimeout {
+			return s, fmt.Errorf("%w: replayed %s, needed %s: %w", errReplayBehind, s.data.Replayed, ref.MinPosition, forestall.ErrRefused)
 		}
 		ref.Report(30, fmt.Sprintf("waiting for WAL replay: at %s, need %s", s.data.Replayed, ref.MinPosition))
 		if err := owned.Sleep(ctx, 5*time.Millisecond); err != nil {
@@ -263,8 +263,9 @@ func (d *Driver) replayed(ctx context.Context, ref drivers.Ref, p place, r *reco
 	}
 }
 
-// newer refuses when the data itself says that a later epoch wrote it.
-func newer(ctx context.Context, c *pgx.Conn, ref drivers.Ref) error {
+// checkDataEpoch returns forestall.ErrStaleEpoch if forestall.writer holds a later epoch than
+// the task's.
+func checkDataEpoch(ctx context.Context, c *pgx.Conn, ref drivers.Ref) error {
 	var epoch int64
 	err := c.QueryRow(ctx, "SELECT coalesce(max(epoch), 0) FROM forestall.writer").Scan(&epoch)
 	if err != nil {
@@ -276,15 +277,16 @@ func newer(ctx context.Context, c *pgx.Conn, ref drivers.Ref) error {
 	return nil
 }
 
-// stamp is the write that proves the writer: who it is, by which epoch. It
-// waits for no standby, which might not be there yet, but for the disk.
-func stamp(ctx context.Context, c *pgx.Conn, ref drivers.Ref) (forestall.Position, error) {
+// commitEpoch writes the resource ID and epoch to forestall.writer, which proves that the
+// server accepts writes. The commit is flushed locally and does not wait for standbys, because
+// they may not be connected yet.
+func commitEpoch(ctx context.Context, c *pgx.Conn, ref drivers.Ref) (forestall.Position, error) {
 	var at forestall.Position
 	tx, err := c.Begin(ctx)
 	if err != nil {
 		return at, fmt.Errorf("write the epoch to forestall.writer: %w", err)
 	}
-	defer tx.Rollback(ctx) //nolint:errcheck // committed, or the connection is closed next
+	defer tx.Rollback(ctx) // a no-op after the commit
 	if _, err := tx.Exec(ctx, "SET LOCAL synchronous_commit = local"); err != nil {
 		return at, fmt.Errorf("write the epoch to forestall.writer: %w", err)
 	}
@@ -303,8 +305,8 @@ func stamp(ctx context.Context, c *pgx.Conn, ref drivers.Ref) (forestall.Positio
 	return hexPosition(tl, lsn)
 }
 
-// reload has the server read its configuration again.
-func reload(p place) error {
+// reload makes the server read its configuration again.
+func reload(p resourceDir) error {
 	q, ok := p.server()
 	if !ok {
 		return errors.New("the server has exited")

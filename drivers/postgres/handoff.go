@@ -66,7 +66,7 @@ func (r handoffResponse) err() error {
 
 // offerWAL serves the WAL of a fenced primary in the background, until a standby has
 // fetched it, the port is needed again or handoffOffer has passed.
-func (d *Driver) offerWAL(ref drivers.Ref, p place, address string) {
+func (d *Driver) offerWAL(ref drivers.Ref, p resourceDir, address string) {
 	log := d.cfg.Log.With("group", ref.Group, "resource", ref.Resource)
 	d.endHandoff(address)
 	listener, err := net.Listen("tcp", address)
@@ -137,7 +137,7 @@ func withDeadline(ctx context.Context, conn net.Conn, f func(context.Context) er
 }
 
 // sendWAL responds to one request. It sends only records with a valid checksum.
-func sendWAL(ctx context.Context, ref drivers.Ref, p place, peer io.ReadWriter) (err error) {
+func sendWAL(ctx context.Context, ref drivers.Ref, p resourceDir, peer io.ReadWriter) (err error) {
 	var req handoffRequest
 	if err := binary.Read(peer, binary.BigEndian, &req); err != nil {
 		return err
@@ -170,18 +170,18 @@ func sendWAL(ctx context.Context, ref drivers.Ref, p place, peer io.ReadWriter) 
 
 // fetchWAL completes the standby's WAL from the fenced primary at ref.Source and
 // waits for the replay. It describes the outcome; a failure does not stop the promotion.
-func (d *Driver) fetchWAL(ctx context.Context, ref drivers.Ref, p place, c *pgx.Conn, s seen) string {
+func (d *Driver) fetchWAL(ctx context.Context, ref drivers.Ref, p resourceDir, c *pgx.Conn, s serverStatus) string {
 	ref.Report(40, "fetching the remaining WAL from the former primary at "+ref.Source)
 	// After a start, Received lags behind the local WAL until that has been replayed.
 	// The local WAL must never be overwritten with a failed host's copy.
 	unblock := d.unblocker(ctx, ref, p, c)
-	s, err := awaitReplay(ctx, c, p, s, unblock, func(s seen) bool { return s.idle || s.data.Replayed.Offset < s.data.Received.Offset })
+	s, err := awaitReplay(ctx, c, p, s, unblock, func(s serverStatus) bool { return s.idle || s.data.Replayed.Offset < s.data.Received.Offset })
 	var end uint64
 	if err == nil {
 		end, err = requestWAL(ctx, ref, p, s)
 	}
 	if end > s.data.Received.Offset && reload(p) == nil { // the signal wakes the startup process
-		if _, err := awaitReplay(ctx, c, p, s, unblock, func(s seen) bool { return s.paused || s.data.Replayed.Offset >= end }); err != nil {
+		if _, err := awaitReplay(ctx, c, p, s, unblock, func(s serverStatus) bool { return s.paused || s.data.Replayed.Offset >= end }); err != nil {
 			d.cfg.Log.Warn("fetched WAL is not replayed yet; promoting, which replays it first", "group", ref.Group, "resource", ref.Resource, "err", err)
 		}
 	}
@@ -199,15 +199,15 @@ func (d *Driver) fetchWAL(ctx context.Context, ref drivers.Ref, p place, c *pgx.
 }
 
 // awaitReplay polls the standby, starting from s, until done is true or replay stalls.
-func awaitReplay(ctx context.Context, c *pgx.Conn, p place, s seen, unblock func(), done func(seen) bool) (seen, error) {
+func awaitReplay(ctx context.Context, c *pgx.Conn, p resourceDir, s serverStatus, unblock func(), done func(serverStatus) bool) (serverStatus, error) {
 	for progress := time.Now(); !done(s); unblock() {
-		if time.Since(progress) > replayPatience {
+		if time.Since(progress) > replayStallTimeout {
 			return s, fmt.Errorf("WAL replay has stalled at %s", s.data.Replayed)
 		}
 		if err := owned.Sleep(ctx, time.Millisecond); err != nil {
 			return s, err
 		}
-		next, err := lookBy(ctx, c, p)
+		next, err := queryStatusOn(ctx, c, p)
 		if err != nil {
 			return s, err
 		}
@@ -221,7 +221,7 @@ func awaitReplay(ctx context.Context, c *pgx.Conn, p place, s seen, unblock func
 
 // requestWAL stores the WAL after the standby's position in pg_wal and returns its
 // end. It can return an end together with an error if the sender had more.
-func requestWAL(ctx context.Context, ref drivers.Ref, p place, s seen) (end uint64, err error) {
+func requestWAL(ctx context.Context, ref drivers.Ref, p resourceDir, s serverStatus) (end uint64, err error) {
 	a, err := accountOf(ref.Spec.Postgres)
 	if err != nil {
 		return 0, err
@@ -257,7 +257,7 @@ func requestWAL(ctx context.Context, ref drivers.Ref, p place, s seen) (end uint
 }
 
 // storeWAL durably appends WAL to the standby's segments, as its WAL receiver would.
-func storeWAL(dir *os.Root, a owned.Account, s seen, from io.Reader, end uint64) error {
+func storeWAL(dir *os.Root, a owned.Account, s serverStatus, from io.Reader, end uint64) error {
 	for lsn := s.data.Received.Offset; lsn < end; {
 		name := fmt.Sprintf("%08X%s", s.data.Received.Timeline, segment(lsn+1, s.segmentSize))
 		offset := lsn % s.segmentSize

@@ -26,7 +26,7 @@ var errHandoffDenied = errors.New("authentication failed; both nodes need the sa
 // handoffKey derives the key from the password file that the server itself uses, so
 // that a failover does not depend on password_command. The salt includes the system
 // identifier, which keeps out the WAL of any other database cluster.
-func handoffKey(p place) ([]byte, error) {
+func handoffKey(p resourceDir) ([]byte, error) {
 	secret, err := readInside(p.Run(), passFile)
 	if err != nil {
 		return nil, err
@@ -78,7 +78,7 @@ type handoffServer struct {
 	tls *tls.Config
 }
 
-func newHandoffServer(p place) (*handoffServer, error) {
+func newHandoffServer(p resourceDir) (*handoffServer, error) {
 	key, err := handoffKey(p)
 	if err != nil {
 		return nil, err
@@ -109,7 +109,7 @@ func (s *handoffServer) accept(ctx context.Context, raw net.Conn) (*tls.Conn, er
 }
 
 // joinHandoff authenticates the standby in p and its peer to each other.
-func joinHandoff(ctx context.Context, p place, raw net.Conn) (*tls.Conn, error) {
+func joinHandoff(ctx context.Context, p resourceDir, raw net.Conn) (*tls.Conn, error) {
 	key, err := handoffKey(p)
 	if err != nil {
 		return nil, err

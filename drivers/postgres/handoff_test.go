@@ -17,7 +17,7 @@ import (
 
 func killPostmaster(t *testing.T, ref drivers.Ref) {
 	t.Helper()
-	server, ok := placeOf(ref).server()
+	server, ok := dirOf(ref).server()
 	if !ok {
 		t.Fatalf("%s is not running", ref.Resource)
 	}
@@ -31,7 +31,7 @@ func killPostmaster(t *testing.T, ref drivers.Ref) {
 func (b *bench) failWithUnsentWAL(t *testing.T, primary, standby *drivers.Ref, statements ...string) {
 	t.Helper()
 	awaitSQL(t, *primary, "SELECT flush_lsn = pg_current_wal_flush_lsn() FROM pg_stat_replication", "t")
-	set, err := placeOf(*primary).members()
+	set, err := dirOf(*primary).members()
 	for _, q := range set {
 		if isBackend(q, "walsender") {
 			err = errors.Join(err, q.Signal(syscall.SIGSTOP))
@@ -78,12 +78,12 @@ func TestFailoverFetchesUnsentWAL(t *testing.T) {
 
 	// A damaged record ends the WAL; what precedes it is still delivered.
 	b.failWithUnsentWAL(t, &one, &two, insert, insert)
-	end, err := b.Driver.endOfWAL(t.Context(), one, placeOf(one), 0)
+	end, err := b.Driver.endOfWAL(t.Context(), one, dirOf(one), 0)
 	if err != nil {
 		t.Fatal(err)
 	}
 	const segmentSize = 16 << 20
-	f, err := os.OpenFile(filepath.Join(placeOf(one).Data(), "pg_wal", fmt.Sprintf("%08X%s", end.Timeline, segment(end.Offset, segmentSize))), os.O_WRONLY, 0)
+	f, err := os.OpenFile(filepath.Join(dirOf(one).Data(), "pg_wal", fmt.Sprintf("%08X%s", end.Timeline, segment(end.Offset, segmentSize))), os.O_WRONLY, 0)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -91,7 +91,7 @@ func TestFailoverFetchesUnsentWAL(t *testing.T) {
 	if err := errors.Join(err, f.Close()); err != nil {
 		t.Fatal(err)
 	}
-	if now, err := b.Driver.endOfWAL(t.Context(), one, placeOf(one), 0); err != nil || !now.Less(end) {
+	if now, err := b.Driver.endOfWAL(t.Context(), one, dirOf(one), 0); err != nil || !now.Less(end) {
 		t.Errorf("end of the damaged WAL: got %s, %v; want less than %s", now, err, end)
 	}
 	b.Do(t, (*Driver).Activate, two)
@@ -106,7 +106,7 @@ func TestFailoverProceedsWithoutWALHandoff(t *testing.T) {
 	conformance.Until(t, "the standby is ready", func() bool { return b.Observe(t, two).Ready })
 	for want, obstruct := range map[string]func() error{
 		"authentication failed": func() error {
-			return os.WriteFile(filepath.Join(placeOf(two).Run(), passFile), []byte("*:*:*:forestall:other\n"), 0o600)
+			return os.WriteFile(filepath.Join(dirOf(two).Run(), passFile), []byte("*:*:*:forestall:other\n"), 0o600)
 		},
 		"deadline exceeded": func() error { // a host that accepts connections and hangs
 			l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -125,7 +125,7 @@ func TestFailoverProceedsWithoutWALHandoff(t *testing.T) {
 			t.Errorf("got %q, want a warning with %q", res.Message, want)
 		}
 		wantSQL(t, two, "SELECT count(*) FROM t", "0")
-		b.rejoinWithoutCopy(t, one, two) // takes the port back from the unused offer
+		b.rejoinWithoutCopy(t, one, two) // the rejoin must reclaim the port from the WAL handoff listener
 		one, two = two, one
 	}
 }

@@ -25,8 +25,8 @@ import (
 
 var binDir = pgtest.BinDir()
 
-// limit is how long any one step may take on a busy machine.
-const limit = time.Minute
+// stepTimeout limits each step of a test. It allows for a busy machine.
+const stepTimeout = time.Minute
 
 type bench struct{ *conformance.Bench[*Driver] }
 
@@ -44,29 +44,28 @@ func newBench(tb testing.TB) *bench {
 	return b
 }
 
-// gated is the same bench with a driver of another gate.
-func (b *bench) gated(gate string) *bench {
+// withGate returns a copy of the fixture whose driver uses another recovery_end_command.
+func (b *bench) withGate(gate string) *bench {
 	other := *b.Bench
 	other.Driver = New(b.Driver.cfg)
 	other.Driver.gate = gate
 	return &bench{&other}
 }
 
-type verb func(*Driver, context.Context, drivers.Ref) (drivers.Result, error)
+type driverMethod func(*Driver, context.Context, drivers.Ref) (drivers.Result, error)
 
-// pair gives a writer at epoch 1 and a standby that streams from it.
+// pair returns a primary at epoch 1 and a standby that streams from it.
 func (b *bench) pair(tb testing.TB) (writer, standby drivers.Ref) {
 	tb.Helper()
 	writer, standby, _ = b.Pair(tb, "pg-1", "pg-2")
 	return writer, standby
 }
 
-// sql runs statements as the superuser would: as the server's own user, through
-// the socket, by psql.
+// sql runs statements as the superuser, with psql over the Unix socket.
 func sql(tb testing.TB, ref drivers.Ref, statements string) (string, error) {
 	tb.Helper()
-	p := placeOf(ref)
-	r, err := book.Read(p.Place)
+	p := dirOf(ref)
+	r, err := stateFile.Read(p.Place)
 	if err != nil {
 		tb.Fatal(err)
 	}
@@ -76,7 +75,7 @@ func sql(tb testing.TB, ref drivers.Ref, statements string) (string, error) {
 	}
 	d := New(Config{})
 	cmd := d.command(context.Background(), ref, p, a, "psql", "-X", "-At", "-v", "ON_ERROR_STOP=1", "-h", p.Run(), "-p", strconv.Itoa(r.Port), "-U", "postgres", "-d", "postgres", "-c", statements)
-	cmd.Env = []string{"PATH=/usr/bin", "LC_ALL=C.UTF-8"} // not one of the set
+	cmd.Env = []string{"PATH=/usr/bin", "LC_ALL=C.UTF-8"} // without the marker, so it is not one of the resource's processes
 	out, err := run(cmd)
 	return strings.TrimSpace(out), err
 }
@@ -90,10 +89,10 @@ func must(tb testing.TB, ref drivers.Ref, statements string) string {
 	return out
 }
 
-// stock starts a server as anybody would who knows nothing of us: pg_ctl start.
-func stock(tb testing.TB, ref drivers.Ref) (string, error) {
+// startWithPgCtl starts a server outside Forestall, with pg_ctl start.
+func startWithPgCtl(tb testing.TB, ref drivers.Ref) (string, error) {
 	tb.Helper()
-	p := placeOf(ref)
+	p := dirOf(ref)
 	a, err := accountOf(ref.Spec.Postgres)
 	if err != nil {
 		tb.Fatal(err)
@@ -105,16 +104,16 @@ func stock(tb testing.TB, ref drivers.Ref) (string, error) {
 	return string(out) + string(log), err
 }
 
-// crash ends a whole set at once, as a power cut does.
+// crash kills all of the resource's processes at once.
 func crash(tb testing.TB, ref drivers.Ref) {
 	tb.Helper()
-	conformance.Crash(tb, placeOf(ref).members)
+	conformance.Crash(tb, dirOf(ref).members)
 }
 
-// client connects by TCP as an application does, as a role made for it.
+// client connects over TCP as the role app.
 func client(tb testing.TB, ref drivers.Ref) *pgx.Conn {
 	tb.Helper()
-	r, err := book.Read(placeOf(ref).Place)
+	r, err := stateFile.Read(dirOf(ref).Place)
 	if err != nil {
 		tb.Fatal(err)
 	}
@@ -126,25 +125,26 @@ func client(tb testing.TB, ref drivers.Ref) *pgx.Conn {
 	return c
 }
 
-// instances counts the servers that run on ref's data, whoever says so: a child
-// that was just forked looks like its postmaster, but for its parent.
+// instances counts the postmasters that run on the resource's data, without using the driver.
+// A newly forked child differs from its postmaster only in its parent.
 func instances(tb testing.TB, ref drivers.Ref) int {
 	tb.Helper()
 	data := procset.Resolved(filepath.Join(ref.Dir, "data"))
 	return conformance.Firsts(tb, func(q procset.Proc) bool {
-		line, _ := os.ReadFile("/proc/" + itoa(q.PID) + "/cmdline") // a child soon has a title there
+		line, _ := os.ReadFile("/proc/" + itoa(q.PID) + "/cmdline") // a child soon overwrites this with its title
 		return q.Program() == binDir+"/postgres" && q.Directory() == data && strings.Contains(string(line), "\x00-D\x00")
 	})
 }
 
-// cut is a TCP relay that can be told to break: a source that fails.
-type cut struct {
+// failingRelay is a TCP relay that closes each connection after a number of bytes, to simulate
+// a failing replication source.
+type failingRelay struct {
 	net.Listener
 	to   string
-	left int64 // bytes from the source until it breaks
+	left int64 // bytes to relay from the source before closing
 }
 
-func (c *cut) serve() {
+func (c *failingRelay) serve() {
 	for {
 		in, err := c.Accept()
 		if err != nil {

@@ -13,12 +13,12 @@ const hungAfter = 10 * time.Second
 
 // killHungStandby stops a standby that does not respond at all, so that it can be started again.
 // Synchronous commits may be waiting for it. A server in recovery responds with an error.
-func (d *Driver) killHungStandby(ctx context.Context, ref drivers.Ref, p place, r *record) error {
+func (d *Driver) killHungStandby(ctx context.Context, ref drivers.Ref, p resourceDir, r *record) error {
 	if r.Writer || r.Source == "" {
 		return nil
 	}
 	for began := time.Now(); time.Since(began) < hungAfter; {
-		if _, err := look(ctx, ref, p, r.Port); !errors.Is(err, context.DeadlineExceeded) || ctx.Err() != nil {
+		if _, err := queryStatus(ctx, ref, p, r.Port); !errors.Is(err, context.DeadlineExceeded) || ctx.Err() != nil {
 			return ctx.Err()
 		}
 	}

@@ -25,7 +25,7 @@ func afterHang(t *testing.T, task func(*Driver, context.Context, drivers.Ref) (d
 	t.Parallel()
 	b := newBench(t)
 	_, standby, primary := b.Pair(t, "pg-1", "pg-2")
-	all, err := placeOf(standby).members()
+	all, err := dirOf(standby).members()
 	if err != nil {
 		t.Fatal(err)
 	}

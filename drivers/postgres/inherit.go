@@ -26,7 +26,7 @@ var standbySettings = []string{
 // inherit edits a standby's files to match the primary's configuration, reloads the
 // server if it is running, and records the outcome for the primary to read. It leaves
 // the files alone if the server could not start with the result.
-func (d *Driver) inherit(ctx context.Context, ref drivers.Ref, p place, r *record, f serverFiles, s sharedConfig) error {
+func (d *Driver) inherit(ctx context.Context, ref drivers.Ref, p resourceDir, r *record, f serverFiles, s sharedConfig) error {
 	a, err := accountOf(ref.Spec.Postgres)
 	if err != nil {
 		return err
@@ -48,7 +48,7 @@ func (d *Driver) inherit(ctx context.Context, ref drivers.Ref, p place, r *recor
 	return errors.Join(err, s.store(f.data, a))
 }
 
-func (d *Driver) applyShared(ctx context.Context, ref drivers.Ref, p place, r *record, f serverFiles, s sharedConfig, a owned.Account) error {
+func (d *Driver) applyShared(ctx context.Context, ref drivers.Ref, p resourceDir, r *record, f serverFiles, s sharedConfig, a owned.Account) error {
 	if r.operatorRules() && s.Rules == nil {
 		// An earlier release copied this primary without the operator's configuration.
 		// Its defaults must not replace the original.
@@ -71,7 +71,7 @@ func (d *Driver) applyShared(ctx context.Context, ref drivers.Ref, p place, r *r
 }
 
 // reconfigure rewrites and reloads the configuration of a server that is running.
-func (d *Driver) reconfigure(ref drivers.Ref, p place, r record, a owned.Account) error {
+func (d *Driver) reconfigure(ref drivers.Ref, p resourceDir, r record, a owned.Account) error {
 	if _, runs := p.server(); !runs {
 		return nil
 	}
@@ -83,7 +83,7 @@ func (d *Driver) reconfigure(ref drivers.Ref, p place, r record, a owned.Account
 
 // planInheritance returns the edits that make the files f match s, after checking that
 // this host can run the result.
-func (d *Driver) planInheritance(ctx context.Context, ref drivers.Ref, p place, f serverFiles, s sharedConfig, a owned.Account) ([]change, error) {
+func (d *Driver) planInheritance(ctx context.Context, ref drivers.Ref, p resourceDir, f serverFiles, s sharedConfig, a owned.Account) ([]change, error) {
 	c, err := f.read(a)
 	if err != nil {
 		return nil, err
@@ -137,7 +137,7 @@ func (c localConfig) hasOwnCertificate(before, now sharedConfig) bool {
 
 // checkHost returns an error if a server with these settings could not start on this
 // host. Paths inside the data directory are not checked before it has been copied.
-func (d *Driver) checkHost(ctx context.Context, ref drivers.Ref, p place, data string, values map[string]string, a owned.Account) error {
+func (d *Driver) checkHost(ctx context.Context, ref drivers.Ref, p resourceDir, data string, values map[string]string, a owned.Account) error {
 	needed := map[string]string{} // path by setting
 	if enabled(values["ssl"]) {
 		for _, name := range tlsFileSettings {
@@ -184,7 +184,7 @@ func (d *Driver) checkHost(ctx context.Context, ref drivers.Ref, p place, data s
 }
 
 // checkLibraries returns an error if a library that the settings load is not installed.
-func (d *Driver) checkLibraries(ctx context.Context, ref drivers.Ref, p place, values map[string]string) error {
+func (d *Driver) checkLibraries(ctx context.Context, ref drivers.Ref, p resourceDir, values map[string]string) error {
 	for _, name := range []string{"shared_preload_libraries", "session_preload_libraries", "archive_library"} {
 		if values[name] == "" {
 			continue
@@ -212,14 +212,14 @@ func (d *Driver) checkLibraries(ctx context.Context, ref drivers.Ref, p place, v
 
 // copyWithConfig fills p.copy with the data and the configuration of ref.Source. It
 // checks that this host can run that configuration before it copies anything.
-func (d *Driver) copyWithConfig(ctx context.Context, ref drivers.Ref, p place, r *record, a owned.Account) error {
+func (d *Driver) copyWithConfig(ctx context.Context, ref drivers.Ref, p resourceDir, r *record, a owned.Account) error {
 	shared, err := fetchShared(ctx, ref, ref.Source)
 	switch {
 	case err != nil:
 		return fmt.Errorf("read the configuration of %s: %w", ref.Source, err)
 	case shared == nil:
 		return d.copyFrom(ctx, ref, p, r, a, "")
-	case r.Adopted != nil: // it keeps its own files
+	case r.Adopted != nil: // an adopted server keeps its own files
 		return d.copyFrom(ctx, ref, p, r, a, shared.WALDir)
 	}
 	f := filesIn(p.copy())

@@ -17,19 +17,19 @@ import (
 )
 
 // shell runs a script as the server's user, in the parent of its data directory.
-func (s stranger) shell(t *testing.T, format string, args ...any) {
+func (s unmanagedServer) shell(t *testing.T, format string, args ...any) {
 	t.Helper()
 	s.run(t, "/bin/sh", "-ec", "PATH="+binDir+":$PATH; cd "+filepath.Dir(s.data)+"\n"+fmt.Sprintf(format, args...))
 }
 
 // adoptable gives the server Forestall's role and names it in the spec.
-func (s stranger) adoptable(t *testing.T) {
+func (s unmanagedServer) adoptable(t *testing.T) {
 	t.Helper()
 	s.sql(t, Rights("forestall")+`ALTER ROLE forestall PASSWORD 'cafe:\'' au lait'`)
 	s.b.Spec.Postgres.Adopt = &forestall.AdoptSpec{Node: "node-1", DataDir: s.data, Port: s.port}
 }
 
-// exchange does what the agents do periodically, for the primary first.
+// exchange calls Reload on each server, as the agents do periodically. List the primary first.
 func (b *bench) exchange(t *testing.T, refs ...drivers.Ref) {
 	t.Helper()
 	for _, ref := range refs {
@@ -65,7 +65,7 @@ func TestConfigurationSurvivesMovesAndNewCopies(t *testing.T) {
 	t.Parallel()
 	b := newBench(t)
 	b.Spec.Postgres.Settings = nil
-	s := newStranger(t, b, "listen_addresses = '127.0.0.1, ::1'\nwal_log_hints = on\n")
+	s := newUnmanagedServer(t, b, "listen_addresses = '127.0.0.1, ::1'\nwal_log_hints = on\n")
 	top := filepath.Dir(s.data)
 	s.shell(t, `pg_ctl -D main stop
 		mkdir -p etc/conf.d archive fast
@@ -100,7 +100,7 @@ EOF
 	wantRefusal(t, err, "ssl_key_file")
 	s.shell(t, "mv etc/away etc/key")
 	two, _ := b.Server(t, "pg-2", address, 1)
-	volumes := linkedVolumes(placeOf(two).Data())
+	volumes := linkedVolumes(dirOf(two).Data())
 	if len(volumes) != 2 {
 		t.Fatalf("the copy has the volumes %q, want WAL and a tablespace", volumes)
 	}
@@ -139,8 +139,8 @@ EOF
 
 	// The adopted server is copied again, as after a failed rewind.
 	b.Do(t, (*Driver).Fence, one)
-	r, err := book.Read(placeOf(one).Place)
-	noError(t, errors.Join(err, r.change(placeOf(one), func(r *record) { r.Rewinding = true })))
+	r, err := stateFile.Read(dirOf(one).Place)
+	noError(t, errors.Join(err, r.change(dirOf(one), func(r *record) { r.Rewinding = true })))
 	b.Do(t, (*Driver).Provision, one)
 	b.swapRoles(t, &two, &one)
 	if diff := cmp.Diff(want, s.sql(t, everything)); diff != "" || s.sql(t, "SHOW data_directory") != s.data {
@@ -160,12 +160,12 @@ func TestSynchronousReplicaIsAdoptedInPlace(t *testing.T) {
 	t.Parallel()
 	b := newBench(t)
 	b.Spec.Postgres.Settings = nil
-	s := newStranger(t, b, "listen_addresses = '127.0.0.1, ::1'\nwal_log_hints = on\nwal_keep_size = 128MB\n")
+	s := newUnmanagedServer(t, b, "listen_addresses = '127.0.0.1, ::1'\nwal_log_hints = on\nwal_keep_size = 128MB\n")
 	s.adoptable(t)
 	port, err := owned.FreePort(b.Ref("replica", 1), 0, 0)
 	noError(t, err)
 	top := filepath.Dir(s.data)
-	replica := stranger{b: b, data: top + "/replica", port: port, dsn: fmt.Sprintf("host=%s port=%d user=postgres", top, port)}
+	replica := unmanagedServer{b: b, data: top + "/replica", port: port, dsn: fmt.Sprintf("host=%s port=%d user=postgres", top, port)}
 	t.Cleanup(func() { s.shell(t, "pg_ctl -D replica -m immediate stop || true") })
 	s.shell(t, `pg_basebackup -N -D replica -R -C -S old -c fast -d '%s application_name=old'
 		printf 'port = %d\nwork_mem = 5MB\ntemp_buffers = 9MB %s\n' >> replica/postgresql.conf
@@ -227,14 +227,14 @@ func TestSynchronousReplicaIsAdoptedInPlace(t *testing.T) {
 	}
 }
 
-func TestLogicalSlotSurvivesAMoveOrIsNamed(t *testing.T) {
+func TestLogicalSlotSurvivesMoveOrIsReported(t *testing.T) {
 	t.Parallel()
 	b := newBench(t)
 	b.Spec.Postgres.Settings["wal_level"] = "logical"
 	one, two := b.pair(t)
 	must(t, one, "SELECT pg_create_logical_replication_slot('feed', 'test_decoding')")
 	res, err := b.prepareMove(t, one, two)
-	if !placeOf(one).syncsSlots() {
+	if !dirOf(one).syncsSlots() {
 		if err != nil || !strings.Contains(res.Message, "new primary: feed") {
 			t.Errorf("the slot is not named: %q, %v", res.Message, err)
 		}
@@ -249,7 +249,7 @@ func TestLogicalSlotSurvivesAMoveOrIsNamed(t *testing.T) {
 	must(t, one, "SELECT pg_drop_replication_slot('feed'), pg_create_logical_replication_slot('feed', 'test_decoding', failover => true)")
 	must(t, one, "CREATE TABLE t (n int)")
 	const consume = "SELECT data FROM pg_logical_slot_get_changes('feed', NULL, NULL)"
-	for n := range 2 { // there and back
+	for n := range 2 { // switch over and back
 		conformance.Until(t, "the slot is synchronized", func() bool {
 			b.exchange(t, one, two)
 			must(t, one, "SELECT pg_log_standby_snapshot(); "+consume)

@@ -56,7 +56,7 @@ func limitOptions(spec *forestall.PostgresSpec) (args []string) {
 }
 
 // configured returns the values that the configuration files give to the settings.
-func (d *Driver) configured(ctx context.Context, ref drivers.Ref, p place, r record, names ...string) ([]string, error) {
+func (d *Driver) configured(ctx context.Context, ref drivers.Ref, p resourceDir, r record, names ...string) ([]string, error) {
 	values := make([]string, len(names))
 	var g errgroup.Group
 	for i, name := range names {
@@ -68,7 +68,7 @@ func (d *Driver) configured(ctx context.Context, ref drivers.Ref, p place, r rec
 	return values, g.Wait()
 }
 
-func (d *Driver) configuredLimits(ctx context.Context, ref drivers.Ref, p place, r record) (limits, error) {
+func (d *Driver) configuredLimits(ctx context.Context, ref drivers.Ref, p resourceDir, r record) (limits, error) {
 	var l limits
 	values, err := d.configured(ctx, ref, p, r, limitSettings[:]...)
 	for i := 0; err == nil && i < len(l); i++ {
@@ -79,7 +79,7 @@ func (d *Driver) configuredLimits(ctx context.Context, ref drivers.Ref, p place,
 
 // raiseLimits restarts a standby if its replay is paused because the primary raised a
 // limit. It reports whether it restarted the server.
-func (d *Driver) raiseLimits(ctx context.Context, ref drivers.Ref, p place, r *record, s seen) (bool, error) {
+func (d *Driver) raiseLimits(ctx context.Context, ref drivers.Ref, p resourceDir, r *record, s serverStatus) (bool, error) {
 	if !s.paused {
 		return false, nil
 	}
@@ -93,7 +93,7 @@ func (d *Driver) raiseLimits(ctx context.Context, ref drivers.Ref, p place, r *r
 	for i, name := range limitSettings {
 		columns, into = append(columns, "current_setting('"+name+"')::int"), append(into, &running[i])
 	}
-	if err := ask(ctx, ref, p, r.Port, "SELECT "+strings.Join(columns, ", "), into...); err != nil {
+	if err := queryLocal(ctx, ref, p, r.Port, "SELECT "+strings.Join(columns, ", "), into...); err != nil {
 		return false, err
 	}
 	raised := c.Limits.above(running)
@@ -111,7 +111,7 @@ func (d *Driver) raiseLimits(ctx context.Context, ref drivers.Ref, p place, r *r
 // cleanly, so that the next start can use them. Only a server that starts without hot
 // standby accepts lower values, so it is promoted once that way, closed to clients,
 // and shut down again. After a crash the decrease stays pending, to save time.
-func (d *Driver) lowerLimits(ctx context.Context, ref drivers.Ref, p place, r *record) error {
+func (d *Driver) lowerLimits(ctx context.Context, ref drivers.Ref, p resourceDir, r *record) error {
 	if !p.exists() || r.Rewinding {
 		return nil // the start reports this
 	}
@@ -131,12 +131,12 @@ func (d *Driver) lowerLimits(ctx context.Context, ref drivers.Ref, p place, r *r
 		_, err = d.promoteWithoutSession(ctx, ref, p, r, mode{})
 	}
 	// A repeated task must not find this server and take it for the primary.
-	cleanup, cancel := context.WithTimeout(context.WithoutCancel(ctx), grace(ctx, ref)+askFor)
+	cleanup, cancel := context.WithTimeout(context.WithoutCancel(ctx), grace(ctx, ref)+queryTimeout)
 	defer cancel()
 	return errors.Join(err, d.stop(cleanup, p, grace(ctx, ref)))
 }
 
-func (p place) hasPreparedTransactions() (bool, error) {
+func (p resourceDir) hasPreparedTransactions() (bool, error) {
 	entries, err := os.ReadDir(filepath.Join(p.Data(), "pg_twophase"))
 	return len(entries) > 0, err
 }

@@ -13,7 +13,7 @@ import (
 // slots to a standby.
 const slotSyncVersion = 17
 
-func (p place) syncsSlots() bool {
+func (p resourceDir) syncsSlots() bool {
 	major, err := p.major()
 	return err == nil && major >= slotSyncVersion
 }
@@ -21,13 +21,13 @@ func (p place) syncsSlots() bool {
 // sendSlots turns slot synchronization on while the primary has failover slots. Their
 // consumers then wait for the streaming standbys, so that no consumer has seen a change
 // that a failover would lose.
-func (d *Driver) sendSlots(ctx context.Context, ref drivers.Ref, p place, r *record) error {
+func (d *Driver) sendSlots(ctx context.Context, ref drivers.Ref, p resourceDir, r *record) error {
 	if !p.syncsSlots() {
 		return nil
 	}
 	var on bool
 	var standbys string
-	err := d.lines.use(ctx, ref, p, r.Port, func(c *pgx.Conn) error {
+	err := d.pool.use(ctx, ref, p, r.Port, func(c *pgx.Conn) error {
 		return c.QueryRow(ctx, `SELECT EXISTS (SELECT FROM pg_replication_slots WHERE failover),
 			(SELECT coalesce(string_agg(slot_name, ',' ORDER BY slot_name), '') FROM pg_replication_slots JOIN pg_stat_replication ON pid = active_pid
 			WHERE slot_type = 'physical' AND starts_with(slot_name, $1) AND state = 'streaming' AND application_name <> 'pg_basebackup')`, slotPrefix).Scan(&on, &standbys)
@@ -42,19 +42,19 @@ func (d *Driver) sendSlots(ctx context.Context, ref drivers.Ref, p place, r *rec
 }
 
 // receiveSlots turns slot synchronization on or off on a standby.
-func (d *Driver) receiveSlots(ctx context.Context, ref drivers.Ref, p place, r *record, on bool) error {
+func (d *Driver) receiveSlots(ctx context.Context, ref drivers.Ref, p resourceDir, r *record, on bool) error {
 	if _, runs := p.server(); !runs {
 		on = on && r.SlotSync
 	} else if on && !r.SlotSync {
 		// A standby that has not yet restarted with wal_level = logical cannot do it.
-		if err := ask(ctx, ref, p, r.Port, "SELECT current_setting('wal_level') = 'logical'", &on); err != nil {
+		if err := queryLocal(ctx, ref, p, r.Port, "SELECT current_setting('wal_level') = 'logical'", &on); err != nil {
 			return err
 		}
 	}
 	return d.setSlotSync(ref, p, r, on, "")
 }
 
-func (d *Driver) setSlotSync(ref drivers.Ref, p place, r *record, on bool, standbys string) error {
+func (d *Driver) setSlotSync(ref drivers.Ref, p resourceDir, r *record, on bool, standbys string) error {
 	if r.SlotSync == on && r.StandbySlots == standbys {
 		return nil
 	}
@@ -70,7 +70,7 @@ func (d *Driver) setSlotSync(ref drivers.Ref, p place, r *record, on bool, stand
 
 // dropLogicalSlots drops the logical slots that a former primary still has. They would
 // retain WAL forever, and prevent the synchronization of slots with the same names.
-func dropLogicalSlots(ctx context.Context, ref drivers.Ref, p place, r *record) error {
+func dropLogicalSlots(ctx context.Context, ref drivers.Ref, p resourceDir, r *record) error {
 	if !r.StaleSlots {
 		return nil
 	}
@@ -79,7 +79,7 @@ func dropLogicalSlots(ctx context.Context, ref drivers.Ref, p place, r *record) 
 		query += " AND NOT synced"
 	}
 	var n int
-	if err := ask(ctx, ref, p, r.Port, query, &n); err != nil {
+	if err := queryLocal(ctx, ref, p, r.Port, query, &n); err != nil {
 		return fmt.Errorf("drop the former primary's logical slots: %w", err)
 	}
 	return r.change(p, func(r *record) { r.StaleSlots = false })

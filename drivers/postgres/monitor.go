@@ -18,7 +18,7 @@ import (
 	"github.com/forestall/forestall/internal/db/pglogin"
 )
 
-// hexPosition makes a position of the timeline in a WAL file's name and an LSN.
+// hexPosition parses a position from an LSN and a hexadecimal timeline, as in a WAL file name.
 func hexPosition(timeline, lsn string) (forestall.Position, error) {
 	n, err := strconv.ParseUint(timeline, 16, 32)
 	if err != nil {
@@ -28,21 +28,21 @@ func hexPosition(timeline, lsn string) (forestall.Position, error) {
 	return forestall.Position{Timeline: uint32(n), Offset: at}, err
 }
 
-// seen is what one look at a running server told.
-type seen struct {
-	version     string
-	status      string // of the WAL receiver, such as streaming; empty: there is none
-	idle        bool   // recovery waits for more log
-	again       bool   // it receives once more a segment that it has replayed
-	holed       string // the file in which its last record should be, and is not; empty: none
-	paused      bool   // replay is paused
-	unreplayed  bool   // it has not reached the end of the WAL that it had when it started
-	archives    bool   // archive_mode is always
-	segmentSize uint64
-	data        forestall.DataState
+// serverStatus is the result of one status query on a running server.
+type serverStatus struct {
+	version        string
+	status         string // of the WAL receiver, such as streaming; empty if there is none
+	idle           bool   // recovery is waiting for more WAL
+	refetching     bool   // it is receiving a replayed segment again, on a new timeline
+	partialSegment string // a WAL file that still lacks the last replayed record, or ""
+	paused         bool   // replay is paused
+	unreplayed     bool   // it has not reached the end of the WAL that it had when it started
+	archives       bool   // archive_mode is always
+	segmentSize    uint64
+	data           forestall.DataState
 }
 
-const lookQuery = `SELECT pg_is_in_recovery(), current_setting('server_version'), pg_size_bytes(current_setting('wal_segment_size')),
+const statusQuery = `SELECT pg_is_in_recovery(), current_setting('server_version'), pg_size_bytes(current_setting('wal_segment_size')),
 	CASE WHEN pg_is_in_recovery() THEN '' ELSE substr(pg_walfile_name(pg_current_wal_flush_lsn()), 1, 8) END,
 	CASE WHEN pg_is_in_recovery() THEN coalesce(pg_last_wal_replay_lsn(), '0/0') ELSE pg_current_wal_flush_lsn() END::text,
 	coalesce(pg_last_wal_receive_lsn(), '0/0')::text,
@@ -52,33 +52,34 @@ const lookQuery = `SELECT pg_is_in_recovery(), current_setting('server_version')
 	CASE WHEN pg_is_in_recovery() THEN pg_is_wal_replay_paused() ELSE false END, current_setting('archive_mode') = 'always'
 	FROM (SELECT) one LEFT JOIN pg_stat_wal_receiver r ON true`
 
-// waitsQuery is asked of a writer only: a new session plans each of these views
-// anew, and a standby's promotion waits for its look.
-const waitsQuery = `SELECT ARRAY(SELECT application_name FROM pg_stat_replication WHERE sync_state IN ('sync', 'quorum') ORDER BY application_name),
-	current_setting('synchronous_standby_names'), current_setting('synchronous_commit'), ARRAY(` + weakerQuery + `)`
+// syncStatusQuery runs only on a primary. A new session must plan each of these views again,
+// which on a standby would delay the promotion.
+const syncStatusQuery = `SELECT ARRAY(SELECT application_name FROM pg_stat_replication WHERE sync_state IN ('sync', 'quorum') ORDER BY application_name),
+	current_setting('synchronous_standby_names'), current_setting('synchronous_commit'), ARRAY(` + weakCommitQuery + `)`
 
-// look asks the server in p what it is and how far it is, on a fresh connection.
-func look(ctx context.Context, ref drivers.Ref, p place, port int) (seen, error) {
-	ctx, cancel := context.WithTimeout(ctx, askFor)
+// queryStatus returns the role and replication position of the server in p, using a new
+// connection.
+func queryStatus(ctx context.Context, ref drivers.Ref, p resourceDir, port int) (serverStatus, error) {
+	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
-	c, err := here(ctx, ref, p, port)
+	c, err := connectLocal(ctx, ref, p, port)
 	if err != nil {
-		return seen{}, err
+		return serverStatus{}, err
 	}
 	defer pglogin.Close(c)
-	return lookBy(ctx, c, p)
+	return queryStatusOn(ctx, c, p)
 }
 
-func lookBy(ctx context.Context, c *pgx.Conn, p place) (seen, error) {
+func queryStatusOn(ctx context.Context, c *pgx.Conn, p resourceDir) (serverStatus, error) {
 	var (
-		s                              seen
+		s                              serverStatus
 		recovering                     bool
 		size                           uint64
 		timeline, at, got, end, sender string
 		senderPort                     int
 		behind                         float64
 	)
-	err := c.QueryRow(ctx, lookQuery).Scan(&recovering, &s.version, &size, &timeline, &at, &got, &s.status, &sender, &senderPort, &end, &behind, &s.idle, &s.paused, &s.archives)
+	err := c.QueryRow(ctx, statusQuery).Scan(&recovering, &s.version, &size, &timeline, &at, &got, &s.status, &sender, &senderPort, &end, &behind, &s.idle, &s.paused, &s.archives)
 	if err != nil {
 		return s, err
 	}
@@ -91,10 +92,10 @@ func lookBy(ctx context.Context, c *pgx.Conn, p place) (seen, error) {
 		s.data.Received = s.data.Replayed
 		var names, commit string
 		var weaker []string
-		if err := c.QueryRow(ctx, waitsQuery).Scan(&s.data.Synchronous, &names, &commit, &weaker); err != nil {
+		if err := c.QueryRow(ctx, syncStatusQuery).Scan(&s.data.Synchronous, &names, &commit, &weaker); err != nil {
 			return s, err
 		}
-		s.data.Waits, s.data.Unsynchronous = waiting(names, commit, weaker)
+		s.data.Waits, s.data.Unsynchronous = parseSyncSettings(names, commit, weaker)
 		return s, nil
 	}
 	s.data.Role = forestall.RoleStandby
@@ -105,7 +106,7 @@ func lookBy(ctx context.Context, c *pgx.Conn, p place) (seen, error) {
 		}
 	}
 	received := max(lsn[0], lsn[1])
-	s.unreplayed = lsn[1] == 0 && !s.idle // it asks for a stream only at the end of its own WAL
+	s.unreplayed = lsn[1] == 0 && !s.idle // a standby starts streaming only at the end of its local WAL
 	wal, err := os.Open(filepath.Join(p.Data(), "pg_wal"))
 	if err != nil {
 		return s, err
@@ -114,8 +115,8 @@ func lookBy(ctx context.Context, c *pgx.Conn, p place) (seen, error) {
 	if err = errors.Join(err, wal.Close()); err != nil {
 		return s, err
 	}
-	s.again = s.status != "" && lsn[1] < lsn[0] && len(filesOf(files, lsn[0], size)) > 1
-	s.holed = holed(wal.Name(), files, lsn[0], size)
+	s.refetching = s.status != "" && lsn[1] < lsn[0] && len(filesOf(files, lsn[0], size)) > 1
+	s.partialSegment = partialSegment(wal.Name(), files, lsn[0], size)
 	s.data.Replayed = forestall.Position{Timeline: timelineAt(files, lsn[0], size), Offset: lsn[0]}
 	s.data.Received = forestall.Position{Timeline: timelineAt(files, received, size), Offset: received}
 	if s.status == "streaming" {
@@ -128,14 +129,15 @@ func lookBy(ctx context.Context, c *pgx.Conn, p place) (seen, error) {
 	return s, nil
 }
 
-// holed names the file from which a promotion would read the last record that
-// was replayed, where that page of it was not received yet, and an older
-// timeline's file of the same segment has it. A standby that moves to another
-// timeline receives the segment of the fork from its beginning again, into a file
-// of the new timeline; PostgreSQL 15 then prefers that file, and a promotion
-// before it is filled to the fork panics (invalid magic number 0000). At the end
-// of a segment there is no such doubt, and after a switch its rest is empty.
-func holed(wal string, files []string, at, size uint64) string {
+// partialSegment returns the WAL file from which a promotion would read the last replayed
+// record, if that page is missing from it but present in an older timeline's file. Otherwise
+// it returns "".
+//
+// A standby that changes timeline receives the segment with the fork again from its start,
+// into a file of the new timeline. PostgreSQL 15 prefers that file, so a promotion panics
+// ("invalid magic number 0000") until it is filled up to the fork. A position at a segment
+// boundary is not checked, because a WAL switch leaves the rest of the segment empty.
+func partialSegment(wal string, files []string, at, size uint64) string {
 	if at == 0 || at%size == 0 {
 		return ""
 	}
@@ -155,13 +157,14 @@ func holed(wal string, files []string, at, size uint64) string {
 	return ""
 }
 
-// pageWritten reports whether the page of the log at offset has a header.
+// pageWritten reports whether the WAL page at offset has a header. known is false if the file
+// cannot be read.
 func pageWritten(path string, offset int64) (written, known bool) {
 	f, err := os.Open(path)
 	if err != nil {
-		return false, false // the server says what it misses
+		return false, false // the server reports a missing file itself
 	}
-	defer f.Close() //nolint:errcheck // only read
+	defer f.Close()
 	var magic [2]byte
 	_, err = f.ReadAt(magic[:], offset)
 	return magic != [2]byte{}, err == nil
@@ -170,14 +173,14 @@ func pageWritten(path string, offset int64) (written, known bool) {
 // Monitor implements drivers.Driver. An unresponsive server is reported as not ready,
 // without a role or position. Whether it is running is determined from its processes.
 func (d *Driver) Monitor(ctx context.Context, ref drivers.Ref) (forestall.Observed, error) {
-	ctx, cancel := context.WithTimeout(ctx, askFor)
+	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
-	p := placeOf(ref)
-	r, o, err := book.Observe(ref)
+	p := dirOf(ref)
+	r, o, err := stateFile.Observe(ref)
 	if err != nil {
 		return o, ref.Wrap("monitor", err)
 	}
-	pids, whole, err := d.pids(ref, p)
+	pids, hasPostmaster, err := d.pids(ref, p)
 	if err != nil {
 		return o, ref.Wrap("monitor", err)
 	}
@@ -188,18 +191,18 @@ func (d *Driver) Monitor(ctx context.Context, ref drivers.Ref) (forestall.Observ
 		o.ReadyWhy = fmt.Sprintf("warm standby, stopped at %s after catching up to %s", r.RestedAt.Format(time.RFC3339), r.RestsAt)
 		o.Data = &forestall.DataState{Role: forestall.RoleStandby, Received: r.RestsAt, Replayed: r.RestsAt}
 	case len(pids) == 0:
-		o.Running, o.ReadyWhy = "no", "not running; server log: "+p.lastWords()
-	case !whole:
+		o.Running, o.ReadyWhy = "no", "not running; server log: "+p.logSummary()
+	case !hasPostmaster:
 		o.ReadyWhy = fmt.Sprintf("the postmaster has exited; %d processes remain", len(pids))
 	default:
 		if server, ok := p.server(); ok && server.Stopped() {
 			o.Running, o.ReadyWhy = "unknown", "the postmaster is suspended and accepts no new connections"
 			break
 		}
-		// What ends the line may be that its server was started anew.
-		if err := d.lines.use(ctx, ref, p, r.Port, func(c *pgx.Conn) error { return judge(ctx, c, ref, p, r, &o) }); err != nil {
+		// If a restart of the server has closed the pooled connection, the pool opens a new one.
+		if err := d.pool.use(ctx, ref, p, r.Port, func(c *pgx.Conn) error { return checkReadiness(ctx, c, ref, p, r, &o) }); err != nil {
 			if starting(err) {
-				err = errNotYet
+				err = errNotAccepting
 			}
 			o.Data, o.Ready, o.ReadyWhy = nil, false, "the server does not respond: "+err.Error()
 		}
@@ -207,17 +210,17 @@ func (d *Driver) Monitor(ctx context.Context, ref drivers.Ref) (forestall.Observ
 	return o, nil
 }
 
-// judge says whether the running server in p, which answers on c, is ready, and
-// why. An error is that it does not answer.
-func judge(ctx context.Context, c *pgx.Conn, ref drivers.Ref, p place, r record, o *forestall.Observed) error {
-	s, err := lookBy(ctx, c, p)
+// checkReadiness queries the running server on c, and sets o.Ready and o.ReadyWhy. An error
+// means that the server did not respond.
+func checkReadiness(ctx context.Context, c *pgx.Conn, ref drivers.Ref, p resourceDir, r record, o *forestall.Observed) error {
+	s, err := queryStatusOn(ctx, c, p)
 	if err != nil {
 		return err
 	}
 	o.Version, o.Data, o.Unreplayed = s.version, &s.data, s.unreplayed
 	if s.data.Role == forestall.RoleWriter {
-		// The smallest that is on disk when it returns: a commit of nothing is not. The
-		// two are one transaction.
+		// This is the smallest write whose commit is flushed to disk; an empty transaction is not
+		// flushed. Both statements run in one transaction.
 		_, err := c.Exec(ctx, "SET LOCAL synchronous_commit = local; SELECT pg_logical_emit_message(true, 'forestall', '')")
 		if o.Commits = err == nil; c.IsClosed() {
 			o.ReadyWhy = "a test commit did not complete: " + err.Error()
@@ -231,7 +234,7 @@ func judge(ctx context.Context, c *pgx.Conn, ref drivers.Ref, p place, r record,
 		if errors.Is(err, fs.ErrNotExist) {
 			s.data.Unfenceable = standbySignal + " is missing from the data directory, so a start outside Forestall could create a second primary"
 		}
-		if !r.Writer && !r.theirs() {
+		if !r.Writer && !r.adoptionPending() {
 			why = "the server is a primary, but Forestall did not promote it"
 		}
 	case r.Writer:
@@ -242,8 +245,8 @@ func judge(ctx context.Context, c *pgx.Conn, ref drivers.Ref, p place, r record,
 		why = "WAL replay is paused, by pg_wal_replay_pause() or because the primary has a higher max_connections or similar limit; resume the replay or restart the standby"
 	case r.Source == "":
 	case s.data.Source == "":
-		why = fmt.Sprintf("not receiving WAL from %s (%s); server log: %s", r.Source, orNone(s.status), p.lastWords())
-	case s.again || s.holed != "":
+		why = fmt.Sprintf("not receiving WAL from %s (%s); server log: %s", r.Source, orNone(s.status), p.logSummary())
+	case s.refetching || s.partialSegment != "":
 		why = fmt.Sprintf("cannot be promoted until it has received the WAL segment of %s on the new timeline", s.data.Replayed)
 	case s.data.Source != r.Source:
 		why = fmt.Sprintf("replicating from %s instead of %s", s.data.Source, r.Source)
@@ -251,7 +254,7 @@ func judge(ctx context.Context, c *pgx.Conn, ref drivers.Ref, p place, r record,
 		why = fmt.Sprintf("replication lag of %s (%v) exceeds postgres.max_lag (%s)", s.data.LagBytes, s.data.Lag.D().Round(time.Millisecond), spec.MaxLag)
 	}
 	if why == "" {
-		// The user's own proof that the server answers, which may change nothing.
+		// Run the operator's postgres.ready_query. The session is read-only.
 		if _, err := c.Exec(ctx, ref.Spec.Postgres.ReadyQuery); err != nil {
 			if c.IsClosed() {
 				return err

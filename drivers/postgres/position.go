@@ -14,7 +14,7 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// parseLSN reads an offset as PostgreSQL writes it, such as 0/16B3748.
+// parseLSN parses an LSN in PostgreSQL's format, such as 0/16B3748.
 func parseLSN(s string) (uint64, error) {
 	hi, lo, ok := strings.Cut(s, "/")
 	h, err1 := strconv.ParseUint(hi, 16, 32)
@@ -34,13 +34,15 @@ func parsePosition(timeline, lsn string) (forestall.Position, error) {
 	return forestall.Position{Timeline: uint32(n), Offset: at}, err
 }
 
-// fork is the end of one timeline in the past of another.
+// fork is an entry of a timeline history: an ancestor timeline and the LSN at which it was
+// left.
 type fork struct {
 	timeline uint32
 	end      uint64
 }
 
-// parseHistory reads a timeline history file: number, end, reason a line.
+// parseHistory parses a timeline history file. Each line has a timeline, its end LSN and a
+// reason.
 func parseHistory(content string) ([]fork, error) {
 	var out []fork
 	for line := range strings.Lines(content) {
@@ -60,50 +62,52 @@ func parseHistory(content string) ([]fork, error) {
 	return out, nil
 }
 
-// origin is where a standby's data is to come from.
-type origin struct {
+// sourceInfo describes the server that a standby is to replicate from.
+type sourceInfo struct {
 	system   string
 	timeline uint32
 	history  []fork
 }
 
-// local is the data that a resource has, its server stopped or in recovery.
-type local struct {
-	history  []fork // of the timeline of at; empty if unknown
-	promoted bool   // it was the primary of that timeline
-	system   string
-	at       forestall.Position // end of all the log it has
-	rewinds  bool               // pg_rewind could work on it
-	broken   bool               // a rewind was cut short
+// localData describes the data of a server that is stopped or in recovery.
+type localData struct {
+	history           []fork // of the timeline of at; empty if unknown
+	promoted          bool   // it was the primary of that timeline
+	system            string
+	at                forestall.Position // the end of its WAL
+	rewindable        bool               // wal_log_hints or checksums are on, as pg_rewind requires
+	rewindInterrupted bool               // an earlier pg_rewind did not complete
 }
 
-// means is how data becomes that of a standby.
-type means string
+// rejoinMethod is how existing data is turned into a standby of a source.
+type rejoinMethod string
 
 const (
-	follow means = "follow" // its log is a part of the source's
-	rewind means = "rewind" // it parted from the source's: take back what it has more
-	afresh means = "copy"
+	rejoinByStreaming rejoinMethod = "follow" // the local WAL is a prefix of the source's
+	rejoinByRewind    rejoinMethod = "rewind" // the local WAL has diverged, so run pg_rewind
+	rejoinByCopy      rejoinMethod = "copy"
 )
 
-// cheapest chooses the cheapest means that is safe; l and o are one system.
-func cheapest(l local, o origin) (means, string) {
+// chooseRejoinMethod returns the cheapest safe method and the reason for it. l and o must have
+// the same system identifier.
+func chooseRejoinMethod(l localData, o sourceInfo) (rejoinMethod, string) {
 	switch end, known := o.endOf(l.at.Timeline); {
-	case l.broken:
-		return afresh, "an earlier pg_rewind was interrupted"
+	case l.rewindInterrupted:
+		return rejoinByCopy, "an earlier pg_rewind was interrupted"
 	case known && collides(l, o):
-		return afresh, fmt.Sprintf("this server and the source each have a different timeline %d, which pg_rewind cannot repair", l.at.Timeline)
+		return rejoinByCopy, fmt.Sprintf("this server and the source each have a different timeline %d, which pg_rewind cannot repair", l.at.Timeline)
 	case known && l.at.Offset <= end:
-		return follow, fmt.Sprintf("position %s is in the source's history", l.at)
-	case l.rewinds:
-		return rewind, fmt.Sprintf("position %s has diverged from the source's timeline %d", l.at, o.timeline)
+		return rejoinByStreaming, fmt.Sprintf("position %s is in the source's history", l.at)
+	case l.rewindable:
+		return rejoinByRewind, fmt.Sprintf("position %s has diverged from the source's timeline %d", l.at, o.timeline)
 	default:
-		return afresh, fmt.Sprintf("position %s has diverged from the source's timeline %d, and pg_rewind needs wal_log_hints or data checksums", l.at, o.timeline)
+		return rejoinByCopy, fmt.Sprintf("position %s has diverged from the source's timeline %d, and pg_rewind needs wal_log_hints or data checksums", l.at, o.timeline)
 	}
 }
 
-// endOf is where a timeline ends in the source's past; its own has no end yet.
-func (o origin) endOf(timeline uint32) (uint64, bool) {
+// endOf returns the LSN at which a timeline ends in the source's history, or false if it is
+// not in that history. For the source's current timeline, it returns the maximum LSN.
+func (o sourceInfo) endOf(timeline uint32) (uint64, bool) {
 	if timeline == o.timeline {
 		return 1<<64 - 1, true
 	}
@@ -115,17 +119,17 @@ func (o origin) endOf(timeline uint32) (uint64, bool) {
 	return 0, false
 }
 
-// segment is the part of a WAL file's name that follows its timeline: of the
-// file that holds the byte before at.
+// segment returns the name, without the timeline prefix, of the WAL file that holds the byte
+// before at.
 func segment(at, size uint64) string {
 	n := (max(at, 1) - 1) / size
 	per := uint64(1<<32) / size
 	return fmt.Sprintf("%08X%08X", n/per, n%per)
 }
 
-// timelineAt is the timeline of the log at an offset: the highest that has a
-// file of that segment among names, those of pg_wal. A standby receives a file
-// of a timeline only after the server found that its own data leads there.
+// timelineAt returns the timeline of the WAL at an LSN: the highest that has a file for that
+// segment among names, the entries of pg_wal. This is reliable because a standby receives a
+// timeline's files only after checking that its own data leads to that timeline.
 func timelineAt(names []string, at, size uint64) uint32 {
 	for _, n := range filesOf(names, at, size) {
 		if tl, err := strconv.ParseUint(n[:8], 16, 32); err == nil {
@@ -135,7 +139,7 @@ func timelineAt(names []string, at, size uint64) uint32 {
 	return 0
 }
 
-// filesOf are those of the segment of an offset, the highest timeline's first.
+// filesOf returns the WAL files of the segment at an LSN, highest timeline first.
 func filesOf(names []string, at, size uint64) []string {
 	part := segment(at, size)
 	all := slices.DeleteFunc(slices.Clone(names), func(n string) bool { return len(n) != 24 || n[8:] != part })
@@ -144,19 +148,19 @@ func filesOf(names []string, at, size uint64) []string {
 	return all
 }
 
-// slotPrefix is of every replication slot that is ours.
+// slotPrefix starts the name of every replication slot that Forestall creates.
 const slotPrefix = "forestall_"
 
-// slotName is the replication slot of a resource: its id with what a slot's
-// name may not have written as two letters, so that no two ids share one; an id
-// too long for that ends in a hash.
+// slotName returns the name of a resource's replication slot. Characters that a slot name
+// cannot contain are escaped, so that no two IDs share a slot. A name that is too long is
+// truncated and ends in a hash.
 func slotName(id forestall.ResourceID) string {
 	s := slotPrefix + strings.NewReplacer("-", "__", ".", "_d", "+", "_p").Replace(string(id))
 	if len(s) < 64 {
 		return s
 	}
 	h := fnv.New64a()
-	h.Write([]byte(id)) //nolint:errcheck // a hash's Write returns no error
+	h.Write([]byte(id))
 	return fmt.Sprintf("%s_h%016x", s[:45], h.Sum64())
 }
 
@@ -165,7 +169,7 @@ func setting(value string) string {
 	return "'" + strings.NewReplacer(`\`, `\\`, "'", "''").Replace(value) + "'"
 }
 
-// conninfo writes a libpq connection string; pairs are name, value, ...
+// conninfo builds a libpq connection string from alternating names and values.
 func conninfo(pairs ...string) string {
 	var b strings.Builder
 	for i := 0; i+1 < len(pairs); i += 2 {
@@ -177,17 +181,17 @@ func conninfo(pairs ...string) string {
 	return b.String()
 }
 
-// scram makes the verifier that PostgreSQL stores for a password (RFC 5802,
-// RFC 7677), so that the password itself never reaches a server or its log.
+// scram returns the SCRAM verifier that PostgreSQL stores for a password (RFC 5802, RFC 7677),
+// so that the password itself never reaches a server or its log.
 func scram(password string, salt []byte) (string, error) {
-	const iterations = 4096 // PostgreSQL's own
+	const iterations = 4096 // PostgreSQL's default
 	salted, err := pbkdf2.Key(sha256.New, password, salt, iterations, sha256.Size)
 	if err != nil {
 		return "", err
 	}
 	sign := func(key []byte, text string) []byte {
 		m := hmac.New(sha256.New, key)
-		m.Write([]byte(text)) //nolint:errcheck // a hash's Write returns no error
+		m.Write([]byte(text))
 		return m.Sum(nil)
 	}
 	stored := sha256.Sum256(sign(salted, "Client Key"))

@@ -13,52 +13,52 @@ import (
 	"github.com/forestall/forestall"
 )
 
-func TestTheCheapestMeansThatIsSafe(t *testing.T) {
+func TestRejoinUsesCheapestSafeMethod(t *testing.T) {
 	at := func(tl uint32, off uint64) forestall.Position {
 		return forestall.Position{Timeline: tl, Offset: off}
 	}
-	source := origin{system: "s", timeline: 4, history: []fork{{1, 100}, {2, 200}}} // 3 is another branch
+	source := sourceInfo{system: "s", timeline: 4, history: []fork{{1, 100}, {2, 200}}} // timeline 3 is on another branch
 	for name, c := range map[string]struct {
-		l    local
-		want means
+		l    localData
+		want rejoinMethod
 	}{
-		"on the source's own timeline":                    {local{at: at(4, 999)}, follow},
-		"on an older one, before the fork":                {local{at: at(1, 99)}, follow},
-		"on an older one, to the byte":                    {local{at: at(2, 200)}, follow},
-		"past the fork, and can be rewound":               {local{at: at(2, 201), rewinds: true}, rewind},
-		"past the fork, and cannot":                       {local{at: at(2, 201)}, afresh},
-		"on a branch that the source never saw":           {local{at: at(3, 150), rewinds: true}, rewind},
-		"on a timeline above the source's":                {local{at: at(5, 1), rewinds: true}, rewind},
-		"cut short in a rewind, whatever its position is": {local{at: at(4, 1), rewinds: true, broken: true}, afresh},
+		"on the source's own timeline":                 {localData{at: at(4, 999)}, rejoinByStreaming},
+		"on an ancestor timeline, before the fork":     {localData{at: at(1, 99)}, rejoinByStreaming},
+		"on an ancestor timeline, exactly at the fork": {localData{at: at(2, 200)}, rejoinByStreaming},
+		"past the fork, and can be rewound":            {localData{at: at(2, 201), rewindable: true}, rejoinByRewind},
+		"past the fork, and cannot be rewound":         {localData{at: at(2, 201)}, rejoinByCopy},
+		"on a timeline outside the source's history":   {localData{at: at(3, 150), rewindable: true}, rejoinByRewind},
+		"on a timeline above the source's":             {localData{at: at(5, 1), rewindable: true}, rejoinByRewind},
+		"after an interrupted rewind":                  {localData{at: at(4, 1), rewindable: true, rewindInterrupted: true}, rejoinByCopy},
 	} {
-		if got, why := cheapest(c.l, source); got != c.want || why == "" {
+		if got, why := chooseRejoinMethod(c.l, source); got != c.want || why == "" {
 			t.Errorf("%s: %s (%s), want %s", name, got, why, c.want)
 		}
 	}
 }
 
-func TestAStandbyThatHasMoreThanItsSourceNeverJustFollows(t *testing.T) {
+func TestDivergedStandbyIsRewoundOrCopied(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		o := origin{timeline: 9}
+		o := sourceInfo{timeline: 9}
 		end := uint64(0)
 		for tl := uint32(1); tl < 9; tl++ {
 			if end += rapid.Uint64Range(1, 50).Draw(t, "length"); rapid.Bool().Draw(t, "in the source's past") {
 				o.history = append(o.history, fork{tl, end})
 			}
 		}
-		l := local{at: forestall.Position{Timeline: rapid.Uint32Range(1, 10).Draw(t, "timeline"), Offset: rapid.Uint64Range(1, 400).Draw(t, "offset")}, rewinds: rapid.Bool().Draw(t, "rewinds")}
-		got, _ := cheapest(l, o)
+		l := localData{at: forestall.Position{Timeline: rapid.Uint32Range(1, 10).Draw(t, "timeline"), Offset: rapid.Uint64Range(1, 400).Draw(t, "offset")}, rewindable: rapid.Bool().Draw(t, "rewinds")}
+		got, _ := chooseRejoinMethod(l, o)
 		within := l.at.Timeline == 9
 		for _, f := range o.history {
 			within = within || f.timeline == l.at.Timeline && l.at.Offset <= f.end
 		}
-		if (got == follow) != within {
+		if (got == rejoinByStreaming) != within {
 			t.Fatalf("%s for %+v of %+v", got, l, o)
 		}
 	})
 }
 
-func TestNoTwoResourcesShareASlot(t *testing.T) {
+func TestSlotNamesAreUniqueAndValid(t *testing.T) {
 	id := rapid.StringMatching(`[a-z0-9]([a-z0-9.-]{0,61}[a-z0-9])?`)
 	rapid.Check(t, func(t *rapid.T) {
 		a, b := id.Draw(t, "a"), id.Draw(t, "b")
@@ -67,7 +67,7 @@ func TestNoTwoResourcesShareASlot(t *testing.T) {
 			t.Fatalf("%s and %s: %s and %s", a, b, x, y)
 		}
 		if len(x) > 63 || strings.Trim(x, "abcdefghijklmnopqrstuvwxyz0123456789_") != "" {
-			t.Fatalf("%q is no slot's name", x)
+			t.Fatalf("%q is not a valid slot name", x)
 		}
 	})
 	for id, want := range map[string]string{"pg-1": "forestall_pg__1", "pg.1": "forestall_pg_d1", "orders-db.east": "forestall_orders__db_deast"} {
@@ -77,7 +77,7 @@ func TestNoTwoResourcesShareASlot(t *testing.T) {
 	}
 }
 
-func TestTheTimelineOfAnOffsetIsTheHighestThatHasItsSegment(t *testing.T) {
+func TestTimelineAtPicksHighestTimelineOfSegment(t *testing.T) {
 	const size = 16 << 20
 	names := []string{"000000010000000000000001", "000000010000000000000002", "000000030000000000000002", "00000003.history", "archive_status", "0000000400000001000000FF.partial"}
 	for at, want := range map[uint64]uint32{1: 0, size: 0, size + 1: 1, 2 * size: 1, 2*size + 1: 3, 3*size + 1: 0} {
@@ -90,10 +90,10 @@ func TestTheTimelineOfAnOffsetIsTheHighestThatHasItsSegment(t *testing.T) {
 	}
 }
 
-func TestASegmentThatIsReceivedAnewIsToldFromOneThatIsOver(t *testing.T) {
+func TestPartiallyReceivedSegmentIsDetected(t *testing.T) {
 	const size = 1 << 20
 	dir := t.TempDir()
-	plant := func(name string, pages int) string { // written from its beginning
+	plant := func(name string, pages int) string { // creates a segment with only its first pages written
 		b := make([]byte, size)
 		for i := range pages {
 			copy(b[i*pageSize:], []byte{0x10, 0xD1})
@@ -110,21 +110,21 @@ func TestASegmentThatIsReceivedAnewIsToldFromOneThatIsOver(t *testing.T) {
 		at    uint64
 		want  string
 	}{
-		"replayed past what came":             {[]string{half, old}, at(40), half},
-		"all that was replayed came":          {[]string{half, old}, at(19), ""},
-		"neither has it: not for us to judge": {[]string{half, old}, at(60), ""},
-		"the only file, after a switch":       {[]string{half}, at(40), ""},
-		"at the very end, after a switch":     {[]string{half, old}, 4 * size, ""},
-		"an older timeline's, and gone":       {[]string{half, "000000030000000000000003"}, at(40), ""},
-		"nothing replayed":                    {nil, 0, ""},
+		"replayed beyond the received pages":   {[]string{half, old}, at(40), half},
+		"all replayed pages were received":     {[]string{half, old}, at(19), ""},
+		"neither file has the page":            {[]string{half, old}, at(60), ""},
+		"the only file, after a switch":        {[]string{half}, at(40), ""},
+		"at the very end, after a switch":      {[]string{half, old}, 4 * size, ""},
+		"the older timeline's file is missing": {[]string{half, "000000030000000000000003"}, at(40), ""},
+		"nothing replayed":                     {nil, 0, ""},
 	} {
-		if got := holed(dir, c.files, c.at, size); got != c.want {
+		if got := partialSegment(dir, c.files, c.at, size); got != c.want {
 			t.Errorf("%s: %q, want %q", name, got, c.want)
 		}
 	}
 }
 
-func TestWhatPostgreSQLSaysIsRead(t *testing.T) {
+func TestPostgreSQLToolOutputIsParsed(t *testing.T) {
 	c, err := parseControl(`pg_control version number:            1300
 Database system identifier:           7711502668926362421
 Database cluster state:               shut down
@@ -158,7 +158,7 @@ max_locks_per_xact setting:           64
 		}
 	}
 	for words, want := range map[string]string{"a\nb": "b", "x FATAL: one\nhint\n": "x FATAL: one", "": ""} {
-		if got := last(words); got != want {
+		if got := errorSummary(words); got != want {
 			t.Errorf("%q: %q", words, got)
 		}
 	}
@@ -173,10 +173,9 @@ func TestValuesAreQuoted(t *testing.T) {
 	}
 }
 
-// The verifier of RFC 7677's example password, as PostgreSQL would store it, is
-// checked against its formula by every connection of the other tests; here only
-// that it depends on both inputs.
-func TestAVerifierDependsOnPasswordAndSalt(t *testing.T) {
+// Every login in the other tests checks that PostgreSQL accepts the verifier. This test checks
+// only that it depends on both inputs.
+func TestSCRAMVerifierDependsOnPasswordAndSalt(t *testing.T) {
 	seen := map[string]bool{}
 	for _, in := range [][2]string{{"a", "salt"}, {"b", "salt"}, {"a", "tlas"}} {
 		v, err := scram(in[0], []byte(in[1]))
@@ -187,12 +186,12 @@ func TestAVerifierDependsOnPasswordAndSalt(t *testing.T) {
 	}
 }
 
-func FuzzParsersOfWhatOthersSay(f *testing.F) {
+func FuzzToolOutputParsers(f *testing.F) {
 	f.Add("Database system identifier: 1\nDatabase cluster state: shut down\nLatest checkpoint location: 0/1\nLatest checkpoint's TimeLineID: 1\n")
 	f.Add("1\t0/16B3748\tno recovery target specified\n")
 	f.Add("1/2 kB (50%), 0/1 tablespace")
 	f.Fuzz(func(t *testing.T, text string) {
-		parseControl(text) //nolint:errcheck // it must only not panic
+		parseControl(text) // must not panic
 		if forks, err := parseHistory(text); err == nil {
 			var b strings.Builder
 			for _, k := range forks {
@@ -206,6 +205,6 @@ func FuzzParsersOfWhatOthersSay(f *testing.F) {
 		if n, ok := parseProgress(text); ok && (n < 0 || n > 99) {
 			t.Errorf("%q: %d", text, n)
 		}
-		last(text)
+		errorSummary(text)
 	})
 }

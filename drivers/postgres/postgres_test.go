@@ -7,7 +7,7 @@ import (
 	"github.com/forestall/forestall/drivers/conformance"
 )
 
-func TestTheDriverKeepsTheContract(t *testing.T) {
+func TestConformance(t *testing.T) {
 	b := newBench(t)
 	bad := func(change func(*forestall.PostgresSpec)) forestall.GroupSpec {
 		s := b.Spec
@@ -19,7 +19,7 @@ func TestTheDriverKeepsTheContract(t *testing.T) {
 	subject := b.Subject(func() *Driver { return New(b.Driver.cfg) }, crash, instances, map[string]forestall.GroupSpec{
 		"no postgres section":       {},
 		"missing programs":          bad(func(p *forestall.PostgresSpec) { p.BinDir = "/no/such/place" }),
-		"a user that is not there":  bad(func(p *forestall.PostgresSpec) { p.OSUser = "no-such-user" }),
+		"an unknown user":           bad(func(p *forestall.PostgresSpec) { p.OSUser = "no-such-user" }),
 		"root":                      bad(func(p *forestall.PostgresSpec) { p.OSUser = "root" }),
 		"no password file":          bad(func(p *forestall.PostgresSpec) { p.PasswordFile = "/no/such/file" }),
 		"no password":               bad(func(p *forestall.PostgresSpec) { p.PasswordFile = "" }),

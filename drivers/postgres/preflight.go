@@ -108,7 +108,7 @@ func Findings(f Facts, w Wanted) []Finding {
 	var out []Finding
 	for _, check := range []func(Facts, Wanted) []Finding{
 		versionFindings, managerFindings, settingFindings, syncFindings, roleFindings, hbaFindings, tlsFindings,
-		replicaFindings, dataFindings, hostFileFindings, hostFindings, promiseFindings,
+		replicaFindings, dataFindings, hostFileFindings, hostFindings, syncOverrideFindings,
 	} {
 		out = append(out, check(f, w)...)
 	}
@@ -217,10 +217,10 @@ func roleFindings(f Facts, w Wanted) []Finding {
 
 func hbaFindings(f Facts, w Wanted) []Finding {
 	var out []Finding
-	comes := slices.ContainsFunc(f.HBA, func(r HBARule) bool {
+	canReplicate := slices.ContainsFunc(f.HBA, func(r HBARule) bool {
 		return strings.HasPrefix(r.Type, "host") && r.Method != "reject" && slices.Contains(r.Databases, "replication") && (slices.Contains(r.Users, w.Role) || slices.Contains(r.Users, "all"))
 	})
-	if len(f.HBA) > 0 && !comes {
+	if len(f.HBA) > 0 && !canReplicate {
 		out = append(out, Finding{"hba.replication", "no rule allows " + w.Role + " to replicate", NeedsReload, "no action needed: adoption admits this role from any address, by password, at the top of " + f.HBAFile, false})
 	}
 	for _, r := range f.HBA {
@@ -287,7 +287,7 @@ func hostFindings(f Facts, w Wanted) []Finding {
 	return out
 }
 
-func promiseFindings(f Facts, _ Wanted) []Finding {
+func syncOverrideFindings(f Facts, _ Wanted) []Finding {
 	var out []Finding
 	for _, o := range f.Overrides {
 		out = append(out, Finding{"synchrony", o, NeedsReload, "run ALTER ROLE, DATABASE or FUNCTION ... RESET synchronous_commit; otherwise a failover can lose these commits despite postgres.sync", false})
@@ -295,18 +295,18 @@ func promiseFindings(f Facts, _ Wanted) []Finding {
 	return out
 }
 
-// host is what the processes and files of the server's host say.
+// host holds the processes and files of the server's host that can reveal another manager.
 type host struct {
-	postmaster int // 0: not found
+	postmaster int // PID, or 0 if it was not found
 	procs      []process
-	files      map[string]string // name in the data directory, or path: its beginning
-	started    []string          // units that the host starts by itself
+	files      map[string]string // contents, by file name
+	started    []string          // systemd units that start at boot
 }
 
 type process struct {
 	pid, parent int
 	args        []string
-	unit        string // systemd's, such as postgresql@15-main.service
+	unit        string // systemd unit, such as postgresql@15-main.service
 }
 
 func (q process) runs(program string) bool {
@@ -318,7 +318,7 @@ func (q process) runs(program string) bool {
 	return false
 }
 
-// managersOf names who else is in charge of the server. It is a pure function.
+// managersOf returns the other tools that manage the server. It is a pure function.
 func managersOf(h host, settings map[string]string, extensions []Extension) []Manager {
 	var out []Manager
 	in := func(name, how, remedy string, found bool) {
@@ -367,7 +367,7 @@ func managersOf(h host, settings map[string]string, extensions []Extension) []Ma
 		here("pacemakerd") && (!seen || strings.Contains(cib, `type="pgsql`)))
 	if at := slices.IndexFunc(h.procs, func(q process) bool { return q.pid == h.postmaster }); at >= 0 {
 		switch unit := h.procs[at].unit; {
-		case unit == "" || len(out) > 0: // a manager's own unit
+		case unit == "" || len(out) > 0: // the unit belongs to a manager found above
 		case slices.Contains(h.started, unit):
 			in("systemd unit "+unit, "it starts at boot", fmt.Sprintf("run systemctl disable %s, which leaves the server running; on Debian, also set manual in the cluster's start.conf and run systemctl daemon-reload", unit), true)
 		default:

@@ -15,8 +15,8 @@ import (
 	"github.com/forestall/forestall/drivers/owned"
 )
 
-// clean is a server that adoption takes as it is.
-func clean() Facts {
+// adoptableFacts returns the facts of a server that passes every preflight check.
+func adoptableFacts() Facts {
 	return Facts{
 		DataDir: "/data", HBAFile: "/data/pg_hba.conf", Version: 150018,
 		Settings: map[string]string{
@@ -28,10 +28,10 @@ func clean() Facts {
 	}
 }
 
-func TestEachFindingSaysWhatItNeedsAndWhetherItIsInTheWay(t *testing.T) {
+func TestFindingsReportImpactAndWhetherTheyBlock(t *testing.T) {
 	set := func(name, value string) func(*Facts) { return func(f *Facts) { f.Settings[name] = value } }
 	for _, c := range []struct {
-		check  string // "": nothing is found
+		check  string // empty if no finding is expected
 		needs  Needs
 		blocks bool
 		spoil  func(*Facts)
@@ -84,30 +84,30 @@ func TestEachFindingSaysWhatItNeedsAndWhetherItIsInTheWay(t *testing.T) {
 		{"synchrony", NeedsReload, false, func(f *Facts) { f.Overrides = []string{"role app has synchronous_commit=off"} }},
 		{"unseen", "", false, func(f *Facts) { f.Unseen = []string{"pg_hba.conf: permission denied"} }},
 	} {
-		f := clean()
+		f := adoptableFacts()
 		c.spoil(&f)
 		found := Findings(f, Wanted{Role: "forestall", Sync: 1, MaxSlotWAL: 4 << 30})
 		at := slices.IndexFunc(found, func(g Finding) bool { return g.Check == c.check })
 		switch {
 		case c.check == "":
 			if len(found) > 0 {
-				t.Errorf("found %+v where nothing is", found)
+				t.Errorf("got %+v, want no findings", found)
 			}
 		case at < 0 || found[at].Needs != c.needs || found[at].Blocks != c.blocks || found[at].Remedy == "" && c.check != "manager":
 			t.Errorf("want %s, needs %q, blocks %t; got %+v", c.check, c.needs, c.blocks, found)
 		}
 	}
-	f := clean()
+	f := adoptableFacts()
 	f.FreeBytes, f.Recovering = 1, true
 	if found := Findings(f, Wanted{Role: "forestall", MaxSlotWAL: 1 << 30}); len(found) != 2 || !found[0].Blocks || found[1].Blocks {
-		t.Errorf("what is in the way does not come first: %+v", found)
+		t.Errorf("blocking findings do not come first: %+v", found)
 	}
 }
 
-func TestAnotherManagerIsNamedAndAStrangerIsNot(t *testing.T) {
+func TestPreflightDetectsOnlyManagersOfThisServer(t *testing.T) {
 	postmaster := process{pid: 100, parent: 50, args: []string{"/usr/lib/postgresql/15/bin/postgres", "-D", "/data"}}
 	for _, c := range []struct {
-		want string // names, joined
+		want string // the managers' names, comma-separated
 		h    host
 		set  map[string]string
 		ext  []Extension
@@ -148,14 +148,14 @@ func TestAnotherManagerIsNamedAndAStrangerIsNot(t *testing.T) {
 	}
 }
 
-// stranger is a PostgreSQL server that somebody else made and started.
-type stranger struct {
+// unmanagedServer is a PostgreSQL server that was created and started outside Forestall.
+type unmanagedServer struct {
 	b         *bench
 	data, dsn string
 	port      int
 }
 
-func newStranger(tb testing.TB, b *bench, settings string) stranger {
+func newUnmanagedServer(tb testing.TB, b *bench, settings string) unmanagedServer {
 	tb.Helper()
 	ref := b.Ref("stranger", 1)
 	port, err := owned.FreePort(ref, ref.Spec.Postgres.Port, 0)
@@ -176,7 +176,7 @@ func newStranger(tb testing.TB, b *bench, settings string) stranger {
 	if err := os.Chmod(top, 0o711); err != nil {
 		tb.Fatal(err)
 	}
-	s := stranger{b: b, data: filepath.Join(top, "main"), port: port, dsn: "host=" + top + " port=" + itoa(port) + " user=postgres dbname=postgres"}
+	s := unmanagedServer{b: b, data: filepath.Join(top, "main"), port: port, dsn: "host=" + top + " port=" + itoa(port) + " user=postgres dbname=postgres"}
 	s.run(tb, "initdb", "-D", s.data, "-U", "postgres", "--locale", "C.UTF-8", "-A", "scram-sha-256", "--auth-local", "trust")
 	conf := filepath.Join(s.data, mainConf)
 	old, err := os.ReadFile(conf)
@@ -187,21 +187,21 @@ func newStranger(tb testing.TB, b *bench, settings string) stranger {
 		tb.Fatal(err)
 	}
 	s.run(tb, "pg_ctl", "-D", s.data, "-w", "-l", filepath.Join(top, "log"), "start")
-	tb.Cleanup(func() { s.tool("pg_ctl", "-D", s.data, "-w", "-m", "immediate", "stop").Run() }) //nolint:errcheck // it may be down
+	tb.Cleanup(func() { s.tool("pg_ctl", "-D", s.data, "-w", "-m", "immediate", "stop").Run() })
 	return s
 }
 
-func (s stranger) tool(args ...string) *exec.Cmd {
+func (s unmanagedServer) tool(args ...string) *exec.Cmd {
 	a, _ := accountOf(s.b.Spec.Postgres)
-	cmd := s.b.Driver.command(context.Background(), s.b.Ref("stranger", 1), place{owned.PlaceOf(s.b.Dir)}, a, args...)
-	cmd.Env = []string{"PATH=/usr/bin", "LC_ALL=C.UTF-8"} // no mark of ours
+	cmd := s.b.Driver.command(context.Background(), s.b.Ref("stranger", 1), resourceDir{owned.PlaceOf(s.b.Dir)}, a, args...)
+	cmd.Env = []string{"PATH=/usr/bin", "LC_ALL=C.UTF-8"} // without Forestall's marker
 	return cmd
 }
 
-func (s stranger) run(tb testing.TB, args ...string) string {
+func (s unmanagedServer) run(tb testing.TB, args ...string) string {
 	tb.Helper()
 	cmd := s.tool(args...)
-	if args[0] == "pg_ctl" { // its server would keep our pipe
+	if args[0] == "pg_ctl" { // the server would inherit the output pipe and keep it open
 		if err := cmd.Run(); err != nil {
 			tb.Fatal(err)
 		}
@@ -214,14 +214,14 @@ func (s stranger) run(tb testing.TB, args ...string) string {
 	return strings.TrimSpace(out)
 }
 
-func (s stranger) sql(tb testing.TB, statements string) string {
+func (s unmanagedServer) sql(tb testing.TB, statements string) string {
 	tb.Helper()
 	return s.run(tb, "psql", "-X", "-At", "-v", "ON_ERROR_STOP=1", "-d", s.dsn, "-c", statements)
 }
 
-func TestPreflightSeesARealServerAndChangesNothing(t *testing.T) {
+func TestPreflightInspectsRealServerWithoutWriting(t *testing.T) {
 	b := newBench(t)
-	s := newStranger(t, b, "listen_addresses = '127.0.0.1, ::1'\nmax_prepared_transactions = 2\n")
+	s := newUnmanagedServer(t, b, "listen_addresses = '127.0.0.1, ::1'\nmax_prepared_transactions = 2\n")
 	checks := func(dsn string) (blocks, others []string) {
 		t.Helper()
 		f, err := Survey(t.Context(), dsn, "forestall")
@@ -230,7 +230,7 @@ func TestPreflightSeesARealServerAndChangesNothing(t *testing.T) {
 		}
 		for _, g := range Findings(f, Wanted{Role: "forestall", MaxSlotWAL: 1}) {
 			switch {
-			case g.Check == "clock" || g.Check == "manager": // this host's affair
+			case g.Check == "clock" || g.Check == "manager": // these depend on the test host
 			case g.Blocks:
 				blocks = append(blocks, g.Check)
 			default:
@@ -250,12 +250,12 @@ func TestPreflightSeesARealServerAndChangesNothing(t *testing.T) {
 	if d := cmp.Diff(hints, others); d != "" {
 		t.Error(d)
 	}
-	// What it prints gives the role all its rights, and may be repeated.
+	// The SQL from Rights grants every privilege and is idempotent.
 	s.sql(t, Rights("forestall"))
 	s.sql(t, Rights("forestall"))
 	before := s.sql(t, "SELECT pg_snapshot_xmax(pg_current_snapshot())")
 	if blocks, _ := checks(s.dsn); len(blocks) > 0 {
-		t.Errorf("after the rights were given: %q", blocks)
+		t.Errorf("after the privileges were granted: %q", blocks)
 	}
 	if after := s.sql(t, "SELECT pg_snapshot_xmax(pg_current_snapshot())"); before != after {
 		t.Errorf("preflight wrote: the next transaction was %s and is %s", before, after)
@@ -274,7 +274,7 @@ func TestPreflightSeesARealServerAndChangesNothing(t *testing.T) {
 		t.Error(d)
 	}
 	s.sql(t, "REVOKE CONNECT ON DATABASE shop FROM PUBLIC")
-	// One who may not read everything is told what was not seen.
+	// A role with too few privileges gets findings for the checks that could not run.
 	blocks, others = checks(strings.Replace(s.dsn, "user=postgres", "user=forestall", 1))
 	if !slices.Contains(others, "unseen") || !slices.Contains(blocks, "role") {
 		t.Errorf("%q %q", blocks, others)

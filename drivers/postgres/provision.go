@@ -34,7 +34,7 @@ func (d *Driver) Provision(ctx context.Context, ref drivers.Ref) (drivers.Result
 	if err != nil {
 		return drivers.Result{}, ref.Wrap("provision", err)
 	}
-	p := placeOf(ref)
+	p := dirOf(ref)
 	if ref.Tier == forestall.Cold {
 		return drivers.Result{}, ref.Wrap("provision", fmt.Errorf("PostgreSQL standbys cannot be cold, because they would have no data when the primary fails; use warm or hot: %w", forestall.ErrRefused))
 	}
@@ -45,13 +45,13 @@ func (d *Driver) Provision(ctx context.Context, ref drivers.Ref) (drivers.Result
 	if err := d.provision(ctx, ref, &r); err != nil {
 		return drivers.Result{}, ref.Wrap("provision", err)
 	}
-	s, err := d.caughtUp(ctx, ref, p, r)
-	if errors.Is(err, errWALRemoved) { // a second attempt finds that too, and takes a base backup
+	s, err := d.awaitCatchUp(ctx, ref, p, r)
+	if errors.Is(err, errWALRemoved) { // the second attempt detects the missing WAL and takes a base backup
 		if err = d.stop(ctx, p, 0); err == nil {
 			err = d.provision(ctx, ref, &r)
 		}
 		if err == nil {
-			s, err = d.caughtUp(ctx, ref, p, r)
+			s, err = d.awaitCatchUp(ctx, ref, p, r)
 		}
 	}
 	if err == nil {
@@ -60,7 +60,7 @@ func (d *Driver) Provision(ctx context.Context, ref drivers.Ref) (drivers.Result
 		}
 	}
 	if err == nil && ref.Tier == forestall.Warm {
-		err = d.rest(ctx, ref, p, &r, s)
+		err = d.stopWarmStandby(ctx, ref, p, &r, s)
 	}
 	return drivers.Result{
 		Address: r.Address(ref.Host), Position: s.data.Replayed,
@@ -68,8 +68,8 @@ func (d *Driver) Provision(ctx context.Context, ref drivers.Ref) (drivers.Result
 	}, ref.Wrap("provision", err)
 }
 
-// rest stops a standby that is in sync; it is started again by activation.
-func (d *Driver) rest(ctx context.Context, ref drivers.Ref, p place, r *record, s seen) error {
+// stopWarmStandby stops a standby that has caught up. Activate starts it again.
+func (d *Driver) stopWarmStandby(ctx context.Context, ref drivers.Ref, p resourceDir, r *record, s serverStatus) error {
 	if s.data.Role == forestall.RoleWriter {
 		return fmt.Errorf("the server is the primary and cannot be stopped as a warm standby: %w", forestall.ErrRefused)
 	}
@@ -79,14 +79,14 @@ func (d *Driver) rest(ctx context.Context, ref drivers.Ref, p place, r *record, 
 	return r.change(p, func(r *record) { r.RestedAt, r.RestsAt = time.Now().UTC(), s.data.Replayed })
 }
 
-// provision brings the server up as what Provision says.
+// provision adopts, creates or rejoins the server, and starts it.
 func (d *Driver) provision(ctx context.Context, ref drivers.Ref, r *record) error {
-	p := placeOf(ref)
+	p := dirOf(ref)
 	if _, err := os.Lstat(p.Data()); err == nil && !r.OwnData && r.Adopted == nil {
 		return fmt.Errorf("%s exists and was not created by Forestall; move it away or adopt it: %w", p.Data(), forestall.ErrRefused)
 	}
 	if target := adoptionTarget(ref, *r); target != nil {
-		return d.adopt(ctx, ref, p, r, *target) // never an empty system in its place
+		return d.adopt(ctx, ref, p, r, *target) // never fall back to creating an empty database cluster
 	}
 	if !p.exists() {
 		if _, err := os.Lstat(p.Data()); err == nil && ref.Source != "" { // the remains of a destroyed data directory
@@ -122,10 +122,10 @@ func (d *Driver) provision(ctx context.Context, ref drivers.Ref, r *record) erro
 	return dropLogicalSlots(ctx, ref, p, r)
 }
 
-// join makes existing data that of a standby of ref.Source.
-func (d *Driver) join(ctx context.Context, ref drivers.Ref, p place, r *record) error {
+// join turns existing data into a standby of ref.Source.
+func (d *Driver) join(ctx context.Context, ref drivers.Ref, p resourceDir, r *record) error {
 	if _, runs := p.server(); runs && !r.Rewinding {
-		s, err := look(ctx, ref, p, r.Port)
+		s, err := queryStatus(ctx, ref, p, r.Port)
 		switch {
 		case err != nil:
 			if err := d.killHungStandby(ctx, ref, p, r); err != nil {
@@ -137,11 +137,11 @@ func (d *Driver) join(ctx context.Context, ref drivers.Ref, p place, r *record) 
 			return nil
 		}
 	}
-	o, err := originOf(ctx, ref)
+	o, err := querySource(ctx, ref)
 	if err != nil {
 		return fmt.Errorf("query the replication source %s: %w", ref.Source, err)
 	}
-	l, err := d.mine(ctx, ref, p, r)
+	l, err := d.inspectLocalData(ctx, ref, p, r)
 	if err != nil {
 		return err
 	}
@@ -152,26 +152,26 @@ func (d *Driver) join(ctx context.Context, ref drivers.Ref, p place, r *record) 
 		return err
 	}
 	l.promoted = r.Writer || r.Fenced && r.Source == ""
-	how, why := cheapest(l, o)
-	if how == follow {
-		if has, err := hasLog(ctx, ref, l.at.Offset); err != nil {
+	how, why := chooseRejoinMethod(l, o)
+	if how == rejoinByStreaming {
+		if has, err := sourceHasWAL(ctx, ref, l.at.Offset); err != nil {
 			return fmt.Errorf("query the replication source %s: %w", ref.Source, err)
 		} else if !has {
-			how, why = afresh, fmt.Sprintf("%s no longer has the WAL from %s on", ref.Source, l.at)
+			how, why = rejoinByCopy, fmt.Sprintf("%s no longer has the WAL from %s on", ref.Source, l.at)
 		}
 	}
 	d.cfg.Log.Info("rejoining", "group", ref.Group, "resource", ref.Resource, "operation", ref.Task, "epoch", ref.Epoch, "reason", fmt.Sprintf("%s: %s", how, why))
 	ref.Report(5, fmt.Sprintf("%s: %s", how, why))
-	if how == follow {
+	if how == rejoinByStreaming {
 		return d.follow(ctx, ref, p, r)
 	}
-	if how == rewind {
+	if how == rejoinByRewind {
 		diverged, _ := o.endOf(l.at.Timeline)
 		err := d.rewind(ctx, ref, p, r, diverged)
 		if err == nil || ctx.Err() != nil || !r.Rewinding {
 			return err
 		}
-		// It may lack the log in which to look for what they have in common.
+		// pg_rewind may lack the WAL that it needs to find the last common checkpoint.
 		d.cfg.Log.Warn("cannot rewind; taking a new base backup", "group", ref.Group, "resource", ref.Resource, "operation", ref.Task, "epoch", ref.Epoch, "err", err)
 		ref.Report(5, "copy: "+err.Error())
 	}
@@ -184,21 +184,22 @@ func (d *Driver) join(ctx context.Context, ref drivers.Ref, p place, r *record) 
 	return d.create(ctx, ref, p, r)
 }
 
-// mine finds out how far the data at hand goes. A clean shutdown says it;
-// otherwise the server must recover what it has, as a standby of nobody.
-func (d *Driver) mine(ctx context.Context, ref drivers.Ref, p place, r *record) (local, error) {
+// inspectLocalData determines where the local WAL ends. After a clean shutdown of a primary,
+// pg_control has the position. Otherwise the server is started as a standby and replays its
+// WAL.
+func (d *Driver) inspectLocalData(ctx context.Context, ref drivers.Ref, p resourceDir, r *record) (localData, error) {
 	c, err := d.control(ctx, ref, p)
 	if err != nil {
-		return local{}, err
+		return localData{}, err
 	}
-	l := local{system: c.System, rewinds: c.Hints, broken: r.Rewinding}
+	l := localData{system: c.System, rewindable: c.Hints, rewindInterrupted: r.Rewinding}
 	_, runs := p.server()
 	switch {
 	case r.Rewinding:
 		return l, nil
 	case !runs && c.cleanWriter():
 		l.at = c.Checkpoint
-		l.at.Offset++ // the record begins there, and ends later: timelines part between records
+		l.at.Offset++ // the checkpoint record starts there and ends later; timelines fork only between records
 		return l, nil
 	}
 	if err := d.recoverData(ctx, ref, p, r); errors.Is(err, errNoHotStandby) {
@@ -208,7 +209,7 @@ func (d *Driver) mine(ctx context.Context, ref drivers.Ref, p place, r *record) 
 		return l, fmt.Errorf("run recovery to find the replication position: %w", err)
 	}
 	for {
-		s, err := look(ctx, ref, p, r.Port)
+		s, err := queryStatus(ctx, ref, p, r.Port)
 		if err != nil {
 			return l, err
 		}
@@ -230,8 +231,9 @@ func (d *Driver) mine(ctx context.Context, ref drivers.Ref, p place, r *record) 
 	}
 }
 
-// follow points a standby, running or not, at ref.Source.
-func (d *Driver) follow(ctx context.Context, ref drivers.Ref, p place, r *record) error {
+// follow makes ref.Source the replication source of a standby, which may be running or
+// stopped.
+func (d *Driver) follow(ctx context.Context, ref drivers.Ref, p resourceDir, r *record) error {
 	if err := makeSlot(ctx, ref); err != nil {
 		return err
 	}
@@ -252,7 +254,7 @@ func (d *Driver) follow(ctx context.Context, ref drivers.Ref, p place, r *record
 		}()
 	}
 	if _, runs := p.server(); !runs {
-		return nil // the start reads it
+		return nil // the next start applies the new source
 	}
 	a, err := accountOf(ref.Spec.Postgres)
 	if err != nil {
@@ -264,9 +266,9 @@ func (d *Driver) follow(ctx context.Context, ref drivers.Ref, p place, r *record
 	return reload(p)
 }
 
-// rewind takes back what the data has more than the source. Until it is done
-// the data is of no use, and the record says so.
-func (d *Driver) rewind(ctx context.Context, ref drivers.Ref, p place, r *record, diverged uint64) error {
+// rewind runs pg_rewind to discard the changes that the source lacks. The data is unusable
+// until it completes, and r.Rewinding records that.
+func (d *Driver) rewind(ctx context.Context, ref drivers.Ref, p resourceDir, r *record, diverged uint64) error {
 	if _, runs := p.server(); runs {
 		if !d.stopFast(ctx, p, ref.Spec.Postgres.StopGrace.D()) {
 			return errors.New("the server did not shut down within postgres.stop_grace, and pg_rewind needs a clean shutdown")
@@ -299,8 +301,8 @@ func (d *Driver) rewind(ctx context.Context, ref drivers.Ref, p place, r *record
 	if _, err := run(d.command(ctx, ref, p, a, "pg_rewind", "-D", p.Data(), "--source-server", from, "--no-ensure-shutdown")); err != nil {
 		return err
 	}
-	// It reads the log from before they parted, which a source that was copied since
-	// never had.
+	// Recovery starts before the point of divergence. A source that was copied since then never
+	// had that WAL.
 	begin, err := p.backupStart()
 	if err != nil {
 		return err
@@ -309,7 +311,7 @@ func (d *Driver) rewind(ctx context.Context, ref drivers.Ref, p place, r *record
 	if end, err := d.endOfWAL(ctx, ref, p, begin); err == nil && end.Offset >= diverged {
 		begin = max(begin, diverged)
 	}
-	if has, err := hasLog(ctx, ref, begin); err != nil {
+	if has, err := sourceHasWAL(ctx, ref, begin); err != nil {
 		return fmt.Errorf("query the replication source %s: %w", ref.Source, err)
 	} else if !has {
 		return fmt.Errorf("%s no longer has the WAL from %X/%X on", ref.Source, begin>>32, uint32(begin))
@@ -323,10 +325,10 @@ func (d *Driver) rewind(ctx context.Context, ref drivers.Ref, p place, r *record
 	return r.change(p, func(r *record) { r.Rewinding, r.Fenced = false, false })
 }
 
-// create fills an empty place: it makes the data aside and puts it in place
-// whole, so that what was cut short is begun again.
-func (d *Driver) create(ctx context.Context, ref drivers.Ref, p place, r *record) (err error) {
-	if err := d.stop(ctx, p, 0); err != nil { // of a copy that was cut short
+// create makes the data directory with initdb or a base backup. It builds it in p.copy and
+// then renames it, so an interrupted attempt starts over.
+func (d *Driver) create(ctx context.Context, ref drivers.Ref, p resourceDir, r *record) (err error) {
+	if err := d.stop(ctx, p, 0); err != nil { // kill the processes of an interrupted copy
 		return err
 	}
 	a, err := d.layOut(ctx, ref, p)
@@ -354,7 +356,7 @@ func (d *Driver) create(ctx context.Context, ref drivers.Ref, p place, r *record
 		}
 	}
 	if ref.Source == "" {
-		err = d.first(ctx, ref, p, a)
+		err = d.initCluster(ctx, ref, p, a)
 	} else {
 		err = d.copyWithConfig(ctx, ref, p, r, a)
 	}
@@ -367,7 +369,7 @@ func (d *Driver) create(ctx context.Context, ref drivers.Ref, p place, r *record
 	if ad != nil {
 		return installCopy(p, r, a)
 	}
-	if err := include(p.copy(), a); err != nil {
+	if err := ensureInclude(p.copy(), a); err != nil {
 		return err
 	}
 	if err := os.Rename(p.copy(), p.Data()); err != nil {
@@ -376,39 +378,39 @@ func (d *Driver) create(ctx context.Context, ref drivers.Ref, p place, r *record
 	return syncDir(p.String())
 }
 
-// first makes a new and empty system, with our role in it. No server listens
-// while that is done.
-func (d *Driver) first(ctx context.Context, ref drivers.Ref, p place, a owned.Account) error {
+// initCluster runs initdb and creates Forestall's role. It uses single-user mode, so no server
+// accepts connections meanwhile.
+func (d *Driver) initCluster(ctx context.Context, ref drivers.Ref, p resourceDir, a owned.Account) error {
 	ref.Report(10, "initdb")
 	if _, err := run(d.command(ctx, ref, p, a, "initdb", "-D", p.copy(), "-U", "postgres", "-E", "UTF8", "--locale", "C.UTF-8", "-A", "reject", "-k")); err != nil {
 		return err
 	}
-	word, err := password(ctx, ref.Spec.Postgres)
+	secret, err := password(ctx, ref.Spec.Postgres)
 	if err != nil {
 		return err
 	}
-	verifier, err := scram(word, []byte(rand.Text()))
+	verifier, err := scram(secret, []byte(rand.Text()))
 	if err != nil {
 		return err
 	}
 	cmd := d.command(ctx, ref, p, a, slices.Concat([]string{"postgres", "--single", "-j", "-D", p.copy()}, limitOptions(ref.Spec.Postgres), []string{database})...)
 	cmd.Stdin = strings.NewReader(strings.NewReplacer("${role}", ref.Spec.Postgres.User, "${verifier}", verifier).Replace(bootstrap))
-	out, err := cmd.CombinedOutput() // an error does not end it
+	out, err := cmd.CombinedOutput() // an SQL error does not change the exit status
 	if err != nil || bytes.Contains(out, []byte("ERROR:")) {
-		return fmt.Errorf("create role %s: %w: %s", ref.Spec.Postgres.User, cmp.Or(err, forestall.ErrRefused), last(string(out)))
+		return fmt.Errorf("create role %s: %w: %s", ref.Spec.Postgres.User, cmp.Or(err, forestall.ErrRefused), errorSummary(string(out)))
 	}
 	return nil
 }
 
-// bootstrap makes the role with its rights. With -j each statement ends with a
-// semicolon and an empty line.
+// bootstrap creates the role with its privileges. With postgres -j, each statement must end
+// with a semicolon and an empty line.
 const bootstrap = `CREATE ROLE ${role} LOGIN REPLICATION PASSWORD '${verifier}';
 
 ` + grants
 
-// copyFrom brings a base backup of ref.Source, and leaves no slot behind when it
-// cannot.
-func (d *Driver) copyFrom(ctx context.Context, ref drivers.Ref, p place, r *record, a owned.Account, walDir string) (err error) {
+// copyFrom creates the replication slot on ref.Source and takes a base backup. It drops the
+// slot if the backup fails.
+func (d *Driver) copyFrom(ctx context.Context, ref drivers.Ref, p resourceDir, r *record, a owned.Account, walDir string) (err error) {
 	if err := makeSlot(ctx, ref); err != nil {
 		return fmt.Errorf("query the replication source %s: %w", ref.Source, err)
 	}
@@ -425,7 +427,7 @@ func (d *Driver) copyFrom(ctx context.Context, ref drivers.Ref, p place, r *reco
 	if hook := ref.Spec.Postgres.BackupHook; len(hook) > 0 {
 		return d.hook(ctx, ref, p, a, hook)
 	}
-	if ref.From != "" { // the slot at the source keeps what comes after the copy
+	if ref.From != "" { // copy from a standby; the slot on the source retains the later WAL
 		err := d.baseBackup(ctx, ref, p, r, a, ref.From, walDir)
 		if err == nil || ctx.Err() != nil {
 			return err
@@ -435,8 +437,8 @@ func (d *Driver) copyFrom(ctx context.Context, ref drivers.Ref, p place, r *reco
 	return d.baseBackup(ctx, ref, p, r, a, ref.Source, walDir, "-S", slotName(ref.Resource))
 }
 
-// baseBackup copies the server at address, at the rate that the group allows.
-func (d *Driver) baseBackup(ctx context.Context, ref drivers.Ref, p place, r *record, a owned.Account, address, walDir string, more ...string) error {
+// baseBackup runs pg_basebackup against address, limited to postgres.copy_rate.
+func (d *Driver) baseBackup(ctx context.Context, ref drivers.Ref, p resourceDir, r *record, a owned.Account, address, walDir string, more ...string) error {
 	volumes, err := claimVolumes(ctx, ref, p, r, a, address, walDir)
 	if err != nil {
 		return err
@@ -458,25 +460,25 @@ func (d *Driver) baseBackup(ctx context.Context, ref drivers.Ref, p place, r *re
 	if err := cmd.Start(); err != nil {
 		return err
 	}
-	words := ""
-	for lines := newLines(pipe); lines.Scan(); {
+	output := ""
+	for lines := newProgressScanner(pipe); lines.Scan(); {
 		if percent, ok := parseProgress(lines.Text()); ok {
 			ref.Report(percent, "base backup of "+address+": "+strings.TrimSpace(lines.Text()))
 		} else {
-			words += lines.Text() + "\n"
+			output += lines.Text() + "\n"
 		}
 	}
 	if err := cmd.Wait(); err != nil {
 		if ctx.Err() != nil {
 			err = ctx.Err()
 		}
-		return fmt.Errorf("pg_basebackup of %s: %w: %s", address, err, last(words))
+		return fmt.Errorf("pg_basebackup of %s: %w: %s", address, err, errorSummary(output))
 	}
 	return nil
 }
 
-// hook runs the user's own restore.
-func (d *Driver) hook(ctx context.Context, ref drivers.Ref, p place, a owned.Account, hook []string) error {
+// hook runs postgres.backup_hook, which restores the data instead of pg_basebackup.
+func (d *Driver) hook(ctx context.Context, ref drivers.Ref, p resourceDir, a owned.Account, hook []string) error {
 	args, vars := make([]string, len(hook)), hookVariables(ref, p.copy())
 	for i, word := range hook {
 		var err error
@@ -498,7 +500,7 @@ func hookVariables(ref drivers.Ref, data string) map[string]string {
 	return map[string]string{"data": data, "source": ref.Source, "group": string(ref.Group), "resource": string(ref.Resource)}
 }
 
-// expand replaces ${name}; any other name is an error that says what there is.
+// expand replaces each ${name} in s. An unknown name is an error that lists the valid ones.
 func expand(s string, vars map[string]string) (string, error) {
 	var unknown error
 	out := variable.ReplaceAllStringFunc(s, func(word string) string {
@@ -513,9 +515,9 @@ func expand(s string, vars map[string]string) (string, error) {
 
 var variable = regexp.MustCompile(`\$\{[^}]*\}?`)
 
-// newLines reads what pg_basebackup says: lines that end in a line feed, or in a
-// carriage return for one that is to be written over.
-func newLines(r interface{ Read([]byte) (int, error) }) *bufio.Scanner {
+// newProgressScanner splits the output of pg_basebackup into lines. A progress line ends in a
+// carriage return instead of a line feed.
+func newProgressScanner(r interface{ Read([]byte) (int, error) }) *bufio.Scanner {
 	s := bufio.NewScanner(r)
 	s.Split(func(data []byte, end bool) (int, []byte, error) {
 		if at := bytes.IndexAny(data, "\r\n"); at >= 0 {
@@ -529,7 +531,8 @@ func newLines(r interface{ Read([]byte) (int, error) }) *bufio.Scanner {
 	return s
 }
 
-// parseProgress reads a line such as "23124/23124 kB (100%), 1/1 tablespace".
+// parseProgress returns the percentage in a line such as "23124/23124 kB (100%), 1/1
+// tablespace", capped at 99.
 func parseProgress(line string) (int, bool) {
 	_, rest, ok := strings.Cut(line, " kB (")
 	number, _, found := strings.Cut(rest, "%)")
@@ -537,9 +540,9 @@ func parseProgress(line string) (int, bool) {
 	return min(percent, 99), ok && found && err == nil && percent >= 0
 }
 
-// nudgeEach is after how many looks at a standby that has all its source is asked to
-// write something.
-const nudgeEach = 5
+// emptyCommitEvery is the number of status checks of a standby without lag between two calls
+// of commitEmptyTransaction.
+const emptyCommitEvery = 5
 
 // errWALRemoved means that the source removed WAL after the standby was told to follow it.
 // A new primary has no slot for the other standbys when its first checkpoint runs.
@@ -547,11 +550,11 @@ var errWALRemoved = errors.New("the source no longer has the WAL that the standb
 
 // walRemoved reports whether the oldest WAL segment of ref.Source is newer than the one that
 // the standby needs next. It returns false if that cannot be determined.
-func walRemoved(ctx context.Context, ref drivers.Ref, s seen) bool {
+func walRemoved(ctx context.Context, ref drivers.Ref, s serverStatus) bool {
 	if ref.Source == "" {
 		return false
 	}
-	c, err := there(ctx, ref, ref.Source, false)
+	c, err := connectRemote(ctx, ref, ref.Source, false)
 	if err != nil {
 		return false
 	}
@@ -563,24 +566,24 @@ func walRemoved(ctx context.Context, ref drivers.Ref, s seen) bool {
 	return err == nil && oldest > segment(max(s.data.Received.Offset, s.data.Replayed.Offset)+1, size)
 }
 
-// checkSourceEach is the number of status checks of a standby between two checks that its
+// checkSourceEvery is the number of status checks of a standby between two checks that its
 // source still has the WAL.
-const checkSourceEach = 50
+const checkSourceEvery = 50
 
-// caughtUp waits until a standby streams from its source with no more than the
-// allowed lag; a server without a source is there at once.
-func (d *Driver) caughtUp(ctx context.Context, ref drivers.Ref, p place, r record) (seen, error) {
+// awaitCatchUp waits until a standby streams from its source within postgres.max_lag. It
+// returns immediately for a server without a source.
+func (d *Driver) awaitCatchUp(ctx context.Context, ref drivers.Ref, p resourceDir, r record) (serverStatus, error) {
 	for try := 1; ; try++ {
-		s, err := look(ctx, ref, p, r.Port)
+		s, err := queryStatus(ctx, ref, p, r.Port)
 		if err != nil {
-			return s, fmt.Errorf("%w; server log: %s", err, p.lastWords())
+			return s, fmt.Errorf("%w; server log: %s", err, p.logSummary())
 		}
 		if restarted, err := d.raiseLimits(ctx, ref, p, &r, s); err != nil {
 			return s, err
 		} else if restarted {
 			continue
 		}
-		if r.Source == "" || s.data.Role == forestall.RoleWriter || s.data.Source == r.Source && s.data.LagBytes <= ref.Spec.Postgres.MaxLag && !s.again && s.holed == "" {
+		if r.Source == "" || s.data.Role == forestall.RoleWriter || s.data.Source == r.Source && s.data.LagBytes <= ref.Spec.Postgres.MaxLag && !s.refetching && s.partialSegment == "" {
 			if s.data.Role == forestall.RoleStandby {
 				if walRemoved(ctx, ref, s) { // the receiver appears to stream until its request is rejected
 					return s, errWALRemoved
@@ -589,26 +592,26 @@ func (d *Driver) caughtUp(ctx context.Context, ref drivers.Ref, p place, r recor
 			}
 			return s, err
 		}
-		if s.again && s.data.LagBytes == 0 && try%nudgeEach == 0 {
-			if err := nudge(ctx, ref); err != nil {
+		if s.refetching && s.data.LagBytes == 0 && try%emptyCommitEvery == 0 {
+			if err := commitEmptyTransaction(ctx, ref); err != nil {
 				d.cfg.Log.Debug("cannot commit an empty transaction on the idle source to confirm the standby's position", "resource", ref.Resource, "err", err)
 			}
 		}
-		if try%checkSourceEach == 0 && s.idle && walRemoved(ctx, ref, s) {
+		if try%checkSourceEvery == 0 && s.idle && walRemoved(ctx, ref, s) {
 			return s, errWALRemoved
 		}
 		ref.Report(95, fmt.Sprintf("catching up: %s behind %s (%s)", s.data.LagBytes, r.Source, orNone(s.status)))
 		if err := owned.Sleep(ctx, 10*time.Millisecond); err != nil {
-			return s, fmt.Errorf("the standby did not catch up with %s (%s; server log: %s): %w", r.Source, orNone(s.status), p.lastWords(), err)
+			return s, fmt.Errorf("the standby did not catch up with %s (%s; server log: %s): %w", r.Source, orNone(s.status), p.logSummary(), err)
 		}
 	}
 }
 
-// dropSlotsOf removes from a standby the slots of those that followed it when it
-// was the writer: nobody would ever move them on.
-func dropSlotsOf(ctx context.Context, ref drivers.Ref, p place, port int) error {
+// dropSlotsOf drops Forestall's inactive physical slots on the local server. On a former
+// primary they would never advance again, and would retain WAL.
+func dropSlotsOf(ctx context.Context, ref drivers.Ref, p resourceDir, port int) error {
 	var n int
-	err := ask(ctx, ref, p, port, `SELECT count(pg_drop_replication_slot(slot_name)) FROM pg_replication_slots
+	err := queryLocal(ctx, ref, p, port, `SELECT count(pg_drop_replication_slot(slot_name)) FROM pg_replication_slots
 		WHERE slot_type = 'physical' AND NOT active AND left(slot_name, length('`+slotPrefix+`')) = '`+slotPrefix+`'`, &n)
 	if err != nil {
 		return fmt.Errorf("drop the replication slots of former standbys: %w", err)

@@ -9,28 +9,28 @@ import (
 	"github.com/forestall/forestall/drivers/conformance"
 )
 
-// What operation.anew orders of a writer that somebody started by stock means: it
-// becomes the writer as it runs.
-func TestAWriterThatSomebodyElseStartedWritesAgainByAnOrderAndIsNotStopped(t *testing.T) {
+// A primary that was started with pg_ctl runs as a standby. The leader then activates it in a
+// new epoch, which must not restart it.
+func TestExternallyStartedPrimaryIsPromotedWithoutRestart(t *testing.T) {
 	b := newBench(t)
 	one, _ := b.Server(t, "pg-1", "", 1)
 	b.Do(t, (*Driver).Activate, one)
 	crash(t, one)
-	placeOf(one).server() // takes its exit status
-	if said, err := stock(t, one); err != nil {
-		t.Fatal(said, err)
+	dirOf(one).server() // reaps the postmaster
+	if output, err := startWithPgCtl(t, one); err != nil {
+		t.Fatal(output, err)
 	}
-	before, _ := placeOf(one).server()
+	before, _ := dirOf(one).server()
 	if o := b.Observe(t, one); o.Data.Role != forestall.RoleStandby {
-		t.Fatalf("it is no standby: %+v", o.Data)
+		t.Fatalf("the server is not a standby: %+v", o.Data)
 	}
 	one.Epoch++
 	b.Do(t, (*Driver).Activate, one)
 	if o := b.Observe(t, one); o.Data.Role != forestall.RoleWriter {
-		t.Errorf("it is a %s: %s", o.Data.Role, o.ReadyWhy)
+		t.Errorf("the role is %s: %s", o.Data.Role, o.ReadyWhy)
 	}
-	if now, _ := placeOf(one).server(); now.PID != before.PID {
-		t.Error("it was started again")
+	if now, _ := dirOf(one).server(); now.PID != before.PID {
+		t.Error("the server was restarted")
 	}
 }
 

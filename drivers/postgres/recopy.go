@@ -15,7 +15,7 @@ func (ad adopted) staging() string { return ad.Data + ".forestall-copy" }
 
 // stageCopy links p.copy to an empty directory beside the data directory. It fails if
 // the data directory cannot be renamed.
-func (ad adopted) stageCopy(p place, a owned.Account) error {
+func (ad adopted) stageCopy(p resourceDir, a owned.Account) error {
 	if !onParentFileSystem(ad.Data) {
 		return errors.New(ad.Data + " is missing or is a mount point")
 	}
@@ -30,7 +30,7 @@ func (ad adopted) stageCopy(p place, a owned.Account) error {
 
 // installCopy replaces the data directory with the staged copy. The operator's
 // original data is renamed and kept; a copy that Forestall made earlier is removed.
-func installCopy(p place, r *record, a owned.Account) error {
+func installCopy(p resourceDir, r *record, a owned.Account) error {
 	ad := *r.Adopted
 	if err := restoreHostFiles(p, ad.staging(), a); err != nil {
 		return err

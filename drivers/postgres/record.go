@@ -10,25 +10,25 @@ import (
 	"github.com/forestall/forestall/drivers/owned"
 )
 
-// place is a resource's directory: data is PGDATA, the whole of it, or none; run
-// has socket, password file and permit.
-type place struct{ owned.Place }
+// resourceDir is a resource's directory. Its data subdirectory is PGDATA, which is either
+// complete or absent. run holds the socket, the password file and the promotion permit.
+type resourceDir struct{ owned.Place }
 
-func placeOf(ref drivers.Ref) place { return place{owned.PlaceOf(ref.Dir)} }
+func dirOf(ref drivers.Ref) resourceDir { return resourceDir{owned.PlaceOf(ref.Dir)} }
 
-// copy is PGDATA in the making.
-func (p place) copy() string { return p.At("copy") }
+// copy returns the directory in which a new PGDATA is built.
+func (p resourceDir) copy() string { return p.At("copy") }
 
-// exists reports whether there is a whole data directory.
-func (p place) exists() bool {
+// exists reports whether a complete data directory exists.
+func (p resourceDir) exists() bool {
 	_, err := os.Stat(filepath.Join(p.Data(), "PG_VERSION"))
 	return err == nil
 }
 
 // Owns reports whether dir is the directory of a PostgreSQL resource.
-func Owns(dir string) bool { return book.In(owned.PlaceOf(dir)) }
+func Owns(dir string) bool { return stateFile.In(owned.PlaceOf(dir)) }
 
-const book owned.Book[record, *record] = "postgres.json"
+const stateFile owned.Book[record, *record] = "postgres.json"
 
 // record is a resource's state file. Only one driver method writes it at a time.
 type record struct {
@@ -71,10 +71,12 @@ type record struct {
 	StaleSlots bool `json:"stale_slots,omitempty"`
 }
 
-// theirs reports that the server was adopted, and that no order has made it a
-// writer or stopped it since: it is as it was, and not ours to stop.
-func (r *record) theirs() bool {
+// adoptionPending reports whether the server was adopted but has not been activated, fenced or
+// taken over as a standby since. The driver must not stop such a server.
+func (r *record) adoptionPending() bool {
 	return r.Adopted != nil && !r.Writer && !r.Fenced && (r.Source == "" || r.Adopted.Standby && !r.Adopted.Taken)
 }
 
-func (r *record) change(p place, edit func(*record)) error { return book.Edit(p.Place, r, edit) }
+func (r *record) change(p resourceDir, edit func(*record)) error {
+	return stateFile.Edit(p.Place, r, edit)
+}

@@ -18,7 +18,7 @@ func TestRejoinReplacesEmptiedDataDirectory(t *testing.T) {
 	b := newBench(t)
 	_, standby := b.pair(t)
 	crash(t, standby)
-	data := placeOf(standby).Data()
+	data := dirOf(standby).Data()
 	if err := errors.Join(os.RemoveAll(data), os.MkdirAll(filepath.Join(data, "pg_stat"), 0o700)); err != nil {
 		t.Fatal(err)
 	}
@@ -36,7 +36,7 @@ func TestInterruptedActivationKeepsRecovering(t *testing.T) {
 	must(t, ref, "CREATE TABLE t AS SELECT 0 AS n; INSERT INTO t SELECT generate_series(1, 2000000)")
 	crash(t, ref)
 	ref.Epoch, ref.MinPosition = 2, forestall.Position{}
-	p := placeOf(ref)
+	p := dirOf(ref)
 
 	// The attempt ends when the startup process has worked for a while, and is then paused.
 	ctx, cancel := context.WithCancel(t.Context())

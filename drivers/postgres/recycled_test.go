@@ -17,7 +17,7 @@ func TestRejoinCopiesIfSourceRemovesWALMeanwhile(t *testing.T) {
 	must(t, one, "CREATE TABLE t AS SELECT 1 AS n")
 	r, err := admit(&two)
 	if err == nil { // as after a failover, the standby has not connected to this source yet
-		err = r.change(placeOf(two), func(r *record) { r.Source = "" })
+		err = r.change(dirOf(two), func(r *record) { r.Source = "" })
 	}
 	if err != nil {
 		t.Fatal(err)

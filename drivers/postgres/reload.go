@@ -50,9 +50,10 @@ func (r *record) usable(ref drivers.Ref) drivers.Ref {
 	return ref
 }
 
-// admit checks and stores the task's epoch, and gives ref a usable configuration.
+// admit checks and stores the task's epoch. It replaces a rejected configuration in ref with
+// the last valid one.
 func admit(ref *drivers.Ref) (record, error) {
-	r, err := book.Admit(*ref)
+	r, err := stateFile.Admit(*ref)
 	*ref = r.usable(*ref)
 	return r, err
 }
@@ -72,8 +73,8 @@ const revalidateAfter = 30 * time.Second
 // Reload implements drivers.Reloader. It applies settings, access rules, TLS files
 // and the replication password. PostgreSQL validates the configuration first.
 func (d *Driver) Reload(ctx context.Context, ref drivers.Ref) ([]forestall.PendingChange, error) {
-	p := placeOf(ref)
-	r, _, err := book.Observe(ref)
+	p := dirOf(ref)
+	r, _, err := stateFile.Observe(ref)
 	if err != nil {
 		return nil, ref.Wrap("reload", err)
 	}
@@ -82,7 +83,7 @@ func (d *Driver) Reload(ctx context.Context, ref drivers.Ref) ([]forestall.Pendi
 		return nil, nil
 	}
 	var pending []forestall.PendingChange
-	err = d.lines.use(ctx, ref, p, r.Port, func(c *pgx.Conn) error {
+	err = d.pool.use(ctx, ref, p, r.Port, func(c *pgx.Conn) error {
 		failed := d.applySpec(ctx, ref, p, &r, server, c)
 		pending, err = d.pendingRestart(ctx, r.usable(ref), p, r, server, c)
 		if failed == nil && ref.Restarting {
@@ -99,7 +100,7 @@ func (d *Driver) Reload(ctx context.Context, ref drivers.Ref) ([]forestall.Pendi
 	return pending, ref.Wrap("reload", err)
 }
 
-func (d *Driver) applySpec(ctx context.Context, ref drivers.Ref, p place, r *record, server procset.Proc, c *pgx.Conn) error {
+func (d *Driver) applySpec(ctx context.Context, ref drivers.Ref, p resourceDir, r *record, server procset.Proc, c *pgx.Conn) error {
 	a, err := accountOf(ref.Spec.Postgres)
 	if err != nil {
 		return err
@@ -127,7 +128,7 @@ func (d *Driver) applySpec(ctx context.Context, ref drivers.Ref, p place, r *rec
 }
 
 // reloadInputs returns a string that changes when the server must be reloaded.
-func reloadInputs(spec *forestall.PostgresSpec, p place, server procset.Proc, files []string) string {
+func reloadInputs(spec *forestall.PostgresSpec, p resourceDir, server procset.Proc, files []string) string {
 	for _, name := range slices.Sorted(maps.Keys(spec.Settings)) {
 		if lower := strings.ToLower(name); slices.Contains(tlsFileSettings, lower) || strings.HasPrefix(lower, "include") {
 			files = append(files, spec.Settings[name])
@@ -153,7 +154,7 @@ func reloadInputs(spec *forestall.PostgresSpec, p place, server procset.Proc, fi
 
 // applyConfig writes and validates the configuration, and has the server load it. If
 // validation fails, it restores the last valid configuration.
-func (d *Driver) applyConfig(ctx context.Context, ref drivers.Ref, p place, r *record, a owned.Account, c *pgx.Conn) error {
+func (d *Driver) applyConfig(ctx context.Context, ref drivers.Ref, p resourceDir, r *record, a owned.Account, c *pgx.Conn) error {
 	if err := d.configure(ref, p, *r, a, mode{}); err != nil {
 		return err
 	}
@@ -187,39 +188,39 @@ func (d *Driver) applyConfig(ctx context.Context, ref drivers.Ref, p place, r *r
 
 // applyPassword gives the current password to the WAL receiver and, on the primary,
 // to the role.
-func (d *Driver) applyPassword(ctx context.Context, ref drivers.Ref, p place, r record, a owned.Account, last *reloaded) error {
+func (d *Driver) applyPassword(ctx context.Context, ref drivers.Ref, p resourceDir, r record, a owned.Account, last *reloaded) error {
 	const invalidPassword = "28P01"
 	spec := ref.Spec.Postgres
-	word, err := d.logins.Password(ctx, loginOf(spec))
+	secret, err := d.logins.Password(ctx, loginOf(spec))
 	if err != nil {
 		return err
 	}
-	if err := writePassFile(spec, p, a, word); err != nil || !r.Writer || last.password == word {
+	if err := writePassFile(spec, p, a, secret); err != nil || !r.Writer || last.password == secret {
 		return err
 	}
 	c, err := d.logins.Open(ctx, loginOf(spec), r.Address(ref.Host), "forestall", nil)
 	if err == nil {
 		pglogin.Close(c)
-		last.password = word
+		last.password = secret
 	}
 	if pglogin.Code(err) != invalidPassword {
 		return nil // probes report other failures, and the next call checks again
 	}
 	// The failed login emptied the cache, so an outdated password is never set.
-	if word, err = d.logins.Password(ctx, loginOf(spec)); err != nil {
+	if secret, err = d.logins.Password(ctx, loginOf(spec)); err != nil {
 		return err
 	}
-	if err := d.setPassword(ctx, ref, p, r, a, word); err != nil {
+	if err := d.setPassword(ctx, ref, p, r, a, secret); err != nil {
 		return fmt.Errorf("cannot give role %[1]s its new password; run \\password %[1]s in psql as a superuser: %w", spec.User, err)
 	}
 	d.cfg.Log.Info("changed the password of the replication role", "group", ref.Group, "resource", ref.Resource)
-	last.password = word
+	last.password = secret
 	return nil
 }
 
-func (d *Driver) setPassword(ctx context.Context, ref drivers.Ref, p place, r record, a owned.Account, word string) error {
+func (d *Driver) setPassword(ctx context.Context, ref drivers.Ref, p resourceDir, r record, a owned.Account, secret string) error {
 	const insufficientPrivilege = "42501"
-	verifier, err := scram(word, []byte(rand.Text()))
+	verifier, err := scram(secret, []byte(rand.Text()))
 	if err != nil {
 		return err
 	}
@@ -237,7 +238,7 @@ func (d *Driver) setPassword(ctx context.Context, ref drivers.Ref, p place, r re
 }
 
 // pendingRestart lists the differences that only a restart can apply.
-func (d *Driver) pendingRestart(ctx context.Context, ref drivers.Ref, p place, r record, server procset.Proc, c *pgx.Conn) ([]forestall.PendingChange, error) {
+func (d *Driver) pendingRestart(ctx context.Context, ref drivers.Ref, p resourceDir, r record, server procset.Proc, c *pgx.Conn) ([]forestall.PendingChange, error) {
 	var pending []forestall.PendingChange
 	spec := ref.Spec.Postgres
 	if program := server.Program(); program != "" && program != procset.Resolved(filepath.Join(spec.BinDir, "postgres")) {

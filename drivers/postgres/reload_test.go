@@ -22,7 +22,7 @@ import (
 )
 
 func (b *bench) tryReload(t *testing.T, ref drivers.Ref) ([]forestall.PendingChange, error) {
-	ctx, cancel := context.WithTimeout(t.Context(), limit)
+	ctx, cancel := context.WithTimeout(t.Context(), stepTimeout)
 	defer cancel()
 	return drivers.Reloader(b.Driver).Reload(ctx, ref)
 }
@@ -48,7 +48,7 @@ func issueCertificate(t *testing.T, ref drivers.Ref, name string) {
 	private, err2 := x509.MarshalPKCS8PrivateKey(key)
 	both := append(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: cert}), pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: private})...)
 	a, err := accountOf(ref.Spec.Postgres)
-	if err := errors.Join(err, err1, err2, a.Write(placeOf(ref).Data(), "both.pem", both)); err != nil {
+	if err := errors.Join(err, err1, err2, a.Write(dirOf(ref).Data(), "both.pem", both)); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -74,7 +74,7 @@ func TestReload(t *testing.T) {
 		b.Secret(t, "secret", "rotated")
 		b.mustReload(t, one)
 		b.mustReload(t, two)
-		c, err := there(t.Context(), two, address, false)
+		c, err := connectRemote(t.Context(), two, address, false)
 		if err != nil {
 			t.Fatal(err)
 		}

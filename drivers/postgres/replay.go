@@ -29,7 +29,7 @@ const conflictsEvery = 50 * time.Millisecond
 // endConflicts terminates the sessions that block a standby's replay, as PostgreSQL does
 // after max_standby_streaming_delay. It uses signals, because Forestall's role may not
 // terminate a superuser's session.
-func (d *Driver) endConflicts(ctx context.Context, ref drivers.Ref, p place, c *pgx.Conn) error {
+func (d *Driver) endConflicts(ctx context.Context, ref drivers.Ref, p resourceDir, c *pgx.Conn) error {
 	rows, err := c.Query(ctx, conflictQuery)
 	if err != nil {
 		return err
@@ -48,13 +48,13 @@ func (d *Driver) endConflicts(ctx context.Context, ref drivers.Ref, p place, c *
 			d.cfg.Log.Warn("terminated a session that blocks WAL replay before a promotion", "group", ref.Group, "resource", ref.Resource, "pid", conflict.Session)
 		}
 	}
-	signal(conflicts[0].Startup, unix.SIGHUP) // ends its sleep between checks, which lasts up to a second
+	signal(conflicts[0].Startup, unix.SIGHUP) // wake the startup process, which sleeps for up to a second between checks
 	return nil
 }
 
 // unblocker returns a function for a loop that waits for replay. That function calls
 // endConflicts once per conflictsEvery, so a promotion without conflicts runs no query.
-func (d *Driver) unblocker(ctx context.Context, ref drivers.Ref, p place, c *pgx.Conn) func() {
+func (d *Driver) unblocker(ctx context.Context, ref drivers.Ref, p resourceDir, c *pgx.Conn) func() {
 	last := time.Now()
 	return func() {
 		if time.Since(last) < conflictsEvery {
@@ -69,7 +69,7 @@ func (d *Driver) unblocker(ctx context.Context, ref drivers.Ref, p place, c *pgx
 
 // resumeReplay ends an operator's pause. If the role lacks that privilege, it restarts the
 // standby instead and returns errRestarted.
-func (d *Driver) resumeReplay(ctx context.Context, ref drivers.Ref, p place, r *record, c *pgx.Conn) error {
+func (d *Driver) resumeReplay(ctx context.Context, ref drivers.Ref, p resourceDir, r *record, c *pgx.Conn) error {
 	const insufficientPrivilege = "42501"
 	d.cfg.Log.Warn("resuming paused WAL replay before a promotion", "group", ref.Group, "resource", ref.Resource)
 	if _, err := c.Exec(ctx, "SELECT pg_wal_replay_resume()"); pglogin.Code(err) != insufficientPrivilege {
@@ -87,7 +87,7 @@ func (d *Driver) resumeReplay(ctx context.Context, ref drivers.Ref, p place, r *
 // prepareStandby is Prepare for the destination of a switchover. It checks the standby
 // and lets it replay what it has received. With ref.MinPosition, the primary has already
 // stopped, so the checks are skipped.
-func (d *Driver) prepareStandby(ctx context.Context, ref drivers.Ref, p place, r *record) (string, error) {
+func (d *Driver) prepareStandby(ctx context.Context, ref drivers.Ref, p resourceDir, r *record) (string, error) {
 	if _, runs := p.server(); !runs {
 		return "the standby is not running", nil
 	}
@@ -96,7 +96,7 @@ func (d *Driver) prepareStandby(ctx context.Context, ref drivers.Ref, p place, r
 			return "", err
 		}
 		var delay string
-		if err := ask(ctx, ref, p, r.Port, "SHOW recovery_min_apply_delay", &delay); err != nil {
+		if err := queryLocal(ctx, ref, p, r.Port, "SHOW recovery_min_apply_delay", &delay); err != nil {
 			return "", err
 		}
 		if delay != "0" {
@@ -107,20 +107,20 @@ func (d *Driver) prepareStandby(ctx context.Context, ref drivers.Ref, p place, r
 		return "the checks passed", nil
 	}
 	for {
-		var s seen
-		err := d.lines.use(ctx, ref, p, r.Port, func(c *pgx.Conn) (err error) {
-			if s, err = lookBy(ctx, c, p); err != nil {
+		var s serverStatus
+		err := d.pool.use(ctx, ref, p, r.Port, func(c *pgx.Conn) (err error) {
+			if s, err = queryStatusOn(ctx, c, p); err != nil {
 				return err
 			}
 			if ref.MinPosition.Less(s.data.Received) {
 				ref.MinPosition = s.data.Received
 			}
-			s, err = d.replayed(ctx, ref, p, r, c)
+			s, err = d.awaitMinPosition(ctx, ref, p, r, c)
 			return err
 		})
 		switch {
 		case errors.Is(err, errRestarted):
-		case errors.Is(err, errTooFew): // received WAL can end inside a record; the operation checks the position
+		case errors.Is(err, errReplayBehind): // received WAL can end inside a record; the operation checks the position
 			return "replay has stopped at " + s.data.Replayed.String(), nil
 		default:
 			return "replayed up to " + s.data.Replayed.String(), err

@@ -71,10 +71,10 @@ func TestPromotionUnblocksReplay(t *testing.T) {
 		t.Error("the query that held a lock was not terminated")
 	}
 
-	before, _ := placeOf(standby).server()
+	before, _ := dirOf(standby).server()
 	pause()
 	prepare()
-	if now, _ := placeOf(standby).server(); now.PID != before.PID {
+	if now, _ := dirOf(standby).server(); now.PID != before.PID {
 		t.Error("the standby was restarted to resume replay")
 	}
 

@@ -11,13 +11,13 @@ import (
 // checkpointNewTimeline makes a recently promoted source complete a checkpoint, which
 // otherwise takes minutes. pg_rewind in PostgreSQL 15 takes a server's timeline from its
 // last checkpoint, so a primary that failed before then would need a full copy.
-func checkpointNewTimeline(ctx context.Context, ref drivers.Ref, p place, timeline uint32) error {
+func checkpointNewTimeline(ctx context.Context, ref drivers.Ref, p resourceDir, timeline uint32) error {
 	if major, err := p.major(); err != nil || major > 15 || timeline <= 1 || ref.Source == "" {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second) // a longer checkpoint continues on the server
 	defer cancel()
-	c, err := there(ctx, ref, ref.Source, false)
+	c, err := connectRemote(ctx, ref, ref.Source, false)
 	if err != nil {
 		return err
 	}

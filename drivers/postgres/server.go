@@ -22,7 +22,7 @@ import (
 	"github.com/forestall/forestall/internal/host/procset"
 )
 
-// The names of what the server reads and writes.
+// The include directive and file names of the server's configuration.
 const (
 	includeLine   = "include '../conf/forestall.conf' " + ourMark
 	standbySignal = "standby.signal"
@@ -32,16 +32,15 @@ const (
 	passFile      = "pgpass"
 )
 
-// members finds the whole process set: the server and its children, which
-// overwrite their environment, by program and directory, and what they or we
-// started, by the marker. Sessions and
-// parents say nothing here: each child of a PostgreSQL server has a session of
-// its own, and loses its parent with it.
-func (p place) members() ([]procset.Proc, error) { return membersOf(p) }
+// members returns all processes of the resource. PostgreSQL's own processes overwrite their
+// environment, so they are matched by program and working directory. Programs that they or the
+// driver start are matched by the marker. Session and parent IDs are of no use: each child of
+// a postmaster has its own session, and is reparented when the postmaster dies.
+func (p resourceDir) members() ([]procset.Proc, error) { return membersOf(p) }
 
-// membersOf finds the sets of several in one look: each costs a read or two of every
-// process of the host, and clients wait for it.
-func membersOf(places ...place) ([]procset.Proc, error) {
+// membersOf returns the processes of several resources in one scan. A scan reads /proc for
+// every process of the host, and clients wait for it during a fence.
+func membersOf(places ...resourceDir) ([]procset.Proc, error) {
 	var dirs, marks []string
 	for _, p := range places {
 		dirs = append(dirs, procset.Resolved(p.Data()), procset.Resolved(p.copy()))
@@ -52,8 +51,8 @@ func membersOf(places ...place) ([]procset.Proc, error) {
 	})
 }
 
-// look finds the whole process set, and its postmaster.
-func (p place) look() (first procset.Proc, all []procset.Proc, err error) {
+// listProcesses returns the postmaster and all processes of the resource.
+func (p resourceDir) listProcesses() (first procset.Proc, all []procset.Proc, err error) {
 	if q, ok := p.server(); ok {
 		first = q
 	}
@@ -61,14 +60,13 @@ func (p place) look() (first procset.Proc, all []procset.Proc, err error) {
 	return first, all, err
 }
 
-// kill returns nil when the whole process set was seen empty. For PostgreSQL a
-// child of ours whose exit status nobody took is a server that runs, which has
-// locked the socket.
-func (p place) kill(ctx context.Context) error { return owned.Kill(ctx, p.members) }
+// kill kills all processes of the resource and returns nil once none is left. It also reaps
+// them, because PostgreSQL takes a zombie for a running server that holds the socket lock.
+func (p resourceDir) kill(ctx context.Context) error { return owned.Kill(ctx, p.members) }
 
-// server finds the postmaster, by the file in which it names itself.
-func (p place) server() (procset.Proc, bool) {
-	pid, _, err := p.life()
+// server returns the running postmaster that postmaster.pid names.
+func (p resourceDir) server() (procset.Proc, bool) {
+	pid, _, err := p.readPIDFile()
 	if err != nil {
 		return procset.Proc{}, false
 	}
@@ -79,9 +77,9 @@ func (p place) server() (procset.Proc, bool) {
 	return q, ok && !q.Dead() && q.Directory() == procset.Resolved(p.Data()) && filepath.Base(q.Program()) == "postgres"
 }
 
-// life is the postmaster's number and the second in which it began: the first
-// and third line of postmaster.pid.
-func (p place) life() (pid int, began string, err error) {
+// readPIDFile returns the postmaster's PID and start time, which are the first and third lines
+// of postmaster.pid.
+func (p resourceDir) readPIDFile() (pid int, began string, err error) {
 	b, err := os.ReadFile(filepath.Join(p.Data(), "postmaster.pid"))
 	if err != nil {
 		return 0, "", err
@@ -94,13 +92,13 @@ func (p place) life() (pid int, began string, err error) {
 	return pid, lines[2], err
 }
 
-// accountOf is the user that runs the server.
+// accountOf returns the operating system user that runs the server.
 func accountOf(spec *forestall.PostgresSpec) (owned.Account, error) {
 	return owned.AccountOf(spec.OSUser, "postgres")
 }
 
-// layOut makes the directories that the server and its tools need.
-func (d *Driver) layOut(ctx context.Context, ref drivers.Ref, p place) (owned.Account, error) {
+// layOut creates the directories and the password file that the server and its tools need.
+func (d *Driver) layOut(ctx context.Context, ref drivers.Ref, p resourceDir) (owned.Account, error) {
 	a, err := accountOf(ref.Spec.Postgres)
 	if err != nil {
 		return a, err
@@ -109,29 +107,29 @@ func (d *Driver) layOut(ctx context.Context, ref drivers.Ref, p place) (owned.Ac
 		if err := os.MkdirAll(dir, mode); err != nil {
 			return a, err
 		}
-		if err := os.Chmod(dir, mode); err != nil { // the umask may have taken from it
+		if err := os.Chmod(dir, mode); err != nil { // the umask may have removed permissions
 			return a, err
 		}
 	}
 	if err := errors.Join(a.Own(p.Run()), protectConf(p, a)); err != nil {
 		return a, err
 	}
-	if err := os.Chmod(p.String(), 0o711); err != nil { // the account passes through, and reads nothing of ours
+	if err := os.Chmod(p.String(), 0o711); err != nil { // the server's user can traverse the directory but not list it
 		return a, err
 	}
 	if err := a.Enter(p.String()); err != nil {
 		return a, err
 	}
 	_, missing := os.Stat(filepath.Join(p.Run(), passFile))
-	if missing == nil { // the secret store may be down just when a server must start
+	if missing == nil { // fall back to the existing file, because the secret store may be down
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, 3*time.Second)
 		defer cancel()
 	}
-	word, err := password(ctx, ref.Spec.Postgres)
+	secret, err := password(ctx, ref.Spec.Postgres)
 	switch {
 	case err == nil:
-		return a, writePassFile(ref.Spec.Postgres, p, a, word)
+		return a, writePassFile(ref.Spec.Postgres, p, a, secret)
 	case missing == nil:
 		return a, nil
 	}
@@ -139,17 +137,18 @@ func (d *Driver) layOut(ctx context.Context, ref drivers.Ref, p place) (owned.Ac
 }
 
 // writePassFile stores the password for the WAL receiver and PostgreSQL's tools.
-func writePassFile(spec *forestall.PostgresSpec, p place, a owned.Account, word string) error {
-	line := "*:*:*:" + spec.User + ":" + strings.NewReplacer(`\`, `\\`, ":", `\:`).Replace(word) + "\n"
+func writePassFile(spec *forestall.PostgresSpec, p resourceDir, a owned.Account, secret string) error {
+	line := "*:*:*:" + spec.User + ":" + strings.NewReplacer(`\`, `\\`, ":", `\:`).Replace(secret) + "\n"
 	if old, err := readInside(p.Run(), passFile); err == nil && string(old) == line {
 		return nil
 	}
 	return a.Write(p.Run(), passFile, []byte(line))
 }
 
-// command is a program of PostgreSQL, or a hook, as the account. It bears the
-// marker, holds nothing of our environment, and ends with ctx.
-func (d *Driver) command(ctx context.Context, ref drivers.Ref, p place, a owned.Account, args ...string) *exec.Cmd {
+// command returns a command that runs a PostgreSQL program or a hook as the server's user. It
+// has the resource's marker, inherits none of the agent's environment, and is killed when ctx
+// ends.
+func (d *Driver) command(ctx context.Context, ref drivers.Ref, p resourceDir, a owned.Account, args ...string) *exec.Cmd {
 	path := args[0]
 	if !filepath.IsAbs(path) {
 		path = filepath.Join(ref.Spec.Postgres.BinDir, path)
@@ -161,33 +160,34 @@ func (d *Driver) command(ctx context.Context, ref drivers.Ref, p place, a owned.
 		p.Marker(), "FORESTALL_RESOURCE=" + string(ref.Resource), "FORESTALL_GROUP=" + string(ref.Group),
 	}
 	cmd.SysProcAttr = a.Attributes()
-	cmd.Cancel = func() error { return unix.Kill(-cmd.Process.Pid, unix.SIGKILL) } // its own session: its children too
+	cmd.Cancel = func() error { return unix.Kill(-cmd.Process.Pid, unix.SIGKILL) } // kill the whole process group
 	cmd.WaitDelay = time.Second
 	return cmd
 }
 
-// run runs a command to its end; an error has its last words.
+// run runs cmd and returns its standard output. An error includes the end of the command's
+// output.
 func run(cmd *exec.Cmd) (string, error) {
-	var words strings.Builder
-	cmd.Stderr = &words
+	var stderr strings.Builder
+	cmd.Stderr = &stderr
 	out, err := cmd.Output()
 	if err != nil {
-		err = fmt.Errorf("%s: %w: %s", filepath.Base(cmd.Path), err, last(words.String()+string(out)))
+		err = fmt.Errorf("%s: %w: %s", filepath.Base(cmd.Path), err, errorSummary(stderr.String()+string(out)))
 	}
 	return string(out), err
 }
 
-// gate is the command that ends every recovery. The server runs it after it has
-// removed standby.signal and before it lets anybody write: it puts the file
-// back, on disk, and then takes the permit that names this very life of the
-// server. An exit status above 125 ends the server instead (docs/adr/0030).
+// gate is the recovery_end_command that blocks promotions outside Forestall. The server runs
+// it after removing standby.signal and before accepting writes. It durably recreates that
+// file, and then deletes the permit named after this postmaster's PID and start time. If a
+// step fails, the exit status above 125 stops the server (docs/adr/0030).
 const gate = `: >> standby.signal && sync standby.signal . && { read pid; read dir; read began; } < postmaster.pid && rm ../run/promote.$pid.$began || exit 200`
 
-// lastly are the settings on which the gate rests. They stand in the file and
-// on the server's command line, which no ALTER SYSTEM can overrule.
-func (d *Driver) lastly(p place, r record) [][2]string {
+// gateSettings returns the settings that the gate depends on. They are set in forestall.conf
+// and on the server's command line, which ALTER SYSTEM cannot override.
+func (d *Driver) gateSettings(p resourceDir, r record) [][2]string {
 	command := d.gate
-	if r.Adopted != nil { // its data is elsewhere; for the server % begins a variable
+	if r.Adopted != nil { // its data is elsewhere, so use an absolute path; PostgreSQL expands %
 		run := "'" + strings.ReplaceAll(strings.ReplaceAll(p.Run(), "'", `'\''`), "%", "%%") + "'"
 		command = strings.ReplaceAll(command, "../run", run)
 	}
@@ -197,7 +197,7 @@ func (d *Driver) lastly(p place, r record) [][2]string {
 // stopFast asks for a fast shutdown, which ends all sessions and sends all WAL to the
 // connected standbys. It reports whether that completed within grace. A stuck archiver
 // is not waited for, so the caller must kill what remains.
-func (d *Driver) stopFast(ctx context.Context, p place, grace time.Duration) bool {
+func (d *Driver) stopFast(ctx context.Context, p resourceDir, grace time.Duration) bool {
 	q, ok := p.server()
 	if !ok || q.State == 'T' || grace <= 0 {
 		return false
@@ -223,14 +223,14 @@ func (d *Driver) stopFast(ctx context.Context, p place, grace time.Duration) boo
 	return false
 }
 
-// grace is how long a graceful stop may take.
+// grace returns how long a graceful stop may take.
 func grace(ctx context.Context, ref drivers.Ref) time.Duration {
 	return owned.Grace(ctx, ref.Spec.Postgres.StopGrace.D())
 }
 
-// stop ends the server, fast or at once, and returns when its whole process set
-// was seen empty.
-func (d *Driver) stop(ctx context.Context, p place, grace time.Duration) error {
+// stop tries a fast shutdown for up to grace, and then kills the server. It returns nil once
+// no process of the resource is left.
+func (d *Driver) stop(ctx context.Context, p resourceDir, grace time.Duration) error {
 	d.stopFast(ctx, p, grace)
 	return Stop(ctx, p.String())
 }
@@ -239,8 +239,8 @@ func (d *Driver) stop(ctx context.Context, p place, grace time.Duration) error {
 // The guardian uses it to fence a server: it needs no agent, epoch or state file. It
 // can block on a hung disk, so the guardian also runs the Killer from Locate.
 func Stop(ctx context.Context, dir string) error {
-	p := placeOf(drivers.Ref{Dir: dir})
-	drill := place{p.Drill()} // that its agent left behind
+	p := dirOf(drivers.Ref{Dir: dir})
+	drill := resourceDir{p.Drill()} // a crashed agent may have left a drill running
 	if err := owned.Kill(ctx, func() ([]procset.Proc, error) { return membersOf(p, drill) }); err != nil {
 		return fmt.Errorf("stop %s: %w", p, err)
 	}
@@ -255,16 +255,16 @@ var (
 	noiseLine = regexp.MustCompile(`FATAL: +the database system is`)
 )
 
-// last returns the errors at the end of a program's output, with their details, or
+// errorSummary returns the errors at the end of a program's output, with their details, or
 // else the last line.
-func last(output string) string {
+func errorSummary(output string) string {
 	lines := strings.Split(strings.TrimSpace(output), "\n")
 	lines = lines[max(0, len(lines)-20):]
 	var kept []string
 	keep := false
 	for i, l := range lines {
 		if strings.Contains(l, "starting PostgreSQL") {
-			kept = nil // those were of an earlier run
+			kept = nil // discard the errors of an earlier start
 		}
 		inFile := i+1 < len(lines) && strings.Contains(lines[i+1], "of configuration file")
 		detail := keep && (strings.Contains(l, "DETAIL:") || strings.Contains(l, "CONTEXT:"))
@@ -282,10 +282,10 @@ func last(output string) string {
 // logPrefix matches PostgreSQL's default log_line_prefix.
 var logPrefix = regexp.MustCompile(`^\d{4}-[\d :.-]+\S+ \[\d+\] `)
 
-func (p place) lastWords() string {
+func (p resourceDir) logSummary() string {
 	lines := p.LastLines()
 	if len(lines) == 0 {
 		return "none"
 	}
-	return last(strings.Join(lines, "\n"))
+	return errorSummary(strings.Join(lines, "\n"))
 }

@@ -53,7 +53,7 @@ type sharedRules struct {
 // hostSpecific reports whether a setting describes one server's location or role, and
 // so is never copied to another.
 func hostSpecific(name string) bool {
-	return slices.Contains(decided, name) || strings.HasPrefix(name, "recovery_target") || slices.Contains([]string{
+	return slices.Contains(managedSettings, name) || strings.HasPrefix(name, "recovery_target") || slices.Contains([]string{
 		"cluster_name", "config_file", "data_directory", "external_pid_file", "hba_file", "ident_file",
 		"listen_addresses", "port", "promote_trigger_file", "recovery_min_apply_delay", "synchronized_standby_slots",
 		"unix_socket_directories", "unix_socket_group", "archive_cleanup_command",
@@ -79,7 +79,7 @@ func enabled(value string) bool {
 
 // shareConfig publishes a running primary's configuration, or gives a running standby
 // that of its primary. An unreachable primary is not an error.
-func (d *Driver) shareConfig(ctx context.Context, ref drivers.Ref, p place, r *record) error {
+func (d *Driver) shareConfig(ctx context.Context, ref drivers.Ref, p resourceDir, r *record) error {
 	switch {
 	case r.Writer || r.Source == "" && !r.Fenced:
 		_, err := d.publish(ctx, ref, p, r)
@@ -99,7 +99,7 @@ func (d *Driver) shareConfig(ctx context.Context, ref drivers.Ref, p place, r *r
 }
 
 // publish stores the primary's configuration in its sharedFile.
-func (d *Driver) publish(ctx context.Context, ref drivers.Ref, p place, r *record) (sharedConfig, error) {
+func (d *Driver) publish(ctx context.Context, ref drivers.Ref, p resourceDir, r *record) (sharedConfig, error) {
 	s := sharedConfig{Primary: ref.Resource}
 	a, err := accountOf(ref.Spec.Postgres)
 	if err != nil {
@@ -140,9 +140,9 @@ func (d *Driver) publish(ctx context.Context, ref drivers.Ref, p place, r *recor
 
 // checkRules returns an error if the server cannot parse its pg_hba.conf. A running
 // server ignores such a file, but a standby that received it could not start.
-func checkRules(ctx context.Context, ref drivers.Ref, p place, port int) error {
+func checkRules(ctx context.Context, ref drivers.Ref, p resourceDir, port int) error {
 	var problem string
-	err := ask(ctx, ref, p, port, "SELECT coalesce(min('line ' || line_number || ': ' || error), '') FROM pg_hba_file_rules WHERE type IS NULL", &problem)
+	err := queryLocal(ctx, ref, p, port, "SELECT coalesce(min('line ' || line_number || ': ' || error), '') FROM pg_hba_file_rules WHERE type IS NULL", &problem)
 	switch {
 	case pglogin.Code(err) == "42501": // the role was created by a release that did not grant this
 		return nil
@@ -198,7 +198,7 @@ func (s sharedConfig) store(data string, a owned.Account) error {
 func fetchShared(ctx context.Context, ref drivers.Ref, address string) (*sharedConfig, error) {
 	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
 	defer cancel()
-	c, err := there(ctx, ref, address, false)
+	c, err := connectRemote(ctx, ref, address, false)
 	if err != nil {
 		return nil, err
 	}

@@ -27,7 +27,7 @@ var (
 
 // start runs the server as a standby, of r.Source if that is set, and returns when it
 // accepts connections. A start never makes a primary.
-func (d *Driver) start(ctx context.Context, ref drivers.Ref, p place, r *record) error {
+func (d *Driver) start(ctx context.Context, ref drivers.Ref, p resourceDir, r *record) error {
 	for {
 		if err := d.recoverData(ctx, ref, p, r); !errors.Is(err, errNoHotStandby) {
 			return err
@@ -37,7 +37,7 @@ func (d *Driver) start(ctx context.Context, ref drivers.Ref, p place, r *record)
 
 // recoverData is like start, but returns errNoHotStandby instead of waiting for more
 // WAL. The server keeps running in that case.
-func (d *Driver) recoverData(ctx context.Context, ref drivers.Ref, p place, r *record) error {
+func (d *Driver) recoverData(ctx context.Context, ref drivers.Ref, p resourceDir, r *record) error {
 	if r.Rewinding {
 		return fmt.Errorf("pg_rewind was interrupted; provision the standby again: %w", forestall.ErrRefused)
 	}
@@ -80,7 +80,7 @@ type startup struct {
 }
 
 // prepareStart kills leftover processes and writes everything that the server reads.
-func (d *Driver) prepareStart(ctx context.Context, ref drivers.Ref, p place, r *record, m mode) (s startup, err error) {
+func (d *Driver) prepareStart(ctx context.Context, ref drivers.Ref, p resourceDir, r *record, m mode) (s startup, err error) {
 	if err := d.checkVersion(ctx, ref, p); err != nil {
 		return s, err
 	}
@@ -106,9 +106,9 @@ func (d *Driver) prepareStart(ctx context.Context, ref drivers.Ref, p place, r *
 		return s, err
 	}
 	if r.Adopted == nil {
-		err = include(p.Data(), s.account)
+		err = ensureInclude(p.Data(), s.account)
 	} else {
-		err = r.Adopted.arrange(ref.Spec.Postgres, p, s.account, false)
+		err = r.Adopted.applyChanges(ref.Spec.Postgres, p, s.account, false)
 	}
 	if err != nil {
 		return s, err
@@ -126,16 +126,16 @@ func (d *Driver) prepareStart(ctx context.Context, ref drivers.Ref, p place, r *
 
 // checkAlterSystem refuses a start if postgresql.auto.conf overrides a setting that
 // the driver manages.
-func checkAlterSystem(p place, r record) error {
+func checkAlterSystem(p resourceDir, r record) error {
 	auto, err := os.ReadFile(filepath.Join(p.Data(), autoConf))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	names := decided
+	names := managedSettings
 	if r.Adopted == nil {
 		names = append(slices.Clone(names), "port", "listen_addresses")
 	}
-	if names := overruled(string(auto), names); len(names) > 0 {
+	if names := settingsSetIn(string(auto), names); len(names) > 0 {
 		return fmt.Errorf("ALTER SYSTEM has set %s, which Forestall manages; remove the setting from postgresql.auto.conf: %w", strings.Join(names, ", "), forestall.ErrRefused)
 	}
 	return nil
@@ -151,7 +151,7 @@ func (r *record) wantedPort(spec *forestall.PostgresSpec) int {
 }
 
 // claimPort chooses the port and records that the server is about to start.
-func (d *Driver) claimPort(ref drivers.Ref, p place, r *record) error {
+func (d *Driver) claimPort(ref drivers.Ref, p resourceDir, r *record) error {
 	wanted := r.wantedPort(ref.Spec.Postgres)
 	d.endHandoff(r.Address(ref.Host))
 	d.endHandoff(owned.Address(ref.Host, wanted))
@@ -166,7 +166,7 @@ func (d *Driver) claimPort(ref drivers.Ref, p place, r *record) error {
 }
 
 // locationOptions tell postgres where its data and configuration are.
-func (r *record) locationOptions(p place) []string {
+func (r *record) locationOptions(p resourceDir) []string {
 	if ad := r.Adopted; ad != nil {
 		return []string{"-D", ad.Data, "-c", "data_directory=" + ad.Data, "-c", "config_file=" + ad.Config}
 	}
@@ -183,7 +183,7 @@ func options(settings [][2]string) (args []string) {
 }
 
 // launch starts the postmaster after prepareStart. The process outlives the agent.
-func (d *Driver) launch(ref drivers.Ref, p place, r record, a owned.Account, overrides [][2]string) error {
+func (d *Driver) launch(ref drivers.Ref, p resourceDir, r record, a owned.Account, overrides [][2]string) error {
 	sockets := p.Run()
 	if r.Adopted != nil {
 		sockets = r.Adopted.Sockets
@@ -194,7 +194,7 @@ func (d *Driver) launch(ref drivers.Ref, p place, r record, a owned.Account, ove
 			return err
 		}
 	}
-	cmd := d.command(context.Background(), ref, p, a, slices.Concat([]string{"postgres"}, r.locationOptions(p), options(overrides), options(d.lastly(p, r)))...)
+	cmd := d.command(context.Background(), ref, p, a, slices.Concat([]string{"postgres"}, r.locationOptions(p), options(overrides), options(d.gateSettings(p, r)))...)
 	cmd.Cancel = nil
 	child, err := d.watch.Launch(ref.Resource, p.Place, cmd)
 	d.launched.set(p, child)
@@ -208,7 +208,7 @@ const idleSamples = 10
 
 // awaitConnection waits until the server runs a query. It returns errExited or
 // errNoHotStandby if waiting will not help.
-func (d *Driver) awaitConnection(ctx context.Context, ref drivers.Ref, p place, port int) error {
+func (d *Driver) awaitConnection(ctx context.Context, ref drivers.Ref, p resourceDir, port int) error {
 	idle := 0
 	return d.awaitServer(ctx, ref, p, port, func(refusal error, set []procset.Proc) error {
 		if starting(refusal) && slices.ContainsFunc(set, func(q procset.Proc) bool { return q.State == 'S' && isBackend(q, "startup") }) {
@@ -223,12 +223,12 @@ func (d *Driver) awaitConnection(ctx context.Context, ref drivers.Ref, p place, 
 
 // awaitServer retries a query until it succeeds, the server exits or giveUp, which is
 // called after each failure, returns an error.
-func (d *Driver) awaitServer(ctx context.Context, ref drivers.Ref, p place, port int, giveUp func(refusal error, set []procset.Proc) error) error {
+func (d *Driver) awaitServer(ctx context.Context, ref drivers.Ref, p resourceDir, port int, giveUp func(refusal error, set []procset.Proc) error) error {
 	began := time.Now()
 	var load owned.Loading
 	for wait := 2 * time.Millisecond; ; wait = min(2*wait, 100*time.Millisecond) {
 		var one int
-		refusal := ask(ctx, ref, p, port, "SELECT 1", &one)
+		refusal := queryLocal(ctx, ref, p, port, "SELECT 1", &one)
 		if refusal == nil {
 			return nil
 		}
@@ -237,15 +237,15 @@ func (d *Driver) awaitServer(ctx context.Context, ref drivers.Ref, p place, port
 			if child, ok := d.launched.get(p); ok {
 				child.Reap()
 			}
-			return fmt.Errorf("%w; server log: %s", errExited, p.lastWords())
+			return fmt.Errorf("%w; server log: %s", errExited, p.logSummary())
 		}
 		if err := giveUp(refusal, set); err != nil {
 			return err
 		}
 		if starting(refusal) {
-			refusal = errNotYet
+			refusal = errNotAccepting
 		}
-		if q, ok := startupProcess(set); ok && (errors.Is(refusal, errNotYet) || errors.Is(refusal, context.DeadlineExceeded)) {
+		if q, ok := startupProcess(set); ok && (errors.Is(refusal, errNotAccepting) || errors.Is(refusal, context.DeadlineExceeded)) {
 			load.Note(q)
 			if _, segment, ok := strings.Cut(commandLine(q), " recovering "); ok {
 				refusal = fmt.Errorf("replaying WAL segment %.24s", segment)
@@ -253,7 +253,7 @@ func (d *Driver) awaitServer(ctx context.Context, ref drivers.Ref, p place, port
 		}
 		ref.Report(90, fmt.Sprintf("waiting for the server to accept connections (%v): %v", time.Since(began).Round(time.Second), refusal))
 		if err := owned.Sleep(ctx, wait); err != nil {
-			return load.Wrap(fmt.Errorf("the server does not accept connections (%w); server log: %s", err, p.lastWords()))
+			return load.Wrap(fmt.Errorf("the server does not accept connections (%w); server log: %s", err, p.logSummary()))
 		}
 	}
 }

@@ -72,7 +72,7 @@ func TestCrashWithOverflowedSubtransactions(t *testing.T) {
 	crash(t, one)
 	tooFar := one
 	tooFar.MinPosition = forestall.Position{Timeline: 2, Offset: 1 << 40}
-	if _, err := b.Try(t, (*Driver).Activate, tooFar); !errors.Is(err, errTooFew) {
+	if _, err := b.Try(t, (*Driver).Activate, tooFar); !errors.Is(err, errReplayBehind) {
 		t.Fatalf("promotion without the final position: got %v", err)
 	}
 	b.Do(t, (*Driver).Restart, one)
@@ -204,7 +204,7 @@ func TestVersionsAreCheckedByNumber(t *testing.T) {
 	}
 
 	editSpec(func(s *forestall.PostgresSpec) { s.BinDir = filepath.Join(b.Dir, "18.6") }, &ref)
-	data := placeOf(ref).Data()
+	data := dirOf(ref).Data()
 	if err := errors.Join(os.MkdirAll(data, 0o755), os.WriteFile(filepath.Join(data, "PG_VERSION"), []byte("16\n"), 0o644)); err != nil {
 		t.Fatal(err)
 	}

@@ -32,10 +32,10 @@ ALTER ROLE ${role} LOGIN REPLICATION NOSUPERUSER;
 `, "${role}", role)
 }
 
-// grants are what the role may do, and nothing more: it replicates, watches, ends
-// sessions of others than superusers, reads files for pg_rewind, makes
-// checkpoints and backups, resumes replay, and writes one row. It reads sequences
-// through pg_read_all_data, which reveals no data that a base backup does not.
+// grants lists all privileges of Forestall's role. It can replicate, monitor, terminate
+// sessions of non-superusers, read files for pg_rewind, run checkpoints and backups, resume
+// replay, and write one row. It reads sequences through pg_read_all_data, which reveals no
+// data that a base backup does not.
 const grants = `GRANT pg_monitor, pg_signal_backend, pg_checkpoint, pg_read_all_data TO ${role};
 
 GRANT EXECUTE ON FUNCTION pg_ls_dir(text, boolean, boolean), pg_stat_file(text, boolean), pg_read_binary_file(text),
@@ -53,8 +53,7 @@ ALTER TABLE forestall.writer OWNER TO ${role};
 
 `
 
-// missingQuery lists the rights of role $1 that it lacks, as GRANT has them. It
-// is for a role that exists.
+// missingQuery lists the privileges that role $1 lacks, in GRANT syntax. The role must exist.
 const missingQuery = `
 SELECT name FROM unnest(ARRAY['pg_monitor', 'pg_signal_backend', 'pg_checkpoint']) name WHERE NOT pg_has_role($1, name, 'MEMBER')
 UNION ALL SELECT 'EXECUTE ON ' || f FROM unnest(ARRAY['pg_ls_dir(text,boolean,boolean)', 'pg_stat_file(text,boolean)', 'pg_read_binary_file(text)',
@@ -62,9 +61,9 @@ UNION ALL SELECT 'EXECUTE ON ' || f FROM unnest(ARRAY['pg_ls_dir(text,boolean,bo
 UNION ALL SELECT 'its table forestall.writer' WHERE NOT EXISTS (SELECT FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
 	WHERE n.nspname = 'forestall' AND c.relname = 'writer' AND pg_get_userbyid(c.relowner) = $1)`
 
-// weakerQuery lists what has a synchronous_commit by which a commit waits for no
-// standby's disk. A session that sets it for itself is seen by nobody else.
-const weakerQuery = `SELECT coalesce('role ' || quote_ident(r.rolname), 'every role') || coalesce(' in database ' || quote_ident(b.datname), '') || ' has ' || c
+// weakCommitQuery lists the roles and databases whose synchronous_commit does not wait for a
+// standby's flush. A value that a session sets for itself is not visible to other sessions.
+const weakCommitQuery = `SELECT coalesce('role ' || quote_ident(r.rolname), 'every role') || coalesce(' in database ' || quote_ident(b.datname), '') || ' has ' || c
 	FROM pg_db_role_setting s LEFT JOIN pg_roles r ON r.oid = s.setrole LEFT JOIN pg_database b ON b.oid = s.setdatabase, unnest(s.setconfig) c
 	WHERE c ~* '^synchronous_commit=(off|local|remote_write|false|no|0)$' ORDER BY 1`
 
@@ -113,7 +112,7 @@ func survey(ctx context.Context, cfg *pgx.ConnConfig, role string) (Facts, error
 			FROM pg_stat_replication r LEFT JOIN pg_replication_slots ON active_pid = pid WHERE slot_type IS DISTINCT FROM 'logical' ORDER BY 1`, nil, &f.Replicas},
 		{"command-line settings", "SELECT name FROM pg_settings WHERE source IN ('command line', 'environment variable') ORDER BY 1", nil, &f.Options},
 		{"prepared transactions", "SELECT quote_literal(gid) || ' of ' || owner || ' in ' || database || ', since ' || date_trunc('second', prepared) FROM pg_prepared_xacts ORDER BY prepared", nil, &f.Prepared},
-		{"overrides of synchronous_commit", weakerQuery, nil, &f.Overrides},
+		{"overrides of synchronous_commit", weakCommitQuery, nil, &f.Overrides},
 	} {
 		if *part.into, err = texts(ctx, c, part.query, part.args...); err != nil {
 			f.unseen(part.what, err)
@@ -191,7 +190,7 @@ func (f *Facts) hba(ctx context.Context, c *pgx.Conn) error {
 	return err
 }
 
-// databases looks into each database: extensions, collations, unlogged tables.
+// databases collects the extensions, collations and unlogged tables of each database.
 func (f *Facts) databases(ctx context.Context, c *pgx.Conn, cfg *pgx.ConnConfig) error {
 	names, err := texts(ctx, c, "SELECT datname FROM pg_database WHERE datallowconn AND NOT datistemplate ORDER BY 1")
 	if err != nil {
@@ -260,17 +259,18 @@ func (f *Facts) database(ctx context.Context, cfg *pgx.ConnConfig, name string) 
 	return nil
 }
 
-// host looks at what runs beside the server; backend is the process that serves us.
+// host inspects the server's host for other managers, disk space and clock problems. backend
+// is the PID of this session's backend.
 func (f *Facts) host(backend int) {
 	q, ok := readProcess(backend)
 	if !ok || len(q.args) == 0 || !strings.HasPrefix(q.args[0], "postgres: ") {
 		f.Unseen = append(f.Unseen, "the server's processes: they run on another host or in another container")
 		return
 	}
-	h, unseen := lookAround(q.parent, f.DataDir, f.ConfigFile)
+	h, unseen := inspectHost(q.parent, f.DataDir, f.ConfigFile)
 	f.Unseen = append(f.Unseen, unseen...)
 	f.Managers = managersOf(h, f.Settings, f.Extensions)
-	f.Overruled = slices.DeleteFunc(overruled(h.files[autoConf], decided), func(name string) bool { return slices.Contains(replicationSettings, name) })
+	f.Overruled = slices.DeleteFunc(settingsSetIn(h.files[autoConf], managedSettings), func(name string) bool { return slices.Contains(replicationSettings, name) })
 	if target, err := os.Readlink(filepath.Join(f.DataDir, "pg_wal")); err == nil {
 		f.WALDir = inDir(f.DataDir, target)
 	}
@@ -278,14 +278,15 @@ func (f *Facts) host(backend int) {
 	if f.DataDir != "" && unix.Statfs(f.DataDir, &fsys) == nil {
 		f.FreeBytes = forestall.Bytes(int64(fsys.Bavail) * fsys.Bsize)
 	}
-	const timeError = 5 // TIME_ERROR of adjtimex(2): not synchronised
+	const timeError = 5 // TIME_ERROR of adjtimex(2): the clock is not synchronized
 	if state, err := unix.Adjtimex(&unix.Timex{}); err == nil && state == timeError {
 		f.ClockWrong = "the kernel reports that the clock is not synchronized"
 	}
 }
 
-// lookAround reads what the host says of the server with this postmaster.
-func lookAround(postmaster int, data, config string) (h host, unseen []string) {
+// inspectHost reads the host's processes, the postmaster's systemd unit and the files that
+// other managers leave.
+func inspectHost(postmaster int, data, config string) (h host, unseen []string) {
 	h.files = map[string]string{}
 	entries, err := os.ReadDir("/proc")
 	if err != nil {
@@ -315,7 +316,7 @@ func lookAround(postmaster int, data, config string) (h host, unseen []string) {
 		switch {
 		case err == nil:
 			h.files[name] = cmp.Or(string(b), " ")
-		case errors.Is(err, os.ErrPermission) && name != "cib.xml": // that is judged without
+		case errors.Is(err, os.ErrPermission) && name != "cib.xml": // managersOf handles an unreadable cib.xml
 			unseen = append(unseen, path+": permission denied")
 		}
 	}

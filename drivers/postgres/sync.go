@@ -14,8 +14,8 @@ import (
 	"github.com/forestall/forestall/internal/db/pglogin"
 )
 
-// anyOf is the value of synchronous_standby_names by which a writer waits for
-// any K of the members; empty, for nobody.
+// anyOf returns the synchronous_standby_names that waits for any K members of s, or "" if K is
+// 0.
 func anyOf(s forestall.SyncSet) string {
 	if s.K == 0 {
 		return ""
@@ -23,14 +23,15 @@ func anyOf(s forestall.SyncSet) string {
 	return fmt.Sprintf("ANY %d (%s)", s.K, quoted(s.Members))
 }
 
-// nobody comes first in a list by priority, so that everybody has another
-// priority than in any list of anyOf. No resource can be called so.
-const nobody = "+"
+// placeholderStandby is listed first by firstOf, so that every member's sync_priority differs
+// from its priority under anyOf. It is not a valid resource ID.
+const placeholderStandby = "+"
 
-// firstOf waits for the first K of the members that are connected: as many as
-// anyOf. Each standby's priority shows that its sender knows this list.
+// firstOf returns the synchronous_standby_names that waits for the first K connected members,
+// which is as many as anyOf. A standby's sync_priority then shows whether its WAL sender has
+// loaded this value.
 func firstOf(s forestall.SyncSet) string {
-	return fmt.Sprintf("FIRST %d (%s)", s.K, quoted(append([]forestall.ResourceID{nobody}, s.Members...)))
+	return fmt.Sprintf("FIRST %d (%s)", s.K, quoted(append([]forestall.ResourceID{placeholderStandby}, s.Members...)))
 }
 
 func quoted(ids []forestall.ResourceID) string {
@@ -41,7 +42,7 @@ func quoted(ids []forestall.ResourceID) string {
 	return strings.Join(names, ", ")
 }
 
-// parseAnyOf is the reverse of anyOf, and refuses all else.
+// parseAnyOf parses a value produced by anyOf. It returns false for any other value.
 func parseAnyOf(names string) (forestall.SyncSet, bool) {
 	var s forestall.SyncSet
 	if names == "" {
@@ -64,9 +65,10 @@ func parseAnyOf(names string) (forestall.SyncSet, bool) {
 	return s, k > 0 && anyOf(s) == names
 }
 
-// waiting says what a writer with these settings waits for, nil where they are
-// not of our making, and what does not wait so.
-func waiting(names, commit string, weaker []string) (*forestall.SyncSet, []string) {
+// parseSyncSettings returns the synchronous standby set of a primary with these settings, or
+// nil if Forestall did not set names. It also lists the settings that let commits bypass that
+// set.
+func parseSyncSettings(names, commit string, weaker []string) (*forestall.SyncSet, []string) {
 	s, ours := parseAnyOf(names)
 	if !ours {
 		return nil, append([]string{fmt.Sprintf("synchronous_standby_names = %s was set outside Forestall", names)}, weaker...)
@@ -80,8 +82,8 @@ func waiting(names, commit string, weaker []string) (*forestall.SyncSet, []strin
 	return &s, weaker
 }
 
-// synchrony checks and orders what is asked for.
-func synchrony(ref drivers.Ref, want forestall.SyncSet) (forestall.SyncSet, error) {
+// normalizeSyncSet validates want, and sorts and deduplicates its members.
+func normalizeSyncSet(ref drivers.Ref, want forestall.SyncSet) (forestall.SyncSet, error) {
 	s := forestall.SyncSet{K: want.K, Members: slices.Compact(slices.Sorted(slices.Values(want.Members)))}
 	switch {
 	case s.K < 0 || s.K > len(s.Members) || s.K == 0 && len(s.Members) > 0:
@@ -108,19 +110,19 @@ func (d *Driver) Synchronize(ctx context.Context, ref drivers.Ref, want forestal
 	}
 	res := drivers.Result{Address: r.Address(ref.Host)}
 	began := time.Now()
-	if want, err = synchrony(ref, want); err == nil {
-		res.Message, err = d.settle(ctx, ref, placeOf(ref), &r, want)
+	if want, err = normalizeSyncSet(ref, want); err == nil {
+		res.Message, err = d.applySyncSet(ctx, ref, dirOf(ref), &r, want)
 	}
 	if err == nil {
 		res.Message = fmt.Sprintf("commits wait for %s (%s, took %v)", want, res.Message, time.Since(began).Round(time.Millisecond))
-		if s, bad := look(ctx, ref, placeOf(ref), r.Port); bad == nil { // one that does not run has no position
+		if s, bad := queryStatus(ctx, ref, dirOf(ref), r.Port); bad == nil { // a stopped server has no position
 			res.Position = s.data.Replayed
 		}
 	}
 	return res, ref.Wrap("set the synchronous standbys of", err)
 }
 
-func (d *Driver) settle(ctx context.Context, ref drivers.Ref, p place, r *record, want forestall.SyncSet) (string, error) {
+func (d *Driver) applySyncSet(ctx context.Context, ref drivers.Ref, p resourceDir, r *record, want forestall.SyncSet) (string, error) {
 	a, err := accountOf(ref.Spec.Postgres)
 	if err != nil {
 		return "", err
@@ -136,25 +138,25 @@ func (d *Driver) settle(ctx context.Context, ref drivers.Ref, p place, r *record
 		return "effective at the next start", r.change(p, func(r *record) { r.Sync, r.Settled = want, false })
 	}
 	if settled && anyOf(was) == anyOf(want) {
-		return "unchanged", d.seen(ctx, ref, p, r.Port, anyOf(want), prioritiesOf(want, false))
+		return "unchanged", d.awaitSyncNames(ctx, ref, p, r.Port, anyOf(want), prioritiesOf(want, false))
 	}
 	if err := r.change(p, func(r *record) { r.Sync, r.Settled = want, false }); err != nil {
 		return "", err
 	}
-	// A sender lets commits go by the list that it knows itself. Who is in it can
-	// be seen of each sender, K cannot: so a higher K goes by a list in which each
-	// has another priority.
+	// Each WAL sender releases commits according to the value that it has loaded.
+	// pg_stat_replication shows a sender's priority but not its K. To raise K, first load an
+	// interim value that changes every priority.
 	if want.K > 1 && (!settled || was.K < want.K) {
-		if err := d.put(ctx, ref, p, *r, a, mode{between: firstOf(want)}, firstOf(want), prioritiesOf(want, true)); err != nil {
+		if err := d.loadSyncNames(ctx, ref, p, *r, a, mode{interimSyncNames: firstOf(want)}, firstOf(want), prioritiesOf(want, true)); err != nil {
 			return "", err
 		}
 	}
-	if err := d.put(ctx, ref, p, *r, a, mode{}, anyOf(want), prioritiesOf(want, false)); err != nil {
+	if err := d.loadSyncNames(ctx, ref, p, *r, a, mode{}, anyOf(want), prioritiesOf(want, false)); err != nil {
 		return "", err
 	}
-	// Whether commits wait at all is in shared memory, written by the checkpointer
-	// when it reads the configuration again; not while it writes a checkpoint. One
-	// that was asked for afterwards begins after that.
+	// A flag in shared memory determines whether commits wait at all. The checkpointer sets it
+	// when it reloads its configuration, which it does not do during a checkpoint. A checkpoint
+	// requested now starts after that reload.
 	if want.K > 0 && (!settled || was.K == 0) {
 		if err := d.statement(ctx, ref, p, r.Port, "CHECKPOINT"); err != nil {
 			return "", fmt.Errorf("run a checkpoint to apply synchronous_standby_names: %w", err)
@@ -163,34 +165,36 @@ func (d *Driver) settle(ctx context.Context, ref drivers.Ref, p place, r *record
 	return "confirmed by all WAL senders", r.change(p, func(r *record) { r.Settled = true })
 }
 
-// put has the server read a list, and waits until each sender has.
-func (d *Driver) put(ctx context.Context, ref drivers.Ref, p place, r record, a owned.Account, m mode, names string, priorities map[string]int) error {
+// loadSyncNames writes and reloads the configuration, and waits until every WAL sender has
+// loaded names.
+func (d *Driver) loadSyncNames(ctx context.Context, ref drivers.Ref, p resourceDir, r record, a owned.Account, m mode, names string, priorities map[string]int) error {
 	if err := d.configure(ref, p, r, a, m); err != nil {
 		return err
 	}
 	if err := reload(p); err != nil {
 		return err
 	}
-	return d.seen(ctx, ref, p, r.Port, names, priorities)
+	return d.awaitSyncNames(ctx, ref, p, r.Port, names, priorities)
 }
 
-// prioritiesOf is what pg_stat_replication shows of each member's sender.
+// prioritiesOf returns each member's expected sync_priority in pg_stat_replication: under
+// firstOf if byRank is true, and otherwise under anyOf.
 func prioritiesOf(s forestall.SyncSet, byRank bool) map[string]int {
 	out := map[string]int{}
 	for i, m := range s.Members {
 		out[strings.ToLower(string(m))] = 1
 		if byRank {
-			out[strings.ToLower(string(m))] = i + 2 // after nobody
+			out[strings.ToLower(string(m))] = i + 2 // placeholderStandby has priority 1
 		}
 	}
 	return out
 }
 
-// seen waits until a new session has the list, and each sender that has a
-// standby's word for its disk the priority that the list gives it.
-func (d *Driver) seen(ctx context.Context, ref drivers.Ref, p place, port int, names string, priorities map[string]int) error {
+// awaitSyncNames waits until a new session shows names, and every WAL sender whose standby has
+// reported a flush position has the expected priority.
+func (d *Driver) awaitSyncNames(ctx context.Context, ref drivers.Ref, p resourceDir, port int, names string, priorities map[string]int) error {
 	for {
-		is, other, err := d.sendersKnow(ctx, ref, p, port, priorities)
+		is, other, err := d.findStaleSender(ctx, ref, p, port, priorities)
 		if err != nil {
 			return err
 		}
@@ -199,18 +203,19 @@ func (d *Driver) seen(ctx context.Context, ref drivers.Ref, p place, port int, n
 		}
 		ref.Report(50, fmt.Sprintf("waiting for a reload: synchronous_standby_names is %q, want %q (pending WAL sender: %q)", is, names, other))
 		if err := owned.Sleep(ctx, 5*time.Millisecond); err != nil {
-			return fmt.Errorf("the reload did not complete: synchronous_standby_names is %q, want %q (pending WAL sender: %q; server log: %v): %w", is, names, other, p.lastWords(), err)
+			return fmt.Errorf("the reload did not complete: synchronous_standby_names is %q, want %q (pending WAL sender: %q; server log: %v): %w", is, names, other, p.logSummary(), err)
 		}
 	}
 }
 
-// sendersKnow gives the list of a new session, and a standby whose sender has
-// another priority than it gives. The senders of a standby are skipped: their priority
-// is always 0, and they read the list again when they restart streaming after a promotion.
-func (d *Driver) sendersKnow(ctx context.Context, ref drivers.Ref, p place, port int, priorities map[string]int) (names, other string, err error) {
-	ctx, cancel := context.WithTimeout(ctx, askFor)
+// findStaleSender returns synchronous_standby_names as a new session sees it, and a standby
+// whose WAL sender does not have the expected priority, if any. The senders of a standby are
+// skipped: their priority is always 0, and they read the list again when they restart
+// streaming after a promotion.
+func (d *Driver) findStaleSender(ctx context.Context, ref drivers.Ref, p resourceDir, port int, priorities map[string]int) (names, other string, err error) {
+	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
-	c, err := here(ctx, ref, p, port)
+	c, err := connectLocal(ctx, ref, p, port)
 	if err != nil {
 		return "", "", err
 	}
@@ -221,21 +226,21 @@ func (d *Driver) sendersKnow(ctx context.Context, ref drivers.Ref, p place, port
 	}
 	defer rows.Close()
 	for rows.Next() {
-		var who string
+		var standby string
 		var priority int
-		if err := rows.Scan(&names, &who, &priority); err != nil {
+		if err := rows.Scan(&names, &standby, &priority); err != nil {
 			return "", "", err
 		}
-		if who != "" && priority != priorities[strings.ToLower(who)] {
-			other = who
+		if standby != "" && priority != priorities[strings.ToLower(standby)] {
+			other = standby
 		}
 	}
 	return names, other, rows.Err()
 }
 
-// statement runs one on a fresh connection, for as long as ctx lets it.
-func (d *Driver) statement(ctx context.Context, ref drivers.Ref, p place, port int, sql string) error {
-	c, err := here(ctx, ref, p, port)
+// statement runs sql on a new local connection. Only ctx limits its duration.
+func (d *Driver) statement(ctx context.Context, ref drivers.Ref, p resourceDir, port int, sql string) error {
+	c, err := connectLocal(ctx, ref, p, port)
 	if err != nil {
 		return err
 	}

@@ -21,7 +21,7 @@ import (
 	"github.com/forestall/forestall/internal/testkit/bitrot"
 )
 
-func TestWhatAWriterWaitsForIsReadAsItWasWritten(t *testing.T) {
+func TestSynchronousStandbyNamesRoundTrip(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		members := rapid.SliceOfNDistinct(rapid.StringMatching(`[a-z][a-z0-9.-]{0,8}`), 0, 5, func(s string) string { return s }).Draw(t, "members")
 		want := forestall.SyncSet{K: min(len(members), rapid.IntRange(0, 5).Draw(t, "k"))}
@@ -34,19 +34,19 @@ func TestWhatAWriterWaitsForIsReadAsItWasWritten(t *testing.T) {
 			t.Fatalf("%+v became %+v, %t", want, got, ok)
 		}
 		if _, ok := parseAnyOf(firstOf(want)); ok {
-			t.Fatal("a list on the way is taken for the one that was asked for")
+			t.Fatal("the interim value was parsed as a final one")
 		}
 	})
 	for _, names := range []string{"*", "a, b", `FIRST 1 ("a")`, `ANY 0 ("a")`, `ANY 1 ()`, `ANY 1 ("a`, `ANY 1 (a)`, `ANY x ("a")`, `ANY 01 ("a")`} {
 		if got, ok := parseAnyOf(names); ok {
 			t.Errorf("%s is read as %+v", names, got)
 		}
-		if s, said := waiting(names, "on", nil); s != nil || len(said) != 1 || !strings.Contains(said[0], names) {
-			t.Errorf("%s: %v %q", names, s, said)
+		if s, problems := parseSyncSettings(names, "on", nil); s != nil || len(problems) != 1 || !strings.Contains(problems[0], names) {
+			t.Errorf("%s: %v %q", names, s, problems)
 		}
 	}
-	if s, said := waiting(`ANY 1 ("a")`, "local", []string{"x"}); s == nil || len(said) != 2 || !strings.Contains(said[0], "local") {
-		t.Errorf("%v %q", s, said)
+	if s, problems := parseSyncSettings(`ANY 1 ("a")`, "local", []string{"x"}); s == nil || len(problems) != 2 || !strings.Contains(problems[0], "local") {
+		t.Errorf("%v %q", s, problems)
 	}
 	for _, bad := range []forestall.SyncSet{
 		{K: 2, Members: []forestall.ResourceID{"a"}},
@@ -56,7 +56,7 @@ func TestWhatAWriterWaitsForIsReadAsItWasWritten(t *testing.T) {
 		{K: 1, Members: []forestall.ResourceID{`a"`}},
 		{K: 2, Members: []forestall.ResourceID{"a", "a"}},
 	} {
-		if got, err := synchrony(drivers.Ref{Resource: "me"}, bad); !errors.Is(err, forestall.ErrInvalid) {
+		if got, err := normalizeSyncSet(drivers.Ref{Resource: "me"}, bad); !errors.Is(err, forestall.ErrInvalid) {
 			t.Errorf("%+v is taken as %+v (%v)", bad, got, err)
 		}
 	}
@@ -72,13 +72,13 @@ func FuzzSynchronousNames(f *testing.F) {
 	})
 }
 
-// notes keeps what a verb says on its way.
-type notes struct {
+// progressLog keeps the last progress message of a driver call.
+type progressLog struct {
 	sync.Mutex
 	last string
 }
 
-func (n *notes) on(ref *drivers.Ref) {
+func (n *progressLog) on(ref *drivers.Ref) {
 	ref.Progress = func(_ int, message string) {
 		n.Lock()
 		defer n.Unlock()
@@ -86,18 +86,18 @@ func (n *notes) on(ref *drivers.Ref) {
 	}
 }
 
-func (n *notes) said(part string) bool {
+func (n *progressLog) contains(part string) bool {
 	n.Lock()
 	defer n.Unlock()
 	return strings.Contains(n.last, part)
 }
 
-func TestAWriterWaitsForItsStandbysOnceItIsSaidTo(t *testing.T) {
+func TestSynchronizeReturnsOnlyOnceCommitsWait(t *testing.T) {
 	b := newBench(t)
 	one, two := b.pair(t)
 	three, _ := b.Server(t, "pg-3", b.Observe(t, one).Address, 1)
 	must(t, one, "CREATE TABLE t (n int)")
-	anyone := func(k int, refs ...drivers.Ref) (s forestall.SyncSet) {
+	syncSet := func(k int, refs ...drivers.Ref) (s forestall.SyncSet) {
 		s.K = k
 		for _, r := range refs {
 			s.Members = append(s.Members, r.Resource)
@@ -122,7 +122,7 @@ func TestAWriterWaitsForItsStandbysOnceItIsSaidTo(t *testing.T) {
 			t.Error(diff)
 		}
 		if !slices.Equal(d.Synchronous, want.Members) {
-			t.Errorf("%q count, of %q", d.Synchronous, want.Members)
+			t.Errorf("synchronous standbys are %q, want %q", d.Synchronous, want.Members)
 		}
 	}
 	signal := func(pid string, sig unix.Signal) {
@@ -135,7 +135,8 @@ func TestAWriterWaitsForItsStandbysOnceItIsSaidTo(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	// insert begins a commit, and tells its end; waits: it is seen to wait for a standby.
+	// insert starts a commit and returns a channel for its result. waits reports whether a
+	// commit is waiting for a standby.
 	inserted := 0
 	insert := func() chan error {
 		inserted++
@@ -150,38 +151,38 @@ func TestAWriterWaitsForItsStandbysOnceItIsSaidTo(t *testing.T) {
 		return must(t, one, "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'SyncRep'") == "1"
 	}
 
-	set(anyone(1, two))
-	set(anyone(1, two)) // again is no other
-	set(anyone(1, two, three))
-	// For as long as a sender may still let commits go by an older list, it is not done.
+	set(syncSet(1, two))
+	set(syncSet(1, two)) // idempotent
+	set(syncSet(1, two, three))
+	// Synchronize does not return while a WAL sender may still use the old set.
 	sender := must(t, one, "SELECT pid FROM pg_stat_replication WHERE application_name = 'pg-3'")
 	signal(sender, unix.SIGSTOP)
-	var said notes
+	var progress progressLog
 	slow := one
-	said.on(&slow)
-	done := begin(slow, anyone(2, two, three))
-	conformance.Until(t, "it waits for the sender of pg-3", func() bool { return said.said(`pending WAL sender: "pg-3"`) })
+	progress.on(&slow)
+	done := begin(slow, syncSet(2, two, three))
+	conformance.Until(t, "Synchronize waits for the WAL sender of pg-3", func() bool { return progress.contains(`pending WAL sender: "pg-3"`) })
 	select {
 	case err := <-done:
-		t.Fatalf("said to wait for both while a sender cannot know: %v", err)
+		t.Fatalf("Synchronize returned before a WAL sender had reloaded: %v", err)
 	default:
 	}
 	signal(sender, unix.SIGCONT)
 	if err := <-done; err != nil {
 		t.Fatal(err)
 	}
-	set(anyone(2, two, three))
-	// Two of two: one that is away stops all commits, until fewer are waited for.
+	set(syncSet(2, two, three))
+	// With two of two required, one lost standby blocks all commits until K is lowered.
 	crash(t, three)
 	first := insert()
 	conformance.Until(t, "the commit waits", waits)
-	if _, err := b.Driver.Synchronize(t.Context(), one, anyone(1, two)); err != nil {
+	if _, err := b.Driver.Synchronize(t.Context(), one, syncSet(1, two)); err != nil {
 		t.Fatal(err)
 	}
 	if err := <-first; err != nil {
 		t.Error(err)
 	}
-	// Nobody: with its last standby away it goes on.
+	// An empty set releases the commits that wait for the last, lost standby.
 	crash(t, two)
 	second := insert()
 	conformance.Until(t, "the commit waits", waits)
@@ -189,12 +190,12 @@ func TestAWriterWaitsForItsStandbysOnceItIsSaidTo(t *testing.T) {
 	if err := <-second; err != nil {
 		t.Error(err)
 	}
-	// Before the checkpointer has read it, no commit waits, whatever the setting
-	// says; so it is not done before.
+	// No commit waits until the checkpointer has reloaded the setting, so Synchronize must not
+	// return before that.
 	checkpointer := must(t, one, "SELECT pid FROM pg_stat_activity WHERE backend_type = 'checkpointer'")
 	signal(checkpointer, unix.SIGSTOP)
-	done = begin(one, anyone(1, two))
-	conformance.Until(t, "it asks for a checkpoint", func() bool {
+	done = begin(one, syncSet(1, two))
+	conformance.Until(t, "Synchronize requests a checkpoint", func() bool {
 		return must(t, one, "SELECT count(*) FROM pg_stat_activity WHERE query = 'CHECKPOINT' AND state = 'active'") == "1"
 	})
 	if err := <-insert(); err != nil {
@@ -202,7 +203,7 @@ func TestAWriterWaitsForItsStandbysOnceItIsSaidTo(t *testing.T) {
 	}
 	select {
 	case err := <-done:
-		t.Fatalf("said to wait while commits do not: %v", err)
+		t.Fatalf("Synchronize returned while commits did not wait: %v", err)
 	default:
 	}
 	signal(checkpointer, unix.SIGCONT)
@@ -211,19 +212,19 @@ func TestAWriterWaitsForItsStandbysOnceItIsSaidTo(t *testing.T) {
 	}
 	third := insert()
 	conformance.Until(t, "the commit waits", waits)
-	b.Do(t, (*Driver).Restart, two) // which lets it go
+	b.Do(t, (*Driver).Restart, two) // releases the commit
 	if err := <-third; err != nil {
 		t.Error(err)
 	}
-	// What commits without waiting is named, and an older epoch changes nothing.
+	// Roles whose commits do not wait are reported, and a stale epoch changes nothing.
 	must(t, one, "CREATE ROLE app; ALTER ROLE app SET synchronous_commit = local; ALTER DATABASE postgres SET synchronous_commit = on")
-	conformance.Until(t, "pg-2 counts", func() bool { return len(b.Observe(t, one).Data.Synchronous) == 1 })
+	conformance.Until(t, "pg-2 is a synchronous standby", func() bool { return len(b.Observe(t, one).Data.Synchronous) == 1 })
 	if got := b.Observe(t, one).Data.Unsynchronous; len(got) != 1 || !strings.Contains(got[0], "role app") {
 		t.Errorf("%q", got)
 	}
 	newer := one
 	newer.Epoch = 2
-	if err := <-begin(newer, anyone(1, two)); err != nil {
+	if err := <-begin(newer, syncSet(1, two)); err != nil {
 		t.Fatal(err)
 	}
 	if err := <-begin(one, forestall.SyncSet{}); !errors.Is(err, forestall.ErrStaleEpoch) {
@@ -232,9 +233,9 @@ func TestAWriterWaitsForItsStandbysOnceItIsSaidTo(t *testing.T) {
 	if d := b.Observe(t, one).Data; d.Waits == nil || d.Waits.K != 1 {
 		t.Errorf("%+v", d.Waits)
 	}
-	// A standby keeps it for the time when it writes.
+	// A standby stores the set and applies it after its promotion.
 	two.Epoch = 2
-	if err := <-begin(two, anyone(1, one)); err != nil {
+	if err := <-begin(two, syncSet(1, one)); err != nil {
 		t.Fatal(err)
 	}
 	one.Epoch = 2
@@ -246,17 +247,17 @@ func TestAWriterWaitsForItsStandbysOnceItIsSaidTo(t *testing.T) {
 	}
 	one.Source = at.Address
 	b.Do(t, (*Driver).Provision, one)
-	conformance.Until(t, "pg-1 counts", func() bool { return len(b.Observe(t, two).Data.Synchronous) == 1 })
+	conformance.Until(t, "pg-1 is a synchronous standby", func() bool { return len(b.Observe(t, two).Data.Synchronous) == 1 })
 	if n := must(t, two, "SELECT count(*) FROM t"); n != itoa(inserted) {
 		t.Errorf("%s rows of %d", n, inserted)
 	}
 }
 
-func TestAFlippedBitInTheConfigurationIsMendedBeforeAServerStarts(t *testing.T) {
+func TestFlippedBitInConfigurationIsRepairedBeforeStart(t *testing.T) {
 	b := newBench(t)
 	ref := b.Ref("pg-1", 1)
 	ref.Source = "10.0.0.1:5432"
-	p := placeOf(ref)
+	p := dirOf(ref)
 	write := func() error {
 		a, err := b.Driver.layOut(t.Context(), ref, p)
 		if err != nil {

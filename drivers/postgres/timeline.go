@@ -10,7 +10,7 @@ import (
 )
 
 // timelineHistory reads the history file of a timeline. It returns nil if there is none.
-func (p place) timelineHistory(timeline uint32) ([]fork, error) {
+func (p resourceDir) timelineHistory(timeline uint32) ([]fork, error) {
 	content, err := os.ReadFile(filepath.Join(p.Data(), "pg_wal", fmt.Sprintf("%08X.history", timeline)))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
@@ -24,6 +24,6 @@ func (p place) timelineHistory(timeline uint32) ([]fork, error) {
 // collides reports whether l and o use the same number for different timelines. That
 // happens when a former primary is promoted again without having seen its successor's
 // timeline. Both may even have branched off at the same position.
-func collides(l local, o origin) bool {
+func collides(l localData, o sourceInfo) bool {
 	return l.promoted && l.at.Timeline == o.timeline || !slices.Equal(l.history, o.history[:min(len(l.history), len(o.history))])
 }

@@ -17,7 +17,7 @@ import (
 const issuedPair = "server.pem"
 
 // workload returns the node's certificate directory. Resources are in DATA_DIR/resources.
-func (p place) workload() tlsx.Workload {
+func (p resourceDir) workload() tlsx.Workload {
 	return tlsx.WorkloadIn(filepath.Dir(filepath.Dir(p.String())))
 }
 
@@ -26,11 +26,11 @@ func sslOptions(ref drivers.Ref) string {
 	if spec := ref.Spec.Postgres; spec.TLS != forestall.TLSIssued {
 		return conninfo("sslmode", spec.SSLMode)
 	}
-	return conninfo("sslmode", "verify-full", "sslrootcert", placeOf(ref).workload().CAFile())
+	return conninfo("sslmode", "verify-full", "sslrootcert", dirOf(ref).workload().CAFile())
 }
 
 // installCertificate copies the node's certificate to where the server's user can read it.
-func installCertificate(spec *forestall.PostgresSpec, p place, a owned.Account) error {
+func installCertificate(spec *forestall.PostgresSpec, p resourceDir, a owned.Account) error {
 	if spec.TLS != forestall.TLSIssued {
 		return nil
 	}
@@ -47,7 +47,7 @@ func installCertificate(spec *forestall.PostgresSpec, p place, a owned.Account) 
 
 // protectConf lets only the server's group read the configuration, whose settings may
 // be secret. New files inherit the group, so the server can read them at every moment.
-func protectConf(p place, a owned.Account) error {
+func protectConf(p resourceDir, a owned.Account) error {
 	if err := os.MkdirAll(p.Conf(), 0o750); err != nil {
 		return err
 	}

@@ -21,7 +21,7 @@ var errInvalidConfig = errors.New("the configuration is invalid, so the previous
 var tlsFileSettings = []string{"ssl_cert_file", "ssl_key_file", "ssl_ca_file", "ssl_crl_file", "ssl_crl_dir", "ssl_dh_params_file"}
 
 // inData resolves a path in a setting, which is relative to the data directory.
-func (p place) inData(path string) string {
+func (p resourceDir) inData(path string) string {
 	if path == "" || filepath.IsAbs(path) {
 		return path
 	}
@@ -31,7 +31,7 @@ func (p place) inData(path string) string {
 // checkStart refuses a planned stop or a promotion if the server could not start with its
 // files as they are now. A check that cannot run is no reason to refuse, because a
 // failing host may be why the primary moves.
-func (d *Driver) checkStart(ctx context.Context, ref drivers.Ref, p place, r record) error {
+func (d *Driver) checkStart(ctx context.Context, ref drivers.Ref, p resourceDir, r record) error {
 	if r.Adopted != nil && !r.Adopted.Taken {
 		return nil
 	}
@@ -41,7 +41,7 @@ func (d *Driver) checkStart(ctx context.Context, ref drivers.Ref, p place, r rec
 	ref = r.usable(ref)
 	a, err := accountOf(ref.Spec.Postgres)
 	if err == nil {
-		soon, cancel := context.WithTimeout(ctx, aheadFor)
+		soon, cancel := context.WithTimeout(ctx, prepareTimeout)
 		defer cancel()
 		err = d.validateConfig(soon, ref, p, r, a)
 	}
@@ -61,7 +61,7 @@ func (d *Driver) checkStart(ctx context.Context, ref drivers.Ref, p place, r rec
 // PostgreSQL has no command for this, and only a superuser may read the views that
 // show such errors. So a postmaster runs on a stub data directory. It loads settings,
 // preloaded libraries, TLS files and access rules, and then exits for lack of WAL.
-func (d *Driver) validateConfig(ctx context.Context, ref drivers.Ref, p place, r record, a owned.Account) (err error) {
+func (d *Driver) validateConfig(ctx context.Context, ref drivers.Ref, p resourceDir, r record, a owned.Account) (err error) {
 	invalid := func(cause error) error {
 		if ctx.Err() != nil {
 			return ctx.Err()
@@ -75,7 +75,7 @@ func (d *Driver) validateConfig(ctx context.Context, ref drivers.Ref, p place, r
 	if err != nil {
 		return invalid(err)
 	}
-	stub := place{p.Drill()} // no drill runs during a reload
+	stub := resourceDir{p.Drill()} // no drill runs during a reload
 	defer func() { err = errors.Join(err, p.clearDrill(ctx)) }()
 	if err := p.clearDrill(ctx); err != nil {
 		return err
@@ -92,14 +92,14 @@ func (d *Driver) validateConfig(ctx context.Context, ref drivers.Ref, p place, r
 	case strings.Contains(log, `required WAL directory "pg_wal" does not exist`):
 		return nil
 	case ctx.Err() == nil && (!strings.Contains(log, "FATAL") || strings.Contains(log, "No space left on device")):
-		return fmt.Errorf("validate the configuration: %w: %s", err, last(log))
+		return fmt.Errorf("validate the configuration: %w: %s", err, errorSummary(log))
 	default:
-		return invalid(errors.New(last(log)))
+		return invalid(errors.New(errorSummary(log)))
 	}
 }
 
-// makeStub creates the least that a postmaster accepts as a data directory.
-func makeStub(p, stub place, a owned.Account) error {
+// makeStub creates the smallest data directory that a postmaster accepts.
+func makeStub(p, stub resourceDir, a owned.Account) error {
 	for _, name := range []string{"base", "global", "pg_dynshmem", "pg_notify", "pg_stat_tmp", "pg_tblspc"} {
 		dir := filepath.Join(stub.Data(), name)
 		if err := errors.Join(os.MkdirAll(dir, 0o700), a.Own(dir)); err != nil {

@@ -24,7 +24,7 @@ func supportedVersion(major int) error {
 }
 
 // major returns the major version of the data directory.
-func (p place) major() (int, error) {
+func (p resourceDir) major() (int, error) {
 	b, err := readInside(p.Data(), "PG_VERSION")
 	if err != nil {
 		return 0, err
@@ -41,7 +41,7 @@ func (d *Driver) binaryVersion(ctx context.Context, spec forestall.GroupSpec) (i
 	key := fileStamp(filepath.Join(spec.Postgres.BinDir, "postgres"))
 	major, ok := d.versions.get(key)
 	if !ok {
-		out, err := d.runTool(ctx, drivers.Ref{Spec: spec}, place{}, "postgres", "--version")
+		out, err := d.runTool(ctx, drivers.Ref{Spec: spec}, resourceDir{}, "postgres", "--version")
 		if err != nil {
 			return 0, err
 		}
@@ -58,7 +58,7 @@ func (d *Driver) binaryVersion(ctx context.Context, spec forestall.GroupSpec) (i
 }
 
 // checkVersion verifies that postgres.bin_dir can run the data directory.
-func (d *Driver) checkVersion(ctx context.Context, ref drivers.Ref, p place) error {
+func (d *Driver) checkVersion(ctx context.Context, ref drivers.Ref, p resourceDir) error {
 	binary, err := d.binaryVersion(ctx, ref.Spec)
 	if err != nil {
 		return fmt.Errorf("postgres.bin_dir: %w", err)

@@ -27,11 +27,11 @@ var relocated = regexp.MustCompile(`[./]` + slotPrefix + `\w*__\d+$`)
 
 // claimVolumes chooses this host's directories for the tablespaces of the server at
 // address and for WAL, and returns the pg_basebackup arguments that use them.
-func claimVolumes(ctx context.Context, ref drivers.Ref, p place, r *record, a owned.Account, address, walDir string) ([]string, error) {
-	if err := clearVolumes(p, r, a); err != nil { // of an earlier attempt
+func claimVolumes(ctx context.Context, ref drivers.Ref, p resourceDir, r *record, a owned.Account, address, walDir string) ([]string, error) {
+	if err := clearVolumes(p, r, a); err != nil { // remove the files of an earlier attempt
 		return nil, err
 	}
-	c, err := there(ctx, ref, address, false)
+	c, err := connectRemote(ctx, ref, address, false)
 	if err != nil {
 		return nil, err
 	}
@@ -110,7 +110,7 @@ func linkedVolumes(data string) (dirs []string) {
 
 // discardData removes a stopped server's data with its volumes. For an adopted server
 // it removes only the link to the data directory.
-func discardData(ref drivers.Ref, p place, r *record) error {
+func discardData(ref drivers.Ref, p resourceDir, r *record) error {
 	if r.Adopted != nil {
 		return os.RemoveAll(p.Data())
 	}
@@ -136,7 +136,7 @@ var walEntry = regexp.MustCompile(`^([0-9A-F]{24}(\..*)?|[0-9A-F]{8}\.history|ar
 
 // clearVolumes removes PostgreSQL's files from r.Volumes. It leaves other files alone,
 // and any directory that another server uses too.
-func clearVolumes(p place, r *record, a owned.Account) error {
+func clearVolumes(p resourceDir, r *record, a owned.Account) error {
 	if len(r.Volumes) == 0 {
 		return nil
 	}

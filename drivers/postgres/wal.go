@@ -51,7 +51,7 @@ type walReader struct {
 	pageAt  uint64 // LSN of page; 0 if none is loaded
 }
 
-func openWAL(p place, a owned.Account, segmentSize uint64) (*walReader, error) {
+func openWAL(p resourceDir, a owned.Account, segmentSize uint64) (*walReader, error) {
 	if segmentSize < 1<<20 || segmentSize > 1<<30 || segmentSize&(segmentSize-1) != 0 {
 		return nil, fmt.Errorf("invalid WAL segment size %d", segmentSize)
 	}

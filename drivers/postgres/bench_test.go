@@ -10,25 +10,25 @@ import (
 	"github.com/forestall/forestall/drivers"
 )
 
-// BenchmarkRoles measures what a change of roles costs, each round on the same
-// two servers with pgbench's tables of scale 5 (75 MB):
+// BenchmarkRoles measures role changes between two servers that hold pgbench's tables at scale
+// 5 (75 MB):
 //
 //	go test ./drivers/postgres -run '^$' -bench Roles -benchtime 20x -timeout 30m
 //
-// A round: planned (fast stop of the writer, then promotion of the standby that
-// has replayed the final position), the old writer follows; then the new writer
-// is killed (SIGKILL of its whole set), the standby promoted, the killed one
-// rejoins. Each time ends with an answer of the driver: a committed write, or a
-// standby that streams with less than the allowed lag.
+// Each round is a switchover and then a failover. In the switchover, the primary gets a fast
+// shutdown, the standby is promoted once it has replayed the final position, and the former
+// primary rejoins. In the failover, all of the primary's processes get SIGKILL instead. Each
+// step is timed until the driver returns, which is after a committed write, or when the
+// standby streams within the allowed lag.
 func BenchmarkRoles(b *testing.B) {
 	t := newBench(b)
 	one, two := t.pair(b)
-	p := placeOf(one)
+	p := dirOf(one)
 	a, err := accountOf(one.Spec.Postgres)
 	if err != nil {
 		b.Fatal(err)
 	}
-	r, err := book.Read(p.Place)
+	r, err := stateFile.Read(p.Place)
 	if err != nil {
 		b.Fatal(err)
 	}
@@ -37,7 +37,7 @@ func BenchmarkRoles(b *testing.B) {
 		b.Fatal(err)
 	}
 	times := map[string][]time.Duration{}
-	timed := func(name string, v verb, ref drivers.Ref) drivers.Result {
+	timed := func(name string, v driverMethod, ref drivers.Ref) drivers.Result {
 		began := time.Now()
 		res := t.Do(b, v, ref)
 		times[name] = append(times[name], time.Since(began))
@@ -67,20 +67,20 @@ func BenchmarkRoles(b *testing.B) {
 	timed("base backup of 1 server", (*Driver).Provision, fresh)
 	fresh.Epoch++
 	t.Do(b, (*Driver).Deprovision, fresh)
-	looks := make([]time.Duration, 0, 100)
+	checks := make([]time.Duration, 0, 100)
 	for range 100 {
 		began := time.Now()
 		t.Observe(b, standby)
-		looks = append(looks, time.Since(began))
+		checks = append(checks, time.Since(began))
 	}
-	times["look"] = looks
+	times["look"] = checks
 	for _, name := range []string{"planned: fence", "planned: promote", "planned: rejoin", "killed: fence", "killed: promote", "killed: rejoin", "base backup of 1 server", "look"} {
 		d := times[name]
 		slices.Sort(d)
 		b.Logf("%-24s n=%-3d min %6.1f ms  median %6.1f ms  p90 %6.1f ms  max %6.1f ms", name, len(d),
 			ms(d[0]), ms(d[len(d)/2]), ms(d[len(d)*9/10]), ms(d[len(d)-1]))
 	}
-	b.ReportMetric(0, "ns/op") // the log has the figures
+	b.ReportMetric(0, "ns/op") // the results are in the log
 }
 
 func ms(d time.Duration) float64 { return float64(d.Microseconds()) / 1000 }

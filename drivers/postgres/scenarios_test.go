@@ -20,7 +20,7 @@ import (
 	"github.com/forestall/forestall/internal/host/procset"
 )
 
-// refusesWrites fails the test when anybody can write, the superuser too.
+// refusesWrites fails the test if the server accepts a write from the superuser.
 func refusesWrites(t *testing.T, ref drivers.Ref) {
 	t.Helper()
 	if out, err := sql(t, ref, "CREATE TABLE second_writer ()"); err == nil {
@@ -28,7 +28,7 @@ func refusesWrites(t *testing.T, ref drivers.Ref) {
 	}
 }
 
-func TestAFencedWriterStartedByStockMeansNeverWritesAgain(t *testing.T) {
+func TestFencedPrimaryStaysReadOnlyWhenStartedExternally(t *testing.T) {
 	b := newBench(t)
 	one, two := b.pair(t)
 	must(t, one, "CREATE TABLE t (n int); INSERT INTO t SELECT generate_series(1, 1000); CREATE ROLE app LOGIN PASSWORD 'app'")
@@ -45,24 +45,24 @@ func TestAFencedWriterStartedByStockMeansNeverWritesAgain(t *testing.T) {
 	}
 	must(t, two, "INSERT INTO t VALUES (1001)")
 
-	said, err := stock(t, one)
+	output, err := startWithPgCtl(t, one)
 	if err != nil {
-		t.Fatalf("%v: %s", err, said)
+		t.Fatalf("%v: %s", err, output)
 	}
 	refusesWrites(t, one)
-	// A superuser promotes it by hand: without our permit the server ends
-	// before it accepts a write, and is a standby again when started.
-	sql(t, one, "SELECT pg_promote(true, 20)") //nolint:errcheck // the connection is lost with the server
-	conformance.Until(t, "the unlawful writer ends", func() bool { return instances(t, one) == 0 })
+	// A superuser promotes it manually. Without a permit, the server exits before it accepts a
+	// write, and it starts as a standby again.
+	sql(t, one, "SELECT pg_promote(true, 20)") // the connection is lost when the server exits
+	conformance.Until(t, "the manually promoted server exits", func() bool { return instances(t, one) == 0 })
 	if _, err := os.Stat(filepath.Join(one.Dir, "data", standbySignal)); err != nil {
 		t.Error(err)
 	}
-	if said, err := stock(t, one); err != nil {
-		t.Fatalf("%v: %s", err, said)
+	if output, err := startWithPgCtl(t, one); err != nil {
+		t.Fatalf("%v: %s", err, output)
 	}
 	refusesWrites(t, one)
 
-	// Seen by its agent, it runs and is no standby; given a source, it becomes one.
+	// Monitor reports it as fenced until Provision gives it a replication source.
 	if o := b.Observe(t, one); o.Ready || !strings.Contains(o.ReadyWhy, "fenced") {
 		t.Errorf("%+v", o)
 	}
@@ -75,23 +75,23 @@ func TestAFencedWriterStartedByStockMeansNeverWritesAgain(t *testing.T) {
 		t.Errorf("%s rows", n)
 	}
 
-	// An order for less than what must have been replayed is not enough.
+	// Activation is refused if the standby has not replayed MinPosition.
 	ahead := one
 	ahead.Epoch, ahead.MinPosition = 3, forestall.Position{Timeline: 99}
-	if _, err := b.Try(t, (*Driver).Activate, ahead); !errors.Is(err, forestall.ErrRefused) || !errors.Is(err, errTooFew) {
+	if _, err := b.Try(t, (*Driver).Activate, ahead); !errors.Is(err, forestall.ErrRefused) || !errors.Is(err, errReplayBehind) {
 		t.Errorf("activated without the final position: %v", err)
 	}
 	refusesWrites(t, one)
-	// The data knows its epoch, even where the record is lost.
-	if err := os.Remove(placeOf(two).At(string(book))); err != nil {
+	// The epoch in the data rejects a stale task even if the state file has lost its epoch.
+	if err := os.Remove(dirOf(two).At(string(stateFile))); err != nil {
 		t.Fatal(err)
 	}
-	r, err := book.Read(placeOf(one).Place)
+	r, err := stateFile.Read(dirOf(one).Place)
 	if err != nil {
 		t.Fatal(err)
 	}
 	r.Epoch = 0
-	if err := r.change(placeOf(one), func(r *record) { r.Task = "planted" }); err != nil {
+	if err := r.change(dirOf(one), func(r *record) { r.Task = "planted" }); err != nil {
 		t.Fatal(err)
 	}
 	old := one
@@ -100,19 +100,19 @@ func TestAFencedWriterStartedByStockMeansNeverWritesAgain(t *testing.T) {
 		t.Errorf("activated by an epoch below that in the data: %v", err)
 	}
 	refusesWrites(t, one)
-	if _, err := b.Try(t, (*Driver).Provision, two); err == nil { // so that it is ours to remove again
-		t.Error("took over data without a record of it")
+	if _, err := b.Try(t, (*Driver).Provision, two); err == nil { // the state file is restored below for the cleanup
+		t.Error("took over data without a state file")
 	}
 	mine := record{Entry: owned.Entry{Resource: two.Resource, Group: two.Group, OwnData: true, Port: r.Port + 1}}
-	if err := mine.change(placeOf(two), func(r *record) { r.Epoch = two.Epoch }); err != nil {
+	if err := mine.change(dirOf(two), func(r *record) { r.Epoch = two.Epoch }); err != nil {
 		t.Fatal(err)
 	}
 }
 
-func TestAnOrderRepeatedWhileTheOneBeforeEndsTheServerSucceeds(t *testing.T) {
+func TestActivateRetrySucceedsWhileServerExits(t *testing.T) {
 	b := newBench(t)
 	ref, _ := b.Server(t, "pg-1", "", 1)
-	slow := b.gated("sleep 1; exit 200") // it looked for the permit just before there was one again
+	slow := b.withGate("sleep 1; exit 200") // simulates a gate that checked for the permit just before it was recreated
 	slow.Do(t, (*Driver).Fence, ref)
 	ref.Epoch = 2
 	slow.Do(t, (*Driver).Restart, ref) // as a standby, with the slow gate
@@ -126,7 +126,7 @@ func TestAnOrderRepeatedWhileTheOneBeforeEndsTheServerSucceeds(t *testing.T) {
 		_, err := os.Stat(filepath.Join(ref.Dir, "data", standbySignal))
 		return errors.Is(err, os.ErrNotExist)
 	})
-	// A child that does not end holds the server up for 5 s.
+	// A suspended child delays the postmaster's exit by 5 s.
 	checkpointer, err := strconv.Atoi(must(t, ref, "SELECT pid FROM pg_stat_activity WHERE backend_type = 'checkpointer'"))
 	if err == nil {
 		err = syscall.Kill(checkpointer, syscall.SIGSTOP)
@@ -134,24 +134,24 @@ func TestAnOrderRepeatedWhileTheOneBeforeEndsTheServerSucceeds(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	cancel() // takes the permit back
+	cancel() // deletes the permit
 	if err := <-done; err == nil {
-		t.Fatal("it was not cut short")
+		t.Fatal("the activation was not interrupted")
 	}
 	b.Do(t, (*Driver).Activate, ref)
 	must(t, ref, "CREATE TABLE lawful ()")
 }
 
-func TestAHostThatDiesInsideAPromotionComesBackAsNoWriter(t *testing.T) {
+func TestCrashDuringPromotionBlocksExternalStart(t *testing.T) {
 	b := newBench(t)
 	ref, _ := b.Server(t, "pg-1", "", 1)
 	b.Do(t, (*Driver).Activate, ref)
 	b.Do(t, (*Driver).Fence, ref)
 	ref.Epoch = 2
 
-	// The gate hangs, so that everything can be killed just where standby.signal
-	// is gone and nobody could write yet.
-	slow := b.gated("sleep 600")
+	// The gate hangs, so the server can be killed while standby.signal is missing and before it
+	// accepts writes.
+	slow := b.withGate("sleep 600")
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error, 1)
 	go func() {
@@ -166,24 +166,24 @@ func TestAHostThatDiesInsideAPromotionComesBackAsNoWriter(t *testing.T) {
 	crash(t, ref)
 	cancel()
 	if err := <-done; err == nil {
-		t.Fatal("the promotion is said to have succeeded")
+		t.Fatal("the promotion reported success")
 	}
 	if !missing() {
-		t.Fatal("standby.signal is there: nothing was tested")
+		t.Fatal("standby.signal exists, so the crash missed the promotion")
 	}
-	if said, err := stock(t, ref); err == nil || !strings.Contains(said, "only-the-agent-may-start-this") {
-		t.Fatalf("it starts: %v %s", err, said)
+	if output, err := startWithPgCtl(t, ref); err == nil || !strings.Contains(output, "only-the-agent-may-start-this") {
+		t.Fatalf("the start was not blocked: %v %s", err, output)
 	}
 	a, err := accountOf(ref.Spec.Postgres)
 	if err != nil {
 		t.Fatal(err)
 	}
-	single := b.Driver.command(t.Context(), ref, placeOf(ref), a, "postgres", "--single", "-D", placeOf(ref).Data(), "postgres")
+	single := b.Driver.command(t.Context(), ref, dirOf(ref), a, "postgres", "--single", "-D", dirOf(ref).Data(), "postgres")
 	single.Stdin = strings.NewReader("CREATE TABLE second_writer ()\n")
 	if out, err := single.CombinedOutput(); err == nil || !strings.Contains(string(out), "only-the-agent-may-start-this") {
 		t.Errorf("single user mode: %v %s", err, out)
 	}
-	// Its agent repeats the order.
+	// The agent retries the activation.
 	b.Do(t, (*Driver).Activate, ref)
 	if out, err := sql(t, ref, "CREATE TABLE lawful ()"); err != nil {
 		t.Errorf("%v %s", err, out)
@@ -192,16 +192,17 @@ func TestAHostThatDiesInsideAPromotionComesBackAsNoWriter(t *testing.T) {
 		t.Errorf("%+v %+v", o, o.Data)
 	}
 
-	// Now a gate that cannot put the file back: the server ends, unread and unwritten.
+	// If the gate cannot recreate standby.signal, the server exits without serving clients.
 	b.Do(t, (*Driver).Fence, ref)
 	slow.Driver.gate = strings.Replace(gate, "sync", "no-such-program", 1)
 	if _, err := slow.Try(t, (*Driver).Activate, ref); err == nil {
 		t.Error("the gate failed and the promotion did not")
 	}
-	conformance.Until(t, "the server ends", func() bool { return instances(t, ref) == 0 })
+	conformance.Until(t, "the server exits", func() bool { return instances(t, ref) == 0 })
 	b.Do(t, (*Driver).Activate, ref)
 
-	// A writer without the file is named, and the next order mends nothing silently.
+	// A primary without standby.signal is reported as unfenceable, and the next activation does
+	// not silently repair that.
 	if err := os.Remove(filepath.Join(ref.Dir, "data", standbySignal)); err != nil {
 		t.Fatal(err)
 	}
@@ -211,8 +212,8 @@ func TestAHostThatDiesInsideAPromotionComesBackAsNoWriter(t *testing.T) {
 	if _, err := b.Try(t, (*Driver).Activate, ref); err == nil || !strings.Contains(err.Error(), "unfenceable") {
 		t.Errorf("got %v", err)
 	}
-	// Somebody overrules the gate by ALTER SYSTEM: the running server has it on
-	// its command line, and the next start is refused by name.
+	// ALTER SYSTEM cannot disable the gate. The running server has it on its command line, and
+	// the next start fails with an error that names the setting.
 	must(t, ref, "ALTER SYSTEM SET recovery_end_command = ''")
 	must(t, ref, "SELECT pg_reload_conf()")
 	if is := must(t, ref, "SHOW recovery_end_command"); is != gate {
@@ -224,41 +225,41 @@ func TestAHostThatDiesInsideAPromotionComesBackAsNoWriter(t *testing.T) {
 	}
 }
 
-func TestAWriterThatWasKilledComesBackByRewindingWhatNobodyElseHas(t *testing.T) {
+func TestKilledPrimaryRejoinsByRewind(t *testing.T) {
 	b := newBench(t)
 	one, two := b.pair(t)
 	must(t, one, "CREATE TABLE t (n int); INSERT INTO t VALUES (1)")
-	conformance.Until(t, "the standby has it", func() bool { out, err := sql(t, two, "SELECT count(*) FROM t"); return err == nil && out == "1" })
+	conformance.Until(t, "the standby has the row", func() bool { out, err := sql(t, two, "SELECT count(*) FROM t"); return err == nil && out == "1" })
 
-	// Write what the standby will never have.
+	// Commit writes that the standby never receives.
 	crash(t, two)
 	must(t, one, "INSERT INTO t VALUES (2); INSERT INTO t SELECT generate_series(3, 5000)")
 	one.Epoch, two.Epoch, one.How = 2, 2, forestall.FenceImmediate
 	two.Source = "" // as if the primary's host were lost: no WAL handoff
 	if res := b.Do(t, (*Driver).Fence, one); !res.Empty || res.Position.Known() {
-		t.Errorf("a kill knows the final position: %+v", res)
+		t.Errorf("an immediate fence must stop the server and report no final position: %+v", res)
 	}
 	at := b.Do(t, (*Driver).Activate, two)
 	must(t, two, "INSERT INTO t VALUES (-1)")
 
 	one.Source = at.Address
-	var said []string
-	one.Progress = func(_ int, message string) { said = append(said, message) }
+	var output []string
+	one.Progress = func(_ int, message string) { output = append(output, message) }
 	b.Do(t, (*Driver).Provision, one)
-	if !strings.Contains(strings.Join(said, "\n"), "rewind: ") {
-		t.Errorf("not by rewinding: %q", said)
+	if !strings.Contains(strings.Join(output, "\n"), "rewind: ") {
+		t.Errorf("the rejoin did not use pg_rewind: %q", output)
 	}
-	conformance.Until(t, "it has what the writer has, and no more", func() bool { return must(t, one, "SELECT string_agg(n::text, ',') FROM t") == "1,-1" })
+	conformance.Until(t, "the former primary has exactly the new primary's rows", func() bool { return must(t, one, "SELECT string_agg(n::text, ',') FROM t") == "1,-1" })
 	if o := b.Observe(t, one); !o.Ready || o.Data.Replayed.Timeline != at.Position.Timeline {
 		t.Errorf("%+v %+v", o, o.Data)
 	}
-	// The slot that it held for the other when it was the writer is gone.
+	// The former primary has dropped the slot that it kept for its standby.
 	if n := must(t, one, "SELECT count(*) FROM pg_replication_slots"); n != "0" {
 		t.Errorf("%s slots", n)
 	}
 
-	// A rewind that is cut short leaves data that is never started, and a copy.
-	if err := updated(t, one, func(r *record) { r.Rewinding = true }); err != nil {
+	// After an interrupted rewind, the data is never started, and Provision takes a new copy.
+	if err := editRecord(t, one, func(r *record) { r.Rewinding = true }); err != nil {
 		t.Fatal(err)
 	}
 	b.Do(t, (*Driver).Fence, one)
@@ -271,9 +272,9 @@ func TestAWriterThatWasKilledComesBackByRewindingWhatNobodyElseHas(t *testing.T)
 	}
 }
 
-// TestAWriterIsCopiedAnewWhereItsPastIsGone: a rewound server reads the log from before
-// the two parted, and waits for it without end where its source has it no longer.
-func TestAWriterIsCopiedAnewWhereItsPastIsGone(t *testing.T) {
+// A rewound server replays WAL from before the point of divergence. It would wait forever if
+// the source no longer has that WAL.
+func TestFormerPrimaryRejoinsWhenSourceRecycledWAL(t *testing.T) {
 	b := newBench(t)
 	one, two := b.pair(t)
 	crash(t, two)
@@ -283,7 +284,7 @@ func TestAWriterIsCopiedAnewWhereItsPastIsGone(t *testing.T) {
 	b.Do(t, (*Driver).Fence, one)
 	at := b.Do(t, (*Driver).Activate, two)
 	first := must(t, two, "SELECT min(substr(name, 9)) FROM pg_ls_waldir() WHERE name ~ '^[0-9A-F]{24}$'")
-	conformance.Until(t, "its log begins later", func() bool {
+	conformance.Until(t, "the new primary has recycled its oldest WAL segment", func() bool {
 		must(t, two, "CREATE TABLE IF NOT EXISTS u (n int); INSERT INTO u VALUES (1)")
 		must(t, two, "SELECT pg_switch_wal()")
 		must(t, two, "CHECKPOINT")
@@ -296,46 +297,46 @@ func TestAWriterIsCopiedAnewWhereItsPastIsGone(t *testing.T) {
 	}
 }
 
-func updated(t *testing.T, ref drivers.Ref, edit func(*record)) error {
+func editRecord(t *testing.T, ref drivers.Ref, edit func(*record)) error {
 	t.Helper()
-	r, err := book.Read(placeOf(ref).Place)
+	r, err := stateFile.Read(dirOf(ref).Place)
 	if err != nil {
 		return err
 	}
-	return r.change(placeOf(ref), edit)
+	return r.change(dirOf(ref), edit)
 }
 
-func TestAServerThatWasKilledBeforeItNamedItselfIsInNobodysWay(t *testing.T) {
+func TestRestartReplacesServerWithoutPIDFile(t *testing.T) {
 	b := newBench(t)
 	ref, _ := b.Server(t, "pg-1", "", 1)
-	was, ok := placeOf(ref).server()
+	was, ok := dirOf(ref).server()
 	if !ok {
 		t.Fatal("no server")
 	}
-	if err := os.Remove(filepath.Join(placeOf(ref).Data(), "postmaster.pid")); err != nil {
+	if err := os.Remove(filepath.Join(dirOf(ref).Data(), "postmaster.pid")); err != nil {
 		t.Fatal(err)
 	}
 	b.Do(t, (*Driver).Restart, ref)
-	if now, ok := placeOf(ref).server(); !ok || now.PID == was.PID {
+	if now, ok := dirOf(ref).server(); !ok || now.PID == was.PID {
 		t.Errorf("%+v after %+v", now, was)
 	}
-	if _, there := procset.Look(was.PID); there { // else its lock file names a process that is there
-		t.Error("the kernel still keeps an entry of the one that was killed")
+	if _, there := procset.Look(was.PID); there { // PostgreSQL would take a zombie in its lock file for a running server
+		t.Error("the killed postmaster was not reaped")
 	}
 }
 
-func TestAFenceKillsWhatIsStoppedWithinASecond(t *testing.T) {
+func TestFenceKillsSuspendedProcesses(t *testing.T) {
 	b := newBench(t)
 	ref, _ := b.Server(t, "pg-1", "", 1)
 	b.Do(t, (*Driver).Activate, ref)
-	for _, only := range []bool{true, false} { // the postmaster alone, then all of them
+	for _, only := range []bool{true, false} { // suspend only the postmaster, then all processes
 		var set []procset.Proc
-		conformance.Until(t, "its children run", func() (enough bool) {
+		conformance.Until(t, "the postmaster's children run", func() (enough bool) {
 			var err error
-			set, err = placeOf(ref).members()
+			set, err = dirOf(ref).members()
 			return err == nil && len(set) >= 4
 		})
-		server, _ := placeOf(ref).server()
+		server, _ := dirOf(ref).server()
 		for _, q := range set {
 			if !only || q.PID == server.PID {
 				if err := q.Signal(syscall.SIGSTOP); err != nil {
@@ -343,11 +344,11 @@ func TestAFenceKillsWhatIsStoppedWithinASecond(t *testing.T) {
 				}
 			}
 		}
-		conformance.Until(t, "its postmaster is stopped", func() bool {
+		conformance.Until(t, "the postmaster is suspended", func() bool {
 			q, ok := procset.Look(server.PID)
 			return ok && q.Stopped()
 		})
-		// It is not failed: it is not known, within the time of a look.
+		// Within its deadline, a status check reports the state as unknown, not as stopped.
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		o, err := b.Driver.Monitor(ctx, ref)
 		cancel()
@@ -357,23 +358,23 @@ func TestAFenceKillsWhatIsStoppedWithinASecond(t *testing.T) {
 		ref.How = forestall.FenceImmediate
 		began := time.Now()
 		res := b.Do(t, (*Driver).Fence, ref)
-		t.Logf("stopped postmaster only: %t: set seen empty after %v", only, time.Since(began))
+		t.Logf("stopped postmaster only: %t: all processes exited after %v", only, time.Since(began))
 		if !res.Empty || len(b.Driver.Processes(ref)) != 0 {
 			t.Errorf("%+v", res)
 		}
 		for _, q := range set {
 			if q.Alive() {
-				t.Errorf("%d lives", q.PID)
+				t.Errorf("process %d is still running", q.PID)
 			}
 		}
 		b.Do(t, (*Driver).Activate, ref)
 	}
-	// Orphans of a postmaster that is gone are found by where they work.
-	set, err := placeOf(ref).members()
+	// Children of a dead postmaster are found by their working directory.
+	set, err := dirOf(ref).members()
 	if err != nil {
 		t.Fatal(err)
 	}
-	server, _ := placeOf(ref).server()
+	server, _ := dirOf(ref).server()
 	for _, q := range set {
 		if q.PID != server.PID {
 			if err := q.Signal(syscall.SIGSTOP); err != nil {
@@ -398,7 +399,7 @@ func TestAFenceKillsWhatIsStoppedWithinASecond(t *testing.T) {
 	}
 }
 
-func TestASourceThatFailsOrIsLeftKeepsNoSlotOfOurs(t *testing.T) {
+func TestSlotIsDroppedAfterFailedCopyOrSourceChange(t *testing.T) {
 	b := newBench(t)
 	one, two := b.pair(t)
 	slots := func(ref drivers.Ref) string {
@@ -409,70 +410,70 @@ func TestASourceThatFailsOrIsLeftKeepsNoSlotOfOurs(t *testing.T) {
 	}
 	source := b.Observe(t, one).Address
 
-	// A base backup that breaks after 4 MiB.
+	// The base backup fails after 4 MiB.
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer l.Close()
-	relay := &cut{Listener: l, to: source, left: 4 << 20}
+	relay := &failingRelay{Listener: l, to: source, left: 4 << 20}
 	go relay.serve()
 	three := b.Ref("pg-3", 1)
 	three.Source = l.Addr().String()
 	if _, err := b.Try(t, (*Driver).Provision, three); err == nil || !strings.Contains(err.Error(), "pg_basebackup") {
 		t.Fatalf("got %v", err)
 	}
-	if placeOf(three).exists() {
-		t.Error("half a copy counts as data")
+	if dirOf(three).exists() {
+		t.Error("an incomplete copy counts as a data directory")
 	}
 	if got := slots(one); got != "forestall_pg__2" {
 		t.Errorf("slots %q", got)
 	}
-	// Begun again from a standby, it goes on; and is re-pointed without a restart.
+	// A retry from a standby succeeds, and the new standby changes its source without a restart.
 	spec := *three.Spec.Postgres
 	spec.CopyRate = 16 << 20
 	three.Spec.Postgres = &spec
 	three.Source = b.Observe(t, two).Address
-	var told []string
-	three.Progress = func(percent int, message string) { told = append(told, message) }
+	var progress []string
+	three.Progress = func(percent int, message string) { progress = append(progress, message) }
 	b.Do(t, (*Driver).Provision, three)
 	t.Cleanup(func() { b.Do(t, (*Driver).Deprovision, three) })
-	if !strings.Contains(strings.Join(told, "\n"), "kB (") {
-		t.Errorf("no progress: %q", told)
+	if !strings.Contains(strings.Join(progress, "\n"), "kB (") {
+		t.Errorf("no progress: %q", progress)
 	}
-	server, _ := placeOf(three).server()
+	server, _ := dirOf(three).server()
 	if got := slots(two); got != "forestall_pg__3" {
 		t.Errorf("slots %q", got)
 	}
 	three.Source = source
 	b.Do(t, (*Driver).Provision, three)
-	if now, ok := placeOf(three).server(); !ok || now != server && now.PID != server.PID {
+	if now, ok := dirOf(three).server(); !ok || now != server && now.PID != server.PID {
 		t.Errorf("restarted: %v, was %v", now, server)
 	}
 	if a, z := slots(one), slots(two); a != "forestall_pg__2,forestall_pg__3" || z != "" {
 		t.Errorf("slots %q and %q", a, z)
 	}
 
-	// Warm: stopped in sync, and a writer when it is asked to be.
+	// A warm standby is stopped after catching up, and counts as ready.
 	three.Tier = forestall.Warm
 	b.Do(t, (*Driver).Provision, three)
 	if o := b.Observe(t, three); o.Running != "no" || !o.Ready || !o.Data.Replayed.Known() {
 		t.Errorf("%+v %+v", o, o.Data)
 	}
-	// Gone, it leaves nothing behind.
+	// Deprovision drops the slot.
 	b.Do(t, (*Driver).Deprovision, three)
 	if got := slots(one); got != "forestall_pg__2" {
 		t.Errorf("slots %q", got)
 	}
-	// A writer is not made a standby by mistake.
+	// A primary that has not been fenced cannot be made a standby.
 	wrong := one
 	wrong.Source = b.Observe(t, two).Address
 	if _, err := b.Try(t, (*Driver).Provision, wrong); !errors.Is(err, forestall.ErrRefused) {
 		t.Errorf("got %v", err)
 	}
 
-	// The secret is where it belongs only: no command line, log or setting has it.
-	set, err := placeOf(two).members()
+	// The password appears in no command line, environment, log or configuration file.
+	set, err := dirOf(two).members()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -492,7 +493,7 @@ func TestASourceThatFailsOrIsLeftKeepsNoSlotOfOurs(t *testing.T) {
 	}
 }
 
-func TestADrainNamesWhatIsInTheWay(t *testing.T) {
+func TestDrainReportsBlockingTransactions(t *testing.T) {
 	b := newBench(t)
 	ref, _ := b.Server(t, "pg-1", "", 1)
 	b.Do(t, (*Driver).Activate, ref)
@@ -525,7 +526,7 @@ func TestADrainNamesWhatIsInTheWay(t *testing.T) {
 	refused(policy(forestall.PostponeTheMove, time.Minute), "of app, idle in transaction")
 	refused(policy(forestall.WaitForTransactions, 20*time.Millisecond), "of app, idle in transaction")
 	ended := make(chan error, 1)
-	waits := policy(forestall.WaitForTransactions, limit)
+	waits := policy(forestall.WaitForTransactions, stepTimeout)
 	waits.Progress = func(int, string) {
 		select {
 		case ended <- func() error { _, err := c.Exec(context.Background(), "COMMIT"); return err }():
@@ -541,14 +542,14 @@ func TestADrainNamesWhatIsInTheWay(t *testing.T) {
 		t.Errorf("%s", res.Message)
 	}
 	if _, err := c.Exec(t.Context(), "COMMIT"); err == nil {
-		t.Error("it was not terminated")
+		t.Error("the session was not terminated")
 	}
 	if n := must(t, ref, "SELECT count(*) FROM t"); n != "1" {
 		t.Errorf("%s rows", n)
 	}
 }
 
-func TestWhatIsInMemoryIsOnDiskBeforeAWriterIsStopped(t *testing.T) {
+func TestPrepareRunsCheckpoint(t *testing.T) {
 	b := newBench(t)
 	ref, _ := b.Server(t, "pg-1", "", 1)
 	b.Do(t, (*Driver).Activate, ref)
@@ -566,7 +567,7 @@ func TestWhatIsInMemoryIsOnDiskBeforeAWriterIsStopped(t *testing.T) {
 	}
 }
 
-func TestEachVetoHasItsOwnWordsAndNoneIsNone(t *testing.T) {
+func TestPrepareReportsEachSwitchoverBlocker(t *testing.T) {
 	b := newBench(t)
 	ref, _ := b.Server(t, "pg-1", "", 1)
 	b.Do(t, (*Driver).Activate, ref)
@@ -577,11 +578,11 @@ func TestEachVetoHasItsOwnWordsAndNoneIsNone(t *testing.T) {
 		if err == nil {
 			return ""
 		}
-		said, ours := strings.CutPrefix(err.Error(), "prepare pg-1: blocked by: ")
+		output, ours := strings.CutPrefix(err.Error(), "prepare pg-1: blocked by: ")
 		if !ours || !errors.Is(err, forestall.ErrRefused) {
 			t.Fatal(err)
 		}
-		return strings.TrimSuffix(said, ": "+forestall.ErrRefused.Error())
+		return strings.TrimSuffix(output, ": "+forestall.ErrRefused.Error())
 	}
 	if got := vetoes(ref); got != "" {
 		t.Errorf("vetoed by %q", got)
@@ -599,7 +600,7 @@ func TestEachVetoHasItsOwnWordsAndNoneIsNone(t *testing.T) {
 	if _, err := c.Exec(t.Context(), "SELECT FROM pg_backup_stop(false)"); err != nil {
 		t.Fatal(err)
 	}
-	// DDL that runs: here it waits for a lock, which is as long as one likes.
+	// The DDL statement waits for a lock, so the test controls how long it runs.
 	if _, err := c.Exec(t.Context(), "BEGIN; LOCK TABLE t"); err != nil {
 		t.Fatal(err)
 	}
@@ -608,21 +609,21 @@ func TestEachVetoHasItsOwnWordsAndNoneIsNone(t *testing.T) {
 		_, err := sql(t, ref, "ALTER TABLE t   ADD m int")
 		done <- err
 	}()
-	r, err := book.Read(placeOf(ref).Place)
+	r, err := stateFile.Read(dirOf(ref).Place)
 	if err != nil {
 		t.Fatal(err)
 	}
-	us, err := here(t.Context(), ref, placeOf(ref), r.Port)
+	us, err := connectLocal(t.Context(), ref, dirOf(ref), r.Port)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer pglogin.Close(us)
-	conformance.Until(t, "it runs long", func() bool {
-		said, err := texts(t.Context(), us, vetoQuery, "0s")
-		return err == nil && len(said) == 1 && strings.Contains(said[0], "long DDL of process") && strings.HasSuffix(said[0], ": ALTER TABLE t ADD m int")
+	conformance.Until(t, "the DDL statement is listed", func() bool {
+		output, err := texts(t.Context(), us, vetoQuery, "0s")
+		return err == nil && len(output) == 1 && strings.Contains(output[0], "long DDL of process") && strings.HasSuffix(output[0], ": ALTER TABLE t ADD m int")
 	})
 	if got := vetoes(ref); strings.Contains(got, "long DDL") && !strings.Contains(got, "00:0") {
-		t.Errorf("a moment is long: %q", got)
+		t.Errorf("short DDL counts as long: %q", got)
 	}
 	if _, err := c.Exec(t.Context(), "COMMIT"); err != nil {
 		t.Fatal(err)
@@ -630,7 +631,7 @@ func TestEachVetoHasItsOwnWordsAndNoneIsNone(t *testing.T) {
 	if err := <-done; err != nil {
 		t.Error(err)
 	}
-	// The user's own check.
+	// The operator's postgres.veto command.
 	check := filepath.Join(b.Dir, "may-move")
 	if err := os.WriteFile(check, []byte("#!/bin/sh\n[ \"$1\" = orders ] || exit 0\necho hello; echo \"month end of $2\" >&2; exit 3\n"), 0o755); err != nil {
 		t.Fatal(err)
@@ -654,10 +655,10 @@ func TestEachVetoHasItsOwnWordsAndNoneIsNone(t *testing.T) {
 	if err := b.Driver.Check(with(check, "${data}").Spec); err == nil || !strings.Contains(err.Error(), "postgres.veto[1]") {
 		t.Errorf("got %v", err)
 	}
-	// One that lets nobody new in can be asked still; one that does not answer cannot
-	// say that nothing is in the way.
-	q, ok := placeOf(ref).server()
-	all, err := placeOf(ref).members()
+	// A server that accepts no new connections can still be checked through the pool. One that
+	// does not respond at all blocks the switchover.
+	q, ok := dirOf(ref).server()
+	all, err := dirOf(ref).members()
 	if !ok || err != nil {
 		t.Fatal("no server", err)
 	}
@@ -683,7 +684,7 @@ func TestEachVetoHasItsOwnWordsAndNoneIsNone(t *testing.T) {
 	}
 }
 
-func TestABackupHookStandsInForTheCopy(t *testing.T) {
+func TestBackupHookReplacesBaseBackup(t *testing.T) {
 	b := newBench(t)
 	one, _ := b.Server(t, "pg-1", "", 1)
 	at := b.Do(t, (*Driver).Activate, one)
@@ -699,7 +700,7 @@ func TestABackupHookStandsInForTheCopy(t *testing.T) {
 	if o := b.Observe(t, two); !o.Ready || o.Data.Source != at.Address {
 		t.Errorf("%+v %+v", o, o.Data)
 	}
-	// The group is another's: its data is not touched.
+	// Provision refuses to replace data that has another system identifier.
 	other := b.Ref("pg-9", 1)
 	b.Do(t, (*Driver).Provision, other)
 	t.Cleanup(func() { b.Do(t, (*Driver).Deprovision, other) })
@@ -709,7 +710,7 @@ func TestABackupHookStandsInForTheCopy(t *testing.T) {
 	}
 }
 
-func TestACopyIsTakenFromAStandbyWhereThatWorks(t *testing.T) {
+func TestBaseBackupPrefersStandbyAndFallsBackToPrimary(t *testing.T) {
 	b := newBench(t)
 	one, two := b.pair(t)
 	writer, standby := b.Observe(t, one).Address, b.Observe(t, two).Address
@@ -717,12 +718,12 @@ func TestACopyIsTakenFromAStandbyWhereThatWorks(t *testing.T) {
 		"pg-3": {standby, standby},
 		"pg-4": {"127.0.0.1:1", writer},
 	} {
-		ref, said := b.Ref(name, 1), ""
-		ref.Source, ref.From, ref.Progress = writer, c.from, func(_ int, s string) { said += s + "\n" }
+		ref, output := b.Ref(name, 1), ""
+		ref.Source, ref.From, ref.Progress = writer, c.from, func(_ int, s string) { output += s + "\n" }
 		t.Cleanup(func() { b.Do(t, (*Driver).Deprovision, ref) })
 		b.Do(t, (*Driver).Provision, ref)
-		if o := b.Observe(t, ref); !o.Ready || o.Data.Source != writer || !strings.Contains(said, "base backup of "+c.copied) {
-			t.Errorf("from %s: %+v %+v; it said %q", c.from, o, o.Data, said)
+		if o := b.Observe(t, ref); !o.Ready || o.Data.Source != writer || !strings.Contains(output, "base backup of "+c.copied) {
+			t.Errorf("from %s: %+v %+v; progress %q", c.from, o, o.Data, output)
 		}
 	}
 }

@@ -15,41 +15,41 @@ import (
 
 // Each login forks a backend, so periodic status checks reuse their connections.
 const (
-	lineFor  = 10 * time.Second // then it is replaced, which checks that logins still work
-	lineIdle = 3 * time.Second  // an unused connection is closed after this time
+	connMaxAge      = 10 * time.Second // an older connection is replaced, which checks that logins still work
+	connIdleTimeout = 3 * time.Second  // an unused connection is closed after this time
 )
 
-// spare is the number of idle connections kept per server: a task may run beside
+// maxIdleConns is the number of idle connections kept per server: a task may run beside
 // Monitor.
-const spare = 2
+const maxIdleConns = 2
 
-// lines is a pool of read-only connections to local servers. The zero value is ready
+// connPool is a pool of read-only connections to local servers. The zero value is ready
 // for concurrent use.
-type lines struct {
+type connPool struct {
 	mu   sync.Mutex // guards idle
-	idle map[string][]*line
+	idle map[string][]*pooledConn
 }
 
-type line struct {
+type pooledConn struct {
 	*pgx.Conn
-	until time.Time
-	rest  *time.Timer // closes it
+	until     time.Time
+	idleTimer *time.Timer // closes the connection after connIdleTimeout
 }
 
 // use calls f with a read-only session on the server in p. If a pooled connection
 // turns out to be closed, it calls f again with a new one.
-func (l *lines) use(ctx context.Context, ref drivers.Ref, p place, port int, f func(*pgx.Conn) error) error {
+func (l *connPool) use(ctx context.Context, ref drivers.Ref, p resourceDir, port int, f func(*pgx.Conn) error) error {
 	key := keyOf(p, port)
 	c := l.take(key)
 	if c != nil && !time.Now().Before(c.until) {
 		// If no connection slot is free, the old connection stays in use.
-		fresh, err := here(ctx, ref, p, port)
+		fresh, err := connectLocal(ctx, ref, p, port)
 		if pglogin.Code(err) != tooManyConnections {
 			go pglogin.Close(c.Conn)
 			if c = nil; err != nil {
 				return err
 			}
-			if c, err = newLine(ctx, fresh); err != nil {
+			if c, err = newPooledConn(ctx, fresh); err != nil {
 				return err
 			}
 		}
@@ -64,11 +64,11 @@ func (l *lines) use(ctx context.Context, ref drivers.Ref, p place, port int, f f
 			return err
 		}
 	}
-	fresh, err := here(ctx, ref, p, port)
+	fresh, err := connectLocal(ctx, ref, p, port)
 	if err != nil {
 		return err
 	}
-	if c, err = newLine(ctx, fresh); err != nil {
+	if c, err = newPooledConn(ctx, fresh); err != nil {
 		return err
 	}
 	err = f(c.Conn)
@@ -82,30 +82,30 @@ const (
 	adminShutdown      = "57P01"
 )
 
-// newLine prepares a new session.
-func newLine(ctx context.Context, c *pgx.Conn) (*line, error) {
+// newPooledConn prepares a new session.
+func newPooledConn(ctx context.Context, c *pgx.Conn) (*pooledConn, error) {
 	if _, err := c.Exec(ctx, "SET default_transaction_read_only = on"); err != nil {
 		go pglogin.Close(c)
 		return nil, err
 	}
-	return &line{Conn: c, until: time.Now().Add(lineFor)}, nil
+	return &pooledConn{Conn: c, until: time.Now().Add(connMaxAge)}, nil
 }
 
 // open returns a read-write session that the caller closes. It prefers a pooled one,
 // which saves a login during a promotion.
-func (l *lines) open(ctx context.Context, ref drivers.Ref, p place, port int) (*pgx.Conn, error) {
+func (l *connPool) open(ctx context.Context, ref drivers.Ref, p resourceDir, port int) (*pgx.Conn, error) {
 	if c := l.take(keyOf(p, port)); c != nil {
 		if _, err := c.Exec(ctx, "RESET default_transaction_read_only"); err == nil {
 			return c.Conn, nil
 		}
 		pglogin.Close(c.Conn)
 	}
-	return here(ctx, ref, p, port)
+	return connectLocal(ctx, ref, p, port)
 }
 
-func keyOf(p place, port int) string { return p.Data() + " " + strconv.Itoa(port) }
+func keyOf(p resourceDir, port int) string { return p.Data() + " " + strconv.Itoa(port) }
 
-func (l *lines) take(key string) *line {
+func (l *connPool) take(key string) *pooledConn {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	all := l.idle[key]
@@ -114,14 +114,14 @@ func (l *lines) take(key string) *line {
 	}
 	c := all[len(all)-1]
 	l.keep(key, all[:len(all)-1])
-	c.rest.Stop()
+	c.idleTimer.Stop()
 	return c
 }
 
 // keep sets the idle connections of a server. The caller holds mu.
-func (l *lines) keep(key string, all []*line) {
+func (l *connPool) keep(key string, all []*pooledConn) {
 	if l.idle == nil {
-		l.idle = map[string][]*line{}
+		l.idle = map[string][]*pooledConn{}
 	}
 	if l.idle[key] = all; len(all) == 0 {
 		delete(l.idle, key)
@@ -129,15 +129,15 @@ func (l *lines) keep(key string, all []*line) {
 }
 
 // put returns c to the pool, or closes it if the pool is full.
-func (l *lines) put(key string, c *line) {
+func (l *connPool) put(key string, c *pooledConn) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if len(l.idle[key]) >= spare || c.IsClosed() {
+	if len(l.idle[key]) >= maxIdleConns || c.IsClosed() {
 		go pglogin.Close(c.Conn)
 		return
 	}
 	l.keep(key, append(l.idle[key], c))
-	c.rest = time.AfterFunc(lineIdle, func() {
+	c.idleTimer = time.AfterFunc(connIdleTimeout, func() {
 		if l.drop(key, c) {
 			pglogin.Close(c.Conn)
 		}
@@ -145,7 +145,7 @@ func (l *lines) put(key string, c *line) {
 }
 
 // drop removes c from the pool and reports whether it was there.
-func (l *lines) drop(key string, c *line) bool {
+func (l *connPool) drop(key string, c *pooledConn) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	i := slices.Index(l.idle[key], c)
