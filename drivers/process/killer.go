@@ -8,7 +8,7 @@ import (
 // Locate reads dir and returns a Killer for its instance.
 func Locate(dir string, resource forestall.ResourceID, cgroup string) (owned.Killer, error) {
 	p := owned.PlaceOf(dir)
-	r, err := book.Read(p)
+	r, err := stateFile.Read(p)
 	if err != nil {
 		return nil, err
 	}

@@ -23,15 +23,14 @@ import (
 	"github.com/forestall/forestall/internal/host/procset"
 )
 
-// errLeft says that processes of an earlier start are in the way.
-var errLeft = errors.New("processes from a previous start are still running")
+// errLeftoverProcesses means that processes of an earlier start are still running.
+var errLeftoverProcesses = errors.New("processes from a previous start are still running")
 
-// start brings ref's process up, once: one that runs already is left alone. In
-// the order in which it may be cut short: the record gets a fresh permission,
-// the helper (which bears the marker) starts in a session of its own, finds its
-// permission, writes its pid, sets the limits on itself and becomes the
-// command. So there is never a process that neither record nor marker knows,
-// and never two.
+// start starts the resource's process unless it is already running. It first stores a new
+// start token in the state file. The launcher then starts in its own session, with the marker
+// in its environment. It checks the token, records its PID, sets the limits and executes the
+// command. If start is interrupted at any step, the state file or the marker still identifies
+// the process, and a retry never starts a second one.
 func (d *Driver) start(ctx context.Context, ref drivers.Ref) (record, error) {
 	already, cg := false, d.group(ref.Resource)
 	prepare := func(r *record) error {
@@ -43,7 +42,7 @@ func (d *Driver) start(ctx context.Context, ref drivers.Ref) (record, error) {
 			return err
 		}
 		if len(left) > 0 {
-			return errLeft
+			return errLeftoverProcesses
 		}
 		if r.Port, err = owned.FreePort(ref, ref.Spec.Process.Port, r.Port); err != nil {
 			return err
@@ -57,7 +56,7 @@ func (d *Driver) start(ctx context.Context, ref drivers.Ref) (record, error) {
 		return nil
 	}
 	r, err := change(ctx, ref, prepare)
-	if errors.Is(err, errLeft) {
+	if errors.Is(err, errLeftoverProcesses) {
 		if err = d.target(ref).stop(ctx, grace(ctx, ref)); err == nil {
 			r, err = change(ctx, ref, prepare)
 		}
@@ -69,14 +68,14 @@ func (d *Driver) start(ctx context.Context, ref drivers.Ref) (record, error) {
 	if err := d.launch(ctx, ref, r, cg); err != nil {
 		return r, err
 	}
-	if r, err = book.Read(owned.PlaceOf(ref.Dir)); err == nil && r.PID == 0 {
+	if r, err = stateFile.Read(owned.PlaceOf(ref.Dir)); err == nil && r.PID == 0 {
 		err = errors.New("the launcher exited before it started the command")
 	}
 	d.watch.Announce(ref.Resource)
 	return r, err
 }
 
-// launch starts the helper and returns when it has become the command.
+// launch starts the launcher and returns once it has executed the command.
 func (d *Driver) launch(ctx context.Context, ref drivers.Ref, r record, cg string) error {
 	spec, p := ref.Spec.Process, owned.PlaceOf(ref.Dir)
 	vars := variables(ref, r.Port)
@@ -110,7 +109,7 @@ func (d *Driver) launch(ctx context.Context, ref drivers.Ref, r record, cg strin
 		if err != nil {
 			return err
 		}
-		defer g.Close() //nolint:errcheck // only its descriptor was needed
+		defer g.Close()
 		attr.UseCgroupFD, attr.CgroupFD = true, int(g.Fd())
 		if bound {
 			limits.Memory = 0
@@ -120,41 +119,41 @@ func (d *Driver) launch(ctx context.Context, ref drivers.Ref, r record, cg strin
 	if err != nil {
 		return err
 	}
-	defer stdout.Close() //nolint:errcheck // the child has its own
+	defer stdout.Close()
 	stderr, err := openLog(p, "stderr", account)
 	if err != nil {
 		return err
 	}
-	defer stderr.Close() //nolint:errcheck // the child has its own
-	told, tell, err := os.Pipe()
+	defer stderr.Close()
+	errReader, errWriter, err := os.Pipe()
 	if err != nil {
 		return err
 	}
-	defer told.Close() //nolint:errcheck // only read
+	defer errReader.Close()
 	helper := slices.Concat(d.cfg.Helper, []string{
 		"-dir", ref.Dir, "-launch", r.Launch, "-user", spec.OSUser,
 		"-memory", strconv.FormatInt(int64(limits.Memory), 10), "-files", strconv.Itoa(limits.OpenFiles), "--",
 	}, args)
-	cmd := exec.Command(helper[0], helper[1:]...) // not CommandContext: it outlives ctx and us
+	cmd := exec.Command(helper[0], helper[1:]...) // not CommandContext: the process outlives ctx and the agent
 	cmd.Dir, cmd.Env, cmd.Stdout, cmd.Stderr, cmd.SysProcAttr = p.Data(), env, stdout, stderr, attr
-	cmd.ExtraFiles = []*os.File{tell}
+	cmd.ExtraFiles = []*os.File{errWriter}
 	err = cmd.Start()
-	tell.Close() //nolint:errcheck // the child has its own
+	errWriter.Close()
 	if err != nil {
 		return fmt.Errorf("start the launcher: %w", err)
 	}
 	if err := cmd.Process.Release(); err != nil {
 		return err
 	}
-	defer context.AfterFunc(ctx, func() { told.SetReadDeadline(time.Unix(1, 0)) })() //nolint:errcheck // closed: the wait is over anyway
-	said, err := io.ReadAll(io.LimitReader(told, 4<<10))
+	defer context.AfterFunc(ctx, func() { errReader.SetReadDeadline(time.Unix(1, 0)) })()
+	failure, err := io.ReadAll(io.LimitReader(errReader, 4<<10))
 	switch {
 	case ctx.Err() != nil:
 		return ctx.Err()
 	case err != nil:
 		return err
-	case len(said) > 0:
-		return fmt.Errorf("start %s: %s", args[0], said)
+	case len(failure) > 0:
+		return fmt.Errorf("start %s: %s", args[0], failure)
 	}
 	return nil
 }
@@ -164,11 +163,11 @@ func (d *Driver) launch(ctx context.Context, ref drivers.Ref, r record, cg strin
 // resource limits and the user, and executes the command. It returns only on an error,
 // which it also writes to the driver on file descriptor 3.
 func ExecWithLimits(args []string) error {
-	tell := os.NewFile(3, "driver")
+	errWriter := os.NewFile(3, "driver")
 	unix.CloseOnExec(3)
 	err := execWithLimits(args)
-	if tell != nil {
-		fmt.Fprint(tell, err) //nolint:errcheck // nobody waits any more: our exit tells
+	if errWriter != nil {
+		fmt.Fprint(errWriter, err) // fails only if the driver has stopped waiting
 	}
 	return err
 }
@@ -176,15 +175,15 @@ func ExecWithLimits(args []string) error {
 func execWithLimits(args []string) error {
 	f := flag.NewFlagSet("exec-with-limits", flag.ContinueOnError)
 	f.SetOutput(io.Discard)
-	dir, word, user := f.String("dir", "", ""), f.String("launch", "", ""), f.String("user", "", "")
+	dir, token, user := f.String("dir", "", ""), f.String("launch", "", ""), f.String("user", "", "")
 	memory, files := f.Uint64("memory", 0, ""), f.Uint64("files", 0, "")
 	if err := f.Parse(args); err != nil {
 		return err
 	}
-	if f.NArg() == 0 || *word == "" {
+	if f.NArg() == 0 || *token == "" {
 		return errors.New("missing command or start token")
 	}
-	if err := claim(*dir, *word); err != nil {
+	if err := claim(*dir, *token); err != nil {
 		return err
 	}
 	if err := setTag(tagOf(*dir)); err != nil {
@@ -216,8 +215,9 @@ func setLimit(resource int, value uint64) error {
 	return syscall.Setrlimit(resource, &syscall.Rlimit{Cur: value, Max: value})
 }
 
-// claim turns the permission into a record of this process, or refuses.
-func claim(dir, word string) error {
+// claim records the calling process in the state file. It fails if the start token was
+// revoked, replaced or already used.
+func claim(dir, token string) error {
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()
 	unlock, err := lock(ctx, dir)
@@ -226,18 +226,18 @@ func claim(dir, word string) error {
 	}
 	defer unlock()
 	p := owned.PlaceOf(dir)
-	r, err := book.Read(p)
+	r, err := stateFile.Read(p)
 	if err != nil {
 		return err
 	}
-	if r.Launch != word || r.PID != 0 {
+	if r.Launch != token || r.PID != 0 {
 		return errors.New("the start was canceled by a stop or a newer start")
 	}
 	self, ok := procset.Look(os.Getpid())
 	if !ok {
 		return errors.New("cannot read the process start time from /proc")
 	}
-	return book.Edit(p, &r, func(r *record) { r.PID, r.Start, r.Boot = self.PID, self.Start, procset.BootID() })
+	return stateFile.Edit(p, &r, func(r *record) { r.PID, r.Start, r.Boot = self.PID, self.Start, procset.BootID() })
 }
 
 // Delegate checks that dir can be used as Config.Cgroup: it must be a cgroup v2
@@ -255,15 +255,15 @@ func Delegate(dir string) error {
 	if err := os.Mkdir(try, 0o755); err != nil && !errors.Is(err, os.ErrExist) {
 		return fmt.Errorf("cgroup %s: not delegated to this user: %w", dir, err)
 	}
-	os.WriteFile(filepath.Join(dir, "cgroup.subtree_control"), []byte("+memory"), 0) //nolint:errcheck // see above
+	os.WriteFile(filepath.Join(dir, "cgroup.subtree_control"), []byte("+memory"), 0)
 	if err := os.Remove(try); err != nil {
 		return fmt.Errorf("cgroup %s: %w", dir, err)
 	}
 	return nil
 }
 
-// makeGroup makes the resource's control group and, where the memory
-// controller is delegated, bounds its memory there; then no rlimit is needed.
+// makeGroup creates the resource's cgroup. If the memory controller is delegated, it sets the
+// memory limit there and returns bound = true, so no rlimit is needed.
 func makeGroup(dir string, memory forestall.Bytes) (g *os.File, bound bool, err error) {
 	if err := os.Mkdir(dir, 0o755); err != nil && !errors.Is(err, os.ErrExist) {
 		return nil, false, err
@@ -272,16 +272,16 @@ func makeGroup(dir string, memory forestall.Bytes) (g *os.File, bound bool, err 
 		limit := []byte(strconv.FormatInt(int64(memory), 10))
 		if os.WriteFile(filepath.Join(dir, "memory.max"), limit, 0) == nil {
 			bound = true
-			// Whole or not at all, and not into swap; both may be missing.
-			os.WriteFile(filepath.Join(dir, "memory.oom.group"), []byte("1"), 0) //nolint:errcheck // see above
-			os.WriteFile(filepath.Join(dir, "memory.swap.max"), []byte("0"), 0)  //nolint:errcheck // see above
+			// Kill the whole cgroup on OOM, and disable swap. Either file may be missing.
+			os.WriteFile(filepath.Join(dir, "memory.oom.group"), []byte("1"), 0)
+			os.WriteFile(filepath.Join(dir, "memory.swap.max"), []byte("0"), 0)
 		}
 	}
 	g, err = os.Open(dir)
 	return g, bound, err
 }
 
-// variables are what a spec's command and environment may name.
+// variables returns the values of ${...} in the spec's command and environment.
 func variables(ref drivers.Ref, port int) forestall.Variables {
 	v := forestall.ProcessVariables()
 	v["address"], v["host"], v["port"] = owned.Address(ref.Host, port), ref.Host, strconv.Itoa(port)
@@ -291,10 +291,10 @@ func variables(ref drivers.Ref, port int) forestall.Variables {
 	return v
 }
 
-// inherited is what a process gets of the agent's own environment.
+// inherited lists the environment variables that a workload inherits from the agent.
 var inherited = []string{"PATH", "HOME", "USER", "LANG", "LC_ALL", "TZ", "TMPDIR"}
 
-// environment is the whole environment of ref's process.
+// environment returns the complete environment of the resource's process.
 func environment(ref drivers.Ref, vars forestall.Variables) ([]string, error) {
 	spec := ref.Spec.Process
 	login, err := loginEnvironment(spec.OSUser)

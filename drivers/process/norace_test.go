@@ -2,4 +2,4 @@
 
 package process
 
-const raced = false
+const raceEnabled = false

@@ -41,9 +41,9 @@ func logSizes(p owned.Place) (sizes [2]int64) {
 // that may have caused that, and its last output.
 func (d *Driver) postMortem(ref drivers.Ref, r record) string {
 	if r.PID == 0 || r.Launch == "" { // never started, or stopped on purpose
-		return d.exit(ref.Resource)
+		return d.exitSuffix(ref.Resource)
 	}
-	parts, limits := []string{d.exit(ref.Resource)}, ref.Spec.Process.Limits
+	parts, limits := []string{d.exitSuffix(ref.Resource)}, ref.Spec.Process.Limits
 	if d.watch.Exit(ref.Resource) == "exited with status 0" {
 		parts = append(parts, "the command must stay in the foreground and must not daemonize")
 	}

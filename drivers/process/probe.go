@@ -15,9 +15,9 @@ import (
 	"github.com/forestall/forestall/probes"
 )
 
-// probePatience is how long an instance may fail its probes in a drill or a
+// probeTimeout is how long an instance may fail its probes in a drill or a
 // rolling restart, after its readiness check has passed.
-const probePatience = time.Minute
+const probeTimeout = time.Minute
 
 // runProbes runs the given probes once against the instance. It returns an error
 // for the first that fails. An inconclusive probe is reported but is no failure,
@@ -62,7 +62,7 @@ func readinessProbes(ref drivers.Ref, r record) []forestall.ProbeSpec {
 
 // drillProbes runs the group's probes against a drill's copy.
 func (d *Driver) drillProbes(ctx context.Context, ref drivers.Ref, r record) (string, error) {
-	ctx, cancel := context.WithTimeout(ctx, probePatience)
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	// A probe with a fixed port would reach the real instance.
 	specs := slices.DeleteFunc(slices.Clone(ref.Spec.Probes), func(p forestall.ProbeSpec) bool { return p.Options["port"] != "" })
@@ -79,9 +79,9 @@ type probeRun struct {
 	err     error
 }
 
-// probesPassed returns nil once the readiness probes have passed for the current
-// process. From then on the agent's regular probing judges its health. The probes
-// run in the background, because their timeout may exceed that of a status check.
+// probesPassed returns nil once the readiness probes have passed for the current process. From
+// then on the agent's regular probes determine its health. The probes run in the background,
+// because their timeout may exceed that of a status check.
 func (d *Driver) probesPassed(ctx context.Context, ref drivers.Ref, r record) (string, error) {
 	run := d.startProbes(context.WithoutCancel(ctx), ref, r)
 	select {
@@ -94,7 +94,7 @@ func (d *Driver) probesPassed(ctx context.Context, ref drivers.Ref, r record) (s
 
 // startProbes starts a run, unless one is in progress or has passed.
 func (d *Driver) startProbes(ctx context.Context, ref drivers.Ref, r record) *probeRun {
-	run := &probeRun{process: r.first(), done: make(chan struct{}), waiting: errors.New("waiting for the probes to pass")}
+	run := &probeRun{process: r.mainProcess(), done: make(chan struct{}), waiting: errors.New("waiting for the probes to pass")}
 	stored, _ := d.probeRuns.Load(ref.Dir)
 	if last, ok := stored.(*probeRun); ok && last.process == run.process {
 		select {

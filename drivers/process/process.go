@@ -147,13 +147,13 @@ func (d *Driver) Provision(ctx context.Context, ref drivers.Ref) (drivers.Result
 		})
 		return drivers.Result{Address: r.Address(ref.Host), Message: "directory and port reserved"}, ref.Wrap("provision", err)
 	}
-	if r, err := book.Read(owned.PlaceOf(ref.Dir)); err == nil && ref.Tier == forestall.Warm && r.alive() && !r.SyncedAt.IsZero() {
+	if r, err := stateFile.Read(owned.PlaceOf(ref.Dir)); err == nil && ref.Tier == forestall.Warm && r.alive() && !r.SyncedAt.IsZero() {
 		if err = r.Mine(ref); err == nil {
-			err = d.target(ref).freeze(ctx, r) // again: it may have been cut short
+			err = d.target(ref).freeze(ctx, r) // an earlier freeze may have been interrupted
 		}
 		return drivers.Result{Address: r.Address(ref.Host), Message: "frozen"}, ref.Wrap("provision", err)
 	}
-	r, said, err := d.up(ctx, ref)
+	r, message, err := d.up(ctx, ref)
 	if err == nil {
 		err = d.staysUp(ctx, ref, r)
 	}
@@ -167,12 +167,12 @@ func (d *Driver) Provision(ctx context.Context, ref drivers.Ref) (drivers.Result
 		if r, err = change(ctx, ref, func(r *record) error { r.SyncedAt = time.Now().UTC(); return nil }); err == nil {
 			err = d.target(ref).freeze(ctx, r)
 		}
-		said += "; frozen"
+		message += "; frozen"
 	}
-	return drivers.Result{Address: r.Address(ref.Host), Message: said}, ref.Wrap("provision", err)
+	return drivers.Result{Address: r.Address(ref.Host), Message: message}, ref.Wrap("provision", err)
 }
 
-// up starts, or thaws, ref's process and waits until it is ready.
+// up starts or thaws the resource's process and waits until it is ready.
 func (d *Driver) up(ctx context.Context, ref drivers.Ref) (record, string, error) {
 	began := time.Now()
 	r, err := d.start(ctx, ref)
@@ -185,24 +185,25 @@ func (d *Driver) up(ctx context.Context, ref drivers.Ref) (record, string, error
 			return r, "", err
 		}
 	}
-	said, err := d.await(ctx, ref, r, func() (string, error) { return d.ask(ctx, ref, r) })
+	message, err := d.await(ctx, ref, r, func() (string, error) { return d.checkReady(ctx, ref, r) })
 	if err != nil && ctx.Err() == nil && ref.Spec.Process.Port == 0 {
-		// It ended before it was ever ready: perhaps because of the port we chose.
-		change(ctx, ref, func(r *record) error { r.Port = 0; return nil }) //nolint:errcheck // only a better chance for the next try
+		// The process exited before it was ready, perhaps because of the chosen port. Let the next
+		// attempt choose again; an error here only loses that chance.
+		change(ctx, ref, func(r *record) error { r.Port = 0; return nil })
 	}
-	return r, fmt.Sprintf("pid %d ready after %v: %s", r.PID, time.Since(began).Round(time.Millisecond), said), err
+	return r, fmt.Sprintf("pid %d ready after %v: %s", r.PID, time.Since(began).Round(time.Millisecond), message), err
 }
 
 // await repeats check until it passes, the main process exits or ctx ends.
 func (d *Driver) await(ctx context.Context, ref drivers.Ref, r record, check func() (string, error)) (string, error) {
 	began, why := time.Now(), ""
 	for wait := 5 * time.Millisecond; ; wait = min(2*wait, 250*time.Millisecond) {
-		said, err := check()
+		message, err := check()
 		switch {
 		case !r.alive():
 			return "", d.failedStart(ctx, ref, r)
 		case err == nil:
-			return said, nil
+			return message, nil
 		case ctx.Err() == nil:
 			why = err.Error()
 		}
@@ -218,7 +219,7 @@ func (d *Driver) await(ctx context.Context, ref drivers.Ref, r record, check fun
 func (d *Driver) staysUp(ctx context.Context, ref drivers.Ref, r record) error {
 	brief, cancel := context.WithTimeout(ctx, 200*time.Millisecond)
 	defer cancel()
-	if r.first().Ended(brief) == nil {
+	if r.mainProcess().Ended(brief) == nil {
 		return d.failedStart(ctx, ref, r)
 	}
 	return ctx.Err()
@@ -226,14 +227,14 @@ func (d *Driver) staysUp(ctx context.Context, ref drivers.Ref, r record) error {
 
 // failedStart kills what the exited main process left behind and explains the exit.
 func (d *Driver) failedStart(ctx context.Context, ref drivers.Ref, r record) error {
-	d.watch.Reap(ref.Resource, r.first())
+	d.watch.Reap(ref.Resource, r.mainProcess())
 	err := d.target(ref).stop(ctx, 0)
 	return errors.Join(fmt.Errorf("the process exited during startup%s", d.postMortem(ref, r)), err)
 }
 
-// ask makes the readiness request once; without one, a port that accepts is
-// all that can be asked for.
-func (d *Driver) ask(ctx context.Context, ref drivers.Ref, r record) (string, error) {
+// checkReady sends the process.ready request once. Without one, it only checks that the port
+// accepts a connection.
+func (d *Driver) checkReady(ctx context.Context, ref drivers.Ref, r record) (string, error) {
 	if c := ref.Spec.Process.Ready; c != nil {
 		return d.cfg.Check(ctx, r.Address(ref.Host), *c)
 	}
@@ -256,9 +257,9 @@ func (d *Driver) Restart(ctx context.Context, ref drivers.Ref) (drivers.Result, 
 	return d.serve(ctx, ref, "restart", func(r *record) bool { return r.Serving })
 }
 
-// serve brings the process up and, if it is to, has it serve.
+// serve starts the process and, if should returns true, sends the process.serve request.
 func (d *Driver) serve(ctx context.Context, ref drivers.Ref, verb string, should func(*record) bool) (drivers.Result, error) {
-	r, said, err := d.up(ctx, ref)
+	r, message, err := d.up(ctx, ref)
 	if err != nil {
 		return drivers.Result{Address: r.Address(ref.Host)}, ref.Wrap(verb, err)
 	}
@@ -268,16 +269,16 @@ func (d *Driver) serve(ctx context.Context, ref drivers.Ref, verb string, should
 			if err != nil {
 				return drivers.Result{Address: r.Address(ref.Host)}, ref.Wrap(verb, fmt.Errorf("process.serve request: %w", err))
 			}
-			said += "; serving: " + s
+			message += "; serving: " + s
 		}
 		r, err = change(ctx, ref, func(r *record) error { r.Serving = true; return nil })
 	}
 	if err == nil && ref.Restarting { // an error makes the agent restore the previous configuration
-		ctx, cancel := context.WithTimeout(ctx, probePatience)
+		ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 		defer cancel()
 		_, err = d.awaitProbes(ctx, ref, r, readinessProbes(ref, r))
 	}
-	return drivers.Result{Address: r.Address(ref.Host), Message: said}, ref.Wrap(verb, err)
+	return drivers.Result{Address: r.Address(ref.Host), Message: message}, ref.Wrap(verb, err)
 }
 
 // Drain implements drivers.Driver.
@@ -307,14 +308,14 @@ func (d *Driver) Fence(ctx context.Context, ref drivers.Ref) (drivers.Result, er
 	if err != nil {
 		return drivers.Result{}, ref.Wrap("fence", err)
 	}
-	d.watch.Reap(ref.Resource, r.first())
+	d.watch.Reap(ref.Resource, r.mainProcess())
 	return drivers.Result{
 		Address: r.Address(ref.Host), Empty: true,
-		Message: fmt.Sprintf("all processes stopped after %v%s", time.Since(began).Round(time.Millisecond), d.exit(ref.Resource)),
+		Message: fmt.Sprintf("all processes stopped after %v%s", time.Since(began).Round(time.Millisecond), d.exitSuffix(ref.Resource)),
 	}, nil
 }
 
-// grace is the time between SIGTERM and SIGKILL.
+// grace returns the time between SIGTERM and SIGKILL.
 func grace(ctx context.Context, ref drivers.Ref) time.Duration {
 	return owned.Grace(ctx, ref.Spec.Process.StopGrace.D())
 }
@@ -330,28 +331,28 @@ func (d *Driver) Drill(ctx context.Context, ref drivers.Ref) (drivers.Result, er
 	}
 	spec := *ref.Spec.Process
 	spec.Port = 0
-	aside := aside(ref)
-	aside.Spec.Process = &spec
-	if err := d.remove(ctx, aside); err != nil { // of a drill that was cut short
+	copyRef := drillRef(ref)
+	copyRef.Spec.Process = &spec
+	if err := d.remove(ctx, copyRef); err != nil { // clean up after an interrupted drill
 		return drivers.Result{}, ref.Wrap("drill", err)
 	}
-	said, err := d.rehearse(ctx, ref, aside, r)
+	message, err := d.runDrill(ctx, ref, copyRef, r)
 	rctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
 	defer cancel()
-	if rerr := d.remove(rctx, aside); err == nil {
+	if rerr := d.remove(rctx, copyRef); err == nil {
 		err = rerr
 	}
-	return drivers.Result{Address: r.Address(ref.Host), Message: said}, ref.Wrap("drill", err)
+	return drivers.Result{Address: r.Address(ref.Host), Message: message}, ref.Wrap("drill", err)
 }
 
-// aside is the copy of ref in its drill.
-func aside(ref drivers.Ref) drivers.Ref {
+// drillRef returns the reference to a drill's temporary copy of ref.
+func drillRef(ref drivers.Ref) drivers.Ref {
 	ref.Dir = string(owned.PlaceOf(ref.Dir).Drill())
-	ref.Resource += "+drill" // no resource can be called so
+	ref.Resource += "+drill" // not a valid resource ID, so it cannot collide
 	return ref
 }
 
-func (d *Driver) rehearse(ctx context.Context, ref, aside drivers.Ref, own record) (string, error) {
+func (d *Driver) runDrill(ctx context.Context, ref, copyRef drivers.Ref, own record) (string, error) {
 	if ref.Spec.Process.OSUser != "" { // the copy is below this directory
 		if err := os.Chmod(ref.Dir, 0o711); err != nil {
 			return "", err
@@ -360,24 +361,24 @@ func (d *Driver) rehearse(ctx context.Context, ref, aside drivers.Ref, own recor
 	switch data := owned.PlaceOf(ref.Dir).Data(); {
 	case ref.Source != "":
 	case own.alive() && own.SyncedAt.IsZero():
-		aside.Source = own.Address(ref.Host)
+		copyRef.Source = own.Address(ref.Host)
 	default:
-		if _, err := change(ctx, aside, func(r *record) error { r.OwnData = true; return nil }); err != nil {
+		if _, err := change(ctx, copyRef, func(r *record) error { r.OwnData = true; return nil }); err != nil {
 			return "", err
 		}
-		if err := os.CopyFS(owned.PlaceOf(aside.Dir).Data(), os.DirFS(data)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		if err := os.CopyFS(owned.PlaceOf(copyRef.Dir).Data(), os.DirFS(data)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return "", fmt.Errorf("copy the data directory: %w", err)
 		}
 	}
-	r, said, err := d.up(ctx, aside)
+	r, message, err := d.up(ctx, copyRef)
 	if err != nil {
 		return "", err
 	}
-	report, err := d.drillProbes(ctx, aside, r)
+	report, err := d.drillProbes(ctx, copyRef, r)
 	if err != nil {
 		return "", err
 	}
-	return "copy " + said + report, nil
+	return "copy " + message + report, nil
 }
 
 // Deprovision implements drivers.Driver. It does not touch a directory that has no
@@ -389,30 +390,30 @@ func (d *Driver) Deprovision(ctx context.Context, ref drivers.Ref) (drivers.Resu
 	return drivers.Result{Empty: true, Message: "all processes stopped and directory removed"}, nil
 }
 
-// remove stops ref's set, then takes away what the driver made: the record
-// last, so that it can be repeated.
+// remove stops the resource's processes and deletes the files that the driver created. It
+// deletes the state file last, so an interrupted call can be repeated.
 func (d *Driver) remove(ctx context.Context, ref drivers.Ref) error {
-	r, there, err := book.Leave(ref, lockFile)
+	r, there, err := stateFile.Leave(ref, lockFile)
 	if err != nil {
 		return err
 	}
 	if err := d.target(ref).stop(ctx, grace(ctx, ref)); err != nil || !there {
 		return err
 	}
-	d.watch.Reap(ref.Resource, r.first())
+	d.watch.Reap(ref.Resource, r.mainProcess())
 	p := owned.PlaceOf(ref.Dir)
 	paths := []string{string(p.Drill()), p.Log(), p.At(lockFile)}
 	if r.OwnData {
 		paths = append([]string{p.Data()}, paths...)
 	}
 	if _, err := os.Stat(string(p.Drill())); err == nil {
-		if err := d.remove(ctx, aside(ref)); err != nil {
+		if err := d.remove(ctx, drillRef(ref)); err != nil {
 			return err
 		}
 	}
 	d.probeRuns.Delete(ref.Dir)
 	removeGroup(d.group(ref.Resource))
-	return book.Remove(p, paths...)
+	return stateFile.Remove(p, paths...)
 }
 
 // Monitor implements drivers.Driver. An instance is ready if its readiness check
@@ -420,11 +421,11 @@ func (d *Driver) remove(ctx context.Context, ref drivers.Ref) error {
 func (d *Driver) Monitor(ctx context.Context, ref drivers.Ref) (forestall.Observed, error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
-	r, o, err := book.Observe(ref)
+	r, o, err := stateFile.Observe(ref)
 	if err != nil {
 		return o, ref.Wrap("monitor", err)
 	}
-	d.watch.Reap(ref.Resource, r.first())
+	d.watch.Reap(ref.Resource, r.mainProcess())
 	pids, err := d.pids(ref)
 	if err != nil {
 		return o, ref.Wrap("monitor", err)
@@ -444,13 +445,13 @@ func (d *Driver) Monitor(ctx context.Context, ref drivers.Ref) (forestall.Observ
 	case !r.SyncedAt.IsZero():
 		o.Ready, o.ReadyWhy = true, "frozen; was ready at "+r.SyncedAt.Format(time.RFC3339)
 	default:
-		said, err := d.ask(ctx, ref, r)
+		message, err := d.checkReady(ctx, ref, r)
 		if err == nil {
 			var report string
 			report, err = d.probesPassed(ctx, ref, r)
-			said += report
+			message += report
 		}
-		if o.Ready, o.ReadyWhy = err == nil, said; err != nil {
+		if o.Ready, o.ReadyWhy = err == nil, message; err != nil {
 			o.ReadyWhy = err.Error()
 		}
 	}
@@ -467,22 +468,22 @@ func (d *Driver) Processes(ref drivers.Ref) []int {
 }
 
 func (d *Driver) pids(ref drivers.Ref) ([]int, error) {
-	return d.watch.PIDs(ref.Resource, func() (procset.Proc, []procset.Proc, error) { return d.look(ref) })
+	return d.watch.PIDs(ref.Resource, func() (procset.Proc, []procset.Proc, error) { return d.listProcesses(ref) })
 }
 
 // Gone implements drivers.Driver.
 func (d *Driver) Gone(ctx context.Context, ref drivers.Ref) <-chan struct{} {
-	return d.watch.Gone(ctx, ref.Resource, func() (procset.Proc, []procset.Proc, error) { return d.look(ref) })
+	return d.watch.Gone(ctx, ref.Resource, func() (procset.Proc, []procset.Proc, error) { return d.listProcesses(ref) })
 }
 
-// look finds ref's process set.
-func (d *Driver) look(ref drivers.Ref) (first procset.Proc, all []procset.Proc, err error) {
-	r, err := book.Read(owned.PlaceOf(ref.Dir))
+// listProcesses returns the main process and all processes of the resource.
+func (d *Driver) listProcesses(ref drivers.Ref) (first procset.Proc, all []procset.Proc, err error) {
+	r, err := stateFile.Read(owned.PlaceOf(ref.Dir))
 	if err != nil {
 		return first, nil, err
 	}
 	if r.alive() {
-		first = r.first()
+		first = r.mainProcess()
 	}
 	// The set was empty when the main process started, so older processes need no inspection.
 	all, err = r.membersSince(first.Start, ref.Dir, d.group(ref.Resource))
@@ -495,8 +496,9 @@ func (d *Driver) target(ref drivers.Ref) target {
 
 func (d *Driver) group(id forestall.ResourceID) string { return groupDir(d.cfg.Cgroup, id) }
 
-// exit says how the last process ended, as an addition to a sentence.
-func (d *Driver) exit(id forestall.ResourceID) string {
+// exitSuffix returns the last exit status in parentheses, for appending to a message, or "" if
+// it is unknown.
+func (d *Driver) exitSuffix(id forestall.ResourceID) string {
 	if how := d.watch.Exit(id); how != "" {
 		return " (" + how + ")"
 	}

@@ -31,7 +31,7 @@ import (
 	probehttp "github.com/forestall/forestall/probes/http"
 )
 
-// The test binary is also the helper, the workload, and an agent to be killed.
+// The test binary also serves as the launcher, the workload and an agent that tests kill.
 func TestMain(m *testing.M) {
 	if len(os.Args) > 1 {
 		switch os.Args[1] {
@@ -47,7 +47,7 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// workload is a small server: each path is something that a test asks of it.
+// workload is a small HTTP server whose paths trigger the behaviors that the tests need.
 func workload(address, data string) {
 	f, err := os.OpenFile(filepath.Join(data, "starts"), os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o600)
 	if err != nil {
@@ -62,7 +62,7 @@ func workload(address, data string) {
 	http.HandleFunc("/drain", func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, "drained") })
 	http.HandleFunc("/work", func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, "worked") })
 	http.HandleFunc("/env", func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, strings.Join(os.Environ(), "\n")) })
-	http.HandleFunc("/leak", func(w http.ResponseWriter, r *http.Request) { // until the limit, which must kill it
+	http.HandleFunc("/leak", func(w http.ResponseWriter, r *http.Request) { // allocates until the memory limit kills the process
 		debug.SetGCPercent(-1)
 		var held [][]byte
 		for n := 0; n < 1<<30; n += 1 << 20 {
@@ -82,7 +82,7 @@ func workload(address, data string) {
 			}
 		}
 	})
-	// A child in a session of its own, and one in ours that has lost its environment.
+	// Start one child in its own session, and one in this session without the marker.
 	http.HandleFunc("/fork", func(w http.ResponseWriter, _ *http.Request) {
 		for _, attr := range []*syscall.SysProcAttr{{Setsid: true}, {}} {
 			c := exec.Command("sleep", "600")
@@ -96,7 +96,7 @@ func workload(address, data string) {
 		}
 		io.WriteString(w, "forked")
 	})
-	// A child that nothing ties to us but its control group.
+	// Start a child that shares no session, environment or directory with the workload.
 	http.HandleFunc("/escape", func(w http.ResponseWriter, _ *http.Request) {
 		c := exec.Command("sleep", "600")
 		c.SysProcAttr, c.Env, c.Dir = &syscall.SysProcAttr{Setsid: true}, []string{"PATH=" + os.Getenv("PATH")}, "/"
@@ -109,7 +109,7 @@ func workload(address, data string) {
 	panic(http.ListenAndServe(address, nil))
 }
 
-// agent carries out one verb, as an agent does that may be killed at any line.
+// agent runs one driver method and exits. Tests kill it at arbitrary points.
 func agent(args []string) {
 	verb, dir := args[0], args[1]
 	ref := refIn(dir, "killed")
@@ -159,7 +159,7 @@ func refIn(dir, name string) drivers.Ref {
 	}
 }
 
-// instances counts the workloads whose data is below dir, from outside.
+// instances returns the PIDs of the workloads whose data is in dir, without using the driver.
 func instances(t *testing.T, dir string) (pids []int) {
 	t.Helper()
 	names, err := filepath.Glob("/proc/[0-9]*/cmdline")
@@ -179,7 +179,7 @@ func instances(t *testing.T, dir string) (pids []int) {
 	return pids
 }
 
-// started makes a resource that runs and is gone when the test ends.
+// started activates a resource and deprovisions it when the test ends.
 func started(t *testing.T, name string, change func(*forestall.ProcessSpec)) (*Driver, drivers.Ref) {
 	t.Helper()
 	d, ref := driver(), refIn(t.TempDir(), name)
@@ -203,7 +203,7 @@ func cleanup(t *testing.T, d *Driver, ref drivers.Ref) {
 
 func get(t *testing.T, d *Driver, ref drivers.Ref, path string) (string, error) {
 	t.Helper()
-	r, err := book.Read(owned.PlaceOf(ref.Dir))
+	r, err := stateFile.Read(owned.PlaceOf(ref.Dir))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -216,7 +216,7 @@ func get(t *testing.T, d *Driver, ref drivers.Ref, path string) (string, error) 
 	return string(b), err
 }
 
-func TestTheDriverKeepsTheContract(t *testing.T) {
+func TestConformance(t *testing.T) {
 	dir := t.TempDir()
 	conformance.Run(t, conformance.Subject{
 		Owns:      Owns,
@@ -234,19 +234,19 @@ func TestTheDriverKeepsTheContract(t *testing.T) {
 			}
 		},
 		BadSpecs: map[string]forestall.GroupSpec{
-			"no process section":   {},
-			"an unknown variable":  {Process: &forestall.ProcessSpec{Command: []string{"sleep", "${nonsense}"}}},
-			"an unclosed variable": {Process: &forestall.ProcessSpec{Command: []string{"sleep", "${port"}}},
-			"a missing program":    {Process: &forestall.ProcessSpec{Command: []string{"/no/such/program"}}},
-			"a relative program":   {Process: &forestall.ProcessSpec{Command: []string{"./sleep"}}},
-			"no command":           {Process: &forestall.ProcessSpec{}},
-			"a log outside":        {Process: &forestall.ProcessSpec{Command: []string{"sleep"}, Log: "../../etc/passwd"}},
-			"our own variables":    {Process: &forestall.ProcessSpec{Command: []string{"sleep"}, Env: map[string]string{"FORESTALL_RESOURCE": "x"}}},
+			"no process section":       {},
+			"an unknown variable":      {Process: &forestall.ProcessSpec{Command: []string{"sleep", "${nonsense}"}}},
+			"an unclosed variable":     {Process: &forestall.ProcessSpec{Command: []string{"sleep", "${port"}}},
+			"a missing program":        {Process: &forestall.ProcessSpec{Command: []string{"/no/such/program"}}},
+			"a relative program":       {Process: &forestall.ProcessSpec{Command: []string{"./sleep"}}},
+			"no command":               {Process: &forestall.ProcessSpec{}},
+			"a log outside":            {Process: &forestall.ProcessSpec{Command: []string{"sleep"}, Log: "../../etc/passwd"}},
+			"a reserved variable name": {Process: &forestall.ProcessSpec{Command: []string{"sleep"}, Env: map[string]string{"FORESTALL_RESOURCE": "x"}}},
 		},
 	})
 }
 
-// kill ends one process from outside and waits for it.
+// kill kills one process without using the driver, and waits for its exit.
 func kill(t *testing.T, s procset.Proc) {
 	t.Helper()
 	send(s, unix.SIGKILL)
@@ -255,7 +255,7 @@ func kill(t *testing.T, s procset.Proc) {
 	}
 }
 
-func TestAnAgentKilledAtAnyMomentLeavesOneInstanceOrNone(t *testing.T) {
+func TestAgentCrashLeavesAtMostOneInstance(t *testing.T) {
 	dir := t.TempDir()
 	ref := refIn(dir, "killed")
 	d := driver()
@@ -267,7 +267,7 @@ func TestAnAgentKilledAtAnyMomentLeavesOneInstanceOrNone(t *testing.T) {
 				t.Fatal(err)
 			}
 			timer := time.AfterFunc(delay, func() { cmd.Process.Kill() })
-			cmd.Wait() // killed or done: both are right
+			cmd.Wait() // it may have been killed or have finished
 			timer.Stop()
 			if got := instances(t, ref.Dir); len(got) > 1 {
 				t.Fatalf("%s killed after %v: instances %v", verb, delay, got)
@@ -287,7 +287,7 @@ func TestAnAgentKilledAtAnyMomentLeavesOneInstanceOrNone(t *testing.T) {
 	}
 }
 
-func TestTheProcessOutlivesTheAgentThatStartedIt(t *testing.T) {
+func TestProcessSurvivesAgentExit(t *testing.T) {
 	dir := t.TempDir()
 	ref := refIn(dir, "killed")
 	d := driver()
@@ -310,14 +310,14 @@ func TestTheProcessOutlivesTheAgentThatStartedIt(t *testing.T) {
 	}
 }
 
-func TestAMemoryLimitReallyKills(t *testing.T) {
-	if raced {
+func TestMemoryRlimitKillsProcess(t *testing.T) {
+	if raceEnabled {
 		t.Skip("not with the race detector: its memory is counted too")
 	}
 	d, ref := started(t, "leaky", func(p *forestall.ProcessSpec) { p.Limits.Memory = 256 << 20 })
 	gone := d.Gone(t.Context(), ref)
-	if said, err := get(t, d, ref, "/leak"); err == nil {
-		t.Fatalf("it lives: %s", said)
+	if output, err := get(t, d, ref, "/leak"); err == nil {
+		t.Fatalf("the process survived: %s", output)
 	}
 	<-gone
 	o, err := d.Monitor(t.Context(), ref)
@@ -325,29 +325,29 @@ func TestAMemoryLimitReallyKills(t *testing.T) {
 		t.Errorf("%+v %v", o, err)
 	}
 	if b, err := os.ReadFile(filepath.Join(ref.Dir, "log", "stderr")); err != nil || !strings.Contains(string(b), "out of memory") {
-		t.Errorf("its last words: %q %v", b, err)
+		t.Errorf("stderr: %q %v", b, err)
 	}
 }
 
-func TestALimitOnOpenFilesHolds(t *testing.T) {
+func TestOpenFilesLimitIsEnforced(t *testing.T) {
 	d, ref := started(t, "greedy", func(p *forestall.ProcessSpec) { p.Limits.OpenFiles = 64 })
-	said, err := get(t, d, ref, "/files")
-	if n, _ := strconv.Atoi(said); err != nil || n < 30 || n > 64 {
-		t.Errorf("%q files opened, %v", said, err)
+	output, err := get(t, d, ref, "/files")
+	if n, _ := strconv.Atoi(output); err != nil || n < 30 || n > 64 {
+		t.Errorf("%q files opened, %v", output, err)
 	}
 }
 
-func TestTheEnvironmentIsExpandedAndHoldsNothingOfTheAgents(t *testing.T) {
+func TestEnvironmentIsExpandedAndOmitsAgentVariables(t *testing.T) {
 	t.Setenv("SECRET_OF_THE_AGENT", "x")
 	d, ref := started(t, "env", func(p *forestall.ProcessSpec) {
 		p.Env = map[string]string{"WHERE": "${host}:${port} ${data} ${group}/${resource} <${source}>"}
 		p.Limits.Disk = 1 << 20
 	})
-	said, err := get(t, d, ref, "/env")
+	output, err := get(t, d, ref, "/env")
 	if err != nil {
 		t.Fatal(err)
 	}
-	r, err := book.Read(owned.PlaceOf(ref.Dir))
+	r, err := stateFile.Read(owned.PlaceOf(ref.Dir))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -355,16 +355,16 @@ func TestTheEnvironmentIsExpandedAndHoldsNothingOfTheAgents(t *testing.T) {
 		fmt.Sprintf("WHERE=127.0.0.1:%d %s/data shop/env <>", r.Port, ref.Dir), "FORESTALL_RESOURCE=env", "FORESTALL_GROUP=shop",
 		"FORESTALL_TASK=t/1", "FORESTALL_LIMIT_DISK_BYTES=1048576", "FORESTALL_LIMIT_MEMORY_BYTES=0",
 	} {
-		if !strings.Contains("\n"+said+"\n", "\n"+want+"\n") {
-			t.Errorf("no %s in %s", want, said)
+		if !strings.Contains("\n"+output+"\n", "\n"+want+"\n") {
+			t.Errorf("no %s in %s", want, output)
 		}
 	}
-	if strings.Contains(said, "SECRET") {
+	if strings.Contains(output, "SECRET") {
 		t.Error("the agent's environment leaked")
 	}
 }
 
-func TestAFenceKillsTheWholeSetOrphansToo(t *testing.T) {
+func TestFenceKillsOrphanedChildren(t *testing.T) {
 	d, ref := started(t, "parent", func(p *forestall.ProcessSpec) {
 		p.Env = map[string]string{"STUBBORN": "1"}
 		p.StopGrace = forestall.Duration(50 * time.Millisecond)
@@ -372,7 +372,7 @@ func TestAFenceKillsTheWholeSetOrphansToo(t *testing.T) {
 	if _, err := get(t, d, ref, "/fork"); err != nil {
 		t.Fatal(err)
 	}
-	r, err := book.Read(owned.PlaceOf(ref.Dir))
+	r, err := stateFile.Read(owned.PlaceOf(ref.Dir))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -391,21 +391,20 @@ func TestAFenceKillsTheWholeSetOrphansToo(t *testing.T) {
 	}
 	for _, s := range set {
 		if now, ok := procset.Look(s.PID); ok && now.Start == s.Start && !now.Dead() {
-			t.Errorf("%d lives", s.PID)
+			t.Errorf("process %d is still running", s.PID)
 		}
 	}
 }
 
-// orphan leaves a process without marker in a session whose leader is gone, as
-// a daemon does, with its output going to out. It returns what a record of that
-// leader would say, and the process.
+// orphan starts a process without the marker in a session whose leader has exited, as a daemon
+// does. Its output goes to out. It returns the state record of that leader, and the process.
 func orphan(t *testing.T, out string) (record, procset.Proc) {
 	t.Helper()
 	c := exec.Command("/bin/sh", "-c", `sleep 600 >>"$0" 2>&1 </dev/null & echo $!`, out)
 	c.Env = []string{"PATH=" + os.Getenv("PATH")}
 	c.Dir = "/"
 	c.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
-	said, err := c.StdoutPipe()
+	output, err := c.StdoutPipe()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -413,7 +412,7 @@ func orphan(t *testing.T, out string) (record, procset.Proc) {
 		t.Fatal(err)
 	}
 	leader, ok := procset.Look(c.Process.Pid)
-	text, err := io.ReadAll(said)
+	text, err := io.ReadAll(output)
 	if err := errors.Join(err, c.Wait()); err != nil || !ok {
 		t.Fatal(err, ok)
 	}
@@ -429,10 +428,10 @@ func orphan(t *testing.T, out string) (record, procset.Proc) {
 	return record{PID: leader.PID, Start: leader.Start, Boot: procset.BootID()}, s
 }
 
-func TestAStrangerInASessionThatGotOurOldNumberIsNeitherSeenNorKilled(t *testing.T) {
+func TestUnrelatedProcessWithReusedSessionIDIsIgnored(t *testing.T) {
 	d, ref := driver(), refIn(t.TempDir(), "old")
-	// While the agent was down its process ended, and a daemon got the number.
-	got, stranger := orphan(t, "/dev/null")
+	// While the agent was down, its process exited and an unrelated daemon reused the PID.
+	got, unrelated := orphan(t, "/dev/null")
 	if _, err := change(t.Context(), ref, func(r *record) error {
 		r.PID, r.Start, r.Boot = got.PID, got.Start, got.Boot
 		return nil
@@ -440,7 +439,7 @@ func TestAStrangerInASessionThatGotOurOldNumberIsNeitherSeenNorKilled(t *testing
 		t.Fatal(err)
 	}
 	if o, err := d.Monitor(t.Context(), ref); err != nil || o.Running != "no" {
-		t.Errorf("the stranger counts as ours: %+v %v", o, err)
+		t.Errorf("an unrelated process counts as the instance: %+v %v", o, err)
 	}
 	t.Cleanup(func() { cleanup(t, d, ref) })
 	if _, err := d.Activate(t.Context(), ref); err != nil {
@@ -449,12 +448,12 @@ func TestAStrangerInASessionThatGotOurOldNumberIsNeitherSeenNorKilled(t *testing
 	if res, err := d.Fence(t.Context(), ref); err != nil || !res.Empty {
 		t.Errorf("%+v %v", res, err)
 	}
-	if now, ok := procset.Look(stranger.PID); !ok || now.Start != stranger.Start || now.Dead() {
-		t.Error("the stranger was killed")
+	if now, ok := procset.Look(unrelated.PID); !ok || now.Start != unrelated.Start || now.Dead() {
+		t.Error("an unrelated process was killed")
 	}
 }
 
-func TestAnOrphanOfOurSessionWithoutMarkerIsOursByWhatItHasOpen(t *testing.T) {
+func TestUnmarkedOrphanIsFoundByOpenFiles(t *testing.T) {
 	d, ref := driver(), refIn(t.TempDir(), "old")
 	if err := os.MkdirAll(owned.PlaceOf(ref.Dir).Log(), 0o700); err != nil {
 		t.Fatal(err)
@@ -473,60 +472,60 @@ func TestAnOrphanOfOurSessionWithoutMarkerIsOursByWhatItHasOpen(t *testing.T) {
 		t.Errorf("%+v %v", res, err)
 	}
 	if now, ok := procset.Look(ours.PID); ok && now.Start == ours.Start && !now.Dead() {
-		t.Error("it lives on after a fence")
+		t.Error("the orphan survived the fence")
 	}
 }
 
-func TestTwoAgentsOnOneHostDoNotTouchEachOthersResourceOfTheSameName(t *testing.T) {
+func TestSameResourceNameOnTwoAgentsDoesNotCollide(t *testing.T) {
 	d1, one := started(t, "twin", nil)
-	before, err := book.Read(owned.PlaceOf(one.Dir))
+	before, err := stateFile.Read(owned.PlaceOf(one.Dir))
 	if err != nil {
 		t.Fatal(err)
 	}
-	d2, two := started(t, "twin", nil) // another directory: another agent's
+	d2, two := started(t, "twin", nil) // another directory, as on a second agent
 	if seen, err := d1.Monitor(t.Context(), one); err != nil || seen.Running != "yes" {
-		t.Fatalf("after the other one started: %+v %v", seen, err)
+		t.Fatalf("after the second resource started: %+v %v", seen, err)
 	}
 	if _, err := d2.Fence(t.Context(), two); err != nil {
 		t.Fatal(err)
 	}
-	if after, err := book.Read(owned.PlaceOf(one.Dir)); err != nil || after.PID != before.PID || !after.alive() {
-		t.Errorf("a fence of the other one killed ours: %+v %v", after, err)
+	if after, err := stateFile.Read(owned.PlaceOf(one.Dir)); err != nil || after.PID != before.PID || !after.alive() {
+		t.Errorf("fencing the second resource killed the first: %+v %v", after, err)
 	}
 	if seen, err := d2.Monitor(t.Context(), two); err != nil || seen.Running != "no" {
-		t.Errorf("the fenced one is seen as %+v %v", seen, err)
+		t.Errorf("the fenced resource is reported as %+v %v", seen, err)
 	}
 }
 
-func TestStopNeedsNoEpochAndNoRecord(t *testing.T) {
+func TestStopNeedsNoEpochOrStateFile(t *testing.T) {
 	_, ref := started(t, "stopped", nil)
-	if err := os.WriteFile(owned.PlaceOf(ref.Dir).At(string(book)), []byte("{"), 0o600); err != nil {
+	if err := os.WriteFile(owned.PlaceOf(ref.Dir).At(string(stateFile)), []byte("{"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	err := Stop(t.Context(), ref.Dir, ref.Resource, "")
-	for _, pid := range instances(t, ref.Dir) { // killed, and perhaps not dead yet
+	for _, pid := range instances(t, ref.Dir) { // a killed process may not have exited yet
 		s, ok := procset.Look(pid)
 		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 		if ok && s.Ended(ctx) != nil {
-			t.Errorf("%d lives", pid)
+			t.Errorf("process %d is still running", pid)
 		}
 		cancel()
 	}
 	if err == nil {
-		t.Error("that nothing starts again could not be stored, and nobody was told")
+		t.Error("Stop returned no error although it could not revoke the start token")
 	}
-	if err := os.Remove(owned.PlaceOf(ref.Dir).At(string(book))); err != nil {
+	if err := os.Remove(owned.PlaceOf(ref.Dir).At(string(stateFile))); err != nil {
 		t.Fatal(err)
 	}
 	if err := Stop(t.Context(), ref.Dir, ref.Resource, ""); err != nil {
 		t.Error(err)
 	}
-	if _, err := driver().Restart(t.Context(), ref); err != nil { // so that cleanup finds its record
+	if _, err := driver().Restart(t.Context(), ref); err != nil { // recreates the state file for the cleanup
 		t.Error(err)
 	}
 }
 
-func TestAPermissionTakenBackStartsNothing(t *testing.T) {
+func TestRevokedStartTokenIsRejected(t *testing.T) {
 	dir := t.TempDir()
 	ref := refIn(dir, "late")
 	ctx := t.Context()
@@ -534,27 +533,27 @@ func TestAPermissionTakenBackStartsNothing(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := (target{dir: ref.Dir, id: ref.Resource}).forbid(ctx); err != nil {
+	if _, err := (target{dir: ref.Dir, id: ref.Resource}).revokeStartToken(ctx); err != nil {
 		t.Fatal(err)
 	}
 	if err := claim(ref.Dir, r.Launch); err == nil {
-		t.Error("a late helper found its permission after a fence")
+		t.Error("a start token was accepted after a fence")
 	}
 	if _, err := change(ctx, ref, func(r *record) error { r.Launch = "second"; return nil }); err != nil {
 		t.Fatal(err)
 	}
 	if err := claim(ref.Dir, "first"); err == nil {
-		t.Error("a late helper found its permission after another start")
+		t.Error("a start token was accepted after a newer start")
 	}
 	if err := claim(ref.Dir, "second"); err != nil {
 		t.Error(err)
 	}
 	if err := claim(ref.Dir, "second"); err == nil {
-		t.Error("one permission was used twice")
+		t.Error("a start token was accepted twice")
 	}
 }
 
-func TestAPortTakenByAStrangerIsSaid(t *testing.T) {
+func TestActivateReportsPortInUse(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -568,7 +567,7 @@ func TestAPortTakenByAStrangerIsSaid(t *testing.T) {
 	}
 }
 
-func TestAProcessThatEndsBeforeItIsReadyIsSaidWithItsLastWords(t *testing.T) {
+func TestEarlyExitReportsStatusAndOutput(t *testing.T) {
 	d, ref := driver(), refIn(t.TempDir(), "short")
 	ref.Spec.Process.Command = []string{"/bin/sh", "-c", "echo cannot find my hat >&2; exit 3"}
 	t.Cleanup(func() { cleanup(t, d, ref) })
@@ -578,14 +577,14 @@ func TestAProcessThatEndsBeforeItIsReadyIsSaidWithItsLastWords(t *testing.T) {
 	}
 }
 
-func TestWarmIsFrozenAndThawsOnActivation(t *testing.T) {
+func TestWarmStandbyIsFrozenUntilActivation(t *testing.T) {
 	d, ref := driver(), refIn(t.TempDir(), "warm")
 	ref.Tier = forestall.Warm
 	t.Cleanup(func() { cleanup(t, d, ref) })
 	if _, err := d.Provision(t.Context(), ref); err != nil {
 		t.Fatal(err)
 	}
-	r, err := book.Read(owned.PlaceOf(ref.Dir))
+	r, err := stateFile.Read(owned.PlaceOf(ref.Dir))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -598,12 +597,12 @@ func TestWarmIsFrozenAndThawsOnActivation(t *testing.T) {
 	if _, err := d.Activate(t.Context(), ref); err != nil {
 		t.Fatal(err)
 	}
-	if said, err := get(t, d, ref, "/work"); err != nil || said != "worked" {
-		t.Errorf("%q %v", said, err)
+	if output, err := get(t, d, ref, "/work"); err != nil || output != "worked" {
+		t.Errorf("%q %v", output, err)
 	}
 }
 
-func TestEveryVariableHasItsValueAndThereAreNoOthers(t *testing.T) {
+func TestCommandVariablesAreKnownAndSet(t *testing.T) {
 	ref := refIn("/var/lib", "shop-1")
 	ref.Source, ref.Spec.Process.Artifact = "10.0.0.2:80", "/opt/shop/1.3"
 	for name, v := range variables(ref, 81) {
@@ -613,7 +612,7 @@ func TestEveryVariableHasItsValueAndThereAreNoOthers(t *testing.T) {
 	}
 }
 
-// cgroups gives a writable cgroup v2 directory, made for this test.
+// cgroups creates a writable cgroup v2 directory for the test.
 func cgroups(t *testing.T) string {
 	t.Helper()
 	for _, root := range []string{"/sys/fs/cgroup", "/sys/fs/cgroup/unified"} {
@@ -628,7 +627,7 @@ func cgroups(t *testing.T) string {
 					t.Error(err)
 				}
 			})
-			os.WriteFile(filepath.Join(root, "cgroup.subtree_control"), []byte("+memory"), 0) // perhaps not ours to give
+			os.WriteFile(filepath.Join(root, "cgroup.subtree_control"), []byte("+memory"), 0) // may fail without delegation
 			if err := Delegate(dir); err != nil {
 				t.Fatal(err)
 			}
@@ -639,7 +638,7 @@ func cgroups(t *testing.T) string {
 	return ""
 }
 
-func TestOnlyACgroupDirectoryThatIsOursIsTaken(t *testing.T) {
+func TestDelegateRejectsNonCgroupDirectory(t *testing.T) {
 	for _, dir := range []string{t.TempDir(), "/sys/fs/cgroup/no/such/group", ""} {
 		if err := Delegate(dir); err == nil {
 			t.Errorf("%q was taken for a delegated cgroup", dir)
@@ -647,7 +646,7 @@ func TestOnlyACgroupDirectoryThatIsOursIsTaken(t *testing.T) {
 	}
 }
 
-func TestAMemoryLimitOfAControlGroupReallyKills(t *testing.T) {
+func TestCgroupMemoryLimitKillsProcess(t *testing.T) {
 	root := cgroups(t)
 	if b, err := os.ReadFile(filepath.Join(root, "cgroup.subtree_control")); err != nil || !strings.Contains(string(b), "memory") {
 		t.Skip("the memory controller is not delegated on this host (cgroup v1 may hold it)")
@@ -663,8 +662,8 @@ func TestAMemoryLimitOfAControlGroupReallyKills(t *testing.T) {
 		t.Errorf("memory.max %q %v", b, err)
 	}
 	gone := d.Gone(t.Context(), ref)
-	if said, err := get(t, d, ref, "/leak"); err == nil {
-		t.Fatalf("it lives: %s", said)
+	if output, err := get(t, d, ref, "/leak"); err == nil {
+		t.Fatalf("the process survived: %s", output)
 	}
 	<-gone
 	if o, err := d.Monitor(t.Context(), ref); err != nil || o.Running != "no" || !strings.Contains(o.ReadyWhy, "signal 9") {
@@ -672,7 +671,7 @@ func TestAMemoryLimitOfAControlGroupReallyKills(t *testing.T) {
 	}
 }
 
-func TestWithoutAMemoryControllerTheLimitOfAGroupedProcessIsAnRlimit(t *testing.T) {
+func TestMemoryLimitFallsBackToRlimitWithoutController(t *testing.T) {
 	root := cgroups(t)
 	if b, err := os.ReadFile(filepath.Join(root, "cgroup.subtree_control")); err != nil || strings.Contains(string(b), "memory") {
 		t.Skip("the memory controller is delegated on this host")
@@ -684,7 +683,7 @@ func TestWithoutAMemoryControllerTheLimitOfAGroupedProcessIsAnRlimit(t *testing.
 	if _, err := d.Activate(t.Context(), ref); err != nil {
 		t.Fatal(err)
 	}
-	r, err := book.Read(owned.PlaceOf(ref.Dir))
+	r, err := stateFile.Read(owned.PlaceOf(ref.Dir))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -693,7 +692,7 @@ func TestWithoutAMemoryControllerTheLimitOfAGroupedProcessIsAnRlimit(t *testing.
 	}
 }
 
-func TestAGroupIsKilledWholeWithWhatTheWorkloadMadeBelowIt(t *testing.T) {
+func TestFenceKillsNestedCgroups(t *testing.T) {
 	root := cgroups(t)
 	d, ref := driver(), refIn(t.TempDir(), "nested")
 	d.cfg.Cgroup = root
@@ -708,7 +707,7 @@ func TestAGroupIsKilledWholeWithWhatTheWorkloadMadeBelowIt(t *testing.T) {
 	}
 	s, ok := procset.Look(pid)
 	if !ok {
-		t.Fatal("it ended by itself")
+		t.Fatal("the child exited early")
 	}
 	below := filepath.Join(groupDir(root, "nested"), "below")
 	if err := os.Mkdir(below, 0o755); err != nil {
@@ -724,11 +723,11 @@ func TestAGroupIsKilledWholeWithWhatTheWorkloadMadeBelowIt(t *testing.T) {
 		t.Fatalf("%+v %v", res, err)
 	}
 	if now, ok := procset.Look(pid); ok && now.Start == s.Start && !now.Dead() {
-		t.Error("what nothing but the control group ties to us lives on")
+		t.Error("a process in a nested cgroup survived the fence")
 	}
 }
 
-func TestInAControlGroupNothingEscapesAndAFreezeHolds(t *testing.T) {
+func TestCgroupFreezesAndContainsAllProcesses(t *testing.T) {
 	root := cgroups(t)
 	d, ref := driver(), refIn(t.TempDir(), "grouped")
 	d.cfg.Cgroup = root
@@ -758,7 +757,7 @@ func TestInAControlGroupNothingEscapesAndAFreezeHolds(t *testing.T) {
 	}
 }
 
-func BenchmarkMonitorsLookAtTheProcessSet(b *testing.B) {
+func BenchmarkProcessScan(b *testing.B) {
 	r := record{PID: os.Getppid(), Boot: procset.BootID()}
 	for b.Loop() {
 		if _, err := r.members("/none", ""); err != nil {

@@ -2,6 +2,6 @@
 
 package process
 
-// raced: the race detector's own memory is counted too, so a limit that a
-// workload could live under cannot be set on this binary.
-const raced = true
+// raceEnabled makes tests skip memory limits, which would also count the race detector's
+// memory.
+const raceEnabled = true

@@ -14,13 +14,13 @@ import (
 	"github.com/forestall/forestall/drivers/owned"
 )
 
-// book is the record: owner, epoch, port, process.
-const book owned.Book[record, *record] = "process.json"
+// stateFile stores the resource's owner, epoch, port and main process.
+const stateFile owned.Book[record, *record] = "process.json"
 
-// lockFile is held while the record is read and changed.
+// lockFile is locked while the state file is read and changed.
 const lockFile = "process.lock"
 
-// record is what the driver knows of one resource, on disk beside it.
+// record is the content of a resource's state file.
 type record struct {
 	owned.Entry
 	// Launch is a random start token. The launcher executes the command only if it finds
@@ -33,8 +33,8 @@ type record struct {
 	// Serving is true if the instance was activated and has not been drained or fenced
 	// since.
 	Serving bool `json:"serving,omitempty"`
-	// SyncedAt is when the readiness request last passed before a freeze; zero:
-	// not frozen.
+	// SyncedAt is when the readiness check last passed before a freeze. It is zero if the
+	// instance is not frozen.
 	SyncedAt time.Time `json:"synced_at,omitzero"`
 	// Launched is what the process was started with. Earlier releases did not record it.
 	Launched *launchConfig `json:"launched,omitempty"`
@@ -42,8 +42,8 @@ type record struct {
 	LogStart [2]int64 `json:"log_start,omitzero"`
 }
 
-// lock takes dir's lock for one short change of the record. The kernel frees it
-// with its holder.
+// lock locks the state file in dir for one short change. The kernel releases the lock if its
+// holder exits.
 func lock(ctx context.Context, dir string) (unlock func(), err error) {
 	f, err := os.OpenFile(filepath.Join(dir, lockFile), os.O_CREATE|os.O_RDWR, 0o600)
 	if err != nil {
@@ -52,11 +52,11 @@ func lock(ctx context.Context, dir string) (unlock func(), err error) {
 	for {
 		err = unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB)
 		if err == nil {
-			return func() { f.Close() }, nil //nolint:errcheck // nothing was written; closing unlocks
+			return func() { f.Close() }, nil
 		}
 		if errors.Is(err, unix.EWOULDBLOCK) {
 			select {
-			case <-time.After(2 * time.Millisecond): // the helper holds it for about as long
+			case <-time.After(2 * time.Millisecond): // the launcher holds the lock for about this long
 				continue
 			case <-ctx.Done():
 				err = ctx.Err()
@@ -66,8 +66,8 @@ func lock(ctx context.Context, dir string) (unlock func(), err error) {
 	}
 }
 
-// change edits ref's record under its lock. An order of an older epoch, or for
-// a directory that is another resource's, changes nothing.
+// change edits the resource's state file under its lock. It fails without changing anything if
+// the epoch is stale or the directory belongs to another resource.
 func change(ctx context.Context, ref drivers.Ref, edit func(*record) error) (record, error) {
 	if err := os.MkdirAll(ref.Dir, 0o700); err != nil {
 		return record{}, err
@@ -77,5 +77,5 @@ func change(ctx context.Context, ref drivers.Ref, edit func(*record) error) (rec
 		return record{}, err
 	}
 	defer unlock()
-	return book.AdmitAnd(ref, edit)
+	return stateFile.AdmitAnd(ref, edit)
 }

@@ -80,7 +80,7 @@ func launchConfigOf(ref drivers.Ref, port int) *launchConfig {
 // also reports a modified program, and modified files that an argument or a variable
 // names by absolute path, unless the process writes to them itself.
 func (d *Driver) Reload(ctx context.Context, ref drivers.Ref) ([]forestall.PendingChange, error) {
-	r, err := book.Read(owned.PlaceOf(ref.Dir))
+	r, err := stateFile.Read(owned.PlaceOf(ref.Dir))
 	if err != nil || !r.alive() {
 		return nil, ref.Wrap("reload", err)
 	}

@@ -48,7 +48,7 @@ func TestChangesArePendingUntilTheProcessRestarts(t *testing.T) {
 	expect()
 }
 
-func TestOutputFilesAreToldFromInputFiles(t *testing.T) {
+func TestOpenForWritingDetectsWriteModes(t *testing.T) {
 	for flag, want := range map[int]bool{os.O_RDONLY: false, os.O_WRONLY: true, os.O_RDWR: true} {
 		f, err := os.OpenFile(filepath.Join(t.TempDir(), "file"), flag|os.O_CREATE, 0o600)
 		if err != nil {

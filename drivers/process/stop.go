@@ -18,11 +18,11 @@ import (
 	"github.com/forestall/forestall/internal/host/procset"
 )
 
-// target is a process set to act on.
+// target identifies the processes of one resource.
 type target struct {
 	dir    string
 	id     forestall.ResourceID
-	cgroup string // the resource's own control group; empty: none
+	cgroup string // the resource's cgroup, or "" if it has none
 }
 
 // Stop immediately kills all processes of the resource and returns nil once none is
@@ -31,15 +31,15 @@ type target struct {
 // the guardian also runs the Killer from Locate.
 func Stop(ctx context.Context, dir string, resource forestall.ResourceID, cgroup string) error {
 	t := target{dir, resource, groupDir(cgroup, resource)}
-	r, err := book.Read(owned.PlaceOf(dir))
+	r, err := stateFile.Read(owned.PlaceOf(dir))
 	if err != nil {
-		r = record{} // the marker finds the set without it
+		r = record{} // the marker identifies the processes without the state file
 	}
 	t.kill(r)
 	return t.stop(ctx, 0)
 }
 
-// groupDir is the resource's own group below a delegated one.
+// groupDir returns the resource's cgroup below root, or "" if root is empty.
 func groupDir(root string, id forestall.ResourceID) string {
 	if root == "" {
 		return ""
@@ -47,17 +47,17 @@ func groupDir(root string, id forestall.ResourceID) string {
 	return filepath.Join(root, "forestall-"+string(id))
 }
 
-// stop ends the whole process set: no start from here on, SIGTERM to the first
-// process, grace, SIGKILL to all, until two looks in a row find nothing. Only
-// then it returns nil.
+// stop stops all processes of the resource. It revokes the start token, sends SIGTERM to the
+// main process, waits for up to grace, and then sends SIGKILL to every process. It returns nil
+// only after two consecutive scans have found none.
 func (t target) stop(ctx context.Context, grace time.Duration) error {
-	r, err := t.forbid(ctx)
+	r, err := t.revokeStartToken(ctx)
 	if err != nil {
 		return err
 	}
 	if grace > 0 && r.alive() {
 		t.thaw(r)
-		send(r.first(), unix.SIGTERM)
+		send(r.mainProcess(), unix.SIGTERM)
 		t.await(ctx, r, grace)
 	}
 	empty := 0
@@ -83,9 +83,9 @@ func (t target) stop(ctx context.Context, grace time.Duration) error {
 	}
 }
 
-// forbid takes back the permission to start, so that a helper on its way finds
-// none. No record means that none was given.
-func (t target) forbid(ctx context.Context) (record, error) {
+// revokeStartToken clears the start token, so that a launcher that is still starting cannot
+// run the command. Without a state file, there is no token.
+func (t target) revokeStartToken(ctx context.Context) (record, error) {
 	if _, err := os.Stat(t.dir); errors.Is(err, os.ErrNotExist) {
 		return record{}, nil
 	}
@@ -95,14 +95,14 @@ func (t target) forbid(ctx context.Context) (record, error) {
 	}
 	defer unlock()
 	p := owned.PlaceOf(t.dir)
-	r, err := book.Read(p)
+	r, err := stateFile.Read(p)
 	if err == nil {
-		err = book.Edit(p, &r, func(r *record) { r.Launch = "" })
+		err = stateFile.Edit(p, &r, func(r *record) { r.Launch = "" })
 	}
 	return r, err
 }
 
-// await waits until the set is empty, at most for grace.
+// await waits for up to grace until all processes have exited.
 func (t target) await(ctx context.Context, r record, grace time.Duration) {
 	ctx, cancel := context.WithTimeout(ctx, grace)
 	defer cancel()
@@ -114,34 +114,37 @@ func (t target) await(ctx context.Context, r record, grace time.Duration) {
 	}
 }
 
-// kill sends SIGKILL to all there is now.
+// kill sends SIGKILL to all current processes of the resource. It ignores an error from
+// cgroup.kill, because the signals have the same effect.
 func (t target) kill(r record) {
 	if t.cgroup != "" {
-		os.WriteFile(filepath.Join(t.cgroup, "cgroup.kill"), []byte("1"), 0) //nolint:errcheck // the signals below do the same
+		os.WriteFile(filepath.Join(t.cgroup, "cgroup.kill"), []byte("1"), 0)
 	}
 	left, err := r.members(t.dir, t.cgroup)
 	if err != nil {
-		return // the caller looks again, and says so
+		return // the caller scans again and reports the error
 	}
 	for _, s := range left {
 		send(s, unix.SIGKILL)
 	}
 }
 
-// send sends sig to p. Where that fails, the next look sees p and says so.
+// send sends sig to p. It ignores errors, because the caller's next scan still finds p and
+// reports it.
 func send(p procset.Proc, sig syscall.Signal) {
-	p.Signal(sig) //nolint:errcheck // see above
+	p.Signal(sig)
 }
 
-// freeze stops the set from running, wholly, and returns when it is seen so.
+// freeze suspends all processes of the resource and returns once they are confirmed to be
+// suspended.
 func (t target) freeze(ctx context.Context, r record) error {
 	if t.cgroup != "" && os.WriteFile(filepath.Join(t.cgroup, "cgroup.freeze"), []byte("1"), 0) == nil {
-		return t.frozen(ctx, func() bool {
+		return t.awaitFrozen(ctx, func() bool {
 			b, err := os.ReadFile(filepath.Join(t.cgroup, "cgroup.events"))
 			return err == nil && strings.Contains(string(b), "frozen 1")
 		})
 	}
-	return t.frozen(ctx, func() bool {
+	return t.awaitFrozen(ctx, func() bool {
 		all, err := r.members(t.dir, t.cgroup)
 		running := slices.DeleteFunc(all, func(p procset.Proc) bool { return p.State == 'T' })
 		for _, s := range running {
@@ -151,7 +154,7 @@ func (t target) freeze(ctx context.Context, r record) error {
 	})
 }
 
-func (t target) frozen(ctx context.Context, done func() bool) error {
+func (t target) awaitFrozen(ctx context.Context, done func() bool) error {
 	for !done() {
 		select {
 		case <-time.After(2 * time.Millisecond):
@@ -162,12 +165,13 @@ func (t target) frozen(ctx context.Context, done func() bool) error {
 	return nil
 }
 
-// thaw undoes freeze; it does nothing to a set that runs.
+// thaw undoes freeze, both in the cgroup and with SIGCONT. It has no effect on running
+// processes. It ignores errors, because a process that stays frozen fails its readiness check.
 func (t target) thaw(r record) {
 	if t.cgroup != "" {
-		os.WriteFile(filepath.Join(t.cgroup, "cgroup.freeze"), []byte("0"), 0) //nolint:errcheck // the signals below serve a set that was stopped so
+		os.WriteFile(filepath.Join(t.cgroup, "cgroup.freeze"), []byte("0"), 0)
 	}
-	all, _ := r.members(t.dir, t.cgroup) //nolint:errcheck // no list: nothing to wake, and the readiness request tells
+	all, _ := r.members(t.dir, t.cgroup)
 	for _, s := range all {
 		send(s, unix.SIGCONT)
 	}

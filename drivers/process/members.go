@@ -13,15 +13,15 @@ import (
 	"github.com/forestall/forestall/internal/host/procset"
 )
 
-// first is the recorded process, whether it is there or not.
-func (r record) first() procset.Proc { return procset.Proc{PID: r.PID, Start: r.Start} }
+// mainProcess returns the recorded main process, which may have exited.
+func (r record) mainProcess() procset.Proc { return procset.Proc{PID: r.PID, Start: r.Start} }
 
-// alive reports whether the recorded process itself is there.
+// alive reports whether the recorded main process is running.
 func (r record) alive() bool {
 	if r.PID == 0 || r.Boot != procset.BootID() {
 		return false
 	}
-	return r.first().Alive()
+	return r.mainProcess().Alive()
 }
 
 // members returns the processes of an instance: those in its cgroup, those with
@@ -54,18 +54,18 @@ func (r record) matcher(resourceDir, below, cgroup string) func(procset.Proc) bo
 	known := r.PID != 0 && r.Boot == procset.BootID()
 	first, there := procset.Look(r.PID)
 	if known && there && first.Start != r.Start {
-		known = false // the number was used again, so the old session is extinct
+		known = false // the PID was reused, so the old session has no members left
 	}
 	tag := tagOf(resourceDir)
 	return func(p procset.Proc) bool {
 		insider := known && p.Session == r.PID && p.Start >= r.Start
-		return inGroup[p.PID] || hasTag(p.PID, tag) || insider && (there || opens(strconv.Itoa(p.PID), below))
+		return inGroup[p.PID] || hasTag(p.PID, tag) || insider && (there || hasOpenBelow(strconv.Itoa(p.PID), below))
 	}
 }
 
-// opens reports whether a process works in, or has open, anything below a
-// directory; one that we may not look into is another user's.
-func opens(pid, below string) bool {
+// hasOpenBelow reports whether a process has its working directory or an open file below a
+// directory. A process that cannot be inspected belongs to another user and does not count.
+func hasOpenBelow(pid, below string) bool {
 	links := []string{"/proc/" + pid + "/cwd"}
 	if fds, err := os.ReadDir("/proc/" + pid + "/fd"); err == nil {
 		for _, fd := range fds {
@@ -78,8 +78,8 @@ func opens(pid, below string) bool {
 	})
 }
 
-// cgroupMembers reads the processes of a control group and of those below it,
-// which a workload may have made; none where there is no group.
+// cgroupMembers returns the PIDs in a cgroup and in any child cgroups that the workload has
+// created. The result is empty if the cgroup does not exist.
 func cgroupMembers(dir string) map[int]bool {
 	if dir == "" {
 		return nil
@@ -88,7 +88,7 @@ func cgroupMembers(dir string) map[int]bool {
 	for _, g := range groups(dir) {
 		b, err := os.ReadFile(filepath.Join(g, "cgroup.procs"))
 		if err != nil {
-			continue // gone: it holds nobody
+			continue // the cgroup was removed, so it is empty
 		}
 		for f := range strings.FieldsSeq(string(b)) {
 			if pid, err := strconv.Atoi(f); err == nil {
@@ -99,9 +99,10 @@ func cgroupMembers(dir string) map[int]bool {
 	return out
 }
 
-// groups is the control group dir and those below it, parents first.
+// groups returns the cgroup dir and its descendants, parents first. It skips those that cannot
+// be read.
 func groups(dir string) (out []string) {
-	filepath.WalkDir(dir, func(path string, e fs.DirEntry, err error) error { //nolint:errcheck // what cannot be read is left out
+	filepath.WalkDir(dir, func(path string, e fs.DirEntry, err error) error {
 		if err == nil && e.IsDir() {
 			out = append(out, path)
 		}
@@ -110,13 +111,13 @@ func groups(dir string) (out []string) {
 	return out
 }
 
-// removeGroup takes an empty control group away; one that stays costs nothing,
-// and the next start uses it.
+// removeGroup removes an empty cgroup. It ignores errors: a leftover cgroup is harmless, and
+// the next start reuses it.
 func removeGroup(dir string) {
 	if dir == "" {
 		return
 	}
 	for _, g := range slices.Backward(groups(dir)) {
-		os.Remove(g) //nolint:errcheck // see above
+		os.Remove(g)
 	}
 }
