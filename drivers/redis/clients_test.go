@@ -10,7 +10,7 @@ import (
 func TestPrimaryAtMaxclientsCountsAsServing(t *testing.T) {
 	b := newBench(t)
 	writer, _, at := b.pair(t)
-	c, err := resp.Dial(t.Context(), at.Address, self, word)
+	c, err := resp.Dial(t.Context(), at.Address, adminUser, adminPassword)
 	if err != nil {
 		t.Fatal(err)
 	}

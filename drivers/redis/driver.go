@@ -73,7 +73,7 @@ func (d *Driver) Check(spec forestall.GroupSpec) error {
 	} else if _, err := d.version(r); errors.Is(err, errUnsupported) {
 		faults.Add("redis.server", r.Server, "%v", err)
 	}
-	if _, err := owned.AccountOf(r.OSUser, custom); err != nil {
+	if _, err := owned.AccountOf(r.OSUser, defaultOSUser); err != nil {
 		faults.Add("redis.os_user", r.OSUser, "use an existing user other than root: %v", err)
 	}
 	if _, err := password(r.PasswordFile); err != nil {
@@ -94,7 +94,7 @@ func (d *Driver) Check(spec forestall.GroupSpec) error {
 // Without a source, it starts the group's first server, empty or with its existing
 // data.
 func (d *Driver) Provision(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
-	r, err := book.Admit(ref)
+	r, err := stateFile.Admit(ref)
 	if err != nil {
 		return drivers.Result{}, ref.Wrap("provision", err)
 	}
@@ -110,7 +110,7 @@ func (d *Driver) Provision(ctx context.Context, ref drivers.Ref) (drivers.Result
 }
 
 func (d *Driver) provision(ctx context.Context, ref drivers.Ref, r *record) (state, error) {
-	p := placeOf(ref.Dir)
+	p := dirOf(ref.Dir)
 	if _, err := os.Stat(p.Data()); err == nil && !r.OwnData {
 		return state{}, fmt.Errorf("%s was not created by Forestall; move it away and retry: %w", p.Data(), forestall.ErrRefused)
 	}
@@ -123,7 +123,7 @@ func (d *Driver) provision(ctx context.Context, ref drivers.Ref, r *record) (sta
 	if err := d.start(ctx, ref, p, r, false); err != nil {
 		return state{}, err
 	}
-	c, err := here(ctx, ref, p)
+	c, err := connectLocal(ctx, ref, p)
 	if err != nil {
 		return state{}, err
 	}
@@ -133,20 +133,20 @@ func (d *Driver) provision(ctx context.Context, ref drivers.Ref, r *record) (sta
 			return state{}, err
 		}
 	}
-	return caughtUp(ctx, ref, *r, c)
+	return awaitCatchUp(ctx, ref, *r, c)
 }
 
-// join makes the running server a replica of ref.Source. What the source does
-// not have is lost with that, so a source whose data is older is refused.
-func (d *Driver) join(ctx context.Context, ref drivers.Ref, p place, r *record, c *resp.Conn) error {
-	s, err := look(ctx, c)
+// join makes the running server a replica of ref.Source. That discards data that the source
+// lacks, so it refuses a source with an older timeline.
+func (d *Driver) join(ctx context.Context, ref drivers.Ref, p resourceDir, r *record, c *resp.Conn) error {
+	s, err := queryState(ctx, c)
 	if err != nil {
 		return err
 	}
 	if s.writer && !s.stray {
 		return fmt.Errorf("the server is a primary and must be fenced before it can replicate from %s: %w", ref.Source, forestall.ErrRefused)
 	}
-	from, err := there(ctx, ref, ref.Source)
+	from, err := queryRemote(ctx, ref, ref.Source)
 	if err != nil {
 		return fmt.Errorf("query source %s: %w", ref.Source, err)
 	}
@@ -164,35 +164,36 @@ func (d *Driver) join(ctx context.Context, ref drivers.Ref, p place, r *record, 
 	return follow(ctx, ref, c, ref.Source)
 }
 
-// follow points a server at source. The secret goes to its memory and to no file.
+// follow makes the server replicate from source. The password is set in memory only and is not
+// written to a file.
 func follow(ctx context.Context, ref drivers.Ref, c *resp.Conn, source string) error {
 	host, port, err := net.SplitHostPort(source)
 	if err != nil {
 		return fmt.Errorf("source %q: %w", source, err)
 	}
-	word, err := password(ref.Spec.Redis.PasswordFile)
+	secret, err := password(ref.Spec.Redis.PasswordFile)
 	if err != nil {
 		return err
 	}
-	return run(ctx, c, []string{"CONFIG", "SET", "masteruser", self, "masterauth", word, minReplicas, bolt}, []string{"REPLICAOF", host, port})
+	return run(ctx, c, []string{"CONFIG", "SET", "masteruser", adminUser, "masterauth", secret, minReplicas, blockingMinReplicas}, []string{"REPLICAOF", host, port})
 }
 
-// there looks at another server of the group.
-func there(ctx context.Context, ref drivers.Ref, at string) (state, error) {
+// queryRemote returns the replication state of another server of the group.
+func queryRemote(ctx context.Context, ref drivers.Ref, at string) (state, error) {
 	c, err := dialMember(ctx, ref, at)
 	if err != nil {
 		return state{}, err
 	}
 	defer c.Close()
-	return look(ctx, c)
+	return queryState(ctx, c)
 }
 
 func dialMember(ctx context.Context, ref drivers.Ref, address string) (*resp.Conn, error) {
-	word, err := password(ref.Spec.Redis.PasswordFile)
+	secret, err := password(ref.Spec.Redis.PasswordFile)
 	if err != nil {
 		return nil, err
 	}
-	return resp.Dial(ctx, address, self, word)
+	return resp.Dial(ctx, address, adminUser, secret)
 }
 
 // streaming reports whether a linked replica has received a command from its source.
@@ -202,44 +203,45 @@ func streaming(ctx context.Context, ref drivers.Ref, s state) bool {
 	if s.streamed {
 		return true
 	}
-	ctx, cancel := context.WithTimeout(ctx, askFor/3)
+	ctx, cancel := context.WithTimeout(ctx, queryTimeout/3)
 	defer cancel()
 	if c, err := dialMember(ctx, ref, s.source); err == nil {
 		defer c.Close()
-		if source, err := look(ctx, c); err == nil && source.offset <= s.offset {
-			_, _ = c.Do(ctx, "PUBLISH", "__forestall__:sync", "") // otherwise the source's periodic ping serves
+		if source, err := queryState(ctx, c); err == nil && source.offset <= s.offset {
+			_, _ = c.Do(ctx, "PUBLISH", "__forestall__:sync", "") // on an error, the source's periodic ping has the same effect
 		}
 	}
 	return false
 }
 
-// behind is how much less than its source s has; false: the source does not say.
-func behind(ctx context.Context, ref drivers.Ref, r record, s state) (forestall.Bytes, bool) {
-	ctx, cancel := context.WithTimeout(ctx, askFor/3)
+// replicationLag returns how many bytes s is behind its source. It returns false if the source
+// cannot be queried.
+func replicationLag(ctx context.Context, ref drivers.Ref, r record, s state) (forestall.Bytes, bool) {
+	ctx, cancel := context.WithTimeout(ctx, queryTimeout/3)
 	defer cancel()
-	from, err := there(ctx, ref, r.Source)
+	from, err := queryRemote(ctx, ref, r.Source)
 	if err != nil {
 		return 0, false
 	}
 	return forestall.Bytes(max(from.offset, s.offset) - s.offset), true
 }
 
-// caughtUp waits until a replica receives from its source and has no more than
-// the allowed lag; a server without a source is there at once.
-func caughtUp(ctx context.Context, ref drivers.Ref, r record, c *resp.Conn) (state, error) {
+// awaitCatchUp waits until a replica streams from its source within redis.max_lag. It returns
+// immediately for a server without a source.
+func awaitCatchUp(ctx context.Context, ref drivers.Ref, r record, c *resp.Conn) (state, error) {
 	for {
-		s, err := look(ctx, c)
+		s, err := queryState(ctx, c)
 		if err != nil || r.Source == "" {
 			return s, err
 		}
 		if s.linked && !s.syncing && !s.loading && s.source == r.Source && streaming(ctx, ref, s) {
-			if lag, known := behind(ctx, ref, r, s); known && lag <= ref.Spec.Redis.MaxLag {
+			if lag, known := replicationLag(ctx, ref, r, s); known && lag <= ref.Spec.Redis.MaxLag {
 				return s, nil
 			}
 		}
 		ref.Report(50, "synchronizing with "+r.Source)
 		if err := owned.Sleep(ctx, 10*time.Millisecond); err != nil {
-			return s, fmt.Errorf("the replica has not caught up with %s (server log: %s): %w", r.Source, placeOf(ref.Dir).lastWords(), err)
+			return s, fmt.Errorf("the replica has not caught up with %s (server log: %s): %w", r.Source, dirOf(ref.Dir).logSummary(), err)
 		}
 	}
 }
@@ -248,20 +250,20 @@ func caughtUp(ctx context.Context, ref drivers.Ref, r record, c *resp.Conn) (sta
 // its data contains the new timeline. It fails if the server was not provisioned or
 // has not reached ref.MinPosition.
 func (d *Driver) Activate(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
-	r, err := book.Admit(ref)
+	r, err := stateFile.Admit(ref)
 	if err != nil {
 		return drivers.Result{}, ref.Wrap("activate", err)
 	}
-	res, err := d.write(ctx, ref, r)
+	res, err := d.makePrimary(ctx, ref, r)
 	return res, ref.Wrap("activate", err)
 }
 
-func (d *Driver) write(ctx context.Context, ref drivers.Ref, r record) (drivers.Result, error) {
-	began, p := time.Now(), placeOf(ref.Dir)
+func (d *Driver) makePrimary(ctx context.Context, ref drivers.Ref, r record) (drivers.Result, error) {
+	began, p := time.Now(), dirOf(ref.Dir)
 	if err := d.start(ctx, ref, p, &r, false); err != nil {
 		return drivers.Result{Address: r.Address(ref.Host)}, err
 	}
-	c, err := here(ctx, ref, p)
+	c, err := connectLocal(ctx, ref, p)
 	if err != nil {
 		return drivers.Result{Address: r.Address(ref.Host)}, err
 	}
@@ -275,26 +277,26 @@ func (d *Driver) write(ctx context.Context, ref drivers.Ref, r record) (drivers.
 	return res, nil
 }
 
-// promote makes the running server the writer. It may be cut short anywhere and
-// repeated; a server that writes by this epoch already stays as it is.
-func (d *Driver) promote(ctx context.Context, ref drivers.Ref, p place, r *record, c *resp.Conn) (state, error) {
-	s, err := look(ctx, c)
+// promote makes the running server the primary. It can be interrupted at any point and
+// repeated. A server that is already the primary in this epoch keeps its timeline.
+func (d *Driver) promote(ctx context.Context, ref drivers.Ref, p resourceDir, r *record, c *resp.Conn) (state, error) {
+	s, err := queryState(ctx, c)
 	if err != nil {
 		return s, err
 	}
 	writes := s.writer && !s.stray
 	if !writes {
-		if s, err = reached(ctx, ref, *r, c); err != nil {
+		if s, err = awaitMinPosition(ctx, ref, *r, c); err != nil {
 			return s, err
 		}
 	}
-	if writes && uint64(s.timeline/lives) == ref.Epoch && r.Writer {
+	if writes && uint64(s.timeline/timelinesPerEpoch) == ref.Epoch && r.Writer {
 		if _, err := c.Do(ctx, "CLIENT", "UNPAUSE"); err != nil { // after an interrupted fence
 			return s, err
 		}
 		return s, finishPromotion(ctx, ref, p, r, c)
 	}
-	timeline, err := next(s.timeline, ref.Epoch)
+	timeline, err := nextTimeline(s.timeline, ref.Epoch)
 	if err != nil {
 		return s, err
 	}
@@ -316,7 +318,7 @@ func (d *Driver) promote(ctx context.Context, ref drivers.Ref, p place, r *recor
 	if err := finishPromotion(ctx, ref, p, r, c); err != nil {
 		return s, err
 	}
-	if s, err = look(ctx, c); err != nil {
+	if s, err = queryState(ctx, c); err != nil {
 		return s, err
 	}
 	if !s.writer || s.timeline != timeline {
@@ -325,16 +327,17 @@ func (d *Driver) promote(ctx context.Context, ref drivers.Ref, p place, r *recor
 	return s, nil
 }
 
-// errTooFew says that a replica has not got what it must have.
-var errTooFew = errors.New("the replica has not replayed the former primary's final position")
+// errReplayBehind means that a replica has not reached ref.MinPosition.
+var errReplayBehind = errors.New("the replica has not replayed the former primary's final position")
 
-// reached waits until the data goes as far as it must, for as long as it goes
-// on; it refuses when that is not to be had.
-func reached(ctx context.Context, ref drivers.Ref, r record, c *resp.Conn) (state, error) {
+// awaitMinPosition waits until the server has reached ref.MinPosition. It returns
+// forestall.ErrRefused if the replication link is down, a full sync is running, or the offset
+// stops advancing.
+func awaitMinPosition(ctx context.Context, ref drivers.Ref, r record, c *resp.Conn) (state, error) {
 	var was uint64
 	since := time.Now()
 	for {
-		s, err := look(ctx, c)
+		s, err := queryState(ctx, c)
 		if err != nil {
 			return s, err
 		}
@@ -355,7 +358,7 @@ func reached(ctx context.Context, ref drivers.Ref, r record, c *resp.Conn) (stat
 		case r.Source == "":
 			err = fmt.Errorf("the server restarted at position %s, behind %s, and would erase its replicas' data; fail over instead: %w", at, ref.MinPosition, forestall.ErrRefused)
 		default:
-			err = fmt.Errorf("%w: replayed %s, needed %s: %w", errTooFew, at, ref.MinPosition, forestall.ErrRefused)
+			err = fmt.Errorf("%w: replayed %s, needed %s: %w", errReplayBehind, at, ref.MinPosition, forestall.ErrRefused)
 		}
 		if s.offset != was {
 			was, since = s.offset, time.Now()
@@ -373,37 +376,37 @@ func reached(ctx context.Context, ref drivers.Ref, r record, c *resp.Conn) (stat
 // Drain implements drivers.Driver. Redis has no open transactions to wait for, and the
 // routers queue new connections, so Drain only records the task.
 func (d *Driver) Drain(_ context.Context, ref drivers.Ref) (drivers.Result, error) {
-	r, err := book.Admit(ref)
+	r, err := stateFile.Admit(ref)
 	return drivers.Result{Address: r.Address(ref.Host), Message: "nothing to drain; the routers queue new connections"}, ref.Wrap("drain", err)
 }
 
 // Fence implements drivers.Driver. The result has a final position only if a primary
 // completed a graceful shutdown.
 func (d *Driver) Fence(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
-	r, err := book.Admit(ref)
+	r, err := stateFile.Admit(ref)
 	if err != nil {
 		return drivers.Result{}, ref.Wrap("fence", err)
 	}
-	began, p := time.Now(), placeOf(ref.Dir)
+	began, p := time.Now(), dirOf(ref.Dir)
 	if ref.Restarting && r.Writer {
 		if err := persist(ctx, ref, p); err != nil {
 			return drivers.Result{}, ref.Wrap("fence", fmt.Errorf("save the data before the restart: %w", err))
 		}
 	}
-	patience := time.Duration(0)
+	stopGrace := time.Duration(0)
 	if ref.How != forestall.FenceImmediate {
-		patience = grace(ctx, ref)
+		stopGrace = grace(ctx, ref)
 	}
 	var saved forestall.Position
-	if patience > 0 && r.Writer && ref.Spec.Capabilities().Volatile {
-		saved = d.saveForRollback(ctx, ref, p, patience)
-		patience = grace(ctx, ref)
+	if stopGrace > 0 && r.Writer && ref.Spec.Capabilities().Volatile {
+		saved = d.saveForRollback(ctx, ref, p, stopGrace)
+		stopGrace = grace(ctx, ref)
 	}
-	final, err := d.stop(ctx, ref, p, patience)
+	final, err := d.stop(ctx, ref, p, stopGrace)
 	if err != nil {
 		return drivers.Result{}, ref.Wrap("fence", err)
 	}
-	// Stopped first, stored after.
+	// The stop comes first, because it must not wait for the disk.
 	if err := r.change(p, func(r *record) {
 		if r.Writer {
 			r.Fenced, r.Writer, r.Source, r.Final, r.Saved = true, false, "", final, saved
@@ -420,15 +423,15 @@ func (d *Driver) Fence(ctx context.Context, ref drivers.Ref) (drivers.Result, er
 // Restart implements drivers.Driver. A primary is promoted again, and a replica
 // reconnects to its source.
 func (d *Driver) Restart(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
-	r, err := book.Admit(ref)
+	r, err := stateFile.Admit(ref)
 	if err != nil {
 		return drivers.Result{}, ref.Wrap("restart", err)
 	}
 	if r.Writer {
-		res, err := d.write(ctx, ref, r)
+		res, err := d.makePrimary(ctx, ref, r)
 		return res, ref.Wrap("restart", err)
 	}
-	p := placeOf(ref.Dir)
+	p := dirOf(ref.Dir)
 	err = d.start(ctx, ref, p, &r, false)
 	res := drivers.Result{Address: r.Address(ref.Host), Message: "running as a replica"}
 	if err == nil {
@@ -437,9 +440,9 @@ func (d *Driver) Restart(ctx context.Context, ref drivers.Ref) (drivers.Result, 
 	return res, ref.Wrap("restart", err)
 }
 
-// resume has a replica that was started follow again.
-func (d *Driver) resume(ctx context.Context, ref drivers.Ref, p place, r record) (forestall.Position, error) {
-	c, err := here(ctx, ref, p)
+// resume reconnects a restarted replica to its source and returns its position.
+func (d *Driver) resume(ctx context.Context, ref drivers.Ref, p resourceDir, r record) (forestall.Position, error) {
+	c, err := connectLocal(ctx, ref, p)
 	if err != nil {
 		return forestall.Position{}, err
 	}
@@ -449,7 +452,7 @@ func (d *Driver) resume(ctx context.Context, ref drivers.Ref, p place, r record)
 			return forestall.Position{}, err
 		}
 	}
-	s, err := look(ctx, c)
+	s, err := queryState(ctx, c)
 	return s.position(), err
 }
 
@@ -460,18 +463,18 @@ func (d *Driver) Release(ctx context.Context, ref drivers.Ref) (drivers.Result, 
 	if !Owns(ref.Dir) {
 		return drivers.Result{Message: "already released"}, nil
 	}
-	r, err := book.Admit(ref)
+	r, err := stateFile.Admit(ref)
 	if err != nil {
 		return drivers.Result{}, ref.Wrap("release", err)
 	}
-	said, err := d.release(ctx, ref, placeOf(ref.Dir), r)
-	return drivers.Result{Address: r.Address(ref.Host), Message: said}, ref.Wrap("release", err)
+	message, err := d.release(ctx, ref, dirOf(ref.Dir), r)
+	return drivers.Result{Address: r.Address(ref.Host), Message: message}, ref.Wrap("release", err)
 }
 
-func (d *Driver) release(ctx context.Context, ref drivers.Ref, p place, r record) (string, error) {
-	said := "the replica keeps running and will be read-only when restarted with"
+func (d *Driver) release(ctx context.Context, ref drivers.Ref, p resourceDir, r record) (string, error) {
+	message := "the replica keeps running and will be read-only when restarted with"
 	if r.Writer {
-		a, err := owned.AccountOf(ref.Spec.Redis.OSUser, custom)
+		a, err := owned.AccountOf(ref.Spec.Redis.OSUser, defaultOSUser)
 		if err != nil {
 			return "", err
 		}
@@ -480,72 +483,73 @@ func (d *Driver) release(ctx context.Context, ref drivers.Ref, p place, r record
 		if err != nil {
 			return "", err
 		}
-		if err := p.configure(a, text+"min-replicas-to-write "+least(ref)+"\n"); err != nil {
+		if err := p.configure(a, text+"min-replicas-to-write "+wantedMinReplicas(ref)+"\n"); err != nil {
 			return "", err
 		}
-		said = "the primary keeps running and will accept writes when restarted with"
+		message = "the primary keeps running and will accept writes when restarted with"
 	}
 	if ref.LetGo != nil {
 		if err := ref.LetGo(ctx); err != nil {
 			return "", err
 		}
 	}
-	return fmt.Sprintf("%s: %s %s", said, ref.Spec.Redis.Server, p.conf()), durable.Remove(p.At(string(book)))
+	return fmt.Sprintf("%s: %s %s", message, ref.Spec.Redis.Server, p.conf()), durable.Remove(p.At(string(stateFile)))
 }
 
-// least is how many replicas a writer must have to take a write, as its owner says.
-func least(ref drivers.Ref) string {
+// wantedMinReplicas returns the spec's min-replicas-to-write, which defaults to 0.
+func wantedMinReplicas(ref drivers.Ref) string {
 	return cmp.Or(settings(ref)[minReplicas], "0")
 }
 
 // Drill implements drivers.Driver. It saves a snapshot, loads it into a temporary
 // server, writes a key there and removes that server.
 func (d *Driver) Drill(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
-	r, err := book.Admit(ref)
+	r, err := stateFile.Admit(ref)
 	if err != nil {
 		return drivers.Result{}, ref.Wrap("drill", err)
 	}
-	aside := place{placeOf(ref.Dir).Drill()}
-	said, err := d.drill(ctx, ref, aside)
+	scratch := resourceDir{dirOf(ref.Dir).Drill()}
+	message, err := d.drill(ctx, ref, scratch)
 	after, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second)
 	defer cancel()
-	if serr := sweep(after, aside); serr != nil {
+	if serr := removeScratch(after, scratch); serr != nil {
 		err = errors.Join(err, serr)
 	}
-	return drivers.Result{Address: r.Address(ref.Host), Message: said}, ref.Wrap("drill", err)
+	return drivers.Result{Address: r.Address(ref.Host), Message: message}, ref.Wrap("drill", err)
 }
 
-// sweep ends a drill, or what one that was cut short left.
-func sweep(ctx context.Context, aside place) error {
-	if err := aside.kill(ctx); err != nil {
+// removeScratch kills a temporary server and removes its directory. It also cleans up after an
+// interrupted drill.
+func removeScratch(ctx context.Context, scratch resourceDir) error {
+	if err := scratch.kill(ctx); err != nil {
 		return err
 	}
-	return os.RemoveAll(aside.String())
+	return os.RemoveAll(scratch.String())
 }
 
-func (d *Driver) drill(ctx context.Context, ref drivers.Ref, aside place) (string, error) {
+func (d *Driver) drill(ctx context.Context, ref drivers.Ref, scratch resourceDir) (string, error) {
 	began := time.Now()
-	if err := sweep(ctx, aside); err != nil {
+	if err := removeScratch(ctx, scratch); err != nil {
 		return "", err
 	}
-	if err := os.MkdirAll(aside.Data(), 0o711); err != nil {
+	if err := os.MkdirAll(scratch.Data(), 0o711); err != nil {
 		return "", err
 	}
 	other := ref
-	other.Dir = aside.String()
-	before, err := save(ctx, ref, placeOf(ref.Dir), aside)
+	other.Dir = scratch.String()
+	before, err := save(ctx, ref, dirOf(ref.Dir), scratch)
 	if err != nil {
 		return "", fmt.Errorf("save a snapshot for the drill: %w", err)
 	}
-	if err := d.start(ctx, other, aside, &record{}, true); err != nil {
+	if err := d.start(ctx, other, scratch, &record{}, true); err != nil {
 		return "", err
 	}
-	c, err := here(ctx, other, aside)
+	c, err := connectLocal(ctx, other, scratch)
 	if err != nil {
 		return "", err
 	}
 	defer c.Close()
-	s, err := look(ctx, c)
+	s, err := queryState(ctx, c)
 	if err != nil {
 		return "", err
 	}
@@ -564,15 +568,15 @@ func (d *Driver) drill(ctx context.Context, ref drivers.Ref, aside place) (strin
 	return fmt.Sprintf("a copy of timeline %d loaded, accepted a write and has %v keys, after %v", s.timeline, n, time.Since(began).Round(time.Millisecond)), nil
 }
 
-// save has the server in p save its data, and puts that into aside. A replica
-// that receives nothing would give it to no other replica.
-func save(ctx context.Context, ref drivers.Ref, p, aside place) (state, error) {
-	c, err := here(ctx, ref, p)
+// save runs BGSAVE on the server in p and moves the snapshot to scratch. The copy cannot be made
+// by replication, because a replica whose link is down does not serve other replicas.
+func save(ctx context.Context, ref drivers.Ref, p, scratch resourceDir) (state, error) {
+	c, err := connectLocal(ctx, ref, p)
 	if err != nil {
 		return state{}, err
 	}
 	defer c.Close()
-	s, err := look(ctx, c)
+	s, err := queryState(ctx, c)
 	if err != nil {
 		return s, err
 	}
@@ -586,16 +590,16 @@ func save(ctx context.Context, ref drivers.Ref, p, aside place) (state, error) {
 		switch {
 		case err != nil:
 			return s, err
-		case busy: // perhaps by a drill that was cut short: two at a time are refused
+		case busy: // perhaps from an interrupted drill; Redis rejects a concurrent BGSAVE
 		case !asked:
 			if _, err := c.Do(ctx, "BGSAVE", "SCHEDULE"); err != nil {
 				return s, err
 			}
 			asked, had = true, done
 		case status != "ok":
-			return s, fmt.Errorf("BGSAVE finished with status %q; server log: %s", status, p.lastWords())
+			return s, fmt.Errorf("BGSAVE finished with status %q; server log: %s", status, p.logSummary())
 		case done != had:
-			return s, os.Rename(filepath.Join(p.Data(), dumpFile), filepath.Join(aside.Data(), dumpFile))
+			return s, os.Rename(filepath.Join(p.Data(), dumpFile), filepath.Join(scratch.Data(), dumpFile))
 		}
 		ref.Report(30, "saving")
 		if err := owned.Sleep(ctx, 5*time.Millisecond); err != nil {
@@ -613,14 +617,14 @@ func (d *Driver) Deprovision(ctx context.Context, ref drivers.Ref) (drivers.Resu
 	return drivers.Result{Empty: true, Message: "all processes stopped and directory removed"}, nil
 }
 
-// remove stops ref's set, then takes away what the driver made: the record
-// last, so that it can be repeated.
+// remove stops the resource's processes and deletes the files that the driver created. It
+// deletes the state file last, so an interrupted call can be repeated.
 func (d *Driver) remove(ctx context.Context, ref drivers.Ref) error {
-	r, there, err := book.Leave(ref)
+	r, there, err := stateFile.Leave(ref)
 	if err != nil {
 		return err
 	}
-	p := placeOf(ref.Dir)
+	p := dirOf(ref.Dir)
 	if !there {
 		return Stop(ctx, ref.Dir)
 	}
@@ -633,17 +637,17 @@ func (d *Driver) remove(ctx context.Context, ref drivers.Ref) error {
 	if r.OwnData {
 		paths = append([]string{p.Data()}, paths...)
 	}
-	return book.Remove(p.Place, paths...)
+	return stateFile.Remove(p.Place, paths...)
 }
 
 // Monitor implements drivers.Driver. A server that does not respond is reported as
 // not ready, with an unknown role and position. It counts as running unless it is
 // suspended or its storage hangs.
 func (d *Driver) Monitor(ctx context.Context, ref drivers.Ref) (forestall.Observed, error) {
-	ctx, cancel := context.WithTimeout(ctx, askFor)
+	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
-	p := placeOf(ref.Dir)
-	r, o, err := book.Observe(ref)
+	p := dirOf(ref.Dir)
+	r, o, err := stateFile.Observe(ref)
 	if err != nil {
 		return o, ref.Wrap("monitor", err)
 	}
@@ -653,10 +657,10 @@ func (d *Driver) Monitor(ctx context.Context, ref drivers.Ref) (forestall.Observ
 	}
 	o.PIDs, o.Running = len(pids), "yes"
 	if len(pids) == 0 {
-		o.Running, o.ReadyWhy = "no", "not running; server log: "+p.lastWords()
+		o.Running, o.ReadyWhy = "no", "not running; server log: "+p.logSummary()
 		return o, nil
 	}
-	d.judge(ctx, ref, p, r, &o)
+	d.checkReadiness(ctx, ref, p, r, &o)
 	if o.Data != nil {
 		d.stalls.Delete(p.String())
 	} else if why := d.halted(p); why != "" {
@@ -665,9 +669,9 @@ func (d *Driver) Monitor(ctx context.Context, ref drivers.Ref) (forestall.Observ
 	return o, nil
 }
 
-// judge says whether the running server in p is ready, and why.
-func (d *Driver) judge(ctx context.Context, ref drivers.Ref, p place, r record, o *forestall.Observed) {
-	s, err := ask(ctx, ref, p)
+// checkReadiness queries the running server in p, and sets o.Data, o.Ready and o.ReadyWhy.
+func (d *Driver) checkReadiness(ctx context.Context, ref drivers.Ref, p resourceDir, r record, o *forestall.Observed) {
+	s, err := queryLocal(ctx, ref, p)
 	if errors.Is(err, resp.ErrMaxClients) {
 		// The thread that rejects a connection also serves the existing ones.
 		o.Commits, o.ReadyWhy = r.Writer, "maxclients is reached, so the server rejects new connections"
@@ -682,7 +686,7 @@ func (d *Driver) judge(ctx context.Context, ref drivers.Ref, p place, r record, 
 	o.Data = &forestall.DataState{Role: forestall.RoleStandby, Received: at, Replayed: at}
 	if s.writer && !s.stray {
 		o.Data.Role = forestall.RoleWriter
-		o.Data.Unfenceable = ungated(p)
+		o.Data.Unfenceable = missingWriteBlock(p)
 	} else if s.linked {
 		o.Data.Source = s.source
 	}
@@ -703,11 +707,11 @@ func (d *Driver) judge(ctx context.Context, ref drivers.Ref, p place, r record, 
 	case s.syncing:
 		why = "full synchronization in progress from " + r.Source
 	case !s.linked || s.source != r.Source:
-		why = fmt.Sprintf("not replicating from %s: %s", r.Source, p.lastWords())
+		why = fmt.Sprintf("not replicating from %s: %s", r.Source, p.logSummary())
 	case !streaming(ctx, ref, s):
 		why = "waiting for " + r.Source + " to start streaming"
 	default:
-		lag, known := behind(ctx, ref, r, s)
+		lag, known := replicationLag(ctx, ref, r, s)
 		o.Data.LagBytes = lag
 		if known && lag > ref.Spec.Redis.MaxLag {
 			why = fmt.Sprintf("replication lag is %s, above redis.max_lag (%s)", lag, ref.Spec.Redis.MaxLag)
@@ -718,14 +722,14 @@ func (d *Driver) judge(ctx context.Context, ref drivers.Ref, p place, r record, 
 	}
 }
 
-// ungated names what is missing from the configuration that keeps a start from
-// making a writer; empty: nothing.
-func ungated(p place) string {
+// missingWriteBlock describes what redis.conf lacks of the start-up write block. It returns ""
+// if the block is complete.
+func missingWriteBlock(p resourceDir) string {
 	b, err := os.ReadFile(filepath.Join(p.Conf(), "redis.conf"))
 	if err != nil {
 		return err.Error()
 	}
-	for _, line := range []string{"replicaof " + nobodyHost + " " + nobodyPort, "min-replicas-to-write " + bolt} {
+	for _, line := range []string{"replicaof " + placeholderHost + " " + placeholderPort, "min-replicas-to-write " + blockingMinReplicas} {
 		if !bytes.Contains(b, []byte("\n"+line+"\n")) {
 			return fmt.Sprintf("conf/redis.conf lacks %q, so a start outside Forestall could create a second primary", line)
 		}
@@ -735,18 +739,18 @@ func ungated(p place) string {
 
 // Processes implements drivers.Driver.
 func (d *Driver) Processes(ref drivers.Ref) []int {
-	pids, err := d.pids(ref, placeOf(ref.Dir))
+	pids, err := d.pids(ref, dirOf(ref.Dir))
 	if err != nil {
 		return nil
 	}
 	return pids
 }
 
-func (d *Driver) pids(ref drivers.Ref, p place) ([]int, error) {
-	return d.watch.PIDs(ref.Resource, p.look)
+func (d *Driver) pids(ref drivers.Ref, p resourceDir) ([]int, error) {
+	return d.watch.PIDs(ref.Resource, p.listProcesses)
 }
 
 // Gone implements drivers.Driver.
 func (d *Driver) Gone(ctx context.Context, ref drivers.Ref) <-chan struct{} {
-	return d.watch.Gone(ctx, ref.Resource, placeOf(ref.Dir).look)
+	return d.watch.Gone(ctx, ref.Resource, dirOf(ref.Dir).listProcesses)
 }

@@ -96,7 +96,7 @@ func TestFenceFindsServersByProgramName(t *testing.T) {
 		t.Fatal(err)
 	}
 	for name, killed := range map[string]bool{"valkey-server": true, "in-the-spec": true, "editor": false} {
-		p := placeOf(t.TempDir())
+		p := dirOf(t.TempDir())
 		cmd := exec.Command(p.At(name), "60")
 		cmd.Dir = p.Data()
 		if err := errors.Join(os.Mkdir(p.Data(), 0o700), os.WriteFile(p.At(name), sleep, 0o700), cmd.Start(),
@@ -159,8 +159,8 @@ func TestReloadAppliesSettingsOrReportsThemPending(t *testing.T) {
 	for name, want := range map[string]string{"timeout": "0", "maxmemory": "67108864", "save": "900 1", minReplicas: "1", maxLag: "30"} {
 		wantSetting(t, writer, name, want)
 	}
-	wantSetting(t, standby, minReplicas, bolt)
-	if why := ungated(placeOf(writer.Dir)); why != "" {
+	wantSetting(t, standby, minReplicas, blockingMinReplicas)
+	if why := missingWriteBlock(dirOf(writer.Dir)); why != "" {
 		t.Error(why)
 	}
 
@@ -213,12 +213,12 @@ func TestUsersAndPasswordsReloadAndSurviveAMove(t *testing.T) {
 	wantSetting(t, standby, "masterauth", "3")
 	check := func() {
 		expect("", "web", "2", "MSET", "web:k", "v", `"'`, "v")
-		expect("", self, "3", "PING")
+		expect("", adminUser, "3", "PING")
 		expect("NOPERM", "web", "2", "SET", "other", "v")
 		expect("NOPERM", "web", "2", "REPLICAOF", "NO", "ONE")
-		expect("NOPERM", "web", "2", "FUNCTION", "LOAD", "REPLACE", code(1))
+		expect("NOPERM", "web", "2", "FUNCTION", "LOAD", "REPLACE", timelineLibrary(1))
 		expect("NOAUTH", "", "", "PING")
-		for user, password := range map[string]string{"old": "0", "web": "1", self: word, "default": client} {
+		for user, password := range map[string]string{"old": "0", "web": "1", adminUser: adminPassword, "default": clientPassword} {
 			expect("WRONGPASS", user, password, "PING")
 		}
 	}

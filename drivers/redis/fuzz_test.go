@@ -8,11 +8,12 @@ import (
 	"github.com/forestall/forestall/internal/db/resp"
 )
 
-// FuzzWhatAServerSays: a server that is not whole, or another's, answers as it likes.
-func FuzzWhatAServerSays(f *testing.F) {
+// FuzzServerResponses checks that responses from a damaged or foreign server are parsed
+// safely.
+func FuzzServerResponses(f *testing.F) {
 	f.Add("role:master\r\nmaster_repl_offset:14\r\nslave0:ip=127.0.0.1,port=6380,state=online,offset=14,lag=0\r\n", "*1\r\n*2\r\n$12\r\nlibrary_code\r\n$4\r\nnope\r\n")
 	f.Add("role:slave\r\nslave_repl_offset:18446744073709551616\r\n", "*0\r\n")
-	f.Add("role:slave\r\nslave_repl_offset:1\r\nmaster_host:"+nobodyHost+"\r\nslave0:,=,offset\r\n", "$-1\r\n")
+	f.Add("role:slave\r\nslave_repl_offset:1\r\nmaster_host:"+placeholderHost+"\r\nslave0:,=,offset\r\n", "$-1\r\n")
 	f.Fuzz(func(t *testing.T, info, functions string) {
 		s, err := parse(resp.Info(info))
 		if err == nil && s.writer && s.source != "" {

@@ -11,7 +11,7 @@ import (
 // Locate reads dir and returns a Killer for its server.
 func Locate(dir string) (owned.Killer, error) {
 	p := owned.PlaceOf(dir)
-	r, err := book.Read(p)
+	r, err := stateFile.Read(p)
 	if err != nil {
 		return nil, err
 	}

@@ -21,7 +21,7 @@ func TestInterruptedActivationKeepsLoading(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
 		res, err := d.Activate(ctx, writer)
 		cancel()
-		server, _ := placeOf(writer.Dir).server()
+		server, _ := dirOf(writer.Dir).server()
 		switch {
 		case pid != 0 && server.PID != pid:
 			t.Fatalf("the server was started again: %v", err)

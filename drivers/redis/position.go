@@ -13,56 +13,58 @@ import (
 	"github.com/forestall/forestall/internal/db/resp"
 )
 
-// A replication id is 40 random digits: it can be compared and not ordered. So
-// each activation writes what orders them into the data, where every replica
-// gets it at its place in the stream: the timeline. It is the epoch, times 256,
-// plus how often that epoch's holder came up as the writer; two writers never
-// have the same, because an epoch has one holder. It is a function library and
-// no key: FLUSHALL leaves it, no eviction takes it, and no SCAN shows it.
+// Redis replication IDs are random, so they cannot be ordered. Each activation therefore
+// writes a timeline number into the data, and replicas receive it in order with the other
+// writes. The timeline is epoch * 256 plus the number of earlier promotions in that epoch. Two
+// primaries never share one, because an epoch has one holder.
+//
+// It is stored as a function library instead of a key, so that FLUSHALL and eviction do not
+// remove it and SCAN does not show it.
 const (
-	library  = "forestall"
-	function = "forestall_timeline"
-	lives    = 256 // of one epoch
+	library           = "forestall"
+	function          = "forestall_timeline"
+	timelinesPerEpoch = 256
 )
 
-// code is the library that says timeline.
-func code(timeline uint32) string {
+// timelineLibrary returns the source code of the function library that stores timeline.
+func timelineLibrary(timeline uint32) string {
 	return fmt.Sprintf("#!lua name=%s\nredis.register_function{function_name='%s', callback=function() return '%d' end, flags={'no-writes'}}", library, function, timeline)
 }
 
-// next is the timeline of an activation by epoch of data that has timeline had.
-func next(had uint32, epoch uint64) (uint32, error) {
-	switch of := uint64(had / lives); {
+// nextTimeline returns the timeline for a promotion in epoch of data whose current timeline is
+// had.
+func nextTimeline(had uint32, epoch uint64) (uint32, error) {
+	switch of := uint64(had / timelinesPerEpoch); {
 	case epoch >= 1<<24:
 		return 0, fmt.Errorf("epoch %d exceeds the Redis driver's maximum of %d: %w", epoch, 1<<24-1, forestall.ErrRefused)
 	case of > epoch:
 		return 0, fmt.Errorf("the data was written in epoch %d, which is newer than %d: %w", of, epoch, forestall.ErrStaleEpoch)
 	case of < epoch:
-		return uint32(epoch) * lives, nil
-	case had%lives == lives-1:
-		return 0, fmt.Errorf("the primary of epoch %d has been started %d times, which is the limit; fail over to begin a new epoch: %w", epoch, lives, forestall.ErrRefused)
+		return uint32(epoch) * timelinesPerEpoch, nil
+	case had%timelinesPerEpoch == timelinesPerEpoch-1:
+		return 0, fmt.Errorf("the primary of epoch %d has been started %d times, which is the limit; fail over to begin a new epoch: %w", epoch, timelinesPerEpoch, forestall.ErrRefused)
 	}
 	return had + 1, nil
 }
 
-// state is what one look at a server told.
+// state is the result of one status query on a server.
 type state struct {
-	writer   bool // a master, as Redis calls it
-	stray    bool // a master by no order of ours: it refuses writes
+	writer   bool // its role is master
+	stray    bool // a master that Forestall did not promote; it rejects writes
 	loading  bool
 	loaded   string // percent of the data, while it is loading
 	logged   bool   // the append-only file is enabled
-	linked   bool   // it receives from source now
+	linked   bool   // the replication link to source is up
 	streamed bool   // it has received commands since its last full sync
-	syncing  bool   // it gets a whole copy: what it has is of no use
-	source   string // host:port; empty: nobody
+	syncing  bool   // a full sync is in progress, so its data is unusable
+	source   string // host:port, or "" if it has no source
 	version  string
-	timeline uint32 // of the data; 0: it does not say
-	offset   uint64 // of what it has done
+	timeline uint32 // of the data; 0 if unknown
+	offset   uint64 // replication offset that it has applied
 }
 
-// position is how far the data goes; unknown where the data does not say of
-// which timeline it is, or is being replaced.
+// position returns the replication position. It is zero if the timeline is unknown or the data
+// is being loaded or replaced.
 func (s state) position() forestall.Position {
 	if s.timeline == 0 || s.syncing || s.loading {
 		return forestall.Position{}
@@ -70,9 +72,9 @@ func (s state) position() forestall.Position {
 	return forestall.Position{Timeline: s.timeline, Offset: s.offset}
 }
 
-// look returns the server's replication state. A full Redis 7.0 rejects MULTI, so
-// look reads the timeline before and after the offset until both readings agree.
-func look(ctx context.Context, c *resp.Conn) (state, error) {
+// queryState returns the server's replication state. A full Redis 7.0 rejects MULTI, so
+// it reads the timeline before and after the offset until both readings agree.
+func queryState(ctx context.Context, c *resp.Conn) (state, error) {
 	for {
 		before, _, err := readTimeline(ctx, c)
 		if err != nil {
@@ -92,7 +94,7 @@ func look(ctx context.Context, c *resp.Conn) (state, error) {
 		}
 		if after == before {
 			least, _, err := configGet(ctx, c, minReplicas)
-			s.timeline, s.loading, s.stray = after, s.loading || loading, s.writer && least == bolt
+			s.timeline, s.loading, s.stray = after, s.loading || loading, s.writer && least == blockingMinReplicas
 			return s, err
 		}
 	}
@@ -108,8 +110,8 @@ func readTimeline(ctx context.Context, c *resp.Conn) (timeline uint32, loading b
 
 // writeTimeline stores timeline in the data. A full server rejects that, so its
 // maxmemory is lifted and saved in r; finishPromotion restores it.
-func writeTimeline(ctx context.Context, p place, r *record, c *resp.Conn, timeline uint32) error {
-	load := []string{"FUNCTION", "LOAD", "REPLACE", code(timeline)}
+func writeTimeline(ctx context.Context, p resourceDir, r *record, c *resp.Conn, timeline uint32) error {
+	load := []string{"FUNCTION", "LOAD", "REPLACE", timelineLibrary(timeline)}
 	if _, err := c.Do(ctx, load...); resp.Kind(err) != "OOM" {
 		return err
 	}
@@ -124,8 +126,8 @@ func writeTimeline(ctx context.Context, p place, r *record, c *resp.Conn, timeli
 }
 
 // finishPromotion restores the settings that were relaxed to write the timeline.
-func finishPromotion(ctx context.Context, ref drivers.Ref, p place, r *record, c *resp.Conn) error {
-	set := []string{"CONFIG", "SET", minReplicas, least(ref)}
+func finishPromotion(ctx context.Context, ref drivers.Ref, p resourceDir, r *record, c *resp.Conn) error {
+	set := []string{"CONFIG", "SET", minReplicas, wantedMinReplicas(ref)}
 	if r.MaxMemory != "" {
 		set = append(set, "maxmemory", r.MaxMemory)
 	}
@@ -135,7 +137,8 @@ func finishPromotion(ctx context.Context, ref drivers.Ref, p place, r *record, c
 	return r.change(p, func(r *record) { r.MaxMemory = "" })
 }
 
-// timelineIn finds the timeline in what FUNCTION LIST answered; 0: none.
+// timelineIn extracts the timeline from the response to FUNCTION LIST. It returns 0 if there
+// is none.
 func timelineIn(v any) uint32 {
 	var find func(v any) string
 	find = func(v any) string {
@@ -155,7 +158,7 @@ func timelineIn(v any) uint32 {
 	_, rest, _ := strings.Cut(text, "return '")
 	digits, _, _ := strings.Cut(rest, "'")
 	n, err := strconv.ParseUint(digits, 10, 32)
-	if err != nil || text != code(uint32(n)) { // another's library by our name
+	if err != nil || text != timelineLibrary(uint32(n)) { // a library with this name that Forestall did not write
 		return 0
 	}
 	return uint32(n)
@@ -176,7 +179,7 @@ func parse(info map[string]string) (state, error) {
 	if info["role"] != "master" && info["role"] != "slave" {
 		return s, fmt.Errorf("the INFO response has no valid role")
 	}
-	if s.source == nobodyHost+":"+nobodyPort {
+	if s.source == placeholderHost+":"+placeholderPort {
 		s.source, s.linked = "", false
 	}
 	n, err := strconv.ParseUint(info[field], 10, 64)

@@ -5,20 +5,19 @@ import (
 	"github.com/forestall/forestall/drivers/owned"
 )
 
-// place is a resource's directory: data has its append-only files.
-type place struct{ owned.Place }
+// resourceDir is a resource's directory. Its data subdirectory holds the append-only files.
+type resourceDir struct{ owned.Place }
 
-func placeOf(dir string) place { return place{owned.PlaceOf(dir)} }
+func dirOf(dir string) resourceDir { return resourceDir{owned.PlaceOf(dir)} }
 
-func (p place) socket() string { return p.At("run", "s") }
+func (p resourceDir) socket() string { return p.At("run", "s") }
 
 // Owns reports whether dir is the directory of a resource of this driver.
-func Owns(dir string) bool { return book.In(owned.PlaceOf(dir)) }
+func Owns(dir string) bool { return stateFile.In(owned.PlaceOf(dir)) }
 
-const book owned.Book[record, *record] = "redis.json"
+const stateFile owned.Book[record, *record] = "redis.json"
 
-// record is what the driver knows of one resource, on disk beside it. One verb
-// at a time writes it.
+// record is a resource's state file. Only one driver method writes it at a time.
 type record struct {
 	owned.Entry
 	// Writer is true if the server was promoted and not fenced since, so a restart
@@ -43,4 +42,6 @@ type record struct {
 	MaxMemory string `json:"max_memory,omitempty"`
 }
 
-func (r *record) change(p place, edit func(*record)) error { return book.Edit(p.Place, r, edit) }
+func (r *record) change(p resourceDir, edit func(*record)) error {
+	return stateFile.Edit(p.Place, r, edit)
+}

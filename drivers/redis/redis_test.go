@@ -24,9 +24,9 @@ import (
 )
 
 const (
-	limit  = time.Minute
-	word   = "cafe au lait"
-	client = "tea with milk"
+	stepTimeout    = time.Minute
+	adminPassword  = "cafe au lait"
+	clientPassword = "tea with milk"
 )
 
 // program is the server under test. `make test-versions` selects others.
@@ -40,12 +40,12 @@ func newBench(tb testing.TB) *bench {
 		"Redis 7, which `make deps` installs (Debian's redis-server)")}
 	b.Use(tb, forestall.GroupSpec{
 		ID: "cache", Kind: forestall.Database, Driver: "redis", Home: "east",
-		Redis: &forestall.RedisSpec{Server: program, PasswordFile: b.Secret(tb, "secret", word), ClientPasswordFile: b.Secret(tb, "clients", client)},
+		Redis: &forestall.RedisSpec{Server: program, PasswordFile: b.Secret(tb, "secret", adminPassword), ClientPasswordFile: b.Secret(tb, "clients", clientPassword)},
 	})
 	return b
 }
 
-// pair gives a writer at epoch 1 and a standby that follows it.
+// pair returns a primary at epoch 1 and a standby that replicates from it.
 func (b *bench) pair(tb testing.TB) (writer, standby drivers.Ref, at drivers.Result) {
 	tb.Helper()
 	return b.Pair(tb, "r-1", "r-2")
@@ -54,9 +54,9 @@ func (b *bench) pair(tb testing.TB) (writer, standby drivers.Ref, at drivers.Res
 // app runs one command as an application, over TCP.
 func app(tb testing.TB, address string, args ...string) (any, error) {
 	tb.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), limit)
+	ctx, cancel := context.WithTimeout(context.Background(), stepTimeout)
 	defer cancel()
-	c, err := resp.Dial(ctx, address, "default", client)
+	c, err := resp.Dial(ctx, address, "default", clientPassword)
 	if err != nil {
 		return nil, err
 	}
@@ -76,7 +76,7 @@ func must(tb testing.TB, address string, args ...string) any {
 // admin runs one command as Forestall does.
 func admin(tb testing.TB, ref drivers.Ref, args ...string) (any, error) {
 	tb.Helper()
-	c, err := here(context.Background(), ref, placeOf(ref.Dir))
+	c, err := connectLocal(context.Background(), ref, dirOf(ref.Dir))
 	if err != nil {
 		tb.Fatal(err)
 	}
@@ -86,11 +86,11 @@ func admin(tb testing.TB, ref drivers.Ref, args ...string) (any, error) {
 
 func crash(tb testing.TB, ref drivers.Ref) {
 	tb.Helper()
-	conformance.Crash(tb, placeOf(ref.Dir).members)
+	conformance.Crash(tb, dirOf(ref.Dir).members)
 }
 
-// instances counts the servers on ref's data by other means than the driver's:
-// processes of the program, in the directory, that no other of them started.
+// instances counts the servers that run on the resource's data, without using the driver. It
+// does not count their forked children.
 func instances(tb testing.TB, ref drivers.Ref) int {
 	tb.Helper()
 	data := procset.Resolved(filepath.Join(ref.Dir, "data"))
@@ -100,7 +100,7 @@ func instances(tb testing.TB, ref drivers.Ref) int {
 	})
 }
 
-func TestTheDriverKeepsTheContract(t *testing.T) {
+func TestConformance(t *testing.T) {
 	b := newBench(t)
 	bad := func(change func(*forestall.RedisSpec)) forestall.GroupSpec {
 		s := b.Spec
@@ -110,13 +110,13 @@ func TestTheDriverKeepsTheContract(t *testing.T) {
 		return s
 	}
 	subject := b.Subject(func() *Driver { return New(b.Driver.cfg) }, crash, instances, map[string]forestall.GroupSpec{
-		"no redis section":         {},
-		"a missing program":        bad(func(r *forestall.RedisSpec) { r.Server = "/no/such/program" }),
-		"a user that is not there": bad(func(r *forestall.RedisSpec) { r.OSUser = "no-such-user" }),
-		"root":                     bad(func(r *forestall.RedisSpec) { r.OSUser = "root" }),
-		"no password file":         bad(func(r *forestall.RedisSpec) { r.PasswordFile = "/no/such/file" }),
-		"no clients' password":     bad(func(r *forestall.RedisSpec) { r.ClientPasswordFile = "/no/such/file" }),
-		"require_sync":             bad(func(r *forestall.RedisSpec) { r.RequireSync = true }),
+		"no redis section":        {},
+		"a missing program":       bad(func(r *forestall.RedisSpec) { r.Server = "/no/such/program" }),
+		"an unknown user":         bad(func(r *forestall.RedisSpec) { r.OSUser = "no-such-user" }),
+		"root":                    bad(func(r *forestall.RedisSpec) { r.OSUser = "root" }),
+		"no password file":        bad(func(r *forestall.RedisSpec) { r.PasswordFile = "/no/such/file" }),
+		"no client password file": bad(func(r *forestall.RedisSpec) { r.ClientPasswordFile = "/no/such/file" }),
+		"require_sync":            bad(func(r *forestall.RedisSpec) { r.RequireSync = true }),
 	})
 	subject.Owns, subject.Stop = Owns, Stop
 	conformance.Run(t, subject)
@@ -133,7 +133,7 @@ func TestRequireSyncIsRefusedWithTheReason(t *testing.T) {
 	}
 }
 
-func TestASwitchoverLosesNoWriteAndTheOldWriterFollows(t *testing.T) {
+func TestSwitchoverLosesNoWriteAndFormerPrimaryRejoins(t *testing.T) {
 	b := newBench(t)
 	writer, standby, at := b.pair(t)
 	for i := range 200 {
@@ -141,7 +141,7 @@ func TestASwitchoverLosesNoWriteAndTheOldWriterFollows(t *testing.T) {
 	}
 	writer.Epoch, standby.Epoch = 2, 2
 	final := b.Do(t, (*Driver).Fence, writer)
-	if final.Position.Timeline != 1*lives || final.Position.Offset == 0 {
+	if final.Position.Timeline != 1*timelinesPerEpoch || final.Position.Offset == 0 {
 		t.Fatalf("final %+v", final)
 	}
 	tooFar := standby
@@ -151,7 +151,7 @@ func TestASwitchoverLosesNoWriteAndTheOldWriterFollows(t *testing.T) {
 	}
 	standby.MinPosition = final.Position
 	now := b.Do(t, (*Driver).Activate, standby)
-	if now.Position.Timeline != 2*lives || !final.Position.Less(now.Position) {
+	if now.Position.Timeline != 2*timelinesPerEpoch || !final.Position.Less(now.Position) {
 		t.Errorf("at %s after %s", now.Position, final.Position)
 	}
 	if n := must(t, now.Address, "DBSIZE"); n != int64(200) {
@@ -161,9 +161,9 @@ func TestASwitchoverLosesNoWriteAndTheOldWriterFollows(t *testing.T) {
 	writer.Source = now.Address
 	b.Do(t, (*Driver).Provision, writer)
 	if v := must(t, at.Address, "GET", "after"); v != "1" {
-		t.Errorf("the old writer has %v", v)
+		t.Errorf("the former primary has %v", v)
 	}
-	if o := b.Observe(t, writer); !o.Ready || o.Data.Role != forestall.RoleStandby || o.Data.Replayed.Timeline != 2*lives {
+	if o := b.Observe(t, writer); !o.Ready || o.Data.Role != forestall.RoleStandby || o.Data.Replayed.Timeline != 2*timelinesPerEpoch {
 		t.Errorf("%+v %+v", o, o.Data)
 	}
 	if o := b.Observe(t, standby); !o.Ready || o.Data.Role != forestall.RoleWriter || o.Data.Unfenceable != "" {
@@ -171,14 +171,14 @@ func TestASwitchoverLosesNoWriteAndTheOldWriterFollows(t *testing.T) {
 	}
 }
 
-func TestAMoveThatIsUndoneGivesTheOldHolderBack(t *testing.T) {
+func TestSwitchoverRollbackRestoresFormerPrimary(t *testing.T) {
 	b := newBench(t)
 	writer, _, at := b.pair(t)
 	must(t, at.Address, "SET", "k", "v")
 	writer.Epoch = 2
 	final := b.Do(t, (*Driver).Fence, writer)
 	writer.Epoch, writer.MinPosition = 3, final.Position
-	if again := b.Do(t, (*Driver).Activate, writer); again.Position.Timeline != 3*lives {
+	if again := b.Do(t, (*Driver).Activate, writer); again.Position.Timeline != 3*timelinesPerEpoch {
 		t.Errorf("%+v", again)
 	}
 	if v := must(t, at.Address, "GET", "k"); v != "v" {
@@ -186,36 +186,36 @@ func TestAMoveThatIsUndoneGivesTheOldHolderBack(t *testing.T) {
 	}
 }
 
-func TestAWriterThatIsHandedBackRunsOnAndWritesWhenItStartsAgain(t *testing.T) {
+func TestReleaseLeavesPrimaryRunningAndWritable(t *testing.T) {
 	b := newBench(t)
 	writer, _, at := b.pair(t)
 	must(t, at.Address, "SET", "k", "v")
-	t.Cleanup(func() { // it is nobody's: put the record back, so that the bench can remove it
+	t.Cleanup(func() { // restore the state file, so that the fixture can remove the released server
 		var r record
-		if err := r.change(placeOf(writer.Dir), func(r *record) { r.Resource, r.Group, r.OwnData = writer.Resource, writer.Group, true }); err != nil {
+		if err := r.change(dirOf(writer.Dir), func(r *record) { r.Resource, r.Group, r.OwnData = writer.Resource, writer.Group, true }); err != nil {
 			t.Error(err)
 		}
 	})
 	b.Do(t, (*Driver).Release, writer)
 	b.Do(t, (*Driver).Release, writer)
 	if Owns(writer.Dir) {
-		t.Error("it is still ours")
+		t.Error("the server is still managed")
 	}
 	must(t, at.Address, "SET", "k", "w")
 	crash(t, writer)
-	cmd := exec.Command(program, placeOf(writer.Dir).conf())
+	cmd := exec.Command(program, dirOf(writer.Dir).conf())
 	cmd.Dir = "/"
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
-	go cmd.Wait() //nolint:errcheck // it is killed
-	conformance.Until(t, "it takes writes", func() bool { _, err := app(t, at.Address, "APPEND", "k", "x"); return err == nil })
+	go cmd.Wait()
+	conformance.Until(t, "the server accepts writes", func() bool { _, err := app(t, at.Address, "APPEND", "k", "x"); return err == nil })
 	if got, err := app(t, at.Address, "GET", "k"); err != nil || got != "wx" {
 		t.Errorf("its data: %v, %v", got, err)
 	}
 }
 
-func TestAWriterStartedByStockMeansTakesNoWrite(t *testing.T) {
+func TestExternallyStartedPrimaryRejectsWrites(t *testing.T) {
 	b := newBench(t)
 	writer, _, at := b.pair(t)
 	must(t, at.Address, "SET", "k", "v")
@@ -223,27 +223,27 @@ func TestAWriterStartedByStockMeansTakesNoWrite(t *testing.T) {
 	conf := filepath.Join(writer.Dir, "conf", "redis.conf")
 	cmd := exec.Command(program, conf)
 	cmd.Dir = "/"
-	var said strings.Builder
-	cmd.Stdout = &said
+	var output strings.Builder
+	cmd.Stdout = &output
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
 	ended := make(chan struct{})
-	go func() { defer close(ended); cmd.Wait() }() //nolint:errcheck // it is killed, or the loop below tells
+	go func() { defer close(ended); cmd.Wait() }()
 	refused := func(kind string) {
 		t.Helper()
 		for {
 			_, err := app(t, at.Address, "SET", "k", "stolen")
 			select {
 			case <-ended:
-				t.Fatalf("the server ended (%v): %s", cmd.ProcessState, &said)
+				t.Fatalf("the server ended (%v): %s", cmd.ProcessState, &output)
 			default:
 			}
 			if errors.Is(err, unix.ECONNREFUSED) || resp.Kind(err) == "LOADING" {
 				continue
 			}
 			if resp.Kind(err) != kind {
-				t.Errorf("a write was answered by %v, want %s", err, kind)
+				t.Errorf("a write returned %v, want %s", err, kind)
 			}
 			return
 		}
@@ -254,7 +254,7 @@ func TestAWriterStartedByStockMeansTakesNoWrite(t *testing.T) {
 			t.Errorf("an application may %s: %v", name, err)
 		}
 	}
-	// Even whoever has the administrator's password and promotes it by the book.
+	// Writes are rejected even after REPLICAOF NO ONE by an administrator.
 	if _, err := admin(t, writer, "REPLICAOF", "NO", "ONE"); err != nil {
 		t.Fatal(err)
 	}
@@ -263,18 +263,18 @@ func TestAWriterStartedByStockMeansTakesNoWrite(t *testing.T) {
 		t.Errorf("%+v", o)
 	}
 	if _, err := admin(t, writer, "CONFIG", "REWRITE"); resp.Kind(err) != "NOPERM" {
-		t.Errorf("the server may rewrite its own gate: %v", err)
+		t.Errorf("the server may rewrite its write block: %v", err)
 	}
-	b.Do(t, (*Driver).Restart, writer) // ours: it was ordered to write
+	b.Do(t, (*Driver).Restart, writer) // the state file marks it as the primary, so Restart promotes it
 	must(t, at.Address, "SET", "k", "w")
 }
 
-func TestAFenceKillsWhatIsStopped(t *testing.T) {
+func TestFenceKillsSuspendedServer(t *testing.T) {
 	b := newBench(t)
 	writer, standby, at := b.pair(t)
 	must(t, at.Address, "SET", "k", "v")
-	must(t, at.Address, "WAIT", "1", "60000") // else it may be lost, as Redis says
-	q, ok := placeOf(writer.Dir).server()
+	must(t, at.Address, "WAIT", "1", "60000") // replication is asynchronous, so the write could be lost otherwise
+	q, ok := dirOf(writer.Dir).server()
 	if !ok {
 		t.Fatal("no server")
 	}
@@ -282,7 +282,7 @@ func TestAFenceKillsWhatIsStopped(t *testing.T) {
 		t.Fatal(err)
 	}
 	if o := b.Observe(t, writer); o.Running != "unknown" || o.Ready || o.Data.Role != "" {
-		t.Errorf("a server that does not answer is unknown: %+v", o)
+		t.Errorf("a suspended server must be reported as unknown: %+v", o)
 	}
 	writer.Epoch, writer.How = 2, forestall.FenceImmediate
 	if res := b.Do(t, (*Driver).Fence, writer); !res.Empty || res.Position.Known() || instances(t, writer) != 0 {
@@ -295,7 +295,7 @@ func TestAFenceKillsWhatIsStopped(t *testing.T) {
 	}
 }
 
-func TestALeaseThatIsNotHeldActivatesNobody(t *testing.T) {
+func TestActivateFailsWithoutLease(t *testing.T) {
 	b := newBench(t)
 	ref, at := b.Server(t, "r-1", "", 1)
 	lost := errors.New("the lease is not held")
@@ -304,11 +304,11 @@ func TestALeaseThatIsNotHeldActivatesNobody(t *testing.T) {
 		t.Errorf("%v", err)
 	}
 	if _, err := app(t, at.Address, "SET", "k", "v"); resp.Kind(err) != "READONLY" {
-		t.Errorf("a write was answered by %v", err)
+		t.Errorf("a write returned %v", err)
 	}
 }
 
-func TestDataOfALaterWriterIsNotGivenUpForOlder(t *testing.T) {
+func TestRejoinRefusesSourceWithOlderTimeline(t *testing.T) {
 	b := newBench(t)
 	writer, standby, at := b.pair(t)
 	standby.Epoch = 2
@@ -316,7 +316,7 @@ func TestDataOfALaterWriterIsNotGivenUpForOlder(t *testing.T) {
 	later := b.Do(t, (*Driver).Activate, standby)
 	must(t, later.Address, "SET", "k", "later")
 	writer.Epoch = 2
-	b.Do(t, (*Driver).Restart, writer) // by a wrong order, with the data of epoch 1
+	b.Do(t, (*Driver).Restart, writer) // a mistaken task; the server has the data of epoch 1
 	writer.Epoch = 3
 	b.Do(t, (*Driver).Fence, writer)
 	b.Do(t, (*Driver).Restart, writer)
@@ -331,7 +331,7 @@ func TestDataOfALaterWriterIsNotGivenUpForOlder(t *testing.T) {
 	}
 }
 
-func TestNoSecretIsOnDiskOrOnACommandLine(t *testing.T) {
+func TestPasswordsAreNotOnDiskOrCommandLine(t *testing.T) {
 	b := newBench(t)
 	writer, standby, at := b.pair(t)
 	must(t, at.Address, "SET", "k", "v")
@@ -344,8 +344,8 @@ func TestNoSecretIsOnDiskOrOnACommandLine(t *testing.T) {
 			if errors.Is(err, os.ErrNotExist) {
 				return nil // the server has renamed a temporary file
 			}
-			if strings.Contains(string(text), word) || strings.Contains(string(text), client) {
-				t.Errorf("%s has it", path)
+			if strings.Contains(string(text), adminPassword) || strings.Contains(string(text), clientPassword) {
+				t.Errorf("%s contains a password", path)
 			}
 			return err
 		})
@@ -355,18 +355,18 @@ func TestNoSecretIsOnDiskOrOnACommandLine(t *testing.T) {
 		for _, pid := range b.Driver.Processes(ref) {
 			for _, file := range []string{"cmdline", "environ"} {
 				text, _ := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/" + file)
-				if strings.Contains(string(text), word) {
-					t.Errorf("%s of %d has it", file, pid)
+				if strings.Contains(string(text), adminPassword) {
+					t.Errorf("%s of process %d contains the password", file, pid)
 				}
 			}
 		}
 	}
 	if _, err := app(t, at.Address, "CONFIG", "GET", "masterauth"); resp.Kind(err) != "NOPERM" {
-		t.Errorf("an application may read it: %v", err)
+		t.Errorf("an application may read masterauth: %v", err)
 	}
 }
 
-func TestTimelinesOrderWritersByEpochAndLife(t *testing.T) {
+func TestTimelineIncreasesWithEpochAndPromotionCount(t *testing.T) {
 	for _, c := range []struct {
 		had   uint32
 		epoch uint64
@@ -380,28 +380,28 @@ func TestTimelinesOrderWritersByEpochAndLife(t *testing.T) {
 		{512, 1, 0, forestall.ErrStaleEpoch},
 		{0, 1 << 24, 0, forestall.ErrRefused},
 	} {
-		got, err := next(c.had, c.epoch)
+		got, err := nextTimeline(c.had, c.epoch)
 		if got != c.want || !errors.Is(err, c.err) {
 			t.Errorf("after %d, by epoch %d: %d %v", c.had, c.epoch, got, err)
 		}
 	}
-	library := []any{[]any{"library_name", "forestall", "functions", []any{[]any{"name", function}}, "library_code", code(513)}}
+	library := []any{[]any{"library_name", "forestall", "functions", []any{[]any{"name", function}}, "library_code", timelineLibrary(513)}}
 	if got := timelineIn(library); got != 513 {
 		t.Errorf("read back as %d", got)
 	}
-	if got := timelineIn([]any{[]any{"library_code", code(513) + " -- mine now"}}); got != 0 {
-		t.Errorf("somebody else's is read as %d", got)
+	if got := timelineIn([]any{[]any{"library_code", timelineLibrary(513) + " -- mine now"}}); got != 0 {
+		t.Errorf("a foreign library is read as %d", got)
 	}
 }
 
-func TestADrillWaitsForASaveThatIsUnderWay(t *testing.T) {
+func TestDrillWaitsForRunningBackgroundSave(t *testing.T) {
 	b := newBench(t)
 	one, _ := b.Server(t, "r-1", "", 1)
 	at := b.Do(t, (*Driver).Activate, one)
 	for i := range 20 {
 		must(t, at.Address, "SET", strconv.Itoa(i), "v")
 	}
-	// As one that was cut short leaves it: 20 ms a key.
+	// Start a slow save (20 ms per key), such as an interrupted drill leaves behind.
 	for _, command := range [][]string{{"CONFIG", "SET", "rdb-key-save-delay", "20000"}, {"BGSAVE"}, {"CONFIG", "SET", "rdb-key-save-delay", "0"}} {
 		if _, err := admin(t, one, command...); err != nil {
 			t.Fatal(err)
@@ -412,10 +412,10 @@ func TestADrillWaitsForASaveThatIsUnderWay(t *testing.T) {
 	}
 }
 
-func TestAFlippedBitInTheConfigurationIsMendedBeforeAServerStarts(t *testing.T) {
+func TestFlippedBitInConfigurationIsRepairedBeforeStart(t *testing.T) {
 	b := newBench(t)
 	ref := b.Ref("r-1", 1)
-	p := placeOf(ref.Dir)
+	p := dirOf(ref.Dir)
 	write := func() error {
 		_, err := b.Driver.layOut(ref, p, record{}, false)
 		return err

@@ -74,8 +74,8 @@ type reloaded struct {
 // password files. The port, the program and the settings that Redis cannot change
 // at run time are returned as pending.
 func (d *Driver) Reload(ctx context.Context, ref drivers.Ref) ([]forestall.PendingChange, error) {
-	p, spec := placeOf(ref.Dir), ref.Spec.Redis
-	r, _, err := book.Observe(ref)
+	p, spec := dirOf(ref.Dir), ref.Spec.Redis
+	r, _, err := stateFile.Observe(ref)
 	if err != nil || r.Resource == "" {
 		return nil, err
 	}
@@ -120,13 +120,13 @@ func change(field string, from, to any) forestall.PendingChange {
 
 // reload brings the running server and its redis.conf in line with want.
 func (d *Driver) reload(ctx context.Context, ref drivers.Ref, r record, want reloaded) (pending []forestall.PendingChange, err error) {
-	p := placeOf(ref.Dir)
-	c, err := here(ctx, ref, p)
+	p := dirOf(ref.Dir)
+	c, err := connectLocal(ctx, ref, p)
 	if err != nil {
 		return nil, err
 	}
 	defer c.Close()
-	s, err := look(ctx, c)
+	s, err := queryState(ctx, c)
 	if err != nil {
 		return nil, err
 	}
@@ -134,7 +134,7 @@ func (d *Driver) reload(ctx context.Context, ref drivers.Ref, r record, want rel
 		pending = append(pending, change("redis.server", running+" "+s.version, want.server+" "+want.version))
 	}
 	file, err := os.ReadFile(p.conf())
-	if err != nil || string(file) == want.conf+gate && r.Started == nil && pending == nil {
+	if err != nil || string(file) == want.conf+writeBlock && r.Started == nil && pending == nil {
 		return nil, err
 	}
 	previous, next := directives(string(file)), directives(want.conf)
@@ -154,7 +154,7 @@ func (d *Driver) reload(ctx context.Context, ref drivers.Ref, r record, want rel
 		}
 	}
 	if r.Writer && s.writer && !s.stray { // any other server keeps its write block
-		values[minReplicas] = least(ref)
+		values[minReplicas] = wantedMinReplicas(ref)
 	}
 	immutable, err := applySettings(ctx, c, values)
 	if err == nil {
@@ -178,20 +178,20 @@ func differing(a, b, c map[string]string) []string {
 // and returns its values of the named settings. Redis thereby validates the whole
 // configuration, parses the values, and supplies the defaults of removed settings.
 func (d *Driver) evaluate(ctx context.Context, ref drivers.Ref, names []string) (values map[string]string, err error) {
-	aside := place{placeOf(ref.Dir).Drill()}
-	ref.Dir = aside.String()
+	scratch := resourceDir{dirOf(ref.Dir).Drill()}
+	ref.Dir = scratch.String()
 	defer func() {
 		after, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second)
 		defer cancel()
-		err = errors.Join(err, sweep(after, aside))
+		err = errors.Join(err, removeScratch(after, scratch))
 	}()
-	if err := errors.Join(sweep(ctx, aside), os.MkdirAll(aside.Data(), 0o711)); err != nil {
+	if err := errors.Join(removeScratch(ctx, scratch), os.MkdirAll(scratch.Data(), 0o711)); err != nil {
 		return nil, err
 	}
-	if err := d.start(ctx, ref, aside, &record{}, true); err != nil {
+	if err := d.start(ctx, ref, scratch, &record{}, true); err != nil {
 		return nil, fmt.Errorf("a test server did not start with the new redis.settings and redis.users: %w", err)
 	}
-	c, err := here(ctx, ref, aside)
+	c, err := connectLocal(ctx, ref, scratch)
 	if err != nil {
 		return nil, err
 	}
@@ -242,11 +242,11 @@ func applySettings(ctx context.Context, c *resp.Conn, values map[string]string) 
 // persist prepares a primary for a restart in place. Without a complete
 // append-only file it would come back empty and empty its replicas, so persist
 // pauses writes and saves a snapshot. On an error the server keeps running.
-func persist(ctx context.Context, ref drivers.Ref, p place) error {
+func persist(ctx context.Context, ref drivers.Ref, p resourceDir) error {
 	if _, runs := p.server(); !runs {
 		return nil
 	}
-	c, err := here(ctx, ref, p)
+	c, err := connectLocal(ctx, ref, p)
 	if err != nil {
 		return err
 	}
@@ -269,7 +269,7 @@ func persist(ctx context.Context, ref drivers.Ref, p place) error {
 		}
 	}
 	if err = run(ctx, c, []string{"CLIENT", "PAUSE", "3600000", "WRITE"}, []string{"SAVE"}); err != nil {
-		after, cancel := context.WithTimeout(context.WithoutCancel(ctx), askFor)
+		after, cancel := context.WithTimeout(context.WithoutCancel(ctx), queryTimeout)
 		defer cancel()
 		err = errors.Join(err, run(after, c, []string{"CLIENT", "UNPAUSE"}))
 	}

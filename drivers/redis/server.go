@@ -29,25 +29,25 @@ import (
 )
 
 const (
-	// self is the user by which the driver comes in.
-	self = "forestall"
-	// custom is the user of the operating system that Debian gives Redis.
-	custom = "redis"
-	// nobody is whom a server follows that just started: no port of this host
-	// below 1024 is opened but by root.
-	nobodyHost, nobodyPort = "127.0.0.1", "1"
-	// bolt is how many replicas a server that just started must have before it
-	// takes a write: more than anybody has. It binds writers only, and so those
-	// that somebody else promoted.
-	bolt = "1000000"
-	// askFor is how long one look may take, connecting included.
-	askFor   = time.Second
-	dumpFile = "forestall.rdb"
+	// adminUser is the Redis ACL user that the driver logs in as.
+	adminUser = "forestall"
+	// defaultOSUser is the operating system user that Debian creates for Redis.
+	defaultOSUser = "redis"
+	// A newly started server is a replica of this placeholder address. Only root can listen on a
+	// local port below 1024.
+	placeholderHost, placeholderPort = "127.0.0.1", "1"
+	// blockingMinReplicas is the unreachable min-replicas-to-write of a newly started server.
+	// The setting applies only to a primary, so it blocks writes after a promotion outside
+	// Forestall.
+	blockingMinReplicas = "1000000"
+	// queryTimeout limits one status query, including the connection.
+	queryTimeout = time.Second
+	dumpFile     = "forestall.rdb"
 )
 
-// members finds the whole process set: by program and directory, whoever
-// started it, and what we started by the marker.
-func (p place) members() ([]procset.Proc, error) {
+// members returns all processes of the resource: servers that run in its data directory,
+// however they were started, and processes with its marker.
+func (p resourceDir) members() ([]procset.Proc, error) {
 	data := procset.Resolved(p.Data())
 	return procset.Find(func(q procset.Proc) bool {
 		return q.Directory() == data && p.isServer(q.Program()) || q.Bears(p.Marker())
@@ -55,24 +55,24 @@ func (p place) members() ([]procset.Proc, error) {
 }
 
 // isServer reports whether program is Redis, Valkey or the spec's redis.server.
-func (p place) isServer(program string) bool {
+func (p resourceDir) isServer(program string) bool {
 	if hasServerName(program) {
 		return true
 	}
-	r, err := book.Read(p.Place)
+	r, err := stateFile.Read(p.Place)
 	return err == nil && r.Server != "" && program == procset.Resolved(r.Server)
 }
 
-// server finds the one that serves: its parent is not of the set.
-func (p place) server() (procset.Proc, bool) {
+// server returns the main server process, whose parent is not one of the resource's processes.
+func (p resourceDir) server() (procset.Proc, bool) {
 	set, err := p.members()
 	if err != nil {
 		return procset.Proc{}, false
 	}
-	return first(set)
+	return mainProcess(set)
 }
 
-func first(set []procset.Proc) (procset.Proc, bool) {
+func mainProcess(set []procset.Proc) (procset.Proc, bool) {
 	i := slices.IndexFunc(set, func(q procset.Proc) bool {
 		return !slices.ContainsFunc(set, func(other procset.Proc) bool { return other.PID == q.Parent })
 	})
@@ -82,22 +82,22 @@ func first(set []procset.Proc) (procset.Proc, bool) {
 	return set[i], true
 }
 
-// look finds the whole process set, and the one of it that serves.
-func (p place) look() (procset.Proc, []procset.Proc, error) {
+// listProcesses returns the main server process and all processes of the resource.
+func (p resourceDir) listProcesses() (procset.Proc, []procset.Proc, error) {
 	set, err := p.members()
-	q, _ := first(set)
+	q, _ := mainProcess(set)
 	return q, set, err
 }
 
-// kill returns nil when the whole process set was seen empty.
-func (p place) kill(ctx context.Context) error { return owned.Kill(ctx, p.members) }
+// kill kills all processes of the resource and returns nil once none is left.
+func (p resourceDir) kill(ctx context.Context) error { return owned.Kill(ctx, p.members) }
 
 // Stop kills all processes of the resource in dir, including those of a drill, and
 // returns nil once none is left. The guardian uses it, so it needs no agent or epoch
 // and writes nothing to disk.
 func Stop(ctx context.Context, dir string) error {
-	p := placeOf(dir)
-	for _, q := range []place{p, {p.Drill()}} {
+	p := dirOf(dir)
+	for _, q := range []resourceDir{p, {p.Drill()}} {
 		if err := q.kill(ctx); err != nil {
 			return fmt.Errorf("stop %s: %w", q, err)
 		}
@@ -105,28 +105,28 @@ func Stop(ctx context.Context, dir string) error {
 	return nil
 }
 
-// password is the one line of a file.
+// password reads a password file, which must hold one line of printable ASCII.
 func password(path string) (string, error) {
 	b, err := os.ReadFile(path)
 	if err != nil {
 		return "", fmt.Errorf("read the password: %w", err)
 	}
-	word := strings.TrimRight(string(b), "\r\n")
-	plain := word != ""
-	for _, r := range word {
+	secret := strings.TrimRight(string(b), "\r\n")
+	plain := secret != ""
+	for _, r := range secret {
 		plain = plain && r >= ' ' && r <= '~'
 	}
 	if !plain {
 		return "", fmt.Errorf("the password in %s must be one line of printable ASCII: %w", path, forestall.ErrInvalid)
 	}
-	return word, nil
+	return secret, nil
 }
 
-// layOut makes the directories and the configuration. What is on disk never
-// makes a writer, whoever starts it: it follows nobody, read-only, and with a
-// bolt before the first write (docs/adr/0072). It has hashes of passwords only.
-func (d *Driver) layOut(ref drivers.Ref, p place, r record, drill bool) (owned.Account, error) {
-	a, err := owned.AccountOf(ref.Spec.Redis.OSUser, custom)
+// layOut creates the directories and writes redis.conf. However a server is started with that
+// file, it is a read-only replica without a source, and min-replicas-to-write blocks its
+// writes (docs/adr/0072). The file holds only password hashes.
+func (d *Driver) layOut(ref drivers.Ref, p resourceDir, r record, drill bool) (owned.Account, error) {
+	a, err := owned.AccountOf(ref.Spec.Redis.OSUser, defaultOSUser)
 	if err != nil {
 		return a, err
 	}
@@ -147,24 +147,25 @@ func (d *Driver) layOut(ref drivers.Ref, p place, r record, drill bool) (owned.A
 	if err != nil {
 		return a, err
 	}
-	return a, p.configure(a, text+gate)
+	return a, p.configure(a, text+writeBlock)
 }
 
-// gate ends each configuration with which we start a server.
-const gate = "replicaof " + nobodyHost + " " + nobodyPort + "\nmin-replicas-to-write " + bolt + "\n"
+// writeBlock is the start-up write block. It ends every redis.conf with which the driver
+// starts a server.
+const writeBlock = "replicaof " + placeholderHost + " " + placeholderPort + "\nmin-replicas-to-write " + blockingMinReplicas + "\n"
 
-// conf is the file that a server of p reads.
-func (p place) conf() string { return filepath.Join(p.Conf(), "redis.conf") }
+// conf returns the path of redis.conf.
+func (p resourceDir) conf() string { return filepath.Join(p.Conf(), "redis.conf") }
 
-func (p place) configure(a owned.Account, text string) error {
+func (p resourceDir) configure(a owned.Account, text string) error {
 	if err := durable.WriteFile(p.conf(), []byte(text), 0o640); err != nil || !a.SwitchTo {
 		return err
 	}
 	return os.Chown(p.conf(), 0, a.GID)
 }
 
-// configuration is redis.conf, but for the gate.
-func configuration(ref drivers.Ref, p place, r record, drill bool) (string, error) {
+// configuration returns the content of redis.conf without writeBlock.
+func configuration(ref drivers.Ref, p resourceDir, r record, drill bool) (string, error) {
 	accounts, err := users(ref.Spec.Redis, r)
 	if err != nil {
 		return "", err
@@ -182,7 +183,7 @@ func configuration(ref drivers.Ref, p place, r record, drill bool) (string, erro
 	set(maxLag, "10")
 	declared := settings(ref)
 	for _, name := range slices.Sorted(maps.Keys(declared)) {
-		set(name, declared[name]) // the gate overrides min-replicas-to-write until a promotion
+		set(name, declared[name]) // writeBlock overrides min-replicas-to-write until a promotion
 	}
 	set("daemonize", "no")
 	set("supervised", "no")
@@ -193,7 +194,7 @@ func configuration(ref drivers.Ref, p place, r record, drill bool) (string, erro
 	set("appendfilename", "forestall.aof")
 	set("unixsocket", strconv.Quote(p.socket()))
 	set("unixsocketperm", "700")
-	set("protected-mode", "no") // nobody comes in without a password
+	set("protected-mode", "no") // every user needs a password
 	if drill {
 		set("port", "0")
 		set("appendonly", "no")
@@ -204,26 +205,26 @@ func configuration(ref drivers.Ref, p place, r record, drill bool) (string, erro
 		set("replica-announce-port", strconv.Itoa(r.Port))
 	}
 	set("replica-read-only", "yes")
-	set("replica-serve-stale-data", "yes") // how far it is can be asked
+	set("replica-serve-stale-data", "yes") // so that its position can be queried while the link is down
 	for _, name := range slices.Sorted(maps.Keys(accounts)) {
 		set("user", userLine(name, accounts[name]))
 	}
 	return b.String(), nil
 }
 
-func hash(word string) string {
-	h := sha256.Sum256([]byte(word))
+func hash(secret string) string {
+	h := sha256.Sum256([]byte(secret))
 	return hex.EncodeToString(h[:])
 }
 
-// start brings the server up, as a replica of nobody that takes no write, and
-// returns when it answers.
-func (d *Driver) start(ctx context.Context, ref drivers.Ref, p place, r *record, drill bool) error {
+// start starts the server as a read-only replica without a source, unless it is running. It
+// returns once the server has loaded its data and responds.
+func (d *Driver) start(ctx context.Context, ref drivers.Ref, p resourceDir, r *record, drill bool) error {
 	if _, err := os.Stat(p.Data()); errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("there is no data in %s: provision it first: %w", p.Data(), forestall.ErrRefused)
 	}
 	if q, runs := p.server(); runs && q.State != 'T' {
-		if c, err := d.answering(ctx, ref, p); err == nil {
+		if c, err := d.awaitLoaded(ctx, ref, p); err == nil {
 			c.Close()
 			return nil
 		} else if ctx.Err() != nil {
@@ -259,29 +260,29 @@ func (d *Driver) start(ctx context.Context, ref drivers.Ref, p place, r *record,
 		return nil
 	}
 	if err != nil && ctx.Err() == nil && ref.Spec.Redis.Port == 0 && !drill {
-		r.change(p, func(r *record) { r.Port = 0 }) //nolint:errcheck // only a better chance for the next try
+		r.change(p, func(r *record) { r.Port = 0 }) // best effort: the next attempt picks another port
 	}
 	return err
 }
 
 // lastWorking returns the redis.conf with which the server last ran, or "" if
 // start must not fall back to it. A rolling restart has its own rollback.
-func lastWorking(ref drivers.Ref, p place, r record) string {
+func lastWorking(ref drivers.Ref, p resourceDir, r record) string {
 	file, err := os.ReadFile(p.conf())
 	conf, ran := string(file), r.Writer || r.Fenced || r.Source != ""
 	port := fmt.Sprintf("\nport %d\n", cmp.Or(ref.Spec.Redis.Port, r.Port))
-	if _, userErr := owned.AccountOf(ref.Spec.Redis.OSUser, custom); userErr != nil || err != nil {
+	if _, userErr := owned.AccountOf(ref.Spec.Redis.OSUser, defaultOSUser); userErr != nil || err != nil {
 		return ""
 	}
-	if !ran || ref.Restarting || !strings.HasSuffix(conf, "\n"+gate) || !strings.Contains(conf, port) {
+	if !ran || ref.Restarting || !strings.HasSuffix(conf, "\n"+writeBlock) || !strings.Contains(conf, port) {
 		return ""
 	}
 	return conf
 }
 
 // launch runs the server with the redis.conf in p and waits until it responds.
-func (d *Driver) launch(ctx context.Context, ref drivers.Ref, p place, a owned.Account) error {
-	cmd := exec.Command(ref.Spec.Redis.Server, p.conf()) // it outlives ctx and us
+func (d *Driver) launch(ctx context.Context, ref drivers.Ref, p resourceDir, a owned.Account) error {
+	cmd := exec.Command(ref.Spec.Redis.Server, p.conf()) // not CommandContext: the server outlives ctx and the agent
 	cmd.Dir = p.Data()
 	cmd.Env = []string{"PATH=/usr/bin:/bin", "LC_ALL=C.UTF-8", "TZ=UTC", p.Marker(), "FORESTALL_RESOURCE=" + string(ref.Resource), "FORESTALL_GROUP=" + string(ref.Group)}
 	cmd.SysProcAttr = a.Attributes()
@@ -289,7 +290,7 @@ func (d *Driver) launch(ctx context.Context, ref drivers.Ref, p place, a owned.A
 	if err != nil {
 		return err
 	}
-	c, err := d.answering(ctx, ref, p)
+	c, err := d.awaitLoaded(ctx, ref, p)
 	if err != nil {
 		child.Reap()
 		return err
@@ -298,8 +299,8 @@ func (d *Driver) launch(ctx context.Context, ref drivers.Ref, p place, a owned.A
 	return nil
 }
 
-// lastWords is the end of the log.
-func (p place) lastWords() string {
+// logSummary returns the last lines of the server's log.
+func (p resourceDir) logSummary() string {
 	lines := p.LastLines()
 	if len(lines) == 0 {
 		return "none"
@@ -308,24 +309,24 @@ func (p place) lastWords() string {
 	return passwordHash.ReplaceAllString(strings.Join(lines[max(0, len(lines)-3):], "; "), "#...")
 }
 
-// here connects to the local server through its socket. If the password file has
+// connectLocal connects to the local server through its socket. If the password file has
 // changed or is unreadable, it logs in as agentUser.
-func here(ctx context.Context, ref drivers.Ref, p place) (*resp.Conn, error) {
+func connectLocal(ctx context.Context, ref drivers.Ref, p resourceDir) (*resp.Conn, error) {
 	dir, err := os.Open(p.Run())
 	if err != nil {
 		return nil, err
 	}
-	defer dir.Close() //nolint:errcheck // only passed through
+	defer dir.Close()
 	// A socket path is limited to 107 bytes, so go through the open directory.
 	socket := fmt.Sprintf("/proc/self/fd/%d/s", dir.Fd())
-	word, err := password(ref.Spec.Redis.PasswordFile)
+	secret, err := password(ref.Spec.Redis.PasswordFile)
 	if err == nil {
 		var c *resp.Conn
-		if c, err = resp.Dial(ctx, socket, self, word); resp.Kind(err) != "WRONGPASS" {
+		if c, err = resp.Dial(ctx, socket, adminUser, secret); resp.Kind(err) != "WRONGPASS" {
 			return c, err
 		}
 	}
-	r, readErr := book.Read(p.Place)
+	r, readErr := stateFile.Read(p.Place)
 	if readErr != nil || r.AgentPassword == "" {
 		return nil, err
 	}
@@ -351,44 +352,45 @@ func configGet(ctx context.Context, c *resp.Conn, name string) (value string, ok
 	return value, ok, err
 }
 
-// answering waits until the server has its data and answers; it ends early when
-// the server does, with what it last said.
-func (d *Driver) answering(ctx context.Context, ref drivers.Ref, p place) (*resp.Conn, error) {
+// awaitLoaded waits until the server has loaded its data, and returns a connection to it. If
+// the server exits, it returns an error with the end of the log.
+func (d *Driver) awaitLoaded(ctx context.Context, ref drivers.Ref, p resourceDir) (*resp.Conn, error) {
 	began := time.Now()
 	var load owned.Loading
 	for wait := 2 * time.Millisecond; ; wait = min(2*wait, 100*time.Millisecond) {
-		c, err := d.asked(ctx, ref, p)
+		c, err := d.connectIfLoaded(ctx, ref, p)
 		if err == nil {
 			return c, nil
 		}
 		set, serr := p.members()
 		if serr == nil && len(set) == 0 {
-			return nil, fmt.Errorf("the server exited during startup; server log: %s", p.lastWords())
+			return nil, fmt.Errorf("the server exited during startup; server log: %s", p.logSummary())
 		}
 		// A loading server responds only between large parts of its data.
-		if q, ok := first(set); ok && (errors.Is(err, errLoading) || errors.Is(err, context.DeadlineExceeded)) {
+		if q, ok := mainProcess(set); ok && (errors.Is(err, errLoading) || errors.Is(err, context.DeadlineExceeded)) {
 			load.Note(q)
 		} else {
 			load = owned.Loading{}
 		}
 		ref.Report(90, fmt.Sprintf("no response for %v: %v", time.Since(began).Round(time.Second), err))
 		if owned.Sleep(ctx, wait) != nil {
-			return nil, load.Wrap(fmt.Errorf("no response after %v (%w): %w; server log: %s", time.Since(began).Round(time.Millisecond), ctx.Err(), err, p.lastWords()))
+			return nil, load.Wrap(fmt.Errorf("no response after %v (%w): %w; server log: %s", time.Since(began).Round(time.Millisecond), ctx.Err(), err, p.logSummary()))
 		}
 	}
 }
 
 var errLoading = errors.New("the server is loading its data")
 
-// asked gives a connection to a server that has loaded its data.
-func (d *Driver) asked(ctx context.Context, ref drivers.Ref, p place) (*resp.Conn, error) {
-	short, cancel := context.WithTimeout(ctx, askFor)
+// connectIfLoaded connects to the local server. It returns errLoading if the server is still
+// loading its data.
+func (d *Driver) connectIfLoaded(ctx context.Context, ref drivers.Ref, p resourceDir) (*resp.Conn, error) {
+	short, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
-	c, err := here(short, ref, p)
+	c, err := connectLocal(short, ref, p)
 	if err != nil {
 		return nil, err
 	}
-	s, err := look(short, c)
+	s, err := queryState(short, c)
 	if err == nil && s.loading {
 		err = fmt.Errorf("%w (%s %%)", errLoading, cmp.Or(s.loaded, "0"))
 	}
@@ -399,32 +401,34 @@ func (d *Driver) asked(ctx context.Context, ref drivers.Ref, p place) (*resp.Con
 	return c, nil
 }
 
-// ask looks at the server in p, on a fresh connection.
-func ask(ctx context.Context, ref drivers.Ref, p place) (state, error) {
-	c, err := here(ctx, ref, p)
+// queryLocal returns the replication state of the server in p, using a new connection.
+func queryLocal(ctx context.Context, ref drivers.Ref, p resourceDir) (state, error) {
+	c, err := connectLocal(ctx, ref, p)
 	if err != nil {
 		return state{}, err
 	}
 	defer c.Close()
-	return look(ctx, c)
+	return queryState(ctx, c)
 }
 
-// stop ends the server: with grace, so that it hands all it has to those who
-// follow, then at once; and returns when the set was seen empty. final is the
-// position after its last acknowledgement, where all of that is on disk.
-func (d *Driver) stop(ctx context.Context, ref drivers.Ref, p place, grace time.Duration) (final forestall.Position, err error) {
+// stop allows the server up to grace to shut down and send its remaining writes to its
+// replicas, and then kills it. It returns once no process of the resource is left. final is
+// the position after the last acknowledged write if a primary shut down cleanly, and otherwise
+// zero.
+func (d *Driver) stop(ctx context.Context, ref drivers.Ref, p resourceDir, grace time.Duration) (final forestall.Position, err error) {
 	if q, runs := p.server(); runs && grace > 0 && q.State != 'T' {
-		final = softly(ctx, ref, p, q, grace)
+		final = stopGracefully(ctx, ref, p, q, grace)
 	}
 	return final, Stop(ctx, p.String())
 }
 
-// softly has a server end by itself, within grace.
-func softly(ctx context.Context, ref drivers.Ref, p place, q procset.Proc, grace time.Duration) forestall.Position {
+// stopGracefully pauses writes, sends SIGTERM and waits for up to grace. It returns the final
+// position, or zero unless the server exited cleanly.
+func stopGracefully(ctx context.Context, ref drivers.Ref, p resourceDir, q procset.Proc, grace time.Duration) forestall.Position {
 	ctx, cancel := context.WithTimeout(ctx, grace)
 	defer cancel()
-	final, err := quiet(ctx, ref, p)
-	if err != nil { // then its end says nothing of its last write
+	final, err := pauseWrites(ctx, ref, p)
+	if err != nil { // without the pause, the position of the last write is unknown
 		final = forestall.Position{}
 	}
 	if final.Known() {
@@ -439,10 +443,9 @@ func softly(ctx context.Context, ref drivers.Ref, p place, q procset.Proc, grace
 	return final
 }
 
-// quiet has the server take no more writes and gives the position after the last
-// one that it acknowledged.
-func quiet(ctx context.Context, ref drivers.Ref, p place) (forestall.Position, error) {
-	c, err := here(ctx, ref, p)
+// pauseWrites blocks client writes and returns the position after the last acknowledged one.
+func pauseWrites(ctx context.Context, ref drivers.Ref, p resourceDir) (forestall.Position, error) {
+	c, err := connectLocal(ctx, ref, p)
 	if err != nil {
 		return forestall.Position{}, err
 	}
@@ -450,14 +453,14 @@ func quiet(ctx context.Context, ref drivers.Ref, p place) (forestall.Position, e
 	if _, err := c.Do(ctx, "CLIENT", "PAUSE", strconv.FormatInt(time.Hour.Milliseconds(), 10), "WRITE"); err != nil {
 		return forestall.Position{}, err
 	}
-	s, err := look(ctx, c)
+	s, err := queryState(ctx, c)
 	if err != nil || !s.writer {
 		return forestall.Position{}, err
 	}
 	return s.position(), nil
 }
 
-// grace is how long a graceful stop may take.
+// grace returns how long a graceful stop may take.
 func grace(ctx context.Context, ref drivers.Ref) time.Duration {
 	return owned.Grace(ctx, ref.Spec.Redis.StopGrace.D())
 }

@@ -18,10 +18,10 @@ const silentAfter = 3
 // skipSilentReplicas keeps a paused primary's shutdown from waiting for the links of lost
 // replicas, which Redis keeps for a minute. It does so only after every responsive replica, and
 // at least one, has acknowledged offset. After an error, the shutdown waits as usual.
-func skipSilentReplicas(ctx context.Context, ref drivers.Ref, p place, offset uint64) {
+func skipSilentReplicas(ctx context.Context, ref drivers.Ref, p resourceDir, offset uint64) {
 	ctx, cancel := context.WithTimeout(ctx, silentAfter*time.Second)
 	defer cancel()
-	c, err := here(ctx, ref, p)
+	c, err := connectLocal(ctx, ref, p)
 	if err != nil {
 		return
 	}

@@ -15,7 +15,7 @@ func TestSwitchoverDoesNotWaitForLostReplica(t *testing.T) {
 	b := newBench(t)
 	writer, standby, at := b.pair(t)
 	lost, _ := b.Server(t, "r-3", at.Address, 1)
-	q, _ := placeOf(lost.Dir).server()
+	q, _ := dirOf(lost.Dir).server()
 	if err := q.Signal(unix.SIGSTOP); err != nil {
 		t.Fatal(err)
 	}

@@ -33,7 +33,7 @@ func (s stall) hung(now time.Time) bool { return !s.since.IsZero() && now.Sub(s.
 
 // halted returns why the unresponsive server in p cannot be executing a command, or "" if
 // it may be.
-func (d *Driver) halted(p place) string {
+func (d *Driver) halted(p resourceDir) string {
 	server, ok := p.server()
 	if ok && server.Stopped() {
 		return "the server is suspended"

@@ -22,14 +22,14 @@ var passwordHash = regexp.MustCompile(`#[0-9a-f]{64}`)
 // users returns the ACL rules of every user by name. They contain only hashes of
 // the passwords.
 func users(spec *forestall.RedisSpec, r record) (map[string][]string, error) {
-	admin := func(word string) []string { // CONFIG REWRITE would remove the start-up write block
-		return []string{"on", "#" + hash(word), "~*", "&*", "+@all", "-config|rewrite"}
+	admin := func(secret string) []string { // CONFIG REWRITE would remove the start-up write block
+		return []string{"on", "#" + hash(secret), "~*", "&*", "+@all", "-config|rewrite"}
 	}
-	word, err := password(spec.PasswordFile)
+	secret, err := password(spec.PasswordFile)
 	if err != nil {
 		return nil, fmt.Errorf("redis.password_file: %w", err)
 	}
-	all := map[string][]string{self: admin(word), "default": {"off", "-@all"}}
+	all := map[string][]string{adminUser: admin(secret), "default": {"off", "-@all"}}
 	if r.AgentPassword != "" {
 		all[agentUser] = admin(r.AgentPassword)
 	}
@@ -38,11 +38,11 @@ func users(spec *forestall.RedisSpec, r record) (map[string][]string, error) {
 		declared = append(declared, forestall.RedisUser{Name: "default", PasswordFile: spec.ClientPasswordFile, Rules: "~* &* +@all +function|load"})
 	}
 	for _, u := range declared {
-		word, err := password(u.PasswordFile)
+		secret, err := password(u.PasswordFile)
 		if err != nil {
 			return nil, fmt.Errorf("redis user %s: %w", u.Name, err)
 		}
-		rules := append([]string{"on", "#" + hash(word)}, strings.Fields(u.Rules)...)
+		rules := append([]string{"on", "#" + hash(secret)}, strings.Fields(u.Rules)...)
 		if !slices.Contains(strings.Fields(strings.ToLower(u.Rules)), "+function|load") {
 			rules = append(rules, "-function|load") // it can replace the library that holds the timeline
 		}
@@ -70,11 +70,11 @@ func applyUsers(ctx context.Context, ref drivers.Ref, r record, c *resp.Conn, pr
 	if err != nil {
 		return err
 	}
-	word, err := password(ref.Spec.Redis.PasswordFile)
+	secret, err := password(ref.Spec.Redis.PasswordFile)
 	if err != nil {
 		return err
 	}
-	commands := [][]string{{"CONFIG", "SET", "masterauth", word}}
+	commands := [][]string{{"CONFIG", "SET", "masterauth", secret}}
 	for name, rules := range all {
 		commands = append(commands, append([]string{"ACL", "SETUSER", name, "reset"}, rules...))
 	}

@@ -36,7 +36,7 @@ func (d *Driver) version(spec *forestall.RedisSpec) (string, error) {
 	if v, ok := cached.(installed); ok && os.SameFile(v.file, file) && v.file.ModTime().Equal(file.ModTime()) {
 		return parseVersion(v.output)
 	}
-	a, err := owned.AccountOf(spec.OSUser, custom)
+	a, err := owned.AccountOf(spec.OSUser, defaultOSUser)
 	if err != nil {
 		return "", fmt.Errorf("redis.os_user: %w", err)
 	}

@@ -20,13 +20,13 @@ const quickSave = 256 << 20
 //
 // Clients wait meanwhile, so a large data set is not saved while a replica is streaming.
 // A failure does not prevent the stop, because a failing disk may be the reason for it.
-func (d *Driver) saveForRollback(ctx context.Context, ref drivers.Ref, p place, within time.Duration) forestall.Position {
+func (d *Driver) saveForRollback(ctx context.Context, ref drivers.Ref, p resourceDir, within time.Duration) forestall.Position {
 	ctx, cancel := context.WithTimeout(ctx, within)
 	defer cancel()
 	if !ref.Restarting && largeAndReplicated(ctx, ref, p) {
 		return forestall.Position{}
 	}
-	last, err := quiet(ctx, ref, p)
+	last, err := pauseWrites(ctx, ref, p)
 	if err == nil && !ref.Restarting { // Fence has already saved the data for a restart
 		err = persist(ctx, ref, p)
 	}
@@ -37,8 +37,8 @@ func (d *Driver) saveForRollback(ctx context.Context, ref drivers.Ref, p place, 
 	return last
 }
 
-func largeAndReplicated(ctx context.Context, ref drivers.Ref, p place) bool {
-	c, err := here(ctx, ref, p)
+func largeAndReplicated(ctx context.Context, ref drivers.Ref, p resourceDir) bool {
+	c, err := connectLocal(ctx, ref, p)
 	if err != nil {
 		return false
 	}
