@@ -76,7 +76,7 @@ func (*Driver) Check(spec forestall.GroupSpec) error {
 	return f.Err()
 }
 
-// admit accepts a task. The first task of a resource binds it to its unit.
+// admit checks and stores the task's epoch. The first task of a resource binds it to its unit.
 func admit(ref drivers.Ref) (record, error) {
 	return stateFile.AdmitAnd(ref, func(r *record) error {
 		switch i := ref.Spec.MemberIndex(ref.Resource); {
@@ -90,7 +90,7 @@ func admit(ref drivers.Ref) (record, error) {
 	})
 }
 
-// open accepts a task that needs a startable unit.
+// open is like admit, and also checks that the unit can be started and, if necessary, gated.
 func (d *Driver) open(ctx context.Context, ref drivers.Ref) (r record, u unit, err error) {
 	if r, err = admit(ref); err == nil {
 		u, err = d.status(ctx, r)

@@ -43,7 +43,8 @@ func check(t *testing.T, err error) {
 	}
 }
 
-// delegated runs the test in a disposable host, unless this process is already in one.
+// delegated runs the test in a disposable systemd host and returns true, unless this process
+// is already in one.
 func delegated(t *testing.T) bool {
 	t.Helper()
 	if os.Getenv("FORESTALL_IN_SYSTEMD_LAB") != "" {
