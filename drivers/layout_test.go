@@ -6,7 +6,7 @@ import (
 	"github.com/forestall/forestall"
 )
 
-func TestTheLayoutFollowsTheSpec(t *testing.T) {
+func TestLayoutUsesPathsFromSpec(t *testing.T) {
 	for _, c := range []struct {
 		spec      forestall.GroupSpec
 		data, log string
