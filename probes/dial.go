@@ -23,17 +23,17 @@ var ErrTooMuch = fmt.Errorf("the response exceeds %d KiB", MaxAnswer>>10)
 // Dial connects to address, if the agent allows it. Reads and writes fail once ctx is
 // done, and at most MaxAnswer bytes can be read.
 func Dial(ctx context.Context, network, address string) (net.Conn, error) {
-	c, err := netallow.Dial(ctx, net.Dialer{KeepAlive: -1}, network, address) // it is short, and each option a system call
+	c, err := netallow.Dial(ctx, net.Dialer{KeepAlive: -1}, network, address) // no keep-alive: the connection is short, and each option costs a system call
 	if err != nil {
 		return nil, err
 	}
-	stop := context.AfterFunc(ctx, func() { c.SetDeadline(time.Unix(1, 0)) }) //nolint:errcheck // closed by then
+	stop := context.AfterFunc(ctx, func() { c.SetDeadline(time.Unix(1, 0)) })
 	return &bounded{Conn: c, left: MaxAnswer, stop: stop}, nil
 }
 
 type bounded struct {
 	net.Conn
-	left int // read by one goroutine at a time, as any connection
+	left int // bytes that may still be read; Read must not be called concurrently
 	stop func() bool
 }
 
@@ -64,7 +64,7 @@ func TLS(t Target, how string, ends *time.Time) (*tls.Config, error) {
 		return c, nil
 	}
 	if file := t.Spec.Options["ca_file"]; file != "" {
-		pem, err := os.ReadFile(file) //nolint:gosec // named by the group's file
+		pem, err := os.ReadFile(file)
 		if err != nil {
 			return nil, Unclear(fmt.Errorf("options.ca_file: %w", err))
 		}
@@ -91,13 +91,13 @@ func Secret(t Target, option string) (string, error) {
 	if file == "" {
 		return "", nil
 	}
-	b, err := os.ReadFile(file) //nolint:gosec // named by the group's file
+	b, err := os.ReadFile(file)
 	if err != nil {
 		return "", Unclear(fmt.Errorf("options.%s: %w", option, err))
 	}
-	word := strings.TrimRight(string(b), "\r\n")
-	if word == "" {
+	secret := strings.TrimRight(string(b), "\r\n")
+	if secret == "" {
 		return "", Unclear(fmt.Errorf("options.%s: %s is empty", option, file))
 	}
-	return word, nil
+	return secret, nil
 }

@@ -110,8 +110,8 @@ func Run(ctx context.Context, t Target, work Work) Result {
 	defer cancel()
 	began := time.Now()
 	ctx, refused := netallow.Watch(ctx)
-	a, err := unharmed(ctx, work, t)
-	if forbidden := refused(); err != nil && forbidden != nil { // it is no evidence about the resource
+	a, err := callRecovering(ctx, work, t)
+	if forbidden := refused(); err != nil && forbidden != nil { // a connection that the node forbids is no evidence about the resource
 		err = Unclear(forbidden)
 	}
 	if err != nil && ctx.Err() != nil && !isUnclear(err) {
@@ -119,7 +119,7 @@ func Run(ctx context.Context, t Target, work Work) Result {
 	}
 	r := Result{Verdict: Pass, Took: time.Since(began), Reason: a.Reason, Ends: a.Ends}
 	if err == nil {
-		r.Limits, err = judge(t.Spec.Expect, a, r.Took)
+		r.Limits, err = checkExpectations(t.Spec.Expect, a, r.Took)
 	}
 	switch {
 	case err == nil:
@@ -133,19 +133,20 @@ func Run(ctx context.Context, t Target, work Work) Result {
 	return r
 }
 
-// unharmed calls work. What a hostile answer does to a library's decoder must not
-// end the agent, on which all resources of its node depend.
-func unharmed(ctx context.Context, work Work, t Target) (a Answer, err error) {
+// callRecovering calls work and turns a panic into an error. A malformed response that crashes
+// a library's decoder must not stop the agent, on which all resources of the node depend.
+func callRecovering(ctx context.Context, work Work, t Target) (a Answer, err error) {
 	defer func() {
-		if fault := recover(); fault != nil {
-			err = fmt.Errorf("the response could not be read: %v", fault)
+		if panicked := recover(); panicked != nil {
+			err = fmt.Errorf("the response could not be read: %v", panicked)
 		}
 	}()
 	return work(ctx, t)
 }
 
-// judge compares an answer with what is expected of it.
-func judge(expected []string, a Answer, took time.Duration) (limits []Limit, err error) {
+// checkExpectations checks a response against the probe's expectations, and returns the values
+// that have an upper bound.
+func checkExpectations(expected []string, a Answer, took time.Duration) (limits []Limit, err error) {
 	for i, text := range expected {
 		e, err := forestall.ParseExpectation(text)
 		if err != nil {
@@ -163,7 +164,7 @@ func judge(expected []string, a Answer, took time.Duration) (limits []Limit, err
 		if err := e.Holds(got); err != nil {
 			return nil, err
 		}
-		if limit, ok := e.Limit(); ok && e.Subject != "took" { // how long it takes is forecast anyway
+		if limit, ok := e.Limit(); ok && e.Subject != "took" { // latency is forecast separately
 			v, _ := forestall.Number(got)
 			limits = append(limits, Limit{Subject: e.Subject, Value: v, Limit: limit})
 		}
@@ -184,8 +185,8 @@ func Values(all map[string]string) func(string) (string, error) {
 
 // Line returns up to 120 bytes of the first line of a response, with control
 // characters escaped for display.
-func Line(said string) string {
-	said, _, _ = strings.Cut(strings.TrimSpace(said), "\n")
-	quoted := strconv.QuoteToGraphic(strings.TrimSpace(said[:min(len(said), 120)]))
+func Line(text string) string {
+	text, _, _ = strings.Cut(strings.TrimSpace(text), "\n")
+	quoted := strconv.QuoteToGraphic(strings.TrimSpace(text[:min(len(text), 120)]))
 	return strings.ReplaceAll(quoted[1:len(quoted)-1], `\"`, `"`)
 }

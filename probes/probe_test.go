@@ -15,7 +15,7 @@ import (
 	"github.com/forestall/forestall"
 )
 
-func TestWhatWorkCameToIsTheVerdict(t *testing.T) {
+func TestRunMapsWorkResultToVerdict(t *testing.T) {
 	values := Values(map[string]string{"value": "7"})
 	for name, c := range map[string]struct {
 		work    Work
@@ -24,16 +24,16 @@ func TestWhatWorkCameToIsTheVerdict(t *testing.T) {
 		reason  string
 		limits  int
 	}{
-		"done":                        {func(context.Context, Target) (Answer, error) { return Answer{Reason: "ok"}, nil }, nil, Pass, "ok", 0},
-		"as expected":                 {func(context.Context, Target) (Answer, error) { return Answer{Reason: "ok", Value: values}, nil }, []string{"value < 8", "value > 6", "took < 1h"}, Pass, "ok", 1},
-		"not as expected":             {func(context.Context, Target) (Answer, error) { return Answer{Value: values}, nil }, []string{"value < 8", "value < 7"}, Fail, `value is "7", expected < 7`, 0},
-		"without what is expected":    {func(context.Context, Target) (Answer, error) { return Answer{Value: values}, nil }, []string{"other < 8"}, Fail, "no such value", 0},
-		"an expectation of nothing":   {func(context.Context, Target) (Answer, error) { return Answer{}, nil }, []string{"value < 8"}, Inconclusive, "has no value", 0},
-		"an expectation that is none": {func(context.Context, Target) (Answer, error) { return Answer{}, nil }, []string{"value"}, Inconclusive, "expect[0]", 0},
-		"failed":                      {func(context.Context, Target) (Answer, error) { return Answer{}, errors.New("refused") }, nil, Fail, "refused", 0},
-		"not let in":                  {func(context.Context, Target) (Answer, error) { return Answer{}, Unclear(errors.New("no password")) }, nil, Inconclusive, "no password", 0},
-		"a decoder that breaks":       {func(context.Context, Target) (Answer, error) { panic("index out of range") }, nil, Fail, "could not be read: index out of range", 0},
-		"silence":                     {func(ctx context.Context, _ Target) (Answer, error) { <-ctx.Done(); return Answer{}, ctx.Err() }, nil, Fail, "no result within 3s", 0},
+		"done":                      {func(context.Context, Target) (Answer, error) { return Answer{Reason: "ok"}, nil }, nil, Pass, "ok", 0},
+		"as expected":               {func(context.Context, Target) (Answer, error) { return Answer{Reason: "ok", Value: values}, nil }, []string{"value < 8", "value > 6", "took < 1h"}, Pass, "ok", 1},
+		"not as expected":           {func(context.Context, Target) (Answer, error) { return Answer{Value: values}, nil }, []string{"value < 8", "value < 7"}, Fail, `value is "7", expected < 7`, 0},
+		"missing value":             {func(context.Context, Target) (Answer, error) { return Answer{Value: values}, nil }, []string{"other < 8"}, Fail, "no such value", 0},
+		"probe type without values": {func(context.Context, Target) (Answer, error) { return Answer{}, nil }, []string{"value < 8"}, Inconclusive, "has no value", 0},
+		"malformed expectation":     {func(context.Context, Target) (Answer, error) { return Answer{}, nil }, []string{"value"}, Inconclusive, "expect[0]", 0},
+		"failed":                    {func(context.Context, Target) (Answer, error) { return Answer{}, errors.New("refused") }, nil, Fail, "refused", 0},
+		"login rejected":            {func(context.Context, Target) (Answer, error) { return Answer{}, Unclear(errors.New("no password")) }, nil, Inconclusive, "no password", 0},
+		"panic in a decoder":        {func(context.Context, Target) (Answer, error) { panic("index out of range") }, nil, Fail, "could not be read: index out of range", 0},
+		"timeout":                   {func(ctx context.Context, _ Target) (Answer, error) { <-ctx.Done(); return Answer{}, ctx.Err() }, nil, Fail, "no result within 3s", 0},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -46,24 +46,24 @@ func TestWhatWorkCameToIsTheVerdict(t *testing.T) {
 	}
 }
 
-func TestNoResourceSendsMoreThanIsRead(t *testing.T) {
+func TestDialLimitsResponseSize(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer l.Close() //nolint:errcheck // a test's
+	defer l.Close()
 	go func() {
 		c, err := l.Accept()
 		if err == nil {
-			io.Copy(c, zeros{}) //nolint:errcheck // until the probe closes
-			c.Close()           //nolint:errcheck // a test's
+			io.Copy(c, zeros{})
+			c.Close()
 		}
 	}()
 	c, err := Dial(t.Context(), "tcp", l.Addr().String())
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer c.Close() //nolint:errcheck // a test's
+	defer c.Close()
 	if n, err := io.Copy(io.Discard, c); n != MaxAnswer || !errors.Is(err, ErrTooMuch) {
 		t.Errorf("%d bytes, %v", n, err)
 	}
@@ -73,25 +73,25 @@ type zeros struct{}
 
 func (zeros) Read(p []byte) (int, error) { return len(p), nil }
 
-func TestAConnectionEndsWithItsContext(t *testing.T) {
+func TestReadFailsAfterContextEnds(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer l.Close() //nolint:errcheck // a test's
+	defer l.Close()
 	ctx, cancel := context.WithCancel(t.Context())
 	c, err := Dial(ctx, "tcp", l.Addr().String())
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer c.Close() //nolint:errcheck // a test's
+	defer c.Close()
 	cancel()
 	if _, err := c.Read(make([]byte, 1)); !errors.Is(err, os.ErrDeadlineExceeded) {
 		t.Errorf("%v", err)
 	}
 }
 
-func TestASecretThatIsNotToBeHadSaysNothingAboutTheResource(t *testing.T) {
+func TestUnreadableSecretIsInconclusive(t *testing.T) {
 	dir := t.TempDir()
 	for name, text := range map[string]string{"empty": "\n", "word": "s3cret\n"} {
 		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {
@@ -105,19 +105,19 @@ func TestASecretThatIsNotToBeHadSaysNothingAboutTheResource(t *testing.T) {
 		}
 	}
 	if word, err := Secret(Target{}, "password_file"); word != "" || err != nil {
-		t.Errorf("none is asked for: %q %v", word, err)
+		t.Errorf("without the option: %q %v", word, err)
 	}
 }
 
-func TestWhatAResourceSaidIsFitForATerminal(t *testing.T) {
-	for said, want := range map[string]string{"  a \"b\" é\nmore": `a "b" é`, "\x1b[2Jgone": `\x1b[2Jgone`, strings.Repeat("x", 500): strings.Repeat("x", 120)} {
-		if got := Line(said); got != want {
-			t.Errorf("%q: %q", said, got)
+func TestLineEscapesAndTruncatesResponse(t *testing.T) {
+	for text, want := range map[string]string{"  a \"b\" é\nmore": `a "b" é`, "\x1b[2Jgone": `\x1b[2Jgone`, strings.Repeat("x", 500): strings.Repeat("x", 120)} {
+		if got := Line(text); got != want {
+			t.Errorf("%q: %q", text, got)
 		}
 	}
 }
 
-func TestAPortOfTheOptionsIsAsked(t *testing.T) {
+func TestPortOptionOverridesResourcePort(t *testing.T) {
 	for address, want := range map[string]string{"10.0.0.1:80": "10.0.0.1:8080", "[::1]:80": "[::1]:8080"} {
 		target := Target{Address: address}
 		if got := target.Endpoint(); got != address {

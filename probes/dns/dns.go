@@ -20,7 +20,7 @@ import (
 	"github.com/forestall/forestall/probes"
 )
 
-// tries are how often the question is sent by UDP, which loses packets.
+// tries is how many times the query is sent over UDP, which can lose packets.
 const tries = 3
 
 // Probe implements the dns probe type. The options name and type select the query.
@@ -28,16 +28,16 @@ func Probe(ctx context.Context, t probes.Target) probes.Result { return probes.R
 
 func work(ctx context.Context, t probes.Target) (probes.Answer, error) {
 	name, kind := dns.Fqdn(t.Spec.Options["name"]), cmp.Or(t.Spec.Options["type"], "A")
-	question := new(dns.Msg).SetQuestion(name, dns.StringToType[kind])
-	question.SetEdns0(1232, false) // DNS Flag Day 2020: fits every path
-	reply, err := exchange(ctx, question, t.Endpoint())
+	query := new(dns.Msg).SetQuestion(name, dns.StringToType[kind])
+	query.SetEdns0(1232, false) // the buffer size from DNS Flag Day 2020, which avoids fragmentation
+	reply, err := exchange(ctx, query, t.Endpoint())
 	switch {
 	case err != nil:
 		return probes.Answer{}, fmt.Errorf("%s %s: %w", kind, name, err)
 	case reply.Rcode != dns.RcodeSuccess:
 		return probes.Answer{}, fmt.Errorf("%s %s: the server returned %s", kind, name, dns.RcodeToString[reply.Rcode])
 	}
-	found, ttl := read(reply, question.Question[0].Qtype)
+	found, ttl := read(reply, query.Question[0].Qtype)
 	if len(found) == 0 {
 		return probes.Answer{}, fmt.Errorf("%s %s: the response has no such record", kind, name)
 	}
@@ -48,12 +48,12 @@ func work(ctx context.Context, t probes.Target) (probes.Answer, error) {
 	}, nil
 }
 
-// exchange asks by UDP, and by TCP where the answer did not fit.
-func exchange(ctx context.Context, question *dns.Msg, server string) (*dns.Msg, error) {
+// exchange sends the query over UDP, and retries over TCP if the response is truncated.
+func exchange(ctx context.Context, query *dns.Msg, server string) (*dns.Msg, error) {
 	deadline, _ := ctx.Deadline()
 	each := time.Until(deadline) / tries
 	for network := "udp"; ; {
-		reply, err := once(ctx, question, network, server, each)
+		reply, err := once(ctx, query, network, server, each)
 		switch {
 		case err == nil && reply.Truncated && network == "udp":
 			network, each = "tcp", time.Until(deadline)
@@ -71,18 +71,17 @@ func timedOut(err error) bool {
 	return ok && late.Timeout()
 }
 
-func once(ctx context.Context, question *dns.Msg, network, server string, wait time.Duration) (*dns.Msg, error) {
+func once(ctx context.Context, query *dns.Msg, network, server string, wait time.Duration) (*dns.Msg, error) {
 	wait = max(wait, time.Millisecond)
 	dialer := &net.Dialer{Timeout: wait, Control: netallow.Control(ctx, server)}
-	reply, _, err := (&dns.Client{Net: network, Timeout: wait, Dialer: dialer}).ExchangeContext(ctx, question, server)
-	if err == nil && (!reply.Response || len(reply.Question) != 1 || !strings.EqualFold(reply.Question[0].Name, question.Question[0].Name) || reply.Question[0].Qtype != question.Question[0].Qtype) {
+	reply, _, err := (&dns.Client{Net: network, Timeout: wait, Dialer: dialer}).ExchangeContext(ctx, query, server)
+	if err == nil && (!reply.Response || len(reply.Question) != 1 || !strings.EqualFold(reply.Question[0].Name, query.Question[0].Name) || reply.Question[0].Qtype != query.Question[0].Qtype) {
 		return nil, errors.New("the response does not match the query")
 	}
 	return reply, err
 }
 
-// read gives the data of the records of kind in order, and the lowest TTL, in
-// seconds.
+// read returns the sorted data of the records of type kind, and their lowest TTL in seconds.
 func read(reply *dns.Msg, kind uint16) (found []string, ttl uint32) {
 	ttl = math.MaxInt32
 	for _, r := range reply.Answer {

@@ -14,7 +14,7 @@ import (
 	"github.com/forestall/forestall/probes"
 )
 
-// serve answers by answer, over UDP and TCP at one port.
+// serve starts a DNS server with the given handler, on one port for UDP and TCP.
 func serve(t *testing.T, answer dns.HandlerFunc) string {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -28,9 +28,9 @@ func serve(t *testing.T, answer dns.HandlerFunc) string {
 	for _, s := range []*dns.Server{{Listener: l, Handler: answer}, {PacketConn: p, Handler: answer}} {
 		began, done := make(chan struct{}), make(chan struct{})
 		s.NotifyStartedFunc = func() { close(began) }
-		go func() { defer close(done); s.ActivateAndServe() }() //nolint:errcheck // ends with Shutdown
+		go func() { defer close(done); s.ActivateAndServe() }()
 		<-began
-		t.Cleanup(func() { s.Shutdown(); <-done }) //nolint:errcheck // a test's
+		t.Cleanup(func() { s.Shutdown(); <-done })
 	}
 	return l.Addr().String()
 }
@@ -44,7 +44,7 @@ func record(t *testing.T, text string) dns.RR {
 	return r
 }
 
-func TestANameServerPassesByTheRecordsThatItGives(t *testing.T) {
+func TestProbeChecksReturnedRecords(t *testing.T) {
 	first := record(t, "shop.test. 30 IN A 192.0.2.2")
 	second := record(t, "shop.test. 5 IN A 192.0.2.1")
 	many := []dns.RR{}
@@ -77,7 +77,7 @@ func TestANameServerPassesByTheRecordsThatItGives(t *testing.T) {
 		default:
 			r.Rcode = dns.RcodeNameError
 		}
-		w.WriteMsg(r) //nolint:errcheck // a test's
+		w.WriteMsg(r)
 	})
 	for _, c := range []struct {
 		name, kind, expect string
@@ -111,7 +111,7 @@ func TestANameServerPassesByTheRecordsThatItGives(t *testing.T) {
 	}
 }
 
-func FuzzARecordIsRead(f *testing.F) {
+func FuzzReadRecords(f *testing.F) {
 	for _, text := range []string{"a.test. 1 IN A 192.0.2.1", "a.test. 1 IN TXT \"x\" \"y\"", "a.test. 1 IN MX 10 b.test."} {
 		r, err := dns.NewRR(text)
 		if err != nil {

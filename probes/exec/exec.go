@@ -27,8 +27,7 @@ import (
 	"github.com/forestall/forestall/probes"
 )
 
-// maxOutput is how much of a program's output is kept; the rest is read and
-// thrown away.
+// maxOutput is how many bytes of a program's output are kept. The rest is read and discarded.
 const maxOutput = 4 << 10
 
 // Probe implements the exec probe type. It runs t.Spec.Command.
@@ -49,9 +48,9 @@ func work(ctx context.Context, t probes.Target) (probes.Answer, error) {
 	cmd := command.FromSpec(ctx, args)
 	cmd.Stdout, cmd.Stderr = &out, &errs
 	err = cmd.Run()
-	said, figures := read(out.String())
-	said = cmp.Or(said, probes.Line(errs.String()))
-	a := probes.Answer{Reason: said, Value: figures.value}
+	status, metrics := parseOutput(out.String())
+	status = cmp.Or(status, probes.Line(errs.String()))
+	a := probes.Answer{Reason: status, Value: metrics.value}
 	exit, ended := errors.AsType[*exec.ExitError](err)
 	switch {
 	case ctx.Err() != nil:
@@ -61,33 +60,33 @@ func work(ctx context.Context, t probes.Target) (probes.Answer, error) {
 	case !ended:
 		return a, probes.Unclear(err)
 	case exit.ExitCode() == 1:
-		a.Reason = "warning: " + said
+		a.Reason = "warning: " + status
 		return a, nil
 	case exit.ExitCode() == 2:
-		return a, errors.New(said)
+		return a, errors.New(status)
 	}
-	return a, probes.Unclear(fmt.Errorf("%w: %s", exit, said))
+	return a, probes.Unclear(fmt.Errorf("%w: %s", exit, status))
 }
 
 // perfdata holds a plugin's values by label, with times in seconds and sizes in bytes.
 type perfdata map[string]string
 
-// figure is 'label'=value[unit];..., of which the rest is the plugin's own opinion.
-var figure = regexp.MustCompile(`(?:'((?:[^']|'')+)'|([^\s='][^\s=]*))=(-?[0-9.,]*[0-9.](?:[eE][-+]?[0-9]+)?)([^\s;0-9]*)\S*`)
+// perfdataItem matches 'label'=value[unit];... The thresholds after the unit are ignored.
+var perfdataItem = regexp.MustCompile(`(?:'((?:[^']|'')+)'|([^\s='][^\s=]*))=(-?[0-9.,]*[0-9.](?:[eE][-+]?[0-9]+)?)([^\s;0-9]*)\S*`)
 
-// read tells what a plugin said from its figures, which follow a "|" in the first
-// line, and after the text of the others.
-func read(output string) (said string, figures perfdata) {
+// parseOutput splits a plugin's output into its status text and its performance data. The data
+// follows a "|" in the first line, and another "|" in the remaining lines.
+func parseOutput(output string) (status string, metrics perfdata) {
 	first, more, _ := strings.Cut(strings.TrimSpace(output), "\n")
-	said, data, _ := strings.Cut(first, "|")
+	status, data, _ := strings.Cut(first, "|")
 	_, rest, _ := strings.Cut(more, "|")
-	figures = perfdata{}
-	for _, m := range figure.FindAllStringSubmatch(data+" "+rest, -1) {
+	metrics = perfdata{}
+	for _, m := range perfdataItem.FindAllStringSubmatch(data+" "+rest, -1) {
 		if value, ok := inBaseUnit(m[3], m[4]); ok {
-			figures[strings.ReplaceAll(m[1], "''", "'")+m[2]] = value
+			metrics[strings.ReplaceAll(m[1], "''", "'")+m[2]] = value
 		}
 	}
-	return strings.TrimSpace(said), figures
+	return strings.TrimSpace(status), metrics
 }
 
 func (p perfdata) value(subject string) (string, error) {

@@ -14,7 +14,7 @@ import (
 	"github.com/forestall/forestall/probes"
 )
 
-func TestExitStatusMeansWhatNagiosSays(t *testing.T) {
+func TestExitStatusFollowsNagiosConvention(t *testing.T) {
 	for name, c := range map[string]struct {
 		script  string
 		verdict probes.Verdict
@@ -37,7 +37,7 @@ func TestExitStatusMeansWhatNagiosSays(t *testing.T) {
 	}
 }
 
-func TestAProbeThatCannotRunSaysNothingAboutTheResource(t *testing.T) {
+func TestCommandThatCannotRunIsInconclusive(t *testing.T) {
 	for _, command := range [][]string{nil, {"/no/such/plugin"}, {"/bin/true", "${nonsense}"}} {
 		if r := Probe(t.Context(), probes.Target{Spec: forestall.ProbeSpec{Command: command}}); r.Verdict != probes.Inconclusive || r.Reason == "" {
 			t.Errorf("%v: %+v", command, r)
@@ -45,7 +45,7 @@ func TestAProbeThatCannotRunSaysNothingAboutTheResource(t *testing.T) {
 	}
 }
 
-func TestVariablesAreReplacedAndNoShellSeesThem(t *testing.T) {
+func TestVariablesAreExpandedWithoutShell(t *testing.T) {
 	r := Probe(t.Context(), probes.Target{
 		Vars: map[string]string{"address": "$(touch /tmp/owned); h:1"},
 		Spec: forestall.ProbeSpec{Command: []string{"/bin/echo", "at ${address}"}, Timeout: forestall.Duration(10 * time.Second)},
@@ -55,7 +55,7 @@ func TestVariablesAreReplacedAndNoShellSeesThem(t *testing.T) {
 	}
 }
 
-func TestAtTheDeadlineTheProgramAndItsChildrenAreKilled(t *testing.T) {
+func TestTimeoutKillsProgramAndChildren(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "pid")
 	r := Probe(t.Context(), probes.Target{Spec: forestall.ProbeSpec{
 		Command: []string{"/bin/sh", "-c", "sleep 600 & echo $! > " + file + "; wait"}, Timeout: forestall.Duration(500 * time.Millisecond),
@@ -78,7 +78,7 @@ func TestAtTheDeadlineTheProgramAndItsChildrenAreKilled(t *testing.T) {
 	}
 }
 
-func TestSomethingCanBeExpectedOfPerformanceData(t *testing.T) {
+func TestExpectationsCheckPerformanceData(t *testing.T) {
 	for _, c := range []struct {
 		output, expect string
 		verdict        probes.Verdict
@@ -108,8 +108,8 @@ func TestSomethingCanBeExpectedOfPerformanceData(t *testing.T) {
 	}
 }
 
-// TestDebiansPluginsWorkUnchanged needs monitoring-plugins-basic, which make deps installs.
-func TestDebiansPluginsWorkUnchanged(t *testing.T) {
+// TestDebianPluginsWorkUnchanged needs monitoring-plugins-basic, which make deps installs.
+func TestDebianPluginsWorkUnchanged(t *testing.T) {
 	const dir = "/usr/lib/nagios/plugins/"
 	if _, err := os.Stat(dir + "check_tcp"); err != nil {
 		t.Skipf("needs Debian's monitoring-plugins-basic: %v", err)
@@ -143,15 +143,15 @@ func TestDebiansPluginsWorkUnchanged(t *testing.T) {
 	}
 }
 
-func FuzzWhatAPluginSaysIsRead(f *testing.F) {
+func FuzzParsePluginOutput(f *testing.F) {
 	f.Add("DISK OK|/=3MB;4;5;0;6 '/a b'=1%")
 	f.Add("OK|'''=1 =2 a==3 b=1e999 c=1.2.3 d=-")
 	f.Fuzz(func(t *testing.T, output string) {
-		said, figures := read(output)
-		if strings.ContainsAny(said, "|\n") {
-			t.Fatalf("%q", said)
+		status, metrics := parseOutput(output)
+		if strings.ContainsAny(status, "|\n") {
+			t.Fatalf("%q", status)
 		}
-		for label, v := range figures {
+		for label, v := range metrics {
 			if _, ok := forestall.Number(v); !ok || label == "" {
 				t.Fatalf("%q is %q", label, v)
 			}

@@ -35,13 +35,13 @@ func work(ctx context.Context, t probes.Target) (a probes.Answer, err error) {
 	}
 	c, err := grpc.NewClient("passthrough:///"+t.Endpoint(), grpc.WithTransportCredentials(creds), grpc.WithDisableRetry(), grpc.WithDisableServiceConfig(),
 		grpc.WithMaxHeaderListSize(16<<10), grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(16<<10)),
-		grpc.WithContextDialer(func(_ context.Context, address string) (net.Conn, error) { // that one ends with the dialling
+		grpc.WithContextDialer(func(_ context.Context, address string) (net.Conn, error) { // gRPC's context ends with the dial, so use the probe's
 			return probes.Dial(ctx, "tcp", address)
 		}))
 	if err != nil {
 		return a, probes.Unclear(err)
 	}
-	defer c.Close() //nolint:errcheck // it is not used again
+	defer c.Close()
 	service := t.Spec.Options["service"]
 	r, err := health.NewHealthClient(c).Check(ctx, &health.HealthCheckRequest{Service: service})
 	switch s := status.Convert(err); {

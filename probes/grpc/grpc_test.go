@@ -23,17 +23,17 @@ func serve(t *testing.T, register func(*grpc.Server)) string {
 	s := grpc.NewServer()
 	register(s)
 	done := make(chan struct{})
-	go func() { defer close(done); s.Serve(l) }() //nolint:errcheck // ends with Stop
+	go func() { defer close(done); s.Serve(l) }()
 	t.Cleanup(func() { s.Stop(); <-done })
 	return l.Addr().String()
 }
 
-func TestAServicePassesWhileItServes(t *testing.T) {
+func TestProbePassesOnlyForServingStatus(t *testing.T) {
 	h := health.NewServer()
 	h.SetServingStatus("shop", healthpb.HealthCheckResponse_SERVING)
 	h.SetServingStatus("stock", healthpb.HealthCheckResponse_NOT_SERVING)
 	address := serve(t, func(s *grpc.Server) { healthpb.RegisterHealthServer(s, h) })
-	dumb := serve(t, func(*grpc.Server) {})
+	withoutHealth := serve(t, func(*grpc.Server) {})
 	gone, err := local.Ports(1)
 	if err != nil {
 		t.Fatal(err)
@@ -47,7 +47,7 @@ func TestAServicePassesWhileItServes(t *testing.T) {
 		{address, "shop", probes.Pass, `"shop" is SERVING`},
 		{address, "stock", probes.Fail, `"stock" is NOT_SERVING`},
 		{address, "none", probes.Fail, `no service "none"`},
-		{dumb, "", probes.Inconclusive, "does not implement"},
+		{withoutHealth, "", probes.Inconclusive, "does not implement"},
 		{gone[0], "", probes.Fail, "refused"},
 	} {
 		r := Probe(t.Context(), probes.Target{Address: c.address, Spec: forestall.ProbeSpec{Options: map[string]string{"service": c.service}, Timeout: forestall.Duration(20 * time.Second)}})

@@ -24,7 +24,7 @@ import (
 	"github.com/forestall/forestall/probes"
 )
 
-// maxBody is how much of an answer is read for the proof.
+// maxBody is how many bytes of a response body are read and checked.
 const maxBody = 64 << 10
 
 // Probe implements the http probe type. It sends the request in t.Spec.HTTP. The Host
@@ -49,8 +49,8 @@ func work(ctx context.Context, t probes.Target) (probes.Answer, error) {
 	if ip, err := netip.ParseAddr(host); err == nil && ip.Is6() {
 		host = "[" + host + "]"
 	}
-	a, said, err := ask(ctx, t.Endpoint(), host, check, secure)
-	out.Reason, out.Value = said, a.value
+	a, summary, err := request(ctx, t.Endpoint(), host, check, secure)
+	out.Reason, out.Value = summary, a.value
 	return out, err
 }
 
@@ -58,11 +58,11 @@ func work(ctx context.Context, t probes.Target) (probes.Answer, error) {
 // response, or an error if the response does not match c. The defaults are GET, status
 // 200 and a timeout of 1 s. Check is safe for concurrent use.
 func Check(ctx context.Context, address string, c forestall.HTTPCheck) (string, error) {
-	_, said, err := ask(ctx, address, "", c, nil)
-	return said, err
+	_, summary, err := request(ctx, address, "", c, nil)
+	return summary, err
 }
 
-// success is the Status of a check that any of 2xx meets.
+// success is the HTTPCheck.Status value that accepts any 2xx status.
 const success = 2
 
 // Ask sends a GET request to address, an http or https URL. It returns a summary of
@@ -85,21 +85,21 @@ func Ask(ctx context.Context, address string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	_, said, err := ask(ctx, t.Address, "", forestall.HTTPCheck{Path: u.RequestURI(), Status: success, Timeout: forestall.Duration(10 * time.Second)}, secure)
-	return said, err
+	_, summary, err := request(ctx, t.Address, "", forestall.HTTPCheck{Path: u.RequestURI(), Status: success, Timeout: forestall.Duration(10 * time.Second)}, secure)
+	return summary, err
 }
 
-// answer is what came, the body up to maxBody.
-type answer struct {
+// response is an HTTP response with up to maxBody bytes of its body.
+type response struct {
 	status int
 	header http.Header
 	body   []byte
 	whole  bool
 }
 
-// ask makes one request, encrypted where secure is not nil. The Host header is host,
-// or address if host is empty.
-func ask(ctx context.Context, address, host string, c forestall.HTTPCheck, secure *tls.Config) (answer, string, error) {
+// request sends one HTTP request, over TLS if secure is not nil. The Host header is host, or
+// address if host is empty.
+func request(ctx context.Context, address, host string, c forestall.HTTPCheck, secure *tls.Config) (response, string, error) {
 	timeout := c.Timeout.D()
 	if timeout <= 0 {
 		timeout = time.Second
@@ -115,26 +115,26 @@ func ask(ctx context.Context, address, host string, c forestall.HTTPCheck, secur
 	}
 	req, err := http.NewRequestWithContext(ctx, method, scheme+address+c.Path, nil)
 	if err != nil {
-		return answer{}, "", fmt.Errorf("%s %s: %w", method, c.Path, err)
+		return response{}, "", fmt.Errorf("%s %s: %w", method, c.Path, err)
 	}
 	req.Host = cmp.Or(host, req.Host)
 	req.Header.Set("User-Agent", "forestall-probe")
 	began := time.Now()
 	conn, err := probes.Dial(ctx, "tcp", address)
 	if err != nil {
-		return answer{}, "", ended(ctx, err)
+		return response{}, "", contextCause(ctx, err)
 	}
-	defer conn.Close() //nolint:errcheck // the connection is not used again
+	defer conn.Close()
 	if secure != nil {
 		conn = tls.Client(conn, secure)
 	}
 	resp, err := exchange(conn, req)
 	if err != nil {
-		return answer{}, "", ended(ctx, err)
+		return response{}, "", contextCause(ctx, err)
 	}
-	defer resp.Body.Close() //nolint:errcheck // as above
+	defer resp.Body.Close()
 	body, err := io.ReadAll(io.LimitReader(resp.Body, maxBody+1))
-	a := answer{status: resp.StatusCode, header: resp.Header, body: body[:min(len(body), maxBody)], whole: len(body) <= maxBody}
+	a := response{status: resp.StatusCode, header: resp.Header, body: body[:min(len(body), maxBody)], whole: len(body) <= maxBody}
 	took := time.Since(began).Round(100 * time.Microsecond)
 	got := strconv.Itoa(a.status)
 	if c.Status == success {
@@ -142,7 +142,7 @@ func ask(ctx context.Context, address, host string, c forestall.HTTPCheck, secur
 	}
 	switch {
 	case err != nil:
-		return a, "", fmt.Errorf("%s %s: status %d, but reading the body failed: %w", method, c.Path, a.status, ended(ctx, err))
+		return a, "", fmt.Errorf("%s %s: status %d, but reading the body failed: %w", method, c.Path, a.status, contextCause(ctx, err))
 	case got != want:
 		return a, "", fmt.Errorf("%s %s: status %d instead of %s in %v: %s", method, c.Path, a.status, want, took, probes.Line(string(a.body)))
 	case c.Body != "" && !bytes.Contains(a.body, []byte(c.Body)):
@@ -151,11 +151,11 @@ func ask(ctx context.Context, address, host string, c forestall.HTTPCheck, secur
 	return a, fmt.Sprintf("%s %s: status %d in %v", method, c.Path, a.status, took), nil
 }
 
-// exchange is one request and its answer, for which an http.Transport would start three
-// goroutines: an agent makes some each second.
+// exchange writes one request and reads its response. It avoids http.Transport, which starts
+// three goroutines per connection, because an agent sends several requests a second.
 func exchange(conn net.Conn, req *http.Request) (*http.Response, error) {
 	req.Close = true
-	w, r := bufio.NewWriterSize(conn, 512), bufio.NewReaderSize(conn, 1<<10) // most are small
+	w, r := bufio.NewWriterSize(conn, 512), bufio.NewReaderSize(conn, 1<<10) // most requests and responses are small
 	if err := errors.Join(req.Write(w), w.Flush()); err != nil {
 		return nil, err
 	}
@@ -163,12 +163,12 @@ func exchange(conn net.Conn, req *http.Request) (*http.Response, error) {
 		resp, err := http.ReadResponse(r, req)
 		if err != nil || resp.StatusCode >= 200 || resp.StatusCode == http.StatusSwitchingProtocols {
 			return resp, err
-		} // else the answer is still to come (RFC 9110, 15.2)
+		} // skip an informational response (RFC 9110, 15.2)
 	}
 }
 
-// value is what can be expected something of: status, body, header:NAME, json:PATH.
-func (a answer) value(subject string) (string, error) {
+// value returns the value of an expectation's subject: status, body, header:NAME or json:PATH.
+func (a response) value(subject string) (string, error) {
 	kind, name, _ := strings.Cut(subject, ":")
 	switch kind {
 	case "status":
@@ -201,8 +201,9 @@ func (a answer) value(subject string) (string, error) {
 	return v, nil
 }
 
-// ended puts the deadline's own words in place of "context deadline exceeded".
-func ended(ctx context.Context, err error) error {
+// contextCause returns the cause of ctx if it has ended, and otherwise err. The cause is more
+// specific than "context deadline exceeded".
+func contextCause(ctx context.Context, err error) error {
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}

@@ -18,7 +18,7 @@ import (
 	"github.com/forestall/forestall/probes"
 )
 
-func TestOnlyACompletedUnitOfWorkPasses(t *testing.T) {
+func TestProbeRequiresCompleteMatchingResponse(t *testing.T) {
 	stuck := make(chan struct{})
 	mux := http.NewServeMux()
 	mux.HandleFunc("/ok", func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, "42 items, sum abc") })
@@ -43,15 +43,15 @@ func TestOnlyACompletedUnitOfWorkPasses(t *testing.T) {
 		verdict probes.Verdict
 		reason  string
 	}{
-		"an answer":        {forestall.HTTPCheck{Path: "/ok"}, probes.Pass, "status 200 in"},
-		"the proof":        {forestall.HTTPCheck{Path: "/ok", Body: "sum abc"}, probes.Pass, "status 200 in"},
-		"no proof":         {forestall.HTTPCheck{Path: "/ok", Body: "sum def"}, probes.Fail, `does not contain "sum def"`},
-		"another status":   {forestall.HTTPCheck{Path: "/busy"}, probes.Fail, "status 503 instead of 200"},
-		"its words":        {forestall.HTTPCheck{Path: "/busy"}, probes.Fail, "too busy now"},
-		"a redirect":       {forestall.HTTPCheck{Path: "/away"}, probes.Fail, "status 302"},
-		"a method, status": {forestall.HTTPCheck{Path: "/post", Method: "POST", Status: 201}, probes.Pass, "POST /post"},
-		"silence":          {forestall.HTTPCheck{Path: "/hang", Timeout: soon}, probes.Fail, "no complete response within 50ms"},
-		"half an answer":   {forestall.HTTPCheck{Path: "/half", Timeout: soon}, probes.Fail, "no complete response within 50ms"},
+		"status 200":               {forestall.HTTPCheck{Path: "/ok"}, probes.Pass, "status 200 in"},
+		"matching body":            {forestall.HTTPCheck{Path: "/ok", Body: "sum abc"}, probes.Pass, "status 200 in"},
+		"wrong body":               {forestall.HTTPCheck{Path: "/ok", Body: "sum def"}, probes.Fail, `does not contain "sum def"`},
+		"another status":           {forestall.HTTPCheck{Path: "/busy"}, probes.Fail, "status 503 instead of 200"},
+		"body in the reason":       {forestall.HTTPCheck{Path: "/busy"}, probes.Fail, "too busy now"},
+		"a redirect":               {forestall.HTTPCheck{Path: "/away"}, probes.Fail, "status 302"},
+		"custom method and status": {forestall.HTTPCheck{Path: "/post", Method: "POST", Status: 201}, probes.Pass, "POST /post"},
+		"no response":              {forestall.HTTPCheck{Path: "/hang", Timeout: soon}, probes.Fail, "no complete response within 50ms"},
+		"incomplete body":          {forestall.HTTPCheck{Path: "/half", Timeout: soon}, probes.Fail, "no complete response within 50ms"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := Probe(t.Context(), probes.Target{Address: s.Listener.Addr().String(), Spec: forestall.ProbeSpec{HTTP: &c.check}})
@@ -62,18 +62,18 @@ func TestOnlyACompletedUnitOfWorkPasses(t *testing.T) {
 	}
 }
 
-func TestWhatComesBeforeTheAnswerIsPassedOver(t *testing.T) {
+func TestInformationalResponsesAreSkipped(t *testing.T) {
 	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		w.WriteHeader(http.StatusEarlyHints)
 		io.WriteString(w, "done")
 	}))
 	defer s.Close()
-	if said, err := Check(t.Context(), strings.TrimPrefix(s.URL, "http://"), forestall.HTTPCheck{Path: "/", Body: "done"}); err != nil {
-		t.Errorf("%s: %v", said, err)
+	if summary, err := Check(t.Context(), strings.TrimPrefix(s.URL, "http://"), forestall.HTTPCheck{Path: "/", Body: "done"}); err != nil {
+		t.Errorf("%s: %v", summary, err)
 	}
 }
 
-func TestEachRequestHasAConnectionOfItsOwn(t *testing.T) {
+func TestEachRequestUsesNewConnection(t *testing.T) {
 	from := map[string]bool{}
 	s := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { from[r.RemoteAddr] = true }))
 	defer s.Close()
@@ -87,7 +87,7 @@ func TestEachRequestHasAConnectionOfItsOwn(t *testing.T) {
 	}
 }
 
-func TestAskingTakesAnyAnswerOfSuccess(t *testing.T) {
+func TestAskAcceptsAny2xxStatus(t *testing.T) {
 	handler := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		status, _ := strconv.Atoi(r.FormValue("status"))
 		w.WriteHeader(status)
@@ -102,15 +102,15 @@ func TestAskingTakesAnyAnswerOfSuccess(t *testing.T) {
 		plain.URL + "/go?status=200": "", plain.URL + "/go?status=204": "", plain.URL + "?status=299": "",
 		plain.URL + "/go?status=302":  "GET /go?status=302: status 302 instead of 2xx",
 		plain.URL + "/go?status=503":  "as said",
-		secure.URL + "/go?status=200": "certificate", // nobody vouches for it
+		secure.URL + "/go?status=200": "certificate", // the certificate is not trusted
 	} {
-		if said, err := Ask(t.Context(), url); (err == nil) != (bad == "") || err != nil && !strings.Contains(err.Error(), bad) || err == nil && !strings.Contains(said, ": status 2") {
-			t.Errorf("%s: %q, %v", url, said, err)
+		if summary, err := Ask(t.Context(), url); (err == nil) != (bad == "") || err != nil && !strings.Contains(err.Error(), bad) || err == nil && !strings.Contains(summary, ": status 2") {
+			t.Errorf("%s: %q, %v", url, summary, err)
 		}
 	}
 }
 
-func TestARefusedConnectionFailsAndAMissingSectionSaysNothing(t *testing.T) {
+func TestRefusedConnectionFailsAndMissingSectionIsInconclusive(t *testing.T) {
 	s := httptest.NewServer(nil)
 	address := s.Listener.Addr().String()
 	s.Close()
@@ -128,7 +128,7 @@ func TestARefusedConnectionFailsAndAMissingSectionSaysNothing(t *testing.T) {
 	}
 }
 
-func TestWhatIsExpectedOfTheAnswerIsLookedAt(t *testing.T) {
+func TestExpectationsCheckStatusHeadersAndBody(t *testing.T) {
 	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("X-Queue", "7")
 		switch r.URL.Path {
@@ -170,7 +170,7 @@ func TestWhatIsExpectedOfTheAnswerIsLookedAt(t *testing.T) {
 	}
 }
 
-func TestHTTPSTellsWhenItsCertificateEnds(t *testing.T) {
+func TestHTTPSReportsCertificateExpiry(t *testing.T) {
 	s := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, "ok") }))
 	s.Config.ErrorLog = log.New(io.Discard, "", 0)
 	s.StartTLS()

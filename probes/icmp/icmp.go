@@ -22,13 +22,13 @@ import (
 	"github.com/forestall/forestall/probes"
 )
 
-// tries are how often the request is sent: networks lose packets.
+// tries is how many echo requests are sent, because packets can be lost.
 const tries = 3
 
 // Probe implements the icmp probe type.
 func Probe(ctx context.Context, t probes.Target) probes.Result { return probes.Run(ctx, t, work) }
 
-// family is what differs between IPv4 and IPv6.
+// family holds the parameters that differ between IPv4 and IPv6.
 type family struct {
 	ping, raw, any string
 	protocol       int
@@ -57,18 +57,18 @@ func work(ctx context.Context, t probes.Target) (probes.Answer, error) {
 	if err != nil {
 		return probes.Answer{}, probes.Unclear(fmt.Errorf("%w; add the agent's group to net.ipv4.ping_group_range, or grant the agent CAP_NET_RAW", err))
 	}
-	defer c.Close()                                                               //nolint:errcheck // it is not used again
-	defer context.AfterFunc(ctx, func() { c.SetReadDeadline(time.Unix(1, 0)) })() //nolint:errcheck // closed by then
+	defer c.Close()
+	defer context.AfterFunc(ctx, func() { c.SetReadDeadline(time.Unix(1, 0)) })()
 	if err := f.exchange(ctx, c, to); err != nil {
 		return probes.Answer{}, err
 	}
 	return probes.Answer{Reason: "echo from " + ip.String()}, nil
 }
 
-// exchange sends a request and waits for its reply, tries times.
+// exchange sends up to tries echo requests and returns at the first reply.
 func (f family) exchange(ctx context.Context, c *icmp.PacketConn, to net.Addr) error {
-	data := make([]byte, 32) // a raw socket hears the replies to everybody: this tells ours
-	rand.Read(data)          //nolint:errcheck // never fails
+	data := make([]byte, 32) // random, to recognize the reply: a raw socket receives every echo reply
+	rand.Read(data)
 	deadline, _ := ctx.Deadline()
 	each := time.Until(deadline) / tries
 	id := int(binary.BigEndian.Uint16(data))
@@ -92,7 +92,7 @@ func (f family) exchange(ctx context.Context, c *icmp.PacketConn, to net.Addr) e
 			if err != nil {
 				return err
 			}
-			if f.answers(buffer[:n], data) {
+			if f.isReply(buffer[:n], data) {
 				return nil
 			}
 		}
@@ -100,8 +100,8 @@ func (f family) exchange(ctx context.Context, c *icmp.PacketConn, to net.Addr) e
 	return context.Cause(ctx)
 }
 
-// answers reports whether a packet is the reply to a request with data.
-func (f family) answers(packet, data []byte) bool {
+// isReply reports whether a packet is the reply to a request with data.
+func (f family) isReply(packet, data []byte) bool {
 	m, err := icmp.ParseMessage(f.protocol, packet)
 	if err != nil || m.Type != f.reply {
 		return false

@@ -22,7 +22,7 @@ func ping(t *testing.T, address string, timeout time.Duration, expect ...string)
 	return r
 }
 
-func TestAHostPassesByAnEcho(t *testing.T) {
+func TestProbePassesOnEchoReply(t *testing.T) {
 	for _, address := range []string{"127.0.0.1:80", "localhost:80"} {
 		if r := ping(t, address, 20*time.Second); r.Verdict != probes.Pass || !strings.Contains(r.Reason, "echo from") {
 			t.Errorf("%s: %+v", address, r)
@@ -36,7 +36,7 @@ func TestAHostPassesByAnEcho(t *testing.T) {
 	}
 }
 
-func TestOnlyTheReplyToOurOwnRequestCounts(t *testing.T) {
+func TestUnrelatedPacketsAreIgnored(t *testing.T) {
 	f := family{protocol: 1, echo: ipv4.ICMPTypeEcho, reply: ipv4.ICMPTypeEchoReply}
 	ours := []byte("ours")
 	packet := func(kind icmp.Type, data string) []byte {
@@ -50,25 +50,25 @@ func TestOnlyTheReplyToOurOwnRequestCounts(t *testing.T) {
 		packet []byte
 		want   bool
 	}{
-		"ours":              {packet(f.reply, "ours"), true},
-		"another's":         {packet(f.reply, "them"), false},
-		"our own request":   {packet(f.echo, "ours"), false},
-		"cut short":         {packet(f.reply, "ours")[:5], false},
-		"nothing":           {nil, false},
-		"an error about it": {append([]byte{3, 1, 0, 0, 0, 0, 0, 0}, packet(f.echo, "ours")...), false},
+		"ours":                    {packet(f.reply, "ours"), true},
+		"another client's reply":  {packet(f.reply, "them"), false},
+		"our own request":         {packet(f.echo, "ours"), false},
+		"truncated":               {packet(f.reply, "ours")[:5], false},
+		"nothing":                 {nil, false},
+		"destination unreachable": {append([]byte{3, 1, 0, 0, 0, 0, 0, 0}, packet(f.echo, "ours")...), false},
 	} {
-		if got := f.answers(c.packet, ours); got != c.want {
+		if got := f.isReply(c.packet, ours); got != c.want {
 			t.Errorf("%s: %v", name, got)
 		}
 	}
 }
 
-func FuzzAPacketIsReadOrIgnored(f *testing.F) {
+func FuzzEchoReplyMatching(f *testing.F) {
 	f.Add([]byte{0, 0, 0, 0, 0, 1, 0, 1, 'o', 'u', 'r', 's'})
 	f.Add([]byte{3, 1, 0, 0, 0, 0, 0, 0, 0x45})
 	f.Fuzz(func(t *testing.T, b []byte) {
 		v4 := family{protocol: 1, reply: ipv4.ICMPTypeEchoReply}
-		if v4.answers(b, []byte("ours")) && !bytes.Contains(b, []byte("ours")) {
+		if v4.isReply(b, []byte("ours")) && !bytes.Contains(b, []byte("ours")) {
 			t.Fatal("a reply without our data")
 		}
 	})

@@ -43,13 +43,13 @@ func rejected(err error) bool {
 func Probe(ctx context.Context, t probes.Target) probes.Result { return probes.Run(ctx, t, work) }
 
 func work(ctx context.Context, t probes.Target) (a probes.Answer, err error) {
-	word, err := probes.Secret(t, "password_file")
+	password, err := probes.Secret(t, "password_file")
 	if err != nil {
 		return a, err
 	}
 	c := mysql.NewConfig()
-	c.User, c.Passwd, c.DBName, c.Net, c.Addr = t.Spec.Options["user"], word, t.Spec.Options["database"], "tcp", t.Endpoint()
-	c.Logger = silent{}
+	c.User, c.Passwd, c.DBName, c.Net, c.Addr = t.Spec.Options["user"], password, t.Spec.Options["database"], "tcp", t.Endpoint()
+	c.Logger = discardLogger{}
 	c.DialFunc = func(ctx context.Context, network, address string) (net.Conn, error) {
 		return probes.Dial(ctx, network, address)
 	}
@@ -60,7 +60,7 @@ func work(ctx context.Context, t probes.Target) (a probes.Answer, err error) {
 	if err != nil {
 		return a, probes.Unclear(err)
 	}
-	value, err := ask(ctx, connector, cmp.Or(t.Spec.Options["query"], "SELECT 1"))
+	value, err := runQuery(ctx, connector, cmp.Or(t.Spec.Options["query"], "SELECT 1"))
 	if rejected(err) {
 		return a, probes.Unclear(err)
 	}
@@ -68,18 +68,19 @@ func work(ctx context.Context, t probes.Target) (a probes.Answer, err error) {
 	return a, err
 }
 
-// ask uses the driver without database/sql's pool, which would connect again.
-func ask(ctx context.Context, connector driver.Connector, query string) (string, error) {
+// runQuery connects and runs query. It uses the driver directly, because the pool of
+// database/sql would reconnect after a failure.
+func runQuery(ctx context.Context, connector driver.Connector, query string) (string, error) {
 	c, err := connector.Connect(ctx)
 	if err != nil {
 		return "", fmt.Errorf("log in: %w", err)
 	}
-	defer c.Close() //nolint:errcheck // it is not used again
+	defer c.Close()
 	rows, err := c.(driver.QueryerContext).QueryContext(ctx, query, nil)
 	if err != nil {
 		return "", err
 	}
-	defer rows.Close() //nolint:errcheck // the connection goes with it
+	defer rows.Close()
 	row := make([]driver.Value, len(rows.Columns()))
 	if len(row) == 0 {
 		return "", nil // such as an INSERT
@@ -96,7 +97,7 @@ func ask(ctx context.Context, connector driver.Connector, query string) (string,
 	return text.String, nil
 }
 
-// silent drops what the driver logs: the same comes as an error.
-type silent struct{}
+// discardLogger discards the driver's log messages, which repeat the errors that it returns.
+type discardLogger struct{}
 
-func (silent) Print(...any) {}
+func (discardLogger) Print(...any) {}

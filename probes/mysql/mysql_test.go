@@ -16,9 +16,8 @@ import (
 	"github.com/forestall/forestall/probes"
 )
 
-// server speaks as much of the protocol as a login by mysql_native_password and a
-// query take.
-// Source: https://dev.mysql.com/doc/dev/mysql-server/latest/PAGE_PROTOCOL.html
+// server implements enough of the MySQL protocol for a mysql_native_password login and a
+// query. Source: https://dev.mysql.com/doc/dev/mysql-server/latest/PAGE_PROTOCOL.html
 type server struct {
 	net.Conn
 	seq byte
@@ -31,7 +30,7 @@ func (s *server) send(parts ...string) {
 	head := binary.LittleEndian.AppendUint32(nil, uint32(len(body)))
 	head[3] = s.seq
 	s.seq++
-	s.Write(append(head, body...)) //nolint:errcheck // a test's
+	s.Write(append(head, body...))
 }
 
 func (s *server) receive() []byte {
@@ -42,15 +41,16 @@ func (s *server) receive() []byte {
 	s.seq = head[3] + 1
 	head[3] = 0
 	body := make([]byte, binary.LittleEndian.Uint32(head))
-	io.ReadFull(s, body) //nolint:errcheck // a test's
+	io.ReadFull(s, body)
 	return body
 }
 
-func fault(code uint16, said string) string {
-	return "\xff" + string(binary.LittleEndian.AppendUint16(nil, code)) + "#HY000" + said
+func errorPacket(code uint16, message string) string {
+	return "\xff" + string(binary.LittleEndian.AppendUint16(nil, code)) + "#HY000" + message
 }
 
-// session lets in who knows the word, and answers queries by answers.
+// session checks the client's password against word, and responds to queries from the answers
+// map.
 func (s *server) session(word string, answers map[string]string) {
 	s.send("\x0a8.0.36\x00\x01\x00\x00\x00", salt[:8], "\x00\x0f\xa2\x21\x02\x00\x08\x00\x15", strings.Repeat("\x00", 10), salt[8:], "\x00mysql_native_password\x00")
 	login := s.receive()
@@ -61,7 +61,7 @@ func (s *server) session(word string, answers map[string]string) {
 		proof[i] ^= once[i]
 	}
 	if !bytes.Contains(login, proof[:]) {
-		s.send(fault(1045, "Access denied for user 'probe'"))
+		s.send(errorPacket(1045, "Access denied for user 'probe'"))
 		return
 	}
 	s.send("\x00\x00\x00\x02\x00\x00\x00")
@@ -73,7 +73,7 @@ func (s *server) session(word string, answers map[string]string) {
 		answer, ok := answers[string(query[1:])]
 		switch {
 		case !ok:
-			s.send(fault(1064, "You have an error in your SQL syntax"))
+			s.send(errorPacket(1064, "You have an error in your SQL syntax"))
 		case answer == "OK":
 			s.send("\x00\x01\x00\x02\x00\x00\x00")
 		default:
@@ -104,14 +104,14 @@ func listen(t *testing.T, serve func(*server)) string {
 				return
 			}
 			serve(&server{Conn: c})
-			c.Close() //nolint:errcheck // a test's
+			c.Close()
 		}
 	}()
-	t.Cleanup(func() { l.Close(); <-done }) //nolint:errcheck // a test's
+	t.Cleanup(func() { l.Close(); <-done })
 	return l.Addr().String()
 }
 
-func TestAServerPassesByAnsweringAQuery(t *testing.T) {
+func TestProbeLogsInAndChecksQueryResult(t *testing.T) {
 	dir := t.TempDir()
 	for _, word := range []string{"right", "wrong"} {
 		if err := os.WriteFile(filepath.Join(dir, word), []byte(word+"\n"), 0o600); err != nil {
@@ -121,10 +121,10 @@ func TestAServerPassesByAnsweringAQuery(t *testing.T) {
 	address := listen(t, func(s *server) {
 		s.session("right", map[string]string{"SELECT 1": "1", "SELECT lag": "7", "INSERT": "OK", "SELECT none": "no row"})
 	})
-	full := listen(t, func(s *server) { s.send(fault(1040, "Too many connections")) })
+	full := listen(t, func(s *server) { s.send(errorPacket(1040, "Too many connections")) })
 	flood := listen(t, func(s *server) {
-		s.Write([]byte{0xff, 0xff, 0xff, 0})      //nolint:errcheck // 16 MiB to come
-		s.Write(make([]byte, 2*probes.MaxAnswer)) //nolint:errcheck // until the probe closes
+		s.Write([]byte{0xff, 0xff, 0xff, 0}) // announces a packet of 16 MiB
+		s.Write(make([]byte, 2*probes.MaxAnswer))
 	})
 	for _, c := range []struct {
 		address, word, query, expect string
@@ -157,7 +157,7 @@ func TestAServerPassesByAnsweringAQuery(t *testing.T) {
 
 func TestRejectedAccountIsInconclusive(t *testing.T) {
 	for _, code := range []uint16{1129, 1130, 1820, 1862, 3118, 3159, 4151} {
-		address := listen(t, func(s *server) { s.send(fault(code, "rejected")) })
+		address := listen(t, func(s *server) { s.send(errorPacket(code, "rejected")) })
 		r := Probe(t.Context(), probes.Target{Address: address, Spec: forestall.ProbeSpec{Timeout: forestall.Duration(20 * time.Second)}})
 		if r.Verdict != probes.Inconclusive {
 			t.Errorf("error %d: %+v", code, r)

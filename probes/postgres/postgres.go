@@ -25,9 +25,9 @@ import (
 // name is the application name of the probe's sessions.
 const name = "forestall-probe"
 
-// mostStuck is how many earlier probes may hang in the server before it is only
-// looked at: a probe must not be what uses the connections up.
-const mostStuck = 4
+// maxStuckProbes is the number of blocked earlier probes at which a probe fails without
+// writing. This keeps probes from using up the server's connections.
+const maxStuckProbes = 4
 
 // New returns the probe of type postgres. It takes the role and password from the
 // group's postgres section.
@@ -37,7 +37,7 @@ func New() probes.Probe {
 
 type prober struct {
 	opener pglogin.Opener
-	host   string // names the row: those who probe from elsewhere have their own
+	host   string // key of the probe's row, so that each probing node writes its own
 }
 
 func hostname() string {
@@ -66,18 +66,18 @@ func (p *prober) probe(ctx context.Context, t probes.Target) probes.Result {
 	c, err := p.opener.Open(ctx, pglogin.Login{
 		User: g.User, Database: "postgres", SSLMode: g.SSLMode, PasswordFile: g.PasswordFile, PasswordCommand: g.PasswordCommand,
 	}, t.Address, name, map[string]string{
-		// Should our own request to cancel not arrive, the server ends it itself.
+		// The server cancels the statement itself if the probe's cancel request is lost.
 		"statement_timeout": strconv.FormatInt(timeout.Milliseconds(), 10),
-		// Not for a standby, whatever synchronous_standby_names says.
+		// Do not wait for synchronous standbys.
 		"synchronous_commit": "local",
 	})
-	var said string
+	var summary string
 	if err == nil {
-		said, err = p.work(ctx, c)
+		summary, err = p.work(ctx, c)
 		pglogin.Close(c)
 	}
 	took := time.Since(began)
-	r := probes.Result{Verdict: probes.Pass, Took: took, Reason: fmt.Sprintf("%s in %v", said, took.Round(100*time.Microsecond))}
+	r := probes.Result{Verdict: probes.Pass, Took: took, Reason: fmt.Sprintf("%s in %v", summary, took.Round(100*time.Microsecond))}
 	if err != nil {
 		r.Verdict, r.Reason = probes.Fail, err.Error()
 		if ctx.Err() != nil {
@@ -90,11 +90,11 @@ func (p *prober) probe(ctx context.Context, t probes.Target) probes.Result {
 	return r
 }
 
-// errUnclear marks what says nothing about the server's health.
+// errUnclear marks an error that makes the probe inconclusive.
 var errUnclear = errors.New("the server's health cannot be determined")
 
-// unclear reports whether err is ours or a grant's: 42501 is a missing right,
-// 3F000 a missing schema.
+// unclear reports whether err makes the probe inconclusive, as a problem with its login or
+// privileges does. 42501 is a missing privilege, and 3F000 a missing schema.
 func unclear(err error) bool {
 	switch pglogin.Code(err) {
 	case "42501", "3F000":
@@ -103,7 +103,7 @@ func unclear(err error) bool {
 	return pglogin.Refused(err) || errors.Is(err, errUnclear) || errors.Is(err, pglogin.ErrSecret)
 }
 
-// work does one unit of work and says what it was.
+// work checks replay on a standby or commits a write on a primary, and describes the result.
 func (p *prober) work(ctx context.Context, c *pgx.Conn) (string, error) {
 	var standby bool
 	var stuck int
@@ -116,21 +116,22 @@ func (p *prober) work(ctx context.Context, c *pgx.Conn) (string, error) {
 	}
 	switch {
 	case standby:
-		return replays(ctx, c)
-	case stuck >= mostStuck:
+		return checkReplay(ctx, c)
+	case stuck >= maxStuckProbes:
 		return "", fmt.Errorf("%d earlier probes have been blocked for over 5s, waiting for %s", stuck, on)
 	}
 	return p.write(ctx, c)
 }
 
-// makeTable makes the rows' table. It is nearly empty and written each second.
+// makeTable creates the probe's table. The fillfactor is low because its few rows are updated
+// every second.
 const makeTable = `CREATE TABLE IF NOT EXISTS forestall.probe (vantage text PRIMARY KEY, n bigint NOT NULL, at timestamptz NOT NULL) WITH (fillfactor = 25)`
 
-// write commits a write, which is on the writer's disk when it returns.
+// write commits a write, which the primary flushes to disk.
 func (p *prober) write(ctx context.Context, c *pgx.Conn) (string, error) {
 	const (
 		undefinedTable = "42P01"
-		uniqueness     = "23505" // another made the table at the same moment
+		uniqueness     = "23505" // another probe created the table concurrently
 	)
 	for try := 0; ; try++ {
 		var n int64
@@ -153,9 +154,9 @@ const replayQuery = `SELECT r.pid IS NOT NULL, coalesce(r.status, ''), coalesce(
 	EXISTS (SELECT FROM pg_stat_activity WHERE backend_type = 'startup' AND (wait_event LIKE 'RecoveryConflict%' OR wait_event_type IN ('Lock', 'BufferPin')))
 	FROM (SELECT) one LEFT JOIN pg_stat_wal_receiver r ON true`
 
-// replays proves that a standby has all that its writer sent, or that it gets
-// on with it while we look.
-func replays(ctx context.Context, c *pgx.Conn) (string, error) {
+// checkReplay checks that a standby has replayed all received WAL, or makes progress during
+// the probe.
+func checkReplay(ctx context.Context, c *pgx.Conn) (string, error) {
 	from, first := int64(0), true
 	for {
 		var receives, conflict bool
@@ -192,5 +193,5 @@ func replays(ctx context.Context, c *pgx.Conn) (string, error) {
 	}
 }
 
-// lsn writes a position as PostgreSQL does.
+// lsn formats a position as PostgreSQL does.
 func lsn(at int64) string { return fmt.Sprintf("%X/%X", uint64(at)>>32, uint32(at)) }

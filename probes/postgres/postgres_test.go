@@ -28,7 +28,7 @@ func target(s *pgtest.Server) probes.Target {
 	}
 }
 
-// expect probes once.
+// expect runs the probe once and checks its verdict and reason.
 func expect(t *testing.T, target probes.Target, verdict probes.Verdict, words string) {
 	t.Helper()
 	r := New()(t.Context(), target)
@@ -36,17 +36,17 @@ func expect(t *testing.T, target probes.Target, verdict probes.Verdict, words st
 		t.Errorf("%+v, want %s with %q", r, verdict, words)
 	}
 	if strings.Contains(r.Reason, pgtest.Password) {
-		t.Errorf("the password is told: %s", r.Reason)
+		t.Errorf("the reason contains the password: %s", r.Reason)
 	}
 }
 
-// soon is target with a deadline that a test waits for.
-func soon(t probes.Target) probes.Target {
+// withShortTimeout returns t with a timeout that is short enough for a test to wait for.
+func withShortTimeout(t probes.Target) probes.Target {
 	t.Spec.Timeout = forestall.Duration(400 * time.Millisecond)
 	return t
 }
 
-// client is an application's session.
+// client opens a session as the role app.
 func client(t *testing.T, s *pgtest.Server) *pgx.Conn {
 	t.Helper()
 	var o pglogin.Opener
@@ -58,7 +58,7 @@ func client(t *testing.T, s *pgtest.Server) *pgx.Conn {
 	return c
 }
 
-func TestAWriterPassesByAWriteThatIsCommitted(t *testing.T) {
+func TestPrimaryMustCommitWrite(t *testing.T) {
 	s := pgtest.New(t, 0, "max_connections = 12", "superuser_reserved_connections = 3", "max_wal_senders = 2")
 	w := target(s)
 	expect(t, w, probes.Pass, "committed write 1")
@@ -67,7 +67,7 @@ func TestAWriterPassesByAWriteThatIsCommitted(t *testing.T) {
 		t.Errorf("%s writes are in the data", n)
 	}
 
-	t.Run("a standby that it waits for and that is not there is not its fault", func(t *testing.T) {
+	t.Run("a missing synchronous standby does not fail the primary", func(t *testing.T) {
 		s.SQL(t, "ALTER SYSTEM SET synchronous_standby_names = 'nobody'")
 		s.SQL(t, "SELECT pg_reload_conf()")
 		expect(t, w, probes.Pass, "committed write")
@@ -91,7 +91,7 @@ func TestAWriterPassesByAWriteThatIsCommitted(t *testing.T) {
 		}
 		expect(t, w, probes.Fail, "53300")
 	})
-	t.Run("a row that is locked fails, and leaves nobody waiting", func(t *testing.T) {
+	t.Run("a locked table fails and leaves no session waiting", func(t *testing.T) {
 		hold, err := pgx.Connect(t.Context(), "host=127.0.0.1 user=postgres dbname=postgres port="+s.Address[strings.LastIndex(s.Address, ":")+1:])
 		if err != nil {
 			t.Fatal(err)
@@ -100,40 +100,40 @@ func TestAWriterPassesByAWriteThatIsCommitted(t *testing.T) {
 		if _, err := hold.Exec(t.Context(), "BEGIN; LOCK forestall.probe IN ACCESS EXCLUSIVE MODE"); err != nil {
 			t.Fatal(err)
 		}
-		expect(t, soon(w), probes.Fail, "no result within 400ms: write")
+		expect(t, withShortTimeout(w), probes.Fail, "no result within 400ms: write")
 		for s.SQL(t, "SELECT count(*) FROM pg_stat_activity WHERE application_name = 'forestall-probe'") != "0" {
 		}
 	})
-	t.Run("probes that hang in the server are not joined by more", func(t *testing.T) {
+	t.Run("too many blocked probes fail without another write", func(t *testing.T) {
 		var sleeping sync.WaitGroup
 		defer sleeping.Wait()
-		for i := range mostStuck {
+		for i := range maxStuckProbes {
 			c, err := (&pglogin.Opener{}).Open(context.Background(), pglogin.Login{User: "forestall", Database: "postgres", SSLMode: "disable", PasswordFile: s.PasswordFile}, s.Address, name, nil)
 			if err != nil {
 				t.Fatal(i, err)
 			}
 			t.Cleanup(func() { pglogin.Close(c) })
-			sleeping.Go(func() { c.Exec(context.Background(), "SELECT pg_sleep(600)") }) //nolint:errcheck // ends with its session, below
+			sleeping.Go(func() { c.Exec(context.Background(), "SELECT pg_sleep(600)") })
 		}
 		defer s.SQL(t, "SELECT count(pg_terminate_backend(pid)) FROM pg_stat_activity WHERE query LIKE '%pg_sleep%' AND pid <> pg_backend_pid()")
-		for s.SQL(t, "SELECT count(*) FROM pg_stat_activity WHERE application_name = 'forestall-probe' AND query_start < clock_timestamp() - interval '5 s'") != fmt.Sprint(mostStuck) {
+		for s.SQL(t, "SELECT count(*) FROM pg_stat_activity WHERE application_name = 'forestall-probe' AND query_start < clock_timestamp() - interval '5 s'") != fmt.Sprint(maxStuckProbes) {
 		}
-		expect(t, w, probes.Fail, fmt.Sprintf("%d earlier probes have been blocked for over 5s, waiting for Timeout PgSleep", mostStuck))
+		expect(t, w, probes.Fail, fmt.Sprintf("%d earlier probes have been blocked for over 5s, waiting for Timeout PgSleep", maxStuckProbes))
 	})
 	t.Run("a postmaster that is stopped by a signal fails", func(t *testing.T) {
 		if err := s.Signal(syscall.SIGSTOP); err != nil {
 			t.Fatal(err)
 		}
-		defer s.Signal(syscall.SIGCONT) //nolint:errcheck // the server's end is waited for
-		expect(t, soon(w), probes.Fail, "no result within 400ms")
+		defer s.Signal(syscall.SIGCONT)
+		expect(t, withShortTimeout(w), probes.Fail, "no result within 400ms")
 	})
-	t.Run("a server that is not there fails", func(t *testing.T) {
+	t.Run("a stopped server fails", func(t *testing.T) {
 		s.Stop(t)
 		expect(t, w, probes.Fail, "connection refused")
 	})
 }
 
-func TestWhatIsOurOwnFaultSaysNothingAboutTheServer(t *testing.T) {
+func TestProbeConfigurationErrorsAreInconclusive(t *testing.T) {
 	s := pgtest.New(t, 0)
 	w := target(s)
 	none := w
@@ -160,7 +160,7 @@ func TestWhatIsOurOwnFaultSaysNothingAboutTheServer(t *testing.T) {
 	}), probes.Pass, "committed write")
 }
 
-func TestAStandbyPassesByReplayingWhatItReceived(t *testing.T) {
+func TestStandbyMustReplayReceivedWAL(t *testing.T) {
 	s := pgtest.New(t, 0)
 	standby := s.Standby(t, "")
 	w := target(standby)
@@ -176,7 +176,7 @@ func TestAStandbyPassesByReplayingWhatItReceived(t *testing.T) {
 	until(t, w, probes.Pass, "replayed all received WAL")
 
 	t.Run("replay that waits for a query is inconclusive", func(t *testing.T) {
-		// A reader's snapshot that holds the replay of a vacuum back, for 30 s.
+		// A reader's open transaction blocks the replay of DROP TABLE for 30 s.
 		s.SQL(t, "CREATE TABLE hold AS SELECT generate_series(1, 1000) AS n")
 		c := client(t, standby)
 		standby.SQL(t, "SELECT 1")
@@ -186,7 +186,7 @@ func TestAStandbyPassesByReplayingWhatItReceived(t *testing.T) {
 			t.Fatal(err)
 		}
 		s.SQL(t, "DROP TABLE hold")
-		until(t, soon(w), probes.Inconclusive, "waiting for a query")
+		until(t, withShortTimeout(w), probes.Inconclusive, "waiting for a query")
 		pglogin.Close(c)
 		until(t, w, probes.Pass, "replayed all received WAL")
 	})
@@ -200,7 +200,7 @@ func TestAStandbyPassesByReplayingWhatItReceived(t *testing.T) {
 		}
 		s.SQL(t, "DELETE FROM report")
 		s.SQL(t, "VACUUM report")
-		until(t, soon(w), probes.Inconclusive, "waiting for a query")
+		until(t, withShortTimeout(w), probes.Inconclusive, "waiting for a query")
 		pglogin.Close(c)
 		until(t, w, probes.Pass, "replayed all received WAL")
 	})
@@ -212,17 +212,17 @@ func TestAStandbyPassesByReplayingWhatItReceived(t *testing.T) {
 		if err := syscall.Kill(pid, syscall.SIGSTOP); err != nil {
 			t.Fatal(err)
 		}
-		defer syscall.Kill(pid, syscall.SIGCONT) //nolint:errcheck // the server's end is waited for
+		defer syscall.Kill(pid, syscall.SIGCONT)
 		s.SQL(t, "INSERT INTO t VALUES (1)")
-		until(t, soon(w), probes.Fail, "replay has stalled at")
+		until(t, withShortTimeout(w), probes.Fail, "replay has stalled at")
 	})
-	t.Run("one whose writer is gone is not blamed", func(t *testing.T) {
+	t.Run("a standby without a primary is inconclusive", func(t *testing.T) {
 		s.Stop(t)
 		until(t, w, probes.Inconclusive, "not receiving WAL")
 	})
 }
 
-// until probes until the verdict is what it is to become.
+// until repeats the probe until it has the given verdict and reason.
 func until(t *testing.T, w probes.Target, verdict probes.Verdict, words string) {
 	t.Helper()
 	p := New()

@@ -24,7 +24,7 @@ import (
 	"github.com/forestall/forestall/probes"
 )
 
-// user is as whom it comes in: Forestall's own.
+// user is the Redis ACL user that the probe logs in as. The driver creates it.
 const user = "forestall"
 
 // New returns an implementation of the redis probe type. It logs in with the password
@@ -38,7 +38,7 @@ func New() probes.Probe {
 	return func(ctx context.Context, t probes.Target) probes.Result { return probe(ctx, t, key) }
 }
 
-// errUnclear marks what says nothing about the server's health.
+// errUnclear marks an error that makes the probe inconclusive.
 var errUnclear = errors.New("the server's health is unknown")
 
 func probe(ctx context.Context, t probes.Target, key string) probes.Result {
@@ -70,8 +70,8 @@ func work(ctx context.Context, t probes.Target, key string) (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("cannot read redis.password_file, so %w: %w", errUnclear, err)
 	}
-	word := strings.TrimRight(string(b), "\r\n")
-	c, err := resp.Dial(ctx, t.Address, user, word)
+	password := strings.TrimRight(string(b), "\r\n")
+	c, err := resp.Dial(ctx, t.Address, user, password)
 	if err != nil {
 		return "", err
 	}
@@ -83,7 +83,7 @@ func work(ctx context.Context, t probes.Target, key string) (string, error) {
 	if info["role"] == "master" {
 		return write(ctx, c, key)
 	}
-	return advances(ctx, c, info, word)
+	return checkReplication(ctx, c, info, password)
 }
 
 func replication(ctx context.Context, c *resp.Conn) (map[string]string, error) {
@@ -91,7 +91,7 @@ func replication(ctx context.Context, c *resp.Conn) (map[string]string, error) {
 	return resp.Info(text), err
 }
 
-// write writes a value that nobody could guess, and reads it back.
+// write writes a random value and reads it back.
 func write(ctx context.Context, c *resp.Conn, key string) (string, error) {
 	value := rand.Text()
 	if _, err := c.Do(ctx, "SET", key, value, "EX", "60"); resp.Kind(err) == "OOM" {
@@ -111,14 +111,14 @@ func write(ctx context.Context, c *resp.Conn, key string) (string, error) {
 	return "wrote a value and read it back", nil
 }
 
-// advances proves that a replica gets to where its writer was when asked, or on
-// the way there while we look.
-func advances(ctx context.Context, c *resp.Conn, info map[string]string, word string) (string, error) {
+// checkReplication checks that a replica reaches the offset that its primary had at the start
+// of the probe, or makes progress during the probe.
+func checkReplication(ctx context.Context, c *resp.Conn, info map[string]string, password string) (string, error) {
 	if info["master_link_status"] != "up" {
 		return "", fmt.Errorf("the replication link is down (check the primary and the network): %w", errUnclear)
 	}
 	writer := net.JoinHostPort(info["master_host"], info["master_port"])
-	goal, err := ahead(ctx, writer, word)
+	goal, err := primaryOffset(ctx, writer, password)
 	if err != nil {
 		return "", fmt.Errorf("cannot read the offset of primary %s, so %w: %w", writer, errUnclear, err)
 	}
@@ -146,12 +146,12 @@ func advances(ctx context.Context, c *resp.Conn, info map[string]string, word st
 	}
 }
 
-// ahead is the offset of the writer.
-func ahead(ctx context.Context, writer, word string) (int64, error) {
+// primaryOffset returns the replication offset of the primary at writer.
+func primaryOffset(ctx context.Context, writer, password string) (int64, error) {
 	if err := netallow.Check(ctx, writer); err != nil {
 		return 0, err
 	}
-	c, err := resp.Dial(ctx, writer, user, word)
+	c, err := resp.Dial(ctx, writer, user, password)
 	if err != nil {
 		return 0, err
 	}

@@ -17,9 +17,9 @@ import (
 	"github.com/forestall/forestall/probes"
 )
 
-const word = "cafe au lait"
+const testPassword = "cafe au lait"
 
-// server is a real one, which its test kills at the end.
+// server is a real Redis server, which is killed when its test ends.
 type server struct {
 	address string
 	process *os.Process
@@ -44,11 +44,11 @@ func start(t *testing.T, settings ...string) server {
 	dir := t.TempDir()
 	secret := filepath.Join(dir, "secret")
 	conf := strings.Join(append([]string{
-		"bind 127.0.0.1", "port " + port, "save \"\"", "dir " + dir, "user default off nopass", "user forestall on >\"" + word + "\" ~* &* +@all",
-		"masteruser forestall", "masterauth \"" + word + "\"", "repl-diskless-sync-delay 0",
+		"bind 127.0.0.1", "port " + port, "save \"\"", "dir " + dir, "user default off nopass", "user forestall on >\"" + testPassword + "\" ~* &* +@all",
+		"masteruser forestall", "masterauth \"" + testPassword + "\"", "repl-diskless-sync-delay 0",
 	}, settings...), "\n") + "\n"
-	conf = strings.ReplaceAll(conf, `>"`+word+`"`, `">`+word+`"`)
-	for name, text := range map[string]string{"redis.conf": conf, "secret": word + "\n"} {
+	conf = strings.ReplaceAll(conf, `>"`+testPassword+`"`, `">`+testPassword+`"`)
+	for name, text := range map[string]string{"redis.conf": conf, "secret": testPassword + "\n"} {
 		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
@@ -60,8 +60,8 @@ func start(t *testing.T, settings ...string) server {
 	}
 	s.process = cmd.Process
 	t.Cleanup(func() {
-		cmd.Process.Kill() //nolint:errcheck // it may have ended
-		cmd.Wait()         //nolint:errcheck // killed
+		cmd.Process.Kill()
+		cmd.Wait()
 	})
 	s.target = probes.Target{
 		Resource: "cache-1", Address: s.address, Group: forestall.GroupSpec{Redis: &forestall.RedisSpec{PasswordFile: secret}},
@@ -77,7 +77,7 @@ func start(t *testing.T, settings ...string) server {
 func (s server) try(args ...string) (any, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
 	defer cancel()
-	c, err := resp.Dial(ctx, s.address, user, word)
+	c, err := resp.Dial(ctx, s.address, user, testPassword)
 	if err != nil {
 		return nil, err
 	}
@@ -94,19 +94,19 @@ func (s server) do(t *testing.T, args ...string) any {
 	return v
 }
 
-func soon(t probes.Target) probes.Target {
+func withShortTimeout(t probes.Target) probes.Target {
 	t.Spec.Timeout = forestall.Duration(400 * time.Millisecond)
 	return t
 }
 
-// until probes until the verdict is what it is to become.
+// until repeats the probe until it has the given verdict and reason.
 func until(t *testing.T, w probes.Target, verdict probes.Verdict, words string) {
 	t.Helper()
 	p, began := New(), time.Now()
 	for {
 		r := p(t.Context(), w)
-		if strings.Contains(r.Reason, word) {
-			t.Fatalf("the password is told: %s", r.Reason)
+		if strings.Contains(r.Reason, testPassword) {
+			t.Fatalf("the reason contains the password: %s", r.Reason)
 		}
 		if r.Verdict == verdict && strings.Contains(r.Reason, words) {
 			return
@@ -117,7 +117,7 @@ func until(t *testing.T, w probes.Target, verdict probes.Verdict, words string) 
 	}
 }
 
-func TestAWriterPassesByAValueThatIsReadBack(t *testing.T) {
+func TestPrimaryMustWriteAndReadBackValue(t *testing.T) {
 	s := start(t)
 	until(t, s.target, probes.Pass, "wrote a value and read it back")
 	s.do(t, "CONFIG", "SET", "min-replicas-to-write", "5")
@@ -134,7 +134,7 @@ func TestAWriterPassesByAValueThatIsReadBack(t *testing.T) {
 	if err := s.process.Signal(syscall.SIGSTOP); err != nil {
 		t.Fatal(err)
 	}
-	until(t, soon(s.target), probes.Fail, "no result within 400ms")
+	until(t, withShortTimeout(s.target), probes.Fail, "no result within 400ms")
 	if err := s.process.Signal(syscall.SIGCONT); err != nil {
 		t.Fatal(err)
 	}
@@ -148,7 +148,7 @@ func TestAWriterPassesByAValueThatIsReadBack(t *testing.T) {
 	}()
 	s.do(t, "CONFIG", "SET", "maxclients", "3")
 	for range 3 {
-		c, err := resp.Dial(t.Context(), s.address, user, word)
+		c, err := resp.Dial(t.Context(), s.address, user, testPassword)
 		if err == nil {
 			held = append(held, c)
 		}
@@ -156,7 +156,7 @@ func TestAWriterPassesByAValueThatIsReadBack(t *testing.T) {
 	until(t, s.target, probes.Fail, "max number of clients reached")
 }
 
-func TestWhatIsOurOwnFaultSaysNothingAboutTheServer(t *testing.T) {
+func TestProbeConfigurationErrorsAreInconclusive(t *testing.T) {
 	s := start(t)
 	none, missing, wrong := s.target, s.target, s.target
 	none.Group.Redis = nil
@@ -171,7 +171,7 @@ func TestWhatIsOurOwnFaultSaysNothingAboutTheServer(t *testing.T) {
 	until(t, wrong, probes.Inconclusive, "WRONGPASS")
 }
 
-func TestAReplicaPassesByGettingToItsWriter(t *testing.T) {
+func TestReplicaMustCatchUpWithPrimary(t *testing.T) {
 	s := start(t)
 	host, port, _ := net.SplitHostPort(s.address)
 	replica := start(t, "replicaof "+host+" "+port)
@@ -180,7 +180,7 @@ func TestAReplicaPassesByGettingToItsWriter(t *testing.T) {
 	if err := replica.process.Signal(syscall.SIGSTOP); err != nil {
 		t.Fatal(err)
 	}
-	until(t, soon(replica.target), probes.Fail, "no result within 400ms")
+	until(t, withShortTimeout(replica.target), probes.Fail, "no result within 400ms")
 	if err := replica.process.Signal(syscall.SIGCONT); err != nil {
 		t.Fatal(err)
 	}

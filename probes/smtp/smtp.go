@@ -25,34 +25,35 @@ func work(ctx context.Context, t probes.Target) (a probes.Answer, err error) {
 	if err != nil {
 		return a, err
 	}
-	defer conn.Close() //nolint:errcheck // it is not used again
+	defer conn.Close()
 	c, err := smtp.NewClient(conn, t.Host())
 	if err != nil {
-		return a, said("greeting", err)
+		return a, stepError("greeting", err)
 	}
 	if err := c.Hello("forestall-probe"); err != nil {
-		return a, said("EHLO", err)
+		return a, stepError("EHLO", err)
 	}
 	if secure != nil {
 		if err := c.StartTLS(secure); err != nil {
-			return a, said("STARTTLS", err)
+			return a, stepError("STARTTLS", err)
 		}
 	}
 	to := t.Spec.Options["to"]
 	if err := c.Mail(cmp.Or(t.Spec.Options["from"], to)); err != nil {
-		return a, said("MAIL FROM", err)
+		return a, stepError("MAIL FROM", err)
 	}
 	if err := c.Rcpt(to); err != nil {
-		return a, said("RCPT TO", err)
+		return a, stepError("RCPT TO", err)
 	}
-	c.Reset() //nolint:errcheck // it has agreed
-	c.Quit()  //nolint:errcheck // it has agreed
+	c.Reset()
+	c.Quit()
 	a.Reason = "accepts mail for " + to
 	return a, nil
 }
 
-// said names the step, and makes a server's words fit for people.
-func said(step string, err error) error {
+// stepError adds the SMTP step to err, and escapes and shortens the server's reply for
+// display.
+func stepError(step string, err error) error {
 	if reply, ok := errors.AsType[*textproto.Error](err); ok {
 		return fmt.Errorf("%s: %d %s", step, reply.Code, probes.Line(reply.Msg))
 	}

@@ -56,7 +56,7 @@ func read(c *gosnmp.GoSNMP, oid string) (probes.Answer, error) {
 	return probes.Answer{Reason: oid + " is " + probes.Line(value), Value: probes.Values(map[string]string{"value": value})}, nil
 }
 
-// text is a value as people and expectations read it.
+// text formats an SNMP value for display and for expectations.
 func text(v gosnmp.SnmpPDU) (string, error) {
 	switch x := v.Value.(type) {
 	case []byte:

@@ -18,7 +18,7 @@ import (
 
 const uptime = ".1.3.6.1.2.1.1.3.0"
 
-// serve is a device of community "lab" that has some objects. It loses the first
+// serve simulates a device with the community "lab" and the given objects. It drops the first
 // request.
 func serve(t *testing.T, objects map[string]gosnmp.SnmpPDU) string {
 	t.Helper()
@@ -50,15 +50,15 @@ func serve(t *testing.T, objects map[string]gosnmp.SnmpPDU) string {
 			}
 			m.PDUType, m.Variables = gosnmp.GetResponse, []gosnmp.SnmpPDU{v}
 			if out, err := m.MarshalMsg(); err == nil {
-				c.WriteTo(out, from) //nolint:errcheck // a test's
+				c.WriteTo(out, from)
 			}
 		}
 	}()
-	t.Cleanup(func() { c.Close(); <-done }) //nolint:errcheck // a test's
+	t.Cleanup(func() { c.Close(); <-done })
 	return c.LocalAddr().String()
 }
 
-func TestADevicePassesByTheValueThatItGives(t *testing.T) {
+func TestProbeChecksObjectValue(t *testing.T) {
 	address := serve(t, map[string]gosnmp.SnmpPDU{
 		uptime:               {Type: gosnmp.TimeTicks, Value: uint32(4200)},
 		".1.3.6.1.2.1.1.5.0": {Type: gosnmp.OctetString, Value: "switch-1"},
@@ -95,7 +95,7 @@ func TestADevicePassesByTheValueThatItGives(t *testing.T) {
 	}
 }
 
-func TestAUserMeansVersion3(t *testing.T) {
+func TestUserOptionSelectsVersion3(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "word")
 	if err := os.WriteFile(file, []byte("long enough\n"), 0o600); err != nil {
 		t.Fatal(err)
@@ -126,7 +126,7 @@ func TestAUserMeansVersion3(t *testing.T) {
 	}
 }
 
-func FuzzAPacketIsReadOrRefused(f *testing.F) {
+func FuzzDecodePacket(f *testing.F) {
 	m := gosnmp.SnmpPacket{Version: gosnmp.Version2c, Community: "lab", PDUType: gosnmp.GetResponse, Variables: []gosnmp.SnmpPDU{{Name: uptime, Type: gosnmp.Integer, Value: 1}}}
 	b, err := m.MarshalMsg()
 	if err != nil {
@@ -135,7 +135,7 @@ func FuzzAPacketIsReadOrRefused(f *testing.F) {
 	f.Add(b)
 	f.Add([]byte("0\x82\xff\xff\x02\x01\x01"))
 	f.Fuzz(func(_ *testing.T, b []byte) {
-		defer func() { recover() }() //nolint:errcheck // so does probes.Run: here it must end, and not fill the memory
+		defer func() { recover() }() // as probes.Run does; decoding must only terminate in bounded memory
 		m, err := (&gosnmp.GoSNMP{Version: gosnmp.Version2c, MaxOids: 1}).SnmpDecodePacket(b)
 		if err != nil {
 			return

@@ -16,6 +16,6 @@ func work(ctx context.Context, t probes.Target) (probes.Answer, error) {
 	if err != nil {
 		return probes.Answer{}, err
 	}
-	c.Close() //nolint:errcheck // nothing was sent
+	c.Close()
 	return probes.Answer{Reason: "connected to " + t.Endpoint()}, nil
 }

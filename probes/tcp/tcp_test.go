@@ -8,7 +8,7 @@ import (
 	"github.com/forestall/forestall/probes"
 )
 
-func TestAPortThatAcceptsPassesAndOneThatDoesNotFails(t *testing.T) {
+func TestProbePassesOnlyIfPortAccepts(t *testing.T) {
 	addresses, err := local.Ports(1)
 	if err != nil {
 		t.Fatal(err)

@@ -24,7 +24,7 @@ func work(ctx context.Context, t probes.Target) (a probes.Answer, err error) {
 	if err != nil {
 		return a, err
 	}
-	defer c.Close() //nolint:errcheck // nothing was sent
+	defer c.Close()
 	client := tls.Client(c, secure)
 	if err := client.HandshakeContext(ctx); err != nil {
 		return a, fmt.Errorf("handshake: %w", err)

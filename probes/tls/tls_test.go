@@ -16,7 +16,7 @@ import (
 	"github.com/forestall/forestall/probes"
 )
 
-func TestAHandshakeTellsWhenTheCertificateEnds(t *testing.T) {
+func TestHandshakeReportsCertificateExpiry(t *testing.T) {
 	s := httptest.NewUnstartedServer(nil)
 	s.Config.ErrorLog = log.New(io.Discard, "", 0)
 	s.StartTLS()
@@ -25,11 +25,11 @@ func TestAHandshakeTellsWhenTheCertificateEnds(t *testing.T) {
 	if err := os.WriteFile(ca, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: s.Certificate().Raw}), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	plain, err := net.Listen("tcp", "127.0.0.1:0") // accepts, and says nothing
+	plain, err := net.Listen("tcp", "127.0.0.1:0") // accepts connections and never responds
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer plain.Close() //nolint:errcheck // a test's
+	defer plain.Close()
 	for name, c := range map[string]struct {
 		address string
 		options map[string]string
@@ -37,11 +37,11 @@ func TestAHandshakeTellsWhenTheCertificateEnds(t *testing.T) {
 		verdict probes.Verdict
 		reason  string
 	}{
-		"valid":          {s.Listener.Addr().String(), map[string]string{"ca_file": ca}, time.Minute, probes.Pass, "TLS 1.3, certificate valid until 20"},
-		"of another CA":  {s.Listener.Addr().String(), nil, time.Minute, probes.Fail, "unknown authority"},
-		"of another":     {s.Listener.Addr().String(), map[string]string{"ca_file": ca, "server_name": "other.test"}, time.Minute, probes.Fail, "other.test"},
-		"whatever it is": {s.Listener.Addr().String(), map[string]string{"tls": "any"}, time.Minute, probes.Pass, "TLS 1.3"},
-		"silence":        {plain.Addr().String(), nil, 50 * time.Millisecond, probes.Fail, "no result within 50ms"},
+		"valid":       {s.Listener.Addr().String(), map[string]string{"ca_file": ca}, time.Minute, probes.Pass, "TLS 1.3, certificate valid until 20"},
+		"unknown CA":  {s.Listener.Addr().String(), nil, time.Minute, probes.Fail, "unknown authority"},
+		"wrong name":  {s.Listener.Addr().String(), map[string]string{"ca_file": ca, "server_name": "other.test"}, time.Minute, probes.Fail, "other.test"},
+		"unverified":  {s.Listener.Addr().String(), map[string]string{"tls": "any"}, time.Minute, probes.Pass, "TLS 1.3"},
+		"no response": {plain.Addr().String(), nil, 50 * time.Millisecond, probes.Fail, "no result within 50ms"},
 	} {
 		r := Probe(t.Context(), probes.Target{Address: c.address, Spec: forestall.ProbeSpec{Options: c.options, Timeout: forestall.Duration(c.timeout)}})
 		if r.Verdict != c.verdict || !strings.Contains(r.Reason, c.reason) || r.Ends.Equal(s.Certificate().NotAfter) != (name == "valid") {
