@@ -170,7 +170,7 @@ func Run(ctx context.Context, cfg Config, parts Parts) error {
 	if ctx.Err() != nil && errors.Is(err, context.Canceled) {
 		err = nil
 	}
-	return errors.Join(err, a.home.close())
+	return errors.Join(err, a.home.Close())
 }
 
 func newAgent(ctx context.Context, cfg Config, parts Parts) (_ *Agent, err error) {
@@ -180,7 +180,7 @@ func newAgent(ctx context.Context, cfg Config, parts Parts) (_ *Agent, err error
 	}
 	defer func() {
 		if err != nil {
-			err = errors.Join(err, a.home.close())
+			err = errors.Join(err, a.home.Close())
 		}
 	}()
 	if a.node, err = a.home.identify(cfg); err != nil {
@@ -200,7 +200,7 @@ func newAgent(ctx context.Context, cfg Config, parts Parts) (_ *Agent, err error
 	a.outbox = newOutbox(parts.Metrics)
 	ec := evidence.Config{Node: cfg.Node, TTL: a.ttl()}
 	a.evidence, a.unusual = evidence.New(ec), evidence.NewUnusual(ec)
-	a.recorder = recording.NewDirectory(a.home.path("recordings"), cfg.Node, cfg.Record.D())
+	a.recorder = recording.NewDirectory(a.home.Path("recordings"), cfg.Node, cfg.Record.D())
 	a.probed = prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "forestall_probes_total", Help: "Number of probes run from this node, by verdict.",
 	}, []string{"verdict"})
@@ -220,7 +220,7 @@ func newAgent(ctx context.Context, cfg Config, parts Parts) (_ *Agent, err error
 func (a *Agent) run(ctx context.Context) error {
 	defer a.collect.Close()
 	defer a.monitoring.Close()
-	guard, keep, err := a.parts.Guardian(a.home.path("guardian"))
+	guard, keep, err := a.parts.Guardian(a.home.Path("guardian"))
 	if err != nil {
 		return err
 	}
@@ -231,8 +231,8 @@ func (a *Agent) run(ctx context.Context) error {
 	defer others.conns.close()
 	leases := lease.New(guard, renews.renew, others, a.log, a.parts.Metrics)
 	if a.runner, err = act.New(act.Config{
-		Node: a.cfg.Node, Host: a.cfg.Address, Drivers: a.parts.Drivers, Guardian: &a.epochs, Leases: leases, Dir: a.home.dir,
-		Dirs: a.home.resource, Progress: a.told, Ask: a.parts.Ask, Restrict: a.cfg.restrict, Log: a.log, Metrics: a.parts.Metrics,
+		Node: a.cfg.Node, Host: a.cfg.Address, Drivers: a.parts.Drivers, Guardian: &a.epochs, Leases: leases, Dir: a.home.Root(),
+		Dirs: a.home.Resource, Progress: a.told, Ask: a.parts.Ask, Restrict: a.cfg.restrict, Log: a.log, Metrics: a.parts.Metrics,
 		Remedy: a.runRemedy, DataDir: a.reportedDataDir,
 	}); err != nil {
 		return err
@@ -244,7 +244,7 @@ func (a *Agent) run(ctx context.Context) error {
 	a.standing = lease.NewValidEpochs(renews.check, others.stands, clock, a.log)
 	a.standing.Set(a.current.Load().leases())
 	if a.parts.Router != nil {
-		if a.router, err = a.parts.Router(a.home.path("routes.json"), a.standing.Valid, a.advise); err != nil {
+		if a.router, err = a.parts.Router(a.home.Path("routes.json"), a.standing.Valid, a.advise); err != nil {
 			return err
 		}
 	}
@@ -630,11 +630,11 @@ func (a *Agent) openGossip() (*gossip.Gossip, error) {
 	if a.cfg.Gossip == "" {
 		return nil, nil
 	}
-	key, err := gossip.LoadKey(a.home.path("tls"))
+	key, err := gossip.LoadKey(a.home.Path("tls"))
 	if err != nil {
 		return nil, err
 	}
-	if err := os.MkdirAll(a.home.path("gossip"), 0o700); err != nil {
+	if err := os.MkdirAll(a.home.Path("gossip"), 0o700); err != nil {
 		return nil, fmt.Errorf("gossip: %w", err)
 	}
 	gc := gossip.Config{
@@ -642,7 +642,7 @@ func (a *Agent) openGossip() (*gossip.Gossip, error) {
 		Tags: map[string]string{
 			gossip.TagRole: "agent", gossip.TagEnvironment: string(a.node.Environment), gossip.TagID: string(a.cfg.Node),
 		},
-		Join: a.node.Gossip, Snapshot: a.home.path("gossip"), Log: a.log, OnEvent: a.gossiped.note,
+		Join: a.node.Gossip, Snapshot: a.home.Path("gossip"), Log: a.log, OnEvent: a.gossiped.note,
 	}
 	if a.parts.Gossip != nil {
 		a.parts.Gossip(&gc)

@@ -205,7 +205,7 @@ const assignmentFile = "assignment"
 // loadAssignment reads what was kept; an empty one where nothing was, or where
 // it is damaged (the error then says so, and the next one will come).
 func (h home) loadAssignment() (*Assignment, error) {
-	data, err := os.ReadFile(h.path(assignmentFile))
+	data, err := os.ReadFile(h.Path(assignmentFile))
 	if errors.Is(err, fs.ErrNotExist) {
 		return &Assignment{}, nil
 	}
@@ -217,11 +217,11 @@ func (h home) loadAssignment() (*Assignment, error) {
 		err = proto.Unmarshal(data, &m)
 	}
 	if err != nil {
-		return &Assignment{}, fmt.Errorf("read the last assignment, %s: %w", h.path(assignmentFile), err)
+		return &Assignment{}, fmt.Errorf("read the last assignment, %s: %w", h.Path(assignmentFile), err)
 	}
 	a, err := readAssignment(&m)
 	if err != nil {
-		return &Assignment{}, fmt.Errorf("read the last assignment, %s: %w", h.path(assignmentFile), err)
+		return &Assignment{}, fmt.Errorf("read the last assignment, %s: %w", h.Path(assignmentFile), err)
 	}
 	return a, nil
 }
@@ -232,5 +232,5 @@ func (h home) keepAssignment(m *forestallpb.Assignment) error {
 	if err != nil {
 		return fmt.Errorf("save the assignment: %w", err)
 	}
-	return durable.WriteFile(h.path(assignmentFile), durable.Seal(data), 0o600)
+	return durable.WriteFile(h.Path(assignmentFile), durable.Seal(data), 0o600)
 }

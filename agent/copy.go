@@ -3,7 +3,6 @@ package agent
 import (
 	"context"
 	"crypto/sha256"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
@@ -12,8 +11,8 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/forestall/forestall/agent/internal/datadir"
 	"github.com/forestall/forestall/api/forestallpb"
-	"github.com/forestall/forestall/internal/file/durable"
 	"github.com/forestall/forestall/internal/host/procset"
 	"github.com/forestall/forestall/internal/version"
 )
@@ -49,7 +48,7 @@ func digest(id string) string {
 func (a *Agent) bootID() string {
 	var dir syscall.Stat_t
 	boot := procset.BootID()
-	if boot == "" || syscall.Stat(a.home.dir, &dir) != nil {
+	if boot == "" || syscall.Stat(a.home.Root(), &dir) != nil {
 		return ""
 	}
 	return digest(fmt.Sprint(boot, " ", dir.Dev, " ", dir.Ino))
@@ -65,7 +64,7 @@ type origin struct {
 }
 
 func (a *Agent) here() origin {
-	dir, _ := filepath.Abs(a.home.dir) // empty only without a working directory
+	dir, _ := filepath.Abs(a.home.Root()) // empty only without a working directory
 	return origin{Hardware: digest(hostID("/sys/class/dmi/id/product_uuid")), System: digest(hostID("/etc/machine-id")), Address: a.cfg.Address, Dir: dir}
 }
 
@@ -81,23 +80,11 @@ func (o origin) otherHost(now origin) bool {
 	return changed >= 2
 }
 
-// readSealed decodes a file that home.write has written.
-func readSealed(path string, v any) error {
-	data, err := os.ReadFile(path)
-	if err == nil {
-		data, err = durable.Unseal(data)
-	}
-	if err != nil {
-		return err
-	}
-	return json.Unmarshal(data, v)
-}
-
 // copied returns why the data directory is a copy. Otherwise it records the present host.
 func (a *Agent) copied() (reason string) {
 	var was origin
 	now := a.here()
-	if readSealed(a.home.path(originFile), &was) != nil {
+	if datadir.ReadJSON(a.home.Path(originFile), &was) != nil {
 		was = origin{} // the leader's check remains
 	}
 	switch {
@@ -108,7 +95,7 @@ func (a *Agent) copied() (reason string) {
 	case was.Dir != "" && a.hasOriginal(was.Dir):
 		return "the original is still in " + was.Dir
 	case was != now:
-		if err := a.home.write(originFile, now); err != nil {
+		if err := a.home.WriteJSON(originFile, now); err != nil {
 			a.log.Warn("cannot record the host of the data directory", "err", err)
 		}
 	}
@@ -119,8 +106,8 @@ func (a *Agent) copied() (reason string) {
 func (a *Agent) hasOriginal(dir string) bool {
 	var n node
 	theirs, err1 := os.Stat(dir)
-	ours, err2 := os.Stat(a.home.dir)
-	return errors.Join(err1, err2) == nil && !os.SameFile(theirs, ours) && readSealed(filepath.Join(dir, "node.json"), &n) == nil && n.InstanceID == a.node.InstanceID
+	ours, err2 := os.Stat(a.home.Root())
+	return errors.Join(err1, err2) == nil && !os.SameFile(theirs, ours) && datadir.ReadJSON(filepath.Join(dir, "node.json"), &n) == nil && n.InstanceID == a.node.InstanceID
 }
 
 // markDuplicate keeps this directory from being used after a restart, and returns the error
@@ -128,11 +115,11 @@ func (a *Agent) hasOriginal(dir string) bool {
 func (a *Agent) markDuplicate() error {
 	o := a.here()
 	o.Duplicate = true
-	return errors.Join(fmt.Errorf("%w; %s", errDuplicate, a.copyRemedy()), a.home.write(originFile, o))
+	return errors.Join(fmt.Errorf("%w; %s", errDuplicate, a.copyRemedy()), a.home.WriteJSON(originFile, o))
 }
 
 func (a *Agent) copyRemedy() string {
-	return fmt.Sprintf("to add a node, empty %s and join under another name; if node %s has moved here, stop its former host permanently and delete %s", a.home.dir, a.cfg.Node, a.home.path(originFile))
+	return fmt.Sprintf("to add a node, empty %s and join under another name; if node %s has moved here, stop its former host permanently and delete %s", a.home.Root(), a.cfg.Node, a.home.Path(originFile))
 }
 
 // waitWhileCopy returns nil once the data directory is not considered a copy. Until then it

@@ -40,7 +40,7 @@ func (a *Agent) withCrossSite(m *forestallpb.Assignment) *forestallpb.Assignment
 	last := a.current.Load().message
 	m = overlay(m, a.received.crossSite.Load(), last)
 	if ca := m.GetFederationCa(); !bytes.Equal(ca, last.GetFederationCa()) {
-		if err := durable.WriteFile(a.home.path("tls", "federation-ca.crt"), ca, 0o644); err != nil {
+		if err := durable.WriteFile(a.home.Path("tls", "federation-ca.crt"), ca, 0o644); err != nil {
 			a.log.Error("cannot save the CA certificates of the other datacenters", "err", err)
 		}
 		a.keys.federationChanged.Store(true)

@@ -21,7 +21,7 @@ func (w *watcher) measureData(ctx context.Context) {
 		}
 		began, size := time.Now(), int64(0)
 		if as := w.assigned(); as.Resource.IsActive() && as.Spec.Capabilities().HoldsData {
-			dir, log := w.a.parts.Layout(w.a.home.resource(w.id), as.Spec)
+			dir, log := w.a.parts.Layout(w.a.home.Resource(w.id), as.Spec)
 			size = dataSize(ctx, dir, log)
 		}
 		w.dataSize.Store(size)
@@ -53,7 +53,7 @@ func dataSize(ctx context.Context, dir, log string) (size int64) {
 // size so that it seldom changes. It is 0 if unknown.
 func (a *Agent) diskFree() int64 {
 	var fs unix.Statfs_t
-	if a.parts.Layout == nil || unix.Statfs(a.home.dir, &fs) != nil || fs.Blocks < 100 {
+	if a.parts.Layout == nil || unix.Statfs(a.home.Root(), &fs) != nil || fs.Blocks < 100 {
 		return 0
 	}
 	step := fs.Blocks / 100

@@ -15,6 +15,7 @@ import (
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/agent/guardian"
+	"github.com/forestall/forestall/agent/internal/datadir"
 	"github.com/forestall/forestall/agent/lease"
 	"github.com/forestall/forestall/internal/net/tlsx"
 )
@@ -68,7 +69,7 @@ func mayHoldLeases(ctx context.Context, guard Guardian) bool {
 // startHolder starts a lease holder, waits until it is ready, and returns its
 // standard input.
 func (a *Agent) startHolder() (_ io.WriteCloser, err error) {
-	log, err := openGuardianLog(a.home.path("guardian"))
+	log, err := openGuardianLog(a.home.Path("guardian"))
 	cmd := exec.Command(a.parts.LeaseHolder[0], a.parts.LeaseHolder[1:]...)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	if err == nil { // a failing disk must not prevent the handover
@@ -134,13 +135,13 @@ func HoldLeases(ctx context.Context, cfg Config, parts Parts) error {
 func holdLeases(ctx context.Context, cfg Config, parts Parts, prepare func(*lease.Keeper, *startWatch) error) error {
 	log, flush := guardian.NonBlocking(parts.Log)
 	defer flush()
-	a := &Agent{cfg: cfg, parts: parts, log: log, home: home{dir: cfg.DataDir}}
-	starts, err := watchStarts(a.home.path("lock"))
+	a := &Agent{cfg: cfg, parts: parts, log: log, home: home{datadir.At(cfg.DataDir)}}
+	starts, err := watchStarts(a.home.Path("lock"))
 	if err != nil {
 		return err
 	}
 	defer starts.close()
-	if a.keeper, err = tlsx.Load(a.home.path("tls"), a.log); err != nil {
+	if a.keeper, err = tlsx.Load(a.home.Path("tls"), a.log); err != nil {
 		return err
 	}
 	last, err := a.home.loadAssignment()
@@ -148,7 +149,7 @@ func holdLeases(ctx context.Context, cfg Config, parts Parts, prepare func(*leas
 		a.log.Warn("cannot read the last assignment; using only the configured servers", "err", err)
 	}
 	a.current.Store(last)
-	guard, keep, err := parts.Guardian(a.home.path("guardian"))
+	guard, keep, err := parts.Guardian(a.home.Path("guardian"))
 	if err != nil {
 		return err
 	}
@@ -193,7 +194,7 @@ func (a *Agent) awaitAgent(ctx context.Context, guard Guardian, starts *startWat
 			a.log.Info("a new agent is running; lease holder exiting")
 			return nil
 		}
-		if _, err := os.Stat(a.home.path("node.json")); errors.Is(err, os.ErrNotExist) || !mayHoldLeases(ctx, guard) {
+		if _, err := os.Stat(a.home.Path("node.json")); errors.Is(err, os.ErrNotExist) || !mayHoldLeases(ctx, guard) {
 			a.log.Info("this node holds no lease; lease holder exiting")
 			return nil
 		}

@@ -35,7 +35,7 @@ type historyFiles struct {
 }
 
 func (a *Agent) loadHistories() *historyFiles {
-	h := &historyFiles{dir: a.home.path(historyDir), pipeline: a.evidence, log: a.log}
+	h := &historyFiles{dir: a.home.Path(historyDir), pipeline: a.evidence, log: a.log}
 	h.load()
 	return h
 }

@@ -10,6 +10,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/forestall/forestall/agent/internal/datadir"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/internal/net/gossip"
 	"github.com/forestall/forestall/internal/net/tlsx"
@@ -20,7 +21,7 @@ func TestNoFlippedBitGoesUnnoticed(t *testing.T) {
 	dir := t.TempDir()
 	cfg := Config{Node: "east-1", Environment: "east"}
 	read := func(dir string) (string, error) {
-		h := home{dir: dir}
+		h := home{datadir.At(dir)}
 		n, err := h.identify(cfg)
 		if err != nil {
 			return "", err
@@ -29,19 +30,19 @@ func TestNoFlippedBitGoesUnnoticed(t *testing.T) {
 		if err != nil {
 			return "", err
 		}
-		keys, err := tlsx.Load(h.path("tls"), slog.New(slog.DiscardHandler))
+		keys, err := tlsx.Load(h.Path("tls"), slog.New(slog.DiscardHandler))
 		if err != nil {
 			return "", err
 		}
-		key, err := gossip.LoadKey(h.path("tls"))
+		key, err := gossip.LoadKey(h.Path("tls"))
 		if err != nil {
 			return "", err
 		}
 		told, err := json.Marshal(a) // no pointers
 		return fmt.Sprintf("%+v %s %x %x", n, told, keys.Certificate().Leaf.Raw, key), err
 	}
-	h := home{dir: dir}
-	if err := os.Mkdir(h.path("tls"), 0o700); err != nil {
+	h := home{datadir.At(dir)}
+	if err := os.Mkdir(h.Path("tls"), 0o700); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := h.identify(cfg); err != nil {

@@ -47,7 +47,7 @@ func (c Config) checkHardware(fault func(field, value, remedy string)) {
 
 func (a *Agent) watchHardware(ctx context.Context) error {
 	a.host.hardware.Run(ctx, hardware.Config{
-		Sys: cmp.Or(a.host.sys, "/sys"), Smartctl: a.cfg.Smartctl, Ignore: a.cfg.IgnoreHardware, File: a.home.path(smartFile), Log: a.log,
+		Sys: cmp.Or(a.host.sys, "/sys"), Smartctl: a.cfg.Smartctl, Ignore: a.cfg.IgnoreHardware, File: a.home.Path(smartFile), Log: a.log,
 	})
 	return ctx.Err()
 }

@@ -11,19 +11,18 @@ import (
 	"log/slog"
 	"net"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
 
-	"golang.org/x/sys/unix"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/backoff"
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/keepalive"
 
 	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/agent/internal/datadir"
 	"github.com/forestall/forestall/api/convert"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/internal/file/durable"
@@ -31,18 +30,6 @@ import (
 	"github.com/forestall/forestall/internal/net/tlsx"
 	"github.com/forestall/forestall/internal/version"
 )
-
-// home is the agent's data directory: who the node is, and where its parts
-// keep what they know.
-type home struct {
-	dir  string
-	lock *os.File
-}
-
-func (h home) path(name ...string) string { return filepath.Join(append([]string{h.dir}, name...)...) }
-
-// resource is a resource's own directory, of which its driver is the owner.
-func (h home) resource(id forestall.ResourceID) string { return h.path("resources", string(id)) }
 
 // node is what node.json says. It is written once; a directory that belongs to
 // another node or cluster is refused rather than taken over.
@@ -55,40 +42,17 @@ type node struct {
 	CAs         []string                `json:"cas,omitempty"`    // fingerprints of the cluster's earlier CAs
 }
 
-// openHome makes the directory if need be and holds it alone.
-func openHome(dir string) (home, error) {
-	// A workload of another user passes through to its own; it lists and reads nothing of ours.
-	if err := os.MkdirAll(dir, 0o711); err != nil {
-		return home{}, fmt.Errorf("create the data directory: %w", err)
-	}
-	f, err := os.OpenFile(filepath.Join(dir, "lock"), os.O_CREATE|os.O_RDWR|unix.O_CLOEXEC, 0o600)
-	if err != nil {
-		return home{}, fmt.Errorf("lock the data directory: %w", err)
-	}
-	if err := unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
-		return home{}, errors.Join(fmt.Errorf("data directory %s is in use by another agent: %w", dir, err), f.Close())
-	}
-	for sub, mode := range map[string]fs.FileMode{"tls": 0o700, "resources": 0o711} {
-		if err := os.MkdirAll(filepath.Join(dir, sub), mode); err != nil {
-			return home{}, errors.Join(fmt.Errorf("create the data directory: %w", err), f.Close())
-		}
-	}
-	return home{dir: dir, lock: f}, nil
-}
-
-func (h home) close() error { return h.lock.Close() }
-
 // identify says who this node is; the first time it draws an instance id.
 func (h home) identify(cfg Config) (node, error) {
 	var n node
-	data, err := os.ReadFile(h.path("node.json"))
+	data, err := os.ReadFile(h.Path("node.json"))
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		if tlsx.HasIdentity(h.path("tls")) {
-			return n, fmt.Errorf("data directory %s has a certificate but no node.json: restore the file, or start with an empty directory and a new join token", h.dir)
+		if tlsx.HasIdentity(h.Path("tls")) {
+			return n, fmt.Errorf("data directory %s has a certificate but no node.json: restore the file, or start with an empty directory and a new join token", h.Root())
 		}
 		n = node{Node: cfg.Node, InstanceID: rand.Text(), Environment: cfg.Environment}
-		return n, h.write("node.json", n)
+		return n, h.WriteJSON("node.json", n)
 	case err != nil:
 		return n, fmt.Errorf("read the node's identity: %w", err)
 	}
@@ -96,27 +60,18 @@ func (h home) identify(cfg Config) (node, error) {
 		err = json.Unmarshal(data, &n)
 	}
 	if err != nil {
-		return n, fmt.Errorf("read %s: %w: restore it, or start with an empty data directory and a new join token", h.path("node.json"), err)
+		return n, fmt.Errorf("read %s: %w: restore it, or start with an empty data directory and a new join token", h.Path("node.json"), err)
 	}
 	if n.Node != cfg.Node {
-		return n, fmt.Errorf("data directory %s belongs to node %q, this is %q: give each node a directory of its own", h.dir, n.Node, cfg.Node)
+		return n, fmt.Errorf("data directory %s belongs to node %q, this is %q: give each node a directory of its own", h.Root(), n.Node, cfg.Node)
 	}
 	return n, nil
-}
-
-// write replaces a file of JSON in one step, and on disk.
-func (h home) write(name string, v any) error {
-	data, err := json.MarshalIndent(v, "", "\t")
-	if err != nil {
-		return fmt.Errorf("write %s: %w", name, err)
-	}
-	return durable.WriteFile(h.path(name), durable.Seal(append(data, '\n')), 0o600)
 }
 
 // trust returns the node's certificate, joining the cluster first where it has
 // none.
 func (h home) trust(ctx context.Context, cfg Config, n *node, dial dialer, log *slog.Logger) (*tlsx.Keeper, error) {
-	if !tlsx.HasIdentity(h.path("tls")) {
+	if !tlsx.HasIdentity(h.Path("tls")) {
 		if err := h.join(ctx, cfg, n, dial, log); err != nil {
 			return nil, err
 		}
@@ -125,18 +80,18 @@ func (h home) trust(ctx context.Context, cfg Config, n *node, dial dialer, log *
 			return nil, err
 		}
 	}
-	keeper, err := tlsx.Load(h.path("tls"), log)
+	keeper, err := tlsx.Load(h.Path("tls"), log)
 	if err != nil {
 		return nil, err
 	}
 	id := keeper.Identity()
 	switch end := keeper.Certificate().Leaf.NotAfter; {
 	case time.Now().After(end):
-		return nil, fmt.Errorf("the certificate in %s expired at %s: remove that directory and join again with a new token (forestall token create --role agent)", h.path("tls"), end.Format(time.RFC3339))
+		return nil, fmt.Errorf("the certificate in %s expired at %s: remove that directory and join again with a new token (forestall token create --role agent)", h.Path("tls"), end.Format(time.RFC3339))
 	case id.Role != tlsx.RoleAgent || id.Name != string(n.Node):
-		return nil, fmt.Errorf("the certificate in %s belongs to %s, not to agent %s", h.path("tls"), id, n.Node)
+		return nil, fmt.Errorf("the certificate in %s belongs to %s, not to agent %s", h.Path("tls"), id, n.Node)
 	case n.Cluster != "" && id.Cluster != n.Cluster:
-		return nil, fmt.Errorf("the certificate in %s belongs to cluster %s, but the node joined %s", h.path("tls"), id.Cluster, n.Cluster)
+		return nil, fmt.Errorf("the certificate in %s belongs to cluster %s, but the node joined %s", h.Path("tls"), id.Cluster, n.Cluster)
 	}
 	n.Cluster = id.Cluster
 	return keeper, nil
@@ -149,7 +104,7 @@ func (h home) sameCluster(text string, earlier []string) error {
 	if err != nil {
 		return err
 	}
-	ca, err := os.ReadFile(h.path("tls", "ca.crt"))
+	ca, err := os.ReadFile(h.Path("tls", "ca.crt"))
 	if err != nil {
 		return fmt.Errorf("read the cluster's CA: %w", err)
 	}
@@ -271,14 +226,14 @@ func (h home) joined(cfg Config, n *node, keyPEM []byte, reply *forestallpb.Enro
 	n.Cluster, n.Gossip = reply.GetCluster(), reply.GetGossip()
 	n.Environment = forestall.EnvironmentID(reply.GetEnvironment())
 	if len(reply.GetGossipKey()) > 0 {
-		if err := gossip.SaveKey(h.path("tls"), reply.GetGossipKey()); err != nil {
+		if err := gossip.SaveKey(h.Path("tls"), reply.GetGossipKey()); err != nil {
 			return err
 		}
 	}
-	if err := h.write("node.json", n); err != nil {
+	if err := h.WriteJSON("node.json", n); err != nil {
 		return err
 	}
-	return tlsx.SaveIdentity(h.path("tls"), reply.GetCa(), reply.GetCertificate(), keyPEM) // node.crt comes last: without it, we join again
+	return tlsx.SaveIdentity(h.Path("tls"), reply.GetCa(), reply.GetCertificate(), keyPEM) // node.crt comes last: without it, we join again
 }
 
 // dialer makes connections; nil is TCP. Tests hand in one of their own.
@@ -310,4 +265,12 @@ func connectWith(address string, creds credentials.TransportCredentials, dial di
 		return nil, fmt.Errorf("dial %s: %w", address, err)
 	}
 	return conn, nil
+}
+
+// home is the data directory, with the methods for the files in it.
+type home struct{ datadir.Dir }
+
+func openHome(dir string) (home, error) {
+	d, err := datadir.Open(dir)
+	return home{d}, err
 }

@@ -105,8 +105,8 @@ func (a *Agent) syncKeys(ctx context.Context) error {
 	}
 	a.keys.clusterCAs, a.keys.savedCAs = r.GetWorkloadCaBundle(), nil
 	err = errors.Join(
-		gossip.UpdateKey(a.home.path("tls"), keys[0]), a.saveWorkloadCAs(),
-		tlsx.WorkloadIn(a.home.dir).SavePair(r.GetWorkloadCertificate(), key, r.GetCaBundle()),
+		gossip.UpdateKey(a.home.Path("tls"), keys[0]), a.saveWorkloadCAs(),
+		tlsx.WorkloadIn(a.home.Root()).SavePair(r.GetWorkloadCertificate(), key, r.GetCaBundle()),
 		a.keeper.Trust(ctx, r.GetCaBundle(), a.renewal))
 	if err == nil {
 		a.keys.installed.Store(r.GetVersion())
@@ -136,12 +136,12 @@ func (a *Agent) rememberJoinCA(bundle []byte) error {
 		return err
 	}
 	n.CAs = slices.Compact(slices.Sorted(slices.Values(append(n.CAs, tlsx.Fingerprints(a.keeper.Bundle())...))))
-	return a.home.write("node.json", n)
+	return a.home.WriteJSON("node.json", n)
 }
 
 // saveWorkloadCAs writes the CAs of this cluster and of federated datacenters.
 func (a *Agent) saveWorkloadCAs() error {
-	federated, err := os.ReadFile(a.home.path("tls", "federation-ca.crt"))
+	federated, err := os.ReadFile(a.home.Path("tls", "federation-ca.crt"))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
@@ -149,7 +149,7 @@ func (a *Agent) saveWorkloadCAs() error {
 	if bytes.Equal(all, a.keys.savedCAs) {
 		return nil
 	}
-	if err := tlsx.WorkloadIn(a.home.dir).SaveCAs(all); err != nil {
+	if err := tlsx.WorkloadIn(a.home.Root()).SaveCAs(all); err != nil {
 		return fmt.Errorf("save the CAs for workloads: %w", err)
 	}
 	a.keys.savedCAs = all

@@ -18,7 +18,7 @@ func (w *watcher) rotateLogs(ctx context.Context) {
 			return
 		case <-ticks.C:
 		}
-		err := drivers.RotateLogs(w.a.home.resource(w.id), w.assigned().Spec)
+		err := drivers.RotateLogs(w.a.home.Resource(w.id), w.assigned().Spec)
 		if err != nil && !failing {
 			w.a.log.Warn("log rotation failed", "resource", w.id, "err", err)
 		}

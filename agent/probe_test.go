@@ -24,6 +24,7 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/agent/collect"
 	"github.com/forestall/forestall/agent/evidence"
+	"github.com/forestall/forestall/agent/internal/datadir"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/probes"
 )
@@ -148,7 +149,7 @@ func FuzzAnAssignmentIsTakenWholeOrRefused(f *testing.F) {
 			t.Fatalf("%d of %d resources", len(a.Resources), len(m.GetResources()))
 		}
 		for _, r := range a.Resources { // each becomes a directory of its own
-			if dir := (home{dir: "/x"}).resource(r.Resource.ID); filepath.Dir(dir) != "/x/resources" {
+			if dir := (home{datadir.At("/x")}).Resource(r.Resource.ID); filepath.Dir(dir) != "/x/resources" {
 				t.Fatalf("%s", dir)
 			}
 		}

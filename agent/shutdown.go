@@ -227,7 +227,7 @@ func (a *Agent) stopResource(ctx context.Context, as Assigned, deadline time.Tim
 
 // loadStopped reads the resources that the previous shutdown stopped.
 func (a *Agent) loadStopped() {
-	data, err := os.ReadFile(a.home.path(shutdownFile))
+	data, err := os.ReadFile(a.home.Path(shutdownFile))
 	if err == nil {
 		data, err = durable.Unseal(data)
 	}
@@ -246,7 +246,7 @@ func (a *Agent) saveStopped() error {
 	data, err := json.Marshal(a.shutdown.stopped)
 	a.shutdown.mu.Unlock()
 	if err == nil {
-		err = durable.WriteFile(a.home.path(shutdownFile), durable.Seal(data), 0o600)
+		err = durable.WriteFile(a.home.Path(shutdownFile), durable.Seal(data), 0o600)
 	}
 	if err != nil {
 		return fmt.Errorf("record the stopped resources: %w", err)

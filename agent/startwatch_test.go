@@ -2,6 +2,8 @@ package agent
 
 import (
 	"testing"
+
+	"github.com/forestall/forestall/agent/internal/datadir"
 )
 
 func TestStartWatchRemembersAnAgentThatHasExited(t *testing.T) {
@@ -11,24 +13,24 @@ func TestStartWatchRemembersAnAgentThatHasExited(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	old, err := openHome(t.TempDir())
+	old, err := datadir.Open(t.TempDir())
 	must(err)
-	w, err := watchStarts(old.path("lock"))
+	w, err := watchStarts(old.Path("lock"))
 	must(err)
 	defer w.close()
-	must(old.close())
+	must(old.Close())
 	if w.seen() {
 		t.Error("the exit of the old agent counts as a start")
 	}
-	brief, err := openHome(old.dir)
+	brief, err := datadir.Open(old.Root())
 	must(err)
-	must(brief.close())
+	must(brief.Close())
 	if !w.seen() || w.uptime() != 0 {
 		t.Errorf("after a failed start: seen %t, uptime %s", w.seen(), w.uptime())
 	}
-	next, err := openHome(old.dir)
+	next, err := datadir.Open(old.Root())
 	must(err)
-	defer next.close()
+	defer next.Close()
 	if w.uptime() == 0 {
 		t.Error("a running agent has no uptime")
 	}

@@ -17,7 +17,7 @@ const usualFile = "usual.json"
 const keepUsualEvery = 10 * time.Minute
 
 func (a *Agent) loadUsual() {
-	data, err := os.ReadFile(a.home.path(usualFile))
+	data, err := os.ReadFile(a.home.Path(usualFile))
 	if errors.Is(err, fs.ErrNotExist) {
 		return
 	}
@@ -28,14 +28,14 @@ func (a *Agent) loadUsual() {
 		err = a.unusual.Load(data, time.Now())
 	}
 	if err != nil {
-		a.log.Warn("cannot read the metric baselines; they will be learned again", "reason", a.home.path(usualFile), "err", err)
+		a.log.Warn("cannot read the metric baselines; they will be learned again", "reason", a.home.Path(usualFile), "err", err)
 	}
 }
 
 func (a *Agent) keepUsual() {
 	data, err := a.unusual.Save()
 	if err == nil {
-		err = durable.WriteFile(a.home.path(usualFile), durable.Seal(data), 0o600)
+		err = durable.WriteFile(a.home.Path(usualFile), durable.Seal(data), 0o600)
 	}
 	if err != nil {
 		a.log.Warn("cannot save the metric baselines; they will be learned again after a restart", "err", err)

@@ -75,7 +75,7 @@ func (w *watcher) assign(as Assigned) {
 func (as Assigned) ref(a *Agent) drivers.Ref {
 	return drivers.Ref{
 		Group: as.Resource.Group, Resource: as.Resource.ID, Epoch: as.Resource.Epoch, Spec: as.Spec,
-		Dir: a.home.resource(as.Resource.ID), Host: a.cfg.Address, Tier: as.Resource.Tier,
+		Dir: a.home.Resource(as.Resource.ID), Host: a.cfg.Address, Tier: as.Resource.Tier,
 	}
 }
 
@@ -223,7 +223,7 @@ func (w *watcher) sampled() collect.Target {
 	t := collect.Target{Resource: w.id, Spec: w.as.Spec, PIDs: w.pids, Address: w.target}
 	w.mu.Unlock()
 	if w.a.parts.Layout != nil {
-		dir := w.a.home.resource(w.id)
+		dir := w.a.home.Resource(w.id)
 		t.Dir, t.Log = w.a.parts.Layout(dir, t.Spec)
 		if t.Spec.Process != nil { // it reads the disk, so no lock is held
 			t.Dir, t.Log = w.a.cfg.watchable(dir, t.Dir), w.a.cfg.watchable(dir, t.Log)

@@ -174,6 +174,12 @@ var table = []row{
 
 	// The two that wire. Neither imports the other: they meet in the API.
 	{
+		from:  "agent/internal/datadir",
+		may:   []string{".", "internal/file/durable"},
+		third: []string{"golang.org/x/sys"},
+		why:   "the lock and layout of the data directory",
+	},
+	{
 		from: "agent/...",
 		may: []string{
 			".", "agent/...", "probes", "drivers", "scoring/detect", "scoring/forecast", "routing", "routing/proxy",

@@ -1,0 +1,81 @@
+// Package datadir locks the agent's data directory, names the paths in it, and stores JSON
+// files with a checksum.
+package datadir
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/internal/file/durable"
+)
+
+// Dir is the agent's data directory: who the node is, and where its parts
+// keep what they know.
+type Dir struct {
+	root string
+	lock *os.File
+}
+
+// At returns the data directory at root without locking it. Do not call Close on the result.
+func At(root string) Dir { return Dir{root: root} }
+
+// Root returns the path of the directory.
+func (d Dir) Root() string { return d.root }
+
+// Path returns the path of a file in the directory.
+func (d Dir) Path(name ...string) string { return filepath.Join(append([]string{d.root}, name...)...) }
+
+// Resource is a resource's own directory, of which its driver is the owner.
+func (d Dir) Resource(id forestall.ResourceID) string { return d.Path("resources", string(id)) }
+
+// Open makes the directory if need be and holds it alone.
+func Open(dir string) (Dir, error) {
+	// A workload of another user passes through to its own; it lists and reads nothing of ours.
+	if err := os.MkdirAll(dir, 0o711); err != nil {
+		return Dir{}, fmt.Errorf("create the data directory: %w", err)
+	}
+	f, err := os.OpenFile(filepath.Join(dir, "lock"), os.O_CREATE|os.O_RDWR|unix.O_CLOEXEC, 0o600)
+	if err != nil {
+		return Dir{}, fmt.Errorf("lock the data directory: %w", err)
+	}
+	if err := unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
+		return Dir{}, errors.Join(fmt.Errorf("data directory %s is in use by another agent: %w", dir, err), f.Close())
+	}
+	for sub, mode := range map[string]fs.FileMode{"tls": 0o700, "resources": 0o711} {
+		if err := os.MkdirAll(filepath.Join(dir, sub), mode); err != nil {
+			return Dir{}, errors.Join(fmt.Errorf("create the data directory: %w", err), f.Close())
+		}
+	}
+	return Dir{root: dir, lock: f}, nil
+}
+
+// Close releases the lock.
+func (d Dir) Close() error { return d.lock.Close() }
+
+// WriteJSON replaces a file of JSON in one step, and on disk.
+func (d Dir) WriteJSON(name string, v any) error {
+	data, err := json.MarshalIndent(v, "", "\t")
+	if err != nil {
+		return fmt.Errorf("write %s: %w", name, err)
+	}
+	return durable.WriteFile(d.Path(name), durable.Seal(append(data, '\n')), 0o600)
+}
+
+// ReadJSON decodes a file that WriteJSON has written.
+func ReadJSON(path string, v any) error {
+	data, err := os.ReadFile(path)
+	if err == nil {
+		data, err = durable.Unseal(data)
+	}
+	if err != nil {
+		return err
+	}
+	return json.Unmarshal(data, v)
+}
