@@ -16,8 +16,7 @@ import (
 	"github.com/forestall/forestall/internal/file/durable"
 )
 
-// Dir is the agent's data directory: who the node is, and where its parts
-// keep what they know.
+// Dir is an agent's data directory.
 type Dir struct {
 	root string
 	lock *os.File
@@ -32,12 +31,12 @@ func (d Dir) Root() string { return d.root }
 // Path returns the path of a file in the directory.
 func (d Dir) Path(name ...string) string { return filepath.Join(append([]string{d.root}, name...)...) }
 
-// Resource is a resource's own directory, of which its driver is the owner.
+// Resource returns the directory of a resource. The resource's driver owns its contents.
 func (d Dir) Resource(id forestall.ResourceID) string { return d.Path("resources", string(id)) }
 
-// Open makes the directory if need be and holds it alone.
+// Open creates the directory if necessary and locks it exclusively.
 func Open(dir string) (Dir, error) {
-	// A workload of another user passes through to its own; it lists and reads nothing of ours.
+	// Workloads of other users can reach their own directories, but cannot list this one.
 	if err := os.MkdirAll(dir, 0o711); err != nil {
 		return Dir{}, fmt.Errorf("create the data directory: %w", err)
 	}
@@ -59,7 +58,7 @@ func Open(dir string) (Dir, error) {
 // Close releases the lock.
 func (d Dir) Close() error { return d.lock.Close() }
 
-// WriteJSON replaces a file of JSON in one step, and on disk.
+// WriteJSON atomically and durably replaces a file with v as JSON, followed by a checksum.
 func (d Dir) WriteJSON(name string, v any) error {
 	data, err := json.MarshalIndent(v, "", "\t")
 	if err != nil {
