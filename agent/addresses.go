@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/agent/internal/conns"
 	"github.com/forestall/forestall/internal/net/gossip"
 	"github.com/forestall/forestall/internal/net/tlsx"
 )
@@ -63,7 +64,7 @@ func (w *watcher) staysAtOldAddress(ctx context.Context, r forestall.Resource, s
 	}
 	ctx, cancel := context.WithTimeout(ctx, 200*time.Millisecond)
 	defer cancel()
-	conn, err := dialer(w.a.parts.Dial).connect(ctx, seen.Address)
+	conn, err := conns.Dialer(w.a.parts.Dial).Connect(ctx, seen.Address)
 	if err == nil {
 		_ = conn.Close() // nothing was sent
 	}

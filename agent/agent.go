@@ -31,6 +31,7 @@ import (
 	"github.com/forestall/forestall/agent/collect"
 	"github.com/forestall/forestall/agent/evidence"
 	"github.com/forestall/forestall/agent/guardian"
+	"github.com/forestall/forestall/agent/internal/conns"
 	"github.com/forestall/forestall/agent/internal/monitoring"
 	"github.com/forestall/forestall/agent/lease"
 	"github.com/forestall/forestall/api/forestallpb"
@@ -226,9 +227,9 @@ func (a *Agent) run(ctx context.Context) error {
 	}
 	a.epochs.guardian = guard
 	renews := a.newRenewer()
-	defer renews.close()
+	defer renews.Close()
 	others := a.newPeers(guard, renews.stands)
-	defer others.conns.close()
+	defer others.pool.Close()
 	leases := lease.New(guard, renews.renew, others, a.log, a.parts.Metrics)
 	if a.runner, err = act.New(act.Config{
 		Node: a.cfg.Node, Host: a.cfg.Address, Drivers: a.parts.Drivers, Guardian: &a.epochs, Leases: leases, Dir: a.home.Root(),
@@ -266,7 +267,7 @@ func (a *Agent) run(ctx context.Context) error {
 	if keep != nil {
 		group.Go(func() error { return keep(ctx) })
 	}
-	group.Go(func() error { others.conns.preconnect(ctx, others.needed); return nil })
+	group.Go(func() error { others.pool.Preconnect(ctx, others.needed); return nil })
 	group.Go(func() error { return a.standing.Run(ctx) })
 	group.Go(func() error { return a.runner.Run(ctx) })
 	group.Go(func() error { return a.steer(ctx) })
@@ -300,7 +301,7 @@ func (a *Agent) servers() []string {
 
 // dial makes a connection to a server, as this node.
 func (a *Agent) dial(address string) (*grpc.ClientConn, error) {
-	return connectWith(address, a.keeper.Credentials(), a.parts.Dial)
+	return conns.ConnectWith(address, a.keeper.Credentials(), a.parts.Dial)
 }
 
 func (a *Agent) newUplink(l *links) *uplink {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/agent/internal/conns"
 	"github.com/forestall/forestall/internal/net/gossip"
 	"github.com/forestall/forestall/internal/spec/conf"
 )
@@ -166,7 +167,7 @@ func (c Config) Check() error {
 			fault(a.field, a.value, "use host:port")
 		}
 	}
-	if host, _, _ := net.SplitHostPort(c.Metrics); c.Metrics != "" && !loopback(host) {
+	if host, _, _ := net.SplitHostPort(c.Metrics); c.Metrics != "" && !conns.IsLoopback(host) {
 		fault("metrics", c.Metrics, "use a loopback address, such as 127.0.0.1:9101; this endpoint has no authentication")
 	}
 	if c.Cgroup != "" && !filepath.IsAbs(c.Cgroup) {
@@ -213,7 +214,7 @@ func (c Config) Check() error {
 func (c Config) peerAddresses() (listen, told string) {
 	host, port, _ := net.SplitHostPort(c.Peer)
 	switch ip := net.ParseIP(host); {
-	case c.Peer == "" && loopback(c.Address):
+	case c.Peer == "" && conns.IsLoopback(c.Address):
 		told = net.JoinHostPort(c.Address, peerPort)
 		return told, told
 	case c.Peer == "":
@@ -227,11 +228,6 @@ func (c Config) peerAddresses() (listen, told string) {
 func hostPort(s string) bool {
 	_, port, err := net.SplitHostPort(s)
 	return err == nil && port != ""
-}
-
-func loopback(host string) bool {
-	ip := net.ParseIP(host)
-	return host == "localhost" || ip != nil && ip.IsLoopback()
 }
 
 // errNoToken is what an agent without identity and without token gets.

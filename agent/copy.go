@@ -11,6 +11,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/forestall/forestall/agent/internal/conns"
 	"github.com/forestall/forestall/agent/internal/datadir"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/internal/host/procset"
@@ -130,8 +131,8 @@ func (a *Agent) waitWhileCopy(ctx context.Context) error {
 		return nil
 	}
 	a.log.Error("the data directory is a copy, so this agent runs nothing", "reason", reason, "remedy", a.copyRemedy())
-	servers := connections[string]{dial: a.dial}
-	defer servers.close()
+	servers := conns.Pool[string]{Dial: a.dial}
+	defer servers.Close()
 	for a.copied() != "" {
 		for _, server := range a.servers() {
 			a.reportCopy(ctx, &servers, server)
@@ -146,10 +147,10 @@ func (a *Agent) waitWhileCopy(ctx context.Context) error {
 	return nil
 }
 
-func (a *Agent) reportCopy(ctx context.Context, servers *connections[string], server string) {
-	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
+func (a *Agent) reportCopy(ctx context.Context, servers *conns.Pool[string], server string) {
+	ctx, cancel := context.WithTimeout(ctx, conns.DialTimeout)
 	defer cancel()
-	conn, err := servers.to(server)
+	conn, err := servers.Get(server)
 	if err != nil {
 		return
 	}

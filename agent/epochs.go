@@ -19,6 +19,7 @@ import (
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/agent/guardian"
+	"github.com/forestall/forestall/agent/internal/conns"
 )
 
 // epochs remembers what the guardian stored last, so that it need not be asked
@@ -47,7 +48,7 @@ func (e *epochs) Admit(ctx context.Context, group forestall.GroupID, epoch uint6
 		case !errors.Is(err, forestall.ErrUnavailable) || time.Since(began) > admitFor:
 			return err
 		}
-		if reconnect.Wait(ctx, try) != nil {
+		if conns.Reconnect.Wait(ctx, try) != nil {
 			return err
 		}
 	}

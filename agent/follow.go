@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/agent/internal/conns"
 )
 
 // HAProxy configures publishing routes through HAProxy's runtime API.
@@ -208,7 +209,7 @@ func (x XDS) check(fault faulter) {
 	if x.Listen == "" && len(x.Groups) == 0 {
 		return
 	}
-	if host, _, _ := net.SplitHostPort(x.Listen); !hostPort(x.Listen) || !loopback(host) {
+	if host, _, _ := net.SplitHostPort(x.Listen); !hostPort(x.Listen) || !conns.IsLoopback(host) {
 		fault("xds.listen", x.Listen, "use a loopback address, such as 127.0.0.1:7610; this endpoint has no authentication")
 	}
 	if len(x.Groups) == 0 {
@@ -274,7 +275,7 @@ func checkHooks(all []Hook, fault faulter) {
 			fault(at("exec"), strings.Join(h.Exec, " "), "give either exec or url")
 		case h.URL == "" && !filepath.IsAbs(h.Exec[0]):
 			fault(at("exec"), h.Exec[0], "use the absolute path of a program")
-		case h.URL != "" && (err != nil || u.Host == "" || u.Scheme != "https" && !(u.Scheme == "http" && loopback(u.Hostname()))):
+		case h.URL != "" && (err != nil || u.Host == "" || u.Scheme != "https" && !(u.Scheme == "http" && conns.IsLoopback(u.Hostname()))):
 			fault(at("url"), h.URL, "use https://, or http:// on a loopback address")
 		}
 		if h.TokenFile != "" && (h.URL == "" || !filepath.IsAbs(h.TokenFile)) {

@@ -16,6 +16,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/agent/internal/conns"
 	"github.com/forestall/forestall/agent/lease"
 	"github.com/forestall/forestall/api/convert"
 	"github.com/forestall/forestall/api/forestallpb"
@@ -224,7 +225,7 @@ func BreakGlass(ctx context.Context, cfg Config, dial func(context.Context, stri
 		return nil, err
 	}
 	_, address := cfg.peerAddresses()
-	conn, err := connect(address, keeper.AgentConfig(string(cfg.Node), tlsx.KeyID(keeper.Certificate().Leaf), "h2"), dial)
+	conn, err := conns.Connect(address, keeper.AgentConfig(string(cfg.Node), tlsx.KeyID(keeper.Certificate().Leaf), "h2"), dial)
 	if err != nil {
 		return nil, err
 	}

@@ -154,8 +154,8 @@ func holdLeases(ctx context.Context, cfg Config, parts Parts, prepare func(*leas
 		return err
 	}
 	renews, others := a.newRenewer(), a.newPeers(nil, nil)
-	defer renews.close()
-	defer others.conns.close()
+	defer renews.Close()
+	defer others.pool.Close()
 	leases := lease.New(guard, renews.renew, others, a.log, nil)
 	if err := prepare(leases, starts); err != nil {
 		return err

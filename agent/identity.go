@@ -9,19 +9,14 @@ import (
 	"fmt"
 	"io/fs"
 	"log/slog"
-	"net"
 	"os"
 	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
 
-	"google.golang.org/grpc"
-	"google.golang.org/grpc/backoff"
-	"google.golang.org/grpc/credentials"
-	"google.golang.org/grpc/keepalive"
-
 	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/agent/internal/conns"
 	"github.com/forestall/forestall/agent/internal/datadir"
 	"github.com/forestall/forestall/api/convert"
 	"github.com/forestall/forestall/api/forestallpb"
@@ -70,7 +65,7 @@ func (h home) identify(cfg Config) (node, error) {
 
 // trust returns the node's certificate, joining the cluster first where it has
 // none.
-func (h home) trust(ctx context.Context, cfg Config, n *node, dial dialer, log *slog.Logger) (*tlsx.Keeper, error) {
+func (h home) trust(ctx context.Context, cfg Config, n *node, dial conns.Dialer, log *slog.Logger) (*tlsx.Keeper, error) {
 	if !tlsx.HasIdentity(h.Path("tls")) {
 		if err := h.join(ctx, cfg, n, dial, log); err != nil {
 			return nil, err
@@ -119,7 +114,7 @@ func (h home) sameCluster(text string, earlier []string) error {
 // join presents the token to the servers in turn until one answers. The key is
 // made here and never leaves. Asking again after an answer that was lost is safe:
 // the token stays good for the node that used it.
-func (h home) join(ctx context.Context, cfg Config, n *node, dial dialer, log *slog.Logger) error {
+func (h home) join(ctx context.Context, cfg Config, n *node, dial conns.Dialer, log *slog.Logger) error {
 	text, err := cfg.token()
 	if err != nil {
 		return err
@@ -171,7 +166,7 @@ func (h home) join(ctx context.Context, cfg Config, n *node, dial dialer, log *s
 		if strangers == len(cfg.Servers) { // no waiting makes them ours
 			return fmt.Errorf("join the cluster through %s: %w", strings.Join(cfg.Servers, ", "), *stranger.Load())
 		}
-		if err := reconnect.Wait(ctx, try); err != nil {
+		if err := conns.Reconnect.Wait(ctx, try); err != nil {
 			return fmt.Errorf("join the cluster: %w", err)
 		}
 	}
@@ -207,10 +202,10 @@ func retryable(err error) bool {
 	return true
 }
 
-func enroll(ctx context.Context, server string, trust *tls.Config, dial dialer, request *forestallpb.EnrollRequest) (*forestallpb.EnrollResponse, error) {
+func enroll(ctx context.Context, server string, trust *tls.Config, dial conns.Dialer, request *forestallpb.EnrollRequest) (*forestallpb.EnrollResponse, error) {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
-	conn, err := connect(server, trust, dial)
+	conn, err := conns.Connect(server, trust, dial)
 	if err != nil {
 		return nil, err
 	}
@@ -234,37 +229,6 @@ func (h home) joined(cfg Config, n *node, keyPEM []byte, reply *forestallpb.Enro
 		return err
 	}
 	return tlsx.SaveIdentity(h.Path("tls"), reply.GetCa(), reply.GetCertificate(), keyPEM) // node.crt comes last: without it, we join again
-}
-
-// dialer makes connections; nil is TCP. Tests hand in one of their own.
-type dialer func(ctx context.Context, address string) (net.Conn, error)
-
-// connect makes a connection that dials lazily and notices a dead peer.
-func connect(address string, trust *tls.Config, dial dialer) (*grpc.ClientConn, error) {
-	return connectWith(address, credentials.NewTLS(trust), dial)
-}
-
-func connectWith(address string, creds credentials.TransportCredentials, dial dialer) (*grpc.ClientConn, error) {
-	options := []grpc.DialOption{
-		grpc.WithTransportCredentials(creds),
-		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 15 * time.Second, Timeout: 5 * time.Second, PermitWithoutStream: false}),
-		grpc.WithConnectParams(grpc.ConnectParams{
-			Backoff:           backoff.Config{BaseDelay: 100 * time.Millisecond, Multiplier: 1.6, Jitter: 0.2, MaxDelay: time.Second},
-			MinConnectTimeout: handshakeTimeout,
-		}),
-		grpc.WithInitialWindowSize(64 << 10),
-		grpc.WithReadBufferSize(4 << 10),
-		grpc.WithWriteBufferSize(4 << 10),
-		grpc.WithDisableServiceConfig(),
-	}
-	if dial != nil || !proxied(address) { // only the dialer of gRPC uses a proxy
-		options = append(options, grpc.WithContextDialer(dial.connect))
-	}
-	conn, err := grpc.NewClient("passthrough:///"+address, options...)
-	if err != nil {
-		return nil, fmt.Errorf("dial %s: %w", address, err)
-	}
-	return conn, nil
 }
 
 // home is the data directory, with the methods for the files in it.

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/agent/internal/conns"
 	"github.com/forestall/forestall/agent/lease"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/internal/net/tlsx"
@@ -54,7 +55,7 @@ func TestPeerConnectionSurvivesKeepalivePings(t *testing.T) {
 		l, err := host.Listen(7600)
 		must(err)
 		go (&peers{a: a, guard: stalledGuardian{}}).serve(t.Context(), l)
-		conn, err := connect(l.Addr().String(), a.keeper.AgentConfig("east-1", keyID, "h2"), func(ctx context.Context, address string) (net.Conn, error) {
+		conn, err := conns.Connect(l.Addr().String(), a.keeper.AgentConfig("east-1", keyID, "h2"), func(ctx context.Context, address string) (net.Conn, error) {
 			return host.DialContext(ctx, "tcp", address)
 		})
 		must(err)

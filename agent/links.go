@@ -3,12 +3,14 @@ package agent
 import (
 	"slices"
 	"sync/atomic"
+
+	"github.com/forestall/forestall/agent/internal/conns"
 )
 
 // links holds the connections to the servers, which reports and lease requests share. A
 // slow response never closes one. TCP timeouts and keepalives detect a dead server.
 type links struct {
-	connections[string]
+	conns.Pool[string]
 	servers   func() []string // never empty
 	preferred atomic.Pointer[string]
 	skip      atomic.Int32 // servers, from the preferred one on, that have failed an epoch check
@@ -27,5 +29,5 @@ func (l *links) first(servers []string) string {
 func (l *links) prefer(server string) {
 	l.preferred.Store(&server)
 	l.skip.Store(0)
-	_, _ = l.to(server) // marks it as used, even if only a redirect named it
+	_, _ = l.Get(server) // marks it as used, even if only a redirect named it
 }

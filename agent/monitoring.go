@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/forestall/forestall/agent/internal/conns"
 	"github.com/forestall/forestall/agent/internal/monitoring"
 	"github.com/forestall/forestall/internal/backoff"
 	"github.com/forestall/forestall/internal/net/httpauth"
@@ -39,7 +40,7 @@ func (c Config) checkMonitoring(fault func(field, value, remedy string)) {
 	for i, p := range c.Prometheus {
 		p.credentials().Check(fmt.Sprintf("prometheus[%d]", i), p.URL, fault)
 	}
-	if host, _, _ := net.SplitHostPort(c.OTLP); c.OTLP != "" && (!hostPort(c.OTLP) || !loopback(host)) {
+	if host, _, _ := net.SplitHostPort(c.OTLP); c.OTLP != "" && (!hostPort(c.OTLP) || !conns.IsLoopback(host)) {
 		fault("otlp", c.OTLP, "use a loopback address, such as localhost:4317; this endpoint has no authentication")
 	}
 }

@@ -17,6 +17,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/agent/internal/conns"
 	"github.com/forestall/forestall/agent/lease"
 	"github.com/forestall/forestall/api/convert"
 	"github.com/forestall/forestall/api/forestallpb"
@@ -39,7 +40,7 @@ type peers struct {
 	guard Guardian
 	// servers asks the leader, through any server, whether an epoch stands.
 	servers lease.Ask
-	conns   connections[lease.Member]
+	pool    conns.Pool[lease.Member]
 }
 
 // listen opens the port for other agents and returns where they ask; without one
@@ -158,8 +159,8 @@ type peersOf struct{ *peers }
 
 func (a *Agent) newPeers(guard Guardian, servers lease.Ask) peersOf {
 	p := &peers{a: a, guard: guard, servers: servers}
-	p.conns.dial = func(m lease.Member) (*grpc.ClientConn, error) {
-		return connect(m.Peer, a.peerClientTLS(m), a.parts.Dial)
+	p.pool.Dial = func(m lease.Member) (*grpc.ClientConn, error) {
+		return conns.Connect(m.Peer, a.peerClientTLS(m), a.parts.Dial)
 	}
 	return peersOf{p}
 }
@@ -190,7 +191,7 @@ func (p peersOf) needed() (members []lease.Member) {
 }
 
 func (p peersOf) to(m lease.Member) (forestallpb.AgentPeerClient, error) {
-	c, err := p.conns.to(m)
+	c, err := p.pool.Get(m)
 	if err != nil {
 		return nil, err
 	}

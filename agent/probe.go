@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/agent/internal/conns"
 	"github.com/forestall/forestall/internal/series/recording"
 	"github.com/forestall/forestall/probes"
 )
@@ -76,7 +77,7 @@ func (a *Agent) probe(ctx context.Context, p probing) {
 	wait := time.NewTimer(time.Duration(rand.Int64N(int64(every))))
 	defer wait.Stop()
 	host, port := splitAddress(p.Address)
-	if !p.Own && loopback(host) && !loopback(a.cfg.Address) {
+	if !p.Own && conns.IsLoopback(host) && !conns.IsLoopback(a.cfg.Address) {
 		return // the probe would reach this node instead of the resource
 	}
 	vars := forestall.ProbeVariables()

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/agent/internal/conns"
 	"github.com/forestall/forestall/agent/lease"
 	"github.com/forestall/forestall/api/convert"
 	"github.com/forestall/forestall/api/forestallpb"
@@ -23,7 +24,7 @@ type renewer struct {
 }
 
 func (a *Agent) newRenewer() *renewer {
-	return &renewer{links: &links{servers: a.servers, connections: connections[string]{dial: a.dial}}, crossSite: a.isCrossSite, bootID: a.bootID()}
+	return &renewer{links: &links{servers: a.servers, Pool: conns.Pool[string]{Dial: a.dial}}, crossSite: a.isCrossSite, bootID: a.bootID()}
 }
 
 // hedge is the part of a request's time, one in so many, after which the other
@@ -113,7 +114,7 @@ type answered struct {
 }
 
 func (r *renewer) ask(ctx context.Context, server string, req *forestallpb.RenewRequest) answered {
-	conn, err := r.to(server)
+	conn, err := r.Get(server)
 	if err != nil {
 		return answered{err: err}
 	}

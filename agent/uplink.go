@@ -17,10 +17,10 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/agent/internal/conns"
 	"github.com/forestall/forestall/agent/lease"
 	"github.com/forestall/forestall/api/convert"
 	"github.com/forestall/forestall/api/forestallpb"
-	"github.com/forestall/forestall/internal/backoff"
 )
 
 const (
@@ -31,9 +31,6 @@ const (
 	// maxUnacknowledged is the number of reports in flight at which only periodic ones are sent.
 	maxUnacknowledged = 2
 )
-
-// reconnect is the pace at which servers are tried.
-var reconnect = backoff.Policy{Min: 100 * time.Millisecond, Max: time.Second}
 
 // uplink keeps one stream to the leader, wherever it is. It sends what the
 // outbox holds each second, and at once what must not wait; it receives the
@@ -115,7 +112,7 @@ func (u *uplink) Run(ctx context.Context) error {
 	defer background.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	background.Go(func() { u.preconnect(ctx, u.servers) })
+	background.Go(func() { u.Preconnect(ctx, u.servers) })
 	h := hunt{servers: u.servers()}
 	address, wait, tries := h.servers[0], false, 0
 	refused := ""    // the last reason, which is said once
@@ -142,16 +139,16 @@ func (u *uplink) Run(ctx context.Context) error {
 		if found && took > silentFor { // one that lets go at once is no end of the search
 			tries = 0
 		}
-		reached = reached || found || u.ready(address)
+		reached = reached || found || u.Ready(address)
 		h.servers = u.servers()
 		if errors.Is(err, forestall.ErrPermissionDenied) { // the certificate may have been replaced since
-			u.drop(func(server string, _ connection) bool { return server == address })
+			u.Drop(address)
 		}
 		elsewhere, _ := errors.AsType[errElsewhere](err)
 		if address, wait = h.after(address, elsewhere.leader, found); !wait {
 			continue
 		}
-		pause := reconnect.Delay(tries)
+		pause := conns.Reconnect.Delay(tries)
 		if half := u.spread() / 2; reached {
 			pause, reached = max(pause, half+rand.N(half+1)), false
 		}
@@ -167,7 +164,7 @@ func (u *uplink) Run(ctx context.Context) error {
 // session is one stream, until it fails. reported tells whether the server took
 // a report: it was the leader.
 func (u *uplink) session(ctx context.Context, address string) (reported bool, err error) {
-	conn, err := u.to(address)
+	conn, err := u.Get(address)
 	if err != nil {
 		return false, err
 	}

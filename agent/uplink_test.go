@@ -21,6 +21,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/agent/internal/conns"
 	"github.com/forestall/forestall/agent/lease"
 	"github.com/forestall/forestall/api/convert"
 	"github.com/forestall/forestall/api/forestallpb"
@@ -218,8 +219,8 @@ type fixture struct {
 func start(t *testing.T, c *cluster, servers ...string) *fixture {
 	f := &fixture{}
 	l := &links{servers: func() []string { return servers }}
-	l.connections = connections[string]{
-		dial: func(address string) (*grpc.ClientConn, error) {
+	l.Pool = conns.Pool[string]{
+		Dial: func(address string) (*grpc.ClientConn, error) {
 			return grpc.NewClient("passthrough:///"+address, grpc.WithTransportCredentials(insecure.NewCredentials()),
 				grpc.WithContextDialer(func(ctx context.Context, address string) (net.Conn, error) {
 					f.mu.Lock()
@@ -233,7 +234,7 @@ func start(t *testing.T, c *cluster, servers ...string) *fixture {
 				}))
 		},
 	}
-	t.Cleanup(l.close)
+	t.Cleanup(l.Close)
 	f.uplink = &uplink{
 		links:    l,
 		checking: func() lease.Confirm { return nil },
@@ -411,7 +412,7 @@ func TestWithoutALeaderAnAgentDialsAtABoundedPaceWhateverTheServersHint(t *testi
 				f.mu.Unlock()
 				c.do(func() { c.hints, c.got.hellos = map[string]string{"s1": "s3", "s2": "s3"}, 0 })
 				c.lead("s3")
-				time.Sleep(3 * reconnect.Max) // each of the three may have to be asked
+				time.Sleep(3 * conns.Reconnect.Max) // each of the three may have to be asked
 				c.do(func() {
 					if c.got.hellos != 1 {
 						t.Errorf("%d sessions after three waits with a leader", c.got.hellos)
@@ -449,14 +450,14 @@ func TestLeaderChangeNeedsNoNewConnection(t *testing.T) {
 		c := newCluster(t, "s1", "s2", "s3")
 		c.hint = true
 		f := start(t, c, "s1", "s2", "s3")
-		time.Sleep(2 * preconnectEvery)
+		time.Sleep(2 * conns.PreconnectEvery)
 		f.mu.Lock()
 		opened := f.dials
 		f.mu.Unlock()
-		before, _ := f.to("s3")
+		before, _ := f.Get("s3")
 		c.lead("s3")
 		time.Sleep(time.Second)
-		if after, _ := f.to("s3"); opened != 3 || after != before {
+		if after, _ := f.Get("s3"); opened != 3 || after != before {
 			t.Errorf("%d connections were open, want 3; the new leader's was reused: %t", opened, after == before)
 		}
 		if got := f.first(f.servers()); got != "s3" {
@@ -470,7 +471,7 @@ func TestSlowLeaderGetsFewerReportsAndKeepsTheLeaseConnection(t *testing.T) {
 		c := newCluster(t, "s1")
 		f := start(t, c, "s1")
 		time.Sleep(1500 * time.Millisecond)
-		before, _ := f.to("s1")
+		before, _ := f.Get("s1")
 		c.do(func() { c.mute, c.got.reports = true, 0 })
 		for range 500 {
 			f.outbox.wake()
@@ -481,7 +482,7 @@ func TestSlowLeaderGetsFewerReportsAndKeepsTheLeaseConnection(t *testing.T) {
 				t.Errorf("%d reports in 5 s", c.got.reports)
 			}
 		})
-		if after, _ := f.to("s1"); after != before {
+		if after, _ := f.Get("s1"); after != before {
 			t.Error("the connection was closed")
 		}
 	})

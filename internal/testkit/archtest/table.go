@@ -180,6 +180,12 @@ var table = []row{
 		why:   "the lock and layout of the data directory",
 	},
 	{
+		from:  "agent/internal/conns",
+		may:   []string{".", "internal/backoff"},
+		third: []string{"google.golang.org/grpc"},
+		why:   "transport only; callers supply the addresses and credentials",
+	},
+	{
 		from: "agent/...",
 		may: []string{
 			".", "agent/...", "probes", "drivers", "scoring/detect", "scoring/forecast", "routing", "routing/proxy",

@@ -1,4 +1,4 @@
-package agent
+package conns
 
 import (
 	"errors"
@@ -10,9 +10,9 @@ import (
 )
 
 func TestNobodyIsAskedByAnAgentThatStopped(t *testing.T) {
-	c := connections[string]{dial: func(string) (*grpc.ClientConn, error) { return new(grpc.ClientConn), nil }}
-	c.close()
-	if _, err := c.to("east-1"); !errors.Is(err, forestall.ErrUnavailable) {
+	c := Pool[string]{Dial: func(string) (*grpc.ClientConn, error) { return new(grpc.ClientConn), nil }}
+	c.Close()
+	if _, err := c.Get("east-1"); !errors.Is(err, forestall.ErrUnavailable) {
 		t.Errorf("a connection that nobody closes: %v", err)
 	}
 }
