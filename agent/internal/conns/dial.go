@@ -31,10 +31,10 @@ const (
 	unusedAfter = time.Minute
 )
 
-// Reconnect is the pace at which servers are tried.
+// Reconnect is the backoff between attempts to reach the servers.
 var Reconnect = backoff.Policy{Min: 100 * time.Millisecond, Max: time.Second}
 
-// Dialer makes connections; nil is TCP. Tests hand in one of their own.
+// Dialer opens a network connection. A nil Dialer uses TCP; tests supply their own.
 type Dialer func(ctx context.Context, address string) (net.Conn, error)
 
 // Connect opens a TCP connection within DialTimeout.
@@ -53,7 +53,8 @@ func proxied(address string) bool {
 	return proxy != nil || err != nil
 }
 
-// Connect makes a connection that dials lazily and notices a dead peer.
+// Connect returns a gRPC connection that dials on first use and detects a dead peer with
+// keepalives.
 func Connect(address string, trust *tls.Config, dial Dialer) (*grpc.ClientConn, error) {
 	return ConnectWith(address, credentials.NewTLS(trust), dial)
 }

@@ -9,10 +9,10 @@ import (
 	"github.com/forestall/forestall"
 )
 
-func TestNobodyIsAskedByAnAgentThatStopped(t *testing.T) {
+func TestClosedPoolOpensNoConnection(t *testing.T) {
 	c := Pool[string]{Dial: func(string) (*grpc.ClientConn, error) { return new(grpc.ClientConn), nil }}
 	c.Close()
 	if _, err := c.Get("east-1"); !errors.Is(err, forestall.ErrUnavailable) {
-		t.Errorf("a connection that nobody closes: %v", err)
+		t.Errorf("Get after Close returned %v, want ErrUnavailable", err)
 	}
 }
