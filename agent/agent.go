@@ -33,6 +33,7 @@ import (
 	"github.com/forestall/forestall/agent/guardian"
 	"github.com/forestall/forestall/agent/internal/conns"
 	"github.com/forestall/forestall/agent/internal/monitoring"
+	"github.com/forestall/forestall/agent/internal/outbox"
 	"github.com/forestall/forestall/agent/lease"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/drivers"
@@ -124,7 +125,7 @@ type Agent struct {
 	evidence *evidence.Pipeline
 	unusual  *evidence.Unusual // only sample uses it
 	recorder *recording.Directory
-	outbox   *outbox
+	outbox   *outbox.Outbox
 	collect  *collect.Collector
 	host     hostWatch
 	probed   *prometheus.CounterVec
@@ -198,7 +199,7 @@ func newAgent(ctx context.Context, cfg Config, parts Parts) (_ *Agent, err error
 	a.keys.announced = make(chan uint64, 1)
 	a.current.Store(last)
 	a.loadStopped()
-	a.outbox = newOutbox(parts.Metrics)
+	a.outbox = outbox.New(parts.Metrics)
 	ec := evidence.Config{Node: cfg.Node, TTL: a.ttl()}
 	a.evidence, a.unusual = evidence.New(ec), evidence.NewUnusual(ec)
 	a.recorder = recording.NewDirectory(a.home.Path("recordings"), cfg.Node, cfg.Record.D())
@@ -414,7 +415,7 @@ func (a *Agent) ttl() time.Duration {
 // told passes a task's word on. What it did is looked at without waiting for the
 // next second, because the leader's next step may wait for what is seen then.
 func (a *Agent) told(r forestall.TaskResult) {
-	a.outbox.task(r)
+	a.outbox.AddTask(r)
 	if r.Done {
 		a.lookNow(func(forestall.Resource) bool { return true })
 	}
@@ -466,7 +467,7 @@ func (a *Agent) steer(ctx context.Context) error {
 			return ctx.Err()
 		case <-ticks.C:
 			if a.router != nil && openSessions(a.router.Status()) != a.saidOpen.Load() {
-				a.outbox.wake()
+				a.outbox.Wake()
 			}
 		case m := <-a.incoming:
 			m = a.withCrossSite(keeping(m, a.current.Load().message))
@@ -478,12 +479,12 @@ func (a *Agent) steer(ctx context.Context) error {
 			}
 			a.removeRoutes(ctx, next)
 			a.inForce(ctx, next, &probers)
-			a.outbox.wake() // a move waits for the word that its route is in force
+			a.outbox.Wake() // a move waits for the word that its route is in force
 			if err := a.home.keepAssignment(m); err != nil {
 				a.log.Error("cannot save the assignment; after a restart without servers, the previous one would apply", "err", err)
 			}
 			a.current.Store(next)
-			a.outbox.wake()
+			a.outbox.Wake()
 			a.lookNow(func(r forestall.Resource) bool { return next.differs(last, r.Group) }) // a move waits for replication positions too
 			if ticks.Stop(); next.holds() {
 				ticks.Reset(restEvery)
@@ -556,7 +557,7 @@ func (a *Agent) inForce(ctx context.Context, next *Assignment, probers *keeperOf
 	// State is dropped last, because a running watcher or probe would create it again.
 	for id := range watched {
 		if own[id] == nil {
-			a.outbox.forget(forestall.ResourceID(id))
+			a.outbox.Forget(forestall.ResourceID(id))
 			a.resetDetectors(forestall.ResourceID(id))
 			a.runner.Forget(forestall.ResourceID(id))
 			a.forgetStopped(forestall.ResourceID(id))
@@ -608,10 +609,10 @@ func (a *Agent) sample(ctx context.Context) error {
 			standby := i > 0 && !watchers[i-1].assigned().Resource.IsActive()
 			b.Standby = standby
 			a.recorder.Add(recording.Entry{At: b.At, Resource: b.Resource, Subject: recording.SubjectOf(spec), Standby: standby, Remote: b.Remote, Samples: b.Samples})
-			a.outbox.evidence(a.evidence.Observe(b, spec)...)
+			a.outbox.AddEvidence(a.evidence.Observe(b, spec)...)
 			if i > 0 {
 				if e, ok := a.unusual.Observe(batches[0], b, !standby, spec.Policy.Horizon.D()); ok {
-					a.outbox.evidence(e)
+					a.outbox.AddEvidence(e)
 				}
 			}
 		}

@@ -20,7 +20,7 @@ func (a *Agent) reportAsGuest(now time.Time) {
 			// Steal time is the hypervisor's problem, and its own agent reports it.
 			if signal, ok := strings.CutPrefix(e.Signal, "host."); ok && !strings.HasPrefix(signal, "cpu.steal") {
 				e.Signal, e.Reason = forestall.GuestSignals+signal, "in the guest: "+e.Reason
-				a.outbox.evidence(e)
+				a.outbox.AddEvidence(e)
 			}
 		}
 	}

@@ -119,7 +119,7 @@ func (a *Agent) probe(ctx context.Context, p probing) {
 		if remote {
 			found = verdictOnly(found, p.Probe.Name)
 		}
-		a.outbox.evidence(found...)
+		a.outbox.AddEvidence(found...)
 	}
 }
 

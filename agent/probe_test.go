@@ -25,6 +25,7 @@ import (
 	"github.com/forestall/forestall/agent/collect"
 	"github.com/forestall/forestall/agent/evidence"
 	"github.com/forestall/forestall/agent/internal/datadir"
+	"github.com/forestall/forestall/agent/internal/outbox"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/probes"
 )
@@ -62,7 +63,7 @@ func TestProbesWaitTheirTurnAndSayOnceThatTheyTellNothing(t *testing.T) {
 		var said bytes.Buffer
 		a := &Agent{
 			log: slog.New(slog.NewTextHandler(&said, nil)), probing: make(chan struct{}, most),
-			evidence: evidence.New(evidence.Config{Node: "n"}), outbox: newOutbox(prometheus.NewRegistry()),
+			evidence: evidence.New(evidence.Config{Node: "n"}), outbox: outbox.New(prometheus.NewRegistry()),
 			probed: prometheus.NewCounterVec(prometheus.CounterOpts{Name: "probes"}, []string{"verdict"}),
 			ends:   prometheus.NewGaugeVec(prometheus.GaugeOpts{Name: "ends"}, []string{"group", "resource", "probe"}),
 			parts: Parts{Probes: map[string]probes.Probe{"slow": func(_ context.Context, t probes.Target) probes.Result {

@@ -16,5 +16,5 @@ func (a *Agent) resetDetectors(id forestall.ResourceID) {
 // reportFact sends and records evidence that does not come from the detectors.
 func (a *Agent) reportFact(e forestall.Evidence) {
 	a.recorder.Add(recording.Entry{At: e.At, Resource: e.Resource, Fact: &e})
-	a.outbox.evidence(e)
+	a.outbox.AddEvidence(e)
 }

@@ -117,7 +117,7 @@ func (a *Agent) awaitHandOver(ctx context.Context, deadline time.Time, progress 
 	s.mu.Unlock()
 	shown := map[forestall.GroupID]string{}
 	for waiting := !repeated; waiting; {
-		a.outbox.wake()
+		a.outbox.Wake()
 		select {
 		case <-ctx.Done():
 			return

@@ -18,6 +18,7 @@ import (
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/agent/internal/conns"
+	"github.com/forestall/forestall/agent/internal/outbox"
 	"github.com/forestall/forestall/agent/lease"
 	"github.com/forestall/forestall/api/convert"
 	"github.com/forestall/forestall/api/forestallpb"
@@ -40,7 +41,7 @@ type uplink struct {
 	every    time.Duration // replaces reportEvery unless it is 0
 	host     *hostWatch    // nil if there are no host reports
 	hello    func(ctx context.Context) *forestallpb.Hello
-	outbox   *outbox
+	outbox   *outbox.Outbox
 	routers  func() []forestall.RouterStatus
 	applied  func() uint64 // revision of the assignment in force
 	assign   func(*forestallpb.Assignment)
@@ -237,16 +238,16 @@ func (s *session) send(ctx context.Context) error {
 		return s.why(err)
 	}
 	for _, r := range s.results() {
-		s.outbox.task(r)
+		s.outbox.AddTask(r)
 	}
-	s.outbox.begin()
+	s.outbox.BeginSession()
 	ticks := time.NewTicker(cmp.Or(s.every, reportEvery))
 	defer ticks.Stop()
 	var seq, acked uint64
 	heard := time.Now()
 	for {
 		// Extra reports wait for the leader to catch up, and are merged meanwhile.
-		kick := s.outbox.kick
+		kick := s.outbox.Urgent()
 		if seq >= acked+maxUnacknowledged {
 			kick = nil
 		}
@@ -262,7 +263,7 @@ func (s *session) send(ctx context.Context) error {
 				s.up.Set(1)
 				s.log.Info("reporting to the leader")
 			}
-			if ids := s.outbox.ack(acked); len(ids) > 0 {
+			if ids := s.outbox.Ack(acked); len(ids) > 0 {
 				if err := s.known(ids...); err != nil {
 					s.log.Warn("cannot record acknowledged task results; they will be sent again", "err", err)
 				}
@@ -279,22 +280,22 @@ func (s *session) send(ctx context.Context) error {
 		}
 		for more := true; more; {
 			seq++
-			p := s.outbox.take(seq)
+			p := s.outbox.Take(seq)
 			if err := s.report(seq, p); err != nil {
 				return s.why(err)
 			}
-			more = p.more
+			more = p.More
 		}
 	}
 }
 
-func (s *session) report(seq uint64, p parcel) error {
-	for _, r := range p.tasks {
+func (s *session) report(seq uint64, p outbox.Batch) error {
+	for _, r := range p.Tasks {
 		if err := s.stream.Send(&forestallpb.ConnectRequest{Item: &forestallpb.ConnectRequest_Task{Task: convert.TaskUpdate(r)}}); err != nil {
 			return err
 		}
 	}
-	r := &forestallpb.Report{Seq: seq, At: convert.Time(time.Now().UTC()), Assignment: s.applied(), Dropped: p.dropped}
+	r := &forestallpb.Report{Seq: seq, At: convert.Time(time.Now().UTC()), Assignment: s.applied(), Dropped: p.Dropped}
 	if s.host != nil && s.host.report.Load() != s.sentHost {
 		s.sentHost = s.host.report.Load()
 		r.Host = convert.HostReport(*s.sentHost)
@@ -309,10 +310,10 @@ func (s *session) report(seq uint64, p parcel) error {
 	if s.shutdown != nil {
 		s.shutdown(r)
 	}
-	for _, e := range p.evidence {
+	for _, e := range p.Evidence {
 		r.Evidence = append(r.Evidence, convert.Evidence(e))
 	}
-	for _, o := range p.observed {
+	for _, o := range p.Observed {
 		r.Observed = append(r.Observed, convert.Observed(o))
 	}
 	for _, st := range s.routers() {
@@ -375,7 +376,7 @@ func (s *session) receive(ctx context.Context) error {
 		case *forestallpb.ConnectResponse_Task:
 			t := convert.FromTask(m.Task)
 			if err := s.order(t); err != nil { // such as a full queue: the server asks again
-				s.outbox.task(forestall.TaskResult{ID: t.ID, Message: err.Error()})
+				s.outbox.AddTask(forestall.TaskResult{ID: t.ID, Message: err.Error()})
 			}
 		case *forestallpb.ConnectResponse_Redirect:
 			return errElsewhere{m.Redirect.GetAddress()}

@@ -22,6 +22,7 @@ import (
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/agent/internal/conns"
+	"github.com/forestall/forestall/agent/internal/outbox"
 	"github.com/forestall/forestall/agent/lease"
 	"github.com/forestall/forestall/api/convert"
 	"github.com/forestall/forestall/api/forestallpb"
@@ -244,7 +245,7 @@ func start(t *testing.T, c *cluster, servers ...string) *fixture {
 			f.streams++
 			return &forestallpb.Hello{Node: "east-1"}
 		},
-		outbox:  newOutbox(nil),
+		outbox:  outbox.New(nil),
 		routers: func() []forestall.RouterStatus { return nil },
 		heard:   func(*forestallpb.ReportAck) {},
 		applied: func() uint64 { f.mu.Lock(); defer f.mu.Unlock(); return f.revision },
@@ -282,8 +283,8 @@ func TestALeaderChangeLosesNoHardEvidenceAndNoTaskResult(t *testing.T) {
 		f := start(t, c, "s1", "s2", "s3")
 		time.Sleep(1500 * time.Millisecond)
 		c.do(func() { c.mute = true }) // s1 takes what comes and dies before it could act on it
-		f.outbox.evidence(hard("db-1"))
-		f.outbox.task(forestall.TaskResult{ID: "t1", Done: true})
+		f.outbox.AddEvidence(hard("db-1"))
+		f.outbox.AddTask(forestall.TaskResult{ID: "t1", Done: true})
 		time.Sleep(100 * time.Millisecond)
 		c.do(func() {
 			if !slices.Contains(c.got.hard, "db-1") || !slices.Contains(c.got.tasks, "t1") {
@@ -292,8 +293,8 @@ func TestALeaderChangeLosesNoHardEvidenceAndNoTaskResult(t *testing.T) {
 			c.got.hard, c.got.tasks = nil, nil
 		})
 		c.lead("s3")
-		f.outbox.evidence(hard("db-2")) // while there is no session
-		f.outbox.task(forestall.TaskResult{ID: "t2", Done: true})
+		f.outbox.AddEvidence(hard("db-2")) // while there is no session
+		f.outbox.AddTask(forestall.TaskResult{ID: "t2", Done: true})
 		c.do(func() { c.mute = false })
 		time.Sleep(1500 * time.Millisecond)
 		c.do(func() {
@@ -371,7 +372,7 @@ func TestServersThatAreAllAwayAreTriedAtABoundedPace(t *testing.T) {
 		c.lead("nobody")
 		f := start(t, c, "s1", "s2", "s3")
 		for range 600 {
-			f.outbox.evidence(hard("db-1"), soft("db-1", "x", 1))
+			f.outbox.AddEvidence(hard("db-1"), soft("db-1", "x", 1))
 			time.Sleep(100 * time.Millisecond)
 		}
 		c.lead("s2")
@@ -474,7 +475,7 @@ func TestSlowLeaderGetsFewerReportsAndKeepsTheLeaseConnection(t *testing.T) {
 		before, _ := f.Get("s1")
 		c.do(func() { c.mute, c.got.reports = true, 0 })
 		for range 500 {
-			f.outbox.wake()
+			f.outbox.Wake()
 			time.Sleep(10 * time.Millisecond)
 		}
 		c.do(func() {
@@ -560,4 +561,12 @@ func TestALeaderThatDidNotAnswerOnceIsAskedAgain(t *testing.T) {
 			t.Errorf("%s is gone, and s4, which leads, was asked %d times of 12", dead, asked)
 		}
 	}
+}
+
+func soft(resource, signal string, value float64) forestall.Evidence {
+	return forestall.Evidence{Resource: forestall.ResourceID(resource), Signal: signal, Value: value}
+}
+
+func hard(resource string) forestall.Evidence {
+	return forestall.Evidence{Resource: forestall.ResourceID(resource), Signal: "process.gone", Value: 1, Hard: true}
 }

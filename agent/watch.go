@@ -114,14 +114,14 @@ func (w *watcher) run(ctx context.Context) {
 			w.look(ctx)
 		case <-w.kick:
 			w.look(ctx)
-			w.a.outbox.wake()
+			w.a.outbox.Wake()
 			if awaited(w.assigned()) {
 				pause, asked = soonest, time.Now()
 				again.Reset(pause)
 			}
 		case <-again.C:
 			w.look(ctx) // on a busy host that may take longer than the pause
-			w.a.outbox.wake()
+			w.a.outbox.Wake()
 			if pause = min(2*pause, often); awaited(w.assigned()) && time.Since(asked) < urgent {
 				again.Reset(pause)
 			}
@@ -154,7 +154,7 @@ func (w *watcher) look(ctx context.Context) {
 		w.a.forgetStopped(w.id)
 	}
 	w.search(ref, seen)
-	w.a.outbox.observed(seen)
+	w.a.outbox.AddObserved(seen)
 	after := w.a.runner.Effect(w.id)
 	w.tellGone(as, seen, as.Resource.ShouldRun() && before == after && !after.Busy && !after.Down)
 }

@@ -186,6 +186,12 @@ var table = []row{
 		why:   "transport only; callers supply the addresses and credentials",
 	},
 	{
+		from:  "agent/internal/outbox",
+		may:   []string{"."},
+		third: []string{"github.com/prometheus/client_golang"},
+		why:   "a buffer between the producers of reports and the uplink; it does no I/O",
+	},
+	{
 		from: "agent/...",
 		may: []string{
 			".", "agent/...", "probes", "drivers", "scoring/detect", "scoring/forecast", "routing", "routing/proxy",

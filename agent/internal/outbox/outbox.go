@@ -1,4 +1,6 @@
-package agent
+// Package outbox buffers evidence, observations and task results until they are sent to the
+// leader. Its size is bounded, so adding an item never blocks.
+package outbox
 
 import (
 	"slices"
@@ -19,10 +21,10 @@ const (
 	maxPerReport = 1500
 )
 
-// outbox holds what the leader is to be told. Evidence that a newer word of the
+// Outbox holds what the leader is to be told. Evidence that a newer word of the
 // same signal replaces is not kept; hard evidence and task results stay until a
 // leader has acknowledged them. All methods may be called concurrently.
-type outbox struct {
+type Outbox struct {
 	kick    chan struct{} // holds one: something must not wait for the next report
 	dropped prometheus.Counter
 
@@ -50,8 +52,9 @@ type pending[T any] struct {
 	session int
 }
 
-func newOutbox(metrics prometheus.Registerer) *outbox {
-	o := &outbox{
+// New returns an empty Outbox. metrics may be nil.
+func New(metrics prometheus.Registerer) *Outbox {
+	o := &Outbox{
 		kick:  make(chan struct{}, 1),
 		place: map[signalKey]int{},
 		seen:  map[forestall.ResourceID]forestall.Observed{},
@@ -66,20 +69,24 @@ func newOutbox(metrics prometheus.Registerer) *outbox {
 	return o
 }
 
-func (o *outbox) wake() {
+// Urgent delivers a value when a report should be sent before the next periodic one.
+func (o *Outbox) Urgent() <-chan struct{} { return o.kick }
+
+// Wake requests an immediate report.
+func (o *Outbox) Wake() {
 	select {
 	case o.kick <- struct{}{}:
 	default:
 	}
 }
 
-func (o *outbox) drop() {
+func (o *Outbox) drop() {
 	o.lost++
 	o.dropped.Inc()
 }
 
-// evidence takes what detectors and probes say. Hard evidence is sent at once.
-func (o *outbox) evidence(all ...forestall.Evidence) {
+// AddEvidence takes what detectors and probes say. Hard evidence is sent at once.
+func (o *Outbox) AddEvidence(all ...forestall.Evidence) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	for _, e := range all {
@@ -92,7 +99,7 @@ func (o *outbox) evidence(all ...forestall.Evidence) {
 				o.drop()
 			}
 			o.hard = append(o.hard, pending[forestall.Evidence]{item: e})
-			o.wake()
+			o.Wake()
 			continue
 		}
 		k := signalKey{e.Resource, e.Signal}
@@ -110,7 +117,7 @@ func (o *outbox) evidence(all ...forestall.Evidence) {
 }
 
 // shift forgets the n oldest pieces of soft evidence.
-func (o *outbox) shift(n int) {
+func (o *Outbox) shift(n int) {
 	for _, e := range o.soft[:n] {
 		delete(o.place, signalKey{e.Resource, e.Signal})
 	}
@@ -123,29 +130,29 @@ func (o *outbox) shift(n int) {
 	o.soft = o.soft[n:]
 }
 
-// observed takes what an own resource looks like now. What the leader may be
+// AddObserved takes what an own resource looks like now. What the leader may be
 // waiting for is sent at once.
-func (o *outbox) observed(v forestall.Observed) {
+func (o *Outbox) AddObserved(v forestall.Observed) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.seen[v.Resource] = v
 	if was := o.last[v.Resource]; was.Running != v.Running || was.Ready != v.Ready || was.Address != v.Address || was.Epoch != v.Epoch {
-		o.wake()
+		o.Wake()
 	}
 	o.last[v.Resource] = v
 }
 
-// forget drops what waits about a resource that is not ours any more.
-func (o *outbox) forget(id forestall.ResourceID) {
+// Forget drops what waits about a resource that is not ours any more.
+func (o *Outbox) Forget(id forestall.ResourceID) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	delete(o.seen, id)
 	delete(o.last, id)
 }
 
-// task takes a task's progress or result. Progress is sent once, and gives way
+// AddTask takes a task's progress or result. Progress is sent once, and gives way
 // to what follows it; a result stays until it is acknowledged.
-func (o *outbox) task(r forestall.TaskResult) {
+func (o *Outbox) AddTask(r forestall.TaskResult) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.tasks = slices.DeleteFunc(o.tasks, func(p pending[forestall.TaskResult]) bool {
@@ -156,40 +163,40 @@ func (o *outbox) task(r forestall.TaskResult) {
 		o.drop()
 	}
 	o.tasks = append(o.tasks, pending[forestall.TaskResult]{item: r})
-	o.wake()
+	o.Wake()
 }
 
-// begin starts a session: whatever was not acknowledged is to be sent again.
-func (o *outbox) begin() {
+// BeginSession starts a session: whatever was not acknowledged is to be sent again.
+func (o *Outbox) BeginSession() {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.session++
-	o.wake()
+	o.Wake()
 }
 
-// parcel is what to send with report seq.
-type parcel struct {
-	tasks    []forestall.TaskResult
-	evidence []forestall.Evidence
-	observed []forestall.Observed
-	dropped  uint64
-	more     bool // evidence is left for another report
+// Batch is what to send with report seq.
+type Batch struct {
+	Tasks    []forestall.TaskResult
+	Evidence []forestall.Evidence
+	Observed []forestall.Observed
+	Dropped  uint64 // items dropped since the agent started
+	More     bool   // evidence is left for another report
 }
 
-// take hands out what this session has not sent yet; results go before report
+// Take hands out what this session has not sent yet; results go before report
 // seq on the stream, so that its acknowledgement covers them.
-func (o *outbox) take(seq uint64) parcel {
+func (o *Outbox) Take(seq uint64) Batch {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	p := parcel{dropped: o.lost}
-	p.tasks = send(o.tasks, seq, o.session)
+	p := Batch{Dropped: o.lost}
+	p.Tasks = send(o.tasks, seq, o.session)
 	o.tasks = slices.DeleteFunc(o.tasks, func(p pending[forestall.TaskResult]) bool { return !p.item.Done })
 	n := min(len(o.soft), maxPerReport)
-	p.evidence = slices.Concat(send(o.hard, seq, o.session), o.soft[:n])
+	p.Evidence = slices.Concat(send(o.hard, seq, o.session), o.soft[:n])
 	o.shift(n)
-	p.more = len(o.soft) > 0
+	p.More = len(o.soft) > 0
 	for _, v := range o.seen {
-		p.observed = append(p.observed, v)
+		p.Observed = append(p.Observed, v)
 	}
 	clear(o.seen)
 	return p
@@ -206,9 +213,9 @@ func send[T any](all []pending[T], seq uint64, session int) (out []T) {
 	return out
 }
 
-// ack takes the leader's word that it has report seq of this session, and all
+// Ack takes the leader's word that it has report seq of this session, and all
 // before it. It returns the tasks whose results are thereby known.
-func (o *outbox) ack(seq uint64) (known []forestall.TaskID) {
+func (o *Outbox) Ack(seq uint64) (known []forestall.TaskID) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.hard = slices.DeleteFunc(o.hard, func(p pending[forestall.Evidence]) bool {

@@ -1,0 +1,158 @@
+package outbox
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+	"pgregory.net/rapid"
+
+	"github.com/forestall/forestall"
+)
+
+func soft(resource, signal string, value float64) forestall.Evidence {
+	return forestall.Evidence{Resource: forestall.ResourceID(resource), Signal: signal, Value: value}
+}
+
+func hard(resource string) forestall.Evidence {
+	return forestall.Evidence{Resource: forestall.ResourceID(resource), Signal: "process.gone", Value: 1, Hard: true}
+}
+
+func TestANewerWordOfTheSameSignalReplacesTheOlder(t *testing.T) {
+	o := New(nil)
+	o.BeginSession()
+	o.AddEvidence(soft("a", "x", 1), soft("a", "y", 1), soft("a", "x", 2))
+	if diff := cmp.Diff([]forestall.Evidence{soft("a", "x", 2), soft("a", "y", 1)}, o.Take(1).Evidence); diff != "" {
+		t.Error(diff)
+	}
+	if got := o.Take(2).Evidence; len(got) != 0 {
+		t.Errorf("sent twice: %v", got)
+	}
+}
+
+func TestHardEvidenceAndResultsAreSentUntilALeaderHasThem(t *testing.T) {
+	o := New(nil)
+	o.BeginSession()
+	o.AddEvidence(hard("a"))
+	o.AddTask(forestall.TaskResult{ID: "t1", Progress: 50})
+	o.AddTask(forestall.TaskResult{ID: "t1", Done: true, OK: true})
+	p := o.Take(1)
+	if len(p.Evidence) != 1 || len(p.Tasks) != 1 || !p.Tasks[0].Done {
+		t.Fatalf("first report: %+v", p)
+	}
+	if p := o.Take(2); len(p.Evidence) != 0 || len(p.Tasks) != 0 {
+		t.Fatalf("second report of the same session: %+v", p)
+	}
+	o.BeginSession() // the leader changed before it acknowledged
+	if known := o.Ack(9); known != nil {
+		t.Fatalf("a word about what this session has not sent: %v", known)
+	}
+	p = o.Take(1)
+	if len(p.Evidence) != 1 || len(p.Tasks) != 1 {
+		t.Fatalf("to the next leader: %+v", p)
+	}
+	o.AddEvidence(hard("b"))
+	o.Take(2)
+	if known := o.Ack(1); !cmp.Equal(known, []forestall.TaskID{"t1"}) {
+		t.Fatalf("acknowledged %v", known)
+	}
+	o.BeginSession()
+	if p := o.Take(1); len(p.Evidence) != 1 || p.Evidence[0].Resource != "b" || len(p.Tasks) != 0 {
+		t.Fatalf("report 2 was not acknowledged, report 1 was: %+v", p)
+	}
+}
+
+func TestAFullOutboxDropsTheOldestAndCounts(t *testing.T) {
+	o := New(nil)
+	for i := range maxSoft + 3 {
+		o.AddEvidence(soft("a", fmt.Sprint(i), 1))
+	}
+	for i := range maxHard + 2 {
+		o.AddEvidence(hard(fmt.Sprint(i)))
+	}
+	for i := range maxDone + 1 {
+		o.AddTask(forestall.TaskResult{ID: forestall.TaskID(fmt.Sprint(i)), Done: true})
+	}
+	o.BeginSession()
+	p := o.Take(1)
+	if p.Dropped != 6 {
+		t.Errorf("dropped %d, want 6", p.Dropped)
+	}
+	if len(p.Tasks) != maxDone || p.Tasks[0].ID != "1" {
+		t.Errorf("%d results from %s", len(p.Tasks), p.Tasks[0].ID)
+	}
+	if p.Evidence[0].Resource != "2" || p.Evidence[maxHard].Signal != "3" {
+		t.Errorf("evidence begins with %v, %v", p.Evidence[0], p.Evidence[maxHard])
+	}
+	reports, n := 1, len(p.Evidence)
+	for ; p.More; reports++ {
+		if len(p.Evidence) > maxPerReport+maxHard {
+			t.Fatalf("%d in one report", len(p.Evidence))
+		}
+		p = o.Take(uint64(reports + 1))
+		n += len(p.Evidence)
+	}
+	if n != maxSoft+maxHard || reports != 3 {
+		t.Errorf("%d pieces in %d reports", n, reports)
+	}
+}
+
+// The model: what a leader that acknowledged holds, against what went in.
+func TestWhateverFailsEveryResultReachesALeader(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		o := New(nil)
+		o.BeginSession()
+		put, got := map[forestall.TaskID]bool{}, map[forestall.TaskID]bool{}
+		var seq uint64
+		inFlight := map[uint64][]forestall.TaskResult{}
+		for i := range rapid.IntRange(1, 60).Draw(t, "steps") {
+			switch rapid.SampledFrom([]string{"result", "report", "ack", "break"}).Draw(t, "step") {
+			case "result":
+				id := forestall.TaskID(fmt.Sprint(i))
+				put[id] = true
+				o.AddTask(forestall.TaskResult{ID: id, Done: true})
+			case "report":
+				seq++
+				inFlight[seq] = o.Take(seq).Tasks
+			case "ack": // the leader has all up to some report
+				if seq == 0 {
+					continue
+				}
+				to := rapid.Uint64Range(1, seq).Draw(t, "to")
+				for s := uint64(1); s <= to; s++ {
+					for _, r := range inFlight[s] {
+						got[r.ID] = true
+					}
+				}
+				for _, id := range o.Ack(to) {
+					if !got[id] {
+						t.Fatalf("%s is forgotten, but no leader has it", id)
+					}
+				}
+			case "break":
+				o.BeginSession()
+				seq, inFlight = 0, map[uint64][]forestall.TaskResult{}
+			}
+		}
+		o.BeginSession()
+		for _, r := range o.Take(1).Tasks {
+			got[r.ID] = true
+		}
+		if diff := cmp.Diff(put, got); diff != "" {
+			t.Fatalf("(-put +got)\n%s", diff)
+		}
+	})
+}
+
+func TestWhatIsObservedIsTheNewestOfEachResource(t *testing.T) {
+	o := New(nil)
+	o.BeginSession()
+	o.AddObserved(forestall.Observed{Resource: "a", PIDs: 1})
+	o.AddObserved(forestall.Observed{Resource: "a", PIDs: 2, At: time.Unix(1, 0)})
+	o.AddObserved(forestall.Observed{Resource: "b"})
+	o.Forget("b")
+	if got := o.Take(1).Observed; len(got) != 1 || got[0].PIDs != 2 {
+		t.Errorf("got %v", got)
+	}
+}
