@@ -11,33 +11,33 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// The bounds of what waits for the leader. When full, the oldest goes, and is
-// counted: newer evidence says more, and a lost task result is asked for again.
+// Limits of the queues. A full queue drops its oldest item and counts it. Newer evidence is
+// more useful, and the leader requests a lost task result again.
 const (
-	maxSoft = 4096 // newest evidence by resource and signal
-	maxHard = 256  // facts, kept until acknowledged
-	maxDone = 256  // task results, kept until acknowledged (the runner's journal keeps them on disk)
+	maxSoft  = 4096 // soft evidence: the latest per resource and signal
+	maxHard  = 256  // hard evidence, kept until acknowledged
+	maxTasks = 256  // task results, kept until acknowledged (the runner's journal keeps them on disk)
 	// maxPerReport keeps a report below the servers' limit of 1 MiB.
 	maxPerReport = 1500
 )
 
-// Outbox holds what the leader is to be told. Evidence that a newer word of the
-// same signal replaces is not kept; hard evidence and task results stay until a
-// leader has acknowledged them. All methods may be called concurrently.
+// Outbox holds the items of the next reports. Newer evidence replaces older evidence of the
+// same resource and signal. Hard evidence and task results are kept until a leader
+// acknowledges them. It is safe for concurrent use.
 type Outbox struct {
-	kick    chan struct{} // holds one: something must not wait for the next report
+	urgent  chan struct{} // capacity 1; requests an immediate report
 	dropped prometheus.Counter
 
-	mu      sync.Mutex           // guards all below
-	soft    []forestall.Evidence // oldest first
-	place   map[signalKey]int    // in soft, counted from the first there ever was
-	gone    int                  // of soft, from its front
-	hard    []pending[forestall.Evidence]
-	tasks   []pending[forestall.TaskResult]
-	seen    map[forestall.ResourceID]forestall.Observed // newest not sent yet
-	last    map[forestall.ResourceID]forestall.Observed // newest
-	lost    uint64
-	session int // rises with each connection
+	mu        sync.Mutex           // guards all below
+	soft      []forestall.Evidence // oldest first
+	index     map[signalKey]int    // position in soft, plus shifted
+	shifted   int                  // number of items ever removed from the front of soft
+	hard      []pending[forestall.Evidence]
+	tasks     []pending[forestall.TaskResult]
+	unsent    map[forestall.ResourceID]forestall.Observed // latest observations that have not been sent
+	latest    map[forestall.ResourceID]forestall.Observed // latest observations, sent or not
+	dropCount uint64
+	session   int // incremented for each stream to a leader
 }
 
 type signalKey struct {
@@ -45,7 +45,8 @@ type signalKey struct {
 	signal   string
 }
 
-// pending is sent with report seq of a session; 0 = not in this session yet.
+// pending is an item that awaits acknowledgement. It was last sent with report seq of the
+// given session. Both are 0 if it has not been sent.
 type pending[T any] struct {
 	item    T
 	seq     uint64
@@ -55,10 +56,10 @@ type pending[T any] struct {
 // New returns an empty Outbox. metrics may be nil.
 func New(metrics prometheus.Registerer) *Outbox {
 	o := &Outbox{
-		kick:  make(chan struct{}, 1),
-		place: map[signalKey]int{},
-		seen:  map[forestall.ResourceID]forestall.Observed{},
-		last:  map[forestall.ResourceID]forestall.Observed{},
+		urgent: make(chan struct{}, 1),
+		index:  map[signalKey]int{},
+		unsent: map[forestall.ResourceID]forestall.Observed{},
+		latest: map[forestall.ResourceID]forestall.Observed{},
 		dropped: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "forestall_uplink_dropped_total", Help: "Number of evidence items and task results dropped because the leader was unreachable for too long.",
 		}),
@@ -70,28 +71,29 @@ func New(metrics prometheus.Registerer) *Outbox {
 }
 
 // Urgent delivers a value when a report should be sent before the next periodic one.
-func (o *Outbox) Urgent() <-chan struct{} { return o.kick }
+func (o *Outbox) Urgent() <-chan struct{} { return o.urgent }
 
 // Wake requests an immediate report.
 func (o *Outbox) Wake() {
 	select {
-	case o.kick <- struct{}{}:
+	case o.urgent <- struct{}{}:
 	default:
 	}
 }
 
 func (o *Outbox) drop() {
-	o.lost++
+	o.dropCount++
 	o.dropped.Inc()
 }
 
-// AddEvidence takes what detectors and probes say. Hard evidence is sent at once.
+// AddEvidence queues evidence from detectors and probes. Hard evidence triggers an immediate
+// report.
 func (o *Outbox) AddEvidence(all ...forestall.Evidence) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	for _, e := range all {
 		if e.Hard {
-			o.hard = slices.DeleteFunc(o.hard, func(p pending[forestall.Evidence]) bool { // said again: the same fact, later
+			o.hard = slices.DeleteFunc(o.hard, func(p pending[forestall.Evidence]) bool { // the new item replaces it
 				return p.item.Resource == e.Resource && p.item.Signal == e.Signal
 			})
 			if len(o.hard) >= maxHard {
@@ -103,26 +105,26 @@ func (o *Outbox) AddEvidence(all ...forestall.Evidence) {
 			continue
 		}
 		k := signalKey{e.Resource, e.Signal}
-		if i, waits := o.place[k]; waits {
-			o.soft[i-o.gone] = e
+		if i, queued := o.index[k]; queued {
+			o.soft[i-o.shifted] = e
 			continue
 		}
 		if len(o.soft) >= maxSoft {
 			o.shift(1)
 			o.drop()
 		}
-		o.place[k] = o.gone + len(o.soft)
+		o.index[k] = o.shifted + len(o.soft)
 		o.soft = append(o.soft, e)
 	}
 }
 
-// shift forgets the n oldest pieces of soft evidence.
+// shift removes the n oldest items of soft evidence.
 func (o *Outbox) shift(n int) {
 	for _, e := range o.soft[:n] {
-		delete(o.place, signalKey{e.Resource, e.Signal})
+		delete(o.index, signalKey{e.Resource, e.Signal})
 	}
-	o.gone += n
-	if n == len(o.soft) { // room for the next
+	o.shifted += n
+	if n == len(o.soft) { // reuse the array
 		clear(o.soft)
 		o.soft = o.soft[:0]
 		return
@@ -130,35 +132,35 @@ func (o *Outbox) shift(n int) {
 	o.soft = o.soft[n:]
 }
 
-// AddObserved takes what an own resource looks like now. What the leader may be
-// waiting for is sent at once.
+// AddObserved queues the latest observation of a local resource. A change that an operation
+// may be waiting for triggers an immediate report.
 func (o *Outbox) AddObserved(v forestall.Observed) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	o.seen[v.Resource] = v
-	if was := o.last[v.Resource]; was.Running != v.Running || was.Ready != v.Ready || was.Address != v.Address || was.Epoch != v.Epoch {
+	o.unsent[v.Resource] = v
+	if was := o.latest[v.Resource]; was.Running != v.Running || was.Ready != v.Ready || was.Address != v.Address || was.Epoch != v.Epoch {
 		o.Wake()
 	}
-	o.last[v.Resource] = v
+	o.latest[v.Resource] = v
 }
 
-// Forget drops what waits about a resource that is not ours any more.
+// Forget drops the observations of a resource that has left this node.
 func (o *Outbox) Forget(id forestall.ResourceID) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	delete(o.seen, id)
-	delete(o.last, id)
+	delete(o.unsent, id)
+	delete(o.latest, id)
 }
 
-// AddTask takes a task's progress or result. Progress is sent once, and gives way
-// to what follows it; a result stays until it is acknowledged.
+// AddTask queues a task's progress or result. Progress is sent at most once, and a later
+// update replaces it. A result is kept until it is acknowledged.
 func (o *Outbox) AddTask(r forestall.TaskResult) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.tasks = slices.DeleteFunc(o.tasks, func(p pending[forestall.TaskResult]) bool {
 		return p.item.ID == r.ID && (!p.item.Done || r.Done)
 	})
-	if len(o.tasks) >= maxDone {
+	if len(o.tasks) >= maxTasks {
 		o.tasks = slices.Delete(o.tasks, 0, 1)
 		o.drop()
 	}
@@ -166,7 +168,7 @@ func (o *Outbox) AddTask(r forestall.TaskResult) {
 	o.Wake()
 }
 
-// BeginSession starts a session: whatever was not acknowledged is to be sent again.
+// BeginSession starts a new stream. All unacknowledged items are sent again.
 func (o *Outbox) BeginSession() {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -174,7 +176,7 @@ func (o *Outbox) BeginSession() {
 	o.Wake()
 }
 
-// Batch is what to send with report seq.
+// Batch is the content of one report.
 type Batch struct {
 	Tasks    []forestall.TaskResult
 	Evidence []forestall.Evidence
@@ -183,27 +185,28 @@ type Batch struct {
 	More     bool   // evidence is left for another report
 }
 
-// Take hands out what this session has not sent yet; results go before report
-// seq on the stream, so that its acknowledgement covers them.
+// Take returns the items that this session has not sent, for report seq. The caller must send
+// the task results before the report, so that its acknowledgement covers them.
 func (o *Outbox) Take(seq uint64) Batch {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	p := Batch{Dropped: o.lost}
-	p.Tasks = send(o.tasks, seq, o.session)
+	p := Batch{Dropped: o.dropCount}
+	p.Tasks = markSent(o.tasks, seq, o.session)
 	o.tasks = slices.DeleteFunc(o.tasks, func(p pending[forestall.TaskResult]) bool { return !p.item.Done })
 	n := min(len(o.soft), maxPerReport)
-	p.Evidence = slices.Concat(send(o.hard, seq, o.session), o.soft[:n])
+	p.Evidence = slices.Concat(markSent(o.hard, seq, o.session), o.soft[:n])
 	o.shift(n)
 	p.More = len(o.soft) > 0
-	for _, v := range o.seen {
+	for _, v := range o.unsent {
 		p.Observed = append(p.Observed, v)
 	}
-	clear(o.seen)
+	clear(o.unsent)
 	return p
 }
 
-// send marks what this session has not sent as sent with seq.
-func send[T any](all []pending[T], seq uint64, session int) (out []T) {
+// markSent returns the items that session has not sent, and marks them as sent with report
+// seq.
+func markSent[T any](all []pending[T], seq uint64, session int) (out []T) {
 	for i := range all {
 		if p := &all[i]; p.session != session {
 			p.session, p.seq = session, seq
@@ -213,9 +216,9 @@ func send[T any](all []pending[T], seq uint64, session int) (out []T) {
 	return out
 }
 
-// Ack takes the leader's word that it has report seq of this session, and all
-// before it. It returns the tasks whose results are thereby known.
-func (o *Outbox) Ack(seq uint64) (known []forestall.TaskID) {
+// Ack records that the leader has received this session's reports up to seq. It returns the
+// tasks whose results those reports covered.
+func (o *Outbox) Ack(seq uint64) (acked []forestall.TaskID) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.hard = slices.DeleteFunc(o.hard, func(p pending[forestall.Evidence]) bool {
@@ -224,9 +227,9 @@ func (o *Outbox) Ack(seq uint64) (known []forestall.TaskID) {
 	o.tasks = slices.DeleteFunc(o.tasks, func(p pending[forestall.TaskResult]) bool {
 		done := p.session == o.session && p.seq <= seq
 		if done {
-			known = append(known, p.item.ID)
+			acked = append(acked, p.item.ID)
 		}
 		return done
 	})
-	return known
+	return acked
 }

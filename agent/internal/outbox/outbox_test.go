@@ -19,7 +19,7 @@ func hard(resource string) forestall.Evidence {
 	return forestall.Evidence{Resource: forestall.ResourceID(resource), Signal: "process.gone", Value: 1, Hard: true}
 }
 
-func TestANewerWordOfTheSameSignalReplacesTheOlder(t *testing.T) {
+func TestNewerEvidenceReplacesOlderOfSameSignal(t *testing.T) {
 	o := New(nil)
 	o.BeginSession()
 	o.AddEvidence(soft("a", "x", 1), soft("a", "y", 1), soft("a", "x", 2))
@@ -31,7 +31,7 @@ func TestANewerWordOfTheSameSignalReplacesTheOlder(t *testing.T) {
 	}
 }
 
-func TestHardEvidenceAndResultsAreSentUntilALeaderHasThem(t *testing.T) {
+func TestHardEvidenceAndResultsAreResentUntilAcknowledged(t *testing.T) {
 	o := New(nil)
 	o.BeginSession()
 	o.AddEvidence(hard("a"))
@@ -45,8 +45,8 @@ func TestHardEvidenceAndResultsAreSentUntilALeaderHasThem(t *testing.T) {
 		t.Fatalf("second report of the same session: %+v", p)
 	}
 	o.BeginSession() // the leader changed before it acknowledged
-	if known := o.Ack(9); known != nil {
-		t.Fatalf("a word about what this session has not sent: %v", known)
+	if acked := o.Ack(9); acked != nil {
+		t.Fatalf("acknowledged results that this session has not sent: %v", acked)
 	}
 	p = o.Take(1)
 	if len(p.Evidence) != 1 || len(p.Tasks) != 1 {
@@ -54,8 +54,8 @@ func TestHardEvidenceAndResultsAreSentUntilALeaderHasThem(t *testing.T) {
 	}
 	o.AddEvidence(hard("b"))
 	o.Take(2)
-	if known := o.Ack(1); !cmp.Equal(known, []forestall.TaskID{"t1"}) {
-		t.Fatalf("acknowledged %v", known)
+	if acked := o.Ack(1); !cmp.Equal(acked, []forestall.TaskID{"t1"}) {
+		t.Fatalf("acknowledged %v", acked)
 	}
 	o.BeginSession()
 	if p := o.Take(1); len(p.Evidence) != 1 || p.Evidence[0].Resource != "b" || len(p.Tasks) != 0 {
@@ -63,7 +63,7 @@ func TestHardEvidenceAndResultsAreSentUntilALeaderHasThem(t *testing.T) {
 	}
 }
 
-func TestAFullOutboxDropsTheOldestAndCounts(t *testing.T) {
+func TestFullOutboxDropsAndCountsOldestItems(t *testing.T) {
 	o := New(nil)
 	for i := range maxSoft + 3 {
 		o.AddEvidence(soft("a", fmt.Sprint(i), 1))
@@ -71,7 +71,7 @@ func TestAFullOutboxDropsTheOldestAndCounts(t *testing.T) {
 	for i := range maxHard + 2 {
 		o.AddEvidence(hard(fmt.Sprint(i)))
 	}
-	for i := range maxDone + 1 {
+	for i := range maxTasks + 1 {
 		o.AddTask(forestall.TaskResult{ID: forestall.TaskID(fmt.Sprint(i)), Done: true})
 	}
 	o.BeginSession()
@@ -79,7 +79,7 @@ func TestAFullOutboxDropsTheOldestAndCounts(t *testing.T) {
 	if p.Dropped != 6 {
 		t.Errorf("dropped %d, want 6", p.Dropped)
 	}
-	if len(p.Tasks) != maxDone || p.Tasks[0].ID != "1" {
+	if len(p.Tasks) != maxTasks || p.Tasks[0].ID != "1" {
 		t.Errorf("%d results from %s", len(p.Tasks), p.Tasks[0].ID)
 	}
 	if p.Evidence[0].Resource != "2" || p.Evidence[maxHard].Signal != "3" {
@@ -94,12 +94,12 @@ func TestAFullOutboxDropsTheOldestAndCounts(t *testing.T) {
 		n += len(p.Evidence)
 	}
 	if n != maxSoft+maxHard || reports != 3 {
-		t.Errorf("%d pieces in %d reports", n, reports)
+		t.Errorf("%d items in %d reports", n, reports)
 	}
 }
 
-// The model: what a leader that acknowledged holds, against what went in.
-func TestWhateverFailsEveryResultReachesALeader(t *testing.T) {
+// Compares the results that leaders have received with those that were queued.
+func TestEveryResultIsDeliveredDespiteBrokenStreams(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		o := New(nil)
 		o.BeginSession()
@@ -115,7 +115,7 @@ func TestWhateverFailsEveryResultReachesALeader(t *testing.T) {
 			case "report":
 				seq++
 				inFlight[seq] = o.Take(seq).Tasks
-			case "ack": // the leader has all up to some report
+			case "ack": // the leader has received all reports up to a random one
 				if seq == 0 {
 					continue
 				}
@@ -145,7 +145,7 @@ func TestWhateverFailsEveryResultReachesALeader(t *testing.T) {
 	})
 }
 
-func TestWhatIsObservedIsTheNewestOfEachResource(t *testing.T) {
+func TestOnlyLatestObservationPerResourceIsSent(t *testing.T) {
 	o := New(nil)
 	o.BeginSession()
 	o.AddObserved(forestall.Observed{Resource: "a", PIDs: 1})
