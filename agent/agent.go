@@ -8,6 +8,7 @@
 package agent
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -31,6 +32,7 @@ import (
 	"github.com/forestall/forestall/agent/collect"
 	"github.com/forestall/forestall/agent/evidence"
 	"github.com/forestall/forestall/agent/guardian"
+	"github.com/forestall/forestall/agent/internal/assignment"
 	"github.com/forestall/forestall/agent/internal/conns"
 	"github.com/forestall/forestall/agent/internal/monitoring"
 	"github.com/forestall/forestall/agent/internal/outbox"
@@ -137,15 +139,13 @@ type Agent struct {
 
 	monitoring *monitoring.Sources
 
-	current  atomic.Pointer[Assignment] // in force
-	heard    atomic.Pointer[heard]      // nil: nothing was
-	incoming chan *forestallpb.Assignment
-	received received
-	watchers keeperOf[*watcher]
-	epochs   epochs
-	keys     keySync
-	gossiped gossipedServers
-	shutdown shutdownState
+	assignments *assignment.Store
+	heard       atomic.Pointer[heard] // nil: nothing was
+	watchers    keeperOf[*watcher]
+	epochs      epochs
+	keys        keySync
+	gossiped    gossipedServers
+	shutdown    shutdownState
 }
 
 // Run runs the agent until ctx is cancelled or it fails, and waits for all of its
@@ -176,7 +176,7 @@ func Run(ctx context.Context, cfg Config, parts Parts) error {
 }
 
 func newAgent(ctx context.Context, cfg Config, parts Parts) (_ *Agent, err error) {
-	a := &Agent{cfg: cfg, parts: parts, log: parts.Log, incoming: make(chan *forestallpb.Assignment, 1), probing: make(chan struct{}, maxAtOnce)}
+	a := &Agent{cfg: cfg, parts: parts, log: parts.Log, probing: make(chan struct{}, maxAtOnce)}
 	if a.home, err = openHome(cfg.DataDir); err != nil {
 		return nil, err
 	}
@@ -191,16 +191,14 @@ func newAgent(ctx context.Context, cfg Config, parts Parts) (_ *Agent, err error
 	if a.keeper, err = a.home.trust(ctx, cfg, &a.node, parts.Dial, a.log); err != nil {
 		return nil, err
 	}
-	last, err := a.home.loadAssignment()
-	if err != nil {
+	if a.assignments, err = assignment.Open(a.home.Dir); err != nil {
 		a.log.Warn("the last assignment is unreadable; waiting for the next", "err", err)
 		err = nil
 	}
 	a.keys.announced = make(chan uint64, 1)
-	a.current.Store(last)
 	a.loadStopped()
 	a.outbox = outbox.New(parts.Metrics)
-	ec := evidence.Config{Node: cfg.Node, TTL: a.ttl()}
+	ec := evidence.Config{Node: cfg.Node, TTL: a.assignments.Current().TTL()}
 	a.evidence, a.unusual = evidence.New(ec), evidence.NewUnusual(ec)
 	a.recorder = recording.NewDirectory(a.home.Path("recordings"), cfg.Node, cfg.Record.D())
 	a.probed = prometheus.NewCounterVec(prometheus.CounterOpts{
@@ -244,7 +242,7 @@ func (a *Agent) run(ctx context.Context) error {
 		clock = guardian.Now
 	}
 	a.standing = lease.NewValidEpochs(renews.check, others.stands, clock, a.log)
-	a.standing.Set(a.current.Load().leases())
+	a.standing.Set(a.assignments.Current().LeasedEpochs())
 	if a.parts.Router != nil {
 		if a.router, err = a.parts.Router(a.home.Path("routes.json"), a.standing.Valid, a.advise); err != nil {
 			return err
@@ -292,7 +290,7 @@ func (a *Agent) run(ctx context.Context) error {
 // Any of these lists may be outdated.
 func (a *Agent) servers() []string {
 	var all []string
-	for _, s := range slices.Concat(a.current.Load().Servers, a.gossiped.list(), a.cfg.Servers) {
+	for _, s := range slices.Concat(a.assignments.Current().Servers, a.gossiped.list(), a.cfg.Servers) {
 		if !slices.Contains(all, s) {
 			all = append(all, s)
 		}
@@ -322,7 +320,7 @@ func (a *Agent) newUplink(l *links) *uplink {
 			}
 			h.BootId, h.Gossip = a.bootID(), a.gossipAddress()
 			h.Holdings, h.Complete = a.holdings(ctx)
-			h.CrossSite = a.current.Load().message.GetCrossSite()
+			h.CrossSite = a.assignments.Current().Message().GetCrossSite()
 			for g, e := range a.epochs.read(ctx) {
 				h.Epochs[string(g)] = e
 			}
@@ -337,9 +335,9 @@ func (a *Agent) newUplink(l *links) *uplink {
 			a.saidOpen.Store(openSessions(st))
 			return st
 		},
-		applied:  func() uint64 { return a.current.Load().Revision },
-		assign:   a.assign,
-		overlay:  a.assignCrossSite,
+		applied:  func() uint64 { return a.assignments.Current().Revision },
+		assign:   a.assignments.Receive,
+		overlay:  a.assignments.ReceiveCrossSite,
 		order:    a.order,
 		shutdown: a.shutdown.report,
 		known:    a.runner.Ack,
@@ -390,26 +388,18 @@ func (a *Agent) hear(ack *forestallpb.ReportAck) {
 
 // advise is what is known of r's endpoints besides their weights, and not too old.
 func (a *Agent) advise(r forestall.Route) routing.Advice {
-	out := routing.Advice{Adapts: a.current.Load().Adaptive[r.Group]}
+	out := routing.Advice{Adapts: a.assignments.Current().Adaptive[r.Group]}
 	h := a.heard.Load()
 	if h == nil {
 		return out
 	}
-	if time.Since(h.at) <= a.ttl() {
+	if time.Since(h.at) <= a.assignments.Current().TTL() {
 		out.Scores = h.scores
 	}
 	if n := h.near[r.Group]; n.epoch == r.Epoch && n.version == r.Version && time.Since(n.at) <= routing.NearFor {
 		out.Near = n.shares
 	}
 	return out
-}
-
-// ttl is for how long evidence holds.
-func (a *Agent) ttl() time.Duration {
-	if ttl := a.current.Load().EvidenceTTL; ttl > 0 {
-		return ttl
-	}
-	return 5 * time.Second
 }
 
 // told passes a task's word on. What it did is looked at without waiting for the
@@ -434,29 +424,13 @@ func (a *Agent) lookNow(matches func(forestall.Resource) bool) {
 	}
 }
 
-// assign hands the newest assignment over; one that waits gives way to it.
-func (a *Agent) assign(m *forestallpb.Assignment) {
-	a.received.local.Store(m)
-	for {
-		select {
-		case a.incoming <- m:
-			return
-		default:
-		}
-		select {
-		case <-a.incoming:
-		default:
-		}
-	}
-}
-
 // steer puts assignments in force: the one on disk first, so that nothing waits
 // for a server, then each that comes.
 func (a *Agent) steer(ctx context.Context) error {
 	var probers keeperOf[probing]
 	defer probers.stop()
 	defer a.watchers.stop()
-	a.inForce(ctx, a.current.Load(), &probers)
+	a.inForce(ctx, a.assignments.Current(), &probers)
 	// While a writer moves the leader waits for sessions to come to rest.
 	ticks := time.NewTicker(restEvery)
 	ticks.Stop()
@@ -469,10 +443,13 @@ func (a *Agent) steer(ctx context.Context) error {
 			if a.router != nil && openSessions(a.router.Status()) != a.saidOpen.Load() {
 				a.outbox.Wake()
 			}
-		case m := <-a.incoming:
-			m = a.withCrossSite(keeping(m, a.current.Load().message))
-			last := a.current.Load()
-			next, err := last.next(m)
+		case m := <-a.assignments.Incoming():
+			m = a.assignments.Complete(m)
+			last := a.assignments.Current()
+			if ca := m.GetFederationCa(); !bytes.Equal(ca, last.Message().GetFederationCa()) {
+				a.saveFederationCAs(ca)
+			}
+			next, err := last.Next(m)
 			if err != nil {
 				a.log.Error("cannot decode the assignment; keeping the previous one", "err", err)
 				continue
@@ -480,13 +457,12 @@ func (a *Agent) steer(ctx context.Context) error {
 			a.removeRoutes(ctx, next)
 			a.inForce(ctx, next, &probers)
 			a.outbox.Wake() // a move waits for the word that its route is in force
-			if err := a.home.keepAssignment(m); err != nil {
+			if err := a.assignments.Commit(next); err != nil {
 				a.log.Error("cannot save the assignment; after a restart without servers, the previous one would apply", "err", err)
 			}
-			a.current.Store(next)
 			a.outbox.Wake()
-			a.lookNow(func(r forestall.Resource) bool { return next.differs(last, r.Group) }) // a move waits for replication positions too
-			if ticks.Stop(); next.holds() {
+			a.lookNow(func(r forestall.Resource) bool { return next.GroupChanged(last, r.Group) }) // a move waits for replication positions too
+			if ticks.Stop(); next.HoldsSessions() {
 				ticks.Reset(restEvery)
 			}
 		}
@@ -508,7 +484,7 @@ func openSessions(status []forestall.RouterStatus) (n int64) {
 }
 
 // removeRoutes takes away what the leader does not name any more.
-func (a *Agent) removeRoutes(ctx context.Context, next *Assignment) {
+func (a *Agent) removeRoutes(ctx context.Context, next *assignment.Assignment) {
 	r, ok := a.router.(remover)
 	if !ok {
 		return
@@ -524,9 +500,9 @@ func (a *Agent) removeRoutes(ctx context.Context, next *Assignment) {
 }
 
 // inForce makes router, watchers and probers fit next.
-func (a *Agent) inForce(ctx context.Context, next *Assignment, probers *keeperOf[probing]) {
+func (a *Agent) inForce(ctx context.Context, next *assignment.Assignment, probers *keeperOf[probing]) {
 	if a.router != nil {
-		a.standing.Watch(ctx, next.leases())
+		a.standing.Watch(ctx, next.LeasedEpochs())
 		for _, r := range next.Routes {
 			if err := a.router.Apply(ctx, r); err != nil {
 				a.log.Warn("route not applied", "group", r.Group, "err", err)
@@ -563,8 +539,8 @@ func (a *Agent) inForce(ctx context.Context, next *Assignment, probers *keeperOf
 			a.forgetStopped(forestall.ResourceID(id))
 		}
 	}
-	for _, old := range a.current.Load().Resources {
-		if !old.Own && !slices.ContainsFunc(next.Resources, func(as Assigned) bool { return as.Resource.ID == old.Resource.ID }) {
+	for _, old := range a.assignments.Current().Resources {
+		if !old.Own && !slices.ContainsFunc(next.Resources, func(as assignment.Assigned) bool { return as.Resource.ID == old.Resource.ID }) {
 			a.resetDetectors(old.Resource.ID)
 		}
 	}
@@ -661,7 +637,7 @@ func (a *Agent) rtt() iter.Seq2[forestall.NodeID, time.Duration] {
 			return
 		}
 		seen := map[forestall.NodeID]bool{a.cfg.Node: true}
-		for _, as := range a.current.Load().Resources {
+		for _, as := range a.assignments.Current().Resources {
 			n := as.Resource.Node
 			if seen[n] {
 				continue
@@ -742,4 +718,23 @@ func (k *keeperOf[V]) reconcile(ctx context.Context, want map[string]V, same fun
 func (k *keeperOf[V]) stop() {
 	k.reconcile(context.Background(), nil, nil, nil)
 	k.wg.Wait()
+}
+
+// holdings is what this node has, for servers that took up an older state; complete
+// unless the guardian does not say who writes.
+func (a *Agent) holdings(ctx context.Context) (out []*forestallpb.Holding, complete bool) {
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	leases, err := a.epochs.guardian.Leases(ctx)
+	for _, r := range a.assignments.Current().Message().GetResources() {
+		if !r.GetOwn() {
+			continue
+		}
+		h := &forestallpb.Holding{Resource: r.GetResource(), Spec: r.GetSpec()}
+		if l := leases[forestall.GroupID(r.GetResource().GetGroup())]; string(l.Resource) == r.GetResource().GetId() {
+			h.Writes = l.Epoch
+		}
+		out = append(out, h)
+	}
+	return out, err == nil
 }

@@ -28,6 +28,8 @@ import (
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/agent/guardian"
+	"github.com/forestall/forestall/agent/internal/assignment"
+	"github.com/forestall/forestall/agent/internal/datadir"
 	"github.com/forestall/forestall/api/convert"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/drivers"
@@ -704,7 +706,7 @@ func TestADamagedAssignmentIsSetAsideAndTheAgentStarts(t *testing.T) {
 		if err := p.stop(); err != nil {
 			t.Fatal(err)
 		}
-		path := filepath.Join(p.cfg.DataDir, assignmentFile)
+		path := filepath.Join(p.cfg.DataDir, assignment.File)
 		if err := os.WriteFile(path, []byte("\xff\xff\xff"), 0o600); err != nil {
 			t.Fatal(err)
 		}
@@ -718,4 +720,11 @@ func TestADamagedAssignmentIsSetAsideAndTheAgentStarts(t *testing.T) {
 			t.Fatal(err)
 		}
 	})
+}
+
+// storeOf returns a store whose current assignment is a. Its directory cannot exist.
+func storeOf(a *assignment.Assignment) *assignment.Store {
+	s, _ := assignment.Open(datadir.At(os.DevNull))
+	_ = s.Commit(a)
+	return s
 }

@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/agent/internal/assignment"
 	"github.com/forestall/forestall/internal/net/netallow"
 	"github.com/forestall/forestall/internal/spec/specref"
 )
@@ -229,10 +230,10 @@ func holdsClusterKeys(path string) bool {
 }
 
 // usable returns as with the spec that this node may use for monitoring.
-func (a *Agent) usable(as Assigned) Assigned {
-	if declared := as.Spec; a.cfg.restricts() {
-		as.declared = &declared
-		as.Spec, _ = a.runner.Usable(as.Resource.ID, declared) // the reloader reports the error
+func (a *Agent) usable(as assignment.Assigned) assignment.Assigned {
+	if a.cfg.restricts() {
+		spec, _ := a.runner.Usable(as.Resource.ID, as.Spec) // the reloader reports the error
+		return as.Restricted(spec)
 	}
 	return as
 }

@@ -1,95 +1,24 @@
 package agent
 
 import (
-	"bytes"
 	"crypto/tls"
 	"crypto/x509"
 	"slices"
 	"strings"
-	"sync/atomic"
 	"time"
-
-	"google.golang.org/protobuf/proto"
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/agent/lease"
-	"github.com/forestall/forestall/api/forestallpb"
-	"github.com/forestall/forestall/internal/file/durable"
 	"github.com/forestall/forestall/internal/net/tlsx"
 )
 
-// An agent talks only to the servers of its own datacenter. Their assignment lists the
-// cross-site groups under keep, and they relay a second assignment from the federation log
-// that fills these groups in (docs/adr/0309).
-
-// received holds the latest assignment from each log.
-type received struct {
-	local, crossSite atomic.Pointer[forestallpb.Assignment]
-}
-
-func (a *Agent) assignCrossSite(m *forestallpb.Assignment) {
-	a.received.crossSite.Store(m)
-	if local := a.received.local.Load(); local != nil {
-		a.assign(local)
-	}
-}
-
-// withCrossSite completes the local assignment m, and stores the trust bundles of the other
-// datacenters for the drivers.
-func (a *Agent) withCrossSite(m *forestallpb.Assignment) *forestallpb.Assignment {
-	last := a.current.Load().message
-	m = overlay(m, a.received.crossSite.Load(), last)
-	if ca := m.GetFederationCa(); !bytes.Equal(ca, last.GetFederationCa()) {
-		if err := durable.WriteFile(a.home.Path("tls", "federation-ca.crt"), ca, 0o644); err != nil {
-			a.log.Error("cannot save the CA certificates of the other datacenters", "err", err)
-		}
-		a.keys.federationChanged.Store(true)
-	}
-	return m
-}
-
-// overlay returns local with its kept groups replaced by those of crossSite, unless last
-// already has a newer version of them.
-func overlay(local, crossSite, last *forestallpb.Assignment) *forestallpb.Assignment {
-	if len(local.GetKeep()) == 0 && len(crossSite.GetFederationCa()) == 0 {
-		return local
-	}
-	kept := func(groups []string) []string {
-		return slices.DeleteFunc(slices.Clone(groups), func(g string) bool { return !slices.Contains(local.GetKeep(), g) })
-	}
-	m := proto.CloneOf(local)
-	m.CrossSite, m.FederationCa, m.FederationRevision = kept(last.GetCrossSite()), last.GetFederationCa(), last.GetFederationRevision()
-	// Revision 0 comes from the local leader, for a node that is not shared.
-	if revision := crossSite.GetRevision(); crossSite == nil || len(m.CrossSite) > 0 && revision != 0 && revision < m.FederationRevision {
-		return m
-	}
-	groups := kept(crossSite.GetCrossSite())
-	replaced := func(group string) bool { return slices.Contains(groups, group) }
-	m.Resources = slices.DeleteFunc(m.Resources, func(r *forestallpb.AssignedResource) bool { return replaced(r.GetResource().GetGroup()) })
-	m.Routes = slices.DeleteFunc(m.Routes, func(r *forestallpb.Route) bool { return replaced(r.GetGroup()) })
-	m.Members = slices.DeleteFunc(m.Members, func(x *forestallpb.Member) bool { return replaced(x.GetGroup()) })
-	m.Leased, m.Adaptive = slices.DeleteFunc(m.Leased, replaced), slices.DeleteFunc(m.Adaptive, replaced)
-	m.Keep = groups
-	m = keeping(m, crossSite)
-	m.Keep, m.FederationCa, m.FederationRevision = local.GetKeep(), crossSite.GetFederationCa(), crossSite.GetRevision()
-	m.CrossSite = slices.Compact(slices.Sorted(slices.Values(append(m.CrossSite, groups...))))
-	return m
-}
-
 func (a *Agent) isCrossSite(group forestall.GroupID) bool {
-	return slices.Contains(a.current.Load().message.GetCrossSite(), string(group))
+	return a.assignments.Current().IsCrossSite(group)
 }
 
 // wanProbeAllowance is added to the timeout of a probe into another datacenter. A database
 // probe needs about ten round trips to connect, log in and commit.
 const wanProbeAllowance = forestall.Duration(time.Second)
-
-func (a *Assignment) crossSiteEnvironment(r forestall.Resource) forestall.EnvironmentID {
-	if slices.Contains(a.message.GetCrossSite(), string(r.Group)) {
-		return r.Environment
-	}
-	return ""
-}
 
 func (a *Agent) isRemote(e forestall.EnvironmentID) bool {
 	return e != "" && !strings.HasPrefix(string(e), a.node.Cluster+".")
@@ -100,12 +29,12 @@ func verdictOnly(all []forestall.Evidence, probe string) []forestall.Evidence {
 	return slices.DeleteFunc(all, func(e forestall.Evidence) bool { return e.Signal != "probe."+probe })
 }
 
-func (a *Agent) federated() bool { return len(a.current.Load().message.GetFederationCa()) > 0 }
+func (a *Agent) federated() bool { return len(a.assignments.Current().Message().GetFederationCa()) > 0 }
 
 // bundle returns the CAs that may sign the certificates of a cluster's agents.
 func (a *Agent) bundle(cluster string) string {
 	if cluster != a.keeper.Identity().Cluster {
-		return string(a.current.Load().message.GetFederationCa())
+		return string(a.assignments.Current().Message().GetFederationCa())
 	}
 	own, err := a.keeper.TrustBundle()
 	if err != nil {

@@ -16,6 +16,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/agent/internal/assignment"
 	"github.com/forestall/forestall/agent/internal/conns"
 	"github.com/forestall/forestall/agent/lease"
 	"github.com/forestall/forestall/api/convert"
@@ -48,7 +49,7 @@ func (p *peers) BreakGlass(ctx context.Context, r *forestallpb.BreakGlassRequest
 }
 
 func (p *peers) breakGlass(ctx context.Context, r *forestallpb.BreakGlassRequest) (*forestallpb.BreakGlassResponse, error) {
-	as, err := p.a.current.Load().here(forestall.GroupID(r.GetGroup()), forestall.ResourceID(r.GetResource()))
+	as, err := here(p.a.assignments.Current(), forestall.GroupID(r.GetGroup()), forestall.ResourceID(r.GetResource()))
 	if err != nil {
 		return nil, err
 	}
@@ -82,24 +83,24 @@ func (p *peers) breakGlass(ctx context.Context, r *forestallpb.BreakGlassRequest
 }
 
 // here is the one resource of group on this node.
-func (a *Assignment) here(group forestall.GroupID, resource forestall.ResourceID) (Assigned, error) {
-	own := slices.DeleteFunc(slices.Clone(a.Resources), func(as Assigned) bool {
+func here(a *assignment.Assignment, group forestall.GroupID, resource forestall.ResourceID) (assignment.Assigned, error) {
+	own := slices.DeleteFunc(slices.Clone(a.Resources), func(as assignment.Assigned) bool {
 		return !as.Own || as.Resource.Group != group || resource != "" && as.Resource.ID != resource
 	})
 	switch {
 	case len(own) == 0:
-		return Assigned{}, fmt.Errorf("this node's last assignment has no such resource of group %q: %w", group, forestall.ErrUnknown)
+		return assignment.Assigned{}, fmt.Errorf("this node's last assignment has no such resource of group %q: %w", group, forestall.ErrUnknown)
 	case len(own) > 1:
-		return Assigned{}, fmt.Errorf("this node has %d resources of group %s: name one with -resource: %w", len(own), group, forestall.ErrInvalid)
+		return assignment.Assigned{}, fmt.Errorf("this node has %d resources of group %s: name one with -resource: %w", len(own), group, forestall.ErrInvalid)
 	case own[0].Spec.WriterPolicy != forestall.Single:
-		return Assigned{}, fmt.Errorf("group %s has writer_policy multi and needs no promotion: %w", group, forestall.ErrRefused)
+		return assignment.Assigned{}, fmt.Errorf("group %s has writer_policy multi and needs no promotion: %w", group, forestall.ErrRefused)
 	}
 	return own[0], nil
 }
 
 // around finds out what speaks against another writer: whom the servers, the other
 // nodes of the group and the resource itself tell of.
-func (p *peers) around(ctx context.Context, as Assigned, epoch uint64, answer *forestallpb.BreakGlassResponse) error {
+func (p *peers) around(ctx context.Context, as assignment.Assigned, epoch uint64, answer *forestallpb.BreakGlassResponse) error {
 	group := as.Resource.Group
 	known := func(format string, args ...any) { answer.Known = append(answer.Known, fmt.Sprintf(format, args...)) }
 	unproven := func(format string, args ...any) {
@@ -110,7 +111,7 @@ func (p *peers) around(ctx context.Context, as Assigned, epoch uint64, answer *f
 	}
 	known("this node cannot reach a server that has a leader")
 	unproven("the servers are really down; if this node is only partitioned from them, they may keep the primary or promote another standby")
-	members := p.a.current.Load().Members[group]
+	members := p.a.assignments.Current().Members[group]
 	ctx, cancel := context.WithTimeout(ctx, askServers)
 	defer cancel()
 	found, errs := make([]*forestallpb.StandsResponse, len(members)), make([]error, len(members))
@@ -131,7 +132,7 @@ func (p *peers) around(ctx context.Context, as Assigned, epoch uint64, answer *f
 			known("%s is reachable and has no primary", m.Node)
 		}
 	}
-	seen, err := p.a.parts.Drivers[as.Spec.Driver].Monitor(ctx, p.a.usable(as).ref(p.a))
+	seen, err := p.a.parts.Drivers[as.Spec.Driver].Monitor(ctx, p.a.usable(as).Ref(p.a.home.Dir, p.a.cfg.Address))
 	switch {
 	case err != nil:
 		return fmt.Errorf("cannot check the status of %s: %w", as.Resource.ID, err)
@@ -190,7 +191,7 @@ func (p *peers) letGo(ctx context.Context, group forestall.GroupID, epoch uint64
 }
 
 // write has the resource wait for nobody, and become the writer.
-func (p *peers) write(ctx context.Context, as Assigned, b forestall.BreakGlassPromotion) (forestall.TaskResult, error) {
+func (p *peers) write(ctx context.Context, as assignment.Assigned, b forestall.BreakGlassPromotion) (forestall.TaskResult, error) {
 	spec, err := json.Marshal(as.Spec)
 	if err != nil {
 		return forestall.TaskResult{}, err

@@ -10,7 +10,7 @@ import (
 
 // reportAsGuest reports this host's evidence for the VM that the agent runs in, if any.
 func (a *Agent) reportAsGuest(now time.Time) {
-	resources := a.current.Load().Resources
+	resources := a.assignments.Current().Resources
 	for i := range resources {
 		as := &resources[i]
 		if as.Own || as.Spec.GuestNode(as.Resource) != a.cfg.Node {

@@ -15,6 +15,7 @@ import (
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/agent/guardian"
+	"github.com/forestall/forestall/agent/internal/assignment"
 	"github.com/forestall/forestall/agent/internal/datadir"
 	"github.com/forestall/forestall/agent/lease"
 	"github.com/forestall/forestall/internal/net/tlsx"
@@ -144,11 +145,9 @@ func holdLeases(ctx context.Context, cfg Config, parts Parts, prepare func(*leas
 	if a.keeper, err = tlsx.Load(a.home.Path("tls"), a.log); err != nil {
 		return err
 	}
-	last, err := a.home.loadAssignment()
-	if err != nil {
+	if a.assignments, err = assignment.Open(a.home.Dir); err != nil {
 		a.log.Warn("cannot read the last assignment; using only the configured servers", "err", err)
 	}
-	a.current.Store(last)
 	guard, keep, err := parts.Guardian(a.home.Path("guardian"))
 	if err != nil {
 		return err

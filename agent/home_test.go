@@ -2,14 +2,14 @@ package agent
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"log/slog"
 	"os"
 	"testing"
 	"time"
 
-	"google.golang.org/protobuf/proto"
-
+	"github.com/forestall/forestall/agent/internal/assignment"
 	"github.com/forestall/forestall/agent/internal/datadir"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/internal/net/gossip"
@@ -26,7 +26,7 @@ func TestNoFlippedBitGoesUnnoticed(t *testing.T) {
 		if err != nil {
 			return "", err
 		}
-		a, err := h.loadAssignment()
+		store, err := assignment.Open(h.Dir)
 		if err != nil {
 			return "", err
 		}
@@ -38,7 +38,7 @@ func TestNoFlippedBitGoesUnnoticed(t *testing.T) {
 		if err != nil {
 			return "", err
 		}
-		told, err := json.Marshal(a) // no pointers
+		told, err := json.Marshal(store.Current()) // no pointers
 		return fmt.Sprintf("%+v %s %x %x", n, told, keys.Certificate().Leaf.Raw, key), err
 	}
 	h := home{datadir.At(dir)}
@@ -67,7 +67,12 @@ func TestNoFlippedBitGoesUnnoticed(t *testing.T) {
 		t.Fatal(err)
 	}
 	m := &forestallpb.Assignment{Revision: 7, Leased: []string{"db"}, Members: []*forestallpb.Member{{Group: "db", Node: "west-1", Peer: "10.0.1.1:7600"}}}
-	if err := h.keepAssignment(proto.CloneOf(m)); err != nil {
+	store, openErr := assignment.Open(h.Dir)
+	a, decodeErr := assignment.Decode(m)
+	if err := errors.Join(openErr, decodeErr); err != nil {
+		t.Fatal(err)
+	}
+	if err := store.Commit(a); err != nil {
 		t.Fatal(err)
 	}
 	bitrot.Flip(t, dir, read)

@@ -61,7 +61,7 @@ func (a *Agent) reportHost(now time.Time, targets []collect.Target) {
 		if p := worst.Within(t.Spec.Policy.Horizon.D()); p >= 0.001 && !t.Remote {
 			a.reportFact(forestall.Evidence{
 				Resource: t.Resource, Signal: "host.hardware.forecast", Value: p, Cause: forestall.CauseHost, Reason: worst.Reason,
-				Vantage: a.cfg.Node, At: now.UTC(), TTL: forestall.Duration(a.ttl()),
+				Vantage: a.cfg.Node, At: now.UTC(), TTL: forestall.Duration(a.assignments.Current().TTL()),
 			})
 		}
 	}

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/agent/internal/assignment"
 	"github.com/forestall/forestall/agent/internal/conns"
 	"github.com/forestall/forestall/agent/lease"
 	"github.com/forestall/forestall/api/forestallpb"
@@ -49,7 +50,7 @@ func TestPeerConnectionSurvivesKeepalivePings(t *testing.T) {
 		must(err)
 		keyID, err := tlsx.RequestKeyID(request)
 		must(err)
-		a.current.Store(&Assignment{Members: map[forestall.GroupID][]lease.Member{"db": {{Node: "east-1", Key: keyID}}}})
+		a.assignments = storeOf(&assignment.Assignment{Members: map[forestall.GroupID][]lease.Member{"db": {{Node: "east-1", Key: keyID}}}})
 
 		host := memnet.New(1).Host("east-1")
 		l, err := host.Listen(7600)

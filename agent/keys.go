@@ -14,6 +14,7 @@ import (
 	"github.com/forestall/forestall/api/convert"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/internal/backoff"
+	"github.com/forestall/forestall/internal/file/durable"
 	"github.com/forestall/forestall/internal/net/gossip"
 	"github.com/forestall/forestall/internal/net/tlsx"
 )
@@ -154,4 +155,12 @@ func (a *Agent) saveWorkloadCAs() error {
 	}
 	a.keys.savedCAs = all
 	return nil
+}
+
+// saveFederationCAs stores the trust bundles of the other datacenters for the drivers.
+func (a *Agent) saveFederationCAs(bundle []byte) {
+	if err := durable.WriteFile(a.home.Path("tls", "federation-ca.crt"), bundle, 0o644); err != nil {
+		a.log.Error("cannot save the CA certificates of the other datacenters", "err", err)
+	}
+	a.keys.federationChanged.Store(true)
 }

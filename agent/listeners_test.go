@@ -18,6 +18,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/agent/internal/assignment"
 	"github.com/forestall/forestall/agent/lease"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/internal/net/netlimit"
@@ -40,7 +41,7 @@ func FuzzPeerRequests(f *testing.F) {
 	}
 	member := &peer.Peer{AuthInfo: credentials.TLSInfo{State: tls.ConnectionState{VerifiedChains: [][]*x509.Certificate{{pair.Leaf}}}}}
 	a := &Agent{log: slog.New(slog.DiscardHandler), node: node{Cluster: id.Cluster}}
-	a.current.Store(&Assignment{Members: map[forestall.GroupID][]lease.Member{"db": {{Node: "e1", Key: tlsx.KeyID(pair.Leaf)}}}})
+	a.assignments = storeOf(&assignment.Assignment{Members: map[forestall.GroupID][]lease.Member{"db": {{Node: "e1", Key: tlsx.KeyID(pair.Leaf)}}}})
 	f.Fuzz(func(t *testing.T, data []byte) {
 		p := &peers{a: a, guard: &word{}}
 		decode := func(m any) error { return proto.Unmarshal(data, m.(proto.Message)) }
@@ -62,7 +63,7 @@ func FuzzMetricsRequests(f *testing.F) {
 	f.Add("GET /metrics HTTP/1.1\r\nAccept: application/openmetrics-text;version=;q=x\r\nAccept-Encoding: gzip;q=9\r\n\r\n")
 	f.Add("POST /healthz/../%00 HTTP/1.0\r\n\r\n")
 	a := &Agent{parts: Parts{Metrics: prometheus.NewRegistry()}}
-	a.current.Store(&Assignment{})
+	a.assignments = storeOf(&assignment.Assignment{})
 	f.Fuzz(func(t *testing.T, text string) {
 		r, err := http.ReadRequest(bufio.NewReader(strings.NewReader(text)))
 		if err != nil {

@@ -14,6 +14,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/agent/internal/assignment"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/routing/proxy"
 )
@@ -25,7 +26,7 @@ func ack(shares map[string]float64) *forestallpb.ReportAck {
 func TestWhatIsNearIsKnownForOneRouteAndFiveMinutes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a := &Agent{}
-		a.current.Store(&Assignment{})
+		a.assignments = storeOf(&assignment.Assignment{})
 		route := forestall.Route{Group: "shop", Epoch: 3, Version: 7}
 		knows := func(want bool, when string, r forestall.Route) {
 			t.Helper()
@@ -58,7 +59,7 @@ func TestRequestsStayNear(t *testing.T) {
 	for _, protocol := range []string{forestall.ProtocolTCP, forestall.ProtocolHTTP} {
 		t.Run(protocol, func(t *testing.T) {
 			a := &Agent{}
-			a.current.Store(&Assignment{Adaptive: map[forestall.GroupID]bool{"shop": true}})
+			a.assignments = storeOf(&assignment.Assignment{Adaptive: map[forestall.GroupID]bool{"shop": true}})
 			p, err := proxy.New(proxy.Config{Advise: a.advise, Log: slog.New(slog.DiscardHandler)})
 			if err != nil {
 				t.Fatal(err)

@@ -104,7 +104,7 @@ func (p *peers) Promise(ctx context.Context, r *forestallpb.PromiseRequest) (*fo
 	}
 	group, ttl := forestall.GroupID(r.GetGroup()), r.GetTtl().AsDuration()
 	switch {
-	case !p.a.current.Load().has(group, node, key):
+	case !p.a.assignments.Current().HasMember(group, node, key):
 		err = fmt.Errorf("node %s is not a known member of group %s: %w", node, group, forestall.ErrPermissionDenied)
 	case ttl <= 0 || ttl > longestLease || r.GetRound() == 0:
 		err = fmt.Errorf("peer lease request with duration %s and round %d: %w", ttl, r.GetRound(), forestall.ErrInvalid)
@@ -171,7 +171,7 @@ const maxPreconnectedPeers = 16
 // needed returns the peers that this node contacts when no server responds. Those that
 // grant leases to its own writers come first.
 func (p peersOf) needed() (members []lease.Member) {
-	current := p.a.current.Load()
+	current := p.a.assignments.Current()
 	add := func(group forestall.GroupID) {
 		for _, m := range current.Members[group] {
 			if m.Node != p.a.cfg.Node && m.Peer != "" && len(members) < maxPreconnectedPeers && !slices.Contains(members, m) {
@@ -223,7 +223,7 @@ func (p peersOf) stands(ctx context.Context, group forestall.GroupID, epoch uint
 		left time.Duration
 		err  error
 	}
-	members := p.a.current.Load().Members[group]
+	members := p.a.assignments.Current().Members[group]
 	answers := make(chan answer, len(members))
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/agent/internal/assignment"
 	"github.com/forestall/forestall/agent/internal/conns"
 	"github.com/forestall/forestall/internal/series/recording"
 	"github.com/forestall/forestall/probes"
@@ -42,7 +43,7 @@ func (p probing) same(o probing) bool {
 }
 
 // probings is what an assignment asks to be checked from this node.
-func probings(a *Assignment) map[string]probing {
+func probings(a *assignment.Assignment) map[string]probing {
 	out := map[string]probing{}
 	for _, as := range a.Resources {
 		r := as.Resource
@@ -50,7 +51,7 @@ func probings(a *Assignment) map[string]probing {
 			if len(out) >= maxProbes && !as.Own { // substituting for lost nodes must not displace the node's own probes
 				continue
 			}
-			out[string(r.ID)+" "+p.Name] = probing{Resource: r.ID, Group: r.Group, Address: r.Address, Probe: p, Spec: as.Spec, Own: as.Own, encoded: as.encoded, CrossSite: a.crossSiteEnvironment(r)}
+			out[string(r.ID)+" "+p.Name] = probing{Resource: r.ID, Group: r.Group, Address: r.Address, Probe: p, Spec: as.Spec, Own: as.Own, encoded: as.EncodedSpec(), CrossSite: a.CrossSiteEnvironment(r)}
 		}
 	}
 	return out

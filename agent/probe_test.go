@@ -19,25 +19,23 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 	"github.com/prometheus/client_golang/prometheus"
-	"google.golang.org/protobuf/proto"
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/agent/collect"
 	"github.com/forestall/forestall/agent/evidence"
-	"github.com/forestall/forestall/agent/internal/datadir"
+	"github.com/forestall/forestall/agent/internal/assignment"
 	"github.com/forestall/forestall/agent/internal/outbox"
-	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/probes"
 )
 
 func TestWhatIsProbedFromHereFollowsRolePhaseAndVantage(t *testing.T) {
 	spec := forestall.GroupSpec{Probes: []forestall.ProbeSpec{{Name: "all", Vantage: "all"}, {Name: "own", Vantage: "own"}, {Name: "peers", Vantage: "peers"}}}
-	as := func(id string, own bool, change func(*forestall.Resource)) Assigned {
+	as := func(id string, own bool, change func(*forestall.Resource)) assignment.Assigned {
 		r := forestall.Resource{ID: forestall.ResourceID(id), Role: forestall.RoleServing, Phase: forestall.Steady, Address: "10.0.0.1:80"}
 		change(&r)
-		return Assigned{Resource: r, Spec: spec, Own: own}
+		return assignment.Assigned{Resource: r, Spec: spec, Own: own}
 	}
-	a := &Assignment{Resources: []Assigned{
+	a := &assignment.Assignment{Resources: []assignment.Assigned{
 		as("mine", true, func(*forestall.Resource) {}),
 		as("theirs", false, func(*forestall.Resource) {}),
 		as("unaddressed", true, func(r *forestall.Resource) { r.Address = "" }),
@@ -122,49 +120,14 @@ func TestALongDirectoryStillHasASocket(t *testing.T) {
 	}
 }
 
-func FuzzAnAssignmentIsTakenWholeOrRefused(f *testing.F) {
-	good, err := proto.Marshal(&forestallpb.Assignment{Revision: 3, Resources: []*forestallpb.AssignedResource{
-		{Resource: &forestallpb.Resource{Id: "db-1"}, Spec: []byte(`{"id":"db"}`), Own: true},
-	}})
-	if err != nil {
-		f.Fatal(err)
-	}
-	bad, err := proto.Marshal(&forestallpb.Assignment{Resources: []*forestallpb.AssignedResource{
-		{Resource: &forestallpb.Resource{Id: "../../etc"}, Spec: []byte(`{}`), Own: true},
-	}})
-	if err != nil {
-		f.Fatal(err)
-	}
-	f.Add(good)
-	f.Add(bad)
-	f.Fuzz(func(t *testing.T, data []byte) {
-		var m forestallpb.Assignment
-		if proto.Unmarshal(data, &m) != nil {
-			return
-		}
-		a, err := readAssignment(&m)
-		if err != nil {
-			return
-		}
-		if len(a.Resources) != len(m.GetResources()) {
-			t.Fatalf("%d of %d resources", len(a.Resources), len(m.GetResources()))
-		}
-		for _, r := range a.Resources { // each becomes a directory of its own
-			if dir := (home{datadir.At("/x")}).Resource(r.Resource.ID); filepath.Dir(dir) != "/x/resources" {
-				t.Fatalf("%s", dir)
-			}
-		}
-	})
-}
-
 // A retiring resource is no longer probed when it leaves the assignment.
 func TestDetectorsOfARemovedResourceAreReleased(t *testing.T) {
 	a := &Agent{evidence: evidence.New(evidence.Config{})}
 	a.evidence.Observe(collect.Batch{Resource: "shop-1", At: time.Now(), Samples: []collect.Sample{{Series: "cpu", Value: 1, Limit: 2}}}, forestall.GroupSpec{})
-	retiring := &Assignment{Resources: []Assigned{{Resource: forestall.Resource{ID: "shop-1", Phase: forestall.Retiring}}}}
-	a.current.Store(retiring)
+	retiring := &assignment.Assignment{Resources: []assignment.Assigned{{Resource: forestall.Resource{ID: "shop-1", Phase: forestall.Retiring}}}}
+	a.assignments = storeOf(retiring)
 	var probers keeperOf[probing]
-	for _, next := range []*Assignment{retiring, {}} {
+	for _, next := range []*assignment.Assignment{retiring, {}} {
 		a.inForce(t.Context(), next, &probers)
 		if used, _ := a.evidence.CPUs("shop-1"); int(used) != len(next.Resources) {
 			t.Errorf("%d resources assigned: the detector reports %v", len(next.Resources), used)

@@ -69,25 +69,22 @@ func (w *watcher) keepConfigured(ctx context.Context) {
 			return
 		case check = <-w.config.checks:
 		}
-		as := w.assigned()
-		if as.declared != nil {
-			as.Spec = *as.declared
-		}
+		as := w.assigned().Declared()
 		r := as.Resource
 		if r.Role == forestall.RoleNone || r.Phase != forestall.Steady && r.Phase != forestall.Provisioning {
 			continue // an operation is starting or stopping it
 		}
-		if last.covers(check, as.encoded) {
+		if last.covers(check, as.EncodedSpec()) {
 			continue
 		}
-		state := w.a.runner.Reload(ctx, w.driver, as.ref(w.a), check.ready && check.tasks == w.a.runner.Effect(w.id).Ended)
+		state := w.a.runner.Reload(ctx, w.driver, as.Ref(w.a.home.Dir, w.a.cfg.Address), check.ready && check.tasks == w.a.runner.Effect(w.id).Ended)
 		if state == nil {
 			continue
 		}
 		if state.Error != "" && state.Error != last.state.Error {
 			w.a.log.Error("cannot apply the group spec; the previous configuration stays in effect", "group", r.Group, "resource", w.id, "err", state.Error)
 		}
-		last = &reloadResult{state: state, spec: as.encoded, check: check, at: time.Now()}
+		last = &reloadResult{state: state, spec: as.EncodedSpec(), check: check, at: time.Now()}
 		w.config.result.Store(last)
 	}
 }

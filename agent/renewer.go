@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/agent/internal/assignment"
 	"github.com/forestall/forestall/agent/internal/conns"
 	"github.com/forestall/forestall/agent/lease"
 	"github.com/forestall/forestall/api/convert"
@@ -127,7 +128,7 @@ func (r *renewer) ask(ctx context.Context, server string, req *forestallpb.Renew
 		OnControlLoss: m.GetOnControlLoss(), Revision: m.GetRevision(),
 	}
 	for _, m := range m.GetMembers() {
-		a.Members = append(a.Members, member(m))
+		a.Members = append(a.Members, assignment.DecodeMember(m))
 	}
 	return answered{Answer: a, server: server}
 }

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/agent/internal/assignment"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/internal/file/durable"
 )
@@ -103,10 +104,6 @@ func (a *Agent) serveShutdown(ctx context.Context) {
 	}
 }
 
-func (a *Agent) ownResources() []Assigned {
-	return slices.DeleteFunc(slices.Clone(a.current.Load().Resources), func(as Assigned) bool { return !as.Own })
-}
-
 // awaitHandOver announces the shutdown, and returns when the leader has nothing left to move,
 // when it is unreachable, or at the deadline.
 func (a *Agent) awaitHandOver(ctx context.Context, deadline time.Time, progress func(string, ...any)) {
@@ -127,7 +124,7 @@ func (a *Agent) awaitHandOver(ctx context.Context, deadline time.Time, progress 
 		known := maps.Clone(s.handOvers)
 		s.mu.Unlock()
 		waiting = false
-		for _, as := range a.ownResources() {
+		for _, as := range a.assignments.Current().Own() {
 			group := as.Resource.Group
 			h, ok := known[group]
 			if !ok {
@@ -156,7 +153,7 @@ func (a *Agent) stopResources(ctx context.Context, deadline time.Time, progress 
 	if ctx.Err() != nil {
 		return errors.New("the agent was stopped during the hand-over")
 	}
-	own := a.ownResources()
+	own := a.assignments.Current().Own()
 	s := &a.shutdown
 	s.mu.Lock()
 	s.stopping = true
@@ -193,14 +190,14 @@ func (a *Agent) stopResources(ctx context.Context, deadline time.Time, progress 
 	return errors.Join(errs...)
 }
 
-func (a *Agent) stopResource(ctx context.Context, as Assigned, deadline time.Time, progress func(string, ...any)) error {
+func (a *Agent) stopResource(ctx context.Context, as assignment.Assigned, deadline time.Time, progress func(string, ...any)) error {
 	r, driver := as.Resource, a.parts.Drivers[as.Spec.Driver]
 	if driver == nil || as.Spec.Capabilities().FixedMembers { // the host's init system stops these
 		return nil
 	}
 	ctx, cancel := context.WithDeadline(ctx, deadline)
 	defer cancel()
-	if seen, err := driver.Monitor(ctx, a.usable(as).ref(a)); err == nil && seen.Running == "no" && !a.runner.Effect(r.ID).Busy {
+	if seen, err := driver.Monitor(ctx, a.usable(as).Ref(a.home.Dir, a.cfg.Address)); err == nil && seen.Running == "no" && !a.runner.Effect(r.ID).Busy {
 		return nil
 	}
 	spec, err := json.Marshal(as.Spec)

@@ -93,7 +93,7 @@ func (a *Agent) status() http.Handler {
 		}
 		w.Header().Set("Content-Type", "application/json")
 		json.NewEncoder(w).Encode(map[string]any{ //nolint:errcheck // the caller went away
-			"node": a.cfg.Node, "well": ok, "last_sample": age.String(), "assignment": a.current.Load().Revision,
+			"node": a.cfg.Node, "well": ok, "last_sample": age.String(), "assignment": a.assignments.Current().Revision,
 		})
 	})
 	return mux

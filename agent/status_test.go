@@ -14,12 +14,13 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/forestall/forestall/agent/internal/assignment"
 	"github.com/forestall/forestall/internal/host/local"
 )
 
 func bare() *Agent {
 	a := &Agent{log: slog.New(slog.DiscardHandler), parts: Parts{Metrics: prometheus.NewRegistry(), Level: &slog.LevelVar{}}}
-	a.current.Store(&Assignment{Revision: 7})
+	a.assignments = storeOf(&assignment.Assignment{Revision: 7})
 	return a
 }
 

@@ -17,6 +17,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/agent/internal/assignment"
 	"github.com/forestall/forestall/agent/internal/conns"
 	"github.com/forestall/forestall/agent/internal/outbox"
 	"github.com/forestall/forestall/agent/lease"
@@ -354,7 +355,7 @@ func (s *session) receive(ctx context.Context) error {
 				return ctx.Err()
 			}
 		case *forestallpb.ConnectResponse_Assignment:
-			m.Assignment = expanded(m.Assignment, s.last)
+			m.Assignment = assignment.ExpandDelta(m.Assignment, s.last)
 			s.last = m.Assignment
 			// A leader that was deposed and does not know it yet may send an older
 			// one. It is taken only from who acknowledges in the newest term: after

@@ -489,7 +489,7 @@ func TestSlowLeaderGetsFewerReportsAndKeepsTheLeaseConnection(t *testing.T) {
 	})
 }
 
-func assignment(revision uint64) *forestallpb.ConnectResponse {
+func assignmentAt(revision uint64) *forestallpb.ConnectResponse {
 	return &forestallpb.ConnectResponse{Item: &forestallpb.ConnectResponse_Assignment{Assignment: &forestallpb.Assignment{Revision: revision}}}
 }
 
@@ -497,7 +497,7 @@ func TestADeposedLeadersOlderAssignmentIsNotTaken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, "s1", "s2")
 		c.term = 7
-		c.greet = []*forestallpb.ConnectResponse{assignment(100)}
+		c.greet = []*forestallpb.ConnectResponse{assignmentAt(100)}
 		f := start(t, c, "s1", "s2")
 		time.Sleep(1500 * time.Millisecond)
 		check := func(what string, want uint64) {
@@ -507,7 +507,7 @@ func TestADeposedLeadersOlderAssignmentIsNotTaken(t *testing.T) {
 			}
 		}
 		check("the first", 100)
-		c.do(func() { c.greet = []*forestallpb.ConnectResponse{assignment(90)} })
+		c.do(func() { c.greet = []*forestallpb.ConnectResponse{assignmentAt(90)} })
 		c.lead("s2")
 		c.do(func() { c.term = 6 })
 		time.Sleep(1500 * time.Millisecond)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/agent/collect"
+	"github.com/forestall/forestall/agent/internal/assignment"
 	"github.com/forestall/forestall/drivers"
 )
 
@@ -42,7 +43,7 @@ type watcher struct {
 	dataSize atomic.Int64 // see measureData
 
 	mu     sync.Mutex // guards all below
-	as     Assigned
+	as     assignment.Assigned
 	pids   []int
 	gone   bool // said so
 	target string
@@ -56,26 +57,18 @@ func newWatcher(a *Agent, id forestall.ResourceID, driver drivers.Driver) *watch
 }
 
 // assigned is what the newest assignment says of the resource.
-func (w *watcher) assigned() Assigned {
+func (w *watcher) assigned() assignment.Assigned {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.as
 }
 
-func (w *watcher) assign(as Assigned) {
+func (w *watcher) assign(as assignment.Assigned) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.as = as
 	if w.specChanged != nil {
 		w.specChanged(as.Spec)
-	}
-}
-
-// ref names the resource to its driver.
-func (as Assigned) ref(a *Agent) drivers.Ref {
-	return drivers.Ref{
-		Group: as.Resource.Group, Resource: as.Resource.ID, Epoch: as.Resource.Epoch, Spec: as.Spec,
-		Dir: a.home.Resource(as.Resource.ID), Host: a.cfg.Address, Tier: as.Resource.Tier,
 	}
 }
 
@@ -93,7 +86,7 @@ func (w *watcher) run(ctx context.Context) {
 	}
 	reloading.Go(func() { w.keepConfigured(ctx) })
 	logs.Go(func() { w.sampleDriver(ctx) })
-	gone := w.driver.Gone(ctx, w.assigned().ref(w.a))
+	gone := w.driver.Gone(ctx, w.assigned().Ref(w.a.home.Dir, w.a.cfg.Address))
 	ticks := time.NewTicker(lookEvery)
 	defer ticks.Stop()
 	again := time.NewTimer(lookEvery)
@@ -134,7 +127,7 @@ func (w *watcher) run(ctx context.Context) {
 // look observes the resource, and tells the leader.
 func (w *watcher) look(ctx context.Context) {
 	as, before := w.assigned(), w.a.runner.Effect(w.id)
-	ref := as.ref(w.a)
+	ref := as.Ref(w.a.home.Dir, w.a.cfg.Address)
 	at := time.Now().UTC() // of all that is seen, some may be as old
 	seen, err := w.observe(ctx, ref)
 	if err != nil {
@@ -146,7 +139,7 @@ func (w *watcher) look(ctx context.Context) {
 	if seen.Address == "" || w.staysAtOldAddress(ctx, as.Resource, seen) {
 		seen.Address = as.Resource.Address
 	}
-	seen.Config = w.config.report(seen, before.Ended, as.encoded)
+	seen.Config = w.config.report(seen, before.Ended, as.EncodedSpec())
 	if seen.VM == as.Resource.VM {
 		seen.VM = forestall.VMInfo{}
 	}
@@ -184,7 +177,7 @@ func (w *watcher) search(ref drivers.Ref, seen forestall.Observed) {
 // awaited reports whether an operation has the resource and waits for what is
 // seen of it: how far its data is, or that it is ready. In the other phases it
 // waits for an order's result.
-func awaited(as Assigned) bool {
+func awaited(as assignment.Assigned) bool {
 	r := as.Resource
 	return r.Claim != "" && (r.Phase == forestall.Steady || r.Phase == forestall.Provisioning)
 }
@@ -193,10 +186,10 @@ func awaited(as Assigned) bool {
 // it while that lasts, and takes it back when the resource runs again. expected:
 // it should have run when it was seen, and no order of ours starts or stops it:
 // the order that stops it may be here before the assignment that says so.
-func (w *watcher) tellGone(as Assigned, seen forestall.Observed, expected bool) {
+func (w *watcher) tellGone(as assignment.Assigned, seen forestall.Observed, expected bool) {
 	e := forestall.Evidence{
 		Resource: w.id, Signal: signalGone, Vantage: w.a.cfg.Node, Cause: forestall.CauseHost, At: seen.At,
-		TTL: forestall.Duration(w.a.ttl()),
+		TTL: forestall.Duration(w.a.assignments.Current().TTL()),
 	}
 	w.mu.Lock()
 	said := w.gone

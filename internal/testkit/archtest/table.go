@@ -192,6 +192,12 @@ var table = []row{
 		why:   "a buffer between the producers of reports and the uplink; it does no I/O",
 	},
 	{
+		from:  "agent/internal/assignment",
+		may:   []string{".", "agent/internal/datadir", "agent/lease", "api/convert", "api/forestallpb", "drivers", "internal/file/durable"},
+		third: []string{"google.golang.org/protobuf"},
+		why:   "the node's view of the cluster; it applies nothing itself",
+	},
+	{
 		from: "agent/...",
 		may: []string{
 			".", "agent/...", "probes", "drivers", "scoring/detect", "scoring/forecast", "routing", "routing/proxy",

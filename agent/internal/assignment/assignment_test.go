@@ -1,9 +1,13 @@
-package agent
+package assignment
 
 import (
 	"fmt"
+	"path/filepath"
 	"testing"
 
+	"google.golang.org/protobuf/proto"
+
+	"github.com/forestall/forestall/agent/internal/datadir"
 	"github.com/forestall/forestall/api/forestallpb"
 )
 
@@ -29,7 +33,7 @@ func TestCrossSiteAssignmentReplacesOnlyKeptGroups(t *testing.T) {
 		{"former leader", both(4), "local=1 db=5 "},
 		{"no longer shared", &forestallpb.Assignment{CrossSite: []string{"db"}}, "local=1 "},
 	} {
-		last = overlay(keeping(local, last), step.crossSite, last)
+		last = overlay(withKeptGroups(local, last), step.crossSite, last)
 		got := ""
 		for _, r := range last.GetRoutes() {
 			got += fmt.Sprintf("%s=%d ", r.GetGroup(), r.GetVersion())
@@ -38,4 +42,39 @@ func TestCrossSiteAssignmentReplacesOnlyKeptGroups(t *testing.T) {
 			t.Errorf("%s: routes %s, want %s", step.name, got, step.want)
 		}
 	}
+}
+
+func FuzzAnAssignmentIsTakenWholeOrRefused(f *testing.F) {
+	good, err := proto.Marshal(&forestallpb.Assignment{Revision: 3, Resources: []*forestallpb.AssignedResource{
+		{Resource: &forestallpb.Resource{Id: "db-1"}, Spec: []byte(`{"id":"db"}`), Own: true},
+	}})
+	if err != nil {
+		f.Fatal(err)
+	}
+	bad, err := proto.Marshal(&forestallpb.Assignment{Resources: []*forestallpb.AssignedResource{
+		{Resource: &forestallpb.Resource{Id: "../../etc"}, Spec: []byte(`{}`), Own: true},
+	}})
+	if err != nil {
+		f.Fatal(err)
+	}
+	f.Add(good)
+	f.Add(bad)
+	f.Fuzz(func(t *testing.T, data []byte) {
+		var m forestallpb.Assignment
+		if proto.Unmarshal(data, &m) != nil {
+			return
+		}
+		a, err := Decode(&m)
+		if err != nil {
+			return
+		}
+		if len(a.Resources) != len(m.GetResources()) {
+			t.Fatalf("%d of %d resources", len(a.Resources), len(m.GetResources()))
+		}
+		for _, r := range a.Resources { // each becomes a directory of its own
+			if dir := datadir.At("/x").Resource(r.Resource.ID); filepath.Dir(dir) != "/x/resources" {
+				t.Fatalf("%s", dir)
+			}
+		}
+	})
 }
