@@ -75,7 +75,7 @@ type Assignment struct {
 	// Servers lists the addresses of all servers at the time of the assignment.
 	Servers []string
 
-	message *forestallpb.Assignment // that it was read from; nil: there is none yet
+	message *forestallpb.Assignment // the source of the fields above; nil before the first assignment
 }
 
 // Message returns the message that a was decoded from, or nil before the first assignment.
@@ -99,12 +99,12 @@ func (a *Assignment) IsCrossSite(group forestall.GroupID) bool {
 	return slices.Contains(a.message.GetCrossSite(), string(group))
 }
 
-// HasMember reports whether node, with that key, has a resource of group.
+// HasMember reports whether node, identified by its certificate key, is a member of group.
 func (a *Assignment) HasMember(group forestall.GroupID, node forestall.NodeID, key string) bool {
 	return slices.ContainsFunc(a.Members[group], func(m lease.Member) bool { return m.Node == node && (m.Key == "" || m.Key == key) })
 }
 
-// LeasedEpochs are the epochs that the routes lead to, of groups with a single writer.
+// LeasedEpochs returns the route's epoch for each routed single-writer group.
 func (a *Assignment) LeasedEpochs() map[forestall.GroupID]uint64 {
 	epochs := map[forestall.GroupID]uint64{}
 	for _, r := range a.Routes {
@@ -115,15 +115,15 @@ func (a *Assignment) LeasedEpochs() map[forestall.GroupID]uint64 {
 	return epochs
 }
 
-// HoldsSessions reports whether a route of a group with a single writer leads nowhere now.
+// HoldsSessions reports whether the route of a single-writer group has no endpoint with a
+// positive weight, as during a switchover.
 func (a *Assignment) HoldsSessions() bool {
 	return slices.ContainsFunc(a.Routes, func(r forestall.Route) bool {
 		return a.Leased[r.Group] && !slices.ContainsFunc(r.Endpoints, func(e forestall.Endpoint) bool { return e.Weight > 0 })
 	})
 }
 
-// Decode turns the message into the value; an order that cannot be
-// read whole is not carried out in part.
+// Decode converts m. It rejects the whole message if any part is invalid.
 func Decode(m *forestallpb.Assignment) (*Assignment, error) { return decode(m, nil) }
 
 // GroupChanged reports whether a group's resources or route may have changed since last. A
@@ -134,7 +134,7 @@ func (a *Assignment) GroupChanged(last *Assignment, group forestall.GroupID) boo
 	})
 }
 
-// Next is like Decode, but reuses the specs that have not changed.
+// Next is like Decode, but reuses the specs of a that have not changed.
 func (a *Assignment) Next(m *forestallpb.Assignment) (*Assignment, error) {
 	decoded := map[string]*forestall.GroupSpec{}
 	for i, r := range a.message.GetResources() {
@@ -165,7 +165,7 @@ func decode(m *forestallpb.Assignment, decoded map[string]*forestall.GroupSpec) 
 		} else if err := json.Unmarshal(r.GetSpec(), &one.Spec); err != nil {
 			return nil, fmt.Errorf("assignment %d: spec of %s: %w", a.Revision, one.Resource.ID, err)
 		}
-		if err := forestall.CheckName("resource", string(one.Resource.ID)); err != nil { // it becomes a directory's name
+		if err := forestall.CheckName("resource", string(one.Resource.ID)); err != nil { // the ID is used as a directory name
 			return nil, fmt.Errorf("assignment %d: %w", a.Revision, err)
 		}
 		one.Spec = one.Spec.WithDefaults()

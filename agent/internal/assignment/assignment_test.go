@@ -44,7 +44,7 @@ func TestCrossSiteAssignmentReplacesOnlyKeptGroups(t *testing.T) {
 	}
 }
 
-func FuzzAnAssignmentIsTakenWholeOrRefused(f *testing.F) {
+func FuzzAssignmentDecodesFullyOrFails(f *testing.F) {
 	good, err := proto.Marshal(&forestallpb.Assignment{Revision: 3, Resources: []*forestallpb.AssignedResource{
 		{Resource: &forestallpb.Resource{Id: "db-1"}, Spec: []byte(`{"id":"db"}`), Own: true},
 	}})
@@ -71,7 +71,7 @@ func FuzzAnAssignmentIsTakenWholeOrRefused(f *testing.F) {
 		if len(a.Resources) != len(m.GetResources()) {
 			t.Fatalf("%d of %d resources", len(a.Resources), len(m.GetResources()))
 		}
-		for _, r := range a.Resources { // each becomes a directory of its own
+		for _, r := range a.Resources { // each ID must name a direct subdirectory
 			if dir := datadir.At("/x").Resource(r.Resource.ID); filepath.Dir(dir) != "/x/resources" {
 				t.Fatalf("%s", dir)
 			}

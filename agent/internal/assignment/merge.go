@@ -8,8 +8,9 @@ import (
 	"github.com/forestall/forestall/api/forestallpb"
 )
 
-// withKeptGroups is m with what last had of the groups that servers leave as they are: they
-// took up an older state, and do not know better (docs/adr/0150).
+// withKeptGroups returns m with the entries of last for the groups that m lists under keep.
+// Servers keep the groups whose current state they do not know, for example after a restore
+// (docs/adr/0150).
 func withKeptGroups(m, last *forestallpb.Assignment) *forestallpb.Assignment {
 	if len(m.GetKeep()) == 0 {
 		return m

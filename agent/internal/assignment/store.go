@@ -35,7 +35,7 @@ func Open(dir datadir.Dir) (*Store, error) {
 // Current returns the assignment in effect. It is never nil.
 func (s *Store) Current() *Assignment { return s.current.Load() }
 
-// Receive hands the newest assignment over; one that waits gives way to it.
+// Receive queues an assignment from the leader. It replaces one that has not been applied yet.
 func (s *Store) Receive(m *forestallpb.Assignment) {
 	s.local.Store(m)
 	for {
@@ -80,8 +80,8 @@ func (s *Store) Commit(next *Assignment) error {
 // File is the name of the stored assignment in the data directory.
 const File = "assignment"
 
-// load reads what was kept; an empty one where nothing was, or where
-// it is damaged (the error then says so, and the next one will come).
+// load reads the stored assignment. It returns an empty one if there is no file, and an empty
+// one with an error if the file is corrupt.
 func load(dir datadir.Dir) (*Assignment, error) {
 	data, err := os.ReadFile(dir.Path(File))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -104,7 +104,7 @@ func load(dir datadir.Dir) (*Assignment, error) {
 	return a, nil
 }
 
-// save puts m on disk.
+// save writes m to disk with a checksum.
 func save(dir datadir.Dir, m *forestallpb.Assignment) error {
 	data, err := proto.Marshal(m)
 	if err != nil {
