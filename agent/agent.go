@@ -232,7 +232,7 @@ func (a *Agent) run(ctx context.Context) error {
 	leases := lease.New(guard, renews.renew, others, a.log, a.parts.Metrics)
 	if a.runner, err = act.New(act.Config{
 		Node: a.cfg.Node, Host: a.cfg.Address, Drivers: a.parts.Drivers, Guardian: &a.epochs, Leases: leases, Dir: a.home.Root(),
-		Dirs: a.home.Resource, Progress: a.told, Ask: a.parts.Ask, Restrict: a.cfg.restrict, Log: a.log, Metrics: a.parts.Metrics,
+		Dirs: a.home.Resource, Progress: a.told, Ask: a.parts.Ask, Restrict: a.cfg.allowPolicy().Restrict, Log: a.log, Metrics: a.parts.Metrics,
 		Remedy: a.runRemedy, DataDir: a.reportedDataDir,
 	}); err != nil {
 		return err

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/agent/internal/allow"
 	"github.com/forestall/forestall/agent/internal/conns"
 	"github.com/forestall/forestall/internal/net/gossip"
 	"github.com/forestall/forestall/internal/spec/conf"
@@ -183,7 +184,7 @@ func (c Config) Check() error {
 		fault("restart_grace", c.RestartGrace.String(), "use 0s to 1h; the default is 5m")
 	}
 	c.checkMonitoring(fault)
-	c.Allow.check(fault)
+	allow.Lists(c.Allow).Check(fault)
 	if c.Allow.Users != nil && c.WorkloadUser == "" {
 		fault("workload_user", "", "set it together with allow.users; otherwise a spec that names no user runs as the agent")
 	}

@@ -66,7 +66,7 @@ func (a *Agent) probe(ctx context.Context, p probing) {
 		a.log.Error("probe type not supported by this agent; skipping the probe", "group", p.Group, "resource", p.Resource, "reason", p.Probe.Type)
 		return
 	}
-	if err := a.cfg.permitProbe(p); err != nil {
+	if err := a.cfg.allowPolicy().PermitProbe(p.Spec, p.Probe); err != nil {
 		a.log.Error("skipping a probe", "group", p.Group, "resource", p.Resource, "reason", p.Probe.Name, "err", err)
 		return
 	}

@@ -219,7 +219,7 @@ func (w *watcher) sampled() collect.Target {
 		dir := w.a.home.Resource(w.id)
 		t.Dir, t.Log = w.a.parts.Layout(dir, t.Spec)
 		if t.Spec.Process != nil { // it reads the disk, so no lock is held
-			t.Dir, t.Log = w.a.cfg.watchable(dir, t.Dir), w.a.cfg.watchable(dir, t.Log)
+			t.Dir, t.Log = w.a.cfg.allowPolicy().Watchable(dir, t.Dir), w.a.cfg.allowPolicy().Watchable(dir, t.Log)
 		}
 	}
 	w.mu.Lock()

@@ -53,6 +53,7 @@ var suites = []suite{
 	{pkg: "server/scheduler", drawn: true},
 	{pkg: "server/fsm", drawn: true},
 	{pkg: "agent/guardian", drawn: true, skip: "DetectsEachMutant|WhenProcessesDieOrFreeze|SurvivesGuardianAndBackupRestarts"},
+	{pkg: "agent/internal/allow"},
 	{pkg: "agent"},
 	{pkg: "cmd/agent"},
 	{pkg: "drivers/systemd", skip: "Conformance|Fence|Adoption|Journal|AnotherUnit"}, // those need the systemd lab
@@ -236,6 +237,7 @@ func cost(m Mutant) int {
 var within = map[string][]string{
 	".":                                {"server/fsm", "server/operation", "server/scheduler", "internal/analysis/simulator"},
 	"agent":                            {"sim/bubble"},
+	"agent/internal/allow":             {"agent", "sim/bubble"},
 	"agent/act":                        {"sim/bubble"},
 	"api/rpc":                          {"sim/bubble"},
 	"probes":                           {"cmd/agent"},

@@ -198,6 +198,11 @@ var table = []row{
 		why:   "the node's view of the cluster; it applies nothing itself",
 	},
 	{
+		from: "agent/internal/allow",
+		may:  []string{".", "internal/net/netallow", "internal/spec/specref"},
+		why:  "checks specs against the node's configuration; it runs nothing",
+	},
+	{
 		from: "agent/...",
 		may: []string{
 			".", "agent/...", "probes", "drivers", "scoring/detect", "scoring/forecast", "routing", "routing/proxy",

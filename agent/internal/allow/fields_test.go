@@ -1,4 +1,4 @@
-package agent
+package allow
 
 import (
 	"errors"
@@ -146,8 +146,8 @@ func TestEverySpecFieldIsClassified(t *testing.T) {
 	}
 }
 
-func strictConfig() Config {
-	return Config{Node: "n1", Address: "192.0.2.1", WorkloadUser: "nobody", Allow: Allow{
+func strictPolicy() Policy {
+	return Policy{Node: "n1", Address: "192.0.2.1", WorkloadUser: "nobody", Lists: Lists{
 		Programs: []string{"/opt/shop"}, Users: []string{"shop"}, Files: []string{"/etc/shop"}, Units: []string{"shop"},
 		Listen: []string{"192.0.2.1:8000"}, Connect: []string{"192.0.2.0/24:8000", "192.0.2.0/24:22", "192.0.2.0/24:5432"},
 	}}
@@ -169,14 +169,14 @@ var samples = map[string][2]string{
 }
 
 // refusal returns the error that an agent's checks give for a spec.
-func refusal(t *testing.T, cfg Config, spec forestall.GroupSpec) error {
-	_, err := cfg.restrict(spec)
+func refusal(t *testing.T, policy Policy, spec forestall.GroupSpec) error {
+	_, err := policy.Restrict(spec)
 	if spec.Listen == nil || spec.Listen.Address == "" {
 		return err
 	}
 	synctest.Test(t, func(t *testing.T) {
 		inMemory := func(string) (net.Listener, error) { return memnet.New(1).Host("n1").Listen(8000) }
-		router, newErr := proxy.New(proxy.Config{Addresses: cfg.Addresses(), Listen: inMemory, Log: slog.New(slog.DiscardHandler)})
+		router, newErr := proxy.New(proxy.Config{Addresses: policy.Addresses(), Listen: inMemory, Log: slog.New(slog.DiscardHandler)})
 		if newErr != nil {
 			t.Fatal(newErr)
 		}
@@ -190,7 +190,7 @@ func refusal(t *testing.T, cfg Config, spec forestall.GroupSpec) error {
 }
 
 func TestEveryRestrictedFieldIsRefused(t *testing.T) {
-	fields, cfg := allFields(), strictConfig()
+	fields, policy := allFields(), strictPolicy()
 	for path, class := range readClasses(t) {
 		sample, restricted := samples[class]
 		switch f := fields[path]; {
@@ -199,7 +199,7 @@ func TestEveryRestrictedFieldIsRefused(t *testing.T) {
 		case class == "harmless":
 			var spec forestall.GroupSpec
 			at := f.set(&spec, "/etc/other/x")
-			if slices.ContainsFunc(specref.Refs(spec, cfg.Address), func(r specref.Ref) bool { return r.Field == at }) {
+			if slices.ContainsFunc(specref.Refs(spec, policy.Address), func(r specref.Ref) bool { return r.Field == at }) {
 				t.Errorf("%s is restricted, but classified as harmless", path)
 			}
 		case !restricted || f.set == nil:
@@ -217,13 +217,13 @@ func TestEveryRestrictedFieldIsRefused(t *testing.T) {
 				if strings.HasPrefix(path, "postgres.") && spec.Postgres.BinDir == "" {
 					spec.Postgres.BinDir = "/opt/shop"
 				}
-				switch err := refusal(t, cfg, spec); {
+				switch err := refusal(t, policy, spec); {
 				case i == 0 && err != nil:
 					t.Errorf("%s: %s is refused: %v", path, value, err)
 				case i == 1 && (!strings.Contains(fmt.Sprint(err), at) || !strings.Contains(fmt.Sprint(err), "allow.")):
 					t.Errorf("%s: %s must be refused with the field and a remedy; got %v", path, value, err)
 				}
-				if err := refusal(t, Config{}, spec); err != nil {
+				if err := refusal(t, Policy{}, spec); err != nil {
 					t.Errorf("%s: %s is refused by an agent without lists: %v", path, value, err)
 				}
 			}

@@ -1,4 +1,4 @@
-package agent
+package allow
 
 import (
 	"os"
@@ -21,14 +21,14 @@ func allowsPath(patterns []string, path string) bool {
 	return slices.ContainsFunc(patterns, func(p string) bool { return covers(p, final) || covers(followLinks(p, maxLinks), final) })
 }
 
-// watchable returns a path below a resource's directory, or "" if the workload has replaced it
+// Watchable returns a path below a resource's directory, or "" if the workload has replaced it
 // with a link to something that allow.files forbids.
-func (c Config) watchable(dir, path string) string {
-	if c.Allow.Files == nil {
+func (p Policy) Watchable(dir, path string) string {
+	if p.Lists.Files == nil {
 		return path
 	}
 	target := followLinks(path, maxLinks)
-	if strings.HasPrefix(target, followLinks(dir, maxLinks)+"/") || allowsPath(c.Allow.Files, target) {
+	if strings.HasPrefix(target, followLinks(dir, maxLinks)+"/") || allowsPath(p.Lists.Files, target) {
 		return path
 	}
 	return ""
