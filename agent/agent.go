@@ -34,6 +34,8 @@ import (
 	"github.com/forestall/forestall/agent/guardian"
 	"github.com/forestall/forestall/agent/internal/assignment"
 	"github.com/forestall/forestall/agent/internal/conns"
+	"github.com/forestall/forestall/agent/internal/datadir"
+	"github.com/forestall/forestall/agent/internal/identity"
 	"github.com/forestall/forestall/agent/internal/monitoring"
 	"github.com/forestall/forestall/agent/internal/outbox"
 	"github.com/forestall/forestall/agent/lease"
@@ -117,8 +119,8 @@ type Agent struct {
 	cfg      Config
 	parts    Parts
 	log      *slog.Logger
-	home     home
-	node     node
+	home     datadir.Dir
+	node     identity.Node
 	keeper   *tlsx.Keeper
 	gossip   *gossip.Gossip // nil: none
 	router   Router         // nil: none
@@ -143,7 +145,7 @@ type Agent struct {
 	heard       atomic.Pointer[heard] // nil: nothing was
 	watchers    keeperOf[*watcher]
 	epochs      epochs
-	keys        keySync
+	keys        *identity.Keys
 	gossiped    gossipedServers
 	shutdown    shutdownState
 }
@@ -177,7 +179,7 @@ func Run(ctx context.Context, cfg Config, parts Parts) error {
 
 func newAgent(ctx context.Context, cfg Config, parts Parts) (_ *Agent, err error) {
 	a := &Agent{cfg: cfg, parts: parts, log: parts.Log, probing: make(chan struct{}, maxAtOnce)}
-	if a.home, err = openHome(cfg.DataDir); err != nil {
+	if a.home, err = datadir.Open(cfg.DataDir); err != nil {
 		return nil, err
 	}
 	defer func() {
@@ -185,17 +187,13 @@ func newAgent(ctx context.Context, cfg Config, parts Parts) (_ *Agent, err error
 			err = errors.Join(err, a.home.Close())
 		}
 	}()
-	if a.node, err = a.home.identify(cfg); err != nil {
+	if a.node, a.keeper, err = identity.Establish(ctx, a.home, cfg.identity(parts.Dial, a.log)); err != nil {
 		return nil, err
 	}
-	if a.keeper, err = a.home.trust(ctx, cfg, &a.node, parts.Dial, a.log); err != nil {
-		return nil, err
-	}
-	if a.assignments, err = assignment.Open(a.home.Dir); err != nil {
+	if a.assignments, err = assignment.Open(a.home); err != nil {
 		a.log.Warn("the last assignment is unreadable; waiting for the next", "err", err)
 		err = nil
 	}
-	a.keys.announced = make(chan uint64, 1)
 	a.loadStopped()
 	a.outbox = outbox.New(parts.Metrics)
 	ec := evidence.Config{Node: cfg.Node, TTL: a.assignments.Current().TTL()}
@@ -251,6 +249,7 @@ func (a *Agent) run(ctx context.Context) error {
 	if a.gossip, err = a.openGossip(); err != nil {
 		return err
 	}
+	a.keys = a.newKeys()
 	defer a.renewLeases(ctx, leases, guard)()
 	group, ctx := errgroup.WithContext(ctx)
 	if l, at := a.listen(); l != nil {
@@ -273,8 +272,8 @@ func (a *Agent) run(ctx context.Context) error {
 	group.Go(func() error { return a.sample(ctx) })
 	group.Go(func() error { return a.watchHardware(ctx) })
 	group.Go(func() error { return a.newUplink(renews.links).Run(ctx) })
-	group.Go(func() error { a.keeper.Renew(ctx, a.renewal); return nil })
-	group.Go(func() error { a.followKeys(ctx); return nil })
+	group.Go(func() error { a.keys.RenewCertificate(ctx); return nil })
+	group.Go(func() error { a.keys.Follow(ctx); return nil })
 	group.Go(func() error { return a.serveStatus(ctx) })
 	group.Go(func() error { a.serveOTLP(ctx); return nil })
 	group.Go(func() error { a.serveShutdown(ctx); return nil })
@@ -344,7 +343,7 @@ func (a *Agent) newUplink(l *links) *uplink {
 		results:  a.runner.Results,
 		heard:    a.hear,
 		checking: a.standing.Begin,
-		security: func() (uint64, bool) { return a.keys.installed.Load(), a.cfg.rootWorkloads() },
+		security: func() (uint64, bool) { return a.keys.Version(), a.cfg.rootWorkloads() },
 		log:      a.log, up: up,
 	}
 }
@@ -364,7 +363,7 @@ type near struct {
 }
 
 func (a *Agent) hear(ack *forestallpb.ReportAck) {
-	a.keys.announce(ack.GetKeysVersion())
+	a.keys.Announce(ack.GetKeysVersion())
 	a.shutdown.hear(ack.GetHandOvers())
 	a.closeFailed(ack.GetFailedEndpoints())
 	h := &heard{at: time.Now(), scores: map[forestall.ResourceID]float64{}, near: map[forestall.GroupID]near{}}
@@ -447,7 +446,7 @@ func (a *Agent) steer(ctx context.Context) error {
 			m = a.assignments.Complete(m)
 			last := a.assignments.Current()
 			if ca := m.GetFederationCa(); !bytes.Equal(ca, last.Message().GetFederationCa()) {
-				a.saveFederationCAs(ca)
+				a.keys.SaveFederationCAs(ca)
 			}
 			next, err := last.Next(m)
 			if err != nil {

@@ -13,6 +13,7 @@ import (
 
 	"github.com/forestall/forestall/agent/internal/conns"
 	"github.com/forestall/forestall/agent/internal/datadir"
+	"github.com/forestall/forestall/agent/internal/identity"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/internal/host/procset"
 	"github.com/forestall/forestall/internal/version"
@@ -105,10 +106,10 @@ func (a *Agent) copied() (reason string) {
 
 // hasOriginal reports whether dir is another data directory of this node.
 func (a *Agent) hasOriginal(dir string) bool {
-	var n node
+	var n identity.Node
 	theirs, err1 := os.Stat(dir)
 	ours, err2 := os.Stat(a.home.Root())
-	return errors.Join(err1, err2) == nil && !os.SameFile(theirs, ours) && datadir.ReadJSON(filepath.Join(dir, "node.json"), &n) == nil && n.InstanceID == a.node.InstanceID
+	return errors.Join(err1, err2) == nil && !os.SameFile(theirs, ours) && datadir.ReadJSON(filepath.Join(dir, identity.File), &n) == nil && n.InstanceID == a.node.InstanceID
 }
 
 // markDuplicate keeps this directory from being used after a restart, and returns the error

@@ -7,7 +7,6 @@ import (
 	"testing"
 
 	"github.com/forestall/forestall"
-	"github.com/forestall/forestall/agent/internal/datadir"
 	"github.com/forestall/forestall/internal/spec/conf"
 )
 
@@ -28,20 +27,6 @@ func FuzzConfig(f *testing.F) {
 		err := c.Check()
 		if _, named := errors.AsType[forestall.FieldErrors](err); err != nil && !named {
 			t.Errorf("%q: %v names no field", data, err)
-		}
-	})
-}
-
-func FuzzANodesIdentityIsItsOwnOrRefused(f *testing.F) {
-	f.Add([]byte(`{"node":"east-1","instance_id":"x","environment":"east"}`))
-	f.Add([]byte(`{"node":"west-1"}`))
-	h := home{datadir.At(f.TempDir())}
-	f.Fuzz(func(t *testing.T, data []byte) {
-		if err := os.WriteFile(h.Path("node.json"), data, 0o600); err != nil {
-			t.Fatal(err)
-		}
-		if n, err := h.identify(Config{Node: "east-1"}); err == nil && n.Node != "east-1" {
-			t.Errorf("%q makes it %+v", data, n)
 		}
 	})
 }

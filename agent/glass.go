@@ -132,7 +132,7 @@ func (p *peers) around(ctx context.Context, as assignment.Assigned, epoch uint64
 			known("%s is reachable and has no primary", m.Node)
 		}
 	}
-	seen, err := p.a.parts.Drivers[as.Spec.Driver].Monitor(ctx, p.a.usable(as).Ref(p.a.home.Dir, p.a.cfg.Address))
+	seen, err := p.a.parts.Drivers[as.Spec.Driver].Monitor(ctx, p.a.usable(as).Ref(p.a.home, p.a.cfg.Address))
 	switch {
 	case err != nil:
 		return fmt.Errorf("cannot check the status of %s: %w", as.Resource.ID, err)

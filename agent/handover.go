@@ -17,6 +17,7 @@ import (
 	"github.com/forestall/forestall/agent/guardian"
 	"github.com/forestall/forestall/agent/internal/assignment"
 	"github.com/forestall/forestall/agent/internal/datadir"
+	"github.com/forestall/forestall/agent/internal/identity"
 	"github.com/forestall/forestall/agent/lease"
 	"github.com/forestall/forestall/internal/net/tlsx"
 )
@@ -136,7 +137,7 @@ func HoldLeases(ctx context.Context, cfg Config, parts Parts) error {
 func holdLeases(ctx context.Context, cfg Config, parts Parts, prepare func(*lease.Keeper, *startWatch) error) error {
 	log, flush := guardian.NonBlocking(parts.Log)
 	defer flush()
-	a := &Agent{cfg: cfg, parts: parts, log: log, home: home{datadir.At(cfg.DataDir)}}
+	a := &Agent{cfg: cfg, parts: parts, log: log, home: datadir.At(cfg.DataDir)}
 	starts, err := watchStarts(a.home.Path("lock"))
 	if err != nil {
 		return err
@@ -145,7 +146,7 @@ func holdLeases(ctx context.Context, cfg Config, parts Parts, prepare func(*leas
 	if a.keeper, err = tlsx.Load(a.home.Path("tls"), a.log); err != nil {
 		return err
 	}
-	if a.assignments, err = assignment.Open(a.home.Dir); err != nil {
+	if a.assignments, err = assignment.Open(a.home); err != nil {
 		a.log.Warn("cannot read the last assignment; using only the configured servers", "err", err)
 	}
 	guard, keep, err := parts.Guardian(a.home.Path("guardian"))
@@ -193,7 +194,7 @@ func (a *Agent) awaitAgent(ctx context.Context, guard Guardian, starts *startWat
 			a.log.Info("a new agent is running; lease holder exiting")
 			return nil
 		}
-		if _, err := os.Stat(a.home.Path("node.json")); errors.Is(err, os.ErrNotExist) || !mayHoldLeases(ctx, guard) {
+		if _, err := os.Stat(a.home.Path(identity.File)); errors.Is(err, os.ErrNotExist) || !mayHoldLeases(ctx, guard) {
 			a.log.Info("this node holds no lease; lease holder exiting")
 			return nil
 		}

@@ -15,6 +15,7 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/agent/internal/assignment"
 	"github.com/forestall/forestall/agent/internal/conns"
+	"github.com/forestall/forestall/agent/internal/identity"
 	"github.com/forestall/forestall/agent/lease"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/internal/net/tlsx"
@@ -45,7 +46,7 @@ func TestPeerConnectionSurvivesKeepalivePings(t *testing.T) {
 		chain, err := ca.Issue(request, id, nil, nil, time.Hour)
 		must(err)
 		must(tlsx.SaveIdentity(dir, ca.CertificatePEM(), chain, key))
-		a := &Agent{log: slog.New(slog.DiscardHandler), node: node{Cluster: "prod"}}
+		a := &Agent{log: slog.New(slog.DiscardHandler), node: identity.Node{Cluster: "prod"}}
 		a.keeper, err = tlsx.Load(dir, a.log)
 		must(err)
 		keyID, err := tlsx.RequestKeyID(request)

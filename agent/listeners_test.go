@@ -19,6 +19,7 @@ import (
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/agent/internal/assignment"
+	"github.com/forestall/forestall/agent/internal/identity"
 	"github.com/forestall/forestall/agent/lease"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/internal/net/netlimit"
@@ -40,7 +41,7 @@ func FuzzPeerRequests(f *testing.F) {
 		f.Fatal(err)
 	}
 	member := &peer.Peer{AuthInfo: credentials.TLSInfo{State: tls.ConnectionState{VerifiedChains: [][]*x509.Certificate{{pair.Leaf}}}}}
-	a := &Agent{log: slog.New(slog.DiscardHandler), node: node{Cluster: id.Cluster}}
+	a := &Agent{log: slog.New(slog.DiscardHandler), node: identity.Node{Cluster: id.Cluster}}
 	a.assignments = storeOf(&assignment.Assignment{Members: map[forestall.GroupID][]lease.Member{"db": {{Node: "e1", Key: tlsx.KeyID(pair.Leaf)}}}})
 	f.Fuzz(func(t *testing.T, data []byte) {
 		p := &peers{a: a, guard: &word{}}

@@ -17,6 +17,7 @@ import (
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/agent/internal/assignment"
+	"github.com/forestall/forestall/agent/internal/identity"
 	"github.com/forestall/forestall/agent/lease"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/internal/net/tlsx"
@@ -60,7 +61,7 @@ func TestOnlyTheGroupsOwnNodesArePromisedAnything(t *testing.T) {
 	before, _ := as(tlsx.RoleAgent, "east-1")
 	other, _ := as(tlsx.RoleAgent, "east-2")
 	server, _ := as(tlsx.RoleServer, "east-1")
-	a := &Agent{log: slog.New(slog.DiscardHandler), node: node{Cluster: "prod"}}
+	a := &Agent{log: slog.New(slog.DiscardHandler), node: identity.Node{Cluster: "prod"}}
 	a.assignments = storeOf(&assignment.Assignment{Members: map[forestall.GroupID][]lease.Member{"db": {{Node: "east-1", Key: key}, {Node: "west-1"}}}})
 	w := &word{}
 	p := &peers{a: a, guard: w}

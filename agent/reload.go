@@ -77,7 +77,7 @@ func (w *watcher) keepConfigured(ctx context.Context) {
 		if last.covers(check, as.EncodedSpec()) {
 			continue
 		}
-		state := w.a.runner.Reload(ctx, w.driver, as.Ref(w.a.home.Dir, w.a.cfg.Address), check.ready && check.tasks == w.a.runner.Effect(w.id).Ended)
+		state := w.a.runner.Reload(ctx, w.driver, as.Ref(w.a.home, w.a.cfg.Address), check.ready && check.tasks == w.a.runner.Effect(w.id).Ended)
 		if state == nil {
 			continue
 		}

@@ -197,7 +197,7 @@ func (a *Agent) stopResource(ctx context.Context, as assignment.Assigned, deadli
 	}
 	ctx, cancel := context.WithDeadline(ctx, deadline)
 	defer cancel()
-	if seen, err := driver.Monitor(ctx, a.usable(as).Ref(a.home.Dir, a.cfg.Address)); err == nil && seen.Running == "no" && !a.runner.Effect(r.ID).Busy {
+	if seen, err := driver.Monitor(ctx, a.usable(as).Ref(a.home, a.cfg.Address)); err == nil && seen.Running == "no" && !a.runner.Effect(r.ID).Busy {
 		return nil
 	}
 	spec, err := json.Marshal(as.Spec)

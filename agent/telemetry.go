@@ -30,7 +30,7 @@ func (w *watcher) sampleDriver(ctx context.Context) {
 	for {
 		call, cancel := context.WithCancel(ctx)
 		w.mu.Lock()
-		ref := w.as.Ref(w.a.home.Dir, w.a.cfg.Address)
+		ref := w.as.Ref(w.a.home, w.a.cfg.Address)
 		w.specChanged = func(spec forestall.GroupSpec) {
 			if !reflect.DeepEqual(spec, ref.Spec) {
 				cancel()

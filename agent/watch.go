@@ -86,7 +86,7 @@ func (w *watcher) run(ctx context.Context) {
 	}
 	reloading.Go(func() { w.keepConfigured(ctx) })
 	logs.Go(func() { w.sampleDriver(ctx) })
-	gone := w.driver.Gone(ctx, w.assigned().Ref(w.a.home.Dir, w.a.cfg.Address))
+	gone := w.driver.Gone(ctx, w.assigned().Ref(w.a.home, w.a.cfg.Address))
 	ticks := time.NewTicker(lookEvery)
 	defer ticks.Stop()
 	again := time.NewTimer(lookEvery)
@@ -127,7 +127,7 @@ func (w *watcher) run(ctx context.Context) {
 // look observes the resource, and tells the leader.
 func (w *watcher) look(ctx context.Context) {
 	as, before := w.assigned(), w.a.runner.Effect(w.id)
-	ref := as.Ref(w.a.home.Dir, w.a.cfg.Address)
+	ref := as.Ref(w.a.home, w.a.cfg.Address)
 	at := time.Now().UTC() // of all that is seen, some may be as old
 	seen, err := w.observe(ctx, ref)
 	if err != nil {

@@ -203,6 +203,14 @@ var table = []row{
 		why:  "checks specs against the node's configuration; it runs nothing",
 	},
 	{
+		from: "agent/internal/identity",
+		may: []string{
+			".", "agent/internal/conns", "agent/internal/datadir", "api/convert", "api/forestallpb", "internal/backoff",
+			"internal/file/durable", "internal/net/gossip", "internal/net/tlsx", "internal/version",
+		},
+		why: "obtains and stores the node's credentials",
+	},
+	{
 		from: "agent/...",
 		may: []string{
 			".", "agent/...", "probes", "drivers", "scoring/detect", "scoring/forecast", "routing", "routing/proxy",

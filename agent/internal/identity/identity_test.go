@@ -1,4 +1,4 @@
-package agent
+package identity
 
 import (
 	"encoding/json"
@@ -17,35 +17,49 @@ import (
 	"github.com/forestall/forestall/internal/testkit/bitrot"
 )
 
+func FuzzANodesIdentityIsItsOwnOrRefused(f *testing.F) {
+	f.Add([]byte(`{"node":"east-1","instance_id":"x","environment":"east"}`))
+	f.Add([]byte(`{"node":"west-1"}`))
+	dir := datadir.At(f.TempDir())
+	f.Fuzz(func(t *testing.T, data []byte) {
+		if err := os.WriteFile(dir.Path(File), data, 0o600); err != nil {
+			t.Fatal(err)
+		}
+		if n, err := identify(dir, Config{Node: "east-1"}); err == nil && n.Node != "east-1" {
+			t.Errorf("%q makes it %+v", data, n)
+		}
+	})
+}
+
 func TestNoFlippedBitGoesUnnoticed(t *testing.T) {
-	dir := t.TempDir()
+	root := t.TempDir()
 	cfg := Config{Node: "east-1", Environment: "east"}
-	read := func(dir string) (string, error) {
-		h := home{datadir.At(dir)}
-		n, err := h.identify(cfg)
+	read := func(root string) (string, error) {
+		dir := datadir.At(root)
+		n, err := identify(dir, cfg)
 		if err != nil {
 			return "", err
 		}
-		store, err := assignment.Open(h.Dir)
+		store, err := assignment.Open(dir)
 		if err != nil {
 			return "", err
 		}
-		keys, err := tlsx.Load(h.Path("tls"), slog.New(slog.DiscardHandler))
+		keys, err := tlsx.Load(dir.Path("tls"), slog.New(slog.DiscardHandler))
 		if err != nil {
 			return "", err
 		}
-		key, err := gossip.LoadKey(h.Path("tls"))
+		key, err := gossip.LoadKey(dir.Path("tls"))
 		if err != nil {
 			return "", err
 		}
 		told, err := json.Marshal(store.Current()) // no pointers
 		return fmt.Sprintf("%+v %s %x %x", n, told, keys.Certificate().Leaf.Raw, key), err
 	}
-	h := home{datadir.At(dir)}
-	if err := os.Mkdir(h.Path("tls"), 0o700); err != nil {
+	dir := datadir.At(root)
+	if err := os.Mkdir(dir.Path("tls"), 0o700); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := h.identify(cfg); err != nil {
+	if _, err := identify(dir, cfg); err != nil {
 		t.Fatal(err)
 	}
 	ca, err := tlsx.NewCA("c1")
@@ -61,13 +75,13 @@ func TestNoFlippedBitGoesUnnoticed(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := h.joined(cfg, &node{Node: cfg.Node, InstanceID: "i"}, key, &forestallpb.EnrollResponse{
+	if err := joined(dir, cfg, &Node{Node: cfg.Node, InstanceID: "i"}, key, &forestallpb.EnrollResponse{
 		Certificate: chain, Ca: ca.CertificatePEM(), Cluster: "c1", Environment: "east", Gossip: []string{"10.0.0.1:7946"}, GossipKey: make([]byte, gossip.KeySize),
 	}); err != nil {
 		t.Fatal(err)
 	}
 	m := &forestallpb.Assignment{Revision: 7, Leased: []string{"db"}, Members: []*forestallpb.Member{{Group: "db", Node: "west-1", Peer: "10.0.1.1:7600"}}}
-	store, openErr := assignment.Open(h.Dir)
+	store, openErr := assignment.Open(dir)
 	a, decodeErr := assignment.Decode(m)
 	if err := errors.Join(openErr, decodeErr); err != nil {
 		t.Fatal(err)
@@ -75,5 +89,5 @@ func TestNoFlippedBitGoesUnnoticed(t *testing.T) {
 	if err := store.Commit(a); err != nil {
 		t.Fatal(err)
 	}
-	bitrot.Flip(t, dir, read)
+	bitrot.Flip(t, root, read)
 }

@@ -1,0 +1,133 @@
+// Package identity manages a node's identity and credentials. It joins the cluster with a
+// token, renews the node's certificate, and installs rotated CAs and gossip keys.
+package identity
+
+import (
+	"context"
+	"crypto/rand"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"os"
+	"slices"
+	"time"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/agent/internal/conns"
+	"github.com/forestall/forestall/agent/internal/datadir"
+	"github.com/forestall/forestall/internal/file/durable"
+	"github.com/forestall/forestall/internal/net/tlsx"
+)
+
+// File is the name of the file in the data directory that holds the Node.
+const File = "node.json"
+
+// Config describes the node that joins a cluster.
+type Config struct {
+	Node        forestall.NodeID
+	Environment forestall.EnvironmentID // optional; must match the token's
+	Address     string
+	Slots       int
+	Servers     []string               // tried in this order when joining
+	Token       func() (string, error) // returns the join token
+	Dial        conns.Dialer
+	Log         *slog.Logger
+}
+
+// Establish returns the identity and certificate that are stored in dir. A node that has no
+// certificate joins the cluster first, which blocks until a server responds.
+func Establish(ctx context.Context, dir datadir.Dir, cfg Config) (Node, *tlsx.Keeper, error) {
+	n, err := identify(dir, cfg)
+	if err != nil {
+		return n, nil, err
+	}
+	keeper, err := trust(ctx, dir, cfg, &n)
+	return n, keeper, err
+}
+
+// Node is what node.json says. It is written once; a directory that belongs to
+// another node or cluster is refused rather than taken over.
+type Node struct {
+	Node        forestall.NodeID        `json:"node"`
+	InstanceID  string                  `json:"instance_id"`
+	Cluster     string                  `json:"cluster,omitempty"` // empty until joined
+	Environment forestall.EnvironmentID `json:"environment,omitempty"`
+	Gossip      []string                `json:"gossip,omitempty"` // addresses to join
+	CAs         []string                `json:"cas,omitempty"`    // fingerprints of the cluster's earlier CAs
+}
+
+// identify says who this node is; the first time it draws an instance id.
+func identify(dir datadir.Dir, cfg Config) (Node, error) {
+	var n Node
+	data, err := os.ReadFile(dir.Path(File))
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		if tlsx.HasIdentity(dir.Path("tls")) {
+			return n, fmt.Errorf("data directory %s has a certificate but no node.json: restore the file, or start with an empty directory and a new join token", dir.Root())
+		}
+		n = Node{Node: cfg.Node, InstanceID: rand.Text(), Environment: cfg.Environment}
+		return n, dir.WriteJSON(File, n)
+	case err != nil:
+		return n, fmt.Errorf("read the node's identity: %w", err)
+	}
+	if data, err = durable.Unseal(data); err == nil {
+		err = json.Unmarshal(data, &n)
+	}
+	if err != nil {
+		return n, fmt.Errorf("read %s: %w: restore it, or start with an empty data directory and a new join token", dir.Path(File), err)
+	}
+	if n.Node != cfg.Node {
+		return n, fmt.Errorf("data directory %s belongs to node %q, this is %q: give each node a directory of its own", dir.Root(), n.Node, cfg.Node)
+	}
+	return n, nil
+}
+
+// trust returns the node's certificate, joining the cluster first where it has
+// none.
+func trust(ctx context.Context, dir datadir.Dir, cfg Config, n *Node) (*tlsx.Keeper, error) {
+	if !tlsx.HasIdentity(dir.Path("tls")) {
+		if err := join(ctx, dir, cfg, n); err != nil {
+			return nil, err
+		}
+	} else if text, err := cfg.Token(); err == nil {
+		if err := sameCluster(dir, text, n.CAs); err != nil {
+			return nil, err
+		}
+	}
+	keeper, err := tlsx.Load(dir.Path("tls"), cfg.Log)
+	if err != nil {
+		return nil, err
+	}
+	id := keeper.Identity()
+	switch end := keeper.Certificate().Leaf.NotAfter; {
+	case time.Now().After(end):
+		return nil, fmt.Errorf("the certificate in %s expired at %s: remove that directory and join again with a new token (forestall token create --role agent)", dir.Path("tls"), end.Format(time.RFC3339))
+	case id.Role != tlsx.RoleAgent || id.Name != string(n.Node):
+		return nil, fmt.Errorf("the certificate in %s belongs to %s, not to agent %s", dir.Path("tls"), id, n.Node)
+	case n.Cluster != "" && id.Cluster != n.Cluster:
+		return nil, fmt.Errorf("the certificate in %s belongs to cluster %s, but the node joined %s", dir.Path("tls"), id.Cluster, n.Cluster)
+	}
+	n.Cluster = id.Cluster
+	return keeper, nil
+}
+
+// sameCluster refuses a token of another cluster than the one already joined:
+// that is a mix-up, and the token would silently do nothing.
+func sameCluster(dir datadir.Dir, text string, earlier []string) error {
+	t, err := tlsx.ParseToken(text)
+	if err != nil {
+		return err
+	}
+	ca, err := os.ReadFile(dir.Path("tls", "ca.crt"))
+	if err != nil {
+		return fmt.Errorf("read the cluster's CA: %w", err)
+	}
+	if _, err := tlsx.CAHash(ca); err != nil {
+		return fmt.Errorf("read the cluster's CA: %w", err)
+	} else if !slices.Contains(append(tlsx.Fingerprints(ca), earlier...), t.CAHash) {
+		return fmt.Errorf("the join token is for another cluster: remove the token to stay in the current cluster, or use an empty data directory to join the other one")
+	}
+	return nil
+}
