@@ -39,16 +39,16 @@ type Config struct {
 // Establish returns the identity and certificate that are stored in dir. A node that has no
 // certificate joins the cluster first, which blocks until a server responds.
 func Establish(ctx context.Context, dir datadir.Dir, cfg Config) (Node, *tlsx.Keeper, error) {
-	n, err := identify(dir, cfg)
+	n, err := loadOrCreate(dir, cfg)
 	if err != nil {
 		return n, nil, err
 	}
-	keeper, err := trust(ctx, dir, cfg, &n)
+	keeper, err := loadCertificate(ctx, dir, cfg, &n)
 	return n, keeper, err
 }
 
-// Node is what node.json says. It is written once; a directory that belongs to
-// another node or cluster is refused rather than taken over.
+// Node is the content of File. A directory that belongs to another node or cluster is
+// rejected, not taken over.
 type Node struct {
 	Node        forestall.NodeID        `json:"node"`
 	InstanceID  string                  `json:"instance_id"`
@@ -58,8 +58,9 @@ type Node struct {
 	CAs         []string                `json:"cas,omitempty"`    // fingerprints of the cluster's earlier CAs
 }
 
-// identify says who this node is; the first time it draws an instance id.
-func identify(dir datadir.Dir, cfg Config) (Node, error) {
+// loadOrCreate reads the node's identity. At the first start, it creates one with a random
+// instance ID.
+func loadOrCreate(dir datadir.Dir, cfg Config) (Node, error) {
 	var n Node
 	data, err := os.ReadFile(dir.Path(File))
 	switch {
@@ -84,15 +85,15 @@ func identify(dir datadir.Dir, cfg Config) (Node, error) {
 	return n, nil
 }
 
-// trust returns the node's certificate, joining the cluster first where it has
-// none.
-func trust(ctx context.Context, dir datadir.Dir, cfg Config, n *Node) (*tlsx.Keeper, error) {
+// loadCertificate returns the node's certificate. If there is none, it joins the cluster
+// first.
+func loadCertificate(ctx context.Context, dir datadir.Dir, cfg Config, n *Node) (*tlsx.Keeper, error) {
 	if !tlsx.HasIdentity(dir.Path("tls")) {
 		if err := join(ctx, dir, cfg, n); err != nil {
 			return nil, err
 		}
 	} else if text, err := cfg.Token(); err == nil {
-		if err := sameCluster(dir, text, n.CAs); err != nil {
+		if err := checkTokenCluster(dir, text, n.CAs); err != nil {
 			return nil, err
 		}
 	}
@@ -113,9 +114,9 @@ func trust(ctx context.Context, dir datadir.Dir, cfg Config, n *Node) (*tlsx.Kee
 	return keeper, nil
 }
 
-// sameCluster refuses a token of another cluster than the one already joined:
-// that is a mix-up, and the token would silently do nothing.
-func sameCluster(dir datadir.Dir, text string, earlier []string) error {
+// checkTokenCluster rejects a join token of another cluster than the one that the node has
+// joined. Such a token is a configuration error, and would otherwise be ignored silently.
+func checkTokenCluster(dir datadir.Dir, text string, earlier []string) error {
 	t, err := tlsx.ParseToken(text)
 	if err != nil {
 		return err

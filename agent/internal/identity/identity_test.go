@@ -17,7 +17,7 @@ import (
 	"github.com/forestall/forestall/internal/testkit/bitrot"
 )
 
-func FuzzANodesIdentityIsItsOwnOrRefused(f *testing.F) {
+func FuzzNodeFileMatchesNodeOrIsRejected(f *testing.F) {
 	f.Add([]byte(`{"node":"east-1","instance_id":"x","environment":"east"}`))
 	f.Add([]byte(`{"node":"west-1"}`))
 	dir := datadir.At(f.TempDir())
@@ -25,8 +25,8 @@ func FuzzANodesIdentityIsItsOwnOrRefused(f *testing.F) {
 		if err := os.WriteFile(dir.Path(File), data, 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if n, err := identify(dir, Config{Node: "east-1"}); err == nil && n.Node != "east-1" {
-			t.Errorf("%q makes it %+v", data, n)
+		if n, err := loadOrCreate(dir, Config{Node: "east-1"}); err == nil && n.Node != "east-1" {
+			t.Errorf("%q was accepted as %+v", data, n)
 		}
 	})
 }
@@ -36,7 +36,7 @@ func TestNoFlippedBitGoesUnnoticed(t *testing.T) {
 	cfg := Config{Node: "east-1", Environment: "east"}
 	read := func(root string) (string, error) {
 		dir := datadir.At(root)
-		n, err := identify(dir, cfg)
+		n, err := loadOrCreate(dir, cfg)
 		if err != nil {
 			return "", err
 		}
@@ -52,30 +52,30 @@ func TestNoFlippedBitGoesUnnoticed(t *testing.T) {
 		if err != nil {
 			return "", err
 		}
-		told, err := json.Marshal(store.Current()) // no pointers
-		return fmt.Sprintf("%+v %s %x %x", n, told, keys.Certificate().Leaf.Raw, key), err
+		encoded, err := json.Marshal(store.Current()) // unlike %+v, JSON contains no pointer values
+		return fmt.Sprintf("%+v %s %x %x", n, encoded, keys.Certificate().Leaf.Raw, key), err
 	}
 	dir := datadir.At(root)
 	if err := os.Mkdir(dir.Path("tls"), 0o700); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := identify(dir, cfg); err != nil {
+	if _, err := loadOrCreate(dir, cfg); err != nil {
 		t.Fatal(err)
 	}
 	ca, err := tlsx.NewCA("c1")
 	if err != nil {
 		t.Fatal(err)
 	}
-	who := tlsx.Identity{Cluster: "c1", Role: tlsx.RoleAgent, Name: string(cfg.Node)}
-	key, request, err := tlsx.NewRequest(who)
+	id := tlsx.Identity{Cluster: "c1", Role: tlsx.RoleAgent, Name: string(cfg.Node)}
+	key, request, err := tlsx.NewRequest(id)
 	if err != nil {
 		t.Fatal(err)
 	}
-	chain, err := ca.Issue(request, who, nil, nil, time.Hour)
+	chain, err := ca.Issue(request, id, nil, nil, time.Hour)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := joined(dir, cfg, &Node{Node: cfg.Node, InstanceID: "i"}, key, &forestallpb.EnrollResponse{
+	if err := saveEnrollment(dir, cfg, &Node{Node: cfg.Node, InstanceID: "i"}, key, &forestallpb.EnrollResponse{
 		Certificate: chain, Ca: ca.CertificatePEM(), Cluster: "c1", Environment: "east", Gossip: []string{"10.0.0.1:7946"}, GossipKey: make([]byte, gossip.KeySize),
 	}); err != nil {
 		t.Fatal(err)

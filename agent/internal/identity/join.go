@@ -31,12 +31,12 @@ func Enroll(ctx context.Context, dataDir string, cfg Config) (_ forestall.Enviro
 		}
 		defer func() { err = errors.Join(err, dir.Close()) }()
 	}
-	n, err := identify(dir, cfg)
+	n, err := loadOrCreate(dir, cfg)
 	if err != nil {
 		return "", err
 	}
 	isNew := n.Cluster == ""
-	_, err = trust(ctx, dir, cfg, &n)
+	_, err = loadCertificate(ctx, dir, cfg, &n)
 	if err != nil && joining && (!retryable(err) || tlsx.HasIdentity(dir.Path("tls"))) {
 		// The name or the token's role was wrong. Leave nothing that blocks another attempt.
 		if err = errors.Join(err, os.RemoveAll(dir.Path("tls"))); isNew {
@@ -46,9 +46,9 @@ func Enroll(ctx context.Context, dataDir string, cfg Config) (_ forestall.Enviro
 	return n.Environment, err
 }
 
-// join presents the token to the servers in turn until one answers. The key is
-// made here and never leaves. Asking again after an answer that was lost is safe:
-// the token stays good for the node that used it.
+// join sends the token to each server in turn until one responds. The private key is generated
+// here and never leaves the node. Retrying after a lost response is safe, because the token
+// stays valid for the node that used it.
 func join(ctx context.Context, dir datadir.Dir, cfg Config, n *Node) error {
 	text, err := cfg.Token()
 	if err != nil {
@@ -67,25 +67,25 @@ func join(ctx context.Context, dir datadir.Dir, cfg Config, n *Node) error {
 		Address: cfg.Address, Slots: int32(cfg.Slots), Version: version.String(),
 	}
 	pinned := tlsx.PinnedConfig(token.CAHash, "h2")
-	var stranger atomic.Pointer[error] // why the server last asked is not of the token's cluster
+	var foreignCA atomic.Pointer[error] // set if the latest server's certificate is not from the token's CA
 	verify := pinned.VerifyConnection
 	pinned.VerifyConnection = func(cs tls.ConnectionState) error {
-		err := verify(cs) // gRPC would tell us only its text
+		err := verify(cs) // gRPC would return only the error's text
 		if err != nil {
-			stranger.Store(&err)
+			foreignCA.Store(&err)
 		}
 		return err
 	}
 	for try := 0; ; try++ {
-		strangers := 0
+		foreign := 0
 		for _, server := range cfg.Servers {
-			stranger.Store(nil)
+			foreignCA.Store(nil)
 			reply, err := enroll(ctx, server, pinned, cfg.Dial, request)
-			if stranger.Load() != nil {
-				strangers++
+			if foreignCA.Load() != nil {
+				foreign++
 			}
 			if err == nil {
-				return joined(dir, cfg, n, keyPEM, reply)
+				return saveEnrollment(dir, cfg, n, keyPEM, reply)
 			}
 			if ctx.Err() != nil {
 				return fmt.Errorf("join the cluster: %w", ctx.Err())
@@ -98,8 +98,8 @@ func join(ctx context.Context, dir datadir.Dir, cfg Config, n *Node) error {
 			}
 			cfg.Log.Warn("cannot join yet; trying the next server", "peer", server, "err", err)
 		}
-		if strangers == len(cfg.Servers) { // no waiting makes them ours
-			return fmt.Errorf("join the cluster through %s: %w", strings.Join(cfg.Servers, ", "), *stranger.Load())
+		if foreign == len(cfg.Servers) { // all servers belong to another cluster, so retrying is useless
+			return fmt.Errorf("join the cluster through %s: %w", strings.Join(cfg.Servers, ", "), *foreignCA.Load())
 		}
 		if err := conns.Reconnect.Wait(ctx, try); err != nil {
 			return fmt.Errorf("join the cluster: %w", err)
@@ -107,7 +107,7 @@ func join(ctx context.Context, dir datadir.Dir, cfg Config, n *Node) error {
 	}
 }
 
-// retryable reports whether another server, or another moment, may say yes.
+// retryable reports whether another server, or a later attempt, may succeed.
 func retryable(err error) bool {
 	for _, final := range []error{
 		forestall.ErrInvalid, forestall.ErrPermissionDenied, forestall.ErrUnknown, forestall.ErrExists,
@@ -127,12 +127,12 @@ func enroll(ctx context.Context, server string, trust *tls.Config, dial conns.Di
 	if err != nil {
 		return nil, err
 	}
-	defer conn.Close() //nolint:errcheck // the answer is in hand
+	defer conn.Close()
 	reply, err := forestallpb.NewEnrollmentClient(conn).Enroll(ctx, request)
 	return reply, convert.FromError(err)
 }
 
-func joined(dir datadir.Dir, cfg Config, n *Node, keyPEM []byte, reply *forestallpb.EnrollResponse) error {
+func saveEnrollment(dir datadir.Dir, cfg Config, n *Node, keyPEM []byte, reply *forestallpb.EnrollResponse) error {
 	if cfg.Environment != "" && reply.GetEnvironment() != "" && reply.GetEnvironment() != string(cfg.Environment) {
 		return fmt.Errorf("the join token is for environment %q, but the configuration says %q", reply.GetEnvironment(), cfg.Environment)
 	}
@@ -146,5 +146,5 @@ func joined(dir datadir.Dir, cfg Config, n *Node, keyPEM []byte, reply *forestal
 	if err := dir.WriteJSON(File, n); err != nil {
 		return err
 	}
-	return tlsx.SaveIdentity(dir.Path("tls"), reply.GetCa(), reply.GetCertificate(), keyPEM) // node.crt comes last: without it, we join again
+	return tlsx.SaveIdentity(dir.Path("tls"), reply.GetCa(), reply.GetCertificate(), keyPEM) // node.crt is written last: without it, the node joins again
 }

@@ -47,7 +47,7 @@ type KeysConfig struct {
 type Keys struct {
 	cfg KeysConfig
 
-	announced chan uint64 // by the leader, with each acknowledgement
+	announced chan uint64 // the leader's version, from each acknowledgement
 	installed atomic.Uint64
 	// federationChanged is set when the CAs of other datacenters have been stored.
 	federationChanged atomic.Bool
@@ -62,7 +62,7 @@ func NewKeys(cfg KeysConfig) *Keys { return &Keys{cfg: cfg, announced: make(chan
 func (k *Keys) Version() uint64 { return k.installed.Load() }
 
 // RenewCertificate renews the node's certificate before it expires, until ctx ends.
-func (k *Keys) RenewCertificate(ctx context.Context) { k.cfg.Keeper.Renew(ctx, k.renewal) }
+func (k *Keys) RenewCertificate(ctx context.Context) { k.cfg.Keeper.Renew(ctx, k.requestRenewal) }
 
 // Announce passes the leader's key version to Follow. It never blocks.
 func (k *Keys) Announce(version uint64) {
@@ -135,7 +135,7 @@ func (k *Keys) syncKeys(ctx context.Context) error {
 	err = errors.Join(
 		gossip.UpdateKey(k.cfg.Dir.Path("tls"), keys[0]), k.saveWorkloadCAs(),
 		tlsx.WorkloadIn(k.cfg.Dir.Root()).SavePair(r.GetWorkloadCertificate(), key, r.GetCaBundle()),
-		k.cfg.Keeper.Trust(ctx, r.GetCaBundle(), k.renewal))
+		k.cfg.Keeper.Trust(ctx, r.GetCaBundle(), k.requestRenewal))
 	if err == nil {
 		k.installed.Store(r.GetVersion())
 	}
@@ -159,7 +159,7 @@ func (k *Keys) rememberJoinCA(bundle []byte) error {
 	if bytes.Equal(bundle, k.cfg.Keeper.Bundle()) {
 		return nil
 	}
-	n, err := identify(k.cfg.Dir, k.cfg.Config)
+	n, err := loadOrCreate(k.cfg.Dir, k.cfg.Config)
 	if err != nil {
 		return err
 	}
@@ -192,9 +192,9 @@ func (k *Keys) SaveFederationCAs(bundle []byte) {
 	k.federationChanged.Store(true)
 }
 
-// renewal asks the servers in turn for another certificate for the same key. The
-// present one, on the connection, says who asks.
-func (k *Keys) renewal(ctx context.Context, request []byte) ([]byte, error) {
+// requestRenewal asks each server in turn for a new certificate for the same key. The current
+// certificate authenticates the request.
+func (k *Keys) requestRenewal(ctx context.Context, request []byte) ([]byte, error) {
 	var errs []error
 	for _, server := range k.cfg.KnownServers() {
 		reply, err := enroll(ctx, server, k.cfg.Keeper.ClientConfig("h2"), k.cfg.Dial, &forestallpb.EnrollRequest{
