@@ -35,6 +35,7 @@ import (
 	"github.com/forestall/forestall/agent/internal/assignment"
 	"github.com/forestall/forestall/agent/internal/conns"
 	"github.com/forestall/forestall/agent/internal/datadir"
+	"github.com/forestall/forestall/agent/internal/duplicate"
 	"github.com/forestall/forestall/agent/internal/identity"
 	"github.com/forestall/forestall/agent/internal/monitoring"
 	"github.com/forestall/forestall/agent/internal/outbox"
@@ -165,11 +166,12 @@ func Run(ctx context.Context, cfg Config, parts Parts) error {
 	if err != nil {
 		return err
 	}
-	if err = a.waitWhileCopy(ctx); err == nil {
+	copies := duplicate.Detector{Dir: a.home, Node: a.node, Address: cfg.Address, Servers: a.servers, Dial: a.dial, Log: a.log}
+	if err = copies.WaitWhileCopy(ctx); err == nil {
 		err = a.run(netallow.With(ctx, cfg.Addresses()))
 	}
-	if errors.Is(err, errDuplicate) {
-		err = a.markDuplicate()
+	if errors.Is(err, duplicate.ErrDetected) {
+		err = copies.Mark()
 	}
 	if ctx.Err() != nil && errors.Is(err, context.Canceled) {
 		err = nil
@@ -317,7 +319,7 @@ func (a *Agent) newUplink(l *links) *uplink {
 				Version: version.String(), Epochs: map[string]uint64{}, Peer: a.peerAt, Federates: true, Deltas: true,
 				Environment: string(a.node.Environment), Address: a.cfg.Address, Slots: int32(a.cfg.Slots), //nolint:gosec // the configuration was checked
 			}
-			h.BootId, h.Gossip = a.bootID(), a.gossipAddress()
+			h.BootId, h.Gossip = duplicate.BootID(a.home.Root()), a.gossipAddress()
 			h.Holdings, h.Complete = a.holdings(ctx)
 			h.CrossSite = a.assignments.Current().Message().GetCrossSite()
 			for g, e := range a.epochs.read(ctx) {

@@ -10,6 +10,7 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/agent/internal/assignment"
 	"github.com/forestall/forestall/agent/internal/conns"
+	"github.com/forestall/forestall/agent/internal/duplicate"
 	"github.com/forestall/forestall/agent/lease"
 	"github.com/forestall/forestall/api/convert"
 	"github.com/forestall/forestall/api/forestallpb"
@@ -25,7 +26,7 @@ type renewer struct {
 }
 
 func (a *Agent) newRenewer() *renewer {
-	return &renewer{links: &links{servers: a.servers, Pool: conns.Pool[string]{Dial: a.dial}}, crossSite: a.isCrossSite, bootID: a.bootID()}
+	return &renewer{links: &links{servers: a.servers, Pool: conns.Pool[string]{Dial: a.dial}}, crossSite: a.isCrossSite, bootID: duplicate.BootID(a.home.Root())}
 }
 
 // hedge is the part of a request's time, one in so many, after which the other

@@ -19,6 +19,7 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/agent/internal/assignment"
 	"github.com/forestall/forestall/agent/internal/conns"
+	"github.com/forestall/forestall/agent/internal/duplicate"
 	"github.com/forestall/forestall/agent/internal/outbox"
 	"github.com/forestall/forestall/agent/lease"
 	"github.com/forestall/forestall/api/convert"
@@ -108,7 +109,7 @@ func (h *hunt) after(address, hint string, found bool) (to string, wait bool) {
 }
 
 // Run stays connected to the leader, reconnecting as needed, until ctx is cancelled. It fails
-// only with errDuplicate.
+// only with duplicate.ErrDetected.
 func (u *uplink) Run(ctx context.Context) error {
 	var background sync.WaitGroup
 	defer background.Wait()
@@ -127,7 +128,7 @@ func (u *uplink) Run(ctx context.Context) error {
 		}
 		took := time.Since(began)
 		switch {
-		case errors.Is(err, errDuplicate):
+		case errors.Is(err, duplicate.ErrDetected):
 			return err
 		case found:
 			refused = ""
@@ -337,7 +338,7 @@ func (s *session) receive(ctx context.Context) error {
 		m, err := s.stream.Recv()
 		if err != nil {
 			if len(s.stream.Trailer().Get(convert.DuplicateTrailer)) > 0 {
-				return errDuplicate
+				return duplicate.ErrDetected
 			}
 			return convert.FromError(err)
 		}

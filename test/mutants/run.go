@@ -54,6 +54,7 @@ var suites = []suite{
 	{pkg: "server/fsm", drawn: true},
 	{pkg: "agent/guardian", drawn: true, skip: "DetectsEachMutant|WhenProcessesDieOrFreeze|SurvivesGuardianAndBackupRestarts"},
 	{pkg: "agent/internal/allow"},
+	{pkg: "agent/internal/duplicate"},
 	{pkg: "agent"},
 	{pkg: "cmd/agent"},
 	{pkg: "drivers/systemd", skip: "Conformance|Fence|Adoption|Journal|AnotherUnit"}, // those need the systemd lab
@@ -238,6 +239,7 @@ var within = map[string][]string{
 	".":                                {"server/fsm", "server/operation", "server/scheduler", "internal/analysis/simulator"},
 	"agent":                            {"sim/bubble"},
 	"agent/internal/allow":             {"agent", "sim/bubble"},
+	"agent/internal/duplicate":         {"agent", "sim/bubble"},
 	"agent/act":                        {"sim/bubble"},
 	"api/rpc":                          {"sim/bubble"},
 	"probes":                           {"cmd/agent"},

@@ -211,6 +211,15 @@ var table = []row{
 		why: "obtains and stores the node's credentials",
 	},
 	{
+		from: "agent/internal/duplicate",
+		may: []string{
+			"agent/internal/conns", "agent/internal/datadir", "agent/internal/identity", "api/forestallpb", "internal/host/procset",
+			"internal/version",
+		},
+		third: []string{"google.golang.org/grpc"},
+		why:   "runs before the rest of the agent, and must start none of it",
+	},
+	{
 		from: "agent/...",
 		may: []string{
 			".", "agent/...", "probes", "drivers", "scoring/detect", "scoring/forecast", "routing", "routing/proxy",

@@ -1,15 +1,23 @@
-package agent
+// Package duplicate keeps an agent from running on a copy of another agent's data directory.
+//
+// Such an agent would report the node's resources as stopped. The leader would restart them
+// from the copied data, next to the original ones. A copy therefore runs nothing, even while
+// the original is unreachable, until an operator confirms a move.
+package duplicate
 
 import (
 	"context"
 	"crypto/sha256"
 	"errors"
 	"fmt"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"strings"
 	"syscall"
 	"time"
+
+	"google.golang.org/grpc"
 
 	"github.com/forestall/forestall/agent/internal/conns"
 	"github.com/forestall/forestall/agent/internal/datadir"
@@ -19,18 +27,24 @@ import (
 	"github.com/forestall/forestall/internal/version"
 )
 
-// An agent on a copy of the data directory would report the node's resources as stopped. The
-// leader would restart them from the copied data, next to the original ones. A copy therefore
-// runs nothing, even while the original is unreachable, until an operator confirms a move.
-
 const (
 	originFile = "origin.json"
 	// copyReportEvery is the interval at which a copy reports itself and rereads originFile.
 	copyReportEvery = 2 * time.Second
 )
 
-// errDuplicate ends an agent that the leader has found to be a copy.
-var errDuplicate = errors.New("another agent with this identity is running")
+// ErrDetected ends an agent that the leader has found to be a copy.
+var ErrDetected = errors.New("another agent with this identity is running")
+
+// Detector checks whether a data directory is a copy. Its only state is a file in that directory.
+type Detector struct {
+	Dir     datadir.Dir
+	Node    identity.Node
+	Address string          // the node's host name or IP address
+	Servers func() []string // a copy reports itself to these
+	Dial    func(server string) (*grpc.ClientConn, error)
+	Log     *slog.Logger
+}
 
 // hostID reads an identifier of this host, or returns "" if it is unavailable.
 func hostID(path string) string {
@@ -46,11 +60,11 @@ func digest(id string) string {
 	return fmt.Sprintf("%.16x", sha256.Sum256([]byte("forestall "+id)))
 }
 
-// bootID returns Hello.boot_id. The directory's lock admits only one agent per value.
-func (a *Agent) bootID() string {
+// BootID returns Hello.boot_id for the data directory at root. The directory's lock admits only one agent per value.
+func BootID(root string) string {
 	var dir syscall.Stat_t
 	boot := procset.BootID()
-	if boot == "" || syscall.Stat(a.home.Root(), &dir) != nil {
+	if boot == "" || syscall.Stat(root, &dir) != nil {
 		return ""
 	}
 	return digest(fmt.Sprint(boot, " ", dir.Dev, " ", dir.Ino))
@@ -65,9 +79,9 @@ type origin struct {
 	Duplicate bool   `json:"duplicate,omitempty"` // the leader found another agent with this identity
 }
 
-func (a *Agent) here() origin {
-	dir, _ := filepath.Abs(a.home.Root()) // empty only without a working directory
-	return origin{Hardware: digest(hostID("/sys/class/dmi/id/product_uuid")), System: digest(hostID("/etc/machine-id")), Address: a.cfg.Address, Dir: dir}
+func (d Detector) here() origin {
+	dir, _ := filepath.Abs(d.Dir.Root()) // empty only without a working directory
+	return origin{Hardware: digest(hostID("/sys/class/dmi/id/product_uuid")), System: digest(hostID("/etc/machine-id")), Address: d.Address, Dir: dir}
 }
 
 // otherHost reports whether two of the three marks of a host differ. One alone changes with a
@@ -83,60 +97,60 @@ func (o origin) otherHost(now origin) bool {
 }
 
 // copied returns why the data directory is a copy. Otherwise it records the present host.
-func (a *Agent) copied() (reason string) {
+func (d Detector) copied() (reason string) {
 	var was origin
-	now := a.here()
-	if datadir.ReadJSON(a.home.Path(originFile), &was) != nil {
+	now := d.here()
+	if datadir.ReadJSON(d.Dir.Path(originFile), &was) != nil {
 		was = origin{} // the leader's check remains
 	}
 	switch {
 	case was.Duplicate:
-		return errDuplicate.Error()
+		return ErrDetected.Error()
 	case was.otherHost(now):
 		return "it was last used on another host, at " + was.Address
-	case was.Dir != "" && a.hasOriginal(was.Dir):
+	case was.Dir != "" && d.hasOriginal(was.Dir):
 		return "the original is still in " + was.Dir
 	case was != now:
-		if err := a.home.WriteJSON(originFile, now); err != nil {
-			a.log.Warn("cannot record the host of the data directory", "err", err)
+		if err := d.Dir.WriteJSON(originFile, now); err != nil {
+			d.Log.Warn("cannot record the host of the data directory", "err", err)
 		}
 	}
 	return ""
 }
 
 // hasOriginal reports whether dir is another data directory of this node.
-func (a *Agent) hasOriginal(dir string) bool {
+func (d Detector) hasOriginal(dir string) bool {
 	var n identity.Node
 	theirs, err1 := os.Stat(dir)
-	ours, err2 := os.Stat(a.home.Root())
-	return errors.Join(err1, err2) == nil && !os.SameFile(theirs, ours) && datadir.ReadJSON(filepath.Join(dir, identity.File), &n) == nil && n.InstanceID == a.node.InstanceID
+	ours, err2 := os.Stat(d.Dir.Root())
+	return errors.Join(err1, err2) == nil && !os.SameFile(theirs, ours) && datadir.ReadJSON(filepath.Join(dir, identity.File), &n) == nil && n.InstanceID == d.Node.InstanceID
 }
 
-// markDuplicate keeps this directory from being used after a restart, and returns the error
+// Mark keeps this directory from being used after a restart, and returns the error
 // with which the agent exits.
-func (a *Agent) markDuplicate() error {
-	o := a.here()
+func (d Detector) Mark() error {
+	o := d.here()
 	o.Duplicate = true
-	return errors.Join(fmt.Errorf("%w; %s", errDuplicate, a.copyRemedy()), a.home.WriteJSON(originFile, o))
+	return errors.Join(fmt.Errorf("%w; %s", ErrDetected, d.copyRemedy()), d.Dir.WriteJSON(originFile, o))
 }
 
-func (a *Agent) copyRemedy() string {
-	return fmt.Sprintf("to add a node, empty %s and join under another name; if node %s has moved here, stop its former host permanently and delete %s", a.home.Root(), a.cfg.Node, a.home.Path(originFile))
+func (d Detector) copyRemedy() string {
+	return fmt.Sprintf("to add a node, empty %s and join under another name; if node %s has moved here, stop its former host permanently and delete %s", d.Dir.Root(), d.Node.Node, d.Dir.Path(originFile))
 }
 
-// waitWhileCopy returns nil once the data directory is not considered a copy. Until then it
+// WaitWhileCopy returns nil once the data directory is not considered a copy. Until then it
 // only reports that to the leader, which raises an alert.
-func (a *Agent) waitWhileCopy(ctx context.Context) error {
-	reason := a.copied()
+func (d Detector) WaitWhileCopy(ctx context.Context) error {
+	reason := d.copied()
 	if reason == "" {
 		return nil
 	}
-	a.log.Error("the data directory is a copy, so this agent runs nothing", "reason", reason, "remedy", a.copyRemedy())
-	servers := conns.Pool[string]{Dial: a.dial}
+	d.Log.Error("the data directory is a copy, so this agent runs nothing", "reason", reason, "remedy", d.copyRemedy())
+	servers := conns.Pool[string]{Dial: d.Dial}
 	defer servers.Close()
-	for a.copied() != "" {
-		for _, server := range a.servers() {
-			a.reportCopy(ctx, &servers, server)
+	for d.copied() != "" {
+		for _, server := range d.Servers() {
+			d.reportCopy(ctx, &servers, server)
 		}
 		select {
 		case <-ctx.Done():
@@ -144,11 +158,11 @@ func (a *Agent) waitWhileCopy(ctx context.Context) error {
 		case <-time.After(copyReportEvery):
 		}
 	}
-	a.log.Info("the move of the data directory was confirmed")
+	d.Log.Info("the move of the data directory was confirmed")
 	return nil
 }
 
-func (a *Agent) reportCopy(ctx context.Context, servers *conns.Pool[string], server string) {
+func (d Detector) reportCopy(ctx context.Context, servers *conns.Pool[string], server string) {
 	ctx, cancel := context.WithTimeout(ctx, conns.DialTimeout)
 	defer cancel()
 	conn, err := servers.Get(server)
@@ -161,7 +175,7 @@ func (a *Agent) reportCopy(ctx context.Context, servers *conns.Pool[string], ser
 	}
 	// The leader rejects this message, and other servers redirect it. Both end the stream.
 	_ = stream.Send(&forestallpb.ConnectRequest{Item: &forestallpb.ConnectRequest_Hello{Hello: &forestallpb.Hello{
-		Node: string(a.cfg.Node), Cluster: a.node.Cluster, InstanceId: a.node.InstanceID, Version: version.String(), Address: a.cfg.Address, BootId: a.bootID(), Copy: true,
+		Node: string(d.Node.Node), Cluster: d.Node.Cluster, InstanceId: d.Node.InstanceID, Version: version.String(), Address: d.Address, BootId: BootID(d.Dir.Root()), Copy: true,
 	}}})
 	_, _ = stream.Recv()
 }
