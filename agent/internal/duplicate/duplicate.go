@@ -60,7 +60,8 @@ func digest(id string) string {
 	return fmt.Sprintf("%.16x", sha256.Sum256([]byte("forestall "+id)))
 }
 
-// BootID returns Hello.boot_id for the data directory at root. The directory's lock admits only one agent per value.
+// BootID returns Hello.boot_id for the data directory at root. The directory's lock admits
+// only one agent per value.
 func BootID(root string) string {
 	var dir syscall.Stat_t
 	boot := procset.BootID()
@@ -79,13 +80,13 @@ type origin struct {
 	Duplicate bool   `json:"duplicate,omitempty"` // the leader found another agent with this identity
 }
 
-func (d Detector) here() origin {
+func (d Detector) currentOrigin() origin {
 	dir, _ := filepath.Abs(d.Dir.Root()) // empty only without a working directory
 	return origin{Hardware: digest(hostID("/sys/class/dmi/id/product_uuid")), System: digest(hostID("/etc/machine-id")), Address: d.Address, Dir: dir}
 }
 
-// otherHost reports whether two of the three marks of a host differ. One alone changes with a
-// new mainboard, a reinstalled system or a new address.
+// otherHost reports whether at least two of the three host identifiers differ. A single one
+// changes with a new mainboard, a reinstalled system or a new address.
 func (o origin) otherHost(now origin) bool {
 	changed := 0
 	for _, pair := range [][2]string{{o.Hardware, now.Hardware}, {o.System, now.System}, {o.Address, now.Address}} {
@@ -96,12 +97,12 @@ func (o origin) otherHost(now origin) bool {
 	return changed >= 2
 }
 
-// copied returns why the data directory is a copy. Otherwise it records the present host.
-func (d Detector) copied() (reason string) {
+// copyReason returns why the data directory is a copy. Otherwise it records the present host.
+func (d Detector) copyReason() (reason string) {
 	var was origin
-	now := d.here()
+	now := d.currentOrigin()
 	if datadir.ReadJSON(d.Dir.Path(originFile), &was) != nil {
-		was = origin{} // the leader's check remains
+		was = origin{} // the leader still detects duplicates
 	}
 	switch {
 	case was.Duplicate:
@@ -129,7 +130,7 @@ func (d Detector) hasOriginal(dir string) bool {
 // Mark keeps this directory from being used after a restart, and returns the error
 // with which the agent exits.
 func (d Detector) Mark() error {
-	o := d.here()
+	o := d.currentOrigin()
 	o.Duplicate = true
 	return errors.Join(fmt.Errorf("%w; %s", ErrDetected, d.copyRemedy()), d.Dir.WriteJSON(originFile, o))
 }
@@ -141,14 +142,14 @@ func (d Detector) copyRemedy() string {
 // WaitWhileCopy returns nil once the data directory is not considered a copy. Until then it
 // only reports that to the leader, which raises an alert.
 func (d Detector) WaitWhileCopy(ctx context.Context) error {
-	reason := d.copied()
+	reason := d.copyReason()
 	if reason == "" {
 		return nil
 	}
 	d.Log.Error("the data directory is a copy, so this agent runs nothing", "reason", reason, "remedy", d.copyRemedy())
 	servers := conns.Pool[string]{Dial: d.Dial}
 	defer servers.Close()
-	for d.copied() != "" {
+	for d.copyReason() != "" {
 		for _, server := range d.Servers() {
 			d.reportCopy(ctx, &servers, server)
 		}
