@@ -2,48 +2,12 @@ package agent
 
 import (
 	"context"
-	"maps"
 	"net"
-	"slices"
-	"sync"
 	"time"
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/agent/internal/conns"
-	"github.com/forestall/forestall/internal/net/gossip"
-	"github.com/forestall/forestall/internal/net/tlsx"
 )
-
-// maxGossipedServers bounds what forged gossip can add to the list of servers.
-const maxGossipedServers = 16
-
-// gossipedServers holds the addresses that servers announce by gossip. With them, an agent
-// finds servers that have all moved. They are only hints: each connection verifies a server's
-// certificate.
-type gossipedServers struct {
-	mu     sync.Mutex // guards byName
-	byName map[string]string
-}
-
-func (g *gossipedServers) note(e gossip.Event) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	m := e.Member
-	delete(g.byName, m.Name)
-	if e.Gone || m.Status != gossip.Alive || m.Tags[gossip.TagRole] != tlsx.RoleServer || m.Tags[gossip.TagAPI] == "" || len(g.byName) >= maxGossipedServers {
-		return
-	}
-	if g.byName == nil {
-		g.byName = map[string]string{}
-	}
-	g.byName[m.Name] = m.Tags[gossip.TagAPI]
-}
-
-func (g *gossipedServers) list() []string {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	return slices.Sorted(maps.Values(g.byName))
-}
 
 // gossipAddress returns where this agent gossips, or "".
 func (a *Agent) gossipAddress() string {

@@ -39,6 +39,7 @@ import (
 	"github.com/forestall/forestall/agent/internal/identity"
 	"github.com/forestall/forestall/agent/internal/monitoring"
 	"github.com/forestall/forestall/agent/internal/outbox"
+	"github.com/forestall/forestall/agent/internal/uplink"
 	"github.com/forestall/forestall/agent/lease"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/drivers"
@@ -147,7 +148,7 @@ type Agent struct {
 	watchers    keeperOf[*watcher]
 	epochs      epochs
 	keys        *identity.Keys
-	gossiped    gossipedServers
+	gossiped    uplink.GossipedServers
 	shutdown    shutdownState
 }
 
@@ -225,11 +226,12 @@ func (a *Agent) run(ctx context.Context) error {
 		return err
 	}
 	a.epochs.guardian = guard
-	renews := a.newRenewer()
-	defer renews.Close()
-	others := a.newPeers(guard, renews.stands)
+	servers := uplink.NewServers(a.servers, a.dial)
+	defer servers.Close()
+	renews := a.newLeaseClient(servers)
+	others := a.newPeers(guard, renews.Ask)
 	defer others.pool.Close()
-	leases := lease.New(guard, renews.renew, others, a.log, a.parts.Metrics)
+	leases := lease.New(guard, renews.Renew, others, a.log, a.parts.Metrics)
 	if a.runner, err = act.New(act.Config{
 		Node: a.cfg.Node, Host: a.cfg.Address, Drivers: a.parts.Drivers, Guardian: &a.epochs, Leases: leases, Dir: a.home.Root(),
 		Dirs: a.home.Resource, Progress: a.told, Ask: a.parts.Ask, Restrict: a.cfg.allowPolicy().Restrict, Log: a.log, Metrics: a.parts.Metrics,
@@ -241,7 +243,7 @@ func (a *Agent) run(ctx context.Context) error {
 	if clock == nil {
 		clock = guardian.Now
 	}
-	a.standing = lease.NewValidEpochs(renews.check, others.stands, clock, a.log)
+	a.standing = lease.NewValidEpochs(renews.AskOne, others.stands, clock, a.log)
 	a.standing.Set(a.assignments.Current().LeasedEpochs())
 	if a.parts.Router != nil {
 		if a.router, err = a.parts.Router(a.home.Path("routes.json"), a.standing.Valid, a.advise); err != nil {
@@ -273,7 +275,7 @@ func (a *Agent) run(ctx context.Context) error {
 	group.Go(func() error { return a.steer(ctx) })
 	group.Go(func() error { return a.sample(ctx) })
 	group.Go(func() error { return a.watchHardware(ctx) })
-	group.Go(func() error { return a.newUplink(renews.links).Run(ctx) })
+	group.Go(func() error { return a.newUplink(servers).Run(ctx) })
 	group.Go(func() error { a.keys.RenewCertificate(ctx); return nil })
 	group.Go(func() error { a.keys.Follow(ctx); return nil })
 	group.Go(func() error { return a.serveStatus(ctx) })
@@ -291,7 +293,7 @@ func (a *Agent) run(ctx context.Context) error {
 // Any of these lists may be outdated.
 func (a *Agent) servers() []string {
 	var all []string
-	for _, s := range slices.Concat(a.assignments.Current().Servers, a.gossiped.list(), a.cfg.Servers) {
+	for _, s := range slices.Concat(a.assignments.Current().Servers, a.gossiped.List(), a.cfg.Servers) {
 		if !slices.Contains(all, s) {
 			all = append(all, s)
 		}
@@ -302,52 +304,6 @@ func (a *Agent) servers() []string {
 // dial makes a connection to a server, as this node.
 func (a *Agent) dial(address string) (*grpc.ClientConn, error) {
 	return conns.ConnectWith(address, a.keeper.Credentials(), a.parts.Dial)
-}
-
-func (a *Agent) newUplink(l *links) *uplink {
-	up := prometheus.NewGauge(prometheus.GaugeOpts{
-		Name: "forestall_uplink_connected", Help: "Whether the leader is accepting this agent's reports (1) or not (0).",
-	})
-	a.parts.Metrics.MustRegister(up)
-	return &uplink{
-		every: a.parts.ReportEvery,
-		host:  &a.host,
-		links: l,
-		hello: func(ctx context.Context) *forestallpb.Hello {
-			h := &forestallpb.Hello{
-				Node: string(a.cfg.Node), Cluster: a.node.Cluster, InstanceId: a.node.InstanceID,
-				Version: version.String(), Epochs: map[string]uint64{}, Peer: a.peerAt, Federates: true, Deltas: true,
-				Environment: string(a.node.Environment), Address: a.cfg.Address, Slots: int32(a.cfg.Slots), //nolint:gosec // the configuration was checked
-			}
-			h.BootId, h.Gossip = duplicate.BootID(a.home.Root()), a.gossipAddress()
-			h.Holdings, h.Complete = a.holdings(ctx)
-			h.CrossSite = a.assignments.Current().Message().GetCrossSite()
-			for g, e := range a.epochs.read(ctx) {
-				h.Epochs[string(g)] = e
-			}
-			return h
-		},
-		outbox: a.outbox,
-		routers: func() []forestall.RouterStatus {
-			if a.router == nil {
-				return nil
-			}
-			st := a.router.Status()
-			a.saidOpen.Store(openSessions(st))
-			return st
-		},
-		applied:  func() uint64 { return a.assignments.Current().Revision },
-		assign:   a.assignments.Receive,
-		overlay:  a.assignments.ReceiveCrossSite,
-		order:    a.order,
-		shutdown: a.shutdown.report,
-		known:    a.runner.Ack,
-		results:  a.runner.Results,
-		heard:    a.hear,
-		checking: a.standing.Begin,
-		security: func() (uint64, bool) { return a.keys.Version(), a.cfg.rootWorkloads() },
-		log:      a.log, up: up,
-	}
 }
 
 // heard is what the leader said last of what routers share out.
@@ -621,7 +577,7 @@ func (a *Agent) openGossip() (*gossip.Gossip, error) {
 		Tags: map[string]string{
 			gossip.TagRole: "agent", gossip.TagEnvironment: string(a.node.Environment), gossip.TagID: string(a.cfg.Node),
 		},
-		Join: a.node.Gossip, Snapshot: a.home.Path("gossip"), Log: a.log, OnEvent: a.gossiped.note,
+		Join: a.node.Gossip, Snapshot: a.home.Path("gossip"), Log: a.log, OnEvent: a.gossiped.Note,
 	}
 	if a.parts.Gossip != nil {
 		a.parts.Gossip(&gc)
@@ -721,21 +677,12 @@ func (k *keeperOf[V]) stop() {
 	k.wg.Wait()
 }
 
-// holdings is what this node has, for servers that took up an older state; complete
-// unless the guardian does not say who writes.
-func (a *Agent) holdings(ctx context.Context) (out []*forestallpb.Holding, complete bool) {
-	ctx, cancel := context.WithTimeout(ctx, time.Second)
-	defer cancel()
-	leases, err := a.epochs.guardian.Leases(ctx)
-	for _, r := range a.assignments.Current().Message().GetResources() {
-		if !r.GetOwn() {
-			continue
-		}
-		h := &forestallpb.Holding{Resource: r.GetResource(), Spec: r.GetSpec()}
-		if l := leases[forestall.GroupID(r.GetResource().GetGroup())]; string(l.Resource) == r.GetResource().GetId() {
-			h.Writes = l.Epoch
-		}
-		out = append(out, h)
+// routerStatus returns the status of the routes for a report, and remembers its session count.
+func (a *Agent) routerStatus() []forestall.RouterStatus {
+	if a.router == nil {
+		return nil
 	}
-	return out, err == nil
+	st := a.router.Status()
+	a.saidOpen.Store(openSessions(st))
+	return st
 }

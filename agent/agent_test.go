@@ -30,6 +30,7 @@ import (
 	"github.com/forestall/forestall/agent/guardian"
 	"github.com/forestall/forestall/agent/internal/assignment"
 	"github.com/forestall/forestall/agent/internal/datadir"
+	"github.com/forestall/forestall/agent/internal/fakeserver"
 	"github.com/forestall/forestall/api/convert"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/drivers"
@@ -74,7 +75,7 @@ func (o *office) Enroll(ctx context.Context, r *forestallpb.EnrollRequest) (*for
 }
 
 // secure makes a cluster whose servers speak mTLS and admit nodes.
-func secure(t *testing.T, name string, servers ...string) (*cluster, *office) {
+func secure(t *testing.T, name string, servers ...string) (*fakeserver.Cluster, *office) {
 	t.Helper()
 	ca, err := tlsx.NewCA(name)
 	if err != nil {
@@ -100,14 +101,14 @@ func secure(t *testing.T, name string, servers ...string) (*cluster, *office) {
 	roots := x509.NewCertPool()
 	roots.AppendCertsFromPEM(ca.CertificatePEM())
 	trust := &tls.Config{MinVersion: tls.VersionTLS13, Certificates: []tls.Certificate{pair}, ClientAuth: tls.VerifyClientCertIfGiven, ClientCAs: roots}
-	return serveCluster(t, func(s *grpc.Server) { forestallpb.RegisterEnrollmentServer(s, o) },
+	return fakeserver.Serve(t, func(s *grpc.Server) { forestallpb.RegisterEnrollmentServer(s, o) },
 		[]grpc.ServerOption{grpc.Creds(credentials.NewTLS(trust))}, servers...), o
 }
 
 // plant is everything around one agent.
 type plant struct {
 	t      *testing.T
-	c      *cluster
+	c      *fakeserver.Cluster
 	cfg    Config
 	driver *fake.Driver
 	policy forestall.WriterPolicy
@@ -170,7 +171,7 @@ func (r *recorder) version(group forestall.GroupID) (version uint64, gone []fore
 	return r.routes[group].Version, slices.Clone(r.removed)
 }
 
-func newPlant(t *testing.T, c *cluster, servers ...string) *plant {
+func newPlant(t *testing.T, c *fakeserver.Cluster, servers ...string) *plant {
 	cfg := DefaultConfig()
 	cfg.Node, cfg.Address, cfg.DataDir, cfg.Servers = "east-1", "127.0.0.1", filepath.Join(t.TempDir(), "data"), servers
 	for i, s := range servers {
@@ -206,7 +207,7 @@ func (p *plant) parts() Parts {
 		Listen: func(string) (net.Listener, error) { return nil, errors.New("nobody else is here") },
 		Dial: func(ctx context.Context, address string) (net.Conn, error) {
 			host, _, _ := net.SplitHostPort(address)
-			l := p.c.servers[host]
+			l := p.c.Servers[host]
 			if l == nil {
 				return nil, errors.New("connection refused")
 			}
@@ -275,15 +276,15 @@ func TestAnAgentRenewsItsCertificateAndKeepsItsStream(t *testing.T) {
 			t.Errorf("certificates of two minutes: %d in five minutes", n)
 		}
 		o.mu.Unlock()
-		c.do(func() {
-			if c.got.hellos != 1 {
-				t.Errorf("the stream broke: %d hellos", c.got.hellos)
+		c.Do(func() {
+			if c.Got.Hellos != 1 {
+				t.Errorf("the stream broke: %d hellos", c.Got.Hellos)
 			}
 		})
-		c.lead("s2")
+		c.Lead("s2")
 		time.Sleep(time.Second)
-		c.do(func() {
-			if c.got.hellos != 2 {
+		c.Do(func() {
+			if c.Got.Hellos != 2 {
 				t.Error("the new certificate opens no stream")
 			}
 		})
@@ -300,9 +301,9 @@ func TestAnAgentRenewsItsCertificateAndKeepsItsStream(t *testing.T) {
 		}
 		p.start()
 		time.Sleep(time.Second)
-		c.do(func() {
-			if c.got.hellos != 3 {
-				t.Errorf("it did not join again: %d hellos", c.got.hellos)
+		c.Do(func() {
+			if c.Got.Hellos != 3 {
+				t.Errorf("it did not join again: %d hellos", c.Got.Hellos)
 			}
 		})
 		if err := p.stop(); err != nil {
@@ -316,11 +317,11 @@ func TestALifeOfAnAgent(t *testing.T) {
 		c, o := secure(t, "prod", "s1", "s2")
 		p := newPlant(t, c, "s1", "s2")
 		p.cfg.JoinToken = o.token.String()
-		c.greet = p.work(10)
+		c.Greet = p.work(10)
 		p.start()
 		time.Sleep(500 * time.Millisecond)
-		c.do(func() {
-			if v := c.got.observed["shop-1"]; !v.GetReady() {
+		c.Do(func() {
+			if v := c.Got.Observed["shop-1"]; !v.GetReady() {
 				t.Errorf("the task's effect is not seen at once: %v", v)
 			}
 		})
@@ -334,30 +335,30 @@ func TestALifeOfAnAgent(t *testing.T) {
 		if p.router.Status() == nil {
 			t.Error("the route is not in force")
 		}
-		c.do(func() {
-			if !slices.Contains(c.got.tasks, "op/1") || c.got.observed["shop-1"].GetRunning() != "yes" || c.got.observed["shop-1"].GetEpoch() != 3 {
-				t.Errorf("reported %+v", c.got)
+		c.Do(func() {
+			if !slices.Contains(c.Got.Tasks, "op/1") || c.Got.Observed["shop-1"].GetRunning() != "yes" || c.Got.Observed["shop-1"].GetEpoch() != 3 {
+				t.Errorf("reported %+v", c.Got)
 			}
-			if c.got.signals["shop-1"]["probe.work"] == 0 || c.got.signals["shop-2"]["probe.work"] == 0 {
-				t.Errorf("probes said %v", c.got.signals)
+			if c.Got.Signals["shop-1"]["probe.work"] == 0 || c.Got.Signals["shop-2"]["probe.work"] == 0 {
+				t.Errorf("probes said %v", c.Got.Signals)
 			}
-			if _, ok := c.got.observed["shop-2"]; ok {
+			if _, ok := c.Got.Observed["shop-2"]; ok {
 				t.Error("an agent observes a resource of another node")
 			}
-			if len(c.got.hard) != 0 {
-				t.Errorf("hard evidence of what runs: %v", c.got.hard)
+			if len(c.Got.Hard) != 0 {
+				t.Errorf("hard evidence of what runs: %v", c.Got.Hard)
 			}
 		})
 
 		p.driver.Kill("shop-1")
 		synctest.Wait()
-		c.do(func() {
-			if !slices.Equal(c.got.hard, []forestall.ResourceID{"shop-1"}) {
-				t.Errorf("at once after the death: %v", c.got.hard)
+		c.Do(func() {
+			if !slices.Equal(c.Got.Hard, []forestall.ResourceID{"shop-1"}) {
+				t.Errorf("at once after the death: %v", c.Got.Hard)
 			}
 		})
 
-		c.lead("nobody") // all servers are gone for a minute
+		c.Lead("nobody") // all servers are gone for a minute
 		before := p.count("shop-2")
 		time.Sleep(time.Minute)
 		if n := p.count("shop-2") - before; n < 50 || n > 70 {
@@ -378,22 +379,22 @@ func TestALifeOfAnAgent(t *testing.T) {
 		if version, _ := p.router.version("shop"); version != 4 {
 			t.Errorf("restarted without servers: route version %d", version)
 		}
-		c.do(func() { c.got.hard = nil })
-		c.lead("s2")
+		c.Do(func() { c.Got.Hard = nil })
+		c.Lead("s2")
 		time.Sleep(2500 * time.Millisecond)
-		c.do(func() {
-			if !slices.Contains(c.got.hard, "shop-1") {
+		c.Do(func() {
+			if !slices.Contains(c.Got.Hard, "shop-1") {
 				t.Error("the leader that came back does not hear of the dead resource")
 			}
 			if n := len(p.driver.Calls()); n != 1 {
 				t.Errorf("the task was done %d times", n)
 			}
-			if c.got.signals["shop-2"]["probe.work"] == 0 {
+			if c.Got.Signals["shop-2"]["probe.work"] == 0 {
 				t.Error("nothing is probed")
 			}
-			c.greet = []*forestallpb.ConnectResponse{{Item: &forestallpb.ConnectResponse_Assignment{Assignment: &forestallpb.Assignment{Revision: 11}}}}
+			c.Greet = []*forestallpb.ConnectResponse{{Item: &forestallpb.ConnectResponse_Assignment{Assignment: &forestallpb.Assignment{Revision: 11}}}}
 		})
-		c.lead("s1")
+		c.Lead("s1")
 		time.Sleep(5 * time.Second)
 		before = p.count("shop-1") + p.count("shop-2")
 		time.Sleep(10 * time.Second)
@@ -423,28 +424,28 @@ func TestWhileWorkIsHeldBackTheLeaderHearsWithin10MillisecondsThatTheLastSession
 		c, o := secure(t, "prod", "s1")
 		p := newPlant(t, c, "s1")
 		p.policy, p.cfg.JoinToken = forestall.Single, o.token.String()
-		c.greet = p.work(10)
+		c.Greet = p.work(10)
 		p.start()
 		time.Sleep(5*time.Second + 300*time.Millisecond)
 		for i, after := range []time.Duration{200 * time.Millisecond, 6 * time.Millisecond, time.Millisecond} { // the first of them is slow
 			revision := uint64(11 + 2*i)
 			p.router.busy(2)
-			var end *stream
-			c.do(func() {
-				for s := range c.streams {
+			var end *fakeserver.Stream
+			c.Do(func() {
+				for s := range c.Streams {
 					end = s
 				}
 			})
-			if err := end.s.Send(p.hold(revision, revision)); err != nil {
+			if err := end.Send(p.hold(revision, revision)); err != nil {
 				t.Fatal(err)
 			}
 			time.Sleep(after)
 			p.router.busy(0)
 			time.Sleep(10 * time.Millisecond)
 			synctest.Wait()
-			c.do(func() {
-				if c.got.open != 0 || c.got.route != revision {
-					t.Errorf("10 ms after the last session came to rest, %v after the hold, the leader knows of %d at work, by route %d", after, c.got.open, c.got.route)
+			c.Do(func() {
+				if c.Got.Open != 0 || c.Got.Route != revision {
+					t.Errorf("10 ms after the last session came to rest, %v after the hold, the leader knows of %d at work, by route %d", after, c.Got.Open, c.Got.Route)
 				}
 			})
 			time.Sleep(3 * time.Second)
@@ -469,7 +470,7 @@ func TestWhatAnOperationWaitsForIsLookedAtOftenForThreeSeconds(t *testing.T) {
 			c, o := secure(t, "prod", "s1")
 			p := newPlant(t, c, "s1")
 			p.cfg.JoinToken = o.token.String()
-			c.greet = p.work(10)
+			c.Greet = p.work(10)
 			p.start()
 			time.Sleep(5*time.Second + 100*time.Millisecond)
 			next := p.work(11)[1]
@@ -477,13 +478,13 @@ func TestWhatAnOperationWaitsForIsLookedAtOftenForThreeSeconds(t *testing.T) {
 			shop1 := convert.FromResource(r.GetResource())
 			shop1.Claim, shop1.Phase = tt.claim, tt.phase
 			r.Resource = convert.Resource(shop1)
-			var to *stream
-			c.do(func() {
-				for s := range c.streams {
+			var to *fakeserver.Stream
+			c.Do(func() {
+				for s := range c.Streams {
 					to = s
 				}
 			})
-			if err := to.s.Send(next); err != nil {
+			if err := to.Send(next); err != nil {
 				t.Fatal(err)
 			}
 			time.Sleep(650 * time.Millisecond)
@@ -491,15 +492,15 @@ func TestWhatAnOperationWaitsForIsLookedAtOftenForThreeSeconds(t *testing.T) {
 			time.Sleep(100 * time.Millisecond)
 			synctest.Wait()
 			reports := 0
-			c.do(func() {
-				if heard := !c.got.observed["shop-1"].GetReady(); heard != tt.heard {
+			c.Do(func() {
+				if heard := !c.Got.Observed["shop-1"].GetReady(); heard != tt.heard {
 					t.Errorf("claim %q, %s: heard %t", tt.claim, tt.phase, heard)
 				}
-				reports = c.got.reports
+				reports = c.Got.Reports
 			})
 			time.Sleep(10 * time.Second)
-			c.do(func() {
-				if n := c.got.reports - reports; n > 10+int(urgent/often) {
+			c.Do(func() {
+				if n := c.Got.Reports - reports; n > 10+int(urgent/often) {
 					t.Errorf("claim %q, %s: %d reports in 10 s", tt.claim, tt.phase, n)
 				}
 			})
@@ -515,30 +516,30 @@ func TestAWriterLivesByItsLeaseAndNotOneMomentLonger(t *testing.T) {
 		c, o := secure(t, "prod", "s1", "s2", "s3")
 		p := newPlant(t, c, "s1", "s2", "s3")
 		p.cfg.JoinToken = o.token.String()
-		p.policy, c.epoch = forestall.Single, 3
-		c.greet = p.work(10)
+		p.policy, c.Epoch = forestall.Single, 3
+		c.Greet = p.work(10)
 		p.start()
 		time.Sleep(20 * time.Second)
-		asked := func() (n int) { c.do(func() { n = c.renewed["shop-1"] }); return n }
+		asked := func() (n int) { c.Do(func() { n = c.Renewed["shop-1"] }); return n }
 		if n := asked(); !p.driver.Serving("shop-1") || n < 15 || n > 22 {
 			t.Fatalf("serving %v after %d requests in 20 s for a lease of 4 s", p.driver.Serving("shop-1"), n)
 		}
 		for _, next := range []string{"s2", "s3", "s1"} {
-			c.lead("nobody")
+			c.Lead("nobody")
 			time.Sleep(time.Second)
-			c.lead(next)
+			c.Lead(next)
 			time.Sleep(5 * time.Second)
 		}
 		if !p.driver.Serving("shop-1") {
 			t.Fatal("stopped by elections that were shorter than its lease")
 		}
-		c.lead("nobody")
+		c.Lead("nobody")
 		time.Sleep(4 * time.Second)
 		if p.driver.Serving("shop-1") {
 			t.Error("it outlives its lease")
 		}
 		before := asked()
-		c.lead("s2")
+		c.Lead("s2")
 		time.Sleep(30 * time.Second)
 		if n := asked() - before; n > 0 {
 			t.Errorf("%d requests for a lease that is over", n)
@@ -565,8 +566,8 @@ func TestLeaseIsRenewedWhileTheLogIsBlocked(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, o := secure(t, "prod", "s1")
 		p := newPlant(t, c, "s1")
-		p.cfg.JoinToken, p.policy, c.epoch = o.token.String(), forestall.Single, 3
-		c.greet = p.work(10)
+		p.cfg.JoinToken, p.policy, c.Epoch = o.token.String(), forestall.Single, 3
+		c.Greet = p.work(10)
 		hung, parts := make(hungLog), p.parts()
 		defer close(hung)
 		parts.Log = slog.New(hung)
@@ -580,9 +581,9 @@ func TestLeaseIsRenewedWhileTheLogIsBlocked(t *testing.T) {
 			ctx, cancel := context.WithCancel(t.Context())
 			go run(ctx, p.cfg, parts)
 			time.Sleep(5 * time.Second)
-			c.lead("nobody") // failed renewals are logged
+			c.Lead("nobody") // failed renewals are logged
 			time.Sleep(time.Second)
-			c.lead("s1")
+			c.Lead("s1")
 			time.Sleep(10 * time.Second)
 			if cancel(); !p.driver.Serving("shop-1") {
 				t.Errorf("the writer is not running under the %s", []string{"agent", "lease holder"}[i])
@@ -602,12 +603,12 @@ func isNoFault(t *testing.T, assigned bool) {
 		c, o := secure(t, "prod", "s1")
 		p := newPlant(t, c, "s1")
 		p.cfg.JoinToken = o.token.String()
-		c.greet = p.work(10)
-		fence := c.greet[0].GetTask()
+		c.Greet = p.work(10)
+		fence := c.Greet[0].GetTask()
 		p.start()
 		time.Sleep(3 * time.Second)
-		c.do(func() {
-			c.greet = []*forestallpb.ConnectResponse{{Item: &forestallpb.ConnectResponse_Task{Task: &forestallpb.Task{
+		c.Do(func() {
+			c.Greet = []*forestallpb.ConnectResponse{{Item: &forestallpb.ConnectResponse_Task{Task: &forestallpb.Task{
 				Id: "op/2", Node: "east-1", Verb: string(forestall.VerbFence), Group: "shop", Resource: "shop-1", Epoch: 4, Spec: fence.GetSpec(),
 			}}}}
 			if !assigned {
@@ -615,16 +616,16 @@ func isNoFault(t *testing.T, assigned bool) {
 			}
 			retiring := p.work(11)[1]
 			retiring.GetAssignment().Resources[0].Resource.Phase = string(forestall.Fencing)
-			c.greet = append([]*forestallpb.ConnectResponse{retiring}, c.greet...)
+			c.Greet = append([]*forestallpb.ConnectResponse{retiring}, c.Greet...)
 		})
-		c.lead("s1")
+		c.Lead("s1")
 		time.Sleep(5 * time.Second)
 		if p.driver.Serving("shop-1") {
 			t.Fatal("not fenced")
 		}
-		c.do(func() {
-			if !slices.Contains(c.got.tasks, "op/2") || len(c.got.hard) != 0 || c.got.observed["shop-1"].GetRunning() != "no" {
-				t.Errorf("reported %+v", c.got)
+		c.Do(func() {
+			if !slices.Contains(c.Got.Tasks, "op/2") || len(c.Got.Hard) != 0 || c.Got.Observed["shop-1"].GetRunning() != "no" {
+				t.Errorf("reported %+v", c.Got)
 			}
 		})
 		if err := p.stop(); err != nil {
@@ -684,8 +685,8 @@ func TestAnAnswerThatWasLostDoesNotLoseTheNode(t *testing.T) {
 			t.Errorf("admitted %v", o.admitted)
 		}
 		o.mu.Unlock()
-		c.do(func() {
-			if c.got.reports == 0 {
+		c.Do(func() {
+			if c.Got.Reports == 0 {
 				t.Error("it does not report")
 			}
 		})
@@ -700,7 +701,7 @@ func TestADamagedAssignmentIsSetAsideAndTheAgentStarts(t *testing.T) {
 		c, o := secure(t, "prod", "s1")
 		p := newPlant(t, c, "s1")
 		p.cfg.JoinToken = o.token.String()
-		c.greet = p.work(10)
+		c.Greet = p.work(10)
 		p.start()
 		time.Sleep(3 * time.Second)
 		if err := p.stop(); err != nil {

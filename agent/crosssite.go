@@ -12,10 +12,6 @@ import (
 	"github.com/forestall/forestall/internal/net/tlsx"
 )
 
-func (a *Agent) isCrossSite(group forestall.GroupID) bool {
-	return a.assignments.Current().IsCrossSite(group)
-}
-
 // wanProbeAllowance is added to the timeout of a probe into another datacenter. A database
 // probe needs about ten round trips to connect, log in and commit.
 const wanProbeAllowance = forestall.Duration(time.Second)

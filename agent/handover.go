@@ -18,6 +18,7 @@ import (
 	"github.com/forestall/forestall/agent/internal/assignment"
 	"github.com/forestall/forestall/agent/internal/datadir"
 	"github.com/forestall/forestall/agent/internal/identity"
+	"github.com/forestall/forestall/agent/internal/uplink"
 	"github.com/forestall/forestall/agent/lease"
 	"github.com/forestall/forestall/internal/net/tlsx"
 )
@@ -153,10 +154,11 @@ func holdLeases(ctx context.Context, cfg Config, parts Parts, prepare func(*leas
 	if err != nil {
 		return err
 	}
-	renews, others := a.newRenewer(), a.newPeers(nil, nil)
-	defer renews.Close()
+	servers := uplink.NewServers(a.servers, a.dial)
+	defer servers.Close()
+	renews, others := a.newLeaseClient(servers), a.newPeers(nil, nil)
 	defer others.pool.Close()
-	leases := lease.New(guard, renews.renew, others, a.log, nil)
+	leases := lease.New(guard, renews.Renew, others, a.log, nil)
 	if err := prepare(leases, starts); err != nil {
 		return err
 	}

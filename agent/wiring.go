@@ -1,6 +1,16 @@
 package agent
 
-import "github.com/forestall/forestall/agent/internal/identity"
+import (
+	"context"
+	"time"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/agent/internal/duplicate"
+	"github.com/forestall/forestall/agent/internal/identity"
+	"github.com/forestall/forestall/agent/internal/uplink"
+	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/internal/version"
+)
 
 func (a *Agent) newKeys() *identity.Keys {
 	cfg := identity.KeysConfig{
@@ -10,4 +20,68 @@ func (a *Agent) newKeys() *identity.Keys {
 		cfg.SetGossipKeys = a.gossip.SetKeys
 	}
 	return identity.NewKeys(cfg)
+}
+
+func (a *Agent) newLeaseClient(servers *uplink.Servers) *uplink.LeaseClient {
+	crossSite := func(group forestall.GroupID) bool { return a.assignments.Current().IsCrossSite(group) }
+	return uplink.NewLeaseClient(servers, crossSite, duplicate.BootID(a.home.Root()))
+}
+
+func (a *Agent) newUplink(servers *uplink.Servers) *uplink.Uplink {
+	return uplink.New(uplink.Config{
+		Servers: servers, Outbox: a.outbox, ReportEvery: a.parts.ReportEvery, Log: a.log, Metrics: a.parts.Metrics,
+
+		Hello:          a.hello,
+		PendingResults: a.runner.Results,
+		Revision:       func() uint64 { return a.assignments.Current().Revision },
+		Routers:        a.routerStatus,
+		Host:           a.host.report.Load,
+		Forecasts:      a.host.forecasts.message.Load,
+		Annotate: func(r *forestallpb.Report) {
+			r.KeysVersion, r.RootWorkloads = a.keys.Version(), a.cfg.rootWorkloads()
+			a.shutdown.report(r)
+		},
+		BeginEpochCheck: a.standing.Begin,
+
+		OnAssignment:   a.assignments.Receive,
+		OnCrossSite:    a.assignments.ReceiveCrossSite,
+		OnTask:         a.order,
+		OnAck:          a.hear,
+		OnResultsAcked: a.runner.Ack,
+	})
+}
+
+// hello returns the message with which this node introduces itself to the leader.
+func (a *Agent) hello(ctx context.Context) *forestallpb.Hello {
+	h := &forestallpb.Hello{
+		Node: string(a.cfg.Node), Cluster: a.node.Cluster, InstanceId: a.node.InstanceID,
+		Version: version.String(), Epochs: map[string]uint64{}, Peer: a.peerAt, Federates: true, Deltas: true,
+		Environment: string(a.node.Environment), Address: a.cfg.Address, Slots: int32(a.cfg.Slots),
+	}
+	h.BootId, h.Gossip = duplicate.BootID(a.home.Root()), a.gossipAddress()
+	h.Holdings, h.Complete = a.holdings(ctx)
+	h.CrossSite = a.assignments.Current().Message().GetCrossSite()
+	for g, e := range a.epochs.read(ctx) {
+		h.Epochs[string(g)] = e
+	}
+	return h
+}
+
+// holdings is what this node has, for servers that took up an older state; complete
+// unless the guardian does not say who writes.
+func (a *Agent) holdings(ctx context.Context) (out []*forestallpb.Holding, complete bool) {
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	leases, err := a.epochs.guardian.Leases(ctx)
+	for _, r := range a.assignments.Current().Message().GetResources() {
+		if !r.GetOwn() {
+			continue
+		}
+		h := &forestallpb.Holding{Resource: r.GetResource(), Spec: r.GetSpec()}
+		if l := leases[forestall.GroupID(r.GetResource().GetGroup())]; string(l.Resource) == r.GetResource().GetId() {
+			h.Writes = l.Epoch
+		}
+		out = append(out, h)
+	}
+	return out, err == nil
 }

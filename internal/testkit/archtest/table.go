@@ -220,6 +220,21 @@ var table = []row{
 		why:   "runs before the rest of the agent, and must start none of it",
 	},
 	{
+		from:  "agent/internal/fakeserver",
+		may:   []string{".", "api/convert", "api/forestallpb"},
+		third: []string{"google.golang.org/grpc", "google.golang.org/protobuf"},
+		why:   "a test double that speaks only the API",
+	},
+	{
+		from: "agent/internal/uplink",
+		may: []string{
+			".", "agent/internal/assignment", "agent/internal/conns", "agent/internal/duplicate", "agent/internal/outbox", "agent/lease",
+			"api/convert", "api/forestallpb", "internal/net/gossip", "internal/net/tlsx",
+		},
+		third: []string{"github.com/prometheus/client_golang", "golang.org/x/sync", "google.golang.org/grpc"},
+		why:   "talks to the servers; callbacks connect it to the rest of the agent",
+	},
+	{
 		from: "agent/...",
 		may: []string{
 			".", "agent/...", "probes", "drivers", "scoring/detect", "scoring/forecast", "routing", "routing/proxy",

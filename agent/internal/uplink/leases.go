@@ -1,4 +1,4 @@
-package agent
+package uplink
 
 import (
 	"context"
@@ -9,65 +9,64 @@ import (
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/agent/internal/assignment"
-	"github.com/forestall/forestall/agent/internal/conns"
-	"github.com/forestall/forestall/agent/internal/duplicate"
 	"github.com/forestall/forestall/agent/lease"
 	"github.com/forestall/forestall/api/convert"
 	"github.com/forestall/forestall/api/forestallpb"
 )
 
-// renewer requests leases from the preferred server, and from all of them if that one does
+// LeaseClient requests leases from the preferred server, and from all of them if that one does
 // not respond soon. Followers forward the request to the leader.
-type renewer struct {
-	*links
+type LeaseClient struct {
+	servers *Servers
 	// crossSite reports whether the federation log manages a group.
 	crossSite func(forestall.GroupID) bool
 	bootID    string
 }
 
-func (a *Agent) newRenewer() *renewer {
-	return &renewer{links: &links{servers: a.servers, Pool: conns.Pool[string]{Dial: a.dial}}, crossSite: a.isCrossSite, bootID: duplicate.BootID(a.home.Root())}
+// NewLeaseClient returns a LeaseClient. bootID lets the leader reject a duplicate agent.
+func NewLeaseClient(servers *Servers, crossSite func(forestall.GroupID) bool, bootID string) *LeaseClient {
+	return &LeaseClient{servers: servers, crossSite: crossSite, bootID: bootID}
 }
 
 // hedge is the part of a request's time, one in so many, after which the other
 // servers are asked too.
 const hedge = 3
 
-// renew implements lease.Renew.
-func (r *renewer) renew(ctx context.Context, group forestall.GroupID, resource forestall.ResourceID, epoch, revision uint64, holds bool) (lease.Answer, error) {
-	return r.question(ctx, &forestallpb.RenewRequest{Group: string(group), Resource: string(resource), Epoch: epoch, Revision: revision, Holds: holds, BootId: r.bootID})
+// Renew implements lease.Renew.
+func (c *LeaseClient) Renew(ctx context.Context, group forestall.GroupID, resource forestall.ResourceID, epoch, revision uint64, holds bool) (lease.Answer, error) {
+	return c.question(ctx, &forestallpb.RenewRequest{Group: string(group), Resource: string(resource), Epoch: epoch, Revision: revision, Holds: holds, BootId: c.bootID})
 }
 
-// stands implements lease.Ask.
-func (r *renewer) stands(ctx context.Context, group forestall.GroupID, epoch uint64) (lease.Answer, error) {
-	return r.question(ctx, &forestallpb.RenewRequest{Group: string(group), Epoch: epoch})
+// Ask implements lease.Ask.
+func (c *LeaseClient) Ask(ctx context.Context, group forestall.GroupID, epoch uint64) (lease.Answer, error) {
+	return c.question(ctx, &forestallpb.RenewRequest{Group: string(group), Epoch: epoch})
 }
 
-// check is like stands, but asks one server, and the next one after a failure. Routers can
+// AskOne is like stands, but asks one server, and the next one after a failure. Routers can
 // also ask the writer's agent, so they leave the servers' capacity to the renewals.
-func (r *renewer) check(ctx context.Context, group forestall.GroupID, epoch uint64) (lease.Answer, error) {
-	servers := r.servers()
-	skip := r.skip.Load()
-	server := servers[(slices.Index(servers, r.first(servers))+int(skip))%len(servers)]
-	a := r.ask(ctx, server, &forestallpb.RenewRequest{Group: string(group), Epoch: epoch, CrossSite: r.crossSite(group)})
+func (c *LeaseClient) AskOne(ctx context.Context, group forestall.GroupID, epoch uint64) (lease.Answer, error) {
+	servers := c.servers.list()
+	skip := c.servers.skip.Load()
+	server := servers[(slices.Index(servers, c.servers.first(servers))+int(skip))%len(servers)]
+	a := c.ask(ctx, server, &forestallpb.RenewRequest{Group: string(group), Epoch: epoch, CrossSite: c.crossSite(group)})
 	if a.err != nil {
-		r.skip.CompareAndSwap(skip, (skip+1)%int32(len(servers)))
+		c.servers.skip.CompareAndSwap(skip, (skip+1)%int32(len(servers)))
 	} else {
-		r.prefer(server)
+		c.servers.prefer(server)
 	}
 	return a.Answer, a.err
 }
 
-func (r *renewer) question(ctx context.Context, req *forestallpb.RenewRequest) (lease.Answer, error) {
-	req.CrossSite = r.crossSite(forestall.GroupID(req.GetGroup()))
+func (c *LeaseClient) question(ctx context.Context, req *forestallpb.RenewRequest) (lease.Answer, error) {
+	req.CrossSite = c.crossSite(forestall.GroupID(req.GetGroup()))
 	ctx, cancel := context.WithCancel(ctx)
-	servers := r.servers()
+	servers := c.servers.list()
 	answers := make(chan answered, len(servers))
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer cancel()
-	first := r.first(servers)
-	ask := func(server string) { wg.Go(func() { answers <- r.ask(ctx, server, req) }) }
+	first := c.servers.first(servers)
+	ask := func(server string) { wg.Go(func() { answers <- c.ask(ctx, server, req) }) }
 	ask(first)
 	open, rest := 1, true
 	others := func() {
@@ -91,7 +90,7 @@ func (r *renewer) question(ctx context.Context, req *forestallpb.RenewRequest) (
 		case a := <-answers:
 			open--
 			if a.err == nil {
-				r.prefer(a.server)
+				c.servers.prefer(a.server)
 				return a.Answer, nil
 			}
 			errs = append(errs, a.err)
@@ -115,8 +114,8 @@ type answered struct {
 	err    error
 }
 
-func (r *renewer) ask(ctx context.Context, server string, req *forestallpb.RenewRequest) answered {
-	conn, err := r.Get(server)
+func (c *LeaseClient) ask(ctx context.Context, server string, req *forestallpb.RenewRequest) answered {
+	conn, err := c.servers.pool.Get(server)
 	if err != nil {
 		return answered{err: err}
 	}

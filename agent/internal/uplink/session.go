@@ -1,0 +1,192 @@
+package uplink
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"sync/atomic"
+	"time"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/agent/internal/assignment"
+	"github.com/forestall/forestall/agent/internal/duplicate"
+	"github.com/forestall/forestall/agent/internal/outbox"
+	"github.com/forestall/forestall/agent/lease"
+	"github.com/forestall/forestall/api/convert"
+	"github.com/forestall/forestall/api/forestallpb"
+)
+
+// session is one stream to a server.
+type session struct {
+	*Uplink
+	address       string
+	stream        forestallpb.AgentLink_ConnectClient
+	acks          chan *forestallpb.ReportAck
+	held          *forestallpb.Assignment       // older than ours; from receive only
+	last          *forestallpb.Assignment       // base of the next delta; from receive only
+	reported      bool                          // from send only
+	sentHost      *forestall.HostReport         // from send only
+	sentForecasts *forestallpb.ForecastReport   // from send only
+	checks        [8]atomic.Pointer[epochCheck] // of the latest reports
+}
+
+// epochCheck takes the epochs that the leader confirms in response to one report.
+type epochCheck struct {
+	seq     uint64
+	confirm lease.Confirm
+}
+
+func (s *session) check(seq uint64) *atomic.Pointer[epochCheck] {
+	return &s.checks[seq%uint64(len(s.checks))]
+}
+
+// send says hello, then reports.
+func (s *session) send(ctx context.Context) error {
+	if err := s.stream.Send(&forestallpb.ConnectRequest{Item: &forestallpb.ConnectRequest_Hello{Hello: s.cfg.Hello(ctx)}}); err != nil {
+		return s.why(err)
+	}
+	for _, r := range s.cfg.PendingResults() {
+		s.cfg.Outbox.AddTask(r)
+	}
+	s.cfg.Outbox.BeginSession()
+	ticks := time.NewTicker(cmp.Or(s.cfg.ReportEvery, reportEvery))
+	defer ticks.Stop()
+	var seq, acked uint64
+	heard := time.Now()
+	for {
+		// Extra reports wait for the leader to catch up, and are merged meanwhile.
+		kick := s.cfg.Outbox.Urgent()
+		if seq >= acked+maxUnacknowledged {
+			kick = nil
+		}
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case ack := <-s.acks:
+			s.cfg.Servers.prefer(s.address)
+			s.nodes.Store(ack.GetNodes())
+			heard, acked = time.Now(), ack.GetSeq()
+			if !s.reported {
+				s.reported = true
+				s.up.Set(1)
+				s.cfg.Log.Info("reporting to the leader")
+			}
+			if ids := s.cfg.Outbox.Ack(acked); len(ids) > 0 {
+				if err := s.cfg.OnResultsAcked(ids...); err != nil {
+					s.cfg.Log.Warn("cannot record acknowledged task results; they will be sent again", "err", err)
+				}
+			}
+			continue
+		case <-kick:
+		case <-ticks.C:
+		}
+		if seq > acked && time.Since(heard) > silentFor+s.spread() {
+			return fmt.Errorf("report %d was not acknowledged within %v", acked+1, time.Since(heard).Round(time.Millisecond))
+		}
+		if seq == acked {
+			heard = time.Now() // nothing was owed
+		}
+		for more := true; more; {
+			seq++
+			p := s.cfg.Outbox.Take(seq)
+			if err := s.report(seq, p); err != nil {
+				return s.why(err)
+			}
+			more = p.More
+		}
+	}
+}
+
+func (s *session) report(seq uint64, p outbox.Batch) error {
+	for _, r := range p.Tasks {
+		if err := s.stream.Send(&forestallpb.ConnectRequest{Item: &forestallpb.ConnectRequest_Task{Task: convert.TaskUpdate(r)}}); err != nil {
+			return err
+		}
+	}
+	r := &forestallpb.Report{Seq: seq, At: convert.Time(time.Now().UTC()), Assignment: s.cfg.Revision(), Dropped: p.Dropped}
+	if s.cfg.Host != nil && s.cfg.Host() != s.sentHost {
+		s.sentHost = s.cfg.Host()
+		r.Host = convert.HostReport(*s.sentHost)
+	}
+	if s.cfg.Forecasts != nil && s.cfg.Forecasts() != s.sentForecasts {
+		s.sentForecasts = s.cfg.Forecasts()
+		r.Forecasts = s.sentForecasts
+	}
+	if s.cfg.Annotate != nil {
+		s.cfg.Annotate(r)
+	}
+	for _, e := range p.Evidence {
+		r.Evidence = append(r.Evidence, convert.Evidence(e))
+	}
+	for _, o := range p.Observed {
+		r.Observed = append(r.Observed, convert.Observed(o))
+	}
+	for _, st := range s.cfg.Routers() {
+		r.Routers = append(r.Routers, convert.RouterStatus(st))
+	}
+	s.check(seq).Store(&epochCheck{seq, s.cfg.BeginEpochCheck()})
+	return s.stream.Send(&forestallpb.ConnectRequest{Item: &forestallpb.ConnectRequest_Report{Report: r}})
+}
+
+// why finds out what ended the stream: gRPC tells the sender only that it did.
+func (s *session) why(err error) error {
+	if errors.Is(err, io.EOF) {
+		return nil // receive has the reason
+	}
+	return convert.FromError(err)
+}
+
+func (s *session) receive(ctx context.Context) error {
+	for {
+		m, err := s.stream.Recv()
+		if err != nil {
+			if len(s.stream.Trailer().Get(convert.DuplicateTrailer)) > 0 {
+				return duplicate.ErrDetected
+			}
+			return convert.FromError(err)
+		}
+		switch m := m.GetItem().(type) {
+		case *forestallpb.ConnectResponse_Ack:
+			if s.held != nil && m.Ack.GetTerm() >= s.term {
+				s.cfg.OnAssignment(s.held)
+				s.held = nil
+			}
+			s.term = max(s.term, m.Ack.GetTerm())
+			s.cfg.OnAck(m.Ack)
+			select {
+			case s.acks <- m.Ack:
+			case <-ctx.Done():
+				return ctx.Err()
+			}
+		case *forestallpb.ConnectResponse_Assignment:
+			m.Assignment = assignment.ExpandDelta(m.Assignment, s.last)
+			s.last = m.Assignment
+			// A leader that was deposed and does not know it yet may send an older
+			// one. It is taken only from who acknowledges in the newest term: after
+			// a restore of the cluster revisions may well be lower.
+			s.held = nil
+			if m.Assignment.GetRevision() < s.cfg.Revision() {
+				s.held = m.Assignment
+				continue
+			}
+			s.cfg.OnAssignment(m.Assignment)
+		case *forestallpb.ConnectResponse_ValidEpochs:
+			if c := s.check(m.ValidEpochs.GetSeq()).Load(); c != nil && c.seq == m.ValidEpochs.GetSeq() {
+				for _, e := range m.ValidEpochs.GetEpochs() {
+					c.confirm(forestall.GroupID(e.GetGroup()), e.GetEpoch(), e.GetTtl().AsDuration())
+				}
+			}
+		case *forestallpb.ConnectResponse_CrossSite:
+			s.cfg.OnCrossSite(m.CrossSite)
+		case *forestallpb.ConnectResponse_Task:
+			t := convert.FromTask(m.Task)
+			if err := s.cfg.OnTask(t); err != nil { // such as a full queue: the server asks again
+				s.cfg.Outbox.AddTask(forestall.TaskResult{ID: t.ID, Message: err.Error()})
+			}
+		case *forestallpb.ConnectResponse_Redirect:
+			return errElsewhere{m.Redirect.GetAddress()}
+		}
+	}
+}

@@ -1,0 +1,240 @@
+// Package uplink connects an agent to the servers. It finds the leader, streams reports to it,
+// receives assignments and tasks, and requests leases. It does not interpret what it sends or
+// receives.
+package uplink
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"math/rand/v2"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"golang.org/x/sync/errgroup"
+	"google.golang.org/grpc"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/agent/internal/conns"
+	"github.com/forestall/forestall/agent/internal/duplicate"
+	"github.com/forestall/forestall/agent/internal/outbox"
+	"github.com/forestall/forestall/agent/lease"
+	"github.com/forestall/forestall/api/forestallpb"
+)
+
+const (
+	reportEvery = time.Second
+	// silentFor is how long a leader may leave reports unacknowledged before
+	// another is looked for: a frozen one does not close its connections.
+	silentFor = 3 * time.Second
+	// maxUnacknowledged is the number of reports in flight at which only periodic ones are sent.
+	maxUnacknowledged = 2
+)
+
+// Config connects an Uplink to the rest of the agent. Only the fields marked as optional may be
+// nil.
+type Config struct {
+	Servers     *Servers
+	Outbox      *outbox.Outbox
+	ReportEvery time.Duration // 0 means every second
+	Log         *slog.Logger
+	Metrics     prometheus.Registerer
+
+	// Hello returns the first message of a stream.
+	Hello func(ctx context.Context) *forestallpb.Hello
+	// PendingResults returns the task results that no leader has acknowledged.
+	PendingResults func() []forestall.TaskResult
+	// Revision returns the revision of the assignment in effect.
+	Revision func() uint64
+	// Routers returns the status of each route.
+	Routers func() []forestall.RouterStatus
+	// Host and Forecasts are optional. Their result is sent when the pointer has changed.
+	Host      func() *forestall.HostReport
+	Forecasts func() *forestallpb.ForecastReport
+	// Annotate is optional. It fills in further fields of each report.
+	Annotate func(*forestallpb.Report)
+	// BeginEpochCheck is called before each report. Its result receives the epochs that the
+	// leader confirms in response.
+	BeginEpochCheck func() lease.Confirm
+
+	// OnAssignment and OnCrossSite receive assignments from the local and the federation log.
+	OnAssignment, OnCrossSite func(*forestallpb.Assignment)
+	// OnTask submits a task. An error is reported to the leader, which sends the task again.
+	OnTask func(forestall.Task) error
+	// OnAck receives each acknowledgement of a report.
+	OnAck func(*forestallpb.ReportAck)
+	// OnResultsAcked receives the tasks whose results need not be sent again.
+	OnResultsAcked func(...forestall.TaskID) error
+}
+
+// Uplink keeps one stream to the current leader. It sends the outbox every second, and urgent
+// items immediately. It receives assignments and tasks. A broken stream loses nothing that the
+// outbox keeps until it is acknowledged.
+type Uplink struct {
+	cfg Config
+	up  prometheus.Gauge
+
+	term  uint64        // highest that a leader told
+	nodes atomic.Uint32 // size of the cluster
+}
+
+// New returns an Uplink that is not connected until Run is called.
+func New(cfg Config) *Uplink {
+	up := prometheus.NewGauge(prometheus.GaugeOpts{
+		Name: "forestall_uplink_connected", Help: "Whether the leader is accepting this agent's reports (1) or not (0).",
+	})
+	cfg.Metrics.MustRegister(up)
+	return &Uplink{cfg: cfg, up: up}
+}
+
+// spread is the time over which the agents distribute their connection attempts, so that
+// together they make about 700 per second while the servers elect a leader.
+func (u *Uplink) spread() time.Duration {
+	return min(time.Duration(u.nodes.Load())*2*time.Millisecond, 3*time.Second)
+}
+
+// errElsewhere ends a session by the server's wish.
+type errElsewhere struct{ leader string }
+
+func (e errElsewhere) Error() string {
+	if e.leader == "" {
+		return "this server is not the leader and knows of none"
+	}
+	return "this server is not the leader; " + e.leader + " is"
+}
+
+// hunt selects the server to try next. While there is no leader, all agents search at
+// once, so each backs off unless it gets a new hint.
+type hunt struct {
+	servers []string
+	next    int    // of servers
+	hinted  bool   // the session was by a hint, not by the list
+	stale   string // the last hint followed, or the leader lost: it led nowhere since
+	others  int    // asked since then
+}
+
+// after takes how the session at address ended, with its server's hint (empty:
+// none), and returns whom to ask next, and whether to wait before that: at most
+// two are asked between two waits. Servers that point at each other do not keep
+// it from asking the others; a hint that led nowhere is tried again once a round,
+// because it may be true by now.
+func (h *hunt) after(address, hint string, found bool) (to string, wait bool) {
+	if found {
+		h.hinted, h.stale, h.others = false, address, 0
+	}
+	h.next = (h.next + 1) % len(h.servers)
+	if hint != "" && !h.hinted && (hint != h.stale || h.others >= len(h.servers)) {
+		wait = hint == h.stale
+		h.hinted, h.stale, h.others = true, hint, 0
+		return hint, wait
+	}
+	h.hinted = false
+	h.others++
+	return h.servers[h.next], true
+}
+
+// Run stays connected to the leader, reconnecting as needed, until ctx is cancelled. It fails
+// only with duplicate.ErrDetected.
+func (u *Uplink) Run(ctx context.Context) error {
+	var background sync.WaitGroup
+	defer background.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	background.Go(func() { u.cfg.Servers.pool.Preconnect(ctx, u.cfg.Servers.list) })
+	h := hunt{servers: u.cfg.Servers.list()}
+	address, wait, tries := h.servers[0], false, 0
+	refused := ""    // the last reason, which is said once
+	reached := false // a server since the last pause
+	for {
+		began := time.Now()
+		found, err := u.session(ctx, address)
+		if ctx.Err() != nil {
+			return nil
+		}
+		took := time.Since(began)
+		switch {
+		case errors.Is(err, duplicate.ErrDetected):
+			return err
+		case found:
+			refused = ""
+			u.cfg.Log.Info("lost the connection to the leader; reconnecting", "peer", address, "took", took, "err", err)
+		case errors.Is(err, forestall.ErrPermissionDenied) && err.Error() != refused:
+			refused = err.Error()
+			u.cfg.Log.Error("the cluster rejected this agent", "peer", address, "err", err)
+		default:
+			u.cfg.Log.Debug("connection attempt failed", "peer", address, "err", err)
+		}
+		if found && took > silentFor { // one that lets go at once is no end of the search
+			tries = 0
+		}
+		reached = reached || found || u.cfg.Servers.pool.Ready(address)
+		h.servers = u.cfg.Servers.list()
+		if errors.Is(err, forestall.ErrPermissionDenied) { // the certificate may have been replaced since
+			u.cfg.Servers.pool.Drop(address)
+		}
+		elsewhere, _ := errors.AsType[errElsewhere](err)
+		if address, wait = h.after(address, elsewhere.leader, found); !wait {
+			continue
+		}
+		pause := conns.Reconnect.Delay(tries)
+		if half := u.spread() / 2; reached {
+			pause, reached = max(pause, half+rand.N(half+1)), false
+		}
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-time.After(pause):
+		}
+		tries++
+	}
+}
+
+// session is one stream, until it fails. reported tells whether the server took
+// a report: it was the leader.
+func (u *Uplink) session(ctx context.Context, address string) (reported bool, err error) {
+	conn, err := u.cfg.Servers.pool.Get(address)
+	if err != nil {
+		return false, err
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	stream, err := u.open(ctx, cancel, conn)
+	if err != nil {
+		return false, fmt.Errorf("connect to %s: %w", address, err)
+	}
+	s := &session{Uplink: u, address: address, stream: stream, acks: make(chan *forestallpb.ReportAck, 16)}
+	g, ctx := errgroup.WithContext(ctx)
+	context.AfterFunc(ctx, cancel) // only after the first error is recorded, which may be a redirect
+	g.Go(func() error { return s.receive(ctx) })
+	g.Go(func() error {
+		err := s.send(ctx)
+		for err == nil { // the server ended the stream, and receive will return the reason
+			select {
+			case <-s.acks:
+			case <-ctx.Done():
+				err = ctx.Err()
+			}
+		}
+		return err
+	})
+	err = g.Wait()
+	u.up.Set(0)
+	return s.reported, err
+}
+
+// open connects and starts the stream; a server that does not answer in time is
+// given up.
+func (u *Uplink) open(ctx context.Context, cancel context.CancelFunc, conn *grpc.ClientConn) (forestallpb.AgentLink_ConnectClient, error) {
+	timer := time.AfterFunc(silentFor, cancel)
+	defer timer.Stop()
+	stream, err := forestallpb.NewAgentLinkClient(conn).Connect(ctx)
+	if err == nil {
+		// This disables gRPC's transparent retry, which blocks Send while it waits for a new
+		// connection to the same server.
+		stream.Context()
+	}
+	return stream, err
+}
