@@ -99,9 +99,9 @@ func (l *link) Connect(s forestallpb.AgentLink_ConnectServer) error {
 		}
 		return status.Error(codes.Unavailable, "not the leader")
 	}
-	me := &Stream{AgentLink_ConnectServer: s, end: make(chan struct{})}
+	stream := &Stream{AgentLink_ConnectServer: s, end: make(chan struct{})}
 	c.Got.Hellos++
-	c.Streams[me] = true
+	c.Streams[stream] = true
 	greet := c.Greet
 	c.mu.Unlock()
 	for _, m := range greet {
@@ -110,16 +110,16 @@ func (l *link) Connect(s forestallpb.AgentLink_ConnectServer) error {
 		}
 	}
 	received := make(chan error, 1)
-	go func() { received <- l.receive(me) }()
+	go func() { received <- l.receive(stream) }()
 	select {
 	case err := <-received:
 		return err
-	case <-me.end:
+	case <-stream.end:
 		return status.Error(codes.Unavailable, "leadership lost")
 	}
 }
 
-// Renew grants what a test lets it grant, at the leader only.
+// Renew grants a lease if this server is the leader and the epoch is Cluster.Epoch.
 func (l *link) Renew(_ context.Context, r *forestallpb.RenewRequest) (*forestallpb.RenewResponse, error) {
 	c := l.c
 	c.mu.Lock()
@@ -131,10 +131,10 @@ func (l *link) Renew(_ context.Context, r *forestallpb.RenewRequest) (*forestall
 	return &forestallpb.RenewResponse{Granted: r.GetEpoch() == c.Epoch, Ttl: durationpb.New(4 * time.Second)}, nil
 }
 
-func (l *link) receive(me *Stream) error {
+func (l *link) receive(stream *Stream) error {
 	c := l.c
 	for {
-		m, err := me.Recv()
+		m, err := stream.Recv()
 		if err != nil {
 			return err
 		}
@@ -147,7 +147,7 @@ func (l *link) receive(me *Stream) error {
 			c.Got.Tasks = append(c.Got.Tasks, u.GetId())
 		}
 		r := m.GetReport()
-		mute, term := c.NoAcks, c.Term
+		noAcks, term := c.NoAcks, c.Term
 		if r != nil {
 			c.Got.Reports++
 			c.Got.Dropped, c.Got.Open = r.GetDropped(), 0
@@ -171,16 +171,17 @@ func (l *link) receive(me *Stream) error {
 			}
 		}
 		c.mu.Unlock()
-		if r == nil || mute {
+		if r == nil || noAcks {
 			continue
 		}
-		if err := me.Send(&forestallpb.ConnectResponse{Item: &forestallpb.ConnectResponse_Ack{Ack: &forestallpb.ReportAck{Seq: r.GetSeq(), Term: term}}}); err != nil {
+		if err := stream.Send(&forestallpb.ConnectResponse{Item: &forestallpb.ConnectResponse_Ack{Ack: &forestallpb.ReportAck{Seq: r.GetSeq(), Term: term}}}); err != nil {
 			return err
 		}
 	}
 }
 
-// Lead makes name the leader; the streams of the one before end.
+// Lead makes name the leader in a new term, and ends all streams. If no server has that name,
+// there is no leader.
 func (c *Cluster) Lead(name string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -28,22 +28,22 @@ func NewLeaseClient(servers *Servers, crossSite func(forestall.GroupID) bool, bo
 	return &LeaseClient{servers: servers, crossSite: crossSite, bootID: bootID}
 }
 
-// hedge is the part of a request's time, one in so many, after which the other
-// servers are asked too.
-const hedge = 3
+// hedgeDivisor sets when the other servers are asked too: after a third of a request's
+// timeout.
+const hedgeDivisor = 3
 
 // Renew implements lease.Renew.
 func (c *LeaseClient) Renew(ctx context.Context, group forestall.GroupID, resource forestall.ResourceID, epoch, revision uint64, holds bool) (lease.Answer, error) {
-	return c.question(ctx, &forestallpb.RenewRequest{Group: string(group), Resource: string(resource), Epoch: epoch, Revision: revision, Holds: holds, BootId: c.bootID})
+	return c.askHedged(ctx, &forestallpb.RenewRequest{Group: string(group), Resource: string(resource), Epoch: epoch, Revision: revision, Holds: holds, BootId: c.bootID})
 }
 
 // Ask implements lease.Ask.
 func (c *LeaseClient) Ask(ctx context.Context, group forestall.GroupID, epoch uint64) (lease.Answer, error) {
-	return c.question(ctx, &forestallpb.RenewRequest{Group: string(group), Epoch: epoch})
+	return c.askHedged(ctx, &forestallpb.RenewRequest{Group: string(group), Epoch: epoch})
 }
 
-// AskOne is like stands, but asks one server, and the next one after a failure. Routers can
-// also ask the writer's agent, so they leave the servers' capacity to the renewals.
+// AskOne is like Ask, but asks one server, and the next one after a failure. Routers can also
+// ask the writer's agent, so they leave the servers' capacity to the renewals.
 func (c *LeaseClient) AskOne(ctx context.Context, group forestall.GroupID, epoch uint64) (lease.Answer, error) {
 	servers := c.servers.list()
 	skip := c.servers.skip.Load()
@@ -57,71 +57,71 @@ func (c *LeaseClient) AskOne(ctx context.Context, group forestall.GroupID, epoch
 	return a.Answer, a.err
 }
 
-func (c *LeaseClient) question(ctx context.Context, req *forestallpb.RenewRequest) (lease.Answer, error) {
+func (c *LeaseClient) askHedged(ctx context.Context, req *forestallpb.RenewRequest) (lease.Answer, error) {
 	req.CrossSite = c.crossSite(forestall.GroupID(req.GetGroup()))
 	ctx, cancel := context.WithCancel(ctx)
 	servers := c.servers.list()
-	answers := make(chan answered, len(servers))
+	responses := make(chan response, len(servers))
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer cancel()
 	first := c.servers.first(servers)
-	ask := func(server string) { wg.Go(func() { answers <- c.ask(ctx, server, req) }) }
+	ask := func(server string) { wg.Go(func() { responses <- c.ask(ctx, server, req) }) }
 	ask(first)
-	open, rest := 1, true
-	others := func() {
+	inFlight, othersUnasked := 1, true
+	askOthers := func() {
 		for _, s := range servers {
 			if s != first {
 				ask(s)
-				open++
+				inFlight++
 			}
 		}
-		rest = false
+		othersUnasked = false
 	}
-	soon := time.Second / hedge
+	hedgeDelay := time.Second / hedgeDivisor
 	if end, ok := ctx.Deadline(); ok {
-		soon = time.Until(end) / hedge
+		hedgeDelay = time.Until(end) / hedgeDivisor
 	}
-	timer := time.NewTimer(soon)
+	timer := time.NewTimer(hedgeDelay)
 	defer timer.Stop()
 	var errs []error
 	for {
 		select {
-		case a := <-answers:
-			open--
+		case a := <-responses:
+			inFlight--
 			if a.err == nil {
 				c.servers.prefer(a.server)
 				return a.Answer, nil
 			}
 			errs = append(errs, a.err)
-			if rest {
-				others()
+			if othersUnasked {
+				askOthers()
 			}
-			if open == 0 {
+			if inFlight == 0 {
 				return lease.Answer{}, errors.Join(errs...)
 			}
 		case <-timer.C:
-			if rest {
-				others()
+			if othersUnasked {
+				askOthers()
 			}
 		}
 	}
 }
 
-type answered struct {
+type response struct {
 	lease.Answer
 	server string
 	err    error
 }
 
-func (c *LeaseClient) ask(ctx context.Context, server string, req *forestallpb.RenewRequest) answered {
+func (c *LeaseClient) ask(ctx context.Context, server string, req *forestallpb.RenewRequest) response {
 	conn, err := c.servers.pool.Get(server)
 	if err != nil {
-		return answered{err: err}
+		return response{err: err}
 	}
 	m, err := forestallpb.NewAgentLinkClient(conn).Renew(ctx, req)
 	if err != nil {
-		return answered{err: convert.FromError(err)}
+		return response{err: convert.FromError(err)}
 	}
 	a := lease.Answer{
 		Granted: m.GetGranted(), Released: m.GetReleased(), TTL: m.GetTtl().AsDuration(), Reason: m.GetReason(),
@@ -130,5 +130,5 @@ func (c *LeaseClient) ask(ctx context.Context, server string, req *forestallpb.R
 	for _, m := range m.GetMembers() {
 		a.Members = append(a.Members, assignment.DecodeMember(m))
 	}
-	return answered{Answer: a, server: server}
+	return response{Answer: a, server: server}
 }

@@ -24,7 +24,7 @@ type session struct {
 	address       string
 	stream        forestallpb.AgentLink_ConnectClient
 	acks          chan *forestallpb.ReportAck
-	held          *forestallpb.Assignment       // older than ours; from receive only
+	deferred      *forestallpb.Assignment       // older than the one in effect; from receive only
 	last          *forestallpb.Assignment       // base of the next delta; from receive only
 	reported      bool                          // from send only
 	sentHost      *forestall.HostReport         // from send only
@@ -32,7 +32,7 @@ type session struct {
 	checks        [8]atomic.Pointer[epochCheck] // of the latest reports
 }
 
-// epochCheck takes the epochs that the leader confirms in response to one report.
+// epochCheck receives the epochs that the leader confirms in response to one report.
 type epochCheck struct {
 	seq     uint64
 	confirm lease.Confirm
@@ -42,10 +42,10 @@ func (s *session) check(seq uint64) *atomic.Pointer[epochCheck] {
 	return &s.checks[seq%uint64(len(s.checks))]
 }
 
-// send says hello, then reports.
+// send sends the Hello message, and then reports until the stream fails.
 func (s *session) send(ctx context.Context) error {
 	if err := s.stream.Send(&forestallpb.ConnectRequest{Item: &forestallpb.ConnectRequest_Hello{Hello: s.cfg.Hello(ctx)}}); err != nil {
-		return s.why(err)
+		return s.sendError(err)
 	}
 	for _, r := range s.cfg.PendingResults() {
 		s.cfg.Outbox.AddTask(r)
@@ -54,12 +54,12 @@ func (s *session) send(ctx context.Context) error {
 	ticks := time.NewTicker(cmp.Or(s.cfg.ReportEvery, reportEvery))
 	defer ticks.Stop()
 	var seq, acked uint64
-	heard := time.Now()
+	lastAck := time.Now()
 	for {
 		// Extra reports wait for the leader to catch up, and are merged meanwhile.
-		kick := s.cfg.Outbox.Urgent()
+		urgent := s.cfg.Outbox.Urgent()
 		if seq >= acked+maxUnacknowledged {
-			kick = nil
+			urgent = nil
 		}
 		select {
 		case <-ctx.Done():
@@ -67,7 +67,7 @@ func (s *session) send(ctx context.Context) error {
 		case ack := <-s.acks:
 			s.cfg.Servers.prefer(s.address)
 			s.nodes.Store(ack.GetNodes())
-			heard, acked = time.Now(), ack.GetSeq()
+			lastAck, acked = time.Now(), ack.GetSeq()
 			if !s.reported {
 				s.reported = true
 				s.up.Set(1)
@@ -79,20 +79,20 @@ func (s *session) send(ctx context.Context) error {
 				}
 			}
 			continue
-		case <-kick:
+		case <-urgent:
 		case <-ticks.C:
 		}
-		if seq > acked && time.Since(heard) > silentFor+s.spread() {
-			return fmt.Errorf("report %d was not acknowledged within %v", acked+1, time.Since(heard).Round(time.Millisecond))
+		if seq > acked && time.Since(lastAck) > ackTimeout+s.spread() {
+			return fmt.Errorf("report %d was not acknowledged within %v", acked+1, time.Since(lastAck).Round(time.Millisecond))
 		}
 		if seq == acked {
-			heard = time.Now() // nothing was owed
+			lastAck = time.Now() // no acknowledgement was outstanding
 		}
 		for more := true; more; {
 			seq++
 			p := s.cfg.Outbox.Take(seq)
 			if err := s.report(seq, p); err != nil {
-				return s.why(err)
+				return s.sendError(err)
 			}
 			more = p.More
 		}
@@ -130,8 +130,9 @@ func (s *session) report(seq uint64, p outbox.Batch) error {
 	return s.stream.Send(&forestallpb.ConnectRequest{Item: &forestallpb.ConnectRequest_Report{Report: r}})
 }
 
-// why finds out what ended the stream: gRPC tells the sender only that it did.
-func (s *session) why(err error) error {
+// sendError converts an error from Send. It returns nil for io.EOF, because gRPC reports the
+// cause of a closed stream only to the receiver.
+func (s *session) sendError(err error) error {
 	if errors.Is(err, io.EOF) {
 		return nil // receive has the reason
 	}
@@ -149,9 +150,9 @@ func (s *session) receive(ctx context.Context) error {
 		}
 		switch m := m.GetItem().(type) {
 		case *forestallpb.ConnectResponse_Ack:
-			if s.held != nil && m.Ack.GetTerm() >= s.term {
-				s.cfg.OnAssignment(s.held)
-				s.held = nil
+			if s.deferred != nil && m.Ack.GetTerm() >= s.term {
+				s.cfg.OnAssignment(s.deferred)
+				s.deferred = nil
 			}
 			s.term = max(s.term, m.Ack.GetTerm())
 			s.cfg.OnAck(m.Ack)
@@ -163,12 +164,11 @@ func (s *session) receive(ctx context.Context) error {
 		case *forestallpb.ConnectResponse_Assignment:
 			m.Assignment = assignment.ExpandDelta(m.Assignment, s.last)
 			s.last = m.Assignment
-			// A leader that was deposed and does not know it yet may send an older
-			// one. It is taken only from who acknowledges in the newest term: after
-			// a restore of the cluster revisions may well be lower.
-			s.held = nil
+			// A deposed leader may still send an older assignment. Accept a lower revision only after an
+			// acknowledgement with the highest known term, because revisions can be lower after a restore.
+			s.deferred = nil
 			if m.Assignment.GetRevision() < s.cfg.Revision() {
-				s.held = m.Assignment
+				s.deferred = m.Assignment
 				continue
 			}
 			s.cfg.OnAssignment(m.Assignment)
@@ -182,11 +182,11 @@ func (s *session) receive(ctx context.Context) error {
 			s.cfg.OnCrossSite(m.CrossSite)
 		case *forestallpb.ConnectResponse_Task:
 			t := convert.FromTask(m.Task)
-			if err := s.cfg.OnTask(t); err != nil { // such as a full queue: the server asks again
+			if err := s.cfg.OnTask(t); err != nil { // such as a full queue; the server retries
 				s.cfg.Outbox.AddTask(forestall.TaskResult{ID: t.ID, Message: err.Error()})
 			}
 		case *forestallpb.ConnectResponse_Redirect:
-			return errElsewhere{m.Redirect.GetAddress()}
+			return redirectError{m.Redirect.GetAddress()}
 		}
 	}
 }

@@ -27,9 +27,9 @@ import (
 
 const (
 	reportEvery = time.Second
-	// silentFor is how long a leader may leave reports unacknowledged before
-	// another is looked for: a frozen one does not close its connections.
-	silentFor = 3 * time.Second
+	// ackTimeout is how long reports may stay unacknowledged before the agent looks for another
+	// leader. A frozen leader does not close its connections.
+	ackTimeout = 3 * time.Second
 	// maxUnacknowledged is the number of reports in flight at which only periodic ones are sent.
 	maxUnacknowledged = 2
 )
@@ -77,7 +77,7 @@ type Uplink struct {
 	cfg Config
 	up  prometheus.Gauge
 
-	term  uint64        // highest that a leader told
+	term  uint64        // highest Raft term in any acknowledgement
 	nodes atomic.Uint32 // size of the cluster
 }
 
@@ -96,43 +96,44 @@ func (u *Uplink) spread() time.Duration {
 	return min(time.Duration(u.nodes.Load())*2*time.Millisecond, 3*time.Second)
 }
 
-// errElsewhere ends a session by the server's wish.
-type errElsewhere struct{ leader string }
+// redirectError ends a session with a server that is not the leader.
+type redirectError struct{ leader string }
 
-func (e errElsewhere) Error() string {
+func (e redirectError) Error() string {
 	if e.leader == "" {
 		return "this server is not the leader and knows of none"
 	}
 	return "this server is not the leader; " + e.leader + " is"
 }
 
-// hunt selects the server to try next. While there is no leader, all agents search at
+// leaderSearch selects the server to try next. While there is no leader, all agents search at
 // once, so each backs off unless it gets a new hint.
-type hunt struct {
-	servers []string
-	next    int    // of servers
-	hinted  bool   // the session was by a hint, not by the list
-	stale   string // the last hint followed, or the leader lost: it led nowhere since
-	others  int    // asked since then
+type leaderSearch struct {
+	servers   []string
+	next      int    // index into servers
+	hinted    bool   // the latest attempt followed a redirect instead of the list
+	staleHint string // the latest redirect target, or the lost leader; not confirmed as leader since
+	sinceHint int    // servers tried since staleHint was set
 }
 
-// after takes how the session at address ended, with its server's hint (empty:
-// none), and returns whom to ask next, and whether to wait before that: at most
-// two are asked between two waits. Servers that point at each other do not keep
-// it from asking the others; a hint that led nowhere is tried again once a round,
-// because it may be true by now.
-func (h *hunt) after(address, hint string, found bool) (to string, wait bool) {
+// advance returns the next server to try, and whether to wait first. hint is the redirect from
+// the server at address, or empty; found reports whether that server was the leader.
+//
+// At most two servers are tried between two waits. Servers that redirect to each other do not
+// keep the agent from trying the others. A hint that failed is retried once per pass over the
+// list, because it may have become correct.
+func (h *leaderSearch) advance(address, hint string, found bool) (to string, wait bool) {
 	if found {
-		h.hinted, h.stale, h.others = false, address, 0
+		h.hinted, h.staleHint, h.sinceHint = false, address, 0
 	}
 	h.next = (h.next + 1) % len(h.servers)
-	if hint != "" && !h.hinted && (hint != h.stale || h.others >= len(h.servers)) {
-		wait = hint == h.stale
-		h.hinted, h.stale, h.others = true, hint, 0
+	if hint != "" && !h.hinted && (hint != h.staleHint || h.sinceHint >= len(h.servers)) {
+		wait = hint == h.staleHint
+		h.hinted, h.staleHint, h.sinceHint = true, hint, 0
 		return hint, wait
 	}
 	h.hinted = false
-	h.others++
+	h.sinceHint++
 	return h.servers[h.next], true
 }
 
@@ -144,10 +145,10 @@ func (u *Uplink) Run(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	background.Go(func() { u.cfg.Servers.pool.Preconnect(ctx, u.cfg.Servers.list) })
-	h := hunt{servers: u.cfg.Servers.list()}
+	h := leaderSearch{servers: u.cfg.Servers.list()}
 	address, wait, tries := h.servers[0], false, 0
-	refused := ""    // the last reason, which is said once
-	reached := false // a server since the last pause
+	lastRejection := "" // so that each reason is logged once
+	reached := false    // whether any server was reachable since the last pause
 	for {
 		began := time.Now()
 		found, err := u.session(ctx, address)
@@ -159,15 +160,15 @@ func (u *Uplink) Run(ctx context.Context) error {
 		case errors.Is(err, duplicate.ErrDetected):
 			return err
 		case found:
-			refused = ""
+			lastRejection = ""
 			u.cfg.Log.Info("lost the connection to the leader; reconnecting", "peer", address, "took", took, "err", err)
-		case errors.Is(err, forestall.ErrPermissionDenied) && err.Error() != refused:
-			refused = err.Error()
+		case errors.Is(err, forestall.ErrPermissionDenied) && err.Error() != lastRejection:
+			lastRejection = err.Error()
 			u.cfg.Log.Error("the cluster rejected this agent", "peer", address, "err", err)
 		default:
 			u.cfg.Log.Debug("connection attempt failed", "peer", address, "err", err)
 		}
-		if found && took > silentFor { // one that lets go at once is no end of the search
+		if found && took > ackTimeout { // a short-lived leader does not reset the backoff
 			tries = 0
 		}
 		reached = reached || found || u.cfg.Servers.pool.Ready(address)
@@ -175,8 +176,8 @@ func (u *Uplink) Run(ctx context.Context) error {
 		if errors.Is(err, forestall.ErrPermissionDenied) { // the certificate may have been replaced since
 			u.cfg.Servers.pool.Drop(address)
 		}
-		elsewhere, _ := errors.AsType[errElsewhere](err)
-		if address, wait = h.after(address, elsewhere.leader, found); !wait {
+		redirect, _ := errors.AsType[redirectError](err)
+		if address, wait = h.advance(address, redirect.leader, found); !wait {
 			continue
 		}
 		pause := conns.Reconnect.Delay(tries)
@@ -192,8 +193,8 @@ func (u *Uplink) Run(ctx context.Context) error {
 	}
 }
 
-// session is one stream, until it fails. reported tells whether the server took
-// a report: it was the leader.
+// session runs one stream until it fails. reported is true if the server acknowledged a
+// report, which only the leader does.
 func (u *Uplink) session(ctx context.Context, address string) (reported bool, err error) {
 	conn, err := u.cfg.Servers.pool.Get(address)
 	if err != nil {
@@ -225,10 +226,10 @@ func (u *Uplink) session(ctx context.Context, address string) (reported bool, er
 	return s.reported, err
 }
 
-// open connects and starts the stream; a server that does not answer in time is
-// given up.
+// open starts the stream. It cancels the attempt if the server does not respond within
+// ackTimeout.
 func (u *Uplink) open(ctx context.Context, cancel context.CancelFunc, conn *grpc.ClientConn) (forestallpb.AgentLink_ConnectClient, error) {
-	timer := time.AfterFunc(silentFor, cancel)
+	timer := time.AfterFunc(ackTimeout, cancel)
 	defer timer.Stop()
 	stream, err := forestallpb.NewAgentLinkClient(conn).Connect(ctx)
 	if err == nil {

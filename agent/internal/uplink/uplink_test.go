@@ -25,19 +25,19 @@ import (
 	"github.com/forestall/forestall/api/forestallpb"
 )
 
-// fixture is an uplink with its callers' ends in hand.
+// fixture is an Uplink that records its callbacks.
 type fixture struct {
 	*Uplink
-	mu       sync.Mutex // guards all below
-	dials    int
-	streams  int
-	revision uint64
-	ordered  []forestall.TaskID
-	told     []forestall.TaskID
-	refuse   error
+	mu        sync.Mutex // guards all below
+	dials     int
+	streams   int
+	revision  uint64
+	submitted []forestall.TaskID
+	acked     []forestall.TaskID
+	refuse    error
 }
 
-// start runs an uplink to c until the bubble ends.
+// start runs an Uplink to c until the test ends.
 func start(t *testing.T, c *fakeserver.Cluster, servers ...string) *fixture {
 	f := &fixture{}
 	l := NewServers(func() []string { return servers }, func(address string) (*grpc.ClientConn, error) {
@@ -75,13 +75,13 @@ func start(t *testing.T, c *fakeserver.Cluster, servers ...string) *fixture {
 		OnTask: func(task forestall.Task) error {
 			f.mu.Lock()
 			defer f.mu.Unlock()
-			f.ordered = append(f.ordered, task.ID)
+			f.submitted = append(f.submitted, task.ID)
 			return f.refuse
 		},
 		OnResultsAcked: func(ids ...forestall.TaskID) error {
 			f.mu.Lock()
 			defer f.mu.Unlock()
-			f.told = append(f.told, ids...)
+			f.acked = append(f.acked, ids...)
 			return nil
 		},
 		PendingResults: func() []forestall.TaskResult { return nil },
@@ -95,12 +95,12 @@ func start(t *testing.T, c *fakeserver.Cluster, servers ...string) *fixture {
 	return f
 }
 
-func TestALeaderChangeLosesNoHardEvidenceAndNoTaskResult(t *testing.T) {
+func TestLeaderChangeLosesNoHardEvidenceOrTaskResult(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := fakeserver.New(t, "s1", "s2", "s3")
 		f := start(t, c, "s1", "s2", "s3")
 		time.Sleep(1500 * time.Millisecond)
-		c.Do(func() { c.NoAcks = true }) // s1 takes what comes and dies before it could act on it
+		c.Do(func() { c.NoAcks = true }) // s1 receives the items and fails before it acknowledges them
 		f.cfg.Outbox.AddEvidence(hard("db-1"))
 		f.cfg.Outbox.AddTask(forestall.TaskResult{ID: "t1", Done: true})
 		time.Sleep(100 * time.Millisecond)
@@ -122,29 +122,29 @@ func TestALeaderChangeLosesNoHardEvidenceAndNoTaskResult(t *testing.T) {
 			c.Got.Hard, c.Got.Tasks = nil, nil
 		})
 		f.mu.Lock()
-		if !slices.Equal(f.told, []forestall.TaskID{"t1", "t2"}) {
-			t.Errorf("the runner was told of %v", f.told)
+		if !slices.Equal(f.acked, []forestall.TaskID{"t1", "t2"}) {
+			t.Errorf("acknowledged results: %v", f.acked)
 		}
 		f.mu.Unlock()
 		c.Lead("s2")
 		time.Sleep(1500 * time.Millisecond)
 		c.Do(func() {
 			if c.Got.Hellos != 3 || len(c.Got.Hard)+len(c.Got.Tasks) != 0 {
-				t.Errorf("what was acknowledged came again: %+v", c.Got)
+				t.Errorf("acknowledged items were sent again: %+v", c.Got)
 			}
 		})
 	})
 }
 
-func TestAFrozenLeaderIsLeftAfterThreeSeconds(t *testing.T) {
+func TestAgentLeavesFrozenLeaderAfterAckTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := fakeserver.New(t, "s1", "s2")
 		start(t, c, "s1", "s2")
 		time.Sleep(2500 * time.Millisecond)
-		c.Do(func() { c.NoAcks = true }) // it neither answers nor closes
+		c.Do(func() { c.NoAcks = true }) // the leader neither responds nor closes the stream
 		time.Sleep(time.Second)
 		c.Do(func() { c.Leader, c.NoAcks, c.Got.Reports = "s2", false, 0 })
-		time.Sleep(silentFor + reportEvery)
+		time.Sleep(ackTimeout + reportEvery)
 		c.Do(func() {
 			if c.Got.Hellos != 2 || c.Got.Reports == 0 {
 				t.Errorf("%+v", c.Got)
@@ -153,7 +153,7 @@ func TestAFrozenLeaderIsLeftAfterThreeSeconds(t *testing.T) {
 	})
 }
 
-func TestAHintIsFollowedButDoesNotTrapTheAgent(t *testing.T) {
+func TestAgentFollowsRedirectsAndRecoversFromStaleOnes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := fakeserver.New(t, "s1", "s2", "s3")
 		c.Hint = true
@@ -164,7 +164,7 @@ func TestAHintIsFollowedButDoesNotTrapTheAgent(t *testing.T) {
 				t.Errorf("s3 pointed at s1, but %+v", c.Got)
 			}
 		})
-		c.Lead("nowhere") // all point at a server that is gone
+		c.Lead("nowhere") // all servers redirect to one that does not exist
 		time.Sleep(5 * time.Second)
 		c.Lead("s2")
 		c.Do(func() { c.Hint = false; c.Got.Hellos = 0 })
@@ -184,7 +184,7 @@ func TestAHintIsFollowedButDoesNotTrapTheAgent(t *testing.T) {
 	})
 }
 
-func TestServersThatAreAllAwayAreTriedAtABoundedPace(t *testing.T) {
+func TestAgentReconnectsAfterMinuteWithoutLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := fakeserver.New(t, "s1", "s2", "s3")
 		c.Lead("nobody")
@@ -203,14 +203,14 @@ func TestServersThatAreAllAwayAreTriedAtABoundedPace(t *testing.T) {
 	})
 }
 
-func TestWithoutALeaderAnAgentDialsAtABoundedPaceWhateverTheServersHint(t *testing.T) {
+func TestReconnectRateIsBoundedWithoutLeader(t *testing.T) {
 	for name, hint := range map[string]map[string]string{
-		"no hints":               {},
-		"at one that is gone":    {"s1": "gone", "s2": "gone", "s3": "gone"},
-		"at each other":          {"s1": "s2", "s2": "s1", "s3": "s1"},
-		"each at the next":       {"s1": "s2", "s2": "s3", "s3": "s1"},
-		"at themselves":          {"s1": "s1", "s2": "s2", "s3": "s3"},
-		"one at one that is not": {"s2": "gone"},
+		"no hints":                {},
+		"to a missing server":     {"s1": "gone", "s2": "gone", "s3": "gone"},
+		"to each other":           {"s1": "s2", "s2": "s1", "s3": "s1"},
+		"in a cycle":              {"s1": "s2", "s2": "s3", "s3": "s1"},
+		"to themselves":           {"s1": "s1", "s2": "s2", "s3": "s3"},
+		"one to a missing server": {"s2": "gone"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -219,19 +219,19 @@ func TestWithoutALeaderAnAgentDialsAtABoundedPaceWhateverTheServersHint(t *testi
 				time.Sleep(5 * time.Second)
 				c.Do(func() { c.Hints = hint })
 				c.Lead("nobody")
-				time.Sleep(10 * time.Second) // looking hard for a moment is right
+				time.Sleep(10 * time.Second) // frequent attempts are expected at first
 				f.mu.Lock()
 				f.dials, f.streams = 0, 0
 				f.mu.Unlock()
 				time.Sleep(time.Minute)
 				f.mu.Lock()
-				if attempts := f.dials + f.streams; attempts < 30 || attempts > 2*90 { // twice a wait, which is 0.75 s on average
+				if attempts := f.dials + f.streams; attempts < 30 || attempts > 2*90 { // two attempts per wait, which is 0.75 s on average
 					t.Errorf("%d dials and %d streams in a minute", f.dials, f.streams)
 				}
 				f.mu.Unlock()
 				c.Do(func() { c.Hints, c.Got.Hellos = map[string]string{"s1": "s3", "s2": "s3"}, 0 })
 				c.Lead("s3")
-				time.Sleep(3 * conns.Reconnect.Max) // each of the three may have to be asked
+				time.Sleep(3 * conns.Reconnect.Max) // the agent may have to try all three servers
 				c.Do(func() {
 					if c.Got.Hellos != 1 {
 						t.Errorf("%d sessions after three waits with a leader", c.Got.Hellos)
@@ -242,7 +242,7 @@ func TestWithoutALeaderAnAgentDialsAtABoundedPaceWhateverTheServersHint(t *testi
 	}
 }
 
-func TestTheFirstHintAfterALeaderChangeIsFollowedWithin300Milliseconds(t *testing.T) {
+func TestAgentFindsNewLeaderWithin300Milliseconds(t *testing.T) {
 	for _, servers := range [][]string{{"s1", "s2", "s3"}, {"s1", "s3", "s2"}, {"s3", "s2", "s1"}} {
 		synctest.Test(t, func(t *testing.T) {
 			c := fakeserver.New(t, "s1", "s2", "s3")
@@ -311,7 +311,7 @@ func assignmentAt(revision uint64) *forestallpb.ConnectResponse {
 	return &forestallpb.ConnectResponse{Item: &forestallpb.ConnectResponse_Assignment{Assignment: &forestallpb.Assignment{Revision: revision}}}
 }
 
-func TestADeposedLeadersOlderAssignmentIsNotTaken(t *testing.T) {
+func TestOlderAssignmentFromDeposedLeaderIsIgnored(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := fakeserver.New(t, "s1", "s2")
 		c.Term = 7
@@ -321,15 +321,15 @@ func TestADeposedLeadersOlderAssignmentIsNotTaken(t *testing.T) {
 		check := func(what string, want uint64) {
 			t.Helper()
 			if got := f.cfg.Revision(); got != want {
-				t.Errorf("%s: revision %d in force, want %d", what, got, want)
+				t.Errorf("%s: revision %d in effect, want %d", what, got, want)
 			}
 		}
-		check("the first", 100)
+		check("first assignment", 100)
 		c.Do(func() { c.Greet = []*forestallpb.ConnectResponse{assignmentAt(90)} })
 		c.Lead("s2")
 		c.Do(func() { c.Term = 6 })
 		time.Sleep(1500 * time.Millisecond)
-		check("from one that leads no more", 100)
+		check("from a deposed leader", 100)
 		c.Lead("s1") // a cluster that was restored from a snapshot: lower revisions, higher term
 		c.Do(func() { c.Term = 8 })
 		time.Sleep(1500 * time.Millisecond)
@@ -337,7 +337,7 @@ func TestADeposedLeadersOlderAssignmentIsNotTaken(t *testing.T) {
 	})
 }
 
-func TestARefusedTaskIsAnsweredAndMayComeAgain(t *testing.T) {
+func TestRejectedTaskCanBeSubmittedAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := fakeserver.New(t, "s1")
 		c.Greet = []*forestallpb.ConnectResponse{{Item: &forestallpb.ConnectResponse_Task{Task: &forestallpb.Task{Id: "t1"}}}}
@@ -350,27 +350,27 @@ func TestARefusedTaskIsAnsweredAndMayComeAgain(t *testing.T) {
 		time.Sleep(1500 * time.Millisecond)
 		f.mu.Lock()
 		defer f.mu.Unlock()
-		if !slices.Equal(f.ordered, []forestall.TaskID{"t1", "t1"}) {
-			t.Errorf("ordered %v", f.ordered)
+		if !slices.Equal(f.submitted, []forestall.TaskID{"t1", "t1"}) {
+			t.Errorf("submitted %v", f.submitted)
 		}
 		c.Do(func() {
 			if len(c.Got.Tasks) != 0 {
-				t.Errorf("a refusal is no result: %v", c.Got.Tasks)
+				t.Errorf("a rejection was reported as a result: %v", c.Got.Tasks)
 			}
 		})
 	})
 }
 
-func TestALeaderThatDidNotAnswerOnceIsAskedAgain(t *testing.T) {
+func TestLeaderSearchRetriesFailedRedirect(t *testing.T) {
 	servers := []string{"s1", "s2", "s3"}
-	for _, dead := range servers { // and the others point at s4
-		h, asked, at := hunt{servers: servers}, 0, "s1"
+	for _, dead := range servers { // the other servers redirect to s4
+		h, asked, at := leaderSearch{servers: servers}, 0, "s1"
 		for range 12 {
 			hint := "s4"
 			if at == dead || at == "s4" {
 				hint = ""
 			}
-			at, _ = h.after(at, hint, false)
+			at, _ = h.advance(at, hint, false)
 			if at == "s4" {
 				asked++
 			}
@@ -411,7 +411,7 @@ func TestAgentLeavesServerThatRejectsItsStreamAndVanishes(t *testing.T) {
 			io.Copy(io.Discard, conn)
 		}()
 		start(t, c, "s1", "s2")
-		time.Sleep(silentFor)
+		time.Sleep(ackTimeout)
 		c.Do(func() {
 			if c.Got.Reports == 0 {
 				t.Error("the agent is still waiting for the lost server")
