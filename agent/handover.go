@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"os"
 	"os/exec"
 	"syscall"
@@ -17,6 +18,7 @@ import (
 	"github.com/forestall/forestall/agent/guardian"
 	"github.com/forestall/forestall/agent/internal/assignment"
 	"github.com/forestall/forestall/agent/internal/datadir"
+	"github.com/forestall/forestall/agent/internal/guardianproc"
 	"github.com/forestall/forestall/agent/internal/identity"
 	"github.com/forestall/forestall/agent/internal/uplink"
 	"github.com/forestall/forestall/agent/lease"
@@ -72,7 +74,7 @@ func mayHoldLeases(ctx context.Context, guard Guardian) bool {
 // startHolder starts a lease holder, waits until it is ready, and returns its
 // standard input.
 func (a *Agent) startHolder() (_ io.WriteCloser, err error) {
-	log, err := openGuardianLog(a.home.Path("guardian"))
+	log, err := guardianproc.OpenLog(a.home.Path("guardian"))
 	cmd := exec.Command(a.parts.LeaseHolder[0], a.parts.LeaseHolder[1:]...)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	if err == nil { // a failing disk must not prevent the handover
@@ -200,5 +202,18 @@ func (a *Agent) awaitAgent(ctx context.Context, guard Guardian, starts *startWat
 			a.log.Info("this node holds no lease; lease holder exiting")
 			return nil
 		}
+	}
+}
+
+// GuardianProcess returns a Parts.Guardian that runs the guardian as a separate
+// process, which outlives the agent. A running guardian is reused. argv returns the
+// command line for a given state directory and socket.
+func GuardianProcess(log *slog.Logger, argv func(dir, socket string) []string) func(dir string) (Guardian, func(context.Context) error, error) {
+	return func(dir string) (Guardian, func(context.Context) error, error) {
+		client, keep, err := guardianproc.Connect(dir, argv, log)
+		if err != nil {
+			return nil, nil, err
+		}
+		return client, keep, nil
 	}
 }

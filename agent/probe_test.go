@@ -5,9 +5,6 @@ import (
 	"context"
 	"log/slog"
 	"maps"
-	"net"
-	"os"
-	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -97,27 +94,6 @@ func TestProbesWaitTheirTurnAndSayOnceThatTheyTellNothing(t *testing.T) {
 			t.Errorf("%d probes told %d times that they say nothing", all, n)
 		}
 	})
-}
-
-func TestALongDirectoryStillHasASocket(t *testing.T) {
-	for _, name := range []string{"short", strings.Repeat("long", 40)} {
-		dir := filepath.Join(t.TempDir(), name)
-		if err := os.MkdirAll(dir, 0o700); err != nil {
-			t.Fatal(err)
-		}
-		path, err := socketPath(dir)
-		if err != nil {
-			t.Fatal(err)
-		}
-		l, err := net.Listen("unix", path)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if _, err := os.Stat(filepath.Join(dir, "guardian.sock")); err != nil {
-			t.Error(err)
-		}
-		l.Close()
-	}
 }
 
 // A retiring resource is no longer probed when it leaves the assignment.

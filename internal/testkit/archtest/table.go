@@ -235,6 +235,12 @@ var table = []row{
 		why:   "talks to the servers; callbacks connect it to the rest of the agent",
 	},
 	{
+		from:  "agent/internal/guardianproc",
+		may:   []string{"agent/guardian"},
+		third: []string{"golang.org/x/sys"},
+		why:   "starts and restarts one process",
+	},
+	{
 		from: "agent/...",
 		may: []string{
 			".", "agent/...", "probes", "drivers", "scoring/detect", "scoring/forecast", "routing", "routing/proxy",
