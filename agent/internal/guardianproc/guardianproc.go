@@ -19,9 +19,9 @@ import (
 	"github.com/forestall/forestall/agent/guardian"
 )
 
-// guardianEvery is how often at most the guardian process is looked for: so often that
-// one that was killed is back before a lease of a second ends.
-const guardianEvery = 250 * time.Millisecond
+// checkEvery is the minimum interval between two checks of the guardian. It is short enough to
+// restart a killed guardian before a one-second lease expires.
+const checkEvery = 250 * time.Millisecond
 
 // Connect returns a client for the guardian whose state is in dir, and a function that keeps that
 // guardian running until its context ends. argv returns the guardian's command line.
@@ -34,12 +34,12 @@ func Connect(dir string, argv func(dir, socket string) []string, log *slog.Logge
 		return nil, nil, err
 	}
 	client := guardian.Dial(socket)
-	return client, func(ctx context.Context) error { return keepGuardian(ctx, client, dir, argv(dir, socket), log) }, nil
+	return client, func(ctx context.Context) error { return supervise(ctx, client, dir, argv(dir, socket), log) }, nil
 }
 
-// socketPath is a path to dir/guardian.sock that fits into a socket address (107
-// bytes); a long one goes by way of an open directory, which stays open as long
-// as the process lives.
+// socketPath returns a path to dir/guardian.sock that fits into a socket address (107 bytes).
+// A longer path is replaced by one through /proc and a descriptor of dir, which stays open
+// until this process exits.
 func socketPath(dir string) (string, error) {
 	path, err := filepath.Abs(filepath.Join(dir, "guardian.sock"))
 	if err != nil || len(path) < 107 {
@@ -52,16 +52,16 @@ func socketPath(dir string) (string, error) {
 	return "/proc/" + strconv.Itoa(os.Getpid()) + "/fd/" + strconv.Itoa(fd) + "/guardian.sock", nil
 }
 
-// keepGuardian starts the guardian where none answers, until ctx ends.
-func keepGuardian(ctx context.Context, client *guardian.Client, dir string, argv []string, log *slog.Logger) error {
-	ticks := time.NewTicker(guardianEvery)
+// supervise starts the guardian whenever none responds, until ctx ends.
+func supervise(ctx context.Context, client *guardian.Client, dir string, argv []string, log *slog.Logger) error {
+	ticks := time.NewTicker(checkEvery)
 	defer ticks.Stop()
 	var started []int
 	for {
-		if answers(ctx, client) {
+		if responds(ctx, client) {
 			client.WaitForExit(ctx)
 		} else if ctx.Err() == nil {
-			next, err := startGuardian(dir, argv)
+			next, err := start(dir, argv)
 			if err != nil {
 				log.Error("cannot start the guardian; tasks cannot run without it", "err", err)
 			} else {
@@ -74,14 +74,14 @@ func keepGuardian(ctx context.Context, client *guardian.Client, dir string, argv
 			return ctx.Err()
 		case <-ticks.C:
 		}
-		started = slices.DeleteFunc(started, func(pid int) bool { // those that ended
+		started = slices.DeleteFunc(started, func(pid int) bool { // reap the ones that have exited
 			got, err := unix.Wait4(pid, nil, unix.WNOHANG, nil)
 			return got == pid || err != nil
 		})
 	}
 }
 
-func answers(ctx context.Context, client *guardian.Client) bool {
+func responds(ctx context.Context, client *guardian.Client) bool {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 	_, err := client.Epochs(ctx)
@@ -98,8 +98,9 @@ func OpenLog(dir string) (*os.File, error) {
 	return os.OpenFile(path, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 }
 
-// startGuardian starts it apart from us: what ends the agent does not end it.
-func startGuardian(dir string, argv []string) (pid int, err error) {
+// start runs the guardian in its own session, so that signals to the agent's process group do
+// not reach it.
+func start(dir string, argv []string) (pid int, err error) {
 	out, err := OpenLog(dir)
 	if err != nil { // expired writers must be stopped even without a log
 		out, err = os.OpenFile(os.DevNull, os.O_WRONLY, 0)
@@ -107,7 +108,7 @@ func startGuardian(dir string, argv []string) (pid int, err error) {
 	if err != nil {
 		return 0, fmt.Errorf("start the guardian: %w", err)
 	}
-	defer out.Close() //nolint:errcheck // the guardian has its own
+	defer out.Close()
 	cmd := exec.Command(argv[0], argv[1:]...)
 	cmd.Stdout, cmd.Stderr = out, out
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}

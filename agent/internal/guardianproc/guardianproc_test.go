@@ -11,8 +11,8 @@ import (
 )
 
 // With a PID of -1, the agent would reap the programs that drivers are waiting for.
-func TestStartGuardianReturnsTheChildsPID(t *testing.T) {
-	pid, err := startGuardian(t.TempDir(), []string{"true"})
+func TestStartReturnsChildPID(t *testing.T) {
+	pid, err := start(t.TempDir(), []string{"true"})
 	if err != nil || pid <= 0 {
 		t.Fatalf("got PID %d, %v", pid, err)
 	}
@@ -21,7 +21,7 @@ func TestStartGuardianReturnsTheChildsPID(t *testing.T) {
 	}
 }
 
-func TestALongDirectoryStillHasASocket(t *testing.T) {
+func TestSocketPathWorksInLongDirectory(t *testing.T) {
 	for _, name := range []string{"short", strings.Repeat("long", 40)} {
 		dir := filepath.Join(t.TempDir(), name)
 		if err := os.MkdirAll(dir, 0o700); err != nil {
