@@ -36,6 +36,7 @@ import (
 	"github.com/forestall/forestall/agent/internal/conns"
 	"github.com/forestall/forestall/agent/internal/datadir"
 	"github.com/forestall/forestall/agent/internal/duplicate"
+	"github.com/forestall/forestall/agent/internal/epochs"
 	"github.com/forestall/forestall/agent/internal/identity"
 	"github.com/forestall/forestall/agent/internal/monitoring"
 	"github.com/forestall/forestall/agent/internal/outbox"
@@ -146,7 +147,8 @@ type Agent struct {
 	assignments *assignment.Store
 	heard       atomic.Pointer[heard] // nil: nothing was
 	watchers    keeperOf[*watcher]
-	epochs      epochs
+	epochs      *epochs.Cache
+	guardian    Guardian
 	keys        *identity.Keys
 	gossiped    uplink.GossipedServers
 	shutdown    shutdownState
@@ -225,7 +227,7 @@ func (a *Agent) run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	a.epochs.guardian = guard
+	a.guardian, a.epochs = guard, epochs.NewCache(guard)
 	servers := uplink.NewServers(a.servers, a.dial)
 	defer servers.Close()
 	renews := a.newLeaseClient(servers)
@@ -233,7 +235,7 @@ func (a *Agent) run(ctx context.Context) error {
 	defer others.pool.Close()
 	leases := lease.New(guard, renews.Renew, others, a.log, a.parts.Metrics)
 	if a.runner, err = act.New(act.Config{
-		Node: a.cfg.Node, Host: a.cfg.Address, Drivers: a.parts.Drivers, Guardian: &a.epochs, Leases: leases, Dir: a.home.Root(),
+		Node: a.cfg.Node, Host: a.cfg.Address, Drivers: a.parts.Drivers, Guardian: a.epochs, Leases: leases, Dir: a.home.Root(),
 		Dirs: a.home.Resource, Progress: a.told, Ask: a.parts.Ask, Restrict: a.cfg.allowPolicy().Restrict, Log: a.log, Metrics: a.parts.Metrics,
 		Remedy: a.runRemedy, DataDir: a.reportedDataDir,
 	}); err != nil {

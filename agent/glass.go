@@ -57,13 +57,13 @@ func (p *peers) breakGlass(ctx context.Context, r *forestallpb.BreakGlassRequest
 		return nil, fmt.Errorf("-reason is required: %w", forestall.ErrInvalid)
 	}
 	group := as.Resource.Group
-	epoch := max(p.a.epochs.read(ctx)[group], as.Resource.Epoch)
+	epoch := max(p.a.epochs.ReadAll(ctx)[group], as.Resource.Epoch)
 	answer := &forestallpb.BreakGlassResponse{Resource: string(as.Resource.ID)}
 	if err := p.around(ctx, as, epoch, answer); err != nil || !r.GetDo() {
 		return answer, err
 	}
 	b := forestall.BreakGlassPromotion{ID: rand.Text(), Resource: as.Resource.ID, Epoch: epoch + 1, By: r.GetBy(), Reason: r.GetReason(), At: time.Now().UTC()}
-	if before := p.a.epochs.glass(ctx, group, as.Resource.ID); before != nil {
+	if before := p.a.epochs.BreakGlass(ctx, group, as.Resource.ID); before != nil {
 		b = *before // once more, as after the host was started again
 	}
 	if err := p.letGo(ctx, group, epoch); err != nil {
@@ -72,7 +72,7 @@ func (p *peers) breakGlass(ctx context.Context, r *forestallpb.BreakGlassRequest
 	if err := p.guard.Break(ctx, group, b); err != nil {
 		return nil, err
 	}
-	p.a.epochs.look(ctx)
+	p.a.epochs.RefreshBreakGlass(ctx)
 	p.a.log.Warn("break-glass promotion: promoting a writer without a server", "group", group, "resource", b.Resource, "epoch", b.Epoch, "reason", b.String())
 	res, err := p.write(ctx, as, b)
 	if err != nil {

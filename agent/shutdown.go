@@ -206,9 +206,9 @@ func (a *Agent) stopResource(ctx context.Context, as assignment.Assigned, deadli
 	}
 	t := forestall.Task{
 		ID: forestall.TaskID(fmt.Sprintf("shutdown-%s-%d", r.ID, time.Now().UnixNano())), Node: a.cfg.Node, Group: r.Group, Resource: r.ID,
-		Epoch: max(r.Epoch, a.epochs.read(ctx)[r.Group]), Role: r.Role, Tier: r.Tier, Spec: spec, Timeout: forestall.Duration(max(time.Until(deadline), time.Millisecond)),
+		Epoch: max(r.Epoch, a.epochs.ReadAll(ctx)[r.Group]), Role: r.Role, Tier: r.Tier, Spec: spec, Timeout: forestall.Duration(max(time.Until(deadline), time.Millisecond)),
 	}
-	if glass := a.epochs.glass(ctx, r.Group, r.ID); glass != nil {
+	if glass := a.epochs.BreakGlass(ctx, r.Group, r.ID); glass != nil {
 		t.Role, t.Glass = forestall.RoleWriter, glass.ID
 	}
 	res, err := a.runner.Halt(ctx, t)

@@ -134,7 +134,7 @@ func (w *watcher) look(ctx context.Context) {
 		seen = forestall.Observed{Running: "unknown", ReadyWhy: err.Error()}
 	}
 	seen.Resource, seen.At, seen.DataSize = w.id, at, w.dataSize.Load()
-	seen.Epoch, seen.Glass = w.a.epochs.of(as.Resource.Group), w.a.epochs.glass(ctx, as.Resource.Group, w.id)
+	seen.Epoch, seen.Glass = w.a.epochs.Highest(as.Resource.Group), w.a.epochs.BreakGlass(ctx, as.Resource.Group, w.id)
 	seen.CPU, seen.CPUs = w.a.evidence.CPUs(w.id)
 	if seen.Address == "" || w.staysAtOldAddress(ctx, as.Resource, seen) {
 		seen.Address = as.Resource.Address

@@ -61,7 +61,7 @@ func (a *Agent) hello(ctx context.Context) *forestallpb.Hello {
 	h.BootId, h.Gossip = duplicate.BootID(a.home.Root()), a.gossipAddress()
 	h.Holdings, h.Complete = a.holdings(ctx)
 	h.CrossSite = a.assignments.Current().Message().GetCrossSite()
-	for g, e := range a.epochs.read(ctx) {
+	for g, e := range a.epochs.ReadAll(ctx) {
 		h.Epochs[string(g)] = e
 	}
 	return h
@@ -72,7 +72,7 @@ func (a *Agent) hello(ctx context.Context) *forestallpb.Hello {
 func (a *Agent) holdings(ctx context.Context) (out []*forestallpb.Holding, complete bool) {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
-	leases, err := a.epochs.guardian.Leases(ctx)
+	leases, err := a.guardian.Leases(ctx)
 	for _, r := range a.assignments.Current().Message().GetResources() {
 		if !r.GetOwn() {
 			continue

@@ -241,6 +241,11 @@ var table = []row{
 		why:   "starts and restarts one process",
 	},
 	{
+		from: "agent/internal/epochs",
+		may:  []string{".", "internal/backoff"},
+		why:  "a cache in front of the guardian, which it takes as an interface",
+	},
+	{
 		from: "agent/...",
 		may: []string{
 			".", "agent/...", "probes", "drivers", "scoring/detect", "scoring/forecast", "routing", "routing/proxy",
