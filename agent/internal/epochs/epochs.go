@@ -19,14 +19,15 @@ type Guardian interface {
 	Glass(ctx context.Context) (map[forestall.GroupID]forestall.BreakGlassPromotion, error)
 }
 
-// Cache remembers what the guardian stored last, so that it need not be asked
-// each second. It only ever says less than the guardian knows.
+// Cache holds the latest values read from the guardian, so that status checks need not query
+// it every second. A cached epoch is never higher than the guardian's. It is safe for
+// concurrent use.
 type Cache struct {
 	guardian Guardian
 
-	mu     sync.Mutex // guards what follows
-	known  map[forestall.GroupID]uint64
-	broken map[forestall.GroupID]forestall.BreakGlassPromotion
+	mu         sync.Mutex // guards the fields below
+	known      map[forestall.GroupID]uint64
+	promotions map[forestall.GroupID]forestall.BreakGlassPromotion
 }
 
 // NewCache returns an empty Cache for g.
@@ -34,10 +35,10 @@ func NewCache(g Guardian) *Cache { return &Cache{guardian: g} }
 
 var admitRetry = backoff.Policy{Min: 100 * time.Millisecond, Max: time.Second}
 
-// admitFor is how long an order waits for a guardian that is being started.
-const admitFor = 5 * time.Second
+// admitTimeout is how long a task waits for a guardian that is starting.
+const admitTimeout = 5 * time.Second
 
-// Admit implements act.Admitter. It retries for up to admitFor while the guardian is
+// Admit implements act.Admitter. It retries for up to admitTimeout while the guardian is
 // starting.
 func (c *Cache) Admit(ctx context.Context, group forestall.GroupID, epoch uint64, glass string) error {
 	began := time.Now()
@@ -45,9 +46,9 @@ func (c *Cache) Admit(ctx context.Context, group forestall.GroupID, epoch uint64
 		err := c.guardian.Admit(ctx, group, epoch, glass)
 		switch {
 		case err == nil:
-			c.note(map[forestall.GroupID]uint64{group: epoch})
+			c.raise(map[forestall.GroupID]uint64{group: epoch})
 			return nil
-		case !errors.Is(err, forestall.ErrUnavailable) || time.Since(began) > admitFor:
+		case !errors.Is(err, forestall.ErrUnavailable) || time.Since(began) > admitTimeout:
 			return err
 		}
 		if admitRetry.Wait(ctx, try) != nil {
@@ -56,7 +57,7 @@ func (c *Cache) Admit(ctx context.Context, group forestall.GroupID, epoch uint64
 	}
 }
 
-func (c *Cache) note(all map[forestall.GroupID]uint64) {
+func (c *Cache) raise(all map[forestall.GroupID]uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.known == nil {
@@ -67,12 +68,13 @@ func (c *Cache) note(all map[forestall.GroupID]uint64) {
 	}
 }
 
-// ReadAll asks the guardian for all; what is known holds while it gives no answer.
+// ReadAll reads all epochs and promotions from the guardian, and returns the epochs. If the
+// guardian does not respond, it returns the cached ones.
 func (c *Cache) ReadAll(ctx context.Context) map[forestall.GroupID]uint64 {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 	if all, err := c.guardian.Epochs(ctx); err == nil {
-		c.note(all)
+		c.raise(all)
 	}
 	c.RefreshBreakGlass(ctx)
 	c.mu.Lock()
@@ -80,33 +82,33 @@ func (c *Cache) ReadAll(ctx context.Context) map[forestall.GroupID]uint64 {
 	return maps.Clone(c.known)
 }
 
-// RefreshBreakGlass asks the guardian for which groups glass was broken here.
+// RefreshBreakGlass reads this node's break-glass promotions from the guardian.
 func (c *Cache) RefreshBreakGlass(ctx context.Context) {
-	if broken, err := c.guardian.Glass(ctx); err == nil {
+	if promotions, err := c.guardian.Glass(ctx); err == nil {
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		c.broken = broken
+		c.promotions = promotions
 	}
 }
 
-// BreakGlass is what was broken for resource r of group g; nil: nothing. While there is
-// any the guardian is asked each time, since orders may end it.
+// BreakGlass returns the break-glass promotion of resource r in group g, or nil. While any
+// promotion is cached, each call queries the guardian, because a task may have ended it.
 func (c *Cache) BreakGlass(ctx context.Context, g forestall.GroupID, r forestall.ResourceID) *forestall.BreakGlassPromotion {
 	c.mu.Lock()
-	broken := len(c.broken) > 0
+	promoted := len(c.promotions) > 0
 	c.mu.Unlock()
-	if broken {
+	if promoted {
 		c.RefreshBreakGlass(ctx)
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if b := c.broken[g]; b.Resource == r && b.ID != "" {
+	if b := c.promotions[g]; b.Resource == r && b.ID != "" {
 		return &b
 	}
 	return nil
 }
 
-// Highest is the highest stored epoch of a group, as far as known.
+// Highest returns the cached epoch of a group.
 func (c *Cache) Highest(g forestall.GroupID) uint64 {
 	c.mu.Lock()
 	defer c.mu.Unlock()
