@@ -231,7 +231,7 @@ func (a *Agent) run(ctx context.Context) error {
 	servers := uplink.NewServers(a.servers, a.dial)
 	defer servers.Close()
 	renews := a.newLeaseClient(servers)
-	others := a.newPeers(guard, renews.Ask)
+	others := a.newPeers(guard)
 	defer others.pool.Close()
 	leases := lease.New(guard, renews.Renew, others, a.log, a.parts.Metrics)
 	if a.runner, err = act.New(act.Config{
@@ -241,6 +241,7 @@ func (a *Agent) run(ctx context.Context) error {
 	}); err != nil {
 		return err
 	}
+	others.breakGlass = a.newPromoter(renews.Ask, others)
 	clock := a.parts.Clock
 	if clock == nil {
 		clock = guardian.Now

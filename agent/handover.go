@@ -158,7 +158,7 @@ func holdLeases(ctx context.Context, cfg Config, parts Parts, prepare func(*leas
 	}
 	servers := uplink.NewServers(a.servers, a.dial)
 	defer servers.Close()
-	renews, others := a.newLeaseClient(servers), a.newPeers(nil, nil)
+	renews, others := a.newLeaseClient(servers), a.newPeers(nil)
 	defer others.pool.Close()
 	leases := lease.New(guard, renews.Renew, others, a.log, nil)
 	if err := prepare(leases, starts); err != nil {

@@ -17,6 +17,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/agent/internal/breakglass"
 	"github.com/forestall/forestall/agent/internal/conns"
 	"github.com/forestall/forestall/agent/lease"
 	"github.com/forestall/forestall/api/convert"
@@ -36,11 +37,10 @@ const longestLease = time.Minute
 type peers struct {
 	forestallpb.UnimplementedAgentPeerServer
 
-	a     *Agent
-	guard Guardian
-	// servers asks the leader, through any server, whether an epoch stands.
-	servers lease.Ask
-	pool    conns.Pool[lease.Member]
+	a          *Agent
+	guard      Guardian
+	breakGlass *breakglass.Promoter
+	pool       conns.Pool[lease.Member]
 }
 
 // listen opens the port for other agents and returns where they ask; without one
@@ -136,7 +136,7 @@ func (p *peers) Stands(ctx context.Context, r *forestallpb.StandsRequest) (*fore
 		return nil, err
 	}
 	if r.GetBreakGlass() {
-		found, err := p.findWriter(ctx, forestall.GroupID(r.GetGroup()), r.GetEpoch())
+		found, err := p.breakGlass.FindWriter(ctx, forestall.GroupID(r.GetGroup()), r.GetEpoch())
 		return found, convert.Status(err).Err()
 	}
 	left, err := p.left(ctx, forestall.GroupID(r.GetGroup()), r.GetEpoch())
@@ -157,8 +157,8 @@ func (p *peers) left(ctx context.Context, group forestall.GroupID, epoch uint64)
 // peersOf is the other side: lease.Peers, and lease.Ask of a writer's own agent.
 type peersOf struct{ *peers }
 
-func (a *Agent) newPeers(guard Guardian, servers lease.Ask) peersOf {
-	p := &peers{a: a, guard: guard, servers: servers}
+func (a *Agent) newPeers(guard Guardian) peersOf {
+	p := &peers{a: a, guard: guard}
 	p.pool.Dial = func(m lease.Member) (*grpc.ClientConn, error) {
 		return conns.Connect(m.Peer, a.peerClientTLS(m), a.parts.Dial)
 	}
@@ -259,4 +259,36 @@ func (p peersOf) ask(ctx context.Context, m lease.Member, group forestall.GroupI
 	}
 	r, err := c.Stands(ctx, &forestallpb.StandsRequest{Group: string(group), Epoch: epoch})
 	return r.GetLeft().AsDuration(), convert.FromError(err)
+}
+
+// BreakGlass promotes a local resource at an operator's request while the servers are
+// unreachable (docs/adr/0115). It refuses if it finds a leader or a running writer,
+// and returns the assumptions that it could not verify.
+func (p *peers) BreakGlass(ctx context.Context, r *forestallpb.BreakGlassRequest) (*forestallpb.BreakGlassResponse, error) {
+	node, key, err := p.caller(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if node != p.a.cfg.Node || key != tlsx.KeyID(p.a.keeper.Certificate().Leaf) {
+		return nil, convert.Status(fmt.Errorf("break-glass must be run on the standby's own node: %w", forestall.ErrPermissionDenied)).Err()
+	}
+	answer, err := p.breakGlass.Promote(ctx, r)
+	if err != nil {
+		return nil, convert.Status(err).Err()
+	}
+	return answer, nil
+}
+
+// askForWriter calls FindWriter on a member's node. An agent of release 0f86fe7 or earlier
+// reports only a writer of epoch.
+func (p *peers) askForWriter(ctx context.Context, m lease.Member, group forestall.GroupID, epoch uint64) (*forestallpb.StandsResponse, error) {
+	if m.Node == p.a.cfg.Node || m.Peer == "" {
+		left, err := peersOf{p}.ask(ctx, m, group, epoch)
+		return &forestallpb.StandsResponse{Left: durationpb.New(left)}, err
+	}
+	c, err := peersOf{p}.to(m)
+	if err != nil {
+		return nil, err
+	}
+	return c.Stands(ctx, &forestallpb.StandsRequest{Group: string(group), Epoch: epoch, BreakGlass: true})
 }

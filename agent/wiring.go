@@ -5,9 +5,12 @@ import (
 	"time"
 
 	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/agent/internal/assignment"
+	"github.com/forestall/forestall/agent/internal/breakglass"
 	"github.com/forestall/forestall/agent/internal/duplicate"
 	"github.com/forestall/forestall/agent/internal/identity"
 	"github.com/forestall/forestall/agent/internal/uplink"
+	"github.com/forestall/forestall/agent/lease"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/internal/version"
 )
@@ -84,4 +87,16 @@ func (a *Agent) holdings(ctx context.Context) (out []*forestallpb.Holding, compl
 		out = append(out, h)
 	}
 	return out, err == nil
+}
+
+func (a *Agent) newPromoter(askLeader lease.Ask, others peersOf) *breakglass.Promoter {
+	return &breakglass.Promoter{
+		Node: a.cfg.Node, Assignment: a.assignments.Current, Guardian: a.guardian, Epochs: a.epochs, Log: a.log,
+		AskLeader: askLeader, AskMember: others.askForWriter, Monitor: a.monitor, RunTask: a.runner.Do,
+	}
+}
+
+// monitor checks the status of a local resource through its driver.
+func (a *Agent) monitor(ctx context.Context, as assignment.Assigned) (forestall.Observed, error) {
+	return a.parts.Drivers[as.Spec.Driver].Monitor(ctx, a.usable(as).Ref(a.home, a.cfg.Address))
 }

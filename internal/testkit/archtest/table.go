@@ -246,6 +246,12 @@ var table = []row{
 		why:  "a cache in front of the guardian, which it takes as an interface",
 	},
 	{
+		from:  "agent/internal/breakglass",
+		may:   []string{".", "agent/guardian", "agent/internal/assignment", "agent/internal/epochs", "agent/lease", "api/forestallpb"},
+		third: []string{"google.golang.org/protobuf"},
+		why:   "reaches servers, peers and drivers only through functions",
+	},
+	{
 		from: "agent/...",
 		may: []string{
 			".", "agent/...", "probes", "drivers", "scoring/detect", "scoring/forecast", "routing", "routing/proxy",

@@ -1,4 +1,6 @@
-package agent
+// Package breakglass promotes a local standby at an operator's request while the servers are
+// unreachable (docs/adr/0115). It refuses if it finds a leader or a running writer.
+package breakglass
 
 import (
 	"context"
@@ -6,8 +8,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"log/slog"
-	"net"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -16,12 +16,11 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/agent/guardian"
 	"github.com/forestall/forestall/agent/internal/assignment"
-	"github.com/forestall/forestall/agent/internal/conns"
+	"github.com/forestall/forestall/agent/internal/epochs"
 	"github.com/forestall/forestall/agent/lease"
-	"github.com/forestall/forestall/api/convert"
 	"github.com/forestall/forestall/api/forestallpb"
-	"github.com/forestall/forestall/internal/net/tlsx"
 )
 
 // Bounds of breaking glass.
@@ -30,26 +29,36 @@ const (
 	activateFor = time.Minute     // as a server gives it for a failover
 )
 
-// BreakGlass promotes a local resource at an operator's request while the servers are
-// unreachable (docs/adr/0115). It refuses if it finds a leader or a running writer,
-// and returns the assumptions that it could not verify.
-func (p *peers) BreakGlass(ctx context.Context, r *forestallpb.BreakGlassRequest) (*forestallpb.BreakGlassResponse, error) {
-	node, key, err := p.caller(ctx)
-	if err != nil {
-		return nil, err
-	}
-	if node != p.a.cfg.Node || key != tlsx.KeyID(p.a.keeper.Certificate().Leaf) {
-		return nil, convert.Status(fmt.Errorf("break-glass must be run on the standby's own node: %w", forestall.ErrPermissionDenied)).Err()
-	}
-	answer, err := p.breakGlass(ctx, r)
-	if err != nil {
-		return nil, convert.Status(err).Err()
-	}
-	return answer, nil
+// Guardian is the part of the guardian's API that a Promoter uses.
+type Guardian interface {
+	Leases(ctx context.Context) (map[forestall.GroupID]guardian.Held, error)
+	Withhold(ctx context.Context, group forestall.GroupID, epoch uint64) (time.Duration, error)
+	Break(ctx context.Context, group forestall.GroupID, b forestall.BreakGlassPromotion) error
 }
 
-func (p *peers) breakGlass(ctx context.Context, r *forestallpb.BreakGlassRequest) (*forestallpb.BreakGlassResponse, error) {
-	as, err := here(p.a.assignments.Current(), forestall.GroupID(r.GetGroup()), forestall.ResourceID(r.GetResource()))
+// Promoter performs break-glass promotions on one node. It keeps no state of its own: the
+// guardian stores each promotion.
+type Promoter struct {
+	Node       forestall.NodeID
+	Assignment func() *assignment.Assignment
+	Guardian   Guardian
+	Epochs     *epochs.Cache
+	Log        *slog.Logger
+
+	// AskLeader checks an epoch with the leader. It fails if no leader is reachable.
+	AskLeader lease.Ask
+	// AskMember returns the result of FindWriter on a member's node.
+	AskMember func(ctx context.Context, m lease.Member, group forestall.GroupID, epoch uint64) (*forestallpb.StandsResponse, error)
+	// Monitor checks the status of a local resource.
+	Monitor func(context.Context, assignment.Assigned) (forestall.Observed, error)
+	// RunTask runs a task and waits for its result.
+	RunTask func(context.Context, forestall.Task) (forestall.TaskResult, error)
+}
+
+// Promote checks that a promotion is safe as far as this node can tell, and performs it if the
+// request's Do field is set. The caller must have authorized the request.
+func (p *Promoter) Promote(ctx context.Context, r *forestallpb.BreakGlassRequest) (*forestallpb.BreakGlassResponse, error) {
+	as, err := here(p.Assignment(), forestall.GroupID(r.GetGroup()), forestall.ResourceID(r.GetResource()))
 	if err != nil {
 		return nil, err
 	}
@@ -57,23 +66,23 @@ func (p *peers) breakGlass(ctx context.Context, r *forestallpb.BreakGlassRequest
 		return nil, fmt.Errorf("-reason is required: %w", forestall.ErrInvalid)
 	}
 	group := as.Resource.Group
-	epoch := max(p.a.epochs.ReadAll(ctx)[group], as.Resource.Epoch)
+	epoch := max(p.Epochs.ReadAll(ctx)[group], as.Resource.Epoch)
 	answer := &forestallpb.BreakGlassResponse{Resource: string(as.Resource.ID)}
 	if err := p.around(ctx, as, epoch, answer); err != nil || !r.GetDo() {
 		return answer, err
 	}
 	b := forestall.BreakGlassPromotion{ID: rand.Text(), Resource: as.Resource.ID, Epoch: epoch + 1, By: r.GetBy(), Reason: r.GetReason(), At: time.Now().UTC()}
-	if before := p.a.epochs.BreakGlass(ctx, group, as.Resource.ID); before != nil {
+	if before := p.Epochs.BreakGlass(ctx, group, as.Resource.ID); before != nil {
 		b = *before // once more, as after the host was started again
 	}
 	if err := p.letGo(ctx, group, epoch); err != nil {
 		return nil, err
 	}
-	if err := p.guard.Break(ctx, group, b); err != nil {
+	if err := p.Guardian.Break(ctx, group, b); err != nil {
 		return nil, err
 	}
-	p.a.epochs.RefreshBreakGlass(ctx)
-	p.a.log.Warn("break-glass promotion: promoting a writer without a server", "group", group, "resource", b.Resource, "epoch", b.Epoch, "reason", b.String())
+	p.Epochs.RefreshBreakGlass(ctx)
+	p.Log.Warn("break-glass promotion: promoting a writer without a server", "group", group, "resource", b.Resource, "epoch", b.Epoch, "reason", b.String())
 	res, err := p.write(ctx, as, b)
 	if err != nil {
 		return nil, err
@@ -100,7 +109,7 @@ func here(a *assignment.Assignment, group forestall.GroupID, resource forestall.
 
 // around finds out what speaks against another writer: whom the servers, the other
 // nodes of the group and the resource itself tell of.
-func (p *peers) around(ctx context.Context, as assignment.Assigned, epoch uint64, answer *forestallpb.BreakGlassResponse) error {
+func (p *Promoter) around(ctx context.Context, as assignment.Assigned, epoch uint64, answer *forestallpb.BreakGlassResponse) error {
 	group := as.Resource.Group
 	known := func(format string, args ...any) { answer.Known = append(answer.Known, fmt.Sprintf(format, args...)) }
 	unproven := func(format string, args ...any) {
@@ -111,13 +120,13 @@ func (p *peers) around(ctx context.Context, as assignment.Assigned, epoch uint64
 	}
 	known("this node cannot reach a server that has a leader")
 	unproven("the servers are really down; if this node is only partitioned from them, they may keep the primary or promote another standby")
-	members := p.a.assignments.Current().Members[group]
+	members := p.Assignment().Members[group]
 	ctx, cancel := context.WithTimeout(ctx, askServers)
 	defer cancel()
 	found, errs := make([]*forestallpb.StandsResponse, len(members)), make([]error, len(members))
 	var wg sync.WaitGroup
 	for i, m := range members {
-		wg.Go(func() { found[i], errs[i] = p.askForWriter(ctx, m, group, epoch) })
+		wg.Go(func() { found[i], errs[i] = p.AskMember(ctx, m, group, epoch) })
 	}
 	wg.Wait()
 	for i, m := range members {
@@ -128,11 +137,11 @@ func (p *peers) around(ctx context.Context, as assignment.Assigned, epoch uint64
 			return fmt.Errorf("%s reaches a leader, which may promote another standby: use forestall group failover %s from there: %w", m.Node, group, forestall.ErrRefused)
 		case errs[i] != nil:
 			unproven("%s is down or has no primary of %s; its agent is not responding", m.Node, group)
-		case m.Node != p.a.cfg.Node:
+		case m.Node != p.Node:
 			known("%s is reachable and has no primary", m.Node)
 		}
 	}
-	seen, err := p.a.parts.Drivers[as.Spec.Driver].Monitor(ctx, p.a.usable(as).Ref(p.a.home, p.a.cfg.Address))
+	seen, err := p.Monitor(ctx, as)
 	switch {
 	case err != nil:
 		return fmt.Errorf("cannot check the status of %s: %w", as.Resource.ID, err)
@@ -145,40 +154,26 @@ func (p *peers) around(ctx context.Context, as assignment.Assigned, epoch uint64
 
 // reachesLeader reports whether the leader that manages group responds in time. For a cross-site
 // group, that is the leader of the federation log.
-func (p *peers) reachesLeader(ctx context.Context, group forestall.GroupID, epoch uint64, within time.Duration) bool {
+func (p *Promoter) reachesLeader(ctx context.Context, group forestall.GroupID, epoch uint64, within time.Duration) bool {
 	ctx, cancel := context.WithTimeout(ctx, within)
 	defer cancel()
-	_, err := p.servers(ctx, group, epoch)
+	_, err := p.AskLeader(ctx, group, epoch)
 	return err == nil
 }
 
-// findWriter reports what this node knows against a break-glass promotion elsewhere. Any epoch
+// FindWriter reports what this node knows against a break-glass promotion elsewhere. Any epoch
 // counts, because a node without servers misses a failover.
-func (p *peers) findWriter(ctx context.Context, group forestall.GroupID, epoch uint64) (*forestallpb.StandsResponse, error) {
-	held, err := p.guard.Leases(ctx)
+func (p *Promoter) FindWriter(ctx context.Context, group forestall.GroupID, epoch uint64) (*forestallpb.StandsResponse, error) {
+	held, err := p.Guardian.Leases(ctx)
 	if left := held[group].Left; err != nil || left > 0 {
 		return &forestallpb.StandsResponse{Left: durationpb.New(left)}, err
 	}
 	return &forestallpb.StandsResponse{LeaderReachable: p.reachesLeader(ctx, group, epoch, askServers/2)}, nil
 }
 
-// askForWriter calls findWriter on a member's node. An agent of release 0f86fe7 or earlier
-// reports only a writer of epoch.
-func (p *peers) askForWriter(ctx context.Context, m lease.Member, group forestall.GroupID, epoch uint64) (*forestallpb.StandsResponse, error) {
-	if m.Node == p.a.cfg.Node || m.Peer == "" {
-		left, err := peersOf{p}.ask(ctx, m, group, epoch)
-		return &forestallpb.StandsResponse{Left: durationpb.New(left)}, err
-	}
-	c, err := peersOf{p}.to(m)
-	if err != nil {
-		return nil, err
-	}
-	return c.Stands(ctx, &forestallpb.StandsRequest{Group: string(group), Epoch: epoch, BreakGlass: true})
-}
-
 // letGo ends this node's promises to the writer before, and waits for the last.
-func (p *peers) letGo(ctx context.Context, group forestall.GroupID, epoch uint64) error {
-	left, err := p.guard.Withhold(ctx, group, epoch)
+func (p *Promoter) letGo(ctx context.Context, group forestall.GroupID, epoch uint64) error {
+	left, err := p.Guardian.Withhold(ctx, group, epoch)
 	if err != nil || left == 0 {
 		return err
 	}
@@ -191,13 +186,13 @@ func (p *peers) letGo(ctx context.Context, group forestall.GroupID, epoch uint64
 }
 
 // write has the resource wait for nobody, and become the writer.
-func (p *peers) write(ctx context.Context, as assignment.Assigned, b forestall.BreakGlassPromotion) (forestall.TaskResult, error) {
+func (p *Promoter) write(ctx context.Context, as assignment.Assigned, b forestall.BreakGlassPromotion) (forestall.TaskResult, error) {
 	spec, err := json.Marshal(as.Spec)
 	if err != nil {
 		return forestall.TaskResult{}, err
 	}
 	t := forestall.Task{
-		Node: p.a.cfg.Node, Group: as.Resource.Group, Resource: b.Resource, Epoch: b.Epoch, Spec: spec, Tier: as.Resource.Tier,
+		Node: p.Node, Group: as.Resource.Group, Resource: b.Resource, Epoch: b.Epoch, Spec: spec, Tier: as.Resource.Tier,
 		Role: forestall.RoleWriter, Sync: &forestall.SyncSet{}, Glass: b.ID, Timeout: forestall.Duration(activateFor),
 	}
 	verbs := []forestall.TaskVerb{forestall.VerbBreakGlass}
@@ -207,7 +202,7 @@ func (p *peers) write(ctx context.Context, as assignment.Assigned, b forestall.B
 	var res forestall.TaskResult
 	for _, t.Verb = range verbs {
 		t.ID = forestall.TaskID(fmt.Sprintf("glass.%s.%s", t.Verb, rand.Text()))
-		if res, err = p.a.runner.Do(ctx, t); err != nil {
+		if res, err = p.RunTask(ctx, t); err != nil {
 			return res, err
 		}
 		if !res.OK {
@@ -215,22 +210,4 @@ func (p *peers) write(ctx context.Context, as assignment.Assigned, b forestall.B
 		}
 	}
 	return res, nil
-}
-
-// BreakGlass sends a break-glass request to the local agent, using the node's own
-// certificate. It returns forestall.ErrUnavailable if the agent is not running. If
-// dial is nil, it uses TCP.
-func BreakGlass(ctx context.Context, cfg Config, dial func(context.Context, string) (net.Conn, error), r *forestallpb.BreakGlassRequest) (*forestallpb.BreakGlassResponse, error) {
-	keeper, err := tlsx.Load(filepath.Join(cfg.DataDir, "tls"), slog.New(slog.DiscardHandler))
-	if err != nil {
-		return nil, err
-	}
-	_, address := cfg.peerAddresses()
-	conn, err := conns.Connect(address, keeper.AgentConfig(string(cfg.Node), tlsx.KeyID(keeper.Certificate().Leaf), "h2"), dial)
-	if err != nil {
-		return nil, err
-	}
-	defer conn.Close() //nolint:errcheck // the answer is all that counts
-	answer, err := forestallpb.NewAgentPeerClient(conn).BreakGlass(ctx, r)
-	return answer, convert.FromError(err)
 }
