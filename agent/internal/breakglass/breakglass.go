@@ -23,10 +23,10 @@ import (
 	"github.com/forestall/forestall/api/forestallpb"
 )
 
-// Bounds of breaking glass.
+// Timeouts of a promotion.
 const (
-	askServers  = 3 * time.Second // for a server that has a leader, or another writer
-	activateFor = time.Minute     // as a server gives it for a failover
+	searchTimeout   = 3 * time.Second // for finding a leader, and for finding another writer
+	activateTimeout = time.Minute     // the same as in a failover
 )
 
 // Guardian is the part of the guardian's API that a Promoter uses.
@@ -58,7 +58,7 @@ type Promoter struct {
 // Promote checks that a promotion is safe as far as this node can tell, and performs it if the
 // request's Do field is set. The caller must have authorized the request.
 func (p *Promoter) Promote(ctx context.Context, r *forestallpb.BreakGlassRequest) (*forestallpb.BreakGlassResponse, error) {
-	as, err := here(p.Assignment(), forestall.GroupID(r.GetGroup()), forestall.ResourceID(r.GetResource()))
+	as, err := localResource(p.Assignment(), forestall.GroupID(r.GetGroup()), forestall.ResourceID(r.GetResource()))
 	if err != nil {
 		return nil, err
 	}
@@ -67,15 +67,15 @@ func (p *Promoter) Promote(ctx context.Context, r *forestallpb.BreakGlassRequest
 	}
 	group := as.Resource.Group
 	epoch := max(p.Epochs.ReadAll(ctx)[group], as.Resource.Epoch)
-	answer := &forestallpb.BreakGlassResponse{Resource: string(as.Resource.ID)}
-	if err := p.around(ctx, as, epoch, answer); err != nil || !r.GetDo() {
-		return answer, err
+	response := &forestallpb.BreakGlassResponse{Resource: string(as.Resource.ID)}
+	if err := p.checkNoOtherWriter(ctx, as, epoch, response); err != nil || !r.GetDo() {
+		return response, err
 	}
 	b := forestall.BreakGlassPromotion{ID: rand.Text(), Resource: as.Resource.ID, Epoch: epoch + 1, By: r.GetBy(), Reason: r.GetReason(), At: time.Now().UTC()}
-	if before := p.Epochs.BreakGlass(ctx, group, as.Resource.ID); before != nil {
-		b = *before // once more, as after the host was started again
+	if earlier := p.Epochs.BreakGlass(ctx, group, as.Resource.ID); earlier != nil {
+		b = *earlier // repeat the same promotion, for example after a reboot
 	}
-	if err := p.letGo(ctx, group, epoch); err != nil {
+	if err := p.endPeerGrants(ctx, group, epoch); err != nil {
 		return nil, err
 	}
 	if err := p.Guardian.Break(ctx, group, b); err != nil {
@@ -83,16 +83,17 @@ func (p *Promoter) Promote(ctx context.Context, r *forestallpb.BreakGlassRequest
 	}
 	p.Epochs.RefreshBreakGlass(ctx)
 	p.Log.Warn("break-glass promotion: promoting a writer without a server", "group", group, "resource", b.Resource, "epoch", b.Epoch, "reason", b.String())
-	res, err := p.write(ctx, as, b)
+	res, err := p.activate(ctx, as, b)
 	if err != nil {
 		return nil, err
 	}
-	answer.Address, answer.Message = res.Address, res.Message
-	return answer, nil
+	response.Address, response.Message = res.Address, res.Message
+	return response, nil
 }
 
-// here is the one resource of group on this node.
-func here(a *assignment.Assignment, group forestall.GroupID, resource forestall.ResourceID) (assignment.Assigned, error) {
+// localResource returns this node's resource of a single-writer group. resource may be empty
+// if the node has only one.
+func localResource(a *assignment.Assignment, group forestall.GroupID, resource forestall.ResourceID) (assignment.Assigned, error) {
 	own := slices.DeleteFunc(slices.Clone(a.Resources), func(as assignment.Assigned) bool {
 		return !as.Own || as.Resource.Group != group || resource != "" && as.Resource.ID != resource
 	})
@@ -107,21 +108,24 @@ func here(a *assignment.Assignment, group forestall.GroupID, resource forestall.
 	return own[0], nil
 }
 
-// around finds out what speaks against another writer: whom the servers, the other
-// nodes of the group and the resource itself tell of.
-func (p *Promoter) around(ctx context.Context, as assignment.Assigned, epoch uint64, answer *forestallpb.BreakGlassResponse) error {
+// checkNoOtherWriter queries the servers, the group's other nodes and the resource itself. It
+// returns an error if it finds a leader or a running writer. It adds the verified facts and
+// the unverified assumptions to response.
+func (p *Promoter) checkNoOtherWriter(ctx context.Context, as assignment.Assigned, epoch uint64, response *forestallpb.BreakGlassResponse) error {
 	group := as.Resource.Group
-	known := func(format string, args ...any) { answer.Known = append(answer.Known, fmt.Sprintf(format, args...)) }
-	unproven := func(format string, args ...any) {
-		answer.Unproven = append(answer.Unproven, fmt.Sprintf(format, args...))
+	known := func(format string, args ...any) {
+		response.Known = append(response.Known, fmt.Sprintf(format, args...))
 	}
-	if p.reachesLeader(ctx, group, epoch, askServers) {
+	unproven := func(format string, args ...any) {
+		response.Unproven = append(response.Unproven, fmt.Sprintf(format, args...))
+	}
+	if p.reachesLeader(ctx, group, epoch, searchTimeout) {
 		return fmt.Errorf("the servers are reachable and have a leader: use forestall group failover %s: %w", group, forestall.ErrRefused)
 	}
 	known("this node cannot reach a server that has a leader")
 	unproven("the servers are really down; if this node is only partitioned from them, they may keep the primary or promote another standby")
 	members := p.Assignment().Members[group]
-	ctx, cancel := context.WithTimeout(ctx, askServers)
+	ctx, cancel := context.WithTimeout(ctx, searchTimeout)
 	defer cancel()
 	found, errs := make([]*forestallpb.StandsResponse, len(members)), make([]error, len(members))
 	var wg sync.WaitGroup
@@ -161,18 +165,20 @@ func (p *Promoter) reachesLeader(ctx context.Context, group forestall.GroupID, e
 	return err == nil
 }
 
-// FindWriter reports what this node knows against a break-glass promotion elsewhere. Any epoch
-// counts, because a node without servers misses a failover.
+// FindWriter reports whether this node has a writer of group or reaches a leader. Either rules
+// out a promotion elsewhere. A writer of any epoch counts, because a node without servers
+// misses a failover.
 func (p *Promoter) FindWriter(ctx context.Context, group forestall.GroupID, epoch uint64) (*forestallpb.StandsResponse, error) {
 	held, err := p.Guardian.Leases(ctx)
 	if left := held[group].Left; err != nil || left > 0 {
 		return &forestallpb.StandsResponse{Left: durationpb.New(left)}, err
 	}
-	return &forestallpb.StandsResponse{LeaderReachable: p.reachesLeader(ctx, group, epoch, askServers/2)}, nil
+	return &forestallpb.StandsResponse{LeaderReachable: p.reachesLeader(ctx, group, epoch, searchTimeout/2)}, nil
 }
 
-// letGo ends this node's promises to the writer before, and waits for the last.
-func (p *Promoter) letGo(ctx context.Context, group forestall.GroupID, epoch uint64) error {
+// endPeerGrants stops granting leases to the former primary, and waits until the last grant
+// has expired.
+func (p *Promoter) endPeerGrants(ctx context.Context, group forestall.GroupID, epoch uint64) error {
 	left, err := p.Guardian.Withhold(ctx, group, epoch)
 	if err != nil || left == 0 {
 		return err
@@ -185,15 +191,16 @@ func (p *Promoter) letGo(ctx context.Context, group forestall.GroupID, epoch uin
 	}
 }
 
-// write has the resource wait for nobody, and become the writer.
-func (p *Promoter) write(ctx context.Context, as assignment.Assigned, b forestall.BreakGlassPromotion) (forestall.TaskResult, error) {
+// activate clears the resource's synchronous standby set, if it has one, and makes it the
+// writer.
+func (p *Promoter) activate(ctx context.Context, as assignment.Assigned, b forestall.BreakGlassPromotion) (forestall.TaskResult, error) {
 	spec, err := json.Marshal(as.Spec)
 	if err != nil {
 		return forestall.TaskResult{}, err
 	}
 	t := forestall.Task{
 		Node: p.Node, Group: as.Resource.Group, Resource: b.Resource, Epoch: b.Epoch, Spec: spec, Tier: as.Resource.Tier,
-		Role: forestall.RoleWriter, Sync: &forestall.SyncSet{}, Glass: b.ID, Timeout: forestall.Duration(activateFor),
+		Role: forestall.RoleWriter, Sync: &forestall.SyncSet{}, Glass: b.ID, Timeout: forestall.Duration(activateTimeout),
 	}
 	verbs := []forestall.TaskVerb{forestall.VerbBreakGlass}
 	if as.Spec.Capabilities().Synchronous { // the other standbys may be lost permanently
