@@ -40,6 +40,7 @@ import (
 	"github.com/forestall/forestall/agent/internal/identity"
 	"github.com/forestall/forestall/agent/internal/monitoring"
 	"github.com/forestall/forestall/agent/internal/outbox"
+	"github.com/forestall/forestall/agent/internal/peers"
 	"github.com/forestall/forestall/agent/internal/uplink"
 	"github.com/forestall/forestall/agent/lease"
 	"github.com/forestall/forestall/api/forestallpb"
@@ -231,8 +232,8 @@ func (a *Agent) run(ctx context.Context) error {
 	servers := uplink.NewServers(a.servers, a.dial)
 	defer servers.Close()
 	renews := a.newLeaseClient(servers)
-	others := a.newPeers(guard)
-	defer others.pool.Close()
+	others := peers.NewClient(a.peerConfig())
+	defer others.Close()
 	leases := lease.New(guard, renews.Renew, others, a.log, a.parts.Metrics)
 	if a.runner, err = act.New(act.Config{
 		Node: a.cfg.Node, Host: a.cfg.Address, Drivers: a.parts.Drivers, Guardian: a.epochs, Leases: leases, Dir: a.home.Root(),
@@ -241,12 +242,11 @@ func (a *Agent) run(ctx context.Context) error {
 	}); err != nil {
 		return err
 	}
-	others.breakGlass = a.newPromoter(renews.Ask, others)
 	clock := a.parts.Clock
 	if clock == nil {
 		clock = guardian.Now
 	}
-	a.standing = lease.NewValidEpochs(renews.AskOne, others.stands, clock, a.log)
+	a.standing = lease.NewValidEpochs(renews.AskOne, others.CheckEpoch, clock, a.log)
 	a.standing.Set(a.assignments.Current().LeasedEpochs())
 	if a.parts.Router != nil {
 		if a.router, err = a.parts.Router(a.home.Path("routes.json"), a.standing.Valid, a.advise); err != nil {
@@ -261,7 +261,8 @@ func (a *Agent) run(ctx context.Context) error {
 	group, ctx := errgroup.WithContext(ctx)
 	if l, at := a.listen(); l != nil {
 		a.peerAt = at
-		group.Go(func() error { return others.serve(ctx, l) })
+		server := peers.NewServer(a.peerConfig(), a.newPromoter(renews.Ask, others))
+		group.Go(func() error { return server.Serve(ctx, l) })
 	}
 	if a.router != nil {
 		group.Go(func() error { return a.router.Run(ctx) })
@@ -272,7 +273,7 @@ func (a *Agent) run(ctx context.Context) error {
 	if keep != nil {
 		group.Go(func() error { return keep(ctx) })
 	}
-	group.Go(func() error { others.pool.Preconnect(ctx, others.needed); return nil })
+	group.Go(func() error { others.Preconnect(ctx); return nil })
 	group.Go(func() error { return a.standing.Run(ctx) })
 	group.Go(func() error { return a.runner.Run(ctx) })
 	group.Go(func() error { return a.steer(ctx) })
@@ -688,4 +689,20 @@ func (a *Agent) routerStatus() []forestall.RouterStatus {
 	st := a.router.Status()
 	a.saidOpen.Store(openSessions(st))
 	return st
+}
+
+// listen opens the port for other agents and returns where they ask; without one
+// the writers of this node's groups have nobody's promise from here.
+func (a *Agent) listen() (l net.Listener, told string) {
+	at, told := a.cfg.peerAddresses()
+	open := a.parts.Listen
+	if open == nil {
+		open = func(address string) (net.Listener, error) { return net.Listen("tcp", address) }
+	}
+	l, err := open(at)
+	if err != nil {
+		a.log.Warn("cannot listen for other agents, so primaries of this node's groups will stop if the servers become unreachable (policy.on_control_loss); set peer in the agent configuration", "peer", at, "err", err)
+		return nil, ""
+	}
+	return l, told
 }

@@ -252,3 +252,6 @@ func (c Config) token() (string, error) {
 		return "", errNoToken
 	}
 }
+
+// peerPort is where agents ask each other, unless the configuration says else.
+const peerPort = "7600"

@@ -111,3 +111,18 @@ func TestTheTokenComesFromTheFileBeforeTheEnvironment(t *testing.T) {
 		t.Errorf("without its file: %v", err)
 	}
 }
+
+func TestWhereAnAgentListensForOthersAndWhereTheyAskIt(t *testing.T) {
+	for _, c := range []struct{ address, peer, listen, told string }{
+		{"10.0.0.7", "", ":7600", "10.0.0.7:7600"},
+		{"127.0.0.1", "", "127.0.0.1:7600", "127.0.0.1:7600"},
+		{"10.0.0.7", "0.0.0.0:99", "0.0.0.0:99", "10.0.0.7:99"},
+		{"10.0.0.7", ":99", ":99", "10.0.0.7:99"},
+		{"db.example", "10.0.0.7:99", "10.0.0.7:99", "10.0.0.7:99"},
+	} {
+		listen, told := Config{Address: c.address, Peer: c.peer}.peerAddresses()
+		if listen != c.listen || told != c.told {
+			t.Errorf("%s, %q: listens on %s and tells %s; want %s and %s", c.address, c.peer, listen, told, c.listen, c.told)
+		}
+	}
+}

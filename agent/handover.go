@@ -20,6 +20,7 @@ import (
 	"github.com/forestall/forestall/agent/internal/datadir"
 	"github.com/forestall/forestall/agent/internal/guardianproc"
 	"github.com/forestall/forestall/agent/internal/identity"
+	"github.com/forestall/forestall/agent/internal/peers"
 	"github.com/forestall/forestall/agent/internal/uplink"
 	"github.com/forestall/forestall/agent/lease"
 	"github.com/forestall/forestall/internal/net/tlsx"
@@ -158,8 +159,8 @@ func holdLeases(ctx context.Context, cfg Config, parts Parts, prepare func(*leas
 	}
 	servers := uplink.NewServers(a.servers, a.dial)
 	defer servers.Close()
-	renews, others := a.newLeaseClient(servers), a.newPeers(nil)
-	defer others.pool.Close()
+	renews, others := a.newLeaseClient(servers), peers.NewClient(a.peerConfig())
+	defer others.Close()
 	leases := lease.New(guard, renews.Renew, others, a.log, nil)
 	if err := prepare(leases, starts); err != nil {
 		return err

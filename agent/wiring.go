@@ -9,6 +9,7 @@ import (
 	"github.com/forestall/forestall/agent/internal/breakglass"
 	"github.com/forestall/forestall/agent/internal/duplicate"
 	"github.com/forestall/forestall/agent/internal/identity"
+	"github.com/forestall/forestall/agent/internal/peers"
 	"github.com/forestall/forestall/agent/internal/uplink"
 	"github.com/forestall/forestall/agent/lease"
 	"github.com/forestall/forestall/api/forestallpb"
@@ -89,14 +90,21 @@ func (a *Agent) holdings(ctx context.Context) (out []*forestallpb.Holding, compl
 	return out, err == nil
 }
 
-func (a *Agent) newPromoter(askLeader lease.Ask, others peersOf) *breakglass.Promoter {
+func (a *Agent) newPromoter(askLeader lease.Ask, others *peers.Client) *breakglass.Promoter {
 	return &breakglass.Promoter{
 		Node: a.cfg.Node, Assignment: a.assignments.Current, Guardian: a.guardian, Epochs: a.epochs, Log: a.log,
-		AskLeader: askLeader, AskMember: others.askForWriter, Monitor: a.monitor, RunTask: a.runner.Do,
+		AskLeader: askLeader, AskMember: others.AskForWriter, Monitor: a.monitor, RunTask: a.runner.Do,
 	}
 }
 
 // monitor checks the status of a local resource through its driver.
 func (a *Agent) monitor(ctx context.Context, as assignment.Assigned) (forestall.Observed, error) {
 	return a.parts.Drivers[as.Spec.Driver].Monitor(ctx, a.usable(as).Ref(a.home, a.cfg.Address))
+}
+
+func (a *Agent) peerConfig() peers.Config {
+	return peers.Config{
+		Node: a.cfg.Node, Cluster: a.node.Cluster, Keeper: a.keeper, Assignment: a.assignments.Current, Guardian: a.guardian,
+		Dial: a.parts.Dial, Log: a.log,
+	}
 }

@@ -252,6 +252,15 @@ var table = []row{
 		why:   "reaches servers, peers and drivers only through functions",
 	},
 	{
+		from: "agent/internal/peers",
+		may: []string{
+			".", "agent/guardian", "agent/internal/assignment", "agent/internal/conns", "agent/lease", "api/convert", "api/forestallpb",
+			"internal/net/netlimit", "internal/net/tlsx",
+		},
+		third: []string{"google.golang.org/grpc", "google.golang.org/protobuf"},
+		why:   "authenticates other agents and passes their requests to the guardian",
+	},
+	{
 		from: "agent/...",
 		may: []string{
 			".", "agent/...", "probes", "drivers", "scoring/detect", "scoring/forecast", "routing", "routing/proxy",

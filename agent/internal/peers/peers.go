@@ -1,0 +1,43 @@
+// Package peers implements both ends of the API between agents, which they use when no server
+// responds (docs/adr/0090). Agents grant each other leases and report whether a writer is
+// running. The guardian stores and enforces the grants.
+package peers
+
+import (
+	"context"
+	"log/slog"
+	"time"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/agent/guardian"
+	"github.com/forestall/forestall/agent/internal/assignment"
+	"github.com/forestall/forestall/agent/internal/conns"
+	"github.com/forestall/forestall/internal/net/tlsx"
+)
+
+// Guardian is the part of the guardian's API that serves peer requests.
+type Guardian interface {
+	Leases(ctx context.Context) (map[forestall.GroupID]guardian.Held, error)
+	Promise(ctx context.Context, group forestall.GroupID, epoch uint64, ttl time.Duration, round uint64) error
+	Acquit(ctx context.Context, group forestall.GroupID, round uint64) error
+}
+
+// Config configures a Client or a Server.
+type Config struct {
+	Node       forestall.NodeID
+	Cluster    string
+	Keeper     *tlsx.Keeper
+	Assignment func() *assignment.Assignment
+	Guardian   Guardian
+	Dial       conns.Dialer
+	Log        *slog.Logger
+}
+
+// leaseLeft returns the remaining lease of this node's writer, or 0 if it has none in that epoch.
+func (cfg Config) leaseLeft(ctx context.Context, group forestall.GroupID, epoch uint64) (time.Duration, error) {
+	held, err := cfg.Guardian.Leases(ctx)
+	if h := held[group]; err == nil && h.Epoch == epoch {
+		return h.Left, nil
+	}
+	return 0, err
+}
