@@ -65,7 +65,7 @@ func (c *Client) needed() (members []lease.Member) {
 	return members
 }
 
-func (c *Client) to(m lease.Member) (forestallpb.AgentPeerClient, error) {
+func (c *Client) connect(m lease.Member) (forestallpb.AgentPeerClient, error) {
 	conn, err := c.pool.Get(m)
 	if err != nil {
 		return nil, err
@@ -75,7 +75,7 @@ func (c *Client) to(m lease.Member) (forestallpb.AgentPeerClient, error) {
 
 // Promise implements lease.Peers.
 func (c *Client) Promise(ctx context.Context, m lease.Member, group forestall.GroupID, epoch uint64, ttl time.Duration, round uint64) error {
-	conn, err := c.to(m)
+	conn, err := c.connect(m)
 	if err != nil {
 		return err
 	}
@@ -85,7 +85,7 @@ func (c *Client) Promise(ctx context.Context, m lease.Member, group forestall.Gr
 
 // Acquit implements lease.Peers.
 func (c *Client) Acquit(ctx context.Context, m lease.Member, group forestall.GroupID, round uint64) error {
-	conn, err := c.to(m)
+	conn, err := c.connect(m)
 	if err != nil {
 		return err
 	}
@@ -93,8 +93,8 @@ func (c *Client) Acquit(ctx context.Context, m lease.Member, group forestall.Gro
 	return convert.FromError(err)
 }
 
-// CheckEpoch asks every node of the group, since any may have the writer: the first
-// that has it answers for all.
+// CheckEpoch implements lease.Ask by querying every node of the group, because any of them may
+// run the writer. The first that reports a valid lease decides.
 func (c *Client) CheckEpoch(ctx context.Context, group forestall.GroupID, epoch uint64) (lease.Answer, error) {
 	type answer struct {
 		left time.Duration
@@ -108,7 +108,7 @@ func (c *Client) CheckEpoch(ctx context.Context, group forestall.GroupID, epoch 
 	defer cancel()
 	for _, m := range members {
 		wg.Go(func() {
-			left, err := c.ask(ctx, m, group, epoch)
+			left, err := c.askLeaseLeft(ctx, m, group, epoch)
 			answers <- answer{left, err}
 		})
 	}
@@ -123,14 +123,14 @@ func (c *Client) CheckEpoch(ctx context.Context, group forestall.GroupID, epoch 
 	return lease.Answer{Reason: "no agent of the group reports a running writer"}, errors.Join(errs...)
 }
 
-func (c *Client) ask(ctx context.Context, m lease.Member, group forestall.GroupID, epoch uint64) (time.Duration, error) {
+func (c *Client) askLeaseLeft(ctx context.Context, m lease.Member, group forestall.GroupID, epoch uint64) (time.Duration, error) {
 	switch {
 	case m.Node == c.cfg.Node:
 		return c.cfg.leaseLeft(ctx, group, epoch)
 	case m.Peer == "":
 		return 0, fmt.Errorf("the agent on %s has no peer address: %w", m.Node, forestall.ErrUnavailable)
 	}
-	conn, err := c.to(m)
+	conn, err := c.connect(m)
 	if err != nil {
 		return 0, err
 	}
@@ -142,10 +142,10 @@ func (c *Client) ask(ctx context.Context, m lease.Member, group forestall.GroupI
 // reports only a writer of epoch.
 func (c *Client) AskForWriter(ctx context.Context, m lease.Member, group forestall.GroupID, epoch uint64) (*forestallpb.StandsResponse, error) {
 	if m.Node == c.cfg.Node || m.Peer == "" {
-		left, err := c.ask(ctx, m, group, epoch)
+		left, err := c.askLeaseLeft(ctx, m, group, epoch)
 		return &forestallpb.StandsResponse{Left: durationpb.New(left)}, err
 	}
-	conn, err := c.to(m)
+	conn, err := c.connect(m)
 	if err != nil {
 		return nil, err
 	}

@@ -19,8 +19,8 @@ import (
 	"github.com/forestall/forestall/internal/net/tlsx"
 )
 
-// longestLease bounds what another agent can have promised: no server grants more.
-const longestLease = time.Minute
+// maxLease is the longest lease that a peer may request. No server grants a longer one.
+const maxLease = time.Minute
 
 // BreakGlass handles the requests that belong to a break-glass promotion.
 type BreakGlass interface {
@@ -41,7 +41,7 @@ func NewServer(cfg Config, breakGlass BreakGlass) *Server {
 	return &Server{cfg: cfg, breakGlass: breakGlass}
 }
 
-// Serve answers on l until ctx ends.
+// Serve handles requests on l until ctx ends.
 func (s *Server) Serve(ctx context.Context, l net.Listener) error {
 	server := grpc.NewServer(
 		grpc.Creds(credentials.NewTLS(s.cfg.serverTLS())),
@@ -62,7 +62,7 @@ func (s *Server) Serve(ctx context.Context, l net.Listener) error {
 	return nil
 }
 
-// caller is the node that asks, as its certificate proves, and its key.
+// caller returns the node name and key ID from the client's verified certificate.
 func (s *Server) caller(ctx context.Context) (forestall.NodeID, string, error) {
 	from, _ := peer.FromContext(ctx)
 	if from != nil {
@@ -88,7 +88,7 @@ func (s *Server) Promise(ctx context.Context, r *forestallpb.PromiseRequest) (*f
 	switch {
 	case !s.cfg.Assignment().HasMember(group, node, key):
 		err = fmt.Errorf("node %s is not a known member of group %s: %w", node, group, forestall.ErrPermissionDenied)
-	case ttl <= 0 || ttl > longestLease || r.GetRound() == 0:
+	case ttl <= 0 || ttl > maxLease || r.GetRound() == 0:
 		err = fmt.Errorf("peer lease request with duration %s and round %d: %w", ttl, r.GetRound(), forestall.ErrInvalid)
 	default:
 		err = s.cfg.Guardian.Promise(ctx, group, r.GetEpoch(), ttl, r.GetRound())

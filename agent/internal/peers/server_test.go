@@ -37,18 +37,18 @@ func newServer(cfg Config, g Guardian) *Server {
 	return NewServer(cfg, nil)
 }
 
-// word is a guardian that only gives its word.
-type word struct {
+// countingGuardian grants every peer lease, and counts the grants.
+type countingGuardian struct {
 	Guardian
-	given int
+	grants int
 }
 
-func (w *word) Promise(context.Context, forestall.GroupID, uint64, time.Duration, uint64) error {
-	w.given++
+func (w *countingGuardian) Promise(context.Context, forestall.GroupID, uint64, time.Duration, uint64) error {
+	w.grants++
 	return nil
 }
 
-func TestOnlyTheGroupsOwnNodesArePromisedAnything(t *testing.T) {
+func TestOnlyGroupMembersGetPeerLeases(t *testing.T) {
 	ca, err := tlsx.NewCA("prod")
 	if err != nil {
 		t.Fatal(err)
@@ -72,14 +72,14 @@ func TestOnlyTheGroupsOwnNodesArePromisedAnything(t *testing.T) {
 		return peer.NewContext(t.Context(), &peer.Peer{AuthInfo: credentials.TLSInfo{State: state}}), tlsx.KeyID(leaf)
 	}
 	member, key := as(tlsx.RoleAgent, "east-1")
-	before, _ := as(tlsx.RoleAgent, "east-1")
+	replaced, _ := as(tlsx.RoleAgent, "east-1")
 	other, _ := as(tlsx.RoleAgent, "east-2")
 	server, _ := as(tlsx.RoleServer, "east-1")
 	cfg := Config{Log: slog.New(slog.DiscardHandler), Cluster: "prod"}
 	cfg.Assignment = fixed(&assignment.Assignment{Members: map[forestall.GroupID][]lease.Member{"db": {{Node: "east-1", Key: key}, {Node: "west-1"}}}})
-	w := &word{}
+	w := &countingGuardian{}
 	p := newServer(cfg, w)
-	ask := func(ctx context.Context, group string, ttl time.Duration) codes.Code {
+	requestGrant := func(ctx context.Context, group string, ttl time.Duration) codes.Code {
 		_, err := p.Promise(ctx, &forestallpb.PromiseRequest{Group: group, Epoch: 7, Ttl: durationpb.New(ttl), Round: 1})
 		return status.Code(err)
 	}
@@ -89,20 +89,20 @@ func TestOnlyTheGroupsOwnNodesArePromisedAnything(t *testing.T) {
 		ttl   time.Duration
 		want  codes.Code
 	}{
-		"a node of the group":         {member, "db", time.Second, codes.OK},
-		"of another group":            {member, "shop", time.Second, codes.PermissionDenied},
-		"the host before it":          {before, "db", time.Second, codes.PermissionDenied},
-		"another node":                {other, "db", time.Second, codes.PermissionDenied},
-		"a server":                    {server, "db", time.Second, codes.PermissionDenied},
-		"nobody known":                {t.Context(), "db", time.Second, codes.PermissionDenied},
-		"longer than any lease lasts": {member, "db", time.Hour, codes.InvalidArgument},
+		"a node of the group":      {member, "db", time.Second, codes.OK},
+		"a node of another group":  {member, "shop", time.Second, codes.PermissionDenied},
+		"a former key of the node": {replaced, "db", time.Second, codes.PermissionDenied},
+		"another node":             {other, "db", time.Second, codes.PermissionDenied},
+		"a server":                 {server, "db", time.Second, codes.PermissionDenied},
+		"no certificate":           {t.Context(), "db", time.Second, codes.PermissionDenied},
+		"too long a lease":         {member, "db", time.Hour, codes.InvalidArgument},
 	} {
-		if got := ask(c.from, c.group, c.ttl); got != c.want {
+		if got := requestGrant(c.from, c.group, c.ttl); got != c.want {
 			t.Errorf("%s: %s, want %s", name, got, c.want)
 		}
 	}
-	if w.given != 1 {
-		t.Errorf("the guardian gave its word %d times", w.given)
+	if w.grants != 1 {
+		t.Errorf("the guardian granted %d leases, want 1", w.grants)
 	}
 }
 
@@ -175,7 +175,7 @@ func FuzzPeerRequests(f *testing.F) {
 	cfg := Config{Log: slog.New(slog.DiscardHandler), Cluster: id.Cluster}
 	cfg.Assignment = fixed(&assignment.Assignment{Members: map[forestall.GroupID][]lease.Member{"db": {{Node: "e1", Key: tlsx.KeyID(pair.Leaf)}}}})
 	f.Fuzz(func(t *testing.T, data []byte) {
-		p := newServer(cfg, &word{})
+		p := newServer(cfg, &countingGuardian{})
 		decode := func(m any) error { return proto.Unmarshal(data, m.(proto.Message)) }
 		for _, method := range forestallpb.AgentPeer_ServiceDesc.Methods {
 			if _, err := method.Handler(p, t.Context(), decode, nil); err == nil {
@@ -184,7 +184,7 @@ func FuzzPeerRequests(f *testing.F) {
 		}
 		if r := new(forestallpb.PromiseRequest); decode(r) == nil {
 			_, err := p.Promise(peer.NewContext(t.Context(), member), r)
-			if ttl := r.GetTtl().AsDuration(); (err == nil) != (r.GetGroup() == "db" && ttl > 0 && ttl <= longestLease && r.GetRound() != 0) {
+			if ttl := r.GetTtl().AsDuration(); (err == nil) != (r.GetGroup() == "db" && ttl > 0 && ttl <= maxLease && r.GetRound() != 0) {
 				t.Errorf("%v: %v", r, err)
 			}
 		}
