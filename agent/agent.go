@@ -37,6 +37,7 @@ import (
 	"github.com/forestall/forestall/agent/internal/datadir"
 	"github.com/forestall/forestall/agent/internal/duplicate"
 	"github.com/forestall/forestall/agent/internal/epochs"
+	"github.com/forestall/forestall/agent/internal/handover"
 	"github.com/forestall/forestall/agent/internal/identity"
 	"github.com/forestall/forestall/agent/internal/monitoring"
 	"github.com/forestall/forestall/agent/internal/outbox"
@@ -257,7 +258,9 @@ func (a *Agent) run(ctx context.Context) error {
 		return err
 	}
 	a.keys = a.newKeys()
-	defer a.renewLeases(ctx, leases, guard)()
+	sender := handover.Sender{Config: a.handoverConfig(guard), Command: a.parts.LeaseHolder, AgentConfig: a.cfg}
+	stopRenewing := sender.RenewLeases(ctx, leases)
+	defer stopRenewing()
 	group, ctx := errgroup.WithContext(ctx)
 	if l, at := a.listen(); l != nil {
 		a.peerAt = at

@@ -261,6 +261,14 @@ var table = []row{
 		why:   "authenticates other agents and passes their requests to the guardian",
 	},
 	{
+		from: "agent/internal/handover",
+		may: []string{
+			".", "agent/guardian", "agent/internal/datadir", "agent/internal/guardianproc", "agent/internal/identity", "agent/lease",
+		},
+		third: []string{"golang.org/x/sync", "golang.org/x/sys"},
+		why:   "passes leases between an agent and its lease holder process",
+	},
+	{
 		from: "agent/...",
 		may: []string{
 			".", "agent/...", "probes", "drivers", "scoring/detect", "scoring/forecast", "routing", "routing/proxy",

@@ -1,4 +1,4 @@
-package agent
+package handover
 
 import (
 	"encoding/binary"
@@ -10,12 +10,12 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// startWatch detects agents that start on a data directory. An agent of any
+// StartWatch detects agents that start on a data directory. An agent of any
 // release opens the lock file first and keeps it open. The kernel queues the
 // inotify event before that open returns, and every query drains the queue, so a
 // start is never missed or seen late. A watcher library, which delivers events
 // asynchronously, cannot guarantee that.
-type startWatch struct {
+type StartWatch struct {
 	fd int
 
 	mu      sync.Mutex // guards the fields below
@@ -23,7 +23,8 @@ type startWatch struct {
 	opened  time.Time // zero if the file has been closed since
 }
 
-func watchStarts(lockFile string) (*startWatch, error) {
+// WatchStarts begins to watch the lock file of a data directory.
+func WatchStarts(lockFile string) (*StartWatch, error) {
 	fd, err := unix.InotifyInit1(unix.IN_NONBLOCK | unix.IN_CLOEXEC)
 	if err != nil {
 		return nil, fmt.Errorf("watch %s: %w; check fs.inotify.max_user_instances", lockFile, err)
@@ -31,14 +32,15 @@ func watchStarts(lockFile string) (*startWatch, error) {
 	if _, err := unix.InotifyAddWatch(fd, lockFile, unix.IN_OPEN|unix.IN_CLOSE|unix.IN_ATTRIB|unix.IN_MOVE_SELF); err != nil {
 		return nil, errors.Join(fmt.Errorf("watch %s: %w; check data_dir and run as the agent's user", lockFile, err), unix.Close(fd))
 	}
-	return &startWatch{fd: fd}, nil
+	return &StartWatch{fd: fd}, nil
 }
 
-func (w *startWatch) close() error { return unix.Close(w.fd) }
+// Close ends the watch.
+func (w *StartWatch) Close() error { return unix.Close(w.fd) }
 
 // seen reports whether an agent may have started since the watch began. It is
 // also true after anything that could hide a start, such as removal of the file.
-func (w *startWatch) seen() bool {
+func (w *StartWatch) seen() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.drain()
@@ -46,7 +48,7 @@ func (w *startWatch) seen() bool {
 }
 
 // uptime returns how long a new agent has been running, or 0 if there is none.
-func (w *startWatch) uptime() time.Duration {
+func (w *StartWatch) uptime() time.Duration {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.drain(); w.opened.IsZero() {
@@ -55,7 +57,7 @@ func (w *startWatch) uptime() time.Duration {
 	return max(time.Since(w.opened), 1)
 }
 
-func (w *startWatch) drain() {
+func (w *StartWatch) drain() {
 	var event [unix.SizeofInotifyEvent]byte // events of a file have no name
 	for {
 		if _, err := unix.Read(w.fd, event[:]); err != nil {

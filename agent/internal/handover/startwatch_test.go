@@ -1,4 +1,4 @@
-package agent
+package handover
 
 import (
 	"testing"
@@ -15,9 +15,9 @@ func TestStartWatchRemembersAnAgentThatHasExited(t *testing.T) {
 	}
 	old, err := datadir.Open(t.TempDir())
 	must(err)
-	w, err := watchStarts(old.Path("lock"))
+	w, err := WatchStarts(old.Path("lock"))
 	must(err)
-	defer w.close()
+	defer w.Close()
 	must(old.Close())
 	if w.seen() {
 		t.Error("the exit of the old agent counts as a start")

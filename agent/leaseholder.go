@@ -1,0 +1,72 @@
+package agent
+
+import (
+	"context"
+	"io"
+
+	"github.com/forestall/forestall/agent/guardian"
+	"github.com/forestall/forestall/agent/internal/assignment"
+	"github.com/forestall/forestall/agent/internal/datadir"
+	"github.com/forestall/forestall/agent/internal/handover"
+	"github.com/forestall/forestall/agent/internal/peers"
+	"github.com/forestall/forestall/agent/internal/uplink"
+	"github.com/forestall/forestall/agent/lease"
+	"github.com/forestall/forestall/internal/net/tlsx"
+)
+
+// TakeOverLeases is the main function of the process named by Parts.LeaseHolder.
+// It receives the configuration and the leases of a stopping agent from in, and
+// then behaves like HoldLeases. Until another agent starts, it also applies
+// on_control_loss.
+func TakeOverLeases(ctx context.Context, in io.Reader, out io.Writer, parts func(Config) Parts) error {
+	var cfg Config
+	importLeases, err := handover.Receive(in, out, &cfg)
+	if err != nil {
+		return err
+	}
+	return holdLeases(ctx, cfg, parts(cfg), importLeases)
+}
+
+// HoldLeases renews this node's leases while its agent is restarted. It can run
+// next to an agent that is too old to hand over its leases. It returns when a new
+// agent has taken over, when no lease is left, or when ctx ends. It returns an
+// error if cfg.RestartGrace passes first.
+func HoldLeases(ctx context.Context, cfg Config, parts Parts) error {
+	return holdLeases(ctx, cfg, parts, handover.ImportNone)
+}
+
+// holdLeases starts only the parts of an agent that renew leases. It does not lock the data
+// directory.
+func holdLeases(ctx context.Context, cfg Config, parts Parts, importLeases handover.Import) error {
+	log, flush := guardian.NonBlocking(parts.Log)
+	defer flush()
+	a := &Agent{cfg: cfg, parts: parts, log: log, home: datadir.At(cfg.DataDir)}
+	starts, err := handover.WatchStarts(a.home.Path("lock"))
+	if err != nil {
+		return err
+	}
+	defer starts.Close()
+	if a.keeper, err = tlsx.Load(a.home.Path("tls"), a.log); err != nil {
+		return err
+	}
+	if a.assignments, err = assignment.Open(a.home); err != nil {
+		a.log.Warn("cannot read the last assignment; using only the configured servers", "err", err)
+	}
+	guard, keep, err := parts.Guardian(a.home.Path("guardian"))
+	if err != nil {
+		return err
+	}
+	servers := uplink.NewServers(a.servers, a.dial)
+	defer servers.Close()
+	renews, others := a.newLeaseClient(servers), peers.NewClient(a.peerConfig())
+	defer others.Close()
+	leases := lease.New(guard, renews.Renew, others, a.log, nil)
+	if err := importLeases(leases, starts); err != nil {
+		return err
+	}
+	return handover.Hold(ctx, a.handoverConfig(guard), leases, starts, keep)
+}
+
+func (a *Agent) handoverConfig(guard Guardian) handover.Config {
+	return handover.Config{Dir: a.home, RestartGrace: a.cfg.RestartGrace, Guardian: guard, Log: a.log}
+}
