@@ -63,7 +63,9 @@ func (s Sender) RenewLeases(ctx context.Context, leases *lease.Keeper) (stop fun
 	return func() {
 		var holder io.WriteCloser
 		var err error
-		if ctx.Err() != nil && s.RestartGrace > 0 && len(s.Command) > 0 && mayHoldLeases(renewing, s.Guardian) {
+		plannedStop := ctx.Err() != nil
+		enabled := s.RestartGrace > 0 && len(s.Command) > 0
+		if plannedStop && enabled && mayHoldLeases(renewing, s.Guardian) {
 			holder, err = s.startHolder()
 		}
 		cancel()
