@@ -42,6 +42,7 @@ import (
 	"github.com/forestall/forestall/agent/internal/monitoring"
 	"github.com/forestall/forestall/agent/internal/outbox"
 	"github.com/forestall/forestall/agent/internal/peers"
+	"github.com/forestall/forestall/agent/internal/shutdown"
 	"github.com/forestall/forestall/agent/internal/uplink"
 	"github.com/forestall/forestall/agent/lease"
 	"github.com/forestall/forestall/api/forestallpb"
@@ -153,7 +154,7 @@ type Agent struct {
 	guardian    Guardian
 	keys        *identity.Keys
 	gossiped    uplink.GossipedServers
-	shutdown    shutdownState
+	shutdown    *shutdown.State
 }
 
 // Run runs the agent until ctx is cancelled or it fails, and waits for all of its
@@ -201,7 +202,7 @@ func newAgent(ctx context.Context, cfg Config, parts Parts) (_ *Agent, err error
 		a.log.Warn("the last assignment is unreadable; waiting for the next", "err", err)
 		err = nil
 	}
-	a.loadStopped()
+	a.shutdown = shutdown.Load(a.home, a.log)
 	a.outbox = outbox.New(parts.Metrics)
 	ec := evidence.Config{Node: cfg.Node, TTL: a.assignments.Current().TTL()}
 	a.evidence, a.unusual = evidence.New(ec), evidence.NewUnusual(ec)
@@ -329,7 +330,7 @@ type near struct {
 
 func (a *Agent) hear(ack *forestallpb.ReportAck) {
 	a.keys.Announce(ack.GetKeysVersion())
-	a.shutdown.hear(ack.GetHandOvers())
+	a.shutdown.Update(ack.GetHandOvers())
 	a.closeFailed(ack.GetFailedEndpoints())
 	h := &heard{at: time.Now(), scores: map[forestall.ResourceID]float64{}, near: map[forestall.GroupID]near{}}
 	for _, e := range ack.GetScores() {
@@ -500,7 +501,7 @@ func (a *Agent) inForce(ctx context.Context, next *assignment.Assignment, prober
 			a.outbox.Forget(forestall.ResourceID(id))
 			a.resetDetectors(forestall.ResourceID(id))
 			a.runner.Forget(forestall.ResourceID(id))
-			a.forgetStopped(forestall.ResourceID(id))
+			a.shutdown.Forget(forestall.ResourceID(id))
 		}
 	}
 	for _, old := range a.assignments.Current().Resources {

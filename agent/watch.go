@@ -144,7 +144,7 @@ func (w *watcher) look(ctx context.Context) {
 		seen.VM = forestall.VMInfo{}
 	}
 	if seen.Running == "yes" {
-		w.a.forgetStopped(w.id)
+		w.a.shutdown.Forget(w.id)
 	}
 	w.search(ref, seen)
 	w.a.outbox.AddObserved(seen)

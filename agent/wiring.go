@@ -43,13 +43,13 @@ func (a *Agent) newUplink(servers *uplink.Servers) *uplink.Uplink {
 		Forecasts:      a.host.forecasts.message.Load,
 		Annotate: func(r *forestallpb.Report) {
 			r.KeysVersion, r.RootWorkloads = a.keys.Version(), a.cfg.rootWorkloads()
-			a.shutdown.report(r)
+			a.shutdown.Annotate(r)
 		},
 		BeginEpochCheck: a.standing.Begin,
 
 		OnAssignment:   a.assignments.Receive,
 		OnCrossSite:    a.assignments.ReceiveCrossSite,
-		OnTask:         a.order,
+		OnTask:         func(t forestall.Task) error { return a.shutdown.Submit(a.cfg.Node, t, a.runner.Submit) },
 		OnAck:          a.hear,
 		OnResultsAcked: a.runner.Ack,
 	})

@@ -240,6 +240,7 @@ var within = map[string][]string{
 	"agent":                            {"sim/bubble"},
 	"agent/internal/allow":             {"agent", "sim/bubble"},
 	"agent/internal/duplicate":         {"agent", "sim/bubble"},
+	"agent/internal/shutdown":          {"agent", "sim/bubble"},
 	"agent/act":                        {"sim/bubble"},
 	"api/rpc":                          {"sim/bubble"},
 	"probes":                           {"cmd/agent"},

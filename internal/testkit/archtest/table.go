@@ -269,6 +269,14 @@ var table = []row{
 		why:   "passes leases between an agent and its lease holder process",
 	},
 	{
+		from: "agent/internal/shutdown",
+		may: []string{
+			".", "agent/act", "agent/internal/assignment", "agent/internal/datadir", "agent/internal/epochs", "api/forestallpb", "drivers",
+			"internal/file/durable",
+		},
+		why: "stops local resources through the task runner",
+	},
+	{
 		from: "agent/...",
 		may: []string{
 			".", "agent/...", "probes", "drivers", "scoring/detect", "scoring/forecast", "routing", "routing/proxy",
