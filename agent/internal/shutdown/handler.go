@@ -83,7 +83,7 @@ func (h Handler) awaitHandOver(ctx context.Context, deadline time.Time, progress
 			reason := move.GetReason()
 			switch {
 			case !move.GetPending():
-			case time.Since(move.at) > leaderPatience:
+			case time.Since(move.at) > leaderTimeout:
 				reason = "not handed over: no response from a leader"
 			case time.Now().After(deadline):
 				reason = "not handed over in time: " + reason

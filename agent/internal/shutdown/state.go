@@ -23,13 +23,14 @@ import (
 const (
 	// shutdownFile lists the resources that have not run since the host last shut down.
 	shutdownFile = "shutdown.json"
-	// leaderPatience is how long a shutdown waits without hearing from a leader. It
-	// covers one election.
-	leaderPatience = 8 * time.Second
-	handOverPoll   = 250 * time.Millisecond
+	// leaderTimeout is how long a shutdown waits for a response from a leader. It covers one
+	// election.
+	leaderTimeout = 8 * time.Second
+	handOverPoll  = 250 * time.Millisecond
 )
 
-// State is the agent's knowledge of the current and the previous shutdown.
+// State records the progress of the current shutdown, and the resources that the previous one
+// stopped. It is safe for concurrent use.
 type State struct {
 	dir datadir.Dir
 	log *slog.Logger
@@ -48,7 +49,7 @@ type handOver struct {
 	at time.Time
 }
 
-// Annotate adds the shutdown to r.
+// Annotate adds the shutdown state to a report.
 func (s *State) Annotate(r *forestallpb.Report) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -69,8 +70,8 @@ func (s *State) Update(all []*forestallpb.HandOver) {
 	}
 }
 
-// Submit runs a task of the leader. Once the resources are being stopped, it accepts only the
-// tasks that a move needs from its source to finish.
+// Submit passes a task from the leader to submit. Once the resources are being stopped, it
+// accepts only the tasks that a move needs from its source to finish.
 func (s *State) Submit(node forestall.NodeID, t forestall.Task, submit func(forestall.Task) error) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
