@@ -44,6 +44,7 @@ import (
 	"github.com/forestall/forestall/agent/internal/peers"
 	"github.com/forestall/forestall/agent/internal/shutdown"
 	"github.com/forestall/forestall/agent/internal/uplink"
+	"github.com/forestall/forestall/agent/internal/workers"
 	"github.com/forestall/forestall/agent/lease"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/drivers"
@@ -149,7 +150,7 @@ type Agent struct {
 
 	assignments *assignment.Store
 	heard       atomic.Pointer[heard] // nil: nothing was
-	watchers    keeperOf[*watcher]
+	watchers    workers.Set[*watcher]
 	epochs      *epochs.Cache
 	guardian    Guardian
 	keys        *identity.Keys
@@ -378,7 +379,7 @@ func (a *Agent) told(r forestall.TaskResult) {
 
 // lookNow has the matching resources checked and reported before the next second.
 func (a *Agent) lookNow(matches func(forestall.Resource) bool) {
-	for _, w := range a.watchers.all() {
+	for _, w := range a.watchers.All() {
 		if !matches(w.assigned().Resource) {
 			continue
 		}
@@ -392,9 +393,9 @@ func (a *Agent) lookNow(matches func(forestall.Resource) bool) {
 // steer puts assignments in force: the one on disk first, so that nothing waits
 // for a server, then each that comes.
 func (a *Agent) steer(ctx context.Context) error {
-	var probers keeperOf[probing]
-	defer probers.stop()
-	defer a.watchers.stop()
+	var probers workers.Set[probing]
+	defer probers.Stop()
+	defer a.watchers.Stop()
 	a.inForce(ctx, a.assignments.Current(), &probers)
 	// While a writer moves the leader waits for sessions to come to rest.
 	ticks := time.NewTicker(restEvery)
@@ -465,7 +466,7 @@ func (a *Agent) removeRoutes(ctx context.Context, next *assignment.Assignment) {
 }
 
 // inForce makes router, watchers and probers fit next.
-func (a *Agent) inForce(ctx context.Context, next *assignment.Assignment, probers *keeperOf[probing]) {
+func (a *Agent) inForce(ctx context.Context, next *assignment.Assignment, probers *workers.Set[probing]) {
 	if a.router != nil {
 		a.standing.Watch(ctx, next.LeasedEpochs())
 		for _, r := range next.Routes {
@@ -480,7 +481,7 @@ func (a *Agent) inForce(ctx context.Context, next *assignment.Assignment, prober
 			continue
 		}
 		id := string(as.Resource.ID)
-		w := a.watchers.get(id)
+		w := a.watchers.Get(id)
 		if w == nil || w.assigned().Spec.Driver != as.Spec.Driver {
 			driver := a.parts.Drivers[as.Spec.Driver]
 			if driver == nil {
@@ -492,9 +493,9 @@ func (a *Agent) inForce(ctx context.Context, next *assignment.Assignment, prober
 		w.assign(a.usable(as))
 		own[id] = w
 	}
-	watched := a.watchers.all()
-	a.watchers.reconcile(ctx, own, func(x, y *watcher) bool { return x == y }, func(ctx context.Context, w *watcher) { w.run(ctx) })
-	probers.reconcile(ctx, probings(next), probing.same, a.probe)
+	watched := a.watchers.All()
+	a.watchers.Reconcile(ctx, own, func(x, y *watcher) bool { return x == y }, func(ctx context.Context, w *watcher) { w.run(ctx) })
+	probers.Reconcile(ctx, probings(next), probing.same, a.probe)
 	// State is dropped last, because a running watcher or probe would create it again.
 	for id := range watched {
 		if own[id] == nil {
@@ -536,7 +537,7 @@ func (a *Agent) sample(ctx context.Context) error {
 		}
 		now := time.Now()
 		watchers, targets = watchers[:0], targets[:0]
-		for _, w := range a.watchers.all() {
+		for _, w := range a.watchers.All() {
 			watchers, targets = append(watchers, w), append(targets, w.sampled())
 		}
 		a.monitoring.Fill(ctx, now, targets)
@@ -613,76 +614,6 @@ func (a *Agent) rtt() iter.Seq2[forestall.NodeID, time.Duration] {
 			}
 		}
 	}
-}
-
-// keeperOf runs one goroutine for each of a changing set of values.
-type keeperOf[V any] struct {
-	mu      sync.Mutex // guards running
-	running map[string]kept[V]
-	wg      sync.WaitGroup
-}
-
-type kept[V any] struct {
-	value  V
-	cancel context.CancelFunc
-	done   chan struct{}
-}
-
-func (k *keeperOf[V]) get(id string) (v V) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	return k.running[id].value
-}
-
-// all is a copy of what runs.
-func (k *keeperOf[V]) all() map[string]V {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	out := make(map[string]V, len(k.running))
-	for id, r := range k.running {
-		out[id] = r.value
-	}
-	return out
-}
-
-// reconcile ends what is not wanted any more, or differently, and starts what is
-// new. An old one has ended before its successor begins.
-func (k *keeperOf[V]) reconcile(ctx context.Context, want map[string]V, same func(a, b V) bool, run func(context.Context, V)) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	if k.running == nil {
-		k.running = map[string]kept[V]{}
-	}
-	for id, r := range k.running {
-		if v, ok := want[id]; !ok || !same(v, r.value) {
-			r.cancel()
-		}
-	}
-	for id, r := range k.running {
-		if v, ok := want[id]; !ok || !same(v, r.value) {
-			<-r.done
-			delete(k.running, id)
-		}
-	}
-	for id, v := range want {
-		if _, ok := k.running[id]; ok {
-			continue
-		}
-		ctx, cancel := context.WithCancel(ctx)
-		r := kept[V]{value: v, cancel: cancel, done: make(chan struct{})}
-		k.running[id] = r
-		k.wg.Go(func() {
-			defer close(r.done)
-			defer cancel()
-			run(ctx, v)
-		})
-	}
-}
-
-// stop ends all and waits.
-func (k *keeperOf[V]) stop() {
-	k.reconcile(context.Background(), nil, nil, nil)
-	k.wg.Wait()
 }
 
 // routerStatus returns the status of the routes for a report, and remembers its session count.

@@ -22,6 +22,7 @@ import (
 	"github.com/forestall/forestall/agent/evidence"
 	"github.com/forestall/forestall/agent/internal/assignment"
 	"github.com/forestall/forestall/agent/internal/outbox"
+	"github.com/forestall/forestall/agent/internal/workers"
 	"github.com/forestall/forestall/probes"
 )
 
@@ -102,7 +103,7 @@ func TestDetectorsOfARemovedResourceAreReleased(t *testing.T) {
 	a.evidence.Observe(collect.Batch{Resource: "shop-1", At: time.Now(), Samples: []collect.Sample{{Series: "cpu", Value: 1, Limit: 2}}}, forestall.GroupSpec{})
 	retiring := &assignment.Assignment{Resources: []assignment.Assigned{{Resource: forestall.Resource{ID: "shop-1", Phase: forestall.Retiring}}}}
 	a.assignments = storeOf(retiring)
-	var probers keeperOf[probing]
+	var probers workers.Set[probing]
 	for _, next := range []*assignment.Assignment{retiring, {}} {
 		a.inForce(t.Context(), next, &probers)
 		if used, _ := a.evidence.CPUs("shop-1"); int(used) != len(next.Resources) {

@@ -39,7 +39,7 @@ func (t *tail) Write(p []byte) (int, error) {
 
 // reportedDataDir returns the data directory that a resource's driver reports, or "".
 func (a *Agent) reportedDataDir(id forestall.ResourceID) string {
-	w := a.watchers.get(string(id))
+	w := a.watchers.Get(string(id))
 	if w == nil {
 		return ""
 	}

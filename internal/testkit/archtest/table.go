@@ -277,6 +277,10 @@ var table = []row{
 		why: "stops local resources through the task runner",
 	},
 	{
+		from: "agent/internal/workers",
+		why:  "a generic container that needs only the standard library",
+	},
+	{
 		from: "agent/...",
 		may: []string{
 			".", "agent/...", "probes", "drivers", "scoring/detect", "scoring/forecast", "routing", "routing/proxy",

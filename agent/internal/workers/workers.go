@@ -1,0 +1,78 @@
+// Package workers runs one goroutine for each value in a changing set.
+package workers
+
+import (
+	"context"
+	"sync"
+)
+
+// Set runs one goroutine for each of a changing set of values.
+type Set[V any] struct {
+	mu      sync.Mutex // guards running
+	running map[string]worker[V]
+	wg      sync.WaitGroup
+}
+
+type worker[V any] struct {
+	value  V
+	cancel context.CancelFunc
+	done   chan struct{}
+}
+
+// Get returns the value with the given ID, or the zero value.
+func (s *Set[V]) Get(id string) (v V) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.running[id].value
+}
+
+// All is a copy of what runs.
+func (s *Set[V]) All() map[string]V {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	out := make(map[string]V, len(s.running))
+	for id, r := range s.running {
+		out[id] = r.value
+	}
+	return out
+}
+
+// Reconcile ends what is not wanted any more, or differently, and starts what is
+// new. An old one has ended before its successor begins.
+func (s *Set[V]) Reconcile(ctx context.Context, want map[string]V, same func(a, b V) bool, run func(context.Context, V)) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.running == nil {
+		s.running = map[string]worker[V]{}
+	}
+	for id, r := range s.running {
+		if v, ok := want[id]; !ok || !same(v, r.value) {
+			r.cancel()
+		}
+	}
+	for id, r := range s.running {
+		if v, ok := want[id]; !ok || !same(v, r.value) {
+			<-r.done
+			delete(s.running, id)
+		}
+	}
+	for id, v := range want {
+		if _, ok := s.running[id]; ok {
+			continue
+		}
+		ctx, cancel := context.WithCancel(ctx)
+		r := worker[V]{value: v, cancel: cancel, done: make(chan struct{})}
+		s.running[id] = r
+		s.wg.Go(func() {
+			defer close(r.done)
+			defer cancel()
+			run(ctx, v)
+		})
+	}
+}
+
+// Stop ends all and waits.
+func (s *Set[V]) Stop() {
+	s.Reconcile(context.Background(), nil, nil, nil)
+	s.wg.Wait()
+}
