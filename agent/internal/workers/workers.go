@@ -6,7 +6,7 @@ import (
 	"sync"
 )
 
-// Set runs one goroutine for each of a changing set of values.
+// Set holds the running goroutines by ID. The zero value is an empty set.
 type Set[V any] struct {
 	mu      sync.Mutex // guards running
 	running map[string]worker[V]
@@ -26,7 +26,7 @@ func (s *Set[V]) Get(id string) (v V) {
 	return s.running[id].value
 }
 
-// All is a copy of what runs.
+// All returns a copy of the running values, by ID.
 func (s *Set[V]) All() map[string]V {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -37,8 +37,8 @@ func (s *Set[V]) All() map[string]V {
 	return out
 }
 
-// Reconcile ends what is not wanted any more, or differently, and starts what is
-// new. An old one has ended before its successor begins.
+// Reconcile stops the goroutines whose value is missing from want or has changed, and starts
+// one for each new value. A goroutine has exited before its replacement starts.
 func (s *Set[V]) Reconcile(ctx context.Context, want map[string]V, same func(a, b V) bool, run func(context.Context, V)) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -71,7 +71,7 @@ func (s *Set[V]) Reconcile(ctx context.Context, want map[string]V, same func(a, 
 	}
 }
 
-// Stop ends all and waits.
+// Stop stops all goroutines and waits for them.
 func (s *Set[V]) Stop() {
 	s.Reconcile(context.Background(), nil, nil, nil)
 	s.wg.Wait()
