@@ -42,6 +42,7 @@ import (
 	"github.com/forestall/forestall/agent/internal/monitoring"
 	"github.com/forestall/forestall/agent/internal/outbox"
 	"github.com/forestall/forestall/agent/internal/peers"
+	"github.com/forestall/forestall/agent/internal/prober"
 	"github.com/forestall/forestall/agent/internal/shutdown"
 	"github.com/forestall/forestall/agent/internal/uplink"
 	"github.com/forestall/forestall/agent/internal/workers"
@@ -139,12 +140,10 @@ type Agent struct {
 	outbox   *outbox.Outbox
 	collect  *collect.Collector
 	host     hostWatch
-	probed   *prometheus.CounterVec
-	ends     *prometheus.GaugeVec
-	probing  chan struct{} // holds one for each probe that runs
-	sampled  atomic.Int64  // unix nanoseconds of the last sample; 0: none yet
-	saidOpen atomic.Int64  // sessions at work, as the leader was told last
-	peerAt   string        // where other agents ask this one; empty: they cannot
+	prober   *prober.Prober
+	sampled  atomic.Int64 // unix nanoseconds of the last sample; 0: none yet
+	saidOpen atomic.Int64 // sessions at work, as the leader was told last
+	peerAt   string       // where other agents ask this one; empty: they cannot
 
 	monitoring *monitoring.Sources
 
@@ -187,7 +186,7 @@ func Run(ctx context.Context, cfg Config, parts Parts) error {
 }
 
 func newAgent(ctx context.Context, cfg Config, parts Parts) (_ *Agent, err error) {
-	a := &Agent{cfg: cfg, parts: parts, log: parts.Log, probing: make(chan struct{}, maxAtOnce)}
+	a := &Agent{cfg: cfg, parts: parts, log: parts.Log}
 	if a.home, err = datadir.Open(cfg.DataDir); err != nil {
 		return nil, err
 	}
@@ -208,13 +207,7 @@ func newAgent(ctx context.Context, cfg Config, parts Parts) (_ *Agent, err error
 	ec := evidence.Config{Node: cfg.Node, TTL: a.assignments.Current().TTL()}
 	a.evidence, a.unusual = evidence.New(ec), evidence.NewUnusual(ec)
 	a.recorder = recording.NewDirectory(a.home.Path("recordings"), cfg.Node, cfg.Record.D())
-	a.probed = prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: "forestall_probes_total", Help: "Number of probes run from this node, by verdict.",
-	}, []string{"verdict"})
-	a.ends = prometheus.NewGaugeVec(prometheus.GaugeOpts{
-		Name: "forestall_probe_certificate_end_timestamp_seconds", Help: "Unix time at which the first certificate in a probed TLS chain expires.",
-	}, []string{"group", "resource", "probe"})
-	parts.Metrics.MustRegister(a.probed, a.ends)
+	a.prober = a.newProber()
 	cc := collect.Config{Dir: cfg.DataDir, Address: cfg.Address, RTT: a.rtt, Logger: a.log, Metrics: parts.Metrics}
 	if parts.Collect != nil {
 		parts.Collect(&cc)
@@ -393,10 +386,9 @@ func (a *Agent) lookNow(matches func(forestall.Resource) bool) {
 // steer puts assignments in force: the one on disk first, so that nothing waits
 // for a server, then each that comes.
 func (a *Agent) steer(ctx context.Context) error {
-	var probers workers.Set[probing]
-	defer probers.Stop()
+	defer a.prober.Stop()
 	defer a.watchers.Stop()
-	a.inForce(ctx, a.assignments.Current(), &probers)
+	a.inForce(ctx, a.assignments.Current())
 	// While a writer moves the leader waits for sessions to come to rest.
 	ticks := time.NewTicker(restEvery)
 	ticks.Stop()
@@ -421,7 +413,7 @@ func (a *Agent) steer(ctx context.Context) error {
 				continue
 			}
 			a.removeRoutes(ctx, next)
-			a.inForce(ctx, next, &probers)
+			a.inForce(ctx, next)
 			a.outbox.Wake() // a move waits for the word that its route is in force
 			if err := a.assignments.Commit(next); err != nil {
 				a.log.Error("cannot save the assignment; after a restart without servers, the previous one would apply", "err", err)
@@ -466,7 +458,7 @@ func (a *Agent) removeRoutes(ctx context.Context, next *assignment.Assignment) {
 }
 
 // inForce makes router, watchers and probers fit next.
-func (a *Agent) inForce(ctx context.Context, next *assignment.Assignment, probers *workers.Set[probing]) {
+func (a *Agent) inForce(ctx context.Context, next *assignment.Assignment) {
 	if a.router != nil {
 		a.standing.Watch(ctx, next.LeasedEpochs())
 		for _, r := range next.Routes {
@@ -495,7 +487,7 @@ func (a *Agent) inForce(ctx context.Context, next *assignment.Assignment, prober
 	}
 	watched := a.watchers.All()
 	a.watchers.Reconcile(ctx, own, func(x, y *watcher) bool { return x == y }, func(ctx context.Context, w *watcher) { w.run(ctx) })
-	probers.Reconcile(ctx, probings(next), probing.same, a.probe)
+	a.prober.Apply(ctx, next)
 	// State is dropped last, because a running watcher or probe would create it again.
 	for id := range watched {
 		if own[id] == nil {

@@ -27,6 +27,8 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/agent/collect"
+	"github.com/forestall/forestall/agent/evidence"
 	"github.com/forestall/forestall/agent/guardian"
 	"github.com/forestall/forestall/agent/internal/assignment"
 	"github.com/forestall/forestall/agent/internal/datadir"
@@ -728,4 +730,19 @@ func storeOf(a *assignment.Assignment) *assignment.Store {
 	s, _ := assignment.Open(datadir.At(os.DevNull))
 	_ = s.Commit(a)
 	return s
+}
+
+// A retiring resource is no longer probed when it leaves the assignment.
+func TestDetectorsOfARemovedResourceAreReleased(t *testing.T) {
+	a := &Agent{evidence: evidence.New(evidence.Config{}), parts: Parts{Metrics: prometheus.NewRegistry()}}
+	a.prober = a.newProber()
+	a.evidence.Observe(collect.Batch{Resource: "shop-1", At: time.Now(), Samples: []collect.Sample{{Series: "cpu", Value: 1, Limit: 2}}}, forestall.GroupSpec{})
+	retiring := &assignment.Assignment{Resources: []assignment.Assigned{{Resource: forestall.Resource{ID: "shop-1", Phase: forestall.Retiring}}}}
+	a.assignments = storeOf(retiring)
+	for _, next := range []*assignment.Assignment{retiring, {}} {
+		a.inForce(t.Context(), next)
+		if used, _ := a.evidence.CPUs("shop-1"); int(used) != len(next.Resources) {
+			t.Errorf("%d resources assigned: the detector reports %v", len(next.Resources), used)
+		}
+	}
 }

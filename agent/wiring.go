@@ -10,6 +10,7 @@ import (
 	"github.com/forestall/forestall/agent/internal/duplicate"
 	"github.com/forestall/forestall/agent/internal/identity"
 	"github.com/forestall/forestall/agent/internal/peers"
+	"github.com/forestall/forestall/agent/internal/prober"
 	"github.com/forestall/forestall/agent/internal/uplink"
 	"github.com/forestall/forestall/agent/lease"
 	"github.com/forestall/forestall/api/forestallpb"
@@ -107,4 +108,11 @@ func (a *Agent) peerConfig() peers.Config {
 		Node: a.cfg.Node, Cluster: a.node.Cluster, Keeper: a.keeper, Assignment: a.assignments.Current, Guardian: a.guardian,
 		Dial: a.parts.Dial, Log: a.log,
 	}
+}
+
+func (a *Agent) newProber() *prober.Prober {
+	return prober.New(prober.Config{
+		Address: a.cfg.Address, Cluster: a.node.Cluster, Probes: a.parts.Probes, Permit: a.cfg.allowPolicy().PermitProbe,
+		Pipeline: a.evidence, Report: a.outbox.AddEvidence, Recorder: a.recorder, Log: a.log, Metrics: a.parts.Metrics,
+	})
 }

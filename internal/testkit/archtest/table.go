@@ -281,6 +281,15 @@ var table = []row{
 		why:  "a generic container that needs only the standard library",
 	},
 	{
+		from: "agent/internal/prober",
+		may: []string{
+			".", "agent/evidence", "agent/internal/assignment", "agent/internal/conns", "agent/internal/workers", "internal/series/recording",
+			"probes",
+		},
+		third: []string{"github.com/prometheus/client_golang"},
+		why:   "schedules probes; cmd/agent supplies their implementations",
+	},
+	{
 		from: "agent/...",
 		may: []string{
 			".", "agent/...", "probes", "drivers", "scoring/detect", "scoring/forecast", "routing", "routing/proxy",

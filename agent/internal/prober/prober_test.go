@@ -1,4 +1,4 @@
-package agent
+package prober
 
 import (
 	"bytes"
@@ -18,11 +18,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/forestall/forestall"
-	"github.com/forestall/forestall/agent/collect"
 	"github.com/forestall/forestall/agent/evidence"
 	"github.com/forestall/forestall/agent/internal/assignment"
-	"github.com/forestall/forestall/agent/internal/outbox"
-	"github.com/forestall/forestall/agent/internal/workers"
 	"github.com/forestall/forestall/probes"
 )
 
@@ -57,12 +54,11 @@ func TestProbesWaitTheirTurnAndSayOnceThatTheyTellNothing(t *testing.T) {
 		var running, peak atomic.Int32
 		ran := make([]atomic.Int32, all)
 		var said bytes.Buffer
-		a := &Agent{
-			log: slog.New(slog.NewTextHandler(&said, nil)), probing: make(chan struct{}, most),
-			evidence: evidence.New(evidence.Config{Node: "n"}), outbox: outbox.New(prometheus.NewRegistry()),
-			probed: prometheus.NewCounterVec(prometheus.CounterOpts{Name: "probes"}, []string{"verdict"}),
-			ends:   prometheus.NewGaugeVec(prometheus.GaugeOpts{Name: "ends"}, []string{"group", "resource", "probe"}),
-			parts: Parts{Probes: map[string]probes.Probe{"slow": func(_ context.Context, t probes.Target) probes.Result {
+		pr := New(Config{
+			Log: slog.New(slog.NewTextHandler(&said, nil)), Metrics: prometheus.NewRegistry(),
+			Pipeline: evidence.New(evidence.Config{Node: "n"}), Report: func(...forestall.Evidence) {},
+			Permit: func(forestall.GroupSpec, forestall.ProbeSpec) error { return nil },
+			Probes: map[string]probes.Probe{"slow": func(_ context.Context, t probes.Target) probes.Result {
 				now := running.Add(1)
 				peak.Store(max(peak.Load(), now))
 				time.Sleep(500 * time.Millisecond)
@@ -70,14 +66,15 @@ func TestProbesWaitTheirTurnAndSayOnceThatTheyTellNothing(t *testing.T) {
 				i, _ := strconv.Atoi(string(t.Resource))
 				ran[i].Add(1)
 				return probes.Result{Verdict: probes.Inconclusive, Reason: "no password"}
-			}}},
-		}
+			}},
+		})
+		pr.slots = make(chan struct{}, most)
 		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 		defer cancel()
 		var done sync.WaitGroup
 		for i := range all {
 			done.Go(func() {
-				a.probe(ctx, probing{Resource: forestall.ResourceID(strconv.Itoa(i)), Probe: forestall.ProbeSpec{
+				pr.probe(ctx, probing{Resource: forestall.ResourceID(strconv.Itoa(i)), Probe: forestall.ProbeSpec{
 					Name: "p", Type: "slow", Interval: forestall.Duration(time.Second), Timeout: forestall.Duration(time.Second),
 				}})
 			})
@@ -95,19 +92,4 @@ func TestProbesWaitTheirTurnAndSayOnceThatTheyTellNothing(t *testing.T) {
 			t.Errorf("%d probes told %d times that they say nothing", all, n)
 		}
 	})
-}
-
-// A retiring resource is no longer probed when it leaves the assignment.
-func TestDetectorsOfARemovedResourceAreReleased(t *testing.T) {
-	a := &Agent{evidence: evidence.New(evidence.Config{})}
-	a.evidence.Observe(collect.Batch{Resource: "shop-1", At: time.Now(), Samples: []collect.Sample{{Series: "cpu", Value: 1, Limit: 2}}}, forestall.GroupSpec{})
-	retiring := &assignment.Assignment{Resources: []assignment.Assigned{{Resource: forestall.Resource{ID: "shop-1", Phase: forestall.Retiring}}}}
-	a.assignments = storeOf(retiring)
-	var probers workers.Set[probing]
-	for _, next := range []*assignment.Assignment{retiring, {}} {
-		a.inForce(t.Context(), next, &probers)
-		if used, _ := a.evidence.CPUs("shop-1"); int(used) != len(next.Resources) {
-			t.Errorf("%d resources assigned: the detector reports %v", len(next.Resources), used)
-		}
-	}
 }

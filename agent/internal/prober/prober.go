@@ -1,0 +1,206 @@
+// Package prober schedules the health probes that an assignment gives to a node, for both
+// local and remote resources, and reports their results as evidence.
+package prober
+
+import (
+	"bytes"
+	"context"
+	"log/slog"
+	"math/rand/v2"
+	"net"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/agent/evidence"
+	"github.com/forestall/forestall/agent/internal/assignment"
+	"github.com/forestall/forestall/agent/internal/conns"
+	"github.com/forestall/forestall/agent/internal/workers"
+	"github.com/forestall/forestall/internal/series/recording"
+	"github.com/forestall/forestall/probes"
+)
+
+// maxProbes bounds the checks that one agent runs; the leader spreads them over
+// the nodes, so that only a mistake comes near it.
+const maxProbes = 1000
+
+// maxAtOnce bounds the checks that run at a time. Where all of maxProbes wait for
+// their deadlines of 1 s, each still has its turn within the TTL of evidence, 5 s.
+const maxAtOnce = 256
+
+// Config configures a Prober.
+type Config struct {
+	Address string // the node's host name or IP address
+	Cluster string
+	Probes  map[string]probes.Probe // by type
+	// Permit returns an error if the node forbids a probe.
+	Permit func(forestall.GroupSpec, forestall.ProbeSpec) error
+	// Pipeline turns results into evidence, which is passed to Report.
+	Pipeline *evidence.Pipeline
+	Report   func(...forestall.Evidence)
+	Recorder *recording.Directory // nil if nothing is recorded
+	Log      *slog.Logger
+	Metrics  prometheus.Registerer
+}
+
+// Prober runs one goroutine for each probe of each resource.
+type Prober struct {
+	cfg     Config
+	running workers.Set[probing]
+	slots   chan struct{} // a semaphore for probes in progress
+	probed  *prometheus.CounterVec
+	ends    *prometheus.GaugeVec
+}
+
+// New returns a Prober that runs no probes yet.
+func New(cfg Config) *Prober {
+	pr := &Prober{cfg: cfg, slots: make(chan struct{}, maxAtOnce)}
+	pr.probed = prometheus.NewCounterVec(prometheus.CounterOpts{
+		Name: "forestall_probes_total", Help: "Number of probes run from this node, by verdict.",
+	}, []string{"verdict"})
+	pr.ends = prometheus.NewGaugeVec(prometheus.GaugeOpts{
+		Name: "forestall_probe_certificate_end_timestamp_seconds", Help: "Unix time at which the first certificate in a probed TLS chain expires.",
+	}, []string{"group", "resource", "probe"})
+	cfg.Metrics.MustRegister(pr.probed, pr.ends)
+	return pr
+}
+
+// Apply starts and stops probes to match an assignment. They run until ctx ends.
+func (pr *Prober) Apply(ctx context.Context, next *assignment.Assignment) {
+	pr.running.Reconcile(ctx, probings(next), probing.same, pr.probe)
+}
+
+// Stop stops all probes and waits for them.
+func (pr *Prober) Stop() { pr.running.Stop() }
+
+// probing is one check of one resource, from here.
+type probing struct {
+	Resource forestall.ResourceID
+	Group    forestall.GroupID
+	Address  string
+	Probe    forestall.ProbeSpec
+	Spec     forestall.GroupSpec
+	Own      bool
+
+	// CrossSite is the resource's environment if its group is cross-site.
+	CrossSite forestall.EnvironmentID
+
+	encoded []byte // Spec as received, which determines Probe
+}
+
+// same compares two probes that have the same resource and name.
+func (p probing) same(o probing) bool {
+	return p.Address == o.Address && p.Own == o.Own && p.CrossSite == o.CrossSite && bytes.Equal(p.encoded, o.encoded)
+}
+
+// probings is what an assignment asks to be checked from this node.
+func probings(a *assignment.Assignment) map[string]probing {
+	out := map[string]probing{}
+	for _, as := range a.Resources {
+		r := as.Resource
+		for _, p := range probes.Select(as.Spec, r, as.Own) {
+			if len(out) >= maxProbes && !as.Own { // substituting for lost nodes must not displace the node's own probes
+				continue
+			}
+			out[string(r.ID)+" "+p.Name] = probing{Resource: r.ID, Group: r.Group, Address: r.Address, Probe: p, Spec: as.Spec, Own: as.Own, encoded: as.EncodedSpec(), CrossSite: a.CrossSiteEnvironment(r)}
+		}
+	}
+	return out
+}
+
+// probe runs one check on its own cadence until ctx ends. The first comes at a
+// random moment of the first interval and the others are off by up to a tenth,
+// so that many agents do not fall into step.
+func (pr *Prober) probe(ctx context.Context, p probing) {
+	check := pr.cfg.Probes[p.Probe.Type]
+	if check == nil {
+		pr.cfg.Log.Error("probe type not supported by this agent; skipping the probe", "group", p.Group, "resource", p.Resource, "reason", p.Probe.Type)
+		return
+	}
+	if err := pr.cfg.Permit(p.Spec, p.Probe); err != nil {
+		pr.cfg.Log.Error("skipping a probe", "group", p.Group, "resource", p.Resource, "reason", p.Probe.Name, "err", err)
+		return
+	}
+	remote := pr.isRemote(p.CrossSite)
+	if remote {
+		p.Probe.Timeout += wanProbeAllowance
+	}
+	every := max(p.Probe.Interval.D(), 100*time.Millisecond)
+	wait := time.NewTimer(time.Duration(rand.Int64N(int64(every))))
+	defer wait.Stop()
+	host, port := splitAddress(p.Address)
+	if !p.Own && conns.IsLoopback(host) && !conns.IsLoopback(pr.cfg.Address) {
+		return // the probe would reach this node instead of the resource
+	}
+	vars := forestall.ProbeVariables()
+	vars["address"], vars["host"], vars["port"], vars["group"], vars["resource"] = p.Address, host, port, string(p.Group), string(p.Resource)
+	target := probes.Target{Resource: p.Resource, Address: p.Address, Spec: p.Probe, Vars: vars, Group: p.Spec}
+	defer pr.ends.DeleteLabelValues(string(p.Group), string(p.Resource), p.Probe.Name)
+	unclear := false
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-wait.C:
+		}
+		select {
+		case <-ctx.Done():
+			return
+		case pr.slots <- struct{}{}:
+		}
+		wait.Reset(every - every/10 + time.Duration(rand.Int64N(int64(every/5)+1)))
+		result := runProbe(ctx, check, target)
+		<-pr.slots
+		if ctx.Err() != nil {
+			return
+		}
+		if was := unclear; result.Verdict == probes.Inconclusive != was {
+			if unclear = !was; unclear { // it gives no evidence, so nobody would learn of it
+				pr.cfg.Log.Warn("probe is inconclusive", "group", p.Group, "resource", p.Resource, "reason", p.Probe.Name+": "+result.Reason)
+			}
+		}
+		if !result.Ends.IsZero() {
+			pr.ends.WithLabelValues(string(p.Group), string(p.Resource), p.Probe.Name).Set(float64(result.Ends.Unix()))
+		}
+		pr.probed.WithLabelValues(string(result.Verdict)).Inc()
+		now := time.Now().UTC()
+		if pr.cfg.Recorder != nil && !unclear {
+			pr.cfg.Recorder.Add(recording.Entry{At: now, Resource: p.Resource, Subject: recording.SubjectOf(p.Spec), Probe: recording.ProbeOf(p.Probe.Name, result)})
+		}
+		found := pr.cfg.Pipeline.ObserveProbe(p.Resource, p.Probe, result, now, p.Spec)
+		if remote {
+			found = verdictOnly(found, p.Probe.Name)
+		}
+		pr.cfg.Report(found...)
+	}
+}
+
+func runProbe(ctx context.Context, check probes.Probe, t probes.Target) probes.Result {
+	ctx, cancel := context.WithTimeout(ctx, max(t.Spec.Timeout.D(), time.Millisecond))
+	defer cancel()
+	return check(ctx, t)
+}
+
+func splitAddress(address string) (host, port string) {
+	host, port, err := net.SplitHostPort(address)
+	if err != nil {
+		return address, ""
+	}
+	return host, port
+}
+
+// wanProbeAllowance is added to the timeout of a probe into another datacenter. A database
+// probe needs about ten round trips to connect, log in and commit.
+const wanProbeAllowance = forestall.Duration(time.Second)
+
+func (pr *Prober) isRemote(e forestall.EnvironmentID) bool {
+	return e != "" && !strings.HasPrefix(string(e), pr.cfg.Cluster+".")
+}
+
+// verdictOnly drops the latency forecast of a probe, which across datacenters describes the WAN.
+func verdictOnly(all []forestall.Evidence, probe string) []forestall.Evidence {
+	return slices.DeleteFunc(all, func(e forestall.Evidence) bool { return e.Signal != "probe."+probe })
+}
