@@ -23,13 +23,13 @@ import (
 	"github.com/forestall/forestall/probes"
 )
 
-// maxProbes bounds the checks that one agent runs; the leader spreads them over
-// the nodes, so that only a mistake comes near it.
+// maxProbes bounds the probes of one agent. The leader spreads them over the nodes, so only a
+// misconfiguration approaches it.
 const maxProbes = 1000
 
-// maxAtOnce bounds the checks that run at a time. Where all of maxProbes wait for
-// their deadlines of 1 s, each still has its turn within the TTL of evidence, 5 s.
-const maxAtOnce = 256
+// maxConcurrent bounds the probes in progress. Even if all of maxProbes run into a timeout of
+// 1 s, each still runs once within the evidence TTL of 5 s.
+const maxConcurrent = 256
 
 // Config configures a Prober.
 type Config struct {
@@ -48,36 +48,36 @@ type Config struct {
 
 // Prober runs one goroutine for each probe of each resource.
 type Prober struct {
-	cfg     Config
-	running workers.Set[probing]
-	slots   chan struct{} // a semaphore for probes in progress
-	probed  *prometheus.CounterVec
-	ends    *prometheus.GaugeVec
+	cfg        Config
+	running    workers.Set[job]
+	slots      chan struct{} // a semaphore for probes in progress
+	verdicts   *prometheus.CounterVec
+	certExpiry *prometheus.GaugeVec
 }
 
 // New returns a Prober that runs no probes yet.
 func New(cfg Config) *Prober {
-	pr := &Prober{cfg: cfg, slots: make(chan struct{}, maxAtOnce)}
-	pr.probed = prometheus.NewCounterVec(prometheus.CounterOpts{
+	pr := &Prober{cfg: cfg, slots: make(chan struct{}, maxConcurrent)}
+	pr.verdicts = prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "forestall_probes_total", Help: "Number of probes run from this node, by verdict.",
 	}, []string{"verdict"})
-	pr.ends = prometheus.NewGaugeVec(prometheus.GaugeOpts{
+	pr.certExpiry = prometheus.NewGaugeVec(prometheus.GaugeOpts{
 		Name: "forestall_probe_certificate_end_timestamp_seconds", Help: "Unix time at which the first certificate in a probed TLS chain expires.",
 	}, []string{"group", "resource", "probe"})
-	cfg.Metrics.MustRegister(pr.probed, pr.ends)
+	cfg.Metrics.MustRegister(pr.verdicts, pr.certExpiry)
 	return pr
 }
 
 // Apply starts and stops probes to match an assignment. They run until ctx ends.
 func (pr *Prober) Apply(ctx context.Context, next *assignment.Assignment) {
-	pr.running.Reconcile(ctx, probings(next), probing.same, pr.probe)
+	pr.running.Reconcile(ctx, jobsOf(next), job.same, pr.probe)
 }
 
 // Stop stops all probes and waits for them.
 func (pr *Prober) Stop() { pr.running.Stop() }
 
-// probing is one check of one resource, from here.
-type probing struct {
+// job is one probe of one resource from this node.
+type job struct {
 	Resource forestall.ResourceID
 	Group    forestall.GroupID
 	Address  string
@@ -92,29 +92,28 @@ type probing struct {
 }
 
 // same compares two probes that have the same resource and name.
-func (p probing) same(o probing) bool {
+func (p job) same(o job) bool {
 	return p.Address == o.Address && p.Own == o.Own && p.CrossSite == o.CrossSite && bytes.Equal(p.encoded, o.encoded)
 }
 
-// probings is what an assignment asks to be checked from this node.
-func probings(a *assignment.Assignment) map[string]probing {
-	out := map[string]probing{}
+// jobsOf returns the probes that an assignment gives to this node, by resource and probe name.
+func jobsOf(a *assignment.Assignment) map[string]job {
+	out := map[string]job{}
 	for _, as := range a.Resources {
 		r := as.Resource
 		for _, p := range probes.Select(as.Spec, r, as.Own) {
 			if len(out) >= maxProbes && !as.Own { // substituting for lost nodes must not displace the node's own probes
 				continue
 			}
-			out[string(r.ID)+" "+p.Name] = probing{Resource: r.ID, Group: r.Group, Address: r.Address, Probe: p, Spec: as.Spec, Own: as.Own, encoded: as.EncodedSpec(), CrossSite: a.CrossSiteEnvironment(r)}
+			out[string(r.ID)+" "+p.Name] = job{Resource: r.ID, Group: r.Group, Address: r.Address, Probe: p, Spec: as.Spec, Own: as.Own, encoded: as.EncodedSpec(), CrossSite: a.CrossSiteEnvironment(r)}
 		}
 	}
 	return out
 }
 
-// probe runs one check on its own cadence until ctx ends. The first comes at a
-// random moment of the first interval and the others are off by up to a tenth,
-// so that many agents do not fall into step.
-func (pr *Prober) probe(ctx context.Context, p probing) {
+// probe runs one probe periodically until ctx ends. The first run is at a random time in the
+// first interval, and later intervals have 10% jitter, so that agents do not synchronize.
+func (pr *Prober) probe(ctx context.Context, p job) {
 	check := pr.cfg.Probes[p.Probe.Type]
 	if check == nil {
 		pr.cfg.Log.Error("probe type not supported by this agent; skipping the probe", "group", p.Group, "resource", p.Resource, "reason", p.Probe.Type)
@@ -138,7 +137,7 @@ func (pr *Prober) probe(ctx context.Context, p probing) {
 	vars := forestall.ProbeVariables()
 	vars["address"], vars["host"], vars["port"], vars["group"], vars["resource"] = p.Address, host, port, string(p.Group), string(p.Resource)
 	target := probes.Target{Resource: p.Resource, Address: p.Address, Spec: p.Probe, Vars: vars, Group: p.Spec}
-	defer pr.ends.DeleteLabelValues(string(p.Group), string(p.Resource), p.Probe.Name)
+	defer pr.certExpiry.DeleteLabelValues(string(p.Group), string(p.Resource), p.Probe.Name)
 	unclear := false
 	for {
 		select {
@@ -163,9 +162,9 @@ func (pr *Prober) probe(ctx context.Context, p probing) {
 			}
 		}
 		if !result.Ends.IsZero() {
-			pr.ends.WithLabelValues(string(p.Group), string(p.Resource), p.Probe.Name).Set(float64(result.Ends.Unix()))
+			pr.certExpiry.WithLabelValues(string(p.Group), string(p.Resource), p.Probe.Name).Set(float64(result.Ends.Unix()))
 		}
-		pr.probed.WithLabelValues(string(result.Verdict)).Inc()
+		pr.verdicts.WithLabelValues(string(result.Verdict)).Inc()
 		now := time.Now().UTC()
 		if pr.cfg.Recorder != nil && !unclear {
 			pr.cfg.Recorder.Add(recording.Entry{At: now, Resource: p.Resource, Subject: recording.SubjectOf(p.Spec), Probe: recording.ProbeOf(p.Probe.Name, result)})

@@ -23,7 +23,7 @@ import (
 	"github.com/forestall/forestall/probes"
 )
 
-func TestWhatIsProbedFromHereFollowsRolePhaseAndVantage(t *testing.T) {
+func TestProbeSelectionDependsOnRolePhaseAndVantage(t *testing.T) {
 	spec := forestall.GroupSpec{Probes: []forestall.ProbeSpec{{Name: "all", Vantage: "all"}, {Name: "own", Vantage: "own"}, {Name: "peers", Vantage: "peers"}}}
 	as := func(id string, own bool, change func(*forestall.Resource)) assignment.Assigned {
 		r := forestall.Resource{ID: forestall.ResourceID(id), Role: forestall.RoleServing, Phase: forestall.Steady, Address: "10.0.0.1:80"}
@@ -43,19 +43,19 @@ func TestWhatIsProbedFromHereFollowsRolePhaseAndVantage(t *testing.T) {
 		as("idle", true, func(r *forestall.Resource) { r.Role = forestall.RoleNone }),
 	}}
 	want := []string{"baseline all", "baseline own", "hot all", "hot own", "mine all", "mine own", "quarantine all", "quarantine peers", "theirs all", "theirs peers"}
-	if diff := cmp.Diff(want, slices.Sorted(maps.Keys(probings(a)))); diff != "" {
+	if diff := cmp.Diff(want, slices.Sorted(maps.Keys(jobsOf(a)))); diff != "" {
 		t.Errorf("(-want +got)\n%s", diff)
 	}
 }
 
-func TestProbesWaitTheirTurnAndSayOnceThatTheyTellNothing(t *testing.T) {
+func TestProbesRespectConcurrencyLimitAndLogInconclusiveOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		const most, all = 3, 10
+		const limit, all = 3, 10
 		var running, peak atomic.Int32
 		ran := make([]atomic.Int32, all)
-		var said bytes.Buffer
+		var logged bytes.Buffer
 		pr := New(Config{
-			Log: slog.New(slog.NewTextHandler(&said, nil)), Metrics: prometheus.NewRegistry(),
+			Log: slog.New(slog.NewTextHandler(&logged, nil)), Metrics: prometheus.NewRegistry(),
 			Pipeline: evidence.New(evidence.Config{Node: "n"}), Report: func(...forestall.Evidence) {},
 			Permit: func(forestall.GroupSpec, forestall.ProbeSpec) error { return nil },
 			Probes: map[string]probes.Probe{"slow": func(_ context.Context, t probes.Target) probes.Result {
@@ -68,28 +68,28 @@ func TestProbesWaitTheirTurnAndSayOnceThatTheyTellNothing(t *testing.T) {
 				return probes.Result{Verdict: probes.Inconclusive, Reason: "no password"}
 			}},
 		})
-		pr.slots = make(chan struct{}, most)
+		pr.slots = make(chan struct{}, limit)
 		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 		defer cancel()
 		var done sync.WaitGroup
 		for i := range all {
 			done.Go(func() {
-				pr.probe(ctx, probing{Resource: forestall.ResourceID(strconv.Itoa(i)), Probe: forestall.ProbeSpec{
+				pr.probe(ctx, job{Resource: forestall.ResourceID(strconv.Itoa(i)), Probe: forestall.ProbeSpec{
 					Name: "p", Type: "slow", Interval: forestall.Duration(time.Second), Timeout: forestall.Duration(time.Second),
 				}})
 			})
 		}
 		done.Wait()
-		if peak.Load() != most {
-			t.Errorf("%d ran at a time, where %d may", peak.Load(), most)
+		if peak.Load() != limit {
+			t.Errorf("%d probes ran concurrently, want %d", peak.Load(), limit)
 		}
 		for i := range ran {
-			if n := ran[i].Load(); n < 5 { // 120 turns in 20 s, for ten
-				t.Errorf("probe %d had %d turns", i, n)
+			if n := ran[i].Load(); n < 5 { // ten probes share 120 runs in 20 s
+				t.Errorf("probe %d ran %d times", i, n)
 			}
 		}
-		if n := strings.Count(said.String(), "no password"); n != all {
-			t.Errorf("%d probes told %d times that they say nothing", all, n)
+		if n := strings.Count(logged.String(), "no password"); n != all {
+			t.Errorf("%d inconclusive probes logged %d warnings", all, n)
 		}
 	})
 }
