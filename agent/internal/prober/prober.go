@@ -138,7 +138,7 @@ func (pr *Prober) probe(ctx context.Context, p job) {
 	vars["address"], vars["host"], vars["port"], vars["group"], vars["resource"] = p.Address, host, port, string(p.Group), string(p.Resource)
 	target := probes.Target{Resource: p.Resource, Address: p.Address, Spec: p.Probe, Vars: vars, Group: p.Spec}
 	defer pr.certExpiry.DeleteLabelValues(string(p.Group), string(p.Resource), p.Probe.Name)
-	unclear := false
+	inconclusive := false
 	for {
 		select {
 		case <-ctx.Done():
@@ -156,17 +156,17 @@ func (pr *Prober) probe(ctx context.Context, p job) {
 		if ctx.Err() != nil {
 			return
 		}
-		if was := unclear; result.Verdict == probes.Inconclusive != was {
-			if unclear = !was; unclear { // it gives no evidence, so nobody would learn of it
-				pr.cfg.Log.Warn("probe is inconclusive", "group", p.Group, "resource", p.Resource, "reason", p.Probe.Name+": "+result.Reason)
-			}
+		wasInconclusive := inconclusive
+		inconclusive = result.Verdict == probes.Inconclusive
+		if inconclusive && !wasInconclusive { // it yields no evidence, so only the log shows it
+			pr.cfg.Log.Warn("probe is inconclusive", "group", p.Group, "resource", p.Resource, "reason", p.Probe.Name+": "+result.Reason)
 		}
 		if !result.Ends.IsZero() {
 			pr.certExpiry.WithLabelValues(string(p.Group), string(p.Resource), p.Probe.Name).Set(float64(result.Ends.Unix()))
 		}
 		pr.verdicts.WithLabelValues(string(result.Verdict)).Inc()
 		now := time.Now().UTC()
-		if pr.cfg.Recorder != nil && !unclear {
+		if pr.cfg.Recorder != nil && !inconclusive {
 			pr.cfg.Recorder.Add(recording.Entry{At: now, Resource: p.Resource, Subject: recording.SubjectOf(p.Spec), Probe: recording.ProbeOf(p.Probe.Name, result)})
 		}
 		found := pr.cfg.Pipeline.ObserveProbe(p.Resource, p.Probe, result, now, p.Spec)
