@@ -45,7 +45,7 @@ import (
 	"github.com/forestall/forestall/agent/internal/prober"
 	"github.com/forestall/forestall/agent/internal/shutdown"
 	"github.com/forestall/forestall/agent/internal/uplink"
-	"github.com/forestall/forestall/agent/internal/workers"
+	"github.com/forestall/forestall/agent/internal/watch"
 	"github.com/forestall/forestall/agent/lease"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/drivers"
@@ -149,7 +149,7 @@ type Agent struct {
 
 	assignments *assignment.Store
 	heard       atomic.Pointer[heard] // nil: nothing was
-	watchers    workers.Set[*watcher]
+	watchers    *watch.Set
 	epochs      *epochs.Cache
 	guardian    Guardian
 	keys        *identity.Keys
@@ -234,10 +234,11 @@ func (a *Agent) run(ctx context.Context) error {
 	if a.runner, err = act.New(act.Config{
 		Node: a.cfg.Node, Host: a.cfg.Address, Drivers: a.parts.Drivers, Guardian: a.epochs, Leases: leases, Dir: a.home.Root(),
 		Dirs: a.home.Resource, Progress: a.told, Ask: a.parts.Ask, Restrict: a.cfg.allowPolicy().Restrict, Log: a.log, Metrics: a.parts.Metrics,
-		Remedy: a.runRemedy, DataDir: a.reportedDataDir,
+		Remedy: a.runRemedy, DataDir: func(id forestall.ResourceID) string { return a.watchers.DataDir(id) }, // the watchers need the runner
 	}); err != nil {
 		return err
 	}
+	a.watchers = a.newWatchers()
 	clock := a.parts.Clock
 	if clock == nil {
 		clock = guardian.Now
@@ -366,20 +367,7 @@ func (a *Agent) advise(r forestall.Route) routing.Advice {
 func (a *Agent) told(r forestall.TaskResult) {
 	a.outbox.AddTask(r)
 	if r.Done {
-		a.lookNow(func(forestall.Resource) bool { return true })
-	}
-}
-
-// lookNow has the matching resources checked and reported before the next second.
-func (a *Agent) lookNow(matches func(forestall.Resource) bool) {
-	for _, w := range a.watchers.All() {
-		if !matches(w.assigned().Resource) {
-			continue
-		}
-		select {
-		case w.kick <- struct{}{}:
-		default:
-		}
+		a.watchers.CheckNow(func(forestall.Resource) bool { return true })
 	}
 }
 
@@ -419,7 +407,7 @@ func (a *Agent) steer(ctx context.Context) error {
 				a.log.Error("cannot save the assignment; after a restart without servers, the previous one would apply", "err", err)
 			}
 			a.outbox.Wake()
-			a.lookNow(func(r forestall.Resource) bool { return next.GroupChanged(last, r.Group) }) // a move waits for replication positions too
+			a.watchers.CheckNow(func(r forestall.Resource) bool { return next.GroupChanged(last, r.Group) }) // a move waits for replication positions too
 			if ticks.Stop(); next.HoldsSessions() {
 				ticks.Reset(restEvery)
 			}
@@ -467,35 +455,14 @@ func (a *Agent) inForce(ctx context.Context, next *assignment.Assignment) {
 			}
 		}
 	}
-	own := map[string]*watcher{}
-	for _, as := range next.Resources {
-		if !as.Own {
-			continue
-		}
-		id := string(as.Resource.ID)
-		w := a.watchers.Get(id)
-		if w == nil || w.assigned().Spec.Driver != as.Spec.Driver {
-			driver := a.parts.Drivers[as.Spec.Driver]
-			if driver == nil {
-				a.log.Error("driver not supported by this agent; the resource is not monitored", "group", as.Resource.Group, "resource", id, "reason", as.Spec.Driver)
-				continue
-			}
-			w = newWatcher(a, as.Resource.ID, driver)
-		}
-		w.assign(a.usable(as))
-		own[id] = w
-	}
-	watched := a.watchers.All()
-	a.watchers.Reconcile(ctx, own, func(x, y *watcher) bool { return x == y }, func(ctx context.Context, w *watcher) { w.run(ctx) })
+	removed := a.watchers.Apply(ctx, next)
 	a.prober.Apply(ctx, next)
 	// State is dropped last, because a running watcher or probe would create it again.
-	for id := range watched {
-		if own[id] == nil {
-			a.outbox.Forget(forestall.ResourceID(id))
-			a.resetDetectors(forestall.ResourceID(id))
-			a.runner.Forget(forestall.ResourceID(id))
-			a.shutdown.Forget(forestall.ResourceID(id))
-		}
+	for _, id := range removed {
+		a.outbox.Forget(id)
+		a.resetDetectors(id)
+		a.runner.Forget(id)
+		a.shutdown.Forget(id)
 	}
 	for _, old := range a.assignments.Current().Resources {
 		if !old.Own && !slices.ContainsFunc(next.Resources, func(as assignment.Assigned) bool { return as.Resource.ID == old.Resource.ID }) {
@@ -519,7 +486,7 @@ func (a *Agent) sample(ctx context.Context) error {
 	recorder.Go(func() { histories.run(ctx) })
 	recorder.Go(func() { a.monitoring.Seed(ctx, a.evidence) })
 	kept := time.Now()
-	var watchers []*watcher
+	var watchers []*watch.Watcher
 	var targets []collect.Target
 	for {
 		select {
@@ -530,7 +497,7 @@ func (a *Agent) sample(ctx context.Context) error {
 		now := time.Now()
 		watchers, targets = watchers[:0], targets[:0]
 		for _, w := range a.watchers.All() {
-			watchers, targets = append(watchers, w), append(targets, w.sampled())
+			watchers, targets = append(watchers, w), append(targets, w.Target())
 		}
 		a.monitoring.Fill(ctx, now, targets)
 		batches := a.collect.Sample(ctx, now, targets)
@@ -540,7 +507,7 @@ func (a *Agent) sample(ctx context.Context) error {
 				spec = targets[i-1].Spec
 			}
 			b.At = b.At.UTC()
-			standby := i > 0 && !watchers[i-1].assigned().Resource.IsActive()
+			standby := i > 0 && !watchers[i-1].Active()
 			b.Standby = standby
 			a.recorder.Add(recording.Entry{At: b.At, Resource: b.Resource, Subject: recording.SubjectOf(spec), Standby: standby, Remote: b.Remote, Samples: b.Samples})
 			a.outbox.AddEvidence(a.evidence.Observe(b, spec)...)

@@ -33,6 +33,7 @@ import (
 	"github.com/forestall/forestall/agent/internal/assignment"
 	"github.com/forestall/forestall/agent/internal/datadir"
 	"github.com/forestall/forestall/agent/internal/fakeserver"
+	"github.com/forestall/forestall/agent/internal/watch"
 	"github.com/forestall/forestall/api/convert"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/drivers"
@@ -502,7 +503,7 @@ func TestWhatAnOperationWaitsForIsLookedAtOftenForThreeSeconds(t *testing.T) {
 			})
 			time.Sleep(10 * time.Second)
 			c.Do(func() {
-				if n := c.Got.Reports - reports; n > 10+int(urgent/often) {
+				if n := c.Got.Reports - reports; n > 10+int(watch.FastCheckFor/watch.FastCheckEvery) {
 					t.Errorf("claim %q, %s: %d reports in 10 s", tt.claim, tt.phase, n)
 				}
 			})
@@ -735,7 +736,7 @@ func storeOf(a *assignment.Assignment) *assignment.Store {
 // A retiring resource is no longer probed when it leaves the assignment.
 func TestDetectorsOfARemovedResourceAreReleased(t *testing.T) {
 	a := &Agent{evidence: evidence.New(evidence.Config{}), parts: Parts{Metrics: prometheus.NewRegistry()}}
-	a.prober = a.newProber()
+	a.prober, a.watchers = a.newProber(), a.newWatchers()
 	a.evidence.Observe(collect.Batch{Resource: "shop-1", At: time.Now(), Samples: []collect.Sample{{Series: "cpu", Value: 1, Limit: 2}}}, forestall.GroupSpec{})
 	retiring := &assignment.Assignment{Resources: []assignment.Assigned{{Resource: forestall.Resource{ID: "shop-1", Phase: forestall.Retiring}}}}
 	a.assignments = storeOf(retiring)

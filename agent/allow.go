@@ -4,7 +4,6 @@ import (
 	"os"
 
 	"github.com/forestall/forestall/agent/internal/allow"
-	"github.com/forestall/forestall/agent/internal/assignment"
 	"github.com/forestall/forestall/internal/net/netallow"
 )
 
@@ -32,15 +31,6 @@ type Allow struct {
 
 // rootWorkloads reports whether workloads run as root by default.
 func (c Config) rootWorkloads() bool { return c.WorkloadUser == "" && os.Geteuid() == 0 }
-
-// usable returns as with the spec that this node may use for monitoring.
-func (a *Agent) usable(as assignment.Assigned) assignment.Assigned {
-	if a.cfg.allowPolicy().Restricts() {
-		spec, _ := a.runner.Usable(as.Resource.ID, as.Spec) // the reloader reports the error
-		return as.Restricted(spec)
-	}
-	return as
-}
 
 func (c Config) allowPolicy() allow.Policy {
 	return allow.Policy{Node: c.Node, Address: c.Address, WorkloadUser: c.WorkloadUser, Lists: allow.Lists(c.Allow)}

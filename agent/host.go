@@ -10,6 +10,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/agent/collect"
 	"github.com/forestall/forestall/internal/host/hardware"
@@ -98,4 +100,15 @@ func boundWatched(all []forestall.WatchedSeries) []forestall.WatchedSeries {
 		size[missing] += len(w.Resource) + len(w.Series) + len(w.State) + len(w.Detail)
 		return size[missing] > maxWatchedBytes/2
 	})
+}
+
+// diskFree returns the free space for new resources, rounded up to a hundredth of the file system's
+// size so that it seldom changes. It is 0 if unknown.
+func (a *Agent) diskFree() int64 {
+	var fs unix.Statfs_t
+	if a.parts.Layout == nil || unix.Statfs(a.home.Root(), &fs) != nil || fs.Blocks < 100 {
+		return 0
+	}
+	step := fs.Blocks / 100
+	return int64((fs.Bavail/step+1)*step) * int64(fs.Bsize) //nolint:gosec,unconvert // no file system is that large, and the type depends on the platform
 }

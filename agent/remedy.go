@@ -4,7 +4,6 @@ import (
 	"context"
 	"os"
 
-	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/internal/host/command"
 )
 
@@ -35,15 +34,4 @@ func (t *tail) Write(p []byte) (int, error) {
 	*t = append(*t, p...)
 	*t = (*t)[max(0, len(*t)-maxRemedyOutput):]
 	return len(p), nil
-}
-
-// reportedDataDir returns the data directory that a resource's driver reports, or "".
-func (a *Agent) reportedDataDir(id forestall.ResourceID) string {
-	w := a.watchers.Get(string(id))
-	if w == nil {
-		return ""
-	}
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	return w.report.Dir
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/forestall/forestall/agent/internal/peers"
 	"github.com/forestall/forestall/agent/internal/prober"
 	"github.com/forestall/forestall/agent/internal/uplink"
+	"github.com/forestall/forestall/agent/internal/watch"
 	"github.com/forestall/forestall/agent/lease"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/internal/version"
@@ -115,4 +116,29 @@ func (a *Agent) newProber() *prober.Prober {
 		Address: a.cfg.Address, Cluster: a.node.Cluster, Probes: a.parts.Probes, Permit: a.cfg.allowPolicy().PermitProbe,
 		Pipeline: a.evidence, Report: a.outbox.AddEvidence, Recorder: a.recorder, Log: a.log, Metrics: a.parts.Metrics,
 	})
+}
+
+func (a *Agent) newWatchers() *watch.Set {
+	return watch.NewSet(watch.Config{
+		Node: a.cfg.Node, Address: a.cfg.Address, Dir: a.home, Drivers: a.parts.Drivers, Runner: a.runner, Epochs: a.epochs,
+		Outbox: a.outbox, Dial: a.parts.Dial, Log: a.log,
+
+		Layout:         a.parts.Layout,
+		Usable:         a.usable,
+		Watchable:      a.cfg.allowPolicy().Watchable,
+		CPUs:           a.evidence.CPUs,
+		EvidenceTTL:    func() time.Duration { return a.assignments.Current().TTL() },
+		ReportFact:     a.reportFact,
+		ResetDetectors: a.resetDetectors,
+		OnRunning:      a.shutdown.Forget,
+	})
+}
+
+// usable returns as with the spec that this node may use for monitoring.
+func (a *Agent) usable(as assignment.Assigned) assignment.Assigned {
+	if a.cfg.allowPolicy().Restricts() {
+		spec, _ := a.runner.Usable(as.Resource.ID, as.Spec) // the reloader reports the error
+		return as.Restricted(spec)
+	}
+	return as
 }

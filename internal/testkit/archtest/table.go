@@ -290,6 +290,14 @@ var table = []row{
 		why:   "schedules probes; cmd/agent supplies their implementations",
 	},
 	{
+		from: "agent/internal/watch",
+		may: []string{
+			".", "agent/act", "agent/collect", "agent/internal/assignment", "agent/internal/conns", "agent/internal/datadir",
+			"agent/internal/epochs", "agent/internal/workers", "drivers",
+		},
+		why: "observes local resources through the driver interface",
+	},
+	{
 		from: "agent/...",
 		may: []string{
 			".", "agent/...", "probes", "drivers", "scoring/detect", "scoring/forecast", "routing", "routing/proxy",

@@ -1,8 +1,9 @@
-package agent
+package watch
 
 import (
 	"context"
 	"fmt"
+	"net"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -23,22 +24,22 @@ const (
 // comes. Each comes twice as late as the one before, but no later than often for as
 // long as callers may be waiting for the same, and then each second.
 const (
-	soonest = 20 * time.Millisecond
-	often   = 80 * time.Millisecond
-	urgent  = 3 * time.Second
+	soonest        = 20 * time.Millisecond
+	FastCheckEvery = 80 * time.Millisecond
+	FastCheckFor   = 3 * time.Second
 )
 
 // signalGone is the hard evidence that the whole process set is gone.
 const signalGone = "process.gone"
 
-// watcher looks at one own resource through its driver, each second and at once
+// Watcher looks at one own resource through its driver, each second and at once
 // when its process set ends.
-type watcher struct {
-	a      *Agent
-	id     forestall.ResourceID
-	driver drivers.Driver
-	config reloader
-	kick   chan struct{} // holds one: look now
+type Watcher struct {
+	cfg      *Config
+	id       forestall.ResourceID
+	driver   drivers.Driver
+	reloader reloader
+	kick     chan struct{} // holds one: look now
 
 	dataSize atomic.Int64 // see measureData
 
@@ -52,18 +53,21 @@ type watcher struct {
 	specChanged func(forestall.GroupSpec) // restarts the driver's sampler; may be nil
 }
 
-func newWatcher(a *Agent, id forestall.ResourceID, driver drivers.Driver) *watcher {
-	return &watcher{a: a, id: id, driver: driver, kick: make(chan struct{}, 1), config: reloader{checks: make(chan statusCheck, 1)}}
+func newWatcher(cfg *Config, id forestall.ResourceID, driver drivers.Driver) *Watcher {
+	return &Watcher{cfg: cfg, id: id, driver: driver, kick: make(chan struct{}, 1), reloader: reloader{checks: make(chan statusCheck, 1)}}
 }
 
 // assigned is what the newest assignment says of the resource.
-func (w *watcher) assigned() assignment.Assigned {
+func (w *Watcher) assigned() assignment.Assigned {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.as
 }
 
-func (w *watcher) assign(as assignment.Assigned) {
+// Active reports whether the resource is an active instance, as opposed to a standby.
+func (w *Watcher) Active() bool { return w.assigned().Resource.IsActive() }
+
+func (w *Watcher) assign(as assignment.Assigned) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.as = as
@@ -73,20 +77,20 @@ func (w *watcher) assign(as assignment.Assigned) {
 }
 
 // run looks until ctx ends.
-func (w *watcher) run(ctx context.Context) {
+func (w *Watcher) run(ctx context.Context) {
 	var reloading sync.WaitGroup
 	defer reloading.Wait()
 	var logs sync.WaitGroup
 	defer logs.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	if w.a.parts.Layout != nil {
+	if w.cfg.Layout != nil {
 		logs.Go(func() { w.rotateLogs(ctx) })
 		logs.Go(func() { w.measureData(ctx) })
 	}
 	reloading.Go(func() { w.keepConfigured(ctx) })
 	logs.Go(func() { w.sampleDriver(ctx) })
-	gone := w.driver.Gone(ctx, w.assigned().Ref(w.a.home, w.a.cfg.Address))
+	gone := w.driver.Gone(ctx, w.assigned().Ref(w.cfg.Dir, w.cfg.Address))
 	ticks := time.NewTicker(lookEvery)
 	defer ticks.Stop()
 	again := time.NewTimer(lookEvery)
@@ -107,15 +111,15 @@ func (w *watcher) run(ctx context.Context) {
 			w.look(ctx)
 		case <-w.kick:
 			w.look(ctx)
-			w.a.outbox.Wake()
+			w.cfg.Outbox.Wake()
 			if awaited(w.assigned()) {
 				pause, asked = soonest, time.Now()
 				again.Reset(pause)
 			}
 		case <-again.C:
 			w.look(ctx) // on a busy host that may take longer than the pause
-			w.a.outbox.Wake()
-			if pause = min(2*pause, often); awaited(w.assigned()) && time.Since(asked) < urgent {
+			w.cfg.Outbox.Wake()
+			if pause = min(2*pause, FastCheckEvery); awaited(w.assigned()) && time.Since(asked) < FastCheckFor {
 				again.Reset(pause)
 			}
 		case <-ticks.C:
@@ -125,34 +129,34 @@ func (w *watcher) run(ctx context.Context) {
 }
 
 // look observes the resource, and tells the leader.
-func (w *watcher) look(ctx context.Context) {
-	as, before := w.assigned(), w.a.runner.Effect(w.id)
-	ref := as.Ref(w.a.home, w.a.cfg.Address)
+func (w *Watcher) look(ctx context.Context) {
+	as, before := w.assigned(), w.cfg.Runner.Effect(w.id)
+	ref := as.Ref(w.cfg.Dir, w.cfg.Address)
 	at := time.Now().UTC() // of all that is seen, some may be as old
 	seen, err := w.observe(ctx, ref)
 	if err != nil {
 		seen = forestall.Observed{Running: "unknown", ReadyWhy: err.Error()}
 	}
 	seen.Resource, seen.At, seen.DataSize = w.id, at, w.dataSize.Load()
-	seen.Epoch, seen.Glass = w.a.epochs.Highest(as.Resource.Group), w.a.epochs.BreakGlass(ctx, as.Resource.Group, w.id)
-	seen.CPU, seen.CPUs = w.a.evidence.CPUs(w.id)
+	seen.Epoch, seen.Glass = w.cfg.Epochs.Highest(as.Resource.Group), w.cfg.Epochs.BreakGlass(ctx, as.Resource.Group, w.id)
+	seen.CPU, seen.CPUs = w.cfg.CPUs(w.id)
 	if seen.Address == "" || w.staysAtOldAddress(ctx, as.Resource, seen) {
 		seen.Address = as.Resource.Address
 	}
-	seen.Config = w.config.report(seen, before.Ended, as.EncodedSpec())
+	seen.Config = w.reloader.report(seen, before.Ended, as.EncodedSpec())
 	if seen.VM == as.Resource.VM {
 		seen.VM = forestall.VMInfo{}
 	}
 	if seen.Running == "yes" {
-		w.a.shutdown.Forget(w.id)
+		w.cfg.OnRunning(w.id)
 	}
 	w.search(ref, seen)
-	w.a.outbox.AddObserved(seen)
-	after := w.a.runner.Effect(w.id)
+	w.cfg.Outbox.AddObserved(seen)
+	after := w.cfg.Runner.Effect(w.id)
 	w.tellGone(as, seen, as.Resource.ShouldRun() && before == after && !after.Busy && !after.Down)
 }
 
-func (w *watcher) observe(ctx context.Context, ref drivers.Ref) (forestall.Observed, error) {
+func (w *Watcher) observe(ctx context.Context, ref drivers.Ref) (forestall.Observed, error) {
 	ctx, cancel := context.WithTimeout(ctx, lookBefore)
 	defer cancel()
 	return w.driver.Monitor(ctx, ref)
@@ -160,7 +164,7 @@ func (w *watcher) observe(ctx context.Context, ref drivers.Ref) (forestall.Obser
 
 // search keeps the process set for the collectors. When none of the old
 // processes is left it is another life, of which the past says nothing.
-func (w *watcher) search(ref drivers.Ref, seen forestall.Observed) {
+func (w *Watcher) search(ref drivers.Ref, seen forestall.Observed) {
 	var pids []int
 	if seen.Running != "no" {
 		pids = w.driver.Processes(ref)
@@ -170,7 +174,7 @@ func (w *watcher) search(ref drivers.Ref, seen forestall.Observed) {
 	w.pids, w.target = pids, seen.Address
 	w.mu.Unlock()
 	if len(was)+len(pids) > 0 && !slices.ContainsFunc(was, func(pid int) bool { return slices.Contains(pids, pid) }) {
-		w.a.resetDetectors(w.id)
+		w.cfg.ResetDetectors(w.id)
 	}
 }
 
@@ -186,10 +190,10 @@ func awaited(as assignment.Assigned) bool {
 // it while that lasts, and takes it back when the resource runs again. expected:
 // it should have run when it was seen, and no order of ours starts or stops it:
 // the order that stops it may be here before the assignment that says so.
-func (w *watcher) tellGone(as assignment.Assigned, seen forestall.Observed, expected bool) {
+func (w *Watcher) tellGone(as assignment.Assigned, seen forestall.Observed, expected bool) {
 	e := forestall.Evidence{
-		Resource: w.id, Signal: signalGone, Vantage: w.a.cfg.Node, Cause: forestall.CauseHost, At: seen.At,
-		TTL: forestall.Duration(w.a.assignments.Current().TTL()),
+		Resource: w.id, Signal: signalGone, Vantage: w.cfg.Node, Cause: forestall.CauseHost, At: seen.At,
+		TTL: forestall.Duration(w.cfg.EvidenceTTL()),
 	}
 	w.mu.Lock()
 	said := w.gone
@@ -200,30 +204,48 @@ func (w *watcher) tellGone(as assignment.Assigned, seen forestall.Observed, expe
 	case gone && expected && seen.Running == "no":
 		e.Value, e.Hard, e.Reason = 1, true, "the local agent reports that all processes have exited"
 		if !said {
-			w.a.log.Warn("all processes of the resource have exited", "group", as.Resource.Group, "resource", w.id)
+			w.cfg.Log.Warn("all processes of the resource have exited", "group", as.Resource.Group, "resource", w.id)
 		}
 	case said && !gone:
 		e.Reason = fmt.Sprintf("running again with %d processes", seen.PIDs)
 	default:
 		return
 	}
-	w.a.reportFact(e)
+	w.cfg.ReportFact(e)
 }
 
-// sampled is what the collectors need to know.
-func (w *watcher) sampled() collect.Target {
+// Target is what the collectors need to know.
+func (w *Watcher) Target() collect.Target {
 	w.mu.Lock()
 	t := collect.Target{Resource: w.id, Spec: w.as.Spec, PIDs: w.pids, Address: w.target}
 	w.mu.Unlock()
-	if w.a.parts.Layout != nil {
-		dir := w.a.home.Resource(w.id)
-		t.Dir, t.Log = w.a.parts.Layout(dir, t.Spec)
+	if w.cfg.Layout != nil {
+		dir := w.cfg.Dir.Resource(w.id)
+		t.Dir, t.Log = w.cfg.Layout(dir, t.Spec)
 		if t.Spec.Process != nil { // it reads the disk, so no lock is held
-			t.Dir, t.Log = w.a.cfg.allowPolicy().Watchable(dir, t.Dir), w.a.cfg.allowPolicy().Watchable(dir, t.Log)
+			t.Dir, t.Log = w.cfg.Watchable(dir, t.Dir), w.cfg.Watchable(dir, t.Log)
 		}
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.report.addTo(&t, time.Now())
 	return t
+}
+
+// staysAtOldAddress reports whether a running resource has not followed a change of the node's
+// address. Drivers derive a resource's address from the node's, but a process that was started
+// before the change may listen only on the old one.
+func (w *Watcher) staysAtOldAddress(ctx context.Context, r forestall.Resource, seen forestall.Observed) bool {
+	was, _, _ := net.SplitHostPort(r.Address)
+	now, _, _ := net.SplitHostPort(seen.Address)
+	if was == "" || was == now || now != w.cfg.Address || seen.Running != "yes" || r.Phase != forestall.Steady {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(ctx, 200*time.Millisecond)
+	defer cancel()
+	conn, err := w.cfg.Dial.Connect(ctx, seen.Address)
+	if err == nil {
+		_ = conn.Close() // nothing was sent
+	}
+	return err != nil
 }

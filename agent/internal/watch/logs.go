@@ -1,4 +1,4 @@
-package agent
+package watch
 
 import (
 	"context"
@@ -9,7 +9,7 @@ import (
 
 // rotateLogs keeps the resource's log files within their limit until ctx ends. It
 // has its own goroutine so that a slow disk does not delay status checks.
-func (w *watcher) rotateLogs(ctx context.Context) {
+func (w *Watcher) rotateLogs(ctx context.Context) {
 	ticks := time.NewTicker(time.Second)
 	defer ticks.Stop()
 	for failing := false; ; {
@@ -18,9 +18,9 @@ func (w *watcher) rotateLogs(ctx context.Context) {
 			return
 		case <-ticks.C:
 		}
-		err := drivers.RotateLogs(w.a.home.Resource(w.id), w.assigned().Spec)
+		err := drivers.RotateLogs(w.cfg.Dir.Resource(w.id), w.assigned().Spec)
 		if err != nil && !failing {
-			w.a.log.Warn("log rotation failed", "resource", w.id, "err", err)
+			w.cfg.Log.Warn("log rotation failed", "resource", w.id, "err", err)
 		}
 		failing = err != nil
 	}

@@ -1,4 +1,4 @@
-package agent
+package watch
 
 import (
 	"bytes"
@@ -60,14 +60,14 @@ func (l *reloader) report(seen forestall.Observed, tasks int, spec []byte) *fore
 }
 
 // keepConfigured runs the watcher's reloader until ctx ends.
-func (w *watcher) keepConfigured(ctx context.Context) {
+func (w *Watcher) keepConfigured(ctx context.Context) {
 	last := &reloadResult{state: &forestall.ConfigState{}}
 	for {
 		var check statusCheck
 		select {
 		case <-ctx.Done():
 			return
-		case check = <-w.config.checks:
+		case check = <-w.reloader.checks:
 		}
 		as := w.assigned().Declared()
 		r := as.Resource
@@ -77,14 +77,14 @@ func (w *watcher) keepConfigured(ctx context.Context) {
 		if last.covers(check, as.EncodedSpec()) {
 			continue
 		}
-		state := w.a.runner.Reload(ctx, w.driver, as.Ref(w.a.home, w.a.cfg.Address), check.ready && check.tasks == w.a.runner.Effect(w.id).Ended)
+		state := w.cfg.Runner.Reload(ctx, w.driver, as.Ref(w.cfg.Dir, w.cfg.Address), check.ready && check.tasks == w.cfg.Runner.Effect(w.id).Ended)
 		if state == nil {
 			continue
 		}
 		if state.Error != "" && state.Error != last.state.Error {
-			w.a.log.Error("cannot apply the group spec; the previous configuration stays in effect", "group", r.Group, "resource", w.id, "err", state.Error)
+			w.cfg.Log.Error("cannot apply the group spec; the previous configuration stays in effect", "group", r.Group, "resource", w.id, "err", state.Error)
 		}
 		last = &reloadResult{state: state, spec: as.EncodedSpec(), check: check, at: time.Now()}
-		w.config.result.Store(last)
+		w.reloader.result.Store(last)
 	}
 }

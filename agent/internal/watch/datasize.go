@@ -1,4 +1,4 @@
-package agent
+package watch
 
 import (
 	"context"
@@ -6,13 +6,11 @@ import (
 	"path/filepath"
 	"strings"
 	"time"
-
-	"golang.org/x/sys/unix"
 )
 
 // measureData keeps the size of a primary database's files up to date until ctx ends. It spends at
 // most a thousandth of its time on that.
-func (w *watcher) measureData(ctx context.Context) {
+func (w *Watcher) measureData(ctx context.Context) {
 	for pause := time.Second; ; {
 		select {
 		case <-ctx.Done():
@@ -21,7 +19,7 @@ func (w *watcher) measureData(ctx context.Context) {
 		}
 		began, size := time.Now(), int64(0)
 		if as := w.assigned(); as.Resource.IsActive() && as.Spec.Capabilities().HoldsData {
-			dir, log := w.a.parts.Layout(w.a.home.Resource(w.id), as.Spec)
+			dir, log := w.cfg.Layout(w.cfg.Dir.Resource(w.id), as.Spec)
 			size = dataSize(ctx, dir, log)
 		}
 		w.dataSize.Store(size)
@@ -47,15 +45,4 @@ func dataSize(ctx context.Context, dir, log string) (size int64) {
 		return ctx.Err()
 	})
 	return size
-}
-
-// diskFree returns the free space for new resources, rounded up to a hundredth of the file system's
-// size so that it seldom changes. It is 0 if unknown.
-func (a *Agent) diskFree() int64 {
-	var fs unix.Statfs_t
-	if a.parts.Layout == nil || unix.Statfs(a.home.Root(), &fs) != nil || fs.Blocks < 100 {
-		return 0
-	}
-	step := fs.Blocks / 100
-	return int64((fs.Bavail/step+1)*step) * int64(fs.Bsize) //nolint:gosec,unconvert // no file system is that large, and the type depends on the platform
 }

@@ -1,4 +1,4 @@
-package agent
+package watch
 
 import (
 	"cmp"
@@ -22,7 +22,7 @@ type driverReport struct {
 }
 
 // sampleDriver runs the driver's sampler, if it has one, until ctx ends.
-func (w *watcher) sampleDriver(ctx context.Context) {
+func (w *Watcher) sampleDriver(ctx context.Context) {
 	sampler, ok := w.driver.(drivers.Sampler)
 	if !ok {
 		return
@@ -30,7 +30,7 @@ func (w *watcher) sampleDriver(ctx context.Context) {
 	for {
 		call, cancel := context.WithCancel(ctx)
 		w.mu.Lock()
-		ref := w.as.Ref(w.a.home, w.a.cfg.Address)
+		ref := w.as.Ref(w.cfg.Dir, w.cfg.Address)
 		w.specChanged = func(spec forestall.GroupSpec) {
 			if !reflect.DeepEqual(spec, ref.Spec) {
 				cancel()
