@@ -32,7 +32,7 @@ func dataSize(ctx context.Context, dir, log string) (size int64) {
 	if dir == "" {
 		return 0
 	}
-	_ = filepath.WalkDir(dir+"/", func(path string, d fs.DirEntry, err error) error { // files come and go
+	_ = filepath.WalkDir(dir+"/", func(path string, d fs.DirEntry, err error) error { // errors are ignored, because files may vanish during the walk
 		switch {
 		case err != nil:
 		case d.IsDir() && path != dir+"/" && (d.Name() == "log" || path == filepath.Dir(log)):

@@ -107,14 +107,14 @@ func (s *Set) Stop() { s.running.Stop() }
 // All returns the running watchers, by resource ID.
 func (s *Set) All() map[string]*Watcher { return s.running.All() }
 
-// CheckNow has the matching resources checked and reported before the next second.
+// CheckNow has the matching resources checked and reported immediately.
 func (s *Set) CheckNow(matches func(forestall.Resource) bool) {
 	for _, w := range s.running.All() {
 		if !matches(w.assigned().Resource) {
 			continue
 		}
 		select {
-		case w.kick <- struct{}{}:
+		case w.checkNow <- struct{}{}:
 		default:
 		}
 	}

@@ -9,7 +9,7 @@ import (
 	"github.com/forestall/forestall/drivers"
 )
 
-func TestDriverSamplesAreLearnedOnceAndExpire(t *testing.T) {
+func TestDriverSamplesTrainDetectorsOnceAndExpire(t *testing.T) {
 	var r driverReport
 	r.set(drivers.Telemetry{
 		Samples: []drivers.Sample{{Series: "link.a.loss"}}, Missing: map[string]string{"snmp": "no sensors"},

@@ -16,15 +16,16 @@ import (
 )
 
 const (
-	lookEvery  = time.Second
-	lookBefore = time.Second // a look's deadline
+	checkEvery   = time.Second
+	checkTimeout = time.Second // deadline of one status check
 )
 
-// soonest is how long after an order the first look at what an operation waits for
-// comes. Each comes twice as late as the one before, but no later than often for as
-// long as callers may be waiting for the same, and then each second.
+// Status checks are more frequent while an operation waits for a resource. The first follows
+// firstFastCheck after a task or a new assignment. The interval then doubles up to
+// FastCheckEvery. The fast checks end after FastCheckFor, which is as long as clients may be
+// waiting for the same operation.
 const (
-	soonest        = 20 * time.Millisecond
+	firstFastCheck = 20 * time.Millisecond
 	FastCheckEvery = 80 * time.Millisecond
 	FastCheckFor   = 3 * time.Second
 )
@@ -32,32 +33,32 @@ const (
 // signalGone is the hard evidence that the whole process set is gone.
 const signalGone = "process.gone"
 
-// Watcher looks at one own resource through its driver, each second and at once
-// when its process set ends.
+// Watcher checks one local resource through its driver, every second and immediately when its
+// processes exit.
 type Watcher struct {
 	cfg      *Config
 	id       forestall.ResourceID
 	driver   drivers.Driver
 	reloader reloader
-	kick     chan struct{} // holds one: look now
+	checkNow chan struct{} // capacity 1; requests an immediate check
 
 	dataSize atomic.Int64 // see measureData
 
-	mu     sync.Mutex // guards all below
-	as     assignment.Assigned
-	pids   []int
-	gone   bool // said so
-	target string
-	report driverReport
+	mu      sync.Mutex // guards all below
+	as      assignment.Assigned
+	pids    []int
+	gone    bool // the exit of all processes has been reported
+	address string
+	report  driverReport
 
 	specChanged func(forestall.GroupSpec) // restarts the driver's sampler; may be nil
 }
 
 func newWatcher(cfg *Config, id forestall.ResourceID, driver drivers.Driver) *Watcher {
-	return &Watcher{cfg: cfg, id: id, driver: driver, kick: make(chan struct{}, 1), reloader: reloader{checks: make(chan statusCheck, 1)}}
+	return &Watcher{cfg: cfg, id: id, driver: driver, checkNow: make(chan struct{}, 1), reloader: reloader{checks: make(chan statusCheck, 1)}}
 }
 
-// assigned is what the newest assignment says of the resource.
+// assigned returns the resource's entry in the latest assignment.
 func (w *Watcher) assigned() assignment.Assigned {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -76,7 +77,7 @@ func (w *Watcher) assign(as assignment.Assigned) {
 	}
 }
 
-// run looks until ctx ends.
+// run monitors the resource until ctx ends.
 func (w *Watcher) run(ctx context.Context) {
 	var reloading sync.WaitGroup
 	defer reloading.Wait()
@@ -91,48 +92,48 @@ func (w *Watcher) run(ctx context.Context) {
 	reloading.Go(func() { w.keepConfigured(ctx) })
 	logs.Go(func() { w.sampleDriver(ctx) })
 	gone := w.driver.Gone(ctx, w.assigned().Ref(w.cfg.Dir, w.cfg.Address))
-	ticks := time.NewTicker(lookEvery)
+	ticks := time.NewTicker(checkEvery)
 	defer ticks.Stop()
-	again := time.NewTimer(lookEvery)
-	again.Stop()
-	defer again.Stop()
+	fastCheck := time.NewTimer(checkEvery)
+	fastCheck.Stop()
+	defer fastCheck.Stop()
 	var pause time.Duration
-	var asked time.Time
-	w.look(ctx)
+	var fastSince time.Time
+	w.check(ctx)
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case _, open := <-gone:
 			if !open {
-				gone = nil // the driver has nothing to tell at once; looking goes on
+				gone = nil // the driver sends no exit notifications; periodic checks continue
 				continue
 			}
-			w.look(ctx)
-		case <-w.kick:
-			w.look(ctx)
+			w.check(ctx)
+		case <-w.checkNow:
+			w.check(ctx)
 			w.cfg.Outbox.Wake()
-			if awaited(w.assigned()) {
-				pause, asked = soonest, time.Now()
-				again.Reset(pause)
+			if awaitedByOperation(w.assigned()) {
+				pause, fastSince = firstFastCheck, time.Now()
+				fastCheck.Reset(pause)
 			}
-		case <-again.C:
-			w.look(ctx) // on a busy host that may take longer than the pause
+		case <-fastCheck.C:
+			w.check(ctx) // on a busy host that may take longer than the pause
 			w.cfg.Outbox.Wake()
-			if pause = min(2*pause, FastCheckEvery); awaited(w.assigned()) && time.Since(asked) < FastCheckFor {
-				again.Reset(pause)
+			if pause = min(2*pause, FastCheckEvery); awaitedByOperation(w.assigned()) && time.Since(fastSince) < FastCheckFor {
+				fastCheck.Reset(pause)
 			}
 		case <-ticks.C:
-			w.look(ctx)
+			w.check(ctx)
 		}
 	}
 }
 
-// look observes the resource, and tells the leader.
-func (w *Watcher) look(ctx context.Context) {
+// check observes the resource, and queues the observation for the leader.
+func (w *Watcher) check(ctx context.Context) {
 	as, before := w.assigned(), w.cfg.Runner.Effect(w.id)
 	ref := as.Ref(w.cfg.Dir, w.cfg.Address)
-	at := time.Now().UTC() // of all that is seen, some may be as old
+	at := time.Now().UTC() // taken first, because parts of the observation may be this old
 	seen, err := w.observe(ctx, ref)
 	if err != nil {
 		seen = forestall.Observed{Running: "unknown", ReadyWhy: err.Error()}
@@ -150,63 +151,65 @@ func (w *Watcher) look(ctx context.Context) {
 	if seen.Running == "yes" {
 		w.cfg.OnRunning(w.id)
 	}
-	w.search(ref, seen)
+	w.trackProcesses(ref, seen)
 	w.cfg.Outbox.AddObserved(seen)
 	after := w.cfg.Runner.Effect(w.id)
-	w.tellGone(as, seen, as.Resource.ShouldRun() && before == after && !after.Busy && !after.Down)
+	w.reportExit(as, seen, as.Resource.ShouldRun() && before == after && !after.Busy && !after.Down)
 }
 
 func (w *Watcher) observe(ctx context.Context, ref drivers.Ref) (forestall.Observed, error) {
-	ctx, cancel := context.WithTimeout(ctx, lookBefore)
+	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
 	return w.driver.Monitor(ctx, ref)
 }
 
-// search keeps the process set for the collectors. When none of the old
-// processes is left it is another life, of which the past says nothing.
-func (w *Watcher) search(ref drivers.Ref, seen forestall.Observed) {
+// trackProcesses stores the resource's process IDs for the collectors. If none of the previous
+// processes is left, the resource has restarted or stopped, and its detectors are reset.
+func (w *Watcher) trackProcesses(ref drivers.Ref, seen forestall.Observed) {
 	var pids []int
 	if seen.Running != "no" {
 		pids = w.driver.Processes(ref)
 	}
 	w.mu.Lock()
 	was := w.pids
-	w.pids, w.target = pids, seen.Address
+	w.pids, w.address = pids, seen.Address
 	w.mu.Unlock()
 	if len(was)+len(pids) > 0 && !slices.ContainsFunc(was, func(pid int) bool { return slices.Contains(pids, pid) }) {
 		w.cfg.ResetDetectors(w.id)
 	}
 }
 
-// awaited reports whether an operation has the resource and waits for what is
-// seen of it: how far its data is, or that it is ready. In the other phases it
-// waits for an order's result.
-func awaited(as assignment.Assigned) bool {
+// awaitedByOperation reports whether an operation has claimed the resource and waits for an
+// observation, such as its replication position or readiness. In the other phases it waits for
+// a task result.
+func awaitedByOperation(as assignment.Assigned) bool {
 	r := as.Resource
 	return r.Claim != "" && (r.Phase == forestall.Steady || r.Phase == forestall.Provisioning)
 }
 
-// tellGone says at once, as a fact, that the whole process set is gone, repeats
-// it while that lasts, and takes it back when the resource runs again. expected:
-// it should have run when it was seen, and no order of ours starts or stops it:
-// the order that stops it may be here before the assignment that says so.
-func (w *Watcher) tellGone(as assignment.Assigned, seen forestall.Observed, expected bool) {
+// reportExit reports hard evidence when all processes have exited, repeats it while that
+// lasts, and withdraws it when the resource runs again.
+//
+// expected means that the resource should have been running when it was observed, and that no
+// local task is starting or stopping it. The task that stops a resource can arrive before the
+// assignment that shows it as stopped.
+func (w *Watcher) reportExit(as assignment.Assigned, seen forestall.Observed, expected bool) {
 	e := forestall.Evidence{
 		Resource: w.id, Signal: signalGone, Vantage: w.cfg.Node, Cause: forestall.CauseHost, At: seen.At,
 		TTL: forestall.Duration(w.cfg.EvidenceTTL()),
 	}
 	w.mu.Lock()
-	said := w.gone
-	w.gone = seen.Running == "no" && expected || said && seen.Running != "yes"
+	wasGone := w.gone
+	w.gone = seen.Running == "no" && expected || wasGone && seen.Running != "yes"
 	gone := w.gone
 	w.mu.Unlock()
 	switch {
 	case gone && expected && seen.Running == "no":
 		e.Value, e.Hard, e.Reason = 1, true, "the local agent reports that all processes have exited"
-		if !said {
+		if !wasGone {
 			w.cfg.Log.Warn("all processes of the resource have exited", "group", as.Resource.Group, "resource", w.id)
 		}
-	case said && !gone:
+	case wasGone && !gone:
 		e.Reason = fmt.Sprintf("running again with %d processes", seen.PIDs)
 	default:
 		return
@@ -214,10 +217,10 @@ func (w *Watcher) tellGone(as assignment.Assigned, seen forestall.Observed, expe
 	w.cfg.ReportFact(e)
 }
 
-// Target is what the collectors need to know.
+// Target returns the collector's input for this resource.
 func (w *Watcher) Target() collect.Target {
 	w.mu.Lock()
-	t := collect.Target{Resource: w.id, Spec: w.as.Spec, PIDs: w.pids, Address: w.target}
+	t := collect.Target{Resource: w.id, Spec: w.as.Spec, PIDs: w.pids, Address: w.address}
 	w.mu.Unlock()
 	if w.cfg.Layout != nil {
 		dir := w.cfg.Dir.Resource(w.id)
