@@ -154,7 +154,8 @@ func (w *Watcher) check(ctx context.Context) {
 	w.trackProcesses(ref, seen)
 	w.cfg.Outbox.AddObserved(seen)
 	after := w.cfg.Runner.Effect(w.id)
-	w.reportExit(as, seen, as.Resource.ShouldRun() && before == after && !after.Busy && !after.Down)
+	untouchedByTasks := before == after && !after.Busy && !after.Down
+	w.reportExit(as, seen, as.Resource.ShouldRun() && untouchedByTasks)
 }
 
 func (w *Watcher) observe(ctx context.Context, ref drivers.Ref) (forestall.Observed, error) {
@@ -198,13 +199,14 @@ func (w *Watcher) reportExit(as assignment.Assigned, seen forestall.Observed, ex
 		Resource: w.id, Signal: signalGone, Vantage: w.cfg.Node, Cause: forestall.CauseHost, At: seen.At,
 		TTL: forestall.Duration(w.cfg.EvidenceTTL()),
 	}
+	exitedUnexpectedly := expected && seen.Running == "no"
 	w.mu.Lock()
 	wasGone := w.gone
-	w.gone = seen.Running == "no" && expected || wasGone && seen.Running != "yes"
+	w.gone = exitedUnexpectedly || wasGone && seen.Running != "yes"
 	gone := w.gone
 	w.mu.Unlock()
 	switch {
-	case gone && expected && seen.Running == "no":
+	case exitedUnexpectedly:
 		e.Value, e.Hard, e.Reason = 1, true, "the local agent reports that all processes have exited"
 		if !wasGone {
 			w.cfg.Log.Warn("all processes of the resource have exited", "group", as.Resource.Group, "resource", w.id)
