@@ -140,8 +140,8 @@ type Agent struct {
 	outbox   *outbox.Outbox
 	collect  *collect.Collector
 	host     hostWatch
+	sampled  atomic.Int64
 	prober   *prober.Prober
-	sampled  atomic.Int64 // unix nanoseconds of the last sample; 0: none yet
 	saidOpen atomic.Int64 // sessions at work, as the leader was told last
 	peerAt   string       // where other agents ask this one; empty: they cannot
 
@@ -257,6 +257,7 @@ func (a *Agent) run(ctx context.Context) error {
 	sender := handover.Sender{Config: a.handoverConfig(guard), Command: a.parts.LeaseHolder, AgentConfig: a.cfg}
 	stopRenewing := sender.RenewLeases(ctx, leases)
 	defer stopRenewing()
+	healthServer := a.newHealthServer()
 	group, ctx := errgroup.WithContext(ctx)
 	if l, at := a.listen(); l != nil {
 		a.peerAt = at
@@ -281,10 +282,10 @@ func (a *Agent) run(ctx context.Context) error {
 	group.Go(func() error { return a.newUplink(servers).Run(ctx) })
 	group.Go(func() error { a.keys.RenewCertificate(ctx); return nil })
 	group.Go(func() error { a.keys.Follow(ctx); return nil })
-	group.Go(func() error { return a.serveStatus(ctx) })
+	group.Go(func() error { return healthServer.Serve(ctx) })
 	group.Go(func() error { a.serveOTLP(ctx); return nil })
 	group.Go(func() error { a.serveShutdown(ctx); return nil })
-	group.Go(func() error { return a.notify(ctx) })
+	group.Go(func() error { return healthServer.NotifySystemd(ctx) })
 	if a.cfg.rootWorkloads() {
 		a.log.Warn("workloads run as root unless their spec names a user; set workload_user in the agent configuration")
 	}

@@ -8,6 +8,7 @@ import (
 	"github.com/forestall/forestall/agent/internal/assignment"
 	"github.com/forestall/forestall/agent/internal/breakglass"
 	"github.com/forestall/forestall/agent/internal/duplicate"
+	"github.com/forestall/forestall/agent/internal/health"
 	"github.com/forestall/forestall/agent/internal/identity"
 	"github.com/forestall/forestall/agent/internal/peers"
 	"github.com/forestall/forestall/agent/internal/prober"
@@ -141,4 +142,28 @@ func (a *Agent) usable(as assignment.Assigned) assignment.Assigned {
 		return as.Restricted(spec)
 	}
 	return as
+}
+
+func (a *Agent) newHealthServer() *health.Server {
+	return &health.Server{
+		Node: a.cfg.Node, Address: a.cfg.Metrics, Metrics: a.parts.Metrics, Log: a.log, Level: a.parts.Level,
+		LastSample: a.lastSample,
+		Revision:   func() uint64 { return a.assignments.Current().Revision },
+		NextSettings: func(ctx context.Context) (health.Settings, error) {
+			select {
+			case <-ctx.Done():
+				return health.Settings{}, ctx.Err()
+			case cfg := <-a.parts.Reload:
+				return health.Settings{Address: cfg.Metrics, LogLevel: cfg.LogLevel}, nil
+			}
+		},
+	}
+}
+
+// lastSample returns the time of the latest sample, or the zero time.
+func (a *Agent) lastSample() time.Time {
+	if last := a.sampled.Load(); last != 0 {
+		return time.Unix(0, last)
+	}
+	return time.Time{}
 }

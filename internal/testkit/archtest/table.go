@@ -298,6 +298,12 @@ var table = []row{
 		why: "observes local resources through the driver interface",
 	},
 	{
+		from:  "agent/internal/health",
+		may:   []string{".", "internal/net/netlimit"},
+		third: []string{"github.com/prometheus/client_golang"},
+		why:   "serves local health checks; it reads two values from the rest of the agent",
+	},
+	{
 		from: "agent/...",
 		may: []string{
 			".", "agent/...", "probes", "drivers", "scoring/detect", "scoring/forecast", "routing", "routing/proxy",

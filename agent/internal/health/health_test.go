@@ -1,6 +1,7 @@
-package agent
+package health
 
 import (
+	"bufio"
 	"context"
 	"io"
 	"log/slog"
@@ -9,23 +10,33 @@ import (
 	"net/http/httptest"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/forestall/forestall/agent/internal/assignment"
 	"github.com/forestall/forestall/internal/host/local"
+	"github.com/forestall/forestall/internal/net/netlimit"
 )
 
-func bare() *Agent {
-	a := &Agent{log: slog.New(slog.DiscardHandler), parts: Parts{Metrics: prometheus.NewRegistry(), Level: &slog.LevelVar{}}}
-	a.assignments = storeOf(&assignment.Assignment{Revision: 7})
-	return a
+// newServer returns a Server, and the source of its LastSample in Unix nanoseconds.
+func newServer() (*Server, *atomic.Int64) {
+	sampled := new(atomic.Int64)
+	return &Server{
+		Log: slog.New(slog.DiscardHandler), Metrics: prometheus.NewRegistry(), Level: &slog.LevelVar{},
+		Revision: func() uint64 { return 7 },
+		LastSample: func() time.Time {
+			if n := sampled.Load(); n != 0 {
+				return time.Unix(0, n)
+			}
+			return time.Time{}
+		},
+	}, sampled
 }
 
 func TestHealthIsThatSamplesAreTaken(t *testing.T) {
-	a := bare()
+	s, sampled := newServer()
 	for _, c := range []struct {
 		sampled time.Time
 		status  int
@@ -34,12 +45,12 @@ func TestHealthIsThatSamplesAreTaken(t *testing.T) {
 		{time.Now().Add(-fresh - time.Second), http.StatusServiceUnavailable},
 		{time.Now(), http.StatusOK},
 	} {
-		a.sampled.Store(0)
+		sampled.Store(0)
 		if !c.sampled.IsZero() {
-			a.sampled.Store(c.sampled.UnixNano())
+			sampled.Store(c.sampled.UnixNano())
 		}
 		w := httptest.NewRecorder()
-		a.status().ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/healthz", nil))
+		s.handler().ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/healthz", nil))
 		if w.Code != c.status || !strings.Contains(w.Body.String(), `"assignment":7`) {
 			t.Errorf("sampled %v: %d %s", c.sampled, w.Code, w.Body)
 		}
@@ -47,28 +58,35 @@ func TestHealthIsThatSamplesAreTaken(t *testing.T) {
 }
 
 func TestReadingTheConfigurationAgainMovesMetricsAndLogLevel(t *testing.T) {
-	a := bare()
-	reload := make(chan Config)
-	a.parts.Reload = reload
+	s, _ := newServer()
+	reload := make(chan Settings)
+	s.NextSettings = func(ctx context.Context) (Settings, error) {
+		select {
+		case <-ctx.Done():
+			return Settings{}, ctx.Err()
+		case next := <-reload:
+			return next, nil
+		}
+	}
 	first, second := freeAddress(t), freeAddress(t)
-	a.cfg.Metrics = first
+	s.Address = first
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error, 1)
-	go func() { done <- a.serveStatus(ctx) }()
-	reload <- Config{Metrics: first, LogLevel: "debug"}
+	go func() { done <- s.Serve(ctx) }()
+	reload <- Settings{Address: first, LogLevel: "debug"}
 	get(t, first)
-	if a.parts.Level.Level() != slog.LevelDebug {
-		t.Errorf("level %v", a.parts.Level)
+	if s.Level.Level() != slog.LevelDebug {
+		t.Errorf("level %v", s.Level)
 	}
-	reload <- Config{Metrics: second, LogLevel: "info"}
-	reload <- Config{Metrics: second, LogLevel: "nonsense"} // received only once the move is made
+	reload <- Settings{Address: second, LogLevel: "info"}
+	reload <- Settings{Address: second, LogLevel: "nonsense"} // received only once the move is made
 	get(t, second)
 	if _, err := http.Get("http://" + first + "/metrics"); err == nil {
 		t.Error("the old address still answers")
 	}
-	reload <- Config{Metrics: "256.0.0.1:1", LogLevel: "info"}
-	reload <- Config{Metrics: first, LogLevel: "info"} // one that cannot be used does not end the agent
-	reload <- Config{Metrics: first, LogLevel: "info"}
+	reload <- Settings{Address: "256.0.0.1:1", LogLevel: "info"}
+	reload <- Settings{Address: first, LogLevel: "info"} // one that cannot be used does not end the agent
+	reload <- Settings{Address: first, LogLevel: "info"}
 	get(t, first)
 	cancel()
 	if err := <-done; err != context.Canceled {
@@ -77,14 +95,14 @@ func TestReadingTheConfigurationAgainMovesMetricsAndLogLevel(t *testing.T) {
 }
 
 func TestAnAddressThatCannotBeUsedIsAnErrorAtTheStart(t *testing.T) {
-	a := bare()
+	s, _ := newServer()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer l.Close()
-	a.cfg.Metrics = l.Addr().String()
-	if err := a.serveStatus(t.Context()); err == nil || !strings.Contains(err.Error(), "metrics: ") {
+	s.Address = l.Addr().String()
+	if err := s.Serve(t.Context()); err == nil || !strings.Contains(err.Error(), "metrics: ") {
 		t.Errorf("got %v", err)
 	}
 }
@@ -118,10 +136,10 @@ func TestSystemdIsToldOfStartLifeAndEnd(t *testing.T) {
 	defer l.Close()
 	t.Setenv("NOTIFY_SOCKET", path)
 	t.Setenv("WATCHDOG_USEC", "20000")
-	a := bare()
+	s, sampled := newServer()
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error, 1)
-	go func() { done <- a.notify(ctx) }()
+	go func() { done <- s.NotifySystemd(ctx) }()
 	next := func() string {
 		b := make([]byte, 64)
 		n, err := l.Read(b)
@@ -133,7 +151,7 @@ func TestSystemdIsToldOfStartLifeAndEnd(t *testing.T) {
 	if got := next(); got != "READY=1" {
 		t.Errorf("first %q", got)
 	}
-	a.sampled.Store(time.Now().UnixNano())
+	sampled.Store(time.Now().UnixNano())
 	if got := next(); got != "WATCHDOG=1" {
 		t.Errorf("then %q", got)
 	}
@@ -146,4 +164,21 @@ func TestSystemdIsToldOfStartLifeAndEnd(t *testing.T) {
 	if got != "STOPPING=1" {
 		t.Errorf("last %q", got)
 	}
+}
+
+func FuzzMetricsRequests(f *testing.F) {
+	f.Add("GET /metrics HTTP/1.1\r\nAccept: application/openmetrics-text;version=;q=x\r\nAccept-Encoding: gzip;q=9\r\n\r\n")
+	f.Add("POST /healthz/../%00 HTTP/1.0\r\n\r\n")
+	s, sampled := newServer()
+	f.Fuzz(func(t *testing.T, text string) {
+		r, err := http.ReadRequest(bufio.NewReader(strings.NewReader(text)))
+		if err != nil {
+			return
+		}
+		sampled.Store(time.Now().Add(time.Hour).UnixNano())
+		w := httptest.NewRecorder()
+		if netlimit.Server(s.handler()).Handler.ServeHTTP(w, r); w.Code >= 500 {
+			t.Errorf("status %d: %s", w.Code, w.Body)
+		}
+	})
 }
