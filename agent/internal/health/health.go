@@ -21,8 +21,8 @@ import (
 	"github.com/forestall/forestall/internal/net/netlimit"
 )
 
-// fresh is how old the newest sample may be while the agent counts as well.
-const fresh = 5 * time.Second
+// maxSampleAge is the age of the latest sample at which the agent becomes unhealthy.
+const maxSampleAge = 5 * time.Second
 
 // Settings holds the values that a configuration reload can change.
 type Settings struct {
@@ -46,9 +46,9 @@ type Server struct {
 	NextSettings func(ctx context.Context) (Settings, error)
 }
 
-// Serve serves /healthz and /metrics on the configured loopback address,
-// and on another when that changes. At first an address that cannot be used is
-// an error; later the agent goes on without.
+// Serve serves /healthz and /metrics until ctx ends, and moves to a new address after a
+// reload. It fails if the initial address cannot be used. A later address that cannot be used
+// is only logged.
 func (s *Server) Serve(ctx context.Context) error {
 	address := s.Address
 	l, err := listen(address)
@@ -78,8 +78,7 @@ func listen(address string) (net.Listener, error) {
 	return l, nil
 }
 
-// serveOn serves on l (nil: nowhere) until ctx ends or another address than this
-// one is wanted.
+// serveOn serves on l, which may be nil, until ctx ends or a reload changes the address.
 func (s *Server) serveOn(ctx context.Context, l net.Listener, address string) (next string, err error) {
 	if l != nil {
 		s.Log.Info("metrics are served", "peer", l.Addr().String())
@@ -113,30 +112,30 @@ func (s *Server) handler() http.Handler {
 	mux := http.NewServeMux()
 	mux.Handle("GET /metrics", promhttp.HandlerFor(s.Metrics, promhttp.HandlerOpts{MaxRequestsInFlight: 4}))
 	mux.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) {
-		age, ok := s.age(time.Now())
+		age, ok := s.sampleAge(time.Now())
 		if !ok {
 			w.WriteHeader(http.StatusServiceUnavailable)
 		}
 		w.Header().Set("Content-Type", "application/json")
-		json.NewEncoder(w).Encode(map[string]any{ //nolint:errcheck // the caller went away
+		json.NewEncoder(w).Encode(map[string]any{
 			"node": s.Node, "well": ok, "last_sample": age.String(), "assignment": s.Revision(),
 		})
 	})
 	return mux
 }
 
-// age is how old the newest sample is, and whether that is well.
-func (s *Server) age(now time.Time) (time.Duration, bool) {
+// sampleAge returns the age of the latest sample, and whether it is recent enough.
+func (s *Server) sampleAge(now time.Time) (time.Duration, bool) {
 	last := s.LastSample()
 	if last.IsZero() {
 		return 0, false
 	}
 	age := now.Sub(last)
-	return age, age < fresh
+	return age, age < maxSampleAge
 }
 
-// NotifySystemd tells systemd that the agent is up, and then, while samples are taken,
-// that it is alive (man 3 sd_notify). Without systemd it does nothing.
+// NotifySystemd reports readiness to systemd, and then resets its watchdog while samples are
+// being taken (man 3 sd_notify). Without systemd it does nothing.
 func (s *Server) NotifySystemd(ctx context.Context) error {
 	socket := os.Getenv("NOTIFY_SOCKET")
 	if socket == "" {
@@ -147,13 +146,13 @@ func (s *Server) NotifySystemd(ctx context.Context) error {
 		s.Log.Warn("cannot connect to the systemd notification socket", "err", err)
 		return nil
 	}
-	defer conn.Close() //nolint:errcheck // a datagram socket holds nothing back
-	say := func(what string) {
-		if _, err := conn.Write([]byte(what)); err != nil {
-			s.Log.Warn("cannot notify systemd", "reason", what, "err", err)
+	defer conn.Close()
+	send := func(state string) {
+		if _, err := conn.Write([]byte(state)); err != nil {
+			s.Log.Warn("cannot notify systemd", "reason", state, "err", err)
 		}
 	}
-	say("READY=1")
+	send("READY=1")
 	every := time.Hour
 	if usec, err := strconv.ParseInt(os.Getenv("WATCHDOG_USEC"), 10, 64); err == nil && usec > 0 {
 		every = time.Duration(usec) * time.Microsecond / 2
@@ -163,11 +162,11 @@ func (s *Server) NotifySystemd(ctx context.Context) error {
 	for {
 		select {
 		case <-ctx.Done():
-			say("STOPPING=1")
+			send("STOPPING=1")
 			return ctx.Err()
 		case now := <-ticks.C:
-			if _, well := s.age(now); well {
-				say("WATCHDOG=1")
+			if _, healthy := s.sampleAge(now); healthy {
+				send("WATCHDOG=1")
 			}
 		}
 	}

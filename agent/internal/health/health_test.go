@@ -35,14 +35,14 @@ func newServer() (*Server, *atomic.Int64) {
 	}, sampled
 }
 
-func TestHealthIsThatSamplesAreTaken(t *testing.T) {
+func TestHealthzRequiresRecentSample(t *testing.T) {
 	s, sampled := newServer()
 	for _, c := range []struct {
 		sampled time.Time
 		status  int
 	}{
 		{time.Time{}, http.StatusServiceUnavailable},
-		{time.Now().Add(-fresh - time.Second), http.StatusServiceUnavailable},
+		{time.Now().Add(-maxSampleAge - time.Second), http.StatusServiceUnavailable},
 		{time.Now(), http.StatusOK},
 	} {
 		sampled.Store(0)
@@ -57,7 +57,7 @@ func TestHealthIsThatSamplesAreTaken(t *testing.T) {
 	}
 }
 
-func TestReadingTheConfigurationAgainMovesMetricsAndLogLevel(t *testing.T) {
+func TestReloadChangesMetricsAddressAndLogLevel(t *testing.T) {
 	s, _ := newServer()
 	reload := make(chan Settings)
 	s.NextSettings = func(ctx context.Context) (Settings, error) {
@@ -79,13 +79,13 @@ func TestReadingTheConfigurationAgainMovesMetricsAndLogLevel(t *testing.T) {
 		t.Errorf("level %v", s.Level)
 	}
 	reload <- Settings{Address: second, LogLevel: "info"}
-	reload <- Settings{Address: second, LogLevel: "nonsense"} // received only once the move is made
+	reload <- Settings{Address: second, LogLevel: "nonsense"} // received only after the address has changed
 	get(t, second)
 	if _, err := http.Get("http://" + first + "/metrics"); err == nil {
 		t.Error("the old address still answers")
 	}
 	reload <- Settings{Address: "256.0.0.1:1", LogLevel: "info"}
-	reload <- Settings{Address: first, LogLevel: "info"} // one that cannot be used does not end the agent
+	reload <- Settings{Address: first, LogLevel: "info"} // the unusable address above must not stop the server
 	reload <- Settings{Address: first, LogLevel: "info"}
 	get(t, first)
 	cancel()
@@ -94,7 +94,7 @@ func TestReadingTheConfigurationAgainMovesMetricsAndLogLevel(t *testing.T) {
 	}
 }
 
-func TestAnAddressThatCannotBeUsedIsAnErrorAtTheStart(t *testing.T) {
+func TestServeFailsIfInitialAddressIsInUse(t *testing.T) {
 	s, _ := newServer()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -127,7 +127,7 @@ func get(t *testing.T, address string) {
 	}
 }
 
-func TestSystemdIsToldOfStartLifeAndEnd(t *testing.T) {
+func TestSystemdReceivesReadyWatchdogAndStopping(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "notify")
 	l, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Name: path, Net: "unixgram"})
 	if err != nil {
