@@ -9,7 +9,6 @@ package agent
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -19,7 +18,6 @@ import (
 	"os"
 	"runtime/debug"
 	"slices"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -43,6 +41,7 @@ import (
 	"github.com/forestall/forestall/agent/internal/outbox"
 	"github.com/forestall/forestall/agent/internal/peers"
 	"github.com/forestall/forestall/agent/internal/prober"
+	"github.com/forestall/forestall/agent/internal/sampler"
 	"github.com/forestall/forestall/agent/internal/shutdown"
 	"github.com/forestall/forestall/agent/internal/uplink"
 	"github.com/forestall/forestall/agent/internal/watch"
@@ -135,12 +134,10 @@ type Agent struct {
 	runner   *act.Runner
 	standing *lease.ValidEpochs
 	evidence *evidence.Pipeline
-	unusual  *evidence.Unusual // only sample uses it
 	recorder *recording.Directory
 	outbox   *outbox.Outbox
 	collect  *collect.Collector
-	host     hostWatch
-	sampled  atomic.Int64
+	sampler  *sampler.Sampler
 	prober   *prober.Prober
 	saidOpen atomic.Int64 // sessions at work, as the leader was told last
 	peerAt   string       // where other agents ask this one; empty: they cannot
@@ -205,15 +202,16 @@ func newAgent(ctx context.Context, cfg Config, parts Parts) (_ *Agent, err error
 	a.shutdown = shutdown.Load(a.home, a.log)
 	a.outbox = outbox.New(parts.Metrics)
 	ec := evidence.Config{Node: cfg.Node, TTL: a.assignments.Current().TTL()}
-	a.evidence, a.unusual = evidence.New(ec), evidence.NewUnusual(ec)
+	a.evidence = evidence.New(ec)
 	a.recorder = recording.NewDirectory(a.home.Path("recordings"), cfg.Node, cfg.Record.D())
 	a.prober = a.newProber()
 	cc := collect.Config{Dir: cfg.DataDir, Address: cfg.Address, RTT: a.rtt, Logger: a.log, Metrics: parts.Metrics}
 	if parts.Collect != nil {
 		parts.Collect(&cc)
 	}
-	a.collect, a.host.sys = collect.New(cc), cc.Sys
+	a.collect = collect.New(cc)
 	a.monitoring = newMonitoring(cfg)
+	a.sampler = a.newSampler(evidence.NewUnusual(ec), cc.Sys)
 	return a, nil
 }
 
@@ -277,8 +275,8 @@ func (a *Agent) run(ctx context.Context) error {
 	group.Go(func() error { return a.standing.Run(ctx) })
 	group.Go(func() error { return a.runner.Run(ctx) })
 	group.Go(func() error { return a.steer(ctx) })
-	group.Go(func() error { return a.sample(ctx) })
-	group.Go(func() error { return a.watchHardware(ctx) })
+	group.Go(func() error { return a.sampler.Run(ctx) })
+	group.Go(func() error { return a.sampler.WatchHardware(ctx) })
 	group.Go(func() error { return a.newUplink(servers).Run(ctx) })
 	group.Go(func() error { a.keys.RenewCertificate(ctx); return nil })
 	group.Go(func() error { a.keys.Follow(ctx); return nil })
@@ -461,71 +459,14 @@ func (a *Agent) inForce(ctx context.Context, next *assignment.Assignment) {
 	// State is dropped last, because a running watcher or probe would create it again.
 	for _, id := range removed {
 		a.outbox.Forget(id)
-		a.resetDetectors(id)
+		a.sampler.ResetDetectors(id)
 		a.runner.Forget(id)
 		a.shutdown.Forget(id)
 	}
 	for _, old := range a.assignments.Current().Resources {
 		if !old.Own && !slices.ContainsFunc(next.Resources, func(as assignment.Assigned) bool { return as.Resource.ID == old.Resource.ID }) {
-			a.resetDetectors(old.Resource.ID)
+			a.sampler.ResetDetectors(old.Resource.ID)
 		}
-	}
-}
-
-// sample takes one sample of everything each second and turns it into evidence.
-func (a *Agent) sample(ctx context.Context) error {
-	ticks := time.NewTicker(cmp.Or(a.parts.ReportEvery, time.Second))
-	defer ticks.Stop()
-	a.loadUsual()
-	defer a.keepUsual()
-	histories := a.loadHistories()
-	var recorder sync.WaitGroup
-	defer recorder.Wait()
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	recorder.Go(func() { a.recorder.Run(ctx.Done(), a.log) })
-	recorder.Go(func() { histories.run(ctx) })
-	recorder.Go(func() { a.monitoring.Seed(ctx, a.evidence) })
-	kept := time.Now()
-	var watchers []*watch.Watcher
-	var targets []collect.Target
-	for {
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-ticks.C:
-		}
-		now := time.Now()
-		watchers, targets = watchers[:0], targets[:0]
-		for _, w := range a.watchers.All() {
-			watchers, targets = append(watchers, w), append(targets, w.Target())
-		}
-		a.monitoring.Fill(ctx, now, targets)
-		batches := a.collect.Sample(ctx, now, targets)
-		for i, b := range batches {
-			var spec forestall.GroupSpec
-			if i > 0 {
-				spec = targets[i-1].Spec
-			}
-			b.At = b.At.UTC()
-			standby := i > 0 && !watchers[i-1].Active()
-			b.Standby = standby
-			a.recorder.Add(recording.Entry{At: b.At, Resource: b.Resource, Subject: recording.SubjectOf(spec), Standby: standby, Remote: b.Remote, Samples: b.Samples})
-			a.outbox.AddEvidence(a.evidence.Observe(b, spec)...)
-			if i > 0 {
-				if e, ok := a.unusual.Observe(batches[0], b, !standby, spec.Policy.Horizon.D()); ok {
-					a.outbox.AddEvidence(e)
-				}
-			}
-		}
-		a.reportHost(now, targets)
-		a.host.forecasts.update(a.evidence, a.monitoring, now)
-		a.reportAsGuest(now)
-		if now.Sub(kept) >= keepUsualEvery {
-			kept = now
-			a.keepUsual()
-		}
-		a.sampled.Store(now.UnixNano())
 	}
 }
 

@@ -736,6 +736,7 @@ func storeOf(a *assignment.Assignment) *assignment.Store {
 // A retiring resource is no longer probed when it leaves the assignment.
 func TestDetectorsOfARemovedResourceAreReleased(t *testing.T) {
 	a := &Agent{evidence: evidence.New(evidence.Config{}), parts: Parts{Metrics: prometheus.NewRegistry()}}
+	a.sampler = a.newSampler(nil, "")
 	a.prober, a.watchers = a.newProber(), a.newWatchers()
 	a.evidence.Observe(collect.Batch{Resource: "shop-1", At: time.Now(), Samples: []collect.Sample{{Series: "cpu", Value: 1, Limit: 2}}}, forestall.GroupSpec{})
 	retiring := &assignment.Assignment{Resources: []assignment.Assigned{{Resource: forestall.Resource{ID: "shop-1", Phase: forestall.Retiring}}}}

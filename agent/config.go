@@ -255,3 +255,14 @@ func (c Config) token() (string, error) {
 
 // peerPort is where agents ask each other, unless the configuration says else.
 const peerPort = "7600"
+
+func (c Config) checkHardware(fault func(field, value, remedy string)) {
+	if c.Smartctl != "" && c.Smartctl != "off" && !filepath.IsAbs(c.Smartctl) {
+		fault("smartctl", c.Smartctl, "use an absolute path, or off")
+	}
+	for _, name := range c.IgnoreHardware {
+		if !strings.HasPrefix(name, "hardware.") || strings.Count(name, ".") < 2 {
+			fault("ignore_hardware", name, "name one component as forestall node describe does, such as hardware.disk.sdb")
+		}
+	}
+}

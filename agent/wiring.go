@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/agent/evidence"
 	"github.com/forestall/forestall/agent/internal/assignment"
 	"github.com/forestall/forestall/agent/internal/breakglass"
 	"github.com/forestall/forestall/agent/internal/duplicate"
@@ -12,6 +13,7 @@ import (
 	"github.com/forestall/forestall/agent/internal/identity"
 	"github.com/forestall/forestall/agent/internal/peers"
 	"github.com/forestall/forestall/agent/internal/prober"
+	"github.com/forestall/forestall/agent/internal/sampler"
 	"github.com/forestall/forestall/agent/internal/uplink"
 	"github.com/forestall/forestall/agent/internal/watch"
 	"github.com/forestall/forestall/agent/lease"
@@ -42,8 +44,8 @@ func (a *Agent) newUplink(servers *uplink.Servers) *uplink.Uplink {
 		PendingResults: a.runner.Results,
 		Revision:       func() uint64 { return a.assignments.Current().Revision },
 		Routers:        a.routerStatus,
-		Host:           a.host.report.Load,
-		Forecasts:      a.host.forecasts.message.Load,
+		Host:           a.sampler.HostReport,
+		Forecasts:      a.sampler.Forecasts,
 		Annotate: func(r *forestallpb.Report) {
 			r.KeysVersion, r.RootWorkloads = a.keys.Version(), a.cfg.rootWorkloads()
 			a.shutdown.Annotate(r)
@@ -129,8 +131,8 @@ func (a *Agent) newWatchers() *watch.Set {
 		Watchable:      a.cfg.allowPolicy().Watchable,
 		CPUs:           a.evidence.CPUs,
 		EvidenceTTL:    func() time.Duration { return a.assignments.Current().TTL() },
-		ReportFact:     a.reportFact,
-		ResetDetectors: a.resetDetectors,
+		ReportFact:     a.sampler.ReportFact,
+		ResetDetectors: a.sampler.ResetDetectors,
 		OnRunning:      a.shutdown.Forget,
 	})
 }
@@ -147,7 +149,7 @@ func (a *Agent) usable(as assignment.Assigned) assignment.Assigned {
 func (a *Agent) newHealthServer() *health.Server {
 	return &health.Server{
 		Node: a.cfg.Node, Address: a.cfg.Metrics, Metrics: a.parts.Metrics, Log: a.log, Level: a.parts.Level,
-		LastSample: a.lastSample,
+		LastSample: a.sampler.LastSample,
 		Revision:   func() uint64 { return a.assignments.Current().Revision },
 		NextSettings: func(ctx context.Context) (health.Settings, error) {
 			select {
@@ -160,10 +162,16 @@ func (a *Agent) newHealthServer() *health.Server {
 	}
 }
 
-// lastSample returns the time of the latest sample, or the zero time.
-func (a *Agent) lastSample() time.Time {
-	if last := a.sampled.Load(); last != 0 {
-		return time.Unix(0, last)
+func (a *Agent) newSampler(unusual *evidence.Unusual, sys string) *sampler.Sampler {
+	resources := func() (all []sampler.Resource) {
+		for _, w := range a.watchers.All() {
+			all = append(all, w)
+		}
+		return all
 	}
-	return time.Time{}
+	return sampler.New(sampler.Config{
+		Node: a.cfg.Node, Dir: a.home, Every: a.parts.ReportEvery, Log: a.log, Assignment: a.assignments.Current, Resources: resources,
+		Collector: a.collect, Monitoring: a.monitoring, Pipeline: a.evidence, Unusual: unusual, Report: a.outbox.AddEvidence, Recorder: a.recorder,
+		Sys: sys, Smartctl: a.cfg.Smartctl, IgnoreHardware: a.cfg.IgnoreHardware, ReportDiskFree: a.parts.Layout != nil,
+	})
 }

@@ -304,6 +304,16 @@ var table = []row{
 		why:   "serves local health checks; it reads two values from the rest of the agent",
 	},
 	{
+		from: "agent/internal/sampler",
+		may: []string{
+			".", "agent/collect", "agent/evidence", "agent/internal/assignment", "agent/internal/datadir", "agent/internal/monitoring",
+			"api/convert", "api/forestallpb", "internal/file/durable", "internal/host/hardware", "internal/series/outlook",
+			"internal/series/recording",
+		},
+		third: []string{"golang.org/x/sys"},
+		why:   "connects the collectors to the detectors",
+	},
+	{
 		from: "agent/...",
 		may: []string{
 			".", "agent/...", "probes", "drivers", "scoring/detect", "scoring/forecast", "routing", "routing/proxy",

@@ -1,4 +1,4 @@
-package agent
+package sampler
 
 import (
 	"bytes"
@@ -32,12 +32,6 @@ type historyFiles struct {
 	pipeline *evidence.Pipeline
 	log      *slog.Logger
 	saved    map[forestall.ResourceID]time.Time // latest sample in each file
-}
-
-func (a *Agent) loadHistories() *historyFiles {
-	h := &historyFiles{dir: a.home.Path(historyDir), pipeline: a.evidence, log: a.log}
-	h.load()
-	return h
 }
 
 func (h *historyFiles) path(id forestall.ResourceID) string {

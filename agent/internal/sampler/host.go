@@ -1,13 +1,11 @@
-package agent
+package sampler
 
 import (
 	"cmp"
 	"context"
 	"math"
-	"path/filepath"
 	"slices"
 	"strings"
-	"sync/atomic"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -27,55 +25,36 @@ const (
 	maxWatchedBytes = 256 << 10
 )
 
-// hostWatch holds what the agent knows about its node as a whole.
-type hostWatch struct {
-	hardware  hardware.Monitor
-	sys       string
-	samples   int
-	report    atomic.Pointer[forestall.HostReport] // replaced only when it changes
-	forecasts forecastReport
-}
-
-func (c Config) checkHardware(fault func(field, value, remedy string)) {
-	if c.Smartctl != "" && c.Smartctl != "off" && !filepath.IsAbs(c.Smartctl) {
-		fault("smartctl", c.Smartctl, "use an absolute path, or off")
-	}
-	for _, name := range c.IgnoreHardware {
-		if !strings.HasPrefix(name, "hardware.") || strings.Count(name, ".") < 2 {
-			fault("ignore_hardware", name, "name one component as forestall node describe does, such as hardware.disk.sdb")
-		}
-	}
-}
-
-func (a *Agent) watchHardware(ctx context.Context) error {
-	a.host.hardware.Run(ctx, hardware.Config{
-		Sys: cmp.Or(a.host.sys, "/sys"), Smartctl: a.cfg.Smartctl, Ignore: a.cfg.IgnoreHardware, File: a.home.Path(smartFile), Log: a.log,
+// WatchHardware monitors the health of the host's hardware until ctx ends.
+func (s *Sampler) WatchHardware(ctx context.Context) error {
+	s.hardware.Run(ctx, hardware.Config{
+		Sys: cmp.Or(s.cfg.Sys, "/sys"), Smartctl: s.cfg.Smartctl, Ignore: s.cfg.IgnoreHardware, File: s.cfg.Dir.Path(smartFile), Log: s.cfg.Log,
 	})
 	return ctx.Err()
 }
 
 // reportHost adds the hardware's risk to the evidence of each local resource, and
 // updates the host report. It runs after each sample.
-func (a *Agent) reportHost(now time.Time, targets []collect.Target) {
-	worst := a.host.hardware.Worst()
+func (s *Sampler) reportHost(now time.Time, targets []collect.Target) {
+	worst := s.hardware.Worst()
 	for i := range targets {
 		t := &targets[i]
 		if p := worst.Within(t.Spec.Policy.Horizon.D()); p >= 0.001 && !t.Remote {
-			a.reportFact(forestall.Evidence{
+			s.ReportFact(forestall.Evidence{
 				Resource: t.Resource, Signal: "host.hardware.forecast", Value: p, Cause: forestall.CauseHost, Reason: worst.Reason,
-				Vantage: a.cfg.Node, At: now.UTC(), TTL: forestall.Duration(a.assignments.Current().TTL()),
+				Vantage: s.cfg.Node, At: now.UTC(), TTL: forestall.Duration(s.cfg.Assignment().TTL()),
 			})
 		}
 	}
-	faults := a.evidence.HostFaults()
-	if a.host.samples++; a.host.samples%hostReportEvery != 1 && len(faults) == 0 {
+	faults := s.cfg.Pipeline.HostFaults()
+	if s.samples++; s.samples%hostReportEvery != 1 && len(faults) == 0 {
 		return
 	}
-	risks := append(a.evidence.HostForecasts(nodeHorizon), forestall.Evidence{Signal: "hardware." + worst.Component, Value: worst.Probability, Reason: worst.Reason})
-	r := &forestall.HostReport{Risk: nodeRisk(append(risks, faults...)), Watched: boundWatched(slices.Concat(a.host.hardware.Watched(), a.collect.Watched(), a.monitoring.Watched()))}
-	r.DiskFree = a.diskFree()
-	if old := a.host.report.Load(); old == nil || old.DiskFree != r.DiskFree || !slices.Equal(old.Risk.Why, r.Risk.Why) || !slices.Equal(old.Watched, r.Watched) {
-		a.host.report.Store(r)
+	risks := append(s.cfg.Pipeline.HostForecasts(nodeHorizon), forestall.Evidence{Signal: "hardware." + worst.Component, Value: worst.Probability, Reason: worst.Reason})
+	r := &forestall.HostReport{Risk: nodeRisk(append(risks, faults...)), Watched: boundWatched(slices.Concat(s.hardware.Watched(), s.cfg.Collector.Watched(), s.cfg.Monitoring.Watched()))}
+	r.DiskFree = s.diskFree()
+	if old := s.report.Load(); old == nil || old.DiskFree != r.DiskFree || !slices.Equal(old.Risk.Why, r.Risk.Why) || !slices.Equal(old.Watched, r.Watched) {
+		s.report.Store(r)
 	}
 }
 
@@ -104,11 +83,29 @@ func boundWatched(all []forestall.WatchedSeries) []forestall.WatchedSeries {
 
 // diskFree returns the free space for new resources, rounded up to a hundredth of the file system's
 // size so that it seldom changes. It is 0 if unknown.
-func (a *Agent) diskFree() int64 {
+func (s *Sampler) diskFree() int64 {
 	var fs unix.Statfs_t
-	if a.parts.Layout == nil || unix.Statfs(a.home.Root(), &fs) != nil || fs.Blocks < 100 {
+	if !s.cfg.ReportDiskFree || unix.Statfs(s.cfg.Dir.Root(), &fs) != nil || fs.Blocks < 100 {
 		return 0
 	}
 	step := fs.Blocks / 100
 	return int64((fs.Bavail/step+1)*step) * int64(fs.Bsize) //nolint:gosec,unconvert // no file system is that large, and the type depends on the platform
+}
+
+// reportAsGuest reports this host's evidence for the VM that the agent runs in, if any.
+func (s *Sampler) reportAsGuest(now time.Time) {
+	resources := s.cfg.Assignment().Resources
+	for i := range resources {
+		as := &resources[i]
+		if as.Own || as.Spec.GuestNode(as.Resource) != s.cfg.Node {
+			continue
+		}
+		for _, e := range s.cfg.Pipeline.Observe(collect.Batch{Resource: as.Resource.ID, At: now.UTC()}, as.Spec) {
+			// Steal time is the hypervisor's problem, and its own agent reports it.
+			if signal, ok := strings.CutPrefix(e.Signal, "host."); ok && !strings.HasPrefix(signal, "cpu.steal") {
+				e.Signal, e.Reason = forestall.GuestSignals+signal, "in the guest: "+e.Reason
+				s.cfg.Report(e)
+			}
+		}
+	}
 }

@@ -1,4 +1,4 @@
-package agent
+package sampler
 
 import (
 	"errors"
@@ -16,8 +16,8 @@ const usualFile = "usual.json"
 // keepUsualEvery bounds what a power cut costs.
 const keepUsualEvery = 10 * time.Minute
 
-func (a *Agent) loadUsual() {
-	data, err := os.ReadFile(a.home.Path(usualFile))
+func (s *Sampler) loadUsual() {
+	data, err := os.ReadFile(s.cfg.Dir.Path(usualFile))
 	if errors.Is(err, fs.ErrNotExist) {
 		return
 	}
@@ -25,19 +25,19 @@ func (a *Agent) loadUsual() {
 		data, err = durable.Unseal(data)
 	}
 	if err == nil {
-		err = a.unusual.Load(data, time.Now())
+		err = s.cfg.Unusual.Load(data, time.Now())
 	}
 	if err != nil {
-		a.log.Warn("cannot read the metric baselines; they will be learned again", "reason", a.home.Path(usualFile), "err", err)
+		s.cfg.Log.Warn("cannot read the metric baselines; they will be learned again", "reason", s.cfg.Dir.Path(usualFile), "err", err)
 	}
 }
 
-func (a *Agent) keepUsual() {
-	data, err := a.unusual.Save()
+func (s *Sampler) keepUsual() {
+	data, err := s.cfg.Unusual.Save()
 	if err == nil {
-		err = durable.WriteFile(a.home.Path(usualFile), durable.Seal(data), 0o600)
+		err = durable.WriteFile(s.cfg.Dir.Path(usualFile), durable.Seal(data), 0o600)
 	}
 	if err != nil {
-		a.log.Warn("cannot save the metric baselines; they will be learned again after a restart", "err", err)
+		s.cfg.Log.Warn("cannot save the metric baselines; they will be learned again after a restart", "err", err)
 	}
 }
