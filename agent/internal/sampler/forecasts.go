@@ -25,7 +25,7 @@ const (
 type forecastReport struct {
 	message           atomic.Pointer[forestallpb.ForecastReport]
 	reported          []evidence.Forecast
-	seedingErrors     []string // of each of them
+	seedingErrors     []string // one for each reported forecast
 	checked, composed time.Time
 }
 

@@ -21,7 +21,7 @@ import (
 const (
 	historyDir       = "history"
 	historyExtension = ".json.gz"
-	// saveHistoryEvery bounds what a power cut costs.
+	// saveHistoryEvery bounds the data that is lost in a power failure.
 	saveHistoryEvery = 30 * time.Minute
 	maxHistoryFile   = 8 << 20
 )
@@ -41,7 +41,7 @@ func (h *historyFiles) path(id forestall.ResourceID) string {
 	return filepath.Join(h.dir, string(id)+historyExtension)
 }
 
-// load reads all files. A damaged one is removed.
+// load reads all history files, and removes those that are corrupt.
 func (h *historyFiles) load() {
 	files, err := os.ReadDir(h.dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {

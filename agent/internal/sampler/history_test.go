@@ -71,7 +71,7 @@ func TestReplacementContinuesTheHistoryOfItsGroup(t *testing.T) {
 	}
 }
 
-func TestDamagedHistoryCostsOnlyItsOwnResource(t *testing.T) {
+func TestCorruptHistoryAffectsOnlyItsOwnResource(t *testing.T) {
 	h := startHistories(t.TempDir())
 	fillDisk(h, "shop-1", 0, 90*time.Hour)
 	savedFiles(t, h)
@@ -84,7 +84,7 @@ func TestDamagedHistoryCostsOnlyItsOwnResource(t *testing.T) {
 	}
 }
 
-func TestFlippedBitInAHistoryNeverChangesIt(t *testing.T) {
+func TestFlippedBitInHistoryIsDetectedOrHarmless(t *testing.T) {
 	h := startHistories(t.TempDir())
 	fillDisk(h, "shop-1", 0, time.Hour)
 	savedFiles(t, h)

@@ -58,8 +58,8 @@ func (s *Sampler) reportHost(now time.Time, targets []collect.Target) {
 	}
 }
 
-// nodeRisk combines independent risks, in whole percent. Each contributes its share of
-// what the larger ones leave.
+// nodeRisk combines independent risks, in whole percent. Starting with the largest, each adds
+// its probability times the remainder to 100.
 func nodeRisk(risks []forestall.Evidence) (r forestall.NodeRisk) {
 	slices.SortStableFunc(risks, func(a, b forestall.Evidence) int { return cmp.Compare(b.Value, a.Value) })
 	for _, e := range risks {
@@ -89,7 +89,7 @@ func (s *Sampler) diskFree() int64 {
 		return 0
 	}
 	step := fs.Blocks / 100
-	return int64((fs.Bavail/step+1)*step) * int64(fs.Bsize) //nolint:gosec,unconvert // no file system is that large, and the type depends on the platform
+	return int64((fs.Bavail/step+1)*step) * int64(fs.Bsize)
 }
 
 // reportAsGuest reports this host's evidence for the VM that the agent runs in, if any.

@@ -84,23 +84,24 @@ func (s *Sampler) HostReport() *forestall.HostReport { return s.report.Load() }
 // Forecasts returns the latest forecasts, or nil. The pointer changes when they should be sent.
 func (s *Sampler) Forecasts() *forestallpb.ForecastReport { return s.forecasts.message.Load() }
 
-// Run takes one sample of everything each second and turns it into evidence.
+// Run samples the host and all local resources every second and reports the resulting
+// evidence, until ctx ends.
 func (s *Sampler) Run(ctx context.Context) error {
 	ticks := time.NewTicker(cmp.Or(s.cfg.Every, time.Second))
 	defer ticks.Stop()
-	s.loadUsual()
-	defer s.keepUsual()
+	s.loadBaselines()
+	defer s.saveBaselines()
 	histories := &historyFiles{dir: s.cfg.Dir.Path(historyDir), pipeline: s.cfg.Pipeline, log: s.cfg.Log}
 	histories.load()
-	var recorder sync.WaitGroup
-	defer recorder.Wait()
+	var background sync.WaitGroup
+	defer background.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	recorder.Go(func() { s.cfg.Recorder.Run(ctx.Done(), s.cfg.Log) })
-	recorder.Go(func() { histories.run(ctx) })
-	recorder.Go(func() { s.cfg.Monitoring.Seed(ctx, s.cfg.Pipeline) })
-	kept := time.Now()
-	var watchers []Resource
+	background.Go(func() { s.cfg.Recorder.Run(ctx.Done(), s.cfg.Log) })
+	background.Go(func() { histories.run(ctx) })
+	background.Go(func() { s.cfg.Monitoring.Seed(ctx, s.cfg.Pipeline) })
+	saved := time.Now()
+	var resources []Resource
 	var targets []collect.Target
 	for {
 		select {
@@ -109,9 +110,9 @@ func (s *Sampler) Run(ctx context.Context) error {
 		case <-ticks.C:
 		}
 		now := time.Now()
-		watchers, targets = watchers[:0], targets[:0]
-		for _, w := range s.cfg.Resources() {
-			watchers, targets = append(watchers, w), append(targets, w.Target())
+		resources, targets = resources[:0], targets[:0]
+		for _, r := range s.cfg.Resources() {
+			resources, targets = append(resources, r), append(targets, r.Target())
 		}
 		s.cfg.Monitoring.Fill(ctx, now, targets)
 		batches := s.cfg.Collector.Sample(ctx, now, targets)
@@ -121,7 +122,7 @@ func (s *Sampler) Run(ctx context.Context) error {
 				spec = targets[i-1].Spec
 			}
 			b.At = b.At.UTC()
-			standby := i > 0 && !watchers[i-1].Active()
+			standby := i > 0 && !resources[i-1].Active()
 			b.Standby = standby
 			s.cfg.Recorder.Add(recording.Entry{At: b.At, Resource: b.Resource, Subject: recording.SubjectOf(spec), Standby: standby, Remote: b.Remote, Samples: b.Samples})
 			s.cfg.Report(s.cfg.Pipeline.Observe(b, spec)...)
@@ -134,15 +135,15 @@ func (s *Sampler) Run(ctx context.Context) error {
 		s.reportHost(now, targets)
 		s.forecasts.update(s.cfg.Pipeline, s.cfg.Monitoring, now)
 		s.reportAsGuest(now)
-		if now.Sub(kept) >= keepUsualEvery {
-			kept = now
-			s.keepUsual()
+		if now.Sub(saved) >= saveBaselinesEvery {
+			saved = now
+			s.saveBaselines()
 		}
 		s.sampled.Store(now.UnixNano())
 	}
 }
 
-// ResetDetectors discards what the detectors know about a resource.
+// ResetDetectors discards the detector state of a resource.
 func (s *Sampler) ResetDetectors(id forestall.ResourceID) {
 	s.cfg.Pipeline.Forget(id)
 	s.cfg.Recorder.Add(recording.Entry{At: time.Now(), Resource: id, Reset: true})
