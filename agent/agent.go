@@ -30,6 +30,7 @@ import (
 	"github.com/forestall/forestall/agent/collect"
 	"github.com/forestall/forestall/agent/evidence"
 	"github.com/forestall/forestall/agent/guardian"
+	"github.com/forestall/forestall/agent/internal/advice"
 	"github.com/forestall/forestall/agent/internal/assignment"
 	"github.com/forestall/forestall/agent/internal/conns"
 	"github.com/forestall/forestall/agent/internal/datadir"
@@ -145,7 +146,7 @@ type Agent struct {
 	monitoring *monitoring.Sources
 
 	assignments *assignment.Store
-	heard       atomic.Pointer[heard] // nil: nothing was
+	advice      *advice.Cache
 	watchers    *watch.Set
 	epochs      *epochs.Cache
 	guardian    Guardian
@@ -200,6 +201,7 @@ func newAgent(ctx context.Context, cfg Config, parts Parts) (_ *Agent, err error
 		err = nil
 	}
 	a.shutdown = shutdown.Load(a.home, a.log)
+	a.advice = advice.NewCache(a.assignments.Current)
 	a.outbox = outbox.New(parts.Metrics)
 	ec := evidence.Config{Node: cfg.Node, TTL: a.assignments.Current().TTL()}
 	a.evidence = evidence.New(ec)
@@ -244,7 +246,7 @@ func (a *Agent) run(ctx context.Context) error {
 	a.standing = lease.NewValidEpochs(renews.AskOne, others.CheckEpoch, clock, a.log)
 	a.standing.Set(a.assignments.Current().LeasedEpochs())
 	if a.parts.Router != nil {
-		if a.router, err = a.parts.Router(a.home.Path("routes.json"), a.standing.Valid, a.advise); err != nil {
+		if a.router, err = a.parts.Router(a.home.Path("routes.json"), a.standing.Valid, a.advice.For); err != nil {
 			return err
 		}
 	}
@@ -306,59 +308,6 @@ func (a *Agent) servers() []string {
 // dial makes a connection to a server, as this node.
 func (a *Agent) dial(address string) (*grpc.ClientConn, error) {
 	return conns.ConnectWith(address, a.keeper.Credentials(), a.parts.Dial)
-}
-
-// heard is what the leader said last of what routers share out.
-type heard struct {
-	at     time.Time
-	scores map[forestall.ResourceID]float64 // percent
-	near   map[forestall.GroupID]near
-}
-
-// near is how callers are shared out while that route is in force.
-type near struct {
-	epoch, version uint64
-	at             time.Time
-	shares         map[forestall.ResourceID]float64
-}
-
-func (a *Agent) hear(ack *forestallpb.ReportAck) {
-	a.keys.Announce(ack.GetKeysVersion())
-	a.shutdown.Update(ack.GetHandOvers())
-	a.closeFailed(ack.GetFailedEndpoints())
-	h := &heard{at: time.Now(), scores: map[forestall.ResourceID]float64{}, near: map[forestall.GroupID]near{}}
-	for _, e := range ack.GetScores() {
-		h.scores[forestall.ResourceID(e.GetResource())] = e.GetPercent()
-	}
-	for _, n := range ack.GetNear() {
-		group := forestall.GroupID(n.GetGroup())
-		if last := a.heard.Load(); len(n.GetShares()) == 0 && last != nil {
-			h.near[group] = last.near[group]
-			continue
-		}
-		told := near{epoch: n.GetEpoch(), version: n.GetVersion(), at: h.at, shares: map[forestall.ResourceID]float64{}}
-		for id, share := range n.GetShares() {
-			told.shares[forestall.ResourceID(id)] = share
-		}
-		h.near[group] = told
-	}
-	a.heard.Store(h)
-}
-
-// advise is what is known of r's endpoints besides their weights, and not too old.
-func (a *Agent) advise(r forestall.Route) routing.Advice {
-	out := routing.Advice{Adapts: a.assignments.Current().Adaptive[r.Group]}
-	h := a.heard.Load()
-	if h == nil {
-		return out
-	}
-	if time.Since(h.at) <= a.assignments.Current().TTL() {
-		out.Scores = h.scores
-	}
-	if n := h.near[r.Group]; n.epoch == r.Epoch && n.version == r.Version && time.Since(n.at) <= routing.NearFor {
-		out.Near = n.shares
-	}
-	return out
 }
 
 // told passes a task's word on. What it did is looked at without waiting for the
@@ -541,4 +490,12 @@ func (a *Agent) listen() (l net.Listener, told string) {
 		return nil, ""
 	}
 	return l, told
+}
+
+// onAck distributes the content of a leader's acknowledgement.
+func (a *Agent) onAck(ack *forestallpb.ReportAck) {
+	a.keys.Announce(ack.GetKeysVersion())
+	a.shutdown.Update(ack.GetHandOvers())
+	a.closeFailed(ack.GetFailedEndpoints())
+	a.advice.Update(ack)
 }

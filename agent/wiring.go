@@ -55,7 +55,7 @@ func (a *Agent) newUplink(servers *uplink.Servers) *uplink.Uplink {
 		OnAssignment:   a.assignments.Receive,
 		OnCrossSite:    a.assignments.ReceiveCrossSite,
 		OnTask:         func(t forestall.Task) error { return a.shutdown.Submit(a.cfg.Node, t, a.runner.Submit) },
-		OnAck:          a.hear,
+		OnAck:          a.onAck,
 		OnResultsAcked: a.runner.Ack,
 	})
 }

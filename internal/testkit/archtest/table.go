@@ -314,6 +314,11 @@ var table = []row{
 		why:   "connects the collectors to the detectors",
 	},
 	{
+		from: "agent/internal/advice",
+		may:  []string{".", "agent/internal/assignment", "api/forestallpb", "routing"},
+		why:  "a cache between the uplink and the router",
+	},
+	{
 		from: "agent/...",
 		may: []string{
 			".", "agent/...", "probes", "drivers", "scoring/detect", "scoring/forecast", "routing", "routing/proxy",

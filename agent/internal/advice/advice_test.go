@@ -1,4 +1,4 @@
-package agent
+package advice
 
 import (
 	"context"
@@ -19,37 +19,40 @@ import (
 	"github.com/forestall/forestall/routing/proxy"
 )
 
+func newCache(a *assignment.Assignment) *Cache {
+	return NewCache(func() *assignment.Assignment { return a })
+}
+
 func ack(shares map[string]float64) *forestallpb.ReportAck {
 	return &forestallpb.ReportAck{Near: []*forestallpb.NearShares{{Group: "shop", Epoch: 3, Version: 7, Shares: shares}}}
 }
 
 func TestWhatIsNearIsKnownForOneRouteAndFiveMinutes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a := &Agent{}
-		a.assignments = storeOf(&assignment.Assignment{})
+		cache := newCache(&assignment.Assignment{})
 		route := forestall.Route{Group: "shop", Epoch: 3, Version: 7}
 		knows := func(want bool, when string, r forestall.Route) {
 			t.Helper()
-			if got := a.advise(r).Near["shop-1"] == 0.9; got != want {
+			if got := cache.For(r).Near["shop-1"] == 0.9; got != want {
 				t.Errorf("%s: near is known: %v", when, got)
 			}
 		}
 		knows(false, "at first", route)
-		a.hear(ack(nil))
+		cache.Update(ack(nil))
 		knows(false, "of a leader that does not know yet", route)
-		a.hear(ack(map[string]float64{"shop-1": 0.9, "shop-2": 0.1}))
+		cache.Update(ack(map[string]float64{"shop-1": 0.9, "shop-2": 0.1}))
 		knows(true, "told", route)
 		knows(false, "of the next version", forestall.Route{Group: "shop", Epoch: 3, Version: 8})
 		knows(false, "of the next epoch", forestall.Route{Group: "shop", Epoch: 4, Version: 7})
 		time.Sleep(4 * time.Minute)
-		a.hear(ack(nil)) // a new leader
+		cache.Update(ack(nil)) // a new leader
 		knows(true, "not told anew", route)
 		time.Sleep(time.Minute)
 		knows(true, "five minutes old", route)
 		time.Sleep(time.Second)
 		knows(false, "older", route)
-		a.hear(ack(map[string]float64{"shop-1": 0.9, "shop-2": 0.1}))
-		a.hear(&forestallpb.ReportAck{})
+		cache.Update(ack(map[string]float64{"shop-1": 0.9, "shop-2": 0.1}))
+		cache.Update(&forestallpb.ReportAck{})
 		knows(false, "the leader wants the route followed", route)
 	})
 }
@@ -58,9 +61,8 @@ func TestWhatIsNearIsKnownForOneRouteAndFiveMinutes(t *testing.T) {
 func TestRequestsStayNear(t *testing.T) {
 	for _, protocol := range []string{forestall.ProtocolTCP, forestall.ProtocolHTTP} {
 		t.Run(protocol, func(t *testing.T) {
-			a := &Agent{}
-			a.assignments = storeOf(&assignment.Assignment{Adaptive: map[forestall.GroupID]bool{"shop": true}})
-			p, err := proxy.New(proxy.Config{Advise: a.advise, Log: slog.New(slog.DiscardHandler)})
+			cache := newCache(&assignment.Assignment{Adaptive: map[forestall.GroupID]bool{"shop": true}})
+			p, err := proxy.New(proxy.Config{Advise: cache.For, Log: slog.New(slog.DiscardHandler)})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -82,7 +84,7 @@ func TestRequestsStayNear(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			a.hear(ack(map[string]float64{"shop-1": 0.95, "shop-2": 0.05}))
+			cache.Update(ack(map[string]float64{"shop-1": 0.95, "shop-2": 0.05}))
 			client := http.Client{Transport: &http.Transport{DisableKeepAlives: true}}
 			got := map[string]int{}
 			for range 100 {

@@ -1,0 +1,75 @@
+// Package advice caches the leader's hints for load balancing: the Failure Scores of
+// endpoints, and the shares for locality-aware routing. Hints expire, so that routers fall
+// back to the route's weights.
+package advice
+
+import (
+	"sync/atomic"
+	"time"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/agent/internal/assignment"
+	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/routing"
+)
+
+// heard is what the leader said last of what routers share out.
+type heard struct {
+	at     time.Time
+	scores map[forestall.ResourceID]float64 // percent
+	near   map[forestall.GroupID]near
+}
+
+// near is how callers are shared out while that route is in force.
+type near struct {
+	epoch, version uint64
+	at             time.Time
+	shares         map[forestall.ResourceID]float64
+}
+
+// Cache holds the latest advice. It is safe for concurrent use.
+type Cache struct {
+	assignment func() *assignment.Assignment
+	latest     atomic.Pointer[heard] // nil before the first acknowledgement
+}
+
+// NewCache returns an empty Cache. current returns the assignment in effect.
+func NewCache(current func() *assignment.Assignment) *Cache { return &Cache{assignment: current} }
+
+// Update stores the advice in a leader's acknowledgement. A group that is listed without shares
+// keeps its previous ones.
+func (c *Cache) Update(ack *forestallpb.ReportAck) {
+	h := &heard{at: time.Now(), scores: map[forestall.ResourceID]float64{}, near: map[forestall.GroupID]near{}}
+	for _, e := range ack.GetScores() {
+		h.scores[forestall.ResourceID(e.GetResource())] = e.GetPercent()
+	}
+	for _, n := range ack.GetNear() {
+		group := forestall.GroupID(n.GetGroup())
+		if last := c.latest.Load(); len(n.GetShares()) == 0 && last != nil {
+			h.near[group] = last.near[group]
+			continue
+		}
+		told := near{epoch: n.GetEpoch(), version: n.GetVersion(), at: h.at, shares: map[forestall.ResourceID]float64{}}
+		for id, share := range n.GetShares() {
+			told.shares[forestall.ResourceID(id)] = share
+		}
+		h.near[group] = told
+	}
+	c.latest.Store(h)
+}
+
+// For is what is known of r's endpoints besides their weights, and not too old.
+func (c *Cache) For(r forestall.Route) routing.Advice {
+	out := routing.Advice{Adapts: c.assignment().Adaptive[r.Group]}
+	h := c.latest.Load()
+	if h == nil {
+		return out
+	}
+	if time.Since(h.at) <= c.assignment().TTL() {
+		out.Scores = h.scores
+	}
+	if n := h.near[r.Group]; n.epoch == r.Epoch && n.version == r.Version && time.Since(n.at) <= routing.NearFor {
+		out.Near = n.shares
+	}
+	return out
+}
