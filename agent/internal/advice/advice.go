@@ -13,15 +13,16 @@ import (
 	"github.com/forestall/forestall/routing"
 )
 
-// heard is what the leader said last of what routers share out.
-type heard struct {
+// snapshot is the advice from one acknowledgement.
+type snapshot struct {
 	at     time.Time
 	scores map[forestall.ResourceID]float64 // percent
-	near   map[forestall.GroupID]near
+	near   map[forestall.GroupID]locality
 }
 
-// near is how callers are shared out while that route is in force.
-type near struct {
+// locality holds each endpoint's share of the clients. It applies to one epoch and version of
+// a route.
+type locality struct {
 	epoch, version uint64
 	at             time.Time
 	shares         map[forestall.ResourceID]float64
@@ -30,7 +31,7 @@ type near struct {
 // Cache holds the latest advice. It is safe for concurrent use.
 type Cache struct {
 	assignment func() *assignment.Assignment
-	latest     atomic.Pointer[heard] // nil before the first acknowledgement
+	latest     atomic.Pointer[snapshot] // nil before the first acknowledgement
 }
 
 // NewCache returns an empty Cache. current returns the assignment in effect.
@@ -39,7 +40,7 @@ func NewCache(current func() *assignment.Assignment) *Cache { return &Cache{assi
 // Update stores the advice in a leader's acknowledgement. A group that is listed without shares
 // keeps its previous ones.
 func (c *Cache) Update(ack *forestallpb.ReportAck) {
-	h := &heard{at: time.Now(), scores: map[forestall.ResourceID]float64{}, near: map[forestall.GroupID]near{}}
+	h := &snapshot{at: time.Now(), scores: map[forestall.ResourceID]float64{}, near: map[forestall.GroupID]locality{}}
 	for _, e := range ack.GetScores() {
 		h.scores[forestall.ResourceID(e.GetResource())] = e.GetPercent()
 	}
@@ -49,16 +50,16 @@ func (c *Cache) Update(ack *forestallpb.ReportAck) {
 			h.near[group] = last.near[group]
 			continue
 		}
-		told := near{epoch: n.GetEpoch(), version: n.GetVersion(), at: h.at, shares: map[forestall.ResourceID]float64{}}
+		next := locality{epoch: n.GetEpoch(), version: n.GetVersion(), at: h.at, shares: map[forestall.ResourceID]float64{}}
 		for id, share := range n.GetShares() {
-			told.shares[forestall.ResourceID(id)] = share
+			next.shares[forestall.ResourceID(id)] = share
 		}
-		h.near[group] = told
+		h.near[group] = next
 	}
 	c.latest.Store(h)
 }
 
-// For is what is known of r's endpoints besides their weights, and not too old.
+// For returns the unexpired advice for a route.
 func (c *Cache) For(r forestall.Route) routing.Advice {
 	out := routing.Advice{Adapts: c.assignment().Adaptive[r.Group]}
 	h := c.latest.Load()

@@ -27,38 +27,38 @@ func ack(shares map[string]float64) *forestallpb.ReportAck {
 	return &forestallpb.ReportAck{Near: []*forestallpb.NearShares{{Group: "shop", Epoch: 3, Version: 7, Shares: shares}}}
 }
 
-func TestWhatIsNearIsKnownForOneRouteAndFiveMinutes(t *testing.T) {
+func TestLocalitySharesApplyToOneRouteForFiveMinutes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cache := newCache(&assignment.Assignment{})
 		route := forestall.Route{Group: "shop", Epoch: 3, Version: 7}
-		knows := func(want bool, when string, r forestall.Route) {
+		expectShares := func(want bool, when string, r forestall.Route) {
 			t.Helper()
 			if got := cache.For(r).Near["shop-1"] == 0.9; got != want {
-				t.Errorf("%s: near is known: %v", when, got)
+				t.Errorf("%s: shares are returned: %v", when, got)
 			}
 		}
-		knows(false, "at first", route)
+		expectShares(false, "at first", route)
 		cache.Update(ack(nil))
-		knows(false, "of a leader that does not know yet", route)
+		expectShares(false, "leader has no shares yet", route)
 		cache.Update(ack(map[string]float64{"shop-1": 0.9, "shop-2": 0.1}))
-		knows(true, "told", route)
-		knows(false, "of the next version", forestall.Route{Group: "shop", Epoch: 3, Version: 8})
-		knows(false, "of the next epoch", forestall.Route{Group: "shop", Epoch: 4, Version: 7})
+		expectShares(true, "shares received", route)
+		expectShares(false, "next route version", forestall.Route{Group: "shop", Epoch: 3, Version: 8})
+		expectShares(false, "next epoch", forestall.Route{Group: "shop", Epoch: 4, Version: 7})
 		time.Sleep(4 * time.Minute)
 		cache.Update(ack(nil)) // a new leader
-		knows(true, "not told anew", route)
+		expectShares(true, "new leader has no shares yet", route)
 		time.Sleep(time.Minute)
-		knows(true, "five minutes old", route)
+		expectShares(true, "five minutes old", route)
 		time.Sleep(time.Second)
-		knows(false, "older", route)
+		expectShares(false, "older", route)
 		cache.Update(ack(map[string]float64{"shop-1": 0.9, "shop-2": 0.1}))
 		cache.Update(&forestallpb.ReportAck{})
-		knows(false, "the leader wants the route followed", route)
+		expectShares(false, "leader no longer lists the group", route)
 	})
 }
 
-// Real sockets on loopback, by both of the router's ways.
-func TestRequestsStayNear(t *testing.T) {
+// Uses real loopback sockets, with both the TCP and the HTTP proxy.
+func TestRouterFollowsLocalityShares(t *testing.T) {
 	for _, protocol := range []string{forestall.ProtocolTCP, forestall.ProtocolHTTP} {
 		t.Run(protocol, func(t *testing.T) {
 			cache := newCache(&assignment.Assignment{Adaptive: map[forestall.GroupID]bool{"shop": true}})
@@ -92,15 +92,15 @@ func TestRequestsStayNear(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				who, _ := io.ReadAll(res.Body)
+				body, _ := io.ReadAll(res.Body)
 				res.Body.Close()
-				got[string(who)]++
+				got[string(body)]++
 			}
 			if diff := cmp.Diff(map[string]int{"shop-1": 95, "shop-2": 5}, got); diff != "" {
 				t.Error(diff)
 			}
 			if st := p.Status()[0]; st.Asked != 100 {
-				t.Errorf("%d were asked of the router", st.Asked)
+				t.Errorf("the router counted %d requests", st.Asked)
 			}
 		})
 	}
