@@ -13,6 +13,7 @@ import (
 	"github.com/forestall/forestall/agent/internal/identity"
 	"github.com/forestall/forestall/agent/internal/peers"
 	"github.com/forestall/forestall/agent/internal/prober"
+	"github.com/forestall/forestall/agent/internal/remedy"
 	"github.com/forestall/forestall/agent/internal/sampler"
 	"github.com/forestall/forestall/agent/internal/uplink"
 	"github.com/forestall/forestall/agent/internal/watch"
@@ -174,4 +175,11 @@ func (a *Agent) newSampler(unusual *evidence.Unusual, sys string) *sampler.Sampl
 		Collector: a.collect, Monitoring: a.monitoring, Pipeline: a.evidence, Unusual: unusual, Report: a.outbox.AddEvidence, Recorder: a.recorder,
 		Sys: sys, Smartctl: a.cfg.Smartctl, IgnoreHardware: a.cfg.IgnoreHardware, ReportDiskFree: a.parts.Layout != nil,
 	})
+}
+
+func (a *Agent) runRemedy(ctx context.Context, args []string, user string) (string, error) {
+	if a.parts.Remedy != nil {
+		return a.parts.Remedy(ctx, args)
+	}
+	return remedy.Run(ctx, args, user)
 }

@@ -319,6 +319,11 @@ var table = []row{
 		why:  "a cache between the uplink and the router",
 	},
 	{
+		from: "agent/internal/remedy",
+		may:  []string{"internal/host/command"},
+		why:  "runs one command",
+	},
+	{
 		from: "agent/...",
 		may: []string{
 			".", "agent/...", "probes", "drivers", "scoring/detect", "scoring/forecast", "routing", "routing/proxy",
