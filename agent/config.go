@@ -211,6 +211,9 @@ func (c Config) Check() error {
 	return faults
 }
 
+// peerPort is where agents ask each other, unless the configuration says else.
+const peerPort = "7600"
+
 // peerAddresses are where this agent listens for others, and where they ask it.
 func (c Config) peerAddresses() (listen, told string) {
 	host, port, _ := net.SplitHostPort(c.Peer)
@@ -252,9 +255,6 @@ func (c Config) token() (string, error) {
 		return "", errNoToken
 	}
 }
-
-// peerPort is where agents ask each other, unless the configuration says else.
-const peerPort = "7600"
 
 func (c Config) checkHardware(fault func(field, value, remedy string)) {
 	if c.Smartctl != "" && c.Smartctl != "off" && !filepath.IsAbs(c.Smartctl) {

@@ -3,9 +3,25 @@ package agent
 import (
 	"context"
 	"log/slog"
+	"time"
 
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/agent/act"
 	"github.com/forestall/forestall/agent/internal/guardianproc"
+	"github.com/forestall/forestall/agent/lease"
 )
+
+// Guardian stores epochs and enforces leases. Package agent/guardian implements it in
+// a separate process.
+type Guardian interface {
+	act.Admitter
+	lease.Guardian
+	Epochs(ctx context.Context) (map[forestall.GroupID]uint64, error)
+	Break(ctx context.Context, group forestall.GroupID, b forestall.BreakGlassPromotion) error
+	Glass(ctx context.Context) (map[forestall.GroupID]forestall.BreakGlassPromotion, error)
+	Promise(ctx context.Context, group forestall.GroupID, epoch uint64, ttl time.Duration, round uint64) error
+	Acquit(ctx context.Context, group forestall.GroupID, round uint64) error
+}
 
 // GuardianProcess returns a Parts.Guardian that runs the guardian as a separate
 // process, which outlives the agent. A running guardian is reused. argv returns the

@@ -14,6 +14,18 @@ import (
 	"github.com/forestall/forestall/routing"
 )
 
+// Router is a routing.Sink with a background loop.
+type Router interface {
+	routing.Sink
+	Run(ctx context.Context) error
+}
+
+// remover is a router that can forget a group's route: one whose group was
+// removed, and may come back with versions that begin anew.
+type remover interface {
+	Remove(ctx context.Context, group forestall.GroupID) error
+}
+
 // Routers applies each route to several routers. The first is the built-in router,
 // which persists the route. The others are then updated concurrently.
 type Routers []Router
@@ -60,17 +72,6 @@ func (rs Routers) SetFailed(failed []forestall.ResourceID) {
 		if r, ok := r.(routing.FailureSink); ok {
 			r.SetFailed(failed)
 		}
-	}
-}
-
-// closeFailed passes the leader's list of failed endpoints to the router.
-func (a *Agent) closeFailed(ids []string) {
-	if r, ok := a.router.(routing.FailureSink); ok {
-		failed := make([]forestall.ResourceID, len(ids))
-		for i, id := range ids {
-			failed[i] = forestall.ResourceID(id)
-		}
-		r.SetFailed(failed)
 	}
 }
 

@@ -2,15 +2,23 @@ package agent
 
 import (
 	"context"
+	"net"
+	"slices"
+	"strings"
 	"time"
 
+	"google.golang.org/grpc"
+
 	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/agent/act"
 	"github.com/forestall/forestall/agent/evidence"
 	"github.com/forestall/forestall/agent/internal/assignment"
 	"github.com/forestall/forestall/agent/internal/breakglass"
+	"github.com/forestall/forestall/agent/internal/conns"
 	"github.com/forestall/forestall/agent/internal/duplicate"
 	"github.com/forestall/forestall/agent/internal/health"
 	"github.com/forestall/forestall/agent/internal/identity"
+	"github.com/forestall/forestall/agent/internal/monitoring"
 	"github.com/forestall/forestall/agent/internal/peers"
 	"github.com/forestall/forestall/agent/internal/prober"
 	"github.com/forestall/forestall/agent/internal/remedy"
@@ -18,8 +26,8 @@ import (
 	"github.com/forestall/forestall/agent/internal/uplink"
 	"github.com/forestall/forestall/agent/internal/watch"
 	"github.com/forestall/forestall/agent/lease"
-	"github.com/forestall/forestall/api/forestallpb"
-	"github.com/forestall/forestall/internal/version"
+	"github.com/forestall/forestall/internal/backoff"
+	"github.com/forestall/forestall/internal/net/httpauth"
 )
 
 func (a *Agent) newKeys() *identity.Keys {
@@ -35,65 +43,6 @@ func (a *Agent) newKeys() *identity.Keys {
 func (a *Agent) newLeaseClient(servers *uplink.Servers) *uplink.LeaseClient {
 	crossSite := func(group forestall.GroupID) bool { return a.assignments.Current().IsCrossSite(group) }
 	return uplink.NewLeaseClient(servers, crossSite, duplicate.BootID(a.home.Root()))
-}
-
-func (a *Agent) newUplink(servers *uplink.Servers) *uplink.Uplink {
-	return uplink.New(uplink.Config{
-		Servers: servers, Outbox: a.outbox, ReportEvery: a.parts.ReportEvery, Log: a.log, Metrics: a.parts.Metrics,
-
-		Hello:          a.hello,
-		PendingResults: a.runner.Results,
-		Revision:       func() uint64 { return a.assignments.Current().Revision },
-		Routers:        a.routerStatus,
-		Host:           a.sampler.HostReport,
-		Forecasts:      a.sampler.Forecasts,
-		Annotate: func(r *forestallpb.Report) {
-			r.KeysVersion, r.RootWorkloads = a.keys.Version(), a.cfg.rootWorkloads()
-			a.shutdown.Annotate(r)
-		},
-		BeginEpochCheck: a.standing.Begin,
-
-		OnAssignment:   a.assignments.Receive,
-		OnCrossSite:    a.assignments.ReceiveCrossSite,
-		OnTask:         func(t forestall.Task) error { return a.shutdown.Submit(a.cfg.Node, t, a.runner.Submit) },
-		OnAck:          a.onAck,
-		OnResultsAcked: a.runner.Ack,
-	})
-}
-
-// hello returns the message with which this node introduces itself to the leader.
-func (a *Agent) hello(ctx context.Context) *forestallpb.Hello {
-	h := &forestallpb.Hello{
-		Node: string(a.cfg.Node), Cluster: a.node.Cluster, InstanceId: a.node.InstanceID,
-		Version: version.String(), Epochs: map[string]uint64{}, Peer: a.peerAt, Federates: true, Deltas: true,
-		Environment: string(a.node.Environment), Address: a.cfg.Address, Slots: int32(a.cfg.Slots),
-	}
-	h.BootId, h.Gossip = duplicate.BootID(a.home.Root()), a.gossipAddress()
-	h.Holdings, h.Complete = a.holdings(ctx)
-	h.CrossSite = a.assignments.Current().Message().GetCrossSite()
-	for g, e := range a.epochs.ReadAll(ctx) {
-		h.Epochs[string(g)] = e
-	}
-	return h
-}
-
-// holdings is what this node has, for servers that took up an older state; complete
-// unless the guardian does not say who writes.
-func (a *Agent) holdings(ctx context.Context) (out []*forestallpb.Holding, complete bool) {
-	ctx, cancel := context.WithTimeout(ctx, time.Second)
-	defer cancel()
-	leases, err := a.guardian.Leases(ctx)
-	for _, r := range a.assignments.Current().Message().GetResources() {
-		if !r.GetOwn() {
-			continue
-		}
-		h := &forestallpb.Holding{Resource: r.GetResource(), Spec: r.GetSpec()}
-		if l := leases[forestall.GroupID(r.GetResource().GetGroup())]; string(l.Resource) == r.GetResource().GetId() {
-			h.Writes = l.Epoch
-		}
-		out = append(out, h)
-	}
-	return out, err == nil
 }
 
 func (a *Agent) newPromoter(askLeader lease.Ask, others *peers.Client) *breakglass.Promoter {
@@ -177,9 +126,78 @@ func (a *Agent) newSampler(unusual *evidence.Unusual, sys string) *sampler.Sampl
 	})
 }
 
+func (a *Agent) newRunner(leases *lease.Keeper) (*act.Runner, error) {
+	return act.New(act.Config{
+		Node: a.cfg.Node, Host: a.cfg.Address, Drivers: a.parts.Drivers, Guardian: a.epochs, Leases: leases, Dir: a.home.Root(),
+		Dirs: a.home.Resource, Progress: a.told, Ask: a.parts.Ask, Restrict: a.cfg.allowPolicy().Restrict, Log: a.log, Metrics: a.parts.Metrics,
+		Remedy: a.runRemedy,
+		// a.watchers is not set yet, because the watchers need the runner.
+		DataDir: func(id forestall.ResourceID) string { return a.watchers.DataDir(id) },
+	})
+}
+
 func (a *Agent) runRemedy(ctx context.Context, args []string, user string) (string, error) {
 	if a.parts.Remedy != nil {
 		return a.parts.Remedy(ctx, args)
 	}
 	return remedy.Run(ctx, args, user)
+}
+
+// servers returns the servers of the last assignment, of gossip and of the configuration.
+// Any of these lists may be outdated.
+func (a *Agent) servers() []string {
+	var all []string
+	for _, s := range slices.Concat(a.assignments.Current().Servers, a.gossiped.List(), a.cfg.Servers) {
+		if !slices.Contains(all, s) {
+			all = append(all, s)
+		}
+	}
+	return all
+}
+
+// dial makes a connection to a server, as this node.
+func (a *Agent) dial(address string) (*grpc.ClientConn, error) {
+	return conns.ConnectWith(address, a.keeper.Credentials(), a.parts.Dial)
+}
+
+// listen opens the port for other agents and returns where they ask; without one
+// the writers of this node's groups have nobody's promise from here.
+func (a *Agent) listen() (l net.Listener, told string) {
+	at, told := a.cfg.peerAddresses()
+	open := a.parts.Listen
+	if open == nil {
+		open = func(address string) (net.Listener, error) { return net.Listen("tcp", address) }
+	}
+	l, err := open(at)
+	if err != nil {
+		a.log.Warn("cannot listen for other agents, so primaries of this node's groups will stop if the servers become unreachable (policy.on_control_loss); set peer in the agent configuration", "peer", at, "err", err)
+		return nil, ""
+	}
+	return l, told
+}
+
+func newMonitoring(c Config) *monitoring.Sources {
+	credentials := map[string]httpauth.Config{}
+	for _, p := range c.Prometheus {
+		credentials[strings.TrimRight(p.URL, "/")] = p.credentials()
+	}
+	return monitoring.New(monitoring.Config{Node: c.Node, Address: c.Address, Credentials: credentials, OTLP: c.OTLP != ""})
+}
+
+// serveOTLP runs the OTLP receiver until ctx is done. A port conflict must not stop the
+// agent, which holds the leases of the node's primaries.
+func (a *Agent) serveOTLP(ctx context.Context) {
+	retry := backoff.Policy{Min: time.Second, Max: time.Minute}
+	for try := 0; a.cfg.OTLP != ""; try++ {
+		l, err := net.Listen("tcp", a.cfg.OTLP)
+		if err == nil {
+			err = a.monitoring.Serve(ctx, l)
+		}
+		if err != nil {
+			a.log.Error("cannot receive OTLP metrics; free the port, or change otlp in the configuration", "err", err)
+		}
+		if retry.Wait(ctx, try) != nil {
+			return
+		}
+	}
 }

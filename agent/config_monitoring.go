@@ -1,15 +1,10 @@
 package agent
 
 import (
-	"context"
 	"fmt"
 	"net"
-	"strings"
-	"time"
 
 	"github.com/forestall/forestall/agent/internal/conns"
-	"github.com/forestall/forestall/agent/internal/monitoring"
-	"github.com/forestall/forestall/internal/backoff"
 	"github.com/forestall/forestall/internal/net/httpauth"
 )
 
@@ -42,31 +37,5 @@ func (c Config) checkMonitoring(fault func(field, value, remedy string)) {
 	}
 	if host, _, _ := net.SplitHostPort(c.OTLP); c.OTLP != "" && (!hostPort(c.OTLP) || !conns.IsLoopback(host)) {
 		fault("otlp", c.OTLP, "use a loopback address, such as localhost:4317; this endpoint has no authentication")
-	}
-}
-
-func newMonitoring(c Config) *monitoring.Sources {
-	credentials := map[string]httpauth.Config{}
-	for _, p := range c.Prometheus {
-		credentials[strings.TrimRight(p.URL, "/")] = p.credentials()
-	}
-	return monitoring.New(monitoring.Config{Node: c.Node, Address: c.Address, Credentials: credentials, OTLP: c.OTLP != ""})
-}
-
-// serveOTLP runs the OTLP receiver until ctx is done. A port conflict must not stop the
-// agent, which holds the leases of the node's primaries.
-func (a *Agent) serveOTLP(ctx context.Context) {
-	retry := backoff.Policy{Min: time.Second, Max: time.Minute}
-	for try := 0; a.cfg.OTLP != ""; try++ {
-		l, err := net.Listen("tcp", a.cfg.OTLP)
-		if err == nil {
-			err = a.monitoring.Serve(ctx, l)
-		}
-		if err != nil {
-			a.log.Error("cannot receive OTLP metrics; free the port, or change otlp in the configuration", "err", err)
-		}
-		if retry.Wait(ctx, try) != nil {
-			return
-		}
 	}
 }

@@ -1,0 +1,121 @@
+package agent
+
+import (
+	"bytes"
+	"context"
+	"slices"
+	"time"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/agent/internal/assignment"
+)
+
+// steer puts assignments in force: the one on disk first, so that nothing waits
+// for a server, then each that comes.
+func (a *Agent) steer(ctx context.Context) error {
+	defer a.prober.Stop()
+	defer a.watchers.Stop()
+	a.inForce(ctx, a.assignments.Current())
+	// While a writer moves the leader waits for sessions to come to rest.
+	ticks := time.NewTicker(restEvery)
+	ticks.Stop()
+	defer ticks.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-ticks.C:
+			if a.router != nil && openSessions(a.router.Status()) != a.saidOpen.Load() {
+				a.outbox.Wake()
+			}
+		case m := <-a.assignments.Incoming():
+			m = a.assignments.Complete(m)
+			last := a.assignments.Current()
+			if ca := m.GetFederationCa(); !bytes.Equal(ca, last.Message().GetFederationCa()) {
+				a.keys.SaveFederationCAs(ca)
+			}
+			next, err := last.Next(m)
+			if err != nil {
+				a.log.Error("cannot decode the assignment; keeping the previous one", "err", err)
+				continue
+			}
+			a.removeRoutes(ctx, next)
+			a.inForce(ctx, next)
+			a.outbox.Wake() // a move waits for the word that its route is in force
+			if err := a.assignments.Commit(next); err != nil {
+				a.log.Error("cannot save the assignment; after a restart without servers, the previous one would apply", "err", err)
+			}
+			a.outbox.Wake()
+			a.watchers.CheckNow(func(r forestall.Resource) bool { return next.GroupChanged(last, r.Group) }) // a move waits for replication positions too
+			if ticks.Stop(); next.HoldsSessions() {
+				ticks.Reset(restEvery)
+			}
+		}
+	}
+}
+
+// restEvery is how often a router that holds sessions is asked whether they have
+// come to rest; the leader is told when it was told otherwise.
+const restEvery = 5 * time.Millisecond
+
+// routerStatus returns the status of the routes for a report, and remembers its session count.
+func (a *Agent) routerStatus() []forestall.RouterStatus {
+	if a.router == nil {
+		return nil
+	}
+	st := a.router.Status()
+	a.saidOpen.Store(openSessions(st))
+	return st
+}
+
+// openSessions is how many sessions are at work through a router.
+func openSessions(status []forestall.RouterStatus) (n int64) {
+	for _, st := range status {
+		for _, e := range st.Endpoints {
+			n += int64(e.Open)
+		}
+	}
+	return n
+}
+
+// removeRoutes takes away what the leader does not name any more.
+func (a *Agent) removeRoutes(ctx context.Context, next *assignment.Assignment) {
+	r, ok := a.router.(remover)
+	if !ok {
+		return
+	}
+	for _, st := range a.router.Status() {
+		if slices.ContainsFunc(next.Routes, func(r forestall.Route) bool { return r.Group == st.Group }) {
+			continue
+		}
+		if err := r.Remove(ctx, st.Group); err != nil {
+			a.log.Warn("route not removed", "group", st.Group, "err", err)
+		}
+	}
+}
+
+// inForce makes router, watchers and probers fit next.
+func (a *Agent) inForce(ctx context.Context, next *assignment.Assignment) {
+	if a.router != nil {
+		a.standing.Watch(ctx, next.LeasedEpochs())
+		for _, r := range next.Routes {
+			if err := a.router.Apply(ctx, r); err != nil {
+				a.log.Warn("route not applied", "group", r.Group, "err", err)
+			}
+		}
+	}
+	removed := a.watchers.Apply(ctx, next)
+	a.prober.Apply(ctx, next)
+	// State is dropped last, because a running watcher or probe would create it again.
+	for _, id := range removed {
+		a.outbox.Forget(id)
+		a.sampler.ResetDetectors(id)
+		a.runner.Forget(id)
+		a.shutdown.Forget(id)
+	}
+	for _, old := range a.assignments.Current().Resources {
+		if !old.Own && !slices.ContainsFunc(next.Resources, func(as assignment.Assigned) bool { return as.Resource.ID == old.Resource.ID }) {
+			a.sampler.ResetDetectors(old.Resource.ID)
+		}
+	}
+}

@@ -1,0 +1,100 @@
+package agent
+
+import (
+	"context"
+	"time"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/agent/internal/duplicate"
+	"github.com/forestall/forestall/agent/internal/uplink"
+	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/internal/version"
+	"github.com/forestall/forestall/routing"
+)
+
+func (a *Agent) newUplink(servers *uplink.Servers) *uplink.Uplink {
+	return uplink.New(uplink.Config{
+		Servers: servers, Outbox: a.outbox, ReportEvery: a.parts.ReportEvery, Log: a.log, Metrics: a.parts.Metrics,
+
+		Hello:          a.hello,
+		PendingResults: a.runner.Results,
+		Revision:       func() uint64 { return a.assignments.Current().Revision },
+		Routers:        a.routerStatus,
+		Host:           a.sampler.HostReport,
+		Forecasts:      a.sampler.Forecasts,
+		Annotate: func(r *forestallpb.Report) {
+			r.KeysVersion, r.RootWorkloads = a.keys.Version(), a.cfg.rootWorkloads()
+			a.shutdown.Annotate(r)
+		},
+		BeginEpochCheck: a.standing.Begin,
+
+		OnAssignment:   a.assignments.Receive,
+		OnCrossSite:    a.assignments.ReceiveCrossSite,
+		OnTask:         func(t forestall.Task) error { return a.shutdown.Submit(a.cfg.Node, t, a.runner.Submit) },
+		OnAck:          a.onAck,
+		OnResultsAcked: a.runner.Ack,
+	})
+}
+
+// hello returns the message with which this node introduces itself to the leader.
+func (a *Agent) hello(ctx context.Context) *forestallpb.Hello {
+	h := &forestallpb.Hello{
+		Node: string(a.cfg.Node), Cluster: a.node.Cluster, InstanceId: a.node.InstanceID,
+		Version: version.String(), Epochs: map[string]uint64{}, Peer: a.peerAt, Federates: true, Deltas: true,
+		Environment: string(a.node.Environment), Address: a.cfg.Address, Slots: int32(a.cfg.Slots),
+	}
+	h.BootId, h.Gossip = duplicate.BootID(a.home.Root()), a.gossipAddress()
+	h.Holdings, h.Complete = a.holdings(ctx)
+	h.CrossSite = a.assignments.Current().Message().GetCrossSite()
+	for g, e := range a.epochs.ReadAll(ctx) {
+		h.Epochs[string(g)] = e
+	}
+	return h
+}
+
+// holdings is what this node has, for servers that took up an older state; complete
+// unless the guardian does not say who writes.
+func (a *Agent) holdings(ctx context.Context) (out []*forestallpb.Holding, complete bool) {
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	leases, err := a.guardian.Leases(ctx)
+	for _, r := range a.assignments.Current().Message().GetResources() {
+		if !r.GetOwn() {
+			continue
+		}
+		h := &forestallpb.Holding{Resource: r.GetResource(), Spec: r.GetSpec()}
+		if l := leases[forestall.GroupID(r.GetResource().GetGroup())]; string(l.Resource) == r.GetResource().GetId() {
+			h.Writes = l.Epoch
+		}
+		out = append(out, h)
+	}
+	return out, err == nil
+}
+
+// onAck distributes the content of a leader's acknowledgement.
+func (a *Agent) onAck(ack *forestallpb.ReportAck) {
+	a.keys.Announce(ack.GetKeysVersion())
+	a.shutdown.Update(ack.GetHandOvers())
+	a.closeFailed(ack.GetFailedEndpoints())
+	a.advice.Update(ack)
+}
+
+// closeFailed passes the leader's list of failed endpoints to the router.
+func (a *Agent) closeFailed(ids []string) {
+	if r, ok := a.router.(routing.FailureSink); ok {
+		failed := make([]forestall.ResourceID, len(ids))
+		for i, id := range ids {
+			failed[i] = forestall.ResourceID(id)
+		}
+		r.SetFailed(failed)
+	}
+}
+
+// told passes a task's word on. What it did is looked at without waiting for the
+// next second, because the leader's next step may wait for what is seen then.
+func (a *Agent) told(r forestall.TaskResult) {
+	a.outbox.AddTask(r)
+	if r.Done {
+		a.watchers.CheckNow(func(forestall.Resource) bool { return true })
+	}
+}
