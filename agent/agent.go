@@ -59,10 +59,10 @@ type Parts struct {
 	Drivers map[string]drivers.Driver
 	Probes  map[string]probes.Probe
 	Ask     act.Ask
-	// Router creates the node's router, which persists its routes in file. stands reports
+	// Router creates the node's router, which persists its routes in file. epochValid reports
 	// whether a group's epoch is still valid. advise returns load-balancing hints for a
 	// route.
-	Router func(file string, stands func(forestall.GroupID, uint64) bool, advise func(forestall.Route) routing.Advice) (Router, error)
+	Router func(file string, epochValid func(forestall.GroupID, uint64) bool, advise func(forestall.Route) routing.Advice) (Router, error)
 	// Guardian returns the guardian whose state is in dir, and a function that keeps it
 	// running.
 	Guardian func(dir string) (Guardian, func(ctx context.Context) error, error)
@@ -101,7 +101,7 @@ type Agent struct {
 	log   *slog.Logger
 
 	// newAgent sets these.
-	home        datadir.Dir
+	dir         datadir.Dir
 	node        identity.Node
 	keeper      *tlsx.Keeper
 	assignments *assignment.Store
@@ -116,18 +116,18 @@ type Agent struct {
 	sampler     *sampler.Sampler
 
 	// run sets these before it starts the goroutines that use them.
-	guardian Guardian
-	epochs   *epochs.Cache
-	runner   *act.Runner
-	watchers *watch.Set
-	standing *lease.ValidEpochs
-	router   Router         // nil without Parts.Router
-	gossip   *gossip.Gossip // nil without Config.Gossip
-	keys     *identity.Keys
-	peerAt   string // advertised address of the peer API; empty if it is not served
+	guardian    Guardian
+	epochs      *epochs.Cache
+	runner      *act.Runner
+	watchers    *watch.Set
+	validEpochs *lease.ValidEpochs
+	router      Router         // nil without Parts.Router
+	gossip      *gossip.Gossip // nil without Config.Gossip
+	keys        *identity.Keys
+	peerAddress string // advertised address of the peer API; empty if it is not served
 
-	gossiped uplink.GossipedServers
-	saidOpen atomic.Int64 // active sessions in the latest report
+	gossiped         uplink.GossipedServers
+	reportedSessions atomic.Int64 // active sessions in the latest report
 }
 
 // Run runs the agent until ctx is cancelled or it fails, and waits for all of its
@@ -145,7 +145,7 @@ func Run(ctx context.Context, cfg Config, parts Parts) error {
 	if err != nil {
 		return err
 	}
-	copies := duplicate.Detector{Dir: a.home, Node: a.node, Address: cfg.Address, Servers: a.servers, Dial: a.dial, Log: a.log}
+	copies := duplicate.Detector{Dir: a.dir, Node: a.node, Address: cfg.Address, Servers: a.servers, Dial: a.dial, Log: a.log}
 	if err = copies.WaitWhileCopy(ctx); err == nil {
 		err = a.run(netallow.With(ctx, cfg.Addresses()))
 	}
@@ -155,32 +155,32 @@ func Run(ctx context.Context, cfg Config, parts Parts) error {
 	if ctx.Err() != nil && errors.Is(err, context.Canceled) {
 		err = nil
 	}
-	return errors.Join(err, a.home.Close())
+	return errors.Join(err, a.dir.Close())
 }
 
 func newAgent(ctx context.Context, cfg Config, parts Parts) (_ *Agent, err error) {
 	a := &Agent{cfg: cfg, parts: parts, log: parts.Log}
-	if a.home, err = datadir.Open(cfg.DataDir); err != nil {
+	if a.dir, err = datadir.Open(cfg.DataDir); err != nil {
 		return nil, err
 	}
 	defer func() {
 		if err != nil {
-			err = errors.Join(err, a.home.Close())
+			err = errors.Join(err, a.dir.Close())
 		}
 	}()
-	if a.node, a.keeper, err = identity.Establish(ctx, a.home, cfg.identity(parts.Dial, a.log)); err != nil {
+	if a.node, a.keeper, err = identity.Establish(ctx, a.dir, cfg.identity(parts.Dial, a.log)); err != nil {
 		return nil, err
 	}
-	if a.assignments, err = assignment.Open(a.home); err != nil {
+	if a.assignments, err = assignment.Open(a.dir); err != nil {
 		a.log.Warn("the last assignment is unreadable; waiting for the next", "err", err)
 		err = nil
 	}
-	a.shutdown = shutdown.Load(a.home, a.log)
+	a.shutdown = shutdown.Load(a.dir, a.log)
 	a.advice = advice.NewCache(a.assignments.Current)
 	a.outbox = outbox.New(parts.Metrics)
 	ec := evidence.Config{Node: cfg.Node, TTL: a.assignments.Current().TTL()}
 	a.evidence = evidence.New(ec)
-	a.recorder = recording.NewDirectory(a.home.Path("recordings"), cfg.Node, cfg.Record.D())
+	a.recorder = recording.NewDirectory(a.dir.Path("recordings"), cfg.Node, cfg.Record.D())
 	a.prober = a.newProber()
 	cc := collect.Config{Dir: cfg.DataDir, Address: cfg.Address, RTT: a.rtt, Logger: a.log, Metrics: parts.Metrics}
 	if parts.Collect != nil {
@@ -195,17 +195,17 @@ func newAgent(ctx context.Context, cfg Config, parts Parts) (_ *Agent, err error
 func (a *Agent) run(ctx context.Context) error {
 	defer a.collect.Close()
 	defer a.monitoring.Close()
-	guard, keep, err := a.parts.Guardian(a.home.Path("guardian"))
+	guard, keep, err := a.parts.Guardian(a.dir.Path("guardian"))
 	if err != nil {
 		return err
 	}
 	a.guardian, a.epochs = guard, epochs.NewCache(guard)
 	servers := uplink.NewServers(a.servers, a.dial)
 	defer servers.Close()
-	renews := a.newLeaseClient(servers)
-	others := peers.NewClient(a.peerConfig())
-	defer others.Close()
-	leases := lease.New(guard, renews.Renew, others, a.log, a.parts.Metrics)
+	leaseClient := a.newLeaseClient(servers)
+	peerClient := peers.NewClient(a.peerConfig())
+	defer peerClient.Close()
+	leases := lease.New(guard, leaseClient.Renew, peerClient, a.log, a.parts.Metrics)
 	if a.runner, err = a.newRunner(leases); err != nil {
 		return err
 	}
@@ -214,10 +214,10 @@ func (a *Agent) run(ctx context.Context) error {
 	if clock == nil {
 		clock = guardian.Now
 	}
-	a.standing = lease.NewValidEpochs(renews.AskOne, others.CheckEpoch, clock, a.log)
-	a.standing.Set(a.assignments.Current().LeasedEpochs())
+	a.validEpochs = lease.NewValidEpochs(leaseClient.AskOne, peerClient.CheckEpoch, clock, a.log)
+	a.validEpochs.Set(a.assignments.Current().LeasedEpochs())
 	if a.parts.Router != nil {
-		if a.router, err = a.parts.Router(a.home.Path("routes.json"), a.standing.Valid, a.advice.For); err != nil {
+		if a.router, err = a.parts.Router(a.dir.Path("routes.json"), a.validEpochs.Valid, a.advice.For); err != nil {
 			return err
 		}
 	}
@@ -230,9 +230,9 @@ func (a *Agent) run(ctx context.Context) error {
 	defer stopRenewing()
 	healthServer := a.newHealthServer()
 	group, ctx := errgroup.WithContext(ctx)
-	if l, at := a.listen(); l != nil {
-		a.peerAt = at
-		server := peers.NewServer(a.peerConfig(), a.newPromoter(renews.Ask, others))
+	if l, at := a.listenForPeers(); l != nil {
+		a.peerAddress = at
+		server := peers.NewServer(a.peerConfig(), a.newPromoter(leaseClient.Ask, peerClient))
 		group.Go(func() error { return server.Serve(ctx, l) })
 	}
 	if a.router != nil {
@@ -244,10 +244,10 @@ func (a *Agent) run(ctx context.Context) error {
 	if keep != nil {
 		group.Go(func() error { return keep(ctx) })
 	}
-	group.Go(func() error { others.Preconnect(ctx); return nil })
-	group.Go(func() error { return a.standing.Run(ctx) })
+	group.Go(func() error { peerClient.Preconnect(ctx); return nil })
+	group.Go(func() error { return a.validEpochs.Run(ctx) })
 	group.Go(func() error { return a.runner.Run(ctx) })
-	group.Go(func() error { return a.steer(ctx) })
+	group.Go(func() error { return a.applyAssignments(ctx) })
 	group.Go(func() error { return a.sampler.Run(ctx) })
 	group.Go(func() error { return a.sampler.WatchHardware(ctx) })
 	group.Go(func() error { return a.newUplink(servers).Run(ctx) })

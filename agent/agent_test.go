@@ -43,48 +43,49 @@ import (
 	"github.com/forestall/forestall/routing"
 )
 
-// office admits nodes by token, once each.
-type office struct {
+// enroller is a fake enrollment service. It issues a certificate for the join token, or to a
+// node that presents its current one.
+type enroller struct {
 	forestallpb.UnimplementedEnrollmentServer
 	ca    *tlsx.CA
 	token tlsx.JoinToken
 
-	mu       sync.Mutex // guards all below
-	admitted []string
-	lose     int           // answers that get lost on the way
-	life     time.Duration // of what it issues; 0: a day
+	mu            sync.Mutex // guards all below
+	admitted      []string
+	lostResponses int           // number of responses to drop
+	validity      time.Duration // of issued certificates; 0 means a day
 }
 
-func (o *office) Enroll(ctx context.Context, r *forestallpb.EnrollRequest) (*forestallpb.EnrollResponse, error) {
+func (o *enroller) Enroll(ctx context.Context, r *forestallpb.EnrollRequest) (*forestallpb.EnrollResponse, error) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	var proved tlsx.Identity
+	var authenticated tlsx.Identity
 	if p, ok := peer.FromContext(ctx); ok {
-		proved, _ = tlsx.IdentityOf(p.AuthInfo.(credentials.TLSInfo).State)
+		authenticated, _ = tlsx.IdentityOf(p.AuthInfo.(credentials.TLSInfo).State)
 	}
-	if r.GetToken() != o.token.String() && (r.GetToken() != "" || proved.Name != r.GetName()) {
+	if r.GetToken() != o.token.String() && (r.GetToken() != "" || authenticated.Name != r.GetName()) {
 		return nil, convert.Status(forestall.ErrPermissionDenied).Err()
 	}
-	chain, err := o.ca.Issue(r.GetCsr(), tlsx.Identity{Cluster: o.ca.Cluster(), Role: tlsx.RoleAgent, Name: r.GetName()}, nil, nil, cmp.Or(o.life, 24*time.Hour))
+	chain, err := o.ca.Issue(r.GetCsr(), tlsx.Identity{Cluster: o.ca.Cluster(), Role: tlsx.RoleAgent, Name: r.GetName()}, nil, nil, cmp.Or(o.validity, 24*time.Hour))
 	if err != nil {
 		return nil, err
 	}
 	o.admitted = append(o.admitted, r.GetName()+" "+r.GetInstanceId())
-	if o.lose > 0 {
-		o.lose--
+	if o.lostResponses > 0 {
+		o.lostResponses--
 		return nil, status.Error(codes.Unavailable, "the connection broke")
 	}
 	return &forestallpb.EnrollResponse{Certificate: chain, Ca: o.ca.CertificatePEM(), Cluster: o.ca.Cluster(), Environment: "east", GossipKey: make([]byte, 32)}, nil
 }
 
-// secure makes a cluster whose servers speak mTLS and admit nodes.
-func secure(t *testing.T, name string, servers ...string) (*fakeserver.Cluster, *office) {
+// newTLSCluster starts fake servers that use mutual TLS and enroll nodes.
+func newTLSCluster(t *testing.T, name string, servers ...string) (*fakeserver.Cluster, *enroller) {
 	t.Helper()
 	ca, err := tlsx.NewCA(name)
 	if err != nil {
 		t.Fatal(err)
 	}
-	o := &office{ca: ca}
+	o := &enroller{ca: ca}
 	if o.token, err = tlsx.NewToken("t1", ca.CertificatePEM()); err != nil {
 		t.Fatal(err)
 	}
@@ -108,37 +109,37 @@ func secure(t *testing.T, name string, servers ...string) (*fakeserver.Cluster, 
 		[]grpc.ServerOption{grpc.Creds(credentials.NewTLS(trust))}, servers...), o
 }
 
-// plant is everything around one agent.
-type plant struct {
+// fixture holds the configuration and the fake parts of one agent.
+type fixture struct {
 	t      *testing.T
 	c      *fakeserver.Cluster
 	cfg    Config
 	driver *fake.Driver
 	policy forestall.WriterPolicy
-	router *recorder
+	router *fakeRouter
 	stop   func() error
 
 	mu     sync.Mutex // guards probed
 	probed map[forestall.ResourceID]int
 }
 
-// recorder is a router that only remembers.
-type recorder struct {
+// fakeRouter only records routes.
+type fakeRouter struct {
 	mu      sync.Mutex // guards routes
 	routes  map[forestall.GroupID]forestall.Route
 	removed []forestall.GroupID
-	open    int // sessions at work, of each group
+	open    int // active sessions in each group
 }
 
-func (r *recorder) busy(open int) {
+func (r *fakeRouter) setOpen(open int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.open = open
 }
 
-func (r *recorder) Run(ctx context.Context) error { <-ctx.Done(); return nil }
+func (r *fakeRouter) Run(ctx context.Context) error { <-ctx.Done(); return nil }
 
-func (r *recorder) Apply(_ context.Context, route forestall.Route) error {
+func (r *fakeRouter) Apply(_ context.Context, route forestall.Route) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.routes == nil {
@@ -148,7 +149,7 @@ func (r *recorder) Apply(_ context.Context, route forestall.Route) error {
 	return nil
 }
 
-func (r *recorder) Remove(_ context.Context, group forestall.GroupID) error {
+func (r *fakeRouter) Remove(_ context.Context, group forestall.GroupID) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	delete(r.routes, group)
@@ -156,7 +157,7 @@ func (r *recorder) Remove(_ context.Context, group forestall.GroupID) error {
 	return nil
 }
 
-func (r *recorder) Status() []forestall.RouterStatus {
+func (r *fakeRouter) Status() []forestall.RouterStatus {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	var out []forestall.RouterStatus
@@ -166,24 +167,24 @@ func (r *recorder) Status() []forestall.RouterStatus {
 	return out
 }
 
-// version is that of the group's route now, 0 when there is none; gone lists the
-// groups whose routes were taken away.
-func (r *recorder) version(group forestall.GroupID) (version uint64, gone []forestall.GroupID) {
+// version returns the version of the group's route, or 0 if there is none, and the groups
+// whose routes were removed.
+func (r *fakeRouter) version(group forestall.GroupID) (version uint64, gone []forestall.GroupID) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.routes[group].Version, slices.Clone(r.removed)
 }
 
-func newPlant(t *testing.T, c *fakeserver.Cluster, servers ...string) *plant {
+func newFixture(t *testing.T, c *fakeserver.Cluster, servers ...string) *fixture {
 	cfg := DefaultConfig()
 	cfg.Node, cfg.Address, cfg.DataDir, cfg.Servers = "east-1", "127.0.0.1", filepath.Join(t.TempDir(), "data"), servers
 	for i, s := range servers {
 		cfg.Servers[i] = s + ":1"
 	}
-	return &plant{t: t, c: c, cfg: cfg, driver: &fake.Driver{}, policy: forestall.Multi, router: &recorder{}, probed: map[forestall.ResourceID]int{}}
+	return &fixture{t: t, c: c, cfg: cfg, driver: &fake.Driver{}, policy: forestall.Multi, router: &fakeRouter{}, probed: map[forestall.ResourceID]int{}}
 }
 
-func (p *plant) parts() Parts {
+func (p *fixture) parts() Parts {
 	return Parts{
 		Drivers: map[string]drivers.Driver{"fake": p.driver},
 		Probes: map[string]probes.Probe{"fake": func(_ context.Context, t probes.Target) probes.Result {
@@ -198,7 +199,7 @@ func (p *plant) parts() Parts {
 		Guardian: func(dir string) (Guardian, func(context.Context) error, error) {
 			g, err := guardian.New(guardian.Config{
 				Dir: dir, Log: slog.New(slog.DiscardHandler),
-				Clock: func() guardian.Clock { // the bubble's
+				Clock: func() guardian.Clock { // the synctest clock
 					now := time.Duration(time.Now().UnixNano())
 					return guardian.Clock{Mono: now, Boot: now, Wall: now}
 				},
@@ -207,7 +208,7 @@ func (p *plant) parts() Parts {
 			return g, g.Run, err
 		},
 		Log: slog.New(slog.DiscardHandler), Metrics: prometheus.NewRegistry(),
-		Listen: func(string) (net.Listener, error) { return nil, errors.New("nobody else is here") },
+		Listen: func(string) (net.Listener, error) { return nil, errors.New("no peers in this test") },
 		Dial: func(ctx context.Context, address string) (net.Conn, error) {
 			host, _, _ := net.SplitHostPort(address)
 			l := p.c.Servers[host]
@@ -219,29 +220,29 @@ func (p *plant) parts() Parts {
 	}
 }
 
-func (p *plant) start() {
+func (p *fixture) start() {
 	ctx, cancel := context.WithCancel(p.t.Context())
 	done := make(chan error, 1)
 	go func() { done <- Run(ctx, p.cfg, p.parts()) }()
 	p.stop = func() error { cancel(); return <-done }
 }
 
-func (p *plant) count(id forestall.ResourceID) int {
+func (p *fixture) count(id forestall.ResourceID) int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.probed[id]
 }
 
-func (p *plant) group() forestall.GroupSpec {
+func (p *fixture) group() forestall.GroupSpec {
 	return forestall.GroupSpec{
 		ID: "shop", Kind: forestall.Service, Driver: "fake", WriterPolicy: p.policy, Home: "east",
 		Probes: []forestall.ProbeSpec{{Name: "work", Type: "fake"}},
 	}.WithDefaults()
 }
 
-// work is an order to start shop-1, and an assignment of it, of a peer's
-// resource and of a route.
-func (p *plant) work(revision uint64) []*forestallpb.ConnectResponse {
+// work returns a task that starts shop-1, and an assignment with shop-1, a resource on another
+// node and a route.
+func (p *fixture) work(revision uint64) []*forestallpb.ConnectResponse {
 	spec, err := json.Marshal(p.group())
 	if err != nil {
 		p.t.Fatal(err)
@@ -266,17 +267,17 @@ func (p *plant) work(revision uint64) []*forestallpb.ConnectResponse {
 	}
 }
 
-func TestAnAgentRenewsItsCertificateAndKeepsItsStream(t *testing.T) {
+func TestCertificateRenewalKeepsStreamOpen(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c, o := secure(t, "prod", "s1", "s2")
-		o.life = 2 * time.Minute
-		p := newPlant(t, c, "s1", "s2")
+		c, o := newTLSCluster(t, "prod", "s1", "s2")
+		o.validity = 2 * time.Minute
+		p := newFixture(t, c, "s1", "s2")
 		p.cfg.JoinToken = o.token.String()
 		p.start()
-		time.Sleep(5 * time.Minute) // the first one has ended
+		time.Sleep(5 * time.Minute) // longer than the first certificate's validity
 		o.mu.Lock()
 		if n := len(o.admitted); n < 3 || n > 7 {
-			t.Errorf("certificates of two minutes: %d in five minutes", n)
+			t.Errorf("%d two-minute certificates were issued in five minutes", n)
 		}
 		o.mu.Unlock()
 		c.Do(func() {
@@ -294,10 +295,10 @@ func TestAnAgentRenewsItsCertificateAndKeepsItsStream(t *testing.T) {
 		if err := p.stop(); err != nil {
 			t.Error(err)
 		}
-		time.Sleep(time.Hour) // switched off, and forgotten
+		time.Sleep(time.Hour) // the certificate expires while the agent is stopped
 		p.start()
 		if err := p.stop(); err == nil || !strings.Contains(err.Error(), "join again with a new token") {
-			t.Errorf("with a certificate that has ended: %v", err)
+			t.Errorf("with an expired certificate: %v", err)
 		}
 		if err := os.RemoveAll(filepath.Join(p.cfg.DataDir, "tls")); err != nil {
 			t.Fatal(err)
@@ -306,7 +307,7 @@ func TestAnAgentRenewsItsCertificateAndKeepsItsStream(t *testing.T) {
 		time.Sleep(time.Second)
 		c.Do(func() {
 			if c.Got.Hellos != 3 {
-				t.Errorf("it did not join again: %d hellos", c.Got.Hellos)
+				t.Errorf("the agent did not join again: %d hellos", c.Got.Hellos)
 			}
 		})
 		if err := p.stop(); err != nil {
@@ -315,10 +316,10 @@ func TestAnAgentRenewsItsCertificateAndKeepsItsStream(t *testing.T) {
 	})
 }
 
-func TestALifeOfAnAgent(t *testing.T) {
+func TestAgentWorksThroughServerOutageAndRestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c, o := secure(t, "prod", "s1", "s2")
-		p := newPlant(t, c, "s1", "s2")
+		c, o := newTLSCluster(t, "prod", "s1", "s2")
+		p := newFixture(t, c, "s1", "s2")
 		p.cfg.JoinToken = o.token.String()
 		c.Greet = p.work(10)
 		p.start()
@@ -336,20 +337,20 @@ func TestALifeOfAnAgent(t *testing.T) {
 			t.Fatal("the task was not done")
 		}
 		if p.router.Status() == nil {
-			t.Error("the route is not in force")
+			t.Error("the route was not applied")
 		}
 		c.Do(func() {
 			if !slices.Contains(c.Got.Tasks, "op/1") || c.Got.Observed["shop-1"].GetRunning() != "yes" || c.Got.Observed["shop-1"].GetEpoch() != 3 {
 				t.Errorf("reported %+v", c.Got)
 			}
 			if c.Got.Signals["shop-1"]["probe.work"] == 0 || c.Got.Signals["shop-2"]["probe.work"] == 0 {
-				t.Errorf("probes said %v", c.Got.Signals)
+				t.Errorf("probe evidence: %v", c.Got.Signals)
 			}
 			if _, ok := c.Got.Observed["shop-2"]; ok {
 				t.Error("an agent observes a resource of another node")
 			}
 			if len(c.Got.Hard) != 0 {
-				t.Errorf("hard evidence of what runs: %v", c.Got.Hard)
+				t.Errorf("hard evidence for a running resource: %v", c.Got.Hard)
 			}
 		})
 
@@ -357,7 +358,7 @@ func TestALifeOfAnAgent(t *testing.T) {
 		synctest.Wait()
 		c.Do(func() {
 			if !slices.Equal(c.Got.Hard, []forestall.ResourceID{"shop-1"}) {
-				t.Errorf("at once after the death: %v", c.Got.Hard)
+				t.Errorf("immediately after the kill: %v", c.Got.Hard)
 			}
 		})
 
@@ -371,8 +372,8 @@ func TestALifeOfAnAgent(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		p.cfg.JoinToken = "" // it needs none any more
-		p.router = &recorder{}
+		p.cfg.JoinToken = "" // a node that has joined needs no token
+		p.router = &fakeRouter{}
 		before = p.count("shop-1")
 		p.start()
 		time.Sleep(30 * time.Second)
@@ -387,7 +388,7 @@ func TestALifeOfAnAgent(t *testing.T) {
 		time.Sleep(2500 * time.Millisecond)
 		c.Do(func() {
 			if !slices.Contains(c.Got.Hard, "shop-1") {
-				t.Error("the leader that came back does not hear of the dead resource")
+				t.Error("the exit was not reported to the new leader")
 			}
 			if n := len(p.driver.Calls()); n != 1 {
 				t.Errorf("the task was done %d times", n)
@@ -411,8 +412,9 @@ func TestALifeOfAnAgent(t *testing.T) {
 	})
 }
 
-// hold is an assignment that holds all work back.
-func (p *plant) hold(revision, version uint64) *forestallpb.ConnectResponse {
+// hold returns an assignment whose route has no endpoint with a weight, so that routers queue
+// sessions.
+func (p *fixture) hold(revision, version uint64) *forestallpb.ConnectResponse {
 	m := p.work(revision)[1]
 	a := m.GetAssignment()
 	a.Leased = []string{"shop"}
@@ -422,17 +424,17 @@ func (p *plant) hold(revision, version uint64) *forestallpb.ConnectResponse {
 	return m
 }
 
-func TestWhileWorkIsHeldBackTheLeaderHearsWithin10MillisecondsThatTheLastSessionRests(t *testing.T) {
+func TestDrainedSessionsAreReportedWithin10Milliseconds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c, o := secure(t, "prod", "s1")
-		p := newPlant(t, c, "s1")
+		c, o := newTLSCluster(t, "prod", "s1")
+		p := newFixture(t, c, "s1")
 		p.policy, p.cfg.JoinToken = forestall.Single, o.token.String()
 		c.Greet = p.work(10)
 		p.start()
 		time.Sleep(5*time.Second + 300*time.Millisecond)
-		for i, after := range []time.Duration{200 * time.Millisecond, 6 * time.Millisecond, time.Millisecond} { // the first of them is slow
+		for i, after := range []time.Duration{200 * time.Millisecond, 6 * time.Millisecond, time.Millisecond} { // how long the sessions stay active
 			revision := uint64(11 + 2*i)
-			p.router.busy(2)
+			p.router.setOpen(2)
 			var end *fakeserver.Stream
 			c.Do(func() {
 				for s := range c.Streams {
@@ -443,12 +445,12 @@ func TestWhileWorkIsHeldBackTheLeaderHearsWithin10MillisecondsThatTheLastSession
 				t.Fatal(err)
 			}
 			time.Sleep(after)
-			p.router.busy(0)
+			p.router.setOpen(0)
 			time.Sleep(10 * time.Millisecond)
 			synctest.Wait()
 			c.Do(func() {
 				if c.Got.Open != 0 || c.Got.Route != revision {
-					t.Errorf("10 ms after the last session came to rest, %v after the hold, the leader knows of %d at work, by route %d", after, c.Got.Open, c.Got.Route)
+					t.Errorf("10 ms after the last session became idle, %v after the hold, the leader has %d active sessions and route version %d", after, c.Got.Open, c.Got.Route)
 				}
 			})
 			time.Sleep(3 * time.Second)
@@ -459,19 +461,19 @@ func TestWhileWorkIsHeldBackTheLeaderHearsWithin10MillisecondsThatTheLastSession
 	})
 }
 
-func TestWhatAnOperationWaitsForIsLookedAtOftenForThreeSeconds(t *testing.T) {
+func TestClaimedResourceIsCheckedOftenForThreeSeconds(t *testing.T) {
 	for _, tt := range []struct {
-		claim forestall.OperationID
-		phase forestall.Phase
-		heard bool // within 100 ms of the change
+		claim    forestall.OperationID
+		phase    forestall.Phase
+		reported bool // within 100 ms of the change
 	}{
 		{"op", forestall.Steady, true},
-		{"op", forestall.Activating, false}, // the result of the order says so
+		{"op", forestall.Activating, false}, // this phase waits for a task result instead
 		{"", forestall.Steady, false},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			c, o := secure(t, "prod", "s1")
-			p := newPlant(t, c, "s1")
+			c, o := newTLSCluster(t, "prod", "s1")
+			p := newFixture(t, c, "s1")
 			p.cfg.JoinToken = o.token.String()
 			c.Greet = p.work(10)
 			p.start()
@@ -496,8 +498,8 @@ func TestWhatAnOperationWaitsForIsLookedAtOftenForThreeSeconds(t *testing.T) {
 			synctest.Wait()
 			reports := 0
 			c.Do(func() {
-				if heard := !c.Got.Observed["shop-1"].GetReady(); heard != tt.heard {
-					t.Errorf("claim %q, %s: heard %t", tt.claim, tt.phase, heard)
+				if reported := !c.Got.Observed["shop-1"].GetReady(); reported != tt.reported {
+					t.Errorf("claim %q, %s: reported %t", tt.claim, tt.phase, reported)
 				}
 				reports = c.Got.Reports
 			})
@@ -514,10 +516,10 @@ func TestWhatAnOperationWaitsForIsLookedAtOftenForThreeSeconds(t *testing.T) {
 	}
 }
 
-func TestAWriterLivesByItsLeaseAndNotOneMomentLonger(t *testing.T) {
+func TestWriterSurvivesElectionsAndStopsWhenLeaseExpires(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c, o := secure(t, "prod", "s1", "s2", "s3")
-		p := newPlant(t, c, "s1", "s2", "s3")
+		c, o := newTLSCluster(t, "prod", "s1", "s2", "s3")
+		p := newFixture(t, c, "s1", "s2", "s3")
 		p.cfg.JoinToken = o.token.String()
 		p.policy, c.Epoch = forestall.Single, 3
 		c.Greet = p.work(10)
@@ -539,13 +541,13 @@ func TestAWriterLivesByItsLeaseAndNotOneMomentLonger(t *testing.T) {
 		c.Lead("nobody")
 		time.Sleep(4 * time.Second)
 		if p.driver.Serving("shop-1") {
-			t.Error("it outlives its lease")
+			t.Error("the writer outlived its lease")
 		}
 		before := asked()
 		c.Lead("s2")
 		time.Sleep(30 * time.Second)
 		if n := asked() - before; n > 0 {
-			t.Errorf("%d requests for a lease that is over", n)
+			t.Errorf("%d requests for an expired lease", n)
 		}
 		if err := p.stop(); err != nil {
 			t.Fatal(err)
@@ -567,8 +569,8 @@ func (h hungLog) Handle(context.Context, slog.Record) error {
 
 func TestLeaseIsRenewedWhileTheLogIsBlocked(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c, o := secure(t, "prod", "s1")
-		p := newPlant(t, c, "s1")
+		c, o := newTLSCluster(t, "prod", "s1")
+		p := newFixture(t, c, "s1")
 		p.cfg.JoinToken, p.policy, c.Epoch = o.token.String(), forestall.Single, 3
 		c.Greet = p.work(10)
 		hung, parts := make(hungLog), p.parts()
@@ -596,15 +598,15 @@ func TestLeaseIsRenewedWhileTheLogIsBlocked(t *testing.T) {
 	})
 }
 
-func TestAStoppedResourceIsNoFault(t *testing.T) {
-	t.Run("", func(t *testing.T) { isNoFault(t, true) })
-	t.Run("the order is here before the assignment", func(t *testing.T) { isNoFault(t, false) })
+func TestFencedResourceIsNotReportedAsCrashed(t *testing.T) {
+	t.Run("assignment arrives first", func(t *testing.T) { testStoppedResource(t, true) })
+	t.Run("task arrives first", func(t *testing.T) { testStoppedResource(t, false) })
 }
 
-func isNoFault(t *testing.T, assigned bool) {
+func testStoppedResource(t *testing.T, assigned bool) {
 	synctest.Test(t, func(t *testing.T) {
-		c, o := secure(t, "prod", "s1")
-		p := newPlant(t, c, "s1")
+		c, o := newTLSCluster(t, "prod", "s1")
+		p := newFixture(t, c, "s1")
 		p.cfg.JoinToken = o.token.String()
 		c.Greet = p.work(10)
 		fence := c.Greet[0].GetTask()
@@ -637,33 +639,33 @@ func isNoFault(t *testing.T, assigned bool) {
 	})
 }
 
-func TestAnAgentRefusesWhatIsNotIts(t *testing.T) {
+func TestRunRejectsMismatchedDataDirOrToken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c, o := secure(t, "prod", "s1")
-		_, other := secure(t, "test", "s9")
-		run := func(change func(*plant)) error {
-			p := newPlant(t, c, "s1")
+		c, o := newTLSCluster(t, "prod", "s1")
+		_, other := newTLSCluster(t, "test", "s9")
+		run := func(change func(*fixture)) error {
+			p := newFixture(t, c, "s1")
 			p.cfg.DataDir = filepath.Join(t.TempDir(), "data")
 			p.cfg.JoinToken = o.token.String()
 			p.start()
 			time.Sleep(2 * time.Second)
 			if err := p.stop(); err != nil {
-				t.Fatalf("the honest start: %v", err)
+				t.Fatalf("the first start: %v", err)
 			}
 			change(p)
 			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 			defer cancel()
 			return Run(ctx, p.cfg, p.parts())
 		}
-		for want, change := range map[string]func(*plant){
-			`belongs to node "east-1", this is "east-2"`:           func(p *plant) { p.cfg.Node = "east-2" },
-			"the join token is for another cluster":                func(p *plant) { p.cfg.JoinToken = other.token.String() },
-			"has a certificate but no node.json":                   func(p *plant) { os.Remove(filepath.Join(p.cfg.DataDir, "node.json")) },
-			"not of the form ID.SECRET.CAHASH":                     func(p *plant) { p.cfg.JoinToken = "nonsense" },
-			"this node has not joined a cluster yet":               func(p *plant) { p.cfg.DataDir += "2"; p.cfg.JoinToken = "" },
-			"create another token: forestall token create":         func(p *plant) { p.cfg.DataDir += "3"; o.token.ID = "used" },
-			"is in use by another agent":                           func(p *plant) { p.start(); t.Cleanup(func() { p.stop() }); time.Sleep(time.Second) },
-			`the join token is for environment "east", but the co`: func(p *plant) { p.cfg.DataDir += "4"; p.cfg.Environment = "west" },
+		for want, change := range map[string]func(*fixture){
+			`belongs to node "east-1", this is "east-2"`:           func(p *fixture) { p.cfg.Node = "east-2" },
+			"the join token is for another cluster":                func(p *fixture) { p.cfg.JoinToken = other.token.String() },
+			"has a certificate but no node.json":                   func(p *fixture) { os.Remove(filepath.Join(p.cfg.DataDir, "node.json")) },
+			"not of the form ID.SECRET.CAHASH":                     func(p *fixture) { p.cfg.JoinToken = "nonsense" },
+			"this node has not joined a cluster yet":               func(p *fixture) { p.cfg.DataDir += "2"; p.cfg.JoinToken = "" },
+			"create another token: forestall token create":         func(p *fixture) { p.cfg.DataDir += "3"; o.token.ID = "used" },
+			"is in use by another agent":                           func(p *fixture) { p.start(); t.Cleanup(func() { p.stop() }); time.Sleep(time.Second) },
+			`the join token is for environment "east", but the co`: func(p *fixture) { p.cfg.DataDir += "4"; p.cfg.Environment = "west" },
 		} {
 			saved := o.token
 			err := run(change)
@@ -675,11 +677,11 @@ func TestAnAgentRefusesWhatIsNotIts(t *testing.T) {
 	})
 }
 
-func TestAnAnswerThatWasLostDoesNotLoseTheNode(t *testing.T) {
+func TestJoinRetriesAfterLostResponse(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c, o := secure(t, "prod", "s1", "s2")
-		o.lose = 1
-		p := newPlant(t, c, "s1", "s2")
+		c, o := newTLSCluster(t, "prod", "s1", "s2")
+		o.lostResponses = 1
+		p := newFixture(t, c, "s1", "s2")
 		p.cfg.JoinToken = o.token.String()
 		p.start()
 		time.Sleep(5 * time.Second)
@@ -690,7 +692,7 @@ func TestAnAnswerThatWasLostDoesNotLoseTheNode(t *testing.T) {
 		o.mu.Unlock()
 		c.Do(func() {
 			if c.Got.Reports == 0 {
-				t.Error("it does not report")
+				t.Error("the agent sent no report")
 			}
 		})
 		if err := p.stop(); err != nil {
@@ -699,10 +701,10 @@ func TestAnAnswerThatWasLostDoesNotLoseTheNode(t *testing.T) {
 	})
 }
 
-func TestADamagedAssignmentIsSetAsideAndTheAgentStarts(t *testing.T) {
+func TestAgentStartsWithCorruptAssignmentFile(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c, o := secure(t, "prod", "s1")
-		p := newPlant(t, c, "s1")
+		c, o := newTLSCluster(t, "prod", "s1")
+		p := newFixture(t, c, "s1")
 		p.cfg.JoinToken = o.token.String()
 		c.Greet = p.work(10)
 		p.start()
@@ -718,7 +720,7 @@ func TestADamagedAssignmentIsSetAsideAndTheAgentStarts(t *testing.T) {
 		p.start()
 		time.Sleep(5 * time.Second)
 		if p.count("shop-1") == before {
-			t.Error("the next assignment did not come into force")
+			t.Error("the next assignment was not applied")
 		}
 		if err := p.stop(); err != nil {
 			t.Fatal(err)
@@ -742,7 +744,7 @@ func TestDetectorsOfARemovedResourceAreReleased(t *testing.T) {
 	retiring := &assignment.Assignment{Resources: []assignment.Assigned{{Resource: forestall.Resource{ID: "shop-1", Phase: forestall.Retiring}}}}
 	a.assignments = storeOf(retiring)
 	for _, next := range []*assignment.Assignment{retiring, {}} {
-		a.inForce(t.Context(), next)
+		a.apply(t.Context(), next)
 		if used, _ := a.evidence.CPUs("shop-1"); int(used) != len(next.Resources) {
 			t.Errorf("%d resources assigned: the detector reports %v", len(next.Resources), used)
 		}

@@ -10,14 +10,14 @@ import (
 	"github.com/forestall/forestall/agent/internal/assignment"
 )
 
-// steer puts assignments in force: the one on disk first, so that nothing waits
-// for a server, then each that comes.
-func (a *Agent) steer(ctx context.Context) error {
+// applyAssignments applies the stored assignment, so that starting needs no server, and then
+// each new one until ctx ends.
+func (a *Agent) applyAssignments(ctx context.Context) error {
 	defer a.prober.Stop()
 	defer a.watchers.Stop()
-	a.inForce(ctx, a.assignments.Current())
-	// While a writer moves the leader waits for sessions to come to rest.
-	ticks := time.NewTicker(restEvery)
+	a.apply(ctx, a.assignments.Current())
+	// During a switchover, the leader waits for the router's sessions to become idle.
+	ticks := time.NewTicker(drainPollEvery)
 	ticks.Stop()
 	defer ticks.Stop()
 	for {
@@ -25,7 +25,7 @@ func (a *Agent) steer(ctx context.Context) error {
 		case <-ctx.Done():
 			return ctx.Err()
 		case <-ticks.C:
-			if a.router != nil && openSessions(a.router.Status()) != a.saidOpen.Load() {
+			if a.router != nil && openSessions(a.router.Status()) != a.reportedSessions.Load() {
 				a.outbox.Wake()
 			}
 		case m := <-a.assignments.Incoming():
@@ -40,23 +40,23 @@ func (a *Agent) steer(ctx context.Context) error {
 				continue
 			}
 			a.removeRoutes(ctx, next)
-			a.inForce(ctx, next)
-			a.outbox.Wake() // a move waits for the word that its route is in force
+			a.apply(ctx, next)
+			a.outbox.Wake() // a move waits for the report that its route is applied
 			if err := a.assignments.Commit(next); err != nil {
 				a.log.Error("cannot save the assignment; after a restart without servers, the previous one would apply", "err", err)
 			}
 			a.outbox.Wake()
 			a.watchers.CheckNow(func(r forestall.Resource) bool { return next.GroupChanged(last, r.Group) }) // a move waits for replication positions too
 			if ticks.Stop(); next.HoldsSessions() {
-				ticks.Reset(restEvery)
+				ticks.Reset(drainPollEvery)
 			}
 		}
 	}
 }
 
-// restEvery is how often a router that holds sessions is asked whether they have
-// come to rest; the leader is told when it was told otherwise.
-const restEvery = 5 * time.Millisecond
+// drainPollEvery is how often active sessions are counted during a switchover. A change in
+// their number is reported immediately.
+const drainPollEvery = 5 * time.Millisecond
 
 // routerStatus returns the status of the routes for a report, and remembers its session count.
 func (a *Agent) routerStatus() []forestall.RouterStatus {
@@ -64,11 +64,11 @@ func (a *Agent) routerStatus() []forestall.RouterStatus {
 		return nil
 	}
 	st := a.router.Status()
-	a.saidOpen.Store(openSessions(st))
+	a.reportedSessions.Store(openSessions(st))
 	return st
 }
 
-// openSessions is how many sessions are at work through a router.
+// openSessions returns the number of active sessions in all routes.
 func openSessions(status []forestall.RouterStatus) (n int64) {
 	for _, st := range status {
 		for _, e := range st.Endpoints {
@@ -78,7 +78,7 @@ func openSessions(status []forestall.RouterStatus) (n int64) {
 	return n
 }
 
-// removeRoutes takes away what the leader does not name any more.
+// removeRoutes removes the routes that are not in next.
 func (a *Agent) removeRoutes(ctx context.Context, next *assignment.Assignment) {
 	r, ok := a.router.(remover)
 	if !ok {
@@ -94,10 +94,10 @@ func (a *Agent) removeRoutes(ctx context.Context, next *assignment.Assignment) {
 	}
 }
 
-// inForce makes router, watchers and probers fit next.
-func (a *Agent) inForce(ctx context.Context, next *assignment.Assignment) {
+// apply updates the router, the watchers and the probes to match next.
+func (a *Agent) apply(ctx context.Context, next *assignment.Assignment) {
 	if a.router != nil {
-		a.standing.Watch(ctx, next.LeasedEpochs())
+		a.validEpochs.Watch(ctx, next.LeasedEpochs())
 		for _, r := range next.Routes {
 			if err := a.router.Apply(ctx, r); err != nil {
 				a.log.Warn("route not applied", "group", r.Group, "err", err)

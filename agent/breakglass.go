@@ -25,7 +25,7 @@ func BreakGlass(ctx context.Context, cfg Config, dial func(context.Context, stri
 	if err != nil {
 		return nil, err
 	}
-	defer conn.Close() //nolint:errcheck // the answer is all that counts
+	defer conn.Close()
 	answer, err := forestallpb.NewAgentPeerClient(conn).BreakGlass(ctx, r)
 	return answer, convert.FromError(err)
 }

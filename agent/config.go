@@ -129,9 +129,9 @@ func Load(name string) (Config, error) {
 // Check returns all validation errors of c as forestall.FieldErrors, or nil. It has no
 // side effects.
 func (c Config) Check() error {
-	var faults forestall.FieldErrors
+	var errs forestall.FieldErrors
 	fault := func(field, value, remedy string) {
-		faults = append(faults, &forestall.FieldError{Field: field, Value: value, Remedy: remedy})
+		errs = append(errs, &forestall.FieldError{Field: field, Value: value, Remedy: remedy})
 	}
 	if c.Schema != SchemaConfig {
 		fault("schema", c.Schema, "this release supports "+SchemaConfig)
@@ -205,22 +205,23 @@ func (c Config) Check() error {
 	if c.GCPercent < 5 || c.GCPercent > 1000 {
 		fault("gc_percent", fmt.Sprint(c.GCPercent), "use 5 to 1000; 50 is the default")
 	}
-	if len(faults) == 0 {
+	if len(errs) == 0 {
 		return nil
 	}
-	return faults
+	return errs
 }
 
-// peerPort is where agents ask each other, unless the configuration says else.
+// peerPort is the default port of the API between agents.
 const peerPort = "7600"
 
-// peerAddresses are where this agent listens for others, and where they ask it.
-func (c Config) peerAddresses() (listen, told string) {
+// peerAddresses returns the listen address and the advertised address of the API between
+// agents.
+func (c Config) peerAddresses() (listen, advertised string) {
 	host, port, _ := net.SplitHostPort(c.Peer)
 	switch ip := net.ParseIP(host); {
 	case c.Peer == "" && conns.IsLoopback(c.Address):
-		told = net.JoinHostPort(c.Address, peerPort)
-		return told, told
+		advertised = net.JoinHostPort(c.Address, peerPort)
+		return advertised, advertised
 	case c.Peer == "":
 		return ":" + peerPort, net.JoinHostPort(c.Address, peerPort)
 	case host == "" || ip != nil && ip.IsUnspecified():
@@ -234,11 +235,11 @@ func hostPort(s string) bool {
 	return err == nil && port != ""
 }
 
-// errNoToken is what an agent without identity and without token gets.
+// errNoToken is returned if a node that has not joined a cluster has no token.
 var errNoToken = errors.New("this node has not joined a cluster yet: create a token with `forestall token create --role agent` and set join_token, join_token_file or FORESTALL_JOIN_TOKEN")
 
-// token finds the join token: in the file of flags and keys, then the
-// environment.
+// token returns the join token from JoinToken, JoinTokenFile or the environment, in that
+// order.
 func (c Config) token() (string, error) {
 	switch {
 	case c.JoinToken != "":

@@ -114,28 +114,28 @@ type Hook struct {
 	OnDrift string `json:"on_drift,omitempty"`
 }
 
-// faulter notes a fault of the configuration.
-type faulter = func(field, value, remedy string)
+// reportFunc records a validation error.
+type reportFunc = func(field, value, remedy string)
 
-func checkGroup(g forestall.GroupID, again bool, field string, fault faulter) {
+func checkGroup(g forestall.GroupID, repeated bool, field string, fault reportFunc) {
 	switch {
 	case forestall.CheckName("group", string(g)) != nil:
 		fault(field, string(g), "use a group ID of 1 to 63 characters from a-z, 0-9, '-' and '.'")
-	case again:
+	case repeated:
 		fault(field, string(g), "name each group once")
 	}
 }
 
-func checkDrift(way, field string, fault faulter) {
-	if way != "" && way != DriftReport && way != DriftReassert {
-		fault(field, way, "use report or reassert")
+func checkDrift(onDrift, field string, fault reportFunc) {
+	if onDrift != "" && onDrift != DriftReport && onDrift != DriftReassert {
+		fault(field, onDrift, "use report or reassert")
 	}
 }
 
-// haproxyName is what HAProxy takes for the name of a backend or a server.
+// haproxyName matches the valid names of HAProxy backends and servers.
 var haproxyName = regexp.MustCompile(`^[A-Za-z0-9_.:-]+$`)
 
-func (h HAProxy) check(fault faulter) {
+func (h HAProxy) check(fault reportFunc) {
 	if h.Socket == "" && len(h.Backends) == 0 {
 		return
 	}
@@ -162,26 +162,26 @@ func (h HAProxy) check(fault faulter) {
 	}
 }
 
-// domain reports whether s is a domain, with or without its last dot, and so short
-// that a group and its resource fit before it.
-func domain(s string) bool {
+// validDomain reports whether s is a domain name, with or without a trailing dot, that is
+// short enough to be prefixed with a group and a resource.
+func validDomain(s string) bool {
 	return forestall.CheckName("", strings.TrimSuffix(s, ".")) == nil && !strings.Contains(s, "..")
 }
 
-func checkTTL(ttl forestall.Duration, field, usual string, fault faulter) {
+func checkTTL(ttl forestall.Duration, field, defaultValue string, fault reportFunc) {
 	if ttl.D() < 0 || ttl.D() > time.Hour || ttl.D()%time.Second != 0 {
-		fault(field, ttl.String(), "use whole seconds, up to 1h; "+usual+" is the default")
+		fault(field, ttl.String(), "use whole seconds, up to 1h; "+defaultValue+" is the default")
 	}
 }
 
-func (d DNS) check(fault faulter) {
+func (d DNS) check(fault reportFunc) {
 	if d.Listen == "" && d.Zone == "" && len(d.Groups) == 0 {
 		return
 	}
 	if !hostPort(d.Listen) {
 		fault("dns.listen", d.Listen, "use host:port, such as 10.0.1.1:53")
 	}
-	if !domain(d.Zone) {
+	if !validDomain(d.Zone) {
 		fault("dns.zone", d.Zone, "use a lowercase domain of up to 63 characters that only agents serve, such as db.example.com")
 	}
 	if len(d.Groups) == 0 {
@@ -199,13 +199,13 @@ func (d DNS) check(fault faulter) {
 	}
 	checkTTL(d.TTL, "dns.ttl", "1s", fault)
 	for i, h := range d.Hosts {
-		if !domain(h) {
+		if !validDomain(h) {
 			fault(fmt.Sprintf("dns.hosts[%d]", i), h, "use the full name of a host, such as a1.example.com")
 		}
 	}
 }
 
-func (x XDS) check(fault faulter) {
+func (x XDS) check(fault reportFunc) {
 	if x.Listen == "" && len(x.Groups) == 0 {
 		return
 	}
@@ -220,10 +220,10 @@ func (x XDS) check(fault faulter) {
 	}
 }
 
-// maxInterface is the longest name of an interface (IFNAMSIZ, with its last 0).
+// maxInterface is the maximum length of an interface name: IFNAMSIZ, less the terminating NUL.
 const maxInterface = 15
 
-func checkVirtualIPs(all []VirtualIP, fault faulter) {
+func checkVirtualIPs(all []VirtualIP, fault reportFunc) {
 	for i, v := range all {
 		at := func(field string) string { return fmt.Sprintf("virtual_ips[%d].%s", i, field) }
 		before := all[:i]
@@ -241,18 +241,18 @@ func checkVirtualIPs(all []VirtualIP, fault faulter) {
 	}
 }
 
-func checkDNSUpdates(all []DNSUpdate, fault faulter) {
+func checkDNSUpdates(all []DNSUpdate, fault reportFunc) {
 	for i, u := range all {
 		at := func(field string) string { return fmt.Sprintf("dns_updates[%d].%s", i, field) }
 		checkGroup(u.Group, false, at("group"), fault)
 		if !hostPort(u.Server) {
 			fault(at("server"), u.Server, "use host:port of the zone's primary, such as 10.0.0.53:53")
 		}
-		if !domain(u.Zone) {
+		if !validDomain(u.Zone) {
 			fault(at("zone"), u.Zone, "use the name of a zone on that server, such as example.com")
 		}
 		switch name := strings.TrimSuffix(u.Name, "."); {
-		case !domain(u.Name) || !strings.HasSuffix(name, "."+strings.TrimSuffix(u.Zone, ".")):
+		case !validDomain(u.Name) || !strings.HasSuffix(name, "."+strings.TrimSuffix(u.Zone, ".")):
 			fault(at("name"), u.Name, "use a name in the zone, such as shop.example.com")
 		case slices.ContainsFunc(all[:i], func(x DNSUpdate) bool { return strings.TrimSuffix(x.Name, ".") == name }):
 			fault(at("name"), u.Name, "give each group a name of its own")
@@ -265,7 +265,7 @@ func checkDNSUpdates(all []DNSUpdate, fault faulter) {
 	}
 }
 
-func checkHooks(all []Hook, fault faulter) {
+func checkHooks(all []Hook, fault reportFunc) {
 	for i, h := range all {
 		at := func(field string) string { return fmt.Sprintf("hooks[%d].%s", i, field) }
 		checkGroup(h.Group, false, at("group"), fault)

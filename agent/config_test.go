@@ -13,7 +13,7 @@ import (
 	"github.com/forestall/forestall/internal/spec/conf"
 )
 
-func TestAGoodFileIsReadOverTheDefaults(t *testing.T) {
+func TestLoadMergesFileWithDefaults(t *testing.T) {
 	c, err := Load("testdata/good.yaml")
 	if err == nil {
 		err = c.Check()
@@ -26,8 +26,8 @@ func TestAGoodFileIsReadOverTheDefaults(t *testing.T) {
 	}
 }
 
-// Every bad file says in its own comments what must be said of it.
-func TestABadFileIsRefusedWithEveryFaultAndItsRemedy(t *testing.T) {
+// Each invalid file lists its expected errors in "# want:" comments.
+func TestInvalidConfigReportsEveryErrorWithRemedy(t *testing.T) {
 	files, err := filepath.Glob("testdata/bad/*.yaml")
 	if err != nil || len(files) == 0 {
 		t.Fatal(files, err)
@@ -57,7 +57,7 @@ func TestABadFileIsRefusedWithEveryFaultAndItsRemedy(t *testing.T) {
 				}
 			}
 			if strings.Contains(name, "values") && strings.Count(err.Error(), "\n")+1 != wants {
-				t.Errorf("%d faults wanted, got\n%v", wants, err)
+				t.Errorf("%d errors wanted, got\n%v", wants, err)
 			}
 		})
 	}
@@ -91,7 +91,7 @@ func TestDocumentedIntegrationsAreValid(t *testing.T) {
 	}
 }
 
-func TestTheTokenComesFromTheFileBeforeTheEnvironment(t *testing.T) {
+func TestJoinTokenPrecedence(t *testing.T) {
 	t.Setenv("FORESTALL_JOIN_TOKEN", "of-the-environment")
 	file := filepath.Join(t.TempDir(), "token")
 	if err := os.WriteFile(file, []byte(" of-the-file\n"), 0o600); err != nil {
@@ -115,17 +115,17 @@ func TestTheTokenComesFromTheFileBeforeTheEnvironment(t *testing.T) {
 	}
 }
 
-func TestWhereAnAgentListensForOthersAndWhereTheyAskIt(t *testing.T) {
-	for _, c := range []struct{ address, peer, listen, told string }{
+func TestPeerListenAndAdvertisedAddresses(t *testing.T) {
+	for _, c := range []struct{ address, peer, listen, advertised string }{
 		{"10.0.0.7", "", ":7600", "10.0.0.7:7600"},
 		{"127.0.0.1", "", "127.0.0.1:7600", "127.0.0.1:7600"},
 		{"10.0.0.7", "0.0.0.0:99", "0.0.0.0:99", "10.0.0.7:99"},
 		{"10.0.0.7", ":99", ":99", "10.0.0.7:99"},
 		{"db.example", "10.0.0.7:99", "10.0.0.7:99", "10.0.0.7:99"},
 	} {
-		listen, told := Config{Address: c.address, Peer: c.peer}.peerAddresses()
-		if listen != c.listen || told != c.told {
-			t.Errorf("%s, %q: listens on %s and tells %s; want %s and %s", c.address, c.peer, listen, told, c.listen, c.told)
+		listen, advertised := Config{Address: c.address, Peer: c.peer}.peerAddresses()
+		if listen != c.listen || advertised != c.advertised {
+			t.Errorf("%s, %q: listens on %s and advertises %s; want %s and %s", c.address, c.peer, listen, advertised, c.listen, c.advertised)
 		}
 	}
 }

@@ -10,16 +10,16 @@ import (
 	"github.com/forestall/forestall/internal/net/gossip"
 )
 
-// openGossip begins to gossip; without an address there is none.
+// openGossip starts gossip. It returns nil if no gossip address is configured.
 func (a *Agent) openGossip() (*gossip.Gossip, error) {
 	if a.cfg.Gossip == "" {
 		return nil, nil
 	}
-	key, err := gossip.LoadKey(a.home.Path("tls"))
+	key, err := gossip.LoadKey(a.dir.Path("tls"))
 	if err != nil {
 		return nil, err
 	}
-	if err := os.MkdirAll(a.home.Path("gossip"), 0o700); err != nil {
+	if err := os.MkdirAll(a.dir.Path("gossip"), 0o700); err != nil {
 		return nil, fmt.Errorf("gossip: %w", err)
 	}
 	gc := gossip.Config{
@@ -27,7 +27,7 @@ func (a *Agent) openGossip() (*gossip.Gossip, error) {
 		Tags: map[string]string{
 			gossip.TagRole: "agent", gossip.TagEnvironment: string(a.node.Environment), gossip.TagID: string(a.cfg.Node),
 		},
-		Join: a.node.Gossip, Snapshot: a.home.Path("gossip"), Log: a.log, OnEvent: a.gossiped.Note,
+		Join: a.node.Gossip, Snapshot: a.dir.Path("gossip"), Log: a.log, OnEvent: a.gossiped.Note,
 	}
 	if a.parts.Gossip != nil {
 		a.parts.Gossip(&gc)
@@ -37,7 +37,7 @@ func (a *Agent) openGossip() (*gossip.Gossip, error) {
 
 func gossipName(n forestall.NodeID) string { return "agent." + string(n) }
 
-// rtt yields the round trips to the nodes whose resources are probed from here.
+// rtt yields the round-trip time to each other node that has a resource in the assignment.
 func (a *Agent) rtt() iter.Seq2[forestall.NodeID, time.Duration] {
 	return func(yield func(forestall.NodeID, time.Duration) bool) {
 		if a.gossip == nil {
@@ -57,7 +57,7 @@ func (a *Agent) rtt() iter.Seq2[forestall.NodeID, time.Duration] {
 	}
 }
 
-// gossipAddress returns where this agent gossips, or "".
+// gossipAddress returns this agent's gossip address, or "".
 func (a *Agent) gossipAddress() string {
 	if a.gossip == nil {
 		return ""

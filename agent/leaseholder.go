@@ -40,27 +40,27 @@ func HoldLeases(ctx context.Context, cfg Config, parts Parts) error {
 func holdLeases(ctx context.Context, cfg Config, parts Parts, importLeases handover.Import) error {
 	log, flush := guardian.NonBlocking(parts.Log)
 	defer flush()
-	a := &Agent{cfg: cfg, parts: parts, log: log, home: datadir.At(cfg.DataDir)}
-	starts, err := handover.WatchStarts(a.home.Path("lock"))
+	a := &Agent{cfg: cfg, parts: parts, log: log, dir: datadir.At(cfg.DataDir)}
+	starts, err := handover.WatchStarts(a.dir.Path("lock"))
 	if err != nil {
 		return err
 	}
 	defer starts.Close()
-	if a.keeper, err = tlsx.Load(a.home.Path("tls"), a.log); err != nil {
+	if a.keeper, err = tlsx.Load(a.dir.Path("tls"), a.log); err != nil {
 		return err
 	}
-	if a.assignments, err = assignment.Open(a.home); err != nil {
+	if a.assignments, err = assignment.Open(a.dir); err != nil {
 		a.log.Warn("cannot read the last assignment; using only the configured servers", "err", err)
 	}
-	guard, keep, err := parts.Guardian(a.home.Path("guardian"))
+	guard, keep, err := parts.Guardian(a.dir.Path("guardian"))
 	if err != nil {
 		return err
 	}
 	servers := uplink.NewServers(a.servers, a.dial)
 	defer servers.Close()
-	renews, others := a.newLeaseClient(servers), peers.NewClient(a.peerConfig())
-	defer others.Close()
-	leases := lease.New(guard, renews.Renew, others, a.log, nil)
+	leaseClient, peerClient := a.newLeaseClient(servers), peers.NewClient(a.peerConfig())
+	defer peerClient.Close()
+	leases := lease.New(guard, leaseClient.Renew, peerClient, a.log, nil)
 	if err := importLeases(leases, starts); err != nil {
 		return err
 	}
@@ -68,5 +68,5 @@ func holdLeases(ctx context.Context, cfg Config, parts Parts, importLeases hando
 }
 
 func (a *Agent) handoverConfig(guard Guardian) handover.Config {
-	return handover.Config{Dir: a.home, RestartGrace: a.cfg.RestartGrace, Guardian: guard, Log: a.log}
+	return handover.Config{Dir: a.dir, RestartGrace: a.cfg.RestartGrace, Guardian: guard, Log: a.log}
 }

@@ -26,7 +26,7 @@ func (a *Agent) newUplink(servers *uplink.Servers) *uplink.Uplink {
 			r.KeysVersion, r.RootWorkloads = a.keys.Version(), a.cfg.rootWorkloads()
 			a.shutdown.Annotate(r)
 		},
-		BeginEpochCheck: a.standing.Begin,
+		BeginEpochCheck: a.validEpochs.Begin,
 
 		OnAssignment:   a.assignments.Receive,
 		OnCrossSite:    a.assignments.ReceiveCrossSite,
@@ -36,15 +36,15 @@ func (a *Agent) newUplink(servers *uplink.Servers) *uplink.Uplink {
 	})
 }
 
-// hello returns the message with which this node introduces itself to the leader.
+// hello returns the first message of a stream to the leader.
 func (a *Agent) hello(ctx context.Context) *forestallpb.Hello {
 	h := &forestallpb.Hello{
 		Node: string(a.cfg.Node), Cluster: a.node.Cluster, InstanceId: a.node.InstanceID,
-		Version: version.String(), Epochs: map[string]uint64{}, Peer: a.peerAt, Federates: true, Deltas: true,
+		Version: version.String(), Epochs: map[string]uint64{}, Peer: a.peerAddress, Federates: true, Deltas: true,
 		Environment: string(a.node.Environment), Address: a.cfg.Address, Slots: int32(a.cfg.Slots),
 	}
-	h.BootId, h.Gossip = duplicate.BootID(a.home.Root()), a.gossipAddress()
-	h.Holdings, h.Complete = a.holdings(ctx)
+	h.BootId, h.Gossip = duplicate.BootID(a.dir.Root()), a.gossipAddress()
+	h.Holdings, h.Complete = a.inventory(ctx)
 	h.CrossSite = a.assignments.Current().Message().GetCrossSite()
 	for g, e := range a.epochs.ReadAll(ctx) {
 		h.Epochs[string(g)] = e
@@ -52,9 +52,9 @@ func (a *Agent) hello(ctx context.Context) *forestallpb.Hello {
 	return h
 }
 
-// holdings is what this node has, for servers that took up an older state; complete
-// unless the guardian does not say who writes.
-func (a *Agent) holdings(ctx context.Context) (out []*forestallpb.Holding, complete bool) {
+// inventory lists this node's resources, for servers that were restored or have recovered from
+// quorum loss. complete is false if the guardian did not report which of them hold a lease.
+func (a *Agent) inventory(ctx context.Context) (out []*forestallpb.Holding, complete bool) {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 	leases, err := a.guardian.Leases(ctx)
@@ -75,12 +75,12 @@ func (a *Agent) holdings(ctx context.Context) (out []*forestallpb.Holding, compl
 func (a *Agent) onAck(ack *forestallpb.ReportAck) {
 	a.keys.Announce(ack.GetKeysVersion())
 	a.shutdown.Update(ack.GetHandOvers())
-	a.closeFailed(ack.GetFailedEndpoints())
+	a.setFailedEndpoints(ack.GetFailedEndpoints())
 	a.advice.Update(ack)
 }
 
-// closeFailed passes the leader's list of failed endpoints to the router.
-func (a *Agent) closeFailed(ids []string) {
+// setFailedEndpoints passes the leader's list of failed endpoints to the router.
+func (a *Agent) setFailedEndpoints(ids []string) {
 	if r, ok := a.router.(routing.FailureSink); ok {
 		failed := make([]forestall.ResourceID, len(ids))
 		for i, id := range ids {
@@ -90,9 +90,9 @@ func (a *Agent) closeFailed(ids []string) {
 	}
 }
 
-// told passes a task's word on. What it did is looked at without waiting for the
-// next second, because the leader's next step may wait for what is seen then.
-func (a *Agent) told(r forestall.TaskResult) {
+// onTaskUpdate queues a task's progress or result. After a result, all resources are checked
+// immediately, because the operation's next step may be waiting for an observation.
+func (a *Agent) onTaskUpdate(r forestall.TaskResult) {
 	a.outbox.AddTask(r)
 	if r.Done {
 		a.watchers.CheckNow(func(forestall.Resource) bool { return true })

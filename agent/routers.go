@@ -20,8 +20,8 @@ type Router interface {
 	Run(ctx context.Context) error
 }
 
-// remover is a router that can forget a group's route: one whose group was
-// removed, and may come back with versions that begin anew.
+// remover is a router that can delete a route. A group that is removed and created again
+// restarts its route versions.
 type remover interface {
 	Remove(ctx context.Context, group forestall.GroupID) error
 }
@@ -42,28 +42,28 @@ func (rs Routers) Run(ctx context.Context) error {
 // Apply applies route to all routers and joins their errors. A slow or failing
 // integration does not block the others.
 func (rs Routers) Apply(ctx context.Context, route forestall.Route) error {
-	faults := make([]error, len(rs))
+	errs := make([]error, len(rs))
 	var others sync.WaitGroup
 	for i, r := range rs {
 		if i == 0 {
-			faults[i] = r.Apply(ctx, route)
+			errs[i] = r.Apply(ctx, route)
 			continue
 		}
-		others.Go(func() { faults[i] = r.Apply(ctx, route) })
+		others.Go(func() { errs[i] = r.Apply(ctx, route) })
 	}
 	others.Wait()
-	return errors.Join(faults...)
+	return errors.Join(errs...)
 }
 
 // Remove removes the group's route from every router that supports removal.
 func (rs Routers) Remove(ctx context.Context, group forestall.GroupID) error {
-	var faults []error
+	var errs []error
 	for _, r := range rs {
 		if r, ok := r.(remover); ok {
-			faults = append(faults, r.Remove(ctx, group))
+			errs = append(errs, r.Remove(ctx, group))
 		}
 	}
-	return errors.Join(faults...)
+	return errors.Join(errs...)
 }
 
 // SetFailed implements routing.FailureSink for the routers that support it.
@@ -82,7 +82,7 @@ func (rs Routers) Status() []forestall.RouterStatus {
 	for _, r := range rs {
 		for _, st := range r.Status() {
 			if before, ok := groups[st.Group]; ok {
-				st = together(before, st)
+				st = mergeStatus(before, st)
 			}
 			groups[st.Group] = st
 		}
@@ -94,8 +94,8 @@ func (rs Routers) Status() []forestall.RouterStatus {
 	return out
 }
 
-// together is what a and b say of the same route.
-func together(a, b forestall.RouterStatus) forestall.RouterStatus {
+// mergeStatus combines the status of one route in two routers.
+func mergeStatus(a, b forestall.RouterStatus) forestall.RouterStatus {
 	out := forestall.RouterStatus{Group: a.Group, Version: min(a.Version, b.Version), Waiting: a.Waiting + b.Waiting, Asked: a.Asked + b.Asked}
 	out.Error = strings.Join(slices.DeleteFunc([]string{a.Error, b.Error}, func(s string) bool { return s == "" }), "; ")
 	out.Unchecked = slices.Concat(a.Unchecked, b.Unchecked)

@@ -9,20 +9,20 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// saying is a router of which only the status matters.
-type saying struct {
+// statusRouter implements only Status.
+type statusRouter struct {
 	Router
 	status []forestall.RouterStatus
 }
 
-func (s saying) Status() []forestall.RouterStatus { return s.status }
+func (s statusRouter) Status() []forestall.RouterStatus { return s.status }
 
-func TestARouteIsInForceWhereAllRoutersHaveIt(t *testing.T) {
-	own := saying{status: []forestall.RouterStatus{
+func TestRoutersStatusReportsLowestVersionAndSummedCounts(t *testing.T) {
+	own := statusRouter{status: []forestall.RouterStatus{
 		{Group: "shop", Version: 7, Waiting: 2, Asked: 9, Endpoints: []forestall.EndpointStatus{{Resource: "shop-1", Open: 1, Total: 5, Bytes: 10}}},
 		{Group: "mail", Version: 1},
 	}}
-	other := saying{status: []forestall.RouterStatus{{
+	other := statusRouter{status: []forestall.RouterStatus{{
 		Group: "shop", Version: 6, Error: "changed by others", Unchecked: []string{"HAProxy backend pg"},
 		Endpoints: []forestall.EndpointStatus{{Resource: "shop-1", Open: 2, Total: 3, Failed: 1, Bytes: 1}, {Resource: "shop-2", Open: 4}},
 	}}}
@@ -41,24 +41,24 @@ func TestARouteIsInForceWhereAllRoutersHaveIt(t *testing.T) {
 	}
 }
 
-// applying is a router of which only Apply matters.
-type applying struct {
+// applyRouter implements only Apply.
+type applyRouter struct {
 	Router
 	apply func()
 }
 
-func (a applying) Apply(context.Context, forestall.Route) error { a.apply(); return nil }
+func (a applyRouter) Apply(context.Context, forestall.Route) error { a.apply(); return nil }
 
-func TestARouteGoesToTheNodesOwnRouterFirstAndASlowOneHoldsUpNoOther(t *testing.T) {
-	kept := false
+func TestRoutersApplyBuiltInFirstAndOthersConcurrently(t *testing.T) {
+	persisted := false
 	other := make(chan struct{})
-	slow := applying{apply: func() {
-		if !kept {
-			t.Error("another had the route before it was on disk")
+	slow := applyRouter{apply: func() {
+		if !persisted {
+			t.Error("an integration received the route before it was persisted")
 		}
 		<-other
 	}}
-	rs := Routers{applying{apply: func() { kept = true }}, slow, applying{apply: func() { close(other) }}}
+	rs := Routers{applyRouter{apply: func() { persisted = true }}, slow, applyRouter{apply: func() { close(other) }}}
 	if err := rs.Apply(t.Context(), forestall.Route{}); err != nil {
 		t.Error(err)
 	}

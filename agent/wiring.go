@@ -32,7 +32,7 @@ import (
 
 func (a *Agent) newKeys() *identity.Keys {
 	cfg := identity.KeysConfig{
-		Config: a.cfg.identity(a.parts.Dial, a.log), Dir: a.home, InstanceID: a.node.InstanceID, Keeper: a.keeper, KnownServers: a.servers,
+		Config: a.cfg.identity(a.parts.Dial, a.log), Dir: a.dir, InstanceID: a.node.InstanceID, Keeper: a.keeper, KnownServers: a.servers,
 	}
 	if a.gossip != nil {
 		cfg.SetGossipKeys = a.gossip.SetKeys
@@ -42,19 +42,19 @@ func (a *Agent) newKeys() *identity.Keys {
 
 func (a *Agent) newLeaseClient(servers *uplink.Servers) *uplink.LeaseClient {
 	crossSite := func(group forestall.GroupID) bool { return a.assignments.Current().IsCrossSite(group) }
-	return uplink.NewLeaseClient(servers, crossSite, duplicate.BootID(a.home.Root()))
+	return uplink.NewLeaseClient(servers, crossSite, duplicate.BootID(a.dir.Root()))
 }
 
-func (a *Agent) newPromoter(askLeader lease.Ask, others *peers.Client) *breakglass.Promoter {
+func (a *Agent) newPromoter(askLeader lease.Ask, peerClient *peers.Client) *breakglass.Promoter {
 	return &breakglass.Promoter{
 		Node: a.cfg.Node, Assignment: a.assignments.Current, Guardian: a.guardian, Epochs: a.epochs, Log: a.log,
-		AskLeader: askLeader, AskMember: others.AskForWriter, Monitor: a.monitor, RunTask: a.runner.Do,
+		AskLeader: askLeader, AskMember: peerClient.AskForWriter, Monitor: a.monitor, RunTask: a.runner.Do,
 	}
 }
 
 // monitor checks the status of a local resource through its driver.
 func (a *Agent) monitor(ctx context.Context, as assignment.Assigned) (forestall.Observed, error) {
-	return a.parts.Drivers[as.Spec.Driver].Monitor(ctx, a.usable(as).Ref(a.home, a.cfg.Address))
+	return a.parts.Drivers[as.Spec.Driver].Monitor(ctx, a.usable(as).Ref(a.dir, a.cfg.Address))
 }
 
 func (a *Agent) peerConfig() peers.Config {
@@ -73,7 +73,7 @@ func (a *Agent) newProber() *prober.Prober {
 
 func (a *Agent) newWatchers() *watch.Set {
 	return watch.NewSet(watch.Config{
-		Node: a.cfg.Node, Address: a.cfg.Address, Dir: a.home, Drivers: a.parts.Drivers, Runner: a.runner, Epochs: a.epochs,
+		Node: a.cfg.Node, Address: a.cfg.Address, Dir: a.dir, Drivers: a.parts.Drivers, Runner: a.runner, Epochs: a.epochs,
 		Outbox: a.outbox, Dial: a.parts.Dial, Log: a.log,
 
 		Layout:         a.parts.Layout,
@@ -120,7 +120,7 @@ func (a *Agent) newSampler(unusual *evidence.Unusual, sys string) *sampler.Sampl
 		return all
 	}
 	return sampler.New(sampler.Config{
-		Node: a.cfg.Node, Dir: a.home, Every: a.parts.ReportEvery, Log: a.log, Assignment: a.assignments.Current, Resources: resources,
+		Node: a.cfg.Node, Dir: a.dir, Every: a.parts.ReportEvery, Log: a.log, Assignment: a.assignments.Current, Resources: resources,
 		Collector: a.collect, Monitoring: a.monitoring, Pipeline: a.evidence, Unusual: unusual, Report: a.outbox.AddEvidence, Recorder: a.recorder,
 		Sys: sys, Smartctl: a.cfg.Smartctl, IgnoreHardware: a.cfg.IgnoreHardware, ReportDiskFree: a.parts.Layout != nil,
 	})
@@ -128,8 +128,8 @@ func (a *Agent) newSampler(unusual *evidence.Unusual, sys string) *sampler.Sampl
 
 func (a *Agent) newRunner(leases *lease.Keeper) (*act.Runner, error) {
 	return act.New(act.Config{
-		Node: a.cfg.Node, Host: a.cfg.Address, Drivers: a.parts.Drivers, Guardian: a.epochs, Leases: leases, Dir: a.home.Root(),
-		Dirs: a.home.Resource, Progress: a.told, Ask: a.parts.Ask, Restrict: a.cfg.allowPolicy().Restrict, Log: a.log, Metrics: a.parts.Metrics,
+		Node: a.cfg.Node, Host: a.cfg.Address, Drivers: a.parts.Drivers, Guardian: a.epochs, Leases: leases, Dir: a.dir.Root(),
+		Dirs: a.dir.Resource, Progress: a.onTaskUpdate, Ask: a.parts.Ask, Restrict: a.cfg.allowPolicy().Restrict, Log: a.log, Metrics: a.parts.Metrics,
 		Remedy: a.runRemedy,
 		// a.watchers is not set yet, because the watchers need the runner.
 		DataDir: func(id forestall.ResourceID) string { return a.watchers.DataDir(id) },
@@ -155,15 +155,15 @@ func (a *Agent) servers() []string {
 	return all
 }
 
-// dial makes a connection to a server, as this node.
+// dial returns a connection to a server that uses this node's certificate.
 func (a *Agent) dial(address string) (*grpc.ClientConn, error) {
 	return conns.ConnectWith(address, a.keeper.Credentials(), a.parts.Dial)
 }
 
-// listen opens the port for other agents and returns where they ask; without one
-// the writers of this node's groups have nobody's promise from here.
-func (a *Agent) listen() (l net.Listener, told string) {
-	at, told := a.cfg.peerAddresses()
+// listenForPeers opens the port for other agents, and returns the address to advertise. If
+// that fails, it returns nil, and this node grants no peer leases.
+func (a *Agent) listenForPeers() (l net.Listener, advertised string) {
+	at, advertised := a.cfg.peerAddresses()
 	open := a.parts.Listen
 	if open == nil {
 		open = func(address string) (net.Listener, error) { return net.Listen("tcp", address) }
@@ -173,7 +173,7 @@ func (a *Agent) listen() (l net.Listener, told string) {
 		a.log.Warn("cannot listen for other agents, so primaries of this node's groups will stop if the servers become unreachable (policy.on_control_loss); set peer in the agent configuration", "peer", at, "err", err)
 		return nil, ""
 	}
-	return l, told
+	return l, advertised
 }
 
 func newMonitoring(c Config) *monitoring.Sources {
