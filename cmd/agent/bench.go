@@ -43,10 +43,10 @@ import (
 	"github.com/forestall/forestall/internal/version"
 )
 
-// figures are what a bench prints. The agent is a process of its own that does
-// all it does in a cluster: it joined by a token, reports by mTLS, watches one
-// process with metrics and a log, probes it by HTTP, and keeps a guardian.
-type figures struct {
+// benchResult is the output of the bench subcommand. The measured agent is a separate process
+// that works as in a cluster: it joins with a token, reports over mutual TLS, monitors
+// processes with metrics and a log, probes them over HTTP, and runs a guardian.
+type benchResult struct {
 	Seconds          float64 `json:"seconds"`
 	Services         int     `json:"services"`
 	CPUPerMinute     float64 `json:"cpu_seconds_per_minute"`
@@ -63,7 +63,7 @@ type figures struct {
 	Version          string  `json:"version"`
 }
 
-// The limits that the project set itself.
+// The agent's resource budget.
 const (
 	maxCorePercent = 2.0
 	maxRSS         = 40 << 20
@@ -81,7 +81,7 @@ func bench(ctx context.Context, args []string, out io.Writer) error {
 	if err != nil {
 		return fmt.Errorf("bench: %w", err)
 	}
-	defer os.RemoveAll(dir) //nolint:errcheck // a temporary directory
+	defer os.RemoveAll(dir)
 	f, err := measure(ctx, dir, 10*time.Second, time.Duration(*seconds)*time.Second, workloads(*metrics))
 	if err != nil {
 		return fmt.Errorf("bench: %w", err)
@@ -98,14 +98,15 @@ guardian  %5.2f CPU s/min                                memory %s
 	return err
 }
 
-// Each service that a bench has watched gives about 15 metrics of its processes, and
-// gauges beside them where there are to be more.
+// Each monitored service yields about 15 process metrics. Gauges supply the rest, up to
+// perService in total.
 const (
 	perService      = 125
 	maxBenchMetrics = 100 * perService
 )
 
-// workloads says how many gauges each service has, for so many metrics in all.
+// workloads returns the number of gauges of each service, for the given total number of
+// metrics.
 func workloads(metrics int) []int {
 	all := make([]int, max(1, (metrics+perService-1)/perService))
 	for i := range all {
@@ -114,9 +115,9 @@ func workloads(metrics int) []int {
 	return all
 }
 
-// measure starts a leader here and an agent beside it, has it watch services with so
-// many gauges each, lets it warm up, and reads what it uses from then on.
-func measure(ctx context.Context, dir string, warm, lasts time.Duration, gauges []int) (f figures, err error) {
+// measure starts a fake leader and an agent process, with one service for each element of
+// gauges. After warm, it measures the agent's resource use for the given duration.
+func measure(ctx context.Context, dir string, warm, duration time.Duration, gauges []int) (f benchResult, err error) {
 	ca, err := tlsx.NewCA("bench")
 	if err != nil {
 		return f, err
@@ -159,18 +160,18 @@ func measure(ctx context.Context, dir string, warm, lasts time.Duration, gauges 
 		return f, err
 	}
 	defer func() {
-		guards := guardians(cmd.Process.Pid)
-		cmd.Process.Signal(syscall.SIGTERM) //nolint:errcheck // Wait tells
-		cmd.Wait()                          //nolint:errcheck // its figures are taken
-		for _, pid := range guards {        // they outlive their agent, which would have started others
-			syscall.Kill(pid, syscall.SIGTERM) //nolint:errcheck // it may be gone
+		guards := guardianPIDs(cmd.Process.Pid)
+		cmd.Process.Signal(syscall.SIGTERM)
+		cmd.Wait()
+		for _, pid := range guards { // stopped last, because the agent would restart them
+			syscall.Kill(pid, syscall.SIGTERM)
 		}
 	}()
 	defer func() {
-		undone, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second)
+		cleanup, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second)
 		defer cancel()
 		for _, as := range leader.services {
-			_, failed := leader.order(undone, as, forestall.VerbDeprovision)
+			_, failed := leader.runTask(cleanup, as, forestall.VerbDeprovision)
 			err = errors.Join(err, failed)
 		}
 	}()
@@ -180,12 +181,12 @@ func measure(ctx context.Context, dir string, warm, lasts time.Duration, gauges 
 	if err := pause(ctx, warm); err != nil {
 		return f, err
 	}
-	guards := guardians(cmd.Process.Pid)
+	guards := guardianPIDs(cmd.Process.Pid)
 	before, err := readUsage(cmd.Process.Pid, guards, metrics, leader)
 	if err != nil {
 		return f, err
 	}
-	if err := pause(ctx, lasts); err != nil {
+	if err := pause(ctx, duration); err != nil {
 		return f, err
 	}
 	after, err := readUsage(cmd.Process.Pid, guards, metrics, leader)
@@ -208,8 +209,8 @@ func pause(ctx context.Context, d time.Duration) error {
 	}
 }
 
-// usage is what had been used at a moment.
-type usageAt struct {
+// usageSample is the resource use up to one point in time.
+type usageSample struct {
 	at                   time.Time
 	cpu, guardian        float64 // seconds
 	memory, peak, guards int64
@@ -217,31 +218,31 @@ type usageAt struct {
 	reports, evidence    int
 }
 
-func readUsage(pid int, guards []int, metrics string, leader *benchLeader) (u usageAt, err error) {
+func readUsage(pid int, guards []int, metrics string, leader *benchLeader) (u usageSample, err error) {
 	u.at = time.Now()
 	if u.cpu, err = cpuSeconds(pid); err != nil {
 		return u, err
 	}
-	u.memory, u.peak = kibibytes(pid, "smaps_rollup", "\nPss:"), kibibytes(pid, "status", "VmHWM:")
+	u.memory, u.peak = procBytes(pid, "smaps_rollup", "\nPss:"), procBytes(pid, "status", "VmHWM:")
 	for _, g := range guards {
 		used, err := cpuSeconds(g)
 		if err != nil {
 			return u, err
 		}
-		u.guardian, u.guards = u.guardian+used, u.guards+kibibytes(g, "smaps_rollup", "\nPss:")
+		u.guardian, u.guards = u.guardian+used, u.guards+procBytes(g, "smaps_rollup", "\nPss:")
 	}
 	u.reports, u.evidence = leader.counts()
 	u.samples, err = counter(metrics, "forestall_collect_samples_total")
 	return u, err
 }
 
-func (u usageAt) since(before usageAt) figures {
+func (u usageSample) since(before usageSample) benchResult {
 	seconds := u.at.Sub(before.at).Seconds()
 	cpu := u.cpu - before.cpu
 	samples := u.samples - before.samples
 	round := func(v float64) float64 { return math.Round(v*1000) / 1000 }
 	load, _, _ := strings.Cut(readLine("/proc/loadavg"), " ")
-	return figures{
+	return benchResult{
 		Seconds: round(seconds), CPUPerMinute: round(cpu / seconds * 60), CorePercent: round(cpu / seconds * 100),
 		Memory: u.memory, MaxRSS: u.peak, GuardianMemory: u.guards, GuardianCPU: round((u.guardian - before.guardian) / seconds * 60),
 		SamplesPerSecond: round(samples / seconds), MicrosPerSample: round(cpu / max(samples, 1) * 1e6),
@@ -249,8 +250,8 @@ func (u usageAt) since(before usageAt) figures {
 	}
 }
 
-// cpuSeconds sums what every thread ran, to the nanosecond; /proc/PID/stat
-// counts in hundredths of a second, and threads that ended are in it alone.
+// cpuSeconds sums the CPU time of the process's threads, in nanosecond resolution.
+// /proc/PID/stat would include exited threads, but has a resolution of only 10 ms.
 func cpuSeconds(pid int) (float64, error) {
 	tasks, err := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/schedstat", pid))
 	if err != nil || len(tasks) == 0 {
@@ -259,7 +260,7 @@ func cpuSeconds(pid int) (float64, error) {
 	var sum float64
 	for _, t := range tasks {
 		ns, _, _ := strings.Cut(readLine(t), " ")
-		if v, err := strconv.ParseFloat(ns, 64); err == nil { // one that ended meanwhile
+		if v, err := strconv.ParseFloat(ns, 64); err == nil { // skips a thread that has just exited
 			sum += v / 1e9
 		}
 	}
@@ -275,8 +276,9 @@ func readLine(path string) string {
 	return line
 }
 
-// kibibytes is one figure of a file of /proc/PID, in bytes; 0 when it is gone.
-func kibibytes(pid int, file, key string) int64 {
+// procBytes reads a value in KiB from a file in /proc/PID, and returns it in bytes. It returns
+// 0 if the process has exited.
+func procBytes(pid int, file, key string) int64 {
 	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/%s", pid, file))
 	if err != nil {
 		return 0
@@ -289,8 +291,8 @@ func kibibytes(pid int, file, key string) int64 {
 	return kib << 10
 }
 
-// guardians are the agent's, and that one's mate.
-func guardians(agent int) (pids []int) {
+// guardianPIDs returns the process IDs of an agent's guardian and backup guardian.
+func guardianPIDs(agent int) (pids []int) {
 	of := agent
 	for _, role := range []string{"guardian", "guardian-mate"} {
 		threads, err := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/children", of))
@@ -315,7 +317,7 @@ func counter(address, name string) (float64, error) {
 	if err != nil {
 		return 0, err
 	}
-	defer resp.Body.Close() //nolint:errcheck // read to its end
+	defer resp.Body.Close()
 	lines := bufio.NewScanner(resp.Body)
 	for lines.Scan() {
 		if v, ok := strings.CutPrefix(lines.Text(), name+" "); ok {
@@ -325,8 +327,8 @@ func counter(address, name string) (float64, error) {
 	return 0, fmt.Errorf("the agent's metrics have no %s", name)
 }
 
-// benchLeader is enough of a server for one agent: it admits it, takes its
-// reports and orders one resource.
+// benchLeader is a minimal server for one agent. It enrolls the agent, acknowledges its
+// reports and sends it tasks.
 type benchLeader struct {
 	forestallpb.UnimplementedEnrollmentServer
 	forestallpb.UnimplementedAgentLinkServer
@@ -340,7 +342,7 @@ type benchLeader struct {
 	reports  int
 	evidence int
 
-	services []*forestallpb.AssignedResource // those that run; from provision
+	services []*forestallpb.AssignedResource // the running services; set by provision
 }
 
 func newBenchLeader(ca *tlsx.CA) (*benchLeader, *tls.Config, error) {
@@ -348,15 +350,15 @@ func newBenchLeader(ca *tlsx.CA) (*benchLeader, *tls.Config, error) {
 	if err != nil {
 		return nil, nil, err
 	}
-	trust, err := serverTrust(ca)
+	trust, err := serverTLS(ca)
 	if err != nil {
 		return nil, nil, err
 	}
 	return &benchLeader{ca: ca, token: token, up: make(chan struct{}), results: make(chan forestall.TaskResult, 16)}, trust, nil
 }
 
-// serverTrust makes a server's certificate and the settings that go with it.
-func serverTrust(ca *tlsx.CA) (*tls.Config, error) {
+// serverTLS issues a server certificate and returns a TLS configuration that uses it.
+func serverTLS(ca *tlsx.CA) (*tls.Config, error) {
 	id := tlsx.Identity{Cluster: "bench", Role: tlsx.RoleServer, Name: "s1"}
 	key, request, err := tlsx.NewRequest(id)
 	if err != nil {
@@ -377,7 +379,7 @@ func serverTrust(ca *tlsx.CA) (*tls.Config, error) {
 	}, nil
 }
 
-// Enroll admits whoever has the token.
+// Enroll issues a certificate to a client that has the token.
 func (b *benchLeader) Enroll(_ context.Context, r *forestallpb.EnrollRequest) (*forestallpb.EnrollResponse, error) {
 	if r.GetToken() != b.token.String() {
 		return nil, status.Error(codes.PermissionDenied, "invalid token")
@@ -389,7 +391,7 @@ func (b *benchLeader) Enroll(_ context.Context, r *forestallpb.EnrollRequest) (*
 	return &forestallpb.EnrollResponse{Certificate: chain, Ca: b.ca.CertificatePEM(), Cluster: "bench", Environment: "here"}, nil
 }
 
-// Connect takes reports.
+// Connect counts and acknowledges reports, and collects task results.
 func (b *benchLeader) Connect(s forestallpb.AgentLink_ConnectServer) error {
 	b.mu.Lock()
 	b.stream = s
@@ -407,7 +409,7 @@ func (b *benchLeader) Connect(s forestallpb.AgentLink_ConnectServer) error {
 		if u := m.GetTask(); u.GetDone() {
 			select {
 			case b.results <- convert.FromTaskUpdate(u):
-			default: // one that was sent again
+			default: // a repeated result
 			}
 		}
 		if r := m.GetReport(); r != nil {
@@ -454,7 +456,7 @@ func (b *benchLeader) provision(ctx context.Context, self string, gauges []int) 
 			Phase: forestall.Steady, Epoch: 1,
 		}
 		as := &forestallpb.AssignedResource{Resource: convert.Resource(r), Spec: spec, Own: true}
-		if as.Resource.Address, err = b.order(ctx, as, forestall.VerbProvision); err != nil {
+		if as.Resource.Address, err = b.runTask(ctx, as, forestall.VerbProvision); err != nil {
 			return err
 		}
 		b.services = append(b.services, as)
@@ -464,7 +466,7 @@ func (b *benchLeader) provision(ctx context.Context, self string, gauges []int) 
 	}}})
 }
 
-// benchSpec is a service that has so many gauges, none of them near its limit.
+// benchSpec returns a service with the given number of gauges, none of them near its limit.
 func benchSpec(id forestall.GroupID, self string, gauges int) forestall.GroupSpec {
 	spec := forestall.GroupSpec{
 		ID: id, Kind: forestall.Service, Driver: "process", WriterPolicy: forestall.Multi, Home: "here",
@@ -484,8 +486,8 @@ func benchSpec(id forestall.GroupID, self string, gauges int) forestall.GroupSpe
 
 func gaugeName(i int) string { return fmt.Sprintf("work_pool_%d_used", i) }
 
-// order has one task done, and returns the address that its result tells.
-func (b *benchLeader) order(ctx context.Context, as *forestallpb.AssignedResource, verb forestall.TaskVerb) (address string, err error) {
+// runTask sends one task to the agent, waits for its result, and returns the address in it.
+func (b *benchLeader) runTask(ctx context.Context, as *forestallpb.AssignedResource, verb forestall.TaskVerb) (address string, err error) {
 	r := as.GetResource()
 	id := forestall.TaskID(r.GetId() + "-" + string(verb))
 	if err := b.send(&forestallpb.ConnectResponse{Item: &forestallpb.ConnectResponse_Task{Task: convert.Task(forestall.Task{
@@ -510,13 +512,13 @@ func (b *benchLeader) order(ctx context.Context, as *forestallpb.AssignedResourc
 	}
 }
 
-// benchWorkload is the process that the bench has watched: it works a little,
-// exports metrics and writes a log, as services do.
+// benchWorkload is the service that the agent monitors during the benchmark. It does a little
+// work, exports metrics and writes a log.
 func benchWorkload(ctx context.Context, args []string) error {
 	if len(args) != 3 {
 		return usageError{errors.New("bench-workload: give address, directory and how many gauges")}
 	}
-	many, err := strconv.Atoi(args[2])
+	gauges, err := strconv.Atoi(args[2])
 	if err != nil {
 		return usageError{err}
 	}
@@ -525,7 +527,7 @@ func benchWorkload(ctx context.Context, args []string) error {
 	done := prometheus.NewCounter(prometheus.CounterOpts{Name: "work_total", Help: "Number of completed work items."})
 	took := prometheus.NewHistogram(prometheus.HistogramOpts{Name: "work_seconds", Help: "Duration of work items in seconds."})
 	metrics.MustRegister(done, took, collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
-	pools := make([]prometheus.Gauge, many)
+	pools := make([]prometheus.Gauge, gauges)
 	for i := range pools {
 		pools[i] = prometheus.NewGauge(prometheus.GaugeOpts{Name: gaugeName(i), Help: "Number of pool entries in use."})
 		metrics.MustRegister(pools[i])
@@ -533,12 +535,12 @@ func benchWorkload(ctx context.Context, args []string) error {
 	log := slog.New(slog.NewTextHandler(os.Stderr, nil))
 	mux := http.NewServeMux()
 	mux.Handle("/metrics", promhttp.HandlerFor(metrics, promhttp.HandlerOpts{}))
-	mux.HandleFunc("/work", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, "done") }) //nolint:errcheck // the caller went away
+	mux.HandleFunc("/work", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, "done") })
 	server := &http.Server{Addr: args[0], Handler: mux, ReadHeaderTimeout: 5 * time.Second}
 	group, ctx := errgroup.WithContext(ctx)
 	group.Go(server.ListenAndServe)
 	group.Go(func() error {
-		defer server.Close() //nolint:errcheck // it ends the other
+		defer server.Close()
 		for n := 0; ; n++ {
 			if err := pause(ctx, 100*time.Millisecond); err != nil {
 				return err

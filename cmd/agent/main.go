@@ -64,13 +64,13 @@ SIGHUP reloads log_level and metrics from FILE. Exit codes: 0 stopped by a signa
 1 failed, 2 invalid command line or configuration, 4 refused by a safety check.
 `
 
-// hidden are the programs that this one is for itself.
-var hidden = map[string]func(ctx context.Context, args []string) error{
+// subcommands includes internal ones, with which the agent starts its helper processes.
+var subcommands = map[string]func(ctx context.Context, args []string) error{
 	"join":             joinCluster,
 	"guardian":         runGuardian,
 	"lease-holder":     runLeaseHolder,
 	"hold-leases":      holdLeases,
-	"guardian-mate":    runMate,
+	"guardian-mate":    runBackupGuardian,
 	"exec-with-limits": func(_ context.Context, args []string) error { return process.ExecWithLimits(args) },
 	"break-glass": func(ctx context.Context, args []string) error {
 		return breakGlass(ctx, args, os.Stdin, os.Stdout, os.Stderr)
@@ -82,8 +82,8 @@ var hidden = map[string]func(ctx context.Context, args []string) error{
 }
 
 func main() {
-	runtime.MemProfileRate = 0 // nobody can ask for a profile
-	// gRPC's own pool has nothing between 32 KiB and a megabyte, and a report is between.
+	runtime.MemProfileRate = 0 // the agent serves no profiles
+	// gRPC's default pool has no size between 32 KiB and 1 MiB, the range of a typical report.
 	experimental.SetDefaultBufferPool(mem.NewTieredBufferPool(256, 4<<10, 16<<10, 32<<10, 64<<10, 128<<10, 256<<10))
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	err := run(ctx, os.Args[1:], os.Stdout, os.Stderr)
@@ -92,7 +92,7 @@ func main() {
 		return
 	}
 	fmt.Fprintf(os.Stderr, "forestall-agent: %v\n", err)
-	if _, wrong := errors.AsType[usageError](err); wrong {
+	if _, isUsage := errors.AsType[usageError](err); isUsage {
 		os.Exit(2)
 	}
 	if errors.Is(err, forestall.ErrRefused) {
@@ -101,14 +101,14 @@ func main() {
 	os.Exit(1)
 }
 
-// usageError is the user's to mend.
+// usageError is an invalid command line or configuration. It results in exit code 2.
 type usageError struct{ error }
 
 func (e usageError) Unwrap() error { return e.error }
 
 func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	if len(args) > 0 {
-		if f := hidden[args[0]]; f != nil {
+		if f := subcommands[args[0]]; f != nil {
 			return f(ctx, args[1:])
 		}
 		if args[0] == "version" || args[0] == "-version" || args[0] == "--version" {
@@ -137,11 +137,11 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	return serve(ctx, cfg, o, level, log)
 }
 
-// options are the flags.
+// options holds the parsed command-line flags.
 type options struct {
-	file  string
-	check bool
-	over  func(*agent.Config) // lays the given flags over the file
+	file     string
+	check    bool
+	override func(*agent.Config) // applies the given flags to a configuration
 }
 
 func parse(args []string, stderr io.Writer) (options, error) {
@@ -166,7 +166,7 @@ func parse(args []string, stderr io.Writer) (options, error) {
 	if !given["config"] && !given["node"] {
 		return o, errors.New("give -config FILE, or at least -node, -address, -data-dir and -servers; see -help")
 	}
-	o.over = func(c *agent.Config) {
+	o.override = func(c *agent.Config) {
 		for name, set := range map[string]func(string){
 			"node":        func(v string) { c.Node = forestall.NodeID(v) },
 			"environment": func(v string) { c.Environment = forestall.EnvironmentID(v) },
@@ -183,7 +183,7 @@ func parse(args []string, stderr io.Writer) (options, error) {
 	return o, nil
 }
 
-// config reads the file, lays the flags over it, and checks the whole.
+// config reads the file, applies the flags, and validates the result.
 func (o options) config() (agent.Config, error) {
 	cfg := agent.DefaultConfig()
 	if o.file != "" {
@@ -192,11 +192,11 @@ func (o options) config() (agent.Config, error) {
 			return cfg, err
 		}
 	}
-	o.over(&cfg)
+	o.override(&cfg)
 	return cfg, conf.Within(o.file, cfg.Check())
 }
 
-// serve runs the agent with everything that this program has.
+// serve runs the agent with this program's drivers, probes and routers.
 func serve(ctx context.Context, cfg agent.Config, o options, level *slog.LevelVar, log *slog.Logger) error {
 	self, err := os.Executable()
 	if err != nil {
@@ -228,15 +228,15 @@ func serve(ctx context.Context, cfg agent.Config, o options, level *slog.LevelVa
 		Drivers: newDrivers(cfg, log),
 		Probes:  allProbes(),
 		Ask:     http.Ask,
-		Router: func(file string, stands func(forestall.GroupID, uint64) bool, advise func(forestall.Route) routing.Advice) (agent.Router, error) {
+		Router: func(file string, epochValid func(forestall.GroupID, uint64) bool, advise func(forestall.Route) routing.Advice) (agent.Router, error) {
 			own, err := proxy.New(proxy.Config{
-				Node: cfg.Node, File: file, Authority: stands, Advise: advise, CertFile: issued.PairFile(), CAFile: issued.CAFile(),
+				Node: cfg.Node, File: file, Authority: epochValid, Advise: advise, CertFile: issued.PairFile(), CAFile: issued.CAFile(),
 				Addresses: cfg.Addresses(), PermitFile: cfg.PermitFile, Log: log, Metrics: metrics,
 			})
 			if err != nil {
 				return nil, err
 			}
-			return append(agent.Routers{own}, followers(cfg, own.Routes(), log, metrics)...), nil
+			return append(agent.Routers{own}, integrations(cfg, own.Routes(), log, metrics)...), nil
 		},
 		Guardian:    guardianProcess(self, cfg, log),
 		LeaseHolder: []string{"/proc/self/exe", "lease-holder", filepath.Join(cfg.DataDir, "guardian")}, // this release, even after an upgrade
@@ -247,10 +247,10 @@ func serve(ctx context.Context, cfg agent.Config, o options, level *slog.LevelVa
 	})
 }
 
-// guarding is what guardian and mate are told: the same.
-type guarding struct{ dir, socket, resources, identity, cgroup, watchdog *string }
+// guardianFlags holds the flags of the guardian, which the backup guardian receives too.
+type guardianFlags struct{ dir, socket, resources, identity, cgroup, watchdog *string }
 
-func guardingFlags(name string, args []string) (g guarding, err error) {
+func parseGuardianFlags(name string, args []string) (g guardianFlags, err error) {
 	flags := flag.NewFlagSet(name, flag.ContinueOnError)
 	g.dir = flags.String("dir", "", "")
 	g.socket = flags.String("socket", "", "")
@@ -264,28 +264,28 @@ func guardingFlags(name string, args []string) (g guarding, err error) {
 	return g, nil
 }
 
-// run runs f until ctx ends or the node was taken down for good.
-func (g guarding) run(ctx context.Context, f func(ctx context.Context, log *slog.Logger) error) error {
+// run calls f with a context that also ends when the node is permanently removed.
+func (g guardianFlags) run(ctx context.Context, f func(ctx context.Context, log *slog.Logger) error) error {
 	debug.SetGCPercent(20)
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	group, ctx := errgroup.WithContext(ctx)
 	log, flush := guardian.NonBlocking(slog.New(slog.NewTextHandler(os.Stderr, nil)))
 	defer flush()
-	group.Go(func() error { untilGone(ctx, *g.identity); cancel(); return nil })
+	group.Go(func() error { waitForNodeRemoval(ctx, *g.identity); cancel(); return nil })
 	group.Go(func() error { defer cancel(); return f(ctx, log) })
 	return group.Wait()
 }
 
 // config returns the settings that the guardian and its backup share.
-func (g guarding) config(log *slog.Logger) guardian.Config {
+func (g guardianFlags) config(log *slog.Logger) guardian.Config {
 	f := newFencer(*g.resources, *g.cgroup)
 	return guardian.Config{Dir: *g.dir, Log: log, Stop: f.stop, Track: f.track}
 }
 
-// runGuardian is the guardian process: it stops what it must by itself.
+// runGuardian is the guardian process, which stops writers whose leases expire.
 func runGuardian(ctx context.Context, args []string) error {
-	g, err := guardingFlags("guardian", args)
+	g, err := parseGuardianFlags("guardian", args)
 	if err != nil {
 		return err
 	}
@@ -304,12 +304,12 @@ func runGuardian(ctx context.Context, args []string) error {
 	})
 }
 
-// watchdogTimeout is the shortest that most devices take.
+// watchdogTimeout is the shortest timeout that most watchdog devices accept.
 const watchdogTimeout = time.Second
 
-// runMate is the guardian's mate, which the guardian starts.
-func runMate(ctx context.Context, args []string) error {
-	g, err := guardingFlags("guardian-mate", args)
+// runBackupGuardian is the backup guardian process, which the guardian starts.
+func runBackupGuardian(ctx context.Context, args []string) error {
+	g, err := parseGuardianFlags("guardian-mate", args)
 	if err != nil {
 		return err
 	}
@@ -321,9 +321,9 @@ func runMate(ctx context.Context, args []string) error {
 	})
 }
 
-// untilGone returns when ctx ends or the node's identity was removed: the node
-// was taken down for good, and its guardian must not outlive that.
-func untilGone(ctx context.Context, identity string) {
+// waitForNodeRemoval returns when ctx ends or the node's identity file is deleted. The node
+// has then been permanently removed, and its guardian must exit.
+func waitForNodeRemoval(ctx context.Context, identity string) {
 	ticks := time.NewTicker(5 * time.Second)
 	defer ticks.Stop()
 	for {

@@ -14,17 +14,16 @@ import (
 	"github.com/forestall/forestall/internal/host/local"
 )
 
-// TestMain lets the test binary be the program, for the processes that it
-// starts.
+// TestMain runs the test binary as forestall-agent when a test starts it as a child process.
 func TestMain(m *testing.M) {
-	if len(os.Args) > 1 && (hidden[os.Args[1]] != nil || os.Args[1] == "-config") {
+	if len(os.Args) > 1 && (subcommands[os.Args[1]] != nil || os.Args[1] == "-config") {
 		main()
 		return
 	}
 	os.Exit(m.Run())
 }
 
-func TestFlagsAreLaidOverTheFile(t *testing.T) {
+func TestFlagsOverrideConfigFile(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "agent.yaml")
 	text := "schema: forestall.agent/v1\nnode: east-1\naddress: 10.0.0.7\ndata_dir: /var/lib/a\nservers: [\"s1:1\"]\nlog_level: debug\n"
 	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
@@ -40,7 +39,7 @@ func TestFlagsAreLaidOverTheFile(t *testing.T) {
 	}
 }
 
-func TestCheckConfigSaysWhatIsWrongAndWhere(t *testing.T) {
+func TestCheckConfigReportsErrorAndLocation(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "agent.yaml")
 	for text, want := range map[string]string{
 		"schema: forestall.agent/v1\nnode: east-1\naddress: 10.0.0.7\ndata_dir: /a\nservers: [\"s1:1\"]\n": "",
@@ -58,24 +57,23 @@ func TestCheckConfigSaysWhatIsWrongAndWhere(t *testing.T) {
 			}
 			continue
 		}
-		if _, wrong := errors.AsType[usageError](err); !wrong || !strings.Contains(err.Error(), want) || !strings.Contains(err.Error(), file) {
+		if _, isUsage := errors.AsType[usageError](err); !isUsage || !strings.Contains(err.Error(), want) || !strings.Contains(err.Error(), file) {
 			t.Errorf("got %v, want %q", err, want)
 		}
 	}
 }
 
-func TestWhatIsNoCommandIsAUsageError(t *testing.T) {
+func TestInvalidCommandLineIsUsageError(t *testing.T) {
 	for _, args := range [][]string{{}, {"-config"}, {"-config", "x", "start"}, {"-config", "/does/not/exist"}, {"-nonsense"}} {
 		var out bytes.Buffer
-		if _, wrong := errors.AsType[usageError](run(t.Context(), args, &out, &out)); !wrong {
-			t.Errorf("%v was taken", args)
+		if _, isUsage := errors.AsType[usageError](run(t.Context(), args, &out, &out)); !isUsage {
+			t.Errorf("%v was accepted", args)
 		}
 	}
 }
 
-// The real program, with a real workload, guardian and mTLS, joins, provisions,
-// reports and cleans up.
-func TestTheBenchRunsTheWholeAgent(t *testing.T) {
+// Runs the real program with a workload, a guardian and mutual TLS, from joining to clean-up.
+func TestBenchRunsRealAgentAndCleansUp(t *testing.T) {
 	dir := t.TempDir()
 	f, err := measure(t.Context(), dir, 0, 2*time.Second, []int{3})
 	if err != nil {
@@ -87,8 +85,8 @@ func TestTheBenchRunsTheWholeAgent(t *testing.T) {
 	if names, err := os.ReadDir(filepath.Join(dir, "data", "resources")); err != nil || len(names) != 0 {
 		t.Errorf("left behind: %v, %v", names, err)
 	}
-	// Its guardian was told to end, and ends its mate then.
-	if err := local.Until(t.Context(), time.Minute, "the end of all that it started", func(context.Context) (bool, error) {
+	// The guardian has received SIGTERM, and stops its backup process before it exits.
+	if err := local.Until(t.Context(), time.Minute, "all child processes to exit", func(context.Context) (bool, error) {
 		procs, err := filepath.Glob("/proc/[0-9]*")
 		for _, p := range procs {
 			pid, _ := strconv.Atoi(filepath.Base(p))

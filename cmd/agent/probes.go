@@ -16,7 +16,7 @@ import (
 	"github.com/forestall/forestall/probes/tls"
 )
 
-// allProbes has one for each of forestall.ProbeTypes.
+// allProbes returns an implementation for each of forestall.ProbeTypes.
 func allProbes() map[string]probes.Probe {
 	return map[string]probes.Probe{
 		"dns":      dns.Probe,

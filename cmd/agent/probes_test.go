@@ -19,13 +19,13 @@ import (
 	"github.com/forestall/forestall/probes"
 )
 
-func TestEveryTypeOfProbeHasItsCode(t *testing.T) {
+func TestEveryProbeTypeIsImplemented(t *testing.T) {
 	if d := cmp.Diff(slices.Sorted(maps.Keys(forestall.ProbeTypes())), slices.Sorted(maps.Keys(allProbes()))); d != "" {
 		t.Errorf("forestall.ProbeTypes (-) and cmd/agent/probes.go (+) differ:\n%s", d)
 	}
 }
 
-func TestTheManualHasAGoodExampleOfEachProbe(t *testing.T) {
+func TestManualHasValidExampleOfEachProbe(t *testing.T) {
 	page, err := os.ReadFile("../../docs/services.md")
 	if err != nil {
 		t.Fatal(err)
@@ -54,11 +54,10 @@ func TestTheManualHasAGoodExampleOfEachProbe(t *testing.T) {
 	}
 }
 
-// FuzzNoAnswerHarmsAProbe has a hostile server answer each probe that asks over the
-// network by the same bytes.
-func FuzzNoAnswerHarmsAProbe(f *testing.F) {
-	turn := make(chan []byte, 1) // holds the answer of this turn
-	turn <- nil
+// FuzzProbesSurviveMalformedResponses sends the same arbitrary response to each network probe.
+func FuzzProbesSurviveMalformedResponses(f *testing.F) {
+	current := make(chan []byte, 1) // holds the response for the current input
+	current <- nil
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		f.Fatal(err)
@@ -67,8 +66,8 @@ func FuzzNoAnswerHarmsAProbe(f *testing.F) {
 	if err != nil {
 		f.Skipf("the port is not free for UDP: %v", err)
 	}
-	f.Cleanup(func() { l.Close(); p.Close() }) //nolint:errcheck // a test's
-	answer := func() []byte { b := <-turn; turn <- b; return b }
+	f.Cleanup(func() { l.Close(); p.Close() })
+	response := func() []byte { b := <-current; current <- b; return b }
 	go func() {
 		for {
 			c, err := l.Accept()
@@ -76,8 +75,8 @@ func FuzzNoAnswerHarmsAProbe(f *testing.F) {
 				return
 			}
 			go func() {
-				io.Copy(c, bytes.NewReader(answer())) //nolint:errcheck // the probe may be gone
-				c.Close()                             //nolint:errcheck // a test's
+				io.Copy(c, bytes.NewReader(response()))
+				c.Close()
 			}()
 		}
 	}()
@@ -88,8 +87,8 @@ func FuzzNoAnswerHarmsAProbe(f *testing.F) {
 			if err != nil {
 				return
 			}
-			out := append(slices.Clone(b[:2]), answer()...) // else DNS takes it for another's
-			p.WriteTo(out[:min(len(out), 1400)], from)      //nolint:errcheck // the probe may be gone
+			out := append(slices.Clone(b[:2]), response()...) // echoes the query ID, without which the DNS client ignores it
+			p.WriteTo(out[:min(len(out), 1400)], from)
 		}
 	}()
 	for _, seed := range []string{
@@ -101,8 +100,8 @@ func FuzzNoAnswerHarmsAProbe(f *testing.F) {
 	}
 	_, port, _ := net.SplitHostPort(l.Addr().String())
 	f.Fuzz(func(t *testing.T, b []byte) {
-		<-turn
-		turn <- b
+		<-current
+		current <- b
 		for kind, options := range map[string]map[string]string{
 			"http": {}, "grpc": {}, "tls": {}, "mysql": {"user": "u"}, "smtp": {"to": "a@b"},
 			"dns": {"name": "shop.test"}, "snmp": {"oid": "1.3.6.1", "port": port},
@@ -118,12 +117,12 @@ func FuzzNoAnswerHarmsAProbe(f *testing.F) {
 	})
 }
 
-func TestProbesAreTriedFromAFile(t *testing.T) {
+func TestProbeCommandRunsProbesFromSpecFile(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer l.Close() //nolint:errcheck // a test's
+	defer l.Close()
 	file := filepath.Join(t.TempDir(), "shop.yaml")
 	if err := os.WriteFile(file, []byte(`schema: forestall.group/v1
 id: shop
@@ -138,8 +137,8 @@ probes:
 		t.Fatal(err)
 	}
 	for _, c := range []struct {
-		args       []string
-		out, fault string
+		args         []string
+		out, wantErr string
 	}{
 		{[]string{"-name", "port"}, "pass  port  ", ""},
 		{nil, "fail  late  ", "1 of 2 probes do not pass"},
@@ -148,7 +147,7 @@ probes:
 	} {
 		var out strings.Builder
 		err := probe(t.Context(), append([]string{"-group", file, "-address", l.Addr().String()}, c.args...), &out)
-		if !strings.Contains(out.String(), c.out) || (err == nil) != (c.fault == "") || err != nil && !strings.Contains(err.Error(), c.fault) {
+		if !strings.Contains(out.String(), c.out) || (err == nil) != (c.wantErr == "") || err != nil && !strings.Contains(err.Error(), c.wantErr) {
 			t.Errorf("%q: %q %v", c.args, out.String(), err)
 		}
 	}

@@ -17,16 +17,16 @@ import (
 	"github.com/forestall/forestall/probes"
 )
 
-// tried is what one probe said.
-type tried struct {
+// probeResult is the outcome of one probe, as it is printed.
+type probeResult struct {
 	Probe   string             `json:"probe"`
 	Verdict probes.Verdict     `json:"verdict"`
 	Took    forestall.Duration `json:"took"`
 	Reason  string             `json:"reason"`
 }
 
-// probe runs the probes of a group's file once, from here, and prints what each
-// says: to try them before the group is applied.
+// probe implements the probe subcommand. It runs a group spec's probes once from this host and
+// prints the results, so that they can be tested before the spec is applied.
 func probe(ctx context.Context, args []string, out io.Writer) error {
 	flags := flag.NewFlagSet("probe", flag.ContinueOnError)
 	file := flags.String("group", "", "group spec `FILE`")
@@ -51,13 +51,13 @@ func probe(ctx context.Context, args []string, out io.Writer) error {
 	group = group.WithDefaults()
 	vars := forestall.ProbeVariables()
 	vars["address"], vars["host"], vars["port"], vars["group"], vars["resource"] = *address, host, port, string(group.ID), "probed"
-	all, failed := []tried{}, 0
+	all, failed := []probeResult{}, 0
 	for _, p := range group.EffectiveProbes() {
 		if *only != "" && p.Name != *only {
 			continue
 		}
 		r := allProbes()[p.Type](ctx, probes.Target{Resource: "probed", Address: *address, Spec: p, Vars: vars, Group: group})
-		all = append(all, tried{p.Name, r.Verdict, forestall.Duration(r.Took.Round(100 * time.Microsecond)), r.Reason})
+		all = append(all, probeResult{p.Name, r.Verdict, forestall.Duration(r.Took.Round(100 * time.Microsecond)), r.Reason})
 		if r.Verdict != probes.Pass {
 			failed++
 		}
@@ -65,7 +65,7 @@ func probe(ctx context.Context, args []string, out io.Writer) error {
 	if len(all) == 0 {
 		return usageError{fmt.Errorf("%s has no probe %s", *file, *only)}
 	}
-	if err := printTried(out, all, *asJSON); err != nil {
+	if err := printProbeResults(out, all, *asJSON); err != nil {
 		return err
 	}
 	if failed > 0 {
@@ -74,7 +74,7 @@ func probe(ctx context.Context, args []string, out io.Writer) error {
 	return nil
 }
 
-func printTried(out io.Writer, all []tried, asJSON bool) error {
+func printProbeResults(out io.Writer, all []probeResult, asJSON bool) error {
 	if asJSON {
 		return json.NewEncoder(out).Encode(all)
 	}

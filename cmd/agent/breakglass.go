@@ -18,7 +18,7 @@ import (
 	"github.com/forestall/forestall/api/forestallpb"
 )
 
-const glassUsage = `usage: forestall-agent break-glass -config FILE -group GROUP -reason TEXT [-resource ID] [-yes] [-json]
+const breakGlassUsage = `usage: forestall-agent break-glass -config FILE -group GROUP -reason TEXT [-resource ID] [-yes] [-json]
 
 Promote this host's standby of GROUP while the servers are unreachable. This bypasses
 fencing and can cause split brain. The command lists what it could and could not verify,
@@ -31,13 +31,14 @@ example:
 Exit codes: 0 promoted, 1 failed, 2 invalid command line, 4 refused by a safety check.
 `
 
-// breakGlass is run by a person on the host of a standby.
-func breakGlass(ctx context.Context, args []string, in io.Reader, out, tell io.Writer) error {
+// breakGlass implements the break-glass subcommand, which an operator runs on a standby's
+// host.
+func breakGlass(ctx context.Context, args []string, in io.Reader, out, stderr io.Writer) error {
 	fs := flag.NewFlagSet("break-glass", flag.ContinueOnError)
-	fs.SetOutput(tell)
-	fs.Usage = func() { fmt.Fprint(tell, glassUsage) } //nolint:errcheck // nobody is left to tell
+	fs.SetOutput(stderr)
+	fs.Usage = func() { fmt.Fprint(stderr, breakGlassUsage) }
 	file := fs.String("config", "", "")
-	r := &forestallpb.BreakGlassRequest{By: person()}
+	r := &forestallpb.BreakGlassRequest{By: operatorName()}
 	fs.StringVar(&r.Group, "group", "", "")
 	fs.StringVar(&r.Resource, "resource", "", "")
 	fs.StringVar(&r.Reason, "reason", "", "")
@@ -48,54 +49,54 @@ func breakGlass(ctx context.Context, args []string, in io.Reader, out, tell io.W
 	if *file == "" || r.Group == "" || strings.TrimSpace(r.Reason) == "" || fs.NArg() > 0 {
 		return usageError{errors.New("break-glass: give -config, -group and -reason; see -help")}
 	}
-	cfg, err := options{file: *file, over: func(*agent.Config) {}}.config()
+	cfg, err := options{file: *file, override: func(*agent.Config) {}}.config()
 	if err != nil {
 		return usageError{err}
 	}
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Minute)
 	defer cancel()
-	answer, err := agent.BreakGlass(ctx, cfg, nil, r)
+	response, err := agent.BreakGlass(ctx, cfg, nil, r)
 	if err != nil {
-		return noAgent(err)
+		return withStartHint(err)
 	}
-	fmt.Fprintf(tell, "Verified:\n%sNot verified; confirm these yourself:\n%s", lines(answer.GetKnown()), lines(answer.GetUnproven())) //nolint:errcheck // as above
+	fmt.Fprintf(stderr, "Verified:\n%sNot verified; confirm these yourself:\n%s", bulletList(response.GetKnown()), bulletList(response.GetUnproven()))
 	if !*yes {
-		fmt.Fprintf(tell, "If any of these is false, writes can be lost or two primaries can run at once.\nType %s to promote %s: ", r.Group, answer.GetResource()) //nolint:errcheck // as above
-		said, err := bufio.NewReader(in).ReadString('\n')
-		if strings.TrimSpace(said) != r.Group {
-			return errors.Join(fmt.Errorf("nothing was changed: %w", forestall.ErrRefused), notEOF(err))
+		fmt.Fprintf(stderr, "If any of these is false, writes can be lost or two primaries can run at once.\nType %s to promote %s: ", r.Group, response.GetResource())
+		typed, err := bufio.NewReader(in).ReadString('\n')
+		if strings.TrimSpace(typed) != r.Group {
+			return errors.Join(fmt.Errorf("nothing was changed: %w", forestall.ErrRefused), ignoreEOF(err))
 		}
 	}
-	r.Do, r.Resource = true, answer.GetResource()
-	if answer, err = agent.BreakGlass(ctx, cfg, nil, r); err != nil {
-		return noAgent(err)
+	r.Do, r.Resource = true, response.GetResource()
+	if response, err = agent.BreakGlass(ctx, cfg, nil, r); err != nil {
+		return withStartHint(err)
 	}
 	if *asJSON {
-		return json.NewEncoder(out).Encode(answer)
+		return json.NewEncoder(out).Encode(response)
 	}
 	_, err = fmt.Fprintf(out, `%s is now the primary at %s. Point clients at that address.
 When the servers return, automation for %s stays off until you run one of these:
   forestall group failover %s --to %s --accept-data-loss     keep the writes made here
   forestall group standby remove %s %s    discard them
-`, answer.GetResource(), answer.GetAddress(), r.Group, r.Group, answer.GetResource(), r.Group, answer.GetResource())
+`, response.GetResource(), response.GetAddress(), r.Group, r.Group, response.GetResource(), r.Group, response.GetResource())
 	return err
 }
 
-func notEOF(err error) error {
+func ignoreEOF(err error) error {
 	if errors.Is(err, io.EOF) {
 		return nil
 	}
 	return err
 }
 
-func noAgent(err error) error {
+func withStartHint(err error) error {
 	if errors.Is(err, forestall.ErrUnavailable) {
 		return fmt.Errorf("%w: start the agent on this host (systemctl start forestall-agent); it can start without servers", err)
 	}
 	return err
 }
 
-func lines(all []string) string {
+func bulletList(all []string) string {
 	var s strings.Builder
 	for _, l := range all {
 		s.WriteString("  - " + l + "\n")
@@ -103,8 +104,9 @@ func lines(all []string) string {
 	return s.String()
 }
 
-// person is who runs this, as far as the host tells.
-func person() string {
+// operatorName returns user@host for the audit trail. The user name comes from the
+// environment.
+func operatorName() string {
 	host, _ := os.Hostname()
 	return cmp.Or(os.Getenv("SUDO_USER"), os.Getenv("USER"), "somebody") + "@" + host
 }

@@ -18,9 +18,9 @@ import (
 	"github.com/forestall/forestall/routing/xds"
 )
 
-// followers are what follows routes beside the agent's own router; last are the
-// routes from before a restart.
-func followers(cfg agent.Config, last []forestall.Route, log *slog.Logger, metrics *prometheus.Registry) (all agent.Routers) {
+// integrations returns the configured routing integrations, which receive routes in addition
+// to the built-in router. last holds the routes from before a restart.
+func integrations(cfg agent.Config, last []forestall.Route, log *slog.Logger, metrics *prometheus.Registry) (all agent.Routers) {
 	if h := cfg.HAProxy; len(h.Backends) > 0 {
 		c := haproxy.Config{Socket: h.Socket, Last: last, Log: log, Metrics: metrics}
 		for _, b := range h.Backends {
