@@ -72,7 +72,9 @@ func overlay(local, crossSite, last *forestallpb.Assignment) *forestallpb.Assign
 	m := proto.CloneOf(local)
 	m.CrossSite, m.FederationCa, m.FederationRevision = kept(last.GetCrossSite()), last.GetFederationCa(), last.GetFederationRevision()
 	// Revision 0 comes from the local leader, for a node that is not shared.
-	if revision := crossSite.GetRevision(); crossSite == nil || len(m.CrossSite) > 0 && revision != 0 && revision < m.FederationRevision {
+	revision := crossSite.GetRevision()
+	outdated := len(m.CrossSite) > 0 && revision != 0 && revision < m.FederationRevision
+	if crossSite == nil || outdated {
 		return m
 	}
 	groups := kept(crossSite.GetCrossSite())

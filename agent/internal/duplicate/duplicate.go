@@ -124,7 +124,8 @@ func (d Detector) hasOriginal(dir string) bool {
 	var n identity.Node
 	theirs, err1 := os.Stat(dir)
 	ours, err2 := os.Stat(d.Dir.Root())
-	return errors.Join(err1, err2) == nil && !os.SameFile(theirs, ours) && datadir.ReadJSON(filepath.Join(dir, identity.File), &n) == nil && n.InstanceID == d.Node.InstanceID
+	separate := errors.Join(err1, err2) == nil && !os.SameFile(theirs, ours)
+	return separate && datadir.ReadJSON(filepath.Join(dir, identity.File), &n) == nil && n.InstanceID == d.Node.InstanceID
 }
 
 // Mark keeps this directory from being used after a restart, and returns the error

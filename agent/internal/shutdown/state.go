@@ -75,7 +75,8 @@ func (s *State) Update(all []*forestallpb.HandOver) {
 func (s *State) Submit(node forestall.NodeID, t forestall.Task, submit func(forestall.Task) error) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.stopping && !slices.Contains([]forestall.TaskVerb{forestall.VerbFence, forestall.VerbWithhold, forestall.VerbSettle, forestall.VerbVacate}, t.Verb) {
+	finishesMove := slices.Contains([]forestall.TaskVerb{forestall.VerbFence, forestall.VerbWithhold, forestall.VerbSettle, forestall.VerbVacate}, t.Verb)
+	if s.stopping && !finishesMove {
 		return fmt.Errorf("node %s is shutting down: %w", node, forestall.ErrUnavailable)
 	}
 	return submit(t)

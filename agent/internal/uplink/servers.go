@@ -63,7 +63,9 @@ func (g *GossipedServers) Note(e gossip.Event) {
 	defer g.mu.Unlock()
 	m := e.Member
 	delete(g.byName, m.Name)
-	if e.Gone || m.Status != gossip.Alive || m.Tags[gossip.TagRole] != tlsx.RoleServer || m.Tags[gossip.TagAPI] == "" || len(g.byName) >= maxGossipedServers {
+	alive := !e.Gone && m.Status == gossip.Alive
+	servesAPI := m.Tags[gossip.TagRole] == tlsx.RoleServer && m.Tags[gossip.TagAPI] != ""
+	if !alive || !servesAPI || len(g.byName) >= maxGossipedServers {
 		return
 	}
 	if g.byName == nil {
