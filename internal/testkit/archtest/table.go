@@ -172,7 +172,7 @@ var table = []row{
 		why:   "API adapters depend on their own interfaces, not on the server or agent",
 	},
 
-	// The two that wire. Neither imports the other: they meet in the API.
+	// The parts of the agent. None imports package agent, which connects them.
 	{
 		from:  "agent/internal/datadir",
 		may:   []string{".", "internal/file/durable"},
@@ -323,6 +323,8 @@ var table = []row{
 		may:  []string{"internal/host/command"},
 		why:  "runs one command",
 	},
+
+	// The two that wire. Neither imports the other: they meet in the API.
 	{
 		from: "agent/...",
 		may: []string{
