@@ -40,39 +40,39 @@ func (a *app) groupApply() *cobra.Command {
 	c.RunE = func(cmd *cobra.Command, _ []string) error {
 		limit := time.Duration(0)
 		if wait && !dry {
-			limit = cmp.Or(a.limit, servedWithin)
+			limit = cmp.Or(a.WaitLimit, servedWithin)
 		}
 		return a.applyFile(cmd.Context(), file, dry, limit)
 	}
 	return c
 }
 
-func (a *app) readFile(file string) ([]byte, error) {
+func (a *app) ReadFile(file string) ([]byte, error) {
 	switch file {
 	case "":
-		return nil, usageError{fmt.Errorf("no file specified: add -f FILE, or -f - for standard input")}
+		return nil, usagef("no file specified: add -f FILE, or -f - for standard input")
 	case "-":
-		return io.ReadAll(io.LimitReader(a.in, conf.MaxSize+1))
+		return io.ReadAll(io.LimitReader(a.In, conf.MaxSize+1))
 	}
 	data, err := os.ReadFile(file)
 	if err != nil {
-		return nil, usageError{fmt.Errorf("read: %w", err)}
+		return nil, usagef("read: %w", err)
 	}
 	return data, nil
 }
 
 // documents reads and checks a file; its faults are usage errors that name it.
 func (a *app) documents(file string) ([]conf.Document, error) {
-	data, err := a.readFile(file)
+	data, err := a.ReadFile(file)
 	if err != nil {
 		return nil, err
 	}
 	docs, err := conf.Documents(file, data)
 	if err != nil {
-		return nil, usageError{fmt.Errorf("%s:\n%w", file, err)}
+		return nil, usagef("%s:\n%w", file, err)
 	}
 	if len(docs) == 0 {
-		return nil, usageError{fmt.Errorf("%s contains no YAML document", file)}
+		return nil, usagef("%s contains no YAML document", file)
 	}
 	return docs, nil
 }
@@ -85,15 +85,15 @@ func (a *app) applyFile(ctx context.Context, file string, dry bool, wait time.Du
 	if err != nil {
 		return err
 	}
-	c, err := a.connect()
+	c, err := a.Connect()
 	if err != nil {
 		return err
 	}
-	defer c.Close() //nolint:errcheck // nothing is left to lose
+	defer c.Close()
 	slices.SortStableFunc(docs, func(x, y conf.Document) int { return cmp.Compare(rank(x), rank(y)) })
 	changed := map[string]bool{} // by group
 	for i, d := range docs {
-		err := a.once(ctx, func(ctx context.Context) (err error) {
+		err := a.WithTimeout(ctx, func(ctx context.Context) (err error) {
 			if d.Group != nil {
 				changed[string(d.Group.ID)], err = a.applyGroup(ctx, c, *d.Group, file, dry, wait > 0)
 				return err
@@ -148,8 +148,8 @@ func (a *app) applyGroup(ctx context.Context, c *client.Client, spec forestall.G
 	if err != nil {
 		return false, err
 	}
-	return len(r.GetChanges()) > 0, a.show(r, func(w io.Writer) {
-		a.drawApplied(w, r, dry)
+	return len(r.GetChanges()) > 0, a.Show(r, func(w io.Writer) {
+		drawApplied(w, r, dry)
 		if routerLocksOutClients(spec) {
 			fmt.Fprintln(w, "warning: postgres.hba allows only TLS connections, but the router refuses TLS; set listen.tls: pass")
 		}
@@ -168,7 +168,7 @@ func (a *app) applyEnvironment(ctx context.Context, c *client.Client, e *foresta
 	if err != nil {
 		return err
 	}
-	return a.show(r, func(w io.Writer) { fmt.Fprintf(w, "environment %s %s\n", e.GetId(), outcome(dry)) })
+	return a.Show(r, func(w io.Writer) { fmt.Fprintf(w, "environment %s %s\n", e.GetId(), outcome(dry)) })
 }
 
 // routerLocksOutClients reports whether the access rules require TLS from every network
@@ -193,7 +193,7 @@ func outcome(dry bool) string {
 	return "applied"
 }
 
-func (a *app) drawApplied(w io.Writer, r *forestallpb.ApplyGroupResponse, dry bool) {
+func drawApplied(w io.Writer, r *forestallpb.ApplyGroupResponse, dry bool) {
 	fmt.Fprintf(w, "group %s %s\n", r.GetGroup().GetSpec().GetId(), outcome(dry))
 	drawChanges(w, r.GetGroup().GetSpec().GetId(), r.GetChanges())
 	if len(r.GetDepartures()) > 0 {
@@ -235,19 +235,19 @@ func (a *app) untilServed(ctx context.Context, c *client.Client, changed map[str
 		missing := lacking(r, nodes)
 		watches := listedMembers(r.GetGroup()) > 0 && !strings.Contains(r.GetDecision().GetReason(), "guard autonomy")
 		if missing != "" && !watches && r.GetGroup().GetSpec().GetPolicy().GetAutonomy() == string(forestall.Observe) {
-			return "", hint{fmt.Errorf("group %s has autonomy observe, so nothing is started: %s: %w", id, missing, forestall.ErrRefused), "raise policy.autonomy, or omit --wait"}
+			return "", withHint(fmt.Errorf("group %s has autonomy observe, so nothing is started: %s: %w", id, missing, forestall.ErrRefused), "raise policy.autonomy, or omit --wait")
 		}
 		if why := notAdopted(r); missing != "" && why != "" {
-			return "", hint{notTaken("group " + id + ": adoption failed and the server was left unchanged: " + why), "fix the reported problem; adoption is retried automatically"}
+			return "", withHint(refusal("group "+id+": adoption failed and the server was left unchanged: "+why), "fix the reported problem; adoption is retried automatically")
 		}
 		g := r.GetGroup()
 		if why := rejected(g); why != "" {
-			return "", hint{fmt.Errorf("group %s: %s", id, why), "correct the spec and apply it again; the previous configuration stays in effect"}
+			return "", withHint(fmt.Errorf("group %s: %s", id, why), "correct the spec and apply it again; the previous configuration stays in effect")
 		}
-		if missing = cmp.Or(missing, when(changed[id], unconfirmed(g))); missing == "" && a.output == "table" {
-			fmt.Fprintf(a.out, "group %s is ready\n", id)
-			drawProtection(a.out, g.GetProtection())
-			drawPending(a.out, g.GetResources()...)
+		if missing = cmp.Or(missing, when(changed[id], unconfirmed(g))); missing == "" && a.Output == "table" {
+			fmt.Fprintf(a.Out, "group %s is ready\n", id)
+			drawProtection(a.Out, g.GetProtection())
+			drawPending(a.Out, g.GetResources()...)
 		}
 		return missing, nil
 	})
@@ -268,13 +268,6 @@ func unadopted(g *forestallpb.Group) int {
 	}
 	return max(n, 0)
 }
-
-// notTaken is an adoption that was refused, in words.
-type notTaken string
-
-func (n notTaken) Error() string { return string(n) }
-
-func (n notTaken) Unwrap() error { return forestall.ErrRefused }
 
 // notAdopted is why the server that a group is to adopt was not; what is in the way
 // is for a person to remove.
@@ -399,7 +392,7 @@ func (a *app) groupRelease() *cobra.Command {
 		what := ": its route is removed and its resources keep running unmanaged"
 		switch {
 		case alone && asIs:
-			return usageError{errors.New("use either --stop-standbys or --as-is")}
+			return usagef("use either --stop-standbys or --as-is")
 		case alone:
 			r.Disposition = forestallpb.Disposition_DISPOSITION_HAND_BACK_ALONE
 			what += "; its standbys are stopped and removed"
@@ -416,17 +409,17 @@ func (a *app) groupRelease() *cobra.Command {
 func (a *app) deleteGroup(ctx context.Context, r *forestallpb.DeleteGroupRequest, what string, detach bool) error {
 	dry := r.GetValidateOnly()
 	if !dry {
-		if err := a.confirm(what); err != nil {
+		if err := a.Confirm(what); err != nil {
 			return err
 		}
 	}
-	c, err := a.connect()
+	c, err := a.Connect()
 	if err != nil {
 		return err
 	}
-	defer c.Close() //nolint:errcheck // nothing is left to lose
-	address := ""   // of its route, which nobody can ask for afterwards
-	if err := a.once(ctx, func(ctx context.Context) error {
+	defer c.Close()
+	address := "" // of its route, which nobody can ask for afterwards
+	if err := a.WithTimeout(ctx, func(ctx context.Context) error {
 		g, err := c.GetGroup(ctx, &forestallpb.GetGroupRequest{Id: r.GetId()})
 		address = g.GetGroup().GetRoute().GetListen().GetAddress()
 		return err
@@ -434,18 +427,18 @@ func (a *app) deleteGroup(ctx context.Context, r *forestallpb.DeleteGroupRequest
 		return err
 	}
 	var d *forestallpb.DeleteGroupResponse
-	if err := a.once(ctx, func(ctx context.Context) (err error) {
+	if err := a.WithTimeout(ctx, func(ctx context.Context) (err error) {
 		d, err = c.DeleteGroup(ctx, r)
 		return err
 	}); errors.Is(err, forestall.ErrRefused) && r.GetDisposition() == forestallpb.Disposition_DISPOSITION_UNSPECIFIED {
-		return hint{err, "forestall group delete " + r.GetId() + " --stop removes its resources; forestall group release " + r.GetId() + " leaves them running"}
+		return withHint(err, "forestall group delete "+r.GetId()+" --stop removes its resources; forestall group release "+r.GetId()+" leaves them running")
 	} else if err != nil {
 		return err
 	}
 	ending := r.GetDisposition() != forestallpb.Disposition_DISPOSITION_RELEASE && len(d.GetResources()) > 0
 	var said []string
 	if ending && !detach && !dry {
-		if err := a.await(ctx, []string{r.GetId()}, a.limit, "not deleted", func(ctx context.Context, id string) (string, error) {
+		if err := a.await(ctx, []string{r.GetId()}, a.WaitLimit, "not deleted", func(ctx context.Context, id string) (string, error) {
 			g, err := c.GetGroup(ctx, &forestallpb.GetGroupRequest{Id: id})
 			if errors.Is(err, forestall.ErrUnknown) {
 				said, err = leftBehind(ctx, c, id, d.GetOperation().GetId())
@@ -460,7 +453,7 @@ func (a *app) deleteGroup(ctx context.Context, r *forestallpb.DeleteGroupRequest
 		}
 		ending = false
 	}
-	return a.show(d, func(w io.Writer) {
+	return a.Show(d, func(w io.Writer) {
 		fmt.Fprintf(w, "group %s %s\n", r.GetId(), deleted(r, ending))
 		drawDeleted(w, r, d, address, ending)
 		for _, s := range said {

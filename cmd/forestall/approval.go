@@ -41,7 +41,7 @@ The requests are your own and those that you can review.`,
 		if err != nil {
 			return err
 		}
-		return a.showMerged(func(w io.Writer) { drawApprovals(w, requests.GetApprovals(), operations) },
+		return a.ShowMerged(func(w io.Writer) { drawApprovals(w, requests.GetApprovals(), operations) },
 			requests, &forestallpb.ListOperationsResponse{Operations: operations})
 	}
 	return c
@@ -49,7 +49,7 @@ The requests are your own and those that you can review.`,
 
 // awaitingApproval returns the proposed operations and the paused rollouts.
 func (a *app) awaitingApproval(ctx context.Context) (waiting []*forestallpb.Operation, err error) {
-	err = a.call(ctx, func(ctx context.Context, c *client.Client) error {
+	err = a.Call(ctx, func(ctx context.Context, c *client.Client) error {
 		return pages(func(token string) (string, error) {
 			r, err := c.ListOperations(ctx, &forestallpb.ListOperationsRequest{Running: true, PageToken: token})
 			for _, o := range r.GetOperations() {
@@ -93,7 +93,7 @@ func drawApprovals(w io.Writer, requests []*forestallpb.ApprovalRequest, operati
 }
 
 func (a *app) approvals(ctx context.Context) (r *forestallpb.ListApprovalsResponse, err error) {
-	err = a.call(ctx, func(ctx context.Context, c *client.Client) error {
+	err = a.Call(ctx, func(ctx context.Context, c *client.Client) error {
 		r, err = c.Security.ListApprovals(ctx, &forestallpb.ListApprovalsRequest{})
 		return err
 	})
@@ -107,12 +107,12 @@ func (a *app) requireApproval() *cobra.Command {
 	}
 	reason := cmd.Flags().String("reason", "", "reason, for the audit log")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		return a.call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
+		return a.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
 			r, err := c.Security.SetApprovalPolicy(ctx, &forestallpb.SetApprovalPolicyRequest{Required: args[0] == "on", Reason: *reason, RequestId: rand.Text()})
 			if err != nil {
 				return err
 			}
-			return a.show(r, func(w io.Writer) { fmt.Fprintln(w, "second-person approval is", args[0]) })
+			return a.Show(r, func(w io.Writer) { fmt.Fprintln(w, "second-person approval is", args[0]) })
 		})
 	}
 	return cmd
@@ -129,12 +129,12 @@ func (a *app) review(verb, short string) *cobra.Command {
 				return err
 			}
 		}
-		return a.call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
+		return a.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
 			r, err := c.Security.ReviewApproval(ctx, &forestallpb.ReviewApprovalRequest{Id: args[0], Approve: approve, Reason: *reason, RequestId: rand.Text()})
 			if err != nil {
 				return err
 			}
-			return a.show(r, func(w io.Writer) { fmt.Fprintln(w, "request", args[0], outcome) })
+			return a.Show(r, func(w io.Writer) { fmt.Fprintln(w, "request", args[0], outcome) })
 		})
 	}
 	return cmd
@@ -152,9 +152,9 @@ func (a *app) confirmRequest(ctx context.Context, id string) error {
 			if err != nil {
 				return err
 			}
-			fmt.Fprintf(a.err, "%s requests %s:\n\n%s\n", x.GetRequester(), x.GetMethod(), escapeControls(string(parameters), "\n"))
-			return a.confirm("approve request " + id)
+			fmt.Fprintf(a.Err, "%s requests %s:\n\n%s\n", x.GetRequester(), x.GetMethod(), escapeControls(string(parameters), "\n"))
+			return a.Confirm("approve request " + id)
 		}
 	}
-	return hint{fmt.Errorf("request %q: %w", id, forestall.ErrUnknown), "see forestall approval list"}
+	return withHint(fmt.Errorf("request %q: %w", id, forestall.ErrUnknown), "see forestall approval list")
 }

@@ -27,7 +27,7 @@ func (a *app) audit() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		return a.show(r, func(w io.Writer) {
+		return a.Show(r, func(w io.Writer) {
 			var rows [][]string
 			for _, x := range slices.Backward(r.GetRecords()) {
 				details := []string{x.GetMessage(), when(x.GetReason() != "", "reason: "+x.GetReason()), when(x.GetApprover() != "", "approved by "+x.GetApprover())}
@@ -42,7 +42,7 @@ func (a *app) audit() *cobra.Command {
 		for req.PageSize = 500; ; {
 			r, err := a.auditPage(cmd.Context(), req, since)
 			for _, x := range r.GetRecords() {
-				if err := a.line(x); err != nil {
+				if err := a.ShowStreamItem(x); err != nil {
 					return err
 				}
 			}
@@ -64,12 +64,12 @@ func (a *app) auditPage(ctx context.Context, req *forestallpb.ListAuditRecordsRe
 			return nil, err
 		}
 	}
-	err = a.call(ctx, func(ctx context.Context, c *client.Client) error {
+	err = a.Call(ctx, func(ctx context.Context, c *client.Client) error {
 		r, err = c.Security.ListAuditRecords(ctx, req)
 		return err
 	})
 	if missing := r.GetUnreachable(); len(missing) > 0 {
-		fmt.Fprintf(a.err, "warning: the latest records of %s could not be read\n", strings.Join(missing, ", "))
+		fmt.Fprintf(a.Err, "warning: the latest records of %s could not be read\n", strings.Join(missing, ", "))
 	}
 	return r, err
 }
@@ -83,5 +83,5 @@ func auditStart(text string) (*timestamppb.Timestamp, error) {
 	if age, err := forestall.ParseDuration(text); err == nil && age > 0 {
 		return timestamppb.New(time.Now().Add(-age.D())), nil
 	}
-	return nil, usageError{fmt.Errorf("--since %s: use an age such as 7d, a date such as 2026-01-31, or an RFC 3339 time", text)}
+	return nil, usagef("--since %s: use an age such as 7d, a date such as 2026-01-31, or an RFC 3339 time", text)
 }

@@ -66,7 +66,7 @@ func (a *app) backtest() *cobra.Command {
 	f.BoolVar(&train, "train", false, "train a model on the labels and write it to --model")
 	c.RunE = func(cmd *cobra.Command, _ []string) error {
 		if train && model == "" {
-			return usageError{errors.New("--train: name the file for the model with --model")}
+			return usagef("--train: name the file for the model with --model")
 		}
 		group, err := a.policed(policy, ready)
 		if err != nil {
@@ -86,7 +86,7 @@ func (a *app) backtest() *cobra.Command {
 		if !train && backtest.Recordings(data) != nil {
 			sets = []string{data}
 		} else if err != nil {
-			return usageError{err}
+			return asUsage(err)
 		}
 		pipeline.Learned, err = a.learned(sets, model, train)
 		if err != nil || out == "" {
@@ -107,7 +107,7 @@ func (a *app) backtest() *cobra.Command {
 		if err := report.Write(filepath.Join(out, "report.html")); err != nil {
 			return err
 		}
-		return a.plain(all, func(w io.Writer) {
+		return a.ShowValue(all, func(w io.Writer) {
 			var rows [][]string
 			for _, t := range all {
 				rows = append(rows, []string{t.Set, fmt.Sprint(t.Series), fmt.Sprint(t.Rows), fmt.Sprintf("%.2f us", float64(t.TookMS)*1000/float64(max(1, t.Values)))})
@@ -129,7 +129,7 @@ func (a *app) backtest() *cobra.Command {
 // learned is the model that is asked for, made first if it is to be.
 func (a *app) learned(sets []string, model string, train bool) (*consolidate.Learned, error) {
 	if train {
-		l, err := backtest.Train(sets, func(s string) { fmt.Fprintln(a.err, s) })
+		l, err := backtest.Train(sets, func(s string) { fmt.Fprintln(a.Err, s) })
 		if err != nil {
 			return nil, err
 		}
@@ -144,12 +144,12 @@ func (a *app) learned(sets []string, model string, train bool) (*consolidate.Lea
 	}
 	f, err := os.Open(model)
 	if err != nil {
-		return nil, usageError{fmt.Errorf("--model: %w", err)}
+		return nil, usagef("--model: %w", err)
 	}
 	defer f.Close()
 	l, err := consolidate.Read(f)
 	if err != nil {
-		return nil, usageError{fmt.Errorf("--model %s: %w", filepath.Base(model), err)}
+		return nil, usagef("--model %s: %w", filepath.Base(model), err)
 	}
 	return l, nil
 }
@@ -174,10 +174,10 @@ func (a *app) policed(file string, ready time.Duration) (*backtest.Case, error) 
 		}
 	}
 	if groups != 1 {
-		return nil, usageError{fmt.Errorf("--policy %s: it has %d groups: use a file with one", file, groups)}
+		return nil, usagef("--policy %s: it has %d groups: use a file with one", file, groups)
 	}
 	if err := c.Check(); err != nil {
-		return nil, usageError{fmt.Errorf("--policy %s: %w", file, err)}
+		return nil, usagef("--policy %s: %w", file, err)
 	}
 	return c, nil
 }
@@ -253,8 +253,8 @@ func (a *app) backtestSet(ctx context.Context, pipeline *backtest.Pipeline, dir,
 		t.Series++
 		t.Rows += len(scores.T)
 		t.Values += values
-		if a.draws {
-			fmt.Fprintf(a.err, "\r%s: %d of %d series", set.Name, t.Series, len(set.Series))
+		if a.OutIsTerminal {
+			fmt.Fprintf(a.Err, "\r%s: %d of %d series", set.Name, t.Series, len(set.Series))
 		}
 		for i := range t.Plan {
 			p, c := &t.Plan[i], *group
@@ -271,8 +271,8 @@ func (a *app) backtestSet(ctx context.Context, pipeline *backtest.Pipeline, dir,
 		report.Add(scores)
 		return w.Write(scores)
 	})
-	if a.draws {
-		fmt.Fprint(a.err, "\r\033[K")
+	if a.OutIsTerminal {
+		fmt.Fprint(a.Err, "\r\033[K")
 	}
 	t.TookMS = took.Milliseconds()
 	if len(t.Plan) > 0 {

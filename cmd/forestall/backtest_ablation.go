@@ -1,7 +1,6 @@
 package main
 
 import (
-	"errors"
 	"fmt"
 	"io"
 
@@ -21,17 +20,17 @@ func (a *app) backtestAblation() *cobra.Command {
 	c.Flags().StringVar(&data, "data", "", "directory of data sets, or one data set")
 	c.RunE = func(*cobra.Command, []string) error {
 		if data == "" {
-			return usageError{errors.New("--data: name the folder with the labelled series")}
+			return usagef("--data: name the folder with the labelled series")
 		}
 		sets, err := backtest.Sets(data)
 		if err != nil {
-			return usageError{err}
+			return asUsage(err)
 		}
-		all, err := backtest.Ablate(sets, func(s string) { fmt.Fprintln(a.err, s) })
+		all, err := backtest.Ablate(sets, func(s string) { fmt.Fprintln(a.Err, s) })
 		if err != nil {
 			return err
 		}
-		return a.plain(all, func(w io.Writer) {
+		return a.ShowValue(all, func(w io.Writer) {
 			var rows [][]string
 			for _, s := range all {
 				sure := "no"

@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -32,13 +31,13 @@ func (a *app) backtestImport() *cobra.Command {
 	f.StringVar(&data, "data", "", "output directory to create")
 	c.RunE = func(cmd *cobra.Command, _ []string) error {
 		if data == "" {
-			return usageError{errors.New("--data: name the output directory")}
+			return usagef("--data: name the output directory")
 		}
 		n, err := source.write(cmd.Context(), data)
 		if err != nil {
 			return err
 		}
-		return a.plain(map[string]any{"set": data, "series": n}, func(w io.Writer) {
+		return a.ShowValue(map[string]any{"set": data, "series": n}, func(w io.Writer) {
 			fmt.Fprintf(w, "%s has %d series; add your incidents to its labels.json\n", data, n)
 		})
 	}
@@ -65,10 +64,10 @@ func (r *prometheusSource) flags(a *app, f *pflag.FlagSet) {
 	f.StringVar(&r.CertFile, "cert-file", "", "client certificate for Prometheus")
 	f.StringVar(&r.KeyFile, "key-file", "", "private key for --cert-file")
 	f.StringArrayVar(&r.headers, "header", nil, "request header for Prometheus, as `NAME:VALUE`; repeatable")
-	r.Warn = func(w string) { fmt.Fprintln(a.err, "warning:", w) }
+	r.Warn = func(w string) { fmt.Fprintln(a.Err, "warning:", w) }
 	r.Progress = func(done, total int) {
-		if a.draws {
-			fmt.Fprintf(a.err, "\rreading Prometheus: %d %%%s", 100*done/total, when(done == total, "\r\033[K"))
+		if a.OutIsTerminal {
+			fmt.Fprintf(a.Err, "\rreading Prometheus: %d %%%s", 100*done/total, when(done == total, "\r\033[K"))
 		}
 	}
 }
@@ -77,16 +76,16 @@ func (r *prometheusSource) flags(a *app, f *pflag.FlagSet) {
 func (r *prometheusSource) write(ctx context.Context, dir string) (int, error) {
 	last, err := forestall.ParseDuration(r.last)
 	if err != nil {
-		return 0, usageError{fmt.Errorf("--last: %w", err)}
+		return 0, usagef("--last: %w", err)
 	}
 	if (r.CertFile == "") != (r.KeyFile == "") {
-		return 0, usageError{errors.New("--cert-file and --key-file: set both or neither")}
+		return 0, usagef("--cert-file and --key-file: set both or neither")
 	}
 	r.Header = http.Header{}
 	for _, h := range r.headers {
 		name, value, ok := strings.Cut(h, ":")
 		if !ok {
-			return 0, usageError{errors.New("--header: use NAME:VALUE")}
+			return 0, usagef("--header: use NAME:VALUE")
 		}
 		r.Header.Add(strings.TrimSpace(name), strings.TrimSpace(value))
 	}
@@ -96,7 +95,7 @@ func (r *prometheusSource) write(ctx context.Context, dir string) (int, error) {
 	r.Until = time.Now().UTC().Truncate(r.Step)
 	r.Since = r.Until.Add(-last.D())
 	if err := r.Check(); err != nil {
-		return 0, usageError{fmt.Errorf("--%w", err)}
+		return 0, usagef("--%w", err)
 	}
 	return r.Write(ctx, dir)
 }

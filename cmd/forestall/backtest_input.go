@@ -47,7 +47,7 @@ func (in *backtestInput) extend(a *app, c *cobra.Command, data, out *string) {
 		}
 		files, err := in.check(cmd, *data, *out)
 		if err != nil {
-			return usageError{err}
+			return asUsage(err)
 		}
 		if files != nil || in.From != "" {
 			scratch, err := os.MkdirTemp("", "forestall-backtest-")
@@ -64,7 +64,7 @@ func (in *backtestInput) extend(a *app, c *cobra.Command, data, out *string) {
 			return err
 		}
 		if *out != "" {
-			fmt.Fprintln(a.err, "report:", filepath.Join(*out, "report.html"))
+			fmt.Fprintln(a.Err, "report:", filepath.Join(*out, "report.html"))
 		}
 		return errors.Join(in.skipped...)
 	}
@@ -123,7 +123,7 @@ func rejectFlags(cmd *cobra.Command, why string, names ...string) error {
 func (in *backtestInput) convert(cmd *cobra.Command, files []string, dir string) error {
 	limits, incidents, err := in.annotations()
 	if err != nil {
-		return usageError{err}
+		return asUsage(err)
 	}
 	var n int
 	if files == nil {

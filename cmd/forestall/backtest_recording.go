@@ -24,7 +24,7 @@ func scorer(name string) (*consolidate.Scorer, error) {
 		shipped, err = consolidate.ParseScorer(b)
 	}
 	if err != nil {
-		return nil, usageError{fmt.Errorf("--scorer: %w; use %s or a file from forestall model train --out", err, consolidate.Baseline)}
+		return nil, usagef("--scorer: %w; use %s or a file from forestall model train --out", err, consolidate.Baseline)
 	}
 	return shipped, nil
 }
@@ -50,8 +50,8 @@ func (a *app) openScores(ctx context.Context, p *backtest.Pipeline, path string,
 	}
 	began := time.Now()
 	set, truth, all, err := p.Play(ctx, files, func(at time.Time) {
-		if a.draws {
-			fmt.Fprintf(a.err, "\rreplaying %s", at.Format(time.DateTime))
+		if a.OutIsTerminal {
+			fmt.Fprintf(a.Err, "\rreplaying %s", at.Format(time.DateTime))
 		}
 	})
 	took := time.Since(began)

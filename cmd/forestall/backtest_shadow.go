@@ -22,13 +22,13 @@ func (a *app) backtestSignals() *cobra.Command {
 	c.RunE = func(*cobra.Command, []string) error {
 		set, truth, err := backtest.OpenLabelled(data)
 		if err != nil {
-			return usageError{fmt.Errorf("--data: %w", err)}
+			return usagef("--data: %w", err)
 		}
 		l, err := consolidate.Shipped()
 		if err != nil {
 			return err
 		}
-		return backtest.WriteSignals(a.out, l, set, truth)
+		return backtest.WriteSignals(a.Out, l, set, truth)
 	}
 	return c
 }
@@ -46,11 +46,11 @@ func (a *app) backtestShadow() *cobra.Command {
 	c.RunE = func(*cobra.Command, []string) error {
 		set, truth, err := backtest.OpenLabelled(data)
 		if err != nil {
-			return usageError{fmt.Errorf("--data: %w", err)}
+			return usagef("--data: %w", err)
 		}
 		s, err := backtest.OpenShadow(model)
 		if err != nil {
-			return usageError{fmt.Errorf("--model %s: %w", model, err)}
+			return usagef("--model %s: %w", model, err)
 		}
 		l, err := consolidate.Shipped()
 		if err != nil {
@@ -60,7 +60,7 @@ func (a *app) backtestShadow() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		return a.plain(x, func(w io.Writer) {
+		return a.ShowValue(x, func(w io.Writer) {
 			table(w, "SET MEASURE SHADOW BUILT-IN DIFFERENCE RANGE", [][]string{{
 				x.Set, x.Measure, fmt.Sprintf("%.3f", x.Whole), fmt.Sprintf("%.3f", x.Whole-x.Adds), fmt.Sprintf("%+.3f", x.Adds), fmt.Sprintf("%+.3f to %+.3f", x.Low, x.High),
 			}})

@@ -29,18 +29,18 @@ func (a *app) status() *cobra.Command {
 	var watch bool
 	c := &cobra.Command{Use: "status", Short: "Show cluster health, group protection and alerts", Example: "  forestall status --watch"}
 	c.Flags().BoolVarP(&watch, "watch", "w", false, "keep running and refresh on every change")
-	a.reads(c)
+	a.AddConsistencyFlag(c)
 	c.RunE = func(cmd *cobra.Command, _ []string) error {
-		return a.watched(cmd.Context(), watch, "", func(ctx context.Context, c *client.Client) error {
-			r, err := c.GetStatus(ctx, &forestallpb.GetStatusRequest{Consistency: a.fresh})
+		return a.Watch(cmd.Context(), watch, "", func(ctx context.Context, c *client.Client) error {
+			r, err := c.GetStatus(ctx, &forestallpb.GetStatusRequest{Consistency: a.Consistency})
 			if err != nil {
 				return err
 			}
 			draw := drawStatus
-			if watch && !a.draws {
+			if watch && !a.OutIsTerminal {
 				draw = drawStatusLines
 			}
-			if err := a.show(r, func(w io.Writer) {
+			if err := a.Show(r, func(w io.Writer) {
 				draw(w, r)
 				if r.GetLeader() != "" {
 					a.drawCurrentMoves(ctx, w, c)
@@ -176,18 +176,18 @@ func (a *app) events() *cobra.Command {
 	f.StringVar(&after, "after", "", "show events after this revision, such as 1042 or 1042.0")
 	f.StringVar(&since, "since", "", "show events newer than a duration or a time, such as 10m or 2026-01-31T22:00:00Z")
 	f.StringVar(&group, "group", "", "show only this `GROUP`")
-	a.reads(c)
+	a.AddConsistencyFlag(c)
 	f.Int32Var(&limit, "limit", 100, "maximum number of past events, 1 to 1000; does not apply to --since")
 	c.RunE = func(cmd *cobra.Command, _ []string) error {
 		if since != "" && (after != "" || f.Changed("limit")) {
-			return usageError{errors.New("--since cannot be combined with --after or --limit")}
+			return usagef("--since cannot be combined with --after or --limit")
 		}
 		var at convert.Revision
 		var from time.Time
 		var err error
 		if after != "" {
 			if at, err = convert.ParseRevision(after); err != nil {
-				return usageError{err}
+				return asUsage(err)
 			}
 		}
 		if since != "" {
@@ -199,12 +199,12 @@ func (a *app) events() *cobra.Command {
 			a.eventHeader()
 			return a.eventsOn(cmd.Context(), at, group)
 		}
-		err = a.call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
+		err = a.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
 			r := &forestallpb.ListEventsResponse{}
 			if since != "" {
 				r, err = a.eventsSince(ctx, c, from, group)
 			} else {
-				r, err = c.ListEvents(ctx, &forestallpb.ListEventsRequest{After: at.After(), Group: group, PageSize: limit, Consistency: a.fresh})
+				r, err = c.ListEvents(ctx, &forestallpb.ListEventsRequest{After: at.After(), Group: group, PageSize: limit, Consistency: a.Consistency})
 			}
 			if err == nil && len(r.GetEvents()) == 0 {
 				err = exists(ctx, c, group)
@@ -220,7 +220,7 @@ func (a *app) events() *cobra.Command {
 				}
 				return err
 			}
-			return a.show(r, func(w io.Writer) {
+			return a.Show(r, func(w io.Writer) {
 				var rows [][]string
 				now := time.Now()
 				for _, e := range r.GetEvents() {
@@ -244,7 +244,7 @@ func parseSince(s string, now time.Time) (time.Time, error) {
 	}
 	d, err := forestall.ParseDuration(s)
 	if err != nil || d <= 0 {
-		return time.Time{}, usageError{fmt.Errorf("--since %s: use a duration, such as 10m or 2d, or a time, such as 2026-01-31T22:00:00Z", s)}
+		return time.Time{}, usagef("--since %s: use a duration, such as 10m or 2d, or a time, such as 2026-01-31T22:00:00Z", s)
 	}
 	return now.Add(-time.Duration(d)), nil
 }
@@ -254,7 +254,7 @@ func (a *app) eventsSince(ctx context.Context, c *client.Client, from time.Time,
 	const page = 1000
 	all := &forestallpb.ListEventsResponse{}
 	for after := uint64(1); ; { // 0 would be the newest page, and index 1 has no event
-		r, err := c.ListEvents(ctx, &forestallpb.ListEventsRequest{After: after, Group: group, PageSize: page, Consistency: a.fresh})
+		r, err := c.ListEvents(ctx, &forestallpb.ListEventsRequest{After: after, Group: group, PageSize: page, Consistency: a.Consistency})
 		if err != nil {
 			return nil, err
 		}
@@ -282,20 +282,20 @@ func exists(ctx context.Context, c *client.Client, group string) error {
 
 // eventsOn writes events as they happen, one a line, until the user ends it.
 func (a *app) eventsOn(ctx context.Context, at convert.Revision, group string) error {
-	c, err := a.connect()
+	c, err := a.Connect()
 	if err != nil {
 		return err
 	}
-	defer c.Close() //nolint:errcheck // nothing is left to lose
-	if err := a.once(ctx, func(ctx context.Context) error { return exists(ctx, c, group) }); err != nil {
+	defer c.Close()
+	if err := a.WithTimeout(ctx, func(ctx context.Context) error { return exists(ctx, c, group) }); err != nil {
 		return err
 	}
-	err = c.Follow(ctx, client.Watching{After: at, Group: group, Lost: a.lost}, func(m *forestallpb.WatchResponse) error {
+	err = c.Follow(ctx, client.Watching{After: at, Group: group, Lost: a.ConnectionLost}, func(m *forestallpb.WatchResponse) error {
 		if m.GetEvent() == nil {
-			fmt.Fprintf(a.err, "older events are no longer available; continuing from revision %d\n", m.GetResync())
+			fmt.Fprintf(a.Err, "older events are no longer available; continuing from revision %d\n", m.GetResync())
 			return nil
 		}
-		a.found()
+		a.ConnectionRestored()
 		return a.event(m.GetEvent())
 	})
 	if ctx.Err() != nil && errors.Is(err, context.Canceled) {
@@ -306,21 +306,21 @@ func (a *app) eventsOn(ctx context.Context, at convert.Revision, group string) e
 
 // event writes one of a stream.
 func (a *app) event(e *forestallpb.Event) error {
-	if a.output != "table" {
-		return a.line(e)
+	if a.Output != "table" {
+		return a.ShowStreamItem(e)
 	}
 	return a.eventLine(eventRow(e, time.Now()))
 }
 
 // eventLine writes a row of a stream, which cannot know how wide the rows after it are.
 func (a *app) eventLine(row []string) error {
-	_, err := fmt.Fprintf(a.out, "%-9s %-9s %-9s %-22s %-16s %-10s %s\n", row[0], row[1], row[2], row[3], row[4], row[5], escapeControls(row[6], ""))
+	_, err := fmt.Fprintf(a.Out, "%-9s %-9s %-9s %-22s %-16s %-10s %s\n", row[0], row[1], row[2], row[3], row[4], row[5], escapeControls(row[6], ""))
 	return err
 }
 
 // eventHeader goes before a stream of lines.
 func (a *app) eventHeader() {
-	if a.output == "table" {
+	if a.Output == "table" {
 		_ = a.eventLine(strings.Fields(eventHeader)) // where it cannot be written, nor can what follows
 	}
 }
@@ -346,7 +346,7 @@ func (a *app) token() *cobra.Command {
 	groups := create.Flags().StringSlice("group", nil, "limit a user's role to this `GROUP`; repeatable, and * matches any text")
 	create.Flags().DurationVar(&ttl, "ttl", time.Hour, "time until the token expires")
 	create.RunE = func(cmd *cobra.Command, _ []string) error {
-		return a.call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
+		return a.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
 			req := &forestallpb.CreateTokenRequest{Role: role, Name: name, Groups: *groups, Environments: *environments, Ttl: durationpb.New(ttl), RequestId: rand.Text()}
 			if !slices.Contains(forestall.UserRoles, role) {
 				req.Environment, req.Environments = strings.Join(*environments, ","), nil
@@ -355,19 +355,19 @@ func (a *app) token() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			fmt.Fprintf(a.err, "token %s is valid for one %s until %s; it is not shown again\n", r.GetToken().GetId(), role, stamp(r.GetToken().GetExpiresAt()))
-			return a.show(r, func(w io.Writer) { fmt.Fprintln(w, r.GetSecret()) })
+			fmt.Fprintf(a.Err, "token %s is valid for one %s until %s; it is not shown again\n", r.GetToken().GetId(), role, stamp(r.GetToken().GetExpiresAt()))
+			return a.Show(r, func(w io.Writer) { fmt.Fprintln(w, r.GetSecret()) })
 		})
 	}
 	list := &cobra.Command{
 		Use: "list", Short: "List join tokens, without their secrets", Example: "  forestall token list",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return a.call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
+			return a.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
 				r, err := c.ListTokens(ctx, &forestallpb.ListTokensRequest{})
 				if err != nil {
 					return err
 				}
-				return a.show(r, func(w io.Writer) {
+				return a.Show(r, func(w io.Writer) {
 					var rows [][]string
 					for _, t := range r.GetTokens() {
 						by, _, used := strings.Cut(t.GetUsedBy(), " (") // by which key, -o json tells
@@ -396,7 +396,7 @@ func (a *app) config() *cobra.Command {
 					faults = append(faults, err)
 					continue
 				}
-				fmt.Fprintf(a.err, "%s: %s, valid\n", file, counted(len(docs), "document"))
+				fmt.Fprintf(a.Err, "%s: %s, valid\n", file, counted(len(docs), "document"))
 			}
 			return errors.Join(faults...)
 		},
@@ -406,9 +406,9 @@ func (a *app) config() *cobra.Command {
 		RunE: func(_ *cobra.Command, args []string) error {
 			s := conf.Schema(args[0])
 			if s == nil {
-				return usageError{fmt.Errorf("%q: use group or environment", args[0])}
+				return usagef("%q: use group or environment", args[0])
 			}
-			_, err := fmt.Fprintf(a.out, "%s\n", s)
+			_, err := fmt.Fprintf(a.Out, "%s\n", s)
 			return err
 		},
 	}
@@ -426,11 +426,11 @@ func (a *app) config() *cobra.Command {
 				}
 				return strconv.AppendQuote(nil, short(d))
 			})
-			if a.output == "json" {
-				_, err = fmt.Fprintf(a.out, "%s\n", data)
+			if a.Output == "json" {
+				_, err = fmt.Fprintf(a.Out, "%s\n", data)
 				return err
 			}
-			return a.yaml(data)
+			return a.WriteYAML(data)
 		},
 	}
 	return noun("config", "Validate spec files and print schemas and defaults, without a cluster", "  forestall config validate shop.yaml", validate, schema, defaults)
@@ -443,18 +443,18 @@ func (a *app) version() *cobra.Command {
 	return &cobra.Command{
 		Use: "version", Short: "Print the version of this command", Example: "  forestall version",
 		RunE: func(*cobra.Command, []string) error {
-			if a.output == "table" {
-				_, err := fmt.Fprintln(a.out, version.String())
+			if a.Output == "table" {
+				_, err := fmt.Fprintln(a.Out, version.String())
 				return err
 			}
 			data, err := json.MarshalIndent(map[string]string{"version": version.String()}, "", "  ")
 			if err != nil {
 				return fmt.Errorf("write the version: %w", err)
 			}
-			if a.output == "yaml" {
-				return a.yaml(data)
+			if a.Output == "yaml" {
+				return a.WriteYAML(data)
 			}
-			_, err = fmt.Fprintf(a.out, "%s\n", data)
+			_, err = fmt.Fprintf(a.Out, "%s\n", data)
 			return err
 		},
 	}
@@ -473,7 +473,7 @@ func completion() *cobra.Command {
 			case "fish":
 				return root.GenFishCompletion(out, true)
 			}
-			return usageError{fmt.Errorf("%q: use bash, zsh or fish", args[0])}
+			return usagef("%q: use bash, zsh or fish", args[0])
 		},
 	}
 }

@@ -41,19 +41,19 @@ func (a *app) cost() *cobra.Command {
 			}
 		}
 		proposes := *file != "" || f.Changed("availability") || q.SpendLimit != nil || q.RequestsPerSecond != nil
-		return a.call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
+		return a.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
 			if proposes || *curve {
 				r, err := c.Cost.PlanCost(ctx, q)
 				if err != nil {
 					return err
 				}
-				return a.show(r, func(w io.Writer) { drawCostPlan(w, r, proposes) })
+				return a.Show(r, func(w io.Writer) { drawCostPlan(w, r, proposes) })
 			}
 			r, err := c.Cost.GetCost(ctx, &forestallpb.GetCostRequest{Group: q.GetGroup()})
 			if err != nil {
 				return err
 			}
-			return a.show(r, func(w io.Writer) { drawCost(w, r, len(args) > 0) })
+			return a.Show(r, func(w io.Writer) { drawCost(w, r, len(args) > 0) })
 		})
 	}
 	return cmd
@@ -68,13 +68,13 @@ func (a *app) proposedSpec(file, id string) (*forestallpb.GroupSpec, error) {
 	var found []int
 	for i, d := range docs {
 		if d.Group == nil {
-			fmt.Fprintln(a.err, "ignoring an environment in the file; the plan uses the applied environments")
+			fmt.Fprintln(a.Err, "ignoring an environment in the file; the plan uses the applied environments")
 		} else if id == "" || string(d.Group.ID) == id {
 			found = append(found, i)
 		}
 	}
 	if len(found) != 1 {
-		return nil, usageError{fmt.Errorf("%s has %d matching groups; name one of its groups: forestall cost GROUP -f %[1]s", file, len(found))}
+		return nil, usagef("%s has %d matching groups; name one of its groups: forestall cost GROUP -f %[1]s", file, len(found))
 	}
 	return convert.Message(*docs[found[0]].Group, &forestallpb.GroupSpec{})
 }

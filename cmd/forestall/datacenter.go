@@ -73,15 +73,15 @@ func (a *app) evacuate() *cobra.Command {
 		starts := !r.ValidateOnly && !r.Cancel
 		switch {
 		case r.ValidateOnly && r.Cancel:
-			return usageError{errors.New("give either --dry-run or --cancel")}
+			return usagef("give either --dry-run or --cancel")
 		case starts && r.Reason == "":
-			return usageError{errors.New("--reason is required")}
+			return usagef("--reason is required")
 		case starts:
-			if err := a.confirm("move all cross-site groups out of " + args[0]); err != nil {
+			if err := a.Confirm("move all cross-site groups out of " + args[0]); err != nil {
 				return err
 			}
 		}
-		return a.call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
+		return a.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
 			out, err := c.Federation().EvacuateDatacenter(ctx, &r)
 			if err == nil && starts {
 				out, err = a.awaitEvacuation(cmd.Context(), c, args[0])
@@ -90,9 +90,9 @@ func (a *app) evacuate() *cobra.Command {
 				return err
 			}
 			text := cmp.Or(when(r.Cancel, args[0]+" is in service\n"), drawEvacuation(out.GetSteps()))
-			err = a.show(out, func(w io.Writer) { fmt.Fprint(w, text) })
+			err = a.Show(out, func(w io.Writer) { fmt.Fprint(w, text) })
 			if s := firstStep(out, "blocked"); s != nil && err == nil {
-				err = hint{fmt.Errorf("%w: group %s cannot leave %s", forestall.ErrRefused, s.GetGroup(), args[0]), "remove the cause; a started evacuation then continues"}
+				err = withHint(fmt.Errorf("%w: group %s cannot leave %s", forestall.ErrRefused, s.GetGroup(), args[0]), "remove the cause; a started evacuation then continues")
 			}
 			return err
 		})
@@ -113,7 +113,7 @@ const blockedWait = 15 * time.Second
 
 func (a *app) awaitEvacuation(ctx context.Context, c *client.Client, name string) (last *forestallpb.EvacuateDatacenterResponse, err error) {
 	active := time.Now()
-	err = a.poll(ctx, a.limit, 0, "the evacuation of "+name+" has not finished", func(ctx context.Context) (_ progress, err error) {
+	err = a.Poll(ctx, a.WaitLimit, 0, "the evacuation of "+name+" has not finished", func(ctx context.Context) (_ progress, err error) {
 		f, err := c.Federation().GetFederation(ctx, &forestallpb.GetFederationRequest{})
 		if err == nil && f.GetLeader() != "" && !slices.ContainsFunc(f.GetDatacenters(), func(d *forestallpb.Datacenter) bool { return d.GetName() == name && d.GetEvacuated() }) {
 			return progress{}, fmt.Errorf("the evacuation of %s was cancelled", name)
@@ -132,32 +132,32 @@ func (a *app) awaitEvacuation(ctx context.Context, c *client.Client, name string
 			count[s.GetState()]++
 		}
 		return progress{
-			waiting: fmt.Sprintf("%d of %d moved; %s: %s", count["moved"], len(last.GetSteps())-count["stays"], step.GetGroup(), step.GetDetail()),
-			timed:   count["moving"] > 0,
+			Waiting: fmt.Sprintf("%d of %d moved; %s: %s", count["moved"], len(last.GetSteps())-count["stays"], step.GetGroup(), step.GetDetail()),
+			Timed:   count["moving"] > 0,
 		}, nil
 	})
 	if running, ok := errors.AsType[runningError](err); ok {
-		running.resume, running.stop = "forestall federation status", "forestall datacenter evacuate "+name+" --cancel"
+		running.WatchCommand, running.CancelCommand = "forestall federation status", "forestall datacenter evacuate "+name+" --cancel"
 		return last, running
 	}
 	return last, err
 }
 
-// inDatacenter applies --datacenter to the command that is about to run.
-func (a *app) inDatacenter(cmd *cobra.Command) error {
-	name := cmp.Or(a.datacenter, a.getenv("FORESTALL_DATACENTER"))
+// applyDatacenterFlag applies --datacenter to the command that is about to run.
+func (a *app) applyDatacenterFlag(cmd *cobra.Command) error {
+	name := cmp.Or(a.datacenter, a.Getenv("FORESTALL_DATACENTER"))
 	switch err := forestall.CheckName("--datacenter", name); {
 	case name == "":
 	case err != nil:
-		return usageError{err}
+		return asUsage(err)
 	case name != "all":
 		cmd.SetContext(client.InDatacenter(cmd.Context(), name))
 	case !slices.Contains([]string{"list", "status", "events", "forecast"}, cmd.Name()) || cmd.Flags().Changed("watch") || cmd.Flags().Changed("follow"):
-		return usageError{errors.New("--datacenter all works only for list, status, events and forecast, without watching")}
+		return usagef("--datacenter all works only for list, status, events and forecast, without watching")
 	default:
 		run := cmd.RunE
 		cmd.RunE = func(cmd *cobra.Command, args []string) error {
-			return a.everywhere(cmd, func() error { return run(cmd, args) })
+			return a.runInAllDatacenters(cmd, func() error { return run(cmd, args) })
 		}
 	}
 	return nil
@@ -171,12 +171,12 @@ type section struct {
 	Results    []json.RawMessage `json:"results,omitempty"`
 }
 
-// everywhere runs a command for each datacenter, and for the cross-site groups if it lists
+// runInAllDatacenters runs a command for each datacenter, and for the cross-site groups if it lists
 // something of theirs. It marks the datacenters that do not respond.
-func (a *app) everywhere(cmd *cobra.Command, run func() error) error {
+func (a *app) runInAllDatacenters(cmd *cobra.Command, run func() error) error {
 	var sections []section
-	ctx, out, format := cmd.Context(), a.out, a.output
-	if err := a.call(ctx, func(ctx context.Context, c *client.Client) error {
+	ctx, out, format := cmd.Context(), a.Out, a.Output
+	if err := a.Call(ctx, func(ctx context.Context, c *client.Client) error {
 		r, err := c.Federation().GetFederation(ctx, &forestallpb.GetFederationRequest{})
 		sections = []section{{Datacenter: r.GetDatacenter(), Reachable: true}}
 		for _, d := range r.GetDatacenters() {
@@ -193,13 +193,13 @@ func (a *app) everywhere(cmd *cobra.Command, run func() error) error {
 	}
 	for i := range sections {
 		s, text := &sections[i], new(bytes.Buffer)
-		if a.out, a.output = text, strings.Replace(format, "yaml", "json", 1); s.Reachable {
+		if a.Out, a.Output = text, strings.Replace(format, "yaml", "json", 1); s.Reachable {
 			cmd.SetContext(client.InDatacenter(ctx, s.Datacenter))
 			if err := run(); err != nil {
 				s.Reachable, s.Error = !transient(err), err.Error()
 			}
 		}
-		if a.out = out; format == "table" {
+		if a.Out = out; format == "table" {
 			fmt.Fprintf(out, "%s== %s%s ==\n%s%s", when(i > 0, "\n"), s.Datacenter, when(!s.Reachable, " (UNREACHABLE)"), text, when(s.Error != "", s.Error+"\n"))
 			continue
 		}
@@ -213,7 +213,7 @@ func (a *app) everywhere(cmd *cobra.Command, run func() error) error {
 	case err != nil || format == "table":
 		return err
 	case format == "yaml":
-		return a.yaml(data)
+		return a.WriteYAML(data)
 	}
 	_, err = fmt.Fprintf(out, "%s\n", data)
 	return err

@@ -28,15 +28,15 @@ func (a *app) doctor() *cobra.Command {
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		var local diagnose.Report
 		server, agent := local.Local(cmd.Context(), *dir, "server"), local.Local(cmd.Context(), *dir, "agent")
-		login, err := client.LoadContext(a.flags, a.context, a.getenv)
+		login, err := a.LoadContext()
 		var cluster []*forestallpb.CheckResult
 		switch {
 		case err != nil:
-			return usageError{err}
+			return asUsage(err)
 		case !server && !agent && (cmd.Flag("config-dir").Changed || len(login.Addresses) == 0):
-			return usageError{fmt.Errorf("%s has no server.yaml or agent.yaml; set --config-dir, or use forestall login to check a cluster", *dir)}
+			return usagef("%s has no server.yaml or agent.yaml; set --config-dir, or use forestall login to check a cluster", *dir)
 		case len(login.Addresses) == 0:
-			fmt.Fprintln(a.err, "not logged in, so only this host is checked")
+			fmt.Fprintln(a.Err, "not logged in, so only this host is checked")
 		default:
 			cluster = a.checkCluster(cmd.Context(), login, &local)
 		}
@@ -63,7 +63,7 @@ func (a *app) checkCluster(ctx context.Context, login client.Context, local *dia
 	if !reachable {
 		return nil
 	}
-	if err := a.call(ctx, func(ctx context.Context, c *client.Client) error {
+	if err := a.Call(ctx, func(ctx context.Context, c *client.Client) error {
 		asked := time.Now()
 		status, err := c.GetStatus(ctx, &forestallpb.GetStatusRequest{Consistency: "stale"})
 		if err != nil {
@@ -85,7 +85,7 @@ func (a *app) showChecks(checks []*forestallpb.CheckResult) error {
 	slices.SortStableFunc(checks, func(x, y *forestallpb.CheckResult) int {
 		return cmp.Compare(slices.Index(order, x.GetStatus()), slices.Index(order, y.GetStatus()))
 	})
-	err := a.show(&forestallpb.ListChecksResponse{Checks: checks}, func(w io.Writer) {
+	err := a.Show(&forestallpb.ListChecksResponse{Checks: checks}, func(w io.Writer) {
 		for _, c := range checks {
 			fmt.Fprintf(w, "%-8s %-13s %s: %s\n", c.GetStatus(), c.GetCheck(), c.GetSubject(), c.GetDetail())
 			if c.GetRemedy() != "" {
@@ -94,7 +94,7 @@ func (a *app) showChecks(checks []*forestallpb.CheckResult) error {
 		}
 	})
 	if i := slices.IndexFunc(checks, func(c *forestallpb.CheckResult) bool { return c.GetStatus() == diagnose.Failed }); err == nil && i >= 0 {
-		return hint{fmt.Errorf("%s failed", counted(len(checks)-i, "check")), "apply the remedies, then run forestall doctor again"}
+		return withHint(fmt.Errorf("%s failed", counted(len(checks)-i, "check")), "apply the remedies, then run forestall doctor again")
 	}
 	return err
 }

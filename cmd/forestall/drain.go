@@ -19,14 +19,14 @@ import (
 // has nowhere to go is an error before anything is begun.
 func (a *app) drains(ctx context.Context, c *client.Client, scope, name, reason string) (moves []*forestallpb.StartOperationRequest, err error) {
 	if scope == "fleet" || scope == "group" {
-		return nil, usageError{fmt.Errorf("--drain does not apply to %s; use it with environment, node or resource", strings.TrimSpace("the "+scope+" "+name))}
+		return nil, usagef("--drain does not apply to %s; use it with environment, node or resource", strings.TrimSpace("the "+scope+" "+name))
 	}
 	in := func(r *forestallpb.Resource) bool {
 		return name == map[string]string{"environment": r.GetEnvironment(), "node": r.GetNode(), "resource": r.GetId()}[scope]
 	}
 	var groups []*forestallpb.Group
 	if err := pages(func(token string) (next string, err error) {
-		err = a.once(ctx, func(ctx context.Context) error {
+		err = a.WithTimeout(ctx, func(ctx context.Context) error {
 			r, err := c.ListGroups(ctx, &forestallpb.ListGroupsRequest{PageToken: token})
 			groups, next = append(groups, r.GetGroups()...), r.GetNextPageToken()
 			return err
@@ -53,7 +53,7 @@ func (a *app) drains(ctx context.Context, c *client.Client, scope, name, reason 
 		}
 	}
 	if len(stuck) > 0 {
-		return nil, hint{vetoed(strings.Join(stuck, "; ")), "add a standby with forestall group standby add GROUP --environment ENVIRONMENT, or omit --drain"}
+		return nil, withHint(vetoed(strings.Join(stuck, "; ")), "add a standby with forestall group standby add GROUP --environment ENVIRONMENT, or omit --drain")
 	}
 	return moves, nil
 }
@@ -77,7 +77,7 @@ func (a *app) elsewhere(ctx context.Context, c *client.Client, g *forestallpb.Gr
 		move.Group, move.Source, move.Reason = g.GetSpec().GetId(), r.GetId(), "drained: "+reason
 		try := proto.CloneOf(move)
 		try.ValidateOnly, try.RequestId = true, rand.Text()
-		err := a.once(ctx, func(ctx context.Context) error {
+		err := a.WithTimeout(ctx, func(ctx context.Context) error {
 			answer, err := c.StartOperation(ctx, try)
 			if err == nil && answer.GetRefusal() != "" {
 				err = vetoed(answer.GetRefusal())
@@ -100,7 +100,7 @@ func (a *app) move(ctx context.Context, c *client.Client, moves []*forestallpb.S
 	for _, m := range moves {
 		m.RequestId = rand.Text()
 		var id string
-		err := a.once(ctx, func(ctx context.Context) error {
+		err := a.WithTimeout(ctx, func(ctx context.Context) error {
 			answer, err := c.StartOperation(ctx, m)
 			id = answer.GetOperation().GetId()
 			return err
@@ -109,7 +109,7 @@ func (a *app) move(ctx context.Context, c *client.Client, moves []*forestallpb.S
 			err = a.attach(ctx, c, id)
 		}
 		if err != nil {
-			return hint{fmt.Errorf("group %s was not moved from %s: %w", m.GetGroup(), m.GetSource(), err), after}
+			return withHint(fmt.Errorf("group %s was not moved from %s: %w", m.GetGroup(), m.GetSource(), err), after)
 		}
 	}
 	return nil

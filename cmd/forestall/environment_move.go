@@ -54,40 +54,40 @@ func (a *app) environmentMove(kind forestall.OperationKind, short, long string, 
 }
 
 func (a *app) startMove(ctx context.Context, r *forestallpb.StartEnvironmentMoveRequest, detach bool) error {
-	c, err := a.connect()
+	c, err := a.Connect()
 	if err != nil {
 		return err
 	}
-	defer c.Close() //nolint:errcheck // the result is already known
+	defer c.Close()
 	start := func(dry bool) (m *forestallpb.EnvironmentMove, err error) {
 		request := proto.CloneOf(r)
 		request.ValidateOnly, request.RequestId = dry, rand.Text()
-		err = a.once(ctx, func(ctx context.Context) error {
+		err = a.WithTimeout(ctx, func(ctx context.Context) error {
 			response, err := c.Moves().StartEnvironmentMove(ctx, request)
 			m = response.GetMove()
 			return err
 		})
 		if errors.Is(err, forestall.ErrBusy) {
-			err = hint{err, "forestall environment report " + r.GetEnvironment()}
+			err = withHint(err, "forestall environment report "+r.GetEnvironment())
 		}
 		return m, err
 	}
-	if !r.GetValidateOnly() && !a.yes && a.asks {
+	if !r.GetValidateOnly() && !a.Yes && a.Interactive {
 		plan, err := start(true)
 		if err != nil {
 			return err
 		}
-		drawMove(a.err, plan)
+		drawMove(a.Err, plan)
 	}
 	if !r.GetValidateOnly() {
-		if err := a.confirm(fmt.Sprintf("start the %s of environment %s", r.GetKind(), r.GetEnvironment())); err != nil {
+		if err := a.Confirm(fmt.Sprintf("start the %s of environment %s", r.GetKind(), r.GetEnvironment())); err != nil {
 			return err
 		}
 	}
 	m, err := start(r.GetValidateOnly())
 	if err == nil && !r.GetValidateOnly() && !detach {
 		for _, warning := range m.GetWarnings() {
-			fmt.Fprintln(a.err, "warning: "+warning)
+			fmt.Fprintln(a.Err, "warning: "+warning)
 		}
 		m, err = a.awaitMove(ctx, c, r.GetEnvironment(), m.GetId())
 	}
@@ -100,7 +100,7 @@ func (a *app) startMove(ctx context.Context, r *forestallpb.StartEnvironmentMove
 // awaitMove waits for the end of a move, and prints each change of a group's state to stderr.
 func (a *app) awaitMove(ctx context.Context, c *client.Client, environment, id string) (m *forestallpb.EnvironmentMove, err error) {
 	printed := map[string]string{}
-	err = a.poll(ctx, a.limit, progressEvery, "the move of environment "+environment+" has not finished", func(ctx context.Context) (progress, error) {
+	err = a.Poll(ctx, a.WaitLimit, progressEvery, "the move of environment "+environment+" has not finished", func(ctx context.Context) (progress, error) {
 		r, err := c.Moves().GetEnvironmentMove(ctx, &forestallpb.GetEnvironmentMoveRequest{Environment: environment, Id: id})
 		if err != nil {
 			return progress{}, err
@@ -113,16 +113,16 @@ func (a *app) awaitMove(ctx context.Context, c *client.Client, environment, id s
 			line := escapeControls(fmt.Sprintf("%s: %s: %s", g.GetGroup(), g.GetState(), g.GetDetail()), "")
 			if printed[g.GetGroup()] != g.GetState() && g.GetState() != "pending" {
 				printed[g.GetGroup()] = g.GetState()
-				fmt.Fprintln(a.err, line)
+				fmt.Fprintln(a.Err, line)
 			}
 			if g.GetState() == "moving" {
 				waiting = cmp.Or(waiting, "; "+line)
 			}
 		}
-		return progress{waiting: moveCounts(m) + waiting, timed: waiting != ""}, nil
+		return progress{Waiting: moveCounts(m) + waiting, Timed: waiting != ""}, nil
 	})
 	if running, ok := errors.AsType[runningError](err); ok {
-		running.resume, running.stop = "forestall environment report "+environment+" --watch", "forestall environment cancel "+environment
+		running.WatchCommand, running.CancelCommand = "forestall environment report "+environment+" --watch", "forestall environment cancel "+environment
 		return m, running
 	}
 	return m, err
@@ -139,7 +139,7 @@ func moveError(m *forestallpb.EnvironmentMove) error {
 	case m.GetState() == "cancelled":
 		return fmt.Errorf("the %s of environment %s was cancelled", m.GetKind(), m.GetEnvironment())
 	case len(blocked) > 0 && !moveRuns(m):
-		return hint{fmt.Errorf("%w: %d of %s cannot move", forestall.ErrRefused, len(blocked), counted(len(m.GetGroups()), "group")), "remove the causes above, then repeat the command"}
+		return withHint(fmt.Errorf("%w: %d of %s cannot move", forestall.ErrRefused, len(blocked), counted(len(m.GetGroups()), "group")), "remove the causes above, then repeat the command")
 	case len(m.GetWarnings()) > 0:
 		return errors.New(strings.Join(m.GetWarnings(), "; "))
 	}
@@ -159,7 +159,7 @@ func moveCounts(m *forestallpb.EnvironmentMove) string {
 }
 
 func (a *app) showMove(m *forestallpb.EnvironmentMove) error {
-	return a.show(m, func(w io.Writer) { drawMove(w, m) })
+	return a.Show(m, func(w io.Writer) { drawMove(w, m) })
 }
 
 func drawMove(w io.Writer, m *forestallpb.EnvironmentMove) {
@@ -196,10 +196,10 @@ func (a *app) environmentReport() *cobra.Command {
 		Example: "  forestall environment report east --watch\n  forestall environment report east -o json",
 	}
 	c.Flags().BoolVarP(&watch, "watch", "w", false, "show the progress until the move ends, and exit as the command that started it")
-	a.reads(c)
+	a.AddConsistencyFlag(c)
 	c.RunE = func(cmd *cobra.Command, args []string) error {
 		id := append(args, "latest")[1]
-		return a.call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
+		return a.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
 			if watch {
 				m, err := a.awaitMove(cmd.Context(), c, args[0], id)
 				if err != nil {
@@ -207,7 +207,7 @@ func (a *app) environmentReport() *cobra.Command {
 				}
 				return cmp.Or(a.showMove(m), moveError(m))
 			}
-			r, err := c.Moves().GetEnvironmentMove(ctx, &forestallpb.GetEnvironmentMoveRequest{Environment: args[0], Id: id, Consistency: a.fresh})
+			r, err := c.Moves().GetEnvironmentMove(ctx, &forestallpb.GetEnvironmentMoveRequest{Environment: args[0], Id: id, Consistency: a.Consistency})
 			if err != nil {
 				return err
 			}
@@ -219,14 +219,14 @@ func (a *app) environmentReport() *cobra.Command {
 
 func (a *app) environmentMoveList() *cobra.Command {
 	c := &cobra.Command{Use: "moves [ENVIRONMENT]", Short: "List the stored failovers and failbacks of environments", Args: cobra.MaximumNArgs(1), Example: "  forestall environment moves"}
-	a.reads(c)
+	a.AddConsistencyFlag(c)
 	c.RunE = func(cmd *cobra.Command, args []string) error {
-		return a.call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
-			r, err := c.Moves().ListEnvironmentMoves(ctx, &forestallpb.ListEnvironmentMovesRequest{Environment: strings.Join(args, ""), Consistency: a.fresh})
+		return a.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
+			r, err := c.Moves().ListEnvironmentMoves(ctx, &forestallpb.ListEnvironmentMovesRequest{Environment: strings.Join(args, ""), Consistency: a.Consistency})
 			if err != nil {
 				return err
 			}
-			return a.show(r, func(w io.Writer) { drawMoves(w, r.GetMoves()) })
+			return a.Show(r, func(w io.Writer) { drawMoves(w, r.GetMoves()) })
 		})
 	}
 	return c
@@ -243,7 +243,7 @@ func drawMoves(w io.Writer, moves []*forestallpb.EnvironmentMove) {
 // drawCurrentMoves adds the running moves and the evacuated environments to a status. It omits
 // them if they cannot be read, as from an older server.
 func (a *app) drawCurrentMoves(ctx context.Context, w io.Writer, c *client.Client) {
-	r, _ := c.Moves().ListEnvironmentMoves(ctx, &forestallpb.ListEnvironmentMovesRequest{Consistency: a.fresh})
+	r, _ := c.Moves().ListEnvironmentMoves(ctx, &forestallpb.ListEnvironmentMovesRequest{Consistency: a.Consistency})
 	if current := slices.DeleteFunc(r.GetMoves(), func(m *forestallpb.EnvironmentMove) bool { return !moveRuns(m) && !m.GetEvacuated() }); len(current) > 0 {
 		fmt.Fprintln(w, "\nenvironment moves")
 		drawMoves(w, current)
@@ -260,7 +260,7 @@ where they are. The command also ends the evacuation that a failover leaves, so 
 	c.Flags().StringVar(&r.Reason, "reason", "manual request", "reason to record in the audit log")
 	c.RunE = func(cmd *cobra.Command, args []string) error {
 		r.Environment, r.RequestId = args[0], rand.Text()
-		return a.call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
+		return a.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
 			response, err := c.Moves().CancelEnvironmentMove(ctx, r)
 			if err != nil {
 				return err

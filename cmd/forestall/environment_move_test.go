@@ -24,7 +24,7 @@ type moveScript struct {
 	requests []proto.Message
 }
 
-func (s *moveScript) answer(_ context.Context, _ string, req, resp any, _ *grpc.ClientConn, _ grpc.UnaryInvoker, _ ...grpc.CallOption) error {
+func (s *moveScript) respond(_ context.Context, _ string, req, resp any, _ *grpc.ClientConn, _ grpc.UnaryInvoker, _ ...grpc.CallOption) error {
 	m := proto.CloneOf(s.states[min(len(s.requests), len(s.states)-1)])
 	s.requests = append(s.requests, req.(proto.Message))
 	switch r := resp.(type) {
@@ -40,10 +40,10 @@ func (s *moveScript) answer(_ context.Context, _ string, req, resp any, _ *grpc.
 
 func (s *moveScript) run(ctx context.Context, answer, line string) result {
 	var out, errs bytes.Buffer
-	code := run(ctx, world{
-		in: strings.NewReader(answer), out: &out, err: &errs, getenv: func(string) string { return "" }, asks: answer != "",
-		dial: func(client.Context, func(string, error)) (*client.Client, error) {
-			return client.Dial(client.Config{Addresses: []string{"unused"}, TLS: &tls.Config{MinVersion: tls.VersionTLS13}, Options: []grpc.DialOption{grpc.WithChainUnaryInterceptor(s.answer)}})
+	code := run(ctx, System{
+		In: strings.NewReader(answer), Out: &out, Err: &errs, Getenv: func(string) string { return "" }, Interactive: answer != "",
+		Dial: func(client.Context, func(string, error)) (*client.Client, error) {
+			return client.Dial(client.Config{Addresses: []string{"unused"}, TLS: &tls.Config{MinVersion: tls.VersionTLS13}, Options: []grpc.DialOption{grpc.WithChainUnaryInterceptor(s.respond)}})
 		},
 	}, append([]string{"environment"}, strings.Fields(line)...))
 	return result{code, out.String(), errs.String()}

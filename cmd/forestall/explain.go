@@ -25,18 +25,18 @@ func (a *app) explain() *cobra.Command {
 	}
 	verbose := c.Flags().BoolP("verbose", "v", false, "show the decision, scores and recent operations even if the group needs no attention")
 	c.RunE = func(cmd *cobra.Command, args []string) error {
-		return a.call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
+		return a.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
 			r, err := c.Explain(ctx, &forestallpb.ExplainRequest{Subject: args[0]})
 			if err != nil {
 				return err
 			}
 			var now situation
-			if a.output == "table" && r.GetDecision().GetGroup() == args[0] { // JSON and YAML have these facts in group describe
+			if a.Output == "table" && r.GetDecision().GetGroup() == args[0] { // JSON and YAML have these facts in group describe
 				if now, err = readSituation(ctx, c, args[0]); err != nil {
 					return err
 				}
 			}
-			return a.show(r, func(w io.Writer) {
+			return a.Show(r, func(w io.Writer) {
 				if now.plan != nil {
 					fact, remedy := headline(now.group.GetGroup(), now.plan, now.running)
 					fmt.Fprintln(w, fact+when(remedy != "", "\nto fix: "+remedy))
@@ -46,7 +46,7 @@ func (a *app) explain() *cobra.Command {
 					}
 					fmt.Fprintln(w)
 				}
-				a.drawExplanation(w, r)
+				drawExplanation(w, a.Style(), r)
 				drawRemedies(w, now.group.GetGroup())
 				drawLately(w, now.group)
 			})
@@ -130,14 +130,14 @@ func takeBack(r *forestallpb.GetGroupResponse) string {
 	return ""
 }
 
-func (a *app) drawExplanation(w io.Writer, r *forestallpb.ExplainResponse) {
+func drawExplanation(w io.Writer, style textStyle, r *forestallpb.ExplainResponse) {
 	o := r.GetOperation()
 	runs := o != nil && !forestall.OperationState(o.GetState()).Final()
 	if runs {
 		drawOperation(w, o)
 		fmt.Fprintln(w)
 	}
-	a.drawDecision(w, r.GetDecision())
+	drawDecision(w, style, r.GetDecision())
 	for _, s := range r.GetScores() {
 		fmt.Fprintln(w)
 		drawScore(w, s)
@@ -162,7 +162,7 @@ func (a *app) drawExplanation(w io.Writer, r *forestallpb.ExplainResponse) {
 	case !r.GetIdentical():
 		again = "replay with planner " + r.GetPlanner() + " gives a DIFFERENT decision; please report this bug"
 	}
-	fmt.Fprintf(w, "\n%s %s\n", a.mark(r.GetIdentical()), again)
+	fmt.Fprintf(w, "\n%s %s\n", style.Mark(r.GetIdentical()), again)
 }
 
 // chosen is what a decision does, in words.
@@ -184,7 +184,7 @@ func chosen(d *forestallpb.Decision) string {
 }
 
 // drawDecision shows what was chosen, why, and each guard with what lifts it.
-func (a *app) drawDecision(w io.Writer, d *forestallpb.Decision) {
+func drawDecision(w io.Writer, style textStyle, d *forestallpb.Decision) {
 	weigh := ""
 	if d.GetBenefit() != 0 || d.GetCost() != 0 {
 		weigh = decimal(d.GetBenefit()) + " expected, against a cost of " + decimal(d.GetCost())
@@ -219,7 +219,7 @@ func (a *app) drawDecision(w io.Writer, d *forestallpb.Decision) {
 		if !g.GetOk() && g.GetLifts() != "" {
 			lifts = "to unblock: " + g.GetLifts()
 		}
-		rows = append(rows, []string{"  " + a.mark(g.GetOk()) + " " + g.GetName(), g.GetValue(), limit, lifts})
+		rows = append(rows, []string{"  " + style.Mark(g.GetOk()) + " " + g.GetName(), g.GetValue(), limit, lifts})
 	}
 	table(w, "", rows)
 }
@@ -330,33 +330,33 @@ changes the cluster:
 			r.Group = args[0]
 		}
 		if file != "" {
-			data, err := a.readFile(file)
+			data, err := a.ReadFile(file)
 			if err != nil {
 				return err
 			}
 			spec, err := conf.DecodeGroup(file, data)
 			if err != nil {
-				return usageError{fmt.Errorf("%s:\n%w", file, err)}
+				return usagef("%s:\n%w", file, err)
 			}
 			if r.Spec, err = convert.Message(spec, &forestallpb.GroupSpec{}); err != nil {
 				return err
 			}
 			if r.GetGroup() != "" && r.GetGroup() != string(spec.ID) {
-				return usageError{fmt.Errorf("plan %s: %s defines group %s; name that group or omit the argument", r.GetGroup(), file, spec.ID)}
+				return usagef("plan %s: %s defines group %s; name that group or omit the argument", r.GetGroup(), file, spec.ID)
 			}
 			r.Group = string(spec.ID)
 		}
-		return a.call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
+		return a.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
 			p, err := c.Plan(ctx, r)
 			if err != nil {
 				return err
 			}
-			return a.show(p, func(w io.Writer) {
+			return a.Show(p, func(w io.Writer) {
 				for i, d := range p.GetDecisions() {
 					if i > 0 {
 						fmt.Fprintln(w)
 					}
-					a.drawDecision(w, d)
+					drawDecision(w, a.Style(), d)
 				}
 			})
 		})

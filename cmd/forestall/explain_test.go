@@ -41,7 +41,7 @@ func (h healthyGroup) explain(t *testing.T, args string) string {
 		"Explain": h.explanation, "GetGroup": h.response, "Plan": &pb.PlanResponse{Decisions: []*pb.Decision{h.plan}},
 		"GetOperation": &pb.GetOperationResponse{Operation: &pb.Operation{Kind: "drill", State: "running"}},
 	}.run(t.Context(), "explain "+args)
-	r.says(t, 0)
+	r.expect(t, 0)
 	return r.out
 }
 

@@ -31,11 +31,27 @@ type usageError struct{ error }
 
 func (e usageError) Unwrap() error { return e.error }
 
+// asUsage marks err as a problem with the command line.
+func asUsage(err error) error { return usageError{err} }
+
+// usagef is like fmt.Errorf for a problem with the command line.
+func usagef(format string, args ...any) error { return usageError{fmt.Errorf(format, args...)} }
+
+// refusal is an error that matches forestall.ErrRefused, for exit code 4, without including its text.
+type refusal string
+
+func (r refusal) Error() string { return string(r) }
+
+func (r refusal) Unwrap() error { return forestall.ErrRefused }
+
+// vetoed returns the error for a request that a dry run showed to be refused.
+func vetoed(reason string) error { return refusal("the request would be refused: " + reason) }
+
 // runningError says that something goes on without us, how to look at it again, and
 // how to stop it, where that is possible.
-type runningError struct{ what, resume, stop string }
+type runningError struct{ summary, WatchCommand, CancelCommand string }
 
-func (e runningError) Error() string { return e.what }
+func (e runningError) Error() string { return e.summary }
 
 // hint is an error with what to try where the kind of error does not tell.
 type hint struct {
@@ -45,6 +61,9 @@ type hint struct {
 
 func (e hint) Unwrap() error { return e.error }
 
+// withHint adds a remedy to err, which replaces the default one for its kind.
+func withHint(err error, try string) error { return hint{err, try} }
+
 // unreached is an error of the way to the servers, not one of theirs.
 type unreached struct {
 	error
@@ -53,18 +72,18 @@ type unreached struct {
 
 func (e unreached) Unwrap() error { return e.cause }
 
-// reached makes one line of what happened when no server answered.
-func (a *app) reached(err error) error {
+// describeTransportError makes one line of what happened when no server answered.
+func (a *app) describeTransportError(err error) error {
 	e, ok := errors.AsType[*convert.Error](err)
 	if !ok || e.Reason != "" {
 		return err
 	}
-	servers := strings.Join(a.own.Addresses, ", ")
+	servers := strings.Join(a.connected.Addresses, ", ")
 	switch e.Status.Code() {
 	case codes.Unavailable:
 		return unreached{fmt.Errorf("cannot reach a server at %s: %s", servers, bare(e.Error())), e}
 	case codes.DeadlineExceeded:
-		return unreached{fmt.Errorf("no response within %s from %s", a.timeout, servers), e}
+		return unreached{fmt.Errorf("no response within %s from %s", a.Timeout, servers), e}
 	}
 	return err
 }
@@ -117,9 +136,9 @@ func isFields(err error) bool {
 func report(w io.Writer, called *cobra.Command, err error) {
 	fmt.Fprintf(w, "%s: %s\n", called.CommandPath(), strings.ReplaceAll(err.Error(), "\n", "\n  "))
 	if running, ok := errors.AsType[runningError](err); ok {
-		fmt.Fprintf(w, "  to keep watching: %s\n", running.resume)
-		if running.stop != "" {
-			fmt.Fprintf(w, "  to cancel: %s\n", running.stop)
+		fmt.Fprintf(w, "  to keep watching: %s\n", running.WatchCommand)
+		if running.CancelCommand != "" {
+			fmt.Fprintf(w, "  to cancel: %s\n", running.CancelCommand)
 		}
 		return
 	}
@@ -186,16 +205,16 @@ func retrying(err error) string {
 	}
 }
 
-// confirm asks before what disturbs or deletes. Where nobody can answer, --yes must.
-func (a *app) confirm(what string) error {
-	if a.yes {
+// Confirm asks before what disturbs or deletes. Where nobody can answer, --yes must.
+func (a *app) Confirm(what string) error {
+	if a.Yes {
 		return nil
 	}
-	if !a.asks {
-		return usageError{fmt.Errorf("%s: add --yes to confirm without a terminal", what)}
+	if !a.Interactive {
+		return usagef("%s: add --yes to confirm without a terminal", what)
 	}
-	fmt.Fprintf(a.err, "%s? [y/N] ", what)
-	line, err := bufio.NewReader(a.in).ReadString('\n')
+	fmt.Fprintf(a.Err, "%s? [y/N] ", what)
+	line, err := bufio.NewReader(a.In).ReadString('\n')
 	if err != nil && line == "" {
 		return fmt.Errorf("read the confirmation: %w", err)
 	}

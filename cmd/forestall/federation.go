@@ -3,7 +3,6 @@ package main
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"strings"
@@ -30,12 +29,12 @@ func (a *app) federation() *cobra.Command {
 
 // federate makes one call to the Federation service, and prints its response or the text.
 func (a *app) federate(cmd *cobra.Command, call func(context.Context, forestallpb.FederationClient) (proto.Message, string, error)) error {
-	return a.call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
+	return a.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
 		r, text, err := call(ctx, c.Federation())
 		if err != nil {
 			return err
 		}
-		return a.show(r, func(w io.Writer) { fmt.Fprintln(w, strings.TrimRight(text, "\n")) })
+		return a.Show(r, func(w io.Writer) { fmt.Fprintln(w, strings.TrimRight(text, "\n")) })
 	})
 }
 
@@ -98,7 +97,7 @@ func (a *app) federationToken() *cobra.Command {
 		return a.federate(cmd, func(ctx context.Context, f forestallpb.FederationClient) (proto.Message, string, error) {
 			out, err := f.CreateFederationToken(ctx, &r)
 			if err == nil {
-				fmt.Fprintf(a.err, "in %s, run: forestall federation join TOKEN --servers %s --share ENVIRONMENT\nfor a witness, set join_token and servers in its configuration\n", args[0], strings.Join(out.GetServers(), ","))
+				fmt.Fprintf(a.Err, "in %s, run: forestall federation join TOKEN --servers %s --share ENVIRONMENT\nfor a witness, set join_token and servers in its configuration\n", args[0], strings.Join(out.GetServers(), ","))
 			}
 			return out, out.GetSecret(), err
 		})
@@ -136,7 +135,7 @@ func (a *app) federationGrant() *cobra.Command {
 	c.Flags().StringSliceVar(&r.Unshare, "unshare", nil, "`ENVIRONMENT` to stop sharing; repeatable")
 	c.RunE = func(cmd *cobra.Command, args []string) error {
 		if r.Datacenter = strings.Join(args, ""); r.Access == "" && len(r.Share)+len(r.Unshare) == 0 {
-			return usageError{errors.New("give --access, --share or --unshare")}
+			return usagef("give --access, --share or --unshare")
 		}
 		return a.federate(cmd, func(ctx context.Context, f forestallpb.FederationClient) (proto.Message, string, error) {
 			out, err := f.GrantFederation(ctx, &r)
@@ -156,7 +155,7 @@ func (a *app) federationLeave() *cobra.Command {
 	c.RunE = func(cmd *cobra.Command, args []string) error {
 		r.Datacenter = strings.Join(args, "")
 		name := cmp.Or(r.Datacenter, "this datacenter")
-		if err := a.confirm("remove " + name + " from the federation" + when(r.Force, " (this can cause split brain if another site still runs its cross-site groups)")); err != nil {
+		if err := a.Confirm("remove " + name + " from the federation" + when(r.Force, " (this can cause split brain if another site still runs its cross-site groups)")); err != nil {
 			return err
 		}
 		return a.federate(cmd, func(ctx context.Context, f forestallpb.FederationClient) (proto.Message, string, error) {
@@ -177,7 +176,7 @@ func (a *app) federationRecover() *cobra.Command {
 	c.Flags().StringVar(&r.Reason, "reason", "", "reason for the event log (required)")
 	c.RunE = func(cmd *cobra.Command, _ []string) error {
 		if r.Lost == "" || r.Reason == "" {
-			return usageError{errors.New("--lost and --reason are required")}
+			return usagef("--lost and --reason are required")
 		}
 		action := "declare that all of " + r.Lost + " is powered off (a false confirmation can cause split brain)"
 		done := "the federation log continues here; for each group that was active in " + r.Lost + ", run: forestall group failover GROUP --powered-off datacenter:" + r.Lost
@@ -185,7 +184,7 @@ func (a *app) federationRecover() *cobra.Command {
 			action = "discard any remaining copy of the federation log, and rebuild it from the nodes' reports"
 			done = "the federation log is being rebuilt; for the next step, run: forestall federation status"
 		}
-		if err := a.confirm(action); err != nil {
+		if err := a.Confirm(action); err != nil {
 			return err
 		}
 		return a.federate(cmd, func(ctx context.Context, f forestallpb.FederationClient) (proto.Message, string, error) {

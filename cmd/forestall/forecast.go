@@ -33,7 +33,7 @@ func (a *app) forecast() *cobra.Command {
 	}
 	all := cmd.Flags().Bool("all", false, "list the fullest series of every resource and node")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		return a.call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
+		return a.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
 			r, err := listForecasts(ctx, c, &forestallpb.ListForecastsRequest{Group: cmp.Or(args...), All: *all})
 			if err != nil {
 				return err
@@ -46,7 +46,7 @@ func (a *app) forecast() *cobra.Command {
 				}
 				shown = more.GetForecasts()
 			}
-			return a.show(r, func(w io.Writer) { drawForecasts(w, shown, time.Now()) })
+			return a.Show(r, func(w io.Writer) { drawForecasts(w, shown, time.Now()) })
 		})
 	}
 	return cmd

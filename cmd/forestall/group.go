@@ -59,10 +59,10 @@ func (a *app) standbyRemove() *cobra.Command {
 	c.RunE = func(cmd *cobra.Command, args []string) error {
 		if len(args) == 2 {
 			if cmd.Flag("from").Changed || cmd.Flag("to").Changed {
-				return usageError{errors.New("name the standby once: as an argument or with --from")}
+				return usagef("name the standby once: as an argument or with --from")
 			}
 			if err := cmd.Flags().Set("from", args[1]); err != nil {
-				return usageError{err}
+				return asUsage(err)
 			}
 		}
 		return start(cmd, args)
@@ -74,12 +74,12 @@ func (a *app) groupList() *cobra.Command {
 	var watch bool
 	c := &cobra.Command{Use: "list", Short: "List groups with their state, protection and highest Failure Score", Example: "  forestall group list --watch"}
 	c.Flags().BoolVarP(&watch, "watch", "w", false, "keep running and refresh on every change")
-	a.reads(c)
+	a.AddConsistencyFlag(c)
 	c.RunE = func(cmd *cobra.Command, _ []string) error {
-		return a.watched(cmd.Context(), watch, "", func(ctx context.Context, c *client.Client) error {
+		return a.Watch(cmd.Context(), watch, "", func(ctx context.Context, c *client.Client) error {
 			all := &forestallpb.ListGroupsResponse{}
 			err := pages(func(token string) (string, error) {
-				r, err := c.ListGroups(ctx, &forestallpb.ListGroupsRequest{PageToken: token, Consistency: a.fresh})
+				r, err := c.ListGroups(ctx, &forestallpb.ListGroupsRequest{PageToken: token, Consistency: a.Consistency})
 				all.Groups, all.Index = append(all.Groups, r.GetGroups()...), r.GetIndex()
 				return r.GetNextPageToken(), err
 			})
@@ -90,7 +90,7 @@ func (a *app) groupList() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.show(all, func(w io.Writer) {
+			return a.Show(all, func(w io.Writer) {
 				var rows [][]string
 				for _, g := range all.GetGroups() {
 					rows = append(rows, append(groupRow(g), groupNotes(g, holds)))
@@ -196,10 +196,10 @@ func (a *app) groupDescribe() *cobra.Command {
 	var watch bool
 	c := &cobra.Command{Use: "describe GROUP", Short: "Show a group's protection, resources, replication, pending changes and route", Example: "  forestall group describe shop --watch", Args: cobra.ExactArgs(1)}
 	c.Flags().BoolVarP(&watch, "watch", "w", false, "keep running and refresh on every change")
-	a.reads(c)
+	a.AddConsistencyFlag(c)
 	c.RunE = func(cmd *cobra.Command, args []string) error {
-		return a.watched(cmd.Context(), watch, args[0], func(ctx context.Context, c *client.Client) error {
-			r, err := c.GetGroup(ctx, &forestallpb.GetGroupRequest{Id: args[0], Consistency: a.fresh})
+		return a.Watch(cmd.Context(), watch, args[0], func(ctx context.Context, c *client.Client) error {
+			r, err := c.GetGroup(ctx, &forestallpb.GetGroupRequest{Id: args[0], Consistency: a.Consistency})
 			if err != nil {
 				return err
 			}
@@ -207,8 +207,8 @@ func (a *app) groupDescribe() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.show(r, func(w io.Writer) {
-				a.drawGroup(w, r, groupHolds(r.GetGroup(), holds))
+			return a.Show(r, func(w io.Writer) {
+				drawGroup(w, a.Style(), r, groupHolds(r.GetGroup(), holds))
 				drawWatched(w, a.groupWatched(ctx, c, r.GetGroup()))
 			})
 		})
@@ -216,7 +216,7 @@ func (a *app) groupDescribe() *cobra.Command {
 	return c
 }
 
-func (a *app) drawGroup(w io.Writer, r *forestallpb.GetGroupResponse, holds []*forestallpb.Hold) {
+func drawGroup(w io.Writer, style textStyle, r *forestallpb.GetGroupResponse, holds []*forestallpb.Hold) {
 	g := r.GetGroup()
 	s := g.GetSpec()
 	facts(w,
@@ -260,7 +260,7 @@ func (a *app) drawGroup(w io.Writer, r *forestallpb.GetGroupResponse, holds []*f
 			fmt.Fprintf(w, "  also applied to %s, which does not check epochs and provides no fencing\n", place)
 		}
 		for _, f := range g.GetRouteFaults() {
-			fmt.Fprintf(w, "  %s node %s cannot serve the route: %s\n", a.mark(false), f.GetNode(), f.GetError())
+			fmt.Fprintf(w, "  %s node %s cannot serve the route: %s\n", style.Mark(false), f.GetNode(), f.GetError())
 		}
 	}
 	if d := r.GetDecision(); d != nil {
@@ -269,7 +269,7 @@ func (a *app) drawGroup(w io.Writer, r *forestallpb.GetGroupResponse, holds []*f
 			d = proto.CloneOf(d)
 			d.Guards = nil
 		}
-		a.drawDecision(w, d)
+		drawDecision(w, style, d)
 	}
 	if len(r.GetOperations()) > 0 {
 		fmt.Fprintln(w, "\noperations")
@@ -331,26 +331,26 @@ func synchrony(g *forestallpb.Group) string {
 
 // order is what the verbs that start operations have in common.
 type order struct {
-	acceptDataLoss                bool
-	poweredOff                    string
-	from, to, environment, reason string
-	dry, detach, alone            bool
-	asks                          string // what a person is asked; default: whether to start an operation of that kind
+	AcceptDataLoss                bool
+	PoweredOff                    string
+	From, To, Environment, Reason string
+	DryRun, Detach, Alone         bool
+	Question                      string // what a person is asked; default: whether to start an operation of that kind
 }
 
-func (o *order) flags(c *cobra.Command) {
+func (o *order) AddFlags(c *cobra.Command) {
 	f := c.Flags()
-	f.StringVar(&o.from, "from", "", "`RESOURCE` to act on or move from; default: the active instance")
-	f.StringVar(&o.to, "to", "", "`RESOURCE` to move to; default: the best standby")
-	f.StringVar(&o.environment, "environment", "", "`ENVIRONMENT` for a new standby")
-	o.commonFlags(c)
+	f.StringVar(&o.From, "from", "", "`RESOURCE` to act on or move from; default: the active instance")
+	f.StringVar(&o.To, "to", "", "`RESOURCE` to move to; default: the best standby")
+	f.StringVar(&o.Environment, "environment", "", "`ENVIRONMENT` for a new standby")
+	o.AddCommonFlags(c)
 }
 
-func (o *order) commonFlags(c *cobra.Command) {
+func (o *order) AddCommonFlags(c *cobra.Command) {
 	f := c.Flags()
-	f.StringVar(&o.reason, "reason", "manual request", "reason to record in the audit log")
-	f.BoolVar(&o.dry, "dry-run", false, "show the guards without starting anything; exit code 4 if the operation would be refused")
-	f.BoolVar(&o.detach, "detach", false, "return without waiting for completion")
+	f.StringVar(&o.Reason, "reason", "manual request", "reason to record in the audit log")
+	f.BoolVar(&o.DryRun, "dry-run", false, "show the guards without starting anything; exit code 4 if the operation would be refused")
+	f.BoolVar(&o.Detach, "detach", false, "return without waiting for completion")
 }
 
 func (a *app) start(verb, short, example string, disturbs bool) *cobra.Command {
@@ -361,16 +361,16 @@ func (a *app) start(verb, short, example string, disturbs bool) *cobra.Command {
 		noun = "group standby "
 	}
 	c.Example = strings.TrimRight("  forestall "+noun+verb+" shop "+example, " ")
-	o.flags(c)
+	o.AddFlags(c)
 	if verb == "failover" {
-		c.Flags().BoolVar(&o.acceptDataLoss, "accept-data-loss", false, "promote a standby even if it may lack acknowledged writes")
-		c.Flags().StringVar(&o.poweredOff, "powered-off", "", "confirm that the unreachable `NODE` is powered off, if its primary cannot be fenced otherwise; datacenter:NAME confirms it for all servers and nodes of a datacenter")
+		c.Flags().BoolVar(&o.AcceptDataLoss, "accept-data-loss", false, "promote a standby even if it may lack acknowledged writes")
+		c.Flags().StringVar(&o.PoweredOff, "powered-off", "", "confirm that the unreachable `NODE` is powered off, if its primary cannot be fenced otherwise; datacenter:NAME confirms it for all servers and nodes of a datacenter")
 	}
 	if slices.Contains([]string{"switchover", "failover", "failback"}, verb) {
-		c.Flags().BoolVar(&o.alone, "alone", false, "do not move the groups that are linked to this one by depends_on")
+		c.Flags().BoolVar(&o.Alone, "alone", false, "do not move the groups that are linked to this one by depends_on")
 	}
 	c.RunE = func(cmd *cobra.Command, args []string) error {
-		return a.begin(cmd.Context(), o, disturbs, &forestallpb.StartOperationRequest{Group: args[0], Kind: cmp.Or(kinds[verb], verb), Alone: o.alone})
+		return a.begin(cmd.Context(), o, disturbs, &forestallpb.StartOperationRequest{Group: args[0], Kind: cmp.Or(kinds[verb], verb), Alone: o.Alone})
 	}
 	return c
 }
@@ -381,14 +381,14 @@ func (a *app) redirect() *cobra.Command {
 		Use: "redirect GROUP RESOURCE=PERCENT...", Short: "Set a route's traffic weights manually", Example: "  forestall group redirect shop shop-east-1=75 shop-west-1=25",
 		Args: cobra.MinimumNArgs(2),
 	}
-	o.flags(c)
+	o.AddFlags(c)
 	c.RunE = func(cmd *cobra.Command, args []string) error {
 		weights := map[string]int32{}
 		for _, arg := range args[1:] {
 			id, value, _ := strings.Cut(arg, "=")
 			n, err := strconv.ParseInt(strings.TrimSuffix(value, "%"), 10, 32)
 			if err != nil || id == "" {
-				return usageError{fmt.Errorf("%q: use RESOURCE=PERCENT, such as shop-east-1=75", arg)}
+				return usagef("%q: use RESOURCE=PERCENT, such as shop-east-1=75", arg)
 			}
 			weights[id] = int32(n)
 		}
@@ -399,42 +399,42 @@ func (a *app) redirect() *cobra.Command {
 
 // begin starts an operation and stays with it to its end.
 func (a *app) begin(ctx context.Context, o order, disturbs bool, r *forestallpb.StartOperationRequest) error {
-	r.Source, r.Destination, r.Environment, r.Reason, r.ValidateOnly, r.RequestId = o.from, o.to, o.environment, o.reason, o.dry, rand.Text()
-	r.AcceptDataLoss, r.PoweredOff = o.acceptDataLoss, o.poweredOff
+	r.Source, r.Destination, r.Environment, r.Reason, r.ValidateOnly, r.RequestId = o.From, o.To, o.Environment, o.Reason, o.DryRun, rand.Text()
+	r.AcceptDataLoss, r.PoweredOff = o.AcceptDataLoss, o.PoweredOff
 	if r.GetKind() == string(forestall.Migrate) {
-		r.Node, r.Destination = o.to, ""
+		r.Node, r.Destination = o.To, ""
 	}
 	if r.GetKind() == string(forestall.Deprovision) { // what it acts on is its destination
-		r.Source, r.Destination = "", cmp.Or(o.from, o.to)
+		r.Source, r.Destination = "", cmp.Or(o.From, o.To)
 	}
-	c, err := a.connect()
+	c, err := a.Connect()
 	if err != nil {
 		return err
 	}
-	defer c.Close() //nolint:errcheck // nothing is left to lose
-	if disturbs && !o.dry && !a.yes {
+	defer c.Close()
+	if disturbs && !o.DryRun && !a.Yes {
 		if err := a.weigh(ctx, c, o, r); err != nil {
 			return err
 		}
-		if err := a.confirm(cmp.Or(o.asks, fmt.Sprintf("start a %s of group %s", r.GetKind(), r.GetGroup()))); err != nil {
+		if err := a.Confirm(cmp.Or(o.Question, fmt.Sprintf("start a %s of group %s", r.GetKind(), r.GetGroup()))); err != nil {
 			return err
 		}
 	}
 	var answer *forestallpb.StartOperationResponse
-	err = a.once(ctx, func(ctx context.Context) (err error) {
+	err = a.WithTimeout(ctx, func(ctx context.Context) (err error) {
 		answer, err = c.StartOperation(ctx, r)
 		return err
 	})
 	if errors.Is(err, forestall.ErrRefused) {
-		return hint{err, o.dryRun(r) + " shows every guard and how to unblock it"}
+		return withHint(err, o.dryRunCommand(r)+" shows every guard and how to unblock it")
 	}
 	if err != nil {
 		return err
 	}
-	if o.dry {
-		if err := a.show(answer, func(w io.Writer) {
+	if o.DryRun {
+		if err := a.Show(answer, func(w io.Writer) {
 			if d := answer.GetDecision(); d != nil {
-				a.drawDecision(w, d)
+				drawDecision(w, a.Style(), d)
 			}
 			fmt.Fprintln(w, "dry run: nothing was started")
 		}); err != nil || answer.GetRefusal() == "" {
@@ -442,8 +442,8 @@ func (a *app) begin(ctx context.Context, o order, disturbs bool, r *forestallpb.
 		}
 		return vetoed(answer.GetRefusal())
 	}
-	if o.detach || answer.GetOperation().GetState() == "awaiting_approval" {
-		return a.show(answer, func(w io.Writer) { drawOperation(w, answer.GetOperation()) })
+	if o.Detach || answer.GetOperation().GetState() == "awaiting_approval" {
+		return a.Show(answer, func(w io.Writer) { drawOperation(w, answer.GetOperation()) })
 	}
 	if err := a.attach(ctx, c, answer.GetOperation().GetId()); err != nil {
 		return err
@@ -455,53 +455,46 @@ func (a *app) begin(ctx context.Context, o order, disturbs bool, r *forestallpb.
 // tellUnit says who follows a group that has moved. What cannot be read is left
 // out: the order itself was carried out.
 func (a *app) tellUnit(ctx context.Context, c *client.Client, group string) {
-	_ = a.once(ctx, func(ctx context.Context) error {
+	_ = a.WithTimeout(ctx, func(ctx context.Context) error {
 		r, err := c.GetGroup(ctx, &forestallpb.GetGroupRequest{Id: group})
 		if m := r.GetGroup().GetUnitMove(); m != nil {
-			fmt.Fprintf(a.err, "the dependent groups (%s) are moving to %s; to watch: forestall group describe %s --watch\n", strings.Join(r.GetGroup().GetUnit(), ", "), m.GetTo(), group)
+			fmt.Fprintf(a.Err, "the dependent groups (%s) are moving to %s; to watch: forestall group describe %s --watch\n", strings.Join(r.GetGroup().GetUnit(), ", "), m.GetTo(), group)
 		}
 		return err
 	})
 }
 
-// vetoed is why a dry run says that the order would be refused.
-type vetoed string
-
-func (v vetoed) Error() string { return "the request would be refused: " + string(v) }
-
-func (v vetoed) Unwrap() error { return forestall.ErrRefused }
-
 // weigh tells a person, before they are asked, which guards their order would
 // override; one that would be refused needs no question.
 func (a *app) weigh(ctx context.Context, c *client.Client, o order, r *forestallpb.StartOperationRequest) error {
-	if !a.asks {
+	if !a.Interactive {
 		return nil
 	}
 	try := proto.CloneOf(r)
 	try.ValidateOnly, try.RequestId = true, rand.Text()
 	var answer *forestallpb.StartOperationResponse
-	if err := a.once(ctx, func(ctx context.Context) (err error) {
+	if err := a.WithTimeout(ctx, func(ctx context.Context) (err error) {
 		answer, err = c.StartOperation(ctx, try)
 		return err
 	}); err != nil {
 		return err
 	}
 	if answer.GetRefusal() != "" {
-		return hint{vetoed(answer.GetRefusal()), o.dryRun(r) + " shows every guard and how to unblock it"}
+		return withHint(vetoed(answer.GetRefusal()), o.dryRunCommand(r)+" shows every guard and how to unblock it")
 	}
 	if op := answer.GetOperation(); r.GetUndo() {
-		fmt.Fprintf(a.err, "%s rolls back to %s, release %s\n", op.GetGroup(), op.GetDestination(), op.GetRollout().GetArtifact())
+		fmt.Fprintf(a.Err, "%s rolls back to %s, release %s\n", op.GetGroup(), op.GetDestination(), op.GetRollout().GetArtifact())
 	}
 	for _, g := range answer.GetDecision().GetGuards() {
 		if !g.GetOk() {
-			fmt.Fprintf(a.err, "%s overrides %s: %s%s\n", a.mark(false), g.GetName(), g.GetValue(), when(g.GetLimit() != "", " (required: "+g.GetLimit()+")"))
+			fmt.Fprintf(a.Err, "%s overrides %s: %s%s\n", a.Style().Mark(false), g.GetName(), g.GetValue(), when(g.GetLimit() != "", " (required: "+g.GetLimit()+")"))
 		}
 	}
 	return nil
 }
 
-// dryRun is the command that asks whether the order would be refused.
-func (o order) dryRun(r *forestallpb.StartOperationRequest) string {
+// dryRunCommand is the command that asks whether the order would be refused.
+func (o order) dryRunCommand(r *forestallpb.StartOperationRequest) string {
 	line := asks(r.GetKind(), r.GetGroup())
 	switch s := r.GetRollout(); {
 	case r.GetUndo():
@@ -512,17 +505,17 @@ func (o order) dryRun(r *forestallpb.StartOperationRequest) string {
 	for _, id := range slices.Sorted(maps.Keys(r.GetWeights())) {
 		line += fmt.Sprintf(" %s=%d", id, r.GetWeights()[id])
 	}
-	for _, f := range [][2]string{{"signal", r.GetSignal()}, {"from", o.from}, {"to", o.to}, {"environment", o.environment}, {"powered-off", o.poweredOff}} {
+	for _, f := range [][2]string{{"signal", r.GetSignal()}, {"from", o.From}, {"to", o.To}, {"environment", o.Environment}, {"powered-off", o.PoweredOff}} {
 		if f[1] != "" {
 			line += " --" + f[0] + " " + f[1]
 		}
 	}
-	return line + when(r.GetRollout().GetBaseline(), " --baseline") + when(o.alone, " --alone") + when(o.acceptDataLoss, " --accept-data-loss") + " --dry-run"
+	return line + when(r.GetRollout().GetBaseline(), " --baseline") + when(o.Alone, " --alone") + when(o.AcceptDataLoss, " --accept-data-loss") + " --dry-run"
 }
 
-// once runs fn with the deadline of one call.
-func (a *app) once(ctx context.Context, fn func(context.Context) error) error {
-	ctx, cancel := context.WithTimeout(ctx, a.timeout)
+// WithTimeout runs fn with the deadline of one call.
+func (a *app) WithTimeout(ctx context.Context, fn func(context.Context) error) error {
+	ctx, cancel := context.WithTimeout(ctx, a.Timeout)
 	defer cancel()
 	return fn(ctx)
 }

@@ -37,9 +37,9 @@ func (all responses) run(ctx context.Context, line string) result {
 		return nil
 	}
 	var out, errs strings.Builder
-	code := run(ctx, world{
-		in: strings.NewReader(""), out: &out, err: &errs, getenv: func(string) string { return "" },
-		dial: func(client.Context, func(string, error)) (*client.Client, error) {
+	code := run(ctx, System{
+		In: strings.NewReader(""), Out: &out, Err: &errs, Getenv: func(string) string { return "" },
+		Dial: func(client.Context, func(string, error)) (*client.Client, error) {
 			return client.Dial(client.Config{Addresses: []string{"unused"}, TLS: &tls.Config{MinVersion: tls.VersionTLS13}, Options: []grpc.DialOption{grpc.WithChainUnaryInterceptor(respond)}})
 		},
 	}, strings.Fields(line))
@@ -166,7 +166,7 @@ func TestResearchToolsStillRun(t *testing.T) {
 		t.Errorf("exit %d: %.100s%s", r.code, r.out, r.err)
 	}
 	for _, tool := range []string{"ablation", "shadow"} {
-		cli(t.Context(), nil, "", "", false, "backtest", tool).says(t, 2, "forestall backtest "+tool+": --data")
+		cli(t.Context(), nil, "", "", false, "backtest", tool).expect(t, 2, "forestall backtest "+tool+": --data")
 	}
 }
 

@@ -22,12 +22,12 @@ func (a *app) groupHistory() *cobra.Command {
 	}
 	since := cmd.Flags().Duration("since", 15*time.Minute, "how far back to go, at most 24h")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		return a.call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
+		return a.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
 			r, err := c.Console.GetHistory(ctx, &forestallpb.GetHistoryRequest{Group: args[0], Window: durationpb.New(*since)})
 			if err != nil {
 				return err
 			}
-			return a.show(r, func(w io.Writer) {
+			return a.Show(r, func(w io.Writer) {
 				var rows [][]string
 				for _, s := range r.GetSeries() {
 					values := s.GetValues() // never empty

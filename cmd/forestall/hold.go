@@ -23,16 +23,16 @@ func (a *app) automation() *cobra.Command {
 	status := &cobra.Command{
 		Use: "status", Short: "List every pause, maintenance, kill switch and storm mode in effect", Example: "  forestall automation status",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return a.call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
-				r, err := c.ListHolds(ctx, &forestallpb.ListHoldsRequest{Consistency: a.fresh})
+			return a.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
+				r, err := c.ListHolds(ctx, &forestallpb.ListHoldsRequest{Consistency: a.Consistency})
 				if err != nil {
 					return err
 				}
-				return a.show(r, func(w io.Writer) { drawAutomation(w, r) })
+				return a.Show(r, func(w io.Writer) { drawAutomation(w, r) })
 			})
 		},
 	}
-	a.reads(status)
+	a.AddConsistencyFlag(status)
 	c := noun("automation", "Show where automation is suspended, by whom and why", "  forestall automation status", status)
 	c.Long = `Four modes restrict automation. Manual operations work in all of them.
 
@@ -85,9 +85,9 @@ const scoped = " SCOPE [NAME]"
 func scope(_ *cobra.Command, args []string) error {
 	switch {
 	case len(args) == 0 || !slices.Contains(scopes, args[0]):
-		return usageError{fmt.Errorf("specify a scope: fleet, or one of environment, node, group and resource followed by a name")}
+		return usagef("specify a scope: fleet, or one of environment, node, group and resource followed by a name")
 	case (args[0] == "fleet") != (len(args) == 1) || len(args) > 2:
-		return usageError{fmt.Errorf("%s: this scope takes %s", strings.Join(args, " "), map[bool]string{true: "no name", false: "one name"}[args[0] == "fleet"])}
+		return usagef("%s: this scope takes %s", strings.Join(args, " "), map[bool]string{true: "no name", false: "one name"}[args[0] == "fleet"])
 	}
 	return nil
 }
@@ -116,19 +116,19 @@ func (a *app) setHold(noun, verb, mode string, disturbs bool) *cobra.Command {
 	c.RunE = func(cmd *cobra.Command, args []string) error {
 		kind, name := args[0], named(args)
 		if reason == "" {
-			return usageError{fmt.Errorf("add --reason, so that other operators know why this mode is enabled")}
+			return usagef("add --reason, so that other operators know why this mode is enabled")
 		}
-		c, err := a.connect()
+		c, err := a.Connect()
 		if err != nil {
 			return err
 		}
-		defer c.Close() //nolint:errcheck // nothing is left to lose
+		defer c.Close()
 		ask := ""
 		if disturbs {
 			ask = strings.TrimSpace("stop automation of "+kind+" "+name) + " and roll back its automatic operations"
 		}
 		if old := a.inForce(cmd.Context(), c, mode, kind, name); old != nil {
-			fmt.Fprintf(a.err, "%s %s by %s %s: %s\n", replaces(dry), mode, old.GetActor(), until(old), old.GetReason())
+			fmt.Fprintf(a.Err, "%s %s by %s %s: %s\n", replaces(dry), mode, old.GetActor(), until(old), old.GetReason())
 			if lasts != 0 && (old.GetUntil() == nil || time.Now().Add(lasts).Before(old.GetUntil().AsTime())) {
 				ask = cmp.Or(ask, "make the "+over(old)+" end") + " earlier, in " + short(lasts)
 			}
@@ -139,14 +139,14 @@ func (a *app) setHold(noun, verb, mode string, disturbs bool) *cobra.Command {
 				return err
 			}
 			for _, m := range moves {
-				fmt.Fprintf(a.err, "%s group %s from %s to %s\n", map[bool]string{true: "would move", false: "moves"}[dry], m.GetGroup(), m.GetSource(), m.GetDestination()+when(m.GetDestination() == "", "another node by live migration"))
+				fmt.Fprintf(a.Err, "%s group %s from %s to %s\n", map[bool]string{true: "would move", false: "moves"}[dry], m.GetGroup(), m.GetSource(), m.GetDestination()+when(m.GetDestination() == "", "another node by live migration"))
 			}
 			if len(moves) > 0 {
 				ask = cmp.Or(ask, fmt.Sprintf("move %s away from %s", counted(len(moves), "group"), strings.TrimSpace(kind+" "+name)))
 			}
 		}
 		if ask != "" && !dry {
-			if err := a.confirm(ask); err != nil {
+			if err := a.Confirm(ask); err != nil {
 				return err
 			}
 		}
@@ -154,12 +154,12 @@ func (a *app) setHold(noun, verb, mode string, disturbs bool) *cobra.Command {
 		if lasts != 0 {
 			r.Lasts = durationpb.New(lasts)
 		}
-		if err := a.once(cmd.Context(), func(ctx context.Context) error {
+		if err := a.WithTimeout(cmd.Context(), func(ctx context.Context) error {
 			answer, err := c.SetHold(ctx, r)
 			if err != nil {
 				return err
 			}
-			return a.show(answer, func(w io.Writer) {
+			return a.Show(answer, func(w io.Writer) {
 				if dry {
 					fmt.Fprintln(w, over(answer.GetHold())+" would be set (dry run)")
 				}
@@ -182,11 +182,11 @@ func (a *app) leaves(ctx context.Context, c *client.Client, scope, name string) 
 	if scope != string(forestall.ScopeFleet) && scope != string(forestall.ScopeGroup) {
 		return
 	}
-	_ = a.once(ctx, func(ctx context.Context) error {
+	_ = a.WithTimeout(ctx, func(ctx context.Context) error {
 		r, err := c.ListOperations(ctx, &forestallpb.ListOperationsRequest{Group: name, Running: true})
 		for _, o := range r.GetOperations() {
 			if stop := stops(o); stop != "" && o.GetRequestedBy() != "planner" {
-				fmt.Fprintf(a.err, "%s was started by %s and continues; to cancel it: %s\n", o.GetId(), o.GetRequestedBy(), stop)
+				fmt.Fprintf(a.Err, "%s was started by %s and continues; to cancel it: %s\n", o.GetId(), o.GetRequestedBy(), stop)
 			}
 		}
 		return err
@@ -203,7 +203,7 @@ func replaces(dry bool) string {
 // inForce is the hold that a new one would replace; nil when there is none, or
 // when that cannot be read: a look must not keep a hold from being set.
 func (a *app) inForce(ctx context.Context, c *client.Client, mode, scope, name string) (old *forestallpb.Hold) {
-	_ = a.once(ctx, func(ctx context.Context) error {
+	_ = a.WithTimeout(ctx, func(ctx context.Context) error {
 		r, err := c.ListHolds(ctx, &forestallpb.ListHoldsRequest{})
 		for _, h := range r.GetHolds() {
 			if h.GetMode() == mode && h.GetScope() == scope && h.GetName() == name {
@@ -229,13 +229,13 @@ func (a *app) liftHold(noun, verb, mode string) *cobra.Command {
 	c.Flags().StringVar(&reason, "reason", "manual request", "reason to record in the audit log")
 	c.RunE = func(cmd *cobra.Command, args []string) error {
 		kind, name := args[0], named(args)
-		return a.call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
+		return a.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
 			if _, err := c.LiftHold(ctx, &forestallpb.LiftHoldRequest{Mode: mode, Scope: kind, Name: name, Reason: reason, RequestId: rand.Text()}); errors.Is(err, forestall.ErrUnknown) {
-				return hint{err, "forestall automation status"}
+				return withHint(err, "forestall automation status")
 			} else if err != nil {
 				return err
 			}
-			fmt.Fprintf(a.err, "%s of %s: disabled\n", mode, strings.TrimSpace(kind+" "+name))
+			fmt.Fprintf(a.Err, "%s of %s: disabled\n", mode, strings.TrimSpace(kind+" "+name))
 			return nil
 		})
 	}
@@ -247,8 +247,8 @@ func (a *app) holdList(noun, mode string) *cobra.Command {
 	c := &cobra.Command{
 		Use: "list", Short: "List the scopes in which this mode is enabled", Example: "  forestall " + noun + " list",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return a.call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
-				r, err := c.ListHolds(ctx, &forestallpb.ListHoldsRequest{Consistency: a.fresh})
+			return a.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
+				r, err := c.ListHolds(ctx, &forestallpb.ListHoldsRequest{Consistency: a.Consistency})
 				if err != nil {
 					return err
 				}
@@ -259,11 +259,11 @@ func (a *app) holdList(noun, mode string) *cobra.Command {
 					}
 				}
 				r.Holds, r.Storms = own, nil
-				return a.show(r, func(w io.Writer) { drawHolds(w, own) })
+				return a.Show(r, func(w io.Writer) { drawHolds(w, own) })
 			})
 		},
 	}
-	a.reads(c)
+	a.AddConsistencyFlag(c)
 	return olderForm(c, "automation status")
 }
 
@@ -285,10 +285,10 @@ func holdsOn(holds []*forestallpb.Hold, on func(scope, name string) bool) []*for
 
 // holds are those in force, for a table; JSON and YAML have them in status.
 func (a *app) holds(ctx context.Context, c *client.Client) ([]*forestallpb.Hold, error) {
-	if a.output != "table" {
+	if a.Output != "table" {
 		return nil, nil
 	}
-	r, err := c.ListHolds(ctx, &forestallpb.ListHoldsRequest{Consistency: a.fresh})
+	r, err := c.ListHolds(ctx, &forestallpb.ListHoldsRequest{Consistency: a.Consistency})
 	return r.GetHolds(), err
 }
 
@@ -308,26 +308,26 @@ func (a *app) storm() *cobra.Command {
 	list := &cobra.Command{
 		Use: "list", Short: "List environments in storm mode", Example: "  forestall storm list",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return a.call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
-				r, err := c.ListHolds(ctx, &forestallpb.ListHoldsRequest{Consistency: a.fresh})
+			return a.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
+				r, err := c.ListHolds(ctx, &forestallpb.ListHoldsRequest{Consistency: a.Consistency})
 				if err != nil {
 					return err
 				}
 				r.Holds = nil
-				return a.show(r, func(w io.Writer) { drawStorms(w, r.GetStorms()) })
+				return a.Show(r, func(w io.Writer) { drawStorms(w, r.GetStorms()) })
 			})
 		},
 	}
-	a.reads(list)
+	a.AddConsistencyFlag(list)
 	var reason string
 	clearing := &cobra.Command{Use: "clear ENVIRONMENT", Short: "End storm mode: predictive moves are allowed again", Example: "  forestall storm clear east --reason 'switch replaced'", Args: cobra.ExactArgs(1)}
 	clearing.Flags().StringVar(&reason, "reason", "manual request", "reason to record in the audit log")
 	clearing.RunE = func(cmd *cobra.Command, args []string) error {
-		return a.call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
+		return a.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
 			if _, err := c.ClearStorm(ctx, &forestallpb.ClearStormRequest{Environment: args[0], Reason: reason, RequestId: rand.Text()}); err != nil {
 				return err
 			}
-			fmt.Fprintf(a.err, "storm mode of %s: cleared\n", args[0])
+			fmt.Fprintf(a.Err, "storm mode of %s: cleared\n", args[0])
 			return nil
 		})
 	}

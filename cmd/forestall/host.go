@@ -16,17 +16,17 @@ func (a *app) host() *cobra.Command {
 	list := &cobra.Command{
 		Use: "list", Short: "List the hosts that providers have created", Example: "  forestall host list",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return a.call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
+			return a.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
 				r, err := c.Cost.GetCost(ctx, &forestallpb.GetCostRequest{})
 				if err != nil {
 					return err
 				}
 				for _, e := range r.GetEnvironments() {
 					if e.GetProblem() != "" {
-						fmt.Fprintln(a.err, e.GetProblem())
+						fmt.Fprintln(a.Err, e.GetProblem())
 					}
 				}
-				return a.show(&forestallpb.GetCostResponse{Hosts: r.GetHosts()}, func(w io.Writer) { drawHosts(w, r.GetHosts()...) })
+				return a.Show(&forestallpb.GetCostResponse{Hosts: r.GetHosts()}, func(w io.Writer) { drawHosts(w, r.GetHosts()...) })
 			})
 		},
 	}
@@ -56,13 +56,13 @@ func (a *app) hostCreate() *cobra.Command {
 	cmd.Flags().StringVar(&q.Reason, "reason", "manual request", "reason to record in the audit log")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		q.Environment, q.RequestId = args[0], rand.Text()
-		return a.call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
+		return a.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
 			r, err := c.Cost.CreateHost(ctx, q)
 			if err != nil {
 				return err
 			}
-			fmt.Fprintln(a.err, "requested; forestall host list shows its progress")
-			return a.show(r, func(w io.Writer) { drawHosts(w, r.GetHost()) })
+			fmt.Fprintln(a.Err, "requested; forestall host list shows its progress")
+			return a.Show(r, func(w io.Writer) { drawHosts(w, r.GetHost()) })
 		})
 	}
 	return cmd
@@ -77,15 +77,15 @@ func (a *app) hostDestroy() *cobra.Command {
 	cmd.Flags().StringVar(&q.Reason, "reason", "manual request", "reason to record in the audit log")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		q.Id, q.RequestId = args[0], rand.Text()
-		if err := a.confirm("destroy host " + args[0] + " and its disks"); err != nil {
+		if err := a.Confirm("destroy host " + args[0] + " and its disks"); err != nil {
 			return err
 		}
-		return a.call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
+		return a.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
 			r, err := c.Cost.DestroyHost(ctx, q)
 			if err != nil {
 				return err
 			}
-			return a.show(r, func(w io.Writer) { drawHosts(w, r.GetHost()) })
+			return a.Show(r, func(w io.Writer) { drawHosts(w, r.GetHost()) })
 		})
 	}
 	return cmd

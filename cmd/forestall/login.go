@@ -3,7 +3,6 @@ package main
 import (
 	"bytes"
 	"context"
-	"errors"
 	"fmt"
 	"io"
 
@@ -34,15 +33,15 @@ func (a *app) login() *cobra.Command {
 	port := cmd.Flags().Uint16("callback-port", 7450, "loopback port that receives the issuer's redirect")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if *oidc == (len(args) == 1) {
-			return usageError{errors.New("give either a token FILE or --oidc")}
+			return usagef("give either a token FILE or --oidc")
 		}
-		path := client.ContextFile(a.getenv)
+		path := client.ContextFile(a.Getenv)
 		if path == "" {
-			return usageError{errors.New("cannot store the certificate: set HOME or XDG_CONFIG_HOME")}
+			return usagef("cannot store the certificate: set HOME or XDG_CONFIG_HOME")
 		}
-		known, err := client.LoadContext(a.flags, a.context, a.getenv)
+		known, err := a.LoadContext()
 		if err != nil {
-			return usageError{err}
+			return asUsage(err)
 		}
 		var got access
 		if *oidc {
@@ -54,11 +53,11 @@ func (a *app) login() *cobra.Command {
 			return err
 		}
 		for _, name := range []string{client.EnvAddr, client.EnvCACert, client.EnvCert, client.EnvKey, client.EnvContext} {
-			if a.getenv(name) != "" {
-				fmt.Fprintf(a.err, "%s overrides the new context; unset it\n", name)
+			if a.Getenv(name) != "" {
+				fmt.Fprintf(a.Err, "%s overrides the new context; unset it\n", name)
 			}
 		}
-		return a.plain(got, func(w io.Writer) {
+		return a.ShowValue(got, func(w io.Writer) {
 			fmt.Fprintf(w, "logged in as %s to cluster %s with role %s\n", got.Name, got.Cluster, got.Access)
 		})
 	}
@@ -66,11 +65,11 @@ func (a *app) login() *cobra.Command {
 }
 
 func (a *app) loginToken(ctx context.Context, path string, known client.Context, file string) (access, error) {
-	token, err := a.readFile(file)
+	token, err := a.ReadFile(file)
 	if err != nil {
-		return access{}, usageError{err}
+		return access{}, asUsage(err)
 	}
-	ctx, cancel := context.WithTimeout(ctx, a.timeout)
+	ctx, cancel := context.WithTimeout(ctx, a.Timeout)
 	defer cancel()
 	id, own, err := client.Login(ctx, path, known.Addresses, string(bytes.TrimSpace(token)))
 	return access{Cluster: id.Cluster, Name: id.Name, Access: id.Access, Addresses: own.Addresses}, err

@@ -25,14 +25,14 @@ const signInTimeout = 10 * time.Minute
 func (a *app) loginOIDC(ctx context.Context, path string, known client.Context, port uint16) (out access, err error) {
 	cfg, err := known.Anonymous()
 	if err != nil {
-		return out, usageError{err}
+		return out, asUsage(err)
 	}
 	c, err := client.Dial(cfg)
 	if err != nil {
-		return out, usageError{err}
+		return out, asUsage(err)
 	}
 	defer func() { err = errors.Join(err, c.Close()) }()
-	ctx, cancel := context.WithTimeout(ctx, cmp.Or(a.limit, signInTimeout))
+	ctx, cancel := context.WithTimeout(ctx, cmp.Or(a.WaitLimit, signInTimeout))
 	defer cancel()
 	finish, err := a.authorize(ctx, c, port)
 	if err != nil {
@@ -71,8 +71,8 @@ func (a *app) authorize(ctx context.Context, c *client.Client, port uint16) (_ *
 	stopped := make(chan error, 1)
 	go func() { stopped <- server.Serve(netlimit.Listener(l, 64, nil)) }()
 	defer func() { err = errors.Join(err, server.Shutdown(context.WithoutCancel(ctx))) }()
-	fmt.Fprintf(a.err, "Open this link in a browser:\n\n  %s\n\nIf the browser is on another machine, sign in and paste the address that fails to load here.\n", start.GetUrl())
-	go pastedURLs(a.in, deliver)
+	fmt.Fprintf(a.Err, "Open this link in a browser:\n\n  %s\n\nIf the browser is on another machine, sign in and paste the address that fails to load here.\n", start.GetUrl())
+	go pastedURLs(a.In, deliver)
 	select {
 	case q := <-results:
 		if q.Has("error") {

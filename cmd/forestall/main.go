@@ -24,29 +24,29 @@ import (
 
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	code := run(ctx, world{
-		in: os.Stdin, out: os.Stdout, err: os.Stderr, getenv: os.Getenv, dial: dial,
-		asks:  term.IsTerminal(int(os.Stdin.Fd())) && term.IsTerminal(int(os.Stderr.Fd())),
-		draws: term.IsTerminal(int(os.Stdout.Fd())),
+	code := run(ctx, System{
+		In: os.Stdin, Out: os.Stdout, Err: os.Stderr, Getenv: os.Getenv, Dial: dial,
+		Interactive:   term.IsTerminal(int(os.Stdin.Fd())) && term.IsTerminal(int(os.Stderr.Fd())),
+		OutIsTerminal: term.IsTerminal(int(os.Stdout.Fd())),
 	}, os.Args[1:])
 	stop()
 	os.Exit(code)
 }
 
 // world is all that a verb touches outside the process.
-type world struct {
-	in       io.Reader
-	out, err io.Writer // data; everything else
-	getenv   func(string) string
-	asks     bool // a person is there to answer
-	draws    bool // out is a terminal
-	dial     func(c client.Context, retried func(method string, err error)) (*client.Client, error)
+type System struct {
+	In            io.Reader
+	Out, Err      io.Writer // data; everything else
+	Getenv        func(string) string
+	Interactive   bool // a person is there to answer
+	OutIsTerminal bool // out is a terminal
+	Dial          func(c client.Context, retried func(method string, err error)) (*client.Client, error)
 }
 
 func dial(c client.Context, retried func(string, error)) (*client.Client, error) {
 	cfg, err := c.Config()
 	if err != nil {
-		return nil, usageError{err}
+		return nil, asUsage(err)
 	}
 	cfg.Retried = retried
 	return client.Dial(cfg)
@@ -54,36 +54,75 @@ func dial(c client.Context, retried func(string, error)) (*client.Client, error)
 
 // app is the world with the flags that every verb has.
 type app struct {
-	world
-	output  string
-	timeout time.Duration
-	yes     bool
-	context string
-	flags   client.Context
-	limit   time.Duration  // of a wait, 0: none; --timeout where it is given
-	fresh   string         // --consistency of reads
-	own     client.Context // of the last connection
-	losses  int            // of a watch, since it last heard something
-	before  []string       // what a watch showed last, see show
-	watches bool
+	System
+	Output          string
+	Timeout         time.Duration
+	Yes             bool
+	contextName     string
+	connectionFlags client.Context
+	WaitLimit       time.Duration  // of a wait, 0: none; --timeout where it is given
+	Consistency     string         // --consistency of reads
+	connected       client.Context // of the last connection
+	losses          int            // of a watch, since it last heard something
+	lastLines       []string       // what a watch showed last, see show
+	watching        bool
 
 	datacenter string // see inDatacenter
 }
 
 // run executes one command line and returns the exit code.
-func run(ctx context.Context, w world, args []string) int {
-	a := &app{world: w}
-	cmd := a.root()
-	cmd.SetArgs(args)
-	cmd.SetOut(w.out)
-	cmd.SetErr(w.err)
-	cmd.SetIn(w.in)
-	called, err := cmd.ExecuteContextC(ctx)
+func run(ctx context.Context, w System, args []string) int {
+	env := &app{System: w}
+	return env.Execute(ctx, env.root(), args)
+}
+
+// Execute runs a command line, reports its error if there is one, and returns the exit code.
+func (a *app) Execute(ctx context.Context, root *cobra.Command, args []string) int {
+	root.SetArgs(args)
+	root.SetOut(a.Out)
+	root.SetErr(a.Err)
+	root.SetIn(a.In)
+	called, err := root.ExecuteContextC(ctx)
 	if err != nil {
-		err = a.reached(err)
-		report(w.err, called, err)
+		err = a.describeTransportError(err)
+		report(a.Err, called, err)
 	}
 	return exitCode(err)
+}
+
+// AddGlobalFlags adds the flags that every command accepts to root, and validates them before a
+// command runs.
+func (a *app) AddGlobalFlags(root *cobra.Command) {
+	root.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return asUsage(err) })
+	f := root.PersistentFlags()
+	f.StringVarP(&a.Output, "output", "o", "table", "output format: table, json or yaml")
+	f.DurationVar(&a.Timeout, "timeout", 20*time.Second, "timeout per API call; if set, also the total time that a command waits, with or without progress")
+	f.BoolVarP(&a.Yes, "yes", "y", false, "skip the confirmation of disruptive or destructive actions")
+	f.StringVar(&a.contextName, "context", "", "context to use from ~/.config/forestall/config.yaml (FORESTALL_CONTEXT)")
+	f.StringVar(&a.datacenter, "datacenter", "", "federated datacenter to forward to, or all for lists (FORESTALL_DATACENTER)")
+	f.StringSliceVar(&a.connectionFlags.Addresses, "addr", nil, "server addresses, as host:port (FORESTALL_ADDR)")
+	f.StringVar(&a.connectionFlags.CACert, "cacert", "", "CA certificate, PEM file (FORESTALL_CACERT)")
+	f.StringVar(&a.connectionFlags.Cert, "cert", "", "client certificate, PEM file (FORESTALL_CERT)")
+	f.StringVar(&a.connectionFlags.Key, "key", "", "client private key, PEM file (FORESTALL_KEY)")
+	root.PersistentPreRunE = func(cmd *cobra.Command, _ []string) error {
+		if cmd.Flag("timeout").Changed {
+			a.WaitLimit = a.Timeout
+		}
+		switch {
+		case !slices.Contains([]string{"table", "json", "yaml"}, a.Output):
+			return usagef("-o %s: use table, json or yaml", a.Output)
+		case !slices.Contains([]string{"", "default", "linearizable", "stale"}, a.Consistency):
+			return usagef("--consistency %s: use default, linearizable or stale", a.Consistency)
+		case a.Timeout <= 0:
+			return usagef("--timeout %s: use a positive duration, such as 20s", a.Timeout)
+		}
+		return a.applyDatacenterFlag(cmd)
+	}
+}
+
+// LoadContext returns the connection settings from the flags, the environment and the context file.
+func (a *app) LoadContext() (client.Context, error) {
+	return client.LoadContext(a.connectionFlags, a.contextName, a.Getenv)
 }
 
 // root is the tree of verbs.
@@ -98,31 +137,7 @@ func (a *app) root() *cobra.Command {
 		SilenceErrors: true,
 	}
 	cmd.SetVersionTemplate("{{.Version}}\n")
-	cmd.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return usageError{err} })
-	f := cmd.PersistentFlags()
-	f.StringVarP(&a.output, "output", "o", "table", "output format: table, json or yaml")
-	f.DurationVar(&a.timeout, "timeout", 20*time.Second, "timeout per API call; if set, also the total time that a command waits, with or without progress")
-	f.BoolVarP(&a.yes, "yes", "y", false, "skip the confirmation of disruptive or destructive actions")
-	f.StringVar(&a.context, "context", "", "context to use from ~/.config/forestall/config.yaml (FORESTALL_CONTEXT)")
-	f.StringVar(&a.datacenter, "datacenter", "", "federated datacenter to forward to, or all for lists (FORESTALL_DATACENTER)")
-	f.StringSliceVar(&a.flags.Addresses, "addr", nil, "server addresses, as host:port (FORESTALL_ADDR)")
-	f.StringVar(&a.flags.CACert, "cacert", "", "CA certificate, PEM file (FORESTALL_CACERT)")
-	f.StringVar(&a.flags.Cert, "cert", "", "client certificate, PEM file (FORESTALL_CERT)")
-	f.StringVar(&a.flags.Key, "key", "", "client private key, PEM file (FORESTALL_KEY)")
-	cmd.PersistentPreRunE = func(cmd *cobra.Command, _ []string) error {
-		if cmd.Flag("timeout").Changed {
-			a.limit = a.timeout
-		}
-		switch {
-		case !slices.Contains([]string{"table", "json", "yaml"}, a.output):
-			return usageError{fmt.Errorf("-o %s: use table, json or yaml", a.output)}
-		case !slices.Contains([]string{"", "default", "linearizable", "stale"}, a.fresh):
-			return usageError{fmt.Errorf("--consistency %s: use default, linearizable or stale", a.fresh)}
-		case a.timeout <= 0:
-			return usageError{fmt.Errorf("--timeout %s: use a positive duration, such as 20s", a.timeout)}
-		}
-		return a.inDatacenter(cmd)
-	}
+	a.AddGlobalFlags(cmd)
 	addSection(cmd, "Status", a.status(), a.explain(), a.events(), a.forecast(), a.doctor(), a.ui())
 	addSection(cmd, "Workload", a.group(), a.resource(), a.operation(), a.rollout(), a.approval())
 	addSection(cmd, "Automation", a.automation(), a.pause(), a.maintenance(), a.killSwitch(), a.storm())
@@ -168,7 +183,7 @@ func strict(cmd *cobra.Command) {
 			if s := cmp.Or(meant(cmd, args), strings.Join(cmd.SuggestionsFor(args[0]), " or ")); s != "" {
 				hint = "; did you mean " + s + "?"
 			}
-			return usageError{fmt.Errorf("unknown command %q%s", args[0], hint)}
+			return usagef("unknown command %q%s", args[0], hint)
 		}
 		return
 	}
@@ -178,7 +193,7 @@ func strict(cmd *cobra.Command) {
 	}
 	cmd.Args = func(cmd *cobra.Command, args []string) error {
 		if err := check(cmd, args); err != nil {
-			return usageError{fmt.Errorf("%w; usage: %s", err, cmd.UseLine())}
+			return usagef("%w; usage: %s", err, cmd.UseLine())
 		}
 		return nil
 	}
@@ -205,10 +220,10 @@ func meant(root *cobra.Command, args []string) string {
 	return strings.Join(paths, " or ")
 }
 
-// reads gives verbs that only ask the choice of how fresh the answer must be.
-func (a *app) reads(verbs ...*cobra.Command) {
+// AddConsistencyFlag gives verbs that only ask the choice of how fresh the answer must be.
+func (a *app) AddConsistencyFlag(verbs ...*cobra.Command) {
 	for _, c := range verbs {
-		c.Flags().StringVar(&a.fresh, "consistency", "", "read consistency: default, linearizable, or stale (the local state of any server; works without a leader)")
+		c.Flags().StringVar(&a.Consistency, "consistency", "", "read consistency: default, linearizable, or stale (the local state of any server; works without a leader)")
 	}
 }
 
@@ -219,36 +234,36 @@ func noun(name, short, example string, verbs ...*cobra.Command) *cobra.Command {
 	return c
 }
 
-// call connects and runs fn with the deadline of one call.
-func (a *app) call(ctx context.Context, fn func(context.Context, *client.Client) error) error {
-	c, err := a.connect()
+// Call connects and runs fn with the deadline of one call.
+func (a *app) Call(ctx context.Context, fn func(context.Context, *client.Client) error) error {
+	c, err := a.Connect()
 	if err != nil {
 		return err
 	}
-	defer c.Close() //nolint:errcheck // nothing is left to lose
-	ctx, cancel := context.WithTimeout(ctx, a.timeout)
+	defer c.Close()
+	ctx, cancel := context.WithTimeout(ctx, a.Timeout)
 	defer cancel()
 	if err := fn(ctx, c); err != nil {
 		return err
 	}
-	if err := a.own.Renew(ctx, c); err != nil {
-		fmt.Fprintf(a.err, "cannot renew your certificate: %v\n", err)
+	if err := a.connected.Renew(ctx, c); err != nil {
+		fmt.Fprintf(a.Err, "cannot renew your certificate: %v\n", err)
 	}
 	return nil
 }
 
-func (a *app) connect() (*client.Client, error) {
-	c, err := client.LoadContext(a.flags, a.context, a.getenv)
+func (a *app) Connect() (*client.Client, error) {
+	c, err := a.LoadContext()
 	if err != nil {
-		return nil, usageError{err}
+		return nil, asUsage(err)
 	}
-	a.own = c
+	a.connected = c
 	told := ""
-	return a.dial(c, func(_ string, err error) {
+	return a.Dial(c, func(_ string, err error) {
 		// One line for all attempts; a connection that fails is told at the end.
 		if text := err.Error(); !silent(err) && text != told {
 			told = text
-			fmt.Fprintf(a.err, "retrying: %s\n", text)
+			fmt.Fprintf(a.Err, "retrying: %s\n", text)
 		}
 	})
 }

@@ -98,9 +98,9 @@ type result struct {
 // cli runs one command line as a person with access would.
 func cli(ctx context.Context, s *fakeapi.Server, identity, stdin string, asks bool, args ...string) result {
 	var out, errs bytes.Buffer
-	code := run(ctx, world{
-		in: strings.NewReader(stdin), out: &out, err: &errs, getenv: func(string) string { return "" }, asks: asks,
-		dial: func(_ client.Context, retried func(string, error)) (*client.Client, error) {
+	code := run(ctx, System{
+		In: strings.NewReader(stdin), Out: &out, Err: &errs, Getenv: func(string) string { return "" }, Interactive: asks,
+		Dial: func(_ client.Context, retried func(string, error)) (*client.Client, error) {
 			return s.Dial(identity, retried)
 		},
 	}, args)
@@ -300,10 +300,10 @@ func TestWhoLooksAtNightFindsWhatWasDoneWhyAndTheWayBack(t *testing.T) {
 				}
 			}
 		}
-		cli(t.Context(), s, admin, "", false, "group", "switchover", "shop", "--from", "shop-east-1", "--yes", "--detach", "--reason", "disk looks bad").says(t, 0)
+		cli(t.Context(), s, admin, "", false, "group", "switchover", "shop", "--from", "shop-east-1", "--yes", "--detach", "--reason", "disk looks bad").expect(t, 0)
 		look("explain", "to cancel     forestall operation cancel op-11")
 		look("describe", "to cancel op-11: forestall operation cancel op-11")
-		cli(t.Context(), s, admin, "", false, "kill-switch", "on", "fleet", "--yes", "--reason", "stop").says(t, 0, "op-11 was started by ada and continues; to cancel it: forestall operation cancel op-11")
+		cli(t.Context(), s, admin, "", false, "kill-switch", "on", "fleet", "--yes", "--reason", "stop").expect(t, 0, "op-11 was started by ada and continues; to cancel it: forestall operation cancel op-11")
 		advance(s, "op-11")
 		back := "to revert op-11: forestall group standby add shop --environment east, then forestall group switchover shop\n"
 		look("explain", "op-11      succeeded  0s ago  ada  disk looks bad", back)
@@ -521,8 +521,8 @@ func TestColourIsForTerminalsThatWantIt(t *testing.T) {
 		noColor string
 		want    string
 	}{{true, "", "\x1b[32m✓\x1b[0m"}, {true, "1", "✓"}, {false, "", "✓"}} {
-		a := &app{world: world{draws: c.draws, getenv: func(string) string { return c.noColor }}}
-		if got := a.mark(true); got != c.want {
+		env := &app{System: System{OutIsTerminal: c.draws, Getenv: func(string) string { return c.noColor }}}
+		if got := env.Style().Mark(true); got != c.want {
 			t.Errorf("%+v: %q", c, got)
 		}
 	}

@@ -17,11 +17,11 @@ func (a *app) groupMigrate() *cobra.Command {
 cancelled with forestall operation cancel, the VM keeps running where it was.`,
 		Example: "  forestall group migrate wiki\n  forestall group migrate wiki --to hv2",
 	}
-	o.flags(c)
+	o.AddFlags(c)
 	c.Flag("to").Usage = "`NODE` to move to; default: the best hypervisor"
 	c.Flag("environment").Usage = "`ENVIRONMENT` to move to"
 	c.RunE = func(cmd *cobra.Command, args []string) error {
-		o.asks = "live-migrate the VM of group " + args[0]
+		o.Question = "live-migrate the VM of group " + args[0]
 		return a.begin(cmd.Context(), o, true, &forestallpb.StartOperationRequest{Group: args[0], Kind: string(forestall.Migrate)})
 	}
 	return c

@@ -35,12 +35,12 @@ func (a *app) modelList() *cobra.Command {
 	c := &cobra.Command{
 		Use: "list", Short: "List models with their precision and recall", Example: "  forestall model list",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return a.call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
-				r, err := c.ListModels(ctx, &forestallpb.ListModelsRequest{Consistency: a.fresh})
+			return a.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
+				r, err := c.ListModels(ctx, &forestallpb.ListModelsRequest{Consistency: a.Consistency})
 				if err != nil {
 					return err
 				}
-				return a.show(r, func(w io.Writer) {
+				return a.Show(r, func(w io.Writer) {
 					var rows [][]string
 					for _, m := range r.GetModels() {
 						t := m.GetTally()
@@ -51,7 +51,7 @@ func (a *app) modelList() *cobra.Command {
 			})
 		},
 	}
-	a.reads(c)
+	a.AddConsistencyFlag(c)
 	return c
 }
 
@@ -79,12 +79,12 @@ func (a *app) modelDescribe() *cobra.Command {
 		Use: "describe MODEL", Short: "Show a model's predictions and its eligibility for promotion", Example: "  forestall model describe ed23e62e", Args: cobra.ExactArgs(1),
 		Long: "Shows a model's latest positive predictions (alarms) and the failures that it missed. To correct a label, run\nforestall operation mark ALARM true|false.",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return a.call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
-				r, err := c.GetModel(ctx, &forestallpb.GetModelRequest{Version: args[0], Consistency: a.fresh})
+			return a.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
+				r, err := c.GetModel(ctx, &forestallpb.GetModelRequest{Version: args[0], Consistency: a.Consistency})
 				if err != nil {
 					return err
 				}
-				return a.show(r, func(w io.Writer) {
+				return a.Show(r, func(w io.Writer) {
 					m := r.GetModel()
 					drawModel(w, m)
 					var rows [][]string
@@ -103,7 +103,7 @@ func (a *app) modelDescribe() *cobra.Command {
 			})
 		},
 	}
-	a.reads(c)
+	a.AddConsistencyFlag(c)
 	return c
 }
 
@@ -149,9 +149,9 @@ func (a *app) modelAdd() *cobra.Command {
 	c.RunE = func(cmd *cobra.Command, args []string) error {
 		file, err := os.ReadFile(args[0])
 		if err != nil {
-			return usageError{err}
+			return asUsage(err)
 		}
-		return a.call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
+		return a.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
 			r, err := c.AddModel(ctx, &forestallpb.AddModelRequest{File: file, Reason: why, ValidateOnly: dry, RequestId: rand.Text()})
 			if err != nil {
 				return err
@@ -163,7 +163,7 @@ func (a *app) modelAdd() *cobra.Command {
 }
 
 func (a *app) showModel(m *forestallpb.Model, dry bool) error {
-	return a.show(m, func(w io.Writer) {
+	return a.Show(m, func(w io.Writer) {
 		drawModel(w, m)
 		if dry {
 			fmt.Fprintln(w, "dry run: nothing was changed")
@@ -179,7 +179,7 @@ func (a *app) modelStand(verb, short, long, reason string, do func(ctx context.C
 	c.Flags().StringVar(&why, "reason", "manual request", "reason to record in the audit log")
 	c.Flags().BoolVar(&dry, "dry-run", false, "validate the request without changing anything")
 	c.RunE = func(cmd *cobra.Command, args []string) error {
-		return a.call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
+		return a.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
 			m, err := do(ctx, c, args[0], why, dry)
 			if err != nil {
 				return err

@@ -24,7 +24,7 @@ func (a *app) modelTrain() *cobra.Command {
 	c.Flags().StringVar(&out, "out", "", "also write the model to this file, for backtest --scorer or for model add in another cluster")
 	c.Flags().BoolVar(&dry, "dry-run", false, "train the model without adding it")
 	c.RunE = func(cmd *cobra.Command, _ []string) error {
-		return a.call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
+		return a.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
 			r, err := c.Scoring.TrainModel(ctx, &forestallpb.TrainModelRequest{Reason: why, ValidateOnly: dry, RequestId: rand.Text()})
 			if err != nil {
 				return err

@@ -96,9 +96,9 @@ const patience = 3 * time.Second
 
 // complete lists the names there are, each with what it is.
 func (a *app) complete(ctx context.Context, noun string) ([]cobra.Completion, cobra.ShellCompDirective) {
-	a.timeout = min(a.timeout, patience)
+	a.Timeout = min(a.Timeout, patience)
 	var names []cobra.Completion
-	err := a.call(ctx, func(ctx context.Context, c *client.Client) (err error) {
+	err := a.Call(ctx, func(ctx context.Context, c *client.Client) (err error) {
 		names, err = list(ctx, c, noun)
 		return err
 	})

@@ -44,14 +44,14 @@ func (a *app) operationMark() *cobra.Command {
 	c.RunE = func(cmd *cobra.Command, args []string) error {
 		label, ok := truths[args[1]]
 		if !ok {
-			return usageError{fmt.Errorf("mark %s as %q: use true, false or unknown", args[0], args[1])}
+			return usagef("mark %s as %q: use true, false or unknown", args[0], args[1])
 		}
-		return a.call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
+		return a.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
 			r, err := c.MarkOutcome(ctx, &forestallpb.MarkOutcomeRequest{Subject: args[0], Label: string(label), Reason: reason, ValidateOnly: dry, RequestId: rand.Text()})
 			if err != nil {
 				return err
 			}
-			return a.show(r, func(w io.Writer) {
+			return a.Show(r, func(w io.Writer) {
 				fmt.Fprintf(w, "%s is %s: %s\n", r.GetSubject(), r.GetOutcome().GetLabel(), r.GetOutcome().GetReason())
 				if dry {
 					fmt.Fprintln(w, "dry run: nothing was changed")
@@ -73,19 +73,19 @@ func (a *app) operationList() *cobra.Command {
 	var group string
 	c := &cobra.Command{Use: "list", Short: "List operations, newest first", Example: "  forestall operation list --running --watch"}
 	c.Flags().BoolVarP(&watch, "watch", "w", false, "keep running and refresh on every change")
-	a.reads(c)
+	a.AddConsistencyFlag(c)
 	c.Flags().BoolVar(&running, "running", false, "show only unfinished operations")
 	c.Flags().StringVar(&group, "group", "", "show only this `GROUP`")
 	c.RunE = func(cmd *cobra.Command, _ []string) error {
-		return a.watched(cmd.Context(), watch, group, func(ctx context.Context, c *client.Client) error {
-			r, err := c.ListOperations(ctx, &forestallpb.ListOperationsRequest{Group: group, Running: running, Consistency: a.fresh})
+		return a.Watch(cmd.Context(), watch, group, func(ctx context.Context, c *client.Client) error {
+			r, err := c.ListOperations(ctx, &forestallpb.ListOperationsRequest{Group: group, Running: running, Consistency: a.Consistency})
 			if err == nil && len(r.GetOperations()) == 0 {
 				err = exists(ctx, c, group)
 			}
 			if err != nil {
 				return err
 			}
-			return a.show(r, func(w io.Writer) {
+			return a.Show(r, func(w io.Writer) {
 				var rows [][]string
 				for _, o := range r.GetOperations() {
 					rows = append(rows, operationRow(o))
@@ -101,25 +101,25 @@ func (a *app) operationDescribe(verb string) *cobra.Command {
 	c := &cobra.Command{
 		Use: verb + " OPERATION", Short: "Show an operation with its steps", Example: "  forestall operation " + verb + " op-7", Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return a.call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
-				r, err := c.GetOperation(ctx, &forestallpb.GetOperationRequest{Id: args[0], Consistency: a.fresh})
+			return a.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
+				r, err := c.GetOperation(ctx, &forestallpb.GetOperationRequest{Id: args[0], Consistency: a.Consistency})
 				if err != nil {
 					return err
 				}
-				return a.show(r, func(w io.Writer) {
+				return a.Show(r, func(w io.Writer) {
 					drawOperation(w, r.GetOperation())
 					if r.GetWaiting() != "" {
 						fmt.Fprintf(w, "waiting: %s\n", r.GetWaiting())
 					}
 					if d := r.GetDecision(); d != nil {
 						fmt.Fprintln(w, "\ndecision")
-						a.drawDecision(w, d)
+						drawDecision(w, a.Style(), d)
 					}
 				})
 			})
 		},
 	}
-	a.reads(c)
+	a.AddConsistencyFlag(c)
 	return c
 }
 
@@ -127,11 +127,11 @@ func (a *app) operationWatch() *cobra.Command {
 	return &cobra.Command{
 		Use: "watch OPERATION", Short: "Follow an operation until it finishes; Ctrl-C leaves it running", Example: "  forestall operation watch op-7", Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			c, err := a.connect()
+			c, err := a.Connect()
 			if err != nil {
 				return err
 			}
-			defer c.Close() //nolint:errcheck // nothing is left to lose
+			defer c.Close()
 			return a.attach(cmd.Context(), c, args[0])
 		},
 	}
@@ -144,7 +144,7 @@ func (a *app) operationDo(verb, short string, do func(ctx context.Context, c *cl
 	c.Flags().StringVar(&reason, "reason", "manual request", "reason to record in the audit log")
 	c.Flags().BoolVar(&dry, "dry-run", false, "validate the request and show the guards without changing anything")
 	c.RunE = func(cmd *cobra.Command, args []string) error {
-		return a.call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
+		return a.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
 			o, err := do(ctx, c, args[0], reason, dry)
 			if err != nil {
 				return err
@@ -155,11 +155,11 @@ func (a *app) operationDo(verb, short string, do func(ctx context.Context, c *cl
 					return err
 				}
 			}
-			return a.show(o, func(w io.Writer) {
+			return a.Show(o, func(w io.Writer) {
 				drawOperation(w, o)
 				if d := shown.GetDecision(); d != nil {
 					fmt.Fprintln(w, "\ndecision")
-					a.drawDecision(w, d)
+					drawDecision(w, a.Style(), d)
 				}
 				if dry {
 					fmt.Fprintln(w, "dry run: nothing was changed")
@@ -227,7 +227,7 @@ func (a *app) attach(ctx context.Context, c *client.Client, id string) error {
 	if err != nil {
 		return err
 	}
-	if err := a.show(last, func(w io.Writer) { drawFacts(w, last) }); err != nil { // its steps were told as they ended
+	if err := a.Show(last, func(w io.Writer) { drawFacts(w, last) }); err != nil { // its steps were told as they ended
 		return err
 	}
 	if s := forestall.OperationState(last.GetState()); s != forestall.Succeeded {

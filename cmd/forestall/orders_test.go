@@ -12,8 +12,8 @@ import (
 	"github.com/forestall/forestall/test/fakeapi"
 )
 
-// says wants an exit code and words on stderr.
-func (r result) says(t *testing.T, code int, words ...string) {
+// expect wants an exit code and words on stderr.
+func (r result) expect(t *testing.T, code int, words ...string) {
 	t.Helper()
 	if r.code != code {
 		t.Errorf("exit %d, want %d: %s%s", r.code, code, r.out, r.err)
@@ -41,13 +41,13 @@ func TestADryRunOfAnOrderThatWouldBeRefusedShowsTheGuardsAndExitsAsTheOrderDoes(
 			s := shop(t)
 			s.Put(forestall.Resource{ID: "shop-west-1", Group: "shop", Role: forestall.RoleNone, Phase: forestall.Steady})
 			dry := cli(t.Context(), s, admin, "", false, append(order, "--dry-run")...)
-			dry.says(t, 4, "the request would be refused", "guard destination")
+			dry.expect(t, 4, "the request would be refused", "guard destination")
 			if !strings.Contains(dry.out, "✗ destination") || !strings.Contains(dry.out, "nothing was started") {
 				t.Errorf("%v: %s", order, dry.out)
 			}
-			cli(t.Context(), s, admin, "", false, append(order, "--yes")...).says(t, 4, "--dry-run shows every guard")
+			cli(t.Context(), s, admin, "", false, append(order, "--yes")...).expect(t, 4, "--dry-run shows every guard")
 			json := cli(t.Context(), s, admin, "", false, append(order, "--dry-run", "-o", "json")...)
-			if json.says(t, 4); !strings.Contains(json.out, `"refusal": "`) {
+			if json.expect(t, 4); !strings.Contains(json.out, `"refusal": "`) {
 				t.Errorf("%v: %s", order, json.out)
 			}
 		})
@@ -59,10 +59,10 @@ func TestTheQuestionComesAfterWhatTheOrderOverrides(t *testing.T) {
 		s := shop(t)
 		s.Overrides(forestall.Guard{Name: "cool-down", Value: "moved 12m ago", Limit: "1h", Lifts: "overridden by ada: by hand"})
 		r := cli(t.Context(), s, admin, "n\n", true, "group", "switchover", "shop")
-		r.says(t, 1, "✗ overrides cool-down: moved 12m ago (required: 1h)\nstart a switchover of group shop? [y/N] ")
+		r.expect(t, 1, "✗ overrides cool-down: moved 12m ago (required: 1h)\nstart a switchover of group shop? [y/N] ")
 		s.Put(forestall.Resource{ID: "shop-west-1", Group: "shop", Role: forestall.RoleNone, Phase: forestall.Steady})
 		r = cli(t.Context(), s, admin, "y\n", true, "group", "switchover", "shop", "--from", "shop-east-1")
-		r.says(t, 4, "the request would be refused", "try: forestall group switchover shop --from shop-east-1 --dry-run")
+		r.expect(t, 4, "the request would be refused", "try: forestall group switchover shop --from shop-east-1 --dry-run")
 		if strings.Contains(r.err, "[y/N]") {
 			t.Errorf("it asked about what cannot be: %s", r.err)
 		}
@@ -78,19 +78,19 @@ func TestTheWaitForAnOperationEndsWithTheTimeoutThatIsGiven(t *testing.T) {
 		}()
 		time.Sleep(time.Second)
 		s.Waits("op-11", "the agent of node-1")
-		(<-done).says(t, 5, "op-11 has not finished after 10s", "claim: the agent of node-1", "to keep watching: forestall operation watch op-11")
-		cli(t.Context(), s, admin, "", false, "operation", "watch", "op-11", "--timeout", "1m").says(t, 5, "after 1m")
+		(<-done).expect(t, 5, "op-11 has not finished after 10s", "claim: the agent of node-1", "to keep watching: forestall operation watch op-11")
+		cli(t.Context(), s, admin, "", false, "operation", "watch", "op-11", "--timeout", "1m").expect(t, 5, "after 1m")
 		s.Waits("op-11", "")
-		cli(t.Context(), s, admin, "", false, "operation", "watch", "op-11", "--timeout", "1s").says(t, 5, "claim: in progress")
+		cli(t.Context(), s, admin, "", false, "operation", "watch", "op-11", "--timeout", "1s").expect(t, 5, "claim: in progress")
 		go func() {
 			done <- cli(t.Context(), s, admin, "", false, "operation", "watch", "op-11", "--timeout", "2h")
 		}()
 		time.Sleep(time.Hour) // an explicit timeout replaces the limit on progress
 		advance(s, "op-11")
-		(<-done).says(t, 0)
+		(<-done).expect(t, 0)
 	})
 	synctest.Test(t, func(t *testing.T) {
-		cli(t.Context(), shop(t), admin, "", false, "group", "delete", "shop", "--stop", "--yes", "--timeout", "5s").says(t, 5, "not deleted after 5s", "shop-east-1 is Degraded")
+		cli(t.Context(), shop(t), admin, "", false, "group", "delete", "shop", "--stop", "--yes", "--timeout", "5s").expect(t, 5, "not deleted after 5s", "shop-east-1 is Degraded")
 	})
 }
 
@@ -100,13 +100,13 @@ func TestASecondHoldSaysWhatItReplacesAndAsksBeforeItEndsSooner(t *testing.T) {
 		pause := func(stdin string, asks bool, more ...string) result {
 			return cli(t.Context(), s, admin, stdin, asks, append([]string{"pause", "on", "group", "shop", "--reason", "again"}, more...)...)
 		}
-		pause("", false, "--for", "1h").says(t, 0)
-		pause("", false, "--for", "2h").says(t, 0, "replaces pause by ada until 2000-01-01T01:00:00Z: again\n")
-		pause("", false, "--for", "1h", "--dry-run").says(t, 0, "would replace pause by ada until 2000-01-01T02:00:00Z")
-		pause("n\n", true, "--for", "1h").says(t, 1, "make the pause of group shop end earlier, in 1h? [y/N]")
-		pause("", false, "--for", "1h").says(t, 2, "add --yes")
-		pause("", false).says(t, 0, "replaces pause") // until lifted is longer than any
-		pause("y\n", true, "--for", "3h").says(t, 0, "until disabled", "? [y/N]")
+		pause("", false, "--for", "1h").expect(t, 0)
+		pause("", false, "--for", "2h").expect(t, 0, "replaces pause by ada until 2000-01-01T01:00:00Z: again\n")
+		pause("", false, "--for", "1h", "--dry-run").expect(t, 0, "would replace pause by ada until 2000-01-01T02:00:00Z")
+		pause("n\n", true, "--for", "1h").expect(t, 1, "make the pause of group shop end earlier, in 1h? [y/N]")
+		pause("", false, "--for", "1h").expect(t, 2, "add --yes")
+		pause("", false).expect(t, 0, "replaces pause") // until lifted is longer than any
+		pause("y\n", true, "--for", "3h").expect(t, 0, "until disabled", "? [y/N]")
 		if n := len(s.Writes()); n != 5 {
 			t.Errorf("%d writes", n)
 		}
@@ -151,11 +151,11 @@ func TestARecommendationComesWithItsCommand(t *testing.T) {
 			c.d.ID, c.d.Group, c.d.Class = "d-9", "shop", "recommend-"+string(c.d.Operation)
 			s.Put(c.d)
 			r := cli(t.Context(), s, admin, "", false, "explain", "shop")
-			if r.says(t, 0); !strings.Contains(r.out, "to do this, run: "+c.want+"\n") {
+			if r.expect(t, 0); !strings.Contains(r.out, "to do this, run: "+c.want+"\n") {
 				t.Error(r.out)
 			}
 			words := strings.Fields(c.want)[1:]
-			cli(t.Context(), s, admin, "", false, append(words, "--yes", "--detach")...).says(t, 0)
+			cli(t.Context(), s, admin, "", false, append(words, "--yes", "--detach")...).expect(t, 0)
 		})
 	}
 }
@@ -163,9 +163,9 @@ func TestARecommendationComesWithItsCommand(t *testing.T) {
 func TestWhoRemovesANodeReadsWhatGoesWithIt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := shop(t)
-		cli(t.Context(), s, admin, "n\n", true, "node", "remove", "node-1").says(t, 1, "remove node node-1 and the records of its resources: shop-east-1 of shop (Degraded)? [y/N]")
+		cli(t.Context(), s, admin, "n\n", true, "node", "remove", "node-1").expect(t, 1, "remove node node-1 and the records of its resources: shop-east-1 of shop (Degraded)? [y/N]")
 		r := cli(t.Context(), s, admin, "", false, "resource", "list", "--node", "node-1")
-		if r.says(t, 0); !strings.Contains(r.out, "shop-east-1") || strings.Contains(r.out, "shop-west-1") {
+		if r.expect(t, 0); !strings.Contains(r.out, "shop-east-1") || strings.Contains(r.out, "shop-west-1") {
 			t.Error(r.out)
 		}
 	})
@@ -208,9 +208,9 @@ func TestWithoutALeaderWhatAServerLastHeardCanBeRead(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			s := shop(t)
 			s.LoseLeader(true)
-			cli(t.Context(), s, admin, "", false, args...).says(t, 6, "--consistency stale")
-			cli(t.Context(), s, admin, "", false, append(args, "--consistency", "stale")...).says(t, 0)
-			cli(t.Context(), s, admin, "", false, append(args, "--consistency", "fresh")...).says(t, 2, "use default, linearizable or stale")
+			cli(t.Context(), s, admin, "", false, args...).expect(t, 6, "--consistency stale")
+			cli(t.Context(), s, admin, "", false, append(args, "--consistency", "stale")...).expect(t, 0)
+			cli(t.Context(), s, admin, "", false, append(args, "--consistency", "fresh")...).expect(t, 2, "use default, linearizable or stale")
 		})
 	}
 }
@@ -247,8 +247,8 @@ func TestMaintenanceMovesTheWorkAwayWhenItIsAskedTo(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			s := shop(t)
 			begin := append(append([]string{"maintenance", "start"}, of...), "--for", "2h", "--reason", "new disk", "--drain")
-			cli(t.Context(), s, admin, "", false, append(begin, "--dry-run")...).says(t, 0, "would move group shop from shop-east-1 to shop-west-1")
-			cli(t.Context(), s, admin, "n\n", true, begin...).says(t, 1, "move 1 group away from "+of[0]+" "+of[1]+"? [y/N]")
+			cli(t.Context(), s, admin, "", false, append(begin, "--dry-run")...).expect(t, 0, "would move group shop from shop-east-1 to shop-west-1")
+			cli(t.Context(), s, admin, "n\n", true, begin...).expect(t, 1, "move 1 group away from "+of[0]+" "+of[1]+"? [y/N]")
 			if n := len(written(s)); n != 0 {
 				t.Fatalf("%d writes", n)
 			}
@@ -256,7 +256,7 @@ func TestMaintenanceMovesTheWorkAwayWhenItIsAskedTo(t *testing.T) {
 			go func() { done <- cli(t.Context(), s, admin, "", false, append(begin, "--yes")...) }()
 			advance(s, "op-12") // the hold is 11
 			r := <-done
-			r.says(t, 0, "moves group shop from shop-east-1 to shop-west-1", "100 % there")
+			r.expect(t, 0, "moves group shop from shop-east-1 to shop-west-1", "100 % there")
 			if w := written(s); len(w) != 2 || !strings.Contains(r.out, "drained: new disk") {
 				t.Errorf("%d writes, first the hold, then the move: %s", len(w), r.out)
 			}
@@ -265,10 +265,10 @@ func TestMaintenanceMovesTheWorkAwayWhenItIsAskedTo(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) { // nothing is begun that cannot be ended
 		s := shop(t)
 		s.Put(forestall.Node{ID: "node-2", Environment: "west"})
-		cli(t.Context(), s, admin, "", false, "maintenance", "start", "node", "node-2", "--reason", "x", "--drain").says(t, 0)
+		cli(t.Context(), s, admin, "", false, "maintenance", "start", "node", "node-2", "--reason", "x", "--drain").expect(t, 0)
 		s.Put(forestall.Resource{ID: "shop-west-1", Group: "shop", Role: forestall.RoleNone, Phase: forestall.Steady})
 		n := len(written(s))
-		cli(t.Context(), s, admin, "", false, "maintenance", "start", "node", "node-1", "--reason", "x", "--drain", "--yes").says(t, 4, "shop-east-1 of group shop: it has no standby elsewhere", "try: add a standby with forestall group standby add")
+		cli(t.Context(), s, admin, "", false, "maintenance", "start", "node", "node-1", "--reason", "x", "--drain", "--yes").expect(t, 4, "shop-east-1 of group shop: it has no standby elsewhere", "try: add a standby with forestall group standby add")
 		if len(written(s)) != n {
 			t.Error("it was put in force all the same")
 		}
@@ -282,9 +282,9 @@ func TestAPersonSaysWhetherAnAlarmWasTrue(t *testing.T) {
 		mark := func(args ...string) result {
 			return cli(t.Context(), s, admin, "", false, append([]string{"operation", "mark", "op-7"}, args...)...)
 		}
-		mark("perhaps").says(t, 2, `mark op-7 as "perhaps": use true, false or unknown`)
+		mark("perhaps").expect(t, 2, `mark op-7 as "perhaps": use true, false or unknown`)
 		r := mark("false", "--reason", "a backup ran")
-		if r.says(t, 0); r.out != "op-7 is refuted: marked by ada: a backup ran\n" {
+		if r.expect(t, 0); r.out != "op-7 is refuted: marked by ada: a backup ran\n" {
 			t.Errorf("%q", r.out)
 		}
 		if r := cli(t.Context(), s, admin, "", false, "operation", "show", "op-7"); !strings.Contains(r.out, "refuted: marked by ada: a backup ran") {

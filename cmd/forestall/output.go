@@ -24,40 +24,40 @@ import (
 	"github.com/forestall/forestall/api/forestallpb"
 )
 
-// show writes m as asked: JSON and YAML as the API has it, or draw's table. A
+// Show writes m as asked: JSON and YAML as the API has it, or draw's table. A
 // watch that is no screen gets a line for each object, or for each line of the
 // table that is not as it was.
-func (a *app) show(m proto.Message, draw func(io.Writer)) error {
-	if a.output == "table" {
+func (a *app) Show(m proto.Message, draw func(io.Writer)) error {
+	if a.Output == "table" {
 		var b bytes.Buffer
 		draw(&b)
-		if a.watches && !a.draws {
-			return a.changes(escapeControls(b.String(), "\n\t"))
+		if a.watching && !a.OutIsTerminal {
+			return a.writeChangedLines(escapeControls(b.String(), "\n\t"))
 		}
-		_, err := io.WriteString(a.out, escapeControls(b.String(), "\n\t"))
+		_, err := io.WriteString(a.Out, escapeControls(b.String(), "\n\t"))
 		return err
 	}
-	if a.watches {
-		return a.line(m)
+	if a.watching {
+		return a.ShowStreamItem(m)
 	}
 	data, err := object(m)
 	if err != nil {
 		return err
 	}
-	if a.output == "yaml" {
-		return a.yaml(data)
+	if a.Output == "yaml" {
+		return a.WriteYAML(data)
 	}
 	var b bytes.Buffer // protojson varies its spaces on purpose
 	if err := json.Indent(&b, data, "", "  "); err != nil {
 		return fmt.Errorf("format the response: %w", err)
 	}
-	_, err = fmt.Fprintln(a.out, b.String())
+	_, err = fmt.Fprintln(a.Out, b.String())
 	return err
 }
 
-// showMerged is like show for several messages, whose fields it prints as one object. No two of
+// ShowMerged is like show for several messages, whose fields it prints as one object. No two of
 // them may set a field of the same name.
-func (a *app) showMerged(draw func(io.Writer), messages ...proto.Message) error {
+func (a *app) ShowMerged(draw func(io.Writer), messages ...proto.Message) error {
 	fields := map[string]json.RawMessage{}
 	for _, m := range messages {
 		data, err := object(m)
@@ -68,7 +68,7 @@ func (a *app) showMerged(draw func(io.Writer), messages ...proto.Message) error 
 			return fmt.Errorf("format the response: %w", err)
 		}
 	}
-	return a.plain(fields, draw)
+	return a.ShowValue(fields, draw)
 }
 
 // object is m in JSON, as the API has it, but that the lists of an answer are
@@ -95,45 +95,45 @@ func object(m proto.Message) ([]byte, error) {
 	return append([]byte("{"+strings.Join(empty, ",")), rest...), nil
 }
 
-// changes writes those lines of text that the last text did not have.
-func (a *app) changes(text string) error {
+// writeChangedLines writes those lines of text that the last text did not have.
+func (a *app) writeChangedLines(text string) error {
 	lines := slices.Collect(strings.Lines(text))
 	now := time.Now().UTC().Format(time.TimeOnly)
 	var b strings.Builder
 	for _, l := range lines {
-		if !slices.Contains(a.before, l) && strings.TrimSpace(l) != "" {
+		if !slices.Contains(a.lastLines, l) && strings.TrimSpace(l) != "" {
 			b.WriteString(now + " " + l)
 		}
 	}
-	a.before = lines
-	_, err := io.WriteString(a.out, b.String())
+	a.lastLines = lines
+	_, err := io.WriteString(a.Out, b.String())
 	return err
 }
 
-// yaml writes JSON as one YAML document.
-func (a *app) yaml(data []byte) error {
+// WriteYAML writes JSON as one YAML document.
+func (a *app) WriteYAML(data []byte) error {
 	text, err := yaml.JSONToYAML(data)
 	if err != nil {
 		return fmt.Errorf("format the response: %w", err)
 	}
-	_, err = fmt.Fprintf(a.out, "---\n%s", text)
+	_, err = fmt.Fprintf(a.Out, "---\n%s", text)
 	return err
 }
 
-// line writes m as one line of JSON, for streams.
-func (a *app) line(m proto.Message) error {
+// ShowStreamItem writes m as one line of JSON, for streams.
+func (a *app) ShowStreamItem(m proto.Message) error {
 	data, err := object(m)
 	if err != nil {
 		return err
 	}
-	if a.output == "yaml" {
-		return a.yaml(data)
+	if a.Output == "yaml" {
+		return a.WriteYAML(data)
 	}
 	var b bytes.Buffer
 	if err := json.Compact(&b, data); err != nil {
 		return fmt.Errorf("format the response: %w", err)
 	}
-	_, err = fmt.Fprintln(a.out, b.String())
+	_, err = fmt.Fprintln(a.Out, b.String())
 	return err
 }
 
@@ -154,7 +154,7 @@ func table(w io.Writer, header string, rows [][]string) {
 		}
 		fmt.Fprintln(t, strings.Join(r, "\t"))
 	}
-	t.Flush() //nolint:errcheck // b is a buffer
+	t.Flush()
 	for line := range strings.Lines(b.String()) {
 		fmt.Fprintln(w, strings.TrimRight(line, " \n"))
 	}
@@ -168,25 +168,25 @@ func facts(w io.Writer, pairs ...string) {
 			fmt.Fprintf(t, "%s\t%s\n", pairs[i], escapeControls(pairs[i+1], ""))
 		}
 	}
-	t.Flush() //nolint:errcheck // w is a buffer
+	t.Flush()
 }
 
-// watched runs fn, and with watch again after each change in the cluster.
-func (a *app) watched(ctx context.Context, watch bool, group string, fn func(context.Context, *client.Client) error) error {
+// Watch runs fn, and with watch again after each change in the cluster.
+func (a *app) Watch(ctx context.Context, watch bool, group string, fn func(context.Context, *client.Client) error) error {
 	if !watch {
-		return a.call(ctx, fn)
+		return a.Call(ctx, fn)
 	}
-	a.watches = true
-	c, err := a.connect()
+	a.watching = true
+	c, err := a.Connect()
 	if err != nil {
 		return err
 	}
-	defer c.Close() //nolint:errcheck // nothing is left to lose
+	defer c.Close()
 	again := func() error {
-		ctx, cancel := context.WithTimeout(ctx, a.timeout)
+		ctx, cancel := context.WithTimeout(ctx, a.Timeout)
 		defer cancel()
-		if a.draws && a.output == "table" {
-			fmt.Fprint(a.out, "\x1b[H\x1b[2J")
+		if a.OutIsTerminal && a.Output == "table" {
+			fmt.Fprint(a.Out, "\x1b[H\x1b[2J")
 		}
 		return fn(ctx, c)
 	}
@@ -199,8 +199,8 @@ func (a *app) watched(ctx context.Context, watch bool, group string, fn func(con
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		cancel(c.Follow(ctx, client.Watching{Group: group, Scores: a.fresh != "stale", Lost: a.lost}, func(*forestallpb.WatchResponse) error {
-			a.found()
+		cancel(c.Follow(ctx, client.Watching{Group: group, Scores: a.Consistency != "stale", Lost: a.ConnectionLost}, func(*forestallpb.WatchResponse) error {
+			a.ConnectionRestored()
 			select {
 			case changed <- struct{}{}:
 			default:
@@ -234,31 +234,39 @@ func pause(ctx context.Context, d time.Duration) {
 	}
 }
 
-// lost tells once that a watch hears nothing; found counts.
-func (a *app) lost(err error) {
+// ConnectionLost tells once that a watch hears nothing; found counts.
+func (a *app) ConnectionLost(err error) {
 	if a.losses++; a.losses == 1 {
-		fmt.Fprintf(a.err, "connection lost, reconnecting: %v\n", err)
+		fmt.Fprintf(a.Err, "connection lost, reconnecting: %v\n", err)
 	}
 }
 
-// found tells that a watch goes on.
-func (a *app) found() {
+// ConnectionRestored tells that a watch goes on.
+func (a *app) ConnectionRestored() {
 	if a.losses > 1 {
-		fmt.Fprintf(a.err, "reconnected after %d attempts\n", a.losses)
+		fmt.Fprintf(a.Err, "reconnected after %d attempts\n", a.losses)
 	}
 	a.losses = 0
 }
 
-// mark is a sign of yes or no, in colour where that is wanted.
-func (a *app) mark(ok bool) string {
-	sign, colour := "✗", "31"
+// Style returns the text style of standard output.
+func (a *app) Style() textStyle {
+	return textStyle{Color: a.OutIsTerminal && a.Getenv("NO_COLOR") == ""}
+}
+
+// textStyle holds the terminal features that output may use.
+type textStyle struct{ Color bool }
+
+// Mark returns a check mark or a cross.
+func (s textStyle) Mark(ok bool) string {
+	sign, color := "✗", "31"
 	if ok {
-		sign, colour = "✓", "32"
+		sign, color = "✓", "32"
 	}
-	if !a.draws || a.getenv("NO_COLOR") != "" {
+	if !s.Color {
 		return sign
 	}
-	return "\x1b[" + colour + "m" + sign + "\x1b[0m"
+	return "\x1b[" + color + "m" + sign + "\x1b[0m"
 }
 
 // bar draws percent of 100 in 20 cells.

@@ -263,10 +263,10 @@ func TestEventsSinceATimeAreThoseAndNoOlder(t *testing.T) {
 // nobody runs a command line against servers that are not there.
 func nobody(t *testing.T, dial func(context.Context, string) (net.Conn, error), args ...string) result {
 	var out, errs bytes.Buffer
-	code := run(t.Context(), world{
-		in: strings.NewReader(""), out: &out, err: &errs,
-		getenv: func(k string) string { return map[string]string{"FORESTALL_ADDR": "10.0.0.1:7400,10.0.0.2:7400"}[k] },
-		dial: func(c client.Context, retried func(string, error)) (*client.Client, error) {
+	code := run(t.Context(), System{
+		In: strings.NewReader(""), Out: &out, Err: &errs,
+		Getenv: func(k string) string { return map[string]string{"FORESTALL_ADDR": "10.0.0.1:7400,10.0.0.2:7400"}[k] },
+		Dial: func(c client.Context, retried func(string, error)) (*client.Client, error) {
 			return client.Dial(client.Config{Addresses: c.Addresses, TLS: &tls.Config{MinVersion: tls.VersionTLS13}, Retried: retried, Options: []grpc.DialOption{grpc.WithContextDialer(dial)}})
 		},
 	}, args)
@@ -441,7 +441,7 @@ func TestPreflightSaysHowItWentByItsExitCode(t *testing.T) {
 		{exitFailed, "sudo -u postgres", []string{"--conninfo", "host=" + dir}},
 	} {
 		var out, errs bytes.Buffer
-		code := run(t.Context(), world{in: strings.NewReader(""), out: &out, err: &errs, getenv: func(string) string { return "" }}, append([]string{"preflight", "postgres"}, c.args...))
+		code := run(t.Context(), System{In: strings.NewReader(""), Out: &out, Err: &errs, Getenv: func(string) string { return "" }}, append([]string{"preflight", "postgres"}, c.args...))
 		if code != c.code || !strings.Contains(out.String()+errs.String(), c.said) {
 			t.Errorf("%q: exit %d, want %d: %s%s", c.args, code, c.code, out.String(), errs.String())
 		}

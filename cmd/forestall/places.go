@@ -25,12 +25,12 @@ func (a *app) environmentList() *cobra.Command {
 	c := &cobra.Command{
 		Use: "list", Short: "List environments", Example: "  forestall environment list -o yaml",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return a.call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
-				r, err := c.ListEnvironments(ctx, &forestallpb.ListEnvironmentsRequest{Consistency: a.fresh})
+			return a.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
+				r, err := c.ListEnvironments(ctx, &forestallpb.ListEnvironmentsRequest{Consistency: a.Consistency})
 				if err != nil {
 					return err
 				}
-				return a.show(r, func(w io.Writer) {
+				return a.Show(r, func(w io.Writer) {
 					var rows [][]string
 					for _, e := range r.GetEnvironments() {
 						capacity := "node slots"
@@ -44,7 +44,7 @@ func (a *app) environmentList() *cobra.Command {
 			})
 		},
 	}
-	a.reads(c)
+	a.AddConsistencyFlag(c)
 	return c
 }
 
@@ -68,10 +68,10 @@ func (a *app) environmentApply() *cobra.Command {
 			return a.applyFile(cmd.Context(), file, dry, 0)
 		}
 		if file != "" || len(args) == 0 {
-			return usageError{fmt.Errorf("specify either ENVIRONMENT with flags, or -f FILE")}
+			return usagef("specify either ENVIRONMENT with flags, or -f FILE")
 		}
 		e.Id = args[0]
-		return a.call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
+		return a.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
 			r, err := c.ListEnvironments(ctx, &forestallpb.ListEnvironmentsRequest{})
 			if err != nil {
 				return err
@@ -107,22 +107,22 @@ func (a *app) remove(verb, noun, short, example string, costs func(ctx context.C
 	c.Flags().StringVar(&reason, "reason", "manual request", "reason to record in the audit log")
 	c.RunE = func(cmd *cobra.Command, args []string) error {
 		with := ""
-		if costs != nil && a.asks && !a.yes {
-			if err := a.call(cmd.Context(), func(ctx context.Context, c *client.Client) (err error) {
+		if costs != nil && a.Interactive && !a.Yes {
+			if err := a.Call(cmd.Context(), func(ctx context.Context, c *client.Client) (err error) {
 				with, err = costs(ctx, c, args[0])
 				return err
 			}); err != nil {
 				return err
 			}
 		}
-		if err := a.confirm(verb + " " + noun + " " + args[0] + with); err != nil {
+		if err := a.Confirm(verb + " " + noun + " " + args[0] + with); err != nil {
 			return err
 		}
-		return a.call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
+		return a.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
 			if err := do(ctx, c, args[0], reason); err != nil {
 				return err
 			}
-			fmt.Fprintf(a.err, "%s %s: %sd\n", noun, args[0], verb)
+			fmt.Fprintf(a.Err, "%s %s: %sd\n", noun, args[0], verb)
 			return nil
 		})
 	}
@@ -133,8 +133,8 @@ func (a *app) node() *cobra.Command {
 	list := &cobra.Command{
 		Use: "list", Short: "List nodes and the status of their agents", Example: "  forestall node list",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return a.call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
-				r, err := c.ListNodes(ctx, &forestallpb.ListNodesRequest{Consistency: a.fresh})
+			return a.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
+				r, err := c.ListNodes(ctx, &forestallpb.ListNodesRequest{Consistency: a.Consistency})
 				if err != nil {
 					return err
 				}
@@ -142,7 +142,7 @@ func (a *app) node() *cobra.Command {
 				if err != nil {
 					return err
 				}
-				return a.show(r, func(w io.Writer) {
+				return a.Show(r, func(w io.Writer) {
 					var rows [][]string
 					for _, n := range r.GetNodes() {
 						rows = append(rows, []string{
@@ -155,7 +155,7 @@ func (a *app) node() *cobra.Command {
 			})
 		},
 	}
-	a.reads(list)
+	a.AddConsistencyFlag(list)
 	var lost bool
 	remove := a.remove("remove", "node", "Remove an empty or lost node and revoke its certificate", "node-3", casualties, func(ctx context.Context, c *client.Client, id, reason string) error {
 		_, err := c.RemoveNode(ctx, &forestallpb.RemoveNodeRequest{Id: id, Reason: reason, RequestId: rand.Text(), Lost: lost})
@@ -172,20 +172,20 @@ func (a *app) nodeDescribe() *cobra.Command {
 	var watch bool
 	c := &cobra.Command{Use: "describe NODE", Short: "Show a node's score, resources, routes and maintenance status", Example: "  forestall node describe node-3", Args: cobra.ExactArgs(1)}
 	c.Flags().BoolVarP(&watch, "watch", "w", false, "keep running and refresh on every change")
-	a.reads(c)
+	a.AddConsistencyFlag(c)
 	c.RunE = func(cmd *cobra.Command, args []string) error {
-		return a.watched(cmd.Context(), watch, "", func(ctx context.Context, c *client.Client) error {
-			r, err := c.GetNode(ctx, &forestallpb.GetNodeRequest{Id: args[0], Consistency: a.fresh})
+		return a.Watch(cmd.Context(), watch, "", func(ctx context.Context, c *client.Client) error {
+			r, err := c.GetNode(ctx, &forestallpb.GetNodeRequest{Id: args[0], Consistency: a.Consistency})
 			if err != nil {
 				return err
 			}
-			return a.show(r, func(w io.Writer) { a.drawNode(w, r) })
+			return a.Show(r, func(w io.Writer) { drawNode(w, a.Style(), r) })
 		})
 	}
 	return c
 }
 
-func (a *app) drawNode(w io.Writer, r *forestallpb.GetNodeResponse) {
+func drawNode(w io.Writer, style textStyle, r *forestallpb.GetNodeResponse) {
 	n := r.GetNode()
 	facts(w, "node", n.GetId(), "environment", n.GetEnvironment(), "address", n.GetAddress(), "slots", fmt.Sprintf("%d, of which %d used", n.GetSlots(), len(r.GetResources())),
 		"alive", yesNo(n.GetAlive()), "connected", measured(n.Connected, yesNo), "reported", ago(n.GetLastReport()), "joined", stamp(n.GetJoinedAt()), "version", n.GetVersion(),
@@ -193,7 +193,7 @@ func (a *app) drawNode(w io.Writer, r *forestallpb.GetNodeResponse) {
 		"fence agent", n.GetFenceAgent(), "fence error", n.GetFenceError(),
 		"warning", when(n.Connected != nil && !n.GetConnected(), "the agent is not reporting; this is its last known state"), "routes", strings.Join(r.GetOffers(), ", "))
 	for _, f := range n.GetRouteFaults() {
-		fmt.Fprintf(w, "%s cannot serve the route of %s: %s\n", a.mark(false), f.GetGroup(), f.GetError())
+		fmt.Fprintf(w, "%s cannot serve the route of %s: %s\n", style.Mark(false), f.GetGroup(), f.GetError())
 	}
 	if len(r.GetHolds()) > 0 {
 		fmt.Fprintln(w, "\nautomation suspended")
@@ -247,12 +247,12 @@ func (a *app) server() *cobra.Command {
 	list := &cobra.Command{
 		Use: "list", Short: "List servers", Example: "  forestall server list",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return a.call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
+			return a.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
 				r, err := c.ListServers(ctx, &forestallpb.ListServersRequest{})
 				if err != nil {
 					return err
 				}
-				return a.show(r, func(w io.Writer) { drawServers(w, r.GetServers()) })
+				return a.Show(r, func(w io.Writer) { drawServers(w, r.GetServers()) })
 			})
 		},
 	}
@@ -261,15 +261,15 @@ func (a *app) server() *cobra.Command {
 	transfer.Flags().StringVar(&to, "to", "", "`SERVER` to make the leader; default: any server that is caught up")
 	transfer.Flags().StringVar(&reason, "reason", "manual request", "reason to record in the audit log")
 	transfer.RunE = func(cmd *cobra.Command, _ []string) error {
-		if err := a.confirm("transfer leadership to " + cmp.Or(to, "another server")); err != nil {
+		if err := a.Confirm("transfer leadership to " + cmp.Or(to, "another server")); err != nil {
 			return err
 		}
-		return a.call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
+		return a.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
 			r, err := c.TransferLeadership(ctx, &forestallpb.TransferLeadershipRequest{To: to, Reason: reason})
 			if err != nil {
 				return err
 			}
-			return a.show(r, func(w io.Writer) { fmt.Fprintf(w, "%s is the leader\n", r.GetLeader()) })
+			return a.Show(r, func(w io.Writer) { fmt.Fprintf(w, "%s is the leader\n", r.GetLeader()) })
 		})
 	}
 	return noun("server", "Manage the control plane's servers", "  forestall server list", list, transfer,
@@ -324,27 +324,27 @@ func (a *app) resource() *cobra.Command {
 	var watch bool
 	var group, node string
 	list := &cobra.Command{Use: "list", Short: "List resources", Example: "  forestall resource list --group shop\n  forestall resource list --node node-1"}
-	a.reads(list)
+	a.AddConsistencyFlag(list)
 	list.Flags().StringVar(&node, "node", "", "show only resources on this `NODE`")
 	list.Flags().BoolVarP(&watch, "watch", "w", false, "keep running and refresh on every change")
 	list.Flags().StringVar(&group, "group", "", "show only this `GROUP`")
 	list.RunE = func(cmd *cobra.Command, _ []string) error {
-		return a.watched(cmd.Context(), watch, group, func(ctx context.Context, c *client.Client) error {
+		return a.Watch(cmd.Context(), watch, group, func(ctx context.Context, c *client.Client) error {
 			all := &forestallpb.ListResourcesResponse{}
 			err := pages(func(token string) (string, error) {
-				r, err := c.ListResources(ctx, &forestallpb.ListResourcesRequest{Group: group, Node: node, PageToken: token, Consistency: a.fresh})
+				r, err := c.ListResources(ctx, &forestallpb.ListResourcesRequest{Group: group, Node: node, PageToken: token, Consistency: a.Consistency})
 				all.Resources, all.Index = append(all.Resources, r.GetResources()...), r.GetIndex()
 				return r.GetNextPageToken(), err
 			})
 			if err == nil && len(all.GetResources()) == 0 {
 				if err = exists(ctx, c, group); err == nil && node != "" {
-					_, err = c.GetNode(ctx, &forestallpb.GetNodeRequest{Id: node, Consistency: a.fresh})
+					_, err = c.GetNode(ctx, &forestallpb.GetNodeRequest{Id: node, Consistency: a.Consistency})
 				}
 			}
 			if err != nil {
 				return err
 			}
-			return a.show(all, func(w io.Writer) { drawResources(w, all.GetResources()) })
+			return a.Show(all, func(w io.Writer) { drawResources(w, all.GetResources()) })
 		})
 	}
 	return noun("resource", "Inspect resources, the instances of a group", "  forestall resource list", list, a.resourceDescribe())
@@ -354,14 +354,14 @@ func (a *app) resourceDescribe() *cobra.Command {
 	var watch bool
 	c := &cobra.Command{Use: "describe RESOURCE", Short: "Show a resource's status, Failure Score and evidence", Example: "  forestall resource describe shop-east-1 --watch", Args: cobra.ExactArgs(1)}
 	c.Flags().BoolVarP(&watch, "watch", "w", false, "keep running and refresh on every change")
-	a.reads(c)
+	a.AddConsistencyFlag(c)
 	c.RunE = func(cmd *cobra.Command, args []string) error {
-		return a.watched(cmd.Context(), watch, "", func(ctx context.Context, c *client.Client) error {
-			r, err := c.GetResource(ctx, &forestallpb.GetResourceRequest{Id: args[0], Consistency: a.fresh})
+		return a.Watch(cmd.Context(), watch, "", func(ctx context.Context, c *client.Client) error {
+			r, err := c.GetResource(ctx, &forestallpb.GetResourceRequest{Id: args[0], Consistency: a.Consistency})
 			if err != nil {
 				return err
 			}
-			return a.show(r, func(w io.Writer) { drawResource(w, r) })
+			return a.Show(r, func(w io.Writer) { drawResource(w, r) })
 		})
 	}
 	return c

@@ -51,10 +51,10 @@ func (a *app) preflightPostgres() *cobra.Command {
 	f.BoolVar(&sql, "sql", false, "print the SQL that creates the role, and exit")
 	c.RunE = func(cmd *cobra.Command, _ []string) error {
 		if !forestall.PlainRole(role) {
-			return usageError{fmt.Errorf("--role %s: use a-z, 0-9 and '_'", role)}
+			return usagef("--role %s: use a-z, 0-9 and '_'", role)
 		}
 		if sql {
-			_, err := io.WriteString(a.out, postgres.Rights(role))
+			_, err := io.WriteString(a.Out, postgres.Rights(role))
 			return err
 		}
 		if file != "" {
@@ -62,13 +62,13 @@ func (a *app) preflightPostgres() *cobra.Command {
 		}
 		w := postgres.Wanted{Role: role, Sync: sync, Async: async, Replica: replica}
 		if err := json.Unmarshal([]byte(`"`+size+`"`), &w.MaxSlotWAL); err != nil {
-			return usageError{fmt.Errorf("--max-slot-wal %s: %w", size, err)}
+			return usagef("--max-slot-wal %s: %w", size, err)
 		}
-		ctx, cancel := context.WithTimeout(cmd.Context(), a.timeout)
+		ctx, cancel := context.WithTimeout(cmd.Context(), a.Timeout)
 		defer cancel()
 		facts, err := postgres.Survey(ctx, dsn, role)
 		if err != nil {
-			return hint{err, "run it on the server's host as its own user (sudo -u postgres), or give --conninfo"}
+			return withHint(err, "run it on the server's host as its own user (sudo -u postgres), or give --conninfo")
 		}
 		r := preflighted{DataDir: facts.DataDir, Version: facts.Version, Findings: postgres.Findings(facts, w)}
 		if r.Findings == nil {
@@ -79,7 +79,7 @@ func (a *app) preflightPostgres() *cobra.Command {
 				r.Blocking++
 			}
 		}
-		if err := a.plain(r, func(w io.Writer) { drawPreflight(w, r) }); err != nil {
+		if err := a.ShowValue(r, func(w io.Writer) { drawPreflight(w, r) }); err != nil {
 			return err
 		}
 		if r.Blocking > 0 {
@@ -96,7 +96,7 @@ func (a *app) adoption(ctx context.Context, file, dir string) error {
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, a.timeout)
+	ctx, cancel := context.WithTimeout(ctx, a.Timeout)
 	defer cancel()
 	found := false
 	for _, doc := range docs {
@@ -109,7 +109,7 @@ func (a *app) adoption(ctx context.Context, file, dir string) error {
 		if err != nil {
 			return err
 		}
-		err = a.plain(said, func(w io.Writer) {
+		err = a.ShowValue(said, func(w io.Writer) {
 			for _, f := range said.Files {
 				fmt.Fprintf(w, "%s:\n  %s\n", f.Path, strings.Join(f.Lines, "\n  "))
 			}
@@ -126,7 +126,7 @@ func (a *app) adoption(ctx context.Context, file, dir string) error {
 		}
 	}
 	if !found {
-		return usageError{fmt.Errorf("%s has no group with postgres.adopt", file)}
+		return usagef("%s has no group with postgres.adopt", file)
 	}
 	return nil
 }
@@ -152,10 +152,10 @@ func drawChecks(w io.Writer, findings []postgres.Finding) {
 	}
 }
 
-// plain prints a result that is not an API message, in the selected output format.
-func (a *app) plain(v any, draw func(io.Writer)) error {
-	if a.output == "table" {
-		draw(a.out)
+// ShowValue prints a result that is not an API message, in the selected output format.
+func (a *app) ShowValue(v any, draw func(io.Writer)) error {
+	if a.Output == "table" {
+		draw(a.Out)
 		return nil
 	}
 	var b bytes.Buffer
@@ -165,9 +165,9 @@ func (a *app) plain(v any, draw func(io.Writer)) error {
 	if err := e.Encode(v); err != nil {
 		return fmt.Errorf("write the output: %w", err)
 	}
-	if a.output == "yaml" {
-		return a.yaml(b.Bytes())
+	if a.Output == "yaml" {
+		return a.WriteYAML(b.Bytes())
 	}
-	_, err := a.out.Write(b.Bytes())
+	_, err := a.Out.Write(b.Bytes())
 	return err
 }

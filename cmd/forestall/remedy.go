@@ -22,10 +22,10 @@ func (a *app) groupRemedy() *cobra.Command {
 	}
 	f := c.Flags()
 	f.StringVar(&signal, "signal", "", "`SIGNAL` of the command; default: the only command, or the one for the current risk")
-	f.StringVar(&o.from, "from", "", "`RESOURCE` to run it for; default: the active instance")
-	o.commonFlags(c)
+	f.StringVar(&o.From, "from", "", "`RESOURCE` to run it for; default: the active instance")
+	o.AddCommonFlags(c)
 	c.RunE = func(cmd *cobra.Command, args []string) error {
-		o.asks = "run a remedy command of group " + args[0]
+		o.Question = "run a remedy command of group " + args[0]
 		return a.begin(cmd.Context(), o, true, &forestallpb.StartOperationRequest{Group: args[0], Kind: string(forestall.Remedy), Signal: signal})
 	}
 	return c

@@ -23,11 +23,11 @@ standby serve meanwhile. If a resource does not start, it returns to its previou
 If an active instance has failed, only that instance is restarted.`,
 		Example: "  forestall group restart shop\n  forestall group restart shop --from shop-2",
 	}
-	o.flags(c)
+	o.AddFlags(c)
 	c.Flag("from").Usage = "restart only this `RESOURCE`"
 	c.Flag("to").Hidden, c.Flag("environment").Hidden = true, true
 	c.RunE = func(cmd *cobra.Command, args []string) error {
-		o.asks = "restart " + cmp.Or(o.from, "the resources") + " of group " + args[0]
+		o.Question = "restart " + cmp.Or(o.From, "the resources") + " of group " + args[0]
 		return a.begin(cmd.Context(), o, true, &forestallpb.StartOperationRequest{Group: args[0], Kind: string(forestall.Restart)})
 	}
 	return c

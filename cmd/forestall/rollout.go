@@ -52,11 +52,11 @@ func (a *app) rolloutStart() *cobra.Command {
 	f.StringArrayVar(&windows, "window", nil, "weekly `TIME` window (UTC) in which steps after the first may start, such as 'mon,tue,wed 09:00-16:00'; repeatable; default: always")
 	f.StringVar(&spec.Gate, "gate", "", "`URL` that must return a 2xx status before each step after the first; requested from the new release's host")
 	f.BoolVar(&spec.Baseline, "baseline", false, "compare with a fresh instance of the old release on another host, which gets equal traffic up to 50 %; needs one more free slot")
-	f.StringVar(&o.from, "from", "", "`RESOURCE` to replace; default: the active instance")
-	f.StringVar(&o.environment, "environment", "", "`ENVIRONMENT` of the new release; default: the same as the old one")
-	f.StringVar(&o.reason, "reason", "manual request", "reason to record in the audit log")
-	f.BoolVar(&o.dry, "dry-run", false, "show the guards without starting anything; exit code 4 if the operation would be refused")
-	f.BoolVar(&o.detach, "detach", false, "return without waiting for completion")
+	f.StringVar(&o.From, "from", "", "`RESOURCE` to replace; default: the active instance")
+	f.StringVar(&o.Environment, "environment", "", "`ENVIRONMENT` of the new release; default: the same as the old one")
+	f.StringVar(&o.Reason, "reason", "manual request", "reason to record in the audit log")
+	f.BoolVar(&o.DryRun, "dry-run", false, "show the guards without starting anything; exit code 4 if the operation would be refused")
+	f.BoolVar(&o.Detach, "detach", false, "return without waiting for completion")
 	c.RunE = func(cmd *cobra.Command, args []string) error {
 		spec.Steps, spec.Approve, spec.Soak, spec.Windows = steps, approve, durationpb.New(soak), nil
 		if mirror != 0 {
@@ -65,7 +65,7 @@ func (a *app) rolloutStart() *cobra.Command {
 		for _, w := range windows {
 			spec.Windows = append(spec.Windows, window(w))
 		}
-		o.asks = fmt.Sprintf("deploy release %s to group %s", spec.GetArtifact(), args[0])
+		o.Question = fmt.Sprintf("deploy release %s to group %s", spec.GetArtifact(), args[0])
 		return a.begin(cmd.Context(), o, true, &forestallpb.StartOperationRequest{Group: args[0], Kind: string(forestall.Rollout), Rollout: spec})
 	}
 	return c
@@ -89,12 +89,12 @@ func (a *app) rolloutUndo() *cobra.Command {
 	var o order
 	c := &cobra.Command{Use: "undo GROUP", Short: "Roll back to the previous release, if its instance is still in quarantine", Example: "  forestall rollout undo shop --reason 'orders are missing'", Args: cobra.ExactArgs(1)}
 	f := c.Flags()
-	f.StringVar(&o.to, "to", "", "quarantined `RESOURCE` to roll back to; default: the previously active one")
-	f.StringVar(&o.reason, "reason", "manual request", "reason to record in the audit log")
-	f.BoolVar(&o.dry, "dry-run", false, "show the guards without starting anything; exit code 4 if the operation would be refused")
-	f.BoolVar(&o.detach, "detach", false, "return without waiting for completion")
+	f.StringVar(&o.To, "to", "", "quarantined `RESOURCE` to roll back to; default: the previously active one")
+	f.StringVar(&o.Reason, "reason", "manual request", "reason to record in the audit log")
+	f.BoolVar(&o.DryRun, "dry-run", false, "show the guards without starting anything; exit code 4 if the operation would be refused")
+	f.BoolVar(&o.Detach, "detach", false, "return without waiting for completion")
 	c.RunE = func(cmd *cobra.Command, args []string) error {
-		o.asks = "roll back the latest rollout of group " + args[0]
+		o.Question = "roll back the latest rollout of group " + args[0]
 		return a.begin(cmd.Context(), o, true, &forestallpb.StartOperationRequest{Group: args[0], Kind: string(forestall.Rollout), Undo: true})
 	}
 	return c
@@ -104,22 +104,22 @@ func (a *app) rolloutStatus() *cobra.Command {
 	var watch bool
 	c := &cobra.Command{Use: "status GROUP", Short: "Show a group's latest rollout with its steps and verdicts", Example: "  forestall rollout status shop --watch", Args: cobra.ExactArgs(1)}
 	c.Flags().BoolVarP(&watch, "watch", "w", false, "keep running and refresh on every change")
-	a.reads(c)
+	a.AddConsistencyFlag(c)
 	c.RunE = func(cmd *cobra.Command, args []string) error {
-		return a.watched(cmd.Context(), watch, args[0], func(ctx context.Context, c *client.Client) error {
+		return a.Watch(cmd.Context(), watch, args[0], func(ctx context.Context, c *client.Client) error {
 			id, err := a.newestRollout(ctx, c, args[0])
 			if err != nil {
 				return err
 			}
-			r, err := c.GetOperation(ctx, &forestallpb.GetOperationRequest{Id: id, Consistency: a.fresh})
+			r, err := c.GetOperation(ctx, &forestallpb.GetOperationRequest{Id: id, Consistency: a.Consistency})
 			if err != nil {
 				return err
 			}
-			g, err := c.GetGroup(ctx, &forestallpb.GetGroupRequest{Id: args[0], Consistency: a.fresh})
+			g, err := c.GetGroup(ctx, &forestallpb.GetGroupRequest{Id: args[0], Consistency: a.Consistency})
 			if err != nil {
 				return err
 			}
-			return a.show(r, func(w io.Writer) { drawRollout(w, r, g.GetGroup()) })
+			return a.Show(r, func(w io.Writer) { drawRollout(w, r, g.GetGroup()) })
 		})
 	}
 	return c
@@ -175,7 +175,7 @@ func baseline(o *forestallpb.Operation, g *forestallpb.Group) string {
 // rollouts of a group, newest first.
 func (a *app) rollouts(ctx context.Context, c *client.Client, group string) (all []*forestallpb.Operation, err error) {
 	err = pages(func(token string) (string, error) {
-		r, err := c.ListOperations(ctx, &forestallpb.ListOperationsRequest{Group: group, Consistency: a.fresh, PageToken: token})
+		r, err := c.ListOperations(ctx, &forestallpb.ListOperationsRequest{Group: group, Consistency: a.Consistency, PageToken: token})
 		for _, o := range r.GetOperations() {
 			if o.GetKind() == string(forestall.Rollout) {
 				all = append(all, o)
@@ -207,7 +207,7 @@ func (a *app) rolloutDo(verb, short string, do func(ctx context.Context, c *clie
 	c := &cobra.Command{Use: verb + " GROUP", Short: short, Example: "  forestall rollout " + verb + " shop --reason 'agreed with the on-call'", Args: cobra.ExactArgs(1)}
 	c.Flags().StringVar(&reason, "reason", "manual request", "reason to record in the audit log")
 	c.RunE = func(cmd *cobra.Command, args []string) error {
-		return a.call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
+		return a.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
 			id, err := a.newestRollout(ctx, c, args[0])
 			if err != nil {
 				return err
@@ -219,7 +219,7 @@ func (a *app) rolloutDo(verb, short string, do func(ctx context.Context, c *clie
 			if err != nil {
 				return err
 			}
-			return a.show(r.GetOperation(), func(w io.Writer) { drawOperation(w, r.GetOperation()) })
+			return a.Show(r.GetOperation(), func(w io.Writer) { drawOperation(w, r.GetOperation()) })
 		})
 	}
 	return c

@@ -27,12 +27,12 @@ func TestARolloutIsStartedLookedAtPausedPromotedAndAborted(t *testing.T) {
 		do := func(verb string, more ...string) result {
 			return cli(t.Context(), s, admin, "", false, append([]string{"rollout", verb, "shop"}, more...)...)
 		}
-		do("status").says(t, 3, "none is recorded; to start one: forestall rollout start shop")
-		do("start", "--yes").says(t, 2, "rollout.artifact")
-		do("start", "--artifact", "v2", "--steps", "60,100", "--yes").says(t, 2, "rollout.steps: [60 100]: ")
-		do("start", "--artifact", "v2", "--window", "monday 9-16", "--yes").says(t, 2, "rollout.windows[0].days: monday: ", "rollout.windows[0].start: 9: ")
-		do("start", "--artifact", "v2", "--gate", "gate.example", "--yes").says(t, 2, "rollout.gate: gate.example: ")
-		do("start", "--artifact", "v2", "--yes", "--detach").says(t, 0)
+		do("status").expect(t, 3, "none is recorded; to start one: forestall rollout start shop")
+		do("start", "--yes").expect(t, 2, "rollout.artifact")
+		do("start", "--artifact", "v2", "--steps", "60,100", "--yes").expect(t, 2, "rollout.steps: [60 100]: ")
+		do("start", "--artifact", "v2", "--window", "monday 9-16", "--yes").expect(t, 2, "rollout.windows[0].days: monday: ", "rollout.windows[0].start: 9: ")
+		do("start", "--artifact", "v2", "--gate", "gate.example", "--yes").expect(t, 2, "rollout.gate: gate.example: ")
+		do("start", "--artifact", "v2", "--yes", "--detach").expect(t, 0)
 		s.Advance("op-11", "ready", "ramp-5")
 		s.Waits("op-11", "soak at 5 %: 3s of 1m0s")
 		if r := do("status"); !strings.Contains(r.out, "1 5 25 50 100 %") || !strings.Contains(r.out, "release  v2\n") || !strings.Contains(r.out, "waiting: soak at 5 %") {
@@ -43,7 +43,7 @@ func TestARolloutIsStartedLookedAtPausedPromotedAndAborted(t *testing.T) {
 				t.Errorf("%s: exit %d: %s%s", c.verb, r.code, r.out, r.err)
 			}
 		}
-		do("promote").says(t, 4)
+		do("promote").expect(t, 4)
 	})
 }
 
@@ -53,10 +53,10 @@ func TestTheWayBackIsOpenWhileACopyIsKept(t *testing.T) {
 		do := func(args ...string) result {
 			return cli(t.Context(), s, admin, "", false, append([]string{"rollout"}, args...)...)
 		}
-		do("undo", "shop", "--yes").says(t, 4, "no instance of another release is in quarantine")
+		do("undo", "shop", "--yes").expect(t, 4, "no instance of another release is in quarantine")
 		s.Put(forestall.Resource{ID: "shop-0", Group: "shop", Node: "node-1", Environment: "east", Health: forestall.Healthy, Phase: forestall.Quarantine, Artifact: "v0", PhaseSince: time.Now()})
-		do("undo", "shop", "--yes", "--to", "shop-7").says(t, 3, "shop-7")
-		do("undo", "shop", "--yes", "--detach", "--to", "shop-0").says(t, 0)
+		do("undo", "shop", "--yes", "--to", "shop-7").expect(t, 3, "shop-7")
+		do("undo", "shop", "--yes", "--detach", "--to", "shop-0").expect(t, 0)
 		if r := do("status", "shop"); !strings.Contains(r.out, "release  v0\n") || !strings.Contains(r.out, "100 %") {
 			t.Errorf("exit %d: %s%s", r.code, r.out, r.err)
 		}
@@ -82,9 +82,9 @@ func TestTheStatusOfARolloutSaysHowItsBaselineIs(t *testing.T) {
 func TestWhatIsRefusedCanBeAskedForDry(t *testing.T) {
 	r := &forestallpb.StartOperationRequest{Group: "shop", Rollout: &forestallpb.RolloutSpec{Artifact: "v1"}}
 	for want, o := range map[string]order{
-		"forestall rollout start shop --artifact v1 --from shop-2 --dry-run": {from: "shop-2"},
+		"forestall rollout start shop --artifact v1 --from shop-2 --dry-run": {From: "shop-2"},
 	} {
-		if got := o.dryRun(r); got != want {
+		if got := o.dryRunCommand(r); got != want {
 			t.Errorf("%s, not %s", got, want)
 		}
 	}

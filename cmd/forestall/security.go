@@ -33,7 +33,7 @@ func (a *app) security() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.show(r, func(w io.Writer) { draw(w, r) })
+			return a.Show(r, func(w io.Writer) { draw(w, r) })
 		}
 	}
 	return noun("security", "Inspect and rotate the cluster's keys", "  forestall security status",
@@ -46,7 +46,7 @@ func (a *app) security() *cobra.Command {
 }
 
 func (a *app) securityStatus(ctx context.Context) (r *forestallpb.GetSecurityStatusResponse, err error) {
-	err = a.call(ctx, func(ctx context.Context, c *client.Client) error {
+	err = a.Call(ctx, func(ctx context.Context, c *client.Client) error {
 		r, err = c.Security.GetSecurityStatus(ctx, &forestallpb.GetSecurityStatusRequest{})
 		return err
 	})
@@ -80,16 +80,16 @@ func (a *app) rotate() *cobra.Command {
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		wait, err := forestall.ParseDuration(*grace)
 		if err != nil {
-			return usageError{fmt.Errorf("--grace: %w", err)}
+			return usagef("--grace: %w", err)
 		}
 		only := strings.Join(args, "")
 		req := &forestallpb.RotateKeysRequest{Ca: only != "gossip", Gossip: only != "ca", Grace: durationpb.New(wait.D()), Reason: *reason, RequestId: rand.Text()}
 		if req.GetCa() && wait == 0 {
-			if err := a.confirm("replace the CA now (clients such as curl and Prometheus will need the new ca.crt)"); err != nil {
+			if err := a.Confirm("replace the CA now (clients such as curl and Prometheus will need the new ca.crt)"); err != nil {
 				return err
 			}
 		}
-		if err := a.call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
+		if err := a.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
 			_, err := c.Security.RotateKeys(ctx, req)
 			return err
 		}); err != nil {
@@ -103,25 +103,25 @@ func (a *app) rotate() *cobra.Command {
 // followRotation reports progress until the rotation ends or, with a grace period,
 // until it waits for nothing else.
 func (a *app) followRotation(ctx context.Context, grace bool) error {
-	deadline := time.After(cmp.Or(a.limit, 5*time.Minute))
+	deadline := time.After(cmp.Or(a.WaitLimit, 5*time.Minute))
 	for shown := ""; ; {
 		r, err := a.securityStatus(ctx)
 		if err != nil {
 			return err
 		}
 		if r.GetRotation() == "" || grace && len(r.GetWaitingFor()) == 1 {
-			return a.show(r, func(w io.Writer) { drawSecurity(w, r) })
+			return a.Show(r, func(w io.Writer) { drawSecurity(w, r) })
 		}
 		if step := rotationStep(r); step != shown && len(r.GetWaitingFor()) > 0 {
 			shown = step
-			fmt.Fprintln(a.err, step)
+			fmt.Fprintln(a.Err, step)
 		}
 		select {
 		case <-time.After(time.Second):
 		case <-ctx.Done():
 			return ctx.Err()
 		case <-deadline:
-			return hint{fmt.Errorf("the rotation is still running: %w", context.DeadlineExceeded), "see forestall security status"}
+			return withHint(fmt.Errorf("the rotation is still running: %w", context.DeadlineExceeded), "see forestall security status")
 		}
 	}
 }

@@ -44,22 +44,22 @@ func (a *app) simulate() *cobra.Command {
 	f := c.Flags()
 	f.StringVarP(&file, "filename", "f", "", "file with the group spec; - for standard input")
 	f.StringSliceVar(&inject, "inject", nil, "faults to inject, as FAULT, FAULT:NODE, or fail:NODE for a power loss; nodes are named ENVIRONMENT-1 and so on; default: every fault, on the primary's node")
-	f.IntVar(&hosts.each, "nodes", 0, "nodes in each environment of the group, 1 to 20; default: one per primary or standby")
-	f.StringToIntVar(&hosts.stated, "topology", nil, "nodes by environment, as `ENV=N,...`; overrides --nodes and can add environments, such as that of your application hosts")
+	f.IntVar(&hosts.nodesEach, "nodes", 0, "nodes in each environment of the group, 1 to 20; default: one per primary or standby")
+	f.StringToIntVar(&hosts.nodesByEnvironment, "topology", nil, "nodes by environment, as `ENV=N,...`; overrides --nodes and can add environments, such as that of your application hosts")
 	f.IntVar(&runs, "runs", 10, "runs per fault, 1 to 1000")
 	f.IntVar(&years, "years", 0, "simulate this many years instead, 1 to 100; an operator follows the recommendation 30 minutes after each fault")
 	f.Uint64Var(&seed, "seed", 1, "random seed; the same seed gives the same result")
 	f.DurationVar(&ttl, "lease-ttl", 4*time.Second, "lease_ttl of the servers, 1s to 1m")
 	c.RunE = func(cmd *cobra.Command, _ []string) error {
 		switch {
-		case f.Changed("nodes") && (hosts.each < 1 || hosts.each > 20):
-			return usageError{fmt.Errorf("--nodes %d: use 1 to 20", hosts.each)}
+		case f.Changed("nodes") && (hosts.nodesEach < 1 || hosts.nodesEach > 20):
+			return usagef("--nodes %d: use 1 to 20", hosts.nodesEach)
 		case runs < 1 || runs > 1000:
-			return usageError{fmt.Errorf("--runs %d: use 1 to 1000", runs)}
+			return usagef("--runs %d: use 1 to 1000", runs)
 		case years < 0 || years > 100:
-			return usageError{fmt.Errorf("--years %d: use 1 to 100", years)}
+			return usagef("--years %d: use 1 to 100", years)
 		case ttl < time.Second || ttl > time.Minute:
-			return usageError{fmt.Errorf("--lease-ttl %s: use 1s to 1m", ttl)}
+			return usagef("--lease-ttl %s: use 1s to 1m", ttl)
 		}
 		if err := hosts.check(); err != nil {
 			return err
@@ -80,7 +80,7 @@ func (a *app) simulate() *cobra.Command {
 				continue
 			}
 			if doc.Group.Postgres == nil {
-				fmt.Fprintf(a.err, "skipping %s: driver %s cannot be simulated yet\n", doc.Group.ID, doc.Group.Driver)
+				fmt.Fprintf(a.Err, "skipping %s: driver %s cannot be simulated yet\n", doc.Group.ID, doc.Group.Driver)
 				continue
 			}
 			s, err := a.simulateOne(cmd.Context(), *doc.Group, simulator.Question{Runs: runs, Seed: seed, LeaseTTL: ttl, Kinds: faults(inject)}, hosts, years)
@@ -90,29 +90,23 @@ func (a *app) simulate() *cobra.Command {
 			out = append(out, s)
 		}
 		if len(out) == 0 {
-			return usageError{fmt.Errorf("%s has no group of driver postgres, and others cannot be simulated yet", file)}
+			return usagef("%s has no group of driver postgres, and others cannot be simulated yet", file)
 		}
-		if err := a.plain(out, func(w io.Writer) { drawSimulated(w, out) }); err != nil {
+		if err := a.ShowValue(out, func(w io.Writer) { drawSimulated(w, out) }); err != nil {
 			return err
 		}
 		for _, s := range out {
 			if s.Life != nil && s.Life.Helped > 0 {
-				return notAlone(fmt.Sprintf("%s needed an operator after %d of %d faults: %s", s.Group, s.Life.Helped, s.Life.Faults, s.Life.Why))
+				return refusal(fmt.Sprintf("%s needed an operator after %d of %d faults: %s", s.Group, s.Life.Helped, s.Life.Faults, s.Life.Why))
 			}
 			if i := slices.IndexFunc(s.Answers, func(x simulator.Answer) bool { return !x.ByItself() }); i >= 0 {
-				return notAlone(fmt.Sprintf("%s does not recover automatically from this fault: %s", s.Group, s.Answers[i].Means))
+				return refusal(fmt.Sprintf("%s does not recover automatically from this fault: %s", s.Group, s.Answers[i].Means))
 			}
 		}
 		return nil
 	}
 	return c
 }
-
-// notAlone is the finding that a group needs help: exit code 4.
-type notAlone string
-
-func (e notAlone) Error() string { return string(e) }
-func (notAlone) Unwrap() error   { return forestall.ErrRefused }
 
 func faults(names []string) (all []simulator.Kind) {
 	for _, n := range names {
@@ -129,8 +123,8 @@ func (a *app) simulateOne(ctx context.Context, spec forestall.GroupSpec, q simul
 	}
 	q.Spec, q.Places = spec, hosts.places(spec)
 	progress := func(done, all int) {
-		if a.draws && done%10 == 0 {
-			fmt.Fprintf(a.err, "\r%s: %d of %d", spec.ID, done, all)
+		if a.OutIsTerminal && done%10 == 0 {
+			fmt.Fprintf(a.Err, "\r%s: %d of %d", spec.ID, done, all)
 		}
 	}
 	out := simulated{Group: spec.ID, Places: q.Places}
@@ -142,11 +136,11 @@ func (a *app) simulateOne(ctx context.Context, spec forestall.GroupSpec, q simul
 	} else {
 		out.Answers, err = simulator.WhatIf(ctx, q, progress)
 	}
-	if a.draws {
-		fmt.Fprint(a.err, "\r\033[K")
+	if a.OutIsTerminal {
+		fmt.Fprint(a.Err, "\r\033[K")
 	}
 	if errors.Is(err, forestall.ErrUnknown) {
-		return simulated{}, usageError{fmt.Errorf("--inject: %w: forestall simulate --help lists the faults", err)}
+		return simulated{}, usagef("--inject: %w: forestall simulate --help lists the faults", err)
 	}
 	return out, err
 }

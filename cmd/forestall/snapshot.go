@@ -30,7 +30,7 @@ func (a *app) snapshotSave() *cobra.Command {
 	return &cobra.Command{
 		Use: "save FILE", Short: "Save the cluster state to a file, without keys and tokens", Example: "  forestall snapshot save monday.snapshot", Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return a.call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
+			return a.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
 				stream, err := c.SaveSnapshot(ctx, &forestallpb.SaveSnapshotRequest{})
 				var data []byte
 				for err == nil {
@@ -48,7 +48,7 @@ func (a *app) snapshotSave() *cobra.Command {
 				if err := durable.WriteFile(args[0], data, 0o600); err != nil {
 					return fmt.Errorf("save %s: %w", args[0], err)
 				}
-				return a.show(m, func(w io.Writer) {
+				return a.Show(m, func(w io.Writer) {
 					fmt.Fprintf(w, "%s: %s at revision %d, %d bytes\n", args[0], counted(len(m.GetGroups()), "group"), m.GetIndex(), len(data))
 				})
 			})
@@ -77,7 +77,7 @@ func (a *app) snapshotInspect() *cobra.Command {
 			if err != nil {
 				return fmt.Errorf("%s: %w", args[0], err)
 			}
-			return a.show(m, func(w io.Writer) { drawSnapshot(w, m) })
+			return a.Show(m, func(w io.Writer) { drawSnapshot(w, m) })
 		},
 	}
 }
@@ -112,16 +112,16 @@ func (a *app) snapshotRestore() *cobra.Command {
 		if _, err := described(data); err != nil {
 			return fmt.Errorf("%s: %w", args[0], err)
 		}
-		c, err := a.connect()
+		c, err := a.Connect()
 		if err != nil {
 			return err
 		}
-		defer c.Close() //nolint:errcheck // nothing is left to lose
+		defer c.Close()
 		r := &forestallpb.RestoreSnapshotRequest{Id: rand.Text(), Reason: reason, ValidateOnly: true, RequestId: rand.Text()}
 		sum := sha256.Sum256(data)
 		r.Sha256 = sum[:]
 		for part := range slices.Chunk(data, fsm.MaxPartBytes) {
-			if err := a.once(cmd.Context(), func(ctx context.Context) error {
+			if err := a.WithTimeout(cmd.Context(), func(ctx context.Context) error {
 				_, err := c.StageSnapshot(ctx, &forestallpb.StageSnapshotRequest{Id: r.GetId(), Part: r.GetParts(), Data: part, RequestId: rand.Text()})
 				return err
 			}); err != nil {
@@ -131,7 +131,7 @@ func (a *app) snapshotRestore() *cobra.Command {
 		}
 		var answer *forestallpb.RestoreSnapshotResponse
 		restore := func() error {
-			return a.once(cmd.Context(), func(ctx context.Context) (err error) {
+			return a.WithTimeout(cmd.Context(), func(ctx context.Context) (err error) {
 				answer, err = c.RestoreSnapshot(ctx, r)
 				return err
 			})
@@ -145,19 +145,19 @@ func (a *app) snapshotRestore() *cobra.Command {
 			}
 		}
 		if dry {
-			return a.show(answer, draw)
+			return a.Show(answer, draw)
 		}
-		if a.asks && !a.yes {
-			draw(a.err)
+		if a.Interactive && !a.Yes {
+			draw(a.Err)
 		}
-		if err := a.confirm("restore " + args[0] + ", saved " + stamp(answer.GetSnapshot().GetAt())); err != nil {
+		if err := a.Confirm("restore " + args[0] + ", saved " + stamp(answer.GetSnapshot().GetAt())); err != nil {
 			return err
 		}
 		r.ValidateOnly = false
 		if err := restore(); err != nil {
 			return err
 		}
-		return a.show(answer, draw)
+		return a.Show(answer, draw)
 	}
 	return c
 }
@@ -172,15 +172,15 @@ func (a *app) groupAccept() *cobra.Command {
 	c.Flags().StringVar(&reason, "reason", "manual request", "reason to record in the audit log")
 	c.Flags().BoolVar(&dry, "dry-run", false, "show the differences and the result without accepting them")
 	c.RunE = func(cmd *cobra.Command, args []string) error {
-		c, err := a.connect()
+		c, err := a.Connect()
 		if err != nil {
 			return err
 		}
-		defer c.Close() //nolint:errcheck // nothing is left to lose
+		defer c.Close()
 		r := &forestallpb.AcceptGroupRequest{Id: args[0], Reason: reason, ValidateOnly: true, RequestId: rand.Text()}
 		var answer *forestallpb.AcceptGroupResponse
 		ask := func() error {
-			return a.once(cmd.Context(), func(ctx context.Context) (err error) {
+			return a.WithTimeout(cmd.Context(), func(ctx context.Context) (err error) {
 				answer, err = c.AcceptGroup(ctx, r)
 				return err
 			})
@@ -191,24 +191,24 @@ func (a *app) groupAccept() *cobra.Command {
 		draw := func(w io.Writer) { drawFindings(w, args[0], answer) }
 		switch {
 		case answer.GetCause() == "" && answer.GetRefusal() == "":
-			return a.show(answer, draw)
+			return a.Show(answer, draw)
 		case dry || answer.GetRefusal() != "":
-			if err := a.show(answer, draw); err != nil || answer.GetRefusal() == "" {
+			if err := a.Show(answer, draw); err != nil || answer.GetRefusal() == "" {
 				return err
 			}
 			return vetoed(answer.GetRefusal())
 		}
-		if a.asks && !a.yes {
-			draw(a.err)
+		if a.Interactive && !a.Yes {
+			draw(a.Err)
 		}
-		if err := a.confirm("accept the running state of group " + args[0]); err != nil {
+		if err := a.Confirm("accept the running state of group " + args[0]); err != nil {
 			return err
 		}
 		r.ValidateOnly = false
 		if err := ask(); err != nil {
 			return err
 		}
-		return a.show(answer, draw)
+		return a.Show(answer, draw)
 	}
 	return c
 }

@@ -64,8 +64,8 @@ func TestASnapshotIsReadWithoutAClusterAndADamagedOneIsRefused(t *testing.T) {
 func TestASnapshotIsRestoredAndAGroupAcceptedWhenAPersonSaysSo(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, path := fakeapi.Serve(t), filepath.Join(t.TempDir(), "shop.snapshot")
-		cli(t.Context(), shop(t), admin, "", false, "snapshot", "save", path).says(t, 0)
-		cli(t.Context(), shop(t), admin, "y\n", true, "node", "waive", "node-1").says(t, 4, "no recovery is waiting")
+		cli(t.Context(), shop(t), admin, "", false, "snapshot", "save", path).expect(t, 0)
+		cli(t.Context(), shop(t), admin, "y\n", true, "node", "waive", "node-1").expect(t, 4, "no recovery is waiting")
 		for _, c := range []struct {
 			args, in string
 			code     int

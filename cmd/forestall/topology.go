@@ -13,18 +13,18 @@ import (
 
 // topology is the cluster that `simulate` assumes.
 type topology struct {
-	environments map[forestall.EnvironmentID]forestall.Environment // declared in the file
-	each         int                                               // --nodes; 0 if not set
-	stated       map[string]int                                    // --topology
+	environments       map[forestall.EnvironmentID]forestall.Environment // declared in the file
+	nodesEach          int                                               // --nodes; 0 if not set
+	nodesByEnvironment map[string]int                                    // --topology
 }
 
 func (t topology) check() error {
-	for _, name := range slices.Sorted(maps.Keys(t.stated)) {
+	for _, name := range slices.Sorted(maps.Keys(t.nodesByEnvironment)) {
 		if err := forestall.CheckName("--topology", name); err != nil {
-			return usageError{err}
+			return asUsage(err)
 		}
-		if n := t.stated[name]; n < 0 || n > 20 {
-			return usageError{fmt.Errorf("--topology %s=%d: use 0 to 20 nodes", name, n)}
+		if n := t.nodesByEnvironment[name]; n < 0 || n > 20 {
+			return usagef("--topology %s=%d: use 0 to 20 nodes", name, n)
 		}
 	}
 	return nil
@@ -38,9 +38,9 @@ func (t topology) places(spec forestall.GroupSpec) []simulator.Place {
 		nodes[r.Environment] += max(r.Count, 1)
 	}
 	for id, n := range nodes {
-		nodes[id] = cmp.Or(t.each, n)
+		nodes[id] = cmp.Or(t.nodesEach, n)
 	}
-	for name, n := range t.stated {
+	for name, n := range t.nodesByEnvironment {
 		nodes[forestall.EnvironmentID(name)] = n
 	}
 	var all []simulator.Place

@@ -19,13 +19,13 @@ func (a *app) ui() *cobra.Command {
 	return &cobra.Command{
 		Use: "ui", Short: "Print a one-time link that opens the web UI with your role", Example: "  forestall ui",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return a.call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
+			return a.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
 				link, expires, err := c.SignInLink(ctx)
 				if err != nil {
 					return err
 				}
-				fmt.Fprintf(a.err, "open this link in a browser; it works once, until %s\n", expires.Format(time.RFC3339))
-				return a.plain(map[string]any{"link": link, "expires_at": expires}, func(w io.Writer) { fmt.Fprintln(w, link) })
+				fmt.Fprintf(a.Err, "open this link in a browser; it works once, until %s\n", expires.Format(time.RFC3339))
+				return a.ShowValue(map[string]any{"link": link, "expires_at": expires}, func(w io.Writer) { fmt.Fprintln(w, link) })
 			})
 		},
 	}
@@ -43,15 +43,15 @@ func (a *app) createAPIToken() *cobra.Command {
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		lifetime, err := forestall.ParseDuration(*ttl)
 		if err != nil {
-			return usageError{fmt.Errorf("--ttl: %w", err)}
+			return usagef("--ttl: %w", err)
 		}
-		return a.call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
+		return a.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
 			r, err := c.Console.CreateAPIToken(ctx, &forestallpb.CreateAPITokenRequest{Name: args[0], Role: *role, Groups: *groups, Environments: *environments, Ttl: durationpb.New(lifetime.D())})
 			if err != nil {
 				return err
 			}
-			fmt.Fprintf(a.err, "valid until %s; to revoke it: forestall token revoke %s\n", stamp(r.GetToken().GetExpiresAt()), r.GetToken().GetId())
-			return a.show(r, func(w io.Writer) { fmt.Fprintln(w, r.GetSecret()) })
+			fmt.Fprintf(a.Err, "valid until %s; to revoke it: forestall token revoke %s\n", stamp(r.GetToken().GetExpiresAt()), r.GetToken().GetId())
+			return a.Show(r, func(w io.Writer) { fmt.Fprintln(w, r.GetSecret()) })
 		})
 	}
 	return cmd

@@ -24,18 +24,18 @@ const (
 
 // progress is the result of one status check during a wait.
 type progress struct {
-	waiting string // what is still missing; empty when the wait is over
-	timed   bool   // the server ends this phase after a configured time, such as a soak
+	Waiting string // what is still missing; empty when the wait is over
+	Timed   bool   // the server ends this phase after a configured time, such as a soak
 }
 
 // counters matches the parts of a status that change even if nothing advances.
 var counters = regexp.MustCompile(`\b(\d[\d.]*(h|ms|µs|m|s))+\b|epoch \d+|:\d+\b`)
 
-// poll calls check until nothing is missing, and prints progress to stderr once quiet has
+// Poll calls check until nothing is missing, and prints progress to stderr once quiet has
 // passed. It gives up after limit or, if limit is 0, after progressWait without progress,
 // and then returns a runningError that starts with what. It also gives up if no leader is
 // reachable for serverWait.
-func (a *app) poll(ctx context.Context, limit, quiet time.Duration, what string, check func(context.Context) (progress, error)) error {
+func (a *app) Poll(ctx context.Context, limit, quiet time.Duration, what string, check func(context.Context) (progress, error)) error {
 	waiting := ctx
 	if limit > 0 {
 		var cancel context.CancelFunc
@@ -46,33 +46,33 @@ func (a *app) poll(ctx context.Context, limit, quiet time.Duration, what string,
 	reached, advanced, printed := began, began, began
 	status, shown, seen := "no response from the servers", "", map[string]bool{}
 	giveUp := func(why string) error {
-		return runningError{what: fmt.Sprintf("%s %s; it continues in the background\n%s", what, why, status)}
+		return runningError{summary: fmt.Sprintf("%s %s; it continues in the background\n%s", what, why, status)}
 	}
 	for ; waiting.Err() == nil; pause(waiting, min(50*time.Millisecond+time.Since(began)/10, 500*time.Millisecond)) {
-		call, cancel := context.WithTimeout(waiting, min(a.timeout, serverWait/3))
+		call, cancel := context.WithTimeout(waiting, min(a.Timeout, serverWait/3))
 		now, err := check(call)
 		cancel()
 		switch {
-		case err == nil && now.waiting == "":
+		case err == nil && now.Waiting == "":
 			return nil
 		case err == nil:
-			status, reached = now.waiting, time.Now()
+			status, reached = now.Waiting, time.Now()
 		case waiting.Err() != nil:
 			continue
 		case !transient(err):
 			return err
 		case time.Since(reached) >= serverWait:
-			fmt.Fprintf(a.err, "%s: no leader was reachable for %s; the request stays in effect\n", what, short(serverWait))
-			return hint{fmt.Errorf("%w: %s", forestall.ErrNoLeader, a.reached(err).Error()), "restore a majority of the servers, then run forestall operation list"}
+			fmt.Fprintf(a.Err, "%s: no leader was reachable for %s; the request stays in effect\n", what, short(serverWait))
+			return withHint(fmt.Errorf("%w: %s", forestall.ErrNoLeader, a.describeTransportError(err).Error()), "restore a majority of the servers, then run forestall operation list")
 		default:
-			status = a.reached(err).Error()
+			status = a.describeTransportError(err).Error()
 		}
 		key := counters.ReplaceAllString(status, "")
-		if !seen[key] || now.timed {
+		if !seen[key] || now.Timed {
 			seen[key], advanced = true, time.Now()
 		}
 		if since := time.Since(printed); since >= progressEvery || key != shown && since >= quiet {
-			fmt.Fprintln(a.err, status+when(key == shown, " ("+short(time.Since(began).Truncate(time.Second))+" elapsed)"))
+			fmt.Fprintln(a.Err, status+when(key == shown, " ("+short(time.Since(began).Truncate(time.Second))+" elapsed)"))
 			shown, printed = key, time.Now()
 		}
 		if limit == 0 && time.Since(advanced) >= progressWait {
@@ -95,7 +95,7 @@ func transient(err error) bool {
 // await waits until check reports nothing missing for each group.
 func (a *app) await(ctx context.Context, groups []string, limit time.Duration, what string, check func(ctx context.Context, id string) (missing string, err error)) error {
 	done, first := map[string]bool{}, ""
-	err := a.poll(ctx, limit, 0, what, func(ctx context.Context) (progress, error) {
+	err := a.Poll(ctx, limit, 0, what, func(ctx context.Context) (progress, error) {
 		var lines []string
 		for _, id := range groups {
 			if done[id] {
@@ -112,10 +112,10 @@ func (a *app) await(ctx context.Context, groups []string, limit time.Duration, w
 				lines = append(lines, "group "+id+": "+missing)
 			}
 		}
-		return progress{waiting: strings.Join(lines, "\n")}, nil
+		return progress{Waiting: strings.Join(lines, "\n")}, nil
 	})
 	if running, ok := errors.AsType[runningError](err); ok {
-		running.resume = "forestall group describe " + first + " --watch"
+		running.WatchCommand = "forestall group describe " + first + " --watch"
 		return running
 	}
 	return err
@@ -124,14 +124,14 @@ func (a *app) await(ctx context.Context, groups []string, limit time.Duration, w
 // follow waits for an operation to finish, and prints each completed step to stderr.
 func (a *app) follow(ctx context.Context, c *client.Client, id string) (last *forestallpb.Operation, err error) {
 	printed := 0
-	err = a.poll(ctx, a.limit, 5*time.Second, "operation "+id+" has not finished", func(ctx context.Context) (progress, error) {
+	err = a.Poll(ctx, a.WaitLimit, 5*time.Second, "operation "+id+" has not finished", func(ctx context.Context) (progress, error) {
 		r, err := c.GetOperation(ctx, &forestallpb.GetOperationRequest{Id: id})
 		if err != nil {
 			return progress{}, err
 		}
 		last = r.GetOperation()
 		for steps := last.GetSteps(); printed < len(steps) && steps[printed].GetEnded() != nil; printed++ {
-			fmt.Fprintln(a.err, stepLine(steps[printed]))
+			fmt.Fprintln(a.Err, stepLine(steps[printed]))
 		}
 		if forestall.OperationState(last.GetState()).Final() {
 			return progress{}, nil
@@ -139,12 +139,12 @@ func (a *app) follow(ctx context.Context, c *client.Client, id string) (last *fo
 		step := last.GetStep()
 		step = step[:strings.IndexAny(step+".", "-.")] // without the attempt number
 		return progress{
-			waiting: fmt.Sprintf("  … %s: %s", step, cmp.Or(r.GetWaiting(), "in progress")),
-			timed:   last.GetState() == string(forestall.Running) && slices.Contains([]string{"warm", "mirror", "canary", "ramp", "window"}, step),
+			Waiting: fmt.Sprintf("  … %s: %s", step, cmp.Or(r.GetWaiting(), "in progress")),
+			Timed:   last.GetState() == string(forestall.Running) && slices.Contains([]string{"warm", "mirror", "canary", "ramp", "window"}, step),
 		}, nil
 	})
 	if running, ok := errors.AsType[runningError](err); ok {
-		running.resume, running.stop = "forestall operation watch "+id, stops(last)
+		running.WatchCommand, running.CancelCommand = "forestall operation watch "+id, stops(last)
 		return last, running
 	}
 	return last, err

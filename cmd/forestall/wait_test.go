@@ -28,7 +28,7 @@ func TestNoCommandWaitsForever(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
 					s, began := shop(t), time.Now()
 					time.AfterFunc(time.Second, func() { s.LoseLeader(c.loseLeader) })
-					cli(t.Context(), s, admin, "", false, strings.Fields(line+" --yes")...).says(t, c.code, c.says, "elapsed)")
+					cli(t.Context(), s, admin, "", false, strings.Fields(line+" --yes")...).expect(t, c.code, c.says, "elapsed)")
 					if took := time.Since(began); took < c.after || took > c.after+10*time.Second {
 						t.Errorf("gave up after %s, want %s", took, c.after)
 					}
@@ -50,7 +50,7 @@ func TestOnlyRealProgressExtendsAWait(t *testing.T) {
 			for minute := range 20 {
 				defer time.AfterFunc(time.Duration(minute)*time.Minute, func() { s.Waits(forestall.OperationID(id), fmt.Sprintf(status, minute)) }).Stop()
 			}
-			cli(t.Context(), s, admin, "", false, "operation", "watch", id).says(t, exitRunning, "without progress")
+			cli(t.Context(), s, admin, "", false, "operation", "watch", id).expect(t, exitRunning, "without progress")
 			if took := time.Since(began).Round(time.Minute); took != want {
 				t.Errorf("%q: gave up after %s, want %s", status, took, want)
 			}

@@ -32,7 +32,7 @@ func (a *app) groupWatched(ctx context.Context, c *client.Client, g *forestallpb
 	for _, r := range g.GetResources() {
 		if (forestall.Resource{Role: forestall.Role(r.GetRole())}).IsActive() {
 			// The resource may have been removed since. The group is still worth showing.
-			if found, err := c.GetResource(ctx, &forestallpb.GetResourceRequest{Id: r.GetId(), Consistency: a.fresh}); err == nil {
+			if found, err := c.GetResource(ctx, &forestallpb.GetResourceRequest{Id: r.GetId(), Consistency: a.Consistency}); err == nil {
 				return found.GetWatched()
 			}
 		}
