@@ -25,7 +25,7 @@ import (
 // servedWithin is how long --wait waits when --timeout does not say.
 const servedWithin = 2 * time.Minute
 
-func (a *app) groupApply() *cobra.Command {
+func groupApplyCommand(env *app) *cobra.Command {
 	var file string
 	var dry, wait bool
 	c := &cobra.Command{
@@ -40,19 +40,19 @@ func (a *app) groupApply() *cobra.Command {
 	c.RunE = func(cmd *cobra.Command, _ []string) error {
 		limit := time.Duration(0)
 		if wait && !dry {
-			limit = cmp.Or(a.WaitLimit, servedWithin)
+			limit = cmp.Or(env.WaitLimit, servedWithin)
 		}
-		return a.applyFile(cmd.Context(), file, dry, limit)
+		return applyFile(cmd.Context(), env, file, dry, limit)
 	}
 	return c
 }
 
-func (a *app) ReadFile(file string) ([]byte, error) {
+func (env *app) ReadFile(file string) ([]byte, error) {
 	switch file {
 	case "":
 		return nil, usagef("no file specified: add -f FILE, or -f - for standard input")
 	case "-":
-		return io.ReadAll(io.LimitReader(a.In, conf.MaxSize+1))
+		return io.ReadAll(io.LimitReader(env.In, conf.MaxSize+1))
 	}
 	data, err := os.ReadFile(file)
 	if err != nil {
@@ -62,8 +62,8 @@ func (a *app) ReadFile(file string) ([]byte, error) {
 }
 
 // documents reads and checks a file; its faults are usage errors that name it.
-func (a *app) documents(file string) ([]conf.Document, error) {
-	data, err := a.ReadFile(file)
+func documents(env *app, file string) ([]conf.Document, error) {
+	data, err := env.ReadFile(file)
 	if err != nil {
 		return nil, err
 	}
@@ -80,12 +80,12 @@ func (a *app) documents(file string) ([]conf.Document, error) {
 // applyFile applies all documents of a file, and then waits until its groups are
 // served, if wait is above 0. When one fails, the rest is left alone, and which
 // those are is told.
-func (a *app) applyFile(ctx context.Context, file string, dry bool, wait time.Duration) error {
-	docs, err := a.documents(file)
+func applyFile(ctx context.Context, env *app, file string, dry bool, wait time.Duration) error {
+	docs, err := documents(env, file)
 	if err != nil {
 		return err
 	}
-	c, err := a.Connect()
+	c, err := env.Connect()
 	if err != nil {
 		return err
 	}
@@ -93,16 +93,16 @@ func (a *app) applyFile(ctx context.Context, file string, dry bool, wait time.Du
 	slices.SortStableFunc(docs, func(x, y conf.Document) int { return cmp.Compare(rank(x), rank(y)) })
 	changed := map[string]bool{} // by group
 	for i, d := range docs {
-		err := a.WithTimeout(ctx, func(ctx context.Context) (err error) {
+		err := env.WithTimeout(ctx, func(ctx context.Context) (err error) {
 			if d.Group != nil {
-				changed[string(d.Group.ID)], err = a.applyGroup(ctx, c, *d.Group, file, dry, wait > 0)
+				changed[string(d.Group.ID)], err = applyGroup(ctx, env, c, *d.Group, file, dry, wait > 0)
 				return err
 			}
 			m, err := convert.Message(*d.Environment, &forestallpb.Environment{})
 			if err != nil {
 				return err
 			}
-			return a.applyEnvironment(ctx, c, m, dry)
+			return applyEnvironment(ctx, env, c, m, dry)
 		})
 		if err != nil && len(docs) > 1 {
 			return fmt.Errorf("%w\napplied: %s\nfailed: %s\nskipped: %s", err, titles(docs[:i]), titles(docs[i:i+1]), titles(docs[i+1:]))
@@ -114,7 +114,7 @@ func (a *app) applyFile(ctx context.Context, file string, dry bool, wait time.Du
 	if wait == 0 {
 		return nil
 	}
-	return a.untilServed(ctx, c, changed, wait)
+	return untilServed(ctx, env, c, changed, wait)
 }
 
 // rank puts what others stand on before them.
@@ -139,7 +139,7 @@ func titles(docs []conf.Document) string {
 
 // applyGroup applies a spec and reports whether it changed an existing group. If the
 // command waits, it prints the group's status after the wait instead.
-func (a *app) applyGroup(ctx context.Context, c *client.Client, spec forestall.GroupSpec, file string, dry, waits bool) (changed bool, err error) {
+func applyGroup(ctx context.Context, env *app, c *client.Client, spec forestall.GroupSpec, file string, dry, waits bool) (changed bool, err error) {
 	m, err := convert.Message(spec, &forestallpb.GroupSpec{})
 	if err != nil {
 		return false, err
@@ -148,7 +148,7 @@ func (a *app) applyGroup(ctx context.Context, c *client.Client, spec forestall.G
 	if err != nil {
 		return false, err
 	}
-	return len(r.GetChanges()) > 0, a.Show(r, func(w io.Writer) {
+	return len(r.GetChanges()) > 0, env.Show(r, func(w io.Writer) {
 		drawApplied(w, r, dry)
 		if routerLocksOutClients(spec) {
 			fmt.Fprintln(w, "warning: postgres.hba allows only TLS connections, but the router refuses TLS; set listen.tls: pass")
@@ -163,12 +163,12 @@ func (a *app) applyGroup(ctx context.Context, c *client.Client, spec forestall.G
 	})
 }
 
-func (a *app) applyEnvironment(ctx context.Context, c *client.Client, e *forestallpb.Environment, dry bool) error {
+func applyEnvironment(ctx context.Context, env *app, c *client.Client, e *forestallpb.Environment, dry bool) error {
 	r, err := c.ApplyEnvironment(ctx, &forestallpb.ApplyEnvironmentRequest{Environment: e, ValidateOnly: dry, RequestId: rand.Text()})
 	if err != nil {
 		return err
 	}
-	return a.Show(r, func(w io.Writer) { fmt.Fprintf(w, "environment %s %s\n", e.GetId(), outcome(dry)) })
+	return env.Show(r, func(w io.Writer) { fmt.Fprintf(w, "environment %s %s\n", e.GetId(), outcome(dry)) })
 }
 
 // routerLocksOutClients reports whether the access rules require TLS from every network
@@ -213,9 +213,9 @@ func drawApplied(w io.Writer, r *forestallpb.ApplyGroupResponse, dry bool) {
 
 // untilServed waits until the groups are served and the changed ones are reloaded, then
 // prints their protection status and pending changes.
-func (a *app) untilServed(ctx context.Context, c *client.Client, changed map[string]bool, limit time.Duration) error {
+func untilServed(ctx context.Context, env *app, c *client.Client, changed map[string]bool, limit time.Duration) error {
 	groups := slices.Sorted(maps.Keys(changed))
-	return a.await(ctx, groups, limit, "not ready", func(ctx context.Context, id string) (string, error) {
+	return await(ctx, env, groups, limit, "not ready", func(ctx context.Context, id string) (string, error) {
 		r, err := c.GetGroup(ctx, &forestallpb.GetGroupRequest{Id: id})
 		if err != nil {
 			return "", err
@@ -244,10 +244,10 @@ func (a *app) untilServed(ctx context.Context, c *client.Client, changed map[str
 		if why := rejected(g); why != "" {
 			return "", withHint(fmt.Errorf("group %s: %s", id, why), "correct the spec and apply it again; the previous configuration stays in effect")
 		}
-		if missing = cmp.Or(missing, when(changed[id], unconfirmed(g))); missing == "" && a.Output == "table" {
-			fmt.Fprintf(a.Out, "group %s is ready\n", id)
-			drawProtection(a.Out, g.GetProtection())
-			drawPending(a.Out, g.GetResources()...)
+		if missing = cmp.Or(missing, when(changed[id], unconfirmed(g))); missing == "" && env.Output == "table" {
+			fmt.Fprintf(env.Out, "group %s is ready\n", id)
+			drawProtection(env.Out, g.GetProtection())
+			drawPending(env.Out, g.GetResources()...)
 		}
 		return missing, nil
 	})
@@ -352,7 +352,7 @@ func lastError(operations []*forestallpb.Operation) string {
 	return fmt.Sprintf("%s %s: %s", o.GetKind(), o.GetState(), o.GetError())
 }
 
-func (a *app) groupDelete() *cobra.Command {
+func groupDeleteCommand(env *app) *cobra.Command {
 	var dry, stop, detach bool
 	c := &cobra.Command{
 		Use: "delete GROUP", Short: "Delete a group and its resources",
@@ -369,12 +369,12 @@ func (a *app) groupDelete() *cobra.Command {
 		if stop {
 			r.Disposition, what = forestallpb.Disposition_DISPOSITION_STOP, " and remove its resources"
 		}
-		return a.deleteGroup(cmd.Context(), r, "delete group "+args[0]+what, detach)
+		return deleteGroup(cmd.Context(), env, r, "delete group "+args[0]+what, detach)
 	}
 	return c
 }
 
-func (a *app) groupRelease() *cobra.Command {
+func groupReleaseCommand(env *app) *cobra.Command {
 	var dry, alone, asIs, detach bool
 	c := &cobra.Command{
 		Use: "release GROUP", Short: "Stop managing a group and leave its resources running",
@@ -400,26 +400,26 @@ func (a *app) groupRelease() *cobra.Command {
 			r.Disposition = forestallpb.Disposition_DISPOSITION_RELEASE
 			what += "; Forestall's changes to them are not reverted"
 		}
-		return a.deleteGroup(cmd.Context(), r, "release group "+args[0]+what, detach)
+		return deleteGroup(cmd.Context(), env, r, "release group "+args[0]+what, detach)
 	}
 	return c
 }
 
 // deleteGroup asks, has a group end as r says, and stays until it is gone.
-func (a *app) deleteGroup(ctx context.Context, r *forestallpb.DeleteGroupRequest, what string, detach bool) error {
+func deleteGroup(ctx context.Context, env *app, r *forestallpb.DeleteGroupRequest, what string, detach bool) error {
 	dry := r.GetValidateOnly()
 	if !dry {
-		if err := a.Confirm(what); err != nil {
+		if err := env.Confirm(what); err != nil {
 			return err
 		}
 	}
-	c, err := a.Connect()
+	c, err := env.Connect()
 	if err != nil {
 		return err
 	}
 	defer c.Close()
 	address := "" // of its route, which nobody can ask for afterwards
-	if err := a.WithTimeout(ctx, func(ctx context.Context) error {
+	if err := env.WithTimeout(ctx, func(ctx context.Context) error {
 		g, err := c.GetGroup(ctx, &forestallpb.GetGroupRequest{Id: r.GetId()})
 		address = g.GetGroup().GetRoute().GetListen().GetAddress()
 		return err
@@ -427,7 +427,7 @@ func (a *app) deleteGroup(ctx context.Context, r *forestallpb.DeleteGroupRequest
 		return err
 	}
 	var d *forestallpb.DeleteGroupResponse
-	if err := a.WithTimeout(ctx, func(ctx context.Context) (err error) {
+	if err := env.WithTimeout(ctx, func(ctx context.Context) (err error) {
 		d, err = c.DeleteGroup(ctx, r)
 		return err
 	}); errors.Is(err, forestall.ErrRefused) && r.GetDisposition() == forestallpb.Disposition_DISPOSITION_UNSPECIFIED {
@@ -438,7 +438,7 @@ func (a *app) deleteGroup(ctx context.Context, r *forestallpb.DeleteGroupRequest
 	ending := r.GetDisposition() != forestallpb.Disposition_DISPOSITION_RELEASE && len(d.GetResources()) > 0
 	var said []string
 	if ending && !detach && !dry {
-		if err := a.await(ctx, []string{r.GetId()}, a.WaitLimit, "not deleted", func(ctx context.Context, id string) (string, error) {
+		if err := await(ctx, env, []string{r.GetId()}, env.WaitLimit, "not deleted", func(ctx context.Context, id string) (string, error) {
 			g, err := c.GetGroup(ctx, &forestallpb.GetGroupRequest{Id: id})
 			if errors.Is(err, forestall.ErrUnknown) {
 				said, err = leftBehind(ctx, c, id, d.GetOperation().GetId())
@@ -453,7 +453,7 @@ func (a *app) deleteGroup(ctx context.Context, r *forestallpb.DeleteGroupRequest
 		}
 		ending = false
 	}
-	return a.Show(d, func(w io.Writer) {
+	return env.Show(d, func(w io.Writer) {
 		fmt.Fprintf(w, "group %s %s\n", r.GetId(), deleted(r, ending))
 		drawDeleted(w, r, d, address, ending)
 		for _, s := range said {

@@ -16,12 +16,12 @@ import (
 	"github.com/forestall/forestall/api/forestallpb"
 )
 
-func (a *app) approval() *cobra.Command {
-	return noun("approval", "List everything that awaits approval, and review other users' changes", "  forestall approval list", a.approvalList(), a.requireApproval(),
-		a.review("approve", "Show a request and approve it; the requester then repeats the command"), a.review("reject", "Reject a request, or withdraw your own"))
+func approvalCommand(env *app) *cobra.Command {
+	return noun("approval", "List everything that awaits approval, and review other users' changes", "  forestall approval list", approvalListCommand(env), requireApprovalCommand(env),
+		reviewCommand(env, "approve", "Show a request and approve it; the requester then repeats the command"), reviewCommand(env, "reject", "Reject a request, or withdraw your own"))
 }
 
-func (a *app) approvalList() *cobra.Command {
+func approvalListCommand(env *app) *cobra.Command {
 	c := &cobra.Command{
 		Use: "list", Short: "List the requests, proposed operations and paused rollouts that await approval", Example: "  forestall approval list",
 		Long: `Lists everything that waits for a person. Each kind has its own command:
@@ -33,23 +33,23 @@ func (a *app) approvalList() *cobra.Command {
 The requests are your own and those that you can review.`,
 	}
 	c.RunE = func(cmd *cobra.Command, _ []string) error {
-		requests, err := a.approvals(cmd.Context())
+		requests, err := listRequests(cmd.Context(), env)
 		if err != nil {
 			return err
 		}
-		operations, err := a.awaitingApproval(cmd.Context())
+		operations, err := awaitingApproval(cmd.Context(), env)
 		if err != nil {
 			return err
 		}
-		return a.ShowMerged(func(w io.Writer) { drawApprovals(w, requests.GetApprovals(), operations) },
+		return env.ShowMerged(func(w io.Writer) { drawApprovals(w, requests.GetApprovals(), operations) },
 			requests, &forestallpb.ListOperationsResponse{Operations: operations})
 	}
 	return c
 }
 
 // awaitingApproval returns the proposed operations and the paused rollouts.
-func (a *app) awaitingApproval(ctx context.Context) (waiting []*forestallpb.Operation, err error) {
-	err = a.Call(ctx, func(ctx context.Context, c *client.Client) error {
+func awaitingApproval(ctx context.Context, env *app) (waiting []*forestallpb.Operation, err error) {
+	err = env.Call(ctx, func(ctx context.Context, c *client.Client) error {
 		return pages(func(token string) (string, error) {
 			r, err := c.ListOperations(ctx, &forestallpb.ListOperationsRequest{Running: true, PageToken: token})
 			for _, o := range r.GetOperations() {
@@ -92,57 +92,57 @@ func drawApprovals(w io.Writer, requests []*forestallpb.ApprovalRequest, operati
 	}
 }
 
-func (a *app) approvals(ctx context.Context) (r *forestallpb.ListApprovalsResponse, err error) {
-	err = a.Call(ctx, func(ctx context.Context, c *client.Client) error {
+func listRequests(ctx context.Context, env *app) (r *forestallpb.ListApprovalsResponse, err error) {
+	err = env.Call(ctx, func(ctx context.Context, c *client.Client) error {
 		r, err = c.Security.ListApprovals(ctx, &forestallpb.ListApprovalsRequest{})
 		return err
 	})
 	return r, err
 }
 
-func (a *app) requireApproval() *cobra.Command {
+func requireApprovalCommand(env *app) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "require on|off", Short: "Turn second-person approval on or off for the cluster", Example: "  forestall approval require on",
 		Args: cobra.MatchAll(cobra.ExactArgs(1), cobra.OnlyValidArgs), ValidArgs: []string{"on", "off"},
 	}
 	reason := cmd.Flags().String("reason", "", "reason, for the audit log")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		return a.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
+		return env.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
 			r, err := c.Security.SetApprovalPolicy(ctx, &forestallpb.SetApprovalPolicyRequest{Required: args[0] == "on", Reason: *reason, RequestId: rand.Text()})
 			if err != nil {
 				return err
 			}
-			return a.Show(r, func(w io.Writer) { fmt.Fprintln(w, "second-person approval is", args[0]) })
+			return env.Show(r, func(w io.Writer) { fmt.Fprintln(w, "second-person approval is", args[0]) })
 		})
 	}
 	return cmd
 }
 
-func (a *app) review(verb, short string) *cobra.Command {
+func reviewCommand(env *app, verb, short string) *cobra.Command {
 	cmd := &cobra.Command{Use: verb + " REQUEST", Short: short, Example: "  forestall approval " + verb + " 7f3a9c01be", Args: cobra.ExactArgs(1)}
 	reason := cmd.Flags().String("reason", "", "reason, for the audit log")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		approve, outcome := verb == "approve", "rejected"
 		if approve {
 			outcome = "approved; the requester can now repeat the change"
-			if err := a.confirmRequest(cmd.Context(), args[0]); err != nil {
+			if err := confirmRequest(cmd.Context(), env, args[0]); err != nil {
 				return err
 			}
 		}
-		return a.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
+		return env.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
 			r, err := c.Security.ReviewApproval(ctx, &forestallpb.ReviewApprovalRequest{Id: args[0], Approve: approve, Reason: *reason, RequestId: rand.Text()})
 			if err != nil {
 				return err
 			}
-			return a.Show(r, func(w io.Writer) { fmt.Fprintln(w, "request", args[0], outcome) })
+			return env.Show(r, func(w io.Writer) { fmt.Fprintln(w, "request", args[0], outcome) })
 		})
 	}
 	return cmd
 }
 
 // confirmRequest shows all parameters of a request and asks for confirmation.
-func (a *app) confirmRequest(ctx context.Context, id string) error {
-	r, err := a.approvals(ctx)
+func confirmRequest(ctx context.Context, env *app, id string) error {
+	r, err := listRequests(ctx, env)
 	if err != nil {
 		return err
 	}
@@ -152,8 +152,8 @@ func (a *app) confirmRequest(ctx context.Context, id string) error {
 			if err != nil {
 				return err
 			}
-			fmt.Fprintf(a.Err, "%s requests %s:\n\n%s\n", x.GetRequester(), x.GetMethod(), escapeControls(string(parameters), "\n"))
-			return a.Confirm("approve request " + id)
+			fmt.Fprintf(env.Err, "%s requests %s:\n\n%s\n", x.GetRequester(), x.GetMethod(), escapeControls(string(parameters), "\n"))
+			return env.Confirm("approve request " + id)
 		}
 	}
 	return withHint(fmt.Errorf("request %q: %w", id, forestall.ErrUnknown), "see forestall approval list")

@@ -16,18 +16,18 @@ import (
 	"github.com/forestall/forestall/api/forestallpb"
 )
 
-func (a *app) audit() *cobra.Command {
+func auditCommand(env *app) *cobra.Command {
 	var since string
 	req := &forestallpb.ListAuditRecordsRequest{}
 	list := &cobra.Command{Use: "list", Short: "Show the latest changes and refusals, with their actors", Example: "  forestall audit list --actor ann --since 7d"}
 	list.Flags().Int32Var(&req.PageSize, "limit", 50, "maximum number of records, up to 1000")
 	list.RunE = func(cmd *cobra.Command, _ []string) error {
 		req.NewestFirst = true
-		r, err := a.auditPage(cmd.Context(), req, since)
+		r, err := auditPage(cmd.Context(), env, req, since)
 		if err != nil {
 			return err
 		}
-		return a.Show(r, func(w io.Writer) {
+		return env.Show(r, func(w io.Writer) {
 			var rows [][]string
 			for _, x := range slices.Backward(r.GetRecords()) {
 				details := []string{x.GetMessage(), when(x.GetReason() != "", "reason: "+x.GetReason()), when(x.GetApprover() != "", "approved by "+x.GetApprover())}
@@ -40,9 +40,9 @@ func (a *app) audit() *cobra.Command {
 	export := &cobra.Command{Use: "export", Short: "Write the audit log as JSON lines, oldest first", Example: "  forestall audit export --since 2026-01-01 > audit.jsonl"}
 	export.RunE = func(cmd *cobra.Command, _ []string) error {
 		for req.PageSize = 500; ; {
-			r, err := a.auditPage(cmd.Context(), req, since)
+			r, err := auditPage(cmd.Context(), env, req, since)
 			for _, x := range r.GetRecords() {
-				if err := a.ShowStreamItem(x); err != nil {
+				if err := env.ShowStreamItem(x); err != nil {
 					return err
 				}
 			}
@@ -58,18 +58,18 @@ func (a *app) audit() *cobra.Command {
 	return noun("audit", "Read and export the audit log", "  forestall audit list", list, export)
 }
 
-func (a *app) auditPage(ctx context.Context, req *forestallpb.ListAuditRecordsRequest, since string) (r *forestallpb.ListAuditRecordsResponse, err error) {
+func auditPage(ctx context.Context, env *app, req *forestallpb.ListAuditRecordsRequest, since string) (r *forestallpb.ListAuditRecordsResponse, err error) {
 	if since != "" && req.GetSince() == nil {
 		if req.Since, err = auditStart(since); err != nil {
 			return nil, err
 		}
 	}
-	err = a.Call(ctx, func(ctx context.Context, c *client.Client) error {
+	err = env.Call(ctx, func(ctx context.Context, c *client.Client) error {
 		r, err = c.Security.ListAuditRecords(ctx, req)
 		return err
 	})
 	if missing := r.GetUnreachable(); len(missing) > 0 {
-		fmt.Fprintf(a.Err, "warning: the latest records of %s could not be read\n", strings.Join(missing, ", "))
+		fmt.Fprintf(env.Err, "warning: the latest records of %s could not be read\n", strings.Join(missing, ", "))
 	}
 	return r, err
 }

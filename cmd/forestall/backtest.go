@@ -40,7 +40,7 @@ type tested struct {
 // tried are the scores to move at that a group's own is compared with, in percent.
 func tried() []int { return []int{10, 20, 40, 60, 80} }
 
-func (a *app) backtest() *cobra.Command {
+func backtestCommand(env *app) *cobra.Command {
 	var data, out, model, scoring, policy string
 	var train, timeline bool
 	var input backtestInput
@@ -68,7 +68,7 @@ func (a *app) backtest() *cobra.Command {
 		if train && model == "" {
 			return usagef("--train: name the file for the model with --model")
 		}
-		group, err := a.policed(policy, ready)
+		group, err := policed(env, policy, ready)
 		if err != nil {
 			return err
 		}
@@ -88,14 +88,14 @@ func (a *app) backtest() *cobra.Command {
 		} else if err != nil {
 			return asUsage(err)
 		}
-		pipeline.Learned, err = a.learned(sets, model, train)
+		pipeline.Learned, err = anomalyModel(env, sets, model, train)
 		if err != nil || out == "" {
 			return err
 		}
 		var all []tested
 		var report backtest.Report
 		for _, dir := range sets {
-			t, err := a.backtestSet(cmd.Context(), &pipeline, dir, out, group, &report, &input)
+			t, err := backtestSet(cmd.Context(), env, &pipeline, dir, out, group, &report, &input)
 			if err != nil {
 				return err
 			}
@@ -107,7 +107,7 @@ func (a *app) backtest() *cobra.Command {
 		if err := report.Write(filepath.Join(out, "report.html")); err != nil {
 			return err
 		}
-		return a.ShowValue(all, func(w io.Writer) {
+		return env.ShowValue(all, func(w io.Writer) {
 			var rows [][]string
 			for _, t := range all {
 				rows = append(rows, []string{t.Set, fmt.Sprint(t.Series), fmt.Sprint(t.Rows), fmt.Sprintf("%.2f us", float64(t.TookMS)*1000/float64(max(1, t.Values)))})
@@ -121,15 +121,15 @@ func (a *app) backtest() *cobra.Command {
 			}
 		})
 	}
-	input.extend(a, c, &data, &out)
-	c.AddCommand(a.backtestImport(), researchTool(a.backtestAblation()), researchTool(a.backtestSignals()), researchTool(a.backtestShadow()))
+	input.extend(env, c, &data, &out)
+	c.AddCommand(backtestImportCommand(env), researchTool(backtestAblationCommand(env)), researchTool(backtestSignalsCommand(env)), researchTool(backtestShadowCommand(env)))
 	return c
 }
 
-// learned is the model that is asked for, made first if it is to be.
-func (a *app) learned(sets []string, model string, train bool) (*consolidate.Learned, error) {
+// anomalyModel is the model that is asked for, made first if it is to be.
+func anomalyModel(env *app, sets []string, model string, train bool) (*consolidate.Learned, error) {
 	if train {
-		l, err := backtest.Train(sets, func(s string) { fmt.Fprintln(a.Err, s) })
+		l, err := backtest.Train(sets, func(s string) { fmt.Fprintln(env.Err, s) })
 		if err != nil {
 			return nil, err
 		}
@@ -155,11 +155,11 @@ func (a *app) learned(sets []string, model string, train bool) (*consolidate.Lea
 }
 
 // policed is the one group of a file; nil: no file is given.
-func (a *app) policed(file string, ready time.Duration) (*backtest.Case, error) {
+func policed(env *app, file string, ready time.Duration) (*backtest.Case, error) {
 	if file == "" {
 		return nil, nil
 	}
-	docs, err := a.documents(file)
+	docs, err := documents(env, file)
 	if err != nil {
 		return nil, err
 	}
@@ -227,8 +227,8 @@ func drawTimeline(w io.Writer, all []tested) {
 	table(w, "SERIES TIME-UTC EVENT DETAIL", rows)
 }
 
-func (a *app) backtestSet(ctx context.Context, pipeline *backtest.Pipeline, dir, out string, group *backtest.Case, report *backtest.Report, input *backtestInput) (tested, error) {
-	set, truth, each, err := a.openScores(ctx, pipeline, dir, input)
+func backtestSet(ctx context.Context, env *app, pipeline *backtest.Pipeline, dir, out string, group *backtest.Case, report *backtest.Report, input *backtestInput) (tested, error) {
+	set, truth, each, err := openScores(ctx, env, pipeline, dir, input)
 	if err != nil {
 		return tested{}, err
 	}
@@ -253,8 +253,8 @@ func (a *app) backtestSet(ctx context.Context, pipeline *backtest.Pipeline, dir,
 		t.Series++
 		t.Rows += len(scores.T)
 		t.Values += values
-		if a.OutIsTerminal {
-			fmt.Fprintf(a.Err, "\r%s: %d of %d series", set.Name, t.Series, len(set.Series))
+		if env.OutIsTerminal {
+			fmt.Fprintf(env.Err, "\r%s: %d of %d series", set.Name, t.Series, len(set.Series))
 		}
 		for i := range t.Plan {
 			p, c := &t.Plan[i], *group
@@ -271,8 +271,8 @@ func (a *app) backtestSet(ctx context.Context, pipeline *backtest.Pipeline, dir,
 		report.Add(scores)
 		return w.Write(scores)
 	})
-	if a.OutIsTerminal {
-		fmt.Fprint(a.Err, "\r\033[K")
+	if env.OutIsTerminal {
+		fmt.Fprint(env.Err, "\r\033[K")
 	}
 	t.TookMS = took.Milliseconds()
 	if len(t.Plan) > 0 {

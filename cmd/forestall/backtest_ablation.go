@@ -9,8 +9,8 @@ import (
 	"github.com/forestall/forestall/internal/analysis/backtest"
 )
 
-// backtestAblation says what each part of the model is good for.
-func (a *app) backtestAblation() *cobra.Command {
+// backtestAblationCommand says what each part of the model is good for.
+func backtestAblationCommand(env *app) *cobra.Command {
 	var data string
 	c := &cobra.Command{
 		Use: "ablation --data DIR", Short: "Measure the contribution of each model component on labelled series",
@@ -26,11 +26,11 @@ func (a *app) backtestAblation() *cobra.Command {
 		if err != nil {
 			return asUsage(err)
 		}
-		all, err := backtest.Ablate(sets, func(s string) { fmt.Fprintln(a.Err, s) })
+		all, err := backtest.Ablate(sets, func(s string) { fmt.Fprintln(env.Err, s) })
 		if err != nil {
 			return err
 		}
-		return a.ShowValue(all, func(w io.Writer) {
+		return env.ShowValue(all, func(w io.Writer) {
 			var rows [][]string
 			for _, s := range all {
 				sure := "no"

@@ -15,8 +15,8 @@ import (
 	"github.com/forestall/forestall/internal/analysis/backtest"
 )
 
-// backtestImport makes a set of what a Prometheus has seen.
-func (a *app) backtestImport() *cobra.Command {
+// backtestImportCommand makes a set of what a Prometheus has seen.
+func backtestImportCommand(env *app) *cobra.Command {
 	var source prometheusSource
 	var data string
 	c := &cobra.Command{
@@ -27,7 +27,7 @@ func (a *app) backtestImport() *cobra.Command {
 		Args: cobra.NoArgs,
 	}
 	f := c.Flags()
-	source.flags(a, f)
+	source.flags(env, f)
 	f.StringVar(&data, "data", "", "output directory to create")
 	c.RunE = func(cmd *cobra.Command, _ []string) error {
 		if data == "" {
@@ -37,7 +37,7 @@ func (a *app) backtestImport() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		return a.ShowValue(map[string]any{"set": data, "series": n}, func(w io.Writer) {
+		return env.ShowValue(map[string]any{"set": data, "series": n}, func(w io.Writer) {
 			fmt.Fprintf(w, "%s has %d series; add your incidents to its labels.json\n", data, n)
 		})
 	}
@@ -51,7 +51,7 @@ type prometheusSource struct {
 	headers []string
 }
 
-func (r *prometheusSource) flags(a *app, f *pflag.FlagSet) {
+func (r *prometheusSource) flags(env *app, f *pflag.FlagSet) {
 	f.StringVar(&r.From, "from", "", "URL of a Prometheus server, or its data directory")
 	f.StringArrayVar(&r.Match, "match", nil, "series selector; repeatable; default: common node_exporter and process metrics")
 	f.StringVar(&r.By, "by", "instance", "label or CSV column that identifies a resource")
@@ -64,10 +64,10 @@ func (r *prometheusSource) flags(a *app, f *pflag.FlagSet) {
 	f.StringVar(&r.CertFile, "cert-file", "", "client certificate for Prometheus")
 	f.StringVar(&r.KeyFile, "key-file", "", "private key for --cert-file")
 	f.StringArrayVar(&r.headers, "header", nil, "request header for Prometheus, as `NAME:VALUE`; repeatable")
-	r.Warn = func(w string) { fmt.Fprintln(a.Err, "warning:", w) }
+	r.Warn = func(w string) { fmt.Fprintln(env.Err, "warning:", w) }
 	r.Progress = func(done, total int) {
-		if a.OutIsTerminal {
-			fmt.Fprintf(a.Err, "\rreading Prometheus: %d %%%s", 100*done/total, when(done == total, "\r\033[K"))
+		if env.OutIsTerminal {
+			fmt.Fprintf(env.Err, "\rreading Prometheus: %d %%%s", 100*done/total, when(done == total, "\r\033[K"))
 		}
 	}
 }

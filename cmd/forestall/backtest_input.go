@@ -30,9 +30,9 @@ type backtestInput struct {
 }
 
 // extend adds the input flags to c. It runs c with data pointing to the imported set.
-func (in *backtestInput) extend(a *app, c *cobra.Command, data, out *string) {
+func (in *backtestInput) extend(env *app, c *cobra.Command, data, out *string) {
 	f := c.Flags()
-	in.flags(a, f)
+	in.flags(env, f)
 	f.Lookup("horizon").Usage += "; for CSV files, at least two rows unless set"
 	f.StringVar(&in.zone, "timezone", "UTC", "time zone of CSV times that have none, such as Europe/Berlin")
 	f.StringVar(&in.format.DateOrder, "date-order", "", "order of ambiguous CSV dates: dmy or mdy")
@@ -64,7 +64,7 @@ func (in *backtestInput) extend(a *app, c *cobra.Command, data, out *string) {
 			return err
 		}
 		if *out != "" {
-			fmt.Fprintln(a.Err, "report:", filepath.Join(*out, "report.html"))
+			fmt.Fprintln(env.Err, "report:", filepath.Join(*out, "report.html"))
 		}
 		return errors.Join(in.skipped...)
 	}

@@ -33,7 +33,7 @@ func scorer(name string) (*consolidate.Scorer, error) {
 type scoreSource func(add func(scores backtest.Scores, values int, took time.Duration) error) error
 
 // openScores prepares to score a data set, or the agents' recordings at path.
-func (a *app) openScores(ctx context.Context, p *backtest.Pipeline, path string, input *backtestInput) (backtest.Set, backtest.Truth, scoreSource, error) {
+func openScores(ctx context.Context, env *app, p *backtest.Pipeline, path string, input *backtestInput) (backtest.Set, backtest.Truth, scoreSource, error) {
 	files := backtest.Recordings(path)
 	if len(files) == 0 {
 		set, truth, err := backtest.OpenLabelled(path)
@@ -50,8 +50,8 @@ func (a *app) openScores(ctx context.Context, p *backtest.Pipeline, path string,
 	}
 	began := time.Now()
 	set, truth, all, err := p.Play(ctx, files, func(at time.Time) {
-		if a.OutIsTerminal {
-			fmt.Fprintf(a.Err, "\rreplaying %s", at.Format(time.DateTime))
+		if env.OutIsTerminal {
+			fmt.Fprintf(env.Err, "\rreplaying %s", at.Format(time.DateTime))
 		}
 	})
 	took := time.Since(began)

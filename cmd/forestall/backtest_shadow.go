@@ -10,8 +10,8 @@ import (
 	"github.com/forestall/forestall/scoring/consolidate"
 )
 
-// backtestSignals writes what a model of others may learn from.
-func (a *app) backtestSignals() *cobra.Command {
+// backtestSignalsCommand writes what a model of others may learn from.
+func backtestSignalsCommand(env *app) *cobra.Command {
 	var data string
 	c := &cobra.Command{
 		Use: "signals --data DIR", Short: "Export detector signals for labelled series as training data",
@@ -28,13 +28,13 @@ func (a *app) backtestSignals() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		return backtest.WriteSignals(a.Out, l, set, truth)
+		return backtest.WriteSignals(env.Out, l, set, truth)
 	}
 	return c
 }
 
-// backtestShadow compares a model of others with the one that ships.
-func (a *app) backtestShadow() *cobra.Command {
+// backtestShadowCommand compares a model of others with the one that ships.
+func backtestShadowCommand(env *app) *cobra.Command {
 	var data, model string
 	c := &cobra.Command{
 		Use: "shadow --data DIR --model FILE", Short: "Compare a LightGBM or XGBoost model with the built-in one on labelled series",
@@ -60,7 +60,7 @@ func (a *app) backtestShadow() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		return a.ShowValue(x, func(w io.Writer) {
+		return env.ShowValue(x, func(w io.Writer) {
 			table(w, "SET MEASURE SHADOW BUILT-IN DIFFERENCE RANGE", [][]string{{
 				x.Set, x.Measure, fmt.Sprintf("%.3f", x.Whole), fmt.Sprintf("%.3f", x.Whole-x.Adds), fmt.Sprintf("%+.3f", x.Adds), fmt.Sprintf("%+.3f to %+.3f", x.Low, x.High),
 			}})

@@ -25,25 +25,25 @@ import (
 	"github.com/forestall/forestall/internal/version"
 )
 
-func (a *app) status() *cobra.Command {
+func statusCommand(env *app) *cobra.Command {
 	var watch bool
 	c := &cobra.Command{Use: "status", Short: "Show cluster health, group protection and alerts", Example: "  forestall status --watch"}
 	c.Flags().BoolVarP(&watch, "watch", "w", false, "keep running and refresh on every change")
-	a.AddConsistencyFlag(c)
+	env.AddConsistencyFlag(c)
 	c.RunE = func(cmd *cobra.Command, _ []string) error {
-		return a.Watch(cmd.Context(), watch, "", func(ctx context.Context, c *client.Client) error {
-			r, err := c.GetStatus(ctx, &forestallpb.GetStatusRequest{Consistency: a.Consistency})
+		return env.Watch(cmd.Context(), watch, "", func(ctx context.Context, c *client.Client) error {
+			r, err := c.GetStatus(ctx, &forestallpb.GetStatusRequest{Consistency: env.Consistency})
 			if err != nil {
 				return err
 			}
 			draw := drawStatus
-			if watch && !a.OutIsTerminal {
+			if watch && !env.OutIsTerminal {
 				draw = drawStatusLines
 			}
-			if err := a.Show(r, func(w io.Writer) {
+			if err := env.Show(r, func(w io.Writer) {
 				draw(w, r)
 				if r.GetLeader() != "" {
-					a.drawCurrentMoves(ctx, w, c)
+					drawCurrentMoves(ctx, env, w, c)
 				}
 				fmt.Fprint(w, exposedGroups(ctx, c, r))
 			}); err != nil {
@@ -166,7 +166,7 @@ func drawStatusLines(w io.Writer, r *forestallpb.GetStatusResponse) {
 	}
 }
 
-func (a *app) events() *cobra.Command {
+func eventsCommand(env *app) *cobra.Command {
 	var watch bool
 	var after, since, group string
 	var limit int32
@@ -176,7 +176,7 @@ func (a *app) events() *cobra.Command {
 	f.StringVar(&after, "after", "", "show events after this revision, such as 1042 or 1042.0")
 	f.StringVar(&since, "since", "", "show events newer than a duration or a time, such as 10m or 2026-01-31T22:00:00Z")
 	f.StringVar(&group, "group", "", "show only this `GROUP`")
-	a.AddConsistencyFlag(c)
+	env.AddConsistencyFlag(c)
 	f.Int32Var(&limit, "limit", 100, "maximum number of past events, 1 to 1000; does not apply to --since")
 	c.RunE = func(cmd *cobra.Command, _ []string) error {
 		if since != "" && (after != "" || f.Changed("limit")) {
@@ -196,15 +196,15 @@ func (a *app) events() *cobra.Command {
 			}
 		}
 		if watch && since == "" {
-			a.eventHeader()
-			return a.eventsOn(cmd.Context(), at, group)
+			printEventHeader(env)
+			return eventsOn(cmd.Context(), env, at, group)
 		}
-		err = a.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
+		err = env.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
 			r := &forestallpb.ListEventsResponse{}
 			if since != "" {
-				r, err = a.eventsSince(ctx, c, from, group)
+				r, err = eventsSince(ctx, env, c, from, group)
 			} else {
-				r, err = c.ListEvents(ctx, &forestallpb.ListEventsRequest{After: at.After(), Group: group, PageSize: limit, Consistency: a.Consistency})
+				r, err = c.ListEvents(ctx, &forestallpb.ListEventsRequest{After: at.After(), Group: group, PageSize: limit, Consistency: env.Consistency})
 			}
 			if err == nil && len(r.GetEvents()) == 0 {
 				err = exists(ctx, c, group)
@@ -214,13 +214,13 @@ func (a *app) events() *cobra.Command {
 			}
 			if watch { // in the form of what comes after it
 				at, err = convert.ParseRevision(number(r.GetIndex()))
-				a.eventHeader()
+				printEventHeader(env)
 				for _, e := range r.GetEvents() {
-					err = errors.Join(err, a.event(e))
+					err = errors.Join(err, printEvent(env, e))
 				}
 				return err
 			}
-			return a.Show(r, func(w io.Writer) {
+			return env.Show(r, func(w io.Writer) {
 				var rows [][]string
 				now := time.Now()
 				for _, e := range r.GetEvents() {
@@ -232,7 +232,7 @@ func (a *app) events() *cobra.Command {
 		if err != nil || !watch {
 			return err
 		}
-		return a.eventsOn(cmd.Context(), at, group)
+		return eventsOn(cmd.Context(), env, at, group)
 	}
 	return c
 }
@@ -250,11 +250,11 @@ func parseSince(s string, now time.Time) (time.Time, error) {
 }
 
 // eventsSince reads all that is kept, page by page, and leaves out the older.
-func (a *app) eventsSince(ctx context.Context, c *client.Client, from time.Time, group string) (*forestallpb.ListEventsResponse, error) {
+func eventsSince(ctx context.Context, env *app, c *client.Client, from time.Time, group string) (*forestallpb.ListEventsResponse, error) {
 	const page = 1000
 	all := &forestallpb.ListEventsResponse{}
 	for after := uint64(1); ; { // 0 would be the newest page, and index 1 has no event
-		r, err := c.ListEvents(ctx, &forestallpb.ListEventsRequest{After: after, Group: group, PageSize: page, Consistency: a.Consistency})
+		r, err := c.ListEvents(ctx, &forestallpb.ListEventsRequest{After: after, Group: group, PageSize: page, Consistency: env.Consistency})
 		if err != nil {
 			return nil, err
 		}
@@ -281,22 +281,22 @@ func exists(ctx context.Context, c *client.Client, group string) error {
 }
 
 // eventsOn writes events as they happen, one a line, until the user ends it.
-func (a *app) eventsOn(ctx context.Context, at convert.Revision, group string) error {
-	c, err := a.Connect()
+func eventsOn(ctx context.Context, env *app, at convert.Revision, group string) error {
+	c, err := env.Connect()
 	if err != nil {
 		return err
 	}
 	defer c.Close()
-	if err := a.WithTimeout(ctx, func(ctx context.Context) error { return exists(ctx, c, group) }); err != nil {
+	if err := env.WithTimeout(ctx, func(ctx context.Context) error { return exists(ctx, c, group) }); err != nil {
 		return err
 	}
-	err = c.Follow(ctx, client.Watching{After: at, Group: group, Lost: a.ConnectionLost}, func(m *forestallpb.WatchResponse) error {
+	err = c.Follow(ctx, client.Watching{After: at, Group: group, Lost: env.ConnectionLost}, func(m *forestallpb.WatchResponse) error {
 		if m.GetEvent() == nil {
-			fmt.Fprintf(a.Err, "older events are no longer available; continuing from revision %d\n", m.GetResync())
+			fmt.Fprintf(env.Err, "older events are no longer available; continuing from revision %d\n", m.GetResync())
 			return nil
 		}
-		a.ConnectionRestored()
-		return a.event(m.GetEvent())
+		env.ConnectionRestored()
+		return printEvent(env, m.GetEvent())
 	})
 	if ctx.Err() != nil && errors.Is(err, context.Canceled) {
 		return nil // the user has seen enough
@@ -304,24 +304,24 @@ func (a *app) eventsOn(ctx context.Context, at convert.Revision, group string) e
 	return err
 }
 
-// event writes one of a stream.
-func (a *app) event(e *forestallpb.Event) error {
-	if a.Output != "table" {
-		return a.ShowStreamItem(e)
+// printEvent writes one of a stream.
+func printEvent(env *app, e *forestallpb.Event) error {
+	if env.Output != "table" {
+		return env.ShowStreamItem(e)
 	}
-	return a.eventLine(eventRow(e, time.Now()))
+	return eventLine(env, eventRow(e, time.Now()))
 }
 
 // eventLine writes a row of a stream, which cannot know how wide the rows after it are.
-func (a *app) eventLine(row []string) error {
-	_, err := fmt.Fprintf(a.Out, "%-9s %-9s %-9s %-22s %-16s %-10s %s\n", row[0], row[1], row[2], row[3], row[4], row[5], escapeControls(row[6], ""))
+func eventLine(env *app, row []string) error {
+	_, err := fmt.Fprintf(env.Out, "%-9s %-9s %-9s %-22s %-16s %-10s %s\n", row[0], row[1], row[2], row[3], row[4], row[5], escapeControls(row[6], ""))
 	return err
 }
 
-// eventHeader goes before a stream of lines.
-func (a *app) eventHeader() {
-	if a.Output == "table" {
-		_ = a.eventLine(strings.Fields(eventHeader)) // where it cannot be written, nor can what follows
+// printEventHeader goes before a stream of lines.
+func printEventHeader(env *app) {
+	if env.Output == "table" {
+		_ = eventLine(env, strings.Fields(eventHeader)) // where it cannot be written, nor can what follows
 	}
 }
 
@@ -336,7 +336,7 @@ func eventRow(e *forestallpb.Event, now time.Time) []string {
 	return []string{convert.RevisionOf(e).String(), at, e.GetSeverity(), e.GetType(), cmp.Or(e.GetResource(), e.GetGroup(), e.GetNode(), "-"), cmp.Or(e.GetActor(), "-"), e.GetMessage()}
 }
 
-func (a *app) token() *cobra.Command {
+func tokenCommand(env *app) *cobra.Command {
 	var role, name string
 	var ttl time.Duration
 	create := &cobra.Command{Use: "create", Short: "Create a single-use join token for an agent, a server or a user", Example: "  forestall token create --role agent --environment west --ttl 1h\n  forestall token create --role viewer --name ann > ann.token"}
@@ -346,7 +346,7 @@ func (a *app) token() *cobra.Command {
 	groups := create.Flags().StringSlice("group", nil, "limit a user's role to this `GROUP`; repeatable, and * matches any text")
 	create.Flags().DurationVar(&ttl, "ttl", time.Hour, "time until the token expires")
 	create.RunE = func(cmd *cobra.Command, _ []string) error {
-		return a.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
+		return env.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
 			req := &forestallpb.CreateTokenRequest{Role: role, Name: name, Groups: *groups, Environments: *environments, Ttl: durationpb.New(ttl), RequestId: rand.Text()}
 			if !slices.Contains(forestall.UserRoles, role) {
 				req.Environment, req.Environments = strings.Join(*environments, ","), nil
@@ -355,19 +355,19 @@ func (a *app) token() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			fmt.Fprintf(a.Err, "token %s is valid for one %s until %s; it is not shown again\n", r.GetToken().GetId(), role, stamp(r.GetToken().GetExpiresAt()))
-			return a.Show(r, func(w io.Writer) { fmt.Fprintln(w, r.GetSecret()) })
+			fmt.Fprintf(env.Err, "token %s is valid for one %s until %s; it is not shown again\n", r.GetToken().GetId(), role, stamp(r.GetToken().GetExpiresAt()))
+			return env.Show(r, func(w io.Writer) { fmt.Fprintln(w, r.GetSecret()) })
 		})
 	}
 	list := &cobra.Command{
 		Use: "list", Short: "List join tokens, without their secrets", Example: "  forestall token list",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return a.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
+			return env.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
 				r, err := c.ListTokens(ctx, &forestallpb.ListTokensRequest{})
 				if err != nil {
 					return err
 				}
-				return a.Show(r, func(w io.Writer) {
+				return env.Show(r, func(w io.Writer) {
 					var rows [][]string
 					for _, t := range r.GetTokens() {
 						by, _, used := strings.Cut(t.GetUsedBy(), " (") // by which key, -o json tells
@@ -378,25 +378,25 @@ func (a *app) token() *cobra.Command {
 			})
 		},
 	}
-	return noun("token", "Manage join tokens, API tokens and browser sessions", "  forestall token create --environment west", create, a.createAPIToken(), list,
-		a.remove("revoke", "token", "Revoke a token, and the access of the user who logged in with it", "7f3a", nil, func(ctx context.Context, c *client.Client, id, _ string) error {
+	return noun("token", "Manage join tokens, API tokens and browser sessions", "  forestall token create --environment west", create, createAPITokenCommand(env), list,
+		removeCommand(env, "revoke", "token", "Revoke a token, and the access of the user who logged in with it", "7f3a", nil, func(ctx context.Context, c *client.Client, id, _ string) error {
 			_, err := c.RevokeToken(ctx, &forestallpb.RevokeTokenRequest{Id: id, RequestId: rand.Text()})
 			return err
 		}))
 }
 
-func (a *app) config() *cobra.Command {
+func configCommand(env *app) *cobra.Command {
 	validate := &cobra.Command{
 		Use: "validate FILE...", Short: "Validate group and environment files without a cluster", Example: "  forestall config validate shop.yaml", Args: cobra.MinimumNArgs(1),
 		RunE: func(_ *cobra.Command, args []string) error {
 			var faults []error
 			for _, file := range args {
-				docs, err := a.documents(file)
+				docs, err := documents(env, file)
 				if err != nil {
 					faults = append(faults, err)
 					continue
 				}
-				fmt.Fprintf(a.Err, "%s: %s, valid\n", file, counted(len(docs), "document"))
+				fmt.Fprintf(env.Err, "%s: %s, valid\n", file, counted(len(docs), "document"))
 			}
 			return errors.Join(faults...)
 		},
@@ -408,7 +408,7 @@ func (a *app) config() *cobra.Command {
 			if s == nil {
 				return usagef("%q: use group or environment", args[0])
 			}
-			_, err := fmt.Fprintf(a.Out, "%s\n", s)
+			_, err := fmt.Fprintf(env.Out, "%s\n", s)
 			return err
 		},
 	}
@@ -426,11 +426,11 @@ func (a *app) config() *cobra.Command {
 				}
 				return strconv.AppendQuote(nil, short(d))
 			})
-			if a.Output == "json" {
-				_, err = fmt.Fprintf(a.Out, "%s\n", data)
+			if env.Output == "json" {
+				_, err = fmt.Fprintf(env.Out, "%s\n", data)
 				return err
 			}
-			return a.WriteYAML(data)
+			return env.WriteYAML(data)
 		},
 	}
 	return noun("config", "Validate spec files and print schemas and defaults, without a cluster", "  forestall config validate shop.yaml", validate, schema, defaults)
@@ -439,22 +439,22 @@ func (a *app) config() *cobra.Command {
 // seconds is a duration as the API writes it.
 var seconds = regexp.MustCompile(`"[0-9.]+s"`)
 
-func (a *app) version() *cobra.Command {
+func versionCommand(env *app) *cobra.Command {
 	return &cobra.Command{
 		Use: "version", Short: "Print the version of this command", Example: "  forestall version",
 		RunE: func(*cobra.Command, []string) error {
-			if a.Output == "table" {
-				_, err := fmt.Fprintln(a.Out, version.String())
+			if env.Output == "table" {
+				_, err := fmt.Fprintln(env.Out, version.String())
 				return err
 			}
 			data, err := json.MarshalIndent(map[string]string{"version": version.String()}, "", "  ")
 			if err != nil {
 				return fmt.Errorf("write the version: %w", err)
 			}
-			if a.Output == "yaml" {
-				return a.WriteYAML(data)
+			if env.Output == "yaml" {
+				return env.WriteYAML(data)
 			}
-			_, err = fmt.Fprintf(a.Out, "%s\n", data)
+			_, err = fmt.Fprintf(env.Out, "%s\n", data)
 			return err
 		},
 	}

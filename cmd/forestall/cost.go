@@ -14,7 +14,7 @@ import (
 	"github.com/forestall/forestall/api/forestallpb"
 )
 
-func (a *app) cost() *cobra.Command {
+func costCommand(env *app) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "cost [GROUP]", Short: "Show the cost of standbys, or what a change would cost", Args: cobra.MaximumNArgs(1),
 		Long: "Show what standby capacity costs, the saving against always-on standbys and the reason for each standby.\n" +
@@ -36,39 +36,39 @@ func (a *app) cost() *cobra.Command {
 			q.RequestsPerSecond = rate
 		}
 		if *file != "" {
-			if q.Spec, err = a.proposedSpec(*file, q.GetGroup()); err != nil {
+			if q.Spec, err = proposedSpec(env, *file, q.GetGroup()); err != nil {
 				return err
 			}
 		}
 		proposes := *file != "" || f.Changed("availability") || q.SpendLimit != nil || q.RequestsPerSecond != nil
-		return a.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
+		return env.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
 			if proposes || *curve {
 				r, err := c.Cost.PlanCost(ctx, q)
 				if err != nil {
 					return err
 				}
-				return a.Show(r, func(w io.Writer) { drawCostPlan(w, r, proposes) })
+				return env.Show(r, func(w io.Writer) { drawCostPlan(w, r, proposes) })
 			}
 			r, err := c.Cost.GetCost(ctx, &forestallpb.GetCostRequest{Group: q.GetGroup()})
 			if err != nil {
 				return err
 			}
-			return a.Show(r, func(w io.Writer) { drawCost(w, r, len(args) > 0) })
+			return env.Show(r, func(w io.Writer) { drawCost(w, r, len(args) > 0) })
 		})
 	}
 	return cmd
 }
 
 // proposedSpec returns the file's only group, or the one named id.
-func (a *app) proposedSpec(file, id string) (*forestallpb.GroupSpec, error) {
-	docs, err := a.documents(file)
+func proposedSpec(env *app, file, id string) (*forestallpb.GroupSpec, error) {
+	docs, err := documents(env, file)
 	if err != nil {
 		return nil, err
 	}
 	var found []int
 	for i, d := range docs {
 		if d.Group == nil {
-			fmt.Fprintln(a.Err, "ignoring an environment in the file; the plan uses the applied environments")
+			fmt.Fprintln(env.Err, "ignoring an environment in the file; the plan uses the applied environments")
 		} else if id == "" || string(d.Group.ID) == id {
 			found = append(found, i)
 		}

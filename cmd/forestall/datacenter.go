@@ -20,16 +20,16 @@ import (
 	"github.com/forestall/forestall/api/forestallpb"
 )
 
-func (a *app) datacenters() *cobra.Command {
+func datacentersCommand(env *app) *cobra.Command {
 	list := &cobra.Command{Use: "list", Short: "List the datacenters of the federation", Example: "  forestall datacenter list"}
 	list.RunE = func(cmd *cobra.Command, _ []string) error {
-		return a.federate(cmd, func(ctx context.Context, f forestallpb.FederationClient) (proto.Message, string, error) {
+		return federate(env, cmd, func(ctx context.Context, f forestallpb.FederationClient) (proto.Message, string, error) {
 			r, err := f.GetFederation(ctx, &forestallpb.GetFederationRequest{})
 			return r, drawDatacenters(r), err
 		})
 	}
 	return noun("datacenter", "Evacuate a federated datacenter; forestall federation status lists them", "  forestall datacenter evacuate east --dry-run",
-		olderForm(list, "federation status"), a.evacuate())
+		olderForm(list, "federation status"), evacuateCommand(env))
 }
 
 func drawDatacenters(r *forestallpb.GetFederationResponse) string {
@@ -58,7 +58,7 @@ func drawEvacuation(steps []*forestallpb.EvacuationStep) string {
 	return w.String()
 }
 
-func (a *app) evacuate() *cobra.Command {
+func evacuateCommand(env *app) *cobra.Command {
 	var r forestallpb.EvacuateDatacenterRequest
 	c := &cobra.Command{
 		Use: "evacuate DATACENTER", Short: "Move all cross-site groups out of a datacenter, in dependency order", Args: cobra.ExactArgs(1),
@@ -77,20 +77,20 @@ func (a *app) evacuate() *cobra.Command {
 		case starts && r.Reason == "":
 			return usagef("--reason is required")
 		case starts:
-			if err := a.Confirm("move all cross-site groups out of " + args[0]); err != nil {
+			if err := env.Confirm("move all cross-site groups out of " + args[0]); err != nil {
 				return err
 			}
 		}
-		return a.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
+		return env.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
 			out, err := c.Federation().EvacuateDatacenter(ctx, &r)
 			if err == nil && starts {
-				out, err = a.awaitEvacuation(cmd.Context(), c, args[0])
+				out, err = awaitEvacuation(cmd.Context(), env, c, args[0])
 			}
 			if err != nil {
 				return err
 			}
 			text := cmp.Or(when(r.Cancel, args[0]+" is in service\n"), drawEvacuation(out.GetSteps()))
-			err = a.Show(out, func(w io.Writer) { fmt.Fprint(w, text) })
+			err = env.Show(out, func(w io.Writer) { fmt.Fprint(w, text) })
 			if s := firstStep(out, "blocked"); s != nil && err == nil {
 				err = withHint(fmt.Errorf("%w: group %s cannot leave %s", forestall.ErrRefused, s.GetGroup(), args[0]), "remove the cause; a started evacuation then continues")
 			}
@@ -111,9 +111,9 @@ func firstStep(r *forestallpb.EvacuateDatacenterResponse, state string) *foresta
 // needs a few seconds to pass the guards.
 const blockedWait = 15 * time.Second
 
-func (a *app) awaitEvacuation(ctx context.Context, c *client.Client, name string) (last *forestallpb.EvacuateDatacenterResponse, err error) {
+func awaitEvacuation(ctx context.Context, env *app, c *client.Client, name string) (last *forestallpb.EvacuateDatacenterResponse, err error) {
 	active := time.Now()
-	err = a.Poll(ctx, a.WaitLimit, 0, "the evacuation of "+name+" has not finished", func(ctx context.Context) (_ progress, err error) {
+	err = env.Poll(ctx, env.WaitLimit, 0, "the evacuation of "+name+" has not finished", func(ctx context.Context) (_ progress, err error) {
 		f, err := c.Federation().GetFederation(ctx, &forestallpb.GetFederationRequest{})
 		if err == nil && f.GetLeader() != "" && !slices.ContainsFunc(f.GetDatacenters(), func(d *forestallpb.Datacenter) bool { return d.GetName() == name && d.GetEvacuated() }) {
 			return progress{}, fmt.Errorf("the evacuation of %s was cancelled", name)
@@ -144,8 +144,8 @@ func (a *app) awaitEvacuation(ctx context.Context, c *client.Client, name string
 }
 
 // applyDatacenterFlag applies --datacenter to the command that is about to run.
-func (a *app) applyDatacenterFlag(cmd *cobra.Command) error {
-	name := cmp.Or(a.datacenter, a.Getenv("FORESTALL_DATACENTER"))
+func (env *app) applyDatacenterFlag(cmd *cobra.Command) error {
+	name := cmp.Or(env.datacenter, env.Getenv("FORESTALL_DATACENTER"))
 	switch err := forestall.CheckName("--datacenter", name); {
 	case name == "":
 	case err != nil:
@@ -157,7 +157,7 @@ func (a *app) applyDatacenterFlag(cmd *cobra.Command) error {
 	default:
 		run := cmd.RunE
 		cmd.RunE = func(cmd *cobra.Command, args []string) error {
-			return a.runInAllDatacenters(cmd, func() error { return run(cmd, args) })
+			return env.runInAllDatacenters(cmd, func() error { return run(cmd, args) })
 		}
 	}
 	return nil
@@ -173,10 +173,10 @@ type section struct {
 
 // runInAllDatacenters runs a command for each datacenter, and for the cross-site groups if it lists
 // something of theirs. It marks the datacenters that do not respond.
-func (a *app) runInAllDatacenters(cmd *cobra.Command, run func() error) error {
+func (env *app) runInAllDatacenters(cmd *cobra.Command, run func() error) error {
 	var sections []section
-	ctx, out, format := cmd.Context(), a.Out, a.Output
-	if err := a.Call(ctx, func(ctx context.Context, c *client.Client) error {
+	ctx, out, format := cmd.Context(), env.Out, env.Output
+	if err := env.Call(ctx, func(ctx context.Context, c *client.Client) error {
 		r, err := c.Federation().GetFederation(ctx, &forestallpb.GetFederationRequest{})
 		sections = []section{{Datacenter: r.GetDatacenter(), Reachable: true}}
 		for _, d := range r.GetDatacenters() {
@@ -193,13 +193,13 @@ func (a *app) runInAllDatacenters(cmd *cobra.Command, run func() error) error {
 	}
 	for i := range sections {
 		s, text := &sections[i], new(bytes.Buffer)
-		if a.Out, a.Output = text, strings.Replace(format, "yaml", "json", 1); s.Reachable {
+		if env.Out, env.Output = text, strings.Replace(format, "yaml", "json", 1); s.Reachable {
 			cmd.SetContext(client.InDatacenter(ctx, s.Datacenter))
 			if err := run(); err != nil {
 				s.Reachable, s.Error = !transient(err), err.Error()
 			}
 		}
-		if a.Out = out; format == "table" {
+		if env.Out = out; format == "table" {
 			fmt.Fprintf(out, "%s== %s%s ==\n%s%s", when(i > 0, "\n"), s.Datacenter, when(!s.Reachable, " (UNREACHABLE)"), text, when(s.Error != "", s.Error+"\n"))
 			continue
 		}
@@ -213,7 +213,7 @@ func (a *app) runInAllDatacenters(cmd *cobra.Command, run func() error) error {
 	case err != nil || format == "table":
 		return err
 	case format == "yaml":
-		return a.WriteYAML(data)
+		return env.WriteYAML(data)
 	}
 	_, err = fmt.Fprintf(out, "%s\n", data)
 	return err

@@ -6,8 +6,8 @@ import (
 	"github.com/forestall/forestall/cmd/forestall/dev"
 )
 
-// dev plays scenarios on a local cluster of real processes.
-func (a *app) dev() *cobra.Command {
+// devCommand plays scenarios on a local cluster of real processes.
+func devCommand(env *app) *cobra.Command {
 	o := dev.Options{}
 	cmd := &cobra.Command{
 		Use:   "dev",
@@ -17,8 +17,8 @@ func (a *app) dev() *cobra.Command {
 			"The exit code is 0 if every scenario had the expected result.",
 		Example: "  forestall dev\n  forestall dev --scenario all\n  forestall dev --scenario memory-leak,kill --headless --output json --seed 7\n  forestall dev --serve",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			o.JSON = a.Output == "json"
-			o.Out, o.Err = a.Out, a.Err
+			o.JSON = env.Output == "json"
+			o.Out, o.Err = env.Out, env.Err
 			return dev.Run(cmd.Context(), o)
 		},
 	}
@@ -40,8 +40,8 @@ func (a *app) dev() *cobra.Command {
 		Example: "  forestall dev inject\n  forestall dev inject descriptor-leak\n  forestall dev inject memory-leak --over 3m\n  forestall dev inject backup --headless --seed 7",
 		Args:    cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			o.JSON = a.Output == "json"
-			o.Out, o.Err = a.Out, a.Err
+			o.JSON = env.Output == "json"
+			o.Out, o.Err = env.Out, env.Err
 			if len(args) == 0 {
 				return dev.List(o)
 			}

@@ -17,7 +17,7 @@ import (
 	"github.com/forestall/forestall/internal/install/setup"
 )
 
-func (a *app) doctor() *cobra.Command {
+func doctorCommand(env *app) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "doctor", Short: "Check ports, clocks, certificates, permissions and quorum placement",
 		Long: "Checks the server and agent on this host and, if you are logged in, the whole cluster. It changes nothing.\n" +
@@ -28,7 +28,7 @@ func (a *app) doctor() *cobra.Command {
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		var local diagnose.Report
 		server, agent := local.Local(cmd.Context(), *dir, "server"), local.Local(cmd.Context(), *dir, "agent")
-		login, err := a.LoadContext()
+		login, err := env.LoadContext()
 		var cluster []*forestallpb.CheckResult
 		switch {
 		case err != nil:
@@ -36,21 +36,21 @@ func (a *app) doctor() *cobra.Command {
 		case !server && !agent && (cmd.Flag("config-dir").Changed || len(login.Addresses) == 0):
 			return usagef("%s has no server.yaml or agent.yaml; set --config-dir, or use forestall login to check a cluster", *dir)
 		case len(login.Addresses) == 0:
-			fmt.Fprintln(a.Err, "not logged in, so only this host is checked")
+			fmt.Fprintln(env.Err, "not logged in, so only this host is checked")
 		default:
-			cluster = a.checkCluster(cmd.Context(), login, &local)
+			cluster = checkCluster(cmd.Context(), env, login, &local)
 		}
 		checks, err := convert.Messages(local.Results(diagnose.ThisHost), func() *forestallpb.CheckResult { return new(forestallpb.CheckResult) })
 		if err != nil {
 			return err
 		}
-		return a.showChecks(append(checks, cluster...))
+		return showChecks(env, append(checks, cluster...))
 	}
 	return cmd
 }
 
 // checkCluster adds the checks of the CLI's own setup to local, and returns the leader's.
-func (a *app) checkCluster(ctx context.Context, login client.Context, local *diagnose.Report) (checks []*forestallpb.CheckResult) {
+func checkCluster(ctx context.Context, env *app, login client.Context, local *diagnose.Report) (checks []*forestallpb.CheckResult) {
 	if login.Cert != "" && login.CACert != "" {
 		local.CertificateFile(login.Cert, diagnose.RenewUser)
 		local.CertificateFile(login.CACert, diagnose.RenewCA)
@@ -63,7 +63,7 @@ func (a *app) checkCluster(ctx context.Context, login client.Context, local *dia
 	if !reachable {
 		return nil
 	}
-	if err := a.Call(ctx, func(ctx context.Context, c *client.Client) error {
+	if err := env.Call(ctx, func(ctx context.Context, c *client.Client) error {
 		asked := time.Now()
 		status, err := c.GetStatus(ctx, &forestallpb.GetStatusRequest{Consistency: "stale"})
 		if err != nil {
@@ -80,12 +80,12 @@ func (a *app) checkCluster(ctx context.Context, login client.Context, local *dia
 	return checks
 }
 
-func (a *app) showChecks(checks []*forestallpb.CheckResult) error {
+func showChecks(env *app, checks []*forestallpb.CheckResult) error {
 	order := []string{diagnose.OK, diagnose.Warning, diagnose.Failed}
 	slices.SortStableFunc(checks, func(x, y *forestallpb.CheckResult) int {
 		return cmp.Compare(slices.Index(order, x.GetStatus()), slices.Index(order, y.GetStatus()))
 	})
-	err := a.Show(&forestallpb.ListChecksResponse{Checks: checks}, func(w io.Writer) {
+	err := env.Show(&forestallpb.ListChecksResponse{Checks: checks}, func(w io.Writer) {
 		for _, c := range checks {
 			fmt.Fprintf(w, "%-8s %-13s %s: %s\n", c.GetStatus(), c.GetCheck(), c.GetSubject(), c.GetDetail())
 			if c.GetRemedy() != "" {

@@ -17,7 +17,7 @@ import (
 
 // drains are the moves that take all work away from a part of the fleet. What
 // has nowhere to go is an error before anything is begun.
-func (a *app) drains(ctx context.Context, c *client.Client, scope, name, reason string) (moves []*forestallpb.StartOperationRequest, err error) {
+func drains(ctx context.Context, env *app, c *client.Client, scope, name, reason string) (moves []*forestallpb.StartOperationRequest, err error) {
 	if scope == "fleet" || scope == "group" {
 		return nil, usagef("--drain does not apply to %s; use it with environment, node or resource", strings.TrimSpace("the "+scope+" "+name))
 	}
@@ -26,7 +26,7 @@ func (a *app) drains(ctx context.Context, c *client.Client, scope, name, reason 
 	}
 	var groups []*forestallpb.Group
 	if err := pages(func(token string) (next string, err error) {
-		err = a.WithTimeout(ctx, func(ctx context.Context) error {
+		err = env.WithTimeout(ctx, func(ctx context.Context) error {
 			r, err := c.ListGroups(ctx, &forestallpb.ListGroupsRequest{PageToken: token})
 			groups, next = append(groups, r.GetGroups()...), r.GetNextPageToken()
 			return err
@@ -41,7 +41,7 @@ func (a *app) drains(ctx context.Context, c *client.Client, scope, name, reason 
 			if !carries(r) || !in(r) {
 				continue
 			}
-			move, why, err := a.elsewhere(ctx, c, g, r, in, reason)
+			move, why, err := elsewhere(ctx, env, c, g, r, in, reason)
 			switch {
 			case err != nil:
 				return nil, err
@@ -65,7 +65,7 @@ func carries(r *forestallpb.Resource) bool {
 
 // elsewhere is the move of r, and of nothing that need not leave, to the first
 // standby outside that would be let; nil, and why not, where there is none.
-func (a *app) elsewhere(ctx context.Context, c *client.Client, g *forestallpb.Group, r *forestallpb.Resource, inside func(*forestallpb.Resource) bool, reason string) (*forestallpb.StartOperationRequest, string, error) {
+func elsewhere(ctx context.Context, env *app, c *client.Client, g *forestallpb.Group, r *forestallpb.Resource, inside func(*forestallpb.Resource) bool, reason string) (*forestallpb.StartOperationRequest, string, error) {
 	why := "it has no standby elsewhere"
 	moves := migrations(g, r, inside)
 	for _, to := range g.GetResources() {
@@ -77,7 +77,7 @@ func (a *app) elsewhere(ctx context.Context, c *client.Client, g *forestallpb.Gr
 		move.Group, move.Source, move.Reason = g.GetSpec().GetId(), r.GetId(), "drained: "+reason
 		try := proto.CloneOf(move)
 		try.ValidateOnly, try.RequestId = true, rand.Text()
-		err := a.WithTimeout(ctx, func(ctx context.Context) error {
+		err := env.WithTimeout(ctx, func(ctx context.Context) error {
 			answer, err := c.StartOperation(ctx, try)
 			if err == nil && answer.GetRefusal() != "" {
 				err = vetoed(answer.GetRefusal())
@@ -95,18 +95,18 @@ func (a *app) elsewhere(ctx context.Context, c *client.Client, g *forestallpb.Gr
 	return nil, why, nil
 }
 
-// move starts one operation after the other and stays with each to its end.
-func (a *app) move(ctx context.Context, c *client.Client, moves []*forestallpb.StartOperationRequest, after string) error {
+// runMoves starts one operation after the other and stays with each to its end.
+func runMoves(ctx context.Context, env *app, c *client.Client, moves []*forestallpb.StartOperationRequest, after string) error {
 	for _, m := range moves {
 		m.RequestId = rand.Text()
 		var id string
-		err := a.WithTimeout(ctx, func(ctx context.Context) error {
+		err := env.WithTimeout(ctx, func(ctx context.Context) error {
 			answer, err := c.StartOperation(ctx, m)
 			id = answer.GetOperation().GetId()
 			return err
 		})
 		if err == nil {
-			err = a.attach(ctx, c, id)
+			err = attach(ctx, env, c, id)
 		}
 		if err != nil {
 			return withHint(fmt.Errorf("group %s was not moved from %s: %w", m.GetGroup(), m.GetSource(), err), after)

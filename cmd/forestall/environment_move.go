@@ -19,17 +19,17 @@ import (
 	"github.com/forestall/forestall/api/forestallpb"
 )
 
-func (a *app) environmentMoves() []*cobra.Command {
-	failover := a.environmentMove(forestall.Failover, "Move all groups out of an environment", `Moves every group that is active in the environment, by priority and in dependency order. A group switches over if
+func environmentMovesCommand(env *app) []*cobra.Command {
+	failover := environmentMoveCommand(env, forestall.Failover, "Move all groups out of an environment", `Moves every group that is active in the environment, by priority and in dependency order. A group switches over if
 its source works, and fails over if it does not. The command also approves the failovers that wait for
 failover: approve. Automation does not move groups back until you run failback or cancel.`,
 		"east --dry-run", "east --to west --reason rehearsal", "east --powered-off east --accept-data-loss")
-	failback := a.environmentMove(forestall.Failback, "Move all groups back to their home environment", `Moves every group whose home is the environment back there, by priority and in dependency order. It first rejoins
+	failback := environmentMoveCommand(env, forestall.Failback, "Move all groups back to their home environment", `Moves every group whose home is the environment back there, by priority and in dependency order. It first rejoins
 or adds a standby there if the group has none.`, "east --dry-run", "east")
-	return []*cobra.Command{failover, failback, a.environmentReport(), a.environmentMoveList(), a.environmentCancel()}
+	return []*cobra.Command{failover, failback, environmentReportCommand(env), environmentMoveListCommand(env), environmentCancelCommand(env)}
 }
 
-func (a *app) environmentMove(kind forestall.OperationKind, short, long string, examples ...string) *cobra.Command {
+func environmentMoveCommand(env *app, kind forestall.OperationKind, short, long string, examples ...string) *cobra.Command {
 	r := &forestallpb.StartEnvironmentMoveRequest{Kind: string(kind)}
 	var detach bool
 	prefix := "  forestall environment " + r.Kind + " "
@@ -48,13 +48,13 @@ func (a *app) environmentMove(kind forestall.OperationKind, short, long string, 
 	f.BoolVar(&detach, "detach", false, "return without waiting for completion")
 	c.RunE = func(cmd *cobra.Command, args []string) error {
 		r.Environment = args[0]
-		return a.startMove(cmd.Context(), r, detach)
+		return startMove(cmd.Context(), env, r, detach)
 	}
 	return c
 }
 
-func (a *app) startMove(ctx context.Context, r *forestallpb.StartEnvironmentMoveRequest, detach bool) error {
-	c, err := a.Connect()
+func startMove(ctx context.Context, env *app, r *forestallpb.StartEnvironmentMoveRequest, detach bool) error {
+	c, err := env.Connect()
 	if err != nil {
 		return err
 	}
@@ -62,7 +62,7 @@ func (a *app) startMove(ctx context.Context, r *forestallpb.StartEnvironmentMove
 	start := func(dry bool) (m *forestallpb.EnvironmentMove, err error) {
 		request := proto.CloneOf(r)
 		request.ValidateOnly, request.RequestId = dry, rand.Text()
-		err = a.WithTimeout(ctx, func(ctx context.Context) error {
+		err = env.WithTimeout(ctx, func(ctx context.Context) error {
 			response, err := c.Moves().StartEnvironmentMove(ctx, request)
 			m = response.GetMove()
 			return err
@@ -72,35 +72,35 @@ func (a *app) startMove(ctx context.Context, r *forestallpb.StartEnvironmentMove
 		}
 		return m, err
 	}
-	if !r.GetValidateOnly() && !a.Yes && a.Interactive {
+	if !r.GetValidateOnly() && !env.Yes && env.Interactive {
 		plan, err := start(true)
 		if err != nil {
 			return err
 		}
-		drawMove(a.Err, plan)
+		drawMove(env.Err, plan)
 	}
 	if !r.GetValidateOnly() {
-		if err := a.Confirm(fmt.Sprintf("start the %s of environment %s", r.GetKind(), r.GetEnvironment())); err != nil {
+		if err := env.Confirm(fmt.Sprintf("start the %s of environment %s", r.GetKind(), r.GetEnvironment())); err != nil {
 			return err
 		}
 	}
 	m, err := start(r.GetValidateOnly())
 	if err == nil && !r.GetValidateOnly() && !detach {
 		for _, warning := range m.GetWarnings() {
-			fmt.Fprintln(a.Err, "warning: "+warning)
+			fmt.Fprintln(env.Err, "warning: "+warning)
 		}
-		m, err = a.awaitMove(ctx, c, r.GetEnvironment(), m.GetId())
+		m, err = awaitMove(ctx, env, c, r.GetEnvironment(), m.GetId())
 	}
 	if err != nil {
 		return err
 	}
-	return cmp.Or(a.showMove(m), moveError(m))
+	return cmp.Or(showMove(env, m), moveError(m))
 }
 
 // awaitMove waits for the end of a move, and prints each change of a group's state to stderr.
-func (a *app) awaitMove(ctx context.Context, c *client.Client, environment, id string) (m *forestallpb.EnvironmentMove, err error) {
+func awaitMove(ctx context.Context, env *app, c *client.Client, environment, id string) (m *forestallpb.EnvironmentMove, err error) {
 	printed := map[string]string{}
-	err = a.Poll(ctx, a.WaitLimit, progressEvery, "the move of environment "+environment+" has not finished", func(ctx context.Context) (progress, error) {
+	err = env.Poll(ctx, env.WaitLimit, progressEvery, "the move of environment "+environment+" has not finished", func(ctx context.Context) (progress, error) {
 		r, err := c.Moves().GetEnvironmentMove(ctx, &forestallpb.GetEnvironmentMoveRequest{Environment: environment, Id: id})
 		if err != nil {
 			return progress{}, err
@@ -113,7 +113,7 @@ func (a *app) awaitMove(ctx context.Context, c *client.Client, environment, id s
 			line := escapeControls(fmt.Sprintf("%s: %s: %s", g.GetGroup(), g.GetState(), g.GetDetail()), "")
 			if printed[g.GetGroup()] != g.GetState() && g.GetState() != "pending" {
 				printed[g.GetGroup()] = g.GetState()
-				fmt.Fprintln(a.Err, line)
+				fmt.Fprintln(env.Err, line)
 			}
 			if g.GetState() == "moving" {
 				waiting = cmp.Or(waiting, "; "+line)
@@ -158,8 +158,8 @@ func moveCounts(m *forestallpb.EnvironmentMove) string {
 	return done + when(count["blocked"] > 0, fmt.Sprintf(", %d blocked", count["blocked"]))
 }
 
-func (a *app) showMove(m *forestallpb.EnvironmentMove) error {
-	return a.Show(m, func(w io.Writer) { drawMove(w, m) })
+func showMove(env *app, m *forestallpb.EnvironmentMove) error {
+	return env.Show(m, func(w io.Writer) { drawMove(w, m) })
 }
 
 func drawMove(w io.Writer, m *forestallpb.EnvironmentMove) {
@@ -188,7 +188,7 @@ func drawMove(w io.Writer, m *forestallpb.EnvironmentMove) {
 	table(w, header, rows)
 }
 
-func (a *app) environmentReport() *cobra.Command {
+func environmentReportCommand(env *app) *cobra.Command {
 	var watch bool
 	c := &cobra.Command{
 		Use: "report ENVIRONMENT [ID]", Short: "Show the progress or the report of an environment's failover or failback", Args: cobra.RangeArgs(1, 2),
@@ -196,37 +196,37 @@ func (a *app) environmentReport() *cobra.Command {
 		Example: "  forestall environment report east --watch\n  forestall environment report east -o json",
 	}
 	c.Flags().BoolVarP(&watch, "watch", "w", false, "show the progress until the move ends, and exit as the command that started it")
-	a.AddConsistencyFlag(c)
+	env.AddConsistencyFlag(c)
 	c.RunE = func(cmd *cobra.Command, args []string) error {
 		id := append(args, "latest")[1]
-		return a.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
+		return env.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
 			if watch {
-				m, err := a.awaitMove(cmd.Context(), c, args[0], id)
+				m, err := awaitMove(cmd.Context(), env, c, args[0], id)
 				if err != nil {
 					return err
 				}
-				return cmp.Or(a.showMove(m), moveError(m))
+				return cmp.Or(showMove(env, m), moveError(m))
 			}
-			r, err := c.Moves().GetEnvironmentMove(ctx, &forestallpb.GetEnvironmentMoveRequest{Environment: args[0], Id: id, Consistency: a.Consistency})
+			r, err := c.Moves().GetEnvironmentMove(ctx, &forestallpb.GetEnvironmentMoveRequest{Environment: args[0], Id: id, Consistency: env.Consistency})
 			if err != nil {
 				return err
 			}
-			return a.showMove(r.GetMove())
+			return showMove(env, r.GetMove())
 		})
 	}
 	return c
 }
 
-func (a *app) environmentMoveList() *cobra.Command {
+func environmentMoveListCommand(env *app) *cobra.Command {
 	c := &cobra.Command{Use: "moves [ENVIRONMENT]", Short: "List the stored failovers and failbacks of environments", Args: cobra.MaximumNArgs(1), Example: "  forestall environment moves"}
-	a.AddConsistencyFlag(c)
+	env.AddConsistencyFlag(c)
 	c.RunE = func(cmd *cobra.Command, args []string) error {
-		return a.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
-			r, err := c.Moves().ListEnvironmentMoves(ctx, &forestallpb.ListEnvironmentMovesRequest{Environment: strings.Join(args, ""), Consistency: a.Consistency})
+		return env.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
+			r, err := c.Moves().ListEnvironmentMoves(ctx, &forestallpb.ListEnvironmentMovesRequest{Environment: strings.Join(args, ""), Consistency: env.Consistency})
 			if err != nil {
 				return err
 			}
-			return a.Show(r, func(w io.Writer) { drawMoves(w, r.GetMoves()) })
+			return env.Show(r, func(w io.Writer) { drawMoves(w, r.GetMoves()) })
 		})
 	}
 	return c
@@ -242,15 +242,15 @@ func drawMoves(w io.Writer, moves []*forestallpb.EnvironmentMove) {
 
 // drawCurrentMoves adds the running moves and the evacuated environments to a status. It omits
 // them if they cannot be read, as from an older server.
-func (a *app) drawCurrentMoves(ctx context.Context, w io.Writer, c *client.Client) {
-	r, _ := c.Moves().ListEnvironmentMoves(ctx, &forestallpb.ListEnvironmentMovesRequest{Consistency: a.Consistency})
+func drawCurrentMoves(ctx context.Context, env *app, w io.Writer, c *client.Client) {
+	r, _ := c.Moves().ListEnvironmentMoves(ctx, &forestallpb.ListEnvironmentMovesRequest{Consistency: env.Consistency})
 	if current := slices.DeleteFunc(r.GetMoves(), func(m *forestallpb.EnvironmentMove) bool { return !moveRuns(m) && !m.GetEvacuated() }); len(current) > 0 {
 		fmt.Fprintln(w, "\nenvironment moves")
 		drawMoves(w, current)
 	}
 }
 
-func (a *app) environmentCancel() *cobra.Command {
+func environmentCancelCommand(env *app) *cobra.Command {
 	r := &forestallpb.CancelEnvironmentMoveRequest{}
 	c := &cobra.Command{
 		Use: "cancel ENVIRONMENT", Short: "Stop an environment's failover or failback", Args: cobra.ExactArgs(1), Example: "  forestall environment cancel east",
@@ -260,16 +260,16 @@ where they are. The command also ends the evacuation that a failover leaves, so 
 	c.Flags().StringVar(&r.Reason, "reason", "manual request", "reason to record in the audit log")
 	c.RunE = func(cmd *cobra.Command, args []string) error {
 		r.Environment, r.RequestId = args[0], rand.Text()
-		return a.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
+		return env.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
 			response, err := c.Moves().CancelEnvironmentMove(ctx, r)
 			if err != nil {
 				return err
 			}
-			m, err := a.awaitMove(cmd.Context(), c, args[0], response.GetMove().GetId())
+			m, err := awaitMove(cmd.Context(), env, c, args[0], response.GetMove().GetId())
 			if err != nil {
 				return err
 			}
-			return a.showMove(m)
+			return showMove(env, m)
 		})
 	}
 	return c

@@ -17,7 +17,7 @@ import (
 	"github.com/forestall/forestall/internal/spec/conf"
 )
 
-func (a *app) explain() *cobra.Command {
+func explainCommand(env *app) *cobra.Command {
 	c := &cobra.Command{
 		Use: "explain GROUP|DECISION", Short: "Explain why Forestall is acting on a group, or why it is not", Example: "  forestall explain shop\n  forestall explain shop --verbose", Args: cobra.ExactArgs(1),
 		Long: "For a group, the first line is the most important fact now: a running operation, what blocks a recovery, or why\nthe group is unprotected. The planner's decision follows, with each guard's value, requirement and remedy.\nThe command also replays the decision from its stored inputs to verify that it is reproducible.\n\n" +
@@ -25,18 +25,18 @@ func (a *app) explain() *cobra.Command {
 	}
 	verbose := c.Flags().BoolP("verbose", "v", false, "show the decision, scores and recent operations even if the group needs no attention")
 	c.RunE = func(cmd *cobra.Command, args []string) error {
-		return a.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
+		return env.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
 			r, err := c.Explain(ctx, &forestallpb.ExplainRequest{Subject: args[0]})
 			if err != nil {
 				return err
 			}
 			var now situation
-			if a.Output == "table" && r.GetDecision().GetGroup() == args[0] { // JSON and YAML have these facts in group describe
+			if env.Output == "table" && r.GetDecision().GetGroup() == args[0] { // JSON and YAML have these facts in group describe
 				if now, err = readSituation(ctx, c, args[0]); err != nil {
 					return err
 				}
 			}
-			return a.Show(r, func(w io.Writer) {
+			return env.Show(r, func(w io.Writer) {
 				if now.plan != nil {
 					fact, remedy := headline(now.group.GetGroup(), now.plan, now.running)
 					fmt.Fprintln(w, fact+when(remedy != "", "\nto fix: "+remedy))
@@ -46,7 +46,7 @@ func (a *app) explain() *cobra.Command {
 					}
 					fmt.Fprintln(w)
 				}
-				drawExplanation(w, a.Style(), r)
+				drawExplanation(w, env.Style(), r)
 				drawRemedies(w, now.group.GetGroup())
 				drawLately(w, now.group)
 			})
@@ -309,7 +309,7 @@ func stale(s *forestallpb.FailureScore) string {
 	return "STALE for " + short(s.GetAge().AsDuration().Truncate(time.Second))
 }
 
-func (a *app) plan() *cobra.Command {
+func planCommand(env *app) *cobra.Command {
 	var file string
 	c := &cobra.Command{
 		Use: "plan [GROUP]", Short: "Show what the planner would do now, optionally with a modified spec", Example: "  forestall plan shop -f shop-new.yaml", Args: cobra.MaximumNArgs(1),
@@ -330,7 +330,7 @@ changes the cluster:
 			r.Group = args[0]
 		}
 		if file != "" {
-			data, err := a.ReadFile(file)
+			data, err := env.ReadFile(file)
 			if err != nil {
 				return err
 			}
@@ -346,17 +346,17 @@ changes the cluster:
 			}
 			r.Group = string(spec.ID)
 		}
-		return a.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
+		return env.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
 			p, err := c.Plan(ctx, r)
 			if err != nil {
 				return err
 			}
-			return a.Show(p, func(w io.Writer) {
+			return env.Show(p, func(w io.Writer) {
 				for i, d := range p.GetDecisions() {
 					if i > 0 {
 						fmt.Fprintln(w)
 					}
-					drawDecision(w, a.Style(), d)
+					drawDecision(w, env.Style(), d)
 				}
 			})
 		})

@@ -73,17 +73,17 @@ type unreached struct {
 func (e unreached) Unwrap() error { return e.cause }
 
 // describeTransportError makes one line of what happened when no server answered.
-func (a *app) describeTransportError(err error) error {
+func (env *app) describeTransportError(err error) error {
 	e, ok := errors.AsType[*convert.Error](err)
 	if !ok || e.Reason != "" {
 		return err
 	}
-	servers := strings.Join(a.connected.Addresses, ", ")
+	servers := strings.Join(env.connected.Addresses, ", ")
 	switch e.Status.Code() {
 	case codes.Unavailable:
 		return unreached{fmt.Errorf("cannot reach a server at %s: %s", servers, bare(e.Error())), e}
 	case codes.DeadlineExceeded:
-		return unreached{fmt.Errorf("no response within %s from %s", a.Timeout, servers), e}
+		return unreached{fmt.Errorf("no response within %s from %s", env.Timeout, servers), e}
 	}
 	return err
 }
@@ -206,15 +206,15 @@ func retrying(err error) string {
 }
 
 // Confirm asks before what disturbs or deletes. Where nobody can answer, --yes must.
-func (a *app) Confirm(what string) error {
-	if a.Yes {
+func (env *app) Confirm(what string) error {
+	if env.Yes {
 		return nil
 	}
-	if !a.Interactive {
+	if !env.Interactive {
 		return usagef("%s: add --yes to confirm without a terminal", what)
 	}
-	fmt.Fprintf(a.Err, "%s? [y/N] ", what)
-	line, err := bufio.NewReader(a.In).ReadString('\n')
+	fmt.Fprintf(env.Err, "%s? [y/N] ", what)
+	line, err := bufio.NewReader(env.In).ReadString('\n')
 	if err != nil && line == "" {
 		return fmt.Errorf("read the confirmation: %w", err)
 	}

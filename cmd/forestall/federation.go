@@ -21,27 +21,27 @@ const (
 	roleNames = "none, viewer, operator, approver or admin"
 )
 
-func (a *app) federation() *cobra.Command {
+func federationCommand(env *app) *cobra.Command {
 	return noun("federation", "Join clusters in different datacenters, and show their status",
 		"  forestall federation token west --share main\n  forestall federation join TOKEN --servers 10.0.1.1:7501 --share main\n  forestall federation status",
-		a.federationStatus(), a.federationToken(), a.federationJoin(), a.federationGrant(), a.federationLeave(), a.federationRecover())
+		federationStatusCommand(env), federationTokenCommand(env), federationJoinCommand(env), federationGrantCommand(env), federationLeaveCommand(env), federationRecoverCommand(env))
 }
 
 // federate makes one call to the Federation service, and prints its response or the text.
-func (a *app) federate(cmd *cobra.Command, call func(context.Context, forestallpb.FederationClient) (proto.Message, string, error)) error {
-	return a.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
+func federate(env *app, cmd *cobra.Command, call func(context.Context, forestallpb.FederationClient) (proto.Message, string, error)) error {
+	return env.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
 		r, text, err := call(ctx, c.Federation())
 		if err != nil {
 			return err
 		}
-		return a.Show(r, func(w io.Writer) { fmt.Fprintln(w, strings.TrimRight(text, "\n")) })
+		return env.Show(r, func(w io.Writer) { fmt.Fprintln(w, strings.TrimRight(text, "\n")) })
 	})
 }
 
-func (a *app) federationStatus() *cobra.Command {
+func federationStatusCommand(env *app) *cobra.Command {
 	c := &cobra.Command{Use: "status", Short: "Show the datacenters, and the owner and RPO of each cross-site group", Example: "  forestall federation status"}
 	c.RunE = func(cmd *cobra.Command, _ []string) error {
-		return a.federate(cmd, func(ctx context.Context, f forestallpb.FederationClient) (proto.Message, string, error) {
+		return federate(env, cmd, func(ctx context.Context, f forestallpb.FederationClient) (proto.Message, string, error) {
 			r, err := f.GetFederation(ctx, &forestallpb.GetFederationRequest{})
 			return r, drawFederation(r), err
 		})
@@ -83,7 +83,7 @@ func drawFederation(r *forestallpb.GetFederationResponse) string {
 	return w.String()
 }
 
-func (a *app) federationToken() *cobra.Command {
+func federationTokenCommand(env *app) *cobra.Command {
 	var r forestallpb.CreateFederationTokenRequest
 	c := &cobra.Command{
 		Use: "token NAME", Short: "Create a single-use token for the named cluster or witness", Args: cobra.ExactArgs(1),
@@ -94,10 +94,10 @@ func (a *app) federationToken() *cobra.Command {
 	ttl := c.Flags().Duration("ttl", time.Hour, "how long the token is valid")
 	c.RunE = func(cmd *cobra.Command, args []string) error {
 		r.Datacenter, r.Ttl = args[0], durationpb.New(*ttl)
-		return a.federate(cmd, func(ctx context.Context, f forestallpb.FederationClient) (proto.Message, string, error) {
+		return federate(env, cmd, func(ctx context.Context, f forestallpb.FederationClient) (proto.Message, string, error) {
 			out, err := f.CreateFederationToken(ctx, &r)
 			if err == nil {
-				fmt.Fprintf(a.Err, "in %s, run: forestall federation join TOKEN --servers %s --share ENVIRONMENT\nfor a witness, set join_token and servers in its configuration\n", args[0], strings.Join(out.GetServers(), ","))
+				fmt.Fprintf(env.Err, "in %s, run: forestall federation join TOKEN --servers %s --share ENVIRONMENT\nfor a witness, set join_token and servers in its configuration\n", args[0], strings.Join(out.GetServers(), ","))
 			}
 			return out, out.GetSecret(), err
 		})
@@ -105,7 +105,7 @@ func (a *app) federationToken() *cobra.Command {
 	return c
 }
 
-func (a *app) federationJoin() *cobra.Command {
+func federationJoinCommand(env *app) *cobra.Command {
 	var r forestallpb.JoinFederationRequest
 	c := &cobra.Command{
 		Use: "join SECRET", Short: "Join the federation that issued a token", Args: cobra.ExactArgs(1),
@@ -116,7 +116,7 @@ func (a *app) federationJoin() *cobra.Command {
 	c.Flags().StringSliceVar(&r.Share, "share", nil, shareHelp)
 	c.RunE = func(cmd *cobra.Command, args []string) error {
 		r.Token = args[0]
-		return a.federate(cmd, func(ctx context.Context, f forestallpb.FederationClient) (proto.Message, string, error) {
+		return federate(env, cmd, func(ctx context.Context, f forestallpb.FederationClient) (proto.Message, string, error) {
 			out, err := f.JoinFederation(ctx, &r)
 			return out, "joined; the members are " + strings.Join(out.GetDatacenters(), ", "), err
 		})
@@ -124,7 +124,7 @@ func (a *app) federationJoin() *cobra.Command {
 	return c
 }
 
-func (a *app) federationGrant() *cobra.Command {
+func federationGrantCommand(env *app) *cobra.Command {
 	var r forestallpb.GrantFederationRequest
 	c := &cobra.Command{
 		Use: "grant [DATACENTER]", Short: "Change what other datacenters may do in this one", Args: cobra.MaximumNArgs(1),
@@ -137,7 +137,7 @@ func (a *app) federationGrant() *cobra.Command {
 		if r.Datacenter = strings.Join(args, ""); r.Access == "" && len(r.Share)+len(r.Unshare) == 0 {
 			return usagef("give --access, --share or --unshare")
 		}
-		return a.federate(cmd, func(ctx context.Context, f forestallpb.FederationClient) (proto.Message, string, error) {
+		return federate(env, cmd, func(ctx context.Context, f forestallpb.FederationClient) (proto.Message, string, error) {
 			out, err := f.GrantFederation(ctx, &r)
 			return out, "rights changed", err
 		})
@@ -145,7 +145,7 @@ func (a *app) federationGrant() *cobra.Command {
 	return c
 }
 
-func (a *app) federationLeave() *cobra.Command {
+func federationLeaveCommand(env *app) *cobra.Command {
 	var r forestallpb.LeaveFederationRequest
 	c := &cobra.Command{
 		Use: "leave [DATACENTER]", Short: "Remove this datacenter, or the named one, from the federation", Args: cobra.MaximumNArgs(1),
@@ -155,10 +155,10 @@ func (a *app) federationLeave() *cobra.Command {
 	c.RunE = func(cmd *cobra.Command, args []string) error {
 		r.Datacenter = strings.Join(args, "")
 		name := cmp.Or(r.Datacenter, "this datacenter")
-		if err := a.Confirm("remove " + name + " from the federation" + when(r.Force, " (this can cause split brain if another site still runs its cross-site groups)")); err != nil {
+		if err := env.Confirm("remove " + name + " from the federation" + when(r.Force, " (this can cause split brain if another site still runs its cross-site groups)")); err != nil {
 			return err
 		}
-		return a.federate(cmd, func(ctx context.Context, f forestallpb.FederationClient) (proto.Message, string, error) {
+		return federate(env, cmd, func(ctx context.Context, f forestallpb.FederationClient) (proto.Message, string, error) {
 			out, err := f.LeaveFederation(ctx, &r)
 			return out, name + " has left the federation", err
 		})
@@ -166,7 +166,7 @@ func (a *app) federationLeave() *cobra.Command {
 	return c
 }
 
-func (a *app) federationRecover() *cobra.Command {
+func federationRecoverCommand(env *app) *cobra.Command {
 	var r forestallpb.RecoverFederationRequest
 	c := &cobra.Command{
 		Use: "recover", Short: "Continue without a lost datacenter, or rebuild a lost federation log",
@@ -184,10 +184,10 @@ func (a *app) federationRecover() *cobra.Command {
 			action = "discard any remaining copy of the federation log, and rebuild it from the nodes' reports"
 			done = "the federation log is being rebuilt; for the next step, run: forestall federation status"
 		}
-		if err := a.Confirm(action); err != nil {
+		if err := env.Confirm(action); err != nil {
 			return err
 		}
-		return a.federate(cmd, func(ctx context.Context, f forestallpb.FederationClient) (proto.Message, string, error) {
+		return federate(env, cmd, func(ctx context.Context, f forestallpb.FederationClient) (proto.Message, string, error) {
 			out, err := f.RecoverFederation(ctx, &r)
 			return out, done, err
 		})

@@ -24,7 +24,7 @@ const (
 	sparkWidth   = 24
 )
 
-func (a *app) forecast() *cobra.Command {
+func forecastCommand(env *app) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "forecast [GROUP]", Short: "Show what will run out, when, and what Forestall plans to do", Args: cobra.MaximumNArgs(1),
 		Long: "List the disks, memory and other series that are forecast to reach their limit or are nearly full, with the plan for each.\n" +
@@ -33,7 +33,7 @@ func (a *app) forecast() *cobra.Command {
 	}
 	all := cmd.Flags().Bool("all", false, "list the fullest series of every resource and node")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		return a.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
+		return env.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
 			r, err := listForecasts(ctx, c, &forestallpb.ListForecastsRequest{Group: cmp.Or(args...), All: *all})
 			if err != nil {
 				return err
@@ -46,7 +46,7 @@ func (a *app) forecast() *cobra.Command {
 				}
 				shown = more.GetForecasts()
 			}
-			return a.Show(r, func(w io.Writer) { drawForecasts(w, shown, time.Now()) })
+			return env.Show(r, func(w io.Writer) { drawForecasts(w, shown, time.Now()) })
 		})
 	}
 	return cmd

@@ -21,20 +21,20 @@ import (
 	"github.com/forestall/forestall/internal/spec/specdiff"
 )
 
-func (a *app) group() *cobra.Command {
+func groupCommand(env *app) *cobra.Command {
 	return noun("group", "Configure, inspect and move availability groups", "  forestall group list",
-		a.groupList(), a.groupDescribe(), a.groupHistory(), a.groupApply(), a.groupDelete(), a.groupRelease(), a.groupAccept(), olderForm(a.explain(), "explain"),
-		a.start("switchover", "Move a working group to a standby without data loss", "--to shop-west-1", true),
-		a.start("failover", "Fence the active instance and promote a standby", "--to shop-west-1", true),
-		a.start("failback", "Move a group back to its home environment", "", true),
-		a.start("drill", "Test a standby by starting a temporary copy of it", "", false),
-		a.groupRestart(),
-		a.groupMigrate(),
-		a.groupRemedy(),
-		a.redirect(),
+		groupListCommand(env), groupDescribeCommand(env), groupHistoryCommand(env), groupApplyCommand(env), groupDeleteCommand(env), groupReleaseCommand(env), groupAcceptCommand(env), olderForm(explainCommand(env), "explain"),
+		startCommand(env, "switchover", "Move a working group to a standby without data loss", "--to shop-west-1", true),
+		startCommand(env, "failover", "Fence the active instance and promote a standby", "--to shop-west-1", true),
+		startCommand(env, "failback", "Move a group back to its home environment", "", true),
+		startCommand(env, "drill", "Test a standby by starting a temporary copy of it", "", false),
+		groupRestartCommand(env),
+		groupMigrateCommand(env),
+		groupRemedyCommand(env),
+		redirectCommand(env),
 		noun("standby", "Add or remove standbys manually", "  forestall group standby add shop --environment west",
-			a.start("add", "Provision an additional standby", "--environment west", false),
-			a.standbyRemove()),
+			startCommand(env, "add", "Provision an additional standby", "--environment west", false),
+			standbyRemoveCommand(env)),
 	)
 }
 
@@ -51,9 +51,9 @@ func asks(kind, group string) string {
 	return "forestall group " + kind + " " + group
 }
 
-// standbyRemove takes the standby as an argument too: it is what is removed.
-func (a *app) standbyRemove() *cobra.Command {
-	c := a.start("remove", "Stop a standby and remove it", "shop-west-1", true)
+// standbyRemoveCommand takes the standby as an argument too: it is what is removed.
+func standbyRemoveCommand(env *app) *cobra.Command {
+	c := startCommand(env, "remove", "Stop a standby and remove it", "shop-west-1", true)
 	c.Use, c.Args = "remove GROUP [RESOURCE]", cobra.RangeArgs(1, 2)
 	start := c.RunE
 	c.RunE = func(cmd *cobra.Command, args []string) error {
@@ -70,27 +70,27 @@ func (a *app) standbyRemove() *cobra.Command {
 	return c
 }
 
-func (a *app) groupList() *cobra.Command {
+func groupListCommand(env *app) *cobra.Command {
 	var watch bool
 	c := &cobra.Command{Use: "list", Short: "List groups with their state, protection and highest Failure Score", Example: "  forestall group list --watch"}
 	c.Flags().BoolVarP(&watch, "watch", "w", false, "keep running and refresh on every change")
-	a.AddConsistencyFlag(c)
+	env.AddConsistencyFlag(c)
 	c.RunE = func(cmd *cobra.Command, _ []string) error {
-		return a.Watch(cmd.Context(), watch, "", func(ctx context.Context, c *client.Client) error {
+		return env.Watch(cmd.Context(), watch, "", func(ctx context.Context, c *client.Client) error {
 			all := &forestallpb.ListGroupsResponse{}
 			err := pages(func(token string) (string, error) {
-				r, err := c.ListGroups(ctx, &forestallpb.ListGroupsRequest{PageToken: token, Consistency: a.Consistency})
+				r, err := c.ListGroups(ctx, &forestallpb.ListGroupsRequest{PageToken: token, Consistency: env.Consistency})
 				all.Groups, all.Index = append(all.Groups, r.GetGroups()...), r.GetIndex()
 				return r.GetNextPageToken(), err
 			})
 			if err != nil {
 				return err
 			}
-			holds, err := a.holds(ctx, c)
+			holds, err := currentHolds(ctx, env, c)
 			if err != nil {
 				return err
 			}
-			return a.Show(all, func(w io.Writer) {
+			return env.Show(all, func(w io.Writer) {
 				var rows [][]string
 				for _, g := range all.GetGroups() {
 					rows = append(rows, append(groupRow(g), groupNotes(g, holds)))
@@ -192,24 +192,24 @@ func scoreOf(g *forestallpb.Group, resource string) *forestallpb.FailureScore {
 	return nil
 }
 
-func (a *app) groupDescribe() *cobra.Command {
+func groupDescribeCommand(env *app) *cobra.Command {
 	var watch bool
 	c := &cobra.Command{Use: "describe GROUP", Short: "Show a group's protection, resources, replication, pending changes and route", Example: "  forestall group describe shop --watch", Args: cobra.ExactArgs(1)}
 	c.Flags().BoolVarP(&watch, "watch", "w", false, "keep running and refresh on every change")
-	a.AddConsistencyFlag(c)
+	env.AddConsistencyFlag(c)
 	c.RunE = func(cmd *cobra.Command, args []string) error {
-		return a.Watch(cmd.Context(), watch, args[0], func(ctx context.Context, c *client.Client) error {
-			r, err := c.GetGroup(ctx, &forestallpb.GetGroupRequest{Id: args[0], Consistency: a.Consistency})
+		return env.Watch(cmd.Context(), watch, args[0], func(ctx context.Context, c *client.Client) error {
+			r, err := c.GetGroup(ctx, &forestallpb.GetGroupRequest{Id: args[0], Consistency: env.Consistency})
 			if err != nil {
 				return err
 			}
-			holds, err := a.holds(ctx, c)
+			holds, err := currentHolds(ctx, env, c)
 			if err != nil {
 				return err
 			}
-			return a.Show(r, func(w io.Writer) {
-				drawGroup(w, a.Style(), r, groupHolds(r.GetGroup(), holds))
-				drawWatched(w, a.groupWatched(ctx, c, r.GetGroup()))
+			return env.Show(r, func(w io.Writer) {
+				drawGroup(w, env.Style(), r, groupHolds(r.GetGroup(), holds))
+				drawWatched(w, groupWatched(ctx, env, c, r.GetGroup()))
 			})
 		})
 	}
@@ -353,7 +353,7 @@ func (o *order) AddCommonFlags(c *cobra.Command) {
 	f.BoolVar(&o.Detach, "detach", false, "return without waiting for completion")
 }
 
-func (a *app) start(verb, short, example string, disturbs bool) *cobra.Command {
+func startCommand(env *app, verb, short, example string, disturbs bool) *cobra.Command {
 	var o order
 	c := &cobra.Command{Use: verb + " GROUP", Short: short, Args: cobra.ExactArgs(1)}
 	noun := "group "
@@ -370,12 +370,12 @@ func (a *app) start(verb, short, example string, disturbs bool) *cobra.Command {
 		c.Flags().BoolVar(&o.Alone, "alone", false, "do not move the groups that are linked to this one by depends_on")
 	}
 	c.RunE = func(cmd *cobra.Command, args []string) error {
-		return a.begin(cmd.Context(), o, disturbs, &forestallpb.StartOperationRequest{Group: args[0], Kind: cmp.Or(kinds[verb], verb), Alone: o.Alone})
+		return begin(cmd.Context(), env, o, disturbs, &forestallpb.StartOperationRequest{Group: args[0], Kind: cmp.Or(kinds[verb], verb), Alone: o.Alone})
 	}
 	return c
 }
 
-func (a *app) redirect() *cobra.Command {
+func redirectCommand(env *app) *cobra.Command {
 	var o order
 	c := &cobra.Command{
 		Use: "redirect GROUP RESOURCE=PERCENT...", Short: "Set a route's traffic weights manually", Example: "  forestall group redirect shop shop-east-1=75 shop-west-1=25",
@@ -392,13 +392,13 @@ func (a *app) redirect() *cobra.Command {
 			}
 			weights[id] = int32(n)
 		}
-		return a.begin(cmd.Context(), o, true, &forestallpb.StartOperationRequest{Group: args[0], Kind: "redirect", Weights: weights})
+		return begin(cmd.Context(), env, o, true, &forestallpb.StartOperationRequest{Group: args[0], Kind: "redirect", Weights: weights})
 	}
 	return c
 }
 
 // begin starts an operation and stays with it to its end.
-func (a *app) begin(ctx context.Context, o order, disturbs bool, r *forestallpb.StartOperationRequest) error {
+func begin(ctx context.Context, env *app, o order, disturbs bool, r *forestallpb.StartOperationRequest) error {
 	r.Source, r.Destination, r.Environment, r.Reason, r.ValidateOnly, r.RequestId = o.From, o.To, o.Environment, o.Reason, o.DryRun, rand.Text()
 	r.AcceptDataLoss, r.PoweredOff = o.AcceptDataLoss, o.PoweredOff
 	if r.GetKind() == string(forestall.Migrate) {
@@ -407,21 +407,21 @@ func (a *app) begin(ctx context.Context, o order, disturbs bool, r *forestallpb.
 	if r.GetKind() == string(forestall.Deprovision) { // what it acts on is its destination
 		r.Source, r.Destination = "", cmp.Or(o.From, o.To)
 	}
-	c, err := a.Connect()
+	c, err := env.Connect()
 	if err != nil {
 		return err
 	}
 	defer c.Close()
-	if disturbs && !o.DryRun && !a.Yes {
-		if err := a.weigh(ctx, c, o, r); err != nil {
+	if disturbs && !o.DryRun && !env.Yes {
+		if err := weigh(ctx, env, c, o, r); err != nil {
 			return err
 		}
-		if err := a.Confirm(cmp.Or(o.Question, fmt.Sprintf("start a %s of group %s", r.GetKind(), r.GetGroup()))); err != nil {
+		if err := env.Confirm(cmp.Or(o.Question, fmt.Sprintf("start a %s of group %s", r.GetKind(), r.GetGroup()))); err != nil {
 			return err
 		}
 	}
 	var answer *forestallpb.StartOperationResponse
-	err = a.WithTimeout(ctx, func(ctx context.Context) (err error) {
+	err = env.WithTimeout(ctx, func(ctx context.Context) (err error) {
 		answer, err = c.StartOperation(ctx, r)
 		return err
 	})
@@ -432,9 +432,9 @@ func (a *app) begin(ctx context.Context, o order, disturbs bool, r *forestallpb.
 		return err
 	}
 	if o.DryRun {
-		if err := a.Show(answer, func(w io.Writer) {
+		if err := env.Show(answer, func(w io.Writer) {
 			if d := answer.GetDecision(); d != nil {
-				drawDecision(w, a.Style(), d)
+				drawDecision(w, env.Style(), d)
 			}
 			fmt.Fprintln(w, "dry run: nothing was started")
 		}); err != nil || answer.GetRefusal() == "" {
@@ -443,22 +443,22 @@ func (a *app) begin(ctx context.Context, o order, disturbs bool, r *forestallpb.
 		return vetoed(answer.GetRefusal())
 	}
 	if o.Detach || answer.GetOperation().GetState() == "awaiting_approval" {
-		return a.Show(answer, func(w io.Writer) { drawOperation(w, answer.GetOperation()) })
+		return env.Show(answer, func(w io.Writer) { drawOperation(w, answer.GetOperation()) })
 	}
-	if err := a.attach(ctx, c, answer.GetOperation().GetId()); err != nil {
+	if err := attach(ctx, env, c, answer.GetOperation().GetId()); err != nil {
 		return err
 	}
-	a.tellUnit(ctx, c, r.GetGroup())
+	tellUnit(ctx, env, c, r.GetGroup())
 	return nil
 }
 
 // tellUnit says who follows a group that has moved. What cannot be read is left
 // out: the order itself was carried out.
-func (a *app) tellUnit(ctx context.Context, c *client.Client, group string) {
-	_ = a.WithTimeout(ctx, func(ctx context.Context) error {
+func tellUnit(ctx context.Context, env *app, c *client.Client, group string) {
+	_ = env.WithTimeout(ctx, func(ctx context.Context) error {
 		r, err := c.GetGroup(ctx, &forestallpb.GetGroupRequest{Id: group})
 		if m := r.GetGroup().GetUnitMove(); m != nil {
-			fmt.Fprintf(a.Err, "the dependent groups (%s) are moving to %s; to watch: forestall group describe %s --watch\n", strings.Join(r.GetGroup().GetUnit(), ", "), m.GetTo(), group)
+			fmt.Fprintf(env.Err, "the dependent groups (%s) are moving to %s; to watch: forestall group describe %s --watch\n", strings.Join(r.GetGroup().GetUnit(), ", "), m.GetTo(), group)
 		}
 		return err
 	})
@@ -466,14 +466,14 @@ func (a *app) tellUnit(ctx context.Context, c *client.Client, group string) {
 
 // weigh tells a person, before they are asked, which guards their order would
 // override; one that would be refused needs no question.
-func (a *app) weigh(ctx context.Context, c *client.Client, o order, r *forestallpb.StartOperationRequest) error {
-	if !a.Interactive {
+func weigh(ctx context.Context, env *app, c *client.Client, o order, r *forestallpb.StartOperationRequest) error {
+	if !env.Interactive {
 		return nil
 	}
 	try := proto.CloneOf(r)
 	try.ValidateOnly, try.RequestId = true, rand.Text()
 	var answer *forestallpb.StartOperationResponse
-	if err := a.WithTimeout(ctx, func(ctx context.Context) (err error) {
+	if err := env.WithTimeout(ctx, func(ctx context.Context) (err error) {
 		answer, err = c.StartOperation(ctx, try)
 		return err
 	}); err != nil {
@@ -483,11 +483,11 @@ func (a *app) weigh(ctx context.Context, c *client.Client, o order, r *forestall
 		return withHint(vetoed(answer.GetRefusal()), o.dryRunCommand(r)+" shows every guard and how to unblock it")
 	}
 	if op := answer.GetOperation(); r.GetUndo() {
-		fmt.Fprintf(a.Err, "%s rolls back to %s, release %s\n", op.GetGroup(), op.GetDestination(), op.GetRollout().GetArtifact())
+		fmt.Fprintf(env.Err, "%s rolls back to %s, release %s\n", op.GetGroup(), op.GetDestination(), op.GetRollout().GetArtifact())
 	}
 	for _, g := range answer.GetDecision().GetGuards() {
 		if !g.GetOk() {
-			fmt.Fprintf(a.Err, "%s overrides %s: %s%s\n", a.Style().Mark(false), g.GetName(), g.GetValue(), when(g.GetLimit() != "", " (required: "+g.GetLimit()+")"))
+			fmt.Fprintf(env.Err, "%s overrides %s: %s%s\n", env.Style().Mark(false), g.GetName(), g.GetValue(), when(g.GetLimit() != "", " (required: "+g.GetLimit()+")"))
 		}
 	}
 	return nil
@@ -514,8 +514,8 @@ func (o order) dryRunCommand(r *forestallpb.StartOperationRequest) string {
 }
 
 // WithTimeout runs fn with the deadline of one call.
-func (a *app) WithTimeout(ctx context.Context, fn func(context.Context) error) error {
-	ctx, cancel := context.WithTimeout(ctx, a.Timeout)
+func (env *app) WithTimeout(ctx context.Context, fn func(context.Context) error) error {
+	ctx, cancel := context.WithTimeout(ctx, env.Timeout)
 	defer cancel()
 	return fn(ctx)
 }

@@ -128,7 +128,7 @@ func TestFederationStatusIncludesDatacenterList(t *testing.T) {
 }
 
 func TestDocumentedFormsHaveFlagsOfOlderForms(t *testing.T) {
-	root := (&app{}).root()
+	root := rootCommand(&app{})
 	for _, older := range allCommands(root) {
 		path := documentedPath(older)
 		if path == older.CommandPath() {
@@ -147,7 +147,7 @@ func TestDocumentedFormsHaveFlagsOfOlderForms(t *testing.T) {
 }
 
 func TestHelpNamesOnlyDocumentedForms(t *testing.T) {
-	all := allCommands((&app{}).root())
+	all := allCommands(rootCommand(&app{}))
 	for _, c := range all {
 		if c.Hidden || c.IsAdditionalHelpTopicCommand() {
 			continue

@@ -15,19 +15,19 @@ import (
 	"github.com/forestall/forestall/api/forestallpb"
 )
 
-func (a *app) groupHistory() *cobra.Command {
+func groupHistoryCommand(env *app) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "history GROUP", Short: "Summarize recent Failure Scores and metrics; -o json has every point", Args: cobra.ExactArgs(1),
 		Example: "  forestall group history shop --since 24h",
 	}
 	since := cmd.Flags().Duration("since", 15*time.Minute, "how far back to go, at most 24h")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		return a.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
+		return env.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
 			r, err := c.Console.GetHistory(ctx, &forestallpb.GetHistoryRequest{Group: args[0], Window: durationpb.New(*since)})
 			if err != nil {
 				return err
 			}
-			return a.Show(r, func(w io.Writer) {
+			return env.Show(r, func(w io.Writer) {
 				var rows [][]string
 				for _, s := range r.GetSeries() {
 					values := s.GetValues() // never empty

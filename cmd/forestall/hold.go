@@ -19,20 +19,20 @@ import (
 	"github.com/forestall/forestall/api/forestallpb"
 )
 
-func (a *app) automation() *cobra.Command {
+func automationCommand(env *app) *cobra.Command {
 	status := &cobra.Command{
 		Use: "status", Short: "List every pause, maintenance, kill switch and storm mode in effect", Example: "  forestall automation status",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return a.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
-				r, err := c.ListHolds(ctx, &forestallpb.ListHoldsRequest{Consistency: a.Consistency})
+			return env.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
+				r, err := c.ListHolds(ctx, &forestallpb.ListHoldsRequest{Consistency: env.Consistency})
 				if err != nil {
 					return err
 				}
-				return a.Show(r, func(w io.Writer) { drawAutomation(w, r) })
+				return env.Show(r, func(w io.Writer) { drawAutomation(w, r) })
 			})
 		},
 	}
-	a.AddConsistencyFlag(status)
+	env.AddConsistencyFlag(status)
 	c := noun("automation", "Show where automation is suspended, by whom and why", "  forestall automation status", status)
 	c.Long = `Four modes restrict automation. Manual operations work in all of them.
 
@@ -57,22 +57,22 @@ func drawAutomation(w io.Writer, r *forestallpb.ListHoldsResponse) {
 	}
 }
 
-func (a *app) maintenance() *cobra.Command {
+func maintenanceCommand(env *app) *cobra.Command {
 	return noun("maintenance", "Suspend automation and failure detection for planned work", "  forestall maintenance on node node-3 --for 2h --reason 'new disk' --drain",
-		a.setHold("maintenance", "on", "maintenance", false), a.liftHold("maintenance", "off", "maintenance"),
-		olderForm(a.setHold("maintenance", "start", "maintenance", false), "maintenance on"),
-		olderForm(a.liftHold("maintenance", "stop", "maintenance"), "maintenance off"),
-		a.holdList("maintenance", "maintenance"))
+		setHoldCommand(env, "maintenance", "on", "maintenance", false), liftHoldCommand(env, "maintenance", "off", "maintenance"),
+		olderForm(setHoldCommand(env, "maintenance", "start", "maintenance", false), "maintenance on"),
+		olderForm(liftHoldCommand(env, "maintenance", "stop", "maintenance"), "maintenance off"),
+		holdListCommand(env, "maintenance", "maintenance"))
 }
 
-func (a *app) pause() *cobra.Command {
+func pauseCommand(env *app) *cobra.Command {
 	return noun("pause", "Pause automatic operations", "  forestall pause on group shop --reason 'release'",
-		a.setHold("pause", "on", "pause", false), a.liftHold("pause", "off", "pause"), a.holdList("pause", "pause"))
+		setHoldCommand(env, "pause", "on", "pause", false), liftHoldCommand(env, "pause", "off", "pause"), holdListCommand(env, "pause", "pause"))
 }
 
-func (a *app) killSwitch() *cobra.Command {
+func killSwitchCommand(env *app) *cobra.Command {
 	return noun("kill-switch", "Stop automation and roll back running automatic operations", "  forestall kill-switch on fleet --reason 'unexpected switchovers'",
-		a.setHold("kill-switch", "on", "kill", true), a.liftHold("kill-switch", "off", "kill"), a.holdList("kill-switch", "kill"))
+		setHoldCommand(env, "kill-switch", "on", "kill", true), liftHoldCommand(env, "kill-switch", "off", "kill"), holdListCommand(env, "kill-switch", "kill"))
 }
 
 // scopes are the parts of the fleet that a hold may be about.
@@ -102,7 +102,7 @@ var does = map[string]string{
 	"kill":        "Within the scope, Forestall starts no automatic operation and rolls back running ones where possible. Manual\noperations continue; stop them with forestall operation cancel. Services and routes keep running.",
 }
 
-func (a *app) setHold(noun, verb, mode string, disturbs bool) *cobra.Command {
+func setHoldCommand(env *app, noun, verb, mode string, disturbs bool) *cobra.Command {
 	var reason string
 	var lasts time.Duration
 	var dry, drain bool
@@ -118,7 +118,7 @@ func (a *app) setHold(noun, verb, mode string, disturbs bool) *cobra.Command {
 		if reason == "" {
 			return usagef("add --reason, so that other operators know why this mode is enabled")
 		}
-		c, err := a.Connect()
+		c, err := env.Connect()
 		if err != nil {
 			return err
 		}
@@ -127,26 +127,26 @@ func (a *app) setHold(noun, verb, mode string, disturbs bool) *cobra.Command {
 		if disturbs {
 			ask = strings.TrimSpace("stop automation of "+kind+" "+name) + " and roll back its automatic operations"
 		}
-		if old := a.inForce(cmd.Context(), c, mode, kind, name); old != nil {
-			fmt.Fprintf(a.Err, "%s %s by %s %s: %s\n", replaces(dry), mode, old.GetActor(), until(old), old.GetReason())
+		if old := inForce(cmd.Context(), env, c, mode, kind, name); old != nil {
+			fmt.Fprintf(env.Err, "%s %s by %s %s: %s\n", replaces(dry), mode, old.GetActor(), until(old), old.GetReason())
 			if lasts != 0 && (old.GetUntil() == nil || time.Now().Add(lasts).Before(old.GetUntil().AsTime())) {
 				ask = cmp.Or(ask, "make the "+over(old)+" end") + " earlier, in " + short(lasts)
 			}
 		}
 		var moves []*forestallpb.StartOperationRequest
 		if drain {
-			if moves, err = a.drains(cmd.Context(), c, kind, name, reason); err != nil {
+			if moves, err = drains(cmd.Context(), env, c, kind, name, reason); err != nil {
 				return err
 			}
 			for _, m := range moves {
-				fmt.Fprintf(a.Err, "%s group %s from %s to %s\n", map[bool]string{true: "would move", false: "moves"}[dry], m.GetGroup(), m.GetSource(), m.GetDestination()+when(m.GetDestination() == "", "another node by live migration"))
+				fmt.Fprintf(env.Err, "%s group %s from %s to %s\n", map[bool]string{true: "would move", false: "moves"}[dry], m.GetGroup(), m.GetSource(), m.GetDestination()+when(m.GetDestination() == "", "another node by live migration"))
 			}
 			if len(moves) > 0 {
 				ask = cmp.Or(ask, fmt.Sprintf("move %s away from %s", counted(len(moves), "group"), strings.TrimSpace(kind+" "+name)))
 			}
 		}
 		if ask != "" && !dry {
-			if err := a.Confirm(ask); err != nil {
+			if err := env.Confirm(ask); err != nil {
 				return err
 			}
 		}
@@ -154,12 +154,12 @@ func (a *app) setHold(noun, verb, mode string, disturbs bool) *cobra.Command {
 		if lasts != 0 {
 			r.Lasts = durationpb.New(lasts)
 		}
-		if err := a.WithTimeout(cmd.Context(), func(ctx context.Context) error {
+		if err := env.WithTimeout(cmd.Context(), func(ctx context.Context) error {
 			answer, err := c.SetHold(ctx, r)
 			if err != nil {
 				return err
 			}
-			return a.Show(answer, func(w io.Writer) {
+			return env.Show(answer, func(w io.Writer) {
 				if dry {
 					fmt.Fprintln(w, over(answer.GetHold())+" would be set (dry run)")
 				}
@@ -169,24 +169,24 @@ func (a *app) setHold(noun, verb, mode string, disturbs bool) *cobra.Command {
 			return err
 		}
 		if mode != string(forestall.Maintenance) {
-			a.leaves(cmd.Context(), c, kind, name)
+			leaves(cmd.Context(), env, c, kind, name)
 		}
-		return a.move(cmd.Context(), c, moves, "maintenance is enabled; forestall maintenance on "+strings.Join(args, " ")+" --drain moves the remaining groups")
+		return runMoves(cmd.Context(), env, c, moves, "maintenance is enabled; forestall maintenance on "+strings.Join(args, " ")+" --drain moves the remaining groups")
 	}
 	return c
 }
 
 // leaves tells what a hold on the fleet or on a group does not stop: what a person began.
 // That it cannot be read is no reason to call the hold a failure.
-func (a *app) leaves(ctx context.Context, c *client.Client, scope, name string) {
+func leaves(ctx context.Context, env *app, c *client.Client, scope, name string) {
 	if scope != string(forestall.ScopeFleet) && scope != string(forestall.ScopeGroup) {
 		return
 	}
-	_ = a.WithTimeout(ctx, func(ctx context.Context) error {
+	_ = env.WithTimeout(ctx, func(ctx context.Context) error {
 		r, err := c.ListOperations(ctx, &forestallpb.ListOperationsRequest{Group: name, Running: true})
 		for _, o := range r.GetOperations() {
 			if stop := stops(o); stop != "" && o.GetRequestedBy() != "planner" {
-				fmt.Fprintf(a.Err, "%s was started by %s and continues; to cancel it: %s\n", o.GetId(), o.GetRequestedBy(), stop)
+				fmt.Fprintf(env.Err, "%s was started by %s and continues; to cancel it: %s\n", o.GetId(), o.GetRequestedBy(), stop)
 			}
 		}
 		return err
@@ -202,8 +202,8 @@ func replaces(dry bool) string {
 
 // inForce is the hold that a new one would replace; nil when there is none, or
 // when that cannot be read: a look must not keep a hold from being set.
-func (a *app) inForce(ctx context.Context, c *client.Client, mode, scope, name string) (old *forestallpb.Hold) {
-	_ = a.WithTimeout(ctx, func(ctx context.Context) error {
+func inForce(ctx context.Context, env *app, c *client.Client, mode, scope, name string) (old *forestallpb.Hold) {
+	_ = env.WithTimeout(ctx, func(ctx context.Context) error {
 		r, err := c.ListHolds(ctx, &forestallpb.ListHoldsRequest{})
 		for _, h := range r.GetHolds() {
 			if h.GetMode() == mode && h.GetScope() == scope && h.GetName() == name {
@@ -223,32 +223,32 @@ func until(h *forestallpb.Hold) string {
 	return "until " + stamp(h.GetUntil())
 }
 
-func (a *app) liftHold(noun, verb, mode string) *cobra.Command {
+func liftHoldCommand(env *app, noun, verb, mode string) *cobra.Command {
 	var reason string
 	c := &cobra.Command{Use: verb + scoped, Short: "Disable this mode for a scope", Example: "  forestall " + noun + " " + verb + " group shop", Args: scope}
 	c.Flags().StringVar(&reason, "reason", "manual request", "reason to record in the audit log")
 	c.RunE = func(cmd *cobra.Command, args []string) error {
 		kind, name := args[0], named(args)
-		return a.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
+		return env.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
 			if _, err := c.LiftHold(ctx, &forestallpb.LiftHoldRequest{Mode: mode, Scope: kind, Name: name, Reason: reason, RequestId: rand.Text()}); errors.Is(err, forestall.ErrUnknown) {
 				return withHint(err, "forestall automation status")
 			} else if err != nil {
 				return err
 			}
-			fmt.Fprintf(a.Err, "%s of %s: disabled\n", mode, strings.TrimSpace(kind+" "+name))
+			fmt.Fprintf(env.Err, "%s of %s: disabled\n", mode, strings.TrimSpace(kind+" "+name))
 			return nil
 		})
 	}
 	return c
 }
 
-// holdList returns the hidden list command of one mode.
-func (a *app) holdList(noun, mode string) *cobra.Command {
+// holdListCommand returns the hidden list command of one mode.
+func holdListCommand(env *app, noun, mode string) *cobra.Command {
 	c := &cobra.Command{
 		Use: "list", Short: "List the scopes in which this mode is enabled", Example: "  forestall " + noun + " list",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return a.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
-				r, err := c.ListHolds(ctx, &forestallpb.ListHoldsRequest{Consistency: a.Consistency})
+			return env.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
+				r, err := c.ListHolds(ctx, &forestallpb.ListHoldsRequest{Consistency: env.Consistency})
 				if err != nil {
 					return err
 				}
@@ -259,11 +259,11 @@ func (a *app) holdList(noun, mode string) *cobra.Command {
 					}
 				}
 				r.Holds, r.Storms = own, nil
-				return a.Show(r, func(w io.Writer) { drawHolds(w, own) })
+				return env.Show(r, func(w io.Writer) { drawHolds(w, own) })
 			})
 		},
 	}
-	a.AddConsistencyFlag(c)
+	env.AddConsistencyFlag(c)
 	return olderForm(c, "automation status")
 }
 
@@ -283,12 +283,12 @@ func holdsOn(holds []*forestallpb.Hold, on func(scope, name string) bool) []*for
 	})
 }
 
-// holds are those in force, for a table; JSON and YAML have them in status.
-func (a *app) holds(ctx context.Context, c *client.Client) ([]*forestallpb.Hold, error) {
-	if a.Output != "table" {
+// currentHolds are those in force, for a table; JSON and YAML have them in status.
+func currentHolds(ctx context.Context, env *app, c *client.Client) ([]*forestallpb.Hold, error) {
+	if env.Output != "table" {
 		return nil, nil
 	}
-	r, err := c.ListHolds(ctx, &forestallpb.ListHoldsRequest{Consistency: a.Consistency})
+	r, err := c.ListHolds(ctx, &forestallpb.ListHoldsRequest{Consistency: env.Consistency})
 	return r.GetHolds(), err
 }
 
@@ -304,30 +304,30 @@ func drawHolds(w io.Writer, holds []*forestallpb.Hold) {
 	table(w, "MODE SCOPE NAME UNTIL BY AGE REASON", rows)
 }
 
-func (a *app) storm() *cobra.Command {
+func stormCommand(env *app) *cobra.Command {
 	list := &cobra.Command{
 		Use: "list", Short: "List environments in storm mode", Example: "  forestall storm list",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return a.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
-				r, err := c.ListHolds(ctx, &forestallpb.ListHoldsRequest{Consistency: a.Consistency})
+			return env.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
+				r, err := c.ListHolds(ctx, &forestallpb.ListHoldsRequest{Consistency: env.Consistency})
 				if err != nil {
 					return err
 				}
 				r.Holds = nil
-				return a.Show(r, func(w io.Writer) { drawStorms(w, r.GetStorms()) })
+				return env.Show(r, func(w io.Writer) { drawStorms(w, r.GetStorms()) })
 			})
 		},
 	}
-	a.AddConsistencyFlag(list)
+	env.AddConsistencyFlag(list)
 	var reason string
 	clearing := &cobra.Command{Use: "clear ENVIRONMENT", Short: "End storm mode: predictive moves are allowed again", Example: "  forestall storm clear east --reason 'switch replaced'", Args: cobra.ExactArgs(1)}
 	clearing.Flags().StringVar(&reason, "reason", "manual request", "reason to record in the audit log")
 	clearing.RunE = func(cmd *cobra.Command, args []string) error {
-		return a.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
+		return env.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
 			if _, err := c.ClearStorm(ctx, &forestallpb.ClearStormRequest{Environment: args[0], Reason: reason, RequestId: rand.Text()}); err != nil {
 				return err
 			}
-			fmt.Fprintf(a.Err, "storm mode of %s: cleared\n", args[0])
+			fmt.Fprintf(env.Err, "storm mode of %s: cleared\n", args[0])
 			return nil
 		})
 	}

@@ -12,25 +12,25 @@ import (
 	"github.com/forestall/forestall/api/forestallpb"
 )
 
-func (a *app) host() *cobra.Command {
+func hostCommand(env *app) *cobra.Command {
 	list := &cobra.Command{
 		Use: "list", Short: "List the hosts that providers have created", Example: "  forestall host list",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return a.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
+			return env.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
 				r, err := c.Cost.GetCost(ctx, &forestallpb.GetCostRequest{})
 				if err != nil {
 					return err
 				}
 				for _, e := range r.GetEnvironments() {
 					if e.GetProblem() != "" {
-						fmt.Fprintln(a.Err, e.GetProblem())
+						fmt.Fprintln(env.Err, e.GetProblem())
 					}
 				}
-				return a.Show(&forestallpb.GetCostResponse{Hosts: r.GetHosts()}, func(w io.Writer) { drawHosts(w, r.GetHosts()...) })
+				return env.Show(&forestallpb.GetCostResponse{Hosts: r.GetHosts()}, func(w io.Writer) { drawHosts(w, r.GetHosts()...) })
 			})
 		},
 	}
-	c := noun("host", "Create and destroy machines through an environment's provider", "  forestall host list", list, a.hostCreate(), a.hostDestroy())
+	c := noun("host", "Create and destroy machines through an environment's provider", "  forestall host list", list, hostCreateCommand(env), hostDestroyCommand(env))
 	c.Long = "A host is a machine that an environment's provider creates and bills. It is listed here from the request until it is\n" +
 		"destroyed. Once its agent has joined, it is also a node of the same name. For the health and resources of any\n" +
 		"machine, including those that you installed yourself, use forestall node."
@@ -47,7 +47,7 @@ func drawHosts(w io.Writer, hosts ...*forestallpb.ManagedHost) {
 	table(w, "HOST ENVIRONMENT SIZE STATE FOR SLOTS COST/H REASON", rows)
 }
 
-func (a *app) hostCreate() *cobra.Command {
+func hostCreateCommand(env *app) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "create ENVIRONMENT", Short: "Request a host; it is destroyed again if it stays empty", Example: "  forestall host create west --size small", Args: cobra.ExactArgs(1),
 	}
@@ -56,19 +56,19 @@ func (a *app) hostCreate() *cobra.Command {
 	cmd.Flags().StringVar(&q.Reason, "reason", "manual request", "reason to record in the audit log")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		q.Environment, q.RequestId = args[0], rand.Text()
-		return a.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
+		return env.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
 			r, err := c.Cost.CreateHost(ctx, q)
 			if err != nil {
 				return err
 			}
-			fmt.Fprintln(a.Err, "requested; forestall host list shows its progress")
-			return a.Show(r, func(w io.Writer) { drawHosts(w, r.GetHost()) })
+			fmt.Fprintln(env.Err, "requested; forestall host list shows its progress")
+			return env.Show(r, func(w io.Writer) { drawHosts(w, r.GetHost()) })
 		})
 	}
 	return cmd
 }
 
-func (a *app) hostDestroy() *cobra.Command {
+func hostDestroyCommand(env *app) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "destroy NAME", Short: "Destroy a host that has no resources, including its disks", Example: "  forestall host destroy west-3f9a1c07be", Args: cobra.ExactArgs(1),
 	}
@@ -77,15 +77,15 @@ func (a *app) hostDestroy() *cobra.Command {
 	cmd.Flags().StringVar(&q.Reason, "reason", "manual request", "reason to record in the audit log")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		q.Id, q.RequestId = args[0], rand.Text()
-		if err := a.Confirm("destroy host " + args[0] + " and its disks"); err != nil {
+		if err := env.Confirm("destroy host " + args[0] + " and its disks"); err != nil {
 			return err
 		}
-		return a.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
+		return env.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
 			r, err := c.Cost.DestroyHost(ctx, q)
 			if err != nil {
 				return err
 			}
-			return a.Show(r, func(w io.Writer) { drawHosts(w, r.GetHost()) })
+			return env.Show(r, func(w io.Writer) { drawHosts(w, r.GetHost()) })
 		})
 	}
 	return cmd

@@ -19,7 +19,7 @@ type access struct {
 	Addresses []string `json:"addresses"`
 }
 
-func (a *app) login() *cobra.Command {
+func loginCommand(env *app) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "login [FILE]",
 		Short: "Log in with a token from an admin, or through single sign-on",
@@ -35,41 +35,41 @@ func (a *app) login() *cobra.Command {
 		if *oidc == (len(args) == 1) {
 			return usagef("give either a token FILE or --oidc")
 		}
-		path := client.ContextFile(a.Getenv)
+		path := client.ContextFile(env.Getenv)
 		if path == "" {
 			return usagef("cannot store the certificate: set HOME or XDG_CONFIG_HOME")
 		}
-		known, err := a.LoadContext()
+		known, err := env.LoadContext()
 		if err != nil {
 			return asUsage(err)
 		}
 		var got access
 		if *oidc {
-			got, err = a.loginOIDC(cmd.Context(), path, known, *port)
+			got, err = loginOIDC(cmd.Context(), env, path, known, *port)
 		} else {
-			got, err = a.loginToken(cmd.Context(), path, known, args[0])
+			got, err = loginToken(cmd.Context(), env, path, known, args[0])
 		}
 		if err != nil {
 			return err
 		}
 		for _, name := range []string{client.EnvAddr, client.EnvCACert, client.EnvCert, client.EnvKey, client.EnvContext} {
-			if a.Getenv(name) != "" {
-				fmt.Fprintf(a.Err, "%s overrides the new context; unset it\n", name)
+			if env.Getenv(name) != "" {
+				fmt.Fprintf(env.Err, "%s overrides the new context; unset it\n", name)
 			}
 		}
-		return a.ShowValue(got, func(w io.Writer) {
+		return env.ShowValue(got, func(w io.Writer) {
 			fmt.Fprintf(w, "logged in as %s to cluster %s with role %s\n", got.Name, got.Cluster, got.Access)
 		})
 	}
 	return cmd
 }
 
-func (a *app) loginToken(ctx context.Context, path string, known client.Context, file string) (access, error) {
-	token, err := a.ReadFile(file)
+func loginToken(ctx context.Context, env *app, path string, known client.Context, file string) (access, error) {
+	token, err := env.ReadFile(file)
 	if err != nil {
 		return access{}, asUsage(err)
 	}
-	ctx, cancel := context.WithTimeout(ctx, a.Timeout)
+	ctx, cancel := context.WithTimeout(ctx, env.Timeout)
 	defer cancel()
 	id, own, err := client.Login(ctx, path, known.Addresses, string(bytes.TrimSpace(token)))
 	return access{Cluster: id.Cluster, Name: id.Name, Access: id.Access, Addresses: own.Addresses}, err

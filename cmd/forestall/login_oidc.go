@@ -22,7 +22,7 @@ import (
 const signInTimeout = 10 * time.Minute
 
 // loginOIDC signs in through the cluster's issuer and stores the session in the file at path.
-func (a *app) loginOIDC(ctx context.Context, path string, known client.Context, port uint16) (out access, err error) {
+func loginOIDC(ctx context.Context, env *app, path string, known client.Context, port uint16) (out access, err error) {
 	cfg, err := known.Anonymous()
 	if err != nil {
 		return out, asUsage(err)
@@ -32,9 +32,9 @@ func (a *app) loginOIDC(ctx context.Context, path string, known client.Context, 
 		return out, asUsage(err)
 	}
 	defer func() { err = errors.Join(err, c.Close()) }()
-	ctx, cancel := context.WithTimeout(ctx, cmp.Or(a.WaitLimit, signInTimeout))
+	ctx, cancel := context.WithTimeout(ctx, cmp.Or(env.WaitLimit, signInTimeout))
 	defer cancel()
-	finish, err := a.authorize(ctx, c, port)
+	finish, err := authorize(ctx, env, c, port)
 	if err != nil {
 		return out, err
 	}
@@ -56,7 +56,7 @@ func (a *app) loginOIDC(ctx context.Context, path string, known client.Context, 
 
 // authorize waits for the issuer's redirect. It arrives on a loopback port or, if the
 // browser runs on another machine, as a line on standard input.
-func (a *app) authorize(ctx context.Context, c *client.Client, port uint16) (_ *forestallpb.FinishOIDCRequest, err error) {
+func authorize(ctx context.Context, env *app, c *client.Client, port uint16) (_ *forestallpb.FinishOIDCRequest, err error) {
 	l, err := net.Listen("tcp", fmt.Sprintf("127.0.0.1:%d", port))
 	if err != nil {
 		return nil, fmt.Errorf("listen for the issuer's redirect: %w; choose another port with --callback-port", err)
@@ -71,8 +71,8 @@ func (a *app) authorize(ctx context.Context, c *client.Client, port uint16) (_ *
 	stopped := make(chan error, 1)
 	go func() { stopped <- server.Serve(netlimit.Listener(l, 64, nil)) }()
 	defer func() { err = errors.Join(err, server.Shutdown(context.WithoutCancel(ctx))) }()
-	fmt.Fprintf(a.Err, "Open this link in a browser:\n\n  %s\n\nIf the browser is on another machine, sign in and paste the address that fails to load here.\n", start.GetUrl())
-	go pastedURLs(a.In, deliver)
+	fmt.Fprintf(env.Err, "Open this link in a browser:\n\n  %s\n\nIf the browser is on another machine, sign in and paste the address that fails to load here.\n", start.GetUrl())
+	go pastedURLs(env.In, deliver)
 	select {
 	case q := <-results:
 		if q.Has("error") {

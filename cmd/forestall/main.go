@@ -73,60 +73,60 @@ type app struct {
 // run executes one command line and returns the exit code.
 func run(ctx context.Context, w System, args []string) int {
 	env := &app{System: w}
-	return env.Execute(ctx, env.root(), args)
+	return env.Execute(ctx, rootCommand(env), args)
 }
 
 // Execute runs a command line, reports its error if there is one, and returns the exit code.
-func (a *app) Execute(ctx context.Context, root *cobra.Command, args []string) int {
+func (env *app) Execute(ctx context.Context, root *cobra.Command, args []string) int {
 	root.SetArgs(args)
-	root.SetOut(a.Out)
-	root.SetErr(a.Err)
-	root.SetIn(a.In)
+	root.SetOut(env.Out)
+	root.SetErr(env.Err)
+	root.SetIn(env.In)
 	called, err := root.ExecuteContextC(ctx)
 	if err != nil {
-		err = a.describeTransportError(err)
-		report(a.Err, called, err)
+		err = env.describeTransportError(err)
+		report(env.Err, called, err)
 	}
 	return exitCode(err)
 }
 
 // AddGlobalFlags adds the flags that every command accepts to root, and validates them before a
 // command runs.
-func (a *app) AddGlobalFlags(root *cobra.Command) {
+func (env *app) AddGlobalFlags(root *cobra.Command) {
 	root.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return asUsage(err) })
 	f := root.PersistentFlags()
-	f.StringVarP(&a.Output, "output", "o", "table", "output format: table, json or yaml")
-	f.DurationVar(&a.Timeout, "timeout", 20*time.Second, "timeout per API call; if set, also the total time that a command waits, with or without progress")
-	f.BoolVarP(&a.Yes, "yes", "y", false, "skip the confirmation of disruptive or destructive actions")
-	f.StringVar(&a.contextName, "context", "", "context to use from ~/.config/forestall/config.yaml (FORESTALL_CONTEXT)")
-	f.StringVar(&a.datacenter, "datacenter", "", "federated datacenter to forward to, or all for lists (FORESTALL_DATACENTER)")
-	f.StringSliceVar(&a.connectionFlags.Addresses, "addr", nil, "server addresses, as host:port (FORESTALL_ADDR)")
-	f.StringVar(&a.connectionFlags.CACert, "cacert", "", "CA certificate, PEM file (FORESTALL_CACERT)")
-	f.StringVar(&a.connectionFlags.Cert, "cert", "", "client certificate, PEM file (FORESTALL_CERT)")
-	f.StringVar(&a.connectionFlags.Key, "key", "", "client private key, PEM file (FORESTALL_KEY)")
+	f.StringVarP(&env.Output, "output", "o", "table", "output format: table, json or yaml")
+	f.DurationVar(&env.Timeout, "timeout", 20*time.Second, "timeout per API call; if set, also the total time that a command waits, with or without progress")
+	f.BoolVarP(&env.Yes, "yes", "y", false, "skip the confirmation of disruptive or destructive actions")
+	f.StringVar(&env.contextName, "context", "", "context to use from ~/.config/forestall/config.yaml (FORESTALL_CONTEXT)")
+	f.StringVar(&env.datacenter, "datacenter", "", "federated datacenter to forward to, or all for lists (FORESTALL_DATACENTER)")
+	f.StringSliceVar(&env.connectionFlags.Addresses, "addr", nil, "server addresses, as host:port (FORESTALL_ADDR)")
+	f.StringVar(&env.connectionFlags.CACert, "cacert", "", "CA certificate, PEM file (FORESTALL_CACERT)")
+	f.StringVar(&env.connectionFlags.Cert, "cert", "", "client certificate, PEM file (FORESTALL_CERT)")
+	f.StringVar(&env.connectionFlags.Key, "key", "", "client private key, PEM file (FORESTALL_KEY)")
 	root.PersistentPreRunE = func(cmd *cobra.Command, _ []string) error {
 		if cmd.Flag("timeout").Changed {
-			a.WaitLimit = a.Timeout
+			env.WaitLimit = env.Timeout
 		}
 		switch {
-		case !slices.Contains([]string{"table", "json", "yaml"}, a.Output):
-			return usagef("-o %s: use table, json or yaml", a.Output)
-		case !slices.Contains([]string{"", "default", "linearizable", "stale"}, a.Consistency):
-			return usagef("--consistency %s: use default, linearizable or stale", a.Consistency)
-		case a.Timeout <= 0:
-			return usagef("--timeout %s: use a positive duration, such as 20s", a.Timeout)
+		case !slices.Contains([]string{"table", "json", "yaml"}, env.Output):
+			return usagef("-o %s: use table, json or yaml", env.Output)
+		case !slices.Contains([]string{"", "default", "linearizable", "stale"}, env.Consistency):
+			return usagef("--consistency %s: use default, linearizable or stale", env.Consistency)
+		case env.Timeout <= 0:
+			return usagef("--timeout %s: use a positive duration, such as 20s", env.Timeout)
 		}
-		return a.applyDatacenterFlag(cmd)
+		return env.applyDatacenterFlag(cmd)
 	}
 }
 
 // LoadContext returns the connection settings from the flags, the environment and the context file.
-func (a *app) LoadContext() (client.Context, error) {
-	return client.LoadContext(a.connectionFlags, a.contextName, a.Getenv)
+func (env *app) LoadContext() (client.Context, error) {
+	return client.LoadContext(env.connectionFlags, env.contextName, env.Getenv)
 }
 
-// root is the tree of verbs.
-func (a *app) root() *cobra.Command {
+// rootCommand is the tree of verbs.
+func rootCommand(env *app) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:           "forestall",
 		Short:         "Manage a Forestall cluster",
@@ -137,19 +137,19 @@ func (a *app) root() *cobra.Command {
 		SilenceErrors: true,
 	}
 	cmd.SetVersionTemplate("{{.Version}}\n")
-	a.AddGlobalFlags(cmd)
-	addSection(cmd, "Status", a.status(), a.explain(), a.events(), a.forecast(), a.doctor(), a.ui())
-	addSection(cmd, "Workload", a.group(), a.resource(), a.operation(), a.rollout(), a.approval())
-	addSection(cmd, "Automation", a.automation(), a.pause(), a.maintenance(), a.killSwitch(), a.storm())
-	addSection(cmd, "Infrastructure", a.environment(), a.node(), a.host(), a.server(), a.snapshot(), a.federation(), a.datacenters())
-	addSection(cmd, "Access", a.login(), a.token(), a.security(), a.audit())
-	addSection(cmd, "Planning", a.plan(), a.cost(), a.simulate(), a.backtest(), a.model(), a.preflight(), a.config())
-	addSection(cmd, "Other", a.dev(), a.version(), completion())
+	env.AddGlobalFlags(cmd)
+	addSection(cmd, "Status", statusCommand(env), explainCommand(env), eventsCommand(env), forecastCommand(env), doctorCommand(env), uiCommand(env))
+	addSection(cmd, "Workload", groupCommand(env), resourceCommand(env), operationCommand(env), rolloutCommand(env), approvalCommand(env))
+	addSection(cmd, "Automation", automationCommand(env), pauseCommand(env), maintenanceCommand(env), killSwitchCommand(env), stormCommand(env))
+	addSection(cmd, "Infrastructure", environmentCommand(env), nodeCommand(env), hostCommand(env), serverCommand(env), snapshotCommand(env), federationCommand(env), datacentersCommand(env))
+	addSection(cmd, "Access", loginCommand(env), tokenCommand(env), securityCommand(env), auditCommand(env))
+	addSection(cmd, "Planning", planCommand(env), costCommand(env), simulateCommand(env), backtestCommand(env), modelCommand(env), preflightCommand(env), configCommand(env))
+	addSection(cmd, "Other", devCommand(env), versionCommand(env), completion())
 	cmd.SetHelpCommandGroupID("Other")
 	cmd.AddCommand(olderFormsTopic(cmd))
 	cmd.CompletionOptions.DisableDefaultCmd = true // ours has an example
 	strict(cmd)
-	a.completeNames(cmd)
+	completeNames(env, cmd)
 	return cmd
 }
 
@@ -221,9 +221,9 @@ func meant(root *cobra.Command, args []string) string {
 }
 
 // AddConsistencyFlag gives verbs that only ask the choice of how fresh the answer must be.
-func (a *app) AddConsistencyFlag(verbs ...*cobra.Command) {
+func (env *app) AddConsistencyFlag(verbs ...*cobra.Command) {
 	for _, c := range verbs {
-		c.Flags().StringVar(&a.Consistency, "consistency", "", "read consistency: default, linearizable, or stale (the local state of any server; works without a leader)")
+		c.Flags().StringVar(&env.Consistency, "consistency", "", "read consistency: default, linearizable, or stale (the local state of any server; works without a leader)")
 	}
 }
 
@@ -235,35 +235,35 @@ func noun(name, short, example string, verbs ...*cobra.Command) *cobra.Command {
 }
 
 // Call connects and runs fn with the deadline of one call.
-func (a *app) Call(ctx context.Context, fn func(context.Context, *client.Client) error) error {
-	c, err := a.Connect()
+func (env *app) Call(ctx context.Context, fn func(context.Context, *client.Client) error) error {
+	c, err := env.Connect()
 	if err != nil {
 		return err
 	}
 	defer c.Close()
-	ctx, cancel := context.WithTimeout(ctx, a.Timeout)
+	ctx, cancel := context.WithTimeout(ctx, env.Timeout)
 	defer cancel()
 	if err := fn(ctx, c); err != nil {
 		return err
 	}
-	if err := a.connected.Renew(ctx, c); err != nil {
-		fmt.Fprintf(a.Err, "cannot renew your certificate: %v\n", err)
+	if err := env.connected.Renew(ctx, c); err != nil {
+		fmt.Fprintf(env.Err, "cannot renew your certificate: %v\n", err)
 	}
 	return nil
 }
 
-func (a *app) Connect() (*client.Client, error) {
-	c, err := a.LoadContext()
+func (env *app) Connect() (*client.Client, error) {
+	c, err := env.LoadContext()
 	if err != nil {
 		return nil, asUsage(err)
 	}
-	a.connected = c
+	env.connected = c
 	told := ""
-	return a.Dial(c, func(_ string, err error) {
+	return env.Dial(c, func(_ string, err error) {
 		// One line for all attempts; a connection that fails is told at the end.
 		if text := err.Error(); !silent(err) && text != told {
 			told = text
-			fmt.Fprintf(a.Err, "retrying: %s\n", text)
+			fmt.Fprintf(env.Err, "retrying: %s\n", text)
 		}
 	})
 }

@@ -487,7 +487,7 @@ func TestACommandWithVerbsDoesWhatItDoesWithoutOne(t *testing.T) {
 }
 
 func TestEveryCommandHasAnExampleThatParses(t *testing.T) {
-	tree := (&app{}).root()
+	tree := rootCommand(&app{})
 	var each func(*cobra.Command)
 	each = func(c *cobra.Command) {
 		if c.Short == "" || c.Example == "" && !c.IsAdditionalHelpTopicCommand() {
@@ -499,7 +499,7 @@ func TestEveryCommandHasAnExampleThatParses(t *testing.T) {
 				continue // a shell's own
 			}
 			words := strings.Fields(strings.TrimPrefix(line, "forestall "))
-			found, rest, err := (&app{}).root().Find(words)
+			found, rest, err := rootCommand(&app{}).Find(words)
 			if err != nil || !strings.HasPrefix(line, "forestall ") || (found.CommandPath() != c.CommandPath() && !c.HasSubCommands() && c.Name() != "explain") {
 				t.Errorf("%s: example %q is of %s (%v)", c.CommandPath(), line, found.CommandPath(), err)
 				continue

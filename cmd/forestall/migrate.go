@@ -9,7 +9,7 @@ import (
 	"github.com/forestall/forestall/api/forestallpb"
 )
 
-func (a *app) groupMigrate() *cobra.Command {
+func groupMigrateCommand(env *app) *cobra.Command {
 	var o order
 	c := &cobra.Command{
 		Use: "migrate GROUP", Short: "Live-migrate a virtual machine to another hypervisor", Args: cobra.ExactArgs(1),
@@ -22,7 +22,7 @@ cancelled with forestall operation cancel, the VM keeps running where it was.`,
 	c.Flag("environment").Usage = "`ENVIRONMENT` to move to"
 	c.RunE = func(cmd *cobra.Command, args []string) error {
 		o.Question = "live-migrate the VM of group " + args[0]
-		return a.begin(cmd.Context(), o, true, &forestallpb.StartOperationRequest{Group: args[0], Kind: string(forestall.Migrate)})
+		return begin(cmd.Context(), env, o, true, &forestallpb.StartOperationRequest{Group: args[0], Kind: string(forestall.Migrate)})
 	}
 	return c
 }

@@ -15,32 +15,32 @@ import (
 	"github.com/forestall/forestall/api/forestallpb"
 )
 
-func (a *app) model() *cobra.Command {
+func modelCommand(env *app) *cobra.Command {
 	return noun("model", "Inspect, train and select failure prediction models", "  forestall model list",
-		a.modelList(), a.modelDescribe(), a.modelAdd(), a.modelTrain(), a.modelUse(),
-		a.modelStand("promote", "Let a shadow model contribute to the Failure Score, once it has proven more precise",
+		modelListCommand(env), modelDescribeCommand(env), modelAddCommand(env), modelTrainCommand(env), modelUseCommand(env),
+		modelStandCommand(env, "promote", "Let a shadow model contribute to the Failure Score, once it has proven more precise",
 			"A promoted trained/ model computes the score. A promoted learned/ model supplies its anomaly input.\nPromotion is refused until the model's predictions in this cluster are more precise than the active score's;\nforestall model describe shows what is missing. A model whose precision drops is demoted automatically.\nTo select a scoring model without these checks, run forestall model use.",
 			"higher precision", func(ctx context.Context, c *client.Client, version, reason string, dry bool) (*forestallpb.Model, error) {
 				r, err := c.PromoteModel(ctx, &forestallpb.PromoteModelRequest{Version: version, Reason: reason, ValidateOnly: dry, RequestId: rand.Text()})
 				return r.GetModel(), err
 			}),
-		a.modelStand("demote", "Return a promoted model to shadow mode", "The model stops contributing to the Failure Score immediately. Its predictions are still shown and rated.",
+		modelStandCommand(env, "demote", "Return a promoted model to shadow mode", "The model stops contributing to the Failure Score immediately. Its predictions are still shown and rated.",
 			"too many false positives", func(ctx context.Context, c *client.Client, version, reason string, dry bool) (*forestallpb.Model, error) {
 				r, err := c.DemoteModel(ctx, &forestallpb.DemoteModelRequest{Version: version, Reason: reason, ValidateOnly: dry, RequestId: rand.Text()})
 				return r.GetModel(), err
 			}))
 }
 
-func (a *app) modelList() *cobra.Command {
+func modelListCommand(env *app) *cobra.Command {
 	c := &cobra.Command{
 		Use: "list", Short: "List models with their precision and recall", Example: "  forestall model list",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return a.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
-				r, err := c.ListModels(ctx, &forestallpb.ListModelsRequest{Consistency: a.Consistency})
+			return env.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
+				r, err := c.ListModels(ctx, &forestallpb.ListModelsRequest{Consistency: env.Consistency})
 				if err != nil {
 					return err
 				}
-				return a.Show(r, func(w io.Writer) {
+				return env.Show(r, func(w io.Writer) {
 					var rows [][]string
 					for _, m := range r.GetModels() {
 						t := m.GetTally()
@@ -51,7 +51,7 @@ func (a *app) modelList() *cobra.Command {
 			})
 		},
 	}
-	a.AddConsistencyFlag(c)
+	env.AddConsistencyFlag(c)
 	return c
 }
 
@@ -74,17 +74,17 @@ func recall(t *forestallpb.Tally) string {
 // shownAlarms is how many a table has; -o json has all.
 const shownAlarms = 20
 
-func (a *app) modelDescribe() *cobra.Command {
+func modelDescribeCommand(env *app) *cobra.Command {
 	c := &cobra.Command{
 		Use: "describe MODEL", Short: "Show a model's predictions and its eligibility for promotion", Example: "  forestall model describe ed23e62e", Args: cobra.ExactArgs(1),
 		Long: "Shows a model's latest positive predictions (alarms) and the failures that it missed. To correct a label, run\nforestall operation mark ALARM true|false.",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return a.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
-				r, err := c.GetModel(ctx, &forestallpb.GetModelRequest{Version: args[0], Consistency: a.Consistency})
+			return env.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
+				r, err := c.GetModel(ctx, &forestallpb.GetModelRequest{Version: args[0], Consistency: env.Consistency})
 				if err != nil {
 					return err
 				}
-				return a.Show(r, func(w io.Writer) {
+				return env.Show(r, func(w io.Writer) {
 					m := r.GetModel()
 					drawModel(w, m)
 					var rows [][]string
@@ -103,7 +103,7 @@ func (a *app) modelDescribe() *cobra.Command {
 			})
 		},
 	}
-	a.AddConsistencyFlag(c)
+	env.AddConsistencyFlag(c)
 	return c
 }
 
@@ -137,7 +137,7 @@ func beside(m *forestallpb.Model) string {
 	return out
 }
 
-func (a *app) modelAdd() *cobra.Command {
+func modelAddCommand(env *app) *cobra.Command {
 	var why string
 	var dry bool
 	c := &cobra.Command{
@@ -151,19 +151,19 @@ func (a *app) modelAdd() *cobra.Command {
 		if err != nil {
 			return asUsage(err)
 		}
-		return a.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
+		return env.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
 			r, err := c.AddModel(ctx, &forestallpb.AddModelRequest{File: file, Reason: why, ValidateOnly: dry, RequestId: rand.Text()})
 			if err != nil {
 				return err
 			}
-			return a.showModel(r.GetModel(), dry)
+			return showModel(env, r.GetModel(), dry)
 		})
 	}
 	return c
 }
 
-func (a *app) showModel(m *forestallpb.Model, dry bool) error {
-	return a.Show(m, func(w io.Writer) {
+func showModel(env *app, m *forestallpb.Model, dry bool) error {
+	return env.Show(m, func(w io.Writer) {
 		drawModel(w, m)
 		if dry {
 			fmt.Fprintln(w, "dry run: nothing was changed")
@@ -171,20 +171,20 @@ func (a *app) showModel(m *forestallpb.Model, dry bool) error {
 	})
 }
 
-// modelStand is a verb that changes what a model has to say.
-func (a *app) modelStand(verb, short, long, reason string, do func(ctx context.Context, c *client.Client, version, reason string, dry bool) (*forestallpb.Model, error)) *cobra.Command {
+// modelStandCommand is a verb that changes what a model has to say.
+func modelStandCommand(env *app, verb, short, long, reason string, do func(ctx context.Context, c *client.Client, version, reason string, dry bool) (*forestallpb.Model, error)) *cobra.Command {
 	var why string
 	var dry bool
 	c := &cobra.Command{Use: verb + " MODEL", Short: short, Long: long, Example: "  forestall model " + verb + " ed23e62e --reason '" + reason + "'", Args: cobra.ExactArgs(1)}
 	c.Flags().StringVar(&why, "reason", "manual request", "reason to record in the audit log")
 	c.Flags().BoolVar(&dry, "dry-run", false, "validate the request without changing anything")
 	c.RunE = func(cmd *cobra.Command, args []string) error {
-		return a.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
+		return env.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
 			m, err := do(ctx, c, args[0], why, dry)
 			if err != nil {
 				return err
 			}
-			return a.showModel(m, dry)
+			return showModel(env, m, dry)
 		})
 	}
 	return c

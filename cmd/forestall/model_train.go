@@ -12,7 +12,7 @@ import (
 	"github.com/forestall/forestall/api/forestallpb"
 )
 
-func (a *app) modelTrain() *cobra.Command {
+func modelTrainCommand(env *app) *cobra.Command {
 	var why, out string
 	var dry bool
 	c := &cobra.Command{
@@ -24,12 +24,12 @@ func (a *app) modelTrain() *cobra.Command {
 	c.Flags().StringVar(&out, "out", "", "also write the model to this file, for backtest --scorer or for model add in another cluster")
 	c.Flags().BoolVar(&dry, "dry-run", false, "train the model without adding it")
 	c.RunE = func(cmd *cobra.Command, _ []string) error {
-		return a.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
+		return env.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
 			r, err := c.Scoring.TrainModel(ctx, &forestallpb.TrainModelRequest{Reason: why, ValidateOnly: dry, RequestId: rand.Text()})
 			if err != nil {
 				return err
 			}
-			if err := a.showModel(r.GetModel(), dry); err != nil || out == "" {
+			if err := showModel(env, r.GetModel(), dry); err != nil || out == "" {
 				return err
 			}
 			if err := os.WriteFile(out, r.GetModel().GetParameters(), 0o644); err != nil {
@@ -41,8 +41,8 @@ func (a *app) modelTrain() *cobra.Command {
 	return c
 }
 
-func (a *app) modelUse() *cobra.Command {
-	return a.modelStand("use", "Select the model that computes the Failure Score, without checking its precision",
+func modelUseCommand(env *app) *cobra.Command {
+	return modelStandCommand(env, "use", "Select the model that computes the Failure Score, without checking its precision",
 		"MODEL is baseline/1 or a trained/ model from forestall model list. All other models go into shadow mode.\nUnlike forestall model promote, this needs no record of predictions in the cluster and is never reverted automatically.",
 		"upgrade completed", func(ctx context.Context, c *client.Client, version, reason string, dry bool) (*forestallpb.Model, error) {
 			r, err := c.Scoring.UseModel(ctx, &forestallpb.UseModelRequest{Version: version, Reason: reason, ValidateOnly: dry, RequestId: rand.Text()})

@@ -13,9 +13,6 @@ import (
 	"github.com/forestall/forestall/api/forestallpb"
 )
 
-// What an argument or a flag names stands in capitals in its usage, such as
-// GROUP. Completion and the hint after a name that nobody knows go by that word.
-
 // nounOf is the noun of one such word; empty when it is none.
 func nounOf(word string) string {
 	word, _, _ = strings.Cut(strings.Trim(word, "[]"), "|")
@@ -58,16 +55,16 @@ func nouns(c *cobra.Command) []string {
 }
 
 // completeNames lets the shell complete what verbs name, by asking the cluster.
-func (a *app) completeNames(c *cobra.Command) {
+func completeNames(env *app, c *cobra.Command) {
 	for _, sub := range c.Commands() {
-		a.completeNames(sub)
+		completeNames(env, sub)
 	}
 	if noun := argument(c); noun != "" {
 		c.ValidArgsFunction = func(c *cobra.Command, args []string, _ string) ([]cobra.Completion, cobra.ShellCompDirective) {
 			if len(args) > 0 {
 				return nil, cobra.ShellCompDirectiveNoFileComp
 			}
-			return a.complete(c.Context(), noun)
+			return complete(c.Context(), env, noun)
 		}
 	}
 	if strings.HasSuffix(c.Use, scoped) {
@@ -78,14 +75,14 @@ func (a *app) completeNames(c *cobra.Command) {
 			case len(args) > 1 || nounOf(strings.ToUpper(args[0])) == "":
 				return nil, cobra.ShellCompDirectiveNoFileComp
 			}
-			return a.complete(c.Context(), args[0])
+			return complete(c.Context(), env, args[0])
 		}
 	}
 	c.LocalFlags().VisitAll(func(f *pflag.Flag) {
 		if noun := flagged(f); noun != "" {
 			// An error means that a flag is registered twice, which panics at its definition.
 			_ = c.RegisterFlagCompletionFunc(f.Name, func(c *cobra.Command, _ []string, _ string) ([]cobra.Completion, cobra.ShellCompDirective) {
-				return a.complete(c.Context(), noun)
+				return complete(c.Context(), env, noun)
 			})
 		}
 	})
@@ -95,10 +92,10 @@ func (a *app) completeNames(c *cobra.Command) {
 const patience = 3 * time.Second
 
 // complete lists the names there are, each with what it is.
-func (a *app) complete(ctx context.Context, noun string) ([]cobra.Completion, cobra.ShellCompDirective) {
-	a.Timeout = min(a.Timeout, patience)
+func complete(ctx context.Context, env *app, noun string) ([]cobra.Completion, cobra.ShellCompDirective) {
+	env.Timeout = min(env.Timeout, patience)
 	var names []cobra.Completion
-	err := a.Call(ctx, func(ctx context.Context, c *client.Client) (err error) {
+	err := env.Call(ctx, func(ctx context.Context, c *client.Client) (err error) {
 		names, err = list(ctx, c, noun)
 		return err
 	})

@@ -13,25 +13,25 @@ import (
 	"github.com/forestall/forestall/api/forestallpb"
 )
 
-func (a *app) operation() *cobra.Command {
+func operationCommand(env *app) *cobra.Command {
 	return noun("operation", "Inspect, approve, cancel and label operations", "  forestall operation list --running",
-		a.operationList(), a.operationDescribe("describe"), olderForm(a.operationDescribe("show"), "operation describe"), a.operationWatch(),
-		a.operationDo("approve", "Approve a proposed operation", func(ctx context.Context, c *client.Client, id, reason string, dry bool) (*forestallpb.Operation, error) {
+		operationListCommand(env), operationDescribeCommand(env, "describe"), olderForm(operationDescribeCommand(env, "show"), "operation describe"), operationWatchCommand(env),
+		operationDoCommand(env, "approve", "Approve a proposed operation", func(ctx context.Context, c *client.Client, id, reason string, dry bool) (*forestallpb.Operation, error) {
 			r, err := c.ApproveOperation(ctx, &forestallpb.ApproveOperationRequest{Id: id, Reason: reason, ValidateOnly: dry, RequestId: rand.Text()})
 			return r.GetOperation(), err
 		}),
-		a.operationDo("cancel", "Cancel an operation and roll it back; refused after the point of no return", func(ctx context.Context, c *client.Client, id, reason string, dry bool) (*forestallpb.Operation, error) {
+		operationDoCommand(env, "cancel", "Cancel an operation and roll it back; refused after the point of no return", func(ctx context.Context, c *client.Client, id, reason string, dry bool) (*forestallpb.Operation, error) {
 			r, err := c.CancelOperation(ctx, &forestallpb.CancelOperationRequest{Id: id, Reason: reason, ValidateOnly: dry, RequestId: rand.Text()})
 			return r.GetOperation(), err
 		}),
-		a.operationMark(),
+		operationMarkCommand(env),
 	)
 }
 
 // truths are what a person may say of a prediction, and the labels for it.
 var truths = map[string]forestall.OutcomeLabel{"true": forestall.Verified, "false": forestall.Refuted, "unknown": forestall.Censored}
 
-func (a *app) operationMark() *cobra.Command {
+func operationMarkCommand(env *app) *cobra.Command {
 	var reason string
 	var dry bool
 	c := &cobra.Command{
@@ -46,12 +46,12 @@ func (a *app) operationMark() *cobra.Command {
 		if !ok {
 			return usagef("mark %s as %q: use true, false or unknown", args[0], args[1])
 		}
-		return a.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
+		return env.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
 			r, err := c.MarkOutcome(ctx, &forestallpb.MarkOutcomeRequest{Subject: args[0], Label: string(label), Reason: reason, ValidateOnly: dry, RequestId: rand.Text()})
 			if err != nil {
 				return err
 			}
-			return a.Show(r, func(w io.Writer) {
+			return env.Show(r, func(w io.Writer) {
 				fmt.Fprintf(w, "%s is %s: %s\n", r.GetSubject(), r.GetOutcome().GetLabel(), r.GetOutcome().GetReason())
 				if dry {
 					fmt.Fprintln(w, "dry run: nothing was changed")
@@ -68,24 +68,24 @@ func operationRow(o *forestallpb.Operation) []string {
 	return []string{o.GetId(), o.GetKind(), o.GetGroup(), o.GetSource(), o.GetDestination() + when(o.GetSourceNode() != "", "node "+o.GetNode()), o.GetState(), o.GetStep(), age(o.GetCreatedAt()), o.GetRequestedBy()}
 }
 
-func (a *app) operationList() *cobra.Command {
+func operationListCommand(env *app) *cobra.Command {
 	var watch, running bool
 	var group string
 	c := &cobra.Command{Use: "list", Short: "List operations, newest first", Example: "  forestall operation list --running --watch"}
 	c.Flags().BoolVarP(&watch, "watch", "w", false, "keep running and refresh on every change")
-	a.AddConsistencyFlag(c)
+	env.AddConsistencyFlag(c)
 	c.Flags().BoolVar(&running, "running", false, "show only unfinished operations")
 	c.Flags().StringVar(&group, "group", "", "show only this `GROUP`")
 	c.RunE = func(cmd *cobra.Command, _ []string) error {
-		return a.Watch(cmd.Context(), watch, group, func(ctx context.Context, c *client.Client) error {
-			r, err := c.ListOperations(ctx, &forestallpb.ListOperationsRequest{Group: group, Running: running, Consistency: a.Consistency})
+		return env.Watch(cmd.Context(), watch, group, func(ctx context.Context, c *client.Client) error {
+			r, err := c.ListOperations(ctx, &forestallpb.ListOperationsRequest{Group: group, Running: running, Consistency: env.Consistency})
 			if err == nil && len(r.GetOperations()) == 0 {
 				err = exists(ctx, c, group)
 			}
 			if err != nil {
 				return err
 			}
-			return a.Show(r, func(w io.Writer) {
+			return env.Show(r, func(w io.Writer) {
 				var rows [][]string
 				for _, o := range r.GetOperations() {
 					rows = append(rows, operationRow(o))
@@ -97,54 +97,54 @@ func (a *app) operationList() *cobra.Command {
 	return c
 }
 
-func (a *app) operationDescribe(verb string) *cobra.Command {
+func operationDescribeCommand(env *app, verb string) *cobra.Command {
 	c := &cobra.Command{
 		Use: verb + " OPERATION", Short: "Show an operation with its steps", Example: "  forestall operation " + verb + " op-7", Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return a.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
-				r, err := c.GetOperation(ctx, &forestallpb.GetOperationRequest{Id: args[0], Consistency: a.Consistency})
+			return env.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
+				r, err := c.GetOperation(ctx, &forestallpb.GetOperationRequest{Id: args[0], Consistency: env.Consistency})
 				if err != nil {
 					return err
 				}
-				return a.Show(r, func(w io.Writer) {
+				return env.Show(r, func(w io.Writer) {
 					drawOperation(w, r.GetOperation())
 					if r.GetWaiting() != "" {
 						fmt.Fprintf(w, "waiting: %s\n", r.GetWaiting())
 					}
 					if d := r.GetDecision(); d != nil {
 						fmt.Fprintln(w, "\ndecision")
-						drawDecision(w, a.Style(), d)
+						drawDecision(w, env.Style(), d)
 					}
 				})
 			})
 		},
 	}
-	a.AddConsistencyFlag(c)
+	env.AddConsistencyFlag(c)
 	return c
 }
 
-func (a *app) operationWatch() *cobra.Command {
+func operationWatchCommand(env *app) *cobra.Command {
 	return &cobra.Command{
 		Use: "watch OPERATION", Short: "Follow an operation until it finishes; Ctrl-C leaves it running", Example: "  forestall operation watch op-7", Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			c, err := a.Connect()
+			c, err := env.Connect()
 			if err != nil {
 				return err
 			}
 			defer c.Close()
-			return a.attach(cmd.Context(), c, args[0])
+			return attach(cmd.Context(), env, c, args[0])
 		},
 	}
 }
 
-func (a *app) operationDo(verb, short string, do func(ctx context.Context, c *client.Client, id, reason string, dry bool) (*forestallpb.Operation, error)) *cobra.Command {
+func operationDoCommand(env *app, verb, short string, do func(ctx context.Context, c *client.Client, id, reason string, dry bool) (*forestallpb.Operation, error)) *cobra.Command {
 	var reason string
 	var dry bool
 	c := &cobra.Command{Use: verb + " OPERATION", Short: short, Example: "  forestall operation " + verb + " op-7 --reason 'agreed with the on-call'", Args: cobra.ExactArgs(1)}
 	c.Flags().StringVar(&reason, "reason", "manual request", "reason to record in the audit log")
 	c.Flags().BoolVar(&dry, "dry-run", false, "validate the request and show the guards without changing anything")
 	c.RunE = func(cmd *cobra.Command, args []string) error {
-		return a.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
+		return env.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
 			o, err := do(ctx, c, args[0], reason, dry)
 			if err != nil {
 				return err
@@ -155,11 +155,11 @@ func (a *app) operationDo(verb, short string, do func(ctx context.Context, c *cl
 					return err
 				}
 			}
-			return a.Show(o, func(w io.Writer) {
+			return env.Show(o, func(w io.Writer) {
 				drawOperation(w, o)
 				if d := shown.GetDecision(); d != nil {
 					fmt.Fprintln(w, "\ndecision")
-					drawDecision(w, a.Style(), d)
+					drawDecision(w, env.Style(), d)
 				}
 				if dry {
 					fmt.Fprintln(w, "dry run: nothing was changed")
@@ -222,12 +222,12 @@ func stepLine(s *forestallpb.StepRecord) string {
 
 // attach follows an operation and prints its result. It returns an error unless the
 // operation succeeded. If ctx ends first, the operation continues.
-func (a *app) attach(ctx context.Context, c *client.Client, id string) error {
-	last, err := a.follow(ctx, c, id)
+func attach(ctx context.Context, env *app, c *client.Client, id string) error {
+	last, err := follow(ctx, env, c, id)
 	if err != nil {
 		return err
 	}
-	if err := a.Show(last, func(w io.Writer) { drawFacts(w, last) }); err != nil { // its steps were told as they ended
+	if err := env.Show(last, func(w io.Writer) { drawFacts(w, last) }); err != nil { // its steps were told as they ended
 		return err
 	}
 	if s := forestall.OperationState(last.GetState()); s != forestall.Succeeded {

@@ -27,37 +27,37 @@ import (
 // Show writes m as asked: JSON and YAML as the API has it, or draw's table. A
 // watch that is no screen gets a line for each object, or for each line of the
 // table that is not as it was.
-func (a *app) Show(m proto.Message, draw func(io.Writer)) error {
-	if a.Output == "table" {
+func (env *app) Show(m proto.Message, draw func(io.Writer)) error {
+	if env.Output == "table" {
 		var b bytes.Buffer
 		draw(&b)
-		if a.watching && !a.OutIsTerminal {
-			return a.writeChangedLines(escapeControls(b.String(), "\n\t"))
+		if env.watching && !env.OutIsTerminal {
+			return env.writeChangedLines(escapeControls(b.String(), "\n\t"))
 		}
-		_, err := io.WriteString(a.Out, escapeControls(b.String(), "\n\t"))
+		_, err := io.WriteString(env.Out, escapeControls(b.String(), "\n\t"))
 		return err
 	}
-	if a.watching {
-		return a.ShowStreamItem(m)
+	if env.watching {
+		return env.ShowStreamItem(m)
 	}
 	data, err := object(m)
 	if err != nil {
 		return err
 	}
-	if a.Output == "yaml" {
-		return a.WriteYAML(data)
+	if env.Output == "yaml" {
+		return env.WriteYAML(data)
 	}
 	var b bytes.Buffer // protojson varies its spaces on purpose
 	if err := json.Indent(&b, data, "", "  "); err != nil {
 		return fmt.Errorf("format the response: %w", err)
 	}
-	_, err = fmt.Fprintln(a.Out, b.String())
+	_, err = fmt.Fprintln(env.Out, b.String())
 	return err
 }
 
 // ShowMerged is like show for several messages, whose fields it prints as one object. No two of
 // them may set a field of the same name.
-func (a *app) ShowMerged(draw func(io.Writer), messages ...proto.Message) error {
+func (env *app) ShowMerged(draw func(io.Writer), messages ...proto.Message) error {
 	fields := map[string]json.RawMessage{}
 	for _, m := range messages {
 		data, err := object(m)
@@ -68,7 +68,7 @@ func (a *app) ShowMerged(draw func(io.Writer), messages ...proto.Message) error 
 			return fmt.Errorf("format the response: %w", err)
 		}
 	}
-	return a.ShowValue(fields, draw)
+	return env.ShowValue(fields, draw)
 }
 
 // object is m in JSON, as the API has it, but that the lists of an answer are
@@ -96,44 +96,44 @@ func object(m proto.Message) ([]byte, error) {
 }
 
 // writeChangedLines writes those lines of text that the last text did not have.
-func (a *app) writeChangedLines(text string) error {
+func (env *app) writeChangedLines(text string) error {
 	lines := slices.Collect(strings.Lines(text))
 	now := time.Now().UTC().Format(time.TimeOnly)
 	var b strings.Builder
 	for _, l := range lines {
-		if !slices.Contains(a.lastLines, l) && strings.TrimSpace(l) != "" {
+		if !slices.Contains(env.lastLines, l) && strings.TrimSpace(l) != "" {
 			b.WriteString(now + " " + l)
 		}
 	}
-	a.lastLines = lines
-	_, err := io.WriteString(a.Out, b.String())
+	env.lastLines = lines
+	_, err := io.WriteString(env.Out, b.String())
 	return err
 }
 
 // WriteYAML writes JSON as one YAML document.
-func (a *app) WriteYAML(data []byte) error {
+func (env *app) WriteYAML(data []byte) error {
 	text, err := yaml.JSONToYAML(data)
 	if err != nil {
 		return fmt.Errorf("format the response: %w", err)
 	}
-	_, err = fmt.Fprintf(a.Out, "---\n%s", text)
+	_, err = fmt.Fprintf(env.Out, "---\n%s", text)
 	return err
 }
 
 // ShowStreamItem writes m as one line of JSON, for streams.
-func (a *app) ShowStreamItem(m proto.Message) error {
+func (env *app) ShowStreamItem(m proto.Message) error {
 	data, err := object(m)
 	if err != nil {
 		return err
 	}
-	if a.Output == "yaml" {
-		return a.WriteYAML(data)
+	if env.Output == "yaml" {
+		return env.WriteYAML(data)
 	}
 	var b bytes.Buffer
 	if err := json.Compact(&b, data); err != nil {
 		return fmt.Errorf("format the response: %w", err)
 	}
-	_, err = fmt.Fprintln(a.Out, b.String())
+	_, err = fmt.Fprintln(env.Out, b.String())
 	return err
 }
 
@@ -172,21 +172,21 @@ func facts(w io.Writer, pairs ...string) {
 }
 
 // Watch runs fn, and with watch again after each change in the cluster.
-func (a *app) Watch(ctx context.Context, watch bool, group string, fn func(context.Context, *client.Client) error) error {
+func (env *app) Watch(ctx context.Context, watch bool, group string, fn func(context.Context, *client.Client) error) error {
 	if !watch {
-		return a.Call(ctx, fn)
+		return env.Call(ctx, fn)
 	}
-	a.watching = true
-	c, err := a.Connect()
+	env.watching = true
+	c, err := env.Connect()
 	if err != nil {
 		return err
 	}
 	defer c.Close()
 	again := func() error {
-		ctx, cancel := context.WithTimeout(ctx, a.Timeout)
+		ctx, cancel := context.WithTimeout(ctx, env.Timeout)
 		defer cancel()
-		if a.OutIsTerminal && a.Output == "table" {
-			fmt.Fprint(a.Out, "\x1b[H\x1b[2J")
+		if env.OutIsTerminal && env.Output == "table" {
+			fmt.Fprint(env.Out, "\x1b[H\x1b[2J")
 		}
 		return fn(ctx, c)
 	}
@@ -199,8 +199,8 @@ func (a *app) Watch(ctx context.Context, watch bool, group string, fn func(conte
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		cancel(c.Follow(ctx, client.Watching{Group: group, Scores: a.Consistency != "stale", Lost: a.ConnectionLost}, func(*forestallpb.WatchResponse) error {
-			a.ConnectionRestored()
+		cancel(c.Follow(ctx, client.Watching{Group: group, Scores: env.Consistency != "stale", Lost: env.ConnectionLost}, func(*forestallpb.WatchResponse) error {
+			env.ConnectionRestored()
 			select {
 			case changed <- struct{}{}:
 			default:
@@ -235,23 +235,23 @@ func pause(ctx context.Context, d time.Duration) {
 }
 
 // ConnectionLost tells once that a watch hears nothing; found counts.
-func (a *app) ConnectionLost(err error) {
-	if a.losses++; a.losses == 1 {
-		fmt.Fprintf(a.Err, "connection lost, reconnecting: %v\n", err)
+func (env *app) ConnectionLost(err error) {
+	if env.losses++; env.losses == 1 {
+		fmt.Fprintf(env.Err, "connection lost, reconnecting: %v\n", err)
 	}
 }
 
 // ConnectionRestored tells that a watch goes on.
-func (a *app) ConnectionRestored() {
-	if a.losses > 1 {
-		fmt.Fprintf(a.Err, "reconnected after %d attempts\n", a.losses)
+func (env *app) ConnectionRestored() {
+	if env.losses > 1 {
+		fmt.Fprintf(env.Err, "reconnected after %d attempts\n", env.losses)
 	}
-	a.losses = 0
+	env.losses = 0
 }
 
 // Style returns the text style of standard output.
-func (a *app) Style() textStyle {
-	return textStyle{Color: a.OutIsTerminal && a.Getenv("NO_COLOR") == ""}
+func (env *app) Style() textStyle {
+	return textStyle{Color: env.OutIsTerminal && env.Getenv("NO_COLOR") == ""}
 }
 
 // textStyle holds the terminal features that output may use.

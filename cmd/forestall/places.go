@@ -16,21 +16,21 @@ import (
 	"github.com/forestall/forestall/api/forestallpb"
 )
 
-func (a *app) environment() *cobra.Command {
+func environmentCommand(env *app) *cobra.Command {
 	return noun("environment", "Manage, fail over and fail back environments, such as datacenters or zones", "  forestall environment list\n  forestall environment failover east --dry-run",
-		append(a.environmentMoves(), a.environmentList(), a.environmentApply(), a.environmentDelete())...)
+		append(environmentMovesCommand(env), environmentListCommand(env), environmentApplyCommand(env), environmentDeleteCommand(env))...)
 }
 
-func (a *app) environmentList() *cobra.Command {
+func environmentListCommand(env *app) *cobra.Command {
 	c := &cobra.Command{
 		Use: "list", Short: "List environments", Example: "  forestall environment list -o yaml",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return a.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
-				r, err := c.ListEnvironments(ctx, &forestallpb.ListEnvironmentsRequest{Consistency: a.Consistency})
+			return env.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
+				r, err := c.ListEnvironments(ctx, &forestallpb.ListEnvironmentsRequest{Consistency: env.Consistency})
 				if err != nil {
 					return err
 				}
-				return a.Show(r, func(w io.Writer) {
+				return env.Show(r, func(w io.Writer) {
 					var rows [][]string
 					for _, e := range r.GetEnvironments() {
 						capacity := "node slots"
@@ -44,11 +44,11 @@ func (a *app) environmentList() *cobra.Command {
 			})
 		},
 	}
-	a.AddConsistencyFlag(c)
+	env.AddConsistencyFlag(c)
 	return c
 }
 
-func (a *app) environmentApply() *cobra.Command {
+func environmentApplyCommand(env *app) *cobra.Command {
 	var file string
 	var dry bool
 	var e forestallpb.Environment
@@ -65,13 +65,13 @@ func (a *app) environmentApply() *cobra.Command {
 	f.BoolVar(&dry, "dry-run", false, "validate the request without changing anything")
 	c.RunE = func(cmd *cobra.Command, args []string) error {
 		if file != "" && len(args) == 0 {
-			return a.applyFile(cmd.Context(), file, dry, 0)
+			return applyFile(cmd.Context(), env, file, dry, 0)
 		}
 		if file != "" || len(args) == 0 {
 			return usagef("specify either ENVIRONMENT with flags, or -f FILE")
 		}
 		e.Id = args[0]
-		return a.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
+		return env.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
 			r, err := c.ListEnvironments(ctx, &forestallpb.ListEnvironmentsRequest{})
 			if err != nil {
 				return err
@@ -86,63 +86,63 @@ func (a *app) environmentApply() *cobra.Command {
 					e.SpendLimit = old.GetSpendLimit()
 				}
 			}
-			return a.applyEnvironment(ctx, c, &e, dry)
+			return applyEnvironment(ctx, env, c, &e, dry)
 		})
 	}
 	return c
 }
 
-func (a *app) environmentDelete() *cobra.Command {
-	return a.remove("delete", "environment", "Delete an environment that no node or group uses", "west", nil, func(ctx context.Context, c *client.Client, id, _ string) error {
+func environmentDeleteCommand(env *app) *cobra.Command {
+	return removeCommand(env, "delete", "environment", "Delete an environment that no node or group uses", "west", nil, func(ctx context.Context, c *client.Client, id, _ string) error {
 		_, err := c.DeleteEnvironment(ctx, &forestallpb.DeleteEnvironmentRequest{Id: id, RequestId: rand.Text()})
 		return err
 	})
 }
 
-// remove is a verb that takes one name away for good; costs, where there is
+// removeCommand is a verb that takes one name away for good; costs, where there is
 // such, is what goes with it, for the question.
-func (a *app) remove(verb, noun, short, example string, costs func(ctx context.Context, c *client.Client, id string) (string, error), do func(ctx context.Context, c *client.Client, id, reason string) error) *cobra.Command {
+func removeCommand(env *app, verb, noun, short, example string, costs func(ctx context.Context, c *client.Client, id string) (string, error), do func(ctx context.Context, c *client.Client, id, reason string) error) *cobra.Command {
 	var reason string
 	c := &cobra.Command{Use: verb + " " + strings.ToUpper(noun), Short: short, Example: "  forestall " + noun + " " + verb + " " + example, Args: cobra.ExactArgs(1)}
 	c.Flags().StringVar(&reason, "reason", "manual request", "reason to record in the audit log")
 	c.RunE = func(cmd *cobra.Command, args []string) error {
 		with := ""
-		if costs != nil && a.Interactive && !a.Yes {
-			if err := a.Call(cmd.Context(), func(ctx context.Context, c *client.Client) (err error) {
+		if costs != nil && env.Interactive && !env.Yes {
+			if err := env.Call(cmd.Context(), func(ctx context.Context, c *client.Client) (err error) {
 				with, err = costs(ctx, c, args[0])
 				return err
 			}); err != nil {
 				return err
 			}
 		}
-		if err := a.Confirm(verb + " " + noun + " " + args[0] + with); err != nil {
+		if err := env.Confirm(verb + " " + noun + " " + args[0] + with); err != nil {
 			return err
 		}
-		return a.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
+		return env.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
 			if err := do(ctx, c, args[0], reason); err != nil {
 				return err
 			}
-			fmt.Fprintf(a.Err, "%s %s: %sd\n", noun, args[0], verb)
+			fmt.Fprintf(env.Err, "%s %s: %sd\n", noun, args[0], verb)
 			return nil
 		})
 	}
 	return c
 }
 
-func (a *app) node() *cobra.Command {
+func nodeCommand(env *app) *cobra.Command {
 	list := &cobra.Command{
 		Use: "list", Short: "List nodes and the status of their agents", Example: "  forestall node list",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return a.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
-				r, err := c.ListNodes(ctx, &forestallpb.ListNodesRequest{Consistency: a.Consistency})
+			return env.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
+				r, err := c.ListNodes(ctx, &forestallpb.ListNodesRequest{Consistency: env.Consistency})
 				if err != nil {
 					return err
 				}
-				holds, err := a.holds(ctx, c)
+				holds, err := currentHolds(ctx, env, c)
 				if err != nil {
 					return err
 				}
-				return a.Show(r, func(w io.Writer) {
+				return env.Show(r, func(w io.Writer) {
 					var rows [][]string
 					for _, n := range r.GetNodes() {
 						rows = append(rows, []string{
@@ -155,31 +155,31 @@ func (a *app) node() *cobra.Command {
 			})
 		},
 	}
-	a.AddConsistencyFlag(list)
+	env.AddConsistencyFlag(list)
 	var lost bool
-	remove := a.remove("remove", "node", "Remove an empty or lost node and revoke its certificate", "node-3", casualties, func(ctx context.Context, c *client.Client, id, reason string) error {
+	remove := removeCommand(env, "remove", "node", "Remove an empty or lost node and revoke its certificate", "node-3", casualties, func(ctx context.Context, c *client.Client, id, reason string) error {
 		_, err := c.RemoveNode(ctx, &forestallpb.RemoveNodeRequest{Id: id, Reason: reason, RequestId: rand.Text(), Lost: lost})
 		return err
 	})
 	remove.Flags().BoolVar(&lost, "lost", false, "confirm that the host is permanently lost, even if its resources still appear reachable")
-	c := noun("node", "Inspect and remove nodes, the machines that run an agent", "  forestall node list", list, a.nodeDescribe(), remove, a.nodeWaive())
+	c := noun("node", "Inspect and remove nodes, the machines that run an agent", "  forestall node list", list, nodeDescribeCommand(env), remove, nodeWaiveCommand(env))
 	c.Long = "A node is any machine whose agent has joined the cluster. Removing a node does not delete the machine. To create or\n" +
 		"destroy a machine through an environment's provider, use forestall host."
 	return c
 }
 
-func (a *app) nodeDescribe() *cobra.Command {
+func nodeDescribeCommand(env *app) *cobra.Command {
 	var watch bool
 	c := &cobra.Command{Use: "describe NODE", Short: "Show a node's score, resources, routes and maintenance status", Example: "  forestall node describe node-3", Args: cobra.ExactArgs(1)}
 	c.Flags().BoolVarP(&watch, "watch", "w", false, "keep running and refresh on every change")
-	a.AddConsistencyFlag(c)
+	env.AddConsistencyFlag(c)
 	c.RunE = func(cmd *cobra.Command, args []string) error {
-		return a.Watch(cmd.Context(), watch, "", func(ctx context.Context, c *client.Client) error {
-			r, err := c.GetNode(ctx, &forestallpb.GetNodeRequest{Id: args[0], Consistency: a.Consistency})
+		return env.Watch(cmd.Context(), watch, "", func(ctx context.Context, c *client.Client) error {
+			r, err := c.GetNode(ctx, &forestallpb.GetNodeRequest{Id: args[0], Consistency: env.Consistency})
 			if err != nil {
 				return err
 			}
-			return a.Show(r, func(w io.Writer) { drawNode(w, a.Style(), r) })
+			return env.Show(r, func(w io.Writer) { drawNode(w, env.Style(), r) })
 		})
 	}
 	return c
@@ -243,16 +243,16 @@ func nodeNotes(n *forestallpb.Node, holds []*forestallpb.Hold) string {
 	return strings.Join(notes, "; ")
 }
 
-func (a *app) server() *cobra.Command {
+func serverCommand(env *app) *cobra.Command {
 	list := &cobra.Command{
 		Use: "list", Short: "List servers", Example: "  forestall server list",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return a.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
+			return env.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
 				r, err := c.ListServers(ctx, &forestallpb.ListServersRequest{})
 				if err != nil {
 					return err
 				}
-				return a.Show(r, func(w io.Writer) { drawServers(w, r.GetServers()) })
+				return env.Show(r, func(w io.Writer) { drawServers(w, r.GetServers()) })
 			})
 		},
 	}
@@ -261,19 +261,19 @@ func (a *app) server() *cobra.Command {
 	transfer.Flags().StringVar(&to, "to", "", "`SERVER` to make the leader; default: any server that is caught up")
 	transfer.Flags().StringVar(&reason, "reason", "manual request", "reason to record in the audit log")
 	transfer.RunE = func(cmd *cobra.Command, _ []string) error {
-		if err := a.Confirm("transfer leadership to " + cmp.Or(to, "another server")); err != nil {
+		if err := env.Confirm("transfer leadership to " + cmp.Or(to, "another server")); err != nil {
 			return err
 		}
-		return a.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
+		return env.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
 			r, err := c.TransferLeadership(ctx, &forestallpb.TransferLeadershipRequest{To: to, Reason: reason})
 			if err != nil {
 				return err
 			}
-			return a.Show(r, func(w io.Writer) { fmt.Fprintf(w, "%s is the leader\n", r.GetLeader()) })
+			return env.Show(r, func(w io.Writer) { fmt.Fprintf(w, "%s is the leader\n", r.GetLeader()) })
 		})
 	}
 	return noun("server", "Manage the control plane's servers", "  forestall server list", list, transfer,
-		a.remove("remove", "server", "Remove a server from the Raft configuration", "server-3", nil, func(ctx context.Context, c *client.Client, id, reason string) error {
+		removeCommand(env, "remove", "server", "Remove a server from the Raft configuration", "server-3", nil, func(ctx context.Context, c *client.Client, id, reason string) error {
 			_, err := c.RemoveServer(ctx, &forestallpb.RemoveServerRequest{Id: id, Reason: reason})
 			return err
 		}))
@@ -320,48 +320,48 @@ func drawResources(w io.Writer, all []*forestallpb.Resource) {
 	table(w, header, rows)
 }
 
-func (a *app) resource() *cobra.Command {
+func resourceCommand(env *app) *cobra.Command {
 	var watch bool
 	var group, node string
 	list := &cobra.Command{Use: "list", Short: "List resources", Example: "  forestall resource list --group shop\n  forestall resource list --node node-1"}
-	a.AddConsistencyFlag(list)
+	env.AddConsistencyFlag(list)
 	list.Flags().StringVar(&node, "node", "", "show only resources on this `NODE`")
 	list.Flags().BoolVarP(&watch, "watch", "w", false, "keep running and refresh on every change")
 	list.Flags().StringVar(&group, "group", "", "show only this `GROUP`")
 	list.RunE = func(cmd *cobra.Command, _ []string) error {
-		return a.Watch(cmd.Context(), watch, group, func(ctx context.Context, c *client.Client) error {
+		return env.Watch(cmd.Context(), watch, group, func(ctx context.Context, c *client.Client) error {
 			all := &forestallpb.ListResourcesResponse{}
 			err := pages(func(token string) (string, error) {
-				r, err := c.ListResources(ctx, &forestallpb.ListResourcesRequest{Group: group, Node: node, PageToken: token, Consistency: a.Consistency})
+				r, err := c.ListResources(ctx, &forestallpb.ListResourcesRequest{Group: group, Node: node, PageToken: token, Consistency: env.Consistency})
 				all.Resources, all.Index = append(all.Resources, r.GetResources()...), r.GetIndex()
 				return r.GetNextPageToken(), err
 			})
 			if err == nil && len(all.GetResources()) == 0 {
 				if err = exists(ctx, c, group); err == nil && node != "" {
-					_, err = c.GetNode(ctx, &forestallpb.GetNodeRequest{Id: node, Consistency: a.Consistency})
+					_, err = c.GetNode(ctx, &forestallpb.GetNodeRequest{Id: node, Consistency: env.Consistency})
 				}
 			}
 			if err != nil {
 				return err
 			}
-			return a.Show(all, func(w io.Writer) { drawResources(w, all.GetResources()) })
+			return env.Show(all, func(w io.Writer) { drawResources(w, all.GetResources()) })
 		})
 	}
-	return noun("resource", "Inspect resources, the instances of a group", "  forestall resource list", list, a.resourceDescribe())
+	return noun("resource", "Inspect resources, the instances of a group", "  forestall resource list", list, resourceDescribeCommand(env))
 }
 
-func (a *app) resourceDescribe() *cobra.Command {
+func resourceDescribeCommand(env *app) *cobra.Command {
 	var watch bool
 	c := &cobra.Command{Use: "describe RESOURCE", Short: "Show a resource's status, Failure Score and evidence", Example: "  forestall resource describe shop-east-1 --watch", Args: cobra.ExactArgs(1)}
 	c.Flags().BoolVarP(&watch, "watch", "w", false, "keep running and refresh on every change")
-	a.AddConsistencyFlag(c)
+	env.AddConsistencyFlag(c)
 	c.RunE = func(cmd *cobra.Command, args []string) error {
-		return a.Watch(cmd.Context(), watch, "", func(ctx context.Context, c *client.Client) error {
-			r, err := c.GetResource(ctx, &forestallpb.GetResourceRequest{Id: args[0], Consistency: a.Consistency})
+		return env.Watch(cmd.Context(), watch, "", func(ctx context.Context, c *client.Client) error {
+			r, err := c.GetResource(ctx, &forestallpb.GetResourceRequest{Id: args[0], Consistency: env.Consistency})
 			if err != nil {
 				return err
 			}
-			return a.Show(r, func(w io.Writer) { drawResource(w, r) })
+			return env.Show(r, func(w io.Writer) { drawResource(w, r) })
 		})
 	}
 	return c

@@ -16,8 +16,8 @@ import (
 	"github.com/forestall/forestall/drivers/postgres"
 )
 
-func (a *app) preflight() *cobra.Command {
-	return noun("preflight", "Check a running server before adopting it", "  forestall preflight postgres", a.preflightPostgres())
+func preflightCommand(env *app) *cobra.Command {
+	return noun("preflight", "Check a running server before adopting it", "  forestall preflight postgres", preflightPostgresCommand(env))
 }
 
 // preflighted is the output of preflight postgres.
@@ -28,7 +28,7 @@ type preflighted struct {
 	Blocking int                `json:"blocking"` // of the findings
 }
 
-func (a *app) preflightPostgres() *cobra.Command {
+func preflightPostgresCommand(env *app) *cobra.Command {
 	var dsn, role, size, file, dir string
 	var sync int
 	var sql, async, replica bool
@@ -54,17 +54,17 @@ func (a *app) preflightPostgres() *cobra.Command {
 			return usagef("--role %s: use a-z, 0-9 and '_'", role)
 		}
 		if sql {
-			_, err := io.WriteString(a.Out, postgres.Rights(role))
+			_, err := io.WriteString(env.Out, postgres.Rights(role))
 			return err
 		}
 		if file != "" {
-			return a.adoption(cmd.Context(), file, dir)
+			return adoption(cmd.Context(), env, file, dir)
 		}
 		w := postgres.Wanted{Role: role, Sync: sync, Async: async, Replica: replica}
 		if err := json.Unmarshal([]byte(`"`+size+`"`), &w.MaxSlotWAL); err != nil {
 			return usagef("--max-slot-wal %s: %w", size, err)
 		}
-		ctx, cancel := context.WithTimeout(cmd.Context(), a.Timeout)
+		ctx, cancel := context.WithTimeout(cmd.Context(), env.Timeout)
 		defer cancel()
 		facts, err := postgres.Survey(ctx, dsn, role)
 		if err != nil {
@@ -79,7 +79,7 @@ func (a *app) preflightPostgres() *cobra.Command {
 				r.Blocking++
 			}
 		}
-		if err := a.ShowValue(r, func(w io.Writer) { drawPreflight(w, r) }); err != nil {
+		if err := env.ShowValue(r, func(w io.Writer) { drawPreflight(w, r) }); err != nil {
 			return err
 		}
 		if r.Blocking > 0 {
@@ -91,12 +91,12 @@ func (a *app) preflightPostgres() *cobra.Command {
 }
 
 // adoption prints what adopting the server of the group in file would change.
-func (a *app) adoption(ctx context.Context, file, dir string) error {
-	docs, err := a.documents(file)
+func adoption(ctx context.Context, env *app, file, dir string) error {
+	docs, err := documents(env, file)
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, a.Timeout)
+	ctx, cancel := context.WithTimeout(ctx, env.Timeout)
 	defer cancel()
 	found := false
 	for _, doc := range docs {
@@ -109,7 +109,7 @@ func (a *app) adoption(ctx context.Context, file, dir string) error {
 		if err != nil {
 			return err
 		}
-		err = a.ShowValue(said, func(w io.Writer) {
+		err = env.ShowValue(said, func(w io.Writer) {
 			for _, f := range said.Files {
 				fmt.Fprintf(w, "%s:\n  %s\n", f.Path, strings.Join(f.Lines, "\n  "))
 			}
@@ -153,9 +153,9 @@ func drawChecks(w io.Writer, findings []postgres.Finding) {
 }
 
 // ShowValue prints a result that is not an API message, in the selected output format.
-func (a *app) ShowValue(v any, draw func(io.Writer)) error {
-	if a.Output == "table" {
-		draw(a.Out)
+func (env *app) ShowValue(v any, draw func(io.Writer)) error {
+	if env.Output == "table" {
+		draw(env.Out)
 		return nil
 	}
 	var b bytes.Buffer
@@ -165,9 +165,9 @@ func (a *app) ShowValue(v any, draw func(io.Writer)) error {
 	if err := e.Encode(v); err != nil {
 		return fmt.Errorf("write the output: %w", err)
 	}
-	if a.Output == "yaml" {
-		return a.WriteYAML(b.Bytes())
+	if env.Output == "yaml" {
+		return env.WriteYAML(b.Bytes())
 	}
-	_, err := a.Out.Write(b.Bytes())
+	_, err := env.Out.Write(b.Bytes())
 	return err
 }

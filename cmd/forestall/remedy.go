@@ -12,7 +12,7 @@ import (
 	"github.com/forestall/forestall/api/forestallpb"
 )
 
-func (a *app) groupRemedy() *cobra.Command {
+func groupRemedyCommand(env *app) *cobra.Command {
 	var o order
 	var signal string
 	c := &cobra.Command{
@@ -26,7 +26,7 @@ func (a *app) groupRemedy() *cobra.Command {
 	o.AddCommonFlags(c)
 	c.RunE = func(cmd *cobra.Command, args []string) error {
 		o.Question = "run a remedy command of group " + args[0]
-		return a.begin(cmd.Context(), o, true, &forestallpb.StartOperationRequest{Group: args[0], Kind: string(forestall.Remedy), Signal: signal})
+		return begin(cmd.Context(), env, o, true, &forestallpb.StartOperationRequest{Group: args[0], Kind: string(forestall.Remedy), Signal: signal})
 	}
 	return c
 }

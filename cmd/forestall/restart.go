@@ -9,7 +9,7 @@ import (
 	"github.com/forestall/forestall/api/forestallpb"
 )
 
-func (a *app) groupRestart() *cobra.Command {
+func groupRestartCommand(env *app) *cobra.Command {
 	var o order
 	c := &cobra.Command{
 		Use: "restart GROUP", Short: "Restart a group's resources one at a time, to apply pending changes", Args: cobra.ExactArgs(1),
@@ -28,7 +28,7 @@ If an active instance has failed, only that instance is restarted.`,
 	c.Flag("to").Hidden, c.Flag("environment").Hidden = true, true
 	c.RunE = func(cmd *cobra.Command, args []string) error {
 		o.Question = "restart " + cmp.Or(o.From, "the resources") + " of group " + args[0]
-		return a.begin(cmd.Context(), o, true, &forestallpb.StartOperationRequest{Group: args[0], Kind: string(forestall.Restart)})
+		return begin(cmd.Context(), env, o, true, &forestallpb.StartOperationRequest{Group: args[0], Kind: string(forestall.Restart)})
 	}
 	return c
 }

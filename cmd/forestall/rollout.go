@@ -16,26 +16,26 @@ import (
 	"github.com/forestall/forestall/api/forestallpb"
 )
 
-func (a *app) rollout() *cobra.Command {
+func rolloutCommand(env *app) *cobra.Command {
 	return noun("rollout", "Deploy a new release gradually, with canary analysis", "  forestall rollout start shop --artifact /opt/shop/1.4 --steps 1,5,25,50,100",
-		a.rolloutStart(), a.rolloutStatus(),
-		a.rolloutDo("pause", "Pause a rollout at its current step", func(ctx context.Context, c *client.Client, id, reason string) error {
+		rolloutStartCommand(env), rolloutStatusCommand(env),
+		rolloutDoCommand(env, "pause", "Pause a rollout at its current step", func(ctx context.Context, c *client.Client, id, reason string) error {
 			_, err := c.PauseOperation(ctx, &forestallpb.PauseOperationRequest{Id: id, Reason: reason})
 			return err
 		}),
-		a.rolloutDo("promote", "Resume a rollout that is paused, or waiting for approval or a time window", func(ctx context.Context, c *client.Client, id, reason string) error {
+		rolloutDoCommand(env, "promote", "Resume a rollout that is paused, or waiting for approval or a time window", func(ctx context.Context, c *client.Client, id, reason string) error {
 			_, err := c.ApproveOperation(ctx, &forestallpb.ApproveOperationRequest{Id: id, Reason: reason})
 			return err
 		}),
-		a.rolloutDo("abort", "Return all traffic to the old release and stop the new one", func(ctx context.Context, c *client.Client, id, reason string) error {
+		rolloutDoCommand(env, "abort", "Return all traffic to the old release and stop the new one", func(ctx context.Context, c *client.Client, id, reason string) error {
 			_, err := c.CancelOperation(ctx, &forestallpb.CancelOperationRequest{Id: id, Reason: reason})
 			return err
 		}),
-		a.rolloutUndo(),
+		rolloutUndoCommand(env),
 	)
 }
 
-func (a *app) rolloutStart() *cobra.Command {
+func rolloutStartCommand(env *app) *cobra.Command {
 	var o order
 	var soak, mirror time.Duration
 	var steps, approve []int32
@@ -66,7 +66,7 @@ func (a *app) rolloutStart() *cobra.Command {
 			spec.Windows = append(spec.Windows, window(w))
 		}
 		o.Question = fmt.Sprintf("deploy release %s to group %s", spec.GetArtifact(), args[0])
-		return a.begin(cmd.Context(), o, true, &forestallpb.StartOperationRequest{Group: args[0], Kind: string(forestall.Rollout), Rollout: spec})
+		return begin(cmd.Context(), env, o, true, &forestallpb.StartOperationRequest{Group: args[0], Kind: string(forestall.Rollout), Rollout: spec})
 	}
 	return c
 }
@@ -85,7 +85,7 @@ func window(s string) *forestallpb.Window {
 	return w
 }
 
-func (a *app) rolloutUndo() *cobra.Command {
+func rolloutUndoCommand(env *app) *cobra.Command {
 	var o order
 	c := &cobra.Command{Use: "undo GROUP", Short: "Roll back to the previous release, if its instance is still in quarantine", Example: "  forestall rollout undo shop --reason 'orders are missing'", Args: cobra.ExactArgs(1)}
 	f := c.Flags()
@@ -95,31 +95,31 @@ func (a *app) rolloutUndo() *cobra.Command {
 	f.BoolVar(&o.Detach, "detach", false, "return without waiting for completion")
 	c.RunE = func(cmd *cobra.Command, args []string) error {
 		o.Question = "roll back the latest rollout of group " + args[0]
-		return a.begin(cmd.Context(), o, true, &forestallpb.StartOperationRequest{Group: args[0], Kind: string(forestall.Rollout), Undo: true})
+		return begin(cmd.Context(), env, o, true, &forestallpb.StartOperationRequest{Group: args[0], Kind: string(forestall.Rollout), Undo: true})
 	}
 	return c
 }
 
-func (a *app) rolloutStatus() *cobra.Command {
+func rolloutStatusCommand(env *app) *cobra.Command {
 	var watch bool
 	c := &cobra.Command{Use: "status GROUP", Short: "Show a group's latest rollout with its steps and verdicts", Example: "  forestall rollout status shop --watch", Args: cobra.ExactArgs(1)}
 	c.Flags().BoolVarP(&watch, "watch", "w", false, "keep running and refresh on every change")
-	a.AddConsistencyFlag(c)
+	env.AddConsistencyFlag(c)
 	c.RunE = func(cmd *cobra.Command, args []string) error {
-		return a.Watch(cmd.Context(), watch, args[0], func(ctx context.Context, c *client.Client) error {
-			id, err := a.newestRollout(ctx, c, args[0])
+		return env.Watch(cmd.Context(), watch, args[0], func(ctx context.Context, c *client.Client) error {
+			id, err := newestRollout(ctx, env, c, args[0])
 			if err != nil {
 				return err
 			}
-			r, err := c.GetOperation(ctx, &forestallpb.GetOperationRequest{Id: id, Consistency: a.Consistency})
+			r, err := c.GetOperation(ctx, &forestallpb.GetOperationRequest{Id: id, Consistency: env.Consistency})
 			if err != nil {
 				return err
 			}
-			g, err := c.GetGroup(ctx, &forestallpb.GetGroupRequest{Id: args[0], Consistency: a.Consistency})
+			g, err := c.GetGroup(ctx, &forestallpb.GetGroupRequest{Id: args[0], Consistency: env.Consistency})
 			if err != nil {
 				return err
 			}
-			return a.Show(r, func(w io.Writer) { drawRollout(w, r, g.GetGroup()) })
+			return env.Show(r, func(w io.Writer) { drawRollout(w, r, g.GetGroup()) })
 		})
 	}
 	return c
@@ -172,10 +172,10 @@ func baseline(o *forestallpb.Operation, g *forestallpb.Group) string {
 	return o.GetBaseline() + when(o.GetBaseline() != "", " (removed)")
 }
 
-// rollouts of a group, newest first.
-func (a *app) rollouts(ctx context.Context, c *client.Client, group string) (all []*forestallpb.Operation, err error) {
+// listRollouts of a group, newest first.
+func listRollouts(ctx context.Context, env *app, c *client.Client, group string) (all []*forestallpb.Operation, err error) {
 	err = pages(func(token string) (string, error) {
-		r, err := c.ListOperations(ctx, &forestallpb.ListOperationsRequest{Group: group, Consistency: a.Consistency, PageToken: token})
+		r, err := c.ListOperations(ctx, &forestallpb.ListOperationsRequest{Group: group, Consistency: env.Consistency, PageToken: token})
 		for _, o := range r.GetOperations() {
 			if o.GetKind() == string(forestall.Rollout) {
 				all = append(all, o)
@@ -187,8 +187,8 @@ func (a *app) rollouts(ctx context.Context, c *client.Client, group string) (all
 }
 
 // newestRollout is that of a group: the one that runs, if any does.
-func (a *app) newestRollout(ctx context.Context, c *client.Client, group string) (id string, err error) {
-	all, err := a.rollouts(ctx, c, group)
+func newestRollout(ctx context.Context, env *app, c *client.Client, group string) (id string, err error) {
+	all, err := listRollouts(ctx, env, c, group)
 	if err != nil {
 		return "", err
 	}
@@ -201,14 +201,14 @@ func (a *app) newestRollout(ctx context.Context, c *client.Client, group string)
 	return all[0].GetId(), nil
 }
 
-// rolloutDo is a verb about the newest rollout of a group.
-func (a *app) rolloutDo(verb, short string, do func(ctx context.Context, c *client.Client, id, reason string) error) *cobra.Command {
+// rolloutDoCommand is a verb about the newest rollout of a group.
+func rolloutDoCommand(env *app, verb, short string, do func(ctx context.Context, c *client.Client, id, reason string) error) *cobra.Command {
 	var reason string
 	c := &cobra.Command{Use: verb + " GROUP", Short: short, Example: "  forestall rollout " + verb + " shop --reason 'agreed with the on-call'", Args: cobra.ExactArgs(1)}
 	c.Flags().StringVar(&reason, "reason", "manual request", "reason to record in the audit log")
 	c.RunE = func(cmd *cobra.Command, args []string) error {
-		return a.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
-			id, err := a.newestRollout(ctx, c, args[0])
+		return env.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
+			id, err := newestRollout(ctx, env, c, args[0])
 			if err != nil {
 				return err
 			}
@@ -219,7 +219,7 @@ func (a *app) rolloutDo(verb, short string, do func(ctx context.Context, c *clie
 			if err != nil {
 				return err
 			}
-			return a.Show(r.GetOperation(), func(w io.Writer) { drawOperation(w, r.GetOperation()) })
+			return env.Show(r.GetOperation(), func(w io.Writer) { drawOperation(w, r.GetOperation()) })
 		})
 	}
 	return c

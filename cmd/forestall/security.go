@@ -26,14 +26,14 @@ func roleText(role string, scope *forestallpb.AccessScope) string {
 	return cmp.Or(s.String(), role)
 }
 
-func (a *app) security() *cobra.Command {
+func securityCommand(env *app) *cobra.Command {
 	shows := func(draw func(io.Writer, *forestallpb.GetSecurityStatusResponse)) func(*cobra.Command, []string) error {
 		return func(cmd *cobra.Command, _ []string) error {
-			r, err := a.securityStatus(cmd.Context())
+			r, err := securityStatus(cmd.Context(), env)
 			if err != nil {
 				return err
 			}
-			return a.Show(r, func(w io.Writer) { draw(w, r) })
+			return env.Show(r, func(w io.Writer) { draw(w, r) })
 		}
 	}
 	return noun("security", "Inspect and rotate the cluster's keys", "  forestall security status",
@@ -42,11 +42,11 @@ func (a *app) security() *cobra.Command {
 			Use: "ca", Short: "Print the cluster's CA certificates", Example: "  forestall security ca > forestall-ca.crt",
 			RunE: shows(func(w io.Writer, r *forestallpb.GetSecurityStatusResponse) { fmt.Fprint(w, r.GetCaBundle()) }),
 		},
-		a.rotate())
+		rotateCommand(env))
 }
 
-func (a *app) securityStatus(ctx context.Context) (r *forestallpb.GetSecurityStatusResponse, err error) {
-	err = a.Call(ctx, func(ctx context.Context, c *client.Client) error {
+func securityStatus(ctx context.Context, env *app) (r *forestallpb.GetSecurityStatusResponse, err error) {
+	err = env.Call(ctx, func(ctx context.Context, c *client.Client) error {
 		r, err = c.Security.GetSecurityStatus(ctx, &forestallpb.GetSecurityStatusRequest{})
 		return err
 	})
@@ -67,7 +67,7 @@ func drawSecurity(w io.Writer, r *forestallpb.GetSecurityStatusResponse) {
 	}
 }
 
-func (a *app) rotate() *cobra.Command {
+func rotateCommand(env *app) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "rotate [ca|gossip]", Short: "Replace the CA and the gossip key, or one of them, without downtime",
 		Long: "Servers, agents and this command follow a rotation automatically. Other clients with a copy of ca.crt, such as curl,\n" +
@@ -85,36 +85,36 @@ func (a *app) rotate() *cobra.Command {
 		only := strings.Join(args, "")
 		req := &forestallpb.RotateKeysRequest{Ca: only != "gossip", Gossip: only != "ca", Grace: durationpb.New(wait.D()), Reason: *reason, RequestId: rand.Text()}
 		if req.GetCa() && wait == 0 {
-			if err := a.Confirm("replace the CA now (clients such as curl and Prometheus will need the new ca.crt)"); err != nil {
+			if err := env.Confirm("replace the CA now (clients such as curl and Prometheus will need the new ca.crt)"); err != nil {
 				return err
 			}
 		}
-		if err := a.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
+		if err := env.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
 			_, err := c.Security.RotateKeys(ctx, req)
 			return err
 		}); err != nil {
 			return err
 		}
-		return a.followRotation(cmd.Context(), wait > 0)
+		return followRotation(cmd.Context(), env, wait > 0)
 	}
 	return cmd
 }
 
 // followRotation reports progress until the rotation ends or, with a grace period,
 // until it waits for nothing else.
-func (a *app) followRotation(ctx context.Context, grace bool) error {
-	deadline := time.After(cmp.Or(a.WaitLimit, 5*time.Minute))
+func followRotation(ctx context.Context, env *app, grace bool) error {
+	deadline := time.After(cmp.Or(env.WaitLimit, 5*time.Minute))
 	for shown := ""; ; {
-		r, err := a.securityStatus(ctx)
+		r, err := securityStatus(ctx, env)
 		if err != nil {
 			return err
 		}
 		if r.GetRotation() == "" || grace && len(r.GetWaitingFor()) == 1 {
-			return a.Show(r, func(w io.Writer) { drawSecurity(w, r) })
+			return env.Show(r, func(w io.Writer) { drawSecurity(w, r) })
 		}
 		if step := rotationStep(r); step != shown && len(r.GetWaitingFor()) > 0 {
 			shown = step
-			fmt.Fprintln(a.Err, step)
+			fmt.Fprintln(env.Err, step)
 		}
 		select {
 		case <-time.After(time.Second):

@@ -23,7 +23,7 @@ type simulated struct {
 	Life    *simulator.Life    `json:"life,omitempty"` // with --years
 }
 
-func (a *app) simulate() *cobra.Command {
+func simulateCommand(env *app) *cobra.Command {
 	var file string
 	var inject []string
 	var hosts topology
@@ -64,7 +64,7 @@ func (a *app) simulate() *cobra.Command {
 		if err := hosts.check(); err != nil {
 			return err
 		}
-		docs, err := a.documents(file)
+		docs, err := documents(env, file)
 		if err != nil {
 			return err
 		}
@@ -80,10 +80,10 @@ func (a *app) simulate() *cobra.Command {
 				continue
 			}
 			if doc.Group.Postgres == nil {
-				fmt.Fprintf(a.Err, "skipping %s: driver %s cannot be simulated yet\n", doc.Group.ID, doc.Group.Driver)
+				fmt.Fprintf(env.Err, "skipping %s: driver %s cannot be simulated yet\n", doc.Group.ID, doc.Group.Driver)
 				continue
 			}
-			s, err := a.simulateOne(cmd.Context(), *doc.Group, simulator.Question{Runs: runs, Seed: seed, LeaseTTL: ttl, Kinds: faults(inject)}, hosts, years)
+			s, err := simulateOne(cmd.Context(), env, *doc.Group, simulator.Question{Runs: runs, Seed: seed, LeaseTTL: ttl, Kinds: faults(inject)}, hosts, years)
 			if err != nil {
 				return err
 			}
@@ -92,7 +92,7 @@ func (a *app) simulate() *cobra.Command {
 		if len(out) == 0 {
 			return usagef("%s has no group of driver postgres, and others cannot be simulated yet", file)
 		}
-		if err := a.ShowValue(out, func(w io.Writer) { drawSimulated(w, out) }); err != nil {
+		if err := env.ShowValue(out, func(w io.Writer) { drawSimulated(w, out) }); err != nil {
 			return err
 		}
 		for _, s := range out {
@@ -115,7 +115,7 @@ func faults(names []string) (all []simulator.Kind) {
 	return all
 }
 
-func (a *app) simulateOne(ctx context.Context, spec forestall.GroupSpec, q simulator.Question, hosts topology, years int) (simulated, error) {
+func simulateOne(ctx context.Context, env *app, spec forestall.GroupSpec, q simulator.Question, hosts topology, years int) (simulated, error) {
 	// Simulated nodes have other names than real ones, and start empty.
 	spec.DependsOn, spec.Postgres.Adopt, spec.Postgres.AdoptReplicas, spec.Postgres.AdoptAsync = nil, nil, nil, false
 	if spec.Listen != nil {
@@ -123,8 +123,8 @@ func (a *app) simulateOne(ctx context.Context, spec forestall.GroupSpec, q simul
 	}
 	q.Spec, q.Places = spec, hosts.places(spec)
 	progress := func(done, all int) {
-		if a.OutIsTerminal && done%10 == 0 {
-			fmt.Fprintf(a.Err, "\r%s: %d of %d", spec.ID, done, all)
+		if env.OutIsTerminal && done%10 == 0 {
+			fmt.Fprintf(env.Err, "\r%s: %d of %d", spec.ID, done, all)
 		}
 	}
 	out := simulated{Group: spec.ID, Places: q.Places}
@@ -136,8 +136,8 @@ func (a *app) simulateOne(ctx context.Context, spec forestall.GroupSpec, q simul
 	} else {
 		out.Answers, err = simulator.WhatIf(ctx, q, progress)
 	}
-	if a.OutIsTerminal {
-		fmt.Fprint(a.Err, "\r\033[K")
+	if env.OutIsTerminal {
+		fmt.Fprint(env.Err, "\r\033[K")
 	}
 	if errors.Is(err, forestall.ErrUnknown) {
 		return simulated{}, usagef("--inject: %w: forestall simulate --help lists the faults", err)

@@ -21,16 +21,16 @@ import (
 	"github.com/forestall/forestall/server/fsm"
 )
 
-func (a *app) snapshot() *cobra.Command {
+func snapshotCommand(env *app) *cobra.Command {
 	return noun("snapshot", "Back up and restore the cluster state", "  forestall snapshot save monday.snapshot",
-		a.snapshotSave(), a.snapshotInspect(), a.snapshotRestore())
+		snapshotSaveCommand(env), snapshotInspectCommand(env), snapshotRestoreCommand(env))
 }
 
-func (a *app) snapshotSave() *cobra.Command {
+func snapshotSaveCommand(env *app) *cobra.Command {
 	return &cobra.Command{
 		Use: "save FILE", Short: "Save the cluster state to a file, without keys and tokens", Example: "  forestall snapshot save monday.snapshot", Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return a.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
+			return env.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
 				stream, err := c.SaveSnapshot(ctx, &forestallpb.SaveSnapshotRequest{})
 				var data []byte
 				for err == nil {
@@ -48,7 +48,7 @@ func (a *app) snapshotSave() *cobra.Command {
 				if err := durable.WriteFile(args[0], data, 0o600); err != nil {
 					return fmt.Errorf("save %s: %w", args[0], err)
 				}
-				return a.Show(m, func(w io.Writer) {
+				return env.Show(m, func(w io.Writer) {
 					fmt.Fprintf(w, "%s: %s at revision %d, %d bytes\n", args[0], counted(len(m.GetGroups()), "group"), m.GetIndex(), len(data))
 				})
 			})
@@ -65,7 +65,7 @@ func described(data []byte) (*forestallpb.Snapshot, error) {
 	return convert.Message(b.Describe(), &forestallpb.Snapshot{})
 }
 
-func (a *app) snapshotInspect() *cobra.Command {
+func snapshotInspectCommand(env *app) *cobra.Command {
 	return &cobra.Command{
 		Use: "inspect FILE", Short: "Verify a snapshot file and show its contents, without a cluster", Example: "  forestall snapshot inspect monday.snapshot -o json", Args: cobra.ExactArgs(1),
 		RunE: func(_ *cobra.Command, args []string) error {
@@ -77,7 +77,7 @@ func (a *app) snapshotInspect() *cobra.Command {
 			if err != nil {
 				return fmt.Errorf("%s: %w", args[0], err)
 			}
-			return a.Show(m, func(w io.Writer) { drawSnapshot(w, m) })
+			return env.Show(m, func(w io.Writer) { drawSnapshot(w, m) })
 		},
 	}
 }
@@ -96,7 +96,7 @@ func drawSnapshot(w io.Writer, m *forestallpb.Snapshot) {
 	table(w, "GROUP EPOCH RESOURCES ACTIVE", rows)
 }
 
-func (a *app) snapshotRestore() *cobra.Command {
+func snapshotRestoreCommand(env *app) *cobra.Command {
 	var reason string
 	var dry bool
 	c := &cobra.Command{
@@ -112,7 +112,7 @@ func (a *app) snapshotRestore() *cobra.Command {
 		if _, err := described(data); err != nil {
 			return fmt.Errorf("%s: %w", args[0], err)
 		}
-		c, err := a.Connect()
+		c, err := env.Connect()
 		if err != nil {
 			return err
 		}
@@ -121,7 +121,7 @@ func (a *app) snapshotRestore() *cobra.Command {
 		sum := sha256.Sum256(data)
 		r.Sha256 = sum[:]
 		for part := range slices.Chunk(data, fsm.MaxPartBytes) {
-			if err := a.WithTimeout(cmd.Context(), func(ctx context.Context) error {
+			if err := env.WithTimeout(cmd.Context(), func(ctx context.Context) error {
 				_, err := c.StageSnapshot(ctx, &forestallpb.StageSnapshotRequest{Id: r.GetId(), Part: r.GetParts(), Data: part, RequestId: rand.Text()})
 				return err
 			}); err != nil {
@@ -131,7 +131,7 @@ func (a *app) snapshotRestore() *cobra.Command {
 		}
 		var answer *forestallpb.RestoreSnapshotResponse
 		restore := func() error {
-			return a.WithTimeout(cmd.Context(), func(ctx context.Context) (err error) {
+			return env.WithTimeout(cmd.Context(), func(ctx context.Context) (err error) {
 				answer, err = c.RestoreSnapshot(ctx, r)
 				return err
 			})
@@ -145,25 +145,25 @@ func (a *app) snapshotRestore() *cobra.Command {
 			}
 		}
 		if dry {
-			return a.Show(answer, draw)
+			return env.Show(answer, draw)
 		}
-		if a.Interactive && !a.Yes {
-			draw(a.Err)
+		if env.Interactive && !env.Yes {
+			draw(env.Err)
 		}
-		if err := a.Confirm("restore " + args[0] + ", saved " + stamp(answer.GetSnapshot().GetAt())); err != nil {
+		if err := env.Confirm("restore " + args[0] + ", saved " + stamp(answer.GetSnapshot().GetAt())); err != nil {
 			return err
 		}
 		r.ValidateOnly = false
 		if err := restore(); err != nil {
 			return err
 		}
-		return a.Show(answer, draw)
+		return env.Show(answer, draw)
 	}
 	return c
 }
 
-// groupAccept shows what nodes have of a group, and has that be what it is.
-func (a *app) groupAccept() *cobra.Command {
+// groupAcceptCommand shows what nodes have of a group, and has that be what it is.
+func groupAcceptCommand(env *app) *cobra.Command {
 	var reason string
 	var dry bool
 	c := &cobra.Command{
@@ -172,7 +172,7 @@ func (a *app) groupAccept() *cobra.Command {
 	c.Flags().StringVar(&reason, "reason", "manual request", "reason to record in the audit log")
 	c.Flags().BoolVar(&dry, "dry-run", false, "show the differences and the result without accepting them")
 	c.RunE = func(cmd *cobra.Command, args []string) error {
-		c, err := a.Connect()
+		c, err := env.Connect()
 		if err != nil {
 			return err
 		}
@@ -180,7 +180,7 @@ func (a *app) groupAccept() *cobra.Command {
 		r := &forestallpb.AcceptGroupRequest{Id: args[0], Reason: reason, ValidateOnly: true, RequestId: rand.Text()}
 		var answer *forestallpb.AcceptGroupResponse
 		ask := func() error {
-			return a.WithTimeout(cmd.Context(), func(ctx context.Context) (err error) {
+			return env.WithTimeout(cmd.Context(), func(ctx context.Context) (err error) {
 				answer, err = c.AcceptGroup(ctx, r)
 				return err
 			})
@@ -191,24 +191,24 @@ func (a *app) groupAccept() *cobra.Command {
 		draw := func(w io.Writer) { drawFindings(w, args[0], answer) }
 		switch {
 		case answer.GetCause() == "" && answer.GetRefusal() == "":
-			return a.Show(answer, draw)
+			return env.Show(answer, draw)
 		case dry || answer.GetRefusal() != "":
-			if err := a.Show(answer, draw); err != nil || answer.GetRefusal() == "" {
+			if err := env.Show(answer, draw); err != nil || answer.GetRefusal() == "" {
 				return err
 			}
 			return vetoed(answer.GetRefusal())
 		}
-		if a.Interactive && !a.Yes {
-			draw(a.Err)
+		if env.Interactive && !env.Yes {
+			draw(env.Err)
 		}
-		if err := a.Confirm("accept the running state of group " + args[0]); err != nil {
+		if err := env.Confirm("accept the running state of group " + args[0]); err != nil {
 			return err
 		}
 		r.ValidateOnly = false
 		if err := ask(); err != nil {
 			return err
 		}
-		return a.Show(answer, draw)
+		return env.Show(answer, draw)
 	}
 	return c
 }
@@ -226,8 +226,8 @@ func drawFindings(w io.Writer, group string, r *forestallpb.AcceptGroupResponse)
 	table(w, "RESOURCE NODE RESTORED REPORTED RESULT", rows)
 }
 
-func (a *app) nodeWaive() *cobra.Command {
-	return a.remove("waive", "node", "Exclude a lost node from recovery after a restore", "node-3",
+func nodeWaiveCommand(env *app) *cobra.Command {
+	return removeCommand(env, "waive", "node", "Exclude a lost node from recovery after a restore", "node-3",
 		func(context.Context, *client.Client, string) (string, error) {
 			return ": none of its resources may still be running", nil
 		},

@@ -15,23 +15,23 @@ import (
 	"github.com/forestall/forestall/api/forestallpb"
 )
 
-func (a *app) ui() *cobra.Command {
+func uiCommand(env *app) *cobra.Command {
 	return &cobra.Command{
 		Use: "ui", Short: "Print a one-time link that opens the web UI with your role", Example: "  forestall ui",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return a.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
+			return env.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
 				link, expires, err := c.SignInLink(ctx)
 				if err != nil {
 					return err
 				}
-				fmt.Fprintf(a.Err, "open this link in a browser; it works once, until %s\n", expires.Format(time.RFC3339))
-				return a.ShowValue(map[string]any{"link": link, "expires_at": expires}, func(w io.Writer) { fmt.Fprintln(w, link) })
+				fmt.Fprintf(env.Err, "open this link in a browser; it works once, until %s\n", expires.Format(time.RFC3339))
+				return env.ShowValue(map[string]any{"link": link, "expires_at": expires}, func(w io.Writer) { fmt.Fprintln(w, link) })
 			})
 		},
 	}
 }
 
-func (a *app) createAPIToken() *cobra.Command {
+func createAPITokenCommand(env *app) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "create-api NAME", Short: "Create a bearer token for curl and scripts; it is shown once", Args: cobra.ExactArgs(1),
 		Example: "  forestall token create-api deploy --role operator --ttl 90d > deploy.token",
@@ -45,13 +45,13 @@ func (a *app) createAPIToken() *cobra.Command {
 		if err != nil {
 			return usagef("--ttl: %w", err)
 		}
-		return a.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
+		return env.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
 			r, err := c.Console.CreateAPIToken(ctx, &forestallpb.CreateAPITokenRequest{Name: args[0], Role: *role, Groups: *groups, Environments: *environments, Ttl: durationpb.New(lifetime.D())})
 			if err != nil {
 				return err
 			}
-			fmt.Fprintf(a.Err, "valid until %s; to revoke it: forestall token revoke %s\n", stamp(r.GetToken().GetExpiresAt()), r.GetToken().GetId())
-			return a.Show(r, func(w io.Writer) { fmt.Fprintln(w, r.GetSecret()) })
+			fmt.Fprintf(env.Err, "valid until %s; to revoke it: forestall token revoke %s\n", stamp(r.GetToken().GetExpiresAt()), r.GetToken().GetId())
+			return env.Show(r, func(w io.Writer) { fmt.Fprintln(w, r.GetSecret()) })
 		})
 	}
 	return cmd

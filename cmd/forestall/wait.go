@@ -35,7 +35,7 @@ var counters = regexp.MustCompile(`\b(\d[\d.]*(h|ms|µs|m|s))+\b|epoch \d+|:\d+\
 // passed. It gives up after limit or, if limit is 0, after progressWait without progress,
 // and then returns a runningError that starts with what. It also gives up if no leader is
 // reachable for serverWait.
-func (a *app) Poll(ctx context.Context, limit, quiet time.Duration, what string, check func(context.Context) (progress, error)) error {
+func (env *app) Poll(ctx context.Context, limit, quiet time.Duration, what string, check func(context.Context) (progress, error)) error {
 	waiting := ctx
 	if limit > 0 {
 		var cancel context.CancelFunc
@@ -49,7 +49,7 @@ func (a *app) Poll(ctx context.Context, limit, quiet time.Duration, what string,
 		return runningError{summary: fmt.Sprintf("%s %s; it continues in the background\n%s", what, why, status)}
 	}
 	for ; waiting.Err() == nil; pause(waiting, min(50*time.Millisecond+time.Since(began)/10, 500*time.Millisecond)) {
-		call, cancel := context.WithTimeout(waiting, min(a.Timeout, serverWait/3))
+		call, cancel := context.WithTimeout(waiting, min(env.Timeout, serverWait/3))
 		now, err := check(call)
 		cancel()
 		switch {
@@ -62,17 +62,17 @@ func (a *app) Poll(ctx context.Context, limit, quiet time.Duration, what string,
 		case !transient(err):
 			return err
 		case time.Since(reached) >= serverWait:
-			fmt.Fprintf(a.Err, "%s: no leader was reachable for %s; the request stays in effect\n", what, short(serverWait))
-			return withHint(fmt.Errorf("%w: %s", forestall.ErrNoLeader, a.describeTransportError(err).Error()), "restore a majority of the servers, then run forestall operation list")
+			fmt.Fprintf(env.Err, "%s: no leader was reachable for %s; the request stays in effect\n", what, short(serverWait))
+			return withHint(fmt.Errorf("%w: %s", forestall.ErrNoLeader, env.describeTransportError(err).Error()), "restore a majority of the servers, then run forestall operation list")
 		default:
-			status = a.describeTransportError(err).Error()
+			status = env.describeTransportError(err).Error()
 		}
 		key := counters.ReplaceAllString(status, "")
 		if !seen[key] || now.Timed {
 			seen[key], advanced = true, time.Now()
 		}
 		if since := time.Since(printed); since >= progressEvery || key != shown && since >= quiet {
-			fmt.Fprintln(a.Err, status+when(key == shown, " ("+short(time.Since(began).Truncate(time.Second))+" elapsed)"))
+			fmt.Fprintln(env.Err, status+when(key == shown, " ("+short(time.Since(began).Truncate(time.Second))+" elapsed)"))
 			shown, printed = key, time.Now()
 		}
 		if limit == 0 && time.Since(advanced) >= progressWait {
@@ -93,9 +93,9 @@ func transient(err error) bool {
 }
 
 // await waits until check reports nothing missing for each group.
-func (a *app) await(ctx context.Context, groups []string, limit time.Duration, what string, check func(ctx context.Context, id string) (missing string, err error)) error {
+func await(ctx context.Context, env *app, groups []string, limit time.Duration, what string, check func(ctx context.Context, id string) (missing string, err error)) error {
 	done, first := map[string]bool{}, ""
-	err := a.Poll(ctx, limit, 0, what, func(ctx context.Context) (progress, error) {
+	err := env.Poll(ctx, limit, 0, what, func(ctx context.Context) (progress, error) {
 		var lines []string
 		for _, id := range groups {
 			if done[id] {
@@ -122,16 +122,16 @@ func (a *app) await(ctx context.Context, groups []string, limit time.Duration, w
 }
 
 // follow waits for an operation to finish, and prints each completed step to stderr.
-func (a *app) follow(ctx context.Context, c *client.Client, id string) (last *forestallpb.Operation, err error) {
+func follow(ctx context.Context, env *app, c *client.Client, id string) (last *forestallpb.Operation, err error) {
 	printed := 0
-	err = a.Poll(ctx, a.WaitLimit, 5*time.Second, "operation "+id+" has not finished", func(ctx context.Context) (progress, error) {
+	err = env.Poll(ctx, env.WaitLimit, 5*time.Second, "operation "+id+" has not finished", func(ctx context.Context) (progress, error) {
 		r, err := c.GetOperation(ctx, &forestallpb.GetOperationRequest{Id: id})
 		if err != nil {
 			return progress{}, err
 		}
 		last = r.GetOperation()
 		for steps := last.GetSteps(); printed < len(steps) && steps[printed].GetEnded() != nil; printed++ {
-			fmt.Fprintln(a.Err, stepLine(steps[printed]))
+			fmt.Fprintln(env.Err, stepLine(steps[printed]))
 		}
 		if forestall.OperationState(last.GetState()).Final() {
 			return progress{}, nil

@@ -28,11 +28,11 @@ func drawWatched(w io.Writer, all []*forestallpb.WatchedSeries) {
 }
 
 // groupWatched returns the watched series of the group's first active resource.
-func (a *app) groupWatched(ctx context.Context, c *client.Client, g *forestallpb.Group) []*forestallpb.WatchedSeries {
+func groupWatched(ctx context.Context, env *app, c *client.Client, g *forestallpb.Group) []*forestallpb.WatchedSeries {
 	for _, r := range g.GetResources() {
 		if (forestall.Resource{Role: forestall.Role(r.GetRole())}).IsActive() {
 			// The resource may have been removed since. The group is still worth showing.
-			if found, err := c.GetResource(ctx, &forestallpb.GetResourceRequest{Id: r.GetId(), Consistency: a.Consistency}); err == nil {
+			if found, err := c.GetResource(ctx, &forestallpb.GetResourceRequest{Id: r.GetId(), Consistency: env.Consistency}); err == nil {
 				return found.GetWatched()
 			}
 		}
