@@ -19,6 +19,7 @@ import (
 	"github.com/forestall/forestall/api/client"
 	"github.com/forestall/forestall/api/convert"
 	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/cmd/forestall/internal/format"
 	"github.com/forestall/forestall/internal/spec/conf"
 )
 
@@ -244,7 +245,7 @@ func untilServed(ctx context.Context, env *app, c *client.Client, changed map[st
 		if why := rejected(g); why != "" {
 			return "", withHint(fmt.Errorf("group %s: %s", id, why), "correct the spec and apply it again; the previous configuration stays in effect")
 		}
-		if missing = cmp.Or(missing, when(changed[id], unconfirmed(g))); missing == "" && env.Output == "table" {
+		if missing = cmp.Or(missing, format.If(changed[id], unconfirmed(g))); missing == "" && env.Output == "table" {
 			fmt.Fprintf(env.Out, "group %s is ready\n", id)
 			drawProtection(env.Out, g.GetProtection())
 			drawPending(env.Out, g.GetResources()...)
@@ -511,7 +512,7 @@ func drawDeleted(w io.Writer, r *forestallpb.DeleteGroupRequest, d *forestallpb.
 		drawResources(w, off)
 	}
 	if len(on) > 0 && (dry || !ending) {
-		fmt.Fprintln(w, when(dry, "would be ")+"left running, unmanaged:")
+		fmt.Fprintln(w, format.If(dry, "would be ")+"left running, unmanaged:")
 		drawResources(w, on)
 	}
 	switch {

@@ -14,6 +14,7 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/client"
 	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/cmd/forestall/internal/format"
 )
 
 func approvalCommand(env *app) *cobra.Command {
@@ -78,17 +79,17 @@ func approveCommand(o *forestallpb.Operation) string {
 func drawApprovals(w io.Writer, requests []*forestallpb.ApprovalRequest, operations []*forestallpb.Operation) {
 	var requestRows, operationRows [][]string
 	for _, x := range requests {
-		requestRows = append(requestRows, []string{x.GetId(), x.GetRequester(), x.GetMethod(), x.GetTarget(), cmp.Or(x.GetApprover(), "(pending)"), stamp(x.GetExpiresAt())})
+		requestRows = append(requestRows, []string{x.GetId(), x.GetRequester(), x.GetMethod(), x.GetTarget(), cmp.Or(x.GetApprover(), "(pending)"), format.Timestamp(x.GetExpiresAt())})
 	}
 	for _, o := range operations {
-		operationRows = append(operationRows, []string{o.GetId(), o.GetKind(), o.GetGroup(), age(o.GetCreatedAt()), o.GetRequestedBy(), approveCommand(o), o.GetReason()})
+		operationRows = append(operationRows, []string{o.GetId(), o.GetKind(), o.GetGroup(), format.Age(o.GetCreatedAt()), o.GetRequestedBy(), approveCommand(o), o.GetReason()})
 	}
 	if len(requests) > 0 || len(operations) == 0 {
-		table(w, "REQUEST BY ACTION TARGET APPROVED-BY EXPIRES", requestRows)
+		format.Table(w, "REQUEST BY ACTION TARGET APPROVED-BY EXPIRES", requestRows)
 	}
 	if len(operations) > 0 {
-		fmt.Fprint(w, when(len(requests) > 0, "\n"))
-		table(w, "OPERATION KIND GROUP AGE BY TO-APPROVE REASON", operationRows)
+		fmt.Fprint(w, format.If(len(requests) > 0, "\n"))
+		format.Table(w, "OPERATION KIND GROUP AGE BY TO-APPROVE REASON", operationRows)
 	}
 }
 
@@ -152,7 +153,7 @@ func confirmRequest(ctx context.Context, env *app, id string) error {
 			if err != nil {
 				return err
 			}
-			fmt.Fprintf(env.Err, "%s requests %s:\n\n%s\n", x.GetRequester(), x.GetMethod(), escapeControls(string(parameters), "\n"))
+			fmt.Fprintf(env.Err, "%s requests %s:\n\n%s\n", x.GetRequester(), x.GetMethod(), format.EscapeControls(string(parameters), "\n"))
 			return env.Confirm("approve request " + id)
 		}
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/client"
 	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/cmd/forestall/internal/format"
 )
 
 func auditCommand(env *app) *cobra.Command {
@@ -30,11 +31,11 @@ func auditCommand(env *app) *cobra.Command {
 		return env.Show(r, func(w io.Writer) {
 			var rows [][]string
 			for _, x := range slices.Backward(r.GetRecords()) {
-				details := []string{x.GetMessage(), when(x.GetReason() != "", "reason: "+x.GetReason()), when(x.GetApprover() != "", "approved by "+x.GetApprover())}
+				details := []string{x.GetMessage(), format.If(x.GetReason() != "", "reason: "+x.GetReason()), format.If(x.GetApprover() != "", "approved by "+x.GetApprover())}
 				details = slices.DeleteFunc(details, func(s string) bool { return s == "" })
-				rows = append(rows, []string{stamp(x.GetAt()), x.GetActor(), x.GetAction(), x.GetTarget(), x.GetResult(), strings.Join(details, "; ")})
+				rows = append(rows, []string{format.Timestamp(x.GetAt()), x.GetActor(), x.GetAction(), x.GetTarget(), x.GetResult(), strings.Join(details, "; ")})
 			}
-			table(w, "TIME ACTOR ACTION TARGET RESULT DETAILS", rows)
+			format.Table(w, "TIME ACTOR ACTION TARGET RESULT DETAILS", rows)
 		})
 	}
 	export := &cobra.Command{Use: "export", Short: "Write the audit log as JSON lines, oldest first", Example: "  forestall audit export --since 2026-01-01 > audit.jsonl"}

@@ -16,6 +16,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/cmd/forestall/internal/format"
 	"github.com/forestall/forestall/internal/analysis/backtest"
 	"github.com/forestall/forestall/scoring/consolidate"
 )
@@ -112,7 +113,7 @@ func backtestCommand(env *app) *cobra.Command {
 			for _, t := range all {
 				rows = append(rows, []string{t.Set, fmt.Sprint(t.Series), fmt.Sprint(t.Rows), fmt.Sprintf("%.2f us", float64(t.TookMS)*1000/float64(max(1, t.Values)))})
 			}
-			table(w, "SET SERIES ROWS TIME-PER-VALUE", rows)
+			format.Table(w, "SET SERIES ROWS TIME-PER-VALUE", rows)
 			if group != nil {
 				drawPlans(w, group.Spec, all)
 			}
@@ -189,7 +190,7 @@ func drawPlans(w io.Writer, spec forestall.GroupSpec, all []tested) {
 		for _, p := range t.Plan {
 			lead, note := "", ""
 			if p.Averted > 0 {
-				lead = short(p.Lead.D())
+				lead = format.Duration(p.Lead.D())
 			}
 			if p.Activate == t.Activate {
 				note = "yours"
@@ -208,7 +209,7 @@ func drawPlans(w io.Writer, spec forestall.GroupSpec, all []tested) {
 	}
 	b := spec.WithDefaults().Policy.Benefit
 	fmt.Fprintf(w, "\nPlanner results for %s by switchover threshold. False positives are per week and resource.\n", spec.ID)
-	table(w, "SET THRESHOLD AVERTED LEAD MOVES FALSE-MOVES STANDBYS UNUSED-STANDBYS COST IDLE-COST NOTE", rows)
+	format.Table(w, "SET THRESHOLD AVERTED LEAD MOVES FALSE-MOVES STANDBYS UNUSED-STANDBYS COST IDLE-COST NOTE", rows)
 	fmt.Fprintf(w, "An outage costs %s. A move costs %s and averts %.0f %% of outages, so it pays off above a score of %.2g.\n", b.OutageCost, b.MoveCost, 100*b.Efficacy, 100*float64(b.MoveCost)/(float64(b.OutageCost)*b.Efficacy))
 }
 
@@ -224,7 +225,7 @@ func drawTimeline(w io.Writer, all []tested) {
 		return
 	}
 	fmt.Fprintln(w)
-	table(w, "SERIES TIME-UTC EVENT DETAIL", rows)
+	format.Table(w, "SERIES TIME-UTC EVENT DETAIL", rows)
 }
 
 func backtestSet(ctx context.Context, env *app, pipeline *backtest.Pipeline, dir, out string, group *backtest.Case, report *backtest.Report, input *backtestInput) (tested, error) {

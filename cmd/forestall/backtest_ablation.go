@@ -6,6 +6,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/forestall/forestall/cmd/forestall/internal/format"
 	"github.com/forestall/forestall/internal/analysis/backtest"
 )
 
@@ -39,7 +40,7 @@ func backtestAblationCommand(env *app) *cobra.Command {
 				}
 				rows = append(rows, []string{s.Set, s.Part, s.Measure, fmt.Sprintf("%.3f", s.Whole), fmt.Sprintf("%+.3f", s.Adds), fmt.Sprintf("%+.3f to %+.3f", s.Low, s.High), sure})
 			}
-			table(w, "SET COMPONENT MEASURE FULL-MODEL GAIN RANGE SIGNIFICANT", rows)
+			format.Table(w, "SET COMPONENT MEASURE FULL-MODEL GAIN RANGE SIGNIFICANT", rows)
 		})
 	}
 	return c

@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/cmd/forestall/internal/format"
 	"github.com/forestall/forestall/internal/analysis/backtest"
 )
 
@@ -67,7 +68,7 @@ func (r *prometheusSource) flags(env *app, f *pflag.FlagSet) {
 	r.Warn = func(w string) { fmt.Fprintln(env.Err, "warning:", w) }
 	r.Progress = func(done, total int) {
 		if env.OutIsTerminal {
-			fmt.Fprintf(env.Err, "\rreading Prometheus: %d %%%s", 100*done/total, when(done == total, "\r\033[K"))
+			fmt.Fprintf(env.Err, "\rreading Prometheus: %d %%%s", 100*done/total, format.If(done == total, "\r\033[K"))
 		}
 	}
 }

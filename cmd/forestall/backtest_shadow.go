@@ -6,6 +6,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/forestall/forestall/cmd/forestall/internal/format"
 	"github.com/forestall/forestall/internal/analysis/backtest"
 	"github.com/forestall/forestall/scoring/consolidate"
 )
@@ -61,7 +62,7 @@ func backtestShadowCommand(env *app) *cobra.Command {
 			return err
 		}
 		return env.ShowValue(x, func(w io.Writer) {
-			table(w, "SET MEASURE SHADOW BUILT-IN DIFFERENCE RANGE", [][]string{{
+			format.Table(w, "SET MEASURE SHADOW BUILT-IN DIFFERENCE RANGE", [][]string{{
 				x.Set, x.Measure, fmt.Sprintf("%.3f", x.Whole), fmt.Sprintf("%.3f", x.Whole-x.Adds), fmt.Sprintf("%+.3f", x.Adds), fmt.Sprintf("%+.3f to %+.3f", x.Low, x.High),
 			}})
 		})

@@ -21,6 +21,7 @@ import (
 	"github.com/forestall/forestall/api/client"
 	"github.com/forestall/forestall/api/convert"
 	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/cmd/forestall/internal/format"
 	"github.com/forestall/forestall/internal/spec/conf"
 	"github.com/forestall/forestall/internal/version"
 )
@@ -61,16 +62,16 @@ func statusCommand(env *app) *cobra.Command {
 // connected says how many nodes there are, and are connected to the leader.
 func connected(r *forestallpb.GetStatusResponse) string {
 	if r.NodesConnected == nil {
-		return number(r.GetNodes()) + "; connection status requires a leader"
+		return format.Number(r.GetNodes()) + "; connection status requires a leader"
 	}
 	return fmt.Sprintf("%d, of which %d connected", r.GetNodes(), r.GetNodesConnected())
 }
 
 func drawStatus(w io.Writer, r *forestallpb.GetStatusResponse) {
-	facts(w, "cluster", r.GetCluster(), "leader", cmp.Or(r.GetLeader(), "none"), "term", number(r.GetTerm()), "index", number(r.GetIndex()), "quorum", quorum(r),
+	format.Facts(w, "cluster", r.GetCluster(), "leader", cmp.Or(r.GetLeader(), "none"), "term", format.Number(r.GetTerm()), "index", format.Number(r.GetIndex()), "quorum", quorum(r),
 		"federation", strings.Join(r.GetFederation(), "; "),
 		"groups", states(r), "protection", counts(r.GetProtectionStates()), "config", counts(r.GetConfigStates()), "nodes", connected(r),
-		"operations", number(r.GetOperationsRunning())+" running", "reported by", r.GetServer()+" "+r.GetVersion())
+		"operations", format.Number(r.GetOperationsRunning())+" running", "reported by", r.GetServer()+" "+r.GetVersion())
 	if len(r.GetServers()) > 0 {
 		fmt.Fprintln(w)
 		drawServers(w, r.GetServers())
@@ -79,9 +80,9 @@ func drawStatus(w io.Writer, r *forestallpb.GetStatusResponse) {
 		fmt.Fprintln(w, "\nalerts")
 		var rows [][]string
 		for _, x := range r.GetAlertList() {
-			rows = append(rows, []string{x.GetName(), x.GetSeverity(), x.GetGroup(), stamp(x.GetSince()), told(x)})
+			rows = append(rows, []string{x.GetName(), x.GetSeverity(), x.GetGroup(), format.Timestamp(x.GetSince()), told(x)})
 		}
-		table(w, "ALERT SEVERITY GROUP SINCE SUMMARY", rows)
+		format.Table(w, "ALERT SEVERITY GROUP SINCE SUMMARY", rows)
 	}
 	if len(r.GetHolds()) > 0 {
 		fmt.Fprintln(w)
@@ -95,16 +96,16 @@ func drawStatus(w io.Writer, r *forestallpb.GetStatusResponse) {
 
 // states counts the groups, in total and by state.
 func states(r *forestallpb.GetStatusResponse) string {
-	return number(r.GetGroups()) + when(len(r.GetGroupStates()) > 0, ": ") + counts(r.GetGroupStates())
+	return format.Number(r.GetGroups()) + format.If(len(r.GetGroupStates()) > 0, ": ") + counts(r.GetGroupStates())
 }
 
 // counts formats group counts in reverse order, each with the groups that it names.
 func counts(all []*forestallpb.GroupsInState) string {
 	var parts []string
 	for _, in := range slices.Backward(all) {
-		part := fmt.Sprintf("%d %s", in.GetCount(), spaced(in.GetState()))
+		part := fmt.Sprintf("%d %s", in.GetCount(), format.Words(in.GetState()))
 		if names := in.GetGroups(); len(names) > 0 {
-			part += " (" + strings.Join(names, ", ") + when(int(in.GetCount()) > len(names), ", ...") + ")"
+			part += " (" + strings.Join(names, ", ") + format.If(int(in.GetCount()) > len(names), ", ...") + ")"
 		}
 		parts = append(parts, part)
 	}
@@ -122,7 +123,7 @@ func exposedGroups(ctx context.Context, c *client.Client, r *forestallpb.GetStat
 			}
 		}
 	}
-	return when(lines != "", "\n"+lines)
+	return format.If(lines != "", "\n"+lines)
 }
 
 // told is what an alert says, with the command that does what it recommends.
@@ -153,8 +154,8 @@ func drawStatusLines(w io.Writer, r *forestallpb.GetStatusResponse) {
 		quorum = "at risk"
 	}
 	fmt.Fprintf(w, "leader %s, term %d, quorum %s, groups %s, %d of %d nodes connected, %s running, %s, %s in storm mode, %s\n",
-		cmp.Or(r.GetLeader(), "none"), r.GetTerm(), quorum, states(r), r.GetNodesConnected(), r.GetNodes(), counted(r.GetOperationsRunning(), "operation"),
-		counted(len(r.GetHolds()), "hold"), counted(len(r.GetStorms()), "environment"), counted(len(r.GetAlerts()), "alert"))
+		cmp.Or(r.GetLeader(), "none"), r.GetTerm(), quorum, states(r), r.GetNodesConnected(), r.GetNodes(), format.Count(r.GetOperationsRunning(), "operation"),
+		format.Count(len(r.GetHolds()), "hold"), format.Count(len(r.GetStorms()), "environment"), format.Count(len(r.GetAlerts()), "alert"))
 	for _, x := range r.GetAlertList() {
 		fmt.Fprintf(w, "! %s: %s\n", x.GetName(), told(x))
 	}
@@ -213,7 +214,7 @@ func eventsCommand(env *app) *cobra.Command {
 				return err
 			}
 			if watch { // in the form of what comes after it
-				at, err = convert.ParseRevision(number(r.GetIndex()))
+				at, err = convert.ParseRevision(format.Number(r.GetIndex()))
 				printEventHeader(env)
 				for _, e := range r.GetEvents() {
 					err = errors.Join(err, printEvent(env, e))
@@ -226,7 +227,7 @@ func eventsCommand(env *app) *cobra.Command {
 				for _, e := range r.GetEvents() {
 					rows = append(rows, eventRow(e, now))
 				}
-				table(w, eventHeader, rows)
+				format.Table(w, eventHeader, rows)
 			})
 		})
 		if err != nil || !watch {
@@ -314,7 +315,7 @@ func printEvent(env *app, e *forestallpb.Event) error {
 
 // eventLine writes a row of a stream, which cannot know how wide the rows after it are.
 func eventLine(env *app, row []string) error {
-	_, err := fmt.Fprintf(env.Out, "%-9s %-9s %-9s %-22s %-16s %-10s %s\n", row[0], row[1], row[2], row[3], row[4], row[5], escapeControls(row[6], ""))
+	_, err := fmt.Fprintf(env.Out, "%-9s %-9s %-9s %-22s %-16s %-10s %s\n", row[0], row[1], row[2], row[3], row[4], row[5], format.EscapeControls(row[6], ""))
 	return err
 }
 
@@ -329,7 +330,7 @@ const eventHeader = "REVISION TIME SEVERITY EVENT ABOUT ACTOR MESSAGE"
 
 // eventRow has the time of the day only of what happened today.
 func eventRow(e *forestallpb.Event, now time.Time) []string {
-	at := stamp(e.GetAt())
+	at := format.Timestamp(e.GetAt())
 	if at[:len(time.DateOnly)] == now.UTC().Format(time.DateOnly) {
 		at = e.GetAt().AsTime().Format(time.TimeOnly)
 	}
@@ -355,7 +356,7 @@ func tokenCommand(env *app) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			fmt.Fprintf(env.Err, "token %s is valid for one %s until %s; it is not shown again\n", r.GetToken().GetId(), role, stamp(r.GetToken().GetExpiresAt()))
+			fmt.Fprintf(env.Err, "token %s is valid for one %s until %s; it is not shown again\n", r.GetToken().GetId(), role, format.Timestamp(r.GetToken().GetExpiresAt()))
 			return env.Show(r, func(w io.Writer) { fmt.Fprintln(w, r.GetSecret()) })
 		})
 	}
@@ -371,9 +372,9 @@ func tokenCommand(env *app) *cobra.Command {
 					var rows [][]string
 					for _, t := range r.GetTokens() {
 						by, _, used := strings.Cut(t.GetUsedBy(), " (") // by which key, -o json tells
-						rows = append(rows, []string{t.GetId(), cmp.Or(when(t.GetRole() == forestall.Revoked, t.GetRole()), roleText(cmp.Or(t.GetGrant().GetAccess(), t.GetRole()), t.GetScope())), t.GetEnvironment(), t.GetCreatedBy(), when(!used, stamp(t.GetExpiresAt())), by})
+						rows = append(rows, []string{t.GetId(), cmp.Or(format.If(t.GetRole() == forestall.Revoked, t.GetRole()), roleText(cmp.Or(t.GetGrant().GetAccess(), t.GetRole()), t.GetScope())), t.GetEnvironment(), t.GetCreatedBy(), format.If(!used, format.Timestamp(t.GetExpiresAt())), by})
 					}
-					table(w, "TOKEN ROLE ENVIRONMENT BY EXPIRES USED-BY", rows)
+					format.Table(w, "TOKEN ROLE ENVIRONMENT BY EXPIRES USED-BY", rows)
 				})
 			})
 		},
@@ -396,7 +397,7 @@ func configCommand(env *app) *cobra.Command {
 					faults = append(faults, err)
 					continue
 				}
-				fmt.Fprintf(env.Err, "%s: %s, valid\n", file, counted(len(docs), "document"))
+				fmt.Fprintf(env.Err, "%s: %s, valid\n", file, format.Count(len(docs), "document"))
 			}
 			return errors.Join(faults...)
 		},
@@ -424,7 +425,7 @@ func configCommand(env *app) *cobra.Command {
 				if err != nil {
 					return s
 				}
-				return strconv.AppendQuote(nil, short(d))
+				return strconv.AppendQuote(nil, format.Duration(d))
 			})
 			if env.Output == "json" {
 				_, err = fmt.Fprintf(env.Out, "%s\n", data)

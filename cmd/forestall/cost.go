@@ -12,6 +12,7 @@ import (
 	"github.com/forestall/forestall/api/client"
 	"github.com/forestall/forestall/api/convert"
 	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/cmd/forestall/internal/format"
 )
 
 func costCommand(env *app) *cobra.Command {
@@ -79,12 +80,10 @@ func proposedSpec(env *app, file, id string) (*forestallpb.GroupSpec, error) {
 	return convert.Message(*docs[found[0]].Group, &forestallpb.GroupSpec{})
 }
 
-func money(amount float64) string { return strings.TrimSuffix(fmt.Sprintf("%.3f", amount), "0") }
-
-func availabilityText(p float64) string { return when(p > 0, decimal(p)+" %") }
+func availabilityText(p float64) string { return format.If(p > 0, format.Decimal(p)+" %") }
 
 func saving(actual, alwaysOn float64) string {
-	text := fmt.Sprintf("%s, against %s for always-on standbys", money(actual), money(alwaysOn))
+	text := fmt.Sprintf("%s, against %s for always-on standbys", format.Money(actual), format.Money(alwaysOn))
 	switch {
 	case alwaysOn == 0:
 		return text
@@ -98,28 +97,28 @@ func drawCost(w io.Writer, r *forestallpb.GetCostResponse, detailed bool) {
 	section := func(header string, rows [][]string) {
 		if len(rows) > 0 {
 			fmt.Fprintln(w)
-			table(w, header, rows)
+			format.Table(w, header, rows)
 		}
 	}
 	total := r.GetTotal()
-	facts(w, "Cluster, per hour", saving(total.GetHourlyCost(), total.GetAlwaysOnHourlyCost()), "Since "+cmp.Or(stamp(total.GetSince()), "the start"), saving(total.GetSpent(), total.GetAlwaysOnSpent()))
+	format.Facts(w, "Cluster, per hour", saving(total.GetHourlyCost(), total.GetAlwaysOnHourlyCost()), "Since "+cmp.Or(format.Timestamp(total.GetSince()), "the start"), saving(total.GetSpent(), total.GetAlwaysOnSpent()))
 	if total.GetHourlyCost()+total.GetAlwaysOnHourlyCost() == 0 {
 		fmt.Fprintln(w, "No standby has a price; set hourly_cost on an environment or a standby rule.")
 	}
 	var environments, groups, standbys [][]string
 	for _, e := range r.GetEnvironments() {
 		environments = append(environments, []string{
-			e.GetEnvironment(), e.GetProvider(), number(e.GetHosts()), number(e.GetSpareHosts()), money(e.GetSpend().GetHourlyCost()),
-			money(e.GetBilledHourlyCost()), when(e.GetSpendLimit() > 0, money(e.GetSpendLimit())), e.GetProblem(),
+			e.GetEnvironment(), e.GetProvider(), format.Number(e.GetHosts()), format.Number(e.GetSpareHosts()), format.Money(e.GetSpend().GetHourlyCost()),
+			format.Money(e.GetBilledHourlyCost()), format.If(e.GetSpendLimit() > 0, format.Money(e.GetSpendLimit())), e.GetProblem(),
 		})
 	}
 	for _, g := range r.GetGroups() {
 		groups = append(groups, []string{
-			g.GetGroup(), money(g.GetHourlyCost()), money(g.GetAlwaysOnHourlyCost()), when(g.GetSpendLimit() > 0, money(g.GetSpendLimit())),
+			g.GetGroup(), format.Money(g.GetHourlyCost()), format.Money(g.GetAlwaysOnHourlyCost()), format.If(g.GetSpendLimit() > 0, format.Money(g.GetSpendLimit())),
 			availabilityText(g.GetTargetAvailability()), availabilityText(g.GetExpectedAvailability()), g.GetPlan(),
 		})
 		for _, s := range g.GetStandbys() {
-			standbys = append(standbys, []string{s.GetResource(), s.GetNode(), s.GetTier(), money(s.GetHourlyCost()), s.GetReason()})
+			standbys = append(standbys, []string{s.GetResource(), s.GetNode(), s.GetTier(), format.Money(s.GetHourlyCost()), s.GetReason()})
 		}
 	}
 	section("ENVIRONMENT PROVIDER HOSTS SPARES STANDBY/H BILLED/H LIMIT PROBLEM", environments)
@@ -142,13 +141,13 @@ func drawCostNotes(w io.Writer, groups []*forestallpb.GroupCost, detailed bool) 
 func drawCostPlan(w io.Writer, r *forestallpb.PlanCostResponse, proposes bool) {
 	const header = "TARGET CLUSTER-COST/H EXPECTED DOWNTIME/YEAR UNMET PLAN"
 	row := func(p *forestallpb.CostPoint, first ...string) []string {
-		return append(first, availabilityText(p.GetTargetAvailability()), money(p.GetHourlyCost()), availabilityText(p.GetExpectedAvailability()), span(p.GetDowntimePerYear()), number(p.GetUnmetGroups()), p.GetPlan())
+		return append(first, availabilityText(p.GetTargetAvailability()), format.Money(p.GetHourlyCost()), availabilityText(p.GetExpectedAvailability()), format.ProtoDuration(p.GetDowntimePerYear()), format.Number(p.GetUnmetGroups()), p.GetPlan())
 	}
 	rows := [][]string{row(r.GetCurrent(), "current")}
 	if proposes {
 		rows = append(rows, row(r.GetProposed(), "proposed"))
 	}
-	table(w, "CASE "+header, rows)
+	format.Table(w, "CASE "+header, rows)
 	drawCostNotes(w, r.GetGroups(), false)
 	if len(r.GetCurve()) == 0 {
 		fmt.Fprintln(w, "\nThere is no standby rule to optimise.")
@@ -159,5 +158,5 @@ func drawCostPlan(w io.Writer, r *forestallpb.PlanCostResponse, proposes bool) {
 		rows = append(rows, row(p))
 	}
 	fmt.Fprintln(w, "\nCost against risk, with optimize: true and without spend limits:")
-	table(w, header, rows)
+	format.Table(w, header, rows)
 }

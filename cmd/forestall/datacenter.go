@@ -18,6 +18,7 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/client"
 	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/cmd/forestall/internal/format"
 )
 
 func datacentersCommand(env *app) *cobra.Command {
@@ -38,15 +39,17 @@ func drawDatacenters(r *forestallpb.GetFederationResponse) string {
 	}
 	var rows [][]string
 	for _, d := range r.GetDatacenters() {
-		state := cmp.Or(when(d.GetReachable(), "reachable"), "UNREACHABLE") + when(d.GetWitness(), ", witness") + when(d.GetEvacuated(), ", evacuated")
-		rows = append(rows, []string{d.GetName(), state, featureVersion(d.GetFeatureVersion()), number(d.GetServers()), number(d.GetVoters()), d.GetAccess(), strings.Join(d.GetEnvironments(), ",")})
+		state := cmp.Or(format.If(d.GetReachable(), "reachable"), "UNREACHABLE") + format.If(d.GetWitness(), ", witness") + format.If(d.GetEvacuated(), ", evacuated")
+		rows = append(rows, []string{d.GetName(), state, featureVersion(d.GetFeatureVersion()), format.Number(d.GetServers()), format.Number(d.GetVoters()), d.GetAccess(), strings.Join(d.GetEnvironments(), ",")})
 	}
 	var w strings.Builder
-	table(&w, "DATACENTER STATE FEATURE-VERSION SERVERS VOTERS ACCESS-HERE SHARED", rows)
+	format.Table(&w, "DATACENTER STATE FEATURE-VERSION SERVERS VOTERS ACCESS-HERE SHARED", rows)
 	return w.String()
 }
 
-func featureVersion(v uint32) string { return cmp.Or(when(v > 0, number(uint64(v))), "unknown") }
+func featureVersion(v uint32) string {
+	return cmp.Or(format.If(v > 0, format.Number(uint64(v))), "unknown")
+}
 
 func drawEvacuation(steps []*forestallpb.EvacuationStep) string {
 	var rows [][]string
@@ -54,7 +57,7 @@ func drawEvacuation(steps []*forestallpb.EvacuationStep) string {
 		rows = append(rows, []string{s.GetGroup(), s.GetState(), s.GetDetail()})
 	}
 	var w strings.Builder
-	table(&w, "GROUP STATE DETAIL", rows)
+	format.Table(&w, "GROUP STATE DETAIL", rows)
 	return w.String()
 }
 
@@ -89,7 +92,7 @@ func evacuateCommand(env *app) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			text := cmp.Or(when(r.Cancel, args[0]+" is in service\n"), drawEvacuation(out.GetSteps()))
+			text := cmp.Or(format.If(r.Cancel, args[0]+" is in service\n"), drawEvacuation(out.GetSteps()))
 			err = env.Show(out, func(w io.Writer) { fmt.Fprint(w, text) })
 			if s := firstStep(out, "blocked"); s != nil && err == nil {
 				err = withHint(fmt.Errorf("%w: group %s cannot leave %s", forestall.ErrRefused, s.GetGroup(), args[0]), "remove the cause; a started evacuation then continues")
@@ -175,7 +178,7 @@ type section struct {
 // something of theirs. It marks the datacenters that do not respond.
 func (env *app) runInAllDatacenters(cmd *cobra.Command, run func() error) error {
 	var sections []section
-	ctx, out, format := cmd.Context(), env.Out, env.Output
+	ctx, out, output := cmd.Context(), env.Out, env.Output
 	if err := env.Call(ctx, func(ctx context.Context, c *client.Client) error {
 		r, err := c.Federation().GetFederation(ctx, &forestallpb.GetFederationRequest{})
 		sections = []section{{Datacenter: r.GetDatacenter(), Reachable: true}}
@@ -193,14 +196,14 @@ func (env *app) runInAllDatacenters(cmd *cobra.Command, run func() error) error 
 	}
 	for i := range sections {
 		s, text := &sections[i], new(bytes.Buffer)
-		if env.Out, env.Output = text, strings.Replace(format, "yaml", "json", 1); s.Reachable {
+		if env.Out, env.Output = text, strings.Replace(output, "yaml", "json", 1); s.Reachable {
 			cmd.SetContext(client.InDatacenter(ctx, s.Datacenter))
 			if err := run(); err != nil {
 				s.Reachable, s.Error = !transient(err), err.Error()
 			}
 		}
-		if env.Out = out; format == "table" {
-			fmt.Fprintf(out, "%s== %s%s ==\n%s%s", when(i > 0, "\n"), s.Datacenter, when(!s.Reachable, " (UNREACHABLE)"), text, when(s.Error != "", s.Error+"\n"))
+		if env.Out = out; output == "table" {
+			fmt.Fprintf(out, "%s== %s%s ==\n%s%s", format.If(i > 0, "\n"), s.Datacenter, format.If(!s.Reachable, " (UNREACHABLE)"), text, format.If(s.Error != "", s.Error+"\n"))
 			continue
 		}
 		var result json.RawMessage
@@ -210,9 +213,9 @@ func (env *app) runInAllDatacenters(cmd *cobra.Command, run func() error) error 
 	}
 	data, err := json.MarshalIndent(map[string]any{"datacenters": sections}, "", "  ")
 	switch {
-	case err != nil || format == "table":
+	case err != nil || output == "table":
 		return err
-	case format == "yaml":
+	case output == "yaml":
 		return env.WriteYAML(data)
 	}
 	_, err = fmt.Fprintf(out, "%s\n", data)

@@ -13,6 +13,7 @@ import (
 	"github.com/forestall/forestall/api/client"
 	"github.com/forestall/forestall/api/convert"
 	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/cmd/forestall/internal/format"
 	"github.com/forestall/forestall/internal/install/diagnose"
 	"github.com/forestall/forestall/internal/install/setup"
 )
@@ -94,7 +95,7 @@ func showChecks(env *app, checks []*forestallpb.CheckResult) error {
 		}
 	})
 	if i := slices.IndexFunc(checks, func(c *forestallpb.CheckResult) bool { return c.GetStatus() == diagnose.Failed }); err == nil && i >= 0 {
-		return withHint(fmt.Errorf("%s failed", counted(len(checks)-i, "check")), "apply the remedies, then run forestall doctor again")
+		return withHint(fmt.Errorf("%s failed", format.Count(len(checks)-i, "check")), "apply the remedies, then run forestall doctor again")
 	}
 	return err
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/client"
 	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/cmd/forestall/internal/format"
 )
 
 func environmentMovesCommand(env *app) []*cobra.Command {
@@ -110,7 +111,7 @@ func awaitMove(ctx context.Context, env *app, c *client.Client, environment, id 
 		}
 		waiting := ""
 		for _, g := range m.GetGroups() {
-			line := escapeControls(fmt.Sprintf("%s: %s: %s", g.GetGroup(), g.GetState(), g.GetDetail()), "")
+			line := format.EscapeControls(fmt.Sprintf("%s: %s: %s", g.GetGroup(), g.GetState(), g.GetDetail()), "")
 			if printed[g.GetGroup()] != g.GetState() && g.GetState() != "pending" {
 				printed[g.GetGroup()] = g.GetState()
 				fmt.Fprintln(env.Err, line)
@@ -139,7 +140,7 @@ func moveError(m *forestallpb.EnvironmentMove) error {
 	case m.GetState() == "cancelled":
 		return fmt.Errorf("the %s of environment %s was cancelled", m.GetKind(), m.GetEnvironment())
 	case len(blocked) > 0 && !moveRuns(m):
-		return withHint(fmt.Errorf("%w: %d of %s cannot move", forestall.ErrRefused, len(blocked), counted(len(m.GetGroups()), "group")), "remove the causes above, then repeat the command")
+		return withHint(fmt.Errorf("%w: %d of %s cannot move", forestall.ErrRefused, len(blocked), format.Count(len(m.GetGroups()), "group")), "remove the causes above, then repeat the command")
 	case len(m.GetWarnings()) > 0:
 		return errors.New(strings.Join(m.GetWarnings(), "; "))
 	}
@@ -155,7 +156,7 @@ func moveCounts(m *forestallpb.EnvironmentMove) string {
 	if m.GetState() == "planned" {
 		done = fmt.Sprintf("%d of %d can move", len(m.GetGroups())-count["blocked"], len(m.GetGroups()))
 	}
-	return done + when(count["blocked"] > 0, fmt.Sprintf(", %d blocked", count["blocked"]))
+	return done + format.If(count["blocked"] > 0, fmt.Sprintf(", %d blocked", count["blocked"]))
 }
 
 func showMove(env *app, m *forestallpb.EnvironmentMove) error {
@@ -165,27 +166,27 @@ func showMove(env *app, m *forestallpb.EnvironmentMove) error {
 func drawMove(w io.Writer, m *forestallpb.EnvironmentMove) {
 	plan, took := m.GetState() == "planned", ""
 	if m.GetEndedAt() != nil {
-		took = short(m.GetEndedAt().AsTime().Sub(m.GetStartedAt().AsTime()).Round(100 * time.Millisecond))
+		took = format.Duration(m.GetEndedAt().AsTime().Sub(m.GetStartedAt().AsTime()).Round(100 * time.Millisecond))
 	}
-	facts(w, m.GetKind(), m.GetEnvironment()+when(m.GetTo() != "", " to "+m.GetTo()), "id", m.GetId(), "state", m.GetState()+when(plan, " (dry run: nothing was started)"),
-		"requested", when(!plan, fmt.Sprintf("%s by %s: %s", stamp(m.GetStartedAt()), m.GetRequestedBy(), m.GetReason())), "took", took, "groups", moveCounts(m),
-		"evacuated", when(m.GetEvacuated(), "yes, until forestall environment failback "+m.GetEnvironment()), "warnings", strings.Join(m.GetWarnings(), "; "))
+	format.Facts(w, m.GetKind(), m.GetEnvironment()+format.If(m.GetTo() != "", " to "+m.GetTo()), "id", m.GetId(), "state", m.GetState()+format.If(plan, " (dry run: nothing was started)"),
+		"requested", format.If(!plan, fmt.Sprintf("%s by %s: %s", format.Timestamp(m.GetStartedAt()), m.GetRequestedBy(), m.GetReason())), "took", took, "groups", moveCounts(m),
+		"evacuated", format.If(m.GetEvacuated(), "yes, until forestall environment failback "+m.GetEnvironment()), "warnings", strings.Join(m.GetWarnings(), "; "))
 	if len(m.GetGroups()) == 0 {
 		return
 	}
-	header := "GROUP STATE METHOD FROM TO" + when(!plan, " DOWNTIME DATA-LOSS") + " DETAIL"
+	header := "GROUP STATE METHOD FROM TO" + format.If(!plan, " DOWNTIME DATA-LOSS") + " DETAIL"
 	var rows [][]string
 	for _, g := range m.GetGroups() {
 		row := []string{g.GetGroup(), g.GetState(), g.GetMethod(), g.GetFrom(), g.GetTo()}
 		if !plan {
-			downtime := cmp.Or(span(g.GetDowntime()), when(g.GetState() == "moved", "unknown")) + when(g.GetDown(), ", still down")
-			loss := cmp.Or(when(g.GetLostBytes() > 0, fmt.Sprint("at least ", forestall.Bytes(g.GetLostBytes()))), g.GetDataLoss())
+			downtime := cmp.Or(format.ProtoDuration(g.GetDowntime()), format.If(g.GetState() == "moved", "unknown")) + format.If(g.GetDown(), ", still down")
+			loss := cmp.Or(format.If(g.GetLostBytes() > 0, fmt.Sprint("at least ", forestall.Bytes(g.GetLostBytes()))), g.GetDataLoss())
 			row = append(row, downtime, loss)
 		}
 		rows = append(rows, append(row, g.GetDetail()))
 	}
 	fmt.Fprintln(w)
-	table(w, header, rows)
+	format.Table(w, header, rows)
 }
 
 func environmentReportCommand(env *app) *cobra.Command {
@@ -235,9 +236,9 @@ func environmentMoveListCommand(env *app) *cobra.Command {
 func drawMoves(w io.Writer, moves []*forestallpb.EnvironmentMove) {
 	var rows [][]string
 	for _, m := range moves {
-		rows = append(rows, []string{m.GetEnvironment(), m.GetId(), m.GetKind(), m.GetState(), yesNo(m.GetEvacuated()), stamp(m.GetStartedAt()), m.GetRequestedBy(), m.GetReason()})
+		rows = append(rows, []string{m.GetEnvironment(), m.GetId(), m.GetKind(), m.GetState(), format.YesNo(m.GetEvacuated()), format.Timestamp(m.GetStartedAt()), m.GetRequestedBy(), m.GetReason()})
 	}
-	table(w, "ENVIRONMENT ID KIND STATE EVACUATED STARTED BY REASON", rows)
+	format.Table(w, "ENVIRONMENT ID KIND STATE EVACUATED STARTED BY REASON", rows)
 }
 
 // drawCurrentMoves adds the running moves and the evacuated environments to a status. It omits

@@ -14,6 +14,7 @@ import (
 	"github.com/forestall/forestall/api/client"
 	"github.com/forestall/forestall/api/convert"
 	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/cmd/forestall/internal/format"
 	"github.com/forestall/forestall/internal/spec/conf"
 )
 
@@ -39,7 +40,7 @@ func explainCommand(env *app) *cobra.Command {
 			return env.Show(r, func(w io.Writer) {
 				if now.plan != nil {
 					fact, remedy := headline(now.group.GetGroup(), now.plan, now.running)
-					fmt.Fprintln(w, fact+when(remedy != "", "\nto fix: "+remedy))
+					fmt.Fprintln(w, fact+format.If(remedy != "", "\nto fix: "+remedy))
 					if !*verbose && !now.needsAttention(r) {
 						fmt.Fprintf(w, "for the decision, scores and recent operations: forestall explain %s --verbose\n", args[0])
 						return
@@ -67,7 +68,7 @@ func recommended(d *forestallpb.Decision) string {
 	case forestall.PreProvision:
 		what = "--environment " + d.GetEnvironment()
 	}
-	return when(ok, advised(op, d.GetGroup(), what))
+	return format.If(ok, advised(op, d.GetGroup(), what))
 }
 
 // drawLately says what was done for a group, newest first, why, and the way back.
@@ -81,13 +82,13 @@ func drawLately(w io.Writer, r *forestallpb.GetGroupResponse) {
 		if o.GetError() != "" {
 			why += "; " + o.GetState() + ": " + o.GetError()
 		}
-		rows = append(rows, []string{o.GetId(), o.GetState(), ago(o.GetEndedAt()), o.GetRequestedBy(), why})
+		rows = append(rows, []string{o.GetId(), o.GetState(), format.Ago(o.GetEndedAt()), o.GetRequestedBy(), why})
 	}
 	if len(rows) == 0 {
 		return
 	}
 	fmt.Fprintln(w, "\nrecent operations")
-	table(w, "OPERATION STATE ENDED BY REASON", rows)
+	format.Table(w, "OPERATION STATE ENDED BY REASON", rows)
 	if back := takeBack(r); back != "" {
 		fmt.Fprintln(w, back)
 	}
@@ -130,7 +131,7 @@ func takeBack(r *forestallpb.GetGroupResponse) string {
 	return ""
 }
 
-func drawExplanation(w io.Writer, style textStyle, r *forestallpb.ExplainResponse) {
+func drawExplanation(w io.Writer, style format.Style, r *forestallpb.ExplainResponse) {
 	o := r.GetOperation()
 	runs := o != nil && !forestall.OperationState(o.GetState()).Final()
 	if runs {
@@ -184,20 +185,20 @@ func chosen(d *forestallpb.Decision) string {
 }
 
 // drawDecision shows what was chosen, why, and each guard with what lifts it.
-func drawDecision(w io.Writer, style textStyle, d *forestallpb.Decision) {
+func drawDecision(w io.Writer, style format.Style, d *forestallpb.Decision) {
 	weigh := ""
 	if d.GetBenefit() != 0 || d.GetCost() != 0 {
-		weigh = decimal(d.GetBenefit()) + " expected, against a cost of " + decimal(d.GetCost())
+		weigh = format.Decimal(d.GetBenefit()) + " expected, against a cost of " + format.Decimal(d.GetCost())
 	}
 	waited := ""
 	if d.GetWaited() > 0 {
-		waited = fmt.Sprintf("for %s, %s", age(d.GetAt()), counted(d.GetWaited(), "evaluation"))
+		waited = fmt.Sprintf("for %s, %s", format.Age(d.GetAt()), format.Count(d.GetWaited(), "evaluation"))
 	}
 	autonomy := d.GetAutonomy()
 	if d.GetClass() == forestall.ClassManual { // a person's word stands above it
 		autonomy = ""
 	}
-	facts(w, "group", d.GetGroup(), "decision", d.GetId(), "at", stamp(d.GetAt()), "action", chosen(d), "reason", d.GetReason(),
+	format.Facts(w, "group", d.GetGroup(), "decision", d.GetId(), "at", format.Timestamp(d.GetAt()), "action", chosen(d), "reason", d.GetReason(),
 		"autonomy", autonomy, "benefit", weigh, "unchanged", waited, "outcome", became(d.GetOutcome()), "planner", d.GetPlanner())
 	if command := recommended(d); command != "" {
 		fmt.Fprintln(w, "to do this, run: "+command)
@@ -207,9 +208,9 @@ func drawDecision(w io.Writer, style textStyle, d *forestallpb.Decision) {
 	}
 	asOf := ""
 	if at := d.GetAt(); at != nil && time.Since(at.AsTime()) > 5*time.Second { // what they saw is not what is
-		asOf = ", as of " + stamp(at)
+		asOf = ", as of " + format.Timestamp(at)
 	}
-	fmt.Fprintln(w, "guards"+when(routine(d), " of a predictive move (none is needed)")+asOf)
+	fmt.Fprintln(w, "guards"+format.If(routine(d), " of a predictive move (none is needed)")+asOf)
 	var rows [][]string
 	for _, g := range d.GetGuards() {
 		limit, lifts := " ", " "
@@ -221,7 +222,7 @@ func drawDecision(w io.Writer, style textStyle, d *forestallpb.Decision) {
 		}
 		rows = append(rows, []string{"  " + style.Mark(g.GetOk()) + " " + g.GetName(), g.GetValue(), limit, lifts})
 	}
-	table(w, "", rows)
+	format.Table(w, "", rows)
 }
 
 // advised is the command that does what the planner recommends; what is of a
@@ -235,7 +236,7 @@ func advised(kind, group, what string) string {
 
 // drawScore shows a score as the sum of its contributions.
 func drawScore(w io.Writer, s *forestallpb.FailureScore) {
-	fmt.Fprintf(w, "%s: score %s %% within %s", s.GetResource(), percent(s.GetPercent()), span(s.GetHorizon()))
+	fmt.Fprintf(w, "%s: score %s %% within %s", s.GetResource(), format.Percent(s.GetPercent()), format.ProtoDuration(s.GetHorizon()))
 	if s.GetCause() != "" {
 		fmt.Fprintf(w, ", cause %s", s.GetCause())
 	}
@@ -246,18 +247,18 @@ func drawScore(w io.Writer, s *forestallpb.FailureScore) {
 	fmt.Fprintln(w)
 	var rows [][]string
 	for _, c := range s.GetWhy() {
-		rows = append(rows, []string{"  " + c.GetSignal(), bar(c.GetPercent()), percent(c.GetPercent()), c.GetReason()})
+		rows = append(rows, []string{"  " + c.GetSignal(), format.Bar(c.GetPercent()), format.Percent(c.GetPercent()), c.GetReason()})
 	}
-	table(w, "", rows)
+	format.Table(w, "", rows)
 	if f := s.GetToFailure(); f != nil && f.GetUpper().AsDuration() == 0 {
 		fmt.Fprintln(w, "  failure expected now: a limit has been reached")
 	} else if f != nil {
-		fmt.Fprintf(w, "  failure expected in about %s (%s to %s)\n", span(f.GetMedian()), span(f.GetLower()), span(f.GetUpper()))
+		fmt.Fprintf(w, "  failure expected in about %s (%s to %s)\n", format.ProtoDuration(f.GetMedian()), format.ProtoDuration(f.GetLower()), format.ProtoDuration(f.GetUpper()))
 	}
 	if x := s.GetShadow(); x != nil {
 		says, where := "has no score yet", "shadow model"
 		if x.GetKnown() {
-			says = "scores " + percent(x.GetPercent()) + " %"
+			says = "scores " + format.Percent(x.GetPercent()) + " %"
 		}
 		if x.GetPromoted() {
 			where = "anomaly model"
@@ -275,7 +276,7 @@ func drawNeedless(w io.Writer, n *forestallpb.NeedlessMoves) {
 		return
 	}
 	if watched < day {
-		fmt.Fprintf(w, "\nfalse-positive switchovers at policy.activate %d: an estimate needs one day of scores (%s so far)\n", n.GetActivate(), short(watched.Truncate(time.Minute)))
+		fmt.Fprintf(w, "\nfalse-positive switchovers at policy.activate %d: an estimate needs one day of scores (%s so far)\n", n.GetActivate(), format.Duration(watched.Truncate(time.Minute)))
 		return
 	}
 	at := func(percent int32) (moves int32) { // at the threshold counted next below, where there are as many or more
@@ -298,7 +299,7 @@ func drawNeedless(w io.Writer, n *forestallpb.NeedlessMoves) {
 			others = append(others, fmt.Sprintf("at %d %s", p, week(p)))
 		}
 	}
-	fmt.Fprintf(w, "\nfalse-positive switchovers at policy.activate %d: %s (%d in %s); %s\n", n.GetActivate(), week(n.GetActivate()), at(n.GetActivate()), short(watched.Truncate(day)), strings.Join(others, ", "))
+	fmt.Fprintf(w, "\nfalse-positive switchovers at policy.activate %d: %s (%d in %s); %s\n", n.GetActivate(), week(n.GetActivate()), at(n.GetActivate()), format.Duration(watched.Truncate(day)), strings.Join(others, ", "))
 }
 
 // stale says since when there is no evidence.
@@ -306,7 +307,7 @@ func stale(s *forestallpb.FailureScore) string {
 	if s.GetAge() == nil {
 		return "STALE, no data received"
 	}
-	return "STALE for " + short(s.GetAge().AsDuration().Truncate(time.Second))
+	return "STALE for " + format.Duration(s.GetAge().AsDuration().Truncate(time.Second))
 }
 
 func planCommand(env *app) *cobra.Command {

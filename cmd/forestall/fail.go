@@ -35,7 +35,7 @@ func (e usageError) Unwrap() error { return e.error }
 func asUsage(err error) error { return usageError{err} }
 
 // usagef is like fmt.Errorf for a problem with the command line.
-func usagef(format string, args ...any) error { return usageError{fmt.Errorf(format, args...)} }
+func usagef(template string, args ...any) error { return usageError{fmt.Errorf(template, args...)} }
 
 // refusal is an error that matches forestall.ErrRefused, for exit code 4, without including its text.
 type refusal string

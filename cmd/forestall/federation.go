@@ -14,6 +14,7 @@ import (
 
 	"github.com/forestall/forestall/api/client"
 	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/cmd/forestall/internal/format"
 )
 
 const (
@@ -54,8 +55,8 @@ func drawFederation(r *forestallpb.GetFederationResponse) string {
 		return drawDatacenters(r)
 	}
 	var w strings.Builder
-	facts(&w, "datacenter", r.GetDatacenter(), "log leader", cmp.Or(r.GetLeader(), "none; this information may be stale"),
-		"cross-site failover", cmp.Or(when(r.GetAutomaticFailover(), "automatic"), "manual"), "feature version", featureVersion(r.GetFeatureVersion()))
+	format.Facts(&w, "datacenter", r.GetDatacenter(), "log leader", cmp.Or(r.GetLeader(), "none; this information may be stale"),
+		"cross-site failover", cmp.Or(format.If(r.GetAutomaticFailover(), "automatic"), "manual"), "feature version", featureVersion(r.GetFeatureVersion()))
 	fmt.Fprintln(&w, "\n"+drawDatacenters(r))
 	var rows [][]string
 	for _, g := range r.GetGroups() {
@@ -64,12 +65,12 @@ func drawFederation(r *forestallpb.GetFederationResponse) string {
 			"lag": fmt.Sprintf("about %s, %d bytes", g.GetLag().AsDuration().Round(time.Millisecond), g.GetLagBytes()),
 		}[g.GetRpo()]
 		rows = append(rows, []string{
-			g.GetId(), strings.Join(g.GetOwners(), ","), number(g.GetEpoch()), strings.Join(g.GetStandbys(), ","), rpo,
-			cmp.Or(when(g.GetAutomaticFailover(), "automatic"), "manual: "+g.GetDetail()),
+			g.GetId(), strings.Join(g.GetOwners(), ","), format.Number(g.GetEpoch()), strings.Join(g.GetStandbys(), ","), rpo,
+			cmp.Or(format.If(g.GetAutomaticFailover(), "automatic"), "manual: "+g.GetDetail()),
 		})
 	}
 	if len(rows) > 0 {
-		table(&w, "GROUP OWNER EPOCH STANDBYS RPO FAILOVER", rows)
+		format.Table(&w, "GROUP OWNER EPOCH STANDBYS RPO FAILOVER", rows)
 		fmt.Fprintln(&w)
 	}
 	for _, d := range r.GetDatacenters() {
@@ -155,7 +156,7 @@ func federationLeaveCommand(env *app) *cobra.Command {
 	c.RunE = func(cmd *cobra.Command, args []string) error {
 		r.Datacenter = strings.Join(args, "")
 		name := cmp.Or(r.Datacenter, "this datacenter")
-		if err := env.Confirm("remove " + name + " from the federation" + when(r.Force, " (this can cause split brain if another site still runs its cross-site groups)")); err != nil {
+		if err := env.Confirm("remove " + name + " from the federation" + format.If(r.Force, " (this can cause split brain if another site still runs its cross-site groups)")); err != nil {
 			return err
 		}
 		return federate(env, cmd, func(ctx context.Context, f forestallpb.FederationClient) (proto.Message, string, error) {

@@ -14,6 +14,7 @@ import (
 
 	"github.com/forestall/forestall/api/client"
 	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/cmd/forestall/internal/format"
 	"github.com/forestall/forestall/internal/series/outlook"
 )
 
@@ -85,10 +86,10 @@ func drawForecasts(w io.Writer, all []*forestallpb.SeriesForecast, now time.Time
 		longest = max(longest, kept)
 		rows = append(rows, []string{
 			cmp.Or(f.GetResource(), "(host)"), f.GetNode(), f.GetSeries(), fmt.Sprintf("%.0f %%", 100*f.GetValue()/f.GetLimit()), sparkline(f), limit,
-			when(f.GetStatus() == outlook.RunningOut, fmt.Sprintf("%.0f %%", 100*f.GetConfidence())), roughly(kept),
+			format.If(f.GetStatus() == outlook.RunningOut, fmt.Sprintf("%.0f %%", 100*f.GetConfidence())), roughly(kept),
 		})
 	}
-	table(w, "RESOURCE NODE SERIES USED CHART LIMIT CONFIDENCE HISTORY", rows)
+	format.Table(w, "RESOURCE NODE SERIES USED CHART LIMIT CONFIDENCE HISTORY", rows)
 	for _, f := range all {
 		if p := f.GetPlan(); p != nil {
 			fmt.Fprintf(w, "\n%s: %s\n", ownerOf(f), f.GetReason())

@@ -18,6 +18,7 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/client"
 	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/cmd/forestall/internal/format"
 	"github.com/forestall/forestall/internal/spec/specdiff"
 )
 
@@ -95,7 +96,7 @@ func groupListCommand(env *app) *cobra.Command {
 				for _, g := range all.GetGroups() {
 					rows = append(rows, append(groupRow(g), groupNotes(g, holds)))
 				}
-				table(w, "GROUP KIND HOME ACTIVE STANDBYS STATE SCORE AUTONOMY OPERATION PROTECTION NOTES", rows)
+				format.Table(w, "GROUP KIND HOME ACTIVE STANDBYS STATE SCORE AUTONOMY OPERATION PROTECTION NOTES", rows)
 			})
 		})
 	}
@@ -131,7 +132,7 @@ func groupRow(g *forestallpb.Group) []string {
 	}
 	score := ""
 	if worst != nil {
-		score = percent(worst.GetPercent())
+		score = format.Percent(worst.GetPercent())
 	}
 	if worst.GetStale() {
 		score += ", " + stale(worst)
@@ -139,7 +140,7 @@ func groupRow(g *forestallpb.Group) []string {
 	s := g.GetSpec()
 	autonomy := cmp.Or(s.GetPolicy().GetAutonomy(), "recommend")
 	return []string{
-		s.GetId(), s.GetKind(), s.GetHome(), strings.Join(active, ","), number(standbys), groupState(g),
+		s.GetId(), s.GetKind(), s.GetHome(), strings.Join(active, ","), format.Number(standbys), groupState(g),
 		score, autonomy, g.GetOperation(), g.GetProtection().GetState(),
 	}
 }
@@ -148,7 +149,7 @@ func groupRow(g *forestallpb.Group) []string {
 func groupNotes(g *forestallpb.Group, holds []*forestallpb.Hold) string {
 	var notes []string
 	if s := g.GetConfigStatus(); s != "" && s != string(specdiff.Applied) {
-		notes = append(notes, "config "+spaced(s))
+		notes = append(notes, "config "+format.Words(s))
 	}
 	if g.GetStale() {
 		notes = append(notes, "federation log unreachable")
@@ -216,18 +217,18 @@ func groupDescribeCommand(env *app) *cobra.Command {
 	return c
 }
 
-func drawGroup(w io.Writer, style textStyle, r *forestallpb.GetGroupResponse, holds []*forestallpb.Hold) {
+func drawGroup(w io.Writer, style format.Style, r *forestallpb.GetGroupResponse, holds []*forestallpb.Hold) {
 	g := r.GetGroup()
 	s := g.GetSpec()
-	facts(w,
+	format.Facts(w,
 		"group", s.GetId(), "state", groupState(g), "protection", protection(g.GetProtection()), "to fix", g.GetProtection().GetRemedy(), "warning", g.GetProtection().GetExposure(),
-		"config", cmp.Or(unconfirmed(g), spaced(g.GetConfigStatus())), "kind", s.GetKind()+", driver "+s.GetDriver(), "home", s.GetHome(),
-		"writers", s.GetWriterPolicy(), "epoch", number(g.GetEpoch()), "autonomy", cmp.Or(s.GetPolicy().GetAutonomy(), "recommend"),
-		"move order", strings.Join(g.GetUnit(), ", then "), "moving", when(g.GetUnitMove() != nil, "to "+g.GetUnitMove().GetTo()+": "+g.GetUnitMove().GetReason()),
-		"operation", g.GetOperation(), "moved", ago(g.GetMovedAt()), "cool-down", when(g.GetCoolDownUntil() != nil, "until "+stamp(g.GetCoolDownUntil())),
-		"last drill", ago(g.GetDrilledAt()), "etag", number(g.GetIndex()),
+		"config", cmp.Or(unconfirmed(g), format.Words(g.GetConfigStatus())), "kind", s.GetKind()+", driver "+s.GetDriver(), "home", s.GetHome(),
+		"writers", s.GetWriterPolicy(), "epoch", format.Number(g.GetEpoch()), "autonomy", cmp.Or(s.GetPolicy().GetAutonomy(), "recommend"),
+		"move order", strings.Join(g.GetUnit(), ", then "), "moving", format.If(g.GetUnitMove() != nil, "to "+g.GetUnitMove().GetTo()+": "+g.GetUnitMove().GetReason()),
+		"operation", g.GetOperation(), "moved", format.Ago(g.GetMovedAt()), "cool-down", format.If(g.GetCoolDownUntil() != nil, "until "+format.Timestamp(g.GetCoolDownUntil())),
+		"last drill", format.Ago(g.GetDrilledAt()), "etag", format.Number(g.GetIndex()),
 		"commits", synchrony(g),
-		"deleting", when(g.GetDeleting(), "in progress; its resources are being stopped or released"),
+		"deleting", format.If(g.GetDeleting(), "in progress; its resources are being stopped or released"),
 	)
 	if len(holds) > 0 {
 		fmt.Fprintln(w, "\nautomation suspended")
@@ -251,9 +252,9 @@ func drawGroup(w io.Writer, style textStyle, r *forestallpb.GetGroupResponse, ho
 		fmt.Fprintf(w, "\nroute version %d, %s\n", route.GetVersion(), offered)
 		var rows [][]string
 		for _, e := range route.GetEndpoints() {
-			rows = append(rows, []string{"  " + e.GetResource(), e.GetAddress(), bar(float64(e.GetWeight())), number(e.GetWeight()) + " %", when(e.GetDraining(), "draining")})
+			rows = append(rows, []string{"  " + e.GetResource(), e.GetAddress(), format.Bar(float64(e.GetWeight())), format.Number(e.GetWeight()) + " %", format.If(e.GetDraining(), "draining")})
 		}
-		table(w, "", rows)
+		format.Table(w, "", rows)
 		drawLostWeights(w, g.GetLostWeights())
 		drawNear(w, g.GetNear())
 		for _, place := range g.GetUnchecked() {
@@ -277,7 +278,7 @@ func drawGroup(w io.Writer, style textStyle, r *forestallpb.GetGroupResponse, ho
 		for _, o := range r.GetOperations() {
 			rows = append(rows, operationRow(o))
 		}
-		table(w, operationHeader, rows)
+		format.Table(w, operationHeader, rows)
 		for _, o := range r.GetOperations() {
 			if stop := stops(o); stop != "" {
 				fmt.Fprintf(w, "to cancel %s: %s\n", o.GetId(), stop)
@@ -295,14 +296,14 @@ func drawGroup(w io.Writer, style textStyle, r *forestallpb.GetGroupResponse, ho
 // drawLostWeights says which endpoints get less than the route gives them, and why.
 func drawLostWeights(w io.Writer, all []*forestallpb.LostWeight) {
 	for _, l := range all {
-		fmt.Fprintf(w, "  the router on %[1]s reduced the weight of %[3]s by %[2]s %%: %[4]s\n", l.GetNode(), percent(l.GetPercent()), l.GetResource(), l.GetWhy())
+		fmt.Fprintf(w, "  the router on %[1]s reduced the weight of %[3]s by %[2]s %%: %[4]s\n", l.GetNode(), format.Percent(l.GetPercent()), l.GetResource(), l.GetWhy())
 	}
 }
 
 // drawNear says how much of the work does not leave the environment where it comes up.
 func drawNear(w io.Writer, all []*forestallpb.NearWork) {
 	for _, n := range all {
-		fmt.Fprintf(w, "  %[2]s %% of the traffic from %[1]s is served locally\n", n.GetEnvironment(), percent(n.GetPercent()))
+		fmt.Fprintf(w, "  %[2]s %% of the traffic from %[1]s is served locally\n", n.GetEnvironment(), format.Percent(n.GetPercent()))
 	}
 }
 
@@ -487,7 +488,7 @@ func weigh(ctx context.Context, env *app, c *client.Client, o order, r *forestal
 	}
 	for _, g := range answer.GetDecision().GetGuards() {
 		if !g.GetOk() {
-			fmt.Fprintf(env.Err, "%s overrides %s: %s%s\n", env.Style().Mark(false), g.GetName(), g.GetValue(), when(g.GetLimit() != "", " (required: "+g.GetLimit()+")"))
+			fmt.Fprintf(env.Err, "%s overrides %s: %s%s\n", env.Style().Mark(false), g.GetName(), g.GetValue(), format.If(g.GetLimit() != "", " (required: "+g.GetLimit()+")"))
 		}
 	}
 	return nil
@@ -510,7 +511,7 @@ func (o order) dryRunCommand(r *forestallpb.StartOperationRequest) string {
 			line += " --" + f[0] + " " + f[1]
 		}
 	}
-	return line + when(r.GetRollout().GetBaseline(), " --baseline") + when(o.Alone, " --alone") + when(o.AcceptDataLoss, " --accept-data-loss") + " --dry-run"
+	return line + format.If(r.GetRollout().GetBaseline(), " --baseline") + format.If(o.Alone, " --alone") + format.If(o.AcceptDataLoss, " --accept-data-loss") + " --dry-run"
 }
 
 // WithTimeout runs fn with the deadline of one call.

@@ -9,24 +9,24 @@ import (
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/cmd/forestall/internal/format"
 	"github.com/forestall/forestall/internal/spec/specdiff"
 )
 
 // protection returns a group's protection state and its reason on one line.
 func protection(p *forestallpb.Protection) string {
 	label := map[forestall.ProtectionState]string{forestall.ProtectedManually: "manual failover only", forestall.Unprotected: "UNPROTECTED"}
-	return when(p.GetState() != "", cmp.Or(label[forestall.ProtectionState(p.GetState())], p.GetState())+": "+p.GetReason())
+	return format.If(p.GetState() != "", cmp.Or(label[forestall.ProtectionState(p.GetState())], p.GetState())+": "+p.GetReason())
 }
 
 // groupState returns the state of g, marked if it is only the last known one.
-func groupState(g *forestallpb.Group) string { return g.GetState() + when(g.GetStale(), " (stale)") }
-
-func drawProtection(w io.Writer, p *forestallpb.Protection) {
-	facts(w, "protection", protection(p), "to fix", p.GetRemedy(), "warning", p.GetExposure())
+func groupState(g *forestallpb.Group) string {
+	return g.GetState() + format.If(g.GetStale(), " (stale)")
 }
 
-// spaced turns an API value such as pending_restart into words.
-func spaced(value string) string { return strings.ReplaceAll(value, "_", " ") }
+func drawProtection(w io.Writer, p *forestallpb.Protection) {
+	format.Facts(w, "protection", protection(p), "to fix", p.GetRemedy(), "warning", p.GetExposure())
+}
 
 // drawChanges lists the changed fields of a spec, and how each takes effect.
 func drawChanges(w io.Writer, group string, changes []*forestallpb.SpecChange) {
@@ -55,7 +55,7 @@ func drawPending(w io.Writer, resources ...*forestallpb.Resource) {
 			next = "to fix: correct the spec or the file and apply it again; the previous configuration stays in effect\n"
 		}
 		for _, p := range r.GetConfig().GetPending() {
-			rows = append(rows, []string{r.GetId(), p.GetField(), p.GetDetail() + when(p.GetPrimaryFirst(), " (the primary restarts first)")})
+			rows = append(rows, []string{r.GetId(), p.GetField(), p.GetDetail() + format.If(p.GetPrimaryFirst(), " (the primary restarts first)")})
 		}
 		if r.GetConfigStatus() == string(specdiff.PendingRestart) {
 			next = cmp.Or(next, "to apply: forestall group restart "+r.GetGroup()+"\n")
@@ -63,7 +63,7 @@ func drawPending(w io.Writer, resources ...*forestallpb.Resource) {
 	}
 	if rows != nil {
 		fmt.Fprintln(w, "\npending changes")
-		table(w, "RESOURCE FIELD CHANGE", rows)
+		format.Table(w, "RESOURCE FIELD CHANGE", rows)
 		fmt.Fprint(w, next)
 	}
 }
@@ -76,7 +76,7 @@ func unconfirmed(g *forestallpb.Group) string {
 			names = append(names, r.GetId()+" on "+r.GetNode())
 		}
 	}
-	return when(names != nil, "the spec is not yet loaded by "+strings.Join(names, ", "))
+	return format.If(names != nil, "the spec is not yet loaded by "+strings.Join(names, ", "))
 }
 
 // rejected returns the first reload error among the group's resources.
@@ -98,13 +98,13 @@ func drawReplication(w io.Writer, resources ...*forestallpb.Resource) {
 	for _, r := range resources {
 		x, lag := r.GetReplication(), ""
 		if x.GetRole() == "replica" {
-			lag = size(x.GetLagBytes()) + when(x.GetLag() != nil, ", "+span(x.GetLag()))
+			lag = size(x.GetLagBytes()) + format.If(x.GetLag() != nil, ", "+format.ProtoDuration(x.GetLag()))
 		}
-		pending := when(r.GetConfig() != nil, yesNo(r.GetConfigStatus() == string(specdiff.PendingRestart)))
-		rows = append(rows, []string{r.GetId(), r.GetNode(), cmp.Or(x.GetRole(), "unknown"), when(x.GetLsn() != "", fmt.Sprint(x.GetTimeline())), x.GetLsn(), lag, x.GetSyncState(), pending})
+		pending := format.If(r.GetConfig() != nil, format.YesNo(r.GetConfigStatus() == string(specdiff.PendingRestart)))
+		rows = append(rows, []string{r.GetId(), r.GetNode(), cmp.Or(x.GetRole(), "unknown"), format.If(x.GetLsn() != "", fmt.Sprint(x.GetTimeline())), x.GetLsn(), lag, x.GetSyncState(), pending})
 	}
 	fmt.Fprintln(w, "\nreplication")
-	table(w, "RESOURCE NODE ROLE TIMELINE LSN LAG SYNC PENDING-RESTART", rows)
+	format.Table(w, "RESOURCE NODE ROLE TIMELINE LSN LAG SYNC PENDING-RESTART", rows)
 }
 
 func size(bytes int64) string {
@@ -156,5 +156,5 @@ func headline(g *forestallpb.Group, d *forestallpb.Decision, running *forestallp
 	case !active:
 		return state + "; no move is planned: " + d.GetReason(), ""
 	}
-	return state + when(p != nil, " and protected") + "; no action is needed", ""
+	return state + format.If(p != nil, " and protected") + "; no action is needed", ""
 }

@@ -6,6 +6,8 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
+
+	"github.com/forestall/forestall/cmd/forestall/internal/format"
 )
 
 // replacementKey is the annotation that holds the documented form of a hidden command.
@@ -48,6 +50,6 @@ func olderFormsTopic(root *cobra.Command) *cobra.Command {
 	collect(root)
 	var text strings.Builder
 	fmt.Fprint(&text, "These commands are hidden from the help but keep working. Each is followed by its documented form.\n\n")
-	table(&text, "", rows)
+	format.Table(&text, "", rows)
 	return &cobra.Command{Use: "older-forms", Short: "List the hidden commands and their documented forms", Long: text.String()}
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/client"
 	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/cmd/forestall/internal/format"
 )
 
 func groupHistoryCommand(env *app) *cobra.Command {
@@ -34,10 +35,10 @@ func groupHistoryCommand(env *app) *cobra.Command {
 					peak := slices.Index(values, slices.Max(values))
 					rows = append(rows, []string{
 						s.GetResource(), s.GetSignal(), quantity(values[len(values)-1], s.GetUnit()), quantity(values[peak], s.GetUnit()),
-						time.Unix(int64(s.GetTimes()[peak]), 0).UTC().Format(time.RFC3339), when(s.GetLimit() > 0, quantity(float32(s.GetLimit()), s.GetUnit())),
+						time.Unix(int64(s.GetTimes()[peak]), 0).UTC().Format(time.RFC3339), format.If(s.GetLimit() > 0, quantity(float32(s.GetLimit()), s.GetUnit())),
 					})
 				}
-				table(w, "RESOURCE SIGNAL LATEST PEAK PEAK-AT LIMIT", rows)
+				format.Table(w, "RESOURCE SIGNAL LATEST PEAK PEAK-AT LIMIT", rows)
 			})
 		})
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/client"
 	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/cmd/forestall/internal/format"
 )
 
 func automationCommand(env *app) *cobra.Command {
@@ -130,7 +131,7 @@ func setHoldCommand(env *app, noun, verb, mode string, disturbs bool) *cobra.Com
 		if old := inForce(cmd.Context(), env, c, mode, kind, name); old != nil {
 			fmt.Fprintf(env.Err, "%s %s by %s %s: %s\n", replaces(dry), mode, old.GetActor(), until(old), old.GetReason())
 			if lasts != 0 && (old.GetUntil() == nil || time.Now().Add(lasts).Before(old.GetUntil().AsTime())) {
-				ask = cmp.Or(ask, "make the "+over(old)+" end") + " earlier, in " + short(lasts)
+				ask = cmp.Or(ask, "make the "+over(old)+" end") + " earlier, in " + format.Duration(lasts)
 			}
 		}
 		var moves []*forestallpb.StartOperationRequest
@@ -139,10 +140,10 @@ func setHoldCommand(env *app, noun, verb, mode string, disturbs bool) *cobra.Com
 				return err
 			}
 			for _, m := range moves {
-				fmt.Fprintf(env.Err, "%s group %s from %s to %s\n", map[bool]string{true: "would move", false: "moves"}[dry], m.GetGroup(), m.GetSource(), m.GetDestination()+when(m.GetDestination() == "", "another node by live migration"))
+				fmt.Fprintf(env.Err, "%s group %s from %s to %s\n", map[bool]string{true: "would move", false: "moves"}[dry], m.GetGroup(), m.GetSource(), m.GetDestination()+format.If(m.GetDestination() == "", "another node by live migration"))
 			}
 			if len(moves) > 0 {
-				ask = cmp.Or(ask, fmt.Sprintf("move %s away from %s", counted(len(moves), "group"), strings.TrimSpace(kind+" "+name)))
+				ask = cmp.Or(ask, fmt.Sprintf("move %s away from %s", format.Count(len(moves), "group"), strings.TrimSpace(kind+" "+name)))
 			}
 		}
 		if ask != "" && !dry {
@@ -220,7 +221,7 @@ func until(h *forestallpb.Hold) string {
 	if h.GetUntil() == nil {
 		return "until disabled"
 	}
-	return "until " + stamp(h.GetUntil())
+	return "until " + format.Timestamp(h.GetUntil())
 }
 
 func liftHoldCommand(env *app, noun, verb, mode string) *cobra.Command {
@@ -297,11 +298,11 @@ func drawHolds(w io.Writer, holds []*forestallpb.Hold) {
 	for _, h := range holds {
 		end := "until disabled"
 		if h.GetUntil() != nil {
-			end = stamp(h.GetUntil())
+			end = format.Timestamp(h.GetUntil())
 		}
-		rows = append(rows, []string{h.GetMode(), h.GetScope(), h.GetName(), end, h.GetActor(), age(h.GetSince()), h.GetReason()})
+		rows = append(rows, []string{h.GetMode(), h.GetScope(), h.GetName(), end, h.GetActor(), format.Age(h.GetSince()), h.GetReason()})
 	}
-	table(w, "MODE SCOPE NAME UNTIL BY AGE REASON", rows)
+	format.Table(w, "MODE SCOPE NAME UNTIL BY AGE REASON", rows)
 }
 
 func stormCommand(env *app) *cobra.Command {
@@ -337,7 +338,7 @@ func stormCommand(env *app) *cobra.Command {
 func drawStorms(w io.Writer, storms []*forestallpb.Storm) {
 	var rows [][]string
 	for _, s := range storms {
-		rows = append(rows, []string{s.GetEnvironment(), age(s.GetSince()), s.GetReason()})
+		rows = append(rows, []string{s.GetEnvironment(), format.Age(s.GetSince()), s.GetReason()})
 	}
-	table(w, "ENVIRONMENT AGE REASON", rows)
+	format.Table(w, "ENVIRONMENT AGE REASON", rows)
 }

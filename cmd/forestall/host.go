@@ -10,6 +10,7 @@ import (
 
 	"github.com/forestall/forestall/api/client"
 	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/cmd/forestall/internal/format"
 )
 
 func hostCommand(env *app) *cobra.Command {
@@ -41,10 +42,10 @@ func drawHosts(w io.Writer, hosts ...*forestallpb.ManagedHost) {
 	var rows [][]string
 	for _, h := range hosts {
 		rows = append(rows, []string{
-			h.GetId(), h.GetEnvironment(), h.GetSize(), h.GetState(), age(h.GetSince()), fmt.Sprintf("%d/%d", h.GetUsed(), h.GetSlots()), money(h.GetHourlyCost()), h.GetReason(),
+			h.GetId(), h.GetEnvironment(), h.GetSize(), h.GetState(), format.Age(h.GetSince()), fmt.Sprintf("%d/%d", h.GetUsed(), h.GetSlots()), format.Money(h.GetHourlyCost()), h.GetReason(),
 		})
 	}
-	table(w, "HOST ENVIRONMENT SIZE STATE FOR SLOTS COST/H REASON", rows)
+	format.Table(w, "HOST ENVIRONMENT SIZE STATE FOR SLOTS COST/H REASON", rows)
 }
 
 func hostCreateCommand(env *app) *cobra.Command {

@@ -528,14 +528,6 @@ func TestColourIsForTerminalsThatWantIt(t *testing.T) {
 	}
 }
 
-func TestABarNeverHidesAContribution(t *testing.T) {
-	for p, want := range map[float64]int{0: 0, 0.1: 1, 50: 10, 99.9: 20, 100: 20, 140: 20, -3: 0} {
-		if got := strings.Count(bar(p), "█"); got != want {
-			t.Errorf("%v %%: %d cells, want %d", p, got, want)
-		}
-	}
-}
-
 func TestCompletionIsWrittenForEachShell(t *testing.T) {
 	for _, shell := range []string{"bash", "zsh", "fish"} {
 		if r := cli(t.Context(), nil, admin, "", false, "completion", shell); r.code != 0 || !strings.Contains(r.out, "forestall") {

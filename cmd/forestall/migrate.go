@@ -7,6 +7,7 @@ import (
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/cmd/forestall/internal/format"
 )
 
 func groupMigrateCommand(env *app) *cobra.Command {
@@ -49,5 +50,5 @@ func migrations(g *forestallpb.Group, r *forestallpb.Resource, inside func(*fore
 }
 
 func vmSize(vm *forestallpb.VMInfo) string {
-	return when(vm.GetCpus() > 0, fmt.Sprintf("%d vCPU, %s", vm.GetCpus(), forestall.Bytes(vm.GetMemory())))
+	return format.If(vm.GetCpus() > 0, fmt.Sprintf("%d vCPU, %s", vm.GetCpus(), forestall.Bytes(vm.GetMemory())))
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/client"
 	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/cmd/forestall/internal/format"
 )
 
 func modelCommand(env *app) *cobra.Command {
@@ -44,9 +45,9 @@ func modelListCommand(env *app) *cobra.Command {
 					var rows [][]string
 					for _, m := range r.GetModels() {
 						t := m.GetTally()
-						rows = append(rows, []string{m.GetVersion(), m.GetStanding(), age(m.GetSince()), number(t.GetAlarms()), precision(t), recall(t)})
+						rows = append(rows, []string{m.GetVersion(), m.GetStanding(), format.Age(m.GetSince()), format.Number(t.GetAlarms()), precision(t), recall(t)})
 					}
-					table(w, "MODEL STATUS AGE PREDICTIONS PRECISION RECALL", rows)
+					format.Table(w, "MODEL STATUS AGE PREDICTIONS PRECISION RECALL", rows)
 				})
 			})
 		},
@@ -93,11 +94,11 @@ func modelDescribeCommand(env *app) *cobra.Command {
 						if o := x.GetOutcome(); o != nil {
 							label, why = o.GetLabel(), o.GetReason()
 						}
-						rows = append(rows, []string{x.GetId(), ago(x.GetAt()), strings.Join(x.GetBy(), ", "), label, why})
+						rows = append(rows, []string{x.GetId(), format.Ago(x.GetAt()), strings.Join(x.GetBy(), ", "), label, why})
 					}
 					if len(rows) > 0 {
 						fmt.Fprintln(w)
-						table(w, "ALARM RAISED BY OUTCOME REASON", rows)
+						format.Table(w, "ALARM RAISED BY OUTCOME REASON", rows)
 					}
 				})
 			})
@@ -111,14 +112,14 @@ func drawModel(w io.Writer, m *forestallpb.Model) {
 	t := m.GetTally()
 	standing := m.GetStanding()
 	if m.GetActor() != "" {
-		standing += fmt.Sprintf(", by %s %s: %s", m.GetActor(), ago(m.GetChanged()), m.GetReason())
+		standing += fmt.Sprintf(", by %s %s: %s", m.GetActor(), format.Ago(m.GetChanged()), m.GetReason())
 	}
 	over := ""
 	if p := m.GetMerit(); p != nil {
 		over = fmt.Sprintf("the precision of its latest %d predictions falls below %.1f %%", forestall.EnoughAlarms, float64(p.GetBar())/10)
 	}
 	alarms := fmt.Sprintf("%d: %d true, %d false, %d open, %d unverifiable", t.GetAlarms(), t.GetTrue(), t.GetFalse(), t.GetOpen(), t.GetAlarms()-t.GetTrue()-t.GetFalse()-t.GetOpen())
-	facts(w, "model", m.GetVersion(), "status", standing, "trained on", m.GetTrained(), "origin", m.GetOrigin(), "age", age(m.GetSince()),
+	format.Facts(w, "model", m.GetVersion(), "status", standing, "trained on", m.GetTrained(), "origin", m.GetOrigin(), "age", format.Age(m.GetSince()),
 		"predictions", alarms, "precision", precision(t), "recall", recall(t),
 		"compared with", beside(m), "promotion blocked", m.GetLacks(), "demoted if", over)
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/client"
 	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/cmd/forestall/internal/format"
 )
 
 func operationCommand(env *app) *cobra.Command {
@@ -65,7 +66,7 @@ func operationMarkCommand(env *app) *cobra.Command {
 const operationHeader = "OPERATION KIND GROUP SOURCE DESTINATION STATE STEP AGE BY"
 
 func operationRow(o *forestallpb.Operation) []string {
-	return []string{o.GetId(), o.GetKind(), o.GetGroup(), o.GetSource(), o.GetDestination() + when(o.GetSourceNode() != "", "node "+o.GetNode()), o.GetState(), o.GetStep(), age(o.GetCreatedAt()), o.GetRequestedBy()}
+	return []string{o.GetId(), o.GetKind(), o.GetGroup(), o.GetSource(), o.GetDestination() + format.If(o.GetSourceNode() != "", "node "+o.GetNode()), o.GetState(), o.GetStep(), format.Age(o.GetCreatedAt()), o.GetRequestedBy()}
 }
 
 func operationListCommand(env *app) *cobra.Command {
@@ -90,7 +91,7 @@ func operationListCommand(env *app) *cobra.Command {
 				for _, o := range r.GetOperations() {
 					rows = append(rows, operationRow(o))
 				}
-				table(w, operationHeader, rows)
+				format.Table(w, operationHeader, rows)
 			})
 		})
 	}
@@ -182,9 +183,9 @@ func drawFacts(w io.Writer, o *forestallpb.Operation) {
 	if o.GetNoReturn() && o.GetEndedAt() == nil {
 		back = "past the point of no return; it can no longer be rolled back"
 	}
-	facts(w, "operation", o.GetId(), "kind", o.GetKind(), "group", o.GetGroup(), "from", o.GetSource(), "to", o.GetDestination(), "nodes", when(o.GetSourceNode() != "", o.GetSourceNode()+" -> "+o.GetNode()),
-		"state", o.GetState(), "reason", o.GetReason(), "requested by", o.GetRequestedBy(), "approved by", o.GetApprovedBy(), "epoch", number(o.GetEpoch()),
-		"", back, "to cancel", stops(o), "to approve", when(o.GetState() == string(forestall.AwaitingApproval), "forestall operation approve "+o.GetId()),
+	format.Facts(w, "operation", o.GetId(), "kind", o.GetKind(), "group", o.GetGroup(), "from", o.GetSource(), "to", o.GetDestination(), "nodes", format.If(o.GetSourceNode() != "", o.GetSourceNode()+" -> "+o.GetNode()),
+		"state", o.GetState(), "reason", o.GetReason(), "requested by", o.GetRequestedBy(), "approved by", o.GetApprovedBy(), "epoch", format.Number(o.GetEpoch()),
+		"", back, "to cancel", stops(o), "to approve", format.If(o.GetState() == string(forestall.AwaitingApproval), "forestall operation approve "+o.GetId()),
 		"error", o.GetError(), "outcome", became(o.GetOutcome()))
 }
 

@@ -8,20 +8,16 @@ import (
 	"fmt"
 	"io"
 	"slices"
-	"strconv"
 	"strings"
-	"text/tabwriter"
 	"time"
 
 	"github.com/goccy/go-yaml"
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
-	"google.golang.org/protobuf/types/known/durationpb"
-	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/client"
 	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/cmd/forestall/internal/format"
 )
 
 // Show writes m as asked: JSON and YAML as the API has it, or draw's table. A
@@ -32,9 +28,9 @@ func (env *app) Show(m proto.Message, draw func(io.Writer)) error {
 		var b bytes.Buffer
 		draw(&b)
 		if env.watching && !env.OutIsTerminal {
-			return env.writeChangedLines(escapeControls(b.String(), "\n\t"))
+			return env.writeChangedLines(format.EscapeControls(b.String(), "\n\t"))
 		}
-		_, err := io.WriteString(env.Out, escapeControls(b.String(), "\n\t"))
+		_, err := io.WriteString(env.Out, format.EscapeControls(b.String(), "\n\t"))
 		return err
 	}
 	if env.watching {
@@ -137,40 +133,6 @@ func (env *app) ShowStreamItem(m proto.Message) error {
 	return err
 }
 
-// table writes rows under a header, aligned; an empty cell is a dash, one of a
-// space stays empty.
-func table(w io.Writer, header string, rows [][]string) {
-	var b bytes.Buffer
-	t := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
-	if header != "" {
-		fmt.Fprintln(t, strings.ReplaceAll(header, " ", "\t"))
-	}
-	for _, r := range rows {
-		for i := range r {
-			r[i] = escapeControls(r[i], "")
-			if r[i] == "" {
-				r[i] = "-"
-			}
-		}
-		fmt.Fprintln(t, strings.Join(r, "\t"))
-	}
-	t.Flush()
-	for line := range strings.Lines(b.String()) {
-		fmt.Fprintln(w, strings.TrimRight(line, " \n"))
-	}
-}
-
-// facts writes names and values, one a line; empty values are left out.
-func facts(w io.Writer, pairs ...string) {
-	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-	for i := 0; i+1 < len(pairs); i += 2 {
-		if pairs[i+1] != "" {
-			fmt.Fprintf(t, "%s\t%s\n", pairs[i], escapeControls(pairs[i+1], ""))
-		}
-	}
-	t.Flush()
-}
-
 // Watch runs fn, and with watch again after each change in the cluster.
 func (env *app) Watch(ctx context.Context, watch bool, group string, fn func(context.Context, *client.Client) error) error {
 	if !watch {
@@ -250,113 +212,6 @@ func (env *app) ConnectionRestored() {
 }
 
 // Style returns the text style of standard output.
-func (env *app) Style() textStyle {
-	return textStyle{Color: env.OutIsTerminal && env.Getenv("NO_COLOR") == ""}
-}
-
-// textStyle holds the terminal features that output may use.
-type textStyle struct{ Color bool }
-
-// Mark returns a check mark or a cross.
-func (s textStyle) Mark(ok bool) string {
-	sign, color := "✗", "31"
-	if ok {
-		sign, color = "✓", "32"
-	}
-	if !s.Color {
-		return sign
-	}
-	return "\x1b[" + color + "m" + sign + "\x1b[0m"
-}
-
-// bar draws percent of 100 in 20 cells.
-func bar(percent float64) string {
-	n := min(max(int(percent/5+0.5), 0), 20)
-	if n == 0 && percent > 0 {
-		n = 1
-	}
-	return strings.Repeat("█", n) + strings.Repeat("░", 20-n)
-}
-
-func age(t *timestamppb.Timestamp) string {
-	if t == nil {
-		return ""
-	}
-	d := time.Since(t.AsTime())
-	switch {
-	case d < 0:
-		return "now"
-	case d < time.Minute:
-		return d.Truncate(time.Second).String()
-	case d < time.Hour:
-		return fmt.Sprintf("%dm%ds", int(d.Minutes()), int(d.Seconds())%60)
-	case d < 48*time.Hour:
-		return fmt.Sprintf("%dh%dm", int(d.Hours()), int(d.Minutes())%60)
-	default:
-		return fmt.Sprintf("%dd", int(d.Hours())/24)
-	}
-}
-
-func ago(t *timestamppb.Timestamp) string {
-	if t == nil {
-		return ""
-	}
-	return age(t) + " ago"
-}
-
-func stamp(t *timestamppb.Timestamp) string {
-	if t == nil || t.AsTime().IsZero() {
-		return ""
-	}
-	return t.AsTime().Format(time.RFC3339)
-}
-
-func span(d *durationpb.Duration) string {
-	if d == nil {
-		return ""
-	}
-	return short(d.AsDuration().Round(time.Millisecond))
-}
-
-// short is d as people write it: 30d, 1h, 90s is 1m30s.
-func short(d time.Duration) string { return forestall.Duration(d).Short() }
-
-// counted is n and what it counts, such as 1 process or 2 processes.
-func counted[T int | int32 | int64 | uint64](n T, one string) string {
-	switch {
-	case n == 1:
-		return "1 " + one
-	case strings.HasSuffix(one, "s"):
-		one += "e"
-	}
-	return fmt.Sprintf("%d %ss", n, one)
-}
-
-func number[T int | int32 | int64 | uint64](n T) string { return fmt.Sprint(n) }
-
-func decimal(f float64) string { return strconv.FormatFloat(f, 'f', -1, 64) }
-
-func percent(p float64) string { return strconv.FormatFloat(p, 'f', 1, 64) }
-
-func yesNo(b bool) string {
-	if b {
-		return "yes"
-	}
-	return "no"
-}
-
-// measured shows what was measured, and says so when nobody did.
-func measured[T any](v *T, show func(T) string) string {
-	if v == nil {
-		return "unknown"
-	}
-	return show(*v)
-}
-
-// when gives text if ok, else nothing.
-func when(ok bool, text string) string {
-	if ok {
-		return text
-	}
-	return ""
+func (env *app) Style() format.Style {
+	return format.Style{Color: env.OutIsTerminal && env.Getenv("NO_COLOR") == ""}
 }

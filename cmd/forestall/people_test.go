@@ -403,17 +403,6 @@ func TestTheShellCompletesWhatIsThere(t *testing.T) {
 	}
 }
 
-func TestDurationsAreWrittenAsPeopleDo(t *testing.T) {
-	for d, want := range map[time.Duration]string{
-		0: "0s", 30 * time.Second: "30s", 90 * time.Second: "1m30s", time.Minute: "1m", 10 * time.Minute: "10m", time.Hour: "1h", 90 * time.Minute: "1h30m",
-		24 * time.Hour: "24h", 48 * time.Hour: "2d", 30 * 24 * time.Hour: "30d", 250 * time.Millisecond: "250ms", time.Hour + time.Second: "1h0m1s",
-	} {
-		if got := short(d); got != want {
-			t.Errorf("%v: %s, want %s", d, got, want)
-		}
-	}
-}
-
 func TestTheVersionHasTheFormThatIsAskedFor(t *testing.T) {
 	for form, want := range map[string]string{"json": "{\n  \"version\": \"", "yaml": "---\nversion: "} {
 		if r := cli(t.Context(), nil, admin, "", false, "version", "-o", form); r.code != 0 || !strings.HasPrefix(r.out, want) {

@@ -14,6 +14,7 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/client"
 	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/cmd/forestall/internal/format"
 )
 
 func environmentCommand(env *app) *cobra.Command {
@@ -35,11 +36,11 @@ func environmentListCommand(env *app) *cobra.Command {
 					for _, e := range r.GetEnvironments() {
 						capacity := "node slots"
 						if e.GetCapacity() > 0 {
-							capacity = number(e.GetCapacity())
+							capacity = format.Number(e.GetCapacity())
 						}
-						rows = append(rows, []string{e.GetId(), strings.Join(e.GetFailureDomain(), "/"), capacity, decimal(e.GetHourlyCost()), number(e.GetIndex())})
+						rows = append(rows, []string{e.GetId(), strings.Join(e.GetFailureDomain(), "/"), capacity, format.Decimal(e.GetHourlyCost()), format.Number(e.GetIndex())})
 					}
-					table(w, "ENVIRONMENT FAILURE-DOMAIN CAPACITY HOURLY-COST ETAG", rows)
+					format.Table(w, "ENVIRONMENT FAILURE-DOMAIN CAPACITY HOURLY-COST ETAG", rows)
 				})
 			})
 		},
@@ -146,11 +147,11 @@ func nodeCommand(env *app) *cobra.Command {
 					var rows [][]string
 					for _, n := range r.GetNodes() {
 						rows = append(rows, []string{
-							n.GetId(), n.GetEnvironment(), n.GetAddress(), number(n.GetSlots()), yesNo(n.GetAlive()), measured(n.Connected, yesNo), ago(n.GetLastReport()), n.GetVersion(),
+							n.GetId(), n.GetEnvironment(), n.GetAddress(), format.Number(n.GetSlots()), format.YesNo(n.GetAlive()), format.OrUnknown(n.Connected, format.YesNo), format.Ago(n.GetLastReport()), n.GetVersion(),
 							nodeScore(n), nodeNotes(n, holds),
 						})
 					}
-					table(w, "NODE ENVIRONMENT ADDRESS SLOTS ALIVE CONNECTED REPORTED VERSION SCORE NOTES", rows)
+					format.Table(w, "NODE ENVIRONMENT ADDRESS SLOTS ALIVE CONNECTED REPORTED VERSION SCORE NOTES", rows)
 				})
 			})
 		},
@@ -185,13 +186,13 @@ func nodeDescribeCommand(env *app) *cobra.Command {
 	return c
 }
 
-func drawNode(w io.Writer, style textStyle, r *forestallpb.GetNodeResponse) {
+func drawNode(w io.Writer, style format.Style, r *forestallpb.GetNodeResponse) {
 	n := r.GetNode()
-	facts(w, "node", n.GetId(), "environment", n.GetEnvironment(), "address", n.GetAddress(), "slots", fmt.Sprintf("%d, of which %d used", n.GetSlots(), len(r.GetResources())),
-		"alive", yesNo(n.GetAlive()), "connected", measured(n.Connected, yesNo), "reported", ago(n.GetLastReport()), "joined", stamp(n.GetJoinedAt()), "version", n.GetVersion(),
-		"shutdown", when(n.GetShuttingDown(), "in progress; the node takes no work until its agent restarts"),
+	format.Facts(w, "node", n.GetId(), "environment", n.GetEnvironment(), "address", n.GetAddress(), "slots", fmt.Sprintf("%d, of which %d used", n.GetSlots(), len(r.GetResources())),
+		"alive", format.YesNo(n.GetAlive()), "connected", format.OrUnknown(n.Connected, format.YesNo), "reported", format.Ago(n.GetLastReport()), "joined", format.Timestamp(n.GetJoinedAt()), "version", n.GetVersion(),
+		"shutdown", format.If(n.GetShuttingDown(), "in progress; the node takes no work until its agent restarts"),
 		"fence agent", n.GetFenceAgent(), "fence error", n.GetFenceError(),
-		"warning", when(n.Connected != nil && !n.GetConnected(), "the agent is not reporting; this is its last known state"), "routes", strings.Join(r.GetOffers(), ", "))
+		"warning", format.If(n.Connected != nil && !n.GetConnected(), "the agent is not reporting; this is its last known state"), "routes", strings.Join(r.GetOffers(), ", "))
 	for _, f := range n.GetRouteFaults() {
 		fmt.Fprintf(w, "%s cannot serve the route of %s: %s\n", style.Mark(false), f.GetGroup(), f.GetError())
 	}
@@ -289,9 +290,9 @@ func drawServers(w io.Writer, servers []*forestallpb.Server) {
 		if s.GetLeader() {
 			role = "leader"
 		}
-		rows = append(rows, []string{s.GetId(), s.GetAddress(), role, measured(s.Alive, yesNo), measured(s.Healthy, yesNo), when(s.GetLastIndex() > 0, number(s.GetLastIndex())), span(s.GetClockOffset()), s.GetVersion()})
+		rows = append(rows, []string{s.GetId(), s.GetAddress(), role, format.OrUnknown(s.Alive, format.YesNo), format.OrUnknown(s.Healthy, format.YesNo), format.If(s.GetLastIndex() > 0, format.Number(s.GetLastIndex())), format.ProtoDuration(s.GetClockOffset()), s.GetVersion()})
 	}
-	table(w, "SERVER ADDRESS ROLE ALIVE HEALTHY INDEX CLOCK VERSION", rows)
+	format.Table(w, "SERVER ADDRESS ROLE ALIVE HEALTHY INDEX CLOCK VERSION", rows)
 	for _, s := range servers {
 		if s.GetWriteError() != "" {
 			fmt.Fprintf(w, "! %s cannot write its Raft log: %s\n", s.GetId(), s.GetWriteError())
@@ -317,7 +318,7 @@ func drawResources(w io.Writer, all []*forestallpb.Resource) {
 		}
 		rows = append(rows, append(row, r.GetReason()))
 	}
-	table(w, header, rows)
+	format.Table(w, header, rows)
 }
 
 func resourceCommand(env *app) *cobra.Command {
@@ -369,13 +370,13 @@ func resourceDescribeCommand(env *app) *cobra.Command {
 
 func drawResource(w io.Writer, r *forestallpb.GetResourceResponse) {
 	s := r.GetResource()
-	facts(w, "resource", s.GetId(), "group", s.GetGroup(), "state", s.GetState(), "role", s.GetRole(), "tier", s.GetTier(), "health", s.GetHealth(), "phase", s.GetPhase(),
-		"reason", s.GetReason(), "environment", s.GetEnvironment(), "node", s.GetNode(), "address", s.GetAddress(), "release", s.GetArtifact(), "epoch", number(s.GetEpoch()),
+	format.Facts(w, "resource", s.GetId(), "group", s.GetGroup(), "state", s.GetState(), "role", s.GetRole(), "tier", s.GetTier(), "health", s.GetHealth(), "phase", s.GetPhase(),
+		"reason", s.GetReason(), "environment", s.GetEnvironment(), "node", s.GetNode(), "address", s.GetAddress(), "release", s.GetArtifact(), "epoch", format.Number(s.GetEpoch()),
 		"domain", s.GetVm().GetDomain(), "size", vmSize(s.GetVm()),
-		"claimed by", s.GetClaim(), "proven ready", ago(s.GetReadyAt()), "restarts", when(s.GetRestarts() > 0, number(s.GetRestarts())),
-		"hold-down", when(s.GetHoldDownUntil() != nil, "until "+stamp(s.GetHoldDownUntil())))
+		"claimed by", s.GetClaim(), "proven ready", format.Ago(s.GetReadyAt()), "restarts", format.If(s.GetRestarts() > 0, format.Number(s.GetRestarts())),
+		"hold-down", format.If(s.GetHoldDownUntil() != nil, "until "+format.Timestamp(s.GetHoldDownUntil())))
 	if o := r.GetObserved(); o != nil {
-		fmt.Fprintf(w, "\nagent report, %s: running %s, %s, ready %s\n", ago(o.GetAt()), o.GetRunning(), counted(o.GetPids(), "process"), strings.TrimSpace(yesNo(o.GetReady())+" "+o.GetReadyWhy()))
+		fmt.Fprintf(w, "\nagent report, %s: running %s, %s, ready %s\n", format.Ago(o.GetAt()), o.GetRunning(), format.Count(o.GetPids(), "process"), strings.TrimSpace(format.YesNo(o.GetReady())+" "+o.GetReadyWhy()))
 	}
 	drawReplication(w, s)
 	drawPending(w, s)
@@ -387,9 +388,9 @@ func drawResource(w io.Writer, r *forestallpb.GetResourceResponse) {
 		fmt.Fprintln(w, "\nevidence")
 		var rows [][]string
 		for _, e := range r.GetEvidence() {
-			rows = append(rows, []string{e.GetSignal(), fmt.Sprintf("%.2f", e.GetValue()), e.GetCause(), e.GetVantage(), age(e.GetAt()), e.GetReason()})
+			rows = append(rows, []string{e.GetSignal(), fmt.Sprintf("%.2f", e.GetValue()), e.GetCause(), e.GetVantage(), format.Age(e.GetAt()), e.GetReason()})
 		}
-		table(w, "SIGNAL VALUE CAUSE SEEN-FROM AGE REASON", rows)
+		format.Table(w, "SIGNAL VALUE CAUSE SEEN-FROM AGE REASON", rows)
 	}
 	drawWatched(w, r.GetWatched())
 }

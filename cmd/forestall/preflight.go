@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/cmd/forestall/internal/format"
 	"github.com/forestall/forestall/drivers"
 	"github.com/forestall/forestall/drivers/postgres"
 )
@@ -132,7 +133,7 @@ func adoption(ctx context.Context, env *app, file, dir string) error {
 }
 
 func drawPreflight(w io.Writer, r preflighted) {
-	facts(w, "server", r.DataDir, "version", fmt.Sprintf("%d.%d", r.Version/10000, r.Version%10000))
+	format.Facts(w, "server", r.DataDir, "version", fmt.Sprintf("%d.%d", r.Version/10000, r.Version%10000))
 	drawChecks(w, r.Findings)
 	if len(r.Findings) == 0 {
 		fmt.Fprintln(w, "\nNo findings: the server can be adopted.")

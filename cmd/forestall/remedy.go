@@ -10,6 +10,7 @@ import (
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/cmd/forestall/internal/format"
 )
 
 func groupRemedyCommand(env *app) *cobra.Command {
@@ -35,10 +36,10 @@ func groupRemedyCommand(env *app) *cobra.Command {
 func drawRemedies(w io.Writer, g *forestallpb.Group) {
 	var rows [][]string
 	for _, r := range slices.Backward(g.GetRemedies()) {
-		rows = append(rows, []string{r.GetSignal(), r.GetRemedy(), r.GetResult(), ago(r.GetAt()), r.GetOperation(), strings.Join(strings.Fields(r.GetReason()), " ") + when(r.GetOutdated(), " (before a spec change)")})
+		rows = append(rows, []string{r.GetSignal(), r.GetRemedy(), r.GetResult(), format.Ago(r.GetAt()), r.GetOperation(), strings.Join(strings.Fields(r.GetReason()), " ") + format.If(r.GetOutdated(), " (before a spec change)")})
 	}
 	if len(rows) > 0 {
 		fmt.Fprintln(w, "\nremedies")
-		table(w, "SIGNAL REMEDY RESULT TRIED OPERATION DETAIL", rows)
+		format.Table(w, "SIGNAL REMEDY RESULT TRIED OPERATION DETAIL", rows)
 	}
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/client"
 	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/cmd/forestall/internal/format"
 )
 
 func rolloutCommand(env *app) *cobra.Command {
@@ -127,7 +128,7 @@ func rolloutStatusCommand(env *app) *cobra.Command {
 
 func drawRollout(w io.Writer, r *forestallpb.GetOperationResponse, g *forestallpb.Group) {
 	o := r.GetOperation()
-	facts(w, "release", o.GetRollout().GetArtifact(), "steps", strings.Trim(fmt.Sprint(o.GetRollout().GetSteps()), "[]")+" %", "baseline", baseline(o, g))
+	format.Facts(w, "release", o.GetRollout().GetArtifact(), "steps", strings.Trim(fmt.Sprint(o.GetRollout().GetSteps()), "[]")+" %", "baseline", baseline(o, g))
 	shown := proto.CloneOf(o)
 	for _, s := range shown.GetSteps() {
 		if strings.HasPrefix(s.GetMessage(), "pass: ") { // the first of its reasons will do
@@ -145,9 +146,9 @@ func drawRollout(w io.Writer, r *forestallpb.GetOperationResponse, g *forestallp
 	fmt.Fprintln(w, "\ntraffic")
 	var rows [][]string
 	for _, e := range g.GetRoute().GetEndpoints() {
-		rows = append(rows, []string{"  " + e.GetResource(), release[e.GetResource()], bar(float64(e.GetWeight())), number(e.GetWeight()) + " %", when(e.GetDraining(), "draining") + when(e.GetMirror(), "mirrored requests")})
+		rows = append(rows, []string{"  " + e.GetResource(), release[e.GetResource()], format.Bar(float64(e.GetWeight())), format.Number(e.GetWeight()) + " %", format.If(e.GetDraining(), "draining") + format.If(e.GetMirror(), "mirrored requests")})
 	}
-	table(w, "", rows)
+	format.Table(w, "", rows)
 	if m := release[o.GetSource()]; o.GetState() == string(forestall.Succeeded) && m != "" {
 		fmt.Fprintf(w, "\nto roll back: forestall rollout undo %s (possible while %s, release %s, is in quarantine)\nnow set process.artifact: %s in the group spec\n", o.GetGroup(), o.GetSource(), m, o.GetRollout().GetArtifact())
 	}
@@ -169,7 +170,7 @@ func baseline(o *forestallpb.Operation, g *forestallpb.Group) string {
 		}
 		return said
 	}
-	return o.GetBaseline() + when(o.GetBaseline() != "", " (removed)")
+	return o.GetBaseline() + format.If(o.GetBaseline() != "", " (removed)")
 }
 
 // listRollouts of a group, newest first.

@@ -15,6 +15,7 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/client"
 	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/cmd/forestall/internal/format"
 )
 
 // roleText describes a role and its limits.
@@ -54,14 +55,14 @@ func securityStatus(ctx context.Context, env *app) (r *forestallpb.GetSecuritySt
 }
 
 func rotationStep(r *forestallpb.GetSecurityStatusResponse) string {
-	return r.GetRotation() + when(len(r.GetWaitingFor()) > 0, ", waiting for "+strings.Join(r.GetWaitingFor(), "; "))
+	return r.GetRotation() + format.If(len(r.GetWaitingFor()) > 0, ", waiting for "+strings.Join(r.GetWaitingFor(), "; "))
 }
 
 func drawSecurity(w io.Writer, r *forestallpb.GetSecurityStatusResponse) {
-	facts(w, "CA", fmt.Sprintf("%.16s, valid until %s", r.GetCaFingerprint(), stamp(r.GetCaExpiresAt())), "gossip key", r.GetGossipKeyId(),
-		"last rotation", cmp.Or(when(r.GetRotatedAt() != nil, stamp(r.GetRotatedAt())), "never"), "rotation step", rotationStep(r),
-		"offline nodes", when(len(r.GetOutdatedNodes()) > 0, strings.Join(r.GetOutdatedNodes(), ", ")+" (they get the new keys when they reconnect)"),
-		"second-person approval", cmp.Or(when(r.GetApprovalRequired(), "on"), "off"), "single sign-on", cmp.Or(r.GetOidcIssuer(), "off"))
+	format.Facts(w, "CA", fmt.Sprintf("%.16s, valid until %s", r.GetCaFingerprint(), format.Timestamp(r.GetCaExpiresAt())), "gossip key", r.GetGossipKeyId(),
+		"last rotation", cmp.Or(format.If(r.GetRotatedAt() != nil, format.Timestamp(r.GetRotatedAt())), "never"), "rotation step", rotationStep(r),
+		"offline nodes", format.If(len(r.GetOutdatedNodes()) > 0, strings.Join(r.GetOutdatedNodes(), ", ")+" (they get the new keys when they reconnect)"),
+		"second-person approval", cmp.Or(format.If(r.GetApprovalRequired(), "on"), "off"), "single sign-on", cmp.Or(r.GetOidcIssuer(), "off"))
 	for _, warning := range r.GetWarnings() {
 		fmt.Fprintln(w, "warning:", warning)
 	}

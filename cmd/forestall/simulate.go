@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/cmd/forestall/internal/format"
 	"github.com/forestall/forestall/internal/analysis/simulator"
 )
 
@@ -165,15 +166,15 @@ func drawSimulated(w io.Writer, all []simulated) {
 		fmt.Fprintf(w, "Nodes: %s (change with --topology)\n", topologyFlag(s.Places))
 		if l := s.Life; l != nil {
 			fmt.Fprintf(w, "%s in %d years, with each fault about once a month\n", s.Group, l.Years)
-			table(w, "FAULTS MOVED UNAVAILABLE LONGEST AVAILABLE LOST MANUAL", [][]string{{
-				fmt.Sprint(l.Faults), fmt.Sprint(l.Moved), l.Unavailable.String(), l.Longest.String(), fmt.Sprintf("%.4f %%", l.Available()), fmt.Sprint(l.Lost), counted(l.Helped, "time"),
+			format.Table(w, "FAULTS MOVED UNAVAILABLE LONGEST AVAILABLE LOST MANUAL", [][]string{{
+				fmt.Sprint(l.Faults), fmt.Sprint(l.Moved), l.Unavailable.String(), l.Longest.String(), fmt.Sprintf("%.4f %%", l.Available()), fmt.Sprint(l.Lost), format.Count(l.Helped, "time"),
 			}})
 			fmt.Fprintln(w)
 			var rows [][]string
 			for _, x := range l.Shares {
 				rows = append(rows, []string{x.Means, fmt.Sprint(x.Times), fmt.Sprint(x.Moved), x.Unavailable.String(), x.Longest.String(), fmt.Sprint(x.Lost), fmt.Sprint(x.Helped)})
 			}
-			table(w, "FAULT TIMES MOVED UNAVAILABLE LONGEST LOST MANUAL", rows)
+			format.Table(w, "FAULT TIMES MOVED UNAVAILABLE LONGEST LOST MANUAL", rows)
 			continue
 		}
 		var rows [][]string
@@ -195,7 +196,7 @@ func drawSimulated(w io.Writer, all []simulated) {
 			}
 			rows = append(rows, []string{x.Means, paused(x.Typical, 2*x.Waited >= x.Runs), paused(x.Longest, x.Waited > 0), lost, then})
 		}
-		fmt.Fprintf(w, "%s, each fault injected %s: write downtime for remote clients, and acknowledged writes lost\n", s.Group, counted(s.Answers[0].Runs, "time"))
-		table(w, "FAULT MEDIAN LONGEST LOST RESULT", rows)
+		fmt.Fprintf(w, "%s, each fault injected %s: write downtime for remote clients, and acknowledged writes lost\n", s.Group, format.Count(s.Answers[0].Runs, "time"))
+		format.Table(w, "FAULT MEDIAN LONGEST LOST RESULT", rows)
 	}
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/forestall/forestall/api/client"
 	"github.com/forestall/forestall/api/convert"
 	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/cmd/forestall/internal/format"
 	"github.com/forestall/forestall/internal/file/durable"
 	"github.com/forestall/forestall/server/fsm"
 )
@@ -49,7 +50,7 @@ func snapshotSaveCommand(env *app) *cobra.Command {
 					return fmt.Errorf("save %s: %w", args[0], err)
 				}
 				return env.Show(m, func(w io.Writer) {
-					fmt.Fprintf(w, "%s: %s at revision %d, %d bytes\n", args[0], counted(len(m.GetGroups()), "group"), m.GetIndex(), len(data))
+					fmt.Fprintf(w, "%s: %s at revision %d, %d bytes\n", args[0], format.Count(len(m.GetGroups()), "group"), m.GetIndex(), len(data))
 				})
 			})
 		},
@@ -83,17 +84,17 @@ func snapshotInspectCommand(env *app) *cobra.Command {
 }
 
 func drawSnapshot(w io.Writer, m *forestallpb.Snapshot) {
-	facts(w, "cluster", m.GetCluster(), "saved", stamp(m.GetAt())+" by "+m.GetServer()+" "+m.GetVersion(), "revision", number(m.GetIndex()), "term", number(m.GetTerm()),
-		"environments", number(m.GetEnvironments()), "nodes", number(m.GetNodes()), "groups", number(len(m.GetGroups())), "resources", number(m.GetResources()), "holds", number(m.GetHolds()))
+	format.Facts(w, "cluster", m.GetCluster(), "saved", format.Timestamp(m.GetAt())+" by "+m.GetServer()+" "+m.GetVersion(), "revision", format.Number(m.GetIndex()), "term", format.Number(m.GetTerm()),
+		"environments", format.Number(m.GetEnvironments()), "nodes", format.Number(m.GetNodes()), "groups", format.Number(len(m.GetGroups())), "resources", format.Number(m.GetResources()), "holds", format.Number(m.GetHolds()))
 	if len(m.GetGroups()) == 0 {
 		return
 	}
 	fmt.Fprintln(w)
 	var rows [][]string
 	for _, g := range m.GetGroups() {
-		rows = append(rows, []string{g.GetId(), number(g.GetEpoch()), number(g.GetResources()), strings.Join(g.GetCarriers(), ", ")})
+		rows = append(rows, []string{g.GetId(), format.Number(g.GetEpoch()), format.Number(g.GetResources()), strings.Join(g.GetCarriers(), ", ")})
 	}
-	table(w, "GROUP EPOCH RESOURCES ACTIVE", rows)
+	format.Table(w, "GROUP EPOCH RESOURCES ACTIVE", rows)
 }
 
 func snapshotRestoreCommand(env *app) *cobra.Command {
@@ -150,7 +151,7 @@ func snapshotRestoreCommand(env *app) *cobra.Command {
 		if env.Interactive && !env.Yes {
 			draw(env.Err)
 		}
-		if err := env.Confirm("restore " + args[0] + ", saved " + stamp(answer.GetSnapshot().GetAt())); err != nil {
+		if err := env.Confirm("restore " + args[0] + ", saved " + format.Timestamp(answer.GetSnapshot().GetAt())); err != nil {
 			return err
 		}
 		r.ValidateOnly = false
@@ -223,7 +224,7 @@ func drawFindings(w io.Writer, group string, r *forestallpb.AcceptGroupResponse)
 	for _, f := range r.GetFindings() {
 		rows = append(rows, []string{f.GetResource(), f.GetNode(), f.GetRecovered(), f.GetFound(), f.GetBecomes()})
 	}
-	table(w, "RESOURCE NODE RESTORED REPORTED RESULT", rows)
+	format.Table(w, "RESOURCE NODE RESTORED REPORTED RESULT", rows)
 }
 
 func nodeWaiveCommand(env *app) *cobra.Command {

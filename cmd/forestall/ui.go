@@ -13,6 +13,7 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/client"
 	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/cmd/forestall/internal/format"
 )
 
 func uiCommand(env *app) *cobra.Command {
@@ -50,7 +51,7 @@ func createAPITokenCommand(env *app) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			fmt.Fprintf(env.Err, "valid until %s; to revoke it: forestall token revoke %s\n", stamp(r.GetToken().GetExpiresAt()), r.GetToken().GetId())
+			fmt.Fprintf(env.Err, "valid until %s; to revoke it: forestall token revoke %s\n", format.Timestamp(r.GetToken().GetExpiresAt()), r.GetToken().GetId())
 			return env.Show(r, func(w io.Writer) { fmt.Fprintln(w, r.GetSecret()) })
 		})
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/client"
 	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/cmd/forestall/internal/format"
 )
 
 // Limits of every command that waits.
@@ -62,7 +63,7 @@ func (env *app) Poll(ctx context.Context, limit, quiet time.Duration, what strin
 		case !transient(err):
 			return err
 		case time.Since(reached) >= serverWait:
-			fmt.Fprintf(env.Err, "%s: no leader was reachable for %s; the request stays in effect\n", what, short(serverWait))
+			fmt.Fprintf(env.Err, "%s: no leader was reachable for %s; the request stays in effect\n", what, format.Duration(serverWait))
 			return withHint(fmt.Errorf("%w: %s", forestall.ErrNoLeader, env.describeTransportError(err).Error()), "restore a majority of the servers, then run forestall operation list")
 		default:
 			status = env.describeTransportError(err).Error()
@@ -72,17 +73,17 @@ func (env *app) Poll(ctx context.Context, limit, quiet time.Duration, what strin
 			seen[key], advanced = true, time.Now()
 		}
 		if since := time.Since(printed); since >= progressEvery || key != shown && since >= quiet {
-			fmt.Fprintln(env.Err, status+when(key == shown, " ("+short(time.Since(began).Truncate(time.Second))+" elapsed)"))
+			fmt.Fprintln(env.Err, status+format.If(key == shown, " ("+format.Duration(time.Since(began).Truncate(time.Second))+" elapsed)"))
 			shown, printed = key, time.Now()
 		}
 		if limit == 0 && time.Since(advanced) >= progressWait {
-			return giveUp("after " + short(progressWait) + " without progress (set --timeout to wait longer)")
+			return giveUp("after " + format.Duration(progressWait) + " without progress (set --timeout to wait longer)")
 		}
 	}
 	if ctx.Err() != nil {
 		return giveUp("yet")
 	}
-	return giveUp("after " + short(limit))
+	return giveUp("after " + format.Duration(limit))
 }
 
 // transient reports whether err may clear once a leader is reachable again.

@@ -8,6 +8,7 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/client"
 	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/cmd/forestall/internal/format"
 )
 
 // drawWatched lists what a score does and does not cover.
@@ -19,12 +20,12 @@ func drawWatched(w io.Writer, all []*forestallpb.WatchedSeries) {
 	for _, state := range []forestall.WatchState{forestall.WatchMissing, forestall.Watched, forestall.NotWatched} {
 		for _, s := range all {
 			if s.GetState() == string(state) {
-				rows = append(rows, []string{s.GetSeries(), when(state == forestall.WatchMissing, "WARNING: ") + spaced(s.GetState()), s.GetDetail()})
+				rows = append(rows, []string{s.GetSeries(), format.If(state == forestall.WatchMissing, "WARNING: ") + format.Words(s.GetState()), s.GetDetail()})
 			}
 		}
 	}
-	fmt.Fprintf(w, "\nwatched series%s\n", when(all[0].GetResource() != "", " of "+all[0].GetResource()))
-	table(w, "SERIES STATUS DETAIL", rows)
+	fmt.Fprintf(w, "\nwatched series%s\n", format.If(all[0].GetResource() != "", " of "+all[0].GetResource()))
+	format.Table(w, "SERIES STATUS DETAIL", rows)
 }
 
 // groupWatched returns the watched series of the group's first active resource.
@@ -41,14 +42,14 @@ func groupWatched(ctx context.Context, env *app, c *client.Client, g *forestallp
 }
 
 func nodeScore(n *forestallpb.Node) string {
-	return when(n.GetRisk() != nil, fmt.Sprintf("%.0f", n.GetRisk().GetPercent()))
+	return format.If(n.GetRisk() != nil, fmt.Sprintf("%.0f", n.GetRisk().GetPercent()))
 }
 
 func drawNodeRisk(w io.Writer, n *forestallpb.Node) {
 	if n.GetRisk() == nil {
 		return
 	}
-	fmt.Fprintf(w, "\nnode score %s%s\n", nodeScore(n), when(n.GetRisk().GetPercent() >= forestall.RiskyNodePercent, "; placement avoids this node"))
+	fmt.Fprintf(w, "\nnode score %s%s\n", nodeScore(n), format.If(n.GetRisk().GetPercent() >= forestall.RiskyNodePercent, "; placement avoids this node"))
 	for _, c := range n.GetRisk().GetWhy() {
 		fmt.Fprintf(w, "  %3.0f  %s  %s\n", c.GetPercent(), c.GetSignal(), c.GetReason())
 	}

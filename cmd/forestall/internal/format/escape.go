@@ -1,4 +1,4 @@
-package main
+package format
 
 import (
 	"strconv"
@@ -6,9 +6,9 @@ import (
 	"unicode"
 )
 
-// escapeControls makes control characters visible, except those in keep. Text from other
+// EscapeControls makes control characters visible, except those in keep. Text from other
 // users and from workloads must not control the terminal or imitate further lines.
-func escapeControls(text, keep string) string {
+func EscapeControls(text, keep string) string {
 	var b strings.Builder
 	for _, r := range text {
 		if unicode.In(r, unicode.Cc, unicode.Zl, unicode.Zp, unicode.Bidi_Control) && !strings.ContainsRune(keep, r) {
