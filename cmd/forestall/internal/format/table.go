@@ -10,8 +10,8 @@ import (
 	"text/tabwriter"
 )
 
-// Table writes rows under a header, aligned; an empty cell is a dash, one of a
-// space stays empty.
+// Table writes aligned rows under a header of space-separated titles. An empty cell is shown as a
+// dash, and a cell of one space as blank.
 func Table(w io.Writer, header string, rows [][]string) {
 	var b bytes.Buffer
 	t := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
@@ -33,7 +33,7 @@ func Table(w io.Writer, header string, rows [][]string) {
 	}
 }
 
-// Facts writes names and values, one a line; empty values are left out.
+// Facts writes pairs of a name and a value, one per line. It omits pairs with an empty value.
 func Facts(w io.Writer, pairs ...string) {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	for i := 0; i+1 < len(pairs); i += 2 {
@@ -59,7 +59,7 @@ func (s Style) Mark(ok bool) string {
 	return "\x1b[" + color + "m" + sign + "\x1b[0m"
 }
 
-// Bar draws percent of 100 in 20 cells.
+// Bar draws a percentage as a bar of 20 cells. Any positive value fills at least one.
 func Bar(percent float64) string {
 	n := min(max(int(percent/5+0.5), 0), 20)
 	if n == 0 && percent > 0 {

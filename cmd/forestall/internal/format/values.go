@@ -12,6 +12,7 @@ import (
 	"github.com/forestall/forestall"
 )
 
+// Age returns the time since t, such as 3m20s, or "" if t is nil.
 func Age(t *timestamppb.Timestamp) string {
 	if t == nil {
 		return ""
@@ -31,6 +32,7 @@ func Age(t *timestamppb.Timestamp) string {
 	}
 }
 
+// Ago is like Age, followed by "ago".
 func Ago(t *timestamppb.Timestamp) string {
 	if t == nil {
 		return ""
@@ -38,6 +40,7 @@ func Ago(t *timestamppb.Timestamp) string {
 	return Age(t) + " ago"
 }
 
+// Timestamp returns t in RFC 3339 format, or "" if t is nil or zero.
 func Timestamp(t *timestamppb.Timestamp) string {
 	if t == nil || t.AsTime().IsZero() {
 		return ""
@@ -45,6 +48,7 @@ func Timestamp(t *timestamppb.Timestamp) string {
 	return t.AsTime().Format(time.RFC3339)
 }
 
+// ProtoDuration is like Duration, rounded to milliseconds. It returns "" if d is nil.
 func ProtoDuration(d *durationpb.Duration) string {
 	if d == nil {
 		return ""
@@ -52,28 +56,33 @@ func ProtoDuration(d *durationpb.Duration) string {
 	return Duration(d.AsDuration().Round(time.Millisecond))
 }
 
-// Duration is d as people write it: 30d, 1h, 90s is 1m30s.
+// Duration returns d in its short form, such as 30d, 1h or 1m30s.
 func Duration(d time.Duration) string { return forestall.Duration(d).Short() }
 
-// Count is n and what it counts, such as 1 process or 2 processes.
-func Count[T int | int32 | int64 | uint64](n T, one string) string {
+// Count returns n followed by the singular or plural noun, such as 1 process or 2 processes.
+func Count[T int | int32 | int64 | uint64](n T, noun string) string {
 	switch {
 	case n == 1:
-		return "1 " + one
-	case strings.HasSuffix(one, "s"):
-		one += "e"
+		return "1 " + noun
+	case strings.HasSuffix(noun, "s"):
+		noun += "e"
 	}
-	return fmt.Sprintf("%d %ss", n, one)
+	return fmt.Sprintf("%d %ss", n, noun)
 }
 
+// Number returns n in decimal digits.
 func Number[T int | int32 | int64 | uint64](n T) string { return fmt.Sprint(n) }
 
+// Decimal returns f with as few digits as represent it exactly, and no exponent.
 func Decimal(f float64) string { return strconv.FormatFloat(f, 'f', -1, 64) }
 
+// Percent returns p with one decimal place and no percent sign.
 func Percent(p float64) string { return strconv.FormatFloat(p, 'f', 1, 64) }
 
+// Money returns amount with two decimal places, or three if the third is not zero.
 func Money(amount float64) string { return strings.TrimSuffix(fmt.Sprintf("%.3f", amount), "0") }
 
+// YesNo returns "yes" or "no".
 func YesNo(b bool) string {
 	if b {
 		return "yes"
@@ -81,15 +90,15 @@ func YesNo(b bool) string {
 	return "no"
 }
 
-// OrUnknown shows what was measured, and says so when nobody did.
-func OrUnknown[T any](v *T, show func(T) string) string {
+// OrUnknown formats *v, or returns "unknown" if v is nil.
+func OrUnknown[T any](v *T, toText func(T) string) string {
 	if v == nil {
 		return "unknown"
 	}
-	return show(*v)
+	return toText(*v)
 }
 
-// If gives text if ok, else nothing.
+// If returns text if ok is true, and "" otherwise.
 func If(ok bool, text string) string {
 	if ok {
 		return text
