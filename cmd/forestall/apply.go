@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"io"
 	"maps"
-	"os"
 	"slices"
 	"strings"
 	"time"
@@ -19,6 +18,7 @@ import (
 	"github.com/forestall/forestall/api/client"
 	"github.com/forestall/forestall/api/convert"
 	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/cmd/forestall/internal/cli"
 	"github.com/forestall/forestall/cmd/forestall/internal/format"
 	"github.com/forestall/forestall/internal/spec/conf"
 )
@@ -26,7 +26,7 @@ import (
 // servedWithin is how long --wait waits when --timeout does not say.
 const servedWithin = 2 * time.Minute
 
-func groupApplyCommand(env *app) *cobra.Command {
+func groupApplyCommand(env *cli.Env) *cobra.Command {
 	var file string
 	var dry, wait bool
 	c := &cobra.Command{
@@ -48,32 +48,18 @@ func groupApplyCommand(env *app) *cobra.Command {
 	return c
 }
 
-func (env *app) ReadFile(file string) ([]byte, error) {
-	switch file {
-	case "":
-		return nil, usagef("no file specified: add -f FILE, or -f - for standard input")
-	case "-":
-		return io.ReadAll(io.LimitReader(env.In, conf.MaxSize+1))
-	}
-	data, err := os.ReadFile(file)
-	if err != nil {
-		return nil, usagef("read: %w", err)
-	}
-	return data, nil
-}
-
 // documents reads and checks a file; its faults are usage errors that name it.
-func documents(env *app, file string) ([]conf.Document, error) {
+func documents(env *cli.Env, file string) ([]conf.Document, error) {
 	data, err := env.ReadFile(file)
 	if err != nil {
 		return nil, err
 	}
 	docs, err := conf.Documents(file, data)
 	if err != nil {
-		return nil, usagef("%s:\n%w", file, err)
+		return nil, cli.Usagef("%s:\n%w", file, err)
 	}
 	if len(docs) == 0 {
-		return nil, usagef("%s contains no YAML document", file)
+		return nil, cli.Usagef("%s contains no YAML document", file)
 	}
 	return docs, nil
 }
@@ -81,7 +67,7 @@ func documents(env *app, file string) ([]conf.Document, error) {
 // applyFile applies all documents of a file, and then waits until its groups are
 // served, if wait is above 0. When one fails, the rest is left alone, and which
 // those are is told.
-func applyFile(ctx context.Context, env *app, file string, dry bool, wait time.Duration) error {
+func applyFile(ctx context.Context, env *cli.Env, file string, dry bool, wait time.Duration) error {
 	docs, err := documents(env, file)
 	if err != nil {
 		return err
@@ -140,7 +126,7 @@ func titles(docs []conf.Document) string {
 
 // applyGroup applies a spec and reports whether it changed an existing group. If the
 // command waits, it prints the group's status after the wait instead.
-func applyGroup(ctx context.Context, env *app, c *client.Client, spec forestall.GroupSpec, file string, dry, waits bool) (changed bool, err error) {
+func applyGroup(ctx context.Context, env *cli.Env, c *client.Client, spec forestall.GroupSpec, file string, dry, waits bool) (changed bool, err error) {
 	m, err := convert.Message(spec, &forestallpb.GroupSpec{})
 	if err != nil {
 		return false, err
@@ -164,7 +150,7 @@ func applyGroup(ctx context.Context, env *app, c *client.Client, spec forestall.
 	})
 }
 
-func applyEnvironment(ctx context.Context, env *app, c *client.Client, e *forestallpb.Environment, dry bool) error {
+func applyEnvironment(ctx context.Context, env *cli.Env, c *client.Client, e *forestallpb.Environment, dry bool) error {
 	r, err := c.ApplyEnvironment(ctx, &forestallpb.ApplyEnvironmentRequest{Environment: e, ValidateOnly: dry, RequestId: rand.Text()})
 	if err != nil {
 		return err
@@ -214,7 +200,7 @@ func drawApplied(w io.Writer, r *forestallpb.ApplyGroupResponse, dry bool) {
 
 // untilServed waits until the groups are served and the changed ones are reloaded, then
 // prints their protection status and pending changes.
-func untilServed(ctx context.Context, env *app, c *client.Client, changed map[string]bool, limit time.Duration) error {
+func untilServed(ctx context.Context, env *cli.Env, c *client.Client, changed map[string]bool, limit time.Duration) error {
 	groups := slices.Sorted(maps.Keys(changed))
 	return await(ctx, env, groups, limit, "not ready", func(ctx context.Context, id string) (string, error) {
 		r, err := c.GetGroup(ctx, &forestallpb.GetGroupRequest{Id: id})
@@ -236,14 +222,14 @@ func untilServed(ctx context.Context, env *app, c *client.Client, changed map[st
 		missing := lacking(r, nodes)
 		watches := listedMembers(r.GetGroup()) > 0 && !strings.Contains(r.GetDecision().GetReason(), "guard autonomy")
 		if missing != "" && !watches && r.GetGroup().GetSpec().GetPolicy().GetAutonomy() == string(forestall.Observe) {
-			return "", withHint(fmt.Errorf("group %s has autonomy observe, so nothing is started: %s: %w", id, missing, forestall.ErrRefused), "raise policy.autonomy, or omit --wait")
+			return "", cli.WithHint(fmt.Errorf("group %s has autonomy observe, so nothing is started: %s: %w", id, missing, forestall.ErrRefused), "raise policy.autonomy, or omit --wait")
 		}
 		if why := notAdopted(r); missing != "" && why != "" {
-			return "", withHint(refusal("group "+id+": adoption failed and the server was left unchanged: "+why), "fix the reported problem; adoption is retried automatically")
+			return "", cli.WithHint(cli.Refusal("group "+id+": adoption failed and the server was left unchanged: "+why), "fix the reported problem; adoption is retried automatically")
 		}
 		g := r.GetGroup()
 		if why := rejected(g); why != "" {
-			return "", withHint(fmt.Errorf("group %s: %s", id, why), "correct the spec and apply it again; the previous configuration stays in effect")
+			return "", cli.WithHint(fmt.Errorf("group %s: %s", id, why), "correct the spec and apply it again; the previous configuration stays in effect")
 		}
 		if missing = cmp.Or(missing, format.If(changed[id], unconfirmed(g))); missing == "" && env.Output == "table" {
 			fmt.Fprintf(env.Out, "group %s is ready\n", id)
@@ -353,7 +339,7 @@ func lastError(operations []*forestallpb.Operation) string {
 	return fmt.Sprintf("%s %s: %s", o.GetKind(), o.GetState(), o.GetError())
 }
 
-func groupDeleteCommand(env *app) *cobra.Command {
+func groupDeleteCommand(env *cli.Env) *cobra.Command {
 	var dry, stop, detach bool
 	c := &cobra.Command{
 		Use: "delete GROUP", Short: "Delete a group and its resources",
@@ -375,7 +361,7 @@ func groupDeleteCommand(env *app) *cobra.Command {
 	return c
 }
 
-func groupReleaseCommand(env *app) *cobra.Command {
+func groupReleaseCommand(env *cli.Env) *cobra.Command {
 	var dry, alone, asIs, detach bool
 	c := &cobra.Command{
 		Use: "release GROUP", Short: "Stop managing a group and leave its resources running",
@@ -393,7 +379,7 @@ func groupReleaseCommand(env *app) *cobra.Command {
 		what := ": its route is removed and its resources keep running unmanaged"
 		switch {
 		case alone && asIs:
-			return usagef("use either --stop-standbys or --as-is")
+			return cli.Usagef("use either --stop-standbys or --as-is")
 		case alone:
 			r.Disposition = forestallpb.Disposition_DISPOSITION_HAND_BACK_ALONE
 			what += "; its standbys are stopped and removed"
@@ -407,7 +393,7 @@ func groupReleaseCommand(env *app) *cobra.Command {
 }
 
 // deleteGroup asks, has a group end as r says, and stays until it is gone.
-func deleteGroup(ctx context.Context, env *app, r *forestallpb.DeleteGroupRequest, what string, detach bool) error {
+func deleteGroup(ctx context.Context, env *cli.Env, r *forestallpb.DeleteGroupRequest, what string, detach bool) error {
 	dry := r.GetValidateOnly()
 	if !dry {
 		if err := env.Confirm(what); err != nil {
@@ -432,7 +418,7 @@ func deleteGroup(ctx context.Context, env *app, r *forestallpb.DeleteGroupReques
 		d, err = c.DeleteGroup(ctx, r)
 		return err
 	}); errors.Is(err, forestall.ErrRefused) && r.GetDisposition() == forestallpb.Disposition_DISPOSITION_UNSPECIFIED {
-		return withHint(err, "forestall group delete "+r.GetId()+" --stop removes its resources; forestall group release "+r.GetId()+" leaves them running")
+		return cli.WithHint(err, "forestall group delete "+r.GetId()+" --stop removes its resources; forestall group release "+r.GetId()+" leaves them running")
 	} else if err != nil {
 		return err
 	}

@@ -14,15 +14,16 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/client"
 	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/cmd/forestall/internal/cli"
 	"github.com/forestall/forestall/cmd/forestall/internal/format"
 )
 
-func approvalCommand(env *app) *cobra.Command {
-	return noun("approval", "List everything that awaits approval, and review other users' changes", "  forestall approval list", approvalListCommand(env), requireApprovalCommand(env),
+func approvalCommand(env *cli.Env) *cobra.Command {
+	return cli.Parent("approval", "List everything that awaits approval, and review other users' changes", "  forestall approval list", approvalListCommand(env), requireApprovalCommand(env),
 		reviewCommand(env, "approve", "Show a request and approve it; the requester then repeats the command"), reviewCommand(env, "reject", "Reject a request, or withdraw your own"))
 }
 
-func approvalListCommand(env *app) *cobra.Command {
+func approvalListCommand(env *cli.Env) *cobra.Command {
 	c := &cobra.Command{
 		Use: "list", Short: "List the requests, proposed operations and paused rollouts that await approval", Example: "  forestall approval list",
 		Long: `Lists everything that waits for a person. Each kind has its own command:
@@ -49,7 +50,7 @@ The requests are your own and those that you can review.`,
 }
 
 // awaitingApproval returns the proposed operations and the paused rollouts.
-func awaitingApproval(ctx context.Context, env *app) (waiting []*forestallpb.Operation, err error) {
+func awaitingApproval(ctx context.Context, env *cli.Env) (waiting []*forestallpb.Operation, err error) {
 	err = env.Call(ctx, func(ctx context.Context, c *client.Client) error {
 		return pages(func(token string) (string, error) {
 			r, err := c.ListOperations(ctx, &forestallpb.ListOperationsRequest{Running: true, PageToken: token})
@@ -93,7 +94,7 @@ func drawApprovals(w io.Writer, requests []*forestallpb.ApprovalRequest, operati
 	}
 }
 
-func listRequests(ctx context.Context, env *app) (r *forestallpb.ListApprovalsResponse, err error) {
+func listRequests(ctx context.Context, env *cli.Env) (r *forestallpb.ListApprovalsResponse, err error) {
 	err = env.Call(ctx, func(ctx context.Context, c *client.Client) error {
 		r, err = c.Security.ListApprovals(ctx, &forestallpb.ListApprovalsRequest{})
 		return err
@@ -101,7 +102,7 @@ func listRequests(ctx context.Context, env *app) (r *forestallpb.ListApprovalsRe
 	return r, err
 }
 
-func requireApprovalCommand(env *app) *cobra.Command {
+func requireApprovalCommand(env *cli.Env) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "require on|off", Short: "Turn second-person approval on or off for the cluster", Example: "  forestall approval require on",
 		Args: cobra.MatchAll(cobra.ExactArgs(1), cobra.OnlyValidArgs), ValidArgs: []string{"on", "off"},
@@ -119,7 +120,7 @@ func requireApprovalCommand(env *app) *cobra.Command {
 	return cmd
 }
 
-func reviewCommand(env *app, verb, short string) *cobra.Command {
+func reviewCommand(env *cli.Env, verb, short string) *cobra.Command {
 	cmd := &cobra.Command{Use: verb + " REQUEST", Short: short, Example: "  forestall approval " + verb + " 7f3a9c01be", Args: cobra.ExactArgs(1)}
 	reason := cmd.Flags().String("reason", "", "reason, for the audit log")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
@@ -142,7 +143,7 @@ func reviewCommand(env *app, verb, short string) *cobra.Command {
 }
 
 // confirmRequest shows all parameters of a request and asks for confirmation.
-func confirmRequest(ctx context.Context, env *app, id string) error {
+func confirmRequest(ctx context.Context, env *cli.Env, id string) error {
 	r, err := listRequests(ctx, env)
 	if err != nil {
 		return err
@@ -157,5 +158,5 @@ func confirmRequest(ctx context.Context, env *app, id string) error {
 			return env.Confirm("approve request " + id)
 		}
 	}
-	return withHint(fmt.Errorf("request %q: %w", id, forestall.ErrUnknown), "see forestall approval list")
+	return cli.WithHint(fmt.Errorf("request %q: %w", id, forestall.ErrUnknown), "see forestall approval list")
 }

@@ -14,10 +14,11 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/client"
 	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/cmd/forestall/internal/cli"
 	"github.com/forestall/forestall/cmd/forestall/internal/format"
 )
 
-func auditCommand(env *app) *cobra.Command {
+func auditCommand(env *cli.Env) *cobra.Command {
 	var since string
 	req := &forestallpb.ListAuditRecordsRequest{}
 	list := &cobra.Command{Use: "list", Short: "Show the latest changes and refusals, with their actors", Example: "  forestall audit list --actor ann --since 7d"}
@@ -56,10 +57,10 @@ func auditCommand(env *app) *cobra.Command {
 		cmd.Flags().StringVar(&since, "since", "", "earliest record: an age such as 7d, a date or an RFC 3339 time")
 		cmd.Flags().StringVar(&req.Actor, "actor", "", "only records of this actor")
 	}
-	return noun("audit", "Read and export the audit log", "  forestall audit list", list, export)
+	return cli.Parent("audit", "Read and export the audit log", "  forestall audit list", list, export)
 }
 
-func auditPage(ctx context.Context, env *app, req *forestallpb.ListAuditRecordsRequest, since string) (r *forestallpb.ListAuditRecordsResponse, err error) {
+func auditPage(ctx context.Context, env *cli.Env, req *forestallpb.ListAuditRecordsRequest, since string) (r *forestallpb.ListAuditRecordsResponse, err error) {
 	if since != "" && req.GetSince() == nil {
 		if req.Since, err = auditStart(since); err != nil {
 			return nil, err
@@ -84,5 +85,5 @@ func auditStart(text string) (*timestamppb.Timestamp, error) {
 	if age, err := forestall.ParseDuration(text); err == nil && age > 0 {
 		return timestamppb.New(time.Now().Add(-age.D())), nil
 	}
-	return nil, usagef("--since %s: use an age such as 7d, a date such as 2026-01-31, or an RFC 3339 time", text)
+	return nil, cli.Usagef("--since %s: use an age such as 7d, a date such as 2026-01-31, or an RFC 3339 time", text)
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/cmd/forestall/internal/cli"
 	"github.com/forestall/forestall/cmd/forestall/internal/format"
 	"github.com/forestall/forestall/internal/analysis/backtest"
 	"github.com/forestall/forestall/scoring/consolidate"
@@ -41,7 +42,7 @@ type tested struct {
 // tried are the scores to move at that a group's own is compared with, in percent.
 func tried() []int { return []int{10, 20, 40, 60, 80} }
 
-func backtestCommand(env *app) *cobra.Command {
+func backtestCommand(env *cli.Env) *cobra.Command {
 	var data, out, model, scoring, policy string
 	var train, timeline bool
 	var input backtestInput
@@ -67,7 +68,7 @@ func backtestCommand(env *app) *cobra.Command {
 	f.BoolVar(&train, "train", false, "train a model on the labels and write it to --model")
 	c.RunE = func(cmd *cobra.Command, _ []string) error {
 		if train && model == "" {
-			return usagef("--train: name the file for the model with --model")
+			return cli.Usagef("--train: name the file for the model with --model")
 		}
 		group, err := policed(env, policy, ready)
 		if err != nil {
@@ -87,7 +88,7 @@ func backtestCommand(env *app) *cobra.Command {
 		if !train && backtest.Recordings(data) != nil {
 			sets = []string{data}
 		} else if err != nil {
-			return asUsage(err)
+			return cli.Usage(err)
 		}
 		pipeline.Learned, err = anomalyModel(env, sets, model, train)
 		if err != nil || out == "" {
@@ -123,12 +124,12 @@ func backtestCommand(env *app) *cobra.Command {
 		})
 	}
 	input.extend(env, c, &data, &out)
-	c.AddCommand(backtestImportCommand(env), researchTool(backtestAblationCommand(env)), researchTool(backtestSignalsCommand(env)), researchTool(backtestShadowCommand(env)))
+	c.AddCommand(backtestImportCommand(env), cli.ResearchTool(backtestAblationCommand(env)), cli.ResearchTool(backtestSignalsCommand(env)), cli.ResearchTool(backtestShadowCommand(env)))
 	return c
 }
 
 // anomalyModel is the model that is asked for, made first if it is to be.
-func anomalyModel(env *app, sets []string, model string, train bool) (*consolidate.Learned, error) {
+func anomalyModel(env *cli.Env, sets []string, model string, train bool) (*consolidate.Learned, error) {
 	if train {
 		l, err := backtest.Train(sets, func(s string) { fmt.Fprintln(env.Err, s) })
 		if err != nil {
@@ -145,18 +146,18 @@ func anomalyModel(env *app, sets []string, model string, train bool) (*consolida
 	}
 	f, err := os.Open(model)
 	if err != nil {
-		return nil, usagef("--model: %w", err)
+		return nil, cli.Usagef("--model: %w", err)
 	}
 	defer f.Close()
 	l, err := consolidate.Read(f)
 	if err != nil {
-		return nil, usagef("--model %s: %w", filepath.Base(model), err)
+		return nil, cli.Usagef("--model %s: %w", filepath.Base(model), err)
 	}
 	return l, nil
 }
 
 // policed is the one group of a file; nil: no file is given.
-func policed(env *app, file string, ready time.Duration) (*backtest.Case, error) {
+func policed(env *cli.Env, file string, ready time.Duration) (*backtest.Case, error) {
 	if file == "" {
 		return nil, nil
 	}
@@ -175,10 +176,10 @@ func policed(env *app, file string, ready time.Duration) (*backtest.Case, error)
 		}
 	}
 	if groups != 1 {
-		return nil, usagef("--policy %s: it has %d groups: use a file with one", file, groups)
+		return nil, cli.Usagef("--policy %s: it has %d groups: use a file with one", file, groups)
 	}
 	if err := c.Check(); err != nil {
-		return nil, usagef("--policy %s: %w", file, err)
+		return nil, cli.Usagef("--policy %s: %w", file, err)
 	}
 	return c, nil
 }
@@ -228,7 +229,7 @@ func drawTimeline(w io.Writer, all []tested) {
 	format.Table(w, "SERIES TIME-UTC EVENT DETAIL", rows)
 }
 
-func backtestSet(ctx context.Context, env *app, pipeline *backtest.Pipeline, dir, out string, group *backtest.Case, report *backtest.Report, input *backtestInput) (tested, error) {
+func backtestSet(ctx context.Context, env *cli.Env, pipeline *backtest.Pipeline, dir, out string, group *backtest.Case, report *backtest.Report, input *backtestInput) (tested, error) {
 	set, truth, each, err := openScores(ctx, env, pipeline, dir, input)
 	if err != nil {
 		return tested{}, err

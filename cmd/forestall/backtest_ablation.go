@@ -6,12 +6,13 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/forestall/forestall/cmd/forestall/internal/cli"
 	"github.com/forestall/forestall/cmd/forestall/internal/format"
 	"github.com/forestall/forestall/internal/analysis/backtest"
 )
 
 // backtestAblationCommand says what each part of the model is good for.
-func backtestAblationCommand(env *app) *cobra.Command {
+func backtestAblationCommand(env *cli.Env) *cobra.Command {
 	var data string
 	c := &cobra.Command{
 		Use: "ablation --data DIR", Short: "Measure the contribution of each model component on labelled series",
@@ -21,11 +22,11 @@ func backtestAblationCommand(env *app) *cobra.Command {
 	c.Flags().StringVar(&data, "data", "", "directory of data sets, or one data set")
 	c.RunE = func(*cobra.Command, []string) error {
 		if data == "" {
-			return usagef("--data: name the folder with the labelled series")
+			return cli.Usagef("--data: name the folder with the labelled series")
 		}
 		sets, err := backtest.Sets(data)
 		if err != nil {
-			return asUsage(err)
+			return cli.Usage(err)
 		}
 		all, err := backtest.Ablate(sets, func(s string) { fmt.Fprintln(env.Err, s) })
 		if err != nil {

@@ -12,12 +12,13 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/cmd/forestall/internal/cli"
 	"github.com/forestall/forestall/cmd/forestall/internal/format"
 	"github.com/forestall/forestall/internal/analysis/backtest"
 )
 
 // backtestImportCommand makes a set of what a Prometheus has seen.
-func backtestImportCommand(env *app) *cobra.Command {
+func backtestImportCommand(env *cli.Env) *cobra.Command {
 	var source prometheusSource
 	var data string
 	c := &cobra.Command{
@@ -32,7 +33,7 @@ func backtestImportCommand(env *app) *cobra.Command {
 	f.StringVar(&data, "data", "", "output directory to create")
 	c.RunE = func(cmd *cobra.Command, _ []string) error {
 		if data == "" {
-			return usagef("--data: name the output directory")
+			return cli.Usagef("--data: name the output directory")
 		}
 		n, err := source.write(cmd.Context(), data)
 		if err != nil {
@@ -52,7 +53,7 @@ type prometheusSource struct {
 	headers []string
 }
 
-func (r *prometheusSource) flags(env *app, f *pflag.FlagSet) {
+func (r *prometheusSource) flags(env *cli.Env, f *pflag.FlagSet) {
 	f.StringVar(&r.From, "from", "", "URL of a Prometheus server, or its data directory")
 	f.StringArrayVar(&r.Match, "match", nil, "series selector; repeatable; default: common node_exporter and process metrics")
 	f.StringVar(&r.By, "by", "instance", "label or CSV column that identifies a resource")
@@ -77,16 +78,16 @@ func (r *prometheusSource) flags(env *app, f *pflag.FlagSet) {
 func (r *prometheusSource) write(ctx context.Context, dir string) (int, error) {
 	last, err := forestall.ParseDuration(r.last)
 	if err != nil {
-		return 0, usagef("--last: %w", err)
+		return 0, cli.Usagef("--last: %w", err)
 	}
 	if (r.CertFile == "") != (r.KeyFile == "") {
-		return 0, usagef("--cert-file and --key-file: set both or neither")
+		return 0, cli.Usagef("--cert-file and --key-file: set both or neither")
 	}
 	r.Header = http.Header{}
 	for _, h := range r.headers {
 		name, value, ok := strings.Cut(h, ":")
 		if !ok {
-			return 0, usagef("--header: use NAME:VALUE")
+			return 0, cli.Usagef("--header: use NAME:VALUE")
 		}
 		r.Header.Add(strings.TrimSpace(name), strings.TrimSpace(value))
 	}
@@ -96,7 +97,7 @@ func (r *prometheusSource) write(ctx context.Context, dir string) (int, error) {
 	r.Until = time.Now().UTC().Truncate(r.Step)
 	r.Since = r.Until.Add(-last.D())
 	if err := r.Check(); err != nil {
-		return 0, usagef("--%w", err)
+		return 0, cli.Usagef("--%w", err)
 	}
 	return r.Write(ctx, dir)
 }

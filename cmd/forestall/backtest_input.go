@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/cmd/forestall/internal/cli"
 	"github.com/forestall/forestall/internal/analysis/backtest"
 	"github.com/forestall/forestall/internal/series/recording"
 	"github.com/forestall/forestall/internal/series/timetable"
@@ -30,7 +31,7 @@ type backtestInput struct {
 }
 
 // extend adds the input flags to c. It runs c with data pointing to the imported set.
-func (in *backtestInput) extend(env *app, c *cobra.Command, data, out *string) {
+func (in *backtestInput) extend(env *cli.Env, c *cobra.Command, data, out *string) {
 	f := c.Flags()
 	in.flags(env, f)
 	f.Lookup("horizon").Usage += "; for CSV files, at least two rows unless set"
@@ -47,7 +48,7 @@ func (in *backtestInput) extend(env *app, c *cobra.Command, data, out *string) {
 		}
 		files, err := in.check(cmd, *data, *out)
 		if err != nil {
-			return asUsage(err)
+			return cli.Usage(err)
 		}
 		if files != nil || in.From != "" {
 			scratch, err := os.MkdirTemp("", "forestall-backtest-")
@@ -123,7 +124,7 @@ func rejectFlags(cmd *cobra.Command, why string, names ...string) error {
 func (in *backtestInput) convert(cmd *cobra.Command, files []string, dir string) error {
 	limits, incidents, err := in.annotations()
 	if err != nil {
-		return asUsage(err)
+		return cli.Usage(err)
 	}
 	var n int
 	if files == nil {

@@ -25,7 +25,7 @@ func TestBacktestReadsExportsWithoutLabels(t *testing.T) {
 		{"--out .", "would overwrite the input", false},
 		{"--out scores --last 7d", "--last requires --from", false},
 	} {
-		r := cli(t.Context(), nil, "", "", false, strings.Fields("backtest --data exports "+tt.flags)...)
+		r := runCLI(t.Context(), nil, "", "", false, strings.Fields("backtest --data exports "+tt.flags)...)
 		scores, _ := os.ReadFile("scores/exports/b.csv")
 		if (r.code == 0) != tt.ok || !strings.Contains(r.err, tt.want) || !strings.Contains(string(scores), "\n1767225900,") {
 			t.Errorf("%s: %+v\n%s", tt.flags, r, scores)

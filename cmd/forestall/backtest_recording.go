@@ -6,6 +6,7 @@ import (
 	"os"
 	"time"
 
+	"github.com/forestall/forestall/cmd/forestall/internal/cli"
 	"github.com/forestall/forestall/internal/analysis/backtest"
 	"github.com/forestall/forestall/scoring/consolidate"
 )
@@ -24,7 +25,7 @@ func scorer(name string) (*consolidate.Scorer, error) {
 		shipped, err = consolidate.ParseScorer(b)
 	}
 	if err != nil {
-		return nil, usagef("--scorer: %w; use %s or a file from forestall model train --out", err, consolidate.Baseline)
+		return nil, cli.Usagef("--scorer: %w; use %s or a file from forestall model train --out", err, consolidate.Baseline)
 	}
 	return shipped, nil
 }
@@ -33,7 +34,7 @@ func scorer(name string) (*consolidate.Scorer, error) {
 type scoreSource func(add func(scores backtest.Scores, values int, took time.Duration) error) error
 
 // openScores prepares to score a data set, or the agents' recordings at path.
-func openScores(ctx context.Context, env *app, p *backtest.Pipeline, path string, input *backtestInput) (backtest.Set, backtest.Truth, scoreSource, error) {
+func openScores(ctx context.Context, env *cli.Env, p *backtest.Pipeline, path string, input *backtestInput) (backtest.Set, backtest.Truth, scoreSource, error) {
 	files := backtest.Recordings(path)
 	if len(files) == 0 {
 		set, truth, err := backtest.OpenLabelled(path)

@@ -6,13 +6,14 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/forestall/forestall/cmd/forestall/internal/cli"
 	"github.com/forestall/forestall/cmd/forestall/internal/format"
 	"github.com/forestall/forestall/internal/analysis/backtest"
 	"github.com/forestall/forestall/scoring/consolidate"
 )
 
 // backtestSignalsCommand writes what a model of others may learn from.
-func backtestSignalsCommand(env *app) *cobra.Command {
+func backtestSignalsCommand(env *cli.Env) *cobra.Command {
 	var data string
 	c := &cobra.Command{
 		Use: "signals --data DIR", Short: "Export detector signals for labelled series as training data",
@@ -23,7 +24,7 @@ func backtestSignalsCommand(env *app) *cobra.Command {
 	c.RunE = func(*cobra.Command, []string) error {
 		set, truth, err := backtest.OpenLabelled(data)
 		if err != nil {
-			return usagef("--data: %w", err)
+			return cli.Usagef("--data: %w", err)
 		}
 		l, err := consolidate.Shipped()
 		if err != nil {
@@ -35,7 +36,7 @@ func backtestSignalsCommand(env *app) *cobra.Command {
 }
 
 // backtestShadowCommand compares a model of others with the one that ships.
-func backtestShadowCommand(env *app) *cobra.Command {
+func backtestShadowCommand(env *cli.Env) *cobra.Command {
 	var data, model string
 	c := &cobra.Command{
 		Use: "shadow --data DIR --model FILE", Short: "Compare a LightGBM or XGBoost model with the built-in one on labelled series",
@@ -47,11 +48,11 @@ func backtestShadowCommand(env *app) *cobra.Command {
 	c.RunE = func(*cobra.Command, []string) error {
 		set, truth, err := backtest.OpenLabelled(data)
 		if err != nil {
-			return usagef("--data: %w", err)
+			return cli.Usagef("--data: %w", err)
 		}
 		s, err := backtest.OpenShadow(model)
 		if err != nil {
-			return usagef("--model %s: %w", model, err)
+			return cli.Usagef("--model %s: %w", model, err)
 		}
 		l, err := consolidate.Shipped()
 		if err != nil {

@@ -43,7 +43,7 @@ func TestBacktestSaysWhatThePlannerWouldHaveDone(t *testing.T) {
 	data, out := hosts(t), t.TempDir()
 	ask := func(file string, more ...string) result {
 		t.Helper()
-		return cli(t.Context(), fakeapi.Serve(t), "", file, false, append([]string{"backtest", "--data", data, "--out", out, "--policy", "-"}, more...)...)
+		return runCLI(t.Context(), fakeapi.Serve(t), "", file, false, append([]string{"backtest", "--data", data, "--out", out, "--policy", "-"}, more...)...)
 	}
 	r := ask(group+standby, "-o", "json")
 	var all []tested

@@ -21,12 +21,13 @@ import (
 	"github.com/forestall/forestall/api/client"
 	"github.com/forestall/forestall/api/convert"
 	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/cmd/forestall/internal/cli"
 	"github.com/forestall/forestall/cmd/forestall/internal/format"
 	"github.com/forestall/forestall/internal/spec/conf"
 	"github.com/forestall/forestall/internal/version"
 )
 
-func statusCommand(env *app) *cobra.Command {
+func statusCommand(env *cli.Env) *cobra.Command {
 	var watch bool
 	c := &cobra.Command{Use: "status", Short: "Show cluster health, group protection and alerts", Example: "  forestall status --watch"}
 	c.Flags().BoolVarP(&watch, "watch", "w", false, "keep running and refresh on every change")
@@ -167,7 +168,7 @@ func drawStatusLines(w io.Writer, r *forestallpb.GetStatusResponse) {
 	}
 }
 
-func eventsCommand(env *app) *cobra.Command {
+func eventsCommand(env *cli.Env) *cobra.Command {
 	var watch bool
 	var after, since, group string
 	var limit int32
@@ -181,14 +182,14 @@ func eventsCommand(env *app) *cobra.Command {
 	f.Int32Var(&limit, "limit", 100, "maximum number of past events, 1 to 1000; does not apply to --since")
 	c.RunE = func(cmd *cobra.Command, _ []string) error {
 		if since != "" && (after != "" || f.Changed("limit")) {
-			return usagef("--since cannot be combined with --after or --limit")
+			return cli.Usagef("--since cannot be combined with --after or --limit")
 		}
 		var at convert.Revision
 		var from time.Time
 		var err error
 		if after != "" {
 			if at, err = convert.ParseRevision(after); err != nil {
-				return asUsage(err)
+				return cli.Usage(err)
 			}
 		}
 		if since != "" {
@@ -245,13 +246,13 @@ func parseSince(s string, now time.Time) (time.Time, error) {
 	}
 	d, err := forestall.ParseDuration(s)
 	if err != nil || d <= 0 {
-		return time.Time{}, usagef("--since %s: use a duration, such as 10m or 2d, or a time, such as 2026-01-31T22:00:00Z", s)
+		return time.Time{}, cli.Usagef("--since %s: use a duration, such as 10m or 2d, or a time, such as 2026-01-31T22:00:00Z", s)
 	}
 	return now.Add(-time.Duration(d)), nil
 }
 
 // eventsSince reads all that is kept, page by page, and leaves out the older.
-func eventsSince(ctx context.Context, env *app, c *client.Client, from time.Time, group string) (*forestallpb.ListEventsResponse, error) {
+func eventsSince(ctx context.Context, env *cli.Env, c *client.Client, from time.Time, group string) (*forestallpb.ListEventsResponse, error) {
 	const page = 1000
 	all := &forestallpb.ListEventsResponse{}
 	for after := uint64(1); ; { // 0 would be the newest page, and index 1 has no event
@@ -282,7 +283,7 @@ func exists(ctx context.Context, c *client.Client, group string) error {
 }
 
 // eventsOn writes events as they happen, one a line, until the user ends it.
-func eventsOn(ctx context.Context, env *app, at convert.Revision, group string) error {
+func eventsOn(ctx context.Context, env *cli.Env, at convert.Revision, group string) error {
 	c, err := env.Connect()
 	if err != nil {
 		return err
@@ -306,7 +307,7 @@ func eventsOn(ctx context.Context, env *app, at convert.Revision, group string) 
 }
 
 // printEvent writes one of a stream.
-func printEvent(env *app, e *forestallpb.Event) error {
+func printEvent(env *cli.Env, e *forestallpb.Event) error {
 	if env.Output != "table" {
 		return env.ShowStreamItem(e)
 	}
@@ -314,13 +315,13 @@ func printEvent(env *app, e *forestallpb.Event) error {
 }
 
 // eventLine writes a row of a stream, which cannot know how wide the rows after it are.
-func eventLine(env *app, row []string) error {
+func eventLine(env *cli.Env, row []string) error {
 	_, err := fmt.Fprintf(env.Out, "%-9s %-9s %-9s %-22s %-16s %-10s %s\n", row[0], row[1], row[2], row[3], row[4], row[5], format.EscapeControls(row[6], ""))
 	return err
 }
 
 // printEventHeader goes before a stream of lines.
-func printEventHeader(env *app) {
+func printEventHeader(env *cli.Env) {
 	if env.Output == "table" {
 		_ = eventLine(env, strings.Fields(eventHeader)) // where it cannot be written, nor can what follows
 	}
@@ -337,7 +338,7 @@ func eventRow(e *forestallpb.Event, now time.Time) []string {
 	return []string{convert.RevisionOf(e).String(), at, e.GetSeverity(), e.GetType(), cmp.Or(e.GetResource(), e.GetGroup(), e.GetNode(), "-"), cmp.Or(e.GetActor(), "-"), e.GetMessage()}
 }
 
-func tokenCommand(env *app) *cobra.Command {
+func tokenCommand(env *cli.Env) *cobra.Command {
 	var role, name string
 	var ttl time.Duration
 	create := &cobra.Command{Use: "create", Short: "Create a single-use join token for an agent, a server or a user", Example: "  forestall token create --role agent --environment west --ttl 1h\n  forestall token create --role viewer --name ann > ann.token"}
@@ -379,14 +380,14 @@ func tokenCommand(env *app) *cobra.Command {
 			})
 		},
 	}
-	return noun("token", "Manage join tokens, API tokens and browser sessions", "  forestall token create --environment west", create, createAPITokenCommand(env), list,
-		removeCommand(env, "revoke", "token", "Revoke a token, and the access of the user who logged in with it", "7f3a", nil, func(ctx context.Context, c *client.Client, id, _ string) error {
+	return cli.Parent("token", "Manage join tokens, API tokens and browser sessions", "  forestall token create --environment west", create, createAPITokenCommand(env), list,
+		cli.RemovalCommand(env, "revoke", "token", "Revoke a token, and the access of the user who logged in with it", "7f3a", nil, func(ctx context.Context, c *client.Client, id, _ string) error {
 			_, err := c.RevokeToken(ctx, &forestallpb.RevokeTokenRequest{Id: id, RequestId: rand.Text()})
 			return err
 		}))
 }
 
-func configCommand(env *app) *cobra.Command {
+func configCommand(env *cli.Env) *cobra.Command {
 	validate := &cobra.Command{
 		Use: "validate FILE...", Short: "Validate group and environment files without a cluster", Example: "  forestall config validate shop.yaml", Args: cobra.MinimumNArgs(1),
 		RunE: func(_ *cobra.Command, args []string) error {
@@ -407,7 +408,7 @@ func configCommand(env *app) *cobra.Command {
 		RunE: func(_ *cobra.Command, args []string) error {
 			s := conf.Schema(args[0])
 			if s == nil {
-				return usagef("%q: use group or environment", args[0])
+				return cli.Usagef("%q: use group or environment", args[0])
 			}
 			_, err := fmt.Fprintf(env.Out, "%s\n", s)
 			return err
@@ -434,13 +435,13 @@ func configCommand(env *app) *cobra.Command {
 			return env.WriteYAML(data)
 		},
 	}
-	return noun("config", "Validate spec files and print schemas and defaults, without a cluster", "  forestall config validate shop.yaml", validate, schema, defaults)
+	return cli.Parent("config", "Validate spec files and print schemas and defaults, without a cluster", "  forestall config validate shop.yaml", validate, schema, defaults)
 }
 
 // seconds is a duration as the API writes it.
 var seconds = regexp.MustCompile(`"[0-9.]+s"`)
 
-func versionCommand(env *app) *cobra.Command {
+func versionCommand(env *cli.Env) *cobra.Command {
 	return &cobra.Command{
 		Use: "version", Short: "Print the version of this command", Example: "  forestall version",
 		RunE: func(*cobra.Command, []string) error {
@@ -474,7 +475,7 @@ func completion() *cobra.Command {
 			case "fish":
 				return root.GenFishCompletion(out, true)
 			}
-			return usagef("%q: use bash, zsh or fish", args[0])
+			return cli.Usagef("%q: use bash, zsh or fish", args[0])
 		},
 	}
 }

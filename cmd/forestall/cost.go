@@ -12,10 +12,11 @@ import (
 	"github.com/forestall/forestall/api/client"
 	"github.com/forestall/forestall/api/convert"
 	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/cmd/forestall/internal/cli"
 	"github.com/forestall/forestall/cmd/forestall/internal/format"
 )
 
-func costCommand(env *app) *cobra.Command {
+func costCommand(env *cli.Env) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "cost [GROUP]", Short: "Show the cost of standbys, or what a change would cost", Args: cobra.MaximumNArgs(1),
 		Long: "Show what standby capacity costs, the saving against always-on standbys and the reason for each standby.\n" +
@@ -61,7 +62,7 @@ func costCommand(env *app) *cobra.Command {
 }
 
 // proposedSpec returns the file's only group, or the one named id.
-func proposedSpec(env *app, file, id string) (*forestallpb.GroupSpec, error) {
+func proposedSpec(env *cli.Env, file, id string) (*forestallpb.GroupSpec, error) {
 	docs, err := documents(env, file)
 	if err != nil {
 		return nil, err
@@ -75,7 +76,7 @@ func proposedSpec(env *app, file, id string) (*forestallpb.GroupSpec, error) {
 		}
 	}
 	if len(found) != 1 {
-		return nil, usagef("%s has %d matching groups; name one of its groups: forestall cost GROUP -f %[1]s", file, len(found))
+		return nil, cli.Usagef("%s has %d matching groups; name one of its groups: forestall cost GROUP -f %[1]s", file, len(found))
 	}
 	return convert.Message(*docs[found[0]].Group, &forestallpb.GroupSpec{})
 }

@@ -1,10 +1,8 @@
 package main
 
 import (
-	"bytes"
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -18,10 +16,11 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/client"
 	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/cmd/forestall/internal/cli"
 	"github.com/forestall/forestall/cmd/forestall/internal/format"
 )
 
-func datacentersCommand(env *app) *cobra.Command {
+func datacentersCommand(env *cli.Env) *cobra.Command {
 	list := &cobra.Command{Use: "list", Short: "List the datacenters of the federation", Example: "  forestall datacenter list"}
 	list.RunE = func(cmd *cobra.Command, _ []string) error {
 		return federate(env, cmd, func(ctx context.Context, f forestallpb.FederationClient) (proto.Message, string, error) {
@@ -29,8 +28,8 @@ func datacentersCommand(env *app) *cobra.Command {
 			return r, drawDatacenters(r), err
 		})
 	}
-	return noun("datacenter", "Evacuate a federated datacenter; forestall federation status lists them", "  forestall datacenter evacuate east --dry-run",
-		olderForm(list, "federation status"), evacuateCommand(env))
+	return cli.Parent("datacenter", "Evacuate a federated datacenter; forestall federation status lists them", "  forestall datacenter evacuate east --dry-run",
+		cli.OlderForm(list, "federation status"), evacuateCommand(env))
 }
 
 func drawDatacenters(r *forestallpb.GetFederationResponse) string {
@@ -61,7 +60,7 @@ func drawEvacuation(steps []*forestallpb.EvacuationStep) string {
 	return w.String()
 }
 
-func evacuateCommand(env *app) *cobra.Command {
+func evacuateCommand(env *cli.Env) *cobra.Command {
 	var r forestallpb.EvacuateDatacenterRequest
 	c := &cobra.Command{
 		Use: "evacuate DATACENTER", Short: "Move all cross-site groups out of a datacenter, in dependency order", Args: cobra.ExactArgs(1),
@@ -76,9 +75,9 @@ func evacuateCommand(env *app) *cobra.Command {
 		starts := !r.ValidateOnly && !r.Cancel
 		switch {
 		case r.ValidateOnly && r.Cancel:
-			return usagef("give either --dry-run or --cancel")
+			return cli.Usagef("give either --dry-run or --cancel")
 		case starts && r.Reason == "":
-			return usagef("--reason is required")
+			return cli.Usagef("--reason is required")
 		case starts:
 			if err := env.Confirm("move all cross-site groups out of " + args[0]); err != nil {
 				return err
@@ -95,7 +94,7 @@ func evacuateCommand(env *app) *cobra.Command {
 			text := cmp.Or(format.If(r.Cancel, args[0]+" is in service\n"), drawEvacuation(out.GetSteps()))
 			err = env.Show(out, func(w io.Writer) { fmt.Fprint(w, text) })
 			if s := firstStep(out, "blocked"); s != nil && err == nil {
-				err = withHint(fmt.Errorf("%w: group %s cannot leave %s", forestall.ErrRefused, s.GetGroup(), args[0]), "remove the cause; a started evacuation then continues")
+				err = cli.WithHint(fmt.Errorf("%w: group %s cannot leave %s", forestall.ErrRefused, s.GetGroup(), args[0]), "remove the cause; a started evacuation then continues")
 			}
 			return err
 		})
@@ -114,110 +113,34 @@ func firstStep(r *forestallpb.EvacuateDatacenterResponse, state string) *foresta
 // needs a few seconds to pass the guards.
 const blockedWait = 15 * time.Second
 
-func awaitEvacuation(ctx context.Context, env *app, c *client.Client, name string) (last *forestallpb.EvacuateDatacenterResponse, err error) {
+func awaitEvacuation(ctx context.Context, env *cli.Env, c *client.Client, name string) (last *forestallpb.EvacuateDatacenterResponse, err error) {
 	active := time.Now()
-	err = env.Poll(ctx, env.WaitLimit, 0, "the evacuation of "+name+" has not finished", func(ctx context.Context) (_ progress, err error) {
+	err = env.Poll(ctx, env.WaitLimit, 0, "the evacuation of "+name+" has not finished", func(ctx context.Context) (_ cli.Progress, err error) {
 		f, err := c.Federation().GetFederation(ctx, &forestallpb.GetFederationRequest{})
 		if err == nil && f.GetLeader() != "" && !slices.ContainsFunc(f.GetDatacenters(), func(d *forestallpb.Datacenter) bool { return d.GetName() == name && d.GetEvacuated() }) {
-			return progress{}, fmt.Errorf("the evacuation of %s was cancelled", name)
+			return cli.Progress{}, fmt.Errorf("the evacuation of %s was cancelled", name)
 		}
 		if last, err = c.Federation().EvacuateDatacenter(ctx, &forestallpb.EvacuateDatacenterRequest{Datacenter: name, ValidateOnly: true}); err != nil {
-			return progress{}, err
+			return cli.Progress{}, err
 		}
 		step := cmp.Or(firstStep(last, "moving"), firstStep(last, "pending"))
 		if step != nil {
 			active = time.Now()
 		} else if step = firstStep(last, "blocked"); step == nil || time.Since(active) > blockedWait {
-			return progress{}, nil
+			return cli.Progress{}, nil
 		}
 		count := map[string]int{}
 		for _, s := range last.GetSteps() {
 			count[s.GetState()]++
 		}
-		return progress{
+		return cli.Progress{
 			Waiting: fmt.Sprintf("%d of %d moved; %s: %s", count["moved"], len(last.GetSteps())-count["stays"], step.GetGroup(), step.GetDetail()),
 			Timed:   count["moving"] > 0,
 		}, nil
 	})
-	if running, ok := errors.AsType[runningError](err); ok {
+	if running, ok := errors.AsType[cli.RunningError](err); ok {
 		running.WatchCommand, running.CancelCommand = "forestall federation status", "forestall datacenter evacuate "+name+" --cancel"
 		return last, running
 	}
 	return last, err
-}
-
-// applyDatacenterFlag applies --datacenter to the command that is about to run.
-func (env *app) applyDatacenterFlag(cmd *cobra.Command) error {
-	name := cmp.Or(env.datacenter, env.Getenv("FORESTALL_DATACENTER"))
-	switch err := forestall.CheckName("--datacenter", name); {
-	case name == "":
-	case err != nil:
-		return asUsage(err)
-	case name != "all":
-		cmd.SetContext(client.InDatacenter(cmd.Context(), name))
-	case !slices.Contains([]string{"list", "status", "events", "forecast"}, cmd.Name()) || cmd.Flags().Changed("watch") || cmd.Flags().Changed("follow"):
-		return usagef("--datacenter all works only for list, status, events and forecast, without watching")
-	default:
-		run := cmd.RunE
-		cmd.RunE = func(cmd *cobra.Command, args []string) error {
-			return env.runInAllDatacenters(cmd, func() error { return run(cmd, args) })
-		}
-	}
-	return nil
-}
-
-// section is one datacenter's part of the output of --datacenter all.
-type section struct {
-	Datacenter string            `json:"datacenter"`
-	Reachable  bool              `json:"reachable"`
-	Error      string            `json:"error,omitempty"`
-	Results    []json.RawMessage `json:"results,omitempty"`
-}
-
-// runInAllDatacenters runs a command for each datacenter, and for the cross-site groups if it lists
-// something of theirs. It marks the datacenters that do not respond.
-func (env *app) runInAllDatacenters(cmd *cobra.Command, run func() error) error {
-	var sections []section
-	ctx, out, output := cmd.Context(), env.Out, env.Output
-	if err := env.Call(ctx, func(ctx context.Context, c *client.Client) error {
-		r, err := c.Federation().GetFederation(ctx, &forestallpb.GetFederationRequest{})
-		sections = []section{{Datacenter: r.GetDatacenter(), Reachable: true}}
-		for _, d := range r.GetDatacenters() {
-			if !d.GetWitness() && d.GetName() != r.GetDatacenter() {
-				sections = append(sections, section{Datacenter: d.GetName(), Reachable: d.GetReachable()})
-			}
-		}
-		if len(r.GetGroups()) > 0 && cmd.Name() != "forecast" && !slices.Contains([]string{"node", "server", "environment", "token", "federation", "datacenter"}, cmd.Parent().Name()) {
-			sections = append(sections, section{Datacenter: "federation", Reachable: r.GetLeader() != ""})
-		}
-		return err
-	}); err != nil {
-		return err
-	}
-	for i := range sections {
-		s, text := &sections[i], new(bytes.Buffer)
-		if env.Out, env.Output = text, strings.Replace(output, "yaml", "json", 1); s.Reachable {
-			cmd.SetContext(client.InDatacenter(ctx, s.Datacenter))
-			if err := run(); err != nil {
-				s.Reachable, s.Error = !transient(err), err.Error()
-			}
-		}
-		if env.Out = out; output == "table" {
-			fmt.Fprintf(out, "%s== %s%s ==\n%s%s", format.If(i > 0, "\n"), s.Datacenter, format.If(!s.Reachable, " (UNREACHABLE)"), text, format.If(s.Error != "", s.Error+"\n"))
-			continue
-		}
-		var result json.RawMessage
-		for results := json.NewDecoder(text); results.Decode(&result) == nil; result = nil {
-			s.Results = append(s.Results, result)
-		}
-	}
-	data, err := json.MarshalIndent(map[string]any{"datacenters": sections}, "", "  ")
-	switch {
-	case err != nil || output == "table":
-		return err
-	case output == "yaml":
-		return env.WriteYAML(data)
-	}
-	_, err = fmt.Fprintf(out, "%s\n", data)
-	return err
 }

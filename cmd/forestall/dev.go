@@ -4,10 +4,11 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/forestall/forestall/cmd/forestall/dev"
+	"github.com/forestall/forestall/cmd/forestall/internal/cli"
 )
 
 // devCommand plays scenarios on a local cluster of real processes.
-func devCommand(env *app) *cobra.Command {
+func devCommand(env *cli.Env) *cobra.Command {
 	o := dev.Options{}
 	cmd := &cobra.Command{
 		Use:   "dev",

@@ -13,12 +13,13 @@ import (
 	"github.com/forestall/forestall/api/client"
 	"github.com/forestall/forestall/api/convert"
 	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/cmd/forestall/internal/cli"
 	"github.com/forestall/forestall/cmd/forestall/internal/format"
 	"github.com/forestall/forestall/internal/install/diagnose"
 	"github.com/forestall/forestall/internal/install/setup"
 )
 
-func doctorCommand(env *app) *cobra.Command {
+func doctorCommand(env *cli.Env) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "doctor", Short: "Check ports, clocks, certificates, permissions and quorum placement",
 		Long: "Checks the server and agent on this host and, if you are logged in, the whole cluster. It changes nothing.\n" +
@@ -33,9 +34,9 @@ func doctorCommand(env *app) *cobra.Command {
 		var cluster []*forestallpb.CheckResult
 		switch {
 		case err != nil:
-			return asUsage(err)
+			return cli.Usage(err)
 		case !server && !agent && (cmd.Flag("config-dir").Changed || len(login.Addresses) == 0):
-			return usagef("%s has no server.yaml or agent.yaml; set --config-dir, or use forestall login to check a cluster", *dir)
+			return cli.Usagef("%s has no server.yaml or agent.yaml; set --config-dir, or use forestall login to check a cluster", *dir)
 		case len(login.Addresses) == 0:
 			fmt.Fprintln(env.Err, "not logged in, so only this host is checked")
 		default:
@@ -51,7 +52,7 @@ func doctorCommand(env *app) *cobra.Command {
 }
 
 // checkCluster adds the checks of the CLI's own setup to local, and returns the leader's.
-func checkCluster(ctx context.Context, env *app, login client.Context, local *diagnose.Report) (checks []*forestallpb.CheckResult) {
+func checkCluster(ctx context.Context, env *cli.Env, login client.Context, local *diagnose.Report) (checks []*forestallpb.CheckResult) {
 	if login.Cert != "" && login.CACert != "" {
 		local.CertificateFile(login.Cert, diagnose.RenewUser)
 		local.CertificateFile(login.CACert, diagnose.RenewCA)
@@ -81,7 +82,7 @@ func checkCluster(ctx context.Context, env *app, login client.Context, local *di
 	return checks
 }
 
-func showChecks(env *app, checks []*forestallpb.CheckResult) error {
+func showChecks(env *cli.Env, checks []*forestallpb.CheckResult) error {
 	order := []string{diagnose.OK, diagnose.Warning, diagnose.Failed}
 	slices.SortStableFunc(checks, func(x, y *forestallpb.CheckResult) int {
 		return cmp.Compare(slices.Index(order, x.GetStatus()), slices.Index(order, y.GetStatus()))
@@ -95,7 +96,7 @@ func showChecks(env *app, checks []*forestallpb.CheckResult) error {
 		}
 	})
 	if i := slices.IndexFunc(checks, func(c *forestallpb.CheckResult) bool { return c.GetStatus() == diagnose.Failed }); err == nil && i >= 0 {
-		return withHint(fmt.Errorf("%s failed", format.Count(len(checks)-i, "check")), "apply the remedies, then run forestall doctor again")
+		return cli.WithHint(fmt.Errorf("%s failed", format.Count(len(checks)-i, "check")), "apply the remedies, then run forestall doctor again")
 	}
 	return err
 }

@@ -13,13 +13,14 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/client"
 	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/cmd/forestall/internal/cli"
 )
 
 // drains are the moves that take all work away from a part of the fleet. What
 // has nowhere to go is an error before anything is begun.
-func drains(ctx context.Context, env *app, c *client.Client, scope, name, reason string) (moves []*forestallpb.StartOperationRequest, err error) {
+func drains(ctx context.Context, env *cli.Env, c *client.Client, scope, name, reason string) (moves []*forestallpb.StartOperationRequest, err error) {
 	if scope == "fleet" || scope == "group" {
-		return nil, usagef("--drain does not apply to %s; use it with environment, node or resource", strings.TrimSpace("the "+scope+" "+name))
+		return nil, cli.Usagef("--drain does not apply to %s; use it with environment, node or resource", strings.TrimSpace("the "+scope+" "+name))
 	}
 	in := func(r *forestallpb.Resource) bool {
 		return name == map[string]string{"environment": r.GetEnvironment(), "node": r.GetNode(), "resource": r.GetId()}[scope]
@@ -53,7 +54,7 @@ func drains(ctx context.Context, env *app, c *client.Client, scope, name, reason
 		}
 	}
 	if len(stuck) > 0 {
-		return nil, withHint(vetoed(strings.Join(stuck, "; ")), "add a standby with forestall group standby add GROUP --environment ENVIRONMENT, or omit --drain")
+		return nil, cli.WithHint(cli.WouldBeRefused(strings.Join(stuck, "; ")), "add a standby with forestall group standby add GROUP --environment ENVIRONMENT, or omit --drain")
 	}
 	return moves, nil
 }
@@ -65,7 +66,7 @@ func carries(r *forestallpb.Resource) bool {
 
 // elsewhere is the move of r, and of nothing that need not leave, to the first
 // standby outside that would be let; nil, and why not, where there is none.
-func elsewhere(ctx context.Context, env *app, c *client.Client, g *forestallpb.Group, r *forestallpb.Resource, inside func(*forestallpb.Resource) bool, reason string) (*forestallpb.StartOperationRequest, string, error) {
+func elsewhere(ctx context.Context, env *cli.Env, c *client.Client, g *forestallpb.Group, r *forestallpb.Resource, inside func(*forestallpb.Resource) bool, reason string) (*forestallpb.StartOperationRequest, string, error) {
 	why := "it has no standby elsewhere"
 	moves := migrations(g, r, inside)
 	for _, to := range g.GetResources() {
@@ -80,7 +81,7 @@ func elsewhere(ctx context.Context, env *app, c *client.Client, g *forestallpb.G
 		err := env.WithTimeout(ctx, func(ctx context.Context) error {
 			answer, err := c.StartOperation(ctx, try)
 			if err == nil && answer.GetRefusal() != "" {
-				err = vetoed(answer.GetRefusal())
+				err = cli.WouldBeRefused(answer.GetRefusal())
 			}
 			return err
 		})
@@ -96,7 +97,7 @@ func elsewhere(ctx context.Context, env *app, c *client.Client, g *forestallpb.G
 }
 
 // runMoves starts one operation after the other and stays with each to its end.
-func runMoves(ctx context.Context, env *app, c *client.Client, moves []*forestallpb.StartOperationRequest, after string) error {
+func runMoves(ctx context.Context, env *cli.Env, c *client.Client, moves []*forestallpb.StartOperationRequest, after string) error {
 	for _, m := range moves {
 		m.RequestId = rand.Text()
 		var id string
@@ -109,7 +110,7 @@ func runMoves(ctx context.Context, env *app, c *client.Client, moves []*forestal
 			err = attach(ctx, env, c, id)
 		}
 		if err != nil {
-			return withHint(fmt.Errorf("group %s was not moved from %s: %w", m.GetGroup(), m.GetSource(), err), after)
+			return cli.WithHint(fmt.Errorf("group %s was not moved from %s: %w", m.GetGroup(), m.GetSource(), err), after)
 		}
 	}
 	return nil

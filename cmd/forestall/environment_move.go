@@ -17,10 +17,11 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/client"
 	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/cmd/forestall/internal/cli"
 	"github.com/forestall/forestall/cmd/forestall/internal/format"
 )
 
-func environmentMovesCommand(env *app) []*cobra.Command {
+func environmentMovesCommand(env *cli.Env) []*cobra.Command {
 	failover := environmentMoveCommand(env, forestall.Failover, "Move all groups out of an environment", `Moves every group that is active in the environment, by priority and in dependency order. A group switches over if
 its source works, and fails over if it does not. The command also approves the failovers that wait for
 failover: approve. Automation does not move groups back until you run failback or cancel.`,
@@ -30,7 +31,7 @@ or adds a standby there if the group has none.`, "east --dry-run", "east")
 	return []*cobra.Command{failover, failback, environmentReportCommand(env), environmentMoveListCommand(env), environmentCancelCommand(env)}
 }
 
-func environmentMoveCommand(env *app, kind forestall.OperationKind, short, long string, examples ...string) *cobra.Command {
+func environmentMoveCommand(env *cli.Env, kind forestall.OperationKind, short, long string, examples ...string) *cobra.Command {
 	r := &forestallpb.StartEnvironmentMoveRequest{Kind: string(kind)}
 	var detach bool
 	prefix := "  forestall environment " + r.Kind + " "
@@ -54,7 +55,7 @@ func environmentMoveCommand(env *app, kind forestall.OperationKind, short, long 
 	return c
 }
 
-func startMove(ctx context.Context, env *app, r *forestallpb.StartEnvironmentMoveRequest, detach bool) error {
+func startMove(ctx context.Context, env *cli.Env, r *forestallpb.StartEnvironmentMoveRequest, detach bool) error {
 	c, err := env.Connect()
 	if err != nil {
 		return err
@@ -69,7 +70,7 @@ func startMove(ctx context.Context, env *app, r *forestallpb.StartEnvironmentMov
 			return err
 		})
 		if errors.Is(err, forestall.ErrBusy) {
-			err = withHint(err, "forestall environment report "+r.GetEnvironment())
+			err = cli.WithHint(err, "forestall environment report "+r.GetEnvironment())
 		}
 		return m, err
 	}
@@ -99,15 +100,15 @@ func startMove(ctx context.Context, env *app, r *forestallpb.StartEnvironmentMov
 }
 
 // awaitMove waits for the end of a move, and prints each change of a group's state to stderr.
-func awaitMove(ctx context.Context, env *app, c *client.Client, environment, id string) (m *forestallpb.EnvironmentMove, err error) {
+func awaitMove(ctx context.Context, env *cli.Env, c *client.Client, environment, id string) (m *forestallpb.EnvironmentMove, err error) {
 	printed := map[string]string{}
-	err = env.Poll(ctx, env.WaitLimit, progressEvery, "the move of environment "+environment+" has not finished", func(ctx context.Context) (progress, error) {
+	err = env.Poll(ctx, env.WaitLimit, cli.ProgressInterval, "the move of environment "+environment+" has not finished", func(ctx context.Context) (cli.Progress, error) {
 		r, err := c.Moves().GetEnvironmentMove(ctx, &forestallpb.GetEnvironmentMoveRequest{Environment: environment, Id: id})
 		if err != nil {
-			return progress{}, err
+			return cli.Progress{}, err
 		}
 		if m, id = r.GetMove(), r.GetMove().GetId(); !moveRuns(m) {
-			return progress{}, nil
+			return cli.Progress{}, nil
 		}
 		waiting := ""
 		for _, g := range m.GetGroups() {
@@ -120,9 +121,9 @@ func awaitMove(ctx context.Context, env *app, c *client.Client, environment, id 
 				waiting = cmp.Or(waiting, "; "+line)
 			}
 		}
-		return progress{Waiting: moveCounts(m) + waiting, Timed: waiting != ""}, nil
+		return cli.Progress{Waiting: moveCounts(m) + waiting, Timed: waiting != ""}, nil
 	})
-	if running, ok := errors.AsType[runningError](err); ok {
+	if running, ok := errors.AsType[cli.RunningError](err); ok {
 		running.WatchCommand, running.CancelCommand = "forestall environment report "+environment+" --watch", "forestall environment cancel "+environment
 		return m, running
 	}
@@ -140,7 +141,7 @@ func moveError(m *forestallpb.EnvironmentMove) error {
 	case m.GetState() == "cancelled":
 		return fmt.Errorf("the %s of environment %s was cancelled", m.GetKind(), m.GetEnvironment())
 	case len(blocked) > 0 && !moveRuns(m):
-		return withHint(fmt.Errorf("%w: %d of %s cannot move", forestall.ErrRefused, len(blocked), format.Count(len(m.GetGroups()), "group")), "remove the causes above, then repeat the command")
+		return cli.WithHint(fmt.Errorf("%w: %d of %s cannot move", forestall.ErrRefused, len(blocked), format.Count(len(m.GetGroups()), "group")), "remove the causes above, then repeat the command")
 	case len(m.GetWarnings()) > 0:
 		return errors.New(strings.Join(m.GetWarnings(), "; "))
 	}
@@ -159,7 +160,7 @@ func moveCounts(m *forestallpb.EnvironmentMove) string {
 	return done + format.If(count["blocked"] > 0, fmt.Sprintf(", %d blocked", count["blocked"]))
 }
 
-func showMove(env *app, m *forestallpb.EnvironmentMove) error {
+func showMove(env *cli.Env, m *forestallpb.EnvironmentMove) error {
 	return env.Show(m, func(w io.Writer) { drawMove(w, m) })
 }
 
@@ -189,7 +190,7 @@ func drawMove(w io.Writer, m *forestallpb.EnvironmentMove) {
 	format.Table(w, header, rows)
 }
 
-func environmentReportCommand(env *app) *cobra.Command {
+func environmentReportCommand(env *cli.Env) *cobra.Command {
 	var watch bool
 	c := &cobra.Command{
 		Use: "report ENVIRONMENT [ID]", Short: "Show the progress or the report of an environment's failover or failback", Args: cobra.RangeArgs(1, 2),
@@ -218,7 +219,7 @@ func environmentReportCommand(env *app) *cobra.Command {
 	return c
 }
 
-func environmentMoveListCommand(env *app) *cobra.Command {
+func environmentMoveListCommand(env *cli.Env) *cobra.Command {
 	c := &cobra.Command{Use: "moves [ENVIRONMENT]", Short: "List the stored failovers and failbacks of environments", Args: cobra.MaximumNArgs(1), Example: "  forestall environment moves"}
 	env.AddConsistencyFlag(c)
 	c.RunE = func(cmd *cobra.Command, args []string) error {
@@ -243,7 +244,7 @@ func drawMoves(w io.Writer, moves []*forestallpb.EnvironmentMove) {
 
 // drawCurrentMoves adds the running moves and the evacuated environments to a status. It omits
 // them if they cannot be read, as from an older server.
-func drawCurrentMoves(ctx context.Context, env *app, w io.Writer, c *client.Client) {
+func drawCurrentMoves(ctx context.Context, env *cli.Env, w io.Writer, c *client.Client) {
 	r, _ := c.Moves().ListEnvironmentMoves(ctx, &forestallpb.ListEnvironmentMovesRequest{Consistency: env.Consistency})
 	if current := slices.DeleteFunc(r.GetMoves(), func(m *forestallpb.EnvironmentMove) bool { return !moveRuns(m) && !m.GetEvacuated() }); len(current) > 0 {
 		fmt.Fprintln(w, "\nenvironment moves")
@@ -251,7 +252,7 @@ func drawCurrentMoves(ctx context.Context, env *app, w io.Writer, c *client.Clie
 	}
 }
 
-func environmentCancelCommand(env *app) *cobra.Command {
+func environmentCancelCommand(env *cli.Env) *cobra.Command {
 	r := &forestallpb.CancelEnvironmentMoveRequest{}
 	c := &cobra.Command{
 		Use: "cancel ENVIRONMENT", Short: "Stop an environment's failover or failback", Args: cobra.ExactArgs(1), Example: "  forestall environment cancel east",

@@ -16,6 +16,7 @@ import (
 	"github.com/forestall/forestall/api/client"
 	"github.com/forestall/forestall/api/convert"
 	pb "github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/cmd/forestall/internal/cli"
 )
 
 // moveScript answers the calls about environment moves with the given states in turn, and records the requests.
@@ -40,7 +41,7 @@ func (s *moveScript) respond(_ context.Context, _ string, req, resp any, _ *grpc
 
 func (s *moveScript) run(ctx context.Context, answer, line string) result {
 	var out, errs bytes.Buffer
-	code := run(ctx, System{
+	code := run(ctx, cli.System{
 		In: strings.NewReader(answer), Out: &out, Err: &errs, Getenv: func(string) string { return "" }, Interactive: answer != "",
 		Dial: func(client.Context, func(string, error)) (*client.Client, error) {
 			return client.Dial(client.Config{Addresses: []string{"unused"}, TLS: &tls.Config{MinVersion: tls.VersionTLS13}, Options: []grpc.DialOption{grpc.WithChainUnaryInterceptor(s.respond)}})
@@ -67,16 +68,16 @@ func TestEnvironmentMoveCommands(t *testing.T) {
 		code, calls  int
 		output       []string
 	}{
-		"report":      {"failover east -y", "", states{move("running", pending), move("running", moving), move("succeeded", moved)}, exitOK, 3, []string{"db: moving: step drain", "1 of 1 moved", "4.2s", "at least 2MiB"}},
-		"blocked":     {"failover east -y", "", states{move("running"), move("incomplete", moved, blocked)}, exitRefused, 2, []string{"1m, still down", "--powered-off", "1 of 2 groups cannot move"}},
-		"dry run":     {"failback east --dry-run", "", states{move("planned", pending, blocked)}, exitRefused, 1, []string{"nothing was started", "1 of 2 can move"}},
-		"declined":    {"failover east", "n\n", states{move("planned", pending)}, exitFailed, 1, []string{"switch over from db-1 to db-2", "not confirmed"}},
-		"no terminal": {"failover east", "", nil, exitUsage, 0, []string{"--yes"}},
-		"detached":    {"failover east -y --detach", "", states{move("running", pending, blocked)}, exitOK, 1, []string{"running"}},
-		"local only":  {"failover east -y", "", states{move("running"), partial}, exitFailed, 2, []string{"cross-site groups are not included"}},
-		"timeout":     {"report east --watch --timeout 30ms", "", states{move("running", moving)}, exitRunning, 1, []string{"to cancel: forestall environment cancel east"}},
-		"json":        {"report east -o json", "", states{move("incomplete", moved)}, exitOK, 1, []string{`"downtime": "4.200s"`, `"data_loss": "lost"`}},
-		"cancel":      {"cancel east", "", states{move("cancelling"), move("cancelling", moving), move("cancelled")}, exitOK, 3, []string{"cancelled"}},
+		"report":      {"failover east -y", "", states{move("running", pending), move("running", moving), move("succeeded", moved)}, cli.ExitOK, 3, []string{"db: moving: step drain", "1 of 1 moved", "4.2s", "at least 2MiB"}},
+		"blocked":     {"failover east -y", "", states{move("running"), move("incomplete", moved, blocked)}, cli.ExitRefused, 2, []string{"1m, still down", "--powered-off", "1 of 2 groups cannot move"}},
+		"dry run":     {"failback east --dry-run", "", states{move("planned", pending, blocked)}, cli.ExitRefused, 1, []string{"nothing was started", "1 of 2 can move"}},
+		"declined":    {"failover east", "n\n", states{move("planned", pending)}, cli.ExitFailed, 1, []string{"switch over from db-1 to db-2", "not confirmed"}},
+		"no terminal": {"failover east", "", nil, cli.ExitUsage, 0, []string{"--yes"}},
+		"detached":    {"failover east -y --detach", "", states{move("running", pending, blocked)}, cli.ExitOK, 1, []string{"running"}},
+		"local only":  {"failover east -y", "", states{move("running"), partial}, cli.ExitFailed, 2, []string{"cross-site groups are not included"}},
+		"timeout":     {"report east --watch --timeout 30ms", "", states{move("running", moving)}, cli.ExitRunning, 1, []string{"to cancel: forestall environment cancel east"}},
+		"json":        {"report east -o json", "", states{move("incomplete", moved)}, cli.ExitOK, 1, []string{`"downtime": "4.200s"`, `"data_loss": "lost"`}},
+		"cancel":      {"cancel east", "", states{move("cancelling"), move("cancelling", moving), move("cancelled")}, cli.ExitOK, 3, []string{"cancelled"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -14,11 +14,12 @@ import (
 	"github.com/forestall/forestall/api/client"
 	"github.com/forestall/forestall/api/convert"
 	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/cmd/forestall/internal/cli"
 	"github.com/forestall/forestall/cmd/forestall/internal/format"
 	"github.com/forestall/forestall/internal/spec/conf"
 )
 
-func explainCommand(env *app) *cobra.Command {
+func explainCommand(env *cli.Env) *cobra.Command {
 	c := &cobra.Command{
 		Use: "explain GROUP|DECISION", Short: "Explain why Forestall is acting on a group, or why it is not", Example: "  forestall explain shop\n  forestall explain shop --verbose", Args: cobra.ExactArgs(1),
 		Long: "For a group, the first line is the most important fact now: a running operation, what blocks a recovery, or why\nthe group is unprotected. The planner's decision follows, with each guard's value, requirement and remedy.\nThe command also replays the decision from its stored inputs to verify that it is reproducible.\n\n" +
@@ -310,7 +311,7 @@ func stale(s *forestallpb.FailureScore) string {
 	return "STALE for " + format.Duration(s.GetAge().AsDuration().Truncate(time.Second))
 }
 
-func planCommand(env *app) *cobra.Command {
+func planCommand(env *cli.Env) *cobra.Command {
 	var file string
 	c := &cobra.Command{
 		Use: "plan [GROUP]", Short: "Show what the planner would do now, optionally with a modified spec", Example: "  forestall plan shop -f shop-new.yaml", Args: cobra.MaximumNArgs(1),
@@ -337,13 +338,13 @@ changes the cluster:
 			}
 			spec, err := conf.DecodeGroup(file, data)
 			if err != nil {
-				return usagef("%s:\n%w", file, err)
+				return cli.Usagef("%s:\n%w", file, err)
 			}
 			if r.Spec, err = convert.Message(spec, &forestallpb.GroupSpec{}); err != nil {
 				return err
 			}
 			if r.GetGroup() != "" && r.GetGroup() != string(spec.ID) {
-				return usagef("plan %s: %s defines group %s; name that group or omit the argument", r.GetGroup(), file, spec.ID)
+				return cli.Usagef("plan %s: %s defines group %s; name that group or omit the argument", r.GetGroup(), file, spec.ID)
 			}
 			r.Group = string(spec.ID)
 		}

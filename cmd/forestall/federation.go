@@ -14,6 +14,7 @@ import (
 
 	"github.com/forestall/forestall/api/client"
 	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/cmd/forestall/internal/cli"
 	"github.com/forestall/forestall/cmd/forestall/internal/format"
 )
 
@@ -22,14 +23,14 @@ const (
 	roleNames = "none, viewer, operator, approver or admin"
 )
 
-func federationCommand(env *app) *cobra.Command {
-	return noun("federation", "Join clusters in different datacenters, and show their status",
+func federationCommand(env *cli.Env) *cobra.Command {
+	return cli.Parent("federation", "Join clusters in different datacenters, and show their status",
 		"  forestall federation token west --share main\n  forestall federation join TOKEN --servers 10.0.1.1:7501 --share main\n  forestall federation status",
 		federationStatusCommand(env), federationTokenCommand(env), federationJoinCommand(env), federationGrantCommand(env), federationLeaveCommand(env), federationRecoverCommand(env))
 }
 
 // federate makes one call to the Federation service, and prints its response or the text.
-func federate(env *app, cmd *cobra.Command, call func(context.Context, forestallpb.FederationClient) (proto.Message, string, error)) error {
+func federate(env *cli.Env, cmd *cobra.Command, call func(context.Context, forestallpb.FederationClient) (proto.Message, string, error)) error {
 	return env.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
 		r, text, err := call(ctx, c.Federation())
 		if err != nil {
@@ -39,7 +40,7 @@ func federate(env *app, cmd *cobra.Command, call func(context.Context, forestall
 	})
 }
 
-func federationStatusCommand(env *app) *cobra.Command {
+func federationStatusCommand(env *cli.Env) *cobra.Command {
 	c := &cobra.Command{Use: "status", Short: "Show the datacenters, and the owner and RPO of each cross-site group", Example: "  forestall federation status"}
 	c.RunE = func(cmd *cobra.Command, _ []string) error {
 		return federate(env, cmd, func(ctx context.Context, f forestallpb.FederationClient) (proto.Message, string, error) {
@@ -84,7 +85,7 @@ func drawFederation(r *forestallpb.GetFederationResponse) string {
 	return w.String()
 }
 
-func federationTokenCommand(env *app) *cobra.Command {
+func federationTokenCommand(env *cli.Env) *cobra.Command {
 	var r forestallpb.CreateFederationTokenRequest
 	c := &cobra.Command{
 		Use: "token NAME", Short: "Create a single-use token for the named cluster or witness", Args: cobra.ExactArgs(1),
@@ -106,7 +107,7 @@ func federationTokenCommand(env *app) *cobra.Command {
 	return c
 }
 
-func federationJoinCommand(env *app) *cobra.Command {
+func federationJoinCommand(env *cli.Env) *cobra.Command {
 	var r forestallpb.JoinFederationRequest
 	c := &cobra.Command{
 		Use: "join SECRET", Short: "Join the federation that issued a token", Args: cobra.ExactArgs(1),
@@ -125,7 +126,7 @@ func federationJoinCommand(env *app) *cobra.Command {
 	return c
 }
 
-func federationGrantCommand(env *app) *cobra.Command {
+func federationGrantCommand(env *cli.Env) *cobra.Command {
 	var r forestallpb.GrantFederationRequest
 	c := &cobra.Command{
 		Use: "grant [DATACENTER]", Short: "Change what other datacenters may do in this one", Args: cobra.MaximumNArgs(1),
@@ -136,7 +137,7 @@ func federationGrantCommand(env *app) *cobra.Command {
 	c.Flags().StringSliceVar(&r.Unshare, "unshare", nil, "`ENVIRONMENT` to stop sharing; repeatable")
 	c.RunE = func(cmd *cobra.Command, args []string) error {
 		if r.Datacenter = strings.Join(args, ""); r.Access == "" && len(r.Share)+len(r.Unshare) == 0 {
-			return usagef("give --access, --share or --unshare")
+			return cli.Usagef("give --access, --share or --unshare")
 		}
 		return federate(env, cmd, func(ctx context.Context, f forestallpb.FederationClient) (proto.Message, string, error) {
 			out, err := f.GrantFederation(ctx, &r)
@@ -146,7 +147,7 @@ func federationGrantCommand(env *app) *cobra.Command {
 	return c
 }
 
-func federationLeaveCommand(env *app) *cobra.Command {
+func federationLeaveCommand(env *cli.Env) *cobra.Command {
 	var r forestallpb.LeaveFederationRequest
 	c := &cobra.Command{
 		Use: "leave [DATACENTER]", Short: "Remove this datacenter, or the named one, from the federation", Args: cobra.MaximumNArgs(1),
@@ -167,7 +168,7 @@ func federationLeaveCommand(env *app) *cobra.Command {
 	return c
 }
 
-func federationRecoverCommand(env *app) *cobra.Command {
+func federationRecoverCommand(env *cli.Env) *cobra.Command {
 	var r forestallpb.RecoverFederationRequest
 	c := &cobra.Command{
 		Use: "recover", Short: "Continue without a lost datacenter, or rebuild a lost federation log",
@@ -177,7 +178,7 @@ func federationRecoverCommand(env *app) *cobra.Command {
 	c.Flags().StringVar(&r.Reason, "reason", "", "reason for the event log (required)")
 	c.RunE = func(cmd *cobra.Command, _ []string) error {
 		if r.Lost == "" || r.Reason == "" {
-			return usagef("--lost and --reason are required")
+			return cli.Usagef("--lost and --reason are required")
 		}
 		action := "declare that all of " + r.Lost + " is powered off (a false confirmation can cause split brain)"
 		done := "the federation log continues here; for each group that was active in " + r.Lost + ", run: forestall group failover GROUP --powered-off datacenter:" + r.Lost

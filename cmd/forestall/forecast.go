@@ -14,6 +14,7 @@ import (
 
 	"github.com/forestall/forestall/api/client"
 	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/cmd/forestall/internal/cli"
 	"github.com/forestall/forestall/cmd/forestall/internal/format"
 	"github.com/forestall/forestall/internal/series/outlook"
 )
@@ -25,7 +26,7 @@ const (
 	sparkWidth   = 24
 )
 
-func forecastCommand(env *app) *cobra.Command {
+func forecastCommand(env *cli.Env) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "forecast [GROUP]", Short: "Show what will run out, when, and what Forestall plans to do", Args: cobra.MaximumNArgs(1),
 		Long: "List the disks, memory and other series that are forecast to reach their limit or are nearly full, with the plan for each.\n" +

@@ -18,13 +18,14 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/client"
 	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/cmd/forestall/internal/cli"
 	"github.com/forestall/forestall/cmd/forestall/internal/format"
 	"github.com/forestall/forestall/internal/spec/specdiff"
 )
 
-func groupCommand(env *app) *cobra.Command {
-	return noun("group", "Configure, inspect and move availability groups", "  forestall group list",
-		groupListCommand(env), groupDescribeCommand(env), groupHistoryCommand(env), groupApplyCommand(env), groupDeleteCommand(env), groupReleaseCommand(env), groupAcceptCommand(env), olderForm(explainCommand(env), "explain"),
+func groupCommand(env *cli.Env) *cobra.Command {
+	return cli.Parent("group", "Configure, inspect and move availability groups", "  forestall group list",
+		groupListCommand(env), groupDescribeCommand(env), groupHistoryCommand(env), groupApplyCommand(env), groupDeleteCommand(env), groupReleaseCommand(env), groupAcceptCommand(env), cli.OlderForm(explainCommand(env), "explain"),
 		startCommand(env, "switchover", "Move a working group to a standby without data loss", "--to shop-west-1", true),
 		startCommand(env, "failover", "Fence the active instance and promote a standby", "--to shop-west-1", true),
 		startCommand(env, "failback", "Move a group back to its home environment", "", true),
@@ -33,7 +34,7 @@ func groupCommand(env *app) *cobra.Command {
 		groupMigrateCommand(env),
 		groupRemedyCommand(env),
 		redirectCommand(env),
-		noun("standby", "Add or remove standbys manually", "  forestall group standby add shop --environment west",
+		cli.Parent("standby", "Add or remove standbys manually", "  forestall group standby add shop --environment west",
 			startCommand(env, "add", "Provision an additional standby", "--environment west", false),
 			standbyRemoveCommand(env)),
 	)
@@ -53,17 +54,17 @@ func asks(kind, group string) string {
 }
 
 // standbyRemoveCommand takes the standby as an argument too: it is what is removed.
-func standbyRemoveCommand(env *app) *cobra.Command {
+func standbyRemoveCommand(env *cli.Env) *cobra.Command {
 	c := startCommand(env, "remove", "Stop a standby and remove it", "shop-west-1", true)
 	c.Use, c.Args = "remove GROUP [RESOURCE]", cobra.RangeArgs(1, 2)
 	start := c.RunE
 	c.RunE = func(cmd *cobra.Command, args []string) error {
 		if len(args) == 2 {
 			if cmd.Flag("from").Changed || cmd.Flag("to").Changed {
-				return usagef("name the standby once: as an argument or with --from")
+				return cli.Usagef("name the standby once: as an argument or with --from")
 			}
 			if err := cmd.Flags().Set("from", args[1]); err != nil {
-				return asUsage(err)
+				return cli.Usage(err)
 			}
 		}
 		return start(cmd, args)
@@ -71,7 +72,7 @@ func standbyRemoveCommand(env *app) *cobra.Command {
 	return c
 }
 
-func groupListCommand(env *app) *cobra.Command {
+func groupListCommand(env *cli.Env) *cobra.Command {
 	var watch bool
 	c := &cobra.Command{Use: "list", Short: "List groups with their state, protection and highest Failure Score", Example: "  forestall group list --watch"}
 	c.Flags().BoolVarP(&watch, "watch", "w", false, "keep running and refresh on every change")
@@ -193,7 +194,7 @@ func scoreOf(g *forestallpb.Group, resource string) *forestallpb.FailureScore {
 	return nil
 }
 
-func groupDescribeCommand(env *app) *cobra.Command {
+func groupDescribeCommand(env *cli.Env) *cobra.Command {
 	var watch bool
 	c := &cobra.Command{Use: "describe GROUP", Short: "Show a group's protection, resources, replication, pending changes and route", Example: "  forestall group describe shop --watch", Args: cobra.ExactArgs(1)}
 	c.Flags().BoolVarP(&watch, "watch", "w", false, "keep running and refresh on every change")
@@ -354,7 +355,7 @@ func (o *order) AddCommonFlags(c *cobra.Command) {
 	f.BoolVar(&o.Detach, "detach", false, "return without waiting for completion")
 }
 
-func startCommand(env *app, verb, short, example string, disturbs bool) *cobra.Command {
+func startCommand(env *cli.Env, verb, short, example string, disturbs bool) *cobra.Command {
 	var o order
 	c := &cobra.Command{Use: verb + " GROUP", Short: short, Args: cobra.ExactArgs(1)}
 	noun := "group "
@@ -376,7 +377,7 @@ func startCommand(env *app, verb, short, example string, disturbs bool) *cobra.C
 	return c
 }
 
-func redirectCommand(env *app) *cobra.Command {
+func redirectCommand(env *cli.Env) *cobra.Command {
 	var o order
 	c := &cobra.Command{
 		Use: "redirect GROUP RESOURCE=PERCENT...", Short: "Set a route's traffic weights manually", Example: "  forestall group redirect shop shop-east-1=75 shop-west-1=25",
@@ -389,7 +390,7 @@ func redirectCommand(env *app) *cobra.Command {
 			id, value, _ := strings.Cut(arg, "=")
 			n, err := strconv.ParseInt(strings.TrimSuffix(value, "%"), 10, 32)
 			if err != nil || id == "" {
-				return usagef("%q: use RESOURCE=PERCENT, such as shop-east-1=75", arg)
+				return cli.Usagef("%q: use RESOURCE=PERCENT, such as shop-east-1=75", arg)
 			}
 			weights[id] = int32(n)
 		}
@@ -399,7 +400,7 @@ func redirectCommand(env *app) *cobra.Command {
 }
 
 // begin starts an operation and stays with it to its end.
-func begin(ctx context.Context, env *app, o order, disturbs bool, r *forestallpb.StartOperationRequest) error {
+func begin(ctx context.Context, env *cli.Env, o order, disturbs bool, r *forestallpb.StartOperationRequest) error {
 	r.Source, r.Destination, r.Environment, r.Reason, r.ValidateOnly, r.RequestId = o.From, o.To, o.Environment, o.Reason, o.DryRun, rand.Text()
 	r.AcceptDataLoss, r.PoweredOff = o.AcceptDataLoss, o.PoweredOff
 	if r.GetKind() == string(forestall.Migrate) {
@@ -427,7 +428,7 @@ func begin(ctx context.Context, env *app, o order, disturbs bool, r *forestallpb
 		return err
 	})
 	if errors.Is(err, forestall.ErrRefused) {
-		return withHint(err, o.dryRunCommand(r)+" shows every guard and how to unblock it")
+		return cli.WithHint(err, o.dryRunCommand(r)+" shows every guard and how to unblock it")
 	}
 	if err != nil {
 		return err
@@ -441,7 +442,7 @@ func begin(ctx context.Context, env *app, o order, disturbs bool, r *forestallpb
 		}); err != nil || answer.GetRefusal() == "" {
 			return err
 		}
-		return vetoed(answer.GetRefusal())
+		return cli.WouldBeRefused(answer.GetRefusal())
 	}
 	if o.Detach || answer.GetOperation().GetState() == "awaiting_approval" {
 		return env.Show(answer, func(w io.Writer) { drawOperation(w, answer.GetOperation()) })
@@ -455,7 +456,7 @@ func begin(ctx context.Context, env *app, o order, disturbs bool, r *forestallpb
 
 // tellUnit says who follows a group that has moved. What cannot be read is left
 // out: the order itself was carried out.
-func tellUnit(ctx context.Context, env *app, c *client.Client, group string) {
+func tellUnit(ctx context.Context, env *cli.Env, c *client.Client, group string) {
 	_ = env.WithTimeout(ctx, func(ctx context.Context) error {
 		r, err := c.GetGroup(ctx, &forestallpb.GetGroupRequest{Id: group})
 		if m := r.GetGroup().GetUnitMove(); m != nil {
@@ -467,7 +468,7 @@ func tellUnit(ctx context.Context, env *app, c *client.Client, group string) {
 
 // weigh tells a person, before they are asked, which guards their order would
 // override; one that would be refused needs no question.
-func weigh(ctx context.Context, env *app, c *client.Client, o order, r *forestallpb.StartOperationRequest) error {
+func weigh(ctx context.Context, env *cli.Env, c *client.Client, o order, r *forestallpb.StartOperationRequest) error {
 	if !env.Interactive {
 		return nil
 	}
@@ -481,7 +482,7 @@ func weigh(ctx context.Context, env *app, c *client.Client, o order, r *forestal
 		return err
 	}
 	if answer.GetRefusal() != "" {
-		return withHint(vetoed(answer.GetRefusal()), o.dryRunCommand(r)+" shows every guard and how to unblock it")
+		return cli.WithHint(cli.WouldBeRefused(answer.GetRefusal()), o.dryRunCommand(r)+" shows every guard and how to unblock it")
 	}
 	if op := answer.GetOperation(); r.GetUndo() {
 		fmt.Fprintf(env.Err, "%s rolls back to %s, release %s\n", op.GetGroup(), op.GetDestination(), op.GetRollout().GetArtifact())
@@ -512,11 +513,4 @@ func (o order) dryRunCommand(r *forestallpb.StartOperationRequest) string {
 		}
 	}
 	return line + format.If(r.GetRollout().GetBaseline(), " --baseline") + format.If(o.Alone, " --alone") + format.If(o.AcceptDataLoss, " --accept-data-loss") + " --dry-run"
-}
-
-// WithTimeout runs fn with the deadline of one call.
-func (env *app) WithTimeout(ctx context.Context, fn func(context.Context) error) error {
-	ctx, cancel := context.WithTimeout(ctx, env.Timeout)
-	defer cancel()
-	return fn(ctx)
 }

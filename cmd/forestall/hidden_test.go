@@ -21,6 +21,7 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/client"
 	pb "github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/cmd/forestall/internal/cli"
 )
 
 // responses maps API method names to fixed responses, for states that fakeapi cannot produce.
@@ -37,7 +38,7 @@ func (all responses) run(ctx context.Context, line string) result {
 		return nil
 	}
 	var out, errs strings.Builder
-	code := run(ctx, System{
+	code := run(ctx, cli.System{
 		In: strings.NewReader(""), Out: &out, Err: &errs, Getenv: func(string) string { return "" },
 		Dial: func(client.Context, func(string, error)) (*client.Client, error) {
 			return client.Dial(client.Config{Addresses: []string{"unused"}, TLS: &tls.Config{MinVersion: tls.VersionTLS13}, Options: []grpc.DialOption{grpc.WithChainUnaryInterceptor(respond)}})
@@ -72,7 +73,7 @@ func TestOlderFormsBehaveLikeDocumentedForms(t *testing.T) {
 		for _, output := range []string{"table", "json"} {
 			synctest.Test(t, func(t *testing.T) {
 				execute := func(form string) result {
-					r := cli(t.Context(), troubled(t), admin, "", false, strings.Fields(form+" "+c.args+" -o "+output)...)
+					r := runCLI(t.Context(), troubled(t), admin, "", false, strings.Fields(form+" "+c.args+" -o "+output)...)
 					r.err = strings.ReplaceAll(r.err, "forestall "+form, "forestall COMMAND")
 					return r
 				}
@@ -89,7 +90,7 @@ func TestAutomationStatusIncludesOlderLists(t *testing.T) {
 		s := troubled(t)
 		entries := func(args ...string) map[string]int {
 			var got struct{ Holds, Storms []json.RawMessage }
-			r := cli(t.Context(), s, admin, "", false, append(args, "-o", "json")...)
+			r := runCLI(t.Context(), s, admin, "", false, append(args, "-o", "json")...)
 			if err := json.Unmarshal([]byte(r.out), &got); err != nil || r.code != 0 || r.err != "" || got.Holds == nil || got.Storms == nil {
 				t.Fatalf("%v: %v: %+v", args, err, r)
 			}
@@ -128,9 +129,9 @@ func TestFederationStatusIncludesDatacenterList(t *testing.T) {
 }
 
 func TestDocumentedFormsHaveFlagsOfOlderForms(t *testing.T) {
-	root := rootCommand(&app{})
+	root := rootCommand(&cli.Env{})
 	for _, older := range allCommands(root) {
-		path := documentedPath(older)
+		path := cli.DocumentedPath(older)
 		if path == older.CommandPath() {
 			continue
 		}
@@ -147,7 +148,7 @@ func TestDocumentedFormsHaveFlagsOfOlderForms(t *testing.T) {
 }
 
 func TestHelpNamesOnlyDocumentedForms(t *testing.T) {
-	all := allCommands(rootCommand(&app{}))
+	all := allCommands(rootCommand(&cli.Env{}))
 	for _, c := range all {
 		if c.Hidden || c.IsAdditionalHelpTopicCommand() {
 			continue
@@ -162,11 +163,11 @@ func TestHelpNamesOnlyDocumentedForms(t *testing.T) {
 }
 
 func TestResearchToolsStillRun(t *testing.T) {
-	if r := cli(t.Context(), nil, "", "", false, "backtest", "signals", "--data", hosts(t)); r.code != 0 || r.err != "" || !strings.HasPrefix(r.out, "set,series,timestamp,failed,") {
+	if r := runCLI(t.Context(), nil, "", "", false, "backtest", "signals", "--data", hosts(t)); r.code != 0 || r.err != "" || !strings.HasPrefix(r.out, "set,series,timestamp,failed,") {
 		t.Errorf("exit %d: %.100s%s", r.code, r.out, r.err)
 	}
 	for _, tool := range []string{"ablation", "shadow"} {
-		cli(t.Context(), nil, "", "", false, "backtest", tool).expect(t, 2, "forestall backtest "+tool+": --data")
+		runCLI(t.Context(), nil, "", "", false, "backtest", tool).expect(t, 2, "forestall backtest "+tool+": --data")
 	}
 }
 

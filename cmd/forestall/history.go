@@ -13,10 +13,11 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/client"
 	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/cmd/forestall/internal/cli"
 	"github.com/forestall/forestall/cmd/forestall/internal/format"
 )
 
-func groupHistoryCommand(env *app) *cobra.Command {
+func groupHistoryCommand(env *cli.Env) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "history GROUP", Short: "Summarize recent Failure Scores and metrics; -o json has every point", Args: cobra.ExactArgs(1),
 		Example: "  forestall group history shop --since 24h",

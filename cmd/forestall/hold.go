@@ -17,10 +17,11 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/client"
 	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/cmd/forestall/internal/cli"
 	"github.com/forestall/forestall/cmd/forestall/internal/format"
 )
 
-func automationCommand(env *app) *cobra.Command {
+func automationCommand(env *cli.Env) *cobra.Command {
 	status := &cobra.Command{
 		Use: "status", Short: "List every pause, maintenance, kill switch and storm mode in effect", Example: "  forestall automation status",
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -34,7 +35,7 @@ func automationCommand(env *app) *cobra.Command {
 		},
 	}
 	env.AddConsistencyFlag(status)
-	c := noun("automation", "Show where automation is suspended, by whom and why", "  forestall automation status", status)
+	c := cli.Parent("automation", "Show where automation is suspended, by whom and why", "  forestall automation status", status)
 	c.Long = `Four modes restrict automation. Manual operations work in all of them.
 
   pause        starts no automatic operation, including failover
@@ -58,37 +59,31 @@ func drawAutomation(w io.Writer, r *forestallpb.ListHoldsResponse) {
 	}
 }
 
-func maintenanceCommand(env *app) *cobra.Command {
-	return noun("maintenance", "Suspend automation and failure detection for planned work", "  forestall maintenance on node node-3 --for 2h --reason 'new disk' --drain",
+func maintenanceCommand(env *cli.Env) *cobra.Command {
+	return cli.Parent("maintenance", "Suspend automation and failure detection for planned work", "  forestall maintenance on node node-3 --for 2h --reason 'new disk' --drain",
 		setHoldCommand(env, "maintenance", "on", "maintenance", false), liftHoldCommand(env, "maintenance", "off", "maintenance"),
-		olderForm(setHoldCommand(env, "maintenance", "start", "maintenance", false), "maintenance on"),
-		olderForm(liftHoldCommand(env, "maintenance", "stop", "maintenance"), "maintenance off"),
+		cli.OlderForm(setHoldCommand(env, "maintenance", "start", "maintenance", false), "maintenance on"),
+		cli.OlderForm(liftHoldCommand(env, "maintenance", "stop", "maintenance"), "maintenance off"),
 		holdListCommand(env, "maintenance", "maintenance"))
 }
 
-func pauseCommand(env *app) *cobra.Command {
-	return noun("pause", "Pause automatic operations", "  forestall pause on group shop --reason 'release'",
+func pauseCommand(env *cli.Env) *cobra.Command {
+	return cli.Parent("pause", "Pause automatic operations", "  forestall pause on group shop --reason 'release'",
 		setHoldCommand(env, "pause", "on", "pause", false), liftHoldCommand(env, "pause", "off", "pause"), holdListCommand(env, "pause", "pause"))
 }
 
-func killSwitchCommand(env *app) *cobra.Command {
-	return noun("kill-switch", "Stop automation and roll back running automatic operations", "  forestall kill-switch on fleet --reason 'unexpected switchovers'",
+func killSwitchCommand(env *cli.Env) *cobra.Command {
+	return cli.Parent("kill-switch", "Stop automation and roll back running automatic operations", "  forestall kill-switch on fleet --reason 'unexpected switchovers'",
 		setHoldCommand(env, "kill-switch", "on", "kill", true), liftHoldCommand(env, "kill-switch", "off", "kill"), holdListCommand(env, "kill-switch", "kill"))
 }
-
-// scopes are the parts of the fleet that a hold may be about.
-var scopes = []string{"fleet", "environment", "node", "group", "resource"}
-
-// scoped is the usage of a verb that is about one of them.
-const scoped = " SCOPE [NAME]"
 
 // scope reads the arguments SCOPE and NAME.
 func scope(_ *cobra.Command, args []string) error {
 	switch {
-	case len(args) == 0 || !slices.Contains(scopes, args[0]):
-		return usagef("specify a scope: fleet, or one of environment, node, group and resource followed by a name")
+	case len(args) == 0 || !slices.Contains(cli.Scopes, args[0]):
+		return cli.Usagef("specify a scope: fleet, or one of environment, node, group and resource followed by a name")
 	case (args[0] == "fleet") != (len(args) == 1) || len(args) > 2:
-		return usagef("%s: this scope takes %s", strings.Join(args, " "), map[bool]string{true: "no name", false: "one name"}[args[0] == "fleet"])
+		return cli.Usagef("%s: this scope takes %s", strings.Join(args, " "), map[bool]string{true: "no name", false: "one name"}[args[0] == "fleet"])
 	}
 	return nil
 }
@@ -103,11 +98,11 @@ var does = map[string]string{
 	"kill":        "Within the scope, Forestall starts no automatic operation and rolls back running ones where possible. Manual\noperations continue; stop them with forestall operation cancel. Services and routes keep running.",
 }
 
-func setHoldCommand(env *app, noun, verb, mode string, disturbs bool) *cobra.Command {
+func setHoldCommand(env *cli.Env, noun, verb, mode string, disturbs bool) *cobra.Command {
 	var reason string
 	var lasts time.Duration
 	var dry, drain bool
-	c := &cobra.Command{Use: verb + scoped, Short: "Enable this mode for the fleet, an environment, a node, a group or a resource", Long: does[mode], Example: "  forestall " + noun + " " + verb + " group shop --reason 'release' --for 1h", Args: scope}
+	c := &cobra.Command{Use: verb + cli.ScopeUsage, Short: "Enable this mode for the fleet, an environment, a node, a group or a resource", Long: does[mode], Example: "  forestall " + noun + " " + verb + " group shop --reason 'release' --for 1h", Args: scope}
 	c.Flags().StringVar(&reason, "reason", "", "reason, shown to other operators (required)")
 	c.Flags().DurationVar(&lasts, "for", 0, "duration; default: until disabled")
 	c.Flags().BoolVar(&dry, "dry-run", false, "validate the request without changing anything")
@@ -117,7 +112,7 @@ func setHoldCommand(env *app, noun, verb, mode string, disturbs bool) *cobra.Com
 	c.RunE = func(cmd *cobra.Command, args []string) error {
 		kind, name := args[0], named(args)
 		if reason == "" {
-			return usagef("add --reason, so that other operators know why this mode is enabled")
+			return cli.Usagef("add --reason, so that other operators know why this mode is enabled")
 		}
 		c, err := env.Connect()
 		if err != nil {
@@ -179,7 +174,7 @@ func setHoldCommand(env *app, noun, verb, mode string, disturbs bool) *cobra.Com
 
 // leaves tells what a hold on the fleet or on a group does not stop: what a person began.
 // That it cannot be read is no reason to call the hold a failure.
-func leaves(ctx context.Context, env *app, c *client.Client, scope, name string) {
+func leaves(ctx context.Context, env *cli.Env, c *client.Client, scope, name string) {
 	if scope != string(forestall.ScopeFleet) && scope != string(forestall.ScopeGroup) {
 		return
 	}
@@ -203,7 +198,7 @@ func replaces(dry bool) string {
 
 // inForce is the hold that a new one would replace; nil when there is none, or
 // when that cannot be read: a look must not keep a hold from being set.
-func inForce(ctx context.Context, env *app, c *client.Client, mode, scope, name string) (old *forestallpb.Hold) {
+func inForce(ctx context.Context, env *cli.Env, c *client.Client, mode, scope, name string) (old *forestallpb.Hold) {
 	_ = env.WithTimeout(ctx, func(ctx context.Context) error {
 		r, err := c.ListHolds(ctx, &forestallpb.ListHoldsRequest{})
 		for _, h := range r.GetHolds() {
@@ -224,15 +219,15 @@ func until(h *forestallpb.Hold) string {
 	return "until " + format.Timestamp(h.GetUntil())
 }
 
-func liftHoldCommand(env *app, noun, verb, mode string) *cobra.Command {
+func liftHoldCommand(env *cli.Env, noun, verb, mode string) *cobra.Command {
 	var reason string
-	c := &cobra.Command{Use: verb + scoped, Short: "Disable this mode for a scope", Example: "  forestall " + noun + " " + verb + " group shop", Args: scope}
+	c := &cobra.Command{Use: verb + cli.ScopeUsage, Short: "Disable this mode for a scope", Example: "  forestall " + noun + " " + verb + " group shop", Args: scope}
 	c.Flags().StringVar(&reason, "reason", "manual request", "reason to record in the audit log")
 	c.RunE = func(cmd *cobra.Command, args []string) error {
 		kind, name := args[0], named(args)
 		return env.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
 			if _, err := c.LiftHold(ctx, &forestallpb.LiftHoldRequest{Mode: mode, Scope: kind, Name: name, Reason: reason, RequestId: rand.Text()}); errors.Is(err, forestall.ErrUnknown) {
-				return withHint(err, "forestall automation status")
+				return cli.WithHint(err, "forestall automation status")
 			} else if err != nil {
 				return err
 			}
@@ -244,7 +239,7 @@ func liftHoldCommand(env *app, noun, verb, mode string) *cobra.Command {
 }
 
 // holdListCommand returns the hidden list command of one mode.
-func holdListCommand(env *app, noun, mode string) *cobra.Command {
+func holdListCommand(env *cli.Env, noun, mode string) *cobra.Command {
 	c := &cobra.Command{
 		Use: "list", Short: "List the scopes in which this mode is enabled", Example: "  forestall " + noun + " list",
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -265,7 +260,7 @@ func holdListCommand(env *app, noun, mode string) *cobra.Command {
 		},
 	}
 	env.AddConsistencyFlag(c)
-	return olderForm(c, "automation status")
+	return cli.OlderForm(c, "automation status")
 }
 
 // over is what a hold is and what it is on.
@@ -285,7 +280,7 @@ func holdsOn(holds []*forestallpb.Hold, on func(scope, name string) bool) []*for
 }
 
 // currentHolds are those in force, for a table; JSON and YAML have them in status.
-func currentHolds(ctx context.Context, env *app, c *client.Client) ([]*forestallpb.Hold, error) {
+func currentHolds(ctx context.Context, env *cli.Env, c *client.Client) ([]*forestallpb.Hold, error) {
 	if env.Output != "table" {
 		return nil, nil
 	}
@@ -305,7 +300,7 @@ func drawHolds(w io.Writer, holds []*forestallpb.Hold) {
 	format.Table(w, "MODE SCOPE NAME UNTIL BY AGE REASON", rows)
 }
 
-func stormCommand(env *app) *cobra.Command {
+func stormCommand(env *cli.Env) *cobra.Command {
 	list := &cobra.Command{
 		Use: "list", Short: "List environments in storm mode", Example: "  forestall storm list",
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -332,7 +327,7 @@ func stormCommand(env *app) *cobra.Command {
 			return nil
 		})
 	}
-	return noun("storm", "End storm mode, which stops predictive moves when many resources are unhealthy", clearing.Example, olderForm(list, "automation status"), clearing)
+	return cli.Parent("storm", "End storm mode, which stops predictive moves when many resources are unhealthy", clearing.Example, cli.OlderForm(list, "automation status"), clearing)
 }
 
 func drawStorms(w io.Writer, storms []*forestallpb.Storm) {

@@ -10,10 +10,11 @@ import (
 
 	"github.com/forestall/forestall/api/client"
 	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/cmd/forestall/internal/cli"
 	"github.com/forestall/forestall/cmd/forestall/internal/format"
 )
 
-func hostCommand(env *app) *cobra.Command {
+func hostCommand(env *cli.Env) *cobra.Command {
 	list := &cobra.Command{
 		Use: "list", Short: "List the hosts that providers have created", Example: "  forestall host list",
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -31,7 +32,7 @@ func hostCommand(env *app) *cobra.Command {
 			})
 		},
 	}
-	c := noun("host", "Create and destroy machines through an environment's provider", "  forestall host list", list, hostCreateCommand(env), hostDestroyCommand(env))
+	c := cli.Parent("host", "Create and destroy machines through an environment's provider", "  forestall host list", list, hostCreateCommand(env), hostDestroyCommand(env))
 	c.Long = "A host is a machine that an environment's provider creates and bills. It is listed here from the request until it is\n" +
 		"destroyed. Once its agent has joined, it is also a node of the same name. For the health and resources of any\n" +
 		"machine, including those that you installed yourself, use forestall node."
@@ -48,7 +49,7 @@ func drawHosts(w io.Writer, hosts ...*forestallpb.ManagedHost) {
 	format.Table(w, "HOST ENVIRONMENT SIZE STATE FOR SLOTS COST/H REASON", rows)
 }
 
-func hostCreateCommand(env *app) *cobra.Command {
+func hostCreateCommand(env *cli.Env) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "create ENVIRONMENT", Short: "Request a host; it is destroyed again if it stays empty", Example: "  forestall host create west --size small", Args: cobra.ExactArgs(1),
 	}
@@ -69,7 +70,7 @@ func hostCreateCommand(env *app) *cobra.Command {
 	return cmd
 }
 
-func hostDestroyCommand(env *app) *cobra.Command {
+func hostDestroyCommand(env *cli.Env) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "destroy NAME", Short: "Destroy a host that has no resources, including its disks", Example: "  forestall host destroy west-3f9a1c07be", Args: cobra.ExactArgs(1),
 	}

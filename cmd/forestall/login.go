@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/forestall/forestall/api/client"
+	"github.com/forestall/forestall/cmd/forestall/internal/cli"
 )
 
 // access is the answer of login.
@@ -19,7 +20,7 @@ type access struct {
 	Addresses []string `json:"addresses"`
 }
 
-func loginCommand(env *app) *cobra.Command {
+func loginCommand(env *cli.Env) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "login [FILE]",
 		Short: "Log in with a token from an admin, or through single sign-on",
@@ -33,15 +34,15 @@ func loginCommand(env *app) *cobra.Command {
 	port := cmd.Flags().Uint16("callback-port", 7450, "loopback port that receives the issuer's redirect")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if *oidc == (len(args) == 1) {
-			return usagef("give either a token FILE or --oidc")
+			return cli.Usagef("give either a token FILE or --oidc")
 		}
 		path := client.ContextFile(env.Getenv)
 		if path == "" {
-			return usagef("cannot store the certificate: set HOME or XDG_CONFIG_HOME")
+			return cli.Usagef("cannot store the certificate: set HOME or XDG_CONFIG_HOME")
 		}
 		known, err := env.LoadContext()
 		if err != nil {
-			return asUsage(err)
+			return cli.Usage(err)
 		}
 		var got access
 		if *oidc {
@@ -64,10 +65,10 @@ func loginCommand(env *app) *cobra.Command {
 	return cmd
 }
 
-func loginToken(ctx context.Context, env *app, path string, known client.Context, file string) (access, error) {
+func loginToken(ctx context.Context, env *cli.Env, path string, known client.Context, file string) (access, error) {
 	token, err := env.ReadFile(file)
 	if err != nil {
-		return access{}, asUsage(err)
+		return access{}, cli.Usage(err)
 	}
 	ctx, cancel := context.WithTimeout(ctx, env.Timeout)
 	defer cancel()

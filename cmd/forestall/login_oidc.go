@@ -15,6 +15,7 @@ import (
 
 	"github.com/forestall/forestall/api/client"
 	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/cmd/forestall/internal/cli"
 	"github.com/forestall/forestall/internal/net/netlimit"
 )
 
@@ -22,14 +23,14 @@ import (
 const signInTimeout = 10 * time.Minute
 
 // loginOIDC signs in through the cluster's issuer and stores the session in the file at path.
-func loginOIDC(ctx context.Context, env *app, path string, known client.Context, port uint16) (out access, err error) {
+func loginOIDC(ctx context.Context, env *cli.Env, path string, known client.Context, port uint16) (out access, err error) {
 	cfg, err := known.Anonymous()
 	if err != nil {
-		return out, asUsage(err)
+		return out, cli.Usage(err)
 	}
 	c, err := client.Dial(cfg)
 	if err != nil {
-		return out, asUsage(err)
+		return out, cli.Usage(err)
 	}
 	defer func() { err = errors.Join(err, c.Close()) }()
 	ctx, cancel := context.WithTimeout(ctx, cmp.Or(env.WaitLimit, signInTimeout))
@@ -56,7 +57,7 @@ func loginOIDC(ctx context.Context, env *app, path string, known client.Context,
 
 // authorize waits for the issuer's redirect. It arrives on a loopback port or, if the
 // browser runs on another machine, as a line on standard input.
-func authorize(ctx context.Context, env *app, c *client.Client, port uint16) (_ *forestallpb.FinishOIDCRequest, err error) {
+func authorize(ctx context.Context, env *cli.Env, c *client.Client, port uint16) (_ *forestallpb.FinishOIDCRequest, err error) {
 	l, err := net.Listen("tcp", fmt.Sprintf("127.0.0.1:%d", port))
 	if err != nil {
 		return nil, fmt.Errorf("listen for the issuer's redirect: %w; choose another port with --callback-port", err)

@@ -18,6 +18,7 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/client"
 	"github.com/forestall/forestall/api/rpc"
+	"github.com/forestall/forestall/cmd/forestall/internal/cli"
 	"github.com/forestall/forestall/test/fakeapi"
 )
 
@@ -95,10 +96,10 @@ type result struct {
 	out, err string
 }
 
-// cli runs one command line as a person with access would.
-func cli(ctx context.Context, s *fakeapi.Server, identity, stdin string, asks bool, args ...string) result {
+// runCLI runs one command line as a person with access would.
+func runCLI(ctx context.Context, s *fakeapi.Server, identity, stdin string, asks bool, args ...string) result {
 	var out, errs bytes.Buffer
-	code := run(ctx, System{
+	code := run(ctx, cli.System{
 		In: strings.NewReader(stdin), Out: &out, Err: &errs, Getenv: func(string) string { return "" }, Interactive: asks,
 		Dial: func(_ client.Context, retried func(string, error)) (*client.Client, error) {
 			return s.Dial(identity, retried)
@@ -122,7 +123,7 @@ func TestWhatPeopleSee(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				r := cli(t.Context(), shop(t), admin, "", false, args...)
+				r := runCLI(t.Context(), shop(t), admin, "", false, args...)
 				if r.code != 0 {
 					t.Errorf("exit %d: %s", r.code, r.err)
 				}
@@ -245,7 +246,7 @@ func TestExitCodesAndWhatToTry(t *testing.T) {
 				if who == "" {
 					who = admin
 				}
-				r := cli(t.Context(), s, who, "", false, c.args...)
+				r := runCLI(t.Context(), s, who, "", false, c.args...)
 				if r.code != c.code {
 					t.Errorf("exit %d, want %d: %s", r.code, c.code, r.err)
 				}
@@ -277,7 +278,7 @@ func TestASwitchoverIsFollowedToItsEnd(t *testing.T) {
 		s := shop(t)
 		done := make(chan result)
 		go func() {
-			done <- cli(t.Context(), s, admin, "", false, "group", "switchover", "shop", "--yes", "--reason", "disk looks bad")
+			done <- runCLI(t.Context(), s, admin, "", false, "group", "switchover", "shop", "--yes", "--reason", "disk looks bad")
 		}()
 		advance(s, "op-11")
 		r := <-done
@@ -293,17 +294,17 @@ func TestWhoLooksAtNightFindsWhatWasDoneWhyAndTheWayBack(t *testing.T) {
 		s := shop(t)
 		look := func(verb string, words ...string) {
 			t.Helper()
-			r := cli(t.Context(), s, admin, "", false, "group", verb, "shop")
+			r := runCLI(t.Context(), s, admin, "", false, "group", verb, "shop")
 			for _, w := range words {
 				if !strings.Contains(r.out, w) {
 					t.Errorf("%s does not say %q: %s", verb, w, r.out)
 				}
 			}
 		}
-		cli(t.Context(), s, admin, "", false, "group", "switchover", "shop", "--from", "shop-east-1", "--yes", "--detach", "--reason", "disk looks bad").expect(t, 0)
+		runCLI(t.Context(), s, admin, "", false, "group", "switchover", "shop", "--from", "shop-east-1", "--yes", "--detach", "--reason", "disk looks bad").expect(t, 0)
 		look("explain", "to cancel     forestall operation cancel op-11")
 		look("describe", "to cancel op-11: forestall operation cancel op-11")
-		cli(t.Context(), s, admin, "", false, "kill-switch", "on", "fleet", "--yes", "--reason", "stop").expect(t, 0, "op-11 was started by ada and continues; to cancel it: forestall operation cancel op-11")
+		runCLI(t.Context(), s, admin, "", false, "kill-switch", "on", "fleet", "--yes", "--reason", "stop").expect(t, 0, "op-11 was started by ada and continues; to cancel it: forestall operation cancel op-11")
 		advance(s, "op-11")
 		back := "to revert op-11: forestall group standby add shop --environment east, then forestall group switchover shop\n"
 		look("explain", "op-11      succeeded  0s ago  ada  disk looks bad", back)
@@ -318,14 +319,14 @@ func TestCtrlCLeavesTheOperationRunningAndSaysHowToGoOn(t *testing.T) {
 		s := shop(t)
 		ctx, cancel := context.WithCancel(t.Context())
 		done := make(chan result)
-		go func() { done <- cli(ctx, s, admin, "", false, "group", "switchover", "shop", "--yes") }()
+		go func() { done <- runCLI(ctx, s, admin, "", false, "group", "switchover", "shop", "--yes") }()
 		time.Sleep(time.Second)
 		cancel()
 		if r := <-done; r.code != 5 || !strings.Contains(r.err, "forestall operation watch op-11") || !strings.Contains(r.err, "forestall operation cancel op-11") || r.out != "" {
 			t.Errorf("exit %d: %q %q", r.code, r.out, r.err)
 		}
 		go func() {
-			done <- cli(t.Context(), s, admin, "", false, "operation", "watch", "op-11", "--timeout", "2h")
+			done <- runCLI(t.Context(), s, admin, "", false, "operation", "watch", "op-11", "--timeout", "2h")
 		}()
 		advance(s, "op-11")
 		if r := <-done; r.code != 0 || !strings.Contains(r.out, "succeeded") || !strings.Contains(r.err, "activate") {
@@ -361,7 +362,7 @@ func TestNothingIsDisturbedUnlessConfirmed(t *testing.T) {
 		for answer, want := range map[string]int{"y\n": 1, "yes\n": 1, "n\n": 0, "\n": 0, "": 0, "Nope\n": 0} {
 			synctest.Test(t, func(t *testing.T) {
 				s := shopFor(t, args)
-				r := cli(t.Context(), s, admin, answer, true, args...)
+				r := runCLI(t.Context(), s, admin, answer, true, args...)
 				n := 0
 				for _, w := range s.Writes() {
 					if !w.ValidateOnly { // a look at the guards comes before the question
@@ -397,7 +398,7 @@ func TestADryRunChangesNothing(t *testing.T) {
 			if args[0] == "operation" {
 				s.Put(forestall.Operation{ID: "op-1", Kind: forestall.Switchover, Group: "shop", Decision: "d-9", State: forestall.AwaitingApproval})
 			}
-			if r := cli(t.Context(), s, admin, "", false, args...); r.code != 0 {
+			if r := runCLI(t.Context(), s, admin, "", false, args...); r.code != 0 {
 				t.Errorf("%v: exit %d: %s", args, r.code, r.err)
 			}
 			for _, w := range s.Writes() {
@@ -413,7 +414,7 @@ func TestEveryWriteOfThisCommandCanBeRepeatedByItself(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := shop(t)
 		s.FailNext(forestall.ErrOutcomeUnknown)
-		r := cli(t.Context(), s, admin, "", false, "pause", "on", "fleet", "--reason", "x")
+		r := runCLI(t.Context(), s, admin, "", false, "pause", "on", "fleet", "--reason", "x")
 		w := s.Writes()
 		if r.code != 0 || len(w) != 2 || w[0].RequestID == "" || w[0].RequestID != w[1].RequestID {
 			t.Errorf("exit %d, writes %+v: %s", r.code, w, r.err)
@@ -424,7 +425,7 @@ func TestEveryWriteOfThisCommandCanBeRepeatedByItself(t *testing.T) {
 func TestAFileIsAppliedEnvironmentsFirst(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := fakeapi.Serve(t) // has no environment: the group needs those of the file
-		r := cli(t.Context(), s, admin, "", false, "group", "apply", "-f", "testdata/shop.yaml")
+		r := runCLI(t.Context(), s, admin, "", false, "group", "apply", "-f", "testdata/shop.yaml")
 		if r.code != 0 {
 			t.Errorf("exit %d: %s", r.code, r.err)
 		}
@@ -436,9 +437,9 @@ func TestAWatchShowsAgainAfterEachChange(t *testing.T) {
 		s := shop(t)
 		ctx, cancel := context.WithCancel(t.Context())
 		done := make(chan result)
-		go func() { done <- cli(ctx, s, admin, "", false, "environment", "list") }()
+		go func() { done <- runCLI(ctx, s, admin, "", false, "environment", "list") }()
 		<-done
-		go func() { done <- cli(ctx, s, admin, "", false, "group", "list", "--watch") }()
+		go func() { done <- runCLI(ctx, s, admin, "", false, "group", "list", "--watch") }()
 		time.Sleep(3 * time.Second) // its first score comes at once
 		s.Put(forestall.Group{Spec: forestall.GroupSpec{ID: "pay", Kind: forestall.Service, Home: "east"}})
 		s.Emit(1, forestall.Event{Type: "group.changed", Group: "pay", Severity: "info"})
@@ -454,10 +455,10 @@ func TestEventsAreLinesAndJSONLines(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := shop(t)
 		s.Emit(2, forestall.Event{Type: "resource.health", Group: "shop", Resource: "shop-east-1", Message: "degraded: 3 of 5 scores over 40", Severity: "warning"})
-		golden(t, "events", cli(t.Context(), s, admin, "", false, "events").out)
+		golden(t, "events", runCLI(t.Context(), s, admin, "", false, "events").out)
 		ctx, cancel := context.WithCancel(t.Context())
 		done := make(chan result)
-		go func() { done <- cli(ctx, s, admin, "", false, "events", "--watch", "--after", "11.0", "-o", "json") }()
+		go func() { done <- runCLI(ctx, s, admin, "", false, "events", "--watch", "--after", "11.0", "-o", "json") }()
 		time.Sleep(time.Second)
 		s.Emit(1, forestall.Event{Type: "route.changed", Group: "shop", Message: "50 %", Severity: "info"})
 		time.Sleep(time.Second)
@@ -469,25 +470,8 @@ func TestEventsAreLinesAndJSONLines(t *testing.T) {
 	})
 }
 
-func TestACommandWithVerbsDoesWhatItDoesWithoutOne(t *testing.T) {
-	ran := ""
-	does := func(what string) func(*cobra.Command, []string) error {
-		return func(*cobra.Command, []string) error { ran = what; return nil }
-	}
-	for want, args := range map[string][]string{"itself": {}, "verb": {"verb"}, "": {"verbs"}} {
-		cmd := &cobra.Command{Use: "noun", RunE: does("itself"), SilenceErrors: true, SilenceUsage: true}
-		cmd.AddCommand(&cobra.Command{Use: "verb", RunE: does("verb")})
-		strict(cmd)
-		cmd.SetArgs(args)
-		ran = ""
-		if err := cmd.Execute(); ran != want || (err != nil) != (want == "") {
-			t.Errorf("%q: ran %q, %v", args, ran, err)
-		}
-	}
-}
-
 func TestEveryCommandHasAnExampleThatParses(t *testing.T) {
-	tree := rootCommand(&app{})
+	tree := rootCommand(&cli.Env{})
 	var each func(*cobra.Command)
 	each = func(c *cobra.Command) {
 		if c.Short == "" || c.Example == "" && !c.IsAdditionalHelpTopicCommand() {
@@ -499,7 +483,7 @@ func TestEveryCommandHasAnExampleThatParses(t *testing.T) {
 				continue // a shell's own
 			}
 			words := strings.Fields(strings.TrimPrefix(line, "forestall "))
-			found, rest, err := rootCommand(&app{}).Find(words)
+			found, rest, err := rootCommand(&cli.Env{}).Find(words)
 			if err != nil || !strings.HasPrefix(line, "forestall ") || (found.CommandPath() != c.CommandPath() && !c.HasSubCommands() && c.Name() != "explain") {
 				t.Errorf("%s: example %q is of %s (%v)", c.CommandPath(), line, found.CommandPath(), err)
 				continue
@@ -515,26 +499,13 @@ func TestEveryCommandHasAnExampleThatParses(t *testing.T) {
 	each(tree)
 }
 
-func TestColourIsForTerminalsThatWantIt(t *testing.T) {
-	for _, c := range []struct {
-		draws   bool
-		noColor string
-		want    string
-	}{{true, "", "\x1b[32m✓\x1b[0m"}, {true, "1", "✓"}, {false, "", "✓"}} {
-		env := &app{System: System{OutIsTerminal: c.draws, Getenv: func(string) string { return c.noColor }}}
-		if got := env.Style().Mark(true); got != c.want {
-			t.Errorf("%+v: %q", c, got)
-		}
-	}
-}
-
 func TestCompletionIsWrittenForEachShell(t *testing.T) {
 	for _, shell := range []string{"bash", "zsh", "fish"} {
-		if r := cli(t.Context(), nil, admin, "", false, "completion", shell); r.code != 0 || !strings.Contains(r.out, "forestall") {
+		if r := runCLI(t.Context(), nil, admin, "", false, "completion", shell); r.code != 0 || !strings.Contains(r.out, "forestall") {
 			t.Errorf("%s: exit %d: %s", shell, r.code, r.err)
 		}
 	}
-	if r := cli(t.Context(), nil, admin, "", false, "version"); r.code != 0 || strings.TrimSpace(r.out) == "" {
+	if r := runCLI(t.Context(), nil, admin, "", false, "version"); r.code != 0 || strings.TrimSpace(r.out) == "" {
 		t.Errorf("version: %s", fmt.Sprint(r))
 	}
 }

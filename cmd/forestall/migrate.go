@@ -7,10 +7,11 @@ import (
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/cmd/forestall/internal/cli"
 	"github.com/forestall/forestall/cmd/forestall/internal/format"
 )
 
-func groupMigrateCommand(env *app) *cobra.Command {
+func groupMigrateCommand(env *cli.Env) *cobra.Command {
 	var o order
 	c := &cobra.Command{
 		Use: "migrate GROUP", Short: "Live-migrate a virtual machine to another hypervisor", Args: cobra.ExactArgs(1),

@@ -13,11 +13,12 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/client"
 	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/cmd/forestall/internal/cli"
 	"github.com/forestall/forestall/cmd/forestall/internal/format"
 )
 
-func modelCommand(env *app) *cobra.Command {
-	return noun("model", "Inspect, train and select failure prediction models", "  forestall model list",
+func modelCommand(env *cli.Env) *cobra.Command {
+	return cli.Parent("model", "Inspect, train and select failure prediction models", "  forestall model list",
 		modelListCommand(env), modelDescribeCommand(env), modelAddCommand(env), modelTrainCommand(env), modelUseCommand(env),
 		modelStandCommand(env, "promote", "Let a shadow model contribute to the Failure Score, once it has proven more precise",
 			"A promoted trained/ model computes the score. A promoted learned/ model supplies its anomaly input.\nPromotion is refused until the model's predictions in this cluster are more precise than the active score's;\nforestall model describe shows what is missing. A model whose precision drops is demoted automatically.\nTo select a scoring model without these checks, run forestall model use.",
@@ -32,7 +33,7 @@ func modelCommand(env *app) *cobra.Command {
 			}))
 }
 
-func modelListCommand(env *app) *cobra.Command {
+func modelListCommand(env *cli.Env) *cobra.Command {
 	c := &cobra.Command{
 		Use: "list", Short: "List models with their precision and recall", Example: "  forestall model list",
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -75,7 +76,7 @@ func recall(t *forestallpb.Tally) string {
 // shownAlarms is how many a table has; -o json has all.
 const shownAlarms = 20
 
-func modelDescribeCommand(env *app) *cobra.Command {
+func modelDescribeCommand(env *cli.Env) *cobra.Command {
 	c := &cobra.Command{
 		Use: "describe MODEL", Short: "Show a model's predictions and its eligibility for promotion", Example: "  forestall model describe ed23e62e", Args: cobra.ExactArgs(1),
 		Long: "Shows a model's latest positive predictions (alarms) and the failures that it missed. To correct a label, run\nforestall operation mark ALARM true|false.",
@@ -138,7 +139,7 @@ func beside(m *forestallpb.Model) string {
 	return out
 }
 
-func modelAddCommand(env *app) *cobra.Command {
+func modelAddCommand(env *cli.Env) *cobra.Command {
 	var why string
 	var dry bool
 	c := &cobra.Command{
@@ -150,7 +151,7 @@ func modelAddCommand(env *app) *cobra.Command {
 	c.RunE = func(cmd *cobra.Command, args []string) error {
 		file, err := os.ReadFile(args[0])
 		if err != nil {
-			return asUsage(err)
+			return cli.Usage(err)
 		}
 		return env.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
 			r, err := c.AddModel(ctx, &forestallpb.AddModelRequest{File: file, Reason: why, ValidateOnly: dry, RequestId: rand.Text()})
@@ -163,7 +164,7 @@ func modelAddCommand(env *app) *cobra.Command {
 	return c
 }
 
-func showModel(env *app, m *forestallpb.Model, dry bool) error {
+func showModel(env *cli.Env, m *forestallpb.Model, dry bool) error {
 	return env.Show(m, func(w io.Writer) {
 		drawModel(w, m)
 		if dry {
@@ -173,7 +174,7 @@ func showModel(env *app, m *forestallpb.Model, dry bool) error {
 }
 
 // modelStandCommand is a verb that changes what a model has to say.
-func modelStandCommand(env *app, verb, short, long, reason string, do func(ctx context.Context, c *client.Client, version, reason string, dry bool) (*forestallpb.Model, error)) *cobra.Command {
+func modelStandCommand(env *cli.Env, verb, short, long, reason string, do func(ctx context.Context, c *client.Client, version, reason string, dry bool) (*forestallpb.Model, error)) *cobra.Command {
 	var why string
 	var dry bool
 	c := &cobra.Command{Use: verb + " MODEL", Short: short, Long: long, Example: "  forestall model " + verb + " ed23e62e --reason '" + reason + "'", Args: cobra.ExactArgs(1)}

@@ -10,9 +10,10 @@ import (
 
 	"github.com/forestall/forestall/api/client"
 	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/cmd/forestall/internal/cli"
 )
 
-func modelTrainCommand(env *app) *cobra.Command {
+func modelTrainCommand(env *cli.Env) *cobra.Command {
 	var why, out string
 	var dry bool
 	c := &cobra.Command{
@@ -41,7 +42,7 @@ func modelTrainCommand(env *app) *cobra.Command {
 	return c
 }
 
-func modelUseCommand(env *app) *cobra.Command {
+func modelUseCommand(env *cli.Env) *cobra.Command {
 	return modelStandCommand(env, "use", "Select the model that computes the Failure Score, without checking its precision",
 		"MODEL is baseline/1 or a trained/ model from forestall model list. All other models go into shadow mode.\nUnlike forestall model promote, this needs no record of predictions in the cluster and is never reverted automatically.",
 		"upgrade completed", func(ctx context.Context, c *client.Client, version, reason string, dry bool) (*forestallpb.Model, error) {

@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"slices"
 	"strings"
 	"time"
 
@@ -11,55 +10,15 @@ import (
 
 	"github.com/forestall/forestall/api/client"
 	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/cmd/forestall/internal/cli"
 )
 
-// nounOf is the noun of one such word; empty when it is none.
-func nounOf(word string) string {
-	word, _, _ = strings.Cut(strings.Trim(word, "[]"), "|")
-	noun := strings.ToLower(word)
-	if noun == word || !slices.Contains([]string{"group", "environment", "resource", "operation", "node", "server", "token", "model"}, noun) {
-		return ""
-	}
-	return noun
-}
-
-// argument is the noun of a verb's first argument.
-func argument(c *cobra.Command) string {
-	if words := strings.Fields(c.Use); len(words) > 1 {
-		return nounOf(words[1])
-	}
-	return ""
-}
-
-func flagged(f *pflag.Flag) string {
-	word, _ := pflag.UnquoteUsage(f)
-	return nounOf(word)
-}
-
-// nouns are those that a command line named something of.
-func nouns(c *cobra.Command) []string {
-	var out []string
-	noun := argument(c)
-	if strings.HasSuffix(c.Use, scoped) {
-		noun = c.Flags().Arg(0)
-	}
-	if noun != "" && noun != "fleet" {
-		out = append(out, noun)
-	}
-	c.Flags().Visit(func(f *pflag.Flag) {
-		if noun := flagged(f); noun != "" && !slices.Contains(out, noun) {
-			out = append(out, noun)
-		}
-	})
-	return out
-}
-
 // completeNames lets the shell complete what verbs name, by asking the cluster.
-func completeNames(env *app, c *cobra.Command) {
+func completeNames(env *cli.Env, c *cobra.Command) {
 	for _, sub := range c.Commands() {
 		completeNames(env, sub)
 	}
-	if noun := argument(c); noun != "" {
+	if noun := cli.ArgumentKind(c); noun != "" {
 		c.ValidArgsFunction = func(c *cobra.Command, args []string, _ string) ([]cobra.Completion, cobra.ShellCompDirective) {
 			if len(args) > 0 {
 				return nil, cobra.ShellCompDirectiveNoFileComp
@@ -67,19 +26,19 @@ func completeNames(env *app, c *cobra.Command) {
 			return complete(c.Context(), env, noun)
 		}
 	}
-	if strings.HasSuffix(c.Use, scoped) {
+	if strings.HasSuffix(c.Use, cli.ScopeUsage) {
 		c.ValidArgsFunction = func(c *cobra.Command, args []string, _ string) ([]cobra.Completion, cobra.ShellCompDirective) {
 			switch {
 			case len(args) == 0:
-				return scopes, cobra.ShellCompDirectiveNoFileComp
-			case len(args) > 1 || nounOf(strings.ToUpper(args[0])) == "":
+				return cli.Scopes, cobra.ShellCompDirectiveNoFileComp
+			case len(args) > 1 || cli.PlaceholderKind(strings.ToUpper(args[0])) == "":
 				return nil, cobra.ShellCompDirectiveNoFileComp
 			}
 			return complete(c.Context(), env, args[0])
 		}
 	}
 	c.LocalFlags().VisitAll(func(f *pflag.Flag) {
-		if noun := flagged(f); noun != "" {
+		if noun := cli.FlagKind(f); noun != "" {
 			// An error means that a flag is registered twice, which panics at its definition.
 			_ = c.RegisterFlagCompletionFunc(f.Name, func(c *cobra.Command, _ []string, _ string) ([]cobra.Completion, cobra.ShellCompDirective) {
 				return complete(c.Context(), env, noun)
@@ -92,7 +51,7 @@ func completeNames(env *app, c *cobra.Command) {
 const patience = 3 * time.Second
 
 // complete lists the names there are, each with what it is.
-func complete(ctx context.Context, env *app, noun string) ([]cobra.Completion, cobra.ShellCompDirective) {
+func complete(ctx context.Context, env *cli.Env, noun string) ([]cobra.Completion, cobra.ShellCompDirective) {
 	env.Timeout = min(env.Timeout, patience)
 	var names []cobra.Completion
 	err := env.Call(ctx, func(ctx context.Context, c *client.Client) (err error) {

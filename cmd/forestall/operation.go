@@ -11,12 +11,13 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/client"
 	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/cmd/forestall/internal/cli"
 	"github.com/forestall/forestall/cmd/forestall/internal/format"
 )
 
-func operationCommand(env *app) *cobra.Command {
-	return noun("operation", "Inspect, approve, cancel and label operations", "  forestall operation list --running",
-		operationListCommand(env), operationDescribeCommand(env, "describe"), olderForm(operationDescribeCommand(env, "show"), "operation describe"), operationWatchCommand(env),
+func operationCommand(env *cli.Env) *cobra.Command {
+	return cli.Parent("operation", "Inspect, approve, cancel and label operations", "  forestall operation list --running",
+		operationListCommand(env), operationDescribeCommand(env, "describe"), cli.OlderForm(operationDescribeCommand(env, "show"), "operation describe"), operationWatchCommand(env),
 		operationDoCommand(env, "approve", "Approve a proposed operation", func(ctx context.Context, c *client.Client, id, reason string, dry bool) (*forestallpb.Operation, error) {
 			r, err := c.ApproveOperation(ctx, &forestallpb.ApproveOperationRequest{Id: id, Reason: reason, ValidateOnly: dry, RequestId: rand.Text()})
 			return r.GetOperation(), err
@@ -32,7 +33,7 @@ func operationCommand(env *app) *cobra.Command {
 // truths are what a person may say of a prediction, and the labels for it.
 var truths = map[string]forestall.OutcomeLabel{"true": forestall.Verified, "false": forestall.Refuted, "unknown": forestall.Censored}
 
-func operationMarkCommand(env *app) *cobra.Command {
+func operationMarkCommand(env *cli.Env) *cobra.Command {
 	var reason string
 	var dry bool
 	c := &cobra.Command{
@@ -45,7 +46,7 @@ func operationMarkCommand(env *app) *cobra.Command {
 	c.RunE = func(cmd *cobra.Command, args []string) error {
 		label, ok := truths[args[1]]
 		if !ok {
-			return usagef("mark %s as %q: use true, false or unknown", args[0], args[1])
+			return cli.Usagef("mark %s as %q: use true, false or unknown", args[0], args[1])
 		}
 		return env.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
 			r, err := c.MarkOutcome(ctx, &forestallpb.MarkOutcomeRequest{Subject: args[0], Label: string(label), Reason: reason, ValidateOnly: dry, RequestId: rand.Text()})
@@ -69,7 +70,7 @@ func operationRow(o *forestallpb.Operation) []string {
 	return []string{o.GetId(), o.GetKind(), o.GetGroup(), o.GetSource(), o.GetDestination() + format.If(o.GetSourceNode() != "", "node "+o.GetNode()), o.GetState(), o.GetStep(), format.Age(o.GetCreatedAt()), o.GetRequestedBy()}
 }
 
-func operationListCommand(env *app) *cobra.Command {
+func operationListCommand(env *cli.Env) *cobra.Command {
 	var watch, running bool
 	var group string
 	c := &cobra.Command{Use: "list", Short: "List operations, newest first", Example: "  forestall operation list --running --watch"}
@@ -98,7 +99,7 @@ func operationListCommand(env *app) *cobra.Command {
 	return c
 }
 
-func operationDescribeCommand(env *app, verb string) *cobra.Command {
+func operationDescribeCommand(env *cli.Env, verb string) *cobra.Command {
 	c := &cobra.Command{
 		Use: verb + " OPERATION", Short: "Show an operation with its steps", Example: "  forestall operation " + verb + " op-7", Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -124,7 +125,7 @@ func operationDescribeCommand(env *app, verb string) *cobra.Command {
 	return c
 }
 
-func operationWatchCommand(env *app) *cobra.Command {
+func operationWatchCommand(env *cli.Env) *cobra.Command {
 	return &cobra.Command{
 		Use: "watch OPERATION", Short: "Follow an operation until it finishes; Ctrl-C leaves it running", Example: "  forestall operation watch op-7", Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -138,7 +139,7 @@ func operationWatchCommand(env *app) *cobra.Command {
 	}
 }
 
-func operationDoCommand(env *app, verb, short string, do func(ctx context.Context, c *client.Client, id, reason string, dry bool) (*forestallpb.Operation, error)) *cobra.Command {
+func operationDoCommand(env *cli.Env, verb, short string, do func(ctx context.Context, c *client.Client, id, reason string, dry bool) (*forestallpb.Operation, error)) *cobra.Command {
 	var reason string
 	var dry bool
 	c := &cobra.Command{Use: verb + " OPERATION", Short: short, Example: "  forestall operation " + verb + " op-7 --reason 'agreed with the on-call'", Args: cobra.ExactArgs(1)}
@@ -223,7 +224,7 @@ func stepLine(s *forestallpb.StepRecord) string {
 
 // attach follows an operation and prints its result. It returns an error unless the
 // operation succeeded. If ctx ends first, the operation continues.
-func attach(ctx context.Context, env *app, c *client.Client, id string) error {
+func attach(ctx context.Context, env *cli.Env, c *client.Client, id string) error {
 	last, err := follow(ctx, env, c, id)
 	if err != nil {
 		return err

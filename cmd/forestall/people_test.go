@@ -18,6 +18,7 @@ import (
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/client"
+	"github.com/forestall/forestall/cmd/forestall/internal/cli"
 	"github.com/forestall/forestall/test/fakeapi"
 )
 
@@ -40,7 +41,7 @@ func applied(t *testing.T, during func(*fakeapi.Server), args ...string) result 
 	s.Put(forestall.Node{ID: "node-2", Environment: "east"})
 	done := make(chan result)
 	go func() {
-		done <- cli(t.Context(), s, admin, "", false, append([]string{"group", "apply", "-f", "testdata/shop.yaml", "--wait"}, args...)...)
+		done <- runCLI(t.Context(), s, admin, "", false, append([]string{"group", "apply", "-f", "testdata/shop.yaml", "--wait"}, args...)...)
 	}()
 	time.Sleep(2 * time.Second)
 	during(s)
@@ -121,16 +122,16 @@ func TestAWaitThatIsOverSaysWhatIsMissing(t *testing.T) {
 
 func TestAGroupIsStoppedOrReleasedAsAsked(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := cli(t.Context(), shop(t), admin, "", false, "group", "release", "shop", "--as-is", "--yes")
+		r := runCLI(t.Context(), shop(t), admin, "", false, "group", "release", "shop", "--as-is", "--yes")
 		if r.code != 0 {
 			t.Errorf("exit %d: %s", r.code, r.err)
 		}
 		golden(t, "release-as-is", r.out)
 		s := shop(t)
 		done := make(chan result)
-		go func() { done <- cli(t.Context(), s, admin, "", false, "group", "delete", "shop", "--stop", "--yes") }()
+		go func() { done <- runCLI(t.Context(), s, admin, "", false, "group", "delete", "shop", "--stop", "--yes") }()
 		time.Sleep(time.Second)
-		if list := cli(t.Context(), s, admin, "", false, "group", "list"); !strings.Contains(list.out, "being deleted") {
+		if list := runCLI(t.Context(), s, admin, "", false, "group", "list"); !strings.Contains(list.out, "being deleted") {
 			t.Errorf("the list does not say that it is being deleted: %s", list.out)
 		}
 		time.Sleep(time.Minute) // as long as it takes
@@ -139,11 +140,11 @@ func TestAGroupIsStoppedOrReleasedAsAsked(t *testing.T) {
 			t.Errorf("exit %d: %q %s", r.code, r.out, r.err)
 		}
 		s = shop(t)
-		if r := cli(t.Context(), s, admin, "", false, "group", "delete", "shop", "--stop", "--detach", "--yes"); r.code != 0 || !strings.Contains(r.out, "is being deleted") {
+		if r := runCLI(t.Context(), s, admin, "", false, "group", "delete", "shop", "--stop", "--detach", "--yes"); r.code != 0 || !strings.Contains(r.out, "is being deleted") {
 			t.Errorf("exit %d: %q %s", r.code, r.out, r.err)
 		}
 		ctx, cancel := context.WithCancel(t.Context())
-		go func() { done <- cli(ctx, s, admin, "", false, "group", "delete", "shop", "--stop", "--yes") }()
+		go func() { done <- runCLI(ctx, s, admin, "", false, "group", "delete", "shop", "--stop", "--yes") }()
 		time.Sleep(time.Second)
 		cancel()
 		if r := <-done; r.code != 5 || !strings.Contains(r.err, "continues in the background") {
@@ -162,7 +163,7 @@ func troubled(t *testing.T) *fakeapi.Server {
 		{"pause", "on", "environment", "north", "--reason", "none of the shop's business"},
 		{"kill-switch", "on", "fleet", "--reason", "it moved what it should not", "--yes"},
 	} {
-		if r := cli(t.Context(), s, admin, "", false, args...); r.code != 0 {
+		if r := runCLI(t.Context(), s, admin, "", false, args...); r.code != 0 {
 			t.Fatalf("%v: %s", args, r.err)
 		}
 	}
@@ -187,7 +188,7 @@ func TestExplainLeadsWithRouteFaultWhenNoOperationRuns(t *testing.T) {
 		s := troubled(t)
 		s.Advance("op-9", "done", "")
 		const want = "shop is Degraded, but node node-1 cannot serve its route: listen tcp 127.0.0.1:7000: address already in use\n"
-		if r := cli(t.Context(), s, admin, "", false, "explain", "shop"); !strings.HasPrefix(r.out, want) {
+		if r := runCLI(t.Context(), s, admin, "", false, "explain", "shop"); !strings.HasPrefix(r.out, want) {
 			t.Errorf("got %s", r.out)
 		}
 	})
@@ -199,7 +200,7 @@ func TestTroubleIsSeenAtAGlance(t *testing.T) {
 		"trouble-explain": {"explain", "shop"}, "trouble-automation-status": {"automation", "status"},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			r := cli(t.Context(), troubled(t), admin, "", false, args...)
+			r := runCLI(t.Context(), troubled(t), admin, "", false, args...)
 			if r.code != 0 {
 				t.Errorf("exit %d: %s", r.code, r.err)
 			}
@@ -212,7 +213,7 @@ func TestADryRunOfAnApprovalShowsTheGuardsOfItsDecision(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := shop(t)
 		s.Put(forestall.Operation{ID: "op-1", Kind: forestall.Switchover, Group: "shop", Decision: "d-9", State: forestall.AwaitingApproval, Step: "check"})
-		r := cli(t.Context(), s, admin, "", false, "operation", "approve", "op-1", "--dry-run")
+		r := runCLI(t.Context(), s, admin, "", false, "operation", "approve", "op-1", "--dry-run")
 		if r.code != 0 {
 			t.Errorf("exit %d: %s", r.code, r.err)
 		}
@@ -224,7 +225,7 @@ func TestTheStandbyThatIsNamedIsTheOneThatIsRemoved(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := shop(t)
 		s.Put(forestall.Resource{ID: "shop-west-2", Group: "shop", Role: forestall.RoleStandby, Phase: forestall.Steady})
-		r := cli(t.Context(), s, admin, "", false, "group", "standby", "remove", "shop", "--from", "shop-west-1", "--yes", "--detach", "-o", "json")
+		r := runCLI(t.Context(), s, admin, "", false, "group", "standby", "remove", "shop", "--from", "shop-west-1", "--yes", "--detach", "-o", "json")
 		if r.code != 0 || !strings.Contains(r.out, `"destination": "shop-west-1"`) || strings.Contains(r.out, `"source"`) {
 			t.Errorf("exit %d: %s%s", r.code, r.out, r.err)
 		}
@@ -242,14 +243,14 @@ func TestEventsSinceATimeAreThoseAndNoOlder(t *testing.T) {
 		s.Emit(2, forestall.Event{Type: "new", Group: "shop", Severity: "info"})
 		time.Sleep(time.Minute)
 		for _, since := range []string{"10m", from} {
-			r := cli(t.Context(), s, admin, "", false, "events", "--since", since)
+			r := runCLI(t.Context(), s, admin, "", false, "events", "--since", since)
 			if r.code != 0 || strings.Count(r.out, " new ") != 2 || strings.Contains(r.out, " old ") {
 				t.Errorf("since %s: exit %d: %d bytes: %s", since, r.code, len(r.out), r.err)
 			}
 		}
 		ctx, cancel := context.WithCancel(t.Context())
 		done := make(chan result)
-		go func() { done <- cli(ctx, s, admin, "", false, "events", "--since", "10m", "--watch", "-o", "json") }()
+		go func() { done <- runCLI(ctx, s, admin, "", false, "events", "--since", "10m", "--watch", "-o", "json") }()
 		time.Sleep(time.Second)
 		s.Emit(1, forestall.Event{Type: "newest", Group: "shop", Severity: "info"})
 		time.Sleep(time.Second)
@@ -263,7 +264,7 @@ func TestEventsSinceATimeAreThoseAndNoOlder(t *testing.T) {
 // nobody runs a command line against servers that are not there.
 func nobody(t *testing.T, dial func(context.Context, string) (net.Conn, error), args ...string) result {
 	var out, errs bytes.Buffer
-	code := run(t.Context(), System{
+	code := run(t.Context(), cli.System{
 		In: strings.NewReader(""), Out: &out, Err: &errs,
 		Getenv: func(k string) string { return map[string]string{"FORESTALL_ADDR": "10.0.0.1:7400,10.0.0.2:7400"}[k] },
 		Dial: func(c client.Context, retried func(string, error)) (*client.Client, error) {
@@ -307,7 +308,7 @@ func TestAnElectionIsToldInOneLine(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := shop(t)
 		s.LoseLeader(true)
-		if r := cli(t.Context(), s, admin, "", false, "group", "list"); r.code != 6 || strings.Count(r.err, "retrying") != 1 {
+		if r := runCLI(t.Context(), s, admin, "", false, "group", "list"); r.code != 6 || strings.Count(r.err, "retrying") != 1 {
 			t.Errorf("exit %d: %s", r.code, r.err)
 		}
 	})
@@ -319,7 +320,7 @@ func TestListsInJSONAreThereWhenTheyAreEmpty(t *testing.T) {
 		"holds": {"pause", "list"}, "storms": {"storm", "list"}, "alerts": {"status"}, "decisions": {"plan"}, "environments": {"environment", "list"},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			r := cli(t.Context(), fakeapi.Serve(t), admin, "", false, append(args, "-o", "json")...)
+			r := runCLI(t.Context(), fakeapi.Serve(t), admin, "", false, append(args, "-o", "json")...)
 			if r.code != 0 || !strings.Contains(r.out, `"`+what+`": []`) {
 				t.Errorf("%v: exit %d: %s%s", args, r.code, r.out, r.err)
 			}
@@ -332,11 +333,11 @@ func TestAWatchThatIsNoScreenIsLinesOfWhatChanged(t *testing.T) {
 		s := shop(t)
 		ctx, cancel := context.WithCancel(t.Context())
 		done := make(chan result)
-		go func() { done <- cli(ctx, s, admin, "", false, "status", "--watch") }()
+		go func() { done <- runCLI(ctx, s, admin, "", false, "status", "--watch") }()
 		time.Sleep(3 * time.Second)
 		s.Emit(1, forestall.Event{Type: "nothing.to.see", Severity: "info"})
 		time.Sleep(3 * time.Second)
-		if r := cli(t.Context(), s, admin, "", false, "pause", "on", "group", "shop", "--reason", "release"); r.code != 0 {
+		if r := runCLI(t.Context(), s, admin, "", false, "pause", "on", "group", "shop", "--reason", "release"); r.code != 0 {
 			t.Error(r.err)
 		}
 		s.Emit(1, forestall.Event{Type: "hold.set", Severity: "info"})
@@ -348,7 +349,7 @@ func TestAWatchThatIsNoScreenIsLinesOfWhatChanged(t *testing.T) {
 			t.Errorf("exit %d: %s", r.code, r.err)
 		}
 		ctx, cancel = context.WithCancel(t.Context())
-		go func() { done <- cli(ctx, s, admin, "", false, "group", "list", "--watch", "-o", "json") }()
+		go func() { done <- runCLI(ctx, s, admin, "", false, "group", "list", "--watch", "-o", "json") }()
 		time.Sleep(2 * time.Second)
 		cancel()
 		if r := <-done; strings.Count(r.out, "\n") == 0 || strings.Contains(r.out, "\n ") {
@@ -367,7 +368,7 @@ func TestAFileThatFailsHalfwaySaysWhatWasDone(t *testing.T) {
 		t.Fatal(err)
 	}
 	synctest.Test(t, func(t *testing.T) {
-		r := cli(t.Context(), fakeapi.Serve(t), admin, "", false, "group", "apply", "-f", file)
+		r := runCLI(t.Context(), fakeapi.Serve(t), admin, "", false, "group", "apply", "-f", file)
 		want := "forestall group apply: group b: invalid: home: moon: use an existing environment, such as east\n  applied: environment east, group a\n  failed: group b\n  skipped: group c\n"
 		if r.code != 2 || r.err != want {
 			t.Errorf("exit %d: %s", r.code, cmp.Diff(want, r.err))
@@ -395,7 +396,7 @@ func TestTheShellCompletesWhatIsThere(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			s := shop(t)
 			s.Put(forestall.Operation{ID: "op-1", Kind: forestall.Drill, Group: "shop", State: forestall.Running})
-			r := cli(t.Context(), s, admin, "", false, append([]string{"__complete"}, c.line...)...)
+			r := runCLI(t.Context(), s, admin, "", false, append([]string{"__complete"}, c.line...)...)
 			if r.code != 0 || !strings.Contains("\n"+r.out, "\n"+c.want) {
 				t.Errorf("%v: exit %d: %s%s", c.line, r.code, r.out, r.err)
 			}
@@ -405,7 +406,7 @@ func TestTheShellCompletesWhatIsThere(t *testing.T) {
 
 func TestTheVersionHasTheFormThatIsAskedFor(t *testing.T) {
 	for form, want := range map[string]string{"json": "{\n  \"version\": \"", "yaml": "---\nversion: "} {
-		if r := cli(t.Context(), nil, admin, "", false, "version", "-o", form); r.code != 0 || !strings.HasPrefix(r.out, want) {
+		if r := runCLI(t.Context(), nil, admin, "", false, "version", "-o", form); r.code != 0 || !strings.HasPrefix(r.out, want) {
 			t.Errorf("%s: exit %d: %s%s", form, r.code, r.out, r.err)
 		}
 	}
@@ -422,15 +423,15 @@ func TestPreflightSaysHowItWentByItsExitCode(t *testing.T) {
 		said string // in what it says
 		args []string
 	}{
-		{exitOK, "ALTER ROLE ops LOGIN REPLICATION NOSUPERUSER", []string{"--sql", "--role", "ops"}},
-		{exitUsage, "--role", []string{"--sql", "--role", `x"; DROP`}},
-		{exitUsage, "--max-slot-wal", []string{"--max-slot-wal", "much"}},
-		{exitUsage, "connection settings", []string{"--conninfo", "=="}},
-		{exitUsage, "postgres.adopt", []string{"-f", plain}},
-		{exitFailed, "sudo -u postgres", []string{"--conninfo", "host=" + dir}},
+		{cli.ExitOK, "ALTER ROLE ops LOGIN REPLICATION NOSUPERUSER", []string{"--sql", "--role", "ops"}},
+		{cli.ExitUsage, "--role", []string{"--sql", "--role", `x"; DROP`}},
+		{cli.ExitUsage, "--max-slot-wal", []string{"--max-slot-wal", "much"}},
+		{cli.ExitUsage, "connection settings", []string{"--conninfo", "=="}},
+		{cli.ExitUsage, "postgres.adopt", []string{"-f", plain}},
+		{cli.ExitFailed, "sudo -u postgres", []string{"--conninfo", "host=" + dir}},
 	} {
 		var out, errs bytes.Buffer
-		code := run(t.Context(), System{In: strings.NewReader(""), Out: &out, Err: &errs, Getenv: func(string) string { return "" }}, append([]string{"preflight", "postgres"}, c.args...))
+		code := run(t.Context(), cli.System{In: strings.NewReader(""), Out: &out, Err: &errs, Getenv: func(string) string { return "" }}, append([]string{"preflight", "postgres"}, c.args...))
 		if code != c.code || !strings.Contains(out.String()+errs.String(), c.said) {
 			t.Errorf("%q: exit %d, want %d: %s%s", c.args, code, c.code, out.String(), errs.String())
 		}

@@ -14,15 +14,16 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/client"
 	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/cmd/forestall/internal/cli"
 	"github.com/forestall/forestall/cmd/forestall/internal/format"
 )
 
-func environmentCommand(env *app) *cobra.Command {
-	return noun("environment", "Manage, fail over and fail back environments, such as datacenters or zones", "  forestall environment list\n  forestall environment failover east --dry-run",
+func environmentCommand(env *cli.Env) *cobra.Command {
+	return cli.Parent("environment", "Manage, fail over and fail back environments, such as datacenters or zones", "  forestall environment list\n  forestall environment failover east --dry-run",
 		append(environmentMovesCommand(env), environmentListCommand(env), environmentApplyCommand(env), environmentDeleteCommand(env))...)
 }
 
-func environmentListCommand(env *app) *cobra.Command {
+func environmentListCommand(env *cli.Env) *cobra.Command {
 	c := &cobra.Command{
 		Use: "list", Short: "List environments", Example: "  forestall environment list -o yaml",
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -49,7 +50,7 @@ func environmentListCommand(env *app) *cobra.Command {
 	return c
 }
 
-func environmentApplyCommand(env *app) *cobra.Command {
+func environmentApplyCommand(env *cli.Env) *cobra.Command {
 	var file string
 	var dry bool
 	var e forestallpb.Environment
@@ -69,7 +70,7 @@ func environmentApplyCommand(env *app) *cobra.Command {
 			return applyFile(cmd.Context(), env, file, dry, 0)
 		}
 		if file != "" || len(args) == 0 {
-			return usagef("specify either ENVIRONMENT with flags, or -f FILE")
+			return cli.Usagef("specify either ENVIRONMENT with flags, or -f FILE")
 		}
 		e.Id = args[0]
 		return env.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
@@ -93,44 +94,14 @@ func environmentApplyCommand(env *app) *cobra.Command {
 	return c
 }
 
-func environmentDeleteCommand(env *app) *cobra.Command {
-	return removeCommand(env, "delete", "environment", "Delete an environment that no node or group uses", "west", nil, func(ctx context.Context, c *client.Client, id, _ string) error {
+func environmentDeleteCommand(env *cli.Env) *cobra.Command {
+	return cli.RemovalCommand(env, "delete", "environment", "Delete an environment that no node or group uses", "west", nil, func(ctx context.Context, c *client.Client, id, _ string) error {
 		_, err := c.DeleteEnvironment(ctx, &forestallpb.DeleteEnvironmentRequest{Id: id, RequestId: rand.Text()})
 		return err
 	})
 }
 
-// removeCommand is a verb that takes one name away for good; costs, where there is
-// such, is what goes with it, for the question.
-func removeCommand(env *app, verb, noun, short, example string, costs func(ctx context.Context, c *client.Client, id string) (string, error), do func(ctx context.Context, c *client.Client, id, reason string) error) *cobra.Command {
-	var reason string
-	c := &cobra.Command{Use: verb + " " + strings.ToUpper(noun), Short: short, Example: "  forestall " + noun + " " + verb + " " + example, Args: cobra.ExactArgs(1)}
-	c.Flags().StringVar(&reason, "reason", "manual request", "reason to record in the audit log")
-	c.RunE = func(cmd *cobra.Command, args []string) error {
-		with := ""
-		if costs != nil && env.Interactive && !env.Yes {
-			if err := env.Call(cmd.Context(), func(ctx context.Context, c *client.Client) (err error) {
-				with, err = costs(ctx, c, args[0])
-				return err
-			}); err != nil {
-				return err
-			}
-		}
-		if err := env.Confirm(verb + " " + noun + " " + args[0] + with); err != nil {
-			return err
-		}
-		return env.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
-			if err := do(ctx, c, args[0], reason); err != nil {
-				return err
-			}
-			fmt.Fprintf(env.Err, "%s %s: %sd\n", noun, args[0], verb)
-			return nil
-		})
-	}
-	return c
-}
-
-func nodeCommand(env *app) *cobra.Command {
+func nodeCommand(env *cli.Env) *cobra.Command {
 	list := &cobra.Command{
 		Use: "list", Short: "List nodes and the status of their agents", Example: "  forestall node list",
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -158,18 +129,18 @@ func nodeCommand(env *app) *cobra.Command {
 	}
 	env.AddConsistencyFlag(list)
 	var lost bool
-	remove := removeCommand(env, "remove", "node", "Remove an empty or lost node and revoke its certificate", "node-3", casualties, func(ctx context.Context, c *client.Client, id, reason string) error {
+	remove := cli.RemovalCommand(env, "remove", "node", "Remove an empty or lost node and revoke its certificate", "node-3", casualties, func(ctx context.Context, c *client.Client, id, reason string) error {
 		_, err := c.RemoveNode(ctx, &forestallpb.RemoveNodeRequest{Id: id, Reason: reason, RequestId: rand.Text(), Lost: lost})
 		return err
 	})
 	remove.Flags().BoolVar(&lost, "lost", false, "confirm that the host is permanently lost, even if its resources still appear reachable")
-	c := noun("node", "Inspect and remove nodes, the machines that run an agent", "  forestall node list", list, nodeDescribeCommand(env), remove, nodeWaiveCommand(env))
+	c := cli.Parent("node", "Inspect and remove nodes, the machines that run an agent", "  forestall node list", list, nodeDescribeCommand(env), remove, nodeWaiveCommand(env))
 	c.Long = "A node is any machine whose agent has joined the cluster. Removing a node does not delete the machine. To create or\n" +
 		"destroy a machine through an environment's provider, use forestall host."
 	return c
 }
 
-func nodeDescribeCommand(env *app) *cobra.Command {
+func nodeDescribeCommand(env *cli.Env) *cobra.Command {
 	var watch bool
 	c := &cobra.Command{Use: "describe NODE", Short: "Show a node's score, resources, routes and maintenance status", Example: "  forestall node describe node-3", Args: cobra.ExactArgs(1)}
 	c.Flags().BoolVarP(&watch, "watch", "w", false, "keep running and refresh on every change")
@@ -244,7 +215,7 @@ func nodeNotes(n *forestallpb.Node, holds []*forestallpb.Hold) string {
 	return strings.Join(notes, "; ")
 }
 
-func serverCommand(env *app) *cobra.Command {
+func serverCommand(env *cli.Env) *cobra.Command {
 	list := &cobra.Command{
 		Use: "list", Short: "List servers", Example: "  forestall server list",
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -273,8 +244,8 @@ func serverCommand(env *app) *cobra.Command {
 			return env.Show(r, func(w io.Writer) { fmt.Fprintf(w, "%s is the leader\n", r.GetLeader()) })
 		})
 	}
-	return noun("server", "Manage the control plane's servers", "  forestall server list", list, transfer,
-		removeCommand(env, "remove", "server", "Remove a server from the Raft configuration", "server-3", nil, func(ctx context.Context, c *client.Client, id, reason string) error {
+	return cli.Parent("server", "Manage the control plane's servers", "  forestall server list", list, transfer,
+		cli.RemovalCommand(env, "remove", "server", "Remove a server from the Raft configuration", "server-3", nil, func(ctx context.Context, c *client.Client, id, reason string) error {
 			_, err := c.RemoveServer(ctx, &forestallpb.RemoveServerRequest{Id: id, Reason: reason})
 			return err
 		}))
@@ -321,7 +292,7 @@ func drawResources(w io.Writer, all []*forestallpb.Resource) {
 	format.Table(w, header, rows)
 }
 
-func resourceCommand(env *app) *cobra.Command {
+func resourceCommand(env *cli.Env) *cobra.Command {
 	var watch bool
 	var group, node string
 	list := &cobra.Command{Use: "list", Short: "List resources", Example: "  forestall resource list --group shop\n  forestall resource list --node node-1"}
@@ -348,10 +319,10 @@ func resourceCommand(env *app) *cobra.Command {
 			return env.Show(all, func(w io.Writer) { drawResources(w, all.GetResources()) })
 		})
 	}
-	return noun("resource", "Inspect resources, the instances of a group", "  forestall resource list", list, resourceDescribeCommand(env))
+	return cli.Parent("resource", "Inspect resources, the instances of a group", "  forestall resource list", list, resourceDescribeCommand(env))
 }
 
-func resourceDescribeCommand(env *app) *cobra.Command {
+func resourceDescribeCommand(env *cli.Env) *cobra.Command {
 	var watch bool
 	c := &cobra.Command{Use: "describe RESOURCE", Short: "Show a resource's status, Failure Score and evidence", Example: "  forestall resource describe shop-east-1 --watch", Args: cobra.ExactArgs(1)}
 	c.Flags().BoolVarP(&watch, "watch", "w", false, "keep running and refresh on every change")

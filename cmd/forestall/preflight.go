@@ -1,7 +1,6 @@
 package main
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -12,13 +11,14 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/cmd/forestall/internal/cli"
 	"github.com/forestall/forestall/cmd/forestall/internal/format"
 	"github.com/forestall/forestall/drivers"
 	"github.com/forestall/forestall/drivers/postgres"
 )
 
-func preflightCommand(env *app) *cobra.Command {
-	return noun("preflight", "Check a running server before adopting it", "  forestall preflight postgres", preflightPostgresCommand(env))
+func preflightCommand(env *cli.Env) *cobra.Command {
+	return cli.Parent("preflight", "Check a running server before adopting it", "  forestall preflight postgres", preflightPostgresCommand(env))
 }
 
 // preflighted is the output of preflight postgres.
@@ -29,7 +29,7 @@ type preflighted struct {
 	Blocking int                `json:"blocking"` // of the findings
 }
 
-func preflightPostgresCommand(env *app) *cobra.Command {
+func preflightPostgresCommand(env *cli.Env) *cobra.Command {
 	var dsn, role, size, file, dir string
 	var sync int
 	var sql, async, replica bool
@@ -52,7 +52,7 @@ func preflightPostgresCommand(env *app) *cobra.Command {
 	f.BoolVar(&sql, "sql", false, "print the SQL that creates the role, and exit")
 	c.RunE = func(cmd *cobra.Command, _ []string) error {
 		if !forestall.PlainRole(role) {
-			return usagef("--role %s: use a-z, 0-9 and '_'", role)
+			return cli.Usagef("--role %s: use a-z, 0-9 and '_'", role)
 		}
 		if sql {
 			_, err := io.WriteString(env.Out, postgres.Rights(role))
@@ -63,13 +63,13 @@ func preflightPostgresCommand(env *app) *cobra.Command {
 		}
 		w := postgres.Wanted{Role: role, Sync: sync, Async: async, Replica: replica}
 		if err := json.Unmarshal([]byte(`"`+size+`"`), &w.MaxSlotWAL); err != nil {
-			return usagef("--max-slot-wal %s: %w", size, err)
+			return cli.Usagef("--max-slot-wal %s: %w", size, err)
 		}
 		ctx, cancel := context.WithTimeout(cmd.Context(), env.Timeout)
 		defer cancel()
 		facts, err := postgres.Survey(ctx, dsn, role)
 		if err != nil {
-			return withHint(err, "run it on the server's host as its own user (sudo -u postgres), or give --conninfo")
+			return cli.WithHint(err, "run it on the server's host as its own user (sudo -u postgres), or give --conninfo")
 		}
 		r := preflighted{DataDir: facts.DataDir, Version: facts.Version, Findings: postgres.Findings(facts, w)}
 		if r.Findings == nil {
@@ -92,7 +92,7 @@ func preflightPostgresCommand(env *app) *cobra.Command {
 }
 
 // adoption prints what adopting the server of the group in file would change.
-func adoption(ctx context.Context, env *app, file, dir string) error {
+func adoption(ctx context.Context, env *cli.Env, file, dir string) error {
 	docs, err := documents(env, file)
 	if err != nil {
 		return err
@@ -127,7 +127,7 @@ func adoption(ctx context.Context, env *app, file, dir string) error {
 		}
 	}
 	if !found {
-		return usagef("%s has no group with postgres.adopt", file)
+		return cli.Usagef("%s has no group with postgres.adopt", file)
 	}
 	return nil
 }
@@ -151,24 +151,4 @@ func drawChecks(w io.Writer, findings []postgres.Finding) {
 		}
 		fmt.Fprintf(w, "\n%s (%s)\n  found:  %s\n  remedy: %s\n", f.Check, kind, f.Found, f.Remedy)
 	}
-}
-
-// ShowValue prints a result that is not an API message, in the selected output format.
-func (env *app) ShowValue(v any, draw func(io.Writer)) error {
-	if env.Output == "table" {
-		draw(env.Out)
-		return nil
-	}
-	var b bytes.Buffer
-	e := json.NewEncoder(&b)
-	e.SetEscapeHTML(false)
-	e.SetIndent("", "  ")
-	if err := e.Encode(v); err != nil {
-		return fmt.Errorf("write the output: %w", err)
-	}
-	if env.Output == "yaml" {
-		return env.WriteYAML(b.Bytes())
-	}
-	_, err := env.Out.Write(b.Bytes())
-	return err
 }

@@ -10,10 +10,11 @@ import (
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/cmd/forestall/internal/cli"
 	"github.com/forestall/forestall/cmd/forestall/internal/format"
 )
 
-func groupRemedyCommand(env *app) *cobra.Command {
+func groupRemedyCommand(env *cli.Env) *cobra.Command {
 	var o order
 	var signal string
 	c := &cobra.Command{

@@ -7,9 +7,10 @@ import (
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/cmd/forestall/internal/cli"
 )
 
-func groupRestartCommand(env *app) *cobra.Command {
+func groupRestartCommand(env *cli.Env) *cobra.Command {
 	var o order
 	c := &cobra.Command{
 		Use: "restart GROUP", Short: "Restart a group's resources one at a time, to apply pending changes", Args: cobra.ExactArgs(1),

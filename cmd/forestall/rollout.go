@@ -14,11 +14,12 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/client"
 	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/cmd/forestall/internal/cli"
 	"github.com/forestall/forestall/cmd/forestall/internal/format"
 )
 
-func rolloutCommand(env *app) *cobra.Command {
-	return noun("rollout", "Deploy a new release gradually, with canary analysis", "  forestall rollout start shop --artifact /opt/shop/1.4 --steps 1,5,25,50,100",
+func rolloutCommand(env *cli.Env) *cobra.Command {
+	return cli.Parent("rollout", "Deploy a new release gradually, with canary analysis", "  forestall rollout start shop --artifact /opt/shop/1.4 --steps 1,5,25,50,100",
 		rolloutStartCommand(env), rolloutStatusCommand(env),
 		rolloutDoCommand(env, "pause", "Pause a rollout at its current step", func(ctx context.Context, c *client.Client, id, reason string) error {
 			_, err := c.PauseOperation(ctx, &forestallpb.PauseOperationRequest{Id: id, Reason: reason})
@@ -36,7 +37,7 @@ func rolloutCommand(env *app) *cobra.Command {
 	)
 }
 
-func rolloutStartCommand(env *app) *cobra.Command {
+func rolloutStartCommand(env *cli.Env) *cobra.Command {
 	var o order
 	var soak, mirror time.Duration
 	var steps, approve []int32
@@ -86,7 +87,7 @@ func window(s string) *forestallpb.Window {
 	return w
 }
 
-func rolloutUndoCommand(env *app) *cobra.Command {
+func rolloutUndoCommand(env *cli.Env) *cobra.Command {
 	var o order
 	c := &cobra.Command{Use: "undo GROUP", Short: "Roll back to the previous release, if its instance is still in quarantine", Example: "  forestall rollout undo shop --reason 'orders are missing'", Args: cobra.ExactArgs(1)}
 	f := c.Flags()
@@ -101,7 +102,7 @@ func rolloutUndoCommand(env *app) *cobra.Command {
 	return c
 }
 
-func rolloutStatusCommand(env *app) *cobra.Command {
+func rolloutStatusCommand(env *cli.Env) *cobra.Command {
 	var watch bool
 	c := &cobra.Command{Use: "status GROUP", Short: "Show a group's latest rollout with its steps and verdicts", Example: "  forestall rollout status shop --watch", Args: cobra.ExactArgs(1)}
 	c.Flags().BoolVarP(&watch, "watch", "w", false, "keep running and refresh on every change")
@@ -174,7 +175,7 @@ func baseline(o *forestallpb.Operation, g *forestallpb.Group) string {
 }
 
 // listRollouts of a group, newest first.
-func listRollouts(ctx context.Context, env *app, c *client.Client, group string) (all []*forestallpb.Operation, err error) {
+func listRollouts(ctx context.Context, env *cli.Env, c *client.Client, group string) (all []*forestallpb.Operation, err error) {
 	err = pages(func(token string) (string, error) {
 		r, err := c.ListOperations(ctx, &forestallpb.ListOperationsRequest{Group: group, Consistency: env.Consistency, PageToken: token})
 		for _, o := range r.GetOperations() {
@@ -188,7 +189,7 @@ func listRollouts(ctx context.Context, env *app, c *client.Client, group string)
 }
 
 // newestRollout is that of a group: the one that runs, if any does.
-func newestRollout(ctx context.Context, env *app, c *client.Client, group string) (id string, err error) {
+func newestRollout(ctx context.Context, env *cli.Env, c *client.Client, group string) (id string, err error) {
 	all, err := listRollouts(ctx, env, c, group)
 	if err != nil {
 		return "", err
@@ -203,7 +204,7 @@ func newestRollout(ctx context.Context, env *app, c *client.Client, group string
 }
 
 // rolloutDoCommand is a verb about the newest rollout of a group.
-func rolloutDoCommand(env *app, verb, short string, do func(ctx context.Context, c *client.Client, id, reason string) error) *cobra.Command {
+func rolloutDoCommand(env *cli.Env, verb, short string, do func(ctx context.Context, c *client.Client, id, reason string) error) *cobra.Command {
 	var reason string
 	c := &cobra.Command{Use: verb + " GROUP", Short: short, Example: "  forestall rollout " + verb + " shop --reason 'agreed with the on-call'", Args: cobra.ExactArgs(1)}
 	c.Flags().StringVar(&reason, "reason", "manual request", "reason to record in the audit log")

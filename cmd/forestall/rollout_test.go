@@ -25,7 +25,7 @@ func TestARolloutIsStartedLookedAtPausedPromotedAndAborted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := versionedShop(t)
 		do := func(verb string, more ...string) result {
-			return cli(t.Context(), s, admin, "", false, append([]string{"rollout", verb, "shop"}, more...)...)
+			return runCLI(t.Context(), s, admin, "", false, append([]string{"rollout", verb, "shop"}, more...)...)
 		}
 		do("status").expect(t, 3, "none is recorded; to start one: forestall rollout start shop")
 		do("start", "--yes").expect(t, 2, "rollout.artifact")
@@ -51,7 +51,7 @@ func TestTheWayBackIsOpenWhileACopyIsKept(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := versionedShop(t)
 		do := func(args ...string) result {
-			return cli(t.Context(), s, admin, "", false, append([]string{"rollout"}, args...)...)
+			return runCLI(t.Context(), s, admin, "", false, append([]string{"rollout"}, args...)...)
 		}
 		do("undo", "shop", "--yes").expect(t, 4, "no instance of another release is in quarantine")
 		s.Put(forestall.Resource{ID: "shop-0", Group: "shop", Node: "node-1", Environment: "east", Health: forestall.Healthy, Phase: forestall.Quarantine, Artifact: "v0", PhaseSince: time.Now()})

@@ -15,6 +15,7 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/client"
 	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/cmd/forestall/internal/cli"
 	"github.com/forestall/forestall/cmd/forestall/internal/format"
 )
 
@@ -27,7 +28,7 @@ func roleText(role string, scope *forestallpb.AccessScope) string {
 	return cmp.Or(s.String(), role)
 }
 
-func securityCommand(env *app) *cobra.Command {
+func securityCommand(env *cli.Env) *cobra.Command {
 	shows := func(draw func(io.Writer, *forestallpb.GetSecurityStatusResponse)) func(*cobra.Command, []string) error {
 		return func(cmd *cobra.Command, _ []string) error {
 			r, err := securityStatus(cmd.Context(), env)
@@ -37,7 +38,7 @@ func securityCommand(env *app) *cobra.Command {
 			return env.Show(r, func(w io.Writer) { draw(w, r) })
 		}
 	}
-	return noun("security", "Inspect and rotate the cluster's keys", "  forestall security status",
+	return cli.Parent("security", "Inspect and rotate the cluster's keys", "  forestall security status",
 		&cobra.Command{Use: "status", Short: "Show the keys, the approval policy and security warnings", Example: "  forestall security status", RunE: shows(drawSecurity)},
 		&cobra.Command{
 			Use: "ca", Short: "Print the cluster's CA certificates", Example: "  forestall security ca > forestall-ca.crt",
@@ -46,7 +47,7 @@ func securityCommand(env *app) *cobra.Command {
 		rotateCommand(env))
 }
 
-func securityStatus(ctx context.Context, env *app) (r *forestallpb.GetSecurityStatusResponse, err error) {
+func securityStatus(ctx context.Context, env *cli.Env) (r *forestallpb.GetSecurityStatusResponse, err error) {
 	err = env.Call(ctx, func(ctx context.Context, c *client.Client) error {
 		r, err = c.Security.GetSecurityStatus(ctx, &forestallpb.GetSecurityStatusRequest{})
 		return err
@@ -68,7 +69,7 @@ func drawSecurity(w io.Writer, r *forestallpb.GetSecurityStatusResponse) {
 	}
 }
 
-func rotateCommand(env *app) *cobra.Command {
+func rotateCommand(env *cli.Env) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "rotate [ca|gossip]", Short: "Replace the CA and the gossip key, or one of them, without downtime",
 		Long: "Servers, agents and this command follow a rotation automatically. Other clients with a copy of ca.crt, such as curl,\n" +
@@ -81,7 +82,7 @@ func rotateCommand(env *app) *cobra.Command {
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		wait, err := forestall.ParseDuration(*grace)
 		if err != nil {
-			return usagef("--grace: %w", err)
+			return cli.Usagef("--grace: %w", err)
 		}
 		only := strings.Join(args, "")
 		req := &forestallpb.RotateKeysRequest{Ca: only != "gossip", Gossip: only != "ca", Grace: durationpb.New(wait.D()), Reason: *reason, RequestId: rand.Text()}
@@ -103,7 +104,7 @@ func rotateCommand(env *app) *cobra.Command {
 
 // followRotation reports progress until the rotation ends or, with a grace period,
 // until it waits for nothing else.
-func followRotation(ctx context.Context, env *app, grace bool) error {
+func followRotation(ctx context.Context, env *cli.Env, grace bool) error {
 	deadline := time.After(cmp.Or(env.WaitLimit, 5*time.Minute))
 	for shown := ""; ; {
 		r, err := securityStatus(ctx, env)
@@ -122,7 +123,7 @@ func followRotation(ctx context.Context, env *app, grace bool) error {
 		case <-ctx.Done():
 			return ctx.Err()
 		case <-deadline:
-			return withHint(fmt.Errorf("the rotation is still running: %w", context.DeadlineExceeded), "see forestall security status")
+			return cli.WithHint(fmt.Errorf("the rotation is still running: %w", context.DeadlineExceeded), "see forestall security status")
 		}
 	}
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/cmd/forestall/internal/cli"
 	"github.com/forestall/forestall/cmd/forestall/internal/format"
 	"github.com/forestall/forestall/internal/analysis/simulator"
 )
@@ -24,7 +25,7 @@ type simulated struct {
 	Life    *simulator.Life    `json:"life,omitempty"` // with --years
 }
 
-func simulateCommand(env *app) *cobra.Command {
+func simulateCommand(env *cli.Env) *cobra.Command {
 	var file string
 	var inject []string
 	var hosts topology
@@ -54,13 +55,13 @@ func simulateCommand(env *app) *cobra.Command {
 	c.RunE = func(cmd *cobra.Command, _ []string) error {
 		switch {
 		case f.Changed("nodes") && (hosts.nodesEach < 1 || hosts.nodesEach > 20):
-			return usagef("--nodes %d: use 1 to 20", hosts.nodesEach)
+			return cli.Usagef("--nodes %d: use 1 to 20", hosts.nodesEach)
 		case runs < 1 || runs > 1000:
-			return usagef("--runs %d: use 1 to 1000", runs)
+			return cli.Usagef("--runs %d: use 1 to 1000", runs)
 		case years < 0 || years > 100:
-			return usagef("--years %d: use 1 to 100", years)
+			return cli.Usagef("--years %d: use 1 to 100", years)
 		case ttl < time.Second || ttl > time.Minute:
-			return usagef("--lease-ttl %s: use 1s to 1m", ttl)
+			return cli.Usagef("--lease-ttl %s: use 1s to 1m", ttl)
 		}
 		if err := hosts.check(); err != nil {
 			return err
@@ -91,17 +92,17 @@ func simulateCommand(env *app) *cobra.Command {
 			out = append(out, s)
 		}
 		if len(out) == 0 {
-			return usagef("%s has no group of driver postgres, and others cannot be simulated yet", file)
+			return cli.Usagef("%s has no group of driver postgres, and others cannot be simulated yet", file)
 		}
 		if err := env.ShowValue(out, func(w io.Writer) { drawSimulated(w, out) }); err != nil {
 			return err
 		}
 		for _, s := range out {
 			if s.Life != nil && s.Life.Helped > 0 {
-				return refusal(fmt.Sprintf("%s needed an operator after %d of %d faults: %s", s.Group, s.Life.Helped, s.Life.Faults, s.Life.Why))
+				return cli.Refusal(fmt.Sprintf("%s needed an operator after %d of %d faults: %s", s.Group, s.Life.Helped, s.Life.Faults, s.Life.Why))
 			}
 			if i := slices.IndexFunc(s.Answers, func(x simulator.Answer) bool { return !x.ByItself() }); i >= 0 {
-				return refusal(fmt.Sprintf("%s does not recover automatically from this fault: %s", s.Group, s.Answers[i].Means))
+				return cli.Refusal(fmt.Sprintf("%s does not recover automatically from this fault: %s", s.Group, s.Answers[i].Means))
 			}
 		}
 		return nil
@@ -116,7 +117,7 @@ func faults(names []string) (all []simulator.Kind) {
 	return all
 }
 
-func simulateOne(ctx context.Context, env *app, spec forestall.GroupSpec, q simulator.Question, hosts topology, years int) (simulated, error) {
+func simulateOne(ctx context.Context, env *cli.Env, spec forestall.GroupSpec, q simulator.Question, hosts topology, years int) (simulated, error) {
 	// Simulated nodes have other names than real ones, and start empty.
 	spec.DependsOn, spec.Postgres.Adopt, spec.Postgres.AdoptReplicas, spec.Postgres.AdoptAsync = nil, nil, nil, false
 	if spec.Listen != nil {
@@ -141,7 +142,7 @@ func simulateOne(ctx context.Context, env *app, spec forestall.GroupSpec, q simu
 		fmt.Fprint(env.Err, "\r\033[K")
 	}
 	if errors.Is(err, forestall.ErrUnknown) {
-		return simulated{}, usagef("--inject: %w: forestall simulate --help lists the faults", err)
+		return simulated{}, cli.Usagef("--inject: %w: forestall simulate --help lists the faults", err)
 	}
 	return out, err
 }

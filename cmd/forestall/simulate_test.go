@@ -13,7 +13,7 @@ func TestSimulateSaysWhatAPolicyDoesAndWhyItWaits(t *testing.T) {
 	const group = "schema: forestall.group/v1\nid: orders\nkind: database\ndriver: postgres\nhome: east\npostgres: {password_file: /p}\nstandbys:\n  - {environment: west, when: {always: true}, count: 1}\npolicy: {autonomy: auto}\n"
 	ask := func(args ...string) (all []simulated, code int) {
 		t.Helper()
-		r := cli(t.Context(), fakeapi.Serve(t), "", group, false, append([]string{"simulate", "-f", "-", "--runs", "2", "-o", "json"}, args...)...)
+		r := runCLI(t.Context(), fakeapi.Serve(t), "", group, false, append([]string{"simulate", "-f", "-", "--runs", "2", "-o", "json"}, args...)...)
 		if err := json.Unmarshal([]byte(r.out), &all); err != nil && r.code == 0 {
 			t.Fatalf("%v: %+v", err, r)
 		}
@@ -43,7 +43,7 @@ func TestSimulateSaysWhatAPolicyDoesAndWhyItWaits(t *testing.T) {
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	if r := cli(ctx, fakeapi.Serve(t), "", group, false, "simulate", "-f", "-", "--years", "1"); r.code == 0 {
+	if r := runCLI(ctx, fakeapi.Serve(t), "", group, false, "simulate", "-f", "-", "--years", "1"); r.code == 0 {
 		t.Error("it goes on though it was interrupted")
 	}
 }
@@ -64,7 +64,7 @@ func TestSimulateDependsOnTopologyProbesAndStandbyRules(t *testing.T) {
 		{standby, "--topology west=21", "", 2},
 		{standby, "--topology West!=1", "", 2},
 	} {
-		r := cli(t.Context(), fakeapi.Serve(t), "", group+c.spec, false, strings.Fields("simulate -f - --runs 1 "+c.args)...)
+		r := runCLI(t.Context(), fakeapi.Serve(t), "", group+c.spec, false, strings.Fields("simulate -f - --runs 1 "+c.args)...)
 		if r.code != c.code || !strings.Contains(r.out, c.output) {
 			t.Errorf("%s%s: want exit code %d and %q, got %+v", c.spec, c.args, c.code, c.output, r)
 		}

@@ -17,17 +17,18 @@ import (
 	"github.com/forestall/forestall/api/client"
 	"github.com/forestall/forestall/api/convert"
 	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/cmd/forestall/internal/cli"
 	"github.com/forestall/forestall/cmd/forestall/internal/format"
 	"github.com/forestall/forestall/internal/file/durable"
 	"github.com/forestall/forestall/server/fsm"
 )
 
-func snapshotCommand(env *app) *cobra.Command {
-	return noun("snapshot", "Back up and restore the cluster state", "  forestall snapshot save monday.snapshot",
+func snapshotCommand(env *cli.Env) *cobra.Command {
+	return cli.Parent("snapshot", "Back up and restore the cluster state", "  forestall snapshot save monday.snapshot",
 		snapshotSaveCommand(env), snapshotInspectCommand(env), snapshotRestoreCommand(env))
 }
 
-func snapshotSaveCommand(env *app) *cobra.Command {
+func snapshotSaveCommand(env *cli.Env) *cobra.Command {
 	return &cobra.Command{
 		Use: "save FILE", Short: "Save the cluster state to a file, without keys and tokens", Example: "  forestall snapshot save monday.snapshot", Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -66,7 +67,7 @@ func described(data []byte) (*forestallpb.Snapshot, error) {
 	return convert.Message(b.Describe(), &forestallpb.Snapshot{})
 }
 
-func snapshotInspectCommand(env *app) *cobra.Command {
+func snapshotInspectCommand(env *cli.Env) *cobra.Command {
 	return &cobra.Command{
 		Use: "inspect FILE", Short: "Verify a snapshot file and show its contents, without a cluster", Example: "  forestall snapshot inspect monday.snapshot -o json", Args: cobra.ExactArgs(1),
 		RunE: func(_ *cobra.Command, args []string) error {
@@ -97,7 +98,7 @@ func drawSnapshot(w io.Writer, m *forestallpb.Snapshot) {
 	format.Table(w, "GROUP EPOCH RESOURCES ACTIVE", rows)
 }
 
-func snapshotRestoreCommand(env *app) *cobra.Command {
+func snapshotRestoreCommand(env *cli.Env) *cobra.Command {
 	var reason string
 	var dry bool
 	c := &cobra.Command{
@@ -164,7 +165,7 @@ func snapshotRestoreCommand(env *app) *cobra.Command {
 }
 
 // groupAcceptCommand shows what nodes have of a group, and has that be what it is.
-func groupAcceptCommand(env *app) *cobra.Command {
+func groupAcceptCommand(env *cli.Env) *cobra.Command {
 	var reason string
 	var dry bool
 	c := &cobra.Command{
@@ -197,7 +198,7 @@ func groupAcceptCommand(env *app) *cobra.Command {
 			if err := env.Show(answer, draw); err != nil || answer.GetRefusal() == "" {
 				return err
 			}
-			return vetoed(answer.GetRefusal())
+			return cli.WouldBeRefused(answer.GetRefusal())
 		}
 		if env.Interactive && !env.Yes {
 			draw(env.Err)
@@ -227,8 +228,8 @@ func drawFindings(w io.Writer, group string, r *forestallpb.AcceptGroupResponse)
 	format.Table(w, "RESOURCE NODE RESTORED REPORTED RESULT", rows)
 }
 
-func nodeWaiveCommand(env *app) *cobra.Command {
-	return removeCommand(env, "waive", "node", "Exclude a lost node from recovery after a restore", "node-3",
+func nodeWaiveCommand(env *cli.Env) *cobra.Command {
+	return cli.RemovalCommand(env, "waive", "node", "Exclude a lost node from recovery after a restore", "node-3",
 		func(context.Context, *client.Client, string) (string, error) {
 			return ": none of its resources may still be running", nil
 		},

@@ -33,7 +33,7 @@ func TestASnapshotIsReadWithoutAClusterAndADamagedOneIsRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, path := fakeapi.Serve(t), file(t)
 		for args, want := range map[string]string{"": "2026-03-01T12:00:00Z", " -o json": `"term": "7"`} {
-			if r := cli(t.Context(), nil, "", "", false, strings.Fields("snapshot inspect "+path+args)...); r.code != 0 || !strings.Contains(r.out, want) {
+			if r := runCLI(t.Context(), nil, "", "", false, strings.Fields("snapshot inspect "+path+args)...); r.code != 0 || !strings.Contains(r.out, want) {
 				t.Errorf("%s: %+v", args, r)
 			}
 		}
@@ -46,13 +46,13 @@ func TestASnapshotIsReadWithoutAClusterAndADamagedOneIsRefused(t *testing.T) {
 			t.Fatal(err)
 		}
 		for _, verb := range []string{"inspect", "restore"} {
-			if r := cli(t.Context(), s, admin, "", false, "snapshot", verb, path, "--yes"); r.code != 1 || !strings.Contains(r.err, "checksum") {
+			if r := runCLI(t.Context(), s, admin, "", false, "snapshot", verb, path, "--yes"); r.code != 1 || !strings.Contains(r.err, "checksum") {
 				t.Errorf("%s: %+v", verb, r)
 			}
 		}
 		path += ".2"
 		s.CorruptSnapshots()
-		if r := cli(t.Context(), s, admin, "", false, "snapshot", "save", path); r.code != 1 || !strings.Contains(r.err, "the received snapshot is invalid") {
+		if r := runCLI(t.Context(), s, admin, "", false, "snapshot", "save", path); r.code != 1 || !strings.Contains(r.err, "the received snapshot is invalid") {
 			t.Errorf("%+v", r)
 		}
 		if _, err := os.Stat(path); err == nil {
@@ -64,8 +64,8 @@ func TestASnapshotIsReadWithoutAClusterAndADamagedOneIsRefused(t *testing.T) {
 func TestASnapshotIsRestoredAndAGroupAcceptedWhenAPersonSaysSo(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, path := fakeapi.Serve(t), filepath.Join(t.TempDir(), "shop.snapshot")
-		cli(t.Context(), shop(t), admin, "", false, "snapshot", "save", path).expect(t, 0)
-		cli(t.Context(), shop(t), admin, "y\n", true, "node", "waive", "node-1").expect(t, 4, "no recovery is waiting")
+		runCLI(t.Context(), shop(t), admin, "", false, "snapshot", "save", path).expect(t, 0)
+		runCLI(t.Context(), shop(t), admin, "y\n", true, "node", "waive", "node-1").expect(t, 4, "no recovery is waiting")
 		for _, c := range []struct {
 			args, in string
 			code     int
@@ -80,7 +80,7 @@ func TestASnapshotIsRestoredAndAGroupAcceptedWhenAPersonSaysSo(t *testing.T) {
 			{"group accept shop", "n\n", 1, "node excluded from recovery"},
 			{"group accept shop", "y\n", 0, "node excluded from recovery"},
 		} {
-			if r := cli(t.Context(), s, admin, c.in, true, strings.Fields(c.args)...); r.code != c.code || !strings.Contains(r.out+r.err, c.want) {
+			if r := runCLI(t.Context(), s, admin, c.in, true, strings.Fields(c.args)...); r.code != c.code || !strings.Contains(r.out+r.err, c.want) {
 				t.Errorf("%s, %q: %+v", c.args, c.in, r)
 			}
 		}

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/cmd/forestall/internal/cli"
 	"github.com/forestall/forestall/internal/analysis/simulator"
 )
 
@@ -21,10 +22,10 @@ type topology struct {
 func (t topology) check() error {
 	for _, name := range slices.Sorted(maps.Keys(t.nodesByEnvironment)) {
 		if err := forestall.CheckName("--topology", name); err != nil {
-			return asUsage(err)
+			return cli.Usage(err)
 		}
 		if n := t.nodesByEnvironment[name]; n < 0 || n > 20 {
-			return usagef("--topology %s=%d: use 0 to 20 nodes", name, n)
+			return cli.Usagef("--topology %s=%d: use 0 to 20 nodes", name, n)
 		}
 	}
 	return nil

@@ -13,10 +13,11 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/client"
 	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/cmd/forestall/internal/cli"
 	"github.com/forestall/forestall/cmd/forestall/internal/format"
 )
 
-func uiCommand(env *app) *cobra.Command {
+func uiCommand(env *cli.Env) *cobra.Command {
 	return &cobra.Command{
 		Use: "ui", Short: "Print a one-time link that opens the web UI with your role", Example: "  forestall ui",
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -32,7 +33,7 @@ func uiCommand(env *app) *cobra.Command {
 	}
 }
 
-func createAPITokenCommand(env *app) *cobra.Command {
+func createAPITokenCommand(env *cli.Env) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "create-api NAME", Short: "Create a bearer token for curl and scripts; it is shown once", Args: cobra.ExactArgs(1),
 		Example: "  forestall token create-api deploy --role operator --ttl 90d > deploy.token",
@@ -44,7 +45,7 @@ func createAPITokenCommand(env *app) *cobra.Command {
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		lifetime, err := forestall.ParseDuration(*ttl)
 		if err != nil {
-			return usagef("--ttl: %w", err)
+			return cli.Usagef("--ttl: %w", err)
 		}
 		return env.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
 			r, err := c.Console.CreateAPIToken(ctx, &forestallpb.CreateAPITokenRequest{Name: args[0], Role: *role, Groups: *groups, Environments: *environments, Ttl: durationpb.New(lifetime.D())})

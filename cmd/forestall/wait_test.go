@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/cmd/forestall/internal/cli"
 )
 
 func TestNoCommandWaitsForever(t *testing.T) {
@@ -21,14 +22,14 @@ func TestNoCommandWaitsForever(t *testing.T) {
 			after      time.Duration
 			says       string
 		}{
-			"no leader":   {true, exitNoLeader, serverWait, "no leader was reachable for 1m"},
-			"no progress": {false, exitRunning, progressWait, "after 5m without progress"},
+			"no leader":   {true, cli.ExitNoLeader, cli.ServerWait, "no leader was reachable for 1m"},
+			"no progress": {false, cli.ExitRunning, cli.ProgressWait, "after 5m without progress"},
 		} {
 			t.Run(line+"/"+name, func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
 					s, began := shop(t), time.Now()
 					time.AfterFunc(time.Second, func() { s.LoseLeader(c.loseLeader) })
-					cli(t.Context(), s, admin, "", false, strings.Fields(line+" --yes")...).expect(t, c.code, c.says, "elapsed)")
+					runCLI(t.Context(), s, admin, "", false, strings.Fields(line+" --yes")...).expect(t, c.code, c.says, "elapsed)")
 					if took := time.Since(began); took < c.after || took > c.after+10*time.Second {
 						t.Errorf("gave up after %s, want %s", took, c.after)
 					}
@@ -40,17 +41,17 @@ func TestNoCommandWaitsForever(t *testing.T) {
 
 func TestOnlyRealProgressExtendsAWait(t *testing.T) {
 	for status, want := range map[string]time.Duration{
-		"copied %d %%":                  19*time.Minute + progressWait,
-		"last report %dm3.5s ago":       progressWait,
-		"epoch %d is granted for retry": progressWait,
+		"copied %d %%":                  19*time.Minute + cli.ProgressWait,
+		"last report %dm3.5s ago":       cli.ProgressWait,
+		"epoch %d is granted for retry": cli.ProgressWait,
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			s, began := shop(t), time.Now()
-			id := strings.Fields(cli(t.Context(), s, admin, "", false, "group", "switchover", "shop", "--yes", "--detach").out)[1]
+			id := strings.Fields(runCLI(t.Context(), s, admin, "", false, "group", "switchover", "shop", "--yes", "--detach").out)[1]
 			for minute := range 20 {
 				defer time.AfterFunc(time.Duration(minute)*time.Minute, func() { s.Waits(forestall.OperationID(id), fmt.Sprintf(status, minute)) }).Stop()
 			}
-			cli(t.Context(), s, admin, "", false, "operation", "watch", id).expect(t, exitRunning, "without progress")
+			runCLI(t.Context(), s, admin, "", false, "operation", "watch", id).expect(t, cli.ExitRunning, "without progress")
 			if took := time.Since(began).Round(time.Minute); took != want {
 				t.Errorf("%q: gave up after %s, want %s", status, took, want)
 			}

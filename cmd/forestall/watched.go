@@ -8,6 +8,7 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/client"
 	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/cmd/forestall/internal/cli"
 	"github.com/forestall/forestall/cmd/forestall/internal/format"
 )
 
@@ -29,7 +30,7 @@ func drawWatched(w io.Writer, all []*forestallpb.WatchedSeries) {
 }
 
 // groupWatched returns the watched series of the group's first active resource.
-func groupWatched(ctx context.Context, env *app, c *client.Client, g *forestallpb.Group) []*forestallpb.WatchedSeries {
+func groupWatched(ctx context.Context, env *cli.Env, c *client.Client, g *forestallpb.Group) []*forestallpb.WatchedSeries {
 	for _, r := range g.GetResources() {
 		if (forestall.Resource{Role: forestall.Role(r.GetRole())}).IsActive() {
 			// The resource may have been removed since. The group is still worth showing.

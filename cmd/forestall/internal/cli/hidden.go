@@ -1,4 +1,4 @@
-package main
+package cli
 
 import (
 	"cmp"
@@ -13,30 +13,30 @@ import (
 // replacementKey is the annotation that holds the documented form of a hidden command.
 const replacementKey = "replacement"
 
-// olderForm hides c in favor of the documented command replacement, which is given without
+// OlderForm hides c in favor of the documented command replacement, which is given without
 // the program's name. The hidden command keeps working, and prints no warning because
 // scripts use it.
-func olderForm(c *cobra.Command, replacement string) *cobra.Command {
+func OlderForm(c *cobra.Command, replacement string) *cobra.Command {
 	replacement = "forestall " + replacement
 	c.Hidden, c.Annotations = true, map[string]string{replacementKey: replacement}
 	c.Long = cmp.Or(c.Long, c.Short) + "\n\nThis is an older form. The documented one is " + replacement + "."
 	return c
 }
 
-// researchTool hides a command that only developers of the prediction models need.
-func researchTool(c *cobra.Command) *cobra.Command {
+// ResearchTool hides a command that only developers of the prediction models need.
+func ResearchTool(c *cobra.Command) *cobra.Command {
 	c.Hidden = true
 	return c
 }
 
-// documentedPath returns the command line to recommend for c.
-func documentedPath(c *cobra.Command) string {
+// DocumentedPath returns the command line to recommend for c.
+func DocumentedPath(c *cobra.Command) string {
 	return cmp.Or(c.Annotations[replacementKey], c.CommandPath())
 }
 
-// olderFormsTopic returns the help topic that lists the hidden commands below root. The
+// OlderFormsTopic returns the help topic that lists the hidden commands below root. The
 // generator of the CLI reference and test/compat parse its table.
-func olderFormsTopic(root *cobra.Command) *cobra.Command {
+func OlderFormsTopic(root *cobra.Command) *cobra.Command {
 	var rows [][]string
 	var collect func(*cobra.Command)
 	collect = func(parent *cobra.Command) {

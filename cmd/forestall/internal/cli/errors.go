@@ -1,7 +1,6 @@
-package main
+package cli
 
 import (
-	"bufio"
 	"context"
 	"errors"
 	"fmt"
@@ -17,13 +16,13 @@ import (
 
 // The exit codes, for scripts.
 const (
-	exitOK       = 0
-	exitFailed   = 1
-	exitUsage    = 2
-	exitNotFound = 3
-	exitRefused  = 4
-	exitRunning  = 5 // timed out, or left, while it still runs
-	exitNoLeader = 6 // or no server answers
+	ExitOK       = 0
+	ExitFailed   = 1
+	ExitUsage    = 2
+	ExitNotFound = 3
+	ExitRefused  = 4
+	ExitRunning  = 5 // timed out, or left, while it still runs
+	ExitNoLeader = 6 // or no server answers
 )
 
 // usageError is a fault of the command line or of a file it names.
@@ -31,49 +30,49 @@ type usageError struct{ error }
 
 func (e usageError) Unwrap() error { return e.error }
 
-// asUsage marks err as a problem with the command line.
-func asUsage(err error) error { return usageError{err} }
+// Usage marks err as a problem with the command line.
+func Usage(err error) error { return usageError{err} }
 
-// usagef is like fmt.Errorf for a problem with the command line.
-func usagef(template string, args ...any) error { return usageError{fmt.Errorf(template, args...)} }
+// Usagef is like fmt.Errorf for a problem with the command line.
+func Usagef(template string, args ...any) error { return usageError{fmt.Errorf(template, args...)} }
 
-// refusal is an error that matches forestall.ErrRefused, for exit code 4, without including its text.
-type refusal string
+// Refusal is an error that matches forestall.ErrRefused, for exit code 4, without including its text.
+type Refusal string
 
-func (r refusal) Error() string { return string(r) }
+func (r Refusal) Error() string { return string(r) }
 
-func (r refusal) Unwrap() error { return forestall.ErrRefused }
+func (r Refusal) Unwrap() error { return forestall.ErrRefused }
 
-// vetoed returns the error for a request that a dry run showed to be refused.
-func vetoed(reason string) error { return refusal("the request would be refused: " + reason) }
+// WouldBeRefused returns the error for a request that a dry run showed to be refused.
+func WouldBeRefused(reason string) error { return Refusal("the request would be refused: " + reason) }
 
-// runningError says that something goes on without us, how to look at it again, and
+// RunningError says that something goes on without us, how to look at it again, and
 // how to stop it, where that is possible.
-type runningError struct{ summary, WatchCommand, CancelCommand string }
+type RunningError struct{ summary, WatchCommand, CancelCommand string }
 
-func (e runningError) Error() string { return e.summary }
+func (e RunningError) Error() string { return e.summary }
 
-// hint is an error with what to try where the kind of error does not tell.
-type hint struct {
+// hintError is an error with what to try where the kind of error does not tell.
+type hintError struct {
 	error
 	try string
 }
 
-func (e hint) Unwrap() error { return e.error }
+func (e hintError) Unwrap() error { return e.error }
 
-// withHint adds a remedy to err, which replaces the default one for its kind.
-func withHint(err error, try string) error { return hint{err, try} }
+// WithHint adds a remedy to err, which replaces the default one for its kind.
+func WithHint(err error, try string) error { return hintError{err, try} }
 
-// unreached is an error of the way to the servers, not one of theirs.
-type unreached struct {
+// transportError is an error of the way to the servers, not one of theirs.
+type transportError struct {
 	error
 	cause *convert.Error
 }
 
-func (e unreached) Unwrap() error { return e.cause }
+func (e transportError) Unwrap() error { return e.cause }
 
 // describeTransportError makes one line of what happened when no server answered.
-func (env *app) describeTransportError(err error) error {
+func (env *Env) describeTransportError(err error) error {
 	e, ok := errors.AsType[*convert.Error](err)
 	if !ok || e.Reason != "" {
 		return err
@@ -81,61 +80,61 @@ func (env *app) describeTransportError(err error) error {
 	servers := strings.Join(env.connected.Addresses, ", ")
 	switch e.Status.Code() {
 	case codes.Unavailable:
-		return unreached{fmt.Errorf("cannot reach a server at %s: %s", servers, bare(e.Error())), e}
+		return transportError{fmt.Errorf("cannot reach a server at %s: %s", servers, trimTransportPrefix(e.Error())), e}
 	case codes.DeadlineExceeded:
-		return unreached{fmt.Errorf("no response within %s from %s", env.Timeout, servers), e}
+		return transportError{fmt.Errorf("no response within %s from %s", env.Timeout, servers), e}
 	}
 	return err
 }
 
-// bare is what the transport said, without gRPC's frame around it.
-func bare(message string) string {
+// trimTransportPrefix is what the transport said, without gRPC's frame around it.
+func trimTransportPrefix(message string) string {
 	if i := strings.LastIndex(message, `desc = "`); i >= 0 {
 		message = strings.TrimSuffix(message[i+len(`desc = "`):], `"`)
 	}
 	return strings.TrimPrefix(strings.TrimPrefix(message, "transport: "), "Error while dialing: ")
 }
 
-// silent reports whether err says only that a server was not there.
-func silent(err error) bool {
+// isUnreachable reports whether err says only that a server was not there.
+func isUnreachable(err error) bool {
 	e, ok := errors.AsType[*convert.Error](err)
 	return ok && e.Reason == "" && e.Status.Code() == codes.Unavailable
 }
 
 func exitCode(err error) int {
 	var usage usageError
-	var running runningError
-	var way unreached
+	var running RunningError
+	var way transportError
 	switch {
 	case err == nil:
-		return exitOK
-	case errors.As(err, &usage), errors.Is(err, forestall.ErrInvalid), isFields(err):
-		return exitUsage
+		return ExitOK
+	case errors.As(err, &usage), errors.Is(err, forestall.ErrInvalid), isFieldError(err):
+		return ExitUsage
 	case errors.Is(err, forestall.ErrUnknown):
-		return exitNotFound
+		return ExitNotFound
 	case errors.Is(err, forestall.ErrRefused), errors.Is(err, forestall.ErrBusy), errors.Is(err, forestall.ErrStaleEpoch):
-		return exitRefused
+		return ExitRefused
 	case errors.As(err, &way) && way.cause.Retry == convert.RetrySafe:
-		return exitNoLeader
+		return ExitNoLeader
 	case errors.As(err, &running), errors.Is(err, context.DeadlineExceeded), errors.Is(err, forestall.ErrOutcomeUnknown):
-		return exitRunning
+		return ExitRunning
 	case errors.Is(err, forestall.ErrNoLeader), errors.Is(err, forestall.ErrNotLeader), errors.Is(err, forestall.ErrUnavailable):
-		return exitNoLeader
+		return ExitNoLeader
 	default:
-		return exitFailed
+		return ExitFailed
 	}
 }
 
-func isFields(err error) bool {
+func isFieldError(err error) bool {
 	_, many := errors.AsType[forestall.FieldErrors](err)
 	_, one := errors.AsType[*forestall.FieldError](err)
 	return many || one
 }
 
-// report says what happened, to what, what to try, and whether a retry is safe.
-func report(w io.Writer, called *cobra.Command, err error) {
+// printError says what happened, to what, what to try, and whether a retry is safe.
+func printError(w io.Writer, called *cobra.Command, err error) {
 	fmt.Fprintf(w, "%s: %s\n", called.CommandPath(), strings.ReplaceAll(err.Error(), "\n", "\n  "))
-	if running, ok := errors.AsType[runningError](err); ok {
+	if running, ok := errors.AsType[RunningError](err); ok {
 		fmt.Fprintf(w, "  to keep watching: %s\n", running.WatchCommand)
 		if running.CancelCommand != "" {
 			fmt.Fprintf(w, "  to cancel: %s\n", running.CancelCommand)
@@ -145,19 +144,19 @@ func report(w io.Writer, called *cobra.Command, err error) {
 	if try := remedy(called, err); try != "" {
 		fmt.Fprintln(w, "  try: "+try)
 	}
-	if retry := retrying(err); retry != "" {
+	if retry := retryAdvice(err); retry != "" {
 		fmt.Fprintln(w, "  retry: "+retry)
 	}
 }
 
 // remedy is what to try; field errors bring their own, and so do most refusals.
 func remedy(called *cobra.Command, err error) string {
-	own, hinted := errors.AsType[hint](err)
-	way, lost := errors.AsType[unreached](err)
+	own, hinted := errors.AsType[hintError](err)
+	way, lost := errors.AsType[transportError](err)
 	switch {
 	case hinted:
 		return own.try
-	case isFields(err):
+	case isFieldError(err):
 		return ""
 	case lost && way.cause.Retry != convert.RetrySafe && errors.Is(err, context.DeadlineExceeded):
 		return "check whether the request took effect: forestall operation list, forestall events"
@@ -165,7 +164,7 @@ func remedy(called *cobra.Command, err error) string {
 		return "check that the servers are running and that --addr (FORESTALL_ADDR) is correct; for certificate errors, check --cacert, --cert and --key"
 	case errors.Is(err, forestall.ErrUnknown):
 		var lists []string
-		for _, noun := range nouns(called) {
+		for _, noun := range namedKinds(called) {
 			lists = append(lists, "forestall "+noun+" list")
 		}
 		return strings.Join(lists, ", ")
@@ -191,7 +190,7 @@ func remedy(called *cobra.Command, err error) string {
 	return ""
 }
 
-func retrying(err error) string {
+func retryAdvice(err error) string {
 	e, ok := errors.AsType[*convert.Error](err)
 	switch {
 	case !ok || len(e.Fields) > 0 || e.Status.Code() == codes.PermissionDenied:
@@ -203,23 +202,4 @@ func retrying(err error) string {
 	default:
 		return "will not help until the cause is fixed"
 	}
-}
-
-// Confirm asks before what disturbs or deletes. Where nobody can answer, --yes must.
-func (env *app) Confirm(what string) error {
-	if env.Yes {
-		return nil
-	}
-	if !env.Interactive {
-		return usagef("%s: add --yes to confirm without a terminal", what)
-	}
-	fmt.Fprintf(env.Err, "%s? [y/N] ", what)
-	line, err := bufio.NewReader(env.In).ReadString('\n')
-	if err != nil && line == "" {
-		return fmt.Errorf("read the confirmation: %w", err)
-	}
-	if s := strings.ToLower(strings.TrimSpace(line)); s != "y" && s != "yes" {
-		return errors.New("not confirmed; nothing was done")
-	}
-	return nil
 }

@@ -1,0 +1,116 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/forestall/forestall/api/client"
+)
+
+// AddSection adds commands to root, under one heading of its help. The generator of the CLI
+// reference and test/compat recognize a heading by the suffix "commands:".
+func AddSection(root *cobra.Command, name string, commands ...*cobra.Command) {
+	root.AddGroup(&cobra.Group{ID: name, Title: name + " commands:"})
+	for _, c := range commands {
+		c.GroupID = name
+		root.AddCommand(c)
+	}
+}
+
+// Parent is a parent of verbs.
+func Parent(name, short, example string, verbs ...*cobra.Command) *cobra.Command {
+	c := &cobra.Command{Use: name, Short: short, Example: example}
+	c.AddCommand(verbs...)
+	return c
+}
+
+// RejectBadArguments makes every wrong number of arguments and unknown verb a usage error.
+func RejectBadArguments(cmd *cobra.Command) {
+	for _, c := range cmd.Commands() {
+		RejectBadArguments(c)
+	}
+	if cmd.HasSubCommands() {
+		cmd.Args = cobra.ArbitraryArgs
+		itself := cmd.RunE // what it does without a verb
+		cmd.RunE = func(cmd *cobra.Command, args []string) error {
+			switch {
+			case len(args) == 0 && itself != nil:
+				return itself(cmd, args)
+			case len(args) == 0:
+				return cmd.Help()
+			}
+			cmd.SuggestionsMinimumDistance = 2
+			hint := ""
+			if s := cmp.Or(suggestReordered(cmd, args), strings.Join(cmd.SuggestionsFor(args[0]), " or ")); s != "" {
+				hint = "; did you mean " + s + "?"
+			}
+			return Usagef("unknown command %q%s", args[0], hint)
+		}
+		return
+	}
+	check := cmd.Args
+	if check == nil {
+		check = cobra.NoArgs
+	}
+	cmd.Args = func(cmd *cobra.Command, args []string) error {
+		if err := check(cmd, args); err != nil {
+			return Usagef("%w; usage: %s", err, cmd.UseLine())
+		}
+		return nil
+	}
+}
+
+// suggestReordered is the command that args name in another order, such as switchover or
+// get groups; empty when there is none.
+func suggestReordered(root *cobra.Command, args []string) string {
+	var paths []string
+	for _, noun := range root.Commands() {
+		named := len(args) > 1 && strings.TrimSuffix(args[1], "s") == noun.Name()
+		for _, verb := range noun.Commands() {
+			if named && (verb.Name() == args[0] || verb.Name() == "list" && args[0] == "get") {
+				return DocumentedPath(verb)
+			}
+			if verb.Name() == args[0] {
+				paths = append(paths, DocumentedPath(verb))
+			}
+		}
+	}
+	if len(paths) > 2 { // such as list
+		return ""
+	}
+	return strings.Join(paths, " or ")
+}
+
+// RemovalCommand is a verb that takes one name away for good; costs, where there is
+// such, is what goes with it, for the question.
+func RemovalCommand(env *Env, verb, noun, short, example string, costs func(ctx context.Context, c *client.Client, id string) (string, error), do func(ctx context.Context, c *client.Client, id, reason string) error) *cobra.Command {
+	var reason string
+	c := &cobra.Command{Use: verb + " " + strings.ToUpper(noun), Short: short, Example: "  forestall " + noun + " " + verb + " " + example, Args: cobra.ExactArgs(1)}
+	c.Flags().StringVar(&reason, "reason", "manual request", "reason to record in the audit log")
+	c.RunE = func(cmd *cobra.Command, args []string) error {
+		with := ""
+		if costs != nil && env.Interactive && !env.Yes {
+			if err := env.Call(cmd.Context(), func(ctx context.Context, c *client.Client) (err error) {
+				with, err = costs(ctx, c, args[0])
+				return err
+			}); err != nil {
+				return err
+			}
+		}
+		if err := env.Confirm(verb + " " + noun + " " + args[0] + with); err != nil {
+			return err
+		}
+		return env.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
+			if err := do(ctx, c, args[0], reason); err != nil {
+				return err
+			}
+			fmt.Fprintf(env.Err, "%s %s: %sd\n", noun, args[0], verb)
+			return nil
+		})
+	}
+	return c
+}

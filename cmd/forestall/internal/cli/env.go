@@ -1,0 +1,187 @@
+// Package cli holds what all commands share: the streams, global flags and connection (Env), output
+// formats, confirmation, waiting, error reports and exit codes.
+package cli
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/forestall/forestall/api/client"
+	"github.com/forestall/forestall/internal/spec/conf"
+)
+
+// world is all that a verb touches outside the process.
+type System struct {
+	In            io.Reader
+	Out, Err      io.Writer // data; everything else
+	Getenv        func(string) string
+	Interactive   bool // a person is there to answer
+	OutIsTerminal bool // out is a terminal
+	Dial          func(c client.Context, retried func(method string, err error)) (*client.Client, error)
+}
+
+func Dial(c client.Context, retried func(string, error)) (*client.Client, error) {
+	cfg, err := c.Config()
+	if err != nil {
+		return nil, Usage(err)
+	}
+	cfg.Retried = retried
+	return client.Dial(cfg)
+}
+
+// Env is the world with the flags that every verb has.
+type Env struct {
+	System
+	Output          string
+	Timeout         time.Duration
+	Yes             bool
+	contextName     string
+	connectionFlags client.Context
+	WaitLimit       time.Duration  // of a wait, 0: none; --timeout where it is given
+	Consistency     string         // --consistency of reads
+	connected       client.Context // of the last connection
+	losses          int            // of a watch, since it last heard something
+	lastLines       []string       // what a watch showed last, see show
+	watching        bool
+
+	datacenter string // see inDatacenter
+}
+
+// Execute runs a command line, reports its error if there is one, and returns the exit code.
+func (env *Env) Execute(ctx context.Context, root *cobra.Command, args []string) int {
+	root.SetArgs(args)
+	root.SetOut(env.Out)
+	root.SetErr(env.Err)
+	root.SetIn(env.In)
+	called, err := root.ExecuteContextC(ctx)
+	if err != nil {
+		err = env.describeTransportError(err)
+		printError(env.Err, called, err)
+	}
+	return exitCode(err)
+}
+
+// AddGlobalFlags adds the flags that every command accepts to root, and validates them before a
+// command runs.
+func (env *Env) AddGlobalFlags(root *cobra.Command) {
+	root.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return Usage(err) })
+	f := root.PersistentFlags()
+	f.StringVarP(&env.Output, "output", "o", "table", "output format: table, json or yaml")
+	f.DurationVar(&env.Timeout, "timeout", 20*time.Second, "timeout per API call; if set, also the total time that a command waits, with or without progress")
+	f.BoolVarP(&env.Yes, "yes", "y", false, "skip the confirmation of disruptive or destructive actions")
+	f.StringVar(&env.contextName, "context", "", "context to use from ~/.config/forestall/config.yaml (FORESTALL_CONTEXT)")
+	f.StringVar(&env.datacenter, "datacenter", "", "federated datacenter to forward to, or all for lists (FORESTALL_DATACENTER)")
+	f.StringSliceVar(&env.connectionFlags.Addresses, "addr", nil, "server addresses, as host:port (FORESTALL_ADDR)")
+	f.StringVar(&env.connectionFlags.CACert, "cacert", "", "CA certificate, PEM file (FORESTALL_CACERT)")
+	f.StringVar(&env.connectionFlags.Cert, "cert", "", "client certificate, PEM file (FORESTALL_CERT)")
+	f.StringVar(&env.connectionFlags.Key, "key", "", "client private key, PEM file (FORESTALL_KEY)")
+	root.PersistentPreRunE = func(cmd *cobra.Command, _ []string) error {
+		if cmd.Flag("timeout").Changed {
+			env.WaitLimit = env.Timeout
+		}
+		switch {
+		case !slices.Contains([]string{"table", "json", "yaml"}, env.Output):
+			return Usagef("-o %s: use table, json or yaml", env.Output)
+		case !slices.Contains([]string{"", "default", "linearizable", "stale"}, env.Consistency):
+			return Usagef("--consistency %s: use default, linearizable or stale", env.Consistency)
+		case env.Timeout <= 0:
+			return Usagef("--timeout %s: use a positive duration, such as 20s", env.Timeout)
+		}
+		return env.applyDatacenterFlag(cmd)
+	}
+}
+
+// LoadContext returns the connection settings from the flags, the environment and the context file.
+func (env *Env) LoadContext() (client.Context, error) {
+	return client.LoadContext(env.connectionFlags, env.contextName, env.Getenv)
+}
+
+// AddConsistencyFlag gives verbs that only ask the choice of how fresh the answer must be.
+func (env *Env) AddConsistencyFlag(verbs ...*cobra.Command) {
+	for _, c := range verbs {
+		c.Flags().StringVar(&env.Consistency, "consistency", "", "read consistency: default, linearizable, or stale (the local state of any server; works without a leader)")
+	}
+}
+
+// Call connects and runs fn with the deadline of one call.
+func (env *Env) Call(ctx context.Context, fn func(context.Context, *client.Client) error) error {
+	c, err := env.Connect()
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	ctx, cancel := context.WithTimeout(ctx, env.Timeout)
+	defer cancel()
+	if err := fn(ctx, c); err != nil {
+		return err
+	}
+	if err := env.connected.Renew(ctx, c); err != nil {
+		fmt.Fprintf(env.Err, "cannot renew your certificate: %v\n", err)
+	}
+	return nil
+}
+
+func (env *Env) Connect() (*client.Client, error) {
+	c, err := env.LoadContext()
+	if err != nil {
+		return nil, Usage(err)
+	}
+	env.connected = c
+	told := ""
+	return env.Dial(c, func(_ string, err error) {
+		// One line for all attempts; a connection that fails is told at the end.
+		if text := err.Error(); !isUnreachable(err) && text != told {
+			told = text
+			fmt.Fprintf(env.Err, "retrying: %s\n", text)
+		}
+	})
+}
+
+// WithTimeout runs fn with the deadline of one call.
+func (env *Env) WithTimeout(ctx context.Context, fn func(context.Context) error) error {
+	ctx, cancel := context.WithTimeout(ctx, env.Timeout)
+	defer cancel()
+	return fn(ctx)
+}
+
+// Confirm asks before what disturbs or deletes. Where nobody can answer, --yes must.
+func (env *Env) Confirm(what string) error {
+	if env.Yes {
+		return nil
+	}
+	if !env.Interactive {
+		return Usagef("%s: add --yes to confirm without a terminal", what)
+	}
+	fmt.Fprintf(env.Err, "%s? [y/N] ", what)
+	line, err := bufio.NewReader(env.In).ReadString('\n')
+	if err != nil && line == "" {
+		return fmt.Errorf("read the confirmation: %w", err)
+	}
+	if s := strings.ToLower(strings.TrimSpace(line)); s != "y" && s != "yes" {
+		return errors.New("not confirmed; nothing was done")
+	}
+	return nil
+}
+
+func (env *Env) ReadFile(file string) ([]byte, error) {
+	switch file {
+	case "":
+		return nil, Usagef("no file specified: add -f FILE, or -f - for standard input")
+	case "-":
+		return io.ReadAll(io.LimitReader(env.In, conf.MaxSize+1))
+	}
+	data, err := os.ReadFile(file)
+	if err != nil {
+		return nil, Usagef("read: %w", err)
+	}
+	return data, nil
+}
