@@ -6,14 +6,14 @@ import (
 	"github.com/spf13/cobra"
 )
 
-func TestACommandWithVerbsDoesWhatItDoesWithoutOne(t *testing.T) {
+func TestParentCommandRunsWithoutSubcommand(t *testing.T) {
 	ran := ""
-	does := func(what string) func(*cobra.Command, []string) error {
+	record := func(what string) func(*cobra.Command, []string) error {
 		return func(*cobra.Command, []string) error { ran = what; return nil }
 	}
 	for want, args := range map[string][]string{"itself": {}, "verb": {"verb"}, "": {"verbs"}} {
-		cmd := &cobra.Command{Use: "noun", RunE: does("itself"), SilenceErrors: true, SilenceUsage: true}
-		cmd.AddCommand(&cobra.Command{Use: "verb", RunE: does("verb")})
+		cmd := &cobra.Command{Use: "noun", RunE: record("itself"), SilenceErrors: true, SilenceUsage: true}
+		cmd.AddCommand(&cobra.Command{Use: "verb", RunE: record("verb")})
 		RejectBadArguments(cmd)
 		cmd.SetArgs(args)
 		ran = ""
@@ -23,13 +23,13 @@ func TestACommandWithVerbsDoesWhatItDoesWithoutOne(t *testing.T) {
 	}
 }
 
-func TestColourIsForTerminalsThatWantIt(t *testing.T) {
+func TestColorRequiresTerminalAndHonorsNoColor(t *testing.T) {
 	for _, c := range []struct {
-		draws   bool
-		noColor string
-		want    string
+		terminal bool
+		noColor  string
+		want     string
 	}{{true, "", "\x1b[32m✓\x1b[0m"}, {true, "1", "✓"}, {false, "", "✓"}} {
-		env := &Env{System: System{OutIsTerminal: c.draws, Getenv: func(string) string { return c.noColor }}}
+		env := &Env{System: System{OutIsTerminal: c.terminal, Getenv: func(string) string { return c.noColor }}}
 		if got := env.Style().Mark(true); got != c.want {
 			t.Errorf("%+v: %q", c, got)
 		}

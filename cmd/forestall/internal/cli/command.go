@@ -21,25 +21,26 @@ func AddSection(root *cobra.Command, name string, commands ...*cobra.Command) {
 	}
 }
 
-// Parent is a parent of verbs.
-func Parent(name, short, example string, verbs ...*cobra.Command) *cobra.Command {
+// Parent returns a command that only groups subcommands.
+func Parent(name, short, example string, subcommands ...*cobra.Command) *cobra.Command {
 	c := &cobra.Command{Use: name, Short: short, Example: example}
-	c.AddCommand(verbs...)
+	c.AddCommand(subcommands...)
 	return c
 }
 
-// RejectBadArguments makes every wrong number of arguments and unknown verb a usage error.
+// RejectBadArguments makes an unknown subcommand or a wrong number of arguments a usage error, for
+// cmd and all commands below it.
 func RejectBadArguments(cmd *cobra.Command) {
 	for _, c := range cmd.Commands() {
 		RejectBadArguments(c)
 	}
 	if cmd.HasSubCommands() {
 		cmd.Args = cobra.ArbitraryArgs
-		itself := cmd.RunE // what it does without a verb
+		runParent := cmd.RunE // runs if no subcommand is given
 		cmd.RunE = func(cmd *cobra.Command, args []string) error {
 			switch {
-			case len(args) == 0 && itself != nil:
-				return itself(cmd, args)
+			case len(args) == 0 && runParent != nil:
+				return runParent(cmd, args)
 			case len(args) == 0:
 				return cmd.Help()
 			}
@@ -64,8 +65,8 @@ func RejectBadArguments(cmd *cobra.Command) {
 	}
 }
 
-// suggestReordered is the command that args name in another order, such as switchover or
-// get groups; empty when there is none.
+// suggestReordered returns the command that args name in another word order, such as "switchover"
+// or "get groups", or "" if there is none.
 func suggestReordered(root *cobra.Command, args []string) string {
 	var paths []string
 	for _, noun := range root.Commands() {
@@ -85,23 +86,23 @@ func suggestReordered(root *cobra.Command, args []string) string {
 	return strings.Join(paths, " or ")
 }
 
-// RemovalCommand is a verb that takes one name away for good; costs, where there is
-// such, is what goes with it, for the question.
-func RemovalCommand(env *Env, verb, noun, short, example string, costs func(ctx context.Context, c *client.Client, id string) (string, error), do func(ctx context.Context, c *client.Client, id, reason string) error) *cobra.Command {
+// RemovalCommand returns a command that removes one named object after a confirmation. If
+// consequences is not nil, its result is appended to the question.
+func RemovalCommand(env *Env, verb, noun, short, example string, consequences func(ctx context.Context, c *client.Client, id string) (string, error), do func(ctx context.Context, c *client.Client, id, reason string) error) *cobra.Command {
 	var reason string
 	c := &cobra.Command{Use: verb + " " + strings.ToUpper(noun), Short: short, Example: "  forestall " + noun + " " + verb + " " + example, Args: cobra.ExactArgs(1)}
 	c.Flags().StringVar(&reason, "reason", "manual request", "reason to record in the audit log")
 	c.RunE = func(cmd *cobra.Command, args []string) error {
-		with := ""
-		if costs != nil && env.Interactive && !env.Yes {
+		details := ""
+		if consequences != nil && env.Interactive && !env.Yes {
 			if err := env.Call(cmd.Context(), func(ctx context.Context, c *client.Client) (err error) {
-				with, err = costs(ctx, c, args[0])
+				details, err = consequences(ctx, c, args[0])
 				return err
 			}); err != nil {
 				return err
 			}
 		}
-		if err := env.Confirm(verb + " " + noun + " " + args[0] + with); err != nil {
+		if err := env.Confirm(verb + " " + noun + " " + args[0] + details); err != nil {
 			return err
 		}
 		return env.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {

@@ -45,8 +45,8 @@ type section struct {
 	Results    []json.RawMessage `json:"results,omitempty"`
 }
 
-// runInAllDatacenters runs a command for each datacenter, and for the cross-site groups if it lists
-// something of theirs. It marks the datacenters that do not respond.
+// runInAllDatacenters runs a command for each datacenter, and for the federation log if the command
+// can list objects of cross-site groups. It marks the datacenters that do not respond.
 func (env *Env) runInAllDatacenters(cmd *cobra.Command, run func() error) error {
 	var sections []section
 	ctx, out, output := cmd.Context(), env.Out, env.Output

@@ -19,16 +19,19 @@ import (
 	"github.com/forestall/forestall/internal/spec/conf"
 )
 
-// world is all that a verb touches outside the process.
+// System holds the streams, environment variables and network access of the process. Tests replace
+// them.
 type System struct {
 	In            io.Reader
-	Out, Err      io.Writer // data; everything else
+	Out, Err      io.Writer // Out receives data; Err receives progress, prompts and errors
 	Getenv        func(string) string
-	Interactive   bool // a person is there to answer
-	OutIsTerminal bool // out is a terminal
+	Interactive   bool // standard input and Err are terminals, so prompts are possible
+	OutIsTerminal bool
 	Dial          func(c client.Context, retried func(method string, err error)) (*client.Client, error)
 }
 
+// Dial connects to the servers of a context. It calls retried for each failed attempt that is
+// retried.
 func Dial(c client.Context, retried func(string, error)) (*client.Client, error) {
 	cfg, err := c.Config()
 	if err != nil {
@@ -38,7 +41,7 @@ func Dial(c client.Context, retried func(string, error)) (*client.Client, error)
 	return client.Dial(cfg)
 }
 
-// Env is the world with the flags that every verb has.
+// Env is the environment of a command: the System and the values of the global flags.
 type Env struct {
 	System
 	Output          string
@@ -46,14 +49,14 @@ type Env struct {
 	Yes             bool
 	contextName     string
 	connectionFlags client.Context
-	WaitLimit       time.Duration  // of a wait, 0: none; --timeout where it is given
-	Consistency     string         // --consistency of reads
-	connected       client.Context // of the last connection
-	losses          int            // of a watch, since it last heard something
-	lastLines       []string       // what a watch showed last, see show
+	WaitLimit       time.Duration  // --timeout if it was set, or 0 for no limit
+	Consistency     string         // --consistency
+	connected       client.Context // settings of the latest connection
+	losses          int            // consecutive connection failures of a watch
+	lastLines       []string       // previous output of a watch; see Show
 	watching        bool
 
-	datacenter string // see inDatacenter
+	datacenter string // --datacenter
 }
 
 // Execute runs a command line, reports its error if there is one, and returns the exit code.
@@ -105,14 +108,15 @@ func (env *Env) LoadContext() (client.Context, error) {
 	return client.LoadContext(env.connectionFlags, env.contextName, env.Getenv)
 }
 
-// AddConsistencyFlag gives verbs that only ask the choice of how fresh the answer must be.
-func (env *Env) AddConsistencyFlag(verbs ...*cobra.Command) {
-	for _, c := range verbs {
+// AddConsistencyFlag adds --consistency to commands that only read.
+func (env *Env) AddConsistencyFlag(commands ...*cobra.Command) {
+	for _, c := range commands {
 		c.Flags().StringVar(&env.Consistency, "consistency", "", "read consistency: default, linearizable, or stale (the local state of any server; works without a leader)")
 	}
 }
 
-// Call connects and runs fn with the deadline of one call.
+// Call connects and runs fn with the timeout of one API call. Afterwards it renews the user's
+// certificate if that is due.
 func (env *Env) Call(ctx context.Context, fn func(context.Context, *client.Client) error) error {
 	c, err := env.Connect()
 	if err != nil {
@@ -130,38 +134,40 @@ func (env *Env) Call(ctx context.Context, fn func(context.Context, *client.Clien
 	return nil
 }
 
+// Connect opens a connection, which the caller must close.
 func (env *Env) Connect() (*client.Client, error) {
 	c, err := env.LoadContext()
 	if err != nil {
 		return nil, Usage(err)
 	}
 	env.connected = c
-	told := ""
+	lastPrinted := ""
 	return env.Dial(c, func(_ string, err error) {
-		// One line for all attempts; a connection that fails is told at the end.
-		if text := err.Error(); !isUnreachable(err) && text != told {
-			told = text
+		// Print a repeated error only once. Execute reports a connection failure at the end.
+		if text := err.Error(); !isUnreachable(err) && text != lastPrinted {
+			lastPrinted = text
 			fmt.Fprintf(env.Err, "retrying: %s\n", text)
 		}
 	})
 }
 
-// WithTimeout runs fn with the deadline of one call.
+// WithTimeout runs fn with the timeout of one API call.
 func (env *Env) WithTimeout(ctx context.Context, fn func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(ctx, env.Timeout)
 	defer cancel()
 	return fn(ctx)
 }
 
-// Confirm asks before what disturbs or deletes. Where nobody can answer, --yes must.
-func (env *Env) Confirm(what string) error {
+// Confirm asks the user to confirm a disruptive or destructive action. Without a terminal, it
+// requires --yes.
+func (env *Env) Confirm(action string) error {
 	if env.Yes {
 		return nil
 	}
 	if !env.Interactive {
-		return Usagef("%s: add --yes to confirm without a terminal", what)
+		return Usagef("%s: add --yes to confirm without a terminal", action)
 	}
-	fmt.Fprintf(env.Err, "%s? [y/N] ", what)
+	fmt.Fprintf(env.Err, "%s? [y/N] ", action)
 	line, err := bufio.NewReader(env.In).ReadString('\n')
 	if err != nil && line == "" {
 		return fmt.Errorf("read the confirmation: %w", err)
@@ -172,6 +178,7 @@ func (env *Env) Confirm(what string) error {
 	return nil
 }
 
+// ReadFile returns the content of a file, or of standard input if file is "-".
 func (env *Env) ReadFile(file string) ([]byte, error) {
 	switch file {
 	case "":

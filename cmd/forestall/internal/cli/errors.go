@@ -14,18 +14,18 @@ import (
 	"github.com/forestall/forestall/api/convert"
 )
 
-// The exit codes, for scripts.
+// Exit codes. Scripts depend on them.
 const (
 	ExitOK       = 0
 	ExitFailed   = 1
 	ExitUsage    = 2
 	ExitNotFound = 3
 	ExitRefused  = 4
-	ExitRunning  = 5 // timed out, or left, while it still runs
-	ExitNoLeader = 6 // or no server answers
+	ExitRunning  = 5 // the wait timed out or was interrupted, and the work continues
+	ExitNoLeader = 6 // or no server is reachable
 )
 
-// usageError is a fault of the command line or of a file it names.
+// usageError is a problem with the command line or with a file that it names.
 type usageError struct{ error }
 
 func (e usageError) Unwrap() error { return e.error }
@@ -46,13 +46,13 @@ func (r Refusal) Unwrap() error { return forestall.ErrRefused }
 // WouldBeRefused returns the error for a request that a dry run showed to be refused.
 func WouldBeRefused(reason string) error { return Refusal("the request would be refused: " + reason) }
 
-// RunningError says that something goes on without us, how to look at it again, and
-// how to stop it, where that is possible.
+// RunningError reports that a command stopped waiting for work that continues on the servers. It
+// holds the commands that watch the work and, if that is possible, cancel it.
 type RunningError struct{ summary, WatchCommand, CancelCommand string }
 
 func (e RunningError) Error() string { return e.summary }
 
-// hintError is an error with what to try where the kind of error does not tell.
+// hintError is an error with a specific remedy.
 type hintError struct {
 	error
 	try string
@@ -63,7 +63,7 @@ func (e hintError) Unwrap() error { return e.error }
 // WithHint adds a remedy to err, which replaces the default one for its kind.
 func WithHint(err error, try string) error { return hintError{err, try} }
 
-// transportError is an error of the way to the servers, not one of theirs.
+// transportError is a failure to reach a server, as opposed to an error that a server returned.
 type transportError struct {
 	error
 	cause *convert.Error
@@ -71,7 +71,8 @@ type transportError struct {
 
 func (e transportError) Unwrap() error { return e.cause }
 
-// describeTransportError makes one line of what happened when no server answered.
+// describeTransportError replaces a gRPC connection error or timeout with a one-line
+// transportError. It returns other errors unchanged.
 func (env *Env) describeTransportError(err error) error {
 	e, ok := errors.AsType[*convert.Error](err)
 	if !ok || e.Reason != "" {
@@ -87,7 +88,7 @@ func (env *Env) describeTransportError(err error) error {
 	return err
 }
 
-// trimTransportPrefix is what the transport said, without gRPC's frame around it.
+// trimTransportPrefix removes gRPC's wrapping from the message of a connection error.
 func trimTransportPrefix(message string) string {
 	if i := strings.LastIndex(message, `desc = "`); i >= 0 {
 		message = strings.TrimSuffix(message[i+len(`desc = "`):], `"`)
@@ -95,7 +96,7 @@ func trimTransportPrefix(message string) string {
 	return strings.TrimPrefix(strings.TrimPrefix(message, "transport: "), "Error while dialing: ")
 }
 
-// isUnreachable reports whether err says only that a server was not there.
+// isUnreachable reports whether err only means that no server could be reached.
 func isUnreachable(err error) bool {
 	e, ok := errors.AsType[*convert.Error](err)
 	return ok && e.Reason == "" && e.Status.Code() == codes.Unavailable
@@ -104,7 +105,7 @@ func isUnreachable(err error) bool {
 func exitCode(err error) int {
 	var usage usageError
 	var running RunningError
-	var way transportError
+	var transport transportError
 	switch {
 	case err == nil:
 		return ExitOK
@@ -114,7 +115,7 @@ func exitCode(err error) int {
 		return ExitNotFound
 	case errors.Is(err, forestall.ErrRefused), errors.Is(err, forestall.ErrBusy), errors.Is(err, forestall.ErrStaleEpoch):
 		return ExitRefused
-	case errors.As(err, &way) && way.cause.Retry == convert.RetrySafe:
+	case errors.As(err, &transport) && transport.cause.Retry == convert.RetrySafe:
 		return ExitNoLeader
 	case errors.As(err, &running), errors.Is(err, context.DeadlineExceeded), errors.Is(err, forestall.ErrOutcomeUnknown):
 		return ExitRunning
@@ -131,7 +132,7 @@ func isFieldError(err error) bool {
 	return many || one
 }
 
-// printError says what happened, to what, what to try, and whether a retry is safe.
+// printError prints the command, its error, a remedy, and whether a retry is safe.
 func printError(w io.Writer, called *cobra.Command, err error) {
 	fmt.Fprintf(w, "%s: %s\n", called.CommandPath(), strings.ReplaceAll(err.Error(), "\n", "\n  "))
 	if running, ok := errors.AsType[RunningError](err); ok {
@@ -149,16 +150,17 @@ func printError(w io.Writer, called *cobra.Command, err error) {
 	}
 }
 
-// remedy is what to try; field errors bring their own, and so do most refusals.
+// remedy returns the advice for err, or "" if there is none. Field errors and most refusals contain
+// their own.
 func remedy(called *cobra.Command, err error) string {
-	own, hinted := errors.AsType[hintError](err)
-	way, lost := errors.AsType[transportError](err)
+	specific, hinted := errors.AsType[hintError](err)
+	transport, lost := errors.AsType[transportError](err)
 	switch {
 	case hinted:
-		return own.try
+		return specific.try
 	case isFieldError(err):
 		return ""
-	case lost && way.cause.Retry != convert.RetrySafe && errors.Is(err, context.DeadlineExceeded):
+	case lost && transport.cause.Retry != convert.RetrySafe && errors.Is(err, context.DeadlineExceeded):
 		return "check whether the request took effect: forestall operation list, forestall events"
 	case lost:
 		return "check that the servers are running and that --addr (FORESTALL_ADDR) is correct; for certificate errors, check --cacert, --cert and --key"

@@ -16,9 +16,9 @@ import (
 	"github.com/forestall/forestall/cmd/forestall/internal/format"
 )
 
-// Show writes m as asked: JSON and YAML as the API has it, or draw's table. A
-// watch that is no screen gets a line for each object, or for each line of the
-// table that is not as it was.
+// Show prints m in the selected format: as the API's JSON, as YAML, or as the text that draw
+// writes. During a watch it prints one line per JSON object and, unless the output is a terminal,
+// only the changed lines of text.
 func (env *Env) Show(m proto.Message, draw func(io.Writer)) error {
 	if env.Output == "table" {
 		var b bytes.Buffer
@@ -39,7 +39,7 @@ func (env *Env) Show(m proto.Message, draw func(io.Writer)) error {
 	if env.Output == "yaml" {
 		return env.WriteYAML(data)
 	}
-	var b bytes.Buffer // protojson varies its spaces on purpose
+	var b bytes.Buffer // protojson randomizes its whitespace, so indent again
 	if err := json.Indent(&b, data, "", "  "); err != nil {
 		return fmt.Errorf("format the response: %w", err)
 	}
@@ -47,7 +47,7 @@ func (env *Env) Show(m proto.Message, draw func(io.Writer)) error {
 	return err
 }
 
-// ShowMerged is like show for several messages, whose fields it prints as one object. No two of
+// ShowMerged is like Show for several messages, whose fields it prints as one object. No two of
 // them may set a field of the same name.
 func (env *Env) ShowMerged(draw func(io.Writer), messages ...proto.Message) error {
 	fields := map[string]json.RawMessage{}
@@ -83,8 +83,8 @@ func (env *Env) ShowValue(v any, draw func(io.Writer)) error {
 	return err
 }
 
-// marshalWithEmptyLists is m in JSON, as the API has it, but that the lists of an answer are
-// there when they are empty: who reads them must not have to ask first.
+// marshalWithEmptyLists returns the API's JSON for m, but includes its empty top-level lists, so
+// that scripts need not check for missing keys.
 func marshalWithEmptyLists(m proto.Message) ([]byte, error) {
 	data, err := protojson.MarshalOptions{UseProtoNames: true}.Marshal(m)
 	if err != nil {
@@ -107,7 +107,8 @@ func marshalWithEmptyLists(m proto.Message) ([]byte, error) {
 	return append([]byte("{"+strings.Join(empty, ",")), rest...), nil
 }
 
-// writeChangedLines writes those lines of text that the last text did not have.
+// writeChangedLines writes the lines of text that the previous text did not contain, each with the
+// time.
 func (env *Env) writeChangedLines(text string) error {
 	lines := slices.Collect(strings.Lines(text))
 	now := time.Now().UTC().Format(time.TimeOnly)
@@ -132,7 +133,7 @@ func (env *Env) WriteYAML(data []byte) error {
 	return err
 }
 
-// ShowStreamItem writes m as one line of JSON, for streams.
+// ShowStreamItem prints m as one line of JSON, or as one YAML document with -o yaml.
 func (env *Env) ShowStreamItem(m proto.Message) error {
 	data, err := marshalWithEmptyLists(m)
 	if err != nil {

@@ -28,10 +28,9 @@ type Progress struct {
 // counters matches the parts of a status that change even if nothing advances.
 var counters = regexp.MustCompile(`\b(\d[\d.]*(h|ms|µs|m|s))+\b|epoch \d+|:\d+\b`)
 
-// Poll calls check until nothing is missing, and prints progress to stderr once quiet has
-// passed. It gives up after limit or, if limit is 0, after progressWait without progress,
-// and then returns a runningError that starts with what. It also gives up if no leader is
-// reachable for serverWait.
+// Poll calls check until nothing is missing, and prints progress to stderr once quiet has passed.
+// It gives up after limit or, if limit is 0, after ProgressWait without progress, and then returns
+// a RunningError that starts with what. It also gives up if no leader is reachable for ServerWait.
 func (env *Env) Poll(ctx context.Context, limit, quiet time.Duration, what string, check func(context.Context) (Progress, error)) error {
 	waiting := ctx
 	if limit > 0 {

@@ -10,7 +10,8 @@ import (
 	"github.com/forestall/forestall/api/forestallpb"
 )
 
-// Watch runs fn, and with watch again after each change in the cluster.
+// Watch runs fn once. If watch is set, it runs fn again after each change in the cluster, or in the
+// group if one is named.
 func (env *Env) Watch(ctx context.Context, watch bool, group string, fn func(context.Context, *client.Client) error) error {
 	if !watch {
 		return env.Call(ctx, fn)
@@ -21,7 +22,7 @@ func (env *Env) Watch(ctx context.Context, watch bool, group string, fn func(con
 		return err
 	}
 	defer c.Close()
-	again := func() error {
+	refresh := func() error {
 		ctx, cancel := context.WithTimeout(ctx, env.Timeout)
 		defer cancel()
 		if env.OutIsTerminal && env.Output == "table" {
@@ -29,10 +30,10 @@ func (env *Env) Watch(ctx context.Context, watch bool, group string, fn func(con
 		}
 		return fn(ctx, c)
 	}
-	if err := again(); err != nil {
+	if err := refresh(); err != nil {
 		return err
 	}
-	changed := make(chan struct{}, 1) // one is enough: what is shown is read anew
+	changed := make(chan struct{}, 1) // changes are coalesced, because each refresh reads the full state
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	done := make(chan struct{})
@@ -56,11 +57,11 @@ func (env *Env) Watch(ctx context.Context, watch bool, group string, fn func(con
 			}
 			return nil
 		case <-changed:
-			if err := again(); err != nil {
+			if err := refresh(); err != nil {
 				return err
 			}
 		}
-		sleep(ctx, time.Second) // a busy cluster must not make the screen flicker
+		sleep(ctx, time.Second) // limit the refresh rate, to avoid flicker
 	}
 }
 
@@ -73,14 +74,15 @@ func sleep(ctx context.Context, d time.Duration) {
 	}
 }
 
-// ConnectionLost tells once that a watch hears nothing; found counts.
+// ConnectionLost reports that a watch lost its connection. It only counts further failures, until
+// ConnectionRestored is called.
 func (env *Env) ConnectionLost(err error) {
 	if env.losses++; env.losses == 1 {
 		fmt.Fprintf(env.Err, "connection lost, reconnecting: %v\n", err)
 	}
 }
 
-// ConnectionRestored tells that a watch goes on.
+// ConnectionRestored reports that a watch has resumed, if it failed more than once.
 func (env *Env) ConnectionRestored() {
 	if env.losses > 1 {
 		fmt.Fprintf(env.Err, "reconnected after %d attempts\n", env.losses)
