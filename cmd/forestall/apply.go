@@ -20,6 +20,7 @@ import (
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/cmd/forestall/internal/cli"
 	"github.com/forestall/forestall/cmd/forestall/internal/format"
+	"github.com/forestall/forestall/cmd/forestall/internal/query"
 	"github.com/forestall/forestall/internal/spec/conf"
 )
 
@@ -189,7 +190,7 @@ func drawApplied(w io.Writer, r *forestallpb.ApplyGroupResponse, dry bool) {
 			fmt.Fprintln(w, "  "+d)
 		}
 	}
-	if p := r.GetPlan(); p != nil && !routine(p) {
+	if p := r.GetPlan(); p != nil && !query.IsRoutine(p) {
 		next := "next step: "
 		if p.GetOperation() == "" {
 			next = "no action planned: "

@@ -16,6 +16,7 @@ import (
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/cmd/forestall/internal/cli"
 	"github.com/forestall/forestall/cmd/forestall/internal/format"
+	"github.com/forestall/forestall/cmd/forestall/internal/query"
 )
 
 func approvalCommand(env *cli.Env) *cobra.Command {
@@ -52,7 +53,7 @@ The requests are your own and those that you can review.`,
 // awaitingApproval returns the proposed operations and the paused rollouts.
 func awaitingApproval(ctx context.Context, env *cli.Env) (waiting []*forestallpb.Operation, err error) {
 	err = env.Call(ctx, func(ctx context.Context, c *client.Client) error {
-		return pages(func(token string) (string, error) {
+		return query.Pages(func(token string) (string, error) {
 			r, err := c.ListOperations(ctx, &forestallpb.ListOperationsRequest{Running: true, PageToken: token})
 			for _, o := range r.GetOperations() {
 				if approveCommand(o) != "" {

@@ -23,6 +23,7 @@ import (
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/cmd/forestall/internal/cli"
 	"github.com/forestall/forestall/cmd/forestall/internal/format"
+	"github.com/forestall/forestall/cmd/forestall/internal/query"
 	"github.com/forestall/forestall/internal/spec/conf"
 	"github.com/forestall/forestall/internal/version"
 )
@@ -209,7 +210,7 @@ func eventsCommand(env *cli.Env) *cobra.Command {
 				r, err = c.ListEvents(ctx, &forestallpb.ListEventsRequest{After: at.After(), Group: group, PageSize: limit, Consistency: env.Consistency})
 			}
 			if err == nil && len(r.GetEvents()) == 0 {
-				err = exists(ctx, c, group)
+				err = query.CheckGroup(ctx, c, group)
 			}
 			if err != nil {
 				return err
@@ -273,15 +274,6 @@ func eventsSince(ctx context.Context, env *cli.Env, c *client.Client, from time.
 	}
 }
 
-// exists is an error unless there is such a group; none is asked for by "".
-func exists(ctx context.Context, c *client.Client, group string) error {
-	if group == "" {
-		return nil
-	}
-	_, err := c.GetGroup(ctx, &forestallpb.GetGroupRequest{Id: group})
-	return err
-}
-
 // eventsOn writes events as they happen, one a line, until the user ends it.
 func eventsOn(ctx context.Context, env *cli.Env, at convert.Revision, group string) error {
 	c, err := env.Connect()
@@ -289,7 +281,7 @@ func eventsOn(ctx context.Context, env *cli.Env, at convert.Revision, group stri
 		return err
 	}
 	defer c.Close()
-	if err := env.WithTimeout(ctx, func(ctx context.Context) error { return exists(ctx, c, group) }); err != nil {
+	if err := env.WithTimeout(ctx, func(ctx context.Context) error { return query.CheckGroup(ctx, c, group) }); err != nil {
 		return err
 	}
 	err = c.Follow(ctx, client.Watching{After: at, Group: group, Lost: env.ConnectionLost}, func(m *forestallpb.WatchResponse) error {

@@ -14,6 +14,7 @@ import (
 	"github.com/forestall/forestall/api/client"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/cmd/forestall/internal/cli"
+	"github.com/forestall/forestall/cmd/forestall/internal/query"
 )
 
 // drains are the moves that take all work away from a part of the fleet. What
@@ -26,7 +27,7 @@ func drains(ctx context.Context, env *cli.Env, c *client.Client, scope, name, re
 		return name == map[string]string{"environment": r.GetEnvironment(), "node": r.GetNode(), "resource": r.GetId()}[scope]
 	}
 	var groups []*forestallpb.Group
-	if err := pages(func(token string) (next string, err error) {
+	if err := query.Pages(func(token string) (next string, err error) {
 		err = env.WithTimeout(ctx, func(ctx context.Context) error {
 			r, err := c.ListGroups(ctx, &forestallpb.ListGroupsRequest{PageToken: token})
 			groups, next = append(groups, r.GetGroups()...), r.GetNextPageToken()
@@ -39,7 +40,7 @@ func drains(ctx context.Context, env *cli.Env, c *client.Client, scope, name, re
 	var stuck []string
 	for _, g := range groups {
 		for _, r := range g.GetResources() {
-			if !carries(r) || !in(r) {
+			if !query.IsActive(r) || !in(r) {
 				continue
 			}
 			move, why, err := elsewhere(ctx, env, c, g, r, in, reason)
@@ -57,11 +58,6 @@ func drains(ctx context.Context, env *cli.Env, c *client.Client, scope, name, re
 		return nil, cli.WithHint(cli.WouldBeRefused(strings.Join(stuck, "; ")), "add a standby with forestall group standby add GROUP --environment ENVIRONMENT, or omit --drain")
 	}
 	return moves, nil
-}
-
-func carries(r *forestallpb.Resource) bool {
-	role := forestall.Role(r.GetRole())
-	return role == forestall.RoleServing || role == forestall.RoleWriter
 }
 
 // elsewhere is the move of r, and of nothing that need not leave, to the first

@@ -16,6 +16,7 @@ import (
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/cmd/forestall/internal/cli"
 	"github.com/forestall/forestall/cmd/forestall/internal/format"
+	"github.com/forestall/forestall/cmd/forestall/internal/query"
 	"github.com/forestall/forestall/internal/spec/conf"
 )
 
@@ -211,7 +212,7 @@ func drawDecision(w io.Writer, style format.Style, d *forestallpb.Decision) {
 	if at := d.GetAt(); at != nil && time.Since(at.AsTime()) > 5*time.Second { // what they saw is not what is
 		asOf = ", as of " + format.Timestamp(at)
 	}
-	fmt.Fprintln(w, "guards"+format.If(routine(d), " of a predictive move (none is needed)")+asOf)
+	fmt.Fprintln(w, "guards"+format.If(query.IsRoutine(d), " of a predictive move (none is needed)")+asOf)
 	var rows [][]string
 	for _, g := range d.GetGuards() {
 		limit, lifts := " ", " "

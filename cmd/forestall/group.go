@@ -20,6 +20,7 @@ import (
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/cmd/forestall/internal/cli"
 	"github.com/forestall/forestall/cmd/forestall/internal/format"
+	"github.com/forestall/forestall/cmd/forestall/internal/query"
 	"github.com/forestall/forestall/internal/spec/specdiff"
 )
 
@@ -80,7 +81,7 @@ func groupListCommand(env *cli.Env) *cobra.Command {
 	c.RunE = func(cmd *cobra.Command, _ []string) error {
 		return env.Watch(cmd.Context(), watch, "", func(ctx context.Context, c *client.Client) error {
 			all := &forestallpb.ListGroupsResponse{}
-			err := pages(func(token string) (string, error) {
+			err := query.Pages(func(token string) (string, error) {
 				r, err := c.ListGroups(ctx, &forestallpb.ListGroupsRequest{PageToken: token, Consistency: env.Consistency})
 				all.Groups, all.Index = append(all.Groups, r.GetGroups()...), r.GetIndex()
 				return r.GetNextPageToken(), err
@@ -88,7 +89,7 @@ func groupListCommand(env *cli.Env) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			holds, err := currentHolds(ctx, env, c)
+			holds, err := query.Holds(ctx, env, c)
 			if err != nil {
 				return err
 			}
@@ -102,17 +103,6 @@ func groupListCommand(env *cli.Env) *cobra.Command {
 		})
 	}
 	return c
-}
-
-// pages calls next with the token of each page until there is none.
-func pages(next func(token string) (string, error)) error {
-	for token := ""; ; {
-		t, err := next(token)
-		if err != nil || t == "" {
-			return err
-		}
-		token = t
-	}
 }
 
 // groupRow is one line about g: where the work is, and the worst of what carries it.
@@ -175,7 +165,7 @@ func groupNotes(g *forestallpb.Group, holds []*forestallpb.Hold) string {
 
 // groupHolds are the holds on g and on what it has.
 func groupHolds(g *forestallpb.Group, holds []*forestallpb.Hold) []*forestallpb.Hold {
-	return holdsOn(holds, func(scope, name string) bool {
+	return query.FilterHolds(holds, func(scope, name string) bool {
 		return scope == string(forestall.ScopeGroup) && name == g.GetSpec().GetId() ||
 			slices.ContainsFunc(g.GetResources(), func(r *forestallpb.Resource) bool {
 				return name == map[string]string{
@@ -205,7 +195,7 @@ func groupDescribeCommand(env *cli.Env) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			holds, err := currentHolds(ctx, env, c)
+			holds, err := query.Holds(ctx, env, c)
 			if err != nil {
 				return err
 			}
@@ -267,7 +257,7 @@ func drawGroup(w io.Writer, style format.Style, r *forestallpb.GetGroupResponse,
 	}
 	if d := r.GetDecision(); d != nil {
 		fmt.Fprintln(w, "\nlast decision")
-		if routine(d) { // explain shows its guards
+		if query.IsRoutine(d) { // explain shows its guards
 			d = proto.CloneOf(d)
 			d.Guards = nil
 		}

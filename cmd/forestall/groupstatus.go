@@ -10,6 +10,7 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/cmd/forestall/internal/format"
+	"github.com/forestall/forestall/cmd/forestall/internal/query"
 	"github.com/forestall/forestall/internal/spec/specdiff"
 )
 
@@ -117,16 +118,12 @@ func size(bytes int64) string {
 	return fmt.Sprintf("%d B", bytes)
 }
 
-// routine reports whether the planner had no reason to act. The guards of such a decision
-// belong to a hypothetical move, so their failures are not a problem.
-func routine(d *forestallpb.Decision) bool { return d.GetClass() == "steady" }
-
 // headline returns the most important fact about a group now, and the remedy if there is
 // one. d is the planner's current decision, and running the group's operation or nil.
 func headline(g *forestallpb.Group, d *forestallpb.Decision, running *forestallpb.GetOperationResponse) (fact, remedy string) {
 	id, p := g.GetSpec().GetId(), g.GetProtection()
 	state := id + " is " + g.GetState()
-	if !slices.ContainsFunc(g.GetResources(), carries) {
+	if !slices.ContainsFunc(g.GetResources(), query.IsActive) {
 		state = id + " has no active instance"
 	}
 	active := g.GetState() == string(forestall.Active)
@@ -145,7 +142,7 @@ func headline(g *forestallpb.Group, d *forestallpb.Decision, running *forestallp
 	case len(g.GetRouteFaults()) > 0:
 		f := g.GetRouteFaults()[0]
 		return fmt.Sprintf("%s, but node %s cannot serve its route: %s", state, f.GetNode(), f.GetError()), ""
-	case !routine(d) && (d.GetClass() != "drill" || !exposed && g.GetConfigStatus() == string(specdiff.Applied)):
+	case !query.IsRoutine(d) && (d.GetClass() != "drill" || !exposed && g.GetConfigStatus() == string(specdiff.Applied)):
 		return state + "; " + d.GetReason(), ""
 	case rejected(g) != "":
 		return state + ", but " + rejected(g), "correct the spec or the file and apply it again"

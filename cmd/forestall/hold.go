@@ -272,22 +272,6 @@ func over(h *forestallpb.Hold) string {
 	return mode + " of " + strings.TrimSpace(h.GetScope()+" "+h.GetName())
 }
 
-// holdsOn lists the holds of the fleet and of whatever on holds for.
-func holdsOn(holds []*forestallpb.Hold, on func(scope, name string) bool) []*forestallpb.Hold {
-	return slices.DeleteFunc(slices.Clone(holds), func(h *forestallpb.Hold) bool {
-		return h.GetScope() != string(forestall.ScopeFleet) && !on(h.GetScope(), h.GetName())
-	})
-}
-
-// currentHolds are those in force, for a table; JSON and YAML have them in status.
-func currentHolds(ctx context.Context, env *cli.Env, c *client.Client) ([]*forestallpb.Hold, error) {
-	if env.Output != "table" {
-		return nil, nil
-	}
-	r, err := c.ListHolds(ctx, &forestallpb.ListHoldsRequest{Consistency: env.Consistency})
-	return r.GetHolds(), err
-}
-
 func drawHolds(w io.Writer, holds []*forestallpb.Hold) {
 	var rows [][]string
 	for _, h := range holds {

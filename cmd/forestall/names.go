@@ -11,6 +11,7 @@ import (
 	"github.com/forestall/forestall/api/client"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/cmd/forestall/internal/cli"
+	"github.com/forestall/forestall/cmd/forestall/internal/query"
 )
 
 // completeNames lets the shell complete what verbs name, by asking the cluster.
@@ -68,7 +69,7 @@ func list(ctx context.Context, c *client.Client, noun string) (names []cobra.Com
 	add := func(name, what string) { names = append(names, cobra.CompletionWithDesc(name, what)) }
 	switch noun {
 	case "group":
-		return names, pages(func(token string) (string, error) {
+		return names, query.Pages(func(token string) (string, error) {
 			r, err := c.ListGroups(ctx, &forestallpb.ListGroupsRequest{PageToken: token})
 			for _, g := range r.GetGroups() {
 				add(g.GetSpec().GetId(), g.GetSpec().GetKind()+", home "+g.GetSpec().GetHome())
@@ -76,7 +77,7 @@ func list(ctx context.Context, c *client.Client, noun string) (names []cobra.Com
 			return r.GetNextPageToken(), err
 		})
 	case "resource":
-		return names, pages(func(token string) (string, error) {
+		return names, query.Pages(func(token string) (string, error) {
 			r, err := c.ListResources(ctx, &forestallpb.ListResourcesRequest{PageToken: token})
 			for _, x := range r.GetResources() {
 				add(x.GetId(), x.GetState()+" in "+x.GetEnvironment())

@@ -13,6 +13,7 @@ import (
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/cmd/forestall/internal/cli"
 	"github.com/forestall/forestall/cmd/forestall/internal/format"
+	"github.com/forestall/forestall/cmd/forestall/internal/query"
 )
 
 func operationCommand(env *cli.Env) *cobra.Command {
@@ -82,7 +83,7 @@ func operationListCommand(env *cli.Env) *cobra.Command {
 		return env.Watch(cmd.Context(), watch, group, func(ctx context.Context, c *client.Client) error {
 			r, err := c.ListOperations(ctx, &forestallpb.ListOperationsRequest{Group: group, Running: running, Consistency: env.Consistency})
 			if err == nil && len(r.GetOperations()) == 0 {
-				err = exists(ctx, c, group)
+				err = query.CheckGroup(ctx, c, group)
 			}
 			if err != nil {
 				return err

@@ -16,6 +16,7 @@ import (
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/cmd/forestall/internal/cli"
 	"github.com/forestall/forestall/cmd/forestall/internal/format"
+	"github.com/forestall/forestall/cmd/forestall/internal/query"
 )
 
 func environmentCommand(env *cli.Env) *cobra.Command {
@@ -110,7 +111,7 @@ func nodeCommand(env *cli.Env) *cobra.Command {
 				if err != nil {
 					return err
 				}
-				holds, err := currentHolds(ctx, env, c)
+				holds, err := query.Holds(ctx, env, c)
 				if err != nil {
 					return err
 				}
@@ -195,7 +196,7 @@ func casualties(ctx context.Context, c *client.Client, id string) (string, error
 // nodeNotes is what else there is to know about n at a glance.
 func nodeNotes(n *forestallpb.Node, holds []*forestallpb.Hold) string {
 	var notes []string
-	for _, h := range holdsOn(holds, func(scope, name string) bool {
+	for _, h := range query.FilterHolds(holds, func(scope, name string) bool {
 		return scope == string(forestall.ScopeNode) && name == n.GetId() || scope == string(forestall.ScopeEnvironment) && name == n.GetEnvironment()
 	}) {
 		notes = append(notes, over(h))
@@ -303,13 +304,13 @@ func resourceCommand(env *cli.Env) *cobra.Command {
 	list.RunE = func(cmd *cobra.Command, _ []string) error {
 		return env.Watch(cmd.Context(), watch, group, func(ctx context.Context, c *client.Client) error {
 			all := &forestallpb.ListResourcesResponse{}
-			err := pages(func(token string) (string, error) {
+			err := query.Pages(func(token string) (string, error) {
 				r, err := c.ListResources(ctx, &forestallpb.ListResourcesRequest{Group: group, Node: node, PageToken: token, Consistency: env.Consistency})
 				all.Resources, all.Index = append(all.Resources, r.GetResources()...), r.GetIndex()
 				return r.GetNextPageToken(), err
 			})
 			if err == nil && len(all.GetResources()) == 0 {
-				if err = exists(ctx, c, group); err == nil && node != "" {
+				if err = query.CheckGroup(ctx, c, group); err == nil && node != "" {
 					_, err = c.GetNode(ctx, &forestallpb.GetNodeRequest{Id: node, Consistency: env.Consistency})
 				}
 			}

@@ -16,6 +16,7 @@ import (
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/cmd/forestall/internal/cli"
 	"github.com/forestall/forestall/cmd/forestall/internal/format"
+	"github.com/forestall/forestall/cmd/forestall/internal/query"
 )
 
 func rolloutCommand(env *cli.Env) *cobra.Command {
@@ -176,7 +177,7 @@ func baseline(o *forestallpb.Operation, g *forestallpb.Group) string {
 
 // listRollouts of a group, newest first.
 func listRollouts(ctx context.Context, env *cli.Env, c *client.Client, group string) (all []*forestallpb.Operation, err error) {
-	err = pages(func(token string) (string, error) {
+	err = query.Pages(func(token string) (string, error) {
 		r, err := c.ListOperations(ctx, &forestallpb.ListOperationsRequest{Group: group, Consistency: env.Consistency, PageToken: token})
 		for _, o := range r.GetOperations() {
 			if o.GetKind() == string(forestall.Rollout) {
@@ -195,7 +196,7 @@ func newestRollout(ctx context.Context, env *cli.Env, c *client.Client, group st
 		return "", err
 	}
 	if len(all) == 0 {
-		if err = exists(ctx, c, group); err == nil {
+		if err = query.CheckGroup(ctx, c, group); err == nil {
 			err = fmt.Errorf("rollout of group %s: %w: none is recorded; to start one: forestall rollout start %s --artifact RELEASE", group, forestall.ErrUnknown, group)
 		}
 		return "", err

@@ -10,6 +10,7 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/client"
 	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/cmd/forestall/internal/query"
 	"github.com/forestall/forestall/internal/spec/specdiff"
 )
 
@@ -41,7 +42,7 @@ func (s situation) needsAttention(r *forestallpb.ExplainResponse) bool {
 	healthy := g.GetState() == string(forestall.Active) && !g.GetStale() && len(g.GetRouteFaults())+len(r.GetLostWeights()) == 0
 	protected := g.GetProtection().GetState() == string(forestall.Protected) && g.GetProtection().GetExposure() == ""
 	configured := g.GetConfigStatus() == string(specdiff.Applied) && rejected(g) == ""
-	idle := routine(s.plan) && routine(stored) && s.plan.GetOperation() == "" &&
+	idle := query.IsRoutine(s.plan) && query.IsRoutine(stored) && s.plan.GetOperation() == "" &&
 		g.GetOperation() == "" && g.GetUnitMove() == nil && g.GetRecovery() == nil && !g.GetDeleting()
 	replayDiffers := stored.GetPlanner() == r.GetPlanner() && !r.GetIdentical()
 	return !healthy || !protected || !configured || !idle || replayDiffers || resourceAtRisk(g, r.GetScores()) || recentFailure(s.group)
@@ -51,12 +52,12 @@ func (s situation) needsAttention(r *forestallpb.ExplainResponse) bool {
 // fail, or whether the score of an active instance is stale.
 func resourceAtRisk(g *forestallpb.Group, scores []*forestallpb.FailureScore) bool {
 	return slices.ContainsFunc(g.GetResources(), func(r *forestallpb.Resource) bool {
-		if !carries(r) && r.GetRole() != string(forestall.RoleStandby) {
+		if !query.IsActive(r) && r.GetRole() != string(forestall.RoleStandby) {
 			return false
 		}
 		health := forestall.Health(r.GetHealth())
 		return health == forestall.HealthDegraded || health == forestall.HealthFailed || slices.ContainsFunc(scores, func(s *forestallpb.FailureScore) bool {
-			return s.GetResource() == r.GetId() && (s.GetToFailure() != nil || s.GetStale() && carries(r))
+			return s.GetResource() == r.GetId() && (s.GetToFailure() != nil || s.GetStale() && query.IsActive(r))
 		})
 	})
 }

@@ -1,0 +1,40 @@
+// Package query has the API reads and the predicates on API objects that several commands use. It
+// prints nothing.
+package query
+
+import (
+	"context"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/api/client"
+	"github.com/forestall/forestall/api/forestallpb"
+)
+
+// Pages calls next with the token of each page until there is none.
+func Pages(next func(token string) (string, error)) error {
+	for token := ""; ; {
+		t, err := next(token)
+		if err != nil || t == "" {
+			return err
+		}
+		token = t
+	}
+}
+
+// CheckGroup is an error unless there is such a group; none is asked for by "".
+func CheckGroup(ctx context.Context, c *client.Client, group string) error {
+	if group == "" {
+		return nil
+	}
+	_, err := c.GetGroup(ctx, &forestallpb.GetGroupRequest{Id: group})
+	return err
+}
+
+func IsActive(r *forestallpb.Resource) bool {
+	role := forestall.Role(r.GetRole())
+	return role == forestall.RoleServing || role == forestall.RoleWriter
+}
+
+// IsRoutine reports whether the planner had no reason to act. The guards of such a decision
+// belong to a hypothetical move, so their failures are not a problem.
+func IsRoutine(d *forestallpb.Decision) bool { return d.GetClass() == "steady" }
