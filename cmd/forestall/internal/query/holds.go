@@ -10,7 +10,8 @@ import (
 	"github.com/forestall/forestall/cmd/forestall/internal/cli"
 )
 
-// Holds are those in force, for a table; JSON and YAML have them in status.
+// Holds returns the pauses, maintenance and kill switches in effect, for notes in a table. It
+// returns nil for JSON and YAML output, where status has them.
 func Holds(ctx context.Context, env *cli.Env, c *client.Client) ([]*forestallpb.Hold, error) {
 	if env.Output != "table" {
 		return nil, nil
@@ -19,9 +20,9 @@ func Holds(ctx context.Context, env *cli.Env, c *client.Client) ([]*forestallpb.
 	return r.GetHolds(), err
 }
 
-// FilterHolds lists the holds of the fleet and of whatever on holds for.
-func FilterHolds(holds []*forestallpb.Hold, on func(scope, name string) bool) []*forestallpb.Hold {
+// FilterHolds returns the holds on the whole fleet and those for which applies is true.
+func FilterHolds(holds []*forestallpb.Hold, applies func(scope, name string) bool) []*forestallpb.Hold {
 	return slices.DeleteFunc(slices.Clone(holds), func(h *forestallpb.Hold) bool {
-		return h.GetScope() != string(forestall.ScopeFleet) && !on(h.GetScope(), h.GetName())
+		return h.GetScope() != string(forestall.ScopeFleet) && !applies(h.GetScope(), h.GetName())
 	})
 }

@@ -10,7 +10,7 @@ import (
 	"github.com/forestall/forestall/api/forestallpb"
 )
 
-// Pages calls next with the token of each page until there is none.
+// Pages calls next with the token of each page, until next fails or returns no token.
 func Pages(next func(token string) (string, error)) error {
 	for token := ""; ; {
 		t, err := next(token)
@@ -21,7 +21,7 @@ func Pages(next func(token string) (string, error)) error {
 	}
 }
 
-// CheckGroup is an error unless there is such a group; none is asked for by "".
+// CheckGroup returns an error if group is not empty and does not exist.
 func CheckGroup(ctx context.Context, c *client.Client, group string) error {
 	if group == "" {
 		return nil
@@ -30,6 +30,7 @@ func CheckGroup(ctx context.Context, c *client.Client, group string) error {
 	return err
 }
 
+// IsActive reports whether r serves traffic or is the writer.
 func IsActive(r *forestallpb.Resource) bool {
 	role := forestall.Role(r.GetRole())
 	return role == forestall.RoleServing || role == forestall.RoleWriter
