@@ -21,6 +21,7 @@ import (
 	"github.com/forestall/forestall/cmd/forestall/internal/cli"
 	"github.com/forestall/forestall/cmd/forestall/internal/format"
 	"github.com/forestall/forestall/cmd/forestall/internal/query"
+	"github.com/forestall/forestall/cmd/forestall/internal/render"
 	"github.com/forestall/forestall/internal/spec/conf"
 )
 
@@ -142,8 +143,8 @@ func applyGroup(ctx context.Context, env *cli.Env, c *client.Client, spec forest
 			fmt.Fprintln(w, "warning: postgres.hba allows only TLS connections, but the router refuses TLS; set listen.tls: pass")
 		}
 		if !waits {
-			drawProtection(w, r.GetGroup().GetProtection())
-			drawPending(w, r.GetGroup().GetResources()...)
+			render.Protection(w, r.GetGroup().GetProtection())
+			render.PendingChanges(w, r.GetGroup().GetResources()...)
 		}
 		if p := spec.Postgres; p != nil && p.Adopt != nil && len(r.GetGroup().GetRoute().GetEndpoints()) == 0 {
 			fmt.Fprintf(w, "to see what adoption changes and what blocks it, run this on %s: sudo forestall preflight postgres -f %s\n", p.Adopt.Node, file)
@@ -229,13 +230,13 @@ func untilServed(ctx context.Context, env *cli.Env, c *client.Client, changed ma
 			return "", cli.WithHint(cli.Refusal("group "+id+": adoption failed and the server was left unchanged: "+why), "fix the reported problem; adoption is retried automatically")
 		}
 		g := r.GetGroup()
-		if why := rejected(g); why != "" {
+		if why := render.RejectedConfig(g); why != "" {
 			return "", cli.WithHint(fmt.Errorf("group %s: %s", id, why), "correct the spec and apply it again; the previous configuration stays in effect")
 		}
-		if missing = cmp.Or(missing, format.If(changed[id], unconfirmed(g))); missing == "" && env.Output == "table" {
+		if missing = cmp.Or(missing, format.If(changed[id], render.UnloadedSpec(g))); missing == "" && env.Output == "table" {
 			fmt.Fprintf(env.Out, "group %s is ready\n", id)
-			drawProtection(env.Out, g.GetProtection())
-			drawPending(env.Out, g.GetResources()...)
+			render.Protection(env.Out, g.GetProtection())
+			render.PendingChanges(env.Out, g.GetResources()...)
 		}
 		return missing, nil
 	})
@@ -318,7 +319,7 @@ func lacking(r *forestallpb.GetGroupResponse, nodes []string) string {
 
 // underWay is what is being done for a group that is not there yet.
 func underWay(r *forestallpb.GetGroupResponse) string {
-	if failed := lastError(r.GetOperations()); failed != "" {
+	if failed := render.LastError(r.GetOperations()); failed != "" {
 		return failed
 	}
 	if len(r.GetOperations()) > 0 && r.GetGroup().GetOperation() != "" {
@@ -329,15 +330,6 @@ func underWay(r *forestallpb.GetGroupResponse) string {
 		return "planner: " + d.GetReason()
 	}
 	return "the planner has not evaluated the group yet"
-}
-
-// lastError is what the newest operation says went wrong; operations are newest first.
-func lastError(operations []*forestallpb.Operation) string {
-	if len(operations) == 0 || operations[0].GetError() == "" {
-		return ""
-	}
-	o := operations[0]
-	return fmt.Sprintf("%s %s: %s", o.GetKind(), o.GetState(), o.GetError())
 }
 
 func groupDeleteCommand(env *cli.Env) *cobra.Command {
@@ -496,11 +488,11 @@ func drawDeleted(w io.Writer, r *forestallpb.DeleteGroupRequest, d *forestallpb.
 	}
 	if len(off) > 0 && dry { // what has been stopped is no more
 		fmt.Fprintln(w, "would be stopped:")
-		drawResources(w, off)
+		render.Resources(w, off)
 	}
 	if len(on) > 0 && (dry || !ending) {
 		fmt.Fprintln(w, format.If(dry, "would be ")+"left running, unmanaged:")
-		drawResources(w, on)
+		render.Resources(w, on)
 	}
 	switch {
 	case address == "":
@@ -535,7 +527,7 @@ func remaining(r *forestallpb.GetGroupResponse) string {
 	for _, x := range r.GetGroup().GetResources() {
 		left = append(left, x.GetId()+" is "+x.GetState())
 	}
-	if failed := lastError(r.GetOperations()); failed != "" {
+	if failed := render.LastError(r.GetOperations()); failed != "" {
 		left = append(left, failed)
 	}
 	return cmp.Or(strings.Join(left, "; "), "its resources are gone")

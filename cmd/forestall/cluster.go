@@ -24,6 +24,7 @@ import (
 	"github.com/forestall/forestall/cmd/forestall/internal/cli"
 	"github.com/forestall/forestall/cmd/forestall/internal/format"
 	"github.com/forestall/forestall/cmd/forestall/internal/query"
+	"github.com/forestall/forestall/cmd/forestall/internal/render"
 	"github.com/forestall/forestall/internal/spec/conf"
 	"github.com/forestall/forestall/internal/version"
 )
@@ -88,11 +89,11 @@ func drawStatus(w io.Writer, r *forestallpb.GetStatusResponse) {
 	}
 	if len(r.GetHolds()) > 0 {
 		fmt.Fprintln(w)
-		drawHolds(w, r.GetHolds())
+		render.Holds(w, r.GetHolds())
 	}
 	if len(r.GetStorms()) > 0 {
 		fmt.Fprintln(w, "\nstorm mode")
-		drawStorms(w, r.GetStorms())
+		render.Storms(w, r.GetStorms())
 	}
 }
 
@@ -121,7 +122,7 @@ func exposedGroups(ctx context.Context, c *client.Client, r *forestallpb.GetStat
 		for _, id := range in.GetGroups() {
 			g, err := c.GetGroup(ctx, &forestallpb.GetGroupRequest{Id: id})
 			if p := g.GetGroup().GetProtection(); err == nil && p.GetRemedy() != "" {
-				lines += fmt.Sprintf("%s: %s\n  to fix: %s\n", id, protection(p), p.GetRemedy())
+				lines += fmt.Sprintf("%s: %s\n  to fix: %s\n", id, render.ProtectionText(p), p.GetRemedy())
 			}
 		}
 	}
@@ -133,7 +134,7 @@ func told(x *forestallpb.Alert) string {
 	if x.GetName() != "Recommendation" {
 		return x.GetSummary()
 	}
-	return x.GetSummary() + "; to do this, run: " + advised(x.GetSubject(), x.GetGroup(), "")
+	return x.GetSummary() + "; to do this, run: " + render.AdvisedCommand(x.GetSubject(), x.GetGroup(), "")
 }
 
 // quorum says whether decisions are made.
@@ -162,7 +163,7 @@ func drawStatusLines(w io.Writer, r *forestallpb.GetStatusResponse) {
 		fmt.Fprintf(w, "! %s: %s\n", x.GetName(), told(x))
 	}
 	for _, h := range r.GetHolds() {
-		fmt.Fprintf(w, "%s by %s: %s\n", over(h), h.GetActor(), h.GetReason())
+		fmt.Fprintf(w, "%s by %s: %s\n", render.HoldName(h), h.GetActor(), h.GetReason())
 	}
 	for _, s := range r.GetStorms() {
 		fmt.Fprintf(w, "storm mode in %s: %s\n", s.GetEnvironment(), s.GetReason())

@@ -4,9 +4,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"slices"
-	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 
@@ -16,7 +13,7 @@ import (
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/cmd/forestall/internal/cli"
 	"github.com/forestall/forestall/cmd/forestall/internal/format"
-	"github.com/forestall/forestall/cmd/forestall/internal/query"
+	"github.com/forestall/forestall/cmd/forestall/internal/render"
 	"github.com/forestall/forestall/internal/spec/conf"
 )
 
@@ -50,27 +47,12 @@ func explainCommand(env *cli.Env) *cobra.Command {
 					fmt.Fprintln(w)
 				}
 				drawExplanation(w, env.Style(), r)
-				drawRemedies(w, now.group.GetGroup())
+				render.Remedies(w, now.group.GetGroup())
 				drawLately(w, now.group)
 			})
 		})
 	}
 	return c
-}
-
-// recommended returns the command that carries out d, if d is a recommendation.
-func recommended(d *forestallpb.Decision) string {
-	op, ok := strings.CutPrefix(d.GetClass(), "recommend-")
-	what := ""
-	switch forestall.OperationKind(op) {
-	case forestall.Deprovision:
-		what = d.GetDestination()
-	case forestall.Remedy:
-		what = "--signal " + d.GetSignal() + " --from " + d.GetSource()
-	case forestall.PreProvision:
-		what = "--environment " + d.GetEnvironment()
-	}
-	return format.If(ok, advised(op, d.GetGroup(), what))
 }
 
 // drawLately says what was done for a group, newest first, why, and the way back.
@@ -91,68 +73,31 @@ func drawLately(w io.Writer, r *forestallpb.GetGroupResponse) {
 	}
 	fmt.Fprintln(w, "\nrecent operations")
 	format.Table(w, "OPERATION STATE ENDED BY REASON", rows)
-	if back := takeBack(r); back != "" {
+	if back := render.RevertHint(r); back != "" {
 		fmt.Fprintln(w, back)
 	}
-}
-
-// takeBack says how the newest planned move is taken back; empty where there was none,
-// or what it came from is gone.
-func takeBack(r *forestallpb.GetGroupResponse) string {
-	id := r.GetGroup().GetSpec().GetId()
-	for _, o := range r.GetOperations() {
-		kind := forestall.OperationKind(o.GetKind())
-		switch {
-		case o.GetEndedAt() == nil && (kind == forestall.Switchover || kind == forestall.Failback || kind == forestall.Rollout || kind == forestall.Failover):
-			return "" // it says itself how it is stopped
-		case o.GetState() != string(forestall.Succeeded):
-			continue
-		case kind == forestall.Failover:
-			return ""
-		case kind != forestall.Switchover && kind != forestall.Failback && kind != forestall.Rollout:
-			continue
-		}
-		all := r.GetGroup().GetResources()
-		i := slices.IndexFunc(all, func(m *forestallpb.Resource) bool { return m.GetId() == o.GetSource() })
-		if i < 0 {
-			return ""
-		}
-		how := "forestall rollout undo " + id
-		if there := all[i].GetEnvironment(); kind != forestall.Rollout {
-			standby := slices.IndexFunc(all, func(m *forestallpb.Resource) bool {
-				return m.GetRole() == string(forestall.RoleStandby) && m.GetEnvironment() == there
-			})
-			if how = "forestall group switchover " + id; standby >= 0 {
-				how += " --to " + all[standby].GetId()
-			} else { // what had the work is in quarantine, as it was
-				how = "forestall group standby add " + id + " --environment " + there + ", then " + how
-			}
-		}
-		return fmt.Sprintf("to revert %s: %s", o.GetId(), how)
-	}
-	return ""
 }
 
 func drawExplanation(w io.Writer, style format.Style, r *forestallpb.ExplainResponse) {
 	o := r.GetOperation()
 	runs := o != nil && !forestall.OperationState(o.GetState()).Final()
 	if runs {
-		drawOperation(w, o)
+		render.Operation(w, o)
 		fmt.Fprintln(w)
 	}
-	drawDecision(w, style, r.GetDecision())
+	render.Decision(w, style, r.GetDecision())
 	for _, s := range r.GetScores() {
 		fmt.Fprintln(w)
-		drawScore(w, s)
+		render.Score(w, s)
 	}
-	drawNeedless(w, r.GetNeedless())
+	render.FalsePositives(w, r.GetNeedless())
 	if lost := r.GetLostWeights(); len(lost) > 0 {
 		fmt.Fprintln(w, "\nadaptive load balancing")
-		drawLostWeights(w, lost)
+		render.LostWeights(w, lost)
 	}
 	if near := r.GetNear(); len(near) > 0 {
 		fmt.Fprintln(w, "\nlocality-aware routing")
-		drawNear(w, near)
+		render.LocalTraffic(w, near)
 	}
 	if o != nil && !runs {
 		fmt.Fprintf(w, "\nthis decision started operation %s (%s)\n", o.GetId(), o.GetState())
@@ -166,150 +111,6 @@ func drawExplanation(w io.Writer, style format.Style, r *forestallpb.ExplainResp
 		again = "replay with planner " + r.GetPlanner() + " gives a DIFFERENT decision; please report this bug"
 	}
 	fmt.Fprintf(w, "\n%s %s\n", style.Mark(r.GetIdentical()), again)
-}
-
-// chosen is what a decision does, in words.
-func chosen(d *forestallpb.Decision) string {
-	switch {
-	case d.GetOperation() == "":
-		return "wait"
-	case d.GetDestination() != "" && d.GetSource() == "":
-		return fmt.Sprintf("%s to %s", d.GetOperation(), d.GetDestination())
-	case d.GetDestination() != "":
-		return fmt.Sprintf("%s %s -> %s", d.GetOperation(), d.GetSource(), d.GetDestination())
-	case d.GetSource() != "" && d.GetNode() != "":
-		return fmt.Sprintf("%s %s to node %s", d.GetOperation(), d.GetSource(), d.GetNode())
-	case d.GetEnvironment() != "":
-		return fmt.Sprintf("%s in %s", d.GetOperation(), d.GetEnvironment())
-	default:
-		return fmt.Sprintf("%s %s", d.GetOperation(), d.GetSource())
-	}
-}
-
-// drawDecision shows what was chosen, why, and each guard with what lifts it.
-func drawDecision(w io.Writer, style format.Style, d *forestallpb.Decision) {
-	weigh := ""
-	if d.GetBenefit() != 0 || d.GetCost() != 0 {
-		weigh = format.Decimal(d.GetBenefit()) + " expected, against a cost of " + format.Decimal(d.GetCost())
-	}
-	waited := ""
-	if d.GetWaited() > 0 {
-		waited = fmt.Sprintf("for %s, %s", format.Age(d.GetAt()), format.Count(d.GetWaited(), "evaluation"))
-	}
-	autonomy := d.GetAutonomy()
-	if d.GetClass() == forestall.ClassManual { // a person's word stands above it
-		autonomy = ""
-	}
-	format.Facts(w, "group", d.GetGroup(), "decision", d.GetId(), "at", format.Timestamp(d.GetAt()), "action", chosen(d), "reason", d.GetReason(),
-		"autonomy", autonomy, "benefit", weigh, "unchanged", waited, "outcome", became(d.GetOutcome()), "planner", d.GetPlanner())
-	if command := recommended(d); command != "" {
-		fmt.Fprintln(w, "to do this, run: "+command)
-	}
-	if len(d.GetGuards()) == 0 {
-		return
-	}
-	asOf := ""
-	if at := d.GetAt(); at != nil && time.Since(at.AsTime()) > 5*time.Second { // what they saw is not what is
-		asOf = ", as of " + format.Timestamp(at)
-	}
-	fmt.Fprintln(w, "guards"+format.If(query.IsRoutine(d), " of a predictive move (none is needed)")+asOf)
-	var rows [][]string
-	for _, g := range d.GetGuards() {
-		limit, lifts := " ", " "
-		if g.GetLimit() != "" {
-			limit = "required: " + g.GetLimit()
-		}
-		if !g.GetOk() && g.GetLifts() != "" {
-			lifts = "to unblock: " + g.GetLifts()
-		}
-		rows = append(rows, []string{"  " + style.Mark(g.GetOk()) + " " + g.GetName(), g.GetValue(), limit, lifts})
-	}
-	format.Table(w, "", rows)
-}
-
-// advised is the command that does what the planner recommends; what is of a
-// standby, which the command must name.
-func advised(kind, group, what string) string {
-	if what == "" && (kind == string(forestall.Deprovision) || kind == string(forestall.PreProvision)) {
-		return "forestall explain " + group + " (it shows the command)"
-	}
-	return strings.TrimSpace(asks(kind, group) + " " + what)
-}
-
-// drawScore shows a score as the sum of its contributions.
-func drawScore(w io.Writer, s *forestallpb.FailureScore) {
-	fmt.Fprintf(w, "%s: score %s %% within %s", s.GetResource(), format.Percent(s.GetPercent()), format.ProtoDuration(s.GetHorizon()))
-	if s.GetCause() != "" {
-		fmt.Fprintf(w, ", cause %s", s.GetCause())
-	}
-	fmt.Fprintf(w, ", confidence %.0f %%, %s", s.GetConfidence()*100, s.GetModel())
-	if s.GetStale() {
-		fmt.Fprintf(w, "; %s: this is the last known score", stale(s))
-	}
-	fmt.Fprintln(w)
-	var rows [][]string
-	for _, c := range s.GetWhy() {
-		rows = append(rows, []string{"  " + c.GetSignal(), format.Bar(c.GetPercent()), format.Percent(c.GetPercent()), c.GetReason()})
-	}
-	format.Table(w, "", rows)
-	if f := s.GetToFailure(); f != nil && f.GetUpper().AsDuration() == 0 {
-		fmt.Fprintln(w, "  failure expected now: a limit has been reached")
-	} else if f != nil {
-		fmt.Fprintf(w, "  failure expected in about %s (%s to %s)\n", format.ProtoDuration(f.GetMedian()), format.ProtoDuration(f.GetLower()), format.ProtoDuration(f.GetUpper()))
-	}
-	if x := s.GetShadow(); x != nil {
-		says, where := "has no score yet", "shadow model"
-		if x.GetKnown() {
-			says = "scores " + format.Percent(x.GetPercent()) + " %"
-		}
-		if x.GetPromoted() {
-			where = "anomaly model"
-		}
-		fmt.Fprintf(w, "  %s %s %s: %s\n", where, x.GetModel(), says, x.GetReason())
-	}
-}
-
-// drawNeedless says what the threshold of a group costs: needless moves a week, there
-// and at others, by what its scores did so far.
-func drawNeedless(w io.Writer, n *forestallpb.NeedlessMoves) {
-	const day = 24 * time.Hour
-	watched := n.GetWatched().AsDuration()
-	if len(n.GetAt()) == 0 {
-		return
-	}
-	if watched < day {
-		fmt.Fprintf(w, "\nfalse-positive switchovers at policy.activate %d: an estimate needs one day of scores (%s so far)\n", n.GetActivate(), format.Duration(watched.Truncate(time.Minute)))
-		return
-	}
-	at := func(percent int32) (moves int32) { // at the threshold counted next below, where there are as many or more
-		for _, t := range n.GetAt() {
-			if t.GetPercent() <= max(percent, n.GetAt()[0].GetPercent()) {
-				moves = t.GetMoves()
-			}
-		}
-		return moves
-	}
-	week := func(percent int32) string {
-		if at(percent) == 0 {
-			return "none"
-		}
-		return fmt.Sprintf("about %.2g a week", float64(at(percent))*float64(7*day)/float64(watched))
-	}
-	var others []string
-	for _, p := range []int32{n.GetActivate() - 20, n.GetActivate() + 10} {
-		if p > 0 && p <= 100 {
-			others = append(others, fmt.Sprintf("at %d %s", p, week(p)))
-		}
-	}
-	fmt.Fprintf(w, "\nfalse-positive switchovers at policy.activate %d: %s (%d in %s); %s\n", n.GetActivate(), week(n.GetActivate()), at(n.GetActivate()), format.Duration(watched.Truncate(day)), strings.Join(others, ", "))
-}
-
-// stale says since when there is no evidence.
-func stale(s *forestallpb.FailureScore) string {
-	if s.GetAge() == nil {
-		return "STALE, no data received"
-	}
-	return "STALE for " + format.Duration(s.GetAge().AsDuration().Truncate(time.Second))
 }
 
 func planCommand(env *cli.Env) *cobra.Command {
@@ -359,7 +160,7 @@ changes the cluster:
 					if i > 0 {
 						fmt.Fprintln(w)
 					}
-					drawDecision(w, env.Style(), d)
+					render.Decision(w, env.Style(), d)
 				}
 			})
 		})

@@ -21,6 +21,7 @@ import (
 	"github.com/forestall/forestall/cmd/forestall/internal/cli"
 	"github.com/forestall/forestall/cmd/forestall/internal/format"
 	"github.com/forestall/forestall/cmd/forestall/internal/query"
+	"github.com/forestall/forestall/cmd/forestall/internal/render"
 	"github.com/forestall/forestall/internal/spec/specdiff"
 )
 
@@ -39,19 +40,6 @@ func groupCommand(env *cli.Env) *cobra.Command {
 			startCommand(env, "add", "Provision an additional standby", "--environment west", false),
 			standbyRemoveCommand(env)),
 	)
-}
-
-// kinds maps a verb to the operation that it starts.
-var kinds = map[string]string{"add": "pre-provision", "remove": "deprovision"}
-
-// asks is the command that starts an operation of kind by hand.
-func asks(kind, group string) string {
-	for verb, k := range kinds {
-		if k == kind {
-			kind = "standby " + verb
-		}
-	}
-	return "forestall group " + kind + " " + group
 }
 
 // standbyRemoveCommand takes the standby as an argument too: it is what is removed.
@@ -126,7 +114,7 @@ func groupRow(g *forestallpb.Group) []string {
 		score = format.Percent(worst.GetPercent())
 	}
 	if worst.GetStale() {
-		score += ", " + stale(worst)
+		score += ", " + render.Staleness(worst)
 	}
 	s := g.GetSpec()
 	autonomy := cmp.Or(s.GetPolicy().GetAutonomy(), "recommend")
@@ -155,7 +143,7 @@ func groupNotes(g *forestallpb.Group, holds []*forestallpb.Hold) string {
 		notes = append(notes, "moving with its dependent groups to "+m.GetTo())
 	}
 	for _, h := range groupHolds(g, holds) {
-		notes = append(notes, over(h))
+		notes = append(notes, render.HoldName(h))
 	}
 	for _, f := range g.GetRouteFaults() {
 		notes = append(notes, "route not served by "+f.GetNode())
@@ -201,7 +189,7 @@ func groupDescribeCommand(env *cli.Env) *cobra.Command {
 			}
 			return env.Show(r, func(w io.Writer) {
 				drawGroup(w, env.Style(), r, groupHolds(r.GetGroup(), holds))
-				drawWatched(w, groupWatched(ctx, env, c, r.GetGroup()))
+				render.WatchedSeries(w, groupWatched(ctx, env, c, r.GetGroup()))
 			})
 		})
 	}
@@ -212,8 +200,8 @@ func drawGroup(w io.Writer, style format.Style, r *forestallpb.GetGroupResponse,
 	g := r.GetGroup()
 	s := g.GetSpec()
 	format.Facts(w,
-		"group", s.GetId(), "state", groupState(g), "protection", protection(g.GetProtection()), "to fix", g.GetProtection().GetRemedy(), "warning", g.GetProtection().GetExposure(),
-		"config", cmp.Or(unconfirmed(g), format.Words(g.GetConfigStatus())), "kind", s.GetKind()+", driver "+s.GetDriver(), "home", s.GetHome(),
+		"group", s.GetId(), "state", groupState(g), "protection", render.ProtectionText(g.GetProtection()), "to fix", g.GetProtection().GetRemedy(), "warning", g.GetProtection().GetExposure(),
+		"config", cmp.Or(render.UnloadedSpec(g), format.Words(g.GetConfigStatus())), "kind", s.GetKind()+", driver "+s.GetDriver(), "home", s.GetHome(),
 		"writers", s.GetWriterPolicy(), "epoch", format.Number(g.GetEpoch()), "autonomy", cmp.Or(s.GetPolicy().GetAutonomy(), "recommend"),
 		"move order", strings.Join(g.GetUnit(), ", then "), "moving", format.If(g.GetUnitMove() != nil, "to "+g.GetUnitMove().GetTo()+": "+g.GetUnitMove().GetReason()),
 		"operation", g.GetOperation(), "moved", format.Ago(g.GetMovedAt()), "cool-down", format.If(g.GetCoolDownUntil() != nil, "until "+format.Timestamp(g.GetCoolDownUntil())),
@@ -223,18 +211,18 @@ func drawGroup(w io.Writer, style format.Style, r *forestallpb.GetGroupResponse,
 	)
 	if len(holds) > 0 {
 		fmt.Fprintln(w, "\nautomation suspended")
-		drawHolds(w, holds)
+		render.Holds(w, holds)
 	}
 	fmt.Fprintln(w, "\nresources")
-	drawResources(w, g.GetResources())
-	drawReplication(w, g.GetResources()...)
-	drawPending(w, g.GetResources()...)
+	render.Resources(w, g.GetResources())
+	render.Replication(w, g.GetResources()...)
+	render.PendingChanges(w, g.GetResources()...)
 	for _, score := range g.GetScores() {
 		fmt.Fprintln(w)
-		drawScore(w, score)
+		render.Score(w, score)
 	}
-	drawNeedless(w, r.GetNeedless())
-	drawRemedies(w, g)
+	render.FalsePositives(w, r.GetNeedless())
+	render.Remedies(w, g)
 	if route := g.GetRoute(); route != nil {
 		offered := "no listen address"
 		if at := route.GetListen().GetAddress(); at != "" {
@@ -246,8 +234,8 @@ func drawGroup(w io.Writer, style format.Style, r *forestallpb.GetGroupResponse,
 			rows = append(rows, []string{"  " + e.GetResource(), e.GetAddress(), format.Bar(float64(e.GetWeight())), format.Number(e.GetWeight()) + " %", format.If(e.GetDraining(), "draining")})
 		}
 		format.Table(w, "", rows)
-		drawLostWeights(w, g.GetLostWeights())
-		drawNear(w, g.GetNear())
+		render.LostWeights(w, g.GetLostWeights())
+		render.LocalTraffic(w, g.GetNear())
 		for _, place := range g.GetUnchecked() {
 			fmt.Fprintf(w, "  also applied to %s, which does not check epochs and provides no fencing\n", place)
 		}
@@ -261,40 +249,26 @@ func drawGroup(w io.Writer, style format.Style, r *forestallpb.GetGroupResponse,
 			d = proto.CloneOf(d)
 			d.Guards = nil
 		}
-		drawDecision(w, style, d)
+		render.Decision(w, style, d)
 	}
 	if len(r.GetOperations()) > 0 {
 		fmt.Fprintln(w, "\noperations")
 		var rows [][]string
 		for _, o := range r.GetOperations() {
-			rows = append(rows, operationRow(o))
+			rows = append(rows, render.OperationRow(o))
 		}
-		format.Table(w, operationHeader, rows)
+		format.Table(w, render.OperationHeader, rows)
 		for _, o := range r.GetOperations() {
-			if stop := stops(o); stop != "" {
+			if stop := render.CancelCommand(o); stop != "" {
 				fmt.Fprintf(w, "to cancel %s: %s\n", o.GetId(), stop)
 			}
 		}
-		if back := takeBack(r); back != "" {
+		if back := render.RevertHint(r); back != "" {
 			fmt.Fprintln(w, back)
 		}
-		if failed := lastError(r.GetOperations()); failed != "" {
+		if failed := render.LastError(r.GetOperations()); failed != "" {
 			fmt.Fprintln(w, "last "+failed)
 		}
-	}
-}
-
-// drawLostWeights says which endpoints get less than the route gives them, and why.
-func drawLostWeights(w io.Writer, all []*forestallpb.LostWeight) {
-	for _, l := range all {
-		fmt.Fprintf(w, "  the router on %[1]s reduced the weight of %[3]s by %[2]s %%: %[4]s\n", l.GetNode(), format.Percent(l.GetPercent()), l.GetResource(), l.GetWhy())
-	}
-}
-
-// drawNear says how much of the work does not leave the environment where it comes up.
-func drawNear(w io.Writer, all []*forestallpb.NearWork) {
-	for _, n := range all {
-		fmt.Fprintf(w, "  %[2]s %% of the traffic from %[1]s is served locally\n", n.GetEnvironment(), format.Percent(n.GetPercent()))
 	}
 }
 
@@ -349,7 +323,7 @@ func startCommand(env *cli.Env, verb, short, example string, disturbs bool) *cob
 	var o order
 	c := &cobra.Command{Use: verb + " GROUP", Short: short, Args: cobra.ExactArgs(1)}
 	noun := "group "
-	if _, standby := kinds[verb]; standby {
+	if _, standby := render.StandbyKinds[verb]; standby {
 		noun = "group standby "
 	}
 	c.Example = strings.TrimRight("  forestall "+noun+verb+" shop "+example, " ")
@@ -362,7 +336,7 @@ func startCommand(env *cli.Env, verb, short, example string, disturbs bool) *cob
 		c.Flags().BoolVar(&o.Alone, "alone", false, "do not move the groups that are linked to this one by depends_on")
 	}
 	c.RunE = func(cmd *cobra.Command, args []string) error {
-		return begin(cmd.Context(), env, o, disturbs, &forestallpb.StartOperationRequest{Group: args[0], Kind: cmp.Or(kinds[verb], verb), Alone: o.Alone})
+		return begin(cmd.Context(), env, o, disturbs, &forestallpb.StartOperationRequest{Group: args[0], Kind: cmp.Or(render.StandbyKinds[verb], verb), Alone: o.Alone})
 	}
 	return c
 }
@@ -426,7 +400,7 @@ func begin(ctx context.Context, env *cli.Env, o order, disturbs bool, r *foresta
 	if o.DryRun {
 		if err := env.Show(answer, func(w io.Writer) {
 			if d := answer.GetDecision(); d != nil {
-				drawDecision(w, env.Style(), d)
+				render.Decision(w, env.Style(), d)
 			}
 			fmt.Fprintln(w, "dry run: nothing was started")
 		}); err != nil || answer.GetRefusal() == "" {
@@ -435,7 +409,7 @@ func begin(ctx context.Context, env *cli.Env, o order, disturbs bool, r *foresta
 		return cli.WouldBeRefused(answer.GetRefusal())
 	}
 	if o.Detach || answer.GetOperation().GetState() == "awaiting_approval" {
-		return env.Show(answer, func(w io.Writer) { drawOperation(w, answer.GetOperation()) })
+		return env.Show(answer, func(w io.Writer) { render.Operation(w, answer.GetOperation()) })
 	}
 	if err := attach(ctx, env, c, answer.GetOperation().GetId()); err != nil {
 		return err
@@ -487,7 +461,7 @@ func weigh(ctx context.Context, env *cli.Env, c *client.Client, o order, r *fore
 
 // dryRunCommand is the command that asks whether the order would be refused.
 func (o order) dryRunCommand(r *forestallpb.StartOperationRequest) string {
-	line := asks(r.GetKind(), r.GetGroup())
+	line := render.StartCommand(r.GetKind(), r.GetGroup())
 	switch s := r.GetRollout(); {
 	case r.GetUndo():
 		line = "forestall rollout undo " + r.GetGroup()

@@ -11,22 +11,13 @@ import (
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/cmd/forestall/internal/format"
 	"github.com/forestall/forestall/cmd/forestall/internal/query"
+	"github.com/forestall/forestall/cmd/forestall/internal/render"
 	"github.com/forestall/forestall/internal/spec/specdiff"
 )
-
-// protection returns a group's protection state and its reason on one line.
-func protection(p *forestallpb.Protection) string {
-	label := map[forestall.ProtectionState]string{forestall.ProtectedManually: "manual failover only", forestall.Unprotected: "UNPROTECTED"}
-	return format.If(p.GetState() != "", cmp.Or(label[forestall.ProtectionState(p.GetState())], p.GetState())+": "+p.GetReason())
-}
 
 // groupState returns the state of g, marked if it is only the last known one.
 func groupState(g *forestallpb.Group) string {
 	return g.GetState() + format.If(g.GetStale(), " (stale)")
-}
-
-func drawProtection(w io.Writer, p *forestallpb.Protection) {
-	format.Facts(w, "protection", protection(p), "to fix", p.GetRemedy(), "warning", p.GetExposure())
 }
 
 // drawChanges lists the changed fields of a spec, and how each takes effect.
@@ -46,78 +37,6 @@ func drawChanges(w io.Writer, group string, changes []*forestallpb.SpecChange) {
 	}
 }
 
-// drawPending lists the parts of the spec that are not in effect on resources.
-func drawPending(w io.Writer, resources ...*forestallpb.Resource) {
-	var rows [][]string
-	next := ""
-	for _, r := range resources {
-		if err := r.GetConfig().GetError(); err != "" {
-			rows = append(rows, []string{r.GetId(), "", "REJECTED: " + strings.ReplaceAll(err, "\n", "; ")})
-			next = "to fix: correct the spec or the file and apply it again; the previous configuration stays in effect\n"
-		}
-		for _, p := range r.GetConfig().GetPending() {
-			rows = append(rows, []string{r.GetId(), p.GetField(), p.GetDetail() + format.If(p.GetPrimaryFirst(), " (the primary restarts first)")})
-		}
-		if r.GetConfigStatus() == string(specdiff.PendingRestart) {
-			next = cmp.Or(next, "to apply: forestall group restart "+r.GetGroup()+"\n")
-		}
-	}
-	if rows != nil {
-		fmt.Fprintln(w, "\npending changes")
-		format.Table(w, "RESOURCE FIELD CHANGE", rows)
-		fmt.Fprint(w, next)
-	}
-}
-
-// unconfirmed names the resources whose agents have not loaded the group's current spec.
-func unconfirmed(g *forestallpb.Group) string {
-	var names []string
-	for _, r := range g.GetResources() {
-		if r.GetConfigStatus() == string(specdiff.Applying) {
-			names = append(names, r.GetId()+" on "+r.GetNode())
-		}
-	}
-	return format.If(names != nil, "the spec is not yet loaded by "+strings.Join(names, ", "))
-}
-
-// rejected returns the first reload error among the group's resources.
-func rejected(g *forestallpb.Group) string {
-	for _, r := range g.GetResources() {
-		if err := r.GetConfig().GetError(); err != "" {
-			return r.GetId() + " rejected the configuration: " + err
-		}
-	}
-	return ""
-}
-
-// drawReplication shows the replication status of database resources.
-func drawReplication(w io.Writer, resources ...*forestallpb.Resource) {
-	if !slices.ContainsFunc(resources, func(r *forestallpb.Resource) bool { return r.GetReplication() != nil }) {
-		return
-	}
-	var rows [][]string
-	for _, r := range resources {
-		x, lag := r.GetReplication(), ""
-		if x.GetRole() == "replica" {
-			lag = size(x.GetLagBytes()) + format.If(x.GetLag() != nil, ", "+format.ProtoDuration(x.GetLag()))
-		}
-		pending := format.If(r.GetConfig() != nil, format.YesNo(r.GetConfigStatus() == string(specdiff.PendingRestart)))
-		rows = append(rows, []string{r.GetId(), r.GetNode(), cmp.Or(x.GetRole(), "unknown"), format.If(x.GetLsn() != "", fmt.Sprint(x.GetTimeline())), x.GetLsn(), lag, x.GetSyncState(), pending})
-	}
-	fmt.Fprintln(w, "\nreplication")
-	format.Table(w, "RESOURCE NODE ROLE TIMELINE LSN LAG SYNC PENDING-RESTART", rows)
-}
-
-func size(bytes int64) string {
-	switch {
-	case bytes >= 1<<20:
-		return fmt.Sprintf("%.1f MiB", float64(bytes)/(1<<20))
-	case bytes >= 1<<10:
-		return fmt.Sprintf("%.1f KiB", float64(bytes)/(1<<10))
-	}
-	return fmt.Sprintf("%d B", bytes)
-}
-
 // headline returns the most important fact about a group now, and the remedy if there is
 // one. d is the planner's current decision, and running the group's operation or nil.
 func headline(g *forestallpb.Group, d *forestallpb.Decision, running *forestallpb.GetOperationResponse) (fact, remedy string) {
@@ -133,8 +52,8 @@ func headline(g *forestallpb.Group, d *forestallpb.Decision, running *forestallp
 		return fmt.Sprintf("%s; a %s is waiting for approval: %s", state, o.GetKind(), o.GetReason()), "forestall operation approve " + o.GetId()
 	case o != nil && o.GetEndedAt() == nil:
 		return fmt.Sprintf("%s; a %s is at step %s: %s", state, o.GetKind(), o.GetStep(), cmp.Or(running.GetWaiting(), o.GetReason())), ""
-	case recommended(d) != "":
-		return state + "; " + d.GetReason(), recommended(d)
+	case render.RecommendedCommand(d) != "":
+		return state + "; " + d.GetReason(), render.RecommendedCommand(d)
 	case !active && strings.HasPrefix(d.GetClass(), "failed"), !active && len(g.GetRoute().GetEndpoints()) == 0:
 		return state + "; " + d.GetReason(), ""
 	case !active && exposed: // the failure may not be confirmed yet
@@ -144,10 +63,10 @@ func headline(g *forestallpb.Group, d *forestallpb.Decision, running *forestallp
 		return fmt.Sprintf("%s, but node %s cannot serve its route: %s", state, f.GetNode(), f.GetError()), ""
 	case !query.IsRoutine(d) && (d.GetClass() != "drill" || !exposed && g.GetConfigStatus() == string(specdiff.Applied)):
 		return state + "; " + d.GetReason(), ""
-	case rejected(g) != "":
-		return state + ", but " + rejected(g), "correct the spec or the file and apply it again"
+	case render.RejectedConfig(g) != "":
+		return state + ", but " + render.RejectedConfig(g), "correct the spec or the file and apply it again"
 	case exposed:
-		return state + "; " + protection(p), p.GetRemedy()
+		return state + "; " + render.ProtectionText(p), p.GetRemedy()
 	case g.GetConfigStatus() == string(specdiff.PendingRestart):
 		return state + "; configuration changes are pending a restart", "forestall group restart " + id
 	case !active:

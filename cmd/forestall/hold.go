@@ -19,6 +19,7 @@ import (
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/cmd/forestall/internal/cli"
 	"github.com/forestall/forestall/cmd/forestall/internal/format"
+	"github.com/forestall/forestall/cmd/forestall/internal/render"
 )
 
 func automationCommand(env *cli.Env) *cobra.Command {
@@ -49,13 +50,13 @@ Enable and disable the first three with on and off, such as forestall pause on g
 
 func drawAutomation(w io.Writer, r *forestallpb.ListHoldsResponse) {
 	if len(r.GetHolds()) > 0 {
-		drawHolds(w, r.GetHolds())
+		render.Holds(w, r.GetHolds())
 	} else {
 		fmt.Fprintln(w, "no pause, maintenance or kill switch is in effect")
 	}
 	if len(r.GetStorms()) > 0 {
 		fmt.Fprintln(w, "\nstorm mode")
-		drawStorms(w, r.GetStorms())
+		render.Storms(w, r.GetStorms())
 	}
 }
 
@@ -126,7 +127,7 @@ func setHoldCommand(env *cli.Env, noun, verb, mode string, disturbs bool) *cobra
 		if old := inForce(cmd.Context(), env, c, mode, kind, name); old != nil {
 			fmt.Fprintf(env.Err, "%s %s by %s %s: %s\n", replaces(dry), mode, old.GetActor(), until(old), old.GetReason())
 			if lasts != 0 && (old.GetUntil() == nil || time.Now().Add(lasts).Before(old.GetUntil().AsTime())) {
-				ask = cmp.Or(ask, "make the "+over(old)+" end") + " earlier, in " + format.Duration(lasts)
+				ask = cmp.Or(ask, "make the "+render.HoldName(old)+" end") + " earlier, in " + format.Duration(lasts)
 			}
 		}
 		var moves []*forestallpb.StartOperationRequest
@@ -157,9 +158,9 @@ func setHoldCommand(env *cli.Env, noun, verb, mode string, disturbs bool) *cobra
 			}
 			return env.Show(answer, func(w io.Writer) {
 				if dry {
-					fmt.Fprintln(w, over(answer.GetHold())+" would be set (dry run)")
+					fmt.Fprintln(w, render.HoldName(answer.GetHold())+" would be set (dry run)")
 				}
-				drawHolds(w, []*forestallpb.Hold{answer.GetHold()})
+				render.Holds(w, []*forestallpb.Hold{answer.GetHold()})
 			})
 		}); err != nil || dry {
 			return err
@@ -181,7 +182,7 @@ func leaves(ctx context.Context, env *cli.Env, c *client.Client, scope, name str
 	_ = env.WithTimeout(ctx, func(ctx context.Context) error {
 		r, err := c.ListOperations(ctx, &forestallpb.ListOperationsRequest{Group: name, Running: true})
 		for _, o := range r.GetOperations() {
-			if stop := stops(o); stop != "" && o.GetRequestedBy() != "planner" {
+			if stop := render.CancelCommand(o); stop != "" && o.GetRequestedBy() != "planner" {
 				fmt.Fprintf(env.Err, "%s was started by %s and continues; to cancel it: %s\n", o.GetId(), o.GetRequestedBy(), stop)
 			}
 		}
@@ -255,33 +256,12 @@ func holdListCommand(env *cli.Env, noun, mode string) *cobra.Command {
 					}
 				}
 				r.Holds, r.Storms = own, nil
-				return env.Show(r, func(w io.Writer) { drawHolds(w, own) })
+				return env.Show(r, func(w io.Writer) { render.Holds(w, own) })
 			})
 		},
 	}
 	env.AddConsistencyFlag(c)
 	return cli.OlderForm(c, "automation status")
-}
-
-// over is what a hold is and what it is on.
-func over(h *forestallpb.Hold) string {
-	mode := h.GetMode()
-	if mode == string(forestall.Kill) {
-		mode = "kill switch"
-	}
-	return mode + " of " + strings.TrimSpace(h.GetScope()+" "+h.GetName())
-}
-
-func drawHolds(w io.Writer, holds []*forestallpb.Hold) {
-	var rows [][]string
-	for _, h := range holds {
-		end := "until disabled"
-		if h.GetUntil() != nil {
-			end = format.Timestamp(h.GetUntil())
-		}
-		rows = append(rows, []string{h.GetMode(), h.GetScope(), h.GetName(), end, h.GetActor(), format.Age(h.GetSince()), h.GetReason()})
-	}
-	format.Table(w, "MODE SCOPE NAME UNTIL BY AGE REASON", rows)
 }
 
 func stormCommand(env *cli.Env) *cobra.Command {
@@ -294,7 +274,7 @@ func stormCommand(env *cli.Env) *cobra.Command {
 					return err
 				}
 				r.Holds = nil
-				return env.Show(r, func(w io.Writer) { drawStorms(w, r.GetStorms()) })
+				return env.Show(r, func(w io.Writer) { render.Storms(w, r.GetStorms()) })
 			})
 		},
 	}
@@ -312,12 +292,4 @@ func stormCommand(env *cli.Env) *cobra.Command {
 		})
 	}
 	return cli.Parent("storm", "End storm mode, which stops predictive moves when many resources are unhealthy", clearing.Example, cli.OlderForm(list, "automation status"), clearing)
-}
-
-func drawStorms(w io.Writer, storms []*forestallpb.Storm) {
-	var rows [][]string
-	for _, s := range storms {
-		rows = append(rows, []string{s.GetEnvironment(), format.Age(s.GetSince()), s.GetReason()})
-	}
-	format.Table(w, "ENVIRONMENT AGE REASON", rows)
 }

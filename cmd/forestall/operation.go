@@ -14,6 +14,7 @@ import (
 	"github.com/forestall/forestall/cmd/forestall/internal/cli"
 	"github.com/forestall/forestall/cmd/forestall/internal/format"
 	"github.com/forestall/forestall/cmd/forestall/internal/query"
+	"github.com/forestall/forestall/cmd/forestall/internal/render"
 )
 
 func operationCommand(env *cli.Env) *cobra.Command {
@@ -65,12 +66,6 @@ func operationMarkCommand(env *cli.Env) *cobra.Command {
 	return c
 }
 
-const operationHeader = "OPERATION KIND GROUP SOURCE DESTINATION STATE STEP AGE BY"
-
-func operationRow(o *forestallpb.Operation) []string {
-	return []string{o.GetId(), o.GetKind(), o.GetGroup(), o.GetSource(), o.GetDestination() + format.If(o.GetSourceNode() != "", "node "+o.GetNode()), o.GetState(), o.GetStep(), format.Age(o.GetCreatedAt()), o.GetRequestedBy()}
-}
-
 func operationListCommand(env *cli.Env) *cobra.Command {
 	var watch, running bool
 	var group string
@@ -91,9 +86,9 @@ func operationListCommand(env *cli.Env) *cobra.Command {
 			return env.Show(r, func(w io.Writer) {
 				var rows [][]string
 				for _, o := range r.GetOperations() {
-					rows = append(rows, operationRow(o))
+					rows = append(rows, render.OperationRow(o))
 				}
-				format.Table(w, operationHeader, rows)
+				format.Table(w, render.OperationHeader, rows)
 			})
 		})
 	}
@@ -110,13 +105,13 @@ func operationDescribeCommand(env *cli.Env, verb string) *cobra.Command {
 					return err
 				}
 				return env.Show(r, func(w io.Writer) {
-					drawOperation(w, r.GetOperation())
+					render.Operation(w, r.GetOperation())
 					if r.GetWaiting() != "" {
 						fmt.Fprintf(w, "waiting: %s\n", r.GetWaiting())
 					}
 					if d := r.GetDecision(); d != nil {
 						fmt.Fprintln(w, "\ndecision")
-						drawDecision(w, env.Style(), d)
+						render.Decision(w, env.Style(), d)
 					}
 				})
 			})
@@ -159,10 +154,10 @@ func operationDoCommand(env *cli.Env, verb, short string, do func(ctx context.Co
 				}
 			}
 			return env.Show(o, func(w io.Writer) {
-				drawOperation(w, o)
+				render.Operation(w, o)
 				if d := shown.GetDecision(); d != nil {
 					fmt.Fprintln(w, "\ndecision")
-					drawDecision(w, env.Style(), d)
+					render.Decision(w, env.Style(), d)
 				}
 				if dry {
 					fmt.Fprintln(w, "dry run: nothing was changed")
@@ -173,56 +168,6 @@ func operationDoCommand(env *cli.Env, verb, short string, do func(ctx context.Co
 	return c
 }
 
-func drawOperation(w io.Writer, o *forestallpb.Operation) {
-	drawFacts(w, o)
-	for _, s := range o.GetSteps() {
-		fmt.Fprintln(w, stepLine(s))
-	}
-}
-
-func drawFacts(w io.Writer, o *forestallpb.Operation) {
-	back := ""
-	if o.GetNoReturn() && o.GetEndedAt() == nil {
-		back = "past the point of no return; it can no longer be rolled back"
-	}
-	format.Facts(w, "operation", o.GetId(), "kind", o.GetKind(), "group", o.GetGroup(), "from", o.GetSource(), "to", o.GetDestination(), "nodes", format.If(o.GetSourceNode() != "", o.GetSourceNode()+" -> "+o.GetNode()),
-		"state", o.GetState(), "reason", o.GetReason(), "requested by", o.GetRequestedBy(), "approved by", o.GetApprovedBy(), "epoch", format.Number(o.GetEpoch()),
-		"", back, "to cancel", stops(o), "to approve", format.If(o.GetState() == string(forestall.AwaitingApproval), "forestall operation approve "+o.GetId()),
-		"error", o.GetError(), "outcome", became(o.GetOutcome()))
-}
-
-// stops is the command that ends o and undoes it; empty when none can.
-func stops(o *forestallpb.Operation) string {
-	switch {
-	case o.GetNoReturn() || o.GetState() != string(forestall.Running) && o.GetState() != string(forestall.AwaitingApproval):
-		return ""
-	case o.GetKind() == string(forestall.Rollout):
-		return "forestall rollout abort " + o.GetGroup()
-	default:
-		return "forestall operation cancel " + o.GetId()
-	}
-}
-
-// became says what became of a prediction; empty while nobody knows.
-func became(o *forestallpb.Outcome) string {
-	if o == nil {
-		return ""
-	}
-	return o.GetLabel() + ": " + o.GetReason()
-}
-
-// stepLine is one step: ended ones with their duration and what was seen.
-func stepLine(s *forestallpb.StepRecord) string {
-	if s.GetEnded() == nil {
-		return fmt.Sprintf("  … %s", s.GetName())
-	}
-	line := fmt.Sprintf("  • %-18s %8s", s.GetName(), s.GetEnded().AsTime().Sub(s.GetBegan().AsTime()).Truncate(1e6))
-	if s.GetMessage() != "" {
-		line += "  " + s.GetMessage()
-	}
-	return line
-}
-
 // attach follows an operation and prints its result. It returns an error unless the
 // operation succeeded. If ctx ends first, the operation continues.
 func attach(ctx context.Context, env *cli.Env, c *client.Client, id string) error {
@@ -230,7 +175,7 @@ func attach(ctx context.Context, env *cli.Env, c *client.Client, id string) erro
 	if err != nil {
 		return err
 	}
-	if err := env.Show(last, func(w io.Writer) { drawFacts(w, last) }); err != nil { // its steps were told as they ended
+	if err := env.Show(last, func(w io.Writer) { render.OperationSummary(w, last) }); err != nil { // its steps were told as they ended
 		return err
 	}
 	if s := forestall.OperationState(last.GetState()); s != forestall.Succeeded {

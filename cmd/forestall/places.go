@@ -6,7 +6,6 @@ import (
 	"crypto/rand"
 	"fmt"
 	"io"
-	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -17,6 +16,7 @@ import (
 	"github.com/forestall/forestall/cmd/forestall/internal/cli"
 	"github.com/forestall/forestall/cmd/forestall/internal/format"
 	"github.com/forestall/forestall/cmd/forestall/internal/query"
+	"github.com/forestall/forestall/cmd/forestall/internal/render"
 )
 
 func environmentCommand(env *cli.Env) *cobra.Command {
@@ -170,14 +170,14 @@ func drawNode(w io.Writer, style format.Style, r *forestallpb.GetNodeResponse) {
 	}
 	if len(r.GetHolds()) > 0 {
 		fmt.Fprintln(w, "\nautomation suspended")
-		drawHolds(w, r.GetHolds())
+		render.Holds(w, r.GetHolds())
 	}
 	if len(r.GetResources()) > 0 {
 		fmt.Fprintln(w, "\nresources")
-		drawResources(w, r.GetResources())
+		render.Resources(w, r.GetResources())
 	}
 	drawNodeRisk(w, n)
-	drawWatched(w, r.GetWatched())
+	render.WatchedSeries(w, r.GetWatched())
 }
 
 // casualties are the resources that are forgotten with their node, in words.
@@ -199,7 +199,7 @@ func nodeNotes(n *forestallpb.Node, holds []*forestallpb.Hold) string {
 	for _, h := range query.FilterHolds(holds, func(scope, name string) bool {
 		return scope == string(forestall.ScopeNode) && name == n.GetId() || scope == string(forestall.ScopeEnvironment) && name == n.GetEnvironment()
 	}) {
-		notes = append(notes, over(h))
+		notes = append(notes, render.HoldName(h))
 	}
 	if r := n.GetRisk(); r.GetPercent() >= forestall.RiskyNodePercent && len(r.GetWhy()) > 0 {
 		notes = append(notes, r.GetWhy()[0].GetReason())
@@ -272,27 +272,6 @@ func drawServers(w io.Writer, servers []*forestallpb.Server) {
 	}
 }
 
-// drawResources shows resources; with their releases, where any has one.
-func drawResources(w io.Writer, all []*forestallpb.Resource) {
-	header, released := "RESOURCE STATE ROLE HEALTH PHASE ENVIRONMENT NODE ADDRESS REASON", false
-	if slices.ContainsFunc(all, func(r *forestallpb.Resource) bool { return r.GetArtifact() != "" }) {
-		header, released = strings.Replace(header, "REASON", "RELEASE REASON", 1), true
-	}
-	var rows [][]string
-	for _, r := range all {
-		role := r.GetRole()
-		if r.GetTier() != "" {
-			role += "/" + r.GetTier()
-		}
-		row := []string{r.GetId(), r.GetState(), role, r.GetHealth(), r.GetPhase(), r.GetEnvironment(), r.GetNode(), r.GetAddress()}
-		if released {
-			row = append(row, r.GetArtifact())
-		}
-		rows = append(rows, append(row, r.GetReason()))
-	}
-	format.Table(w, header, rows)
-}
-
 func resourceCommand(env *cli.Env) *cobra.Command {
 	var watch bool
 	var group, node string
@@ -317,7 +296,7 @@ func resourceCommand(env *cli.Env) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return env.Show(all, func(w io.Writer) { drawResources(w, all.GetResources()) })
+			return env.Show(all, func(w io.Writer) { render.Resources(w, all.GetResources()) })
 		})
 	}
 	return cli.Parent("resource", "Inspect resources, the instances of a group", "  forestall resource list", list, resourceDescribeCommand(env))
@@ -350,11 +329,11 @@ func drawResource(w io.Writer, r *forestallpb.GetResourceResponse) {
 	if o := r.GetObserved(); o != nil {
 		fmt.Fprintf(w, "\nagent report, %s: running %s, %s, ready %s\n", format.Ago(o.GetAt()), o.GetRunning(), format.Count(o.GetPids(), "process"), strings.TrimSpace(format.YesNo(o.GetReady())+" "+o.GetReadyWhy()))
 	}
-	drawReplication(w, s)
-	drawPending(w, s)
+	render.Replication(w, s)
+	render.PendingChanges(w, s)
 	if r.GetScore() != nil {
 		fmt.Fprintln(w)
-		drawScore(w, r.GetScore())
+		render.Score(w, r.GetScore())
 	}
 	if len(r.GetEvidence()) > 0 {
 		fmt.Fprintln(w, "\nevidence")
@@ -364,5 +343,5 @@ func drawResource(w io.Writer, r *forestallpb.GetResourceResponse) {
 		}
 		format.Table(w, "SIGNAL VALUE CAUSE SEEN-FROM AGE REASON", rows)
 	}
-	drawWatched(w, r.GetWatched())
+	render.WatchedSeries(w, r.GetWatched())
 }

@@ -1,17 +1,11 @@
 package main
 
 import (
-	"fmt"
-	"io"
-	"slices"
-	"strings"
-
 	"github.com/spf13/cobra"
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/cmd/forestall/internal/cli"
-	"github.com/forestall/forestall/cmd/forestall/internal/format"
 )
 
 func groupRemedyCommand(env *cli.Env) *cobra.Command {
@@ -31,16 +25,4 @@ func groupRemedyCommand(env *cli.Env) *cobra.Command {
 		return begin(cmd.Context(), env, o, true, &forestallpb.StartOperationRequest{Group: args[0], Kind: string(forestall.Remedy), Signal: signal})
 	}
 	return c
-}
-
-// drawRemedies shows whether each recent remedy removed its risk, newest first.
-func drawRemedies(w io.Writer, g *forestallpb.Group) {
-	var rows [][]string
-	for _, r := range slices.Backward(g.GetRemedies()) {
-		rows = append(rows, []string{r.GetSignal(), r.GetRemedy(), r.GetResult(), format.Ago(r.GetAt()), r.GetOperation(), strings.Join(strings.Fields(r.GetReason()), " ") + format.If(r.GetOutdated(), " (before a spec change)")})
-	}
-	if len(rows) > 0 {
-		fmt.Fprintln(w, "\nremedies")
-		format.Table(w, "SIGNAL REMEDY RESULT TRIED OPERATION DETAIL", rows)
-	}
 }

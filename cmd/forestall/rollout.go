@@ -17,6 +17,7 @@ import (
 	"github.com/forestall/forestall/cmd/forestall/internal/cli"
 	"github.com/forestall/forestall/cmd/forestall/internal/format"
 	"github.com/forestall/forestall/cmd/forestall/internal/query"
+	"github.com/forestall/forestall/cmd/forestall/internal/render"
 )
 
 func rolloutCommand(env *cli.Env) *cobra.Command {
@@ -137,7 +138,7 @@ func drawRollout(w io.Writer, r *forestallpb.GetOperationResponse, g *forestallp
 			s.Message, _, _ = strings.Cut(s.GetMessage(), "; ")
 		}
 	}
-	drawOperation(w, shown)
+	render.Operation(w, shown)
 	if r.GetWaiting() != "" {
 		fmt.Fprintf(w, "waiting: %s\n", r.GetWaiting())
 	}
@@ -222,7 +223,7 @@ func rolloutDoCommand(env *cli.Env, verb, short string, do func(ctx context.Cont
 			if err != nil {
 				return err
 			}
-			return env.Show(r.GetOperation(), func(w io.Writer) { drawOperation(w, r.GetOperation()) })
+			return env.Show(r.GetOperation(), func(w io.Writer) { render.Operation(w, r.GetOperation()) })
 		})
 	}
 	return c

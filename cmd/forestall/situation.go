@@ -11,6 +11,7 @@ import (
 	"github.com/forestall/forestall/api/client"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/cmd/forestall/internal/query"
+	"github.com/forestall/forestall/cmd/forestall/internal/render"
 	"github.com/forestall/forestall/internal/spec/specdiff"
 )
 
@@ -41,7 +42,7 @@ func (s situation) needsAttention(r *forestallpb.ExplainResponse) bool {
 	g, stored := s.group.GetGroup(), r.GetDecision()
 	healthy := g.GetState() == string(forestall.Active) && !g.GetStale() && len(g.GetRouteFaults())+len(r.GetLostWeights()) == 0
 	protected := g.GetProtection().GetState() == string(forestall.Protected) && g.GetProtection().GetExposure() == ""
-	configured := g.GetConfigStatus() == string(specdiff.Applied) && rejected(g) == ""
+	configured := g.GetConfigStatus() == string(specdiff.Applied) && render.RejectedConfig(g) == ""
 	idle := query.IsRoutine(s.plan) && query.IsRoutine(stored) && s.plan.GetOperation() == "" &&
 		g.GetOperation() == "" && g.GetUnitMove() == nil && g.GetRecovery() == nil && !g.GetDeleting()
 	replayDiffers := stored.GetPlanner() == r.GetPlanner() && !r.GetIdentical()

@@ -13,6 +13,7 @@ import (
 	"github.com/forestall/forestall/api/client"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/cmd/forestall/internal/cli"
+	"github.com/forestall/forestall/cmd/forestall/internal/render"
 )
 
 // await waits until check reports nothing missing for each group.
@@ -54,7 +55,7 @@ func follow(ctx context.Context, env *cli.Env, c *client.Client, id string) (las
 		}
 		last = r.GetOperation()
 		for steps := last.GetSteps(); printed < len(steps) && steps[printed].GetEnded() != nil; printed++ {
-			fmt.Fprintln(env.Err, stepLine(steps[printed]))
+			fmt.Fprintln(env.Err, render.StepLine(steps[printed]))
 		}
 		if forestall.OperationState(last.GetState()).Final() {
 			return cli.Progress{}, nil
@@ -67,7 +68,7 @@ func follow(ctx context.Context, env *cli.Env, c *client.Client, id string) (las
 		}, nil
 	})
 	if running, ok := errors.AsType[cli.RunningError](err); ok {
-		running.WatchCommand, running.CancelCommand = "forestall operation watch "+id, stops(last)
+		running.WatchCommand, running.CancelCommand = "forestall operation watch "+id, render.CancelCommand(last)
 		return last, running
 	}
 	return last, err

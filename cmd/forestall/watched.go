@@ -12,23 +12,6 @@ import (
 	"github.com/forestall/forestall/cmd/forestall/internal/format"
 )
 
-// drawWatched lists what a score does and does not cover.
-func drawWatched(w io.Writer, all []*forestallpb.WatchedSeries) {
-	if len(all) == 0 {
-		return
-	}
-	var rows [][]string
-	for _, state := range []forestall.WatchState{forestall.WatchMissing, forestall.Watched, forestall.NotWatched} {
-		for _, s := range all {
-			if s.GetState() == string(state) {
-				rows = append(rows, []string{s.GetSeries(), format.If(state == forestall.WatchMissing, "WARNING: ") + format.Words(s.GetState()), s.GetDetail()})
-			}
-		}
-	}
-	fmt.Fprintf(w, "\nwatched series%s\n", format.If(all[0].GetResource() != "", " of "+all[0].GetResource()))
-	format.Table(w, "SERIES STATUS DETAIL", rows)
-}
-
 // groupWatched returns the watched series of the group's first active resource.
 func groupWatched(ctx context.Context, env *cli.Env, c *client.Client, g *forestallpb.Group) []*forestallpb.WatchedSeries {
 	for _, r := range g.GetResources() {

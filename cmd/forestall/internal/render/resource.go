@@ -1,0 +1,85 @@
+package render
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/cmd/forestall/internal/format"
+	"github.com/forestall/forestall/internal/spec/specdiff"
+)
+
+// Resources shows resources; with their releases, where any has one.
+func Resources(w io.Writer, all []*forestallpb.Resource) {
+	header, released := "RESOURCE STATE ROLE HEALTH PHASE ENVIRONMENT NODE ADDRESS REASON", false
+	if slices.ContainsFunc(all, func(r *forestallpb.Resource) bool { return r.GetArtifact() != "" }) {
+		header, released = strings.Replace(header, "REASON", "RELEASE REASON", 1), true
+	}
+	var rows [][]string
+	for _, r := range all {
+		role := r.GetRole()
+		if r.GetTier() != "" {
+			role += "/" + r.GetTier()
+		}
+		row := []string{r.GetId(), r.GetState(), role, r.GetHealth(), r.GetPhase(), r.GetEnvironment(), r.GetNode(), r.GetAddress()}
+		if released {
+			row = append(row, r.GetArtifact())
+		}
+		rows = append(rows, append(row, r.GetReason()))
+	}
+	format.Table(w, header, rows)
+}
+
+// PendingChanges lists the parts of the spec that are not in effect on resources.
+func PendingChanges(w io.Writer, resources ...*forestallpb.Resource) {
+	var rows [][]string
+	next := ""
+	for _, r := range resources {
+		if err := r.GetConfig().GetError(); err != "" {
+			rows = append(rows, []string{r.GetId(), "", "REJECTED: " + strings.ReplaceAll(err, "\n", "; ")})
+			next = "to fix: correct the spec or the file and apply it again; the previous configuration stays in effect\n"
+		}
+		for _, p := range r.GetConfig().GetPending() {
+			rows = append(rows, []string{r.GetId(), p.GetField(), p.GetDetail() + format.If(p.GetPrimaryFirst(), " (the primary restarts first)")})
+		}
+		if r.GetConfigStatus() == string(specdiff.PendingRestart) {
+			next = cmp.Or(next, "to apply: forestall group restart "+r.GetGroup()+"\n")
+		}
+	}
+	if rows != nil {
+		fmt.Fprintln(w, "\npending changes")
+		format.Table(w, "RESOURCE FIELD CHANGE", rows)
+		fmt.Fprint(w, next)
+	}
+}
+
+// Replication shows the replication status of database resources.
+func Replication(w io.Writer, resources ...*forestallpb.Resource) {
+	if !slices.ContainsFunc(resources, func(r *forestallpb.Resource) bool { return r.GetReplication() != nil }) {
+		return
+	}
+	var rows [][]string
+	for _, r := range resources {
+		x, lag := r.GetReplication(), ""
+		if x.GetRole() == "replica" {
+			lag = byteSize(x.GetLagBytes()) + format.If(x.GetLag() != nil, ", "+format.ProtoDuration(x.GetLag()))
+		}
+		pending := format.If(r.GetConfig() != nil, format.YesNo(r.GetConfigStatus() == string(specdiff.PendingRestart)))
+		rows = append(rows, []string{r.GetId(), r.GetNode(), cmp.Or(x.GetRole(), "unknown"), format.If(x.GetLsn() != "", fmt.Sprint(x.GetTimeline())), x.GetLsn(), lag, x.GetSyncState(), pending})
+	}
+	fmt.Fprintln(w, "\nreplication")
+	format.Table(w, "RESOURCE NODE ROLE TIMELINE LSN LAG SYNC PENDING-RESTART", rows)
+}
+
+func byteSize(bytes int64) string {
+	switch {
+	case bytes >= 1<<20:
+		return fmt.Sprintf("%.1f MiB", float64(bytes)/(1<<20))
+	case bytes >= 1<<10:
+		return fmt.Sprintf("%.1f KiB", float64(bytes)/(1<<10))
+	}
+	return fmt.Sprintf("%d B", bytes)
+}

@@ -1,0 +1,105 @@
+package render
+
+import (
+	"fmt"
+	"io"
+	"strings"
+	"time"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/cmd/forestall/internal/format"
+)
+
+// Score shows a score as the sum of its contributions.
+func Score(w io.Writer, s *forestallpb.FailureScore) {
+	fmt.Fprintf(w, "%s: score %s %% within %s", s.GetResource(), format.Percent(s.GetPercent()), format.ProtoDuration(s.GetHorizon()))
+	if s.GetCause() != "" {
+		fmt.Fprintf(w, ", cause %s", s.GetCause())
+	}
+	fmt.Fprintf(w, ", confidence %.0f %%, %s", s.GetConfidence()*100, s.GetModel())
+	if s.GetStale() {
+		fmt.Fprintf(w, "; %s: this is the last known score", Staleness(s))
+	}
+	fmt.Fprintln(w)
+	var rows [][]string
+	for _, c := range s.GetWhy() {
+		rows = append(rows, []string{"  " + c.GetSignal(), format.Bar(c.GetPercent()), format.Percent(c.GetPercent()), c.GetReason()})
+	}
+	format.Table(w, "", rows)
+	if f := s.GetToFailure(); f != nil && f.GetUpper().AsDuration() == 0 {
+		fmt.Fprintln(w, "  failure expected now: a limit has been reached")
+	} else if f != nil {
+		fmt.Fprintf(w, "  failure expected in about %s (%s to %s)\n", format.ProtoDuration(f.GetMedian()), format.ProtoDuration(f.GetLower()), format.ProtoDuration(f.GetUpper()))
+	}
+	if x := s.GetShadow(); x != nil {
+		says, where := "has no score yet", "shadow model"
+		if x.GetKnown() {
+			says = "scores " + format.Percent(x.GetPercent()) + " %"
+		}
+		if x.GetPromoted() {
+			where = "anomaly model"
+		}
+		fmt.Fprintf(w, "  %s %s %s: %s\n", where, x.GetModel(), says, x.GetReason())
+	}
+}
+
+// FalsePositives says what the threshold of a group costs: needless moves a week, there
+// and at others, by what its scores did so far.
+func FalsePositives(w io.Writer, n *forestallpb.NeedlessMoves) {
+	const day = 24 * time.Hour
+	watched := n.GetWatched().AsDuration()
+	if len(n.GetAt()) == 0 {
+		return
+	}
+	if watched < day {
+		fmt.Fprintf(w, "\nfalse-positive switchovers at policy.activate %d: an estimate needs one day of scores (%s so far)\n", n.GetActivate(), format.Duration(watched.Truncate(time.Minute)))
+		return
+	}
+	at := func(percent int32) (moves int32) { // at the threshold counted next below, where there are as many or more
+		for _, t := range n.GetAt() {
+			if t.GetPercent() <= max(percent, n.GetAt()[0].GetPercent()) {
+				moves = t.GetMoves()
+			}
+		}
+		return moves
+	}
+	week := func(percent int32) string {
+		if at(percent) == 0 {
+			return "none"
+		}
+		return fmt.Sprintf("about %.2g a week", float64(at(percent))*float64(7*day)/float64(watched))
+	}
+	var others []string
+	for _, p := range []int32{n.GetActivate() - 20, n.GetActivate() + 10} {
+		if p > 0 && p <= 100 {
+			others = append(others, fmt.Sprintf("at %d %s", p, week(p)))
+		}
+	}
+	fmt.Fprintf(w, "\nfalse-positive switchovers at policy.activate %d: %s (%d in %s); %s\n", n.GetActivate(), week(n.GetActivate()), at(n.GetActivate()), format.Duration(watched.Truncate(day)), strings.Join(others, ", "))
+}
+
+// Staleness says since when there is no evidence.
+func Staleness(s *forestallpb.FailureScore) string {
+	if s.GetAge() == nil {
+		return "STALE, no data received"
+	}
+	return "STALE for " + format.Duration(s.GetAge().AsDuration().Truncate(time.Second))
+}
+
+// WatchedSeries lists what a score does and does not cover.
+func WatchedSeries(w io.Writer, all []*forestallpb.WatchedSeries) {
+	if len(all) == 0 {
+		return
+	}
+	var rows [][]string
+	for _, state := range []forestall.WatchState{forestall.WatchMissing, forestall.Watched, forestall.NotWatched} {
+		for _, s := range all {
+			if s.GetState() == string(state) {
+				rows = append(rows, []string{s.GetSeries(), format.If(state == forestall.WatchMissing, "WARNING: ") + format.Words(s.GetState()), s.GetDetail()})
+			}
+		}
+	}
+	fmt.Fprintf(w, "\nwatched series%s\n", format.If(all[0].GetResource() != "", " of "+all[0].GetResource()))
+	format.Table(w, "SERIES STATUS DETAIL", rows)
+}
