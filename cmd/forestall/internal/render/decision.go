@@ -14,22 +14,22 @@ import (
 	"github.com/forestall/forestall/cmd/forestall/internal/query"
 )
 
-// RecommendedCommand returns the command that carries out d, if d is a recommendation.
+// RecommendedCommand returns the command that carries out d, or "" if d is not a recommendation.
 func RecommendedCommand(d *forestallpb.Decision) string {
 	op, ok := strings.CutPrefix(d.GetClass(), "recommend-")
-	what := ""
+	arguments := ""
 	switch forestall.OperationKind(op) {
 	case forestall.Deprovision:
-		what = d.GetDestination()
+		arguments = d.GetDestination()
 	case forestall.Remedy:
-		what = "--signal " + d.GetSignal() + " --from " + d.GetSource()
+		arguments = "--signal " + d.GetSignal() + " --from " + d.GetSource()
 	case forestall.PreProvision:
-		what = "--environment " + d.GetEnvironment()
+		arguments = "--environment " + d.GetEnvironment()
 	}
-	return format.If(ok, AdvisedCommand(op, d.GetGroup(), what))
+	return format.If(ok, AdvisedCommand(op, d.GetGroup(), arguments))
 }
 
-// action is what a decision does, in words.
+// action describes the operation that a decision chose.
 func action(d *forestallpb.Decision) string {
 	switch {
 	case d.GetOperation() == "":
@@ -47,22 +47,22 @@ func action(d *forestallpb.Decision) string {
 	}
 }
 
-// Decision shows what was chosen, why, and each guard with what lifts it.
+// Decision draws a decision's action, its reason, and each guard with how to unblock it.
 func Decision(w io.Writer, style format.Style, d *forestallpb.Decision) {
-	weigh := ""
+	benefit := ""
 	if d.GetBenefit() != 0 || d.GetCost() != 0 {
-		weigh = format.Decimal(d.GetBenefit()) + " expected, against a cost of " + format.Decimal(d.GetCost())
+		benefit = format.Decimal(d.GetBenefit()) + " expected, against a cost of " + format.Decimal(d.GetCost())
 	}
 	waited := ""
 	if d.GetWaited() > 0 {
 		waited = fmt.Sprintf("for %s, %s", format.Age(d.GetAt()), format.Count(d.GetWaited(), "evaluation"))
 	}
 	autonomy := d.GetAutonomy()
-	if d.GetClass() == forestall.ClassManual { // a person's word stands above it
+	if d.GetClass() == forestall.ClassManual { // autonomy does not limit manual operations
 		autonomy = ""
 	}
 	format.Facts(w, "group", d.GetGroup(), "decision", d.GetId(), "at", format.Timestamp(d.GetAt()), "action", action(d), "reason", d.GetReason(),
-		"autonomy", autonomy, "benefit", weigh, "unchanged", waited, "outcome", outcome(d.GetOutcome()), "planner", d.GetPlanner())
+		"autonomy", autonomy, "benefit", benefit, "unchanged", waited, "outcome", outcome(d.GetOutcome()), "planner", d.GetPlanner())
 	if command := RecommendedCommand(d); command != "" {
 		fmt.Fprintln(w, "to do this, run: "+command)
 	}
@@ -70,37 +70,37 @@ func Decision(w io.Writer, style format.Style, d *forestallpb.Decision) {
 		return
 	}
 	asOf := ""
-	if at := d.GetAt(); at != nil && time.Since(at.AsTime()) > 5*time.Second { // what they saw is not what is
+	if at := d.GetAt(); at != nil && time.Since(at.AsTime()) > 5*time.Second { // the guards' values may be outdated
 		asOf = ", as of " + format.Timestamp(at)
 	}
 	fmt.Fprintln(w, "guards"+format.If(query.IsRoutine(d), " of a predictive move (none is needed)")+asOf)
 	var rows [][]string
 	for _, g := range d.GetGuards() {
-		limit, lifts := " ", " "
+		limit, unblock := " ", " "
 		if g.GetLimit() != "" {
 			limit = "required: " + g.GetLimit()
 		}
 		if !g.GetOk() && g.GetLifts() != "" {
-			lifts = "to unblock: " + g.GetLifts()
+			unblock = "to unblock: " + g.GetLifts()
 		}
-		rows = append(rows, []string{"  " + style.Mark(g.GetOk()) + " " + g.GetName(), g.GetValue(), limit, lifts})
+		rows = append(rows, []string{"  " + style.Mark(g.GetOk()) + " " + g.GetName(), g.GetValue(), limit, unblock})
 	}
 	format.Table(w, "", rows)
 }
 
-// AdvisedCommand is the command that does what the planner recommends; what is of a
-// standby, which the command must name.
-func AdvisedCommand(kind, group, what string) string {
-	if what == "" && (kind == string(forestall.Deprovision) || kind == string(forestall.PreProvision)) {
+// AdvisedCommand returns the command that starts a recommended operation. Adding or removing a
+// standby requires arguments; without them, it refers to explain.
+func AdvisedCommand(kind, group, arguments string) string {
+	if arguments == "" && (kind == string(forestall.Deprovision) || kind == string(forestall.PreProvision)) {
 		return "forestall explain " + group + " (it shows the command)"
 	}
-	return strings.TrimSpace(StartCommand(kind, group) + " " + what)
+	return strings.TrimSpace(StartCommand(kind, group) + " " + arguments)
 }
 
-// StandbyKinds maps a verb to the operation that it starts.
+// StandbyKinds maps the subcommands of group standby to the kinds of operation that they start.
 var StandbyKinds = map[string]string{"add": "pre-provision", "remove": "deprovision"}
 
-// StartCommand is the command that starts an operation of kind by hand.
+// StartCommand returns the command that starts an operation of the given kind manually.
 func StartCommand(kind, group string) string {
 	for verb, k := range StandbyKinds {
 		if k == kind {

@@ -19,6 +19,7 @@ func ProtectionText(p *forestallpb.Protection) string {
 	return format.If(p.GetState() != "", cmp.Or(label[forestall.ProtectionState(p.GetState())], p.GetState())+": "+p.GetReason())
 }
 
+// Protection draws a group's protection state, remedy and warning.
 func Protection(w io.Writer, p *forestallpb.Protection) {
 	format.Facts(w, "protection", ProtectionText(p), "to fix", p.GetRemedy(), "warning", p.GetExposure())
 }
@@ -56,14 +57,14 @@ func Remedies(w io.Writer, g *forestallpb.Group) {
 	}
 }
 
-// LostWeights says which endpoints get less than the route gives them, and why.
+// LostWeights draws the endpoints whose weight a router has reduced, with the reasons.
 func LostWeights(w io.Writer, all []*forestallpb.LostWeight) {
 	for _, l := range all {
 		fmt.Fprintf(w, "  the router on %[1]s reduced the weight of %[3]s by %[2]s %%: %[4]s\n", l.GetNode(), format.Percent(l.GetPercent()), l.GetResource(), l.GetWhy())
 	}
 }
 
-// LocalTraffic says how much of the work does not leave the environment where it comes up.
+// LocalTraffic draws the share of each environment's traffic that is served within it.
 func LocalTraffic(w io.Writer, all []*forestallpb.NearWork) {
 	for _, n := range all {
 		fmt.Fprintf(w, "  %[2]s %% of the traffic from %[1]s is served locally\n", n.GetEnvironment(), format.Percent(n.GetPercent()))

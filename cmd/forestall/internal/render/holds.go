@@ -9,7 +9,7 @@ import (
 	"github.com/forestall/forestall/cmd/forestall/internal/format"
 )
 
-// HoldName is what a hold is and what it is on.
+// HoldName describes a hold by its mode and scope, such as "pause of group shop".
 func HoldName(h *forestallpb.Hold) string {
 	mode := h.GetMode()
 	if mode == string(forestall.Kill) {
@@ -18,6 +18,7 @@ func HoldName(h *forestallpb.Hold) string {
 	return mode + " of " + strings.TrimSpace(h.GetScope()+" "+h.GetName())
 }
 
+// Holds draws a table of pauses, maintenance and kill switches.
 func Holds(w io.Writer, holds []*forestallpb.Hold) {
 	var rows [][]string
 	for _, h := range holds {
@@ -30,6 +31,7 @@ func Holds(w io.Writer, holds []*forestallpb.Hold) {
 	format.Table(w, "MODE SCOPE NAME UNTIL BY AGE REASON", rows)
 }
 
+// Storms draws a table of the environments in storm mode.
 func Storms(w io.Writer, storms []*forestallpb.Storm) {
 	var rows [][]string
 	for _, s := range storms {

@@ -10,12 +10,15 @@ import (
 	"github.com/forestall/forestall/cmd/forestall/internal/format"
 )
 
+// OperationHeader is the table header for OperationRow.
 const OperationHeader = "OPERATION KIND GROUP SOURCE DESTINATION STATE STEP AGE BY"
 
+// OperationRow returns the cells of o in a list of operations.
 func OperationRow(o *forestallpb.Operation) []string {
 	return []string{o.GetId(), o.GetKind(), o.GetGroup(), o.GetSource(), o.GetDestination() + format.If(o.GetSourceNode() != "", "node "+o.GetNode()), o.GetState(), o.GetStep(), format.Age(o.GetCreatedAt()), o.GetRequestedBy()}
 }
 
+// Operation draws an operation and its steps.
 func Operation(w io.Writer, o *forestallpb.Operation) {
 	OperationSummary(w, o)
 	for _, s := range o.GetSteps() {
@@ -23,18 +26,20 @@ func Operation(w io.Writer, o *forestallpb.Operation) {
 	}
 }
 
+// OperationSummary draws an operation without its steps.
 func OperationSummary(w io.Writer, o *forestallpb.Operation) {
-	back := ""
+	noReturn := ""
 	if o.GetNoReturn() && o.GetEndedAt() == nil {
-		back = "past the point of no return; it can no longer be rolled back"
+		noReturn = "past the point of no return; it can no longer be rolled back"
 	}
 	format.Facts(w, "operation", o.GetId(), "kind", o.GetKind(), "group", o.GetGroup(), "from", o.GetSource(), "to", o.GetDestination(), "nodes", format.If(o.GetSourceNode() != "", o.GetSourceNode()+" -> "+o.GetNode()),
 		"state", o.GetState(), "reason", o.GetReason(), "requested by", o.GetRequestedBy(), "approved by", o.GetApprovedBy(), "epoch", format.Number(o.GetEpoch()),
-		"", back, "to cancel", CancelCommand(o), "to approve", format.If(o.GetState() == string(forestall.AwaitingApproval), "forestall operation approve "+o.GetId()),
+		"", noReturn, "to cancel", CancelCommand(o), "to approve", format.If(o.GetState() == string(forestall.AwaitingApproval), "forestall operation approve "+o.GetId()),
 		"error", o.GetError(), "outcome", outcome(o.GetOutcome()))
 }
 
-// CancelCommand is the command that ends o and undoes it; empty when none can.
+// CancelCommand returns the command that cancels o and rolls it back, or "" if that is not
+// possible.
 func CancelCommand(o *forestallpb.Operation) string {
 	switch {
 	case o.GetNoReturn() || o.GetState() != string(forestall.Running) && o.GetState() != string(forestall.AwaitingApproval):
@@ -46,7 +51,7 @@ func CancelCommand(o *forestallpb.Operation) string {
 	}
 }
 
-// outcome says what became of a prediction; empty while nobody knows.
+// outcome describes the outcome of a prediction, or returns "" if it is not known yet.
 func outcome(o *forestallpb.Outcome) string {
 	if o == nil {
 		return ""
@@ -54,7 +59,7 @@ func outcome(o *forestallpb.Outcome) string {
 	return o.GetLabel() + ": " + o.GetReason()
 }
 
-// StepLine is one step: ended ones with their duration and what was seen.
+// StepLine formats one step. A finished step includes its duration and message.
 func StepLine(s *forestallpb.StepRecord) string {
 	if s.GetEnded() == nil {
 		return fmt.Sprintf("  … %s", s.GetName())
@@ -66,15 +71,15 @@ func StepLine(s *forestallpb.StepRecord) string {
 	return line
 }
 
-// RevertHint says how the newest planned move is taken back; empty where there was none,
-// or what it came from is gone.
+// RevertHint returns a line that explains how to revert the group's latest planned move. It returns
+// "" if there was none, or if its source no longer exists.
 func RevertHint(r *forestallpb.GetGroupResponse) string {
 	id := r.GetGroup().GetSpec().GetId()
 	for _, o := range r.GetOperations() {
 		kind := forestall.OperationKind(o.GetKind())
 		switch {
 		case o.GetEndedAt() == nil && (kind == forestall.Switchover || kind == forestall.Failback || kind == forestall.Rollout || kind == forestall.Failover):
-			return "" // it says itself how it is stopped
+			return "" // the running operation has its own hint for cancelling
 		case o.GetState() != string(forestall.Succeeded):
 			continue
 		case kind == forestall.Failover:
@@ -87,23 +92,24 @@ func RevertHint(r *forestallpb.GetGroupResponse) string {
 		if i < 0 {
 			return ""
 		}
-		how := "forestall rollout undo " + id
-		if there := all[i].GetEnvironment(); kind != forestall.Rollout {
+		command := "forestall rollout undo " + id
+		if origin := all[i].GetEnvironment(); kind != forestall.Rollout {
 			standby := slices.IndexFunc(all, func(m *forestallpb.Resource) bool {
-				return m.GetRole() == string(forestall.RoleStandby) && m.GetEnvironment() == there
+				return m.GetRole() == string(forestall.RoleStandby) && m.GetEnvironment() == origin
 			})
-			if how = "forestall group switchover " + id; standby >= 0 {
-				how += " --to " + all[standby].GetId()
-			} else { // what had the work is in quarantine, as it was
-				how = "forestall group standby add " + id + " --environment " + there + ", then " + how
+			if command = "forestall group switchover " + id; standby >= 0 {
+				command += " --to " + all[standby].GetId()
+			} else { // no standby is there; the former active instance is in quarantine
+				command = "forestall group standby add " + id + " --environment " + origin + ", then " + command
 			}
 		}
-		return fmt.Sprintf("to revert %s: %s", o.GetId(), how)
+		return fmt.Sprintf("to revert %s: %s", o.GetId(), command)
 	}
 	return ""
 }
 
-// LastError is what the newest operation says went wrong; operations are newest first.
+// LastError describes the error of the newest operation, or returns "" if it has none. The
+// operations must be sorted newest first.
 func LastError(operations []*forestallpb.Operation) string {
 	if len(operations) == 0 || operations[0].GetError() == "" {
 		return ""

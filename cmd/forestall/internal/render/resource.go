@@ -12,11 +12,11 @@ import (
 	"github.com/forestall/forestall/internal/spec/specdiff"
 )
 
-// Resources shows resources; with their releases, where any has one.
+// Resources draws a table of resources. It has a release column if any of them has a release.
 func Resources(w io.Writer, all []*forestallpb.Resource) {
-	header, released := "RESOURCE STATE ROLE HEALTH PHASE ENVIRONMENT NODE ADDRESS REASON", false
+	header, hasReleases := "RESOURCE STATE ROLE HEALTH PHASE ENVIRONMENT NODE ADDRESS REASON", false
 	if slices.ContainsFunc(all, func(r *forestallpb.Resource) bool { return r.GetArtifact() != "" }) {
-		header, released = strings.Replace(header, "REASON", "RELEASE REASON", 1), true
+		header, hasReleases = strings.Replace(header, "REASON", "RELEASE REASON", 1), true
 	}
 	var rows [][]string
 	for _, r := range all {
@@ -25,7 +25,7 @@ func Resources(w io.Writer, all []*forestallpb.Resource) {
 			role += "/" + r.GetTier()
 		}
 		row := []string{r.GetId(), r.GetState(), role, r.GetHealth(), r.GetPhase(), r.GetEnvironment(), r.GetNode(), r.GetAddress()}
-		if released {
+		if hasReleases {
 			row = append(row, r.GetArtifact())
 		}
 		rows = append(rows, append(row, r.GetReason()))

@@ -33,19 +33,19 @@ func Score(w io.Writer, s *forestallpb.FailureScore) {
 		fmt.Fprintf(w, "  failure expected in about %s (%s to %s)\n", format.ProtoDuration(f.GetMedian()), format.ProtoDuration(f.GetLower()), format.ProtoDuration(f.GetUpper()))
 	}
 	if x := s.GetShadow(); x != nil {
-		says, where := "has no score yet", "shadow model"
+		result, role := "has no score yet", "shadow model"
 		if x.GetKnown() {
-			says = "scores " + format.Percent(x.GetPercent()) + " %"
+			result = "scores " + format.Percent(x.GetPercent()) + " %"
 		}
 		if x.GetPromoted() {
-			where = "anomaly model"
+			role = "anomaly model"
 		}
-		fmt.Fprintf(w, "  %s %s %s: %s\n", where, x.GetModel(), says, x.GetReason())
+		fmt.Fprintf(w, "  %s %s %s: %s\n", role, x.GetModel(), result, x.GetReason())
 	}
 }
 
-// FalsePositives says what the threshold of a group costs: needless moves a week, there
-// and at others, by what its scores did so far.
+// FalsePositives draws the estimated false-positive switchovers per week, at the group's threshold
+// and at two others. The estimate is based on the group's past scores.
 func FalsePositives(w io.Writer, n *forestallpb.NeedlessMoves) {
 	const day = 24 * time.Hour
 	watched := n.GetWatched().AsDuration()
@@ -56,7 +56,7 @@ func FalsePositives(w io.Writer, n *forestallpb.NeedlessMoves) {
 		fmt.Fprintf(w, "\nfalse-positive switchovers at policy.activate %d: an estimate needs one day of scores (%s so far)\n", n.GetActivate(), format.Duration(watched.Truncate(time.Minute)))
 		return
 	}
-	at := func(percent int32) (moves int32) { // at the threshold counted next below, where there are as many or more
+	at := func(percent int32) (moves int32) { // uses the next lower counted threshold, which gives an upper bound
 		for _, t := range n.GetAt() {
 			if t.GetPercent() <= max(percent, n.GetAt()[0].GetPercent()) {
 				moves = t.GetMoves()
@@ -79,7 +79,7 @@ func FalsePositives(w io.Writer, n *forestallpb.NeedlessMoves) {
 	fmt.Fprintf(w, "\nfalse-positive switchovers at policy.activate %d: %s (%d in %s); %s\n", n.GetActivate(), week(n.GetActivate()), at(n.GetActivate()), format.Duration(watched.Truncate(day)), strings.Join(others, ", "))
 }
 
-// Staleness says since when there is no evidence.
+// Staleness describes how long a score has had no new evidence.
 func Staleness(s *forestallpb.FailureScore) string {
 	if s.GetAge() == nil {
 		return "STALE, no data received"
