@@ -454,21 +454,3 @@ func versionCommand(env *cli.Env) *cobra.Command {
 		},
 	}
 }
-
-func completion() *cobra.Command {
-	return &cobra.Command{
-		Use: "completion bash|zsh|fish", Short: "Print a completion script for a shell", Example: "  source <(forestall completion bash)", Args: cobra.ExactArgs(1),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			root, out := cmd.Root(), cmd.OutOrStdout()
-			switch args[0] {
-			case "bash":
-				return root.GenBashCompletionV2(out, true)
-			case "zsh":
-				return root.GenZshCompletion(out)
-			case "fish":
-				return root.GenFishCompletion(out, true)
-			}
-			return cli.Usagef("%q: use bash, zsh or fish", args[0])
-		},
-	}
-}

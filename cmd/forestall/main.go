@@ -13,6 +13,7 @@ import (
 	"golang.org/x/term"
 
 	"github.com/forestall/forestall/cmd/forestall/internal/cli"
+	"github.com/forestall/forestall/cmd/forestall/internal/completion"
 	"github.com/forestall/forestall/internal/version"
 )
 
@@ -52,11 +53,11 @@ func rootCommand(env *cli.Env) *cobra.Command {
 	cli.AddSection(cmd, "Infrastructure", environmentCommand(env), nodeCommand(env), hostCommand(env), serverCommand(env), snapshotCommand(env), federationCommand(env), datacentersCommand(env))
 	cli.AddSection(cmd, "Access", loginCommand(env), tokenCommand(env), securityCommand(env), auditCommand(env))
 	cli.AddSection(cmd, "Planning", planCommand(env), costCommand(env), simulateCommand(env), backtestCommand(env), modelCommand(env), preflightCommand(env), configCommand(env))
-	cli.AddSection(cmd, "Other", devCommand(env), versionCommand(env), completion())
+	cli.AddSection(cmd, "Other", devCommand(env), versionCommand(env), completion.Command())
 	cmd.SetHelpCommandGroupID("Other")
 	cmd.AddCommand(cli.OlderFormsTopic(cmd))
 	cmd.CompletionOptions.DisableDefaultCmd = true // ours has an example
 	cli.RejectBadArguments(cmd)
-	completeNames(env, cmd)
+	completion.Register(env, cmd)
 	return cmd
 }

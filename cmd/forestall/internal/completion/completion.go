@@ -1,4 +1,5 @@
-package main
+// Package completion provides shell completion, including the names of objects in the cluster.
+package completion
 
 import (
 	"context"
@@ -14,10 +15,28 @@ import (
 	"github.com/forestall/forestall/cmd/forestall/internal/query"
 )
 
-// completeNames lets the shell complete what verbs name, by asking the cluster.
-func completeNames(env *cli.Env, c *cobra.Command) {
+func Command() *cobra.Command {
+	return &cobra.Command{
+		Use: "completion bash|zsh|fish", Short: "Print a completion script for a shell", Example: "  source <(forestall completion bash)", Args: cobra.ExactArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			root, out := cmd.Root(), cmd.OutOrStdout()
+			switch args[0] {
+			case "bash":
+				return root.GenBashCompletionV2(out, true)
+			case "zsh":
+				return root.GenZshCompletion(out)
+			case "fish":
+				return root.GenFishCompletion(out, true)
+			}
+			return cli.Usagef("%q: use bash, zsh or fish", args[0])
+		},
+	}
+}
+
+// Register lets the shell complete what verbs name, by asking the cluster.
+func Register(env *cli.Env, c *cobra.Command) {
 	for _, sub := range c.Commands() {
-		completeNames(env, sub)
+		Register(env, sub)
 	}
 	if noun := cli.ArgumentKind(c); noun != "" {
 		c.ValidArgsFunction = func(c *cobra.Command, args []string, _ string) ([]cobra.Completion, cobra.ShellCompDirective) {
@@ -48,15 +67,15 @@ func completeNames(env *cli.Env, c *cobra.Command) {
 	})
 }
 
-// patience is how long a shell waits for names.
-const patience = 3 * time.Second
+// timeout is how long a shell waits for names.
+const timeout = 3 * time.Second
 
 // complete lists the names there are, each with what it is.
 func complete(ctx context.Context, env *cli.Env, noun string) ([]cobra.Completion, cobra.ShellCompDirective) {
-	env.Timeout = min(env.Timeout, patience)
+	env.Timeout = min(env.Timeout, timeout)
 	var names []cobra.Completion
 	err := env.Call(ctx, func(ctx context.Context, c *client.Client) (err error) {
-		names, err = list(ctx, c, noun)
+		names, err = listNames(ctx, c, noun)
 		return err
 	})
 	if err != nil {
@@ -65,7 +84,7 @@ func complete(ctx context.Context, env *cli.Env, noun string) ([]cobra.Completio
 	return names, cobra.ShellCompDirectiveNoFileComp | cobra.ShellCompDirectiveKeepOrder
 }
 
-func list(ctx context.Context, c *client.Client, noun string) (names []cobra.Completion, err error) {
+func listNames(ctx context.Context, c *client.Client, noun string) (names []cobra.Completion, err error) {
 	add := func(name, what string) { names = append(names, cobra.CompletionWithDesc(name, what)) }
 	switch noun {
 	case "group":
