@@ -15,6 +15,7 @@ import (
 	"github.com/forestall/forestall/cmd/forestall/internal/query"
 )
 
+// Command returns the command that prints a completion script.
 func Command() *cobra.Command {
 	return &cobra.Command{
 		Use: "completion bash|zsh|fish", Short: "Print a completion script for a shell", Example: "  source <(forestall completion bash)", Args: cobra.ExactArgs(1),
@@ -33,17 +34,18 @@ func Command() *cobra.Command {
 	}
 }
 
-// Register lets the shell complete what verbs name, by asking the cluster.
+// Register makes the shell complete the object names in the arguments and flags of c and all
+// commands below it, by querying the cluster.
 func Register(env *cli.Env, c *cobra.Command) {
 	for _, sub := range c.Commands() {
 		Register(env, sub)
 	}
-	if noun := cli.ArgumentKind(c); noun != "" {
+	if kind := cli.ArgumentKind(c); kind != "" {
 		c.ValidArgsFunction = func(c *cobra.Command, args []string, _ string) ([]cobra.Completion, cobra.ShellCompDirective) {
 			if len(args) > 0 {
 				return nil, cobra.ShellCompDirectiveNoFileComp
 			}
-			return complete(c.Context(), env, noun)
+			return complete(c.Context(), env, kind)
 		}
 	}
 	if strings.HasSuffix(c.Use, cli.ScopeUsage) {
@@ -58,24 +60,24 @@ func Register(env *cli.Env, c *cobra.Command) {
 		}
 	}
 	c.LocalFlags().VisitAll(func(f *pflag.Flag) {
-		if noun := cli.FlagKind(f); noun != "" {
+		if kind := cli.FlagKind(f); kind != "" {
 			// An error means that a flag is registered twice, which panics at its definition.
 			_ = c.RegisterFlagCompletionFunc(f.Name, func(c *cobra.Command, _ []string, _ string) ([]cobra.Completion, cobra.ShellCompDirective) {
-				return complete(c.Context(), env, noun)
+				return complete(c.Context(), env, kind)
 			})
 		}
 	})
 }
 
-// timeout is how long a shell waits for names.
+// timeout limits how long a shell waits for names.
 const timeout = 3 * time.Second
 
-// complete lists the names there are, each with what it is.
-func complete(ctx context.Context, env *cli.Env, noun string) ([]cobra.Completion, cobra.ShellCompDirective) {
+// complete returns the names of all objects of a kind, each with a description.
+func complete(ctx context.Context, env *cli.Env, kind string) ([]cobra.Completion, cobra.ShellCompDirective) {
 	env.Timeout = min(env.Timeout, timeout)
 	var names []cobra.Completion
 	err := env.Call(ctx, func(ctx context.Context, c *client.Client) (err error) {
-		names, err = listNames(ctx, c, noun)
+		names, err = listNames(ctx, c, kind)
 		return err
 	})
 	if err != nil {
@@ -84,9 +86,9 @@ func complete(ctx context.Context, env *cli.Env, noun string) ([]cobra.Completio
 	return names, cobra.ShellCompDirectiveNoFileComp | cobra.ShellCompDirectiveKeepOrder
 }
 
-func listNames(ctx context.Context, c *client.Client, noun string) (names []cobra.Completion, err error) {
-	add := func(name, what string) { names = append(names, cobra.CompletionWithDesc(name, what)) }
-	switch noun {
+func listNames(ctx context.Context, c *client.Client, kind string) (names []cobra.Completion, err error) {
+	add := func(name, description string) { names = append(names, cobra.CompletionWithDesc(name, description)) }
+	switch kind {
 	case "group":
 		return names, query.Pages(func(token string) (string, error) {
 			r, err := c.ListGroups(ctx, &forestallpb.ListGroupsRequest{PageToken: token})
@@ -103,7 +105,7 @@ func listNames(ctx context.Context, c *client.Client, noun string) (names []cobr
 			}
 			return r.GetNextPageToken(), err
 		})
-	case "operation": // the newest page will do
+	case "operation": // only the newest page
 		r, err := c.ListOperations(ctx, &forestallpb.ListOperationsRequest{})
 		for _, o := range r.GetOperations() {
 			add(o.GetId(), o.GetKind()+" of "+o.GetGroup()+", "+o.GetState())
