@@ -22,6 +22,7 @@ import (
 	"github.com/forestall/forestall/cmd/forestall/internal/format"
 	"github.com/forestall/forestall/cmd/forestall/internal/query"
 	"github.com/forestall/forestall/cmd/forestall/internal/render"
+	"github.com/forestall/forestall/cmd/forestall/internal/specfile"
 	"github.com/forestall/forestall/internal/spec/conf"
 )
 
@@ -50,27 +51,11 @@ func groupApplyCommand(env *cli.Env) *cobra.Command {
 	return c
 }
 
-// documents reads and checks a file; its faults are usage errors that name it.
-func documents(env *cli.Env, file string) ([]conf.Document, error) {
-	data, err := env.ReadFile(file)
-	if err != nil {
-		return nil, err
-	}
-	docs, err := conf.Documents(file, data)
-	if err != nil {
-		return nil, cli.Usagef("%s:\n%w", file, err)
-	}
-	if len(docs) == 0 {
-		return nil, cli.Usagef("%s contains no YAML document", file)
-	}
-	return docs, nil
-}
-
 // applyFile applies all documents of a file, and then waits until its groups are
 // served, if wait is above 0. When one fails, the rest is left alone, and which
 // those are is told.
 func applyFile(ctx context.Context, env *cli.Env, file string, dry bool, wait time.Duration) error {
-	docs, err := documents(env, file)
+	docs, err := specfile.Read(env, file)
 	if err != nil {
 		return err
 	}

@@ -18,6 +18,7 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/cmd/forestall/internal/cli"
 	"github.com/forestall/forestall/cmd/forestall/internal/format"
+	"github.com/forestall/forestall/cmd/forestall/internal/specfile"
 	"github.com/forestall/forestall/internal/analysis/backtest"
 	"github.com/forestall/forestall/scoring/consolidate"
 )
@@ -161,7 +162,7 @@ func policed(env *cli.Env, file string, ready time.Duration) (*backtest.Case, er
 	if file == "" {
 		return nil, nil
 	}
-	docs, err := documents(env, file)
+	docs, err := specfile.Read(env, file)
 	if err != nil {
 		return nil, err
 	}

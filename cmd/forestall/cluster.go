@@ -8,9 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -25,7 +23,6 @@ import (
 	"github.com/forestall/forestall/cmd/forestall/internal/format"
 	"github.com/forestall/forestall/cmd/forestall/internal/query"
 	"github.com/forestall/forestall/cmd/forestall/internal/render"
-	"github.com/forestall/forestall/internal/spec/conf"
 	"github.com/forestall/forestall/internal/version"
 )
 
@@ -379,60 +376,6 @@ func tokenCommand(env *cli.Env) *cobra.Command {
 			return err
 		}))
 }
-
-func configCommand(env *cli.Env) *cobra.Command {
-	validate := &cobra.Command{
-		Use: "validate FILE...", Short: "Validate group and environment files without a cluster", Example: "  forestall config validate shop.yaml", Args: cobra.MinimumNArgs(1),
-		RunE: func(_ *cobra.Command, args []string) error {
-			var faults []error
-			for _, file := range args {
-				docs, err := documents(env, file)
-				if err != nil {
-					faults = append(faults, err)
-					continue
-				}
-				fmt.Fprintf(env.Err, "%s: %s, valid\n", file, format.Count(len(docs), "document"))
-			}
-			return errors.Join(faults...)
-		},
-	}
-	schema := &cobra.Command{
-		Use: "schema group|environment", Short: "Print the JSON schema of a document", Example: "  forestall config schema group > group.schema.json", Args: cobra.ExactArgs(1),
-		RunE: func(_ *cobra.Command, args []string) error {
-			s := conf.Schema(args[0])
-			if s == nil {
-				return cli.Usagef("%q: use group or environment", args[0])
-			}
-			_, err := fmt.Fprintf(env.Out, "%s\n", s)
-			return err
-		},
-	}
-	defaults := &cobra.Command{
-		Use: "default", Short: "Print the default group policy", Example: "  forestall config default",
-		RunE: func(*cobra.Command, []string) error {
-			data, err := json.MarshalIndent(map[string]any{"policy": forestall.GroupSpec{}.WithDefaults().Policy}, "", "  ")
-			if err != nil {
-				return fmt.Errorf("write the defaults: %w", err)
-			}
-			data = seconds.ReplaceAllFunc(data, func(s []byte) []byte {
-				d, err := time.ParseDuration(strings.Trim(string(s), `"`))
-				if err != nil {
-					return s
-				}
-				return strconv.AppendQuote(nil, format.Duration(d))
-			})
-			if env.Output == "json" {
-				_, err = fmt.Fprintf(env.Out, "%s\n", data)
-				return err
-			}
-			return env.WriteYAML(data)
-		},
-	}
-	return cli.Parent("config", "Validate spec files and print schemas and defaults, without a cluster", "  forestall config validate shop.yaml", validate, schema, defaults)
-}
-
-// seconds is a duration as the API writes it.
-var seconds = regexp.MustCompile(`"[0-9.]+s"`)
 
 func versionCommand(env *cli.Env) *cobra.Command {
 	return &cobra.Command{

@@ -14,6 +14,7 @@ import (
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/cmd/forestall/internal/cli"
 	"github.com/forestall/forestall/cmd/forestall/internal/format"
+	"github.com/forestall/forestall/cmd/forestall/internal/specfile"
 )
 
 func costCommand(env *cli.Env) *cobra.Command {
@@ -63,7 +64,7 @@ func costCommand(env *cli.Env) *cobra.Command {
 
 // proposedSpec returns the file's only group, or the one named id.
 func proposedSpec(env *cli.Env, file, id string) (*forestallpb.GroupSpec, error) {
-	docs, err := documents(env, file)
+	docs, err := specfile.Read(env, file)
 	if err != nil {
 		return nil, err
 	}

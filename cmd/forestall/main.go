@@ -14,6 +14,7 @@ import (
 
 	"github.com/forestall/forestall/cmd/forestall/internal/cli"
 	"github.com/forestall/forestall/cmd/forestall/internal/completion"
+	"github.com/forestall/forestall/cmd/forestall/internal/specfile"
 	"github.com/forestall/forestall/internal/version"
 )
 
@@ -52,7 +53,7 @@ func rootCommand(env *cli.Env) *cobra.Command {
 	cli.AddSection(cmd, "Automation", automationCommand(env), pauseCommand(env), maintenanceCommand(env), killSwitchCommand(env), stormCommand(env))
 	cli.AddSection(cmd, "Infrastructure", environmentCommand(env), nodeCommand(env), hostCommand(env), serverCommand(env), snapshotCommand(env), federationCommand(env), datacentersCommand(env))
 	cli.AddSection(cmd, "Access", loginCommand(env), tokenCommand(env), securityCommand(env), auditCommand(env))
-	cli.AddSection(cmd, "Planning", planCommand(env), costCommand(env), simulateCommand(env), backtestCommand(env), modelCommand(env), preflightCommand(env), configCommand(env))
+	cli.AddSection(cmd, "Planning", planCommand(env), costCommand(env), simulateCommand(env), backtestCommand(env), modelCommand(env), preflightCommand(env), specfile.Command(env))
 	cli.AddSection(cmd, "Other", devCommand(env), versionCommand(env), completion.Command())
 	cmd.SetHelpCommandGroupID("Other")
 	cmd.AddCommand(cli.OlderFormsTopic(cmd))

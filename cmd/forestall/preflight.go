@@ -13,6 +13,7 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/cmd/forestall/internal/cli"
 	"github.com/forestall/forestall/cmd/forestall/internal/format"
+	"github.com/forestall/forestall/cmd/forestall/internal/specfile"
 	"github.com/forestall/forestall/drivers"
 	"github.com/forestall/forestall/drivers/postgres"
 )
@@ -93,7 +94,7 @@ func preflightPostgresCommand(env *cli.Env) *cobra.Command {
 
 // adoption prints what adopting the server of the group in file would change.
 func adoption(ctx context.Context, env *cli.Env, file, dir string) error {
-	docs, err := documents(env, file)
+	docs, err := specfile.Read(env, file)
 	if err != nil {
 		return err
 	}

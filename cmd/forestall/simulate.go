@@ -14,6 +14,7 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/cmd/forestall/internal/cli"
 	"github.com/forestall/forestall/cmd/forestall/internal/format"
+	"github.com/forestall/forestall/cmd/forestall/internal/specfile"
 	"github.com/forestall/forestall/internal/analysis/simulator"
 )
 
@@ -66,7 +67,7 @@ func simulateCommand(env *cli.Env) *cobra.Command {
 		if err := hosts.check(); err != nil {
 			return err
 		}
-		docs, err := documents(env, file)
+		docs, err := specfile.Read(env, file)
 		if err != nil {
 			return err
 		}
