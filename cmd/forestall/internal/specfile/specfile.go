@@ -19,7 +19,7 @@ import (
 	"github.com/forestall/forestall/internal/spec/conf"
 )
 
-// Read reads and checks a file; its faults are usage errors that name it.
+// Read reads and validates a spec file. Validation errors are usage errors that name the file.
 func Read(env *cli.Env, file string) ([]conf.Document, error) {
 	data, err := env.ReadFile(file)
 	if err != nil {
@@ -35,20 +35,21 @@ func Read(env *cli.Env, file string) ([]conf.Document, error) {
 	return docs, nil
 }
 
+// Command returns the "forestall config" command.
 func Command(env *cli.Env) *cobra.Command {
 	validate := &cobra.Command{
 		Use: "validate FILE...", Short: "Validate group and environment files without a cluster", Example: "  forestall config validate shop.yaml", Args: cobra.MinimumNArgs(1),
 		RunE: func(_ *cobra.Command, args []string) error {
-			var faults []error
+			var errs []error
 			for _, file := range args {
 				docs, err := Read(env, file)
 				if err != nil {
-					faults = append(faults, err)
+					errs = append(errs, err)
 					continue
 				}
 				fmt.Fprintf(env.Err, "%s: %s, valid\n", file, format.Count(len(docs), "document"))
 			}
-			return errors.Join(faults...)
+			return errors.Join(errs...)
 		},
 	}
 	schema := &cobra.Command{
@@ -86,5 +87,5 @@ func Command(env *cli.Env) *cobra.Command {
 	return cli.Parent("config", "Validate spec files and print schemas and defaults, without a cluster", "  forestall config validate shop.yaml", validate, schema, defaults)
 }
 
-// apiDuration is a duration as the API writes it.
+// apiDuration matches a duration in the API's JSON format.
 var apiDuration = regexp.MustCompile(`"[0-9.]+s"`)
