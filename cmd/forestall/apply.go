@@ -20,6 +20,7 @@ import (
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/cmd/forestall/internal/cli"
 	"github.com/forestall/forestall/cmd/forestall/internal/format"
+	"github.com/forestall/forestall/cmd/forestall/internal/operation"
 	"github.com/forestall/forestall/cmd/forestall/internal/query"
 	"github.com/forestall/forestall/cmd/forestall/internal/render"
 	"github.com/forestall/forestall/cmd/forestall/internal/specfile"
@@ -189,7 +190,7 @@ func drawApplied(w io.Writer, r *forestallpb.ApplyGroupResponse, dry bool) {
 // prints their protection status and pending changes.
 func untilServed(ctx context.Context, env *cli.Env, c *client.Client, changed map[string]bool, limit time.Duration) error {
 	groups := slices.Sorted(maps.Keys(changed))
-	return await(ctx, env, groups, limit, "not ready", func(ctx context.Context, id string) (string, error) {
+	return operation.AwaitGroups(ctx, env, groups, limit, "not ready", func(ctx context.Context, id string) (string, error) {
 		r, err := c.GetGroup(ctx, &forestallpb.GetGroupRequest{Id: id})
 		if err != nil {
 			return "", err
@@ -403,7 +404,7 @@ func deleteGroup(ctx context.Context, env *cli.Env, r *forestallpb.DeleteGroupRe
 	ending := r.GetDisposition() != forestallpb.Disposition_DISPOSITION_RELEASE && len(d.GetResources()) > 0
 	var said []string
 	if ending && !detach && !dry {
-		if err := await(ctx, env, []string{r.GetId()}, env.WaitLimit, "not deleted", func(ctx context.Context, id string) (string, error) {
+		if err := operation.AwaitGroups(ctx, env, []string{r.GetId()}, env.WaitLimit, "not deleted", func(ctx context.Context, id string) (string, error) {
 			g, err := c.GetGroup(ctx, &forestallpb.GetGroupRequest{Id: id})
 			if errors.Is(err, forestall.ErrUnknown) {
 				said, err = leftBehind(ctx, c, id, d.GetOperation().GetId())

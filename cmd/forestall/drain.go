@@ -14,6 +14,7 @@ import (
 	"github.com/forestall/forestall/api/client"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/cmd/forestall/internal/cli"
+	"github.com/forestall/forestall/cmd/forestall/internal/operation"
 	"github.com/forestall/forestall/cmd/forestall/internal/query"
 )
 
@@ -103,7 +104,7 @@ func runMoves(ctx context.Context, env *cli.Env, c *client.Client, moves []*fore
 			return err
 		})
 		if err == nil {
-			err = attach(ctx, env, c, id)
+			err = operation.Attach(ctx, env, c, id)
 		}
 		if err != nil {
 			return cli.WithHint(fmt.Errorf("group %s was not moved from %s: %w", m.GetGroup(), m.GetSource(), err), after)

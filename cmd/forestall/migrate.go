@@ -9,10 +9,11 @@ import (
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/cmd/forestall/internal/cli"
 	"github.com/forestall/forestall/cmd/forestall/internal/format"
+	"github.com/forestall/forestall/cmd/forestall/internal/operation"
 )
 
 func groupMigrateCommand(env *cli.Env) *cobra.Command {
-	var o order
+	var o operation.Options
 	c := &cobra.Command{
 		Use: "migrate GROUP", Short: "Live-migrate a virtual machine to another hypervisor", Args: cobra.ExactArgs(1),
 		Long: `Moves a running VM without a reboot and shows the progress. If the migration fails, does not converge or is
@@ -24,7 +25,7 @@ cancelled with forestall operation cancel, the VM keeps running where it was.`,
 	c.Flag("environment").Usage = "`ENVIRONMENT` to move to"
 	c.RunE = func(cmd *cobra.Command, args []string) error {
 		o.Question = "live-migrate the VM of group " + args[0]
-		return begin(cmd.Context(), env, o, true, &forestallpb.StartOperationRequest{Group: args[0], Kind: string(forestall.Migrate)})
+		return operation.Start(cmd.Context(), env, o, true, &forestallpb.StartOperationRequest{Group: args[0], Kind: string(forestall.Migrate)})
 	}
 	return c
 }

@@ -6,10 +6,11 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/cmd/forestall/internal/cli"
+	"github.com/forestall/forestall/cmd/forestall/internal/operation"
 )
 
 func groupRemedyCommand(env *cli.Env) *cobra.Command {
-	var o order
+	var o operation.Options
 	var signal string
 	c := &cobra.Command{
 		Use: "remedy GROUP", Short: "Run one of a group's remedy commands", Args: cobra.ExactArgs(1),
@@ -22,7 +23,7 @@ func groupRemedyCommand(env *cli.Env) *cobra.Command {
 	o.AddCommonFlags(c)
 	c.RunE = func(cmd *cobra.Command, args []string) error {
 		o.Question = "run a remedy command of group " + args[0]
-		return begin(cmd.Context(), env, o, true, &forestallpb.StartOperationRequest{Group: args[0], Kind: string(forestall.Remedy), Signal: signal})
+		return operation.Start(cmd.Context(), env, o, true, &forestallpb.StartOperationRequest{Group: args[0], Kind: string(forestall.Remedy), Signal: signal})
 	}
 	return c
 }

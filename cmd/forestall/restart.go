@@ -8,10 +8,11 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/cmd/forestall/internal/cli"
+	"github.com/forestall/forestall/cmd/forestall/internal/operation"
 )
 
 func groupRestartCommand(env *cli.Env) *cobra.Command {
-	var o order
+	var o operation.Options
 	c := &cobra.Command{
 		Use: "restart GROUP", Short: "Restart a group's resources one at a time, to apply pending changes", Args: cobra.ExactArgs(1),
 		Long: `Restarts each resource in place: first the standbys, then the active instances. The primary restarts first if the
@@ -29,7 +30,7 @@ If an active instance has failed, only that instance is restarted.`,
 	c.Flag("to").Hidden, c.Flag("environment").Hidden = true, true
 	c.RunE = func(cmd *cobra.Command, args []string) error {
 		o.Question = "restart " + cmp.Or(o.From, "the resources") + " of group " + args[0]
-		return begin(cmd.Context(), env, o, true, &forestallpb.StartOperationRequest{Group: args[0], Kind: string(forestall.Restart)})
+		return operation.Start(cmd.Context(), env, o, true, &forestallpb.StartOperationRequest{Group: args[0], Kind: string(forestall.Restart)})
 	}
 	return c
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/cmd/forestall/internal/cli"
 	"github.com/forestall/forestall/cmd/forestall/internal/format"
+	"github.com/forestall/forestall/cmd/forestall/internal/operation"
 	"github.com/forestall/forestall/cmd/forestall/internal/query"
 	"github.com/forestall/forestall/cmd/forestall/internal/render"
 )
@@ -40,7 +41,7 @@ func rolloutCommand(env *cli.Env) *cobra.Command {
 }
 
 func rolloutStartCommand(env *cli.Env) *cobra.Command {
-	var o order
+	var o operation.Options
 	var soak, mirror time.Duration
 	var steps, approve []int32
 	var windows []string
@@ -70,7 +71,7 @@ func rolloutStartCommand(env *cli.Env) *cobra.Command {
 			spec.Windows = append(spec.Windows, window(w))
 		}
 		o.Question = fmt.Sprintf("deploy release %s to group %s", spec.GetArtifact(), args[0])
-		return begin(cmd.Context(), env, o, true, &forestallpb.StartOperationRequest{Group: args[0], Kind: string(forestall.Rollout), Rollout: spec})
+		return operation.Start(cmd.Context(), env, o, true, &forestallpb.StartOperationRequest{Group: args[0], Kind: string(forestall.Rollout), Rollout: spec})
 	}
 	return c
 }
@@ -90,7 +91,7 @@ func window(s string) *forestallpb.Window {
 }
 
 func rolloutUndoCommand(env *cli.Env) *cobra.Command {
-	var o order
+	var o operation.Options
 	c := &cobra.Command{Use: "undo GROUP", Short: "Roll back to the previous release, if its instance is still in quarantine", Example: "  forestall rollout undo shop --reason 'orders are missing'", Args: cobra.ExactArgs(1)}
 	f := c.Flags()
 	f.StringVar(&o.To, "to", "", "quarantined `RESOURCE` to roll back to; default: the previously active one")
@@ -99,7 +100,7 @@ func rolloutUndoCommand(env *cli.Env) *cobra.Command {
 	f.BoolVar(&o.Detach, "detach", false, "return without waiting for completion")
 	c.RunE = func(cmd *cobra.Command, args []string) error {
 		o.Question = "roll back the latest rollout of group " + args[0]
-		return begin(cmd.Context(), env, o, true, &forestallpb.StartOperationRequest{Group: args[0], Kind: string(forestall.Rollout), Undo: true})
+		return operation.Start(cmd.Context(), env, o, true, &forestallpb.StartOperationRequest{Group: args[0], Kind: string(forestall.Rollout), Undo: true})
 	}
 	return c
 }

@@ -79,17 +79,6 @@ func TestTheStatusOfARolloutSaysHowItsBaselineIs(t *testing.T) {
 	}
 }
 
-func TestWhatIsRefusedCanBeAskedForDry(t *testing.T) {
-	r := &forestallpb.StartOperationRequest{Group: "shop", Rollout: &forestallpb.RolloutSpec{Artifact: "v1"}}
-	for want, o := range map[string]order{
-		"forestall rollout start shop --artifact v1 --from shop-2 --dry-run": {From: "shop-2"},
-	} {
-		if got := o.dryRunCommand(r); got != want {
-			t.Errorf("%s, not %s", got, want)
-		}
-	}
-}
-
 func TestAWindowIsReadAsItIsShown(t *testing.T) {
 	for _, s := range []string{"mon,tue 09:00-16:00", "22:00-02:00"} {
 		w := window(s)

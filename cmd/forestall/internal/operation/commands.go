@@ -1,4 +1,6 @@
-package main
+// Package operation starts manual operations and waits for them, and implements forestall
+// operation.
+package operation
 
 import (
 	"context"
@@ -17,25 +19,25 @@ import (
 	"github.com/forestall/forestall/cmd/forestall/internal/render"
 )
 
-func operationCommand(env *cli.Env) *cobra.Command {
+func Command(env *cli.Env) *cobra.Command {
 	return cli.Parent("operation", "Inspect, approve, cancel and label operations", "  forestall operation list --running",
-		operationListCommand(env), operationDescribeCommand(env, "describe"), cli.OlderForm(operationDescribeCommand(env, "show"), "operation describe"), operationWatchCommand(env),
-		operationDoCommand(env, "approve", "Approve a proposed operation", func(ctx context.Context, c *client.Client, id, reason string, dry bool) (*forestallpb.Operation, error) {
+		listCommand(env), describeCommand(env, "describe"), cli.OlderForm(describeCommand(env, "show"), "operation describe"), watchCommand(env),
+		changeCommand(env, "approve", "Approve a proposed operation", func(ctx context.Context, c *client.Client, id, reason string, dry bool) (*forestallpb.Operation, error) {
 			r, err := c.ApproveOperation(ctx, &forestallpb.ApproveOperationRequest{Id: id, Reason: reason, ValidateOnly: dry, RequestId: rand.Text()})
 			return r.GetOperation(), err
 		}),
-		operationDoCommand(env, "cancel", "Cancel an operation and roll it back; refused after the point of no return", func(ctx context.Context, c *client.Client, id, reason string, dry bool) (*forestallpb.Operation, error) {
+		changeCommand(env, "cancel", "Cancel an operation and roll it back; refused after the point of no return", func(ctx context.Context, c *client.Client, id, reason string, dry bool) (*forestallpb.Operation, error) {
 			r, err := c.CancelOperation(ctx, &forestallpb.CancelOperationRequest{Id: id, Reason: reason, ValidateOnly: dry, RequestId: rand.Text()})
 			return r.GetOperation(), err
 		}),
-		operationMarkCommand(env),
+		markCommand(env),
 	)
 }
 
-// truths are what a person may say of a prediction, and the labels for it.
-var truths = map[string]forestall.OutcomeLabel{"true": forestall.Verified, "false": forestall.Refuted, "unknown": forestall.Censored}
+// outcomeLabels are what a person may say of a prediction, and the labels for it.
+var outcomeLabels = map[string]forestall.OutcomeLabel{"true": forestall.Verified, "false": forestall.Refuted, "unknown": forestall.Censored}
 
-func operationMarkCommand(env *cli.Env) *cobra.Command {
+func markCommand(env *cli.Env) *cobra.Command {
 	var reason string
 	var dry bool
 	c := &cobra.Command{
@@ -46,7 +48,7 @@ func operationMarkCommand(env *cli.Env) *cobra.Command {
 	c.Flags().StringVar(&reason, "reason", "manual request", "reason to record in the audit log")
 	c.Flags().BoolVar(&dry, "dry-run", false, "validate the request without changing anything")
 	c.RunE = func(cmd *cobra.Command, args []string) error {
-		label, ok := truths[args[1]]
+		label, ok := outcomeLabels[args[1]]
 		if !ok {
 			return cli.Usagef("mark %s as %q: use true, false or unknown", args[0], args[1])
 		}
@@ -66,7 +68,7 @@ func operationMarkCommand(env *cli.Env) *cobra.Command {
 	return c
 }
 
-func operationListCommand(env *cli.Env) *cobra.Command {
+func listCommand(env *cli.Env) *cobra.Command {
 	var watch, running bool
 	var group string
 	c := &cobra.Command{Use: "list", Short: "List operations, newest first", Example: "  forestall operation list --running --watch"}
@@ -95,7 +97,7 @@ func operationListCommand(env *cli.Env) *cobra.Command {
 	return c
 }
 
-func operationDescribeCommand(env *cli.Env, verb string) *cobra.Command {
+func describeCommand(env *cli.Env, verb string) *cobra.Command {
 	c := &cobra.Command{
 		Use: verb + " OPERATION", Short: "Show an operation with its steps", Example: "  forestall operation " + verb + " op-7", Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -121,7 +123,7 @@ func operationDescribeCommand(env *cli.Env, verb string) *cobra.Command {
 	return c
 }
 
-func operationWatchCommand(env *cli.Env) *cobra.Command {
+func watchCommand(env *cli.Env) *cobra.Command {
 	return &cobra.Command{
 		Use: "watch OPERATION", Short: "Follow an operation until it finishes; Ctrl-C leaves it running", Example: "  forestall operation watch op-7", Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -130,12 +132,12 @@ func operationWatchCommand(env *cli.Env) *cobra.Command {
 				return err
 			}
 			defer c.Close()
-			return attach(cmd.Context(), env, c, args[0])
+			return Attach(cmd.Context(), env, c, args[0])
 		},
 	}
 }
 
-func operationDoCommand(env *cli.Env, verb, short string, do func(ctx context.Context, c *client.Client, id, reason string, dry bool) (*forestallpb.Operation, error)) *cobra.Command {
+func changeCommand(env *cli.Env, verb, short string, do func(ctx context.Context, c *client.Client, id, reason string, dry bool) (*forestallpb.Operation, error)) *cobra.Command {
 	var reason string
 	var dry bool
 	c := &cobra.Command{Use: verb + " OPERATION", Short: short, Example: "  forestall operation " + verb + " op-7 --reason 'agreed with the on-call'", Args: cobra.ExactArgs(1)}
@@ -166,20 +168,4 @@ func operationDoCommand(env *cli.Env, verb, short string, do func(ctx context.Co
 		})
 	}
 	return c
-}
-
-// attach follows an operation and prints its result. It returns an error unless the
-// operation succeeded. If ctx ends first, the operation continues.
-func attach(ctx context.Context, env *cli.Env, c *client.Client, id string) error {
-	last, err := follow(ctx, env, c, id)
-	if err != nil {
-		return err
-	}
-	if err := env.Show(last, func(w io.Writer) { render.OperationSummary(w, last) }); err != nil { // its steps were told as they ended
-		return err
-	}
-	if s := forestall.OperationState(last.GetState()); s != forestall.Succeeded {
-		return fmt.Errorf("operation %s did not succeed (%s): %s", id, s, last.GetError())
-	}
-	return nil
 }

@@ -1,10 +1,11 @@
-package main
+package operation
 
 import (
 	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"slices"
 	"strings"
 	"time"
@@ -16,33 +17,20 @@ import (
 	"github.com/forestall/forestall/cmd/forestall/internal/render"
 )
 
-// await waits until check reports nothing missing for each group.
-func await(ctx context.Context, env *cli.Env, groups []string, limit time.Duration, what string, check func(ctx context.Context, id string) (missing string, err error)) error {
-	done, first := map[string]bool{}, ""
-	err := env.Poll(ctx, limit, 0, what, func(ctx context.Context) (cli.Progress, error) {
-		var lines []string
-		for _, id := range groups {
-			if done[id] {
-				continue
-			}
-			if lines == nil {
-				first = id
-			}
-			missing, err := check(ctx, id)
-			if err != nil {
-				return cli.Progress{}, err
-			}
-			if done[id] = missing == ""; missing != "" {
-				lines = append(lines, "group "+id+": "+missing)
-			}
-		}
-		return cli.Progress{Waiting: strings.Join(lines, "\n")}, nil
-	})
-	if running, ok := errors.AsType[cli.RunningError](err); ok {
-		running.WatchCommand = "forestall group describe " + first + " --watch"
-		return running
+// Attach follows an operation and prints its result. It returns an error unless the
+// operation succeeded. If ctx ends first, the operation continues.
+func Attach(ctx context.Context, env *cli.Env, c *client.Client, id string) error {
+	last, err := follow(ctx, env, c, id)
+	if err != nil {
+		return err
 	}
-	return err
+	if err := env.Show(last, func(w io.Writer) { render.OperationSummary(w, last) }); err != nil { // its steps were told as they ended
+		return err
+	}
+	if s := forestall.OperationState(last.GetState()); s != forestall.Succeeded {
+		return fmt.Errorf("operation %s did not succeed (%s): %s", id, s, last.GetError())
+	}
+	return nil
 }
 
 // follow waits for an operation to finish, and prints each completed step to stderr.
@@ -72,4 +60,33 @@ func follow(ctx context.Context, env *cli.Env, c *client.Client, id string) (las
 		return last, running
 	}
 	return last, err
+}
+
+// AwaitGroups waits until check reports nothing missing for each group.
+func AwaitGroups(ctx context.Context, env *cli.Env, groups []string, limit time.Duration, what string, check func(ctx context.Context, id string) (missing string, err error)) error {
+	done, first := map[string]bool{}, ""
+	err := env.Poll(ctx, limit, 0, what, func(ctx context.Context) (cli.Progress, error) {
+		var lines []string
+		for _, id := range groups {
+			if done[id] {
+				continue
+			}
+			if lines == nil {
+				first = id
+			}
+			missing, err := check(ctx, id)
+			if err != nil {
+				return cli.Progress{}, err
+			}
+			if done[id] = missing == ""; missing != "" {
+				lines = append(lines, "group "+id+": "+missing)
+			}
+		}
+		return cli.Progress{Waiting: strings.Join(lines, "\n")}, nil
+	})
+	if running, ok := errors.AsType[cli.RunningError](err); ok {
+		running.WatchCommand = "forestall group describe " + first + " --watch"
+		return running
+	}
+	return err
 }
