@@ -19,6 +19,7 @@ import (
 	"github.com/forestall/forestall/cmd/forestall/internal/render"
 )
 
+// Command returns the "forestall operation" command.
 func Command(env *cli.Env) *cobra.Command {
 	return cli.Parent("operation", "Inspect, approve, cancel and label operations", "  forestall operation list --running",
 		listCommand(env), describeCommand(env, "describe"), cli.OlderForm(describeCommand(env, "show"), "operation describe"), watchCommand(env),
@@ -34,7 +35,7 @@ func Command(env *cli.Env) *cobra.Command {
 	)
 }
 
-// outcomeLabels are what a person may say of a prediction, and the labels for it.
+// outcomeLabels maps the arguments of operation mark to outcome labels.
 var outcomeLabels = map[string]forestall.OutcomeLabel{"true": forestall.Verified, "false": forestall.Refuted, "unknown": forestall.Censored}
 
 func markCommand(env *cli.Env) *cobra.Command {
@@ -137,6 +138,7 @@ func watchCommand(env *cli.Env) *cobra.Command {
 	}
 }
 
+// changeCommand returns a command that approves or cancels an operation by calling do.
 func changeCommand(env *cli.Env, verb, short string, do func(ctx context.Context, c *client.Client, id, reason string, dry bool) (*forestallpb.Operation, error)) *cobra.Command {
 	var reason string
 	var dry bool

@@ -22,15 +22,16 @@ import (
 	"github.com/forestall/forestall/cmd/forestall/internal/render"
 )
 
-// Options is what the verbs that start operations have in common.
+// Options holds the flags of the commands that start an operation.
 type Options struct {
 	AcceptDataLoss                bool
 	PoweredOff                    string
 	From, To, Environment, Reason string
 	DryRun, Detach, Alone         bool
-	Question                      string // what a person is asked; default: whether to start an operation of that kind
+	Question                      string // for the confirmation; the default names the kind of operation
 }
 
+// AddFlags adds --from, --to, --environment and the common flags to c.
 func (o *Options) AddFlags(c *cobra.Command) {
 	f := c.Flags()
 	f.StringVar(&o.From, "from", "", "`RESOURCE` to act on or move from; default: the active instance")
@@ -39,6 +40,7 @@ func (o *Options) AddFlags(c *cobra.Command) {
 	o.AddCommonFlags(c)
 }
 
+// AddCommonFlags adds --reason, --dry-run and --detach to c.
 func (o *Options) AddCommonFlags(c *cobra.Command) {
 	f := c.Flags()
 	f.StringVar(&o.Reason, "reason", "manual request", "reason to record in the audit log")
@@ -46,14 +48,15 @@ func (o *Options) AddCommonFlags(c *cobra.Command) {
 	f.BoolVar(&o.Detach, "detach", false, "return without waiting for completion")
 }
 
-// Start starts an operation and stays with it to its end.
-func Start(ctx context.Context, env *cli.Env, o Options, disturbs bool, r *forestallpb.StartOperationRequest) error {
+// Start starts the operation r with the options o and, unless they specify otherwise, waits for it.
+// A disruptive operation requires confirmation.
+func Start(ctx context.Context, env *cli.Env, o Options, disruptive bool, r *forestallpb.StartOperationRequest) error {
 	r.Source, r.Destination, r.Environment, r.Reason, r.ValidateOnly, r.RequestId = o.From, o.To, o.Environment, o.Reason, o.DryRun, rand.Text()
 	r.AcceptDataLoss, r.PoweredOff = o.AcceptDataLoss, o.PoweredOff
 	if r.GetKind() == string(forestall.Migrate) {
 		r.Node, r.Destination = o.To, ""
 	}
-	if r.GetKind() == string(forestall.Deprovision) { // what it acts on is its destination
+	if r.GetKind() == string(forestall.Deprovision) { // the API takes the standby to remove as the destination
 		r.Source, r.Destination = "", cmp.Or(o.From, o.To)
 	}
 	c, err := env.Connect()
@@ -61,7 +64,7 @@ func Start(ctx context.Context, env *cli.Env, o Options, disturbs bool, r *fores
 		return err
 	}
 	defer c.Close()
-	if disturbs && !o.DryRun && !env.Yes {
+	if disruptive && !o.DryRun && !env.Yes {
 		if err := previewOverrides(ctx, env, c, o, r); err != nil {
 			return err
 		}
@@ -69,9 +72,9 @@ func Start(ctx context.Context, env *cli.Env, o Options, disturbs bool, r *fores
 			return err
 		}
 	}
-	var answer *forestallpb.StartOperationResponse
+	var response *forestallpb.StartOperationResponse
 	err = env.WithTimeout(ctx, func(ctx context.Context) (err error) {
-		answer, err = c.StartOperation(ctx, r)
+		response, err = c.StartOperation(ctx, r)
 		return err
 	})
 	if errors.Is(err, forestall.ErrRefused) {
@@ -81,28 +84,28 @@ func Start(ctx context.Context, env *cli.Env, o Options, disturbs bool, r *fores
 		return err
 	}
 	if o.DryRun {
-		if err := env.Show(answer, func(w io.Writer) {
-			if d := answer.GetDecision(); d != nil {
+		if err := env.Show(response, func(w io.Writer) {
+			if d := response.GetDecision(); d != nil {
 				render.Decision(w, env.Style(), d)
 			}
 			fmt.Fprintln(w, "dry run: nothing was started")
-		}); err != nil || answer.GetRefusal() == "" {
+		}); err != nil || response.GetRefusal() == "" {
 			return err
 		}
-		return cli.WouldBeRefused(answer.GetRefusal())
+		return cli.WouldBeRefused(response.GetRefusal())
 	}
-	if o.Detach || answer.GetOperation().GetState() == "awaiting_approval" {
-		return env.Show(answer, func(w io.Writer) { render.Operation(w, answer.GetOperation()) })
+	if o.Detach || response.GetOperation().GetState() == "awaiting_approval" {
+		return env.Show(response, func(w io.Writer) { render.Operation(w, response.GetOperation()) })
 	}
-	if err := Attach(ctx, env, c, answer.GetOperation().GetId()); err != nil {
+	if err := Attach(ctx, env, c, response.GetOperation().GetId()); err != nil {
 		return err
 	}
 	reportDependentMoves(ctx, env, c, r.GetGroup())
 	return nil
 }
 
-// reportDependentMoves says who follows a group that has moved. What cannot be read is left
-// out: the order itself was carried out.
+// reportDependentMoves prints which dependent groups are following a group that has moved. It
+// ignores errors, because the operation itself succeeded.
 func reportDependentMoves(ctx context.Context, env *cli.Env, c *client.Client, group string) {
 	_ = env.WithTimeout(ctx, func(ctx context.Context) error {
 		r, err := c.GetGroup(ctx, &forestallpb.GetGroupRequest{Id: group})
@@ -113,28 +116,28 @@ func reportDependentMoves(ctx context.Context, env *cli.Env, c *client.Client, g
 	})
 }
 
-// previewOverrides tells a person, before they are asked, which guards their order would
-// override; one that would be refused needs no question.
+// previewOverrides prints the guards that the request would override, before the user is asked to
+// confirm. It returns an error if the request would be refused.
 func previewOverrides(ctx context.Context, env *cli.Env, c *client.Client, o Options, r *forestallpb.StartOperationRequest) error {
 	if !env.Interactive {
 		return nil
 	}
-	try := proto.CloneOf(r)
-	try.ValidateOnly, try.RequestId = true, rand.Text()
-	var answer *forestallpb.StartOperationResponse
+	dryRun := proto.CloneOf(r)
+	dryRun.ValidateOnly, dryRun.RequestId = true, rand.Text()
+	var response *forestallpb.StartOperationResponse
 	if err := env.WithTimeout(ctx, func(ctx context.Context) (err error) {
-		answer, err = c.StartOperation(ctx, try)
+		response, err = c.StartOperation(ctx, dryRun)
 		return err
 	}); err != nil {
 		return err
 	}
-	if answer.GetRefusal() != "" {
-		return cli.WithHint(cli.WouldBeRefused(answer.GetRefusal()), o.dryRunCommand(r)+" shows every guard and how to unblock it")
+	if response.GetRefusal() != "" {
+		return cli.WithHint(cli.WouldBeRefused(response.GetRefusal()), o.dryRunCommand(r)+" shows every guard and how to unblock it")
 	}
-	if op := answer.GetOperation(); r.GetUndo() {
+	if op := response.GetOperation(); r.GetUndo() {
 		fmt.Fprintf(env.Err, "%s rolls back to %s, release %s\n", op.GetGroup(), op.GetDestination(), op.GetRollout().GetArtifact())
 	}
-	for _, g := range answer.GetDecision().GetGuards() {
+	for _, g := range response.GetDecision().GetGuards() {
 		if !g.GetOk() {
 			fmt.Fprintf(env.Err, "%s overrides %s: %s%s\n", env.Style().Mark(false), g.GetName(), g.GetValue(), format.If(g.GetLimit() != "", " (required: "+g.GetLimit()+")"))
 		}
@@ -142,7 +145,7 @@ func previewOverrides(ctx context.Context, env *cli.Env, c *client.Client, o Opt
 	return nil
 }
 
-// dryRunCommand is the command that asks whether the order would be refused.
+// dryRunCommand returns the command line that repeats the request as a dry run.
 func (o Options) dryRunCommand(r *forestallpb.StartOperationRequest) string {
 	line := render.StartCommand(r.GetKind(), r.GetGroup())
 	switch s := r.GetRollout(); {

@@ -24,7 +24,7 @@ func Attach(ctx context.Context, env *cli.Env, c *client.Client, id string) erro
 	if err != nil {
 		return err
 	}
-	if err := env.Show(last, func(w io.Writer) { render.OperationSummary(w, last) }); err != nil { // its steps were told as they ended
+	if err := env.Show(last, func(w io.Writer) { render.OperationSummary(w, last) }); err != nil { // follow has already printed the steps
 		return err
 	}
 	if s := forestall.OperationState(last.GetState()); s != forestall.Succeeded {
