@@ -30,27 +30,6 @@ cancelled with forestall operation cancel, the VM keeps running where it was.`,
 	return c
 }
 
-// migrations returns the requests that would move r out of a drained scope, best first.
-// There are none unless r is a VM.
-func migrations(g *forestallpb.Group, r *forestallpb.Resource, inside func(*forestallpb.Resource) bool) (all []*forestallpb.StartOperationRequest) {
-	if r.GetVm() == nil {
-		return nil
-	}
-	spec, environments := g.GetSpec(), []string{""}
-	if inside(&forestallpb.Resource{Environment: r.GetEnvironment()}) {
-		environments = append([]string{spec.GetHome()}, spec.GetLibvirt().GetMigration().GetEnvironments()...)
-		for _, rule := range spec.GetStandbys() {
-			environments = append(environments, rule.GetEnvironment())
-		}
-	}
-	for _, env := range environments {
-		if env != r.GetEnvironment() {
-			all = append(all, &forestallpb.StartOperationRequest{Kind: string(forestall.Migrate), Environment: env})
-		}
-	}
-	return all
-}
-
 func vmSize(vm *forestallpb.VMInfo) string {
 	return format.If(vm.GetCpus() > 0, fmt.Sprintf("%d vCPU, %s", vm.GetCpus(), forestall.Bytes(vm.GetMemory())))
 }

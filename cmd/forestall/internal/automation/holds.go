@@ -1,4 +1,4 @@
-package main
+package automation
 
 import (
 	"cmp"
@@ -22,64 +22,8 @@ import (
 	"github.com/forestall/forestall/cmd/forestall/internal/render"
 )
 
-func automationCommand(env *cli.Env) *cobra.Command {
-	status := &cobra.Command{
-		Use: "status", Short: "List every pause, maintenance, kill switch and storm mode in effect", Example: "  forestall automation status",
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			return env.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
-				r, err := c.ListHolds(ctx, &forestallpb.ListHoldsRequest{Consistency: env.Consistency})
-				if err != nil {
-					return err
-				}
-				return env.Show(r, func(w io.Writer) { drawAutomation(w, r) })
-			})
-		},
-	}
-	env.AddConsistencyFlag(status)
-	c := cli.Parent("automation", "Show where automation is suspended, by whom and why", "  forestall automation status", status)
-	c.Long = `Four modes restrict automation. Manual operations work in all of them.
-
-  pause        starts no automatic operation, including failover
-  maintenance  also ignores downtime and restarts, for planned work
-  kill-switch  starts no automatic operation, and rolls back the running ones
-  storm        stops predictive moves; the leader enables it when many resources become unhealthy at once
-
-Enable and disable the first three with on and off, such as forestall pause on group shop --reason release.`
-	return c
-}
-
-func drawAutomation(w io.Writer, r *forestallpb.ListHoldsResponse) {
-	if len(r.GetHolds()) > 0 {
-		render.Holds(w, r.GetHolds())
-	} else {
-		fmt.Fprintln(w, "no pause, maintenance or kill switch is in effect")
-	}
-	if len(r.GetStorms()) > 0 {
-		fmt.Fprintln(w, "\nstorm mode")
-		render.Storms(w, r.GetStorms())
-	}
-}
-
-func maintenanceCommand(env *cli.Env) *cobra.Command {
-	return cli.Parent("maintenance", "Suspend automation and failure detection for planned work", "  forestall maintenance on node node-3 --for 2h --reason 'new disk' --drain",
-		setHoldCommand(env, "maintenance", "on", "maintenance", false), liftHoldCommand(env, "maintenance", "off", "maintenance"),
-		cli.OlderForm(setHoldCommand(env, "maintenance", "start", "maintenance", false), "maintenance on"),
-		cli.OlderForm(liftHoldCommand(env, "maintenance", "stop", "maintenance"), "maintenance off"),
-		holdListCommand(env, "maintenance", "maintenance"))
-}
-
-func pauseCommand(env *cli.Env) *cobra.Command {
-	return cli.Parent("pause", "Pause automatic operations", "  forestall pause on group shop --reason 'release'",
-		setHoldCommand(env, "pause", "on", "pause", false), liftHoldCommand(env, "pause", "off", "pause"), holdListCommand(env, "pause", "pause"))
-}
-
-func killSwitchCommand(env *cli.Env) *cobra.Command {
-	return cli.Parent("kill-switch", "Stop automation and roll back running automatic operations", "  forestall kill-switch on fleet --reason 'unexpected switchovers'",
-		setHoldCommand(env, "kill-switch", "on", "kill", true), liftHoldCommand(env, "kill-switch", "off", "kill"), holdListCommand(env, "kill-switch", "kill"))
-}
-
-// scope reads the arguments SCOPE and NAME.
-func scope(_ *cobra.Command, args []string) error {
+// checkScope reads the arguments SCOPE and NAME.
+func checkScope(_ *cobra.Command, args []string) error {
 	switch {
 	case len(args) == 0 || !slices.Contains(cli.Scopes, args[0]):
 		return cli.Usagef("specify a scope: fleet, or one of environment, node, group and resource followed by a name")
@@ -89,21 +33,21 @@ func scope(_ *cobra.Command, args []string) error {
 	return nil
 }
 
-// named is the name in such arguments; empty for the fleet.
-func named(args []string) string { return strings.Join(args[1:], "") }
+// scopeName is the name in such arguments; empty for the fleet.
+func scopeName(args []string) string { return strings.Join(args[1:], "") }
 
-// does says what each kind of hold does; docs/failover.md has all of it.
-var does = map[string]string{
+// modeHelp says what each kind of hold does; docs/failover.md has all of it.
+var modeHelp = map[string]string{
 	"maintenance": "Within the scope, Forestall starts no automatic operation and does not treat downtime or restarts as failures.\nManual operations continue, and you can start new ones.",
 	"pause":       "Within the scope, Forestall starts no automatic operation, including failover. Running automatic operations wait,\nunless they are past the point of no return. Manual operations continue, and you can start new ones.",
 	"kill":        "Within the scope, Forestall starts no automatic operation and rolls back running ones where possible. Manual\noperations continue; stop them with forestall operation cancel. Services and routes keep running.",
 }
 
-func setHoldCommand(env *cli.Env, noun, verb, mode string, disturbs bool) *cobra.Command {
+func enableCommand(env *cli.Env, noun, verb, mode string, disturbs bool) *cobra.Command {
 	var reason string
 	var lasts time.Duration
 	var dry, drain bool
-	c := &cobra.Command{Use: verb + cli.ScopeUsage, Short: "Enable this mode for the fleet, an environment, a node, a group or a resource", Long: does[mode], Example: "  forestall " + noun + " " + verb + " group shop --reason 'release' --for 1h", Args: scope}
+	c := &cobra.Command{Use: verb + cli.ScopeUsage, Short: "Enable this mode for the fleet, an environment, a node, a group or a resource", Long: modeHelp[mode], Example: "  forestall " + noun + " " + verb + " group shop --reason 'release' --for 1h", Args: checkScope}
 	c.Flags().StringVar(&reason, "reason", "", "reason, shown to other operators (required)")
 	c.Flags().DurationVar(&lasts, "for", 0, "duration; default: until disabled")
 	c.Flags().BoolVar(&dry, "dry-run", false, "validate the request without changing anything")
@@ -111,7 +55,7 @@ func setHoldCommand(env *cli.Env, noun, verb, mode string, disturbs bool) *cobra
 		c.Flags().BoolVar(&drain, "drain", false, "also move all active instances out of the scope, and wait for the moves")
 	}
 	c.RunE = func(cmd *cobra.Command, args []string) error {
-		kind, name := args[0], named(args)
+		kind, name := args[0], scopeName(args)
 		if reason == "" {
 			return cli.Usagef("add --reason, so that other operators know why this mode is enabled")
 		}
@@ -124,15 +68,15 @@ func setHoldCommand(env *cli.Env, noun, verb, mode string, disturbs bool) *cobra
 		if disturbs {
 			ask = strings.TrimSpace("stop automation of "+kind+" "+name) + " and roll back its automatic operations"
 		}
-		if old := inForce(cmd.Context(), env, c, mode, kind, name); old != nil {
-			fmt.Fprintf(env.Err, "%s %s by %s %s: %s\n", replaces(dry), mode, old.GetActor(), until(old), old.GetReason())
+		if old := existingHold(cmd.Context(), env, c, mode, kind, name); old != nil {
+			fmt.Fprintf(env.Err, "%s %s by %s %s: %s\n", replacesText(dry), mode, old.GetActor(), expiryText(old), old.GetReason())
 			if lasts != 0 && (old.GetUntil() == nil || time.Now().Add(lasts).Before(old.GetUntil().AsTime())) {
 				ask = cmp.Or(ask, "make the "+render.HoldName(old)+" end") + " earlier, in " + format.Duration(lasts)
 			}
 		}
 		var moves []*forestallpb.StartOperationRequest
 		if drain {
-			if moves, err = drains(cmd.Context(), env, c, kind, name, reason); err != nil {
+			if moves, err = planDrain(cmd.Context(), env, c, kind, name, reason); err != nil {
 				return err
 			}
 			for _, m := range moves {
@@ -166,16 +110,16 @@ func setHoldCommand(env *cli.Env, noun, verb, mode string, disturbs bool) *cobra
 			return err
 		}
 		if mode != string(forestall.Maintenance) {
-			leaves(cmd.Context(), env, c, kind, name)
+			reportManualOperations(cmd.Context(), env, c, kind, name)
 		}
 		return runMoves(cmd.Context(), env, c, moves, "maintenance is enabled; forestall maintenance on "+strings.Join(args, " ")+" --drain moves the remaining groups")
 	}
 	return c
 }
 
-// leaves tells what a hold on the fleet or on a group does not stop: what a person began.
+// reportManualOperations tells what a hold on the fleet or on a group does not stop: what a person began.
 // That it cannot be read is no reason to call the hold a failure.
-func leaves(ctx context.Context, env *cli.Env, c *client.Client, scope, name string) {
+func reportManualOperations(ctx context.Context, env *cli.Env, c *client.Client, scope, name string) {
 	if scope != string(forestall.ScopeFleet) && scope != string(forestall.ScopeGroup) {
 		return
 	}
@@ -190,16 +134,16 @@ func leaves(ctx context.Context, env *cli.Env, c *client.Client, scope, name str
 	})
 }
 
-func replaces(dry bool) string {
+func replacesText(dry bool) string {
 	if dry {
 		return "would replace"
 	}
 	return "replaces"
 }
 
-// inForce is the hold that a new one would replace; nil when there is none, or
+// existingHold is the hold that a new one would replace; nil when there is none, or
 // when that cannot be read: a look must not keep a hold from being set.
-func inForce(ctx context.Context, env *cli.Env, c *client.Client, mode, scope, name string) (old *forestallpb.Hold) {
+func existingHold(ctx context.Context, env *cli.Env, c *client.Client, mode, scope, name string) (old *forestallpb.Hold) {
 	_ = env.WithTimeout(ctx, func(ctx context.Context) error {
 		r, err := c.ListHolds(ctx, &forestallpb.ListHoldsRequest{})
 		for _, h := range r.GetHolds() {
@@ -212,20 +156,20 @@ func inForce(ctx context.Context, env *cli.Env, c *client.Client, mode, scope, n
 	return old
 }
 
-// until is when h ends, in words.
-func until(h *forestallpb.Hold) string {
+// expiryText is when h ends, in words.
+func expiryText(h *forestallpb.Hold) string {
 	if h.GetUntil() == nil {
 		return "until disabled"
 	}
 	return "until " + format.Timestamp(h.GetUntil())
 }
 
-func liftHoldCommand(env *cli.Env, noun, verb, mode string) *cobra.Command {
+func disableCommand(env *cli.Env, noun, verb, mode string) *cobra.Command {
 	var reason string
-	c := &cobra.Command{Use: verb + cli.ScopeUsage, Short: "Disable this mode for a scope", Example: "  forestall " + noun + " " + verb + " group shop", Args: scope}
+	c := &cobra.Command{Use: verb + cli.ScopeUsage, Short: "Disable this mode for a scope", Example: "  forestall " + noun + " " + verb + " group shop", Args: checkScope}
 	c.Flags().StringVar(&reason, "reason", "manual request", "reason to record in the audit log")
 	c.RunE = func(cmd *cobra.Command, args []string) error {
-		kind, name := args[0], named(args)
+		kind, name := args[0], scopeName(args)
 		return env.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
 			if _, err := c.LiftHold(ctx, &forestallpb.LiftHoldRequest{Mode: mode, Scope: kind, Name: name, Reason: reason, RequestId: rand.Text()}); errors.Is(err, forestall.ErrUnknown) {
 				return cli.WithHint(err, "forestall automation status")
@@ -239,8 +183,8 @@ func liftHoldCommand(env *cli.Env, noun, verb, mode string) *cobra.Command {
 	return c
 }
 
-// holdListCommand returns the hidden list command of one mode.
-func holdListCommand(env *cli.Env, noun, mode string) *cobra.Command {
+// listCommand returns the hidden list command of one mode.
+func listCommand(env *cli.Env, noun, mode string) *cobra.Command {
 	c := &cobra.Command{
 		Use: "list", Short: "List the scopes in which this mode is enabled", Example: "  forestall " + noun + " list",
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -262,34 +206,4 @@ func holdListCommand(env *cli.Env, noun, mode string) *cobra.Command {
 	}
 	env.AddConsistencyFlag(c)
 	return cli.OlderForm(c, "automation status")
-}
-
-func stormCommand(env *cli.Env) *cobra.Command {
-	list := &cobra.Command{
-		Use: "list", Short: "List environments in storm mode", Example: "  forestall storm list",
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			return env.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
-				r, err := c.ListHolds(ctx, &forestallpb.ListHoldsRequest{Consistency: env.Consistency})
-				if err != nil {
-					return err
-				}
-				r.Holds = nil
-				return env.Show(r, func(w io.Writer) { render.Storms(w, r.GetStorms()) })
-			})
-		},
-	}
-	env.AddConsistencyFlag(list)
-	var reason string
-	clearing := &cobra.Command{Use: "clear ENVIRONMENT", Short: "End storm mode: predictive moves are allowed again", Example: "  forestall storm clear east --reason 'switch replaced'", Args: cobra.ExactArgs(1)}
-	clearing.Flags().StringVar(&reason, "reason", "manual request", "reason to record in the audit log")
-	clearing.RunE = func(cmd *cobra.Command, args []string) error {
-		return env.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
-			if _, err := c.ClearStorm(ctx, &forestallpb.ClearStormRequest{Environment: args[0], Reason: reason, RequestId: rand.Text()}); err != nil {
-				return err
-			}
-			fmt.Fprintf(env.Err, "storm mode of %s: cleared\n", args[0])
-			return nil
-		})
-	}
-	return cli.Parent("storm", "End storm mode, which stops predictive moves when many resources are unhealthy", clearing.Example, cli.OlderForm(list, "automation status"), clearing)
 }

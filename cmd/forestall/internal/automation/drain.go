@@ -1,4 +1,4 @@
-package main
+package automation
 
 import (
 	"cmp"
@@ -18,9 +18,9 @@ import (
 	"github.com/forestall/forestall/cmd/forestall/internal/query"
 )
 
-// drains are the moves that take all work away from a part of the fleet. What
+// planDrain are the moves that take all work away from a part of the fleet. What
 // has nowhere to go is an error before anything is begun.
-func drains(ctx context.Context, env *cli.Env, c *client.Client, scope, name, reason string) (moves []*forestallpb.StartOperationRequest, err error) {
+func planDrain(ctx context.Context, env *cli.Env, c *client.Client, scope, name, reason string) (moves []*forestallpb.StartOperationRequest, err error) {
 	if scope == "fleet" || scope == "group" {
 		return nil, cli.Usagef("--drain does not apply to %s; use it with environment, node or resource", strings.TrimSpace("the "+scope+" "+name))
 	}
@@ -44,7 +44,7 @@ func drains(ctx context.Context, env *cli.Env, c *client.Client, scope, name, re
 			if !query.IsActive(r) || !in(r) {
 				continue
 			}
-			move, why, err := elsewhere(ctx, env, c, g, r, in, reason)
+			move, why, err := findMove(ctx, env, c, g, r, in, reason)
 			switch {
 			case err != nil:
 				return nil, err
@@ -61,9 +61,9 @@ func drains(ctx context.Context, env *cli.Env, c *client.Client, scope, name, re
 	return moves, nil
 }
 
-// elsewhere is the move of r, and of nothing that need not leave, to the first
+// findMove is the move of r, and of nothing that need not leave, to the first
 // standby outside that would be let; nil, and why not, where there is none.
-func elsewhere(ctx context.Context, env *cli.Env, c *client.Client, g *forestallpb.Group, r *forestallpb.Resource, inside func(*forestallpb.Resource) bool, reason string) (*forestallpb.StartOperationRequest, string, error) {
+func findMove(ctx context.Context, env *cli.Env, c *client.Client, g *forestallpb.Group, r *forestallpb.Resource, inside func(*forestallpb.Resource) bool, reason string) (*forestallpb.StartOperationRequest, string, error) {
 	why := "it has no standby elsewhere"
 	moves := migrations(g, r, inside)
 	for _, to := range g.GetResources() {
@@ -91,6 +91,27 @@ func elsewhere(ctx context.Context, env *cli.Env, c *client.Client, g *forestall
 		why = cmp.Or(move.GetDestination(), "live migration") + ": " + err.Error()
 	}
 	return nil, why, nil
+}
+
+// migrations returns the requests that would move r out of a drained scope, best first.
+// There are none unless r is a VM.
+func migrations(g *forestallpb.Group, r *forestallpb.Resource, inside func(*forestallpb.Resource) bool) (all []*forestallpb.StartOperationRequest) {
+	if r.GetVm() == nil {
+		return nil
+	}
+	spec, environments := g.GetSpec(), []string{""}
+	if inside(&forestallpb.Resource{Environment: r.GetEnvironment()}) {
+		environments = append([]string{spec.GetHome()}, spec.GetLibvirt().GetMigration().GetEnvironments()...)
+		for _, rule := range spec.GetStandbys() {
+			environments = append(environments, rule.GetEnvironment())
+		}
+	}
+	for _, env := range environments {
+		if env != r.GetEnvironment() {
+			all = append(all, &forestallpb.StartOperationRequest{Kind: string(forestall.Migrate), Environment: env})
+		}
+	}
+	return all
 }
 
 // runMoves starts one operation after the other and stays with each to its end.
