@@ -16,6 +16,7 @@ import (
 	"github.com/forestall/forestall/cmd/forestall/internal/render"
 )
 
+// Command returns the "forestall automation" command.
 func Command(env *cli.Env) *cobra.Command {
 	status := &cobra.Command{
 		Use: "status", Short: "List every pause, maintenance, kill switch and storm mode in effect", Example: "  forestall automation status",
@@ -54,6 +55,7 @@ func drawStatus(w io.Writer, r *forestallpb.ListHoldsResponse) {
 	}
 }
 
+// MaintenanceCommand returns the "forestall maintenance" command.
 func MaintenanceCommand(env *cli.Env) *cobra.Command {
 	return cli.Parent("maintenance", "Suspend automation and failure detection for planned work", "  forestall maintenance on node node-3 --for 2h --reason 'new disk' --drain",
 		enableCommand(env, "maintenance", "on", "maintenance", false), disableCommand(env, "maintenance", "off", "maintenance"),
@@ -62,16 +64,19 @@ func MaintenanceCommand(env *cli.Env) *cobra.Command {
 		listCommand(env, "maintenance", "maintenance"))
 }
 
+// PauseCommand returns the "forestall pause" command.
 func PauseCommand(env *cli.Env) *cobra.Command {
 	return cli.Parent("pause", "Pause automatic operations", "  forestall pause on group shop --reason 'release'",
 		enableCommand(env, "pause", "on", "pause", false), disableCommand(env, "pause", "off", "pause"), listCommand(env, "pause", "pause"))
 }
 
+// KillSwitchCommand returns the "forestall kill-switch" command.
 func KillSwitchCommand(env *cli.Env) *cobra.Command {
 	return cli.Parent("kill-switch", "Stop automation and roll back running automatic operations", "  forestall kill-switch on fleet --reason 'unexpected switchovers'",
 		enableCommand(env, "kill-switch", "on", "kill", true), disableCommand(env, "kill-switch", "off", "kill"), listCommand(env, "kill-switch", "kill"))
 }
 
+// StormCommand returns the "forestall storm" command.
 func StormCommand(env *cli.Env) *cobra.Command {
 	list := &cobra.Command{
 		Use: "list", Short: "List environments in storm mode", Example: "  forestall storm list",

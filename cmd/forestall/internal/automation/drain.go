@@ -18,13 +18,13 @@ import (
 	"github.com/forestall/forestall/cmd/forestall/internal/query"
 )
 
-// planDrain are the moves that take all work away from a part of the fleet. What
-// has nowhere to go is an error before anything is begun.
+// planDrain returns the moves that take all active instances out of a scope. It starts nothing, and
+// fails if any instance has no destination.
 func planDrain(ctx context.Context, env *cli.Env, c *client.Client, scope, name, reason string) (moves []*forestallpb.StartOperationRequest, err error) {
 	if scope == "fleet" || scope == "group" {
 		return nil, cli.Usagef("--drain does not apply to %s; use it with environment, node or resource", strings.TrimSpace("the "+scope+" "+name))
 	}
-	in := func(r *forestallpb.Resource) bool {
+	inScope := func(r *forestallpb.Resource) bool {
 		return name == map[string]string{"environment": r.GetEnvironment(), "node": r.GetNode(), "resource": r.GetId()}[scope]
 	}
 	var groups []*forestallpb.Group
@@ -38,31 +38,31 @@ func planDrain(ctx context.Context, env *cli.Env, c *client.Client, scope, name,
 	}); err != nil {
 		return nil, err
 	}
-	var stuck []string
+	var blocked []string
 	for _, g := range groups {
 		for _, r := range g.GetResources() {
-			if !query.IsActive(r) || !in(r) {
+			if !query.IsActive(r) || !inScope(r) {
 				continue
 			}
-			move, why, err := findMove(ctx, env, c, g, r, in, reason)
+			move, why, err := findMove(ctx, env, c, g, r, inScope, reason)
 			switch {
 			case err != nil:
 				return nil, err
 			case move == nil:
-				stuck = append(stuck, fmt.Sprintf("%s of group %s: %s", r.GetId(), g.GetSpec().GetId(), why))
+				blocked = append(blocked, fmt.Sprintf("%s of group %s: %s", r.GetId(), g.GetSpec().GetId(), why))
 			default:
 				moves = append(moves, move)
 			}
 		}
 	}
-	if len(stuck) > 0 {
-		return nil, cli.WithHint(cli.WouldBeRefused(strings.Join(stuck, "; ")), "add a standby with forestall group standby add GROUP --environment ENVIRONMENT, or omit --drain")
+	if len(blocked) > 0 {
+		return nil, cli.WithHint(cli.WouldBeRefused(strings.Join(blocked, "; ")), "add a standby with forestall group standby add GROUP --environment ENVIRONMENT, or omit --drain")
 	}
 	return moves, nil
 }
 
-// findMove is the move of r, and of nothing that need not leave, to the first
-// standby outside that would be let; nil, and why not, where there is none.
+// findMove returns the first move of r out of the scope that passes a dry run. The move leaves
+// dependent groups in place. If there is none, it returns nil and the reason.
 func findMove(ctx context.Context, env *cli.Env, c *client.Client, g *forestallpb.Group, r *forestallpb.Resource, inside func(*forestallpb.Resource) bool, reason string) (*forestallpb.StartOperationRequest, string, error) {
 	why := "it has no standby elsewhere"
 	moves := migrations(g, r, inside)
@@ -73,12 +73,12 @@ func findMove(ctx context.Context, env *cli.Env, c *client.Client, g *forestallp
 	}
 	for _, move := range moves {
 		move.Group, move.Source, move.Reason = g.GetSpec().GetId(), r.GetId(), "drained: "+reason
-		try := proto.CloneOf(move)
-		try.ValidateOnly, try.RequestId = true, rand.Text()
+		dryRun := proto.CloneOf(move)
+		dryRun.ValidateOnly, dryRun.RequestId = true, rand.Text()
 		err := env.WithTimeout(ctx, func(ctx context.Context) error {
-			answer, err := c.StartOperation(ctx, try)
-			if err == nil && answer.GetRefusal() != "" {
-				err = cli.WouldBeRefused(answer.GetRefusal())
+			response, err := c.StartOperation(ctx, dryRun)
+			if err == nil && response.GetRefusal() != "" {
+				err = cli.WouldBeRefused(response.GetRefusal())
 			}
 			return err
 		})
@@ -114,21 +114,22 @@ func migrations(g *forestallpb.Group, r *forestallpb.Resource, inside func(*fore
 	return all
 }
 
-// runMoves starts one operation after the other and stays with each to its end.
-func runMoves(ctx context.Context, env *cli.Env, c *client.Client, moves []*forestallpb.StartOperationRequest, after string) error {
+// runMoves starts the moves one at a time and waits for each. If one fails, the error carries
+// remedy.
+func runMoves(ctx context.Context, env *cli.Env, c *client.Client, moves []*forestallpb.StartOperationRequest, remedy string) error {
 	for _, m := range moves {
 		m.RequestId = rand.Text()
 		var id string
 		err := env.WithTimeout(ctx, func(ctx context.Context) error {
-			answer, err := c.StartOperation(ctx, m)
-			id = answer.GetOperation().GetId()
+			response, err := c.StartOperation(ctx, m)
+			id = response.GetOperation().GetId()
 			return err
 		})
 		if err == nil {
 			err = operation.Attach(ctx, env, c, id)
 		}
 		if err != nil {
-			return cli.WithHint(fmt.Errorf("group %s was not moved from %s: %w", m.GetGroup(), m.GetSource(), err), after)
+			return cli.WithHint(fmt.Errorf("group %s was not moved from %s: %w", m.GetGroup(), m.GetSource(), err), remedy)
 		}
 	}
 	return nil

@@ -22,7 +22,7 @@ import (
 	"github.com/forestall/forestall/cmd/forestall/internal/render"
 )
 
-// checkScope reads the arguments SCOPE and NAME.
+// checkScope validates the arguments SCOPE and NAME.
 func checkScope(_ *cobra.Command, args []string) error {
 	switch {
 	case len(args) == 0 || !slices.Contains(cli.Scopes, args[0]):
@@ -33,23 +33,24 @@ func checkScope(_ *cobra.Command, args []string) error {
 	return nil
 }
 
-// scopeName is the name in such arguments; empty for the fleet.
+// scopeName returns the argument NAME, which is empty for the fleet.
 func scopeName(args []string) string { return strings.Join(args[1:], "") }
 
-// modeHelp says what each kind of hold does; docs/failover.md has all of it.
+// modeHelp describes each mode. docs/failover.md has the details.
 var modeHelp = map[string]string{
 	"maintenance": "Within the scope, Forestall starts no automatic operation and does not treat downtime or restarts as failures.\nManual operations continue, and you can start new ones.",
 	"pause":       "Within the scope, Forestall starts no automatic operation, including failover. Running automatic operations wait,\nunless they are past the point of no return. Manual operations continue, and you can start new ones.",
 	"kill":        "Within the scope, Forestall starts no automatic operation and rolls back running ones where possible. Manual\noperations continue; stop them with forestall operation cancel. Services and routes keep running.",
 }
 
-func enableCommand(env *cli.Env, noun, verb, mode string, disturbs bool) *cobra.Command {
+// enableCommand returns the command that enables a pause, maintenance or kill switch.
+func enableCommand(env *cli.Env, parent, verb, mode string, disruptive bool) *cobra.Command {
 	var reason string
-	var lasts time.Duration
+	var duration time.Duration
 	var dry, drain bool
-	c := &cobra.Command{Use: verb + cli.ScopeUsage, Short: "Enable this mode for the fleet, an environment, a node, a group or a resource", Long: modeHelp[mode], Example: "  forestall " + noun + " " + verb + " group shop --reason 'release' --for 1h", Args: checkScope}
+	c := &cobra.Command{Use: verb + cli.ScopeUsage, Short: "Enable this mode for the fleet, an environment, a node, a group or a resource", Long: modeHelp[mode], Example: "  forestall " + parent + " " + verb + " group shop --reason 'release' --for 1h", Args: checkScope}
 	c.Flags().StringVar(&reason, "reason", "", "reason, shown to other operators (required)")
-	c.Flags().DurationVar(&lasts, "for", 0, "duration; default: until disabled")
+	c.Flags().DurationVar(&duration, "for", 0, "duration; default: until disabled")
 	c.Flags().BoolVar(&dry, "dry-run", false, "validate the request without changing anything")
 	if mode == string(forestall.Maintenance) {
 		c.Flags().BoolVar(&drain, "drain", false, "also move all active instances out of the scope, and wait for the moves")
@@ -64,14 +65,14 @@ func enableCommand(env *cli.Env, noun, verb, mode string, disturbs bool) *cobra.
 			return err
 		}
 		defer c.Close()
-		ask := ""
-		if disturbs {
-			ask = strings.TrimSpace("stop automation of "+kind+" "+name) + " and roll back its automatic operations"
+		question := ""
+		if disruptive {
+			question = strings.TrimSpace("stop automation of "+kind+" "+name) + " and roll back its automatic operations"
 		}
 		if old := existingHold(cmd.Context(), env, c, mode, kind, name); old != nil {
 			fmt.Fprintf(env.Err, "%s %s by %s %s: %s\n", replacesText(dry), mode, old.GetActor(), expiryText(old), old.GetReason())
-			if lasts != 0 && (old.GetUntil() == nil || time.Now().Add(lasts).Before(old.GetUntil().AsTime())) {
-				ask = cmp.Or(ask, "make the "+render.HoldName(old)+" end") + " earlier, in " + format.Duration(lasts)
+			if duration != 0 && (old.GetUntil() == nil || time.Now().Add(duration).Before(old.GetUntil().AsTime())) {
+				question = cmp.Or(question, "make the "+render.HoldName(old)+" end") + " earlier, in " + format.Duration(duration)
 			}
 		}
 		var moves []*forestallpb.StartOperationRequest
@@ -83,28 +84,28 @@ func enableCommand(env *cli.Env, noun, verb, mode string, disturbs bool) *cobra.
 				fmt.Fprintf(env.Err, "%s group %s from %s to %s\n", map[bool]string{true: "would move", false: "moves"}[dry], m.GetGroup(), m.GetSource(), m.GetDestination()+format.If(m.GetDestination() == "", "another node by live migration"))
 			}
 			if len(moves) > 0 {
-				ask = cmp.Or(ask, fmt.Sprintf("move %s away from %s", format.Count(len(moves), "group"), strings.TrimSpace(kind+" "+name)))
+				question = cmp.Or(question, fmt.Sprintf("move %s away from %s", format.Count(len(moves), "group"), strings.TrimSpace(kind+" "+name)))
 			}
 		}
-		if ask != "" && !dry {
-			if err := env.Confirm(ask); err != nil {
+		if question != "" && !dry {
+			if err := env.Confirm(question); err != nil {
 				return err
 			}
 		}
 		r := &forestallpb.SetHoldRequest{Mode: mode, Scope: kind, Name: name, Reason: reason, ValidateOnly: dry, RequestId: rand.Text()}
-		if lasts != 0 {
-			r.Lasts = durationpb.New(lasts)
+		if duration != 0 {
+			r.Lasts = durationpb.New(duration)
 		}
 		if err := env.WithTimeout(cmd.Context(), func(ctx context.Context) error {
-			answer, err := c.SetHold(ctx, r)
+			response, err := c.SetHold(ctx, r)
 			if err != nil {
 				return err
 			}
-			return env.Show(answer, func(w io.Writer) {
+			return env.Show(response, func(w io.Writer) {
 				if dry {
-					fmt.Fprintln(w, render.HoldName(answer.GetHold())+" would be set (dry run)")
+					fmt.Fprintln(w, render.HoldName(response.GetHold())+" would be set (dry run)")
 				}
-				render.Holds(w, []*forestallpb.Hold{answer.GetHold()})
+				render.Holds(w, []*forestallpb.Hold{response.GetHold()})
 			})
 		}); err != nil || dry {
 			return err
@@ -117,8 +118,8 @@ func enableCommand(env *cli.Env, noun, verb, mode string, disturbs bool) *cobra.
 	return c
 }
 
-// reportManualOperations tells what a hold on the fleet or on a group does not stop: what a person began.
-// That it cannot be read is no reason to call the hold a failure.
+// reportManualOperations prints the manual operations that continue despite a hold on the fleet or
+// a group. It ignores errors, because the hold itself was set.
 func reportManualOperations(ctx context.Context, env *cli.Env, c *client.Client, scope, name string) {
 	if scope != string(forestall.ScopeFleet) && scope != string(forestall.ScopeGroup) {
 		return
@@ -141,8 +142,8 @@ func replacesText(dry bool) string {
 	return "replaces"
 }
 
-// existingHold is the hold that a new one would replace; nil when there is none, or
-// when that cannot be read: a look must not keep a hold from being set.
+// existingHold returns the hold that a new one would replace, or nil. It ignores errors, so that a
+// failed read cannot prevent setting a hold.
 func existingHold(ctx context.Context, env *cli.Env, c *client.Client, mode, scope, name string) (old *forestallpb.Hold) {
 	_ = env.WithTimeout(ctx, func(ctx context.Context) error {
 		r, err := c.ListHolds(ctx, &forestallpb.ListHoldsRequest{})
@@ -156,7 +157,7 @@ func existingHold(ctx context.Context, env *cli.Env, c *client.Client, mode, sco
 	return old
 }
 
-// expiryText is when h ends, in words.
+// expiryText describes when h ends.
 func expiryText(h *forestallpb.Hold) string {
 	if h.GetUntil() == nil {
 		return "until disabled"
@@ -164,9 +165,10 @@ func expiryText(h *forestallpb.Hold) string {
 	return "until " + format.Timestamp(h.GetUntil())
 }
 
-func disableCommand(env *cli.Env, noun, verb, mode string) *cobra.Command {
+// disableCommand returns the command that ends a pause, maintenance or kill switch.
+func disableCommand(env *cli.Env, parent, verb, mode string) *cobra.Command {
 	var reason string
-	c := &cobra.Command{Use: verb + cli.ScopeUsage, Short: "Disable this mode for a scope", Example: "  forestall " + noun + " " + verb + " group shop", Args: checkScope}
+	c := &cobra.Command{Use: verb + cli.ScopeUsage, Short: "Disable this mode for a scope", Example: "  forestall " + parent + " " + verb + " group shop", Args: checkScope}
 	c.Flags().StringVar(&reason, "reason", "manual request", "reason to record in the audit log")
 	c.RunE = func(cmd *cobra.Command, args []string) error {
 		kind, name := args[0], scopeName(args)
@@ -184,23 +186,23 @@ func disableCommand(env *cli.Env, noun, verb, mode string) *cobra.Command {
 }
 
 // listCommand returns the hidden list command of one mode.
-func listCommand(env *cli.Env, noun, mode string) *cobra.Command {
+func listCommand(env *cli.Env, parent, mode string) *cobra.Command {
 	c := &cobra.Command{
-		Use: "list", Short: "List the scopes in which this mode is enabled", Example: "  forestall " + noun + " list",
+		Use: "list", Short: "List the scopes in which this mode is enabled", Example: "  forestall " + parent + " list",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return env.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
 				r, err := c.ListHolds(ctx, &forestallpb.ListHoldsRequest{Consistency: env.Consistency})
 				if err != nil {
 					return err
 				}
-				var own []*forestallpb.Hold
+				var matching []*forestallpb.Hold
 				for _, h := range r.GetHolds() {
 					if h.GetMode() == mode {
-						own = append(own, h)
+						matching = append(matching, h)
 					}
 				}
-				r.Holds, r.Storms = own, nil
-				return env.Show(r, func(w io.Writer) { render.Holds(w, own) })
+				r.Holds, r.Storms = matching, nil
+				return env.Show(r, func(w io.Writer) { render.Holds(w, matching) })
 			})
 		},
 	}
