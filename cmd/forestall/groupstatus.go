@@ -3,7 +3,6 @@ package main
 import (
 	"cmp"
 	"fmt"
-	"io"
 	"slices"
 	"strings"
 
@@ -18,23 +17,6 @@ import (
 // groupState returns the state of g, marked if it is only the last known one.
 func groupState(g *forestallpb.Group) string {
 	return g.GetState() + format.If(g.GetStale(), " (stale)")
-}
-
-// drawChanges lists the changed fields of a spec, and how each takes effect.
-func drawChanges(w io.Writer, group string, changes []*forestallpb.SpecChange) {
-	if len(changes) == 0 {
-		return
-	}
-	effects := map[specdiff.Effect]string{
-		specdiff.Live:    "takes effect immediately",
-		specdiff.Reload:  "reloaded, or listed as pending by forestall group describe " + group,
-		specdiff.Restart: "pending until you run forestall group restart " + group,
-		specdiff.Replace: "applies to new resources; see forestall group describe " + group,
-	}
-	fmt.Fprintln(w, "changes:")
-	for _, c := range changes {
-		fmt.Fprintf(w, "  %s: %s -> %s (%s)\n", c.GetField(), cmp.Or(c.GetFrom(), "unset"), cmp.Or(c.GetTo(), "unset"), cmp.Or(effects[specdiff.Effect(c.GetEffect())], c.GetEffect()))
-	}
 }
 
 // headline returns the most important fact about a group now, and the remedy if there is

@@ -4,7 +4,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/forestallpb"
 )
 
@@ -36,18 +35,5 @@ func TestExplainLeadsWithWhatMattersNow(t *testing.T) {
 		if fact, remedy := headline(g, d, running); !strings.Contains(fact+" / "+remedy, c.want) {
 			t.Errorf("%q, %q; want %q", fact, remedy, c.want)
 		}
-	}
-}
-
-func TestApplyWarnsIfTheRouterLocksOutTLSClients(t *testing.T) {
-	spec := forestall.GroupSpec{
-		Postgres: &forestall.PostgresSpec{HBA: []string{"hostssl all all all scram-sha-256", "host all all all reject"}},
-		Listen:   &forestall.ListenSpec{Protocol: forestall.ProtocolPostgres},
-	}
-	if !routerLocksOutClients(spec) {
-		t.Error("no warning with the default listen.tls")
-	}
-	if spec.Listen.TLS = forestall.TLSPass; routerLocksOutClients(spec) {
-		t.Error("a warning with listen.tls: pass")
 	}
 }

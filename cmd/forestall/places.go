@@ -13,6 +13,7 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/client"
 	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/cmd/forestall/internal/apply"
 	"github.com/forestall/forestall/cmd/forestall/internal/cli"
 	"github.com/forestall/forestall/cmd/forestall/internal/format"
 	"github.com/forestall/forestall/cmd/forestall/internal/query"
@@ -68,7 +69,7 @@ func environmentApplyCommand(env *cli.Env) *cobra.Command {
 	f.BoolVar(&dry, "dry-run", false, "validate the request without changing anything")
 	c.RunE = func(cmd *cobra.Command, args []string) error {
 		if file != "" && len(args) == 0 {
-			return applyFile(cmd.Context(), env, file, dry, 0)
+			return apply.File(cmd.Context(), env, file, dry, 0)
 		}
 		if file != "" || len(args) == 0 {
 			return cli.Usagef("specify either ENVIRONMENT with flags, or -f FILE")
@@ -89,7 +90,7 @@ func environmentApplyCommand(env *cli.Env) *cobra.Command {
 					e.SpendLimit = old.GetSpendLimit()
 				}
 			}
-			return applyEnvironment(ctx, env, c, &e, dry)
+			return apply.Environment(ctx, env, c, &e, dry)
 		})
 	}
 	return c

@@ -1,0 +1,151 @@
+package apply
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/api/client"
+	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/cmd/forestall/internal/cli"
+	"github.com/forestall/forestall/cmd/forestall/internal/format"
+	"github.com/forestall/forestall/cmd/forestall/internal/operation"
+	"github.com/forestall/forestall/cmd/forestall/internal/render"
+)
+
+// waitUntilServed waits until the groups are served and the changed ones are reloaded, then
+// prints their protection status and pending changes.
+func waitUntilServed(ctx context.Context, env *cli.Env, c *client.Client, changed map[string]bool, limit time.Duration) error {
+	groups := slices.Sorted(maps.Keys(changed))
+	return operation.AwaitGroups(ctx, env, groups, limit, "not ready", func(ctx context.Context, id string) (string, error) {
+		r, err := c.GetGroup(ctx, &forestallpb.GetGroupRequest{Id: id})
+		if err != nil {
+			return "", err
+		}
+		nodes := r.GetGroup().GetSpec().GetListen().GetNodes()
+		if len(nodes) == 0 { // all that are there
+			all, err := c.ListNodes(ctx, &forestallpb.ListNodesRequest{})
+			if err != nil {
+				return "", err
+			}
+			for _, n := range all.GetNodes() {
+				if n.GetConnected() {
+					nodes = append(nodes, n.GetId())
+				}
+			}
+		}
+		missing := unmetConditions(r, nodes)
+		watches := listedMembers(r.GetGroup()) > 0 && !strings.Contains(r.GetDecision().GetReason(), "guard autonomy")
+		if missing != "" && !watches && r.GetGroup().GetSpec().GetPolicy().GetAutonomy() == string(forestall.Observe) {
+			return "", cli.WithHint(fmt.Errorf("group %s has autonomy observe, so nothing is started: %s: %w", id, missing, forestall.ErrRefused), "raise policy.autonomy, or omit --wait")
+		}
+		if why := adoptionError(r); missing != "" && why != "" {
+			return "", cli.WithHint(cli.Refusal("group "+id+": adoption failed and the server was left unchanged: "+why), "fix the reported problem; adoption is retried automatically")
+		}
+		g := r.GetGroup()
+		if why := render.RejectedConfig(g); why != "" {
+			return "", cli.WithHint(fmt.Errorf("group %s: %s", id, why), "correct the spec and apply it again; the previous configuration stays in effect")
+		}
+		if missing = cmp.Or(missing, format.If(changed[id], render.UnloadedSpec(g))); missing == "" && env.Output == "table" {
+			fmt.Fprintf(env.Out, "group %s is ready\n", id)
+			render.Protection(env.Out, g.GetProtection())
+			render.PendingChanges(env.Out, g.GetResources()...)
+		}
+		return missing, nil
+	})
+}
+
+// listedMembers returns the number of endpoints or units in the group's spec.
+func listedMembers(g *forestallpb.Group) int {
+	return len(g.GetSpec().GetExternal().GetEndpoints()) + len(g.GetSpec().GetSystemd().GetUnits())
+}
+
+// unadopted returns how many of them have not been adopted yet.
+func unadopted(g *forestallpb.Group) int {
+	n := listedMembers(g)
+	for _, r := range g.GetResources() {
+		if r.GetAddress() != "" && r.GetClaim() == "" {
+			n--
+		}
+	}
+	return max(n, 0)
+}
+
+// adoptionError is why the server that a group is to adopt was not; what is in the way
+// is for a person to remove.
+func adoptionError(r *forestallpb.GetGroupResponse) string {
+	if g := r.GetGroup(); unadopted(g) == 0 && (g.GetSpec().GetPostgres().GetAdopt() == nil || len(g.GetRoute().GetEndpoints()) > 0) {
+		return ""
+	}
+	for _, o := range r.GetOperations() { // newest first; the next attempt may run already
+		if o.GetState() == string(forestall.Undone) && o.GetIndex() >= r.GetGroup().GetIndex() { // not one that failed with an earlier spec
+			return o.GetError()
+		}
+	}
+	return ""
+}
+
+// unmetConditions is what keeps a group from being served as it was declared, by the
+// routers of nodes, in words; empty when nothing does.
+func unmetConditions(r *forestallpb.GetGroupResponse, nodes []string) string {
+	g := r.GetGroup()
+	var lacks, others []string
+	active, routed := 0, false
+	for _, x := range g.GetResources() {
+		if x.GetState() == string(forestall.Active) {
+			active++
+		} else if x.GetRole() != string(forestall.RoleStandby) {
+			others = append(others, strings.TrimSuffix(x.GetId()+" is "+x.GetState()+": "+x.GetReason(), ": "))
+		}
+	}
+	want := max(int(g.GetSpec().GetInstances()), 1)
+	if active < want {
+		lacks = append(lacks, fmt.Sprintf("%d of %d instances Active", active, want))
+		lacks = append(append(lacks, others...), currentActivity(r))
+	} else if n := unadopted(g); n > 0 {
+		lacks = append(lacks, fmt.Sprintf("%d of %d members not adopted yet", n, listedMembers(g)), currentActivity(r))
+	}
+	if g.GetSpec().GetListen() != nil {
+		for _, e := range g.GetRoute().GetEndpoints() {
+			routed = routed || e.GetWeight() > 0
+		}
+		if !routed {
+			lacks = append(lacks, "the route has no endpoint")
+		}
+		var mute []string
+		for _, n := range nodes {
+			offers := slices.Contains(g.GetOfferedBy(), n)
+			faulty := slices.ContainsFunc(g.GetRouteFaults(), func(f *forestallpb.RouteFault) bool { return f.GetNode() == n })
+			if !offers && !faulty {
+				mute = append(mute, n)
+			}
+		}
+		if routed && len(mute) > 0 {
+			lacks = append(lacks, "route not yet served by "+strings.Join(mute, ", "))
+		}
+		for _, f := range g.GetRouteFaults() {
+			lacks = append(lacks, fmt.Sprintf("node %s cannot serve the route: %s", f.GetNode(), f.GetError()))
+		}
+	}
+	return strings.Join(slices.DeleteFunc(lacks, func(s string) bool { return s == "" }), "; ")
+}
+
+// currentActivity is what is being done for a group that is not there yet.
+func currentActivity(r *forestallpb.GetGroupResponse) string {
+	if failed := render.LastError(r.GetOperations()); failed != "" {
+		return failed
+	}
+	if len(r.GetOperations()) > 0 && r.GetGroup().GetOperation() != "" {
+		o := r.GetOperations()[0]
+		return fmt.Sprintf("%s is at step %s", o.GetKind(), o.GetStep())
+	}
+	if d := r.GetDecision(); d != nil {
+		return "planner: " + d.GetReason()
+	}
+	return "the planner has not evaluated the group yet"
+}
