@@ -25,9 +25,10 @@ import (
 	"github.com/forestall/forestall/internal/spec/specdiff"
 )
 
-// defaultWait is how long --wait waits when --timeout does not say.
+// defaultWait is the limit of --wait if --timeout is not set.
 const defaultWait = 2 * time.Minute
 
+// GroupCommand returns the "forestall group apply" command.
 func GroupCommand(env *cli.Env) *cobra.Command {
 	var file string
 	var dry, wait bool
@@ -50,9 +51,8 @@ func GroupCommand(env *cli.Env) *cobra.Command {
 	return c
 }
 
-// File applies all documents of a file, and then waits until its groups are
-// served, if wait is above 0. When one fails, the rest is left alone, and which
-// those are is told.
+// File applies all documents of a file. If wait is positive, it then waits that long for the groups
+// to be served. It stops at the first document that fails, and the error lists the skipped ones.
 func File(ctx context.Context, env *cli.Env, file string, dry bool, wait time.Duration) error {
 	docs, err := specfile.Read(env, file)
 	if err != nil {
@@ -90,7 +90,7 @@ func File(ctx context.Context, env *cli.Env, file string, dry bool, wait time.Du
 	return waitUntilServed(ctx, env, c, changed, wait)
 }
 
-// applyOrder puts what others stand on before them.
+// applyOrder sorts environments before the groups that refer to them.
 func applyOrder(d conf.Document) int {
 	if d.Environment != nil {
 		return 0
@@ -136,6 +136,7 @@ func applyGroup(ctx context.Context, env *cli.Env, c *client.Client, spec forest
 	})
 }
 
+// Environment applies one environment and prints the result.
 func Environment(ctx context.Context, env *cli.Env, c *client.Client, e *forestallpb.Environment, dry bool) error {
 	r, err := c.ApplyEnvironment(ctx, &forestallpb.ApplyEnvironmentRequest{Environment: e, ValidateOnly: dry, RequestId: rand.Text()})
 	if err != nil {

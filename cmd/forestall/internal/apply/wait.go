@@ -28,7 +28,7 @@ func waitUntilServed(ctx context.Context, env *cli.Env, c *client.Client, change
 			return "", err
 		}
 		nodes := r.GetGroup().GetSpec().GetListen().GetNodes()
-		if len(nodes) == 0 { // all that are there
+		if len(nodes) == 0 { // default: all connected nodes
 			all, err := c.ListNodes(ctx, &forestallpb.ListNodesRequest{})
 			if err != nil {
 				return "", err
@@ -65,7 +65,8 @@ func listedMembers(g *forestallpb.Group) int {
 	return len(g.GetSpec().GetExternal().GetEndpoints()) + len(g.GetSpec().GetSystemd().GetUnits())
 }
 
-// unadopted returns how many of them have not been adopted yet.
+// unadopted returns how many of the endpoints or units in the group's spec have not been adopted
+// yet.
 func unadopted(g *forestallpb.Group) int {
 	n := listedMembers(g)
 	for _, r := range g.GetResources() {
@@ -76,25 +77,25 @@ func unadopted(g *forestallpb.Group) int {
 	return max(n, 0)
 }
 
-// adoptionError is why the server that a group is to adopt was not; what is in the way
-// is for a person to remove.
+// adoptionError returns why the adoption of a server or member failed, or "" if it has not failed.
+// An operator must remove the cause.
 func adoptionError(r *forestallpb.GetGroupResponse) string {
 	if g := r.GetGroup(); unadopted(g) == 0 && (g.GetSpec().GetPostgres().GetAdopt() == nil || len(g.GetRoute().GetEndpoints()) > 0) {
 		return ""
 	}
-	for _, o := range r.GetOperations() { // newest first; the next attempt may run already
-		if o.GetState() == string(forestall.Undone) && o.GetIndex() >= r.GetGroup().GetIndex() { // not one that failed with an earlier spec
+	for _, o := range r.GetOperations() { // newest first; the next attempt may already be running
+		if o.GetState() == string(forestall.Undone) && o.GetIndex() >= r.GetGroup().GetIndex() { // ignore failures under an earlier spec
 			return o.GetError()
 		}
 	}
 	return ""
 }
 
-// unmetConditions is what keeps a group from being served as it was declared, by the
-// routers of nodes, in words; empty when nothing does.
+// unmetConditions describes why the routers on nodes do not yet serve a group as its spec declares.
+// It returns "" if they do.
 func unmetConditions(r *forestallpb.GetGroupResponse, nodes []string) string {
 	g := r.GetGroup()
-	var lacks, others []string
+	var unmet, others []string
 	active, routed := 0, false
 	for _, x := range g.GetResources() {
 		if x.GetState() == string(forestall.Active) {
@@ -105,37 +106,37 @@ func unmetConditions(r *forestallpb.GetGroupResponse, nodes []string) string {
 	}
 	want := max(int(g.GetSpec().GetInstances()), 1)
 	if active < want {
-		lacks = append(lacks, fmt.Sprintf("%d of %d instances Active", active, want))
-		lacks = append(append(lacks, others...), currentActivity(r))
+		unmet = append(unmet, fmt.Sprintf("%d of %d instances Active", active, want))
+		unmet = append(append(unmet, others...), currentActivity(r))
 	} else if n := unadopted(g); n > 0 {
-		lacks = append(lacks, fmt.Sprintf("%d of %d members not adopted yet", n, listedMembers(g)), currentActivity(r))
+		unmet = append(unmet, fmt.Sprintf("%d of %d members not adopted yet", n, listedMembers(g)), currentActivity(r))
 	}
 	if g.GetSpec().GetListen() != nil {
 		for _, e := range g.GetRoute().GetEndpoints() {
 			routed = routed || e.GetWeight() > 0
 		}
 		if !routed {
-			lacks = append(lacks, "the route has no endpoint")
+			unmet = append(unmet, "the route has no endpoint")
 		}
-		var mute []string
+		var notServing []string
 		for _, n := range nodes {
 			offers := slices.Contains(g.GetOfferedBy(), n)
 			faulty := slices.ContainsFunc(g.GetRouteFaults(), func(f *forestallpb.RouteFault) bool { return f.GetNode() == n })
 			if !offers && !faulty {
-				mute = append(mute, n)
+				notServing = append(notServing, n)
 			}
 		}
-		if routed && len(mute) > 0 {
-			lacks = append(lacks, "route not yet served by "+strings.Join(mute, ", "))
+		if routed && len(notServing) > 0 {
+			unmet = append(unmet, "route not yet served by "+strings.Join(notServing, ", "))
 		}
 		for _, f := range g.GetRouteFaults() {
-			lacks = append(lacks, fmt.Sprintf("node %s cannot serve the route: %s", f.GetNode(), f.GetError()))
+			unmet = append(unmet, fmt.Sprintf("node %s cannot serve the route: %s", f.GetNode(), f.GetError()))
 		}
 	}
-	return strings.Join(slices.DeleteFunc(lacks, func(s string) bool { return s == "" }), "; ")
+	return strings.Join(slices.DeleteFunc(unmet, func(s string) bool { return s == "" }), "; ")
 }
 
-// currentActivity is what is being done for a group that is not there yet.
+// currentActivity describes what the leader is doing for a group that is not ready yet.
 func currentActivity(r *forestallpb.GetGroupResponse) string {
 	if failed := render.LastError(r.GetOperations()); failed != "" {
 		return failed
