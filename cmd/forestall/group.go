@@ -17,6 +17,7 @@ import (
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/cmd/forestall/internal/apply"
 	"github.com/forestall/forestall/cmd/forestall/internal/cli"
+	"github.com/forestall/forestall/cmd/forestall/internal/explain"
 	"github.com/forestall/forestall/cmd/forestall/internal/format"
 	"github.com/forestall/forestall/cmd/forestall/internal/operation"
 	"github.com/forestall/forestall/cmd/forestall/internal/query"
@@ -26,7 +27,7 @@ import (
 
 func groupCommand(env *cli.Env) *cobra.Command {
 	return cli.Parent("group", "Configure, inspect and move availability groups", "  forestall group list",
-		groupListCommand(env), groupDescribeCommand(env), groupHistoryCommand(env), apply.GroupCommand(env), groupDeleteCommand(env), groupReleaseCommand(env), groupAcceptCommand(env), cli.OlderForm(explainCommand(env), "explain"),
+		groupListCommand(env), groupDescribeCommand(env), groupHistoryCommand(env), apply.GroupCommand(env), groupDeleteCommand(env), groupReleaseCommand(env), groupAcceptCommand(env), cli.OlderForm(explain.Command(env), "explain"),
 		startCommand(env, "switchover", "Move a working group to a standby without data loss", "--to shop-west-1", true),
 		startCommand(env, "failover", "Fence the active instance and promote a standby", "--to shop-west-1", true),
 		startCommand(env, "failback", "Move a group back to its home environment", "", true),
