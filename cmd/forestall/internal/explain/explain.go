@@ -17,6 +17,7 @@ import (
 	"github.com/forestall/forestall/cmd/forestall/internal/render"
 )
 
+// Command returns the "forestall explain" command.
 func Command(env *cli.Env) *cobra.Command {
 	c := &cobra.Command{
 		Use: "explain GROUP|DECISION", Short: "Explain why Forestall is acting on a group, or why it is not", Example: "  forestall explain shop\n  forestall explain shop --verbose", Args: cobra.ExactArgs(1),
@@ -30,32 +31,33 @@ func Command(env *cli.Env) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			var now situation
+			var current situation
 			if env.Output == "table" && r.GetDecision().GetGroup() == args[0] { // JSON and YAML have these facts in group describe
-				if now, err = readSituation(ctx, c, args[0]); err != nil {
+				if current, err = readSituation(ctx, c, args[0]); err != nil {
 					return err
 				}
 			}
 			return env.Show(r, func(w io.Writer) {
-				if now.plan != nil {
-					fact, remedy := headline(now.group.GetGroup(), now.plan, now.running)
+				if current.plan != nil {
+					fact, remedy := headline(current.group.GetGroup(), current.plan, current.running)
 					fmt.Fprintln(w, fact+format.If(remedy != "", "\nto fix: "+remedy))
-					if !*verbose && !now.needsAttention(r) {
+					if !*verbose && !current.needsAttention(r) {
 						fmt.Fprintf(w, "for the decision, scores and recent operations: forestall explain %s --verbose\n", args[0])
 						return
 					}
 					fmt.Fprintln(w)
 				}
 				drawExplanation(w, env.Style(), r)
-				render.Remedies(w, now.group.GetGroup())
-				drawRecentOperations(w, now.group)
+				render.Remedies(w, current.group.GetGroup())
+				drawRecentOperations(w, current.group)
 			})
 		})
 	}
 	return c
 }
 
-// drawRecentOperations says what was done for a group, newest first, why, and the way back.
+// drawRecentOperations draws the group's last five finished operations, newest first, and how to
+// revert the latest move.
 func drawRecentOperations(w io.Writer, r *forestallpb.GetGroupResponse) {
 	var rows [][]string
 	for _, o := range r.GetOperations() {
@@ -73,15 +75,15 @@ func drawRecentOperations(w io.Writer, r *forestallpb.GetGroupResponse) {
 	}
 	fmt.Fprintln(w, "\nrecent operations")
 	format.Table(w, "OPERATION STATE ENDED BY REASON", rows)
-	if back := render.RevertHint(r); back != "" {
-		fmt.Fprintln(w, back)
+	if hint := render.RevertHint(r); hint != "" {
+		fmt.Fprintln(w, hint)
 	}
 }
 
 func drawExplanation(w io.Writer, style format.Style, r *forestallpb.ExplainResponse) {
 	o := r.GetOperation()
-	runs := o != nil && !forestall.OperationState(o.GetState()).Final()
-	if runs {
+	running := o != nil && !forestall.OperationState(o.GetState()).Final()
+	if running {
 		render.Operation(w, o)
 		fmt.Fprintln(w)
 	}
@@ -99,16 +101,16 @@ func drawExplanation(w io.Writer, style format.Style, r *forestallpb.ExplainResp
 		fmt.Fprintln(w, "\nlocality-aware routing")
 		render.LocalTraffic(w, near)
 	}
-	if o != nil && !runs {
+	if o != nil && !running {
 		fmt.Fprintf(w, "\nthis decision started operation %s (%s)\n", o.GetId(), o.GetState())
 	}
-	again := "replay with planner " + r.GetPlanner() + " reproduces this decision"
+	replay := "replay with planner " + r.GetPlanner() + " reproduces this decision"
 	switch {
 	case r.GetDecision().GetPlanner() != r.GetPlanner():
 		fmt.Fprintf(w, "\nnot replayed: the decision was made by a different planner version than this server's (%s)\n", r.GetPlanner())
 		return
 	case !r.GetIdentical():
-		again = "replay with planner " + r.GetPlanner() + " gives a DIFFERENT decision; please report this bug"
+		replay = "replay with planner " + r.GetPlanner() + " gives a DIFFERENT decision; please report this bug"
 	}
-	fmt.Fprintf(w, "\n%s %s\n", style.Mark(r.GetIdentical()), again)
+	fmt.Fprintf(w, "\n%s %s\n", style.Mark(r.GetIdentical()), replay)
 }

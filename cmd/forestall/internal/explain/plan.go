@@ -15,6 +15,7 @@ import (
 	"github.com/forestall/forestall/internal/spec/conf"
 )
 
+// PlanCommand returns the "forestall plan" command.
 func PlanCommand(env *cli.Env) *cobra.Command {
 	var file string
 	c := &cobra.Command{

@@ -7,7 +7,7 @@ import (
 	"github.com/forestall/forestall/api/forestallpb"
 )
 
-func TestExplainLeadsWithWhatMattersNow(t *testing.T) {
+func TestHeadlineShowsMostUrgentFact(t *testing.T) {
 	g := &forestallpb.Group{
 		Spec: &forestallpb.GroupSpec{Id: "db"}, State: "Active", ConfigStatus: "applied", Protection: &forestallpb.Protection{State: "protected"},
 		Resources: []*forestallpb.Resource{{Id: "db-1", Role: "writer"}}, Route: &forestallpb.Route{Endpoints: []*forestallpb.Endpoint{{}}},
