@@ -1,4 +1,4 @@
-package main
+package group
 
 import (
 	"context"
@@ -17,7 +17,7 @@ import (
 	"github.com/forestall/forestall/cmd/forestall/internal/format"
 )
 
-func groupHistoryCommand(env *cli.Env) *cobra.Command {
+func historyCommand(env *cli.Env) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "history GROUP", Short: "Summarize recent Failure Scores and metrics; -o json has every point", Args: cobra.ExactArgs(1),
 		Example: "  forestall group history shop --since 24h",

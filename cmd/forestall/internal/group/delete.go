@@ -1,4 +1,4 @@
-package main
+package group
 
 import (
 	"cmp"
@@ -20,7 +20,7 @@ import (
 	"github.com/forestall/forestall/cmd/forestall/internal/render"
 )
 
-func groupDeleteCommand(env *cli.Env) *cobra.Command {
+func deleteCommand(env *cli.Env) *cobra.Command {
 	var dry, stop, detach bool
 	c := &cobra.Command{
 		Use: "delete GROUP", Short: "Delete a group and its resources",
@@ -42,7 +42,7 @@ func groupDeleteCommand(env *cli.Env) *cobra.Command {
 	return c
 }
 
-func groupReleaseCommand(env *cli.Env) *cobra.Command {
+func releaseCommand(env *cli.Env) *cobra.Command {
 	var dry, alone, asIs, detach bool
 	c := &cobra.Command{
 		Use: "release GROUP", Short: "Stop managing a group and leave its resources running",
@@ -109,20 +109,20 @@ func deleteGroup(ctx context.Context, env *cli.Env, r *forestallpb.DeleteGroupRe
 		if err := operation.AwaitGroups(ctx, env, []string{r.GetId()}, env.WaitLimit, "not deleted", func(ctx context.Context, id string) (string, error) {
 			g, err := c.GetGroup(ctx, &forestallpb.GetGroupRequest{Id: id})
 			if errors.Is(err, forestall.ErrUnknown) {
-				said, err = leftBehind(ctx, c, id, d.GetOperation().GetId())
+				said, err = releaseMessages(ctx, c, id, d.GetOperation().GetId())
 				return "", err
 			}
 			if err != nil {
 				return "", err
 			}
-			return remaining(g) + absentAgent(ctx, c, g.GetGroup()), nil
+			return remainingResources(g) + absentAgent(ctx, c, g.GetGroup()), nil
 		}); err != nil {
 			return err
 		}
 		ending = false
 	}
 	return env.Show(d, func(w io.Writer) {
-		fmt.Fprintf(w, "group %s %s\n", r.GetId(), deleted(r, ending))
+		fmt.Fprintf(w, "group %s %s\n", r.GetId(), deletionStatus(r, ending))
 		drawDeleted(w, r, d, address, ending)
 		for _, s := range said {
 			fmt.Fprintln(w, s)
@@ -130,9 +130,9 @@ func deleteGroup(ctx context.Context, env *cli.Env, r *forestallpb.DeleteGroupRe
 	})
 }
 
-// leftBehind is what the agents said when they handed back what a group had that
+// releaseMessages is what the agents said when they handed back what a group had that
 // is gone by now: its operation is told by its last event.
-func leftBehind(ctx context.Context, c *client.Client, group, operation string) (said []string, err error) {
+func releaseMessages(ctx context.Context, c *client.Client, group, operation string) (said []string, err error) {
 	r, err := c.ListEvents(ctx, &forestallpb.ListEventsRequest{Group: group, PageSize: 100})
 	if err != nil {
 		return nil, err
@@ -152,8 +152,8 @@ func leftBehind(ctx context.Context, c *client.Client, group, operation string) 
 	return said, nil
 }
 
-// runsOn reports whether x runs on when its group ends as r says.
-func runsOn(r *forestallpb.DeleteGroupRequest, x *forestallpb.Resource) bool {
+// keepsRunning reports whether x runs on when its group ends as r says.
+func keepsRunning(r *forestallpb.DeleteGroupRequest, x *forestallpb.Resource) bool {
 	switch r.GetDisposition() {
 	case forestallpb.Disposition_DISPOSITION_HAND_BACK, forestallpb.Disposition_DISPOSITION_RELEASE:
 		return true
@@ -168,7 +168,7 @@ func drawDeleted(w io.Writer, r *forestallpb.DeleteGroupRequest, d *forestallpb.
 	dry := r.GetValidateOnly()
 	var on, off []*forestallpb.Resource
 	for _, x := range d.GetResources() {
-		if runsOn(r, x) {
+		if keepsRunning(r, x) {
 			on = append(on, x)
 		} else {
 			off = append(off, x)
@@ -193,7 +193,7 @@ func drawDeleted(w io.Writer, r *forestallpb.DeleteGroupRequest, d *forestallpb.
 	}
 }
 
-func deleted(r *forestallpb.DeleteGroupRequest, ending bool) string {
+func deletionStatus(r *forestallpb.DeleteGroupRequest, ending bool) string {
 	word := "released"
 	switch r.GetDisposition() {
 	case forestallpb.Disposition_DISPOSITION_UNSPECIFIED, forestallpb.Disposition_DISPOSITION_STOP:
@@ -209,8 +209,8 @@ func deleted(r *forestallpb.DeleteGroupRequest, ending bool) string {
 	}
 }
 
-// remaining is what a group that is being deleted still has.
-func remaining(r *forestallpb.GetGroupResponse) string {
+// remainingResources is what a group that is being deleted still has.
+func remainingResources(r *forestallpb.GetGroupResponse) string {
 	var left []string
 	for _, x := range r.GetGroup().GetResources() {
 		left = append(left, x.GetId()+" is "+x.GetState())

@@ -1,0 +1,140 @@
+package group
+
+import (
+	"cmp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/cmd/forestall/internal/cli"
+	"github.com/forestall/forestall/cmd/forestall/internal/operation"
+	"github.com/forestall/forestall/cmd/forestall/internal/render"
+)
+
+func startCommand(env *cli.Env, verb, short, example string, disturbs bool) *cobra.Command {
+	var o operation.Options
+	c := &cobra.Command{Use: verb + " GROUP", Short: short, Args: cobra.ExactArgs(1)}
+	noun := "group "
+	if _, standby := render.StandbyKinds[verb]; standby {
+		noun = "group standby "
+	}
+	c.Example = strings.TrimRight("  forestall "+noun+verb+" shop "+example, " ")
+	o.AddFlags(c)
+	if verb == "failover" {
+		c.Flags().BoolVar(&o.AcceptDataLoss, "accept-data-loss", false, "promote a standby even if it may lack acknowledged writes")
+		c.Flags().StringVar(&o.PoweredOff, "powered-off", "", "confirm that the unreachable `NODE` is powered off, if its primary cannot be fenced otherwise; datacenter:NAME confirms it for all servers and nodes of a datacenter")
+	}
+	if slices.Contains([]string{"switchover", "failover", "failback"}, verb) {
+		c.Flags().BoolVar(&o.Alone, "alone", false, "do not move the groups that are linked to this one by depends_on")
+	}
+	c.RunE = func(cmd *cobra.Command, args []string) error {
+		return operation.Start(cmd.Context(), env, o, disturbs, &forestallpb.StartOperationRequest{Group: args[0], Kind: cmp.Or(render.StandbyKinds[verb], verb), Alone: o.Alone})
+	}
+	return c
+}
+
+// standbyRemoveCommand takes the standby as an argument too: it is what is removed.
+func standbyRemoveCommand(env *cli.Env) *cobra.Command {
+	c := startCommand(env, "remove", "Stop a standby and remove it", "shop-west-1", true)
+	c.Use, c.Args = "remove GROUP [RESOURCE]", cobra.RangeArgs(1, 2)
+	start := c.RunE
+	c.RunE = func(cmd *cobra.Command, args []string) error {
+		if len(args) == 2 {
+			if cmd.Flag("from").Changed || cmd.Flag("to").Changed {
+				return cli.Usagef("name the standby once: as an argument or with --from")
+			}
+			if err := cmd.Flags().Set("from", args[1]); err != nil {
+				return cli.Usage(err)
+			}
+		}
+		return start(cmd, args)
+	}
+	return c
+}
+
+func redirectCommand(env *cli.Env) *cobra.Command {
+	var o operation.Options
+	c := &cobra.Command{
+		Use: "redirect GROUP RESOURCE=PERCENT...", Short: "Set a route's traffic weights manually", Example: "  forestall group redirect shop shop-east-1=75 shop-west-1=25",
+		Args: cobra.MinimumNArgs(2),
+	}
+	o.AddFlags(c)
+	c.RunE = func(cmd *cobra.Command, args []string) error {
+		weights := map[string]int32{}
+		for _, arg := range args[1:] {
+			id, value, _ := strings.Cut(arg, "=")
+			n, err := strconv.ParseInt(strings.TrimSuffix(value, "%"), 10, 32)
+			if err != nil || id == "" {
+				return cli.Usagef("%q: use RESOURCE=PERCENT, such as shop-east-1=75", arg)
+			}
+			weights[id] = int32(n)
+		}
+		return operation.Start(cmd.Context(), env, o, true, &forestallpb.StartOperationRequest{Group: args[0], Kind: "redirect", Weights: weights})
+	}
+	return c
+}
+
+func restartCommand(env *cli.Env) *cobra.Command {
+	var o operation.Options
+	c := &cobra.Command{
+		Use: "restart GROUP", Short: "Restart a group's resources one at a time, to apply pending changes", Args: cobra.ExactArgs(1),
+		Long: `Restarts each resource in place: first the standbys, then the active instances. The primary restarts first if the
+database requires it, as when PostgreSQL's max_connections is lowered. No role changes.
+Restarting a PostgreSQL primary empties its unlogged tables.
+
+Routers queue clients while a single writer restarts. With writer_policy multi, the other instances or a hot
+standby serve meanwhile. If a resource does not start, it returns to its previous spec and the restart stops.
+
+If an active instance has failed, only that instance is restarted.`,
+		Example: "  forestall group restart shop\n  forestall group restart shop --from shop-2",
+	}
+	o.AddFlags(c)
+	c.Flag("from").Usage = "restart only this `RESOURCE`"
+	c.Flag("to").Hidden, c.Flag("environment").Hidden = true, true
+	c.RunE = func(cmd *cobra.Command, args []string) error {
+		o.Question = "restart " + cmp.Or(o.From, "the resources") + " of group " + args[0]
+		return operation.Start(cmd.Context(), env, o, true, &forestallpb.StartOperationRequest{Group: args[0], Kind: string(forestall.Restart)})
+	}
+	return c
+}
+
+func migrateCommand(env *cli.Env) *cobra.Command {
+	var o operation.Options
+	c := &cobra.Command{
+		Use: "migrate GROUP", Short: "Live-migrate a virtual machine to another hypervisor", Args: cobra.ExactArgs(1),
+		Long: `Moves a running VM without a reboot and shows the progress. If the migration fails, does not converge or is
+cancelled with forestall operation cancel, the VM keeps running where it was.`,
+		Example: "  forestall group migrate wiki\n  forestall group migrate wiki --to hv2",
+	}
+	o.AddFlags(c)
+	c.Flag("to").Usage = "`NODE` to move to; default: the best hypervisor"
+	c.Flag("environment").Usage = "`ENVIRONMENT` to move to"
+	c.RunE = func(cmd *cobra.Command, args []string) error {
+		o.Question = "live-migrate the VM of group " + args[0]
+		return operation.Start(cmd.Context(), env, o, true, &forestallpb.StartOperationRequest{Group: args[0], Kind: string(forestall.Migrate)})
+	}
+	return c
+}
+
+func remedyCommand(env *cli.Env) *cobra.Command {
+	var o operation.Options
+	var signal string
+	c := &cobra.Command{
+		Use: "remedy GROUP", Short: "Run one of a group's remedy commands", Args: cobra.ExactArgs(1),
+		Long:    "Runs a command from the remedies of the group spec on the resource's node, and shows its output.",
+		Example: "  forestall group remedy shop\n  forestall group remedy db --signal disk.used --from db-2",
+	}
+	f := c.Flags()
+	f.StringVar(&signal, "signal", "", "`SIGNAL` of the command; default: the only command, or the one for the current risk")
+	f.StringVar(&o.From, "from", "", "`RESOURCE` to run it for; default: the active instance")
+	o.AddCommonFlags(c)
+	c.RunE = func(cmd *cobra.Command, args []string) error {
+		o.Question = "run a remedy command of group " + args[0]
+		return operation.Start(cmd.Context(), env, o, true, &forestallpb.StartOperationRequest{Group: args[0], Kind: string(forestall.Remedy), Signal: signal})
+	}
+	return c
+}
