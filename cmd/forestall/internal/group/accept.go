@@ -13,7 +13,8 @@ import (
 	"github.com/forestall/forestall/cmd/forestall/internal/format"
 )
 
-// acceptCommand shows what nodes have of a group, and has that be what it is.
+// acceptCommand returns the "group accept" command, which compares a restored group with the nodes'
+// reports and accepts the reported state.
 func acceptCommand(env *cli.Env) *cobra.Command {
 	var reason string
 	var dry bool
@@ -29,25 +30,25 @@ func acceptCommand(env *cli.Env) *cobra.Command {
 		}
 		defer c.Close()
 		r := &forestallpb.AcceptGroupRequest{Id: args[0], Reason: reason, ValidateOnly: true, RequestId: rand.Text()}
-		var answer *forestallpb.AcceptGroupResponse
-		ask := func() error {
+		var response *forestallpb.AcceptGroupResponse
+		send := func() error {
 			return env.WithTimeout(cmd.Context(), func(ctx context.Context) (err error) {
-				answer, err = c.AcceptGroup(ctx, r)
+				response, err = c.AcceptGroup(ctx, r)
 				return err
 			})
 		}
-		if err := ask(); err != nil {
+		if err := send(); err != nil {
 			return err
 		}
-		draw := func(w io.Writer) { drawFindings(w, args[0], answer) }
+		draw := func(w io.Writer) { drawFindings(w, args[0], response) }
 		switch {
-		case answer.GetCause() == "" && answer.GetRefusal() == "":
-			return env.Show(answer, draw)
-		case dry || answer.GetRefusal() != "":
-			if err := env.Show(answer, draw); err != nil || answer.GetRefusal() == "" {
+		case response.GetCause() == "" && response.GetRefusal() == "":
+			return env.Show(response, draw)
+		case dry || response.GetRefusal() != "":
+			if err := env.Show(response, draw); err != nil || response.GetRefusal() == "" {
 				return err
 			}
-			return cli.WouldBeRefused(answer.GetRefusal())
+			return cli.WouldBeRefused(response.GetRefusal())
 		}
 		if env.Interactive && !env.Yes {
 			draw(env.Err)
@@ -56,10 +57,10 @@ func acceptCommand(env *cli.Env) *cobra.Command {
 			return err
 		}
 		r.ValidateOnly = false
-		if err := ask(); err != nil {
+		if err := send(); err != nil {
 			return err
 		}
-		return env.Show(answer, draw)
+		return env.Show(response, draw)
 	}
 	return c
 }

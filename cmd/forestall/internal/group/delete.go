@@ -43,7 +43,7 @@ func deleteCommand(env *cli.Env) *cobra.Command {
 }
 
 func releaseCommand(env *cli.Env) *cobra.Command {
-	var dry, alone, asIs, detach bool
+	var dry, stopStandbys, asIs, detach bool
 	c := &cobra.Command{
 		Use: "release GROUP", Short: "Stop managing a group and leave its resources running",
 		Long: "Nothing is restarted. The routers stop listening on the group's address, which ends the sessions that use it; other\nsessions continue. A PostgreSQL primary no longer waits for standbys, and your own tools can start it as a primary again.\n\n" +
@@ -51,7 +51,7 @@ func releaseCommand(env *cli.Env) *cobra.Command {
 		Example: "  forestall group release orders --dry-run\n  forestall group release orders --stop-standbys", Args: cobra.ExactArgs(1),
 	}
 	f := c.Flags()
-	f.BoolVar(&alone, "stop-standbys", false, "first stop and remove every resource that is not active")
+	f.BoolVar(&stopStandbys, "stop-standbys", false, "first stop and remove every resource that is not active")
 	f.BoolVar(&asIs, "as-is", false, "delete the group without contacting its agents or reverting any change")
 	f.BoolVar(&detach, "detach", false, "return without waiting for completion")
 	f.BoolVar(&dry, "dry-run", false, "validate the request without changing anything")
@@ -59,9 +59,9 @@ func releaseCommand(env *cli.Env) *cobra.Command {
 		r := &forestallpb.DeleteGroupRequest{Id: args[0], ValidateOnly: dry, RequestId: rand.Text(), Disposition: forestallpb.Disposition_DISPOSITION_HAND_BACK}
 		what := ": its route is removed and its resources keep running unmanaged"
 		switch {
-		case alone && asIs:
+		case stopStandbys && asIs:
 			return cli.Usagef("use either --stop-standbys or --as-is")
-		case alone:
+		case stopStandbys:
 			r.Disposition = forestallpb.Disposition_DISPOSITION_HAND_BACK_ALONE
 			what += "; its standbys are stopped and removed"
 		case asIs:
@@ -73,11 +73,12 @@ func releaseCommand(env *cli.Env) *cobra.Command {
 	return c
 }
 
-// deleteGroup asks, has a group end as r says, and stays until it is gone.
-func deleteGroup(ctx context.Context, env *cli.Env, r *forestallpb.DeleteGroupRequest, what string, detach bool) error {
+// deleteGroup asks for confirmation, deletes or releases a group as r specifies and, unless detach
+// is set, waits until it is gone.
+func deleteGroup(ctx context.Context, env *cli.Env, r *forestallpb.DeleteGroupRequest, question string, detach bool) error {
 	dry := r.GetValidateOnly()
 	if !dry {
-		if err := env.Confirm(what); err != nil {
+		if err := env.Confirm(question); err != nil {
 			return err
 		}
 	}
@@ -86,7 +87,7 @@ func deleteGroup(ctx context.Context, env *cli.Env, r *forestallpb.DeleteGroupRe
 		return err
 	}
 	defer c.Close()
-	address := "" // of its route, which nobody can ask for afterwards
+	address := "" // of the route, which cannot be read after the deletion
 	if err := env.WithTimeout(ctx, func(ctx context.Context) error {
 		g, err := c.GetGroup(ctx, &forestallpb.GetGroupRequest{Id: r.GetId()})
 		address = g.GetGroup().GetRoute().GetListen().GetAddress()
@@ -103,13 +104,13 @@ func deleteGroup(ctx context.Context, env *cli.Env, r *forestallpb.DeleteGroupRe
 	} else if err != nil {
 		return err
 	}
-	ending := r.GetDisposition() != forestallpb.Disposition_DISPOSITION_RELEASE && len(d.GetResources()) > 0
-	var said []string
-	if ending && !detach && !dry {
+	inProgress := r.GetDisposition() != forestallpb.Disposition_DISPOSITION_RELEASE && len(d.GetResources()) > 0
+	var messages []string
+	if inProgress && !detach && !dry {
 		if err := operation.AwaitGroups(ctx, env, []string{r.GetId()}, env.WaitLimit, "not deleted", func(ctx context.Context, id string) (string, error) {
 			g, err := c.GetGroup(ctx, &forestallpb.GetGroupRequest{Id: id})
 			if errors.Is(err, forestall.ErrUnknown) {
-				said, err = releaseMessages(ctx, c, id, d.GetOperation().GetId())
+				messages, err = releaseMessages(ctx, c, id, d.GetOperation().GetId())
 				return "", err
 			}
 			if err != nil {
@@ -119,40 +120,40 @@ func deleteGroup(ctx context.Context, env *cli.Env, r *forestallpb.DeleteGroupRe
 		}); err != nil {
 			return err
 		}
-		ending = false
+		inProgress = false
 	}
 	return env.Show(d, func(w io.Writer) {
-		fmt.Fprintf(w, "group %s %s\n", r.GetId(), deletionStatus(r, ending))
-		drawDeleted(w, r, d, address, ending)
-		for _, s := range said {
+		fmt.Fprintf(w, "group %s %s\n", r.GetId(), deletionStatus(r, inProgress))
+		drawDeleted(w, r, d, address, inProgress)
+		for _, s := range messages {
 			fmt.Fprintln(w, s)
 		}
 	})
 }
 
-// releaseMessages is what the agents said when they handed back what a group had that
-// is gone by now: its operation is told by its last event.
-func releaseMessages(ctx context.Context, c *client.Client, group, operation string) (said []string, err error) {
+// releaseMessages returns the agents' messages about the resources that they released. The group no
+// longer exists, so they are read from the last event of its operation.
+func releaseMessages(ctx context.Context, c *client.Client, group, operationID string) (messages []string, err error) {
 	r, err := c.ListEvents(ctx, &forestallpb.ListEventsRequest{Group: group, PageSize: 100})
 	if err != nil {
 		return nil, err
 	}
 	for _, e := range r.GetEvents() {
 		steps := e.GetObject().GetFields()["steps"].GetListValue().GetValues()
-		if e.GetOperation() != operation || len(steps) == 0 {
+		if e.GetOperation() != operationID || len(steps) == 0 {
 			continue
 		}
-		said = nil
+		messages = nil
 		for _, s := range steps {
 			if f := s.GetStructValue().GetFields(); strings.HasPrefix(f["name"].GetStringValue(), string(forestall.VerbRelease)) && f["message"].GetStringValue() != "" {
-				said = append(said, f["message"].GetStringValue())
+				messages = append(messages, f["message"].GetStringValue())
 			}
 		}
 	}
-	return said, nil
+	return messages, nil
 }
 
-// keepsRunning reports whether x runs on when its group ends as r says.
+// keepsRunning reports whether x keeps running after the deletion r.
 func keepsRunning(r *forestallpb.DeleteGroupRequest, x *forestallpb.Resource) bool {
 	switch r.GetDisposition() {
 	case forestallpb.Disposition_DISPOSITION_HAND_BACK, forestallpb.Disposition_DISPOSITION_RELEASE:
@@ -163,37 +164,37 @@ func keepsRunning(r *forestallpb.DeleteGroupRequest, x *forestallpb.Resource) bo
 	return false
 }
 
-// drawDeleted shows what becomes of what the group had, and of its address.
-func drawDeleted(w io.Writer, r *forestallpb.DeleteGroupRequest, d *forestallpb.DeleteGroupResponse, address string, ending bool) {
+// drawDeleted draws what a deletion does to the group's resources and its address.
+func drawDeleted(w io.Writer, r *forestallpb.DeleteGroupRequest, d *forestallpb.DeleteGroupResponse, address string, inProgress bool) {
 	dry := r.GetValidateOnly()
-	var on, off []*forestallpb.Resource
+	var kept, stopped []*forestallpb.Resource
 	for _, x := range d.GetResources() {
 		if keepsRunning(r, x) {
-			on = append(on, x)
+			kept = append(kept, x)
 		} else {
-			off = append(off, x)
+			stopped = append(stopped, x)
 		}
 	}
-	if len(off) > 0 && dry { // what has been stopped is no more
+	if len(stopped) > 0 && dry { // after a real deletion, these resources no longer exist
 		fmt.Fprintln(w, "would be stopped:")
-		render.Resources(w, off)
+		render.Resources(w, stopped)
 	}
-	if len(on) > 0 && (dry || !ending) {
+	if len(kept) > 0 && (dry || !inProgress) {
 		fmt.Fprintln(w, format.If(dry, "would be ")+"left running, unmanaged:")
-		render.Resources(w, on)
+		render.Resources(w, kept)
 	}
 	switch {
 	case address == "":
 	case dry:
 		fmt.Fprintln(w, address+" would no longer be served")
-	case ending:
+	case inProgress:
 		fmt.Fprintln(w, address+" stops being served when the group is gone")
 	default:
 		fmt.Fprintln(w, address+" is no longer served")
 	}
 }
 
-func deletionStatus(r *forestallpb.DeleteGroupRequest, ending bool) string {
+func deletionStatus(r *forestallpb.DeleteGroupRequest, inProgress bool) string {
 	word := "released"
 	switch r.GetDisposition() {
 	case forestallpb.Disposition_DISPOSITION_UNSPECIFIED, forestallpb.Disposition_DISPOSITION_STOP:
@@ -202,14 +203,14 @@ func deletionStatus(r *forestallpb.DeleteGroupRequest, ending bool) string {
 	switch {
 	case r.GetValidateOnly():
 		return "would be " + word + " (dry run)"
-	case ending:
+	case inProgress:
 		return "is being " + word + " in the background"
 	default:
 		return word
 	}
 }
 
-// remainingResources is what a group that is being deleted still has.
+// remainingResources describes the resources that a group still has during its deletion.
 func remainingResources(r *forestallpb.GetGroupResponse) string {
 	var left []string
 	for _, x := range r.GetGroup().GetResources() {

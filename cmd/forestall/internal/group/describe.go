@@ -71,11 +71,11 @@ func drawGroup(w io.Writer, style format.Style, r *forestallpb.GetGroupResponse,
 	render.FalsePositives(w, r.GetNeedless())
 	render.Remedies(w, g)
 	if route := g.GetRoute(); route != nil {
-		offered := "no listen address"
+		served := "no listen address"
 		if at := route.GetListen().GetAddress(); at != "" {
-			offered = "served at " + at + " by " + cmp.Or(strings.Join(g.GetOfferedBy(), ", "), "no node")
+			served = "served at " + at + " by " + cmp.Or(strings.Join(g.GetOfferedBy(), ", "), "no node")
 		}
-		fmt.Fprintf(w, "\nroute version %d, %s\n", route.GetVersion(), offered)
+		fmt.Fprintf(w, "\nroute version %d, %s\n", route.GetVersion(), served)
 		var rows [][]string
 		for _, e := range route.GetEndpoints() {
 			rows = append(rows, []string{"  " + e.GetResource(), e.GetAddress(), format.Bar(float64(e.GetWeight())), format.Number(e.GetWeight()) + " %", format.If(e.GetDraining(), "draining")})
@@ -83,8 +83,8 @@ func drawGroup(w io.Writer, style format.Style, r *forestallpb.GetGroupResponse,
 		format.Table(w, "", rows)
 		render.LostWeights(w, g.GetLostWeights())
 		render.LocalTraffic(w, g.GetNear())
-		for _, place := range g.GetUnchecked() {
-			fmt.Fprintf(w, "  also applied to %s, which does not check epochs and provides no fencing\n", place)
+		for _, integration := range g.GetUnchecked() {
+			fmt.Fprintf(w, "  also applied to %s, which does not check epochs and provides no fencing\n", integration)
 		}
 		for _, f := range g.GetRouteFaults() {
 			fmt.Fprintf(w, "  %s node %s cannot serve the route: %s\n", style.Mark(false), f.GetNode(), f.GetError())
@@ -92,7 +92,7 @@ func drawGroup(w io.Writer, style format.Style, r *forestallpb.GetGroupResponse,
 	}
 	if d := r.GetDecision(); d != nil {
 		fmt.Fprintln(w, "\nlast decision")
-		if query.IsRoutine(d) { // explain shows its guards
+		if query.IsRoutine(d) { // omit the hypothetical guards; explain --verbose shows them
 			d = proto.CloneOf(d)
 			d.Guards = nil
 		}
@@ -110,8 +110,8 @@ func drawGroup(w io.Writer, style format.Style, r *forestallpb.GetGroupResponse,
 				fmt.Fprintf(w, "to cancel %s: %s\n", o.GetId(), stop)
 			}
 		}
-		if back := render.RevertHint(r); back != "" {
-			fmt.Fprintln(w, back)
+		if hint := render.RevertHint(r); hint != "" {
+			fmt.Fprintln(w, hint)
 		}
 		if failed := render.LastError(r.GetOperations()); failed != "" {
 			fmt.Fprintln(w, "last "+failed)
@@ -119,27 +119,28 @@ func drawGroup(w io.Writer, style format.Style, r *forestallpb.GetGroupResponse,
 	}
 }
 
-// syncStatus says who has each acknowledged commit of a group that waits for standbys.
+// syncStatus describes which standbys have every acknowledged commit. It returns "" unless the
+// group replicates synchronously.
 func syncStatus(g *forestallpb.Group) string {
 	s := g.GetSync()
 	if g.GetSpec().GetPostgres().GetSync() == 0 {
 		return ""
 	}
-	words := func(l *forestallpb.Synchrony) string {
-		said := forestall.SyncSet{K: int(l.GetK())}
+	describe := func(l *forestallpb.Synchrony) string {
+		status := forestall.SyncSet{K: int(l.GetK())}
 		for _, m := range l.GetMembers() {
-			said.Members = append(said.Members, forestall.ResourceID(m))
+			status.Members = append(status.Members, forestall.ResourceID(m))
 		}
-		return said.String()
+		return status.String()
 	}
-	said := "no standby is confirmed to have all commits; automatic failover is blocked"
+	status := "no standby is confirmed to have all commits; automatic failover is blocked"
 	if s.GetHeld().GetK() > 0 {
-		said = "replicated synchronously to " + words(s.GetHeld())
+		status = "replicated synchronously to " + describe(s.GetHeld())
 	}
 	if s.GetIndex() > 0 && !s.GetSettled() {
-		said += "; " + s.GetWriter() + " is changing its synchronous standbys to " + words(s.GetOrdered())
+		status += "; " + s.GetWriter() + " is changing its synchronous standbys to " + describe(s.GetOrdered())
 	}
-	return said
+	return status
 }
 
 // watchedSeries returns the watched series of the group's first active resource.

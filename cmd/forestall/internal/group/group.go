@@ -9,6 +9,7 @@ import (
 	"github.com/forestall/forestall/cmd/forestall/internal/explain"
 )
 
+// Command returns the "forestall group" command.
 func Command(env *cli.Env) *cobra.Command {
 	return cli.Parent("group", "Configure, inspect and move availability groups", "  forestall group list",
 		listCommand(env), describeCommand(env), historyCommand(env), apply.GroupCommand(env), deleteCommand(env), releaseCommand(env), acceptCommand(env), cli.OlderForm(explain.Command(env), "explain"),

@@ -51,7 +51,7 @@ func listCommand(env *cli.Env) *cobra.Command {
 	return c
 }
 
-// groupRow is one line about g: where the work is, and the worst of what carries it.
+// groupRow returns the cells of g in the list, with its active instances and their highest score.
 func groupRow(g *forestallpb.Group) []string {
 	var active []string
 	standbys := 0
@@ -82,7 +82,7 @@ func groupRow(g *forestallpb.Group) []string {
 	}
 }
 
-// groupNotes is what else there is to know about g at a glance.
+// groupNotes returns the NOTES cell of g.
 func groupNotes(g *forestallpb.Group, holds []*forestallpb.Hold) string {
 	var notes []string
 	if s := g.GetConfigStatus(); s != "" && s != string(specdiff.Applied) {
@@ -109,7 +109,8 @@ func groupNotes(g *forestallpb.Group, holds []*forestallpb.Hold) string {
 	return strings.Join(notes, "; ")
 }
 
-// groupHolds are the holds on g and on what it has.
+// groupHolds returns the holds on the fleet, on g, and on its resources and their nodes and
+// environments.
 func groupHolds(g *forestallpb.Group, holds []*forestallpb.Hold) []*forestallpb.Hold {
 	return query.FilterHolds(holds, func(scope, name string) bool {
 		return scope == string(forestall.ScopeGroup) && name == g.GetSpec().GetId() ||

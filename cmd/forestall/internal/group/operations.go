@@ -15,14 +15,15 @@ import (
 	"github.com/forestall/forestall/cmd/forestall/internal/render"
 )
 
-func startCommand(env *cli.Env, verb, short, example string, disturbs bool) *cobra.Command {
+// startCommand returns a command that starts the operation named by verb.
+func startCommand(env *cli.Env, verb, short, example string, disruptive bool) *cobra.Command {
 	var o operation.Options
 	c := &cobra.Command{Use: verb + " GROUP", Short: short, Args: cobra.ExactArgs(1)}
-	noun := "group "
+	parent := "group "
 	if _, standby := render.StandbyKinds[verb]; standby {
-		noun = "group standby "
+		parent = "group standby "
 	}
-	c.Example = strings.TrimRight("  forestall "+noun+verb+" shop "+example, " ")
+	c.Example = strings.TrimRight("  forestall "+parent+verb+" shop "+example, " ")
 	o.AddFlags(c)
 	if verb == "failover" {
 		c.Flags().BoolVar(&o.AcceptDataLoss, "accept-data-loss", false, "promote a standby even if it may lack acknowledged writes")
@@ -32,12 +33,13 @@ func startCommand(env *cli.Env, verb, short, example string, disturbs bool) *cob
 		c.Flags().BoolVar(&o.Alone, "alone", false, "do not move the groups that are linked to this one by depends_on")
 	}
 	c.RunE = func(cmd *cobra.Command, args []string) error {
-		return operation.Start(cmd.Context(), env, o, disturbs, &forestallpb.StartOperationRequest{Group: args[0], Kind: cmp.Or(render.StandbyKinds[verb], verb), Alone: o.Alone})
+		return operation.Start(cmd.Context(), env, o, disruptive, &forestallpb.StartOperationRequest{Group: args[0], Kind: cmp.Or(render.StandbyKinds[verb], verb), Alone: o.Alone})
 	}
 	return c
 }
 
-// standbyRemoveCommand takes the standby as an argument too: it is what is removed.
+// standbyRemoveCommand returns the "group standby remove" command, which accepts the standby as an
+// argument or as --from.
 func standbyRemoveCommand(env *cli.Env) *cobra.Command {
 	c := startCommand(env, "remove", "Stop a standby and remove it", "shop-west-1", true)
 	c.Use, c.Args = "remove GROUP [RESOURCE]", cobra.RangeArgs(1, 2)

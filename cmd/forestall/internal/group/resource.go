@@ -17,6 +17,7 @@ import (
 	"github.com/forestall/forestall/cmd/forestall/internal/render"
 )
 
+// ResourceCommand returns the "forestall resource" command.
 func ResourceCommand(env *cli.Env) *cobra.Command {
 	var watch bool
 	var group, node string
