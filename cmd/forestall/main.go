@@ -18,6 +18,7 @@ import (
 	"github.com/forestall/forestall/cmd/forestall/internal/explain"
 	"github.com/forestall/forestall/cmd/forestall/internal/group"
 	"github.com/forestall/forestall/cmd/forestall/internal/operation"
+	"github.com/forestall/forestall/cmd/forestall/internal/rollout"
 	"github.com/forestall/forestall/cmd/forestall/internal/specfile"
 	"github.com/forestall/forestall/internal/version"
 )
@@ -53,7 +54,7 @@ func rootCommand(env *cli.Env) *cobra.Command {
 	cmd.SetVersionTemplate("{{.Version}}\n")
 	env.AddGlobalFlags(cmd)
 	cli.AddSection(cmd, "Status", statusCommand(env), explain.Command(env), eventsCommand(env), forecastCommand(env), doctorCommand(env), uiCommand(env))
-	cli.AddSection(cmd, "Workload", group.Command(env), group.ResourceCommand(env), operation.Command(env), rolloutCommand(env), approvalCommand(env))
+	cli.AddSection(cmd, "Workload", group.Command(env), group.ResourceCommand(env), operation.Command(env), rollout.Command(env), approvalCommand(env))
 	cli.AddSection(cmd, "Automation", automation.Command(env), automation.PauseCommand(env), automation.MaintenanceCommand(env), automation.KillSwitchCommand(env), automation.StormCommand(env))
 	cli.AddSection(cmd, "Infrastructure", environmentCommand(env), nodeCommand(env), hostCommand(env), serverCommand(env), snapshotCommand(env), federationCommand(env), datacentersCommand(env))
 	cli.AddSection(cmd, "Access", loginCommand(env), tokenCommand(env), securityCommand(env), auditCommand(env))

@@ -1,4 +1,5 @@
-package main
+// Package rollout implements forestall rollout, for canary releases.
+package rollout
 
 import (
 	"context"
@@ -21,26 +22,26 @@ import (
 	"github.com/forestall/forestall/cmd/forestall/internal/render"
 )
 
-func rolloutCommand(env *cli.Env) *cobra.Command {
+func Command(env *cli.Env) *cobra.Command {
 	return cli.Parent("rollout", "Deploy a new release gradually, with canary analysis", "  forestall rollout start shop --artifact /opt/shop/1.4 --steps 1,5,25,50,100",
-		rolloutStartCommand(env), rolloutStatusCommand(env),
-		rolloutDoCommand(env, "pause", "Pause a rollout at its current step", func(ctx context.Context, c *client.Client, id, reason string) error {
+		startCommand(env), statusCommand(env),
+		changeCommand(env, "pause", "Pause a rollout at its current step", func(ctx context.Context, c *client.Client, id, reason string) error {
 			_, err := c.PauseOperation(ctx, &forestallpb.PauseOperationRequest{Id: id, Reason: reason})
 			return err
 		}),
-		rolloutDoCommand(env, "promote", "Resume a rollout that is paused, or waiting for approval or a time window", func(ctx context.Context, c *client.Client, id, reason string) error {
+		changeCommand(env, "promote", "Resume a rollout that is paused, or waiting for approval or a time window", func(ctx context.Context, c *client.Client, id, reason string) error {
 			_, err := c.ApproveOperation(ctx, &forestallpb.ApproveOperationRequest{Id: id, Reason: reason})
 			return err
 		}),
-		rolloutDoCommand(env, "abort", "Return all traffic to the old release and stop the new one", func(ctx context.Context, c *client.Client, id, reason string) error {
+		changeCommand(env, "abort", "Return all traffic to the old release and stop the new one", func(ctx context.Context, c *client.Client, id, reason string) error {
 			_, err := c.CancelOperation(ctx, &forestallpb.CancelOperationRequest{Id: id, Reason: reason})
 			return err
 		}),
-		rolloutUndoCommand(env),
+		undoCommand(env),
 	)
 }
 
-func rolloutStartCommand(env *cli.Env) *cobra.Command {
+func startCommand(env *cli.Env) *cobra.Command {
 	var o operation.Options
 	var soak, mirror time.Duration
 	var steps, approve []int32
@@ -68,7 +69,7 @@ func rolloutStartCommand(env *cli.Env) *cobra.Command {
 			spec.Mirror = durationpb.New(mirror)
 		}
 		for _, w := range windows {
-			spec.Windows = append(spec.Windows, window(w))
+			spec.Windows = append(spec.Windows, parseWindow(w))
 		}
 		o.Question = fmt.Sprintf("deploy release %s to group %s", spec.GetArtifact(), args[0])
 		return operation.Start(cmd.Context(), env, o, true, &forestallpb.StartOperationRequest{Group: args[0], Kind: string(forestall.Rollout), Rollout: spec})
@@ -76,8 +77,8 @@ func rolloutStartCommand(env *cli.Env) *cobra.Command {
 	return c
 }
 
-// window reads what forestall.Window's String writes; the server says what is wrong.
-func window(s string) *forestallpb.Window {
+// parseWindow reads what forestall.Window's String writes; the server says what is wrong.
+func parseWindow(s string) *forestallpb.Window {
 	days, times, found := strings.Cut(strings.TrimSpace(s), " ")
 	if !found {
 		days, times = "", days
@@ -90,7 +91,7 @@ func window(s string) *forestallpb.Window {
 	return w
 }
 
-func rolloutUndoCommand(env *cli.Env) *cobra.Command {
+func undoCommand(env *cli.Env) *cobra.Command {
 	var o operation.Options
 	c := &cobra.Command{Use: "undo GROUP", Short: "Roll back to the previous release, if its instance is still in quarantine", Example: "  forestall rollout undo shop --reason 'orders are missing'", Args: cobra.ExactArgs(1)}
 	f := c.Flags()
@@ -105,7 +106,7 @@ func rolloutUndoCommand(env *cli.Env) *cobra.Command {
 	return c
 }
 
-func rolloutStatusCommand(env *cli.Env) *cobra.Command {
+func statusCommand(env *cli.Env) *cobra.Command {
 	var watch bool
 	c := &cobra.Command{Use: "status GROUP", Short: "Show a group's latest rollout with its steps and verdicts", Example: "  forestall rollout status shop --watch", Args: cobra.ExactArgs(1)}
 	c.Flags().BoolVarP(&watch, "watch", "w", false, "keep running and refresh on every change")
@@ -132,7 +133,7 @@ func rolloutStatusCommand(env *cli.Env) *cobra.Command {
 
 func drawRollout(w io.Writer, r *forestallpb.GetOperationResponse, g *forestallpb.Group) {
 	o := r.GetOperation()
-	format.Facts(w, "release", o.GetRollout().GetArtifact(), "steps", strings.Trim(fmt.Sprint(o.GetRollout().GetSteps()), "[]")+" %", "baseline", baseline(o, g))
+	format.Facts(w, "release", o.GetRollout().GetArtifact(), "steps", strings.Trim(fmt.Sprint(o.GetRollout().GetSteps()), "[]")+" %", "baseline", baselineStatus(o, g))
 	shown := proto.CloneOf(o)
 	for _, s := range shown.GetSteps() {
 		if strings.HasPrefix(s.GetMessage(), "pass: ") { // the first of its reasons will do
@@ -158,9 +159,9 @@ func drawRollout(w io.Writer, r *forestallpb.GetOperationResponse, g *forestallp
 	}
 }
 
-// baseline says how the copy of the old release is with which o's is compared; nothing
+// baselineStatus says how the copy of the old release is with which o's is compared; nothing
 // where there is none.
-func baseline(o *forestallpb.Operation, g *forestallpb.Group) string {
+func baselineStatus(o *forestallpb.Operation, g *forestallpb.Group) string {
 	for _, m := range g.GetResources() {
 		if m.GetId() != o.GetBaseline() {
 			continue
@@ -206,8 +207,8 @@ func newestRollout(ctx context.Context, env *cli.Env, c *client.Client, group st
 	return all[0].GetId(), nil
 }
 
-// rolloutDoCommand is a verb about the newest rollout of a group.
-func rolloutDoCommand(env *cli.Env, verb, short string, do func(ctx context.Context, c *client.Client, id, reason string) error) *cobra.Command {
+// changeCommand is a verb about the newest rollout of a group.
+func changeCommand(env *cli.Env, verb, short string, do func(ctx context.Context, c *client.Client, id, reason string) error) *cobra.Command {
 	var reason string
 	c := &cobra.Command{Use: verb + " GROUP", Short: short, Example: "  forestall rollout " + verb + " shop --reason 'agreed with the on-call'", Args: cobra.ExactArgs(1)}
 	c.Flags().StringVar(&reason, "reason", "manual request", "reason to record in the audit log")
