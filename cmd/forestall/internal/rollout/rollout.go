@@ -22,6 +22,7 @@ import (
 	"github.com/forestall/forestall/cmd/forestall/internal/render"
 )
 
+// Command returns the "forestall rollout" command.
 func Command(env *cli.Env) *cobra.Command {
 	return cli.Parent("rollout", "Deploy a new release gradually, with canary analysis", "  forestall rollout start shop --artifact /opt/shop/1.4 --steps 1,5,25,50,100",
 		startCommand(env), statusCommand(env),
@@ -77,7 +78,7 @@ func startCommand(env *cli.Env) *cobra.Command {
 	return c
 }
 
-// parseWindow reads what forestall.Window's String writes; the server says what is wrong.
+// parseWindow parses the format of forestall.Window.String. It does not validate; the server does.
 func parseWindow(s string) *forestallpb.Window {
 	days, times, found := strings.Cut(strings.TrimSpace(s), " ")
 	if !found {
@@ -136,7 +137,7 @@ func drawRollout(w io.Writer, r *forestallpb.GetOperationResponse, g *forestallp
 	format.Facts(w, "release", o.GetRollout().GetArtifact(), "steps", strings.Trim(fmt.Sprint(o.GetRollout().GetSteps()), "[]")+" %", "baseline", baselineStatus(o, g))
 	shown := proto.CloneOf(o)
 	for _, s := range shown.GetSteps() {
-		if strings.HasPrefix(s.GetMessage(), "pass: ") { // the first of its reasons will do
+		if strings.HasPrefix(s.GetMessage(), "pass: ") { // show only the first reason
 			s.Message, _, _ = strings.Cut(s.GetMessage(), "; ")
 		}
 	}
@@ -159,26 +160,26 @@ func drawRollout(w io.Writer, r *forestallpb.GetOperationResponse, g *forestallp
 	}
 }
 
-// baselineStatus says how the copy of the old release is with which o's is compared; nothing
-// where there is none.
+// baselineStatus describes the instance of the old release with which rollout o compares the new
+// one, or returns "" if there is none.
 func baselineStatus(o *forestallpb.Operation, g *forestallpb.Group) string {
 	for _, m := range g.GetResources() {
 		if m.GetId() != o.GetBaseline() {
 			continue
 		}
-		said := fmt.Sprintf("%s of %s on %s, %s", m.GetId(), m.GetArtifact(), m.GetNode(), m.GetHealth())
+		status := fmt.Sprintf("%s of %s on %s, %s", m.GetId(), m.GetArtifact(), m.GetNode(), m.GetHealth())
 		switch {
 		case m.GetPhase() != string(forestall.Baseline):
-			said += ", " + m.GetPhase()
-		case m.GetHealth() != string(forestall.Healthy): // the old copy has its work again
-			said += ": " + m.GetReason()
+			status += ", " + m.GetPhase()
+		case m.GetHealth() != string(forestall.Healthy): // its traffic has returned to the old instance
+			status += ": " + m.GetReason()
 		}
-		return said
+		return status
 	}
 	return o.GetBaseline() + format.If(o.GetBaseline() != "", " (removed)")
 }
 
-// listRollouts of a group, newest first.
+// listRollouts returns the rollouts of a group, newest first.
 func listRollouts(ctx context.Context, env *cli.Env, c *client.Client, group string) (all []*forestallpb.Operation, err error) {
 	err = query.Pages(func(token string) (string, error) {
 		r, err := c.ListOperations(ctx, &forestallpb.ListOperationsRequest{Group: group, Consistency: env.Consistency, PageToken: token})
@@ -192,7 +193,8 @@ func listRollouts(ctx context.Context, env *cli.Env, c *client.Client, group str
 	return all, err
 }
 
-// newestRollout is that of a group: the one that runs, if any does.
+// newestRollout returns the ID of a group's latest rollout, which is the running one if there is
+// one.
 func newestRollout(ctx context.Context, env *cli.Env, c *client.Client, group string) (id string, err error) {
 	all, err := listRollouts(ctx, env, c, group)
 	if err != nil {
@@ -207,7 +209,7 @@ func newestRollout(ctx context.Context, env *cli.Env, c *client.Client, group st
 	return all[0].GetId(), nil
 }
 
-// changeCommand is a verb about the newest rollout of a group.
+// changeCommand returns a command that calls do for the latest rollout of a group.
 func changeCommand(env *cli.Env, verb, short string, do func(ctx context.Context, c *client.Client, id, reason string) error) *cobra.Command {
 	var reason string
 	c := &cobra.Command{Use: verb + " GROUP", Short: short, Example: "  forestall rollout " + verb + " shop --reason 'agreed with the on-call'", Args: cobra.ExactArgs(1)}
