@@ -20,6 +20,7 @@ import (
 	"github.com/forestall/forestall/api/convert"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/cmd/forestall/internal/cli"
+	"github.com/forestall/forestall/cmd/forestall/internal/environment"
 	"github.com/forestall/forestall/cmd/forestall/internal/format"
 	"github.com/forestall/forestall/cmd/forestall/internal/query"
 	"github.com/forestall/forestall/cmd/forestall/internal/render"
@@ -44,7 +45,7 @@ func statusCommand(env *cli.Env) *cobra.Command {
 			if err := env.Show(r, func(w io.Writer) {
 				draw(w, r)
 				if r.GetLeader() != "" {
-					drawCurrentMoves(ctx, env, w, c)
+					environment.DrawCurrentMoves(ctx, env, w, c)
 				}
 				fmt.Fprint(w, exposedGroups(ctx, c, r))
 			}); err != nil {

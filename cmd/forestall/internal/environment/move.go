@@ -1,4 +1,4 @@
-package main
+package environment
 
 import (
 	"cmp"
@@ -21,17 +21,17 @@ import (
 	"github.com/forestall/forestall/cmd/forestall/internal/format"
 )
 
-func environmentMovesCommand(env *cli.Env) []*cobra.Command {
-	failover := environmentMoveCommand(env, forestall.Failover, "Move all groups out of an environment", `Moves every group that is active in the environment, by priority and in dependency order. A group switches over if
+func moveCommands(env *cli.Env) []*cobra.Command {
+	failover := moveCommand(env, forestall.Failover, "Move all groups out of an environment", `Moves every group that is active in the environment, by priority and in dependency order. A group switches over if
 its source works, and fails over if it does not. The command also approves the failovers that wait for
 failover: approve. Automation does not move groups back until you run failback or cancel.`,
 		"east --dry-run", "east --to west --reason rehearsal", "east --powered-off east --accept-data-loss")
-	failback := environmentMoveCommand(env, forestall.Failback, "Move all groups back to their home environment", `Moves every group whose home is the environment back there, by priority and in dependency order. It first rejoins
+	failback := moveCommand(env, forestall.Failback, "Move all groups back to their home environment", `Moves every group whose home is the environment back there, by priority and in dependency order. It first rejoins
 or adds a standby there if the group has none.`, "east --dry-run", "east")
-	return []*cobra.Command{failover, failback, environmentReportCommand(env), environmentMoveListCommand(env), environmentCancelCommand(env)}
+	return []*cobra.Command{failover, failback, reportCommand(env), movesCommand(env), cancelCommand(env)}
 }
 
-func environmentMoveCommand(env *cli.Env, kind forestall.OperationKind, short, long string, examples ...string) *cobra.Command {
+func moveCommand(env *cli.Env, kind forestall.OperationKind, short, long string, examples ...string) *cobra.Command {
 	r := &forestallpb.StartEnvironmentMoveRequest{Kind: string(kind)}
 	var detach bool
 	prefix := "  forestall environment " + r.Kind + " "
@@ -190,7 +190,7 @@ func drawMove(w io.Writer, m *forestallpb.EnvironmentMove) {
 	format.Table(w, header, rows)
 }
 
-func environmentReportCommand(env *cli.Env) *cobra.Command {
+func reportCommand(env *cli.Env) *cobra.Command {
 	var watch bool
 	c := &cobra.Command{
 		Use: "report ENVIRONMENT [ID]", Short: "Show the progress or the report of an environment's failover or failback", Args: cobra.RangeArgs(1, 2),
@@ -219,7 +219,7 @@ func environmentReportCommand(env *cli.Env) *cobra.Command {
 	return c
 }
 
-func environmentMoveListCommand(env *cli.Env) *cobra.Command {
+func movesCommand(env *cli.Env) *cobra.Command {
 	c := &cobra.Command{Use: "moves [ENVIRONMENT]", Short: "List the stored failovers and failbacks of environments", Args: cobra.MaximumNArgs(1), Example: "  forestall environment moves"}
 	env.AddConsistencyFlag(c)
 	c.RunE = func(cmd *cobra.Command, args []string) error {
@@ -242,9 +242,9 @@ func drawMoves(w io.Writer, moves []*forestallpb.EnvironmentMove) {
 	format.Table(w, "ENVIRONMENT ID KIND STATE EVACUATED STARTED BY REASON", rows)
 }
 
-// drawCurrentMoves adds the running moves and the evacuated environments to a status. It omits
+// DrawCurrentMoves adds the running moves and the evacuated environments to a status. It omits
 // them if they cannot be read, as from an older server.
-func drawCurrentMoves(ctx context.Context, env *cli.Env, w io.Writer, c *client.Client) {
+func DrawCurrentMoves(ctx context.Context, env *cli.Env, w io.Writer, c *client.Client) {
 	r, _ := c.Moves().ListEnvironmentMoves(ctx, &forestallpb.ListEnvironmentMovesRequest{Consistency: env.Consistency})
 	if current := slices.DeleteFunc(r.GetMoves(), func(m *forestallpb.EnvironmentMove) bool { return !moveRuns(m) && !m.GetEvacuated() }); len(current) > 0 {
 		fmt.Fprintln(w, "\nenvironment moves")
@@ -252,7 +252,7 @@ func drawCurrentMoves(ctx context.Context, env *cli.Env, w io.Writer, c *client.
 	}
 }
 
-func environmentCancelCommand(env *cli.Env) *cobra.Command {
+func cancelCommand(env *cli.Env) *cobra.Command {
 	r := &forestallpb.CancelEnvironmentMoveRequest{}
 	c := &cobra.Command{
 		Use: "cancel ENVIRONMENT", Short: "Stop an environment's failover or failback", Args: cobra.ExactArgs(1), Example: "  forestall environment cancel east",
