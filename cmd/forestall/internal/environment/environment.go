@@ -18,6 +18,7 @@ import (
 	"github.com/forestall/forestall/cmd/forestall/internal/format"
 )
 
+// Command returns the "forestall environment" command.
 func Command(env *cli.Env) *cobra.Command {
 	return cli.Parent("environment", "Manage, fail over and fail back environments, such as datacenters or zones", "  forestall environment list\n  forestall environment failover east --dry-run",
 		append(moveCommands(env), listCommand(env), applyCommand(env), deleteCommand(env))...)
