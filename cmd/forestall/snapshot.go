@@ -163,14 +163,3 @@ func snapshotRestoreCommand(env *cli.Env) *cobra.Command {
 	}
 	return c
 }
-
-func nodeWaiveCommand(env *cli.Env) *cobra.Command {
-	return cli.RemovalCommand(env, "waive", "node", "Exclude a lost node from recovery after a restore", "node-3",
-		func(context.Context, *client.Client, string) (string, error) {
-			return ": none of its resources may still be running", nil
-		},
-		func(ctx context.Context, c *client.Client, id, reason string) error {
-			_, err := c.WaiveNode(ctx, &forestallpb.WaiveNodeRequest{Id: id, Reason: reason, RequestId: rand.Text()})
-			return err
-		})
-}

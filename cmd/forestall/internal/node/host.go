@@ -1,4 +1,4 @@
-package main
+package node
 
 import (
 	"context"
@@ -14,7 +14,7 @@ import (
 	"github.com/forestall/forestall/cmd/forestall/internal/format"
 )
 
-func hostCommand(env *cli.Env) *cobra.Command {
+func HostCommand(env *cli.Env) *cobra.Command {
 	list := &cobra.Command{
 		Use: "list", Short: "List the hosts that providers have created", Example: "  forestall host list",
 		RunE: func(cmd *cobra.Command, _ []string) error {
