@@ -14,6 +14,7 @@ import (
 	"github.com/forestall/forestall/cmd/forestall/internal/format"
 )
 
+// HostCommand returns the "forestall host" command.
 func HostCommand(env *cli.Env) *cobra.Command {
 	list := &cobra.Command{
 		Use: "list", Short: "List the hosts that providers have created", Example: "  forestall host list",

@@ -20,6 +20,7 @@ import (
 	"github.com/forestall/forestall/cmd/forestall/internal/render"
 )
 
+// Command returns the "forestall node" command.
 func Command(env *cli.Env) *cobra.Command {
 	list := &cobra.Command{
 		Use: "list", Short: "List nodes and the status of their agents", Example: "  forestall node list",
@@ -98,7 +99,8 @@ func drawNode(w io.Writer, style format.Style, r *forestallpb.GetNodeResponse) {
 	render.WatchedSeries(w, r.GetWatched())
 }
 
-// removedResources are the resources that are forgotten with their node, in words.
+// removedResources lists the resources whose records are deleted with their node, for the
+// confirmation.
 func removedResources(ctx context.Context, c *client.Client, id string) (string, error) {
 	r, err := c.GetNode(ctx, &forestallpb.GetNodeRequest{Id: id})
 	if err != nil || len(r.GetResources()) == 0 {
@@ -111,7 +113,7 @@ func removedResources(ctx context.Context, c *client.Client, id string) (string,
 	return " and the records of its resources: " + strings.Join(lost, ", "), nil
 }
 
-// nodeNotes is what else there is to know about n at a glance.
+// nodeNotes returns the NOTES cell of n.
 func nodeNotes(n *forestallpb.Node, holds []*forestallpb.Hold) string {
 	var notes []string
 	for _, h := range query.FilterHolds(holds, func(scope, name string) bool {
