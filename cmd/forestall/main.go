@@ -14,6 +14,7 @@ import (
 
 	"github.com/forestall/forestall/cmd/forestall/internal/automation"
 	"github.com/forestall/forestall/cmd/forestall/internal/cli"
+	"github.com/forestall/forestall/cmd/forestall/internal/cluster"
 	"github.com/forestall/forestall/cmd/forestall/internal/completion"
 	"github.com/forestall/forestall/cmd/forestall/internal/environment"
 	"github.com/forestall/forestall/cmd/forestall/internal/explain"
@@ -55,10 +56,10 @@ func rootCommand(env *cli.Env) *cobra.Command {
 	}
 	cmd.SetVersionTemplate("{{.Version}}\n")
 	env.AddGlobalFlags(cmd)
-	cli.AddSection(cmd, "Status", statusCommand(env), explain.Command(env), eventsCommand(env), forecastCommand(env), doctorCommand(env), uiCommand(env))
+	cli.AddSection(cmd, "Status", cluster.StatusCommand(env), explain.Command(env), cluster.EventsCommand(env), forecastCommand(env), cluster.DoctorCommand(env), uiCommand(env))
 	cli.AddSection(cmd, "Workload", group.Command(env), group.ResourceCommand(env), operation.Command(env), rollout.Command(env), approvalCommand(env))
 	cli.AddSection(cmd, "Automation", automation.Command(env), automation.PauseCommand(env), automation.MaintenanceCommand(env), automation.KillSwitchCommand(env), automation.StormCommand(env))
-	cli.AddSection(cmd, "Infrastructure", environment.Command(env), node.Command(env), node.HostCommand(env), serverCommand(env), snapshotCommand(env), federationCommand(env), datacentersCommand(env))
+	cli.AddSection(cmd, "Infrastructure", environment.Command(env), node.Command(env), node.HostCommand(env), cluster.ServerCommand(env), snapshotCommand(env), federationCommand(env), datacentersCommand(env))
 	cli.AddSection(cmd, "Access", loginCommand(env), tokenCommand(env), securityCommand(env), auditCommand(env))
 	cli.AddSection(cmd, "Planning", explain.PlanCommand(env), costCommand(env), simulateCommand(env), backtestCommand(env), modelCommand(env), preflightCommand(env), specfile.Command(env))
 	cli.AddSection(cmd, "Other", devCommand(env), versionCommand(env), completion.Command())

@@ -1,4 +1,4 @@
-package main
+package cluster
 
 import (
 	"cmp"
@@ -19,7 +19,7 @@ import (
 	"github.com/forestall/forestall/internal/install/setup"
 )
 
-func doctorCommand(env *cli.Env) *cobra.Command {
+func DoctorCommand(env *cli.Env) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "doctor", Short: "Check ports, clocks, certificates, permissions and quorum placement",
 		Long: "Checks the server and agent on this host and, if you are logged in, the whole cluster. It changes nothing.\n" +

@@ -1,4 +1,4 @@
-package main
+package cluster
 
 import (
 	"cmp"
@@ -14,7 +14,7 @@ import (
 	"github.com/forestall/forestall/cmd/forestall/internal/format"
 )
 
-func serverCommand(env *cli.Env) *cobra.Command {
+func ServerCommand(env *cli.Env) *cobra.Command {
 	list := &cobra.Command{
 		Use: "list", Short: "List servers", Example: "  forestall server list",
 		RunE: func(cmd *cobra.Command, _ []string) error {

@@ -1,0 +1,163 @@
+// Package cluster implements the commands about the cluster as a whole: status, events, server and
+// doctor.
+package cluster
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/api/client"
+	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/cmd/forestall/internal/cli"
+	"github.com/forestall/forestall/cmd/forestall/internal/environment"
+	"github.com/forestall/forestall/cmd/forestall/internal/format"
+	"github.com/forestall/forestall/cmd/forestall/internal/render"
+)
+
+func StatusCommand(env *cli.Env) *cobra.Command {
+	var watch bool
+	c := &cobra.Command{Use: "status", Short: "Show cluster health, group protection and alerts", Example: "  forestall status --watch"}
+	c.Flags().BoolVarP(&watch, "watch", "w", false, "keep running and refresh on every change")
+	env.AddConsistencyFlag(c)
+	c.RunE = func(cmd *cobra.Command, _ []string) error {
+		return env.Watch(cmd.Context(), watch, "", func(ctx context.Context, c *client.Client) error {
+			r, err := c.GetStatus(ctx, &forestallpb.GetStatusRequest{Consistency: env.Consistency})
+			if err != nil {
+				return err
+			}
+			draw := drawStatus
+			if watch && !env.OutIsTerminal {
+				draw = drawStatusLines
+			}
+			if err := env.Show(r, func(w io.Writer) {
+				draw(w, r)
+				if r.GetLeader() != "" {
+					environment.DrawCurrentMoves(ctx, env, w, c)
+				}
+				fmt.Fprint(w, exposedGroups(ctx, c, r))
+			}); err != nil {
+				return err
+			}
+			if r.GetLeader() == "" && !watch {
+				return fmt.Errorf("status from %s: %w", r.GetServer(), forestall.ErrNoLeader)
+			}
+			return nil
+		})
+	}
+	return c
+}
+
+// nodeCounts says how many nodes there are, and are connected to the leader.
+func nodeCounts(r *forestallpb.GetStatusResponse) string {
+	if r.NodesConnected == nil {
+		return format.Number(r.GetNodes()) + "; connection status requires a leader"
+	}
+	return fmt.Sprintf("%d, of which %d connected", r.GetNodes(), r.GetNodesConnected())
+}
+
+func drawStatus(w io.Writer, r *forestallpb.GetStatusResponse) {
+	format.Facts(w, "cluster", r.GetCluster(), "leader", cmp.Or(r.GetLeader(), "none"), "term", format.Number(r.GetTerm()), "index", format.Number(r.GetIndex()), "quorum", quorumText(r),
+		"federation", strings.Join(r.GetFederation(), "; "),
+		"groups", groupCounts(r), "protection", stateCounts(r.GetProtectionStates()), "config", stateCounts(r.GetConfigStates()), "nodes", nodeCounts(r),
+		"operations", format.Number(r.GetOperationsRunning())+" running", "reported by", r.GetServer()+" "+r.GetVersion())
+	if len(r.GetServers()) > 0 {
+		fmt.Fprintln(w)
+		drawServers(w, r.GetServers())
+	}
+	if len(r.GetAlertList()) > 0 {
+		fmt.Fprintln(w, "\nalerts")
+		var rows [][]string
+		for _, x := range r.GetAlertList() {
+			rows = append(rows, []string{x.GetName(), x.GetSeverity(), x.GetGroup(), format.Timestamp(x.GetSince()), alertText(x)})
+		}
+		format.Table(w, "ALERT SEVERITY GROUP SINCE SUMMARY", rows)
+	}
+	if len(r.GetHolds()) > 0 {
+		fmt.Fprintln(w)
+		render.Holds(w, r.GetHolds())
+	}
+	if len(r.GetStorms()) > 0 {
+		fmt.Fprintln(w, "\nstorm mode")
+		render.Storms(w, r.GetStorms())
+	}
+}
+
+// groupCounts counts the groups, in total and by state.
+func groupCounts(r *forestallpb.GetStatusResponse) string {
+	return format.Number(r.GetGroups()) + format.If(len(r.GetGroupStates()) > 0, ": ") + stateCounts(r.GetGroupStates())
+}
+
+// stateCounts formats group counts in reverse order, each with the groups that it names.
+func stateCounts(all []*forestallpb.GroupsInState) string {
+	var parts []string
+	for _, in := range slices.Backward(all) {
+		part := fmt.Sprintf("%d %s", in.GetCount(), format.Words(in.GetState()))
+		if names := in.GetGroups(); len(names) > 0 {
+			part += " (" + strings.Join(names, ", ") + format.If(int(in.GetCount()) > len(names), ", ...") + ")"
+		}
+		parts = append(parts, part)
+	}
+	return strings.Join(parts, ", ")
+}
+
+// exposedGroups fetches the reason and remedy for the groups that a status names as not
+// protected. A group that cannot be read is skipped; the status still counts it.
+func exposedGroups(ctx context.Context, c *client.Client, r *forestallpb.GetStatusResponse) (lines string) {
+	for _, in := range slices.Backward(r.GetProtectionStates()) {
+		for _, id := range in.GetGroups() {
+			g, err := c.GetGroup(ctx, &forestallpb.GetGroupRequest{Id: id})
+			if p := g.GetGroup().GetProtection(); err == nil && p.GetRemedy() != "" {
+				lines += fmt.Sprintf("%s: %s\n  to fix: %s\n", id, render.ProtectionText(p), p.GetRemedy())
+			}
+		}
+	}
+	return format.If(lines != "", "\n"+lines)
+}
+
+// alertText is what an alert says, with the command that does what it recommends.
+func alertText(x *forestallpb.Alert) string {
+	if x.GetName() != "Recommendation" {
+		return x.GetSummary()
+	}
+	return x.GetSummary() + "; to do this, run: " + render.AdvisedCommand(x.GetSubject(), x.GetGroup(), "")
+}
+
+// quorumText says whether decisions are made.
+func quorumText(r *forestallpb.GetStatusResponse) string {
+	switch {
+	case r.GetQuorumLost():
+		return "LOST: no failover is possible; agents continue with their last configuration"
+	case r.GetLeader() == "":
+		return "no leader: no failover is possible until one is elected"
+	case r.GetQuorumAtRisk():
+		return "at risk: losing one more server would lose quorum"
+	}
+	return "ok"
+}
+
+// drawStatusLines says the same in lines that change only when the cluster does.
+func drawStatusLines(w io.Writer, r *forestallpb.GetStatusResponse) {
+	quorum := "ok"
+	if r.GetQuorumAtRisk() {
+		quorum = "at risk"
+	}
+	fmt.Fprintf(w, "leader %s, term %d, quorum %s, groups %s, %d of %d nodes connected, %s running, %s, %s in storm mode, %s\n",
+		cmp.Or(r.GetLeader(), "none"), r.GetTerm(), quorum, groupCounts(r), r.GetNodesConnected(), r.GetNodes(), format.Count(r.GetOperationsRunning(), "operation"),
+		format.Count(len(r.GetHolds()), "hold"), format.Count(len(r.GetStorms()), "environment"), format.Count(len(r.GetAlerts()), "alert"))
+	for _, x := range r.GetAlertList() {
+		fmt.Fprintf(w, "! %s: %s\n", x.GetName(), alertText(x))
+	}
+	for _, h := range r.GetHolds() {
+		fmt.Fprintf(w, "%s by %s: %s\n", render.HoldName(h), h.GetActor(), h.GetReason())
+	}
+	for _, s := range r.GetStorms() {
+		fmt.Fprintf(w, "storm mode in %s: %s\n", s.GetEnvironment(), s.GetReason())
+	}
+}
