@@ -19,6 +19,7 @@ import (
 	"github.com/forestall/forestall/internal/install/setup"
 )
 
+// DoctorCommand returns the "forestall doctor" command.
 func DoctorCommand(env *cli.Env) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "doctor", Short: "Check ports, clocks, certificates, permissions and quorum placement",

@@ -20,6 +20,7 @@ import (
 	"github.com/forestall/forestall/cmd/forestall/internal/query"
 )
 
+// EventsCommand returns the "forestall events" command.
 func EventsCommand(env *cli.Env) *cobra.Command {
 	var watch bool
 	var after, since, group string
@@ -66,7 +67,7 @@ func EventsCommand(env *cli.Env) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if watch { // in the form of what comes after it
+			if watch { // print past events in the format of the stream that follows
 				at, err = convert.ParseRevision(format.Number(r.GetIndex()))
 				printEventHeader(env)
 				for _, e := range r.GetEvents() {
@@ -91,7 +92,7 @@ func EventsCommand(env *cli.Env) *cobra.Command {
 	return c
 }
 
-// parseSince reads a time, or how long ago it was.
+// parseSince parses an RFC 3339 time, or a duration before now.
 func parseSince(s string, now time.Time) (time.Time, error) {
 	if t, err := time.Parse(time.RFC3339, s); err == nil {
 		return t, nil
@@ -103,7 +104,8 @@ func parseSince(s string, now time.Time) (time.Time, error) {
 	return now.Add(-time.Duration(d)), nil
 }
 
-// eventsSince reads all that is kept, page by page, and leaves out the older.
+// eventsSince reads all retained events, page by page, and returns those that are not older than
+// from.
 func eventsSince(ctx context.Context, env *cli.Env, c *client.Client, from time.Time, group string) (*forestallpb.ListEventsResponse, error) {
 	const page = 1000
 	all := &forestallpb.ListEventsResponse{}
@@ -125,7 +127,7 @@ func eventsSince(ctx context.Context, env *cli.Env, c *client.Client, from time.
 	}
 }
 
-// followEvents writes events as they happen, one a line, until the user ends it.
+// followEvents prints each event after the revision at, until ctx is cancelled.
 func followEvents(ctx context.Context, env *cli.Env, at convert.Revision, group string) error {
 	c, err := env.Connect()
 	if err != nil {
@@ -144,12 +146,12 @@ func followEvents(ctx context.Context, env *cli.Env, at convert.Revision, group 
 		return printEvent(env, m.GetEvent())
 	})
 	if ctx.Err() != nil && errors.Is(err, context.Canceled) {
-		return nil // the user has seen enough
+		return nil // interrupted by the user
 	}
 	return err
 }
 
-// printEvent writes one of a stream.
+// printEvent prints one event of a stream.
 func printEvent(env *cli.Env, e *forestallpb.Event) error {
 	if env.Output != "table" {
 		return env.ShowStreamItem(e)
@@ -157,22 +159,23 @@ func printEvent(env *cli.Env, e *forestallpb.Event) error {
 	return printEventRow(env, eventRow(e, time.Now()))
 }
 
-// printEventRow writes a row of a stream, which cannot know how wide the rows after it are.
+// printEventRow prints a row with fixed column widths, because the later rows of a stream are not
+// known yet.
 func printEventRow(env *cli.Env, row []string) error {
 	_, err := fmt.Fprintf(env.Out, "%-9s %-9s %-9s %-22s %-16s %-10s %s\n", row[0], row[1], row[2], row[3], row[4], row[5], format.EscapeControls(row[6], ""))
 	return err
 }
 
-// printEventHeader goes before a stream of lines.
+// printEventHeader prints the header of a stream in table format.
 func printEventHeader(env *cli.Env) {
 	if env.Output == "table" {
-		_ = printEventRow(env, strings.Fields(eventHeader)) // where it cannot be written, nor can what follows
+		_ = printEventRow(env, strings.Fields(eventHeader)) // a write error recurs with the first event
 	}
 }
 
 const eventHeader = "REVISION TIME SEVERITY EVENT ABOUT ACTOR MESSAGE"
 
-// eventRow has the time of the day only of what happened today.
+// eventRow returns the cells of e. It omits the date if the event happened today (UTC).
 func eventRow(e *forestallpb.Event, now time.Time) []string {
 	at := format.Timestamp(e.GetAt())
 	if at[:len(time.DateOnly)] == now.UTC().Format(time.DateOnly) {

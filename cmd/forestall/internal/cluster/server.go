@@ -14,6 +14,7 @@ import (
 	"github.com/forestall/forestall/cmd/forestall/internal/format"
 )
 
+// ServerCommand returns the "forestall server" command.
 func ServerCommand(env *cli.Env) *cobra.Command {
 	list := &cobra.Command{
 		Use: "list", Short: "List servers", Example: "  forestall server list",

@@ -21,6 +21,7 @@ import (
 	"github.com/forestall/forestall/cmd/forestall/internal/render"
 )
 
+// StatusCommand returns the "forestall status" command.
 func StatusCommand(env *cli.Env) *cobra.Command {
 	var watch bool
 	c := &cobra.Command{Use: "status", Short: "Show cluster health, group protection and alerts", Example: "  forestall status --watch"}
@@ -54,7 +55,7 @@ func StatusCommand(env *cli.Env) *cobra.Command {
 	return c
 }
 
-// nodeCounts says how many nodes there are, and are connected to the leader.
+// nodeCounts describes how many nodes exist, and how many of them are connected to the leader.
 func nodeCounts(r *forestallpb.GetStatusResponse) string {
 	if r.NodesConnected == nil {
 		return format.Number(r.GetNodes()) + "; connection status requires a leader"
@@ -121,7 +122,8 @@ func exposedGroups(ctx context.Context, c *client.Client, r *forestallpb.GetStat
 	return format.If(lines != "", "\n"+lines)
 }
 
-// alertText is what an alert says, with the command that does what it recommends.
+// alertText returns the summary of an alert. For a recommendation, it adds the command that carries
+// it out.
 func alertText(x *forestallpb.Alert) string {
 	if x.GetName() != "Recommendation" {
 		return x.GetSummary()
@@ -129,7 +131,7 @@ func alertText(x *forestallpb.Alert) string {
 	return x.GetSummary() + "; to do this, run: " + render.AdvisedCommand(x.GetSubject(), x.GetGroup(), "")
 }
 
-// quorumText says whether decisions are made.
+// quorumText describes whether the servers have a quorum, and the consequence if not.
 func quorumText(r *forestallpb.GetStatusResponse) string {
 	switch {
 	case r.GetQuorumLost():
@@ -142,7 +144,8 @@ func quorumText(r *forestallpb.GetStatusResponse) string {
 	return "ok"
 }
 
-// drawStatusLines says the same in lines that change only when the cluster does.
+// drawStatusLines is like drawStatus for a watch without a terminal. Its lines change only when the
+// cluster does.
 func drawStatusLines(w io.Writer, r *forestallpb.GetStatusResponse) {
 	quorum := "ok"
 	if r.GetQuorumAtRisk() {
