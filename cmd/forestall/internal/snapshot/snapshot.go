@@ -1,4 +1,6 @@
-package main
+// Package snapshot implements forestall snapshot. It decodes snapshot files with the server's state
+// machine, to verify them without a cluster.
+package snapshot
 
 import (
 	"bytes"
@@ -23,12 +25,12 @@ import (
 	"github.com/forestall/forestall/server/fsm"
 )
 
-func snapshotCommand(env *cli.Env) *cobra.Command {
+func Command(env *cli.Env) *cobra.Command {
 	return cli.Parent("snapshot", "Back up and restore the cluster state", "  forestall snapshot save monday.snapshot",
-		snapshotSaveCommand(env), snapshotInspectCommand(env), snapshotRestoreCommand(env))
+		saveCommand(env), inspectCommand(env), restoreCommand(env))
 }
 
-func snapshotSaveCommand(env *cli.Env) *cobra.Command {
+func saveCommand(env *cli.Env) *cobra.Command {
 	return &cobra.Command{
 		Use: "save FILE", Short: "Save the cluster state to a file, without keys and tokens", Example: "  forestall snapshot save monday.snapshot", Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -43,7 +45,7 @@ func snapshotSaveCommand(env *cli.Env) *cobra.Command {
 				if !errors.Is(err, io.EOF) {
 					return fmt.Errorf("save %s: %w", args[0], err)
 				}
-				m, err := described(data)
+				m, err := verify(data)
 				if err != nil {
 					return fmt.Errorf("save %s: the received snapshot is invalid: %w", args[0], err)
 				}
@@ -58,8 +60,8 @@ func snapshotSaveCommand(env *cli.Env) *cobra.Command {
 	}
 }
 
-// described is what is in a snapshot's file, every byte of it checked.
-func described(data []byte) (*forestallpb.Snapshot, error) {
+// verify is what is in a snapshot's file, every byte of it checked.
+func verify(data []byte) (*forestallpb.Snapshot, error) {
 	b, err := fsm.ReadBackup(bytes.NewReader(data))
 	if err != nil {
 		return nil, err
@@ -67,7 +69,7 @@ func described(data []byte) (*forestallpb.Snapshot, error) {
 	return convert.Message(b.Describe(), &forestallpb.Snapshot{})
 }
 
-func snapshotInspectCommand(env *cli.Env) *cobra.Command {
+func inspectCommand(env *cli.Env) *cobra.Command {
 	return &cobra.Command{
 		Use: "inspect FILE", Short: "Verify a snapshot file and show its contents, without a cluster", Example: "  forestall snapshot inspect monday.snapshot -o json", Args: cobra.ExactArgs(1),
 		RunE: func(_ *cobra.Command, args []string) error {
@@ -75,7 +77,7 @@ func snapshotInspectCommand(env *cli.Env) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			m, err := described(data)
+			m, err := verify(data)
 			if err != nil {
 				return fmt.Errorf("%s: %w", args[0], err)
 			}
@@ -98,7 +100,7 @@ func drawSnapshot(w io.Writer, m *forestallpb.Snapshot) {
 	format.Table(w, "GROUP EPOCH RESOURCES ACTIVE", rows)
 }
 
-func snapshotRestoreCommand(env *cli.Env) *cobra.Command {
+func restoreCommand(env *cli.Env) *cobra.Command {
 	var reason string
 	var dry bool
 	c := &cobra.Command{
@@ -111,7 +113,7 @@ func snapshotRestoreCommand(env *cli.Env) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		if _, err := described(data); err != nil {
+		if _, err := verify(data); err != nil {
 			return fmt.Errorf("%s: %w", args[0], err)
 		}
 		c, err := env.Connect()
