@@ -25,6 +25,7 @@ import (
 	"github.com/forestall/forestall/server/fsm"
 )
 
+// Command returns the "forestall snapshot" command.
 func Command(env *cli.Env) *cobra.Command {
 	return cli.Parent("snapshot", "Back up and restore the cluster state", "  forestall snapshot save monday.snapshot",
 		saveCommand(env), inspectCommand(env), restoreCommand(env))
@@ -60,7 +61,7 @@ func saveCommand(env *cli.Env) *cobra.Command {
 	}
 }
 
-// verify is what is in a snapshot's file, every byte of it checked.
+// verify checks the content of a snapshot file against its checksum, and returns a summary.
 func verify(data []byte) (*forestallpb.Snapshot, error) {
 	b, err := fsm.ReadBackup(bytes.NewReader(data))
 	if err != nil {
@@ -133,10 +134,10 @@ func restoreCommand(env *cli.Env) *cobra.Command {
 			}
 			r.Parts++
 		}
-		var answer *forestallpb.RestoreSnapshotResponse
+		var response *forestallpb.RestoreSnapshotResponse
 		restore := func() error {
 			return env.WithTimeout(cmd.Context(), func(ctx context.Context) (err error) {
-				answer, err = c.RestoreSnapshot(ctx, r)
+				response, err = c.RestoreSnapshot(ctx, r)
 				return err
 			})
 		}
@@ -144,24 +145,24 @@ func restoreCommand(env *cli.Env) *cobra.Command {
 			return err
 		}
 		draw := func(w io.Writer) {
-			for _, change := range answer.GetChanges() {
+			for _, change := range response.GetChanges() {
 				fmt.Fprintln(w, change)
 			}
 		}
 		if dry {
-			return env.Show(answer, draw)
+			return env.Show(response, draw)
 		}
 		if env.Interactive && !env.Yes {
 			draw(env.Err)
 		}
-		if err := env.Confirm("restore " + args[0] + ", saved " + format.Timestamp(answer.GetSnapshot().GetAt())); err != nil {
+		if err := env.Confirm("restore " + args[0] + ", saved " + format.Timestamp(response.GetSnapshot().GetAt())); err != nil {
 			return err
 		}
 		r.ValidateOnly = false
 		if err := restore(); err != nil {
 			return err
 		}
-		return env.Show(answer, draw)
+		return env.Show(response, draw)
 	}
 	return c
 }
