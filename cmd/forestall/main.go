@@ -18,6 +18,7 @@ import (
 	"github.com/forestall/forestall/cmd/forestall/internal/completion"
 	"github.com/forestall/forestall/cmd/forestall/internal/environment"
 	"github.com/forestall/forestall/cmd/forestall/internal/explain"
+	"github.com/forestall/forestall/cmd/forestall/internal/federation"
 	"github.com/forestall/forestall/cmd/forestall/internal/group"
 	"github.com/forestall/forestall/cmd/forestall/internal/node"
 	"github.com/forestall/forestall/cmd/forestall/internal/operation"
@@ -60,7 +61,7 @@ func rootCommand(env *cli.Env) *cobra.Command {
 	cli.AddSection(cmd, "Status", cluster.StatusCommand(env), explain.Command(env), cluster.EventsCommand(env), forecastCommand(env), cluster.DoctorCommand(env), uiCommand(env))
 	cli.AddSection(cmd, "Workload", group.Command(env), group.ResourceCommand(env), operation.Command(env), rollout.Command(env), approvalCommand(env))
 	cli.AddSection(cmd, "Automation", automation.Command(env), automation.PauseCommand(env), automation.MaintenanceCommand(env), automation.KillSwitchCommand(env), automation.StormCommand(env))
-	cli.AddSection(cmd, "Infrastructure", environment.Command(env), node.Command(env), node.HostCommand(env), cluster.ServerCommand(env), snapshot.Command(env), federationCommand(env), datacentersCommand(env))
+	cli.AddSection(cmd, "Infrastructure", environment.Command(env), node.Command(env), node.HostCommand(env), cluster.ServerCommand(env), snapshot.Command(env), federation.Command(env), federation.DatacenterCommand(env))
 	cli.AddSection(cmd, "Access", loginCommand(env), tokenCommand(env), securityCommand(env), auditCommand(env))
 	cli.AddSection(cmd, "Planning", explain.PlanCommand(env), costCommand(env), simulateCommand(env), backtestCommand(env), modelCommand(env), preflightCommand(env), specfile.Command(env))
 	cli.AddSection(cmd, "Other", devCommand(env), versionCommand(env), completion.Command())

@@ -1,4 +1,4 @@
-package main
+package federation
 
 import (
 	"cmp"
@@ -20,10 +20,10 @@ import (
 	"github.com/forestall/forestall/cmd/forestall/internal/format"
 )
 
-func datacentersCommand(env *cli.Env) *cobra.Command {
+func DatacenterCommand(env *cli.Env) *cobra.Command {
 	list := &cobra.Command{Use: "list", Short: "List the datacenters of the federation", Example: "  forestall datacenter list"}
 	list.RunE = func(cmd *cobra.Command, _ []string) error {
-		return federate(env, cmd, func(ctx context.Context, f forestallpb.FederationClient) (proto.Message, string, error) {
+		return callAndShow(env, cmd, func(ctx context.Context, f forestallpb.FederationClient) (proto.Message, string, error) {
 			r, err := f.GetFederation(ctx, &forestallpb.GetFederationRequest{})
 			return r, drawDatacenters(r), err
 		})

@@ -1,4 +1,5 @@
-package main
+// Package federation implements forestall federation and forestall datacenter.
+package federation
 
 import (
 	"cmp"
@@ -23,14 +24,14 @@ const (
 	roleNames = "none, viewer, operator, approver or admin"
 )
 
-func federationCommand(env *cli.Env) *cobra.Command {
+func Command(env *cli.Env) *cobra.Command {
 	return cli.Parent("federation", "Join clusters in different datacenters, and show their status",
 		"  forestall federation token west --share main\n  forestall federation join TOKEN --servers 10.0.1.1:7501 --share main\n  forestall federation status",
-		federationStatusCommand(env), federationTokenCommand(env), federationJoinCommand(env), federationGrantCommand(env), federationLeaveCommand(env), federationRecoverCommand(env))
+		statusCommand(env), tokenCommand(env), joinCommand(env), grantCommand(env), leaveCommand(env), recoverCommand(env))
 }
 
-// federate makes one call to the Federation service, and prints its response or the text.
-func federate(env *cli.Env, cmd *cobra.Command, call func(context.Context, forestallpb.FederationClient) (proto.Message, string, error)) error {
+// callAndShow makes one call to the Federation service, and prints its response or the text.
+func callAndShow(env *cli.Env, cmd *cobra.Command, call func(context.Context, forestallpb.FederationClient) (proto.Message, string, error)) error {
 	return env.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
 		r, text, err := call(ctx, c.Federation())
 		if err != nil {
@@ -40,10 +41,10 @@ func federate(env *cli.Env, cmd *cobra.Command, call func(context.Context, fores
 	})
 }
 
-func federationStatusCommand(env *cli.Env) *cobra.Command {
+func statusCommand(env *cli.Env) *cobra.Command {
 	c := &cobra.Command{Use: "status", Short: "Show the datacenters, and the owner and RPO of each cross-site group", Example: "  forestall federation status"}
 	c.RunE = func(cmd *cobra.Command, _ []string) error {
-		return federate(env, cmd, func(ctx context.Context, f forestallpb.FederationClient) (proto.Message, string, error) {
+		return callAndShow(env, cmd, func(ctx context.Context, f forestallpb.FederationClient) (proto.Message, string, error) {
 			r, err := f.GetFederation(ctx, &forestallpb.GetFederationRequest{})
 			return r, drawFederation(r), err
 		})
@@ -85,7 +86,7 @@ func drawFederation(r *forestallpb.GetFederationResponse) string {
 	return w.String()
 }
 
-func federationTokenCommand(env *cli.Env) *cobra.Command {
+func tokenCommand(env *cli.Env) *cobra.Command {
 	var r forestallpb.CreateFederationTokenRequest
 	c := &cobra.Command{
 		Use: "token NAME", Short: "Create a single-use token for the named cluster or witness", Args: cobra.ExactArgs(1),
@@ -96,7 +97,7 @@ func federationTokenCommand(env *cli.Env) *cobra.Command {
 	ttl := c.Flags().Duration("ttl", time.Hour, "how long the token is valid")
 	c.RunE = func(cmd *cobra.Command, args []string) error {
 		r.Datacenter, r.Ttl = args[0], durationpb.New(*ttl)
-		return federate(env, cmd, func(ctx context.Context, f forestallpb.FederationClient) (proto.Message, string, error) {
+		return callAndShow(env, cmd, func(ctx context.Context, f forestallpb.FederationClient) (proto.Message, string, error) {
 			out, err := f.CreateFederationToken(ctx, &r)
 			if err == nil {
 				fmt.Fprintf(env.Err, "in %s, run: forestall federation join TOKEN --servers %s --share ENVIRONMENT\nfor a witness, set join_token and servers in its configuration\n", args[0], strings.Join(out.GetServers(), ","))
@@ -107,7 +108,7 @@ func federationTokenCommand(env *cli.Env) *cobra.Command {
 	return c
 }
 
-func federationJoinCommand(env *cli.Env) *cobra.Command {
+func joinCommand(env *cli.Env) *cobra.Command {
 	var r forestallpb.JoinFederationRequest
 	c := &cobra.Command{
 		Use: "join SECRET", Short: "Join the federation that issued a token", Args: cobra.ExactArgs(1),
@@ -118,7 +119,7 @@ func federationJoinCommand(env *cli.Env) *cobra.Command {
 	c.Flags().StringSliceVar(&r.Share, "share", nil, shareHelp)
 	c.RunE = func(cmd *cobra.Command, args []string) error {
 		r.Token = args[0]
-		return federate(env, cmd, func(ctx context.Context, f forestallpb.FederationClient) (proto.Message, string, error) {
+		return callAndShow(env, cmd, func(ctx context.Context, f forestallpb.FederationClient) (proto.Message, string, error) {
 			out, err := f.JoinFederation(ctx, &r)
 			return out, "joined; the members are " + strings.Join(out.GetDatacenters(), ", "), err
 		})
@@ -126,7 +127,7 @@ func federationJoinCommand(env *cli.Env) *cobra.Command {
 	return c
 }
 
-func federationGrantCommand(env *cli.Env) *cobra.Command {
+func grantCommand(env *cli.Env) *cobra.Command {
 	var r forestallpb.GrantFederationRequest
 	c := &cobra.Command{
 		Use: "grant [DATACENTER]", Short: "Change what other datacenters may do in this one", Args: cobra.MaximumNArgs(1),
@@ -139,7 +140,7 @@ func federationGrantCommand(env *cli.Env) *cobra.Command {
 		if r.Datacenter = strings.Join(args, ""); r.Access == "" && len(r.Share)+len(r.Unshare) == 0 {
 			return cli.Usagef("give --access, --share or --unshare")
 		}
-		return federate(env, cmd, func(ctx context.Context, f forestallpb.FederationClient) (proto.Message, string, error) {
+		return callAndShow(env, cmd, func(ctx context.Context, f forestallpb.FederationClient) (proto.Message, string, error) {
 			out, err := f.GrantFederation(ctx, &r)
 			return out, "rights changed", err
 		})
@@ -147,7 +148,7 @@ func federationGrantCommand(env *cli.Env) *cobra.Command {
 	return c
 }
 
-func federationLeaveCommand(env *cli.Env) *cobra.Command {
+func leaveCommand(env *cli.Env) *cobra.Command {
 	var r forestallpb.LeaveFederationRequest
 	c := &cobra.Command{
 		Use: "leave [DATACENTER]", Short: "Remove this datacenter, or the named one, from the federation", Args: cobra.MaximumNArgs(1),
@@ -160,7 +161,7 @@ func federationLeaveCommand(env *cli.Env) *cobra.Command {
 		if err := env.Confirm("remove " + name + " from the federation" + format.If(r.Force, " (this can cause split brain if another site still runs its cross-site groups)")); err != nil {
 			return err
 		}
-		return federate(env, cmd, func(ctx context.Context, f forestallpb.FederationClient) (proto.Message, string, error) {
+		return callAndShow(env, cmd, func(ctx context.Context, f forestallpb.FederationClient) (proto.Message, string, error) {
 			out, err := f.LeaveFederation(ctx, &r)
 			return out, name + " has left the federation", err
 		})
@@ -168,7 +169,7 @@ func federationLeaveCommand(env *cli.Env) *cobra.Command {
 	return c
 }
 
-func federationRecoverCommand(env *cli.Env) *cobra.Command {
+func recoverCommand(env *cli.Env) *cobra.Command {
 	var r forestallpb.RecoverFederationRequest
 	c := &cobra.Command{
 		Use: "recover", Short: "Continue without a lost datacenter, or rebuild a lost federation log",
@@ -189,7 +190,7 @@ func federationRecoverCommand(env *cli.Env) *cobra.Command {
 		if err := env.Confirm(action); err != nil {
 			return err
 		}
-		return federate(env, cmd, func(ctx context.Context, f forestallpb.FederationClient) (proto.Message, string, error) {
+		return callAndShow(env, cmd, func(ctx context.Context, f forestallpb.FederationClient) (proto.Message, string, error) {
 			out, err := f.RecoverFederation(ctx, &r)
 			return out, done, err
 		})
