@@ -20,6 +20,7 @@ import (
 	"github.com/forestall/forestall/cmd/forestall/internal/format"
 )
 
+// DatacenterCommand returns the "forestall datacenter" command.
 func DatacenterCommand(env *cli.Env) *cobra.Command {
 	list := &cobra.Command{Use: "list", Short: "List the datacenters of the federation", Example: "  forestall datacenter list"}
 	list.RunE = func(cmd *cobra.Command, _ []string) error {

@@ -24,6 +24,7 @@ const (
 	roleNames = "none, viewer, operator, approver or admin"
 )
 
+// Command returns the "forestall federation" command.
 func Command(env *cli.Env) *cobra.Command {
 	return cli.Parent("federation", "Join clusters in different datacenters, and show their status",
 		"  forestall federation token west --share main\n  forestall federation join TOKEN --servers 10.0.1.1:7501 --share main\n  forestall federation status",
