@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/term"
 
+	"github.com/forestall/forestall/cmd/forestall/internal/approval"
 	"github.com/forestall/forestall/cmd/forestall/internal/automation"
 	"github.com/forestall/forestall/cmd/forestall/internal/cli"
 	"github.com/forestall/forestall/cmd/forestall/internal/cluster"
@@ -59,7 +60,7 @@ func rootCommand(env *cli.Env) *cobra.Command {
 	cmd.SetVersionTemplate("{{.Version}}\n")
 	env.AddGlobalFlags(cmd)
 	cli.AddSection(cmd, "Status", cluster.StatusCommand(env), explain.Command(env), cluster.EventsCommand(env), forecastCommand(env), cluster.DoctorCommand(env), uiCommand(env))
-	cli.AddSection(cmd, "Workload", group.Command(env), group.ResourceCommand(env), operation.Command(env), rollout.Command(env), approvalCommand(env))
+	cli.AddSection(cmd, "Workload", group.Command(env), group.ResourceCommand(env), operation.Command(env), rollout.Command(env), approval.Command(env))
 	cli.AddSection(cmd, "Automation", automation.Command(env), automation.PauseCommand(env), automation.MaintenanceCommand(env), automation.KillSwitchCommand(env), automation.StormCommand(env))
 	cli.AddSection(cmd, "Infrastructure", environment.Command(env), node.Command(env), node.HostCommand(env), cluster.ServerCommand(env), snapshot.Command(env), federation.Command(env), federation.DatacenterCommand(env))
 	cli.AddSection(cmd, "Access", loginCommand(env), tokenCommand(env), securityCommand(env), auditCommand(env))

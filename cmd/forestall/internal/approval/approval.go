@@ -1,4 +1,6 @@
-package main
+// Package approval implements forestall approval: the list of everything that awaits approval, and
+// second-person review.
+package approval
 
 import (
 	"cmp"
@@ -19,12 +21,12 @@ import (
 	"github.com/forestall/forestall/cmd/forestall/internal/query"
 )
 
-func approvalCommand(env *cli.Env) *cobra.Command {
-	return cli.Parent("approval", "List everything that awaits approval, and review other users' changes", "  forestall approval list", approvalListCommand(env), requireApprovalCommand(env),
+func Command(env *cli.Env) *cobra.Command {
+	return cli.Parent("approval", "List everything that awaits approval, and review other users' changes", "  forestall approval list", listCommand(env), requireCommand(env),
 		reviewCommand(env, "approve", "Show a request and approve it; the requester then repeats the command"), reviewCommand(env, "reject", "Reject a request, or withdraw your own"))
 }
 
-func approvalListCommand(env *cli.Env) *cobra.Command {
+func listCommand(env *cli.Env) *cobra.Command {
 	c := &cobra.Command{
 		Use: "list", Short: "List the requests, proposed operations and paused rollouts that await approval", Example: "  forestall approval list",
 		Long: `Lists everything that waits for a person. Each kind has its own command:
@@ -56,7 +58,7 @@ func awaitingApproval(ctx context.Context, env *cli.Env) (waiting []*forestallpb
 		return query.Pages(func(token string) (string, error) {
 			r, err := c.ListOperations(ctx, &forestallpb.ListOperationsRequest{Running: true, PageToken: token})
 			for _, o := range r.GetOperations() {
-				if approveCommand(o) != "" {
+				if howToApprove(o) != "" {
 					waiting = append(waiting, o)
 				}
 			}
@@ -66,8 +68,8 @@ func awaitingApproval(ctx context.Context, env *cli.Env) (waiting []*forestallpb
 	return waiting, err
 }
 
-// approveCommand returns the command that lets o continue, or "" if o does not await approval.
-func approveCommand(o *forestallpb.Operation) string {
+// howToApprove returns the command that lets o continue, or "" if o does not await approval.
+func howToApprove(o *forestallpb.Operation) string {
 	step, _, _ := strings.Cut(o.GetStep(), "-")
 	switch {
 	case o.GetState() == string(forestall.AwaitingApproval):
@@ -84,7 +86,7 @@ func drawApprovals(w io.Writer, requests []*forestallpb.ApprovalRequest, operati
 		requestRows = append(requestRows, []string{x.GetId(), x.GetRequester(), x.GetMethod(), x.GetTarget(), cmp.Or(x.GetApprover(), "(pending)"), format.Timestamp(x.GetExpiresAt())})
 	}
 	for _, o := range operations {
-		operationRows = append(operationRows, []string{o.GetId(), o.GetKind(), o.GetGroup(), format.Age(o.GetCreatedAt()), o.GetRequestedBy(), approveCommand(o), o.GetReason()})
+		operationRows = append(operationRows, []string{o.GetId(), o.GetKind(), o.GetGroup(), format.Age(o.GetCreatedAt()), o.GetRequestedBy(), howToApprove(o), o.GetReason()})
 	}
 	if len(requests) > 0 || len(operations) == 0 {
 		format.Table(w, "REQUEST BY ACTION TARGET APPROVED-BY EXPIRES", requestRows)
@@ -103,7 +105,7 @@ func listRequests(ctx context.Context, env *cli.Env) (r *forestallpb.ListApprova
 	return r, err
 }
 
-func requireApprovalCommand(env *cli.Env) *cobra.Command {
+func requireCommand(env *cli.Env) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "require on|off", Short: "Turn second-person approval on or off for the cluster", Example: "  forestall approval require on",
 		Args: cobra.MatchAll(cobra.ExactArgs(1), cobra.OnlyValidArgs), ValidArgs: []string{"on", "off"},
