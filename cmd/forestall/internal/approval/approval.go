@@ -21,6 +21,7 @@ import (
 	"github.com/forestall/forestall/cmd/forestall/internal/query"
 )
 
+// Command returns the "forestall approval" command.
 func Command(env *cli.Env) *cobra.Command {
 	return cli.Parent("approval", "List everything that awaits approval, and review other users' changes", "  forestall approval list", listCommand(env), requireCommand(env),
 		reviewCommand(env, "approve", "Show a request and approve it; the requester then repeats the command"), reviewCommand(env, "reject", "Reject a request, or withdraw your own"))
