@@ -1,75 +1,14 @@
 package main
 
 import (
-	"cmp"
-	"context"
-	"crypto/rand"
 	"encoding/json"
 	"fmt"
-	"io"
-	"slices"
-	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
-	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/forestall/forestall"
-	"github.com/forestall/forestall/api/client"
-	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/cmd/forestall/internal/cli"
-	"github.com/forestall/forestall/cmd/forestall/internal/format"
 	"github.com/forestall/forestall/internal/version"
 )
-
-func tokenCommand(env *cli.Env) *cobra.Command {
-	var role, name string
-	var ttl time.Duration
-	create := &cobra.Command{Use: "create", Short: "Create a single-use join token for an agent, a server or a user", Example: "  forestall token create --role agent --environment west --ttl 1h\n  forestall token create --role viewer --name ann > ann.token"}
-	create.Flags().StringVar(&role, "role", "agent", "agent, server, or a user role: "+strings.Join(forestall.UserRoles, ", "))
-	create.Flags().StringVar(&name, "name", "", "user name; required for user roles")
-	environments := create.Flags().StringSlice("environment", nil, "`ENVIRONMENT` of the agent's node, or those to which a user's role is limited")
-	groups := create.Flags().StringSlice("group", nil, "limit a user's role to this `GROUP`; repeatable, and * matches any text")
-	create.Flags().DurationVar(&ttl, "ttl", time.Hour, "time until the token expires")
-	create.RunE = func(cmd *cobra.Command, _ []string) error {
-		return env.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
-			req := &forestallpb.CreateTokenRequest{Role: role, Name: name, Groups: *groups, Environments: *environments, Ttl: durationpb.New(ttl), RequestId: rand.Text()}
-			if !slices.Contains(forestall.UserRoles, role) {
-				req.Environment, req.Environments = strings.Join(*environments, ","), nil
-			}
-			r, err := c.CreateToken(ctx, req)
-			if err != nil {
-				return err
-			}
-			fmt.Fprintf(env.Err, "token %s is valid for one %s until %s; it is not shown again\n", r.GetToken().GetId(), role, format.Timestamp(r.GetToken().GetExpiresAt()))
-			return env.Show(r, func(w io.Writer) { fmt.Fprintln(w, r.GetSecret()) })
-		})
-	}
-	list := &cobra.Command{
-		Use: "list", Short: "List join tokens, without their secrets", Example: "  forestall token list",
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			return env.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
-				r, err := c.ListTokens(ctx, &forestallpb.ListTokensRequest{})
-				if err != nil {
-					return err
-				}
-				return env.Show(r, func(w io.Writer) {
-					var rows [][]string
-					for _, t := range r.GetTokens() {
-						by, _, used := strings.Cut(t.GetUsedBy(), " (") // by which key, -o json tells
-						rows = append(rows, []string{t.GetId(), cmp.Or(format.If(t.GetRole() == forestall.Revoked, t.GetRole()), roleText(cmp.Or(t.GetGrant().GetAccess(), t.GetRole()), t.GetScope())), t.GetEnvironment(), t.GetCreatedBy(), format.If(!used, format.Timestamp(t.GetExpiresAt())), by})
-					}
-					format.Table(w, "TOKEN ROLE ENVIRONMENT BY EXPIRES USED-BY", rows)
-				})
-			})
-		},
-	}
-	return cli.Parent("token", "Manage join tokens, API tokens and browser sessions", "  forestall token create --environment west", create, createAPITokenCommand(env), list,
-		cli.RemovalCommand(env, "revoke", "token", "Revoke a token, and the access of the user who logged in with it", "7f3a", nil, func(ctx context.Context, c *client.Client, id, _ string) error {
-			_, err := c.RevokeToken(ctx, &forestallpb.RevokeTokenRequest{Id: id, RequestId: rand.Text()})
-			return err
-		}))
-}
 
 func versionCommand(env *cli.Env) *cobra.Command {
 	return &cobra.Command{

@@ -1,4 +1,6 @@
-package main
+// Package security implements the commands for credentials, keys and auditing: login, token, ui,
+// security and audit.
+package security
 
 import (
 	"cmp"
@@ -19,16 +21,7 @@ import (
 	"github.com/forestall/forestall/cmd/forestall/internal/format"
 )
 
-// roleText describes a role and its limits.
-func roleText(role string, scope *forestallpb.AccessScope) string {
-	var s forestall.AccessScope
-	for _, b := range scope.GetRoles() {
-		s.Roles = append(s.Roles, forestall.RoleBinding{Role: b.GetRole(), Groups: b.GetGroups(), Environments: b.GetEnvironments()})
-	}
-	return cmp.Or(s.String(), role)
-}
-
-func securityCommand(env *cli.Env) *cobra.Command {
+func Command(env *cli.Env) *cobra.Command {
 	shows := func(draw func(io.Writer, *forestallpb.GetSecurityStatusResponse)) func(*cobra.Command, []string) error {
 		return func(cmd *cobra.Command, _ []string) error {
 			r, err := securityStatus(cmd.Context(), env)

@@ -1,4 +1,4 @@
-package main
+package security
 
 import (
 	"bytes"
@@ -12,15 +12,15 @@ import (
 	"github.com/forestall/forestall/cmd/forestall/internal/cli"
 )
 
-// access is the answer of login.
-type access struct {
+// loginResult is the answer of login.
+type loginResult struct {
 	Cluster   string   `json:"cluster"`
 	Name      string   `json:"name"`
 	Access    string   `json:"access"`
 	Addresses []string `json:"addresses"`
 }
 
-func loginCommand(env *cli.Env) *cobra.Command {
+func LoginCommand(env *cli.Env) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "login [FILE]",
 		Short: "Log in with a token from an admin, or through single sign-on",
@@ -44,7 +44,7 @@ func loginCommand(env *cli.Env) *cobra.Command {
 		if err != nil {
 			return cli.Usage(err)
 		}
-		var got access
+		var got loginResult
 		if *oidc {
 			got, err = loginOIDC(cmd.Context(), env, path, known, *port)
 		} else {
@@ -65,13 +65,13 @@ func loginCommand(env *cli.Env) *cobra.Command {
 	return cmd
 }
 
-func loginToken(ctx context.Context, env *cli.Env, path string, known client.Context, file string) (access, error) {
+func loginToken(ctx context.Context, env *cli.Env, path string, known client.Context, file string) (loginResult, error) {
 	token, err := env.ReadFile(file)
 	if err != nil {
-		return access{}, cli.Usage(err)
+		return loginResult{}, cli.Usage(err)
 	}
 	ctx, cancel := context.WithTimeout(ctx, env.Timeout)
 	defer cancel()
 	id, own, err := client.Login(ctx, path, known.Addresses, string(bytes.TrimSpace(token)))
-	return access{Cluster: id.Cluster, Name: id.Name, Access: id.Access, Addresses: own.Addresses}, err
+	return loginResult{Cluster: id.Cluster, Name: id.Name, Access: id.Access, Addresses: own.Addresses}, err
 }

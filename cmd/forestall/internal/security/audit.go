@@ -1,4 +1,4 @@
-package main
+package security
 
 import (
 	"context"
@@ -18,7 +18,7 @@ import (
 	"github.com/forestall/forestall/cmd/forestall/internal/format"
 )
 
-func auditCommand(env *cli.Env) *cobra.Command {
+func AuditCommand(env *cli.Env) *cobra.Command {
 	var since string
 	req := &forestallpb.ListAuditRecordsRequest{}
 	list := &cobra.Command{Use: "list", Short: "Show the latest changes and refusals, with their actors", Example: "  forestall audit list --actor ann --since 7d"}

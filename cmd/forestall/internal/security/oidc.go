@@ -1,4 +1,4 @@
-package main
+package security
 
 import (
 	"bufio"
@@ -23,7 +23,7 @@ import (
 const signInTimeout = 10 * time.Minute
 
 // loginOIDC signs in through the cluster's issuer and stores the session in the file at path.
-func loginOIDC(ctx context.Context, env *cli.Env, path string, known client.Context, port uint16) (out access, err error) {
+func loginOIDC(ctx context.Context, env *cli.Env, path string, known client.Context, port uint16) (out loginResult, err error) {
 	cfg, err := known.Anonymous()
 	if err != nil {
 		return out, cli.Usage(err)
