@@ -18,6 +18,7 @@ import (
 	"github.com/forestall/forestall/cmd/forestall/internal/format"
 )
 
+// AuditCommand returns the "forestall audit" command.
 func AuditCommand(env *cli.Env) *cobra.Command {
 	var since string
 	req := &forestallpb.ListAuditRecordsRequest{}

@@ -21,8 +21,9 @@ import (
 	"github.com/forestall/forestall/cmd/forestall/internal/format"
 )
 
+// Command returns the "forestall security" command.
 func Command(env *cli.Env) *cobra.Command {
-	shows := func(draw func(io.Writer, *forestallpb.GetSecurityStatusResponse)) func(*cobra.Command, []string) error {
+	showStatus := func(draw func(io.Writer, *forestallpb.GetSecurityStatusResponse)) func(*cobra.Command, []string) error {
 		return func(cmd *cobra.Command, _ []string) error {
 			r, err := securityStatus(cmd.Context(), env)
 			if err != nil {
@@ -32,10 +33,10 @@ func Command(env *cli.Env) *cobra.Command {
 		}
 	}
 	return cli.Parent("security", "Inspect and rotate the cluster's keys", "  forestall security status",
-		&cobra.Command{Use: "status", Short: "Show the keys, the approval policy and security warnings", Example: "  forestall security status", RunE: shows(drawSecurity)},
+		&cobra.Command{Use: "status", Short: "Show the keys, the approval policy and security warnings", Example: "  forestall security status", RunE: showStatus(drawSecurity)},
 		&cobra.Command{
 			Use: "ca", Short: "Print the cluster's CA certificates", Example: "  forestall security ca > forestall-ca.crt",
-			RunE: shows(func(w io.Writer, r *forestallpb.GetSecurityStatusResponse) { fmt.Fprint(w, r.GetCaBundle()) }),
+			RunE: showStatus(func(w io.Writer, r *forestallpb.GetSecurityStatusResponse) { fmt.Fprint(w, r.GetCaBundle()) }),
 		},
 		rotateCommand(env))
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/forestall/forestall/cmd/forestall/internal/cli"
 )
 
-// loginResult is the answer of login.
+// loginResult is the output of login.
 type loginResult struct {
 	Cluster   string   `json:"cluster"`
 	Name      string   `json:"name"`
@@ -20,6 +20,7 @@ type loginResult struct {
 	Addresses []string `json:"addresses"`
 }
 
+// LoginCommand returns the "forestall login" command.
 func LoginCommand(env *cli.Env) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "login [FILE]",

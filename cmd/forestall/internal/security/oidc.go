@@ -50,8 +50,8 @@ func loginOIDC(ctx context.Context, env *cli.Env, path string, known client.Cont
 	if out.Cluster, err = known.SaveSession(path, session.GetSecret()); err != nil {
 		return out, err
 	}
-	who, err := c.Console.GetIdentity(ctx, &forestallpb.GetIdentityRequest{}, client.WithToken(session.GetSecret()))
-	out.Name, out.Access, out.Addresses = who.GetName(), roleText(who.GetRole(), who.GetScope()), known.Addresses
+	identity, err := c.Console.GetIdentity(ctx, &forestallpb.GetIdentityRequest{}, client.WithToken(session.GetSecret()))
+	out.Name, out.Access, out.Addresses = identity.GetName(), roleText(identity.GetRole(), identity.GetScope()), known.Addresses
 	return out, err
 }
 

@@ -20,6 +20,7 @@ import (
 	"github.com/forestall/forestall/cmd/forestall/internal/format"
 )
 
+// TokenCommand returns the "forestall token" command.
 func TokenCommand(env *cli.Env) *cobra.Command {
 	var role, name string
 	var ttl time.Duration
@@ -54,7 +55,7 @@ func TokenCommand(env *cli.Env) *cobra.Command {
 				return env.Show(r, func(w io.Writer) {
 					var rows [][]string
 					for _, t := range r.GetTokens() {
-						by, _, used := strings.Cut(t.GetUsedBy(), " (") // by which key, -o json tells
+						by, _, used := strings.Cut(t.GetUsedBy(), " (") // omit the key, which -o json shows
 						rows = append(rows, []string{t.GetId(), cmp.Or(format.If(t.GetRole() == forestall.Revoked, t.GetRole()), roleText(cmp.Or(t.GetGrant().GetAccess(), t.GetRole()), t.GetScope())), t.GetEnvironment(), t.GetCreatedBy(), format.If(!used, format.Timestamp(t.GetExpiresAt())), by})
 					}
 					format.Table(w, "TOKEN ROLE ENVIRONMENT BY EXPIRES USED-BY", rows)
@@ -104,6 +105,7 @@ func roleText(role string, scope *forestallpb.AccessScope) string {
 	return cmp.Or(s.String(), role)
 }
 
+// UICommand returns the "forestall ui" command.
 func UICommand(env *cli.Env) *cobra.Command {
 	return &cobra.Command{
 		Use: "ui", Short: "Print a one-time link that opens the web UI with your role", Example: "  forestall ui",
