@@ -1,4 +1,5 @@
-package main
+// Package prediction implements forestall model and forestall forecast.
+package prediction
 
 import (
 	"context"
@@ -17,23 +18,23 @@ import (
 	"github.com/forestall/forestall/cmd/forestall/internal/format"
 )
 
-func modelCommand(env *cli.Env) *cobra.Command {
+func ModelCommand(env *cli.Env) *cobra.Command {
 	return cli.Parent("model", "Inspect, train and select failure prediction models", "  forestall model list",
-		modelListCommand(env), modelDescribeCommand(env), modelAddCommand(env), modelTrainCommand(env), modelUseCommand(env),
-		modelStandCommand(env, "promote", "Let a shadow model contribute to the Failure Score, once it has proven more precise",
+		listCommand(env), describeCommand(env), addCommand(env), trainCommand(env), useCommand(env),
+		roleCommand(env, "promote", "Let a shadow model contribute to the Failure Score, once it has proven more precise",
 			"A promoted trained/ model computes the score. A promoted learned/ model supplies its anomaly input.\nPromotion is refused until the model's predictions in this cluster are more precise than the active score's;\nforestall model describe shows what is missing. A model whose precision drops is demoted automatically.\nTo select a scoring model without these checks, run forestall model use.",
 			"higher precision", func(ctx context.Context, c *client.Client, version, reason string, dry bool) (*forestallpb.Model, error) {
 				r, err := c.PromoteModel(ctx, &forestallpb.PromoteModelRequest{Version: version, Reason: reason, ValidateOnly: dry, RequestId: rand.Text()})
 				return r.GetModel(), err
 			}),
-		modelStandCommand(env, "demote", "Return a promoted model to shadow mode", "The model stops contributing to the Failure Score immediately. Its predictions are still shown and rated.",
+		roleCommand(env, "demote", "Return a promoted model to shadow mode", "The model stops contributing to the Failure Score immediately. Its predictions are still shown and rated.",
 			"too many false positives", func(ctx context.Context, c *client.Client, version, reason string, dry bool) (*forestallpb.Model, error) {
 				r, err := c.DemoteModel(ctx, &forestallpb.DemoteModelRequest{Version: version, Reason: reason, ValidateOnly: dry, RequestId: rand.Text()})
 				return r.GetModel(), err
 			}))
 }
 
-func modelListCommand(env *cli.Env) *cobra.Command {
+func listCommand(env *cli.Env) *cobra.Command {
 	c := &cobra.Command{
 		Use: "list", Short: "List models with their precision and recall", Example: "  forestall model list",
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -76,7 +77,7 @@ func recall(t *forestallpb.Tally) string {
 // shownAlarms is how many a table has; -o json has all.
 const shownAlarms = 20
 
-func modelDescribeCommand(env *cli.Env) *cobra.Command {
+func describeCommand(env *cli.Env) *cobra.Command {
 	c := &cobra.Command{
 		Use: "describe MODEL", Short: "Show a model's predictions and its eligibility for promotion", Example: "  forestall model describe ed23e62e", Args: cobra.ExactArgs(1),
 		Long: "Shows a model's latest positive predictions (alarms) and the failures that it missed. To correct a label, run\nforestall operation mark ALARM true|false.",
@@ -122,11 +123,11 @@ func drawModel(w io.Writer, m *forestallpb.Model) {
 	alarms := fmt.Sprintf("%d: %d true, %d false, %d open, %d unverifiable", t.GetAlarms(), t.GetTrue(), t.GetFalse(), t.GetOpen(), t.GetAlarms()-t.GetTrue()-t.GetFalse()-t.GetOpen())
 	format.Facts(w, "model", m.GetVersion(), "status", standing, "trained on", m.GetTrained(), "origin", m.GetOrigin(), "age", format.Age(m.GetSince()),
 		"predictions", alarms, "precision", precision(t), "recall", recall(t),
-		"compared with", beside(m), "promotion blocked", m.GetLacks(), "demoted if", over)
+		"compared with", activeModelRecord(m), "promotion blocked", m.GetLacks(), "demoted if", over)
 }
 
-// beside is how the model that makes the score did meanwhile.
-func beside(m *forestallpb.Model) string {
+// activeModelRecord is how the model that makes the score did meanwhile.
+func activeModelRecord(m *forestallpb.Model) string {
 	if m.GetStanding() == string(forestall.ModelActive) || m.GetActing().GetAlarms() == 0 {
 		return ""
 	}
@@ -139,7 +140,7 @@ func beside(m *forestallpb.Model) string {
 	return out
 }
 
-func modelAddCommand(env *cli.Env) *cobra.Command {
+func addCommand(env *cli.Env) *cobra.Command {
 	var why string
 	var dry bool
 	c := &cobra.Command{
@@ -173,8 +174,8 @@ func showModel(env *cli.Env, m *forestallpb.Model, dry bool) error {
 	})
 }
 
-// modelStandCommand is a verb that changes what a model has to say.
-func modelStandCommand(env *cli.Env, verb, short, long, reason string, do func(ctx context.Context, c *client.Client, version, reason string, dry bool) (*forestallpb.Model, error)) *cobra.Command {
+// roleCommand is a verb that changes what a model has to say.
+func roleCommand(env *cli.Env, verb, short, long, reason string, do func(ctx context.Context, c *client.Client, version, reason string, dry bool) (*forestallpb.Model, error)) *cobra.Command {
 	var why string
 	var dry bool
 	c := &cobra.Command{Use: verb + " MODEL", Short: short, Long: long, Example: "  forestall model " + verb + " ed23e62e --reason '" + reason + "'", Args: cobra.ExactArgs(1)}
@@ -190,4 +191,42 @@ func modelStandCommand(env *cli.Env, verb, short, long, reason string, do func(c
 		})
 	}
 	return c
+}
+
+func trainCommand(env *cli.Env) *cobra.Command {
+	var why, out string
+	var dry bool
+	c := &cobra.Command{
+		Use: "train", Short: "Train a scoring model on this cluster's predictions and outcomes", Args: cobra.NoArgs,
+		Example: "  forestall model train --reason 'too many false positives' --out ours.json",
+		Long:    "The model learns how reliable each signal is for each workload. It runs in shadow mode, and affects no decision\nuntil you promote it.",
+	}
+	c.Flags().StringVar(&why, "reason", "manual request", "reason to record in the audit log")
+	c.Flags().StringVar(&out, "out", "", "also write the model to this file, for backtest --scorer or for model add in another cluster")
+	c.Flags().BoolVar(&dry, "dry-run", false, "train the model without adding it")
+	c.RunE = func(cmd *cobra.Command, _ []string) error {
+		return env.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
+			r, err := c.Scoring.TrainModel(ctx, &forestallpb.TrainModelRequest{Reason: why, ValidateOnly: dry, RequestId: rand.Text()})
+			if err != nil {
+				return err
+			}
+			if err := showModel(env, r.GetModel(), dry); err != nil || out == "" {
+				return err
+			}
+			if err := os.WriteFile(out, r.GetModel().GetParameters(), 0o644); err != nil {
+				return fmt.Errorf("--out: %w", err)
+			}
+			return nil
+		})
+	}
+	return c
+}
+
+func useCommand(env *cli.Env) *cobra.Command {
+	return roleCommand(env, "use", "Select the model that computes the Failure Score, without checking its precision",
+		"MODEL is baseline/1 or a trained/ model from forestall model list. All other models go into shadow mode.\nUnlike forestall model promote, this needs no record of predictions in the cluster and is never reverted automatically.",
+		"upgrade completed", func(ctx context.Context, c *client.Client, version, reason string, dry bool) (*forestallpb.Model, error) {
+			r, err := c.Scoring.UseModel(ctx, &forestallpb.UseModelRequest{Version: version, Reason: reason, ValidateOnly: dry, RequestId: rand.Text()})
+			return r.GetModel(), err
+		})
 }

@@ -1,4 +1,4 @@
-package main
+package prediction
 
 import (
 	"cmp"
@@ -26,7 +26,7 @@ const (
 	sparkWidth   = 24
 )
 
-func forecastCommand(env *cli.Env) *cobra.Command {
+func ForecastCommand(env *cli.Env) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "forecast [GROUP]", Short: "Show what will run out, when, and what Forestall plans to do", Args: cobra.MaximumNArgs(1),
 		Long: "List the disks, memory and other series that are forecast to reach their limit or are nearly full, with the plan for each.\n" +
@@ -81,7 +81,7 @@ func drawForecasts(w io.Writer, all []*forestallpb.SeriesForecast, now time.Time
 	for _, f := range all {
 		limit := strings.ReplaceAll(f.GetStatus(), "_", " ")
 		if f.GetStatus() == outlook.RunningOut {
-			limit = fmt.Sprintf("%s (%s)", minute(f.GetExpected()), from(now, f.GetExpected()))
+			limit = fmt.Sprintf("%s (%s)", minuteText(f.GetExpected()), timeUntil(now, f.GetExpected()))
 		}
 		kept := f.GetAt().AsTime().Sub(f.GetHistorySince().AsTime())
 		longest = max(longest, kept)
@@ -100,7 +100,7 @@ func drawForecasts(w io.Writer, all []*forestallpb.SeriesForecast, now time.Time
 			fmt.Fprintf(w, "  Plan: %s\n", p.GetSummary())
 			for i, at := range []*timestamppb.Timestamp{p.GetStandbyAt(), p.GetMoveAt()} {
 				if at != nil {
-					fmt.Fprintf(w, "  %s due: %s (%s)\n", []string{"Standby", "Move"}[i], minute(at), from(now, at))
+					fmt.Fprintf(w, "  %s due: %s (%s)\n", []string{"Standby", "Move"}[i], minuteText(at), timeUntil(now, at))
 				}
 			}
 		}
@@ -119,9 +119,9 @@ func ownerOf(f *forestallpb.SeriesForecast) string {
 	return f.GetResource() + " on " + f.GetNode()
 }
 
-func minute(t *timestamppb.Timestamp) string { return t.AsTime().Format("2006-01-02 15:04 UTC") }
+func minuteText(t *timestamppb.Timestamp) string { return t.AsTime().Format("2006-01-02 15:04 UTC") }
 
-func from(now time.Time, t *timestamppb.Timestamp) string {
+func timeUntil(now time.Time, t *timestamppb.Timestamp) string {
 	if left := t.AsTime().Sub(now); left >= time.Second {
 		return "in " + roughly(left)
 	}
