@@ -26,6 +26,7 @@ const (
 	sparkWidth   = 24
 )
 
+// ForecastCommand returns the "forestall forecast" command.
 func ForecastCommand(env *cli.Env) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "forecast [GROUP]", Short: "Show what will run out, when, and what Forestall plans to do", Args: cobra.MaximumNArgs(1),

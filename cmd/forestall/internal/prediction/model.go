@@ -18,6 +18,7 @@ import (
 	"github.com/forestall/forestall/cmd/forestall/internal/format"
 )
 
+// ModelCommand returns the "forestall model" command.
 func ModelCommand(env *cli.Env) *cobra.Command {
 	return cli.Parent("model", "Inspect, train and select failure prediction models", "  forestall model list",
 		listCommand(env), describeCommand(env), addCommand(env), trainCommand(env), useCommand(env),
@@ -58,7 +59,8 @@ func listCommand(env *cli.Env) *cobra.Command {
 	return c
 }
 
-// precision is the share of true alarms with its interval; empty: none is known.
+// precision formats the share of true predictions with its confidence interval, or returns "" if no
+// outcome is known.
 func precision(t *forestallpb.Tally) string {
 	known := t.GetTrue() + t.GetFalse()
 	if known == 0 {
@@ -74,7 +76,7 @@ func recall(t *forestallpb.Tally) string {
 	return fmt.Sprintf("%d of %d failures", t.GetForetold(), t.GetFailures())
 }
 
-// shownAlarms is how many a table has; -o json has all.
+// shownAlarms is how many predictions the table shows. The JSON output has all of them.
 const shownAlarms = 20
 
 func describeCommand(env *cli.Env) *cobra.Command {
@@ -112,21 +114,21 @@ func describeCommand(env *cli.Env) *cobra.Command {
 
 func drawModel(w io.Writer, m *forestallpb.Model) {
 	t := m.GetTally()
-	standing := m.GetStanding()
+	status := m.GetStanding()
 	if m.GetActor() != "" {
-		standing += fmt.Sprintf(", by %s %s: %s", m.GetActor(), format.Ago(m.GetChanged()), m.GetReason())
+		status += fmt.Sprintf(", by %s %s: %s", m.GetActor(), format.Ago(m.GetChanged()), m.GetReason())
 	}
-	over := ""
+	demotion := ""
 	if p := m.GetMerit(); p != nil {
-		over = fmt.Sprintf("the precision of its latest %d predictions falls below %.1f %%", forestall.EnoughAlarms, float64(p.GetBar())/10)
+		demotion = fmt.Sprintf("the precision of its latest %d predictions falls below %.1f %%", forestall.EnoughAlarms, float64(p.GetBar())/10)
 	}
 	alarms := fmt.Sprintf("%d: %d true, %d false, %d open, %d unverifiable", t.GetAlarms(), t.GetTrue(), t.GetFalse(), t.GetOpen(), t.GetAlarms()-t.GetTrue()-t.GetFalse()-t.GetOpen())
-	format.Facts(w, "model", m.GetVersion(), "status", standing, "trained on", m.GetTrained(), "origin", m.GetOrigin(), "age", format.Age(m.GetSince()),
+	format.Facts(w, "model", m.GetVersion(), "status", status, "trained on", m.GetTrained(), "origin", m.GetOrigin(), "age", format.Age(m.GetSince()),
 		"predictions", alarms, "precision", precision(t), "recall", recall(t),
-		"compared with", activeModelRecord(m), "promotion blocked", m.GetLacks(), "demoted if", over)
+		"compared with", activeModelRecord(m), "promotion blocked", m.GetLacks(), "demoted if", demotion)
 }
 
-// activeModelRecord is how the model that makes the score did meanwhile.
+// activeModelRecord describes how the active model performed during the same period as m.
 func activeModelRecord(m *forestallpb.Model) string {
 	if m.GetStanding() == string(forestall.ModelActive) || m.GetActing().GetAlarms() == 0 {
 		return ""
@@ -174,7 +176,7 @@ func showModel(env *cli.Env, m *forestallpb.Model, dry bool) error {
 	})
 }
 
-// roleCommand is a verb that changes what a model has to say.
+// roleCommand returns a command that calls do to change whether a model contributes to the score.
 func roleCommand(env *cli.Env, verb, short, long, reason string, do func(ctx context.Context, c *client.Client, version, reason string, dry bool) (*forestallpb.Model, error)) *cobra.Command {
 	var why string
 	var dry bool
