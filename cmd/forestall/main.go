@@ -17,6 +17,7 @@ import (
 	"github.com/forestall/forestall/cmd/forestall/internal/cli"
 	"github.com/forestall/forestall/cmd/forestall/internal/cluster"
 	"github.com/forestall/forestall/cmd/forestall/internal/completion"
+	"github.com/forestall/forestall/cmd/forestall/internal/cost"
 	"github.com/forestall/forestall/cmd/forestall/internal/environment"
 	"github.com/forestall/forestall/cmd/forestall/internal/explain"
 	"github.com/forestall/forestall/cmd/forestall/internal/federation"
@@ -66,7 +67,7 @@ func rootCommand(env *cli.Env) *cobra.Command {
 	cli.AddSection(cmd, "Automation", automation.Command(env), automation.PauseCommand(env), automation.MaintenanceCommand(env), automation.KillSwitchCommand(env), automation.StormCommand(env))
 	cli.AddSection(cmd, "Infrastructure", environment.Command(env), node.Command(env), node.HostCommand(env), cluster.ServerCommand(env), snapshot.Command(env), federation.Command(env), federation.DatacenterCommand(env))
 	cli.AddSection(cmd, "Access", security.LoginCommand(env), security.TokenCommand(env), security.Command(env), security.AuditCommand(env))
-	cli.AddSection(cmd, "Planning", explain.PlanCommand(env), costCommand(env), simulateCommand(env), backtestCommand(env), prediction.ModelCommand(env), preflightCommand(env), specfile.Command(env))
+	cli.AddSection(cmd, "Planning", explain.PlanCommand(env), cost.Command(env), simulateCommand(env), backtestCommand(env), prediction.ModelCommand(env), preflightCommand(env), specfile.Command(env))
 	cli.AddSection(cmd, "Other", devCommand(env), versionCommand(env), completion.Command())
 	cmd.SetHelpCommandGroupID("Other")
 	cmd.AddCommand(cli.OlderFormsTopic(cmd))

@@ -1,4 +1,5 @@
-package main
+// Package cost implements forestall cost.
+package cost
 
 import (
 	"cmp"
@@ -17,7 +18,7 @@ import (
 	"github.com/forestall/forestall/cmd/forestall/internal/specfile"
 )
 
-func costCommand(env *cli.Env) *cobra.Command {
+func Command(env *cli.Env) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "cost [GROUP]", Short: "Show the cost of standbys, or what a change would cost", Args: cobra.MaximumNArgs(1),
 		Long: "Show what standby capacity costs, the saving against always-on standbys and the reason for each standby.\n" +
