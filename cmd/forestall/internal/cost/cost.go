@@ -18,6 +18,7 @@ import (
 	"github.com/forestall/forestall/cmd/forestall/internal/specfile"
 )
 
+// Command returns the "forestall cost" command.
 func Command(env *cli.Env) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "cost [GROUP]", Short: "Show the cost of standbys, or what a change would cost", Args: cobra.MaximumNArgs(1),
