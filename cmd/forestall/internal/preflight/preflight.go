@@ -1,4 +1,6 @@
-package main
+// Package preflight implements forestall preflight, which checks a local database server with its
+// driver before adoption. It needs no cluster.
+package preflight
 
 import (
 	"context"
@@ -18,19 +20,19 @@ import (
 	"github.com/forestall/forestall/drivers/postgres"
 )
 
-func preflightCommand(env *cli.Env) *cobra.Command {
-	return cli.Parent("preflight", "Check a running server before adopting it", "  forestall preflight postgres", preflightPostgresCommand(env))
+func Command(env *cli.Env) *cobra.Command {
+	return cli.Parent("preflight", "Check a running server before adopting it", "  forestall preflight postgres", postgresCommand(env))
 }
 
-// preflighted is the output of preflight postgres.
-type preflighted struct {
+// report is the output of preflight postgres.
+type report struct {
 	DataDir  string             `json:"data_dir"`
 	Version  int                `json:"version"` // as server_version_num
 	Findings []postgres.Finding `json:"findings"`
 	Blocking int                `json:"blocking"` // of the findings
 }
 
-func preflightPostgresCommand(env *cli.Env) *cobra.Command {
+func postgresCommand(env *cli.Env) *cobra.Command {
 	var dsn, role, size, file, dir string
 	var sync int
 	var sql, async, replica bool
@@ -60,7 +62,7 @@ func preflightPostgresCommand(env *cli.Env) *cobra.Command {
 			return err
 		}
 		if file != "" {
-			return adoption(cmd.Context(), env, file, dir)
+			return showAdoption(cmd.Context(), env, file, dir)
 		}
 		w := postgres.Wanted{Role: role, Sync: sync, Async: async, Replica: replica}
 		if err := json.Unmarshal([]byte(`"`+size+`"`), &w.MaxSlotWAL); err != nil {
@@ -72,7 +74,7 @@ func preflightPostgresCommand(env *cli.Env) *cobra.Command {
 		if err != nil {
 			return cli.WithHint(err, "run it on the server's host as its own user (sudo -u postgres), or give --conninfo")
 		}
-		r := preflighted{DataDir: facts.DataDir, Version: facts.Version, Findings: postgres.Findings(facts, w)}
+		r := report{DataDir: facts.DataDir, Version: facts.Version, Findings: postgres.Findings(facts, w)}
 		if r.Findings == nil {
 			r.Findings = []postgres.Finding{}
 		}
@@ -92,8 +94,8 @@ func preflightPostgresCommand(env *cli.Env) *cobra.Command {
 	return c
 }
 
-// adoption prints what adopting the server of the group in file would change.
-func adoption(ctx context.Context, env *cli.Env, file, dir string) error {
+// showAdoption prints what adopting the server of the group in file would change.
+func showAdoption(ctx context.Context, env *cli.Env, file, dir string) error {
 	docs, err := specfile.Read(env, file)
 	if err != nil {
 		return err
@@ -133,7 +135,7 @@ func adoption(ctx context.Context, env *cli.Env, file, dir string) error {
 	return nil
 }
 
-func drawPreflight(w io.Writer, r preflighted) {
+func drawPreflight(w io.Writer, r report) {
 	format.Facts(w, "server", r.DataDir, "version", fmt.Sprintf("%d.%d", r.Version/10000, r.Version%10000))
 	drawChecks(w, r.Findings)
 	if len(r.Findings) == 0 {
