@@ -20,6 +20,7 @@ import (
 	"github.com/forestall/forestall/drivers/postgres"
 )
 
+// Command returns the "forestall preflight" command.
 func Command(env *cli.Env) *cobra.Command {
 	return cli.Parent("preflight", "Check a running server before adopting it", "  forestall preflight postgres", postgresCommand(env))
 }
@@ -29,7 +30,7 @@ type report struct {
 	DataDir  string             `json:"data_dir"`
 	Version  int                `json:"version"` // as server_version_num
 	Findings []postgres.Finding `json:"findings"`
-	Blocking int                `json:"blocking"` // of the findings
+	Blocking int                `json:"blocking"` // number of findings that block adoption
 }
 
 func postgresCommand(env *cli.Env) *cobra.Command {
@@ -109,21 +110,21 @@ func showAdoption(ctx context.Context, env *cli.Env, file, dir string) error {
 		}
 		found = true
 		g := doc.Group.WithDefaults()
-		said, err := postgres.New(postgres.Config{Log: slog.New(slog.DiscardHandler)}).Adoption(ctx, drivers.Ref{Group: g.ID, Resource: "NAME", Spec: g, Dir: dir})
+		changes, err := postgres.New(postgres.Config{Log: slog.New(slog.DiscardHandler)}).Adoption(ctx, drivers.Ref{Group: g.ID, Resource: "NAME", Spec: g, Dir: dir})
 		if err != nil {
 			return err
 		}
-		err = env.ShowValue(said, func(w io.Writer) {
-			for _, f := range said.Files {
+		err = env.ShowValue(changes, func(w io.Writer) {
+			for _, f := range changes.Files {
 				fmt.Fprintf(w, "%s:\n  %s\n", f.Path, strings.Join(f.Lines, "\n  "))
 			}
-			fmt.Fprintf(w, "roles:\n  %s\nslots:\n  %s\nthe server:\n  %s\n", said.Roles, said.Slots, said.Server)
-			drawChecks(w, said.Findings)
+			fmt.Fprintf(w, "roles:\n  %s\nslots:\n  %s\nthe server:\n  %s\n", changes.Roles, changes.Slots, changes.Server)
+			drawChecks(w, changes.Findings)
 		})
 		if err != nil {
 			return err
 		}
-		for _, f := range said.Findings {
+		for _, f := range changes.Findings {
 			if f.Blocks {
 				return fmt.Errorf("%s blocks adoption: %w", f.Check, forestall.ErrRefused)
 			}
