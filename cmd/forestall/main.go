@@ -28,6 +28,7 @@ import (
 	"github.com/forestall/forestall/cmd/forestall/internal/preflight"
 	"github.com/forestall/forestall/cmd/forestall/internal/rollout"
 	"github.com/forestall/forestall/cmd/forestall/internal/security"
+	"github.com/forestall/forestall/cmd/forestall/internal/simulation"
 	"github.com/forestall/forestall/cmd/forestall/internal/snapshot"
 	"github.com/forestall/forestall/cmd/forestall/internal/specfile"
 	"github.com/forestall/forestall/internal/version"
@@ -68,7 +69,7 @@ func rootCommand(env *cli.Env) *cobra.Command {
 	cli.AddSection(cmd, "Automation", automation.Command(env), automation.PauseCommand(env), automation.MaintenanceCommand(env), automation.KillSwitchCommand(env), automation.StormCommand(env))
 	cli.AddSection(cmd, "Infrastructure", environment.Command(env), node.Command(env), node.HostCommand(env), cluster.ServerCommand(env), snapshot.Command(env), federation.Command(env), federation.DatacenterCommand(env))
 	cli.AddSection(cmd, "Access", security.LoginCommand(env), security.TokenCommand(env), security.Command(env), security.AuditCommand(env))
-	cli.AddSection(cmd, "Planning", explain.PlanCommand(env), cost.Command(env), simulateCommand(env), backtestCommand(env), prediction.ModelCommand(env), preflight.Command(env), specfile.Command(env))
+	cli.AddSection(cmd, "Planning", explain.PlanCommand(env), cost.Command(env), simulation.Command(env), backtestCommand(env), prediction.ModelCommand(env), preflight.Command(env), specfile.Command(env))
 	cli.AddSection(cmd, "Other", devCommand(env), versionCommand(env), completion.Command())
 	cmd.SetHelpCommandGroupID("Other")
 	cmd.AddCommand(cli.OlderFormsTopic(cmd))

@@ -6,12 +6,13 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/forestall/forestall/cmd/forestall/internal/simulation"
 	"github.com/forestall/forestall/test/fakeapi"
 )
 
 func TestSimulateSaysWhatAPolicyDoesAndWhyItWaits(t *testing.T) {
 	const group = "schema: forestall.group/v1\nid: orders\nkind: database\ndriver: postgres\nhome: east\npostgres: {password_file: /p}\nstandbys:\n  - {environment: west, when: {always: true}, count: 1}\npolicy: {autonomy: auto}\n"
-	ask := func(args ...string) (all []simulated, code int) {
+	ask := func(args ...string) (all []simulation.Result, code int) {
 		t.Helper()
 		r := runCLI(t.Context(), fakeapi.Serve(t), "", group, false, append([]string{"simulate", "-f", "-", "--runs", "2", "-o", "json"}, args...)...)
 		if err := json.Unmarshal([]byte(r.out), &all); err != nil && r.code == 0 {

@@ -1,4 +1,6 @@
-package main
+// Package simulation implements forestall simulate on top of internal/analysis/simulator. It needs
+// no cluster.
+package simulation
 
 import (
 	"context"
@@ -18,15 +20,15 @@ import (
 	"github.com/forestall/forestall/internal/analysis/simulator"
 )
 
-// simulated is the answer for one group.
-type simulated struct {
+// Result is the answer for one group.
+type Result struct {
 	Group   forestall.GroupID  `json:"group"`
 	Places  []simulator.Place  `json:"places"`
 	Answers []simulator.Answer `json:"answers,omitempty"`
 	Life    *simulator.Life    `json:"life,omitempty"` // with --years
 }
 
-func simulateCommand(env *cli.Env) *cobra.Command {
+func Command(env *cli.Env) *cobra.Command {
 	var file string
 	var inject []string
 	var hosts topology
@@ -71,7 +73,7 @@ func simulateCommand(env *cli.Env) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		var out []simulated
+		var out []Result
 		hosts.environments = map[forestall.EnvironmentID]forestall.Environment{}
 		for _, doc := range docs {
 			if e := doc.Environment; e != nil {
@@ -86,7 +88,7 @@ func simulateCommand(env *cli.Env) *cobra.Command {
 				fmt.Fprintf(env.Err, "skipping %s: driver %s cannot be simulated yet\n", doc.Group.ID, doc.Group.Driver)
 				continue
 			}
-			s, err := simulateOne(cmd.Context(), env, *doc.Group, simulator.Question{Runs: runs, Seed: seed, LeaseTTL: ttl, Kinds: faults(inject)}, hosts, years)
+			s, err := simulateGroup(cmd.Context(), env, *doc.Group, simulator.Question{Runs: runs, Seed: seed, LeaseTTL: ttl, Kinds: faultKinds(inject)}, hosts, years)
 			if err != nil {
 				return err
 			}
@@ -95,7 +97,7 @@ func simulateCommand(env *cli.Env) *cobra.Command {
 		if len(out) == 0 {
 			return cli.Usagef("%s has no group of driver postgres, and others cannot be simulated yet", file)
 		}
-		if err := env.ShowValue(out, func(w io.Writer) { drawSimulated(w, out) }); err != nil {
+		if err := env.ShowValue(out, func(w io.Writer) { drawResults(w, out) }); err != nil {
 			return err
 		}
 		for _, s := range out {
@@ -111,14 +113,14 @@ func simulateCommand(env *cli.Env) *cobra.Command {
 	return c
 }
 
-func faults(names []string) (all []simulator.Kind) {
+func faultKinds(names []string) (all []simulator.Kind) {
 	for _, n := range names {
 		all = append(all, simulator.Kind(strings.TrimSpace(n)))
 	}
 	return all
 }
 
-func simulateOne(ctx context.Context, env *cli.Env, spec forestall.GroupSpec, q simulator.Question, hosts topology, years int) (simulated, error) {
+func simulateGroup(ctx context.Context, env *cli.Env, spec forestall.GroupSpec, q simulator.Question, hosts topology, years int) (Result, error) {
 	// Simulated nodes have other names than real ones, and start empty.
 	spec.DependsOn, spec.Postgres.Adopt, spec.Postgres.AdoptReplicas, spec.Postgres.AdoptAsync = nil, nil, nil, false
 	if spec.Listen != nil {
@@ -130,7 +132,7 @@ func simulateOne(ctx context.Context, env *cli.Env, spec forestall.GroupSpec, q 
 			fmt.Fprintf(env.Err, "\r%s: %d of %d", spec.ID, done, all)
 		}
 	}
-	out := simulated{Group: spec.ID, Places: q.Places}
+	out := Result{Group: spec.ID, Places: q.Places}
 	var err error
 	if years > 0 {
 		var life simulator.Life
@@ -143,14 +145,14 @@ func simulateOne(ctx context.Context, env *cli.Env, spec forestall.GroupSpec, q 
 		fmt.Fprint(env.Err, "\r\033[K")
 	}
 	if errors.Is(err, forestall.ErrUnknown) {
-		return simulated{}, cli.Usagef("--inject: %w: forestall simulate --help lists the faults", err)
+		return Result{}, cli.Usagef("--inject: %w: forestall simulate --help lists the faults", err)
 	}
 	return out, err
 }
 
-// paused is how long callers waited, of the runs that did not wait for the end of the
+// downtimeText is how long callers waited, of the runs that did not wait for the end of the
 // fault; what is only the time between two writes is left out.
-func paused(d forestall.Duration, waited bool) string {
+func downtimeText(d forestall.Duration, waited bool) string {
 	switch {
 	case waited:
 		return "whole fault"
@@ -160,7 +162,7 @@ func paused(d forestall.Duration, waited bool) string {
 	return d.D().Round(100 * time.Millisecond).String()
 }
 
-func drawSimulated(w io.Writer, all []simulated) {
+func drawResults(w io.Writer, all []Result) {
 	for i, s := range all {
 		if i > 0 {
 			fmt.Fprintln(w)
@@ -196,7 +198,7 @@ func drawSimulated(w io.Writer, all []simulated) {
 			case x.Waited > 0:
 				then += ": " + x.Why
 			}
-			rows = append(rows, []string{x.Means, paused(x.Typical, 2*x.Waited >= x.Runs), paused(x.Longest, x.Waited > 0), lost, then})
+			rows = append(rows, []string{x.Means, downtimeText(x.Typical, 2*x.Waited >= x.Runs), downtimeText(x.Longest, x.Waited > 0), lost, then})
 		}
 		fmt.Fprintf(w, "%s, each fault injected %s: write downtime for remote clients, and acknowledged writes lost\n", s.Group, format.Count(s.Answers[0].Runs, "time"))
 		format.Table(w, "FAULT MEDIAN LONGEST LOST RESULT", rows)
