@@ -20,7 +20,7 @@ import (
 	"github.com/forestall/forestall/internal/analysis/simulator"
 )
 
-// Result is the answer for one group.
+// Result is the output for one group.
 type Result struct {
 	Group   forestall.GroupID  `json:"group"`
 	Places  []simulator.Place  `json:"places"`
@@ -28,6 +28,7 @@ type Result struct {
 	Life    *simulator.Life    `json:"life,omitempty"` // with --years
 }
 
+// Command returns the "forestall simulate" command.
 func Command(env *cli.Env) *cobra.Command {
 	var file string
 	var inject []string
@@ -150,8 +151,8 @@ func simulateGroup(ctx context.Context, env *cli.Env, spec forestall.GroupSpec, 
 	return out, err
 }
 
-// downtimeText is how long callers waited, of the runs that did not wait for the end of the
-// fault; what is only the time between two writes is left out.
+// downtimeText formats the write downtime d, or reports that clients waited for the whole fault.
+// Less than 150 ms is the normal gap between two writes, and counts as none.
 func downtimeText(d forestall.Duration, waited bool) string {
 	switch {
 	case waited:
@@ -183,22 +184,22 @@ func drawResults(w io.Writer, all []Result) {
 		}
 		var rows [][]string
 		for _, x := range s.Answers {
-			lost, then := fmt.Sprint(x.Lost), "recovered in place"
+			lost, result := fmt.Sprint(x.Lost), "recovered in place"
 			if x.Lost == 0 && x.MayLose {
 				lost = "possible"
 			}
 			if x.Moved > 0 {
-				then = fmt.Sprintf("moved in %d of %d", x.Moved, x.Runs)
+				result = fmt.Sprintf("moved in %d of %d", x.Moved, x.Runs)
 			}
 			switch {
 			case x.Waited > 0 && x.Moved == 0:
-				then = "down until the fault ends: " + x.Why
+				result = "down until the fault ends: " + x.Why
 			case x.Stuck > 0:
-				then = fmt.Sprintf("%d of %d need an operator: %s", x.Stuck, x.Runs, x.Why)
+				result = fmt.Sprintf("%d of %d need an operator: %s", x.Stuck, x.Runs, x.Why)
 			case x.Waited > 0:
-				then += ": " + x.Why
+				result += ": " + x.Why
 			}
-			rows = append(rows, []string{x.Means, downtimeText(x.Typical, 2*x.Waited >= x.Runs), downtimeText(x.Longest, x.Waited > 0), lost, then})
+			rows = append(rows, []string{x.Means, downtimeText(x.Typical, 2*x.Waited >= x.Runs), downtimeText(x.Longest, x.Waited > 0), lost, result})
 		}
 		fmt.Fprintf(w, "%s, each fault injected %s: write downtime for remote clients, and acknowledged writes lost\n", s.Group, format.Count(s.Answers[0].Runs, "time"))
 		format.Table(w, "FAULT MEDIAN LONGEST LOST RESULT", rows)
