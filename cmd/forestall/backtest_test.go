@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/forestall/forestall/cmd/forestall/internal/backtesting"
 	"github.com/forestall/forestall/test/fakeapi"
 )
 
@@ -46,8 +47,8 @@ func TestBacktestSaysWhatThePlannerWouldHaveDone(t *testing.T) {
 		return runCLI(t.Context(), fakeapi.Serve(t), "", file, false, append([]string{"backtest", "--data", data, "--out", out, "--policy", "-"}, more...)...)
 	}
 	r := ask(group+standby, "-o", "json")
-	var all []tested
-	if err := json.Unmarshal([]byte(r.out), &all); err != nil || len(all) != 1 || len(all[0].Plan) != len(tried()) || all[0].Activate != 80 || all[0].Cheapest == 0 {
+	var all []backtesting.Result
+	if err := json.Unmarshal([]byte(r.out), &all); err != nil || len(all) != 1 || len(all[0].Plan) != len(backtesting.Thresholds()) || all[0].Activate != 80 || all[0].Cheapest == 0 {
 		t.Fatalf("%v: %+v", err, r)
 	}
 	for _, p := range all[0].Plan {

@@ -14,6 +14,7 @@ import (
 
 	"github.com/forestall/forestall/cmd/forestall/internal/approval"
 	"github.com/forestall/forestall/cmd/forestall/internal/automation"
+	"github.com/forestall/forestall/cmd/forestall/internal/backtesting"
 	"github.com/forestall/forestall/cmd/forestall/internal/cli"
 	"github.com/forestall/forestall/cmd/forestall/internal/cluster"
 	"github.com/forestall/forestall/cmd/forestall/internal/completion"
@@ -69,7 +70,7 @@ func rootCommand(env *cli.Env) *cobra.Command {
 	cli.AddSection(cmd, "Automation", automation.Command(env), automation.PauseCommand(env), automation.MaintenanceCommand(env), automation.KillSwitchCommand(env), automation.StormCommand(env))
 	cli.AddSection(cmd, "Infrastructure", environment.Command(env), node.Command(env), node.HostCommand(env), cluster.ServerCommand(env), snapshot.Command(env), federation.Command(env), federation.DatacenterCommand(env))
 	cli.AddSection(cmd, "Access", security.LoginCommand(env), security.TokenCommand(env), security.Command(env), security.AuditCommand(env))
-	cli.AddSection(cmd, "Planning", explain.PlanCommand(env), cost.Command(env), simulation.Command(env), backtestCommand(env), prediction.ModelCommand(env), preflight.Command(env), specfile.Command(env))
+	cli.AddSection(cmd, "Planning", explain.PlanCommand(env), cost.Command(env), simulation.Command(env), backtesting.Command(env), prediction.ModelCommand(env), preflight.Command(env), specfile.Command(env))
 	cli.AddSection(cmd, "Other", devCommand(env), versionCommand(env), completion.Command())
 	cmd.SetHelpCommandGroupID("Other")
 	cmd.AddCommand(cli.OlderFormsTopic(cmd))

@@ -1,4 +1,6 @@
-package main
+// Package backtesting implements forestall backtest on top of internal/analysis/backtest. It needs
+// no cluster.
+package backtesting
 
 import (
 	"bytes"
@@ -23,8 +25,8 @@ import (
 	"github.com/forestall/forestall/scoring/consolidate"
 )
 
-// tested is what a backtest says of one set.
-type tested struct {
+// Result is what a backtest says of one set.
+type Result struct {
 	Set    string `json:"set"`
 	Series int    `json:"series"`
 	Rows   int    `json:"rows"`
@@ -40,10 +42,10 @@ type tested struct {
 	Timeline []backtest.Event `json:"timeline,omitempty"`
 }
 
-// tried are the scores to move at that a group's own is compared with, in percent.
-func tried() []int { return []int{10, 20, 40, 60, 80} }
+// Thresholds are the scores to move at that a group's own is compared with, in percent.
+func Thresholds() []int { return []int{10, 20, 40, 60, 80} }
 
-func backtestCommand(env *cli.Env) *cobra.Command {
+func Command(env *cli.Env) *cobra.Command {
 	var data, out, model, scoring, policy string
 	var train, timeline bool
 	var input backtestInput
@@ -71,7 +73,7 @@ func backtestCommand(env *cli.Env) *cobra.Command {
 		if train && model == "" {
 			return cli.Usagef("--train: name the file for the model with --model")
 		}
-		group, err := policed(env, policy, ready)
+		group, err := readPolicy(env, policy, ready)
 		if err != nil {
 			return err
 		}
@@ -95,7 +97,7 @@ func backtestCommand(env *cli.Env) *cobra.Command {
 		if err != nil || out == "" {
 			return err
 		}
-		var all []tested
+		var all []Result
 		var report backtest.Report
 		for _, dir := range sets {
 			t, err := backtestSet(cmd.Context(), env, &pipeline, dir, out, group, &report, &input)
@@ -125,7 +127,7 @@ func backtestCommand(env *cli.Env) *cobra.Command {
 		})
 	}
 	input.extend(env, c, &data, &out)
-	c.AddCommand(backtestImportCommand(env), cli.ResearchTool(backtestAblationCommand(env)), cli.ResearchTool(backtestSignalsCommand(env)), cli.ResearchTool(backtestShadowCommand(env)))
+	c.AddCommand(importCommand(env), cli.ResearchTool(ablationCommand(env)), cli.ResearchTool(signalsCommand(env)), cli.ResearchTool(shadowCommand(env)))
 	return c
 }
 
@@ -157,8 +159,8 @@ func anomalyModel(env *cli.Env, sets []string, model string, train bool) (*conso
 	return l, nil
 }
 
-// policed is the one group of a file; nil: no file is given.
-func policed(env *cli.Env, file string, ready time.Duration) (*backtest.Case, error) {
+// readPolicy is the one group of a file; nil: no file is given.
+func readPolicy(env *cli.Env, file string, ready time.Duration) (*backtest.Case, error) {
 	if file == "" {
 		return nil, nil
 	}
@@ -186,7 +188,7 @@ func policed(env *cli.Env, file string, ready time.Duration) (*backtest.Case, er
 }
 
 // drawPlans says what would have been done, and the arithmetic behind the threshold.
-func drawPlans(w io.Writer, spec forestall.GroupSpec, all []tested) {
+func drawPlans(w io.Writer, spec forestall.GroupSpec, all []Result) {
 	var rows [][]string
 	for _, t := range all {
 		for _, p := range t.Plan {
@@ -215,7 +217,7 @@ func drawPlans(w io.Writer, spec forestall.GroupSpec, all []tested) {
 	fmt.Fprintf(w, "An outage costs %s. A move costs %s and averts %.0f %% of outages, so it pays off above a score of %.2g.\n", b.OutageCost, b.MoveCost, 100*b.Efficacy, 100*float64(b.MoveCost)/(float64(b.OutageCost)*b.Efficacy))
 }
 
-func drawTimeline(w io.Writer, all []tested) {
+func drawTimeline(w io.Writer, all []Result) {
 	var rows [][]string
 	for _, t := range all {
 		for _, e := range t.Timeline {
@@ -230,20 +232,20 @@ func drawTimeline(w io.Writer, all []tested) {
 	format.Table(w, "SERIES TIME-UTC EVENT DETAIL", rows)
 }
 
-func backtestSet(ctx context.Context, env *cli.Env, pipeline *backtest.Pipeline, dir, out string, group *backtest.Case, report *backtest.Report, input *backtestInput) (tested, error) {
+func backtestSet(ctx context.Context, env *cli.Env, pipeline *backtest.Pipeline, dir, out string, group *backtest.Case, report *backtest.Report, input *backtestInput) (Result, error) {
 	set, truth, each, err := openScores(ctx, env, pipeline, dir, input)
 	if err != nil {
-		return tested{}, err
+		return Result{}, err
 	}
 	w, err := backtest.NewWriter(out, set)
 	if err != nil {
-		return tested{}, err
+		return Result{}, err
 	}
 	report.Begin(set, truth)
-	t := tested{Set: set.Name}
+	t := Result{Set: set.Name}
 	if group != nil {
 		t.Activate = group.Spec.WithDefaults().Policy.Activate
-		for _, at := range slices.Compact(slices.Sorted(slices.Values(append(tried(), t.Activate)))) {
+		for _, at := range slices.Compact(slices.Sorted(slices.Values(append(Thresholds(), t.Activate)))) {
 			t.Plan = append(t.Plan, backtest.Tally{Activate: at})
 		}
 	}

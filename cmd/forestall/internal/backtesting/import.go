@@ -1,4 +1,4 @@
-package main
+package backtesting
 
 import (
 	"context"
@@ -17,8 +17,8 @@ import (
 	"github.com/forestall/forestall/internal/analysis/backtest"
 )
 
-// backtestImportCommand makes a set of what a Prometheus has seen.
-func backtestImportCommand(env *cli.Env) *cobra.Command {
+// importCommand makes a set of what a Prometheus has seen.
+func importCommand(env *cli.Env) *cobra.Command {
 	var source prometheusSource
 	var data string
 	c := &cobra.Command{
