@@ -25,7 +25,7 @@ import (
 	"github.com/forestall/forestall/scoring/consolidate"
 )
 
-// Result is what a backtest says of one set.
+// Result is the output for one data set.
 type Result struct {
 	Set    string `json:"set"`
 	Series int    `json:"series"`
@@ -42,9 +42,10 @@ type Result struct {
 	Timeline []backtest.Event `json:"timeline,omitempty"`
 }
 
-// Thresholds are the scores to move at that a group's own is compared with, in percent.
+// Thresholds returns the switchover thresholds, in percent, with which the group's own is compared.
 func Thresholds() []int { return []int{10, 20, 40, 60, 80} }
 
+// Command returns the "forestall backtest" command.
 func Command(env *cli.Env) *cobra.Command {
 	var data, out, model, scoring, policy string
 	var train, timeline bool
@@ -131,7 +132,8 @@ func Command(env *cli.Env) *cobra.Command {
 	return c
 }
 
-// anomalyModel is the model that is asked for, made first if it is to be.
+// anomalyModel returns the anomaly model from the file model, or the built-in one. With train, it
+// trains the model on sets and writes that file.
 func anomalyModel(env *cli.Env, sets []string, model string, train bool) (*consolidate.Learned, error) {
 	if train {
 		l, err := backtest.Train(sets, func(s string) { fmt.Fprintln(env.Err, s) })
@@ -159,7 +161,8 @@ func anomalyModel(env *cli.Env, sets []string, model string, train bool) (*conso
 	return l, nil
 }
 
-// readPolicy is the one group of a file; nil: no file is given.
+// readPolicy reads the one group and the environments in a --policy file. It returns nil if file is
+// empty.
 func readPolicy(env *cli.Env, file string, ready time.Duration) (*backtest.Case, error) {
 	if file == "" {
 		return nil, nil
@@ -187,7 +190,8 @@ func readPolicy(env *cli.Env, file string, ready time.Duration) (*backtest.Case,
 	return c, nil
 }
 
-// drawPlans says what would have been done, and the arithmetic behind the threshold.
+// drawPlans draws the planner's results for each threshold, and the score above which a move pays
+// off.
 func drawPlans(w io.Writer, spec forestall.GroupSpec, all []Result) {
 	var rows [][]string
 	for _, t := range all {

@@ -17,7 +17,7 @@ import (
 	"github.com/forestall/forestall/internal/analysis/backtest"
 )
 
-// importCommand makes a set of what a Prometheus has seen.
+// importCommand returns the "backtest import" command, which creates a data set from Prometheus.
 func importCommand(env *cli.Env) *cobra.Command {
 	var source prometheusSource
 	var data string

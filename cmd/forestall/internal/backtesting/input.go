@@ -106,7 +106,7 @@ func (in *backtestInput) check(cmd *cobra.Command, data, out string) (files []st
 	if files == nil {
 		return nil, rejectFlags(cmd, "applies only to CSV exports and Prometheus; a data set has it in labels.json", "type", "horizon", "limit", "incident")
 	}
-	source, _ := os.Stat(filepath.Dir(files[0])) // it was just listed
+	source, _ := os.Stat(filepath.Dir(files[0])) // the directory exists, because it was just listed
 	if target, err := os.Stat(filepath.Join(out, backtest.Stem(data))); err == nil && out != "" && os.SameFile(source, target) {
 		return nil, fmt.Errorf("--out %s: the scores would overwrite the input; choose another directory", out)
 	}

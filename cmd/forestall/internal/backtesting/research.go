@@ -12,7 +12,8 @@ import (
 	"github.com/forestall/forestall/scoring/consolidate"
 )
 
-// ablationCommand says what each part of the model is good for.
+// ablationCommand returns the "backtest ablation" command, which measures the contribution of each
+// model component.
 func ablationCommand(env *cli.Env) *cobra.Command {
 	var data string
 	c := &cobra.Command{
@@ -36,11 +37,11 @@ func ablationCommand(env *cli.Env) *cobra.Command {
 		return env.ShowValue(all, func(w io.Writer) {
 			var rows [][]string
 			for _, s := range all {
-				sure := "no"
+				significant := "no"
 				if s.Low > 0 || s.High < 0 {
-					sure = "yes"
+					significant = "yes"
 				}
-				rows = append(rows, []string{s.Set, s.Part, s.Measure, fmt.Sprintf("%.3f", s.Whole), fmt.Sprintf("%+.3f", s.Adds), fmt.Sprintf("%+.3f to %+.3f", s.Low, s.High), sure})
+				rows = append(rows, []string{s.Set, s.Part, s.Measure, fmt.Sprintf("%.3f", s.Whole), fmt.Sprintf("%+.3f", s.Adds), fmt.Sprintf("%+.3f to %+.3f", s.Low, s.High), significant})
 			}
 			format.Table(w, "SET COMPONENT MEASURE FULL-MODEL GAIN RANGE SIGNIFICANT", rows)
 		})
@@ -48,7 +49,8 @@ func ablationCommand(env *cli.Env) *cobra.Command {
 	return c
 }
 
-// signalsCommand writes what a model of others may learn from.
+// signalsCommand returns the "backtest signals" command, which exports training data for external
+// models.
 func signalsCommand(env *cli.Env) *cobra.Command {
 	var data string
 	c := &cobra.Command{
@@ -71,7 +73,8 @@ func signalsCommand(env *cli.Env) *cobra.Command {
 	return c
 }
 
-// shadowCommand compares a model of others with the one that ships.
+// shadowCommand returns the "backtest shadow" command, which compares an external model with the
+// built-in one.
 func shadowCommand(env *cli.Env) *cobra.Command {
 	var data, model string
 	c := &cobra.Command{
