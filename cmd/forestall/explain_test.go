@@ -3,10 +3,12 @@ package main
 import (
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/forestall/forestall"
 	pb "github.com/forestall/forestall/api/forestallpb"
 )
 
@@ -97,4 +99,63 @@ func TestExplainShowsDetailsIfGroupNeedsAttention(t *testing.T) {
 			t.Errorf("%s: no details in:\n%s", name, got)
 		}
 	}
+}
+
+func TestExplainLeadsWithRouteFaultWhenNoOperationRuns(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := troubledShop(t)
+		s.Advance("op-9", "done", "")
+		const want = "shop is Degraded, but node node-1 cannot serve its route: listen tcp 127.0.0.1:7000: address already in use\n"
+		if r := runCLI(t.Context(), s, admin, "", false, "explain", "shop"); !strings.HasPrefix(r.out, want) {
+			t.Errorf("got %s", r.out)
+		}
+	})
+}
+
+func TestARecommendationComesWithItsCommand(t *testing.T) {
+	for _, c := range []struct {
+		d    forestall.Decision
+		want string
+	}{
+		{forestall.Decision{Operation: forestall.Restart, Source: "shop-east-1"}, "forestall group restart shop"},
+		{forestall.Decision{Operation: forestall.Deprovision, Destination: "shop-west-1"}, "forestall group standby remove shop shop-west-1"},
+		{forestall.Decision{Operation: forestall.PreProvision, Environment: "west"}, "forestall group standby add shop --environment west"},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			s := shop(t)
+			c.d.ID, c.d.Group, c.d.Class = "d-9", "shop", "recommend-"+string(c.d.Operation)
+			s.Put(c.d)
+			r := runCLI(t.Context(), s, admin, "", false, "explain", "shop")
+			if r.expect(t, 0); !strings.Contains(r.out, "to do this, run: "+c.want+"\n") {
+				t.Error(r.out)
+			}
+			words := strings.Fields(c.want)[1:]
+			runCLI(t.Context(), s, admin, "", false, append(words, "--yes", "--detach")...).expect(t, 0)
+		})
+	}
+}
+
+func TestWhoLooksAtNightFindsWhatWasDoneWhyAndTheWayBack(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := shop(t)
+		look := func(verb string, words ...string) {
+			t.Helper()
+			r := runCLI(t.Context(), s, admin, "", false, "group", verb, "shop")
+			for _, w := range words {
+				if !strings.Contains(r.out, w) {
+					t.Errorf("%s does not say %q: %s", verb, w, r.out)
+				}
+			}
+		}
+		runCLI(t.Context(), s, admin, "", false, "group", "switchover", "shop", "--from", "shop-east-1", "--yes", "--detach", "--reason", "disk looks bad").expect(t, 0)
+		look("explain", "to cancel     forestall operation cancel op-11")
+		look("describe", "to cancel op-11: forestall operation cancel op-11")
+		runCLI(t.Context(), s, admin, "", false, "kill-switch", "on", "fleet", "--yes", "--reason", "stop").expect(t, 0, "op-11 was started by ada and continues; to cancel it: forestall operation cancel op-11")
+		advance(s, "op-11")
+		back := "to revert op-11: forestall group standby add shop --environment east, then forestall group switchover shop\n"
+		look("explain", "op-11      succeeded  0s ago  ada  disk looks bad", back)
+		look("describe", back)
+		s.Put(forestall.Resource{ID: "shop-east-2", Group: "shop", Environment: "east", Role: forestall.RoleStandby, Phase: forestall.Steady})
+		look("describe", "to revert op-11: forestall group switchover shop --to shop-east-2\n")
+	})
 }

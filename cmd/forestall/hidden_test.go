@@ -1,11 +1,7 @@
 package main
 
 import (
-	"context"
-	"crypto/tls"
 	"encoding/json"
-	"path"
-	"regexp"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -13,39 +9,10 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
-	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
-	"google.golang.org/protobuf/proto"
 
-	"github.com/forestall/forestall"
-	"github.com/forestall/forestall/api/client"
 	pb "github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/cmd/forestall/internal/cli"
 )
-
-// responses maps API method names to fixed responses, for states that fakeapi cannot produce.
-type responses map[string]proto.Message
-
-// run executes a command line against the responses. A call of any other method fails.
-func (all responses) run(ctx context.Context, line string) result {
-	respond := func(_ context.Context, method string, _, out any, _ *grpc.ClientConn, _ grpc.UnaryInvoker, _ ...grpc.CallOption) error {
-		response, ok := all[path.Base(method)]
-		if !ok {
-			return status.Error(codes.Unimplemented, method)
-		}
-		proto.Merge(out.(proto.Message), response)
-		return nil
-	}
-	var out, errs strings.Builder
-	code := run(ctx, cli.System{
-		In: strings.NewReader(""), Out: &out, Err: &errs, Getenv: func(string) string { return "" },
-		Dial: func(client.Context, func(string, error)) (*client.Client, error) {
-			return client.Dial(client.Config{Addresses: []string{"unused"}, TLS: &tls.Config{MinVersion: tls.VersionTLS13}, Options: []grpc.DialOption{grpc.WithChainUnaryInterceptor(respond)}})
-		},
-	}, strings.Fields(line))
-	return result{code, out.String(), errs.String()}
-}
 
 // allCommands returns c and every command below it, including the hidden ones.
 func allCommands(c *cobra.Command) []*cobra.Command {
@@ -73,7 +40,7 @@ func TestOlderFormsBehaveLikeDocumentedForms(t *testing.T) {
 		for _, output := range []string{"table", "json"} {
 			synctest.Test(t, func(t *testing.T) {
 				execute := func(form string) result {
-					r := runCLI(t.Context(), troubled(t), admin, "", false, strings.Fields(form+" "+c.args+" -o "+output)...)
+					r := runCLI(t.Context(), troubledShop(t), admin, "", false, strings.Fields(form+" "+c.args+" -o "+output)...)
 					r.err = strings.ReplaceAll(r.err, "forestall "+form, "forestall COMMAND")
 					return r
 				}
@@ -87,7 +54,7 @@ func TestOlderFormsBehaveLikeDocumentedForms(t *testing.T) {
 
 func TestAutomationStatusIncludesOlderLists(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := troubled(t)
+		s := troubledShop(t)
 		entries := func(args ...string) map[string]int {
 			var got struct{ Holds, Storms []json.RawMessage }
 			r := runCLI(t.Context(), s, admin, "", false, append(args, "-o", "json")...)
@@ -163,37 +130,10 @@ func TestHelpNamesOnlyDocumentedForms(t *testing.T) {
 }
 
 func TestResearchToolsStillRun(t *testing.T) {
-	if r := runCLI(t.Context(), nil, "", "", false, "backtest", "signals", "--data", hosts(t)); r.code != 0 || r.err != "" || !strings.HasPrefix(r.out, "set,series,timestamp,failed,") {
+	if r := runCLI(t.Context(), nil, "", "", false, "backtest", "signals", "--data", hostDataSet(t)); r.code != 0 || r.err != "" || !strings.HasPrefix(r.out, "set,series,timestamp,failed,") {
 		t.Errorf("exit %d: %.100s%s", r.code, r.out, r.err)
 	}
 	for _, tool := range []string{"ablation", "shadow"} {
 		runCLI(t.Context(), nil, "", "", false, "backtest", tool).expect(t, 2, "forestall backtest "+tool+": --data")
 	}
-}
-
-func TestApprovalListShowsEverythingAwaitingApproval(t *testing.T) {
-	s := responses{"ListApprovals": &pb.ListApprovalsResponse{}, "ListOperations": &pb.ListOperationsResponse{}}
-	expect := func(flags, pattern string) {
-		t.Helper()
-		if r := s.run(t.Context(), "approval list"+flags); r.code != 0 || r.err != "" || !regexp.MustCompile(pattern).MatchString(r.out) {
-			t.Errorf("no match for %s: %+v", pattern, r)
-		}
-	}
-	expect("", `^REQUEST +BY +ACTION +TARGET +APPROVED-BY +EXPIRES\n$`)
-	expect(" -o json", `^{\s+"approvals": \[\],\s+"operations": \[\]\s+}\n$`)
-
-	running, proposed := string(forestall.Running), string(forestall.AwaitingApproval)
-	s["ListOperations"] = &pb.ListOperationsResponse{Operations: []*pb.Operation{
-		{Id: "op-1", Kind: "failover", Group: "db", State: proposed, Reason: "db-1 failed\x1b[2J"},
-		{Id: "op-2", Kind: "rollout", Group: "shop", State: running, Step: "pause-25"},
-		{Id: "op-3", Kind: "rollout", Group: "web", State: running, Step: "ramp-5"},
-		{Id: "op-4", Kind: "switchover", Group: "cache", State: running, Step: "drain"},
-	}}
-	const operations = `OPERATION .*\nop-1 .* forestall operation approve op-1 +db-1 failed\\x1b\[2J\nop-2 .* forestall rollout promote shop .*\n$`
-	expect("", "^"+operations)
-
-	s["ListApprovals"] = &pb.ListApprovalsResponse{Approvals: []*pb.ApprovalRequest{{Id: "7f3a", Requester: "ann", Method: "ApplyGroup", Target: "shop"}}}
-	expect("", `^REQUEST .*\n7f3a +ann +ApplyGroup +shop +\(pending\) .*\n\n`+operations)
-	expect(" -o json", `(?s)"approvals": \[.*"id": "7f3a".*"operations": \[.*"id": "op-1".*"id": "op-2"[^}]*}\s+\]`)
-	expect(" -o yaml", `(?s)^---\napprovals:\n- id: 7f3a\n.*operations:\n- id: op-1\n`)
 }

@@ -5,6 +5,8 @@ package main
 
 import (
 	"context"
+	"encoding/json"
+	"fmt"
 	"os"
 	"os/signal"
 	"syscall"
@@ -78,4 +80,25 @@ func rootCommand(env *cli.Env) *cobra.Command {
 	cli.RejectBadArguments(cmd)
 	completion.Register(env, cmd)
 	return cmd
+}
+
+func versionCommand(env *cli.Env) *cobra.Command {
+	return &cobra.Command{
+		Use: "version", Short: "Print the version of this command", Example: "  forestall version",
+		RunE: func(*cobra.Command, []string) error {
+			if env.Output == "table" {
+				_, err := fmt.Fprintln(env.Out, version.String())
+				return err
+			}
+			data, err := json.MarshalIndent(map[string]string{"version": version.String()}, "", "  ")
+			if err != nil {
+				return fmt.Errorf("write the version: %w", err)
+			}
+			if env.Output == "yaml" {
+				return env.WriteYAML(data)
+			}
+			_, err = fmt.Fprintf(env.Out, "%s\n", data)
+			return err
+		},
+	}
 }

@@ -13,7 +13,7 @@ import (
 // versionedShop is shop with the artifact and probe that a rollout requires.
 func versionedShop(t *testing.T) *fakeapi.Server {
 	s := shop(t)
-	g, _ := served(false)
+	g, _ := servedGroup(false)
 	g.Spec.Process = &forestall.ProcessSpec{Command: []string{"/opt/shop/${artifact}"}, Artifact: "v1"}
 	g.Spec.Probes = []forestall.ProbeSpec{{Name: "port", Type: "tcp"}}
 	s.Put(g)

@@ -13,8 +13,8 @@ import (
 	"github.com/forestall/forestall/test/fakeapi"
 )
 
-// file is a snapshot's, of a state with a cluster's name and no more.
-func file(t *testing.T) string {
+// snapshotFile is a snapshot's, of a state with a cluster's name and no more.
+func snapshotFile(t *testing.T) string {
 	t.Helper()
 	at := time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
 	s, _, _ := fsm.New().Apply(1, fsm.Entry{At: at, Requests: []fsm.Request{{Commands: []fsm.Command{fsm.InitCluster{ID: "demo", LeaseTTL: time.Second}}}}})
@@ -31,7 +31,7 @@ func file(t *testing.T) string {
 
 func TestASnapshotIsReadWithoutAClusterAndADamagedOneIsRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s, path := fakeapi.Serve(t), file(t)
+		s, path := fakeapi.Serve(t), snapshotFile(t)
 		for args, want := range map[string]string{"": "2026-03-01T12:00:00Z", " -o json": `"term": "7"`} {
 			if r := runCLI(t.Context(), nil, "", "", false, strings.Fields("snapshot inspect "+path+args)...); r.code != 0 || !strings.Contains(r.out, want) {
 				t.Errorf("%s: %+v", args, r)

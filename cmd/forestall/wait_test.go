@@ -58,3 +58,28 @@ func TestOnlyRealProgressExtendsAWait(t *testing.T) {
 		})
 	}
 }
+
+func TestTheWaitForAnOperationEndsWithTheTimeoutThatIsGiven(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := shop(t)
+		done := make(chan result)
+		go func() {
+			done <- runCLI(t.Context(), s, admin, "", false, "group", "restart", "shop", "--yes", "--timeout", "10s")
+		}()
+		time.Sleep(time.Second)
+		s.Waits("op-11", "the agent of node-1")
+		(<-done).expect(t, 5, "op-11 has not finished after 10s", "claim: the agent of node-1", "to keep watching: forestall operation watch op-11")
+		runCLI(t.Context(), s, admin, "", false, "operation", "watch", "op-11", "--timeout", "1m").expect(t, 5, "after 1m")
+		s.Waits("op-11", "")
+		runCLI(t.Context(), s, admin, "", false, "operation", "watch", "op-11", "--timeout", "1s").expect(t, 5, "claim: in progress")
+		go func() {
+			done <- runCLI(t.Context(), s, admin, "", false, "operation", "watch", "op-11", "--timeout", "2h")
+		}()
+		time.Sleep(time.Hour) // an explicit timeout replaces the limit on progress
+		advance(s, "op-11")
+		(<-done).expect(t, 0)
+	})
+	synctest.Test(t, func(t *testing.T) {
+		runCLI(t.Context(), shop(t), admin, "", false, "group", "delete", "shop", "--stop", "--yes", "--timeout", "5s").expect(t, 5, "not deleted after 5s", "shop-east-1 is Degraded")
+	})
+}
