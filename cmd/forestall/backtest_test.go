@@ -12,7 +12,7 @@ import (
 	"github.com/forestall/forestall/test/fakeapi"
 )
 
-// hostDataSet writes a set of one host that had trouble once, and returns its folder.
+// hostDataSet writes a data set of one host with one incident, and returns its directory.
 func hostDataSet(t *testing.T) string {
 	t.Helper()
 	dir := t.TempDir()
@@ -38,15 +38,15 @@ func hostDataSet(t *testing.T) string {
 	return dir
 }
 
-func TestBacktestSaysWhatThePlannerWouldHaveDone(t *testing.T) {
+func TestBacktestReplaysPlannerWithPolicy(t *testing.T) {
 	const group = "schema: forestall.group/v1\nid: orders\nkind: service\ndriver: process\nwriter_policy: multi\nhome: east\nprocess: {command: [/bin/true]}\n"
 	const standby = "standbys:\n  - {environment: west, hourly_cost: 0.5}\n"
 	data, out := hostDataSet(t), t.TempDir()
-	ask := func(file string, more ...string) result {
+	backtest := func(file string, more ...string) result {
 		t.Helper()
 		return runCLI(t.Context(), fakeapi.Serve(t), "", file, false, append([]string{"backtest", "--data", data, "--out", out, "--policy", "-"}, more...)...)
 	}
-	r := ask(group+standby, "-o", "json")
+	r := backtest(group+standby, "-o", "json")
 	var all []backtesting.Result
 	if err := json.Unmarshal([]byte(r.out), &all); err != nil || len(all) != 1 || len(all[0].Plan) != len(backtesting.Thresholds()) || all[0].Activate != 80 || all[0].Cheapest == 0 {
 		t.Fatalf("%v: %+v", err, r)
@@ -56,17 +56,17 @@ func TestBacktestSaysWhatThePlannerWouldHaveDone(t *testing.T) {
 			t.Errorf("%+v", p)
 		}
 	}
-	if r := ask(group + standby); r.code != 0 || !strings.Contains(r.out, "pays off above a score of 1.2") || !strings.Contains(r.out, "yours") {
+	if r := backtest(group + standby); r.code != 0 || !strings.Contains(r.out, "pays off above a score of 1.2") || !strings.Contains(r.out, "yours") {
 		t.Errorf("%+v", r)
 	}
-	if r := ask(group+standby, "--timeline"); r.code != 0 || !strings.Contains(r.out, "1970-01-02 17:40  incident  not averted") {
+	if r := backtest(group+standby, "--timeline"); r.code != 0 || !strings.Contains(r.out, "1970-01-02 17:40  incident  not averted") {
 		t.Errorf("%+v", r)
 	}
 	for file, want := range map[string]string{
 		group: "group orders has no standbys",
 		group + standby + "---\n" + strings.Replace(group, "orders", "others", 1): "it has 2 groups",
 	} {
-		if r := ask(file); r.code != 2 || !strings.Contains(r.err, want) {
+		if r := backtest(file); r.code != 2 || !strings.Contains(r.err, want) {
 			t.Errorf("%+v, want %q", r, want)
 		}
 	}

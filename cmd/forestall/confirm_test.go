@@ -8,7 +8,7 @@ import (
 	"github.com/forestall/forestall"
 )
 
-func TestNothingIsDisturbedUnlessConfirmed(t *testing.T) {
+func TestDisruptiveCommandsRequireConfirmation(t *testing.T) {
 	for _, args := range [][]string{
 		{"group", "delete", "shop"},
 		{"group", "delete", "shop", "--stop", "--detach"},
@@ -29,7 +29,7 @@ func TestNothingIsDisturbedUnlessConfirmed(t *testing.T) {
 				r := runCLI(t.Context(), s, admin, answer, true, args...)
 				n := 0
 				for _, w := range s.Writes() {
-					if !w.ValidateOnly { // a look at the guards comes before the question
+					if !w.ValidateOnly { // a dry run precedes the confirmation
 						n++
 					}
 				}
@@ -44,7 +44,7 @@ func TestNothingIsDisturbedUnlessConfirmed(t *testing.T) {
 	}
 }
 
-func TestADryRunChangesNothing(t *testing.T) {
+func TestDryRunChangesNothing(t *testing.T) {
 	for _, args := range [][]string{
 		{"group", "apply", "-f", "testdata/shop.yaml", "--dry-run"},
 		{"group", "release", "shop", "--dry-run"},
@@ -74,7 +74,7 @@ func TestADryRunChangesNothing(t *testing.T) {
 	}
 }
 
-func TestTheQuestionComesAfterWhatTheOrderOverrides(t *testing.T) {
+func TestOverriddenGuardsAreShownBeforeConfirmation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := shop(t)
 		s.Overrides(forestall.Guard{Name: "cool-down", Value: "moved 12m ago", Limit: "1h", Lifts: "overridden by ada: by hand"})
@@ -84,12 +84,12 @@ func TestTheQuestionComesAfterWhatTheOrderOverrides(t *testing.T) {
 		r = runCLI(t.Context(), s, admin, "y\n", true, "group", "switchover", "shop", "--from", "shop-east-1")
 		r.expect(t, 4, "the request would be refused", "try: forestall group switchover shop --from shop-east-1 --dry-run")
 		if strings.Contains(r.err, "[y/N]") {
-			t.Errorf("it asked about what cannot be: %s", r.err)
+			t.Errorf("prompted for a request that would be refused: %s", r.err)
 		}
 	})
 }
 
-func TestWhoRemovesANodeReadsWhatGoesWithIt(t *testing.T) {
+func TestNodeRemovalPromptListsItsResources(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := shop(t)
 		runCLI(t.Context(), s, admin, "n\n", true, "node", "remove", "node-1").expect(t, 1, "remove node node-1 and the records of its resources: shop-east-1 of shop (Degraded)? [y/N]")

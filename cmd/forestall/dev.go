@@ -7,7 +7,8 @@ import (
 	"github.com/forestall/forestall/cmd/forestall/internal/cli"
 )
 
-// devCommand plays scenarios on a local cluster of real processes.
+// devCommand returns the "forestall dev" command, which runs scenarios on a local cluster of real
+// processes.
 func devCommand(env *cli.Env) *cobra.Command {
 	o := dev.Options{}
 	cmd := &cobra.Command{

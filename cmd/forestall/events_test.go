@@ -10,7 +10,7 @@ import (
 	"github.com/forestall/forestall"
 )
 
-func TestEventsAreLinesAndJSONLines(t *testing.T) {
+func TestEventsPrintAsTableAndJSONLines(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := shop(t)
 		s.Emit(2, forestall.Event{Type: "resource.health", Group: "shop", Resource: "shop-east-1", Message: "degraded: 3 of 5 scores over 40", Severity: "warning"})
@@ -29,7 +29,7 @@ func TestEventsAreLinesAndJSONLines(t *testing.T) {
 	})
 }
 
-func TestEventsOfAnotherDayBearTheDate(t *testing.T) {
+func TestEventsFromEarlierDaysShowDate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := shop(t)
 		s.Emit(1, forestall.Event{Type: "old", Group: "shop", Severity: "info"})
@@ -47,7 +47,7 @@ func TestEventsOfAnotherDayBearTheDate(t *testing.T) {
 	})
 }
 
-func TestEventsSinceATimeAreThoseAndNoOlder(t *testing.T) {
+func TestEventsSinceOmitsOlderEvents(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := shop(t)
 		for range 3 {

@@ -112,7 +112,7 @@ func TestExplainLeadsWithRouteFaultWhenNoOperationRuns(t *testing.T) {
 	})
 }
 
-func TestARecommendationComesWithItsCommand(t *testing.T) {
+func TestExplainShowsCommandForRecommendation(t *testing.T) {
 	for _, c := range []struct {
 		d    forestall.Decision
 		want string
@@ -135,27 +135,27 @@ func TestARecommendationComesWithItsCommand(t *testing.T) {
 	}
 }
 
-func TestWhoLooksAtNightFindsWhatWasDoneWhyAndTheWayBack(t *testing.T) {
+func TestExplainAndDescribeShowHowToCancelOrRevert(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := shop(t)
-		look := func(verb string, words ...string) {
+		expectOutput := func(verb string, words ...string) {
 			t.Helper()
 			r := runCLI(t.Context(), s, admin, "", false, "group", verb, "shop")
 			for _, w := range words {
 				if !strings.Contains(r.out, w) {
-					t.Errorf("%s does not say %q: %s", verb, w, r.out)
+					t.Errorf("%s lacks %q: %s", verb, w, r.out)
 				}
 			}
 		}
 		runCLI(t.Context(), s, admin, "", false, "group", "switchover", "shop", "--from", "shop-east-1", "--yes", "--detach", "--reason", "disk looks bad").expect(t, 0)
-		look("explain", "to cancel     forestall operation cancel op-11")
-		look("describe", "to cancel op-11: forestall operation cancel op-11")
+		expectOutput("explain", "to cancel     forestall operation cancel op-11")
+		expectOutput("describe", "to cancel op-11: forestall operation cancel op-11")
 		runCLI(t.Context(), s, admin, "", false, "kill-switch", "on", "fleet", "--yes", "--reason", "stop").expect(t, 0, "op-11 was started by ada and continues; to cancel it: forestall operation cancel op-11")
 		advance(s, "op-11")
-		back := "to revert op-11: forestall group standby add shop --environment east, then forestall group switchover shop\n"
-		look("explain", "op-11      succeeded  0s ago  ada  disk looks bad", back)
-		look("describe", back)
+		revert := "to revert op-11: forestall group standby add shop --environment east, then forestall group switchover shop\n"
+		expectOutput("explain", "op-11      succeeded  0s ago  ada  disk looks bad", revert)
+		expectOutput("describe", revert)
 		s.Put(forestall.Resource{ID: "shop-east-2", Group: "shop", Environment: "east", Role: forestall.RoleStandby, Phase: forestall.Steady})
-		look("describe", "to revert op-11: forestall group switchover shop --to shop-east-2\n")
+		expectOutput("describe", "to revert op-11: forestall group switchover shop --to shop-east-2\n")
 	})
 }

@@ -15,7 +15,7 @@ import (
 	"github.com/forestall/forestall/test/fakeapi"
 )
 
-// applyAndWait runs a waiting apply of a whole file, while during changes the cluster.
+// applyAndWait runs group apply --wait for testdata/shop.yaml, while during changes the cluster.
 func applyAndWait(t *testing.T, during func(*fakeapi.Server), args ...string) result {
 	s := fakeapi.Serve(t)
 	s.Put(forestall.Node{ID: "node-2", Environment: "east"})
@@ -28,9 +28,9 @@ func applyAndWait(t *testing.T, during func(*fakeapi.Server), args ...string) re
 	return <-done
 }
 
-func TestAFileIsAppliedEnvironmentsFirst(t *testing.T) {
+func TestApplyCreatesEnvironmentsBeforeGroups(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := fakeapi.Serve(t) // has no environment: the group needs those of the file
+		s := fakeapi.Serve(t) // has no environments, so the group needs those in the file
 		r := runCLI(t.Context(), s, admin, "", false, "group", "apply", "-f", "testdata/shop.yaml")
 		if r.code != 0 {
 			t.Errorf("exit %d: %s", r.code, r.err)
@@ -38,7 +38,7 @@ func TestAFileIsAppliedEnvironmentsFirst(t *testing.T) {
 	})
 }
 
-func TestAFileThatFailsHalfwaySaysWhatWasDone(t *testing.T) {
+func TestFailedApplyListsAppliedAndSkippedDocuments(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "all.yaml")
 	group := func(id, home string) string {
 		return "---\nschema: forestall.group/v1\nid: " + id + "\nkind: service\ndriver: process\nwriter_policy: multi\nhome: " + home + "\nprocess: {command: [shop]}\n"
@@ -56,7 +56,7 @@ func TestAFileThatFailsHalfwaySaysWhatWasDone(t *testing.T) {
 	})
 }
 
-func TestAWaitingApplyEndsWhenTheGroupIsServed(t *testing.T) {
+func TestApplyWaitEndsWhenGroupIsServed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		began := time.Now()
 		r := applyAndWait(t, func(s *fakeapi.Server) {
@@ -78,22 +78,22 @@ func TestAWaitingApplyEndsWhenTheGroupIsServed(t *testing.T) {
 		}
 		for _, want := range []string{"0 of 1 instances Active", "shop-1 is provisioning: not ready yet", "node node-2 cannot serve the route: address in use", "no leader"} {
 			if strings.Count(r.err, want) == 0 {
-				t.Errorf("progress does not say %q: %s", want, r.err)
+				t.Errorf("progress output lacks %q: %s", want, r.err)
 			}
 		}
 	})
 }
 
-func TestAWaitThatIsOverSaysWhatIsMissing(t *testing.T) {
+func TestFailedApplyWaitReportsWhatIsMissing(t *testing.T) {
 	for _, c := range []struct {
 		name   string
 		during func(*fakeapi.Server)
 		args   []string
 		code   int
-		says   []string
+		stderr []string
 	}{
 		{"nothing was started", func(*fakeapi.Server) {}, nil, 5, []string{"not ready after 2m", "group shop: 0 of 1 instances Active", "the planner has not evaluated the group yet", "group describe shop --watch"}},
-		{"placed in vain", func(s *fakeapi.Server) {
+		{"provisioning failed", func(s *fakeapi.Server) {
 			s.Put(forestall.Operation{ID: "op-1", Kind: forestall.PreProvision, Group: "shop", State: forestall.FailedOperation, Error: "exec /bin/shop: no such file"})
 		}, []string{"--timeout", "40s"}, 5, []string{"not ready after 40s", "pre-provision failed: exec /bin/shop: no such file"}},
 		{"not routed", func(s *fakeapi.Server) {
@@ -101,7 +101,7 @@ func TestAWaitThatIsOverSaysWhatIsMissing(t *testing.T) {
 			g.Route = forestall.Route{}
 			s.Put(g, res)
 		}, []string{"--timeout", "10s"}, 5, []string{"the route has no endpoint"}},
-		{"not offered", func(s *fakeapi.Server) {
+		{"route not served", func(s *fakeapi.Server) {
 			g, res := servedGroup(true)
 			s.Put(g, res)
 		}, []string{"--timeout", "10s"}, 5, []string{"not yet served by node-2"}},
@@ -110,7 +110,7 @@ func TestAWaitThatIsOverSaysWhatIsMissing(t *testing.T) {
 			g.Spec.Policy.Autonomy = forestall.Observe
 			s.Put(g)
 		}, nil, 4, []string{"group shop has autonomy observe", "policy.autonomy"}},
-		{"gone meanwhile", func(s *fakeapi.Server) { s.Gone("shop") }, nil, 3, []string{`group "shop"`}},
+		{"deleted during the wait", func(s *fakeapi.Server) { s.Gone("shop") }, nil, 3, []string{`group "shop"`}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -118,9 +118,9 @@ func TestAWaitThatIsOverSaysWhatIsMissing(t *testing.T) {
 				if r.code != c.code {
 					t.Errorf("exit %d, want %d", r.code, c.code)
 				}
-				for _, want := range c.says {
+				for _, want := range c.stderr {
 					if !strings.Contains(r.err, want) {
-						t.Errorf("stderr does not say %q: %s", want, r.err)
+						t.Errorf("stderr lacks %q: %s", want, r.err)
 					}
 				}
 			})
@@ -128,7 +128,7 @@ func TestAWaitThatIsOverSaysWhatIsMissing(t *testing.T) {
 	}
 }
 
-func TestAGroupIsStoppedOrReleasedAsAsked(t *testing.T) {
+func TestGroupDeleteAndRelease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := runCLI(t.Context(), shop(t), admin, "", false, "group", "release", "shop", "--as-is", "--yes")
 		if r.code != 0 {
@@ -140,9 +140,9 @@ func TestAGroupIsStoppedOrReleasedAsAsked(t *testing.T) {
 		go func() { done <- runCLI(t.Context(), s, admin, "", false, "group", "delete", "shop", "--stop", "--yes") }()
 		time.Sleep(time.Second)
 		if list := runCLI(t.Context(), s, admin, "", false, "group", "list"); !strings.Contains(list.out, "being deleted") {
-			t.Errorf("the list does not say that it is being deleted: %s", list.out)
+			t.Errorf("the list does not show the deletion: %s", list.out)
 		}
-		time.Sleep(time.Minute) // as long as it takes
+		time.Sleep(time.Minute) // longer than the timeout of one call
 		s.Gone("shop")
 		if r := <-done; r.code != 0 || r.out != "group shop deleted\n127.0.0.1:7000 is no longer served\n" || !strings.Contains(r.err, "shop-east-1 is Degraded; shop-west-1 is Standby") {
 			t.Errorf("exit %d: %q %s", r.code, r.out, r.err)

@@ -25,15 +25,15 @@ import (
 	"github.com/forestall/forestall/test/fakeapi"
 )
 
-var update = flag.Bool("update", false, "write the golden files anew")
+var update = flag.Bool("update", false, "rewrite the golden files")
 
-// result is what a command line did.
+// result holds the exit code and output of a command line.
 type result struct {
 	code     int
 	out, err string
 }
 
-// expect wants an exit code and words on stderr.
+// expect checks the exit code, and that stderr contains each of the words.
 func (r result) expect(t *testing.T, code int, words ...string) {
 	t.Helper()
 	if r.code != code {
@@ -41,16 +41,16 @@ func (r result) expect(t *testing.T, code int, words ...string) {
 	}
 	for _, w := range words {
 		if !strings.Contains(r.err, w) {
-			t.Errorf("stderr does not say %q: %s", w, r.err)
+			t.Errorf("stderr lacks %q: %s", w, r.err)
 		}
 	}
 }
 
-// runCLI runs one command line as a person with access would.
-func runCLI(ctx context.Context, s *fakeapi.Server, identity, stdin string, asks bool, args ...string) result {
+// runCLI runs one command line against s as the given identity.
+func runCLI(ctx context.Context, s *fakeapi.Server, identity, stdin string, interactive bool, args ...string) result {
 	var out, errs bytes.Buffer
 	code := run(ctx, cli.System{
-		In: strings.NewReader(stdin), Out: &out, Err: &errs, Getenv: func(string) string { return "" }, Interactive: asks,
+		In: strings.NewReader(stdin), Out: &out, Err: &errs, Getenv: func(string) string { return "" }, Interactive: interactive,
 		Dial: func(_ client.Context, retried func(string, error)) (*client.Client, error) {
 			return s.Dial(identity, retried)
 		},
@@ -73,7 +73,7 @@ func golden(t *testing.T, name, got string) {
 		t.Fatal(err)
 	}
 	if d := cmp.Diff(string(want), got); d != "" {
-		t.Errorf("differs from %s (go test -update writes it anew):\n%s", path, d)
+		t.Errorf("differs from %s (go test -update rewrites it):\n%s", path, d)
 	}
 }
 
@@ -100,7 +100,7 @@ func (all responses) run(ctx context.Context, line string) result {
 	return result{code, out.String(), errs.String()}
 }
 
-// shop is a cluster with one group that is about to move.
+// shop returns a cluster with one group whose score calls for a move.
 func shop(t *testing.T) *fakeapi.Server {
 	s := fakeapi.Serve(t)
 	now := time.Now().UTC()
@@ -175,7 +175,8 @@ func shopFor(t *testing.T, args []string) *fakeapi.Server {
 	return s
 }
 
-// troubledShop is the shop with all that a list must not hide.
+// troubledShop is shop with holds, a route fault, a stale score, and a failed and a running
+// operation.
 func troubledShop(t *testing.T) *fakeapi.Server {
 	s := shop(t)
 	s.Put(forestall.Environment{ID: "north"})
@@ -205,7 +206,8 @@ func troubledShop(t *testing.T) *fakeapi.Server {
 	return s
 }
 
-// servedGroup is the group of testdata/shop.yaml with what it needs to be served.
+// servedGroup returns the group of testdata/shop.yaml with an active resource and, if listen is
+// set, a route.
 func servedGroup(listen bool) (forestall.Group, forestall.Resource) {
 	g := forestall.Group{
 		Spec:  forestall.GroupSpec{Schema: forestall.SchemaGroup, ID: "shop", Kind: forestall.Service, Driver: "process", WriterPolicy: forestall.Multi, Home: "east"},
@@ -218,7 +220,7 @@ func servedGroup(listen bool) (forestall.Group, forestall.Resource) {
 	return g, forestall.Resource{ID: "shop-1", Group: "shop", Node: "node-1", Environment: "east", Role: forestall.RoleServing, Health: forestall.Healthy, Phase: forestall.Steady}
 }
 
-// advance moves the one operation on, a step a second, to its end.
+// advance completes the steps of an operation over six seconds.
 func advance(s *fakeapi.Server, id forestall.OperationID) {
 	time.Sleep(time.Second)
 	s.Advance(id, "claimed shop-west-1", "activate")
@@ -228,7 +230,7 @@ func advance(s *fakeapi.Server, id forestall.OperationID) {
 	s.Advance(id, "100 % there", "")
 }
 
-// realWrites are the writes that were no dry run.
+// realWrites returns the write requests that were not dry runs.
 func realWrites(s *fakeapi.Server) (all []rpc.Write) {
 	for _, w := range s.Writes() {
 		if !w.ValidateOnly {

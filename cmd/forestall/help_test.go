@@ -12,7 +12,7 @@ import (
 	"github.com/forestall/forestall/cmd/forestall/internal/cli"
 )
 
-func TestEveryCommandHasAnExampleThatParses(t *testing.T) {
+func TestEveryCommandHasValidExample(t *testing.T) {
 	tree := rootCommand(&cli.Env{})
 	var each func(*cobra.Command)
 	each = func(c *cobra.Command) {
@@ -22,7 +22,7 @@ func TestEveryCommandHasAnExampleThatParses(t *testing.T) {
 		for line := range strings.Lines(c.Example) {
 			line, _, _ = strings.Cut(strings.TrimSpace(line), " > ")
 			if strings.Contains(line, "<(") {
-				continue // a shell's own
+				continue // process substitution is shell syntax
 			}
 			words := strings.Fields(strings.TrimPrefix(line, "forestall "))
 			found, rest, err := rootCommand(&cli.Env{}).Find(words)
@@ -52,7 +52,7 @@ func TestCompletionIsWrittenForEachShell(t *testing.T) {
 	}
 }
 
-func TestTheShellCompletesWhatIsThere(t *testing.T) {
+func TestCompletionListsClusterObjects(t *testing.T) {
 	for _, c := range []struct {
 		line []string
 		want string

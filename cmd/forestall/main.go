@@ -1,6 +1,9 @@
 // Command forestall is the command-line client of a Forestall cluster. It calls the
 // public API and prints the responses. Its only local state is a file of connection
 // contexts.
+//
+// This package only assembles the command tree. The commands are in the packages under
+// internal, and share the environment in internal/cli.
 package main
 
 import (
@@ -49,12 +52,12 @@ func main() {
 }
 
 // run executes one command line and returns the exit code.
-func run(ctx context.Context, w cli.System, args []string) int {
-	env := &cli.Env{System: w}
+func run(ctx context.Context, system cli.System, args []string) int {
+	env := &cli.Env{System: system}
 	return env.Execute(ctx, rootCommand(env), args)
 }
 
-// rootCommand is the tree of verbs.
+// rootCommand returns the tree of all commands.
 func rootCommand(env *cli.Env) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:           "forestall",
@@ -76,7 +79,7 @@ func rootCommand(env *cli.Env) *cobra.Command {
 	cli.AddSection(cmd, "Other", devCommand(env), versionCommand(env), completion.Command())
 	cmd.SetHelpCommandGroupID("Other")
 	cmd.AddCommand(cli.OlderFormsTopic(cmd))
-	cmd.CompletionOptions.DisableDefaultCmd = true // ours has an example
+	cmd.CompletionOptions.DisableDefaultCmd = true // replaced by completion.Command, which has an example
 	cli.RejectBadArguments(cmd)
 	completion.Register(env, cmd)
 	return cmd

@@ -10,7 +10,7 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// operationCommands are those that move or end something, with what a script gives them.
+// operationCommands are command lines that start an operation.
 var operationCommands = [][]string{
 	{"group", "switchover", "shop"},
 	{"group", "failover", "shop"},
@@ -20,26 +20,26 @@ var operationCommands = [][]string{
 	{"group", "standby", "remove", "shop"},
 }
 
-func TestADryRunOfAnOrderThatWouldBeRefusedShowsTheGuardsAndExitsAsTheOrderDoes(t *testing.T) {
-	for _, order := range operationCommands {
+func TestRefusedDryRunShowsGuardsAndExitsWithFour(t *testing.T) {
+	for _, args := range operationCommands {
 		synctest.Test(t, func(t *testing.T) {
 			s := shop(t)
 			s.Put(forestall.Resource{ID: "shop-west-1", Group: "shop", Role: forestall.RoleNone, Phase: forestall.Steady})
-			dry := runCLI(t.Context(), s, admin, "", false, append(order, "--dry-run")...)
+			dry := runCLI(t.Context(), s, admin, "", false, append(args, "--dry-run")...)
 			dry.expect(t, 4, "the request would be refused", "guard destination")
 			if !strings.Contains(dry.out, "✗ destination") || !strings.Contains(dry.out, "nothing was started") {
-				t.Errorf("%v: %s", order, dry.out)
+				t.Errorf("%v: %s", args, dry.out)
 			}
-			runCLI(t.Context(), s, admin, "", false, append(order, "--yes")...).expect(t, 4, "--dry-run shows every guard")
-			json := runCLI(t.Context(), s, admin, "", false, append(order, "--dry-run", "-o", "json")...)
+			runCLI(t.Context(), s, admin, "", false, append(args, "--yes")...).expect(t, 4, "--dry-run shows every guard")
+			json := runCLI(t.Context(), s, admin, "", false, append(args, "--dry-run", "-o", "json")...)
 			if json.expect(t, 4); !strings.Contains(json.out, `"refusal": "`) {
-				t.Errorf("%v: %s", order, json.out)
+				t.Errorf("%v: %s", args, json.out)
 			}
 		})
 	}
 }
 
-func TestASwitchoverIsFollowedToItsEnd(t *testing.T) {
+func TestSwitchoverWaitsForCompletion(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := shop(t)
 		done := make(chan result)
@@ -55,7 +55,7 @@ func TestASwitchoverIsFollowedToItsEnd(t *testing.T) {
 	})
 }
 
-func TestCtrlCLeavesTheOperationRunningAndSaysHowToGoOn(t *testing.T) {
+func TestInterruptLeavesOperationRunningAndPrintsHints(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := shop(t)
 		ctx, cancel := context.WithCancel(t.Context())
@@ -76,7 +76,7 @@ func TestCtrlCLeavesTheOperationRunningAndSaysHowToGoOn(t *testing.T) {
 	})
 }
 
-func TestADryRunOfAnApprovalShowsTheGuardsOfItsDecision(t *testing.T) {
+func TestApproveDryRunShowsDecisionGuards(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := shop(t)
 		s.Put(forestall.Operation{ID: "op-1", Kind: forestall.Switchover, Group: "shop", Decision: "d-9", State: forestall.AwaitingApproval, Step: "check"})
@@ -88,7 +88,7 @@ func TestADryRunOfAnApprovalShowsTheGuardsOfItsDecision(t *testing.T) {
 	})
 }
 
-func TestTheStandbyThatIsNamedIsTheOneThatIsRemoved(t *testing.T) {
+func TestStandbyRemoveTargetsNamedStandby(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := shop(t)
 		s.Put(forestall.Resource{ID: "shop-west-2", Group: "shop", Role: forestall.RoleStandby, Phase: forestall.Steady})
@@ -99,7 +99,7 @@ func TestTheStandbyThatIsNamedIsTheOneThatIsRemoved(t *testing.T) {
 	})
 }
 
-func TestAPersonSaysWhetherAnAlarmWasTrue(t *testing.T) {
+func TestOperationMarkLabelsPrediction(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := shop(t)
 		s.Put(forestall.Operation{ID: "op-7", Kind: forestall.Switchover, Group: "shop", State: forestall.Succeeded})

@@ -10,7 +10,7 @@ import (
 	"github.com/forestall/forestall/test/fakeapi"
 )
 
-func TestWhatPeopleSee(t *testing.T) {
+func TestOutputMatchesGoldenFiles(t *testing.T) {
 	for name, args := range map[string][]string{
 		"status": {"status"}, "group-list": {"group", "list"}, "group-list-json": {"group", "list", "-o", "json"}, "group-describe": {"group", "describe", "shop"},
 		"explain": {"explain", "shop"}, "explain-yaml": {"explain", "d-9", "-o", "yaml"}, "plan": {"plan", "shop"}, "resource-list": {"resource", "list"},
@@ -33,7 +33,7 @@ func TestWhatPeopleSee(t *testing.T) {
 	}
 }
 
-func TestTroubleIsSeenAtAGlance(t *testing.T) {
+func TestOutputShowsHoldsFaultsAndStaleScores(t *testing.T) {
 	for name, args := range map[string][]string{
 		"trouble-group-list": {"group", "list"}, "trouble-group-describe": {"group", "describe", "shop"}, "trouble-node-list": {"node", "list"},
 		"trouble-explain": {"explain", "shop"}, "trouble-automation-status": {"automation", "status"},
@@ -48,7 +48,7 @@ func TestTroubleIsSeenAtAGlance(t *testing.T) {
 	}
 }
 
-func TestAStatusSaysHowTheGroupsAreAndWhatWakesAHuman(t *testing.T) {
+func TestStatusShowsGroupStatesAndAlerts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := shop(t)
 		now := time.Now().UTC()
@@ -72,21 +72,21 @@ func TestAStatusSaysHowTheGroupsAreAndWhatWakesAHuman(t *testing.T) {
 	})
 }
 
-func TestListsInJSONAreThereWhenTheyAreEmpty(t *testing.T) {
-	for what, args := range map[string][]string{
+func TestJSONIncludesEmptyLists(t *testing.T) {
+	for key, args := range map[string][]string{
 		"groups": {"group", "list"}, "operations": {"operation", "list"}, "nodes": {"node", "list"}, "tokens": {"token", "list"}, "events": {"events"},
 		"holds": {"pause", "list"}, "storms": {"storm", "list"}, "alerts": {"status"}, "decisions": {"plan"}, "environments": {"environment", "list"},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			r := runCLI(t.Context(), fakeapi.Serve(t), admin, "", false, append(args, "-o", "json")...)
-			if r.code != 0 || !strings.Contains(r.out, `"`+what+`": []`) {
+			if r.code != 0 || !strings.Contains(r.out, `"`+key+`": []`) {
 				t.Errorf("%v: exit %d: %s%s", args, r.code, r.out, r.err)
 			}
 		})
 	}
 }
 
-func TestTheVersionHasTheFormThatIsAskedFor(t *testing.T) {
+func TestVersionHonorsOutputFormat(t *testing.T) {
 	for form, want := range map[string]string{"json": "{\n  \"version\": \"", "yaml": "---\nversion: "} {
 		if r := runCLI(t.Context(), nil, admin, "", false, "version", "-o", form); r.code != 0 || !strings.HasPrefix(r.out, want) {
 			t.Errorf("%s: exit %d: %s%s", form, r.code, r.out, r.err)

@@ -10,16 +10,16 @@ import (
 	"github.com/forestall/forestall/cmd/forestall/internal/cli"
 )
 
-func TestPreflightSaysHowItWentByItsExitCode(t *testing.T) {
+func TestPreflightExitCodes(t *testing.T) {
 	dir := t.TempDir()
 	plain := filepath.Join(dir, "plain.yaml")
 	if err := os.WriteFile(plain, []byte("schema: forestall.environment/v1\nid: east\nfailure_domain: [eu, east]\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	for _, c := range []struct {
-		code int
-		said string // in what it says
-		args []string
+		code   int
+		output string // expected in stdout or stderr
+		args   []string
 	}{
 		{cli.ExitOK, "ALTER ROLE ops LOGIN REPLICATION NOSUPERUSER", []string{"--sql", "--role", "ops"}},
 		{cli.ExitUsage, "--role", []string{"--sql", "--role", `x"; DROP`}},
@@ -30,7 +30,7 @@ func TestPreflightSaysHowItWentByItsExitCode(t *testing.T) {
 	} {
 		var out, errs bytes.Buffer
 		code := run(t.Context(), cli.System{In: strings.NewReader(""), Out: &out, Err: &errs, Getenv: func(string) string { return "" }}, append([]string{"preflight", "postgres"}, c.args...))
-		if code != c.code || !strings.Contains(out.String()+errs.String(), c.said) {
+		if code != c.code || !strings.Contains(out.String()+errs.String(), c.output) {
 			t.Errorf("%q: exit %d, want %d: %s%s", c.args, code, c.code, out.String(), errs.String())
 		}
 	}

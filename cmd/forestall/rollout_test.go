@@ -20,7 +20,7 @@ func versionedShop(t *testing.T) *fakeapi.Server {
 	return s
 }
 
-func TestARolloutIsStartedLookedAtPausedPromotedAndAborted(t *testing.T) {
+func TestRolloutStartStatusPausePromoteAndAbort(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := versionedShop(t)
 		do := func(verb string, more ...string) result {
@@ -46,7 +46,7 @@ func TestARolloutIsStartedLookedAtPausedPromotedAndAborted(t *testing.T) {
 	})
 }
 
-func TestTheWayBackIsOpenWhileACopyIsKept(t *testing.T) {
+func TestRolloutUndoRequiresQuarantinedInstance(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := versionedShop(t)
 		do := func(args ...string) result {

@@ -10,9 +10,9 @@ import (
 	"github.com/forestall/forestall/test/fakeapi"
 )
 
-func TestSimulateSaysWhatAPolicyDoesAndWhyItWaits(t *testing.T) {
+func TestSimulateReportsRecoveryAndBlockingGuard(t *testing.T) {
 	const group = "schema: forestall.group/v1\nid: orders\nkind: database\ndriver: postgres\nhome: east\npostgres: {password_file: /p}\nstandbys:\n  - {environment: west, when: {always: true}, count: 1}\npolicy: {autonomy: auto}\n"
-	ask := func(args ...string) (all []simulation.Result, code int) {
+	simulate := func(args ...string) (all []simulation.Result, code int) {
 		t.Helper()
 		r := runCLI(t.Context(), fakeapi.Serve(t), "", group, false, append([]string{"simulate", "-f", "-", "--runs", "2", "-o", "json"}, args...)...)
 		if err := json.Unmarshal([]byte(r.out), &all); err != nil && r.code == 0 {
@@ -20,32 +20,32 @@ func TestSimulateSaysWhatAPolicyDoesAndWhyItWaits(t *testing.T) {
 		}
 		return all, r.code
 	}
-	all, code := ask("--inject", "power-cut,writer-killed")
+	all, code := simulate("--inject", "power-cut,writer-killed")
 	if a := all[0].Answers; code != 4 || a[1].Waited != 2 || !strings.Contains(a[1].Why, "acknowledged-writes") || !a[0].ByItself() || a[0].Longest.D().Seconds() > 5 {
 		t.Errorf("exit code %d, %+v", code, a)
 	}
-	if _, code := ask("--inject", "writer-killed"); code != 0 {
-		t.Errorf("it gets over that by itself: exit code %d", code)
+	if _, code := simulate("--inject", "writer-killed"); code != 0 {
+		t.Errorf("a killed primary should recover automatically: exit code %d", code)
 	}
 	for _, unknown := range []string{"meteor", "fail:mars-1"} {
-		if _, code := ask("--inject", unknown); code != 2 {
+		if _, code := simulate("--inject", unknown); code != 2 {
 			t.Errorf("%s: exit code %d", unknown, code)
 		}
 	}
-	if all, code := ask("--inject", "fail:west-1"); code != 0 || all[0].Answers[0].Moved != 0 {
-		t.Errorf("the loss of a standby's host moves nothing: exit code %d, %+v", code, all)
+	if all, code := simulate("--inject", "fail:west-1"); code != 0 || all[0].Answers[0].Moved != 0 {
+		t.Errorf("the loss of a standby's host should move nothing: exit code %d, %+v", code, all)
 	}
-	all, code = ask("--years", "1", "--inject", "writer-killed,fail:west-1")
+	all, code = simulate("--years", "1", "--inject", "writer-killed,fail:west-1")
 	if l := all[0].Life; code != 0 || l.Faults < 10 || l.Unavailable <= 0 || l.Available() < 99.9 {
 		t.Errorf("a year: exit code %d, %+v", code, l)
 	}
 	if len(all[0].Life.Shares) != 2 || all[0].Life.Shares[0].Times+all[0].Life.Shares[1].Times != all[0].Life.Faults {
-		t.Errorf("the shares are not all there is: %+v", all[0].Life)
+		t.Errorf("the counts per fault do not add up to the total: %+v", all[0].Life)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	if r := runCLI(ctx, fakeapi.Serve(t), "", group, false, "simulate", "-f", "-", "--years", "1"); r.code == 0 {
-		t.Error("it goes on though it was interrupted")
+		t.Error("the simulation succeeded although it was cancelled")
 	}
 }
 

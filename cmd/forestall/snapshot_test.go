@@ -13,7 +13,7 @@ import (
 	"github.com/forestall/forestall/test/fakeapi"
 )
 
-// snapshotFile is a snapshot's, of a state with a cluster's name and no more.
+// snapshotFile writes a snapshot of a state that has only a cluster name, and returns its path.
 func snapshotFile(t *testing.T) string {
 	t.Helper()
 	at := time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
@@ -29,7 +29,7 @@ func snapshotFile(t *testing.T) string {
 	return path
 }
 
-func TestASnapshotIsReadWithoutAClusterAndADamagedOneIsRefused(t *testing.T) {
+func TestSnapshotInspectWorksOfflineAndCorruptionIsRejected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, path := fakeapi.Serve(t), snapshotFile(t)
 		for args, want := range map[string]string{"": "2026-03-01T12:00:00Z", " -o json": `"term": "7"`} {
@@ -56,12 +56,12 @@ func TestASnapshotIsReadWithoutAClusterAndADamagedOneIsRefused(t *testing.T) {
 			t.Errorf("%+v", r)
 		}
 		if _, err := os.Stat(path); err == nil {
-			t.Error("it is kept")
+			t.Error("the corrupt snapshot was saved")
 		}
 	})
 }
 
-func TestASnapshotIsRestoredAndAGroupAcceptedWhenAPersonSaysSo(t *testing.T) {
+func TestRestoreAndAcceptRequireConfirmation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, path := fakeapi.Serve(t), filepath.Join(t.TempDir(), "shop.snapshot")
 		runCLI(t.Context(), shop(t), admin, "", false, "snapshot", "save", path).expect(t, 0)

@@ -20,7 +20,7 @@ func TestNoCommandWaitsForever(t *testing.T) {
 			loseLeader bool
 			code       int
 			after      time.Duration
-			says       string
+			stderr     string
 		}{
 			"no leader":   {true, cli.ExitNoLeader, cli.ServerWait, "no leader was reachable for 1m"},
 			"no progress": {false, cli.ExitRunning, cli.ProgressWait, "after 5m without progress"},
@@ -29,7 +29,7 @@ func TestNoCommandWaitsForever(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
 					s, began := shop(t), time.Now()
 					time.AfterFunc(time.Second, func() { s.LoseLeader(c.loseLeader) })
-					runCLI(t.Context(), s, admin, "", false, strings.Fields(line+" --yes")...).expect(t, c.code, c.says, "elapsed)")
+					runCLI(t.Context(), s, admin, "", false, strings.Fields(line+" --yes")...).expect(t, c.code, c.stderr, "elapsed)")
 					if took := time.Since(began); took < c.after || took > c.after+10*time.Second {
 						t.Errorf("gave up after %s, want %s", took, c.after)
 					}
@@ -59,7 +59,7 @@ func TestOnlyRealProgressExtendsAWait(t *testing.T) {
 	}
 }
 
-func TestTheWaitForAnOperationEndsWithTheTimeoutThatIsGiven(t *testing.T) {
+func TestTimeoutFlagLimitsWaitForOperation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := shop(t)
 		done := make(chan result)

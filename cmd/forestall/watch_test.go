@@ -10,7 +10,7 @@ import (
 	"github.com/forestall/forestall"
 )
 
-func TestAWatchShowsAgainAfterEachChange(t *testing.T) {
+func TestWatchRefreshesAfterEachChange(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := shop(t)
 		ctx, cancel := context.WithCancel(t.Context())
@@ -18,7 +18,7 @@ func TestAWatchShowsAgainAfterEachChange(t *testing.T) {
 		go func() { done <- runCLI(ctx, s, admin, "", false, "environment", "list") }()
 		<-done
 		go func() { done <- runCLI(ctx, s, admin, "", false, "group", "list", "--watch") }()
-		time.Sleep(3 * time.Second) // its first score comes at once
+		time.Sleep(3 * time.Second) // the first score arrives immediately
 		s.Put(forestall.Group{Spec: forestall.GroupSpec{ID: "pay", Kind: forestall.Service, Home: "east"}})
 		s.Emit(1, forestall.Event{Type: "group.changed", Group: "pay", Severity: "info"})
 		time.Sleep(3 * time.Second)
@@ -29,7 +29,7 @@ func TestAWatchShowsAgainAfterEachChange(t *testing.T) {
 	})
 }
 
-func TestAWatchThatIsCutOffSaysSoOnce(t *testing.T) {
+func TestWatchReportsLostConnectionOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := shop(t)
 		s.LoseLeader(true)
@@ -46,7 +46,7 @@ func TestAWatchThatIsCutOffSaysSoOnce(t *testing.T) {
 	})
 }
 
-func TestAWatchThatIsNoScreenIsLinesOfWhatChanged(t *testing.T) {
+func TestWatchWithoutTerminalPrintsChangedLines(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := shop(t)
 		ctx, cancel := context.WithCancel(t.Context())
@@ -71,7 +71,7 @@ func TestAWatchThatIsNoScreenIsLinesOfWhatChanged(t *testing.T) {
 		time.Sleep(2 * time.Second)
 		cancel()
 		if r := <-done; strings.Count(r.out, "\n") == 0 || strings.Contains(r.out, "\n ") {
-			t.Errorf("objects are not one a line: %s", r.out)
+			t.Errorf("want one JSON object per line: %s", r.out)
 		}
 	})
 }
