@@ -44,19 +44,19 @@ func Dial(c client.Context, retried func(string, error)) (*client.Client, error)
 // Env is the environment of a command: the System and the values of the global flags.
 type Env struct {
 	System
-	Output          string
-	Timeout         time.Duration
-	Yes             bool
-	contextName     string
-	connectionFlags client.Context
-	WaitLimit       time.Duration  // --timeout if it was set, or 0 for no limit
-	Consistency     string         // --consistency
-	connected       client.Context // settings of the latest connection
-	losses          int            // consecutive connection failures of a watch
-	lastLines       []string       // previous output of a watch; see Show
-	watching        bool
+	Output      string        // table, json or yaml
+	Timeout     time.Duration // of one API call
+	WaitLimit   time.Duration // --timeout if it was set, or 0 for no limit
+	Consistency string        // of reads; see AddConsistencyFlag
+	Yes         bool          // skip confirmations
 
-	datacenter string // --datacenter
+	contextName, datacenter string
+	connectionFlags         client.Context
+	connected               client.Context // settings of the latest connection
+
+	watching  bool
+	losses    int      // consecutive connection failures of a watch
+	lastLines []string // previous output of a watch; see Show
 }
 
 // Execute runs a command line, reports its error if there is one, and returns the exit code.
