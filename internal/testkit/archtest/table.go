@@ -13,6 +13,12 @@ type row struct {
 
 const anyone = "*"
 
+// cliImports returns the imports that every package of CLI commands may use, followed by more.
+func cliImports(more ...string) []string {
+	const cli = "cmd/forestall/internal/"
+	return append([]string{".", "api/client", "api/convert", "api/forestallpb", cli + "cli", cli + "format", cli + "query", cli + "render", cli + "specfile"}, more...)
+}
+
 // table holds who may import whom. The first row that matches a package counts,
 // so the particular stand before the general. What no row allows is refused;
 // a package that no row matches is refused too.
@@ -383,10 +389,51 @@ var table = []row{
 		why:   "the explicit table of integrations lives here, and the one import of ui",
 	},
 	{
-		from:  "cmd/forestall/...",
-		may:   []string{".", "cmd/forestall/...", "api/client", "api/convert", "api/forestallpb", "internal/...", "scoring/...", "server/scheduler", "server/fsm", "drivers", "drivers/postgres", "agent/collect"},
+		from: "cmd/forestall", may: []string{"cmd/forestall/...", "internal/version"}, third: []string{"github.com/spf13/cobra", "golang.org/x/term"},
+		why: "only assembles the command tree",
+	},
+	{
+		from: "cmd/forestall/internal/format", may: []string{"."}, third: []string{"google.golang.org/protobuf/types/known"},
+		why: "formats plain values, independent of commands and API objects",
+	},
+	{
+		from: "cmd/forestall/internal/cli", may: []string{".", "cmd/forestall/internal/format", "api/client", "api/convert", "api/forestallpb", "internal/spec/conf"}, third: []string{anyone},
+		why: "every command imports it, so it must import none of them",
+	},
+	{
+		from: "cmd/forestall/internal/render", may: []string{".", "cmd/forestall/internal/format", "cmd/forestall/internal/query", "api/forestallpb", "internal/spec/specdiff"},
+		why: "draws API objects and makes no API calls",
+	},
+	{
+		from: "cmd/forestall/internal/simulation", may: cliImports("internal/analysis/simulator"), third: []string{anyone},
+		why: "the only command that runs the simulator",
+	},
+	{
+		from: "cmd/forestall/internal/backtesting", may: cliImports("internal/analysis/backtest", "internal/series/*", "scoring/consolidate"), third: []string{anyone},
+		why: "runs the detectors and the planner locally, through the backtest",
+	},
+	{
+		from: "cmd/forestall/internal/preflight", may: cliImports("drivers", "drivers/postgres"), third: []string{anyone},
+		why: "checks a local server with its driver, before an agent manages it",
+	},
+	{
+		from: "cmd/forestall/internal/snapshot", may: cliImports("server/fsm", "internal/file/durable"), third: []string{anyone},
+		why: "verifies snapshot files with the state machine's decoder",
+	},
+	{
+		from: "cmd/forestall/internal/*",
+		may: cliImports(
+			"cmd/forestall/internal/apply", "cmd/forestall/internal/environment", "cmd/forestall/internal/explain", "cmd/forestall/internal/operation",
+			"internal/install/*", "internal/net/netlimit", "internal/series/outlook", "internal/spec/*",
+		),
 		third: []string{anyone},
-		why:   "the CLI uses the API, except for local subcommands: dev, simulate, backtest, snapshot inspect and preflight",
+		why:   "commands use the API, never the simulator, the planner or a driver",
+	},
+	{
+		from:  "cmd/forestall/dev/...",
+		may:   []string{".", "cmd/forestall/dev/...", "api/client", "api/convert", "api/forestallpb", "internal/...", "drivers", "agent/collect"},
+		third: []string{anyone},
+		why:   "runs a local cluster of the built programs, and records metrics as an agent does",
 	},
 	{
 		from: "sim/...",
