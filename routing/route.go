@@ -58,7 +58,8 @@ func Validate(r forestall.Route) error {
 	return faults
 }
 
-// change copies r's endpoints, lets f edit them by resource, and sorts them.
+// change copies r's endpoints into a map for f to edit, and returns r with the result sorted
+// by resource.
 func change(r forestall.Route, f func(m map[forestall.ResourceID]forestall.Endpoint)) forestall.Route {
 	m := make(map[forestall.ResourceID]forestall.Endpoint, len(r.Endpoints)+1)
 	for _, e := range r.Endpoints {
@@ -158,7 +159,8 @@ func WithWeights(r forestall.Route, weights map[forestall.ResourceID]int) forest
 	})
 }
 
-// SameWeights reports whether a and b send the same share to the same places.
+// SameWeights reports whether a and b have the same endpoints, addresses, weights and drain
+// flags.
 func SameWeights(a, b forestall.Route) bool {
 	return slices.EqualFunc(a.Endpoints, b.Endpoints, func(x, y forestall.Endpoint) bool {
 		return x.Resource == y.Resource && x.Address == y.Address && x.Weight == y.Weight && x.Draining == y.Draining

@@ -14,7 +14,7 @@ import (
 
 var noon = time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
 
-// route draws a valid route of a to d.
+// route generates a valid route with up to four endpoints, named a to d.
 func route(t *rapid.T) forestall.Route {
 	r := forestall.Route{Group: "shop", Version: 7, Epoch: 3}
 	left := 100
@@ -42,7 +42,7 @@ func sum(r forestall.Route) (n int) {
 	return n
 }
 
-func TestShiftingMovesWorkBetweenTwoAndTouchesNoOther(t *testing.T) {
+func TestShiftChangesOnlySourceAndDestination(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		r := route(t)
 		was := forestall.Route{Endpoints: append([]forestall.Endpoint(nil), r.Endpoints...)}
@@ -55,7 +55,7 @@ func TestShiftingMovesWorkBetweenTwoAndTouchesNoOther(t *testing.T) {
 		w, before := weights(got), weights(r)
 		both := before[from] + before[to]
 		if made := sum(got) - sum(r); made != 0 && !(made == 1 && both == 0 && percent > 0) {
-			t.Fatalf("%v became %v: work was lost or made", weights(r), weights(got))
+			t.Fatalf("%v became %v: the total weight changed", weights(r), weights(got))
 		}
 		if want := both * percent / 100; w[to] != want && !(want == 0 && percent > 0 && w[to] == 1) {
 			t.Fatalf("%d %% of %d is %d at the destination", percent, both, w[to])
@@ -76,8 +76,9 @@ func TestShiftingMovesWorkBetweenTwoAndTouchesNoOther(t *testing.T) {
 	})
 }
 
-// TestABaselineHasAsMuchAsTheNewReleaseAndNoMoreThanTheOldCopyCanGive, and gives it back.
-func TestABaselineHasAsMuchAsTheNewReleaseAndNoMoreThanTheOldCopyCanGive(t *testing.T) {
+// The baseline gets the canary's weight if the old instance has enough left, and Yield returns
+// that weight.
+func TestMatchGivesBaselineTheCanaryWeight(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		was := route(t)
 		r := Shift(was, "a", "y", "y:1", rapid.IntRange(1, 100).Draw(t, "percent"))
@@ -96,7 +97,7 @@ func TestABaselineHasAsMuchAsTheNewReleaseAndNoMoreThanTheOldCopyCanGive(t *test
 	})
 }
 
-func TestARestoredRouteIsTheSavedOneInAllButItsVersion(t *testing.T) {
+func TestRestoreRevertsEndpointsAndKeepsVersion(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		saved := route(t)
 		r := Drain(Shift(saved, "a", "z", "z:1", rapid.IntRange(1, 100).Draw(t, "percent")), "a", noon)
@@ -131,7 +132,7 @@ func TestSharesSumToOneAndFollowTheWeights(t *testing.T) {
 	}
 }
 
-func TestChangesOfARoute(t *testing.T) {
+func TestRouteTransformations(t *testing.T) {
 	two := forestall.Route{Group: "shop", Version: 4, Endpoints: []forestall.Endpoint{{Resource: "a", Address: "a:1", Weight: 80}, {Resource: "b", Address: "b:1", Weight: 20}}}
 	tests := []struct {
 		name string
@@ -142,17 +143,17 @@ func TestChangesOfARoute(t *testing.T) {
 		{"a drained one gets nothing new until its deadline", Drain(two, "a", noon), []forestall.Endpoint{
 			{Resource: "a", Address: "a:1", Draining: true, DrainBy: noon}, {Resource: "b", Address: "b:1", Weight: 20},
 		}},
-		{"draining what is not there changes nothing", Drain(two, "z", noon), two.Endpoints},
+		{"draining an unknown endpoint changes nothing", Drain(two, "z", noon), two.Endpoints},
 		{"another address keeps the weight", Readdress(two, "a", "a:9"), []forestall.Endpoint{{Resource: "a", Address: "a:9", Weight: 80}, {Resource: "b", Address: "b:1", Weight: 20}}},
-		{"what is not named gets 0", WithWeights(two, map[forestall.ResourceID]int{"b": 60, "z": 40}), []forestall.Endpoint{{Resource: "a", Address: "a:1"}, {Resource: "b", Address: "b:1", Weight: 60}}},
-		{"weights by hand end a drain", WithWeights(Drain(two, "a", noon), map[forestall.ResourceID]int{"a": 100}), []forestall.Endpoint{{Resource: "a", Address: "a:1", Weight: 100}, {Resource: "b", Address: "b:1"}}},
-		{"copies are no work", Mirror(Only(two, "a", "a:1"), "b", "b:1"), []forestall.Endpoint{{Resource: "a", Address: "a:1", Weight: 100}, {Resource: "b", Address: "b:1", Mirror: true}}},
-		{"who gets work gets no copies", Shift(Mirror(Only(two, "a", "a:1"), "b", "b:1"), "a", "b", "b:1", 5), []forestall.Endpoint{{Resource: "a", Address: "a:1", Weight: 95}, {Resource: "b", Address: "b:1", Weight: 5}}},
-		{"who drains gets no copies", Drain(Mirror(Only(two, "a", "a:1"), "b", "b:1"), "b", noon), []forestall.Endpoint{
+		{"unnamed endpoints get 0", WithWeights(two, map[forestall.ResourceID]int{"b": 60, "z": 40}), []forestall.Endpoint{{Resource: "a", Address: "a:1"}, {Resource: "b", Address: "b:1", Weight: 60}}},
+		{"manual weights end a drain", WithWeights(Drain(two, "a", noon), map[forestall.ResourceID]int{"a": 100}), []forestall.Endpoint{{Resource: "a", Address: "a:1", Weight: 100}, {Resource: "b", Address: "b:1"}}},
+		{"a mirror has no weight", Mirror(Only(two, "a", "a:1"), "b", "b:1"), []forestall.Endpoint{{Resource: "a", Address: "a:1", Weight: 100}, {Resource: "b", Address: "b:1", Mirror: true}}},
+		{"a weight ends mirroring", Shift(Mirror(Only(two, "a", "a:1"), "b", "b:1"), "a", "b", "b:1", 5), []forestall.Endpoint{{Resource: "a", Address: "a:1", Weight: 95}, {Resource: "b", Address: "b:1", Weight: 5}}},
+		{"a drain ends mirroring", Drain(Mirror(Only(two, "a", "a:1"), "b", "b:1"), "b", noon), []forestall.Endpoint{
 			{Resource: "a", Address: "a:1", Weight: 100}, {Resource: "b", Address: "b:1", Draining: true, DrainBy: noon},
 		}},
 		{"a small share is never none", Shift(Only(two, "a", "a:1"), "a", "b", "b:1", 1), []forestall.Endpoint{{Resource: "a", Address: "a:1", Weight: 99}, {Resource: "b", Address: "b:1", Weight: 1}}},
-		{"one without work to share takes over with 1", Shift(forestall.Route{}, "a", "b", "b:1", 100), []forestall.Endpoint{{Resource: "b", Address: "b:1", Weight: 1}}},
+		{"the destination gets 1 if there is no weight to share", Shift(forestall.Route{}, "a", "b", "b:1", 100), []forestall.Endpoint{{Resource: "b", Address: "b:1", Weight: 1}}},
 	}
 	for _, tt := range tests {
 		if d := cmp.Diff(tt.want, tt.got.Endpoints); d != "" {
@@ -161,7 +162,7 @@ func TestChangesOfARoute(t *testing.T) {
 	}
 }
 
-func TestAFaultyRouteIsRefusedWithEveryFault(t *testing.T) {
+func TestValidateReportsAllErrors(t *testing.T) {
 	tests := []struct {
 		name   string
 		route  []forestall.Endpoint
@@ -169,7 +170,7 @@ func TestAFaultyRouteIsRefusedWithEveryFault(t *testing.T) {
 	}{
 		{"nothing to send to yet", nil, ""},
 		{"one with all", []forestall.Endpoint{{Resource: "a", Address: "a:1", Weight: 100}}, ""},
-		{"nobody gets anything", []forestall.Endpoint{{Resource: "a", Address: "a:1"}}, "endpoints"},
+		{"all weights are 0", []forestall.Endpoint{{Resource: "a", Address: "a:1"}}, "endpoints"},
 		{"all at once", []forestall.Endpoint{{Resource: "a", Weight: 101}, {Resource: "a", Address: "a:1", Weight: -1}}, "endpoints[0].weight endpoints[0].address endpoints[1].weight endpoints[1].resource"},
 	}
 	for _, tt := range tests {
@@ -189,7 +190,7 @@ func TestAFaultyRouteIsRefusedWithEveryFault(t *testing.T) {
 	}
 }
 
-func TestSameWeightsSeesEveryDifferenceThatMovesWork(t *testing.T) {
+func TestSameWeightsDetectsTrafficChanges(t *testing.T) {
 	base := forestall.Route{Version: 1, Endpoints: []forestall.Endpoint{{Resource: "a", Address: "a:1", Weight: 100}}}
 	other := base
 	other.Version = 2

@@ -15,31 +15,31 @@ import (
 )
 
 const (
-	// late is how many times as long as usual an answer takes that is as good as none.
-	late = 3
-	// recent is how long an answer counts, and forgive how long the worst is
-	// remembered, both until 1/e of it is left: up at once and down slowly, as the peak
-	// EWMA of Finagle.
-	recent  = 2 * time.Second
-	forgive = 5 * time.Second
-	// avoidFrom is the share of its work that an endpoint must spoil, beyond the others'
-	// and beyond chance, before it gets less. Then it gets so much that it spoils no more
-	// than tolerated of what its weight stands for; below that it is well again.
+	// lateFactor is the multiple of the median response time above which a response counts as
+	// slow.
+	lateFactor = 3
+	// statsDecay and penaltyDecay are the time constants of the request statistics and of the
+	// penalty. The penalty rises at once and decays slowly, like Finagle's peak EWMA.
+	statsDecay   = 2 * time.Second
+	penaltyDecay = 5 * time.Second
+	// An endpoint is penalized once its excess share of failed or slow requests reaches
+	// avoidFrom. Its weight is then scaled so that the excess amounts to at most tolerated of
+	// its normal traffic. The penalty ends when the excess falls to tolerated.
 	avoidFrom, tolerated = 0.05, 0.01
-	// chance is how many standard deviations of a count are no news.
-	chance = 3
-	// least is the part of its weight that is never taken, by which it is seen when an
-	// endpoint is well again.
-	least = 0.01
-	// margin is by how much a Failure Score must be above the others', in percent: a
-	// move's destination must be as much below.
-	margin = 20
-	// enough is the part of all weights that remains, whatever is taken: no endpoint
-	// gets more than twice its share because others are avoided.
-	enough = 0.5
-	// noise is what two answers may differ by for no reason.
-	noise = time.Millisecond
-	// A new endpoint begins with newPart of its weight, and has all after warmUp.
+	// noiseSigmas is the number of standard deviations of a count that are treated as noise.
+	noiseSigmas = 3
+	// minPart is the fraction of its weight that an endpoint always keeps, so that its recovery
+	// can be observed.
+	minPart = 0.01
+	// scoreMargin is how many percentage points a Failure Score must exceed the median before it
+	// reduces the weight. A move requires the same margin of its destination.
+	scoreMargin = 20
+	// minTotalWeight is the fraction of the total weight that always remains, so that no
+	// endpoint gets more than twice its share because others are penalized.
+	minTotalWeight = 0.5
+	// latencyJitter is the difference in response time that is treated as noise.
+	latencyJitter = time.Millisecond
+	// A new endpoint starts with newPart of its weight and reaches its full weight after warmUp.
 	newPart = 0.1
 	warmUp  = 10 * time.Second
 )
@@ -63,26 +63,27 @@ type Endpoint struct {
 	// weight. If all shares are 0, only the weights are used.
 	Near float64
 
-	credit  int     // of Pick
-	did     work    // of late, the older the less
-	score   float64 // Failure Score
-	spoils  float64 // the share of its work, beyond the others' and chance: the worst, as far as it is not forgotten
-	part    float64 // of its weight that it gets; 0: all, it was never weighed
-	avoided bool    // for what it spoils
-	why     reason
+	credit    int          // round-robin credit, used by Pick
+	stats     requestStats // exponentially decayed
+	score     float64      // Failure Score
+	excessBad float64      // decaying peak of the share of failed or slow requests, beyond the peers' share and noise
+	part      float64      // fraction of its weight that it receives; 0 means all, because Weigh has not set it
+	avoided   bool         // penalized because of excessBad
+	why       reason
 }
 
-// work is what requests came to; took in seconds.
-type work struct{ answers, took, late, failures float64 }
+// requestStats holds decayed request counts. took is the total response time in seconds.
+type requestStats struct{ answers, took, late, failures float64 }
 
-func (w work) all() float64 { return w.answers + w.failures }
-func (w work) bad() float64 { return w.late + w.failures }
+func (w requestStats) all() float64 { return w.answers + w.failures }
+func (w requestStats) bad() float64 { return w.late + w.failures }
 
-// reason is what was seen when an endpoint was at its worst: shares, and scores.
+// reason holds the observations that explain an endpoint's reduced weight, taken at the peak
+// of its penalty.
 type reason struct {
 	failures, late, others float64
-	limit                  time.Duration // past which an answer was late
-	score, scores          float64       // its own, and the others'
+	limit                  time.Duration // threshold for a slow response
+	score, scores          float64       // the endpoint's Failure Score, and the median score
 	isNew                  bool
 }
 
@@ -102,13 +103,13 @@ func (r reason) String() string {
 // Part returns the fraction of its weight that the endpoint receives, in (0, 1], and
 // the reason for any reduction.
 func (e *Endpoint) Part() (part float64, why string) {
-	if part = e.gets(); part == 1 {
+	if part = e.weightFactor(); part == 1 {
 		return 1, ""
 	}
 	return part, e.why.String()
 }
 
-func (e *Endpoint) gets() float64 {
+func (e *Endpoint) weightFactor() float64 {
 	if e.part == 0 {
 		return 1
 	}
@@ -126,7 +127,7 @@ type Balance struct {
 	// there is no basis for comparison.
 	Late time.Duration
 
-	at time.Time // of the last Weigh
+	at time.Time // time of the last Weigh
 }
 
 // Weigh updates each endpoint's effective weight from the latest observations. seen
@@ -134,30 +135,30 @@ type Balance struct {
 func (b *Balance) Weigh(seen []Seen, now time.Time) {
 	since := max(now.Sub(b.at), 0)
 	b.at = now
-	all := b.note(seen, fade(since, recent))
-	score := b.usual(func(e *Endpoint) (float64, bool) { return e.score, true })
+	all := b.record(seen, decay(since, statsDecay))
+	score := b.lowerMedian(func(e *Endpoint) (float64, bool) { return e.score, true })
 	best := 0.0
 	for i := range b.Ends {
 		e := &b.Ends[i]
 		if e.Weight == 0 {
-			e.part, e.spoils, e.avoided = 0, 0, false
+			e.part, e.excessBad, e.avoided = 0, 0, false
 			continue
 		}
-		e.part = max(least, e.earned(all, b.Late, fade(since, forgive))*e.foretold(score)*e.warm(now))
+		e.part = max(minPart, e.performanceFactor(all, b.Late, decay(since, penaltyDecay))*e.scoreFactor(score)*e.slowStartFactor(now))
 		best = max(best, e.part)
 	}
 	sum, left := 0.0, 0.0
 	for i := range b.Ends {
 		e := &b.Ends[i]
-		e.part /= max(best, least) // the best of them is as good as any
+		e.part /= max(best, minPart) // normalize, so that the best endpoint keeps its full weight
 		sum += float64(e.Weight)
 		left += float64(e.Weight) * e.part
 	}
-	if left >= enough*sum {
+	if left >= minTotalWeight*sum {
 		return
 	}
-	for i := range b.Ends { // too much would be taken: each gets back the same part of its loss
-		b.Ends[i].part = 1 - (1-b.Ends[i].part)*(1-enough)*sum/(sum-left)
+	for i := range b.Ends { // too much weight was removed: give each endpoint back the same fraction of its loss
+		b.Ends[i].part = 1 - (1-b.Ends[i].part)*(1-minTotalWeight)*sum/(sum-left)
 	}
 }
 
@@ -168,14 +169,15 @@ func (b *Balance) Trust() {
 	}
 }
 
-// fade is what is left after d of something that has this time constant.
-func fade(d, constant time.Duration) float64 {
+// decay returns the fraction that remains after d of exponential decay with the given time
+// constant.
+func decay(d, constant time.Duration) float64 {
 	return math.Exp(-d.Seconds() / constant.Seconds())
 }
 
-// usual is the lower median, so that half of the endpoints may be ill, of what those
-// with a weight have.
-func (b *Balance) usual(of func(*Endpoint) (value float64, has bool)) float64 {
+// lowerMedian returns the median value of the weighted endpoints. It takes the lower one, so
+// that up to half of the endpoints may be unhealthy.
+func (b *Balance) lowerMedian(of func(*Endpoint) (value float64, has bool)) float64 {
 	var all []float64
 	for i := range b.Ends {
 		if v, ok := of(&b.Ends[i]); ok && b.Ends[i].Weight > 0 {
@@ -189,61 +191,61 @@ func (b *Balance) usual(of func(*Endpoint) (value float64, has bool)) float64 {
 	return all[(len(all)-1)/2]
 }
 
-// note adds what was seen to what is left of what was, finds out what is late, and
-// returns the work of all endpoints together.
-func (b *Balance) note(seen []Seen, left float64) (all work) {
+// record scales each endpoint's statistics by left, adds the new observations and updates
+// b.Late. It returns the totals of all weighted endpoints.
+func (b *Balance) record(seen []Seen, left float64) (all requestStats) {
 	for i, s := range seen {
 		e := &b.Ends[i]
 		e.score = s.Score
-		e.did.answers = e.did.answers*left + float64(s.Answers)
-		e.did.took = e.did.took*left + s.Took.Seconds()
-		e.did.late = e.did.late*left + float64(s.Late)
-		e.did.failures = e.did.failures*left + float64(s.Failures)
+		e.stats.answers = e.stats.answers*left + float64(s.Answers)
+		e.stats.took = e.stats.took*left + s.Took.Seconds()
+		e.stats.late = e.stats.late*left + float64(s.Late)
+		e.stats.failures = e.stats.failures*left + float64(s.Failures)
 		if e.Weight > 0 {
-			all.answers, all.late, all.failures = all.answers+e.did.answers, all.late+e.did.late, all.failures+e.did.failures
+			all.answers, all.late, all.failures = all.answers+e.stats.answers, all.late+e.stats.late, all.failures+e.stats.failures
 		}
 	}
 	b.Late = 0
-	if took := b.usual(func(e *Endpoint) (float64, bool) { return e.did.took / e.did.answers, e.did.answers > 0.1 }); took > 0 {
-		b.Late = late * (time.Duration(took*float64(time.Second)) + noise)
+	if took := b.lowerMedian(func(e *Endpoint) (float64, bool) { return e.stats.took / e.stats.answers, e.stats.answers > 0.1 }); took > 0 {
+		b.Late = lateFactor * (time.Duration(took*float64(time.Second)) + latencyJitter)
 	}
 	return all
 }
 
-// earned is the part of its weight that an endpoint gets for what it did, compared
-// with the others.
-func (e *Endpoint) earned(all work, limit time.Duration, left float64) float64 {
-	n, bad := e.did.all(), e.did.bad()
-	others := (all.bad() - bad + 0.5) / (all.all() - n + 1) // where little is known of them, half
+// performanceFactor returns the weight factor that results from comparing the endpoint's
+// failed and slow requests with those of its peers.
+func (e *Endpoint) performanceFactor(all requestStats, limit time.Duration, left float64) float64 {
+	n, bad := e.stats.all(), e.stats.bad()
+	others := (all.bad() - bad + 0.5) / (all.all() - n + 1) // smoothed: tends to 0.5 if the peers have few requests
 	expected := n * others
-	if !e.avoided { // who is avoided has few requests, and each of them tells
-		expected += chance * math.Sqrt(expected+1)
+	if !e.avoided { // a penalized endpoint gets few requests, so no allowance is made for noise
+		expected += noiseSigmas * math.Sqrt(expected+1)
 	}
-	spoils := max(bad-expected, 0) / max(n, 1)
-	if e.spoils = e.spoils*left + spoils*(1-left); spoils >= e.spoils {
-		e.spoils = spoils
-		e.why = reason{failures: e.did.failures / max(n, 1), late: e.did.late / max(n, 1), others: others, limit: limit}
+	excess := max(bad-expected, 0) / max(n, 1)
+	if e.excessBad = e.excessBad*left + excess*(1-left); excess >= e.excessBad {
+		e.excessBad = excess
+		e.why = reason{failures: e.stats.failures / max(n, 1), late: e.stats.late / max(n, 1), others: others, limit: limit}
 	}
-	if e.avoided = e.spoils >= avoidFrom || e.avoided && e.spoils > tolerated; !e.avoided {
+	if e.avoided = e.excessBad >= avoidFrom || e.avoided && e.excessBad > tolerated; !e.avoided {
 		e.why = reason{}
 		return 1
 	}
-	return tolerated / e.spoils
+	return tolerated / e.excessBad
 }
 
-// foretold is the part that an endpoint gets for its Failure Score, where that is
-// usual.
-func (e *Endpoint) foretold(usual float64) float64 {
-	above := e.score - usual - margin
+// scoreFactor returns the weight factor for the endpoint's Failure Score, given the median
+// score.
+func (e *Endpoint) scoreFactor(median float64) float64 {
+	above := e.score - median - scoreMargin
 	if !(above > 0) {
 		return 1
 	}
-	e.why.score, e.why.scores = e.score, usual
-	return 1 - min(above/(100-margin), 1)
+	e.why.score, e.why.scores = e.score, median
+	return 1 - min(above/(100-scoreMargin), 1)
 }
 
-// warm is the part that an endpoint gets for its age.
-func (e *Endpoint) warm(now time.Time) float64 {
+// slowStartFactor returns the weight factor for the endpoint's age.
+func (e *Endpoint) slowStartFactor(now time.Time) float64 {
 	age := max(now.Sub(e.Since), 0)
 	if age >= warmUp {
 		return 1

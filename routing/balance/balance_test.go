@@ -10,9 +10,9 @@ import (
 	"pgregory.net/rapid"
 )
 
-func nobody(int) bool { return false }
+func noneTried(int) bool { return false }
 
-func of(weights ...int) *Balance {
+func withWeights(weights ...int) *Balance {
 	b := &Balance{}
 	for _, w := range weights {
 		b.Ends = append(b.Ends, Endpoint{Weight: w})
@@ -29,14 +29,14 @@ func parts(b *Balance) []float64 {
 	return all
 }
 
-// A second of work at 100 requests.
+// Observations for one second at 100 requests per second.
 var (
-	well = Seen{Answers: 100, Took: time.Second}
-	slow = Seen{Answers: 100, Took: 10 * time.Second, Late: 100}
-	errs = Seen{Answers: 80, Took: 800 * time.Millisecond, Failures: 20}
+	healthy = Seen{Answers: 100, Took: time.Second}
+	slow    = Seen{Answers: 100, Took: 10 * time.Second, Late: 100}
+	errs    = Seen{Answers: 80, Took: 800 * time.Millisecond, Failures: 20}
 )
 
-// after tells b the same each second, from when on it was told last.
+// after reports the same observations to b once per second, starting from its last update.
 func after(b *Balance, seconds int, seen ...Seen) *Balance {
 	for range seconds {
 		b.Weigh(seen, b.at.Add(time.Second))
@@ -44,7 +44,7 @@ func after(b *Balance, seconds int, seen ...Seen) *Balance {
 	return b
 }
 
-func anything(t *rapid.T) Seen {
+func drawSeen(t *rapid.T) Seen {
 	n := func(most int, what string) int { return rapid.IntRange(0, most).Draw(t, what) }
 	s := Seen{Answers: n(1000, "answers"), Failures: n(1000, "failures"), Score: rapid.Float64Range(0, 100).Draw(t, "score")}
 	s.Late = n(s.Answers, "late")
@@ -52,14 +52,14 @@ func anything(t *rapid.T) Seen {
 	return s
 }
 
-func TestWhateverIsSeenTheRouteIsServedWithinItsWeights(t *testing.T) {
+func TestWeightsStayWithinBoundsForAnyObservations(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		b := of(rapid.SliceOfN(rapid.IntRange(0, 100), 1, 6).Draw(t, "weights")...)
+		b := withWeights(rapid.SliceOfN(rapid.IntRange(0, 100), 1, 6).Draw(t, "weights")...)
 		now := time.Unix(1000, 0)
 		for range rapid.IntRange(1, 20).Draw(t, "times") {
 			seen := make([]Seen, len(b.Ends))
 			for i := range seen {
-				seen[i] = anything(t)
+				seen[i] = drawSeen(t)
 				if rapid.IntRange(0, 9).Draw(t, "joins") == 0 {
 					b.Ends[i].Since = now
 				}
@@ -75,23 +75,23 @@ func TestWhateverIsSeenTheRouteIsServedWithinItsWeights(t *testing.T) {
 					sum, left, best = sum+w, left+w*p, max(best, p)
 				}
 			}
-			switch i := b.Pick(nobody, now); {
+			switch i := b.Pick(noneTried, now); {
 			case sum == 0 && i != -1, sum > 0 && (i < 0 || b.Ends[i].Weight == 0):
 				t.Fatalf("picked %d of %+v", i, b.Ends)
 			case sum > 0 && best != 1:
 				t.Fatalf("the best gets %v of its weight", best)
-			case left < enough*sum-1e-9:
-				t.Fatalf("%v of %v is left: who remains gets more than twice its share", left, sum)
+			case left < minTotalWeight*sum-1e-9:
+				t.Fatalf("%v of %v is left, so the remaining endpoints get more than twice their share", left, sum)
 			}
 		}
 	})
 }
 
-func TestOneAloneIsNeverAvoided(t *testing.T) {
+func TestSingleEndpointIsNeverPenalized(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		b := of(rapid.IntRange(1, 100).Draw(t, "weight"), 0)
+		b := withWeights(rapid.IntRange(1, 100).Draw(t, "weight"), 0)
 		for range 10 {
-			after(b, 1, anything(t), anything(t))
+			after(b, 1, drawSeen(t), drawSeen(t))
 			if p := parts(b)[0]; p != 1 {
 				t.Fatalf("it gets %v", p)
 			}
@@ -99,11 +99,11 @@ func TestOneAloneIsNeverAvoided(t *testing.T) {
 	})
 }
 
-func TestWhatBefallsAllTakesNothingFromAny(t *testing.T) {
+func TestEquallyUnhealthyEndpointsKeepTheirWeights(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		b := after(of(20, 20, 20, 40), 10, well, well, well, well)
+		b := after(withWeights(20, 20, 20, 40), 10, healthy, healthy, healthy, healthy)
 		for range 10 {
-			s := anything(t)
+			s := drawSeen(t)
 			after(b, 1, s, s, s, s)
 			if diff := cmp.Diff([]float64{1, 1, 1, 1}, parts(b)); diff != "" {
 				t.Fatal(diff)
@@ -112,13 +112,13 @@ func TestWhatBefallsAllTakesNothingFromAny(t *testing.T) {
 	})
 }
 
-func TestWeightsReturnExactlyWhenTheTroubleIsOver(t *testing.T) {
+func TestWeightsAreRestoredAfterRecovery(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		b := after(of(20, 20, 60), 10, well, well, well)
+		b := after(withWeights(20, 20, 60), 10, healthy, healthy, healthy)
 		for range rapid.IntRange(1, 10).Draw(t, "seconds") {
-			after(b, 1, anything(t), anything(t), anything(t))
+			after(b, 1, drawSeen(t), drawSeen(t), drawSeen(t))
 		}
-		now := well
+		now := healthy
 		if rapid.Bool().Draw(t, "silence") {
 			now = Seen{}
 		}
@@ -129,11 +129,11 @@ func TestWeightsReturnExactlyWhenTheTroubleIsOver(t *testing.T) {
 	})
 }
 
-func TestTheSickOneOfFiveLosesItsWorkInASecondAndSaysWhy(t *testing.T) {
+func TestBalancerReducesWeightOfUnhealthyEndpoint(t *testing.T) {
 	for name, c := range map[string]struct {
-		sick Seen
-		most float64 // of its weight that it may keep
-		why  string
+		unhealthy Seen
+		most      float64 // largest fraction of its weight that it may keep
+		why       string
 	}{
 		"slow":    {slow, 0.05, "its responses took longer than 33ms"},
 		"errs":    {errs, 0.2, "of its requests failed"},
@@ -141,8 +141,8 @@ func TestTheSickOneOfFiveLosesItsWorkInASecondAndSaysWhy(t *testing.T) {
 		"score":   {Seen{Answers: 100, Took: time.Second, Score: 84}, 0.2, "its Failure Score is 84 % (other endpoints: 0 %)"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			b := after(of(20, 20, 20, 20, 20), 10, well, well, well, well, well)
-			after(b, 1, well, well, c.sick, well, well)
+			b := after(withWeights(20, 20, 20, 20, 20), 10, healthy, healthy, healthy, healthy, healthy)
+			after(b, 1, healthy, healthy, c.unhealthy, healthy, healthy)
 			for i, p := range parts(b) {
 				if i != 2 && p != 1 {
 					t.Errorf("a healthy one gets %v", p)
@@ -155,10 +155,10 @@ func TestTheSickOneOfFiveLosesItsWorkInASecondAndSaysWhy(t *testing.T) {
 	}
 }
 
-func TestOneLateAnswerOrErrorIsNoNews(t *testing.T) {
+func TestSingleSlowOrFailedRequestIsIgnored(t *testing.T) {
 	one := Seen{Answers: 1, Took: 10 * time.Millisecond}
 	for _, bad := range []Seen{{Answers: 1, Took: time.Minute, Late: 1}, {Failures: 1}} {
-		b := after(of(50, 50), 10, one, one)
+		b := after(withWeights(50, 50), 10, one, one)
 		after(b, 1, bad, one)
 		if p, why := b.Ends[0].Part(); p != 1 {
 			t.Errorf("after %+v it gets %v: %s", bad, p, why)
@@ -166,28 +166,28 @@ func TestOneLateAnswerOrErrorIsNoNews(t *testing.T) {
 	}
 }
 
-func TestANewEndpointBeginsWithATenth(t *testing.T) {
-	b := after(of(50, 50), 10, well, well)
+func TestNewEndpointStartsAtTenPercentWeight(t *testing.T) {
+	b := after(withWeights(50, 50), 10, healthy, healthy)
 	b.Ends[1].Since = b.at
 	want := map[int]float64{1: 0.19, 5: 0.55, 10: 1}
 	for second := 1; second <= 10; second++ {
-		after(b, 1, well, well)
+		after(b, 1, healthy, healthy)
 		if p, why := b.Ends[1].Part(); want[second] > 0 && math.Abs(p-want[second]) > 1e-9 || p < 1 && why != "new endpoint in slow start" {
 			t.Errorf("after %d s it gets %v: %q", second, p, why)
 		}
 	}
 }
 
-func TestAFarEndpointIsNotSlow(t *testing.T) {
-	// What its router tells is without the way: so only the scale of noise is left.
+func TestDistantEndpointIsNotPenalized(t *testing.T) {
+	// The router subtracts the network round trip, so only a noise-level difference remains.
 	near, far := Seen{Answers: 100, Took: 20 * time.Millisecond}, Seen{Answers: 100, Took: 200 * time.Millisecond}
-	b := after(of(50, 50), 10, near, far)
+	b := after(withWeights(50, 50), 10, near, far)
 	if diff := cmp.Diff([]float64{1, 1}, parts(b)); diff != "" || b.Late < 3*time.Millisecond {
 		t.Errorf("%s, late after %s", diff, b.Late)
 	}
 }
 
-func TestARequestIsJudgedOnceAndInTime(t *testing.T) {
+func TestTallyCountsEachRequestOnce(t *testing.T) {
 	t0 := time.Unix(1000, 0)
 	at := func(ms int) time.Time { return t0.Add(time.Duration(ms) * time.Millisecond) }
 	var all Tally

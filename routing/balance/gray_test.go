@@ -12,32 +12,32 @@ import (
 	"time"
 )
 
-// The test-bench: the same requests to five endpoints, one of which is ill, or all of
-// which are, through this package and through what others do. `make bench-balance`
-// prints the table of docs/benchmarks.md; the number in brackets is the share of
-// requests that the sick one got.
+// This benchmark sends the same requests to five endpoints, of which one or all are faulty,
+// through this package and through other balancing algorithms. `make bench-balance` prints the
+// table for docs/benchmarks.md. The number in brackets is the share of requests that went to
+// the faulty endpoint.
 
 const (
-	endpoints = 5
-	workers   = 64 // of each endpoint; who comes when all are busy waits
-	patience  = time.Second
-	illFrom   = 10 * time.Second
-	illUntil  = 40 * time.Second
-	lasts     = 60 * time.Second
+	endpoints     = 5
+	workers       = 64 // per endpoint; a request waits while all are busy
+	clientTimeout = time.Second
+	faultStart    = 10 * time.Second
+	faultEnd      = 40 * time.Second
+	runLength     = 60 * time.Second
 )
 
-// trace is the requests of a minute, by when they come: the same for everybody.
+// request is one entry of a one-minute trace, which is the same for every balancer.
 type request struct {
 	at     time.Duration
-	demand time.Duration // of a worker that is well
-	luck   float64       // in [0, 1): below the share of errors it fails
+	demand time.Duration // service time on a healthy worker
+	luck   float64       // in [0, 1); the request fails if this is below the error rate
 }
 
 func requests(rate float64) []request {
 	r := rand.New(rand.NewPCG(1, 2))
 	var all []request
-	for at := 0.0; at < lasts.Seconds(); at += r.ExpFloat64() / rate {
-		demand := 0.010 * math.Exp(0.6*r.NormFloat64()-0.18) // 10 ms in the mean, one in a hundred above 34 ms
+	for at := 0.0; at < runLength.Seconds(); at += r.ExpFloat64() / rate {
+		demand := 0.010 * math.Exp(0.6*r.NormFloat64()-0.18) // mean 10 ms, p99 34 ms
 		all = append(all, request{seconds(at), seconds(demand), r.Float64()})
 	}
 	return all
@@ -45,21 +45,20 @@ func requests(rate float64) []request {
 
 func seconds(s float64) time.Duration { return time.Duration(s * float64(time.Second)) }
 
-// fault is what is wrong with endpoint i at a time: how many times as long it works,
-// and which share of its answers is an error.
+// fault gives the slowdown factor and the error rate of endpoint i at a given time.
 type fault struct {
 	name string
-	rate float64 // of requests a second
+	rate float64 // requests per second
 	of   func(i int, at time.Duration) (slower, errs float64)
 
-	// What it may cost at most with this package: a little above what it does.
+	// Upper bounds for this package's results, slightly above the measured values.
 	p99    time.Duration
 	failed float64 // percent
 }
 
 func only(slower, errs float64) func(int, time.Duration) (float64, float64) {
 	return func(i int, at time.Duration) (float64, float64) {
-		if i != 2 || at < illFrom || at >= illUntil {
+		if i != 2 || at < faultStart || at >= faultEnd {
 			return 1, 0
 		}
 		return slower, errs
@@ -78,25 +77,25 @@ var faults = []fault{
 	}, 45 * time.Millisecond, 0.4},
 	{"one hangs", 1000, only(1000, 0), 50 * time.Millisecond, 0.7},
 	{"all are overloaded", 1000, func(_ int, at time.Duration) (float64, float64) {
-		if at < illFrom || at >= illUntil {
+		if at < faultStart || at >= faultEnd {
 			return 1, 0
 		}
 		return 35, 0
-	}, patience, 74}, // round robin: 74.7
+	}, clientTimeout, 74}, // round robin: 74.7
 	{"one is 10 times as slow, 20 requests/s", 20, only(10, 0), 70 * time.Millisecond, 0},
 }
 
-// balancer is who chooses.
+// balancer is a load balancing algorithm under test.
 type balancer interface {
 	pick(n int, now time.Time) int // for request n
 	ended(n, i int, failed bool, now time.Time)
 }
 
-// outcome is what callers saw from illFrom to illUntil.
+// outcome is what clients observed between faultStart and faultEnd.
 type outcome struct {
 	took     []time.Duration
 	failed   int
-	toSick   int
+	toFaulty int
 	requests int
 }
 
@@ -122,11 +121,11 @@ func (e *events) Pop() any {
 	return last
 }
 
-// play sends all requests through b. A caller gives up after patience; the endpoint
-// works on, as servers do.
+// play sends all requests through b. A client gives up after clientTimeout, but the endpoint
+// finishes the request, as real servers do.
 func play(b balancer, f fault, all []request) (o outcome) {
 	var due events
-	var free [endpoints][]time.Duration // when each worker is
+	var free [endpoints][]time.Duration // when each worker becomes free
 	for i := range free {
 		free[i] = make([]time.Duration, workers)
 	}
@@ -144,22 +143,22 @@ func play(b balancer, f fault, all []request) (o outcome) {
 		}
 		begins := max(r.at, free[i][w])
 		ends := begins + time.Duration(float64(r.demand)*slower)
-		if begins < r.at+patience { // else the caller is gone before it is looked at
+		if begins < r.at+clientTimeout { // otherwise the client times out while the request is queued
 			free[i][w] = ends
 		}
 		took, failed := ends-r.at, r.luck < errs
-		if took > patience {
-			took, failed = patience, true
+		if took > clientTimeout {
+			took, failed = clientTimeout, true
 		}
 		heap.Push(&due, event{r.at + took, func() { b.ended(n, i, failed, epoch.Add(r.at+took)) }})
-		if r.at >= illFrom && r.at < illUntil {
+		if r.at >= faultStart && r.at < faultEnd {
 			o.requests++
 			o.took = append(o.took, took)
 			if failed {
 				o.failed++
 			}
 			if i == 2 {
-				o.toSick++
+				o.toFaulty++
 			}
 		}
 	}
@@ -167,7 +166,7 @@ func play(b balancer, f fault, all []request) (o outcome) {
 	return o
 }
 
-// ours is this package as the agent's router uses it.
+// ours drives this package in the same way as the agent's router.
 type ours struct {
 	b     Balance
 	tally [endpoints]Tally
@@ -192,7 +191,7 @@ func (o *ours) pick(n int, now time.Time) int {
 		}
 		o.b.Weigh(seen, now)
 	}
-	i := o.b.Pick(nobody, now)
+	i := o.b.Pick(noneTried, now)
 	o.under[n] = o.tally[i].Begin(now)
 	return i
 }
@@ -206,14 +205,14 @@ func (o *ours) ended(n, i int, failed bool, now time.Time) {
 	delete(o.under, n)
 }
 
-// roundRobin gives each the same.
+// roundRobin gives each endpoint the same share.
 type roundRobin struct{ n int }
 
 func (r *roundRobin) pick(int, time.Time) int         { r.n++; return r.n % endpoints }
 func (r *roundRobin) ended(int, int, bool, time.Time) {}
 
-// leastRequest takes who has the fewest requests under way: of all, or of two that
-// are drawn (Mitzenmacher, The Power of Two Choices, 2001; Envoy's default).
+// leastRequest picks the endpoint with the fewest active requests, among all or among two
+// random ones (Mitzenmacher, The Power of Two Choices, 2001; Envoy's default).
 type leastRequest struct {
 	open  [endpoints]int
 	drawn int
@@ -228,11 +227,12 @@ func (l *leastRequest) pick(int, time.Time) int {
 }
 func (l *leastRequest) ended(_, i int, _ bool, _ time.Time) { l.open[i]-- }
 
-// envoy is round robin with Envoy's outlier detection and its defaults, by its public
-// documentation (config.cluster.v3.OutlierDetection, v1.25): five errors in a row, or
-// a success rate that is 1.9 deviations below the mean of at least five hosts with 100
-// requests each in 10 s; out for 30 s, and as many times longer as it was out before;
-// at most 10 % of the hosts, and always one; none of it when half the hosts are out.
+// envoy is round robin with Envoy's default outlier detection, as described in its public
+// documentation (config.cluster.v3.OutlierDetection, v1.25). A host is ejected after five
+// consecutive errors, or if its success rate is 1.9 standard deviations below the mean of at
+// least five hosts with 100 requests each in 10 s. An ejection lasts 30 s times the number of
+// ejections. At most 10 % of the hosts are ejected, but one always may be. Ejections are
+// ignored when half of the hosts are out.
 type envoy struct {
 	n       int
 	sweep   time.Time
@@ -283,7 +283,7 @@ func (e *envoy) judge(now time.Time) {
 
 func (e *envoy) eject(i int, now time.Time) {
 	for j := range endpoints {
-		if now.Before(e.until[j]) { // one is a fifth already
+		if now.Before(e.until[j]) { // one host of five already exceeds the 10 % limit
 			return
 		}
 	}
@@ -304,7 +304,7 @@ func (e *envoy) ended(_, i int, failed bool, now time.Time) {
 	}
 }
 
-func TestGrayFaultsCostLessThanWithOthers(t *testing.T) {
+func TestGrayFaultsComparedWithOtherBalancers(t *testing.T) {
 	contenders := []struct {
 		name string
 		make func() balancer
@@ -330,7 +330,7 @@ func TestGrayFaultsCostLessThanWithOthers(t *testing.T) {
 			if c.name == "Forestall" && (o.p99() > f.p99 || o.errors() > f.failed) {
 				t.Errorf("%s: p99 %s, at most %s is wanted; %.2f %% failed, at most %.2f %%", f.name, o.p99(), f.p99, o.errors(), f.failed)
 			}
-			fmt.Fprintf(w, "%.0f ms, %.2f %% (%.1f)\t", o.p99().Seconds()*1000, o.errors(), 100*float64(o.toSick)/float64(o.requests))
+			fmt.Fprintf(w, "%.0f ms, %.2f %% (%.1f)\t", o.p99().Seconds()*1000, o.errors(), 100*float64(o.toFaulty)/float64(o.requests))
 		}
 		fmt.Fprintln(w)
 	}

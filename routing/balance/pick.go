@@ -37,15 +37,15 @@ func (b *Balance) Pick(tried func(int) bool, now time.Time) int {
 	return -1
 }
 
-// percent is what a percent of weight stands for, in thousandths of a percent of the
-// work: all of it is shared out by weight, or what is left of it when those that may be
-// taken have what they get for being near.
+// percent returns the traffic that one percent of weight represents, in thousandths of a
+// percent. The eligible endpoints first get their locality shares, and the rest is divided by
+// weight.
 func (b *Balance) percent(may func(int) bool) float64 {
 	near, weights := 0.0, 0.0
 	for i := range b.Ends {
 		if e := &b.Ends[i]; may(i) {
-			near += e.Near * e.gets()
-			weights += float64(e.Weight) * e.gets()
+			near += e.Near * e.weightFactor()
+			weights += float64(e.Weight) * e.weightFactor()
 		}
 	}
 	if near == 0 {
@@ -54,8 +54,7 @@ func (b *Balance) percent(may func(int) bool) float64 {
 	return max(1-near, 0) * 100_000 / weights
 }
 
-// effective is the weight now, in thousandths of a percent; never 0 for a positive
-// weight.
+// effective returns the current weight in thousandths of a percent. It is at least 1.
 func (e *Endpoint) effective(percent float64) int {
-	return max(1, int((e.Near*100_000+float64(e.Weight)*percent)*e.gets()+0.5))
+	return max(1, int((e.Near*100_000+float64(e.Weight)*percent)*e.weightFactor()+0.5))
 }

@@ -8,18 +8,18 @@ import (
 	"pgregory.net/rapid"
 )
 
-func TestEveryRoundOfPicksFollowsTheWeights(t *testing.T) {
+func TestPickFollowsWeights(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		weights := rapid.SliceOfN(rapid.IntRange(0, 100), 1, 5).Draw(t, "weights")
-		b, sum := of(weights...), 0
+		b, sum := withWeights(weights...), 0
 		for _, w := range weights {
 			sum += w
 		}
 		got := make([]int, len(weights))
 		for range sum {
-			i := b.Pick(nobody, time.Time{})
+			i := b.Pick(noneTried, time.Time{})
 			got[i]++
-			for j := range got { // and evenly on the way: never more than one ahead
+			for j := range got { // no endpoint exceeds its weight by more than one pick at any point
 				if float64(got[j]) > float64(weights[j])+1 {
 					t.Fatalf("%v of %v", got, weights)
 				}
@@ -28,13 +28,13 @@ func TestEveryRoundOfPicksFollowsTheWeights(t *testing.T) {
 		if diff := cmp.Diff(weights, got); sum > 0 && diff != "" {
 			t.Fatal(diff)
 		}
-		if sum == 0 && b.Pick(nobody, time.Time{}) != -1 {
+		if sum == 0 && b.Pick(noneTried, time.Time{}) != -1 {
 			t.Fatal("an endpoint without weight was picked")
 		}
 	})
 }
 
-func TestSuspectsComeLastAndWeightlessNever(t *testing.T) {
+func TestPickTriesSuspectsLastAndSkipsZeroWeight(t *testing.T) {
 	now := time.Unix(1000, 0)
 	b := Balance{Ends: []Endpoint{{Weight: 90, Suspect: now.Add(time.Second)}, {Weight: 10}, {Weight: 0}}}
 	var order []int
@@ -58,26 +58,26 @@ func TestSuspectsComeLastAndWeightlessNever(t *testing.T) {
 	}
 }
 
-// Whoever is ill or suspected: what it would have got for being near goes to all others
-// by their weights.
-func TestWhatIsLostNearGoesToAllByWeight(t *testing.T) {
+// The locality share of an unhealthy or suspect endpoint is redistributed to the others by
+// weight.
+func TestLostLocalityShareIsRedistributedByWeight(t *testing.T) {
 	now := time.Unix(1000, 0)
 	near := func() *Balance {
 		return &Balance{Ends: []Endpoint{{Weight: 25, Near: 0.6}, {Weight: 25, Near: 0.3}, {Weight: 10, Near: 0.1}, {Weight: 40}}}
 	}
 	for _, c := range []struct {
-		name string
-		ill  func(*Balance)
-		want []int // of 1000
+		name   string
+		change func(*Balance)
+		want   []int // picks out of 1000
 	}{
-		{"all are well", func(*Balance) {}, []int{600, 300, 100, 0}},
+		{"all healthy", func(*Balance) {}, []int{600, 300, 100, 0}},
 		{"one is suspected", func(b *Balance) { b.Ends[0].Suspect = now.Add(time.Second) }, []int{0, 500, 180, 320}},
-		{"one does badly", func(b *Balance) { b.Ends[0].part = 0.01 }, []int{8, 498, 179, 315}},
+		{"one is penalized", func(b *Balance) { b.Ends[0].part = 0.01 }, []int{8, 498, 179, 315}},
 	} {
 		b, got := near(), make([]int, 4)
-		c.ill(b)
+		c.change(b)
 		for range 1000 {
-			got[b.Pick(nobody, now)]++
+			got[b.Pick(noneTried, now)]++
 		}
 		for i := range got {
 			if d := got[i] - c.want[i]; d < -2 || d > 2 {

@@ -10,7 +10,7 @@ import (
 // promptly.
 type Tally struct {
 	seen Seen
-	late time.Duration // as Take was told; 0: nothing is
+	late time.Duration // threshold from the last Take; 0 means none
 	open []*Request
 }
 

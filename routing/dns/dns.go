@@ -48,7 +48,7 @@ type Server struct {
 	service  follow.Service
 	answered *prometheus.CounterVec
 
-	mu     sync.RWMutex // guards what follows
+	mu     sync.RWMutex // guards the fields below
 	zone   *zone
 	routed map[forestall.GroupID][]target
 }
@@ -74,14 +74,14 @@ func New(cfg Config) *Server {
 	return s
 }
 
-// set lets change edit routed, and answers by it from then on.
+// set calls change to edit s.routed, and then rebuilds the zone.
 func (s *Server) set(change func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	change()
 	z := &zone{
-		apex: dns.CanonicalName(s.cfg.Zone), ttl: uint32(s.cfg.TTL / time.Second), //nolint:gosec // the configuration was checked
-		serial: uint32(time.Now().Unix()), //nolint:gosec // serials go round: RFC 1982
+		apex: dns.CanonicalName(s.cfg.Zone), ttl: uint32(s.cfg.TTL / time.Second),
+		serial: uint32(time.Now().Unix()), // serial numbers may wrap (RFC 1982)
 		names:  names(s.cfg.Groups, s.routed),
 	}
 	for _, host := range s.cfg.Hosts {
@@ -93,11 +93,11 @@ func (s *Server) set(change func()) {
 	s.zone = z
 }
 
-// records are a group's.
+// records is the follow.Place for one group's DNS records.
 type records struct {
 	server  *Server
 	group   forestall.GroupID
-	version uint64 // of the route that is answered; 0: none
+	version uint64 // version of the published route; 0 if none
 }
 
 func (p *records) String() string {
@@ -152,7 +152,7 @@ func (s *Server) Run(ctx context.Context) error {
 	return g.Wait()
 }
 
-// serve answers by UDP and TCP until one of them fails or ctx ends.
+// serve serves DNS on UDP and TCP until either fails or ctx ends.
 func (s *Server) serve(ctx context.Context, up func()) error {
 	udp, err := net.ListenPacket("udp", s.cfg.Listen)
 	if err != nil {
@@ -194,9 +194,9 @@ const (
 
 var errEnded = errors.New("the DNS server stopped")
 
-// largest is how much goes into one UDP packet at most, whatever a client says that
-// it takes: more would be cut into pieces, which get lost (DNS flag day 2020).
-const largest = 1232
+// maxUDPSize limits UDP responses regardless of the size that the client advertises. Larger
+// packets would be fragmented, and fragments get lost (DNS flag day 2020).
+const maxUDPSize = 1232
 
 // ServeDNS implements dns.Handler.
 func (s *Server) ServeDNS(w dns.ResponseWriter, m *dns.Msg) {
@@ -211,8 +211,8 @@ func (s *Server) ServeDNS(w dns.ResponseWriter, m *dns.Msg) {
 		r = z.answer(m)
 	}
 	if opt != nil {
-		size = min(max(size, int(opt.UDPSize())), largest)
-		r.SetEdns0(largest, opt.Do())
+		size = min(max(size, int(opt.UDPSize())), maxUDPSize)
+		r.SetEdns0(maxUDPSize, opt.Do())
 	}
 	if _, overTCP := w.LocalAddr().(*net.TCPAddr); overTCP {
 		size = dns.MaxMsgSize

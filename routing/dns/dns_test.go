@@ -28,8 +28,8 @@ func route(g forestall.GroupID, version uint64, ends ...forestall.Endpoint) fore
 	return forestall.Route{Group: g, Epoch: 1, Version: version, Endpoints: ends}
 }
 
-// served runs a server of db.example.com for the test's time.
-func served(t testing.TB, last ...forestall.Route) (*Server, func(args ...string) []string) {
+// startServer runs a server for db.example.com until the test ends.
+func startServer(t testing.TB, last ...forestall.Route) (*Server, func(args ...string) []string) {
 	t.Helper()
 	if _, err := exec.LookPath("dig"); err != nil {
 		t.Skip("dig is not installed: make deps")
@@ -55,7 +55,7 @@ func served(t testing.TB, last ...forestall.Route) (*Server, func(args ...string
 	return s, func(args ...string) []string { return dig(t, host, port, args...) }
 }
 
-// dig is what it prints: the status with the flags, then all records.
+// dig runs dig and returns the status with the flags, followed by all records.
 func dig(t testing.TB, host, port string, args ...string) (out []string) {
 	t.Helper()
 	args = append([]string{"@" + host, "-p", port, "+noall", "+comments", "+answer", "+authority", "+additional", "+tries=5", "+time=2"}, args...)
@@ -79,14 +79,14 @@ func dig(t testing.TB, host, port string, args ...string) (out []string) {
 	return out
 }
 
-func TestDigFindsWhoHasWeightAndNobodyElse(t *testing.T) {
+func TestOnlyWeightedEndpointsArePublished(t *testing.T) {
 	t.Parallel()
-	s, dig := served(t)
+	s, dig := startServer(t)
 	draining := end("shop-5", "10.0.0.5:80", 30)
 	draining.Draining = true
 	for _, r := range []forestall.Route{
 		route("shop", 1, end("shop-1", "10.0.0.1:8080", 50), end("shop-2", "[fd00::2]:8080", 50), end("shop-3", "10.0.0.1:8081", 50), end("shop-4", "10.0.0.4:80", 0), draining),
-		route("mail", 1, end("mail-1", "10.0.0.9:25", 0)), // held: nobody has weight
+		route("mail", 1, end("mail-1", "10.0.0.9:25", 0)), // paused: no endpoint has a weight
 	} {
 		if err := s.Apply(t.Context(), r); err != nil {
 			t.Fatal(err)
@@ -109,14 +109,14 @@ func TestDigFindsWhoHasWeightAndNobodyElse(t *testing.T) {
 			"shop-3.shop.db.example.com. 2 IN A 10.0.0.1",
 		}},
 		{"shop-1.shop.db.example.com A", []string{"NOERROR qr aa rd", "shop-1.shop.db.example.com. 2 IN A 10.0.0.1"}},
-		// That there is nothing is believed for as long as an answer is.
+		// Negative responses have the same TTL as records.
 		{"mail.db.example.com A", []string{"NOERROR qr aa rd", none}},
 		{"_smtp._tcp.mail.db.example.com SRV", []string{"NOERROR qr aa rd", none}},
 		{"_tcp.shop.db.example.com SRV", []string{"NOERROR qr aa rd", none}},
 		{"shop.db.example.com TXT", []string{"NOERROR qr aa rd", none}},
 		{"shop-4.shop.db.example.com A", []string{"NXDOMAIN qr aa rd", none}},
 		{"blog.db.example.com A", []string{"NXDOMAIN qr aa rd", none}},
-		// Where this agent knows nothing another may know: nothing of that is kept.
+		// This agent has no route but another may, so the response must not be cached.
 		{"eu.mail.db.example.com A", []string{"SERVFAIL qr rd"}},
 		{"example.com A", []string{"REFUSED qr rd"}},
 		{"db.example.com SOA", []string{"NOERROR qr aa rd", none}},
@@ -136,9 +136,9 @@ func TestDigFindsWhoHasWeightAndNobodyElse(t *testing.T) {
 	}
 }
 
-func TestWhatIsTooLongForAPacketIsAskedForByTCP(t *testing.T) {
+func TestLargeResponseIsTruncatedAndRetriedOverTCP(t *testing.T) {
 	t.Parallel()
-	s, dig := served(t)
+	s, dig := startServer(t)
 	var many []forestall.Endpoint
 	for i := range 200 {
 		many = append(many, end(fmt.Sprint("big-", i), fmt.Sprintf("10.0.1.%d:80", i), 1))
@@ -157,9 +157,9 @@ func TestWhatIsTooLongForAPacketIsAskedForByTCP(t *testing.T) {
 	}
 }
 
-func TestAnAgentThatStartsWithoutServersAnswersByTheLastRoute(t *testing.T) {
+func TestStoredRouteIsServedWithoutServers(t *testing.T) {
 	t.Parallel()
-	s, dig := served(t, route("shop", 7, end("shop-1", "10.0.0.1:80", 100)))
+	s, dig := startServer(t, route("shop", 7, end("shop-1", "10.0.0.1:80", 100)))
 	for by := time.Now().Add(time.Minute); len(s.Status()) == 0 || s.Status()[0].Version != 7; time.Sleep(time.Millisecond) {
 		if time.Now().After(by) {
 			t.Fatal(s.Status())
@@ -176,7 +176,7 @@ func TestAnAgentThatStartsWithoutServersAnswersByTheLastRoute(t *testing.T) {
 	}
 }
 
-func TestAPortThatAnotherHasIsAFaultOfTheRoute(t *testing.T) {
+func TestPortInUseIsReported(t *testing.T) {
 	t.Parallel()
 	addresses, err := local.Ports(1)
 	if err != nil {
@@ -198,12 +198,12 @@ func TestAPortThatAnotherHasIsAFaultOfTheRoute(t *testing.T) {
 	}
 }
 
-func TestAnAddressIsInAsManyAnswersAsItHasWeight(t *testing.T) {
+func TestAddressFrequencyFollowsWeight(t *testing.T) {
 	all := []target{{"a", netip.AddrPort{}, 80}, {"b", netip.AddrPort{}, 20}, {"c", netip.AddrPort{}, 1}}
 	in := map[forestall.ResourceID]float64{}
 	const n = 100_000
 	for range n {
-		for _, t := range drawn(all) {
+		for _, t := range sampleByWeight(all) {
 			in[t.resource] += 1. / n
 		}
 	}
@@ -238,7 +238,7 @@ func FuzzQuestions(f *testing.F) {
 }
 
 func TestHeaderWithoutQuestionGetsFormatError(t *testing.T) {
-	s, dig := served(t)
+	s, dig := startServer(t)
 	dig("db.example.com", "SOA") // waits for the listener
 	for _, network := range []string{"udp", "tcp"} {
 		c, err := dns.Dial(network, s.cfg.Listen)

@@ -11,31 +11,31 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// target is an endpoint with a weight: others are in no answer.
+// target is an endpoint with a positive weight. Other endpoints are not published.
 type target struct {
 	resource forestall.ResourceID
 	address  netip.AddrPort
 	weight   int // above 0
 }
 
-// node is what one name has.
+// node holds the data of one DNS name.
 type node struct {
-	group   bool // it is a group's, and has services
-	unknown bool // this agent has no route of the group; another may
+	group   bool // the name of a group, which has SRV records
+	unknown bool // this agent has no route for the group, but another may
 	targets []target
 }
 
-// zone is what is answered; it is never changed.
+// zone is an immutable snapshot of the served records.
 type zone struct {
-	apex   string // lower case, with its last dot
+	apex   string // lower case, with a trailing dot
 	ttl    uint32 // seconds
 	hosts  []string
 	serial uint32
 	names  map[string]node // relative to apex
 }
 
-// names are GROUP and, for each target, RESOURCE.GROUP, to which services lead.
-// What is between a name and the apex is there, too, and has nothing.
+// names returns the zone's names: GROUP, and RESOURCE.GROUP for each target of an SRV record.
+// The names between those and the apex exist as empty non-terminals.
 func names(groups []forestall.GroupID, routed map[forestall.GroupID][]target) map[string]node {
 	all := map[string]node{}
 	for _, g := range groups {
@@ -55,7 +55,7 @@ func names(groups []forestall.GroupID, routed map[forestall.GroupID][]target) ma
 	return all
 }
 
-// answer is what the zone has to say to m.
+// answer returns the response to query m.
 func (z *zone) answer(m *dns.Msg) *dns.Msg {
 	r := new(dns.Msg).SetReply(m)
 	r.Compress = true
@@ -73,13 +73,13 @@ func (z *zone) answer(m *dns.Msg) *dns.Msg {
 		r.Rcode = dns.RcodeRefused
 		return r
 	case name == z.apex:
-		r.Answer = z.top(q)
+		r.Answer = z.answerApex(q)
 	default:
-		z.below(r, q, strings.TrimSuffix(name, "."+z.apex))
+		z.answerSubdomain(r, q, strings.TrimSuffix(name, "."+z.apex))
 	}
 	r.Authoritative = r.Rcode != dns.RcodeServerFailure
 	if len(r.Answer) == 0 && r.Authoritative {
-		r.Ns = []dns.RR{z.soa(z.apex)} // that there is nothing may be believed for its TTL: RFC 2308
+		r.Ns = []dns.RR{z.soa(z.apex)} // allows negative caching for the SOA's TTL (RFC 2308)
 	}
 	return r
 }
@@ -95,8 +95,8 @@ func (z *zone) soa(name string) dns.RR {
 	}
 }
 
-// top answers for the zone itself.
-func (z *zone) top(q dns.Question) (out []dns.RR) {
+// answerApex returns the records of the zone's own name.
+func (z *zone) answerApex(q dns.Question) (out []dns.RR) {
 	switch q.Qtype {
 	case dns.TypeSOA, dns.TypeANY:
 		return []dns.RR{z.soa(q.Name)}
@@ -108,23 +108,23 @@ func (z *zone) top(q dns.Question) (out []dns.RR) {
 	return out
 }
 
-func (z *zone) below(r *dns.Msg, q dns.Question, name string) {
+func (z *zone) answerSubdomain(r *dns.Msg, q dns.Question, name string) {
 	service, name := cutService(name)
 	n, there := z.names[name]
 	switch {
 	case !there || service != "" && !n.group:
 		r.Rcode = dns.RcodeNameError
 	case n.unknown:
-		r.Rcode = dns.RcodeServerFailure // a resolver asks another agent then
+		r.Rcode = dns.RcodeServerFailure // makes the resolver try another agent
 	case q.Qtype == dns.TypeSRV && n.group && service != "_tcp":
 		z.services(r, q, name+"."+z.apex, n.targets)
 	case service == "":
-		r.Answer = z.addresses(q.Name, q.Qtype, drawn(n.targets))
+		r.Answer = z.addresses(q.Name, q.Qtype, sampleByWeight(n.targets))
 	}
 }
 
-// cutService takes _SERVICE._tcp, or _tcp, off the front of a name. A group is the
-// same whichever service it is asked for.
+// cutService removes a leading _SERVICE._tcp or _tcp from name. A group has the same records
+// for every service name.
 func cutService(name string) (service, rest string) {
 	first, rest, _ := strings.Cut(name, ".")
 	if first == "_tcp" {
@@ -136,9 +136,10 @@ func cutService(name string) (service, rest string) {
 	return "", name
 }
 
-// drawn leaves each target in as large a part of the answers as its weight is of
-// the greatest: resolvers turn the order of addresses, and clients take any.
-func drawn(all []target) (in []target) {
+// sampleByWeight includes each target with a probability of its weight divided by the largest
+// weight. Ordering would not work, because resolvers rotate addresses and clients pick any of
+// them.
+func sampleByWeight(all []target) (in []target) {
 	most := 0
 	for _, t := range all {
 		most = max(most, t.weight)
@@ -151,7 +152,7 @@ func drawn(all []target) (in []target) {
 	return in
 }
 
-// addresses are the records of that type, A or AAAA, each address once.
+// addresses returns the A or AAAA records of the targets, without duplicates.
 func (z *zone) addresses(name string, kind uint16, of []target) (out []dns.RR) {
 	seen := map[netip.Addr]bool{}
 	for _, t := range of {
@@ -170,12 +171,12 @@ func (z *zone) addresses(name string, kind uint16, of []target) (out []dns.RR) {
 	return out
 }
 
-// services answers with all targets, their ports and weights, by which the client
-// draws (RFC 2782), and adds their addresses.
+// services adds an SRV record with port and weight for each target (RFC 2782), and the
+// targets' addresses as additional records.
 func (z *zone) services(r *dns.Msg, q dns.Question, group string, all []target) {
 	for _, t := range all {
 		host := string(t.resource) + "." + group
-		r.Answer = append(r.Answer, &dns.SRV{Hdr: z.header(q.Name, dns.TypeSRV), Weight: uint16(t.weight), Port: t.address.Port(), Target: host}) //nolint:gosec // a percentage
+		r.Answer = append(r.Answer, &dns.SRV{Hdr: z.header(q.Name, dns.TypeSRV), Weight: uint16(t.weight), Port: t.address.Port(), Target: host})
 		r.Extra = append(r.Extra, z.addresses(host, dns.TypeANY, []target{t})...)
 	}
 }

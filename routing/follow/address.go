@@ -19,7 +19,7 @@ func Resolve(ctx context.Context, address string) (netip.AddrPort, error) {
 	if err != nil {
 		return netip.AddrPort{}, err
 	}
-	ips, err := net.DefaultResolver.LookupNetIP(ctx, "ip", host) // an address is its own name
+	ips, err := net.DefaultResolver.LookupNetIP(ctx, "ip", host) // returns an IP literal unchanged
 	if err != nil {
 		return netip.AddrPort{}, err
 	}

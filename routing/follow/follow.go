@@ -49,22 +49,22 @@ type Config struct {
 	Log           *slog.Logger
 }
 
-// lookEvery is how soon another's change is seen.
-const lookEvery = time.Second
+// checkInterval is how often targets are checked for external changes.
+const checkInterval = time.Second
 
-// patience is how long Apply and Remove wait for their effect; what takes longer goes
-// on without them.
-const patience = 2 * time.Second
+// applyWait is how long Apply and Remove wait for the result. A slower update continues in the
+// background.
+const applyWait = 2 * time.Second
 
 // Sink implements routing.Sink. It is safe for concurrent use. Call Run only once.
 type Sink struct {
 	cfg    Config
-	wake   chan wish
-	closed chan struct{} // closed when Run takes no more
+	wake   chan syncRequest
+	closed chan struct{} // closed when Run has returned
 
-	mu        sync.Mutex // guards what follows
-	followers []*follower
-	deaf      error // why a place could not be asked when that was tried last; nil: it could
+	mu          sync.Mutex // guards the fields below
+	followers   []*follower
+	unreachable error // set if a target was unreachable at the last attempt
 
 	failed   []forestall.ResourceID
 	failedAt time.Time
@@ -88,27 +88,27 @@ func (s *Sink) usable(r forestall.Route) forestall.Route {
 	return routing.WithoutFailed(r, s.failed)
 }
 
-// wish is a follower that is to be made to fit now; done is closed when that was
-// tried.
-type wish struct {
+// syncRequest asks Run to update one follower now. done is closed after the attempt.
+type syncRequest struct {
 	f    *follower
 	done chan struct{}
 }
 
-// follower is a place and what is known of it.
+// follower is a target and its current state.
 type follower struct {
 	group forestall.GroupID
 	place Place
 	state
 }
 
-// state without a route is that of a group that has none.
+// state is a follower's route and the result of applying it. The route is zero if the group
+// has none.
 type state struct {
-	route forestall.Route // the newest
-	tried uint64          // its version, once it was tried to put it in force
-	err   error           // why it is not in force, or was changed since
-	ends  []forestall.EndpointStatus
-	left  bool // has no route, and was told so
+	route     forestall.Route // the newest route
+	tried     uint64          // route version of the last attempt
+	err       error           // why the route is not applied, or how the target was changed since
+	ends      []forestall.EndpointStatus
+	forgotten bool // there is no route, and Forget has succeeded
 }
 
 // New returns a sink that applies cfg.Last once Run is called.
@@ -116,7 +116,7 @@ func New(cfg Config) *Sink {
 	if cfg.Within <= 0 {
 		cfg.Within = time.Second
 	}
-	s := &Sink{cfg: cfg, wake: make(chan wish), closed: make(chan struct{})}
+	s := &Sink{cfg: cfg, wake: make(chan syncRequest), closed: make(chan struct{})}
 	for group, place := range cfg.Places {
 		f := &follower{group: group, place: place}
 		if i := slices.IndexFunc(cfg.Last, func(r forestall.Route) bool { return r.Group == group }); i >= 0 {
@@ -131,17 +131,17 @@ func New(cfg Config) *Sink {
 // Run keeps the targets in sync until ctx is done. It leaves them unchanged on exit.
 func (s *Sink) Run(ctx context.Context) error {
 	defer close(s.closed)
-	ticks := time.NewTicker(lookEvery)
+	ticks := time.NewTicker(checkInterval)
 	defer ticks.Stop()
-	s.tend(ctx, s.followers)
+	s.reconcile(ctx, s.followers)
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-ticks.C:
-			s.tend(ctx, s.followers)
+			s.reconcile(ctx, s.followers)
 		case w := <-s.wake:
-			s.tend(ctx, []*follower{w.f})
+			s.reconcile(ctx, []*follower{w.f})
 			close(w.done)
 		}
 	}
@@ -152,16 +152,16 @@ func (s *Sink) Run(ctx context.Context) error {
 // seconds, and Status reports the eventual result. An older route is rejected with
 // ErrConflict.
 func (s *Sink) Apply(ctx context.Context, r forestall.Route) error {
-	f := s.of(r.Group)
+	f := s.followerOf(r.Group)
 	if f == nil {
 		return nil
 	}
-	wait, err := s.take(f, r)
+	wait, err := s.setRoute(f, r)
 	if err != nil {
 		return err
 	}
 	if wait {
-		if err := s.now(ctx, f); err != nil {
+		if err := s.syncNow(ctx, f); err != nil {
 			return err
 		}
 	}
@@ -170,34 +170,34 @@ func (s *Sink) Apply(ctx context.Context, r forestall.Route) error {
 	return f.err
 }
 
-func (s *Sink) of(g forestall.GroupID) *follower {
+func (s *Sink) followerOf(g forestall.GroupID) *follower {
 	if i := slices.IndexFunc(s.followers, func(f *follower) bool { return f.group == g }); i >= 0 {
 		return s.followers[i]
 	}
 	return nil
 }
 
-// take notes r and says whether to wait for its effect.
-func (s *Sink) take(f *follower, r forestall.Route) (wait bool, err error) {
+// setRoute stores r and reports whether the caller should wait for it to be applied.
+func (s *Sink) setRoute(f *follower, r forestall.Route) (wait bool, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if news, err := routing.Supersedes(r, f.route); err != nil || !news {
 		return false, err
 	}
-	f.route, f.err, f.left = r, s.deaf, false
-	return s.deaf == nil, nil
+	f.route, f.err, f.forgotten = r, s.unreachable, false
+	return s.unreachable == nil, nil
 }
 
-// now has Run see to f, and waits until it did, or patience ends.
-func (s *Sink) now(ctx context.Context, f *follower) error {
-	late := time.NewTimer(patience)
+// syncNow asks Run to update f and waits for the attempt, at most for applyWait.
+func (s *Sink) syncNow(ctx context.Context, f *follower) error {
+	late := time.NewTimer(applyWait)
 	defer late.Stop()
 	done := make(chan struct{})
 	select {
-	case s.wake <- wish{f, done}:
+	case s.wake <- syncRequest{f, done}:
 	case <-s.closed:
 		return nil
-	case <-late.C: // Run is busy, and sees to all after that
+	case <-late.C: // Run is busy, and will update all targets afterwards
 		return nil
 	case <-ctx.Done():
 		return ctx.Err()
@@ -212,14 +212,14 @@ func (s *Sink) now(ctx context.Context, f *follower) error {
 // Remove drops the route of a group that was deleted or is no longer routed by this
 // node.
 func (s *Sink) Remove(ctx context.Context, g forestall.GroupID) error {
-	f := s.of(g)
+	f := s.followerOf(g)
 	if f == nil {
 		return nil
 	}
 	s.mu.Lock()
 	f.state = state{}
 	s.mu.Unlock()
-	return s.now(ctx, f)
+	return s.syncNow(ctx, f)
 }
 
 // Status returns the applied routes. A route that could not be applied is reported
@@ -241,19 +241,20 @@ func (s *Sink) Status() []forestall.RouterStatus {
 	return out
 }
 
-// tend makes places fit their routes. Where one cannot be asked the others are not.
-func (s *Sink) tend(ctx context.Context, followers []*follower) {
-	var deaf error
+// reconcile updates the targets to match their routes. If one is unreachable, the rest are
+// skipped.
+func (s *Sink) reconcile(ctx context.Context, followers []*follower) {
+	var unreachable error
 	for _, f := range followers {
 		s.mu.Lock()
 		old := f.state
 		s.mu.Unlock()
 		if old.route.Group == "" {
-			s.leave(ctx, f, old)
+			s.forget(ctx, f, old)
 			continue
 		}
 		next := old
-		if next.err = deaf; deaf == nil {
+		if next.err = unreachable; unreachable == nil {
 			var ends []forestall.EndpointStatus
 			if ends, next.err = s.attempt(ctx, f.place, old.route); ends != nil || next.err == nil {
 				next.ends = ends
@@ -263,16 +264,16 @@ func (s *Sink) tend(ctx context.Context, followers []*follower) {
 			return
 		}
 		if errors.Is(next.err, ErrUnreachable) {
-			deaf = next.err
+			unreachable = next.err
 		}
 		next.tried = next.route.Version
 		s.mu.Lock()
-		s.deaf = deaf
-		if f.route.Version == old.route.Version && f.route.Epoch == old.route.Epoch { // else another came, or it was removed
+		s.unreachable = unreachable
+		if f.route.Version == old.route.Version && f.route.Epoch == old.route.Epoch { // otherwise the route was replaced or removed meanwhile
 			f.state = next
 		}
 		s.mu.Unlock()
-		s.tell(f, old.err, next.err)
+		s.logChange(f, old.err, next.err)
 	}
 }
 
@@ -286,9 +287,10 @@ func (s *Sink) attempt(ctx context.Context, p Place, r forestall.Route) ([]fores
 	return ends, err
 }
 
-// leave ends that f follows anything, once, or as often as it takes.
-func (s *Sink) leave(ctx context.Context, f *follower, old state) {
-	if old.left {
+// forget calls Forget on the target of a follower without a route, unless an earlier call
+// succeeded.
+func (s *Sink) forget(ctx context.Context, f *follower, old state) {
+	if old.forgotten {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, s.cfg.Within)
@@ -297,17 +299,17 @@ func (s *Sink) leave(ctx context.Context, f *follower, old state) {
 	if err := f.place.Forget(ctx); err != nil {
 		next.err = fmt.Errorf("%s: %w", f.place, err)
 	}
-	next.left = next.err == nil
+	next.forgotten = next.err == nil
 	s.mu.Lock()
-	if f.route.Group == "" { // else it has a route again
+	if f.route.Group == "" { // otherwise it received a route meanwhile
 		f.state = next
 	}
 	s.mu.Unlock()
-	s.tell(f, old.err, next.err)
+	s.logChange(f, old.err, next.err)
 }
 
-// tell logs what became of a place, once.
-func (s *Sink) tell(f *follower, before, now error) {
+// logChange logs when a target's error appears, changes or clears.
+func (s *Sink) logChange(f *follower, before, now error) {
 	switch {
 	case now != nil && (before == nil || before.Error() != now.Error()):
 		s.cfg.Log.Warn("failed to apply route", "group", f.group, "err", now)

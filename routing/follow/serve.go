@@ -23,14 +23,14 @@ type Service struct {
 
 // Run serves until ctx ends.
 func (s *Service) Run(ctx context.Context) error {
-	again := time.NewTicker(lookEvery)
+	again := time.NewTicker(checkInterval)
 	defer again.Stop()
 	for {
-		err := s.Serve(ctx, func() { s.say(nil) })
+		err := s.Serve(ctx, func() { s.setFault(nil) })
 		if ctx.Err() != nil {
 			return nil
 		}
-		s.say(err)
+		s.setFault(err)
 		select {
 		case <-ctx.Done():
 			return nil
@@ -39,7 +39,7 @@ func (s *Service) Run(ctx context.Context) error {
 	}
 }
 
-func (s *Service) say(fault error) {
+func (s *Service) setFault(fault error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	switch {

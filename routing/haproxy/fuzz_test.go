@@ -2,7 +2,7 @@ package haproxy
 
 import "testing"
 
-func FuzzAnswers(f *testing.F) {
+func FuzzRuntimeAPIResponses(f *testing.F) {
 	f.Add("1\n# be_id be_name srv_id srv_name srv_addr srv_op_state srv_admin_state srv_uweight srv_port\n3 pg 1 slot1 127.0.0.1 2 0 100 5432\n3 pg 2 slot2 - 0 1 0 0\n")
 	f.Add("1\n#\n\n")
 	f.Add("2\n# be_id\n")

@@ -46,31 +46,30 @@ type Config struct {
 	Dial func(ctx context.Context) (net.Conn, error)
 }
 
-// backend is one that follows a route. Its zero value, but for the first two, knows
-// nothing of what it was.
+// backend is the follow.Place for one HAProxy backend. Only Backend and api must be set.
 type backend struct {
 	Backend
 	*api
 	memory
 }
 
-// api is what all backends of one HAProxy share.
+// api is the runtime API client that all backends of one HAProxy share.
 type api struct {
 	dial    func(ctx context.Context) (net.Conn, error)
 	log     *slog.Logger
 	written *prometheus.CounterVec
 }
 
-// memory is what was in force last, by HAProxy's process.
+// memory is the state that was last applied, and the HAProxy process that received it.
 type memory struct {
 	want    []target
 	process string
-	given   map[string]tenant // by slot
+	given   map[string]slotOwner // by slot
 }
 
-// tenant is the endpoint that a slot was given to, and what the slot had counted
-// until then.
-type tenant struct {
+// slotOwner is the endpoint assigned to a slot, and the slot's counters at the time of the
+// assignment.
+type slotOwner struct {
 	resource forestall.ResourceID
 	before   counts
 }
@@ -118,7 +117,7 @@ func (b *backend) Fit(ctx context.Context, r forestall.Route) ([]forestall.Endpo
 	if err != nil {
 		return nil, err
 	}
-	seen, err := b.look(ctx, b.Backend)
+	seen, err := b.readBackend(ctx, b.Backend)
 	if err != nil {
 		return nil, err
 	}
@@ -126,7 +125,7 @@ func (b *backend) Fit(ctx context.Context, r forestall.Route) ([]forestall.Endpo
 	if err != nil {
 		return nil, err
 	}
-	lines, differences := orders(b.Backend.Backend, seen.slots, placed)
+	lines, differences := planCommands(b.Backend.Backend, seen.slots, placed)
 	if len(lines) > 0 {
 		reason := "drift"
 		switch {
@@ -148,39 +147,39 @@ func (b *backend) Fit(ctx context.Context, r forestall.Route) ([]forestall.Endpo
 	return ends, nil
 }
 
-// write sends the orders and looks whether they took effect.
-func (b *backend) write(ctx context.Context, lines []string, placed map[string]target) (sight, error) {
+// write sends the commands and verifies that they took effect.
+func (b *backend) write(ctx context.Context, lines []string, placed map[string]target) (backendState, error) {
 	var answers strings.Builder
 	for _, line := range lines {
-		answer, err := b.ask(ctx, line)
+		answer, err := b.execute(ctx, line)
 		if err != nil {
-			return sight{}, err
+			return backendState{}, err
 		}
 		answers.WriteString(answer)
 	}
-	seen, err := b.look(ctx, b.Backend)
+	seen, err := b.readBackend(ctx, b.Backend)
 	if err != nil {
-		return sight{}, err
+		return backendState{}, err
 	}
-	if _, still := orders(b.Backend.Backend, seen.slots, placed); len(still) > 0 {
-		return sight{}, fmt.Errorf("the update had no effect: %s; %s", strings.Join(still, "; "), said(answers.String()))
+	if _, still := planCommands(b.Backend.Backend, seen.slots, placed); len(still) > 0 {
+		return backendState{}, fmt.Errorf("the update had no effect: %s; %s", strings.Join(still, "; "), describeResponse(answers.String()))
 	}
 	return seen, nil
 }
 
-// count notes the connections of each endpoint since it has its slot. What a
-// PostgreSQL session does cannot be seen here: none counts as open, since a move
-// that waited for them to come to rest would wait in vain.
-func (b *backend) count(r forestall.Route, seen sight, placed map[string]target) (ends []forestall.EndpointStatus) {
-	given := map[string]tenant{}
+// count returns each endpoint's connection counters since it got its slot. PostgreSQL sessions
+// are never reported as open: HAProxy cannot tell when they are idle, so a move would wait for
+// them needlessly.
+func (b *backend) count(r forestall.Route, seen backendState, placed map[string]target) (ends []forestall.EndpointStatus) {
+	given := map[string]slotOwner{}
 	for _, slot := range seen.slots {
 		t, ok := placed[slot.name]
 		if !ok {
 			continue
 		}
 		now, was := seen.counts[slot.name], b.given[slot.name]
-		if was.resource != t.resource || seen.process != b.process || now.bytes < was.before.bytes { // the last: a person cleared them
-			was = tenant{t.resource, now}
+		if was.resource != t.resource || seen.process != b.process || now.bytes < was.before.bytes { // fewer bytes: an operator cleared the counters
+			was = slotOwner{t.resource, now}
 		}
 		given[slot.name] = was
 		e := forestall.EndpointStatus{
@@ -196,7 +195,8 @@ func (b *backend) count(r forestall.Route, seen sight, placed map[string]target)
 	return ends
 }
 
-// targets is r in HAProxy's words, which knows no names of hosts.
+// targets converts r to the desired server states. It resolves host names, because HAProxy's
+// runtime API accepts only addresses.
 func targets(ctx context.Context, r forestall.Route) (out []target, err error) {
 	for _, e := range r.Endpoints {
 		t := target{resource: e.Resource, state: ready, weight: e.Weight}

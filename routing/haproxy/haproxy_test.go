@@ -20,10 +20,10 @@ import (
 	"github.com/forestall/forestall/routing/follow"
 )
 
-// program is Debian's; `make deps` installs it.
+// program is the path of Debian's HAProxy, which `make deps` installs.
 const program = "/usr/sbin/haproxy"
 
-// others are backends that nobody gave to us, and one that is too small.
+// others adds an unmanaged backend, and one with too few slots.
 const others = `
 listen other
   bind DIR/other.sock
@@ -32,9 +32,9 @@ backend short
   server-template slot 1-1 127.0.0.1:9 disabled
 `
 
-// manual is the haproxy.cfg of docs/routing.md, at addresses of the test's
-// own, and others.
-func manual(t testing.TB, dir, router string) []byte {
+// configFromManual returns the haproxy.cfg of docs/routing.md with the test's addresses,
+// followed by others.
+func configFromManual(t testing.TB, dir, router string) []byte {
 	t.Helper()
 	text, err := os.ReadFile("../../docs/routing.md")
 	if err != nil {
@@ -58,36 +58,36 @@ func manual(t testing.TB, dir, router string) []byte {
 	return []byte(strings.NewReplacer("DIR", dir, "ROUTER", router).Replace(config + others))
 }
 
-// real is an HAProxy of the test's own.
-type real struct {
+// instance is an HAProxy that the test runs.
+type instance struct {
 	testing.TB
 	dir string
 	cmd *exec.Cmd // the newest process
 }
 
-// start runs an HAProxy beside an agent's router.
-func start(t testing.TB, router string) *real {
+// start runs an HAProxy that uses the given address as the agent's router.
+func start(t testing.TB, router string) *instance {
 	t.Helper()
 	if _, err := os.Stat(program); err != nil {
 		t.Skip("HAProxy is not installed: make deps")
 	}
-	dir, err := os.MkdirTemp("", "ha") // short: sockets have short names
+	dir, err := os.MkdirTemp("", "ha") // short, because socket paths have a length limit
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { os.RemoveAll(dir) })
-	if err := os.WriteFile(filepath.Join(dir, "haproxy.cfg"), manual(t, dir, router), 0o600); err != nil {
+	if err := os.WriteFile(filepath.Join(dir, "haproxy.cfg"), configFromManual(t, dir, router), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	h := &real{TB: t, dir: dir}
+	h := &instance{TB: t, dir: dir}
 	h.run()
 	return h
 }
 
-func (h *real) socket() string { return filepath.Join(h.dir, "admin.sock") }
+func (h *instance) socket() string { return filepath.Join(h.dir, "admin.sock") }
 
-// run starts a process and waits until it is the one that answers.
-func (h *real) run(args ...string) {
+// run starts an HAProxy process and waits until it serves the runtime API.
+func (h *instance) run(args ...string) {
 	h.Helper()
 	cmd := exec.Command(program, append([]string{"-db", "-f", filepath.Join(h.dir, "haproxy.cfg")}, args...)...)
 	cmd.Stdout, cmd.Stderr = h.Output(), h.Output()
@@ -99,15 +99,18 @@ func (h *real) run(args ...string) {
 		cmd.Wait()
 	})
 	h.cmd = cmd
-	until(h, func() bool { return strings.Contains(h.say("show info"), fmt.Sprintf("\nPid: %d\n", cmd.Process.Pid)) })
+	until(h, func() bool {
+		return strings.Contains(h.command("show info"), fmt.Sprintf("\nPid: %d\n", cmd.Process.Pid))
+	})
 }
 
-// reload is what `systemctl reload haproxy` does: a new process takes over.
-func (h *real) reload() { h.run("-x", h.socket(), "-sf", fmt.Sprint(h.cmd.Process.Pid)) }
+// reload starts a new process that takes over, like `systemctl reload haproxy`.
+func (h *instance) reload() { h.run("-x", h.socket(), "-sf", fmt.Sprint(h.cmd.Process.Pid)) }
 
-// say is a person at the runtime API; empty while nobody answers.
-func (h *real) say(line string) string {
-	answer, err := backends(Config{Socket: h.socket(), Backends: []Backend{pg}})[0].ask(context.Background(), line)
+// command sends a line to the runtime API, as an operator would. It returns "" if HAProxy is
+// unreachable.
+func (h *instance) command(line string) string {
+	answer, err := backends(Config{Socket: h.socket(), Backends: []Backend{pg}})[0].execute(context.Background(), line)
 	if err != nil {
 		return ""
 	}
@@ -120,13 +123,14 @@ func until(t testing.TB, cond func() bool) {
 	defer tick.Stop()
 	for by := time.Now().Add(time.Minute); !cond(); <-tick.C {
 		if time.Now().After(by) {
-			t.Fatal("still not, after a minute")
+			t.Fatal("condition not met within a minute")
 		}
 	}
 }
 
-// session is a client's connection through a frontend, and who greeted it.
-func (h *real) session(frontend string) (net.Conn, string) {
+// session connects through a frontend and returns the connection and the name of the server
+// that it reached.
+func (h *instance) session(frontend string) (net.Conn, string) {
 	h.Helper()
 	c, err := net.Dial("unix", filepath.Join(h.dir, frontend+".sock"))
 	if err != nil {
@@ -141,7 +145,7 @@ func (h *real) session(frontend string) (net.Conn, string) {
 	return c, strings.TrimSpace(name)
 }
 
-// server says its name to each client and then echoes.
+// server sends its name to each client and then echoes.
 func server(t testing.TB, name string) string {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -165,7 +169,7 @@ func server(t testing.TB, name string) string {
 	return l.Addr().String()
 }
 
-// sink runs a Sink for the test's time.
+// sink runs a Sink until the test ends.
 func sink(t testing.TB, cfg Config) *follow.Sink {
 	t.Helper()
 	cfg.Log = slog.New(slog.NewTextHandler(t.Output(), nil))
@@ -190,11 +194,11 @@ func end(name, address string, weight int) forestall.Endpoint {
 	return forestall.Endpoint{Resource: forestall.ResourceID(name), Address: address, Weight: weight}
 }
 
-// apply puts r in force. On a machine that has no time HAProxy may not answer the
-// first time.
+// apply applies r and waits for success. On an overloaded machine, HAProxy may not respond to
+// the first attempt.
 func apply(t testing.TB, s *follow.Sink, r forestall.Route) {
 	t.Helper()
-	if err := s.Apply(t.Context(), r); err != nil && !errors.Is(err, errDeaf) {
+	if err := s.Apply(t.Context(), r); err != nil && !errors.Is(err, errUnreachable) {
 		t.Fatal(err)
 	}
 	until(t, func() bool { st := s.Status()[0]; return st.Version == r.Version && st.Error == "" })
@@ -202,12 +206,12 @@ func apply(t testing.TB, s *follow.Sink, r forestall.Route) {
 
 var pg = Backend{Group: "shop-db", Backend: "pg", Slots: "slot"}
 
-func TestAWriterMovesAndTheSessionsWithTheOldOneAreCut(t *testing.T) {
+func TestSwitchoverClosesSessionsOfFormerPrimary(t *testing.T) {
 	t.Parallel()
 	a, b := server(t, "a"), server(t, "b")
 	h := start(t, server(t, "router"))
 	s := sink(t, Config{Socket: h.socket(), Backends: []Backend{pg}})
-	others := h.say("show servers state other") + h.say("show servers state short")
+	others := h.command("show servers state other") + h.command("show servers state short")
 	greeted := func(want string) net.Conn {
 		t.Helper()
 		c, name := h.session("pg")
@@ -222,7 +226,7 @@ func TestAWriterMovesAndTheSessionsWithTheOldOneAreCut(t *testing.T) {
 	until(t, func() bool { return s.Status()[0].Endpoints[0].Open == 1 })
 
 	apply(t, s, route(1, 2, end("db-1", a, 0)))
-	greeted("router") // new work goes where it is held
+	greeted("router") // new connections go to the router, which queues them
 	if _, err := io.WriteString(old, "still there\n"); err != nil {
 		t.Fatal(err)
 	}
@@ -240,13 +244,13 @@ func TestAWriterMovesAndTheSessionsWithTheOldOneAreCut(t *testing.T) {
 		t.Fatalf("a route of an older epoch: %v", err)
 	}
 	greeted("b")
-	if now := h.say("show servers state other") + h.say("show servers state short"); !sameServers(now, others) {
+	if now := h.command("show servers state other") + h.command("show servers state short"); !sameServers(now, others) {
 		t.Errorf("backends of others were changed from\n%s\nto\n%s", others, now)
 	}
 }
 
-// sameServers compares two answers to "show servers state" without what HAProxy
-// itself changes.
+// sameServers compares two responses to "show servers state", ignoring the columns that
+// HAProxy changes itself.
 func sameServers(a, b string) bool {
 	steady := func(s string) (out []string) {
 		for line := range strings.Lines(s) {
@@ -259,26 +263,26 @@ func sameServers(a, b string) bool {
 	return fmt.Sprint(steady(a)) == fmt.Sprint(steady(b))
 }
 
-func TestAStandbyOfBeforeServesAgainAtOnceThoughItsCheckHadFailed(t *testing.T) {
+func TestReenabledServerIgnoresStaleHealthCheck(t *testing.T) {
 	t.Parallel()
 	a := server(t, "a")
 	h := start(t, server(t, "router"))
 	s := sink(t, Config{Socket: h.socket(), Backends: []Backend{pg}})
 	apply(t, s, route(1, 1, end("db-1", a, 100)))
 	apply(t, s, route(1, 2, end("db-1", a, 0)))
-	h.say("set server pg/slot1 health down")
+	h.command("set server pg/slot1 health down")
 	apply(t, s, route(1, 3, end("db-1", a, 100)))
 	if _, name := h.session("pg"); name != "a" {
 		t.Errorf("greeted by %s", name)
 	}
 }
 
-func TestAReloadedHAProxyGetsTheLastRouteWithoutAnyServer(t *testing.T) {
+func TestStoredRouteIsReappliedAfterReload(t *testing.T) {
 	t.Parallel()
 	a, b := server(t, "a"), server(t, "b")
 	h := start(t, server(t, "router"))
 	last := route(2, 7, end("db-1", a, 100))
-	s := sink(t, Config{Socket: h.socket(), Backends: []Backend{pg}, Last: []forestall.Route{last}}) // nobody applies it: the agent was restarted too
+	s := sink(t, Config{Socket: h.socket(), Backends: []Backend{pg}, Last: []forestall.Route{last}}) // no Apply call: the agent was restarted too
 	served := func() bool { _, name := h.session("pg"); return name == "a" }
 	until(t, served)
 	h.reload()
@@ -288,15 +292,15 @@ func TestAReloadedHAProxyGetsTheLastRouteWithoutAnyServer(t *testing.T) {
 	}
 }
 
-func TestWhatOthersChangeIsReportedOrPutRight(t *testing.T) {
+func TestExternalChangesAreReportedOrReverted(t *testing.T) {
 	t.Parallel()
 	a := server(t, "a")
 	h := start(t, a)
 	for _, c := range []struct {
 		name     string
 		reassert bool
-		by       string // what a person types
-		want     string // the report
+		by       string // the operator's command
+		want     string // the expected error
 	}{
 		{"weight", false, "set server pg/slot1 weight 3", "slot1, for db-1, has weight 3, not 100"},
 		{"state", false, "set server pg/slot1 state maint", "slot1, for db-1, is in state maint, not ready"},
@@ -312,33 +316,33 @@ func TestWhatOthersChangeIsReportedOrPutRight(t *testing.T) {
 			look := func() (err error) {
 				until(t, func() bool {
 					_, err = follows.Fit(t.Context(), route(1, 4, end("db-1", a, 100)))
-					return !errors.Is(err, errDeaf)
+					return !errors.Is(err, errUnreachable)
 				})
 				return err
 			}
 			if err := look(); err != nil {
 				t.Fatal(err)
 			}
-			h.say("set server other/slot1 weight 9")
-			h.say(c.by)
-			edited := h.say("show servers state pg")
+			h.command("set server other/slot1 weight 9")
+			h.command(c.by)
+			edited := h.command("show servers state pg")
 			if err := look(); (err == nil) != c.reassert || err != nil && !strings.Contains(err.Error(), c.want) {
 				t.Errorf("got %v", err)
 			}
-			if now := h.say("show servers state pg"); sameServers(now, edited) == c.reassert {
+			if now := h.command("show servers state pg"); sameServers(now, edited) == c.reassert {
 				t.Errorf("from\n%s\nto\n%s", edited, now)
 			}
 			if err := look(); c.reassert && err != nil {
-				t.Errorf("not put right: %v", err)
+				t.Errorf("not reverted: %v", err)
 			}
-			if !strings.Contains(h.say("get weight other/slot1"), "9 (initial 7)") {
-				t.Error("a backend of others was put right")
+			if !strings.Contains(h.command("get weight other/slot1"), "9 (initial 7)") {
+				t.Error("an unmanaged backend was changed")
 			}
 		})
 	}
 }
 
-func TestWhatHAProxyCannotDoIsSaidAndHoldsNobodyUp(t *testing.T) {
+func TestErrorsAreReportedWithoutBlockingMoves(t *testing.T) {
 	t.Parallel()
 	a, b := server(t, "a"), server(t, "b")
 	h := start(t, a)
@@ -350,13 +354,13 @@ func TestWhatHAProxyCannotDoIsSaidAndHoldsNobodyUp(t *testing.T) {
 		{"no such backend", "admin.sock", Backend{"shop-db", "pgsql", "slot", true}, "HAProxy backend pgsql: HAProxy responded: Can't find backend."},
 		{"no such slots", "admin.sock", Backend{"shop-db", "pg", "s", true}, "the backend has no server s1: add `server-template s 1-4 127.0.0.1:9 disabled`"},
 		{"too few slots", "admin.sock", Backend{"shop-db", "short", "slot", true}, "1 slots for 2 endpoints; add server slots to the backend"},
-		{"a socket that may only look", "user.sock", Backend{"shop-db", "pg", "slot", true}, "Permission denied"},
+		{"read-only socket", "user.sock", Backend{"shop-db", "pg", "slot", true}, "Permission denied"},
 		{"no HAProxy", "none.sock", Backend{"shop-db", "pg", "slot", true}, "HAProxy is not responding"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			s := sink(t, Config{Socket: filepath.Join(h.dir, c.socket), Backends: []Backend{c.backend}})
 			if err := s.Apply(t.Context(), route(1, 5, end("db-1", a, 50), end("db-2", b, 50))); err == nil {
-				t.Error("it was done")
+				t.Error("Apply succeeded")
 			}
 			if v := s.Status()[0].Version; v != 5 {
 				t.Errorf("a move waits for it at version %d", v)
@@ -366,8 +370,8 @@ func TestWhatHAProxyCannotDoIsSaidAndHoldsNobodyUp(t *testing.T) {
 	}
 }
 
-// BenchmarkAMove is from a route to its effect, as read back from HAProxy.
-func BenchmarkAMove(b *testing.B) {
+// BenchmarkRouteChange measures the time from a new route until HAProxy confirms it.
+func BenchmarkRouteChange(b *testing.B) {
 	ends := []forestall.Endpoint{end("db-1", server(b, "a"), 100), end("db-2", server(b, "b"), 100)}
 	h := start(b, ends[0].Address)
 	s := sink(b, Config{Socket: h.socket(), Backends: []Backend{pg}})

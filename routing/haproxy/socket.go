@@ -13,25 +13,26 @@ import (
 	"github.com/forestall/forestall/routing/follow"
 )
 
-// maxAnswer bounds what is read of one answer: a thousand servers have a tenth.
-const maxAnswer = 4 << 20
+// maxResponse limits the size of one response. A thousand servers need about a tenth of it.
+const maxResponse = 4 << 20
 
-// errDeaf is that HAProxy could not be asked, as when it does not run.
-var errDeaf = fmt.Errorf("HAProxy is %w", follow.ErrUnreachable)
+// errUnreachable means that the runtime API did not respond, for example because HAProxy is
+// not running.
+var errUnreachable = fmt.Errorf("HAProxy is %w", follow.ErrUnreachable)
 
-// ask sends one line of commands, and returns all that HAProxy answers. Each line
-// has a connection of its own, so that it reaches the newest process.
-func (h *api) ask(ctx context.Context, line string) (answer string, err error) {
+// execute sends one line of commands and returns the whole response. Each line uses a new
+// connection, so that it reaches the newest process.
+func (h *api) execute(ctx context.Context, line string) (answer string, err error) {
 	defer func() {
 		if err != nil {
-			err = fmt.Errorf("%w: %w", errDeaf, err)
+			err = fmt.Errorf("%w: %w", errUnreachable, err)
 		}
 	}()
 	conn, err := h.dial(ctx)
 	if err != nil {
 		return "", err
 	}
-	defer conn.Close() //nolint:errcheck // all was read, or nothing more will be
+	defer conn.Close()
 	if by, ok := ctx.Deadline(); ok {
 		if err := conn.SetDeadline(by); err != nil {
 			return "", err
@@ -40,31 +41,31 @@ func (h *api) ask(ctx context.Context, line string) (answer string, err error) {
 	if _, err := io.WriteString(conn, line+"\n"); err != nil {
 		return "", err
 	}
-	all, err := io.ReadAll(io.LimitReader(conn, maxAnswer))
+	all, err := io.ReadAll(io.LimitReader(conn, maxResponse))
 	return string(all), err
 }
 
-// sight is a backend as HAProxy says it is.
-type sight struct {
+// backendState is the state of a backend, as reported by HAProxy.
+type backendState struct {
 	process string // changes when HAProxy was restarted or reloaded
 	slots   []slot
 	counts  map[string]counts // by slot
 }
 
-// counts are a server's since its process began.
+// counts are a server's counters since the HAProxy process started.
 type counts struct {
 	open                 int
 	total, failed, bytes uint64
 }
 
-// look asks for the state of a backend's slots, and who answers.
-func (h *api) look(ctx context.Context, b Backend) (sight, error) {
-	answer, err := h.ask(ctx, "show info;show servers state "+b.Backend)
+// readBackend returns the state of a backend's slots and the identity of the HAProxy process.
+func (h *api) readBackend(ctx context.Context, b Backend) (backendState, error) {
+	answer, err := h.execute(ctx, "show info;show servers state "+b.Backend)
 	if err != nil {
-		return sight{}, err
+		return backendState{}, err
 	}
 	info, state, _ := strings.Cut(answer, "\n\n")
-	var seen sight
+	var seen backendState
 	for line := range strings.Lines(info) {
 		if key, value, _ := strings.Cut(line, ":"); key == "Pid" || key == "Start_time_sec" {
 			seen.process += strings.TrimSpace(value) + " "
@@ -72,28 +73,29 @@ func (h *api) look(ctx context.Context, b Backend) (sight, error) {
 	}
 	id, slots, err := readState(state, b.Slots)
 	if err != nil {
-		return sight{}, err
+		return backendState{}, err
 	}
 	seen.slots = slots
-	if answer, err = h.ask(ctx, "show stat "+id+" 4 -1"); err == nil { // by id: a frontend may have the same name
+	if answer, err = h.execute(ctx, "show stat "+id+" 4 -1"); err == nil { // by id: a frontend may have the same name
 		seen.counts, err = readCounts(answer)
 	}
 	return seen, err
 }
 
-// What srv_admin_state says, of the management guide: in maintenance by command,
-// by another server, or for want of an address; draining by command or by another.
+// Flags of srv_admin_state, from HAProxy's management guide. Maintenance can be forced,
+// inherited from a tracked server, or caused by a missing address. Draining can be forced or
+// inherited.
 const (
 	adminMaint = 0x01 | 0x02 | 0x20
 	adminDrain = 0x08 | 0x10
 )
 
-// readState reads the answer to "show servers state", version 1: the backend's id
-// and the servers whose name is prefix and a number.
+// readState parses version 1 of the response to "show servers state". It returns the backend's
+// ID and the servers whose name is prefix followed by a number.
 func readState(answer, prefix string) (id string, slots []slot, err error) {
 	lines := strings.Split(strings.TrimSpace(answer), "\n")
 	if lines[0] != "1" || len(lines) < 2 {
-		return "", nil, errors.New(said(answer))
+		return "", nil, errors.New(describeResponse(answer))
 	}
 	columns := strings.Fields(strings.TrimPrefix(lines[1], "#"))
 	for _, line := range lines[2:] {
@@ -115,7 +117,7 @@ func readState(answer, prefix string) (id string, slots []slot, err error) {
 		case admin&adminDrain != 0:
 			one.state = drain
 		}
-		host, _ := netip.ParseAddr(row["srv_addr"]) // "-" where it has none
+		host, _ := netip.ParseAddr(row["srv_addr"]) // "-" if the server has no address
 		one.weight, one.address = weight, netip.AddrPortFrom(host, uint16(port))
 		slots = append(slots, one)
 	}
@@ -125,22 +127,22 @@ func readState(answer, prefix string) (id string, slots []slot, err error) {
 	return id, slots, nil
 }
 
-// readCounts reads the answer to "show stat".
+// readCounts parses the response to "show stat".
 func readCounts(answer string) (map[string]counts, error) {
 	r := csv.NewReader(strings.NewReader(strings.TrimPrefix(answer, "# ")))
 	r.FieldsPerRecord = -1
 	rows, err := r.ReadAll()
 	if err != nil || len(rows) == 0 {
-		return nil, fmt.Errorf("counters: %s", said(answer))
+		return nil, fmt.Errorf("counters: %s", describeResponse(answer))
 	}
 	out := map[string]counts{}
 	for _, row := range rows[1:] {
 		value := record(rows[0], row)
 		n := func(column string) uint64 {
-			v, _ := strconv.ParseUint(value[column], 10, 64) // empty: HAProxy does not count it here
+			v, _ := strconv.ParseUint(value[column], 10, 64) // empty if HAProxy has no such counter for the row
 			return v
 		}
-		vain := n("wretr") + n("econ") // attempts are in stot, each retry too
+		vain := n("wretr") + n("econ") // stot includes failed attempts and retries
 		out[value["svname"]] = counts{
 			open: int(n("scur")), total: n("stot") - min(n("stot"), vain), failed: n("econ"), bytes: n("bin") + n("bout"),
 		}
@@ -148,7 +150,7 @@ func readCounts(answer string) (map[string]counts, error) {
 	return out, nil
 }
 
-// record gives a row's values their columns' names.
+// record maps column names to a row's values.
 func record(columns, values []string) map[string]string {
 	out := make(map[string]string, len(columns))
 	for i := range min(len(columns), len(values)) {
@@ -157,8 +159,8 @@ func record(columns, values []string) map[string]string {
 	return out
 }
 
-// said is the first line of an answer, for people.
-func said(answer string) string {
+// describeResponse returns the first line of a response, for error messages.
+func describeResponse(answer string) string {
 	for line := range strings.Lines(answer) {
 		if line = strings.TrimSpace(line); line != "" {
 			return "HAProxy responded: " + line[:min(len(line), 200)]

@@ -16,22 +16,21 @@ import (
 	"github.com/forestall/forestall/routing/follow"
 )
 
-// maxAnswer is how much of an answer is read, in bytes; one that is longer
-// acknowledges nothing.
-const maxAnswer = 1 << 20
+// maxResponse is how many bytes of a response are read. A longer response is not an
+// acknowledgement.
+const maxResponse = 1 << 20
 
-// program is a command that is given the verb as its last argument and the order on
-// its standard input. What it prints is the answer; it says in its status whether it
-// did what was asked.
+// program is a command that gets the verb as its last argument and the route on its standard
+// input. Its output is the response, and its exit status reports success.
 type program []string
 
 func (c program) call(ctx context.Context, verb string, order []byte) ([]byte, error) {
-	out, errs := command.Output{Most: maxAnswer}, command.Output{Most: maxAnswer}
+	out, errs := command.Output{Most: maxResponse}, command.Output{Most: maxResponse}
 	cmd := command.New(ctx, append(c[:len(c):len(c)], verb))
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = bytes.NewReader(order), &out, &errs
 	err := cmd.Run()
 	if exit, ok := errors.AsType[*exec.ExitError](err); ok {
-		return nil, fmt.Errorf("%s: %v: %s", verb, exit, line(errs.Bytes()))
+		return nil, fmt.Errorf("%s: %v: %s", verb, exit, firstLine(errs.Bytes()))
 	}
 	if err != nil && !errors.Is(err, exec.ErrWaitDelay) {
 		return nil, fmt.Errorf("%w: %w", follow.ErrUnreachable, err)
@@ -39,16 +38,16 @@ func (c program) call(ctx context.Context, verb string, order []byte) ([]byte, e
 	return out.Bytes(), nil
 }
 
-// line is the first of what somebody says, for people.
-func line(said []byte) string {
+// firstLine returns the first line of a response, shortened for error messages.
+func firstLine(said []byte) string {
 	s, _, _ := strings.Cut(strings.TrimSpace(string(said)), "\n")
 	return s[:min(len(s), 200)]
 }
 
-// web is a URL that takes the order by PUT and says by GET what is in force.
-type web struct{ url, tokenFile string }
+// webhook is a URL that accepts a route by PUT and returns its current route by GET.
+type webhook struct{ url, tokenFile string }
 
-// host is what people are shown of an address: the rest may be a secret.
+// host returns the part of a URL that may be displayed. The rest may contain a secret.
 func host(address string) string {
 	u, err := url.Parse(address)
 	if err != nil {
@@ -57,10 +56,10 @@ func host(address string) string {
 	return u.Host
 }
 
-// client follows no redirect: an order is for the one whom the file names.
+// client does not follow redirects, so routes go only to the configured URL.
 var client = http.Client{CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
 
-func (w web) call(ctx context.Context, verb string, order []byte) ([]byte, error) {
+func (w webhook) call(ctx context.Context, verb string, order []byte) ([]byte, error) {
 	method := http.MethodPut
 	if verb == read {
 		method, order = http.MethodGet, nil
@@ -78,19 +77,19 @@ func (w web) call(ctx context.Context, verb string, order []byte) ([]byte, error
 		req.Header.Set("Authorization", "Bearer "+strings.TrimSpace(string(token)))
 	}
 	resp, err := client.Do(req)
-	if u, ok := errors.AsType[*url.Error](err); ok { // which tells the whole address
+	if u, ok := errors.AsType[*url.Error](err); ok { // unwrap it, because its message contains the whole URL
 		err = u.Err
 	}
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", follow.ErrUnreachable, err)
 	}
 	defer resp.Body.Close()
-	answer, err := io.ReadAll(io.LimitReader(resp.Body, maxAnswer))
+	answer, err := io.ReadAll(io.LimitReader(resp.Body, maxResponse))
 	switch {
 	case err != nil:
 		return nil, fmt.Errorf("%w: %w", follow.ErrUnreachable, err)
 	case resp.StatusCode/100 != 2:
-		return nil, fmt.Errorf("%s: %s: %s", method, resp.Status, line(answer))
+		return nil, fmt.Errorf("%s: %s: %s", method, resp.Status, firstLine(answer))
 	}
 	return answer, nil
 }

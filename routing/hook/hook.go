@@ -34,33 +34,34 @@ type Config struct {
 	Log  *slog.Logger
 }
 
-// The things that a receiver is asked.
+// The verbs of a request to a receiver.
 const (
-	apply = "apply" // lead where this route says
-	read  = "read"  // say which route is in force
+	apply = "apply" // apply the given route
+	read  = "read"  // return the current route
 )
 
-// within bounds one call. Nobody waits for it longer than follow says.
-const within = 10 * time.Second
+// callTimeout limits one call. Package follow stops waiting earlier and lets the call
+// continue.
+const callTimeout = 10 * time.Second
 
-// lookEvery is how soon another's change is seen.
-const lookEvery = 10 * time.Second
+// checkInterval is how often the receiver is checked for external changes.
+const checkInterval = 10 * time.Second
 
-// pace is that of further tries of what went wrong.
-var pace = backoff.Policy{Min: time.Second, Max: 30 * time.Second}
+// retryBackoff spaces the retries after a failure.
+var retryBackoff = backoff.Policy{Min: time.Second, Max: 30 * time.Second}
 
 // receiver is a follow.Place.
 type receiver struct {
-	name     string
-	call     func(ctx context.Context, verb string, order []byte) (answer []byte, err error)
-	reassert bool
-	silent   atomic.Bool // it acknowledged nothing when it was ordered something last
+	name           string
+	call           func(ctx context.Context, verb string, order []byte) (answer []byte, err error)
+	reassert       bool
+	unacknowledged atomic.Bool // the last apply returned no acknowledgement
 
-	asked forestall.Route // last
-	done  bool            // it took that
-	fault error           // what came of it
-	next  time.Time       // when to ask again
-	tries int             // that went wrong, in a row
+	route forestall.Route // the last route passed to Fit
+	done  bool            // the receiver has accepted route
+	fault error           // result of the last attempt
+	next  time.Time       // time of the next attempt or check
+	tries int             // consecutive failures
 }
 
 // New returns a sink for one receiver.
@@ -69,13 +70,13 @@ func New(cfg Config) *follow.Sink {
 	if len(cfg.Command) > 0 {
 		p.name, p.call = "program "+cfg.Command[0], program(cfg.Command).call
 	} else {
-		p.name, p.call = "webhook of "+host(cfg.URL), web{cfg.URL, cfg.TokenFile}.call
+		p.name, p.call = "webhook of "+host(cfg.URL), webhook{cfg.URL, cfg.TokenFile}.call
 	}
-	return follow.New(follow.Config{Places: map[forestall.GroupID]follow.Place{cfg.Group: p}, Last: cfg.Last, Within: within, Log: cfg.Log})
+	return follow.New(follow.Config{Places: map[forestall.GroupID]follow.Place{cfg.Group: p}, Last: cfg.Last, Within: callTimeout, Log: cfg.Log})
 }
 
 func (p *receiver) String() string {
-	if p.silent.Load() {
+	if p.unacknowledged.Load() {
 		return p.name + " (no acknowledgement)"
 	}
 	return p.name
@@ -83,30 +84,31 @@ func (p *receiver) String() string {
 
 // Fit sends r if it is new. Otherwise it periodically checks that r is still applied.
 func (p *receiver) Fit(ctx context.Context, r forestall.Route) ([]forestall.EndpointStatus, error) {
-	if r.Epoch != p.asked.Epoch || r.Version != p.asked.Version {
-		p.asked, p.done, p.tries, p.next = r, false, 0, time.Time{}
+	if r.Epoch != p.route.Epoch || r.Version != p.route.Version {
+		p.route, p.done, p.tries, p.next = r, false, 0, time.Time{}
 	}
 	if time.Now().Before(p.next) {
 		return nil, p.fault
 	}
-	if p.fault = p.see(ctx, r); p.done {
-		p.tries, p.next = 0, time.Now().Add(lookEvery)
+	if p.fault = p.sync(ctx, r); p.done {
+		p.tries, p.next = 0, time.Now().Add(checkInterval)
 	} else {
-		p.next = time.Now().Add(pace.Delay(p.tries))
+		p.next = time.Now().Add(retryBackoff.Delay(p.tries))
 		p.tries++
 	}
 	return nil, p.fault
 }
 
-// see orders r or looks after it, and says why it is not in force.
-func (p *receiver) see(ctx context.Context, r forestall.Route) error {
+// sync sends r, or checks that it is still applied. It returns the reason if r is not in
+// effect.
+func (p *receiver) sync(ctx context.Context, r forestall.Route) error {
 	if !p.done {
-		return p.order(ctx, r)
+		return p.send(ctx, r)
 	}
-	if p.silent.Load() {
+	if p.unacknowledged.Load() {
 		return nil
 	}
-	has, err := p.ask(ctx, read, r)
+	has, err := p.request(ctx, read, r)
 	if err != nil {
 		return err
 	}
@@ -115,15 +117,15 @@ func (p *receiver) see(ctx context.Context, r forestall.Route) error {
 		return fault
 	}
 	p.done = false
-	return p.order(ctx, r)
+	return p.send(ctx, r)
 }
 
-func (p *receiver) order(ctx context.Context, r forestall.Route) error {
-	has, err := p.ask(ctx, apply, r)
+func (p *receiver) send(ctx context.Context, r forestall.Route) error {
+	has, err := p.request(ctx, apply, r)
 	if err != nil {
 		return err
 	}
-	p.silent.Store(has == nil)
+	p.unacknowledged.Store(has == nil)
 	if has != nil {
 		err = differs(has, r)
 	}
@@ -131,29 +133,30 @@ func (p *receiver) order(ctx context.Context, r forestall.Route) error {
 	return err
 }
 
-// ask returns the route that the receiver says is in force; nil: it says none.
-func (p *receiver) ask(ctx context.Context, verb string, r forestall.Route) (*forestall.Route, error) {
-	r.Listen = forestall.ListenSpec{} // where agents offer it is nothing to others
+// request calls the receiver and returns the route that it reports, or nil if it reports none.
+func (p *receiver) request(ctx context.Context, verb string, r forestall.Route) (*forestall.Route, error) {
+	r.Listen = forestall.ListenSpec{} // the agents' listen settings do not concern the receiver
 	order, err := json.Marshal(r)
 	if err != nil {
 		return nil, err
 	}
 	answer, err := p.call(ctx, verb, order)
 	if ctx.Err() != nil {
-		return nil, fmt.Errorf("%w within %v: %w", follow.ErrUnreachable, within, ctx.Err())
+		return nil, fmt.Errorf("%w within %v: %w", follow.ErrUnreachable, callTimeout, ctx.Err())
 	}
 	if err != nil {
 		return nil, err
 	}
 	var has forestall.Route
-	if json.Unmarshal(answer, &has) != nil || has.Version == 0 { // words for people acknowledge nothing
+	if json.Unmarshal(answer, &has) != nil || has.Version == 0 { // plain text is not an acknowledgement
 		return nil, nil
 	}
 	return &has, nil
 }
 
-// differs says how what is in force is not r. A receiver need not name endpoints.
-// One that has a newer route is right, and forestall.ErrConflict.
+// differs returns an error that describes how the receiver's route differs from r. The
+// receiver may omit the endpoints. If its route is newer, the error wraps
+// forestall.ErrConflict and that route must be kept.
 func differs(has *forestall.Route, r forestall.Route) error {
 	if has == nil {
 		return errors.New("the receiver no longer reports its current route")
@@ -170,12 +173,12 @@ func differs(has *forestall.Route, r forestall.Route) error {
 	byName := func(a, b forestall.Endpoint) int { return cmp.Compare(a.Resource, b.Resource) }
 	has.Endpoints = slices.SortedFunc(slices.Values(has.Endpoints), byName)
 	if !routing.SameWeights(*has, r) {
-		return fmt.Errorf("the receiver routes to %s, not to %s", words(has.Endpoints), words(r.Endpoints))
+		return fmt.Errorf("the receiver routes to %s, not to %s", formatEndpoints(has.Endpoints), formatEndpoints(r.Endpoints))
 	}
 	return nil
 }
 
-func words(ends []forestall.Endpoint) string {
+func formatEndpoints(ends []forestall.Endpoint) string {
 	out := "nobody"
 	for i, e := range ends {
 		if i == 0 {
@@ -190,6 +193,6 @@ func words(ends []forestall.Endpoint) string {
 
 // Forget leaves the receiver's route unchanged.
 func (p *receiver) Forget(context.Context) error {
-	p.asked, p.done = forestall.Route{}, false
+	p.route, p.done = forestall.Route{}, false
 	return nil
 }

@@ -42,8 +42,8 @@ func run(t *testing.T, s *follow.Sink) {
 
 func quiet(t *testing.T) *slog.Logger { return slog.New(slog.NewTextHandler(t.Output(), nil)) }
 
-// balancer is what the page on hooks asks of a webhook: it takes no order that is
-// older than what it has.
+// balancer is a webhook that behaves as the manual requires: it rejects routes of an older
+// epoch.
 type balancer struct {
 	mu  sync.Mutex // guards has
 	has forestall.Route
@@ -68,10 +68,10 @@ func (b *balancer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		}
 		b.has = order
 	}
-	json.NewEncoder(w).Encode(b.has) //nolint:errcheck // the client sees it
+	json.NewEncoder(w).Encode(b.has)
 }
 
-func TestAWebhookIsOrderedWithTheEpochAndRefusesAnOlderOne(t *testing.T) {
+func TestWebhookReceivesEpochAndRejectsOlderOne(t *testing.T) {
 	b := &balancer{}
 	server := httptest.NewServer(b)
 	t.Cleanup(server.Close)
@@ -104,11 +104,11 @@ func TestAWebhookIsOrderedWithTheEpochAndRefusesAnOlderOne(t *testing.T) {
 	}
 	server.Close()
 	if err := current.Apply(t.Context(), to(2, 6, 100)); !errors.Is(err, follow.ErrUnreachable) || strings.Contains(err.Error(), "http://") {
-		t.Errorf("one that is gone: %v", err)
+		t.Errorf("stopped receiver: %v", err)
 	}
 }
 
-func TestAProgramIsGivenTheOrderAndItsStatusCounts(t *testing.T) {
+func TestProgramReceivesRouteAndExitStatusIsChecked(t *testing.T) {
 	dir := t.TempDir()
 	file := filepath.Join(dir, "lead")
 	if err := os.WriteFile(file, []byte("#!/bin/sh\ncase $2 in apply) cat >$1;; esac\ncat $1\n"), 0o700); err != nil {
@@ -122,7 +122,7 @@ func TestAProgramIsGivenTheOrderAndItsStatusCounts(t *testing.T) {
 	}
 	said, err := os.ReadFile(has)
 	if want := `{"group":"db","version":3,"epoch":7,"endpoints":[{"resource":"db-1","address":"10.0.0.1:5432","weight":100}]}`; string(said) != want {
-		t.Errorf("ordered %s, %v", said, err)
+		t.Errorf("the program received %s, %v", said, err)
 	}
 	for script, want := range map[string]string{
 		"echo no such pool >&2; exit 3":  "apply: exit status 3: no such pool",
@@ -141,19 +141,19 @@ func TestAProgramIsGivenTheOrderAndItsStatusCounts(t *testing.T) {
 		}
 	}
 	if _, err := (program{filepath.Join(dir, "none")}).call(t.Context(), apply, nil); !errors.Is(err, follow.ErrUnreachable) {
-		t.Errorf("one that is not there: %v", err)
+		t.Errorf("missing program: %v", err)
 	}
 }
 
-// receives is a receiver whose answers a test decides.
-type receives struct {
+// fakeReceiver is a receiver whose responses the test controls.
+type fakeReceiver struct {
 	verbs []string
 	has   forestall.Route
 	err   error
 	takes time.Duration
 }
 
-func (r *receives) call(ctx context.Context, verb string, order []byte) ([]byte, error) {
+func (r *fakeReceiver) call(ctx context.Context, verb string, order []byte) ([]byte, error) {
 	r.verbs = append(r.verbs, verb)
 	select {
 	case <-time.After(r.takes):
@@ -171,41 +171,41 @@ func (r *receives) call(ctx context.Context, verb string, order []byte) ([]byte,
 	return json.Marshal(r.has)
 }
 
-func TestWhatOthersChangeIsReportedOrOrderedAgain(t *testing.T) {
+func TestExternalChangesAreReportedOrReverted(t *testing.T) {
 	for _, reassert := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
-			other := &receives{}
+			other := &fakeReceiver{}
 			p := &receiver{name: "it", call: other.call, reassert: reassert}
 			fit := func() error { _, err := p.Fit(t.Context(), to(1, 1, 100)); return err }
 			if err := fit(); err != nil {
 				t.Fatal(err)
 			}
 			other.has.Endpoints[0].Weight = 5
-			time.Sleep(lookEvery)
+			time.Sleep(checkInterval)
 			err := fit()
 			if reassert && (err != nil || other.has.Endpoints[0].Weight != 100) {
-				t.Errorf("not put right: %v, %+v", err, other.has)
+				t.Errorf("not reverted: %v, %+v", err, other.has)
 			}
 			if want := "the receiver routes to db-1 at 10.0.0.1:5432 with weight 5, not to db-1 at 10.0.0.1:5432 with weight 100"; !reassert && (err == nil || err.Error() != want) {
 				t.Errorf("got %v, want %s", err, want)
 			}
-			other.has = to(2, 1, 50) // by an agent that knows more
-			time.Sleep(lookEvery)
+			other.has = to(2, 1, 50) // set by an agent with a newer route
+			time.Sleep(checkInterval)
 			if err := fit(); !errors.Is(err, forestall.ErrConflict) || other.has.Epoch != 2 {
 				t.Errorf("a newer one: %v, %+v", err, other.has)
 			}
 			other.has = forestall.Route{}
-			time.Sleep(lookEvery)
+			time.Sleep(checkInterval)
 			if err := fit(); (err == nil) != reassert {
-				t.Errorf("one that forgot: %v", err)
+				t.Errorf("receiver that lost its route: %v", err)
 			}
 		})
 	}
 }
 
-func TestWhatFailsIsTriedLessAndLessOftenUntilTheNextRoute(t *testing.T) {
+func TestRetriesBackOffUntilNextRoute(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		other := &receives{err: errors.New("no")}
+		other := &fakeReceiver{err: errors.New("no")}
 		p := &receiver{name: "it", call: other.call}
 		for range 600 {
 			if _, err := p.Fit(t.Context(), to(1, 1, 100)); err == nil {
@@ -223,30 +223,30 @@ func TestWhatFailsIsTriedLessAndLessOftenUntilTheNextRoute(t *testing.T) {
 	})
 }
 
-func TestNobodyWaitsLongForASlowReceiver(t *testing.T) {
+func TestSlowReceiverDoesNotBlockApply(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		other := &receives{takes: 3 * time.Second}
+		other := &fakeReceiver{takes: 3 * time.Second}
 		p := &receiver{name: "it", call: other.call}
-		s := follow.New(follow.Config{Places: map[forestall.GroupID]follow.Place{"db": p}, Within: within, Log: quiet(t)})
+		s := follow.New(follow.Config{Places: map[forestall.GroupID]follow.Place{"db": p}, Within: callTimeout, Log: quiet(t)})
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
-		go s.Run(ctx) //nolint:errcheck // its end is that of the bubble
+		go s.Run(ctx)
 		began := time.Now()
 		if err := s.Apply(ctx, to(1, 1, 100)); err != nil || time.Since(began) != 2*time.Second {
 			t.Errorf("after %v: %v", time.Since(began), err)
 		}
 		if st := s.Status()[0]; st.Version != 0 {
-			t.Errorf("told as in force: %+v", st)
+			t.Errorf("reported as applied too early: %+v", st)
 		}
 		time.Sleep(time.Second + time.Millisecond)
 		if st := s.Status()[0]; st.Version != 1 || st.Error != "" {
 			t.Errorf("once it was done: %+v", st)
 		}
 		other.takes = time.Minute
-		s.Apply(ctx, to(1, 2, 100)) //nolint:errcheck // Status tells
-		time.Sleep(within)
+		s.Apply(ctx, to(1, 2, 100))
+		time.Sleep(callTimeout)
 		if st := s.Status()[0]; !strings.Contains(st.Error, "not responding within 10s") {
-			t.Errorf("one that hangs: %+v", st)
+			t.Errorf("hung receiver: %+v", st)
 		}
 		began = time.Now()
 		if err := s.Apply(ctx, to(1, 3, 100)); !errors.Is(err, follow.ErrUnreachable) || time.Since(began) != 0 {

@@ -39,29 +39,29 @@ type Config struct {
 	Log  *slog.Logger
 }
 
-// within bounds one look with its update.
-const within = 3 * time.Second
+// attemptTimeout limits one query together with its update.
+const attemptTimeout = 3 * time.Second
 
-// lookEvery is how soon another's change is seen.
-const lookEvery = 10 * time.Second
+// checkInterval is how often the name is checked for external changes.
+const checkInterval = 10 * time.Second
 
 // New returns a sink for one DNS name.
 func New(cfg Config) *follow.Sink {
 	cfg.Zone, cfg.Name = dns.Fqdn(cfg.Zone), dns.Fqdn(cfg.Name)
 	p := &name{Config: cfg}
-	return follow.New(follow.Config{Places: map[forestall.GroupID]follow.Place{cfg.Group: p}, Last: cfg.Last, Within: within, Log: cfg.Log})
+	return follow.New(follow.Config{Places: map[forestall.GroupID]follow.Place{cfg.Group: p}, Last: cfg.Last, Within: attemptTimeout, Log: cfg.Log})
 }
 
 // name is a follow.Place.
 type name struct {
 	Config
-	done forestall.Route // the last that was seen in force
-	next time.Time       // when to look after it
+	done forestall.Route // the last route that was confirmed in DNS
+	next time.Time       // time of the next check
 }
 
 func (p *name) String() string { return fmt.Sprintf("name %s at %s", p.Name, p.Server) }
 
-// mark is the name of the TXT record that says which route is in force.
+// mark returns the name of the TXT record that holds the published epoch and version.
 func (p *name) mark() string { return "_forestall." + p.Name }
 
 // Fit points the name at r's endpoints.
@@ -77,7 +77,7 @@ func (p *name) Fit(ctx context.Context, r forestall.Route) ([]forestall.Endpoint
 	if err != nil {
 		return nil, err
 	}
-	mark, inForce, has, err := p.look(ctx, key)
+	mark, inForce, has, err := p.query(ctx, key)
 	if err != nil {
 		return nil, err
 	}
@@ -86,7 +86,8 @@ func (p *name) Fit(ctx context.Context, r forestall.Route) ([]forestall.Endpoint
 	if err != nil {
 		return nil, fmt.Errorf("the name has a newer route: %w", err)
 	}
-	// While nobody may be led to, the name stays: that there is none would be remembered for longer.
+	// While no endpoint has a weight, keep the records: resolvers would cache a negative
+	// response for longer.
 	drifted := len(wanted) > 0 && !slices.Equal(has, wanted)
 	switch {
 	case drifted && !news && !p.Reassert:
@@ -96,14 +97,14 @@ func (p *name) Fit(ctx context.Context, r forestall.Route) ([]forestall.Endpoint
 			return nil, err
 		}
 		// A server may ignore records and still report success (RFC 2136, 3.4.2.2).
-		if _, _, has, err = p.look(ctx, key); err != nil {
+		if _, _, has, err = p.query(ctx, key); err != nil {
 			return nil, err
 		}
 		if len(wanted) > 0 && !slices.Equal(has, wanted) {
 			return nil, fmt.Errorf("the DNS server accepted the update, but the name resolves to %v instead of %v; check the server's log", has, wanted)
 		}
 	}
-	p.done, p.next = r, time.Now().Add(lookEvery)
+	p.done, p.next = r, time.Now().Add(checkInterval)
 	return nil, nil
 }
 
@@ -114,7 +115,7 @@ func list(all []netip.Addr) string {
 	return strings.Trim(fmt.Sprint(all), "[]")
 }
 
-// addresses are those of all endpoints that get new connections, sorted.
+// addresses returns the sorted addresses of the endpoints that receive new connections.
 func (p *name) addresses(ctx context.Context, r forestall.Route) (all []netip.Addr, err error) {
 	for _, e := range r.Endpoints {
 		if e.Weight == 0 || e.Draining {
@@ -130,8 +131,9 @@ func (p *name) addresses(ctx context.Context, r forestall.Route) (all []netip.Ad
 	return slices.Compact(all), nil
 }
 
-// look asks the primary what the name has, and which route that is of; none: a zero one.
-func (p *name) look(ctx context.Context, k key) (mark *dns.TXT, r forestall.Route, has []netip.Addr, err error) {
+// query asks the zone's primary for the name's addresses and its TXT record. The route is zero
+// if there is no TXT record.
+func (p *name) query(ctx context.Context, k key) (mark *dns.TXT, r forestall.Route, has []netip.Addr, err error) {
 	for _, q := range []struct {
 		name string
 		kind uint16
@@ -168,7 +170,7 @@ func (p *name) look(ctx context.Context, k key) (mark *dns.TXT, r forestall.Rout
 	return mark, r, has, nil
 }
 
-// update replaces all addresses of the name, if mark is in force still.
+// update replaces the name's addresses, provided that the TXT record still equals mark.
 func (p *name) update(ctx context.Context, k key, mark *dns.TXT, r forestall.Route, to []netip.Addr) error {
 	m := new(dns.Msg).SetUpdate(p.Zone)
 	of := func(name string, kind uint16) dns.RR_Header {
@@ -207,9 +209,9 @@ func (p *name) update(ctx context.Context, k key, mark *dns.TXT, r forestall.Rou
 	return nil
 }
 
-// exchange signs m, and checks who answered.
+// exchange signs and sends m, and verifies the response's signature.
 func (p *name) exchange(ctx context.Context, k key, m *dns.Msg) (*dns.Msg, error) {
-	c := dns.Client{Net: "tcp", Timeout: within, TsigSecret: map[string]string{k.name: k.secret}}
+	c := dns.Client{Net: "tcp", Timeout: attemptTimeout, TsigSecret: map[string]string{k.name: k.secret}}
 	m.SetTsig(k.name, k.algorithm, 300, time.Now().Unix())
 	answer, _, err := c.ExchangeContext(ctx, m, p.Server)
 	switch {
@@ -229,12 +231,12 @@ func (p *name) isAlias(ctx context.Context, k key) bool {
 	return err == nil && len(answer.Answer) > 0
 }
 
-// key is what an update is signed with.
+// key is a TSIG key.
 type key struct{ name, algorithm, secret string }
 
 var keyForm = regexp.MustCompile(`(?s)^\s*key\s+"?([^"\s]+)"?\s*\{\s*algorithm\s+"?([^"\s;]+)"?\s*;\s*secret\s+"?([^"\s;]+)"?\s*;\s*\};?\s*$`)
 
-// readKey reads a file each time, so that a key can be replaced.
+// readKey parses a key file. It is called for each attempt, so that the key can be rotated.
 func readKey(path string) (key, error) {
 	text, err := os.ReadFile(path)
 	if err != nil {

@@ -18,7 +18,7 @@ import (
 	"github.com/forestall/forestall/internal/host/local"
 )
 
-// bind is a BIND that serves example.com, and lets who has its key change it.
+// bind starts a BIND server for example.com that accepts updates signed with the returned key.
 func bind(t *testing.T) (address, keyFile string) {
 	t.Helper()
 	program := "/usr/sbin/named"
@@ -71,14 +71,14 @@ func route(epoch, version uint64, addresses ...string) forestall.Route {
 	return r
 }
 
-func TestANameOfBINDFollowsTheNewestRoute(t *testing.T) {
+func TestBINDRecordsFollowNewestRoute(t *testing.T) {
 	server, keyFile := bind(t)
 	agent := func(reassert bool) *name {
 		return &name{Config: Config{Group: "shop", Server: server, Zone: "example.com.", Name: "shop.example.com.", TTL: time.Second, KeyFile: keyFile, Reassert: reassert}}
 	}
 	one, two, strict := agent(false), agent(false), agent(true)
 	has := func() string {
-		_, _, has, err := one.look(t.Context(), must(readKey(keyFile)))
+		_, _, has, err := one.query(t.Context(), must(readKey(keyFile)))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -91,26 +91,26 @@ func TestANameOfBINDFollowsTheNewestRoute(t *testing.T) {
 		by    *name
 		route forestall.Route
 		leads string
-		says  string // empty: nothing is wrong
+		says  string // expected error text; empty for success
 	}{
 		{"the first", one, route(1, 1, "10.0.0.1"), "10.0.0.1", ""},
 		{"another agent, the same", two, route(1, 1, "10.0.0.1"), "10.0.0.1", ""},
 		{"both families, sorted", one, route(1, 2, "10.0.0.2", "[2001:db8::1]", "10.0.0.1"), "10.0.0.1 10.0.0.2 2001:db8::1", ""},
-		{"who has heard nothing since", two, route(1, 1, "10.0.0.1"), "10.0.0.1 10.0.0.2 2001:db8::1", "a newer route"},
-		{"nobody may be led to", two, held, "10.0.0.1 10.0.0.2 2001:db8::1", ""},
-		{"of an epoch before", one, route(1, 9, "10.0.0.1"), "10.0.0.1 10.0.0.2 2001:db8::1", "a newer route"},
+		{"agent with a stale route", two, route(1, 1, "10.0.0.1"), "10.0.0.1 10.0.0.2 2001:db8::1", "a newer route"},
+		{"no endpoint has a weight", two, held, "10.0.0.1 10.0.0.2 2001:db8::1", ""},
+		{"older epoch", one, route(1, 9, "10.0.0.1"), "10.0.0.1 10.0.0.2 2001:db8::1", "a newer route"},
 		{"the next writer", one, route(2, 2, "10.0.0.3"), "10.0.0.3", ""},
 	} {
 		step.by.next = time.Time{}
 		_, err := step.by.Fit(t.Context(), step.route)
 		if got := has(); got != step.leads || (err == nil) != (step.says == "") || err != nil && !strings.Contains(err.Error(), step.says) {
-			t.Errorf("%s: leads to %s, want %s: %v", step.what, got, step.leads, err)
+			t.Errorf("%s: resolves to %s, want %s: %v", step.what, got, step.leads, err)
 		}
 	}
 
 	now := route(2, 2, "10.0.0.3")
 	byHand := func() {
-		mark, r, _, err := one.look(t.Context(), must(readKey(keyFile)))
+		mark, r, _, err := one.query(t.Context(), must(readKey(keyFile)))
 		if err == nil {
 			err = one.update(t.Context(), must(readKey(keyFile)), mark, r, must(one.addresses(t.Context(), route(2, 2, "10.9.9.9"))))
 		}
@@ -121,15 +121,15 @@ func TestANameOfBINDFollowsTheNewestRoute(t *testing.T) {
 	byHand()
 	two.next = time.Time{}
 	if _, err := two.Fit(t.Context(), now); err == nil || !strings.Contains(err.Error(), "changed externally to point to 10.9.9.9 instead of 10.0.0.3") {
-		t.Errorf("a change of others: %v", err)
+		t.Errorf("external change: %v", err)
 	}
 	if _, err := strict.Fit(t.Context(), now); err != nil || has() != "10.0.0.3" {
-		t.Errorf("a change of others, to be undone: leads to %s, %v", has(), err)
+		t.Errorf("external change with reassert: resolves to %s, %v", has(), err)
 	}
 
-	// Between its look and its update another agent was there.
+	// Another agent updates the name between this agent's query and its update.
 	old := must(readKey(keyFile))
-	mark, _, _, err := two.look(t.Context(), old)
+	mark, _, _, err := two.query(t.Context(), old)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -137,7 +137,7 @@ func TestANameOfBINDFollowsTheNewestRoute(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := two.update(t.Context(), old, mark, now, must(two.addresses(t.Context(), now))); err == nil || has() != "10.0.0.4" {
-		t.Errorf("an update that came late: leads to %s, %v", has(), err)
+		t.Errorf("stale update: resolves to %s, %v", has(), err)
 	}
 }
 
@@ -148,7 +148,7 @@ func must[T any](v T, err error) T {
 	return v
 }
 
-func TestWhatBINDRefusesIsSaid(t *testing.T) {
+func TestUpdateReportsBINDRefusal(t *testing.T) {
 	server, keyFile := bind(t)
 	other := filepath.Join(t.TempDir(), "key")
 	text := must(os.ReadFile(keyFile))
@@ -164,7 +164,7 @@ func TestWhatBINDRefusesIsSaid(t *testing.T) {
 		{"another zone", "does not serve example.org.", func(c *Config) { c.Zone, c.Name = "example.org.", "shop.example.org." }},
 		{"an alias", "is a CNAME", func(c *Config) { c.Name = "alias.example.com." }},
 		{"no key", "not a key", func(c *Config) { c.KeyFile = os.Args[0] }},
-		{"nobody there", "not responding", func(c *Config) { c.Server = must(local.Ports(1))[0] }},
+		{"unreachable server", "not responding", func(c *Config) { c.Server = must(local.Ports(1))[0] }},
 	} {
 		p := &name{Config: Config{Group: "shop", Server: server, Zone: "example.com.", Name: "shop.example.com.", TTL: time.Second, KeyFile: keyFile}}
 		test.change(&p.Config)

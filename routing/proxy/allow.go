@@ -11,7 +11,7 @@ import (
 	"github.com/forestall/forestall/internal/net/netallow"
 )
 
-// restriction is a route as it was received, and what the node forbids in it.
+// restriction is a route as it was received, and the error for any part that the node forbids.
 type restriction struct {
 	declared forestall.Route
 	err      error
@@ -40,7 +40,7 @@ func (p *Proxy) restrict(r forestall.Route) (forestall.Route, restriction) {
 	return r, found
 }
 
-// withRefusal adds what the node forbids to a route's status.
+// withRefusal adds any allow-list error to a route's status.
 func (p *Proxy) withRefusal(s forestall.RouterStatus) forestall.RouterStatus {
 	p.mu.Lock()
 	defer p.mu.Unlock()

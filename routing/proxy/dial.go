@@ -10,16 +10,15 @@ import (
 	"github.com/forestall/forestall/routing/balance"
 )
 
-// countFailure is what attempt does with the endpoints that refused, once for
-// each client connection.
+// countFailure is the callback for attempt that counts a failed endpoint, once per client
+// connection.
 func (rt *route) countFailure(e *endpoint) { e.failed.Add(1) }
 
-// attempt tries each endpoint that has a weight once, in the balancer's order.
-// login is the client that is to log in there, when its turn comes; nil: the link
-// is for something else, at once.
+// attempt tries each weighted endpoint once, in the balancer's order. login is the client that
+// will log in and must pass the login limiter. If it is nil, the limiter is skipped.
 func (rt *route) attempt(ctx context.Context, login net.Conn, failed func(*endpoint)) *link {
 	own := callOf(ctx)
-	tried := []*endpoint{own.but}
+	tried := []*endpoint{own.exclude}
 	for ctx.Err() == nil && own.ctx.Err() == nil {
 		e, turn := rt.pick(ctx, tried)
 		if e == nil {
@@ -30,7 +29,7 @@ func (rt *route) attempt(ctx context.Context, login net.Conn, failed func(*endpo
 			return l
 		}
 		own.at.Store(nil)
-		if ctx.Err() != nil || errors.Is(err, errNoTurn) {
+		if ctx.Err() != nil || errors.Is(err, errLoginQueue) {
 			return nil
 		}
 		if errors.Is(err, errChanged) {
@@ -46,16 +45,16 @@ func (rt *route) attempt(ctx context.Context, login net.Conn, failed func(*endpo
 	return nil
 }
 
-// errChanged is that the endpoint took no more, or moved, while we dialled: no fault of
-// its own.
+// errChanged means that the endpoint lost its weight or changed its address during the dial.
+// It does not count as a failure of the endpoint.
 var errChanged = errors.New("the route has changed")
 
-// errNoTurn is that the client has left before its turn to log in, or that this did
-// not come in time: no fault of the server's.
-var errNoTurn = errors.New("timed out in the login queue")
+// errLoginQueue means that the client disconnected or timed out while it was queued. It does
+// not count as a failure of the endpoint.
+var errLoginQueue = errors.New("timed out in the login queue")
 
-// dial connects to e when turn has come, and gives up as soon as e takes no more: who waits
-// for a lost host must not miss the one that the route gives instead.
+// dial waits for turn and connects to e. It gives up as soon as e stops accepting traffic, so
+// that a client that is dialling a lost host can use the replacement.
 func (rt *route) dial(ctx context.Context, e *endpoint, turn chan struct{}, login net.Conn) (*link, error) {
 	all := ctx
 	ctx, cancel := context.WithCancel(ctx)
@@ -67,17 +66,17 @@ func (rt *route) dial(ctx context.Context, e *endpoint, turn chan struct{}, logi
 	defer rt.dialled(e, d)
 	var err error
 	if !rt.await(ctx, e, turn) {
-		err = errNoTurn
+		err = errLoginQueue
 	}
 	l := &link{e: e}
-	l.address, l.epoch = rt.place(e)
+	l.address, l.epoch = rt.addressAndEpoch(e)
 	began := time.Now()
 	if err == nil && login != nil {
 		patience, over := context.WithTimeout(ctx, max(rt.spec().Listen.HoldFor.D(), time.Second))
-		l.turn = e.logins.enter(patience, login)
+		l.loginSlot = e.logins.enter(patience, login)
 		over()
-		if l.turn == nil || left(login) {
-			err = errNoTurn
+		if l.loginSlot == nil || disconnected(login) {
+			err = errLoginQueue
 		}
 	}
 	if err == nil {
@@ -88,28 +87,28 @@ func (rt *route) dial(ctx context.Context, e *endpoint, turn chan struct{}, logi
 	}
 	if ctx.Err() != nil && all.Err() == nil {
 		if err == nil {
-			l.Conn.Close() //nolint:errcheck // nothing was said on it
+			l.Conn.Close()
 		}
 		err = errChanged
 	}
 	if err != nil {
-		l.turn.end(false)
+		l.loginSlot.end(false)
 		return nil, err
 	}
 	l.dialled = time.Since(began)
 	return l, nil
 }
 
-// dialling is an attempt to connect, which ends when the endpoint takes no more.
+// dialling is a connection attempt. It is cancelled when the endpoint stops accepting traffic.
 type dialling struct{ end context.CancelFunc }
 
 func (rt *route) dialling(e *endpoint, d *dialling) bool {
 	rt.mu.Lock()
 	defer rt.mu.Unlock()
-	if e.takes.Load() {
+	if e.active.Load() {
 		e.dials[d] = struct{}{}
 	}
-	return e.takes.Load()
+	return e.active.Load()
 }
 
 func (rt *route) dialled(e *endpoint, d *dialling) {
@@ -118,27 +117,29 @@ func (rt *route) dialled(e *endpoint, d *dialling) {
 	delete(e.dials, d)
 }
 
-// place is where e is, and the epoch of the route that says so.
-func (rt *route) place(e *endpoint) (address string, epoch uint64) {
+// addressAndEpoch returns e's address and the current route's epoch.
+func (rt *route) addressAndEpoch(e *endpoint) (address string, epoch uint64) {
 	rt.mu.Lock()
 	defer rt.mu.Unlock()
 	return e.Address, rt.now.Epoch
 }
 
-// pick chooses an endpoint that is not among tried. Those that have just begun are taken
-// where no other has room, and one connection after the other: who is held, so that ctx
-// has an end, may get a turn to wait for.
+// pick chooses an endpoint that is not in tried. It skips endpoints that are at their
+// slow-start rate limit. If only those remain and the client is queued, which means that ctx
+// has a deadline, pick returns a turn to wait for.
 func (rt *route) pick(ctx context.Context, tried []*endpoint) (e *endpoint, turn chan struct{}) {
 	rt.weigh()
 	rt.mu.Lock()
 	defer rt.mu.Unlock()
 	now := time.Now()
 	was := func(i int) bool { return slices.Contains(tried, rt.endpoints[i]) }
-	full := func(e *endpoint) bool { return rt.pace(e, now) > 0 && (len(e.queue) > 0 || e.turn.After(now)) }
+	full := func(e *endpoint) bool {
+		return rt.slowStartInterval(e, now) > 0 && (len(e.queue) > 0 || e.turn.After(now))
+	}
 	i := rt.balance.Pick(func(i int) bool { return was(i) || full(rt.endpoints[i]) }, now)
 	if i >= 0 {
 		e = rt.endpoints[i]
-		e.turn = now.Add(rt.pace(e, now))
+		e.turn = now.Add(rt.slowStartInterval(e, now))
 		return e, nil
 	}
 	if _, held := ctx.Deadline(); !held {
@@ -149,16 +150,16 @@ func (rt *route) pick(ctx context.Context, tried []*endpoint) (e *endpoint, turn
 	}
 	e, turn = rt.endpoints[i], make(chan struct{})
 	e.queue = append(e.queue, turn)
-	if !e.calls {
-		e.calls = true
-		time.AfterFunc(e.turn.Sub(now), func() { rt.call(e) })
+	if !e.timerSet {
+		e.timerSet = true
+		time.AfterFunc(e.turn.Sub(now), func() { rt.admitNext(e) })
 	}
 	return e, turn
 }
 
-// next is the endpoint that is to get the work of another one soon: it is in the
-// route without a weight while that has one, and does not drain. nil: none.
-func (rt *route) next() *endpoint {
+// nextPrimary returns the destination of an upcoming switchover, or nil. That is an endpoint
+// with zero weight that is not draining, while another endpoint has a weight.
+func (rt *route) nextPrimary() *endpoint {
 	rt.mu.Lock()
 	defer rt.mu.Unlock()
 	if !slices.ContainsFunc(rt.balance.Ends, func(s balance.Endpoint) bool { return s.Weight > 0 }) {
@@ -172,28 +173,28 @@ func (rt *route) next() *endpoint {
 	return nil
 }
 
-// takes reports whether e takes work, and the epoch in which it does.
-func (rt *route) takes(e *endpoint) (epoch uint64, ok bool) {
+// acceptsTraffic returns the current epoch and reports whether e accepts traffic.
+func (rt *route) acceptsTraffic(e *endpoint) (epoch uint64, ok bool) {
 	rt.mu.Lock()
 	defer rt.mu.Unlock()
-	return rt.now.Epoch, e.takes.Load()
+	return rt.now.Epoch, e.active.Load()
 }
 
-// has reports whether e is in the route, with a weight or without.
+// has reports whether e is in the route, with any weight.
 func (rt *route) has(e *endpoint) bool {
 	rt.mu.Lock()
 	defer rt.mu.Unlock()
 	return slices.Contains(rt.endpoints[:len(rt.balance.Ends)], e)
 }
 
-// offers reports whether any endpoint has a weight.
-func (rt *route) offers() bool {
+// hasWeight reports whether any endpoint has a weight.
+func (rt *route) hasWeight() bool {
 	rt.mu.Lock()
 	defer rt.mu.Unlock()
 	return slices.ContainsFunc(rt.balance.Ends, func(s balance.Endpoint) bool { return s.Weight > 0 })
 }
 
-// suspect has e tried after the others for a while; weights stay as they are.
+// suspect makes the balancer try e last for a while. Weights are unchanged.
 func (rt *route) suspect(e *endpoint) {
 	rt.mu.Lock()
 	defer rt.mu.Unlock()

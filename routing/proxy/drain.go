@@ -8,8 +8,8 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// drain closes the connections of endpoints whose drain is over and returns
-// when the next one is.
+// drain closes the connections of endpoints whose drain deadline has passed, and returns the
+// next deadline.
 func (rt *route) drain(now time.Time) (next time.Time) {
 	for _, l := range rt.overdue(now, &next) {
 		l.drop("drain")
@@ -36,14 +36,14 @@ func (rt *route) overdue(now time.Time, next *time.Time) (out []*link) {
 	return out
 }
 
-// deafen takes no more connections.
-func (rt *route) deafen() {
+// closeListener stops accepting connections.
+func (rt *route) closeListener() {
 	rt.mu.Lock()
 	l := rt.listener
 	rt.listener, rt.bound = nil, ""
 	rt.mu.Unlock()
 	if l != nil {
-		l.Close() //nolint:errcheck // it was only listened on
+		l.Close()
 	}
 }
 
@@ -54,18 +54,18 @@ func (rt *route) closeIdleListener() {
 	l := rt.listener
 	rt.mu.Unlock()
 	if !hasQueuedConnection(l) {
-		rt.deafen()
+		rt.closeListener()
 	}
 }
 
-// underway reports whether connections are being accepted, or are open and may end by
-// themselves. PostgreSQL sessions are ended between two transactions instead.
-func (rt *route) underway() bool {
-	return rt.acceptors.Load() > 0 || rt.spec().Listen.Protocol != forestall.ProtocolPostgres && (rt.carried.Load() > 0 || len(rt.links()) > 0)
+// hasActiveClients reports whether connections are being accepted, or are open and may finish
+// without intervention. PostgreSQL sessions are instead ended between two transactions.
+func (rt *route) hasActiveClients() bool {
+	return rt.acceptors.Load() > 0 || rt.spec().Listen.Protocol != forestall.ProtocolPostgres && (rt.openClients.Load() > 0 || len(rt.links()) > 0)
 }
 
 func (rt *route) shut() {
-	rt.deafen()
+	rt.closeListener()
 	rt.mu.Lock()
 	if rt.http != nil {
 		rt.http.end()
@@ -85,19 +85,20 @@ func (rt *route) links() (all []*link) {
 	return all
 }
 
-// fence drops the links of epochs that do not stand any more.
+// fence closes the links whose epoch is no longer valid.
 func (rt *route) fence() {
 	if rt.p.cfg.Authority == nil {
 		return
 	}
 	for _, l := range rt.links() {
-		if !l.spare.Load() && !rt.stands(l.epoch) {
+		if !l.spare.Load() && !rt.epochValid(l.epoch) {
 			l.drop("fenced")
 		}
 	}
 }
 
-// stands reports whether an endpoint chosen in epoch may still answer.
-func (rt *route) stands(epoch uint64) bool {
+// epochValid reports whether responses from an endpoint chosen in epoch may still be
+// forwarded.
+func (rt *route) epochValid(epoch uint64) bool {
 	return rt.p.cfg.Authority == nil || rt.p.cfg.Authority(rt.group, epoch)
 }

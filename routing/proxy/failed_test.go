@@ -140,7 +140,7 @@ func TestRequestsThatHangOnFailedEndpointEnd(t *testing.T) {
 
 func TestTransactionOnFailedServerEnds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newTown(t, nil)
+		w := newPGFixture(t, nil)
 		w.server("a", 0)
 		w.weights(1, 100, 0)
 		c := w.client()

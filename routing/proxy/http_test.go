@@ -17,7 +17,7 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// site is an endpoint that says its name, or fails.
+// site is an HTTP backend that responds with its name, or with an error.
 type site struct {
 	*httptest.Server
 	fails atomic.Bool
@@ -39,8 +39,9 @@ func newSite(t *testing.T, name string) *site {
 	return s
 }
 
-// browse offers a route by HTTP, and returns a way to ask it on one connection that is kept.
-func browse(t *testing.T, hold time.Duration, ends ...forestall.Endpoint) (*Proxy, forestall.Route, func(method, body string) string) {
+// httpClient applies an HTTP route and returns a function that sends requests on one
+// keep-alive connection.
+func httpClient(t *testing.T, hold time.Duration, ends ...forestall.Endpoint) (*Proxy, forestall.Route, func(method, body string) string) {
 	t.Helper()
 	p := run(t, Config{})
 	r := routeOf(1, hold, ends...)
@@ -75,9 +76,9 @@ func browse(t *testing.T, hold time.Duration, ends ...forestall.Endpoint) (*Prox
 
 func at(s *site) string { return s.Listener.Addr().String() }
 
-func TestRequestsOfOneConnectionFollowTheWeightsEachByItself(t *testing.T) {
+func TestHTTPRequestsAreBalancedIndividually(t *testing.T) {
 	a, b := newSite(t, "a"), newSite(t, "b")
-	p, r, ask := browse(t, time.Second, end("a", at(a), 75), end("b", at(b), 25))
+	p, r, ask := httpClient(t, time.Second, end("a", at(a), 75), end("b", at(b), 25))
 	for range 20 {
 		if got := ask("POST", "!"); got != "200 a127.0.0.1!" && got != "200 b127.0.0.1!" {
 			t.Fatal(got)
@@ -86,7 +87,7 @@ func TestRequestsOfOneConnectionFollowTheWeightsEachByItself(t *testing.T) {
 	if a.asked.Load() != 15 || b.asked.Load() != 5 {
 		t.Errorf("%d and %d requests, want 15 and 5", a.asked.Load(), b.asked.Load())
 	}
-	// One that drains gets none of the requests that still come on that connection.
+	// A draining endpoint gets no further requests, even from an existing client connection.
 	r.Version, r.Endpoints = 2, []forestall.Endpoint{end("a", at(a), 0), end("b", at(b), 25)}
 	r.Endpoints[0].Draining, r.Endpoints[0].DrainBy = true, time.Now().Add(time.Minute)
 	if err := p.Apply(t.Context(), r); err != nil {
@@ -102,10 +103,10 @@ func TestRequestsOfOneConnectionFollowTheWeightsEachByItself(t *testing.T) {
 	}
 }
 
-func TestOnlyRequestsThatChangeNothingAreSentAgain(t *testing.T) {
-	ill, well := newSite(t, "a"), newSite(t, "b")
-	ill.fails.Store(true)
-	_, _, ask := browse(t, time.Minute, end("a", at(ill), 50), end("b", at(well), 50))
+func TestOnlySafeRequestsAreRetried(t *testing.T) {
+	faulty, healthy := newSite(t, "a"), newSite(t, "b")
+	faulty.fails.Store(true)
+	_, _, ask := httpClient(t, time.Minute, end("a", at(faulty), 50), end("b", at(healthy), 50))
 	for range 4 {
 		if got := ask("GET", ""); got != "200 b127.0.0.1" {
 			t.Error(got)
@@ -118,29 +119,29 @@ func TestOnlyRequestsThatChangeNothingAreSentAgain(t *testing.T) {
 		}
 	}
 	if failed != 2 {
-		t.Errorf("%d of 4 failed, want the 2 that went to the endpoint that is ill", failed)
+		t.Errorf("%d of 4 failed, want the 2 that went to the failing endpoint", failed)
 	}
 }
 
-func TestWhereAllFailRetriesAreFew(t *testing.T) {
-	ill := newSite(t, "a")
-	ill.fails.Store(true)
-	_, _, ask := browse(t, time.Minute, end("a", at(ill), 100))
+func TestRetryBudgetLimitsRetries(t *testing.T) {
+	faulty := newSite(t, "a")
+	faulty.fails.Store(true)
+	_, _, ask := httpClient(t, time.Minute, end("a", at(faulty), 100))
 	for range 100 {
 		ask("GET", "")
 	}
-	if got := ill.asked.Load(); got < 120 || got > 100+100*retryShare+retriesMax {
+	if got := faulty.asked.Load(); got < 120 || got > 100+100*retryShare+retriesMax {
 		t.Errorf("100 requests became %d", got)
 	}
 }
 
-func TestARequestWaitsForAnEndpointAndIsThenToldThatThereIsNone(t *testing.T) {
-	well := newSite(t, "a")
-	_, _, ask := browse(t, 50*time.Millisecond, end("a", closedPort(t), 100))
+func TestRequestWithoutBackendIsQueuedThenRejected(t *testing.T) {
+	healthy := newSite(t, "a")
+	_, _, ask := httpClient(t, 50*time.Millisecond, end("a", closedPort(t), 100))
 	if got := ask("GET", ""); !strings.HasPrefix(got, "503 no backend is available") {
 		t.Error(got)
 	}
-	_, _, ask = browse(t, time.Second, end("a", closedPort(t), 50), end("b", at(well), 50))
+	_, _, ask = httpClient(t, time.Second, end("a", closedPort(t), 50), end("b", at(healthy), 50))
 	for range 4 {
 		if got := ask("POST", "x"); got != "200 a127.0.0.1x" {
 			t.Error(got)
@@ -148,10 +149,10 @@ func TestARequestWaitsForAnEndpointAndIsThenToldThatThereIsNone(t *testing.T) {
 	}
 }
 
-func TestWhoGetsNoAnswerInTimeIsToldSo(t *testing.T) {
+func TestSlowBackendCausesGatewayTimeout(t *testing.T) {
 	left := make(chan struct{}, 1)
 	hung := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.Method == "POST" { // its answer begins, and takes as long as it likes
+		if r.Method == "POST" { // once the response has begun, there is no time limit
 			http.NewResponseController(w).Flush()
 			fmt.Fprint(w, "slowly")
 			return
@@ -160,7 +161,7 @@ func TestWhoGetsNoAnswerInTimeIsToldSo(t *testing.T) {
 		left <- struct{}{}
 	}))
 	defer hung.Close()
-	p, r, ask := browse(t, time.Minute, end("a", hung.Listener.Addr().String(), 100))
+	p, r, ask := httpClient(t, time.Minute, end("a", hung.Listener.Addr().String(), 100))
 	r.Version, r.Listen.AnswerWithin = 2, forestall.Duration(100*time.Millisecond)
 	if err := p.Apply(t.Context(), r); err != nil {
 		t.Fatal(err)
@@ -168,8 +169,8 @@ func TestWhoGetsNoAnswerInTimeIsToldSo(t *testing.T) {
 	if got := ask("GET", ""); !strings.HasPrefix(got, "504 no backend responded within") {
 		t.Error(got)
 	}
-	<-left                                              // the endpoint need not go on
-	if e := p.Status()[0].Endpoints[0]; e.Failed != 1 { // else a new release that hangs would pass
+	<-left                                              // the backend's request is cancelled
+	if e := p.Status()[0].Endpoints[0]; e.Failed != 1 { // otherwise a canary that hangs would pass
 		t.Errorf("of %d requests %d failed", e.Total, e.Failed)
 	}
 	if got := ask("POST", "x"); got != "200 slowly" {
@@ -177,7 +178,7 @@ func TestWhoGetsNoAnswerInTimeIsToldSo(t *testing.T) {
 	}
 }
 
-func TestAConnectionThatChangesItsProtocolIsPassedOn(t *testing.T) {
+func TestUpgradedConnectionIsRelayed(t *testing.T) {
 	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		c, buffered, err := http.NewResponseController(w).Hijack()
 		if err != nil {
@@ -211,17 +212,17 @@ func TestAConnectionThatChangesItsProtocolIsPassedOn(t *testing.T) {
 	until(t, func() bool { return counts(t, p, "a").Open == 0 })
 }
 
-func TestAReadThatWaitsIsAskedOfAnotherEndpointToo(t *testing.T) {
+func TestSlowReadIsHedged(t *testing.T) {
 	var arrived, left atomic.Int64
 	hung := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 		arrived.Add(1)
-		io.Copy(io.Discard, r.Body) // only then it sees who leaves
+		io.Copy(io.Discard, r.Body) // the server detects a disconnect only after reading the body
 		<-r.Context().Done()
 		left.Add(1)
 	}))
 	defer hung.Close()
-	well := newSite(t, "b")
-	p, r, ask := browse(t, time.Minute, end("a", hung.Listener.Addr().String(), 50), end("b", at(well), 50))
+	healthy := newSite(t, "b")
+	p, r, ask := httpClient(t, time.Minute, end("a", hung.Listener.Addr().String(), 50), end("b", at(healthy), 50))
 	r.Version, r.Listen.HedgeAfter = 2, forestall.Duration(10*time.Millisecond)
 	if err := p.Apply(t.Context(), r); err != nil {
 		t.Fatal(err)
@@ -239,23 +240,23 @@ func TestAReadThatWaitsIsAskedOfAnotherEndpointToo(t *testing.T) {
 	}
 	late := 0
 	for range 4 {
-		if strings.HasPrefix(ask("POST", "x"), "504") { // it may change something
+		if strings.HasPrefix(ask("POST", "x"), "504") { // a POST is not hedged
 			late++
 		}
 	}
 	if late != 2 {
-		t.Errorf("%d of 4 had no answer, want the 2 that went to the endpoint that hangs", late)
+		t.Errorf("%d of 4 timed out, want the 2 that went to the hung endpoint", late)
 	}
 }
 
-func TestWhereAllHangEachOneThatWasAskedHasFailed(t *testing.T) {
+func TestHedgedTimeoutCountsAgainstBothEndpoints(t *testing.T) {
 	hung := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 		io.Copy(io.Discard, r.Body)
 		<-r.Context().Done()
 	}))
 	defer hung.Close()
 	address := hung.Listener.Addr().String()
-	p, r, ask := browse(t, time.Minute, end("a", address, 50), end("b", address, 50))
+	p, r, ask := httpClient(t, time.Minute, end("a", address, 50), end("b", address, 50))
 	r.Version, r.Listen.HedgeAfter, r.Listen.AnswerWithin = 2, forestall.Duration(5*time.Millisecond), forestall.Duration(100*time.Millisecond)
 	if err := p.Apply(t.Context(), r); err != nil {
 		t.Fatal(err)
@@ -270,18 +271,18 @@ func TestWhereAllHangEachOneThatWasAskedHasFailed(t *testing.T) {
 	}
 }
 
-func TestASecondRequestDoesNotWaitForAnEndpoint(t *testing.T) {
+func TestHedgedRequestIsNotQueued(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := newMall(t, "a")
+		m := newHTTPFixture(t, "a")
 		r := m.proxy.Routes()[0]
 		r.Version, r.Listen.Protocol, r.Listen.HedgeAfter = 2, forestall.ProtocolHTTP, forestall.Duration(5*time.Millisecond)
 		r.Listen.HoldMax, r.Listen.HoldFor = 10, forestall.Duration(time.Second)
 		if err := m.proxy.Apply(t.Context(), r); err != nil {
 			t.Fatal(err)
 		}
-		m.shops[0].takes.Store(int64(50 * time.Millisecond))
-		m.shops[0].says.Store(new("")) // it restarts
-		time.AfterFunc(60*time.Millisecond, func() { m.shops[0].says.Store(new(good)) })
+		m.backends[0].latency.Store(int64(50 * time.Millisecond))
+		m.backends[0].response.Store(new("")) // the backend restarts
+		time.AfterFunc(60*time.Millisecond, func() { m.backends[0].response.Store(new(good)) })
 		client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true, DialContext: m.net.Host("client").DialContext}}
 		res, err := client.Get("http://router:80/")
 		if err != nil {
@@ -294,7 +295,7 @@ func TestASecondRequestDoesNotWaitForAnEndpoint(t *testing.T) {
 	})
 }
 
-func TestWhoHasLeftWaitsForNoEndpoint(t *testing.T) {
+func TestDisconnectedClientLeavesQueue(t *testing.T) {
 	p := run(t, Config{})
 	r := routeOf(1, time.Hour, end("a", closedPort(t), 100))
 	r.Listen.Protocol = forestall.ProtocolHTTP
@@ -309,7 +310,7 @@ func TestWhoHasLeftWaitsForNoEndpoint(t *testing.T) {
 	until(t, waiting(0))
 }
 
-func TestClientsByHTTPEndWithTheirRoute(t *testing.T) {
+func TestRemovingRouteClosesHTTPClients(t *testing.T) {
 	s := newSite(t, "a")
 	p := run(t, Config{})
 	r := routeOf(1, time.Second, end("a", at(s), 100))
@@ -329,19 +330,19 @@ func TestClientsByHTTPEndWithTheirRoute(t *testing.T) {
 	}
 	c.SetReadDeadline(time.Now().Add(5 * time.Second))
 	if _, err := io.Copy(io.Discard, answers); err != nil && !strings.Contains(err.Error(), "reset") {
-		t.Errorf("the group is no more, and its client still connected: %v", err)
+		t.Errorf("the client is still connected after the route was removed: %v", err)
 	}
 }
 
-func TestAnEndpointThatHangsLosesItsWorkThoughOthersAnswerForIt(t *testing.T) {
+func TestHungEndpointLosesWeightDespiteHedging(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := newMall(t, "a", "b", "c", "d", "e")
+		m := newHTTPFixture(t, "a", "b", "c", "d", "e")
 		r := m.proxy.Routes()[0]
 		r.Version, r.Listen.Protocol, r.Listen.HedgeAfter = 2, forestall.ProtocolHTTP, forestall.Duration(15*time.Millisecond)
 		if err := m.proxy.Apply(t.Context(), r); err != nil {
 			t.Fatal(err)
 		}
-		m.shops[2].takes.Store(int64(time.Minute))
+		m.backends[2].latency.Store(int64(time.Minute))
 		client := &http.Client{Timeout: time.Second, Transport: &http.Transport{DisableKeepAlives: true, DialContext: m.net.Host("client").DialContext}}
 		for range 500 {
 			go func() {

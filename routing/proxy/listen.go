@@ -11,15 +11,15 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// listen makes the listener fit the route: the new one is open before the old
-// one is closed, and one that fits stays. It returns when to try again.
+// listen updates the listener to match the route. It opens the new listener before it closes
+// the old one, and keeps one that already matches. It returns when to retry.
 func (rt *route) listen(ctx context.Context, now time.Time) time.Time {
 	rt.mu.Lock()
 	want, bound, again := rt.now.Listen.Address, rt.bound, rt.again
 	if n := rt.now.Listen.Nodes; len(n) > 0 && !slices.Contains(n, rt.p.cfg.Node) {
 		want = ""
 	}
-	if want == bound { // also when the address in err is not wanted any more
+	if want == bound { // also clears the error of an address that is no longer wanted
 		rt.err, rt.tries, rt.again = nil, 0, time.Time{}
 	}
 	rt.mu.Unlock()
@@ -41,7 +41,7 @@ func (rt *route) listen(ctx context.Context, now time.Time) time.Time {
 		return rt.fail(err, now)
 	}
 	if old := rt.swap(ctx, l, want); old != nil {
-		old.Close() //nolint:errcheck // it was only listened on
+		old.Close()
 	}
 	return time.Time{}
 }
@@ -55,7 +55,7 @@ func samePort(a, b string) bool {
 // rebind closes the current listener before it opens the new one, as a change
 // from 127.0.0.1:80 to 0.0.0.0:80 requires. If that fails, it reopens the old address.
 func (rt *route) rebind(ctx context.Context, want, bound string) (net.Listener, error) {
-	rt.deafen()
+	rt.closeListener()
 	l, err := rt.p.listen(ctx, want)
 	if err == nil {
 		return l, nil
@@ -70,7 +70,7 @@ func (rt *route) rebind(ctx context.Context, want, bound string) (net.Listener, 
 	return nil, errors.Join(err, reopenErr)
 }
 
-// fail notes why there is no listener and returns when to try again.
+// fail records why there is no listener and returns when to retry.
 func (rt *route) fail(err error, now time.Time) time.Time {
 	rt.mu.Lock()
 	defer rt.mu.Unlock()
@@ -82,8 +82,8 @@ func (rt *route) fail(err error, now time.Time) time.Time {
 	return rt.again
 }
 
-// swap puts l in place and returns what to close: the listener before it, or l
-// itself when the router is shutting down.
+// swap installs l and returns the listener to close: the previous one, or l itself if the
+// router is shutting down.
 func (rt *route) swap(ctx context.Context, l net.Listener, want string) net.Listener {
 	rt.mu.Lock()
 	defer rt.mu.Unlock()
@@ -102,7 +102,7 @@ func (rt *route) swap(ctx context.Context, l net.Listener, want string) net.List
 	return old
 }
 
-// accept takes connections until its listener is closed.
+// accept accepts connections until l is closed.
 func (rt *route) accept(ctx context.Context, l net.Listener) {
 	rt.acceptors.Add(1)
 	defer rt.acceptors.Add(-1)
@@ -129,37 +129,37 @@ func (rt *route) accept(ctx context.Context, l net.Listener) {
 		}
 		protocol := rt.spec().Listen.Protocol
 		if protocol != forestall.ProtocolHTTP {
-			rt.asked.Add(1)
-			rt.carried.Add(1)
+			rt.requests.Add(1)
+			rt.openClients.Add(1)
 		}
 		rt.p.spawn(func() {
 			if protocol != forestall.ProtocolHTTP {
-				defer rt.carried.Add(-1)
+				defer rt.openClients.Add(-1)
 			}
 			switch protocol {
 			case forestall.ProtocolPostgres:
-				rt.converse(ctx, c)
+				rt.servePostgres(ctx, c)
 			case forestall.ProtocolHTTP:
-				rt.web(ctx).serve(c)
+				rt.httpHandler(ctx).serve(c)
 			default:
-				rt.carry(ctx, c, nil)
+				rt.relay(ctx, c, nil)
 			}
 			rt.p.open.Add(-1)
 		})
 	}
 }
 
-// web is what answers clients by HTTP, from the first one on.
-func (rt *route) web(ctx context.Context) *web {
+// httpHandler returns the route's HTTP server, which it creates on first use.
+func (rt *route) httpHandler(ctx context.Context) *httpRoute {
 	rt.mu.Lock()
 	defer rt.mu.Unlock()
 	if rt.http == nil {
-		rt.http = newWeb(ctx, rt)
+		rt.http = newHTTPRoute(ctx, rt)
 	}
 	return rt.http
 }
 
-// refuse resets c, so that the client sees at once that nothing was taken.
+// refuse counts and resets c, so that the client sees at once that it was not served.
 func (rt *route) refuse(c net.Conn, reason string) {
 	rt.p.refused.WithLabelValues(string(rt.group), reason).Inc()
 	reset(c)
@@ -168,7 +168,7 @@ func (rt *route) refuse(c net.Conn, reason string) {
 func reset(c net.Conn) {
 	c = transport(c)
 	if t, ok := c.(*net.TCPConn); ok {
-		t.SetLinger(0) //nolint:errcheck // then it is closed the ordinary way
+		t.SetLinger(0)
 	}
-	c.Close() //nolint:errcheck // closing is all that is wanted
+	c.Close()
 }

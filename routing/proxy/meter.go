@@ -8,20 +8,20 @@ import (
 	"github.com/forestall/forestall/routing/balance"
 )
 
-// What a router that looks at no payload sees of an endpoint: how long it takes to
-// connect, how long the first answer takes on each connection, whether it begins as an
-// error of HTTP does, and who gets none. Later requests on the same connection are not
-// seen: they go where the first one went, whatever the weights are.
+// This file measures an endpoint without parsing the payload. It records the connect time, the
+// time to the first response on each connection, whether that response is an HTTP server
+// error, and whether it is missing. Later requests on the same connection are not measured,
+// because they cannot be sent to another endpoint.
 
-// weighEvery is how often the balance is asked anew, while there are connections.
+// weighEvery is how often the weights are recomputed while there is traffic.
 const weighEvery = 100 * time.Millisecond
 
-// tally is what was seen of one endpoint since the balance was told last.
+// tally holds the observations of one endpoint since they were last passed to the balancer.
 type tally struct {
-	mu       sync.Mutex // guards what follows
+	mu       sync.Mutex // guards the fields below
 	requests balance.Tally
-	way      time.Duration // the shortest time to connect: there and back; 0: not known
-	errors   uint64        // answers that say that it cannot, since the router started
+	rtt      time.Duration // the shortest connect time, as an estimate of the round trip; 0 if unknown
+	errors   uint64        // HTTP 5xx responses since the router started
 }
 
 func (t *tally) failures() uint64 {
@@ -42,44 +42,44 @@ func (t *tally) fail() {
 	t.requests.Fail()
 }
 
-// move forgets the way: the endpoint is elsewhere now.
-func (t *tally) move() {
+// resetRTT discards the round-trip time after the endpoint's address has changed.
+func (t *tally) resetRTT() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.way = 0
+	t.rtt = 0
 }
 
-// meter follows the first request on one connection.
+// meter measures the first request on one connection.
 type meter struct {
 	*tally
-	// ahead is how much earlier than it was sent the request counts as begun: as much as
-	// connecting took longer than the way, less the request's own way.
-	ahead     time.Duration
+	// offset is added to the measured response time. It is the connect time in excess of one
+	// round trip, minus the request's own round trip.
+	offset    time.Duration
 	connected time.Time
-	request   *balance.Request // nil: there is none yet
+	request   *balance.Request // nil until the first request
 	weighs    bool             // adaptive balancing is on; otherwise only HTTP errors are counted
 }
 
 func (t *tally) meter(weighs bool, dialled time.Duration, now time.Time) *meter {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.way == 0 || dialled < t.way {
-		t.way = max(dialled, 1)
+	if t.rtt == 0 || dialled < t.rtt {
+		t.rtt = max(dialled, 1)
 	}
-	return &meter{tally: t, ahead: dialled - 2*t.way, connected: now, weighs: weighs}
+	return &meter{tally: t, offset: dialled - 2*t.rtt, connected: now, weighs: weighs}
 }
 
-// ask notes that the client's first words go to the endpoint.
-func (m *meter) ask([]byte) {
+// onRequest records that the client's first bytes are being sent to the endpoint.
+func (m *meter) onRequest([]byte) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.request == nil && m.weighs { // else the endpoint has spoken first
-		m.request = m.requests.Begin(time.Now().Add(-m.ahead))
+	if m.request == nil && m.weighs { // a request exists already if the endpoint sent data first
+		m.request = m.requests.Begin(time.Now().Add(-m.offset))
 	}
 }
 
-// answer notes the endpoint's first words.
-func (m *meter) answer(first []byte) {
+// onResponse records the endpoint's first bytes.
+func (m *meter) onResponse(first []byte) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	how := balance.Answered
@@ -91,12 +91,13 @@ func (m *meter) answer(first []byte) {
 		return
 	}
 	if m.request == nil {
-		m.request = m.requests.Begin(m.connected.Add(-m.ahead))
+		m.request = m.requests.Begin(m.connected.Add(-m.offset))
 	}
 	m.requests.End(m.request, how, time.Now())
 }
 
-// end notes that the connection is over; cut: the endpoint did that, without an answer.
+// end records that the connection has closed. cut means that the endpoint closed it without a
+// response.
 func (m *meter) end(cut bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -109,7 +110,7 @@ func (m *meter) end(cut bool) {
 	}
 }
 
-// weigh tells the balance what was seen, when it is time to.
+// weigh passes the latest observations to the balancer, at most once per weighEvery.
 func (rt *route) weigh() {
 	if rt.p.cfg.Advise == nil {
 		return
@@ -125,7 +126,7 @@ func (rt *route) weigh() {
 	rt.mu.Lock()
 	defer rt.mu.Unlock()
 	if r.Epoch != rt.now.Epoch || r.Version != rt.now.Version {
-		return // it is of another route
+		return // the advice is for an older route
 	}
 	for i := range rt.balance.Ends {
 		rt.balance.Ends[i].Near = advice.Near[rt.endpoints[i].Resource]

@@ -17,27 +17,27 @@ import (
 	"github.com/forestall/forestall/routing"
 )
 
-// mall is a router and endpoints that answer one request a connection.
-type mall struct {
+// httpFixture is a router with in-memory backends that serve one request per connection.
+type httpFixture struct {
 	*testing.T
-	net    *memnet.Network
-	proxy  *Proxy
-	shops  []*stall
-	scores atomic.Pointer[map[forestall.ResourceID]float64] // nil: the group has a single writer
-	near   atomic.Pointer[map[forestall.ResourceID]float64] // of version 1
+	net      *memnet.Network
+	proxy    *Proxy
+	backends []*fakeBackend
+	scores   atomic.Pointer[map[forestall.ResourceID]float64] // nil means a single-writer group
+	near     atomic.Pointer[map[forestall.ResourceID]float64] // locality shares for route version 1
 }
 
-type stall struct {
-	name   string
-	takes  atomic.Int64 // nanoseconds
-	says   atomic.Pointer[string]
-	served atomic.Int64
+type fakeBackend struct {
+	name     string
+	latency  atomic.Int64 // nanoseconds
+	response atomic.Pointer[string]
+	served   atomic.Int64
 }
 
 const good = "HTTP/1.1 200 OK\r\n\r\n"
 
-func newMall(t *testing.T, names ...string) *mall {
-	m := &mall{T: t, net: memnet.New(1)}
+func newHTTPFixture(t *testing.T, names ...string) *httpFixture {
+	m := &httpFixture{T: t, net: memnet.New(1)}
 	router := m.net.Host("router")
 	m.scores.Store(&map[forestall.ResourceID]float64{})
 	m.proxy = run(t, Config{
@@ -56,16 +56,16 @@ func newMall(t *testing.T, names ...string) *mall {
 	synctest.Wait()
 	r := forestall.Route{Group: "shop", Version: 1, Epoch: 1, Listen: forestall.ListenSpec{Address: "router:80"}}
 	for _, name := range names {
-		s := &stall{name: name}
-		s.takes.Store(int64(10 * time.Millisecond))
-		s.says.Store(new(good))
+		s := &fakeBackend{name: name}
+		s.latency.Store(int64(10 * time.Millisecond))
+		s.response.Store(new(good))
 		l, err := m.net.Host(name).Listen(80)
 		if err != nil {
 			t.Fatal(err)
 		}
 		t.Cleanup(func() { l.Close() })
 		go s.serve(l)
-		m.shops = append(m.shops, s)
+		m.backends = append(m.backends, s)
 		r.Endpoints = append(r.Endpoints, end(name, name+":80", 100/len(names)))
 	}
 	if err := m.proxy.Apply(t.Context(), r); err != nil {
@@ -74,7 +74,7 @@ func newMall(t *testing.T, names ...string) *mall {
 	return m
 }
 
-func (s *stall) serve(l net.Listener) {
+func (s *fakeBackend) serve(l net.Listener) {
 	for {
 		c, err := l.Accept()
 		if err != nil {
@@ -86,17 +86,17 @@ func (s *stall) serve(l net.Listener) {
 				return
 			}
 			s.served.Add(1)
-			time.Sleep(time.Duration(s.takes.Load()))
-			io.WriteString(c, *s.says.Load())
+			time.Sleep(time.Duration(s.latency.Load()))
+			io.WriteString(c, *s.response.Load())
 		}()
 	}
 }
 
-// visit sends a request each 10 ms for so long, and says how many each endpoint got.
-// Callers have half a second.
-func (m *mall) visit(lasts time.Duration) map[string]int64 {
+// visit sends a request every 10 ms for the given time and returns how many each endpoint
+// received. Clients time out after 500 ms.
+func (m *httpFixture) visit(lasts time.Duration) map[string]int64 {
 	before := map[string]int64{}
-	for _, s := range m.shops {
+	for _, s := range m.backends {
 		before[s.name] = s.served.Load()
 	}
 	client := m.net.Host("client")
@@ -113,34 +113,36 @@ func (m *mall) visit(lasts time.Duration) map[string]int64 {
 			io.ReadAll(c)
 		}()
 	}
-	time.Sleep(time.Second) // the last ones end
-	for _, s := range m.shops {
+	time.Sleep(time.Second) // let the last requests finish
+	for _, s := range m.backends {
 		before[s.name] = s.served.Load() - before[s.name]
 	}
 	return before
 }
 
-func (m *mall) lost(name string) (float64, string) {
+func (m *httpFixture) lost(name string) (float64, string) {
 	e := counts(m.T, m.proxy, name)
 	return e.Lost, e.Why
 }
 
-func TestAnEndpointThatDoesWorseLosesItsWorkAndGetsItBack(t *testing.T) {
+func TestUnhealthyEndpointLosesAndRegainsWeight(t *testing.T) {
 	for name, c := range map[string]struct {
-		ill func(*mall, *stall)
-		why string
+		inject func(*httpFixture, *fakeBackend)
+		why    string
 	}{
-		"slow":  {func(_ *mall, s *stall) { s.takes.Store(int64(100 * time.Millisecond)) }, "took longer than 33ms"},
-		"errs":  {func(_ *mall, s *stall) { s.says.Store(new("HTTP/1.1 503 Service Unavailable\r\n\r\n")) }, "of its requests failed"},
-		"cuts":  {func(_ *mall, s *stall) { s.says.Store(new("")) }, "of its requests failed"},
-		"hangs": {func(_ *mall, s *stall) { s.takes.Store(int64(time.Minute)) }, "took longer than 33ms"},
-		"score": {func(m *mall, _ *stall) { m.scores.Store(&map[forestall.ResourceID]float64{"c": 95}) }, "its Failure Score is 95 % (other endpoints: 0 %)"},
+		"slow": {func(_ *httpFixture, s *fakeBackend) { s.latency.Store(int64(100 * time.Millisecond)) }, "took longer than 33ms"},
+		"errs": {func(_ *httpFixture, s *fakeBackend) {
+			s.response.Store(new("HTTP/1.1 503 Service Unavailable\r\n\r\n"))
+		}, "of its requests failed"},
+		"cuts":  {func(_ *httpFixture, s *fakeBackend) { s.response.Store(new("")) }, "of its requests failed"},
+		"hangs": {func(_ *httpFixture, s *fakeBackend) { s.latency.Store(int64(time.Minute)) }, "took longer than 33ms"},
+		"score": {func(m *httpFixture, _ *fakeBackend) { m.scores.Store(&map[forestall.ResourceID]float64{"c": 95}) }, "its Failure Score is 95 % (other endpoints: 0 %)"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				m := newMall(t, "a", "b", "c", "d", "e")
+				m := newHTTPFixture(t, "a", "b", "c", "d", "e")
 				m.visit(5 * time.Second)
-				c.ill(m, m.shops[2])
+				c.inject(m, m.backends[2])
 				m.visit(time.Second)
 				got := m.visit(5 * time.Second)
 				lost, why := m.lost("c")
@@ -148,27 +150,27 @@ func TestAnEndpointThatDoesWorseLosesItsWorkAndGetsItBack(t *testing.T) {
 					t.Errorf("of %v; it lost %.1f %%: %s", got, lost, why)
 				}
 				if e := counts(m.T, m.proxy, "c"); name == "errs" && (e.Errors < 10 || e.Errors > e.Total || e.Failed > 0) || name != "errs" && e.Errors > 0 {
-					t.Errorf("%d answered with an error, of %d that were made", e.Errors, e.Total)
+					t.Errorf("%d error responses in %d connections", e.Errors, e.Total)
 				}
-				m.shops[2].takes.Store(int64(10 * time.Millisecond))
-				m.shops[2].says.Store(new(good))
+				m.backends[2].latency.Store(int64(10 * time.Millisecond))
+				m.backends[2].response.Store(new(good))
 				m.scores.Store(&map[forestall.ResourceID]float64{})
 				m.visit(30 * time.Second)
 				got = m.visit(time.Second)
 				if lost, why := m.lost("c"); lost != 0 || got["c"] != 20 {
-					t.Errorf("well for half a minute, and it gets %d of 100; %.1f %% are lost: %s", got["c"], lost, why)
+					t.Errorf("after 30 healthy seconds it gets %d of 100; %.1f %% of its weight is lost: %s", got["c"], lost, why)
 				}
-				time.Sleep(time.Minute) // all that hangs has ended
+				time.Sleep(time.Minute) // let the hung requests finish
 			})
 		})
 	}
 }
 
-func TestASingleWritersRouteIsFollowedWhateverIsSeen(t *testing.T) {
+func TestSingleWriterRouteIsNotReweighted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := newMall(t, "a", "b")
+		m := newHTTPFixture(t, "a", "b")
 		m.scores.Store(nil)
-		m.shops[1].takes.Store(int64(200 * time.Millisecond))
+		m.backends[1].latency.Store(int64(200 * time.Millisecond))
 		got := m.visit(10 * time.Second)
 		if diff := cmp.Diff(map[string]int64{"a": 500, "b": 500}, got); diff != "" {
 			t.Error(diff)
@@ -181,9 +183,9 @@ func TestASingleWritersRouteIsFollowedWhateverIsSeen(t *testing.T) {
 
 func TestServerErrorsAreCountedWithFixedBalance(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := newMall(t, "a", "b")
+		m := newHTTPFixture(t, "a", "b")
 		m.scores.Store(nil)
-		m.shops[1].says.Store(new("HTTP/1.1 500 Internal Server Error\r\n\r\n"))
+		m.backends[1].response.Store(new("HTTP/1.1 500 Internal Server Error\r\n\r\n"))
 		served := m.visit(time.Second)
 		if ends := m.proxy.Status()[0].Endpoints; served["b"] != 50 || ends[0].Errors != 0 || ends[1].Errors != 50 {
 			t.Errorf("served %v, reported %+v", served, ends)
@@ -191,9 +193,9 @@ func TestServerErrorsAreCountedWithFixedBalance(t *testing.T) {
 	})
 }
 
-func TestTheWayToAnEndpointIsNotItsFault(t *testing.T) {
+func TestNetworkLatencyDoesNotReduceWeight(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := newMall(t, "near", "far")
+		m := newHTTPFixture(t, "near", "far")
 		m.net.Set("router", "far", memnet.Link{Delay: 40 * time.Millisecond})
 		m.net.Set("far", "router", memnet.Link{Delay: 40 * time.Millisecond})
 		m.visit(10 * time.Second)
@@ -203,9 +205,9 @@ func TestTheWayToAnEndpointIsNotItsFault(t *testing.T) {
 	})
 }
 
-func TestClientsThatSayNothingSayNothingOfTheEndpoint(t *testing.T) {
+func TestIdleClientsDoNotReduceWeight(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := newMall(t, "a", "b")
+		m := newHTTPFixture(t, "a", "b")
 		m.visit(5 * time.Second)
 		var idle []net.Conn
 		for range 50 {
@@ -228,21 +230,21 @@ func TestClientsThatSayNothingSayNothingOfTheEndpoint(t *testing.T) {
 	})
 }
 
-func TestCallersGoNearWhileThatIsWellAndTheRouteIsTheSame(t *testing.T) {
+func TestLocalityYieldsToFailureAndRouteChange(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := newMall(t, "near-1", "near-2", "far-1", "far-2")
+		m := newHTTPFixture(t, "near-1", "near-2", "far-1", "far-2")
 		m.near.Store(&map[forestall.ResourceID]float64{"near-1": 0.48, "near-2": 0.48, "far-1": 0.02, "far-2": 0.02})
 		m.visit(5 * time.Second)
 		if diff := cmp.Diff(map[string]int64{"near-1": 240, "near-2": 240, "far-1": 10, "far-2": 10}, m.visit(5*time.Second)); diff != "" {
 			t.Error(diff)
 		}
-		m.shops[0].takes.Store(int64(time.Minute))
+		m.backends[0].latency.Store(int64(time.Minute))
 		m.visit(5 * time.Second)
 		got := m.visit(5 * time.Second)
 		if got["near-1"] > 15 || got["near-2"] < 300 || got["far-1"] < 70 || got["far-2"] < 70 {
-			t.Errorf("one near is ill, and the others' work is %v", got)
+			t.Errorf("with one local endpoint hung, the traffic is %v", got)
 		}
-		m.shops[0].takes.Store(int64(10 * time.Millisecond))
+		m.backends[0].latency.Store(int64(10 * time.Millisecond))
 		m.visit(30 * time.Second)
 		r := m.proxy.Routes()[0]
 		r.Version++
@@ -253,8 +255,8 @@ func TestCallersGoNearWhileThatIsWellAndTheRouteIsTheSame(t *testing.T) {
 			t.Errorf("by another route:\n%s", diff)
 		}
 		if st := m.proxy.Status()[0]; st.Asked != 500*4+3000+100 {
-			t.Errorf("%d asked", st.Asked)
+			t.Errorf("%d requests counted", st.Asked)
 		}
-		time.Sleep(time.Minute) // all that hangs has ended
+		time.Sleep(time.Minute) // let the hung requests finish
 	})
 }

@@ -11,83 +11,85 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// An endpoint whose Mirror is set gets copies of reads, so that it is known before
-// anybody relies on it. Nobody waits for it: a copy is not made where too many are
-// under way, its answer is thrown away, and it is compared with that to the read itself.
+// An endpoint with Mirror set receives copies of read requests, so that it can be evaluated
+// before it serves clients. Clients never wait for it: a request is not mirrored if too many
+// are in flight. The mirror's response is discarded, and its result is compared with that of
+// the original request.
 
 const (
-	copiesAtOnce = 16               // of one route
-	copyWithin   = 10 * time.Second // then it counts as failed
-	copyBytes    = 1 << 20          // of an answer are read
-	copiesKept   = 32               // newest, of which it is told how long they took
+	maxMirrored     = 16               // concurrent mirrored requests per route
+	mirrorTimeout   = 10 * time.Second // after this, a mirrored request counts as failed
+	mirrorReadLimit = 1 << 20          // bytes read from a mirror's response
+	mirrorSamples   = 32               // number of recent response times that are reported
 )
 
-// mirror is what became of copies.
+// mirror holds the statistics of an endpoint's mirrored requests.
 type mirror struct {
-	mu    sync.Mutex // guards what follows
-	now   int
-	since forestall.MirrorStats
+	mu       sync.Mutex // guards the fields below
+	inFlight int
+	stats    forestall.MirrorStats
 }
 
-// answered is how a request went.
-type answered struct {
+// requestResult is the duration and outcome of a request.
+type requestResult struct {
 	took   time.Duration
 	failed bool
 }
 
-func answer(began time.Time, res *http.Response, err error) answered {
-	return answered{took: time.Since(began), failed: err != nil || res.StatusCode >= http.StatusInternalServerError}
+func resultOf(began time.Time, res *http.Response, err error) requestResult {
+	return requestResult{took: time.Since(began), failed: err != nil || res.StatusCode >= http.StatusInternalServerError}
 }
 
-// begin takes one of the places for copies.
+// begin reserves a slot for a mirrored request. It returns false if none is free.
 func (m *mirror) begin() bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.now >= copiesAtOnce {
+	if m.inFlight >= maxMirrored {
 		return false
 	}
-	m.now++
+	m.inFlight++
 	return true
 }
 
 func (m *mirror) end() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.now--
+	m.inFlight--
 }
 
-func (m *mirror) add(read, copied answered) {
-	if copied.failed && read.took >= copyWithin { // as long as no copy may take
+func (m *mirror) add(read, copied requestResult) {
+	if copied.failed && read.took >= mirrorTimeout { // the original request also exceeded the mirror's timeout
 		return
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.since.Total++
+	m.stats.Total++
 	if copied.failed {
-		m.since.Failed++
+		m.stats.Failed++
 	}
 	if read.failed {
-		m.since.Without++
+		m.stats.Without++
 	}
-	newest := func(all []float64, a answered) []float64 { // a new slice: who asked has the old one
-		return append(slices.Clone(all[max(0, len(all)+1-copiesKept):]), a.took.Seconds())
+	newest := func(all []float64, a requestResult) []float64 { // returns a new slice, because callers of status share the old one
+		return append(slices.Clone(all[max(0, len(all)+1-mirrorSamples):]), a.took.Seconds())
 	}
-	m.since.Took, m.since.Reads = newest(m.since.Took, copied), newest(m.since.Reads, read)
+	m.stats.Took, m.stats.Reads = newest(m.stats.Took, copied), newest(m.stats.Reads, read)
 }
 
-// status is nil while there were no copies.
+// status returns the statistics, or nil if no request was mirrored yet.
 func (m *mirror) status() *forestall.MirrorStats {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.since.Total == 0 {
+	if m.stats.Total == 0 {
 		return nil
 	}
-	c := m.since
+	c := m.stats
 	return &c
 }
 
-// mirrored is the endpoint that is to get a copy of the next read: of one in as many as
-// there are endpoints with work, so that it gets about as much as each of them.
+// mirrored returns the endpoint that should get a copy of the next read, or nil. With n
+// weighted endpoints, every nth read is mirrored, so that the mirror gets about the same load
+// as each of them.
 func (rt *route) mirrored() (e *endpoint, address string) {
 	rt.mu.Lock()
 	defer rt.mu.Unlock()
@@ -108,38 +110,38 @@ func (rt *route) mirrored() (e *endpoint, address string) {
 	return e, address
 }
 
-// copy sends r to an endpoint that gets copies too, if any does. It returns where to say
-// how r itself went, and must be closed then; nil: there is no copy.
-func (w *web) copy(r *http.Request) chan<- answered {
-	if !harmless(r) || r.Method == http.MethodOptions || r.Header.Get("Upgrade") != "" {
+// startMirror sends a copy of r to the mirror endpoint, if there is one. It returns a channel
+// for the original request's result, which the caller must close, or nil if r is not mirrored.
+func (w *httpRoute) startMirror(r *http.Request) chan<- requestResult {
+	if !safeToRepeat(r) || r.Method == http.MethodOptions || r.Header.Get("Upgrade") != "" {
 		return nil
 	}
 	e, address := w.rt.mirrored()
-	if e == nil || !e.copies.begin() {
+	if e == nil || !e.mirror.begin() {
 		return nil
 	}
 	twin := r.Clone(context.Background())
 	twin.URL.Host = address
 	twin.Header.Set("Forestall-Copy", "1")
-	read := make(chan answered, 1)
-	w.aside(func(ctx context.Context) {
-		copied := w.send(twin.WithContext(ctx))
-		e.copies.end()
+	read := make(chan requestResult, 1)
+	w.runMirror(func(ctx context.Context) {
+		copied := w.sendMirror(twin.WithContext(ctx))
+		e.mirror.end()
 		if own, told := <-read; told {
-			e.copies.add(own, copied)
+			e.mirror.add(own, copied)
 		}
 	})
 	return read
 }
 
-// send throws the answer away.
-func (w *web) send(r *http.Request) answered {
+// sendMirror sends r and discards the response.
+func (w *httpRoute) sendMirror(r *http.Request) requestResult {
 	began := time.Now()
-	res, err := w.beside.RoundTrip(r)
-	a := answer(began, res, err)
+	res, err := w.mirrorTransport.RoundTrip(r)
+	a := resultOf(began, res, err)
 	if err == nil {
-		io.Copy(io.Discard, io.LimitReader(res.Body, copyBytes)) //nolint:errcheck // what came counts
-		res.Body.Close()                                         //nolint:errcheck // as above
+		io.Copy(io.Discard, io.LimitReader(res.Body, mirrorReadLimit))
+		res.Body.Close()
 	}
 	return a
 }

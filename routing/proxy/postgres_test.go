@@ -23,8 +23,8 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// real is a PostgreSQL server of its own, on loopback.
-type real struct {
+// realPostgres is a PostgreSQL server that the test runs on loopback.
+type realPostgres struct {
 	*testing.T
 	dir, pass, address string
 	cmd                *exec.Cmd
@@ -32,8 +32,8 @@ type real struct {
 
 const postgresBin = "/usr/lib/postgresql/15/bin/"
 
-// tool is a program of PostgreSQL, which refuses to run as root.
-func (s *real) tool(name string, args ...string) *exec.Cmd {
+// tool returns the command for a PostgreSQL program. These refuse to run as root.
+func (s *realPostgres) tool(name string, args ...string) *exec.Cmd {
 	c := exec.Command(postgresBin+name, args...)
 	c.Env = append(os.Environ(), "PGPASSFILE="+s.pass, "LC_ALL=C")
 	c.Dir = filepath.Dir(s.dir)
@@ -49,21 +49,21 @@ func (s *real) tool(name string, args ...string) *exec.Cmd {
 	return c
 }
 
-func (s *real) must(c *exec.Cmd) {
+func (s *realPostgres) must(c *exec.Cmd) {
 	s.Helper()
 	if out, err := c.CombinedOutput(); err != nil {
 		s.Fatalf("%s: %v\n%s", c, err, out)
 	}
 }
 
-// writerAndStandby are a PostgreSQL 15 that takes writes and one that follows
-// it; role postgres has the password "secret" on both.
-func writerAndStandby(t *testing.T) (writer, standby *real) {
+// writerAndStandby starts a PostgreSQL 15 primary and a standby. The role postgres has the
+// password "secret" on both.
+func writerAndStandby(t *testing.T) (writer, standby *realPostgres) {
 	t.Helper()
 	if _, err := os.Stat(postgresBin + "initdb"); err != nil {
 		t.Skip("PostgreSQL 15 is not installed")
 	}
-	dir, err := os.MkdirTemp("", "router-pg") // short: sockets have short names
+	dir, err := os.MkdirTemp("", "router-pg") // short, because socket paths have a length limit
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -88,8 +88,8 @@ func writerAndStandby(t *testing.T) (writer, standby *real) {
 			}
 		}
 	}
-	server := func(name string) *real {
-		return &real{T: t, dir: filepath.Join(dir, name), pass: filepath.Join(dir, "pass"), address: closedPort(t)}
+	server := func(name string) *realPostgres {
+		return &realPostgres{T: t, dir: filepath.Join(dir, name), pass: filepath.Join(dir, "pass"), address: closedPort(t)}
 	}
 	writer, standby = server("w"), server("s")
 	writer.must(writer.tool("initdb", "--no-sync", "-A", "scram-sha-256", "-U", "postgres", "--pwfile", filepath.Join(dir, "word"), "-D", writer.dir))
@@ -100,7 +100,7 @@ func writerAndStandby(t *testing.T) (writer, standby *real) {
 	return writer, standby
 }
 
-func (s *real) start() {
+func (s *realPostgres) start() {
 	s.Helper()
 	_, port, _ := net.SplitHostPort(s.address)
 	s.cmd = s.tool("postgres", "-D", s.dir, "-p", port, "-k", filepath.Dir(s.dir), "-c", "fsync=off", "-c", "wal_retrieve_retry_interval=50ms")
@@ -128,12 +128,12 @@ func (s *real) start() {
 	})
 }
 
-func (s *real) url(address string) string {
+func (s *realPostgres) url(address string) string {
 	return "postgres://postgres:secret@" + address + "/postgres?sslmode=disable"
 }
 
-// stop is a fast shutdown.
-func (s *real) stop() {
+// stop performs a fast shutdown.
+func (s *realPostgres) stop() {
 	s.Helper()
 	if err := s.cmd.Process.Signal(syscall.SIGINT); err != nil {
 		s.Fatal(err)
@@ -143,7 +143,7 @@ func (s *real) stop() {
 	}
 }
 
-func (s *real) promote() {
+func (s *realPostgres) promote() {
 	s.Helper()
 	c, err := pgx.Connect(s.Context(), s.url(s.address))
 	if err != nil {
@@ -156,7 +156,7 @@ func (s *real) promote() {
 	}
 }
 
-func TestRealClientsOutliveTheMoveOfTheirRealWriter(t *testing.T) {
+func TestRealPostgresSessionsSurviveSwitchover(t *testing.T) {
 	writer, standby := writerAndStandby(t)
 	metrics := prometheus.NewRegistry()
 	p := run(t, Config{Metrics: metrics})
@@ -193,8 +193,8 @@ func TestRealClientsOutliveTheMoveOfTheirRealWriter(t *testing.T) {
 	must(setup, "CREATE FUNCTION quietly_temporary() RETURNS void LANGUAGE plpgsql AS 'BEGIN CREATE TEMP TABLE x (y int); END'")
 	must(setup, "CREATE FUNCTION quietly_set() RETURNS void LANGUAGE plpgsql AS $$BEGIN PERFORM set_config('search_path', 'public, pg_catalog', false); END$$")
 
-	// Four clients with what pgx does by itself, prepared statements, and a
-	// transaction in every second round.
+	// Four clients with pgx's default prepared statements. Every second write uses an explicit
+	// transaction.
 	ctx, finish := context.WithCancel(t.Context())
 	var all sync.WaitGroup
 	sold := make([]int, 4)
@@ -211,7 +211,7 @@ func TestRealClientsOutliveTheMoveOfTheirRealWriter(t *testing.T) {
 			}
 		})
 	}
-	// pgbench gives up at the first error, in each of the three ways to ask.
+	// Run pgbench in each of its three query modes. It stops at the first error.
 	script := filepath.Join(filepath.Dir(writer.dir), "script")
 	if err := os.WriteFile(script, []byte("\\set n random(1, 9)\nBEGIN;\nINSERT INTO tick VALUES (:mode);\nEND;\nSELECT :n;\n"), 0o644); err != nil {
 		t.Fatal(err)
@@ -272,7 +272,7 @@ func TestRealClientsOutliveTheMoveOfTheirRealWriter(t *testing.T) {
 	t.Logf("%d writes acknowledged, none failed", want)
 }
 
-// sell writes one row, in a transaction of its own or of two statements.
+// sell inserts one row, either with autocommit or in a transaction of two statements.
 func sell(c *pgx.Conn, id int64, till string, inTransaction bool) error {
 	ctx := context.Background()
 	if !inTransaction {
@@ -289,7 +289,7 @@ func sell(c *pgx.Conn, id int64, till string, inTransaction bool) error {
 	})
 }
 
-func TestARealCopyIsNotTornByAHold(t *testing.T) {
+func TestRealPostgresCopyIsNotInterruptedByPause(t *testing.T) {
 	writer, standby := writerAndStandby(t)
 	p := run(t, Config{})
 	r := forestall.Route{
@@ -310,7 +310,7 @@ func TestARealCopyIsNotTornByAHold(t *testing.T) {
 		t.Fatal(err)
 	}
 	reader := &lines{left: 200_000, half: func() {
-		until(t, func() bool { return counts(t, p, "w").Bytes > 50_000 }) // the server has begun to take it
+		until(t, func() bool { return counts(t, p, "w").Bytes > 50_000 }) // the server has begun to receive the data
 		r.Version, r.Endpoints = 2, []forestall.Endpoint{end("w", writer.address, 0)}
 		apply(t, p, r)
 	}}
@@ -328,7 +328,7 @@ func TestARealCopyIsNotTornByAHold(t *testing.T) {
 	}
 }
 
-// lines gives as many lines as are left, and calls half half-way.
+// lines is a reader that returns the remaining lines and calls half at the midpoint.
 type lines struct {
 	left int
 	half func()

@@ -69,31 +69,31 @@ type Config struct {
 	PermitFile func(field, path string) error
 }
 
-// suspectFor is how long an endpoint that refused is tried after the others.
+// suspectFor is how long an endpoint is tried last after a failed connection attempt.
 const suspectFor = time.Second
 
 // Proxy is the router. It implements routing.Sink and is safe for concurrent use. Run
 // must be called only once.
 type Proxy struct {
-	cfg     Config
-	open    atomic.Int64 // connections, held ones too
-	refused *prometheus.CounterVec
-	ended   *prometheus.CounterVec // sessions of protocol postgres
-	carried *prometheus.CounterVec // as above
-	wake    chan chan struct{}     // to Run: routes changed; it closes what it gets when they are in force
-	closed  chan struct{}          // closed when Run takes no more
-	conns   sync.WaitGroup
-	work    chan func() // to an idle goroutine; see spawn
-	idle    atomic.Int64
+	cfg      Config
+	open     atomic.Int64 // client connections, including queued ones
+	refused  *prometheus.CounterVec
+	ended    *prometheus.CounterVec // PostgreSQL sessions
+	migrated *prometheus.CounterVec // PostgreSQL sessions
+	wake     chan chan struct{}     // signals a route change to Run, which closes the received channel once it is applied
+	closed   chan struct{}          // closed when Run stops accepting route changes
+	conns    sync.WaitGroup
+	work     chan func() // hands a function to an idle goroutine; see spawn
+	idle     atomic.Int64
 
 	abandoned chan struct{} // tells Run that SetFailed has marked connections
 
-	file sync.Mutex // guards the file; taken after mu is let go
+	file sync.Mutex // guards the routes file; not acquired while mu is held
 
-	mu      sync.Mutex // guards what follows
+	mu      sync.Mutex // guards the fields below
 	running bool
 	routes  map[forestall.GroupID]*route
-	removed []*route // to be shut by Run
+	removed []*route // routes that Run must shut down
 
 	restrictions map[forestall.GroupID]restriction
 }
@@ -127,13 +127,13 @@ func New(cfg Config) (*Proxy, error) {
 			Name: "forestall_router_ended_sessions_total",
 			Help: "PostgreSQL sessions that the router closed, by group and by the reason they could not be migrated.",
 		}, []string{"group", "reason"}),
-		carried: prometheus.NewCounterVec(prometheus.CounterOpts{
+		migrated: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "forestall_router_carried_sessions_total",
 			Help: "PostgreSQL sessions that the router migrated to another server, by group.",
 		}, []string{"group"}),
 	}
 	if cfg.Metrics != nil {
-		cfg.Metrics.MustRegister(p.refused, p.ended, p.carried, (*collector)(p))
+		cfg.Metrics.MustRegister(p.refused, p.ended, p.migrated, (*collector)(p))
 	}
 	saved, err := p.load()
 	if err != nil {
@@ -152,11 +152,11 @@ func (p *Proxy) Run(ctx context.Context) error {
 	p.mu.Lock()
 	p.running = true
 	p.mu.Unlock()
-	work, end := context.WithCancel(context.WithoutCancel(ctx)) // of connections: it outlives ctx by their last words
+	work, end := context.WithCancel(context.WithoutCancel(ctx)) // for connections; outlives ctx by at most shutdownGrace
 	defer end()
 	var done chan struct{}
 	for {
-		next := p.tend(work, time.Now())
+		next := p.reconcile(work, time.Now())
 		if done != nil {
 			close(done)
 		}
@@ -177,9 +177,10 @@ func (p *Proxy) Run(ctx context.Context) error {
 	}
 }
 
-// tend makes listeners fit their routes and closes connections whose drain is
-// over. It returns when to do so again; zero: when woken.
-func (p *Proxy) tend(ctx context.Context, now time.Time) (next time.Time) {
+// reconcile updates listeners and sessions to match their routes, and closes connections whose
+// drain deadline has passed. It returns when to run again, or zero if only a route change
+// requires that.
+func (p *Proxy) reconcile(ctx context.Context, now time.Time) (next time.Time) {
 	p.mu.Lock()
 	routes, removed := slices.Collect(maps.Values(p.routes)), p.removed
 	p.removed = nil
@@ -200,21 +201,21 @@ func (p *Proxy) tend(ctx context.Context, now time.Time) (next time.Time) {
 	return next
 }
 
-// lastWords is for how long requests that are under way may end when the router does.
-// It is short: the agent that is to follow renews the leases of this host.
-const lastWords = 500 * time.Millisecond
+// shutdownGrace is how long requests in flight may continue when the router stops. It is
+// short, because the next agent process must renew this host's leases.
+const shutdownGrace = 500 * time.Millisecond
 
-// shut takes no more connections, lets those end that do so by themselves, and ends
-// the others.
+// shut stops accepting connections, waits up to shutdownGrace for the open ones to finish, and
+// closes the rest.
 func (p *Proxy) shut(end func()) {
 	p.mu.Lock()
 	routes := slices.Collect(maps.Values(p.routes))
 	p.mu.Unlock()
-	for until := time.Now().Add(lastWords); time.Now().Before(until); time.Sleep(5 * time.Millisecond) {
+	for until := time.Now().Add(shutdownGrace); time.Now().Before(until); time.Sleep(5 * time.Millisecond) {
 		for _, r := range routes {
 			r.closeIdleListener()
 		}
-		if !slices.ContainsFunc(routes, (*route).underway) {
+		if !slices.ContainsFunc(routes, (*route).hasActiveClients) {
 			break
 		}
 	}
@@ -260,7 +261,7 @@ func (p *Proxy) Apply(ctx context.Context, r forestall.Route) error {
 		p.mu.Unlock()
 	}
 	if running {
-		if err := p.inForce(ctx); err != nil {
+		if err := p.awaitApplied(ctx); err != nil {
 			return fmt.Errorf("route of %s: %w", r.Group, err)
 		}
 	}
@@ -277,8 +278,8 @@ func (p *Proxy) Apply(ctx context.Context, r forestall.Route) error {
 	return errors.Join(rt.fault(), restricted.err)
 }
 
-// inForce waits until Run has made everything fit the routes.
-func (p *Proxy) inForce(ctx context.Context) error {
+// awaitApplied waits until Run has applied the current routes.
+func (p *Proxy) awaitApplied(ctx context.Context) error {
 	done := make(chan struct{})
 	select {
 	case p.wake <- done:
@@ -306,15 +307,14 @@ func (p *Proxy) Remove(ctx context.Context, g forestall.GroupID) error {
 		return nil
 	}
 	if running {
-		if err := p.inForce(ctx); err != nil {
+		if err := p.awaitApplied(ctx); err != nil {
 			return fmt.Errorf("remove the route of %s: %w", g, err)
 		}
 	}
 	return p.store()
 }
 
-// check refuses what cannot be carried out. Weights may all be 0: then
-// connections are held.
+// check validates r. All weights may be 0, in which case connections are queued.
 func check(r forestall.Route) error {
 	if r.Listen.Address != "" {
 		if _, _, err := net.SplitHostPort(r.Listen.Address); err != nil {
@@ -401,7 +401,7 @@ func (p *Proxy) load() ([]forestall.Route, error) {
 	return out, nil
 }
 
-// store keeps all routes on disk.
+// store writes all routes to disk.
 func (p *Proxy) store() error {
 	if p.cfg.File == "" {
 		return nil
@@ -412,10 +412,10 @@ func (p *Proxy) store() error {
 	if err != nil {
 		return err
 	}
-	return durable.WriteFile(p.cfg.File, durable.Seal(data), 0o600) // p.file is held: nobody else writes it
+	return durable.WriteFile(p.cfg.File, durable.Seal(data), 0o600) // p.file excludes other writers
 }
 
-// collector shows the counters of Status as metrics.
+// collector exports the counters of Status as Prometheus metrics.
 type collector Proxy
 
 var (

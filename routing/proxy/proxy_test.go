@@ -27,8 +27,7 @@ import (
 	"github.com/forestall/forestall/internal/testkit/bitrot"
 )
 
-// backend is a real TCP endpoint: it says its name, then echoes until the
-// client has said all.
+// backend is a real TCP endpoint. It sends its name and then echoes until EOF.
 type backend struct {
 	net.Listener
 	name string
@@ -63,7 +62,7 @@ func serve(t *testing.T, name string, handle func(*net.TCPConn)) *backend {
 
 func (b *backend) address() string { return b.Addr().String() }
 
-// closedPort is an address where nothing listens.
+// closedPort returns an address on which nothing listens.
 func closedPort(t *testing.T) string {
 	addresses, err := local.Ports(1)
 	if err != nil {
@@ -113,11 +112,11 @@ func apply(t *testing.T, p *Proxy, r forestall.Route) string {
 		if a := p.Addresses()[r.Group]; a != "" || r.Listen.Address == "" {
 			return a
 		}
-		// Run has not begun yet; it listens when it does.
+		// Run has not started yet, so there is no listener. Try again.
 	}
 }
 
-// visit sends text, says that it is all, and returns the whole answer.
+// visit sends text, half-closes the connection and returns the whole response.
 func visit(address, text string) (string, error) {
 	c, err := net.Dial("tcp", address)
 	if err != nil {
@@ -145,7 +144,7 @@ func counts(t *testing.T, p *Proxy, name string) forestall.EndpointStatus {
 	return forestall.EndpointStatus{}
 }
 
-// until waits for what another goroutine is about to do.
+// until polls until cond is true.
 func until(t *testing.T, cond func() bool) {
 	t.Helper()
 	tick := time.NewTicker(time.Millisecond)
@@ -174,9 +173,9 @@ func TestConnectionsFollowTheWeightsExactly(t *testing.T) {
 	}
 }
 
-func TestALargeExchangeArrivesWholeBothWaysWithHalfClose(t *testing.T) {
+func TestLargeTransferWithHalfClose(t *testing.T) {
 	const size = 8 << 20
-	b := serve(t, "b", func(c *net.TCPConn) { // answers only when everything has come
+	b := serve(t, "b", func(c *net.TCPConn) { // responds only after it has read the whole request
 		h := sha256.New()
 		n, _ := io.Copy(h, c)
 		fmt.Fprintf(c, "%d %x ", n, h.Sum(nil))
@@ -192,7 +191,7 @@ func TestALargeExchangeArrivesWholeBothWaysWithHalfClose(t *testing.T) {
 	}
 }
 
-func TestAnEndpointThatRefusesIsReplacedBeforeTheClientNotices(t *testing.T) {
+func TestRefusedConnectionIsRetriedOnAnotherEndpoint(t *testing.T) {
 	b := serve(t, "b", nil)
 	p := run(t, Config{})
 	addr := apply(t, p, routeOf(1, 0, end("a", closedPort(t), 99), end("b", b.address(), 1)))
@@ -206,7 +205,7 @@ func TestAnEndpointThatRefusesIsReplacedBeforeTheClientNotices(t *testing.T) {
 	}
 }
 
-func TestAConnectionIsHeldUntilARouteBringsAnEndpoint(t *testing.T) {
+func TestConnectionIsQueuedUntilRouteHasEndpoint(t *testing.T) {
 	b := serve(t, "b", nil)
 	p := run(t, Config{})
 	addr := apply(t, p, routeOf(1, time.Minute))
@@ -219,7 +218,7 @@ func TestAConnectionIsHeldUntilARouteBringsAnEndpoint(t *testing.T) {
 	}
 }
 
-func TestAllHeldConnectionsGoOnWhenTheEndpointAcceptsAgain(t *testing.T) {
+func TestQueuedConnectionsResumeWhenEndpointRecovers(t *testing.T) {
 	address := closedPort(t)
 	p := run(t, Config{})
 	addr := apply(t, p, routeOf(1, time.Minute, end("b", address, 100)))
@@ -253,7 +252,7 @@ func TestAllHeldConnectionsGoOnWhenTheEndpointAcceptsAgain(t *testing.T) {
 	}
 }
 
-func TestHeldConnectionsAreBoundedInNumberAndTime(t *testing.T) {
+func TestConnectionQueueHasSizeAndTimeLimits(t *testing.T) {
 	p := run(t, Config{})
 	r := routeOf(1, 50*time.Millisecond)
 	r.Listen.HoldMax = 1
@@ -269,11 +268,11 @@ func TestHeldConnectionsAreBoundedInNumberAndTime(t *testing.T) {
 	}
 }
 
-func TestWhatIsUnderWayIsAnsweredWhenTheRouterEnds(t *testing.T) {
+func TestShutdownLetsActiveRequestFinish(t *testing.T) {
 	asked, answer := make(chan struct{}), make(chan struct{})
 	b := serve(t, "a", func(c *net.TCPConn) {
 		if _, err := io.ReadFull(c, make([]byte, 4)); err != nil {
-			return // of those who only look whether somebody listens
+			return // a connection that only tests whether the router listens
 		}
 		close(asked)
 		<-answer
@@ -295,7 +294,7 @@ func TestWhatIsUnderWayIsAnsweredWhenTheRouterEnds(t *testing.T) {
 	io.WriteString(c, "work")
 	<-asked
 	stop()
-	for { // until nobody listens any more
+	for { // until the listener is closed
 		late, err := net.Dial("tcp", address)
 		if err != nil {
 			break
@@ -311,7 +310,7 @@ func TestWhatIsUnderWayIsAnsweredWhenTheRouterEnds(t *testing.T) {
 	}
 }
 
-func TestADrainedEndpointKeepsItsConnectionsUntilDrainBy(t *testing.T) {
+func TestDrainingEndpointKeepsConnectionsUntilDeadline(t *testing.T) {
 	a, b := serve(t, "a", nil), serve(t, "b", nil)
 	p := run(t, Config{})
 	addr := apply(t, p, routeOf(1, 0, end("a", a.address(), 100)))
@@ -347,7 +346,7 @@ func TestADrainedEndpointKeepsItsConnectionsUntilDrainBy(t *testing.T) {
 	until(t, func() bool { return counts(t, p, "a").Open == 0 })
 }
 
-func TestTheListenerStaysOpenAcrossRouteChanges(t *testing.T) {
+func TestListenerStaysOpenAcrossRouteChanges(t *testing.T) {
 	a := serve(t, "a", nil)
 	p := run(t, Config{})
 	addr := apply(t, p, routeOf(1, time.Minute, end("a", a.address(), 100)))
@@ -359,7 +358,7 @@ func TestTheListenerStaysOpenAcrossRouteChanges(t *testing.T) {
 	}
 }
 
-func TestAnOlderRouteIsRefusedAndTheSameOneIsNoError(t *testing.T) {
+func TestApplyRejectsOlderRouteAndIsIdempotent(t *testing.T) {
 	p := run(t, Config{})
 	apply(t, p, routeOf(5, 0))
 	if err := p.Apply(t.Context(), routeOf(4, 0)); !errors.Is(err, forestall.ErrConflict) {
@@ -375,12 +374,12 @@ func TestAnOlderRouteIsRefusedAndTheSameOneIsNoError(t *testing.T) {
 	}
 }
 
-func TestARemovedGroupIsForgottenAndMayBeginAnew(t *testing.T) {
+func TestRemovedRouteCanBeRecreated(t *testing.T) {
 	a := serve(t, "a", nil)
 	p := run(t, Config{})
 	r := routeOf(7, time.Minute, end("a", a.address(), 100))
 	addr := apply(t, p, r)
-	for range 2 { // the second time there is nothing to remove
+	for range 2 { // the second call has nothing to remove
 		if err := p.Remove(t.Context(), r.Group); err != nil {
 			t.Fatal(err)
 		}
@@ -390,11 +389,11 @@ func TestARemovedGroupIsForgottenAndMayBeginAnew(t *testing.T) {
 	}
 	addr = apply(t, p, routeOf(1, time.Minute, end("a", a.address(), 100)))
 	if got, err := visit(addr, ""); err != nil || got != "a\n" {
-		t.Errorf("begun anew: %q %v", got, err)
+		t.Errorf("recreated route: %q %v", got, err)
 	}
 }
 
-func TestAnAddressInUseIsReportedAndHurtsNoOtherRoute(t *testing.T) {
+func TestAddressInUseAffectsOnlyItsRoute(t *testing.T) {
 	taken, b := serve(t, "taken", nil), serve(t, "b", nil)
 	p := run(t, Config{})
 	addr := apply(t, p, routeOf(1, 0, end("b", b.address(), 100)))
@@ -404,16 +403,16 @@ func TestAnAddressInUseIsReportedAndHurtsNoOtherRoute(t *testing.T) {
 		t.Fatalf("got %v", err)
 	}
 	if bad, good := faultOf(p, "other"), faultOf(p, "shop"); !strings.Contains(bad, "address already in use") || good != "" {
-		t.Errorf("other says %q, shop %q", bad, good)
+		t.Errorf("other reports %q, shop %q", bad, good)
 	}
 	if got, err := visit(addr, ""); err != nil || got != "b\n" {
 		t.Errorf("the other route: %q %v", got, err)
 	}
 	taken.Close()
-	until(t, func() bool { return faultOf(p, "other") == "" }) // tried again by itself
+	until(t, func() bool { return faultOf(p, "other") == "" }) // the router retries automatically
 }
 
-// faultOf is why group's route is not offered.
+// faultOf returns the error in the status of group's route.
 func faultOf(p *Proxy, group forestall.GroupID) string {
 	for _, s := range p.Status() {
 		if s.Group == group {
@@ -423,9 +422,9 @@ func faultOf(p *Proxy, group forestall.GroupID) string {
 	return "no such route"
 }
 
-// addresses is a host whose listen addresses may be another's.
+// addresses is a fake host on which listen addresses can be marked as in use.
 type addresses struct {
-	mu    sync.Mutex // guards all below
+	mu    sync.Mutex // guards the fields below
 	taken map[string]bool
 	tries int
 }
@@ -440,7 +439,7 @@ func (a *addresses) listen(address string) (net.Listener, error) {
 	return bufconn.Listen(1), nil
 }
 
-func TestAListenAddressThatIsTakenIsTriedEverMoreSeldomAndSaysSoUntilItIsFree(t *testing.T) {
+func TestListenErrorIsReportedAndRetriedWithBackoff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		host := &addresses{taken: map[string]bool{"10.0.0.1:80": true}}
 		p := run(t, Config{Listen: host.listen})
@@ -461,7 +460,7 @@ func TestAListenAddressThatIsTakenIsTriedEverMoreSeldomAndSaysSoUntilItIsFree(t 
 		host.taken["10.0.0.1:80"] = false
 		host.mu.Unlock()
 		if faultOf(p, "shop") == "" {
-			t.Error("taken, and nothing said")
+			t.Error("the address is in use, but no error is reported")
 		}
 		time.Sleep(relisten.Max)
 		if why := faultOf(p, "shop"); why != "" {
@@ -477,13 +476,13 @@ func TestAListenAddressThatIsTakenIsTriedEverMoreSeldomAndSaysSoUntilItIsFree(t 
 			bad := to == "10.0.0.1:81"
 			err := p.Apply(t.Context(), route(uint64(version), to))
 			if why := faultOf(p, "shop"); (err != nil) != bad || (why != "") != bad {
-				t.Errorf("asked for %q: %v, says %q", to, err, why)
+				t.Errorf("address %q: %v, status %q", to, err, why)
 			}
 		}
 	})
 }
 
-func TestTheLastRoutesServeAfterARestartWithoutAnyServer(t *testing.T) {
+func TestStoredRoutesAreServedAfterRestart(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "routes.json")
 	b := serve(t, "b", nil)
 	first, err := New(Config{File: file, Log: slog.New(slog.DiscardHandler)})
@@ -504,7 +503,7 @@ func TestTheLastRoutesServeAfterARestartWithoutAnyServer(t *testing.T) {
 	}
 }
 
-func TestADamagedRoutesFileDoesNotStopTheRouter(t *testing.T) {
+func TestCorruptRoutesFileDoesNotStopRouter(t *testing.T) {
 	for _, bad := range []string{"", "{", `[{"group":"g","listen":{"address":"nowhere"}}]`, "[1]"} {
 		file := filepath.Join(t.TempDir(), "routes.json")
 		if err := os.WriteFile(file, []byte(bad), 0o600); err != nil {
@@ -515,7 +514,7 @@ func TestADamagedRoutesFileDoesNotStopTheRouter(t *testing.T) {
 	}
 }
 
-func TestPastTheLimitConnectionsAreRefused(t *testing.T) {
+func TestConnectionsAboveLimitAreRefused(t *testing.T) {
 	b := serve(t, "b", nil)
 	p := run(t, Config{MaxConns: 1})
 	addr := apply(t, p, routeOf(1, 0, end("b", b.address(), 100)))
@@ -537,10 +536,10 @@ func TestPastTheLimitConnectionsAreRefused(t *testing.T) {
 	}
 }
 
-func TestAnEndpointThatDiesBeforeItsAnswerIsCountedAndTheClientSeesNoWholeAnswer(t *testing.T) {
+func TestBackendResetIsCountedAndPropagated(t *testing.T) {
 	b := serve(t, "b", func(c *net.TCPConn) {
 		io.ReadFull(c, make([]byte, 1))
-		c.SetLinger(0) // what a killed process with unread data does
+		c.SetLinger(0) // send a reset, like a killed process with unread data
 	})
 	p := run(t, Config{})
 	addr := apply(t, p, routeOf(1, 0, end("b", b.address(), 100)))
@@ -556,7 +555,7 @@ func TestAnEndpointThatDiesBeforeItsAnswerIsCountedAndTheClientSeesNoWholeAnswer
 	until(t, func() bool { return counts(t, p, "b").Failed == 1 })
 }
 
-func TestAClientThatGoesAwayIsNotTheEndpointsFailure(t *testing.T) {
+func TestClientDisconnectIsNotCountedAsEndpointFailure(t *testing.T) {
 	took := make(chan struct{})
 	b := serve(t, "b", func(c *net.TCPConn) {
 		io.ReadFull(c, make([]byte, 7))
@@ -578,8 +577,8 @@ func TestAClientThatGoesAwayIsNotTheEndpointsFailure(t *testing.T) {
 	}
 }
 
-// BenchmarkShortConnection is one request of 100 bytes on a connection of its
-// own: directly, and through the router.
+// BenchmarkShortConnection measures one 100-byte request per connection, directly and through
+// the router.
 func BenchmarkShortConnection(b *testing.B) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -623,7 +622,7 @@ func BenchmarkShortConnection(b *testing.B) {
 	<-done
 }
 
-func TestNoFlippedBitOfTheRoutesGoesUnnoticed(t *testing.T) {
+func TestRoutesFileDetectsFlippedBits(t *testing.T) {
 	dir := t.TempDir()
 	p, err := New(Config{File: filepath.Join(dir, "routes"), Log: slog.New(slog.DiscardHandler)})
 	if err != nil {
@@ -639,7 +638,7 @@ func TestNoFlippedBitOfTheRoutesGoesUnnoticed(t *testing.T) {
 	})
 }
 
-func FuzzOnlyRoutesThatCanBeCarriedAreReadFromTheFile(f *testing.F) {
+func FuzzRoutesFileYieldsOnlyValidRoutes(f *testing.F) {
 	f.Add([]byte(`[{"group":"shop","version":3,"endpoints":[{"resource":"shop-1","address":"10.0.0.1:8080","weight":100}]}]`))
 	f.Add([]byte(`[{"endpoints":[{"weight":-1}]}]`))
 	path := filepath.Join(f.TempDir(), "routes.json")
@@ -649,7 +648,7 @@ func FuzzOnlyRoutesThatCanBeCarriedAreReadFromTheFile(f *testing.F) {
 		}
 		p, err := New(Config{File: path, Log: slog.New(slog.DiscardHandler)})
 		if err != nil {
-			t.Fatalf("%q keeps a router from its start: %v", data, err)
+			t.Fatalf("%q prevents the router from starting: %v", data, err)
 		}
 		for _, r := range p.Routes() {
 			if err := check(r); err != nil {

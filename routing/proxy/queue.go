@@ -6,16 +6,16 @@ import (
 	"time"
 )
 
-// connect gives a link to an endpoint by weight, or the reason why there is
-// none; no reason either: the client has left. login is as in attempt. One that does not accept is tried after the others for a second;
-// nothing was sent to it, so the client cannot tell. While none accepts, the
-// client is held.
+// connect returns a link to an endpoint chosen by weight, or the reason why there is none.
+// Both are empty if the client has disconnected. login is as in attempt. An endpoint that
+// refuses the connection is tried last for a second; no data was sent to it, so the client
+// does not notice. While no endpoint accepts, the client is queued.
 func (rt *route) connect(ctx context.Context, login net.Conn) (l *link, reason string) {
 	changed := rt.waker()
 	if l := rt.attempt(ctx, login, rt.countFailure); l != nil {
 		return l, ""
 	}
-	if callOf(ctx).but != nil { // the endpoint that it would wait for has the request
+	if callOf(ctx).exclude != nil { // a hedged request is not queued: the endpoint that it would wait for already has the request
 		return nil, "no_endpoint"
 	}
 	hctx, done, reason := rt.queue(ctx)
@@ -24,10 +24,10 @@ func (rt *route) connect(ctx context.Context, login net.Conn) (l *link, reason s
 	}
 	defer done()
 	for {
-		if login != nil && left(login) {
+		if login != nil && disconnected(login) {
 			return nil, ""
 		}
-		if rt.paced() {
+		if rt.inSlowStart() {
 			if l := rt.attempt(hctx, login, nil); l != nil {
 				return l, ""
 			}
@@ -45,8 +45,8 @@ func (rt *route) connect(ctx context.Context, login net.Conn) (l *link, reason s
 	}
 }
 
-// queue has a client wait, if there is room, until the context ends or done is
-// called; reason says why there is no room.
+// queue reserves a place in the route's queue until done is called. The returned context
+// expires after listen.hold_for. If there is no room, reason says why.
 func (rt *route) queue(ctx context.Context) (held context.Context, done func(), reason string) {
 	spec := rt.spec().Listen
 	if rt.waiting.Add(1) > int64(max(spec.HoldMax, 0)) {
@@ -61,8 +61,8 @@ func (rt *route) queue(ctx context.Context) (held context.Context, done func(), 
 	return held, func() { stop(); cancel(); rt.waiting.Add(-1) }, ""
 }
 
-// hold waits until endpoints may accept again. One of the held connections
-// finds out for all, by trying with growing pauses.
+// hold waits until endpoints may accept connections again. Only one queued connection polls
+// them, with exponential backoff, and wakes the others on success.
 func (rt *route) hold(ctx context.Context, login net.Conn, changed <-chan struct{}) *link {
 	select {
 	case <-changed:
@@ -82,14 +82,14 @@ func (rt *route) hold(ctx context.Context, login net.Conn, changed <-chan struct
 		}
 		if l := rt.attempt(ctx, login, nil); l != nil {
 			rt.mu.Lock()
-			rt.awake()
+			rt.wakeQueued()
 			rt.mu.Unlock()
 			return l
 		}
 	}
 }
 
-// The pauses between two looks for an endpoint that accepts.
+// The shortest and longest interval between two polls for an available endpoint.
 const (
 	firstPoll = 10 * time.Millisecond
 	lastPoll  = 100 * time.Millisecond

@@ -9,9 +9,9 @@ import (
 	"time"
 )
 
-// carry connects client to an endpoint, says first, and copies both ways until
-// both have said all.
-func (rt *route) carry(ctx context.Context, client net.Conn, first []byte) {
+// relay connects client to an endpoint, sends first, and copies data in both directions until
+// both have ended.
+func (rt *route) relay(ctx context.Context, client net.Conn, first []byte) {
 	l, reason := rt.connect(ctx, nil)
 	if l == nil {
 		rt.refuse(client, reason)
@@ -19,10 +19,10 @@ func (rt *route) carry(ctx context.Context, client net.Conn, first []byte) {
 	}
 	e, c := l.e, &conn{client: client, link: l}
 	if rt.p.cfg.Authority != nil {
-		c.stands = func() bool { return rt.stands(l.epoch) }
+		c.epochValid = func() bool { return rt.epochValid(l.epoch) }
 	}
 	c.meter = e.seen.meter(rt.adapts.Load(), l.dialled, time.Now())
-	l.drop = func(why string) { // the copying goroutines, which are waited for, see it
+	l.drop = func(why string) { // closing the sockets ends both copy loops, which relay waits for
 		if why == "failed" { // a truncated response must not look complete
 			reset(client)
 			reset(l.Conn)
@@ -34,7 +34,7 @@ func (rt *route) carry(ctx context.Context, client net.Conn, first []byte) {
 		return
 	}
 	if len(first) > 0 {
-		l.Write(first) //nolint:errcheck // where that fails, the copying does too
+		l.Write(first)
 	}
 	var got int64
 	var cut bool
@@ -42,10 +42,10 @@ func (rt *route) carry(ctx context.Context, client net.Conn, first []byte) {
 	rt.p.spawn(func() { // ends with the connection; back is waited for below
 		defer close(back)
 		var err error
-		got, err = c.answer()
-		cut = got == 0 && cutShort(c.asking.Load(), err)
+		got, err = c.relayResponses()
+		cut = got == 0 && cutShort(c.clientState.Load(), err)
 	})
-	sent := c.ask()
+	sent := c.relayRequests()
 	<-back
 	c.close()
 	e.bytes.Add(uint64(sent + got))
@@ -56,14 +56,15 @@ func (rt *route) carry(ctx context.Context, client net.Conn, first []byte) {
 	rt.leave(l)
 }
 
-// cutShort tells an endpoint that closed without an answer from a client that
-// went away, by conn.asking; err is how the answer ended, nil for a proper end.
+// cutShort reports whether the endpoint closed the connection, as opposed to the client.
+// asking is the value of conn.clientState. err is the error that ended the response, or nil
+// for EOF.
 func cutShort(asking int32, err error) bool {
 	return asking == 0 && err == nil || asking != 1 && errors.Is(err, syscall.ECONNRESET)
 }
 
-// leave takes l from its endpoint, and that out of the list when it was the
-// last one of an endpoint that has left the route.
+// leave removes l from its endpoint. It also drops the endpoints that have left the route and
+// have no links.
 func (rt *route) leave(l *link) {
 	rt.mu.Lock()
 	defer rt.mu.Unlock()
@@ -75,14 +76,14 @@ func (rt *route) leave(l *link) {
 	}
 }
 
-// join enters l with its endpoint, unless the router is shutting down.
+// join registers l with its endpoint. It returns false if the router is shutting down.
 func (rt *route) join(ctx context.Context, l *link) bool {
 	rt.mu.Lock()
 	defer rt.mu.Unlock()
 	if ctx.Err() != nil {
 		return false
 	}
-	if len(l.e.links) == 0 && !slices.Contains(rt.endpoints, l.e) { // it left the route while we connected
+	if len(l.e.links) == 0 && !slices.Contains(rt.endpoints, l.e) { // the endpoint left the route during the dial
 		rt.endpoints = append(rt.endpoints, l.e)
 	}
 	if _, in := l.e.links[l]; !in {
@@ -92,43 +93,43 @@ func (rt *route) join(ctx context.Context, l *link) bool {
 	return true
 }
 
-// lateAnswer is how long an endpoint that takes no more may still answer, as a
-// web server does that refuses a large body half-way.
-const lateAnswer = time.Second
+// lateResponseWait is how long an endpoint may still respond after it has stopped reading, as
+// a web server does when it rejects a large body halfway.
+const lateResponseWait = time.Second
 
-// ask passes on what the client says, then tells the endpoint that no more comes.
-func (c *conn) ask() int64 {
-	n, err := pass(c.link.Conn, c.client, nil, c.meter.ask)
-	if err == nil { // noted before the endpoint is told, which may then close at once
-		c.asking.Store(1)
-	} else { // one of the two is gone; we cannot know which
-		c.asking.Store(2)
-		c.SetReadDeadline(time.Now().Add(lateAnswer)) //nolint:errcheck // closed: answer sees it at once
+// relayRequests forwards the client's data and then half-closes the link.
+func (c *conn) relayRequests() int64 {
+	n, err := copyStream(c.link.Conn, c.client, nil, c.meter.onRequest)
+	if err == nil { // store it before the half-close, after which the endpoint may close at once
+		c.clientState.Store(1)
+	} else { // either the client or the endpoint has disconnected
+		c.clientState.Store(2)
+		c.SetReadDeadline(time.Now().Add(lateResponseWait))
 	}
-	finish(c.link.Conn)
+	closeWrite(c.link.Conn)
 	return n
 }
 
-// answer passes on what the endpoint says. Where it breaks off, the client gets a
-// reset: half an answer must not look like a whole one.
-func (c *conn) answer() (int64, error) {
-	n, err := pass(c.client, c.link.Conn, c.stands, c.meter.answer)
+// relayResponses forwards the endpoint's data. After an error it resets the client's
+// connection, so that a truncated response does not look complete.
+func (c *conn) relayResponses() (int64, error) {
+	n, err := copyStream(c.client, c.link.Conn, c.epochValid, c.meter.onResponse)
 	if err != nil {
 		reset(c.client)
 		reset(c.link.Conn)
 		return n, err
 	}
-	if c.asking.Load() != 1 { // else both have said all, and the connection is closed now
-		finish(c.client)
+	if c.clientState.Load() != 1 { // otherwise both directions have ended, and relay closes the connection
+		closeWrite(c.client)
 	}
 	return n, nil
 }
 
-// finish closes c for writing; wholly, where it cannot be half-closed.
-func finish(c net.Conn) {
+// closeWrite half-closes c, or closes it if it does not support that.
+func closeWrite(c net.Conn) {
 	if h, ok := c.(interface{ CloseWrite() error }); ok {
-		h.CloseWrite() //nolint:errcheck // it is closed already, then
+		h.CloseWrite()
 		return
 	}
-	c.Close() //nolint:errcheck // closing is all that is wanted
+	c.Close()
 }

@@ -13,64 +13,65 @@ import (
 	"github.com/forestall/forestall/routing/balance"
 )
 
-// relisten is the pace at which an address that another process has is tried
-// again: no faster than a person frees it, no slower than one waits to see it.
+// relisten is the backoff for a listen address that another process uses. Its range suits an
+// operator who frees the address and waits for the result.
 var relisten = backoff.Policy{Min: 500 * time.Millisecond, Max: 5 * time.Second}
 
 // route is one group's listener, endpoints and connections.
 type route struct {
-	p         *Proxy
-	group     forestall.GroupID
-	waiting   atomic.Int64
-	poll      chan struct{} // holds one: the right to try endpoints while connections are held
-	weighed   atomic.Int64  // when the balance was asked last, unix nanoseconds
-	adapts    atomic.Bool   // who does worse gets less than the route says
-	acceptors atomic.Int64  // running accept loops
-	carried   atomic.Int64  // open non-HTTP clients, including those without an endpoint yet
-	asked     atomic.Uint64 // connections of clients, or requests by HTTP
-	warnedTLS atomic.Uint64 // route version of the last TLS warning
+	p           *Proxy
+	group       forestall.GroupID
+	waiting     atomic.Int64
+	poll        chan struct{} // semaphore: one queued connection at a time polls the endpoints
+	weighed     atomic.Int64  // time of the last weight update, in Unix nanoseconds
+	adapts      atomic.Bool   // adaptive load balancing is on
+	acceptors   atomic.Int64  // running accept loops
+	openClients atomic.Int64  // open non-HTTP clients, including those without an endpoint yet
+	requests    atomic.Uint64 // client connections, or requests with protocol http
+	warnedTLS   atomic.Uint64 // route version of the last TLS warning
 
-	mu        sync.Mutex // guards what follows; never held across I/O
-	now       forestall.Route
-	changed   chan struct{}         // closed and replaced when endpoints may accept again
-	talks     map[*session]struct{} // of protocol postgres
-	http      *web                  // of protocol http; nil: nobody came yet
-	endpoints []*endpoint           // as in now, then those that left it and still have connections
-	balance   balance.Balance       // of now.Endpoints, same order
-	listener  net.Listener          // nil: none
-	bound     string                // the address that listener was asked for
-	err       error                 // why there is no listener; nil: there is, or none is wanted
-	tries     int                   // in vain, since err
-	reads     uint64                // of which some are copied
-	again     time.Time             // when to try to listen again
-	abandoned []*link               // to be closed by Run
+	mu         sync.Mutex // guards the fields below; never held across I/O
+	now        forestall.Route
+	changed    chan struct{}         // closed and replaced when endpoints may accept again
+	pgSessions map[*session]struct{} // with protocol postgres
+	http       *httpRoute            // with protocol http; nil until the first client
+	endpoints  []*endpoint           // those of now, followed by removed ones that still have connections
+	balance    balance.Balance       // in the order of now.Endpoints
+	listener   net.Listener          // nil if not listening
+	bound      string                // the address requested for listener
+	err        error                 // the last listen error; nil if listening or if no listener is wanted
+	tries      int                   // consecutive failed attempts to listen
+	reads      uint64                // counts reads, to select those that are mirrored
+	again      time.Time             // when to try to listen again
+	abandoned  []*link               // to be closed by Run
 
 	tls routeTLS
 }
 
-// endpoint is one target. It outlives its place in the route while it has
+// endpoint is one target of a route. After its removal from the route, it is kept while it has
 // connections.
 type endpoint struct {
-	forestall.Endpoint // as the route last said; guarded by route.mu
+	forestall.Endpoint // from the latest route; guarded by route.mu
 	total, failed      atomic.Uint64
 	bytes              atomic.Uint64
-	takes              atomic.Bool // it is in the route with a weight, and does not drain
+	active             atomic.Bool // it has a weight in the route and is not draining
 	seen               tally
-	copies             mirror
-	logins             gate
-	full               atomic.Bool            // it has no room for logins ahead of a move
-	turn               time.Time              // of the next connection in its first minute; guarded by route.mu
-	queue              []chan struct{}        // who waits for a turn; closed when it has come. guarded by route.mu
-	calls              bool                   // a timer is set for the next turn; as above
-	began, ended       time.Time              // its work, last; zero: with the route, not yet. guarded by route.mu
+	mirror             mirror
+	logins             loginLimiter
+	full               atomic.Bool            // the server has no connection slots for early logins
+	turn               time.Time              // earliest time of the next connection during slow start; guarded by route.mu
+	queue              []chan struct{}        // clients waiting during slow start, closed on admission; guarded by route.mu
+	timerSet           bool                   // a timer will admit the next client; guarded by route.mu
+	began, ended       time.Time              // when it last gained and lost its weight, or zero; guarded by route.mu
 	links              map[*link]struct{}     // guarded by route.mu
-	dials              map[*dialling]struct{} // as above
+	dials              map[*dialling]struct{} // guarded by route.mu
 	listedAsFailed     bool                   // in the last call of SetFailed; guarded by route.mu
 }
 
-// take says whether e takes work from now on; route.mu is held.
-func (e *endpoint) take(may bool) {
-	if e.takes.Store(may); !may {
+// setActive sets whether e accepts traffic, and cancels its dials if not. The caller holds
+// route.mu.
+func (e *endpoint) setActive(may bool) {
+	if e.active.Store(may); !may {
 		for d := range e.dials {
 			d.end()
 		}
@@ -80,44 +81,45 @@ func (e *endpoint) take(may bool) {
 // link is one connection to an endpoint.
 type link struct {
 	net.Conn
-	e       *endpoint
-	address string
-	dialled time.Duration // it took so long to connect
-	epoch   uint64        // of the route that chose e
-	turn    *turn         // to log in; nil: that needs none
-	held    atomic.Bool   // what it carries waits at a boundary, and outlives it
-	spare   atomic.Bool   // it carries nothing yet, and its epoch is not known
-	// drop ends what it carries, for one of the reasons in ended. It may be
-	// called at any time, and again; what it waits for is done elsewhere.
+	e         *endpoint
+	address   string
+	dialled   time.Duration // connect time
+	epoch     uint64        // epoch of the route that chose e
+	loginSlot *loginSlot    // nil if the link needs no login slot
+	held      atomic.Bool   // its session is paused between transactions and can outlive the link
+	spare     atomic.Bool   // an early login that has no session or epoch yet
+	// drop closes the link with a key of endReasons. It may be called repeatedly and at any
+	// time, and does not wait for the cleanup.
 	drop func(why string)
 }
 
 func (l *link) Close() error {
-	l.turn.end(false)
+	l.loginSlot.end(false)
 	return l.Conn.Close()
 }
 
-// conn is one client's connection by one link, its bytes not looked at.
+// conn is a client connection that is relayed over one link without parsing.
 type conn struct {
 	client net.Conn
 	*link
-	stands func() bool // the endpoint may still answer; nil: always
-	meter  *meter
-	asking atomic.Int32 // 0 while the client may say more, 1 when it said all, 2 when it broke off
+	epochValid  func() bool // checked before a response is forwarded; nil means always valid
+	meter       *meter
+	clientState atomic.Int32 // 0 while the client may send more, 1 after EOF, 2 after an error
 }
 
 func (c *conn) close() {
-	c.client.Close() //nolint:errcheck // closing is all that is wanted
-	c.Close()        //nolint:errcheck // as above
+	c.client.Close()
+	c.Close()
 }
 
 func newRoute(p *Proxy, r forestall.Route) *route {
-	rt := &route{p: p, group: r.Group, poll: make(chan struct{}, 1), changed: make(chan struct{}), talks: map[*session]struct{}{}}
+	rt := &route{p: p, group: r.Group, poll: make(chan struct{}, 1), changed: make(chan struct{}), pgSessions: map[*session]struct{}{}}
 	rt.put(r, time.Now())
 	return rt
 }
 
-// set replaces the route, unless it has that one already (false) or a newer.
+// set replaces the route. It returns false if r is the current version, and an error if r is
+// older.
 func (rt *route) set(r forestall.Route) (bool, error) {
 	rt.mu.Lock()
 	defer rt.mu.Unlock()
@@ -128,8 +130,8 @@ func (rt *route) set(r forestall.Route) (bool, error) {
 	return news, err
 }
 
-// put makes r the route; rt.mu is held. Counters and connections of an endpoint
-// stay with it. One that joins others, or rises from weight 0, starts slowly.
+// put installs r. The caller holds rt.mu. Endpoints keep their counters and connections. An
+// endpoint that joins others, or rises from weight 0, enters slow start.
 func (rt *route) put(r forestall.Route, now time.Time) {
 	old := map[forestall.ResourceID]*endpoint{}
 	was := map[forestall.ResourceID]balance.Endpoint{}
@@ -150,8 +152,8 @@ func (rt *route) put(r forestall.Route, now time.Time) {
 		delete(old, e.Resource)
 		if ep.Address != e.Address {
 			s = balance.Endpoint{}
-			ep.seen.move()
-			ep.take(false) // who connects does so to the old one
+			ep.seen.resetRTT()
+			ep.setActive(false) // cancel the dials to the old address
 			ep.ended = time.Time{}
 		}
 		weight := e.Weight
@@ -160,7 +162,7 @@ func (rt *route) put(r forestall.Route, now time.Time) {
 		}
 		if s.Weight == 0 && len(was) > 0 {
 			s.Since, ep.turn = now, time.Time{}
-			if now.Sub(ep.ended) > starting { // else it is warm still, as when a move is taken back
+			if now.Sub(ep.ended) > slowStartPeriod { // otherwise it is still warm, as after a rollback
 				ep.began = now
 			}
 		}
@@ -169,21 +171,21 @@ func (rt *route) put(r forestall.Route, now time.Time) {
 		}
 		s.Reset(weight)
 		ep.Endpoint = e
-		ep.take(weight > 0)
+		ep.setActive(weight > 0)
 		rt.endpoints[i], rt.balance.Ends[i] = ep, s
 	}
 	for _, e := range old {
-		e.take(false)
+		e.setActive(false)
 		if len(e.links) > 0 {
 			e.Weight = 0
 			rt.endpoints = append(rt.endpoints, e)
 		}
 	}
-	rt.awake()
+	rt.wakeQueued()
 }
 
-// awake tells held connections to try again; rt.mu is held.
-func (rt *route) awake() {
+// wakeQueued makes the queued connections retry. The caller holds rt.mu.
+func (rt *route) wakeQueued() {
 	close(rt.changed)
 	rt.changed = make(chan struct{})
 }
@@ -216,7 +218,7 @@ func (rt *route) status() forestall.RouterStatus {
 	rt.weigh()
 	rt.mu.Lock()
 	defer rt.mu.Unlock()
-	s := forestall.RouterStatus{Group: rt.now.Group, Version: rt.now.Version, Waiting: int(rt.waiting.Load()), Asked: rt.asked.Load()}
+	s := forestall.RouterStatus{Group: rt.now.Group, Version: rt.now.Version, Waiting: int(rt.waiting.Load()), Asked: rt.requests.Load()}
 	if rt.err != nil {
 		s.Error = rt.err.Error()
 	}
@@ -233,7 +235,7 @@ func (rt *route) status() forestall.RouterStatus {
 		}
 		s.Endpoints = append(s.Endpoints, forestall.EndpointStatus{
 			Resource: e.Resource, Open: len(e.links) - held, Held: held, Total: e.total.Load(), Failed: e.failed.Load(), Errors: e.seen.failures(), Bytes: e.bytes.Load(),
-			Lost: 100 * (1 - part), Why: why, Copies: e.copies.status(),
+			Lost: 100 * (1 - part), Why: why, Copies: e.mirror.status(),
 		})
 	}
 	return s

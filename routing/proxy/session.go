@@ -15,13 +15,13 @@ import (
 	"time"
 )
 
-// helloWithin is how long a client may take for its first message, as
-// PostgreSQL's authentication_timeout.
-const helloWithin = time.Minute
+// startupTimeout is how long a client may take to send its first message, like PostgreSQL's
+// authentication_timeout.
+const startupTimeout = time.Minute
 
-// ended is why a session was ended by us, by the reason in the metric, and what
-// its client is told. docs/adr/0042 says what can be carried over.
-var ended = map[string]string{
+// endReasons maps each reason for which the router ends a session, as used in the metric
+// label, to the message for the client. docs/adr/0042 lists what can be migrated.
+var endReasons = map[string]string{
 	"credentials": "the session cannot be migrated, because listen.pass_file is not set or has no valid password for this user",
 	"prepared":    "the session has prepared statements that cannot be migrated",
 	"temporary":   "the session has temporary tables, which cannot be migrated",
@@ -41,42 +41,41 @@ var ended = map[string]string{
 	"shutdown":    "the router is stopping",
 }
 
-// session is one client that speaks PostgreSQL's protocol, and the server that
-// answers it now. Two goroutines carry its bytes: run what the client says,
-// answer what one server says.
+// session is one PostgreSQL client and its current server. Two goroutines relay its data: run
+// for the client's messages, and relayResponses for the server's.
 type session struct {
 	rt     *route
 	client net.Conn
 	hello  hello
-	news   chan struct{} // holds one: the server has answered us, or is gone
+	wakeup chan struct{} // capacity 1; signals that the server has returned the session state or has disconnected
 
-	mu     sync.Mutex // guards what follows; never held across I/O
-	talk   talk
-	server *server
-	ahead  *ahead            // a login where the work is to go; nil: none
-	key    []byte            // for cancelling, as the client knows it
-	parked bool              // at a boundary: the client's messages wait, the server's answers are ours
-	why    string            // why the session ends, of ended; empty: it does not, or by itself
-	over   bool              // it ends
-	split  bool              // the client has half a message: there is no telling it anything
-	shown  map[string]string // the server's parameters, as the client knows them
+	mu           sync.Mutex // guards the fields below; never held across I/O
+	tracker      protocolTracker
+	server       *server
+	early        *earlyLogin       // login at the migration's destination; may be nil
+	key          []byte            // the cancel key that the client was given
+	parked       bool              // paused between transactions: client messages wait, and responses go to the router
+	why          string            // key of endReasons; empty unless the router ends the session
+	over         bool              // the session is ending
+	split        bool              // the client has received a partial message, so no error can be sent
+	clientParams map[string]string // the server parameters that the client was last sent
 }
 
-// server is one link of a session, and what we asked at the other end.
+// server is a session's link to one PostgreSQL server, and the session state read from it.
 type server struct {
 	*link
-	key         []byte        // for cancelling, as this server gave it
-	done        chan struct{} // closed when nobody reads the link any more
-	asked, gone bool          // our question was sent; the link is closed. guarded by session.mu
-	look        look          // what it answered; guarded by session.mu
+	key         []byte        // the cancel key that this server issued
+	done        chan struct{} // closed when relayResponses has returned
+	asked, gone bool          // stateRequest was sent; the link is closed. Guarded by session.mu
+	state       sessionState  // the response to stateRequest; guarded by session.mu
 }
 
-// converse carries one client of a route with protocol postgres.
-func (rt *route) converse(ctx context.Context, raw net.Conn) {
+// servePostgres serves one client of a route with protocol postgres.
+func (rt *route) servePostgres(ctx context.Context, raw net.Conn) {
 	spec := rt.spec().Listen
-	stop := context.AfterFunc(ctx, func() { raw.SetReadDeadline(time.Now()) }) //nolint:errcheck // closed already
-	raw.SetReadDeadline(time.Now().Add(helloWithin))                           //nolint:errcheck // as above
-	client, h, err := rt.welcome(raw, spec.TLS)
+	stop := context.AfterFunc(ctx, func() { raw.SetReadDeadline(time.Now()) })
+	raw.SetReadDeadline(time.Now().Add(startupTimeout))
+	client, h, err := rt.readStartup(raw, spec.TLS)
 	stop()
 	switch {
 	case err != nil:
@@ -85,28 +84,28 @@ func (rt *route) converse(ctx context.Context, raw net.Conn) {
 		} else if h.wantedTLS && ctx.Err() == nil {
 			rt.warnTLS()
 		}
-		client.Close() //nolint:errcheck // closing is all that is wanted
+		client.Close()
 		return
 	case client.SetReadDeadline(time.Time{}) != nil:
-		client.Close() //nolint:errcheck // as above
+		client.Close()
 		return
-	case h.sealed:
-		rt.carry(ctx, client, h.raw)
+	case h.passthrough:
+		rt.relay(ctx, client, h.raw)
 		return
 	case h.cancel != nil:
 		rt.cancel(ctx, h)
-		client.Close() //nolint:errcheck // a cancel request has no answer
+		client.Close()
 		return
 	}
-	s := &session{rt: rt, client: client, hello: h, news: make(chan struct{}, 1), talk: newTalk(), shown: map[string]string{}}
+	s := &session{rt: rt, client: client, hello: h, wakeup: make(chan struct{}, 1), tracker: newProtocolTracker(), clientParams: map[string]string{}}
 	for name, value := range h.params {
 		if name == "replication" && value != "false" || strings.HasPrefix(name, "_pq_.") {
-			s.talk.hide("protocol")
+			s.tracker.block("protocol")
 		}
 	}
 	l, reason := rt.connect(ctx, client)
 	if l == nil && reason == "" {
-		client.Close() //nolint:errcheck // closing is all that is wanted
+		client.Close()
 		return
 	}
 	if l == nil {
@@ -115,22 +114,22 @@ func (rt *route) converse(ctx context.Context, raw net.Conn) {
 		if reason == "hold_full" {
 			code, what = tooManyConns, "too many clients are waiting for a server of group "+string(rt.group)
 		}
-		s.part(ctx, fatal(code, what))
+		s.closeClient(ctx, fatal(code, what))
 		return
 	}
 	s.server = s.attach(l)
 	if _, err := l.Write(h.raw); err != nil || !rt.join(ctx, l) || s.bridgeLogin(ctx, l) != nil {
 		rt.leave(l)
-		l.Close()      //nolint:errcheck // closing is all that is wanted
-		client.Close() //nolint:errcheck // as above
+		l.Close()
+		client.Close()
 		return
 	}
 	rt.enter(s)
-	go s.answer(s.server)
+	go s.relayResponses(s.server)
 	s.run(ctx)
 	rt.forget(s)
-	s.leaveAhead(nil)
-	s.server.Close() //nolint:errcheck // closing is all that is wanted
+	s.dropEarlyLogin(nil)
+	s.server.Close()
 	<-s.server.done
 	s.end(ctx)
 }
@@ -146,56 +145,57 @@ func (rt *route) warnTLS() {
 
 func (s *session) attach(l *link) *server {
 	b := &server{link: l, done: make(chan struct{})}
-	if l.drop == nil { // else it knows of the session already, and may be called
+	if l.drop == nil { // an early login already has a drop function, which may be called concurrently
 		l.drop = func(why string) { s.drop(b, why) }
 	}
 	return b
 }
 
-// end tells the client why, when it was we who ended the session.
+// end closes the client's connection. If the router ended the session, it first sends the
+// reason.
 func (s *session) end(ctx context.Context) {
 	s.mu.Lock()
 	why, split := s.why, s.split
 	s.mu.Unlock()
 	if why == "" && !split {
-		s.part(ctx, nil)
+		s.closeClient(ctx, nil)
 		return
 	}
 	if why != "" {
 		s.rt.p.ended.WithLabelValues(string(s.rt.group), why).Inc()
 	}
-	if split { // half an answer must not look like a whole one
+	if split { // a truncated response must not look complete
 		reset(s.client)
 		return
 	}
-	s.part(ctx, fatal(adminShutdown, "connection closed by the Forestall router: "+ended[why]))
+	s.closeClient(ctx, fatal(adminShutdown, "connection closed by the Forestall router: "+endReasons[why]))
 }
 
-// part says the last words and lets the client read them before it is cut off:
-// closing with unread requests would be a reset, which overtakes them.
-func (s *session) part(ctx context.Context, last []byte) {
-	defer s.client.Close() //nolint:errcheck // closing is all that is wanted
+// closeClient sends last and lets the client read it before closing. Closing with unread
+// requests would send a reset, which could discard the message.
+func (s *session) closeClient(ctx context.Context, last []byte) {
+	defer s.client.Close()
 	if ctx.Err() != nil && last == nil {
 		return
 	}
-	s.client.SetDeadline(time.Now().Add(lateAnswer)) //nolint:errcheck // closed already
+	s.client.SetDeadline(time.Now().Add(lateResponseWait))
 	if _, err := s.client.Write(last); err != nil || ctx.Err() != nil {
 		return
 	}
-	stop := context.AfterFunc(ctx, func() { s.client.SetDeadline(time.Now()) }) //nolint:errcheck // as above
+	stop := context.AfterFunc(ctx, func() { s.client.SetDeadline(time.Now()) })
 	defer stop()
-	finish(s.client)
-	io.Copy(io.Discard, s.client) //nolint:errcheck // nobody would hear of it
+	closeWrite(s.client)
+	io.Copy(io.Discard, s.client)
 }
 
-// run passes on what the client says until either side ends.
+// run forwards the client's messages until either side closes.
 func (s *session) run(ctx context.Context) {
-	f := framer{keep: askedKeep}
+	f := framer{keep: clientKeep}
 	buf := make([]byte, 16<<10)
 	for {
 		n, err := s.client.Read(buf)
 		for i := 0; i < n; {
-			if !f.inside() && buf[i] != 'X' && !s.pass(ctx) {
+			if !f.inside() && buf[i] != 'X' && !s.admitMessage(ctx) {
 				return
 			}
 			k, m, whole, bad := f.next(buf[i:n])
@@ -204,14 +204,14 @@ func (s *session) run(ctx context.Context) {
 			}
 			if whole {
 				s.mu.Lock()
-				s.talk.asked(m)
+				s.tracker.clientMessage(m)
 				s.mu.Unlock()
 			}
 		}
 		if n > 0 {
-			b := s.now()
+			b := s.currentServer()
 			if _, err := b.Write(buf[:n]); err != nil {
-				b.SetReadDeadline(time.Now().Add(lateAnswer)) //nolint:errcheck // closed: answer sees it at once
+				b.SetReadDeadline(time.Now().Add(lateResponseWait))
 				<-b.done
 				return
 			}
@@ -223,18 +223,18 @@ func (s *session) run(ctx context.Context) {
 	}
 }
 
-func (s *session) now() *server {
+func (s *session) currentServer() *server {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.server
 }
 
-// pass lets the client's next message through, if need be after the session was
-// held, and moved to another server. False: the session ends.
-func (s *session) pass(ctx context.Context) bool {
+// admitMessage returns true when the client's next message may be forwarded, after pausing and
+// migrating the session if necessary. It returns false if the session must end.
+func (s *session) admitMessage(ctx context.Context) bool {
 	s.mu.Lock()
-	free := !s.over && (s.server.e.takes.Load() && !s.parked || !s.talk.boundary())
-	s.talk.inside = s.talk.inside || free
+	free := !s.over && (s.server.e.active.Load() && !s.parked || !s.tracker.boundary())
+	s.tracker.inside = s.tracker.inside || free
 	over := s.over
 	s.mu.Unlock()
 	if free || over {
@@ -255,7 +255,7 @@ func (s *session) pass(ctx context.Context) bool {
 		case giveUp:
 			return false
 		case moveTo:
-			why, again := s.move(hctx, a)
+			why, again := s.migrate(hctx, a)
 			if why == "" {
 				return true
 			}
@@ -265,12 +265,12 @@ func (s *session) pass(ctx context.Context) bool {
 			}
 		}
 		var poll <-chan time.Time
-		if s.rt.offers() {
+		if s.rt.hasWeight() {
 			poll = time.After(firstPoll)
 		}
 		select {
 		case <-changed:
-		case <-s.news:
+		case <-s.wakeup:
 		case <-poll:
 		case <-hctx.Done():
 			if ctx.Err() != nil {
@@ -282,113 +282,113 @@ func (s *session) pass(ctx context.Context) bool {
 	}
 }
 
-// step is what a held session does.
+// step is the next action of a paused session.
 type step int
 
 const (
 	waitOn step = iota
-	goOn        // with the server that it has
-	moveTo      // the login that comes with it
+	goOn        // resume on the current server
+	moveTo      // migrate to the returned login
 	giveUp
 )
 
-// next says what to do with the request that the client has made.
-func (s *session) next(ctx context.Context) (*ahead, step) {
+// next decides what to do with the client's pending request.
+func (s *session) next(ctx context.Context) (*earlyLogin, step) {
 	s.mu.Lock()
 	b := s.server
 	switch {
 	case s.over:
 		s.mu.Unlock()
 		return nil, giveUp
-	case b.asked && !b.look.whole && !b.gone: // the answer comes before anything else
+	case b.asked && !b.state.complete && !b.gone: // wait for the response to stateRequest first
 		s.mu.Unlock()
 		return nil, waitOn
-	case b.e.takes.Load() && !b.gone && s.rt.stands(b.epoch):
+	case b.e.active.Load() && !b.gone && s.rt.epochValid(b.epoch):
 		s.resume()
-		s.talk.inside = true
+		s.tracker.inside = true
 		s.mu.Unlock()
 		return nil, goOn
 	}
-	why := s.bound()
+	why := s.migrationBlocker()
 	s.mu.Unlock()
 	switch {
-	case !s.rt.offers():
+	case !s.rt.hasWeight():
 		return nil, waitOn
 	case why != "":
 		s.stop(why)
 		return nil, giveUp
 	}
-	if a := s.takeAhead(); a != nil {
+	if a := s.takeEarlyLogin(); a != nil {
 		return a, moveTo
 	}
 	if l := s.rt.attempt(ctx, s.client, nil); l != nil {
-		return &ahead{link: l}, moveTo
+		return &earlyLogin{link: l}, moveTo
 	}
 	return nil, waitOn
 }
 
-// park stops a session that is at a boundary while its server takes no work,
-// and asks the server what the session holds, as long as there is one to ask.
-// Parked, the client owes nothing and is owed nothing.
+// park pauses a session that is between transactions if its server no longer accepts traffic.
+// It reads the session's state while the server is still reachable. A parked session has no
+// outstanding request or response.
 func (s *session) park() {
 	s.mu.Lock()
 	b := s.server
 	ask := false
-	if s.talk.boundary() && !s.over && !b.e.takes.Load() {
+	if s.tracker.boundary() && !s.over && !b.e.active.Load() {
 		s.parked = true
-		if !b.asked && !b.gone && s.talk.hides == "" && s.rt.spec().Listen.PassFile != "" {
+		if !b.asked && !b.gone && s.tracker.blocker == "" && s.rt.spec().Listen.PassFile != "" {
 			b.asked, ask = true, true
 		}
-		b.held.Store(!b.asked || b.look.whole)
+		b.held.Store(!b.asked || b.state.complete)
 	}
 	s.mu.Unlock()
 	if !ask {
 		return
 	}
-	b.SetWriteDeadline(time.Now().Add(lateAnswer)) //nolint:errcheck // closed: the next line sees it
-	if _, err := b.Write(question); err != nil {
-		b.Close() //nolint:errcheck // answer sees it, and says that it is gone
+	b.SetWriteDeadline(time.Now().Add(lateResponseWait))
+	if _, err := b.Write(stateRequest); err != nil {
+		b.Close()
 	}
-	b.SetWriteDeadline(time.Time{}) //nolint:errcheck // as above
+	b.SetWriteDeadline(time.Time{})
 }
 
-// resume ends the parking; s.mu is held. What the server said of the session is
-// old from now on.
+// resume unparks the session and discards its recorded state, which may now change. The caller
+// holds s.mu.
 func (s *session) resume() {
 	s.parked = false
 	s.server.held.Store(false)
-	s.server.asked, s.server.look = false, look{}
+	s.server.asked, s.server.state = false, sessionState{}
 }
 
-// bound says what binds the session to the server that it has; empty: nothing.
-// s.mu is held.
-func (s *session) bound() string {
+// migrationBlocker returns why the session cannot leave its server, or "" if it can. The
+// caller holds s.mu.
+func (s *session) migrationBlocker() string {
 	b := s.server
 	switch {
-	case s.talk.hides != "":
-		return s.talk.hides
+	case s.tracker.blocker != "":
+		return s.tracker.blocker
 	case s.rt.spec().Listen.PassFile == "":
 		return "credentials"
-	case !b.asked || !b.look.whole:
+	case !b.asked || !b.state.complete:
 		return "unknown"
 	}
-	return b.look.binds(s.hello.params["user"], s.talk.named())
+	return b.state.migrationBlocker(s.hello.params["user"], s.tracker.named())
 }
 
-// settle makes a session that nobody asks anything of fit the route: it is
-// parked, goes on, or ends at once if it is bound to a server that work has
-// left. One that can be carried over is, with its client's next request.
+// settle adapts an idle session to the route. The session is parked or resumed, or ends at
+// once if traffic has moved and it cannot be migrated. A migration happens on the client's
+// next request.
 func (s *session) settle() {
 	s.park()
-	offers := s.rt.offers()
+	offers := s.rt.hasWeight()
 	s.mu.Lock()
 	b, why := s.server, ""
 	switch {
-	case !s.parked || s.over || b.asked && !b.look.whole && !b.gone:
-	case b.e.takes.Load() && !b.gone:
+	case !s.parked || s.over || b.asked && !b.state.complete && !b.gone:
+	case b.e.active.Load() && !b.gone:
 		s.resume()
 	case b.gone || offers:
-		why = s.bound()
+		why = s.migrationBlocker()
 	}
 	s.mu.Unlock()
 	if why != "" {
@@ -396,32 +396,32 @@ func (s *session) settle() {
 	}
 }
 
-// settle makes every session fit the route, and has those that can be carried over
-// log in where the work is to go next.
+// settle adapts all sessions to the route, and starts early logins at the destination of an
+// upcoming switchover.
 func (rt *route) settle(ctx context.Context) {
-	next := rt.next()
+	next := rt.nextPrimary()
 	for _, s := range rt.sessions() {
 		s.settle()
-		s.leaveAhead(rt.has)
+		s.dropEarlyLogin(rt.has)
 		if next != nil && rt.spec().Listen.PassFile != "" {
-			s.goAhead(ctx, next)
+			s.startEarlyLogin(ctx, next)
 		}
 	}
 }
 
-// drop is what a link does whose time is over. A session that can be carried
-// over outlives it.
+// drop closes link b and ends the session, unless the session is parked and can be migrated,
+// or has already left b.
 func (s *session) drop(b *server, why string) {
 	s.mu.Lock()
-	stays := s.parked && why != "shutdown" && s.bound() == "" || s.server != b
+	stays := s.parked && why != "shutdown" && s.migrationBlocker() == "" || s.server != b
 	s.mu.Unlock()
 	if !stays {
 		s.stop(why)
 	}
-	b.Close() //nolint:errcheck // answer sees it
+	b.Close()
 }
 
-// stop ends the session for one of the reasons in ended.
+// stop ends the session. why is a key of endReasons.
 func (s *session) stop(why string) {
 	s.mu.Lock()
 	first := !s.over
@@ -431,27 +431,28 @@ func (s *session) stop(why string) {
 	b := s.server
 	s.mu.Unlock()
 	if first {
-		// What the server has answered is still passed on: it may be a commit.
-		s.client.SetWriteDeadline(time.Now().Add(lateAnswer)) //nolint:errcheck // closed: so much the better
-		s.client.SetReadDeadline(time.Now())                  //nolint:errcheck // as above
-		b.Close()                                             //nolint:errcheck // as above
-		s.tell()
+		// Still forward the responses already received, because one may confirm a commit.
+		s.client.SetWriteDeadline(time.Now().Add(lateResponseWait))
+		s.client.SetReadDeadline(time.Now())
+		b.Close()
+		s.wake()
 	}
 }
 
-// tell wakes a held request.
-func (s *session) tell() {
+// wake wakes a paused request.
+func (s *session) wake() {
 	select {
-	case s.news <- struct{}{}:
+	case s.wakeup <- struct{}{}:
 	default:
 	}
 }
 
-// answer passes on what b says until it ends, and keeps for us what is ours.
-func (s *session) answer(b *server) {
+// relayResponses forwards b's messages to the client until b closes. It intercepts the
+// response to stateRequest.
+func (s *session) relayResponses(b *server) {
 	defer close(b.done)
 	defer s.rt.leave(b.link)
-	defer b.Close() //nolint:errcheck // closing is all that is wanted
+	defer b.Close()
 	f := framer{}
 	buf := make([]byte, 16<<10)
 	silent, any := false, false
@@ -460,9 +461,9 @@ func (s *session) answer(b *server) {
 		if n > 0 {
 			any = true
 			b.e.bytes.Add(uint64(n))
-			out, bad := s.sort(b, &f, &silent, buf[:n])
-			if !s.say(b, out, f.inside() && !silent) || bad != nil {
-				s.lost(b, false)
+			out, bad := s.splitResponses(b, &f, &silent, buf[:n])
+			if !s.writeToClient(b, out, f.inside() && !silent) || bad != nil {
+				s.serverClosed(b, false)
 				return
 			}
 		}
@@ -470,23 +471,24 @@ func (s *session) answer(b *server) {
 			if !any && errors.Is(err, io.EOF) {
 				b.e.failed.Add(1)
 			}
-			s.lost(b, f.inside() && !silent)
+			s.serverClosed(b, f.inside() && !silent)
 			return
 		}
 	}
 }
 
-// say gives the client a part of an answer, if the server may still answer.
-func (s *session) say(b *server, out []byte, split bool) bool {
+// writeToClient forwards part of a response if the server's epoch is still valid. Otherwise it
+// ends the session.
+func (s *session) writeToClient(b *server, out []byte, split bool) bool {
 	if len(out) == 0 {
 		return true
 	}
-	if !s.rt.stands(b.epoch) {
+	if !s.rt.epochValid(b.epoch) {
 		s.stop("fenced")
 		return false
 	}
 	s.mu.Lock()
-	s.split = true // until it is written
+	s.split = true // until the write has succeeded
 	s.mu.Unlock()
 	if _, err := s.client.Write(out); err != nil {
 		return false
@@ -497,17 +499,17 @@ func (s *session) say(b *server, out []byte, split bool) bool {
 	return true
 }
 
-// sort takes what b says: it returns what is the client's. silent says that the
-// message it is in is not.
-func (s *session) sort(b *server, f *framer, silent *bool, in []byte) (out []byte, err error) {
+// splitResponses processes data from b and returns the part that is for the client. silent is
+// true while the current message is for the router.
+func (s *session) splitResponses(b *server, f *framer, silent *bool, in []byte) (out []byte, err error) {
 	from := 0
 	for i := 0; i < len(in); {
 		if !f.inside() {
 			was := *silent
-			*silent = s.ours(in[i])
-			f.keep = heardKeep
+			*silent = s.isForRouter(in[i])
+			f.keep = responseKeep
 			if *silent {
-				f.keep = lookKeep
+				f.keep = stateKeep
 			}
 			switch {
 			case *silent && !was:
@@ -522,9 +524,9 @@ func (s *session) sort(b *server, f *framer, silent *bool, in []byte) (out []byt
 		}
 		switch {
 		case whole && *silent:
-			s.learn(b, m)
+			s.recordState(b, m)
 		case whole:
-			s.hear(b, m)
+			s.trackResponse(b, m)
 		}
 	}
 	if !*silent {
@@ -536,60 +538,61 @@ func (s *session) sort(b *server, f *framer, silent *bool, in []byte) (out []byt
 	return out, nil
 }
 
-// ours reports whether a message that begins now answers us and not the client,
-// which is owed nothing while the session is parked. What the server says
-// unasked (notices, notifications, parameters) is always the client's.
-func (s *session) ours(kind byte) bool {
+// isForRouter reports whether a new message of this type belongs to the router. That is the
+// case while the session is parked, because the client has no outstanding request.
+// Asynchronous messages (notices, notifications and parameter changes) always go to the
+// client.
+func (s *session) isForRouter(kind byte) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.parked && kind != 'N' && kind != 'A' && kind != 'S'
 }
 
-// heardKeep are the bodies that hear looks at.
-const heardKeep = answeredKeep + "EKS"
+// responseKeep lists the message types whose bodies trackResponse needs.
+const responseKeep = serverKeep + "EKS"
 
-// hear takes a message that is the client's.
-func (s *session) hear(b *server, m message) {
+// trackResponse updates the session from a message that is forwarded to the client.
+func (s *session) trackResponse(b *server, m message) {
 	s.mu.Lock()
-	s.talk.answered(m)
-	boundary := s.talk.boundary()
+	s.tracker.serverMessage(m)
+	boundary := s.tracker.boundary()
 	switch m.kind {
 	case 'K':
 		b.key = slices.Clone(m.body)
 		s.key = b.key
 	case 'Z':
-		b.turn.end(true) // the first one ends the login
+		b.loginSlot.end(true) // the first ReadyForQuery ends the login
 	case 'S':
 		if name, rest, ok := cutText(m.body); ok {
 			value, _, _ := cutText(rest)
-			s.shown[string(name)] = string(value)
+			s.clientParams[string(name)] = string(value)
 		}
 	}
 	s.mu.Unlock()
 	if m.kind == 'E' && s.hello.wantedTLS && bytes.Contains(m.body, []byte("pg_hba.conf")) && errorFields(m.body)['C'] == "28000" {
 		s.rt.warnTLS()
 	}
-	if boundary && !b.e.takes.Load() {
+	if boundary && !b.e.active.Load() {
 		s.settle()
 	}
 }
 
-// learn takes a message that is ours.
-func (s *session) learn(b *server, m message) {
+// recordState processes one message of the response to stateRequest.
+func (s *session) recordState(b *server, m message) {
 	s.mu.Lock()
-	b.look.take(m)
-	whole := b.look.whole
+	b.state.add(m)
+	whole := b.state.complete
 	b.held.Store(whole)
 	s.mu.Unlock()
 	if whole {
 		s.settle()
-		s.tell()
+		s.wake()
 	}
 }
 
-// lost notes that b is gone. A parked session may go on with another server;
-// one that is not ends as its server ended it.
-func (s *session) lost(b *server, split bool) {
+// serverClosed records that b has disconnected. A parked session may continue on another
+// server. Any other session ends, without an error message from the router.
+func (s *session) serverClosed(b *server, split bool) {
 	s.mu.Lock()
 	b.gone = true
 	parked := s.parked
@@ -599,36 +602,35 @@ func (s *session) lost(b *server, split bool) {
 	}
 	s.mu.Unlock()
 	if !parked {
-		s.client.SetReadDeadline(time.Now()) //nolint:errcheck // wakes run; closed: so much the better
+		s.client.SetReadDeadline(time.Now())
 		return
 	}
 	s.settle()
-	s.tell()
+	s.wake()
 }
 
-// sessions are those of the route.
+// sessions returns the route's PostgreSQL sessions.
 func (rt *route) sessions() []*session {
 	rt.mu.Lock()
 	defer rt.mu.Unlock()
-	return slices.Collect(maps.Keys(rt.talks))
+	return slices.Collect(maps.Keys(rt.pgSessions))
 }
 
 func (rt *route) enter(s *session) {
 	rt.mu.Lock()
 	defer rt.mu.Unlock()
-	rt.talks[s] = struct{}{}
+	rt.pgSessions[s] = struct{}{}
 }
 
 func (rt *route) forget(s *session) {
 	rt.mu.Lock()
 	defer rt.mu.Unlock()
-	delete(rt.talks, s)
+	delete(rt.pgSessions, s)
 }
 
-// cancel passes a request to cancel on to the server of the session that it
-// means, with the key that this server knows. A session of another router is
-// the business of whichever server would get a new connection: a wrong key does
-// nothing there.
+// cancel forwards a cancel request to the session's current server, with the key that this
+// server issued. A request for another router's session goes to the server that would get a
+// new connection, where a wrong key has no effect.
 func (rt *route) cancel(ctx context.Context, h hello) {
 	raw := h.raw
 	var to net.Conn
@@ -642,7 +644,7 @@ func (rt *route) cancel(ctx context.Context, h hello) {
 			raw = append(raw, key...)
 			dctx, done := context.WithTimeout(ctx, rt.p.cfg.DialTimeout)
 			defer done()
-			to, _ = rt.dialBackend(dctx, b.address) //nolint:errcheck // nil then: who cancels is never told
+			to, _ = rt.dialBackend(dctx, b.address)
 			break
 		}
 	}
@@ -655,9 +657,9 @@ func (rt *route) cancel(ctx context.Context, h hello) {
 		}
 		to = l.Conn
 	}
-	defer to.Close()                                     //nolint:errcheck // closing is all that is wanted
-	to.SetDeadline(time.Now().Add(rt.p.cfg.DialTimeout)) //nolint:errcheck // closed: the next line sees it
+	defer to.Close()
+	to.SetDeadline(time.Now().Add(rt.p.cfg.DialTimeout))
 	if _, err := to.Write(raw); err == nil {
-		io.Copy(io.Discard, to) //nolint:errcheck // the server closes when it has done it
+		io.Copy(io.Discard, to)
 	}
 }

@@ -23,9 +23,9 @@ import (
 	"github.com/forestall/forestall/internal/testkit/memnet"
 )
 
-// town is a network with a router, a client and PostgreSQL servers that are
-// played: enough of each session is kept to tell whether it was carried over.
-type town struct {
+// pgFixture is an in-memory network with a router, a client and fake PostgreSQL servers. The
+// fakes keep enough session state to verify a migration.
+type pgFixture struct {
 	*testing.T
 	net     *memnet.Network
 	proxy   *Proxy
@@ -34,8 +34,8 @@ type town struct {
 	route   forestall.Route
 }
 
-func newTown(t *testing.T, edit func(*Config, *forestall.Route)) *town {
-	w := &town{T: t, net: memnet.New(1), metrics: prometheus.NewRegistry()}
+func newPGFixture(t *testing.T, edit func(*Config, *forestall.Route)) *pgFixture {
+	w := &pgFixture{T: t, net: memnet.New(1), metrics: prometheus.NewRegistry()}
 	router := w.net.Host("router")
 	pass := filepath.Join(t.TempDir(), "pass")
 	if err := os.WriteFile(pass, []byte("*:*:*:app:secret\n"), 0o600); err != nil {
@@ -58,9 +58,8 @@ func newTown(t *testing.T, edit func(*Config, *forestall.Route)) *town {
 	return w
 }
 
-// weights makes the route give weight to those servers, of a and b, and 0 to
-// the others, in epoch.
-func (w *town) weights(epoch uint64, a, b int) {
+// weights applies a route of the given epoch with these weights for servers a and b.
+func (w *pgFixture) weights(epoch uint64, a, b int) {
 	w.Helper()
 	w.version++
 	w.route.Version, w.route.Epoch = w.version, epoch
@@ -68,7 +67,7 @@ func (w *town) weights(epoch uint64, a, b int) {
 	w.apply()
 }
 
-func (w *town) apply() {
+func (w *pgFixture) apply() {
 	w.Helper()
 	if err := w.proxy.Apply(w.Context(), w.route); err != nil {
 		w.Fatal(err)
@@ -76,7 +75,7 @@ func (w *town) apply() {
 	synctest.Wait()
 }
 
-func (w *town) status(name string) forestall.EndpointStatus {
+func (w *pgFixture) status(name string) forestall.EndpointStatus {
 	for _, e := range w.proxy.Status()[0].Endpoints {
 		if string(e.Resource) == name {
 			return e
@@ -85,8 +84,8 @@ func (w *town) status(name string) forestall.EndpointStatus {
 	return forestall.EndpointStatus{}
 }
 
-// count is a counter's value, by its reason if it has one.
-func (w *town) count(metric, reason string) float64 {
+// count returns the value of a counter, filtered by its reason label unless reason is empty.
+func (w *pgFixture) count(metric, reason string) float64 {
 	w.Helper()
 	all, err := w.metrics.Gather()
 	if err != nil {
@@ -107,19 +106,19 @@ func (w *town) count(metric, reason string) float64 {
 	return sum
 }
 
-// played is a PostgreSQL server as far as a router can tell.
-type played struct {
-	name  string
-	l     net.Listener
-	mu    sync.Mutex // guards what follows
-	conns map[*playedSession]struct{}
-	asked []string // every query, in order
-	cut   []string // the keys for which a cancel came
-	pids  uint32
-	mute  bool // it does not answer
+// fakePostgres implements as much of a PostgreSQL server as the router can observe.
+type fakePostgres struct {
+	name         string
+	l            net.Listener
+	mu           sync.Mutex // guards the fields below
+	conns        map[*fakeSession]struct{}
+	queries      []string // every query, in order
+	cancelled    []string // process IDs of the cancel requests received
+	pids         uint32
+	unresponsive bool // suppresses responses
 }
 
-type playedSession struct {
+type fakeSession struct {
 	net.Conn
 	*pgproto3.Backend
 	pid        uint32
@@ -129,12 +128,12 @@ type playedSession struct {
 	holds      string
 }
 
-func (w *town) server(name string, first uint32) *played {
+func (w *pgFixture) server(name string, first uint32) *fakePostgres {
 	l, err := w.net.Host(name).Listen(5432)
 	if err != nil {
 		w.Fatal(err)
 	}
-	p := &played{name: name, l: l, conns: map[*playedSession]struct{}{}, pids: first}
+	p := &fakePostgres{name: name, l: l, conns: map[*fakeSession]struct{}{}, pids: first}
 	var all sync.WaitGroup
 	all.Go(func() {
 		for {
@@ -142,7 +141,7 @@ func (w *town) server(name string, first uint32) *played {
 			if err != nil {
 				return
 			}
-			all.Go(func() { defer c.Close(); p.play(c) })
+			all.Go(func() { defer c.Close(); p.serve(c) })
 		}
 	})
 	w.Cleanup(func() {
@@ -153,8 +152,8 @@ func (w *town) server(name string, first uint32) *played {
 	return p
 }
 
-// stop is a fast shutdown: every session is told, and ended.
-func (p *played) stop() {
+// stop simulates a fast shutdown, which sends an error to every session and closes it.
+func (p *fakePostgres) stop() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for s := range p.conns {
@@ -164,19 +163,19 @@ func (p *played) stop() {
 	clear(p.conns)
 }
 
-func (p *played) heard() []string {
+func (p *fakePostgres) receivedQueries() []string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return append([]string{}, p.asked...)
+	return append([]string{}, p.queries...)
 }
 
-func (p *played) play(c net.Conn) {
-	s := &playedSession{Conn: c, Backend: pgproto3.NewBackend(c, c), status: 'I', statements: map[string]string{}, settings: map[string]string{}}
+func (p *fakePostgres) serve(c net.Conn) {
+	s := &fakeSession{Conn: c, Backend: pgproto3.NewBackend(c, c), status: 'I', statements: map[string]string{}, settings: map[string]string{}}
 	hello, err := s.ReceiveStartupMessage()
 	switch hello := hello.(type) {
 	case *pgproto3.CancelRequest:
 		p.mu.Lock()
-		p.cut = append(p.cut, fmt.Sprint(hello.ProcessID))
+		p.cancelled = append(p.cancelled, fmt.Sprint(hello.ProcessID))
 		p.mu.Unlock()
 		return
 	case *pgproto3.SSLRequest:
@@ -213,7 +212,7 @@ func (p *played) play(c net.Conn) {
 	for {
 		m, err := s.Receive()
 		p.mu.Lock()
-		mute := p.mute
+		mute := p.unresponsive
 		p.mu.Unlock()
 		if err != nil {
 			p.mu.Lock()
@@ -248,8 +247,8 @@ func (p *played) play(c net.Conn) {
 			}
 			s.Send(&pgproto3.BindComplete{})
 			switch {
-			case query == lookQuery:
-				s.look()
+			case query == stateQuery:
+				s.reportState()
 			case strings.Contains(query, "set_config"):
 				s.settings[string(m.Parameters[0])] = string(m.Parameters[1])
 				s.Send(&pgproto3.CommandComplete{CommandTag: []byte("SELECT 1")})
@@ -277,9 +276,9 @@ func (p *played) play(c net.Conn) {
 
 var oneColumn = &pgproto3.RowDescription{Fields: []pgproto3.FieldDescription{{Name: []byte("v"), DataTypeOID: 25, DataTypeSize: -1, TypeModifier: -1}}}
 
-func (p *played) query(s *playedSession, q string) {
+func (p *fakePostgres) query(s *fakeSession, q string) {
 	p.mu.Lock()
-	p.asked = append(p.asked, q)
+	p.queries = append(p.queries, q)
 	p.mu.Unlock()
 	tag := strings.ToUpper(q)
 	switch word, arg, _ := strings.Cut(q, " "); word {
@@ -302,8 +301,8 @@ func (p *played) query(s *playedSession, q string) {
 	s.Send(&pgproto3.CommandComplete{CommandTag: []byte(tag)})
 }
 
-// look answers lookQuery.
-func (s *playedSession) look() {
+// reportState responds to stateQuery.
+func (s *fakeSession) reportState() {
 	row := func(v ...string) {
 		b := make([][]byte, len(v))
 		for i := range v {
@@ -313,7 +312,7 @@ func (s *playedSession) look() {
 	}
 	named := 0
 	for n := range s.statements {
-		if n != "" && n != lookName {
+		if n != "" && n != stateStatement {
 			named++
 		}
 	}
@@ -336,7 +335,7 @@ func (s *playedSession) look() {
 }
 
 // client connects through the router as user app.
-func (w *town) client() *pgconn.PgConn {
+func (w *pgFixture) client() *pgconn.PgConn {
 	w.Helper()
 	c, err := w.dial()
 	if err != nil {
@@ -345,7 +344,7 @@ func (w *town) client() *pgconn.PgConn {
 	return c
 }
 
-func (w *town) dial() (*pgconn.PgConn, error) {
+func (w *pgFixture) dial() (*pgconn.PgConn, error) {
 	cfg, err := pgconn.ParseConfig("host=router user=app password=secret dbname=shop sslmode=disable passfile=/dev/null")
 	if err != nil {
 		return nil, err
@@ -362,7 +361,7 @@ func (w *town) dial() (*pgconn.PgConn, error) {
 	return c, err
 }
 
-// ask runs q, which gives one value at most.
+// ask runs q and returns its first value, if any.
 func ask(c *pgconn.PgConn, q string) (string, error) {
 	results, err := c.Exec(context.Background(), q).ReadAll()
 	if err != nil {
@@ -376,14 +375,14 @@ func ask(c *pgconn.PgConn, q string) (string, error) {
 	return "", nil
 }
 
-func (w *town) want(c *pgconn.PgConn, q, want string) {
+func (w *pgFixture) want(c *pgconn.PgConn, q, want string) {
 	w.Helper()
 	if got, err := ask(c, q); err != nil || got != want {
 		w.Fatalf("%s: %q, %v; want %q", q, got, err, want)
 	}
 }
 
-// later asks in the background; the answer is there when the channel is closed.
+// later is a query that runs in the background. Its result is set when done is closed.
 type later struct {
 	done chan struct{}
 	got  string
@@ -391,7 +390,7 @@ type later struct {
 	at   time.Time
 }
 
-func (w *town) later(c *pgconn.PgConn, q string) *later {
+func (w *pgFixture) later(c *pgconn.PgConn, q string) *later {
 	l := &later{done: make(chan struct{})}
 	go func() {
 		defer close(l.done)
@@ -411,7 +410,7 @@ func (l *later) waiting() bool {
 	}
 }
 
-// code is the SQLSTATE of err, or what else it is.
+// code returns the SQLSTATE of err, "none" for nil, or "cut" for any other error.
 func code(err error) string {
 	if e, ok := errors.AsType[*pgconn.PgError](err); ok {
 		return e.Code
@@ -422,13 +421,13 @@ func code(err error) string {
 	return "cut"
 }
 
-func TestConnectionsAreReleasedTheMomentTheRouteFlips(t *testing.T) {
+func TestQueuedConnectionsResumeImmediatelyOnRouteChange(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newTown(t, func(c *Config, _ *forestall.Route) { c.DialTimeout = time.Minute })
+		w := newPGFixture(t, func(c *Config, _ *forestall.Route) { c.DialTimeout = time.Minute })
 		w.server("a", 0)
 		b := w.server("b", 100)
 		w.weights(1, 100, 0)
-		w.net.Isolate("a") // its host is lost: what dials it hears nothing
+		w.net.Isolate("a") // the host is lost, so dials to it hang
 		type arrival struct {
 			err error
 			at  time.Time
@@ -459,20 +458,20 @@ func TestConnectionsAreReleasedTheMomentTheRouteFlips(t *testing.T) {
 	})
 }
 
-// logins is how many there were.
-func (p *played) logins(first uint32) int {
+// logins returns the number of logins so far.
+func (p *fakePostgres) logins(first uint32) int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return int(p.pids - first)
 }
 
-func TestSessionsLogInWhereTheWorkGoesBeforeItMoves(t *testing.T) {
-	const goes, isUndone, logsAllOut = "the move goes on", "it is undone", "the standby ends all sessions before"
-	for _, story := range []string{goes, isUndone, logsAllOut} {
-		t.Log(story)
-		back := story == isUndone
+func TestSessionsLogInToDestinationBeforeSwitchover(t *testing.T) {
+	const goes, isUndone, logsAllOut = "the move completes", "the move is rolled back", "the standby ends all sessions before"
+	for _, scenario := range []string{goes, isUndone, logsAllOut} {
+		t.Log(scenario)
+		back := scenario == isUndone
 		synctest.Test(t, func(t *testing.T) {
-			w := newTown(t, nil)
+			w := newPGFixture(t, nil)
 			_, b := w.server("a", 0), w.server("b", 100)
 			w.weights(1, 100, 0)
 			one, two := w.client(), w.client()
@@ -481,20 +480,20 @@ func TestSessionsLogInWhereTheWorkGoesBeforeItMoves(t *testing.T) {
 			if n := b.logins(100); n != 2 || w.status("b").Held != 2 || w.status("b").Open != 0 {
 				t.Errorf("%d logins at b, which has %+v", n, w.status("b"))
 			}
-			w.want(two, "who", "a") // nobody notices
+			w.want(two, "who", "a") // the early login is invisible to the client
 			w.weights(1, 0, 0)
 			if s := w.status("a"); s.Open != 0 || s.Held != 2 {
-				t.Errorf("a is not left before it is sure that the work moves: %+v", s)
+				t.Errorf("the sessions must stay on a until the route changes: %+v", s)
 			}
 			request := w.later(one, "show search_path")
-			switch story {
+			switch scenario {
 			case isUndone:
 				w.weights(1, 100, 0)
 			case logsAllOut:
 				b.stop()
 				w.weights(2, 0, 100)
 			case goes:
-				b.l.Close() // nobody gets in any more
+				b.l.Close() // b accepts no further connections
 				w.weights(2, 0, 100)
 			}
 			<-request.done
@@ -509,9 +508,9 @@ func TestSessionsLogInWhereTheWorkGoesBeforeItMoves(t *testing.T) {
 	}
 }
 
-func TestASessionIsHeldBetweenTransactionsAndGoesOnWithTheNextWriter(t *testing.T) {
+func TestSessionPausesBetweenTransactionsAndMigrates(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newTown(t, nil)
+		w := newPGFixture(t, nil)
 		a, b := w.server("a", 0), w.server("b", 100)
 		w.weights(1, 100, 0)
 		idle, busy := w.client(), w.client()
@@ -524,7 +523,7 @@ func TestASessionIsHeldBetweenTransactionsAndGoesOnWithTheNextWriter(t *testing.
 		if s := w.status("a"); s.Open != 1 || s.Held != 1 {
 			t.Errorf("one is in a transaction, one waits: %+v", s)
 		}
-		w.want(busy, "who", "a") // a transaction goes on where it is
+		w.want(busy, "who", "a") // an open transaction continues on its server
 		request := w.later(idle, "who")
 		w.want(busy, "commit", "")
 		synctest.Wait()
@@ -547,19 +546,19 @@ func TestASessionIsHeldBetweenTransactionsAndGoesOnWithTheNextWriter(t *testing.
 			t.Errorf("the prepared statement: %v", r.Err)
 		}
 		if got := idle.ParameterStatus("cluster_name"); got != "b" {
-			t.Errorf("the client thinks that it speaks with %s", got)
+			t.Errorf("the client sees cluster_name %s", got)
 		}
 		if n := w.count("forestall_router_carried_sessions_total", ""); n != 2 {
-			t.Errorf("%v carried", n)
+			t.Errorf("%v sessions migrated", n)
 		}
-		if d := cmp.Diff([]string{"set search_path accounts", "begin", "who", "commit"}, a.heard()); d != "" {
-			t.Errorf("a heard (-want +got)\n%s", d)
+		if d := cmp.Diff([]string{"set search_path accounts", "begin", "who", "commit"}, a.receivedQueries()); d != "" {
+			t.Errorf("queries received by a (-want +got)\n%s", d)
 		}
 		_ = b
 	})
 }
 
-func TestASessionThatIsBoundToItsServerIsEndedBetweenTransactions(t *testing.T) {
+func TestUnmigratableSessionEndsBetweenTransactions(t *testing.T) {
 	for _, c := range []struct{ do, why string }{
 		{"hold temporary", "temporary"},
 		{"hold listen", "listen"},
@@ -574,7 +573,7 @@ func TestASessionThatIsBoundToItsServerIsEndedBetweenTransactions(t *testing.T) 
 	} {
 		t.Run(c.why, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w := newTown(t, func(_ *Config, r *forestall.Route) {
+				w := newPGFixture(t, func(_ *Config, r *forestall.Route) {
 					if c.why == "credentials" {
 						r.Listen.PassFile = ""
 					}
@@ -598,16 +597,16 @@ func TestASessionThatIsBoundToItsServerIsEndedBetweenTransactions(t *testing.T) 
 				w.weights(2, 0, 100)
 				<-request.done
 				if code(request.err) != adminShutdown {
-					t.Errorf("who asked while it was held: %v", request.err)
+					t.Errorf("session with a queued request: %v", request.err)
 				}
 				if _, err := ask(idle, "who"); code(err) != adminShutdown {
-					t.Errorf("who was idle: %v", err)
+					t.Errorf("idle session: %v", err)
 				}
-				w.want(busy, "who", "a") // in its transaction, whatever the route says
+				w.want(busy, "who", "a") // an open transaction continues despite the route change
 				w.want(busy, "commit", "")
 				synctest.Wait()
 				if _, err := ask(busy, "who"); code(err) != adminShutdown {
-					t.Errorf("who was in a transaction: %v", err)
+					t.Errorf("session in a transaction: %v", err)
 				}
 				if n := w.count("forestall_router_ended_sessions_total", c.why); n != 3 {
 					t.Errorf("%v ended for that", n)
@@ -617,9 +616,9 @@ func TestASessionThatIsBoundToItsServerIsEndedBetweenTransactions(t *testing.T) 
 	}
 }
 
-func TestAMoveThatIsUndoneLeavesEverySessionAsItWas(t *testing.T) {
+func TestRolledBackSwitchoverKeepsSessions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newTown(t, nil)
+		w := newPGFixture(t, nil)
 		w.server("a", 0)
 		w.weights(1, 100, 0)
 		c := w.client()
@@ -639,9 +638,9 @@ func TestAMoveThatIsUndoneLeavesEverySessionAsItWas(t *testing.T) {
 	})
 }
 
-func TestATransactionIsCutOnlyWhenTheDrainIsOver(t *testing.T) {
+func TestOpenTransactionEndsOnlyAtDrainDeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newTown(t, nil)
+		w := newPGFixture(t, nil)
 		w.server("a", 0)
 		w.weights(1, 100, 0)
 		c := w.client()
@@ -664,9 +663,9 @@ func TestATransactionIsCutOnlyWhenTheDrainIsOver(t *testing.T) {
 	})
 }
 
-func TestWhoWaitsIsToldInTimeAndInNumber(t *testing.T) {
+func TestSessionQueueHasSizeAndTimeLimits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newTown(t, func(_ *Config, r *forestall.Route) { r.Listen.HoldMax = 1 })
+		w := newPGFixture(t, func(_ *Config, r *forestall.Route) { r.Listen.HoldMax = 1 })
 		w.server("a", 0)
 		w.weights(1, 100, 0)
 		one, two := w.client(), w.client()
@@ -697,13 +696,13 @@ func TestWhoWaitsIsToldInTimeAndInNumber(t *testing.T) {
 	})
 }
 
-func TestNoAnswerOfAFencedWriterIsPassedOn(t *testing.T) {
+func TestFencedPrimaryResponsesAreNotForwarded(t *testing.T) {
 	for _, protocol := range []string{forestall.ProtocolTCP, forestall.ProtocolPostgres} {
 		t.Run(protocol, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				var mu sync.Mutex
 				holds := map[uint64]bool{1: true}
-				w := newTown(t, func(c *Config, r *forestall.Route) {
+				w := newPGFixture(t, func(c *Config, r *forestall.Route) {
 					r.Listen.Protocol = protocol
 					c.Authority = func(_ forestall.GroupID, epoch uint64) bool {
 						mu.Lock()
@@ -726,13 +725,13 @@ func TestNoAnswerOfAFencedWriterIsPassedOn(t *testing.T) {
 				holds[1] = true
 				mu.Unlock()
 				a.mu.Lock()
-				a.mute = true
+				a.unresponsive = true
 				a.mu.Unlock()
 				open := w.later(waits, "who")
 				mu.Lock()
 				holds[1], holds[2] = false, true
 				mu.Unlock()
-				w.weights(2, 0, 100) // at once, though its server says nothing
+				w.weights(2, 0, 100) // closes the link at once, although its server sends nothing
 				if open.waiting() {
 					t.Error("a link of the old epoch outlived it")
 				}
@@ -742,9 +741,9 @@ func TestNoAnswerOfAFencedWriterIsPassedOn(t *testing.T) {
 	}
 }
 
-func TestACancelReachesTheServerThatTheSessionHasNow(t *testing.T) {
+func TestCancelRequestReachesCurrentServer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newTown(t, nil)
+		w := newPGFixture(t, nil)
 		a, b := w.server("a", 0), w.server("b", 100)
 		w.weights(1, 100, 0)
 		c := w.client()
@@ -758,16 +757,16 @@ func TestACancelReachesTheServerThatTheSessionHasNow(t *testing.T) {
 			t.Fatal(err)
 		}
 		synctest.Wait()
-		if fmt.Sprint(a.cut, b.cut) != "[1] [101]" {
-			t.Errorf("a was asked to cancel %v, b %v", a.cut, b.cut)
+		if fmt.Sprint(a.cancelled, b.cancelled) != "[1] [101]" {
+			t.Errorf("a was asked to cancel %v, b %v", a.cancelled, b.cancelled)
 		}
 	})
 }
 
-func TestEncryptionIsRefusedOrPassedOn(t *testing.T) {
+func TestSSLRequestIsRefusedOrPassedThrough(t *testing.T) {
 	for tls, want := range map[string]string{"": "N", forestall.TLSRefuse: "N", forestall.TLSPass: "S"} {
 		synctest.Test(t, func(t *testing.T) {
-			w := newTown(t, func(_ *Config, r *forestall.Route) { r.Listen.TLS = tls })
+			w := newPGFixture(t, func(_ *Config, r *forestall.Route) { r.Listen.TLS = tls })
 			w.server("a", 0)
 			w.weights(1, 100, 0)
 			c, err := w.net.Host("client").DialContext(t.Context(), "tcp", "router:5432")
@@ -784,9 +783,9 @@ func TestEncryptionIsRefusedOrPassedOn(t *testing.T) {
 	}
 }
 
-func TestAServerThatRefusesThePasswordEndsTheSessionAndOneThatStartsUpIsTriedAgain(t *testing.T) {
+func TestMigrationRetriesStartingServerButNotWrongPassword(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newTown(t, nil)
+		w := newPGFixture(t, nil)
 		w.server("a", 0)
 		w.weights(1, 100, 0)
 		c := w.client()

@@ -19,7 +19,7 @@ func TestShutdownWaitsForConnectionThatIsStillDialling(t *testing.T) {
 			Log:    slog.New(slog.DiscardHandler),
 			Listen: func(string) (net.Listener, error) { return front, nil },
 			Dial: func(context.Context, string) (net.Conn, error) {
-				time.Sleep(lastWords / 10)
+				time.Sleep(shutdownGrace / 10)
 				ours, backend := net.Pipe()
 				go func() {
 					defer backend.Close()
@@ -57,7 +57,7 @@ func TestShutdownWaitsForConnectionThatIsStillDialling(t *testing.T) {
 type slowListener struct{ *net.TCPListener }
 
 func (l slowListener) Accept() (net.Conn, error) {
-	time.Sleep(lastWords / 10)
+	time.Sleep(shutdownGrace / 10)
 	return l.TCPListener.Accept()
 }
 

@@ -6,43 +6,45 @@ import (
 	"time"
 )
 
-// starting is for how long after it began to work an endpoint gets no more than
-// listen.start_rate.
-const starting = time.Minute
+// slowStartPeriod is how long listen.start_rate limits an endpoint after it begins to receive
+// traffic.
+const slowStartPeriod = time.Minute
 
-// pace is the time between two connections to e; 0: there is no limit. rt.mu is held.
-func (rt *route) pace(e *endpoint, now time.Time) time.Duration {
-	if rate := rt.now.Listen.StartRate; rate > 0 && now.Sub(e.began) < starting {
+// slowStartInterval returns the minimum time between two connections to e, or 0 if there is no
+// limit. The caller holds rt.mu.
+func (rt *route) slowStartInterval(e *endpoint, now time.Time) time.Duration {
+	if rate := rt.now.Listen.StartRate; rate > 0 && now.Sub(e.began) < slowStartPeriod {
 		return time.Second / time.Duration(rate)
 	}
 	return 0
 }
 
-// paced reports whether an endpoint with a weight has a limit.
-func (rt *route) paced() bool {
+// inSlowStart reports whether any active endpoint is rate limited.
+func (rt *route) inSlowStart() bool {
 	rt.mu.Lock()
 	defer rt.mu.Unlock()
 	now := time.Now()
-	return slices.ContainsFunc(rt.endpoints, func(e *endpoint) bool { return e.takes.Load() && rt.pace(e, now) > 0 })
+	return slices.ContainsFunc(rt.endpoints, func(e *endpoint) bool { return e.active.Load() && rt.slowStartInterval(e, now) > 0 })
 }
 
-// call gives who came last the turn that has come, as gate does: who came first is about
-// to give up, and would take it from all others.
-func (rt *route) call(e *endpoint) {
+// admitNext admits the newest client in e's slow-start queue. The queue is LIFO, like
+// loginLimiter's, because the oldest client is about to time out and would waste its turn.
+func (rt *route) admitNext(e *endpoint) {
 	rt.mu.Lock()
 	defer rt.mu.Unlock()
 	now := time.Now()
 	if last := len(e.queue) - 1; last >= 0 && !e.turn.After(now) {
 		close(e.queue[last])
 		e.queue = e.queue[:last]
-		e.turn = e.turn.Add(rt.pace(e, now))
+		e.turn = e.turn.Add(rt.slowStartInterval(e, now))
 	}
-	if e.calls = len(e.queue) > 0; e.calls {
-		time.AfterFunc(e.turn.Sub(now), func() { rt.call(e) })
+	if e.timerSet = len(e.queue) > 0; e.timerSet {
+		time.AfterFunc(e.turn.Sub(now), func() { rt.admitNext(e) })
 	}
 }
 
-// await waits for a turn, if it is not nil, and reports whether that came.
+// await waits until turn is closed and returns true, or returns false if ctx ends first. A nil
+// turn needs no wait.
 func (rt *route) await(ctx context.Context, e *endpoint, turn chan struct{}) bool {
 	if turn == nil {
 		return true

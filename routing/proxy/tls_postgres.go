@@ -22,22 +22,22 @@ var (
 	authSASL     = []byte{0, 0, 0, 10}
 )
 
-// welcome reads a client's first message. With listen.tls terminate, it returns the
+// readStartup reads a client's first message. With listen.tls terminate, it returns the
 // decrypted connection and accepts only cancel requests without TLS.
-func (rt *route) welcome(client net.Conn, mode string) (net.Conn, hello, error) {
-	h, err := greet(client, mode == forestall.TLSPass || mode == forestall.TLSTerminate)
+func (rt *route) readStartup(client net.Conn, mode string) (net.Conn, hello, error) {
+	h, err := readHello(client, mode == forestall.TLSPass || mode == forestall.TLSTerminate)
 	if mode != forestall.TLSTerminate {
 		return client, h, err
 	}
-	if h.sealed && binary.BigEndian.Uint32(h.raw[4:]) == helloGSS {
+	if h.passthrough && binary.BigEndian.Uint32(h.raw[4:]) == helloGSS {
 		if _, err = client.Write([]byte{'N'}); err == nil {
-			h, err = greet(client, true)
+			h, err = readHello(client, true)
 		}
 	}
 	switch {
 	case err != nil || h.cancel != nil:
 		return client, h, err
-	case !h.sealed:
+	case !h.passthrough:
 		rt.p.refused.WithLabelValues(string(rt.group), "tls").Inc()
 		_, err = client.Write(fatal("28000", "the Forestall router requires TLS for this database; connect with sslmode=require or stronger"))
 		return client, h, cmp.Or(err, io.EOF)
@@ -49,7 +49,7 @@ func (rt *route) welcome(client net.Conn, mode string) (net.Conn, hello, error) 
 		}
 	}
 	client = rt.terminate(client, "postgresql")
-	h, err = greet(client, false)
+	h, err = readHello(client, false)
 	return client, h, err
 }
 
@@ -78,7 +78,7 @@ func (s *session) bridgeLogin(ctx context.Context, l *link) (err error) {
 	if !ok {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, helloWithin)
+	ctx, cancel := context.WithTimeout(ctx, startupTimeout)
 	defer cancel()
 	stopClient, stopBackend := interruptOn(ctx, s.client), interruptOn(ctx, backend)
 	defer func() { err = errors.Join(err, stopClient(), stopBackend()) }()

@@ -33,7 +33,7 @@ const continueWithin = time.Second
 const drainMax = 256 << 10
 
 // transparent returns a handler that forwards requests with a copy of base.
-func (w *web) transparent(base httputil.ReverseProxy) http.HandlerFunc {
+func (w *httpRoute) transparent(base httputil.ReverseProxy) http.HandlerFunc {
 	return func(rw http.ResponseWriter, r *http.Request) {
 		_ = http.NewResponseController(rw).EnableFullDuplex() // always supported by HTTP/1
 		out, proxy := &responseRelay{ResponseWriter: rw}, base
@@ -54,7 +54,7 @@ func (w *web) transparent(base httputil.ReverseProxy) http.HandlerFunc {
 }
 
 // rewrite restores the client's request target and sets the forwarding headers.
-func (w *web) rewrite(r *httputil.ProxyRequest) {
+func (w *httpRoute) rewrite(r *httputil.ProxyRequest) {
 	u, in, out := r.Out.URL, r.In.Header, r.Out.Header
 	u.Scheme, u.Host, u.RawQuery = "http", string(w.rt.group), r.In.URL.RawQuery
 	if path, _, _ := strings.Cut(r.In.RequestURI, "?"); strings.HasPrefix(path, "/") {
@@ -204,12 +204,12 @@ func (c *backendConn) Write(b []byte) (int, error) {
 	// discard that response if it saw the write error first.
 	select {
 	case <-c.closed:
-	case <-time.After(lateAnswer):
+	case <-time.After(lateResponseWait):
 	}
 	return n, err
 }
 
-func (c *backendConn) CloseWrite() error { finish(c.Conn); return nil }
+func (c *backendConn) CloseWrite() error { closeWrite(c.Conn); return nil }
 
 func (c *backendConn) Close() error {
 	c.once.Do(func() { close(c.closed) })

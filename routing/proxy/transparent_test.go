@@ -142,8 +142,8 @@ func drawScript(r *rand.Rand) script {
 	return s
 }
 
-// backend plays the server. It sends the rest of its response only after the
-// client has received the first part, so a router that buffers cannot pass.
+// backend acts as the server. It sends the rest of its response only after the client has
+// received the first part, so a router that buffers cannot pass.
 func (s script) backend(p *peer, received <-chan struct{}) {
 	req, err := http.ReadRequest(p.in)
 	if err != nil {
@@ -305,7 +305,7 @@ func TestForwardingHeadersAreKeptOnlyFromTrustedProxies(t *testing.T) {
 func TestRouterSurvivesMalformedInput(t *testing.T) {
 	for protocol, c := range map[string]struct{ request, response string }{
 		forestall.ProtocolHTTP:     {"POST /a?b HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n1\r\nx\r\n0\r\nA: b\r\n\r\n", "HTTP/1.1 204 No Content\r\n"},
-		forestall.ProtocolPostgres: {"\x00\x00\x00\x10\x00\x03\x00\x00user\x00a\x00\x00" + string(encode('Q', text("set a.b"))) + string(question), string(encode('Z', []byte("I")))},
+		forestall.ProtocolPostgres: {"\x00\x00\x00\x10\x00\x03\x00\x00user\x00a\x00\x00" + string(encode('Q', text("set a.b"))) + string(stateRequest), string(encode('Z', []byte("I")))},
 	} {
 		b := serve(t, "a", func(conn *net.TCPConn) {
 			conn.Read(make([]byte, 1))

@@ -10,16 +10,16 @@ import (
 	"strings"
 )
 
-// What a router must know of PostgreSQL's frontend/backend protocol 3.0
-// (PostgreSQL 15 manual, chapter 55): where messages end, and a handful of
-// them. Everything else it carries unread.
+// This file implements the part of PostgreSQL's frontend/backend protocol 3.0 (PostgreSQL 15
+// manual, chapter 55) that the router needs: message framing and a few message types.
+// Everything else is forwarded without parsing.
 
-// maxBody bounds the body that is kept of one message; a longer one is carried
-// and reported as cut.
+// maxBody limits how much of a message body is kept. A longer message is still forwarded, and
+// is marked as cut.
 const maxBody = 64 << 10
 
-// usualBody is how much room a session keeps for the next message's body.
-const usualBody = 4 << 10
+// retainedBodySize is the largest body buffer that is reused for the next message.
+const retainedBodySize = 4 << 10
 
 // maxMessage is the largest length that PostgreSQL itself accepts.
 const maxMessage = 1<<30 - 1
@@ -29,29 +29,28 @@ const maxHello = 10_000
 
 var errProtocol = errors.New("PostgreSQL protocol violation")
 
-// message is one that has passed whole. The body of a type that nobody asked
-// for is empty.
+// message is a complete protocol message. Its body is empty unless its type is in framer.keep.
 type message struct {
 	kind byte
 	body []byte // valid until the framer's next message
 	cut  bool   // the body was longer than maxBody
 }
 
-// framer finds the ends of the messages in a stream that it is shown in pieces.
-// The zero value is at the beginning of a message and keeps no bodies.
+// framer finds message boundaries in a stream that arrives in pieces. The zero value is at the
+// start of a message and keeps no bodies.
 type framer struct {
 	keep string // the types whose bodies are kept
 	head [5]byte
-	got  int // of head
-	left int // of the body, still to come
+	got  int // bytes of head received
+	left int // bytes of the body still to come
 	m    message
 }
 
 // inside reports whether a message has begun and not ended.
 func (f *framer) inside() bool { return f.got > 0 }
 
-// next takes from b up to the end of the current message and returns how many
-// bytes that was. When the message ended there, whole is true and m is it.
+// next consumes b up to the end of the current message and returns the number of bytes
+// consumed. If the message is complete, whole is true and m is the message.
 func (f *framer) next(b []byte) (n int, m message, whole bool, err error) {
 	if f.got < len(f.head) {
 		n = copy(f.head[f.got:], b)
@@ -63,7 +62,7 @@ func (f *framer) next(b []byte) (n int, m message, whole bool, err error) {
 			return n, m, false, fmt.Errorf("message %q of %d bytes: %w", f.head[0], length, errProtocol)
 		}
 		f.left, f.m = int(length)-4, message{kind: f.head[0], body: f.m.body[:0]}
-		if cap(f.m.body) > usualBody {
+		if cap(f.m.body) > retainedBodySize {
 			f.m.body = nil
 		}
 	}
@@ -81,7 +80,7 @@ func (f *framer) next(b []byte) (n int, m message, whole bool, err error) {
 	return n, f.m, true, nil
 }
 
-// encode is a message of kind with the parts as its body, one after the other.
+// encode returns a message of the given type whose body is the concatenated parts.
 func encode(kind byte, parts ...[]byte) []byte {
 	out := []byte{kind, 0, 0, 0, 0}
 	for _, p := range parts {
@@ -91,25 +90,25 @@ func encode(kind byte, parts ...[]byte) []byte {
 	return out
 }
 
-// text is a string as the protocol has it.
+// text encodes s as a NUL-terminated string.
 func text(s string) []byte { return append([]byte(s), 0) }
 
-// cutText takes a string off the front of b.
+// cutText splits a NUL-terminated string off the front of b.
 func cutText(b []byte) (s, rest []byte, ok bool) { return bytes.Cut(b, []byte{0}) }
 
-// fatal is how a server ends a session: an error with an SQLSTATE.
+// fatal returns an ErrorResponse of severity FATAL with the given SQLSTATE.
 func fatal(code, what string) []byte {
 	return encode('E', text("SFATAL"), text("VFATAL"), text("C"+code), text("M"+what), []byte{0})
 }
 
-// The SQLSTATEs with which we end or refuse a session.
+// The SQLSTATEs with which the router ends or refuses a session.
 const (
-	adminShutdown    = "57P01" // clients reconnect on it
+	adminShutdown    = "57P01" // makes clients reconnect
 	cannotConnectNow = "57P03"
 	tooManyConns     = "53300"
 )
 
-// errorFields are those of an ErrorResponse, by their letter.
+// errorFields returns the fields of an ErrorResponse by their type byte.
 func errorFields(body []byte) map[byte]string {
 	out := map[byte]string{}
 	for len(body) > 1 {
@@ -122,7 +121,7 @@ func errorFields(body []byte) map[byte]string {
 	return out
 }
 
-// columns are the values of a DataRow; NULL is the empty string.
+// columns returns the values of a DataRow. NULL becomes the empty string.
 func columns(body []byte) (out []string, ok bool) {
 	if len(body) < 2 {
 		return nil, false
@@ -143,26 +142,26 @@ func columns(body []byte) (out []string, ok bool) {
 	return out, true
 }
 
-// What a client's first message may be, by its code.
+// The request codes of a client's first message.
 const (
 	helloCancel  = 80877102
 	helloSSL     = 80877103
 	helloGSS     = 80877104
-	helloVersion = 3 << 16 // and the minor version
+	helloVersion = 3 << 16 // plus the minor version
 )
 
-// hello is the first message of a client that is not about encryption.
+// hello is a client's startup message, cancel request or passed-through encryption request.
 type hello struct {
-	raw       []byte            // as it came
-	params    map[string]string // of a startup
-	cancel    []byte            // the key of a request to cancel; nil: it is a startup
-	sealed    bool              // encryption was asked for and is the server's to answer: raw is the request
-	wantedTLS bool              // the client asked for TLS and the router declined; also set with a read error
+	raw         []byte            // the message as received
+	params      map[string]string // startup parameters
+	cancel      []byte            // the key of a cancel request; nil for a startup message
+	passthrough bool              // raw is an encryption request that the router has not responded to
+	wantedTLS   bool              // the client asked for TLS and the router declined; also set with a read error
 }
 
-// greet reads what a client says first, and answers a request for encryption
-// with no, unless it is passed on.
-func greet(client net.Conn, pass bool) (hello, error) {
+// readHello reads a client's first message. It declines requests for encryption, unless pass
+// is true.
+func readHello(client net.Conn, pass bool) (hello, error) {
 	wantedTLS := false
 	for range 3 { // one request for GSS, one for TLS, then the startup
 		raw, code, err := first(client)
@@ -170,7 +169,7 @@ func greet(client net.Conn, pass bool) (hello, error) {
 		case err != nil:
 			return hello{wantedTLS: wantedTLS}, err
 		case pass && (raw[0] == 0x16 || code == helloSSL || code == helloGSS):
-			return hello{raw: raw, sealed: true}, nil
+			return hello{raw: raw, passthrough: true}, nil
 		case code == helloSSL || code == helloGSS:
 			wantedTLS = wantedTLS || code == helloSSL
 			if _, err := client.Write([]byte{'N'}); err != nil {
@@ -188,8 +187,8 @@ func greet(client net.Conn, pass bool) (hello, error) {
 	return hello{}, fmt.Errorf("too many encryption requests: %w", errProtocol)
 }
 
-// first reads one message without a type byte, no byte more. A TLS handshake
-// that begins without being asked for is returned as its first 8 bytes.
+// first reads exactly one message without a type byte. For a direct TLS handshake, it returns
+// the first 8 bytes.
 func first(r io.Reader) (raw []byte, code uint32, err error) {
 	raw = make([]byte, 8)
 	if _, err := io.ReadFull(r, raw); err != nil {
@@ -226,8 +225,8 @@ func parameters(b []byte) (map[string]string, error) {
 	return out, nil
 }
 
-// stepwise gives what conn says without ever reading into a message that its
-// reader has not begun: who takes the connection over then finds all of it.
+// stepwise is a connection whose reads never cross a message boundary, so that another reader
+// can take over without losing data.
 type stepwise struct {
 	net.Conn
 	f framer

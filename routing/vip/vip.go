@@ -36,45 +36,47 @@ type Config struct {
 	Log       *slog.Logger
 }
 
-// lifetime is how long the kernel keeps an address that no agent renews: long enough
-// for an agent to be replaced, and the end of it where the agent does not come back.
+// lifetime is how long the kernel keeps an address that the agent does not renew. It is long
+// enough for an agent restart, and removes the address if the agent stays down.
 const lifetime = 30 * time.Second
 
-// announcements are how many are made of a new address, one each second: any may be
-// lost.
+// announcements is how many times a new address is announced, once per second, because any
+// announcement may be lost.
 const announcements = 5
 
 // New returns a sink that manages the configured addresses.
 func New(cfg Config) *follow.Sink {
 	places := map[forestall.GroupID]follow.Place{}
 	for _, a := range cfg.Addresses {
-		places[a.Group] = &holding{Address: a}
+		places[a.Group] = &managedAddress{Address: a}
 	}
 	return follow.New(follow.Config{Places: places, Last: cfg.Last, Log: cfg.Log})
 }
 
-// holding is a follow.Place.
-type holding struct {
+// managedAddress is the follow.Place for one virtual IP.
+type managedAddress struct {
 	Address
-	done   forestall.Route // the last that was put in force
-	looked time.Time       // last
-	untold int             // announcements still to be made
+	done              forestall.Route // the last route that was applied
+	checked           time.Time       // time of the last Fit
+	announcementsLeft int
 }
 
-func (h *holding) String() string { return fmt.Sprintf("virtual IP %s at %s", h.IP, h.Interface) }
+func (h *managedAddress) String() string {
+	return fmt.Sprintf("virtual IP %s at %s", h.IP, h.Interface)
+}
 
 // Fit adds, refreshes or removes the address according to r.
-func (h *holding) Fit(ctx context.Context, r forestall.Route) ([]forestall.EndpointStatus, error) {
-	wants, err := h.here(ctx, r)
+func (h *managedAddress) Fit(ctx context.Context, r forestall.Route) ([]forestall.EndpointStatus, error) {
+	wants, err := h.belongsHere(ctx, r)
 	if err != nil {
 		return nil, err
 	}
-	at, has, err := h.look()
+	at, has, err := h.inspect()
 	if err != nil {
 		return nil, err
 	}
-	paused := time.Since(h.looked) > lifetime/2 // so the kernel may have ended it
-	h.looked = time.Now()
+	paused := time.Since(h.checked) > lifetime/2 // the kernel may have expired the address
+	h.checked = time.Now()
 	known := r.Epoch == h.done.Epoch && r.Version == h.done.Version
 	switch {
 	case known && !h.Reassert && has && !wants:
@@ -82,7 +84,7 @@ func (h *holding) Fit(ctx context.Context, r forestall.Route) ([]forestall.Endpo
 	case known && !h.Reassert && !has && wants && !paused:
 		return nil, errors.New("the address was removed externally, but the route points to this host")
 	case wants:
-		err = h.keep(at, has)
+		err = h.renew(at, has)
 	case has:
 		err = change(remove, at, h.IP)
 	}
@@ -92,9 +94,9 @@ func (h *holding) Fit(ctx context.Context, r forestall.Route) ([]forestall.Endpo
 	return nil, err
 }
 
-// here reports whether the address belongs on this host: the endpoint that gets most,
-// of several the first by its id, is reached at another address of it.
-func (h *holding) here(ctx context.Context, r forestall.Route) (bool, error) {
+// belongsHere reports whether this host should have the virtual IP. It should if the endpoint
+// with the highest weight, or the first by ID in a tie, has one of the host's other addresses.
+func (h *managedAddress) belongsHere(ctx context.Context, r forestall.Route) (bool, error) {
 	var most forestall.Endpoint
 	for _, e := range r.Endpoints {
 		if !e.Draining && e.Weight > most.Weight {
@@ -120,8 +122,8 @@ func is(a net.Addr, ip netip.Addr) bool {
 	return ok && n.IP.Equal(ip.AsSlice())
 }
 
-// look finds the interface, and says whether it has the address.
-func (h *holding) look() (at *net.Interface, has bool, err error) {
+// inspect returns the interface and reports whether it has the address.
+func (h *managedAddress) inspect() (at *net.Interface, has bool, err error) {
 	if at, err = net.InterfaceByName(h.Interface); err != nil {
 		return nil, false, err
 	}
@@ -129,27 +131,27 @@ func (h *holding) look() (at *net.Interface, has bool, err error) {
 	return at, slices.ContainsFunc(all, func(a net.Addr) bool { return is(a, h.IP) }), err
 }
 
-// keep adds the address or makes it last, and announces it while it is new.
-func (h *holding) keep(at *net.Interface, has bool) error {
+// renew adds the address or extends its lifetime, and announces it while it is new.
+func (h *managedAddress) renew(at *net.Interface, has bool) error {
 	if !has {
-		h.untold = announcements
+		h.announcementsLeft = announcements
 	}
 	if err := change(add, at, h.IP); err != nil {
 		return err
 	}
-	if h.untold == 0 {
+	if h.announcementsLeft == 0 {
 		return nil
 	}
-	h.untold--
+	h.announcementsLeft--
 	return announce(at, h.IP)
 }
 
 // Forget removes the address if it was added for a route.
-func (h *holding) Forget(context.Context) error {
+func (h *managedAddress) Forget(context.Context) error {
 	if h.done.Group == "" {
 		return nil
 	}
-	at, has, err := h.look()
+	at, has, err := h.inspect()
 	if err == nil && has {
 		err = change(remove, at, h.IP)
 	}

@@ -22,22 +22,22 @@ import (
 	"github.com/forestall/forestall/routing/follow"
 )
 
-// host is a thread in a network namespace of its own, with one device at a switch.
+// host is a thread in its own network namespace, with one device connected to a switch.
 type host struct {
 	t    testing.TB
 	do   chan func()
 	name string
 }
 
-// newHost makes host number n, which has the addresses 10.0.0.n and fd00::n.
+// newHost creates host number n, which has the addresses 10.0.0.n and fd00::n.
 func newHost(t testing.TB, s *lan.Switch, n int) *host {
 	t.Helper()
 	if os.Getuid() != 0 {
-		t.Skip("hosts of their own need name spaces, which only root may make")
+		t.Skip("network namespaces require root")
 	}
 	h := &host{t: t, do: make(chan func()), name: fmt.Sprint(n)}
 	go func() {
-		runtime.LockOSThread() // for good: the thread and its name space end with the goroutine
+		runtime.LockOSThread() // never unlocked, so the thread and its namespace end with the goroutine
 		for f := range h.do {
 			f()
 		}
@@ -81,7 +81,7 @@ func (h *host) must(f func() error) {
 	}
 }
 
-// serve has the host say its name to whoever connects to port 80 of any address.
+// serve makes the host send its name to every client that connects to port 80.
 func (h *host) serve() {
 	h.t.Helper()
 	var l net.Listener
@@ -93,13 +93,13 @@ func (h *host) serve() {
 			if err != nil {
 				return
 			}
-			io.WriteString(c, h.name) //nolint:errcheck // the caller sees it
+			io.WriteString(c, h.name)
 			c.Close()
 		}
 	}()
 }
 
-// call is the name of the host that answers at an address within limit; empty: none.
+// call returns the name of the host that responds at an address within limit, or "".
 func (h *host) call(to string, limit time.Duration) (name string) {
 	h.must(func() error {
 		c, err := net.DialTimeout("tcp", net.JoinHostPort(to, "80"), limit)
@@ -114,7 +114,7 @@ func (h *host) call(to string, limit time.Duration) (name string) {
 	return name
 }
 
-// follow runs a sink as the host's agent does, on a thread of its own.
+// follow runs a sink in the host's namespace, as its agent would.
 func (h *host) follow(addresses ...Address) *follow.Sink {
 	h.t.Helper()
 	s := New(Config{Addresses: addresses, Log: slog.New(slog.NewTextHandler(h.t.Output(), nil))})
@@ -163,7 +163,7 @@ func status(s *follow.Sink) string {
 	return strings.Join(all, "; ")
 }
 
-func TestNeighboursFindTheAddressWhereTheRouteLeads(t *testing.T) {
+func TestVirtualIPFollowsRoute(t *testing.T) {
 	s := lan.New(1)
 	t.Cleanup(s.Close)
 	a, b, client := newHost(t, s, 1), newHost(t, s, 2), newHost(t, s, 3)
@@ -187,7 +187,8 @@ func TestNeighboursFindTheAddressWhereTheRouteLeads(t *testing.T) {
 	found := func(want string) {
 		t.Helper()
 		for _, v := range both {
-			// The client's table has the host before for longer than that, unless it was told.
+			// Without an announcement, the client's neighbour cache would keep the previous host for
+			// longer than this.
 			limit := 10 * time.Second
 			if want == "" {
 				limit = time.Second
@@ -199,7 +200,7 @@ func TestNeighboursFindTheAddressWhereTheRouteLeads(t *testing.T) {
 	}
 	lead(1, end(1, 100), end(2, 0))
 	found("1")
-	lead(2, end(1, 0), end(2, 0)) // held
+	lead(2, end(1, 0), end(2, 0)) // paused
 	found("")
 	lead(3, end(1, 40), end(2, 60))
 	found("2")
@@ -212,7 +213,7 @@ func TestNeighboursFindTheAddressWhereTheRouteLeads(t *testing.T) {
 	until(t, "one is reported", func() bool { return strings.Contains(status(agents[0]), "removed externally") })
 	until(t, "the other is put back", func() bool { return client.call("fd00::100", time.Second) == "1" })
 	if got := client.call("10.0.0.100", time.Second); got != "" {
-		t.Errorf("what is only reported was changed: %q answers", got)
+		t.Errorf("the address was restored without reassert: %q responds", got)
 	}
 	lead(5, end(1, 100))
 	found("1")
@@ -234,7 +235,7 @@ func TestNeighboursFindTheAddressWhereTheRouteLeads(t *testing.T) {
 	}
 }
 
-func TestAnAddressOutlivesItsAgentForAWhileOnly(t *testing.T) {
+func TestVirtualIPHasLimitedLifetime(t *testing.T) {
 	s := lan.New(1)
 	t.Cleanup(s.Close)
 	a := newHost(t, s, 1)
@@ -253,14 +254,14 @@ func TestAnAddressOutlivesItsAgentForAWhileOnly(t *testing.T) {
 			}
 		}
 		if err := change(remove, at, netip.MustParseAddr("10.0.0.99")); !errors.Is(err, unix.EADDRNOTAVAIL) {
-			t.Errorf("one that is not there: %v", err)
+			t.Errorf("removing a missing address: %v", err)
 		}
 		return nil
 	})
 }
 
-func TestWhatCannotBeFollowedSaysWhy(t *testing.T) {
-	h := &holding{Address: Address{Group: "db", IP: netip.MustParseAddr("10.0.0.1"), Interface: "none0"}}
+func TestInvalidConfigurationIsReported(t *testing.T) {
+	h := &managedAddress{Address: Address{Group: "db", IP: netip.MustParseAddr("10.0.0.1"), Interface: "none0"}}
 	for want, r := range map[string]forestall.Route{
 		"db-1 uses the virtual IP itself as its address; give its node a fixed address": to("db", 1, end(1, 1)),
 		"route ip+net: no such network interface":                                       to("db", 1),

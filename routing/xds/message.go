@@ -6,11 +6,11 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 )
 
-// Messages are written and read field by field, by the numbers of Envoy's .proto
-// files: linking their generated code would cost each agent, and each guardian, as
-// much memory again as it has (docs/adr/0002). Tests read them by that code.
+// Messages are encoded and decoded by hand, with the field numbers of Envoy's .proto files.
+// Linking the generated code would double the memory of each agent and guardian
+// (docs/adr/0002). Tests verify the encoding against the generated code.
 
-// message is a field that holds others.
+// message encodes an embedded message with the given fields.
 func message(number protowire.Number, fields ...[]byte) []byte {
 	var all []byte
 	for _, f := range fields {
@@ -25,23 +25,23 @@ func count(number protowire.Number, n uint64) []byte {
 	return protowire.AppendVarint(protowire.AppendTag(nil, number, protowire.VarintType), n)
 }
 
-// packed is a field of type google.protobuf.Any.
+// packed encodes a field of type google.protobuf.Any.
 func packed(number protowire.Number, url string, fields ...[]byte) []byte {
 	return message(number, text(1, url), message(2, fields...))
 }
 
 // request is a DiscoveryRequest or a DeltaDiscoveryRequest.
 type request struct {
-	node     string // its id; empty but in the first of a stream
-	url      string // of a type
-	nonce    string // of the response that it answers; empty: of none
-	refusal  string // why that was refused; empty: it was not
-	names    []string
-	leaves   []string          // delta: names no more wanted
-	versions map[string]string // delta: of what it has from an earlier stream
+	node        string // node ID; set only in a stream's first request
+	url         string // resource type URL
+	nonce       string // nonce of the response being acknowledged, if any
+	refusal     string // why the client rejected that response; empty if it accepted it
+	names       []string
+	unsubscribe []string          // delta only: names that are no longer wanted
+	versions    map[string]string // delta only: resource versions from an earlier stream
 }
 
-// fields calls f with each field of a message that holds bytes.
+// fields calls f for each length-delimited field of a message.
 func fields(data []byte, f func(number protowire.Number, value []byte) error) error {
 	for len(data) > 0 {
 		number, kind, n := protowire.ConsumeTag(data)
@@ -68,7 +68,7 @@ func fields(data []byte, f func(number protowire.Number, value []byte) error) er
 	return nil
 }
 
-// pick is the text of one field of a message.
+// pick returns one string field of a message.
 func pick(data []byte, which protowire.Number) (s string, err error) {
 	err = fields(data, func(number protowire.Number, value []byte) error {
 		if number == which {
@@ -111,7 +111,7 @@ func readDelta(data []byte) (r request, err error) {
 		case 3:
 			r.names = append(r.names, string(value))
 		case 4:
-			r.leaves = append(r.leaves, string(value))
+			r.unsubscribe = append(r.unsubscribe, string(value))
 		case 5:
 			var name, version string
 			if name, err = pick(value, 1); err == nil {
@@ -128,7 +128,7 @@ func readDelta(data []byte) (r request, err error) {
 	return r, err
 }
 
-// refusal is what a google.rpc.Status says.
+// refusal returns the message of a google.rpc.Status.
 func refusal(status []byte) (string, error) {
 	why, err := pick(status, 2)
 	if err == nil && why == "" {
@@ -137,7 +137,7 @@ func refusal(status []byte) (string, error) {
 	return why, err
 }
 
-// codec hands messages over as they are.
+// codec passes raw bytes through without encoding.
 type codec struct{}
 
 func (codec) Name() string { return "proto" }

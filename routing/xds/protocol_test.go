@@ -26,9 +26,9 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// Envoy's own code reads what we write by hand, finds nothing that it does not know,
-// and nothing against its rules.
-func TestResourcesAreWhatEnvoysOwnCodeReads(t *testing.T) {
+// Envoy's generated code must decode the hand-encoded resources without unknown fields or
+// validation errors.
+func TestResourcesMatchEnvoyProtos(t *testing.T) {
 	made := resources("shop", []target{{"shop-1", netip.MustParseAddrPort("10.0.0.1:80"), 30}, {"shop-2", netip.MustParseAddrPort("[fd00::2]:81"), 0}})
 	for url, c := range map[string]struct {
 		got, want interface {
@@ -82,8 +82,9 @@ func dial(t *testing.T, address string) discovery.AggregatedDiscoveryServiceClie
 	return discovery.NewAggregatedDiscoveryServiceClient(conn)
 }
 
-// heard are the responses of a stream, in order.
-func heard[M any](t *testing.T, recv func() (M, error)) (next func() M, silent func()) {
+// responses returns functions that await a stream's next response, and assert that none is
+// pending.
+func responses[M any](t *testing.T, recv func() (M, error)) (next func() M, silent func()) {
 	t.Helper()
 	all := make(chan M, 100)
 	go func() {
@@ -105,7 +106,7 @@ func heard[M any](t *testing.T, recv func() (M, error)) (next func() M, silent f
 			}
 			return m
 		case <-time.After(time.Minute):
-			t.Fatal("nothing was said")
+			t.Fatal("no response within a minute")
 			panic("unreachable")
 		}
 	}
@@ -113,14 +114,14 @@ func heard[M any](t *testing.T, recv func() (M, error)) (next func() M, silent f
 		t.Helper()
 		select {
 		case m := <-all:
-			t.Fatalf("said unasked: %v", m)
+			t.Fatalf("unexpected response: %v", m)
 		case <-time.After(50 * time.Millisecond):
 		}
 	}
 	return next, silent
 }
 
-func TestWhatAClientRefusesIsNotSaidAgainAndOldAnswersDoNotCount(t *testing.T) {
+func TestRejectedUpdateIsNotResentAndStaleNonceIsIgnored(t *testing.T) {
 	t.Parallel()
 	listen := port(t)
 	s, _ := serve(t, listen, []forestall.GroupID{"shop", "mail"})
@@ -141,7 +142,7 @@ func TestWhatAClientRefusesIsNotSaidAgainAndOldAnswersDoNotCount(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	next, silent := heard(t, stream.Recv)
+	next, silent := responses(t, stream.Recv)
 
 	ask(&discovery.DiscoveryRequest{Node: &corev3.Node{Id: "n"}, TypeUrl: endpoints, ResourceNames: []string{"shop", "mail"}, VersionInfo: "of an agent before"})
 	first := next()
@@ -152,14 +153,15 @@ func TestWhatAClientRefusesIsNotSaidAgainAndOldAnswersDoNotCount(t *testing.T) {
 	if second.GetVersionInfo() == first.GetVersionInfo() || second.GetNonce() == first.GetNonce() {
 		t.Errorf("after %v: %v", first, second)
 	}
-	// An answer to the first, on its way when the second was said: its names are old.
+	// An acknowledgement of the first response that crossed the second. Its resource names are
+	// stale.
 	ask(&discovery.DiscoveryRequest{TypeUrl: endpoints, ResponseNonce: first.GetNonce()})
 	apply(to("mail", 1, end("mail-1", "10.0.0.2:25", 100)))
 	if m := next(); len(m.GetResources()) != 1 {
-		t.Errorf("only what is new: %v", m)
+		t.Errorf("want only the changed resource: %v", m)
 	}
 
-	// Of clusters all are said each time: one that is missing is no more.
+	// Every cluster response lists all clusters, and a missing one counts as deleted.
 	ask(&discovery.DiscoveryRequest{TypeUrl: clusters})
 	if m := next(); len(m.GetResources()) != 2 {
 		t.Errorf("got %v", m)
@@ -174,7 +176,7 @@ func TestWhatAClientRefusesIsNotSaidAgainAndOldAnswersDoNotCount(t *testing.T) {
 	silent()
 }
 
-func TestOfAThousandEndpointsOnlyThoseOfTheGroupThatChangedAreSent(t *testing.T) {
+func TestDeltaSendsOnlyChangedGroups(t *testing.T) {
 	t.Parallel()
 	var groups []forestall.GroupID
 	var last []forestall.Route
@@ -188,7 +190,7 @@ func TestOfAThousandEndpointsOnlyThoseOfTheGroupThatChangedAreSent(t *testing.T)
 	}
 	listen := port(t)
 	s, _ := serve(t, listen, groups, last...)
-	until(t, "all are told of", func() bool { return len(s.newest().resources[endpoints]) == 100 })
+	until(t, "all groups are published", func() bool { return len(s.newest().resources[endpoints]) == 100 })
 	client := dial(t, listen)
 	begin := func(r *discovery.DeltaDiscoveryRequest) (func() *discovery.DeltaDiscoveryResponse, func(), func(*discovery.DeltaDiscoveryRequest)) {
 		t.Helper()
@@ -205,7 +207,7 @@ func TestOfAThousandEndpointsOnlyThoseOfTheGroupThatChangedAreSent(t *testing.T)
 			}
 		}
 		ask(r)
-		next, silent := heard(t, stream.Recv)
+		next, silent := responses(t, stream.Recv)
 		return next, silent, ask
 	}
 	names := func(m *discovery.DeltaDiscoveryResponse) (out []string) {
@@ -238,7 +240,7 @@ func TestOfAThousandEndpointsOnlyThoseOfTheGroupThatChangedAreSent(t *testing.T)
 	}
 	t.Logf("1000 endpoints: %d bytes; after one changed: %d bytes", proto.Size(all), proto.Size(one))
 
-	// Another stream of the same client gets what is new since it had the first.
+	// A client that reconnects gets only the changes since the versions that it reports.
 	next, silent, ask = begin(&discovery.DeltaDiscoveryRequest{TypeUrl: endpoints, InitialResourceVersions: has})
 	if d := cmp.Diff([]string{"g42"}, names(next())); d != "" {
 		t.Errorf("after a reconnect: %s", d)
@@ -251,7 +253,7 @@ func TestOfAThousandEndpointsOnlyThoseOfTheGroupThatChangedAreSent(t *testing.T)
 	}
 	ask(&discovery.DeltaDiscoveryRequest{TypeUrl: clusters, ResourceNamesSubscribe: []string{"g01", "g07"}})
 	if m := next(); !slices.Equal(names(m), []string{"g01"}) || !slices.Equal(m.GetRemovedResources(), []string{"g07"}) {
-		t.Errorf("one that is there, and one that is not: %v", m)
+		t.Errorf("an existing and a missing cluster: %v", m)
 	}
 	ask(&discovery.DeltaDiscoveryRequest{TypeUrl: clusters, ResourceNamesUnsubscribe: []string{"g01"}, ResourceNamesSubscribe: []string{"g02"}})
 	if m := next(); !slices.Equal(names(m), []string{"g02"}) {
@@ -261,7 +263,7 @@ func TestOfAThousandEndpointsOnlyThoseOfTheGroupThatChangedAreSent(t *testing.T)
 		t.Fatal(err)
 	}
 	if m := next(); m.GetTypeUrl() != endpoints {
-		t.Errorf("of what is not wanted any more: %v", m)
+		t.Errorf("response for an unsubscribed cluster: %v", m)
 	}
 	silent()
 }
@@ -284,12 +286,12 @@ func FuzzRequests(f *testing.F) {
 			if err != nil {
 				continue
 			}
-			client := &stream{delta: delta, types: map[string]*interest{}}
-			client.hear(r)
+			client := &stream{delta: delta, types: map[string]*subscription{}}
+			client.handleRequest(r)
 			for _, url := range order {
-				client.say(url, now)
-				if again := client.say(url, now); again != nil {
-					t.Errorf("%+v: said twice: %q", r, again)
+				client.nextResponse(url, now)
+				if again := client.nextResponse(url, now); again != nil {
+					t.Errorf("%+v: response sent twice: %q", r, again)
 				}
 			}
 		}

@@ -21,28 +21,29 @@ const (
 	httpRouter  = "type.googleapis.com/envoy.extensions.filters.http.router.v3.Router"
 )
 
-// order is that in which changes are told: what is led to before what leads there.
+// order is the order in which updates are sent: a resource comes before those that refer to
+// it.
 var order = []string{clusters, endpoints, listeners, routes}
 
-// resource is one as it is sent. Its version follows from what it says, so that a
-// client which comes back, also to an agent that was restarted, gets only what is new.
+// resource is an encoded xDS resource. Its version is a hash of its content, so a client that
+// reconnects gets only the changes, even after an agent restart.
 type resource struct {
 	data    []byte
 	version string
 }
 
-// snapshot is all that there is, by type and name; it is never changed.
+// snapshot is the immutable set of all resources, by type and name.
 type snapshot struct {
 	resources map[string]map[string]resource
-	versions  map[string]string // of each type as a whole
-	replaced  chan struct{}     // closed when there is a newer one
+	versions  map[string]string // overall version of each type
+	replaced  chan struct{}     // closed when a newer snapshot exists
 }
 
-// target is an endpoint that is told of.
+// target is a published endpoint.
 type target struct {
 	resource forestall.ResourceID
 	address  netip.AddrPort
-	weight   int // 0: it keeps the connections that it has
+	weight   int // 0 means draining
 }
 
 func version(parts ...[]byte) string {
@@ -54,7 +55,7 @@ func version(parts ...[]byte) string {
 	return hex.EncodeToString(h.Sum(nil)[:8])
 }
 
-// empty is where a server begins.
+// empty returns a snapshot without resources.
 func empty() *snapshot {
 	s := &snapshot{resources: map[string]map[string]resource{}, versions: map[string]string{}, replaced: make(chan struct{})}
 	for _, url := range order {
@@ -63,8 +64,8 @@ func empty() *snapshot {
 	return s
 }
 
-// with is s after a group's resources, by type, became these; nil: it has none. It
-// is s itself where that changes nothing.
+// with returns a snapshot in which the group's resources are replaced by made, or removed if
+// made is nil. It returns s itself if nothing changes.
 func (s *snapshot) with(name string, made map[string]resource) *snapshot {
 	next := empty()
 	same := true
@@ -88,8 +89,8 @@ func (s *snapshot) with(name string, made map[string]resource) *snapshot {
 	return next
 }
 
-// resources of a group are a listener, a route, a cluster and its endpoints, all of
-// its name.
+// resources returns a group's listener, route, cluster and endpoints, each named after the
+// group.
 func resources(name string, targets []target) map[string]resource {
 	made := map[string]resource{}
 	for url, data := range map[string][]byte{
@@ -100,24 +101,24 @@ func resources(name string, targets []target) map[string]resource {
 	return made
 }
 
-// byADS is a ConfigSource: the stream by which this came, in version 3.
+// byADS returns a ConfigSource that refers to the current ADS stream, with API version 3.
 func byADS() []byte { return append(message(3), count(6, 2)...) }
 
-// listener is a Listener for gRPC clients.
+// listener returns a Listener for gRPC clients.
 func listener(name string) []byte {
 	rds := message(3, message(1, byADS()), text(2, name))
 	filter := message(5, text(1, "router"), packed(4, httpRouter))
 	return slices.Concat(text(1, name), message(19, packed(1, httpManager, text(2, name), rds, filter)))
 }
 
-// route is a RouteConfiguration that leads all to the cluster of the same name.
+// route returns a RouteConfiguration that sends all requests to the cluster of the same name.
 func route(name string) []byte {
 	noTimeout := message(8) // Envoy would otherwise end requests after 15 s
 	all := message(3, message(1, text(1, "")), message(2, text(1, name), noTimeout))
 	return slices.Concat(text(1, name), message(2, text(1, name), text(2, "*"), all))
 }
 
-// cluster is a Cluster of type EDS, round robin.
+// cluster returns a round-robin Cluster of type EDS.
 func cluster(name string) []byte {
 	return slices.Concat(text(1, name), count(2, 3), message(3, message(1, byADS())))
 }
@@ -128,9 +129,9 @@ const (
 	draining = 3
 )
 
-// assignment is a ClusterLoadAssignment. Each endpoint is a locality of its own and
-// has its weight twice, since gRPC heeds that of localities and Envoy that of
-// endpoints. One that drains has none.
+// assignment returns a ClusterLoadAssignment with one locality per endpoint. The weight is set
+// on both, because gRPC uses locality weights and Envoy uses endpoint weights. A draining
+// endpoint has no weight.
 func assignment(name string, targets []target) []byte {
 	out := text(1, name)
 	for _, t := range targets {
@@ -140,7 +141,7 @@ func assignment(name string, targets []target) []byte {
 			out = append(out, message(2, where, message(2, message(1, at), count(2, draining)))...)
 			continue
 		}
-		weight := count(1, uint64(t.weight)) //nolint:gosec // a percentage
+		weight := count(1, uint64(t.weight))
 		out = append(out, message(2, where, message(2, message(1, at), count(2, healthy), message(4, weight)), message(3, weight))...)
 	}
 	return out

@@ -6,36 +6,36 @@ import (
 	"strconv"
 )
 
-// stream is what one client was told, by type. Its methods are called by one
+// stream holds one client's subscriptions by resource type. Its methods are called by one
 // goroutine.
 type stream struct {
 	delta bool // the incremental variant of the protocol
-	types map[string]*interest
+	types map[string]*subscription
 	nonce int
 }
 
-// interest is a client's in one type.
-type interest struct {
-	all   bool            // whatever there is
-	names map[string]bool // else these
+// subscription is a client's subscription to one resource type.
+type subscription struct {
+	all   bool            // wildcard subscription
+	names map[string]bool // the subscribed names
 	has   map[string]string
-	asked map[string]bool // since the last response: it is answered also where nothing is new
-	nonce string          // of the last response
+	asked map[string]bool // names requested since the last response, which may need a response even without a change
+	nonce string          // nonce of the last response
 }
 
-// wildcard asks for all there is.
+// wildcard subscribes to all resources of a type.
 const wildcard = "*"
 
-// hear takes a request note of, and says whether it is one that counts: an answer to
-// a response that was followed by another says nothing of now. Types that we do not
-// have are never answered.
-func (s *stream) hear(r request) bool {
+// handleRequest applies a request to the subscriptions. It returns false if it ignored the
+// request, because the nonce is stale or the type is unsupported. Unsupported types never get
+// a response.
+func (s *stream) handleRequest(r request) bool {
 	if kinds[r.url] == "" {
 		return false
 	}
 	in, known := s.types[r.url]
 	if !known {
-		in = &interest{names: map[string]bool{}, has: map[string]string{}, asked: map[string]bool{}}
+		in = &subscription{names: map[string]bool{}, has: map[string]string{}, asked: map[string]bool{}}
 		s.types[r.url] = in
 		maps.Copy(in.has, r.versions)
 		if len(r.names) == 0 {
@@ -44,21 +44,21 @@ func (s *stream) hear(r request) bool {
 	} else if !s.delta && r.nonce != in.nonce {
 		return false
 	}
-	if !s.delta && (len(r.names) > 0 || !in.all) { // these are all that are wanted; none: as before
+	if !s.delta && (len(r.names) > 0 || !in.all) { // the request lists all wanted names; an empty list keeps a wildcard
 		for name := range in.names {
 			if !slices.Contains(r.names, name) {
-				r.leaves = append(r.leaves, name)
+				r.unsubscribe = append(r.unsubscribe, name)
 			}
 		}
 		r.names = slices.DeleteFunc(r.names, func(name string) bool { return in.names[name] })
 	}
-	for _, name := range r.leaves {
+	for _, name := range r.unsubscribe {
 		delete(in.names, name)
 	}
 	for _, name := range r.names {
 		in.names[name], in.asked[name] = true, true
 		if known {
-			delete(in.has, name) // it may have forgotten
+			delete(in.has, name) // resend it, because the client may have dropped it
 		}
 	}
 	in.all = in.names[wildcard]
@@ -66,9 +66,9 @@ func (s *stream) hear(r request) bool {
 	return true
 }
 
-// say is the response about a type that is due; nil: none. What was refused is not
-// said again before it changes.
-func (s *stream) say(url string, now *snapshot) []byte {
+// nextResponse returns the response that is due for a resource type, or nil. A rejected
+// resource is not resent until it changes.
+func (s *stream) nextResponse(url string, now *snapshot) []byte {
 	in := s.types[url]
 	if in == nil {
 		return nil
@@ -96,7 +96,7 @@ func (s *stream) say(url string, now *snapshot) []byte {
 	for _, name := range changed {
 		in.has[name] = there[name].version
 	}
-	whole := !s.delta && (url == listeners || url == clusters) // what is not in a response then is no more
+	whole := !s.delta && (url == listeners || url == clusters) // the client deletes resources that such a response omits
 	due := len(changed) > 0 || len(gone) > 0 && (s.delta || whole) || in.asked[wildcard]
 	clear(in.asked)
 	if !due {
@@ -112,7 +112,7 @@ func (s *stream) say(url string, now *snapshot) []byte {
 	return s.response(url, in.nonce, now, changed, gone)
 }
 
-// response is a DiscoveryResponse or a DeltaDiscoveryResponse.
+// response encodes a DiscoveryResponse or a DeltaDiscoveryResponse.
 func (s *stream) response(url, nonce string, now *snapshot, changed, gone []string) []byte {
 	out := slices.Concat(text(1, now.versions[url]), text(4, url), text(5, nonce))
 	for _, name := range changed {

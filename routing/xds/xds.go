@@ -69,7 +69,7 @@ func New(cfg Config) *Server {
 	return s
 }
 
-// name is a group's in all types of resources.
+// name is the follow.Place for one group's xDS resources.
 type name struct {
 	server *Server
 	group  forestall.GroupID
@@ -95,18 +95,18 @@ func (n *name) Fit(ctx context.Context, r forestall.Route) ([]forestall.Endpoint
 		}
 		all = append(all, t)
 	}
-	n.server.tell(n.group, resources(string(n.group), all))
+	n.server.publish(n.group, resources(string(n.group), all))
 	return nil, fault
 }
 
 // Forget withdraws the group from clients.
 func (n *name) Forget(context.Context) error {
-	n.server.tell(n.group, nil)
+	n.server.publish(n.group, nil)
 	return nil
 }
 
-// tell tells all clients what the group's resources are now, if that is new.
-func (s *Server) tell(g forestall.GroupID, made map[string]resource) {
+// publish replaces the group's resources and notifies all streams if they have changed.
+func (s *Server) publish(g forestall.GroupID, made map[string]resource) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	before := s.now
@@ -153,7 +153,7 @@ func (s *Server) serve(ctx context.Context, up func()) error {
 	return server.Serve(netlimit.Listener(l, 4096, nil))
 }
 
-// handler serves one stream after another of a variant.
+// handler returns the gRPC handler for the incremental or the state-of-the-world variant.
 func (s *Server) handler(delta bool) grpc.StreamHandler {
 	read := readRequest
 	if delta {
@@ -182,17 +182,17 @@ func (s *Server) handler(delta bool) grpc.StreamHandler {
 				}
 			}
 		}()
-		return s.converse(conn, &stream{delta: delta, types: map[string]*interest{}}, heard, ended)
+		return s.serveStream(conn, &stream{delta: delta, types: map[string]*subscription{}}, heard, ended)
 	}
 }
 
-// converse answers one client, and tells it what is new.
-func (s *Server) converse(conn grpc.ServerStream, client *stream, heard <-chan request, ended <-chan error) error {
+// serveStream handles one client's requests and sends it updates.
+func (s *Server) serveStream(conn grpc.ServerStream, client *stream, heard <-chan request, ended <-chan error) error {
 	now, node := s.newest(), ""
 	for {
 		select {
 		case err := <-ended:
-			if errors.Is(err, io.EOF) { // it goes
+			if errors.Is(err, io.EOF) { // the client closed the stream
 				return nil
 			}
 			return err
@@ -200,7 +200,7 @@ func (s *Server) converse(conn grpc.ServerStream, client *stream, heard <-chan r
 			if r.node != "" {
 				node = r.node
 			}
-			if client.hear(r) && r.refusal != "" {
+			if client.handleRequest(r) && r.refusal != "" {
 				s.refused.WithLabelValues(kinds[r.url]).Inc()
 				s.cfg.Log.Warn("xDS client rejected an update and keeps its previous configuration", "peer", node, "reason", kinds[r.url], "err", r.refusal)
 			}
@@ -208,7 +208,7 @@ func (s *Server) converse(conn grpc.ServerStream, client *stream, heard <-chan r
 			now = s.newest()
 		}
 		for _, url := range order {
-			if m := client.say(url, now); m != nil {
+			if m := client.nextResponse(url, now); m != nil {
 				if err := conn.SendMsg(&m); err != nil {
 					return err
 				}
@@ -217,5 +217,5 @@ func (s *Server) converse(conn grpc.ServerStream, client *stream, heard <-chan r
 	}
 }
 
-// kinds are the types of resources, for people.
+// kinds maps type URLs to the names used in logs and metrics.
 var kinds = map[string]string{listeners: "listener", routes: "route", clusters: "cluster", endpoints: "endpoints"}

@@ -69,7 +69,7 @@ func until(t testing.TB, what string, cond func() bool) {
 	}
 }
 
-// workload is a gRPC server.
+// workload starts a gRPC server and returns its address.
 func workload(t testing.TB) string {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -83,7 +83,7 @@ func workload(t testing.TB) string {
 	return l.Addr().String()
 }
 
-// bootstrap is what docs/routing.md gives clients, for an agent at address.
+// bootstrap returns the client configuration from docs/routing.md, for an agent at address.
 func bootstrap(t testing.TB, address string) []byte {
 	t.Helper()
 	page, err := os.ReadFile("../../docs/routing.md")
@@ -95,7 +95,8 @@ func bootstrap(t testing.TB, address string) []byte {
 	return []byte(strings.Replace(file, "127.0.0.1:7610", address, 1))
 }
 
-// caller asks xds:///shop as gRPC's own client does, and says which server answered.
+// caller returns a function that calls xds:///shop with grpc-go's xDS client and returns the
+// address of the server that responded.
 func caller(t testing.TB, agent string) func(wait bool) (string, error) {
 	t.Helper()
 	r, err := xds.NewXDSResolverWithConfigForTesting(bootstrap(t, agent))
@@ -120,7 +121,7 @@ func caller(t testing.TB, agent string) func(wait bool) (string, error) {
 	}
 }
 
-func TestGRPCsOwnClientGoesWhereTheRouteLeads(t *testing.T) {
+func TestGRPCClientFollowsRoute(t *testing.T) {
 	t.Parallel()
 	a, b := workload(t), workload(t)
 	listen := port(t)
@@ -171,24 +172,24 @@ func TestGRPCsOwnClientGoesWhereTheRouteLeads(t *testing.T) {
 	}
 	only(a)
 
-	apply(to("shop", 3, end("shop-1", a, 0))) // held
-	until(t, "nobody is left", func() bool { _, err := call(false); return status.Code(err) == codes.Unavailable })
+	apply(to("shop", 3, end("shop-1", a, 0))) // paused
+	until(t, "no endpoint is left", func() bool { _, err := call(false); return status.Code(err) == codes.Unavailable })
 	held := make(chan string)
 	go func() { who, _ := call(true); held <- who }()
 	apply(to("shop", 4, end("shop-2", b, 100)))
 	if who := <-held; who != b {
-		t.Errorf("what waited went to %q", who)
+		t.Errorf("the waiting call went to %q", who)
 	}
 
-	stop() // the agent is gone
+	stop() // the agent stops
 	only(b)
-	s, _ = serve(t, listen, groups, to("shop", 5, end("shop-1", a, 100))) // it comes back, without any server
+	s, _ = serve(t, listen, groups, to("shop", 5, end("shop-1", a, 100))) // the agent restarts with a stored route
 	only(a)
 
 	if err := s.Remove(t.Context(), "shop"); err != nil {
 		t.Fatal(err)
 	}
-	until(t, "the group is no more", func() bool {
+	until(t, "the group is removed", func() bool {
 		_, err := call(false)
 		return status.Code(err) == codes.Unavailable && strings.Contains(err.Error(), "shop")
 	})

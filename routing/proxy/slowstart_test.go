@@ -12,8 +12,8 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// crowd has so many callers come at once, and returns when the last one has its answer.
-func (m *mall) crowd(callers int) time.Duration {
+// burst sends concurrent requests and returns the time until the last response.
+func (m *httpFixture) burst(callers int) time.Duration {
 	began, client := time.Now(), m.net.Host("client")
 	var all sync.WaitGroup
 	for range callers {
@@ -34,9 +34,9 @@ func (m *mall) crowd(callers int) time.Duration {
 	return time.Since(began)
 }
 
-func TestAnEndpointThatBeginsGetsItsCallersOneAfterTheOther(t *testing.T) {
+func TestSlowStartLimitsConnectionRate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := newMall(t, "a", "b")
+		m := newHTTPFixture(t, "a", "b")
 		route := func(version uint64, a, b int) {
 			r := forestall.Route{Group: "shop", Version: version, Epoch: 1, Endpoints: []forestall.Endpoint{end("a", "a:80", a), end("b", "b:80", b)}}
 			r.Listen = forestall.ListenSpec{Address: "router:80", HoldMax: 100, HoldFor: forestall.Duration(10 * time.Second), StartRate: 20}
@@ -45,27 +45,27 @@ func TestAnEndpointThatBeginsGetsItsCallersOneAfterTheOther(t *testing.T) {
 			}
 		}
 		route(2, 100, 0)
-		if took := m.crowd(30); took > 100*time.Millisecond {
-			t.Errorf("one that was there from the first on answers all after %v", took)
+		if took := m.burst(30); took > 100*time.Millisecond {
+			t.Errorf("an initial endpoint served all requests after %v", took)
 		}
-		time.Sleep(time.Minute) // b had work until then
+		time.Sleep(time.Minute) // b had traffic until now, so let it become cold
 		route(3, 50, 50)
 		if got := m.visit(10 * time.Second); got["b"] < 100 || got["b"] > 201 || got["a"]+got["b"] != 1000 {
 			t.Errorf("beside another one it gets 20 a second at most: %v", got)
 		}
 		route(4, 0, 100)
-		if took := m.crowd(30); took < 1400*time.Millisecond || took > 1700*time.Millisecond {
-			t.Errorf("alone it answers 30 after %v, want 1.5 s", took)
+		if took := m.burst(30); took < 1400*time.Millisecond || took > 1700*time.Millisecond {
+			t.Errorf("as the only endpoint it served 30 requests after %v, want 1.5 s", took)
 		}
 		time.Sleep(time.Minute)
-		if took := m.crowd(30); took > 100*time.Millisecond {
-			t.Errorf("after a minute it answers all after %v", took)
+		if took := m.burst(30); took > 100*time.Millisecond {
+			t.Errorf("after slow start it served all requests after %v", took)
 		}
 	})
 }
 
-// begin offers ends at so many connections a second.
-func (m *mall) begin(version uint64, rate int, hold time.Duration, ends ...forestall.Endpoint) {
+// begin applies a route to ends with a slow-start rate, in connections per second.
+func (m *httpFixture) begin(version uint64, rate int, hold time.Duration, ends ...forestall.Endpoint) {
 	m.Helper()
 	r := forestall.Route{Group: "shop", Version: version, Epoch: version, Endpoints: ends}
 	r.Listen = forestall.ListenSpec{Address: "router:80", HoldMax: 100, HoldFor: forestall.Duration(hold), StartRate: rate}
@@ -74,29 +74,29 @@ func (m *mall) begin(version uint64, rate int, hold time.Duration, ends ...fores
 	}
 }
 
-func TestWhoWaitsForATurnFollowsTheRoute(t *testing.T) {
+func TestSlowStartQueueFollowsRouteChange(t *testing.T) {
 	for name, ends := range map[string][]forestall.Endpoint{
 		"another endpoint": {end("b", "b:80", 0), end("c", "c:80", 100)},
 		"another address":  {end("b", "c:80", 100)},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				m := newMall(t, "a", "b", "c")
+				m := newHTTPFixture(t, "a", "b", "c")
 				m.begin(2, 1, 10*time.Second, end("b", "b:80", 0))
 				time.Sleep(2 * time.Minute)
 				m.begin(3, 1, 10*time.Second, end("b", "b:80", 100))
 				time.AfterFunc(100*time.Millisecond, func() { m.begin(4, 1, 10*time.Second, ends...) })
-				if took := m.crowd(2); took > 200*time.Millisecond || m.shops[2].served.Load() != 1 {
-					t.Errorf("the second one has its answer after %v, and c gave %d", took, m.shops[2].served.Load())
+				if took := m.burst(2); took > 200*time.Millisecond || m.backends[2].served.Load() != 1 {
+					t.Errorf("the second request finished after %v, and c served %d", took, m.backends[2].served.Load())
 				}
 			})
 		})
 	}
 }
 
-func TestNobodyKeepsATurnThatComesTooLate(t *testing.T) {
+func TestTimedOutClientsLeaveSlowStartQueue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := newMall(t, "a", "b")
+		m := newHTTPFixture(t, "a", "b")
 		m.begin(2, 20, 2*time.Second, end("b", "b:80", 0))
 		time.Sleep(2 * time.Minute)
 		client := m.net.Host("client")
@@ -118,28 +118,28 @@ func TestNobodyKeepsATurnThatComesTooLate(t *testing.T) {
 		if n := m.proxy.Status()[0].Waiting; n > 30 {
 			t.Errorf("of 30 clients %d wait", n)
 		}
-		time.Sleep(600 * time.Millisecond) // all have their answer by now, or were refused
-		if took := m.crowd(1); took > 100*time.Millisecond {
-			t.Errorf("nobody waits, and yet the next one has its answer after %v", took)
+		time.Sleep(600 * time.Millisecond) // by now every client was served or refused
+		if took := m.burst(1); took > 100*time.Millisecond {
+			t.Errorf("with an empty queue, the next request took %v", took)
 		}
 	})
 }
 
-func TestAMoveThatIsTakenBackSlowsNobody(t *testing.T) {
+func TestRollbackSkipsSlowStart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := newMall(t, "a", "b")
+		m := newHTTPFixture(t, "a", "b")
 		m.begin(2, 1, time.Second, end("a", "a:80", 0), end("b", "b:80", 0))
 		time.Sleep(10 * time.Second)
 		m.begin(3, 1, time.Second, end("a", "a:80", 100), end("b", "b:80", 0))
-		if took := m.crowd(30); took > 100*time.Millisecond {
-			t.Errorf("the old one answers all after %v", took)
+		if took := m.burst(30); took > 100*time.Millisecond {
+			t.Errorf("the previous endpoint served all requests after %v", took)
 		}
 	})
 }
 
-func TestCallersThatGiveUpKeepNobodyOut(t *testing.T) {
+func TestSlowStartKeepsItsRateWhenClientsTimeOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := newMall(t, "a", "b")
+		m := newHTTPFixture(t, "a", "b")
 		m.begin(2, 20, 2*time.Second, end("a", "a:80", 100), end("b", "b:80", 0))
 		time.Sleep(2 * time.Minute)
 		r := m.proxy.Routes()[0]
@@ -149,7 +149,7 @@ func TestCallersThatGiveUpKeepNobodyOut(t *testing.T) {
 		}
 		client := &http.Client{Timeout: time.Second, Transport: &http.Transport{DisableKeepAlives: true, DialContext: m.net.Host("client").DialContext}}
 		var well atomic.Int64
-		for range 1000 { // five times as many as may come, and none waits as long as it is held
+		for range 1000 { // five times the permitted rate, with a client timeout below hold_for
 			go func() {
 				if res, err := client.Get("http://router:80/"); err == nil {
 					res.Body.Close()
@@ -160,7 +160,7 @@ func TestCallersThatGiveUpKeepNobodyOut(t *testing.T) {
 		}
 		time.Sleep(time.Minute)
 		if n := well.Load(); n < 190 || n > 230 {
-			t.Errorf("in 10 s %d had an answer, want 20 a second", n)
+			t.Errorf("%d requests succeeded in 10 s, want 20 per second", n)
 		}
 	})
 }

@@ -14,12 +14,12 @@ import (
 const NearFor = 5 * time.Minute
 
 const (
-	// slack is how much more than its weight says a near endpoint takes before others
-	// help: callers are counted no more exactly.
-	slack = 0.05
-	// abroad is the part of the work that follows the route all the same. By it a router
-	// knows how far endpoints do, to compare near ones with.
-	abroad = 0.05
+	// localOverload is how far a local endpoint may exceed its share before traffic spills over
+	// to other environments. Client traffic is not measured more precisely than this.
+	localOverload = 0.05
+	// remoteSampleShare is the fraction of traffic that always follows the route's weights. It
+	// lets a router measure remote endpoints and compare the local ones with them.
+	remoteSampleShare = 0.05
 )
 
 // Advice holds load balancing hints for a route. With the zero value, a router uses
@@ -35,43 +35,43 @@ type Advice struct {
 // local, but no endpoint receives more than 105 % of its share under r. The excess
 // goes to spare capacity elsewhere.
 //
-// places maps endpoints to environments, and callers gives each environment's traffic
+// places maps endpoints to environments, and clients gives each environment's traffic
 // in any unit. known is the confidence in that data, from 0 to 1. If known is 0 or no
 // endpoint has a weight, the shares follow r.
-func Near(r forestall.Route, places map[forestall.ResourceID]forestall.EnvironmentID, callers map[forestall.EnvironmentID]float64, known float64, at forestall.EnvironmentID) map[forestall.ResourceID]float64 {
+func Near(r forestall.Route, places map[forestall.ResourceID]forestall.EnvironmentID, clients map[forestall.EnvironmentID]float64, known float64, at forestall.EnvironmentID) map[forestall.ResourceID]float64 {
 	out := Shares(r)
-	room := map[forestall.EnvironmentID]float64{} // shares of the work
+	room := map[forestall.EnvironmentID]float64{} // each environment's share of the route's weights
 	for _, e := range r.Endpoints {
 		room[places[e.Resource]] += out[e.Resource]
 	}
 	sum := 0.0
-	for _, env := range slices.Sorted(maps.Keys(callers)) {
-		sum += callers[env]
+	for _, env := range slices.Sorted(maps.Keys(clients)) {
+		sum += clients[env]
 	}
 	if !(sum > 0) {
 		return out
 	}
 	stay := 0.0
-	if most := room[at] * (1 + slack); most > 0 {
-		stay = min(most/(callers[at]/sum), 1)
+	if most := room[at] * (1 + localOverload); most > 0 {
+		stay = min(most/(clients[at]/sum), 1)
 	}
 	spare, all := map[forestall.EnvironmentID]float64{}, 0.0
 	for _, env := range slices.Sorted(maps.Keys(room)) {
 		if env != at {
-			spare[env] = max(room[env]-callers[env]/sum, 0)
+			spare[env] = max(room[env]-clients[env]/sum, 0)
 			all += spare[env]
 		}
 	}
-	if stay < 1 && all == 0 { // nobody was known to come up here, where no endpoint is
+	if stay < 1 && all == 0 { // this environment has no endpoint and no known traffic
 		return out
 	}
-	known = min(max(known, 0), 1) * (1 - abroad)
+	known = min(max(known, 0), 1) * (1 - remoteSampleShare)
 	for _, e := range r.Endpoints {
 		share, env := out[e.Resource], places[e.Resource]
 		if share == 0 {
 			continue
 		}
-		part := stay // of the callers, that goes to env
+		part := stay // fraction of the local clients that go to env
 		if env != at {
 			part = (1 - stay) * spare[env] / max(all, math.SmallestNonzeroFloat64)
 		}

@@ -9,10 +9,10 @@ import (
 	"time"
 )
 
-// After a failover all clients come at once to a server that has two cores and
-// needs 40 ms of one for a login. Each gives up after a second and comes again.
-func TestAllWhoComeAtOnceAreLoggedInSoon(t *testing.T) {
-	storm := func(enter func(context.Context) *turn) time.Duration {
+// After a failover, all clients connect at once to a server with two cores, where a login
+// needs 40 ms of CPU. Each client times out after a second and retries.
+func TestLoginLimiterPreventsCongestionCollapse(t *testing.T) {
+	storm := func(enter func(context.Context) *loginSlot) time.Duration {
 		const clients, cores, work, patience = 150, 2, 40 * time.Millisecond, time.Second
 		began := time.Now()
 		var busy atomic.Int64
@@ -26,7 +26,7 @@ func TestAllWhoComeAtOnceAreLoggedInSoon(t *testing.T) {
 						cancel()
 						continue
 					}
-					// What others have of the cores delays it, and is spent although nobody waits any more.
+					// Logins share the cores, and keep using CPU after their client has timed out.
 					busy.Add(1)
 					for left := work; left > 0; {
 						time.Sleep(time.Millisecond)
@@ -46,23 +46,23 @@ func TestAllWhoComeAtOnceAreLoggedInSoon(t *testing.T) {
 		return time.Since(began)
 	}
 	synctest.Test(t, func(t *testing.T) {
-		var g gate
-		if took := storm(func(ctx context.Context) *turn { return g.enter(ctx, nil) }); took > 5*time.Second {
+		var g loginLimiter
+		if took := storm(func(ctx context.Context) *loginSlot { return g.enter(ctx, nil) }); took > 5*time.Second {
 			t.Errorf("it took %v; the work alone takes 3 s", took)
 		}
 	})
-	synctest.Test(t, func(t *testing.T) { // else the test above proves nothing
-		if took := storm(func(context.Context) *turn {
-			return &turn{g: &gate{busy: 1}, began: time.Now(), late: time.NewTimer(time.Hour)}
+	synctest.Test(t, func(t *testing.T) { // control: the same load without a limiter must not finish
+		if took := storm(func(context.Context) *loginSlot {
+			return &loginSlot{g: &loginLimiter{busy: 1}, began: time.Now(), late: time.NewTimer(time.Hour)}
 		}); took < 20*time.Second {
-			t.Errorf("without a gate it took %v", took)
+			t.Errorf("without a limiter it took %v", took)
 		}
 	})
 }
 
-func TestAServerFarAwayTakesMoreAndMoreLoginsAtOnce(t *testing.T) {
+func TestLoginLimitGrowsForDistantServer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var g gate
+		var g loginLimiter
 		began := time.Now()
 		var all sync.WaitGroup
 		for range 2000 {
@@ -73,26 +73,26 @@ func TestAServerFarAwayTakesMoreAndMoreLoginsAtOnce(t *testing.T) {
 			})
 		}
 		all.Wait()
-		if took := time.Since(began); took > 5*time.Second { // by 8 at once it would be 50
+		if took := time.Since(began); took > 5*time.Second { // a fixed limit of 8 would take 50 s
 			t.Errorf("it took %v", took)
 		}
 	})
 }
 
-func TestALoginThatHangsKeepsNobodyOutForLong(t *testing.T) {
+func TestHungLoginReleasesItsSlot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var g gate
-		for range leastLogins {
+		var g loginLimiter
+		for range minLogins {
 			g.enter(t.Context(), nil)
 		}
 		began := time.Now()
-		short, cancel := context.WithTimeout(t.Context(), loginFor/2)
+		short, cancel := context.WithTimeout(t.Context(), loginSlotTimeout/2)
 		defer cancel()
 		if g.enter(short, nil) != nil {
-			t.Error("let in beside all that hang")
+			t.Error("admitted although all slots are taken")
 		}
 		g.enter(t.Context(), nil).end(true)
-		if waited := time.Since(began); waited != loginFor {
+		if waited := time.Since(began); waited != loginSlotTimeout {
 			t.Errorf("waited %v", waited)
 		}
 		synctest.Wait()

@@ -16,18 +16,17 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 )
 
-// What it takes to carry a session over to another server: what the old one
-// says that it holds, a login in its user's name, and the same again there.
+// This file migrates a PostgreSQL session to another server. The router reads the session's
+// state from the old server, logs in to the new one as the same user, and restores the state.
 
-// lookName is that of our statement; it is none that a client would choose.
-const lookName = "forestall_look"
+// stateStatement names the router's prepared statement. Clients are unlikely to use this name.
+const stateStatement = "forestall_look"
 
-// lookQuery gives what a session holds, one thing a row: what, name, value.
-// Everything a role may ask of itself without any right. Custom settings that a
-// function made (SET app.user inside it) are listed nowhere, nor is what an
-// extension keeps: docs/adr/0042.
-const lookQuery = `SELECT 'setting', name, pg_catalog.current_setting(name) FROM pg_catalog.pg_settings WHERE source = 'session'
-UNION ALL SELECT 'statements', '', pg_catalog.count(*)::pg_catalog.text FROM pg_catalog.pg_prepared_statements WHERE NOT from_sql AND name <> '` + lookName + `'
+// stateQuery returns a session's state as rows of kind, name and value. It needs no
+// privileges. It cannot list custom settings made inside a function (SET app.user) or the
+// state of extensions; see docs/adr/0042.
+const stateQuery = `SELECT 'setting', name, pg_catalog.current_setting(name) FROM pg_catalog.pg_settings WHERE source = 'session'
+UNION ALL SELECT 'statements', '', pg_catalog.count(*)::pg_catalog.text FROM pg_catalog.pg_prepared_statements WHERE NOT from_sql AND name <> '` + stateStatement + `'
 UNION ALL SELECT 'prepared', name, '' FROM pg_catalog.pg_prepared_statements WHERE from_sql
 UNION ALL SELECT 'user', session_user::pg_catalog.text, current_user::pg_catalog.text
 UNION ALL SELECT 'temporary', '', '' WHERE pg_catalog.pg_my_temp_schema() <> 0
@@ -35,36 +34,36 @@ UNION ALL SELECT 'listen', c, '' FROM pg_catalog.pg_listening_channels() c
 UNION ALL SELECT 'cursor', name, '' FROM pg_catalog.pg_cursors WHERE is_holdable
 UNION ALL SELECT 'lock', '', '' FROM pg_catalog.pg_locks WHERE locktype = 'advisory' AND pid = pg_catalog.pg_backend_pid()`
 
-// question asks for it in the extended protocol under a name of its own, so
-// that the client's statement without a name stays.
-var question = slices.Concat(
-	encode('P', text(lookName), text(lookQuery), []byte{0, 0}),
-	encode('B', text(""), text(lookName), make([]byte, 6)),
+// stateRequest runs stateQuery as a named statement in the extended protocol, so that the
+// client's unnamed statement survives.
+var stateRequest = slices.Concat(
+	encode('P', text(stateStatement), text(stateQuery), []byte{0, 0}),
+	encode('B', text(""), text(stateStatement), make([]byte, 6)),
 	encode('E', text(""), make([]byte, 4)),
-	encode('C', []byte{'S'}, text(lookName)),
+	encode('C', []byte{'S'}, text(stateStatement)),
 	encode('S'),
 )
 
-// lookKeep are the bodies that look takes.
-const lookKeep = "DEZ"
+// stateKeep lists the message types whose bodies sessionState.add needs.
+const stateKeep = "DEZ"
 
-// look is the answer to question.
-type look struct {
-	whole      bool // it has come, good or bad
+// sessionState is the parsed response to stateRequest.
+type sessionState struct {
+	complete   bool // the response has ended, with or without an error
 	user, role string
 	statements int
 	settings   [][2]string // name and value
-	holds      string      // the first thing that binds, of ended
+	blocker    string      // the first obstacle to migration, as a key of endReasons
 }
 
-// take takes one message of the answer.
-func (k *look) take(m message) {
+// add processes one message of the response.
+func (k *sessionState) add(m message) {
 	bind := func(why string) {
-		if k.holds == "" {
-			k.holds = why
+		if k.blocker == "" {
+			k.blocker = why
 		}
 	}
-	if k.whole { // what it says now is that it stops
+	if k.complete { // any later message announces the server's shutdown
 		return
 	}
 	switch m.kind {
@@ -82,7 +81,7 @@ func (k *look) take(m message) {
 		case "user":
 			k.user, k.role = row[1], row[2]
 		default:
-			if ended[row[0]] == "" { // the reason becomes a metric label, and an invalid label panics
+			if endReasons[row[0]] == "" { // the reason becomes a metric label, and an invalid label panics
 				row[0] = "unknown"
 			}
 			bind(row[0])
@@ -90,19 +89,19 @@ func (k *look) take(m message) {
 	case 'E':
 		bind("unknown")
 	case 'Z':
-		k.whole = true
+		k.complete = true
 		if len(m.body) != 1 || m.body[0] != 'I' || k.user == "" {
 			bind("unknown")
 		}
 	}
 }
 
-// binds says why a session of user for which statements were seen to be
-// prepared cannot be carried over; empty: it can.
-func (k *look) binds(user string, statements int) string {
+// migrationBlocker returns why the session cannot be migrated, or "" if it can. user is the
+// login user, and statements is the number of named statements that the router has tracked.
+func (k *sessionState) migrationBlocker(user string, statements int) string {
 	switch {
-	case k.holds != "":
-		return k.holds
+	case k.blocker != "":
+		return k.blocker
 	case k.user != user || k.role != user:
 		return "role"
 	case k.statements != statements:
@@ -111,9 +110,9 @@ func (k *look) binds(user string, statements int) string {
 	return ""
 }
 
-// again is the messages that give a session its settings and statements, and
-// how many ParseComplete they bring.
-func (k *look) again(statements []byte, n int) (out []byte, parsed int) {
+// restoreMessages returns the messages that restore the session's settings and statements, and
+// the number of ParseComplete responses to expect.
+func (k *sessionState) restoreMessages(statements []byte, n int) (out []byte, parsed int) {
 	for _, s := range k.settings {
 		out = append(out, encode('P', text(""), text("SELECT pg_catalog.set_config($1, $2, false)"), []byte{0, 0})...)
 		args := []byte{0, 0, 0, 2}
@@ -132,63 +131,62 @@ var (
 	errRestore  = errors.New("the new server rejected the session state")
 )
 
-// ahead is a session on another server than the client's, made in its name: what
-// it is given once the client's is carried over there. params nil: it has yet to
-// log in.
-type ahead struct {
+// earlyLogin is a connection to the migration's destination, logged in as the client's user.
+// If params is nil, the login has not been done yet.
+type earlyLogin struct {
 	*link
-	params  map[string]string
-	key     []byte
-	carries atomic.Pointer[server] // the client's session, once it is there
+	params    map[string]string
+	key       []byte
+	adoptedBy atomic.Pointer[server] // set once the client's session has migrated to it
 }
 
-// goAhead logs the session in at e, to which work is to move, while its own server
-// still serves: a login costs more than all the rest of a move, and after it all
-// would want theirs at once. A standby takes logins, and they outlast its promotion.
-// Nobody waits for this; where it fails the session logs in when it moves.
-func (s *session) goAhead(ctx context.Context, e *endpoint) {
+// startEarlyLogin logs in to the destination e in the background while the current server
+// still serves. A login is the most expensive part of a migration, and all sessions would
+// otherwise log in at once. A standby accepts logins, and they survive its promotion. If this
+// fails, the session logs in when it migrates.
+func (s *session) startEarlyLogin(ctx context.Context, e *endpoint) {
 	s.mu.Lock()
-	can := !s.over && s.ahead == nil && s.talk.hides == "" && s.server.e != e && !e.full.Load()
+	can := !s.over && s.early == nil && s.tracker.blocker == "" && s.server.e != e && !e.full.Load()
 	if can {
-		s.ahead = &ahead{} // it is on its way
+		s.early = &earlyLogin{} // placeholder while the login is in progress
 	}
-	on := s.ahead
+	on := s.early
 	s.mu.Unlock()
 	if !can {
 		return
 	}
 	s.rt.p.conns.Go(func() {
-		a, err := s.loginAhead(ctx, e)
+		a, err := s.loginEarly(ctx, e)
 		if err != nil {
 			s.rt.p.cfg.Log.Debug("early login to the standby failed", "group", s.rt.group, "err", err)
 		}
 		if refused, ok := errors.AsType[*pgconn.PgError](err); ok && refused.Code == tooManyConns {
-			// Its readers, and whoever looks after it, need the room more.
+			// Free the connection slots for the standby's readers and for monitoring.
 			e.full.Store(true)
 			for _, other := range s.rt.sessions() {
-				other.leaveAhead(func(at *endpoint) bool { return at != e })
+				other.dropEarlyLogin(func(at *endpoint) bool { return at != e })
 			}
 		}
 		s.mu.Lock()
-		wanted := s.ahead == on && !s.over && s.server.e != e && s.rt.has(e) && !e.full.Load()
-		if s.ahead == on {
-			s.ahead = nil
+		wanted := s.early == on && !s.over && s.server.e != e && s.rt.has(e) && !e.full.Load()
+		if s.early == on {
+			s.early = nil
 		}
 		if wanted {
-			s.ahead = a
+			s.early = a
 		}
 		s.mu.Unlock()
 		if a != nil && !wanted {
-			a.leave(s.rt)
+			a.discard(s.rt)
 		}
 	})
 }
 
-func (s *session) loginAhead(ctx context.Context, e *endpoint) (*ahead, error) {
+func (s *session) loginEarly(ctx context.Context, e *endpoint) (*earlyLogin, error) {
 	s.rt.mu.Lock()
 	address := e.Address
 	s.rt.mu.Unlock()
-	ctx, cancel := context.WithTimeout(ctx, aheadWithin)
+	ctx, cancel := context.WithTimeout(ctx, earlyLoginTimeout)
 	defer cancel()
 	t := e.logins.enter(ctx, nil)
 	if t == nil {
@@ -199,80 +197,80 @@ func (s *session) loginAhead(ctx context.Context, e *endpoint) (*ahead, error) {
 		t.end(false)
 		return nil, err
 	}
-	l := &link{Conn: c, e: e, address: address, turn: t}
+	l := &link{Conn: c, e: e, address: address, loginSlot: t}
 	l.held.Store(true)
 	l.spare.Store(true)
-	a := &ahead{link: l}
+	a := &earlyLogin{link: l}
 	l.drop = func(why string) {
-		if b := a.carries.Load(); b != nil {
+		if b := a.adoptedBy.Load(); b != nil {
 			s.drop(b, why)
 			return
 		}
-		l.Close() //nolint:errcheck // whoever takes it then sees it
+		l.Close()
 	}
 	a.params, a.key, err = s.login(ctx, l)
-	l.turn.end(err == nil)
+	l.loginSlot.end(err == nil)
 	if err != nil || !s.rt.join(ctx, l) {
-		l.Close() //nolint:errcheck // closing is all that is wanted
+		l.Close()
 		return nil, errors.Join(err, ctx.Err())
 	}
 	return a, nil
 }
 
-// aheadWithin is how long such a login may take, waiting for its turn included.
-const aheadWithin = 5 * time.Second
+// earlyLoginTimeout limits an early login, including its time in the login queue.
+const earlyLoginTimeout = 5 * time.Second
 
-func (a *ahead) leave(rt *route) {
-	a.Close() //nolint:errcheck // closing is all that is wanted
+func (a *earlyLogin) discard(rt *route) {
+	a.Close()
 	rt.leave(a.link)
 }
 
-// leaveAhead gives up a login ahead, unless has says that its server is in the
-// route still.
-func (s *session) leaveAhead(has func(*endpoint) bool) {
+// dropEarlyLogin closes the early login, unless has reports that its server is still in the
+// route.
+func (s *session) dropEarlyLogin(has func(*endpoint) bool) {
 	s.mu.Lock()
-	a := s.ahead
+	a := s.early
 	if a == nil || has != nil && (a.link == nil || has(a.e)) {
 		s.mu.Unlock()
 		return
 	}
-	s.ahead = nil
+	s.early = nil
 	s.mu.Unlock()
 	if a.link != nil {
-		a.leave(s.rt)
+		a.discard(s.rt)
 	}
 }
 
-// takeAhead gives the login that was made ahead, if its server takes work now.
-func (s *session) takeAhead() *ahead {
+// takeEarlyLogin returns the early login if its server now accepts traffic, or nil.
+func (s *session) takeEarlyLogin() *earlyLogin {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	a := s.ahead
+	a := s.early
 	if a == nil || a.link == nil {
 		return nil
 	}
-	epoch, ok := s.rt.takes(a.e)
+	epoch, ok := s.rt.acceptsTraffic(a.e)
 	if !ok {
 		return nil
 	}
-	s.ahead, a.epoch = nil, epoch
+	s.early, a.epoch = nil, epoch
 	a.spare.Store(false)
 	a.held.Store(false)
 	return a
 }
 
-// move carries the session over to where a leads. why is of ended, and empty when
-// that worked; again says that another try may do better.
-func (s *session) move(ctx context.Context, a *ahead) (why string, again bool) {
+// migrate moves the session to a's server. why is a key of endReasons, or empty on success.
+// again reports whether a retry may succeed.
+func (s *session) migrate(ctx context.Context, a *earlyLogin) (why string, again bool) {
 	s.mu.Lock()
 	old, user := s.server, s.hello.params["user"]
-	parse, n := s.talk.prepare()
-	messages, parsed := old.look.again(parse, n)
+	parse, n := s.tracker.prepare()
+	messages, parsed := old.state.restoreMessages(parse, n)
 	s.mu.Unlock()
 	l, params, key, err := a.link, a.params, a.key, error(nil)
 	if params == nil {
 		params, key, err = s.login(ctx, l)
-		l.turn.end(err == nil)
+		l.loginSlot.end(err == nil)
 	}
 	if err == nil {
 		err = restore(ctx, l, messages, parsed, params)
@@ -281,8 +279,8 @@ func (s *session) move(ctx context.Context, a *ahead) (why string, again bool) {
 		err = errReadOnly
 	}
 	if err != nil {
-		s.rt.leave(l) // where it had joined
-		l.Close()     //nolint:errcheck // closing is all that is wanted
+		s.rt.leave(l) // an early login has already joined the route
+		l.Close()
 		s.rt.p.cfg.Log.Debug("session migration attempt failed", "group", s.rt.group, "resource", l.e.Resource, "user", user, "err", err)
 		e, refused := errors.AsType[*pgconn.PgError](err)
 		switch {
@@ -294,50 +292,50 @@ func (s *session) move(ctx context.Context, a *ahead) (why string, again bool) {
 		return "hold_time", true
 	}
 	b := s.attach(l)
-	a.carries.Store(b)
+	a.adoptedBy.Store(b)
 	b.key = key
-	old.Close() //nolint:errcheck // closing is all that is wanted
+	old.Close()
 	<-old.done
 	if !s.rt.join(ctx, l) {
-		s.rt.leave(l) // where it had joined
-		l.Close()     //nolint:errcheck // as above
+		s.rt.leave(l) // an early login has already joined the route
+		l.Close()
 		return "shutdown", false
 	}
 	s.mu.Lock()
 	if s.over {
 		s.mu.Unlock()
 		s.rt.leave(l)
-		l.Close()                //nolint:errcheck // as above
-		return "shutdown", false // or whatever it was: that is counted already
+		l.Close()
+		return "shutdown", false // the actual reason is already recorded
 	}
 	old.held.Store(false)
-	s.server, s.parked, s.talk.inside = b, false, true
-	news := s.changed(params)
+	s.server, s.parked, s.tracker.inside = b, false, true
+	news := s.parameterUpdates(params)
 	s.mu.Unlock()
-	s.leaveAhead(nil) // one that came too late
-	s.rt.p.carried.WithLabelValues(string(s.rt.group)).Inc()
-	ok := s.say(b, news, false)
-	go s.answer(b)
+	s.dropEarlyLogin(nil) // an early login may have finished meanwhile
+	s.rt.p.migrated.WithLabelValues(string(s.rt.group)).Inc()
+	ok := s.writeToClient(b, news, false)
+	go s.relayResponses(b)
 	if !ok {
 		return "hold_time", false
 	}
 	return "", false
 }
 
-// changed is the messages that tell the client which of the server's parameters
-// are others now; s.mu is held.
-func (s *session) changed(params map[string]string) (out []byte) {
+// parameterUpdates returns ParameterStatus messages for the parameters that differ on the new
+// server. The caller holds s.mu.
+func (s *session) parameterUpdates(params map[string]string) (out []byte) {
 	for _, name := range slices.Sorted(maps.Keys(params)) {
-		if v := params[name]; s.shown[name] != v {
-			s.shown[name] = v
+		if v := params[name]; s.clientParams[name] != v {
+			s.clientParams[name] = v
 			out = append(out, encode('S', text(name), text(v))...)
 		}
 	}
 	return out
 }
 
-// login begins a session in the client's name on l, as the client began it, by
-// the password in the pass file. The server may be a standby.
+// login authenticates on l with the client's startup parameters and the password from the pass
+// file. The server may be a standby.
 func (s *session) login(ctx context.Context, l *link) (params map[string]string, key []byte, err error) {
 	host, port, err := net.SplitHostPort(l.address)
 	if err != nil {
@@ -352,7 +350,7 @@ func (s *session) login(ctx context.Context, l *link) (params map[string]string,
 	}
 	delete(p, "user")
 	delete(p, "database")
-	// Nothing of our own environment: this is the client's session.
+	// Use only the client's parameters, and none from the agent's environment.
 	cfg.RuntimeParams, cfg.Fallbacks, cfg.ValidateConnect, cfg.AfterConnect = p, nil, nil, nil
 	cfg.LookupFunc = func(context.Context, string) ([]string, error) { return []string{host}, nil }
 	cfg.DialFunc = func(context.Context, string, string) (net.Conn, error) { return l.Conn, nil }
@@ -360,7 +358,7 @@ func (s *session) login(ctx context.Context, l *link) (params map[string]string,
 	if err != nil {
 		return nil, nil, err
 	}
-	if err := c.SyncConn(ctx); err != nil { // else a reader of its own may take what comes next
+	if err := c.SyncConn(ctx); err != nil { // otherwise pgconn's background reader may consume the next message
 		return nil, nil, err
 	}
 	h, err := c.Hijack()
@@ -370,8 +368,8 @@ func (s *session) login(ctx context.Context, l *link) (params map[string]string,
 	return h.ParameterStatuses, append(binary.BigEndian.AppendUint32(nil, h.PID), h.SecretKey...), nil
 }
 
-// restore sends messages and reads all that they bring: as many ParseComplete
-// as parsed, no error. Parameters that change are noted in params.
+// restore sends messages and reads the responses, which must contain parsed ParseComplete
+// messages and no error. It records changed parameters in params.
 func restore(ctx context.Context, l *link, messages []byte, parsed int, params map[string]string) error {
 	by, _ := ctx.Deadline()
 	if err := l.SetDeadline(by); err != nil {
@@ -400,7 +398,7 @@ func restore(ctx context.Context, l *link, messages []byte, parsed int, params m
 			parsed--
 		case 'E':
 			f := errorFields(m.body)
-			if f['S'] != "ERROR" && f['V'] != "ERROR" { // FATAL, perhaps since long ago: another session may do
+			if f['S'] != "ERROR" && f['V'] != "ERROR" { // FATAL, possibly sent long ago; a new connection may succeed
 				return fmt.Errorf("%s: %s", f['V'], f['M'])
 			}
 			return fmt.Errorf("%w: %s", errRestore, f['M'])

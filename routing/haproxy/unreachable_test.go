@@ -12,11 +12,11 @@ import (
 	"time"
 )
 
-func TestAnHAProxyThatHangsIsWaitedForOnce(t *testing.T) {
+func TestHungHAProxyDelaysOnlyFirstRoute(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := New(Config{
 			Backends: []Backend{pg, {Group: "mail", Backend: "mail", Slots: "slot"}}, Log: slog.New(slog.DiscardHandler),
-			Dial: func(context.Context) (net.Conn, error) { // it takes what is said, and says nothing
+			Dial: func(context.Context) (net.Conn, error) { // reads commands but never responds
 				ours, its := net.Pipe()
 				go io.Copy(io.Discard, its)
 				return ours, nil
@@ -34,14 +34,14 @@ func TestAnHAProxyThatHangsIsWaitedForOnce(t *testing.T) {
 			func() error { return s.Apply(ctx, mail) },
 			func() error { return s.Apply(ctx, route(1, 2, end("db-1", "127.0.0.1:5432", 0))) },
 		} {
-			if err := r(); !errors.Is(err, errDeaf) {
+			if err := r(); !errors.Is(err, errUnreachable) {
 				t.Errorf("route %d: %v", i, err)
 			}
 		}
 		if took := time.Since(began); took > time.Second {
 			t.Errorf("three routes waited %s", took)
 		}
-		for _, st := range s.Status() { // as in force, with its fault: the leader waits for no such router
+		for _, st := range s.Status() { // reported as applied with an error, so that the leader does not wait for it
 			if st.Version == 0 || !strings.Contains(st.Error, "is not responding") {
 				t.Errorf("got %+v", st)
 			}

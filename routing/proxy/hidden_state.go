@@ -8,12 +8,11 @@ import (
 // lookahead limits how many bytes are examined after a keyword.
 const lookahead = 4 << 10
 
-// hidden reports whether query may create or use session state that the server
-// does not list: a custom setting (SET app.user, set_config), a loaded library,
-// the random seed or the last value of a sequence. It also searches string
-// literals, which may be executed. When in doubt it returns true: that ends a
-// session at a move, but never produces a wrong result.
-func hidden(query []byte) bool {
+// usesHiddenState reports whether query may create or use session state that the server does
+// not list: a custom setting (SET app.user, set_config), a loaded library, the random seed or
+// the last value of a sequence. It also searches string literals, which may be executed. When
+// in doubt it returns true: that ends a session at a move, but never produces a wrong result.
+func usesHiddenState(query []byte) bool {
 	for i := 0; i < len(query); i++ {
 		name, rest := cutName(query[i:])
 		i += len(name)

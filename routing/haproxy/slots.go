@@ -9,33 +9,32 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// The administrative states of a server, as HAProxy's commands call them.
+// Administrative states of a server, as named in HAProxy's commands.
 const (
-	ready = "ready" // gets new connections, by its weight
-	drain = "drain" // keeps the ones it has
-	maint = "maint" // has none
+	ready = "ready" // receives new connections by weight
+	drain = "drain" // keeps existing connections only
+	maint = "maint" // has no connections
 )
 
-// target is an endpoint of a route in HAProxy's words.
+// target is the desired HAProxy state for one endpoint of a route.
 type target struct {
 	resource forestall.ResourceID
 	address  netip.AddrPort
 	state    string
-	weight   int // in state ready
+	weight   int // used in state ready
 }
 
-// slot is one server of a backend, as HAProxy says it is.
+// slot is one server of a backend, as reported by HAProxy.
 type slot struct {
 	name    string
 	address netip.AddrPort
 	state   string
 	weight  int
-	down    bool // by HAProxy's own check
+	down    bool // HAProxy's own health check fails
 }
 
-// place gives each target a slot: the one that leads there already, or else one
-// that is free, first of those that nobody uses. Slots that are left over are not
-// in the result.
+// place assigns each target a slot. It prefers the slot that already has the target's address,
+// then one in maintenance, then any other. Unassigned slots are not in the result.
 func place(have []slot, want []target) (map[string]target, error) {
 	if len(want) > len(have) {
 		return nil, fmt.Errorf("%d slots for %d endpoints; add server slots to the backend", len(have), len(want))
@@ -65,8 +64,8 @@ func place(have []slot, want []target) (map[string]target, error) {
 	return placed, nil
 }
 
-// differs says in which way s is not as t wants it; t is nil where nothing may
-// lead there. Empty: it is.
+// differs describes how s differs from t, or returns "" if they match. A nil t means that the
+// slot must be in maintenance.
 func differs(s slot, t *target) string {
 	switch {
 	case t == nil && s.state == maint:
@@ -83,10 +82,10 @@ func differs(s slot, t *target) string {
 	return ""
 }
 
-// orders are the commands that make the slots of backend fit what was placed, one
-// line for each slot. Those that lose connections come first: two writers are
-// never offered together. differences are what it is for, in words.
-func orders(backend string, have []slot, placed map[string]target) (lines, differences []string) {
+// planCommands returns one command line for each slot of backend that differs from placed, and
+// a description of the differences. Slots that stop receiving connections come first, so that
+// two primaries are never enabled together.
+func planCommands(backend string, have []slot, placed map[string]target) (lines, differences []string) {
 	var begins []string
 	for _, s := range have {
 		var want *target
@@ -108,8 +107,8 @@ func orders(backend string, have []slot, placed map[string]target) (lines, diffe
 	return append(lines, begins...), differences
 }
 
-// change is the commands from s to t, nil: to nothing. Sessions stay where the
-// address does; else they are cut.
+// change returns the commands that turn s into t, or disable s if t is nil. Sessions are
+// closed unless the address stays the same.
 func change(server string, s slot, t *target) (c []string) {
 	add := func(format string, args ...any) { c = append(c, fmt.Sprintf(format, args...)) }
 	moved := t == nil || s.address != t.address
@@ -127,7 +126,7 @@ func change(server string, s slot, t *target) (c []string) {
 		add("set server %s weight %d", server, t.weight)
 	}
 	add("set server %s state %s", server, t.state)
-	if t.state == ready && s.down && !moved && s.state != maint { // its check spoke of before; out of maintenance it begins anew
+	if t.state == ready && s.down && !moved && s.state != maint { // the check result is stale; leaving maintenance would reset it anyway
 		add("set server %s health up", server)
 	}
 	return c

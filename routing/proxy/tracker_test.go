@@ -11,18 +11,18 @@ import (
 	"pgregory.net/rapid"
 )
 
-// machine is what PostgreSQL does with messages, one at a time: enough of it to
-// say when it is idle with nothing unanswered.
-type machine struct {
+// serverModel models how PostgreSQL processes messages, in enough detail to tell when it is
+// idle with no response pending.
+type serverModel struct {
 	status byte
 	skip   bool // after an error in the extended protocol, until Sync
-	copy   byte // 'Q' or 'P': it takes COPY data, by that protocol; 0: not
+	copy   byte // 'Q' or 'P' while it expects COPY data in the simple or extended protocol; otherwise 0
 	dirty  bool // an extended query has begun a transaction that Sync will end
 	names  map[string]bool
 }
 
-// take returns the answers to one message.
-func (s *machine) take(kind byte, text string) (out []message) {
+// take returns the responses to one message.
+func (s *serverModel) take(kind byte, text string) (out []message) {
 	say := func(kinds string) {
 		for i := range kinds {
 			m := message{kind: kinds[i]}
@@ -52,8 +52,8 @@ func (s *machine) take(kind byte, text string) (out []message) {
 			if was == 'Q' {
 				say("Z")
 			}
-		case 'd', 'S', 'H': // taken, or ignored
-		default: // aborts the COPY; what comes is read after all
+		case 'd', 'S', 'H': // consumed or ignored
+		default: // any other message aborts the COPY and is consumed
 			was := s.copy
 			s.copy = 0
 			fail()
@@ -120,13 +120,13 @@ func (s *machine) take(kind byte, text string) (out []message) {
 	return out
 }
 
-// Whatever a client sends, pipelined or not, sane or not, and however the two
-// streams interleave: where we see a boundary, the server is idle, has answered
-// all that we passed on, and has the statements that we would make again.
-func TestASessionIsAtABoundaryOnlyWhereItsServerIsIdle(t *testing.T) {
+// For any client messages, pipelined or invalid, and any interleaving of the two streams: when
+// the tracker reports a boundary, the server is idle, has responded to every forwarded
+// message, and has exactly the statements that a migration would recreate.
+func TestBoundaryImpliesIdleServer(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		talk := newTalk()
-		s := &machine{status: 'I', names: map[string]bool{}}
+		talk := newProtocolTracker()
+		s := &serverModel{status: 'I', names: map[string]bool{}}
 		var to []func() []message
 		back := []message{{kind: 'Z', body: []byte{'I'}}}
 		seen := 0
@@ -146,7 +146,7 @@ func TestASessionIsAtABoundaryOnlyWhereItsServerIsIdle(t *testing.T) {
 				case 'Q':
 					m.body = []byte(text + "\x00")
 				}
-				talk.asked(m)
+				talk.clientMessage(m)
 				to = append(to, func() []message { return s.take(kind, text) })
 			case 1:
 				if len(to) > 0 {
@@ -155,7 +155,7 @@ func TestASessionIsAtABoundaryOnlyWhereItsServerIsIdle(t *testing.T) {
 				}
 			case 2:
 				if len(back) > 0 {
-					talk.answered(back[0])
+					talk.serverMessage(back[0])
 					back = back[1:]
 				}
 			}
@@ -163,14 +163,14 @@ func TestASessionIsAtABoundaryOnlyWhereItsServerIsIdle(t *testing.T) {
 				continue
 			}
 			seen++
-			for _, f := range to { // only what asks for nothing may be on its way
+			for _, f := range to { // only messages that need no response may be in flight
 				back = append(back, f()...)
 			}
 			to = nil
 			if len(back) > 0 || s.status != 'I' || s.copy != 0 || s.skip || s.dirty {
 				t.Fatalf("a boundary, and the server is %+v with %v to be answered", s, back)
 			}
-			if talk.hides != "" {
+			if talk.blocker != "" {
 				continue
 			}
 			for name := range talk.statements {
@@ -187,24 +187,24 @@ func TestASessionIsAtABoundaryOnlyWhereItsServerIsIdle(t *testing.T) {
 	})
 }
 
-func TestAStatementThatWasLostToACopyIsNotMadeAgain(t *testing.T) {
-	talk := newTalk()
-	talk.answered(message{kind: 'Z', body: []byte("I")})
-	talk.asked(message{kind: 'Q', body: text("copy t from stdin")})
-	talk.answered(message{kind: 'G'})
-	talk.asked(message{kind: 'P', body: slices.Concat(text("a"), text("select 1"), []byte{0, 0})})
-	talk.answered(message{kind: 'E'})
-	talk.answered(message{kind: 'Z', body: []byte("I")})
-	talk.asked(message{kind: 'P', body: slices.Concat(text("b"), text("select 2"), []byte{0, 0})})
-	talk.asked(message{kind: 'S'})
-	talk.answered(message{kind: '1'})
-	talk.answered(message{kind: 'Z', body: []byte("I")})
-	if talk.hides == "" {
-		t.Errorf("it would be carried over with %v", talk.statements)
+func TestParseDuringCopyBlocksMigration(t *testing.T) {
+	talk := newProtocolTracker()
+	talk.serverMessage(message{kind: 'Z', body: []byte("I")})
+	talk.clientMessage(message{kind: 'Q', body: text("copy t from stdin")})
+	talk.serverMessage(message{kind: 'G'})
+	talk.clientMessage(message{kind: 'P', body: slices.Concat(text("a"), text("select 1"), []byte{0, 0})})
+	talk.serverMessage(message{kind: 'E'})
+	talk.serverMessage(message{kind: 'Z', body: []byte("I")})
+	talk.clientMessage(message{kind: 'P', body: slices.Concat(text("b"), text("select 2"), []byte{0, 0})})
+	talk.clientMessage(message{kind: 'S'})
+	talk.serverMessage(message{kind: '1'})
+	talk.serverMessage(message{kind: 'Z', body: []byte("I")})
+	if talk.blocker == "" {
+		t.Errorf("the session would be migrated with %v", talk.statements)
 	}
 }
 
-func TestTextThatMayLeaveWhatNoServerListsIsSeen(t *testing.T) {
+func TestHiddenSessionStateIsDetected(t *testing.T) {
 	for query, want := range map[string]bool{
 		"SET app.user = '7'":                                    true,
 		"set local app.user to 7":                               false,
@@ -236,13 +236,13 @@ func TestTextThatMayLeaveWhatNoServerListsIsSeen(t *testing.T) {
 		"select nextval('s')":                                   false,
 		"":                                                      false,
 	} {
-		if got := hidden([]byte(query)); got != want {
+		if got := usesHiddenState([]byte(query)); got != want {
 			t.Errorf("%s: %v", query, got)
 		}
 	}
 }
 
-func FuzzFramingDoesNotDependOnHowTheStreamIsCut(f *testing.F) {
+func FuzzFramingIsIndependentOfReadSize(f *testing.F) {
 	f.Add(slices.Concat(encode('Q', text("select 1")), encode('S'), encode('d', make([]byte, 300))), byte(3))
 	f.Add([]byte{'Z', 0, 0, 0, 5, 'I', 'Z', 0, 0, 0, 1}, byte(1))
 	f.Fuzz(func(t *testing.T, stream []byte, step byte) {
@@ -275,11 +275,11 @@ func FuzzFramingDoesNotDependOnHowTheStreamIsCut(f *testing.F) {
 	})
 }
 
-func FuzzNoStreamMakesASessionCrash(f *testing.F) {
+func FuzzProtocolTracker(f *testing.F) {
 	f.Add(encode('P', text("a"), text("select 1"), []byte{0, 0}), encode('D', []byte{0, 1, 0, 0, 0, 1, 'x'}))
 	f.Add(encode('C', []byte("S")), encode('E', []byte("Mno")))
 	f.Fuzz(func(t *testing.T, client, server []byte) {
-		talk, k := newTalk(), look{}
+		talk, k := newProtocolTracker(), sessionState{}
 		each := func(b []byte, keep string, take func(message)) {
 			fr := framer{keep: keep}
 			for len(b) > 0 {
@@ -292,27 +292,27 @@ func FuzzNoStreamMakesASessionCrash(f *testing.F) {
 				}
 			}
 		}
-		each(client, askedKeep, talk.asked)
-		each(server, heardKeep, talk.answered)
-		each(server, lookKeep, k.take)
+		each(client, clientKeep, talk.clientMessage)
+		each(server, responseKeep, talk.serverMessage)
+		each(server, stateKeep, k.add)
 		each(server, "E", func(m message) { errorFields(m.body) })
 		talk.prepare()
-		k.binds("app", talk.named())
+		k.migrationBlocker("app", talk.named())
 	})
 }
 
-func FuzzAnyFirstMessageIsAnsweredOrRefused(f *testing.F) {
+func FuzzStartupMessage(f *testing.F) {
 	f.Add([]byte{0, 0, 0, 8, 4, 210, 22, 47}, false)
 	f.Add([]byte("\x00\x00\x00\x12\x00\x03\x00\x00user\x00app\x00\x00"), true)
 	f.Fuzz(func(t *testing.T, b []byte, pass bool) {
-		h, err := greet(canned{Reader: bytes.NewReader(b)}, pass)
-		if err == nil && !h.sealed && h.cancel == nil && h.params["user"] == "" {
+		h, err := readHello(canned{Reader: bytes.NewReader(b)}, pass)
+		if err == nil && !h.passthrough && h.cancel == nil && h.params["user"] == "" {
 			t.Fatalf("%+v", h)
 		}
 	})
 }
 
-// canned is a connection of which only that is read.
+// canned is a connection that reads fixed data and discards writes.
 type canned struct{ io.Reader }
 
 func (canned) Write(b []byte) (int, error)      { return len(b), nil }

@@ -11,9 +11,9 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// obey is HAProxy: what a line of commands makes of its slots, and whose sessions
-// it cuts.
-func obey(t *rapid.T, slots []slot, line string) (cut string) {
+// applyCommands models HAProxy. It applies a command line to slots and returns the slot whose
+// sessions were closed.
+func applyCommands(t *rapid.T, slots []slot, line string) (cut string) {
 	for command := range strings.SplitSeq(line, ";") {
 		f := strings.Fields(command)
 		if f[0] == "shutdown" {
@@ -43,7 +43,7 @@ func obey(t *rapid.T, slots []slot, line string) (cut string) {
 	return cut
 }
 
-func TestWhateverTheSlotsAreTheyComeToFitAndNoSessionThatMayStayIsCut(t *testing.T) {
+func TestSlotsConvergeWithoutClosingValidSessions(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		address := func(i int) netip.AddrPort {
 			return netip.AddrPortFrom(netip.MustParseAddr("10.0.0.1"), uint16(5432+i))
@@ -64,7 +64,7 @@ func TestWhateverTheSlotsAreTheyComeToFitAndNoSessionThatMayStayIsCut(t *testing
 			}
 			want = append(want, w)
 		}
-		stays := map[string]bool{} // slots with sessions to where sessions may be
+		stays := map[string]bool{} // slots whose sessions go to a wanted address
 		for _, w := range want {
 			for _, s := range slots {
 				if s.address == w.address && s.state != maint {
@@ -77,7 +77,7 @@ func TestWhateverTheSlotsAreTheyComeToFitAndNoSessionThatMayStayIsCut(t *testing
 		if err != nil || len(placed) != len(want) {
 			t.Fatalf("%d of %d placed: %v", len(placed), len(want), err)
 		}
-		lines, _ := orders("db", slots, placed)
+		lines, _ := planCommands("db", slots, placed)
 		begun := false
 		for _, line := range lines {
 			begins := strings.Contains(line, "state "+ready)
@@ -85,11 +85,11 @@ func TestWhateverTheSlotsAreTheyComeToFitAndNoSessionThatMayStayIsCut(t *testing
 				t.Fatalf("one begins before another ends: %q", lines)
 			}
 			begun = begins
-			if cut := obey(t, slots, line); stays[cut] {
+			if cut := applyCommands(t, slots, line); stays[cut] {
 				t.Fatalf("%s is cut, and could have stayed: %q", cut, lines)
 			}
 		}
-		if again, why := orders("db", slots, placed); len(again) > 0 {
+		if again, why := planCommands("db", slots, placed); len(again) > 0 {
 			t.Fatalf("after %q still %q", lines, why)
 		}
 	})

@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// pair is both ends of a TCP connection.
+// pair returns both ends of a TCP connection.
 func pair(t *testing.T) (a, b net.Conn) {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -26,12 +26,12 @@ func pair(t *testing.T) (a, b net.Conn) {
 	return a, b
 }
 
-// passed is what comes out of pass when all of said has come before it begins.
-func passed(t *testing.T, said []byte, stands func() bool) ([]byte, error) {
+// copied returns the output of copyStream when all of data is queued before it starts.
+func copied(t *testing.T, data []byte, epochValid func() bool) ([]byte, error) {
 	t.Helper()
 	server, from := pair(t)
 	to, client := pair(t)
-	if _, err := server.Write(said); err != nil {
+	if _, err := server.Write(data); err != nil {
 		t.Fatal(err)
 	}
 	server.Close()
@@ -39,13 +39,13 @@ func passed(t *testing.T, said []byte, stands func() bool) ([]byte, error) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	until(t, func() bool { return source{raw: raw}.unread() == int64(len(said)) })
+	until(t, func() bool { return source{raw: raw}.unread() == int64(len(data)) })
 	heard := make(chan []byte)
 	go func() {
 		all, _ := io.ReadAll(client)
 		heard <- all
 	}()
-	n, err := pass(to, from, stands, nil)
+	n, err := copyStream(to, from, epochValid, nil)
 	to.Close()
 	got := <-heard
 	if n != int64(len(got)) {
@@ -54,18 +54,18 @@ func passed(t *testing.T, said []byte, stands func() bool) ([]byte, error) {
 	return got, err
 }
 
-func TestWhatIsPassedOnWithinTheKernelIsWhole(t *testing.T) {
+func TestSpliceCopiesAllData(t *testing.T) {
 	said := bytes.Repeat([]byte("0123456789"), 5000)
-	if got, err := passed(t, said, nil); err != nil || !bytes.Equal(got, said) {
+	if got, err := copied(t, said, nil); err != nil || !bytes.Equal(got, said) {
 		t.Errorf("%v, %d of %d bytes", err, len(got), len(said))
 	}
 }
 
-// The second question is asked for what is passed on within the kernel.
-func TestNothingIsPassedOnWithinTheKernelOnceTheEpochStandsNoMore(t *testing.T) {
+// The second epoch check is the one before the splice.
+func TestSpliceStopsWhenEpochIsInvalid(t *testing.T) {
 	asked := 0
-	got, err := passed(t, make([]byte, 50_000), func() bool { asked++; return asked < 2 })
-	if !errors.Is(err, errFenced) || len(got) != gulp {
-		t.Errorf("%v after %d bytes, want %v after %d", err, len(got), errFenced, gulp)
+	got, err := copied(t, make([]byte, 50_000), func() bool { asked++; return asked < 2 })
+	if !errors.Is(err, errFenced) || len(got) != chunkSize {
+		t.Errorf("%v after %d bytes, want %v after %d", err, len(got), errFenced, chunkSize)
 	}
 }

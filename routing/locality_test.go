@@ -18,7 +18,7 @@ type (
 	shares  = map[forestall.ResourceID]float64
 )
 
-func TestCallersStayNearAsFarAsThereIsRoom(t *testing.T) {
+func TestTrafficStaysLocalUpToCapacity(t *testing.T) {
 	r := forestall.Route{Endpoints: []forestall.Endpoint{{Resource: "e1", Weight: 50}, {Resource: "e2", Weight: 50}, {Resource: "n1", Weight: 50}, {Resource: "w1", Weight: 50}}}
 	at := places{"e1": "east", "e2": "east", "n1": "north", "w1": "west"}
 	for _, c := range []struct {
@@ -26,15 +26,15 @@ func TestCallersStayNearAsFarAsThereIsRoom(t *testing.T) {
 		callers callers
 		known   float64
 		at      forestall.EnvironmentID
-		want    shares // before a twentieth goes by the route
+		want    shares // before 5 % is distributed by the route's weights
 	}{
-		{"as many as there is room for", callers{"east": 50, "north": 25, "west": 25}, 1, "east", shares{"e1": 0.5, "e2": 0.5}},
-		{"a few more change nothing", callers{"east": 52, "north": 24, "west": 24}, 1, "east", shares{"e1": 0.5, "e2": 0.5}},
-		{"what is too much goes where there is most room", callers{"east": 70, "north": 20, "west": 10}, 1, "east", shares{"e1": 0.375, "e2": 0.375, "n1": 0.0625, "w1": 0.1875}},
-		{"who has room takes all its own", callers{"east": 70, "north": 20, "west": 10}, 1, "north", shares{"n1": 1}},
-		{"callers where no endpoint is", callers{"south": 100}, 1, "south", shares{"e1": 0.25, "e2": 0.25, "n1": 0.25, "w1": 0.25}},
-		{"nobody knows of callers", nil, 1, "east", shares{"e1": 0.25, "e2": 0.25, "n1": 0.25, "w1": 0.25}},
-		{"little is known", callers{"east": 50, "north": 25, "west": 25}, 0.5, "north", shares{"e1": 0.125, "e2": 0.125, "n1": 0.625, "w1": 0.125}},
+		{"traffic matches capacity", callers{"east": 50, "north": 25, "west": 25}, 1, "east", shares{"e1": 0.5, "e2": 0.5}},
+		{"a small excess stays local", callers{"east": 52, "north": 24, "west": 24}, 1, "east", shares{"e1": 0.5, "e2": 0.5}},
+		{"excess goes to spare capacity", callers{"east": 70, "north": 20, "west": 10}, 1, "east", shares{"e1": 0.375, "e2": 0.375, "n1": 0.0625, "w1": 0.1875}},
+		{"spare capacity keeps all local traffic", callers{"east": 70, "north": 20, "west": 10}, 1, "north", shares{"n1": 1}},
+		{"clients without a local endpoint", callers{"south": 100}, 1, "south", shares{"e1": 0.25, "e2": 0.25, "n1": 0.25, "w1": 0.25}},
+		{"no traffic data", nil, 1, "east", shares{"e1": 0.25, "e2": 0.25, "n1": 0.25, "w1": 0.25}},
+		{"low confidence", callers{"east": 50, "north": 25, "west": 25}, 0.5, "north", shares{"e1": 0.125, "e2": 0.125, "n1": 0.625, "w1": 0.125}},
 	} {
 		want := shares{}
 		for _, e := range r.Endpoints {
@@ -46,9 +46,9 @@ func TestCallersStayNearAsFarAsThereIsRoom(t *testing.T) {
 	}
 }
 
-// Whatever the weights, the places and the callers: all are served, and no endpoint has
-// more to do than 105 % of what the route gives it.
-func TestNobodyGetsMoreThanItsWeightBecauseItIsNear(t *testing.T) {
+// For any weights, placement and traffic, all clients are served and no endpoint gets more
+// than 105 % of its share.
+func TestLocalityDoesNotOverloadEndpoints(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		envs := []forestall.EnvironmentID{"a", "b", "c", "d"}
 		var r forestall.Route
@@ -78,12 +78,12 @@ func TestNobodyGetsMoreThanItsWeightBecauseItIsNear(t *testing.T) {
 				load[id] += s * asked[env]
 			}
 			if math.Abs(all-1) > 1e-9 {
-				t.Fatalf("%v of the callers in %s are served", all, env)
+				t.Fatalf("%v of the clients in %s are served", all, env)
 			}
 		}
 		for id, is := range Shares(r) {
-			if load[id] > (1+slack)*is*sum+1e-6 {
-				t.Fatalf("%s has %v of %v to do, its weight says %v", id, load[id], sum, is*sum)
+			if load[id] > (1+localOverload)*is*sum+1e-6 {
+				t.Fatalf("%s gets %v of %v, but its weight allows %v", id, load[id], sum, is*sum)
 			}
 		}
 	})
