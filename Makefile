@@ -197,7 +197,7 @@ eval: need-DATA build ## Score the data sets in DATA and evaluate the scores
 eval-floor: eval ## Run eval and fail if a result is below internal/analysis/backtest/testdata/floor.json
 	EVAL=$(CURDIR)/bin/eval.json go test -count=1 -v -run Floor ./internal/analysis/backtest
 eval-carried: need-DATA ## After eval, cross-validate the alarm thresholds on DATA
-	EVAL=$(CURDIR)/bin/eval.json DATA=$(abspath $(DATA)) go test -count=1 -v -run CarriedOver ./internal/analysis/backtest
+	EVAL=$(CURDIR)/bin/eval.json DATA=$(abspath $(DATA)) go test -count=1 -v -run ThresholdsCrossValidation ./internal/analysis/backtest
 .PHONY: ablation
 ablation: need-DATA build ## Measure the contribution of each model feature on DATA
 	bin/forestall backtest ablation --data $(DATA)

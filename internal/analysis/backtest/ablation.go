@@ -28,7 +28,7 @@ type Share struct {
 // Ablate retrains on the labelled data sets in dirs, omitting one model component at a
 // time. Each series is evaluated by a fold that was not trained on it.
 func Ablate(dirs []string, say func(string)) (all []Share, err error) {
-	groups, wearing, err := sorted(dirs)
+	groups, wearing, err := groupSets(dirs)
 	if err != nil {
 		return nil, err
 	}
@@ -40,7 +40,7 @@ func Ablate(dirs []string, say func(string)) (all []Share, err error) {
 		all = append(all, shares...)
 	}
 	for _, set := range wearing {
-		shares, err := ablateLives(set, say)
+		shares, err := ablateLifetimes(set, say)
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", set.Name, err)
 		}
@@ -50,13 +50,13 @@ func Ablate(dirs []string, say func(string)) (all []Share, err error) {
 	return all, nil
 }
 
-// part is what is left out at a time.
+// part is a set of features that are omitted together.
 type part struct {
 	name  string
 	reads []string
 }
 
-// partsOf groups the names of what a model reads: SIGNAL/PACE, or METRIC TRACE.
+// partsOf groups a model's feature names, which have the form SIGNAL/PACE or METRIC TRACE.
 func partsOf(names []string) (parts []part) {
 	add := func(name, reads string) {
 		i := slices.IndexFunc(parts, func(p part) bool { return p.name == name })
@@ -78,13 +78,13 @@ func partsOf(names []string) (parts []part) {
 	return parts
 }
 
-// ablateLines does it for sets that are learned from together.
+// ablateLines runs the ablation for anomaly data sets that are trained together.
 func ablateLines(sets []labelled, say func(string)) (all []Share, err error) {
-	lessons, err := attend(sets, say)
+	lessons, err := loadTrainingSeries(sets, say)
 	if err != nil {
 		return nil, err
 	}
-	lessons = slices.DeleteFunc(lessons, func(x lesson) bool { return !slices.Contains(x.state, ill) })
+	lessons = slices.DeleteFunc(lessons, func(x trainingSeries) bool { return !slices.Contains(x.labels, rowIncident) })
 	judge := func(without []string) ([]float64, error) {
 		parts, err := fitLines(lessons, without)
 		if err != nil {
@@ -107,10 +107,10 @@ func ablateLines(sets []labelled, say func(string)) (all []Share, err error) {
 		}
 		say("without " + p.name)
 		for k, set := range sets {
-			var of []verdict
+			var of []contribution
 			for i, x := range lessons {
 				if x.set == k {
-					of = append(of, verdict{whole: whole[i], rest: rest[i], size: 1})
+					of = append(of, contribution{whole: whole[i], rest: rest[i], size: 1})
 				}
 			}
 			all = append(all, share(set.Name, p.name, "AUC-PR", of))
@@ -119,20 +119,21 @@ func ablateLines(sets []labelled, say func(string)) (all []Share, err error) {
 	return all, nil
 }
 
-// precision is the average precision with which p tells rows in trouble from well ones.
-func (x lesson) precision(p consolidate.Part) float64 {
+// precision returns the average precision with which p separates incident rows from healthy
+// rows.
+func (x trainingSeries) precision(p consolidate.Part) float64 {
 	type row struct {
 		p   float64
 		ill bool
 	}
 	var rows []row
 	signals := make([]float32, len(x.signals))
-	for i, s := range x.state {
-		if s != ill && s != well {
+	for i, s := range x.labels {
+		if s != rowIncident && s != rowHealthy {
 			continue
 		}
 		x.row(i, signals)
-		rows = append(rows, row{p.Margin(signals), s == ill})
+		rows = append(rows, row{p.Margin(signals), s == rowIncident})
 	}
 	slices.SortFunc(rows, func(a, b row) int { return cmp.Compare(b.p, a.p) })
 	sum, found, before := 0.0, 0, 0
@@ -140,7 +141,7 @@ func (x lesson) precision(p consolidate.Part) float64 {
 		if r.ill {
 			found++
 		}
-		if i+1 == len(rows) || rows[i+1].p != r.p { // rows that are alike are found together
+		if i+1 == len(rows) || rows[i+1].p != r.p { // rows with equal scores share one threshold
 			sum += float64(found-before) * float64(found) / float64(i+1)
 			before = found
 		}
@@ -148,26 +149,26 @@ func (x lesson) precision(p consolidate.Part) float64 {
 	return sum / float64(max(1, found))
 }
 
-// ablateLives does it for a set of what wears out.
-func ablateLives(set labelled, say func(string)) (all []Share, err error) {
-	p, names, lives, err := watchLives(set.Set, set.truth)
+// ablateLifetimes runs the ablation for a data set of run-to-failure series.
+func ablateLifetimes(set labelled, say func(string)) (all []Share, err error) {
+	p, names, lives, err := loadLifetimes(set.Set, set.truth)
 	if err != nil {
 		return nil, err
 	}
-	p.Left = nil // its error is another one
+	p.Left = nil // remaining lifetime is not part of this measure
 	failed, known := 0.0, 0.0
 	for _, l := range lives {
 		for i := range l.T {
-			fails, sure := l.fate(i, p.Horizon)
+			fails, sure := l.outcome(i, p.Horizon)
 			failed += outcome(fails) * float64(l.weight)
 			known += outcome(sure) * float64(l.weight)
 		}
 	}
-	of := make([]verdict, len(lives))
-	judge := func(without []string) ([]float64, error) { // squared errors, by life
+	of := make([]contribution, len(lives))
+	judge := func(without []string) ([]float64, error) { // returns the squared error of each series
 		p := p
 		reads := slices.DeleteFunc(slices.Clone(names), func(n string) bool { return slices.Contains(without, n) })
-		if err := fitLives(&p, reads, lives, set.truth.RULCap); err != nil {
+		if err := fitLifetimes(&p, reads, lives, set.truth.RULCap); err != nil {
 			return nil, err
 		}
 		out := make([]float64, len(lives))
@@ -179,9 +180,9 @@ func ablateLives(set labelled, say func(string)) (all []Share, err error) {
 			of[k].size = 0
 			for i, t := range l.T {
 				x := h.Observe(t, l.X[i])
-				if fails, sure := l.fate(i, p.Horizon); sure {
+				if fails, sure := l.outcome(i, p.Horizon); sure {
 					out[k] += float64(l.weight) * math.Pow(p.Probability(x, l.fold)-outcome(fails), 2)
-					of[k].size += float64(l.weight) * math.Pow(failed/known-outcome(fails), 2) // of who always says the base rate
+					of[k].size += float64(l.weight) * math.Pow(failed/known-outcome(fails), 2) // error of always predicting the base rate
 				}
 			}
 		}
@@ -212,14 +213,16 @@ func outcome(yes bool) float64 {
 	return 0
 }
 
-// verdict is what one series adds to a figure that is a sum by the sum of sizes.
-type verdict struct{ whole, rest, size float64 }
+// contribution is one series' part of a metric that is computed as the sum of values divided
+// by the sum of sizes.
+type contribution struct{ whole, rest, size float64 }
 
-// share compares the model with the rest of it, and draws series to see how sure that is.
-func share(set, name, measure string, of []verdict) Share {
+// share compares the complete model with the reduced one, and bootstraps over series for the
+// confidence interval.
+func share(set, name, measure string, of []contribution) Share {
 	const draws = 2000
 	s := Share{Set: set, Part: name, Measure: measure}
-	figure := func(pick func(int) verdict) (whole, adds float64) {
+	figure := func(pick func(int) contribution) (whole, adds float64) {
 		size := 0.0
 		for i := range of {
 			v := pick(i)
@@ -230,11 +233,11 @@ func share(set, name, measure string, of []verdict) Share {
 		}
 		return whole / size, adds / size
 	}
-	s.Whole, s.Adds = figure(func(i int) verdict { return of[i] })
+	s.Whole, s.Adds = figure(func(i int) contribution { return of[i] })
 	r := rand.New(rand.NewPCG(1, 1))
 	all := make([]float64, draws)
 	for i := range all {
-		_, all[i] = figure(func(int) verdict { return of[r.IntN(len(of))] })
+		_, all[i] = figure(func(int) contribution { return of[r.IntN(len(of))] })
 	}
 	slices.Sort(all)
 	s.Low, s.High = all[draws/40], all[draws-1-draws/40]

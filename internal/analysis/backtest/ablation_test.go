@@ -9,10 +9,10 @@ import (
 	"github.com/forestall/forestall/scoring/hazard"
 )
 
-func TestAPartThatNothingHangsOnAddsNothing(t *testing.T) {
-	var of []verdict
+func TestBootstrapIntervalSeparatesGainFromNoise(t *testing.T) {
+	var of []contribution
 	for i := range 30 {
-		of = append(of, verdict{whole: 0.5 + float64(i%5)/10, rest: 0.4 + float64(i%5)/10, size: 1})
+		of = append(of, contribution{whole: 0.5 + float64(i%5)/10, rest: 0.4 + float64(i%5)/10, size: 1})
 	}
 	s := share("set", "part", "AUC-PR", of)
 	if math.Abs(s.Whole-0.7) > 1e-9 || math.Abs(s.Adds-0.1) > 1e-9 || s.Low < 0.099 || s.High > 0.101 {
@@ -28,20 +28,20 @@ func TestAPartThatNothingHangsOnAddsNothing(t *testing.T) {
 
 func TestAveragePrecision(t *testing.T) {
 	one := consolidate.Part{Line: &hazard.Line{Names: []string{"a"}, Weights: []float32{1}}}
-	for want, x := range map[float64]lesson{
-		1:                 {signals: [][]float32{{3, 1, 2, 9}}, state: []state{ill, well, ill, before}},
-		0.5:               {signals: [][]float32{{3, 2, 1}}, state: []state{well, ill, well}},
-		(1 + 2./3) / 2:    {signals: [][]float32{{3, 2, 1}}, state: []state{ill, well, ill}},
-		2. / 3:            {signals: [][]float32{{1, 1, 1}}, state: []state{ill, well, ill}}, // nothing is told apart
-		(1./3 + 2./4) / 2: {signals: [][]float32{{4, 3, 2, 1}}, state: []state{well, well, ill, ill}},
+	for want, x := range map[float64]trainingSeries{
+		1:                 {signals: [][]float32{{3, 1, 2, 9}}, labels: []rowLabel{rowIncident, rowHealthy, rowIncident, rowBeforeIncident}},
+		0.5:               {signals: [][]float32{{3, 2, 1}}, labels: []rowLabel{rowHealthy, rowIncident, rowHealthy}},
+		(1 + 2./3) / 2:    {signals: [][]float32{{3, 2, 1}}, labels: []rowLabel{rowIncident, rowHealthy, rowIncident}},
+		2. / 3:            {signals: [][]float32{{1, 1, 1}}, labels: []rowLabel{rowIncident, rowHealthy, rowIncident}}, // all scores are tied
+		(1./3 + 2./4) / 2: {signals: [][]float32{{4, 3, 2, 1}}, labels: []rowLabel{rowHealthy, rowHealthy, rowIncident, rowIncident}},
 	} {
 		if got := x.precision(one); math.Abs(got-want) > 1e-9 {
-			t.Errorf("%v %v: %v, want %v", x.signals, x.state, got, want)
+			t.Errorf("%v %v: %v, want %v", x.signals, x.labels, got, want)
 		}
 	}
 }
 
-func TestAblationTakesEachPartAwayOnce(t *testing.T) {
+func TestAblationOmitsEachFeatureGroupOnce(t *testing.T) {
 	all, err := Ablate([]string{recorded(t, 6, 4000)}, func(string) {})
 	if err != nil {
 		t.Fatal(err)

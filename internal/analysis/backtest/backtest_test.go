@@ -18,8 +18,8 @@ import (
 	"github.com/forestall/forestall/scoring/hazard"
 )
 
-// recorded writes a set of hosts of which each breaks twice in its second half, up
-// to so many rows, and returns its folder.
+// recorded writes a data set in which each host has two incidents in its second half. It
+// truncates the series to rows and returns the directory.
 func recorded(t *testing.T, series, rows int) string {
 	t.Helper()
 	dir := t.TempDir()
@@ -63,7 +63,7 @@ func recorded(t *testing.T, series, rows int) string {
 	return dir
 }
 
-func TestWhatIsLearnedTellsTroubleFromTheRest(t *testing.T) {
+func TestTrainedModelDetectsIncidentsWithoutLookAhead(t *testing.T) {
 	dir := recorded(t, 6, 4000)
 	l, err := Train([]string{dir}, func(string) {})
 	if err != nil {
@@ -92,17 +92,17 @@ func TestWhatIsLearnedTellsTroubleFromTheRest(t *testing.T) {
 			if o := truth.Series[id]; i >= o.Probation {
 				if slices.ContainsFunc(o.Windows, func(w [2]int64) bool { return at >= w[0]+120 && at <= w[1] }) {
 					ill = math.Max(ill, s.P[i])
-				} else if o.at(at, set.Horizon, truth.Blackout) == well {
+				} else if o.at(at, set.Horizon, truth.Blackout) == rowHealthy {
 					rest += s.P[i] / 2900
 				}
 			}
 		}
 		if ill < 0.5 || rest > 0.05 {
-			t.Errorf("%s: %.2f in trouble, %.3f on average otherwise", id, ill, rest)
+			t.Errorf("%s: %.2f during incidents, %.3f on average otherwise", id, ill, rest)
 		}
 	}
 
-	// The same, of series that end earlier: nothing that comes later counts.
+	// Truncated series must get the same scores, which shows that there is no look-ahead.
 	set, err = Open(recorded(t, 6, 2500))
 	if err != nil {
 		t.Fatal(err)
@@ -111,7 +111,7 @@ func TestWhatIsLearnedTellsTroubleFromTheRest(t *testing.T) {
 		scores, err := Score(l, set, s)
 		for i, p := range scores.P {
 			if p != whole[s.ID].P[i] {
-				t.Fatalf("%s: row %d has %v, and %v when the series goes on", s.ID, i, p, whole[s.ID].P[i])
+				t.Fatalf("%s: row %d has %v, but %v in the full series", s.ID, i, p, whole[s.ID].P[i])
 			}
 		}
 		return err
@@ -121,7 +121,7 @@ func TestWhatIsLearnedTellsTroubleFromTheRest(t *testing.T) {
 	}
 }
 
-func TestWhatIsNoSeriesIsRefusedByName(t *testing.T) {
+func TestInvalidSeriesFileIsRejected(t *testing.T) {
 	for text, want := range map[string]string{
 		"":                              "header",
 		"load,cpu\n1,2\n":               "timestamp column",
@@ -161,7 +161,7 @@ func FuzzSeries(f *testing.F) {
 	})
 }
 
-func TestAReportShowsScoresAgainstWhatCame(t *testing.T) {
+func TestReportPlotsScoresAndIncidents(t *testing.T) {
 	name := filepath.Join(t.TempDir(), "report.html")
 	var r Report
 	r.Begin(Set{Name: "a<b", Horizon: 10}, Truth{Series: map[string]Outcome{"s": {Failure: 100}}})
@@ -180,26 +180,26 @@ func TestAReportShowsScoresAgainstWhatCame(t *testing.T) {
 	}
 }
 
-func TestSpikesAreWeighedWhereAllWasWell(t *testing.T) {
+func TestSpikeMarginsAreFittedOnHealthyRows(t *testing.T) {
 	part := consolidate.Part{Line: &hazard.Line{Names: detect.Signals(), Weights: make([]float32, detect.Width)}}
 	part.Line.Weights[0] = 1
-	x := lesson{signals: make([][]float32, detect.Width)}
+	x := trainingSeries{signals: make([][]float32, detect.Width)}
 	const stretches = 400
 	for i := range stretches * detect.Ahead {
 		for k := range x.signals {
 			x.signals[k] = append(x.signals[k], 0)
 		}
-		x.state = append(x.state, well)
-		if i%detect.Ahead == 7 { // each stretch has a higher spike, and a lower margin
+		x.labels = append(x.labels, rowHealthy)
+		if i%detect.Ahead == 7 { // each window has a higher spike and a lower margin than the previous one
 			x.signals[detect.Spike][i], x.signals[0][i] = float32(i/detect.Ahead), float32(stretches-i/detect.Ahead)
 		}
 	}
-	x.signals[detect.Spike][0], x.state[0] = 1e6, ill // which says nothing of what is rare
-	s := weigh([]lesson{x}, []consolidate.Part{part}, detect.Spike)
+	x.signals[detect.Spike][0], x.labels[0] = 1e6, rowIncident // a spike during an incident must be ignored
+	s := fitSignalMargins([]trainingSeries{x}, []consolidate.Part{part}, detect.Spike)
 	if want := (&consolidate.Voice{At: []float32{396, 398}, Margin: []float64{398, 400}}); !cmp.Equal(s, want) {
 		t.Errorf("%+v, want %+v", s, want)
 	}
-	if s := weigh(nil, nil, detect.Spike); s != nil {
+	if s := fitSignalMargins(nil, nil, detect.Spike); s != nil {
 		t.Errorf("of nothing: %+v", s)
 	}
 }

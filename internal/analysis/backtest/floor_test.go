@@ -10,11 +10,11 @@ import (
 	"testing"
 )
 
-// TestNoFigureFellBelowItsFloor reads what `make eval` had judged.
-func TestNoFigureFellBelowItsFloor(t *testing.T) {
+// TestResultsStayAboveFloor compares the output of `make eval` with testdata/floor.json.
+func TestResultsStayAboveFloor(t *testing.T) {
 	file := os.Getenv("EVAL")
 	if file == "" {
-		t.Skip("needs labelled data and a judge: make eval-floor")
+		t.Skip("needs labelled data: run make eval-floor")
 	}
 	type figures struct {
 		VUS    float64 `json:"vus_pr"`
@@ -58,12 +58,13 @@ func TestNoFigureFellBelowItsFloor(t *testing.T) {
 	}
 }
 
-// TestThresholdsCarriedOver has the judge pick a threshold on four fifths of the series of
-// each set, and judge the last fifth at it: what somebody gets who has no labels of his own.
-func TestThresholdsCarriedOver(t *testing.T) {
+// TestThresholdsCrossValidation has the evaluator pick a threshold on four fifths of each
+// set's series and apply it to the last fifth. This estimates the results for a user without
+// labelled data.
+func TestThresholdsCrossValidation(t *testing.T) {
 	eval, data := os.Getenv("EVAL"), os.Getenv("DATA")
 	if eval == "" || data == "" {
-		t.Skip("needs labelled data and a judge: make eval-carried")
+		t.Skip("needs labelled data: run make eval-carried")
 	}
 	judge := func(labels map[string]any, set string, series map[string]any, more ...string) string {
 		dir := t.TempDir()
@@ -124,7 +125,7 @@ func TestThresholdsCarriedOver(t *testing.T) {
 			}
 			g, w := r.Sets[set].Given, r.Sets[set].Any
 			events, found, alarms = events+g.Events, found+g.Detected, alarms+g.False
-			switch { // how long was watched is told by a rate only
+			switch { // derive the observed time from the reported rate
 			case g.PerWeek > 0:
 				weeks += g.False / g.PerWeek
 			case w.PerWeek > 0:

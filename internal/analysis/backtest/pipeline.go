@@ -30,7 +30,7 @@ type Pipeline struct {
 	// Group sets the deadlines for slow failures. Its spec may be empty.
 	Group Case
 
-	dir    string // of labels
+	dir    string // the directory that labels was read from
 	labels Labels
 }
 
@@ -41,8 +41,8 @@ func (s *Scores) Add(t int64, r consolidate.Report) {
 	s.Cause, s.AnomalyOnly = append(s.Cause, r.Score.Cause), append(s.AnomalyOnly, r.AnomalyOnly)
 }
 
-// leastRows is how many rows the anomaly model needs before any value can be called usual.
-const leastRows = 32
+// warmUpRows is how many rows the anomaly model needs to establish a baseline.
+const warmUpRows = 32
 
 // Consolidate appends the score that the leader would compute for the group c.
 func (s *Scores) Consolidate(c Case, in consolidate.Input) {
@@ -85,13 +85,13 @@ func (p *Pipeline) Score(set Set, s Series) (Scores, error) {
 		by = int(s.fingerprint() % uint32(len(model.Parts)))
 	}
 	in := consolidate.Input{Kind: forestall.Kind(s.Type), Workload: p.Workload, Horizon: time.Duration(set.Horizon) * time.Second, Scorer: p.Scorer, Anomaly: model.Shadow(by)}
-	if !consolidate.IsShipped(p.Learned.Version) { // it counts as it would after its promotion
+	if !consolidate.IsShipped(p.Learned.Version) { // score a custom model as if it were promoted
 		in.Promoted = p.Learned.Version
 	}
 	group := p.Group
 	if policy := &group.Spec.Policy; policy.Horizon > 0 {
 		in.Horizon = policy.Horizon.D()
-	} else if set.Horizon > max(600, 2*s.Step) { // it was chosen at the import
+	} else if set.Horizon > max(600, 2*s.Step) { // a horizon that was set explicitly at import
 		policy.Horizon = forestall.Duration(in.Horizon)
 	}
 	agent := evidence.New(evidence.Config{})
@@ -104,7 +104,7 @@ func (p *Pipeline) Score(set Set, s Series) (Scores, error) {
 		if model.Watch == consolidate.History {
 			e.Signal, e.Value = "host.hardware.wear.forecast", model.Probability(x, by)
 		}
-		if model.Watch == consolidate.Vector && i < leastRows {
+		if model.Watch == consolidate.Vector && i < warmUpRows {
 			e.Signals = nil
 		}
 		in.Evidence = append(append(in.Evidence[:0], e), detectors(in.Now, s.X[i])...)

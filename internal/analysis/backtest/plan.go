@@ -101,48 +101,48 @@ func (c Case) At(activate int) Case {
 	return c
 }
 
-// span is a time in which something was paid for, in Unix seconds.
+// span is the period of a move or of a predictive standby, in Unix seconds.
 type span struct {
 	from, until int64
-	made        forestall.ResourceID // the standby that was bought; of a move: where it went
+	made        forestall.ResourceID // the provisioned standby, or the destination of the move
 }
 
-// replay is one series with the planner's state.
+// replay holds the planner's state for one series.
 type replay struct {
 	Case
-	in     scheduler.Snapshot
-	recent []int // permille, one a second, newest first
-	levels []int // permille, of all thresholds; nil: they are not known, and the planner is asked at each row
-	floor  int   // standbys that are always kept
-	coming int64 // when the one that is made is ready; 0: none is
-	away   int64 // until when the work is not on the recorded resource; 0: it is
-	since  map[forestall.ResourceID]int64
+	in             scheduler.Snapshot
+	recent         []int // scores in permille, one per second, newest first
+	levels         []int // all thresholds in permille; nil makes the planner run at every row
+	floor          int   // number of permanent standbys
+	standbyReadyAt int64 // when the standby being provisioned is ready; 0 if there is none
+	away           int64 // until when the group runs away from the recorded resource; 0 if it does not
+	since          map[forestall.ResourceID]int64
 
-	troubles [][2]int64 // that came, by their beginning; the planner does not see them
-	horizon  int64
+	incidents [][2]int64 // labelled incidents in order of start; hidden from the planner
+	horizon   int64
 
 	cause       forestall.CauseClass // of the latest score
 	anomalyOnly bool
 	toFailure   *forestall.Forecast
 	reach       int64 // its horizon, which a slow forecast extends
 
-	events  []Event
-	moves   []span
-	bought  []span
-	vetoed  string
-	tally   Tally
-	settled int // the band of scores in which nothing is to be done; 0: none
+	events             []Event
+	moves              []span
+	predictiveStandbys []span
+	vetoed             string
+	tally              Tally
+	settled            int // the score band in which the planner has nothing to do; 0 if none
 }
 
 const home = forestall.ResourceID("recorded")
 
-// begin has the recorded resource carry the work, in a cluster that is well.
+// begin returns a replay of a healthy cluster in which the recorded resource is active.
 func (c Case) begin() *replay {
 	spec := c.Spec.WithDefaults()
 	never := forestall.Duration(0)
 	spec.Process, spec.Probes, spec.Listen, spec.Metrics = nil, nil, nil, forestall.MetricsSpec{}
 	spec.Instances, spec.DependsOn = 1, nil
-	// What it recommends is taken to be done, and the way home to be a person's.
+	// Assume that recommendations are followed, and that failback is manual.
 	p := &spec.Policy
 	p.Autonomy, p.AutonomyFor, p.DrillAge, p.Failback.Mode = forestall.Auto, nil, &never, "never"
 
@@ -169,7 +169,7 @@ func (c Case) begin() *replay {
 		r.in.Places = append(r.in.Places, scheduler.EnvironmentInfo{Environment: e, Nodes: []scheduler.NodeInfo{{ID: forestall.NodeID(id), Slots: 1 << 20, Alive: true, Connected: true}}})
 	}
 	r.add(forestall.Resource{ID: home, Environment: spec.Home, Node: forestall.NodeID(spec.Home), Phase: forestall.Steady})
-	r.carry(&r.in.Members[0])
+	r.activate(&r.in.Members[0])
 	return r
 }
 
@@ -178,7 +178,7 @@ func (r *replay) add(x forestall.Resource) {
 	r.in.Members = append(r.in.Members, scheduler.Member{Resource: x})
 }
 
-func (r *replay) carry(m *scheduler.Member) {
+func (r *replay) activate(m *scheduler.Member) {
 	m.Role, m.Tier = forestall.RoleWriter, ""
 	if r.in.Spec.WriterPolicy == forestall.Multi {
 		m.Role = forestall.RoleServing
@@ -201,38 +201,38 @@ func (r *replay) run(set Set, truth Truth, s Scores) Tally {
 	}
 	k := int64(r.in.Spec.Policy.Suspicion.K) - 1
 	end := s.T[len(s.T)-1] + max(s.Step, 1)
-	r.horizon, r.troubles = set.Horizon, slices.Clone(o.Windows)
+	r.horizon, r.incidents = set.Horizon, slices.Clone(o.Windows)
 	if o.Failure != 0 {
-		r.troubles = append(r.troubles, [2]int64{o.Failure, o.Failure})
+		r.incidents = append(r.incidents, [2]int64{o.Failure, o.Failure})
 	}
-	r.troubles = slices.DeleteFunc(r.troubles, func(w [2]int64) bool { return w[0] <= s.T[from] })
-	slices.SortFunc(r.troubles, func(a, b [2]int64) int { return cmp.Compare(a[0], b[0]) })
+	r.incidents = slices.DeleteFunc(r.incidents, func(w [2]int64) bool { return w[0] <= s.T[from] })
+	slices.SortFunc(r.incidents, func(a, b [2]int64) int { return cmp.Compare(a[0], b[0]) })
 	for i := from; i < len(s.T); i++ {
 		next := end
 		if i+1 < len(s.T) {
 			next = s.T[i+1]
 		}
-		now := min(s.T[i]+k, next-1) // a score that lasts is believed after k seconds
+		now := min(s.T[i]+k, next-1) // a sustained score takes effect after k seconds
 		if r.away != 0 && s.T[i] > r.away {
-			r.back(s.T[i])
+			r.resumeRecording(s.T[i])
 		}
 		r.read(s, i, now)
 		for r.step(&now, next) {
 		}
 	}
-	r.back(end)
+	r.resumeRecording(end)
 	for _, m := range r.in.Members {
 		r.pay(m.Resource.ID, end)
 	}
-	for i := range r.bought {
-		r.bought[i].until = cmp.Or(r.bought[i].until, end)
+	for i := range r.predictiveStandbys {
+		r.predictiveStandbys[i].until = cmp.Or(r.predictiveStandbys[i].until, end)
 	}
-	r.judge(o, truth, end)
+	r.evaluate(o, truth, end)
 	r.tally.Weeks = float64(end-s.T[from]) / (7 * 24 * 3600)
 	return r.tally
 }
 
-// read sets what the leader would know of the carrier's score at now.
+// read sets the active resource's recent scores as the leader would have them at now.
 func (r *replay) read(s Scores, i int, now int64) {
 	r.recent, r.cause = r.recent[:0], forestall.CauseHost
 	if s.Cause != nil {
@@ -259,31 +259,31 @@ func (r *replay) read(s Scores, i int, now int64) {
 	}
 }
 
-// step asks the planner once, does what it says, and reports whether to ask again
-// before the next row.
+// step runs the planner once and applies its decision. It reports whether to run again before
+// the next row.
 func (r *replay) step(now *int64, next int64) bool {
-	if r.coming != 0 {
-		if r.coming >= next {
+	if r.standbyReadyAt != 0 {
+		if r.standbyReadyAt >= next {
 			return false
 		}
-		*now = max(*now, r.coming)
-		r.arrive()
+		*now = max(*now, r.standbyReadyAt)
+		r.finishProvisioning()
 	}
 	band := r.band()
 	if band != 0 && band == r.settled {
 		return false
 	}
-	d := r.ask(time.Unix(*now, 0).UTC())
+	d := r.decide(time.Unix(*now, 0).UTC())
 	r.settled = 0
-	if d.Class == "prepared" || d.Class == "steady" && len(r.in.Members) <= 1+r.floor { // no time changes that
+	if d.Class == "prepared" || d.Class == "steady" && len(r.in.Members) <= 1+r.floor { // these decisions do not depend on a timer
 		r.settled = band
 	}
 	r.veto(d)
 	switch d.Operation {
 	case forestall.PreProvision:
-		r.coming = *now + int64(math.Ceil(r.Ready.Seconds()))
+		r.standbyReadyAt = *now + int64(math.Ceil(r.Ready.Seconds()))
 		if i := slices.IndexFunc(r.in.Members, func(m scheduler.Member) bool { return m.Resource.ID == d.Destination }); i >= 0 {
-			m := &r.in.Members[i] // who wrote before follows
+			m := &r.in.Members[i] // the former primary rejoins as a standby
 			m.Role, m.Phase, m.Claim, m.PhaseSince = forestall.RoleStandby, forestall.Provisioning, "provision", d.At
 			break
 		}
@@ -295,7 +295,7 @@ func (r *replay) step(now *int64, next int64) bool {
 		r.note(*now, EventStandby, fmt.Sprintf("provision %s in %s at a score of %d", d.Destination, d.Environment, r.recent[0]/10))
 		r.tally.Standbys++
 		if d.Predictive {
-			r.bought = append(r.bought, span{from: *now, made: d.Destination})
+			r.predictiveStandbys = append(r.predictiveStandbys, span{from: *now, made: d.Destination})
 		}
 	case forestall.Switchover:
 		r.note(*now, EventMove, fmt.Sprintf("switch over to %s at a score of %d", d.Destination, r.recent[0]/10))
@@ -311,7 +311,8 @@ func (r *replay) step(now *int64, next int64) bool {
 	return true
 }
 
-// band tells scores apart that differ to the planner; 0: the recent ones do.
+// band numbers the interval between thresholds that contains all recent scores. It returns 0
+// if they span a threshold.
 func (r *replay) band() int {
 	if len(r.recent) < r.in.Spec.Policy.Suspicion.M { // more of the same scores can still change the plan
 		return 0
@@ -330,7 +331,7 @@ func (r *replay) band() int {
 	return 0
 }
 
-func (r *replay) ask(now time.Time) forestall.Decision {
+func (r *replay) decide(now time.Time) forestall.Decision {
 	r.in.Now = now
 	r.in.Status.NextID = forestall.ResourceID(fmt.Sprintf("standby-%d", r.tally.Standbys+1))
 	for i := range r.in.Members {
@@ -348,17 +349,17 @@ func (r *replay) ask(now time.Time) forestall.Decision {
 	return scheduler.Decide(r.in)
 }
 
-// arrive makes a standby of what was provisioned.
-func (r *replay) arrive() {
+// finishProvisioning marks the standby that is being provisioned as ready.
+func (r *replay) finishProvisioning() {
 	for i := range r.in.Members {
 		if m := &r.in.Members[i]; m.Phase == forestall.Provisioning {
 			m.Phase, m.Claim = forestall.Steady, ""
-			m.PhaseSince = time.Unix(r.coming, 0).UTC()
+			m.PhaseSince = time.Unix(r.standbyReadyAt, 0).UTC()
 			m.ReadyAt = m.PhaseSince
-			r.note(r.coming, EventReady, string(m.Resource.ID))
+			r.note(r.standbyReadyAt, EventReady, string(m.Resource.ID))
 		}
 	}
-	r.coming = 0
+	r.standbyReadyAt = 0
 }
 
 func (r *replay) move(d forestall.Decision, now int64) {
@@ -368,38 +369,38 @@ func (r *replay) move(d forestall.Decision, now int64) {
 	source, dest := r.member(d.Source), r.member(d.Destination)
 	source.Role, source.Phase, source.PhaseSince = forestall.RoleNone, forestall.Quarantine, d.At
 	r.since[d.Source] = now
-	r.carry(dest)
+	r.activate(dest)
 	dest.PhaseSince = d.At
 	r.in.Status.Epoch++
 	r.in.Status.MovedAt, r.in.Status.CoolDownUntil = d.At, d.At.Add(r.in.Spec.Policy.CoolDown.D())
 	r.away = now + r.reach
-	for _, w := range r.troubles {
+	for _, w := range r.incidents {
 		if w[0] <= r.away && w[1] >= now {
 			r.away = max(r.away, w[1])
 		}
 	}
 	r.moves = append(r.moves, span{from: now, until: r.away, made: d.Destination})
-	clear(r.recent) // of who carries it now
+	clear(r.recent) // the new active resource has no elevated scores
 }
 
-// back has the record be that of whoever carries the work.
-func (r *replay) back(now int64) {
+// resumeRecording makes the recording stand for the currently active resource again.
+func (r *replay) resumeRecording(now int64) {
 	if r.away != 0 {
 		r.release(r.moves[len(r.moves)-1].made, now)
 	}
 	r.away = 0
 }
 
-// release ends the time in which a standby was there for the sake of a score.
+// release ends the period of a predictive standby.
 func (r *replay) release(id forestall.ResourceID, now int64) {
-	for i := range r.bought {
-		if b := &r.bought[i]; b.made == id {
+	for i := range r.predictiveStandbys {
+		if b := &r.predictiveStandbys[i]; b.made == id {
 			b.until = cmp.Or(b.until, now)
 		}
 	}
 }
 
-// pay counts what a resource beside the carrier has cost.
+// pay adds the cost of an inactive resource up to now.
 func (r *replay) pay(id forestall.ResourceID, now int64) {
 	since, ok := r.since[id]
 	if !ok {
@@ -416,7 +417,7 @@ func (r *replay) pay(id forestall.ResourceID, now int64) {
 	r.tally.Cost += cost.Keep(hourly, time.Duration(now-since)*time.Second)
 }
 
-// veto counts the guards that began to keep a move back.
+// veto counts a guard when it starts to block a move.
 func (r *replay) veto(d forestall.Decision) {
 	name := ""
 	if g := d.Vetoed(); g != nil && d.Class == "risk-move" {
@@ -428,11 +429,11 @@ func (r *replay) veto(d forestall.Decision) {
 	r.vetoed = name
 }
 
-// judge compares with what came until end.
-func (r *replay) judge(o Outcome, truth Truth, end int64) {
+// evaluate compares the decisions with the ground truth up to end.
+func (r *replay) evaluate(o Outcome, truth Truth, end int64) {
 	t := &r.tally
 	benefit := r.in.Spec.Policy.Benefit
-	for _, w := range r.troubles {
+	for _, w := range r.incidents {
 		t.Troubles++
 		t.Idle += benefit.OutageCost
 		outage := benefit.OutageCost
@@ -448,18 +449,18 @@ func (r *replay) judge(o Outcome, truth Truth, end int64) {
 		t.Cost += outage
 	}
 	needless := func(x span) bool {
-		if slices.ContainsFunc(r.troubles, func(w [2]int64) bool { return w[0] <= max(x.until, x.from+r.horizon) && w[1] >= x.from }) {
+		if slices.ContainsFunc(r.incidents, func(w [2]int64) bool { return w[0] <= max(x.until, x.from+r.horizon) && w[1] >= x.from }) {
 			return false
 		}
-		// A life that was not watched to its end says nothing of its last horizon.
-		return o.at(x.from, r.horizon, truth.Blackout) == well && (truth.Kind != "failure" || o.Failure != 0 || x.from+r.horizon <= end)
+		// For a censored series, the outcome of the last horizon is unknown.
+		return o.at(x.from, r.horizon, truth.Blackout) == rowHealthy && (truth.Kind != "failure" || o.Failure != 0 || x.from+r.horizon <= end)
 	}
 	for _, x := range r.moves {
 		if needless(x) {
 			t.NeedlessMoves++
 		}
 	}
-	for _, x := range r.bought {
+	for _, x := range r.predictiveStandbys {
 		if needless(x) {
 			t.NeedlessStandbys++
 		}

@@ -28,7 +28,8 @@ func orders() Case {
 	}
 }
 
-// rows are two days of a row a minute, with these scores from these rows on.
+// rows returns two days of scores, one per minute. at gives the rows at which the score
+// changes.
 func rows(at map[int]float64) Scores {
 	s := Scores{SeriesInfo: SeriesInfo{ID: "s", Step: 60}}
 	p := 0.0
@@ -41,7 +42,7 @@ func rows(at map[int]float64) Scores {
 	return s
 }
 
-func TestWhatThePlannerWouldHaveDone(t *testing.T) {
+func TestReplayCountsPlannerDecisions(t *testing.T) {
 	set := Set{Horizon: 3600}
 	windows := func(w ...int64) Truth {
 		o := Outcome{Probation: 10}
@@ -62,17 +63,18 @@ func TestWhatThePlannerWouldHaveDone(t *testing.T) {
 		truth Truth
 		want  want
 	}{
-		{"nothing is seen", rows(nil), windows(200, 210), want{cost: 100_000}},
-		// Bought at 100, and moved to at 130: half an hour of it is paid for.
+		{"incident not predicted", rows(nil), windows(200, 210), want{cost: 100_000}},
+		// Provisioned at minute 100 and activated at minute 130, so the standby costs half an
+		// hour.
 		{"moved before", rows(map[int]float64{100: 0.5, 130: 0.9, 170: 0}), windows(160, 165), want{averted: 1, moves: 1, standbys: 1, lead: 30*time.Minute - 2*time.Second, cost: 50_000 + 2_000 + 300}},
-		{"moved for nothing", rows(map[int]float64{100: 0.5, 130: 0.9, 170: 0}), windows(), want{moves: 1, needless: 1, standbys: 1, needlessStandbys: 1, cost: 2_000 + 300}},
-		// The score stays up for six hours: each horizon ends in another move.
-		{"moved for nothing again and again", rows(map[int]float64{100: 0.9, 460: 0}), windows(), want{moves: 6, needless: 6, standbys: 6, needlessStandbys: 6, cost: 13_200}},
-		{"trouble that lasts stays where it is", rows(map[int]float64{100: 0.9, 460: 0}), windows(110, 460), want{averted: 1, moves: 1, standbys: 1, lead: 5*time.Minute - 2*time.Second, cost: 50_000 + 2_000 + 50}},
+		{"false-positive move", rows(map[int]float64{100: 0.5, 130: 0.9, 170: 0}), windows(), want{moves: 1, needless: 1, standbys: 1, needlessStandbys: 1, cost: 2_000 + 300}},
+		// The score stays high for six hours, so each horizon ends in another move.
+		{"repeated false-positive moves", rows(map[int]float64{100: 0.9, 460: 0}), windows(), want{moves: 6, needless: 6, standbys: 6, needlessStandbys: 6, cost: 13_200}},
+		{"a long incident causes one move", rows(map[int]float64{100: 0.9, 460: 0}), windows(110, 460), want{averted: 1, moves: 1, standbys: 1, lead: 5*time.Minute - 2*time.Second, cost: 50_000 + 2_000 + 50}},
 		{"no standby in time", rows(map[int]float64{100: 0.9, 130: 0}), windows(103, 120), want{late: 1, moves: 1, standbys: 1, cost: 100_000 + 2_000 + 50}},
-		{"a standby for nothing", rows(map[int]float64{100: 0.5, 130: 0}), windows(), want{standbys: 1, needlessStandbys: 1, cost: 350}},
+		{"false-positive standby", rows(map[int]float64{100: 0.5, 130: 0}), windows(), want{standbys: 1, needlessStandbys: 1, cost: 350}},
 		{"out of hours", rows(map[int]float64{800: 0.9, 900: 0}), windows(870, 890), want{standbys: 1, cost: 100_000 + 1_010, veto: "window"}},
-		{"one row is not believed at once, and lasts", rows(map[int]float64{100: 0.9, 101: 0}), windows(), want{standbys: 1, needlessStandbys: 1, cost: 350}},
+		{"a single high row starts only a standby", rows(map[int]float64{100: 0.9, 101: 0}), windows(), want{standbys: 1, needlessStandbys: 1, cost: 350}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			got := Tally{}
@@ -85,14 +87,15 @@ func TestWhatThePlannerWouldHaveDone(t *testing.T) {
 				t.Errorf("-want +got\n%s", diff)
 			}
 			if n := len(c.truth.Series["s"].Windows); got.Troubles != n || got.Idle != forestall.Money(100_000*n) {
-				t.Errorf("%d troubles, %s had nobody acted", got.Troubles, got.Idle)
+				t.Errorf("%d incidents, costing %s without any action", got.Troubles, got.Idle)
 			}
 		})
 	}
 }
 
-// Most rows call for nothing, and the planner is not asked then: it would have said so.
-func TestThePlannerIsAskedWheneverItWouldAct(t *testing.T) {
+// Replay skips the planner for most rows. The result must equal that of running it for every
+// row.
+func TestSkippingPlannerRunsDoesNotChangeResult(t *testing.T) {
 	c := orders()
 	c.Spec.Policy.Windows = nil
 	for seed := range uint64(4) {
@@ -112,17 +115,17 @@ func TestThePlannerIsAskedWheneverItWouldAct(t *testing.T) {
 	}
 }
 
-func TestALifeThatWasNotWatchedToItsEndAccusesNobody(t *testing.T) {
+func TestMoveInCensoredHorizonIsNotFalsePositive(t *testing.T) {
 	s := rows(map[int]float64{2000: 0.9, 2030: 0})
 	c := orders()
 	c.Spec.Policy.Windows = nil
 	for name, x := range map[string]struct {
 		horizon int64
 		o       Outcome
-		want    [3]int // averted, moves, needless
+		want    [3]int // averted incidents, moves, false-positive moves
 	}{
 		"fails later":        {86_400, Outcome{Failure: 2*86_400 + 60}, [3]int{1, 1, 0}},
-		"nobody knows":       {86_400, Outcome{}, [3]int{0, 1, 0}},
+		"outcome unknown":    {86_400, Outcome{}, [3]int{0, 1, 0}},
 		"outlived the alarm": {3600, Outcome{}, [3]int{0, 1, 1}},
 	} {
 		got := c.Replay(Set{Horizon: x.horizon}, Truth{Kind: "failure", Series: map[string]Outcome{"s": x.o}}, s)
@@ -147,7 +150,7 @@ func TestLowerThresholdsKeepTheirOrder(t *testing.T) {
 	}
 }
 
-func TestACaseInWhichNothingCanBeDoneIsRefused(t *testing.T) {
+func TestCheckRejectsCaseWithoutPossibleAction(t *testing.T) {
 	for want, change := range map[string]func(*Case){
 		"has no standbys":       func(c *Case) { c.Spec.Standbys = nil },
 		"policy.prediction off": func(c *Case) { c.Spec.Policy.Prediction = "off" },

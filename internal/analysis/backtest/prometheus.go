@@ -62,7 +62,7 @@ func findLimits(columns map[string][]float64) map[string]float64 {
 		pair, ok := standardLimits[name]
 		labels := series[len(name):]
 		column := columns[pair.limit+labels]
-		if !ok || column == nil || moves(column) || !slices.ContainsFunc(column, isNumber) {
+		if !ok || column == nil || varies(column) || !slices.ContainsFunc(column, isNumber) {
 			continue
 		}
 		limit := column[slices.IndexFunc(column, isNumber)]
@@ -82,13 +82,13 @@ func findLimits(columns map[string][]float64) map[string]float64 {
 func isNumber(v float64) bool { return !math.IsNaN(v) }
 
 const (
-	// mostMetrics of a resource are looked at together: what that costs grows with
-	// the square of their number.
-	mostMetrics = 200
-	mostRows    = 10_000_000 / mostMetrics
-	// lookback is how long a value stands, as in Prometheus.
+	// maxMetrics limits the metrics of one resource, because the cost of analysing them together
+	// is quadratic.
+	maxMetrics = 200
+	maxRows    = 10_000_000 / maxMetrics
+	// lookback is how long a sample remains current, as in Prometheus.
 	lookback = 5 * time.Minute
-	// page is how many steps are asked for at a time: a server gives 11,000.
+	// page is the number of steps per query. Prometheus allows 11,000.
 	page = 10_000
 )
 
@@ -107,8 +107,8 @@ func (r Recording) Check() error {
 		return fmt.Errorf("horizon %s: use at least one step, %s", r.Horizon, r.Step)
 	case steps < 2:
 		return fmt.Errorf("%s to %s is less than two steps of %s", r.Since.Format(time.RFC3339), r.Until.Format(time.RFC3339), r.Step)
-	case steps > mostRows:
-		return fmt.Errorf("%d steps of %s exceeds the limit of %d; use a longer step or a shorter time range", steps, r.Step, mostRows)
+	case steps > maxRows:
+		return fmt.Errorf("%d steps of %s exceeds the limit of %d; use a longer step or a shorter time range", steps, r.Step, maxRows)
 	}
 	return nil
 }
@@ -125,9 +125,9 @@ func (r Recording) Write(ctx context.Context, dir string) (int, error) {
 	}
 	r.Since = r.Since.Truncate(r.Step)
 	g := &grid{Recording: r, rows: int(r.Until.Sub(r.Since)/r.Step) + 1, all: map[string]map[string][]float64{}}
-	read, source := g.folder, r.From
+	read, source := g.readDirectory, r.From
 	if strings.Contains(r.From, "://") {
-		read, source = g.server, httpauth.Host(r.From)
+		read, source = g.readServer, httpauth.Host(r.From)
 	}
 	for _, m := range r.Match {
 		if err := read(ctx, m); err != nil {
@@ -137,7 +137,7 @@ func (r Recording) Write(ctx context.Context, dir string) (int, error) {
 	return g.write(dir)
 }
 
-// grid is the values by resource, metric and step.
+// grid holds the imported values by resource, metric and step.
 type grid struct {
 	Recording
 	rows   int
@@ -146,11 +146,11 @@ type grid struct {
 	warned []string
 }
 
-// column is where the values of m go; nil: nowhere.
+// column returns the slice for m's values, or nil if m is skipped.
 func (g *grid) column(m model.Metric) []float64 {
 	id := string(m[model.LabelName(g.By)])
 	if id == "" || strings.HasSuffix(string(m[model.MetricNameLabel]), "_bucket") {
-		return nil // of no resource; or a histogram, whose _sum and _count tell enough
+		return nil // no resource label, or a histogram bucket, for which _sum and _count suffice
 	}
 	m = m.Clone()
 	delete(m, model.LabelName(g.By))
@@ -176,10 +176,10 @@ func (g *grid) column(m model.Metric) []float64 {
 
 var queryTooLarge = regexp.MustCompile(`too many samples|maximum resolution|query timed out`)
 
-// server asks a server for its series.
-func (g *grid) server(ctx context.Context, match string) error {
+// readServer reads the matching series from a Prometheus server.
+func (g *grid) readServer(ctx context.Context, match string) error {
 	for from, size := 0, min(page, g.rows); from < g.rows; {
-		series, err := g.ask(ctx, match, g.at(from), g.at(min(from+size, g.rows)-1))
+		series, err := g.queryRange(ctx, match, g.at(from), g.at(min(from+size, g.rows)-1))
 		if err != nil && size > 1 && queryTooLarge.MatchString(err.Error()) {
 			size /= 2
 			continue
@@ -203,8 +203,8 @@ func (g *grid) server(ctx context.Context, match string) error {
 	return nil
 }
 
-// ask is one call of query_range.
-func (g *grid) ask(ctx context.Context, match string, from, until time.Time) (model.Matrix, error) {
+// queryRange makes one call to the query_range API.
+func (g *grid) queryRange(ctx context.Context, match string, from, until time.Time) (model.Matrix, error) {
 	form := url.Values{"query": {match}, "start": {fmt.Sprint(from.Unix())}, "end": {fmt.Sprint(until.Unix())}, "step": {fmt.Sprint(g.Step.Seconds())}}
 	base, err := url.Parse(g.From)
 	if err != nil { // the error would quote the password
@@ -251,8 +251,8 @@ func (g *grid) ask(ctx context.Context, match string, from, until time.Time) (mo
 
 func (g *grid) at(row int) time.Time { return g.Since.Add(time.Duration(row) * g.Step) }
 
-// folder has promtool read the blocks and the log of a server's data.
-func (g *grid) folder(ctx context.Context, match string) error {
+// readDirectory reads the blocks and WAL of a Prometheus data directory with promtool.
+func (g *grid) readDirectory(ctx context.Context, match string) error {
 	if _, err := os.Stat(filepath.Join(g.From, "meta.json")); err == nil {
 		return fmt.Errorf("this is a single TSDB block; specify its parent directory, %s", filepath.Dir(filepath.Clean(g.From)))
 	}
@@ -282,7 +282,7 @@ func (g *grid) folder(ctx context.Context, match string) error {
 	return bad
 }
 
-// dump reads what promtool writes: series after series, by time, as lines such as
+// dump parses the output of promtool, which lists each series in time order, in lines such as
 // {__name__="up", instance="a:9100"} 1 1700000000000.
 func (g *grid) dump(in io.Reader) error {
 	lines := bufio.NewScanner(in)
@@ -311,7 +311,8 @@ func (g *grid) dump(in io.Reader) error {
 		if c == nil {
 			continue
 		}
-		// It stands from the first step that is not before it until the next one comes.
+		// A sample applies from the first step at or after it, until the next sample or the end of
+		// the lookback.
 		at := time.UnixMilli(ms)
 		if at.After(g.at(g.rows - 1)) {
 			continue
@@ -323,8 +324,8 @@ func (g *grid) dump(in io.Reader) error {
 	return lines.Err()
 }
 
-// metricOf reads {__name__="up", a="b"}. The text format, which allows names in quotes,
-// has it as {"up", a="b"}.
+// metricOf parses {__name__="up", a="b"}. It rewrites that to {"up", a="b"}, the text format's
+// syntax for quoted names.
 func metricOf(parser *expfmt.TextParser, series string) (model.Metric, error) {
 	text := strings.Replace(series, model.MetricNameLabel+"=", "", 1) + " 0\n"
 	families, err := parser.TextToMetricFamilies(strings.NewReader(text))
@@ -341,13 +342,13 @@ func metricOf(parser *expfmt.TextParser, series string) (model.Metric, error) {
 	return m, nil
 }
 
-// counts reports whether a metric only rises, by the names that Prometheus asks for.
-func counts(metric string) bool {
+// isCounter reports whether a metric is a counter, according to Prometheus naming conventions.
+func isCounter(metric string) bool {
 	name, _, _ := strings.Cut(metric, "{")
 	return strings.HasSuffix(name, "_total") || strings.HasSuffix(name, "_sum") || strings.HasSuffix(name, "_count")
 }
 
-// rate makes increases a second of what counts; a count that fell began anew at 0.
+// rate converts a counter to per-second increases. A decrease is treated as a reset to 0.
 func rate(c []float64, step time.Duration) []float64 {
 	out := slices.Repeat([]float64{math.NaN()}, len(c))
 	for i := 1; i < len(c); i++ {
@@ -360,8 +361,8 @@ func rate(c []float64, step time.Duration) []float64 {
 	return out
 }
 
-// moves reports whether c has two values that differ.
-func moves(c []float64) bool {
+// varies reports whether c has two different values, ignoring NaN.
+func varies(c []float64) bool {
 	first := math.NaN()
 	for _, v := range c {
 		if first == first && v == v && v != first {
@@ -374,24 +375,24 @@ func moves(c []float64) bool {
 	return false
 }
 
-// write makes the set. What never changed says nothing, and is left out.
+// write creates the data set. It omits constant metrics, which carry no information.
 func (g *grid) write(dir string) (int, error) {
 	limits := map[string]map[string]float64{}
 	for id, of := range g.all {
 		limits[id] = findLimits(of)
 		for name, c := range of {
-			if counts(name) {
+			if isCounter(name) {
 				of[name] = rate(c, g.Step)
 			}
-			if !moves(of[name]) {
+			if !varies(of[name]) {
 				delete(of, name)
 			}
 		}
 		switch n := len(of); {
 		case n == 0:
 			delete(g.all, id)
-		case n > mostMetrics:
-			return 0, fmt.Errorf("%s has %d non-constant metrics; the limit is %d: match fewer, such as {__name__=~\"node_(load1|memory_MemAvailable_bytes|disk_io_time_seconds_total)\"}", id, n, mostMetrics)
+		case n > maxMetrics:
+			return 0, fmt.Errorf("%s has %d non-constant metrics; the limit is %d: match fewer, such as {__name__=~\"node_(load1|memory_MemAvailable_bytes|disk_io_time_seconds_total)\"}", id, n, maxMetrics)
 		}
 	}
 	if len(g.all) == 0 {

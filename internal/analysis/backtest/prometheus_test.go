@@ -18,10 +18,10 @@ import (
 	"github.com/forestall/forestall/internal/host/local"
 )
 
-// began is when the history of the Prometheus of these tests begins.
+// began is the time of the first sample in the test data.
 var began = time.Unix(1_700_000_040, 0).UTC()
 
-// history is the folder of a Prometheus that watched two hosts for ten minutes.
+// history returns a Prometheus data directory with ten minutes of samples from two hosts.
 func history(t *testing.T) string {
 	t.Helper()
 	for _, program := range []string{"prometheus", "promtool"} {
@@ -46,9 +46,9 @@ func history(t *testing.T) string {
 	text.WriteString("# TYPE requests counter\n")
 	add(`requests_total{Code="200",instance="a:9100",job="node"}`, func(i int) float64 {
 		if i == 3 {
-			return math.NaN() // was not reached: the value before stands
+			return math.NaN() // a missed scrape, so the previous value applies
 		}
-		return float64(60 * (i % 6)) // restarts once
+		return float64(60 * (i % 6)) // resets once
 	})
 	text.WriteString("# EOF\n")
 	dir := t.TempDir()
@@ -65,7 +65,7 @@ func scraped(from string) Recording {
 	return Recording{From: from, Match: []string{`{job="node"}`}, By: "instance", Type: "vm", Since: began, Until: began.Add(10 * time.Minute), Step: time.Minute, Horizon: 10 * time.Minute}
 }
 
-// serve runs a real Prometheus on data, and returns its URL when it answers.
+// serve runs a real Prometheus on data, and returns its URL once it is ready.
 func serve(t *testing.T, data string) string {
 	t.Helper()
 	addresses, err := local.Ports(1)
@@ -107,7 +107,7 @@ func serve(t *testing.T, data string) string {
 	}
 }
 
-func TestAPrometheusBecomesASet(t *testing.T) {
+func TestImportFromPrometheus(t *testing.T) {
 	data := history(t)
 	for _, from := range []string{data, serve(t, data)} {
 		dir := filepath.Join(t.TempDir(), "prod")
@@ -126,7 +126,7 @@ func TestAPrometheusBecomesASet(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		// Before row 4 nothing was counted for a minute, and then what came in two.
+		// The missed scrape gives a rate of 0 in row 3, and two minutes' increase in row 4.
 		want := map[string]string{
 			"a:9100": "vm 60 load{note=\"x \\\"y\\\" z\"} requests_total{Code=\"200\"}\n1700000040\n" +
 				"[[0 NaN] [0.25 1] [0.5 1] [0.75 0] [1 2] [1.25 1] [1.5 0] [1.75 1] [2 1] [2.25 1] [2.5 1]]",
@@ -169,7 +169,7 @@ func firstBlock(t *testing.T, data string) string {
 	return filepath.Dir(found[0])
 }
 
-func TestWhatCannotBeRecordedIsRefusedByName(t *testing.T) {
+func TestInvalidImportIsRejected(t *testing.T) {
 	for want, change := range map[string]func(*Recording){
 		"from":            func(r *Recording) { r.From = "" },
 		"match":           func(r *Recording) { r.Match = nil },
@@ -186,7 +186,7 @@ func TestWhatCannotBeRecordedIsRefusedByName(t *testing.T) {
 	}
 	g := &grid{Recording: scraped("x"), rows: 11, all: map[string]map[string][]float64{}}
 	var dump strings.Builder
-	for i := range mostMetrics + 1 {
+	for i := range maxMetrics + 1 {
 		for k := range 2 {
 			fmt.Fprintf(&dump, "{__name__=\"m%d\", instance=\"a\"} %d %d\n", i, k, began.Add(time.Duration(k)*time.Minute).UnixMilli())
 		}

@@ -9,8 +9,9 @@ import (
 	"slices"
 )
 
-// mostDrawn is how many series of a set a Report draws: those with the highest scores.
-const mostDrawn = 60
+// maxPlots is how many series of a data set a Report plots. It keeps those with the highest
+// scores.
+const maxPlots = 60
 
 // Report plots scores against labelled incidents on a static HTML page.
 type Report struct {
@@ -47,7 +48,7 @@ func (r *Report) Add(s Scores) {
 	last := 0
 	for i, t := range s.T {
 		k := int(float64(t-c.from) / float64(c.to-c.from) * float64(len(c.y)-1))
-		for last+1 < k { // few rows: each holds until the next
+		for last+1 < k { // with few rows, each value fills the gap until the next
 			last++
 			c.y[last] = s.P[i-1]
 		}
@@ -61,8 +62,8 @@ func (r *Report) Add(s Scores) {
 		}
 		return 1
 	})
-	if d.curves = slices.Insert(d.curves, at, c); len(d.curves) > mostDrawn {
-		d.curves = d.curves[:mostDrawn]
+	if d.curves = slices.Insert(d.curves, at, c); len(d.curves) > maxPlots {
+		d.curves = d.curves[:maxPlots]
 		d.left++
 	}
 }
@@ -104,7 +105,7 @@ func (r *Report) Write(name string) error {
 		}
 	}
 	if err := w.Flush(); err != nil {
-		_ = f.Close() // the first error says it
+		_ = f.Close() // the flush error is the one to report
 		return err
 	}
 	return f.Close()

@@ -17,13 +17,13 @@ import (
 	"github.com/forestall/forestall/scoring/detect"
 )
 
-// watcher makes signals of a resource's metrics, one row after the other.
+// watcher computes signals from a resource's metrics, row by row.
 type watcher interface {
 	// Observe returns the signals at t Unix seconds; the next call overwrites them.
 	Observe(t int64, x []float64) []float32
 }
 
-// watch makes the watcher that p reads.
+// watch returns the watcher that produces p's input.
 func watch(p *consolidate.Expert, metrics []string) (watcher, error) {
 	if p.Watch == consolidate.Vector {
 		return detect.NewVector(len(metrics)), nil
@@ -34,12 +34,12 @@ func watch(p *consolidate.Expert, metrics []string) (watcher, error) {
 	return p.Scale.Follow(p.Parts[0].Names())
 }
 
-// fingerprint tells a series from others by what it begins with, not by its name.
+// fingerprint identifies a series by its first rows, regardless of its name.
 func (s Series) fingerprint() uint32 {
 	h := fnv.New32a()
 	for _, row := range s.X[:min(3, len(s.X))] {
 		for _, v := range row {
-			_ = binary.Write(h, binary.LittleEndian, math.Float64bits(v)) // a hash takes all
+			_ = binary.Write(h, binary.LittleEndian, math.Float64bits(v)) // writing to a hash cannot fail
 		}
 	}
 	return h.Sum32()
@@ -76,8 +76,8 @@ type Scores struct {
 	Range []consolidate.Range // prediction intervals for Left
 }
 
-// expert is what l has for a series of set, and what makes the signals for it. A
-// series for which there is none is an error that names its type.
+// expert returns l's expert for a series of set, and the watcher for its input. If there is no
+// expert, the error names the series' type.
 func expert(l *consolidate.Learned, set Set, s Series) (*consolidate.Expert, watcher, error) {
 	p := l.Find(s.Type, len(s.Metrics) == 1, set.Horizon)
 	if p == nil && slices.Contains([]forestall.Kind{forestall.VM, forestall.Service, forestall.Database, forestall.Network}, forestall.Kind(s.Type)) {
@@ -132,7 +132,7 @@ func (w *Writer) Write(s Scores) error {
 			return err
 		}
 		w.file, w.out = f, bufio.NewWriterSize(f, 1<<16)
-		_, _ = w.out.WriteString(head + "\n") // what fails is told by Flush
+		_, _ = w.out.WriteString(head + "\n") // Flush reports errors
 	}
 	if s.Incident == nil {
 		s.Incident = s.P

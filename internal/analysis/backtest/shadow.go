@@ -25,8 +25,8 @@ type Shadow struct {
 	answer [1]float64
 }
 
-// largest is how many bytes a file with a model may have.
-const largest = 256 << 20
+// maxModelSize limits the size of a model file, in bytes.
+const maxModelSize = 256 << 20
 
 // OpenShadow reads a model: LightGBM's text, or XGBoost's binary format.
 func OpenShadow(path string) (s *Shadow, err error) {
@@ -35,28 +35,29 @@ func OpenShadow(path string) (s *Shadow, err error) {
 		return nil, err
 	}
 	defer f.Close()
-	b, err := io.ReadAll(io.LimitReader(f, largest+1))
+	b, err := io.ReadAll(io.LimitReader(f, maxModelSize+1))
 	if err != nil {
 		return nil, err
 	}
-	if len(b) > largest {
-		return nil, fmt.Errorf("it is larger than %d MiB", largest>>20)
+	if len(b) > maxModelSize {
+		return nil, fmt.Errorf("it is larger than %d MiB", maxModelSize>>20)
 	}
 	return readShadow(b)
 }
 
 func readShadow(b []byte) (s *Shadow, err error) {
-	defer distrust(&err)
+	defer recoverAsError(&err)
 	var trees *leaves.Ensemble
 	switch {
 	case bytes.HasPrefix(b, []byte("tree\n")):
-		// The text says v4 since LightGBM 4.0, and what is read of it is as in v3.
+		// LightGBM 4.0 writes version v4, but the parts that the library reads are the same as in
+		// v3.
 		b = bytes.Replace(b, []byte("\nversion=v4\n"), []byte("\nversion=v3\n"), 1)
 		trees, err = leaves.LGEnsembleFromReader(bufio.NewReader(bytes.NewReader(b)), true)
 	case bytes.HasPrefix(b, []byte("{")):
 		return nil, errors.New("XGBoost's JSON and UBJSON cannot be read: save it in the binary format, which XGBoost writes up to 3.0, as NAME.deprecated")
 	default:
-		if b, err = boosted(b); err == nil {
+		if b, err = toLegacyXGBoost(b); err == nil {
 			trees, err = leaves.XGEnsembleFromReader(bufio.NewReader(bytes.NewReader(b)), true)
 		}
 	}
@@ -69,10 +70,11 @@ func readShadow(b []byte) (s *Shadow, err error) {
 	return &Shadow{trees: trees}, nil
 }
 
-// boosted makes of XGBoost's binary format what the library reads, that of releases
-// before 1.0: no mark at its beginning, a base score in log odds, and a count of outputs.
-func boosted(b []byte) ([]byte, error) {
-	const release, params, outputs = 20, 136, 24 // where the first is, how long the header's, and where those of the trees have the last
+// toLegacyXGBoost converts XGBoost's binary format to that of releases before 1.0, which the
+// library reads. That format has no magic prefix, a base score in log odds, and an output
+// count.
+func toLegacyXGBoost(b []byte) ([]byte, error) {
+	const release, params, outputs = 20, 136, 24 // offset of the release number, size of the header, and offset of the output count in the tree parameters
 	b = bytes.Clone(bytes.TrimPrefix(b, []byte("binf")))
 	if len(b) < params {
 		return nil, io.ErrUnexpectedEOF
@@ -89,7 +91,7 @@ func boosted(b []byte) ([]byte, error) {
 	}
 	binary.LittleEndian.PutUint32(b, math.Float32bits(float32(math.Log(base/(1-base)))))
 	trees := b[params:]
-	for range 2 { // the names of the objective and of the sort of trees
+	for range 2 { // skip the names of the objective and the booster
 		if len(trees) < 8 || uint64(len(trees)-8) < binary.LittleEndian.Uint64(trees) {
 			return nil, io.ErrUnexpectedEOF
 		}
@@ -102,16 +104,16 @@ func boosted(b []byte) ([]byte, error) {
 	return b, nil
 }
 
-// distrust turns a panic into an error: the library trusts the files that it reads.
-func distrust(err *error) {
+// recoverAsError turns a panic into an error, because the library does not validate its input.
+func recoverAsError(err *error) {
 	if r := recover(); r != nil {
 		*err = fmt.Errorf("not a LightGBM or XGBoost model: %v", r)
 	}
 }
 
-// probability is what it says of signals x.
+// probability returns the model's prediction for signals x.
 func (s *Shadow) probability(x []float32) (p float64, err error) {
-	defer distrust(&err)
+	defer recoverAsError(&err)
 	if n := s.trees.NFeatures(); n > len(x) {
 		return 0, fmt.Errorf("the model reads %d columns, but there are %d signals; train on the output of `forestall backtest signals`, without its first four columns", n, len(x))
 	}
@@ -128,14 +130,15 @@ func (s *Shadow) probability(x []float32) (p float64, err error) {
 	return p, nil
 }
 
-// fate is whether trouble followed row i of s within the horizon, and whether that is known.
-func (t Truth) fate(s Series, i int, horizon int64) (fails, known bool) {
+// outcome reports whether an incident followed row i of s within the horizon, and whether that
+// is known.
+func (t Truth) outcome(s Series, i int, horizon int64) (fails, known bool) {
 	o := t.Series[s.ID]
 	if t.Kind == "failure" {
-		return life{Series: s, failure: o.Failure}.fate(i, horizon)
+		return lifetime{Series: s, failure: o.Failure}.outcome(i, horizon)
 	}
 	is := o.at(s.T[i], horizon, t.Blackout)
-	return is != well, is != silent && i >= o.Probation
+	return is != rowHealthy, is != rowExcluded && i >= o.Probation
 }
 
 // signals calls visit with the signals of each row of s, and the expert that reads them.
@@ -165,7 +168,7 @@ func Compare(l *consolidate.Learned, s *Shadow, set Set, truth Truth) (Share, er
 			if fold == -2 {
 				fold = p.Fold(x.fingerprint())
 			}
-			fails, known := truth.fate(x, i, set.Horizon)
+			fails, known := truth.outcome(x, i, set.Horizon)
 			if !known {
 				return nil
 			}
@@ -185,10 +188,10 @@ func Compare(l *consolidate.Learned, s *Shadow, set Set, truth Truth) (Share, er
 		return Share{Set: set.Name}, err
 	}
 	rate := failed / rows
-	of := make([]verdict, len(all))
+	of := make([]contribution, len(all))
 	for i, t := range all {
-		none := t.failed*(1-rate)*(1-rate) + t.well*rate*rate // of who always says the base rate
-		of[i] = verdict{whole: none - t.theirs, rest: none - t.ours, size: none}
+		none := t.failed*(1-rate)*(1-rate) + t.well*rate*rate // error of always predicting the base rate
+		of[i] = contribution{whole: none - t.theirs, rest: none - t.ours, size: none}
 	}
 	return share(set.Name, "shadow", "Brier skill", of), nil
 }
@@ -204,9 +207,9 @@ func WriteSignals(w io.Writer, l *consolidate.Learned, set Set, truth Truth) err
 		return signals(l, set, s, func(i int, p *consolidate.Expert, x []float32) error {
 			if names == nil {
 				names = p.Parts[0].Names()
-				_ = c.Write(append([]string{"set", "series", "timestamp", "failed"}, names...)) // Error tells what failed
+				_ = c.Write(append([]string{"set", "series", "timestamp", "failed"}, names...)) // c.Error reports failures
 			}
-			fails, known := truth.fate(s, i, set.Horizon)
+			fails, known := truth.outcome(s, i, set.Horizon)
 			if !known {
 				return nil
 			}

@@ -10,8 +10,9 @@ import (
 	"testing"
 )
 
-// light is what LightGBM 4 saves, of one tree: trouble where level/0 is above 2.5.
-const light = `tree
+// lightGBMModel is a LightGBM 4 model with one tree, which predicts an incident if level/0 is
+// above 2.5.
+const lightGBMModel = `tree
 version=v4
 num_class=1
 num_tree_per_iteration=1
@@ -44,8 +45,8 @@ shrinkage=1
 end of trees
 `
 
-func TestAModelOfLightGBMSaysWhatItSays(t *testing.T) {
-	s, err := readShadow([]byte(light))
+func TestLightGBMModelPredictions(t *testing.T) {
+	s, err := readShadow([]byte(lightGBMModel))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -61,14 +62,14 @@ func TestAModelOfLightGBMSaysWhatItSays(t *testing.T) {
 	}
 }
 
-// testdata/xgboost.model is what Debian's xgboost 1.7.4 made of 15 signals of the set
-// recorded(t, 6, 4000): binary:logistic, 10 rounds, depth 2.
-func TestAModelOfXGBoostSaysWhatXGBoostSays(t *testing.T) {
+// testdata/xgboost.model was trained by Debian's xgboost 1.7.4 on 15 signals of the set
+// recorded(t, 6, 4000), with binary:logistic, 10 rounds and depth 2.
+func TestXGBoostModelMatchesReferencePredictions(t *testing.T) {
 	s, err := OpenShadow(filepath.Join("testdata", "xgboost.model"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	for want, x := range map[float64][]float32{ // by xgboost with task=pred
+	for want, x := range map[float64][]float32{ // predictions of xgboost with task=pred
 		0.984107614:  {1.1333593, 1.2733148, 0.85042506, 1.19975, 1.3366375, 0.87890756, 1.1931831, 1.1369026, 0.5287397, 2.6200929, 2.7323837, 1.6042799, 5.0836163, 4.8824944, 2.0149825},
 		0.0152394315: {0.5403772, 0.4160958, 0.38038236, 0.5645299, 0.41399455, 0.40375, 0.2611417, 0.1762478, 0.16085114, 0.79415256, 0.5519182, 0.5314255, 0.04791628, 0.03485055, 0.083378576},
 		0.0368655622: {0.6663073, 0.42652613, 0.39599732, 0.59095705, 0.4103461, 0.3860532, 0.12210956, 0.12763236, 0.14317913, 0.4344543, 0.3223248, 0.29621786, 0.0113924015, 0.010879446, 0.012280384},
@@ -79,7 +80,7 @@ func TestAModelOfXGBoostSaysWhatXGBoostSays(t *testing.T) {
 	}
 }
 
-func TestAModelOfOthersIsComparedWithOurs(t *testing.T) {
+func TestExternalModelIsComparedWithTrainedModel(t *testing.T) {
 	dir := recorded(t, 6, 4000)
 	l, err := Train([]string{dir}, func(string) {})
 	if err != nil {
@@ -97,7 +98,7 @@ func TestAModelOfOthersIsComparedWithOurs(t *testing.T) {
 	if err != nil || len(rows) < 10_000 || strings.Join(rows[0][:5], " ") != "set series timestamp failed onset/0" || len(rows[0]) != 18 {
 		t.Fatalf("%d rows, %v", len(rows), err)
 	}
-	s, err := readShadow([]byte(strings.Replace(light, "split_feature=2", "split_feature=8", 1)))
+	s, err := readShadow([]byte(strings.Replace(lightGBMModel, "split_feature=2", "split_feature=8", 1)))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -107,12 +108,12 @@ func TestAModelOfOthersIsComparedWithOurs(t *testing.T) {
 	}
 }
 
-func TestWhatIsNoModelIsRefused(t *testing.T) {
+func TestInvalidModelIsRejected(t *testing.T) {
 	for text, want := range map[string]string{
 		"":              "not a LightGBM or XGBoost model",
 		"{}":            "cannot be read: save it in the binary format",
 		"tree\nx=1\n\n": "not a LightGBM or XGBoost model",
-		strings.Replace(light, "binary sigmoid:1", "multiclass num_class:2", 1): "not a LightGBM or XGBoost model",
+		strings.Replace(lightGBMModel, "binary sigmoid:1", "multiclass num_class:2", 1): "not a LightGBM or XGBoost model",
 	} {
 		if _, err := readShadow([]byte(text)); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%.20q: %v, want %q", text, err, want)

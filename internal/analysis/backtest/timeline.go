@@ -15,7 +15,7 @@ import (
 // The kinds of Event.
 const (
 	EventAlert    = "alert"    // LimitForecast begins to fire
-	EventResolved = "resolved" // it ends
+	EventResolved = "resolved" // LimitForecast is resolved
 	EventStandby  = "standby"
 	EventReady    = "ready"
 	EventMove     = "move"
@@ -31,9 +31,9 @@ type Event struct {
 	Detail string    `json:"detail,omitempty"`
 }
 
-// alertState follows the alert LimitForecast of one metric.
+// alertState tracks the LimitForecast alert of one metric.
 type alertState struct {
-	since  int64 // of its condition
+	since  int64 // when its condition became true
 	firing bool
 }
 
@@ -67,7 +67,7 @@ func (s *Scores) AddForecasts(t int64, forecasts []evidence.Forecast) {
 func (c Case) Timeline(set Set, truth Truth, s Scores) []Event {
 	r := c.begin()
 	r.run(set, truth, s)
-	for _, w := range r.troubles {
+	for _, w := range r.incidents {
 		detail := "not averted"
 		if i := r.averting(w); i >= 0 {
 			detail = fmt.Sprintf("averted: the group had moved %s before", forestall.Duration(time.Duration(w[0]-r.moves[i].from)*time.Second))

@@ -12,49 +12,50 @@ import (
 	"github.com/forestall/forestall/scoring/hazard"
 )
 
-// folds is how many parts an expert has; each is learned without its share of the series.
+// folds is the number of cross-validation folds. An expert has one model per fold, trained
+// without that fold's series.
 const folds = 5
 
-// lesson is one labelled series with its signals.
-type lesson struct {
-	set     int    // of the group
-	kind    string // of resource
-	lone    bool   // of one metric
-	step    int64  // seconds
-	fold    int
-	print   uint32
-	signals [][]float32 // [signal][row]
-	state   []state
-	weight  []float32 // of a row when the parts are learned
+// trainingSeries is one labelled series with its signals.
+type trainingSeries struct {
+	set         int    // index among the sets that are trained together
+	kind        string // resource type
+	univariate  bool   // it has a single metric
+	step        int64  // seconds
+	fold        int
+	fingerprint uint32
+	signals     [][]float32 // [signal][row]
+	labels      []rowLabel
+	weight      []float32 // training weight of each row
 }
 
-// state is what a row was followed by.
-type state int8
+// rowLabel is the ground truth for one row.
+type rowLabel int8
 
 const (
-	silent state = iota // says nothing: learned on, blacked out, ignored, or unknown
-	well
-	before // trouble comes within the horizon
-	ill
+	rowExcluded rowLabel = iota // warm-up, blackout, ignored or unknown
+	rowHealthy
+	rowBeforeIncident // an incident begins within the horizon
+	rowIncident
 )
 
 // Train trains an expert for each resource type on the labelled data sets in dirs. It
 // reports progress through say.
 func Train(dirs []string, say func(string)) (*consolidate.Learned, error) {
-	groups, wearing, err := sorted(dirs)
+	groups, wearing, err := groupSets(dirs)
 	if err != nil {
 		return nil, err
 	}
 	l := new(consolidate.Learned)
 	for _, sets := range groups {
-		experts, err := learn(sets, say)
+		experts, err := trainAnomalyExperts(sets, say)
 		if err != nil {
 			return nil, err
 		}
 		l.Experts = append(l.Experts, experts...)
 	}
 	for _, set := range wearing {
-		p, err := learnLives(set.Set, set.truth)
+		p, err := trainWearExpert(set.Set, set.truth)
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", set.Name, err)
 		}
@@ -72,16 +73,16 @@ func Train(dirs []string, say func(string)) (*consolidate.Learned, error) {
 	return l, l.Check()
 }
 
-// labelled is a set and what befell its series.
+// labelled is a data set with its ground truth.
 type labelled struct {
 	Set
 	truth Truth
 }
 
-// sorted tells sets of what wears out from others. Of those, sets that look the same
-// number of seconds ahead and both have one metric, or both many, are learned from
-// together and calibrated each by itself.
-func sorted(dirs []string) (groups [][]labelled, wearing []labelled, err error) {
+// groupSets separates the run-to-failure sets from the anomaly sets. It groups anomaly sets
+// that have the same horizon and are all univariate or all multivariate. The sets of a group
+// are trained together and calibrated separately.
+func groupSets(dirs []string) (groups [][]labelled, wearing []labelled, err error) {
 	at := map[string]int{}
 	for _, dir := range dirs {
 		set, truth, err := OpenLabelled(dir)
@@ -92,7 +93,7 @@ func sorted(dirs []string) (groups [][]labelled, wearing []labelled, err error) 
 			wearing = append(wearing, labelled{set, truth})
 			continue
 		}
-		lone, err := set.lone()
+		lone, err := set.univariate()
 		if err != nil {
 			return nil, nil, err
 		}
@@ -108,8 +109,8 @@ func sorted(dirs []string) (groups [][]labelled, wearing []labelled, err error) 
 
 var errEnough = errors.New("enough")
 
-// lone reports whether the series of s have one metric each.
-func (s Set) lone() (lone bool, err error) {
+// univariate reports whether the series of s have one metric each.
+func (s Set) univariate() (lone bool, err error) {
 	err = s.Each(func(x Series) error { lone = len(x.Metrics) == 1; return errEnough })
 	if errors.Is(err, errEnough) {
 		err = nil
@@ -117,9 +118,9 @@ func (s Set) lone() (lone bool, err error) {
 	return lone, err
 }
 
-// learn makes the experts of sets that are learned from together.
-func learn(sets []labelled, say func(string)) ([]consolidate.Expert, error) {
-	lessons, err := attend(sets, say)
+// trainAnomalyExperts returns one expert for each of the sets that are trained together.
+func trainAnomalyExperts(sets []labelled, say func(string)) ([]consolidate.Expert, error) {
+	lessons, err := loadTrainingSeries(sets, say)
 	if err != nil {
 		return nil, err
 	}
@@ -127,14 +128,14 @@ func learn(sets []labelled, say func(string)) ([]consolidate.Expert, error) {
 	trained := make([][]uint32, folds)
 	for _, x := range lessons {
 		p := &experts[x.set]
-		p.Horizon, p.Watch, p.Lone = sets[x.set].Horizon, consolidate.Vector, x.lone
+		p.Horizon, p.Watch, p.Lone = sets[x.set].Horizon, consolidate.Vector, x.univariate
 		if p.Step == 0 || x.step < p.Step {
 			p.Step = x.step
 		}
 		if !slices.Contains(p.Types, x.kind) {
 			p.Types = append(p.Types, x.kind)
 		}
-		trained[x.fold] = append(trained[x.fold], x.print)
+		trained[x.fold] = append(trained[x.fold], x.fingerprint)
 	}
 	for _, t := range trained {
 		slices.Sort(t)
@@ -145,15 +146,15 @@ func learn(sets []labelled, say func(string)) ([]consolidate.Expert, error) {
 	}
 	for k := range experts {
 		p := &experts[k]
-		of := slices.DeleteFunc(slices.Clone(lessons), func(x lesson) bool { return x.set != k })
+		of := slices.DeleteFunc(slices.Clone(lessons), func(x trainingSeries) bool { return x.set != k })
 		slices.Sort(p.Types)
-		p.Parts, p.Trained, p.Spikes = parts, trained, weigh(of, parts, detect.Spike)
+		p.Parts, p.Trained, p.Spikes = parts, trained, fitSignalMargins(of, parts, detect.Spike)
 		if p.Lone {
-			p.Novelty = weigh(of, parts, detect.Novelty)
+			p.Novelty = fitSignalMargins(of, parts, detect.Novelty)
 		}
 		var pairs []calibrate.Pair
 		for _, x := range of {
-			pairs = append(pairs, x.judge(p)...)
+			pairs = append(pairs, x.calibrationPairs(p)...)
 		}
 		m, err := calibrate.Fit(pairs, "out-of-fold scores")
 		if err != nil {
@@ -165,12 +166,12 @@ func learn(sets []labelled, say func(string)) ([]consolidate.Expert, error) {
 	return experts, nil
 }
 
-// attend studies all series of sets.
-func attend(sets []labelled, say func(string)) (lessons []lesson, err error) {
+// loadTrainingSeries labels all series of sets and assigns them to folds.
+func loadTrainingSeries(sets []labelled, say func(string)) (lessons []trainingSeries, err error) {
 	for k, set := range sets {
 		n := 0
 		err := set.Each(func(s Series) error {
-			x := study(s, set.Set, set.truth)
+			x := labelSeries(s, set.Set, set.truth)
 			x.set, x.fold = k, n%folds
 			lessons = append(lessons, x)
 			n++
@@ -184,12 +185,13 @@ func attend(sets []labelled, say func(string)) (lessons []lesson, err error) {
 	return lessons, nil
 }
 
-// fitLines learns a part without each fold. Signals in without count for nothing.
-func fitLines(lessons []lesson, without []string) (parts []consolidate.Part, err error) {
+// fitLines trains one linear model per fold, without that fold's series. Signals named in
+// without are zeroed.
+func fitLines(lessons []trainingSeries, without []string) (parts []consolidate.Part, err error) {
 	for out := range folds {
 		t := table(lessons, out)
 		for k, name := range t.Names {
-			if slices.Contains(without, name) || k >= detect.Spike { // those count by themselves
+			if slices.Contains(without, name) || k >= detect.Spike { // the signals from Spike on are scored separately
 				t.X[k] = make([]float32, len(t.Y))
 			}
 		}
@@ -202,18 +204,18 @@ func fitLines(lessons []lesson, without []string) (parts []consolidate.Part, err
 	return parts, nil
 }
 
-// weigh learns what a signal counts for by itself, from rows where all was well: a value
-// that is exceeded in so many of the stretches of detect.Ahead rows counts as the margin
-// that is exceeded in as many. It speaks in one stretch of a hundred: below that, Parts
-// know better.
-func weigh(lessons []lesson, parts []consolidate.Part, signal int) *consolidate.Voice {
+// fitSignalMargins maps the values of one signal to margins by matching quantiles. It uses the
+// maxima of healthy windows of detect.Ahead rows: a value maps to the margin that is exceeded
+// in as many windows. Only the top 1 % is mapped, because the linear models are more accurate
+// below that.
+func fitSignalMargins(lessons []trainingSeries, parts []consolidate.Part, signal int) *consolidate.Voice {
 	var highest []float32
 	var margins []float64
 	for _, x := range lessons {
 		n, value, margin := 0, float32(0), math.Inf(-1)
 		row := make([]float32, len(x.signals))
-		for i, s := range x.state {
-			if s != well {
+		for i, s := range x.labels {
+			if s != rowHealthy {
 				continue
 			}
 			x.row(i, row)
@@ -239,16 +241,16 @@ func weigh(lessons []lesson, parts []consolidate.Part, signal int) *consolidate.
 	return s
 }
 
-// row sets into to the signals of row i.
-func (x lesson) row(i int, into []float32) {
+// row copies the signals of row i to into.
+func (x trainingSeries) row(i int, into []float32) {
 	for k := range into {
 		into[k] = x.signals[k][i]
 	}
 }
 
-// study runs the detectors over a series and says what each row was followed by.
-func study(s Series, set Set, truth Truth) lesson {
-	x := lesson{kind: s.Type, lone: len(s.Metrics) == 1, step: s.Step, print: s.fingerprint(), signals: make([][]float32, len(detect.Signals())), state: make([]state, len(s.T)), weight: make([]float32, len(s.T))}
+// labelSeries runs the detectors over a series and labels each row.
+func labelSeries(s Series, set Set, truth Truth) trainingSeries {
+	x := trainingSeries{kind: s.Type, univariate: len(s.Metrics) == 1, step: s.Step, fingerprint: s.fingerprint(), signals: make([][]float32, len(detect.Signals())), labels: make([]rowLabel, len(s.T)), weight: make([]float32, len(s.T))}
 	for i := range x.signals {
 		x.signals[i] = make([]float32, len(s.T))
 	}
@@ -261,10 +263,10 @@ func study(s Series, set Set, truth Truth) lesson {
 	o := truth.Series[s.ID]
 	for i, t := range s.T {
 		if i >= o.Probation {
-			x.state[i], x.weight[i] = o.at(t, set.Horizon, truth.Blackout), 1
+			x.labels[i], x.weight[i] = o.at(t, set.Horizon, truth.Blackout), 1
 		}
 	}
-	for _, w := range o.Windows { // each event counts alike, however long it was
+	for _, w := range o.Windows { // every incident has the same total weight, regardless of its length
 		from, _ := slices.BinarySearch(s.T, w[0])
 		to, _ := slices.BinarySearch(s.T, w[1]+1)
 		for i := from; i < to; i++ {
@@ -274,44 +276,44 @@ func study(s Series, set Set, truth Truth) lesson {
 	return x
 }
 
-// at is what a row at t was followed by.
-func (o Outcome) at(t, horizon, blackout int64) state {
-	s := well
+// at returns the label of a row at time t.
+func (o Outcome) at(t, horizon, blackout int64) rowLabel {
+	s := rowHealthy
 	for _, w := range o.Windows {
 		switch {
 		case t >= w[0] && t <= w[1]:
-			return ill
+			return rowIncident
 		case t >= w[0]-horizon && t < w[0]:
-			s = before
-		case s == well && t > w[1] && t <= w[1]+blackout:
-			s = silent
+			s = rowBeforeIncident
+		case s == rowHealthy && t > w[1] && t <= w[1]+blackout:
+			s = rowExcluded
 		}
 	}
 	for _, w := range o.Ignore {
-		if s == well && t >= w[0] && t <= w[1]+blackout {
-			s = silent
+		if s == rowHealthy && t >= w[0] && t <= w[1]+blackout {
+			s = rowExcluded
 		}
 	}
 	return s
 }
 
-// table is what the part without fold out learns from. Rows before an event are left
-// out: nobody can say from which on there was something to see. Of the rows
-// that are well, about 3000 of each series stand for all.
-func table(lessons []lesson, out int) hazard.Table {
+// table returns the training data without fold out. Rows before an incident are omitted,
+// because it is unknown when its first signs appeared. The healthy rows of each series are
+// subsampled to about 3000 and reweighted.
+func table(lessons []trainingSeries, out int) hazard.Table {
 	t := hazard.Table{Names: detect.Signals()}
 	t.X = make([][]float32, len(t.Names))
 	for _, x := range lessons {
 		if x.fold == out {
 			continue
 		}
-		stride := max(1, len(x.state)/3000)
-		for i, s := range x.state {
+		stride := max(1, len(x.labels)/3000)
+		for i, s := range x.labels {
 			weight := x.weight[i]
 			switch {
-			case s == ill:
+			case s == rowIncident:
 				t.Y = append(t.Y, 1)
-			case s == well && i%stride == 0:
+			case s == rowHealthy && i%stride == 0:
 				t.Y = append(t.Y, 0)
 				weight *= float32(stride)
 			default:
@@ -326,16 +328,16 @@ func table(lessons []lesson, out int) hazard.Table {
 	return t
 }
 
-// judge pairs what p says of each row with what came.
-func (x lesson) judge(p *consolidate.Expert) []calibrate.Pair {
+// calibrationPairs pairs p's raw prediction for each row with the actual outcome.
+func (x trainingSeries) calibrationPairs(p *consolidate.Expert) []calibrate.Pair {
 	var pairs []calibrate.Pair
 	row := make([]float32, len(x.signals))
-	for i, s := range x.state {
-		if s == silent {
+	for i, s := range x.labels {
+		if s == rowExcluded {
 			continue
 		}
 		x.row(i, row)
-		pairs = append(pairs, calibrate.Pair{P: p.Raw(row, x.fold), Failed: s != well})
+		pairs = append(pairs, calibrate.Pair{P: p.Raw(row, x.fold), Failed: s != rowHealthy})
 	}
 	return pairs
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/forestall/forestall/internal/series/recording"
 )
 
-func TestReplayKeepsTheHistoryAcrossARestartAndAppliesTheDeadlines(t *testing.T) {
+func TestReplayKeepsHistoryAcrossRestartAndAppliesDeadlines(t *testing.T) {
 	const minutes = 24 * 60
 	for horizon, want := range map[time.Duration][2]float64{0: {57, 63}, 10 * time.Minute: {0, 20}} {
 		var score float64

@@ -14,20 +14,22 @@ import (
 	"github.com/forestall/forestall/scoring/consolidate"
 )
 
-// second describes what is measured in one second.
+// second holds the measurements of one second.
 type second struct {
 	host                    []collect.Sample
 	logs, latency, requests float64
 	kernelErrors            float64
 	rtt                     [2]float64 // from n1 to n2 and n3
 	probes                  [3]float64 // duration of the probe of web-1 from n1, n2 and n3
-	// The error lines of the standby, which does not exist while they are negative, and of another group.
+	// Error log rates of the standby and of another group. A negative standbyLogs means that
+	// there is no standby.
 	standbyLogs, otherLogs float64
 	observer               forestall.NodeID // the third probing node
 	inactive               bool             // web-1 is a standby
 }
 
-// scenario returns a function that modifies the calm second at t, which is 0 at the onset.
+// scenario modifies the healthy measurements at second t, which is 0 at the onset of the
+// fault.
 type scenario func(t int, s *second)
 
 func during(seconds int, change func(*second)) scenario {

@@ -13,43 +13,45 @@ import (
 	"github.com/forestall/forestall/scoring/hazard"
 )
 
-// life is one series of a resource that wears out.
-type life struct {
+// lifetime is the series of one resource that wears out.
+type lifetime struct {
 	Series
 	fold    int
-	failure int64   // Unix seconds; 0: none while it was watched
-	weight  float32 // how many such lives it stands for
+	failure int64   // Unix seconds; 0 if no failure was observed
+	weight  float32 // number of series that it represents
 }
 
-// left is how many rows remain at row i. Only where a failure was seen.
-func (l life) left(i int) float64 { return float64(l.failure-l.T[i]) / float64(l.Step) }
+// left returns the number of rows from row i to the failure. It is valid only if a failure was
+// observed.
+func (l lifetime) left(i int) float64 { return float64(l.failure-l.T[i]) / float64(l.Step) }
 
-// fate is whether a failure came within the horizon of row i, and whether that is known:
-// who was not watched to the end may have failed since.
-func (l life) fate(i int, horizon int64) (fails, known bool) {
+// outcome reports whether a failure followed row i within the horizon, and whether that is
+// known. It is unknown if the observation ends earlier (right censoring).
+func (l lifetime) outcome(i int, horizon int64) (fails, known bool) {
 	if l.failure != 0 {
 		return l.failure-l.T[i] <= horizon, true
 	}
 	return false, l.T[i]+horizon <= l.T[len(l.T)-1]+l.Step
 }
 
-// learnLives makes the expert of a set whose series end in a failure, or are
-// watched for a while without one.
-func learnLives(set Set, truth Truth) (consolidate.Expert, error) {
-	p, names, lives, err := watchLives(set, truth)
+// trainWearExpert trains the expert for a data set whose series end in a failure or are
+// censored.
+func trainWearExpert(set Set, truth Truth) (consolidate.Expert, error) {
+	p, names, lives, err := loadLifetimes(set, truth)
 	if err != nil {
 		return p, err
 	}
-	err = fitLives(&p, names, lives, truth.RULCap)
+	err = fitLifetimes(&p, names, lives, truth.RULCap)
 	return p, err
 }
 
-// watchLives reads a set, and says what its expert may go by.
-func watchLives(set Set, truth Truth) (consolidate.Expert, []string, []life, error) {
+// loadLifetimes reads a data set. It returns an untrained expert, the names of its features
+// and the series.
+func loadLifetimes(set Set, truth Truth) (consolidate.Expert, []string, []lifetime, error) {
 	p := consolidate.Expert{Horizon: set.Horizon, Watch: consolidate.History, Trained: make([][]uint32, folds)}
-	var lives []life
+	var lives []lifetime
 	var rows [][]float64
-	var dealt [2]int // without a failure, with one: each fold gets its share of both
+	var dealt [2]int // series without and with a failure, counted to stratify the folds
 	err := set.Each(func(s Series) error {
 		if len(s.T) == 0 {
 			return nil
@@ -57,7 +59,7 @@ func watchLives(set Set, truth Truth) (consolidate.Expert, []string, []life, err
 		if len(lives) > 0 && !slices.Equal(s.Metrics, lives[0].Metrics) {
 			return fmt.Errorf("its metrics are %v, and those of series %s are %v", s.Metrics, lives[0].ID, lives[0].Metrics)
 		}
-		l := life{Series: s, failure: truth.Series[s.ID].Failure, weight: 1}
+		l := lifetime{Series: s, failure: truth.Series[s.ID].Failure, weight: 1}
 		kind := 1
 		if l.failure == 0 {
 			kind = 0
@@ -87,22 +89,22 @@ func watchLives(set Set, truth Truth) (consolidate.Expert, []string, []life, err
 	scale := detect.LearnScale(lives[0].Metrics, rows)
 	p.Scale, p.Step = &scale, lives[0].Step
 
-	if dealt[0] == 0 { // all end in a failure, and were watched from their beginning
+	if dealt[0] == 0 { // every series runs from its start to a failure
 		p.Ceiling = 0.9
 		p.Left = &consolidate.Left{}
 	}
 	return p, scale.Features(), lives, nil
 }
 
-// fitLives learns the parts of p from lives, by the features that are named.
-func fitLives(p *consolidate.Expert, names []string, lives []life, longest float64) error {
+// fitLifetimes trains p's per-fold models on the named features.
+func fitLifetimes(p *consolidate.Expert, names []string, lives []lifetime, longest float64) error {
 	whole := p.Ceiling > 0
-	t, err := teach(p.Scale, names, lives, p.Horizon, longest)
+	t, err := buildTrainingRows(p.Scale, names, lives, p.Horizon, longest)
 	if err != nil {
 		return err
 	}
 	o := hazard.Options{Trees: 120, Leaves: 4, MinRows: 15, Rate: 0.1, L2: 8, Columns: 0.5, Rows: 0.5}
-	if whole { // every life shows how one ends: that bears larger trees
+	if whole { // run-to-failure data supports larger trees
 		o.Trees, o.Leaves, o.L2, o.Columns = 100, 6, 3, 0.4
 	}
 	for out := range folds {
@@ -120,28 +122,29 @@ func fitLives(p *consolidate.Expert, names []string, lives []life, longest float
 			p.Left.Parts = append(p.Left.Parts, f)
 		}
 	}
-	return compare(p, lives)
+	return calibrateLifetimes(p, lives)
 }
 
-// school is the rows that are learned from, by column.
-type school struct {
+// trainingRows holds the training data by column.
+type trainingRows struct {
 	names      []string
 	x          [][]float32
 	weight     []float32
 	fold       []int
-	soon, left []float32 // outcomes: a failure within the horizon (0 or 1), rows left
+	soon, left []float32 // targets: a failure within the horizon (0 or 1), and the rows until failure
 }
 
-// teach runs the history of each life. Rows within the horizon of a failure are few
-// and all taken; of the others one stands for several, since neighbours say the same.
-func teach(scale *detect.Scale, names []string, lives []life, horizon int64, longest float64) (*school, error) {
+// buildTrainingRows computes the features of each series. It keeps all rows within the horizon
+// of a failure, which are rare. It subsamples and reweights the others, because neighbouring
+// rows are redundant.
+func buildTrainingRows(scale *detect.Scale, names []string, lives []lifetime, horizon int64, longest float64) (*trainingRows, error) {
 	const enough = 60_000 // rows
 	all := 0
 	for _, l := range lives {
 		all += len(l.T)
 	}
 	stride := max(1, all/enough)
-	s := &school{names: names, x: make([][]float32, len(names))}
+	s := &trainingRows{names: names, x: make([][]float32, len(names))}
 	for k, l := range lives {
 		h, err := scale.Follow(names)
 		if err != nil {
@@ -157,7 +160,7 @@ func teach(scale *detect.Scale, names []string, lives []life, horizon int64, lon
 				}
 				if l.failure-t <= horizon {
 					soon = 1
-					weight *= float32(1.5 - float64(l.failure-t)/float64(horizon)) // the nearer, the more there is to see
+					weight *= float32(1.5 - float64(l.failure-t)/float64(horizon)) // rows closer to the failure carry more signal
 				}
 			}
 			if soon == 0 {
@@ -176,8 +179,8 @@ func teach(scale *detect.Scale, names []string, lives []life, horizon int64, lon
 	return s, nil
 }
 
-// without is what the part that has not seen fold out learns from, with outcome y.
-func (s *school) without(out int, y []float32) hazard.Table {
+// without returns the training table that excludes fold out, with target y.
+func (s *trainingRows) without(out int, y []float32) hazard.Table {
 	take := func(from []float32) []float32 {
 		to := make([]float32, 0, len(from))
 		for i, v := range from {
@@ -194,9 +197,9 @@ func (s *school) without(out int, y []float32) hazard.Table {
 	return t
 }
 
-// compare sets the calibration of p, and the ranges of what is left, by what came
-// true of what was said by the parts that had not seen the life.
-func compare(p *consolidate.Expert, lives []life) error {
+// calibrateLifetimes fits p's calibration and its intervals for the remaining lifetime to
+// out-of-fold predictions.
+func calibrateLifetimes(p *consolidate.Expert, lives []lifetime) error {
 	type pair struct{ said, was float64 }
 	var pairs []calibrate.Pair
 	var left []pair
@@ -207,7 +210,7 @@ func compare(p *consolidate.Expert, lives []life) error {
 		}
 		for i, t := range l.T {
 			x := h.Observe(t, l.X[i])
-			if fails, known := l.fate(i, p.Horizon); known {
+			if fails, known := l.outcome(i, p.Horizon); known {
 				pairs = append(pairs, calibrate.Pair{P: p.Raw(x, l.fold), Failed: fails, Weight: float64(l.weight)})
 			}
 			if p.Left != nil {
@@ -225,7 +228,7 @@ func compare(p *consolidate.Expert, lives []life) error {
 	if p.Left == nil {
 		return nil
 	}
-	// Conformal intervals (Lei et al. 2018) among like predictions.
+	// Conformal intervals (Lei et al. 2018) within groups of similar predictions.
 	const groups = 20
 	slices.SortFunc(left, func(a, b pair) int { return cmp.Compare(a.said, b.said) })
 	for part := range slices.Chunk(left, len(left)/groups+1) {

@@ -15,8 +15,8 @@ import (
 	"github.com/forestall/forestall/scoring/consolidate"
 )
 
-// pumps writes a set of pumps, an hour a row, whose heat rises faster and faster
-// in the last 60 rows of a life. Of so many survivors the watch ends before that.
+// pumps writes a data set with one row per hour. A pump's temperature rises exponentially in
+// the last 60 rows of its life. The survivors' series end before that.
 func pumps(t *testing.T, failed, survivors int) (dir string) {
 	t.Helper()
 	dir = t.TempDir()
@@ -51,8 +51,8 @@ func pumps(t *testing.T, failed, survivors int) (dir string) {
 	return dir
 }
 
-// scored learns from dir and scores its series by what had not seen them. It fails
-// where a score changes with what comes later.
+// scored trains on dir and scores its series out of fold. It fails the test if a score depends
+// on later rows.
 func scored(t *testing.T, dir string) (*consolidate.Expert, []Scores) {
 	t.Helper()
 	l, err := Train([]string{dir}, func(string) {})
@@ -74,7 +74,7 @@ func scored(t *testing.T, dir string) (*consolidate.Expert, []Scores) {
 		s.T, s.X = s.T[:half], s.X[:half]
 		short, err := Score(l, set, s)
 		if !slices.Equal(short.P, scores.P[:half]) || scores.Left != nil && !slices.Equal(short.Left, scores.Left[:half]) {
-			t.Errorf("%s: its first half is scored otherwise when there is no second", s.ID)
+			t.Errorf("%s: the scores of the first half depend on the second half", s.ID)
 		}
 		return err
 	})
@@ -84,7 +84,7 @@ func scored(t *testing.T, dir string) (*consolidate.Expert, []Scores) {
 	return &l.Experts[0], all
 }
 
-func TestHowLongAPumpLastsIsLearnedFromThoseThatFailed(t *testing.T) {
+func TestRemainingLifetimeIsLearnedFromFailures(t *testing.T) {
 	p, all := scored(t, pumps(t, 60, 0))
 	soon, early, inside, n := 0.0, 0.0, 0.0, 0.0
 	for _, s := range all {
@@ -98,7 +98,7 @@ func TestHowLongAPumpLastsIsLearnedFromThoseThatFailed(t *testing.T) {
 			n++
 		}
 		if off := math.Abs(s.Left[life-10] - 10); off > 15 {
-			t.Errorf("%s: 10 rows before its end, %.0f are said to be left", s.ID, s.Left[life-10])
+			t.Errorf("%s: 10 rows before the failure, %.0f remaining rows are predicted", s.ID, s.Left[life-10])
 		}
 	}
 	if soon < 0.8 || early > 0.1 {
@@ -108,11 +108,11 @@ func TestHowLongAPumpLastsIsLearnedFromThoseThatFailed(t *testing.T) {
 		t.Errorf("%.2f of lives end within a range meant for 0.9", inside/n)
 	}
 	if most := slices.Max(all[0].P); most > p.Ceiling {
-		t.Errorf("says %v above its ceiling of %v", most, p.Ceiling)
+		t.Errorf("predicted %v, above the ceiling of %v", most, p.Ceiling)
 	}
 }
 
-func TestSeriesWithOtherMetricsAreNotLearnedTogether(t *testing.T) {
+func TestTrainRejectsMismatchedMetrics(t *testing.T) {
 	dir := pumps(t, 5, 0)
 	l, err := read(dir)
 	if err != nil {
@@ -133,9 +133,9 @@ func TestSeriesWithOtherMetricsAreNotLearnedTogether(t *testing.T) {
 	}
 }
 
-// The mean of several forests is less extreme than each of them, so thresholds and
-// calibration that were found on the scores of one would not hold for new series.
-func TestNewSeriesAreScoredAsExtremelyAsKnownOnes(t *testing.T) {
+// The mean of several forests is less extreme than each of them. Thresholds and calibration
+// fitted to single forests would therefore not hold if new series used the mean.
+func TestNewSeriesAreScoredBySingleFold(t *testing.T) {
 	p, _ := scored(t, pumps(t, 20, 40))
 	l := &consolidate.Learned{Experts: []consolidate.Expert{*p}}
 	s := Series{SeriesInfo: SeriesInfo{ID: "new", Type: "machine"}, Metrics: p.Scale.Metrics}
@@ -169,11 +169,11 @@ func TestNewSeriesAreScoredAsExtremelyAsKnownOnes(t *testing.T) {
 		most = math.Max(most, float64(same)/float64(len(s.T)))
 	}
 	if most < 1 {
-		t.Errorf("no part says what was said: at most %.2f of the rows", most)
+		t.Errorf("no single fold reproduces the scores; the best matches %.2f of the rows", most)
 	}
 }
 
-func TestWhereSomeSurviveTheBeginningOfTheWatchSaysNothing(t *testing.T) {
+func TestCensoredDataDisablesAgeFeature(t *testing.T) {
 	p, all := scored(t, pumps(t, 40, 80))
 	if p.Left != nil || p.Ceiling != 0 || slices.Contains(p.Parts[0].Names(), "age") {
 		t.Errorf("left %v, ceiling %v, reads %v", p.Left, p.Ceiling, p.Parts[0].Names())
