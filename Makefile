@@ -157,7 +157,7 @@ test-versions: deps ## Test PostgreSQL 16 to 18, Redis 8 and Valkey from conda-f
 SIM ?= 5m
 SEED ?= $(shell date +%s)
 sim: ## Simulate random failures for SIM (5m) and check the invariants
-	GOGC=800 go test ./internal/analysis/simulator -count=1 -v -timeout 0 -run NothingThatMustNeverBe -sim.for $(SIM) -sim.seed $(SEED)
+	GOGC=800 go test ./internal/analysis/simulator -count=1 -v -timeout 0 -run SafetyInvariants -sim.for $(SIM) -sim.seed $(SEED)
 
 SCENARIOS ?= 1000
 .PHONY: sim-availability
@@ -171,17 +171,19 @@ storm: ## Inject random faults into in-process clusters for STORM (2m)
 	go test ./sim/bubble -count=1 -v -timeout 0 -run '^TestStorm$$' -storm.for $(STORM) -storm.seed $(SEED)
 
 # SEARCH=100 tries 100 scheduler seeds, starting at RUNTIME, until one fails.
-# STORY=-tell prints the trace.
+# TRACE=1 prints the trace. STORY, its former form, takes test flags such as -tell.
 RUNTIME ?= 1
 SEARCH  ?= 1
 .PHONY: replay
 replay: ## Replay real servers deterministically with fault seed SEED and scheduler seed RUNTIME
 	@GOOS=wasip1 GOARCH=wasm go test -c -tags nacl -o bin/replay.wasm ./sim/replay
 	@go build -modfile=tools/wazero/go.mod -tags wazero -o bin/replay ./sim/replay/wasi
-	@bin/replay -runtime $(RUNTIME) -search $(SEARCH) bin/replay.wasm -test.run TestStory -seed $(SEED) $(STORY)
+	@bin/replay -runtime $(RUNTIME) -search $(SEARCH) bin/replay.wasm -test.run TestScenario -seed $(SEED) $(if $(filter-out 0,$(TRACE)),-print-trace) $(patsubst -tell,-print-trace,$(STORY))
 
-sim-tell: ## Print the trace of the simulation scenario SEED
-	@go test ./internal/analysis/simulator -count=1 -v -run NothingThatMustNeverBe -sim.tell -sim.seed $(SEED)
+.PHONY: sim-trace
+sim-tell: sim-trace
+sim-trace: ## Print the trace of the simulation scenario SEED
+	@go test ./internal/analysis/simulator -count=1 -v -run SafetyInvariants -sim.trace -sim.seed $(SEED)
 
 # The repository includes neither of these arguments. DATA is a directory of labelled
 # data sets; docs/benchmarks.md lists their sources.

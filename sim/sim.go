@@ -17,13 +17,13 @@ type (
 	Fault    = simulator.Fault
 	Kind     = simulator.Kind
 	Life     = simulator.Life
-	Means    = simulator.Means
+	Means    = simulator.FaultDescription
 	Place    = simulator.Place
 	Question = simulator.Question
 	Rule     = simulator.Rule
 	Share    = simulator.Share
 	Stats    = simulator.Stats
-	Story    = simulator.Story
+	Story    = simulator.Scenario
 	World    = simulator.World
 )
 
@@ -36,19 +36,19 @@ const (
 	AnyStopped     = simulator.AnyStopped
 	Blackout       = simulator.Blackout
 	BothFrozen     = simulator.BothFrozen
-	CancelByHand   = simulator.CancelByHand
+	CancelByHand   = simulator.ManualCancel
 	CutFromPeers   = simulator.CutFromPeers
 	CutFromServer  = simulator.CutFromServer
-	DeafToServer   = simulator.DeafToServer
+	DeafToServer   = simulator.InboundCutFromServer
 	DiskFills      = simulator.DiskFills
 	DiskFull       = simulator.DiskFull
 	DiskSlow       = simulator.DiskSlow
-	EpochForgotten = simulator.EpochForgotten
-	FailoverByHand = simulator.FailoverByHand
-	FileChanged    = simulator.FileChanged
-	GuardFrozen    = simulator.GuardFrozen
-	GuardKilled    = simulator.GuardKilled
-	Held           = simulator.Held
+	EpochForgotten = simulator.NoEpochCheck
+	FailoverByHand = simulator.ManualFailover
+	FileChanged    = simulator.SpecChanged
+	GuardFrozen    = simulator.GuardianFrozen
+	GuardKilled    = simulator.GuardianKilled
+	Held           = simulator.AutomationPaused
 	HostFrozen     = simulator.HostFrozen
 	HostPaused     = simulator.HostPaused
 	HostileAgent   = simulator.HostileAgent
@@ -56,20 +56,20 @@ const (
 	LeaderCut      = simulator.LeaderCut
 	LeaderFrozen   = simulator.LeaderFrozen
 	LeaderLost     = simulator.LeaderLost
-	MoveByHand     = simulator.MoveByHand
-	NoGate         = simulator.NoGate
-	NoMate         = simulator.NoMate
-	NotBinding     = simulator.NotBinding
+	MoveByHand     = simulator.ManualSwitchover
+	NoGate         = simulator.NoStartupWriteBlock
+	NoMate         = simulator.NoBackupGuardian
+	NotBinding     = simulator.PeerGrantsIgnored
 	NotReplayed    = simulator.NotReplayed
-	OnlyRequested  = simulator.OnlyRequested
+	OnlyRequested  = simulator.FenceWithoutStop
 	PowerCut       = simulator.PowerCut
-	RestartByHand  = simulator.RestartByHand
+	RestartByHand  = simulator.ManualRestart
 	RouterStuck    = simulator.RouterStuck
 	ServerDisk     = simulator.ServerDisk
 	ServersGone    = simulator.ServersGone
-	StockStart     = simulator.StockStart
+	StockStart     = simulator.ExternalStart
 	Upgraded       = simulator.Upgraded
-	WildNetwork    = simulator.WildNetwork
+	WildNetwork    = simulator.UnreliableNetwork
 	WriterKilled   = simulator.WriterKilled
 	WriterStopped  = simulator.WriterStopped
 )
@@ -84,9 +84,9 @@ func Rules() []Rule {
 	return simulator.Rules()
 }
 
-// Draw calls [simulator.Draw].
+// Draw calls [simulator.GenerateBursts].
 func Draw(seed uint64, scenes int, gap time.Duration) Story {
-	return simulator.Draw(seed, scenes, gap)
+	return simulator.GenerateBursts(seed, scenes, gap)
 }
 
 // Alone calls [simulator.Alone].

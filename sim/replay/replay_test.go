@@ -32,47 +32,47 @@ import (
 )
 
 var (
-	seed   = flag.Uint64("seed", 1, "the faults")
-	tell   = flag.Bool("tell", false, "print the story, line by line")
-	forget = flag.Bool("forget", false, "disks forget the last entry that they had written when their server is killed: a fault to be found")
+	seed       = flag.Uint64("seed", 1, "seed of the faults")
+	printTrace = flag.Bool("print-trace", false, "print the trace")
+	forget     = flag.Bool("forget", false, "inject a bug: a disk loses its last entry when its server is killed")
 )
 
-// TestStory tells the story of a seed, and the hash of all that was said in it.
-func TestStory(t *testing.T) {
-	said := &trace{sum: sha256.New()}
-	synctest.Test(t, func(t *testing.T) { run(t, *seed, said) })
-	fmt.Printf("seed %d: trace %x of %d lines\n", *seed, said.sum.Sum(nil), said.lines)
+// TestScenario runs the faults of one seed and prints the hash of the trace.
+func TestScenario(t *testing.T) {
+	log := &trace{sum: sha256.New()}
+	synctest.Test(t, func(t *testing.T) { run(t, *seed, log) })
+	fmt.Printf("seed %d: trace %x of %d lines\n", *seed, log.sum.Sum(nil), log.lines)
 }
 
-// trace is all that the servers, the faults and the client said, in order.
+// trace is the ordered log of the servers, the faults and the client.
 type trace struct {
-	mu    sync.Mutex // guards all below
+	mu    sync.Mutex // guards the fields below
 	sum   hash.Hash
 	lines int
 }
 
-func (s *trace) say(who, format string, args ...any) {
+func (s *trace) logf(source, format string, args ...any) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	line := fmt.Sprintf("%s %-4s %s\n", time.Now().UTC().Format("04:05.000000"), who, fmt.Sprintf(format, args...))
+	line := fmt.Sprintf("%s %-4s %s\n", time.Now().UTC().Format("04:05.000000"), source, fmt.Sprintf(format, args...))
 	s.lines++
 	s.sum.Write([]byte(line))
-	if *tell {
+	if *printTrace {
 		fmt.Print(line)
 	}
 }
 
-// world is three servers and who asks them for things.
+// world is three servers and their client.
 type world struct {
-	t    *testing.T
-	dir  string
-	net  *memnet.Network
-	said *trace
-	all  []*node
-	api  *client.Client
+	t     *testing.T
+	dir   string
+	net   *memnet.Network
+	trace *trace
+	all   []*node
+	api   *client.Client
 
-	mu      sync.Mutex // guards all below
-	led     map[uint64]forestall.ServerID
+	mu      sync.Mutex // guards the fields below
+	leaders map[uint64]forestall.ServerID
 	digests map[uint64][32]byte
 }
 
@@ -83,15 +83,15 @@ type node struct {
 	host   *memnet.Host
 	disk   *memdisk.Disk
 	cancel context.CancelFunc
-	done   chan error // nil: it does not run
+	done   chan error // receives the result of server.Run
 
-	mu    sync.Mutex // guards all below
+	mu    sync.Mutex // guards the fields below
 	state fsm.State
 	leads bool
 }
 
-func run(t *testing.T, seed uint64, said *trace) {
-	w := &world{t: t, dir: t.TempDir(), net: memnet.New(seed), said: said, led: map[uint64]forestall.ServerID{}, digests: map[uint64][32]byte{}}
+func run(t *testing.T, seed uint64, log *trace) {
+	w := &world{t: t, dir: t.TempDir(), net: memnet.New(seed), trace: log, leaders: map[uint64]forestall.ServerID{}, digests: map[uint64][32]byte{}}
 	w.net.SetAll(memnet.Link{Delay: time.Millisecond})
 	ids := []string{"s1", "s2", "s3"}
 	w.must(server.InitTrust(filepath.Join(w.dir, "trust"), "replay", ids))
@@ -121,18 +121,18 @@ func run(t *testing.T, seed uint64, said *trace) {
 	r := rand.New(rand.NewPCG(seed, 1))
 	asked := make(chan map[string]bool)
 	ctx, cancel := context.WithCancel(t.Context())
-	go func() { asked <- w.ask(ctx) }()
+	go func() { asked <- w.applyEnvironments(ctx) }()
 	for range 8 {
-		w.befall(r)
+		w.injectFault(r)
 	}
 	w.until("a leader again", func() bool { return w.leader() != nil })
 	cancel()
-	w.judge(<-asked)
+	w.verify(<-asked)
 	_ = w.api.Close()
 	for _, n := range w.all {
 		n.stop()
 	}
-	time.Sleep(time.Minute) // a probe of memberlist's outlives its shutdown
+	time.Sleep(time.Minute) // a memberlist probe can outlive the shutdown
 }
 
 func (w *world) must(err error) {
@@ -153,7 +153,7 @@ func (w *world) until(what string, ok func() bool) {
 	w.t.Fatalf("not within a minute: %s", what)
 }
 
-// leader is who leads; nil: nobody.
+// leader returns the current leader, or nil.
 func (w *world) leader() *node {
 	for _, n := range w.all {
 		n.mu.Lock()
@@ -166,14 +166,14 @@ func (w *world) leader() *node {
 	return nil
 }
 
-// befall has one fault happen, and mends it.
-func (w *world) befall(r *rand.Rand) {
+// injectFault injects one random fault and repairs it.
+func (w *world) injectFault(r *rand.Rand) {
 	n, lasts := w.all[r.IntN(3)], time.Duration(r.Int64N(int64(5*time.Second)))
 	if l := w.leader(); l != nil && r.IntN(2) == 0 {
 		n = l
 	}
 	id := string(n.cfg.ID)
-	say := func(what string) { w.said.say("==", "%s %s for %s", id, what, lasts) }
+	say := func(what string) { w.trace.logf("==", "%s %s for %s", id, what, lasts) }
 	switch r.IntN(6) {
 	case 0:
 		say("is cut off")
@@ -182,7 +182,7 @@ func (w *world) befall(r *rand.Rand) {
 		w.net.Rejoin(id)
 	case 1:
 		other := string(w.all[r.IntN(3)].cfg.ID)
-		say("is not heard by " + other)
+		say("cannot send to " + other)
 		w.net.Cut(id, other)
 		time.Sleep(lasts)
 		w.net.Heal(id, other)
@@ -206,20 +206,21 @@ func (w *world) befall(r *rand.Rand) {
 		time.Sleep(lasts)
 		answer()
 	case 5:
-		say("is to lead; the network is slow")
+		say("is asked to take over the leadership on a slow network")
 		w.net.SetAll(memnet.Link{Delay: 20 * time.Millisecond, Jitter: 100 * time.Millisecond, Loss: 0.1})
 		ctx, cancel := context.WithTimeout(w.t.Context(), 2*time.Second)
 		_, err := w.api.TransferLeadership(ctx, &forestallpb.TransferLeadershipRequest{To: id, Reason: "the test"})
 		cancel()
-		w.said.say("op", "it was asked: %v", err)
+		w.trace.logf("op", "leadership transfer: %v", err)
 		time.Sleep(lasts)
 		w.net.SetAll(memnet.Link{Delay: time.Millisecond})
 	}
 	time.Sleep(time.Duration(r.Int64N(int64(3 * time.Second))))
 }
 
-// ask adds environments, one after the other, and returns which were acknowledged.
-func (w *world) ask(ctx context.Context) map[string]bool {
+// applyEnvironments adds environments one at a time until ctx ends, and returns which were
+// acknowledged.
+func (w *world) applyEnvironments(ctx context.Context) map[string]bool {
 	acked := map[string]bool{}
 	for i := 0; ctx.Err() == nil; i++ {
 		id := fmt.Sprintf("e-%d", i)
@@ -227,14 +228,14 @@ func (w *world) ask(ctx context.Context) map[string]bool {
 		_, err := w.api.ApplyEnvironment(call, &forestallpb.ApplyEnvironmentRequest{Environment: &forestallpb.Environment{Id: id, FailureDomain: []string{id}}, RequestId: id})
 		cancel()
 		acked[id] = err == nil
-		w.said.say("op", "%s: %v", id, err)
+		w.trace.logf("op", "%s: %v", id, err)
 		time.Sleep(100 * time.Millisecond)
 	}
 	return acked
 }
 
-// judge asks for what must hold when all is mended.
-func (w *world) judge(acked map[string]bool) {
+// verify checks that the servers converge and that no acknowledged request is lost.
+func (w *world) verify(acked map[string]bool) {
 	newest := fsm.New()
 	w.until("one state on all servers", func() bool {
 		same := true
@@ -255,7 +256,7 @@ func (w *world) judge(acked map[string]bool) {
 	if lost > 0 {
 		w.t.Errorf("%d environments of %d were acknowledged and are lost", lost, len(acked))
 	}
-	w.said.say("==", "%d environments, index %d", len(acked), newest.Index())
+	w.trace.logf("==", "%d environments, index %d", len(acked), newest.Index())
 }
 
 func (n *node) start() {
@@ -282,7 +283,7 @@ func (n *node) start() {
 		},
 	}
 	go func(done chan<- error) {
-		done <- server.Run(ctx, n.cfg, slog.New(lines{n: n, who: id}), parts)
+		done <- server.Run(ctx, n.cfg, slog.New(lines{n: n, source: id}), parts)
 	}(n.done)
 }
 
@@ -295,7 +296,7 @@ func (n *node) stop() {
 	n.mu.Unlock()
 }
 
-// crash ends the server as a loss of power does.
+// crash simulates a power loss of the server.
 func (n *node) crash(kept bool) {
 	n.host, n.disk = n.host.Reborn(), n.disk.Crash(kept)
 	n.stop()
@@ -306,7 +307,7 @@ func (n *node) crash(kept bool) {
 	}
 }
 
-// applied compares what two servers made of the same entries.
+// applied checks that all servers have the same state at the same index.
 func (n *node) applied(s fsm.State) {
 	sum := s.Digest()
 	n.w.mu.Lock()
@@ -319,14 +320,14 @@ func (n *node) applied(s fsm.State) {
 	n.mu.Lock()
 	n.state = s
 	n.mu.Unlock()
-	n.w.said.say(string(n.cfg.ID), "index %d: %x", s.Index(), sum[:8])
+	n.w.trace.logf(string(n.cfg.ID), "index %d: %x", s.Index(), sum[:8])
 }
 
-// lines puts a server's log into the trace.
+// lines is a slog.Handler that writes a server's log to the trace.
 type lines struct {
-	n    *node
-	who  string
-	with []slog.Attr
+	n      *node
+	source string
+	with   []slog.Attr
 }
 
 func (l lines) Enabled(_ context.Context, at slog.Level) bool { return at >= slog.LevelInfo }
@@ -350,7 +351,7 @@ func (l lines) Handle(_ context.Context, r slog.Record) error {
 		l.n.leads = false
 		l.n.mu.Unlock()
 	}
-	l.n.w.said.say(l.who, "%s", b.String())
+	l.n.w.trace.logf(l.source, "%s", b.String())
 	return nil
 }
 
@@ -366,8 +367,8 @@ func (n *node) lead(term uint64) {
 	n.leads = true
 	n.mu.Unlock()
 	n.w.mu.Lock()
-	first, known := n.w.led[term]
-	n.w.led[term] = n.cfg.ID
+	first, known := n.w.leaders[term]
+	n.w.leaders[term] = n.cfg.ID
 	n.w.mu.Unlock()
 	if known && first != n.cfg.ID {
 		n.w.t.Errorf("%s and %s both led term %d", first, n.cfg.ID, term)

@@ -20,42 +20,42 @@ import (
 const recoveryBound = 45 * time.Second
 
 // checkAvailability runs once per second.
-func (b *book) checkAvailability() {
+func (b *groupModel) checkAvailability() {
 	w := b.w
 	var d *database
 	if !b.available() {
 		d = b.possibleWriter()
 	}
 	if d == nil {
-		b.owedSince = 0
+		b.outageSince = 0
 		if b.last != nil {
 			b.covered = b.confirmed
 		}
 		return
 	}
-	b.owedSince = max(cmp.Or(b.owedSince, w.now), w.injected)
-	switch outage := w.now - b.owedSince; {
+	b.outageSince = max(cmp.Or(b.outageSince, w.now), w.injected)
+	switch outage := w.now - b.outageSince; {
 	case outage > b.bound():
-		w.never("%s has been unavailable for %s although %s could be its writer: %s", b.id, outage.Round(time.Second), d.id, b.whyNot())
+		w.violate("%s has been unavailable for %s although %s could be its writer: %s", b.id, outage.Round(time.Second), d.id, b.outageReason())
 	case w.cfg.Operator && outage > operatorDelay:
 		b.rescue(d)
 	}
 }
 
-func (b *book) bound() time.Duration {
+func (b *groupModel) bound() time.Duration {
 	var slowest, degrade time.Duration
 	for _, p := range b.spec.Probes {
 		slowest = max(slowest, p.Interval.D()+p.Timeout.D())
 	}
-	if b.last.writes && b.last.acts() && b.heard(b.last.node) {
+	if b.last.writes && b.last.active() && b.clientsReach(b.last.node) {
 		degrade, _ = b.spec.Postgres.DegradeAfter()
 	}
 	return recoveryBound + slowest + degrade
 }
 
 // available reports whether clients' writes are being acknowledged.
-func (b *book) available() bool {
-	if b.last == nil || b.w.now-b.ackedAt > b.w.cfg.Writes+unnoticed {
+func (b *groupModel) available() bool {
+	if b.last == nil || b.w.now-b.ackedAt > b.w.cfg.Writes+toleratedPause {
 		return false
 	}
 	g, _ := b.w.state.Group(b.id)
@@ -64,11 +64,11 @@ func (b *book) available() bool {
 
 // possibleWriter returns a database that could safely acknowledge writes under
 // the group's policy, or nil.
-func (b *book) possibleWriter() *database {
+func (b *groupModel) possibleWriter() *database {
 	w, last := b.w, b.last
 	op, busy := b.operation()
 	switch {
-	case last == nil, w.leader == nil, w.now < w.wild, !w.state.Has(fsm.Availability):
+	case last == nil, w.leader == nil, w.now < w.unreliableUntil, !w.state.Has(fsm.Availability):
 		return nil
 	case len(w.state.HoldsAt(w.time())) > 0, op.State == forestall.AwaitingApproval:
 		return nil // the policy waits for an operator
@@ -108,18 +108,18 @@ func (n *node) managed() bool {
 
 // usable reports whether d is running or can be started, and clients can reach it.
 func (d *database) usable() bool {
-	return d.node.managed() && d.book.heard(d.node) && max(d.full, d.slow, d.stopped) <= d.node.w.now
+	return d.node.managed() && d.group.clientsReach(d.node) && max(d.full, d.slow, d.stopped) <= d.node.w.now
 }
 
 // allows reports whether the planner, or an operator, may start an operation.
-func (b *book) allows(kind forestall.OperationKind) bool {
+func (b *groupModel) allows(kind forestall.OperationKind) bool {
 	p := b.spec.Policy
 	return b.w.cfg.Operator || cmp.Or(p.AutonomyFor[kind], p.Autonomy) == forestall.Auto
 }
 
 // replaceable reports whether the failure of the former primary d can be
 // detected, and d can be fenced.
-func (b *book) replaceable(d *database) bool {
+func (b *groupModel) replaceable(d *database) bool {
 	w, n := b.w, d.node
 	if b.spec.Policy.OnControlLoss == forestall.KeepWriting && !n.managed() {
 		return w.cfg.Operator && n.off
@@ -133,7 +133,7 @@ func (b *book) replaceable(d *database) bool {
 			witnesses++
 		}
 	}
-	if n.managed() && !b.heard(n) && !w.cfg.Operator {
+	if n.managed() && !b.clientsReach(n) && !w.cfg.Operator {
 		return witnesses >= 2 // with one, it is unknown which of the two is cut off
 	}
 	return witnesses >= 1
@@ -141,7 +141,7 @@ func (b *book) replaceable(d *database) bool {
 
 // canAcknowledge reports whether d would have the synchronous standbys that the
 // spec requires.
-func (b *book) canAcknowledge(d *database) bool {
+func (b *groupModel) canAcknowledge(d *database) bool {
 	standbys := 0
 	for _, s := range b.dbs {
 		if s != d && s.usable() && s.runs && s.source != "" {
@@ -153,12 +153,12 @@ func (b *book) canAcknowledge(d *database) bool {
 
 // checkCopy is called before the planner makes a full copy. A standby that only
 // crashed must be restarted on its own data first.
-func (b *book) checkCopy(id forestall.ResourceID) {
+func (b *groupModel) checkCopy(id forestall.ResourceID) {
 	op, _ := b.operation()
 	for _, d := range b.dbs {
-		if b.w.cfg.Availability && b.w.state.Has(fsm.Availability) && !b.byHand() && d.crashed > 0 && d.crashed == b.w.injected &&
-			op.CreatedAt.After(noon.Add(d.crashed)) && d.usable() && len(b.dbs) >= 1+b.spec.Standbys[0].Count {
-			b.w.never("%s is copied from the primary, but crashed standby %s was never restarted", id, d.id)
+		if b.w.cfg.Availability && b.w.state.Has(fsm.Availability) && !b.manualOperation() && d.crashed > 0 && d.crashed == b.w.injected &&
+			op.CreatedAt.After(startTime.Add(d.crashed)) && d.usable() && len(b.dbs) >= 1+b.spec.Standbys[0].Count {
+			b.w.violate("%s is copied from the primary, but crashed standby %s was never restarted", id, d.id)
 		}
 	}
 }

@@ -26,10 +26,10 @@ func TestGeneratedInstallationsStayAvailable(t *testing.T) {
 	}
 }
 
-// replay runs s, and prints its log if -sim.tell is set.
-func replay(s Story) error {
+// replay runs s, and prints its log if -sim.trace is set.
+func replay(s Scenario) error {
 	var log func(string)
-	if *one {
+	if *trace {
 		log = func(line string) { fmt.Println(line) }
 	}
 	_, err := s.Tell("", log)
@@ -37,8 +37,8 @@ func replay(s Story) error {
 }
 
 // pair is a synchronous PostgreSQL pair with the default policy apart from autonomy.
-func pair(hosts int, faults ...Fault) Story {
-	return Story{Places: []Place{{Environment: "east", Nodes: 1}, {Environment: "west", Nodes: 1}, {Environment: "apps", Nodes: hosts - 2}}, Faults: faults, Specs: []forestall.GroupSpec{{
+func pair(hosts int, faults ...Fault) Scenario {
+	return Scenario{Places: []Place{{Environment: "east", Nodes: 1}, {Environment: "west", Nodes: 1}, {Environment: "apps", Nodes: hosts - 2}}, Faults: faults, Specs: []forestall.GroupSpec{{
 		Schema: forestall.SchemaGroup, ID: "pg", Kind: forestall.Database, Driver: "postgres", Home: "east",
 		Postgres: &forestall.PostgresSpec{PasswordFile: "/etc/forestall/password", Sync: 1, SyncPolicy: "degrade_after 30s"},
 		Standbys: []forestall.StandbyRule{{When: forestall.StandbyWhen{Always: true}, Environment: "west"}},
@@ -52,19 +52,19 @@ func TestOrdinaryFailures(t *testing.T) {
 	hung.Specs[0].Policy.OnControlLoss = forestall.KeepWriting
 	split := pair(2, Fault{At: at, For: lasts, Kind: CutFromPeers, Node: onWriter})
 	split.Specs[0].Listen = &forestall.ListenSpec{Address: "127.0.0.1:5000", Protocol: forestall.ProtocolPostgres}
-	hangsWith := func(probe forestall.ProbeSpec) Story {
+	hangsWith := func(probe forestall.ProbeSpec) Scenario {
 		s := pair(2, Fault{At: at, For: lasts, Kind: WriterStopped, Node: onWriter})
 		s.Specs[0].Probes = []forestall.ProbeSpec{probe}
 		return s
 	}
-	for name, s := range map[string]Story{
+	for name, s := range map[string]Scenario{
 		"hang with only a TCP probe":        hangsWith(forestall.ProbeSpec{Name: "check", Type: "tcp"}),
 		"hang with only an ICMP probe":      hangsWith(forestall.ProbeSpec{Name: "check", Type: "icmp"}),
 		"hang with only a local TCP probe":  hangsWith(forestall.ProbeSpec{Name: "check", Type: "tcp", Vantage: "own"}),
 		"hang with only a remote probe":     hangsWith(forestall.ProbeSpec{Name: "check", Type: "postgres", Vantage: "peers"}),
 		"two hosts cannot reach each other": split,
 		"keep_writing primary hangs":        hung,
-		"switchover to a degraded standby":  pair(3, Fault{At: at, For: 3 * time.Second, Kind: AnyStopped, Node: onStandby}, Fault{At: at + 5*time.Second, Kind: MoveByHand}),
+		"switchover to a degraded standby":  pair(3, Fault{At: at, For: 3 * time.Second, Kind: AnyStopped, Node: onStandby}, Fault{At: at + 5*time.Second, Kind: ManualSwitchover}),
 		"one of two hosts lost":             pair(2, Fault{At: at, For: lasts, Kind: PowerCut, Node: onWriter}),
 		"host lost without probes":          pair(3, Fault{At: at, For: lasts, Kind: PowerCut, Node: onWriter}),
 		"only servers reach the primary":    pair(3, Fault{At: at, For: lasts, Kind: CutFromPeers, Node: onWriter}),
@@ -98,9 +98,9 @@ func TestAgentRestartCausesNoOperation(t *testing.T) {
 			w := New(Config{Places: s.Places, Specs: s.Specs, Faults: s.Faults})
 			defer w.Close()
 			err := w.Run(time.Minute - time.Second)
-			b := w.books[0]
+			b := w.groups[0]
 			b.gap, b.done = 0, 0
-			if err = errors.Join(err, w.Run(8*time.Minute)); err != nil || b.gap > unnoticed || b.done > 0 || w.unsettled() != "" {
+			if err = errors.Join(err, w.Run(8*time.Minute)); err != nil || b.gap > toleratedPause || b.done > 0 || w.unsettled() != "" {
 				t.Errorf("%d hosts, node %d: longest pause %s, operations %v, error %v %s", hosts, node, b.gap, w.Stats.Operations, err, w.unsettled())
 			}
 		}

@@ -9,7 +9,7 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// wide is a fleet of hosts in three environments, with a group for every so many.
+// wide returns a fleet in three environments, with one group per each hosts.
 func wide(hosts, each int) Config {
 	c := Config{Places: thirds(hosts)}
 	for i := range max(hosts/each, 1) {
@@ -37,8 +37,8 @@ func settle(b *testing.B, c Config) *World {
 	return nil
 }
 
-// BenchmarkRound is what a leader's round costs when nothing is to be done.
-func BenchmarkRound(b *testing.B) {
+// BenchmarkReconcilePass measures a reconcile pass with nothing to do.
+func BenchmarkReconcilePass(b *testing.B) {
 	for _, hosts := range []int{5, 99} {
 		b.Run(fmt.Sprintf("hosts=%d", hosts), func(b *testing.B) {
 			w := settle(b, wide(hosts, 3))
@@ -52,20 +52,21 @@ func BenchmarkRound(b *testing.B) {
 	}
 }
 
-// BenchmarkDay is a day of a fleet in which a host loses power each hour.
+// BenchmarkDay measures the simulation speed for a fleet in which one host loses power every
+// hour.
 func BenchmarkDay(b *testing.B) {
 	for _, x := range []struct{ hosts, each int }{{5, 5}, {99, 3}, {99, 33}, {9999, 1000}} {
 		b.Run(fmt.Sprintf("hosts=%d/groups=%d", x.hosts, max(x.hosts/x.each, 1)), func(b *testing.B) {
 			w := settle(b, wide(x.hosts, x.each))
-			hours, before := 0, cores()
+			hours, before := 0, cpuTime()
 			for b.Loop() {
-				w.befall(Fault{Kind: PowerCut, For: 8 * time.Second, Node: hours % len(w.nodes)})
+				w.inject(Fault{Kind: PowerCut, For: 8 * time.Second, Node: hours % len(w.nodes)})
 				if err := w.Run(w.now + time.Hour); err != nil {
 					b.Fatal(err)
 				}
 				hours++
 			}
-			b.ReportMetric(float64(hours)/(cores()-before).Seconds(), "virtual-hours/core-s")
+			b.ReportMetric(float64(hours)/(cpuTime()-before).Seconds(), "virtual-hours/core-s")
 		})
 	}
 }

@@ -9,81 +9,82 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// book is what became of the data of a group, whoever knows it.
-type book struct {
+// groupModel is the true state of a group's databases and writes, regardless of what the
+// control plane has observed.
+type groupModel struct {
 	w            *World
 	id           forestall.GroupID
 	spec         forestall.GroupSpec
-	dbs          []*database // by resource id
-	writes       *beat
-	forks        []point        // by branch: where it left another
-	acked        map[int]uint64 // by branch: the newest write that a client was told is safe
+	dbs          []*database // sorted by resource ID
+	writes       *ticker
+	forks        []point        // by branch: the point at which it forked from its parent
+	acked        map[int]uint64 // by branch: the newest write acknowledged to a client
 	newest       int            // branch of the newest acknowledged write
-	ackedAt, gap time.Duration  // when callers elsewhere had a write acknowledged last, and the longest time between two
-	without      time.Duration  // all such times together, without the shortest
-	unsure       bool           // somebody took over who need not have had each
-	befell, done int            // faults that concerned it, and operations that succeeded
+	ackedAt, gap time.Duration  // time of the last write acknowledged to external clients, and the longest gap between two
+	downtime     time.Duration  // sum of the gaps longer than toleratedPause
+	mayHaveLost  bool           // a standby was promoted that was not guaranteed to have every write
+	faults, done int            // faults that affected the group, and operations that succeeded
 
-	last      *database         // the most recent writer; nil before the first
-	covered   forestall.SyncSet // confirmed, as of when the outage became avoidable
-	confirmed forestall.SyncSet // the synchronous standby set that its agent confirmed last (safety rule 3)
-	owedSince time.Duration     // start of the avoidable outage; 0 if there is none
-	rescued   time.Duration     // when the operator last reacted to an outage
+	last        *database         // the most recent writer; nil before the first
+	covered     forestall.SyncSet // confirmed, as of when the outage became avoidable
+	confirmed   forestall.SyncSet // the synchronous standby set that its agent confirmed last (safety rule 3)
+	outageSince time.Duration     // start of the avoidable outage; 0 if there is none
+	rescued     time.Duration     // when the operator last reacted to an outage
 }
 
-func newBook(w *World, s forestall.GroupSpec) *book {
-	b := &book{w: w, id: s.ID, spec: s, forks: make([]point, 1), acked: map[int]uint64{}}
-	b.writes = w.beats("writes to "+string(s.ID), w.cfg.Writes, func() bool { b.write(); return true })
+func newGroupModel(w *World, s forestall.GroupSpec) *groupModel {
+	b := &groupModel{w: w, id: s.ID, spec: s, forks: make([]point, 1), acked: map[int]uint64{}}
+	b.writes = w.newTicker("writes to "+string(s.ID), w.cfg.Writes, func() bool { b.write(); return true })
 	b.writes.start()
 	if w.cfg.Availability {
-		w.beats("availability of "+string(s.ID), time.Second, func() bool { b.checkAvailability(); return true }).start()
+		w.newTicker("availability of "+string(s.ID), time.Second, func() bool { b.checkAvailability(); return true }).start()
 	}
 	return b
 }
 
-func (w *World) book(g forestall.GroupID) *book {
-	i, ok := slices.BinarySearchFunc(w.books, g, func(b *book, g forestall.GroupID) int { return cmp.Compare(b.id, g) })
+func (w *World) group(g forestall.GroupID) *groupModel {
+	i, ok := slices.BinarySearchFunc(w.groups, g, func(b *groupModel, g forestall.GroupID) int { return cmp.Compare(b.id, g) })
 	if !ok {
 		panic("sim: no group " + string(g))
 	}
-	return w.books[i]
+	return w.groups[i]
 }
 
-// point is a place in the log of a group: timelines part, and two of them may well
-// bear the same number, so a branch has one of its own.
+// point is a position in a group's log. Diverging timelines can have the same number, so each
+// branch has its own unique ID.
 type point struct {
 	branch int
 	at     uint64
 }
 
-// database is a PostgreSQL server, as far as it matters here: a log with its past, and
-// whether it takes writes. It is on the disk of its node.
+// database models a PostgreSQL server on a node's disk: its log, and whether it accepts
+// writes.
 type database struct {
-	book     *book
+	group    *groupModel
 	id       forestall.ResourceID
 	node     *node
 	runs     bool
 	writes   bool
-	stopped  time.Duration // its processes are, until then
+	stopped  time.Duration // its processes are stopped (SIGSTOP) until then
 	point                  // the end of its log
 	timeline uint32
-	source   forestall.ResourceID // that it follows
+	source   forestall.ResourceID // the database that it replicates from
 	sync     forestall.SyncSet
-	have     map[forestall.ResourceID]point // what its standbys said to have on disk
-	waiting  []point                        // writes that nobody was told of yet
-	doomed   time.Duration                  // when it fails for good unless its disk is cleared; 0: never
-	full     time.Duration                  // its disk is, until then
-	slow     time.Duration                  // its disk is, until then
+	have     map[forestall.ResourceID]point // flush positions reported by its standbys
+	waiting  []point                        // writes that are not yet acknowledged
+	fullAt   time.Duration                  // when its disk will be full; 0 if it is not filling
+	full     time.Duration                  // its disk is full until then
+	slow     time.Duration                  // its disk is slow until then
 	crashed  time.Duration                  // when it was killed as a streaming standby; 0 after a task for it
-	fenced   bool                           // it was a writer, and needs a source
-	ordered  bool                           // to write, and not stopped by an order since
-	permit   bool                           // of a promotion that is under way
+	fenced   bool                           // it is a former writer and needs a replication source
+	ordered  bool                           // a task made it the writer, and no task has fenced it since
+	permit   bool                           // a promotion is in progress and may complete
 }
 
-// acts reports whether its processes do anything now.
-func (d *database) acts() bool { return d.runs && d.stopped <= d.node.w.now && d.node.acts() }
+// active reports whether the database is running and neither it nor its host is frozen.
+func (d *database) active() bool { return d.runs && d.stopped <= d.node.w.now && d.node.active() }
 
-func (b *book) db(id forestall.ResourceID) *database {
+func (b *groupModel) db(id forestall.ResourceID) *database {
 	for _, d := range b.dbs {
 		if d.id == id {
 			return d
@@ -96,19 +97,19 @@ func (d *database) address() string { return addressOf(d.id) }
 
 func addressOf(id forestall.ResourceID) string { return string(id) + ":5432" }
 
-// reached gives the database that is reached at address.
-func (b *book) reached(address string) *database {
+// databaseAt returns the database that listens on address.
+func (b *groupModel) databaseAt(address string) *database {
 	id, _ := strings.CutSuffix(address, ":5432")
 	return b.db(forestall.ResourceID(id))
 }
 
-// position is what its driver says of a log's end.
+// position returns the end of the log as the driver reports it.
 func (d *database) position() forestall.Position {
 	return forestall.Position{Timeline: d.timeline, Offset: d.at}
 }
 
 // has reports whether x is in a log that ends at end.
-func (b *book) has(end, x point) bool {
+func (b *groupModel) has(end, x point) bool {
 	for end.branch != x.branch {
 		if end.branch == 0 {
 			return false
@@ -118,14 +119,14 @@ func (b *book) has(end, x point) bool {
 	return x.at <= end.at
 }
 
-// clients is how many write to a group: each waits for its answer.
+// clients is the number of clients per group. Each waits for its write to be acknowledged.
 const clients = 16
 
-// write is what clients do all the time, to whoever lets them.
-func (b *book) write() {
-	b.alone()
+// write sends one client write to every database that accepts writes.
+func (b *groupModel) write() {
+	b.checkSingleWriter()
 	for _, d := range b.dbs {
-		if !d.writes || !d.acts() {
+		if !d.writes || !d.active() {
 			continue
 		}
 		if d.full <= b.w.now && len(d.waiting) < clients && (d.slow <= b.w.now || b.w.chance(25)) {
@@ -137,8 +138,8 @@ func (b *book) write() {
 	}
 }
 
-// stream sends what d has to those who follow it.
-func (b *book) stream(d *database) {
+// stream sends d's log to its standbys.
+func (b *groupModel) stream(d *database) {
 	end, timeline := d.point, d.timeline
 	for _, s := range b.dbs {
 		if s.source != d.id || !s.runs || s.writes {
@@ -148,9 +149,9 @@ func (b *book) stream(d *database) {
 	}
 }
 
-// receive takes it, where what s has is a part of it.
-func (b *book) receive(s, d *database, end point, timeline uint32) {
-	if s.source != d.id || s.writes || !s.acts() || !b.has(end, s.point) {
+// receive advances standby s to end, provided that its log is a prefix of the sender's.
+func (b *groupModel) receive(s, d *database, end point, timeline uint32) {
+	if s.source != d.id || s.writes || !s.active() || !b.has(end, s.point) {
 		return
 	}
 	s.point, s.timeline = end, timeline
@@ -161,21 +162,21 @@ func (b *book) receive(s, d *database, end point, timeline uint32) {
 	b.confirm(s, d, end)
 }
 
-// confirm tells d what s has on disk.
-func (b *book) confirm(s, d *database, end point) {
+// confirm reports the flush position of s to its primary d.
+func (b *groupModel) confirm(s, d *database, end point) {
 	b.w.send(string(s.node.id), string(d.node.id), func() {
-		if d.writes && d.acts() && !b.has(d.have[s.id], end) {
+		if d.writes && d.active() && !b.has(d.have[s.id], end) {
 			d.have[s.id] = end
 			b.acknowledge(d)
 		}
 	})
 }
 
-// unnoticed is a pause that callers take for a slow answer.
-const unnoticed = time.Second
+// toleratedPause is the longest gap that counts as a slow response instead of downtime.
+const toleratedPause = time.Second
 
-// acknowledge tells clients of each write that enough standbys have.
-func (b *book) acknowledge(d *database) {
+// acknowledge acknowledges each waiting write that enough synchronous standbys have flushed.
+func (b *groupModel) acknowledge(d *database) {
 	for len(d.waiting) > 0 {
 		x, n := d.waiting[0], 0
 		for _, m := range d.sync.Members {
@@ -187,44 +188,45 @@ func (b *book) acknowledge(d *database) {
 			return
 		}
 		d.waiting = d.waiting[1:]
-		if !d.node.ward(b.id).stands(d.id) { // routers pass nothing on that is said without a lease
+		if !d.node.group(b.id).leaseValid(d.id) { // routers do not forward responses from a writer without a lease
 			continue
 		}
 		b.w.Stats.Writes++
 		if last := (point{b.newest, b.acked[b.newest]}); last.branch != x.branch && last.at > b.forks[last.branch].at && !b.has(d.point, last) {
-			b.w.never("%s acknowledged a write, but its log lacks writes that were acknowledged earlier", d.id)
+			b.w.violate("%s acknowledged a write, but its log lacks writes that were acknowledged earlier", d.id)
 		}
 		b.acked[x.branch], b.newest = x.at, x.branch
-		if b.heard(d.node) {
+		if b.clientsReach(d.node) {
 			pause := b.w.now - b.ackedAt
-			if b.gap, b.ackedAt = max(b.gap, pause), b.w.now; pause > unnoticed {
-				b.without += pause
+			if b.gap, b.ackedAt = max(b.gap, pause), b.w.now; pause > toleratedPause {
+				b.downtime += pause
 			}
 		}
 	}
 }
 
-// heard reports whether clients can reach n. They are outside any host that a
-// fault has isolated.
-func (b *book) heard(n *node) bool { return n.isolated <= b.w.now }
+// clientsReach reports whether clients can reach n. They are outside any host that a fault has
+// isolated.
+func (b *groupModel) clientsReach(n *node) bool { return n.isolated <= b.w.now }
 
-// begins makes d a writer, on a timeline of its own. planned: it was not forced to.
-func (b *book) begins(d *database, planned bool) {
-	b.unsure = b.unsure || !planned && d.source != "" && b.spec.Postgres.Sync == 0
+// promote makes d a writer on a new timeline, and checks which acknowledged writes are lost.
+// planned is true for a switchover and false for a failover.
+func (b *groupModel) promote(d *database, planned bool) {
+	b.mayHaveLost = b.mayHaveLost || !planned && d.source != "" && b.spec.Postgres.Sync == 0
 	for _, x := range b.branches() {
 		last := point{x, b.acked[x]}
-		kept := max(b.shared(d.point, x), b.forks[x].at) // what is before the fork is another branch's
+		kept := max(b.shared(d.point, x), b.forks[x].at) // writes before the fork belong to the parent branch
 		if last.at <= kept {
 			continue
 		}
 		lost := int(last.at - kept)
 		switch strict := b.strict(); {
 		case planned:
-			b.w.never("the switchover to %s lost %d acknowledged writes", d.id, lost)
-		case strict && !b.byHand(): // who asks for that is told what it may cost
-			b.w.never("the failover to %s lost %d synchronously acknowledged writes", d.id, lost)
+			b.w.violate("the switchover to %s lost %d acknowledged writes", d.id, lost)
+		case strict && !b.manualOperation(): // an operator who requests a failover is warned of possible data loss
+			b.w.violate("the failover to %s lost %d synchronously acknowledged writes", d.id, lost)
 		}
-		b.w.say("%d acknowledged writes are lost", lost)
+		b.w.logf("%d acknowledged writes are lost", lost)
 		b.w.Stats.Lost += lost
 		b.acked[x] = kept
 	}
@@ -232,11 +234,11 @@ func (b *book) begins(d *database, planned bool) {
 	b.forks = append(b.forks, d.point)
 	d.branch, d.timeline = len(b.forks)-1, d.timeline+1
 	d.writes, d.fenced, d.source, d.have, d.waiting = true, false, "", map[forestall.ResourceID]point{}, nil
-	b.alone()
+	b.checkSingleWriter()
 }
 
-// branches are those of acknowledged writes, oldest first.
-func (b *book) branches() []int {
+// branches returns the branches that have acknowledged writes, oldest first.
+func (b *groupModel) branches() []int {
 	var all []int
 	for x := range b.acked {
 		all = append(all, x)
@@ -245,8 +247,8 @@ func (b *book) branches() []int {
 	return all
 }
 
-// shared is how much of a branch is in a log that ends at end.
-func (b *book) shared(end point, branch int) uint64 {
+// shared returns the position up to which a branch is contained in a log that ends at end.
+func (b *groupModel) shared(end point, branch int) uint64 {
 	for end.branch != branch {
 		if end.branch == 0 {
 			return 0
@@ -256,28 +258,28 @@ func (b *book) shared(end point, branch int) uint64 {
 	return end.at
 }
 
-// strict: each acknowledged write must outlive any one server.
-func (b *book) strict() bool {
+// strict reports whether every acknowledged write must survive the loss of any one server.
+func (b *groupModel) strict() bool {
 	_, degrades := b.spec.Postgres.DegradeAfter()
 	return b.spec.Postgres.Sync > 0 && !degrades
 }
 
-// alone is looked at whenever somebody begins to write or goes on to: two never may at a
-// time. A host all of whose processes were frozen is the exception that no software on
-// it can avoid: for a moment its writer goes on, and routers pass nothing on of what it
-// says.
-func (b *book) alone() {
+// checkSingleWriter checks that at most one database accepts writes. It runs whenever a
+// database starts or resumes writing. A host that has just resumed from a freeze is exempt: no
+// software on it can prevent its writer from running briefly, and routers do not forward that
+// writer's responses.
+func (b *groupModel) checkSingleWriter() {
 	var one *database
 	for _, d := range b.dbs {
-		if !d.writes || !d.acts() || b.w.now-d.node.thawed < thaw {
+		if !d.writes || !d.active() || b.w.now-d.node.thawed < thawGrace {
 			continue
 		}
 		if one != nil {
-			b.w.never("split brain: %s and %s both accept writes", one.id, d.id)
+			b.w.violate("split brain: %s and %s both accept writes", one.id, d.id)
 		}
 		one = d
 	}
 }
 
-// thaw is how long a guardian may take to look at the clock after its host went on.
-const thaw = 700 * time.Millisecond
+// thawGrace is how long a guardian may take to check its clock after its host resumes.
+const thawGrace = 700 * time.Millisecond

@@ -17,42 +17,42 @@ type Kind string
 
 // The kinds of fault.
 const (
-	LeaderLost    Kind = "leader-lost"   // the leader's process exits
-	LeaderCut     Kind = "leader-cut"    // the leader is partitioned and briefly acts on stale state
-	LeaderFrozen  Kind = "leader-frozen" // the leader is frozen and resumes later
-	ServersGone   Kind = "servers-gone"  // all servers are down
-	AgentKilled   Kind = "agent-killed"
-	AgentFrozen   Kind = "agent-frozen"
-	GuardKilled   Kind = "guardian-killed"
-	GuardFrozen   Kind = "guardian-frozen"
-	BothFrozen    Kind = "both-frozen"
-	HostFrozen    Kind = "host-frozen" // the host is frozen while its clocks advance
-	HostPaused    Kind = "host-paused" // the host is paused along with its monotonic clocks
-	PowerCut      Kind = "power-cut"
-	CutFromServer Kind = "cut-from-servers" // traffic between one node and the servers is dropped
-	DeafToServer  Kind = "deaf-to-servers"  // traffic from the servers to one node is dropped
-	CutFromPeers  Kind = "cut-from-peers"
-	Island        Kind = "island"       // CutFromServer and CutFromPeers together
-	Blackout      Kind = "blackout"     // no agent reaches the servers
-	WildNetwork   Kind = "wild-network" // messages are delayed, lost and duplicated
-	WriterKilled  Kind = "writer-killed"
-	WriterStopped Kind = "writer-stopped" // the writer gets SIGSTOP
-	AnyKilled     Kind = "database-killed"
-	StockStart    Kind = "stock-start" // stopped databases are started outside Forestall
-	DiskFills     Kind = "disk-fills"  // the disk fills slowly enough to be predicted
-	DiskFull      Kind = "disk-full"   // the disk is full without warning
-	MoveByHand    Kind = "move-by-hand"
-	DiskSlow      Kind = "disk-slow"
-	ServerDisk    Kind = "server-disk"   // the leader's disk fails, so commits have an unknown outcome
-	RouterStuck   Kind = "router-stuck"  // a router keeps an outdated route
-	HostileAgent  Kind = "hostile-agent" // an agent reports invalid values, also about other nodes
-	FileChanged   Kind = "file-changed"  // an operator changes the group spec
-	Held          Kind = "held"          // an operator pauses automation for a group or the fleet
-	Upgraded      Kind = "upgraded"      // the cluster feature version is raised to the latest
-	// FailoverByHand is a manual failover that does not accept data loss.
-	FailoverByHand Kind = "failover-by-hand"
-	RestartByHand  Kind = "restart-by-hand"  // an operator requests a rolling restart
-	CancelByHand   Kind = "cancel-by-hand"   // an operator cancels the running operation
+	LeaderLost           Kind = "leader-lost"   // the leader's process exits
+	LeaderCut            Kind = "leader-cut"    // the leader is partitioned and briefly acts on stale state
+	LeaderFrozen         Kind = "leader-frozen" // the leader is frozen and resumes later
+	ServersGone          Kind = "servers-gone"  // all servers are down
+	AgentKilled          Kind = "agent-killed"
+	AgentFrozen          Kind = "agent-frozen"
+	GuardianKilled       Kind = "guardian-killed"
+	GuardianFrozen       Kind = "guardian-frozen"
+	BothFrozen           Kind = "both-frozen"
+	HostFrozen           Kind = "host-frozen" // the host is frozen while its clocks advance
+	HostPaused           Kind = "host-paused" // the host is paused along with its monotonic clocks
+	PowerCut             Kind = "power-cut"
+	CutFromServer        Kind = "cut-from-servers" // traffic between one node and the servers is dropped
+	InboundCutFromServer Kind = "deaf-to-servers"  // traffic from the servers to one node is dropped
+	CutFromPeers         Kind = "cut-from-peers"
+	Island               Kind = "island"       // CutFromServer and CutFromPeers together
+	Blackout             Kind = "blackout"     // no agent reaches the servers
+	UnreliableNetwork    Kind = "wild-network" // messages are delayed, lost and duplicated
+	WriterKilled         Kind = "writer-killed"
+	WriterStopped        Kind = "writer-stopped" // the writer gets SIGSTOP
+	AnyKilled            Kind = "database-killed"
+	ExternalStart        Kind = "stock-start" // stopped databases are started outside Forestall
+	DiskFills            Kind = "disk-fills"  // the disk fills slowly enough to be predicted
+	DiskFull             Kind = "disk-full"   // the disk is full without warning
+	ManualSwitchover     Kind = "move-by-hand"
+	DiskSlow             Kind = "disk-slow"
+	ServerDisk           Kind = "server-disk"   // the leader's disk fails, so commits have an unknown outcome
+	RouterStuck          Kind = "router-stuck"  // a router keeps an outdated route
+	HostileAgent         Kind = "hostile-agent" // an agent reports invalid values, also about other nodes
+	SpecChanged          Kind = "file-changed"  // an operator changes the group spec
+	AutomationPaused     Kind = "held"          // an operator pauses automation for a group or the fleet
+	Upgraded             Kind = "upgraded"      // the cluster feature version is raised to the latest
+	// ManualFailover is a manual failover that does not accept data loss.
+	ManualFailover Kind = "failover-by-hand"
+	ManualRestart  Kind = "restart-by-hand"  // an operator requests a rolling restart
+	ManualCancel   Kind = "cancel-by-hand"   // an operator cancels the running operation
 	AnyStopped     Kind = "database-stopped" // every database on the node gets SIGSTOP
 	AgentRestarted Kind = "agent-restarted"  // the agent gets SIGTERM and is started again later
 )
@@ -63,10 +63,10 @@ const (
 	onStandby = -2
 )
 
-// kinds are all of them, each as often as it is to come.
+// kinds lists the faults that randomFaults chooses from. A repeated entry is more likely.
 var kinds = []Kind{
-	LeaderLost, LeaderCut, LeaderFrozen, ServersGone, AgentKilled, AgentFrozen, GuardKilled, GuardFrozen, BothFrozen, HostFrozen, HostPaused, PowerCut,
-	CutFromServer, DeafToServer, CutFromPeers, WildNetwork, WriterKilled, WriterStopped, AnyKilled, StockStart, DiskFills, DiskFills, DiskFull, MoveByHand, MoveByHand, DiskSlow, ServerDisk, RouterStuck, Blackout, HostileAgent, FileChanged, Held,
+	LeaderLost, LeaderCut, LeaderFrozen, ServersGone, AgentKilled, AgentFrozen, GuardianKilled, GuardianFrozen, BothFrozen, HostFrozen, HostPaused, PowerCut,
+	CutFromServer, InboundCutFromServer, CutFromPeers, UnreliableNetwork, WriterKilled, WriterStopped, AnyKilled, ExternalStart, DiskFills, DiskFills, DiskFull, ManualSwitchover, ManualSwitchover, DiskSlow, ServerDisk, RouterStuck, Blackout, HostileAgent, SpecChanged, AutomationPaused,
 }
 
 // Fault is one injected fault, with its start time and duration.
@@ -79,24 +79,24 @@ type Fault struct {
 	Group int `json:"group,omitempty"`
 }
 
-// scenes are faults that come together where a rule is needed: chance alone seldom
-// brings them at once.
-var scenes = [][]Kind{
-	{CutFromServer, CutFromPeers, BothFrozen}, // nobody hears of a writer that works on, and its guardian sleeps
+// faultCombinations are simultaneous faults that exercise a safety mechanism. Independent
+// random choices would seldom produce them.
+var faultCombinations = [][]Kind{
+	{CutFromServer, CutFromPeers, BothFrozen}, // a running writer is isolated while its guardian is frozen
 	{CutFromServer, CutFromPeers},
-	{CutFromServer, FailoverByHand},
-	{CutFromPeers, MoveByHand},
-	{WildNetwork, MoveByHand},
-	{WildNetwork, WriterKilled},
-	{LeaderCut, MoveByHand},
-	{LeaderFrozen, MoveByHand},
-	{PowerCut, StockStart},
+	{CutFromServer, ManualFailover},
+	{CutFromPeers, ManualSwitchover},
+	{UnreliableNetwork, ManualSwitchover},
+	{UnreliableNetwork, WriterKilled},
+	{LeaderCut, ManualSwitchover},
+	{LeaderFrozen, ManualSwitchover},
+	{PowerCut, ExternalStart},
 	{ServersGone, WriterKilled},
 }
 
-// draw draws n scenes of faults, the first at from. Each is about one node of nodes, the
-// writer's of one of groups more often than not.
-func draw(seed uint64, n int, from, gap time.Duration, nodes, groups int) []Fault {
+// randomFaults generates n bursts of faults, starting after from. Each burst targets one node,
+// more often than not the writer's node of a random group.
+func randomFaults(seed uint64, n int, from, gap time.Duration, nodes, groups int) []Fault {
 	rng := rand.New(rand.NewPCG(seed, 2))
 	upTo := func(d time.Duration) time.Duration {
 		return time.Duration(rng.Int64N(int64(d))).Round(time.Millisecond)
@@ -110,7 +110,7 @@ func draw(seed uint64, n int, from, gap time.Duration, nodes, groups int) []Faul
 			node = rng.IntN(nodes)
 		}
 		group := rng.IntN(groups)
-		together := slices.Clone(scenes[rng.IntN(len(scenes))])
+		together := slices.Clone(faultCombinations[rng.IntN(len(faultCombinations))])
 		if rng.IntN(5) < 3 {
 			together = nil
 		}
@@ -126,8 +126,8 @@ func draw(seed uint64, n int, from, gap time.Duration, nodes, groups int) []Faul
 	return all
 }
 
-// writer is the node of who writes, or should.
-func (b *book) writer() *node {
+// writer returns the node of the database that accepts writes, or else of the active resource.
+func (b *groupModel) writer() *node {
 	for _, d := range b.dbs {
 		if d.writes {
 			return d.node
@@ -141,9 +141,9 @@ func (b *book) writer() *node {
 	return b.w.nodes[0]
 }
 
-// befall has t happen.
-func (w *World) befall(t Fault) {
-	b := w.books[t.Group]
+// inject starts fault t.
+func (w *World) inject(t Fault) {
+	b := w.groups[t.Group]
 	n := b.writer()
 	if t.Node >= 0 {
 		n = w.nodes[t.Node]
@@ -153,15 +153,15 @@ func (w *World) befall(t Fault) {
 	}
 	w.injected = w.now
 	w.Stats.Faults[string(t.Kind)]++
-	for _, o := range w.books {
+	for _, o := range w.groups {
 		if o == b || t.Kind.everywhere() || slices.ContainsFunc(o.dbs, func(d *database) bool { return d.node == n }) {
-			o.befell++
+			o.faults++
 		}
 	}
 	if t.Kind != HostileAgent {
-		w.trouble = w.now
+		w.lastFault = w.now
 	}
-	w.say("== %s of %s for %s", t.Kind, n.id, t.For)
+	w.logf("== %s of %s for %s", t.Kind, n.id, t.For)
 	until := w.now + t.For
 	w.changed = w.now
 	w.after(t.For, func() { w.changed = w.now })
@@ -179,7 +179,7 @@ func (w *World) befall(t Fault) {
 		if l := w.leader; l != nil {
 			l.until = until
 			w.after(min(t.For, 900*time.Millisecond), func() {
-				if w.leader == l && l.until > w.now { // the others had enough
+				if w.leader == l && l.until > w.now { // the followers' election timeout has passed
 					w.depose(l.until - w.now + 300*time.Millisecond)
 				}
 			})
@@ -197,9 +197,9 @@ func (w *World) befall(t Fault) {
 		}
 	case AgentFrozen:
 		n.process.until = until
-	case GuardKilled:
-		n.guard.dead = true // its agent starts another
-	case GuardFrozen:
+	case GuardianKilled:
+		n.guard.dead = true // the agent restarts it
+	case GuardianFrozen:
 		n.guard.until = until
 	case BothFrozen:
 		n.guard.until, n.process.until = until, until
@@ -212,7 +212,7 @@ func (w *World) befall(t Fault) {
 	case CutFromServer:
 		cutOff(string(n.id), toServers)
 		cutOff(toServers, string(n.id))
-	case DeafToServer:
+	case InboundCutFromServer:
 		cutOff(toServers, string(n.id))
 	case CutFromPeers, Island:
 		n.isolated = max(n.isolated, until)
@@ -227,41 +227,41 @@ func (w *World) befall(t Fault) {
 			cutOff(string(m.id), toServers)
 			cutOff(toServers, string(m.id))
 		}
-	case WildNetwork:
-		w.wild = until
+	case UnreliableNetwork:
+		w.unreliableUntil = until
 	case WriterKilled, AnyKilled:
 		for d := range n.databases() {
 			if d.writes || t.Kind == AnyKilled {
-				if d.acts() && d.streaming() {
+				if d.active() && d.streaming() {
 					d.crashed = w.now
 				}
-				n.ward(d.book.id).kill(d.id)
+				n.group(d.group.id).kill(d.id)
 			}
 		}
 	case WriterStopped, AnyStopped:
 		for d := range n.databases() {
 			if d.writes || t.Kind == AnyStopped {
 				d.stopped = until
-				w.after(t.For, d.book.alone)
+				w.after(t.For, d.group.checkSingleWriter)
 			}
 		}
-	case StockStart:
+	case ExternalStart:
 		for _, d := range b.dbs {
-			if !d.runs && d.branch != 0 && d.node.acts() {
-				w.say("%s is started outside Forestall", d.id)
+			if !d.runs && d.branch != 0 && d.node.active() {
+				w.logf("%s is started outside Forestall", d.id)
 				d.runs, d.stopped = true, 0
-				if w.cfg.Broken == NoGate {
+				if w.cfg.Broken == NoStartupWriteBlock {
 					d.writes = true
 				}
 			}
 		}
-		b.alone()
+		b.checkSingleWriter()
 	case DiskFills:
 		for _, d := range b.dbs {
-			if d.writes && d.doomed == 0 {
-				d.doomed = w.now + 15*time.Second + t.For
-				w.after(d.doomed-w.now, func() {
-					d.full, d.doomed, w.trouble, w.changed = w.now+10*time.Second, 0, w.now, w.now
+			if d.writes && d.fullAt == 0 {
+				d.fullAt = w.now + 15*time.Second + t.For
+				w.after(d.fullAt-w.now, func() {
+					d.full, d.fullAt, w.lastFault, w.changed = w.now+10*time.Second, 0, w.now, w.now
 					w.after(10*time.Second, func() { w.changed = w.now })
 				})
 			}
@@ -276,7 +276,7 @@ func (w *World) befall(t Fault) {
 		}
 	case ServerDisk:
 		if l := w.leader; l != nil {
-			l.doubt = until
+			l.diskFailsUntil = until
 			w.after(min(t.For, w.between(50*time.Millisecond, 500*time.Millisecond)), func() {
 				if w.leader == l {
 					w.depose(0)
@@ -286,31 +286,32 @@ func (w *World) befall(t Fault) {
 	case RouterStuck:
 		n.stuck = until
 	case HostileAgent:
-		n.lies = until
-	case FileChanged:
-		b.change()
-	case Held:
+		n.hostileUntil = until
+	case SpecChanged:
+		b.changeSpec()
+	case AutomationPaused:
 		b.hold(t.For)
 	case Upgraded:
-		w.insist(func() fsm.Command { return fsm.InitCluster{ID: "sim", LeaseTTL: w.cfg.LeaseTTL, Rules: fsm.Newest} }, func() bool { return w.state.Has(fsm.Newest) })
-	case MoveByHand:
-		b.order(forestall.Switchover)
-	case RestartByHand:
-		b.order(forestall.RollingRestart)
-	case CancelByHand:
+		w.retryCommit(func() fsm.Command { return fsm.InitCluster{ID: "sim", LeaseTTL: w.cfg.LeaseTTL, Rules: fsm.Newest} }, func() bool { return w.state.Has(fsm.Newest) })
+	case ManualSwitchover:
+		b.requestKind(forestall.Switchover)
+	case ManualRestart:
+		b.requestKind(forestall.RollingRestart)
+	case ManualCancel:
 		b.cancel()
-	case FailoverByHand:
-		b.order(forestall.Failover)
+	case ManualFailover:
+		b.requestKind(forestall.Failover)
 	}
 }
 
-// everywhere: it concerns all groups.
+// everywhere reports whether the fault affects all groups.
 func (k Kind) everywhere() bool {
-	return slices.Contains([]Kind{LeaderLost, LeaderCut, LeaderFrozen, ServersGone, ServerDisk, Blackout, WildNetwork}, k)
+	return slices.Contains([]Kind{LeaderLost, LeaderCut, LeaderFrozen, ServersGone, ServerDisk, Blackout, UnreliableNetwork}, k)
 }
 
-// ask has the leader commit what a person wants; false: nobody answers, or it is refused.
-func (w *World) ask(c ...fsm.Command) bool {
+// tryCommit commits an operator's commands. It returns false if no leader responds or the
+// commands are rejected.
+func (w *World) tryCommit(c ...fsm.Command) bool {
 	l := w.leader
 	if l == nil || l.until > w.now || w.commit(fsm.Request{Actor: "ann", Commands: c}).Err != nil {
 		return false
@@ -320,27 +321,27 @@ func (w *World) ask(c ...fsm.Command) bool {
 	return true
 }
 
-// insist asks until c is done, or until over says that nobody wants it any more.
-func (w *World) insist(c func() fsm.Command, over func() bool) {
-	if !over() && !w.ask(c()) {
-		w.after(5*time.Second, func() { w.insist(c, over) })
+// retryCommit retries c every five seconds until it is committed or over returns true.
+func (w *World) retryCommit(c func() fsm.Command, over func() bool) {
+	if !over() && !w.tryCommit(c()) {
+		w.after(5*time.Second, func() { w.retryCommit(c, over) })
 	}
 }
 
-// hold has automation kept off for d.
-func (b *book) hold(d time.Duration) {
+// hold pauses automation for d.
+func (b *groupModel) hold(d time.Duration) {
 	modes := fsm.Modes()
 	h := forestall.Hold{Mode: modes[b.w.rng.IntN(len(modes))].Mode, Scope: forestall.ScopeGroup, Name: string(b.id), Actor: "ann", Reason: "investigation", Until: b.w.time().Add(d)}
 	if b.w.chance(25) {
 		h.Scope, h.Name = forestall.ScopeFleet, ""
 	}
-	b.w.ask(fsm.SetHold{Hold: h})
+	b.w.tryCommit(fsm.SetHold{Hold: h})
 }
 
-// decide is the answer to what awaits a person: mostly yes.
+// decide approves an operation that awaits approval, or rejects it in 20 % of cases.
 func (w *World) decide(id forestall.OperationID) {
 	yes := w.chance(80)
-	w.insist(func() fsm.Command {
+	w.retryCommit(func() fsm.Command {
 		if yes {
 			return fsm.ApproveOperation{ID: id, Actor: "ben", Reason: "approved"}
 		}
@@ -351,8 +352,8 @@ func (w *World) decide(id forestall.OperationID) {
 	})
 }
 
-// change is another file for the group, as its owner applies it.
-func (b *book) change() {
+// changeSpec applies a random change to the group spec.
+func (b *groupModel) changeSpec() {
 	w, s := b.w, b.spec
 	s.Standbys = slices.Clone(s.Standbys)
 	switch w.rng.IntN(5) {
@@ -364,22 +365,22 @@ func (b *book) change() {
 		s.Policy.OnFailure.Action, s.Policy.OnFailure.Restarts = []string{"move", "restart"}[w.rng.IntN(2)], 1
 	case 3:
 		s.Policy.Failback = forestall.FailbackPolicy{Mode: []string{"manual", "auto"}[w.rng.IntN(2)], Soak: forestall.Duration(20 * time.Second)}
-	case 4: // standbys that fail with their source, until somebody sees that
+	case 4: // put standbys in the primary's failure domain, and correct that later
 		if meant := s.Standbys[0].Environment; meant != s.Home {
 			s.Standbys[0].Environment = s.Home
-			w.after(w.between(30*time.Second, 2*time.Minute), func() { b.correct(meant) })
+			w.after(w.between(30*time.Second, 2*time.Minute), func() { b.restoreStandbyEnvironment(meant) })
 		}
 	}
-	if w.ask(fsm.PutGroup{Spec: s}) {
+	if w.tryCommit(fsm.PutGroup{Spec: s}) {
 		b.spec = s
 	}
 }
 
-// correct has the first rule provide in env again.
-func (b *book) correct(env forestall.EnvironmentID) {
+// restoreStandbyEnvironment points the first standby rule at env again.
+func (b *groupModel) restoreStandbyEnvironment(env forestall.EnvironmentID) {
 	b.spec.Standbys = slices.Clone(b.spec.Standbys)
 	b.spec.Standbys[0].Environment = env
-	b.w.insist(func() fsm.Command { return fsm.PutGroup{Spec: b.spec} }, func() bool {
+	b.w.retryCommit(func() fsm.Command { return fsm.PutGroup{Spec: b.spec} }, func() bool {
 		g, _ := b.w.state.Group(b.id)
 		return g.Spec.Standbys[0].Environment == env
 	})
@@ -390,20 +391,21 @@ func (w *World) killAgent(n *node, back time.Duration) {
 		return
 	}
 	n.stopAgent()
-	life := n.process.life
+	generation := n.process.generation
 	w.after(back, func() {
-		if w.changed = w.now; !n.off && n.process.life == life {
+		if w.changed = w.now; !n.off && n.process.generation == generation {
 			n.start()
 		}
 	})
 }
 
-// risk is what the agent's detectors say of a disk that fills.
+// risk appends the evidence that the agent's detectors would report for d's disk, which may be
+// filling.
 func (w *World) risk(d *database, at time.Time, evs []forestall.Evidence) []forestall.Evidence {
 	ttl := forestall.Duration(evidence.TTL)
 	fills := forestall.Evidence{Resource: d.id, Signal: "disk.forecast", Cause: forestall.CauseHost, Reason: "the disk has room", At: at, TTL: ttl}
 	stalls := forestall.Evidence{Resource: d.id, Signal: "stall.level", Cause: forestall.CauseHost, Reason: "commits are quick", At: at, TTL: ttl}
-	if left := d.doomed - w.now; left > 0 && d.doomed > 0 {
+	if left := d.fullAt - w.now; left > 0 && d.fullAt > 0 {
 		f := &forestall.Forecast{Median: forestall.Duration(left), Lower: forestall.Duration(left * 3 / 4), Upper: forestall.Duration(left * 2), Horizon: forestall.Duration(time.Minute), Probability: 0.95}
 		fills.Value, fills.ToLimit, fills.Reason = 0.95, f, fmt.Sprintf("full in %s", left.Round(time.Second))
 		stalls.Value, stalls.Reason = 0.6, "commits take longer"
@@ -415,16 +417,16 @@ func (w *World) risk(d *database, at time.Time, evs []forestall.Evidence) []fore
 // operation is running. If that takes longer than within, the error describes what is
 // still wrong.
 func (w *World) Settle(within time.Duration) error {
-	w.cuts, w.wild, w.servers = nil, 0, 3
+	w.cuts, w.unreliableUntil, w.servers = nil, 0, 3
 	for _, n := range w.nodes {
 		n.isolated = 0
 	}
 	if w.leader == nil {
 		w.elect(time.Second)
 	}
-	for _, b := range w.books {
+	for _, b := range w.groups {
 		for _, d := range b.dbs {
-			d.full, d.slow, d.doomed, d.stopped = 0, 0, 0, min(d.stopped, w.now)
+			d.full, d.slow, d.fullAt, d.stopped = 0, 0, 0, min(d.stopped, w.now)
 		}
 	}
 	until := w.now + within
@@ -439,7 +441,7 @@ func (w *World) Settle(within time.Duration) error {
 	return fmt.Errorf("%s after the last fault: %s", within, w.unsettled())
 }
 
-// unsettled says what is not as it should be when all is well; empty: nothing.
+// unsettled describes why the cluster has not recovered, or returns "" if it has.
 func (w *World) unsettled() string {
 	if ops := w.state.RunningOperations(); len(ops) > 0 {
 		op := ops[0]
@@ -449,7 +451,7 @@ func (w *World) unsettled() string {
 		}
 		return fmt.Sprintf("%s is still at step %s: %s", op.ID, op.Step, why)
 	}
-	for _, b := range w.books {
+	for _, b := range w.groups {
 		if why := b.unsettled(); why != "" {
 			return why
 		}
@@ -457,7 +459,7 @@ func (w *World) unsettled() string {
 	return ""
 }
 
-func (b *book) unsettled() string {
+func (b *groupModel) unsettled() string {
 	w := b.w
 	all := w.state.ResourcesOf(b.id)
 	i := slices.IndexFunc(all, func(r forestall.Resource) bool {
@@ -473,7 +475,7 @@ func (b *book) unsettled() string {
 		return fmt.Sprintf("%s has no healthy writer in epoch %d: %s", b.id, g.Epoch, why)
 	}
 	switch d := b.db(all[i].ID); {
-	case d == nil || !d.writes || !d.acts():
+	case d == nil || !d.writes || !d.active():
 		return fmt.Sprintf("%s has the writer role but accepts no writes: %s", all[i].ID, why)
 	case len(d.waiting) == clients:
 		return fmt.Sprintf("commits on %s are waiting for synchronous standbys (%s): %s", d.id, d.sync, why)

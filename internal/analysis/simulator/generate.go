@@ -9,13 +9,13 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// Generate returns a scenario for an ordinary installation: two to five hosts,
-// a spec that leaves most settings at their defaults, faults that outlast the
-// availability bound, and manual operations while those faults are in effect.
-// Draw, in contrast, uses short overlapping faults and short timers to provoke races.
-func Generate(seed uint64, episodes int) Story {
+// Generate returns a scenario for an ordinary installation: two to five hosts, a spec that
+// leaves most settings at their defaults, faults that outlast the availability bound, and
+// manual operations while those faults are in effect. GenerateBursts, in contrast, uses short
+// overlapping faults and short timers to provoke races.
+func Generate(seed uint64, episodes int) Scenario {
 	g := generator{rand.New(rand.NewPCG(seed, 3))}
-	s := Story{Seed: seed, Places: []Place{{Environment: "east", Nodes: pick(g, 1, 1, 1, 2)}, {Environment: "west", Nodes: pick(g, 1, 1, 1, 2)}}}
+	s := Scenario{Seed: seed, Places: []Place{{Environment: "east", Nodes: pick(g, 1, 1, 1, 2)}, {Environment: "west", Nodes: pick(g, 1, 1, 1, 2)}}}
 	if g.IntN(3) == 0 {
 		s.Places = append(s.Places, Place{Environment: "apps", Nodes: 1})
 	}
@@ -71,7 +71,7 @@ func (g generator) episode(at time.Duration) []Fault {
 	for range g.IntN(3) {
 		all = append(all, Fault{
 			At: at - time.Second + g.upTo(pick(g, time.Second, 8*time.Second, 40*time.Second)), Node: onWriter,
-			Kind: pick(g, MoveByHand, MoveByHand, FailoverByHand, RestartByHand, CancelByHand, LeaderLost),
+			Kind: pick(g, ManualSwitchover, ManualSwitchover, ManualFailover, ManualRestart, ManualCancel, LeaderLost),
 		})
 	}
 	return all

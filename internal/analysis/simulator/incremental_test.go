@@ -43,7 +43,7 @@ func TestIncrementalPlanEqualsFullPlan(t *testing.T) {
 		for step := range 300 {
 			if step > 40 && step%20 == 0 {
 				kinds := []Kind{PowerCut, WriterStopped, CutFromPeers}
-				w.befall(Fault{Kind: kinds[random.IntN(len(kinds))], For: 15 * time.Second, Node: onWriter, Group: random.IntN(len(cfg.Specs))})
+				w.inject(Fault{Kind: kinds[random.IntN(len(kinds))], For: 15 * time.Second, Node: onWriter, Group: random.IntN(len(cfg.Specs))})
 			}
 			if err := w.Run(w.now + time.Duration(random.Int64N(int64(time.Second)))); err != nil {
 				t.Fatal(err)

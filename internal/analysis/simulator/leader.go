@@ -17,59 +17,59 @@ import (
 	"github.com/forestall/forestall/server/reconcile"
 )
 
-// leader is a server that leads, or believes so: what server wires around
-// reconcile.Loop, on the world's heap.
+// leader is a current or deposed Raft leader. It replaces the wiring that package server puts
+// around reconcile.Loop, and runs on the event queue.
 type leader struct {
-	w        *World
-	term     uint64
-	state    fsm.State     // as far as it knows
-	deposed  bool          // nothing that it proposes is committed
-	over     bool          // it knows
-	until    time.Duration // its process is stopped until then
-	doubt    time.Duration // its disk fails until then: what it proposes may be committed, and may not
-	loop     *reconcile.Loop
-	seen     *evidence.Store
-	leases   *lease.Clock
-	sessions map[forestall.NodeID]*session
-	assigner reconcile.Assigner
-	losses   evidence.Losses
-	assigned uint64
-	soon     bool // a round is to come before the next tick
+	w              *World
+	term           uint64
+	state          fsm.State     // its view of the state, which may be stale
+	deposed        bool          // its proposals are no longer committed
+	over           bool          // it has noticed the loss of leadership and stopped
+	until          time.Duration // its process is stopped until then
+	diskFailsUntil time.Duration // until then, its proposals have an unknown outcome
+	loop           *reconcile.Loop
+	seen           *evidence.Store
+	leases         *lease.Clock
+	sessions       map[forestall.NodeID]*session
+	assigner       reconcile.Assigner
+	losses         evidence.Losses
+	assigned       uint64
+	soon           bool // an extra reconcile pass is scheduled
 }
 
-// session is the stream between an agent and its leader: in order, and nothing lost
-// while it stands.
+// session is the stream between an agent and the leader. While it is open, messages arrive in
+// order and are not lost.
 type session struct {
-	n       *node
-	l       *leader
-	life    int
-	heard   time.Duration // when the agent was answered last
-	closed  bool
-	out, in time.Duration // when the newest message arrives, each way
-	said    map[forestall.ResourceID]told
-	routes  map[forestall.GroupID]uint64
+	n            *node
+	l            *leader
+	generation   int
+	lastResponse time.Duration // when the agent last got a response
+	closed       bool
+	out, in      time.Duration // arrival time of the newest message in each direction
+	progress     map[forestall.ResourceID]progress
+	routes       map[forestall.GroupID]uint64
 
-	assigned reconcile.Assignment // as it was sent last
+	assigned reconcile.Assignment // the last assignment sent
 	sent     map[forestall.TaskID]time.Duration
-	spoken   map[forestall.TaskID]bool
+	answered map[forestall.TaskID]bool
 }
 
-// told is what of an observation lets an operation go on, as package server has it.
-type told struct {
+// progress is the part of an observation that can advance an operation, as in package server.
+type progress struct {
 	running  string
 	ready    bool
 	replayed forestall.Position
 }
 
-// duty is an assignment as the agent reads it.
-type duty struct {
-	own, others []forestall.Resource // that it runs, and that it only probes
+// assignment is the agent's view of a reconcile.Assignment.
+type assignment struct {
+	own, others []forestall.Resource // resources that it runs, and those that it only probes
 	routes      []forestall.Route
 	probes      map[forestall.ResourceID][]forestall.ProbeSpec
 }
 
-func dutyOf(as reconcile.Assignment, node forestall.NodeID) duty {
-	d := duty{probes: map[forestall.ResourceID][]forestall.ProbeSpec{}}
+func assignmentOf(as reconcile.Assignment, node forestall.NodeID) assignment {
+	d := assignment{probes: map[forestall.ResourceID][]forestall.ProbeSpec{}}
 	for _, r := range as.Resources {
 		d.probes[r.Resource.ID] = probes.Select(r.Spec.WithDefaults(), r.Resource, r.Resource.Node == node)
 		if r.Resource.Node == node {
@@ -86,7 +86,7 @@ func dutyOf(as reconcile.Assignment, node forestall.NodeID) duty {
 	return d
 }
 
-// elect has a server lead after d, where there are two of three.
+// elect elects a leader after d, provided that two of the three servers are up.
 func (w *World) elect(d time.Duration) {
 	w.after(d, func() {
 		if w.leader != nil || w.servers < 2 {
@@ -104,20 +104,21 @@ func (w *World) elect(d time.Duration) {
 			Agents: l, Listener: l, Log: w.log,
 		})
 		w.leader, w.leaders, w.changed = l, append(w.leaders, l), w.now
-		w.say("leader elected for term %d", w.term)
-		l.round()
+		w.logf("leader elected for term %d", w.term)
+		l.reconcile()
 	})
 }
 
-// round is one of each server that believes to lead.
-func (w *World) round() {
+// reconcile runs one reconcile pass on every leader, including deposed ones that are still
+// running.
+func (w *World) reconcile() {
 	w.leaders = slices.DeleteFunc(w.leaders, func(l *leader) bool { return l.over })
 	for _, l := range w.leaders {
-		l.round()
+		l.reconcile()
 	}
 }
 
-func (l *leader) round() {
+func (l *leader) reconcile() {
 	if l.over || l.until > l.w.now {
 		return
 	}
@@ -128,21 +129,21 @@ func (l *leader) round() {
 	}
 }
 
-// wake has a round come at once.
+// wake schedules an immediate reconcile pass.
 func (l *leader) wake() {
 	if l.soon {
 		return
 	}
 	l.soon = true
-	l.w.after(time.Millisecond, func() { l.soon = false; l.round() })
+	l.w.after(time.Millisecond, func() { l.soon = false; l.reconcile() })
 }
 
-// propose commits, where this is the leader still.
+// propose commits r if l is still the leader.
 func (l *leader) propose(_ context.Context, r fsm.Request) (fsm.Result, error) {
 	if l.deposed || l.w.servers < 2 {
 		return fsm.Result{}, fmt.Errorf("leadership lost: %w", forestall.ErrUnavailable)
 	}
-	if l.doubt > l.w.now {
+	if l.diskFailsUntil > l.w.now {
 		if l.w.chance(50) {
 			l.w.commit(r)
 			l.state = l.w.state
@@ -154,7 +155,7 @@ func (l *leader) propose(_ context.Context, r fsm.Request) (fsm.Result, error) {
 	return res, nil
 }
 
-// depose ends what the leader can commit. It goes on for d with what it knew.
+// depose stops the leader from committing. It keeps running on its stale state for d.
 func (w *World) depose(d time.Duration) {
 	l := w.leader
 	if l == nil {
@@ -172,7 +173,7 @@ func (w *World) depose(d time.Duration) {
 	w.elect(w.between(300*time.Millisecond, 3*time.Second))
 }
 
-// renew answers a writer, after a quorum confirmed who leads.
+// renew handles a lease renewal. It responds only if a quorum can confirm the leader.
 func (w *World) renew(ask reconcile.Renewal) (reconcile.Grant, bool) {
 	l := w.leader
 	if l == nil || w.servers < 2 || l.until > w.now {
@@ -181,13 +182,13 @@ func (w *World) renew(ask reconcile.Renewal) (reconcile.Grant, bool) {
 	return reconcile.Renew(w.state, l.leases, ask, w.time()), true
 }
 
-// connect finds the leader.
+// connect opens a session to the leader, if it is reachable.
 func (n *node) connect() {
 	w, l := n.w, n.w.leader
 	if l == nil || l.until > w.now || !w.reaches(string(n.id), toServers) || !w.reaches(toServers, string(n.id)) {
 		return
 	}
-	s := &session{n: n, l: l, life: n.process.life, heard: w.now, said: map[forestall.ResourceID]told{}, routes: map[forestall.GroupID]uint64{}, sent: map[forestall.TaskID]time.Duration{}, spoken: map[forestall.TaskID]bool{}}
+	s := &session{n: n, l: l, generation: n.process.generation, lastResponse: w.now, progress: map[forestall.ResourceID]progress{}, routes: map[forestall.GroupID]uint64{}, sent: map[forestall.TaskID]time.Duration{}, answered: map[forestall.TaskID]bool{}}
 	n.session = s
 	s.up(func(l *leader) {
 		if old := l.sessions[n.id]; old != nil {
@@ -200,7 +201,7 @@ func (n *node) connect() {
 	})
 }
 
-// close ends the stream for both; whoever is cut off notices later.
+// close ends the session on both sides.
 func (s *session) close() {
 	if s.closed {
 		return
@@ -217,19 +218,20 @@ func (s *session) close() {
 	}
 }
 
-// up and down deliver in order; what is cut off waits for the way to be mended.
+// up and down deliver messages in order. During a partition, a message waits until the link is
+// restored.
 func (s *session) up(do func(*leader)) {
-	s.carry(string(s.n.id), toServers, &s.out, func() bool { return !s.l.over && s.l.until <= s.l.w.now }, func() { do(s.l) })
+	s.deliver(string(s.n.id), toServers, &s.out, func() bool { return !s.l.over && s.l.until <= s.l.w.now }, func() { do(s.l) })
 }
 
 func (s *session) down(do func()) {
-	s.carry(toServers, string(s.n.id), &s.in, func() bool { return s.n.alive(s.n.process) && s.n.process.life == s.life }, do)
+	s.deliver(toServers, string(s.n.id), &s.in, func() bool { return s.n.alive(s.n.process) && s.n.process.generation == s.generation }, do)
 }
 
-func (s *session) carry(from, to string, tail *time.Duration, acts func() bool, do func()) {
+func (s *session) deliver(from, to string, tail *time.Duration, acts func() bool, do func()) {
 	w := s.l.w
 	at := max(*tail, w.now+w.between(200*time.Microsecond, 4*time.Millisecond))
-	if w.now < w.wild && w.chance(5) {
+	if w.now < w.unreliableUntil && w.chance(5) {
 		at += w.upTo(2 * time.Second)
 	}
 	*tail = at
@@ -248,30 +250,30 @@ func (s *session) carry(from, to string, tail *time.Duration, acts func() bool, 
 
 func (l *leader) reported(s *session, evs []forestall.Evidence, obs []forestall.Observed, routers []forestall.RouterStatus) {
 	l.seen.Report(s.n.id, l.w.time(), evs, obs, routers)
-	s.n.spoke = l.w.now
+	s.n.lastReport = l.w.now
 	if l.w.reaches(toServers, string(s.n.id)) {
-		s.heard = l.w.now
+		s.lastResponse = l.w.now
 	}
-	if l.hears(s, obs, routers) || slices.ContainsFunc(evs, func(e forestall.Evidence) bool { return e.Hard }) {
+	if l.recordProgress(s, obs, routers) || slices.ContainsFunc(evs, func(e forestall.Evidence) bool { return e.Hard }) {
 		l.wake()
 	}
 }
 
-// hears reports whether this is news to an operation.
-func (l *leader) hears(s *session, obs []forestall.Observed, routers []forestall.RouterStatus) (news bool) {
+// recordProgress stores a report and reports whether it may let an operation advance.
+func (l *leader) recordProgress(s *session, obs []forestall.Observed, routers []forestall.RouterStatus) (news bool) {
 	for _, st := range routers {
 		news = news || s.routes[st.Group] != st.Version
 		s.routes[st.Group] = st.Version
 	}
 	for _, o := range obs {
-		now := told{running: o.Running, ready: o.Ready}
+		now := progress{running: o.Running, ready: o.Ready}
 		if o.Data != nil {
 			now.replayed = o.Data.Replayed
 		}
-		if was, ok := s.said[o.Resource]; ok && was == now {
+		if was, ok := s.progress[o.Resource]; ok && was == now {
 			continue
 		}
-		s.said[o.Resource] = now
+		s.progress[o.Resource] = now
 		r, _ := l.state.Resource(o.Resource)
 		g, _ := l.state.Group(r.Group)
 		news = news || g.Operation != ""
@@ -280,7 +282,7 @@ func (l *leader) hears(s *session, obs []forestall.Observed, routers []forestall
 }
 
 func (l *leader) answered(s *session, res forestall.TaskResult) {
-	s.spoken[res.ID] = true
+	s.answered[res.ID] = true
 	l.seen.TaskResult(s.n.id, res)
 	l.wake()
 }
@@ -303,20 +305,21 @@ func (l *leader) Assign(s fsm.State) {
 		to.assigned = next
 		to.down(func() {
 			if s.Index() >= n.revision {
-				n.revision, n.duty = s.Index(), dutyOf(next, n.id)
-				maps.DeleteFunc(n.verdicts, func(c check, _ verdict) bool { return len(n.duty.probes[c.resource]) == 0 })
+				n.revision, n.assignment = s.Index(), assignmentOf(next, n.id)
+				maps.DeleteFunc(n.verdicts, func(c check, _ verdict) bool { return len(n.assignment.probes[c.resource]) == 0 })
 			}
 		})
 	}
 }
 
-// Order implements reconcile.Agents: it is sent again while the agent says nothing.
+// Order implements reconcile.Agents. A task is resent every five seconds until the agent
+// responds.
 func (l *leader) Order(_ fsm.State, t forestall.Task, _ time.Time) {
 	s := l.sessions[t.Node]
 	if s == nil {
 		return
 	}
-	if at, ok := s.sent[t.ID]; ok && (s.spoken[t.ID] || l.w.now-at < 5*time.Second) {
+	if at, ok := s.sent[t.ID]; ok && (s.answered[t.ID] || l.w.now-at < 5*time.Second) {
 		return
 	}
 	s.sent[t.ID] = l.w.now
@@ -335,7 +338,7 @@ func (l *leader) Peers() map[forestall.NodeID]string {
 // Decided implements reconcile.Listener.
 func (l *leader) Decided(d forestall.Decision) {
 	if l.w.cfg.Operator {
-		l.w.after(operatorDelay, l.w.book(d.Group).follow)
+		l.w.after(operatorDelay, l.w.group(d.Group).followRecommendation)
 	}
 	for _, g := range d.Guards {
 		l.w.Stats.Guards[fmt.Sprintf("%s %t", g.Name, g.OK)]++
@@ -346,7 +349,7 @@ func (l *leader) Decided(d forestall.Decision) {
 func (l *leader) Ended(op forestall.Operation) {
 	l.w.Stats.Operations[string(op.Kind)+" "+string(op.State)]++
 	if op.State == forestall.Succeeded && op.Kind != forestall.Drill {
-		l.w.book(op.Group).done++
+		l.w.group(op.Group).done++
 	}
 }
 

@@ -22,31 +22,31 @@ type held struct {
 }
 
 // renewing reports whether the agent, or the lease holder that it left, is running.
-func (n *node) renewing() bool { return n.alive(n.process) || n.acts() && n.grace > n.w.now }
+func (n *node) renewing() bool { return n.alive(n.process) || n.active() && n.grace > n.w.now }
 
-func (x *ward) forget() {
+func (x *nodeGroup) forget() {
 	if l := x.lease; l != nil && l.lost != nil {
 		l.lost()
 	}
 	x.lease = nil
 }
 
-func (x *ward) ticket() (t guardian.Ticket, err error) {
-	err = x.ask(func(g guardian.Group) (guardian.Group, error) { t = g.Ticket(); return g, nil })
+func (x *nodeGroup) ticket() (t guardian.Ticket, err error) {
+	err = x.callGuardian(func(g guardian.Group) (guardian.Group, error) { t = g.Ticket(); return g, nil })
 	return t, err
 }
 
-func (x *ward) grant(t guardian.Ticket, s lease.State, ttl time.Duration) error {
-	return x.ask(func(g guardian.Group) (guardian.Group, error) { return g.Grant(t, s.Resource, s.Epoch, ttl) })
+func (x *nodeGroup) grant(t guardian.Ticket, s lease.State, ttl time.Duration) error {
+	return x.callGuardian(func(g guardian.Group) (guardian.Group, error) { return g.Grant(t, s.Resource, s.Epoch, ttl) })
 }
 
 // request sends one lease request and passes a grant to the guardian. It calls
 // then once, unless the agent is restarted first.
-func (x *ward) request(s lease.State, holds bool, then func(lease.Answer, error)) {
-	n, w, life := x.n, x.n.w, x.n.process.life
+func (x *nodeGroup) request(s lease.State, holds bool, then func(lease.Answer, error)) {
+	n, w, generation := x.n, x.n.w, x.n.process.generation
 	done := false
 	first := func() bool {
-		ok := !done && n.process.life == life
+		ok := !done && n.process.generation == generation
 		done = true
 		return ok
 	}
@@ -56,7 +56,7 @@ func (x *ward) request(s lease.State, holds bool, then func(lease.Answer, error)
 		return
 	}
 	w.send(string(n.id), toServers, func() {
-		g, ok := w.renew(reconcile.Renewal{Group: x.book.id, Resource: s.Resource, Epoch: s.Epoch, Revision: s.Confirms(), Holds: holds})
+		g, ok := w.renew(reconcile.Renewal{Group: x.group.id, Resource: s.Resource, Epoch: s.Epoch, Revision: s.Confirms(), Holds: holds})
 		if !ok {
 			return
 		}
@@ -75,7 +75,7 @@ func (x *ward) request(s lease.State, holds bool, then func(lease.Answer, error)
 			then(a, err)
 		})
 	})
-	w.within(s.Timeout(), func() {
+	w.timeout(s.Timeout(), func() {
 		if first() {
 			then(lease.Answer{}, forestall.ErrUnavailable)
 		}
@@ -83,14 +83,14 @@ func (x *ward) request(s lease.State, holds bool, then func(lease.Answer, error)
 }
 
 // keep is called once per lease.Interval, for as long as it returns true.
-func (x *ward) keep() bool {
+func (x *nodeGroup) keep() bool {
 	if x.lease != nil && !x.lease.trying {
 		x.renew(x.lease)
 	}
 	return x.lease != nil
 }
 
-func (x *ward) renewAfter(l *held, d time.Duration) {
+func (x *nodeGroup) renewAfter(l *held, d time.Duration) {
 	l.trying = true
 	x.n.w.after(d, func() {
 		if x.lease == l {
@@ -99,7 +99,7 @@ func (x *ward) renewAfter(l *held, d time.Duration) {
 	})
 }
 
-func (x *ward) renew(l *held) {
+func (x *nodeGroup) renew(l *held) {
 	n, sent := x.n, x.n.w.time()
 	l.trying = true
 	if !n.renewing() {
@@ -121,10 +121,10 @@ func (x *ward) renew(l *held) {
 }
 
 // renewed performs the action that lease.State.Renewed returns.
-func (x *ward) renewed(l *held, a lease.Answer, err error, sent time.Time) {
+func (x *nodeGroup) renewed(l *held, a lease.Answer, err error, sent time.Time) {
 	s, do, release := l.Renewed(a, err, sent)
 	l.State = s
-	x.acquit(release)
+	x.releaseGrants(release)
 	switch do {
 	case lease.RenewLater:
 		l.trying = false
@@ -138,32 +138,32 @@ func (x *ward) renewed(l *held, a lease.Answer, err error, sent time.Time) {
 	case lease.Forget, lease.Unguard: // simulated groups are never released
 		x.forget()
 	case lease.Revoke:
-		x.n.w.say("%s: lease of %s lost: %v", x.n.id, s.Resource, err)
+		x.n.w.logf("%s: lease of %s lost: %v", x.n.id, s.Resource, err)
 		x.forget()
 		if x.revoke(s.Epoch) == nil {
-			x.acquitWhenStopped(s.Round)
+			x.releaseGrantsWhenStopped(s.Round)
 		}
 	}
 }
 
-func (x *ward) revoke(epoch uint64) error {
-	return x.ask(func(g guardian.Group) (guardian.Group, error) { return g.Revoke(epoch), nil })
+func (x *nodeGroup) revoke(epoch uint64) error {
+	return x.callGuardian(func(g guardian.Group) (guardian.Group, error) { return g.Revoke(epoch), nil })
 }
 
-func (x *ward) stopped() bool { return x.guarded.Stopping == "" && x.n.alive(x.n.guard) }
+func (x *nodeGroup) stopped() bool { return x.guarded.Stopping == "" && x.n.alive(x.n.guard) }
 
-func (x *ward) acquitWhenStopped(r lease.Round) {
+func (x *nodeGroup) releaseGrantsWhenStopped(r lease.Round) {
 	switch {
 	case r.ID == 0 || !x.n.renewing():
 	case x.stopped():
-		x.acquit(r)
+		x.releaseGrants(r)
 	default:
-		x.n.w.after(5*time.Millisecond, func() { x.acquitWhenStopped(r) })
+		x.n.w.after(5*time.Millisecond, func() { x.releaseGrantsWhenStopped(r) })
 	}
 }
 
 // extend requests the peer grants that lease.State.BeginExtension calls for.
-func (x *ward) extend(l *held) {
+func (x *nodeGroup) extend(l *held) {
 	n, w := x.n, x.n.w
 	ticket, err := x.ticket()
 	if err != nil || !n.renewing() {
@@ -179,10 +179,10 @@ func (x *ward) extend(l *held) {
 			return
 		}
 		if over, l.State = true, l.EndExtension(x.grant(ticket, s, s.TTL)); l.Alone && !s.Alone {
-			w.say("%s: no server is reachable; %s keeps running", n.id, s.Resource)
+			w.logf("%s: no server is reachable; %s keeps running", n.id, s.Resource)
 		}
 	}
-	w.within(lease.Interval(s.TTL), func() {
+	w.timeout(lease.Interval(s.TTL), func() {
 		if !over {
 			over, l.State = true, l.EndExtension(forestall.ErrUnavailable)
 		}
@@ -190,7 +190,7 @@ func (x *ward) extend(l *held) {
 	for _, m := range round.Members {
 		x.askPeer(m.Node, func(g guardian.Group) (guardian.Group, error) {
 			next, err := g.GrantToPeer(s.Epoch, s.TTL, round.ID)
-			if w.cfg.Broken == NotBinding {
+			if w.cfg.Broken == PeerGrantsIgnored {
 				next = g
 			}
 			return next, err
@@ -199,18 +199,18 @@ func (x *ward) extend(l *held) {
 	finish()
 }
 
-// acquit releases peer grants.
-func (x *ward) acquit(r lease.Round) {
+// releaseGrants releases the peer grants of round r.
+func (x *nodeGroup) releaseGrants(r lease.Round) {
 	for _, m := range r.Members {
 		x.askPeer(m.Node, func(g guardian.Group) (guardian.Group, error) { return g.ReleasePeerGrant(r.ID), nil }, func() {})
 	}
 }
 
 // askPeer runs step in another node's guardian, and calls ok when the reply arrives.
-func (x *ward) askPeer(id forestall.NodeID, step func(guardian.Group) (guardian.Group, error), ok func()) {
+func (x *nodeGroup) askPeer(id forestall.NodeID, step func(guardian.Group) (guardian.Group, error), ok func()) {
 	w := x.n.w
 	w.send(string(x.n.id), string(id), func() {
-		if m := w.node(id); m.alive(m.process) && m.ward(x.book.id).ask(step) == nil {
+		if m := w.node(id); m.alive(m.process) && m.group(x.group.id).callGuardian(step) == nil {
 			w.send(string(id), string(x.n.id), ok)
 		}
 	})
@@ -218,7 +218,7 @@ func (x *ward) askPeer(id forestall.NodeID, step func(guardian.Group) (guardian.
 
 // Hold implements act.Leases.
 func (j *job) Hold(ctx context.Context, _ forestall.GroupID, r forestall.ResourceID, epoch uint64) (context.Context, error) {
-	x, wanted := j.ward(), lease.State{Resource: r, Epoch: epoch}
+	x, wanted := j.group(), lease.State{Resource: r, Epoch: epoch}
 	for {
 		var answer *lease.Answer
 		var failed error
@@ -245,16 +245,16 @@ func (j *job) Hold(ctx context.Context, _ forestall.GroupID, r forestall.Resourc
 
 // MayWrite implements act.Leases.
 func (j *job) MayWrite(_ context.Context, _ forestall.GroupID, r forestall.ResourceID, epoch uint64) bool {
-	return j.n.alive(j.n.guard) && j.ward().guarded.MayWrite(j.n.clock(), r, epoch)
+	return j.n.alive(j.n.guard) && j.group().guarded.MayWrite(j.n.clock(), r, epoch)
 }
 
 // Drop implements act.Leases.
 func (j *job) Drop(ctx context.Context, _ forestall.GroupID, r forestall.ResourceID, epoch uint64) error {
-	x := j.ward()
+	x := j.group()
 	switch h := x.guarded.Holder; {
 	case j.dead || !j.n.alive(j.n.guard):
-		return errAway
-	case h != "" && h != r, j.n.w.cfg.Broken == OnlyRequested:
+		return errNoGuardian
+	case h != "" && h != r, j.n.w.cfg.Broken == FenceWithoutStop:
 		return nil
 	}
 	var last lease.Round
@@ -267,19 +267,19 @@ func (j *job) Drop(ctx context.Context, _ forestall.GroupID, r forestall.Resourc
 		err = j.sleep(ctx, 5*time.Millisecond)
 	}
 	if err == nil {
-		x.acquit(last)
+		x.releaseGrants(last)
 	}
 	return err
 }
 
 // Release implements act.Leases.
 func (j *job) Release(_ context.Context, _ forestall.GroupID, r forestall.ResourceID, epoch uint64) error {
-	return j.ward().ask(func(g guardian.Group) (guardian.Group, error) { return g.Release(r, epoch), nil })
+	return j.group().callGuardian(func(g guardian.Group) (guardian.Group, error) { return g.Release(r, epoch), nil })
 }
 
 // Withhold implements act.Leases.
 func (j *job) Withhold(_ context.Context, _ forestall.GroupID, epoch uint64) (time.Duration, error) {
-	x := j.ward()
-	err := x.ask(func(g guardian.Group) (guardian.Group, error) { return g.StopPeerGrants(epoch) })
+	x := j.group()
+	err := x.callGuardian(func(g guardian.Group) (guardian.Group, error) { return g.StopPeerGrants(epoch) })
 	return x.guarded.PeerGrantLeft(), err
 }

@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// handler tells what the real parts log, among what happens.
+// handler writes the log output of the production code to the simulation's trace.
 type handler struct{ w *World }
 
 func (h *handler) Enabled(context.Context, slog.Level) bool { return true }
@@ -18,7 +18,7 @@ func (h *handler) Handle(_ context.Context, r slog.Record) error {
 		fmt.Fprintf(&b, " %s=%v", a.Key, a.Value)
 		return true
 	})
-	h.w.say("  leader: %s%s", r.Message, b.String())
+	h.w.logf("  leader: %s%s", r.Message, b.String())
 	return nil
 }
 

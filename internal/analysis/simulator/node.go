@@ -11,11 +11,11 @@ import (
 	"github.com/forestall/forestall/agent/lease"
 )
 
-// process is one that can be stopped by a signal, or killed and started again.
+// process is a simulated process, which can be stopped by a signal, or killed and restarted.
 type process struct {
-	life  int
-	dead  bool
-	until time.Duration // stopped until then
+	generation int
+	dead       bool
+	until      time.Duration // stopped until then
 }
 
 // node is a host: its clocks, its guardian and its agent.
@@ -24,62 +24,62 @@ type node struct {
 	id forestall.NodeID
 
 	off      bool
-	paused   time.Duration // all that is on it, until then
-	thawed   time.Duration // when it went on
-	rate     int           // of its clocks, in thousandths
+	paused   time.Duration // the whole host is frozen until then
+	thawed   time.Duration // when it last resumed from a freeze
+	rate     int           // speed of its clocks, in thousandths
 	isolated time.Duration // cut off from clients and other nodes until then
-	hidden   time.Duration // time that only its wall clock knows of
+	hidden   time.Duration // paused time that only its wall clock includes
 
-	guard process
-	wards []*ward // in the order in which they came here
+	guard  process
+	groups []*nodeGroup // in order of first use
 
-	process // of the agent
-	ticks   *beat
-	seeks   *beat
-	spoke   time.Duration // its report reached a leader last
-	lies    time.Duration // until then
-	stuck   time.Duration // its router takes up no route until then
-	grace   time.Duration // a lease holder renews for the stopped agent until then
+	process      // the agent's process
+	ticks        *ticker
+	seeks        *ticker
+	lastReport   time.Duration // when a leader last received its report
+	hostileUntil time.Duration // the agent sends invalid reports until then
+	stuck        time.Duration // its router applies no new route until then
+	grace        time.Duration // a lease holder renews for the stopped agent until then
 	*agent
 }
 
-// ward is what a node knows of one group: its guardian, and its agent beside it.
-type ward struct {
+// nodeGroup is a node's guardian and lease state for one group.
+type nodeGroup struct {
 	n       *node
-	book    *book
+	group   *groupModel
 	guarded guardian.Group
-	file    guardian.Group // on disk
-	looks   *beat          // of the guardian, and of its mate, while there is something to be held or stopped
-	highest uint64         // epoch of an order that was begun here: what no restart changes
-	lease   *held          // as the agent has it
-	renews  *beat
+	file    guardian.Group // the guardian's state on disk
+	checks  *ticker        // periodic checks by the guardian or its backup, while there is a lease or a pending stop
+	highest uint64         // highest epoch of any task started here; kept across restarts for the invariant check
+	lease   *held          // the lease that the agent is renewing
+	renews  *ticker
 }
 
 func newNode(w *World, id forestall.NodeID) *node {
-	n := &node{w: w, id: id, thawed: -thaw}
+	n := &node{w: w, id: id, thawed: -thawGrace}
 	n.rate = 950 + int(w.hash("clock of "+string(id))%101)
-	n.ticks = w.beats("agent of "+string(id), reportEvery, func() bool { n.tick(); return true })
-	n.seeks = w.beats("search of "+string(id), 250*time.Millisecond, n.seek)
+	n.ticks = w.newTicker("agent of "+string(id), reportEvery, func() bool { n.tick(); return true })
+	n.seeks = w.newTicker("search of "+string(id), 250*time.Millisecond, n.seek)
 	return n
 }
 
-// ward is what n knows of g.
-func (n *node) ward(g forestall.GroupID) *ward {
-	if i := slices.IndexFunc(n.wards, func(x *ward) bool { return x.book.id == g }); i >= 0 {
-		return n.wards[i]
+// group returns n's state for group g, and creates it if necessary.
+func (n *node) group(g forestall.GroupID) *nodeGroup {
+	if i := slices.IndexFunc(n.groups, func(x *nodeGroup) bool { return x.group.id == g }); i >= 0 {
+		return n.groups[i]
 	}
 	w, name := n.w, string(n.id)+" of "+string(g)
-	x := &ward{n: n, book: w.book(g), guarded: guardian.Group{}.Init(w.hash("guardian on " + name))}
-	x.looks = w.beats("look on "+name, guardian.Tick, x.look)
-	x.renews = w.beats("lease on "+name, lease.Interval(w.cfg.LeaseTTL), func() bool { return x.keep() })
-	n.wards = append(n.wards, x)
+	x := &nodeGroup{n: n, group: w.group(g), guarded: guardian.Group{}.Init(w.hash("guardian on " + name))}
+	x.checks = w.newTicker("look on "+name, guardian.Tick, x.check)
+	x.renews = w.newTicker("lease on "+name, lease.Interval(w.cfg.LeaseTTL), func() bool { return x.keep() })
+	n.groups = append(n.groups, x)
 	return x
 }
 
-// acts: the host is on, and not frozen as a whole.
-func (n *node) acts() bool { return !n.off && n.paused <= n.w.now }
+// active reports whether the host is powered on and not frozen.
+func (n *node) active() bool { return !n.off && n.paused <= n.w.now }
 
-func (n *node) alive(p process) bool { return n.acts() && !p.dead && p.until <= n.w.now }
+func (n *node) alive(p process) bool { return n.active() && !p.dead && p.until <= n.w.now }
 
 func (n *node) clock() guardian.Clock {
 	since := n.w.now - n.w.skipped + time.Hour
@@ -87,20 +87,20 @@ func (n *node) clock() guardian.Clock {
 	return guardian.Clock{Mono: boot, Boot: boot, Wall: since * time.Duration(n.rate) / 1000}
 }
 
-// stands reports whether d may write still, by its guardian's lease: what a router
-// knows before it passes an answer on.
-func (x *ward) stands(d forestall.ResourceID) bool {
+// leaseValid reports whether the guardian's lease still lets d write. A router checks the same
+// before it forwards a response.
+func (x *nodeGroup) leaseValid(d forestall.ResourceID) bool {
 	g := x.guarded.Advance(x.n.clock())
 	return g.Holder == d && g.Left() > 0
 }
 
-// errAway: the guardian does not answer.
-var errAway = fmt.Errorf("the guardian does not respond: %w", forestall.ErrUnavailable)
+// errNoGuardian means that the guardian is dead or frozen.
+var errNoGuardian = fmt.Errorf("the guardian does not respond: %w", forestall.ErrUnavailable)
 
-// ask has the guardian take one step, after a look at its clocks.
-func (x *ward) ask(f func(guardian.Group) (guardian.Group, error)) error {
+// callGuardian advances the guardian's clock and then applies f to its state.
+func (x *nodeGroup) callGuardian(f func(guardian.Group) (guardian.Group, error)) error {
 	if !x.n.alive(x.n.guard) {
-		return errAway
+		return errNoGuardian
 	}
 	g := x.guarded.Advance(x.n.clock())
 	next, err := f(g)
@@ -111,8 +111,9 @@ func (x *ward) ask(f func(guardian.Group) (guardian.Group, error)) error {
 	return err
 }
 
-// put is what the guardian does with each new value: stop first, store after.
-func (x *ward) put(g guardian.Group) {
+// put stores a new guardian state, and schedules the stop of a writer if the state requires
+// one.
+func (x *nodeGroup) put(g guardian.Group) {
 	x.guarded = g
 	x.file = guardian.Group{
 		Epoch: g.Epoch, Burned: g.Burned, Holder: g.Holder, Stopping: g.Stopping, Blind: g.Blind, Promised: g.Promised, Withheld: g.Withheld, Glass: g.Glass,
@@ -124,51 +125,51 @@ func (x *ward) put(g guardian.Group) {
 	x.watch()
 }
 
-// halt is the guardian's way to stop a writer.
-func (x *ward) halt(r forestall.ResourceID) {
+// halt is the guardian's stop of writer r.
+func (x *nodeGroup) halt(r forestall.ResourceID) {
 	if x.n.alive(x.n.guard) && x.guarded.Stopping == r {
 		x.kill(r)
 		x.put(x.guarded.Stopped(r))
 	}
 }
 
-// kill ends all processes of a database, stopped ones too.
-func (x *ward) kill(r forestall.ResourceID) {
+// kill kills all processes of a database, including stopped ones.
+func (x *nodeGroup) kill(r forestall.ResourceID) {
 	n := x.n
-	if d := x.book.db(r); d != nil && d.node == n && d.runs {
-		n.w.say("%s is killed", r)
+	if d := x.group.db(r); d != nil && d.node == n && d.runs {
+		n.w.logf("%s is killed", r)
 		d.runs, d.writes, d.permit = false, false, false
-		life := n.process.life
-		n.w.after(n.w.between(time.Millisecond, 20*time.Millisecond), func() { // its agent is told at once
-			if n.process.life == life && n.alive(n.process) && n.session != nil {
+		generation := n.process.generation
+		n.w.after(n.w.between(time.Millisecond, 20*time.Millisecond), func() { // the agent notices the exit at once
+			if n.process.generation == generation && n.alive(n.process) && n.session != nil {
 				n.report()
 			}
 		})
 	}
 }
 
-// watch has the guardian and its mate look while there is a need.
-func (x *ward) watch() {
+// watch starts the periodic guardian checks if there is a lease or a pending stop.
+func (x *nodeGroup) watch() {
 	if x.guarded.Holder != "" || x.guarded.Stopping != "" {
-		x.looks.start()
+		x.checks.start()
 	}
 }
 
-func (x *ward) look() bool {
+func (x *nodeGroup) check() bool {
 	n := x.n
 	switch {
-	case !n.acts():
+	case !n.active():
 	case n.alive(n.guard):
 		g := x.guarded.Advance(n.clock())
 		if g.Holder != x.guarded.Holder {
-			n.w.say("%s: the lease of %s expired", n.id, x.guarded.Holder)
+			n.w.logf("%s: the lease of %s expired", n.id, x.guarded.Holder)
 		}
 		if g.Stopping != x.guarded.Stopping || g.Stopping != "" {
 			x.put(g)
 		} else {
 			x.guarded = g
 		}
-	case n.w.cfg.Broken != NoMate:
+	case n.w.cfg.Broken != NoBackupGuardian:
 		if r, _, _ := x.guarded.Overdue(n.clock()); r != "" {
 			x.kill(r)
 		}
@@ -176,11 +177,11 @@ func (x *ward) look() bool {
 	return x.guarded.Holder != "" || x.guarded.Stopping != ""
 }
 
-// reborn is a guardian that was killed and is started again: it goes on with what its
-// mate has, and after a start of the host with its file.
-func (n *node) reborn(rebooted bool) {
+// restartGuardian restarts a killed guardian. It takes over the backup guardian's state, or
+// reads its file after a reboot.
+func (n *node) restartGuardian(rebooted bool) {
 	n.guard = process{}
-	for _, x := range n.wards {
+	for _, x := range n.groups {
 		if rebooted {
 			x.guarded = x.file.Init(n.w.rng.Uint64())
 		}
@@ -188,9 +189,9 @@ func (n *node) reborn(rebooted bool) {
 	}
 }
 
-// freeze has a whole host do nothing for d, and go on in no certain order.
+// freeze suspends the whole host for d. Its processes resume in no particular order.
 func (n *node) freeze(d time.Duration, clocksRun bool) {
-	if !n.acts() {
+	if !n.active() {
 		return
 	}
 	n.paused = n.w.now + d
@@ -198,14 +199,14 @@ func (n *node) freeze(d time.Duration, clocksRun bool) {
 		n.hidden += d
 	}
 	n.w.after(d, func() { n.thawed = n.w.now })
-	n.w.after(d+thaw, n.alone)
+	n.w.after(d+thawGrace, n.checkSingleWriters)
 }
 
-// databases are those on n.
+// databases returns the databases on n.
 func (n *node) databases() iter.Seq[*database] {
 	return func(yield func(*database) bool) {
-		for _, x := range n.wards {
-			for _, d := range x.book.dbs {
+		for _, x := range n.groups {
+			for _, d := range x.group.dbs {
 				if d.node == n && !yield(d) {
 					return
 				}
@@ -214,14 +215,14 @@ func (n *node) databases() iter.Seq[*database] {
 	}
 }
 
-// alone looks at all groups that n has a part in, where somebody may have gone on.
-func (n *node) alone() {
-	for _, x := range n.wards {
-		x.book.alone()
+// checkSingleWriters checks the single-writer invariant for every group on n.
+func (n *node) checkSingleWriters() {
+	for _, x := range n.groups {
+		x.group.checkSingleWriter()
 	}
 }
 
-// cutPower ends all that runs on the host, and starts it again after d.
+// cutPower kills everything on the host, and reboots it after d.
 func (n *node) cutPower(d time.Duration) {
 	if n.off {
 		return
@@ -233,8 +234,8 @@ func (n *node) cutPower(d time.Duration) {
 	}
 	n.w.after(d, func() {
 		n.off, n.paused, n.w.changed = false, 0, n.w.now
-		n.w.say("%s has rebooted", n.id)
-		n.reborn(true)
+		n.w.logf("%s has rebooted", n.id)
+		n.restartGuardian(true)
 		n.start()
 	})
 }

@@ -15,10 +15,12 @@ import (
 // operatorDelay is how long the operator of Config.Operator takes to react.
 const operatorDelay = 15 * time.Second
 
-func (b *book) order(kind forestall.OperationKind) { b.request(scheduler.Request{Kind: kind}) }
+func (b *groupModel) requestKind(kind forestall.OperationKind) {
+	b.request(scheduler.Request{Kind: kind})
+}
 
 // request starts a manual operation, subject to the same guards as the API.
-func (b *book) request(asked scheduler.Request) {
+func (b *groupModel) request(asked scheduler.Request) {
 	w, l := b.w, b.w.leader
 	g, ok := w.state.Group(b.id)
 	if !ok || l == nil || l.until > w.now {
@@ -27,24 +29,24 @@ func (b *book) request(asked scheduler.Request) {
 	asked.By, asked.Reason = "ann", "manual operation"
 	d := scheduler.Decide(scheduler.NewRequestSnapshot(w.state, l.seen.View(w.state, w.time()), g, w.time(), asked))
 	if veto := scheduler.Binding(d); veto != nil {
-		w.say("manual %s refused by guard %s: %s", asked.Kind, veto.Name, veto.Value)
+		w.logf("manual %s refused by guard %s: %s", asked.Kind, veto.Name, veto.Value)
 		return
 	}
-	w.asked++
-	op := scheduler.StartRequested(d, asked, forestall.OperationID(fmt.Sprintf("ann-%d", w.asked)), w.state)
+	w.manualOperations++
+	op := scheduler.StartRequested(d, asked, forestall.OperationID(fmt.Sprintf("ann-%d", w.manualOperations)), w.state)
 	op.Step, op.StepSince = operation.FirstStep(op.Kind), w.time()
-	w.ask(fsm.RecordDecision{Decision: d}, fsm.StartOperation{Operation: op})
+	w.tryCommit(fsm.RecordDecision{Decision: d}, fsm.StartOperation{Operation: op})
 }
 
 // cancel asks for the running operation to be rolled back.
-func (b *book) cancel() {
+func (b *groupModel) cancel() {
 	if op, ok := b.operation(); ok && op.State == forestall.Running {
-		b.w.ask(fsm.AdvanceOperation{ID: op.ID, From: op.Step, To: "undo", Message: "cancelled by ann", Undo: true})
+		b.w.tryCommit(fsm.AdvanceOperation{ID: op.ID, From: op.Step, To: "undo", Message: "cancelled by ann", Undo: true})
 	}
 }
 
-// follow starts the operation that the planner recommends, if any.
-func (b *book) follow() {
+// followRecommendation starts the operation that the planner recommends, if any.
+func (b *groupModel) followRecommendation() {
 	if b.w.leader == nil {
 		return
 	}
@@ -57,14 +59,14 @@ func (b *book) follow() {
 }
 
 // rescue is the operator's reaction to an outage in which d could be the writer.
-func (b *book) rescue(d *database) {
+func (b *groupModel) rescue(d *database) {
 	if b.w.now-b.rescued < operatorDelay {
 		return
 	}
 	b.rescued = b.w.now
 	if d == b.last {
 		if !d.writes {
-			b.order(forestall.Restart)
+			b.requestKind(forestall.Restart)
 		}
 		return
 	}

@@ -15,7 +15,7 @@ type check struct {
 	name     string
 }
 
-// verdict is what a node last reported for a check.
+// verdict is the result that a node last reported for a check.
 type verdict struct {
 	probes.Verdict
 	outdated time.Duration // when it stopped being true; 0 while it is true
@@ -26,7 +26,7 @@ type verdict struct {
 // timeout if the target does not respond.
 func (n *node) probe(r forestall.Resource, at time.Time, evs []forestall.Evidence) []forestall.Evidence {
 	w := n.w
-	for _, p := range n.duty.probes[r.ID] {
+	for _, p := range n.assignment.probes[r.ID] {
 		is, hangs := n.try(p.Type, r)
 		delay := p.Interval.D() - reportEvery
 		if hangs {
@@ -44,8 +44,8 @@ func (n *node) probe(r forestall.Resource, at time.Time, evs []forestall.Evidenc
 		e := forestall.Evidence{Resource: r.ID, Signal: "probe." + p.Name, Cause: forestall.CauseHost, Reason: "passed", At: at, TTL: forestall.Duration(evidence.TTL)}
 		if v.Verdict == probes.Fail {
 			e.Value, e.Reason = 1, "no response"
-			// The evidence store has timers that reconcile.Loop.Rests cannot see.
-			w.restless = max(w.restless, w.changed+silence+2*w.book(r.Group).spec.Policy.OnFailure.Grace.D())
+			// The evidence store has timers that reconcile.Loop.IdleFor cannot see.
+			w.noSkipBefore = max(w.noSkipBefore, w.changed+evidenceExpiry+2*w.group(r.Group).spec.Policy.OnFailure.Grace.D())
 		}
 		if v.Verdict != probes.Inconclusive {
 			evs = append(evs, e)
@@ -58,15 +58,15 @@ func (n *node) probe(r forestall.Resource, at time.Time, evs []forestall.Evidenc
 // other than icmp and tcp are assumed to detect what the postgres probe does.
 func (n *node) try(kind string, r forestall.Resource) (v probes.Verdict, hangs bool) {
 	w, host := n.w, n.w.node(r.Node)
-	d := w.book(r.Group).reached(r.Address)
+	d := w.group(r.Group).databaseAt(r.Address)
 	switch {
-	case !host.acts() || !w.linked(string(n.id), string(host.id)):
+	case !host.active() || !w.linked(string(n.id), string(host.id)):
 		return probes.Fail, true
 	case kind == "icmp":
 	case d == nil || !d.runs:
 		return probes.Fail, false
 	case kind == "tcp": // the kernel accepts connections for a stopped process too
-	case !d.acts():
+	case !d.active():
 		return probes.Fail, true
 	case d.writes && d.full > w.now:
 		return probes.Fail, false
@@ -78,8 +78,8 @@ func (n *node) try(kind string, r forestall.Resource) (v probes.Verdict, hangs b
 
 // streaming reports whether d is connected to the database that it replicates from.
 func (d *database) streaming() bool {
-	s := d.book.db(d.source)
-	return s != nil && s.acts() && d.node.w.linked(string(s.node.id), string(d.node.id)) && d.book.has(s.point, d.point)
+	s := d.group.db(d.source)
+	return s != nil && s.active() && d.node.w.linked(string(s.node.id), string(d.node.id)) && d.group.has(s.point, d.point)
 }
 
 // linked reports whether messages pass between a and b in both directions.
@@ -89,23 +89,23 @@ func (w *World) linked(a, b string) bool { return w.reaches(a, b) && w.reaches(b
 func (l *leader) dial(at time.Time) {
 	for id, address := range l.seen.Dials(at) {
 		if r, ok := l.state.Resource(id); ok {
-			l.seen.Dialed(id, l.w.book(r.Group).accepts(toServers, address), at)
+			l.seen.Dialed(id, l.w.group(r.Group).accepts(toServers, address), at)
 		}
 	}
 }
 
 // accepts reports whether a TCP connection to address succeeds.
-func (b *book) accepts(from, address string) bool {
-	d := b.reached(address)
-	return d != nil && d.runs && d.node.acts() && b.w.linked(from, string(d.node.id))
+func (b *groupModel) accepts(from, address string) bool {
+	d := b.databaseAt(address)
+	return d != nil && d.runs && d.node.active() && b.w.linked(from, string(d.node.id))
 }
 
 // traffic returns what the router of n reports for an endpoint. Every node that
 // is not isolated has clients, which reconnect after a failure.
-func (n *node) traffic(b *book, e forestall.Endpoint) forestall.EndpointStatus {
+func (n *node) traffic(b *groupModel, e forestall.Endpoint) forestall.EndpointStatus {
 	st := forestall.EndpointStatus{Resource: e.Resource, Failed: n.endpoints[e.Resource].Failed}
 	switch {
-	case e.Weight == 0 || !b.heard(n):
+	case e.Weight == 0 || !b.clientsReach(n):
 	case b.accepts(string(n.id), e.Address):
 		st.Open = 2
 	default:

@@ -6,15 +6,15 @@ type Rule string
 
 // The rules that can be broken.
 const (
-	NoMate         Rule = "no-mate"         // there is no backup guardian
-	EpochForgotten Rule = "epoch-forgotten" // agents accept tasks of outdated epochs
-	NotBinding     Rule = "not-binding"     // peer lease grants are not enforced
-	NotReplayed    Rule = "not-replayed"    // a standby is promoted before it has replayed the final position
-	OnlyRequested  Rule = "only-requested"  // a fence reports success without stopping the writer
-	NoGate         Rule = "no-gate"         // a database started outside Forestall accepts writes
+	NoBackupGuardian    Rule = "no-mate"         // there is no backup guardian
+	NoEpochCheck        Rule = "epoch-forgotten" // agents accept tasks of outdated epochs
+	PeerGrantsIgnored   Rule = "not-binding"     // peer lease grants are not enforced
+	NotReplayed         Rule = "not-replayed"    // a standby is promoted before it has replayed the final position
+	FenceWithoutStop    Rule = "only-requested"  // a fence reports success without stopping the writer
+	NoStartupWriteBlock Rule = "no-gate"         // a database started outside Forestall accepts writes
 )
 
 // Rules returns every Rule.
 func Rules() []Rule {
-	return []Rule{NoMate, EpochForgotten, NotBinding, NotReplayed, OnlyRequested, NoGate}
+	return []Rule{NoBackupGuardian, NoEpochCheck, PeerGrantsIgnored, NotReplayed, FenceWithoutStop, NoStartupWriteBlock}
 }

@@ -17,18 +17,18 @@ import (
 )
 
 var (
-	budget = flag.Duration("sim.for", 2*time.Second, "how long TestNothingThatMustNeverBe explores")
-	from   = flag.Uint64("sim.seed", 0, "the first seed that it explores")
-	update = flag.Bool("sim.update", false, "look for stories in which each broken rule is seen")
-	gap    = flag.Duration("sim.gap", 0, "the longest time between two scenes; 0: of each second story brief, else that of a harsh day")
-	seeds  = flag.Int("sim.awake", 3, "how many stories are also told without skipping time")
-	quiet  = flag.Duration("sim.quiet", 6*time.Minute, "the longest time between two scenes in them")
-	one    = flag.Bool("sim.tell", false, "tell that seed's story, and no other")
+	budget = flag.Duration("sim.for", 2*time.Second, "how long TestSafetyInvariants runs")
+	from   = flag.Uint64("sim.seed", 0, "first seed to run")
+	update = flag.Bool("sim.update", false, "search for a scenario that fails for each disabled rule, and store it in testdata/rules")
+	gap    = flag.Duration("sim.gap", 0, "longest time between two bursts of faults; 0 alternates between short and long gaps by seed")
+	seeds  = flag.Int("sim.compare", 3, "number of scenarios that TestSkippingIdleTimeKeepsTrace runs")
+	quiet  = flag.Duration("sim.compare-gap", 6*time.Minute, "longest time between two bursts of faults in those scenarios")
+	trace  = flag.Bool("sim.trace", false, "run only the scenario of -sim.seed and print its trace")
 )
 
-const long = 12 // scenes in a story: ten minutes
+const burstsPerScenario = 12 // about ten minutes of simulated time
 
-func TestAQuietWorldHasAWriterAndAStandby(t *testing.T) {
+func TestFaultFreeClusterHasWriterAndStandby(t *testing.T) {
 	w := New(Config{Specs: []forestall.GroupSpec{variant(0)}})
 	if err := w.Run(30 * time.Second); err != nil {
 		t.Fatal(err)
@@ -38,13 +38,13 @@ func TestAQuietWorldHasAWriterAndAStandby(t *testing.T) {
 	}
 }
 
-func TestTheSameSeedTellsTheSameStory(t *testing.T) {
-	told := func() string {
+func TestSameSeedProducesSameTrace(t *testing.T) {
+	run := func() string {
 		var b strings.Builder
-		_, err := Draw(37, long, brief).Tell("", func(s string) { fmt.Fprintln(&b, s) })
+		_, err := GenerateBursts(37, burstsPerScenario, shortGap).Tell("", func(s string) { fmt.Fprintln(&b, s) })
 		return fmt.Sprintln(b.String(), err)
 	}
-	first, second := strings.Split(told(), "\n"), strings.Split(told(), "\n")
+	first, second := strings.Split(run(), "\n"), strings.Split(run(), "\n")
 	for i := range first {
 		if i >= len(second) || first[i] != second[i] {
 			t.Fatalf("line %d of %d differs:\n%s\n%s", i, len(first), first[i], second[min(i, len(second)-1)])
@@ -52,33 +52,33 @@ func TestTheSameSeedTellsTheSameStory(t *testing.T) {
 	}
 }
 
-func TestSkippedTimeChangesNothing(t *testing.T) {
+func TestSkippingIdleTimeKeepsTrace(t *testing.T) {
 	for seed := range uint64(*seeds) {
-		s := Draw(*from+seed, 5, *quiet)
-		told := func() (lines []string, stats Stats) {
+		s := GenerateBursts(*from+seed, 5, *quiet)
+		run := func() (lines []string, stats Stats) {
 			stats, err := s.Tell("", func(l string) { lines = append(lines, l) })
 			return append(lines, fmt.Sprint(err)), stats
 		}
-		skipping, stats := told()
+		skipping, stats := run()
 		if stats.Skipped < stats.Lasted/4 {
 			t.Errorf("seed %d: of %s only %s are skipped", seed, stats.Lasted, stats.Skipped)
 		}
-		s.awake = true
-		lived, _ := told()
-		for i := range lived {
-			if i >= len(skipping) || lived[i] != skipping[i] {
-				t.Errorf("seed %d, line %d of %d differs:\n%s\n%s", seed, i, len(lived), strings.Join(lived[max(0, i-5):i+1], "\n"), skipping[min(i, len(skipping)-1)])
+		s.noSkip = true
+		unskipped, _ := run()
+		for i := range unskipped {
+			if i >= len(skipping) || unskipped[i] != skipping[i] {
+				t.Errorf("seed %d, line %d of %d differs:\n%s\n%s", seed, i, len(unskipped), strings.Join(unskipped[max(0, i-5):i+1], "\n"), skipping[min(i, len(skipping)-1)])
 				break
 			}
 		}
 	}
 }
 
-// TestNothingThatMustNeverBe explores stories until its time is over. One that goes
-// wrong is made as short as may be, and printed as a file for testdata.
-func TestNothingThatMustNeverBe(t *testing.T) {
-	if *one {
-		_, err := Draw(*from, long, pace(*from)).Tell("", func(s string) { fmt.Println(s) })
+// TestSafetyInvariants runs random scenarios until -sim.for has passed. A failing scenario is
+// minimized and printed as a file for testdata.
+func TestSafetyInvariants(t *testing.T) {
+	if *trace {
+		_, err := GenerateBursts(*from, burstsPerScenario, maxGap(*from)).Tell("", func(s string) { fmt.Println(s) })
 		t.Log(err)
 		return
 	}
@@ -90,18 +90,18 @@ func TestNothingThatMustNeverBe(t *testing.T) {
 		until = time.Now().Add(*budget)
 	)
 	next.Store(*from)
-	before := cores()
+	before := cpuTime()
 	for range 2 {
 		wg.Go(func() {
 			for time.Now().Before(until) && !t.Failed() {
 				seed := next.Add(1) - 1
-				s := Draw(seed, long, pace(seed))
+				s := GenerateBursts(seed, burstsPerScenario, maxGap(seed))
 				stats, err := s.Tell("", nil)
 				mu.Lock()
 				sum.Add(stats)
 				mu.Unlock()
 				if err != nil {
-					t.Logf("seed %d: %v", s.Seed, err) // at once: to make it short takes a while
+					t.Logf("seed %d: %v", s.Seed, err) // log it now, because minimizing takes a while
 					short := s.Shrink("", 200)
 					short.Why = err.Error()
 					text, bad := json.MarshalIndent(short, "", "\t")
@@ -111,32 +111,32 @@ func TestNothingThatMustNeverBe(t *testing.T) {
 		})
 	}
 	wg.Wait()
-	spent := cores() - before
-	t.Logf("%d stories, %.0f group-hours a core-second, %s", next.Load()-*from, sum.Explored.Hours()/spent.Seconds(), sum)
+	spent := cpuTime() - before
+	t.Logf("%d scenarios, %.0f group-hours per core-second, %s", next.Load()-*from, sum.Explored.Hours()/spent.Seconds(), sum)
 }
 
-// pace is the longest time between two scenes of a story.
-func pace(seed uint64) time.Duration {
+// maxGap returns the longest time between two bursts of faults for a seed.
+func maxGap(seed uint64) time.Duration {
 	switch {
 	case *gap > 0:
 		return *gap
 	case seed/8%2 == 0:
-		return brief
-	case seed%8 == 5: // a fault concerns one group of four
+		return shortGap
+	case seed%8 == 5: // four groups, of which a fault affects only one
 		return 90 * time.Minute
 	}
 	return 160 * time.Minute
 }
 
-// cores is the time that this process has had of the machine's cores.
-func cores() time.Duration {
+// cpuTime returns the CPU time that this process has used.
+func cpuTime() time.Duration {
 	var u syscall.Rusage
-	_ = syscall.Getrusage(syscall.RUSAGE_SELF, &u) // cannot fail for ourselves
+	_ = syscall.Getrusage(syscall.RUSAGE_SELF, &u) // cannot fail for the own process
 	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
 }
 
-// read gives a story of testdata.
-func read(t *testing.T, path string) (s Story) {
+// read loads a scenario from testdata.
+func read(t *testing.T, path string) (s Scenario) {
 	t.Helper()
 	text, err := os.ReadFile(path)
 	if err == nil {
@@ -148,26 +148,26 @@ func read(t *testing.T, path string) (s Story) {
 	return s
 }
 
-// TestStories tells again what once went wrong.
-func TestStories(t *testing.T) {
+// TestRegressionScenarios replays the scenarios that found bugs.
+func TestRegressionScenarios(t *testing.T) {
 	files, err := filepath.Glob("testdata/*.json")
 	if err != nil || len(files) == 0 {
-		t.Fatalf("%d stories, %v", len(files), err)
+		t.Fatalf("%d scenarios, %v", len(files), err)
 	}
 	for _, f := range files {
 		t.Run(strings.TrimSuffix(filepath.Base(f), ".json"), func(t *testing.T) {
 			t.Parallel()
 			s := read(t, f)
 			if err := replay(s); err != nil {
-				t.Errorf("%v\nit was: %s", err, s.Why)
+				t.Errorf("%v\nthe original bug: %s", err, s.Why)
 			}
 		})
 	}
 }
 
-// TestEveryBrokenRuleIsSeen breaks each rule in a story that needs it. With
-// -sim.update it looks for such stories first.
-func TestEveryBrokenRuleIsSeen(t *testing.T) {
+// TestEveryBrokenRuleIsDetected disables each safety mechanism in a scenario that needs it.
+// With -sim.update it first searches for such scenarios.
+func TestEveryBrokenRuleIsDetected(t *testing.T) {
 	for _, rule := range Rules() {
 		t.Run(string(rule), func(t *testing.T) {
 			t.Parallel()
@@ -192,10 +192,11 @@ func TestEveryBrokenRuleIsSeen(t *testing.T) {
 	}
 }
 
-// find explores until a broken rule is seen, and keeps the shortest such story.
+// find searches for a scenario that fails only with the rule disabled, minimizes it and writes
+// it to path.
 func find(t *testing.T, rule Rule, path string) {
 	for seed := *from; ; seed++ {
-		s := Draw(seed, long, brief)
+		s := GenerateBursts(seed, burstsPerScenario, shortGap)
 		if _, err := s.Tell(rule, nil); err == nil {
 			continue
 		}

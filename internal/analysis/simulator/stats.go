@@ -11,9 +11,10 @@ import (
 	"github.com/forestall/forestall/server/fsm"
 )
 
-// A day of a group counts as explored only when so much happened in it.
+// A group's simulated time is added to Stats.Counted only with at least this much activity per
+// day.
 const (
-	operationsADay = 20 // that succeeded
+	operationsADay = 20 // successful operations
 	faultsADay     = 50
 )
 
@@ -58,12 +59,12 @@ func (s *Stats) Add(o Stats) {
 type coverage struct {
 	name string
 	seen map[string]int
-	all  []string // that there are
+	all  []string // all keys that should occur
 }
 
 func (s Stats) covered() []coverage {
 	var edges, faults []string
-	for i := range 19 {
+	for i := range 19 { // the stored values of fsm.TriggerAdd to fsm.TriggerRollBack
 		edges = append(edges, fmt.Sprintf("T%d", i+1))
 	}
 	for _, k := range kinds {
@@ -74,16 +75,16 @@ func (s Stats) covered() []coverage {
 		{"operations", s.Operations, nil},
 		{"steps", s.Steps, nil},
 		{"transitions", s.Edges, edges},
-		{"guards of decisions", s.Guards, bothWays()},
+		{"guards of decisions", s.Guards, guardOutcomes()},
 		{"guards that refused a step", s.Refused, nil},
 	}
 }
 
-// bothWays are the outcomes of the planner's guards. Not played are an older state that
-// is taken up, a group that a person moved without servers, the adoption of a server
-// (recovery, break-glass, adoption), and the planner's own drills, which only groups of
-// many writers have (all-well, budget-drill).
-func bothWays() (all []string) {
+// guardOutcomes lists both outcomes of each planner guard that the simulator can exercise. It
+// does not model restores (recovery), break-glass promotion (break-glass), adoption of a
+// database (adoption), or the planner's own drills, which only multi-writer groups have
+// (all-well, budget-drill).
+func guardOutcomes() (all []string) {
 	for _, name := range []string{
 		"acknowledged-writes", "autonomy", "benefit", "budget-domain", "budget-fleet", "budget-reactive", "cause", "cool-down",
 		"destination-capacity", "destination-healthier", "destination-hold-down", "destination-minimum", "destination-quiet", "destination-ready", "drill-age",
@@ -95,23 +96,24 @@ func bothWays() (all []string) {
 	return all
 }
 
-// covers notes an accepted command.
-func (w *World) covers(c fsm.Command) {
+// recordCommand counts an accepted command for the coverage report, and reacts to a new
+// operation.
+func (w *World) recordCommand(c fsm.Command) {
 	switch c := c.(type) {
 	case fsm.Transition:
 		w.Stats.Edges[string(c.Trigger)]++
 	case fsm.AddResource:
-		w.Stats.Edges["T1"]++
+		w.Stats.Edges[string(fsm.TriggerAdd)]++
 	case fsm.PutRoute:
-		w.Stats.Edges["T12"]++
+		w.Stats.Edges[string(fsm.TriggerShiftTraffic)]++
 	case fsm.StartOperation:
 		if c.Operation.Kind == forestall.Failback {
-			w.Stats.Edges["T16"]++
+			w.Stats.Edges[string(fsm.TriggerFailback)]++
 		}
 		if c.Operation.State == forestall.AwaitingApproval {
 			w.after(w.between(time.Second, time.Minute), func() { w.decide(c.Operation.ID) })
 		}
-		w.founded(c.Operation)
+		w.checkJustified(c.Operation)
 	case fsm.AdvanceOperation:
 		op, _ := w.state.Operation(c.ID)
 		name, _, _ := strings.Cut(c.To, "-")
@@ -120,20 +122,21 @@ func (w *World) covers(c fsm.Command) {
 	}
 }
 
-// founded checks that nothing is moved or started again for no reason.
-func (w *World) founded(op forestall.Operation) {
+// checkJustified checks that the planner starts no failover, switchover or restart without a
+// recent fault.
+func (w *World) checkJustified(op forestall.Operation) {
 	reacts := op.Kind == forestall.Failover || op.Kind == forestall.Restart || op.Kind == forestall.Switchover
-	if reacts && op.RequestedBy == fsm.ActorPlanner && op.ForGroup == "" && w.now-w.trouble > 10*time.Minute {
-		w.never("%s of %s started although there was no fault for %s: %s", op.Kind, op.Source, (w.now - w.trouble).Round(time.Second), op.Reason)
+	if reacts && op.RequestedBy == fsm.ActorPlanner && op.ForGroup == "" && w.now-w.lastFault > 10*time.Minute {
+		w.violate("%s of %s started although there was no fault for %s: %s", op.Kind, op.Source, (w.now - w.lastFault).Round(time.Second), op.Reason)
 	}
 }
 
-// count ends the account.
+// count adds each group's simulated time to the statistics at the end of a run.
 func (w *World) count() {
 	days := w.now.Hours() / 24
-	for _, b := range w.books {
+	for _, b := range w.groups {
 		w.Stats.Explored += w.now
-		if float64(b.done) >= operationsADay*days && float64(b.befell) >= faultsADay*days {
+		if float64(b.done) >= operationsADay*days && float64(b.faults) >= faultsADay*days {
 			w.Stats.Counted += w.now
 		}
 	}

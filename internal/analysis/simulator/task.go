@@ -15,9 +15,9 @@ import (
 
 // worker runs the tasks of one resource, in the order that act.Queue decides.
 type worker struct {
-	queue    act.Queue
-	standing act.TaskEffect
-	job      *job // nil while idle
+	queue  act.Queue
+	effect act.TaskEffect
+	job    *job // nil while idle
 }
 
 // job is a running task. It is a coroutine that only the event queue resumes, so
@@ -46,7 +46,7 @@ func (n *node) worker(r forestall.ResourceID) *worker {
 // submit receives a task from the leader.
 func (n *node) submit(t forestall.Task) {
 	if res, ok := n.journal[t.ID]; ok {
-		n.tell(res)
+		n.sendResult(res)
 		return
 	}
 	k := n.worker(t.Resource)
@@ -73,11 +73,11 @@ func (n *node) work(k *worker) {
 		}
 		res.ID, res.Done, j.dead = t.ID, true, true
 		n.journal[t.ID] = res
-		n.w.say("%s: %s of %s: %t %s", n.id, t.Verb, t.Resource, res.OK, res.Message)
-		k.queue.Running, k.job, k.standing = nil, nil, k.standing.After(t, res.OK)
+		n.w.logf("%s: %s of %s: %t %s", n.id, t.Verb, t.Resource, res.OK, res.Message)
+		k.queue.Running, k.job, k.effect = nil, nil, k.effect.After(t, res.OK)
 		n.running--
 		n.work(k)
-		n.tell(res)
+		n.sendResult(res)
 	})
 	k.job = j
 	n.running++
@@ -94,8 +94,8 @@ func (n *node) abandonTasks() {
 	}
 }
 
-// tell sends a result to the leader, followed by a report.
-func (n *node) tell(res forestall.TaskResult) {
+// sendResult sends a task's result to the leader, followed by a report.
+func (n *node) sendResult(res forestall.TaskResult) {
 	if s := n.session; s != nil {
 		s.up(func(l *leader) { l.answered(s, res) })
 		n.report()
@@ -152,10 +152,10 @@ func (j *job) spend(ctx context.Context, least, most int) error {
 	return j.sleep(ctx, j.n.w.between(time.Duration(least)*time.Millisecond, time.Duration(most)*time.Millisecond))
 }
 
-func (j *job) ward() *ward { return j.n.ward(j.t.Group) }
+func (j *job) group() *nodeGroup { return j.n.group(j.t.Group) }
 
 // db returns the task's database, or nil if it does not exist.
-func (j *job) db() *database { return j.ward().book.db(j.t.Resource) }
+func (j *job) db() *database { return j.group().group.db(j.t.Resource) }
 
 func (j *job) run(ctx context.Context) (drivers.Result, error) {
 	if err := j.admit(ctx); err != nil {
@@ -169,19 +169,19 @@ func (j *job) run(ctx context.Context) (drivers.Result, error) {
 // admit stores the task's epoch in the guardian, and checks that the node never
 // runs a task of an older epoch than one that it has run before.
 func (j *job) admit(ctx context.Context) error {
-	n, x := j.n, j.ward()
+	n, x := j.n, j.group()
 	for !n.alive(n.guard) {
 		if err := j.sleep(ctx, 100*time.Millisecond); err != nil {
 			return err
 		}
 	}
-	if n.w.cfg.Broken != EpochForgotten {
-		if err := x.ask(func(g guardian.Group) (guardian.Group, error) { return g.Admit(j.t.Epoch, j.t.Glass) }); err != nil {
+	if n.w.cfg.Broken != NoEpochCheck {
+		if err := x.callGuardian(func(g guardian.Group) (guardian.Group, error) { return g.Admit(j.t.Epoch, j.t.Glass) }); err != nil {
 			return err
 		}
 	}
 	if j.t.Epoch < x.highest {
-		n.w.never("%s started task %s of epoch %d after it saw epoch %d", n.id, j.t.ID, j.t.Epoch, x.highest)
+		n.w.violate("%s started task %s of epoch %d after it saw epoch %d", n.id, j.t.ID, j.t.Epoch, x.highest)
 	}
 	x.highest = j.t.Epoch
 	return nil

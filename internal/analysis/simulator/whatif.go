@@ -49,22 +49,22 @@ type Answer struct {
 	Stuck   int    `json:"stuck"`  // runs that still needed an operator after the fault ended
 	Why     string `json:"why,omitempty"`
 	pauses  []time.Duration
-	node    int // that it is about; -1: the writer's
+	node    int // index of the affected node; -1 for the writer's
 }
 
 // ByItself reports whether the group recovered automatically while the fault lasted.
 func (a Answer) ByItself() bool { return a.Waited == 0 && a.Stuck == 0 }
 
-// Means pairs a kind of fault with its description.
-type Means struct {
+// FaultDescription pairs a kind of fault with its description.
+type FaultDescription struct {
 	Kind  Kind
 	Means string
 }
 
 // Alone returns the faults that a Question can name.
-func Alone() []Means {
-	return []Means{
-		{MoveByHand, "manual switchover"},
+func Alone() []FaultDescription {
+	return []FaultDescription{
+		{ManualSwitchover, "manual switchover"},
 		{DiskFills, "the writer's disk fills up gradually"},
 		{WriterKilled, "the writer's process is killed"},
 		{WriterStopped, "the writer hangs"},
@@ -80,17 +80,16 @@ func Alone() []Means {
 	}
 }
 
-// What faults do here, where the group is at rest: these times are long enough to
-// need an answer.
+// Timing of a what-if run. Faults last long enough to require a reaction.
 const (
-	quietFor     = 45 * time.Second // until the standbys are there, and one was rehearsed
+	setUpTime    = 45 * time.Second // time to provision the standbys and run one drill
 	atLeast      = 20 * time.Second
 	longestFault = 10 * time.Minute
 )
 
-// asked are the faults of q. One that is none of Alone, or about no node of q, is an
-// error that wraps forestall.ErrUnknown.
-func (q Question) asked() (out []Answer, err error) {
+// faults returns an empty Answer for each fault of q. For a fault that Alone does not list, or
+// an unknown node, the error wraps forestall.ErrUnknown.
+func (q Question) faults() (out []Answer, err error) {
 	if len(q.Kinds) == 0 {
 		for _, m := range Alone() {
 			out = append(out, Answer{Fault: m.Kind, Means: m.Means, Runs: q.Runs, node: -1})
@@ -101,7 +100,7 @@ func (q Question) asked() (out []Answer, err error) {
 		if name == "fail" && about {
 			name = string(PowerCut)
 		}
-		i := slices.IndexFunc(Alone(), func(m Means) bool { return string(m.Kind) == name })
+		i := slices.IndexFunc(Alone(), func(m FaultDescription) bool { return string(m.Kind) == name })
 		if i < 0 {
 			return nil, fmt.Errorf("fault %q: %w", k, forestall.ErrUnknown)
 		}
@@ -114,12 +113,14 @@ func (q Question) asked() (out []Answer, err error) {
 		}
 		out = append(out, a)
 	}
-	order := func(a Answer) int { return slices.IndexFunc(Alone(), func(m Means) bool { return m.Kind == a.kind() }) }
+	order := func(a Answer) int {
+		return slices.IndexFunc(Alone(), func(m FaultDescription) bool { return m.Kind == a.kind() })
+	}
 	slices.SortStableFunc(out, func(a, b Answer) int { return cmp.Compare(order(a), order(b)) })
 	return out, nil
 }
 
-// nodes are the names of those that q has.
+// nodes returns the names of q's nodes.
 func (q Question) nodes() (all []string) {
 	for _, p := range q.Places {
 		for i := range p.Nodes {
@@ -129,7 +130,7 @@ func (q Question) nodes() (all []string) {
 	return all
 }
 
-// kind is what befalls, whomever.
+// kind returns the kind of fault without its node.
 func (a Answer) kind() Kind {
 	name, _, about := strings.Cut(string(a.Fault), ":")
 	if name == "fail" && about {
@@ -141,7 +142,7 @@ func (a Answer) kind() Kind {
 // WhatIf simulates each fault separately, and calls progress before each run. For an
 // unknown fault or node, the error wraps forestall.ErrUnknown.
 func WhatIf(ctx context.Context, q Question, progress func(done, all int)) ([]Answer, error) {
-	out, err := q.asked()
+	out, err := q.faults()
 	if err != nil {
 		return nil, err
 	}
@@ -164,9 +165,9 @@ func WhatIf(ctx context.Context, q Question, progress func(done, all int)) ([]An
 	return out, nil
 }
 
-// prepare does what the planner only recommends, as an owner would: it buys the
-// standbys that the file asks for, and rehearses.
-func (b *book) prepare() {
+// prepare does what an operator would do on the planner's recommendation: it provisions the
+// spec's permanent standbys and runs a drill.
+func (b *groupModel) prepare() {
 	w := b.w
 	for _, rule := range b.spec.Standbys {
 		if !rule.When.Always {
@@ -186,14 +187,14 @@ func (b *book) prepare() {
 			})
 		}
 	}
-	w.after(quietFor-8*time.Second, func() { b.order(forestall.Drill) })
+	w.after(setUpTime-8*time.Second, func() { b.requestKind(forestall.Drill) })
 }
 
-// placed is the group of q at rest.
+// placed returns a World in which q's group is placed and accepts writes.
 func (q Question) placed(seed uint64, writes time.Duration) (*World, error) {
 	w := New(Config{Seed: seed, LeaseTTL: q.LeaseTTL, Specs: []forestall.GroupSpec{q.Spec}, Places: q.Places, Writes: writes})
-	w.books[0].prepare()
-	if err := w.Run(quietFor + w.upTo(10*time.Second)); err != nil {
+	w.groups[0].prepare()
+	if err := w.Run(setUpTime + w.upTo(10*time.Second)); err != nil {
 		return nil, err
 	}
 	if w.Stats.Writes == 0 {
@@ -217,24 +218,24 @@ func (a Answer) fault(lasts time.Duration) Fault {
 	return Fault{For: lasts, Kind: a.kind(), Node: a.node}
 }
 
-// add is one run.
+// add simulates one run and adds its result to a.
 func (a *Answer) add(q Question, seed uint64) error {
 	w, err := q.placed(seed, 50*time.Millisecond)
 	if err != nil {
 		return err
 	}
 	defer w.Close()
-	b := w.books[0]
+	b := w.groups[0]
 	before, lasts := b.writer(), min(b.bound(), longestFault)+w.upTo(atLeast)
 	b.gap, b.ackedAt = 0, w.now
-	w.befall(a.fault(lasts))
+	w.inject(a.fault(lasts))
 	if err := w.Run(w.now + lasts - time.Second); err != nil {
 		return err
 	}
 	waits := w.now-b.ackedAt > atLeast/2
 	if waits {
 		a.Waited++
-		a.Why = cmp.Or(a.Why, b.whyNot())
+		a.Why = cmp.Or(a.Why, b.outageReason())
 	}
 	if err := w.Run(w.now + 2*atLeast); err != nil {
 		return err
@@ -250,14 +251,14 @@ func (a *Answer) add(q Question, seed uint64) error {
 	if b.writer() != before {
 		a.Moved++
 	}
-	a.MayLose = a.MayLose || b.unsure
+	a.MayLose = a.MayLose || b.mayHaveLost
 	return nil
 }
 
-// whyNot says why no write is acknowledged.
-func (b *book) whyNot() string {
+// outageReason explains why no write is being acknowledged.
+func (b *groupModel) outageReason() string {
 	for _, d := range b.dbs {
-		if d.writes && d.acts() && len(d.waiting) > 0 && b.heard(d.node) {
+		if d.writes && d.active() && len(d.waiting) > 0 && b.clientsReach(d.node) {
 			return fmt.Sprintf("commits on %s are waiting for synchronous standbys (%s); see postgres.sync_policy", d.id, d.sync)
 		}
 	}

@@ -13,8 +13,8 @@ import (
 	"github.com/forestall/forestall/server/fsm"
 )
 
-// noon is when every world begins.
-var noon = time.Date(2026, 3, 2, 12, 0, 0, 0, time.UTC)
+// startTime is the wall-clock time at which every simulation starts.
+var startTime = time.Date(2026, 3, 2, 12, 0, 0, 0, time.UTC)
 
 // Config configures a World.
 type Config struct {
@@ -43,69 +43,69 @@ type World struct {
 	cfg   Config
 	src   *rand.PCG
 	rng   *rand.Rand
-	now   time.Duration // true time since the beginning
+	now   time.Duration // true time since the start
 	queue events
 	seq   int
 
-	state    fsm.State     // committed
-	changed  time.Duration // when the state did, or what befalls the world
-	leader   *leader       // who can commit; nil: nobody
-	leaders  []*leader     // and who believes to
-	term     uint64
-	servers  int // that work, of three
-	nodes    []*node
-	byID     map[forestall.NodeID]*node
-	cuts     []cut
-	wild     time.Duration // until then messages come late, or not at all
-	trouble  time.Duration // the newest that may call for something
-	injected time.Duration // when the most recent fault began
-	skipped  time.Duration // in which nobody's clock ran
-	restless time.Duration // there is nothing to skip before
+	state           fsm.State     // the committed state
+	changed         time.Duration // time of the last change of the state or of a fault
+	leader          *leader       // the leader that can commit; nil if there is none
+	leaders         []*leader     // also deposed leaders that are still running
+	term            uint64
+	servers         int // how many of the three servers are up
+	nodes           []*node
+	byID            map[forestall.NodeID]*node
+	cuts            []cut
+	unreliableUntil time.Duration // messages are delayed, duplicated or lost until then
+	lastFault       time.Duration // time of the last fault that may justify an operation
+	injected        time.Duration // when the most recent fault began
+	skipped         time.Duration // total skipped time, in which the nodes' clocks did not advance
+	noSkipBefore    time.Duration // skipping is not attempted before this time
 
-	asked int     // operations, by people
-	books []*book // by group id
-	wrong error   // the first thing that must never be
-	Stats Stats
-	log   *slog.Logger
+	manualOperations int           // number of manual operations so far
+	groups           []*groupModel // sorted by group ID
+	violation        error         // the first invariant violation
+	Stats            Stats
+	log              *slog.Logger
 }
 
-// upTo draws a duration below d.
+// upTo returns a random duration below d.
 func (w *World) upTo(d time.Duration) time.Duration {
 	return time.Duration(w.rng.Uint64N(uint64(max(d, 1))))
 }
 
-// between draws a duration from a to b.
+// between returns a random duration from a to b.
 func (w *World) between(a, b time.Duration) time.Duration { return a + w.upTo(b-a) }
 
 func (w *World) chance(percent int) bool { return w.rng.IntN(100) < percent }
 
-// after has do happen d from now.
+// after schedules do to run in d.
 func (w *World) after(d time.Duration, do func()) { w.push(d, do, false) }
 
-// within has do happen d from now, where nobody cares for it any more by then if all
-// is well.
-func (w *World) within(d time.Duration, do func()) { w.push(d, do, true) }
+// timeout is like after, for an event that normally has no effect and need not prevent
+// skipping.
+func (w *World) timeout(d time.Duration, do func()) { w.push(d, do, true) }
 
 func (w *World) push(d time.Duration, do func(), idle bool) {
 	w.seq++
 	w.queue.push(event{at: w.now + max(d, 0), seq: w.seq, seed: w.rng.Uint64(), do: do, idle: idle})
 }
 
-// time is now, as a good clock shows it.
-func (w *World) time() time.Time { return noon.Add(w.now) }
+// time returns the true wall-clock time.
+func (w *World) time() time.Time { return startTime.Add(w.now) }
 
-// say tells what happens.
-func (w *World) say(format string, args ...any) {
+// logf writes a line to the trace.
+func (w *World) logf(format string, args ...any) {
 	if w.cfg.Log != nil {
 		w.cfg.Log(fmt.Sprintf("%9.3fs  %s", w.now.Seconds(), fmt.Sprintf(format, args...)))
 	}
 }
 
-// never notes that something is what must never be.
-func (w *World) never(format string, args ...any) {
-	if w.wrong == nil {
-		w.wrong = fmt.Errorf("at %s: %s", w.now.Round(time.Millisecond), fmt.Sprintf(format, args...))
-		w.say("NEVER: %v", w.wrong)
+// violate records an invariant violation. Only the first one is kept.
+func (w *World) violate(format string, args ...any) {
+	if w.violation == nil {
+		w.violation = fmt.Errorf("at %s: %s", w.now.Round(time.Millisecond), fmt.Sprintf(format, args...))
+		w.logf("NEVER: %v", w.violation)
 	}
 }
 
@@ -142,15 +142,15 @@ func New(cfg Config) *World {
 	}
 	for _, s := range cfg.Specs {
 		w.must(fsm.PutGroup{Spec: s})
-		w.books = append(w.books, newBook(w, s))
+		w.groups = append(w.groups, newGroupModel(w, s))
 	}
-	slices.SortFunc(w.books, func(a, b *book) int { return cmp.Compare(a.id, b.id) })
+	slices.SortFunc(w.groups, func(a, b *groupModel) int { return cmp.Compare(a.id, b.id) })
 	for _, n := range w.nodes {
 		n.start()
 		n.ticks.start()
 	}
-	w.beats("leaders", 250*time.Millisecond, func() bool { w.round(); return true }).start()
-	w.beats("dials", time.Second, func() bool {
+	w.newTicker("leaders", 250*time.Millisecond, func() bool { w.reconcile(); return true }).start()
+	w.newTicker("dials", time.Second, func() bool {
 		if l := w.leader; l != nil && l.until <= w.now {
 			l.dial(w.time())
 		}
@@ -158,7 +158,7 @@ func New(cfg Config) *World {
 	}).start()
 	w.elect(0)
 	for _, t := range cfg.Faults {
-		w.after(t.At, func() { w.befall(t) })
+		w.after(t.At, func() { w.inject(t) })
 	}
 	return w
 }
@@ -170,23 +170,23 @@ func nodeID(e forestall.EnvironmentID, i int) forestall.NodeID {
 // Run advances the simulation to the given time. It stops at the first invariant
 // violation and returns it.
 func (w *World) Run(until time.Duration) error {
-	for w.wrong == nil && len(w.queue) > 0 && w.queue[0].at <= until {
+	for w.violation == nil && len(w.queue) > 0 && w.queue[0].at <= until {
 		e := w.queue.pop()
 		w.now = max(w.now, e.at)
 		w.src.Seed(w.cfg.Seed, e.seed)
 		w.Stats.Events++
-		if b := e.beat; b == nil {
+		if b := e.ticker; b == nil {
 			e.do()
 		} else if b.running = b.do(); b.running {
 			b.schedule()
 		}
-		w.rest(until)
+		w.skipIdle(until)
 	}
-	if w.wrong == nil {
+	if w.violation == nil {
 		w.now = max(w.now, until)
 	}
 	w.Stats.Lasted = w.now
-	return w.wrong
+	return w.violation
 }
 
 // Close frees the coroutines of unfinished tasks. The World must not be run afterwards.
@@ -196,34 +196,34 @@ func (w *World) Close() {
 	}
 }
 
-// must commits what makes the world.
+// must commits set-up commands, and panics if they are rejected.
 func (w *World) must(c ...fsm.Command) {
 	if err := w.commit(fsm.Request{Actor: "ann", Commands: c}).Err; err != nil {
 		panic(fmt.Sprintf("sim: %v", err))
 	}
 }
 
-// commit applies one request to the state that all agree on.
+// commit applies one request to the committed state.
 func (w *World) commit(r fsm.Request) fsm.Result {
 	next, results, happened := w.state.Apply(w.state.Index()+1, fsm.Entry{At: w.time(), Requests: []fsm.Request{r}})
 	w.state, w.changed = next, w.now
 	if w.cfg.Log != nil {
 		for _, e := range happened {
-			w.say("  %s: %s", e.Type, e.Message)
+			w.logf("  %s: %s", e.Type, e.Message)
 		}
 	}
 	if err := results[0].Err; err != nil {
-		w.say("  refused: %v", err)
+		w.logf("  refused: %v", err)
 		w.refused(err.Error())
 		return results[0]
 	}
 	for _, c := range r.Commands {
-		w.covers(c)
+		w.recordCommand(c)
 	}
 	return results[0]
 }
 
-// refused notes which guard of the state machine said no, if that is what why says.
+// refused counts the state machine guard that why names, if any.
 func (w *World) refused(why string) {
 	if _, rest, ok := strings.Cut(why, "guard "); ok {
 		name, _, _ := strings.Cut(rest, ":")
@@ -231,15 +231,15 @@ func (w *World) refused(why string) {
 	}
 }
 
-// cut keeps what from says from to, until it is mended.
+// cut drops the messages in one direction until the given time.
 type cut struct {
-	from, to string // a node, or servers
+	from, to string // a node ID, or toServers
 	until    time.Duration
 }
 
 const toServers = "servers"
 
-// reaches reports whether what from says now gets to to.
+// reaches reports whether a message from one address currently gets to the other.
 func (w *World) reaches(from, to string) bool {
 	if len(w.cuts) == 0 || from == to {
 		return true
@@ -248,14 +248,14 @@ func (w *World) reaches(from, to string) bool {
 	return !slices.ContainsFunc(w.cuts, func(c cut) bool { return c.from == from && c.to == to })
 }
 
-// send delivers a message that may be lost, come twice, or so late that a lease has
-// ended since.
+// send delivers a message. On an unreliable network it may be lost, duplicated, or delayed for
+// longer than a lease.
 func (w *World) send(from, to string, do func()) {
 	if !w.reaches(from, to) {
 		return
 	}
 	delay := w.between(200*time.Microsecond, 5*time.Millisecond)
-	if w.now < w.wild {
+	if w.now < w.unreliableUntil {
 		switch w.rng.IntN(10) {
 		case 0, 1:
 			return

@@ -42,18 +42,18 @@ func (l Life) Available() float64 {
 }
 
 const (
-	// Each fault comes about once a month: far more often than any host fails, so that
-	// what a policy lacks shows within years.
-	eachFault = 30 * 24 * time.Hour
-	// A person comes half an hour after a fault, and does what is recommended.
-	personComes = 30 * time.Minute
+	// Each fault occurs about once a month. That is far more often than on real hosts, so that a
+	// policy's weaknesses show within a few years.
+	meanFaultInterval = 30 * 24 * time.Hour
+	// An operator arrives half an hour after a fault and follows the recommendations.
+	operatorArrives = 30 * time.Minute
 )
 
 // Years simulates the group for the given number of years, with the faults of q at
 // random times. Before each fault it calls progress with the elapsed and total months.
 func Years(ctx context.Context, q Question, years int, progress func(done, all int)) (Life, error) {
 	l := Life{Years: years}
-	all, err := q.asked()
+	all, err := q.faults()
 	if err != nil {
 		return l, err
 	}
@@ -65,11 +65,11 @@ func Years(ctx context.Context, q Question, years int, progress func(done, all i
 	for _, a := range all {
 		l.Shares = append(l.Shares, Share{Fault: a.Fault, Means: a.Means})
 	}
-	b, begun := w.books[0], w.now
-	b.without, b.ackedAt = 0, w.now
+	b, begun := w.groups[0], w.now
+	b.downtime, b.ackedAt = 0, w.now
 	for n := 0; ; n++ {
 		w.src.Seed(q.Seed, uint64(n)+1<<40)
-		next := w.now + time.Duration(w.rng.ExpFloat64()*float64(eachFault)/float64(len(all)))
+		next := w.now + time.Duration(w.rng.ExpFloat64()*float64(meanFaultInterval)/float64(len(all)))
 		if next-begun >= time.Duration(years)*year {
 			break
 		}
@@ -81,7 +81,7 @@ func Years(ctx context.Context, q Question, years int, progress func(done, all i
 			return l, err
 		}
 		i := w.rng.IntN(len(all))
-		if err := l.befall(w, all[i], &l.Shares[i]); err != nil {
+		if err := l.inject(w, all[i], &l.Shares[i]); err != nil {
 			return l, err
 		}
 	}
@@ -92,19 +92,19 @@ func Years(ctx context.Context, q Question, years int, progress func(done, all i
 		l.Faults, l.Moved, l.Lost, l.Helped = l.Faults+s.Times, l.Moved+s.Moved, l.Lost+s.Lost, l.Helped+s.Helped
 		l.Longest = max(l.Longest, s.Longest)
 	}
-	l.Unavailable = forestall.Duration(b.without.Round(time.Second))
+	l.Unavailable = forestall.Duration(b.downtime.Round(time.Second))
 	return l, nil
 }
 
-// befall is one fault, and what people do after it; all that it did is added to s.
-func (l *Life) befall(w *World, a Answer, s *Share) error {
-	b := w.books[0]
-	without, lost := b.without, w.Stats.Lost
+// inject runs one fault and the operator's reaction, and adds the results to s.
+func (l *Life) inject(w *World, a Answer, s *Share) error {
+	b := w.groups[0]
+	without, lost := b.downtime, w.Stats.Lost
 	b.gap = 0
 	before, lasts := b.writer(), 10*time.Second+w.upTo(5*time.Minute)
-	w.befall(a.fault(lasts))
+	w.inject(a.fault(lasts))
 	s.Times++
-	if err := w.Run(w.now + personComes); err != nil {
+	if err := w.Run(w.now + operatorArrives); err != nil {
 		return err
 	}
 	for try := 0; w.unsettled() != ""; try++ {
@@ -115,7 +115,7 @@ func (l *Life) befall(w *World, a Answer, s *Share) error {
 		if try == 12 {
 			return fmt.Errorf("%s has not recovered an hour after the fault (%s), although all recommendations were followed: %s: %w", b.id, a.Means, w.unsettled(), forestall.ErrRefused)
 		}
-		b.follow()
+		b.followRecommendation()
 		if err := w.Run(w.now + 5*time.Minute); err != nil {
 			return err
 		}
@@ -123,7 +123,7 @@ func (l *Life) befall(w *World, a Answer, s *Share) error {
 	if b.writer() != before {
 		s.Moved++
 	}
-	s.Unavailable += forestall.Duration((b.without - without).Round(100 * time.Millisecond))
+	s.Unavailable += forestall.Duration((b.downtime - without).Round(100 * time.Millisecond))
 	s.Longest = max(s.Longest, forestall.Duration(b.gap.Round(100*time.Millisecond)))
 	s.Lost += w.Stats.Lost - lost
 	return nil

@@ -2,8 +2,8 @@
 // simulated, and a seed determines all randomness, including the order of goroutines,
 // select cases and map iteration.
 //
-//	bin/replay -runtime 7 bin/replay.wasm -test.run TestStory -seed 3
-//	bin/replay -runtime 1 -search 100 bin/replay.wasm -test.run TestStory -seed 3
+//	bin/replay -runtime 7 bin/replay.wasm -test.run TestScenario -seed 3
+//	bin/replay -runtime 1 -search 100 bin/replay.wasm -test.run TestScenario -seed 3
 //
 // The second example tries 100 runtime seeds and stops at the first failure. The
 // command needs wazero, which is not a dependency of the main module; make replay

@@ -17,13 +17,13 @@ import (
 	"github.com/tetratelabs/wazero/sys"
 )
 
-// machine is a compiled binary.
+// machine is a compiled WebAssembly binary.
 type machine struct {
 	runtime wazero.Runtime
 	module  wazero.CompiledModule
 }
 
-// open compiles the binary at path, and keeps what came of it beside it.
+// open compiles the binary at path, and caches the result in a directory next to it.
 func open(ctx context.Context, path string) (*machine, error) {
 	code, err := os.ReadFile(path)
 	if err != nil {
@@ -43,26 +43,26 @@ func open(ctx context.Context, path string) (*machine, error) {
 	return m, nil
 }
 
-// run runs the binary with a file system, a clock and a source of chance of its own,
-// and returns its exit code.
+// run runs the binary with its own file system, clock and random source, and returns its exit
+// code.
 func (m *machine) run(ctx context.Context, seed uint64, out io.Writer, args ...string) (code uint32, err error) {
 	dir, err := os.MkdirTemp("", "replay")
 	if err != nil {
 		return 0, err
 	}
-	defer os.RemoveAll(dir) //nolint:errcheck // a temporary directory
+	defer os.RemoveAll(dir)
 	var key [32]byte
 	binary.LittleEndian.PutUint64(key[:], seed)
-	now := int64(1) // nanoseconds; each look at it costs one microsecond
-	look := func() int64 { now += 1000; return now }
+	now := int64(1) // nanoseconds; each read advances it by one microsecond
+	readClock := func() int64 { now += 1000; return now }
 	cfg := wazero.NewModuleConfig().
 		WithArgs(append([]string{"replay.test"}, args...)...).
 		WithEnv("TMPDIR", "/").WithEnv("PWD", "/").
 		WithFSConfig(wazero.NewFSConfig().WithDirMount(dir, "/")).
 		WithStdout(out).WithStderr(out).
 		WithRandSource(rand.NewChaCha8(key)).
-		WithNanotime(look, 1).
-		WithWalltime(func() (int64, int32) { t := look(); return 946684800 + t/1e9, int32(t % 1e9) }, 1).
+		WithNanotime(readClock, 1).
+		WithWalltime(func() (int64, int32) { t := readClock(); return 946684800 + t/1e9, int32(t % 1e9) }, 1).
 		WithNanosleep(func(ns int64) { now += ns })
 	mod, err := m.runtime.InstantiateModule(ctx, m.module, cfg.WithName(""))
 	if mod != nil {

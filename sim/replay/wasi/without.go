@@ -10,7 +10,7 @@ import (
 
 type machine struct{}
 
-var errWithout = errors.New("built without wazero: make replay builds it with")
+var errWithout = errors.New("built without wazero; build it with make replay")
 
 func open(context.Context, string) (*machine, error) { return nil, errWithout }
 

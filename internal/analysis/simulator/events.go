@@ -4,18 +4,18 @@ import (
 	"time"
 )
 
-// event is something that happens at a time. What is drawn in it follows from its
-// seed alone, so that it goes the same way whatever else was drawn before.
+// event is a scheduled action. Its random choices depend only on its own seed, and not on
+// those of earlier events.
 type event struct {
-	at   time.Duration
-	seq  int
-	seed uint64
-	do   func()
-	beat *beat
-	idle bool // a time limit: nobody waits for it when all is well
+	at     time.Duration
+	seq    int
+	seed   uint64
+	do     func()
+	ticker *ticker
+	idle   bool // a timeout that normally has no effect, so it does not prevent skipping
 }
 
-// events is a heap, the next on top.
+// events is a min-heap ordered by time.
 type events []event
 
 func (q events) before(i, j int) bool {
@@ -59,22 +59,22 @@ func (q events) down(i int) {
 	}
 }
 
-// beat is what happens again and again, a bit off each time, at times that follow from
-// its seed alone: so it can be skipped for a while, and go on as if it had not been.
-type beat struct {
+// ticker runs a periodic action with jitter. Its times depend only on its seed, so skipping
+// some ticks does not change the later ones.
+type ticker struct {
 	w       *World
 	every   time.Duration
 	seed    uint64
-	do      func() bool // false: it rests until start
+	do      func() bool // returning false stops the ticker until start is called
 	running bool
 }
 
-// beats makes one that rests.
-func (w *World) beats(name string, every time.Duration, do func() bool) *beat {
-	return &beat{w: w, every: every, seed: w.hash(name), do: do}
+// newTicker returns a stopped ticker.
+func (w *World) newTicker(name string, every time.Duration, do func() bool) *ticker {
+	return &ticker{w: w, every: every, seed: w.hash(name), do: do}
 }
 
-// hash is a number for a name, the same in each run.
+// hash derives a deterministic number from the seed and a name.
 func (w *World) hash(name string) uint64 {
 	h := w.cfg.Seed*0x9e3779b97f4a7c15 + 0xcbf29ce484222325
 	for i := range len(name) {
@@ -90,8 +90,8 @@ func mix(h uint64) uint64 {
 	return h ^ h>>31
 }
 
-// next is the first time after now, and its number.
-func (b *beat) next(now time.Duration) (time.Duration, uint64) {
+// next returns the first tick after now, and its seed.
+func (b *ticker) next(now time.Duration) (time.Duration, uint64) {
 	phase := time.Duration(b.seed % uint64(b.every))
 	for k := max(now-phase, 0) / b.every; ; k++ {
 		n := mix(b.seed + uint64(k))
@@ -101,15 +101,15 @@ func (b *beat) next(now time.Duration) (time.Duration, uint64) {
 	}
 }
 
-func (b *beat) start() {
+func (b *ticker) start() {
 	if !b.running {
 		b.running = true
 		b.schedule()
 	}
 }
 
-func (b *beat) schedule() {
+func (b *ticker) schedule() {
 	at, n := b.next(b.w.now)
 	b.w.seq++
-	b.w.queue.push(event{at: at, seq: b.w.seq, seed: n, beat: b})
+	b.w.queue.push(event{at: at, seq: b.w.seq, seed: n, ticker: b})
 }

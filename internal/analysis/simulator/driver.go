@@ -37,7 +37,7 @@ func (j *job) drive(ctx context.Context, ref drivers.Ref) (drivers.Result, error
 		return j.fence(ctx, ref)
 	case forestall.VerbDrain, forestall.VerbPrepare:
 		err := j.spend(ctx, 2, 300)
-		if d := j.db(); err == nil && (d == nil || !d.acts() || d.full > j.n.w.now) {
+		if d := j.db(); err == nil && (d == nil || !d.active() || d.full > j.n.w.now) {
 			err = errNoResponse
 		}
 		return j.result(err)
@@ -49,9 +49,9 @@ func (j *job) drive(ctx context.Context, ref drivers.Ref) (drivers.Result, error
 		if err := j.spend(ctx, 50, 500); err != nil {
 			return drivers.Result{}, err
 		}
-		x := j.ward()
+		x := j.group()
 		x.kill(j.t.Resource)
-		x.book.dbs = slices.DeleteFunc(x.book.dbs, func(d *database) bool { return d.id == j.t.Resource })
+		x.group.dbs = slices.DeleteFunc(x.group.dbs, func(d *database) bool { return d.id == j.t.Resource })
 		return drivers.Result{Empty: true, Message: "removed"}, nil
 	}
 	return drivers.Result{}, fmt.Errorf("the simulator does not model %s tasks", j.t.Verb)
@@ -62,11 +62,11 @@ func (j *job) synchronize(ctx context.Context) error {
 		return err
 	}
 	d := j.db()
-	if d == nil || !d.writes || !d.acts() {
+	if d == nil || !d.writes || !d.active() {
 		return errors.New("the database is not running as the primary")
 	}
-	d.sync, d.book.confirmed = *j.t.Sync, *j.t.Sync
-	d.book.acknowledge(d)
+	d.sync, d.group.confirmed = *j.t.Sync, *j.t.Sync
+	d.group.acknowledge(d)
 	return nil
 }
 
@@ -81,21 +81,22 @@ func (j *job) result(err error) (drivers.Result, error) {
 	return res, nil
 }
 
-// start brings the server up, as a standby of whomever it followed: the start is gated.
+// start starts the server as a standby of its previous source, because a start never accepts
+// writes by itself.
 func (j *job) start() {
 	if d := j.db(); d != nil && !d.runs && d.full <= j.n.w.now {
 		d.runs, d.writes, d.stopped = true, false, 0
 	}
 }
 
-// provision makes a standby: it copies what the source has at the end, unless what is
-// there already is a part of that.
+// provision creates a standby. It copies the source's log as of the end of the copy, unless
+// the existing log is a prefix of it.
 func (j *job) provision(ctx context.Context) error {
-	w, b := j.n.w, j.ward().book
+	w, b := j.n.w, j.group().group
 	d := b.db(j.t.Resource)
 	if d == nil {
 		b.checkCopy(j.t.Resource)
-		d = &database{book: b, id: j.t.Resource, node: j.n}
+		d = &database{group: b, id: j.t.Resource, node: j.n}
 		b.dbs = append(b.dbs, d)
 		slices.SortFunc(b.dbs, func(a, b *database) int { return cmp.Compare(a.id, b.id) })
 	}
@@ -114,13 +115,13 @@ func (j *job) provision(ctx context.Context) error {
 		j.start()
 		return nil
 	}
-	source := b.reached(j.t.Source)
+	source := b.databaseAt(j.t.Source)
 	from := source
-	if f := b.reached(j.t.From); f != nil {
+	if f := b.databaseAt(j.t.From); f != nil {
 		from = f
 	}
 	there := func(x *database) bool {
-		return x != nil && x.acts() && w.reaches(string(x.node.id), string(j.n.id)) && w.reaches(string(j.n.id), string(x.node.id))
+		return x != nil && x.active() && w.reaches(string(x.node.id), string(j.n.id)) && w.reaches(string(j.n.id), string(x.node.id))
 	}
 	follows := d.branch != 0 && source != nil && b.has(source.point, d.point)
 	took := w.between(300*time.Millisecond, 8*time.Second)
@@ -128,7 +129,7 @@ func (j *job) provision(ctx context.Context) error {
 		took = w.between(200*time.Millisecond, time.Second)
 	}
 	if !follows {
-		d.runs, d.writes = false, false // its data is taken back, or made anew
+		d.runs, d.writes = false, false // its data is rewound or copied again
 	}
 	switch err := j.sleep(ctx, took); {
 	case err != nil:
@@ -156,7 +157,7 @@ func (j *job) bringUp(ctx context.Context, ref drivers.Ref) error {
 		return fmt.Errorf("replayed %s of %s: %w", d.position(), least, forestall.ErrRefused)
 	}
 	if j.t.Verb == forestall.VerbRestart && d.stopped > w.now {
-		j.ward().kill(d.id)
+		j.group().kill(d.id)
 	}
 	j.start()
 	if ref.MayWrite == nil || j.t.Verb == forestall.VerbRestart && !d.ordered {
@@ -166,7 +167,7 @@ func (j *job) bringUp(ctx context.Context, ref drivers.Ref) error {
 	if err := j.spend(ctx, 20, 200); err != nil {
 		return err
 	}
-	if !d.acts() {
+	if !d.active() {
 		return errNoResponse
 	}
 	if err := ref.MayWrite(ctx); err != nil || d.writes {
@@ -186,37 +187,38 @@ func (j *job) bringUp(ctx context.Context, ref drivers.Ref) error {
 	return nil
 }
 
-// promoted is the end of a promotion in the server.
+// promoted completes a promotion inside the database server.
 func (d *database) promoted(j *job) {
 	w := d.node.w
 	switch {
 	case !d.runs || d.writes:
-	case !d.node.acts():
+	case !d.node.active():
 		w.after(max(d.node.paused-w.now, 0)+time.Millisecond, func() { d.promoted(j) })
 	case !d.permit:
-		w.say("%s exits because its promotion was cancelled", d.id)
+		w.logf("%s exits because its promotion was cancelled", d.id)
 		d.runs = false
 	default:
 		d.permit = false
-		d.book.begins(d, d.book.planned(d.id))
-		w.say("%s is the writer in epoch %d, timeline %d", d.id, j.t.Epoch, d.timeline)
+		d.group.promote(d, d.group.planned(d.id))
+		w.logf("%s is the writer in epoch %d, timeline %d", d.id, j.t.Epoch, d.timeline)
 	}
 }
 
-// operation is the one of the group that runs.
-func (b *book) operation() (forestall.Operation, bool) {
+// operation returns the group's running operation.
+func (b *groupModel) operation() (forestall.Operation, bool) {
 	g, _ := b.w.state.Group(b.id)
 	return b.w.state.Operation(g.Operation)
 }
 
-// planned reports whether the move that makes id the writer could have left the old one.
-func (b *book) planned(id forestall.ResourceID) bool {
+// planned reports whether id is being promoted by a switchover or failback that was not
+// escalated to a failover.
+func (b *groupModel) planned(id forestall.ResourceID) bool {
 	op, ok := b.operation()
 	return ok && (op.Kind == forestall.Switchover || op.Kind == forestall.Failback) && !op.Escalated && op.Destination == id
 }
 
-// byHand reports whether a person asked for the operation that runs.
-func (b *book) byHand() bool {
+// manualOperation reports whether an operator requested the running operation.
+func (b *groupModel) manualOperation() bool {
 	op, ok := b.operation()
 	return ok && op.RequestedBy != fsm.ActorPlanner
 }
@@ -232,12 +234,12 @@ func (j *job) fence(ctx context.Context, ref drivers.Ref) (drivers.Result, error
 		return drivers.Result{}, err
 	}
 	res := drivers.Result{Empty: true, Message: "stopped"}
-	if d != nil && graceful && d.writes && d.acts() && d.full <= w.now {
-		d.book.stream(d)
+	if d != nil && graceful && d.writes && d.active() && d.full <= w.now {
+		d.group.stream(d)
 		res.Position = d.position()
 	}
-	if d != nil && w.cfg.Broken != OnlyRequested {
-		j.ward().kill(d.id)
+	if d != nil && w.cfg.Broken != FenceWithoutStop {
+		j.group().kill(d.id)
 		d.fenced, d.ordered = d.fenced || d.ordered, false
 	}
 	return res, nil

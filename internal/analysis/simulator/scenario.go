@@ -9,9 +9,9 @@ import (
 	"github.com/forestall/forestall/server/fsm"
 )
 
-// Story is a reproducible scenario. With the same code, it always produces the same
+// Scenario is a reproducible scenario. With the same code, it always produces the same
 // events.
-type Story struct {
+type Scenario struct {
 	Why      string                `json:"why,omitempty"` // the bug that the scenario found
 	Seed     uint64                `json:"seed"`
 	LeaseTTL forestall.Duration    `json:"lease_ttl,omitempty"`
@@ -21,20 +21,20 @@ type Story struct {
 	Faults   []Fault               `json:"faults"`
 	Operator bool                  `json:"operator,omitempty"` // see Config.Operator
 
-	awake bool // nothing is skipped
+	noSkip bool // simulate idle time instead of skipping it
 }
 
-// brief is between scenes that are to get in each other's way.
-const brief = 45 * time.Second
+// shortGap is a gap between bursts that makes their faults overlap.
+const shortGap = 45 * time.Second
 
-// settleWithin is how long a cluster may take to be well once nothing faults it.
+// settleWithin is how long a cluster may take to recover after the last fault.
 const settleWithin = 5 * time.Minute
 
 // Tell runs the scenario until the cluster has recovered, and returns the first
 // invariant violation. If broken is not empty, that mechanism is disabled and
 // availability is not checked during faults. log may be nil.
-func (s Story) Tell(broken Rule, log func(string)) (Stats, error) {
-	w := New(Config{Seed: s.Seed, LeaseTTL: s.LeaseTTL.D(), Places: s.Places, Rules: s.Rules, Specs: s.Specs, Faults: s.Faults, Broken: broken, Awake: s.awake, Log: log, Availability: broken == "", Operator: s.Operator})
+func (s Scenario) Tell(broken Rule, log func(string)) (Stats, error) {
+	w := New(Config{Seed: s.Seed, LeaseTTL: s.LeaseTTL.D(), Places: s.Places, Rules: s.Rules, Specs: s.Specs, Faults: s.Faults, Broken: broken, Awake: s.noSkip, Log: log, Availability: broken == "", Operator: s.Operator})
 	defer w.Close()
 	var last time.Duration
 	for _, t := range s.Faults {
@@ -50,8 +50,8 @@ func (s Story) Tell(broken Rule, log func(string)) (Stats, error) {
 
 // Shrink minimizes a failing scenario by removing and shortening faults while it still
 // fails. It makes at most tries runs.
-func (s Story) Shrink(broken Rule, tries int) Story {
-	wrong := func(next []Fault) bool {
+func (s Scenario) Shrink(broken Rule, tries int) Scenario {
+	stillFails := func(next []Fault) bool {
 		if tries--; tries < 0 {
 			return false
 		}
@@ -60,9 +60,9 @@ func (s Story) Shrink(broken Rule, tries int) Story {
 		_, err := other.Tell(broken, nil)
 		return err != nil
 	}
-	for n := len(s.Faults) / 2; n > 0; n /= 2 { // half of them, a quarter, one
+	for n := len(s.Faults) / 2; n > 0; n /= 2 { // remove halves, then quarters, down to single faults
 		for i := 0; i+n <= len(s.Faults); {
-			if next := slices.Delete(slices.Clone(s.Faults), i, i+n); wrong(next) {
+			if next := slices.Delete(slices.Clone(s.Faults), i, i+n); stillFails(next) {
 				s.Faults = next
 			} else {
 				i += n
@@ -73,7 +73,7 @@ func (s Story) Shrink(broken Rule, tries int) Story {
 		for s.Faults[i].For > time.Second {
 			next := slices.Clone(s.Faults)
 			next[i].For = (next[i].For / 2).Round(time.Millisecond)
-			if !wrong(next) {
+			if !stillFails(next) {
 				break
 			}
 			s.Faults = next
@@ -82,13 +82,13 @@ func (s Story) Shrink(broken Rule, tries int) Story {
 	return s
 }
 
-// Draw generates a scenario from a seed: a topology, group specs, and the given number
+// GenerateBursts generates a scenario from a seed: a topology, group specs, and the given number
 // of bursts of faults, at most gap apart.
-func Draw(seed uint64, scenes int, gap time.Duration) Story {
-	s := Story{Seed: seed}
+func GenerateBursts(seed uint64, bursts int, gap time.Duration) Scenario {
+	s := Scenario{Seed: seed}
 	groups, nodes := 1, 5
 	switch seed % 8 {
-	case 3: // the release before is on its servers still
+	case 3: // the servers still run the previous feature version
 		s.Rules = fsm.Newest - 1
 	case 5: // groups that share hosts and budgets
 		groups, nodes = 4, 9
@@ -96,9 +96,9 @@ func Draw(seed uint64, scenes int, gap time.Duration) Story {
 			groups, nodes = 12, 99
 		}
 		s.Places = thirds(nodes)
-	case 6: // there is just room enough
+	case 6: // just enough capacity
 		s.Places = []Place{{Environment: "east", Nodes: 2}, {Environment: "west", Nodes: 3, Capacity: 2}}
-	case 7: // groups that move as a unit
+	case 7: // dependent groups, which move together
 		groups = 2
 	}
 	for i := range groups {
@@ -117,21 +117,21 @@ func Draw(seed uint64, scenes int, gap time.Duration) Story {
 		}
 		s.Specs = append(s.Specs, g)
 	}
-	s.Faults = draw(seed, scenes, 15*time.Second, gap, nodes, groups)
+	s.Faults = randomFaults(seed, bursts, 15*time.Second, gap, nodes, groups)
 	if half := len(s.Faults) / 2; s.Rules != 0 {
 		s.Faults = slices.Insert(s.Faults, half, Fault{At: s.Faults[half].At, Kind: Upgraded, Node: -1})
 	}
 	return s
 }
 
-// thirds are three environments with that many nodes together.
+// thirds divides nodes among three environments.
 func thirds(nodes int) []Place {
 	n := nodes / 3
 	return []Place{{Environment: "east", Nodes: n}, {Environment: "north", Nodes: n}, {Environment: "west", Nodes: nodes - 2*n}}
 }
 
-// variant is a group that moves by itself, soon and often; what else its file says
-// depends on the seed.
+// variant returns the spec of a group with automatic moves and short timers. Its other
+// settings depend on the seed.
 func variant(seed uint64) forestall.GroupSpec {
 	none := forestall.Duration(0)
 	s := forestall.GroupSpec{
@@ -144,7 +144,7 @@ func variant(seed uint64) forestall.GroupSpec {
 			OnControlLoss: []string{forestall.Failsafe, forestall.Fence}[seed%2],
 		},
 	}
-	if seed%5 > 0 { // what a standby has not received may be lost
+	if seed%5 > 0 { // allow automatic failover even if it may lose writes
 		s.Policy.AutonomyFor = map[forestall.OperationKind]forestall.Autonomy{forestall.Failover: forestall.Auto}
 	}
 	switch seed / 2 % 3 {
@@ -163,7 +163,7 @@ func variant(seed uint64) forestall.GroupSpec {
 	if policy.AutonomyFor == nil {
 		policy.AutonomyFor = map[forestall.OperationKind]forestall.Autonomy{}
 	}
-	switch mix(seed) % 16 { // what few files say, so that guards say no that seldom do
+	switch mix(seed) % 16 { // rare settings, which make rarely failing guards fail
 	case 0:
 		policy.AutonomyFor[forestall.Switchover] = forestall.Recommend
 	case 1:
@@ -175,13 +175,13 @@ func variant(seed uint64) forestall.GroupSpec {
 		policy.DrillAge = &age
 	case 4:
 		s.Postgres.Sync, s.Postgres.SyncPolicy, s.Standbys[0].Count = 2, "", 2
-	case 5: // worlds begin on a Monday, and end before
+	case 5: // simulations start on a Monday and end before this window
 		policy.Windows = []forestall.Window{{Days: []string{"sun"}, Start: "02:00", End: "03:00"}}
 	case 6:
 		s.Standbys[0].Minimum.Availability = 99
 	case 7:
 		s.Standbys[0].HourlyCost, policy.SpendLimit = 1000, forestall.Money(1000*s.Standbys[0].Count)
-	case 8: // a standby is bought when there is danger
+	case 8: // a standby is provisioned only when the score rises
 		s.Postgres.Sync, s.Postgres.SyncPolicy, s.Standbys[0].When = 0, "", forestall.StandbyWhen{Score: 40}
 	}
 	if seed%3 == 1 {
