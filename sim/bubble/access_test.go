@@ -90,8 +90,8 @@ func invoke(ctx context.Context, api *client.Client, m protoreflect.MethodDescri
 	return stream.RecvMsg(dynamicpb.NewMessage(m.Output()))
 }
 
-// TestEveryRPCAgainstEveryRole calls a real cluster, and compares who was denied with
-// the table in the manual.
+// TestEveryRPCAgainstEveryRole calls every RPC of a real cluster with every role, and compares
+// the denials with the table in the manual.
 func TestEveryRPCAgainstEveryRole(t *testing.T) {
 	const page = "../../docs/reference/access.md"
 	rows := []string{
@@ -160,17 +160,17 @@ func removeFollower(c *Cluster) forestall.ServerID {
 func TestLimitedRoleReachesOnlyItsGroupsAndEnvironments(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := Up(t, Config{})
-		other := placed(c, byHand("payroll"))
+		other := placed(c, manualSpec("payroll"))
 		ann := newUser(c, "ann", forestall.RoleBinding{Role: "operator", Groups: []string{"shop*"}})
 		code := Call(c, ann.Console.CreateSignInCode, &pb.CreateSignInCodeRequest{}).GetCode()
 		session := withToken(c, Call(c, ann.Console.SignIn, &pb.SignInRequest{Code: code}).GetSecret())
 		script := withToken(c, Call(c, c.API.Console.CreateAPIToken, &pb.CreateAPITokenRequest{Name: "ci", Role: "operator", Groups: []string{"shop"}}).GetSecret())
-		own, dependent := byHand("shop"), byHand("shop")
+		own, dependent := manualSpec("shop"), manualSpec("shop")
 		own.Listen, dependent.DependsOn = nil, []forestall.GroupID{"payroll"}
 		Call(c, c.API.SetHold, &pb.SetHoldRequest{Mode: "pause", Scope: "group", Name: "payroll", Reason: "test"})
 		for _, api := range []*client.Client{ann, session, script} {
 			Call(c, api.ApplyGroup, &pb.ApplyGroupRequest{Spec: specMessage(c, own)})
-			wantDenied(c, api.ApplyGroup, &pb.ApplyGroupRequest{Spec: specMessage(c, byHand("payroll"))})
+			wantDenied(c, api.ApplyGroup, &pb.ApplyGroupRequest{Spec: specMessage(c, manualSpec("payroll"))})
 			wantDenied(c, api.ApplyGroup, &pb.ApplyGroupRequest{Spec: specMessage(c, dependent)})
 			wantDenied(c, api.GetResource, &pb.GetResourceRequest{Id: string(other)})
 			wantDenied(c, api.GetOperation, &pb.GetOperationRequest{Id: string(c.State().OperationsOf("payroll")[0].ID)})
@@ -218,7 +218,7 @@ func TestSecretsReachNoViewerEventLogOrProbingNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const secret = "hunter2"
 		c := Up(t, Config{})
-		spec := byHand("shop")
+		spec := manualSpec("shop")
 		spec.Process.Env, spec.Process.Command = map[string]string{"PASSWORD": secret}, append(spec.Process.Command, "--token="+secret)
 		id := placed(c, spec)
 		active, _ := c.State().Resource(id)
@@ -268,7 +268,7 @@ func wantPending[Q, A any](c *Cluster, f func(context.Context, Q, ...grpc.CallOp
 func TestSecondPersonApprovalCannotBeBypassed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := Up(t, Config{})
-		placed(c, byHand("shop"))
+		placed(c, manualSpec("shop"))
 		if _, err := Try(c, c.API.Security.SetApprovalPolicy, &pb.SetApprovalPolicyRequest{Required: true}); !errors.Is(err, forestall.ErrRefused) {
 			t.Fatalf("the only user locked the cluster: %v", err)
 		}
@@ -277,7 +277,7 @@ func TestSecondPersonApprovalCannotBeBypassed(t *testing.T) {
 		script := withToken(c, Call(c, c.API.Console.CreateAPIToken, &pb.CreateAPITokenRequest{Name: "ci", Role: "admin"}).GetSecret())
 		Call(c, c.API.Security.SetApprovalPolicy, &pb.SetApprovalPolicyRequest{Required: true})
 
-		changed := byHand("shop")
+		changed := manualSpec("shop")
 		changed.Policy.AutonomyFor = map[forestall.OperationKind]forestall.Autonomy{forestall.Switchover: forestall.Auto}
 		wantPending(c, bob.ApplyGroup, &pb.ApplyGroupRequest{Spec: specMessage(c, changed)})
 		wantPending(c, bob.StartOperation, &pb.StartOperationRequest{Group: "shop", Kind: "switchover", Reason: "test"})
@@ -285,7 +285,7 @@ func TestSecondPersonApprovalCannotBeBypassed(t *testing.T) {
 		wantPending(c, c.API.Security.SetApprovalPolicy, &pb.SetApprovalPolicyRequest{})
 		id := wantPending(c, script.CreateToken, &pb.CreateTokenRequest{Role: "approver", Name: "twin", Ttl: durationpb.New(time.Hour)})
 		wantDenied(c, c.API.Security.ReviewApproval, &pb.ReviewApprovalRequest{Id: id, Approve: true})
-		Call(c, bob.ApplyGroup, &pb.ApplyGroupRequest{Spec: specMessage(c, byHand("shop"))}) // unchanged
+		Call(c, bob.ApplyGroup, &pb.ApplyGroupRequest{Spec: specMessage(c, manualSpec("shop"))}) // unchanged
 		Call(c, bob.SetHold, &pb.SetHoldRequest{Mode: "pause", Scope: "fleet", Reason: "urgent"})
 
 		hold := func(reason, requestID string) *pb.SetHoldRequest {
@@ -316,7 +316,7 @@ func TestSecondPersonApprovalCannotBeBypassed(t *testing.T) {
 func TestAuditLogSurvivesRestartsAndLostServers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := Up(t, Config{})
-		c.Apply(byHand("shop"))
+		c.Apply(manualSpec("shop"))
 		wantDenied(c, newUser(c, "vic", forestall.RoleBinding{Role: "viewer"}).DeleteGroup, &pb.DeleteGroupRequest{Id: "shop"})
 		if _, err := Try(c, c.API.SetHold, &pb.SetHoldRequest{Mode: "pause", Scope: "fleet", Reason: "a\n\x1b[2Kb"}); !errors.Is(err, forestall.ErrInvalid) {
 			t.Errorf("a reason with control characters: %v", err)

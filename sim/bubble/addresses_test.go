@@ -85,7 +85,7 @@ func TestServersRestartAtNewAddresses(t *testing.T) {
 				t.Logf("servers after %s", time.Since(began))
 				c.Until(15*time.Second, "agents with an unchanged configuration", func() bool { return allNodesAlive(c) })
 				t.Logf("agents after %s", time.Since(began))
-				placed(c, byHand("shop"))
+				placed(c, manualSpec("shop"))
 
 				time.Sleep(time.Minute) // the old gossip entries fail
 				if !allServersHealthy(c) || !c.Agreed() {
@@ -154,7 +154,7 @@ func TestAgentRestartsAtNewAddress(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := Up(t, Config{})
-		id := placed(c, byHand("shop"))
+		id := placed(c, manualSpec("shop"))
 		before, _ := c.State().Resource(id)
 		a := c.On(before.Node)
 		time.Sleep(10 * time.Second)
@@ -180,7 +180,7 @@ func TestAgentRestartsAtNewAddress(t *testing.T) {
 		var number int
 		_, err := fmt.Sscan(port, &number)
 		c.must(err)
-		l := opened(a.host.Listen(number))
+		l := mustOpen(a.host.Listen(number))
 		defer l.Close()
 		want := net.JoinHostPort(a.Config.Address, port)
 		c.Until(5*time.Second, "the new address in every router", func() bool {

@@ -36,7 +36,7 @@ type Agent struct {
 	c        *Cluster
 	host     *memnet.Host
 	clock    clock
-	guardian guarding
+	guardian guardianProcess
 	shutdown atomic.Pointer[func(agent.Shutdown) error] // of the running agent
 	cancel   context.CancelFunc
 	done     chan error
@@ -48,7 +48,7 @@ func (c *Cluster) Agent(node forestall.NodeID, token string) *Agent {
 	a.Config.Node, a.Config.Address, a.Config.DataDir = node, a.host.IP().String(), c.path(string(node))
 	a.Config.Servers, a.Config.JoinToken = c.addresses(), token
 	a.Config.Gossip = fmt.Sprintf("%s:%d", a.host.IP(), gossipPort)
-	a.Config.MemoryLimit, a.Config.GCPercent = 4<<30, 400 // both are of the whole process, which here is a cluster
+	a.Config.MemoryLimit, a.Config.GCPercent = 4<<30, 400 // both apply to the whole process, which here runs the entire cluster
 	c.Agents = append(c.Agents, a)
 	return a
 }
@@ -59,14 +59,14 @@ func (a *Agent) Start() {
 	done := make(chan error, 1)
 	a.cancel, a.done = cancel, done
 	host := a.host
-	log := a.c.log.logger(string(a.Node), a.noticed)
+	log := a.c.log.logger(string(a.Node), a.onLog)
 	parts := agent.Parts{
 		Drivers: map[string]drivers.Driver{"process": a.Driver, "postgres": a.Driver, "redis": a.Driver}, // supports synchronous replication
 		Probes:  map[string]probes.Probe{"tcp": a.probe},
-		Router: func(_ string, stands func(forestall.GroupID, uint64) bool, _ func(forestall.Route) routing.Advice) (agent.Router, error) {
+		Router: func(_ string, epochValid func(forestall.GroupID, uint64) bool, _ func(forestall.Route) routing.Advice) (agent.Router, error) {
 			a.Sink.mu.Lock()
 			defer a.Sink.mu.Unlock()
-			a.Sink.stands = stands
+			a.Sink.epochValid = epochValid
 			return a.Sink, nil
 		},
 		Guardian: func(dir string) (agent.Guardian, func(context.Context) error, error) {
@@ -107,15 +107,15 @@ func (a *Agent) Start() {
 	go func() { done <- agent.Run(ctx, a.Config, parts) }()
 }
 
-// guarding is the guardian of a node, a process of its own there.
-type guarding struct {
-	*guardian.Guardian // nil: it does not run
+// guardianProcess stands for a node's guardian, which is a separate process in production.
+type guardianProcess struct {
+	*guardian.Guardian // nil while it is not running
 	cancel             context.CancelFunc
 	done               chan error
 }
 
-// start finds the one that runs, or starts one.
-func (g *guarding) start(cfg guardian.Config) (_ *guardian.Guardian, err error) {
+// start returns the running guardian, or starts one.
+func (g *guardianProcess) start(cfg guardian.Config) (_ *guardian.Guardian, err error) {
 	if g.Guardian != nil {
 		return g.Guardian, nil
 	}
@@ -128,7 +128,7 @@ func (g *guarding) start(cfg guardian.Config) (_ *guardian.Guardian, err error) 
 	return g.Guardian, nil
 }
 
-func (g *guarding) end() {
+func (g *guardianProcess) end() {
 	if g.Guardian != nil {
 		g.cancel()
 		<-g.done
@@ -136,8 +136,8 @@ func (g *guarding) end() {
 	}
 }
 
-// noticed learns from the agent's own log what it has done.
-func (a *Agent) noticed(message string, attrs map[string]slog.Value) {
+// onLog calls the OnTask callback when the agent logs a task.
+func (a *Agent) onLog(message string, attrs map[string]slog.Value) {
 	if !strings.HasPrefix(message, "task ") {
 		return
 	}
@@ -149,12 +149,12 @@ func (a *Agent) noticed(message string, attrs map[string]slog.Value) {
 	}
 }
 
-// clock is a host's: the bubble's, until somebody sets it or it runs fast or slow.
+// clock is a host's clock. It follows the bubble's time, plus any injected steps and drift.
 type clock struct {
-	mu           sync.Mutex // guards all below
+	mu           sync.Mutex // guards the fields below
 	wall, paused time.Duration
-	fast         float64   // seconds that it gains each second
-	since        time.Time // of the last change
+	drift        float64   // seconds gained per second
+	since        time.Time // time of the last change
 	gained       time.Duration
 }
 
@@ -163,7 +163,7 @@ func (c *clock) set(f func(*clock)) {
 	defer c.mu.Unlock()
 	now := time.Now()
 	if !c.since.IsZero() {
-		c.gained += time.Duration(c.fast * float64(now.Sub(c.since)))
+		c.gained += time.Duration(c.drift * float64(now.Sub(c.since)))
 	}
 	c.since = now
 	f(c)
@@ -174,7 +174,7 @@ func (c *clock) now() guardian.Clock {
 	defer c.mu.Unlock()
 	now := time.Duration(time.Now().UnixNano()) + c.gained
 	if !c.since.IsZero() {
-		now += time.Duration(c.fast * float64(time.Since(c.since)))
+		now += time.Duration(c.drift * float64(time.Since(c.since)))
 	}
 	return guardian.Clock{Mono: now, Boot: now + c.paused, Wall: now + c.paused + c.wall}
 }
@@ -201,7 +201,7 @@ func (a *Agent) Wait() error {
 // guardian and the resources keep running.
 func (a *Agent) Crash(power bool) {
 	a.host = a.host.Reborn()
-	_ = a.Stop() // whatever it says of a network that is gone
+	_ = a.Stop() // errors from the lost network are expected
 	if power {
 		return
 	}
@@ -224,8 +224,9 @@ func (c *Cluster) On(node forestall.NodeID) *Agent {
 	return nil
 }
 
-// slow is how long probes of a resource take, by how long that has been so.
-type slow struct {
+// probeLatencies holds each resource's injected probe latency, as a function of the time since
+// the injection.
+type probeLatencies struct {
 	mu    sync.Mutex // guards since and took
 	since map[forestall.ResourceID]time.Time
 	took  map[forestall.ResourceID]func(time.Duration) time.Duration
@@ -242,7 +243,7 @@ func (c *Cluster) Slow(id forestall.ResourceID, took func(time.Duration) time.Du
 	c.slow.since[id], c.slow.took[id] = time.Now(), took
 }
 
-// probe passes when the resource runs anywhere, after as long as the test says.
+// probe passes if the resource runs on any node, after the latency set by Slow.
 func (a *Agent) probe(ctx context.Context, t probes.Target) probes.Result {
 	c := a.c
 	took := 5 * time.Millisecond
@@ -270,10 +271,10 @@ func (a *Agent) probe(ctx context.Context, t probes.Target) probes.Result {
 
 // Sink is a router that only records its routes.
 type Sink struct {
-	mu      sync.Mutex // guards all below
-	routes  map[forestall.GroupID]forestall.Route
-	changes int
-	stands  func(forestall.GroupID, uint64) bool
+	mu         sync.Mutex // guards the fields below
+	routes     map[forestall.GroupID]forestall.Route
+	changes    int
+	epochValid func(forestall.GroupID, uint64) bool
 }
 
 // Run implements agent.Router.
@@ -330,9 +331,9 @@ func (s *Sink) Route(group forestall.GroupID) forestall.Route {
 // Passes reports whether a router would forward responses from the group's writer.
 func (s *Sink) Passes(group forestall.GroupID) bool {
 	s.mu.Lock()
-	stands, epoch := s.stands, s.routes[group].Epoch
+	epochValid, epoch := s.epochValid, s.routes[group].Epoch
 	s.mu.Unlock()
-	return stands(group, epoch)
+	return epochValid(group, epoch)
 }
 
 // Changes returns the number of changes made by Apply and Remove.

@@ -22,13 +22,13 @@ import (
 	"github.com/forestall/forestall/internal/net/tlsx"
 )
 
-func TestAnAgentWhoseClockIsHoursOffIsBelieved(t *testing.T) {
+func TestReportsAreAcceptedDespiteAgentClockSkew(t *testing.T) {
 	for _, off := range []time.Duration{-3 * time.Hour, 3 * time.Hour} {
 		synctest.Test(t, func(t *testing.T) {
 			c := Up(t, Config{})
 			first := placed(c, spec("shop"))
 			r, _ := c.State().Resource(first)
-			own := pretend(c, c.On(r.Node), nil)
+			own := connectFakeAgent(c, c.On(r.Node), nil)
 			own.off = off
 			say := func(running string) {
 				own.report(&forestallpb.Report{Observed: []*forestallpb.Observed{convert.Observed(forestall.Observed{
@@ -47,7 +47,7 @@ func TestAnAgentWhoseClockIsHoursOffIsBelieved(t *testing.T) {
 	}
 }
 
-func TestAnAgentsCertificateIsRenewedForItselfAndWhileItIsInTheCluster(t *testing.T) {
+func TestAgentCanRenewOnlyItsOwnCertificate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := Up(t, Config{})
 		a := c.On("west-1")
@@ -84,7 +84,7 @@ func TestAnAgentsCertificateIsRenewedForItselfAndWhileItIsInTheCluster(t *testin
 	})
 }
 
-func TestAPersonRenewsACertificateUntilItIsRevoked(t *testing.T) {
+func TestUserCanRenewCertificateUntilRevoked(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := Up(t, Config{})
 		token := Call(c, c.API.CreateToken, &forestallpb.CreateTokenRequest{Role: "viewer", Name: "ann", Ttl: durationpb.New(time.Hour)}).GetSecret()
@@ -99,7 +99,7 @@ func TestAPersonRenewsACertificateUntilItIsRevoked(t *testing.T) {
 		c.must(err)
 		defer api.Close()
 		renew := func() error {
-			time.Sleep(time.Minute) // the next certificate ends later
+			time.Sleep(time.Minute) // so that the next certificate expires later
 			return keeper.RenewNow(t.Context(), func(ctx context.Context, csr []byte) ([]byte, error) {
 				r, err := api.Enrollment.Enroll(ctx, &forestallpb.EnrollRequest{Csr: csr})
 				return r.GetCertificate(), err
@@ -109,11 +109,11 @@ func TestAPersonRenewsACertificateUntilItIsRevoked(t *testing.T) {
 			t.Error(err)
 		}
 		Call(c, c.API.RevokeToken, &forestallpb.RevokeTokenRequest{Id: "ann"})
-		time.Sleep(time.Second) // until every server has heard of it
+		time.Sleep(time.Second) // until every server has applied the revocation
 		_, err = api.GetStatus(t.Context(), &forestallpb.GetStatusRequest{})
 		for _, err := range []error{err, renew()} {
 			if !errors.Is(err, forestall.ErrPermissionDenied) {
-				t.Errorf("a person whose access was revoked: %v", err)
+				t.Errorf("a user whose access was revoked: %v", err)
 			}
 		}
 	})

@@ -17,7 +17,7 @@ import (
 	"github.com/forestall/forestall/server"
 )
 
-// pager is a webhook receiver on a host of its own.
+// pager is a webhook receiver on a separate host.
 type pager struct {
 	host   *memnet.Host // set before the servers start
 	client *http.Client
@@ -26,8 +26,8 @@ type pager struct {
 	got []server.Alert
 }
 
-// paged starts a cluster whose servers tell the pager.
-func paged(t *testing.T) (*Cluster, *pager) {
+// upWithPager starts a cluster whose servers send alerts to the pager.
+func upWithPager(t *testing.T) (*Cluster, *pager) {
 	t.Helper()
 	p := &pager{}
 	p.client = &http.Client{Transport: &http.Transport{DialContext: func(ctx context.Context, _, a string) (net.Conn, error) {
@@ -61,8 +61,8 @@ func (p *pager) ServeHTTP(_ http.ResponseWriter, q *http.Request) {
 	}
 }
 
-// told waits for the begin or the end of an alert.
-func (p *pager) told(c *Cluster, firing bool, name string, g forestall.GroupID) server.Alert {
+// awaitAlert waits for the notification that an alert fires or is resolved.
+func (p *pager) awaitAlert(c *Cluster, firing bool, name string, g forestall.GroupID) server.Alert {
 	c.t.Helper()
 	var a server.Alert
 	words := map[bool]string{true: "the begin", false: "the end"}
@@ -76,48 +76,48 @@ func (p *pager) told(c *Cluster, firing bool, name string, g forestall.GroupID) 
 		return i >= 0
 	})
 	if a.Summary == "" || a.Cluster != "bubble" || a.Since.IsZero() {
-		c.t.Errorf("%s does not say what, where and since when: %+v", name, a)
+		c.t.Errorf("%s lacks its summary, cluster or start time: %+v", name, a)
 	}
 	return a
 }
 
-func TestAHumanIsToldWhatWaitsForAHumanAndWhenThatIsOver(t *testing.T) {
+func TestWebhookReceivesFiringAndResolvedAlerts(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c, p := paged(t)
+		c, p := upWithPager(t)
 
 		s := spec("advice")
 		s.Policy.Autonomy, s.Listen.Address = forestall.Recommend, "127.0.0.1:8081"
 		first := placed(c, s)
 		c.Slow(first, creep)
-		p.told(c, true, "Recommendation", "advice")
+		p.awaitAlert(c, true, "Recommendation", "advice")
 		c.Slow(first, nil)
-		p.told(c, false, "Recommendation", "advice")
+		p.awaitAlert(c, false, "Recommendation", "advice")
 
 		s = spec("asking")
 		s.Policy.Autonomy, s.Listen.Address = forestall.Approve, "127.0.0.1:8082"
 		first = placed(c, s)
 		c.Slow(first, creep)
-		a := p.told(c, true, "ApprovalWanted", "asking")
+		a := p.awaitAlert(c, true, "ApprovalWanted", "asking")
 		Call(c, c.API.ApproveOperation, &forestallpb.ApproveOperationRequest{Id: a.Subject, Reason: "the test"})
-		p.told(c, false, "ApprovalWanted", "asking")
+		p.awaitAlert(c, false, "ApprovalWanted", "asking")
 		c.Slow(first, nil)
 
 		s = spec("bare")
 		s.Policy.Autonomy, s.Listen.Address = forestall.Recommend, "127.0.0.1:8083"
 		s.Standbys[0].When.Always = true
 		placed(c, s)
-		p.told(c, true, "NoStandbyReady", "bare")
+		p.awaitAlert(c, true, "NoStandbyReady", "bare")
 		c.Order(&forestallpb.StartOperationRequest{Group: "bare", Kind: "pre-provision"})
-		p.told(c, false, "NoStandbyReady", "bare")
+		p.awaitAlert(c, false, "NoStandbyReady", "bare")
 
 		silent := c.On("west-2")
 		c.must(silent.Stop())
-		if a := p.told(c, true, "AgentSilent", ""); a.Subject != "west-2" {
+		if a := p.awaitAlert(c, true, "AgentSilent", ""); a.Subject != "west-2" {
 			t.Errorf("silent is %s, not west-2", a.Subject)
 		}
 		silent.Start()
-		p.told(c, false, "AgentSilent", "")
+		p.awaitAlert(c, false, "AgentSilent", "")
 
 		p.mu.Lock()
 		defer p.mu.Unlock()
@@ -125,17 +125,17 @@ func TestAHumanIsToldWhatWaitsForAHumanAndWhenThatIsOver(t *testing.T) {
 		for _, a := range p.got {
 			key := a.Name + "/" + string(a.Group) + "/" + a.Subject
 			if firing[key] == a.Firing {
-				t.Errorf("%s: firing %t was told twice", key, a.Firing)
+				t.Errorf("%s: firing %t was sent twice", key, a.Firing)
 			}
 			firing[key] = a.Firing
 		}
 	})
 }
 
-func TestANewLeaderRaisesNoFalseAlarm(t *testing.T) {
+func TestLeaderChangeRaisesNoFalseAlerts(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c, p := paged(t)
+		c, p := upWithPager(t)
 		s := spec("shop")
 		s.Standbys[0].When.Always = true
 		placed(c, s)
@@ -151,12 +151,12 @@ func TestANewLeaderRaisesNoFalseAlarm(t *testing.T) {
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		for _, a := range p.got {
-			if a.Name != "QuorumAtRisk" { // that one is true
-				t.Errorf("told of %+v", a)
+			if a.Name != "QuorumAtRisk" { // expected with one of three servers down
+				t.Errorf("unexpected alert %+v", a)
 			}
 		}
 		if len(p.got) == 0 {
-			t.Error("one of three servers is gone and nobody was told that the quorum is at risk")
+			t.Error("one of three servers is down, but QuorumAtRisk was not sent")
 		}
 	})
 }

@@ -45,9 +45,9 @@ func (g *watchedGroup) aim(step faultStep) (fake.Instance, bool) {
 func (c *availabilityCheck) hitInstance(step faultStep, g *watchedGroup, i fake.Instance) (repair func()) {
 	kind := step.kind
 	switch {
-	case kind == instanceHang && g.spec.Kind == forestall.Service && len(g.spec.Probes) == 0: // its spec asks only for a TCP connection
+	case kind == instanceHang && g.spec.Kind == forestall.Service && len(g.spec.Probes) == 0: // its probe checks only the TCP connection, so it cannot detect a hang
 		kind = instanceBreak
-	case kind != instanceHang && g.spec.Capabilities().Unmanaged: // only its owner starts it again
+	case kind != instanceHang && g.spec.Capabilities().Unmanaged: // Forestall does not restart an unmanaged workload
 		kind = instanceBreak
 	}
 	hit := func(do func(string, forestall.ResourceID)) {

@@ -32,7 +32,7 @@ type location struct {
 	server            *Server
 	fenceDevice       bool
 
-	// Each counter is the number of faults in force.
+	// Each counter is the number of active faults.
 	unpowered, isolated, noContact int
 	fencedUntil                    time.Time
 	poweredSince                   time.Time // zero while it has no power
@@ -50,7 +50,7 @@ type simulatedFleet struct {
 	slots     int
 	fenceDir  string
 
-	network                 sync.RWMutex   // guards the locations' counters and what follows against reaches
+	network                 sync.RWMutex   // guards the locations' counters and the fields below, which reaches reads concurrently
 	isolatedSites, darkSite map[string]int // by environment
 }
 
@@ -152,7 +152,7 @@ func (f *simulatedFleet) reaches(from, to string) bool {
 	return a.environment == b.environment || f.isolatedSites[a.environment]+f.isolatedSites[b.environment] == 0
 }
 
-// alter changes the counters of faults, and makes the network and the hosts follow.
+// alter changes the fault counters and applies the result to the network and the hosts.
 func (f *simulatedFleet) alter(change func()) {
 	f.network.Lock()
 	change()

@@ -82,7 +82,7 @@ func generateScenario(seed uint64) scenario {
 	aim := func(kind faultKind) faultStep {
 		return faultStep{kind: kind, group: r.IntN(len(s.groups)), draw: r.IntN(1 << 16), lasts: secondsBetween(r, 8, 14), await: true}
 	}
-	for range oneOf(r, 0, 0, 0, 1, 1, 2) { // what is already broken
+	for range oneOf(r, 0, 0, 0, 1, 1, 2) { // faults that exist before the main ones
 		step := aim(oneOf(r, instanceBreak, instanceBreak, instanceHang, hostPower))
 		step.standby, step.stays = true, true
 		s.steps = append(s.steps, step)

@@ -9,15 +9,17 @@ import (
 	"github.com/forestall/forestall/drivers/fake"
 )
 
-// This file decides what a group is owed. It uses only the group's spec, the hardware, the
-// workloads and the routes in the routers. It must never read the servers' state.
+// This file is the oracle that decides whether a group must be available. It uses only the
+// group's spec, the hardware, the workloads and the routes in the routers. It must never read
+// the servers' state.
 
 const (
 	// recoveryBound is the longest avoidable outage after the latest fault that hit a group.
 	recoveryBound = 45 * time.Second
 	// slowCommandTime is the documented time for which a single-threaded server may be unresponsive.
 	slowCommandTime = time.Minute
-	// peerLossTime is how long the servers may take to learn that a node is down for all others too.
+	// peerLossTime is how long the servers may take to detect that no other node reaches a node
+	// either.
 	peerLossTime = 30 * time.Second
 	// electionTime is how much later a failure may be detected if the leader fails with it.
 	electionTime = 6 * time.Second
@@ -37,7 +39,7 @@ type truth struct {
 	usable  map[string]bool
 	managed map[string]bool
 	used    map[string]int // instances per location
-	routers []*location    // those that must lead clients to a working instance
+	routers []*location    // nodes whose routers must send clients to a working instance
 }
 
 // groupTruth is the state of one group at that moment.
@@ -63,7 +65,8 @@ func (g groupTruth) works(i fake.Instance) bool {
 	return i.Responds() && g.usable[i.Location] && (i.Active || !needsActivation) && (!g.replicated() || g.AcknowledgedAt.Equal(g.now))
 }
 
-// serving returns the instances that serve clients. It returns none if a router leads to none.
+// serving returns the instances that serve clients. It returns none if any checked router has
+// no working instance.
 func (g groupTruth) serving() (all []fake.Instance) {
 	for _, i := range g.Instances {
 		if g.works(i) {
@@ -181,8 +184,8 @@ func (g *groupTruth) trackPeers(downSince map[string]time.Time) {
 	}
 }
 
-// trackDestinations updates startable. A destination is told to start a VM only after the VM has
-// stopped, and only while the servers believe that they reach the destination.
+// trackDestinations updates startable. A destination is told to start a VM only after the VM
+// has stopped, and only while the servers consider the destination reachable.
 func (g *groupTruth) trackDestinations() {
 	previous := g.startable
 	g.startable = map[string]time.Time{}
@@ -292,7 +295,8 @@ func (g groupTruth) canAcknowledge(primary fake.Instance) bool {
 	return len(hosts) >= sync.Standbys
 }
 
-// lacking describes what the group lacks of its declared instances and standbys, or returns "".
+// lacking describes which of its declared instances and standbys the group is missing, or
+// returns "".
 func (g groupTruth) lacking() string {
 	serving := g.serving()
 	if len(serving) < g.spec.Instances {

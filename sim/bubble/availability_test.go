@@ -35,7 +35,7 @@ func TestGeneratedFleets(t *testing.T) {
 	}
 }
 
-// TestGeneratedFleetRegressions repeats scenarios that have found faults.
+// TestGeneratedFleetRegressions repeats scenarios that have found bugs.
 func TestGeneratedFleetRegressions(t *testing.T) {
 	for name, seed := range map[string]uint64{
 		"hypervisor reboots while another is off":        30,
@@ -65,7 +65,8 @@ func TestGeneratedFleetRegressions(t *testing.T) {
 // checkInterval is the time between two writes and two checks of each group.
 const checkInterval = 400 * time.Millisecond
 
-// availabilityCheck injects faults into a fleet and holds the product to the oracle.
+// availabilityCheck injects faults into a fleet and checks the cluster's behaviour against the
+// oracle.
 type availabilityCheck struct {
 	*simulatedFleet
 	watched      []*watchedGroup
@@ -79,7 +80,7 @@ type availabilityCheck struct {
 	violations   []violation
 }
 
-// watchedGroup is the latest truth about a group, and what the check remembers of it.
+// watchedGroup is the latest true state of a group, and the history that the check needs.
 type watchedGroup struct {
 	groupTruth
 	plan   groupPlan
@@ -204,7 +205,7 @@ func (c *availabilityCheck) shownProtectedOn(host *location) (groups []*watchedG
 	return groups
 }
 
-// note records a change of the world.
+// note records a fault or a repair.
 func (c *availabilityCheck) note(format string, args ...any) {
 	c.changedAt = time.Now()
 	line := fmt.Sprintf("%s == ", c.changedAt.Format("15:04:05.000")) + fmt.Sprintf(format, args...)
@@ -217,7 +218,7 @@ func (c *availabilityCheck) note(format string, args ...any) {
 func (c *availabilityCheck) disturb(chosen func(*watchedGroup) bool, onlyContact bool) {
 	now := time.Now()
 	for _, g := range c.watched {
-		g.promisedAt = time.Time{} // the promise covers one fault
+		g.promisedAt = time.Time{} // the protection status covers only one fault
 		switch {
 		case !onlyContact && chosen(g):
 			g.pinned = nil
@@ -312,7 +313,7 @@ func (c *availabilityCheck) observe() *truth {
 			hosts = append(hosts, p)
 		}
 	}
-	if len(t.routers) == 0 && len(hosts) > 0 { // none must have a current route, so take the one that is most likely to
+	if len(t.routers) == 0 && len(hosts) > 0 { // no router is required to be current, so use the one that most likely is
 		t.routers = []*location{slices.MinFunc(hosts, func(a, b *location) int { return c.usableSince[a.name].Compare(c.usableSince[b.name]) })}
 	}
 	return t

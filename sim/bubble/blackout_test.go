@@ -12,15 +12,15 @@ import (
 	"github.com/forestall/forestall/drivers/fake"
 )
 
-func TestAMinuteWithoutAnyServerIsNotNoticedAndAllGoesOnAfterIt(t *testing.T) {
+func TestRoutesAndOperationSurviveWithoutAnyServer(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := Up(t, Config{})
-		l := lossy(c, cutOff)
+		l := injectLeaderLosses(c, cutOff)
 		c.OnEvent(nil)
 		c.OnTask(nil)
-		first := placed(c, byHand("shop"))
-		next := l.did(&forestallpb.StartOperationRequest{Group: "shop", Kind: "pre-provision", Environment: "west"}).Destination
+		first := placed(c, manualSpec("shop"))
+		next := l.mustSucceed(&forestallpb.StartOperationRequest{Group: "shop", Kind: "pre-provision", Environment: "west"}).Destination
 		dst, _ := c.State().Resource(next)
 		c.On(dst.Node).Driver.Next(forestall.VerbActivate, fake.Outcome{Delay: 5 * time.Second})
 		id := c.Order(&forestallpb.StartOperationRequest{Group: "shop", Kind: "switchover"})
@@ -37,7 +37,7 @@ func TestAMinuteWithoutAnyServerIsNotNoticedAndAllGoesOnAfterIt(t *testing.T) {
 			}
 		}
 		time.Sleep(20 * time.Second)
-		// A node that restarts meanwhile lives by its last assignment.
+		// An agent that restarts without servers uses its stored assignment.
 		again := c.On("west-2")
 		if err := again.Stop(); err != nil {
 			t.Fatal(err)
@@ -64,7 +64,7 @@ func TestAMinuteWithoutAnyServerIsNotNoticedAndAllGoesOnAfterIt(t *testing.T) {
 		var op forestall.Operation
 		c.Until(time.Minute, "the move to go on", func() bool { op, _ = c.State().Operation(id); return op.State.Final() })
 		if op.State != forestall.Succeeded {
-			t.Errorf("%s %s: a leader that has just come must not take silence for an answer", op.State, op.Error)
+			t.Errorf("%s %s: a new leader must not treat missing reports as a failure", op.State, op.Error)
 		}
 		l.settle()
 		l.check(op)

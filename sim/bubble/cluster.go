@@ -42,11 +42,11 @@ import (
 const (
 	apiPort    = 7000
 	gossipPort = 7946
-	peerPort   = 7600 // of agents
+	peerPort   = 7600 // the agents' peer port
 )
 
-// callWithin bounds each call that the harness makes itself.
-const callWithin = 5 * time.Second
+// callTimeout limits each API call that the harness makes.
+const callTimeout = 5 * time.Second
 
 // Config configures a Cluster.
 type Config struct {
@@ -77,13 +77,13 @@ type Cluster struct {
 	cfg  Config
 	dir  string
 	log  *journal
-	slow slow
+	slow probeLatencies
 	// reaches replaces the check whether a probe from a node finds its target running.
 	reaches func(from forestall.NodeID, target forestall.ResourceID) bool
 
-	mu      sync.Mutex // guards what follows
+	mu      sync.Mutex // guards the fields below
 	faults  []string
-	led     map[uint64]forestall.ServerID // by term
+	leaders map[uint64]forestall.ServerID // the leader of each term
 	onEvent func(*Server, forestall.Event)
 	onTask  func(forestall.TaskID)
 }
@@ -96,13 +96,13 @@ type Server struct {
 	host   *memnet.Host
 	cfg    server.Config
 	disk   *memdisk.Disk
-	state  atomic.Pointer[fsm.State] // newest applied; nil: none since it started
-	term   atomic.Uint64             // that it leads; 0: it does not
+	state  atomic.Pointer[fsm.State] // the latest applied state; nil if none since the start
+	term   atomic.Uint64             // the term in which it is the leader; 0 if it is not
 	shared atomic.Pointer[fsm.State] // like state, for the federation log
 
-	mu     sync.Mutex // guards all below
+	mu     sync.Mutex // guards the fields below
 	cancel context.CancelFunc
-	done   chan error // holds what Run returned; nil: it does not run
+	done   chan error // receives the result of server.Run; nil while it is stopped
 }
 
 // New creates certificates for servers s1 to s3 and an operator. It starts nothing.
@@ -114,7 +114,7 @@ func New(t testing.TB, cfg Config) *Cluster {
 	if cfg.Dir == "" {
 		cfg.Dir = t.TempDir()
 	}
-	c := &Cluster{Net: memnet.New(1), t: t, cfg: cfg, dir: cfg.Dir, log: &journal{}, led: map[uint64]forestall.ServerID{}}
+	c := &Cluster{Net: memnet.New(1), t: t, cfg: cfg, dir: cfg.Dir, log: &journal{}, leaders: map[uint64]forestall.ServerID{}}
 	c.Net.SetAll(memnet.Link{Delay: time.Millisecond})
 	expect := 3
 	if cfg.OneServer {
@@ -168,7 +168,7 @@ func (c *Cluster) must(err error) {
 	}
 }
 
-// addresses are those of the API of all servers.
+// addresses returns the API addresses of all servers.
 func (c *Cluster) addresses() []string {
 	var out []string
 	for _, s := range c.Servers {
@@ -186,7 +186,7 @@ func (c *Cluster) Dial() {
 	c.must(err)
 }
 
-// dialing makes a client dial from a host in memory.
+// dialing returns the options that make a client dial from an in-memory host.
 func (c *Cluster) dialing(host string) []grpc.DialOption {
 	h := c.Net.Host(host)
 	return []grpc.DialOption{grpc.WithContextDialer(func(ctx context.Context, a string) (net.Conn, error) { return h.DialContext(ctx, "mem", a) })}
@@ -204,7 +204,7 @@ func Call[Q, A any](c *Cluster, f func(context.Context, Q, ...grpc.CallOption) (
 
 // Try makes one call with a deadline.
 func Try[Q, A any](c *Cluster, f func(context.Context, Q, ...grpc.CallOption) (A, error), q Q) (A, error) {
-	ctx, cancel := context.WithTimeout(c.t.Context(), callWithin)
+	ctx, cancel := context.WithTimeout(c.t.Context(), callTimeout)
 	defer cancel()
 	return f(ctx, q)
 }
@@ -259,8 +259,8 @@ func (s *Server) Start() {
 	host, disk := s.host, s.disk
 	parts := server.Parts{
 		Dial:   host.DialContext,
-		Port:   func(p *port.Config) { p.Listener = opened(host.Listen(apiPort)) },
-		Gossip: func(p *gossip.Config) { p.Transport = opened(host.Gossip(gossipPort)) },
+		Port:   func(p *port.Config) { p.Listener = mustOpen(host.Listen(apiPort)) },
+		Gossip: func(p *gossip.Config) { p.Transport = mustOpen(host.Gossip(gossipPort)) },
 		FederationRaft: func(p *consensus.Config) {
 			p.Storage, p.Stores = consensus.Memory, volume(disk, p.ID)
 			next := p.OnApply
@@ -284,7 +284,7 @@ func (s *Server) Start() {
 	s.cancel, s.done = cancel, done
 	s.mu.Unlock()
 	go func() {
-		err := server.Run(ctx, s.cfg, s.c.log.logger(string(s.ID), s.noticed), parts)
+		err := server.Run(ctx, s.cfg, s.c.log.logger(string(s.ID), s.onLog), parts)
 		if ctx.Err() == nil {
 			s.c.Fault("server %s exited unexpectedly: %v", s.ID, err)
 		}
@@ -292,22 +292,23 @@ func (s *Server) Start() {
 	}()
 }
 
-// volume is what a server with that id keeps on a disk.
+// volume returns the Raft stores of server id on disk d.
 func volume(d *memdisk.Disk, id forestall.ServerID) *consensus.Stores {
 	v := d.Volume(string(id))
 	return &consensus.Stores{Logs: v, Stable: v, Snapshots: v.Snapshots()}
 }
 
-// opened is a part of a host, which has each once.
-func opened[T any](part T, err error) T {
+// mustOpen panics if a host's listener or transport could not be opened.
+func mustOpen[T any](part T, err error) T {
 	if err != nil {
 		panic(err)
 	}
 	return part
 }
 
-// noticed learns from the server's own log whether it leads.
-func (s *Server) noticed(message string, attrs map[string]slog.Value) {
+// onLog tracks from the server's log whether it is the leader, and checks that a term has only
+// one leader.
+func (s *Server) onLog(message string, attrs map[string]slog.Value) {
 	if _, federation := attrs["log"]; federation {
 		return
 	}
@@ -316,8 +317,8 @@ func (s *Server) noticed(message string, attrs map[string]slog.Value) {
 		term := attrs["term"].Uint64()
 		s.term.Store(term)
 		s.c.mu.Lock()
-		first, known := s.c.led[term]
-		s.c.led[term] = s.ID
+		first, known := s.c.leaders[term]
+		s.c.leaders[term] = s.ID
 		s.c.mu.Unlock()
 		if known && first != s.ID {
 			s.c.Fault("%s and %s both led term %d", first, s.ID, term)
@@ -338,7 +339,7 @@ func (s *Server) Stop() error {
 	s.done = nil
 	s.mu.Unlock()
 	s.term.Store(0)
-	s.host.Crash() // whatever it left open
+	s.host.Crash() // close any connections that it left open
 	return err
 }
 
@@ -348,10 +349,10 @@ func (s *Server) Crash(kept bool) {
 	s.host = s.host.Reborn()
 	s.disk = s.disk.Crash(kept)
 	s.term.Store(0)
-	_ = s.Stop() // whatever it says of a network and a disk that are gone
+	_ = s.Stop() // errors from the lost network and disk are expected
 }
 
-// end begins to stop the server and does not wait.
+// end cancels the server without waiting for it to exit.
 func (s *Server) end() chan error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -376,8 +377,7 @@ func (s *Server) State() fsm.State {
 	return fsm.New()
 }
 
-// applied checks what must hold in every state of every server, and passes
-// events on.
+// applied checks the invariants of every applied state, and calls the OnEvent callback.
 func (s *Server) applied(state fsm.State, events []forestall.Event) {
 	was := s.State()
 	s.state.Store(&state)
@@ -445,7 +445,7 @@ func (c *Cluster) Leader() *Server {
 	return leader
 }
 
-// State is the newest state that any running server has applied.
+// State returns the newest state that any running server has applied.
 func (c *Cluster) State() fsm.State {
 	newest := fsm.New()
 	for _, s := range c.Servers {
@@ -456,7 +456,7 @@ func (c *Cluster) State() fsm.State {
 	return newest
 }
 
-// Group is the newest state of a group.
+// Group returns the newest state of a group.
 func (c *Cluster) Group(id forestall.GroupID) forestall.Group {
 	g, _ := c.State().Group(id)
 	return g
@@ -503,7 +503,7 @@ func (c *Cluster) Until(within time.Duration, what string, ok func() bool) {
 	}
 }
 
-// describe says how things stand, for a failure.
+// describe summarizes the cluster's state for a failure message.
 func (c *Cluster) describe() string { return describeState(c.State()) }
 
 func describeState(state fsm.State) string {
@@ -528,7 +528,7 @@ func describeState(state fsm.State) string {
 	return b.String()
 }
 
-// down ends everything and says what was wrong.
+// down stops the cluster, and prints its log if the test has failed.
 func (c *Cluster) down() {
 	c.stop()
 	if c.t.Failed() && !c.log.quiet.Load() {
@@ -556,7 +556,7 @@ func (c *Cluster) stop() {
 			c.t.Errorf("server %s: %v", s.ID, err)
 		}
 	}
-	time.Sleep(time.Minute) // a probe of memberlist's outlives its shutdown by its time-out
+	time.Sleep(time.Minute) // a memberlist probe can outlive the shutdown by its timeout
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, f := range c.faults {

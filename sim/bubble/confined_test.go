@@ -30,7 +30,7 @@ func TestLimitedRoleUsesNoNodeInAnotherEnvironment(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := Up(t, Config{})
 		eve := newUser(c, "eve", forestall.RoleBinding{Role: "operator", Environments: []string{"east"}})
-		relay := byHand("relay")
+		relay := manualSpec("relay")
 		relay.Listen.Nodes = []forestall.NodeID{"east-1", "west-1"}
 		wantDenied(c, eve.ApplyGroup, &pb.ApplyGroupRequest{Spec: specMessage(c, relay)})
 		relay.Listen.Nodes = []forestall.NodeID{"not-joined-yet"}
@@ -64,7 +64,7 @@ func TestLimitedRoleDoesNotCloseListenersUnknowingly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := Up(t, Config{})
 		eve := newUser(c, "eve", forestall.RoleBinding{Role: "operator", Environments: []string{"east"}})
-		shop := byHand("shop")
+		shop := manualSpec("shop")
 		placed(c, shop)
 		Call(c, eve.ApplyGroup, &pb.ApplyGroupRequest{Spec: Call(c, eve.GetGroup, &pb.GetGroupRequest{Id: "shop"}).GetGroup().GetSpec()})
 		shop.Listen.Address = "0.0.0.0:9951"

@@ -99,7 +99,7 @@ func TestSignInCodeWorksOnceAndSessionsAreBounded(t *testing.T) {
 func TestHistorySurvivesLossOfEachServerInTurn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := Up(t, Config{})
-		placed(c, byHand("shop"))
+		placed(c, manualSpec("shop"))
 		times := func() []uint32 {
 			for _, s := range Call(c, c.API.Console.GetHistory, &pb.GetHistoryRequest{Group: "shop"}).GetSeries() {
 				if s.GetSignal() == "score" {

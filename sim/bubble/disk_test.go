@@ -36,7 +36,7 @@ func TestServerWithFullDisk(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				c, data, writer, standby := paired(t, database("db"))
+				c, data, writer, standby := upWithPair(t, database("db"))
 				full := pick(c)
 				full.disk.SetFull(true)
 				c.On(writer.Node).Crash(false)
@@ -74,7 +74,7 @@ func TestMajorityWithFullDisksKeepsLeasesAndReportsLostQuorum(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		db := database("db")
 		db.Policy.OnControlLoss = "fence"
-		c, data, writer, _ := paired(t, db)
+		c, data, writer, _ := upWithPair(t, db)
 		full := followers(c)
 		for _, s := range full {
 			s.disk.SetFull(true)
@@ -83,7 +83,7 @@ func TestMajorityWithFullDisksKeepsLeasesAndReportsLostQuorum(t *testing.T) {
 			t.Error("a change was committed on one disk")
 		}
 		time.Sleep(3 * longLease)
-		if on, _ := writes(c, data, writer.ID); !on {
+		if on, _ := writerStatus(c, data, writer.ID); !on {
 			t.Error("the writer lost its lease")
 		}
 		if r := Call(c, c.API.GetStatus, &forestallpb.GetStatusRequest{}); !r.GetQuorumLost() || firing(c, "ServerCannotWrite", string(full[0].ID)) == "" {
@@ -96,7 +96,7 @@ func TestMajorityWithFullDisksKeepsLeasesAndReportsLostQuorum(t *testing.T) {
 	})
 }
 
-// The library panics if it cannot store a term.
+// The Raft library panics if it cannot store a term.
 func TestServerWithFullDiskSurvivesElectionAndStops(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

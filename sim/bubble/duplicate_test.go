@@ -32,11 +32,11 @@ func cloneAgent(a *Agent, host string) *Agent {
 func forgetOrigin(a *Agent) { a.c.must(os.Remove(filepath.Join(a.Config.DataDir, "origin.json"))) }
 
 func TestClonedAgentIsRejected(t *testing.T) {
-	for name, detectable := range map[string]bool{"by itself": true, "by the leader": false} {
+	for name, detectable := range map[string]bool{"by the agent": true, "by the leader": false} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				c, data, writer, _ := paired(t, database("db"))
+				c, data, writer, _ := upWithPair(t, database("db"))
 				original, epoch := c.On(writer.Node), c.Group("db").Epoch
 				clone := cloneAgent(original, "clone")
 				if !detectable {

@@ -88,7 +88,7 @@ func movableVM(id forestall.GroupID) forestall.GroupSpec {
 func (r *rehearsal) servedIn(id forestall.GroupID) string {
 	var in []string
 	for _, i := range r.world.Workload(id).Instances {
-		routed := r.Group(id).Spec.Listen == nil || slices.Contains(carriers(r.On("west-1").Sink.Route(id)), i.ID)
+		routed := r.Group(id).Spec.Listen == nil || slices.Contains(weightedEndpoints(r.On("west-1").Sink.Route(id)), i.ID)
 		if routed && i.Active && i.Responds() {
 			in = append(in, r.named[i.Location].environment)
 		}

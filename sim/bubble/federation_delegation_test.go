@@ -80,7 +80,8 @@ func TestIsolatedDatacenterFailsOverLocally(t *testing.T) {
 	}
 }
 
-// Until commits stop counting the standby in west, only that one may have some of them.
+// Until the standby in west leaves the synchronous set, it may be the only standby with some
+// commits.
 func TestHostLossAtIsolationWaitsForRemoteStandby(t *testing.T) {
 	withSites(t, 1, func(t *testing.T, s *sites) {
 		s.withLocalStandby()
@@ -259,7 +260,7 @@ func TestIsolatedDatacenterFailsOverService(t *testing.T) {
 			withSites(t, 1, func(t *testing.T, s *sites) {
 				s.agent(s.east, "east-2", "spare", s.data)
 				s.federate(true)
-				spec := byHand("db")
+				spec := manualSpec("db")
 				spec.Home, spec.WriterPolicy, spec.Policy.Autonomy, spec.Policy.OnFailure = "main", writers, forestall.Auto, forestall.OnFailure{}
 				spec.Standbys = append(crossSite(0, "spare").Standbys, forestall.StandbyRule{Environment: "west.main"})
 				s.east.Apply(spec)
@@ -268,7 +269,7 @@ func TestIsolatedDatacenterFailsOverService(t *testing.T) {
 				time.Sleep(5 * time.Second)
 				routesTo := func(from *Agent, node forestall.NodeID) func() bool {
 					return func() bool {
-						to := carriers(from.Sink.Route(spec.ID))
+						to := weightedEndpoints(from.Sink.Route(spec.ID))
 						return len(to) == 1 && s.hostOf(to[0]) != nil && s.hostOf(to[0]).Node == node && from.Sink.Passes(spec.ID)
 					}
 				}
@@ -361,7 +362,7 @@ func TestFederationDelegationSurvivesFaults(t *testing.T) {
 		},
 		"switchover": func(s *sites, dice *rand.Rand) {
 			c := []*Cluster{s.east, s.west}[dice.IntN(2)]
-			_, _ = Try(c, c.API.StartOperation, order(forestall.Switchover)) // may be refused
+			_, _ = Try(c, c.API.StartOperation, operationRequest(forestall.Switchover)) // may be refused
 		},
 	}
 	names := slices.Sorted(maps.Keys(faults))

@@ -84,7 +84,7 @@ func TestFederationIsRebuiltFromSnapshotsWithoutMembership(t *testing.T) {
 			s.untilWhole()
 			s.untilProtected(1)
 		})
-		s.west.Order(order(forestall.Switchover))
+		s.west.Order(operationRequest(forestall.Switchover))
 		s.until(time.Minute, "a writer in west", func() bool { return s.writer() == "west-1" })
 		s.untilAvailable(time.Minute)
 	})

@@ -21,7 +21,7 @@ func restore(c *Cluster, snapshot []byte) {
 		c.must(os.RemoveAll(x.cfg.DataDir))
 		x.shared.Store(nil)
 	}
-	forgetful(c)
+	wipeServers(c)
 	c.Until(time.Minute, "the API", func() bool { _, err := Try(c, c.API.ListNodes, &forestallpb.ListNodesRequest{}); return err == nil })
 	Call(c, c.API.RestoreSnapshot, stage(c, snapshot))
 }

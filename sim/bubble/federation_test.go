@@ -58,7 +58,7 @@ func (s *sites) owner() *Cluster {
 func duringHandover(victim func(*sites) *Server) func(*sites, *rand.Rand) {
 	return func(s *sites, dice *rand.Rand) {
 		x := victim(s)
-		s.west.Order(order(forestall.Switchover))
+		s.west.Order(operationRequest(forestall.Switchover))
 		time.Sleep(time.Duration(dice.Int64N(int64(2 * time.Second))))
 		x.Crash(dice.IntN(2) == 0)
 	}

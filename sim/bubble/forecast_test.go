@@ -35,9 +35,9 @@ func TestForecastsArePagedAndLimitedToVisibleGroups(t *testing.T) {
 		c := New(t, Config{OneServer: true})
 		setMemory(c, 96)
 		c.start()
-		other := byHand("other")
+		other := manualSpec("other")
 		other.Listen.Address = "127.0.0.1:8081"
-		shop, hidden := placed(c, byHand("shop")), placed(c, other)
+		shop, hidden := placed(c, manualSpec("shop")), placed(c, other)
 		time.Sleep(2 * time.Minute) // a shorter history is never nearly full
 		c.Slow(shop, creep)
 		c.Slow(hidden, creep)

@@ -16,13 +16,13 @@ func hold(c *Cluster, mode forestall.Mode, group string) {
 	Call(c, c.API.SetHold, &forestallpb.SetHoldRequest{Mode: string(mode), Scope: "group", Name: group, Reason: "the test"})
 }
 
-func lift(c *Cluster, mode forestall.Mode, group string) {
+func liftHold(c *Cluster, mode forestall.Mode, group string) {
 	c.t.Helper()
 	Call(c, c.API.LiftHold, &forestallpb.LiftHoldRequest{Mode: string(mode), Scope: "group", Name: group, Reason: "the test"})
 }
 
-// moving waits until a move of the planner's is at a step.
-func moving(c *Cluster, step string) forestall.Operation {
+// awaitSwitchoverStep waits until the switchover of group shop reaches a step.
+func awaitSwitchoverStep(c *Cluster, step string) forestall.Operation {
 	c.t.Helper()
 	var op forestall.Operation
 	c.Until(2*time.Minute, "a switchover at "+step, func() bool {
@@ -36,12 +36,12 @@ func moving(c *Cluster, step string) forestall.Operation {
 	return op
 }
 
-func TestAPauseHoldsAnOperationAndItsEndLetsItGoOn(t *testing.T) {
+func TestPauseSuspendsAndResumesOperation(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := Up(t, Config{})
 		c.Slow(placed(c, spec("shop")), creep)
-		op := moving(c, "canary")
+		op := awaitSwitchoverStep(c, "canary")
 		hold(c, forestall.Pause, "shop")
 		route := c.Group("shop").Route
 		time.Sleep(10 * time.Second)
@@ -51,26 +51,26 @@ func TestAPauseHoldsAnOperationAndItsEndLetsItGoOn(t *testing.T) {
 		if now := c.Group("shop").Route; now.Version != route.Version {
 			t.Errorf("the route changed under a pause: %+v", now)
 		}
-		lift(c, forestall.Pause, "shop")
+		liftHold(c, forestall.Pause, "shop")
 		if op := ended(c, "shop", forestall.Switchover, 30*time.Second); op.State != forestall.Succeeded {
 			t.Errorf("after the pause: %s %s", op.State, op.Error)
 		}
 	})
 }
 
-func TestTheKillSwitchUndoesWhatIsBeforeThePointOfNoReturn(t *testing.T) {
+func TestKillSwitchRollsBackUncommittedSwitchover(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := Up(t, Config{})
 		first := placed(c, spec("shop"))
 		c.Slow(first, creep)
-		op := moving(c, "ramp-50")
+		op := awaitSwitchoverStep(c, "ramp-50")
 		hold(c, forestall.Kill, "shop")
 		began := time.Now()
 		c.Until(10*time.Second, "the undo", func() bool { o, _ := c.State().Operation(op.ID); return o.State == forestall.Undone })
 
 		g := c.Group("shop")
-		if !slices.Equal(carriers(g.Route), []forestall.ResourceID{first}) || g.Route.Endpoints[0].Weight != 100 || g.Epoch != op.Epoch {
+		if !slices.Equal(weightedEndpoints(g.Route), []forestall.ResourceID{first}) || g.Route.Endpoints[0].Weight != 100 || g.Epoch != op.Epoch {
 			t.Errorf("the weights are not what they were, or the epoch rose from %d:%s", op.Epoch, c.describe())
 		}
 		time.Sleep(20 * time.Second)
@@ -82,7 +82,7 @@ func TestTheKillSwitchUndoesWhatIsBeforeThePointOfNoReturn(t *testing.T) {
 	})
 }
 
-func TestUnderMaintenanceAFailureIsNotActedOn(t *testing.T) {
+func TestMaintenanceSuppressesFailureHandling(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := Up(t, Config{})
@@ -94,10 +94,10 @@ func TestUnderMaintenanceAFailureIsNotActedOn(t *testing.T) {
 		if r, _ = c.State().Resource(first); r.Health == forestall.HealthFailed || len(c.State().OperationsOf("shop")) != 1 {
 			t.Errorf("acted under maintenance:%s", c.describe())
 		}
-		lift(c, forestall.Maintenance, "shop")
+		liftHold(c, forestall.Maintenance, "shop")
 		if op := ended(c, "shop", forestall.Restart, 20*time.Second); op.State != forestall.Succeeded {
 			t.Errorf("after maintenance: %s %s", op.State, op.Error)
 		}
-		c.Until(20*time.Second, "the resource to be well", func() bool { r, _ := c.State().Resource(first); return r.Health == forestall.Healthy })
+		c.Until(20*time.Second, "the resource to be healthy", func() bool { r, _ := c.State().Resource(first); return r.Health == forestall.Healthy })
 	})
 }

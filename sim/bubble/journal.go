@@ -9,8 +9,8 @@ import (
 	"sync/atomic"
 )
 
-// kept is how many lines of log are kept for a test that fails.
-const kept = 400
+// keptLines is the minimum number of log lines that are kept for a failing test.
+const keptLines = 400
 
 // journal keeps the newest lines of all logs, in order.
 type journal struct {
@@ -23,8 +23,8 @@ func (j *journal) add(line string) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	j.lines = append(j.lines, line)
-	if len(j.lines) >= 2*kept {
-		j.lines = append([]string(nil), j.lines[kept:]...)
+	if len(j.lines) >= 2*keptLines {
+		j.lines = append([]string(nil), j.lines[keptLines:]...)
 	}
 }
 
@@ -34,16 +34,16 @@ func (j *journal) String() string {
 	return strings.Join(j.lines, "\n")
 }
 
-// logger is for one process; noticed, if any, hears of every line.
-func (j *journal) logger(who string, noticed func(message string, attrs map[string]slog.Value)) *slog.Logger {
-	return slog.New(handler{journal: j, who: who, noticed: noticed})
+// logger returns the logger of one process. onLog, if not nil, receives every record.
+func (j *journal) logger(process string, onLog func(message string, attrs map[string]slog.Value)) *slog.Logger {
+	return slog.New(handler{journal: j, process: process, onLog: onLog})
 }
 
 // handler implements slog.Handler for levels from info up.
 type handler struct {
 	journal *journal
-	who     string
-	noticed func(string, map[string]slog.Value)
+	process string
+	onLog   func(string, map[string]slog.Value)
 	with    []slog.Attr
 }
 
@@ -52,7 +52,7 @@ func (h handler) Enabled(_ context.Context, l slog.Level) bool { return l >= slo
 func (h handler) Handle(_ context.Context, r slog.Record) error {
 	attrs := map[string]slog.Value{}
 	var b strings.Builder
-	fmt.Fprintf(&b, "%s %-8s %s %s", r.Time.Format("15:04:05.000"), h.who, r.Level, r.Message)
+	fmt.Fprintf(&b, "%s %-8s %s %s", r.Time.Format("15:04:05.000"), h.process, r.Level, r.Message)
 	add := func(a slog.Attr) bool {
 		attrs[a.Key] = a.Value.Resolve()
 		fmt.Fprintf(&b, " %s=%v", a.Key, attrs[a.Key])
@@ -63,8 +63,8 @@ func (h handler) Handle(_ context.Context, r slog.Record) error {
 	}
 	r.Attrs(add)
 	h.journal.add(b.String())
-	if h.noticed != nil {
-		h.noticed(r.Message, attrs)
+	if h.onLog != nil {
+		h.onLog(r.Message, attrs)
 	}
 	return nil
 }

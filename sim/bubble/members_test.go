@@ -11,8 +11,9 @@ import (
 	"github.com/forestall/forestall/server"
 )
 
-// members is the member list as the API tells it: id, and a star for a vote, by
-// the word of any server but not: one that was removed needs a moment to learn it.
+// members returns the server IDs from the API, with a star for each voter. It ignores
+// responses from the servers in not, because a removed server takes a moment to notice its
+// removal.
 func members(c *Cluster, not ...string) []string {
 	var a *forestallpb.GetStatusResponse
 	for a == nil || slices.Contains(not, a.GetServer()) {
@@ -32,7 +33,7 @@ func members(c *Cluster, not ...string) []string {
 	return out
 }
 
-func TestThreeServersMakeOneClusterAndAFourthJoinsByTokenAndGetsAVote(t *testing.T) {
+func TestServersBootstrapJoinAndLeave(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := Up(t, Config{})
@@ -74,30 +75,30 @@ func TestThreeServersMakeOneClusterAndAFourthJoinsByTokenAndGetsAVote(t *testing
 		c.Until(20*time.Second, "all agents with the new leader", func() bool { return c.Connected() == 4 })
 
 		want := members(c)
-		for _, id := range []forestall.ServerID{"s4", "s2"} { // one that joined, one of the first three; both still run and gossip
+		for _, id := range []forestall.ServerID{"s4", "s2"} { // one that joined later and one of the first three; both keep running and gossiping
 			Call(c, c.API.RemoveServer, &forestallpb.RemoveServerRequest{Id: string(id), Reason: "the test"})
 			want = slices.DeleteFunc(want, func(m string) bool { return m == string(id)+"*" })
 			for range 30 {
 				time.Sleep(time.Second)
 				if got := members(c, string(id)); !slices.Equal(got, want) {
-					t.Fatalf("members %v, want %v: who was removed must not come back by itself", got, want)
+					t.Fatalf("members %v, want %v: a removed server must not rejoin", got, want)
 				}
 			}
 			removed := c.Server(id)
 			c.must(removed.Stop())
 			c.Servers = slices.DeleteFunc(c.Servers, func(x *Server) bool { return x == removed })
 		}
-		if got := placed(c, byHand("shop")); got == "" {
-			t.Error("the servers that are left do no work")
+		if got := placed(c, manualSpec("shop")); got == "" {
+			t.Error("the remaining servers cannot place a group")
 		}
 	})
 }
 
-func TestAgentsFindServersOfWhichTheyWereNotTold(t *testing.T) {
+func TestAgentsDiscoverReplacementServers(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := Up(t, Config{})
-		for _, id := range []forestall.ServerID{"s4", "s5", "s6"} { // each in the place of one of the first three
+		for _, id := range []forestall.ServerID{"s4", "s5", "s6"} { // each replaces one of the first three
 			s := c.Server(id)
 			s.cfg.JoinToken, s.cfg.Servers = c.Token("server", ""), c.addresses()[:3]
 			c.must(server.Join(t.Context(), s.cfg, c.dialing(string(id))...))
@@ -119,12 +120,12 @@ func TestAgentsFindServersOfWhichTheyWereNotTold(t *testing.T) {
 	})
 }
 
-func TestAServerThatMayVoteAgainAfterARestartKeepsWhatItKnew(t *testing.T) {
+func TestStateSurvivesRollingServerRestart(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := Up(t, Config{})
-		placed(c, byHand("shop"))
-		for _, s := range c.Servers { // one after the other, as in an upgrade
+		placed(c, manualSpec("shop"))
+		for _, s := range c.Servers { // one at a time, as in an upgrade
 			c.must(s.Stop())
 			time.Sleep(5 * time.Second)
 			s.Start()

@@ -10,7 +10,7 @@ import (
 	"github.com/forestall/forestall/api/forestallpb"
 )
 
-// spec is a group whose whole life fits into a minute.
+// spec returns a service group with timers short enough for a move to take about a minute.
 func spec(id forestall.GroupID) forestall.GroupSpec {
 	const s = forestall.Duration(time.Second)
 	return forestall.GroupSpec{
@@ -26,15 +26,15 @@ func spec(id forestall.GroupID) forestall.GroupSpec {
 	}
 }
 
-// byHand is spec, but nothing happens that nobody asked for.
-func byHand(id forestall.GroupID) forestall.GroupSpec {
+// manualSpec is like spec, but without standbys or automatic operations.
+func manualSpec(id forestall.GroupID) forestall.GroupSpec {
 	s := spec(id)
 	s.Policy.Autonomy = forestall.Recommend
 	s.Standbys = nil
 	return s
 }
 
-// placed applies a group, waits until it is served and returns what serves it.
+// placed applies a group, waits until it is served, and returns its active resource.
 func placed(c *Cluster, s forestall.GroupSpec) forestall.ResourceID {
 	c.t.Helper()
 	c.Apply(s)
@@ -44,8 +44,7 @@ func placed(c *Cluster, s forestall.GroupSpec) forestall.ResourceID {
 	return c.Group(s.ID).Route.Endpoints[0].Resource
 }
 
-// creep is latency that grows towards the callers' limit and gets there in a
-// hundred seconds.
+// creep is a probe latency that reaches the clients' timeout after 100 seconds.
 func creep(age time.Duration) time.Duration { return 5*time.Millisecond + age/100 }
 
 // ended waits until the group's operation of that kind has ended.
@@ -63,8 +62,8 @@ func ended(c *Cluster, g forestall.GroupID, kind forestall.OperationKind, within
 	return op
 }
 
-// carriers are the endpoints of a route with weight.
-func carriers(r forestall.Route) []forestall.ResourceID {
+// weightedEndpoints returns the endpoints of a route that have a weight.
+func weightedEndpoints(r forestall.Route) []forestall.ResourceID {
 	var out []forestall.ResourceID
 	for _, e := range r.Endpoints {
 		if e.Weight > 0 {
@@ -74,7 +73,7 @@ func carriers(r forestall.Route) []forestall.ResourceID {
 	return out
 }
 
-func TestARisingForecastMovesTheWorkBeforeTheFailureAndCanBeExplained(t *testing.T) {
+func TestRisingScoreMovesGroupBeforeFailure(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := Up(t, Config{})
@@ -89,7 +88,7 @@ func TestARisingForecastMovesTheWorkBeforeTheFailureAndCanBeExplained(t *testing
 			t.Fatalf("switchover: %+v%s", op, c.describe())
 		}
 		if took := time.Since(began); took > 95*time.Second {
-			t.Errorf("the work moved after %v; the source fails after 100 s", took)
+			t.Errorf("the group moved after %v; the source fails after 100 s", took)
 		}
 		state := c.State()
 		dst, _ := state.Resource(op.Destination)
@@ -99,7 +98,7 @@ func TestARisingForecastMovesTheWorkBeforeTheFailureAndCanBeExplained(t *testing
 		}
 		for _, a := range c.Agents {
 			c.Until(5*time.Second, "the route of "+string(a.Node), func() bool {
-				return slices.Equal(carriers(a.Sink.Route("shop")), []forestall.ResourceID{dst.ID})
+				return slices.Equal(weightedEndpoints(a.Sink.Route("shop")), []forestall.ResourceID{dst.ID})
 			})
 		}
 		if !c.On(dst.Node).Driver.Serving(dst.ID) {
@@ -111,7 +110,7 @@ func TestARisingForecastMovesTheWorkBeforeTheFailureAndCanBeExplained(t *testing
 				t.Errorf("decision %s (%s) is not the same when it is decided again", d.ID, d.Class)
 			}
 		}
-		// It runs on in quarantine and fails there: the prediction was right.
+		// The source keeps running in quarantine and fails there, which verifies the prediction.
 		c.Until(2*time.Minute, "the outcome", func() bool {
 			o, _ := c.State().Operation(op.ID)
 			return o.Outcome != nil && o.Outcome.Label == forestall.Verified && o.Outcome.LeadTime > 0
@@ -124,14 +123,14 @@ func TestARisingForecastMovesTheWorkBeforeTheFailureAndCanBeExplained(t *testing
 	})
 }
 
-func TestAGroupThatIsWellStaysWhereItIs(t *testing.T) {
+func TestHealthyGroupIsNotMoved(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := Up(t, Config{})
 		first := placed(c, spec("shop"))
 		time.Sleep(4 * time.Minute)
 		g := c.Group("shop")
-		if n := len(c.State().OperationsOf("shop")); n != 1 || !slices.Equal(carriers(g.Route), []forestall.ResourceID{first}) {
+		if n := len(c.State().OperationsOf("shop")); n != 1 || !slices.Equal(weightedEndpoints(g.Route), []forestall.ResourceID{first}) {
 			t.Errorf("%d operations%s", n, c.describe())
 		}
 		if n := len(c.State().DecisionsOf("shop")); n > 4 {

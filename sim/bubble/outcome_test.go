@@ -11,7 +11,7 @@ import (
 	"github.com/forestall/forestall/api/forestallpb"
 )
 
-func TestARecommendationIsJudgedByWhatBecameOfIt(t *testing.T) {
+func TestRecommendationGetsOutcomeLabel(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := Up(t, Config{})
@@ -29,13 +29,13 @@ func TestARecommendationIsJudgedByWhatBecameOfIt(t *testing.T) {
 		}
 		c.Until(100*time.Second, "the recommendation", func() bool { return advice().ID != "" })
 		if d := advice(); !strings.Contains(string(d.Snapshot), `"inputs":{"signals":{`) {
-			t.Errorf("nothing says what the score was made of: %s", d.Snapshot)
+			t.Errorf("the snapshot lacks the score's inputs: %s", d.Snapshot)
 		}
 		c.Until(2*time.Minute, "its outcome", func() bool {
 			o := advice().Outcome
 			return o != nil && o.Label == forestall.Verified
 		})
-		// A person knows better, and for good.
+		// An operator's label overrides the automatic one permanently.
 		id := string(advice().ID)
 		r := Call(c, c.API.MarkOutcome, &forestallpb.MarkOutcomeRequest{Subject: id, Label: "refuted", Reason: "a load test"})
 		if r.GetSubject() != id || r.GetOutcome().GetLabel() != "refuted" {
@@ -53,7 +53,7 @@ func TestARecommendationIsJudgedByWhatBecameOfIt(t *testing.T) {
 				continue
 			}
 			if _, err := Try(c, c.API.MarkOutcome, &forestallpb.MarkOutcomeRequest{Subject: string(d.ID), Label: "verified", Reason: "x"}); !errors.Is(err, forestall.ErrRefused) {
-				t.Errorf("decision %s (%s) foretold nothing, and is marked: %v", d.ID, d.Class, err)
+				t.Errorf("marking decision %s (%s), which predicted nothing, returned %v", d.ID, d.Class, err)
 			}
 		}
 	})

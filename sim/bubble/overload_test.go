@@ -19,10 +19,10 @@ func defaultLeasePair(t *testing.T) (*Cluster, func(time.Duration)) {
 		a.Driver.Data = data
 	}
 	placed(c, database("db"))
-	standby := order(forestall.PreProvision)
+	standby := operationRequest(forestall.PreProvision)
 	standby.Environment = "west"
 	c.Order(standby)
-	writer := quiet(c, data, 1)
+	writer := awaitSteady(c, data, 1)
 	time.Sleep(20 * time.Second)
 	return c, func(d time.Duration) {
 		t.Helper()

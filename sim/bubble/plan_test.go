@@ -11,7 +11,7 @@ import (
 	"github.com/forestall/forestall/api/forestallpb"
 )
 
-// standbys are the ready ones of a group in an environment.
+// standbys counts a group's ready standbys in an environment.
 func standbys(c *Cluster, g forestall.GroupID, env forestall.EnvironmentID) int {
 	n := 0
 	for _, r := range c.State().ResourcesOf(g) {
@@ -22,7 +22,7 @@ func standbys(c *Cluster, g forestall.GroupID, env forestall.EnvironmentID) int 
 	return n
 }
 
-func TestAfterAMoveHomeIsWhereTheStandbyGoes(t *testing.T) {
+func TestStandbyIsPlacedAtHomeAfterMove(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := Up(t, Config{})
@@ -38,11 +38,11 @@ func TestAfterAMoveHomeIsWhereTheStandbyGoes(t *testing.T) {
 				return
 			}
 		}
-		t.Error("no decision says why it is in east")
+		t.Error("no decision explains why the standby is in east")
 	})
 }
 
-func TestAGroupThatMovesByItselfIsRehearsedByItself(t *testing.T) {
+func TestAutomaticGroupIsDrilledAutomatically(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := Up(t, Config{})
@@ -76,7 +76,7 @@ func TestAGroupThatMovesByItselfIsRehearsedByItself(t *testing.T) {
 	})
 }
 
-func TestAsManyInstancesServeAtHomeAsTheSpecWants(t *testing.T) {
+func TestInstanceCountIsMaintained(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := Up(t, Config{})
@@ -94,10 +94,10 @@ func TestAsManyInstancesServeAtHomeAsTheSpecWants(t *testing.T) {
 		}
 		c.Until(time.Minute, "two that serve", func() bool { return serving() == 2 && c.Group("shop").Operation == "" })
 		if standbys(c, "shop", "east") != 0 {
-			t.Errorf("a standby that nobody asked for:%s", c.describe())
+			t.Errorf("unexpected standby:%s", c.describe())
 		}
-		// One host is lost: nobody restarts it there, so the other gives its data
-		// to a new one, which takes the place of the lost one.
+		// One host is lost. Its instance cannot be restarted there, so a new one replaces it and
+		// gets its data from the surviving instance.
 		lost, _ := c.State().Resource(c.Group("shop").Route.Endpoints[0].Resource)
 		if err := c.On(lost.Node).Stop(); err != nil {
 			t.Fatal(err)
@@ -109,11 +109,11 @@ func TestAsManyInstancesServeAtHomeAsTheSpecWants(t *testing.T) {
 	})
 }
 
-func TestAPersonIsToldWhichGuardBindsBeforeAndWhenTheyAsk(t *testing.T) {
+func TestManualOperationReportsBlockingGuards(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := Up(t, Config{})
-		placed(c, byHand("shop"))
+		placed(c, manualSpec("shop"))
 		Call(c, c.API.ApplyEnvironment, &forestallpb.ApplyEnvironmentRequest{Environment: &forestallpb.Environment{Id: "west", FailureDomain: []string{"west"}, Capacity: 1}})
 		hold(c, forestall.Pause, "shop")
 		q := &forestallpb.StartOperationRequest{Group: "shop", Kind: "pre-provision", Environment: "west", Reason: "to be safe", ValidateOnly: true}
@@ -129,7 +129,7 @@ func TestAPersonIsToldWhichGuardBindsBeforeAndWhenTheyAsk(t *testing.T) {
 			t.Errorf("%v", a)
 		}
 		if c.Group("shop").Operation != "" {
-			t.Fatal("it was only asked whether")
+			t.Fatal("the dry run started an operation")
 		}
 		q.ValidateOnly = false
 		Call(c, c.API.StartOperation, q)
@@ -141,7 +141,7 @@ func TestAPersonIsToldWhichGuardBindsBeforeAndWhenTheyAsk(t *testing.T) {
 		if x := Call(c, c.API.Explain, &forestallpb.ExplainRequest{Subject: string(op.Decision)}); !ok || d.Class != "by-hand" || !x.GetIdentical() {
 			t.Errorf("%t %+v", ok, d)
 		}
-		// There is room for no second.
+		// West has no capacity for a second standby.
 		q.ValidateOnly = true
 		a = Call(c, c.API.StartOperation, q)
 		if g := guards(a)["environment-capacity"]; g.GetOk() || g.GetValue() != "1 slots used in west" || g.GetLimit() != "fewer than 1" || a.GetOperation() != nil {
@@ -154,21 +154,21 @@ func TestAPersonIsToldWhichGuardBindsBeforeAndWhenTheyAsk(t *testing.T) {
 	})
 }
 
-func TestUnchangedWaitsAreCountedAndWrittenWithWhatFollows(t *testing.T) {
+func TestRepeatedDecisionCountIsStoredWithNextWrite(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := Up(t, Config{})
-		placed(c, byHand("shop"))
+		placed(c, manualSpec("shop"))
 		time.Sleep(time.Minute)
 		d := Call(c, c.API.Explain, &forestallpb.ExplainRequest{Subject: "shop"}).GetDecision()
 		if d.GetWaited() < 200 {
-			t.Errorf("%s after a minute: %d looks", d.GetClass(), d.GetWaited())
+			t.Errorf("%s after a minute: %d repeats", d.GetClass(), d.GetWaited())
 		}
 		if stored, _ := c.State().Decision(forestall.DecisionID(d.GetId())); stored.Waited != 0 {
-			t.Errorf("looks are no reason to write: %d", stored.Waited)
+			t.Errorf("repeats alone caused a write: %d", stored.Waited)
 		}
 		c.Order(&forestallpb.StartOperationRequest{Group: "shop", Kind: "pre-provision", Environment: "west"})
-		c.Until(20*time.Second, "the looks in the log", func() bool {
+		c.Until(20*time.Second, "the repeat count in the stored decision", func() bool {
 			stored, _ := c.State().Decision(forestall.DecisionID(d.GetId()))
 			return stored.Waited >= int(d.GetWaited())
 		})

@@ -38,7 +38,7 @@ func newPowerLab(t *testing.T, initially, onControlLoss string) powerLab {
 	spec.Standbys = []forestall.StandbyRule{{Environment: "west", Tier: forestall.Hot, Count: 1}}
 	spec.Standbys[0].When.Always = true
 	l.Apply(spec)
-	writer := quiet(l.Cluster, l.data, 1)
+	writer := awaitSteady(l.Cluster, l.data, 1)
 	if r, _ := l.State().Resource(writer); r.Node != "east-1" {
 		t.Fatalf("the primary is on %s", r.Node)
 	}
@@ -89,11 +89,11 @@ func TestPowerFencingIsNotUsedWhenTheLeaseSuffices(t *testing.T) {
 func TestPowerFencingSparesHostThatStillServes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newPowerLab(t, "on", forestall.KeepWriting)
-		web := byHand("web")
+		web := manualSpec("web")
 		web.Listen.Address = "127.0.0.1:8081"
 		web.Instances = 2 // one on each node in east
 		l.Apply(web)
-		l.Until(time.Minute, "both instances", func() bool { return len(carriers(l.Group("web").Route)) == 2 })
+		l.Until(time.Minute, "both instances", func() bool { return len(weightedEndpoints(l.Group("web").Route)) == 2 })
 		time.Sleep(5 * time.Second)
 		l.cutOff()
 		time.Sleep(time.Minute)

@@ -28,7 +28,7 @@ func newProbedService(t *testing.T) *probedService {
 		return slices.ContainsFunc(p.Agents, func(a *Agent) bool { return len(a.Driver.Processes(drivers.Ref{Resource: id})) > 0 })
 	}
 	p.start()
-	placed(p.Cluster, byHand("shop"))
+	placed(p.Cluster, manualSpec("shop"))
 	p.until(10*time.Second, "east-1", "west-1", "west-2")
 	return p
 }

@@ -39,7 +39,7 @@ func TestProtectionPredictsTheLossOfTheActiveHost(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				s := replicated(1, 1)
 				s.Postgres.SyncPolicy = "degrade_after 5s"
-				c, data, writer, standby := paired(t, s)
+				c, data, writer, standby := upWithPair(t, s)
 				tc.change(c, &s)
 				c.Apply(s)
 				time.Sleep(5 * time.Second)
@@ -60,7 +60,7 @@ func TestProtectionPredictsTheLossOfTheActiveHost(t *testing.T) {
 func TestUnprotectedGroupIsReportedByApplyMetricAndAlert(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c, data := written(t)
+		c, data := upWithWrites(t)
 		s := replicated(1, 1) // sync_policy strict, without a spare standby
 		s.Policy.DrillAge = nil
 		for _, a := range c.Agents {
@@ -73,13 +73,13 @@ func TestUnprotectedGroupIsReportedByApplyMetricAndAlert(t *testing.T) {
 			t.Errorf("dry run of the first apply: %v", p)
 		}
 		placed(c, s)
-		quiet(c, data, 1)
+		awaitSteady(c, data, 1)
 		fires := func(name, text string) bool {
 			return slices.ContainsFunc(c.State().Alerts(), func(a forestall.Alert) bool {
 				return a.Name == name && a.Ended.IsZero() && strings.Contains(a.Summary, text)
 			})
 		}
-		c.Order(order(forestall.Drill))
+		c.Order(operationRequest(forestall.Drill))
 		c.Until(time.Minute, "PredictionBlocked", func() bool { return fires("PredictionBlocked", "no space left") })
 		c.Until(3*time.Minute, "GroupUnprotected", func() bool { return fires("GroupUnprotected", "degrade_after") })
 		before := metric(c, c.Leader(), "forestall_group_protected")

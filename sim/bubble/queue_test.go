@@ -15,10 +15,10 @@ import (
 func TestSwitchoverIsCheckedOnNodesAndRetriesRefusedDrain(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c, data := written(t)
+		c, data := upWithWrites(t)
 		first := placed(c, replicated(0, 1))
-		quiet(c, data, 1)
-		known(c)
+		awaitSteady(c, data, 1)
+		awaitConfirmedStandbys(c)
 		request := &forestallpb.StartOperationRequest{Group: "db", Kind: "switchover", Reason: "test", ValidateOnly: true}
 		var checked []string
 		for _, g := range Call(c, c.API.StartOperation, request).GetDecision().GetGuards() {
@@ -48,6 +48,6 @@ func TestSwitchoverIsCheckedOnNodesAndRetriesRefusedDrain(t *testing.T) {
 		if op.State != forestall.Succeeded || strings.Count(fmt.Sprint(op.Steps), "a transaction is open") != 2 {
 			t.Errorf("the switchover is %s after %+v", op.State, op.Steps)
 		}
-		goesOn(c, data, before)
+		awaitWrites(c, data, before)
 	})
 }

@@ -165,7 +165,8 @@ func TestHungStandbyIsRepairedBeforeItIsNeeded(t *testing.T) {
 	}
 }
 
-// TestRecoveryWithoutAHotStandby holds fixed scenarios to the oracle of TestGeneratedFleets.
+// TestRecoveryWithoutAHotStandby checks fixed scenarios against the oracle of
+// TestGeneratedFleets.
 func TestRecoveryWithoutAHotStandby(t *testing.T) {
 	solo := func(*groupPlan) {}
 	cold := func(g *groupPlan) {

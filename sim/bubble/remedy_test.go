@@ -109,7 +109,7 @@ func TestApprovedCommandCuresWorkloadAndRunsOnceAcrossLeaderChange(t *testing.T)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		l := upLeaking(t, Config{}, forestall.CauseWorkload, 100*time.Second)
-		s := byHand("shop")
+		s := manualSpec("shop")
 		s.Policy.AutonomyFor = map[forestall.OperationKind]forestall.Autonomy{forestall.Remedy: forestall.Approve}
 		l.leak(s, "raise", "8s")
 		l.Until(l.fullIn, "the proposal", func() bool { return l.Group("shop").Operation != "" })

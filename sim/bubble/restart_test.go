@@ -35,10 +35,10 @@ func eachPair(t *testing.T, test func(t *testing.T, c *Cluster, active, standby 
 		synctest.Test(t, func(t *testing.T) {
 			s := replicated(1, 1)
 			s.Postgres.SyncPolicy = "degrade_after 5s"
-			c, data, writer, standby := paired(t, s)
+			c, data, writer, standby := upWithPair(t, s)
 			test(t, c, c.On(writer.Node), c.On(standby.Node))
 			time.Sleep(10 * time.Second)
-			goesOn(c, data, data.Written())
+			awaitWrites(c, data, data.Written())
 		})
 	})
 	t.Run("service", func(t *testing.T) {
@@ -88,7 +88,7 @@ func TestRollingRestartSurvivesSlowStartsAndALeaderChange(t *testing.T) {
 	eachPair(t, func(t *testing.T, c *Cluster, active, standby *Agent) {
 		standby.Driver.Next(forestall.VerbRestart, fake.Outcome{Delay: 15 * time.Second})
 		active.Driver.Next(forestall.VerbActivate, fake.Outcome{Delay: 15 * time.Second})
-		untilStep(c, c.Order(order(forestall.Restart)), "restart-db-1")
+		untilStep(c, c.Order(operationRequest(forestall.Restart)), "restart-db-1")
 		next := c.Group("db").Spec
 		next.Policy.Margin = 33
 		m, err := convert.Message(next, &forestallpb.GroupSpec{})
@@ -110,7 +110,7 @@ func TestRollingRestartRollsBackAFailedStartAndStops(t *testing.T) {
 		standby.Driver.Next(forestall.VerbRestart, bad)
 		active.Driver.Next(forestall.VerbActivate, bad)
 		for _, want := range [][]string{{"db-2"}, {"db-2", "db-1"}} {
-			c.Order(order(forestall.Restart))
+			c.Order(operationRequest(forestall.Restart))
 			op := ended(c, "db", forestall.RollingRestart, time.Minute)
 			if op.State != forestall.Undone || !slices.Equal(restarted(op), want) || !strings.Contains(op.Error, "unknown option; it is running again with its previous configuration") {
 				t.Fatalf("%+v", op)
@@ -127,7 +127,7 @@ func TestRollingRestartCanBeCancelled(t *testing.T) {
 			standby.Driver.Next(forestall.VerbRestart, slow)
 			active.Driver.Next(forestall.VerbDrain, slow)
 			active.Driver.Next(forestall.VerbFence, slow)
-			id := c.Order(order(forestall.Restart))
+			id := c.Order(operationRequest(forestall.Restart))
 			untilStep(c, id, step)
 			Call(c, c.API.CancelOperation, &forestallpb.CancelOperationRequest{Id: string(id), Reason: "test"})
 			if op := ended(c, "db", forestall.RollingRestart, time.Minute); op.State != forestall.Undone {
@@ -144,7 +144,7 @@ func TestHostLostDuringRollingRestartFailsOver(t *testing.T) {
 			eachPair(t, func(t *testing.T, c *Cluster, active, standby *Agent) {
 				standby.Driver.Next(forestall.VerbRestart, fake.Outcome{Delay: 10 * time.Second})
 				active.Driver.Next(forestall.VerbActivate, fake.Outcome{Delay: 10 * time.Second})
-				untilStep(c, c.Order(order(forestall.Restart)), step)
+				untilStep(c, c.Order(operationRequest(forestall.Restart)), step)
 				time.Sleep(time.Second)
 				c.Net.Isolate(string(c.State().ResourcesOf("db")[0].Node))
 				c.Until(time.Minute, "db-2 takes over", func() bool {
@@ -169,9 +169,9 @@ func TestRollingRestartRemovesSurplusInstances(t *testing.T) {
 		if got := groupStatus(c).GetConfigStatus(); got != "pending_restart" {
 			t.Errorf("config status %q", got)
 		}
-		c.Order(order(forestall.Restart))
+		c.Order(operationRequest(forestall.Restart))
 		op := ended(c, "db", forestall.RollingRestart, time.Minute)
-		if op.State != forestall.Succeeded || len(carriers(c.Group("db").Route)) != 2 || groupStatus(c).GetConfigStatus() != "applied" {
+		if op.State != forestall.Succeeded || len(weightedEndpoints(c.Group("db").Route)) != 2 || groupStatus(c).GetConfigStatus() != "applied" {
 			t.Errorf("%+v\n%v", op, groupStatus(c))
 		}
 	})

@@ -29,7 +29,7 @@ func fileOf(c *Cluster, path ...string) []byte {
 
 func TestAgentAndUserCatchUpAfterTwoRotations(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c, _ := written(t)
+		c, _ := upWithWrites(t)
 		placed(c, database("db"))
 		newUser(c, "ann", forestall.RoleBinding{Role: "operator", Groups: []string{"db", "a*"}})
 		unusedToken, offline, epoch := c.Token("agent", "west"), c.On("west-2"), c.Group("db").Epoch

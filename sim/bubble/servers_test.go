@@ -22,7 +22,7 @@ import (
 	"github.com/forestall/forestall/internal/testkit/memnet"
 )
 
-// dialOne makes an operator's client to one server alone.
+// dialOne returns an operator's client that connects only to s.
 func (c *Cluster) dialOne(s *Server) *client.Client {
 	c.t.Helper()
 	keeper, err := tlsx.Load(c.path("trust", "operator"), c.log.logger("operator", nil))
@@ -33,7 +33,7 @@ func (c *Cluster) dialOne(s *Server) *client.Client {
 	return api
 }
 
-func TestWhoHasOnlyTheGossipKeyIsNotInTheFirstMemberList(t *testing.T) {
+func TestGossipKeyAloneCannotJoinBootstrap(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, Config{})
@@ -58,7 +58,7 @@ func TestWhoHasOnlyTheGossipKeyIsNotInTheFirstMemberList(t *testing.T) {
 		time.Sleep(time.Minute)
 		for _, s := range c.Servers[:2] {
 			if s.State().Index() != 0 {
-				t.Fatalf("%s made a cluster with one that is no server", s.ID)
+				t.Fatalf("%s bootstrapped with a member that is not a server", s.ID)
 			}
 		}
 		c.Servers[2].Start()
@@ -67,9 +67,9 @@ func TestWhoHasOnlyTheGossipKeyIsNotInTheFirstMemberList(t *testing.T) {
 	})
 }
 
-// Three are expected and four are there, of which two cannot reach each other: each
-// of the two would make a cluster without the other, and with different votes.
-func TestServersThatSeeDifferentOthersMakeNoClusterUntilTheyAgree(t *testing.T) {
+// Three servers are expected but four are running, and two of them cannot reach each other.
+// Each of the two would otherwise bootstrap a cluster with a different set of voters.
+func TestBootstrapWaitsUntilServersAgreeOnMembers(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, Config{Extra: []string{"s4"}})
@@ -85,10 +85,10 @@ func TestServersThatSeeDifferentOthersMakeNoClusterUntilTheyAgree(t *testing.T) 
 			}
 		}
 		if said := c.log.String(); !strings.Contains(said, "4 servers were found and bootstrap_expect is 3; stop the extra servers") {
-			t.Error("nobody is told what is wrong")
+			t.Error("the log does not name the problem")
 		}
 
-		one := c.Servers[0] // it agreed to s1, s2, s3, and has to remember that
+		one := c.Servers[0] // it has agreed to s1, s2 and s3, and must keep that across a restart
 		c.must(one.Stop())
 		one.Start()
 		c.must(c.Servers[3].Stop())
@@ -98,7 +98,7 @@ func TestServersThatSeeDifferentOthersMakeNoClusterUntilTheyAgree(t *testing.T) 
 	})
 }
 
-func TestTheFirstStartWaitsForNoMoreThanAnElection(t *testing.T) {
+func TestBootstrapTakesOneElectionTimeout(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := New(t, Config{})
@@ -107,13 +107,13 @@ func TestTheFirstStartWaitsForNoMoreThanAnElection(t *testing.T) {
 		}
 		began := time.Now()
 		c.Until(20*time.Second, "a leader", func() bool { return c.Leader() != nil })
-		if took := time.Since(began); took > 3*time.Second { // Raft's time-out is 1 s to 2 s
+		if took := time.Since(began); took > 3*time.Second { // Raft's election timeout is 1 s to 2 s
 			t.Errorf("a leader after %s", took)
 		}
 	})
 }
 
-func TestALeaderThatIsStoppedHandsOver(t *testing.T) {
+func TestStoppingLeaderTransfersLeadership(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := Up(t, Config{})
@@ -122,13 +122,13 @@ func TestALeaderThatIsStoppedHandsOver(t *testing.T) {
 		began := time.Now()
 		c.must(old.Stop())
 		c.Until(20*time.Second, "another leader", func() bool { l := c.Leader(); return l != nil && l != old })
-		if took := time.Since(began); took > 500*time.Millisecond { // an election begins after 1 s at the earliest
+		if took := time.Since(began); took > 500*time.Millisecond { // an election would begin after 1 s at the earliest
 			t.Errorf("another leader after %s", took)
 		}
 	})
 }
 
-func TestARemovedServerAnswersNothingAndSaysWhy(t *testing.T) {
+func TestRemovedServerRejectsRequests(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := Up(t, Config{})
@@ -180,12 +180,12 @@ func TestARemovedServerAnswersNothingAndSaysWhy(t *testing.T) {
 				t.Errorf("the watch ended with %v", err)
 			}
 		default:
-			t.Error("a watch goes on at a server that hears nothing any more")
+			t.Error("a watch is still open on a removed server")
 		}
 		if r := Call(c, h.Check, &grpc_health_v1.HealthCheckRequest{}); r.GetStatus() != grpc_health_v1.HealthCheckResponse_NOT_SERVING {
 			t.Errorf("its health: %v", r)
 		}
-		for range 12 { // a client of all servers finds one that answers
+		for range 12 { // a client with all addresses finds a server that responds
 			if got := members(c); len(got) != 2 {
 				t.Fatalf("members %v", got)
 			}
@@ -193,7 +193,7 @@ func TestARemovedServerAnswersNothingAndSaysWhy(t *testing.T) {
 	})
 }
 
-func TestAServerWithoutALeaderIsNotTakenForRemoved(t *testing.T) {
+func TestServerWithoutQuorumStillReportsStatus(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := Up(t, Config{})
@@ -207,7 +207,7 @@ func TestAServerWithoutALeaderIsNotTakenForRemoved(t *testing.T) {
 	})
 }
 
-func TestTheLogTellsWhoLeadsAndWhichNodesFellSilent(t *testing.T) {
+func TestEventsRecordLeaderChangesAndUnreportingNodes(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := Up(t, Config{})
@@ -224,7 +224,7 @@ func TestTheLogTellsWhoLeadsAndWhichNodesFellSilent(t *testing.T) {
 		c.must(agent.Stop())
 		c.Until(30*time.Second, "the silent node", func() bool { return told("alert.began", "the agent on west-2 is not reporting") })
 
-		// The leader that saw it go is not the one that sees it come back.
+		// The alert is raised by one leader and resolved by the next.
 		first := c.Leader()
 		c.must(first.Stop())
 		c.Until(20*time.Second, "the next leader", func() bool {
@@ -235,9 +235,9 @@ func TestTheLogTellsWhoLeadsAndWhichNodesFellSilent(t *testing.T) {
 	})
 }
 
-// Who has the gossip key can have everybody taken for dead. Gossip is a hint:
-// nobody is moved or removed for it, and it gets over it.
-func TestWhomGossipTakesForDeadByForgeryStaysWhereHeIs(t *testing.T) {
+// Anyone with the gossip key can forge suspicions of every member. Gossip is only a hint, so
+// no group is moved and no server is removed, and the members recover.
+func TestForgedGossipSuspicionHasNoEffect(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := Up(t, Config{})
@@ -269,9 +269,9 @@ func TestWhomGossipTakesForDeadByForgeryStaysWhereHeIs(t *testing.T) {
 			}
 			return n
 		}
-		c.Until(time.Minute, "gossip to believe it", func() bool { return alive() < 3 })
-		time.Sleep(20 * time.Minute) // a server that is dead is removed after 10
-		if g := c.Group("shop"); len(c.State().OperationsOf("shop")) != 1 || !slices.Equal(carriers(g.Route), []forestall.ResourceID{first}) {
+		c.Until(time.Minute, "gossip to report a server as dead", func() bool { return alive() < 3 })
+		time.Sleep(20 * time.Minute) // a dead server would be removed after 10 minutes
+		if g := c.Group("shop"); len(c.State().OperationsOf("shop")) != 1 || !slices.Equal(weightedEndpoints(g.Route), []forestall.ResourceID{first}) {
 			t.Errorf("the group was moved%s", c.describe())
 		}
 		if got := members(c); !slices.Equal(got, []string{"s1*", "s2*", "s3*"}) {

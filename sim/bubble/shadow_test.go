@@ -10,16 +10,15 @@ import (
 	"github.com/forestall/forestall/api/forestallpb"
 )
 
-// TestTheLearnedScoreIsShownOnceTheUsualIsKnown: from the agent's collectors to what a
-// person asks for.
-func TestTheLearnedScoreIsShownOnceTheUsualIsKnown(t *testing.T) {
+// This covers the whole path from the agent's collectors to the API.
+func TestShadowScoreAppearsOnceBaselineIsLearned(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := Up(t, Config{})
-		s := byHand("shop")
-		s.Policy.Horizon = forestall.Duration(30 * time.Second) // a row each second
+		s := manualSpec("shop")
+		s.Policy.Horizon = forestall.Duration(30 * time.Second) // one row per second
 		first := placed(c, s)
-		// Its host has memory that can be measured.
+		// Give the host a memory metric.
 		c.must(os.MkdirAll(c.path("void"), 0o700))
 		c.must(os.WriteFile(c.path("void", "meminfo"), []byte("MemTotal: 4000000 kB\nMemAvailable: 3000000 kB\n"), 0o600))
 		r, _ := c.State().Resource(first)

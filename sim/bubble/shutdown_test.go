@@ -49,7 +49,7 @@ func slowService(id forestall.GroupID, port string) forestall.GroupSpec {
 func TestShutdownHandsOverAllGroupsAtOnce(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c, data := written(t)
+		c, data := upWithWrites(t)
 		if err := c.On("east-2").Stop(); err != nil {
 			t.Fatal(err)
 		}
@@ -58,7 +58,7 @@ func TestShutdownHandsOverAllGroupsAtOnce(t *testing.T) {
 		for _, s := range []forestall.GroupSpec{replicated(0, 1), dependent, onDemand, slowService("shop", "8083")} {
 			placed(c, s)
 		}
-		quiet(c, data, 1)
+		awaitSteady(c, data, 1)
 		time.Sleep(longLease)
 		for _, a := range c.Agents { // moves that ran in turn would exceed the limit below
 			a.Driver.Next(forestall.VerbActivate, slices.Repeat([]fake.Outcome{{Delay: 5 * time.Second}}, 4)...)
@@ -84,13 +84,13 @@ func TestShutdownHandsOverAllGroupsAtOnce(t *testing.T) {
 			t.Errorf("the host has %d resources, want its 4 stopped ones%s", n, c.describe())
 		}
 		reboot(host)
-		writer, _ := c.State().Resource(quiet(c, data, 1))
+		writer, _ := c.State().Resource(awaitSteady(c, data, 1))
 		// A rolling reboot does not wait for a cool-down or hold-down.
 		shutDown(c, c.On(writer.Node), 25*time.Second, "db: switchover")
 		if at := activeNode(c, "db"); at != "east-1" {
 			t.Errorf("db is active on %q%s", at, c.describe())
 		}
-		goesOn(c, data, data.Written())
+		awaitWrites(c, data, data.Written())
 	})
 }
 
@@ -110,7 +110,7 @@ func TestShutdownWithoutHandOverStopsAndResumes(t *testing.T) {
 		"recommend": {before: autonomy(forestall.Recommend), within: 2 * time.Second, want: "blocked by guard autonomy"},
 		"approve":   {before: autonomy(forestall.Approve), within: 55 * time.Second, want: "not handed over in time: waiting for forestall operation approve"},
 		"pause": {
-			before: func(c *Cluster) { hold(c, forestall.Pause, "db") }, after: func(c *Cluster) { lift(c, forestall.Pause, "db") },
+			before: func(c *Cluster) { hold(c, forestall.Pause, "db") }, after: func(c *Cluster) { liftHold(c, forestall.Pause, "db") },
 			within: 2 * time.Second, want: "blocked by guard hold",
 		},
 		"no servers": {before: stopServers, within: 9 * time.Second, want: "no response from a leader", after: func(c *Cluster) {
@@ -122,7 +122,7 @@ func TestShutdownWithoutHandOverStopsAndResumes(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				c, data, writer, _ := paired(t, replicated(0, 1))
+				c, data, writer, _ := upWithPair(t, replicated(0, 1))
 				x.before(c)
 				host := c.On(writer.Node)
 				shutDown(c, host, x.within, x.want)
@@ -134,8 +134,8 @@ func TestShutdownWithoutHandOverStopsAndResumes(t *testing.T) {
 					x.after(c)
 				}
 				c.Until(30*time.Second, "the primary is back", func() bool { return slices.Equal(data.Writers(), []forestall.ResourceID{writer.ID}) })
-				goesOn(c, data, data.Written())
-				if quiet(c, data, 1); name != "recommend" {
+				awaitWrites(c, data, data.Written())
+				if awaitSteady(c, data, 1); name != "recommend" {
 					return
 				}
 				host.Driver.Kill(writer.ID)
@@ -150,7 +150,7 @@ func TestShutdownWithoutHandOverStopsAndResumes(t *testing.T) {
 func TestShutdownWaitsForRebootingStandby(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c, data, writer, standby := paired(t, replicated(0, 1))
+		c, data, writer, standby := upWithPair(t, replicated(0, 1))
 		spec := c.Group("db").Spec
 		spec.Policy.HoldDown = forestall.Duration(time.Minute)
 		c.Apply(spec)
@@ -166,7 +166,7 @@ func TestShutdownWaitsForRebootingStandby(t *testing.T) {
 		if at := activeNode(c, "db"); at != standby.Node {
 			t.Fatalf("db is active on %q%s", at, c.describe())
 		}
-		goesOn(c, data, data.Written())
+		awaitWrites(c, data, data.Written())
 	})
 }
 
@@ -175,7 +175,7 @@ func TestAllHostsShutDownTogether(t *testing.T) {
 		t.Run(stagger.String(), func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				c, data, _, _ := paired(t, replicated(0, 1))
+				c, data, _, _ := upWithPair(t, replicated(0, 1))
 				placed(c, slowService("shop", "8081"))
 				time.Sleep(10 * time.Second)
 				var all sync.WaitGroup
@@ -192,8 +192,8 @@ func TestAllHostsShutDownTogether(t *testing.T) {
 					a.Start()
 				}
 				c.Until(time.Minute, "both groups serve", func() bool { return len(data.Writers()) == 1 && activeNode(c, "shop") != "" })
-				quiet(c, data, 1)
-				goesOn(c, data, data.Written())
+				awaitSteady(c, data, 1)
+				awaitWrites(c, data, data.Written())
 			})
 		})
 	}
@@ -207,7 +207,7 @@ func TestShutdownHurriesRunningSwitchoverOrRollsItBack(t *testing.T) {
 				c := Up(t, Config{})
 				placed(c, slowService("db", "8080"))
 				untilProtected(c)
-				id := c.Order(order(forestall.Switchover))
+				id := c.Order(operationRequest(forestall.Switchover))
 				untilStep(c, id, "canary")
 				op, _ := c.State().Operation(id)
 				r, _ := c.State().Resource(map[string]forestall.ResourceID{"source": op.Source, "destination": op.Destination}[host])

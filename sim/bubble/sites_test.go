@@ -53,7 +53,7 @@ func newSites(t *testing.T, servers int) *sites {
 }
 
 func (s *sites) cluster(name string, ids ...string) *Cluster {
-	c := &Cluster{Net: s.net, t: s.t, cfg: Config{Name: name}, dir: s.t.TempDir(), log: s.log, led: map[uint64]forestall.ServerID{}, reaches: s.reaches}
+	c := &Cluster{Net: s.net, t: s.t, cfg: Config{Name: name}, dir: s.t.TempDir(), log: s.log, leaders: map[uint64]forestall.ServerID{}, reaches: s.reaches}
 	for _, id := range ids {
 		x := c.Server(forestall.ServerID(id))
 		x.cfg.TLSDir, x.cfg.BootstrapExpect, x.cfg.Listen = c.path("trust", id), len(ids), fmt.Sprintf("%s:%d", x.host.IP(), apiPort)
@@ -282,7 +282,7 @@ func leaseScopeSettled(state fsm.State, g forestall.Group) bool {
 
 // routes reports whether an agent's router leads to the writer and accepts its responses.
 func (s *sites) routes(a *Agent) bool {
-	return slices.Equal(carriers(a.Sink.Route("db")), s.data.Writers()) && a.Sink.Passes("db")
+	return slices.Equal(weightedEndpoints(a.Sink.Route("db")), s.data.Writers()) && a.Sink.Passes("db")
 }
 
 // untilAvailable checks safety rule 13: writes are acknowledged for longer than a lease. It

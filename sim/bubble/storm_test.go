@@ -24,22 +24,22 @@ import (
 )
 
 var (
-	stormFor  = flag.Duration("storm.for", 5*time.Second, "how long TestStorm explores")
-	stormSeed = flag.Uint64("storm.seed", 1, "the first seed that it explores")
-	stormSame = flag.Bool("storm.same", false, "explore that seed again and again: goroutines run in another order each time")
+	stormFor  = flag.Duration("storm.for", 5*time.Second, "how long TestStorm runs")
+	stormSeed = flag.Uint64("storm.seed", 1, "first seed of TestStorm")
+	stormSame = flag.Bool("storm.same", false, "repeat the first seed; the order of goroutines differs each time")
 )
 
-// The bounds of recovery, from the moment in which the last fault is mended.
+// Time limits for the recovery, from the repair of the last fault.
 const (
 	leaderWithin  = 10 * time.Second
 	agreedWithin  = 30 * time.Second
-	settledWithin = 15 * time.Minute // cool-downs and hold-downs run out first
+	settledWithin = 15 * time.Minute // cool-downs and hold-downs must expire first
 )
 
-// TestStorm lets faults of all kinds loose on whole clusters whose groups are being
-// moved, until its time is over, and asks after each storm for what must hold then and
-// what must always have held. The faults are drawn from the seed; the
-// order of goroutines is not, so a seed that goes wrong may have to be tried again.
+// TestStorm injects random faults into whole clusters while their groups are being moved,
+// until -storm.for has passed. After each storm it checks recovery and the invariants. The
+// seed fixes the faults but not the order of goroutines, so a failing seed may need several
+// runs to fail again.
 func TestStorm(t *testing.T) {
 	var (
 		next  atomic.Uint64
@@ -55,7 +55,7 @@ func TestStorm(t *testing.T) {
 					seed = *stormSeed
 				}
 				if !t.Run(fmt.Sprintf("seed-%d", seed), func(t *testing.T) {
-					synctest.Test(t, func(t *testing.T) { blow(t, seed, seen) })
+					synctest.Test(t, func(t *testing.T) { runStorm(t, seed, seen) })
 				}) {
 					t.Logf("to see it again: go test ./sim/bubble -run '^TestStorm$' -storm.same -storm.for 1m -storm.seed %d", seed)
 				}
@@ -66,12 +66,12 @@ func TestStorm(t *testing.T) {
 	t.Logf("%d storms, %s", next.Load(), seen)
 }
 
-// coverage is what storms did.
+// coverage counts what happened in all storms.
 type coverage struct {
-	mu      sync.Mutex // guards all below
+	mu      sync.Mutex // guards the fields below
 	counts  map[string]int
 	lasted  time.Duration
-	slowest map[string]time.Duration // recovery
+	slowest map[string]time.Duration // longest time for each stage of recovery
 }
 
 func (c *coverage) add(what string, n int) {
@@ -103,25 +103,25 @@ func (c *coverage) String() string {
 	return b.String()
 }
 
-// storm is one cluster and what befalls it.
+// storm is one cluster and the faults injected into it.
 type storm struct {
 	c      *Cluster
 	data   *fake.Data
 	seen   *coverage
 	record *record
-	spare  *Server // joins when a fault says so
+	spare  *Server // joins in the fault "server replaced"
 
-	mu     sync.Mutex // guards all below
+	mu     sync.Mutex // guards the fields below
 	shapes map[int]shape
 	count  int
-	taken  map[string]bool // hosts that a fault has in its hands
-	gone   map[string]bool // and those that are never to come back
+	taken  map[string]bool // hosts reserved by an active fault
+	gone   map[string]bool // hosts that were removed permanently
 }
 
-// shape is what a fault makes of a link.
+// shape modifies a network link for a fault.
 type shape func(from, to string, l *memnet.Link)
 
-func blow(t *testing.T, seed uint64, seen *coverage) {
+func runStorm(t *testing.T, seed uint64, seen *coverage) {
 	began := time.Now()
 	r := rand.New(rand.NewPCG(seed, 1))
 	profile := []string{"lan", "fast"}[r.IntN(2)]
@@ -130,7 +130,7 @@ func blow(t *testing.T, seed uint64, seen *coverage) {
 		Server: func(s *server.Config) { s.LeaseTTL, s.Profile = forestall.Duration(lease), profile },
 		Parts: func(p *server.Parts) {
 			inner := p.Raft
-			p.Raft = func(rc *consensus.Config) { // snapshots are what a restart and a late follower begin with
+			p.Raft = func(rc *consensus.Config) { // snapshot often, so that restarts and lagging followers use snapshots
 				inner(rc)
 				rc.SnapshotInterval, rc.SnapshotThreshold, rc.TrailingLogs = 5*time.Second, 64, 64
 			}
@@ -144,7 +144,7 @@ func blow(t *testing.T, seed uint64, seen *coverage) {
 	s.spare = c.Server("s4")
 	s.spare.cfg.JoinToken, s.spare.cfg.Servers = c.Token("server", ""), c.addresses()[:3]
 
-	ends := s.people(s.write, s.record.ledger, s.record.watch)
+	ends := s.startClients(s.write, s.record.churnEnvironments, s.record.watch)
 	db, shop := spec("db"), spec("shop")
 	db.Kind, db.WriterPolicy = forestall.Database, forestall.Single
 	db.Policy.OnControlLoss = []string{forestall.Failsafe, forestall.Fence}[r.IntN(2)]
@@ -157,26 +157,25 @@ func blow(t *testing.T, seed uint64, seen *coverage) {
 	goroutines := inBubble()
 
 	var faults sync.WaitGroup
-	satisfied := s.people(func(ctx context.Context) { s.orders(ctx, rand.New(rand.NewPCG(seed, 2))) })
-	for i, at := range drawn(r, 3*time.Minute) {
+	stopRequests := s.startClients(func(ctx context.Context) { s.requestOperations(ctx, rand.New(rand.NewPCG(seed, 2))) })
+	for i, at := range faultTimes(r, 3*time.Minute) {
 		faults.Go(func() {
 			time.Sleep(at)
-			s.befall(rand.New(rand.NewPCG(seed, uint64(i)+10)))
+			s.injectFault(rand.New(rand.NewPCG(seed, uint64(i)+10)))
 		})
 	}
 	faults.Wait()
-	satisfied()
+	stopRequests()
 	s.recover()
 	ends()
-	s.judge(goroutines)
+	s.verify(goroutines)
 	seen.mu.Lock()
 	seen.lasted += time.Since(began)
 	seen.mu.Unlock()
 }
 
-// people has each do its part until the function that it returns is called, and that
-// waits for them.
-func (s *storm) people(all ...func(context.Context)) (end func()) {
+// startClients runs each function in the background. end cancels them and waits.
+func (s *storm) startClients(all ...func(context.Context)) (end func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var wg sync.WaitGroup
 	for _, f := range all {
@@ -187,8 +186,8 @@ func (s *storm) people(all ...func(context.Context)) (end func()) {
 	return end
 }
 
-// drawn is when faults begin: in clusters, with calm between them now and then.
-func drawn(r *rand.Rand, within time.Duration) (all []time.Duration) {
+// faultTimes returns the start times of the faults, in bursts with occasional quiet periods.
+func faultTimes(r *rand.Rand, within time.Duration) (all []time.Duration) {
 	for at := time.Duration(0); at < within; {
 		all = append(all, at)
 		at += time.Duration(r.Int64N(int64([]time.Duration{time.Second, 8 * time.Second, 40 * time.Second}[r.IntN(3)])))
@@ -196,32 +195,32 @@ func drawn(r *rand.Rand, within time.Duration) (all []time.Duration) {
 	return all
 }
 
-// befall lets one fault happen, and mends it after a while.
-func (s *storm) befall(r *rand.Rand) {
+// injectFault injects one random fault and repairs it after a while.
+func (s *storm) injectFault(r *rand.Rand) {
 	sum := 0
 	for _, f := range faults {
-		sum += f.often
+		sum += f.weight
 	}
 	n := r.IntN(sum)
 	i := 0
-	for ; n >= faults[i].often; i++ {
-		n -= faults[i].often
+	for ; n >= faults[i].weight; i++ {
+		n -= faults[i].weight
 	}
 	lasts := []time.Duration{time.Second, 5 * time.Second, 30 * time.Second}[r.IntN(3)]
 	lasts = lasts/2 + time.Duration(r.Int64N(int64(lasts)))
 	end := faults[i].begin(s, r)
 	if end == nil {
-		s.seen.add("fault "+faults[i].name+" found nothing to befall", 1)
+		s.seen.add("fault "+faults[i].name+" had no target", 1)
 		return
 	}
 	s.seen.add("fault "+faults[i].name, 1)
 	s.c.log.add(fmt.Sprintf("%s == %s, for %s", time.Now().Format("15:04:05.000"), faults[i].name, lasts))
 	time.Sleep(lasts)
 	end()
-	s.c.log.add(fmt.Sprintf("%s == %s: mended", time.Now().Format("15:04:05.000"), faults[i].name))
+	s.c.log.add(fmt.Sprintf("%s == %s: repaired", time.Now().Format("15:04:05.000"), faults[i].name))
 }
 
-// write has clients write all the time.
+// write sends client writes until ctx ends.
 func (s *storm) write(ctx context.Context) {
 	for ctx.Err() == nil {
 		time.Sleep(100 * time.Millisecond)
@@ -229,8 +228,8 @@ func (s *storm) write(ctx context.Context) {
 	}
 }
 
-// orders are what people ask for meanwhile; a refusal is an answer too.
-func (s *storm) orders(ctx context.Context, r *rand.Rand) {
+// requestOperations requests random manual operations, which may be refused.
+func (s *storm) requestOperations(ctx context.Context, r *rand.Rand) {
 	kinds := []forestall.OperationKind{forestall.Switchover, forestall.Switchover, forestall.Failover, forestall.Failback, forestall.PreProvision, forestall.Drill, forestall.Restart, forestall.Deprovision}
 	for n := 0; ctx.Err() == nil; n++ {
 		time.Sleep(time.Duration(r.Int64N(int64(30 * time.Second))))
@@ -248,20 +247,20 @@ func (s *storm) orders(ctx context.Context, r *rand.Rand) {
 	}
 }
 
-// recover waits until a cluster without faults is well by itself.
+// recover waits until the cluster has recovered automatically after the last repair.
 func (s *storm) recover() {
-	c, mended := s.c, time.Now()
+	c, repaired := s.c, time.Now()
 	c.t.Helper()
 	c.Until(leaderWithin, "a leader after the storm", func() bool { return c.Leader() != nil })
-	s.seen.took("a leader after the storm", time.Since(mended))
+	s.seen.took("a leader after the storm", time.Since(repaired))
 	s.retire()
 	c.Until(agreedWithin, "one state on all servers", c.Agreed)
-	s.seen.took("one state on all servers", time.Since(mended))
-	s.settle("all is well after the storm", settledWithin)
-	s.seen.took("all is well after the storm", time.Since(mended))
+	s.seen.took("one state on all servers", time.Since(repaired))
+	s.settle("full recovery after the storm", settledWithin)
+	s.seen.took("full recovery after the storm", time.Since(repaired))
 }
 
-// retire stops who was removed although nobody heard that it worked.
+// retire stops the servers whose removal was committed but not acknowledged.
 func (s *storm) retire() {
 	var list []string
 	s.c.Until(leaderWithin, "the member list", func() bool {
@@ -279,8 +278,8 @@ func (s *storm) retire() {
 	}
 }
 
-// settle waits until nothing is under way, all agents report, both groups are
-// served by one that is well, and have a standby.
+// settle waits until no operation is running, all agents report, and both groups have a
+// healthy active resource and a standby.
 func (s *storm) settle(what string, within time.Duration) {
 	c := s.c
 	c.t.Helper()
@@ -315,11 +314,11 @@ func (s *storm) unsettled() string {
 		}
 		switch {
 		case serves == "":
-			return fmt.Sprintf("nobody serves %s", id)
+			return fmt.Sprintf("%s has no active resource", id)
 		case standby == "":
 			return fmt.Sprintf("%s has no standby", id)
-		case !slices.Equal(carriers(g.Route), []forestall.ResourceID{serves}):
-			return fmt.Sprintf("the route of %s leads to %v, and %s serves", id, carriers(g.Route), serves)
+		case !slices.Equal(weightedEndpoints(g.Route), []forestall.ResourceID{serves}):
+			return fmt.Sprintf("the route of %s leads to %v, and %s serves", id, weightedEndpoints(g.Route), serves)
 		case id == "db" && !slices.Equal(s.data.Writers(), []forestall.ResourceID{serves}):
 			return fmt.Sprintf("%v write, and %s should", s.data.Writers(), serves)
 		}
@@ -336,7 +335,7 @@ func (s *storm) unsettled() string {
 	return ""
 }
 
-// take gives a host to one fault, unless another has it.
+// take reserves a host for one fault. It returns false if the host is reserved or removed.
 func (s *storm) take(host string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -353,8 +352,7 @@ func (s *storm) free(host string) {
 	delete(s.taken, host)
 }
 
-// reshape adds what a fault makes of the network, until the function that it
-// returns is called.
+// reshape applies a fault to the network until end is called.
 func (s *storm) reshape(f shape) (end func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -370,7 +368,7 @@ func (s *storm) reshape(f shape) (end func()) {
 	}
 }
 
-// apply sets all links; mu is held.
+// apply recomputes all links. The caller holds s.mu.
 func (s *storm) apply() {
 	s.c.Net.Shape(func(from, to string) memnet.Link {
 		l := memnet.Link{Delay: time.Millisecond}
@@ -381,7 +379,7 @@ func (s *storm) apply() {
 	})
 }
 
-// running are the servers that run and are in nobody's hands, by id.
+// running returns the running servers that no fault has reserved, sorted by ID.
 func (s *storm) running() (all []*Server) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -8,8 +8,8 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// replicated is a database that is left to itself, with n standbys of which k must
-// have a write before it is acknowledged.
+// replicated returns a database group with autonomy auto and n standbys, of which k must
+// confirm each write.
 func replicated(k, n int) forestall.GroupSpec {
 	s := database("db")
 	s.Kind, s.Process = forestall.Database, nil
@@ -19,10 +19,10 @@ func replicated(k, n int) forestall.GroupSpec {
 	return s
 }
 
-func TestAWriterThatIsLostIsReplacedByWhoHasEachAcknowledgedWrite(t *testing.T) {
+func TestSynchronousFailoverKeepsAcknowledgedWrites(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c, data := written(t)
+		c, data := upWithWrites(t)
 		first := placed(c, replicated(1, 2))
 		held := func(writer forestall.ResourceID) {
 			t.Helper()
@@ -31,8 +31,8 @@ func TestAWriterThatIsLostIsReplacedByWhoHasEachAcknowledgedWrite(t *testing.T) 
 				return s.Writer == writer && s.Settled && s.Held.K == 1 && len(s.Held.Members) == 2
 			})
 		}
-		held(quiet(c, data, 2))
-		known(c)
+		held(awaitSteady(c, data, 2))
+		awaitConfirmedStandbys(c)
 		before := data.Written()
 		r, _ := c.State().Resource(first)
 		c.Net.Isolate(string(r.Node))
@@ -40,18 +40,18 @@ func TestAWriterThatIsLostIsReplacedByWhoHasEachAcknowledgedWrite(t *testing.T) 
 			w := data.Writers()
 			return len(w) == 1 && w[0] != first
 		})
-		held(quiet(c, data, 2))
-		goesOn(c, data, before)
+		held(awaitSteady(c, data, 2))
+		awaitWrites(c, data, before)
 	})
 }
 
-func TestNobodyIsReplacedByItselfWhereWritesMayBeLost(t *testing.T) {
+func TestAsynchronousFailoverNeedsConsentToDataLoss(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c, data := written(t)
+		c, data := upWithWrites(t)
 		first := placed(c, replicated(0, 1))
-		quiet(c, data, 1)
-		known(c)
+		awaitSteady(c, data, 1)
+		awaitConfirmedStandbys(c)
 		r, _ := c.State().Resource(first)
 		c.Net.Isolate(string(r.Node))
 		time.Sleep(10 * longLease)
@@ -60,9 +60,9 @@ func TestNobodyIsReplacedByItselfWhereWritesMayBeLost(t *testing.T) {
 		}
 		d := c.State().DecisionsOf("db")[0]
 		if g := d.Vetoed(); g == nil || g.Name != "acknowledged-writes" {
-			t.Errorf("not held back by what may be lost: %s", d.Reason)
+			t.Errorf("not blocked by guard acknowledged-writes: %s", d.Reason)
 		}
-		// Its file accepts that.
+		// Now the spec accepts the loss of writes.
 		s := replicated(0, 1)
 		s.Policy.AutonomyFor = map[forestall.OperationKind]forestall.Autonomy{forestall.Failover: forestall.Auto}
 		c.Apply(s)

@@ -49,7 +49,7 @@ func (p watchedPair) powerOff(node forestall.NodeID) {
 func (p watchedPair) untilRoutedTo(id forestall.ResourceID, within time.Duration) {
 	p.t.Helper()
 	p.Until(within, "the route to "+string(id), func() bool {
-		return slices.Equal(carriers(p.Group("web").Route), []forestall.ResourceID{id}) && p.Group("web").Operation == ""
+		return slices.Equal(weightedEndpoints(p.Group("web").Route), []forestall.ResourceID{id}) && p.Group("web").Operation == ""
 	})
 }
 

@@ -18,41 +18,40 @@ import (
 	"github.com/forestall/forestall/api/forestallpb"
 )
 
-// losses takes the leader away once at each step of each kind of operation, in
-// the moment in which it has committed that step; and once more in the moment in
-// which an agent has done what the step asks for and has not said so yet.
-type losses struct {
+// leaderLosses removes the leader once at each step of each kind of operation, just after the
+// step is committed. It does so again just after an agent has executed the step's task and
+// before it reports the result.
+type leaderLosses struct {
 	c   *Cluster
 	how loss
 
-	mu     sync.Mutex // guards all below
+	mu     sync.Mutex // guards the fields below
 	at     map[string]bool
-	healed chan struct{} // closed when the last loss was mended
+	healed chan struct{} // closed when the last lost leader is back
 }
 
-// loss is how a leader is lost.
+// loss is the way in which a leader is lost.
 type loss string
 
-// The losses: of its host's network; of the process; and of its network to the
-// other servers alone, so that an agent tells it what was done, hears that this
-// is known, and the next leader does not know it. That is one for done alone.
+// A leader can lose its whole network, its process, or only its links to the other servers. In
+// the last case it acknowledges an agent's task result that the next leader never receives.
+// That case is therefore used only after a task.
 const (
 	cutOff    loss = "cut off"
 	crashed   loss = "crashed"
 	fromPeers loss = "cut off from its peers"
 )
 
-func lossy(c *Cluster, how loss) *losses {
-	l := &losses{c: c, how: how, at: map[string]bool{}, healed: make(chan struct{})}
+func injectLeaderLosses(c *Cluster, how loss) *leaderLosses {
+	l := &leaderLosses{c: c, how: how, at: map[string]bool{}, healed: make(chan struct{})}
 	close(l.healed)
-	c.OnEvent(l.happened)
-	c.OnTask(l.done)
+	c.OnEvent(l.onEvent)
+	c.OnTask(l.onTask)
 	return l
 }
 
-// happened is called by the leader's own goroutine, so that nothing that comes
-// after the step leaves its host.
-func (l *losses) happened(s *Server, e forestall.Event) {
+// onEvent runs on the leader's applying goroutine, so the leader sends nothing after the step.
+func (l *leaderLosses) onEvent(s *Server, e forestall.Event) {
 	if l.how == fromPeers || s != l.c.Leader() || !strings.HasPrefix(e.Type, "operation.") {
 		return
 	}
@@ -61,10 +60,10 @@ func (l *losses) happened(s *Server, e forestall.Event) {
 	}
 }
 
-// done is called by an agent's own goroutine.
-func (l *losses) done(task forestall.TaskID) {
+// onTask runs on the agent's task goroutine.
+func (l *leaderLosses) onTask(task forestall.TaskID) {
 	id, step, _ := strings.Cut(string(task), ".")
-	if strings.HasPrefix(step, string(forestall.VerbWithhold)) { // it names a resource and an epoch
+	if strings.HasPrefix(step, string(forestall.VerbWithhold)) { // the step name includes a resource and an epoch
 		step = string(forestall.VerbWithhold)
 	}
 	s := l.c.Leader()
@@ -73,12 +72,12 @@ func (l *losses) done(task forestall.TaskID) {
 	}
 }
 
-// lose takes s away, unless that was done at this point before or there is
-// another loss to mend.
-func (l *losses) lose(s *Server, at string) {
+// lose removes leader s, unless this point was already covered or another lost leader is not
+// back yet.
+func (l *leaderLosses) lose(s *Server, at string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.at[at] || !l.whole() {
+	if l.at[at] || !l.recovered() {
 		return
 	}
 	l.at[at] = true
@@ -97,11 +96,11 @@ func (l *losses) lose(s *Server, at string) {
 	if l.how == crashed {
 		s.end()
 	}
-	go l.mend(s, l.healed)
+	go l.restore(s, l.healed)
 }
 
-// whole reports whether the last loss was mended; mu is held.
-func (l *losses) whole() bool {
+// recovered reports whether the last lost leader is back. The caller holds l.mu.
+func (l *leaderLosses) recovered() bool {
 	select {
 	case <-l.healed:
 		return true
@@ -110,15 +109,15 @@ func (l *losses) whole() bool {
 	}
 }
 
-// were lists where leaders were lost.
-func (l *losses) were() []string {
+// points returns the points at which a leader was lost.
+func (l *leaderLosses) points() []string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return slices.Sorted(maps.Keys(l.at))
 }
 
-// mend brings a server back once another has led for a while.
-func (l *losses) mend(lost *Server, healed chan struct{}) {
+// restore brings a lost server back shortly after another has become the leader.
+func (l *leaderLosses) restore(lost *Server, healed chan struct{}) {
 	defer close(healed)
 	term := lost.term.Load()
 	for end := time.Now().Add(30 * time.Second); ; time.Sleep(50 * time.Millisecond) {
@@ -142,31 +141,31 @@ func (l *losses) mend(lost *Server, healed chan struct{}) {
 	}
 }
 
-// settle waits until nothing is lost and all servers say the same. A running operation can
+// settle waits until all servers are back and have the same state. A running operation can
 // lose a leader at each of its steps, so the time limits apply to each loss.
-func (l *losses) settle() {
+func (l *leaderLosses) settle() {
 	l.c.t.Helper()
-	for seen := -1; seen != len(l.were()); {
-		seen = len(l.were())
+	for seen := -1; seen != len(l.points()); {
+		seen = len(l.points())
 		l.c.Until(2*time.Minute, "the lost leader to be back", func() bool {
 			l.mu.Lock()
 			defer l.mu.Unlock()
-			return l.whole()
+			return l.recovered()
 		})
 		l.c.Until(30*time.Second, "all to be connected and to agree", func() bool {
-			return seen != len(l.were()) || l.c.Connected() == 4 && l.c.Agreed()
+			return seen != len(l.points()) || l.c.Connected() == 4 && l.c.Agreed()
 		})
 	}
 }
 
-// run has a person order an operation, asking again with the same request id as
-// long as no answer comes, and checks what must be true when it has ended.
-func (l *losses) run(q *forestallpb.StartOperationRequest) forestall.Operation {
+// run starts a manual operation, retrying with the same request ID until it gets a response.
+// It waits for the operation to end and checks the invariants.
+func (l *leaderLosses) run(q *forestallpb.StartOperationRequest) forestall.Operation {
 	l.c.t.Helper()
 	l.settle()
 	q.Reason, q.RequestId = "the test", fmt.Sprintf("ask-%d", time.Now().UnixNano())
 	var id forestall.OperationID
-	l.insist("an answer to the order of a "+q.GetKind(), func() error {
+	l.retry("a response to the request for a "+q.GetKind(), func() error {
 		a, err := Try(l.c, l.c.API.StartOperation, q)
 		id = forestall.OperationID(a.GetOperation().GetId())
 		return err
@@ -181,8 +180,8 @@ func (l *losses) run(q *forestallpb.StartOperationRequest) forestall.Operation {
 	return op
 }
 
-// check is what every operation leaves behind, however it went.
-func (l *losses) check(op forestall.Operation) {
+// check verifies the invariants that hold after every operation, whatever its result.
+func (l *leaderLosses) check(op forestall.Operation) {
 	l.c.t.Helper()
 	did := map[forestall.TaskID]int{}
 	for _, a := range l.c.Agents {
@@ -201,7 +200,7 @@ func (l *losses) check(op forestall.Operation) {
 			l.c.t.Fatalf("%s ended and still claims %s", op.ID, r.ID)
 		}
 	}
-	with := carriers(g.Route)
+	with := weightedEndpoints(g.Route)
 	if len(with) != 1 {
 		l.c.t.Fatalf("%v carry weight after %s%s", with, op.ID, l.c.describe())
 	}
@@ -214,8 +213,8 @@ func (l *losses) check(op forestall.Operation) {
 	}
 }
 
-// did expects that an operation succeeded.
-func (l *losses) did(q *forestallpb.StartOperationRequest) forestall.Operation {
+// mustSucceed runs an operation and fails the test unless it succeeds.
+func (l *leaderLosses) mustSucceed(q *forestallpb.StartOperationRequest) forestall.Operation {
 	l.c.t.Helper()
 	op := l.run(q)
 	if op.State != forestall.Succeeded {
@@ -224,8 +223,8 @@ func (l *losses) did(q *forestallpb.StartOperationRequest) forestall.Operation {
 	return op
 }
 
-// every is where a leader can be lost: each step of each kind.
-func every(how loss) []string {
+// allLossPoints returns every step of every kind of operation at which a leader can be lost.
+func allLossPoints(how loss) []string {
 	var all []string
 	for kind, steps := range map[forestall.OperationKind][]string{
 		forestall.PreProvision: {"place", "provision", "provision done", "prove", "activate", "activate done"},
@@ -235,7 +234,7 @@ func every(how loss) []string {
 		forestall.Restart:      {"restart", "restart done", "activate-1", "activate-1 done", "verify"},
 		forestall.Deprovision: {
 			"deprovision", "deprovision done",
-			"drain-1", "drain-1 done", "fence-2", "fence-2 done", "deprovision-3", "deprovision-3 done", // of a group that is deleted
+			"drain-1", "drain-1 done", "fence-2", "fence-2 done", "deprovision-3", "deprovision-3 done", // when a group is deleted
 		},
 		forestall.Drill:    {"drill", "drill done"},
 		forestall.Redirect: {"redirect"},
@@ -250,7 +249,7 @@ func every(how loss) []string {
 	return all
 }
 
-func TestALeaderLostAtAnyStepOfAnyOperationLosesNothingAndDoublesNothing(t *testing.T) {
+func TestOperationsSurviveLeaderLossAtEveryStep(t *testing.T) {
 	for _, how := range []loss{cutOff, crashed, fromPeers} {
 		t.Run(string(how), func(t *testing.T) {
 			if testing.Short() && how == cutOff {
@@ -259,9 +258,9 @@ func TestALeaderLostAtAnyStepOfAnyOperationLosesNothingAndDoublesNothing(t *test
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				c := Up(t, Config{})
-				l := lossy(c, how)
-				life(l)
-				if diff := cmp.Diff(every(how), l.were()); diff != "" {
+				l := injectLeaderLosses(c, how)
+				runAllOperations(l)
+				if diff := cmp.Diff(allLossPoints(how), l.points()); diff != "" {
 					t.Errorf("leaders were lost at other steps:\n%s", diff)
 				}
 			})
@@ -269,12 +268,13 @@ func TestALeaderLostAtAnyStepOfAnyOperationLosesNothingAndDoublesNothing(t *test
 	}
 }
 
-// life runs operations of all kinds, over and over until a leader was lost at
-// each step: what is under way then passes further steps before that is mended.
-func life(l *losses) {
+// runAllOperations repeats operations of all kinds until a leader was lost at each step. That
+// takes several rounds, because an operation passes further steps before the lost leader is
+// back.
+func runAllOperations(l *leaderLosses) {
 	c := l.c
 	c.t.Helper()
-	carrier := placed(c, byHand("shop"))
+	carrier := placed(c, manualSpec("shop"))
 	l.settle()
 	ask := func(kind forestall.OperationKind) *forestallpb.StartOperationRequest {
 		return &forestallpb.StartOperationRequest{Group: "shop", Kind: string(kind)}
@@ -282,62 +282,62 @@ func life(l *losses) {
 	away := func(id forestall.ResourceID) {
 		q := ask(forestall.Deprovision)
 		q.Destination = string(id)
-		l.did(q)
+		l.mustSucceed(q)
 	}
 	standby := func(env string) forestall.ResourceID {
 		q := ask(forestall.PreProvision)
 		q.Environment = env
-		return l.did(q).Destination
+		return l.mustSucceed(q).Destination
 	}
 	for round := 0; ; round++ {
-		if len(l.were()) >= len(every(l.how)) {
+		if len(l.points()) >= len(allLossPoints(l.how)) {
 			return
 		}
 		if round == 8 {
-			c.t.Fatalf("leaders were lost at these steps only: %v", l.were())
+			c.t.Fatalf("leaders were lost at these steps only: %v", l.points())
 		}
-		another(l, round)
+		createAndDeleteGroup(l, round)
 		next := standby("west")
-		l.did(ask(forestall.Drill))
+		l.mustSucceed(ask(forestall.Drill))
 		q := ask(forestall.Redirect)
 		q.Weights = map[string]int32{string(carrier): 100}
-		l.did(q)
+		l.mustSucceed(q)
 		if op := cancelled(l, ask(forestall.Switchover)); op.State != forestall.Undone {
 			c.t.Fatalf("cancelled: %s %s", op.State, op.Error)
 		}
-		l.did(ask(forestall.Switchover))
+		l.mustSucceed(ask(forestall.Switchover))
 		away(carrier)
 		carrier = next
 
 		next = standby("east")
-		l.did(ask(forestall.Failback))
+		l.mustSucceed(ask(forestall.Failback))
 		away(carrier)
 		carrier = next
 
 		kill(c, carrier)
-		l.did(ask(forestall.Restart))
-		c.Until(30*time.Second, "the resource to be well again", func() bool { r, _ := c.State().Resource(carrier); return r.Health == forestall.Healthy })
+		l.mustSucceed(ask(forestall.Restart))
+		c.Until(30*time.Second, "the resource to be healthy again", func() bool { r, _ := c.State().Resource(carrier); return r.Health == forestall.Healthy })
 		next = standby("west")
 		kill(c, carrier)
-		l.did(ask(forestall.Failover))
+		l.mustSucceed(ask(forestall.Failover))
 		away(carrier)
 		carrier = next
-		// Home again, without the way back that was just tested.
+		// Return home with a switchover, since failback was tested above.
 		next = standby("east")
-		l.did(ask(forestall.Switchover))
+		l.mustSucceed(ask(forestall.Switchover))
 		away(carrier)
 		carrier = next
 	}
 }
 
-// another group comes and goes: the first resource of a group is provisioned and
-// activated by the planner.
-func another(l *losses, round int) {
+// createAndDeleteGroup covers the steps with which the planner provisions and activates a
+// group's first resource, and those of its deletion.
+func createAndDeleteGroup(l *leaderLosses, round int) {
 	c := l.c
 	c.t.Helper()
-	s := byHand(forestall.GroupID(fmt.Sprintf("other-%d", round)))
+	s := manualSpec(forestall.GroupID(fmt.Sprintf("other-%d", round)))
 	s.Listen.Address = "127.0.0.1:9090"
-	l.insist("the group "+string(s.ID), func() error {
+	l.retry("the group "+string(s.ID), func() error {
 		m, err := convert.Message(s, &forestallpb.GroupSpec{})
 		if err == nil {
 			_, err = Try(c, c.API.ApplyGroup, &forestallpb.ApplyGroupRequest{Spec: m})
@@ -347,7 +347,7 @@ func another(l *losses, round int) {
 	op := ended(c, s.ID, forestall.PreProvision, time.Minute)
 	l.settle()
 	l.check(op)
-	l.insist("the end of "+string(s.ID), func() error {
+	l.retry("the end of "+string(s.ID), func() error {
 		_, err := Try(c, c.API.DeleteGroup, &forestallpb.DeleteGroupRequest{
 			Id: string(s.ID), RequestId: "delete-" + string(s.ID), Disposition: forestallpb.Disposition_DISPOSITION_STOP,
 		})
@@ -362,8 +362,8 @@ func another(l *losses, round int) {
 	}
 }
 
-// insist tries until it works.
-func (l *losses) insist(what string, try func() error) {
+// retry calls try until it succeeds.
+func (l *leaderLosses) retry(what string, try func() error) {
 	l.c.t.Helper()
 	l.c.Until(time.Minute, what, func() bool {
 		err := try()
@@ -374,7 +374,7 @@ func (l *losses) insist(what string, try func() error) {
 	})
 }
 
-// kill ends a resource's processes and waits until that is known.
+// kill kills a resource's processes and waits until it is marked as failed.
 func kill(c *Cluster, id forestall.ResourceID) {
 	c.t.Helper()
 	r, _ := c.State().Resource(id)
@@ -385,8 +385,8 @@ func kill(c *Cluster, id forestall.ResourceID) {
 	})
 }
 
-// cancelled orders a move and cancels it at its first ramp step.
-func cancelled(l *losses, q *forestallpb.StartOperationRequest) forestall.Operation {
+// cancelled starts a move and cancels it at its first ramp step.
+func cancelled(l *leaderLosses, q *forestallpb.StartOperationRequest) forestall.Operation {
 	l.c.t.Helper()
 	ctx, cancel := context.WithCancel(l.c.t.Context())
 	asked := make(chan struct{})
@@ -408,12 +408,12 @@ func cancelled(l *losses, q *forestallpb.StartOperationRequest) forestall.Operat
 	return op
 }
 
-func TestAMoveThatThePlannerBeganOutlivesItsLeaders(t *testing.T) {
+func TestPredictiveMoveSurvivesLeaderCrashes(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := Up(t, Config{})
 		first := placed(c, spec("shop"))
-		l := lossy(c, crashed)
+		l := injectLeaderLosses(c, crashed)
 		c.Slow(first, func(age time.Duration) time.Duration { return creep(age / 3) })
 		op := ended(c, "shop", forestall.Switchover, 5*time.Minute)
 		if op.State != forestall.Succeeded || op.Source != first {
@@ -426,13 +426,13 @@ func TestAMoveThatThePlannerBeganOutlivesItsLeaders(t *testing.T) {
 				t.Errorf("a second move was begun: %s", o.ID)
 			}
 		}
-		if n := len(l.were()); n < 4 {
-			t.Errorf("only %d leaders were lost: %v", n, l.were())
+		if n := len(l.points()); n < 4 {
+			t.Errorf("only %d leaders were lost: %v", n, l.points())
 		}
 	})
 }
 
-// cancelOnce asks a server that may have been lost: it does not wait for long.
+// cancelOnce uses a short timeout, because the server that it calls may be lost.
 func cancelOnce(ctx context.Context, c *Cluster, id forestall.OperationID) error {
 	ctx, cancel := context.WithTimeout(ctx, 300*time.Millisecond)
 	defer cancel()

@@ -32,7 +32,7 @@ func metric(c *Cluster, s *Server, prefix string) float64 {
 		TLSClientConfig: keeper.ClientConfig("http/1.1"), DisableKeepAlives: true,
 		DialContext: func(ctx context.Context, _, a string) (net.Conn, error) { return host.DialContext(ctx, "mem", a) },
 	}
-	res, err := (&http.Client{Transport: transport, Timeout: callWithin}).Get("https://" + s.cfg.Listen + "/metrics")
+	res, err := (&http.Client{Transport: transport, Timeout: callTimeout}).Get("https://" + s.cfg.Listen + "/metrics")
 	c.must(err)
 	text, err := io.ReadAll(res.Body)
 	c.must(errors.Join(err, res.Body.Close()))
@@ -47,17 +47,17 @@ func metric(c *Cluster, s *Server, prefix string) float64 {
 	return sum
 }
 
-// stranger speaks AgentLink with the certificate of a node.
-type stranger struct {
+// fakeAgent is a scripted AgentLink client with a real node's certificate.
+type fakeAgent struct {
 	c      *Cluster
 	stream forestallpb.AgentLink_ConnectClient
 	seq    uint64
-	off    time.Duration // by which its clock is off
+	off    time.Duration // its clock offset
 }
 
-// pretend connects to the leader in the name of a node whose agent is stopped,
-// with the hello of that agent but for change.
-func pretend(c *Cluster, a *Agent, change func(*forestallpb.Hello)) *stranger {
+// connectFakeAgent stops an agent and connects to the leader with its identity. change, if not
+// nil, modifies the Hello message.
+func connectFakeAgent(c *Cluster, a *Agent, change func(*forestallpb.Hello)) *fakeAgent {
 	c.t.Helper()
 	c.must(a.Stop())
 	keeper, err := tlsx.Load(a.Config.DataDir+"/tls", c.log.logger("stranger", nil))
@@ -70,7 +70,7 @@ func pretend(c *Cluster, a *Agent, change func(*forestallpb.Hello)) *stranger {
 	if change != nil {
 		change(h)
 	}
-	s := &stranger{c: c}
+	s := &fakeAgent{c: c}
 	s.stream, err = link.Agent.Connect(c.t.Context())
 	c.must(err)
 	c.must(s.stream.Send(&forestallpb.ConnectRequest{Item: &forestallpb.ConnectRequest_Hello{Hello: h}}))
@@ -78,7 +78,7 @@ func pretend(c *Cluster, a *Agent, change func(*forestallpb.Hello)) *stranger {
 }
 
 // report sends one report and waits for its acknowledgement.
-func (s *stranger) report(r *forestallpb.Report) {
+func (s *fakeAgent) report(r *forestallpb.Report) {
 	s.c.t.Helper()
 	s.seq++
 	r.Seq, r.At = s.seq, convert.Time(time.Now().Add(s.off))
@@ -95,7 +95,7 @@ func (s *stranger) report(r *forestallpb.Report) {
 	}
 }
 
-func TestAnAgentThatIsNotTheOneWhoJoinedIsRefused(t *testing.T) {
+func TestAgentWithMismatchedIdentityIsRejected(t *testing.T) {
 	for _, tt := range []struct {
 		name   string
 		change func(*forestallpb.Hello)
@@ -109,7 +109,7 @@ func TestAnAgentThatIsNotTheOneWhoJoinedIsRefused(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				c := Up(t, Config{})
-				s := pretend(c, c.On("west-1"), tt.change)
+				s := connectFakeAgent(c, c.On("west-1"), tt.change)
 				_, err := s.stream.Recv()
 				if !errors.Is(err, forestall.ErrPermissionDenied) || !strings.Contains(err.Error(), tt.want) {
 					t.Errorf("got %v, want a refusal with %q", err, tt.want)
@@ -122,7 +122,7 @@ func TestAnAgentThatIsNotTheOneWhoJoinedIsRefused(t *testing.T) {
 	}
 }
 
-func TestAnAgentDoesNotStartWithAnotherNodesDirectoryNorJoinWithAnotherClustersToken(t *testing.T) {
+func TestAgentRejectsForeignDataDirectoryAndToken(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := Up(t, Config{})
@@ -147,7 +147,7 @@ func TestAnAgentDoesNotStartWithAnotherNodesDirectoryNorJoinWithAnotherClustersT
 			t.Error("it joined with a token of another cluster")
 		}
 		if log := c.log.String(); !strings.Contains(log, "the token is from another cluster") {
-			t.Error("its log does not say what is wrong")
+			t.Error("its log does not name the problem")
 		}
 		if err := lost.Stop(); err == nil {
 			t.Error("an agent that never joined ended without an error")
@@ -155,7 +155,7 @@ func TestAnAgentDoesNotStartWithAnotherNodesDirectoryNorJoinWithAnotherClustersT
 	})
 }
 
-func TestWhatCannotBeTrueOrIsNotTheirsToSayChangesNothing(t *testing.T) {
+func TestInvalidAndUnauthorizedEvidenceIsIgnored(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := Up(t, Config{})
@@ -163,7 +163,7 @@ func TestWhatCannotBeTrueOrIsNotTheirsToSayChangesNothing(t *testing.T) {
 		r, _ := c.State().Resource(first)
 		owner := c.On(r.Node)
 		other := c.On("west-1")
-		own, foreign := pretend(c, owner, nil), pretend(c, other, nil)
+		own, foreign := connectFakeAgent(c, owner, nil), connectFakeAgent(c, other, nil)
 		leader := c.Leader()
 		refused := metric(c, leader, "forestall_evidence_refused_total")
 		before := len(c.State().OperationsOf("shop"))
@@ -188,7 +188,7 @@ func TestWhatCannotBeTrueOrIsNotTheirsToSayChangesNothing(t *testing.T) {
 					say("memory.forecast", math.NaN(), now, false),
 					say("memory.forecast", math.Inf(1), now, false),
 					say("disk.forecast", 7, now, false),
-					say("errors.rate", 1, now.Add(time.Hour), false), // from the future, by the agent's own clock too
+					say("errors.rate", 1, now.Add(time.Hour), false), // in the future, even by the agent's own clock
 					say("latency.forecast", 1, now.Add(-time.Hour), false),
 				},
 				Observed: []*forestallpb.Observed{seen("yes", now), seen("no", now.Add(time.Hour)), seen("perhaps", now)},
@@ -205,8 +205,8 @@ func TestWhatCannotBeTrueOrIsNotTheirsToSayChangesNothing(t *testing.T) {
 		if n := len(c.State().OperationsOf("shop")); n != before {
 			t.Errorf("%d operations were started:%s", n-before, c.describe())
 		}
-		// Six of what the owner says and all four of the other's are refused; what is
-		// merely old is taken and says nothing.
+		// Six of the owner's items and all four of the other node's are rejected. The item that is
+		// only old is accepted and has no effect.
 		if got, want := metric(c, leader, "forestall_evidence_refused_total")-refused, float64(rounds*(6+4)); got != want {
 			t.Errorf("%v refusals are counted, want %v", got, want)
 		}
@@ -214,7 +214,7 @@ func TestWhatCannotBeTrueOrIsNotTheirsToSayChangesNothing(t *testing.T) {
 			t.Errorf("its score is %v: %v", got.GetScore().GetPercent(), got.GetScore().GetWhy())
 		}
 		if fmt.Sprint(c.Leader().ID) != fmt.Sprint(leader.ID) {
-			t.Error("the leader changed meanwhile; the counts say nothing")
+			t.Error("the leader changed meanwhile, so the counts are invalid")
 		}
 	})
 }

@@ -10,9 +10,9 @@ import (
 	"github.com/forestall/forestall/drivers/fake"
 )
 
-// known waits until the writer has said that it knows of all its standbys: before
-// that it might go on without asking them, and nobody replaces it.
-func known(c *Cluster) {
+// awaitConfirmedStandbys waits until the writer has confirmed all its standbys. Until then it
+// could extend its lease without their grants, so it is not replaced automatically.
+func awaitConfirmedStandbys(c *Cluster) {
 	c.t.Helper()
 	c.Until(longLease, "the writer to know of its standbys", func() bool {
 		g := c.Group("db")
@@ -20,15 +20,15 @@ func known(c *Cluster) {
 	})
 }
 
-// paired is a cluster with a writer and a standby in the west, whose writer knows
-// what it does without servers.
-func paired(t *testing.T, s forestall.GroupSpec) (c *Cluster, data *fake.Data, writer, standby forestall.Resource) {
+// upWithPair returns a cluster with a writer, which has received its on_control_loss policy,
+// and a standby in west.
+func upWithPair(t *testing.T, s forestall.GroupSpec) (c *Cluster, data *fake.Data, writer, standby forestall.Resource) {
 	t.Helper()
-	c, data = written(t)
+	c, data = upWithWrites(t)
 	s.Standbys = []forestall.StandbyRule{{Environment: "west", When: forestall.StandbyWhen{Always: true}}}
 	s.Policy.Autonomy = forestall.Auto
 	placed(c, s)
-	first := quiet(c, data, 1)
+	first := awaitSteady(c, data, 1)
 	time.Sleep(longLease)
 	for _, r := range c.State().ResourcesOf("db") {
 		if r.ID == first {
@@ -40,8 +40,9 @@ func paired(t *testing.T, s forestall.GroupSpec) (c *Cluster, data *fake.Data, w
 	return c, data, writer, standby
 }
 
-// writes reports whether only id writes now, and what the routers make of it.
-func writes(c *Cluster, data *fake.Data, id forestall.ResourceID) (on bool, passing int) {
+// writerStatus reports whether id is the only writer, and how many routers forward its
+// responses.
+func writerStatus(c *Cluster, data *fake.Data, id forestall.ResourceID) (on bool, passing int) {
 	for _, a := range c.Agents {
 		if a.done != nil && a.Sink.Passes("db") {
 			passing++
@@ -50,23 +51,23 @@ func writes(c *Cluster, data *fake.Data, id forestall.ResourceID) (on bool, pass
 	return slices.Equal(data.Writers(), []forestall.ResourceID{id}), passing
 }
 
-func TestWhatBecomesOfAWriterWithoutAnyServer(t *testing.T) {
+func TestControlLossPoliciesWithoutAnyServer(t *testing.T) {
 	for _, x := range []struct {
 		policy      string
-		up, down    bool // whether it writes with the standby's host up, then down
+		up, down    bool // whether it writes while the standby's host is up, and after it is down
 		because     string
 		becauseDown string
 	}{
-		{forestall.Failsafe, true, false, "the standby's agent promises not to take over", "and nobody promises that"},
-		{forestall.Fence, false, false, "its lease ended", "its lease ended"},
-		{forestall.KeepWriting, true, true, "nobody takes over because a lease ended", "nobody takes over because a lease ended"},
+		{forestall.Failsafe, true, false, "the standby's agent grants the lease", "no peer grants the lease"},
+		{forestall.Fence, false, false, "its lease expired", "its lease expired"},
+		{forestall.KeepWriting, true, true, "an expired lease causes no failover", "an expired lease causes no failover"},
 	} {
 		t.Run(x.policy, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				s := database("db")
 				s.Policy.OnControlLoss = x.policy
-				c, data, writer, standby := paired(t, s)
+				c, data, writer, standby := upWithPair(t, s)
 				for _, s := range c.Servers {
 					if err := s.Stop(); err != nil {
 						t.Fatal(err)
@@ -74,14 +75,14 @@ func TestWhatBecomesOfAWriterWithoutAnyServer(t *testing.T) {
 				}
 				look := func(when string, want bool, because string) {
 					t.Helper()
-					on, passing := writes(c, data, writer.ID)
-					t.Logf("%s, no server, the standby's host %s: writes %t, %d routers pass its answers on: %s", x.policy, when, on, passing, because)
+					on, passing := writerStatus(c, data, writer.ID)
+					t.Logf("%s, no server, the standby's host %s: writes %t, %d routers forward its responses: %s", x.policy, when, on, passing, because)
 					if routers := len(c.Agents); on != want || want && passing < routers-1 || !want && passing > 0 {
 						t.Errorf("it should write: %t", want)
 					}
 				}
 				time.Sleep(longLease)
-				for _, a := range c.Agents { // a router that restarts meanwhile knows whom to ask
+				for _, a := range c.Agents { // a router that restarts without servers must still be able to check the epoch
 					if a.Node != writer.Node && a.Node != standby.Node {
 						if err := a.Stop(); err != nil {
 							t.Fatal(err)
@@ -102,10 +103,10 @@ func TestWhatBecomesOfAWriterWithoutAnyServer(t *testing.T) {
 	}
 }
 
-func TestAWriterThatGoesOnByAPromiseIsReplacedWhenThatIsOverAndNotBefore(t *testing.T) {
+func TestFailoverWaitsForPeerGrantToExpire(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c, data, writer, standby := paired(t, database("db"))
+		c, data, writer, standby := upWithPair(t, database("db"))
 		for _, s := range c.Servers {
 			if err := s.Stop(); err != nil {
 				t.Fatal(err)
@@ -118,10 +119,10 @@ func TestAWriterThatGoesOnByAPromiseIsReplacedWhenThatIsOverAndNotBefore(t *test
 			s.Start()
 		}
 		time.Sleep(2 * longLease)
-		if on, _ := writes(c, data, writer.ID); !on {
+		if on, _ := writerStatus(c, data, writer.ID); !on {
 			t.Fatalf("%v write: the old writer works, and all can see that%s", data.Writers(), c.describe())
 		}
-		c.Slow(writer.ID, func(time.Duration) time.Duration { return time.Hour }) // now none sees it
+		c.Slow(writer.ID, func(time.Duration) time.Duration { return time.Hour }) // now all probes of it time out
 		began, last := time.Now(), time.Time{}
 		c.Until(3*time.Minute, "another writer", func() bool {
 			w := data.Writers()
@@ -139,6 +140,6 @@ func TestAWriterThatGoesOnByAPromiseIsReplacedWhenThatIsOverAndNotBefore(t *test
 			c.Net.Heal(string(s.ID), string(writer.Node))
 			c.Net.Heal(string(writer.Node), string(s.ID))
 		}
-		quiet(c, data, 1)
+		awaitSteady(c, data, 1)
 	})
 }

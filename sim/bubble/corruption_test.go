@@ -13,8 +13,8 @@ import (
 	"github.com/forestall/forestall/api/forestallpb"
 )
 
-// rot flips a bit in an entry of a stopped server's log.
-func (s *Server) rot() {
+// corruptLog flips a bit in an entry of a stopped server's log.
+func (s *Server) corruptLog() {
 	s.c.t.Helper()
 	logs := s.disk.Volume(string(s.ID))
 	var l raft.Log
@@ -24,22 +24,22 @@ func (s *Server) rot() {
 	s.c.must(logs.StoreLog(&l))
 }
 
-func TestAServerWhoseLogIsDamagedIsReplacedWithoutAnybody(t *testing.T) {
+func TestServerWithCorruptLogRejoinsAutomatically(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := Up(t, Config{})
-		placed(c, byHand("shop"))
+		placed(c, manualSpec("shop"))
 		want := []string{"s1*", "s2*", "s3*"}
 		for _, id := range []string{"s3", "s1"} {
 			s := c.Server(c.Servers[slices.Index(want, id+"*")].ID)
 			c.must(s.Stop())
-			s.rot()
+			s.corruptLog()
 			s.Start()
 			want[slices.Index(want, id+"*")] = id + ".2*"
 			c.Until(time.Minute, id+".2 with a vote in place of "+id, func() bool { return slices.Equal(members(c), want) })
-			c.Until(10*time.Second, "all to know the same", c.Agreed)
+			c.Until(10*time.Second, "all servers to have the same state", c.Agreed)
 		}
-		s := c.Server("s3") // and it is found again after a restart
+		s := c.Server("s3") // it keeps its new ID after a restart
 		c.must(s.Stop())
 		s.Start()
 		c.Until(30*time.Second, "all to be there again", func() bool { return c.Agreed() && slices.Equal(members(c), want) })
@@ -49,16 +49,16 @@ func TestAServerWhoseLogIsDamagedIsReplacedWithoutAnybody(t *testing.T) {
 	})
 }
 
-func TestTwoServersWithDamagedLogsWaitAndDestroyNothing(t *testing.T) {
+func TestMajorityWithCorruptLogsWaitsForOperator(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := Up(t, Config{})
-		placed(c, byHand("shop"))
-		c.Until(10*time.Second, "all to know the same", c.Agreed)
+		placed(c, manualSpec("shop"))
+		c.Until(10*time.Second, "all servers to have the same state", c.Agreed)
 		before := c.State()
 		for _, s := range c.Servers[1:] {
 			c.must(s.Stop())
-			s.rot()
+			s.corruptLog()
 		}
 		time.Sleep(time.Second) // entries commit until the second server has stopped
 		state := c.Servers[0].State()
@@ -78,26 +78,26 @@ func TestTwoServersWithDamagedLogsWaitAndDestroyNothing(t *testing.T) {
 			}
 		}
 		if !strings.Contains(c.log.String(), "docs/operations.md") {
-			t.Error("nobody says what to do")
+			t.Error("the log does not point to the manual")
 		}
 	})
 }
 
-func TestADamagedServerThatWasRemovedDoesNotComeBackAsAnother(t *testing.T) {
+func TestRemovedServerWithCorruptLogDoesNotRejoin(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := Up(t, Config{})
 		Call(c, c.API.RemoveServer, &forestallpb.RemoveServerRequest{Id: "s3", Reason: "its host is given back"})
 		s := c.Server("s3")
 		c.must(s.Stop())
-		s.rot()
+		s.corruptLog()
 		s.Start()
 		time.Sleep(5 * time.Minute)
 		if got := members(c, "s3"); !slices.Equal(got, []string{"s1*", "s2*"}) {
 			t.Errorf("the members are %v", got)
 		}
 		if !strings.Contains(c.log.String(), "was removed from the cluster: stop it") {
-			t.Error("nobody says why it waits")
+			t.Error("the log does not explain why the server waits")
 		}
 	})
 }

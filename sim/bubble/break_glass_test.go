@@ -16,7 +16,7 @@ import (
 	"github.com/forestall/forestall/drivers/fake"
 )
 
-// breakGlass asks the agent of a node, on that node.
+// breakGlass sends a break-glass request to an agent from its own host.
 func breakGlass(c *Cluster, node forestall.NodeID, do bool) (*forestallpb.BreakGlassResponse, error) {
 	a := c.On(node)
 	return agent.BreakGlass(c.t.Context(), a.Config, func(ctx context.Context, address string) (net.Conn, error) {
@@ -24,11 +24,11 @@ func breakGlass(c *Cluster, node forestall.NodeID, do bool) (*forestallpb.BreakG
 	}, &forestallpb.BreakGlassRequest{Group: "db", By: "ann", Reason: "the east is gone", Do: do})
 }
 
-// broken is a cluster whose servers came back and found that a person had made the
-// standby the writer, after the host of the writer before was lost.
-func broken(t *testing.T) (c *Cluster, data *fake.Data, before, writer forestall.Resource) {
+// afterBreakGlass returns a cluster in which the writer's host was lost while the servers were
+// down, an operator promoted the standby, and the servers have restarted.
+func afterBreakGlass(t *testing.T) (c *Cluster, data *fake.Data, before, writer forestall.Resource) {
 	t.Helper()
-	c, data, before, writer = paired(t, database("db"))
+	c, data, before, writer = upWithPair(t, database("db"))
 	if _, err := breakGlass(c, writer.Node, true); !errors.Is(err, forestall.ErrRefused) || !strings.Contains(err.Error(), "forestall group failover db") {
 		t.Fatalf("with servers: %v", err)
 	}
@@ -52,50 +52,50 @@ func broken(t *testing.T) (c *Cluster, data *fake.Data, before, writer forestall
 	if _, err := breakGlass(c, writer.Node, true); err != nil {
 		t.Fatal(err)
 	}
-	goesOn(c, data, data.Written())
+	awaitWrites(c, data, data.Written())
 	for _, s := range c.Servers {
 		s.Start()
 	}
 	time.Sleep(3 * longLease)
 	if w := data.Writers(); !slices.Equal(w, []forestall.ResourceID{writer.ID}) {
-		t.Fatalf("%v write: nobody has decided anything%s", w, c.describe())
+		t.Fatalf("the writers are %v before the operator's decision%s", w, c.describe())
 	}
 	if !slices.ContainsFunc(c.State().Alerts(), func(a forestall.Alert) bool { return a.Name == "GlassBroken" && a.Ended.IsZero() }) {
-		t.Errorf("nobody is told: %v", c.State().Alerts())
+		t.Errorf("no alert was raised: %v", c.State().Alerts())
 	}
 	return c, data, before, writer
 }
 
-func TestWhatAPersonMadeTheWriterStaysUntilTheyDecideToKeepIt(t *testing.T) {
+func TestOperatorAcceptsBreakGlassPromotion(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c, data, before, writer := broken(t)
+		c, data, before, writer := afterBreakGlass(t)
 		written := data.Written()
-		q := order(forestall.Failover)
+		q := operationRequest(forestall.Failover)
 		q.Destination = string(writer.ID)
 		c.Order(q)
 		c.Until(5*time.Minute, "the decision to be carried out", func() bool { return c.Group("db").Operation == "" })
 		c.On(before.Node).Start()
-		if now := quiet(c, data, 1); now != writer.ID || data.Written().Less(written) {
+		if now := awaitSteady(c, data, 1); now != writer.ID || data.Written().Less(written) {
 			t.Errorf("%s writes, at %s; it was %s at %s", now, data.Written(), writer.ID, written)
 		}
 	})
 }
 
-func TestWhatAPersonMadeTheWriterIsGivenUpWhenTheyDecideThat(t *testing.T) {
+func TestOperatorDiscardsBreakGlassPromotion(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c, data, before, writer := broken(t)
-		q := order(forestall.Deprovision)
+		c, data, before, writer := afterBreakGlass(t)
+		q := operationRequest(forestall.Deprovision)
 		q.Destination = string(writer.ID)
 		c.Order(q)
 		c.Until(5*time.Minute, "the decision to be carried out", func() bool { return c.Group("db").Operation == "" })
 		if w := data.Writers(); len(w) > 0 {
-			t.Errorf("%v write still", w)
+			t.Errorf("%v still accept writes", w)
 		}
 		data.GiveUp(writer.ID)
 		c.On(before.Node).Start()
-		if now := quiet(c, data, 1); now != before.ID {
+		if now := awaitSteady(c, data, 1); now != before.ID {
 			t.Errorf("%s writes; it was %s", now, before.ID)
 		}
 	})

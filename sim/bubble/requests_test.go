@@ -12,22 +12,22 @@ import (
 	"github.com/forestall/forestall/api/forestallpb"
 )
 
-func TestAskingAgainFindsWhatTheFirstAskingStarted(t *testing.T) {
+func TestRepeatedRequestReturnsSameOperation(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := Up(t, Config{})
-		placed(c, byHand("shop"))
+		placed(c, manualSpec("shop"))
 		q := &forestallpb.StartOperationRequest{Group: "shop", Kind: "pre-provision", Environment: "west", Reason: "the test", RequestId: "ask-1"}
 		Call(c, c.API.StartOperation, q)
 		ended(c, "shop", forestall.PreProvision, 20*time.Second)
 		c.Until(20*time.Second, "its end", func() bool { return c.Group("shop").Operation == "" })
 
-		// What it asks for cannot be begun any more, and was done.
+		// Repeat a request whose operation has finished and could not be started again.
 		q = &forestallpb.StartOperationRequest{Group: "shop", Kind: "switchover", Reason: "the test", RequestId: "ask-2"}
 		move := Call(c, c.API.StartOperation, q).GetOperation()
 		ended(c, "shop", forestall.Switchover, 30*time.Second)
 		if again := Call(c, c.API.StartOperation, q).GetOperation(); again.GetId() != move.GetId() || again.GetState() != string(forestall.Succeeded) {
-			t.Errorf("asked again, it is %s %s, not %s", again.GetId(), again.GetState(), move.GetId())
+			t.Errorf("the repeated request returned %s %s, want %s", again.GetId(), again.GetState(), move.GetId())
 		}
 		q.RequestId = "ask-3"
 		if _, err := Try(c, c.API.StartOperation, q); !errors.Is(err, forestall.ErrRefused) {
@@ -43,10 +43,10 @@ func TestAskingAgainFindsWhatTheFirstAskingStarted(t *testing.T) {
 		}
 		c.Until(5*time.Second, "the refusal in the log of decisions", func() bool { return refused() == 1 })
 		q.RequestId, q.ValidateOnly = "ask-4", true
-		_, _ = Try(c, c.API.StartOperation, q) // what is only tried is not recorded
+		_, _ = Try(c, c.API.StartOperation, q) // a dry run is not recorded
 		q.RequestId, q.ValidateOnly = "ask-3", false
 		if _, err := Try(c, c.API.StartOperation, q); !errors.Is(err, forestall.ErrRefused) {
-			t.Errorf("a move without a standby, asked again: %v, want a refusal", err)
+			t.Errorf("repeated move without a standby: %v, want a refusal", err)
 		}
 		time.Sleep(5 * time.Second)
 		if n := refused(); n != 1 {
@@ -55,11 +55,11 @@ func TestAskingAgainFindsWhatTheFirstAskingStarted(t *testing.T) {
 	})
 }
 
-func TestCancellingTwiceIsCancellingOnce(t *testing.T) {
+func TestCancelOperationIsIdempotent(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := Up(t, Config{})
-		placed(c, byHand("shop"))
+		placed(c, manualSpec("shop"))
 		c.Order(&forestallpb.StartOperationRequest{Group: "shop", Kind: "pre-provision", Environment: "west"})
 		c.Until(20*time.Second, "the standby", func() bool { return c.Group("shop").Operation == "" })
 		id := c.Order(&forestallpb.StartOperationRequest{Group: "shop", Kind: "switchover"})
@@ -74,14 +74,14 @@ func TestCancellingTwiceIsCancellingOnce(t *testing.T) {
 	})
 }
 
-func TestAGroupThatIsReleasedTakesItsRoutesAwayAndStopsNothing(t *testing.T) {
+func TestReleasingGroupRemovesRoutesAndStopsNothing(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := Up(t, Config{})
-		first := placed(c, byHand("shop"))
+		first := placed(c, manualSpec("shop"))
 		r, _ := c.State().Resource(first)
 		if _, err := Try(c, c.API.DeleteGroup, &forestallpb.DeleteGroupRequest{Id: "shop"}); err == nil || !strings.Contains(err.Error(), string(first)+" on "+string(r.Node)) {
-			t.Fatalf("without a word: %v", err)
+			t.Fatalf("without a disposition: %v", err)
 		}
 		left := Call(c, c.API.DeleteGroup, &forestallpb.DeleteGroupRequest{Id: "shop", Disposition: forestallpb.Disposition_DISPOSITION_RELEASE})
 		if rs := left.GetResources(); len(rs) != 1 || rs[0].GetId() != string(first) || rs[0].GetNode() != string(r.Node) || left.GetOperation() != nil {
@@ -92,27 +92,27 @@ func TestAGroupThatIsReleasedTakesItsRoutesAwayAndStopsNothing(t *testing.T) {
 		}
 		time.Sleep(20 * time.Second)
 		if !c.On(r.Node).Driver.Serving(first) {
-			t.Error("an agent stopped what the leader did not name: a leader with an old state would stop everything")
+			t.Error("an agent stopped a resource that is missing from its assignment; a leader with an old state would stop everything")
 		}
 	})
 }
 
-func TestAGroupThatIsStoppedLeavesNothingRunningAndIsThenGone(t *testing.T) {
+func TestDeletingGroupWithStopDeprovisionsResources(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := Up(t, Config{})
-		first := placed(c, byHand("shop"))
+		first := placed(c, manualSpec("shop"))
 		c.Order(&forestallpb.StartOperationRequest{Group: "shop", Kind: "pre-provision", Environment: "west"})
 		c.Until(20*time.Second, "the standby", func() bool { return c.Group("shop").Operation == "" })
 		q := &forestallpb.DeleteGroupRequest{Id: "shop", Disposition: forestallpb.Disposition_DISPOSITION_STOP, RequestId: "delete-1"}
 		op := Call(c, c.API.DeleteGroup, q).GetOperation()
 		if again := Call(c, c.API.DeleteGroup, q).GetOperation(); op.GetId() == "" || again.GetId() != op.GetId() {
-			t.Errorf("asked again, it is %q, was %q", again.GetId(), op.GetId())
+			t.Errorf("the repeated request returned %q, want %q", again.GetId(), op.GetId())
 		}
 		if _, err := Try(c, c.API.CancelOperation, &forestallpb.CancelOperationRequest{Id: op.GetId(), Reason: "the test"}); err == nil {
 			t.Error("it was cancelled")
 		}
-		apply, _ := convert.Message(byHand("shop"), &forestallpb.GroupSpec{})
+		apply, _ := convert.Message(manualSpec("shop"), &forestallpb.GroupSpec{})
 		if _, err := Try(c, c.API.ApplyGroup, &forestallpb.ApplyGroupRequest{Spec: apply}); err == nil || !strings.Contains(err.Error(), op.GetId()) {
 			t.Errorf("applied meanwhile: %v", err)
 		}
@@ -128,11 +128,11 @@ func TestAGroupThatIsStoppedLeavesNothingRunningAndIsThenGone(t *testing.T) {
 	})
 }
 
-func TestANodeIsRemovedWhenItIsGoneAndNotBefore(t *testing.T) {
+func TestNodeWithActiveResourceIsRemovedOnlyAsLost(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := Up(t, Config{})
-		first := placed(c, byHand("shop"))
+		first := placed(c, manualSpec("shop"))
 		r, _ := c.State().Resource(first)
 		q := &forestallpb.RemoveNodeRequest{Id: string(r.Node), Reason: "the test"}
 		if _, err := Try(c, c.API.RemoveNode, q); err == nil || !strings.Contains(err.Error(), string(first)) {
@@ -141,11 +141,11 @@ func TestANodeIsRemovedWhenItIsGoneAndNotBefore(t *testing.T) {
 		if err := c.On(r.Node).Stop(); err != nil {
 			t.Fatal(err)
 		}
-		// Its agent is gone, but the route still sends the resource all work.
+		// The agent is gone, but the route still sends all traffic to the resource.
 		c.Until(time.Minute, "the node to be gone", func() bool {
 			_, err := Try(c, c.API.RemoveNode, q)
 			if err == nil {
-				t.Fatal("removed, though the route sends it work")
+				t.Fatal("the node was removed while the route sends it traffic")
 			}
 			return strings.Contains(err.Error(), "--lost")
 		})
@@ -153,8 +153,8 @@ func TestANodeIsRemovedWhenItIsGoneAndNotBefore(t *testing.T) {
 		if _, err := Try(c, c.API.RemoveNode, q); err != nil {
 			t.Fatalf("as lost: %v", err)
 		}
-		if _, there := c.State().Resource(first); there || len(carriers(c.Group("shop").Route)) > 0 {
-			t.Errorf("%s is kept, or gets work", first)
+		if _, there := c.State().Resource(first); there || len(weightedEndpoints(c.Group("shop").Route)) > 0 {
+			t.Errorf("%s still exists or receives traffic", first)
 		}
 		time.Sleep(10 * time.Second)
 		if rs := c.State().ResourcesOf("shop"); len(rs) > 0 {

@@ -11,7 +11,7 @@ import (
 	"github.com/forestall/forestall/drivers/fake"
 )
 
-// moves lists the moves of all groups that have ended, in that order.
+// moves lists the finished switchovers of all groups, in order of completion.
 func moves(c *Cluster) []string {
 	var all []forestall.Operation
 	for op := range c.State().Operations() {
@@ -28,18 +28,18 @@ func moves(c *Cluster) []string {
 	return out
 }
 
-func TestADatabaseAndItsServiceMoveAsAUnitOrNotAtAll(t *testing.T) {
+func TestDependentGroupsMoveTogetherOrNotAtAll(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c, data := written(t)
+		c, data := upWithWrites(t)
 		db, shop := spec("db"), spec("shop")
 		db.Kind, db.WriterPolicy = forestall.Database, forestall.Single
 		shop.DependsOn, shop.Listen = []forestall.GroupID{"db"}, &forestall.ListenSpec{Address: "127.0.0.1:8081"}
 		first := placed(c, db)
 		placed(c, shop)
 
-		// The database is to fail. Both get a standby, and that of the shop will not
-		// serve: the database, which goes first, returns.
+		// The database is predicted to fail, so both groups get a standby. The shop's standby
+		// fails to activate, so the database, which moved first, moves back.
 		c.Slow(first, creep)
 		standby := func(g forestall.GroupID) (at forestall.NodeID) {
 			for _, r := range c.State().ResourcesOf(g) {
@@ -63,8 +63,8 @@ func TestADatabaseAndItsServiceMoveAsAUnitOrNotAtAll(t *testing.T) {
 			t.Fatalf("%q, want %q%s", got, want, c.describe())
 		}
 
-		// A person moves the database, and the shop follows, whoever leads by then.
-		quiet(c, data, 1)
+		// An operator moves the database, and the shop follows despite a leader change.
+		awaitSteady(c, data, 1)
 		c.Until(time.Minute, "a standby of the shop", func() bool { return standby("shop") != "" && c.Group("shop").Operation == "" })
 		c.Until(3*time.Minute, "that both may go", func() bool {
 			_, err := Try(c, c.API.StartOperation, &forestallpb.StartOperationRequest{Group: "db", Kind: "switchover", Reason: "new kernel"})

@@ -18,7 +18,7 @@ import (
 	"github.com/forestall/forestall/server/fsm"
 )
 
-// saved is a snapshot's file, from any server.
+// saved downloads a snapshot from any server.
 func saved(c *Cluster) (file []byte) {
 	c.t.Helper()
 	stream, err := c.API.SaveSnapshot(c.t.Context(), &forestallpb.SaveSnapshotRequest{})
@@ -33,7 +33,7 @@ func saved(c *Cluster) (file []byte) {
 	return file
 }
 
-// stage brings the file back in two parts.
+// stage uploads a snapshot in two parts and returns the request that restores it.
 func stage(c *Cluster, file []byte) *forestallpb.RestoreSnapshotRequest {
 	c.t.Helper()
 	half := len(file) / 2
@@ -44,9 +44,8 @@ func stage(c *Cluster, file []byte) *forestallpb.RestoreSnapshotRequest {
 	return &forestallpb.RestoreSnapshotRequest{Id: "x", Parts: 2, Sha256: sum[:], Reason: "the test", RequestId: "restore"}
 }
 
-// steady fails the test when anybody else writes than who does now, or nobody, until
-// it is called.
-func steady(c *Cluster, data *fake.Data) (end func()) {
+// watchWriter fails the test if the writer changes or stops before end is called.
+func watchWriter(c *Cluster, data *fake.Data) (end func()) {
 	c.t.Helper()
 	want, stop := data.Writers(), make(chan struct{})
 	if len(want) != 1 {
@@ -69,16 +68,15 @@ func steady(c *Cluster, data *fake.Data) (end func()) {
 	return func() { close(stop); wg.Wait() }
 }
 
-// forgetful stops all servers and starts them again with nothing but their
-// certificates.
-func forgetful(c *Cluster) {
+// wipeServers restarts all servers with empty Raft state. They keep their certificates.
+func wipeServers(c *Cluster) {
 	c.t.Helper()
 	for _, s := range c.Servers {
 		c.must(s.Stop())
 		s.disk = memdisk.New()
 	}
 	c.mu.Lock()
-	clear(c.led) // terms are counted anew
+	clear(c.leaders) // terms start again from zero
 	c.mu.Unlock()
 	for _, s := range c.Servers {
 		s.Start()
@@ -86,11 +84,11 @@ func forgetful(c *Cluster) {
 	c.Until(20*time.Second, "a leader", func() bool { return c.Leader() != nil })
 }
 
-// accept has group db go by what runs, once all nodes spoke.
+// accept accepts the running state of group db, once all nodes have reported their inventory.
 func accept(c *Cluster) *forestallpb.AcceptGroupResponse {
 	c.t.Helper()
 	var a *forestallpb.AcceptGroupResponse
-	c.Until(time.Minute, "all nodes to say what they have", func() (ok bool) {
+	c.Until(time.Minute, "all nodes to report their inventory", func() (ok bool) {
 		var err error
 		a, err = Try(c, c.API.AcceptGroup, &forestallpb.AcceptGroupRequest{Id: "db", Reason: "the test"})
 		return err == nil
@@ -98,35 +96,35 @@ func accept(c *Cluster) *forestallpb.AcceptGroupResponse {
 	return a
 }
 
-// moved has the writer moved by hand, n times.
-func moved(c *Cluster, data *fake.Data, n int) (writer forestall.ResourceID) {
+// switchOver runs n manual switchovers and returns the final writer.
+func switchOver(c *Cluster, data *fake.Data, n int) (writer forestall.ResourceID) {
 	c.t.Helper()
 	for range n {
-		c.Order(order(forestall.Switchover))
-		writer = quiet(c, data, 1)
+		c.Order(operationRequest(forestall.Switchover))
+		writer = awaitSteady(c, data, 1)
 	}
 	return writer
 }
 
-func TestServersThatLostAllTakeUpAnOldStateAndTheWriterGoesOn(t *testing.T) {
+func TestWriterKeepsRunningThroughSnapshotRestore(t *testing.T) {
 	for _, policy := range []string{forestall.Failsafe, forestall.KeepWriting} {
 		t.Run(policy, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				s := database("db")
 				s.Policy.OnControlLoss = policy
-				c, data, _, _ := paired(t, s)
+				c, data, _, _ := upWithPair(t, s)
 				file := saved(c)
-				writer := moved(c, data, 3)
+				writer := switchOver(c, data, 3)
 				time.Sleep(longLease)
 				before := c.Group("db")
-				end := steady(c, data)
-				forgetful(c)
-				time.Sleep(2 * longLease) // somebody looks for the file
+				end := watchWriter(c, data)
+				wipeServers(c)
+				time.Sleep(2 * longLease) // the operator takes a while to find the snapshot
 				Call(c, c.API.RestoreSnapshot, stage(c, file))
 				time.Sleep(2 * longLease)
 				if g := c.Group("db"); g.Recovery == nil || g.Operation != "" {
-					t.Errorf("%+v: nobody has accepted anything", g)
+					t.Errorf("%+v: the group must wait until it is accepted", g)
 				}
 				if _, err := Try(c, c.API.StartOperation, &forestallpb.StartOperationRequest{Group: "db", Kind: "switchover", Reason: "x"}); !errors.Is(err, forestall.ErrRefused) || !strings.Contains(err.Error(), "forestall group accept db") {
 					t.Errorf("a move is begun: %v", err)
@@ -135,31 +133,31 @@ func TestServersThatLostAllTakeUpAnOldStateAndTheWriterGoesOn(t *testing.T) {
 				if len(a.GetFindings()) != 2 || a.GetEpoch() != before.Epoch {
 					t.Errorf("%v", a)
 				}
-				if now := quiet(c, data, 1); now != writer {
+				if now := awaitSteady(c, data, 1); now != writer {
 					t.Errorf("%s writes, and %s did", now, writer)
 				}
 				time.Sleep(longLease)
 				end()
-				goesOn(c, data, data.Written())
-				if moved(c, data, 1); c.Group("db").Epoch != before.Epoch+1 {
+				awaitWrites(c, data, data.Written())
+				if switchOver(c, data, 1); c.Group("db").Epoch != before.Epoch+1 {
 					t.Errorf("epoch %d follows %d", c.Group("db").Epoch, before.Epoch)
 				}
-				if policy == forestall.Failsafe { // it has its autonomy back
-					epoch, r := c.Group("db").Epoch, quiet(c, data, 1)
+				if policy == forestall.Failsafe { // automatic recovery works again
+					epoch, r := c.Group("db").Epoch, awaitSteady(c, data, 1)
 					at, _ := c.State().Resource(r)
 					c.On(at.Node).Driver.Kill(r)
 					c.Until(time.Minute, "it to be started again", func() bool { return c.Group("db").Epoch > epoch })
-					quiet(c, data, 1)
+					awaitSteady(c, data, 1)
 				}
 			})
 		})
 	}
 }
 
-func TestANodeThatNeverSpeaksIsWaivedByName(t *testing.T) {
+func TestLostNodeCanBeExcludedFromRecovery(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c, data, writer, _ := paired(t, database("db"))
+		c, data, writer, _ := upWithPair(t, database("db"))
 		var idle *Agent
 		for _, a := range c.Agents {
 			if !slices.ContainsFunc(c.State().ResourcesOf("db"), func(r forestall.Resource) bool { return r.Node == a.Node }) {
@@ -167,7 +165,7 @@ func TestANodeThatNeverSpeaksIsWaivedByName(t *testing.T) {
 			}
 		}
 		file := saved(c)
-		end := steady(c, data)
+		end := watchWriter(c, data)
 		c.must(idle.Stop())
 		Call(c, c.API.RestoreSnapshot, stage(c, file))
 		time.Sleep(2 * longLease)
@@ -178,26 +176,26 @@ func TestANodeThatNeverSpeaksIsWaivedByName(t *testing.T) {
 		if !slices.ContainsFunc(c.State().Alerts(), func(a forestall.Alert) bool {
 			return a.Name == "StateRecovered" && strings.Contains(a.Summary, string(idle.Node))
 		}) {
-			t.Errorf("nobody is told: %v", c.State().Alerts())
+			t.Errorf("no alert was raised: %v", c.State().Alerts())
 		}
 		Call(c, c.API.WaiveNode, &forestallpb.WaiveNodeRequest{Id: string(idle.Node), Reason: "its host burnt"})
 		accept(c)
-		if now := quiet(c, data, 1); now != writer.ID {
+		if now := awaitSteady(c, data, 1); now != writer.ID {
 			t.Errorf("%s writes", now)
 		}
 		end()
 		idle.Start()
-		moved(c, data, 1)
+		switchOver(c, data, 1)
 	})
 }
 
-// TestALeaderLostWhileASnapshotIsRestored: either all of it is taken up or nothing.
-func TestALeaderLostWhileASnapshotIsRestored(t *testing.T) {
+// The restore must be atomic.
+func TestSnapshotRestoreSurvivesLeaderLoss(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c, data, writer, _ := paired(t, database("db"))
+		c, data, writer, _ := upWithPair(t, database("db"))
 		q := stage(c, saved(c))
-		end := steady(c, data)
+		end := watchWriter(c, data)
 		first := c.Leader()
 		c.must(first.Stop())
 		c.Until(20*time.Second, "another leader", func() bool { return c.Leader() != nil })
@@ -214,7 +212,7 @@ func TestALeaderLostWhileASnapshotIsRestored(t *testing.T) {
 		c.Until(time.Minute, "an answer", func() bool { _, err := Try(c, c.API.RestoreSnapshot, q); return err == nil })
 		c.Net.Rejoin(string(second.ID))
 		accept(c)
-		if now := quiet(c, data, 1); now != writer.ID {
+		if now := awaitSteady(c, data, 1); now != writer.ID {
 			t.Errorf("%s writes", now)
 		}
 		end()
@@ -222,9 +220,8 @@ func TestALeaderLostWhileASnapshotIsRestored(t *testing.T) {
 	})
 }
 
-// TestAServiceIsServedWhileNobodyKnowsOfIt: what was made after the snapshot is known
-// by its nodes alone, and routes stay.
-func TestAServiceIsServedWhileNobodyKnowsOfIt(t *testing.T) {
+// A group created after the snapshot exists only on its nodes. Its routes must stay in place.
+func TestGroupMissingFromSnapshotKeepsServing(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := Up(t, Config{})
@@ -235,14 +232,14 @@ func TestAServiceIsServedWhileNobodyKnowsOfIt(t *testing.T) {
 		c.Until(20*time.Second, "five agents", func() bool { return c.Connected() == 5 })
 		serves := placed(c, spec("shop"))
 		before := c.Group("shop").Route
-		forgetful(c)
+		wipeServers(c)
 		time.Sleep(time.Minute)
 		Call(c, c.API.RestoreSnapshot, stage(c, file))
-		c.Until(time.Minute, "all nodes to say what they have", func() bool {
+		c.Until(time.Minute, "all nodes to report their inventory", func() bool {
 			_, err := Try(c, c.API.AcceptGroup, &forestallpb.AcceptGroupRequest{Id: "shop", ValidateOnly: true})
 			return err == nil && len(c.State().Awaited()) == 0
 		})
-		c.Until(time.Minute, "a node to be known that joined after the snapshot", func() bool { // nobody waits for it
+		c.Until(time.Minute, "a node to be known that joined after the snapshot", func() bool { // the recovery does not wait for this node
 			_, known := c.State().Node("east-3")
 			return known
 		})
@@ -252,9 +249,9 @@ func TestAServiceIsServedWhileNobodyKnowsOfIt(t *testing.T) {
 			}
 		}
 		Call(c, c.API.AcceptGroup, &forestallpb.AcceptGroupRequest{Id: "shop"})
-		c.Until(time.Minute, "it to be well", func() bool {
+		c.Until(time.Minute, "the group to be active", func() bool {
 			r, _ := c.State().Resource(serves)
-			return r.State() == forestall.Active && slices.Equal(carriers(c.Group("shop").Route), []forestall.ResourceID{serves})
+			return r.State() == forestall.Active && slices.Equal(weightedEndpoints(c.Group("shop").Route), []forestall.ResourceID{serves})
 		})
 		if n := len(c.On(c.State().ResourcesOf("shop")[0].Node).Driver.Calls()); n != 2 {
 			t.Errorf("%d orders, and to provision and to activate it were two", n)
@@ -262,19 +259,19 @@ func TestAServiceIsServedWhileNobodyKnowsOfIt(t *testing.T) {
 	})
 }
 
-// TestAWriterThatIsLostWithTheServersIsReplacedWhenAPersonAsks: nobody is known to have
-// each acknowledged write any more, so it does not happen by itself.
-func TestAWriterThatIsLostWithTheServersIsReplacedWhenAPersonAsks(t *testing.T) {
+// After a restore, no standby is confirmed to have every acknowledged write, so the failover
+// is not automatic.
+func TestManualFailoverAfterWriterAndServersAreLost(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c, data, writer, standby := paired(t, database("db"))
+		c, data, writer, standby := upWithPair(t, database("db"))
 		file := saved(c)
 		before := c.Group("db").Epoch
 		c.must(c.On(writer.Node).Stop())
 		c.On(writer.Node).Driver.Kill(writer.ID)
-		forgetful(c)
+		wipeServers(c)
 		Call(c, c.API.RestoreSnapshot, stage(c, file))
-		c.Until(time.Minute, "all others to say what they have", func() bool { return len(c.State().Awaited()) == 1 })
+		c.Until(time.Minute, "the other nodes to report their inventory", func() bool { return len(c.State().Awaited()) == 1 })
 		Call(c, c.API.WaiveNode, &forestallpb.WaiveNodeRequest{Id: string(writer.Node), Reason: "its host burnt"})
 		accept(c)
 		c.Until(2*time.Minute, "the writer to be known as failed", func() bool {
@@ -282,7 +279,7 @@ func TestAWriterThatIsLostWithTheServersIsReplacedWhenAPersonAsks(t *testing.T) 
 			return r.Health == forestall.HealthFailed
 		})
 		if c.Group("db").Operation == "" {
-			c.Order(order(forestall.Failover))
+			c.Order(operationRequest(forestall.Failover))
 		}
 		c.Until(5*time.Minute, "another writer", func() bool { return slices.Equal(data.Writers(), []forestall.ResourceID{standby.ID}) })
 		if now := c.Group("db").Epoch; now <= before {

@@ -27,7 +27,7 @@ func TestAsynchronousStandbyThatReturnsAlone(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				c, data := written(t)
+				c, data := upWithWrites(t)
 				spec := replicated(0, 1)
 				spec.Policy.HoldDown = forestall.Duration(5 * time.Minute) // the lost standby is not replaced
 				if tt.redis {
@@ -40,8 +40,8 @@ func TestAsynchronousStandbyThatReturnsAlone(t *testing.T) {
 					spec.Policy.AutonomyFor = map[forestall.OperationKind]forestall.Autonomy{forestall.Failover: forestall.Auto}
 				}
 				placed(c, spec)
-				quiet(c, data, 1)
-				known(c)
+				awaitSteady(c, data, 1)
+				awaitConfirmedStandbys(c)
 				primary, standby := withRole(c.State(), "db", forestall.RoleWriter), withRole(c.State(), "db", forestall.RoleStandby)
 				c.On(standby.Node).Crash(false)
 				time.Sleep(tt.outlived)

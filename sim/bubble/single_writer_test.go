@@ -17,18 +17,18 @@ import (
 	"github.com/forestall/forestall/server"
 )
 
-// database is a group with a single writer. Its lease outlasts an election here,
-// so that a leader that is lost stops nobody.
+// database returns a single-writer group. With longLease, its lease outlasts an election, so
+// the loss of a leader does not stop the writer.
 func database(id forestall.GroupID) forestall.GroupSpec {
-	s := byHand(id)
+	s := manualSpec(id)
 	s.Kind, s.WriterPolicy = forestall.Database, forestall.Single
 	return s
 }
 
 const longLease = 20 * time.Second
 
-// written is a cluster with a database that is written to until the test ends.
-func written(t *testing.T) (*Cluster, *fake.Data) {
+// upWithWrites starts a cluster whose fake database receives writes until the test ends.
+func upWithWrites(t *testing.T) (*Cluster, *fake.Data) {
 	t.Helper()
 	c := New(t, Config{Server: func(s *server.Config) { s.LeaseTTL = forestall.Duration(longLease) }})
 	c.start()
@@ -58,9 +58,9 @@ func written(t *testing.T) (*Cluster, *fake.Data) {
 	return c, data
 }
 
-// quiet waits until the group has one writer and n standbys, all steady and well,
-// nothing under way, and its route leads to who writes.
-func quiet(c *Cluster, data *fake.Data, n int) (writer forestall.ResourceID) {
+// awaitSteady waits until group db has one writer and n standbys, all steady and healthy, no
+// running operation, and a route to the writer.
+func awaitSteady(c *Cluster, data *fake.Data, n int) (writer forestall.ResourceID) {
 	c.t.Helper()
 	c.Until(5*time.Minute, "a writer and its standbys", func() bool {
 		g, standbys := c.Group("db"), 0
@@ -74,72 +74,72 @@ func quiet(c *Cluster, data *fake.Data, n int) (writer forestall.ResourceID) {
 			}
 		}
 		return g.Operation == "" && standbys == n && slices.Equal(data.Writers(), []forestall.ResourceID{writer}) &&
-			slices.Equal(carriers(g.Route), []forestall.ResourceID{writer}) && g.Route.Epoch == g.Epoch
+			slices.Equal(weightedEndpoints(g.Route), []forestall.ResourceID{writer}) && g.Route.Epoch == g.Epoch
 	})
 	return writer
 }
 
-// goesOn waits for some writes beyond that one.
-func goesOn(c *Cluster, data *fake.Data, before forestall.Position) {
+// awaitWrites waits for a few writes beyond position before.
+func awaitWrites(c *Cluster, data *fake.Data, before forestall.Position) {
 	c.t.Helper()
 	c.Until(10*time.Second, "writes after "+before.String(), func() bool { return data.Written().Offset > before.Offset+3 })
 }
 
-func order(kind forestall.OperationKind) *forestallpb.StartOperationRequest {
+func operationRequest(kind forestall.OperationKind) *forestallpb.StartOperationRequest {
 	return &forestallpb.StartOperationRequest{Group: "db", Kind: string(kind)}
 }
 
-func TestTheWriterBeforeFollowsTheNextOne(t *testing.T) {
+func TestFormerPrimaryRejoinsAsStandby(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c, data := written(t)
+		c, data := upWithWrites(t)
 		first := placed(c, database("db"))
-		q := order(forestall.PreProvision)
+		q := operationRequest(forestall.PreProvision)
 		q.Environment = "west"
 		c.Order(q)
-		quiet(c, data, 1)
-		c.Order(order(forestall.Switchover))
-		second := quiet(c, data, 1)
+		awaitSteady(c, data, 1)
+		c.Order(operationRequest(forestall.Switchover))
+		second := awaitSteady(c, data, 1)
 		if second == first {
-			t.Fatalf("%s writes still", first)
+			t.Fatalf("%s is still the writer", first)
 		}
-		goesOn(c, data, data.Written())
+		awaitWrites(c, data, data.Written())
 		before := data.Written()
 		kill(c, second)
-		c.Order(order(forestall.Failover))
-		if third := quiet(c, data, 1); third != first {
+		c.Order(operationRequest(forestall.Failover))
+		if third := awaitSteady(c, data, 1); third != first {
 			t.Errorf("%s writes, and %s should", third, first)
 		}
-		goesOn(c, data, before)
-		// With nobody to take over it is started again in place, as a new epoch.
+		awaitWrites(c, data, before)
+		// Without a standby, the writer is restarted in place with a new epoch.
 		epoch := c.Group("db").Epoch
 		for _, r := range c.State().ResourcesOf("db") {
 			if r.Role == forestall.RoleStandby {
-				q := order(forestall.Deprovision)
+				q := operationRequest(forestall.Deprovision)
 				q.Destination = string(r.ID)
 				c.Order(q)
 			}
 		}
-		quiet(c, data, 0)
+		awaitSteady(c, data, 0)
 		kill(c, first)
-		c.Order(order(forestall.Restart))
-		quiet(c, data, 0)
+		c.Order(operationRequest(forestall.Restart))
+		awaitSteady(c, data, 0)
 		if now := c.Group("db").Epoch; now != epoch+1 {
 			t.Errorf("epoch %d after the restart, before it %d", now, epoch)
 		}
 	})
 }
 
-func TestAWriterWhoseHostIsCutOffIsReplacedWhenItsLeaseIsOverAndNotBefore(t *testing.T) {
+func TestIsolatedWriterIsReplacedOnlyAfterLeaseExpiry(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c, data := written(t)
+		c, data := upWithWrites(t)
 		s := database("db")
 		s.Policy.Autonomy = forestall.Auto
 		s.Standbys = []forestall.StandbyRule{{Environment: "west", When: forestall.StandbyWhen{Always: true}}}
 		first := placed(c, s)
-		quiet(c, data, 1)
-		known(c)
+		awaitSteady(c, data, 1)
+		awaitConfirmedStandbys(c)
 		r, _ := c.State().Resource(first)
 		c.Net.Isolate(string(r.Node))
 		cut := time.Now()
@@ -147,20 +147,20 @@ func TestAWriterWhoseHostIsCutOffIsReplacedWhenItsLeaseIsOverAndNotBefore(t *tes
 			w := data.Writers()
 			return len(w) == 1 && w[0] != first
 		})
-		if took := time.Since(cut); took < longLease*2/3 { // it was renewed a third of it before at most
+		if took := time.Since(cut); took < longLease*2/3 { // the last renewal was at most a third of the lease earlier
 			t.Errorf("another writes %s after the host was cut off, and the lease lasts %s", took, longLease)
 		}
 		c.Net.Rejoin(string(r.Node))
-		quiet(c, data, 1)
+		awaitSteady(c, data, 1)
 	})
 }
 
-func TestAGroupThatIsReleasedGoesOnWriting(t *testing.T) {
+func TestReleasedGroupKeepsAcceptingWrites(t *testing.T) {
 	for _, how := range []forestallpb.Disposition{forestallpb.Disposition_DISPOSITION_RELEASE, forestallpb.Disposition_DISPOSITION_HAND_BACK} {
 		t.Run(how.String(), func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				c, data := written(t)
+				c, data := upWithWrites(t)
 				first := placed(c, database("db"))
 				Call(c, c.API.DeleteGroup, &forestallpb.DeleteGroupRequest{Id: "db", Disposition: how})
 				c.Until(5*time.Second, "end of the group", func() bool { _, there := c.State().Group("db"); return !there })
@@ -173,16 +173,16 @@ func TestAGroupThatIsReleasedGoesOnWriting(t *testing.T) {
 	}
 }
 
-func TestNothingIsHandedBackWhileAnAgentIsAwayAndAllGoesOn(t *testing.T) {
+func TestHandBackIsRefusedWhileAgentIsUnreachable(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c, data := written(t)
+		c, data := upWithWrites(t)
 		s := database("db")
 		s.Policy.Autonomy = forestall.Auto
 		s.Standbys = []forestall.StandbyRule{{Environment: "west", When: forestall.StandbyWhen{Always: true}}}
 		first := placed(c, s)
-		quiet(c, data, 1)
-		known(c)
+		awaitSteady(c, data, 1)
+		awaitConfirmedStandbys(c)
 		r, _ := c.State().Resource(first)
 		c.Net.Isolate(string(r.Node))
 		back := &forestallpb.DeleteGroupRequest{Id: "db", Disposition: forestallpb.Disposition_DISPOSITION_HAND_BACK}
@@ -195,54 +195,54 @@ func TestNothingIsHandedBackWhileAnAgentIsAwayAndAllGoesOn(t *testing.T) {
 		if _, err := Try(c, c.API.DeleteGroup, back); !errors.Is(err, forestall.ErrRefused) {
 			t.Errorf("begun without the agent of %s: %v", r.Node, err)
 		}
-		c.Until(2*time.Minute, "another writer", func() bool { // as if nobody had asked
+		c.Until(2*time.Minute, "another writer", func() bool { // the refused request must not prevent the failover
 			w := data.Writers()
 			return len(w) == 1 && w[0] != first
 		})
 	})
 }
 
-func TestALeaderLostAtAnyStepOfAWritersMoveLosesNoWriteAndMakesNoSecondWriter(t *testing.T) {
+func TestWriterMoveIsSafeUnderLeaderLossAtEveryStep(t *testing.T) {
 	for _, how := range []loss{cutOff, crashed, fromPeers} {
 		t.Run(string(how), func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				c, data := written(t)
+				c, data := upWithWrites(t)
 				placed(c, database("db"))
-				q := order(forestall.PreProvision)
+				q := operationRequest(forestall.PreProvision)
 				q.Environment = "west"
 				c.Order(q)
-				quiet(c, data, 1)
-				l := lossy(c, how)
+				awaitSteady(c, data, 1)
+				l := injectLeaderLosses(c, how)
 				want := stepsOfMoves(how)
-				for round := 0; !contains(l.were(), want); round++ {
-					if round == 24 { // one loss at a time: a fast move has few
-						t.Fatalf("leaders were lost at these steps only: %s", cmp.Diff(want, l.were()))
+				for round := 0; !contains(l.points(), want); round++ {
+					if round == 24 { // only one leader is lost at a time, so a fast move covers few steps
+						t.Fatalf("leaders were lost at these steps only: %s", cmp.Diff(want, l.points()))
 					}
 					l.settle()
-					writer := quiet(c, data, 1)
+					writer := awaitSteady(c, data, 1)
 					kind := forestall.Switchover
 					if round%2 == 1 {
 						kind = forestall.Failover
 						kill(c, writer)
 					}
 					before := data.Written()
-					q := order(kind)
+					q := operationRequest(kind)
 					q.Reason, q.RequestId = "the test", "ask-"+time.Now().String()
-					l.insist("an answer", func() error { _, err := Try(c, c.API.StartOperation, q); return err })
+					l.retry("an answer", func() error { _, err := Try(c, c.API.StartOperation, q); return err })
 					l.settle()
-					now := quiet(c, data, 1)
+					now := awaitSteady(c, data, 1)
 					if now == writer {
 						t.Errorf("round %d: %s writes again%s", round, now, c.describe())
 					}
-					goesOn(c, data, before)
+					awaitWrites(c, data, before)
 				}
 			})
 		})
 	}
 }
 
-// stepsOfMoves is where leaders are to be lost, without the numbers of steps.
+// stepsOfMoves returns the steps at which a leader must be lost.
 func stepsOfMoves(how loss) []string {
 	all := []string{
 		"switchover check", "switchover hold", "switchover drain", "switchover drain done", "switchover stop", "switchover stop done",

@@ -11,25 +11,25 @@ import (
 	"github.com/forestall/forestall/server"
 )
 
-// faults are all that befalls a cluster in a storm. begin returns what mends it, or
-// nil where there is nothing to befall now.
+// faults lists the faults of a storm, with their relative frequencies. begin injects one and
+// returns its repair, or nil if there is no target.
 var faults = []struct {
-	name  string
-	often int
-	begin func(*storm, *rand.Rand) (end func())
+	name   string
+	weight int
+	begin  func(*storm, *rand.Rand) (end func())
 }{
-	{"leader cut off", 3, func(s *storm, _ *rand.Rand) func() { return s.off(s.c.Leader(), true, true) }},
-	{"leader neither hears nor is heard by turns", 2, func(s *storm, r *rand.Rand) func() {
+	{"leader cut off", 3, func(s *storm, _ *rand.Rand) func() { return s.cutServer(s.c.Leader(), true, true) }},
+	{"leader cut off in one direction", 2, func(s *storm, r *rand.Rand) func() {
 		out := r.IntN(2) == 0
-		return s.off(s.c.Leader(), out, !out)
+		return s.cutServer(s.c.Leader(), out, !out)
 	}},
-	{"server cut off", 2, func(s *storm, r *rand.Rand) func() { return s.off(s.any(r), true, true) }},
-	{"server deaf or mute", 2, func(s *storm, r *rand.Rand) func() {
+	{"server cut off", 2, func(s *storm, r *rand.Rand) func() { return s.cutServer(s.randomServer(r), true, true) }},
+	{"server cut off in one direction", 2, func(s *storm, r *rand.Rand) func() {
 		out := r.IntN(2) == 0
-		return s.off(s.any(r), out, !out)
+		return s.cutServer(s.randomServer(r), out, !out)
 	}},
-	{"two servers parted", 3, func(s *storm, r *rand.Rand) func() {
-		a, b, both := s.any(r), s.any(r), r.IntN(2) == 0
+	{"link between two servers cut", 3, func(s *storm, r *rand.Rand) func() {
+		a, b, both := s.randomServer(r), s.randomServer(r), r.IntN(2) == 0
 		if a == nil || a == b {
 			return nil
 		}
@@ -40,7 +40,7 @@ var faults = []struct {
 		})
 	}},
 	{"site cut off", 1, func(s *storm, r *rand.Rand) func() {
-		site, with := []string{"east", "west"}[r.IntN(2)], s.any(r)
+		site, with := []string{"east", "west"}[r.IntN(2)], s.randomServer(r)
 		if with == nil {
 			return nil
 		}
@@ -50,7 +50,7 @@ var faults = []struct {
 	{"agent cut off", 3, func(s *storm, r *rand.Rand) func() { return s.cut(string(s.host(r).Node), true, true) }},
 	{"delays beyond the lease", 2, func(s *storm, r *rand.Rand) func() {
 		of, upTo := string(s.host(r).Node), time.Duration(r.Int64N(int64(2*longLease)))
-		if x := s.any(r); x != nil && r.IntN(2) == 0 {
+		if x := s.randomServer(r); x != nil && r.IntN(2) == 0 {
 			of = string(x.ID)
 		}
 		return s.reshape(func(from, to string, l *memnet.Link) {
@@ -71,7 +71,7 @@ var faults = []struct {
 	}},
 
 	{"leader killed", 3, func(s *storm, r *rand.Rand) func() { return s.kill(s.c.Leader(), r.IntN(2) == 0) }},
-	{"server killed", 3, func(s *storm, r *rand.Rand) func() { return s.kill(s.any(r), r.IntN(2) == 0) }},
+	{"server killed", 3, func(s *storm, r *rand.Rand) func() { return s.kill(s.randomServer(r), r.IntN(2) == 0) }},
 	{"all servers killed", 1, func(s *storm, r *rand.Rand) func() {
 		var ends []func()
 		for _, x := range s.running() {
@@ -86,12 +86,12 @@ var faults = []struct {
 		}
 	}},
 	{"server stopped", 2, func(s *storm, r *rand.Rand) func() {
-		x := s.any(r)
+		x := s.randomServer(r)
 		if x == nil || !s.take(string(x.ID)) {
 			return nil
 		}
 		if err := x.Stop(); err != nil {
-			s.c.log.add("stopped: " + err.Error()) // that it could not hand over, or close in time
+			s.c.log.add("stopped: " + err.Error()) // it could not transfer leadership or close in time
 		}
 		return func() { x.Start(); s.free(string(x.ID)) }
 	}},
@@ -102,7 +102,7 @@ var faults = []struct {
 		return nil
 	}},
 	{"log of a server hangs", 2, func(s *storm, r *rand.Rand) func() {
-		if x := s.any(r); x != nil {
+		if x := s.randomServer(r); x != nil {
 			return x.disk.Hang()
 		}
 		return nil
@@ -118,10 +118,9 @@ var faults = []struct {
 			}
 		}
 	}},
-	// Its timers run on, which a process that is stopped would not have; what it
-	// says, hears and writes waits as there.
+	// Its network and disk I/O block as in a stopped process, but its timers keep running.
 	{"server paused", 2, func(s *storm, r *rand.Rand) func() {
-		x := s.any(r)
+		x := s.randomServer(r)
 		if x == nil {
 			return nil
 		}
@@ -129,7 +128,7 @@ var faults = []struct {
 		return func() { answers(); joins() }
 	}},
 	{"leadership handed over", 3, func(s *storm, r *rand.Rand) func() {
-		x := s.any(r)
+		x := s.randomServer(r)
 		if x == nil {
 			return nil
 		}
@@ -138,8 +137,8 @@ var faults = []struct {
 	}},
 	{"server replaced", 1, replace},
 
-	{"agent killed", 3, func(s *storm, r *rand.Rand) func() { return s.down(s.host(r), true) }},
-	{"host lost its power", 2, func(s *storm, r *rand.Rand) func() { return s.down(s.host(r), false) }},
+	{"agent killed", 3, func(s *storm, r *rand.Rand) func() { return s.crashAgent(s.host(r), true) }},
+	{"host lost its power", 2, func(s *storm, r *rand.Rand) func() { return s.crashAgent(s.host(r), false) }},
 	{"clock set", 2, func(s *storm, r *rand.Rand) func() {
 		a, by := s.host(r), time.Duration(r.Int64N(int64(2*time.Hour)))-time.Hour
 		a.clock.set(func(c *clock) { c.wall += by })
@@ -152,11 +151,11 @@ var faults = []struct {
 	}},
 	{"clock runs fast or slow", 2, func(s *storm, r *rand.Rand) func() {
 		a, by := s.host(r), (r.Float64()-0.5)/10
-		a.clock.set(func(c *clock) { c.fast = by })
-		return func() { a.clock.set(func(c *clock) { c.fast = 0 }) }
+		a.clock.set(func(c *clock) { c.drift = by })
+		return func() { a.clock.set(func(c *clock) { c.drift = 0 }) }
 	}},
 
-	{"who serves is killed", 4, func(s *storm, r *rand.Rand) func() {
+	{"active resource killed", 4, func(s *storm, r *rand.Rand) func() {
 		id := s.serving(r)
 		if id == "" {
 			return nil
@@ -165,7 +164,7 @@ var faults = []struct {
 		s.c.On(x.Node).Driver.Kill(id)
 		return func() {}
 	}},
-	{"who serves grows slow", 4, func(s *storm, r *rand.Rand) func() {
+	{"active resource slows down", 4, func(s *storm, r *rand.Rand) func() {
 		id := s.serving(r)
 		if id == "" {
 			return nil
@@ -175,8 +174,8 @@ var faults = []struct {
 	}},
 }
 
-// any is a server that runs; nil: none does.
-func (s *storm) any(r *rand.Rand) *Server {
+// randomServer returns a running server, or nil.
+func (s *storm) randomServer(r *rand.Rand) *Server {
 	all := s.running()
 	if len(all) == 0 {
 		return nil
@@ -186,16 +185,16 @@ func (s *storm) any(r *rand.Rand) *Server {
 
 func (s *storm) host(r *rand.Rand) *Agent { return s.c.Agents[r.IntN(len(s.c.Agents))] }
 
-// serving is what carries a group's work; empty: nothing does.
+// serving returns the active resource of a random group, or "".
 func (s *storm) serving(r *rand.Rand) forestall.ResourceID {
-	if c := carriers(s.c.Group([]forestall.GroupID{"db", "shop"}[r.IntN(2)]).Route); len(c) > 0 {
+	if c := weightedEndpoints(s.c.Group([]forestall.GroupID{"db", "shop"}[r.IntN(2)]).Route); len(c) > 0 {
 		return c[0]
 	}
 	return ""
 }
 
-// off cuts what a server sends, hears, or both.
-func (s *storm) off(x *Server, out, in bool) func() {
+// cutServer cuts a server's outbound traffic, inbound traffic, or both.
+func (s *storm) cutServer(x *Server, out, in bool) func() {
 	if x == nil {
 		return nil
 	}
@@ -206,7 +205,7 @@ func (s *storm) cut(host string, out, in bool) func() {
 	return s.reshape(func(from, to string, l *memnet.Link) { l.Cut = l.Cut || out && from == host || in && to == host })
 }
 
-// kill ends a server as a loss of power does.
+// kill simulates a power loss of a server.
 func (s *storm) kill(x *Server, kept bool) func() {
 	if x == nil || !s.take(string(x.ID)) {
 		return nil
@@ -215,8 +214,8 @@ func (s *storm) kill(x *Server, kept bool) func() {
 	return func() { x.Start(); s.free(string(x.ID)) }
 }
 
-// down kills an agent; without power, all of its host.
-func (s *storm) down(a *Agent, power bool) func() {
+// crashAgent kills an agent, and its whole host if power is false.
+func (s *storm) crashAgent(a *Agent, power bool) func() {
 	if !s.take(string(a.Node)) {
 		return nil
 	}
@@ -224,7 +223,7 @@ func (s *storm) down(a *Agent, power bool) func() {
 	return func() { a.Start(); s.free(string(a.Node)) }
 }
 
-// replace has a fourth server join by its token, and removes one of the others.
+// replace joins a fourth server with its token, and then removes one of the others.
 func replace(s *storm, r *rand.Rand) func() {
 	if s.spare.Runs() || !s.take(string(s.spare.ID)) {
 		return nil
@@ -236,13 +235,13 @@ func replace(s *storm, r *rand.Rand) func() {
 		}
 		s.spare.Start()
 		s.free(string(s.spare.ID))
-		return func() { s.remove(s.any(r)) }
+		return func() { s.remove(s.randomServer(r)) }
 	}
 	s.free(string(s.spare.ID))
 	return nil
 }
 
-// remove takes a server out for good, once the newcomer has a vote.
+// remove permanently removes a server once the new one is a voter.
 func (s *storm) remove(x *Server) {
 	if x == nil || x == s.spare || !s.take(string(x.ID)) {
 		return

@@ -17,31 +17,31 @@ import (
 	"github.com/forestall/forestall/api/forestallpb"
 )
 
-// record is what the cluster said while it stormed, for a comparison with what it
-// says then.
+// record collects the cluster's responses and events during a storm, for comparison with its
+// final state.
 type record struct {
 	c *Cluster
 
-	mu      sync.Mutex // guards all below
+	mu      sync.Mutex // guards the fields below
 	entries map[string]entry
-	orders  map[string]forestall.OperationID // by request id, as answered
+	orders  map[string]forestall.OperationID // the operation returned for each request ID
 	digests map[uint64]digest
-	events  map[convert.Revision]string // as the first server to apply them told them
-	seen    map[convert.Revision]string // as a watch told them
-	last    convert.Revision            // that the watch told
-	from    uint64                      // what came up to there it need not tell
-	lost    int                         // breaks of it
+	events  map[convert.Revision]string // the events as the servers applied them
+	seen    map[convert.Revision]string // the events as the watch delivered them
+	last    convert.Revision            // the last revision that the watch delivered
+	from    uint64                      // the watch need not deliver events up to this index
+	lost    int                         // interruptions of the watch
 }
 
-// entry is one environment that somebody added, and perhaps removed.
-type entry struct{ added, removing, removed bool } // acknowledged, asked for, acknowledged
+// entry tracks one environment that the test added, and perhaps removed.
+type entry struct{ added, removing, removed bool } // creation acknowledged, removal requested, removal acknowledged
 
 type digest struct {
 	server forestall.ServerID
 	sum    [32]byte
 }
 
-// every so many entries all servers must have the same state.
+// digestEvery is the number of log entries between two comparisons of the servers' states.
 const digestEvery = 16
 
 func newRecord(c *Cluster) *record {
@@ -50,19 +50,19 @@ func newRecord(c *Cluster) *record {
 		events: map[convert.Revision]string{}, seen: map[convert.Revision]string{}, from: c.State().Index(),
 	}
 	r.last.Index = r.from
-	c.OnEvent(r.happened)
+	c.OnEvent(r.onEvent)
 	return r
 }
 
-// happened compares what two servers make of the same entry.
-func (r *record) happened(s *Server, e forestall.Event) {
+// onEvent checks that all servers derive the same events and state from a log entry.
+func (r *record) onEvent(s *Server, e forestall.Event) {
 	at, said := convert.Revision{Index: e.Index, Seq: int32(e.Seq)}, e.Type+" "+e.Message
 	r.mu.Lock()
 	first, known := r.events[at]
 	r.events[at] = said
 	r.mu.Unlock()
 	if known && first != said {
-		r.c.Fault("%s at index %d: %q, and another server said %q", s.ID, e.Index, said, first)
+		r.c.Fault("%s at index %d: %q, but another server had %q", s.ID, e.Index, said, first)
 	}
 	if e.Seq > 0 || e.Index%digestEvery != 0 {
 		return
@@ -79,9 +79,10 @@ func (r *record) happened(s *Server, e forestall.Event) {
 	}
 }
 
-// ledger adds and removes environments, one at a time, and remembers what was
-// acknowledged. A name is used once: what nobody answered may still come to be.
-func (r *record) ledger(ctx context.Context) {
+// churnEnvironments adds and removes environments one at a time, and records which requests
+// were acknowledged. Each name is used once, because a request without a response may still be
+// committed.
+func (r *record) churnEnvironments(ctx context.Context) {
 	var there []string
 	for n := 0; ctx.Err() == nil; n++ {
 		time.Sleep(500 * time.Millisecond)
@@ -112,8 +113,8 @@ func (r *record) note(id string, f func(*entry)) {
 	r.entries[id] = e
 }
 
-// order asks for an operation until there is an answer, or for a while, and returns
-// its id; then it asks once more, which must find the same.
+// order sends the same operation request twice, checks that both responses name the same
+// operation, and returns its ID. It returns "" if both attempts fail.
 func (r *record) order(q *forestallpb.StartOperationRequest) (id forestall.OperationID) {
 	for range 2 {
 		a, err := Try(r.c, r.c.API.StartOperation, q)
@@ -122,7 +123,7 @@ func (r *record) order(q *forestallpb.StartOperationRequest) (id forestall.Opera
 		}
 		again := forestall.OperationID(a.GetOperation().GetId())
 		if id != "" && id != again {
-			r.c.Fault("%s began %s, and asked again %s", q.GetRequestId(), id, again)
+			r.c.Fault("%s started %s, but its repetition returned %s", q.GetRequestId(), id, again)
 		}
 		id = again
 	}
@@ -134,11 +135,11 @@ func (r *record) order(q *forestallpb.StartOperationRequest) (id forestall.Opera
 	return id
 }
 
-// watch follows the events through all that happens.
+// watch follows the event stream and reconnects after errors.
 func (r *record) watch(ctx context.Context) {
 	for ctx.Err() == nil {
 		w := client.Watching{After: r.last, Lost: func(error) { r.mu.Lock(); r.lost++; r.mu.Unlock() }}
-		err := r.c.API.Follow(ctx, w, r.told)
+		err := r.c.API.Follow(ctx, w, r.onWatchEvent)
 		if ctx.Err() == nil {
 			r.c.log.add("the watch ended: " + err.Error())
 			time.Sleep(time.Second)
@@ -146,24 +147,24 @@ func (r *record) watch(ctx context.Context) {
 	}
 }
 
-func (r *record) told(m *forestallpb.WatchResponse) error {
+func (r *record) onWatchEvent(m *forestallpb.WatchResponse) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if at := m.GetResync(); at > 0 { // history is gone: what came before is read from the state
+	if at := m.GetResync(); at > 0 { // the history was compacted, so earlier events cannot be delivered
 		r.from, r.last = max(r.from, at), convert.Revision{Index: at, Seq: 1<<31 - 1}
 		return nil
 	}
 	e := m.GetEvent()
 	at := convert.RevisionOf(e)
 	if at.Index < r.last.Index || at.Index == r.last.Index && at.Seq <= r.last.Seq {
-		r.c.Fault("the watch told %v after %v", at, r.last)
+		r.c.Fault("the watch delivered %v after %v", at, r.last)
 	}
 	r.last, r.seen[at] = at, e.GetType()+" "+e.GetMessage()
 	return nil
 }
 
-// judge compares.
-func (s *storm) judge(goroutines int) {
+// verify compares the final state with everything that was acknowledged during the storm.
+func (s *storm) verify(goroutines int) {
 	c, r, state := s.c, s.record, s.c.State()
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -187,7 +188,7 @@ func (s *storm) judge(goroutines int) {
 	}
 	for at, said := range r.events {
 		if told, ok := r.seen[at]; at.Index > r.from && at.Index <= r.last.Index && (!ok || told != said) {
-			c.Fault("the watch told %q at %v, and it was %q", told, at, said)
+			c.Fault("the watch delivered %q at %v, want %q", told, at, said)
 		}
 	}
 	s.seen.add("events watched", len(r.seen))
@@ -199,13 +200,13 @@ func (s *storm) judge(goroutines int) {
 		c.Fault("%s", f)
 	}
 	s.compareLogs()
-	if now := inBubble(); now > 2*goroutines { // connections that were opened on the way stay for half an hour
+	if now := inBubble(); now > 2*goroutines { // connections opened during the storm stay open for half an hour
 		c.Fault("%d goroutines, and %d before the storm", now, goroutines)
 	}
 	s.seen.add("entries", int(state.Index()))
 }
 
-// compareLogs looks for two servers that have different entries under one index.
+// compareLogs checks that all servers have the same committed entry at each index.
 func (s *storm) compareLogs() {
 	committed := s.c.State().Index()
 	first := map[uint64]*raft.Log{}
@@ -229,7 +230,7 @@ func (s *storm) compareLogs() {
 func inBubble() int {
 	all := make([]byte, 16<<20)
 	all = all[:runtime.Stack(all, true)]
-	_, bubble, _ := strings.Cut(string(all), "synctest bubble ") // the caller's comes first
+	_, bubble, _ := strings.Cut(string(all), "synctest bubble ") // the caller's stack is printed first
 	bubble, _, _ = strings.Cut(bubble, "]")
 	return strings.Count(string(all), "synctest bubble "+bubble+"]")
 }
