@@ -57,7 +57,7 @@ func (p *Proxy) declaredRoutes() []forestall.Route {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for i, r := range routes {
-		if d := p.restrictions[r.Group].declared; d.Epoch == r.Epoch && d.Version == r.Version && d.Group == r.Group {
+		if d := p.restrictions[r.Group].declared; sameVersion(d, r) && d.Group == r.Group {
 			routes[i] = d
 		}
 	}

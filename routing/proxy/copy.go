@@ -20,6 +20,9 @@ var chunkPool = sync.Pool{New: func() any { return new([chunkSize]byte) }}
 // valid.
 var errFenced = errors.New("the endpoint's epoch is no longer valid")
 
+// fenced reports whether there is an epoch check and it fails.
+func fenced(epochValid func() bool) bool { return epochValid != nil && !epochValid() }
+
 // copyStream copies data until EOF, when it returns a nil error, or until an error.
 // epochValid, if not nil, is called after each chunk has arrived and before it is forwarded,
 // so only data sent during a valid epoch reaches the client. onFirst, if not nil, receives the
@@ -35,7 +38,7 @@ func copyStream(to, from net.Conn, epochValid func() bool, onFirst func([]byte))
 		got, more, err := s.copyChunk(to, epochValid, onFirst)
 		n += int64(got)
 		if err == nil && more > 0 {
-			if epochValid != nil && !epochValid() {
+			if fenced(epochValid) {
 				return n, errFenced
 			}
 			var rest int64
@@ -72,7 +75,7 @@ func (s source) copyChunk(to io.Writer, epochValid func() bool, onFirst func([]b
 	if onFirst != nil {
 		onFirst(buf[:n])
 	}
-	if epochValid != nil && !epochValid() {
+	if fenced(epochValid) {
 		return 0, 0, errFenced
 	}
 	if n == chunkSize && s.raw != nil {

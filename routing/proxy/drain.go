@@ -91,11 +91,15 @@ func (rt *route) fence() {
 		return
 	}
 	for _, l := range rt.links() {
-		if !l.spare.Load() && !rt.epochValid(l.epoch) {
+		if rt.isFenced(l) {
 			l.drop("fenced")
 		}
 	}
 }
+
+// isFenced reports whether l was opened in an epoch that is no longer valid. An early login
+// has no epoch yet.
+func (rt *route) isFenced(l *link) bool { return !l.spare.Load() && !rt.epochValid(l.epoch) }
 
 // epochValid reports whether responses from an endpoint chosen in epoch may still be
 // forwarded.

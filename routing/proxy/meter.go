@@ -125,7 +125,7 @@ func (rt *route) weigh() {
 	rt.adapts.Store(advice.Adapts)
 	rt.mu.Lock()
 	defer rt.mu.Unlock()
-	if r.Epoch != rt.now.Epoch || r.Version != rt.now.Version {
+	if !sameVersion(r, rt.now) {
 		return // the advice is for an older route
 	}
 	for i := range rt.balance.Ends {

@@ -118,6 +118,9 @@ func newRoute(p *Proxy, r forestall.Route) *route {
 	return rt
 }
 
+// sameVersion reports whether two routes have the same epoch and version.
+func sameVersion(a, b forestall.Route) bool { return a.Epoch == b.Epoch && a.Version == b.Version }
+
 // set replaces the route. It returns false if r is the current version, and an error if r is
 // older.
 func (rt *route) set(r forestall.Route) (bool, error) {

@@ -70,6 +70,14 @@ type server struct {
 	state       sessionState  // the response to stateRequest; guarded by session.mu
 }
 
+// awaitsState reports whether the response to stateRequest is still expected. The caller
+// holds session.mu.
+func (b *server) awaitsState() bool { return b.asked && !b.state.complete && !b.gone }
+
+// usable reports whether the link is open and its endpoint accepts traffic. The caller holds
+// session.mu.
+func (b *server) usable() bool { return b.e.active.Load() && !b.gone }
+
 // servePostgres serves one client of a route with protocol postgres.
 func (rt *route) servePostgres(ctx context.Context, raw net.Conn) {
 	spec := rt.spec().Listen
@@ -233,7 +241,7 @@ func (s *session) currentServer() *server {
 // migrating the session if necessary. It returns false if the session must end.
 func (s *session) admitMessage(ctx context.Context) bool {
 	s.mu.Lock()
-	free := !s.over && (s.server.e.active.Load() && !s.parked || !s.tracker.boundary())
+	free := !s.over && !s.mustPause()
 	s.tracker.inside = s.tracker.inside || free
 	over := s.over
 	s.mu.Unlock()
@@ -282,6 +290,12 @@ func (s *session) admitMessage(ctx context.Context) bool {
 	}
 }
 
+// mustPause reports whether the session is between transactions, and is parked or on a server
+// that no longer accepts traffic. The caller holds s.mu.
+func (s *session) mustPause() bool {
+	return (!s.server.e.active.Load() || s.parked) && s.tracker.boundary()
+}
+
 // step is the next action of a paused session.
 type step int
 
@@ -300,10 +314,10 @@ func (s *session) next(ctx context.Context) (*earlyLogin, step) {
 	case s.over:
 		s.mu.Unlock()
 		return nil, giveUp
-	case b.asked && !b.state.complete && !b.gone: // wait for the response to stateRequest first
+	case b.awaitsState(): // wait for the response to stateRequest first
 		s.mu.Unlock()
 		return nil, waitOn
-	case b.e.active.Load() && !b.gone && s.rt.epochValid(b.epoch):
+	case b.usable() && s.rt.epochValid(b.epoch):
 		s.resume()
 		s.tracker.inside = true
 		s.mu.Unlock()
@@ -384,8 +398,8 @@ func (s *session) settle() {
 	s.mu.Lock()
 	b, why := s.server, ""
 	switch {
-	case !s.parked || s.over || b.asked && !b.state.complete && !b.gone:
-	case b.e.active.Load() && !b.gone:
+	case !s.parked || s.over || b.awaitsState():
+	case b.usable():
 		s.resume()
 	case b.gone || offers:
 		why = s.migrationBlocker()
@@ -413,7 +427,8 @@ func (rt *route) settle(ctx context.Context) {
 // or has already left b.
 func (s *session) drop(b *server, why string) {
 	s.mu.Lock()
-	stays := s.parked && why != "shutdown" && s.migrationBlocker() == "" || s.server != b
+	canMigrate := s.parked && why != "shutdown" && s.migrationBlocker() == ""
+	stays := canMigrate || s.server != b
 	s.mu.Unlock()
 	if !stays {
 		s.stop(why)
