@@ -59,7 +59,12 @@ func (b *groupModel) available() bool {
 		return false
 	}
 	g, _ := b.w.state.Group(b.id)
-	return g.Spec.Listen == nil || slices.ContainsFunc(g.Route.Endpoints, func(e forestall.Endpoint) bool { return e.Resource == b.last.id && e.Weight > 0 })
+	return routesTo(g, b.last.id)
+}
+
+// routesTo reports whether the route of g sends traffic to id, or g needs no route.
+func routesTo(g forestall.Group, id forestall.ResourceID) bool {
+	return g.Spec.Listen == nil || slices.ContainsFunc(g.Route.Endpoints, func(e forestall.Endpoint) bool { return e.Resource == id && e.Weight > 0 })
 }
 
 // possibleWriter returns a database that could safely acknowledge writes under
@@ -83,7 +88,7 @@ func (b *groupModel) possibleWriter() *database {
 	var best *database
 	confirmed := 0
 	for _, d := range b.dbs {
-		if d == last || !d.usable() || !d.runs || d.source != last.id || d.branch != last.branch {
+		if !d.usableStandbyOf(last) {
 			continue
 		}
 		if slices.Contains(b.covered.Members, d.id) {
@@ -109,6 +114,12 @@ func (n *node) managed() bool {
 // usable reports whether d is running or can be started, and clients can reach it.
 func (d *database) usable() bool {
 	return d.node.managed() && d.group.clientsReach(d.node) && max(d.full, d.slow, d.stopped) <= d.node.w.now
+}
+
+// usableStandbyOf reports whether d is usable and running, and replicates the current branch
+// of primary.
+func (d *database) usableStandbyOf(primary *database) bool {
+	return d != primary && d.usable() && d.runs && d.source == primary.id && d.branch == primary.branch
 }
 
 // allows reports whether the planner, or an operator, may start an operation.
@@ -155,10 +166,20 @@ func (b *groupModel) canAcknowledge(d *database) bool {
 // crashed must be restarted on its own data first.
 func (b *groupModel) checkCopy(id forestall.ResourceID) {
 	op, _ := b.operation()
+	applies := b.w.cfg.Availability && b.w.state.Has(fsm.Availability) && !b.manualOperation()
 	for _, d := range b.dbs {
-		if b.w.cfg.Availability && b.w.state.Has(fsm.Availability) && !b.manualOperation() && d.crashed > 0 && d.crashed == b.w.injected &&
-			op.CreatedAt.After(startTime.Add(d.crashed)) && d.usable() && len(b.dbs) >= 1+b.spec.Standbys[0].Count {
+		if applies && d.onlyCrashedBefore(op) && d.usable() && b.hasAllDatabases() {
 			b.w.violate("%s is copied from the primary, but crashed standby %s was never restarted", id, d.id)
 		}
 	}
 }
+
+// onlyCrashedBefore reports whether the most recent fault was the crash of standby d, and op
+// started after it.
+func (d *database) onlyCrashedBefore(op forestall.Operation) bool {
+	return d.crashed > 0 && d.crashed == d.group.w.injected && op.CreatedAt.After(startTime.Add(d.crashed))
+}
+
+// hasAllDatabases reports whether the group has databases for a primary and for the standbys
+// of its first rule.
+func (b *groupModel) hasAllDatabases() bool { return len(b.dbs) >= 1+b.spec.Standbys[0].Count }

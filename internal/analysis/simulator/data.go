@@ -192,7 +192,7 @@ func (b *groupModel) acknowledge(d *database) {
 			continue
 		}
 		b.w.Stats.Writes++
-		if last := (point{b.newest, b.acked[b.newest]}); last.branch != x.branch && last.at > b.forks[last.branch].at && !b.has(d.point, last) {
+		if b.lacksAcknowledged(d, x) {
 			b.w.violate("%s acknowledged a write, but its log lacks writes that were acknowledged earlier", d.id)
 		}
 		b.acked[x.branch], b.newest = x.at, x.branch
@@ -203,6 +203,13 @@ func (b *groupModel) acknowledge(d *database) {
 			}
 		}
 	}
+}
+
+// lacksAcknowledged reports whether the newest acknowledged write was made on another branch
+// than write x, and is missing from d's log.
+func (b *groupModel) lacksAcknowledged(d *database, x point) bool {
+	last := point{b.newest, b.acked[b.newest]}
+	return last.branch != x.branch && last.at > b.forks[last.branch].at && !b.has(d.point, last)
 }
 
 // clientsReach reports whether clients can reach n. They are outside any host that a fault has
@@ -271,7 +278,7 @@ func (b *groupModel) strict() bool {
 func (b *groupModel) checkSingleWriter() {
 	var one *database
 	for _, d := range b.dbs {
-		if !d.writes || !d.active() || b.w.now-d.node.thawed < thawGrace {
+		if !d.writes || !d.active() || d.node.justResumed() {
 			continue
 		}
 		if one != nil {
@@ -283,3 +290,6 @@ func (b *groupModel) checkSingleWriter() {
 
 // thawGrace is how long a guardian may take to check its clock after its host resumes.
 const thawGrace = 700 * time.Millisecond
+
+// justResumed reports whether the host resumed from a freeze less than thawGrace ago.
+func (n *node) justResumed() bool { return n.w.now-n.thawed < thawGrace }

@@ -480,7 +480,7 @@ func (b *groupModel) unsettled() string {
 	case len(d.waiting) == clients:
 		return fmt.Sprintf("commits on %s are waiting for synchronous standbys (%s): %s", d.id, d.sync, why)
 	}
-	if g, _ := w.state.Group(b.id); g.Spec.Listen != nil && !slices.ContainsFunc(g.Route.Endpoints, func(e forestall.Endpoint) bool { return e.Resource == all[i].ID && e.Weight > 0 }) {
+	if g, _ := w.state.Group(b.id); !routesTo(g, all[i].ID) {
 		return fmt.Sprintf("the route of %s does not point to %s: %s", b.id, all[i].ID, why)
 	}
 	kept := slices.ContainsFunc(b.spec.Standbys, func(r forestall.StandbyRule) bool { return r.When.Always })

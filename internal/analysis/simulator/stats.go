@@ -126,7 +126,9 @@ func (w *World) recordCommand(c fsm.Command) {
 // recent fault.
 func (w *World) checkJustified(op forestall.Operation) {
 	reacts := op.Kind == forestall.Failover || op.Kind == forestall.Restart || op.Kind == forestall.Switchover
-	if reacts && op.RequestedBy == fsm.ActorPlanner && op.ForGroup == "" && w.now-w.lastFault > 10*time.Minute {
+	ownDecision := op.RequestedBy == fsm.ActorPlanner && op.ForGroup == "" // not on behalf of another group
+	noRecentFault := w.now-w.lastFault > 10*time.Minute
+	if reacts && ownDecision && noRecentFault {
 		w.violate("%s of %s started although there was no fault for %s: %s", op.Kind, op.Source, (w.now - w.lastFault).Round(time.Second), op.Reason)
 	}
 }
