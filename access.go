@@ -12,7 +12,7 @@ const maxScopeEntries = 64
 
 // RoleBinding is a role together with the groups and environments that it applies to.
 type RoleBinding struct {
-	// Role is one of Accesses.
+	// Role is one of UserRoles.
 	Role string `json:"role"`
 	// Groups lists group IDs, in which * matches any text. Empty means all groups.
 	Groups []string `json:"groups,omitempty"`
@@ -24,15 +24,15 @@ type RoleBinding struct {
 // Limited reports whether the role applies to less than the whole cluster.
 func (b RoleBinding) Limited() bool { return len(b.Groups)+len(b.Environments) > 0 }
 
-// HasGroup reports whether Groups admits id.
-func (b RoleBinding) HasGroup(id GroupID) bool { return admits(b.Groups, string(id)) }
+// HasGroup reports whether id matches Groups.
+func (b RoleBinding) HasGroup(id GroupID) bool { return matchesAnyPattern(b.Groups, string(id)) }
 
-// HasEnvironment reports whether Environments admits id.
+// HasEnvironment reports whether id matches Environments.
 func (b RoleBinding) HasEnvironment(id EnvironmentID) bool {
-	return admits(b.Environments, string(id))
+	return matchesAnyPattern(b.Environments, string(id))
 }
 
-func admits(patterns []string, id string) bool {
+func matchesAnyPattern(patterns []string, id string) bool {
 	return len(patterns) == 0 || id != "" && slices.ContainsFunc(patterns, func(p string) bool {
 		ok, _ := path.Match(p, id) // an invalid pattern matches nothing
 		return ok

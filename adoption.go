@@ -6,7 +6,7 @@ import (
 )
 
 // validateAdoption checks postgres.adopt and the fields that depend on it.
-func (s GroupSpec) validateAdoption(f *faults) {
+func (s GroupSpec) validateAdoption(f *fieldChecker) {
 	p := s.Postgres
 	if p.Adopt == nil {
 		if len(p.AdoptReplicas) > 0 || p.AdoptAsync {
@@ -24,25 +24,25 @@ func (s GroupSpec) validateAdoption(f *faults) {
 		}
 		used[r.Node] = true
 	}
-	kept := 0
+	permanent := 0
 	for _, r := range s.Standbys {
 		if r.When.Always && r.Tier != Warm {
-			kept = max(kept, r.Count, 1)
+			permanent = max(permanent, r.Count, 1)
 		}
 	}
-	if n := len(p.AdoptReplicas); n > kept {
+	if n := len(p.AdoptReplicas); n > permanent {
 		f.add("postgres.adopt_replicas", n, fmt.Sprintf("add a rule for hot standbys with when: {always: true} and count: %d, so that the group keeps every replica", n))
 	}
 }
 
-func (a AdoptSpec) validate(f *faults, field string) {
+func (a AdoptSpec) validate(f *fieldChecker, field string) {
 	if a.Node == "" {
 		f.missing(field+".node", "name the node on which the server runs")
 	}
 	if !strings.HasPrefix(a.DataDir, "/") {
 		f.add(field+".data_dir", a.DataDir, "use the absolute path that SHOW data_directory returns")
 	}
-	f.within(field+".port", a.Port, 0, 65535)
+	f.inRange(field+".port", a.Port, 0, 65535)
 }
 
 // UsesExtendedAdoption reports whether the spec sets postgres.adopt_replicas,

@@ -72,7 +72,7 @@ type driverEntry struct {
 	defaults func(GroupSpec) GroupSpec
 	// validate checks the driver's section. It runs for every spec, so that it can
 	// reject the section in a group that uses another driver.
-	validate func(GroupSpec, *faults)
+	validate func(GroupSpec, *fieldChecker)
 	// configure adds the capabilities that depend on the spec. It may be nil.
 	configure func(GroupSpec, Capabilities) Capabilities
 }
@@ -155,7 +155,7 @@ func (s GroupSpec) Capabilities() Capabilities {
 // Validate, it rejects an unknown driver and a kind that the driver cannot run.
 // Stored specs are not checked again, so those of earlier releases still load.
 func (s GroupSpec) ValidateNew() error {
-	f := &faults{}
+	f := &fieldChecker{}
 	f.list, _ = s.Validate().(FieldErrors)
 	about := func(field string) func(*FieldError) bool {
 		return func(e *FieldError) bool { return e.Field == field }

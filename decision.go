@@ -239,7 +239,7 @@ const (
 type JoinToken struct {
 	ID          string        `json:"id"`   // for a user token, the user's name
 	Hash        []byte        `json:"hash"` // SHA-256 of the secret
-	Role        string        `json:"role"` // agent, server, one of Accesses, or Revoked
+	Role        string        `json:"role"` // agent, server, one of UserRoles, or Revoked
 	Environment EnvironmentID `json:"environment,omitempty"`
 	CreatedBy   string        `json:"created_by"`
 	CreatedAt   time.Time     `json:"created_at"`

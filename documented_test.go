@@ -17,27 +17,27 @@ func TestDocumentedTestsExist(t *testing.T) {
 		t.Fatal(err, limitsErr)
 	}
 	page = append(page, limits...)
-	there := map[string]bool{}
+	declared := map[string]bool{}
 	name := regexp.MustCompile(`(?m)^func ((?:Test|Fuzz)\w+)\(`)
 	if err := filepath.WalkDir(".", func(path string, _ fs.DirEntry, err error) error {
 		if err != nil || !strings.HasSuffix(path, "_test.go") {
 			return err
 		}
-		text, err := os.ReadFile(path) //nolint:gosec // our own sources
+		text, err := os.ReadFile(path)
 		for _, m := range name.FindAllSubmatch(text, -1) {
-			there[string(m[1])] = true
+			declared[string(m[1])] = true
 		}
 		return err
 	}); err != nil {
 		t.Fatal(err)
 	}
-	named := regexp.MustCompile("`((?:Test|Fuzz)\\w+)`").FindAllSubmatch(page, -1)
-	if len(named) < 10 {
-		t.Errorf("only %d tests are named", len(named))
+	cited := regexp.MustCompile("`((?:Test|Fuzz)\\w+)`").FindAllSubmatch(page, -1)
+	if len(cited) < 10 {
+		t.Errorf("the manual cites only %d tests", len(cited))
 	}
-	for _, m := range named {
-		if !there[string(m[1])] {
-			t.Errorf("%s is named and not there", m[1])
+	for _, m := range cited {
+		if !declared[string(m[1])] {
+			t.Errorf("the manual cites %s, which does not exist", m[1])
 		}
 	}
 }

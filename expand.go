@@ -65,8 +65,8 @@ func (v Variables) names() string {
 	return strings.Join(out, ", ")
 }
 
-// check adds a fault where s cannot be expanded.
-func (v Variables) check(f *faults, field, s string) {
+// check adds a validation error if s cannot be expanded.
+func (v Variables) check(f *fieldChecker, field, s string) {
 	if _, err := v.Expand(s); err != nil {
 		f.add(field, s, "use "+v.names()+", with both braces")
 	}

@@ -8,7 +8,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-func TestExpandReplacesWhatItKnowsAndRefusesTheRest(t *testing.T) {
+func TestExpandReplacesKnownVariablesAndRejectsOthers(t *testing.T) {
 	vars := Variables{"a": "1", "b": "${a}"}
 	for in, want := range map[string]string{"": "", "x": "x", "${a}": "1", "-${a}-${b}-": "-1-${a}-", "$a": "$a", "${c}": "!", "${a": "!", "${": "!", "$${a}": "$1"} {
 		got, err := vars.Expand(in)
@@ -24,7 +24,7 @@ func TestExpandReplacesWhatItKnowsAndRefusesTheRest(t *testing.T) {
 	}
 }
 
-func TestWithoutADollarNothingIsChanged(t *testing.T) {
+func TestExpandKeepsTextWithoutVariables(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		s := rapid.StringMatching(`[^$]*`).Draw(t, "s")
 		if got, err := ProcessVariables().Expand(s); err != nil || got != s {
@@ -33,7 +33,7 @@ func TestWithoutADollarNothingIsChanged(t *testing.T) {
 	})
 }
 
-func TestMetricsThatWouldNotBeReadAreAFaultOfTheGroupFile(t *testing.T) {
+func TestMetricsValidation(t *testing.T) {
 	for want, m := range map[string]MetricsSpec{
 		"":                  {},
 		"metrics.path":      {Requests: "shop_requests_total"},
@@ -46,34 +46,34 @@ func TestMetricsThatWouldNotBeReadAreAFaultOfTheGroupFile(t *testing.T) {
 			Process: &ProcessSpec{Command: []string{"/bin/shop"}}, Metrics: m,
 		}
 		got := ""
-		var faults FieldErrors
-		if errors.As(spec.Validate(), &faults) {
-			got = faults[0].Field
+		var errs FieldErrors
+		if errors.As(spec.Validate(), &errs) {
+			got = errs[0].Field
 		}
 		if got != strings.TrimSpace(want) {
-			t.Errorf("%+v: fault of %q, want %q", m, got, want)
+			t.Errorf("%+v: error in %q, want %q", m, got, want)
 		}
 	}
 }
 
-func TestAVariableThatDoesNotExistIsAFaultOfTheGroupFile(t *testing.T) {
+func TestValidateRejectsUnknownVariables(t *testing.T) {
 	spec := GroupSpec{
 		Schema: SchemaGroup, ID: "shop", Kind: Service, Driver: "process", WriterPolicy: Multi, Home: "east",
 		Process: &ProcessSpec{Command: []string{"/bin/shop", "--port", "${prot}"}, Env: map[string]string{"DATA": "${data", "OK": "${data}/x"}},
 		Probes:  []ProbeSpec{{Name: "work", Type: "exec", Command: []string{"/bin/check", "${address}", "${data}"}}},
 	}
-	var faults FieldErrors
-	if err := spec.Validate(); !errors.As(err, &faults) {
+	var errs FieldErrors
+	if err := spec.Validate(); !errors.As(err, &errs) {
 		t.Fatalf("got %v", err)
 	}
 	var fields []string
-	for _, f := range faults {
+	for _, f := range errs {
 		fields = append(fields, f.Field)
 		if !strings.Contains(f.Remedy, "${address}, ") {
 			t.Errorf("%s: the remedy names no variables: %s", f.Field, f.Remedy)
 		}
 	}
 	if got := strings.Join(fields, " "); got != "process.command[2] process.env.DATA probes[0].command[2]" && got != "probes[0].command[2] process.command[2] process.env.DATA" {
-		t.Errorf("faults of %s", got)
+		t.Errorf("errors in %s", got)
 	}
 }

@@ -28,7 +28,7 @@ func Operators() []string {
 
 // ParseExpectation parses "SUBJECT OPERATOR VALUE".
 func ParseExpectation(s string) (Expectation, error) {
-	for at := range s { // a subject may hold spaces: the first operator that stands alone ends it
+	for at := range s { // a subject may contain spaces, so it ends at the first space-delimited operator
 		if s[at] != ' ' {
 			continue
 		}
@@ -105,7 +105,7 @@ func (e Expectation) Limit() (limit float64, ok bool) {
 // value or none. Its parts are names (string) and indexes (int).
 type JSONPath []any
 
-// maxJSONPath bounds the parts of a path.
+// maxJSONPath is the maximum number of names and indexes in a path.
 const maxJSONPath = 32
 
 var jsonStep = regexp.MustCompile(`^(?:\.([A-Za-z_][A-Za-z0-9_]*)|\['([^'\\]*)'\]|\["([^"\\]*)"\]|\[(-?[0-9]{1,9})\])`)

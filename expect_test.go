@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestWhatIsExpectedHoldsOrSaysWhatWasFound(t *testing.T) {
+func TestExpectationComparesAndReportsActualValue(t *testing.T) {
 	for _, c := range []struct {
 		expect, got string
 		holds       bool
@@ -49,7 +49,7 @@ func TestWhatIsExpectedHoldsOrSaysWhatWasFound(t *testing.T) {
 	}
 }
 
-func TestAnExpectationThatCannotBeComparedIsRefused(t *testing.T) {
+func TestParseExpectationRejectsInvalidSyntax(t *testing.T) {
 	for _, s := range []string{"", "took", "took <", "took < ", "< 5", "took ~ 5", "took < soon", "value >= NaN", "body matches (", "took<5"} {
 		if e, err := ParseExpectation(s); err == nil {
 			t.Errorf("%q was read as %+v", s, e)
@@ -57,7 +57,7 @@ func TestAnExpectationThatCannotBeComparedIsRefused(t *testing.T) {
 	}
 }
 
-func TestOnlyWhatMustStayBelowANumberHasALimit(t *testing.T) {
+func TestExpectationLimitRequiresUpperBound(t *testing.T) {
 	for text, want := range map[string]float64{"value < 5": 5, "value <= 1m": 60, "value > 5": 0, "value == 5": 0, "body contains 5": 0} {
 		e, err := ParseExpectation(text)
 		if err != nil {
@@ -69,7 +69,7 @@ func TestOnlyWhatMustStayBelowANumberHasALimit(t *testing.T) {
 	}
 }
 
-func TestAJSONPathSelectsOneValueOrNone(t *testing.T) {
+func TestJSONPathSelectsAtMostOneValue(t *testing.T) {
 	const text = `{"queue": {"depth": 12345678901234567890, "ok": true}, "disks": [{"n": "a"}, {"n": "b"}], "a b": null}`
 	var doc any
 	d := json.NewDecoder(strings.NewReader(text))

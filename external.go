@@ -84,7 +84,7 @@ func (s GroupSpec) externalMembers() []ListedMember {
 	return members
 }
 
-func (s GroupSpec) validateExternal(f *faults) {
+func (s GroupSpec) validateExternal(f *fieldChecker) {
 	x := s.External
 	if !s.hasSection(f, "external", x != nil, `{endpoints: [{address: "10.0.0.5:80"}]}`) {
 		return
@@ -118,8 +118,8 @@ func (s GroupSpec) validateExternal(f *faults) {
 	}
 }
 
-func (s GroupSpec) validateEndpoint(f *faults, at string, e ExternalEndpoint) {
-	if host, _ := cutPort(e.Address); !hostPort(s.endpointAddress(e)) || strings.ContainsAny(host, "/@ \t\r\n") || host == "0.0.0.0" || host == "[::]" {
+func (s GroupSpec) validateEndpoint(f *fieldChecker, at string, e ExternalEndpoint) {
+	if host, _ := cutPort(e.Address); !isHostPort(s.endpointAddress(e)) || strings.ContainsAny(host, "/@ \t\r\n") || host == "0.0.0.0" || host == "[::]" {
 		f.add(at+"address", e.Address, "use the host:port that clients connect to, such as 10.0.0.5:80 or [fd00::5]:80")
 	}
 	if e.Name != "" && CheckName("", e.Name) != nil {
@@ -137,7 +137,7 @@ func (s GroupSpec) validateEndpoint(f *faults, at string, e ExternalEndpoint) {
 	}
 }
 
-func validateRoleCommand(f *faults, field string, args []string) {
+func validateRoleCommand(f *fieldChecker, field string, args []string) {
 	variables := ProbeVariables()
 	variables["epoch"], variables["name"] = "", ""
 	for i, a := range args {

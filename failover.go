@@ -29,7 +29,7 @@ const DefaultProbeName = "built_in"
 // resource, to detect the loss of its host. A database is also always probed from its
 // own node, and TCP and ICMP probes do not count for it, because it passes them when hung.
 func (s GroupSpec) EffectiveProbes() []ProbeSpec {
-	if device, polled := s.Polling(); polled { // no declared probe checks its interfaces
+	if device, polled := s.Polling(); polled { // declared probes do not check the device's interfaces
 		return append(slices.Clip(s.Probes), device.probe())
 	}
 	p := ProbeSpec{Name: DefaultProbeName, Type: "tcp", Interval: Duration(time.Second), Timeout: Duration(time.Second), Vantage: "all"}

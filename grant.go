@@ -14,7 +14,7 @@ const (
 type Grant struct {
 	// Name is the actor name that events record.
 	Name string `json:"name"`
-	// Access is the role, one of Accesses.
+	// Access is the role, one of UserRoles.
 	Access string `json:"access"`
 	// Key and Issued identify the certificate that a session was started with, so
 	// that revoking the certificate also ends the session.

@@ -637,76 +637,76 @@ const (
 // unset for compatibility with older servers, and get their default where they are
 // used.
 func (s GroupSpec) WithDefaults() GroupSpec {
-	def(&s.Schema, SchemaGroup)
-	def(&s.Workload, s.Driver)
-	def(&s.WriterPolicy, Single)
-	def(&s.Instances, 1)
-	def(&s.CallerTimeout, Duration(time.Second))
+	setDefault(&s.Schema, SchemaGroup)
+	setDefault(&s.Workload, s.Driver)
+	setDefault(&s.WriterPolicy, Single)
+	setDefault(&s.Instances, 1)
+	setDefault(&s.CallerTimeout, Duration(time.Second))
 	for _, d := range driverTable {
 		s = d.defaults(s)
 	}
 	probes := make([]ProbeSpec, len(s.Probes))
 	for i, p := range s.Probes {
-		def(&p.Interval, Duration(time.Second))
-		def(&p.Timeout, Duration(time.Second))
-		def(&p.Vantage, "all")
+		setDefault(&p.Interval, Duration(time.Second))
+		setDefault(&p.Timeout, Duration(time.Second))
+		setDefault(&p.Vantage, "all")
 		p.HTTP = p.HTTP.withDefaults()
 		probes[i] = p
 	}
 	s.Probes = probes
 	if s.Listen != nil {
 		l := *s.Listen
-		def(&l.HoldFor, Duration(2*time.Second))
-		def(&l.HoldMax, 1024)
+		setDefault(&l.HoldFor, Duration(2*time.Second))
+		setDefault(&l.HoldMax, 1024)
 		s.Listen = &l
 	}
 	rules := make([]StandbyRule, len(s.Standbys))
 	for i, r := range s.Standbys {
-		def(&r.Tier, Hot)
-		def(&r.Count, 1)
+		setDefault(&r.Tier, Hot)
+		setDefault(&r.Count, 1)
 		rules[i] = r
 	}
 	s.Standbys = rules
 	p := &s.Policy
-	def(&p.Prediction, "on")
-	def(&p.Autonomy, Recommend)
-	def(&p.Horizon, Duration(10*time.Minute))
-	def(&p.PreProvision, 40)
-	def(&p.Activate, 80)
-	def(&p.Clear, 20)
-	def(&p.Suspicion.K, 3)
-	def(&p.Suspicion.M, 5)
-	def(&p.HoldDown, Duration(time.Minute))
-	def(&p.CoolDown, Duration(time.Hour))
-	def(&p.Margin, 20)
-	def(&p.OnFailure.Action, "restart")
-	def(&p.OnFailure.Restarts, 2)
-	def(&p.OnFailure.Observers, 2)
-	def(&p.OnFailure.Grace, Duration(3*time.Second))
-	def(&p.OnControlLoss, Failsafe)
-	def(&p.Canary.Weight, 10)
-	def(&p.Canary.Soak, Duration(time.Minute))
+	setDefault(&p.Prediction, "on")
+	setDefault(&p.Autonomy, Recommend)
+	setDefault(&p.Horizon, Duration(10*time.Minute))
+	setDefault(&p.PreProvision, 40)
+	setDefault(&p.Activate, 80)
+	setDefault(&p.Clear, 20)
+	setDefault(&p.Suspicion.K, 3)
+	setDefault(&p.Suspicion.M, 5)
+	setDefault(&p.HoldDown, Duration(time.Minute))
+	setDefault(&p.CoolDown, Duration(time.Hour))
+	setDefault(&p.Margin, 20)
+	setDefault(&p.OnFailure.Action, "restart")
+	setDefault(&p.OnFailure.Restarts, 2)
+	setDefault(&p.OnFailure.Observers, 2)
+	setDefault(&p.OnFailure.Grace, Duration(3*time.Second))
+	setDefault(&p.OnControlLoss, Failsafe)
+	setDefault(&p.Canary.Weight, 10)
+	setDefault(&p.Canary.Soak, Duration(time.Minute))
 	if len(p.Ramp.Steps) == 0 {
 		p.Ramp.Steps = []int{25, 50, 100}
 	}
-	def(&p.Ramp.Soak, Duration(30*time.Second))
-	def(&p.Ramp.MaxErrors, 1.0)
-	def(&p.Ramp.MaxLatency, 2.0)
-	def(&p.DrainTimeout, Duration(30*time.Second))
-	def(&p.MinKeep, Duration(30*time.Minute))
-	def(&p.Failback.Mode, "manual")
-	def(&p.Failback.Soak, Duration(time.Hour))
+	setDefault(&p.Ramp.Soak, Duration(30*time.Second))
+	setDefault(&p.Ramp.MaxErrors, 1.0)
+	setDefault(&p.Ramp.MaxLatency, 2.0)
+	setDefault(&p.DrainTimeout, Duration(30*time.Second))
+	setDefault(&p.MinKeep, Duration(30*time.Minute))
+	setDefault(&p.Failback.Mode, "manual")
+	setDefault(&p.Failback.Soak, Duration(time.Hour))
 	if p.DrillAge == nil {
 		age := Duration(30 * 24 * time.Hour)
 		p.DrillAge = &age
 	}
-	def(&p.Benefit.OutageCost, Money(100_000))
-	def(&p.Benefit.MoveCost, Money(1_000))
-	def(&p.Benefit.Efficacy, 0.8)
+	setDefault(&p.Benefit.OutageCost, Money(100_000))
+	setDefault(&p.Benefit.MoveCost, Money(1_000))
+	setDefault(&p.Benefit.Efficacy, 0.8)
 	return s
 }
 
-func def[T comparable](field *T, value T) {
+func setDefault[T comparable](field *T, value T) {
 	var zero T
 	if *field == zero {
 		*field = value
@@ -718,9 +718,9 @@ func (c *HTTPCheck) withDefaults() *HTTPCheck {
 		return nil
 	}
 	d := *c
-	def(&d.Method, "GET")
-	def(&d.Status, 200)
-	def(&d.Timeout, Duration(time.Second))
+	setDefault(&d.Method, "GET")
+	setDefault(&d.Status, 200)
+	setDefault(&d.Timeout, Duration(time.Second))
 	return &d
 }
 
@@ -729,7 +729,7 @@ func (p *ProcessSpec) withDefaults() *ProcessSpec {
 		return nil
 	}
 	d := *p
-	def(&d.StopGrace, Duration(5*time.Second))
+	setDefault(&d.StopGrace, Duration(5*time.Second))
 	d.Ready, d.Drain, d.Serve = d.Ready.withDefaults(), d.Drain.withDefaults(), d.Serve.withDefaults()
 	return &d
 }

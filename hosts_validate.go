@@ -11,34 +11,34 @@ import (
 const maxRequestRate = 1_000_000_000
 
 // validateCapacity checks the optimiser and throughput settings of one standby rule.
-func (s GroupSpec) validateCapacity(f *faults, r StandbyRule, at func(string) string) {
-	f.within(at("requests_per_second"), r.RequestsPerSecond, 0, maxRequestRate)
-	f.within(at("minimum.requests_per_second"), r.Minimum.RequestsPerSecond, 0, maxRequestRate)
+func (s GroupSpec) validateCapacity(f *fieldChecker, r StandbyRule, at func(string) string) {
+	f.inRange(at("requests_per_second"), r.RequestsPerSecond, 0, maxRequestRate)
+	f.inRange(at("minimum.requests_per_second"), r.Minimum.RequestsPerSecond, 0, maxRequestRate)
 	if r.Optimize && (r.Minimum.Availability == 0 || r.Minimum.Availability == 100) {
 		f.add(at("minimum.availability"), r.Minimum.Availability, "give the optimiser a target above 0 and below 100, such as 99.99")
 	}
 	switch {
 	case r.MaxCount == 0:
 	case r.Optimize:
-		f.within(at("max_count"), r.MaxCount, r.Count, MaxInstances)
+		f.inRange(at("max_count"), r.MaxCount, r.Count, MaxInstances)
 	default:
 		f.add(at("max_count"), r.MaxCount, "set optimize: true, or use count for a fixed number")
 	}
 }
 
-func (f *faults) price(field string, m Money) {
+func (f *fieldChecker) price(field string, m Money) {
 	if m < 0 || m > 1_000_000_000_000 {
 		f.add(field, m, "use an amount from 0 to 1000000000")
 	}
 }
 
-func (f *faults) required(field, value, remedy string) {
+func (f *fieldChecker) required(field, value, remedy string) {
 	if value == "" {
 		f.missing(field, remedy)
 	}
 }
 
-func (e Environment) validateCapacity(f *faults) {
+func (e Environment) validateCapacity(f *fieldChecker) {
 	f.price("spend_limit", e.SpendLimit)
 	f.price("warm_hourly_cost", e.WarmHourlyCost)
 	f.price("cold_hourly_cost", e.ColdHourlyCost)
@@ -47,11 +47,11 @@ func (e Environment) validateCapacity(f *faults) {
 		return
 	}
 	oneOf(f, "provider.type", p.Type, "libvirt", "ec2", "exec")
-	f.within("provider.max_hosts", p.MaxHosts, 0, 10_000)
-	f.span("provider.join_timeout", Duration(p.JoinWithin()), 10*time.Second, 24*time.Hour)
-	f.span("provider.idle_timeout", Duration(p.IdleFor()), time.Second, 30*24*time.Hour)
+	f.inRange("provider.max_hosts", p.MaxHosts, 0, 10_000)
+	f.durationInRange("provider.join_timeout", Duration(p.JoinWithin()), 10*time.Second, 24*time.Hour)
+	f.durationInRange("provider.idle_timeout", Duration(p.IdleFor()), time.Second, 30*24*time.Hour)
 	for i, a := range p.Servers {
-		if !hostPort(a) {
+		if !isHostPort(a) {
 			f.add(fmt.Sprintf("provider.servers[%d]", i), a, "use host:port")
 		}
 	}
@@ -62,7 +62,7 @@ func (e Environment) validateCapacity(f *faults) {
 	p.validateSections(f)
 }
 
-func (p *HostProvider) validateSizes(f *faults) {
+func (p *HostProvider) validateSizes(f *fieldChecker) {
 	if n := len(p.Sizes); n == 0 || n > 16 {
 		f.missing("provider.sizes", "list 1 to 16 sizes, each with a name and an hourly_cost")
 	}
@@ -77,11 +77,11 @@ func (p *HostProvider) validateSizes(f *faults) {
 		if s.StoppedHourlyCost < 0 || s.StoppedHourlyCost > max(0, s.HourlyCost) {
 			f.add(at+"stopped_hourly_cost", s.StoppedHourlyCost, "use an amount from 0 to hourly_cost")
 		}
-		f.within(at+"slots", s.Slots, 0, 10_000)
-		f.within(at+"requests_per_second", s.RequestsPerSecond, 0, maxRequestRate)
-		f.within(at+"cpus", s.CPUs, 0, 1024)
+		f.inRange(at+"slots", s.Slots, 0, 10_000)
+		f.inRange(at+"requests_per_second", s.RequestsPerSecond, 0, maxRequestRate)
+		f.inRange(at+"cpus", s.CPUs, 0, 1024)
 		if s.Memory != 0 {
-			f.amount(at+"memory", s.Memory, 64<<20, 64<<40)
+			f.sizeInRange(at+"memory", s.Memory, 64<<20, 64<<40)
 		}
 		if p.Type == "ec2" && (s.CPUs != 0 || s.Memory != 0) {
 			f.add(at+"name", s.Name, "remove cpus and memory; the instance type determines them")
@@ -89,7 +89,7 @@ func (p *HostProvider) validateSizes(f *faults) {
 	}
 }
 
-func (p *HostProvider) validateSections(f *faults) {
+func (p *HostProvider) validateSections(f *fieldChecker) {
 	for _, s := range []struct {
 		kind, field string
 		set         bool

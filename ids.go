@@ -25,12 +25,12 @@ type (
 	ServerID string
 )
 
-var name = regexp.MustCompile(`^[a-z0-9]([a-z0-9.-]{0,61}[a-z0-9])?$`)
+var namePattern = regexp.MustCompile(`^[a-z0-9]([a-z0-9.-]{0,61}[a-z0-9])?$`)
 
 // CheckName returns a *FieldError for field unless s is a valid name: 1 to 63
 // characters from a-z, 0-9, '-' and '.', starting and ending with a letter or digit.
 func CheckName(field, s string) error {
-	if name.MatchString(s) {
+	if namePattern.MatchString(s) {
 		return nil
 	}
 	return &FieldError{Field: field, Value: s, Remedy: "use 1 to 63 characters from a-z, 0-9, '-' and '.', starting and ending with a letter or digit"}

@@ -119,18 +119,18 @@ const (
 
 // Resolved returns m with its defaults.
 func (m MigrationSpec) Resolved() MigrationSpec {
-	def(&m.URI, "qemu+ssh://${host}/system")
-	def(&m.Concurrency, 2)
-	def(&m.Timeout, Duration(30*time.Minute))
-	def(&m.MaxDowntime, Duration(300*time.Millisecond))
+	setDefault(&m.URI, "qemu+ssh://${host}/system")
+	setDefault(&m.Concurrency, 2)
+	setDefault(&m.Timeout, Duration(30*time.Minute))
+	setDefault(&m.MaxDowntime, Duration(300*time.Millisecond))
 	return m
 }
 
 // Resolved returns l with its defaults.
 func (l LibvirtSpec) Resolved() LibvirtSpec {
-	def(&l.Port, 22)
-	def(&l.Warm, WarmPaused)
-	def(&l.StopGrace, Duration(45*time.Second))
+	setDefault(&l.Port, 22)
+	setDefault(&l.Warm, WarmPaused)
+	setDefault(&l.StopGrace, Duration(45*time.Second))
 	l.Migration = l.Migration.Resolved()
 	return l
 }
@@ -145,7 +145,7 @@ func (s GroupSpec) libvirtCapabilities(c Capabilities) Capabilities {
 	return c
 }
 
-func (s GroupSpec) validateLibvirt(f *faults) {
+func (s GroupSpec) validateLibvirt(f *fieldChecker) {
 	switch {
 	case s.Driver != "libvirt":
 		if s.Libvirt != nil {
@@ -163,8 +163,8 @@ func (s GroupSpec) validateLibvirt(f *faults) {
 	if l.Storage != StorageShared && l.Storage != StorageLocal {
 		f.add("libvirt.storage", l.Storage, "use shared if every hypervisor reaches the same disks, or local to copy them in a migration")
 	}
-	f.within("libvirt.port", l.Port, 1, 65535)
-	f.span("libvirt.stop_grace", l.StopGrace, time.Millisecond, 4*time.Minute)
+	f.inRange("libvirt.port", l.Port, 1, 65535)
+	f.durationInRange("libvirt.stop_grace", l.StopGrace, time.Millisecond, 4*time.Minute)
 	if a := l.Adopt; a != nil {
 		if a.Node == "" {
 			f.missing("libvirt.adopt.node", "name the hypervisor on which the domain runs")
@@ -196,7 +196,7 @@ func (s GroupSpec) validateLibvirt(f *faults) {
 }
 
 // validateNewVMs checks the fields that describe VMs created from the image.
-func (s GroupSpec) validateNewVMs(f *faults, l LibvirtSpec) {
+func (s GroupSpec) validateNewVMs(f *fieldChecker, l LibvirtSpec) {
 	describes := l.Template+l.Pool+l.UserData+l.NetworkConfig+s.Libvirt.Warm != "" || l.Disk != 0 || l.Memory != 0 || l.CPUs != 0 || len(l.Sizes)+len(l.Addresses) > 0
 	switch {
 	case l.Image == "" && l.Adopt == nil:
@@ -213,7 +213,7 @@ func (s GroupSpec) validateNewVMs(f *faults, l LibvirtSpec) {
 	}
 	oneOf(f, "libvirt.warm", l.Warm, WarmPaused, WarmSaved)
 	if l.Disk != 0 {
-		f.amount("libvirt.disk", l.Disk, 1<<20, 1<<50)
+		f.sizeInRange("libvirt.disk", l.Disk, 1<<20, 1<<50)
 	}
 	full, most := VMSize{l.CPUs, l.Memory}, VMSize{4096, 1 << 46}
 	full.validate(f, "libvirt", most)
@@ -237,25 +237,25 @@ func (s GroupSpec) validateNewVMs(f *faults, l LibvirtSpec) {
 	}
 }
 
-func (z VMSize) validate(f *faults, field string, limit VMSize) {
+func (z VMSize) validate(f *fieldChecker, field string, limit VMSize) {
 	if z.CPUs != 0 {
-		f.within(field+".cpus", z.CPUs, 1, limit.CPUs)
+		f.inRange(field+".cpus", z.CPUs, 1, limit.CPUs)
 	}
 	if z.Memory != 0 {
-		f.amount(field+".memory", z.Memory, 16<<20, limit.Memory)
+		f.sizeInRange(field+".memory", z.Memory, 16<<20, limit.Memory)
 	}
 }
 
-func (m MigrationSpec) validate(f *faults) {
+func (m MigrationSpec) validate(f *fieldChecker) {
 	text, err := Variables{"host": "host", "node": "node"}.Expand(m.URI)
 	u, bad := url.Parse(text)
 	if err != nil || bad != nil || text == m.URI || !slices.Contains([]string{"qemu", "qemu+ssh", "qemu+tls", "qemu+tcp", "qemu+unix"}, u.Scheme) {
 		f.add("libvirt.migration.uri", m.URI, "use a qemu+ssh, qemu+tls or qemu+tcp URI with ${host} or ${node}, such as qemu+tls://${host}/system")
 	}
-	f.within("libvirt.migration.concurrency", m.Concurrency, 1, 64)
-	f.span("libvirt.migration.timeout", m.Timeout, time.Second, 24*time.Hour)
-	f.span("libvirt.migration.max_downtime", m.MaxDowntime, time.Millisecond, time.Minute)
+	f.inRange("libvirt.migration.concurrency", m.Concurrency, 1, 64)
+	f.durationInRange("libvirt.migration.timeout", m.Timeout, time.Second, 24*time.Hour)
+	f.durationInRange("libvirt.migration.max_downtime", m.MaxDowntime, time.Millisecond, time.Minute)
 	if m.Bandwidth != 0 {
-		f.amount("libvirt.migration.bandwidth", m.Bandwidth, 1<<20, 1<<40)
+		f.sizeInRange("libvirt.migration.bandwidth", m.Bandwidth, 1<<20, 1<<40)
 	}
 }

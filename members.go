@@ -95,7 +95,7 @@ func (s GroupSpec) listedCapabilities(c Capabilities) Capabilities {
 
 // hasSection checks that a driver's section is present exactly if the group uses that
 // driver, and reports whether there is a section to validate.
-func (s GroupSpec) hasSection(f *faults, driver string, present bool, example string) bool {
+func (s GroupSpec) hasSection(f *fieldChecker, driver string, present bool, example string) bool {
 	switch {
 	case present && s.Driver != driver:
 		f.add("driver", s.Driver, fmt.Sprintf("use driver %s, or remove the %[1]s section", driver))
@@ -106,7 +106,7 @@ func (s GroupSpec) hasSection(f *faults, driver string, present bool, example st
 }
 
 // validateMembers checks the rules common to all lists of members.
-func (s GroupSpec) validateMembers(f *faults, field string) {
+func (s GroupSpec) validateMembers(f *fieldChecker, field string) {
 	members := s.Members()
 	switch active := s.activeMembers(); {
 	case len(members) > MaxInstances:

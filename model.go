@@ -8,7 +8,7 @@ import (
 // ModelRole is a model's role in computing the Failure Score.
 type ModelRole string
 
-// Values of Standing.
+// Values of ModelRole.
 const (
 	ModelActive ModelRole = "acts"     // computes the score
 	ModelShadow ModelRole = "shadow"   // is shown but affects no decision

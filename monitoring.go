@@ -62,9 +62,9 @@ type MonitoringSignal struct {
 
 // WithDefaults returns a copy of s with defaults for unset fields.
 func (s MonitoringSignal) WithDefaults() MonitoringSignal {
-	def(&s.Type, SignalUsage)
-	def(&s.Interval, Duration(5*time.Second))
-	def(&s.MaxAge, Duration(90*time.Second))
+	setDefault(&s.Type, SignalUsage)
+	setDefault(&s.Interval, Duration(5*time.Second))
+	setDefault(&s.MaxAge, Duration(90*time.Second))
 	return s
 }
 
@@ -115,7 +115,7 @@ const (
 	maxQueryBytes      = 4096
 )
 
-func (m *MonitoringSpec) validate(f *faults) {
+func (m *MonitoringSpec) validate(f *fieldChecker) {
 	if m == nil {
 		return
 	}
@@ -148,13 +148,13 @@ func (m *MonitoringSpec) validate(f *faults) {
 		if a.Name == "" || len(a.Name) > 128 {
 			f.add(field+".name", a.Name, "give the alert's name, up to 128 bytes")
 		}
-		f.within(field+".score", a.Score, 1, 99)
-		f.span(field+".max_age", Duration(a.Lifetime()), time.Second, 24*time.Hour)
+		f.inRange(field+".score", a.Score, 1, 99)
+		f.durationInRange(field+".max_age", Duration(a.Lifetime()), time.Second, 24*time.Hour)
 		validatePatterns(f, field+".labels", a.Labels)
 	}
 }
 
-func (s MonitoringSignal) validate(f *faults, field string) {
+func (s MonitoringSignal) validate(f *fieldChecker, field string) {
 	if s.Name == "" || len(s.Name) > 63 || strings.Trim(s.Name, "abcdefghijklmnopqrstuvwxyz0123456789-_") != "" {
 		f.add(field+".name", s.Name, "use 1 to 63 characters from a-z, 0-9, '-' and '_'")
 	}
@@ -181,14 +181,14 @@ func (s MonitoringSignal) validate(f *faults, field string) {
 	case !(s.Limit > 0 && s.Limit <= 1e30):
 		f.add(field+".limit", fmt.Sprint(s.Limit), "give the positive value at which the instance fails")
 	}
-	f.span(field+".interval", s.Interval, time.Second, 10*time.Minute)
-	f.span(field+".max_age", s.MaxAge, time.Second, time.Hour)
+	f.durationInRange(field+".interval", s.Interval, time.Second, 10*time.Minute)
+	f.durationInRange(field+".max_age", s.MaxAge, time.Second, time.Hour)
 	if s.Query != "" && s.MaxAge <= s.Interval {
 		f.add(field+".max_age", s.MaxAge.String(), "use more than the interval, "+s.Interval.String())
 	}
 }
 
-func validatePatterns(f *faults, field string, patterns map[string]string) {
+func validatePatterns(f *fieldChecker, field string, patterns map[string]string) {
 	if _, err := LabelMatcher(patterns); err != nil {
 		f.add(field, err.Error(), "use regular expressions in RE2 syntax")
 	}

@@ -60,6 +60,6 @@ type FenceMethod string
 
 // Fencing methods. Both finish only when all processes are confirmed stopped.
 const (
-	FenceGraceful  FenceMethod = "graceful"  // shut down cleanly and report the final position; falls back to AtOnce on timeout
+	FenceGraceful  FenceMethod = "graceful"  // shut down cleanly and report the final position; falls back to FenceImmediate on timeout
 	FenceImmediate FenceMethod = "immediate" // kill the processes; the final position is unknown
 )

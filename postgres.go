@@ -118,33 +118,33 @@ func (p *PostgresSpec) withDefaults() *PostgresSpec {
 		return nil
 	}
 	d := *p
-	def(&d.BinDir, "/usr/lib/postgresql/15/bin")
-	def(&d.User, "forestall")
-	def(&d.SSLMode, "prefer")
+	setDefault(&d.BinDir, "/usr/lib/postgresql/15/bin")
+	setDefault(&d.User, "forestall")
+	setDefault(&d.SSLMode, "prefer")
 	if len(d.HBA) == 0 {
 		d.HBA = []string{"host all all all scram-sha-256"}
 	}
-	def(&d.CopyRate, 64<<20)
-	def(&d.MaxLag, 16<<20)
-	def(&d.MaxSlotWAL, 4<<30)
-	def(&d.ReadyQuery, "SELECT 1")
-	def(&d.LongTransactions, WaitForTransactions)
-	def(&d.DrainFor, Duration(10*time.Second))
-	def(&d.StopGrace, Duration(30*time.Second))
+	setDefault(&d.CopyRate, 64<<20)
+	setDefault(&d.MaxLag, 16<<20)
+	setDefault(&d.MaxSlotWAL, 4<<30)
+	setDefault(&d.ReadyQuery, "SELECT 1")
+	setDefault(&d.LongTransactions, WaitForTransactions)
+	setDefault(&d.DrainFor, Duration(10*time.Second))
+	setDefault(&d.StopGrace, Duration(30*time.Second))
 	if d.Sync > 0 {
-		def(&d.SyncPolicy, StrictSync)
+		setDefault(&d.SyncPolicy, StrictSync)
 	}
 	if d.Adopt != nil {
 		a := *d.Adopt
-		def(&a.Port, 5432)
+		setDefault(&a.Port, 5432)
 		d.Adopt = &a
 	}
 	return &d
 }
 
-// postgresOwn are the settings that decide who may write, where the data comes
-// from and who may read it: the driver's, not the user's.
-var postgresOwn = []string{
+// postgresManagedSettings lists the settings that only the driver may set, because they
+// control write access, replication, recovery and client access.
+var postgresManagedSettings = []string{
 	"application_name", "cluster_name", "config_file", "data_directory", "external_pid_file", "hba_file", "hot_standby", "ident_file",
 	"listen_addresses", "max_slot_wal_keep_size", "port", "primary_conninfo", "primary_slot_name", "promote_trigger_file",
 	"recovery_end_command", "recovery_target", "recovery_target_action", "recovery_target_inclusive", "recovery_target_lsn",
@@ -152,7 +152,7 @@ var postgresOwn = []string{
 	"synchronous_standby_names", "unix_socket_directories", "wal_log_hints", "wal_retrieve_retry_interval",
 }
 
-func (s GroupSpec) validatePostgres(f *faults) {
+func (s GroupSpec) validatePostgres(f *fieldChecker) {
 	p := s.Postgres
 	if !s.section(f, "postgres", p != nil) {
 		return
@@ -163,7 +163,7 @@ func (s GroupSpec) validatePostgres(f *faults) {
 	if !strings.HasPrefix(p.BinDir, "/") {
 		f.add("postgres.bin_dir", p.BinDir, "use an absolute path")
 	}
-	f.within("postgres.port", p.Port, 0, 65535)
+	f.inRange("postgres.port", p.Port, 0, 65535)
 	if p.User == "postgres" || !PlainRole(p.User) {
 		f.add("postgres.user", p.User, "use a dedicated non-superuser role whose name contains only a-z, 0-9 and '_'")
 	}
@@ -176,8 +176,8 @@ func (s GroupSpec) validatePostgres(f *faults) {
 		f.add("postgres.password_file", p.PasswordFile, "use an absolute path")
 	}
 	oneOf(f, "postgres.sslmode", p.SSLMode, "disable", "prefer", "require", "verify-ca", "verify-full")
-	f.settings("postgres.settings.", p.Settings, postgresOwn, func(name string) string {
-		if plainSetting(name) {
+	f.settings("postgres.settings.", p.Settings, postgresManagedSettings, func(name string) string {
+		if isSettingName(name) {
 			return ""
 		}
 		return "a-z, 0-9, '_' and '.'"
@@ -192,12 +192,12 @@ func (s GroupSpec) validatePostgres(f *faults) {
 			f.add(fmt.Sprintf("standbys[%d].tier", i), r.Tier, "use warm or hot: a cold standby has no data, so it cannot replace a lost primary")
 		}
 	}
-	f.amount("postgres.copy_rate", p.CopyRate, 32<<10, 1<<30)
-	f.amount("postgres.max_lag", p.MaxLag, 1, math.MaxInt64)
-	f.amount("postgres.max_slot_wal", p.MaxSlotWAL, 32<<20, 1<<50)
+	f.sizeInRange("postgres.copy_rate", p.CopyRate, 32<<10, 1<<30)
+	f.sizeInRange("postgres.max_lag", p.MaxLag, 1, math.MaxInt64)
+	f.sizeInRange("postgres.max_slot_wal", p.MaxSlotWAL, 32<<20, 1<<50)
 	oneOf(f, "postgres.long_transactions", p.LongTransactions, WaitForTransactions, PostponeTheMove, TerminateTransactions)
-	f.span("postgres.drain_for", p.DrainFor, time.Millisecond, time.Hour)
-	f.span("postgres.stop_grace", p.StopGrace, time.Millisecond, time.Hour)
+	f.durationInRange("postgres.drain_for", p.DrainFor, time.Millisecond, time.Hour)
+	f.durationInRange("postgres.stop_grace", p.StopGrace, time.Millisecond, time.Hour)
 	s.validateSync(f, p)
 	if len(p.Veto) > 0 && !strings.HasPrefix(p.Veto[0], "/") {
 		f.add("postgres.veto[0]", p.Veto[0], "use an absolute path")
@@ -210,9 +210,9 @@ func (s GroupSpec) validatePostgres(f *faults) {
 	s.validateAdoption(f)
 }
 
-// section reports whether the section called name, of the driver so called, is
-// there to be looked at.
-func (s GroupSpec) section(f *faults, name string, there bool) bool {
+// section checks that the named driver's section is present exactly if the group uses that
+// driver, and reports whether there is a section to validate.
+func (s GroupSpec) section(f *fieldChecker, name string, there bool) bool {
 	switch uses := s.Driver == name; {
 	case uses && !there:
 		f.missing(name, "driver "+name+" requires this section, with at least "+name+".password_file")
@@ -222,26 +222,26 @@ func (s GroupSpec) section(f *faults, name string, there bool) bool {
 	return there && s.Driver == name
 }
 
-// settings refuses what a database's owner cannot set: what is Forestall's own,
-// what more than one line would smuggle in, and a name with other letters than
-// strange says there may be; empty: it has none.
-func (f *faults) settings(at string, settings map[string]string, own []string, strange func(name string) string) {
+// settings validates a database's free-form settings. It rejects managed settings, multi-line
+// values, which could inject further settings, and invalid names. checkName returns "" for a
+// valid name, and otherwise the allowed characters.
+func (f *fieldChecker) settings(at string, settings map[string]string, managed []string, checkName func(name string) string) {
 	for _, name := range slices.Sorted(maps.Keys(settings)) {
-		value, letters := settings[name], strange(name)
+		value, allowed := settings[name], checkName(name)
 		switch {
-		case slices.Contains(own, strings.ToLower(name)):
+		case slices.Contains(managed, strings.ToLower(name)):
 			f.add(at+name, value, "remove this setting: Forestall manages it")
-		case letters != "":
-			f.add(at+name, value, "use a setting name that contains only "+letters)
+		case allowed != "":
+			f.add(at+name, value, "use a setting name that contains only "+allowed)
 		case strings.ContainsAny(value, "\n\r\x00"):
 			f.add(at+name, "...", "use a single-line value")
 		}
 	}
 }
 
-// validateSync says which promises of synchrony cannot be kept.
-func (s GroupSpec) validateSync(f *faults, p *PostgresSpec) {
-	f.within("postgres.sync", p.Sync, 0, 8)
+// validateSync rejects synchronous replication settings that the group cannot satisfy.
+func (s GroupSpec) validateSync(f *fieldChecker, p *PostgresSpec) {
+	f.inRange("postgres.sync", p.Sync, 0, 8)
 	if p.Sync == 0 {
 		if p.SyncPolicy != "" {
 			f.add("postgres.sync_policy", p.SyncPolicy, "remove this field, or set postgres.sync to the number of synchronous standbys")
@@ -251,23 +251,23 @@ func (s GroupSpec) validateSync(f *faults, p *PostgresSpec) {
 	if d, ok := p.DegradeAfter(); p.SyncPolicy != "" && p.SyncPolicy != StrictSync && (!ok || d < time.Second || d > 24*time.Hour) {
 		f.add("postgres.sync_policy", p.SyncPolicy, "use strict, or degrade_after and a duration in [1s, 24h], such as degrade_after 30s")
 	}
-	kept := 0
+	permanent := 0
 	for _, r := range s.Standbys {
-		if r.When.Always && r.Tier != Warm { // a warm one is stopped, and takes nothing
-			kept += max(r.Count, 1)
+		if r.When.Always && r.Tier != Warm { // a warm standby is stopped, so it cannot acknowledge commits
+			permanent += max(r.Count, 1)
 		}
 	}
-	if kept < p.Sync {
-		f.add("postgres.sync", p.Sync, fmt.Sprintf("exceeds the number of permanent hot standbys (%d); lower it, or add standbys with when.always", kept))
+	if permanent < p.Sync {
+		f.add("postgres.sync", p.Sync, fmt.Sprintf("exceeds the number of permanent hot standbys (%d); lower it, or add standbys with when.always", permanent))
 	}
-	for name, value := range p.Settings { // names may differ in case
+	for name, value := range p.Settings { // setting names are case-insensitive
 		if strings.EqualFold(name, "synchronous_commit") && !slices.Contains([]string{"on", "remote_apply"}, value) {
 			f.add("postgres.settings."+name, value, "use on or remote_apply; weaker values defeat postgres.sync")
 		}
 	}
 }
 
-func (f *faults) amount(field string, v, lo, hi Bytes) {
+func (f *fieldChecker) sizeInRange(field string, v, lo, hi Bytes) {
 	if v < lo || v > hi {
 		f.add(field, v, fmt.Sprintf("use an amount in [%s, %s], with a unit", lo, hi))
 	}
@@ -282,7 +282,7 @@ func PlainRole(s string) bool {
 	return ok
 }
 
-func plainSetting(s string) bool {
+func isSettingName(s string) bool {
 	space, name, custom := strings.Cut(s, ".")
 	return PlainRole(strings.ToLower(space)) && (!custom || PlainRole(strings.ToLower(name)))
 }

@@ -8,16 +8,16 @@ import (
 	"pgregory.net/rapid"
 )
 
-// postgresGroup is the least that a group of PostgreSQL servers must say.
+// postgresGroup returns a minimal valid PostgreSQL group spec.
 func postgresGroup() GroupSpec {
 	return GroupSpec{ID: "orders", Kind: Database, Driver: "postgres", Home: "east", Postgres: &PostgresSpec{PasswordFile: "/etc/forestall/orders.password"}}
 }
 
-func TestLimitsOfAPostgresGroup(t *testing.T) {
-	kept := []StandbyRule{{Environment: "west", When: StandbyWhen{Always: true}}}
+func TestPostgresValidation(t *testing.T) {
+	permanent := []StandbyRule{{Environment: "west", When: StandbyWhen{Always: true}}}
 	tests := []struct {
-		field string // "" is valid
-		spoil func(*GroupSpec)
+		field string // field of the expected error; empty if the spec is valid
+		edit  func(*GroupSpec)
 	}{
 		{"", func(*GroupSpec) {}},
 		{"", func(s *GroupSpec) {
@@ -52,18 +52,22 @@ func TestLimitsOfAPostgresGroup(t *testing.T) {
 		{"postgres.long_transactions", func(s *GroupSpec) { s.Postgres.LongTransactions = "kill" }},
 		{"postgres.drain_for", func(s *GroupSpec) { s.Postgres.DrainFor = Duration(2 * time.Hour) }},
 		{"postgres.stop_grace", func(s *GroupSpec) { s.Postgres.StopGrace = -1 }},
-		{"", func(s *GroupSpec) { s.Postgres.Sync, s.Postgres.SyncPolicy, s.Standbys = 1, "degrade_after 30s", kept }},
+		{"", func(s *GroupSpec) {
+			s.Postgres.Sync, s.Postgres.SyncPolicy, s.Standbys = 1, "degrade_after 30s", permanent
+		}},
 		{"", func(s *GroupSpec) {
 			s.Postgres.Adopt = &AdoptSpec{Node: "db-1", DataDir: "/var/lib/postgresql/15/main"}
 		}},
-		{"postgres.sync", func(s *GroupSpec) { s.Postgres.Sync, s.Standbys = 2, kept }},
+		{"postgres.sync", func(s *GroupSpec) { s.Postgres.Sync, s.Standbys = 2, permanent }},
 		{"postgres.sync", func(s *GroupSpec) { s.Postgres.Sync = 1 }},
-		{"postgres.sync", func(s *GroupSpec) { s.Postgres.Sync = -1; s.Standbys = kept }},
+		{"postgres.sync", func(s *GroupSpec) { s.Postgres.Sync = -1; s.Standbys = permanent }},
 		{"postgres.sync_policy", func(s *GroupSpec) { s.Postgres.SyncPolicy = StrictSync }},
-		{"postgres.sync_policy", func(s *GroupSpec) { s.Postgres.Sync, s.Postgres.SyncPolicy, s.Standbys = 1, "degrade_after 30", kept }},
-		{"postgres.sync_policy", func(s *GroupSpec) { s.Postgres.Sync, s.Postgres.SyncPolicy, s.Standbys = 1, "lenient", kept }},
+		{"postgres.sync_policy", func(s *GroupSpec) {
+			s.Postgres.Sync, s.Postgres.SyncPolicy, s.Standbys = 1, "degrade_after 30", permanent
+		}},
+		{"postgres.sync_policy", func(s *GroupSpec) { s.Postgres.Sync, s.Postgres.SyncPolicy, s.Standbys = 1, "lenient", permanent }},
 		{"postgres.settings.Synchronous_Commit", func(s *GroupSpec) {
-			s.Postgres.Sync, s.Standbys, s.Postgres.Settings = 1, kept, map[string]string{"Synchronous_Commit": "local"}
+			s.Postgres.Sync, s.Standbys, s.Postgres.Settings = 1, permanent, map[string]string{"Synchronous_Commit": "local"}
 		}},
 		{"postgres.veto[0]", func(s *GroupSpec) { s.Postgres.Veto = []string{"check"} }},
 		{"postgres.adopt.node", func(s *GroupSpec) { s.Postgres.Adopt = &AdoptSpec{DataDir: "/data"} }},
@@ -73,11 +77,11 @@ func TestLimitsOfAPostgresGroup(t *testing.T) {
 	}
 	for _, tt := range tests {
 		s := postgresGroup()
-		tt.spoil(&s)
+		tt.edit(&s)
 		err := s.Validate()
 		all, _ := errors.AsType[FieldErrors](err)
 		if tt.field == "" && err != nil || tt.field != "" && (len(all) != 1 || all[0].Field != tt.field || all[0].Remedy == "") {
-			t.Errorf("want one fault in %q, got: %v", tt.field, err)
+			t.Errorf("want one error in %q, got: %v", tt.field, err)
 		}
 	}
 	s := postgresGroup()
@@ -87,14 +91,14 @@ func TestLimitsOfAPostgresGroup(t *testing.T) {
 	}
 	s.Postgres.Sync = 1
 	if _, degrades := s.WithDefaults().Postgres.DegradeAfter(); degrades || s.WithDefaults().Postgres.SyncPolicy != StrictSync {
-		t.Error("synchrony is not strict by default")
+		t.Error("sync_policy is not strict by default")
 	}
 	if s.WithDefaults(); s.Postgres.User != "" {
-		t.Error("defaults were written into the user's own spec")
+		t.Error("WithDefaults modified its receiver")
 	}
 }
 
-func TestPositionsAreOrderedByTimelineThenOffsetAndWrittenAsPostgreSQLDoes(t *testing.T) {
+func TestPositionOrderAndFormat(t *testing.T) {
 	if got := (Position{Timeline: 3, Offset: 0x16B3748}).String(); got != "3/0/16B3748" {
 		t.Error(got)
 	}

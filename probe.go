@@ -86,7 +86,7 @@ func ProbeTypes() map[string]ProbeType {
 // MaxExpectations is the maximum number of expectations per probe.
 const MaxExpectations = 16
 
-func (s GroupSpec) validateProbes(f *faults) {
+func (s GroupSpec) validateProbes(f *fieldChecker) {
 	if len(s.Probes) > MaxProbes {
 		f.add("probes", len(s.Probes), fmt.Sprintf("use at most %d", MaxProbes))
 	}
@@ -119,13 +119,13 @@ func (s GroupSpec) validateProbes(f *faults) {
 		if known {
 			kind.validate(f, at, p)
 		}
-		f.span(at("interval"), p.Interval, 100*time.Millisecond, time.Hour)
-		f.span(at("timeout"), p.Timeout, 10*time.Millisecond, 5*p.Interval.D())
+		f.durationInRange(at("interval"), p.Interval, 100*time.Millisecond, time.Hour)
+		f.durationInRange(at("timeout"), p.Timeout, 10*time.Millisecond, 5*p.Interval.D())
 		oneOf(f, at("vantage"), p.Vantage, "own", "peers", "all")
 	}
 }
 
-func (k ProbeType) validate(f *faults, at func(string) string, p ProbeSpec) {
+func (k ProbeType) validate(f *fieldChecker, at func(string) string, p ProbeSpec) {
 	for _, name := range slices.Sorted(maps.Keys(k.Options)) {
 		if o := k.Options[name]; o.Needed && p.Options[name] == "" {
 			f.missing(at("options."+name), o.Remedy)
@@ -138,7 +138,7 @@ func (k ProbeType) validate(f *faults, at func(string) string, p ProbeSpec) {
 			f.add(at("options."+name), value, "remove this option: probe type "+p.Type+" has no options")
 		case !known:
 			f.add(at("options."+name), value, "unknown option: probe type "+p.Type+" supports "+strings.Join(slices.Sorted(maps.Keys(k.Options)), ", "))
-		case o.Needed && value == "": // told above
+		case o.Needed && value == "": // already reported as missing
 		case !regexp.MustCompile(`^(?:` + o.Form + `)$`).MatchString(value), name == "port" && !isPort(value):
 			f.add(at("options."+name), value, o.Remedy)
 		}

@@ -1,6 +1,6 @@
 package forestall
 
-// ProtectionState tells what would happen if a group lost its active host now.
+// ProtectionState describes what would happen if a group lost its active host now.
 type ProtectionState string
 
 // The protection states.

@@ -24,7 +24,7 @@ func parseRange(s string) (netip.Prefix, error) {
 	return netip.ParsePrefix(s)
 }
 
-func (l ListenSpec) validateTrustedProxies(f *faults) {
+func (l ListenSpec) validateTrustedProxies(f *fieldChecker) {
 	if len(l.TrustedProxies) > 0 && l.Protocol != ProtocolHTTP {
 		f.add("listen.trusted_proxies", l.TrustedProxies, "use listen.protocol: http, or leave it out")
 	}

@@ -50,21 +50,21 @@ func (r *RedisSpec) withDefaults() *RedisSpec {
 		return nil
 	}
 	d := *r
-	def(&d.Server, "/usr/bin/redis-server")
-	def(&d.MaxLag, 1<<20)
-	def(&d.StopGrace, Duration(10*time.Second))
+	setDefault(&d.Server, "/usr/bin/redis-server")
+	setDefault(&d.MaxLag, 1<<20)
+	setDefault(&d.StopGrace, Duration(10*time.Second))
 	return &d
 }
 
-// redisOwn are the settings that decide who may write, where the data is and who
-// may reach it: the driver's, not the user's.
-var redisOwn = []string{
+// redisManagedSettings lists the settings that only the driver may set, because they control
+// write access, data locations and client access.
+var redisManagedSettings = []string{
 	"aclfile", "appenddirname", "appendfilename", "bind", "cluster-enabled", "daemonize", "dbfilename", "dir", "include", "logfile", "masterauth", "masteruser",
 	"pidfile", "port", "primaryauth", "primaryuser", "protected-mode", "rename-command", "replica-announce-ip", "replica-announce-port", "replica-read-only", "replica-serve-stale-data", "replicaof",
 	"requirepass", "set-proc-title", "slave-read-only", "slave-serve-stale-data", "slaveof", "supervised", "tls-port", "unixsocket", "unixsocketperm", "user",
 }
 
-func (s GroupSpec) validateRedis(f *faults) {
+func (s GroupSpec) validateRedis(f *fieldChecker) {
 	r := s.Redis
 	if !s.section(f, "redis", r != nil) {
 		return
@@ -75,7 +75,7 @@ func (s GroupSpec) validateRedis(f *faults) {
 	if r.RequireSync {
 		f.add("redis.require_sync", r.RequireSync, RedisNoSync)
 	}
-	f.within("redis.port", r.Port, 0, 65535)
+	f.inRange("redis.port", r.Port, 0, 65535)
 	if !strings.HasPrefix(r.Server, "/") {
 		f.add("redis.server", r.Server, "use an absolute path")
 	}
@@ -86,7 +86,7 @@ func (s GroupSpec) validateRedis(f *faults) {
 		f.add("redis.client_password_file", r.ClientPasswordFile, "use the absolute path of a file other than redis.password_file")
 	}
 	r.validateUsers(f)
-	f.settings("redis.settings.", r.Settings, redisOwn, func(name string) string {
+	f.settings("redis.settings.", r.Settings, redisManagedSettings, func(name string) string {
 		if PlainRole(strings.ReplaceAll(strings.ToLower(name), "-", "_")) {
 			return ""
 		}
@@ -97,15 +97,15 @@ func (s GroupSpec) validateRedis(f *faults) {
 			f.add(fmt.Sprintf("standbys[%d].tier", i), rule.Tier, "use hot: a stopped Redis replica needs a full resynchronization")
 		}
 	}
-	f.amount("redis.max_lag", r.MaxLag, 1, math.MaxInt64)
-	f.span("redis.stop_grace", r.StopGrace, time.Millisecond, time.Hour)
+	f.sizeInRange("redis.max_lag", r.MaxLag, 1, math.MaxInt64)
+	f.durationInRange("redis.stop_grace", r.StopGrace, time.Millisecond, time.Hour)
 }
 
 func (s GroupSpec) redisCapabilities(c Capabilities) Capabilities {
 	if s.Redis == nil {
 		return c
 	}
-	for _, name := range slices.Sorted(maps.Keys(s.Redis.Settings)) { // the last spelling applies
+	for _, name := range slices.Sorted(maps.Keys(s.Redis.Settings)) { // if names differ only in case, the last one applies
 		if strings.EqualFold(name, "appendonly") {
 			c.Volatile = !strings.EqualFold(strings.Trim(s.Redis.Settings[name], `"' `), "yes")
 		}

@@ -5,15 +5,15 @@ import (
 	"testing"
 )
 
-// redisGroup is the least that a group of Redis servers must say.
+// redisGroup returns a minimal valid Redis group spec.
 func redisGroup() GroupSpec {
 	return GroupSpec{ID: "cache", Kind: Database, Driver: "redis", Home: "east", Redis: &RedisSpec{PasswordFile: "/etc/forestall/cache.password"}}
 }
 
-func TestLimitsOfARedisGroup(t *testing.T) {
+func TestRedisValidation(t *testing.T) {
 	tests := []struct {
-		field string // "" is valid
-		spoil func(*GroupSpec)
+		field string // field of the expected error; empty if the spec is valid
+		edit  func(*GroupSpec)
 	}{
 		{"", func(*GroupSpec) {}},
 		{"", func(s *GroupSpec) {
@@ -38,15 +38,15 @@ func TestLimitsOfARedisGroup(t *testing.T) {
 	}
 	for _, tt := range tests {
 		s := redisGroup()
-		tt.spoil(&s)
+		tt.edit(&s)
 		err := s.Validate()
 		all, _ := errors.AsType[FieldErrors](err)
 		if tt.field == "" && err != nil || tt.field != "" && (len(all) != 1 || all[0].Field != tt.field || all[0].Remedy == "") {
-			t.Errorf("want one fault in %q, got: %v", tt.field, err)
+			t.Errorf("want one error in %q, got: %v", tt.field, err)
 		}
 	}
 	s := redisGroup()
 	if s.WithDefaults(); s.Redis.Server != "" {
-		t.Error("defaults were written into the user's own spec")
+		t.Error("WithDefaults modified its receiver")
 	}
 }

@@ -32,7 +32,7 @@ func RedisReservedCommands() []string {
 	}
 }
 
-func (r *RedisSpec) validateUsers(f *faults) {
+func (r *RedisSpec) validateUsers(f *fieldChecker) {
 	seen := map[string]bool{}
 	for i, u := range r.Users {
 		at := fmt.Sprintf("redis.users[%d].", i)
@@ -54,7 +54,7 @@ func (r *RedisSpec) validateUsers(f *faults) {
 	}
 }
 
-func validateRedisRules(f *faults, field string, rules []string) {
+func validateRedisRules(f *fieldChecker, field string, rules []string) {
 	if len(rules) == 0 {
 		f.missing(field, "give the user's ACL rules, such as ~cache:* +@read +@write")
 	}
@@ -63,7 +63,7 @@ func validateRedisRules(f *faults, field string, rules []string) {
 	for i, rule := range rules {
 		reserved := func(c string) bool { return rule == "+"+c || strings.HasPrefix(rule, "+"+c+"|") }
 		switch {
-		case !form.MatchString(rule): // not quoted: it may be a password
+		case !form.MatchString(rule): // the error omits the rule, which may contain a password
 			f.add(field, fmt.Sprintf("rule %d", i+1), "use only key (~, %R~, %W~), channel (&) and command (+, -) rules; put the password in password_file")
 		case slices.ContainsFunc(RedisReservedCommands(), reserved):
 			f.add(field, rule, "remove this rule: the command is reserved for Forestall")

@@ -19,7 +19,7 @@ func TestRedisUsersAreValidated(t *testing.T) {
 		{"web", "/w", "(+@all)"}:                                 "rule 1",
 		{"web", "/w", "+CONFIG|get"}:                             "reserved",
 	} {
-		var f faults
+		var f fieldChecker
 		(&RedisSpec{PasswordFile: "/admin", ClientPasswordFile: "/c", Users: []RedisUser{{"first", "/f", "+get"}, user}}).validateUsers(&f)
 		if err := f.err(); (err == nil) != (want == "") || err != nil && (!strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "secret")) {
 			t.Errorf("%q: got %v, want %q", user, err, want)

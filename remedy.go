@@ -57,7 +57,7 @@ func (s GroupSpec) RemedyNamed(signal string) (RemedySpec, bool) {
 	return s.Remedies[i], true
 }
 
-func (s GroupSpec) validateRemedies(f *faults) {
+func (s GroupSpec) validateRemedies(f *fieldChecker) {
 	if len(s.Remedies) > maxRemedies {
 		f.add("remedies", len(s.Remedies), fmt.Sprintf("list at most %d", maxRemedies))
 		return
@@ -83,7 +83,7 @@ func (s GroupSpec) validateRemedies(f *faults) {
 			}
 		}
 		if r.Timeout != 0 {
-			f.span(field+".timeout", r.Timeout, time.Second, maxRemedyTimeout)
+			f.durationInRange(field+".timeout", r.Timeout, time.Second, maxRemedyTimeout)
 		}
 		if strings.ContainsAny(r.OSUser, ":/ \t\r\n\x00") {
 			f.add(field+".os_user", r.OSUser, "use a user name, such as root")
@@ -140,7 +140,7 @@ func RemedyByMoving(series string) RemedyKind {
 	return RemedyNewProcess
 }
 
-// RemedyResult tells whether a remedy removed the risk.
+// RemedyResult records whether a remedy removed the risk.
 type RemedyResult string
 
 // The results of a remedy.

@@ -31,7 +31,7 @@ func TestRemedyValidation(t *testing.T) {
 	}
 }
 
-func TestRemedyMatchesWholePartsOfName(t *testing.T) {
+func TestRemedyMatchesSeriesByDottedPrefix(t *testing.T) {
 	r := RemedySpec{Signal: "memory", Command: []string{"raise", "${group}/${resource}", "${data}", "${signal}"}}
 	if !r.Matches("memory") || !r.Matches("memory.heap") || r.Matches("memoryx") || r.Matches("host.memory.used") {
 		t.Error("memory must match only itself and names that begin with memory.")

@@ -93,7 +93,7 @@ func (s MetricSelector) Labels() []string {
 	return names
 }
 
-func (m MetricsSpec) validateSelectors(f *faults) {
+func (m MetricsSpec) validateSelectors(f *fieldChecker) {
 	check := func(field, text string) {
 		if _, err := ParseMetricSelector(text); text != "" && err != nil {
 			f.add("metrics."+field, text, err.Error())

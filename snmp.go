@@ -45,9 +45,9 @@ func (s GroupSpec) Polling() (p SNMPSpec, polled bool) {
 	if s.External.SNMP != nil {
 		p = *s.External.SNMP
 	}
-	def(&p.Interval, Duration(10*time.Second))
-	def(&p.MaxLoss, 5)
-	def(&p.MaxTemperature, 100)
+	setDefault(&p.Interval, Duration(10*time.Second))
+	setDefault(&p.MaxLoss, 5)
+	setDefault(&p.MaxTemperature, 100)
 	return p, true
 }
 
@@ -70,7 +70,7 @@ func (p SNMPSpec) probe() ProbeSpec {
 	return ProbeSpec{Name: DefaultProbeName, Type: "snmp", Options: p.Options(), Interval: Duration(2 * time.Second), Timeout: Duration(2 * time.Second), Vantage: "all"}
 }
 
-func (p SNMPSpec) validate(f *faults) {
+func (p SNMPSpec) validate(f *fieldChecker) {
 	const at = "external.snmp."
 	f.optionalPath(at+"community_file", p.CommunityFile)
 	f.optionalPath(at+"auth_file", p.AuthFile)
@@ -91,12 +91,12 @@ func (p SNMPSpec) validate(f *faults) {
 	if p.PrivacyProtocol != "" {
 		oneOf(f, at+"privacy_protocol", p.PrivacyProtocol, "AES", "AES192", "AES256", "AES192C", "AES256C", "DES")
 	}
-	f.within(at+"port", p.Port, 0, 65535)
+	f.inRange(at+"port", p.Port, 0, 65535)
 	if p.Interval != 0 {
-		f.span(at+"interval", p.Interval, time.Second, 5*time.Minute)
+		f.durationInRange(at+"interval", p.Interval, time.Second, 5*time.Minute)
 	}
 	if !(p.MaxLoss >= 0 && p.MaxLoss <= 100) {
 		f.add(at+"max_loss", p.MaxLoss, "use a percentage above 0, up to 100")
 	}
-	f.within(at+"max_temperature", p.MaxTemperature, 0, 200)
+	f.inRange(at+"max_temperature", p.MaxTemperature, 0, 200)
 }

@@ -52,7 +52,7 @@ func (s SyncSet) Either(o SyncSet) SyncSet {
 	all = slices.Compact(slices.Sorted(slices.Values(slices.Concat(s.Members, o.Members))))
 	var best SyncSet
 	for _, among := range [][]ResourceID{both, s.Members, o.Members, all} {
-		c := SyncSet{K: min(s.surely(among), o.surely(among)), Members: among}
+		c := SyncSet{K: min(s.guaranteedAmong(among), o.guaranteedAmong(among)), Members: among}
 		if c.K > 0 && (best.K == 0 || c.Quorum() < best.Quorum()) {
 			best = c
 		}
@@ -60,8 +60,9 @@ func (s SyncSet) Either(o SyncSet) SyncSet {
 	return best
 }
 
-// surely is how many of among have a commit of which s is true, at least.
-func (s SyncSet) surely(among []ResourceID) int {
+// guaranteedAmong returns the minimum number of resources in among that have any commit
+// acknowledged under s.
+func (s SyncSet) guaranteedAmong(among []ResourceID) int {
 	n := s.K
 	for _, m := range s.Members {
 		if !slices.Contains(among, m) {

@@ -8,7 +8,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-func TestWhatIsTrueOfEitherIsTrueOfBothAndAQuorumHasIt(t *testing.T) {
+func TestSyncSetEitherCoversCommitsOfBothSets(t *testing.T) {
 	all := []ResourceID{"a", "b", "c", "d"}
 	list := func(t *rapid.T, name string) SyncSet {
 		members := slices.DeleteFunc(slices.Clone(all), func(ResourceID) bool { return rapid.Bool().Draw(t, name) })
@@ -33,21 +33,21 @@ func TestWhatIsTrueOfEitherIsTrueOfBothAndAQuorumHasIt(t *testing.T) {
 		}
 		have := slices.DeleteFunc(slices.Clone(all), func(ResourceID) bool { return rapid.Bool().Draw(t, "lacks") })
 		if among(have, s.Members) < s.K && among(have, o.Members) < o.K {
-			return // no commit that was acknowledged
+			return // neither set would have acknowledged this commit
 		}
 		if among(have, e.Members) < e.K {
-			t.Fatalf("%v have it, by %s or %s; that is not %s", have, s, o, e)
+			t.Fatalf("a commit stored on %v satisfies %s or %s, but not %s", have, s, o, e)
 		}
 		if lack := len(e.Members) - among(have, e.Members); e.K > 0 && lack >= e.Quorum() {
-			t.Fatalf("%s: a quorum of %d may lack it", e, e.Quorum())
+			t.Fatalf("%s: a quorum of %d may lack the commit", e, e.Quorum())
 		}
 	})
 }
 
-func ExampleSynchrony_Either() {
+func ExampleSyncSet_Either() {
 	one := SyncSet{K: 1, Members: []ResourceID{"a"}}
-	fmt.Println(one.Either(SyncSet{K: 1, Members: []ResourceID{"a", "b"}})) // b joins
-	fmt.Println(one.Either(SyncSet{K: 2, Members: []ResourceID{"a", "b"}})) // and is waited for too
+	fmt.Println(one.Either(SyncSet{K: 1, Members: []ResourceID{"a", "b"}})) // b is added to the set
+	fmt.Println(one.Either(SyncSet{K: 2, Members: []ResourceID{"a", "b"}})) // b is added and K rises to 2
 	fmt.Println(one.Either(SyncSet{}))
 	// Output:
 	// any 1 of a, b

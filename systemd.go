@@ -48,7 +48,7 @@ func (s GroupSpec) systemdMembers() []ListedMember {
 	return members
 }
 
-func (s GroupSpec) validateSystemd(f *faults) {
+func (s GroupSpec) validateSystemd(f *fieldChecker) {
 	if !s.hasSection(f, "systemd", s.Systemd != nil, "{units: [{name: nginx.service, node: web-1, port: 80}]}") {
 		return
 	}

@@ -42,7 +42,7 @@ func (s GroupSpec) UsesSecurityOptions() bool {
 		l != nil && (l.TLS == TLSTerminate || l.CertFile+l.KeyFile+l.BackendTLS+l.BackendCAFile != "")
 }
 
-func (s GroupSpec) validateSecurityOptions(f *faults) {
+func (s GroupSpec) validateSecurityOptions(f *fieldChecker) {
 	if p := s.Process; p != nil {
 		f.optionalPath("process.env_file", p.EnvFile)
 	}
@@ -62,7 +62,7 @@ func (s GroupSpec) validateSecurityOptions(f *faults) {
 	}
 }
 
-func (l ListenSpec) validateTLS(f *faults) {
+func (l ListenSpec) validateTLS(f *fieldChecker) {
 	parsed := l.Protocol == ProtocolHTTP || l.Protocol == ProtocolPostgres
 	switch {
 	case l.TLS == TLSTerminate && !parsed:
@@ -89,7 +89,7 @@ func (l ListenSpec) validateTLS(f *faults) {
 	f.optionalPath("listen.backend_ca_file", l.BackendCAFile)
 }
 
-func (f *faults) optionalPath(field, path string) {
+func (f *fieldChecker) optionalPath(field, path string) {
 	if path != "" && !strings.HasPrefix(path, "/") {
 		f.add(field, path, "use an absolute path")
 	}

@@ -24,7 +24,7 @@ type UnitMove struct {
 	Failover bool `json:"failover,omitempty"`
 }
 
-func (s GroupSpec) validateUnit(f *faults) {
+func (s GroupSpec) validateDependsOn(f *fieldChecker) {
 	for i, on := range s.DependsOn {
 		if CheckName("", string(on)) != nil || on == s.ID || slices.Contains(s.DependsOn[:i], on) {
 			f.add(fmt.Sprintf("depends_on[%d]", i), on, "use the valid name of another group, without duplicates")

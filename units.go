@@ -36,7 +36,7 @@ func (d Duration) Short() string {
 
 // MarshalJSON writes whole and fractional seconds, such as "90s" or "0.25s".
 func (d Duration) MarshalJSON() ([]byte, error) {
-	n, sign := uint64(d), "" //nolint:gosec // two's complement, so that the least duration has its opposite too
+	n, sign := uint64(d), "" // unsigned, so that math.MinInt64 can be negated
 	if d < 0 {
 		sign, n = "-", -n
 	}
@@ -58,7 +58,8 @@ func (d *Duration) UnmarshalJSON(b []byte) error {
 	return err
 }
 
-// durationTerm matches one number with a unit that time.ParseDuration may not know.
+// durationTerm matches one number and its unit, including units that time.ParseDuration
+// rejects.
 var durationTerm = regexp.MustCompile(`\s*([0-9.]+)\s*([A-Za-z]+)\s*`)
 
 // standardTerm rewrites a term such as "10 min" or "2d" for time.ParseDuration.
@@ -66,7 +67,7 @@ func standardTerm(term string) string {
 	m := durationTerm.FindStringSubmatch(term)
 	number, unit := m[1], strings.ToLower(m[2])
 	n, err := strconv.ParseFloat(number, 64)
-	if err != nil || m[2] == "M" { // minutes or months
+	if err != nil || m[2] == "M" { // M is ambiguous: minutes or months
 		return term
 	}
 	switch unit {
@@ -109,7 +110,7 @@ var byteUnits = []struct {
 // letter case.
 func ParseBytes(s string) (Bytes, error) {
 	num, size := strings.ToLower(strings.TrimSpace(s)), int64(1)
-	if strings.HasSuffix(num, "i") { // as in Kubernetes
+	if strings.HasSuffix(num, "i") { // a Kubernetes-style unit, such as Mi
 		num += "b"
 	}
 	for _, u := range byteUnits {

@@ -16,30 +16,30 @@ import (
 const (
 	MaxInstances = 64
 	MaxProbes    = 16
-	MaxStandbys  = 16 // rules
+	MaxStandbys  = 16 // standby rules
 )
 
 // maxPriority bounds a group's priority in both directions.
 const maxPriority = 1000
 
-// faults collects what is wrong, in the document's order.
-type faults struct{ list FieldErrors }
+// fieldChecker collects validation errors in document order.
+type fieldChecker struct{ list FieldErrors }
 
-func (f *faults) add(field string, value any, remedy string) {
+func (f *fieldChecker) add(field string, value any, remedy string) {
 	f.list = append(f.list, &FieldError{Field: field, Value: fmt.Sprint(value), Remedy: remedy})
 }
 
-func (f *faults) missing(field, remedy string) {
+func (f *fieldChecker) missing(field, remedy string) {
 	f.list = append(f.list, &FieldError{Field: field, Remedy: remedy})
 }
 
-func (f *faults) onlyPostgres(field, value string) {
+func (f *fieldChecker) onlyPostgres(field, value string) {
 	if value != "" {
 		f.add(field, value, "use listen.protocol: postgres, or leave it out")
 	}
 }
 
-func oneOf[T ~string](f *faults, field string, value T, allowed ...T) {
+func oneOf[T ~string](f *fieldChecker, field string, value T, allowed ...T) {
 	if !slices.Contains(allowed, value) {
 		words := make([]string, len(allowed))
 		for i, a := range allowed {
@@ -49,19 +49,19 @@ func oneOf[T ~string](f *faults, field string, value T, allowed ...T) {
 	}
 }
 
-func (f *faults) within(field string, v, lo, hi int) {
+func (f *fieldChecker) inRange(field string, v, lo, hi int) {
 	if v < lo || v > hi {
 		f.add(field, v, fmt.Sprintf("use a number in [%d, %d]", lo, hi))
 	}
 }
 
-func (f *faults) span(field string, d Duration, lo, hi time.Duration) {
+func (f *fieldChecker) durationInRange(field string, d Duration, lo, hi time.Duration) {
 	if d.D() < lo || d.D() > hi {
 		f.add(field, d, fmt.Sprintf("use a duration in [%s, %s]", lo, hi))
 	}
 }
 
-func (f *faults) err() error {
+func (f *fieldChecker) err() error {
 	if len(f.list) == 0 {
 		return nil
 	}
@@ -73,7 +73,7 @@ func (f *faults) err() error {
 // exist, are left to the state machine.
 func (s GroupSpec) Validate() error {
 	s = s.WithDefaults()
-	f := &faults{}
+	f := &fieldChecker{}
 	if s.Schema != SchemaGroup {
 		f.add("schema", s.Schema, "this release supports "+SchemaGroup+"; upgrade Forestall for a newer document")
 	}
@@ -88,13 +88,13 @@ func (s GroupSpec) Validate() error {
 	if s.Home == "" {
 		f.missing("home", "name the environment in which the group normally runs")
 	}
-	f.within("instances", s.Instances, 1, MaxInstances)
+	f.inRange("instances", s.Instances, 1, MaxInstances)
 	if s.Instances > 1 && s.WriterPolicy == Single {
 		f.add("instances", s.Instances, "use 1, or set writer_policy: multi to run several active instances")
 	}
-	s.validateUnit(f)
-	f.within("priority", s.Priority, -maxPriority, maxPriority)
-	f.span("caller_timeout", s.CallerTimeout, time.Millisecond, time.Hour)
+	s.validateDependsOn(f)
+	f.inRange("priority", s.Priority, -maxPriority, maxPriority)
+	f.durationInRange("caller_timeout", s.CallerTimeout, time.Millisecond, time.Hour)
 	for _, d := range driverTable {
 		d.validate(s, f)
 	}
@@ -115,11 +115,11 @@ func (s GroupSpec) Validate() error {
 	s.validateRemedies(f)
 	s.validateSecurityOptions(f)
 	if s.Listen != nil {
-		if !hostPort(s.Listen.Address) {
+		if !isHostPort(s.Listen.Address) {
 			f.add("listen.address", s.Listen.Address, "use host:port with a fixed port")
 		}
-		f.span("listen.hold_for", s.Listen.HoldFor, time.Millisecond, time.Minute)
-		f.within("listen.hold_max", s.Listen.HoldMax, 1, 100_000)
+		f.durationInRange("listen.hold_for", s.Listen.HoldFor, time.Millisecond, time.Minute)
+		f.inRange("listen.hold_max", s.Listen.HoldMax, 1, 100_000)
 		oneOf(f, "listen.protocol", cmp.Or(s.Listen.Protocol, ProtocolTCP), ProtocolTCP, ProtocolHTTP, ProtocolPostgres)
 		if s.Listen.Protocol == ProtocolHTTP && s.WriterPolicy == Single {
 			f.add("listen.protocol", s.Listen.Protocol, "use tcp or set writer_policy: multi; the HTTP router does not support single-writer groups")
@@ -139,15 +139,15 @@ func (s GroupSpec) Validate() error {
 			}
 		}
 		s.Listen.validateTrustedProxies(f)
-		f.within("listen.start_rate", s.Listen.StartRate, 0, 1_000_000)
+		f.inRange("listen.start_rate", s.Listen.StartRate, 0, 1_000_000)
 		if s.Listen.HedgeAfter != 0 {
-			f.span("listen.hedge_after", s.Listen.HedgeAfter, time.Millisecond, time.Hour)
+			f.durationInRange("listen.hedge_after", s.Listen.HedgeAfter, time.Millisecond, time.Hour)
 			if s.Listen.Protocol != ProtocolHTTP {
 				f.add("listen.hedge_after", s.Listen.HedgeAfter, "use listen.protocol: http, or leave it out")
 			}
 		}
 		if s.Listen.AnswerWithin != 0 {
-			f.span("listen.answer_within", s.Listen.AnswerWithin, time.Millisecond, time.Hour)
+			f.durationInRange("listen.answer_within", s.Listen.AnswerWithin, time.Millisecond, time.Hour)
 			if s.Listen.Protocol != ProtocolHTTP {
 				f.add("listen.answer_within", s.Listen.AnswerWithin, "use listen.protocol: http, or leave it out")
 			}
@@ -171,8 +171,8 @@ func (s GroupSpec) Validate() error {
 			f.add(at("environment"), r.Environment, "use an environment other than home; a standby must be in a different failure domain")
 		}
 		oneOf(f, at("tier"), r.Tier, Cold, Warm, Hot)
-		f.within(at("count"), r.Count, 1, MaxInstances)
-		f.within(at("when.score"), r.When.Score, 0, 100)
+		f.inRange(at("count"), r.Count, 1, MaxInstances)
+		f.inRange(at("when.score"), r.When.Score, 0, 100)
 		if r.When.Kind != "" {
 			oneOf(f, at("when.kind"), r.When.Kind, VM, Database, Network, Service)
 		}
@@ -191,9 +191,9 @@ func (s GroupSpec) Validate() error {
 	return f.err()
 }
 
-// hostPort reports whether s is host:port with a fixed port, the host in
-// brackets when it is an IPv6 address (RFC 3986).
-func hostPort(s string) bool {
+// isHostPort reports whether s is host:port with a nonzero port. An IPv6 host must be in
+// brackets (RFC 3986).
+func isHostPort(s string) bool {
 	at := strings.LastIndexByte(s, ':')
 	if at < 1 {
 		return false
@@ -204,7 +204,7 @@ func hostPort(s string) bool {
 	return err == nil && port > 0 && (bracketed || !strings.Contains(host, ":"))
 }
 
-func (s GroupSpec) validateProcess(f *faults) {
+func (s GroupSpec) validateProcess(f *fieldChecker) {
 	p := s.Process
 	switch {
 	case s.Driver != "process":
@@ -229,15 +229,15 @@ func (s GroupSpec) validateProcess(f *faults) {
 		f.add("process.os_user", p.OSUser, "use a user name, such as www-data")
 	}
 	if p.LogMaxSize != 0 {
-		f.amount("process.log_max_size", p.LogMaxSize, 64<<10, 1<<30)
+		f.sizeInRange("process.log_max_size", p.LogMaxSize, 64<<10, 1<<30)
 	}
-	f.within("process.port", p.Port, 0, 65535)
-	f.span("process.stop_grace", p.StopGrace, time.Millisecond, 10*time.Minute)
+	f.inRange("process.port", p.Port, 0, 65535)
+	f.durationInRange("process.stop_grace", p.StopGrace, time.Millisecond, 10*time.Minute)
 	if p.Limits.Memory != 0 && p.Limits.Memory < 1<<20 {
 		f.add("process.limits.memory", p.Limits.Memory, "use at least 1MiB, with a unit")
 	}
 	if p.Limits.OpenFiles != 0 {
-		f.within("process.limits.open_files", p.Limits.OpenFiles, 16, 1<<20)
+		f.inRange("process.limits.open_files", p.Limits.OpenFiles, 16, 1<<20)
 	}
 	for _, path := range []struct{ field, value string }{{"process.log", p.Log}, {"process.data_subdir", p.DataSubdir}} {
 		if strings.HasPrefix(path.value, "/") || slices.Contains(strings.Split(path.value, "/"), "..") {
@@ -254,7 +254,7 @@ func (s GroupSpec) validateProcess(f *faults) {
 		if !strings.HasPrefix(c.check.Path, "/") {
 			f.add(c.field+".path", c.check.Path, "use a path beginning with /")
 		}
-		f.span(c.field+".timeout", c.check.Timeout, 10*time.Millisecond, 10*time.Minute)
+		f.durationInRange(c.field+".timeout", c.check.Timeout, 10*time.Millisecond, 10*time.Minute)
 	}
 }
 
@@ -266,7 +266,7 @@ const (
 
 // Validate returns all validation errors of r as FieldErrors, or nil.
 func (r RolloutSpec) Validate() error {
-	var f faults
+	var f fieldChecker
 	if r.Artifact == "" {
 		f.missing("rollout.artifact", "give the release to roll out, in the same form as process.artifact")
 	}
@@ -274,7 +274,7 @@ func (r RolloutSpec) Validate() error {
 	if n := len(r.Steps); n == 0 || n > MaxSteps || !rising || r.Steps[0] < 1 || r.Steps[0] > 50 && n > 1 || r.Steps[n-1] != 100 {
 		f.add("rollout.steps", fmt.Sprint(r.Steps), fmt.Sprintf("use at most %d increasing percentages that start at 50 or less and end with 100, such as 1,5,25,50,100; or use 100 alone to skip canary analysis", MaxSteps))
 	}
-	f.span("rollout.soak", r.Soak, time.Second, MaxSoak.D())
+	f.durationInRange("rollout.soak", r.Soak, time.Second, MaxSoak.D())
 	for _, s := range r.Approve {
 		if !slices.Contains(r.Steps, s) || s == r.Steps[0] {
 			f.add("rollout.approve", s, "use values from rollout.steps other than the first, which starts without approval")
@@ -282,7 +282,7 @@ func (r RolloutSpec) Validate() error {
 	}
 	f.windows("rollout.windows", r.Windows)
 	if r.Mirror != 0 {
-		f.span("rollout.mirror", r.Mirror, time.Second, MaxSoak.D())
+		f.durationInRange("rollout.mirror", r.Mirror, time.Second, MaxSoak.D())
 	}
 	if r.Baseline && len(r.Steps) == 1 {
 		f.add("rollout.baseline", r.Baseline, "use more than one step; a single step skips canary analysis")
@@ -302,7 +302,7 @@ func (r RolloutSpec) Validate() error {
 	return f.err()
 }
 
-func (p Policy) validate(f *faults) {
+func (p Policy) validate(f *fieldChecker) {
 	oneOf(f, "policy.prediction", p.Prediction, "on", "off")
 	levels := []Autonomy{Observe, Recommend, Approve, Auto}
 	oneOf(f, "policy.autonomy", p.Autonomy, levels...)
@@ -311,48 +311,48 @@ func (p Policy) validate(f *faults) {
 		oneOf(f, "policy.autonomy_for", k, kinds...)
 		oneOf(f, fmt.Sprintf("policy.autonomy_for.%s", k), p.AutonomyFor[k], levels...)
 	}
-	f.span("policy.horizon", p.Horizon, time.Second, 30*24*time.Hour)
-	f.within("policy.activate", p.Activate, 1, 100)
+	f.durationInRange("policy.horizon", p.Horizon, time.Second, 30*24*time.Hour)
+	f.inRange("policy.activate", p.Activate, 1, 100)
 	switch {
 	case p.PreProvision < 1 || p.PreProvision >= p.Activate:
 		f.add("policy.preprovision", p.PreProvision, fmt.Sprintf("must be in [1, activate (%d)), so that a standby is ready before it is needed", p.Activate))
 	case p.Clear < 1 || p.Clear >= p.PreProvision:
 		f.add("policy.clear", p.Clear, fmt.Sprintf("must be in [1, preprovision (%d)), so that thresholds have hysteresis", p.PreProvision))
 	}
-	f.within("policy.suspicion.m", p.Suspicion.M, 1, 32)
-	f.within("policy.suspicion.k", p.Suspicion.K, 1, p.Suspicion.M)
-	f.span("policy.hold_down", p.HoldDown, time.Second, 24*time.Hour)
-	f.span("policy.cool_down", p.CoolDown, time.Second, 30*24*time.Hour)
-	f.within("policy.margin", p.Margin, 0, 100)
+	f.inRange("policy.suspicion.m", p.Suspicion.M, 1, 32)
+	f.inRange("policy.suspicion.k", p.Suspicion.K, 1, p.Suspicion.M)
+	f.durationInRange("policy.hold_down", p.HoldDown, time.Second, 24*time.Hour)
+	f.durationInRange("policy.cool_down", p.CoolDown, time.Second, 30*24*time.Hour)
+	f.inRange("policy.margin", p.Margin, 0, 100)
 	oneOf(f, "policy.on_failure.action", p.OnFailure.Action, "restart", "move")
-	f.within("policy.on_failure.restarts", p.OnFailure.Restarts, 0, 100)
-	f.within("policy.on_failure.observers", p.OnFailure.Observers, 1, 16)
-	f.span("policy.on_failure.grace", p.OnFailure.Grace, 0, time.Hour)
+	f.inRange("policy.on_failure.restarts", p.OnFailure.Restarts, 0, 100)
+	f.inRange("policy.on_failure.observers", p.OnFailure.Observers, 1, 16)
+	f.durationInRange("policy.on_failure.grace", p.OnFailure.Grace, 0, time.Hour)
 	oneOf(f, "policy.on_control_loss", p.OnControlLoss, Failsafe, Fence, KeepWriting)
-	f.within("policy.canary.weight", p.Canary.Weight, 1, 50)
-	f.span("policy.canary.warm_up", p.Canary.WarmUp, 0, time.Hour)
-	f.span("policy.canary.soak", p.Canary.Soak, time.Millisecond, 24*time.Hour)
+	f.inRange("policy.canary.weight", p.Canary.Weight, 1, 50)
+	f.durationInRange("policy.canary.warm_up", p.Canary.WarmUp, 0, time.Hour)
+	f.durationInRange("policy.canary.soak", p.Canary.Soak, time.Millisecond, 24*time.Hour)
 	for i, w := range p.Ramp.Steps {
 		if i > 0 && w <= p.Ramp.Steps[i-1] || w < 1 || w > 100 || i == len(p.Ramp.Steps)-1 && w != 100 {
 			f.add(fmt.Sprintf("policy.ramp.steps[%d]", i), w, "use increasing percentages that end with 100")
 			break
 		}
 	}
-	f.span("policy.ramp.soak", p.Ramp.Soak, time.Millisecond, 24*time.Hour)
+	f.durationInRange("policy.ramp.soak", p.Ramp.Soak, time.Millisecond, 24*time.Hour)
 	if p.Ramp.MaxErrors < 0 || p.Ramp.MaxErrors > 100 {
 		f.add("policy.ramp.max_errors", p.Ramp.MaxErrors, "use a percentage in [0, 100]")
 	}
 	if m := p.Ramp.MaxLatency; m != 0 && !(m >= 1 && m <= 1000) {
 		f.add("policy.ramp.max_latency", m, "use a ratio of destination to source latency from 1 to 1000")
 	}
-	f.span("policy.drain_timeout", p.DrainTimeout, time.Millisecond, 24*time.Hour)
-	f.span("policy.min_keep", p.MinKeep, time.Second, 365*24*time.Hour)
+	f.durationInRange("policy.drain_timeout", p.DrainTimeout, time.Millisecond, 24*time.Hour)
+	f.durationInRange("policy.min_keep", p.MinKeep, time.Second, 365*24*time.Hour)
 	if p.SpendLimit < 0 {
 		f.add("policy.spend_limit", p.SpendLimit, "use 0 (unlimited) or more")
 	}
 	oneOf(f, "policy.failback.mode", p.Failback.Mode, "never", "manual", "scheduled", "auto")
-	f.span("policy.failback.soak", p.Failback.Soak, time.Second, 365*24*time.Hour)
-	f.span("policy.drill_age", *p.DrillAge, 0, 365*24*time.Hour)
+	f.durationInRange("policy.failback.soak", p.Failback.Soak, time.Second, 365*24*time.Hour)
+	f.durationInRange("policy.drill_age", *p.DrillAge, 0, 365*24*time.Hour)
 	if p.Benefit.Efficacy < 0 || p.Benefit.Efficacy > 1 {
 		f.add("policy.benefit.efficacy", p.Benefit.Efficacy, "use a probability in [0, 1]")
 	}
@@ -360,7 +360,7 @@ func (p Policy) validate(f *faults) {
 	f.windows("policy.maintenance", p.Maintenance)
 }
 
-func (f *faults) windows(field string, all []Window) {
+func (f *fieldChecker) windows(field string, all []Window) {
 	for i, w := range all {
 		at := func(part string) string { return fmt.Sprintf("%s[%d].%s", field, i, part) }
 		for _, d := range w.Days {
@@ -376,7 +376,7 @@ func (f *faults) windows(field string, all []Window) {
 
 // Validate returns all validation errors of e as FieldErrors, or nil.
 func (e Environment) Validate() error {
-	f := &faults{}
+	f := &fieldChecker{}
 	if CheckName("id", string(e.ID)) != nil {
 		f.add("id", e.ID, "use 1 to 63 characters from a-z, 0-9, '-' and '.', starting and ending with a letter or digit")
 	}
@@ -388,7 +388,7 @@ func (e Environment) Validate() error {
 			f.add(fmt.Sprintf("failure_domain[%d]", i), d, "use a name without /")
 		}
 	}
-	f.within("capacity", e.Capacity, 0, 1_000_000)
+	f.inRange("capacity", e.Capacity, 0, 1_000_000)
 	e.validateCapacity(f)
 	if e.Failover != "" && e.Failover != Auto && e.Failover != Approve {
 		f.add("failover", e.Failover, "use auto or approve")

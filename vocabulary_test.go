@@ -11,7 +11,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-func TestEveryResourceHasOneStateAndTroubleIsNeverHidden(t *testing.T) {
+func TestResourceStateNeverHidesBadHealth(t *testing.T) {
 	roles := []Role{RoleNone, RoleStandby, RoleServing, RoleWriter}
 	healths := []Health{Healthy, HealthDegraded, HealthFailed, Unknown}
 	phases := []Phase{Steady, Provisioning, Activating, Draining, Fencing, Quarantine, Retiring, Baseline}
@@ -25,7 +25,7 @@ func TestEveryResourceHasOneStateAndTroubleIsNeverHidden(t *testing.T) {
 				r := Resource{Role: role, Health: health, Phase: phase}
 				s := r.State()
 				if !slices.Contains(known, s) {
-					t.Errorf("%s/%s/%s is shown as %q, which is no state", role, health, phase, s)
+					t.Errorf("%s/%s/%s is shown as %q, which is not a valid state", role, health, phase, s)
 				}
 				if (health == HealthFailed) != (s == Failed) {
 					t.Errorf("%s/%s/%s is shown as %s", role, health, phase, s)
@@ -41,7 +41,7 @@ func TestEveryResourceHasOneStateAndTroubleIsNeverHidden(t *testing.T) {
 	}
 }
 
-func TestNames(t *testing.T) {
+func TestCheckName(t *testing.T) {
 	for _, ok := range []string{"a", "shop", "shop-1", "node-7.east", "0", strings.Repeat("a", 63)} {
 		if err := CheckName("id", ok); err != nil {
 			t.Errorf("%q is refused: %v", ok, err)
@@ -56,17 +56,17 @@ func TestNames(t *testing.T) {
 	}
 }
 
-func TestAFaultSaysWhereWhatAndWhatInstead(t *testing.T) {
+func TestFieldErrorIncludesLineValueAndRemedy(t *testing.T) {
 	all := FieldErrors{{Field: "a.b", Value: "7", Remedy: "use 8", Line: 3}, {Field: "c", Remedy: "give one"}}
 	if got, want := all.Error(), "line 3: a.b: 7: use 8\nc: give one"; got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
 	if f, ok := errors.AsType[*FieldError](error(all)); !ok || f.Field != "a.b" {
-		t.Errorf("the faults are not found in it: %v", f)
+		t.Errorf("errors.As does not find the first error: %v", f)
 	}
 }
 
-func TestFinalStatesAreTheLastFour(t *testing.T) {
+func TestOperationStateFinal(t *testing.T) {
 	for s, want := range map[OperationState]bool{AwaitingApproval: false, Running: false, Undoing: false, Succeeded: true, FailedOperation: true, Undone: true, Cancelled: true} {
 		if s.Final() != want {
 			t.Errorf("%s is final: %v", s, s.Final())
@@ -74,7 +74,7 @@ func TestFinalStatesAreTheLastFour(t *testing.T) {
 	}
 }
 
-func TestTheFirstVetoIsTheOneThatIsNamed(t *testing.T) {
+func TestVetoedReturnsFirstFailingGuard(t *testing.T) {
 	d := Decision{Guards: []Guard{{Name: "a", OK: true}, {Name: "b"}, {Name: "c"}}}
 	if g := d.Vetoed(); g == nil || g.Name != "b" {
 		t.Errorf("vetoed by %v", g)
@@ -84,7 +84,7 @@ func TestTheFirstVetoIsTheOneThatIsNamed(t *testing.T) {
 	}
 }
 
-func TestEvidenceIsFreshUntilItsTTLAndNotBeforeItsTime(t *testing.T) {
+func TestEvidenceFreshnessHonorsTTLAndClockSkew(t *testing.T) {
 	at := time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
 	e := Evidence{At: at, TTL: Duration(5 * time.Second)}
 	for after, want := range map[time.Duration]bool{0: true, 5 * time.Second: true, 5*time.Second + 1: false, -time.Second: true, -time.Second - 1: false} {
@@ -94,17 +94,17 @@ func TestEvidenceIsFreshUntilItsTTLAndNotBeforeItsTime(t *testing.T) {
 	}
 }
 
-// minimal is the least that a group must say.
-func minimal() GroupSpec {
+// minimalGroup returns a minimal valid group spec.
+func minimalGroup() GroupSpec {
 	return GroupSpec{ID: "shop", Kind: Service, Driver: "process", Home: "east", Process: &ProcessSpec{Command: []string{"/bin/shop"}}}
 }
 
-func TestTheLeastSpecIsValidAndDefaultsAreAddedOnce(t *testing.T) {
-	if err := minimal().Validate(); err != nil {
-		t.Fatalf("the least that a group must say is refused: %v", err)
+func TestWithDefaultsIsIdempotentAndKeepsInput(t *testing.T) {
+	if err := minimalGroup().Validate(); err != nil {
+		t.Fatalf("the minimal spec is rejected: %v", err)
 	}
 	rapid.Check(t, func(t *rapid.T) {
-		s := minimal()
+		s := minimalGroup()
 		some := func(label string) bool { return rapid.Bool().Draw(t, label) }
 		if some("listen") {
 			s.Listen = &ListenSpec{Address: ":8080", HoldMax: rapid.IntRange(0, 3).Draw(t, "hold max")}
@@ -127,13 +127,13 @@ func TestTheLeastSpecIsValidAndDefaultsAreAddedOnce(t *testing.T) {
 		before := clone(t, s)
 		once := s.WithDefaults()
 		if d := cmp.Diff(before, s); d != "" {
-			t.Fatalf("defaults were written into the user's own spec:\n%s", d)
+			t.Fatalf("WithDefaults modified its receiver:\n%s", d)
 		}
 		if d := cmp.Diff(once, once.WithDefaults()); d != "" {
-			t.Fatalf("defaults of a spec with defaults differ:\n%s", d)
+			t.Fatalf("WithDefaults is not idempotent:\n%s", d)
 		}
 		if s.Policy.Activate != 0 && once.Policy.Activate != s.Policy.Activate || s.Policy.DrillAge != nil && *once.Policy.DrillAge != 0 {
-			t.Fatal("a default replaced what the user said")
+			t.Fatal("a default replaced an explicit value")
 		}
 	})
 }
@@ -164,8 +164,8 @@ func clone(t *rapid.T, s GroupSpec) GroupSpec {
 	return c
 }
 
-// probe gives a group one with options, which are names and values in turn.
-func probe(kind string, options ...string) func(*GroupSpec) {
+// withProbe returns an edit that gives a spec one probe. options alternates names and values.
+func withProbe(kind string, options ...string) func(*GroupSpec) {
 	p := ProbeSpec{Name: "a", Type: kind, Options: map[string]string{}}
 	for i := 0; i < len(options); i += 2 {
 		p.Options[options[i]] = options[i+1]
@@ -173,18 +173,18 @@ func probe(kind string, options ...string) func(*GroupSpec) {
 	return func(s *GroupSpec) { s.Probes = []ProbeSpec{p} }
 }
 
-// expect gives a group an HTTP probe of which that is expected.
-func expect(all ...string) func(*GroupSpec) {
+// withExpectations returns an edit that gives a spec one HTTP probe with these expectations.
+func withExpectations(all ...string) func(*GroupSpec) {
 	return func(s *GroupSpec) {
 		s.Probes = []ProbeSpec{{Name: "a", Type: "http", HTTP: &HTTPCheck{Path: "/"}, Expect: all}}
 	}
 }
 
-func TestLimitsOfAGroup(t *testing.T) {
+func TestGroupValidation(t *testing.T) {
 	sec := Duration(time.Second)
 	tests := []struct {
-		field string // "" is valid
-		spoil func(*GroupSpec)
+		field string // field of the expected error; empty if the spec is valid
+		edit  func(*GroupSpec)
 	}{
 		{"", func(s *GroupSpec) { s.Instances, s.WriterPolicy = MaxInstances, Multi }},
 		{"instances", func(s *GroupSpec) { s.Instances, s.WriterPolicy = MaxInstances+1, Multi }},
@@ -215,25 +215,25 @@ func TestLimitsOfAGroup(t *testing.T) {
 		{"probes[0].type", func(s *GroupSpec) { s.Probes = []ProbeSpec{{Name: "a", Type: "smell"}} }},
 		{"probes[0].http.path", func(s *GroupSpec) { s.Probes = []ProbeSpec{{Name: "a", Type: "http"}} }},
 		{"probes[0].command", func(s *GroupSpec) { s.Probes = []ProbeSpec{{Name: "a", Type: "exec"}} }},
-		{"", probe("dns", "name", "example.org", "port", "65535")},
-		{"probes[0].options.name", probe("dns", "type", "A")},
-		{"probes[0].options.type", probe("dns", "name", "example.org", "type", "ANY")},
-		{"probes[0].options.port", probe("tcp", "port", "65536")},
-		{"probes[0].options.port", probe("tcp", "port", "http")},
-		{"probes[0].options.colour", probe("tcp", "colour", "red")},
-		{"probes[0].options.port", probe("icmp", "port", "7")},
-		{"probes[0].options.ca_file", probe("tls", "ca_file", "ca.pem")},
-		{"probes[0].options.tls", probe("grpc", "tls", "yes")},
-		{"probes[0].options.user", probe("mysql")},
-		{"probes[0].options.to", probe("smtp", "to", "root")},
-		{"probes[0].options.oid", probe("snmp", "oid", "sysUpTime")},
-		{"", expect("took < 1s", "header:Server == x", "json:$.a[0] < 5", "body contains x y", "status == 200")},
-		{"probes[0].expect[1]", expect("took < 1s", "took < soon")},
-		{"probes[0].expect[0]", expect("value < 1")},
-		{"probes[0].expect[0]", expect("header: == x")},
-		{"probes[0].expect[0]", expect("json:$..a == 1")},
-		{"", expect(slices.Repeat([]string{"took < 1s"}, MaxExpectations)...)},
-		{"probes[0].expect", expect(slices.Repeat([]string{"took < 1s"}, MaxExpectations+1)...)},
+		{"", withProbe("dns", "name", "example.org", "port", "65535")},
+		{"probes[0].options.name", withProbe("dns", "type", "A")},
+		{"probes[0].options.type", withProbe("dns", "name", "example.org", "type", "ANY")},
+		{"probes[0].options.port", withProbe("tcp", "port", "65536")},
+		{"probes[0].options.port", withProbe("tcp", "port", "http")},
+		{"probes[0].options.colour", withProbe("tcp", "colour", "red")},
+		{"probes[0].options.port", withProbe("icmp", "port", "7")},
+		{"probes[0].options.ca_file", withProbe("tls", "ca_file", "ca.pem")},
+		{"probes[0].options.tls", withProbe("grpc", "tls", "yes")},
+		{"probes[0].options.user", withProbe("mysql")},
+		{"probes[0].options.to", withProbe("smtp", "to", "root")},
+		{"probes[0].options.oid", withProbe("snmp", "oid", "sysUpTime")},
+		{"", withExpectations("took < 1s", "header:Server == x", "json:$.a[0] < 5", "body contains x y", "status == 200")},
+		{"probes[0].expect[1]", withExpectations("took < 1s", "took < soon")},
+		{"probes[0].expect[0]", withExpectations("value < 1")},
+		{"probes[0].expect[0]", withExpectations("header: == x")},
+		{"probes[0].expect[0]", withExpectations("json:$..a == 1")},
+		{"", withExpectations(slices.Repeat([]string{"took < 1s"}, MaxExpectations)...)},
+		{"probes[0].expect", withExpectations(slices.Repeat([]string{"took < 1s"}, MaxExpectations+1)...)},
 		{"", func(s *GroupSpec) { s.Probes = []ProbeSpec{{Name: "a", Type: "tcp", Timeout: 5 * sec}} }},
 		{"probes[0].timeout", func(s *GroupSpec) { s.Probes = []ProbeSpec{{Name: "a", Type: "tcp", Timeout: 5*sec + 1}} }},
 		{"probes[0].interval", func(s *GroupSpec) {
@@ -298,17 +298,17 @@ func TestLimitsOfAGroup(t *testing.T) {
 		{"policy.maintenance[0].end", func(s *GroupSpec) { s.Policy.Maintenance = []Window{{Start: "22:00", End: "6 h"}} }},
 	}
 	for _, tt := range tests {
-		s := minimal()
-		tt.spoil(&s)
+		s := minimalGroup()
+		tt.edit(&s)
 		err := s.Validate()
 		all, _ := errors.AsType[FieldErrors](err)
 		if tt.field == "" && err != nil || tt.field != "" && (len(all) != 1 || all[0].Field != tt.field || all[0].Remedy == "") {
-			t.Errorf("want one fault in %q, got: %v", tt.field, err)
+			t.Errorf("want one error in %q, got: %v", tt.field, err)
 		}
 	}
 }
 
-func TestLimitsOfAnEnvironment(t *testing.T) {
+func TestEnvironmentValidation(t *testing.T) {
 	good := Environment{ID: "east", FailureDomain: []string{"eu", "east"}}
 	if err := good.Validate(); err != nil {
 		t.Fatal(err)

@@ -1,6 +1,6 @@
 package forestall
 
-// WatchState tells whether a series contributes to predictions.
+// WatchState records whether a series contributes to predictions.
 type WatchState string
 
 // Values of WatchState.

@@ -40,9 +40,9 @@ func Decode(name string, data []byte, into any) error {
 	if len(docs) != 1 {
 		return fmt.Errorf("%s: found %d documents, expected one; remove the --- lines", name, len(docs))
 	}
-	_, faults, err := decode(docs[0], into)
-	if len(faults) > 0 {
-		return faults
+	_, errs, err := decode(docs[0], into)
+	if len(errs) > 0 {
+		return errs
 	}
 	return err
 }
@@ -67,30 +67,30 @@ func Documents(name string, data []byte) ([]Document, error) {
 		return nil, err
 	}
 	var out []Document
-	var faults forestall.FieldErrors
+	var errs forestall.FieldErrors
 	for _, n := range nodes {
 		var d Document
 		var err error
 		switch schema := schemaOf(n); schema {
 		case forestall.SchemaGroup:
 			d.Group = &forestall.GroupSpec{}
-			err = decodeValid(n, d.Group, func(said map[string]int) error { return withOverruled(d.Group.ValidateNew(), *d.Group, said) })
+			err = decodeAndValidate(n, d.Group, func(lines map[string]int) error { return rejectOverriddenZeros(d.Group.ValidateNew(), *d.Group, lines) })
 		case forestall.SchemaEnvironment:
 			var e environmentDocument
-			err = decodeValid(n, &e, func(map[string]int) error { return e.Environment.Validate() })
+			err = decodeAndValidate(n, &e, func(map[string]int) error { return e.Environment.Validate() })
 			d.Environment = &e.Environment
 		default:
 			err = forestall.FieldErrors{{Field: "schema", Value: schema, Line: line(n), Remedy: "use " + forestall.SchemaGroup + " or " + forestall.SchemaEnvironment + "; a newer one needs a newer Forestall"}}
 		}
 		if fe, ok := err.(forestall.FieldErrors); ok {
-			faults = append(faults, fe...)
+			errs = append(errs, fe...)
 		} else if err != nil {
 			return nil, err
 		}
 		out = append(out, d)
 	}
-	if len(faults) > 0 {
-		return nil, faults
+	if len(errs) > 0 {
+		return nil, errs
 	}
 	return out, nil
 }
@@ -107,7 +107,7 @@ func parse(name string, data []byte) ([]ast.Node, error) {
 	}
 	data = textfile.Normalize(data)
 	f, err := parser.ParseBytes(data, 0)
-	if n := tabbed(data); err != nil && n > 0 {
+	if n := firstTabIndentedLine(data); err != nil && n > 0 {
 		return nil, fmt.Errorf("%s:\nline %d: indented with a tab: use spaces", name, n)
 	}
 	if err != nil {
@@ -125,8 +125,9 @@ func parse(name string, data []byte) ([]ast.Node, error) {
 	return out, nil
 }
 
-// tabbed is the first line that is indented by a tab, which YAML forbids; 0: none is.
-func tabbed(data []byte) int {
+// firstTabIndentedLine returns the number of the first line that is indented with a tab, which
+// YAML forbids, or 0 if there is none.
+func firstTabIndentedLine(data []byte) int {
 	n := 0
 	for l := range bytes.Lines(data) {
 		n++
@@ -148,35 +149,36 @@ func schemaOf(n ast.Node) string {
 	return ""
 }
 
-// decodeValid tells the faults of form and, beside them, those of the values
-// that could be read; validate is told which paths the file names.
-func decodeValid(n ast.Node, into any, validate func(said map[string]int) error) error {
-	lines, faults, err := decode(n, into)
+// decodeAndValidate returns the decoding errors of a document together with the validation
+// errors of the fields that could be decoded. validate receives the line number of each path
+// in the file.
+func decodeAndValidate(n ast.Node, into any, validate func(lines map[string]int) error) error {
+	lines, errs, err := decode(n, into)
 	if err != nil {
 		return err
 	}
 	malformed := map[string]bool{}
-	for _, f := range faults {
+	for _, f := range errs {
 		malformed[f.Field] = true
 	}
 	err = validate(lines)
 	if more, ok := err.(forestall.FieldErrors); ok {
 		for _, f := range more {
-			if f.Line = nearest(lines, f.Field); !malformed[f.Field] {
-				faults = append(faults, f)
+			if f.Line = nearestLine(lines, f.Field); !malformed[f.Field] {
+				errs = append(errs, f)
 			}
 		}
 	} else if err != nil {
 		return err
 	}
-	if len(faults) == 0 {
+	if len(errs) == 0 {
 		return nil
 	}
-	return faults
+	return errs
 }
 
-// nearest is the line of the longest known prefix of path.
-func nearest(lines map[string]int, path string) int {
+// nearestLine returns the line number of the longest prefix of path that is in the file.
+func nearestLine(lines map[string]int, path string) int {
 	for path != "" {
 		if l, ok := lines[path]; ok {
 			return l
@@ -190,24 +192,25 @@ func nearest(lines map[string]int, path string) int {
 	return 0
 }
 
-// decode fills into with what can be read, and says what cannot.
-func decode(n ast.Node, into any) (lines map[string]int, faults forestall.FieldErrors, err error) {
+// decode stores the well-formed values of n in into. It returns the line number of each path,
+// and an error for each malformed value.
+func decode(n ast.Node, into any) (lines map[string]int, errs forestall.FieldErrors, err error) {
 	w := walker{lines: map[string]int{}}
 	b, err := json.Marshal(w.value(n, reflect.TypeOf(into).Elem(), ""))
 	if err != nil {
 		return nil, nil, err
 	}
-	return w.lines, w.faults, json.Unmarshal(b, into)
+	return w.lines, w.errs, json.Unmarshal(b, into)
 }
 
 // walker checks a YAML tree against a Go type and turns it into plain values.
 type walker struct {
-	faults forestall.FieldErrors
-	lines  map[string]int
+	errs  forestall.FieldErrors
+	lines map[string]int
 }
 
-func (w *walker) fault(n ast.Node, path, value, remedy string) {
-	w.faults = append(w.faults, &forestall.FieldError{Field: path, Value: value, Remedy: remedy, Line: line(n)})
+func (w *walker) addError(n ast.Node, path, value, remedy string) {
+	w.errs = append(w.errs, &forestall.FieldError{Field: path, Value: value, Remedy: remedy, Line: line(n)})
 }
 
 var unmarshaler = reflect.TypeFor[json.Unmarshaler]()
@@ -220,11 +223,11 @@ func (w *walker) value(n ast.Node, t reflect.Type, path string) any {
 		n = a.Value
 	}
 	if _, ok := n.(*ast.AnchorNode); ok {
-		w.fault(n, path, "", "anchors and aliases are not supported; write the value out")
+		w.addError(n, path, "", "anchors and aliases are not supported; write the value out")
 		return nil
 	}
 	if _, ok := n.(*ast.AliasNode); ok {
-		w.fault(n, path, "", "anchors and aliases are not supported; write the value out")
+		w.addError(n, path, "", "anchors and aliases are not supported; write the value out")
 		return nil
 	}
 	if reflect.PointerTo(t).Implements(unmarshaler) {
@@ -244,7 +247,7 @@ func (w *walker) value(n ast.Node, t reflect.Type, path string) any {
 	case reflect.Slice:
 		seq, ok := n.(*ast.SequenceNode)
 		if !ok {
-			w.fault(n, path, text(n), "use a list, such as [a, b]")
+			w.addError(n, path, text(n), "use a list, such as [a, b]")
 			return nil
 		}
 		out := []any{}
@@ -265,23 +268,23 @@ func (w *walker) value(n ast.Node, t reflect.Type, path string) any {
 		case *ast.IntegerNode, *ast.FloatNode, *ast.BoolNode:
 			return text(n)
 		}
-		w.fault(n, path, text(n), "use a string")
+		w.addError(n, path, text(n), "use a string")
 	case reflect.Bool:
 		if b, ok := booleans[strings.ToLower(strings.TrimSpace(text(n)))]; ok {
 			return b
 		}
-		w.fault(n, path, text(n), "use true or false")
+		w.addError(n, path, text(n), "use true or false")
 	case reflect.Int, reflect.Int64, reflect.Int32, reflect.Uint64:
-		if v, ok := wholeNumber(numeral(text(n), path)); ok {
+		if v, ok := wholeNumber(trimPercent(text(n), path)); ok {
 			return v
 		}
-		w.fault(n, path, text(n), "use a whole number without a unit")
+		w.addError(n, path, text(n), "use a whole number without a unit")
 	case reflect.Float64:
-		v, err := strconv.ParseFloat(numeral(text(n), path), 64)
+		v, err := strconv.ParseFloat(trimPercent(text(n), path), 64)
 		if err == nil && !math.IsNaN(v) && !math.IsInf(v, 0) {
 			return v
 		}
-		w.fault(n, path, text(n), "use a number")
+		w.addError(n, path, text(n), "use a number")
 	default:
 		panic(fmt.Sprintf("conf: %s has unsupported type %s", path, t))
 	}
@@ -292,13 +295,13 @@ func (w *walker) value(n ast.Node, t reflect.Type, path string) any {
 func (w *walker) scalar(n ast.Node, t reflect.Type, path string) any {
 	switch n.(type) {
 	case *ast.MappingNode, *ast.MappingValueNode, *ast.SequenceNode:
-		w.fault(n, path, "", "use a single value")
+		w.addError(n, path, "", "use a single value")
 		return nil
 	}
 	raw, _ := json.Marshal(text(n))
 	v := reflect.New(t)
 	if err := v.Interface().(json.Unmarshaler).UnmarshalJSON(raw); err != nil {
-		w.fault(n, path, "", err.Error())
+		w.addError(n, path, "", err.Error())
 		return nil
 	}
 	return v.Interface()
@@ -313,10 +316,10 @@ func (w *walker) object(n ast.Node, t reflect.Type, path string) any {
 		f, ok := fields[k]
 		if !ok {
 			remedy := "there is no such key"
-			if s := closest(k, fields); s != "" {
+			if s := closestKey(k, fields); s != "" {
 				remedy += ": did you mean " + s + "?"
 			}
-			w.fault(kv, at, "", remedy)
+			w.addError(kv, at, "", remedy)
 			continue
 		}
 		w.lines[at] = line(kv)
@@ -337,7 +340,7 @@ func (w *walker) mapping(n ast.Node, path string) []*ast.MappingValueNode {
 	if path == "" {
 		path = "document"
 	}
-	w.fault(n, path, text(n), "use a mapping of keys and values")
+	w.addError(n, path, text(n), "use a mapping of keys and values")
 	return nil
 }
 
@@ -384,8 +387,8 @@ func join(path, key string) string {
 	return path + "." + key
 }
 
-// Fields gives the types of a struct's fields by their JSON names, those of
-// embedded structs included.
+// Fields returns the types of a struct's fields, including those of embedded structs, keyed by
+// JSON name.
 func Fields(t reflect.Type) map[string]reflect.Type {
 	out := map[string]reflect.Type{}
 	for i := range t.NumField() {
@@ -403,8 +406,9 @@ func Fields(t reflect.Type) map[string]reflect.Type {
 	return out
 }
 
-// closest is the known key nearest to k, if it is near enough to be meant.
-func closest(k string, fields map[string]reflect.Type) string {
+// closestKey returns the known key that is most similar to k, or "" if k is not a likely typo
+// of any.
+func closestKey(k string, fields map[string]reflect.Type) string {
 	best, at := "", 1+len(k)/3
 	names := make([]string, 0, len(fields))
 	for f := range fields {
@@ -412,15 +416,15 @@ func closest(k string, fields map[string]reflect.Type) string {
 	}
 	slices.Sort(names)
 	for _, f := range names {
-		if d := distance(k, f); d <= at {
+		if d := editDistance(k, f); d <= at {
 			best, at = f, d-1
 		}
 	}
 	return best
 }
 
-// distance is Levenshtein's edit distance (Wagner and Fischer, 1974).
-func distance(a, b string) int {
+// editDistance returns the Levenshtein distance (Wagner and Fischer, 1974).
+func editDistance(a, b string) int {
 	row := make([]int, len(b)+1)
 	for j := range row {
 		row[j] = j

@@ -15,9 +15,9 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// Each testdata/bad/NAME.yaml begins with comments that hold, line by line,
-// what the reader must be told.
-func TestEveryFaultOfABadFileIsToldAtOnceWithPathLineAndRemedy(t *testing.T) {
+// Each testdata/bad/NAME.yaml begins with comments that list the expected errors, one per
+// line.
+func TestDocumentsReportsAllErrorsWithLineAndRemedy(t *testing.T) {
 	files, err := filepath.Glob("testdata/bad/*.yaml")
 	if err != nil || len(files) < 8 {
 		t.Fatalf("%d files, %v", len(files), err)
@@ -34,18 +34,18 @@ func TestEveryFaultOfABadFileIsToldAtOnceWithPathLineAndRemedy(t *testing.T) {
 			}
 		}
 		_, err = Documents(f, data)
-		var faults forestall.FieldErrors
-		if !errors.As(err, &faults) {
+		var errs forestall.FieldErrors
+		if !errors.As(err, &errs) {
 			t.Errorf("%s: got %v, want field errors", f, err)
 			continue
 		}
-		if d := cmp.Diff(want, strings.Split(faults.Error(), "\n")); d != "" {
+		if d := cmp.Diff(want, strings.Split(errs.Error(), "\n")); d != "" {
 			t.Errorf("%s (-want +got):\n%s", f, d)
 		}
 	}
 }
 
-func TestAGoodFileKeepsWhatItSaysAndTheDefaultsFillTheRest(t *testing.T) {
+func TestValidFileDecodesAndGetsDefaults(t *testing.T) {
 	data, err := os.ReadFile("testdata/good.yaml")
 	if err != nil {
 		t.Fatal(err)
@@ -69,7 +69,7 @@ func TestAGoodFileKeepsWhatItSaysAndTheDefaultsFillTheRest(t *testing.T) {
 	}
 }
 
-func TestTheSchemaKnowsEveryKeyThatTheDecoderKnows(t *testing.T) {
+func TestSchemaExistsForEachDocumentKind(t *testing.T) {
 	for _, kind := range []string{"group", "environment"} {
 		var s struct {
 			Properties map[string]any `json:"properties"`
@@ -82,7 +82,7 @@ func TestTheSchemaKnowsEveryKeyThatTheDecoderKnows(t *testing.T) {
 		}
 	}
 	if Schema("pod") != nil {
-		t.Error("a schema for a document that does not exist")
+		t.Error("got a schema for an unknown kind of document")
 	}
 }
 
@@ -137,7 +137,7 @@ func TestDocumentedGroupsAreValid(t *testing.T) {
 	}
 }
 
-func TestATabIsNamedWhereItKeepsAFileFromBeingRead(t *testing.T) {
+func TestTabIndentationIsReportedWithLine(t *testing.T) {
 	_, err := Documents("shop.yaml", []byte("schema: forestall.group/v1\nprocess:\n\tcommand: [a]\n"))
 	if err == nil || !strings.Contains(err.Error(), "line 3: indented with a tab: use spaces") {
 		t.Errorf("got %v", err)

@@ -20,8 +20,8 @@ func ReadFile(path string, into any) error {
 // Within adds path to validation errors. It returns err unchanged if it is another
 // kind of error or path is empty.
 func Within(path string, err error) error {
-	if faults, ok := errors.AsType[forestall.FieldErrors](err); ok && path != "" {
-		return fmt.Errorf("%s:\n%w", path, faults)
+	if errs, ok := errors.AsType[forestall.FieldErrors](err); ok && path != "" {
+		return fmt.Errorf("%s:\n%w", path, errs)
 	}
 	return err
 }

@@ -19,7 +19,7 @@ type settings struct {
 	Level string `json:"level"`
 }
 
-func TestFaultsSayInWhichFileTheyAre(t *testing.T) {
+func TestReadFileErrorsIncludePath(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "x.yaml")
 	var s settings
 	if err := ReadFile(path, &s); !errors.Is(err, fs.ErrNotExist) {
@@ -37,8 +37,8 @@ func TestFaultsSayInWhichFileTheyAre(t *testing.T) {
 	}
 }
 
-func TestAHangupReadsAgainAndAFileThatBecameWrongChangesNothing(t *testing.T) {
-	hup := make(chan os.Signal, 1) // so that no hangup ends the test before Reload listens
+func TestSIGHUPReloadsAndIgnoresInvalidFile(t *testing.T) {
+	hup := make(chan os.Signal, 1) // keeps SIGHUP from killing the test before Reload has installed its handler
 	signal.Notify(hup, syscall.SIGHUP)
 	defer signal.Stop(hup)
 	reads, used, done := make(chan int), make(chan int), make(chan struct{})
@@ -54,7 +54,7 @@ func TestAHangupReadsAgainAndAFileThatBecameWrongChangesNothing(t *testing.T) {
 		}, func(v int) { used <- v }, slog.New(slog.DiscardHandler))
 	}()
 	for _, v := range []int{-1, 2, -3, 4} {
-		for sent := false; !sent; { // until it listens
+		for sent := false; !sent; { // repeat the signal until Reload has installed its handler
 			if err := syscall.Kill(os.Getpid(), syscall.SIGHUP); err != nil {
 				t.Fatal(err)
 			}
@@ -72,7 +72,7 @@ func TestAHangupReadsAgainAndAFileThatBecameWrongChangesNothing(t *testing.T) {
 		}
 	}
 	cancel()
-	close(reads) // a hangup too many may be at it
+	close(reads) // a surplus SIGHUP may have left Reload blocked in read
 	for {
 		select {
 		case <-used:

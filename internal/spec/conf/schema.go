@@ -82,12 +82,12 @@ func schemaFor(t reflect.Type, path string, annotations map[string]map[string]an
 // Departures lists where a spec's policy differs from the defaults, as
 // "policy.cool_down: 5s (default 1h)", sorted by path.
 func Departures(spec forestall.GroupSpec) []string {
-	have, usual := map[string]string{}, map[string]string{}
+	have, defaults := map[string]string{}, map[string]string{}
 	flatten(reflect.ValueOf(spec.WithDefaults().Policy), "policy", have)
-	flatten(reflect.ValueOf(forestall.GroupSpec{}.WithDefaults().Policy), "policy", usual)
+	flatten(reflect.ValueOf(forestall.GroupSpec{}.WithDefaults().Policy), "policy", defaults)
 	var out []string
 	for k, v := range have {
-		if d, ok := usual[k]; !ok || d != v {
+		if d, ok := defaults[k]; !ok || d != v {
 			if d == "" {
 				d = "none"
 			}
@@ -98,11 +98,11 @@ func Departures(spec forestall.GroupSpec) []string {
 	return out
 }
 
-// withOverruled adds to the faults of spec each zero that the file names in its
-// policy and that a default takes the place of: who writes 0 means 0, and must
-// not get an hour.
-func withOverruled(err error, spec forestall.GroupSpec, said map[string]int) error {
-	faults, ok := err.(forestall.FieldErrors)
+// rejectOverriddenZeros adds to err a validation error for each policy field that the file
+// sets to zero and that a default would replace. Otherwise cool_down: 0s would silently mean
+// 1h. lines holds the paths that the file sets.
+func rejectOverriddenZeros(err error, spec forestall.GroupSpec, lines map[string]int) error {
+	errs, ok := err.(forestall.FieldErrors)
 	if err != nil && !ok {
 		return err
 	}
@@ -111,14 +111,14 @@ func withOverruled(err error, spec forestall.GroupSpec, said map[string]int) err
 	flatten(reflect.ValueOf(spec.WithDefaults().Policy), "policy", used)
 	for _, path := range slices.Sorted(maps.Keys(used)) {
 		v := written[path]
-		if _, named := said[path]; named && v != used[path] && (v == "0" || v == "0s") {
-			faults = append(faults, &forestall.FieldError{Field: path, Value: v, Remedy: fmt.Sprintf("zero would be replaced by the default (%s); omit the key, or use another value", used[path])})
+		if _, named := lines[path]; named && v != used[path] && (v == "0" || v == "0s") {
+			errs = append(errs, &forestall.FieldError{Field: path, Value: v, Remedy: fmt.Sprintf("zero would be replaced by the default (%s); omit the key, or use another value", used[path])})
 		}
 	}
-	if len(faults) == 0 {
+	if len(errs) == 0 {
 		return nil
 	}
-	return faults
+	return errs
 }
 
 func flatten(v reflect.Value, path string, into map[string]string) {

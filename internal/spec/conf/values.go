@@ -32,8 +32,8 @@ func foldKeyword(value string, t reflect.Type, path string) string {
 	return value
 }
 
-// numeral removes the percent sign from the value of a field that is a percentage.
-func numeral(value, path string) string {
+// trimPercent removes the percent sign from the value of a field that is a percentage.
+func trimPercent(value, path string) string {
 	if percentKeys.MatchString(path) {
 		value = strings.TrimSuffix(value, "%")
 	}

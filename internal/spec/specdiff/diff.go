@@ -26,7 +26,7 @@ func Changes(from, to forestall.GroupSpec) []Change {
 		switch {
 		case c.Field == "instances" && (to.Instances > from.Instances || to.Capabilities().FixedMembers):
 			changes[i].Effect = Live
-		case c.Effect == Replace && c.From == "" && strings.HasPrefix(c.Field, "standbys["): // a new rule
+		case c.Effect == Replace && c.From == "" && strings.HasPrefix(c.Field, "standbys["): // the standby rule is new, so no resource was created from it
 			changes[i].Effect = Live
 		case strings.HasPrefix(c.Field, "postgres.adopt.") && c.To != "": // a running group cannot adopt another primary
 			changes[i].Effect = Immutable

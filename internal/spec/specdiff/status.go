@@ -37,7 +37,7 @@ func StatusOf(spec forestall.GroupSpec, members []forestall.Resource, r forestal
 	var state forestall.ConfigState
 	status := Applied
 	switch {
-	case seen.Running == "no": // it will start with the current spec
+	case seen.Running == "no": // a stopped resource will start with the current spec
 		status = ""
 	case seen.Config == nil || seen.Config.Spec != spec.For(r).Digest():
 		return Applying, nil

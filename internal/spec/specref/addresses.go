@@ -20,7 +20,7 @@ func addressRefs(spec forestall.GroupSpec, self string) (refs list) {
 			refs.add(kind, field, net.JoinHostPort(host, strconv.Itoa(port)))
 		}
 	}
-	hosts := []string{self} // of the group's resources
+	hosts := []string{self} // hosts on which the group's resources run
 	if p := spec.Process; p != nil {
 		add(Listen, "process.port", self, p.Port)
 	}
@@ -110,7 +110,7 @@ func (l *list) libvirtURI(field, uri string) {
 	}
 }
 
-// uris returns the libvirt URIs of a spec, by field.
+// uris returns pointers to the libvirt URIs of a spec, keyed by field.
 func uris(spec forestall.GroupSpec) map[string]*string {
 	if spec.Libvirt == nil {
 		return nil

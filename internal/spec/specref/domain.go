@@ -59,7 +59,7 @@ func attribute(e xml.StartElement, name string) string {
 
 func (l *list) domainPath(field, element, value string) {
 	switch {
-	case !strings.HasPrefix(value, "/") && !climbs(value), slices.Contains(sharedDevices, value):
+	case !strings.HasPrefix(value, "/") && !hasDotDot(value), slices.Contains(sharedDevices, value):
 	case slices.Contains([]string{"emulator", "script", "downscript", "binary", "bootloader"}, element):
 		l.code(field, value)
 	default:
@@ -67,11 +67,12 @@ func (l *list) domainPath(field, element, value string) {
 	}
 }
 
-// domainElement adds what the attributes of the last of the open elements refer to.
+// domainElement adds the paths and addresses in the attributes of the innermost open XML
+// element.
 func (l *list) domainElement(field string, open []xml.StartElement) {
 	e, parent := open[len(open)-1], open[max(0, len(open)-2)]
 	for _, a := range e.Attr {
-		if e.Name.Local != "target" || a.Name.Local != "dir" { // that is a path in the guest
+		if e.Name.Local != "target" || a.Name.Local != "dir" { // a target's dir is a path in the guest
 			l.domainPath(field, e.Name.Local, a.Value)
 		}
 	}

@@ -8,8 +8,8 @@ import (
 	"strings"
 )
 
-// The environment variables with which the loader, the C library and common runtimes load
-// code or open files. What a program does with other variables is like its arguments.
+// The environment variables with which the loader, the C library and common runtimes load code
+// or open files. Other variables are not checked, just as a program's arguments are not.
 var (
 	codePathVariables = strings.Fields(`PATH LD_LIBRARY_PATH LD_ORIGIN_PATH GCONV_PATH BASH_ENV ZDOTDIR CLASSPATH JAVA_HOME
 		PYTHONPATH PYTHONHOME PYTHONSTARTUP PYTHONUSERBASE PYTHONPYCACHEPREFIX PERL5LIB PERLLIB RUBYLIB GEM_HOME GEM_PATH BUNDLE_GEMFILE
@@ -26,7 +26,7 @@ var (
 		`(?:--require|--import|--(?:experimental[-_])?loader|--(?:class|module|upgrade-module)-path|-classpath|-cp)(?:=|$)|-[Ir])(.*)`)
 )
 
-// variable adds what one NAME=VALUE entry of a process's environment refers to.
+// variable adds the references in one NAME=VALUE entry of a process's environment.
 func (l *list) variable(field, entry string) {
 	name, value, _ := strings.Cut(entry, "=")
 	switch {
@@ -34,14 +34,14 @@ func (l *list) variable(field, entry string) {
 	case strings.HasPrefix(name, "BASH_FUNC_"), slices.Contains(scriptVariables, name):
 		l.add(Program, field, shell)
 	case slices.Contains(codePathVariables, name):
-		for dir := range strings.SplitSeq(strings.ReplaceAll(value, ";", ":"), ":") { // an empty one is the working directory
-			if name != "PATH" || !slices.Contains(filepath.SplitList(os.Getenv("PATH")), dir) { // inherited by default
+		for dir := range strings.SplitSeq(strings.ReplaceAll(value, ";", ":"), ":") { // an empty entry means the working directory
+			if name != "PATH" || !slices.Contains(filepath.SplitList(os.Getenv("PATH")), dir) { // the process inherits the agent's PATH by default
 				l.code(field, dir)
 			}
 		}
 	case slices.Contains(fileVariables, name):
 		for _, path := range split(value, ":") {
-			l.data(field, inData(path))
+			l.data(field, relativeToData(path))
 		}
 	case strings.HasPrefix(name, "LD_"):
 		for _, library := range split(value, ": ") {
@@ -54,8 +54,9 @@ func (l *list) variable(field, entry string) {
 	}
 }
 
-// inData makes a path below ${data}, which is the working directory, relative.
-func inData(path string) string {
+// relativeToData turns a path below ${data}, which is the working directory, into a relative
+// path.
+func relativeToData(path string) string {
 	if rest, ok := strings.CutPrefix(path+"/", "${data}/"); ok {
 		return "./" + rest
 	}
@@ -72,7 +73,7 @@ func (l *list) runtimeOptions(field string, options []string) {
 				l.paths(field, strings.ReplaceAll(options[i], ":/", "=/"))
 			}
 		default:
-			paths, _, _ := strings.Cut(m[1], "=") // an agent's own arguments follow
+			paths, _, _ := strings.Cut(m[1], "=") // the text after = holds the arguments of a Java agent
 			if paths == "" && i+1 < len(options) {
 				i++
 				paths = options[i]
@@ -86,7 +87,7 @@ func (l *list) runtimeOptions(field string, options []string) {
 
 var envFileLine = regexp.MustCompile(`(?m)^\W*?(?:export\s+)?(\w+)[ \t]*=[ \t]*["']?(.*?)["']?\s*$`)
 
-// envFile adds what the variables in process.env_file refer to.
+// envFile adds the references in the variables of process.env_file.
 func envFile(l *list, _, text string) {
 	for _, m := range envFileLine.FindAllStringSubmatch(text, -1) {
 		if !strings.HasPrefix(strings.TrimSpace(m[0]), "#") {

@@ -13,7 +13,7 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// shell stands for a value that can run any program.
+// shell is the program that is reported for a value that can run arbitrary programs.
 const shell = "/bin/sh"
 
 // list collects references.
@@ -34,16 +34,16 @@ func (l *list) code(field, path string) {
 
 // data adds a path unless it is relative and stays in the resource's own data directory.
 func (l *list) data(field, path string) {
-	if path != "" && (!filepath.IsLocal(path) || climbs(path) || strings.ContainsAny(path, ":$~")) {
+	if path != "" && (!filepath.IsLocal(path) || hasDotDot(path) || strings.ContainsAny(path, ":$~")) {
 		l.add(File, field, path)
 	}
 }
 
-// paths adds whatever looks like a path outside the data directory in a value whose
-// meaning is unknown.
+// paths adds each word that looks like a path outside the data directory. It is for values
+// whose meaning is unknown.
 func (l *list) paths(field, value string) {
 	for _, word := range split(value, " \t,;=\"'") {
-		if word = strings.TrimPrefix(word, "file:"); len(word) > 1 && word[0] == '/' || climbs(word) {
+		if word = strings.TrimPrefix(word, "file:"); len(word) > 1 && word[0] == '/' || hasDotDot(word) {
 			l.add(File, field, word)
 		}
 	}
@@ -54,13 +54,14 @@ func (l *list) workloadAddress(kind, field, address string) {
 	*l = append(*l, Ref{Kind: kind, Field: field, Name: address, Final: true})
 }
 
-// include adds a file, or a directory of .conf files, whose content parse reads.
+// include adds a file, or a directory of .conf files. parse finds the references in each
+// file's content.
 func (l *list) include(field, path string, parse func(into *list, dir, text string)) {
 	*l = append(*l, Ref{Kind: File, Field: field, Name: path, Includes: func() []Ref {
 		var inner list
 		var entries []os.DirEntry
 		if info, err := os.Stat(path); err == nil && info.IsDir() {
-			entries, _ = os.ReadDir(path) // the workload reports what cannot be read
+			entries, _ = os.ReadDir(path) // the workload itself reports an unreadable directory
 		}
 		for _, e := range entries {
 			if strings.HasSuffix(e.Name(), ".conf") && !e.IsDir() {
@@ -78,7 +79,7 @@ func readRegular(path string) string {
 	if err != nil {
 		return ""
 	}
-	defer f.Close() //nolint:errcheck // only read
+	defer f.Close()
 	if info, err := f.Stat(); err != nil || !info.Mode().IsRegular() {
 		return ""
 	}
@@ -94,7 +95,7 @@ func relativeTo(dir, path string) string {
 	return dir + "/" + path
 }
 
-func climbs(path string) bool { return slices.Contains(strings.Split(path, "/"), "..") }
+func hasDotDot(path string) bool { return slices.Contains(strings.Split(path, "/"), "..") }
 
 func split(text, separators string) []string {
 	return strings.FieldsFunc(text, func(r rune) bool { return strings.ContainsRune(separators, r) })

@@ -17,8 +17,8 @@ var (
 	textSetting = regexp.MustCompile(`^(log_line_prefix|search_path|syslog_ident|event_source)$`)
 )
 
-// postgresSetting adds what one setting refers to. dir is the directory of the included
-// file that has it.
+// postgresSetting adds the references in one postgresql.conf setting. dir is the directory of
+// the included file that contains the setting, if any.
 func (l *list) postgresSetting(field, dir, name, value string) {
 	switch name = strings.ToLower(name); {
 	case value == "", textSetting.MatchString(name):
@@ -34,13 +34,13 @@ func (l *list) postgresSetting(field, dir, name, value string) {
 		l.add(File, field, "./"+value) // an escape sequence hides the path
 	case codeSetting.MatchString(name):
 		for _, path := range split(value, ":") {
-			if !installed(path) {
+			if !inInstallation(path) {
 				l.code(field, path)
 			}
 		}
 	case strings.Contains(name, "librar"):
 		for _, library := range listItem.FindAllString(value, -1) {
-			if library = strings.Trim(strings.TrimSpace(library), `"`); strings.Contains(library, "/") && !installed(library) {
+			if library = strings.Trim(strings.TrimSpace(library), `"`); strings.Contains(library, "/") && !inInstallation(library) {
 				l.code(field, library)
 			}
 		}
@@ -49,7 +49,7 @@ func (l *list) postgresSetting(field, dir, name, value string) {
 			l.code(field, "$libdir/"+value)
 		}
 	case strings.HasSuffix(name, "log_filename"):
-		// It is appended to the directory after its % escapes are expanded.
+		// PostgreSQL expands the % escapes in the file name and appends it to log_directory.
 		if strings.Contains(value, "/") {
 			l.add(File, field, "$log_directory/"+value)
 		}
@@ -60,7 +60,7 @@ func (l *list) postgresSetting(field, dir, name, value string) {
 			l.data(field, path)
 		}
 	case pathSetting.MatchString(name):
-		l.data(field, strings.TrimPrefix(value, "FILE:")) // the type of a keytab
+		l.data(field, strings.TrimPrefix(value, "FILE:")) // strip the type prefix of a Kerberos keytab
 	case strings.HasSuffix(name, ".host") && !strings.HasPrefix(value, "/"):
 		l.workloadAddress(Connect, field, net.JoinHostPort(value, netallow.Any))
 	case strings.HasSuffix(name, "conninfo"), strings.HasSuffix(name, "_dsn"):
@@ -76,10 +76,10 @@ var (
 	hbaToken = regexp.MustCompile(`#.*|(?:"[^"]*"?|[^\s,"#])+`)
 )
 
-// installed reports whether path is in the server's own installation.
-func installed(path string) bool {
+// inInstallation reports whether path is in the server's own installation.
+func inInstallation(path string) bool {
 	first, _, _ := strings.Cut(path, "/")
-	return (first == "$libdir" || first == "$system") && !climbs(path)
+	return (first == "$libdir" || first == "$system") && !hasDotDot(path)
 }
 
 // accessRules adds the files and servers in lines of pg_hba.conf.

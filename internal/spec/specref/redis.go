@@ -29,7 +29,7 @@ func redisWords(value string) []string {
 	return words
 }
 
-// redisSetting adds what one setting refers to.
+// redisSetting adds the references in one redis.conf setting.
 func (l *list) redisSetting(field, name, value string) {
 	name = strings.ToLower(name)
 	for i, word := range redisWords(value) {

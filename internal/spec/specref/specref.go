@@ -42,7 +42,7 @@ type Ref struct {
 	// Final marks an address that the workload itself uses, so that the agent cannot check
 	// it again after name resolution.
 	Final bool
-	// Includes, if set, reads the file and returns what it refers to. Call it only if the
+	// Includes, if set, reads the file and returns the references in it. Call it only if the
 	// file is allowed.
 	Includes func() []Ref
 }
@@ -164,7 +164,8 @@ func Disable(spec forestall.GroupSpec, field string) forestall.GroupSpec {
 // Redact returns a copy of a spec without the values that may be secret.
 func Redact[T any](spec T) T { return edit(spec, redactField) }
 
-// ForProbing returns what a node needs of a spec if it only probes the group.
+// ForProbing returns spec for a node that only probes the group. Secrets that probes do not
+// use are redacted.
 func ForProbing(spec forestall.GroupSpec) forestall.GroupSpec {
 	return edit(spec, func(path string, tag reflect.StructTag, v reflect.Value) {
 		if !UsedByProbes(path) {

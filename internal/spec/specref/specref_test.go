@@ -30,7 +30,7 @@ func TestFieldsThatNameHostObjectsAreTagged(t *testing.T) {
 	check(reflect.TypeFor[forestall.GroupSpec](), "")
 }
 
-func TestProbingNodesGetOnlyWhatProbesNeed(t *testing.T) {
+func TestForProbingRedactsFieldsUnusedByProbes(t *testing.T) {
 	spec := forestall.GroupSpec{
 		Postgres: &forestall.PostgresSpec{PasswordCommand: []string{"vault", "read"}, Settings: map[string]string{"archive_command": "secret"}},
 		Probes:   []forestall.ProbeSpec{{Command: []string{"check", "-H"}}},
