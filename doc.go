@@ -10,4 +10,7 @@
 // The package contains only values and pure functions, and imports only the standard
 // library. JSON field names are the same in spec files, the API and the Raft log, so
 // they must not change.
+//
+// Files named spec_*.go hold the documents that users write. Files named state_*.go hold
+// replicated or reported state.
 package forestall

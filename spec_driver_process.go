@@ -1,0 +1,151 @@
+package forestall
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+)
+
+// ProcessSpec configures the process driver. In Command and Env, the driver expands
+// ${address}, ${host}, ${port}, ${data}, ${group}, ${resource}, ${artifact} and
+// ${source}. The last is the address of the instance to copy from, and is empty for
+// the first instance.
+type ProcessSpec struct {
+	// Command is the program and its arguments. It runs without a shell. Variables such as
+	// ${address}, ${port} and ${data} are expanded. Required.
+	Command []string `json:"command" names:"program"`
+	// Artifact is the value of ${artifact} for new instances, such as /opt/shop/1.4.
+	// Running instances keep their release until a rollout replaces them.
+	Artifact string `json:"artifact,omitempty"`
+	// Env holds additional environment variables. Their values are expanded like the
+	// command.
+	Env map[string]string `json:"env,omitempty" redact:"true"`
+	// Port is the port on which each instance listens. Default: a free port.
+	Port int `json:"port,omitempty"`
+	// Limits sets the resource limits of each instance. They are also the limits for
+	// forecasts.
+	Limits Limits `json:"limits,omitzero"`
+	// Log is the file in which error lines are counted, relative to ${data}. Default:
+	// standard error.
+	Log string `json:"log,omitempty"`
+	// StopGrace is the time between SIGTERM and SIGKILL. Default: 5s.
+	StopGrace Duration `json:"stop_grace,omitempty"`
+	// DataSubdir is the subdirectory of ${data} that counts against the disk limit.
+	// Default: all of ${data}.
+	DataSubdir string `json:"data_subdir,omitempty"`
+	// Ready is a request that must succeed only when the instance has caught up and can
+	// take over.
+	Ready *HTTPCheck `json:"ready,omitempty"`
+	// Drain is a request that tells the instance to finish its work and accept no more.
+	Drain *HTTPCheck `json:"drain,omitempty"`
+	// Serve is a request that tells a standby to become active.
+	Serve *HTTPCheck `json:"serve,omitempty"`
+	// OSUser is the operating system user that runs the command, with that user's
+	// groups. The agent must run as root to switch users. Default: the agent's
+	// workload_user, or else the agent's own user.
+	OSUser string `json:"os_user,omitempty" names:"user,default"`
+	// LogMaxSize is the size at which the instance's stdout and stderr files are
+	// rotated. Two rotated files of each are kept. Default: 16MiB.
+	LogMaxSize Bytes `json:"log_max_size,omitempty"`
+	// EnvFile is the path, on each node, of a file of NAME=VALUE lines that are added to
+	// the environment at each start. Use it for secrets. Default: none.
+	EnvFile string `json:"env_file,omitempty" names:"file"`
+}
+
+// Limits holds the resource limits of one instance. The process receives them as
+// FORESTALL_LIMIT_MEMORY_BYTES, FORESTALL_LIMIT_DISK_BYTES and
+// FORESTALL_LIMIT_OPEN_FILES.
+type Limits struct {
+	// Memory is the memory limit. It is enforced by a cgroup if the agent has one, and
+	// otherwise by RLIMIT_DATA, which counts all writable private mappings of a process,
+	// whether resident or not. Default: unlimited.
+	Memory Bytes `json:"memory,omitempty"`
+	// Disk is the size limit of the data directory. It is forecast and passed to the
+	// process, but not enforced. Default: unlimited.
+	Disk Bytes `json:"disk,omitempty"`
+	// OpenFiles is the maximum number of open file descriptors. Default: inherited from
+	// the agent.
+	OpenFiles int `json:"open_files,omitempty"`
+}
+
+func (p *ProcessSpec) withDefaults() *ProcessSpec {
+	if p == nil {
+		return nil
+	}
+	d := *p
+	setDefault(&d.StopGrace, Duration(5*time.Second))
+	d.Ready, d.Drain, d.Serve = d.Ready.withDefaults(), d.Drain.withDefaults(), d.Serve.withDefaults()
+	return &d
+}
+
+func (s GroupSpec) validateProcess(f *fieldChecker) {
+	p := s.Process
+	switch {
+	case s.Driver != "process":
+		if p != nil {
+			f.add("driver", s.Driver, "use driver process, or remove the process section")
+		}
+		return
+	case p == nil:
+		f.missing("process", "driver process requires this section, with at least process.command")
+		return
+	}
+	if len(p.Command) == 0 {
+		f.missing("process.command", "give the program and its arguments as a list")
+	}
+	for i, a := range p.Command {
+		ProcessVariables().check(f, fmt.Sprintf("process.command[%d]", i), a)
+	}
+	for _, k := range slices.Sorted(maps.Keys(p.Env)) {
+		ProcessVariables().check(f, "process.env."+k, p.Env[k])
+	}
+	if strings.ContainsAny(p.OSUser, ":/ \t\r\n\x00") {
+		f.add("process.os_user", p.OSUser, "use a user name, such as www-data")
+	}
+	if p.LogMaxSize != 0 {
+		f.sizeInRange("process.log_max_size", p.LogMaxSize, 64<<10, 1<<30)
+	}
+	f.inRange("process.port", p.Port, 0, 65535)
+	f.durationInRange("process.stop_grace", p.StopGrace, time.Millisecond, 10*time.Minute)
+	if p.Limits.Memory != 0 && p.Limits.Memory < 1<<20 {
+		f.add("process.limits.memory", p.Limits.Memory, "use at least 1MiB, with a unit")
+	}
+	if p.Limits.OpenFiles != 0 {
+		f.inRange("process.limits.open_files", p.Limits.OpenFiles, 16, 1<<20)
+	}
+	for _, path := range []struct{ field, value string }{{"process.log", p.Log}, {"process.data_subdir", p.DataSubdir}} {
+		if strings.HasPrefix(path.value, "/") || slices.Contains(strings.Split(path.value, "/"), "..") {
+			f.add(path.field, path.value, "use a path below the resource's data directory")
+		}
+	}
+	for _, c := range []struct {
+		field string
+		check *HTTPCheck
+	}{{"process.ready", p.Ready}, {"process.drain", p.Drain}, {"process.serve", p.Serve}} {
+		if c.check == nil {
+			continue
+		}
+		if !strings.HasPrefix(c.check.Path, "/") {
+			f.add(c.field+".path", c.check.Path, "use a path beginning with /")
+		}
+		f.durationInRange(c.field+".timeout", c.check.Timeout, 10*time.Millisecond, 10*time.Minute)
+	}
+}
+
+// NamesArtifact reports whether Command or Env refers to ${artifact}.
+func (p ProcessSpec) NamesArtifact() bool {
+	named := func(s string) bool { return strings.Contains(s, "${artifact}") }
+	return slices.ContainsFunc(p.Command, named) || slices.ContainsFunc(slices.Collect(maps.Values(p.Env)), named)
+}
+
+// For returns s with the artifact that r was created with.
+func (s GroupSpec) For(r Resource) GroupSpec {
+	if s.Process != nil && r.Artifact != "" {
+		p := *s.Process
+		p.Artifact = r.Artifact
+		s.Process = &p
+	}
+	return s
+}

@@ -1,0 +1,122 @@
+package forestall
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+)
+
+// ListenSpec configures how the agents' routers serve a group.
+type ListenSpec struct {
+	// Address is the host:port on which each router listens. Required.
+	Address string `json:"address"`
+	// Nodes lists the nodes that route for this group. Default: all nodes, or with
+	// confined, those in the group's environments.
+	Nodes []NodeID `json:"nodes,omitempty"`
+	// HoldFor is how long a connection or request is queued while no endpoint is
+	// available. Default: 2s.
+	HoldFor Duration `json:"hold_for,omitempty"`
+	// HoldMax is the maximum number of queued connections per router. Default: 1024.
+	HoldMax int `json:"hold_max,omitempty"`
+	// Protocol is one of tcp (forward bytes), http (balance each request; requires
+	// writer_policy multi) and postgres (pause sessions between transactions during a
+	// move). Default: tcp.
+	Protocol string `json:"protocol,omitempty"`
+	// TLS is how the router treats client encryption. With terminate (protocols http and
+	// postgres), it requires TLS and decrypts it. Protocol postgres also has refuse, and
+	// pass, which forwards TLS end to end but cannot migrate sessions. Default: refuse.
+	TLS string `json:"tls,omitempty"`
+	// PassFile is the path, on each node, of a password file in libpq's .pgpass format.
+	// Sessions of its users are migrated to a new primary; others are closed between
+	// transactions. Only for protocol postgres.
+	PassFile string `json:"pass_file,omitempty" names:"file"`
+	// Balance is either adaptive (reduce the weight of slow or failing endpoints) or
+	// fixed. Single-writer routes are always fixed. Default: adaptive.
+	Balance string `json:"balance,omitempty"`
+	// AnswerWithin is the timeout for the start of a response, including queueing and
+	// retries. The client then gets status 504. Only for protocol http. Default: no
+	// timeout.
+	AnswerWithin Duration `json:"answer_within,omitempty"`
+	// HedgeAfter is the delay after which a read-only request is also sent to a second
+	// endpoint. At most one request in five is hedged or retried. Only for protocol http.
+	// Default: no hedging.
+	HedgeAfter Duration `json:"hedge_after,omitempty"`
+	// StartRate limits the new connections (or HTTP requests) per second that each router
+	// sends to an endpoint in its first active minute. The excess goes to other endpoints
+	// or is queued. Default: unlimited.
+	StartRate int `json:"start_rate,omitempty"`
+	// Prefer enables locality-aware routing if set to near: routers prefer endpoints in
+	// their own environment, as far as the weights allow. It requires writer_policy multi.
+	Prefer string `json:"prefer,omitempty"`
+	// TrustedProxies lists the IP addresses or CIDR ranges of proxies in front of the
+	// router. Their Forwarded, X-Forwarded-For, X-Forwarded-Host and X-Forwarded-Proto
+	// headers are kept; those of other clients are discarded. Protocol http only.
+	// Default: none.
+	TrustedProxies []string `json:"trusted_proxies,omitempty"`
+	// CertFile is the path, on each node, of the PEM certificate chain for tls: terminate.
+	// A renewed file takes effect without a restart. Default: a certificate for the node's
+	// address from the cluster's CA.
+	CertFile string `json:"cert_file,omitempty" names:"file"`
+	// KeyFile is the path, on each node, of the private key for cert_file. Default: none.
+	KeyFile string `json:"key_file,omitempty" names:"file"`
+	// BackendTLS is how the router encrypts connections to the group's resources: disable,
+	// require (without verification), verify-ca or verify-full. Only for protocols http
+	// and postgres. Default: verify-full with postgres.tls, otherwise disable.
+	BackendTLS string `json:"backend_tls,omitempty"`
+	// BackendCAFile is the path, on each node, of the CA certificates for backend_tls.
+	// Default: the cluster's CA.
+	BackendCAFile string `json:"backend_ca_file,omitempty" names:"file"`
+}
+
+// Values of the Protocol, TLS, Balance and Prefer fields of ListenSpec.
+const (
+	ProtocolTCP      = "tcp"
+	ProtocolPostgres = "postgres"
+	ProtocolHTTP     = "http"
+	TLSRefuse        = "refuse"
+	TLSPass          = "pass"
+	BalanceAdaptive  = "adaptive"
+	BalanceFixed     = "fixed"
+	PreferNear       = "near"
+)
+
+// HoldsSessions reports whether routers pause client sessions between transactions
+// during a switchover. l may be nil.
+func (l *ListenSpec) HoldsSessions() bool { return l != nil && l.Protocol == ProtocolPostgres }
+
+// RoutedBy reports whether a node's router serves the group.
+func (s GroupSpec) RoutedBy(n Node) bool {
+	if s.Listen == nil {
+		return false
+	}
+	return slices.Contains(s.Listen.Nodes, n.ID) || len(s.Listen.Nodes) == 0 && s.Reaches(n.Environment)
+}
+
+// Trusts reports whether addr is in TrustedProxies.
+func (l ListenSpec) Trusts(addr netip.Addr) bool {
+	addr = addr.Unmap().WithZone("")
+	return slices.ContainsFunc(l.TrustedProxies, func(s string) bool {
+		p, err := parseRange(s)
+		return err == nil && p.Contains(addr)
+	})
+}
+
+// parseRange parses a CIDR range or a single IP address.
+func parseRange(s string) (netip.Prefix, error) {
+	if a, err := netip.ParseAddr(s); err == nil {
+		a = a.Unmap()
+		return a.Prefix(a.BitLen())
+	}
+	return netip.ParsePrefix(s)
+}
+
+func (l ListenSpec) validateTrustedProxies(f *fieldChecker) {
+	if len(l.TrustedProxies) > 0 && l.Protocol != ProtocolHTTP {
+		f.add("listen.trusted_proxies", l.TrustedProxies, "use listen.protocol: http, or leave it out")
+	}
+	for i, s := range l.TrustedProxies {
+		if p, err := parseRange(s); err != nil || p.Addr().Is4In6() {
+			f.add(fmt.Sprintf("listen.trusted_proxies[%d]", i), s, "use an IP address or a CIDR range, such as 10.0.0.0/24")
+		}
+	}
+}

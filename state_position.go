@@ -1,0 +1,56 @@
+package forestall
+
+import (
+	"cmp"
+	"fmt"
+)
+
+// Position is a replication position: a log offset on a timeline. The timeline
+// increases with each promotion. For PostgreSQL, the offset is the LSN. The zero value
+// means unknown and sorts first.
+type Position struct {
+	Timeline uint32 `json:"timeline"`
+	Offset   uint64 `json:"offset"` // bytes
+}
+
+// Known reports whether p is not the zero value.
+func (p Position) Known() bool { return p != Position{} }
+
+// Less orders by timeline and then by offset. It does not imply that q contains p,
+// because the timelines may have diverged earlier.
+func (p Position) Less(q Position) bool {
+	return cmp.Or(cmp.Compare(p.Timeline, q.Timeline), cmp.Compare(p.Offset, q.Offset)) < 0
+}
+
+// String returns the timeline and the offset in LSN notation, such as "3/0/16B3748".
+func (p Position) String() string {
+	if !p.Known() {
+		return "unknown"
+	}
+	return fmt.Sprintf("%d/%X/%X", p.Timeline, p.Offset>>32, uint32(p.Offset))
+}
+
+// DataState is the replication state of a resource.
+type DataState struct {
+	Role Role `json:"role,omitempty"` // writer or standby; empty if unknown
+	// Received is the position flushed to disk, and Replayed is the position visible to
+	// queries. They are equal on a writer.
+	Received Position `json:"received,omitzero"`
+	Replayed Position `json:"replayed,omitzero"`
+	// LagBytes and Lag estimate the replication lag from the source's last reported
+	// position. They are 0 on a writer.
+	LagBytes Bytes    `json:"lag_bytes,omitempty"`
+	Lag      Duration `json:"lag,omitempty"`
+	Source   string   `json:"source,omitempty"` // host:port of the current upstream; empty if disconnected
+	// Waits is the synchronous standby set in effect on a writer. It is nil on a standby
+	// or if unknown. Synchronous lists its members that are connected and report a flush
+	// position.
+	Waits       *SyncSet     `json:"waits,omitempty"`
+	Synchronous []ResourceID `json:"synchronous,omitempty"`
+	// Unsynchronous describes the roles, databases or server settings that weaken
+	// synchronous_commit. Per-session settings cannot be detected.
+	Unsynchronous []string `json:"unsynchronous,omitempty"`
+	// Unfenceable explains why this writer could be restarted as a writer outside
+	// Forestall (safety rule 1). It is empty if that is prevented.
+	Unfenceable string `json:"unfenceable,omitempty"`
+}

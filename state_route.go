@@ -1,0 +1,81 @@
+package forestall
+
+import "time"
+
+// Route is a versioned list of a group's weighted endpoints. Package routing validates
+// and modifies routes, and routers apply them.
+type Route struct {
+	Group     GroupID    `json:"group"`
+	Version   uint64     `json:"version"` // incremented by each change
+	Epoch     uint64     `json:"epoch"`
+	Listen    ListenSpec `json:"listen,omitzero"`
+	Endpoints []Endpoint `json:"endpoints,omitempty"` // sorted by resource ID
+}
+
+// Endpoint is one target of a route.
+type Endpoint struct {
+	Resource ResourceID `json:"resource"`
+	Address  string     `json:"address"`
+	Weight   int        `json:"weight"` // 0 to 100; 0 means no new connections
+	// Draining lets existing connections continue until DrainBy.
+	Draining bool      `json:"draining,omitempty"`
+	DrainBy  time.Time `json:"drain_by,omitzero"`
+	// Mirror sends the endpoint copies of read requests, regardless of its weight.
+	Mirror bool `json:"mirror,omitempty"`
+}
+
+// RouterStatus is the state of one route on one agent's router.
+type RouterStatus struct {
+	Group     GroupID          `json:"group"`
+	Version   uint64           `json:"version"` // route version in effect
+	Waiting   int              `json:"waiting"` // number of queued connections
+	Endpoints []EndpointStatus `json:"endpoints,omitempty"`
+	// Error explains why the router cannot serve the route, for example because the
+	// address is in use. It is empty on success.
+	Error string `json:"error,omitempty"`
+	// Unchecked lists the integrations that also apply the route, such as "HAProxy backend
+	// pg". They do not check epochs and play no part in fencing.
+	Unchecked []string `json:"unchecked,omitempty"`
+	// Asked counts client connections (requests for protocol http) since the router
+	// started. It excludes traffic through integrations.
+	Asked uint64 `json:"asked,omitempty"`
+}
+
+// RouteFault reports that a node's router cannot serve a route.
+type RouteFault struct {
+	Group GroupID `json:"group"`
+	Node  NodeID  `json:"node"`
+	Error string  `json:"error"` // human-readable description
+}
+
+// EndpointStatus holds a router's connection statistics for one endpoint.
+type EndpointStatus struct {
+	Resource ResourceID `json:"resource"`
+	Open     int        `json:"open"` // open connections, excluding Held
+	// Held counts PostgreSQL sessions that are paused between transactions. Stopping the
+	// endpoint does not interrupt them.
+	Held   int    `json:"held,omitempty"`
+	Total  uint64 `json:"total"`  // connections since the router started
+	Failed uint64 `json:"failed"` // connections that failed or closed before the first response byte
+	// Errors counts connections whose first response had an HTTP status of 500 or above.
+	Errors uint64 `json:"errors,omitempty"`
+	Bytes  uint64 `json:"bytes"` // bytes transferred in both directions
+	// Lost is the percentage by which adaptive load balancing has reduced the endpoint's
+	// weight. Why gives the reason.
+	Lost float64 `json:"lost,omitempty"`
+	Why  string  `json:"why,omitempty"`
+	// Copies describes mirrored requests, which the other counters exclude. It is nil if
+	// there were none.
+	Copies *MirrorStats `json:"copies,omitempty"`
+}
+
+// MirrorStats compares mirrored requests with their originals.
+type MirrorStats struct {
+	Total   uint64 `json:"total"`             // mirrored requests since the router started
+	Failed  uint64 `json:"failed,omitempty"`  // mirrored requests with no response or a 5xx status
+	Without uint64 `json:"without,omitempty"` // original requests with no response or a 5xx status
+	// Took holds the latencies of recent mirrored requests in seconds, oldest first. Reads
+	// holds the latencies of the corresponding originals.
+	Took  []float64 `json:"took,omitempty"`
+	Reads []float64 `json:"reads,omitempty"`
+}

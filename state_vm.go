@@ -1,0 +1,66 @@
+package forestall
+
+// Migrate moves a running VM to another node. The resource keeps its ID and address.
+const Migrate OperationKind = "migrate"
+
+// Task actions that move a VM. They correspond to the methods of drivers.Migrator.
+const (
+	VerbReceive TaskVerb = "receive"
+	VerbMigrate TaskVerb = "migrate"
+	VerbSettle  TaskVerb = "settle"
+	VerbVacate  TaskVerb = "vacate"
+)
+
+// GuestSignals is the prefix of the signals that describe the inside of a VM.
+const GuestSignals = "guest."
+
+// VMInfo describes a resource that is a virtual machine, as its agent last reported it.
+type VMInfo struct {
+	Domain string `json:"domain,omitempty"` // name on the hypervisor
+	CPUs   int    `json:"cpus,omitempty"`   // configured size, which is reduced for a standby
+	Memory Bytes  `json:"memory,omitempty"`
+	// Definition is what the driver needs to take over the VM on another node. It is empty
+	// if the VM was moved or removed outside Forestall.
+	Definition string `json:"definition,omitempty"`
+}
+
+// VMTask holds the parameters that only tasks for a VM have.
+type VMTask struct {
+	Definition string `json:"definition,omitempty"` // see VMInfo
+	Adopt      bool   `json:"adopt,omitempty"`      // take over the running domain instead of creating one
+	IP         string `json:"ip,omitempty"`         // address for a new VM
+	Size       string `json:"size,omitempty"`       // size of a new standby
+	Node       NodeID `json:"node,omitempty"`       // destination of a migration
+	Host       string `json:"host,omitempty"`       // address of Node
+}
+
+// PauseCause is the reason for which a VM is paused. A paused VM keeps its memory.
+type PauseCause string
+
+// Values of PauseCause.
+const (
+	PausedByIOError PauseCause = "io-error" // includes a full disk
+	PausedOnRequest PauseCause = "request"  // by an operator, or by a tool such as a backup
+)
+
+// VerbResume continues a VM that is PausedByIOError. It never boots one.
+const VerbResume TaskVerb = "resume"
+
+// Presence is the state of a VM on one node after a migration has ended.
+type Presence string
+
+// Values of Presence.
+const (
+	VMRunning Presence = "running"
+	VMHalted  Presence = "halted" // defined, but paused or shut off
+	VMAbsent  Presence = "absent"
+	// VMInterrupted is a VM that is shut off because its node restarted while it was there.
+	// Only a search for copies reports it.
+	VMInterrupted Presence = "interrupted"
+)
+
+// Relocates reports whether o moves its source resource itself to o.Node, by a live
+// migration or by a restart after fencing.
+func (o Operation) Relocates() bool {
+	return o.Kind == Migrate || o.Kind == Failover && o.SourceNode != ""
+}
