@@ -12,5 +12,5 @@
 // they must not change.
 //
 // Files named spec_*.go hold the documents that users write. Files named state_*.go hold
-// replicated or reported state.
+// replicated or reported state. Each driver is declared in its spec_driver_NAME.go.
 package forestall

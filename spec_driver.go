@@ -1,138 +1,113 @@
 package forestall
 
-import "time"
+import (
+	"cmp"
+	"fmt"
+)
 
-// Capabilities describes what a group's driver supports and how the group's spec
-// configures that support. Servers and agents use it instead of testing for a
-// particular driver.
-type Capabilities struct {
-	// Driver is the driver's name in a group spec.
-	Driver string `json:"driver"`
-	// Kinds lists the resource kinds that the driver can run.
-	Kinds []Kind `json:"kinds,omitempty"`
-	// HoldsData is true if a failover can lose acknowledged writes.
-	HoldsData bool `json:"holds_data,omitempty"`
-	// Fenceable is true if the guardian can stop a resource when its lease expires.
-	Fenceable bool `json:"fenceable,omitempty"`
-	// Synchronous is true if the primary can wait for standbys before it
-	// acknowledges a commit.
-	Synchronous bool `json:"synchronous,omitempty"`
-	// Adoption is true if the driver can take over a server that is already running.
-	Adoption bool `json:"adoption,omitempty"`
-	// Rollouts is true if two releases can serve side by side.
-	Rollouts bool `json:"rollouts,omitempty"`
-	// FixedMembers is true if the spec lists the group's resources, which already exist.
-	// The planner adopts them and never creates others. See GroupSpec.Members.
-	FixedMembers bool `json:"-"`
-	// Unmanaged is true if the driver never starts or stops a resource.
-	Unmanaged bool `json:"-"`
-	// RoleCommands is true if activation has effects outside the route, so that a resource
-	// must be deactivated when traffic leaves it.
-	RoleCommands bool `json:"-"`
-	// SingleThreaded is true if one slow command blocks all clients.
-	SingleThreaded bool `json:"-"`
-	// StandbysResync is true if a standby replaces its data with that of a primary that has less.
-	StandbysResync bool `json:"-"`
-	// Volatile is true if the group's resources keep no log of their writes, so that a
-	// crashed one restarts empty or from an older snapshot.
-	Volatile bool `json:"-"`
+// driverTable lists every driver of this release. Each entry is declared next to the
+// driver's spec, in spec_driver_NAME.go.
+var driverTable = []*driverEntry{&processDriver, &postgresDriver, &redisDriver, &externalDriver, &systemdDriver, &libvirtDriver}
 
-	// Sync is the group's synchronous replication policy.
-	Sync SyncPolicy `json:"-"`
-	// Adopt is the running server that the group takes over, or nil.
-	Adopt *AdoptSpec `json:"-"`
-	// AdoptReplicas lists the running replicas that the group takes over.
-	AdoptReplicas []AdoptSpec `json:"-"`
-	// Migration is set if resources are VMs, which move between nodes. It has no defaults.
-	Migration *MigrationSpec `json:"-"`
-	// SharedStorage is true if such a resource can restart on another node.
-	SharedStorage bool `json:"-"`
-}
-
-// SyncPolicy is a group's synchronous replication policy. The zero value means
-// asynchronous replication.
-type SyncPolicy struct {
-	// Standbys is the number of standbys that must store a commit before the
-	// primary acknowledges it.
-	Standbys int
-	// Degrades is true if the primary may wait for fewer standbys after too few
-	// have been available for DegradeAfter.
-	Degrades     bool
-	DegradeAfter time.Duration
-}
-
-// driverEntry is one row of the driver table.
+// driverEntry declares one driver. Validation, defaults, probes, allow lists, spec diffs
+// and the configuration reference all read it. TestDriverDeclarationsAreComplete fails if
+// a required field is missing.
+//
+// Field paths are relative to the driver's section and omit list indexes.
 type driverEntry struct {
 	Capabilities
-	// defaults fills in the defaults of the driver's section of a spec.
-	defaults func(GroupSpec) GroupSpec
-	// validate checks the driver's section. It runs for every spec, so that it can
-	// reject the section in a group that uses another driver.
+	// present reports whether a spec has the driver's section. Required.
+	present func(GroupSpec) bool
+	// sectionHint completes the error "driver NAME requires this section, ...". Required.
+	sectionHint string
+	// validate checks the section of a group that uses the driver. Required.
 	validate func(GroupSpec, *fieldChecker)
-	// configure adds the capabilities that depend on the spec. It may be nil.
+	// defaultProbe returns the probe that supplements the declared ones. Required.
+	defaultProbe func(GroupSpec) defaultProbe
+	// access adds the section's addresses and free-form values, which allow lists check.
+	// self is the node's address. Required.
+	access func(s GroupSpec, self string, a *NodeAccess)
+	// changes classifies every field of the section. Required.
+	changes FieldChanges
+
+	// unrestricted lists the ports, string lists, maps and redacted text that access omits
+	// because they cannot make a node run, open, listen on or connect to anything.
+	unrestricted []string
+	// probeType is a probe type that takes its credentials from the section, and is
+	// therefore invalid without it.
+	probeType string
+	// probeFields and keywordFields are described in DriverSection.
+	probeFields, keywordFields []string
+	// defaults fills in the defaults of the section.
+	defaults func(GroupSpec) GroupSpec
+	// configure adds the capabilities that depend on the section. It must accept a spec
+	// without the section.
 	configure func(GroupSpec, Capabilities) Capabilities
+	// members returns the resources that the section lists. FixedMembers requires it.
+	members func(GroupSpec) []ListedMember
+	// crossSite implements AcrossDatacenters. Without it, only services that hold no data
+	// can span datacenters.
+	crossSite func(GroupSpec) (GroupSpec, error)
+	// wrongDriverRemedy replaces the default remedy for a section in a group that uses
+	// another driver.
+	wrongDriverRemedy string
 }
 
-// driverTable lists every driver of this release.
-var driverTable = []driverEntry{
-	{
-		Capabilities: Capabilities{Driver: "process", Kinds: []Kind{Service, Database, Network}, Fenceable: true, Rollouts: true},
-		defaults:     func(s GroupSpec) GroupSpec { s.Process = s.Process.withDefaults(); return s },
-		validate:     GroupSpec.validateProcess,
-	},
-	{
-		Capabilities: Capabilities{Driver: "postgres", Kinds: []Kind{Database}, HoldsData: true, Fenceable: true, Synchronous: true, Adoption: true},
-		defaults:     func(s GroupSpec) GroupSpec { s.Postgres = s.Postgres.withDefaults(); return s },
-		validate:     GroupSpec.validatePostgres,
-		configure:    GroupSpec.postgresCapabilities,
-	},
-	{
-		Capabilities: Capabilities{Driver: "redis", Kinds: []Kind{Database}, HoldsData: true, Fenceable: true, SingleThreaded: true, StandbysResync: true},
-		defaults:     func(s GroupSpec) GroupSpec { s.Redis = s.Redis.withDefaults(); return s },
-		validate:     GroupSpec.validateRedis,
-		configure:    GroupSpec.redisCapabilities,
-	},
-	{
-		Capabilities: Capabilities{Driver: "external", Kinds: []Kind{Service, Database, Network, VM}, Adoption: true, FixedMembers: true, Unmanaged: true},
-		defaults:     GroupSpec.withListedInstances,
-		validate:     GroupSpec.validateExternal,
-		configure:    GroupSpec.listedCapabilities,
-	},
-	{
-		Capabilities: Capabilities{Driver: "systemd", Kinds: []Kind{Service, Database}, Fenceable: true, Adoption: true, FixedMembers: true},
-		defaults:     GroupSpec.withListedInstances,
-		validate:     GroupSpec.validateSystemd,
-		configure:    GroupSpec.listedCapabilities,
-	},
-	{
-		Capabilities: Capabilities{Driver: "libvirt", Kinds: []Kind{VM}, Adoption: true},
-		defaults:     func(s GroupSpec) GroupSpec { return s },
-		validate:     GroupSpec.validateLibvirt,
-		configure:    GroupSpec.libvirtCapabilities,
-	},
+// sectionDriver returns the driver whose section s has, or nil. A valid spec has exactly
+// one. Of several, the one that s.Driver names takes precedence.
+func (s GroupSpec) sectionDriver() (found *driverEntry) {
+	for _, d := range driverTable {
+		if (found == nil || d.Driver == s.Driver) && d.present(s) {
+			found = d
+		}
+	}
+	return found
 }
 
-// Drivers returns the capabilities of every driver of this release.
-func Drivers() []Capabilities {
-	all := make([]Capabilities, len(driverTable))
+// validateDriverSections checks that s has the section of its driver and no other, and
+// validates that section.
+func (s GroupSpec) validateDriverSections(f *fieldChecker) {
+	for _, d := range driverTable {
+		switch used, present := s.Driver == d.Driver, d.present(s); {
+		case used && present:
+			d.validate(s, f)
+		case used:
+			f.missing(d.Driver, "driver "+d.Driver+" requires this section, "+d.sectionHint)
+		case present:
+			f.add("driver", s.Driver, cmp.Or(d.wrongDriverRemedy, fmt.Sprintf("use driver %s, or remove the %[1]s section", d.Driver)))
+		}
+	}
+}
+
+// DriverSection describes the fields in one driver's section of a group spec. Paths are
+// relative to the section and omit list indexes. A path includes the fields below it.
+type DriverSection struct {
+	// Name is the name of the driver and of its section.
+	Name string
+	// Changes classifies every field.
+	Changes FieldChanges
+	// ProbeFields lists the fields that a node needs even if it only probes the group.
+	ProbeFields []string
+	// KeywordFields lists the text fields whose values are case-insensitive keywords.
+	KeywordFields []string
+}
+
+// FieldChanges classifies fields by how a change reaches a running group.
+type FieldChanges struct {
+	Live       []string // read at each use
+	Reload     []string // applied to running resources by their agents
+	Restart    []string // pending until a resource restarts
+	Replace    []string // applied only to new resources
+	Immutable  []string // cannot change while the group has resources
+	RemoveOnly []string // like Immutable, but can be removed
+}
+
+// DriverSections describes the section of every driver of this release. The caller must
+// not modify the lists of fields.
+func DriverSections() []DriverSection {
+	all := make([]DriverSection, len(driverTable))
 	for i, d := range driverTable {
-		all[i] = d.Capabilities
+		all[i] = DriverSection{Name: d.Driver, Changes: d.changes, ProbeFields: d.probeFields, KeywordFields: d.keywordFields}
 	}
 	return all
-}
-
-// Capabilities returns the capabilities of the group's driver. An unknown driver
-// gets the safe assumptions: it holds data and cannot be fenced. The caller must not
-// modify Kinds or Adopt.
-func (s GroupSpec) Capabilities() Capabilities {
-	for _, d := range driverTable {
-		if d.Driver != s.Driver {
-			continue
-		}
-		if d.configure != nil {
-			return d.configure(s, d.Capabilities)
-		}
-		return d.Capabilities
-	}
-	return Capabilities{Driver: s.Driver, HoldsData: true}
 }

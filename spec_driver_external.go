@@ -7,6 +7,21 @@ import (
 	"strings"
 )
 
+var externalDriver = driverEntry{
+	Capabilities: Capabilities{Driver: "external", Kinds: []Kind{Service, Database, Network, VM}, Adoption: true, FixedMembers: true, Unmanaged: true},
+	present:      func(s GroupSpec) bool { return s.External != nil },
+	sectionHint:  `such as external: {endpoints: [{address: "10.0.0.5:80"}]}`,
+	defaults:     func(s GroupSpec) GroupSpec { return s.withListedInstances(s.externalMembers()) },
+	validate:     GroupSpec.validateExternal,
+	configure:    GroupSpec.externalCapabilities,
+	members:      GroupSpec.externalMembers,
+	defaultProbe: GroupSpec.externalProbe,
+	probeFields:  []string{"snmp"},
+	access:       GroupSpec.externalAccess,
+	unrestricted: []string{"endpoints.interfaces"},
+	changes:      FieldChanges{Live: []string{"endpoints", "activate", "deactivate", "os_user", "snmp"}},
+}
+
 // ExternalSpec configures the external driver, which watches existing endpoints and
 // shifts traffic between them. It never starts or stops them.
 type ExternalSpec struct {
@@ -86,10 +101,7 @@ func (s GroupSpec) externalMembers() []ListedMember {
 
 func (s GroupSpec) validateExternal(f *fieldChecker) {
 	x := s.External
-	if !s.hasSection(f, "external", x != nil, `{endpoints: [{address: "10.0.0.5:80"}]}`) {
-		return
-	}
-	s.validateMembers(f, "external.endpoints")
+	s.validateMembers(f, "external.endpoints", s.externalMembers())
 	fenced := s.WriterPolicy == Single && slices.ContainsFunc(x.Endpoints, func(e ExternalEndpoint) bool { return e.Standby })
 	if fenced && s.Kind == Network {
 		f.add("writer_policy", s.WriterPolicy, "use multi; a device and its standby both forward traffic during a move")
@@ -145,5 +157,29 @@ func validateRoleCommand(f *fieldChecker, field string, args []string) {
 	}
 	if len(args) > 0 && (args[0] == "" || strings.Contains(args[0], "${")) {
 		f.add(field+"[0]", args[0], "name a program; variables are allowed only in its arguments")
+	}
+}
+
+func (s GroupSpec) externalCapabilities(c Capabilities) Capabilities {
+	c.RoleCommands = s.External != nil && len(s.External.Activate)+len(s.External.Deactivate) > 0
+	return s.listedCapabilities(c)
+}
+
+func (s GroupSpec) externalProbe() defaultProbe {
+	if device, polled := s.Polling(); polled {
+		return defaultProbe{ProbeSpec: device.probe(), always: true} // declared probes do not check the device's interfaces
+	}
+	return tcpProbe(s)
+}
+
+func (s GroupSpec) externalAccess(_ string, a *NodeAccess) {
+	a.Hosts = nil
+	for i, m := range s.externalMembers() {
+		host := strings.Trim(m.Host, "[]")
+		a.Hosts = append(a.Hosts, host)
+		a.add(RestrictedValue{Field: fmt.Sprintf("external.endpoints[%d].address", i), Syntax: "connect", Text: m.Host + ":" + m.Port})
+		if snmp := s.External.SNMP; snmp != nil {
+			a.connect("external.snmp.port", host, snmp.Port)
+		}
 	}
 }

@@ -11,6 +11,24 @@ import (
 	"time"
 )
 
+var libvirtDriver = driverEntry{
+	Capabilities:  Capabilities{Driver: "libvirt", Kinds: []Kind{VM}, Adoption: true},
+	present:       func(s GroupSpec) bool { return s.Libvirt != nil },
+	sectionHint:   "with storage and either adopt or image",
+	validate:      GroupSpec.validateLibvirt,
+	configure:     GroupSpec.libvirtCapabilities,
+	defaultProbe:  tcpProbe,
+	keywordFields: []string{"warm"},
+	access:        GroupSpec.libvirtAccess,
+	unrestricted:  []string{"user_data"}, // runs in the guest
+	changes: FieldChanges{
+		Live:      []string{"adopt", "guest_node", "stop_grace", "migration"},
+		Restart:   []string{"cpus", "memory"},
+		Replace:   []string{"image", "template", "pool", "disk", "sizes", "warm", "user_data", "network_config", "addresses"},
+		Immutable: []string{"uri", "storage", "port"},
+	},
+}
+
 // LibvirtSpec configures the libvirt driver. In Template, UserData, NetworkConfig and
 // GuestNode, the driver replaces ${resource}, ${group} and ${ip}. Other text, such as a
 // shell's ${HOME}, is left as it is.
@@ -145,17 +163,21 @@ func (s GroupSpec) libvirtCapabilities(c Capabilities) Capabilities {
 	return c
 }
 
-func (s GroupSpec) validateLibvirt(f *fieldChecker) {
-	switch {
-	case s.Driver != "libvirt":
-		if s.Libvirt != nil {
-			f.add("driver", s.Driver, "use driver libvirt, or remove the libvirt section")
-		}
-		return
-	case s.Libvirt == nil:
-		f.missing("libvirt", "driver libvirt requires this section, with storage and either adopt or image")
-		return
+func (s GroupSpec) libvirtAccess(_ string, a *NodeAccess) {
+	l := s.Libvirt.Resolved()
+	a.Hosts = []string{anyHost}
+	a.connect("libvirt.port", anyHost, l.Port)
+	for i, ip := range l.Addresses {
+		a.connect(fmt.Sprintf("libvirt.addresses[%d]", i), ip, l.Port)
 	}
+	if l.Adopt != nil && l.Adopt.Address != "" {
+		a.connect("libvirt.adopt.address", l.Adopt.Address, l.Port)
+	}
+	a.add(RestrictedValue{Field: "libvirt.uri", Syntax: "libvirt-uri", Text: l.URI})
+	a.add(RestrictedValue{Field: "libvirt.migration.uri", Syntax: "libvirt-uri", Text: l.Migration.URI})
+}
+
+func (s GroupSpec) validateLibvirt(f *fieldChecker) {
 	l := s.Libvirt.Resolved()
 	if u, err := url.Parse(l.URI); l.URI != "" && (err != nil || u.Host != "" || u.Scheme != "qemu" && u.Scheme != "qemu+unix") {
 		f.add("libvirt.uri", l.URI, "use a local URI, such as qemu:///system; an agent runs on each hypervisor")

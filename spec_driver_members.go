@@ -23,11 +23,10 @@ type ListedMember struct {
 // Members returns the members that the spec lists, in order. It returns nil for a
 // driver that creates its own resources.
 func (s GroupSpec) Members() []ListedMember {
-	switch {
-	case s.External != nil:
-		return s.externalMembers()
-	case s.Systemd != nil:
-		return s.systemdMembers()
+	for _, d := range driverTable {
+		if d.members != nil && d.present(s) {
+			return d.members(s)
+		}
 	}
 	return nil
 }
@@ -70,14 +69,19 @@ func cutPort(address string) (host, port string) {
 	return address, ""
 }
 
-func (s GroupSpec) activeMembers() int {
-	return len(slices.DeleteFunc(s.Members(), func(m ListedMember) bool { return m.Standby }))
+func countActive(members []ListedMember) (n int) {
+	for _, m := range members {
+		if !m.Standby {
+			n++
+		}
+	}
+	return n
 }
 
 // withListedInstances derives Instances from the list of members.
-func (s GroupSpec) withListedInstances() GroupSpec {
+func (s GroupSpec) withListedInstances(members []ListedMember) GroupSpec {
 	if s.Instances == 1 && s.WriterPolicy == Multi {
-		s.Instances = max(1, s.activeMembers())
+		s.Instances = max(1, countActive(members))
 	}
 	return s
 }
@@ -86,26 +90,12 @@ func (s GroupSpec) withListedInstances() GroupSpec {
 // because Forestall cannot see its replication.
 func (s GroupSpec) listedCapabilities(c Capabilities) Capabilities {
 	c.HoldsData = s.Kind == Database && s.WriterPolicy != Multi
-	c.RoleCommands = s.External != nil && len(s.External.Activate)+len(s.External.Deactivate) > 0
 	return c
 }
 
-// hasSection checks that a driver's section is present exactly if the group uses that
-// driver, and reports whether there is a section to validate.
-func (s GroupSpec) hasSection(f *fieldChecker, driver string, present bool, example string) bool {
-	switch {
-	case present && s.Driver != driver:
-		f.add("driver", s.Driver, fmt.Sprintf("use driver %s, or remove the %[1]s section", driver))
-	case !present && s.Driver == driver:
-		f.missing(driver, fmt.Sprintf("driver %s requires this section, such as %[1]s: %s", driver, example))
-	}
-	return present && s.Driver == driver
-}
-
 // validateMembers checks the rules common to all lists of members.
-func (s GroupSpec) validateMembers(f *fieldChecker, field string) {
-	members := s.Members()
-	switch active := s.activeMembers(); {
+func (s GroupSpec) validateMembers(f *fieldChecker, field string, members []ListedMember) {
+	switch active := countActive(members); {
 	case len(members) > MaxInstances:
 		f.add(field, len(members), fmt.Sprintf("list at most %d, or use several groups", MaxInstances))
 		return

@@ -1,6 +1,7 @@
 package forestall
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"math"
@@ -8,6 +9,32 @@ import (
 	"strings"
 	"time"
 )
+
+var postgresDriver = driverEntry{
+	Capabilities:      Capabilities{Driver: "postgres", Kinds: []Kind{Database}, HoldsData: true, Fenceable: true, Synchronous: true, Adoption: true},
+	present:           func(s GroupSpec) bool { return s.Postgres != nil },
+	sectionHint:       "with at least postgres.password_file",
+	wrongDriverRemedy: "use postgres, or remove the postgres section",
+	defaults:          func(s GroupSpec) GroupSpec { s.Postgres = s.Postgres.withDefaults(); return s },
+	validate:          GroupSpec.validatePostgres,
+	configure:         GroupSpec.postgresCapabilities,
+	crossSite:         GroupSpec.postgresCrossSite,
+	defaultProbe:      writeProbe("postgres"),
+	probeType:         "postgres",
+	probeFields:       []string{"password_file", "password_command"},
+	keywordFields:     []string{"sslmode", "tls", "long_transactions"},
+	access:            GroupSpec.postgresAccess,
+	changes: FieldChanges{
+		Live: []string{
+			"copy_rate", "backup_hook", "max_lag", "ready_query", "long_transactions", "drain_for", "stop_grace",
+			"sync", "sync_policy", "veto", "adopt_replicas", "adopt_async",
+		},
+		Reload:     []string{"password_file", "password_command", "sslmode", "tls", "settings", "hba", "max_slot_wal"},
+		Restart:    []string{"bin_dir", "port"},
+		Immutable:  []string{"os_user", "user"},
+		RemoveOnly: []string{"adopt"}, // a running group cannot adopt another primary
+	},
+}
 
 // PostgresSpec configures the postgres driver. It refers to the password by file or
 // command and never contains it.
@@ -143,9 +170,6 @@ var postgresManagedSettings = []string{
 
 func (s GroupSpec) validatePostgres(f *fieldChecker) {
 	p := s.Postgres
-	if !s.section(f, "postgres", p != nil) {
-		return
-	}
 	if s.WriterPolicy != Single {
 		f.add("writer_policy", s.WriterPolicy, "use single: a PostgreSQL group has one primary")
 	}
@@ -197,18 +221,6 @@ func (s GroupSpec) validatePostgres(f *fieldChecker) {
 		}
 	}
 	s.validateAdoption(f)
-}
-
-// section checks that the named driver's section is present exactly if the group uses that
-// driver, and reports whether there is a section to validate.
-func (s GroupSpec) section(f *fieldChecker, name string, there bool) bool {
-	switch uses := s.Driver == name; {
-	case uses && !there:
-		f.missing(name, "driver "+name+" requires this section, with at least "+name+".password_file")
-	case there && !uses:
-		f.add("driver", s.Driver, "use "+name+", or remove the "+name+" section")
-	}
-	return there && s.Driver == name
 }
 
 // validateSync rejects synchronous replication settings that the group cannot satisfy.
@@ -265,4 +277,31 @@ func (s GroupSpec) postgresCapabilities(c Capabilities) Capabilities {
 		}
 	}
 	return c
+}
+
+func (s GroupSpec) postgresAccess(self string, a *NodeAccess) {
+	p := s.Postgres
+	a.add(RestrictedValue{Field: "postgres.settings", Syntax: "postgresql.conf", Settings: p.Settings})
+	a.add(RestrictedValue{Field: "postgres.hba", Syntax: "pg_hba.conf", Lines: p.HBA})
+	a.listen("postgres.port", self, p.Port)
+	if p.Adopt != nil {
+		a.connect("postgres.adopt.port", self, cmp.Or(p.Adopt.Port, 5432))
+	}
+	for i, r := range p.AdoptReplicas {
+		a.connect(fmt.Sprintf("postgres.adopt_replicas[%d].port", i), self, cmp.Or(r.Port, 5432))
+	}
+	a.ProgramDirs["postgres.backup_hook"], a.ProgramDirs["postgres.veto"] = p.BinDir, p.BinDir
+}
+
+// postgresCrossSite enables issued certificates unless the spec already requires TLS.
+func (s GroupSpec) postgresCrossSite() (GroupSpec, error) {
+	switch s.Postgres.SSLMode {
+	case "require", "verify-ca", "verify-full":
+		return s, nil
+	case "disable":
+		return s, &FieldError{Field: "postgres.sslmode", Value: s.Postgres.SSLMode, Remedy: "remove this field, or use verify-full; replication between datacenters requires TLS"}
+	}
+	p := *s.Postgres
+	p.TLS, s.Postgres = TLSIssued, &p
+	return s, nil
 }

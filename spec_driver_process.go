@@ -8,6 +8,21 @@ import (
 	"time"
 )
 
+var processDriver = driverEntry{
+	Capabilities: Capabilities{Driver: "process", Kinds: []Kind{Service, Database, Network}, Fenceable: true, Rollouts: true},
+	present:      func(s GroupSpec) bool { return s.Process != nil },
+	sectionHint:  "with at least process.command",
+	defaults:     func(s GroupSpec) GroupSpec { s.Process = s.Process.withDefaults(); return s },
+	validate:     GroupSpec.validateProcess,
+	defaultProbe: tcpProbe,
+	access:       GroupSpec.processAccess,
+	changes: FieldChanges{
+		Live:    []string{"log", "log_max_size", "stop_grace", "data_subdir", "ready", "drain", "serve"},
+		Restart: []string{"command", "env", "env_file", "port", "os_user", "limits.memory", "limits.disk", "limits.open_files"},
+		Replace: []string{"artifact"},
+	},
+}
+
 // ProcessSpec configures the process driver. In Command and Env, the driver expands
 // ${address}, ${host}, ${port}, ${data}, ${group}, ${resource}, ${artifact} and
 // ${source}. The last is the address of the instance to copy from, and is empty for
@@ -82,16 +97,6 @@ func (p *ProcessSpec) withDefaults() *ProcessSpec {
 
 func (s GroupSpec) validateProcess(f *fieldChecker) {
 	p := s.Process
-	switch {
-	case s.Driver != "process":
-		if p != nil {
-			f.add("driver", s.Driver, "use driver process, or remove the process section")
-		}
-		return
-	case p == nil:
-		f.missing("process", "driver process requires this section, with at least process.command")
-		return
-	}
 	if len(p.Command) == 0 {
 		f.missing("process.command", "give the program and its arguments as a list")
 	}
@@ -148,4 +153,13 @@ func (s GroupSpec) For(r Resource) GroupSpec {
 		s.Process = &p
 	}
 	return s
+}
+
+func (s GroupSpec) processAccess(self string, a *NodeAccess) {
+	p := s.Process
+	a.add(RestrictedValue{Field: "process.env", Syntax: "environment", Settings: p.Env})
+	if p.EnvFile != "" {
+		a.add(RestrictedValue{Field: "process.env_file", Syntax: "environment-file", Text: p.EnvFile})
+	}
+	a.listen("process.port", self, p.Port)
 }

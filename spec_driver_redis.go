@@ -9,6 +9,26 @@ import (
 	"time"
 )
 
+var redisDriver = driverEntry{
+	Capabilities:      Capabilities{Driver: "redis", Kinds: []Kind{Database}, HoldsData: true, Fenceable: true, SingleThreaded: true, StandbysResync: true},
+	present:           func(s GroupSpec) bool { return s.Redis != nil },
+	sectionHint:       "with at least redis.password_file",
+	wrongDriverRemedy: "use redis, or remove the redis section",
+	defaults:          func(s GroupSpec) GroupSpec { s.Redis = s.Redis.withDefaults(); return s },
+	validate:          GroupSpec.validateRedis,
+	configure:         GroupSpec.redisCapabilities,
+	defaultProbe:      writeProbe("redis"),
+	probeType:         "redis",
+	probeFields:       []string{"password_file"},
+	access:            GroupSpec.redisAccess,
+	changes: FieldChanges{
+		Live:      []string{"max_lag", "stop_grace", "require_sync"},
+		Reload:    []string{"password_file", "client_password_file", "settings", "users.name", "users.password_file", "users.rules"},
+		Restart:   []string{"server", "port"},
+		Immutable: []string{"os_user"},
+	},
+}
+
 // RedisSpec configures the redis driver. It refers to passwords by file and never
 // contains them.
 type RedisSpec struct {
@@ -66,9 +86,6 @@ var redisManagedSettings = []string{
 
 func (s GroupSpec) validateRedis(f *fieldChecker) {
 	r := s.Redis
-	if !s.section(f, "redis", r != nil) {
-		return
-	}
 	if s.WriterPolicy != Single {
 		f.add("writer_policy", s.WriterPolicy, "use single: a Redis group has one primary")
 	}
@@ -111,4 +128,9 @@ func (s GroupSpec) redisCapabilities(c Capabilities) Capabilities {
 		}
 	}
 	return c
+}
+
+func (s GroupSpec) redisAccess(self string, a *NodeAccess) {
+	a.add(RestrictedValue{Field: "redis.settings", Syntax: "redis.conf", Settings: s.Redis.Settings})
+	a.listen("redis.port", self, s.Redis.Port)
 }

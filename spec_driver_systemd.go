@@ -10,6 +10,19 @@ import (
 	"strings"
 )
 
+var systemdDriver = driverEntry{
+	Capabilities: Capabilities{Driver: "systemd", Kinds: []Kind{Service, Database}, Fenceable: true, Adoption: true, FixedMembers: true},
+	present:      func(s GroupSpec) bool { return s.Systemd != nil },
+	sectionHint:  "such as systemd: {units: [{name: nginx.service, node: web-1, port: 80}]}",
+	defaults:     func(s GroupSpec) GroupSpec { return s.withListedInstances(s.systemdMembers()) },
+	validate:     GroupSpec.validateSystemd,
+	configure:    GroupSpec.listedCapabilities,
+	members:      GroupSpec.systemdMembers,
+	defaultProbe: tcpProbe,
+	access:       GroupSpec.systemdAccess,
+	changes:      FieldChanges{Live: []string{"units", "standby_tier"}},
+}
+
 // SystemdSpec configures the systemd driver, which starts and stops installed units.
 type SystemdSpec struct {
 	// Units lists the active and standby units. Required.
@@ -49,10 +62,7 @@ func (s GroupSpec) systemdMembers() []ListedMember {
 }
 
 func (s GroupSpec) validateSystemd(f *fieldChecker) {
-	if !s.hasSection(f, "systemd", s.Systemd != nil, "{units: [{name: nginx.service, node: web-1, port: 80}]}") {
-		return
-	}
-	s.validateMembers(f, "systemd.units")
+	s.validateMembers(f, "systemd.units", s.systemdMembers())
 	otherTypes := []string{".socket", ".target", ".timer", ".mount", ".automount", ".path", ".slice", ".scope", ".swap", ".device"}
 	for i, u := range s.Systemd.Units {
 		at := fmt.Sprintf("systemd.units[%d].", i)
@@ -70,5 +80,11 @@ func (s GroupSpec) validateSystemd(f *fieldChecker) {
 	oneOf(f, "systemd.standby_tier", tier, Warm, Hot)
 	if tier == Hot && s.WriterPolicy == Single {
 		f.add("systemd.standby_tier", tier, "use warm or set writer_policy: multi; a running standby unit would be a second writer")
+	}
+}
+
+func (s GroupSpec) systemdAccess(self string, a *NodeAccess) {
+	for i, u := range s.Systemd.Units {
+		a.connect(fmt.Sprintf("systemd.units[%d].port", i), self, u.Port)
 	}
 }

@@ -102,7 +102,9 @@ func (s GroupSpec) WithDefaults() GroupSpec {
 	setDefault(&s.Instances, 1)
 	setDefault(&s.CallerTimeout, Duration(time.Second))
 	for _, d := range driverTable {
-		s = d.defaults(s)
+		if d.defaults != nil && d.present(s) {
+			s = d.defaults(s)
+		}
 	}
 	probes := make([]ProbeSpec, len(s.Probes))
 	for i, p := range s.Probes {
@@ -209,15 +211,11 @@ func (s GroupSpec) validateDependsOn(f *fieldChecker) {
 // replication must be encrypted. It returns a *FieldError if the driver does not support
 // that.
 func (s GroupSpec) AcrossDatacenters() (GroupSpec, error) {
-	switch {
-	case s.Postgres == nil && (s.Kind != Service || s.Capabilities().HoldsData):
-		return s, &FieldError{Field: "driver", Value: s.Driver, Remedy: "keep this group in one datacenter; only services and PostgreSQL can span several"}
-	case s.Postgres == nil, slices.Contains([]string{"require", "verify-ca", "verify-full"}, s.Postgres.SSLMode):
-		return s, nil
-	case s.Postgres.SSLMode == "disable":
-		return s, &FieldError{Field: "postgres.sslmode", Value: s.Postgres.SSLMode, Remedy: "remove this field, or use verify-full; replication between datacenters requires TLS"}
+	if d := s.sectionDriver(); d != nil && d.crossSite != nil {
+		return d.crossSite(s)
 	}
-	p := *s.Postgres
-	p.TLS, s.Postgres = TLSIssued, &p
+	if s.Kind != Service || s.Capabilities().HoldsData {
+		return s, &FieldError{Field: "driver", Value: s.Driver, Remedy: "keep this group in one datacenter; only services and PostgreSQL can span several"}
+	}
 	return s, nil
 }

@@ -151,11 +151,10 @@ func (s GroupSpec) validateProbes(f *fieldChecker) {
 		if !known {
 			f.add(at("type"), p.Type, "use one of "+strings.Join(slices.Sorted(maps.Keys(types)), ", "))
 		}
-		if p.Type == "postgres" && s.Postgres == nil {
-			f.add(at("type"), p.Type, "this probe type requires driver postgres, which supplies the credentials")
-		}
-		if p.Type == "redis" && s.Redis == nil {
-			f.add(at("type"), p.Type, "this probe type requires driver redis, which supplies the credentials")
+		for _, d := range driverTable {
+			if d.probeType != "" && p.Type == d.probeType && !d.present(s) {
+				f.add(at("type"), p.Type, "this probe type requires driver "+d.Driver+", which supplies the credentials")
+			}
 		}
 		if p.Type == "http" && (p.HTTP == nil || !strings.HasPrefix(p.HTTP.Path, "/")) {
 			f.missing(at("http.path"), "give the request path, starting with /")
@@ -224,33 +223,53 @@ func (k ProbeType) validate(f *fieldChecker, at func(string) string, p ProbeSpec
 // group spec, so it cannot collide with a declared probe.
 const DefaultProbeName = "built_in"
 
+// defaultProbe is a driver's default probe, with the rule for when declared probes replace it.
+type defaultProbe struct {
+	ProbeSpec
+	// always is true if no declared probe replaces this one.
+	always bool
+	// database is true if the resource must also be probed from its own node, and if TCP
+	// and ICMP probes do not replace this one.
+	database bool
+}
+
+// tcpProbe is the default probe of a workload whose protocol is unknown.
+func tcpProbe(GroupSpec) defaultProbe { return defaultProbe{ProbeSpec: builtInProbe("tcp")} }
+
+// writeProbe declares the default probe of a database, which commits a write.
+func writeProbe(probeType string) func(GroupSpec) defaultProbe {
+	return func(GroupSpec) defaultProbe { return defaultProbe{ProbeSpec: builtInProbe(probeType), database: true} }
+}
+
+func builtInProbe(probeType string) ProbeSpec {
+	return ProbeSpec{Name: DefaultProbeName, Type: probeType, Interval: Duration(time.Second), Timeout: Duration(time.Second), Vantage: "all"}
+}
+
 // EffectiveProbes returns the probes that agents run for the group: the declared ones,
 // and the driver's default probe where those would miss a failure. The default is a
 // write for a database and a TCP connect otherwise. Other nodes always probe a
 // resource, to detect the loss of its host. A database is also always probed from its
 // own node, and TCP and ICMP probes do not count for it, because it passes them when hung.
 func (s GroupSpec) EffectiveProbes() []ProbeSpec {
-	if device, polled := s.Polling(); polled { // declared probes do not check the device's interfaces
-		return append(slices.Clip(s.Probes), device.probe())
-	}
-	p := ProbeSpec{Name: DefaultProbeName, Type: "tcp", Interval: Duration(time.Second), Timeout: Duration(time.Second), Vantage: "all"}
-	database := s.Postgres != nil || s.Redis != nil
-	if database {
-		p.Type = s.Driver
+	p := tcpProbe(s)
+	if d := s.sectionDriver(); d != nil {
+		p = d.defaultProbe(s)
 	}
 	var local, remote bool
 	for _, declared := range s.Probes {
-		if !database || declared.Type != "tcp" && declared.Type != "icmp" {
-			local, remote = local || declared.Vantage != "peers", remote || declared.Vantage != "own"
+		passesWhenHung := declared.Type == "tcp" || declared.Type == "icmp"
+		if p.always || p.database && passesWhenHung {
+			continue
 		}
+		local, remote = local || declared.Vantage != "peers", remote || declared.Vantage != "own"
 	}
 	switch {
-	case remote && (local || !database):
+	case remote && (local || !p.database):
 		return s.Probes
 	case remote:
 		p.Vantage = "own"
 	case local:
 		p.Vantage = "peers"
 	}
-	return append(slices.Clip(s.Probes), p)
+	return append(slices.Clip(s.Probes), p.ProbeSpec)
 }

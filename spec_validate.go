@@ -46,9 +46,7 @@ func (s GroupSpec) Validate() error {
 	s.validateDependsOn(f)
 	f.inRange("priority", s.Priority, -maxPriority, maxPriority)
 	f.durationInRange("caller_timeout", s.CallerTimeout, time.Millisecond, time.Hour)
-	for _, d := range driverTable {
-		d.validate(s, f)
-	}
+	s.validateDriverSections(f)
 	switch m := s.Metrics; {
 	case m.Path != "" && !strings.HasPrefix(m.Path, "/"):
 		f.add("metrics.path", m.Path, "use a path beginning with /, such as /metrics")

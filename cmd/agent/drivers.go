@@ -36,7 +36,7 @@ type driverEntry struct {
 	stop func(ctx context.Context, dir string, id forestall.ResourceID, cgroup string) error
 }
 
-// driverTable has one entry for each of forestall.Drivers.
+// driverTable has the implementation of each driver that the root package declares.
 var driverTable = []driverEntry{
 	{
 		new:    func(_ agent.Config, log *slog.Logger) drivers.Driver { return postgres.New(postgres.Config{Log: log}) },

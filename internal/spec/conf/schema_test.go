@@ -2,7 +2,10 @@ package conf
 
 import (
 	"encoding/json"
+	"strings"
 	"testing"
+
+	"github.com/forestall/forestall"
 )
 
 func TestSchemaDescribesEveryKey(t *testing.T) {
@@ -33,5 +36,19 @@ func TestSchemaDescribesEveryKey(t *testing.T) {
 			t.Fatal(err)
 		}
 		check(kind, &s)
+	}
+}
+
+func TestSchemaNamesEveryDriver(t *testing.T) {
+	var s struct {
+		Properties map[string]struct{ Description string }
+	}
+	if err := json.Unmarshal(Schema("group"), &s); err != nil {
+		t.Fatal(err)
+	}
+	for _, d := range forestall.Drivers() {
+		if !strings.Contains(s.Properties["driver"].Description, d.Driver) {
+			t.Errorf("add %s to the comment of GroupSpec.Driver, and run make docs", d.Driver)
+		}
 	}
 }

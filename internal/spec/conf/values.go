@@ -17,10 +17,21 @@ var (
 	keywordTypes = []reflect.Type{
 		reflect.TypeFor[forestall.Kind](), reflect.TypeFor[forestall.Tier](), reflect.TypeFor[forestall.Autonomy](), reflect.TypeFor[forestall.WriterPolicy](),
 	}
-	keywordKeys = regexp.MustCompile(`^(driver|log_level|provider\.type|libvirt\.warm|probes\[\d+]\.(type|vantage)|monitoring\..*]\.type|` +
-		`listen\.(protocol|tls|backend_tls|balance|prefer)|postgres\.(sslmode|tls|long_transactions)|` +
+	keywordKeys = regexp.MustCompile(`^(driver|log_level|provider\.type|probes\[\d+]\.(type|vantage)|monitoring\..*]\.type|` +
+		`listen\.(protocol|tls|backend_tls|balance|prefer)|` + driverKeywordKeys() +
 		`policy\.(prediction|on_control_loss|on_failure\.action|failback\.mode|.*\.days\[\d+]))$`)
 )
+
+// driverKeywordKeys returns a pattern for each keyword field of a driver, each followed by |.
+func driverKeywordKeys() string {
+	var b strings.Builder
+	for _, section := range forestall.DriverSections() {
+		for _, path := range section.KeywordFields {
+			b.WriteString(strings.ReplaceAll(section.Name+"."+path, ".", `(\[\d+])?\.`) + "|")
+		}
+	}
+	return b.String()
+}
 
 var percentKeys = regexp.MustCompile(`(^gc_percent|^policy\.(preprovision|activate|clear|margin|canary\.weight|ramp\.(max_errors|steps\[\d+]))|\.when\.score\w*)$`)
 

@@ -41,3 +41,11 @@ policy:
 		}
 	}
 }
+
+func TestDriverKeywordsAreCaseInsensitive(t *testing.T) {
+	for path, want := range map[string]string{"postgres.sslmode": "word", "libvirt.warm": "word", "postgres.user": "Word", "": "Word"} {
+		if got := foldKeyword("Word", reflect.TypeFor[string](), path); got != want {
+			t.Errorf("%q: got %q, want %q", path, got, want)
+		}
+	}
+}

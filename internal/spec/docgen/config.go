@@ -24,14 +24,8 @@ Durations need a unit (500ms, 10s, 1h30m, 30d). Sizes are bytes or have a unit (
 
 // documents returns the keys of each kind of document.
 func documents() (map[string][]key, error) {
-	group := forestall.GroupSpec{ // optional sections get defaults only if they are present
-		Process:  &forestall.ProcessSpec{Ready: &forestall.HTTPCheck{}, Drain: &forestall.HTTPCheck{}, Serve: &forestall.HTTPCheck{}},
-		Postgres: &forestall.PostgresSpec{Adopt: &forestall.AdoptSpec{}},
-		Redis:    &forestall.RedisSpec{},
-		Listen:   &forestall.ListenSpec{},
-		Probes:   []forestall.ProbeSpec{{HTTP: &forestall.HTTPCheck{}}},
-		Standbys: []forestall.StandbyRule{{}},
-	}
+	var group forestall.GroupSpec
+	addSections(reflect.ValueOf(&group).Elem())
 	all := map[string][]key{"environment": {
 		{path: "schema", kind: "string", fallback: "required", description: "The document type, " + forestall.SchemaEnvironment + "."},
 	}}
@@ -44,6 +38,23 @@ func documents() (map[string][]key, error) {
 		all[kind], errs = append(all[kind], keys...), append(errs, err)
 	}
 	return all, errors.Join(errs...)
+}
+
+// addSections adds every optional section below v, and one element to every list of
+// sections, because a section gets its defaults only if it is present.
+func addSections(v reflect.Value) {
+	switch t := v.Type(); {
+	case t.Kind() == reflect.Struct:
+		for _, field := range v.Fields() {
+			addSections(field)
+		}
+	case t.Kind() == reflect.Pointer && t.Elem().Kind() == reflect.Struct:
+		v.Set(reflect.New(t.Elem()))
+		addSections(v.Elem())
+	case t.Kind() == reflect.Slice && t.Elem().Kind() == reflect.Struct:
+		v.Set(reflect.MakeSlice(t, 1, 1))
+		addSections(v.Index(0))
+	}
 }
 
 func configPage() (string, error) {

@@ -28,8 +28,6 @@ func Changes(from, to forestall.GroupSpec) []Change {
 			changes[i].Effect = Live
 		case c.Effect == Replace && c.From == "" && strings.HasPrefix(c.Field, "standbys["): // the standby rule is new, so no resource was created from it
 			changes[i].Effect = Live
-		case strings.HasPrefix(c.Field, "postgres.adopt.") && c.To != "": // a running group cannot adopt another primary
-			changes[i].Effect = Immutable
 		}
 	}
 	return changes
@@ -52,12 +50,21 @@ type location struct {
 	path   string // as shown to users
 	key    string // without list indexes and map keys
 	effect Effect
+	// removeOnly is true in and below a field that can be removed, but not set or changed.
+	removeOnly bool
 }
 
 func (l location) field(f reflect.StructField) location {
 	name, _, _ := strings.Cut(f.Tag.Get("json"), ",")
 	key := strings.TrimPrefix(l.key+"."+name, ".")
-	return location{strings.TrimPrefix(l.path+"."+name, "."), key, cmp.Or(effects[key], l.effect)}
+	return location{strings.TrimPrefix(l.path+"."+name, "."), key, cmp.Or(effects[key], l.effect), l.removeOnly || removeOnly[key]}
+}
+
+func (l location) change(from, to string) Change {
+	if l.removeOnly && to != "" {
+		return Change{l.path, from, to, Immutable}
+	}
+	return Change{l.path, from, to, l.effect}
 }
 
 func (l location) element(suffix string) location {
@@ -86,7 +93,7 @@ func compare(at location, a, b reflect.Value) (changes []Change) {
 		slices.SortFunc(keys, func(x, y reflect.Value) int { return cmp.Compare(x.String(), y.String()) })
 		for _, k := range slices.CompactFunc(keys, reflect.Value.Equal) {
 			if from, to := entry(a, k), entry(b, k); from != to {
-				changes = append(changes, Change{at.path + "." + k.String(), from, to, at.effect})
+				changes = append(changes, at.element("."+k.String()).change(from, to))
 			}
 		}
 	case t.Kind() == reflect.Slice && t.Elem().Kind() == reflect.Struct:
@@ -94,7 +101,7 @@ func compare(at location, a, b reflect.Value) (changes []Change) {
 			changes = append(changes, compare(at.element(fmt.Sprintf("[%d]", i)), index(a, i), index(b, i))...)
 		}
 	case format(a) != format(b):
-		changes = []Change{{at.path, format(a), format(b), at.effect}}
+		changes = []Change{at.change(format(a), format(b))}
 	}
 	return changes
 }

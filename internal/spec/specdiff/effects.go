@@ -5,7 +5,12 @@
 // applied. Drivers decide which changes are actually pending on a given resource.
 package specdiff
 
-import "strings"
+import (
+	"slices"
+	"strings"
+
+	"github.com/forestall/forestall"
+)
 
 // Effect describes how a change to a field reaches a running group.
 type Effect string
@@ -27,47 +32,13 @@ const (
 
 // fields classifies every field of forestall.GroupSpec by its YAML path, without list
 // indexes and map keys. TestEveryFieldIsClassified fails if a field is missing.
-var fields = map[Effect]string{
-	Immutable: `
-		schema id driver writer_policy libvirt.uri libvirt.storage libvirt.port
-		postgres.os_user postgres.user redis.os_user`,
-
-	Replace: `home process.artifact standbys.environment standbys.tier
-		libvirt.image libvirt.template libvirt.pool libvirt.disk
-		libvirt.sizes libvirt.warm libvirt.user_data libvirt.network_config libvirt.addresses`,
-
-	// Raising instances is live.
-	Restart: `
-		instances
-		libvirt.cpus libvirt.memory
-		process.command process.env process.env_file process.port
-		process.limits.memory process.limits.disk process.limits.open_files
-		process.os_user postgres.bin_dir postgres.port redis.server redis.port`,
-
-	Reload: `
-		postgres.password_file postgres.password_command postgres.sslmode postgres.tls
-		postgres.settings postgres.hba postgres.max_slot_wal
-		redis.password_file redis.client_password_file redis.settings
-		redis.users.name redis.users.password_file redis.users.rules`,
-
+// Each driver classifies its own section in the root package.
+var fields = withDriverFields(map[Effect]string{
+	Immutable: "schema id driver writer_policy",
+	Replace:   "home standbys.environment standbys.tier",
+	Restart:   "instances", // raising it is live
 	Live: `
 		kind workload confined depends_on priority caller_timeout
-
-		process.log process.log_max_size process.stop_grace process.data_subdir
-		process.ready process.drain process.serve
-
-		postgres.copy_rate postgres.backup_hook postgres.max_lag postgres.ready_query
-		postgres.long_transactions postgres.drain_for postgres.stop_grace
-		postgres.sync postgres.sync_policy postgres.veto
-		postgres.adopt postgres.adopt_replicas postgres.adopt_async
-
-		libvirt.adopt libvirt.guest_node libvirt.stop_grace libvirt.migration
-
-		redis.max_lag redis.stop_grace redis.require_sync
-
-		external.endpoints external.activate external.deactivate external.os_user external.snmp
-		systemd.units systemd.standby_tier
-
 		metrics.path metrics.requests metrics.errors metrics.latency
 		metrics.limits.metric metrics.limits.limit
 
@@ -92,7 +63,32 @@ var fields = map[Effect]string{
 		policy.cool_down policy.margin policy.on_failure policy.on_control_loss
 		policy.canary policy.ramp policy.drain_timeout policy.min_keep policy.spend_limit
 		policy.failback policy.drill_age policy.benefit policy.windows policy.maintenance`,
+})
+
+func withDriverFields(fields map[Effect]string) map[Effect]string {
+	for _, section := range forestall.DriverSections() {
+		c := section.Changes
+		for effect, paths := range map[Effect][]string{
+			Live: slices.Concat(c.Live, c.RemoveOnly), Reload: c.Reload, Restart: c.Restart, Replace: c.Replace, Immutable: c.Immutable,
+		} {
+			for _, path := range paths {
+				fields[effect] += " " + section.Name + "." + path
+			}
+		}
+	}
+	return fields
 }
+
+// removeOnly holds the paths of the live fields that can be removed, but not set or changed.
+var removeOnly = func() map[string]bool {
+	paths := map[string]bool{}
+	for _, section := range forestall.DriverSections() {
+		for _, path := range section.Changes.RemoveOnly {
+			paths[section.Name+"."+path] = true
+		}
+	}
+	return paths
+}()
 
 var effects = func() map[string]Effect {
 	byPath := map[string]Effect{}

@@ -26,7 +26,7 @@ func TestEveryFieldIsClassified(t *testing.T) {
 			}
 		default:
 			if at.effect == "" {
-				t.Errorf("%s: decide how a change reaches a running group, and add the field to effects.go", at.key)
+				t.Errorf("%s: decide how a change reaches a running group, and add the field to effects.go or to its driver's changes", at.key)
 			}
 		}
 	}

@@ -12,62 +12,16 @@ import (
 	"github.com/forestall/forestall/internal/net/netallow"
 )
 
-// addressRefs lists the addresses on which a spec makes a workload listen on the node at
-// self, and those to which it makes the agent connect. The router checks listen.address.
-func addressRefs(spec forestall.GroupSpec, self string) (refs list) {
-	add := func(kind, field, host string, port int) {
-		if port != 0 {
-			refs.add(kind, field, net.JoinHostPort(host, strconv.Itoa(port)))
-		}
-	}
-	hosts := []string{self} // hosts on which the group's resources run
-	if p := spec.Process; p != nil {
-		add(Listen, "process.port", self, p.Port)
-	}
-	if r := spec.Redis; r != nil {
-		add(Listen, "redis.port", self, r.Port)
-	}
-	if p := spec.Postgres; p != nil {
-		add(Listen, "postgres.port", self, p.Port)
-		if p.Adopt != nil {
-			add(Connect, "postgres.adopt.port", self, cmp.Or(p.Adopt.Port, 5432))
-		}
-		for i, r := range p.AdoptReplicas {
-			add(Connect, fmt.Sprintf("postgres.adopt_replicas[%d].port", i), self, cmp.Or(r.Port, 5432))
-		}
-	}
-	if s := spec.Systemd; s != nil {
-		for i, u := range s.Units {
-			add(Connect, fmt.Sprintf("systemd.units[%d].port", i), self, u.Port)
-		}
-	}
-	if x := spec.External; x != nil {
-		hosts = nil
-		for i, m := range spec.Members() {
-			hosts = append(hosts, strings.Trim(m.Host, "[]"))
-			refs.add(Connect, fmt.Sprintf("external.endpoints[%d].address", i), m.Host+":"+m.Port)
-			if x.SNMP != nil {
-				add(Connect, "external.snmp.port", hosts[i], x.SNMP.Port)
-			}
-		}
-	}
-	if spec.Libvirt != nil {
-		l := spec.Libvirt.Resolved()
-		hosts = []string{netallow.Any}
-		add(Connect, "libvirt.port", netallow.Any, l.Port)
-		for i, ip := range l.Addresses {
-			add(Connect, fmt.Sprintf("libvirt.addresses[%d]", i), ip, l.Port)
-		}
-		if l.Adopt != nil && l.Adopt.Address != "" {
-			add(Connect, "libvirt.adopt.address", l.Adopt.Address, l.Port)
-		}
-		refs.libvirtURI("libvirt.uri", l.URI)
-		refs.libvirtURI("libvirt.migration.uri", l.Migration.URI)
-	}
+// addressRefs lists the addresses outside the driver's section to which a spec makes the
+// agent connect. hosts are those of the group's resources. The router checks listen.address.
+func addressRefs(spec forestall.GroupSpec, hosts []string) (refs list) {
 	for i, p := range spec.Probes {
 		port, _ := strconv.Atoi(p.Options["port"])
+		if port == 0 {
+			continue
+		}
 		for _, host := range hosts {
-			add(Connect, fmt.Sprintf("probes[%d].options.port", i), host, port)
+			refs.add(Connect, fmt.Sprintf("probes[%d].options.port", i), net.JoinHostPort(host, strconv.Itoa(port)))
 		}
 	}
 	if m := spec.Monitoring; m != nil && m.Prometheus != "" {

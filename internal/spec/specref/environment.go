@@ -87,11 +87,13 @@ func (l *list) runtimeOptions(field string, options []string) {
 
 var envFileLine = regexp.MustCompile(`(?m)^\W*?(?:export\s+)?(\w+)[ \t]*=[ \t]*["']?(.*?)["']?\s*$`)
 
-// envFile adds the references in the variables of process.env_file.
-func envFile(l *list, _, text string) {
-	for _, m := range envFileLine.FindAllStringSubmatch(text, -1) {
-		if !strings.HasPrefix(strings.TrimSpace(m[0]), "#") {
-			l.variable("process.env_file", m[1]+"="+m[2])
+// envFile returns a parser for the file of NAME=VALUE lines that field names.
+func envFile(field string) func(l *list, dir, text string) {
+	return func(l *list, _, text string) {
+		for _, m := range envFileLine.FindAllStringSubmatch(text, -1) {
+			if !strings.HasPrefix(strings.TrimSpace(m[0]), "#") {
+				l.variable(field, m[1]+"="+m[2])
+			}
 		}
 	}
 }

@@ -1,9 +1,7 @@
 package specref
 
 import (
-	"fmt"
 	"io"
-	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -99,30 +97,6 @@ func hasDotDot(path string) bool { return slices.Contains(strings.Split(path, "/
 
 func split(text, separators string) []string {
 	return strings.FieldsFunc(text, func(r rune) bool { return strings.ContainsRune(separators, r) })
-}
-
-// indirectRefs lists what settings, access rules and environment variables make a
-// workload run, load, open or connect to.
-func indirectRefs(spec forestall.GroupSpec) (refs list) {
-	each := func(section string, values map[string]string, scan func(field, key, value string)) {
-		for _, key := range slices.Sorted(maps.Keys(values)) {
-			scan(section+"."+key, key, values[key])
-		}
-	}
-	if p := spec.Process; p != nil {
-		each("process.env", p.Env, func(field, key, value string) { refs.variable(field, key+"="+expand(spec, value)) })
-		if p.EnvFile != "" {
-			refs.include("process.env_file", p.EnvFile, envFile)
-		}
-	}
-	if p := spec.Postgres; p != nil {
-		each("postgres.settings", p.Settings, func(field, key, value string) { refs.postgresSetting(field, "", key, value) })
-		refs.accessRules(func(i int) string { return fmt.Sprintf("postgres.hba[%d]", i) }, "", p.HBA)
-	}
-	if r := spec.Redis; r != nil {
-		each("redis.settings", r.Settings, refs.redisSetting)
-	}
-	return refs
 }
 
 // expand replaces the variables whose values are the same for every start.

@@ -8,8 +8,8 @@
 //	names:"user,default"  likewise; if empty, the agent's workload user applies
 //	redact:"true"         text, or map values, that may be secret
 //
-// Addresses, and what settings and environment variables refer to, depend on several
-// fields and on defaults. They are found by the code in this package instead.
+// Addresses and free-form settings depend on several fields and on defaults, so each driver
+// declares them in [forestall.GroupSpec.NodeAccess]. This package has a scanner for each syntax.
 package specref
 
 import (
@@ -77,6 +77,7 @@ func walk(v reflect.Value, path string, visit func(path string, tag reflect.Stru
 // whose address is self.
 func Refs(spec forestall.GroupSpec, self string) []Ref {
 	var refs list
+	access := spec.NodeAccess(self)
 	walk(reflect.ValueOf(spec), "", func(path string, tag reflect.StructTag, v reflect.Value) {
 		kind, _, _ := strings.Cut(tag.Get("names"), ",")
 		switch {
@@ -84,7 +85,11 @@ func Refs(spec forestall.GroupSpec, self string) []Ref {
 		case v.Kind() == reflect.String:
 			refs.add(kind, path, v.String())
 		case kind == Program:
-			refs.add(kind, path, program(spec, path, v.Index(0).String()))
+			program := expand(spec, v.Index(0).String())
+			if dir, ok := access.ProgramDirs[path]; ok && !strings.HasPrefix(program, "/") {
+				program = dir + "/" + program
+			}
+			refs.add(kind, path, program)
 		default:
 			for _, item := range v.Seq2() {
 				refs.add(kind, path, item.String())
@@ -98,15 +103,10 @@ func Refs(spec forestall.GroupSpec, self string) []Ref {
 			}
 		}
 	}
-	return slices.Concat(refs, indirectRefs(spec), addressRefs(spec, self))
-}
-
-// program returns the program that a driver runs for the first word of a command.
-func program(spec forestall.GroupSpec, field, word string) string {
-	if word = expand(spec, word); (field == "postgres.backup_hook" || field == "postgres.veto") && !strings.HasPrefix(word, "/") {
-		return spec.Postgres.BinDir + "/" + word
+	for _, v := range access.Values {
+		refs.scan(spec, v)
 	}
-	return word
+	return append(refs, addressRefs(spec, access.Hosts)...)
 }
 
 // edit returns a deep copy of value whose tagged fields were passed to change.
@@ -174,9 +174,19 @@ func ForProbing(spec forestall.GroupSpec) forestall.GroupSpec {
 	})
 }
 
+var driverSections = forestall.DriverSections()
+
 // UsedByProbes reports whether the nodes that only probe a group use the field.
 func UsedByProbes(field string) bool {
-	return strings.HasPrefix(field, "probes[") || strings.HasPrefix(field, "postgres.password_") || field == "redis.password_file" || strings.HasPrefix(field, "external.snmp.")
+	for _, section := range driverSections {
+		for _, path := range section.ProbeFields {
+			rest, ok := strings.CutPrefix(field, section.Name+"."+path)
+			if ok && (rest == "" || rest[0] == '.' || rest[0] == '[') {
+				return true
+			}
+		}
+	}
+	return strings.HasPrefix(field, "probes[")
 }
 
 func redactField(_ string, tag reflect.StructTag, v reflect.Value) {
