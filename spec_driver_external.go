@@ -131,7 +131,9 @@ func (s GroupSpec) validateExternal(f *fieldChecker) {
 }
 
 func (s GroupSpec) validateEndpoint(f *fieldChecker, at string, e ExternalEndpoint) {
-	if host, _ := cutPort(e.Address); !isHostPort(s.endpointAddress(e)) || strings.ContainsAny(host, "/@ \t\r\n") || host == "0.0.0.0" || host == "[::]" {
+	host, _ := cutPort(e.Address)
+	wildcard := host == "0.0.0.0" || host == "[::]"
+	if !isHostPort(s.endpointAddress(e)) || strings.ContainsAny(host, "/@ \t\r\n") || wildcard {
 		f.add(at+"address", e.Address, "use the host:port that clients connect to, such as 10.0.0.5:80 or [fd00::5]:80")
 	}
 	if e.Name != "" && CheckName("", e.Name) != nil {

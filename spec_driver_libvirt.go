@@ -179,7 +179,9 @@ func (s GroupSpec) libvirtAccess(_ string, a *NodeAccess) {
 
 func (s GroupSpec) validateLibvirt(f *fieldChecker) {
 	l := s.Libvirt.Resolved()
-	if u, err := url.Parse(l.URI); l.URI != "" && (err != nil || u.Host != "" || u.Scheme != "qemu" && u.Scheme != "qemu+unix") {
+	u, err := url.Parse(l.URI)
+	localURI := err == nil && u.Host == "" && (u.Scheme == "qemu" || u.Scheme == "qemu+unix")
+	if l.URI != "" && !localURI {
 		f.add("libvirt.uri", l.URI, "use a local URI, such as qemu:///system; an agent runs on each hypervisor")
 	}
 	if l.Storage != StorageShared && l.Storage != StorageLocal {
@@ -201,7 +203,8 @@ func (s GroupSpec) validateLibvirt(f *fieldChecker) {
 	if l.GuestNode != "" && CheckName("node", string(s.GuestNode(Resource{ID: "r", Address: "192.0.2.1:22"}))) != nil {
 		f.add("libvirt.guest_node", l.GuestNode, "use a node name, which may contain ${resource}, ${group} and ${ip}")
 	}
-	if l.GuestNode != "" && s.WriterPolicy == Multi && !strings.Contains(l.GuestNode, "${resource}") && !strings.Contains(l.GuestNode, "${ip}") {
+	uniquePerVM := strings.Contains(l.GuestNode, "${resource}") || strings.Contains(l.GuestNode, "${ip}")
+	if l.GuestNode != "" && s.WriterPolicy == Multi && !uniquePerVM {
 		f.add("libvirt.guest_node", l.GuestNode, "include ${resource} or ${ip}, because each VM has its own agent")
 	}
 	if len(s.Standbys) > 0 && s.WriterPolicy == Single {
@@ -219,11 +222,12 @@ func (s GroupSpec) validateLibvirt(f *fieldChecker) {
 
 // validateNewVMs checks the fields that describe VMs created from the image.
 func (s GroupSpec) validateNewVMs(f *fieldChecker, l LibvirtSpec) {
-	describes := l.Template+l.Pool+l.UserData+l.NetworkConfig+s.Libvirt.Warm != "" || l.Disk != 0 || l.Memory != 0 || l.CPUs != 0 || len(l.Sizes)+len(l.Addresses) > 0
+	configuresNewVMs := l.Template+l.Pool+l.UserData+l.NetworkConfig+s.Libvirt.Warm != "" ||
+		l.Disk != 0 || l.Memory != 0 || l.CPUs != 0 || len(l.Sizes)+len(l.Addresses) > 0
 	switch {
 	case l.Image == "" && l.Adopt == nil:
 		f.missing("libvirt.image", "give the image for new VMs, or name a running domain in libvirt.adopt")
-	case l.Image == "" && (describes || len(s.Standbys) > 0 || s.Instances > 1):
+	case l.Image == "" && (configuresNewVMs || len(s.Standbys) > 0 || s.Instances > 1):
 		f.missing("libvirt.image", "give the image for new VMs, or remove the settings for them; an adopted domain keeps its own configuration")
 	case l.Image != "" && l.Adopt != nil && s.WriterPolicy == Single:
 		f.add("libvirt.image", l.Image, "remove this field or libvirt.adopt; a group with writer_policy single has one VM")

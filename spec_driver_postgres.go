@@ -232,7 +232,8 @@ func (s GroupSpec) validateSync(f *fieldChecker, p *PostgresSpec) {
 		}
 		return
 	}
-	if d, ok := p.DegradeAfter(); p.SyncPolicy != "" && p.SyncPolicy != StrictSync && (!ok || d < time.Second || d > 24*time.Hour) {
+	strict := p.SyncPolicy == "" || p.SyncPolicy == StrictSync
+	if d, ok := p.DegradeAfter(); !strict && (!ok || d < time.Second || d > 24*time.Hour) {
 		f.add("postgres.sync_policy", p.SyncPolicy, "use strict, or degrade_after and a duration in [1s, 24h], such as degrade_after 30s")
 	}
 	permanent := 0

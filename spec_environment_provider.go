@@ -172,7 +172,7 @@ func (p *HostProvider) validateSections(f *fieldChecker) {
 	if c := p.EC2; c != nil {
 		f.required("provider.ec2.region", c.Region, "name the AWS region, such as eu-west-1")
 		f.required("provider.ec2.image", c.Image, "give the ID of an AMI")
-		if u, err := url.Parse(c.Endpoint); c.Endpoint != "" && (err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" || u.User != nil) {
+		if u, ok := parseHTTPURL(c.Endpoint); c.Endpoint != "" && (!ok || u.User != nil) {
 			f.missing("provider.ec2.endpoint", "use an http:// or https:// URL without a user name or password")
 		}
 	}

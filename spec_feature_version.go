@@ -8,8 +8,10 @@ import (
 // UsesServiceOptions reports whether the spec sets a process, router or Redis field
 // that servers reject before cluster feature version 5.
 func (s GroupSpec) UsesServiceOptions() bool {
-	p, l, r := s.Process, s.Listen, s.Redis
-	return p != nil && (p.OSUser != "" || p.LogMaxSize != 0) || l != nil && len(l.TrustedProxies) > 0 || r != nil && len(r.Users) > 0
+	processOptions := s.Process != nil && (s.Process.OSUser != "" || s.Process.LogMaxSize != 0)
+	trustedProxies := s.Listen != nil && len(s.Listen.TrustedProxies) > 0
+	redisUsers := s.Redis != nil && len(s.Redis.Users) > 0
+	return processOptions || trustedProxies || redisUsers
 }
 
 // UsesExtendedAdoption reports whether the spec sets postgres.adopt_replicas,
@@ -32,8 +34,10 @@ func (s GroupSpec) UsesExtendedAdoption() bool {
 // require cluster feature version 5.
 func (s GroupSpec) UsesSecurityOptions() bool {
 	l := s.Listen
-	return s.Process != nil && s.Process.EnvFile != "" || s.Postgres != nil && s.Postgres.TLS != "" ||
-		l != nil && (l.TLS == TLSTerminate || l.CertFile+l.KeyFile+l.BackendTLS+l.BackendCAFile != "")
+	envFile := s.Process != nil && s.Process.EnvFile != ""
+	postgresTLS := s.Postgres != nil && s.Postgres.TLS != ""
+	routerTLS := l != nil && (l.TLS == TLSTerminate || l.CertFile+l.KeyFile+l.BackendTLS+l.BackendCAFile != "")
+	return envFile || postgresTLS || routerTLS
 }
 
 // UsesCapacityOptions reports whether the spec has a standby setting that requires cluster

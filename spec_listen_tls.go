@@ -16,10 +16,11 @@ const (
 // BackendTLS returns how routers encrypt connections to the group's resources, with
 // the default applied. The empty string means that they do not.
 func (s GroupSpec) BackendTLS() string {
+	issued := s.Postgres != nil && s.Postgres.TLS == TLSIssued
 	switch l := s.Listen; {
 	case l == nil:
 		return ""
-	case l.BackendTLS == "" && l.Protocol == ProtocolPostgres && l.TLS != TLSPass && s.Postgres != nil && s.Postgres.TLS == TLSIssued:
+	case l.BackendTLS == "" && l.Protocol == ProtocolPostgres && l.TLS != TLSPass && issued:
 		return BackendTLSVerifyFull
 	default:
 		return l.BackendTLS
@@ -27,9 +28,9 @@ func (s GroupSpec) BackendTLS() string {
 }
 
 func (l ListenSpec) validateTLS(f *fieldChecker) {
-	parsed := l.Protocol == ProtocolHTTP || l.Protocol == ProtocolPostgres
+	layer7 := l.Protocol == ProtocolHTTP || l.Protocol == ProtocolPostgres
 	switch {
-	case l.TLS == TLSTerminate && !parsed:
+	case l.TLS == TLSTerminate && !layer7:
 		f.add("listen.tls", l.TLS, "set listen.protocol to http or postgres; protocol tcp passes TLS through")
 	case l.TLS != TLSTerminate && l.Protocol != ProtocolPostgres:
 		f.onlyPostgres("listen.tls", l.TLS)
@@ -42,7 +43,7 @@ func (l ListenSpec) validateTLS(f *fieldChecker) {
 	}
 	mode := cmp.Or(l.BackendTLS, BackendTLSDisable)
 	oneOf(f, "listen.backend_tls", mode, BackendTLSDisable, BackendTLSRequire, BackendTLSVerifyCA, BackendTLSVerifyFull)
-	if mode != BackendTLSDisable && (!parsed || l.TLS == TLSPass) {
+	if mode != BackendTLSDisable && (!layer7 || l.TLS == TLSPass) {
 		f.add("listen.backend_tls", mode, "remove this field; with protocol tcp or tls: pass, the client negotiates TLS with the backend")
 	}
 	if l.BackendCAFile != "" && mode != BackendTLSVerifyCA && mode != BackendTLSVerifyFull {

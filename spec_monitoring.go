@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
-	"net/url"
 	"regexp"
 	"slices"
 	"strings"
@@ -120,13 +119,13 @@ func (m *MonitoringSpec) validate(f *fieldChecker) {
 		return
 	}
 	queries := slices.ContainsFunc(m.Signals, func(s MonitoringSignal) bool { return s.Query != "" })
-	switch u, err := url.Parse(m.Prometheus); {
+	switch _, isHTTP := parseHTTPURL(m.Prometheus); {
 	case !queries && m.Prometheus == "":
 	case m.Prometheus == "":
 		f.missing("monitoring.prometheus", "give the server's base URL, such as http://prometheus:9090")
 	case strings.ContainsAny(m.Prometheus, "@?#"):
 		f.add("monitoring.prometheus", "(hidden)", "use a URL without credentials or parameters; put credentials under prometheus in the agents' configuration")
-	case err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "":
+	case !isHTTP:
 		f.add("monitoring.prometheus", m.Prometheus, "use an http or https URL, such as http://prometheus:9090")
 	}
 	if n := max(len(m.Signals), len(m.Alerts)); n > maxMonitoringRules {

@@ -235,7 +235,9 @@ func (p Policy) validate(f *fieldChecker) {
 	f.durationInRange("policy.canary.warm_up", p.Canary.WarmUp, 0, time.Hour)
 	f.durationInRange("policy.canary.soak", p.Canary.Soak, time.Millisecond, 24*time.Hour)
 	for i, w := range p.Ramp.Steps {
-		if i > 0 && w <= p.Ramp.Steps[i-1] || w < 1 || w > 100 || i == len(p.Ramp.Steps)-1 && w != 100 {
+		increases := i == 0 || w > p.Ramp.Steps[i-1]
+		last := i == len(p.Ramp.Steps)-1
+		if !increases || w < 1 || w > 100 || last && w != 100 {
 			f.add(fmt.Sprintf("policy.ramp.steps[%d]", i), w, "use increasing percentages that end with 100")
 			break
 		}

@@ -3,7 +3,6 @@ package forestall
 import (
 	"cmp"
 	"fmt"
-	"net/url"
 	"slices"
 	"time"
 )
@@ -34,8 +33,7 @@ func (r RolloutSpec) Validate() error {
 	if r.Artifact == "" {
 		f.missing("rollout.artifact", "give the release to roll out, in the same form as process.artifact")
 	}
-	rising := slices.IsSortedFunc(r.Steps, func(a, b int) int { return cmp.Or(cmp.Compare(a, b), -1) })
-	if n := len(r.Steps); n == 0 || n > MaxSteps || !rising || r.Steps[0] < 1 || r.Steps[0] > 50 && n > 1 || r.Steps[n-1] != 100 {
+	if !validRolloutSteps(r.Steps) {
 		f.add("rollout.steps", fmt.Sprint(r.Steps), fmt.Sprintf("use at most %d increasing percentages that start at 50 or less and end with 100, such as 1,5,25,50,100; or use 100 alone to skip canary analysis", MaxSteps))
 	}
 	f.durationInRange("rollout.soak", r.Soak, time.Second, MaxSoak.D())
@@ -55,8 +53,7 @@ func (r RolloutSpec) Validate() error {
 		f.add("rollout.baseline", r.Baseline, "cannot be combined with rollout.mirror, which would warm up only the new release")
 	}
 	if r.Gate != "" {
-		u, err := url.Parse(r.Gate)
-		if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Hostname() == "" || u.User != nil {
+		if u, ok := parseHTTPURL(r.Gate); !ok || u.Hostname() == "" || u.User != nil {
 			f.add("rollout.gate", r.Gate, "use an http:// or https:// URL without a user name or password")
 		}
 		if len(r.Steps) == 1 {
@@ -64,4 +61,14 @@ func (r RolloutSpec) Validate() error {
 		}
 	}
 	return f.err()
+}
+
+func validRolloutSteps(steps []int) bool {
+	n := len(steps)
+	if n == 0 || n > MaxSteps {
+		return false
+	}
+	increasing := slices.IsSortedFunc(steps, func(a, b int) int { return cmp.Or(cmp.Compare(a, b), -1) })
+	allowsComparison := n == 1 || steps[0] <= 50 // a single step skips canary analysis
+	return increasing && allowsComparison && steps[0] >= 1 && steps[n-1] == 100
 }

@@ -3,6 +3,7 @@ package forestall
 import (
 	"fmt"
 	"maps"
+	"net/url"
 	"slices"
 	"strconv"
 	"strings"
@@ -107,6 +108,12 @@ func isHostPort(s string) bool {
 	port, err := strconv.ParseUint(s[at+1:], 10, 16)
 	bracketed := strings.HasPrefix(host, "[") && strings.HasSuffix(host, "]")
 	return err == nil && port > 0 && (bracketed || !strings.Contains(host, ":"))
+}
+
+// parseHTTPURL parses an http or https URL that has a host.
+func parseHTTPURL(s string) (*url.URL, bool) {
+	u, err := url.Parse(s)
+	return u, err == nil && (u.Scheme == "http" || u.Scheme == "https") && u.Host != ""
 }
 
 func isPort(s string) bool {

@@ -47,7 +47,9 @@ func URLAddress(text string) string {
 // libvirtURI adds the host of a libvirt URI, and the sockets and keys in its parameters.
 func (l *list) libvirtURI(field, uri string) {
 	base, query, _ := strings.Cut(uri, "?")
-	if scheme, rest, _ := strings.Cut(base, "://"); scheme != "qemu+unix" && rest != "" && (scheme != "qemu" || rest[0] != '/') {
+	scheme, rest, _ := strings.Cut(base, "://")
+	local := scheme == "qemu+unix" || rest == "" || scheme == "qemu" && rest[0] == '/'
+	if !local {
 		address := URLAddress(strings.NewReplacer("${host}", netallow.Any, "${node}", netallow.Any).Replace(base))
 		if host, port, _ := net.SplitHostPort(address); strings.Contains(host, netallow.Any) {
 			address = net.JoinHostPort(netallow.Any, port) // the driver checks each destination

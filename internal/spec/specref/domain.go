@@ -15,6 +15,10 @@ import (
 // sharedDevices give a guest no access to the host's data.
 var sharedDevices = []string{"/dev/null", "/dev/random", "/dev/urandom", "/dev/net/tun", "/dev/vhost-net"}
 
+// skippedElements hold text that may look like a path but that the hypervisor does not
+// open. The exception is sysinfo of type fwcfg, which passes host files to the guest.
+var skippedElements = []string{"metadata", "description", "title", "sysinfo", "resource", "cmdline"}
+
 // DomainRefs lists what the XML of a libvirt domain makes the hypervisor run, open, listen
 // on or connect to. It finds paths by their form, so it covers every type of device.
 func DomainRefs(field, text string) ([]Ref, error) {
@@ -30,7 +34,7 @@ func DomainRefs(field, text string) ([]Ref, error) {
 		}
 		switch t := token.(type) {
 		case xml.StartElement:
-			if slices.Contains([]string{"metadata", "description", "title", "sysinfo", "resource", "cmdline"}, t.Name.Local) && attribute(t, "type") != "fwcfg" {
+			if slices.Contains(skippedElements, t.Name.Local) && attribute(t, "type") != "fwcfg" {
 				if err := d.Skip(); err != nil {
 					return nil, err
 				}
