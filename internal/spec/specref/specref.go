@@ -17,6 +17,7 @@ import (
 	"fmt"
 	"maps"
 	"reflect"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -174,14 +175,17 @@ func ForProbing(spec forestall.GroupSpec) forestall.GroupSpec {
 	})
 }
 
-var driverSections = forestall.DriverSections()
+var (
+	driverSections = forestall.DriverSections()
+	listIndex      = regexp.MustCompile(`\[\d+]`)
+)
 
 // UsedByProbes reports whether the nodes that only probe a group use the field.
 func UsedByProbes(field string) bool {
+	unindexed := listIndex.ReplaceAllString(field, "")
 	for _, section := range driverSections {
 		for _, path := range section.ProbeFields {
-			rest, ok := strings.CutPrefix(field, section.Name+"."+path)
-			if ok && (rest == "" || rest[0] == '.' || rest[0] == '[') {
+			if strings.HasPrefix(unindexed+".", section.Name+"."+path+".") {
 				return true
 			}
 		}
