@@ -18,7 +18,7 @@ func (k *situation) adoptReplica(p proposal) proposal {
 		for _, place := range k.in.Places {
 			env := place.Environment.ID
 			for _, n := range place.Nodes {
-				if n.ID != replica.Node || k.resourcesOn(n.ID) > 0 || !n.Alive || !n.Connected || n.shuttingDown() || n.Used >= n.Slots || k.holdOnNode(env, n.ID) != nil {
+				if n.ID != replica.Node || k.resourcesOn(n.ID) > 0 || !n.canHost() || k.holdOnNode(env, n.ID) != nil {
 					continue
 				}
 				p.place, p.consented = k.placeIn(env, forestall.Hot), true
@@ -30,4 +30,9 @@ func (k *situation) adoptReplica(p proposal) proposal {
 		}
 	}
 	return p
+}
+
+// canHost reports whether the node is up, is not shutting down and has a free slot.
+func (n NodeInfo) canHost() bool {
+	return n.Alive && n.Connected && !n.shuttingDown() && n.Used < n.Slots
 }

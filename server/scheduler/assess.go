@@ -33,7 +33,7 @@ func AssessGroups(s fsm.State, v View, groups []forestall.GroupID, now time.Time
 	holdsData := map[forestall.GroupID]bool{}
 	restarting := map[forestall.ResourceID]bool{} // planned downtime is not a failure
 	for r := range s.ResourcesIn(groups) {
-		if at, ok := v.Seen[r.ID]; ok && r.IsActive() && r.Phase == forestall.Steady && r.Health != forestall.HealthFailed && recent(at.At, now) && now.Sub(at.At) <= evidenceTTL/2 && at.Running == "yes" && !at.Unreachable {
+		if at, ok := v.Seen[r.ID]; ok && steadyActive(&r) && at.justRunning(now) {
 			writing[r.Group] = true
 		}
 	}
@@ -59,7 +59,9 @@ func AssessGroups(s fsm.State, v View, groups []forestall.GroupID, now time.Time
 		a.writerUnconfirmed, a.legacy, a.holdsData = !writing[r.Group], !s.Has(fsm.Availability), holdsData[r.Group]
 		if a.writerUnconfirmed && r.Role == forestall.RoleStandby {
 			claim, _ := s.Operation(r.Claim)
-			a.neededForFailover = s.Successor(r, v.Seen[r.ID].Flushing || v.Seen[r.ID].CaughtUp) && (r.Claim == "" || moves(claim.Kind)) || moves(claim.Kind) && r.Phase == forestall.Steady
+			keptUp := v.Seen[r.ID].Flushing || v.Seen[r.ID].CaughtUp
+			claimedByMove := moves(claim.Kind)
+			a.neededForFailover = s.Successor(r, keptUp) && (r.Claim == "" || claimedByMove) || claimedByMove && r.Phase == forestall.Steady
 		}
 		all = append(all, a)
 	}
@@ -88,6 +90,18 @@ func AssessGroups(s fsm.State, v View, groups []forestall.GroupID, now time.Time
 		}
 	}
 	return out
+}
+
+// steadyActive reports whether r is an active instance in the steady phase that has not
+// failed.
+func steadyActive(r *forestall.Resource) bool {
+	return r.IsActive() && r.Phase == forestall.Steady && r.Health != forestall.HealthFailed
+}
+
+// justRunning reports whether the resource was seen running and reachable within half of
+// evidenceTTL.
+func (s *Observation) justRunning(now time.Time) bool {
+	return recent(s.At, now) && now.Sub(s.At) <= evidenceTTL/2 && s.Running == "yes" && !s.Unreachable
 }
 
 // assessment holds a resource and all inputs that determine its health.
@@ -120,10 +134,14 @@ func newAssessment(r forestall.Resource, pol forestall.Policy, v View, holds []f
 
 func inMaintenance(r *forestall.Resource, holds []forestall.Hold, now time.Time) bool {
 	return slices.ContainsFunc(holds, func(h forestall.Hold) bool {
-		return h.Mode == forestall.Maintenance && (h.Until.IsZero() || h.Until.After(now)) &&
-			(h.Scope == forestall.ScopeFleet || h.Scope == forestall.ScopeGroup && h.Name == string(r.Group) ||
-				h.Scope == forestall.ScopeResource && h.Name == string(r.ID) || holdCovers(h, r.Environment, r.Node))
+		return h.Mode == forestall.Maintenance && (h.Until.IsZero() || h.Until.After(now)) && holdCoversResource(h, r)
 	})
+}
+
+// holdCoversResource reports whether the scope of h includes r.
+func holdCoversResource(h forestall.Hold, r *forestall.Resource) bool {
+	return h.Scope == forestall.ScopeFleet || h.Scope == forestall.ScopeGroup && h.Name == string(r.Group) ||
+		h.Scope == forestall.ScopeResource && h.Name == string(r.ID) || holdCovers(h, r.Environment, r.Node)
 }
 
 func (p *assessment) scored() bool   { return p.score != nil && recent(p.score.At, p.now) }
@@ -145,9 +163,10 @@ func (p *assessment) leaderWarmedUp() bool { return p.now.Sub(p.leaderSince) > 2
 // exited reports whether the resource should be running, but its own agent reports that all
 // its processes have exited.
 func (p *assessment) exited() bool {
-	should := p.IsActive() || p.Role == forestall.RoleStandby && p.Tier == forestall.Hot || p.Phase == forestall.Quarantine || p.Phase == forestall.Baseline
+	hotStandby := p.Role == forestall.RoleStandby && p.Tier == forestall.Hot
+	shouldRun := p.IsActive() || hotStandby || p.Phase == forestall.Quarantine || p.Phase == forestall.Baseline
 	// An observation from before the last change of health has already been acted on.
-	return p.observed() && p.seen.Running == "no" && should && p.seen.At.After(p.HealthSince)
+	return p.observed() && p.seen.Running == "no" && shouldRun && p.seen.At.After(p.HealthSince)
 }
 
 // readOnly reports whether the resource has the writer role but runs as a standby, according
@@ -178,8 +197,17 @@ func (p *assessment) failureConfirmed() bool {
 	if p.seen != nil && p.seen.Busy {
 		f.Grace = max(f.Grace, forestall.Duration(busyGrace))
 	}
-	return p.probesFailing() && (!p.seen.Commits || p.seen.Isolated) && len(p.seen.FailingFrom)+len(p.seen.Confirmed) >= f.Observers &&
-		!p.seen.FailingSince.IsZero() && p.now.Sub(p.seen.FailingSince) >= f.Grace.D()
+	return p.probesFailing() && !p.onlyOverloaded() && len(p.seen.FailingFrom)+len(p.seen.Confirmed) >= f.Observers && p.failingFor(f.Grace.D())
+}
+
+// onlyOverloaded reports whether the resource still commits and is not isolated.
+func (p *assessment) onlyOverloaded() bool {
+	return p.seen.Commits && !p.seen.Isolated
+}
+
+// failingFor reports whether probes have been failing for at least d.
+func (p *assessment) failingFor(d time.Duration) bool {
+	return !p.seen.FailingSince.IsZero() && p.now.Sub(p.seen.FailingSince) >= d
 }
 
 // livenessNote describes any evidence that the resource is still alive, as a suffix for a
@@ -236,14 +264,13 @@ func (p *assessment) assess() (fsm.Transition, bool) {
 	case p.exited() && !p.inMaintenance && p.Health != forestall.HealthFailed:
 		t.Hard, t.Observers = true, []forestall.NodeID{p.Node}
 		return to(fsm.TriggerFail, forestall.HealthFailed, "its agent reports that all its processes have exited%s", because(p.seen.Why))
-	case p.readOnly() && !p.inMaintenance && p.Claim == "" && p.Health != forestall.HealthFailed &&
-		p.seen.At.Sub(later(p.PhaseSince, p.HealthSince)) >= p.policy.OnFailure.Grace.D(): // ignore observations from before its promotion
+	case p.readOnly() && !p.inMaintenance && p.Claim == "" && p.Health != forestall.HealthFailed && p.observedAfterGrace():
 		t.Hard, t.Observers = true, []forestall.NodeID{p.Node}
 		return to(fsm.TriggerFail, forestall.HealthFailed, "it was started outside Forestall and is read-only")
 	case p.failureConfirmed() && !p.inMaintenance && (p.Health == forestall.HealthDegraded || p.Health == forestall.Unknown):
 		t.Observers = append(slices.Compact(slices.Sorted(slices.Values(p.seen.FailingFrom))), p.seen.Confirmed...)
 		return to(fsm.TriggerFail, forestall.HealthFailed, "failing for %s, observed by %s", p.now.Sub(p.seen.FailingSince).Round(100*time.Millisecond), names(t.Observers))
-	case p.IsActive() && p.Phase == forestall.Fencing && p.Health == forestall.Unknown && p.notReporting() && !p.inMaintenance && !p.legacy:
+	case p.lostWhileFencing() && !p.inMaintenance && !p.legacy:
 		// No node probes a primary that is being stopped.
 		return to(fsm.TriggerFail, forestall.HealthFailed, "its node stopped reporting while it was being stopped")
 	case p.Health == forestall.HealthFailed && p.canTakeOver() && p.seen.At.After(p.HealthSince):
@@ -252,7 +279,7 @@ func (p *assessment) assess() (fsm.Transition, bool) {
 		return to(fsm.TriggerExpire, forestall.Unknown, "no reports for %s", evidenceTTL)
 	case p.Health == forestall.Healthy && !p.inMaintenance && p.probesFailing():
 		return to(fsm.TriggerDegrade, forestall.HealthDegraded, "probes fail from %s%s", names(p.seen.FailingFrom), p.livenessNote())
-	case p.Health == forestall.Healthy && !p.inMaintenance && p.Claim == "" && p.starting() && p.leaderWarmedUp() && p.now.Sub(later(p.seen.ReadyAt, p.PhaseSince)) > 2*evidenceTTL:
+	case p.Health == forestall.Healthy && !p.inMaintenance && p.Claim == "" && p.startingTooLong():
 		return to(fsm.TriggerDegrade, forestall.HealthDegraded, "running, but not confirmed to accept writes%s", because(p.seen.Why))
 	case p.Health == forestall.Healthy && !p.inMaintenance && p.suspect() && p.score.nearsOwnLimit():
 		return to(fsm.TriggerDegrade, forestall.HealthDegraded, nearsLimit+"score %s%s", pct(p.score.Permille), because(p.score.Why))
@@ -261,15 +288,15 @@ func (p *assessment) assess() (fsm.Transition, bool) {
 	case p.Health == forestall.HealthDegraded && p.cleared() && holdDownOver:
 		t.HoldDown = p.holdDown()
 		return to(fsm.TriggerClear, forestall.Healthy, "score %s, below the clear threshold %d for %s", pct(p.score.Permille), p.policy.Clear, p.policy.HoldDown)
-	case p.Health == forestall.HealthFailed && p.Claim == "" && p.cleared() && p.running() && p.now.Sub(p.HealthSince) >= p.policy.OnFailure.Grace.D():
+	case p.Health == forestall.HealthFailed && p.Claim == "" && p.cleared() && p.running() && p.healthOlderThanGrace():
 		t.HoldDown = p.holdDown()
 		return to(fsm.TriggerRecover, forestall.Healthy, "running again, score %s", pct(p.score.Permille))
-	case p.Health == forestall.HealthFailed && p.Claim == "" && p.usableAgain() && p.now.Sub(p.HealthSince) >= p.policy.OnFailure.Grace.D():
+	case p.Health == forestall.HealthFailed && p.Claim == "" && p.usableAgain() && p.healthOlderThanGrace():
 		// While it is marked as failed it would get no standby, although it urgently needs one.
 		return to(fsm.TriggerRecover, forestall.HealthDegraded, "running again but not yet healthy, score %s", pct(p.score.Permille))
 	case p.Health == forestall.Unknown && stoppedStandby(&p.Resource) && !p.scored() && p.observed() && p.seen.Ready:
 		return to(fsm.TriggerRecover, forestall.Healthy, "reporting again")
-	case p.Health == forestall.Unknown && p.scored() && p.observed() && !p.exited() && (!p.starting() || p.now.Sub(p.HealthSince) > evidenceTTL):
+	case p.Health == forestall.Unknown && p.reportsAgain():
 		t.HoldDown = p.now.Add(p.policy.HoldDown.D())
 		if p.probesFailing() || p.suspect() || p.starting() || p.score.WasDegraded && !belowClear(p.score, p.policy) {
 			return to(fsm.TriggerRecover, forestall.HealthDegraded, "reporting again but unhealthy, score %s", pct(p.score.Permille))
@@ -279,12 +306,55 @@ func (p *assessment) assess() (fsm.Transition, bool) {
 	return p.lostReadiness()
 }
 
+// observedAfterGrace reports whether the latest observation was made at least a grace period
+// after the last change of phase or health. That excludes observations from before a
+// promotion.
+func (p *assessment) observedAfterGrace() bool {
+	return p.seen.At.Sub(later(p.PhaseSince, p.HealthSince)) >= p.policy.OnFailure.Grace.D()
+}
+
+// lostWhileFencing reports whether an active instance stopped reporting while it was being
+// fenced.
+func (p *assessment) lostWhileFencing() bool {
+	return p.IsActive() && p.Phase == forestall.Fencing && p.Health == forestall.Unknown && p.notReporting()
+}
+
+// startingTooLong reports whether a running primary has not been confirmed to accept writes
+// for twice evidenceTTL.
+func (p *assessment) startingTooLong() bool {
+	return p.starting() && p.leaderWarmedUp() && p.now.Sub(later(p.seen.ReadyAt, p.PhaseSince)) > 2*evidenceTTL
+}
+
+// healthOlderThanGrace reports whether the health has been unchanged for the failure grace
+// period.
+func (p *assessment) healthOlderThanGrace() bool {
+	return p.now.Sub(p.HealthSince) >= p.policy.OnFailure.Grace.D()
+}
+
+// reportsAgain reports whether a resource of unknown health can be assessed again. A primary
+// that is starting first gets evidenceTTL to accept writes.
+func (p *assessment) reportsAgain() bool {
+	return p.scored() && p.observed() && !p.exited() && (!p.starting() || p.now.Sub(p.HealthSince) > evidenceTTL)
+}
+
 // usableAgain reports whether a failed resource can serve again, whatever its score. A node
 // that is still cut off from it does not keep it failed.
 func (p *assessment) usableAgain() bool {
-	return p.scored() && p.running() && (p.IsActive() || p.Role == forestall.RoleStandby && p.seen.Ready && p.score.Permille < p.policy.Clear*10) &&
+	return p.scored() && p.running() && (p.IsActive() || p.readyStandbyBelowClear()) &&
 		!p.readOnly() && !p.starting() && len(p.seen.PassingFrom) > 0 &&
-		(len(p.seen.FailingFrom) == 0 || slices.Contains(p.seen.PassingFrom, p.Node) && !p.seen.Unreachable)
+		(len(p.seen.FailingFrom) == 0 || p.passesLocallyAndReachable())
+}
+
+// readyStandbyBelowClear reports whether the resource is a ready standby whose score is below
+// the clear threshold.
+func (p *assessment) readyStandbyBelowClear() bool {
+	return p.Role == forestall.RoleStandby && p.seen.Ready && p.score.Permille < p.policy.Clear*10
+}
+
+// passesLocallyAndReachable reports whether probes pass on the resource's own node, and
+// clients can reach it.
+func (p *assessment) passesLocallyAndReachable() bool {
+	return slices.Contains(p.seen.PassingFrom, p.Node) && !p.seen.Unreachable
 }
 
 // canTakeOver reports whether the resource is a running standby that a failover needs.
@@ -313,7 +383,8 @@ func because(why string) string {
 func (p *assessment) lostReadiness() (fsm.Transition, bool) {
 	// A frozen standby is not probed, so only this notices that its processes are gone.
 	checked := p.Tier == forestall.Hot || p.Tier == forestall.Warm && p.observed() && p.seen.Running == "no"
-	if p.Role != forestall.RoleStandby || p.Phase != forestall.Steady || !checked || p.Health == forestall.HealthFailed || p.inMaintenance || p.writerUnconfirmed || p.Claim != "" || !p.observed() || p.seen.Ready || !p.leaderWarmedUp() || p.now.Sub(later(p.seen.ReadyAt, p.ReadyAt)) <= evidenceTTL {
+	exempt := p.Health == forestall.HealthFailed || p.inMaintenance || p.writerUnconfirmed || p.Claim != ""
+	if p.Role != forestall.RoleStandby || p.Phase != forestall.Steady || !checked || exempt || !p.unreadyTooLong() {
 		return fsm.Transition{}, false
 	}
 	return fsm.Transition{
@@ -322,9 +393,15 @@ func (p *assessment) lostReadiness() (fsm.Transition, bool) {
 	}, true
 }
 
+// unreadyTooLong reports whether fresh reports show that the resource has not been ready for
+// longer than evidenceTTL.
+func (p *assessment) unreadyTooLong() bool {
+	return p.observed() && !p.seen.Ready && p.leaderWarmedUp() && p.now.Sub(later(p.seen.ReadyAt, p.ReadyAt)) > evidenceTTL
+}
+
 // readyAgain returns fsm.TriggerReady for a standby that has regained its readiness.
 func (p *assessment) readyAgain() (fsm.Transition, bool) {
-	back := p.Role == forestall.RoleStandby && p.Claim == "" && p.observed() && p.seen.Ready && recent(p.seen.ReadyAt, p.now) && !p.exited() && !p.probesFailing()
+	back := p.Role == forestall.RoleStandby && p.Claim == "" && p.recentlyReady() && !p.exited() && !p.probesFailing()
 	if !back && p.canTakeOver() {
 		return fsm.Transition{Resource: p.ID, Trigger: fsm.TriggerReady, ReadyAt: p.seen.At, Reason: "has the log of a primary that is down"}, true
 	}
@@ -335,6 +412,12 @@ func (p *assessment) readyAgain() (fsm.Transition, bool) {
 		Resource: p.ID, Trigger: fsm.TriggerReady, Role: forestall.RoleStandby, Health: forestall.Healthy, Phase: forestall.Steady,
 		ReadyAt: p.seen.ReadyAt, HoldDown: p.holdDown(), Reason: "ready again",
 	}, true
+}
+
+// recentlyReady reports whether the resource passed a readiness check within evidenceTTL and
+// is still ready.
+func (p *assessment) recentlyReady() bool {
+	return p.observed() && p.seen.Ready && recent(p.seen.ReadyAt, p.now)
 }
 
 // isReasonFor reports whether op was proposed because of this resource's risk.
@@ -355,15 +438,32 @@ func withdrawalReason(op forestall.Operation, all []assessment) string {
 	for i := range all {
 		p := &all[i]
 		switch {
-		case op.Kind == forestall.Drill && p.Group == op.Group && (p.IsActive() || p.ID == op.Destination) && (p.Health != forestall.Healthy || p.suspect()):
+		case op.Kind == forestall.Drill && p.Group == op.Group && p.unfitForDrill(op.Destination):
 			return fmt.Sprintf("%s is not healthy enough for a drill: %s", p.ID, p.State())
-		case op.Kind == forestall.Deprovision && p.Group == op.Group && p.holdsData && p.IsActive() && (p.Health == forestall.HealthFailed || p.starting()):
+		case op.Kind == forestall.Deprovision && p.Group == op.Group && p.primaryNotServing():
 			return fmt.Sprintf("the primary %s is not serving, so the data on %s may be needed", p.ID, op.Destination)
-		case op.Kind == forestall.Remedy && p.ID == op.Source && p.leaderWarmedUp() && (p.cleared() || p.scored() && riskOf(p.score, op.Signal) == 0):
+		case op.Kind == forestall.Remedy && p.ID == op.Source && p.leaderWarmedUp() && p.riskGone(op.Signal):
 			return fmt.Sprintf("%s no longer puts %s at risk", op.Signal, p.ID)
 		case op.Predictive && op.Kind != forestall.Failback && p.isReasonFor(op) && p.cleared():
 			return fmt.Sprintf("the score of %s is %s, below the clear threshold %d", p.ID, pct(p.score.Permille), p.policy.Clear)
 		}
 	}
 	return ""
+}
+
+// unfitForDrill reports whether the resource is active or is the standby to drill, and is
+// unhealthy or suspect.
+func (p *assessment) unfitForDrill(standby forestall.ResourceID) bool {
+	return (p.IsActive() || p.ID == standby) && (p.Health != forestall.Healthy || p.suspect())
+}
+
+// primaryNotServing reports whether the resource is a database's primary that has failed or is
+// still starting.
+func (p *assessment) primaryNotServing() bool {
+	return p.holdsData && p.IsActive() && (p.Health == forestall.HealthFailed || p.starting())
+}
+
+// riskGone reports whether signal no longer puts the resource at risk.
+func (p *assessment) riskGone(signal string) bool {
+	return p.cleared() || p.scored() && riskOf(p.score, signal) == 0
 }

@@ -29,10 +29,15 @@ func (k *situation) environmentGuards(p proposal) []check {
 	case k.in.Asked != nil:
 	case p.kind == forestall.Failover && from != nil && from.Failover == forestall.Approve:
 		return []check{environmentApproved}
-	case slices.Contains([]forestall.OperationKind{forestall.Switchover, forestall.Failback, forestall.Migrate}, p.kind) && to != nil && to.Evacuated && to != from:
+	case isPlannedMove(p.kind) && to != nil && to.Evacuated && to != from:
 		return []check{inService}
 	}
 	return nil
+}
+
+// isPlannedMove reports whether kind moves a source that is still working.
+func isPlannedMove(kind forestall.OperationKind) bool {
+	return slices.Contains([]forestall.OperationKind{forestall.Switchover, forestall.Failback, forestall.Migrate}, kind)
 }
 
 func inService(_ *situation, p proposal) forestall.Guard {

@@ -225,12 +225,18 @@ func backOff(k *situation, p proposal) forestall.Guard {
 	if i < 0 || k.in.Streaks[i].Count < freeFailovers || m.HealthSince.Sub(k.in.Streaks[i].EndedAt) >= helpedAfter {
 		return guard(name, true, "no repeated failovers", "", "")
 	}
-	if m.Seen == nil || m.Seen.Silent || m.Seen.Isolated || !k.node(m).Connected || k.in.Spec.Capabilities().HoldsData && k.exited(m) {
+	if k.hostLostOrIsolated(m) || k.in.Spec.Capabilities().HoldsData && k.exited(m) {
 		return guard(name, true, "not applied to a lost or isolated host, or a crashed database", "", "")
 	}
 	s := k.in.Streaks[i]
 	return guard(name, k.in.Now.Sub(s.EndedAt) >= s.delay(), fmt.Sprintf("%d consecutive failovers, the last %s ago", s.Count, k.age(s.EndedAt)), s.delay().String()+" since the last failover",
 		"check the dependencies that all instances share, or run forestall group failover "+string(k.in.Spec.ID))
+}
+
+// hostLostOrIsolated reports whether the host of m is not reporting or is cut off from the
+// other nodes.
+func (k *situation) hostLostOrIsolated(m *Member) bool {
+	return m.Seen == nil || m.Seen.Silent || m.Seen.Isolated || !k.node(m).Connected
 }
 
 // failingProbes returns the nodes from which the destination's probes fail, if they pass

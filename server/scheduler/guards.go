@@ -166,7 +166,8 @@ func (k *situation) breakGlassMember() *Member {
 // accepted writes, and an operator must choose which writes to keep (docs/adr/0115).
 func breakGlassResolved(k *situation, p proposal) forestall.Guard {
 	m, group := k.breakGlassMember(), k.in.Spec.ID
-	ok := k.in.Asked != nil && p.dest != nil && p.dest.Resource.ID == m.Resource.ID && (p.kind == forestall.Failover || p.kind == forestall.Deprovision)
+	choosesPromoted := k.in.Asked != nil && p.dest != nil && p.dest.Resource.ID == m.Resource.ID
+	ok := choosesPromoted && (p.kind == forestall.Failover || p.kind == forestall.Deprovision)
 	return guard("break-glass", ok, m.Seen.Glass, "an operator's decision on which writes to keep", fmt.Sprintf(
 		"run forestall group failover %s --to %s --accept-data-loss to keep its writes, or forestall group standby remove %s %s to discard them", group, m.Resource.ID, group, m.Resource.ID))
 }
@@ -402,11 +403,10 @@ func budget(name string, after, limit int, what string) forestall.Guard {
 
 func writerPolicy(k *situation, p proposal) forestall.Guard {
 	w := k.in.Spec.WriterPolicy
-	if m := k.source; w == forestall.Single && p.kind == forestall.Failover && k.pol.OnControlLoss == forestall.KeepWriting && m != nil && k.powerFence(m) == "" &&
-		(m.Seen == nil || m.Seen.Running != "yes" && m.Seen.Running != "no" && (m.Seen.Silent || !k.node(m).Connected)) {
+	if m := k.source; w == forestall.Single && k.failoverUnderKeepWriting(p) && m != nil && k.powerFence(m) == "" && k.agentLost(m) {
 		return guard("writer-policy", false, "on_control_loss is keep_writing and the agent of "+string(m.Resource.ID)+" is not reporting, so it may still accept writes", "a primary that its agent can stop", "restart the agent, or power off its host and run forestall group failover with --powered-off")
 	}
-	if k.source == nil && !k.in.Status.LegacyRecovery && !k.in.Spec.Capabilities().HoldsData && !slices.ContainsFunc(k.in.Members, unfenced) {
+	if k.nothingToFence() {
 		return guard("writer-policy", true, "no resource can write", "", "")
 	}
 	by := ""
@@ -425,6 +425,24 @@ func writerPolicy(k *situation, p proposal) forestall.Guard {
 		value += "; fencing: " + cmp.Or(by, "unknown")
 	}
 	return guard("writer-policy", w == forestall.Multi || by != "", value, "writer_policy multi, or a primary that stops when its lease expires", "set writer_policy: multi for a stateless service; otherwise fix the fencing problem that the agent reports, configure a fence device for the node, or fail over manually")
+}
+
+// failoverUnderKeepWriting reports whether p is a failover of a group whose writer keeps
+// running without a lease from the servers.
+func (k *situation) failoverUnderKeepWriting(p proposal) bool {
+	return p.kind == forestall.Failover && k.pol.OnControlLoss == forestall.KeepWriting
+}
+
+// agentLost reports whether it is unknown whether m is running, and its agent is not available
+// to stop it.
+func (k *situation) agentLost(m *Member) bool {
+	return m.Seen == nil || m.Seen.Running != "yes" && m.Seen.Running != "no" && (m.Seen.Silent || !k.node(m).Connected)
+}
+
+// nothingToFence reports whether a group without replicated data has no resource that may
+// accept writes.
+func (k *situation) nothingToFence() bool {
+	return k.source == nil && !k.in.Status.LegacyRecovery && !k.in.Spec.Capabilities().HoldsData && !slices.ContainsFunc(k.in.Members, unfenced)
 }
 
 // fencedByAgent is the "writer-policy" guard for a listed member that only its agent can
@@ -525,7 +543,7 @@ func destinationReady(k *situation, p proposal) forestall.Guard {
 		value = fmt.Sprintf("%s is in use by operation %s", m.Resource.ID, m.Claim)
 	case !k.observed(m):
 		value = fmt.Sprintf("no recent report about %s", m.Resource.ID)
-	case m.Seen.Running == "no" && (m.Tier == forestall.Hot || !m.Seen.Ready || m.Tier == forestall.Warm && !k.fixedMembers() && k.in.Spec.Kind != forestall.VM): // a warm process is frozen, not stopped
+	case m.Seen.Running == "no" && k.mustBeRunning(m):
 		value = fmt.Sprintf("%s is not running", m.Resource.ID)
 	case k.unprobed(p):
 		value = fmt.Sprintf("%s has not passed a probe yet", m.Resource.ID)
@@ -543,6 +561,12 @@ func destinationReady(k *situation, p proposal) forestall.Guard {
 		value, ok = fmt.Sprintf("%s was ready %s ago", m.Resource.ID, max(0, k.in.Now.Sub(m.Seen.ReadyAt)).Round(100*time.Millisecond)), true
 	}
 	return guard("destination-ready", ok, value, "ready within the last "+evidenceTTL.String(), "add or repair a standby, and wait until it is ready")
+}
+
+// mustBeRunning reports whether standby m is unusable without running processes. That includes
+// a warm process, which is frozen rather than stopped.
+func (k *situation) mustBeRunning(m *Member) bool {
+	return m.Tier == forestall.Hot || !m.Seen.Ready || m.Tier == forestall.Warm && !k.fixedMembers() && k.in.Spec.Kind != forestall.VM
 }
 
 // replicatedUntilFailure reports whether m is a running standby in a single writer's failover.

@@ -26,13 +26,18 @@ func (c *fleetTotals) adoptees(spec forestall.GroupSpec) (all []Adoptee) {
 		}
 		a := Adoptee{ID: m.ID, Node: m.Node, Environment: spec.Home, Standby: m.Standby, Tier: m.Tier}
 		for n := range c.state.Nodes() {
-			if n.ID == m.Node || a.Node == "" && spec.Reaches(n.Environment) && n.Address == strings.Trim(m.Host, "[]") && c.view.Nodes[n.ID].Connected && c.state.UsedSlots(n.ID) < n.Slots {
+			if n.ID == m.Node || a.Node == "" && spec.Reaches(n.Environment) && c.availableAt(n, m.Host) {
 				a.Node, a.Environment = n.ID, n.Environment
 			}
 		}
 		all = append(all, a)
 	}
 	return all
+}
+
+// availableAt reports whether n has the address host, is connected and has a free slot.
+func (c *fleetTotals) availableAt(n forestall.Node, host string) bool {
+	return n.Address == strings.Trim(host, "[]") && c.view.Nodes[n.ID].Connected && c.state.UsedSlots(n.ID) < n.Slots
 }
 
 // fixedMembers reports whether the spec lists the group's members.
@@ -151,10 +156,16 @@ func (k *situation) rejoinReason(m *Member, listed forestall.ListedMember) strin
 		return fmt.Sprintf("it is a %s standby, and the spec asks for %s", m.Tier, listed.Tier)
 	case resets && (!m.Seen.Ready || m.Health == forestall.HealthFailed) && k.in.Now.Sub(m.PhaseSince) >= evidenceTTL:
 		return "it is not ready" + because(m.Seen.Why)
-	case !can.Unmanaged && !k.in.Status.LegacyRecovery && k.unresponsive(m) && k.in.Now.Sub(later(m.HealthSince, m.PhaseSince)) >= hungFor && (k.source == nil || !k.failsAlike(m)):
+	case !can.Unmanaged && !k.in.Status.LegacyRecovery && k.hungAlone(m):
 		return fmt.Sprintf("it has not responded for %s", k.age(m.HealthSince))
 	}
 	return ""
+}
+
+// hungAlone reports whether m has been unresponsive for hungFor, without a fault that the
+// source shares.
+func (k *situation) hungAlone(m *Member) bool {
+	return k.unresponsive(m) && k.in.Now.Sub(later(m.HealthSince, m.PhaseSince)) >= hungFor && (k.source == nil || !k.failsAlike(m))
 }
 
 // unresponsive reports whether a listed standby runs but does not respond. One that lost its
@@ -172,7 +183,8 @@ func (k *situation) placeAdoptee(a Adoptee) *placement {
 	var fit []NodeInfo
 	if e := k.environment(a.Environment); e != nil && (e.Capacity == 0 || e.Used < e.Capacity) {
 		fit = slices.DeleteFunc(slices.Clone(e.Nodes), func(n NodeInfo) bool {
-			return !n.Connected || n.shuttingDown() || n.Used >= n.Slots || a.Node != "" && n.ID != a.Node || a.Node == "" && k.holdOnNode(a.Environment, n.ID) != nil
+			unavailable := !n.Connected || n.shuttingDown() || n.Used >= n.Slots
+			return unavailable || a.Node != "" && n.ID != a.Node || a.Node == "" && k.holdOnNode(a.Environment, n.ID) != nil
 		})
 	}
 	value := cmp.Or(string(a.Node), "every node in "+string(a.Environment)) + " is disconnected or full"

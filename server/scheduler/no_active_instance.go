@@ -24,7 +24,7 @@ func (k *situation) recoverGroup() proposal {
 	if k.stateless() { // a former single writer may have the only copy of its files
 		useless = append(useless, k.quarantined...)
 	}
-	useless = slices.DeleteFunc(useless, func(m *Member) bool { return !k.reporting(m) || m.Claim != "" || k.holdOn(m) != nil })
+	useless = slices.DeleteFunc(useless, k.unremovable)
 	if len(useless) > 0 && (p.place.node == "" && p.place.size == "" || len(useless) > k.floor()+k.quarantineLimit()) {
 		oldest := slices.MinFunc(useless, func(a, b *Member) int { return a.PhaseSince.Compare(b.PhaseSince) })
 		return proposal{act: true, kind: forestall.Deprovision, dest: oldest, why: fmt.Sprintf("%s, and %s must make room for a replacement", p.why, oldest.ID)}

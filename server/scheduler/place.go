@@ -115,7 +115,7 @@ func (k *situation) placeIn(env forestall.EnvironmentID, tier forestall.Tier) *p
 		switch {
 		case only != "" && n.ID != only:
 		case !n.Alive || !n.Connected || n.shuttingDown() || n.Late || n.Used >= n.Slots:
-		case k.source != nil && k.source.Node == n.ID && (k.in.Spec.WriterPolicy != forestall.Multi || k.failed() && k.in.Asked == nil): // it would fail with the source
+		case k.excludedAsSourceNode(n.ID):
 		case !suits(n, sizes):
 		case k.occupied(n.ID), k.hasCopy(n.ID):
 		case k.holdOnNode(e.Environment.ID, n.ID) != nil:
@@ -153,6 +153,12 @@ func (k *situation) placeIn(env forestall.EnvironmentID, tier forestall.Tier) *p
 		guard("destination-capacity", len(fit) > 0, fmt.Sprintf("%s nodes in %s are eligible (connected, not paused, with a free slot, and hosting no other copy of the data)", e.eligible(len(fit)), env), "at least 1", "add a node or a slot in "+string(env)),
 	)
 	return p
+}
+
+// excludedAsSourceNode reports whether n is the source's node and must not be used, because a
+// resource there would fail with the source.
+func (k *situation) excludedAsSourceNode(n forestall.NodeID) bool {
+	return k.source != nil && k.source.Node == n && (k.in.Spec.WriterPolicy != forestall.Multi || k.failed() && k.in.Asked == nil)
 }
 
 // adoptionNode returns the node of the existing server that a new group adopts. The group must

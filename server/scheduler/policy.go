@@ -149,23 +149,30 @@ func (k *situation) restartable() bool {
 	if k.in.Spec.Capabilities().Unmanaged || k.erasedByRestart() != nil {
 		return false
 	}
-	if !k.failed() || !k.exited(k.source) && !k.readOnly(k.source) || !k.node(k.source).Connected || k.node(k.source).shuttingDown() || k.source.Restarts >= k.pol.OnFailure.Restarts {
+	if !k.stoppedOnConnectedHost() || k.node(k.source).shuttingDown() || k.source.Restarts >= k.pol.OnFailure.Restarts {
 		return false
 	}
 	failoverMoreAutonomous := rank(k.autonomy(proposal{kind: forestall.Failover})) > rank(k.autonomy(proposal{kind: forestall.Restart}))
 	return !k.hasSuccessor() || k.pol.OnFailure.Action == "restart" && k.attempt(forestall.Restart).Failures == 0 && !failoverMoreAutonomous
 }
 
+// stoppedOnConnectedHost reports whether the source has failed by exiting or by running
+// read-only, and its agent is connected.
+func (k *situation) stoppedOnConnectedHost() bool {
+	return k.failed() && (k.exited(k.source) || k.readOnly(k.source)) && k.node(k.source).Connected
+}
+
 // irreplaceable reports whether the failed source has data that no standby has, so that it
 // cannot be replaced automatically, and its host is up. It is then restarted whatever the
 // policy prefers, with a back-off.
 func (k *situation) irreplaceable() bool {
-	if k.in.Spec.WriterPolicy == forestall.Multi || !k.failed() || !k.exited(k.source) && !k.readOnly(k.source) || !k.node(k.source).Connected || k.erasedByRestart() != nil {
+	if k.in.Spec.WriterPolicy == forestall.Multi || !k.stoppedOnConnectedHost() || k.erasedByRestart() != nil {
 		return false
 	}
 	standbysLag := k.in.Spec.Capabilities().Sync.Standbys == 0 && !k.standbyWasReplicating()
-	return (len(k.standby) == 0 || standbysLag || !keepsAcknowledgedWrites(k, proposal{kind: forestall.Failover}).OK || k.in.Spec.Capabilities().HoldsData && k.replacementBlocked()) &&
-		k.in.Now.Sub(k.attempt(forestall.Restart).EndedAt) >= k.restartDelay()
+	noSafeStandby := len(k.standby) == 0 || standbysLag || !keepsAcknowledgedWrites(k, proposal{kind: forestall.Failover}).OK ||
+		k.in.Spec.Capabilities().HoldsData && k.replacementBlocked()
+	return noSafeStandby && k.in.Now.Sub(k.attempt(forestall.Restart).EndedAt) >= k.restartDelay()
 }
 
 // standbyWasReplicating reports whether a standby replicated from the source until the source
@@ -233,11 +240,17 @@ func (k *situation) rejoinCandidate() *Member {
 		// its readiness.
 		retryDue := m.Health != forestall.HealthFailed || m.Phase == forestall.Quarantine || k.in.Now.Sub(later(m.HealthSince, m.PhaseSince)) >= evidenceTTL
 		retryDue = retryDue || k.exited(m) && k.in.Now.Sub(m.PhaseSince) >= evidenceTTL
-		if m.Claim == "" && k.observed(m) && !m.Seen.Silent && k.node(m).Connected && !k.node(m).shuttingDown() && retryDue && k.repairable(m) && !k.partitioned(m) {
+		if m.Claim == "" && k.agentAvailable(m) && retryDue && k.repairable(m) && !k.partitioned(m) {
 			return m
 		}
 	}
 	return nil
+}
+
+// agentAvailable reports whether the agent of m is connected and reporting, and its host is
+// not shutting down.
+func (k *situation) agentAvailable(m *Member) bool {
+	return k.observed(m) && !m.Seen.Silent && k.node(m).Connected && !k.node(m).shuttingDown()
 }
 
 // rejoin makes the rejoinCandidate a standby. That restores the group's earlier topology, so
@@ -335,11 +348,17 @@ func (k *situation) unusableStandby() *Member {
 		if k.in.Spec.Capabilities().HoldsData && m.Role == forestall.RoleStandby && useful && !k.superseded(m) {
 			continue
 		}
-		if m.Claim == "" && k.observed(m) && (!m.Seen.Ready || len(failingProbes(proposal{dest: m})) > 0) && k.in.Now.Sub(later(m.HealthSince, m.PhaseSince)) >= k.pol.HoldDown.D() {
+		if m.Claim == "" && k.reportedUnusable(m) && k.in.Now.Sub(later(m.HealthSince, m.PhaseSince)) >= k.pol.HoldDown.D() {
 			return m
 		}
 	}
 	return nil
+}
+
+// reportedUnusable reports whether a fresh report shows that m is not ready or fails its
+// probes.
+func (k *situation) reportedUnusable(m *Member) bool {
+	return k.observed(m) && (!m.Seen.Ready || len(failingProbes(proposal{dest: m})) > 0)
 }
 
 func (k *situation) retireFailed() proposal {
@@ -359,14 +378,26 @@ func (k *situation) surplus() *Member {
 	var pick *Member
 	for _, m := range k.removable() {
 		kept := k.awayFromHome() && k.autoFailback() && m.Environment == k.in.Spec.Home
-		if m.Claim != "" || kept || k.lastRemote(m) || k.lastHot(m) || k.countsPerSite() && k.siteSurplus(k.datacenter(m)) <= 0 || k.in.Now.Sub(later(m.PhaseSince, m.ReadyAt)) < k.pol.MinKeep.D() {
+		if m.Claim != "" || kept || k.requiredByTopology(m) || k.in.Now.Sub(later(m.PhaseSince, m.ReadyAt)) < k.pol.MinKeep.D() {
 			continue
 		}
-		if pick == nil || k.runsOldRelease(m) && !k.runsOldRelease(pick) || k.runsOldRelease(m) == k.runsOldRelease(pick) && m.ReadyAt.After(pick.ReadyAt) {
+		if pick == nil || k.removeBefore(m, pick) {
 			pick = m
 		}
 	}
 	return pick
+}
+
+// requiredByTopology reports whether m is the last standby in another failure domain, the last
+// hot one, or needed for its datacenter's floor.
+func (k *situation) requiredByTopology(m *Member) bool {
+	return k.lastRemote(m) || k.lastHot(m) || k.countsPerSite() && k.siteSurplus(k.datacenter(m)) <= 0
+}
+
+// removeBefore reports whether surplus standby a should be removed before b. Standbys of an
+// old release come first, and then those that became ready last.
+func (k *situation) removeBefore(a, b *Member) bool {
+	return k.runsOldRelease(a) && !k.runsOldRelease(b) || k.runsOldRelease(a) == k.runsOldRelease(b) && a.ReadyAt.After(b.ReadyAt)
 }
 
 // runsOldRelease reports whether m runs another release than all active instances, so that a
@@ -455,10 +486,16 @@ func (k *situation) failback() proposal {
 // automatic predictive moves depend on it.
 func (k *situation) drillDue() bool {
 	age := k.pol.DrillAge
-	needed := k.in.Spec.WriterPolicy == forestall.Multi ||
-		(k.source.Fenceable != "" || k.powerFence(k.source) != "") && k.stablyHealthy() && k.pol.Prediction != "off" && k.autonomy(proposal{kind: forestall.Switchover}) == forestall.Auto
+	needed := k.in.Spec.WriterPolicy == forestall.Multi || k.mayMovePredictively()
 	return age != nil && *age > 0 && len(k.standby) > 0 && needed &&
 		k.in.Now.Sub(k.in.Status.DrilledAt) > age.D()/2
+}
+
+// mayMovePredictively reports whether the single writer is fenceable and healthy, and a
+// prediction would move it automatically.
+func (k *situation) mayMovePredictively() bool {
+	return (k.source.Fenceable != "" || k.powerFence(k.source) != "") && k.stablyHealthy() &&
+		k.pol.Prediction != "off" && k.autonomy(proposal{kind: forestall.Switchover}) == forestall.Auto
 }
 
 func (k *situation) drill() proposal {

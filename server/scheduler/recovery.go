@@ -108,7 +108,7 @@ func (k *situation) replace() proposal {
 		p.why += ", and another instance has the data"
 	}
 	// Replacements that do not work either must not use up the slots.
-	useless := slices.DeleteFunc(slices.Concat(k.standby, k.unready, k.failedStandbys), func(m *Member) bool { return !k.reporting(m) || m.Claim != "" || k.holdOn(m) != nil })
+	useless := slices.DeleteFunc(slices.Concat(k.standby, k.unready, k.failedStandbys), k.unremovable)
 	if p.place.node == "" && k.stateless() {
 		useless = append(useless, slices.DeleteFunc(slices.Clone(k.quarantined), func(m *Member) bool { return !k.reporting(m) || m.Node == k.source.Node })...)
 	}
@@ -120,12 +120,18 @@ func (k *situation) replace() proposal {
 	return p
 }
 
+// unremovable reports whether m cannot be removed now, because its agent is not reporting, an
+// operation uses it, or a hold covers it.
+func (k *situation) unremovable(m *Member) bool {
+	return !k.reporting(m) || m.Claim != "" || k.holdOn(m) != nil
+}
+
 // ReplacementNode returns a node other than lost on which the planner could provision or repair
 // a successor for the failed writer of g, or "".
 func ReplacementNode(s fsm.State, v View, g forestall.Group, lost forestall.NodeID, now time.Time) forestall.NodeID {
 	k := newSituation(NewSnapshot(s, v, g, now))
 	if !k.fixedMembers() {
-		if p := k.placeReplacement(k.standbyRules()); p.node != "" && p.node != lost && !slices.ContainsFunc(p.checks, func(g forestall.Guard) bool { return !g.OK }) {
+		if p := k.placeReplacement(k.standbyRules()); p.node != "" && p.node != lost && !p.vetoed() {
 			return p.node
 		}
 	}
@@ -135,6 +141,11 @@ func ReplacementNode(s fsm.State, v View, g forestall.Group, lost forestall.Node
 		}
 	}
 	return ""
+}
+
+// vetoed reports whether any guard of the placement fails.
+func (p *placement) vetoed() bool {
+	return slices.ContainsFunc(p.checks, func(g forestall.Guard) bool { return !g.OK })
 }
 
 // databaseRemedy explains how to recover a database that has no standby left.
@@ -193,11 +204,17 @@ func (k *situation) hung() bool {
 	if k.in.Status.LegacyRecovery || !k.failed() || can.Unmanaged || can.Volatile || k.isVM() || !k.reporting(m) || !k.observed(m) {
 		return false
 	}
-	if s := m.Seen; s.Silent || s.Running == "no" || s.ReadOnly || s.Commits || len(s.PassingFrom) > 0 || len(s.FailingFrom) == 0 {
+	if !m.Seen.unresponsive() {
 		return false
 	}
 	// A database that was restarted since it failed may be in a long crash recovery.
 	return !can.HoldsData || k.source.RestartedAt.Before(m.HealthSince)
+}
+
+// unresponsive reports whether the resource has not exited, but fails all its probes and shows
+// no other sign of working.
+func (s *Observation) unresponsive() bool {
+	return !s.Silent && s.Running != "no" && !s.ReadOnly && !s.Commits && len(s.PassingFrom) == 0 && len(s.FailingFrom) > 0
 }
 
 // restartDelay returns the back-off before the next restart of the failed source.

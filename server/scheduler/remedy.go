@@ -197,17 +197,24 @@ func (k *situation) placeForRisk(rules []forestall.StandbyRule) *placement {
 	noRoom := slices.ContainsFunc(p.checks, func(g forestall.Guard) bool {
 		return !g.OK && (strings.HasSuffix(g.Name, "-capacity") || g.Name == "failure-domain")
 	})
-	if !noRoom || len(risks) == 0 || k.fixedMembers() || k.isVM() || slices.ContainsFunc(risks, func(r Risk) bool { return forestall.BlamesHost(r.Series) }) || !risks[0].isLeak() {
+	if !noRoom || !k.newProcessSuffices(risks) {
 		return p
 	}
 	near := k.placeIn(k.source.Environment, rules[0].Tier)
 	fits, _ := k.remedyGuard(near.node, nil)
 	near.checks = slices.Concat(near.checks, []forestall.Guard{k.spend(near.hourly)}, k.environmentSpend(near), []forestall.Guard{k.inTime(near), fits})
-	if near.node == "" || near.risky || near.node == k.source.Node && k.in.Status.FixedPort || slices.ContainsFunc(near.checks, func(g forestall.Guard) bool { return !g.OK }) {
+	if near.node == "" || near.risky || near.node == k.source.Node && k.in.Status.FixedPort || near.vetoed() {
 		return p
 	}
 	near.why = fmt.Sprintf("%s has no room, and a leak does not need another failure domain", p.env)
 	return near
+}
+
+// newProcessSuffices reports whether the largest risk is a leak, no risk comes from the host,
+// and the planner can start another process.
+func (k *situation) newProcessSuffices(risks []Risk) bool {
+	return len(risks) != 0 && !k.fixedMembers() && !k.isVM() &&
+		!slices.ContainsFunc(risks, func(r Risk) bool { return forestall.BlamesHost(r.Series) }) && risks[0].isLeak()
 }
 
 // explainRemedy adds to a decision's reason why its operation should remove the risk, and why

@@ -65,8 +65,8 @@ func (k *situation) outOfTime(since time.Time) bool {
 // awaitedEffect returns the command that has just succeeded and may yet remove the source's risk.
 func (k *situation) awaitedEffect() *forestall.RemedyAttempt {
 	for i, a := range k.in.Remedies {
-		if a.Remedy == forestall.RemedyCommand && a.Result == forestall.RemedyPending && k.in.Now.Sub(a.At) <= settleTime(k.pol)+evidenceTTL &&
-			!k.failed() && k.atRisk() && k.treats(a.Resource, a.Signal) && !k.outOfTime(a.At) {
+		settling := a.Remedy == forestall.RemedyCommand && a.Result == forestall.RemedyPending && k.in.Now.Sub(a.At) <= settleTime(k.pol)+evidenceTTL
+		if settling && !k.failed() && k.atRisk() && k.treats(a.Resource, a.Signal) && !k.outOfTime(a.At) {
 			return &k.in.Remedies[i]
 		}
 	}
@@ -86,7 +86,7 @@ func (k *situation) commands() (all []proposal) {
 	}
 	for i, m := range slices.Concat([]*Member{k.source}, k.active, k.standby) {
 		atRisk := k.suspect(m, k.pol.PreProvision) || m == k.source && k.atRisk()
-		if i > 0 && m == k.source || !atRisk || !k.scored(m) || m.Health == forestall.HealthFailed || m.Phase != forestall.Steady || k.node(m).shuttingDown() {
+		if i > 0 && m == k.source || !atRisk || !k.mayRunCommandOn(m) {
 			continue
 		}
 		for _, r := range m.Score.Risks {
@@ -98,6 +98,12 @@ func (k *situation) commands() (all []proposal) {
 		}
 	}
 	return all
+}
+
+// mayRunCommandOn reports whether m has a fresh score, has not failed, is in the steady phase,
+// and its host is not shutting down.
+func (k *situation) mayRunCommandOn(m *Member) bool {
+	return k.scored(m) && m.Health != forestall.HealthFailed && m.Phase == forestall.Steady && !k.node(m).shuttingDown()
 }
 
 // command returns the first command that only the autonomy could block, if any.

@@ -100,7 +100,7 @@ func (k *situation) quarantineLimit() int { return k.in.Spec.Instances + 2 }
 // overflow returns the oldest quarantined resource if there are more than the limit. A
 // database's copy is discarded only while a healthy primary and a standby exist.
 func (k *situation) overflow() *Member {
-	if len(k.quarantined) <= k.quarantineLimit() || k.in.Spec.Capabilities().HoldsData && (!k.stablyHealthy() || !k.mayDiscardData() || len(k.standby) == 0) {
+	if len(k.quarantined) <= k.quarantineLimit() || k.mayNeedQuarantinedData() {
 		return nil
 	}
 	var oldest *Member
@@ -110,6 +110,12 @@ func (k *situation) overflow() *Member {
 		}
 	}
 	return oldest
+}
+
+// mayNeedQuarantinedData reports whether a database lacks a healthy, serving primary or a
+// standby.
+func (k *situation) mayNeedQuarantinedData() bool {
+	return k.in.Spec.Capabilities().HoldsData && (!k.stablyHealthy() || !k.mayDiscardData() || len(k.standby) == 0)
 }
 
 func (k *situation) trimQuarantine() proposal {

@@ -352,7 +352,9 @@ func standbyValid(k *situation, p proposal) forestall.Guard {
 		return guard("destination", false, fmt.Sprintf("%s is in use by operation %s", m.Resource.ID, m.Claim), limit, "wait for the end of "+string(m.Claim))
 	}
 	ok := m.Role == forestall.RoleStandby && m.Phase == forestall.Steady && m.Health != forestall.HealthFailed
-	if planned := p.kind == forestall.Switchover || p.kind == forestall.Failback; ok && planned && (m.Health == forestall.Unknown || k.in.Status.Legacy && m.Health != forestall.Healthy) {
+	planned := p.kind == forestall.Switchover || p.kind == forestall.Failback
+	unverified := m.Health == forestall.Unknown || k.in.Status.Legacy && m.Health != forestall.Healthy
+	if ok && planned && unverified {
 		ok, lifts = false, "wait until the standby is healthy"
 	}
 	return guard("destination", ok, fmt.Sprintf("%s is %s", m.Resource.ID, m.State()), limit, lifts)

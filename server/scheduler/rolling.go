@@ -29,8 +29,13 @@ func allRunning(k *situation, p proposal) forestall.Guard {
 	}
 	// A missing member may have been broken by the configuration that the restart would apply to
 	// the others.
-	if k.in.Asked.Source == "" && (len(k.active) < k.in.Spec.Instances || len(k.standby) < max(k.floor(), min(1, len(k.failedStandbys)+len(k.unready)))) {
+	if k.in.Asked.Source == "" && k.lacksMembers() {
 		return guard(name, false, "an instance or a standby is missing or not ready", limit, "repair or add it first, or restart single resources with --from")
 	}
 	return guard(name, true, "all are running", limit, "")
+}
+
+// lacksMembers reports whether an active instance or a standby is missing or not ready.
+func (k *situation) lacksMembers() bool {
+	return len(k.active) < k.in.Spec.Instances || len(k.standby) < max(k.floor(), min(1, len(k.failedStandbys)+len(k.unready)))
 }

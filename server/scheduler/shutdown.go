@@ -30,11 +30,16 @@ func (n NodeInfo) shuttingDown() bool { return !n.ShutdownSince.IsZero() }
 // empty, only that host counts.
 func (k *situation) leaving(node forestall.NodeID) *Member {
 	for _, m := range k.active {
-		if m.Health != forestall.HealthFailed && (node == "" || m.Node == node) && k.node(m).shuttingDown() && !(m.Seen != nil && m.Seen.StoppedByShutdown) {
+		if m.Health != forestall.HealthFailed && (node == "" || m.Node == node) && k.node(m).shuttingDown() && !m.stoppedByShutdown() {
 			return m
 		}
 	}
 	return nil
+}
+
+// stoppedByShutdown reports whether a shutdown of its host has stopped m.
+func (m *Member) stoppedByShutdown() bool {
+	return m.Seen != nil && m.Seen.StoppedByShutdown
 }
 
 // handOver moves m off its host: a VM by live migration, and anything else by a switchover. A
@@ -53,7 +58,7 @@ func (k *situation) handOver(m *Member) proposal {
 	p.dest = usable.bestStandby(forestall.Switchover, m)
 	if k.isVM() {
 		place := k.placeVM(forestall.Migrate, m, "", "")
-		if failed := k.attempt(forestall.Migrate); p.dest == nil || place.node != "" && (failed.Failures == 0 || failed.EndedAt.Before(k.node(m).ShutdownSince)) {
+		if p.dest == nil || place.node != "" && !k.failedDuringShutdown(k.attempt(forestall.Migrate), m) {
 			p.kind, p.dest, p.place = forestall.Migrate, nil, place
 		}
 		return p
@@ -63,6 +68,12 @@ func (k *situation) handOver(m *Member) proposal {
 		p.kind, p.place = forestall.PreProvision, k.placeBy(rules, false)
 	}
 	return p
+}
+
+// failedDuringShutdown reports whether the last attempt in a failed after the host of m began
+// to shut down.
+func (k *situation) failedDuringShutdown(a Attempt, m *Member) bool {
+	return a.Failures != 0 && !a.EndedAt.Before(k.node(m).ShutdownSince)
 }
 
 // handOverGuards returns the guards of a hand-over. The source is about to stop in any case, so
@@ -142,7 +153,7 @@ func (s Survey) HandOver(g forestall.Group, node forestall.NodeID) (pending bool
 	switch {
 	case op != nil && op.State == forestall.AwaitingApproval && m != nil && op.Source == m.ID && k.autonomy(k.handOver(m)) == forestall.Approve:
 		return true, "waiting for forestall operation approve " + string(op.ID)
-	case op != nil && op.State != forestall.AwaitingApproval && (moves(op.Kind) || op.Kind == forestall.Migrate) && slices.ContainsFunc(k.in.Members, involved):
+	case op != nil && op.movesResource() && slices.ContainsFunc(k.in.Members, involved):
 		return true, fmt.Sprintf("%s %s is running", op.Kind, op.ID)
 	case m == nil:
 		return false, ""
@@ -160,6 +171,11 @@ func (s Survey) HandOver(g forestall.Group, node forestall.NodeID) (pending bool
 		return true, "waiting for guard " + veto.Name
 	}
 	return true, "starting a " + string(p.kind)
+}
+
+// movesResource reports whether op is a move or migration that is not waiting for approval.
+func (op *RunningOperation) movesResource() bool {
+	return op.State != forestall.AwaitingApproval && (moves(op.Kind) || op.Kind == forestall.Migrate)
 }
 
 // mayPassSoon reports whether a failing guard of a hand-over is worth waiting for.

@@ -94,7 +94,7 @@ func stormCommands(s fsm.State, changes []fsm.Transition, holds []forestall.Hold
 	}
 	for r := range s.Resources() {
 		t := tallies[r.Environment]
-		if t == nil || r.Phase == forestall.Quarantine || r.Phase == forestall.Provisioning || r.Phase == forestall.Retiring || inMaintenance(&r, holds, now) {
+		if t == nil || outOfService(r.Phase) || inMaintenance(&r, holds, now) {
 			continue
 		}
 		if change, changed := next[r.ID]; changed {
@@ -120,6 +120,11 @@ func stormCommands(s fsm.State, changes []fsm.Transition, holds []forestall.Hold
 		}
 	}
 	return out
+}
+
+// outOfService reports whether a resource in phase p is not yet or no longer in use.
+func outOfService(p forestall.Phase) bool {
+	return p == forestall.Quarantine || p == forestall.Provisioning || p == forestall.Retiring
 }
 
 // primaryUnhealthy reports whether the primary of g is unhealthy after the changes in next.

@@ -220,7 +220,9 @@ func (k *situation) startsUnitMove(p proposal) bool {
 
 // movesUnit reports whether p is a planned move that the group's dependent groups must follow.
 func (k *situation) movesUnit(p proposal) bool {
-	return k.in.Unit != nil && !p.handOver && (p.kind == forestall.Switchover || p.kind == forestall.Failback) && !(k.in.Asked != nil && k.in.Asked.Alone)
+	planned := p.kind == forestall.Switchover || p.kind == forestall.Failback
+	alone := k.in.Asked != nil && k.in.Asked.Alone
+	return k.in.Unit != nil && !p.handOver && planned && !alone
 }
 
 // unitOrder checks that the groups of a unit move one at a time and in dependency order, and

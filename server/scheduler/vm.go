@@ -134,7 +134,9 @@ func (k *situation) placeVM(kind forestall.OperationKind, m *Member, env foresta
 		full := e.ID != m.Environment && e.Capacity > 0 && e.Used >= e.Capacity
 		for _, n := range e.Nodes {
 			avoided := k.holdOnNode(e.ID, n.ID) != nil || k.insideVM(n.ID)
-			if n.ID == m.Node || full || !n.Connected || n.shuttingDown() || n.Late || n.Used >= n.Slots || n.ID != only && (only != "" || avoided) {
+			unavailable := !n.Connected || n.shuttingDown() || n.Late || n.Used >= n.Slots
+			excluded := n.ID != only && (only != "" || avoided)
+			if n.ID == m.Node || full || unavailable || excluded {
 				continue
 			}
 			rank := []int{0, n.Risk, k.resourcesOn(n.ID), 0, n.Starting, 1000 * n.Used / n.Slots}
