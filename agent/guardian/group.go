@@ -111,7 +111,9 @@ func differsOnDisk(a, b Group) bool {
 func (g Group) Advance(now Clock) Group {
 	if g.lastClock != (Clock{}) {
 		mono, boot, wall := now.Mono-g.lastClock.Mono, now.Boot-g.lastClock.Boot, now.Wall-g.lastClock.Wall
-		if boot-mono > Gap || (wall-boot).Abs() > Gap || g.Holder != "" && boot > Tick+Gap {
+		wasSuspended := boot-mono > Gap
+		wallStepped := (wall - boot).Abs() > Gap
+		if wasSuspended || wallStepped || g.checkedLate(boot) {
 			g.suspended, g.gaps = true, g.gaps+1
 		}
 		g.age += max(mono, boot, wall, 0)
@@ -125,6 +127,11 @@ func (g Group) Advance(now Clock) Group {
 		g = g.endLease()
 	}
 	return g
+}
+
+// checkedLate reports whether a lease is held and its check came more than Gap too late.
+func (g Group) checkedLate(elapsed time.Duration) bool {
+	return g.Holder != "" && elapsed > Tick+Gap
 }
 
 // Admit checks and records the epoch of a task. A higher epoch ends the current lease.

@@ -114,8 +114,8 @@ func New(cfg Config) (*Guardian, error) {
 	}
 	for id, s := range previous {
 		f := g.groups[id]
-		if s.Epoch < f.Epoch || s.Burned < f.Burned || s.Withheld < f.Withheld {
-			continue // the page is older than the file
+		if s.olderThan(f) {
+			continue
 		}
 		if s.Promised != f.Promised { // either may be newer, so assume the longer grant
 			s.peerGrantEnd = max(s.peerGrantEnd, s.slowAge+max(s.Promised.For, f.Promised.For))
@@ -124,6 +124,11 @@ func New(cfg Config) (*Guardian, error) {
 		g.put(id, s)
 	}
 	return g, nil
+}
+
+// olderThan reports whether any epoch of g is below that of other. Epochs never decrease.
+func (g Group) olderThan(other Group) bool {
+	return g.Epoch < other.Epoch || g.Burned < other.Burned || g.Withheld < other.Withheld
 }
 
 // group returns the state of a group, or its initial state. g.mu is held.
