@@ -48,7 +48,9 @@ func (c *falsePositiveCounter) observe(l scoreSample, now time.Time) {
 			at.falseMoves++
 			at.open = time.Time{}
 		}
-		if l.threshold >= (i+1)*thresholdStep && l.failed.IsZero() && at.open.IsZero() && (at.last.IsZero() || now.Sub(at.last) >= l.coolDown) {
+		triggers := l.threshold >= (i+1)*thresholdStep && l.failed.IsZero()
+		cooledDown := at.last.IsZero() || now.Sub(at.last) >= l.coolDown
+		if triggers && at.open.IsZero() && cooledDown {
 			at.last, at.open, at.of = now, now, l.id
 		}
 	}

@@ -101,7 +101,8 @@ func (r *resource) blocked(e, previous forestall.Evidence) bool {
 		return false
 	}
 	for _, own := range r.evidence {
-		if own.Vantage == r.owner && isProbeResult(own.Signal) && own.Value < 0.5 && previous.Value >= 0.5 && own.At.After(previous.At) {
+		passesLocally := own.Vantage == r.owner && isProbeResult(own.Signal) && own.Value < 0.5
+		if passesLocally && previous.Value >= 0.5 && own.At.After(previous.At) {
 			r.setPath(e.Vantage, false)
 		}
 	}
@@ -208,8 +209,9 @@ func (s *Store) observe(r *resource, seen *scheduler.Observation, now time.Time)
 	if len(seen.FailingFrom) > 0 && (silent && !chronic || refused) {
 		seen.Confirmed = append(seen.Confirmed, leaderObserver)
 	}
-	// The resource is frozen, or has not responded for a while.
-	hangs := seen.Running == "unknown" || seen.Running == "yes" && g != nil && g.probesWork && len(seen.PassingFrom) == 0 && now.Sub(r.failingSince) >= grace+aloneFor
+	frozen := seen.Running == "unknown"
+	unresponsive := seen.Running == "yes" && g != nil && g.probesWork && len(seen.PassingFrom) == 0 && now.Sub(r.failingSince) >= grace+aloneFor
+	hangs := frozen || unresponsive
 	if r.address != "" && hangs && now.Sub(r.observed.At) <= reportTimeout && slices.Equal(seen.FailingFrom, []forestall.NodeID{r.owner}) {
 		seen.Confirmed = append(seen.Confirmed, agentObserver) // no other node is left to probe it
 	}

@@ -13,7 +13,8 @@ func (r *resource) discardStopped(m forestall.Resource) {
 	}
 	justActivated := r.standby // unlike a timestamp, this needs no common clock
 	r.standby = m.Role == forestall.RoleStandby
-	if m.IsActive() && m.Phase == forestall.Steady && r.observed.Running == "no" && (justActivated || r.observed.At.Before(m.PhaseSince)) {
+	predatesActivation := justActivated || r.observed.At.Before(m.PhaseSince)
+	if m.IsActive() && m.Phase == forestall.Steady && r.observed.Running == "no" && predatesActivation {
 		r.observed.Running = "unknown"
 	}
 }
