@@ -40,7 +40,7 @@ const lossConfirmedWithin = 30 * time.Second
 // failsafeDeferred reports whether a new writer must still run without failsafe, because all other
 // members are lost or may be. If it failed too, none of them could prove that it has stopped.
 func (l *Loop) failsafeDeferred(s fsm.State, g forestall.Group, writer forestall.Resource) bool {
-	if g.ControlLoss.Epoch == g.Epoch || g.Spec.WithDefaults().Policy.OnControlLoss != forestall.Failsafe || !s.Has(fsm.FailsafeSuspension) || s.Federation().Log {
+	if g.ControlLoss.Epoch == g.Epoch || !failsafeSuspendable(s, g) {
 		return false
 	}
 	members := s.Members(writer)
@@ -48,6 +48,12 @@ func (l *Loop) failsafeDeferred(s fsm.State, g forestall.Group, writer forestall
 		return l.down(m.Node) || m.Health == forestall.HealthFailed && l.clock.Sub(m.HealthSince) < lossConfirmedWithin
 	}
 	return !slices.ContainsFunc(members, func(m forestall.Resource) bool { return l.reporting(m.Node) }) && slices.ContainsFunc(members, lost)
+}
+
+// failsafeSuspendable reports whether g is a local group that uses failsafe, in a cluster that
+// can suspend it.
+func failsafeSuspendable(s fsm.State, g forestall.Group) bool {
+	return g.Spec.WithDefaults().Policy.OnControlLoss == forestall.Failsafe && s.Has(fsm.FailsafeSuspension) && !s.Federation().Log
 }
 
 // down reports whether neither the servers nor, according to gossip, any other node reaches a node.

@@ -30,12 +30,19 @@ func stopCause(s fsm.State, r forestall.Resource, view scheduler.View) string {
 		return "a shutdown of " + string(r.Node)
 	case seen.Paused == forestall.PausedOnRequest:
 		return "a request to pause it"
-	case r.Phase == forestall.Fencing || r.Phase == forestall.Retiring || op.Kind == forestall.RollingRestart || op.Kind == forestall.Drill && r.ID == op.Destination:
+	case stoppedByOperation(r, op):
 		return "operation " + string(r.Claim)
 	case r.Phase == forestall.Draining: // some programs exit when they have drained
 		return "the drain of operation " + string(r.Claim)
 	}
 	return ""
+}
+
+// stoppedByOperation reports whether r is being fenced or retired, or op restarts or drills
+// it.
+func stoppedByOperation(r forestall.Resource, op forestall.Operation) bool {
+	return r.Phase == forestall.Fencing || r.Phase == forestall.Retiring ||
+		op.Kind == forestall.RollingRestart || op.Kind == forestall.Drill && r.ID == op.Destination
 }
 
 // noteFailure records that r was marked as failed in the given state.

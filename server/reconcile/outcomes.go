@@ -81,9 +81,15 @@ func (l *Loop) outcomes(s fsm.State, now time.Time) (all []fsm.Command) {
 
 // trackRecommendation remembers a predictive recommendation until its outcome is known.
 func (l *Loop) trackRecommendation(d forestall.Decision) {
-	if l.recommendations != nil && d.Predictive && d.ForGroup == "" && d.Source != "" && d.Outcome == nil && strings.HasPrefix(d.Class, "recommend-") {
+	if l.recommendations != nil && unlabelledRecommendation(d) {
 		l.recommendations[d.ID] = true
 	}
+}
+
+// unlabelledRecommendation reports whether d recommends acting on its own source's predicted
+// failure, and has no outcome yet.
+func unlabelledRecommendation(d forestall.Decision) bool {
+	return d.Predictive && d.ForGroup == "" && d.Source != "" && d.Outcome == nil && strings.HasPrefix(d.Class, "recommend-")
 }
 
 // prediction states that source will fail within the horizon, counted from the time from.
@@ -108,7 +114,8 @@ func (l *Loop) outcome(s fsm.State, p prediction, now time.Time) (forestall.Outc
 // to have done so.
 func (p prediction) treated(s fsm.State, g forestall.Group) (by forestall.OperationID, cured bool) {
 	for op := range s.History(p.group) {
-		if op.Kind == forestall.Remedy && op.Source == p.source && op.RequestedBy != fsm.ActorPlanner && op.State == forestall.Succeeded && !op.EndedAt.Before(p.from) {
+		manualRemedy := op.Kind == forestall.Remedy && op.Source == p.source && op.RequestedBy != fsm.ActorPlanner
+		if manualRemedy && op.State == forestall.Succeeded && !op.EndedAt.Before(p.from) {
 			by = op.ID
 		}
 	}

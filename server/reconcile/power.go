@@ -68,7 +68,7 @@ func (l *Loop) stillServing(s fsm.State, res forestall.Resource, now time.Time) 
 		if guest && !l.cfg.Agents.Connected(res.Node) && l.cfg.Seen.Passing(r.ID, now) {
 			return r.ID
 		}
-		if r.Group == res.Group || !r.IsActive() || r.Health == forestall.HealthFailed || r.Phase == forestall.Fencing {
+		if !activeInOtherGroup(r, res.Group) {
 			continue
 		}
 		if r.Health == forestall.Healthy || l.cfg.Seen.Passing(r.ID, now) {
@@ -78,13 +78,19 @@ func (l *Loop) stillServing(s fsm.State, res forestall.Resource, now time.Time) 
 	return ""
 }
 
+// activeInOtherGroup reports whether r is an active instance outside group that has not failed
+// and is not being fenced.
+func activeInOtherGroup(r forestall.Resource, group forestall.GroupID) bool {
+	return r.Group != group && r.IsActive() && r.Health != forestall.HealthFailed && r.Phase != forestall.Fencing
+}
+
 // unobserved returns an active resource of another group on the node of res about which nothing
 // is known, perhaps only because the servers have lost contact. It stops counting once the
 // successor has reported for long enough that running nodes would have probed it.
 func (l *Loop) unobserved(s fsm.State, successor forestall.NodeID, res forestall.Resource, now time.Time) forestall.ResourceID {
 	destination, _ := l.cfg.Seen.Node(successor, now)
 	for _, r := range s.ResourcesOn(res.Node) {
-		if r.Group == res.Group || !r.IsActive() || r.Health == forestall.HealthFailed || r.Phase == forestall.Fencing {
+		if !activeInOtherGroup(r, res.Group) {
 			continue
 		}
 		settled := destination.Connected && min(now.Sub(destination.Since), now.Sub(r.HealthSince)) >= evidence.TTL
