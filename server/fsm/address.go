@@ -31,9 +31,9 @@ func (t *tx) setAddress(c SetAddress) error {
 	case r.Address == c.Address:
 		return nil
 	case g.Recovery != nil:
-		return t.recovering(g, "change the address of %s", r.ID)
+		return t.recoveryError(g, "change the address of %s", r.ID)
 	case running && o.State != forestall.AwaitingApproval: // a rollback would restore the old route
-		return t.busy(g, "change an address")
+		return t.busyError(g, "change an address")
 	}
 	old := r.Address
 	r.Address, r.Index = c.Address, t.index

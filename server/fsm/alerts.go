@@ -50,7 +50,8 @@ func (t *tx) endAlert(c EndAlert) {
 	t.emit(EventAlertEnded, info, aboutAlert(a), a, "resolved after %s: %s", a.Ended.Sub(a.Since).Round(time.Second), a)
 }
 
-// sweepAlerts forgets what ended long ago; once in a request, which has one time.
+// sweepAlerts deletes alerts that were resolved at least KeptAlert ago. It runs at most once
+// per request, because time does not advance within one.
 func (t *tx) sweepAlerts() {
 	if t.swept {
 		return

@@ -9,7 +9,7 @@ import (
 	"github.com/forestall/forestall"
 )
 
-func TestAnAlertIsRememberedUntilItIsOverAndForAWhileAfter(t *testing.T) {
+func TestResolvedAlertIsRetainedThenDeleted(t *testing.T) {
 	s, index := New(), uint64(0)
 	var happened []string
 	at := func(after time.Duration, c Command) {
@@ -27,9 +27,9 @@ func TestAnAlertIsRememberedUntilItIsOverAndForAWhileAfter(t *testing.T) {
 	silent := forestall.Alert{Name: "AgentSilent", Node: "e1", Subject: "e1", Summary: "the agent of e1 does not report", Severity: "warning"}
 	over := EndAlert{Name: "AgentSilent", Subject: "e1"}
 
-	at(0, over) // of nothing
+	at(0, over) // the alert is not firing
 	at(0, RaiseAlert{silent})
-	at(time.Second, RaiseAlert{silent}) // a new leader sees it too
+	at(time.Second, RaiseAlert{silent}) // a new leader raises it again
 	at(time.Minute, over)
 	at(2*time.Minute, over)
 	if a := s.Alerts(); len(a) != 1 || !a[0].Since.Equal(noon) || !a[0].Ended.Equal(noon.Add(time.Minute)) {
@@ -42,7 +42,7 @@ func TestAnAlertIsRememberedUntilItIsOverAndForAWhileAfter(t *testing.T) {
 	at(4*time.Minute, over)
 	at(5*time.Minute+KeptAlert, RaiseAlert{forestall.Alert{Name: "QuorumAtRisk", Summary: "one more", Severity: "critical"}})
 	if a := s.Alerts(); len(a) != 1 || a[0].Name != "QuorumAtRisk" {
-		t.Errorf("what ended long ago is kept: %+v", a)
+		t.Errorf("an old resolved alert is still stored: %+v", a)
 	}
 	want := []string{
 		"alert.began warning e1 AgentSilent: the agent of e1 does not report", "alert.ended info e1 resolved after 1m0s: AgentSilent: the agent of e1 does not report",
@@ -54,7 +54,7 @@ func TestAnAlertIsRememberedUntilItIsOverAndForAWhileAfter(t *testing.T) {
 	}
 }
 
-func TestWhoLeadsIsToldAndChangesNothing(t *testing.T) {
+func TestTakeLeadOnlyEmitsEvent(t *testing.T) {
 	r := newReplica(t)
 	r.world()
 	before := r.s.Alerts()
@@ -67,7 +67,7 @@ func TestWhoLeadsIsToldAndChangesNothing(t *testing.T) {
 	}
 }
 
-func TestAlertsSurviveASnapshot(t *testing.T) {
+func TestAlertsSurviveSnapshot(t *testing.T) {
 	r := newReplica(t)
 	r.world()
 	r.apply(Request{Actor: ActorLeader, Commands: []Command{

@@ -7,13 +7,13 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// Bounds of what is kept.
+// Limits on requests and on stored history.
 const (
 	maxRequestID    = 64    // bytes
-	keptAnswers     = 16384 // newest request ids, for deduplication
-	keptDecisions   = 64    // newest, of each group
-	keptOperations  = 32    // newest ended ones, of each group
-	maxID           = 128   // bytes of an operation's, decision's or token's id
+	keptResults     = 16384 // most recent request IDs, for deduplication
+	keptDecisions   = 64    // most recent, per group
+	keptOperations  = 32    // most recent finished operations, per group
+	maxID           = 128   // bytes in the ID of an operation, decision or token
 	maxRequestBatch = 4096  // commands in a request
 )
 
@@ -23,14 +23,14 @@ type Result struct {
 	Err   error  // non-nil if the request was rejected, in which case nothing changed
 }
 
-// answer is a Result that is remembered for its request id.
-type answer struct {
+// storedResult is a Result that is stored under its request ID.
+type storedResult struct {
 	index uint64
-	err   *refusal // nil: accepted
+	err   *refusal // nil if the request was accepted
 	seq   uint64
 }
 
-func (a answer) result() Result {
+func (a storedResult) result() Result {
 	if a.err == nil {
 		return Result{Index: a.index}
 	}
@@ -41,8 +41,8 @@ func (a answer) result() Result {
 type tx struct {
 	State
 	events []forestall.Event
-	actor  string // of the request in course
-	swept  bool   // it has forgotten the old alerts
+	actor  string // actor of the current request
+	swept  bool   // the current request has already run sweepAlerts
 }
 
 // Apply applies e at index and returns the new state, one result per request, and the
@@ -63,7 +63,7 @@ func (s State) Apply(index uint64, e Entry) (State, []Result, []forestall.Event)
 	case at.After(t.now):
 		t.now = at
 	case !at.IsZero() && t.now.Sub(at) > ClockTolerance:
-		t.turnBack(at)
+		t.setClockBack(at)
 	}
 	t.sweepHolds()
 	t.accept()
@@ -71,17 +71,17 @@ func (s State) Apply(index uint64, e Entry) (State, []Result, []forestall.Event)
 	for i, r := range e.Requests {
 		results[i] = t.request(r)
 	}
-	t.settle(anyTable.freeze)
+	t.eachTable(anyTable.freeze)
 	return t.State, results, t.events
 }
 
-func (t *tx) settle(how func(anyTable)) {
+func (t *tx) eachTable(how func(anyTable)) {
 	for _, table := range t.tables() {
 		how(table)
 	}
 }
 
-// request applies r whole, or rolls it back, and remembers the answer.
+// request applies r atomically, and stores the result for deduplication.
 func (t *tx) request(r Request) Result {
 	if first, ok := t.seen.get(r.ID); ok && r.ID != "" {
 		return first.result()
@@ -89,18 +89,18 @@ func (t *tx) request(r Request) Result {
 	t.actor, t.swept = r.Actor, false
 	before, events := t.State, len(t.events)
 	err := t.commands(r)
-	a := answer{index: t.index}
+	a := storedResult{index: t.index}
 	if err != nil {
-		a.err = refused(err)
-		t.settle(anyTable.rollback)
+		a.err = toRefusal(err)
+		t.eachTable(anyTable.rollback)
 		t.index, t.cluster, t.seq = before.index, before.cluster, before.seq
 		t.events = t.events[:events]
-		if r.Actor != ActorPlanner && r.Actor != ActorLeader { // rule 11: what a person was refused is in the log
+		if r.Actor != ActorPlanner && r.Actor != ActorLeader { // safety rule 11: rejected operator requests are audited
 			t.emit(EventRequestRefused, warning, forestall.Event{}, nil, "request from %s was rejected: %s", r.Actor, a.err.message)
 		}
 	}
 	if r.ID != "" && len(r.ID) <= maxRequestID {
-		t.remember(r.ID, a)
+		t.storeResult(r.ID, a)
 	}
 	t.accept()
 	return a.result()
@@ -124,11 +124,11 @@ func (t *tx) commands(r Request) error {
 	return nil
 }
 
-// remember keeps the answer, and forgets the oldest ones.
-func (t *tx) remember(id string, a answer) {
+// storeResult stores the result of request id, and evicts the oldest beyond keptResults.
+func (t *tx) storeResult(id string, a storedResult) {
 	a.seq = t.nextSeq()
-	t.putAnswer(id, a)
-	for t.seen.n > keptAnswers {
+	t.putResult(id, a)
+	for t.seen.n > keptResults {
 		key, oldest, ok := t.seenOrder.root().Minimum()
 		if !ok {
 			panic("fsm: request results are missing from their index")
@@ -143,7 +143,7 @@ func (t *tx) nextSeq() uint64 {
 	return t.seq
 }
 
-// sweepHolds takes away the holds that ran out.
+// sweepHolds deletes expired holds.
 func (t *tx) sweepHolds() {
 	for _, h := range t.holds.list("") {
 		if !h.Until.IsZero() && !h.Until.After(t.now) {

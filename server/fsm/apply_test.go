@@ -15,11 +15,11 @@ import (
 	"github.com/forestall/forestall"
 )
 
-func TestARefusedBatchChangesNothing(t *testing.T) {
+func TestRejectedBatchChangesNothing(t *testing.T) {
 	r := newReplica(t)
 	r.world()
 	r.setSpec(spec("shop", forestall.Multi))
-	r.carrier("shop", "shop-1", "e1")
+	r.active("shop", "shop-1", "e1")
 	before := r.s.Digest()
 	index := r.s.index
 	err := r.do(ActorLeader,
@@ -40,7 +40,7 @@ func TestARefusedBatchChangesNothing(t *testing.T) {
 	}
 }
 
-func TestOneRefusedRequestLeavesTheOthersOfItsEntry(t *testing.T) {
+func TestRejectedRequestDoesNotAffectOthersInEntry(t *testing.T) {
 	r := newReplica(t)
 	r.world()
 	results, events := r.apply(
@@ -65,7 +65,7 @@ func TestOneRefusedRequestLeavesTheOthersOfItsEntry(t *testing.T) {
 	}
 }
 
-func TestARefusalIsTheSameErrorAfterARestore(t *testing.T) {
+func TestRetryGetsSameErrorAfterRestore(t *testing.T) {
 	r := newReplica(t)
 	r.world()
 	s := spec("shop", forestall.Multi)
@@ -99,41 +99,41 @@ func TestARefusalIsTheSameErrorAfterARestore(t *testing.T) {
 	}
 }
 
-func TestEverySentinelOfARefusalSurvives(t *testing.T) {
+func TestSentinelErrorsSurviveEncoding(t *testing.T) {
 	for _, s := range sentinels {
-		a, err := decodeAnswer(encodeAnswer("r", answer{err: refused(fmt.Errorf("x: %w", s.err))}))
+		a, err := decodeResult(encodeResult("r", storedResult{err: toRefusal(fmt.Errorf("x: %w", s.err))}))
 		if err != nil || !errors.Is(a.result().Err, s.err) {
 			t.Errorf("%s: %v, %v", s.code, a.result().Err, err)
 		}
 	}
 }
 
-func TestOldAnswersAreForgottenInTheOrderOfTheirIndex(t *testing.T) {
+func TestOldestRequestResultsAreEvictedFirst(t *testing.T) {
 	r := newReplica(t)
 	const more = 40
-	for i := 0; i < keptAnswers+more; i += 256 {
+	for i := 0; i < keptResults+more; i += 256 {
 		var e Entry
-		for j := i; j < min(i+256, keptAnswers+more); j++ {
-			e.Requests = append(e.Requests, Request{ID: fmt.Sprintf("%05d", keptAnswers*3-j)})
+		for j := i; j < min(i+256, keptResults+more); j++ {
+			e.Requests = append(e.Requests, Request{ID: fmt.Sprintf("%05d", keptResults*3-j)})
 		}
 		r.index++
 		r.s, _, _ = r.s.Apply(r.index, e)
 	}
-	if r.s.seen.n != keptAnswers || r.s.seenOrder.n != keptAnswers {
-		t.Fatalf("%d answers, %d in order", r.s.seen.n, r.s.seenOrder.n)
+	if r.s.seen.n != keptResults || r.s.seenOrder.n != keptResults {
+		t.Fatalf("%d results, %d in the index", r.s.seen.n, r.s.seenOrder.n)
 	}
-	for i, want := range map[int]bool{0: false, more - 1: false, more: true, keptAnswers + more - 1: true} {
-		if _, ok := r.s.seen.get(fmt.Sprintf("%05d", keptAnswers*3-i)); ok != want {
+	for i, want := range map[int]bool{0: false, more - 1: false, more: true, keptResults + more - 1: true} {
+		if _, ok := r.s.seen.get(fmt.Sprintf("%05d", keptResults*3-i)); ok != want {
 			t.Errorf("request %d remembered: %v", i, ok)
 		}
 	}
 }
 
-func TestWhatIsKeptOfAGroupIsBounded(t *testing.T) {
+func TestGroupHistoryIsBounded(t *testing.T) {
 	r := newReplica(t)
 	r.world()
 	r.setSpec(spec("shop", forestall.Multi))
-	r.carrier("shop", "shop-1", "e1")
+	r.active("shop", "shop-1", "e1")
 	for i := range 100 {
 		r.at = r.at.Add(time.Second)
 		op := operation(fmt.Sprintf("op-%03d", i), forestall.Redirect, "shop", "", "")
@@ -148,18 +148,18 @@ func TestWhatIsKeptOfAGroupIsBounded(t *testing.T) {
 		t.Errorf("%d operations from %s to %s", len(ops), ops[0].ID, ops[len(ops)-1].ID)
 	}
 	r.must(DeleteGroup{ID: "shop", Disposition: forestall.Release})
-	for _, n := range []int{r.s.resources.n, r.s.resourcesOf.n, r.s.operations.n, r.s.operationsOf.n, r.s.decisions.n, r.s.decisionsOf.n, r.s.unended.n} {
+	for _, n := range []int{r.s.resources.n, r.s.resourcesOf.n, r.s.operations.n, r.s.operationsOf.n, r.s.decisions.n, r.s.decisionsOf.n, r.s.unfinished.n} {
 		if n != 0 {
 			t.Errorf("the deleted group left %d records", n)
 		}
 	}
 }
 
-func TestAnEpochIsNeverIssuedTwiceUnderAGroupsName(t *testing.T) {
+func TestRecreatedGroupStartsAtHigherEpoch(t *testing.T) {
 	r := newReplica(t)
 	r.world()
 	r.setSpec(spec("shop", forestall.Multi))
-	r.carrier("shop", "shop-1", "e1")
+	r.active("shop", "shop-1", "e1")
 	was := r.group("shop").Epoch
 	r.must(DeleteGroup{ID: "shop", Disposition: forestall.Release}, PutGroup{Spec: spec("shop", forestall.Multi)})
 	if now := r.group("shop").Epoch; now <= was {
@@ -167,18 +167,18 @@ func TestAnEpochIsNeverIssuedTwiceUnderAGroupsName(t *testing.T) {
 	}
 }
 
-func TestAGroupThatIsBeingDeletedIsNotAppliedAgainUntilItIsGone(t *testing.T) {
+func TestGroupCannotBeAppliedDuringDeletion(t *testing.T) {
 	r := newReplica(t)
 	r.world()
 	r.setSpec(spec("shop", forestall.Multi))
-	r.carrier("shop", "shop-1", "e1")
+	r.active("shop", "shop-1", "e1")
 	r.must(DeleteGroup{ID: "shop", Disposition: forestall.Stop, Operation: "delete-1"})
 	if err := r.do("alice", PutGroup{Spec: spec("shop", forestall.Multi)}); !errors.Is(err, forestall.ErrRefused) || !strings.Contains(err.Error(), "delete-1") {
 		t.Errorf("applied: %v", err)
 	}
-	r.must(DeleteNode{ID: "e1", Gone: true}) // with all that was left of it
+	r.must(DeleteNode{ID: "e1", Gone: true}) // removes the group's last resource
 	if err := r.do("alice", PutGroup{Spec: spec("shop", forestall.Multi)}); !errors.Is(err, forestall.ErrRefused) || len(r.s.ResourcesOf("shop")) > 0 {
-		t.Errorf("applied while its deletion has nothing left to stop: %v", err)
+		t.Errorf("applied during a deletion with no resources left: %v", err)
 	}
 	r.must(DeleteGroup{ID: "shop", Disposition: forestall.Release}, PutGroup{Spec: spec("shop", forestall.Multi)})
 	if r.group("shop").Deleting {
@@ -186,7 +186,7 @@ func TestAGroupThatIsBeingDeletedIsNotAppliedAgainUntilItIsGone(t *testing.T) {
 	}
 }
 
-func TestEventsBearTheRecordButNoSnapshotAndNoHash(t *testing.T) {
+func TestEventsOmitPlannerSnapshotAndTokenHash(t *testing.T) {
 	r := newReplica(t)
 	r.world()
 	r.setSpec(spec("shop", forestall.Multi))
@@ -202,9 +202,8 @@ func TestEventsBearTheRecordButNoSnapshotAndNoHash(t *testing.T) {
 	}
 }
 
-// TestBadInputIsRefusedWithItsError has one row for each check of the commands
-// that people cause.
-func TestBadInputIsRefusedWithItsError(t *testing.T) {
+// TestInvalidCommandsAreRejected has one case for each check of operator commands.
+func TestInvalidCommandsAreRejected(t *testing.T) {
 	listen := func(id, address string, nodes ...forestall.NodeID) forestall.GroupSpec {
 		s := spec(id, forestall.Multi)
 		s.Listen = &forestall.ListenSpec{Address: address, Nodes: nodes}
@@ -234,100 +233,100 @@ func TestBadInputIsRefusedWithItsError(t *testing.T) {
 		return StartOperation{o}
 	}
 	for name, c := range map[string]struct {
-		do   Command
-		is   error
-		says string
+		do       Command
+		is       error
+		wantText string
 	}{
-		"another cluster's id":                 {InitCluster{ID: "other", LeaseTTL: time.Second}, forestall.ErrExists, `cluster "test"`},
-		"a cluster without id":                 {InitCluster{LeaseTTL: time.Second}, forestall.ErrInvalid, "cluster"},
-		"a lease of no time":                   {InitCluster{ID: "test"}, forestall.ErrInvalid, "lease_ttl"},
-		"an environment's name":                {PutEnvironment{Environment: forestall.Environment{ID: "East"}}, forestall.ErrInvalid, "a-z"},
-		"less capacity than is used":           {PutEnvironment{Environment: forestall.Environment{ID: "west", Capacity: 1}}, forestall.ErrRefused, "3 resources"},
-		"capacity below 0":                     {PutEnvironment{Environment: forestall.Environment{ID: "west", Capacity: -1}}, forestall.ErrInvalid, "capacity"},
-		"cost below 0":                         {PutEnvironment{Environment: forestall.Environment{ID: "west", HourlyCost: -1}}, forestall.ErrInvalid, "hourly_cost"},
-		"an environment read too long ago":     {PutEnvironment{Environment: forestall.Environment{ID: "west"}, IfIndex: 99}, forestall.ErrConflict, "99"},
-		"an environment that nodes are in":     {DeleteEnvironment{"east"}, forestall.ErrRefused, "node e1"},
-		"an environment that is not there":     {DeleteEnvironment{"north"}, forestall.ErrUnknown, "north"},
-		"a node in no environment":             {with(func(n *forestall.Node) { n.Environment = "north" }), forestall.ErrInvalid, "environment"},
-		"a node without slots":                 {with(func(n *forestall.Node) { n.Slots = 0 }), forestall.ErrInvalid, "slots"},
-		"a node without instance":              {with(func(n *forestall.Node) { n.InstanceID = "" }), forestall.ErrInvalid, "instance_id"},
-		"a stranger with a node's name":        {with(func(n *forestall.Node) { n.InstanceID = "i-x" }), forestall.ErrRefused, "different data directory"},
-		"a node that moves with its resources": {with(func(n *forestall.Node) { n.Environment = "west" }), forestall.ErrRefused, "cannot move"},
-		"fewer slots than are used":            {PutNode{forestall.Node{ID: "w1", Environment: "west", Slots: 1, InstanceID: "i-w1"}}, forestall.ErrRefused, "slots"},
-		"a node that carries work":             {DeleteNode{ID: "e1"}, forestall.ErrRefused, "forestall group switchover shop"},
-		"an environment that a group names":    {DeleteEnvironment{"south"}, forestall.ErrRefused, "group far"},
-		"a node that has a standby":            {DeleteNode{ID: "w1"}, forestall.ErrRefused, "forestall group standby remove shop --from shop-2"},
-		"a node whose resource is in use":      {DeleteNode{"w2", true}, forestall.ErrRefused, "operation retire"},
-		"a group that has resources":           {DeleteGroup{ID: "shop", Disposition: forestall.Refuse}, forestall.ErrRefused, "shop-1 on e1 (Active), shop-2 on w1"},
-		"a deletion by no operation":           {DeleteGroup{ID: "shop", Disposition: forestall.Stop}, forestall.ErrInvalid, "operation"},
-		"a deletion by another's operation":    {DeleteGroup{ID: "shop", Disposition: forestall.Stop, Operation: "retire"}, forestall.ErrExists, "retire"},
-		"a group that an operation works on":   {DeleteGroup{ID: "lb", Disposition: forestall.Release}, forestall.ErrBusy, "operation retire (deprovision)"},
-		"a resource by the wrong operation":    {AddResource{forestall.Resource{ID: "r", Group: "lb", Node: "w1"}, "retire"}, forestall.ErrRefused, "cannot add resources"},
-		"another driver":                       {PutGroup{Spec: otherDriver}, forestall.ErrRefused, "driver"},
-		"a node that is not there":             {DeleteNode{ID: "x9"}, forestall.ErrUnknown, "x9"},
-		"a group's name":                       {PutGroup{Spec: spec("Shop", forestall.Multi)}, forestall.ErrInvalid, "a-z"},
-		"a group read too long ago":            {PutGroup{Spec: spec("shop", forestall.Multi), IfIndex: 1}, forestall.ErrConflict, "index 1"},
-		"another writer policy":                {PutGroup{Spec: spec("shop", forestall.Single)}, forestall.ErrRefused, "writer policy"},
-		"one port for two groups":              {PutGroup{Spec: listen("b", "0.0.0.0:80")}, forestall.ErrInvalid, "group lb listens on 10.0.0.1:80 on node e1"},
-		"a group that is not there":            {DeleteGroup{ID: "x", Disposition: forestall.Refuse}, forestall.ErrUnknown, "x"},
-		"a group deleted after a change":       {DeleteGroup{ID: "shop", IfIndex: 1, Disposition: forestall.Refuse}, forestall.ErrConflict, "index 1"},
-		"a resource by no operation":           {AddResource{forestall.Resource{ID: "r", Group: "shop", Node: "w1"}, ""}, forestall.ErrRefused, "guard operation"},
-		"a resource that exists":               {AddResource{forestall.Resource{ID: "shop-1", Group: "shop", Node: "w1"}, ""}, forestall.ErrExists, "shop-1"},
-		"a resource on no node":                {AddResource{forestall.Resource{ID: "r", Group: "shop", Node: "x9"}, ""}, forestall.ErrUnknown, "x9"},
-		"a resource of no group":               {AddResource{forestall.Resource{ID: "r", Group: "x", Node: "w1"}, ""}, forestall.ErrUnknown, `"x"`},
-		"a resource elsewhere than its node":   {AddResource{forestall.Resource{ID: "r", Group: "shop", Node: "w1", Environment: "east"}, ""}, forestall.ErrInvalid, "in west"},
-		"a route that skips a version":         {route(3, 2, to("shop-1", 100)), forestall.ErrConflict, "does not follow 1"},
-		"a route of an older epoch":            {route(2, 1, to("shop-1", 100)), forestall.ErrStaleEpoch, "epoch"},
-		"a route of a later epoch":             {route(2, 3, to("shop-1", 100)), forestall.ErrRefused, "never committed"},
-		"a route to nobody":                    {route(2, 2, to("shop-1", 0)), forestall.ErrInvalid, "above 0"},
-		"a weight above 100":                   {route(2, 2, to("shop-1", 101)), forestall.ErrInvalid, "weight"},
-		"a weight below 0":                     {route(2, 2, to("shop-1", -1)), forestall.ErrInvalid, "weight"},
-		"an endpoint twice":                    {route(2, 2, to("shop-1", 50), to("shop-1", 50)), forestall.ErrInvalid, "once"},
-		"an endpoint of another group":         {route(2, 2, to("lb-1", 50)), forestall.ErrInvalid, "of group shop"},
-		"an endpoint without address":          {route(2, 2, forestall.Endpoint{Resource: "shop-1", Weight: 1}), forestall.ErrInvalid, "address"},
-		"a weight on a standby":                {route(2, 2, to("shop-1", 50), to("shop-2", 50)), forestall.ErrRefused, "guard role"},
-		"all weight on the failed of two":      {route(2, 2, to("shop-4", 100)), forestall.ErrRefused, "guard reach"},
-		"a route of no group":                  {PutRoute{Route: forestall.Route{Group: "x"}}, forestall.ErrUnknown, "x"},
-		"an operation without id":              {start(func(o *forestall.Operation) { o.ID = "" }), forestall.ErrInvalid, "id"},
-		"an operation of no group":             {start(func(o *forestall.Operation) { o.Group = "x" }), forestall.ErrUnknown, "x"},
-		"an operation that ended":              {start(func(o *forestall.Operation) { o.ID = "make-shop-2" }), forestall.ErrExists, "make-shop-2"},
-		"an operation that begins ended":       {start(func(o *forestall.Operation) { o.State = forestall.Succeeded }), forestall.ErrInvalid, "state"},
-		"an operation without a step":          {start(func(o *forestall.Operation) { o.Step = "" }), forestall.ErrInvalid, "step"},
-		"an operation that nobody asked for":   {start(func(o *forestall.Operation) { o.RequestedBy = "" }), forestall.ErrInvalid, "requested_by"},
-		"an operation without kind":            {start(func(o *forestall.Operation) { o.Kind = "" }), forestall.ErrInvalid, "kind"},
-		"a switchover to nowhere":              {start(func(o *forestall.Operation) { o.Destination = "" }), forestall.ErrInvalid, "destination"},
-		"a switchover to itself":               {start(func(o *forestall.Operation) { o.Destination = "shop-1" }), forestall.ErrInvalid, "other than the source"},
-		"a switchover to another group":        {start(func(o *forestall.Operation) { o.Destination = "lb-1" }), forestall.ErrUnknown, "lb-1"},
-		"a switchover to the unready":          {start(func(o *forestall.Operation) { o.Destination = "shop-3" }), forestall.ErrRefused, "guard destination"},
-		"a failover from the healthy":          {start(func(o *forestall.Operation) { o.Kind = forestall.Failover }), forestall.ErrRefused, "guard source"},
-		"an epoch by no operation":             {CommitEpoch{"x", 3, ProofGone, forestall.Position{}}, forestall.ErrUnknown, "x"},
-		"a step of no operation":               {AdvanceOperation{ID: "x"}, forestall.ErrUnknown, "x"},
-		"a label of no operation":              {LabelOperation{ID: "x"}, forestall.ErrUnknown, "x"},
-		"the approval of an ended operation":   {ApproveOperation{ID: "make-shop-2", Actor: "alice"}, forestall.ErrRefused, "not awaiting approval"},
-		"another end of an ended operation":    {EndOperation{ID: "make-shop-2", State: forestall.FailedOperation}, forestall.ErrRefused, "succeeded"},
-		"a decision about no group":            {RecordDecision{forestall.Decision{ID: "d", Group: "x"}}, forestall.ErrUnknown, "x"},
-		"a decision without id":                {RecordDecision{forestall.Decision{Group: "shop"}}, forestall.ErrInvalid, "id"},
-		"a hold of nobody":                     {SetHold{forestall.Hold{Mode: forestall.Pause, Scope: forestall.ScopeFleet}}, forestall.ErrInvalid, "actor"},
-		"a hold without mode":                  {SetHold{hold("", forestall.ScopeFleet, "")}, forestall.ErrInvalid, "mode"},
-		"a hold without scope":                 {SetHold{hold(forestall.Pause, "", "")}, forestall.ErrInvalid, "scope"},
-		"a hold of a named fleet":              {SetHold{hold(forestall.Pause, forestall.ScopeFleet, "x")}, forestall.ErrInvalid, "fleet"},
-		"a hold of no environment":             {SetHold{hold(forestall.Pause, forestall.ScopeEnvironment, "x")}, forestall.ErrUnknown, "x"},
-		"a hold of no node":                    {SetHold{hold(forestall.Pause, forestall.ScopeNode, "x")}, forestall.ErrUnknown, "x"},
-		"a hold of no resource":                {SetHold{hold(forestall.Pause, forestall.ScopeResource, "x")}, forestall.ErrUnknown, "x"},
-		"a hold that is over":                  {SetHold{forestall.Hold{Mode: forestall.Pause, Scope: forestall.ScopeFleet, Actor: "a", Until: noon}}, forestall.ErrInvalid, "until"},
-		"a storm nowhere":                      {LatchStorm{forestall.Storm{Environment: "x"}}, forestall.ErrUnknown, "x"},
-		"no storm":                             {ClearStorm{Environment: "east"}, forestall.ErrUnknown, "east"},
-		"a token without id":                   {PutToken{forestall.JoinToken{}}, forestall.ErrInvalid, "id"},
-		"a token's hash":                       {PutToken{forestall.JoinToken{ID: "t-2"}}, forestall.ErrInvalid, "hash"},
-		"a token's role":                       {PutToken{forestall.JoinToken{ID: "t-2", Hash: token.Hash, Role: "root"}}, forestall.ErrInvalid, "role"},
-		"a token that ran out":                 {PutToken{forestall.JoinToken{ID: "t-2", Hash: token.Hash, Role: "agent", ExpiresAt: noon}}, forestall.ErrInvalid, "expires_at"},
-		"a token twice":                        {PutToken{forestall.JoinToken{ID: "t-1"}}, forestall.ErrExists, "t-1"},
-		"a guessed token":                      {UseToken{ID: "t-1", Hash: make([]byte, 32), Role: "agent", By: "e3"}, forestall.ErrPermissionDenied, "unknown token ID or wrong secret"},
-		"a token for another role":             {UseToken{ID: "t-1", Hash: bytes.Repeat([]byte{1}, 32), Role: "server", By: "e3"}, forestall.ErrPermissionDenied, "not server"},
-		"a token that is not there":            {DeleteToken{"x"}, forestall.ErrUnknown, "x"},
-		"the removal of no resource":           {RemoveResource{Resource: "x"}, forestall.ErrUnknown, "x"},
-		"a transition of no resource":          {Transition{Resource: "x", Trigger: TriggerDegrade}, forestall.ErrUnknown, "x"},
-		"a transition without trigger":         {Transition{Resource: "shop-1"}, forestall.ErrRefused, "unknown trigger"},
+		"different cluster ID":                      {InitCluster{ID: "other", LeaseTTL: time.Second}, forestall.ErrExists, `cluster "test"`},
+		"a cluster without id":                      {InitCluster{LeaseTTL: time.Second}, forestall.ErrInvalid, "cluster"},
+		"zero lease TTL":                            {InitCluster{ID: "test"}, forestall.ErrInvalid, "lease_ttl"},
+		"invalid environment name":                  {PutEnvironment{Environment: forestall.Environment{ID: "East"}}, forestall.ErrInvalid, "a-z"},
+		"less capacity than is used":                {PutEnvironment{Environment: forestall.Environment{ID: "west", Capacity: 1}}, forestall.ErrRefused, "3 resources"},
+		"capacity below 0":                          {PutEnvironment{Environment: forestall.Environment{ID: "west", Capacity: -1}}, forestall.ErrInvalid, "capacity"},
+		"cost below 0":                              {PutEnvironment{Environment: forestall.Environment{ID: "west", HourlyCost: -1}}, forestall.ErrInvalid, "hourly_cost"},
+		"outdated environment index":                {PutEnvironment{Environment: forestall.Environment{ID: "west"}, IfIndex: 99}, forestall.ErrConflict, "99"},
+		"deleting an environment with nodes":        {DeleteEnvironment{"east"}, forestall.ErrRefused, "node e1"},
+		"deleting an unknown environment":           {DeleteEnvironment{"north"}, forestall.ErrUnknown, "north"},
+		"a node in an unknown environment":          {with(func(n *forestall.Node) { n.Environment = "north" }), forestall.ErrInvalid, "environment"},
+		"a node without slots":                      {with(func(n *forestall.Node) { n.Slots = 0 }), forestall.ErrInvalid, "slots"},
+		"a node without instance":                   {with(func(n *forestall.Node) { n.InstanceID = "" }), forestall.ErrInvalid, "instance_id"},
+		"a node name with another data directory":   {with(func(n *forestall.Node) { n.InstanceID = "i-x" }), forestall.ErrRefused, "different data directory"},
+		"a node that moves with its resources":      {with(func(n *forestall.Node) { n.Environment = "west" }), forestall.ErrRefused, "cannot move"},
+		"fewer slots than are used":                 {PutNode{forestall.Node{ID: "w1", Environment: "west", Slots: 1, InstanceID: "i-w1"}}, forestall.ErrRefused, "slots"},
+		"removing a node with an active instance":   {DeleteNode{ID: "e1"}, forestall.ErrRefused, "forestall group switchover shop"},
+		"deleting an environment that a group uses": {DeleteEnvironment{"south"}, forestall.ErrRefused, "group far"},
+		"a node that has a standby":                 {DeleteNode{ID: "w1"}, forestall.ErrRefused, "forestall group standby remove shop --from shop-2"},
+		"a node whose resource is in use":           {DeleteNode{"w2", true}, forestall.ErrRefused, "operation retire"},
+		"a group that has resources":                {DeleteGroup{ID: "shop", Disposition: forestall.Refuse}, forestall.ErrRefused, "shop-1 on e1 (Active), shop-2 on w1"},
+		"a deletion without an operation ID":        {DeleteGroup{ID: "shop", Disposition: forestall.Stop}, forestall.ErrInvalid, "operation"},
+		"a deletion with a used operation ID":       {DeleteGroup{ID: "shop", Disposition: forestall.Stop, Operation: "retire"}, forestall.ErrExists, "retire"},
+		"deleting a group with a running operation": {DeleteGroup{ID: "lb", Disposition: forestall.Release}, forestall.ErrBusy, "operation retire (deprovision)"},
+		"a resource by the wrong operation":         {AddResource{forestall.Resource{ID: "r", Group: "lb", Node: "w1"}, "retire"}, forestall.ErrRefused, "cannot add resources"},
+		"another driver":                            {PutGroup{Spec: otherDriver}, forestall.ErrRefused, "driver"},
+		"removing an unknown node":                  {DeleteNode{ID: "x9"}, forestall.ErrUnknown, "x9"},
+		"invalid group name":                        {PutGroup{Spec: spec("Shop", forestall.Multi)}, forestall.ErrInvalid, "a-z"},
+		"outdated group index":                      {PutGroup{Spec: spec("shop", forestall.Multi), IfIndex: 1}, forestall.ErrConflict, "index 1"},
+		"another writer policy":                     {PutGroup{Spec: spec("shop", forestall.Single)}, forestall.ErrRefused, "writer policy"},
+		"one port for two groups":                   {PutGroup{Spec: listen("b", "0.0.0.0:80")}, forestall.ErrInvalid, "group lb listens on 10.0.0.1:80 on node e1"},
+		"deleting an unknown group":                 {DeleteGroup{ID: "x", Disposition: forestall.Refuse}, forestall.ErrUnknown, "x"},
+		"a group deleted after a change":            {DeleteGroup{ID: "shop", IfIndex: 1, Disposition: forestall.Refuse}, forestall.ErrConflict, "index 1"},
+		"adding a resource without an operation":    {AddResource{forestall.Resource{ID: "r", Group: "shop", Node: "w1"}, ""}, forestall.ErrRefused, "guard operation"},
+		"a resource that exists":                    {AddResource{forestall.Resource{ID: "shop-1", Group: "shop", Node: "w1"}, ""}, forestall.ErrExists, "shop-1"},
+		"a resource on an unknown node":             {AddResource{forestall.Resource{ID: "r", Group: "shop", Node: "x9"}, ""}, forestall.ErrUnknown, "x9"},
+		"a resource of an unknown group":            {AddResource{forestall.Resource{ID: "r", Group: "x", Node: "w1"}, ""}, forestall.ErrUnknown, `"x"`},
+		"a resource outside its node's environment": {AddResource{forestall.Resource{ID: "r", Group: "shop", Node: "w1", Environment: "east"}, ""}, forestall.ErrInvalid, "in west"},
+		"a route that skips a version":              {route(3, 2, to("shop-1", 100)), forestall.ErrConflict, "does not follow 1"},
+		"a route of an older epoch":                 {route(2, 1, to("shop-1", 100)), forestall.ErrStaleEpoch, "epoch"},
+		"a route of a later epoch":                  {route(2, 3, to("shop-1", 100)), forestall.ErrRefused, "never committed"},
+		"a route without weight":                    {route(2, 2, to("shop-1", 0)), forestall.ErrInvalid, "above 0"},
+		"a weight above 100":                        {route(2, 2, to("shop-1", 101)), forestall.ErrInvalid, "weight"},
+		"a weight below 0":                          {route(2, 2, to("shop-1", -1)), forestall.ErrInvalid, "weight"},
+		"an endpoint twice":                         {route(2, 2, to("shop-1", 50), to("shop-1", 50)), forestall.ErrInvalid, "once"},
+		"an endpoint of another group":              {route(2, 2, to("lb-1", 50)), forestall.ErrInvalid, "of group shop"},
+		"an endpoint without address":               {route(2, 2, forestall.Endpoint{Resource: "shop-1", Weight: 1}), forestall.ErrInvalid, "address"},
+		"a weight on a standby":                     {route(2, 2, to("shop-1", 50), to("shop-2", 50)), forestall.ErrRefused, "guard role"},
+		"all weight on a failed instance":           {route(2, 2, to("shop-4", 100)), forestall.ErrRefused, "guard reach"},
+		"a route of an unknown group":               {PutRoute{Route: forestall.Route{Group: "x"}}, forestall.ErrUnknown, "x"},
+		"an operation without id":                   {start(func(o *forestall.Operation) { o.ID = "" }), forestall.ErrInvalid, "id"},
+		"an operation of an unknown group":          {start(func(o *forestall.Operation) { o.Group = "x" }), forestall.ErrUnknown, "x"},
+		"an operation that ended":                   {start(func(o *forestall.Operation) { o.ID = "make-shop-2" }), forestall.ErrExists, "make-shop-2"},
+		"starting an operation in a final state":    {start(func(o *forestall.Operation) { o.State = forestall.Succeeded }), forestall.ErrInvalid, "state"},
+		"an operation without a step":               {start(func(o *forestall.Operation) { o.Step = "" }), forestall.ErrInvalid, "step"},
+		"an operation without a requester":          {start(func(o *forestall.Operation) { o.RequestedBy = "" }), forestall.ErrInvalid, "requested_by"},
+		"an operation without kind":                 {start(func(o *forestall.Operation) { o.Kind = "" }), forestall.ErrInvalid, "kind"},
+		"a switchover without a destination":        {start(func(o *forestall.Operation) { o.Destination = "" }), forestall.ErrInvalid, "destination"},
+		"a switchover to itself":                    {start(func(o *forestall.Operation) { o.Destination = "shop-1" }), forestall.ErrInvalid, "other than the source"},
+		"a switchover to another group":             {start(func(o *forestall.Operation) { o.Destination = "lb-1" }), forestall.ErrUnknown, "lb-1"},
+		"a switchover to an unready standby":        {start(func(o *forestall.Operation) { o.Destination = "shop-3" }), forestall.ErrRefused, "guard destination"},
+		"a failover from a healthy source":          {start(func(o *forestall.Operation) { o.Kind = forestall.Failover }), forestall.ErrRefused, "guard source"},
+		"an epoch from an unknown operation":        {CommitEpoch{"x", 3, ProofGone, forestall.Position{}}, forestall.ErrUnknown, "x"},
+		"advancing an unknown operation":            {AdvanceOperation{ID: "x"}, forestall.ErrUnknown, "x"},
+		"labelling an unknown operation":            {LabelOperation{ID: "x"}, forestall.ErrUnknown, "x"},
+		"the approval of an ended operation":        {ApproveOperation{ID: "make-shop-2", Actor: "alice"}, forestall.ErrRefused, "not awaiting approval"},
+		"ending an operation in a second state":     {EndOperation{ID: "make-shop-2", State: forestall.FailedOperation}, forestall.ErrRefused, "succeeded"},
+		"a decision for an unknown group":           {RecordDecision{forestall.Decision{ID: "d", Group: "x"}}, forestall.ErrUnknown, "x"},
+		"a decision without id":                     {RecordDecision{forestall.Decision{Group: "shop"}}, forestall.ErrInvalid, "id"},
+		"a hold without an actor":                   {SetHold{forestall.Hold{Mode: forestall.Pause, Scope: forestall.ScopeFleet}}, forestall.ErrInvalid, "actor"},
+		"a hold without mode":                       {SetHold{hold("", forestall.ScopeFleet, "")}, forestall.ErrInvalid, "mode"},
+		"a hold without scope":                      {SetHold{hold(forestall.Pause, "", "")}, forestall.ErrInvalid, "scope"},
+		"a hold of a named fleet":                   {SetHold{hold(forestall.Pause, forestall.ScopeFleet, "x")}, forestall.ErrInvalid, "fleet"},
+		"a hold on an unknown environment":          {SetHold{hold(forestall.Pause, forestall.ScopeEnvironment, "x")}, forestall.ErrUnknown, "x"},
+		"a hold on an unknown node":                 {SetHold{hold(forestall.Pause, forestall.ScopeNode, "x")}, forestall.ErrUnknown, "x"},
+		"a hold on an unknown resource":             {SetHold{hold(forestall.Pause, forestall.ScopeResource, "x")}, forestall.ErrUnknown, "x"},
+		"an expired hold":                           {SetHold{forestall.Hold{Mode: forestall.Pause, Scope: forestall.ScopeFleet, Actor: "a", Until: noon}}, forestall.ErrInvalid, "until"},
+		"storm mode in an unknown environment":      {LatchStorm{forestall.Storm{Environment: "x"}}, forestall.ErrUnknown, "x"},
+		"clearing storm mode that is off":           {ClearStorm{Environment: "east"}, forestall.ErrUnknown, "east"},
+		"a token without id":                        {PutToken{forestall.JoinToken{}}, forestall.ErrInvalid, "id"},
+		"invalid token hash":                        {PutToken{forestall.JoinToken{ID: "t-2"}}, forestall.ErrInvalid, "hash"},
+		"invalid token role":                        {PutToken{forestall.JoinToken{ID: "t-2", Hash: token.Hash, Role: "root"}}, forestall.ErrInvalid, "role"},
+		"an expired token":                          {PutToken{forestall.JoinToken{ID: "t-2", Hash: token.Hash, Role: "agent", ExpiresAt: noon}}, forestall.ErrInvalid, "expires_at"},
+		"a token twice":                             {PutToken{forestall.JoinToken{ID: "t-1"}}, forestall.ErrExists, "t-1"},
+		"a guessed token":                           {UseToken{ID: "t-1", Hash: make([]byte, 32), Role: "agent", By: "e3"}, forestall.ErrPermissionDenied, "unknown token ID or wrong secret"},
+		"a token for another role":                  {UseToken{ID: "t-1", Hash: bytes.Repeat([]byte{1}, 32), Role: "server", By: "e3"}, forestall.ErrPermissionDenied, "not server"},
+		"deleting an unknown token":                 {DeleteToken{"x"}, forestall.ErrUnknown, "x"},
+		"removing an unknown resource":              {RemoveResource{Resource: "x"}, forestall.ErrUnknown, "x"},
+		"a transition of an unknown resource":       {Transition{Resource: "x", Trigger: TriggerDegrade}, forestall.ErrUnknown, "x"},
+		"a transition without trigger":              {Transition{Resource: "shop-1"}, forestall.ErrRefused, "unknown trigger"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := newReplica(t)
@@ -336,7 +335,7 @@ func TestBadInputIsRefusedWithItsError(t *testing.T) {
 			two.Instances = 2
 			r.setSpec(two)
 			r.setSpec(listen("lb", "10.0.0.1:80", "e1"))
-			r.carrier("shop", "shop-1", "e1")
+			r.active("shop", "shop-1", "e1")
 			r.standby("shop", "shop-2", "w1")
 			r.standby("shop", "shop-3", "w1")
 			r.must(Transition{Resource: "shop-3", Trigger: TriggerUnready})
@@ -345,7 +344,7 @@ func TestBadInputIsRefusedWithItsError(t *testing.T) {
 			far := spec("far", forestall.Multi)
 			far.Standbys[0].Environment = "south"
 			r.setSpec(far)
-			// shop-4 carries too, and has failed
+			// shop-4 is a second active instance, and has failed.
 			r.standby("shop", "shop-4", "e2")
 			o := operation("second", forestall.PreProvision, "shop", "", "")
 			r.must(StartOperation{o}, AdvanceOperation{ID: "second", From: "first", To: "b", Destination: "shop-4"},
@@ -354,20 +353,20 @@ func TestBadInputIsRefusedWithItsError(t *testing.T) {
 			r.health("shop-4", TriggerFail)
 			r.must(PutToken{forestall.JoinToken{ID: "t-1", Hash: bytes.Repeat([]byte{1}, 32), Role: "agent", ExpiresAt: noon.Add(time.Hour)}})
 			err := r.do(ActorPlanner, c.do)
-			if !errors.Is(err, c.is) || !strings.Contains(err.Error(), c.says) {
-				t.Errorf("got %v, want %v and %q", err, c.is, c.says)
+			if !errors.Is(err, c.is) || !strings.Contains(err.Error(), c.wantText) {
+				t.Errorf("got %v, want %v and %q", err, c.is, c.wantText)
 			}
 		})
 	}
 }
 
-func TestPlacingKeepsToSlotsCapacityAndSpendLimit(t *testing.T) {
+func TestPlacementRespectsSlotsCapacityAndSpendLimit(t *testing.T) {
 	r := newReplica(t)
 	r.worldAt(Availability)
 	s := spec("shop", forestall.Multi)
 	s.Policy.SpendLimit = 250 // two standbys in west cost 240
 	r.setSpec(s)
-	r.carrier("shop", "shop-1", "e1")
+	r.active("shop", "shop-1", "e1")
 	o := operation("op-1", forestall.PreProvision, "shop", "shop-1", "")
 	o.Predictive = true
 	r.must(StartOperation{o})
@@ -397,7 +396,7 @@ func TestPlacingKeepsToSlotsCapacityAndSpendLimit(t *testing.T) {
 	}
 }
 
-func TestListenersMeetOnlyOnOneNodeAndPort(t *testing.T) {
+func TestListenersConflictOnlyOnSameNodeAndPort(t *testing.T) {
 	for _, c := range []struct {
 		a, b  string
 		on    []forestall.NodeID
@@ -426,10 +425,10 @@ func TestListenersMeetOnlyOnOneNodeAndPort(t *testing.T) {
 	}
 }
 
-func TestATokenAdmitsOneAndTheSameAgain(t *testing.T) {
+func TestTokenIsSingleUseAndIdempotent(t *testing.T) {
 	r := newReplica(t)
 	hash := bytes.Repeat([]byte{1}, 32)
-	r.must(PutToken{forestall.JoinToken{ID: "t-1", Hash: hash, Role: "agent", ExpiresAt: noon.Add(time.Hour), UsedBy: "nobody may say so"}})
+	r.must(PutToken{forestall.JoinToken{ID: "t-1", Hash: hash, Role: "agent", ExpiresAt: noon.Add(time.Hour), UsedBy: "ignored"}})
 	use := func(by string) error {
 		return r.do(ActorLeader, UseToken{ID: "t-1", Hash: hash, Role: "agent", By: by})
 	}
@@ -439,7 +438,7 @@ func TestATokenAdmitsOneAndTheSameAgain(t *testing.T) {
 	if err := use("e2"); !errors.Is(err, forestall.ErrPermissionDenied) {
 		t.Errorf("a second user: %v", err)
 	}
-	r.at = r.at.Add(2 * time.Hour) // a repeated call may come late
+	r.at = r.at.Add(2 * time.Hour) // a retry may arrive after the token has expired
 	if err := use("e1"); err != nil {
 		t.Error(err)
 	}
@@ -449,17 +448,17 @@ func TestATokenAdmitsOneAndTheSameAgain(t *testing.T) {
 	r.must(PutToken{forestall.JoinToken{ID: "t-2", Hash: hash, Role: "agent", ExpiresAt: r.at.Add(time.Second)}})
 	r.at = r.at.Add(time.Second)
 	if err := r.do(ActorLeader, UseToken{ID: "t-2", Hash: hash, Role: "agent", By: "e3"}); !errors.Is(err, forestall.ErrPermissionDenied) {
-		t.Errorf("after its end: %v", err)
+		t.Errorf("after it expired: %v", err)
 	}
 }
 
-func TestAPersonsAccessIsRevokedAndNotForgotten(t *testing.T) {
+func TestRevokedUserTokenIsRetained(t *testing.T) {
 	r := newReplica(t)
 	hash := bytes.Repeat([]byte{1}, 32)
 	ann := PutToken{forestall.JoinToken{ID: "ann", Hash: hash, Role: "viewer", ExpiresAt: noon.Add(time.Hour)}}
 	r.must(ann, DeleteToken{ID: "ann"})
 	if _, ok := r.s.Token("ann"); ok {
-		t.Error("a token that nobody used is kept")
+		t.Error("an unused token is still stored")
 	}
 	r.must(ann, UseToken{ID: "ann", Hash: hash, Role: "viewer", By: "ann (key 1)"})
 	if err := r.do("admin", ann); !errors.Is(err, forestall.ErrExists) {
@@ -474,10 +473,10 @@ func TestAPersonsAccessIsRevokedAndNotForgotten(t *testing.T) {
 	if err := r.do(ActorLeader, UseToken{ID: "ann", Hash: hash, Role: "viewer", By: "ann (key 1)"}); !errors.Is(err, forestall.ErrPermissionDenied) {
 		t.Errorf("used again: %v", err)
 	}
-	for range 2 { // another token of that name, not used either time
+	for range 2 { // a new token with the same name, unused both times
 		r.must(ann)
 		if tok, _ := r.s.Token("ann"); tok.Former != "ann (key 1)" || tok.UsedBy != "" {
-			t.Errorf("while nobody used the next token: %+v", tok)
+			t.Errorf("while the next token is unused: %+v", tok)
 		}
 		r.must(DeleteToken{ID: "ann"})
 		if tok, _ := r.s.Token("ann"); tok.Role != forestall.Revoked || tok.UsedBy != "ann (key 1)" {
@@ -489,14 +488,14 @@ func TestAPersonsAccessIsRevokedAndNotForgotten(t *testing.T) {
 	}
 }
 
-func TestAGroupIsUnderMaintenanceInTheWindowsOfItsFile(t *testing.T) {
+func TestMaintenanceWindowInSpecActsAsHold(t *testing.T) {
 	r := newReplica(t)
 	r.world()
 	s := spec("shop", forestall.Multi)
 	at := r.at.UTC().Add(time.Hour).Truncate(time.Minute)
 	s.Policy.Maintenance = []forestall.Window{{Start: at.Format("15:04"), End: at.Add(time.Hour).Format("15:04")}}
 	r.setSpec(s)
-	r.carrier("shop", "shop-1", "w1")
+	r.active("shop", "shop-1", "w1")
 	fails := Transition{Resource: "shop-1", Trigger: TriggerFail, Reason: "its process set is gone", Hard: true}
 	for _, c := range []struct {
 		at   time.Time
@@ -515,22 +514,22 @@ func TestAGroupIsUnderMaintenanceInTheWindowsOfItsFile(t *testing.T) {
 		t.Errorf("a stop under maintenance: %v", err)
 	}
 	if err := r.do("ann", LiftHold{Mode: forestall.Maintenance, Scope: forestall.ScopeGroup, Name: "shop", Actor: "ann"}); err == nil || !strings.Contains(err.Error(), "policy.maintenance[0]") {
-		t.Errorf("lifted: %v", err)
+		t.Errorf("removing a scheduled hold: %v", err)
 	}
 	r.at = at.Add(time.Hour)
 	r.must(fails)
 }
 
-func TestHoldsReachWhatTheyAreAbout(t *testing.T) {
+func TestHoldCoversItsScope(t *testing.T) {
 	r := newReplica(t)
 	r.world()
-	r.setSpec(spec("shop", forestall.Multi)) // at home in east
-	r.carrier("shop", "shop-1", "w1")
+	r.setSpec(spec("shop", forestall.Multi)) // its home is east
+	r.active("shop", "shop-1", "w1")
 	for _, c := range []struct {
 		scope    forestall.ScopeKind
 		name     string
-		resource bool // shop-1 is held
-		group    bool // the group as a whole is
+		resource bool // the hold covers shop-1
+		group    bool // the hold covers the whole group
 	}{
 		{forestall.ScopeFleet, "", true, true},
 		{forestall.ScopeEnvironment, "east", true, true},
@@ -576,7 +575,7 @@ func BenchmarkApply64Commands(b *testing.B) {
 	}
 }
 
-func TestWhatAServerRefusedSomebodyIsInTheLogAndChangesNothing(t *testing.T) {
+func TestNoteRefusalOnlyEmitsAuditEvent(t *testing.T) {
 	before := New()
 	after, results, events := before.Apply(1, Entry{At: noon, Requests: []Request{{Actor: "ann", Commands: []Command{NoteRefusal{"switchover of shop: guard source: shop-1 is Failed"}}}}})
 	if !errors.Is(results[0].Err, forestall.ErrRefused) || len(events) != 1 || events[0].Type != EventRequestRefused || events[0].Actor != "ann" ||

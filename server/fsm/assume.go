@@ -49,7 +49,7 @@ func (s State) Assumed(id forestall.GroupID) (Delegation, bool) {
 	return d, ok && !s.Federation().Log
 }
 
-// StateOf returns what the other log needs to take the group of d from this one.
+// StateOf returns the state that the other log needs to take over the group of d.
 func (s State) StateOf(d Delegation) GroupState {
 	out := GroupState{Delegation: d, Revision: s.index, Resources: s.ResourcesOf(d.Group)}
 	out.Group, _ = s.Group(d.Group)
@@ -74,15 +74,15 @@ func (t *tx) assumeGroup(c AssumeGroup) error {
 	from, d, f := c.State, c.State.Delegation, t.Federation().Clone()
 	switch {
 	case f.Log || d.Datacenter != t.cluster.ID || !t.Shares(d.Group):
-		return no("assume group %s: it is not delegated to %s", d.Group, t.cluster.ID)
+		return refusef("assume group %s: it is not delegated to %s", d.Group, t.cluster.ID)
 	case d.Recalled || from.Revision < f.Synced:
-		return no("assume group %s: the delegation may have ended", d.Group)
+		return refusef("assume group %s: the delegation may have ended", d.Group)
 	}
-	t.liftAbove(from.Revision + copyLag)
+	t.raiseRevisionAbove(from.Revision + copyLag)
 	for _, r := range from.Resources {
 		_, taken := t.Resource(r.ID)
 		if n, _ := t.Node(r.Node); taken || n.Environment != r.Environment {
-			return no("assume group %s: node %s was removed, or the name %s is in use", d.Group, r.Node, r.ID)
+			return refusef("assume group %s: node %s was removed, or the name %s is in use", d.Group, r.Node, r.ID)
 		}
 		t.putResource(r)
 	}
@@ -140,8 +140,9 @@ func (t *tx) noteAssumedChanges(groups []forestall.GroupID) {
 	}
 }
 
-// unassumed returns an error if one of the groups is assumed, because the federation log owns their specs.
-func (t *tx) unassumed(ids ...forestall.GroupID) error {
+// checkNotAssumed returns an error if one of the groups is assumed, because the federation log
+// owns their specs.
+func (t *tx) checkNotAssumed(ids ...forestall.GroupID) error {
 	for _, id := range ids {
 		if _, ok := t.Assumed(id); ok {
 			return fmt.Errorf("group %s is a cross-site group that %s manages only while it is isolated; retry when the federation is reachable: %w", id, t.cluster.ID, forestall.ErrBusy)
@@ -153,7 +154,7 @@ func (t *tx) unassumed(ids ...forestall.GroupID) error {
 // mayPlaceAssumed returns an error if the federation log could not take r back.
 func (t *tx) mayPlaceAssumed(r forestall.Resource) error {
 	if _, ok := t.Assumed(r.Group); ok && !slices.Contains(t.Federation().Environments, r.Environment) {
-		return no("guard environment: %s is a cross-site group, and environment %s is not shared", r.Group, r.Environment)
+		return refusef("guard environment: %s is a cross-site group, and environment %s is not shared", r.Group, r.Environment)
 	}
 	return nil
 }

@@ -14,8 +14,8 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// backupMagic begins the file of a backup. The SHA-256 of all that comes after that
-// follows; then, compressed, a line of JSON and the state's snapshot.
+// backupMagic is the header of a backup file. It is followed by the SHA-256 of the rest of the
+// file, and then by a gzip stream with one line of JSON and the state's snapshot.
 const backupMagic = "forestall-snapshot/1\n"
 
 // Backup is the content of a snapshot file: a state and its origin.
@@ -49,7 +49,7 @@ func (s State) Saved() State {
 	for _, h := range s.Holds() {
 		t.putHold(h)
 	}
-	for _, tok := range s.people() {
+	for _, tok := range s.userTokens() {
 		t.tokens.put(tok.ID, tok)
 	}
 	t.copySecurity(s)
@@ -62,7 +62,7 @@ func (s State) Saved() State {
 		}
 		t.federation.put(federationKey, f)
 	}
-	t.settle(anyTable.freeze)
+	t.eachTable(anyTable.freeze)
 	return t.State
 }
 
@@ -108,7 +108,7 @@ func ReadBackup(r io.Reader) (Backup, error) {
 	if err != nil {
 		return b, fmt.Errorf("read backup: %w: %w", ErrCorrupt, err)
 	}
-	if b, err = record[Backup](line); err != nil {
+	if b, err = decodeRecord[Backup](line); err != nil {
 		return b, fmt.Errorf("read backup: %w", err)
 	}
 	if b.State, err = Restore(in); err != nil {

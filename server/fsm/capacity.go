@@ -170,11 +170,11 @@ func (s Spending) Blocks(more forestall.Money, newHost bool) string {
 // withinEnvironmentLimit checks the spend limit for a new standby. A provider's host was
 // checked when it was requested.
 func (t *tx) withinEnvironmentLimit(g forestall.Group, r forestall.Resource, e forestall.Environment) error {
-	if _, managed := t.Host(r.Node); managed || e.SpendLimit <= 0 || g.Spec.Members() != nil || t.carriers(g.Spec.ID) < max(1, g.Spec.Instances) {
+	if _, managed := t.Host(r.Node); managed || e.SpendLimit <= 0 || g.Spec.Members() != nil || t.activeCount(g.Spec.ID) < max(1, g.Spec.Instances) {
 		return nil
 	}
-	if why := t.Spending(e).Blocks(t.hourly(g, r), false); why != "" {
-		return no("guard spend-limit: %s", why)
+	if why := t.Spending(e).Blocks(t.hourlyCost(g, r), false); why != "" {
+		return refusef("guard spend-limit: %s", why)
 	}
 	return nil
 }
@@ -201,7 +201,7 @@ func (s State) capacityRecords() (all []capacityRecord) {
 
 // restoreCapacity stores a snapshot record and returns its sort key.
 func (s *State) restoreCapacity(b []byte) (string, error) {
-	switch r, err := record[capacityRecord](b); {
+	switch r, err := decodeRecord[capacityRecord](b); {
 	case r.Host != nil:
 		s.hosts.put(string(r.Host.ID), *r.Host)
 		return "h" + string(r.Host.ID), errors.Join(err, checkHostState(r.Host.State))
@@ -236,19 +236,19 @@ func addMissing[T any](to *table[T], from table[T]) {
 	}
 }
 
-// distrustHosts runs on recovery: a host that is empty in the recovered state may have
+// markHostsUnverified runs on recovery: a host that is empty in the recovered state may have
 // received resources since.
-func (t *tx) distrustHosts() {
+func (t *tx) markHostsUnverified() {
 	for _, h := range t.Hosts() {
 		h.Unverified, h.Index = !h.Released(), t.index
 		t.hosts.put(string(h.ID), h)
 	}
 }
 
-// turnBackHosts keeps host timeouts running after the cluster time was set back.
-func (t *tx) turnBackHosts(to time.Time) {
+// setHostClocksBack keeps host timeouts running after the cluster time was set back.
+func (t *tx) setHostClocksBack(to time.Time) {
 	for _, h := range t.Hosts() {
-		if notAfter(to, &h.CreatedAt, &h.Since) {
+		if clampTimes(to, &h.CreatedAt, &h.Since) {
 			t.hosts.put(string(h.ID), h)
 		}
 	}

@@ -26,8 +26,8 @@ const maxJournal = 1 << 14
 // Mark identifies a state for ChangedSince, without keeping its records in memory.
 type Mark struct {
 	journal *journal
-	rules   FeatureVersion
-	lift    uint64
+	version FeatureVersion
+	offset  uint64
 }
 
 // Mark returns the mark of s.
@@ -36,7 +36,7 @@ func (s State) Mark() Mark { return Mark{s.journal, s.cluster.Rules, s.cluster.L
 // ChangedSince returns what has changed since the marked state. If known is false, the
 // caller must assume that everything has. That is always so for the zero Mark.
 func (s State) ChangedSince(m Mark) (c Changes, known bool) {
-	if m.journal == nil || m.rules != s.cluster.Rules || m.lift != s.cluster.Lift {
+	if m.journal == nil || m.version != s.cluster.Rules || m.offset != s.cluster.Lift {
 		return Changes{}, false
 	}
 	for j := s.journal; j != m.journal; j = j.previous {
@@ -78,5 +78,5 @@ func (t *tx) accept() {
 	case len(c.Groups)+len(c.Nodes) > 0:
 		t.journal = &journal{Changes: c, previous: j, length: j.length + 1}
 	}
-	t.settle(anyTable.accept)
+	t.eachTable(anyTable.accept)
 }

@@ -12,24 +12,25 @@ import (
 // old) never appears older than ReadinessTTL.
 const ClockTolerance = 20 * time.Second
 
-// longestHoldDown bounds what a policy can ask for (its validation does, too), so
-// that doubling it stays a length of time.
-const longestHoldDown = 24 * time.Hour
+// maxHoldDown caps a policy's hold-down, as validation does, so that doubling it cannot
+// overflow a time.Duration.
+const maxHoldDown = 24 * time.Hour
 
-// maxFlaps is the most by which the planner doubles a hold-down (2^5).
+// maxFlaps is the maximum number of times that the planner doubles a hold-down.
 const maxFlaps = 5
 
-// turnBack sets the time to that of an entry that is far behind: a leader's
-// clock was ahead, and is no more. What it noted would lie in the future for as
-// long: that is now taken for noted at this moment, a readiness for none at all,
-// what was given until a time lasts as long as it was given for, and no cool-down
-// or hold-down lasts longer than the policy can make it.
-func (t *tx) turnBack(to time.Time) {
+// setClockBack sets the cluster time to that of an entry that is far in the past. This happens
+// when an earlier leader's clock was ahead, which left timestamps in the future.
+//
+// Those timestamps are reset to the new time, and future readiness is discarded. Holds and
+// tokens keep their duration. Cool-downs and hold-downs are capped at the longest that the
+// policy allows.
+func (t *tx) setClockBack(to time.Time) {
 	ahead := t.now.Sub(to)
 	t.now = to
 	for _, g := range t.groups.list("") {
 		p := policy(g)
-		if anyOf(notAfter(to, &g.MovedAt, &g.DrilledAt), attemptsNotAfter(to, &g), notAfter(to.Add(p.CoolDown.D()), &g.CoolDownUntil)) {
+		if anyOf(clampTimes(to, &g.MovedAt, &g.DrilledAt), clampAttemptTimes(to, &g), clampTimes(to.Add(p.CoolDown.D()), &g.CoolDownUntil)) {
 			t.putGroupRecord(g)
 		}
 	}
@@ -39,16 +40,16 @@ func (t *tx) turnBack(to time.Time) {
 		if stale {
 			r.ReadyAt = time.Time{}
 		}
-		if anyOf(stale, notAfter(to, &r.HealthSince, &r.PhaseSince, &r.StaleSince), notAfter(to.Add(min(policy(g).HoldDown.D(), longestHoldDown)<<maxFlaps), &r.HoldDownUntil)) {
+		if anyOf(stale, clampTimes(to, &r.HealthSince, &r.PhaseSince, &r.StaleSince), clampTimes(to.Add(min(policy(g).HoldDown.D(), maxHoldDown)<<maxFlaps), &r.HoldDownUntil)) {
 			r.Index = t.index
 			t.putResource(r)
 		}
 	}
 	for _, o := range t.operations.list("") {
 		o.Steps = append([]forestall.StepRecord(nil), o.Steps...)
-		changed := notAfter(to, &o.CreatedAt, &o.StepSince, &o.EndedAt)
+		changed := clampTimes(to, &o.CreatedAt, &o.StepSince, &o.EndedAt)
 		for i := range o.Steps {
-			changed = anyOf(changed, notAfter(to, &o.Steps[i].Began, &o.Steps[i].Ended))
+			changed = anyOf(changed, clampTimes(to, &o.Steps[i].Began, &o.Steps[i].Ended))
 		}
 		if changed {
 			o.Index = t.index
@@ -56,45 +57,45 @@ func (t *tx) turnBack(to time.Time) {
 		}
 	}
 	for _, h := range t.holds.list("") {
-		if madeAhead(to, &h.Since, &h.Until) {
+		if shiftBackIfFuture(to, &h.Since, &h.Until) {
 			h.Index = t.index
 			t.putHold(h)
 		}
 	}
 	for _, tok := range t.tokens.list("") {
-		if madeAhead(to, &tok.CreatedAt, &tok.ExpiresAt) {
+		if shiftBackIfFuture(to, &tok.CreatedAt, &tok.ExpiresAt) {
 			tok.Index = t.index
 			t.tokens.put(tok.ID, tok)
 		}
 	}
 	for _, s := range t.storms.list("") {
-		if notAfter(to, &s.Since) {
+		if clampTimes(to, &s.Since) {
 			t.storms.put(string(s.Environment), s)
 		}
 	}
 	for _, a := range t.alerts.list("") {
-		if notAfter(to, &a.Since, &a.Ended) {
+		if clampTimes(to, &a.Since, &a.Ended) {
 			t.alerts.put(a.Key(), a)
 		}
 	}
 	for _, m := range t.models.list("") {
-		if notAfter(to, &m.Since, &m.Changed) {
+		if clampTimes(to, &m.Since, &m.Changed) {
 			t.models.put(m.Version, m)
 		}
 	}
 	for _, a := range t.alarms.list("") {
-		if notAfter(to, &a.At) {
+		if clampTimes(to, &a.At) {
 			t.alarms.put(a.ID, a)
 		}
 	}
-	t.turnBackHosts(to)
+	t.setHostClocksBack(to)
 	t.emit(EventClockTurnedBack, warning, forestall.Event{}, nil,
 		"cluster time was set back by %s because a leader's clock was ahead; future timestamps were reset to now, and holds that expired early must be set again. Compare the clocks: forestall server list", ahead.Round(time.Second))
 }
 
-// madeAhead pulls what was made after now back to it, with its end if it has one,
-// and reports whether it was.
-func madeAhead(now time.Time, made, end *time.Time) bool {
+// shiftBackIfFuture moves a future creation time back to now, and shifts the expiry, if any,
+// by the same amount. It reports whether it changed them.
+func shiftBackIfFuture(now time.Time, made, end *time.Time) bool {
 	ahead := made.Sub(now)
 	if ahead <= 0 {
 		return false
@@ -106,8 +107,8 @@ func madeAhead(now time.Time, made, end *time.Time) bool {
 	return true
 }
 
-// notAfter pulls times back to limit and reports whether any was after it.
-func notAfter(limit time.Time, times ...*time.Time) bool {
+// clampTimes lowers each of times to at most limit, and reports whether any changed.
+func clampTimes(limit time.Time, times ...*time.Time) bool {
 	changed := false
 	for _, at := range times {
 		if at.After(limit) {
@@ -117,7 +118,7 @@ func notAfter(limit time.Time, times ...*time.Time) bool {
 	return changed
 }
 
-// anyOf is or, with both sides evaluated.
+// anyOf is a logical OR without short-circuit evaluation.
 func anyOf(all ...bool) bool {
 	for _, b := range all {
 		if b {

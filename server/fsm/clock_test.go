@@ -9,17 +9,17 @@ import (
 	"github.com/forestall/forestall"
 )
 
-func TestALeaderWhoseClockWasFarAheadBarsNothingOfTheNextLeaders(t *testing.T) {
+func TestFutureTimestampsDoNotBlockNextLeader(t *testing.T) {
 	for _, ahead := range []time.Duration{2 * time.Minute, 5 * time.Hour, 365 * 24 * time.Hour} {
 		t.Run(ahead.String(), func(t *testing.T) {
 			r := newReplica(t)
 			r.world()
 			r.setSpec(spec("shop", forestall.Multi))
-			r.carrier("shop", "shop-1", "e1")
+			r.active("shop", "shop-1", "e1")
 			r.standby("shop", "shop-2", "w1")
-			r.fill(60) // so that a budget holds more than one operation
+			r.fill(60) // so that the budget allows more than one operation
 
-			r.at = noon.Add(ahead) // a leader from the future moves the group, and flaps are seen
+			r.at = noon.Add(ahead) // a leader with a fast clock moves the group and records a flap
 			move := operation("move", forestall.Switchover, "shop", "shop-1", "shop-2")
 			r.must(StartOperation{move}, EndOperation{ID: "move", State: forestall.FailedOperation, Moved: true},
 				Transition{Resource: "shop-2", Trigger: TriggerDegrade}, Transition{Resource: "shop-2", Trigger: TriggerClear, HoldDown: r.at.Add(time.Minute), ReadyAt: r.at},
@@ -32,7 +32,7 @@ func TestALeaderWhoseClockWasFarAheadBarsNothingOfTheNextLeaders(t *testing.T) {
 			r.at = r.at.Add(time.Second)
 			_, events := r.apply(Request{Actor: ActorLeader, Commands: []Command{ClearStorm{Environment: "west", Actor: "alice"}}})
 			if !slices.ContainsFunc(events, func(e forestall.Event) bool { return e.Type == EventClockTurnedBack && e.Severity == warning }) {
-				t.Errorf("nobody is told: %v", events)
+				t.Errorf("no warning was emitted: %v", events)
 			}
 			g, x := r.group("shop"), r.resource("shop-2")
 			if limit := r.at.Add(policy(g).CoolDown.D()); g.CoolDownUntil.After(limit) || g.MovedAt.After(r.at) {
@@ -44,11 +44,11 @@ func TestALeaderWhoseClockWasFarAheadBarsNothingOfTheNextLeaders(t *testing.T) {
 			if o, _ := r.s.Operation("half"); o.StepSince.After(r.at) || o.Steps[0].Began.After(r.at) || o.CreatedAt.After(r.at) {
 				t.Errorf("half: %+v", o)
 			}
-			if ops := r.s.OperationsOf("filler"); len(ops) != 33 { // 32 ended, and half
+			if ops := r.s.OperationsOf("filler"); len(ops) != 33 { // 32 finished ones, and the running drill
 				t.Errorf("%d operations of filler", len(ops))
 			}
 
-			// What is ready now can be activated now.
+			// A standby that is ready at the corrected time can be activated.
 			r.must(Transition{Resource: "shop-1", Trigger: TriggerFail, Hard: true},
 				StartOperation{func() forestall.Operation {
 					o := operation("fail", forestall.Failover, "shop", "shop-1", "shop-2")
@@ -56,14 +56,14 @@ func TestALeaderWhoseClockWasFarAheadBarsNothingOfTheNextLeaders(t *testing.T) {
 					return o
 				}()},
 				Transition{Resource: "shop-2", Trigger: TriggerActivate, Operation: "fail", Epoch: g.Epoch, ReadyAt: r.at})
-			if again := thawedBy(t, r.s); again.Digest() != r.s.Digest() {
-				t.Error("a snapshot of it is another state")
+			if again := restoredCopy(t, r.s); again.Digest() != r.s.Digest() {
+				t.Error("the state differs after a snapshot restore")
 			}
 		})
 	}
 }
 
-func TestAClockThatIsALittleBehindStandsStill(t *testing.T) {
+func TestTimeIsUnchangedWithinClockTolerance(t *testing.T) {
 	r := newReplica(t)
 	r.world()
 	r.at = noon.Add(-ClockTolerance)
@@ -73,13 +73,13 @@ func TestAClockThatIsALittleBehindStandsStill(t *testing.T) {
 	}
 }
 
-func TestTheOrderOfOperationsIsThatInWhichTheyBegan(t *testing.T) {
+func TestOperationOrderSurvivesClockStepBack(t *testing.T) {
 	r := newReplica(t)
 	r.world()
 	r.setSpec(spec("shop", forestall.Multi))
-	r.carrier("shop", "shop-1", "e1")
+	r.active("shop", "shop-1", "e1")
 	r.standby("shop", "shop-2", "w1")
-	for i := range keptOperations + 5 { // ids fall while the sequence rises
+	for i := range keptOperations + 5 { // IDs decrease while sequence numbers increase
 		r.at = r.at.Add(time.Minute)
 		o := operation(fmt.Sprintf("drill-%02d", 99-i), forestall.Drill, "shop", "", "shop-2")
 		o.RequestedBy = "alice"
@@ -100,18 +100,18 @@ func TestTheOrderOfOperationsIsThatInWhichTheyBegan(t *testing.T) {
 	if after := names(); !slices.Equal(before, after) {
 		t.Errorf("the order was %v and is %v", before, after)
 	}
-	if again := thawedBy(t, r.s); again.Digest() != r.s.Digest() {
-		t.Error("a snapshot of it is another state")
+	if again := restoredCopy(t, r.s); again.Digest() != r.s.Digest() {
+		t.Error("the state differs after a snapshot restore")
 	}
 	o := operation("aa", forestall.Drill, "shop", "", "shop-2")
 	o.RequestedBy = "alice"
 	r.must(StartOperation{o}, EndOperation{ID: "aa", State: forestall.Succeeded})
 	if after := names(); after[len(after)-1] != "aa" || after[0] != before[1] {
-		t.Errorf("the oldest was not the one forgotten: %v", after)
+		t.Errorf("the oldest operation was not the one deleted: %v", after)
 	}
 }
 
-func TestWhatWasGivenForATimeLastsAsLongWhenTheClockIsTurnedBack(t *testing.T) {
+func TestHoldsAndTokensKeepDurationAfterClockStepBack(t *testing.T) {
 	r := newReplica(t)
 	r.world()
 	hold := func(mode forestall.Mode, until time.Time) SetHold {
@@ -121,7 +121,7 @@ func TestWhatWasGivenForATimeLastsAsLongWhenTheClockIsTurnedBack(t *testing.T) {
 		return PutToken{forestall.JoinToken{ID: id, Hash: make([]byte, 32), Role: "agent", Environment: "east", CreatedBy: "ann", ExpiresAt: until}}
 	}
 	r.must(hold(forestall.Maintenance, noon.Add(48*time.Hour)), token("right", noon.Add(48*time.Hour)))
-	r.at = noon.Add(24 * time.Hour) // a leader from the future
+	r.at = noon.Add(24 * time.Hour) // a leader with a fast clock
 	r.must(hold(forestall.Pause, r.at.Add(10*time.Minute)), hold(forestall.Kill, time.Time{}), token("ahead", r.at.Add(10*time.Minute)))
 	r.at = noon.Add(time.Minute)
 	r.must(EndAlert{Name: "x"})
@@ -142,13 +142,13 @@ func TestWhatWasGivenForATimeLastsAsLongWhenTheClockIsTurnedBack(t *testing.T) {
 	}
 }
 
-func TestAHoldDownThatCannotBeDoubledIsNotCutShort(t *testing.T) {
+func TestLongHoldDownDoesNotOverflowOnClockStepBack(t *testing.T) {
 	r := newReplica(t)
 	r.world()
 	s := spec("shop", forestall.Multi)
 	s.Policy.HoldDown = forestall.Duration(10 * 365 * 24 * time.Hour)
 	r.setSpec(s)
-	r.carrier("shop", "shop-1", "e1")
+	r.active("shop", "shop-1", "e1")
 	r.at = r.at.Add(time.Hour)
 	until := r.at.Add(24 * time.Hour)
 	r.must(Transition{Resource: "shop-1", Trigger: TriggerDegrade}, Transition{Resource: "shop-1", Trigger: TriggerClear, HoldDown: until})

@@ -24,9 +24,9 @@ func (t *tx) initCluster(c InitCluster) error {
 	return nil
 }
 
-// same compares the etag that a writer read with the present one; 0 does not
-// compare.
-func same(what string, id any, read, present uint64) error {
+// checkIndex returns ErrConflict if the index that a client read differs from the present one.
+// A read index of 0 skips the check.
+func checkIndex(what string, id any, read, present uint64) error {
 	if read != 0 && read != present {
 		return fmt.Errorf("%s %q: the request is based on index %d, but the current index is %d: %w", what, id, read, present, forestall.ErrConflict)
 	}

@@ -18,8 +18,8 @@ import (
 	"github.com/forestall/forestall/server/fsm/wire"
 )
 
-// lastYear leaves room below 9999, where JSON's times end, for what is added to
-// a time (a Duration is at most 292 years).
+// lastYear is the highest year allowed in a timestamp. JSON times end with the year 9999, and
+// a Duration of up to 292 years may be added.
 const lastYear = 9000
 
 // MaxEntryBytes is the maximum size of an encoded log entry.
@@ -29,7 +29,7 @@ const MaxEntryBytes = 512 << 10
 // result is too large or cannot be decoded, since committing such an entry would stop
 // every server.
 func EncodeEntry(e Entry) ([]byte, error) {
-	w := &wire.Entry{At: stamp(e.At), Requests: make([]*wire.Request, len(e.Requests))}
+	w := &wire.Entry{At: encodeTime(e.At), Requests: make([]*wire.Request, len(e.Requests))}
 	for i, r := range e.Requests {
 		out := &wire.Request{Id: r.ID, Actor: r.Actor, Commands: make([]*wire.Command, len(r.Commands))}
 		for j, c := range r.Commands {
@@ -49,7 +49,7 @@ func EncodeEntry(e Entry) ([]byte, error) {
 		return nil, fmt.Errorf("encode entry: %w: %d bytes exceeds the limit of %d; send fewer or smaller commands", forestall.ErrInvalid, len(b), MaxEntryBytes)
 	}
 	if _, err := DecodeEntry(b); err != nil {
-		return nil, fmt.Errorf("encode entry: %w: the result cannot be decoded: %v", forestall.ErrInvalid, err) //nolint:errorlint // the codec's sentinel means "stop", and here nothing is wrong with us
+		return nil, fmt.Errorf("encode entry: %w: the result cannot be decoded: %v", forestall.ErrInvalid, err) // not wrapped: ErrTooNew and ErrCorrupt would stop the server
 	}
 	return b, nil
 }
@@ -61,16 +61,16 @@ func DecodeEntry(b []byte) (Entry, error) {
 	if err := unmarshal(b, &w); err != nil {
 		return Entry{}, fmt.Errorf("decode entry: %w", err)
 	}
-	at, err := moment(w.At)
+	at, err := decodeTime(w.At)
 	if err != nil {
 		return Entry{}, fmt.Errorf("decode entry: %w", err)
 	}
-	if err := whole(w.ProtoReflect()); err != nil {
+	if err := checkOwnFields(w.ProtoReflect()); err != nil {
 		return Entry{}, fmt.Errorf("decode entry: %w", err)
 	}
 	e := Entry{At: at}
 	for i, r := range w.Requests {
-		if err := whole(r.ProtoReflect()); err != nil {
+		if err := checkOwnFields(r.ProtoReflect()); err != nil {
 			return Entry{}, fmt.Errorf("decode request %d: %w", i, err)
 		}
 		out := Request{ID: r.Id, Actor: r.Actor}
@@ -78,7 +78,7 @@ func DecodeEntry(b []byte) (Entry, error) {
 			if c.Body == nil && c.MaySkip {
 				continue
 			}
-			if err := known(c.ProtoReflect()); err != nil {
+			if err := checkKnownFields(c.ProtoReflect()); err != nil {
 				return Entry{}, fmt.Errorf("decode command %d of request %d: %w", j, i, err)
 			}
 			cmd, err := decodeCommand(c)
@@ -99,9 +99,9 @@ func unmarshal(b []byte, m proto.Message) error {
 	return nil
 }
 
-// known refuses fields that this release does not know, at any depth.
-func known(m protoreflect.Message) error {
-	if err := whole(m); err != nil {
+// checkKnownFields returns ErrTooNew if m has unknown fields at any depth.
+func checkKnownFields(m protoreflect.Message) error {
+	if err := checkOwnFields(m); err != nil {
 		return err
 	}
 	var err error
@@ -110,32 +110,32 @@ func known(m protoreflect.Message) error {
 		case f.Message() == nil:
 		case f.IsList():
 			for i := range v.List().Len() {
-				err = errors.Join(err, known(v.List().Get(i).Message()))
+				err = errors.Join(err, checkKnownFields(v.List().Get(i).Message()))
 			}
 		default:
-			err = known(v.Message())
+			err = checkKnownFields(v.Message())
 		}
 		return err == nil
 	})
 	return err
 }
 
-// whole refuses fields of m itself that this release does not know.
-func whole(m protoreflect.Message) error {
+// checkOwnFields is like checkKnownFields, but ignores nested messages.
+func checkOwnFields(m protoreflect.Message) error {
 	if len(m.GetUnknown()) > 0 {
 		return fmt.Errorf("%w: %s has unknown fields", ErrTooNew, m.Descriptor().Name())
 	}
 	return nil
 }
 
-func stamp(t time.Time) *timestamppb.Timestamp {
+func encodeTime(t time.Time) *timestamppb.Timestamp {
 	if t.IsZero() {
 		return nil
 	}
 	return timestamppb.New(t)
 }
 
-func moment(t *timestamppb.Timestamp) (time.Time, error) {
+func decodeTime(t *timestamppb.Timestamp) (time.Time, error) {
 	if t == nil {
 		return time.Time{}, nil
 	}
@@ -148,9 +148,8 @@ func moment(t *timestamppb.Timestamp) (time.Time, error) {
 	return t.AsTime(), nil
 }
 
-// record reads canonical JSON strictly: a name that T does not have was written
-// by a newer release.
-func record[T any](b []byte) (T, error) {
+// decodeRecord decodes canonical JSON strictly. An unknown key yields ErrTooNew.
+func decodeRecord[T any](b []byte) (T, error) {
 	var v T
 	d := json.NewDecoder(bytes.NewReader(b))
 	d.DisallowUnknownFields()
@@ -168,10 +167,10 @@ func record[T any](b []byte) (T, error) {
 	return v, fmt.Errorf("%w: %T: %w", ErrTooNew, v, strict)
 }
 
-// word refuses a word that this release does not know: to refuse the command
-// instead would be to differ from a server that knows it.
-func word[T ~string](field string, v T, words ...T) error {
-	if v == "" || slices.Contains(words, v) {
+// checkEnum returns ErrTooNew for an unknown value. Rejecting only the command would make this
+// server diverge from one that knows the value.
+func checkEnum[T ~string](field string, v T, allowed ...T) error {
+	if v == "" || slices.Contains(allowed, v) {
 		return nil
 	}
 	return fmt.Errorf("%w: %s %q", ErrTooNew, field, v)
@@ -179,27 +178,27 @@ func word[T ~string](field string, v T, words ...T) error {
 
 func checkTransition(c Transition) error {
 	return errors.Join(
-		word("trigger", c.Trigger, TriggerAdd, TriggerReady, TriggerUnready, TriggerDegrade, TriggerClear, TriggerExpire, TriggerFail, TriggerDrain, TriggerFence, TriggerQuarantine, TriggerActivate, TriggerShiftTraffic, TriggerFenceFailed, TriggerRejoin, TriggerRetire, TriggerFailback, TriggerRecover, TriggerAbort, TriggerRollBack),
-		word("role", c.Role, forestall.RoleNone, forestall.RoleStandby, forestall.RoleServing, forestall.RoleWriter),
-		word("health", c.Health, forestall.Healthy, forestall.HealthDegraded, forestall.HealthFailed, forestall.Unknown),
-		word("phase", c.Phase, forestall.Steady, forestall.Provisioning, forestall.Activating, forestall.Draining, forestall.Fencing, forestall.Quarantine, forestall.Retiring, forestall.Baseline),
-		word("tier", c.Tier, forestall.Cold, forestall.Warm, forestall.Hot),
+		checkEnum("trigger", c.Trigger, TriggerAdd, TriggerReady, TriggerUnready, TriggerDegrade, TriggerClear, TriggerExpire, TriggerFail, TriggerDrain, TriggerFence, TriggerQuarantine, TriggerActivate, TriggerShiftTraffic, TriggerFenceFailed, TriggerRejoin, TriggerRetire, TriggerFailback, TriggerRecover, TriggerAbort, TriggerRollBack),
+		checkEnum("role", c.Role, forestall.RoleNone, forestall.RoleStandby, forestall.RoleServing, forestall.RoleWriter),
+		checkEnum("health", c.Health, forestall.Healthy, forestall.HealthDegraded, forestall.HealthFailed, forestall.Unknown),
+		checkEnum("phase", c.Phase, forestall.Steady, forestall.Provisioning, forestall.Activating, forestall.Draining, forestall.Fencing, forestall.Quarantine, forestall.Retiring, forestall.Baseline),
+		checkEnum("tier", c.Tier, forestall.Cold, forestall.Warm, forestall.Hot),
 		checkProof(c.Proof))
 }
 
 func checkProof(p Proof) error {
-	return word("proof", p, ProofSelfFence, ProofLease, ProofPower, ProofGone, ProofMulti)
+	return checkEnum("proof", p, ProofSelfFence, ProofLease, ProofPower, ProofGone, ProofMulti)
 }
 
 func checkOperation(o forestall.Operation) error {
 	return errors.Join(
-		word("kind of operation", o.Kind, forestall.PreProvision, forestall.Switchover, forestall.Failover, forestall.Failback,
+		checkEnum("kind of operation", o.Kind, forestall.PreProvision, forestall.Switchover, forestall.Failover, forestall.Failback,
 			forestall.Deprovision, forestall.Redirect, forestall.Drill, forestall.Rollout, forestall.Restart, forestall.RollingRestart, forestall.Migrate, forestall.Remedy),
 		checkState(o.State), checkOutcome(o.Outcome))
 }
 
 func checkState(s forestall.OperationState) error {
-	return word("state of operation", s, forestall.AwaitingApproval, forestall.Running, forestall.Undoing,
+	return checkEnum("state of operation", s, forestall.AwaitingApproval, forestall.Running, forestall.Undoing,
 		forestall.Succeeded, forestall.FailedOperation, forestall.Undone, forestall.Cancelled)
 }
 
@@ -207,27 +206,27 @@ func checkOutcome(o *forestall.Outcome) error {
 	if o == nil {
 		return nil
 	}
-	return word("outcome", o.Label, forestall.Verified, forestall.Refuted, forestall.Censored)
+	return checkEnum("outcome", o.Label, forestall.Verified, forestall.Refuted, forestall.Censored)
 }
 
-func checkStanding(s forestall.ModelRole) error {
-	return word("standing", s, forestall.ModelActive, forestall.ModelShadow, forestall.Promoted)
+func checkModelRole(s forestall.ModelRole) error {
+	return checkEnum("standing", s, forestall.ModelActive, forestall.ModelShadow, forestall.Promoted)
 }
 
 func checkHold(mode forestall.Mode, scope forestall.ScopeKind) error {
 	return errors.Join(
-		word("mode", mode, forestall.Pause, forestall.Maintenance, forestall.Kill),
-		word("scope", scope, forestall.ScopeFleet, forestall.ScopeEnvironment, forestall.ScopeNode, forestall.ScopeGroup, forestall.ScopeResource))
+		checkEnum("mode", mode, forestall.Pause, forestall.Maintenance, forestall.Kill),
+		checkEnum("scope", scope, forestall.ScopeFleet, forestall.ScopeEnvironment, forestall.ScopeNode, forestall.ScopeGroup, forestall.ScopeResource))
 }
 
 func checkGroup(s forestall.GroupSpec) error {
 	return errors.Join(
-		word("schema", s.Schema, forestall.SchemaGroup),
-		word("writer policy", s.WriterPolicy, forestall.Single, forestall.Multi))
+		checkEnum("schema", s.Schema, forestall.SchemaGroup),
+		checkEnum("writer policy", s.WriterPolicy, forestall.Single, forestall.Multi))
 }
 
-// encodeCommand gives c its message. Every command is here and in
-// decodeCommand, in the order of wire.proto.
+// encodeCommand converts c to its protobuf message. This function and decodeCommand list every
+// command, in the order of wire.proto.
 func encodeCommand(c Command) (*wire.Command, error) {
 	var w wire.Command
 	var err error
@@ -255,7 +254,7 @@ func encodeCommand(c Command) (*wire.Command, error) {
 		case "":
 			return nil, errors.New("disposition: specify what to do with the group's resources")
 		case forestall.Release:
-			how = "" // all that there was in the first version
+			how = "" // the first format version had no other disposition
 		}
 		w.Body = &wire.Command_DeleteGroup{DeleteGroup: &wire.DeleteGroup{Id: string(c.ID), IfIndex: c.IfIndex, Disposition: how, Operation: string(c.Operation)}}
 	case AddResource:
@@ -268,8 +267,8 @@ func encodeCommand(c Command) (*wire.Command, error) {
 		w.Body = &wire.Command_Transition{Transition: &wire.Transition{
 			Resource: string(c.Resource), Trigger: string(c.Trigger), Role: string(c.Role), Health: string(c.Health), Phase: string(c.Phase),
 			Tier: string(c.Tier), Address: c.Address, Operation: string(c.Operation), Epoch: c.Epoch, Proof: string(c.Proof),
-			ReadyAt: stamp(c.ReadyAt), HoldDown: stamp(c.HoldDown), Observers: observers, Hard: c.Hard, Reason: c.Reason,
-			Position: encodePosition(c.Position), Lease: encodeLease(c.Lease), Compared: encodeReached(c.Compared),
+			ReadyAt: encodeTime(c.ReadyAt), HoldDown: encodeTime(c.HoldDown), Observers: observers, Hard: c.Hard, Reason: c.Reason,
+			Position: encodePosition(c.Position), Lease: encodeLease(c.Lease), Compared: encodeFlushed(c.Compared),
 		}}
 	case RemoveResource:
 		w.Body = &wire.Command_RemoveResource{RemoveResource: &wire.RemoveResource{Resource: string(c.Resource), Operation: string(c.Operation)}}
@@ -278,11 +277,11 @@ func encodeCommand(c Command) (*wire.Command, error) {
 	case ApproveOperation:
 		w.Body = &wire.Command_ApproveOperation{ApproveOperation: &wire.ApproveOperation{Id: string(c.ID), Actor: c.Actor, Reason: c.Reason}}
 	case AdvanceOperation:
-		if int64(c.Weight) != int64(int32(c.Weight)) { //nolint:gosec // this is the check
+		if int64(c.Weight) != int64(int32(c.Weight)) {
 			return nil, fmt.Errorf("weight %d: use 0 to 100", c.Weight)
 		}
 		w.Body = &wire.Command_AdvanceOperation{AdvanceOperation: &wire.AdvanceOperation{
-			Id: string(c.ID), From: c.From, To: c.To, Message: c.Message, Weight: int32(c.Weight), //nolint:gosec // checked above
+			Id: string(c.ID), From: c.From, To: c.To, Message: c.Message, Weight: int32(c.Weight), // range checked above
 			Destination: string(c.Destination), Undo: c.Undo, Escalate: c.Escalate,
 		}}
 	case CommitEpoch:
@@ -340,9 +339,9 @@ func encodeCommand(c Command) (*wire.Command, error) {
 	case SetFenceable:
 		w.Body = &wire.Command_SetFenceable{SetFenceable: &wire.SetFenceable{Resource: string(c.Resource), Fenceable: c.Fenceable}}
 	case OrderSync:
-		w.Body = &wire.Command_OrderSync{OrderSync: &wire.OrderSync{Group: string(c.Group), Epoch: c.Epoch, Next: encodeSynchrony(c.Next), Broken: c.Broken}}
+		w.Body = &wire.Command_OrderSync{OrderSync: &wire.OrderSync{Group: string(c.Group), Epoch: c.Epoch, Next: encodeSyncSet(c.Next), Broken: c.Broken}}
 	case SettleSync:
-		w.Body = &wire.Command_SettleSync{SettleSync: &wire.SettleSync{Group: string(c.Group), Order: c.Order, From: encodePosition(c.From), Have: encodeReached(c.Have)}}
+		w.Body = &wire.Command_SettleSync{SettleSync: &wire.SettleSync{Group: string(c.Group), Order: c.Order, From: encodePosition(c.From), Have: encodeFlushed(c.Have)}}
 	case NoteEpoch:
 		w.Body = &wire.Command_NoteEpoch{NoteEpoch: &wire.NoteEpoch{Group: string(c.Group), Epoch: c.Epoch}}
 	case SetPeer:
@@ -355,7 +354,7 @@ func encodeCommand(c Command) (*wire.Command, error) {
 	case StageSnapshot:
 		w.Body = &wire.Command_StageSnapshot{StageSnapshot: encodePart(c)}
 	case RestoreSnapshot:
-		w.Body = &wire.Command_RestoreSnapshot{RestoreSnapshot: &wire.RestoreSnapshot{Id: c.ID, Parts: int32(c.Parts), Sha256: c.SHA256, Reason: c.Reason}} //nolint:gosec // Apply refuses more than there can be
+		w.Body = &wire.Command_RestoreSnapshot{RestoreSnapshot: &wire.RestoreSnapshot{Id: c.ID, Parts: int32(c.Parts), Sha256: c.SHA256, Reason: c.Reason}} // Apply checks the range
 	case NoteHoldings:
 		w.Body = &wire.Command_NoteHoldings{NoteHoldings: &wire.NoteHoldings{Node: string(c.Node), Holdings: text(c.Holdings)}}
 	case WaiveNode:
@@ -406,7 +405,7 @@ func encodeCommand(c Command) (*wire.Command, error) {
 	return &w, err
 }
 
-// encodePosition leaves out one that says nothing, as all did in the first version.
+// encodePosition omits an unknown position, which matches the first format version.
 func encodePosition(p forestall.Position) *wire.Position {
 	if !p.Known() {
 		return nil
@@ -429,7 +428,7 @@ func decodeLease(w *wire.Lease) LeaseOver {
 	return LeaseOver{w.GetEpoch(), time.Duration(w.GetIdleNs()), forestall.ResourceID(w.GetWithheld())}
 }
 
-func encodeReached(list []FlushedPosition) []*wire.Reached {
+func encodeFlushed(list []FlushedPosition) []*wire.Reached {
 	out := make([]*wire.Reached, len(list))
 	for i, r := range list {
 		out[i] = &wire.Reached{Resource: string(r.Resource), Position: encodePosition(r.Position)}
@@ -437,22 +436,22 @@ func encodeReached(list []FlushedPosition) []*wire.Reached {
 	return out
 }
 
-func decodeReached(list []*wire.Reached) (out []FlushedPosition) {
+func decodeFlushed(list []*wire.Reached) (out []FlushedPosition) {
 	for _, r := range list {
 		out = append(out, FlushedPosition{forestall.ResourceID(r.Resource), decodePosition(r.Position)})
 	}
 	return out
 }
 
-func encodeSynchrony(s forestall.SyncSet) *wire.Synchrony {
-	w := &wire.Synchrony{K: int32(s.K)} //nolint:gosec // Apply refuses more than there are members
+func encodeSyncSet(s forestall.SyncSet) *wire.Synchrony {
+	w := &wire.Synchrony{K: int32(s.K)} // Apply checks the range
 	for _, m := range s.Members {
 		w.Members = append(w.Members, string(m))
 	}
 	return w
 }
 
-func decodeSynchrony(w *wire.Synchrony) forestall.SyncSet {
+func decodeSyncSet(w *wire.Synchrony) forestall.SyncSet {
 	s := forestall.SyncSet{K: int(w.GetK())}
 	for _, m := range w.GetMembers() {
 		s.Members = append(s.Members, forestall.ResourceID(m))
@@ -461,14 +460,14 @@ func decodeSynchrony(w *wire.Synchrony) forestall.SyncSet {
 }
 
 func encodePart(p StageSnapshot) *wire.StageSnapshot {
-	return &wire.StageSnapshot{Id: p.ID, Part: int32(p.Part), Data: p.Data} //nolint:gosec // Apply refuses more than there can be
+	return &wire.StageSnapshot{Id: p.ID, Part: int32(p.Part), Data: p.Data} // Apply checks the range
 }
 
 func decodePart(w *wire.StageSnapshot) StageSnapshot {
 	return StageSnapshot{w.GetId(), int(w.GetPart()), w.GetData()}
 }
 
-// decoded turns the parts of a command into the command, or the first error.
+// decoded returns c, or the first non-nil error from decoding its parts.
 func decoded[C Command](c C, errs ...error) (Command, error) {
 	for _, err := range errs {
 		if err != nil {
@@ -482,37 +481,37 @@ func decodeCommand(w *wire.Command) (Command, error) {
 	switch b := w.Body.(type) {
 	case *wire.Command_InitCluster:
 		c := InitCluster{b.InitCluster.Id, time.Duration(b.InitCluster.LeaseTtlNs), FeatureVersion(b.InitCluster.Rules)}
-		return decoded(c, c.Rules.known())
+		return decoded(c, c.Rules.checkSupported())
 	case *wire.Command_PutEnvironment:
-		e, err := record[forestall.Environment](b.PutEnvironment.Environment)
+		e, err := decodeRecord[forestall.Environment](b.PutEnvironment.Environment)
 		return decoded(PutEnvironment{e, b.PutEnvironment.IfIndex}, err)
 	case *wire.Command_DeleteEnvironment:
 		return DeleteEnvironment{forestall.EnvironmentID(b.DeleteEnvironment.Id)}, nil
 	case *wire.Command_PutNode:
-		n, err := record[forestall.Node](b.PutNode.Node)
+		n, err := decodeRecord[forestall.Node](b.PutNode.Node)
 		return decoded(PutNode{n}, err)
 	case *wire.Command_DeleteNode:
 		return DeleteNode{forestall.NodeID(b.DeleteNode.Id), b.DeleteNode.Gone}, nil
 	case *wire.Command_PutGroup:
-		s, err := record[forestall.GroupSpec](b.PutGroup.Spec)
+		s, err := decodeRecord[forestall.GroupSpec](b.PutGroup.Spec)
 		return decoded(PutGroup{s, b.PutGroup.IfIndex}, err, checkGroup(s))
 	case *wire.Command_DeleteGroup:
 		m := b.DeleteGroup
 		how := cmp.Or(forestall.Disposition(m.Disposition), forestall.Release)
 		c := DeleteGroup{forestall.GroupID(m.Id), m.IfIndex, how, forestall.OperationID(m.Operation)}
-		return decoded(c, word("disposition", how, dispositions...))
+		return decoded(c, checkEnum("disposition", how, dispositions...))
 	case *wire.Command_AddResource:
-		r, err := record[forestall.Resource](b.AddResource.Resource)
-		return decoded(AddResource{r, forestall.OperationID(b.AddResource.Claim)}, err, word("tier", r.Tier, forestall.Cold, forestall.Warm, forestall.Hot))
+		r, err := decodeRecord[forestall.Resource](b.AddResource.Resource)
+		return decoded(AddResource{r, forestall.OperationID(b.AddResource.Claim)}, err, checkEnum("tier", r.Tier, forestall.Cold, forestall.Warm, forestall.Hot))
 	case *wire.Command_Transition:
 		m := b.Transition
-		readyAt, err1 := moment(m.ReadyAt)
-		holdDown, err2 := moment(m.HoldDown)
+		readyAt, err1 := decodeTime(m.ReadyAt)
+		holdDown, err2 := decodeTime(m.HoldDown)
 		c := Transition{
 			Resource: forestall.ResourceID(m.Resource), Trigger: Trigger(m.Trigger), Role: forestall.Role(m.Role), Health: forestall.Health(m.Health),
 			Phase: forestall.Phase(m.Phase), Tier: forestall.Tier(m.Tier), Address: m.Address, Operation: forestall.OperationID(m.Operation),
 			Epoch: m.Epoch, Proof: Proof(m.Proof), ReadyAt: readyAt, HoldDown: holdDown, Hard: m.Hard, Reason: m.Reason,
-			Position: decodePosition(m.Position), Lease: decodeLease(m.Lease), Compared: decodeReached(m.Compared),
+			Position: decodePosition(m.Position), Lease: decodeLease(m.Lease), Compared: decodeFlushed(m.Compared),
 		}
 		for _, o := range m.Observers {
 			c.Observers = append(c.Observers, forestall.NodeID(o))
@@ -521,7 +520,7 @@ func decodeCommand(w *wire.Command) (Command, error) {
 	case *wire.Command_RemoveResource:
 		return RemoveResource{forestall.ResourceID(b.RemoveResource.Resource), forestall.OperationID(b.RemoveResource.Operation)}, nil
 	case *wire.Command_StartOperation:
-		o, err := record[forestall.Operation](b.StartOperation.Operation)
+		o, err := decodeRecord[forestall.Operation](b.StartOperation.Operation)
 		return decoded(StartOperation{o}, err, checkOperation(o))
 	case *wire.Command_ApproveOperation:
 		return ApproveOperation{forestall.OperationID(b.ApproveOperation.Id), b.ApproveOperation.Actor, b.ApproveOperation.Reason}, nil
@@ -540,56 +539,56 @@ func decodeCommand(w *wire.Command) (Command, error) {
 		if len(m.Outcome) == 0 {
 			return decoded(c, checkState(c.State))
 		}
-		o, err := record[forestall.Outcome](m.Outcome)
+		o, err := decodeRecord[forestall.Outcome](m.Outcome)
 		c.Outcome = &o
 		return decoded(c, err, checkState(c.State), checkOutcome(&o))
 	case *wire.Command_LabelOperation:
-		o, err := record[forestall.Outcome](b.LabelOperation.Outcome)
+		o, err := decodeRecord[forestall.Outcome](b.LabelOperation.Outcome)
 		return decoded(LabelOperation{forestall.OperationID(b.LabelOperation.Id), o}, err, checkOutcome(&o))
 	case *wire.Command_PutRoute:
-		r, err := record[forestall.Route](b.PutRoute.Route)
+		r, err := decodeRecord[forestall.Route](b.PutRoute.Route)
 		return decoded(PutRoute{r, forestall.OperationID(b.PutRoute.Operation)}, err)
 	case *wire.Command_RecordDecision:
-		d, err := record[forestall.Decision](b.RecordDecision.Decision)
+		d, err := decodeRecord[forestall.Decision](b.RecordDecision.Decision)
 		return decoded(RecordDecision{d}, err, checkOutcome(d.Outcome))
 	case *wire.Command_SetHold:
-		h, err := record[forestall.Hold](b.SetHold.Hold)
+		h, err := decodeRecord[forestall.Hold](b.SetHold.Hold)
 		return decoded(SetHold{h}, err, checkHold(h.Mode, h.Scope))
 	case *wire.Command_LiftHold:
 		m := b.LiftHold
 		c := LiftHold{forestall.Mode(m.Mode), forestall.ScopeKind(m.Scope), m.Name, m.Actor}
 		return decoded(c, checkHold(c.Mode, c.Scope))
 	case *wire.Command_LatchStorm:
-		s, err := record[forestall.Storm](b.LatchStorm.Storm)
+		s, err := decodeRecord[forestall.Storm](b.LatchStorm.Storm)
 		return decoded(LatchStorm{s}, err)
 	case *wire.Command_ClearStorm:
 		return ClearStorm{forestall.EnvironmentID(b.ClearStorm.Environment), b.ClearStorm.Actor, b.ClearStorm.Reason}, nil
 	case *wire.Command_PutToken:
-		tok, err := record[forestall.JoinToken](b.PutToken.Token)
+		tok, err := decodeRecord[forestall.JoinToken](b.PutToken.Token)
 		return decoded(PutToken{tok}, err)
 	case *wire.Command_UseToken:
 		return UseToken{b.UseToken.Id, b.UseToken.Hash, b.UseToken.Role, b.UseToken.By}, nil
 	case *wire.Command_DeleteToken:
 		return DeleteToken{b.DeleteToken.Id}, nil
 	case *wire.Command_RaiseAlert:
-		a, err := record[forestall.Alert](b.RaiseAlert.Alert)
+		a, err := decodeRecord[forestall.Alert](b.RaiseAlert.Alert)
 		return decoded(RaiseAlert{a}, err)
 	case *wire.Command_EndAlert:
 		return EndAlert{b.EndAlert.Name, forestall.GroupID(b.EndAlert.Group), b.EndAlert.Subject}, nil
 	case *wire.Command_PutModel:
-		m, err := record[forestall.Model](b.PutModel.Model)
-		return decoded(PutModel{m}, err, checkStanding(m.Standing))
+		m, err := decodeRecord[forestall.Model](b.PutModel.Model)
+		return decoded(PutModel{m}, err, checkModelRole(m.Standing))
 	case *wire.Command_PutHost:
-		h, err := record[Host](b.PutHost.Host)
+		h, err := decodeRecord[Host](b.PutHost.Host)
 		return decoded(PutHost{h, b.PutHost.Forget}, err, checkHostState(h.State))
 	case *wire.Command_PutUsage:
-		u, err := record[Usage](b.PutUsage.Usage)
+		u, err := decodeRecord[Usage](b.PutUsage.Usage)
 		return decoded(PutUsage{u}, err)
 	case *wire.Command_PutLedger:
-		l, err := record[Ledger](b.PutLedger.Ledger)
+		l, err := decodeRecord[Ledger](b.PutLedger.Ledger)
 		return decoded(PutLedger{l}, err)
 	case *wire.Command_RecordAlarm:
-		a, err := record[forestall.Alarm](b.RecordAlarm.Alarm)
+		a, err := decodeRecord[forestall.Alarm](b.RecordAlarm.Alarm)
 		return decoded(RecordAlarm{a}, err, checkOutcome(a.Outcome))
 	case *wire.Command_SetAddress:
 		return SetAddress{forestall.ResourceID(b.SetAddress.Resource), b.SetAddress.Address}, nil
@@ -606,10 +605,10 @@ func decodeCommand(w *wire.Command) (Command, error) {
 		return SetFenceable{forestall.ResourceID(b.SetFenceable.Resource), b.SetFenceable.Fenceable}, nil
 	case *wire.Command_OrderSync:
 		m := b.OrderSync
-		return OrderSync{forestall.GroupID(m.Group), m.Epoch, decodeSynchrony(m.Next), m.Broken}, nil
+		return OrderSync{forestall.GroupID(m.Group), m.Epoch, decodeSyncSet(m.Next), m.Broken}, nil
 	case *wire.Command_SettleSync:
 		m := b.SettleSync
-		return SettleSync{forestall.GroupID(m.Group), m.Order, decodePosition(m.From), decodeReached(m.Have)}, nil
+		return SettleSync{forestall.GroupID(m.Group), m.Order, decodePosition(m.From), decodeFlushed(m.Have)}, nil
 	case *wire.Command_NoteEpoch:
 		return NoteEpoch{forestall.GroupID(b.NoteEpoch.Group), b.NoteEpoch.Epoch}, nil
 	case *wire.Command_SetPeer:
@@ -624,7 +623,7 @@ func decodeCommand(w *wire.Command) (Command, error) {
 		m := b.RestoreSnapshot
 		return RestoreSnapshot{m.Id, int(m.Parts), m.Sha256, m.Reason}, nil
 	case *wire.Command_NoteHoldings:
-		h, err := record[Inventory](b.NoteHoldings.Holdings)
+		h, err := decodeRecord[Inventory](b.NoteHoldings.Holdings)
 		errs := []error{err}
 		for _, s := range h.Specs {
 			errs = append(errs, checkGroup(s))
@@ -635,47 +634,47 @@ func decodeCommand(w *wire.Command) (Command, error) {
 	case *wire.Command_AcceptGroup:
 		return AcceptGroup{forestall.GroupID(b.AcceptGroup.Group), b.AcceptGroup.Reason}, nil
 	case *wire.Command_JudgeRemedy:
-		c, err := record[JudgeRemedy](b.JudgeRemedy)
+		c, err := decodeRecord[JudgeRemedy](b.JudgeRemedy)
 		return decoded(c, err, checkRemedyResult(c.Result))
 	case *wire.Command_PutFederation:
-		c, err := record[PutFederation](b.PutFederation)
+		c, err := decodeRecord[PutFederation](b.PutFederation)
 		return decoded(c, err)
 	case *wire.Command_ExportGroups:
-		c, err := record[ExportGroups](b.ExportGroups)
+		c, err := decodeRecord[ExportGroups](b.ExportGroups)
 		return decoded(c, err)
 	case *wire.Command_SuspendFailsafe:
-		c, err := record[SuspendFailsafe](b.SuspendFailsafe)
+		c, err := decodeRecord[SuspendFailsafe](b.SuspendFailsafe)
 		return decoded(c, err)
 	case *wire.Command_DelegateGroup:
-		return decoded(record[DelegateGroup](b.DelegateGroup))
+		return decoded(decodeRecord[DelegateGroup](b.DelegateGroup))
 	case *wire.Command_RecallGroup:
-		return decoded(record[RecallGroup](b.RecallGroup))
+		return decoded(decodeRecord[RecallGroup](b.RecallGroup))
 	case *wire.Command_EndDelegation:
-		return decoded(record[EndDelegation](b.EndDelegation))
+		return decoded(decodeRecord[EndDelegation](b.EndDelegation))
 	case *wire.Command_AssumeGroup:
-		return decoded(record[AssumeGroup](b.AssumeGroup))
+		return decoded(decodeRecord[AssumeGroup](b.AssumeGroup))
 	case *wire.Command_ReturnGroup:
-		return decoded(record[ReturnGroup](b.ReturnGroup))
+		return decoded(decodeRecord[ReturnGroup](b.ReturnGroup))
 	case *wire.Command_ForgetAssumed:
-		return decoded(record[ForgetAssumed](b.ForgetAssumed))
+		return decoded(decodeRecord[ForgetAssumed](b.ForgetAssumed))
 	case *wire.Command_SetLeaseScope:
-		c, err := record[SetLeaseScope](b.SetLeaseScope)
+		c, err := decodeRecord[SetLeaseScope](b.SetLeaseScope)
 		return decoded(c, err)
 	case *wire.Command_ImportGroups:
-		c, err := record[ImportGroups](b.ImportGroups)
+		c, err := decodeRecord[ImportGroups](b.ImportGroups)
 		return decoded(c, err)
 	case *wire.Command_NoteRefusal:
 		return NoteRefusal{b.NoteRefusal.Message}, nil
 	case *wire.Command_StartMove:
-		c, err := record[StartMove](b.StartMove)
+		c, err := decodeRecord[StartMove](b.StartMove)
 		return decoded(c, err, checkMoveKind(c.Request.Kind))
 	case *wire.Command_UpdateMove:
-		c, err := record[UpdateMove](b.UpdateMove)
+		c, err := decodeRecord[UpdateMove](b.UpdateMove)
 		return decoded(c, err, checkMoveState(c.State), checkMoveState(c.End))
 	case *wire.Command_CancelMove:
-		return decoded(record[CancelMove](b.CancelMove))
+		return decoded(decodeRecord[CancelMove](b.CancelMove))
 	case *wire.Command_PutSecurity:
-		return decoded(record[PutSecurity](b.PutSecurity.Change))
+		return decoded(decodeRecord[PutSecurity](b.PutSecurity.Change))
 	case *wire.Command_TakeLead:
 		return TakeLead{forestall.ServerID(b.TakeLead.Server), b.TakeLead.Term}, nil
 	default:

@@ -23,7 +23,7 @@ import (
 	"github.com/forestall/forestall/test/corpus"
 )
 
-// everyCommand is one of each.
+// everyCommand returns one command of each type.
 func everyCommand() []Command {
 	return []Command{
 		InitCluster{},
@@ -96,7 +96,7 @@ func everyCommand() []Command {
 	}
 }
 
-// full is c with every field set, at any depth, to a value of its own.
+// full returns c with every field, at any depth, set to a distinct value.
 func full(c Command) Command {
 	v := reflect.New(reflect.TypeOf(c)).Elem()
 	n := 0
@@ -120,7 +120,7 @@ func fill(v reflect.Value, n *int) {
 		v.SetBytes([]byte{1, 2, byte(*n)})
 		return
 	}
-	if word, ok := words[v.Type()]; ok {
+	if word, ok := enumValues[v.Type()]; ok {
 		v.SetString(word)
 		return
 	}
@@ -161,7 +161,7 @@ func fill(v reflect.Value, n *int) {
 	}
 }
 
-var words = map[reflect.Type]string{
+var enumValues = map[reflect.Type]string{
 	reflect.TypeFor[forestall.RemedyResult]():   string(forestall.RemedyCured),
 	reflect.TypeFor[Trigger]():                  string(TriggerFail),
 	reflect.TypeFor[Proof]():                    string(ProofLease),
@@ -181,7 +181,7 @@ var words = map[reflect.Type]string{
 	reflect.TypeFor[forestall.Disposition]():    string(forestall.Stop),
 }
 
-func TestEveryFieldOfEveryCommandGoesThroughTheLog(t *testing.T) {
+func TestAllCommandFieldsRoundTrip(t *testing.T) {
 	if got, want := len(everyCommand()), (&wire.Command{}).ProtoReflect().Descriptor().Oneofs().ByName("body").Fields().Len(); got != want {
 		t.Fatalf("%d commands tested of %d on the wire", got, want)
 	}
@@ -204,16 +204,16 @@ func TestEveryFieldOfEveryCommandGoesThroughTheLog(t *testing.T) {
 	}
 }
 
-func TestADeletionThatDoesNotSayWhatBecomesOfTheResourcesIsNotWritten(t *testing.T) {
+func TestDeleteGroupRequiresDisposition(t *testing.T) {
 	_, err := EncodeEntry(Entry{Requests: []Request{{Commands: []Command{DeleteGroup{ID: "shop"}}}}})
 	if !errors.Is(err, forestall.ErrInvalid) || !strings.Contains(err.Error(), "disposition") {
 		t.Errorf("written: %v", err)
 	}
 }
 
-// TestTheCorpusOfEveryVersionDecodes keeps what was written once readable, and
-// meaning what it meant.
-func TestTheCorpusOfEveryVersionDecodes(t *testing.T) {
+// TestCorpusOfEveryVersionDecodes checks that all archived encodings still decode to the same
+// values.
+func TestCorpusOfEveryVersionDecodes(t *testing.T) {
 	const dir = "testdata/corpus/v1"
 	for _, c := range everyCommand() {
 		b, err := EncodeEntry(Entry{At: noon, Requests: []Request{{ID: "r-1", Actor: "alice", Commands: []Command{full(c)}}}})
@@ -223,12 +223,12 @@ func TestTheCorpusOfEveryVersionDecodes(t *testing.T) {
 		corpus.Keep(t, dir, strings.TrimPrefix(fmt.Sprintf("%T", c), "fsm."), b)
 	}
 	var snapshot bytes.Buffer
-	if err := busy(t).s.Snapshot(&snapshot); err != nil {
+	if err := populated(t).s.Snapshot(&snapshot); err != nil {
 		t.Fatal(err)
 	}
 	corpus.Keep(t, dir, "snapshot", snapshot.Bytes())
 	for _, f := range corpus.Files(t, dir) {
-		b, err := os.ReadFile(f) //nolint:gosec // ours
+		b, err := os.ReadFile(f)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -254,7 +254,7 @@ func TestTheCorpusOfEveryVersionDecodes(t *testing.T) {
 	}
 }
 
-// describe is a state as text: all records as JSON.
+// describe formats a state as text, with each record as JSON.
 func describe(s State) string {
 	var out strings.Builder
 	rules := ""
@@ -282,14 +282,14 @@ func describe(s State) string {
 	return out.String()
 }
 
-// busy is a state with a record of every sort.
-func busy(t testing.TB) *replica {
+// populated returns a replica with records of many types.
+func populated(t testing.TB) *replica {
 	r := newReplica(t)
 	r.world()
 	r.setSpec(spec("shop", forestall.Multi))
 	r.setSpec(spec("db", forestall.Single))
-	r.carrier("shop", "shop-1", "e1")
-	r.carrier("db", "db-1", "e2")
+	r.active("shop", "shop-1", "e1")
+	r.active("db", "db-1", "e2")
 	r.standby("shop", "shop-2", "w1")
 	r.must(SetHold{forestall.Hold{Mode: forestall.Pause, Scope: forestall.ScopeGroup, Name: "db", Actor: "alice", Reason: "index rebuild"}},
 		LatchStorm{forestall.Storm{Environment: "west", Reason: "silence"}},
@@ -306,8 +306,8 @@ func busy(t testing.TB) *replica {
 	return r
 }
 
-// TestTheDecoderStopsAtWhatItDoesNotKnow: the server must not go on.
-func TestTheDecoderStopsAtWhatItDoesNotKnow(t *testing.T) {
+// The server must stop at data that it cannot decode.
+func TestDecoderRejectsUnknownAndCorruptData(t *testing.T) {
 	command := func(c *wire.Command) []byte {
 		b, err := proto.Marshal(&wire.Entry{Requests: []*wire.Request{{Commands: []*wire.Command{c}}}})
 		if err != nil {
@@ -337,24 +337,24 @@ func TestTheDecoderStopsAtWhatItDoesNotKnow(t *testing.T) {
 		b    []byte
 		want error
 	}{
-		"a command":                            {command(future), ErrTooNew},
-		"no command at all":                    {command(&wire.Command{}), ErrTooNew},
-		"a field of a command":                 {command(inner), ErrTooNew},
-		"a field beside a command":             {command(outer), ErrTooNew},
-		"a field beside one that may be known": {command(skippable), ErrTooNew},
-		"a field of the entry":                 {extra, ErrTooNew},
-		"a name in a record":                   {record(`{"id":"a","color":"red"}`), ErrTooNew},
-		"a trigger":                            {transition(&wire.Transition{Trigger: "T20"}), ErrTooNew},
-		"a role":                               {transition(&wire.Transition{Role: "boss"}), ErrTooNew},
-		"a proof":                              {transition(&wire.Transition{Proof: "oath"}), ErrTooNew},
-		"a kind of operation":                  {command(&wire.Command{Body: &wire.Command_StartOperation{StartOperation: &wire.StartOperation{Operation: []byte(`{"kind":"dance"}`)}}}), ErrTooNew},
-		"a mode":                               {command(&wire.Command{Body: &wire.Command_LiftHold{LiftHold: &wire.LiftHold{Mode: "frozen"}}}), ErrTooNew},
-		"a schema":                             {command(&wire.Command{Body: &wire.Command_PutGroup{PutGroup: &wire.PutGroup{Spec: []byte(`{"schema":"forestall.group/v2"}`)}}}), ErrTooNew},
-		"a record that is none":                {record(`{"id":`), ErrCorrupt},
-		"a record of another type":             {record(`{"id":5}`), ErrCorrupt},
-		"two records":                          {record(`{"id":"a"}{}`), ErrCorrupt},
-		"no protobuf":                          {[]byte{0xff}, ErrCorrupt},
-		"a time that is none":                  {transition(&wire.Transition{ReadyAt: stamp(time.Date(9999, 1, 1, 0, 0, 0, 0, time.UTC))}), ErrCorrupt},
+		"a command":                          {command(future), ErrTooNew},
+		"no command at all":                  {command(&wire.Command{}), ErrTooNew},
+		"a field of a command":               {command(inner), ErrTooNew},
+		"an unknown field next to a command": {command(outer), ErrTooNew},
+		"an unknown field next to a known skippable command": {command(skippable), ErrTooNew},
+		"a field of the entry":                               {extra, ErrTooNew},
+		"a name in a record":                                 {record(`{"id":"a","color":"red"}`), ErrTooNew},
+		"a trigger":                                          {transition(&wire.Transition{Trigger: "T20"}), ErrTooNew},
+		"a role":                                             {transition(&wire.Transition{Role: "boss"}), ErrTooNew},
+		"a proof":                                            {transition(&wire.Transition{Proof: "oath"}), ErrTooNew},
+		"a kind of operation":                                {command(&wire.Command{Body: &wire.Command_StartOperation{StartOperation: &wire.StartOperation{Operation: []byte(`{"kind":"dance"}`)}}}), ErrTooNew},
+		"a mode":                                             {command(&wire.Command{Body: &wire.Command_LiftHold{LiftHold: &wire.LiftHold{Mode: "frozen"}}}), ErrTooNew},
+		"a schema":                                           {command(&wire.Command{Body: &wire.Command_PutGroup{PutGroup: &wire.PutGroup{Spec: []byte(`{"schema":"forestall.group/v2"}`)}}}), ErrTooNew},
+		"malformed JSON":                                     {record(`{"id":`), ErrCorrupt},
+		"a record of another type":                           {record(`{"id":5}`), ErrCorrupt},
+		"two records":                                        {record(`{"id":"a"}{}`), ErrCorrupt},
+		"no protobuf":                                        {[]byte{0xff}, ErrCorrupt},
+		"a timestamp out of range":                           {transition(&wire.Transition{ReadyAt: encodeTime(time.Date(9999, 1, 1, 0, 0, 0, 0, time.UTC))}), ErrCorrupt},
 	} {
 		if _, err := DecodeEntry(c.b); !errors.Is(err, c.want) {
 			t.Errorf("%s: %v, want %v", name, err, c.want)
@@ -362,7 +362,7 @@ func TestTheDecoderStopsAtWhatItDoesNotKnow(t *testing.T) {
 	}
 }
 
-func TestACommandThatMayBeSkippedIsLeftOut(t *testing.T) {
+func TestUnknownSkippableCommandIsIgnored(t *testing.T) {
 	future := &wire.Command{MaySkip: true}
 	future.ProtoReflect().SetUnknown(protowire.AppendVarint(protowire.AppendTag(nil, 1000, protowire.VarintType), 1))
 	known := &wire.Command{Body: &wire.Command_DeleteToken{DeleteToken: &wire.DeleteToken{Id: "t"}}}
@@ -376,20 +376,19 @@ func TestACommandThatMayBeSkippedIsLeftOut(t *testing.T) {
 	}
 }
 
-// TestNothingIsEncodedThatWouldStopTheServers: what cannot be read again must
-// not get into the log.
-func TestNothingIsEncodedThatWouldStopTheServers(t *testing.T) {
+// An entry that cannot be decoded would stop every server, so it must not reach the log.
+func TestEncoderRejectsUndecodableCommands(t *testing.T) {
 	for name, c := range map[string]Command{
-		"not a number":     PutGroup{Spec: forestall.GroupSpec{Policy: forestall.Policy{Ramp: forestall.Ramp{MaxErrors: math.NaN()}}}},
-		"too much money":   PutEnvironment{Environment: forestall.Environment{HourlyCost: math.MaxInt64}},
-		"not text":         DeleteToken{ID: "\xff"},
-		"no trigger":       Transition{Trigger: "T99"},
-		"no kind":          StartOperation{forestall.Operation{Kind: "dance"}},
-		"no time":          Transition{ReadyAt: time.Date(10000, 1, 1, 0, 0, 0, 0, time.UTC)},
-		"no time either":   SetHold{forestall.Hold{Until: time.Date(10000, 1, 1, 0, 0, 0, 0, time.UTC)}},
-		"too heavy":        AdvanceOperation{Weight: math.MaxInt32 + 1},
-		"half a document":  RecordDecision{forestall.Decision{Snapshot: json.RawMessage(`{"a":`)}},
-		"more than enough": RecordDecision{forestall.Decision{Reason: strings.Repeat("x", MaxEntryBytes)}},
+		"not a number":           PutGroup{Spec: forestall.GroupSpec{Policy: forestall.Policy{Ramp: forestall.Ramp{MaxErrors: math.NaN()}}}},
+		"cost out of range":      PutEnvironment{Environment: forestall.Environment{HourlyCost: math.MaxInt64}},
+		"invalid UTF-8":          DeleteToken{ID: "\xff"},
+		"unknown trigger":        Transition{Trigger: "T99"},
+		"unknown kind":           StartOperation{forestall.Operation{Kind: "dance"}},
+		"timestamp out of range": Transition{ReadyAt: time.Date(10000, 1, 1, 0, 0, 0, 0, time.UTC)},
+		"JSON time out of range": SetHold{forestall.Hold{Until: time.Date(10000, 1, 1, 0, 0, 0, 0, time.UTC)}},
+		"weight out of range":    AdvanceOperation{Weight: math.MaxInt32 + 1},
+		"truncated JSON":         RecordDecision{forestall.Decision{Snapshot: json.RawMessage(`{"a":`)}},
+		"entry too large":        RecordDecision{forestall.Decision{Reason: strings.Repeat("x", MaxEntryBytes)}},
 	} {
 		if _, err := EncodeEntry(Entry{Requests: []Request{{Commands: []Command{c}}}}); !errors.Is(err, forestall.ErrInvalid) || errors.Is(err, ErrTooNew) || errors.Is(err, ErrCorrupt) {
 			t.Errorf("%s: %v", name, err)
@@ -397,8 +396,8 @@ func TestNothingIsEncodedThatWouldStopTheServers(t *testing.T) {
 	}
 }
 
-func TestASnapshotIsTheWholeState(t *testing.T) {
-	r := busy(t)
+func TestSnapshotRoundTrip(t *testing.T) {
+	r := populated(t)
 	r.health("db-1", TriggerDegrade)
 	r.must(Transition{Resource: "db-1", Trigger: TriggerClear, HoldDown: noon.Add(time.Hour)})
 	var a, b, c bytes.Buffer
@@ -413,7 +412,7 @@ func TestASnapshotIsTheWholeState(t *testing.T) {
 		t.Fatal(err)
 	}
 	if !bytes.Equal(a.Bytes(), c.Bytes()) {
-		t.Error("restored, it differs")
+		t.Error("the snapshot differs after a restore")
 	}
 	if s.Digest() != r.s.Digest() || [32]byte(a.Bytes()[a.Len()-32:]) != s.Digest() {
 		t.Error("the digest is not the snapshot's checksum")
@@ -426,7 +425,7 @@ func TestASnapshotIsTheWholeState(t *testing.T) {
 	}
 }
 
-// view is what the accessors give.
+// view collects the results of the state's accessors.
 func view(s State) map[string]any {
 	v := map[string]any{
 		"index": s.Index(), "now": s.Now(), "cluster": s.Cluster(), "id": s.ClusterID(), "running": s.RunningOperations(), "holds": s.Holds(), "storms": s.Storms(),
@@ -447,9 +446,9 @@ func collect[T any](all func(func(T) bool)) []T {
 	return out
 }
 
-func TestADamagedSnapshotIsRefused(t *testing.T) {
+func TestDamagedSnapshotIsRejected(t *testing.T) {
 	var b bytes.Buffer
-	if err := busy(t).s.Snapshot(&b); err != nil {
+	if err := populated(t).s.Snapshot(&b); err != nil {
 		t.Fatal(err)
 	}
 	good := b.Bytes()
@@ -482,8 +481,8 @@ type errorReader struct{}
 
 func (errorReader) Read([]byte) (int, error) { return 0, errDisk }
 
-// sealed makes a snapshot of records with a checksum that fits.
-func sealed(records ...*wire.SnapshotRecord) []byte {
+// withChecksum builds a snapshot from records, with a valid checksum.
+func withChecksum(records ...*wire.SnapshotRecord) []byte {
 	b := append([]byte(snapshotMagic), snapshotVersion)
 	for _, r := range records {
 		m, err := proto.Marshal(r)
@@ -497,7 +496,7 @@ func sealed(records ...*wire.SnapshotRecord) []byte {
 	return append(b, sum[:]...)
 }
 
-func TestASnapshotThatContradictsItselfIsRefused(t *testing.T) {
+func TestInconsistentSnapshotIsRejected(t *testing.T) {
 	header := &wire.SnapshotRecord{Record: &wire.SnapshotRecord_Header{Header: &wire.SnapshotHeader{Index: 9, Sequence: 9}}}
 	group := func(id, op string) *wire.SnapshotRecord {
 		b, _ := json.Marshal(forestall.Group{Spec: forestall.GroupSpec{ID: forestall.GroupID(id)}, Operation: forestall.OperationID(op)})
@@ -514,26 +513,26 @@ func TestASnapshotThatContradictsItselfIsRefused(t *testing.T) {
 	}
 	future := &wire.SnapshotRecord{}
 	future.ProtoReflect().SetUnknown(protowire.AppendVarint(protowire.AppendTag(nil, 1000, protowire.VarintType), 1))
-	if _, err := Restore(bytes.NewReader(sealed(header, group("a", "o"), group("b", ""), op("o", "a", forestall.Running), answer("r", 1, 1, "")))); err != nil {
-		t.Fatalf("a sound one: %v", err)
+	if _, err := Restore(bytes.NewReader(withChecksum(header, group("a", "o"), group("b", ""), op("o", "a", forestall.Running), answer("r", 1, 1, "")))); err != nil {
+		t.Fatalf("a valid snapshot: %v", err)
 	}
 	for name, c := range map[string]struct {
 		b    []byte
 		want error
 	}{
-		"empty":                        {sealed(), ErrCorrupt},
-		"without header":               {sealed(group("a", "")), ErrCorrupt},
-		"with two headers":             {sealed(header, header), ErrCorrupt},
-		"out of order":                 {sealed(header, group("b", ""), group("a", "")), ErrCorrupt},
-		"with one group twice":         {sealed(header, group("a", ""), group("a", "")), ErrCorrupt},
-		"with an operation of nobody":  {sealed(header, op("o", "a", forestall.Succeeded)), ErrCorrupt},
-		"with two that run":            {sealed(header, group("a", "o"), op("o", "a", forestall.Running), op("p", "a", forestall.Running)), ErrCorrupt},
-		"with one that ended and runs": {sealed(header, group("a", "o"), op("o", "a", forestall.Undone)), ErrCorrupt},
-		"with one that is missing":     {sealed(header, group("a", "o")), ErrCorrupt},
-		"with one number twice":        {sealed(header, answer("r", 1, 1, ""), answer("s", 1, 1, "")), ErrCorrupt},
-		"with an answer of tomorrow":   {sealed(header, answer("r", 10, 1, "")), ErrCorrupt},
-		"with an unknown error":        {sealed(header, answer("r", 1, 1, "tired")), ErrTooNew},
-		"with an unknown record":       {sealed(header, future), ErrTooNew},
+		"empty":                                {withChecksum(), ErrCorrupt},
+		"without header":                       {withChecksum(group("a", "")), ErrCorrupt},
+		"with two headers":                     {withChecksum(header, header), ErrCorrupt},
+		"out of order":                         {withChecksum(header, group("b", ""), group("a", "")), ErrCorrupt},
+		"with one group twice":                 {withChecksum(header, group("a", ""), group("a", "")), ErrCorrupt},
+		"with an operation of a missing group": {withChecksum(header, op("o", "a", forestall.Succeeded)), ErrCorrupt},
+		"with two running operations":          {withChecksum(header, group("a", "o"), op("o", "a", forestall.Running), op("p", "a", forestall.Running)), ErrCorrupt},
+		"with a finished operation as the running one": {withChecksum(header, group("a", "o"), op("o", "a", forestall.Undone)), ErrCorrupt},
+		"with a missing operation":                     {withChecksum(header, group("a", "o")), ErrCorrupt},
+		"with a duplicate sequence number":             {withChecksum(header, answer("r", 1, 1, ""), answer("s", 1, 1, "")), ErrCorrupt},
+		"with a result newer than the snapshot":        {withChecksum(header, answer("r", 10, 1, "")), ErrCorrupt},
+		"with an unknown error":                        {withChecksum(header, answer("r", 1, 1, "tired")), ErrTooNew},
+		"with an unknown record":                       {withChecksum(header, future), ErrTooNew},
 	} {
 		if _, err := Restore(bytes.NewReader(c.b)); !errors.Is(err, c.want) {
 			t.Errorf("%s: %v, want %v", name, err, c.want)
@@ -549,7 +548,7 @@ func FuzzDecodeEntry(f *testing.F) {
 		}
 		f.Add(b)
 	}
-	r := busy(f)
+	r := populated(f)
 	for _, b := range r.log {
 		f.Add(b)
 	}
@@ -557,7 +556,7 @@ func FuzzDecodeEntry(f *testing.F) {
 		e, err := DecodeEntry(b)
 		if err != nil {
 			if !errors.Is(err, ErrTooNew) && !errors.Is(err, ErrCorrupt) {
-				t.Fatalf("an error that says neither: %v", err)
+				t.Fatalf("the error is neither ErrTooNew nor ErrCorrupt: %v", err)
 			}
 			return
 		}
@@ -580,11 +579,11 @@ func FuzzDecodeEntry(f *testing.F) {
 	})
 }
 
-// FuzzRestore mutates the body of a snapshot and makes its checksum fit, so that
-// what is behind the checksum is reached.
+// FuzzRestore mutates the body of a snapshot and recomputes its checksum, so that the input
+// reaches the decoder.
 func FuzzRestore(f *testing.F) {
 	var b bytes.Buffer
-	r := busy(f)
+	r := populated(f)
 	if err := r.s.Snapshot(&b); err != nil {
 		f.Fatal(err)
 	}
@@ -595,7 +594,7 @@ func FuzzRestore(f *testing.F) {
 		s, err := Restore(bytes.NewReader(append(bytes.Clone(body), sum[:]...)))
 		if err != nil {
 			if !errors.Is(err, ErrTooNew) && !errors.Is(err, ErrCorrupt) {
-				t.Fatalf("an error that says neither: %v", err)
+				t.Fatalf("the error is neither ErrTooNew nor ErrCorrupt: %v", err)
 			}
 			return
 		}

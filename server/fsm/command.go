@@ -36,7 +36,8 @@ type Request struct {
 	Commands []Command
 }
 
-// Trigger identifies a resource state transition.
+// Trigger identifies a resource state transition. Its value is the code that is stored in the
+// Raft log. Use [Trigger.Name] in messages.
 type Trigger string
 
 // Transition triggers. The table in transitions.go defines what each may change.
@@ -120,21 +121,22 @@ type (
 		Disposition forestall.Disposition
 		Operation   forestall.OperationID `json:",omitempty"`
 	}
-	// AddResource places a new resource (T1) with role none, health unknown and phase
-	// provisioning, claimed by the running operation Claim. The group and node must exist,
-	// and the node and environment must have capacity. Automatic operations are also
-	// subject to holds, storm mode and the group's spend limit.
+	// AddResource places a new resource with role none, health unknown and phase provisioning,
+	// claimed by the running operation Claim. The group and node must exist, and the node and
+	// environment must have capacity. Automatic operations are also subject to holds, storm mode
+	// and the group's spend limit.
 	AddResource struct {
 		Resource forestall.Resource
 		Claim    forestall.OperationID
 	}
 	// Transition changes a resource's role, health or phase. Changes not listed in
-	// transitions.go are rejected. An empty field keeps its value if the trigger allows
-	// that, and otherwise takes the trigger's default.
+	// transitions.go are rejected. An empty field keeps its value if the trigger allows that,
+	// and otherwise takes the trigger's default.
 	//
-	// Operation must be the group's running operation and must have claimed the resource,
-	// and Epoch must be current. Observations (T3 to T7, T17, and T2 after T3) need
-	// neither.
+	// Operation must be the group's running operation and must have claimed the resource, and
+	// Epoch must be current. Observations need neither. These are TriggerUnready,
+	// TriggerDegrade, TriggerClear, TriggerExpire, TriggerFail, TriggerRecover, and TriggerReady
+	// after TriggerUnready.
 	Transition struct {
 		Resource  forestall.ResourceID
 		Trigger   Trigger
@@ -145,22 +147,22 @@ type (
 		Address   string // set when provisioned or restarted
 		Operation forestall.OperationID
 		Epoch     uint64 // must equal the group's epoch, except for observations
-		Proof     Proof  // fencing proof, for T10 and T11
+		Proof     Proof  // fencing proof, for TriggerQuarantine and TriggerActivate
 		ReadyAt   time.Time
-		HoldDown  time.Time // for T5 and T17: end of the hold-down; never shortens an existing one
+		HoldDown  time.Time // for TriggerClear and TriggerRecover: end of the hold-down; never shortens an existing one
 		Observers []forestall.NodeID
 		Hard      bool
 		Reason    string
-		// Position is the resource's last observed replay position (T11, T14). It must have
-		// reached the operation's Final position, if that is known.
+		// Position is the resource's last observed replay position, for TriggerActivate and
+		// TriggerRejoin. It must have reached the operation's Final position, if that is known.
 		Position forestall.Position `json:",omitzero"`
-		Lease    LeaseOver          `json:",omitzero"` // required for T10 with ProofLease
-		// Compared lists the standbys' flushed positions after the writer was fenced,
-		// including that of the standby being promoted (T11 of a failover).
+		Lease    LeaseOver          `json:",omitzero"` // required for TriggerQuarantine with ProofLease
+		// Compared lists the standbys' flushed positions after the writer was fenced, including
+		// that of the standby being promoted. It is for TriggerActivate in a failover.
 		Compared []FlushedPosition `json:",omitempty"`
 	}
-	// RemoveResource deletes a retiring resource, completing T15. Operation is empty for a
-	// baseline instance whose rollout has already ended.
+	// RemoveResource deletes a retiring resource. Operation is empty for a baseline instance
+	// whose rollout has already ended.
 	RemoveResource struct {
 		Resource  forestall.ResourceID
 		Operation forestall.OperationID

@@ -97,9 +97,9 @@ func (s State) ConfirmsOff(off, node forestall.NodeID) bool {
 	return off == node || all && datacenter != "" && datacenter == s.DatacenterOfNode(node)
 }
 
-// delegate returns the datacenter to which g may be delegated, or "". A datacenter without another
+// delegationTarget returns the datacenter to which g may be delegated, or "". A datacenter without another
 // copy could not fail over, and neither could one whose commits need another datacenter.
-func (s State) delegate(g forestall.Group) string {
+func (s State) delegationTarget(g forestall.Group) string {
 	active, _ := s.bySite(g)
 	if len(active) == 0 || g.Recovery != nil || g.Deleting || g.UnitMove != nil || g.Spec.Members() != nil ||
 		s.NeedsRemoteStandby(g, g.Sync.Held) || s.NeedsRemoteStandby(g, g.Sync.Ordered) {
@@ -110,7 +110,7 @@ func (s State) delegate(g forestall.Group) string {
 	if !slices.ContainsFunc(s.ResourcesOf(g.Spec.ID), spare) || slices.ContainsFunc(active, elsewhere) {
 		return ""
 	}
-	if loss := policy(g).OnControlLoss; writers(g) == forestall.Single && (!SiteOnly(g) || loss == forestall.Fence || looser[mayLose(g)] > looser[loss]) {
+	if loss := policy(g).OnControlLoss; writerPolicy(g) == forestall.Single && (!SiteOnly(g) || loss == forestall.Fence || permissiveness[loosestPolicy(g)] > permissiveness[loss]) {
 		return ""
 	}
 	return s.DatacenterOf(active[0].Environment)
@@ -149,7 +149,7 @@ func (s State) WantedDelegation(g forestall.Group, now time.Time) Command {
 		return nil
 	}
 	d, delegated := s.Delegated(g.Spec.ID)
-	site := s.delegate(g)
+	site := s.delegationTarget(g)
 	var serves, responds bool
 	for _, r := range s.ResourcesOf(g.Spec.ID) {
 		if (r.Health == forestall.Healthy || r.Health == forestall.HealthDegraded) && s.DatacenterOf(r.Environment) == cmp.Or(d.Datacenter, site) {
@@ -165,7 +165,7 @@ func (s State) WantedDelegation(g forestall.Group, now time.Time) Command {
 		if wanted && serves && g.Taken <= g.Epoch && (g.Sync.Settled || g.Sync.Index == 0) {
 			return DelegateGroup{Group: g.Spec.ID}
 		}
-	case writers(g) == forestall.Multi && !serves && o.State == forestall.Running && cmp.Or(s.targetOf(o), d.Datacenter) != d.Datacenter:
+	case writerPolicy(g) == forestall.Multi && !serves && o.State == forestall.Running && cmp.Or(s.targetOf(o), d.Datacenter) != d.Datacenter:
 		return RecallGroup{Group: g.Spec.ID, Revoke: true}
 	case !d.Recalled && (!wanted || s.PolicyChanged(g)):
 		return RecallGroup{Group: g.Spec.ID}
@@ -180,28 +180,28 @@ func (s State) PolicyChanged(g forestall.Group) bool {
 	return ok && d.Policy != policy(g).OnControlLoss
 }
 
-// undelegated returns an error while a datacenter may have assumed a group.
-func (t *tx) undelegated(id forestall.GroupID) error {
+// checkNotDelegated returns an error while a datacenter may have assumed a group.
+func (t *tx) checkNotDelegated(id forestall.GroupID) error {
 	if d, ok := t.Delegated(id); ok {
-		return no("guard delegation: %s may be managing %s; wait until that datacenter is reachable", d.Datacenter, id)
+		return refusef("guard delegation: %s may be managing %s; wait until that datacenter is reachable", d.Datacenter, id)
 	}
 	return nil
 }
 
-// undelegatedIn is like undelegated, for a change in one environment.
-func (t *tx) undelegatedIn(id forestall.GroupID, e forestall.EnvironmentID) error {
+// checkNotDelegatedIn is like undelegated, for a change in one environment.
+func (t *tx) checkNotDelegatedIn(id forestall.GroupID, e forestall.EnvironmentID) error {
 	if d, _ := t.Delegated(id); d.Datacenter != t.DatacenterOf(e) {
 		return nil
 	}
-	return t.undelegated(id)
+	return t.checkNotDelegated(id)
 }
 
 // mayIssue returns an error if an epoch of a group belongs to the other log.
 func (t *tx) mayIssue(id forestall.GroupID, epoch uint64) error {
 	if d, assumed := t.Assumed(id); assumed && epoch > d.Epoch+DelegatedEpochs {
-		return no("guard delegation: the delegated epochs are used up; restore the connection to the federation")
+		return refusef("guard delegation: the delegated epochs are used up; restore the connection to the federation")
 	}
-	return t.undelegated(id)
+	return t.checkNotDelegated(id)
 }
 
 func (t *tx) putDelegation(d Delegation) { t.delegations.put(string(d.Group), d) }
@@ -211,11 +211,11 @@ func (t *tx) delegateGroup(c DelegateGroup) error {
 	if !ok {
 		return unknown("group", c.Group)
 	}
-	site := t.delegate(g)
+	site := t.delegationTarget(g)
 	if site == "" || t.needsDatacenter(g, site) {
-		return no("delegate group %s: no datacenter can manage it alone", c.Group)
+		return refusef("delegate group %s: no datacenter can manage it alone", c.Group)
 	}
-	if err := t.undelegated(c.Group); err != nil {
+	if err := t.checkNotDelegated(c.Group); err != nil {
 		return err
 	}
 	t.putDelegation(Delegation{Group: c.Group, Datacenter: site, Index: t.index, Epoch: g.Epoch, Policy: policy(g).OnControlLoss, LeaseTTL: t.cluster.LeaseTTL})
@@ -230,8 +230,8 @@ func (t *tx) recallGroup(c RecallGroup) error {
 	case !c.Revoke:
 		d.Recalled = true
 		t.putDelegation(d)
-	case writers(g) != forestall.Multi:
-		return t.undelegated(c.Group)
+	case writerPolicy(g) != forestall.Multi:
+		return t.checkNotDelegated(c.Group)
 	default:
 		t.revoke(&g, d)
 	}
@@ -256,12 +256,12 @@ func (t *tx) acceptPoweredOff(g *forestall.Group, o *forestall.Operation) {
 	o.Manual = &manual
 }
 
-// revoke ends d without knowing what its datacenter has done with it.
+// revoke ends d unilaterally, although its datacenter may have assumed the group.
 func (t *tx) revoke(g *forestall.Group, d Delegation) {
 	t.delegations.del(string(d.Group))
 	g.Taken, g.Sync.Held, g.Sync.Settled = max(g.Taken, d.Epoch+DelegatedEpochs), forestall.SyncSet{}, false
 	g.Route.Version += DelegatedEpochs // routers there may have a route of any delegated epoch
-	if writers(*g) == forestall.Multi {
+	if writerPolicy(*g) == forestall.Multi {
 		g.Epoch = g.NextEpoch()
 		g.Route.Epoch = g.Epoch
 	}
@@ -278,15 +278,15 @@ func (t *tx) endDelegation(c EndDelegation) {
 	t.delegations.del(string(c.Group))
 	g, _ := t.Group(c.Group)
 	if d.Returned > 0 { // the datacenter has granted leases
-		t.liftAbove(c.Revision)
+		t.raiseRevisionAbove(c.Revision)
 		g.Index = t.index
 	}
 	t.putGroupRecord(g) // the leader continues a waiting operation at once
 }
 
-// liftAbove raises the revision above that of another log, because writers compare revisions. A
+// raiseRevisionAbove raises the revision above that of another log, because writers compare revisions. A
 // new offset also restarts the leader, which then waits one full lease (safety rule 2).
-func (t *tx) liftAbove(revision uint64) {
+func (t *tx) raiseRevisionAbove(revision uint64) {
 	next := max(revision, t.index) + 1
 	t.cluster.Lift, t.index = t.cluster.Lift+next-t.index, next
 }
@@ -296,7 +296,7 @@ func (t *tx) returnGroup(c ReturnGroup) error {
 	d, ok := t.Delegated(id)
 	switch {
 	case !ok || d.Index != from.Delegation.Index:
-		return no("return group %s: the delegation has ended", id)
+		return refusef("return group %s: the delegation has ended", id)
 	case from.Revision < d.Returned:
 		return fmt.Errorf("return group %s: a newer state was returned: %w", id, forestall.ErrConflict)
 	}
@@ -323,7 +323,7 @@ func (t *tx) returnGroup(c ReturnGroup) error {
 
 	g.Epoch, g.Taken, g.Operation, g.Sync = local.Epoch, max(g.Taken, local.Taken), local.Operation, local.Sync
 	g.MovedAt, g.CoolDownUntil, g.DrilledAt = local.MovedAt, local.CoolDownUntil, local.DrilledAt
-	g.ControlLoss = loosened(local, g.Spec)
+	g.ControlLoss = relaxedControlLoss(local, g.Spec)
 	g.ControlLoss.SiteOnly = true // the datacenter has listed only its own members
 	local.Route.Version, local.Route.Listen = max(local.Route.Version, g.Route.Version)+1, listenOf(g.Spec)
 	g.Route = local.Route
@@ -350,7 +350,7 @@ func (t *tx) returnResources(d Delegation, returned []forestall.Resource, promot
 			return fmt.Errorf("resource %s of group %s: %w", r.ID, old.Group, forestall.ErrExists)
 		}
 		if n, _ := t.Node(r.Node); n.Environment != r.Environment || t.DatacenterOf(r.Environment) != d.Datacenter {
-			return no("node %s, which runs %s, is not shared; see forestall federation status", r.Node, r.ID)
+			return refusef("node %s, which runs %s, is not shared; see forestall federation status", r.Node, r.ID)
 		}
 		t.putResource(r)
 	}

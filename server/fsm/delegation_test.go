@@ -32,8 +32,8 @@ func datacenter(t *testing.T) *replica {
 	return r
 }
 
-// mustLift commits a command that raises the revision.
-func (r *replica) mustLift(c Command) {
+// mustRaiseRevision commits a command that raises the revision.
+func (r *replica) mustRaiseRevision(c Command) {
 	r.t.Helper()
 	r.must(c)
 	r.index = r.s.Index()
@@ -64,9 +64,9 @@ func TestDelegationBlocksChangesOfWriterAndSynchronousSet(t *testing.T) {
 	r.refused(t, blocked, CommitEpoch{Operation: "restart", Epoch: d.Epoch + 1})
 	r.must(EndOperation{ID: "restart", State: forestall.Cancelled}, StartOperation{operation("op", forestall.Failover, "db", "db-1", "db-2")})
 	r.must(EndDelegation{Group: "db", Index: d.Index - 1}) // of an earlier delegation
-	r.refused(t, blocked, r.order("db-1", TriggerFenceFailed))
+	r.refused(t, blocked, r.transition("db-1", TriggerFenceFailed))
 	r.must(EndDelegation{Group: "db", Index: d.Index})
-	r.must(r.order("db-1", TriggerFenceFailed))
+	r.must(r.transition("db-1", TriggerFenceFailed))
 }
 
 func TestOnlyPoweredOffDatacenterRevokesDelegation(t *testing.T) {
@@ -95,7 +95,7 @@ func TestOutdatedCopyCannotAssumeGroup(t *testing.T) {
 func TestAssumedGroupIsForgottenOnlyAsReturned(t *testing.T) {
 	log, d := delegated(t)
 	east := datacenter(t)
-	east.mustLift(AssumeGroup{log.s.StateOf(d)})
+	east.mustRaiseRevision(AssumeGroup{log.s.StateOf(d)})
 	if east.s.Cluster().Lift == 0 || east.s.Index() <= log.s.Index() || len(east.s.ResourcesOf("db")) != 2 {
 		t.Fatalf("assumed at revision %d: %v", east.s.Index(), east.s.ResourcesOf("db"))
 	}
@@ -126,7 +126,7 @@ func TestAssumedGroupIsForgottenOnlyAsReturned(t *testing.T) {
 		t.Errorf("a delayed return gave %v and %+v", err, log.resource("db-1"))
 	}
 	east.must(ForgetAssumed{Group: "db", Returned: second.Revision, Synced: log.s.Index()})
-	log.mustLift(EndDelegation{Group: "db", Index: d.Index, Revision: east.s.Index()})
+	log.mustRaiseRevision(EndDelegation{Group: "db", Index: d.Index, Revision: east.s.Index()})
 	if log.s.Cluster().Lift == 0 || log.s.Index() <= east.s.Index() || !east.s.Shares("db") {
 		t.Errorf("the federation log continues at revision %d, after %d in east", log.s.Index(), east.s.Index())
 	}

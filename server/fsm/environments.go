@@ -19,11 +19,11 @@ func (t *tx) putEnvironment(c PutEnvironment) error {
 		return badField("hourly_cost", e.HourlyCost.String(), "use 0 or more")
 	}
 	old, _ := t.Environment(e.ID)
-	if err := same("environment", e.ID, c.IfIndex, old.Index); err != nil {
+	if err := checkIndex("environment", e.ID, c.IfIndex, old.Index); err != nil {
 		return err
 	}
 	if used := t.ResourceCount(e.ID); e.Capacity > 0 && used > e.Capacity {
-		return no("environment %s has %d resources, which exceeds capacity %d", e.ID, used, e.Capacity)
+		return refusef("environment %s has %d resources, which exceeds capacity %d", e.ID, used, e.Capacity)
 	}
 	if err := t.checkProviderChange(e); err != nil {
 		return err
@@ -41,12 +41,12 @@ func (t *tx) deleteEnvironment(c DeleteEnvironment) error {
 	}
 	for n := range t.Nodes() {
 		if n.Environment == c.ID {
-			return no("environment %s still contains node %s; remove the node first", c.ID, n.ID)
+			return refusef("environment %s still contains node %s; remove the node first", c.ID, n.ID)
 		}
 	}
 	for g := range t.Groups() {
 		if g.Spec.Home == c.ID || slices.ContainsFunc(g.Spec.Standbys, func(r forestall.StandbyRule) bool { return r.Environment == c.ID }) {
-			return no("environment %s is used by group %s; change or delete the group first", c.ID, g.Spec.ID)
+			return refusef("environment %s is used by group %s; change or delete the group first", c.ID, g.Spec.ID)
 		}
 	}
 	if err := t.checkProviderChange(forestall.Environment{ID: c.ID}); err != nil {

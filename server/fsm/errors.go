@@ -17,8 +17,8 @@ var (
 	ErrCorrupt = errors.New("damaged")
 )
 
-// sentinel is an error of the vocabulary, with the code that is kept for it in
-// snapshots. A code is never used for anything else.
+// sentinel pairs a sentinel error with the code that represents it in snapshots. A code must
+// never be reused.
 type sentinel struct {
 	code string
 	err  error
@@ -35,9 +35,8 @@ var sentinels = []sentinel{
 	{"refused", forestall.ErrRefused},
 }
 
-// refusal is the answer to a request that changed nothing. It survives a
-// snapshot and then still is the same sentinel to errors.Is, with the same
-// fields to errors.As.
+// refusal is the error of a rejected request. After a snapshot restore, errors.Is still finds
+// the same sentinel, and errors.As the same field errors.
 type refusal struct {
 	code    string
 	message string
@@ -59,8 +58,8 @@ func (e *refusal) Unwrap() []error {
 	return out
 }
 
-// refused turns an error of a command into the form that can be kept.
-func refused(err error) *refusal {
+// toRefusal converts a command's error to the form that is stored.
+func toRefusal(err error) *refusal {
 	r := &refusal{message: err.Error()}
 	for _, s := range sentinels {
 		if errors.Is(err, s.err) {
@@ -79,12 +78,12 @@ func refused(err error) *refusal {
 	return r
 }
 
-// no refuses for reasons of safety, in words.
-func no(format string, args ...any) error {
+// refusef formats an error that wraps ErrRefused, for a failed safety check.
+func refusef(format string, args ...any) error {
 	return fmt.Errorf(format+": %w", append(args, forestall.ErrRefused)...)
 }
 
-// badField refuses one field of what was given.
+// badField returns a validation error for one field.
 func badField(field, value, remedy string) error {
 	return fmt.Errorf("%w: %w", forestall.ErrInvalid, &forestall.FieldError{Field: field, Value: value, Remedy: remedy})
 }

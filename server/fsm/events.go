@@ -64,8 +64,8 @@ const (
 	critical = "critical"
 )
 
-// emit adds an event; about sets what it is about, object is the record after
-// the change (nil: none), and format says it in words.
+// emit adds an event. about identifies its subject, object is the changed record or nil, and
+// format gives the message.
 func (t *tx) emit(kind, severity string, about forestall.Event, object any, format string, args ...any) {
 	about.Index, about.Seq, about.At = t.index, len(t.events), t.now
 	about.Type, about.Severity = kind, severity
@@ -76,7 +76,7 @@ func (t *tx) emit(kind, severity string, about forestall.Event, object any, form
 	if object != nil {
 		b, err := json.Marshal(object)
 		if err != nil {
-			panic(fmt.Sprintf("fsm: event object: %v", err)) // it was decoded from JSON, or made here
+			panic(fmt.Sprintf("fsm: event object: %v", err)) // unreachable: the object was decoded from JSON or built by this package
 		}
 		about.Object = b
 	}

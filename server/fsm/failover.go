@@ -23,7 +23,7 @@ func Preempts(policy forestall.WriterPolicy, old, next forestall.Operation) bool
 	case upkeep && old.NoReturn, Migrating(old):
 		return false
 	case next.Manual != nil:
-		return single || old.Relocates() || !slices.Contains(hops, old.Kind) && old.Kind != forestall.RollingRestart || old.State == forestall.AwaitingApproval
+		return single || old.Relocates() || !slices.Contains(moveKinds, old.Kind) && old.Kind != forestall.RollingRestart || old.State == forestall.AwaitingApproval
 	}
 	return single && InterruptsUpkeep(old, next)
 }
@@ -39,7 +39,7 @@ func InterruptsUpkeep(old, next forestall.Operation) bool {
 // operation. It leaves every resource in a phase that o or the planner continues from.
 func (t *tx) preempt(g *forestall.Group, o forestall.Operation) forestall.Operation {
 	old, ok := t.Operation(g.Operation)
-	preempts := Preempts(writers(*g), old, o) || t.Has(ConcurrentRecovery) && InterruptsUpkeep(old, o)
+	preempts := Preempts(writerPolicy(*g), old, o) || t.Has(ConcurrentRecovery) && InterruptsUpkeep(old, o)
 	if !ok || !t.Has(Availability) || g.Deleting || o.State != forestall.Running || !preempts {
 		return forestall.Operation{}
 	}
@@ -52,7 +52,7 @@ func (t *tx) preempt(g *forestall.Group, o forestall.Operation) forestall.Operat
 func (t *tx) abandon(g *forestall.Group, old forestall.Operation, why string) {
 	rejoin := slices.ContainsFunc(old.Steps, func(st forestall.StepRecord) bool { return st.Name == "rejoin" })
 	switch d, _ := t.Resource(old.Destination); {
-	case d.Phase == forestall.Activating && writers(*g) == forestall.Single: // it may have accepted writes
+	case d.Phase == forestall.Activating && writerPolicy(*g) == forestall.Single: // it may have accepted writes
 		t.force(d, TriggerAbort, forestall.HealthFailed, forestall.Fencing, why)
 	case d.Phase == forestall.Activating:
 		t.force(d, TriggerRollBack, d.Health, forestall.Steady, why)
@@ -69,9 +69,9 @@ func (t *tx) abandon(g *forestall.Group, old forestall.Operation, why string) {
 // the right to write or end a fence.
 func (t *tx) force(r forestall.Resource, trigger Trigger, health forestall.Health, phase forestall.Phase, why string) {
 	g, _ := t.Group(r.Group)
-	m := &move{Transition: Transition{Reason: why}, before: r, after: r, group: g}
+	m := &pendingTransition{Transition: Transition{Reason: why}, before: r, after: r, group: g}
 	m.after.Health, m.after.Phase = health, phase
-	t.move(&rule{trigger: trigger}, m)
+	t.applyTransition(&rule{trigger: trigger}, m)
 }
 
 // claimManual claims the resources of a manual failover and marks its source as failed.
@@ -83,7 +83,7 @@ func (t *tx) claimManual(g forestall.Group, o *forestall.Operation, replaced for
 	if replaced.Restore != nil && replaced.State != forestall.AwaitingApproval {
 		o.Restore = replaced.Restore
 	}
-	active := t.carriers(o.Group) > 0
+	active := t.activeCount(o.Group) > 0
 	if replaced.NoReturn && !active {
 		o.NoReturn, o.Source, o.Final = true, replaced.Source, replaced.Final
 		if o.Destination == "" {
@@ -92,10 +92,10 @@ func (t *tx) claimManual(g forestall.Group, o *forestall.Operation, replaced for
 	}
 	source, _ := t.Resource(o.Source)
 	if (active || o.Source != "" && !o.NoReturn) && (source.Group != o.Group || !source.IsActive()) {
-		return no("guard source: %q is not an active instance of %s", o.Source, o.Group)
+		return refusef("guard source: %q is not an active instance of %s", o.Source, o.Group)
 	}
-	if d, _ := t.Resource(o.Destination); d.Group != o.Group || !Promotable(d) || writers(g) == forestall.Multi && !standby(d) {
-		return no("guard destination: %q is not a resource of %s that can be promoted", o.Destination, o.Group)
+	if d, _ := t.Resource(o.Destination); d.Group != o.Group || !Promotable(d) || writerPolicy(g) == forestall.Multi && !usableStandby(d) {
+		return refusef("guard destination: %q is not a resource of %s that can be promoted", o.Destination, o.Group)
 	}
 	if source.IsActive() && source.Health != forestall.HealthFailed {
 		t.force(source, TriggerFail, forestall.HealthFailed, source.Phase, "manual failover by "+o.RequestedBy)
@@ -130,10 +130,10 @@ func Promoted(source, r forestall.Resource) bool {
 }
 
 // checkLastResort guards the promotion of a resource that is not a ready standby.
-func checkLastResort(t *tx, m *move) error {
+func checkLastResort(t *tx, m *pendingTransition) error {
 	source, _ := t.Resource(m.operation.Source)
 	if !t.Has(Availability) || !Promotable(m.before) || !AcceptsLoss(m.operation) && !Promoted(source, m.before) {
-		return no("guard acknowledged-writes: %s may lack acknowledged writes, and no operator accepted data loss", m.Resource)
+		return refusef("guard acknowledged-writes: %s may lack acknowledged writes, and no operator accepted data loss", m.Resource)
 	}
 	return nil
 }
@@ -147,23 +147,23 @@ func (s State) urgent(o forestall.Operation) bool {
 // MayActivate returns an error if the health or hold-down of standby r prevents o from
 // activating it at now.
 func (s State) MayActivate(o forestall.Operation, r forestall.Resource, now time.Time) error {
-	if err := s.healthyEnough(o, r); err != nil {
+	if err := s.checkHealth(o, r); err != nil {
 		return err
 	}
-	return s.heldDown(o, r, now)
+	return s.checkHoldDown(o, r, now)
 }
 
-func (s State) healthyEnough(o forestall.Operation, r forestall.Resource) error {
+func (s State) checkHealth(o forestall.Operation, r forestall.Resource) error {
 	tolerated := o.Kind == forestall.Failover || s.urgent(o) || s.Has(Availability) && o.RequestedBy != ActorPlanner && o.Kind != forestall.Rollout
 	if r.Health != forestall.Healthy && (r.Health != forestall.HealthDegraded || !tolerated) {
-		return no("guard health: %s is %s; wait until it is healthy", r.ID, r.Health)
+		return refusef("guard health: %s is %s; wait until it is healthy", r.ID, r.Health)
 	}
 	return nil
 }
 
-func (s State) heldDown(o forestall.Operation, r forestall.Resource, now time.Time) error {
+func (s State) checkHoldDown(o forestall.Operation, r forestall.Resource, now time.Time) error {
 	if r.HoldDownUntil.After(now) && o.RequestedBy == ActorPlanner && !s.urgent(o) {
-		return no("guard hold-down: %s recently recovered and is not eligible for another %s", r.ID, r.HoldDownUntil.Sub(now))
+		return refusef("guard hold-down: %s recently recovered and is not eligible for another %s", r.ID, r.HoldDownUntil.Sub(now))
 	}
 	return nil
 }

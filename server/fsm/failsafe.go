@@ -19,7 +19,7 @@ type SuspendFailsafe struct {
 
 func (SuspendFailsafe) command() {}
 
-// FailsafeSuspended reports whether the current writer of g is told fence instead of failsafe.
+// FailsafeSuspended reports whether the current writer of g is sent the policy fence instead of failsafe.
 func FailsafeSuspended(g forestall.Group) bool {
 	return g.ControlLoss.Epoch == g.Epoch && g.ControlLoss.SuspendedAt != 0
 }
@@ -45,7 +45,7 @@ func (t *tx) grantedWriter(setting string, id forestall.GroupID, epoch uint64) (
 		return g, writer, fmt.Errorf("%s of %s: %w", setting, id, err)
 	}
 	if writer, ok = t.SteadyWriter(id); !ok || g.ControlLoss.Epoch != g.Epoch {
-		return g, writer, no("%s of %s: the group has no steady writer that uses peer lease grants", setting, id)
+		return g, writer, refusef("%s of %s: the group has no steady writer that uses peer lease grants", setting, id)
 	}
 	return g, writer, nil
 }
@@ -59,7 +59,7 @@ func (t *tx) suspendFailsafe(c SuspendFailsafe) error {
 	if c.Suspend {
 		g.ControlLoss.SuspendedAt = t.index
 	} else {
-		g.ControlLoss = loosened(g, g.Spec)
+		g.ControlLoss = relaxedControlLoss(g, g.Spec)
 		g.ControlLoss.SuspendedAt, message = 0, "%s follows policy.on_control_loss again"
 	}
 	t.putGroupRecord(g)

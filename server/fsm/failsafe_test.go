@@ -16,7 +16,7 @@ func failsafePair(t *testing.T) *replica {
 // its standby db-2.
 func (r *replica) withLeasedPair() *replica {
 	r.setSpec(spec("db", forestall.Single))
-	r.carrier("db", "db-1", "e1")
+	r.active("db", "db-1", "e1")
 	r.standby("db", "db-2", "w1")
 	r.must(SetFenceable{Resource: "db-1", Fenceable: "its guardian"})
 	r.confirm(0)
@@ -27,7 +27,7 @@ func (r *replica) suspend(on bool) SuspendFailsafe {
 	return SuspendFailsafe{Group: "db", Epoch: r.group("db").Epoch, Suspend: on}
 }
 
-func (r *replica) told() string {
+func (r *replica) controlLossPolicy() string {
 	return r.s.ControlLossPolicy(r.resource("db-1"), r.group("db").Epoch)
 }
 
@@ -37,8 +37,8 @@ func TestSuspendedFailsafeIsProofOnlyAfterWriterConfirms(t *testing.T) {
 	before := r.index
 	r.must(r.suspend(true))
 	suspended := r.index
-	if r.told() != forestall.Fence {
-		t.Errorf("the writer is told %s", r.told())
+	if r.controlLossPolicy() != forestall.Fence {
+		t.Errorf("the writer's policy is %s", r.controlLossPolicy())
 	}
 	r.confirm(before)
 	if r.s.CheckStopsWithoutGrants(r.resource("db-1"), "") == nil {
@@ -56,10 +56,10 @@ func TestResumedFailsafeNeedsAMemberAtOnce(t *testing.T) {
 	suspended := r.index
 	r.confirm(suspended)
 	r.must(r.suspend(false))
-	if r.told() != forestall.Failsafe {
-		t.Errorf("the writer is told %s", r.told())
+	if r.controlLossPolicy() != forestall.Failsafe {
+		t.Errorf("the writer's policy is %s", r.controlLossPolicy())
 	}
 	r.startFencing()
-	r.refused(t, "until another member", r.isOver(""))
+	r.refused(t, "until another member", r.leaseExpired(""))
 	r.refused(t, "no steady writer", r.suspend(true))
 }

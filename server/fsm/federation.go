@@ -141,7 +141,7 @@ func (t *tx) putFederation(c PutFederation) error {
 		if g, ok := t.Group(id); ok && g.Recovery != nil && t.MayBeCrossSite(id) {
 			t.forgetRestored(id)
 		} else if ok {
-			return no("group %s exists in this datacenter, so a cross-site group cannot use its name", id)
+			return refusef("group %s exists in this datacenter, so a cross-site group cannot use its name", id)
 		}
 	}
 	if f.Automatic && !old.Automatic {
@@ -165,13 +165,13 @@ func (t *tx) storeFederation(f Federation) {
 	t.federation.put(federationKey, f)
 }
 
-// reserved rejects a new group whose name belongs to a group of the other log.
-func (t *tx) reserved(id forestall.GroupID) error {
+// checkNameFree rejects a new group whose name belongs to a group of the other log.
+func (t *tx) checkNameFree(id forestall.GroupID) error {
 	if t.Federation().Rebuilding {
-		return no("group %s: the federation log is being rebuilt and is waiting for %s; see forestall federation status", id, strings.Join(t.Unreported(), ", "))
+		return refusef("group %s: the federation log is being rebuilt and is waiting for %s; see forestall federation status", id, strings.Join(t.Unreported(), ", "))
 	}
 	if t.MayBeCrossSite(id) {
-		return no("group %s was cross-site before this datacenter was restored; rejoin the federation first (see forestall federation status)", id)
+		return refusef("group %s was cross-site before this datacenter was restored; rejoin the federation first (see forestall federation status)", id)
 	}
 	if t.Shares(id) || slices.Contains(t.Federation().InTransit(), id) {
 		return fmt.Errorf("group %s is a cross-site group, or is being transferred; apply it again in a few seconds: %w", id, forestall.ErrBusy)
@@ -191,7 +191,7 @@ func (t *tx) overlayFederation(old State) error {
 	}
 	for g := range old.Groups() {
 		if _, assumed := t.Assumed(g.Spec.ID); assumed || t.Shares(g.Spec.ID) {
-			return no("guard spec: %s has become a cross-site group since the snapshot; use a newer snapshot", g.Spec.ID)
+			return refusef("guard spec: %s has become a cross-site group since the snapshot; use a newer snapshot", g.Spec.ID)
 		}
 	}
 	return nil
@@ -214,7 +214,7 @@ func (s *State) restoreFederation(b []byte) error {
 	if len(b) == 0 {
 		return nil
 	}
-	f, err := record[storedFederation](b)
+	f, err := decodeRecord[storedFederation](b)
 	s.federation.put(federationKey, f.Federation)
 	for _, d := range f.Delegations {
 		s.delegations.put(string(d.Group), d)

@@ -18,7 +18,7 @@ func (r *replica) changeFederation(change func(*Federation)) {
 }
 
 func TestRemoteMemberProvesLeaseExpiryOnlyWithWitness(t *testing.T) {
-	r := moving(t, forestall.Failover)
+	r := fencingWriter(t, forestall.Failover)
 	for e := range r.s.Environments() {
 		e.FailureDomain = []string{string(e.ID)}
 		r.must(PutEnvironment{Environment: e})
@@ -28,15 +28,15 @@ func TestRemoteMemberProvesLeaseExpiryOnlyWithWitness(t *testing.T) {
 	if members := r.s.Members(r.resource("db-1")); len(members) > 0 {
 		t.Errorf("without a witness, the writer depends on %v", members)
 	}
-	r.refused(t, "is not among the members", r.isOver("db-2"))
+	r.refused(t, "is not among the members", r.leaseExpired("db-2"))
 	r.changeFederation(func(f *Federation) { f.Automatic = true })
-	r.refused(t, "joined db after", r.isOver("db-2"))
+	r.refused(t, "joined db after", r.leaseExpired("db-2"))
 	r.confirm(r.index)
-	r.must(r.isOver("db-2"))
+	r.must(r.leaseExpired("db-2"))
 }
 
 func TestGroupCannotBeExportedDuringOperation(t *testing.T) {
-	r := moving(t, forestall.Switchover)
+	r := fencingWriter(t, forestall.Switchover)
 	r.changeFederation(func(*Federation) {})
 	if err := r.do("alice", ExportGroups{Group: "db", To: "federation"}); !errors.Is(err, forestall.ErrBusy) {
 		t.Errorf("export returned %v", err)
@@ -50,7 +50,7 @@ func TestTransferredGroupIsInOneLogAtATime(t *testing.T) {
 		r.changeFederation(func(*Federation) {})
 	}
 	from.setSpec(spec("db", forestall.Single))
-	from.carrier("db", "db-1", "e1")
+	from.active("db", "db-1", "e1")
 	epoch, reserve := from.group("db").Epoch, from.s.Federation()
 	reserve.Shared = []forestall.GroupID{"db"}
 	from.refused(t, "cannot use its name", PutFederation{Federation: reserve})

@@ -16,31 +16,31 @@ func (t *tx) putGroup(c PutGroup) error {
 		return fmt.Errorf("%w: %w", forestall.ErrInvalid, err)
 	}
 	g, known := t.Group(spec.ID)
-	if err := same("group", spec.ID, c.IfIndex, g.Index); err != nil {
+	if err := checkIndex("group", spec.ID, c.IfIndex, g.Index); err != nil {
 		return err
 	}
-	if err := t.unassumed(append([]forestall.GroupID{spec.ID}, spec.DependsOn...)...); err != nil {
+	if err := t.checkNotAssumed(append([]forestall.GroupID{spec.ID}, spec.DependsOn...)...); err != nil {
 		return err
 	}
-	if faults := t.checkSpec(spec); len(faults) > 0 {
-		return fmt.Errorf("group %s: %w: %w", spec.ID, forestall.ErrInvalid, faults)
+	if errs := t.checkSpec(spec); len(errs) > 0 {
+		return fmt.Errorf("group %s: %w: %w", spec.ID, forestall.ErrInvalid, errs)
 	}
-	if g.Deleting { // also when nothing of it is left: its deletion would take the new one along
-		return no("group %s is being deleted by operation %s; apply it again after the deletion finishes", spec.ID, g.Operation)
+	if g.Deleting { // even without resources: the pending deletion would remove the new group
+		return refusef("group %s is being deleted by operation %s; apply it again after the deletion finishes", spec.ID, g.Operation)
 	}
 	if known && len(t.ResourcesOf(spec.ID)) > 0 {
 		switch {
-		case writers(g) != writers(forestall.Group{Spec: spec}):
-			return no("group %s: its writer policy cannot change while it has resources", spec.ID)
+		case writerPolicy(g) != writerPolicy(forestall.Group{Spec: spec}):
+			return refusef("group %s: its writer policy cannot change while it has resources", spec.ID)
 		case g.Spec.Driver != spec.Driver:
-			return no("group %s: its driver cannot change while it has resources", spec.ID)
+			return refusef("group %s: its driver cannot change while it has resources", spec.ID)
 		}
 	}
 	if err := t.checkMembers(spec); err != nil {
 		return fmt.Errorf("group %s: %w", spec.ID, err)
 	}
 	if !known {
-		if err := t.reserved(spec.ID); err != nil {
+		if err := t.checkNameFree(spec.ID); err != nil {
 			return err
 		}
 		t.cluster.EpochFloor++
@@ -48,18 +48,18 @@ func (t *tx) putGroup(c PutGroup) error {
 		g.Route = forestall.Route{Group: spec.ID, Epoch: g.Epoch}
 	}
 	before := t.Units()[spec.ID]
-	rejoined := !slices.Equal(g.Spec.DependsOn, spec.DependsOn)
-	g.ControlLoss = loosened(g, spec)
+	dependenciesChanged := !slices.Equal(g.Spec.DependsOn, spec.DependsOn)
+	g.ControlLoss = relaxedControlLoss(g, spec)
 	if len(g.Remedies) > 0 && g.Spec.Digest() != spec.Digest() {
 		outdateAttempts(&g)
 	}
 	g.Spec, g.Index = spec, t.index
 	t.putGroupRecord(g)
-	if err := t.joins(spec); err != nil {
+	if err := t.checkDependencies(spec); err != nil {
 		return fmt.Errorf("group %s: %w", spec.ID, err)
 	}
-	if rejoined {
-		t.regroup(append(before, spec.ID))
+	if dependenciesChanged {
+		t.refreshUnitMoves(append(before, spec.ID))
 	}
 	verb := "created"
 	if known {
@@ -94,15 +94,15 @@ func listenOf(spec forestall.GroupSpec) forestall.ListenSpec {
 	return l
 }
 
-// checkSpec finds what only the state can know to be wrong.
+// checkSpec returns the validation errors that depend on the cluster state.
 func (t *tx) checkSpec(spec forestall.GroupSpec) forestall.FieldErrors {
-	var faults forestall.FieldErrors
+	var errs forestall.FieldErrors
 	bad := func(field, value, remedy string) {
-		faults = append(faults, &forestall.FieldError{Field: field, Value: value, Remedy: remedy})
+		errs = append(errs, &forestall.FieldError{Field: field, Value: value, Remedy: remedy})
 	}
 	t.checkVMSpec(spec, bad)
 	if _, ok := t.Environment(spec.Home); !ok {
-		bad("home", string(spec.Home), "use an existing environment"+t.suggest())
+		bad("home", string(spec.Home), "use an existing environment"+t.suggestEnvironments())
 	}
 	for i, rule := range spec.Standbys {
 		env, _ := t.Environment(rule.Environment)
@@ -110,14 +110,14 @@ func (t *tx) checkSpec(spec forestall.GroupSpec) forestall.FieldErrors {
 			bad(fmt.Sprintf("standbys[%d].size", i), rule.Size, "use a name from provider.sizes of environment "+string(rule.Environment)+", or remove this field")
 		}
 		if _, ok := t.Environment(rule.Environment); !ok {
-			bad(fmt.Sprintf("standbys[%d].environment", i), string(rule.Environment), "use an existing environment"+t.suggest())
+			bad(fmt.Sprintf("standbys[%d].environment", i), string(rule.Environment), "use an existing environment"+t.suggestEnvironments())
 		}
 	}
-	if r, unfit := t.unfitRelease(spec); unfit {
+	if r, conflict := t.conflictingRelease(spec); conflict {
 		bad("process.artifact", spec.Process.Artifact, fmt.Sprintf("use %s, which %s is running; to change the release, run: forestall rollout start %s --artifact", r.Artifact, r.ID, spec.ID))
 	}
 	if spec.Listen == nil {
-		return faults
+		return errs
 	}
 	for other := range t.groupsHaving(listensOn(spec.Listen.Address)) {
 		l := other.Spec.Listen
@@ -128,15 +128,15 @@ func (t *tx) checkSpec(spec forestall.GroupSpec) forestall.FieldErrors {
 			bad("listen.address", spec.Listen.Address, fmt.Sprintf("use another address: group %s listens on %s on %s", other.Spec.ID, l.Address, node))
 		}
 	}
-	return faults
+	return errs
 }
 
-// unfitRelease is what does the work of a group of many writers, where spec would have
-// the next copy be of another release than that: one that nobody has judged, or one
-// that a rollout has replaced, out of an old file.
-func (t *tx) unfitRelease(spec forestall.GroupSpec) (forestall.Resource, bool) {
+// conflictingRelease returns an active instance of a multi-writer group that runs another
+// release than the new spec names. Such a spec would start later instances on a release that
+// has not passed a rollout, or on one that a rollout has already replaced.
+func (t *tx) conflictingRelease(spec forestall.GroupSpec) (forestall.Resource, bool) {
 	now, _ := t.Group(spec.ID)
-	if p := spec.Process; p == nil || p.Artifact == "" || now.Spec.Process == nil || now.Spec.Process.Artifact == p.Artifact || writers(forestall.Group{Spec: spec}) != forestall.Multi {
+	if p := spec.Process; p == nil || p.Artifact == "" || now.Spec.Process == nil || now.Spec.Process.Artifact == p.Artifact || writerPolicy(forestall.Group{Spec: spec}) != forestall.Multi {
 		return forestall.Resource{}, false
 	}
 	for _, r := range t.ResourcesOf(spec.ID) {
@@ -148,8 +148,8 @@ func (t *tx) unfitRelease(spec forestall.GroupSpec) (forestall.Resource, bool) {
 	return forestall.Resource{}, false
 }
 
-// suggest lists a few environments, for a remedy.
-func (t *tx) suggest() string {
+// suggestEnvironments lists a few environments for an error message.
+func (t *tx) suggestEnvironments() string {
 	var names []string
 	for e := range t.Environments() {
 		if names = append(names, string(e.ID)); len(names) == 5 {
@@ -185,8 +185,8 @@ func splitAddress(a string) (host, port string) {
 	}
 }
 
-// overlap reports whether two lists of nodes have one in common, where an empty
-// list means every node, and names it.
+// overlap reports whether two node lists intersect, and describes a common node. An empty list
+// means every node.
 func overlap(a, b []forestall.NodeID) (string, bool) {
 	switch {
 	case len(a) == 0 && len(b) == 0:
@@ -204,17 +204,17 @@ func overlap(a, b []forestall.NodeID) (string, bool) {
 	return "", false
 }
 
-// deleteGroup forgets a group at once, where it has no resource or they are
-// released; else it begins to stop them, or to hand them back.
+// deleteGroup deletes a group immediately if it has no resources or the disposition is
+// Release. Otherwise it starts an operation that stops them or stops managing them.
 func (t *tx) deleteGroup(c DeleteGroup) error {
 	g, ok := t.Group(c.ID)
 	if !ok {
 		return unknown("group", c.ID)
 	}
-	if err := same("group", c.ID, c.IfIndex, g.Index); err != nil {
+	if err := checkIndex("group", c.ID, c.IfIndex, g.Index); err != nil {
 		return err
 	}
-	if err := cmp.Or(t.unassumed(c.ID), t.neededBy(c.ID)); err != nil {
+	if err := cmp.Or(t.checkNotAssumed(c.ID), t.checkNoDependents(c.ID)); err != nil {
 		return err
 	}
 	if stops := c.Disposition == forestall.Stop || c.Disposition == forestall.HandBackAlone; stops && g.Spec.Members() != nil && g.Spec.Capabilities().Unmanaged {
@@ -226,19 +226,19 @@ func (t *tx) deleteGroup(c DeleteGroup) error {
 	case !slices.Contains(dispositions, c.Disposition):
 		return badField("disposition", string(c.Disposition), fmt.Sprintf("use one of %v", dispositions))
 	case g.Deleting && (c.Disposition == forestall.Stop && HandBackMode(running) == "" || c.Disposition == HandBackMode(running)):
-		return nil // it is on its way
+		return nil // the same deletion is already running
 	case g.Operation != "" && !(running.NoReturn && c.Disposition == forestall.Release):
-		return t.busy(g, "delete group %s", c.ID)
+		return t.busyError(g, "delete group %s", c.ID)
 	case g.Recovery != nil && c.Disposition != forestall.Release:
-		return t.recovering(g, "delete group %s", c.ID)
+		return t.recoveryError(g, "delete group %s", c.ID)
 	case c.Disposition == forestall.Refuse && len(left) > 0:
-		return no("delete group %s: guard resources: the group has %s; to stop them: forestall group delete %s --stop; to leave them running unmanaged: forestall group release %s", c.ID, whereabouts(left), c.ID, c.ID)
+		return refusef("delete group %s: guard resources: the group has %s; to stop them: forestall group delete %s --stop; to leave them running unmanaged: forestall group release %s", c.ID, describeResources(left), c.ID, c.ID)
 	case c.Disposition != forestall.Refuse && c.Disposition != forestall.Release && len(left) > 0:
-		return t.endGroup(g, left, c)
+		return t.startDeletion(g, left, c)
 	}
 	switch {
 	case running.ID == "":
-	case t.automatic() && HandBackMode(running) != "": // it has handed back the last
+	case t.automatic() && HandBackMode(running) != "": // the operation has released its last resource
 		t.end(&g, running, EndOperation{ID: running.ID, State: forestall.Succeeded})
 	default:
 		t.end(&g, running, EndOperation{ID: running.ID, State: forestall.Cancelled, Error: "the remaining resources were released instead"})
@@ -248,10 +248,10 @@ func (t *tx) deleteGroup(c DeleteGroup) error {
 	}
 	unit := t.Units()[c.ID]
 	t.forgetGroup(c.ID)
-	t.regroup(unit)
+	t.refreshUnitMoves(unit)
 	t.dropHolds(forestall.ScopeGroup, string(c.ID))
 	if len(left) > 0 {
-		t.emit(EventGroupDeleted, warning, forestall.Event{Group: c.ID}, g, "group %s deleted; these resources keep running unmanaged: %s", c.ID, whereabouts(left))
+		t.emit(EventGroupDeleted, warning, forestall.Event{Group: c.ID}, g, "group %s deleted; these resources keep running unmanaged: %s", c.ID, describeResources(left))
 		return nil
 	}
 	t.emit(EventGroupDeleted, info, forestall.Event{Group: c.ID}, g, "group %s deleted", c.ID)
@@ -263,7 +263,7 @@ func (t *tx) forgetGroup(id forestall.GroupID) {
 	for _, o := range t.OperationsOf(id) {
 		t.delOperation(o)
 	}
-	for _, d := range lookUp(t.decisionsOf, t.decisions, under(id)) {
+	for _, d := range lookUp(t.decisionsOf, t.decisions, keyPrefix(id)) {
 		t.delDecision(d)
 	}
 	t.unindexGroup(id)
@@ -272,8 +272,8 @@ func (t *tx) forgetGroup(id forestall.GroupID) {
 	t.delegations.del(string(id))
 }
 
-// whereabouts names resources with their nodes.
-func whereabouts(rs []forestall.Resource) string {
+// describeResources lists resources with their nodes and states.
+func describeResources(rs []forestall.Resource) string {
 	parts := make([]string, len(rs))
 	for i, r := range rs {
 		parts[i] = fmt.Sprintf("%s on %s (%s)", r.ID, r.Node, r.State())
@@ -297,16 +297,16 @@ func HandBackMode(o forestall.Operation) forestall.Disposition {
 	return ""
 }
 
-// endGroup begins the operation that stops all resources of a group, or hands them
-// back, and then deletes it. There is no way back from it: what is stopped stays
-// stopped, and what was handed back is in nobody's care.
-func (t *tx) endGroup(g forestall.Group, left []forestall.Resource, c DeleteGroup) error {
-	id, step, reason, words := c.Operation, string(c.Disposition), "the group is released", "released by %s; its resources will keep running unmanaged"
+// startDeletion starts the operation that stops or releases all resources of a group and then
+// deletes it. It cannot be rolled back: stopped resources stay stopped, and released ones stay
+// unmanaged.
+func (t *tx) startDeletion(g forestall.Group, left []forestall.Resource, c DeleteGroup) error {
+	id, step, reason, detail := c.Operation, string(c.Disposition), "the group is released", "released by %s; its resources will keep running unmanaged"
 	switch c.Disposition {
 	case forestall.Stop:
-		step, reason, words = string(forestall.Deprovision), "the group is deleted", "deleted by %s; its resources will be stopped"
+		step, reason, detail = string(forestall.Deprovision), "the group is deleted", "deleted by %s; its resources will be stopped"
 	case forestall.HandBackAlone:
-		words += ", except for the standbys, which will be stopped"
+		detail += ", except for the standbys, which will be stopped"
 	default:
 	}
 	if err := checkID("operation", string(id)); err != nil {
@@ -315,7 +315,7 @@ func (t *tx) endGroup(g forestall.Group, left []forestall.Resource, c DeleteGrou
 	if old, exists := t.Operation(id); exists {
 		return fmt.Errorf("delete group %s: operation %s of %s: %w", g.Spec.ID, id, old.Group, forestall.ErrExists)
 	}
-	o := t.begun(forestall.Operation{
+	o := t.initOperation(forestall.Operation{
 		ID: id, Kind: forestall.Deprovision, Group: g.Spec.ID, State: forestall.Running, Step: step,
 		RequestedBy: t.actor, Reason: reason,
 	}, g)
@@ -326,12 +326,12 @@ func (t *tx) endGroup(g forestall.Group, left []forestall.Resource, c DeleteGrou
 	g.Operation, g.Deleting = id, true
 	t.putGroupRecord(g)
 	t.putOperation(o)
-	t.emitOperation(EventOperationStarted, warning, o, "group %s is being "+words+": %s", g.Spec.ID, o.RequestedBy, whereabouts(left))
+	t.emitOperation(EventOperationStarted, warning, o, "group %s is being "+detail+": %s", g.Spec.ID, o.RequestedBy, describeResources(left))
 	return nil
 }
 
-// busy names the operation that runs.
-func (t *tx) busy(g forestall.Group, format string, args ...any) error {
+// busyError returns an ErrBusy that names the group's running operation.
+func (t *tx) busyError(g forestall.Group, format string, args ...any) error {
 	o, _ := t.Operation(g.Operation)
 	return fmt.Errorf("%s: operation %s (%s) is %s in step %q since %s: %w",
 		fmt.Sprintf(format, args...), o.ID, o.Kind, o.State, o.Step, o.StepSince.UTC().Format("15:04:05Z"), forestall.ErrBusy)

@@ -57,7 +57,7 @@ func (s State) HoldAt(now time.Time, mode forestall.Mode, g forestall.GroupID, r
 		g = res.Group
 	}
 	group, known := s.Group(g)
-	at := place{group: g, resource: r}
+	at := holdTarget{group: g, resource: r}
 	if known {
 		at.environments = append(at.environments, group.Spec.Home)
 	}
@@ -67,15 +67,15 @@ func (s State) HoldAt(now time.Time, mode forestall.Mode, g forestall.GroupID, r
 	return s.holdOf(now, mode, at)
 }
 
-// place is what a hold may be about.
-type place struct {
+// holdTarget lists the scopes whose holds apply to a group or resource.
+type holdTarget struct {
 	environments []forestall.EnvironmentID
 	node         forestall.NodeID
 	group        forestall.GroupID
 	resource     forestall.ResourceID
 }
 
-func (s State) holdOf(now time.Time, mode forestall.Mode, at place) (forestall.Hold, bool) {
+func (s State) holdOf(now time.Time, mode forestall.Mode, at holdTarget) (forestall.Hold, bool) {
 	found := func(scope forestall.ScopeKind, name string) (forestall.Hold, bool) {
 		h, ok := s.holds.get(holdKey(mode, scope, name))
 		return h, ok && (name != "" || scope == forestall.ScopeFleet) && (h.Until.IsZero() || h.Until.After(now))
@@ -95,7 +95,7 @@ func (s State) holdOf(now time.Time, mode forestall.Mode, at place) (forestall.H
 		return h, true
 	}
 	if g, ok := s.Group(at.group); ok && mode == forestall.Maintenance {
-		if h, ok := windowed(g.Spec, now); ok {
+		if h, ok := maintenanceWindowHold(g.Spec, now); ok {
 			return h, true
 		}
 	}
@@ -106,8 +106,9 @@ func (s State) holdOf(now time.Time, mode forestall.Mode, at place) (forestall.H
 // spec.
 const ActorFile = "the group's file"
 
-// windowed is the maintenance that a group's own file says for now.
-func windowed(spec forestall.GroupSpec, now time.Time) (forestall.Hold, bool) {
+// maintenanceWindowHold returns a hold for the spec's maintenance window that is open at now,
+// if any.
+func maintenanceWindowHold(spec forestall.GroupSpec, now time.Time) (forestall.Hold, bool) {
 	for i, w := range spec.Policy.Maintenance {
 		if from, until, open := w.Open(now); open {
 			return forestall.Hold{
@@ -119,23 +120,23 @@ func windowed(spec forestall.GroupSpec, now time.Time) (forestall.Hold, bool) {
 	return forestall.Hold{}, false
 }
 
-// heldBack returns the error of the first hold with a given effect on any of
-// the resources, or on the group.
-func (s State) heldBack(effect func(ModeEffect) bool, g forestall.GroupID, rs ...forestall.ResourceID) error {
+// checkHolds returns an error for the first hold with the given effect that covers the group
+// or one of the resources.
+func (s State) checkHolds(effect func(ModeEffect) bool, g forestall.GroupID, rs ...forestall.ResourceID) error {
 	for _, m := range Modes() {
 		if !effect(m) {
 			continue
 		}
 		for _, r := range append(rs, "") {
 			if h, ok := s.Hold(m.Mode, g, r); ok {
-				return heldBy(h)
+				return holdError(h)
 			}
 		}
 	}
 	return nil
 }
 
-func heldBy(h forestall.Hold) error {
+func holdError(h forestall.Hold) error {
 	name := ""
 	if h.Name != "" {
 		name = " " + h.Name
@@ -144,7 +145,7 @@ func heldBy(h forestall.Hold) error {
 	if !h.Until.IsZero() {
 		until = "until " + h.Until.UTC().Format(time.RFC3339)
 	}
-	return no("guard hold: %s of %s%s by %s, %s (%s)", h.Mode, h.Scope, name, h.Actor, until, h.Reason)
+	return refusef("guard hold: %s of %s%s by %s, %s (%s)", h.Mode, h.Scope, name, h.Actor, until, h.Reason)
 }
 
 // Budget identifies a limit on concurrent automatic operations.
@@ -187,7 +188,7 @@ func (s State) BudgetOf(b Budget, env forestall.EnvironmentID) (fleet, domain Bu
 	if b == PredictiveBudget {
 		fleet.Limit, domain.Limit = max(1, s.resources.n*2/100), 1
 	}
-	for _, id := range s.unended.all("") {
+	for _, id := range s.unfinished.all("") {
 		o, _ := s.Operation(id)
 		if o.State == forestall.AwaitingApproval || BudgetFor(o) != b || s.Stalled(o, s.now) {
 			continue
@@ -210,8 +211,8 @@ func (s State) Domain(o forestall.Operation) forestall.EnvironmentID {
 	return g.Spec.Home
 }
 
-// withinBudget checks the state as it is, the operation o in it.
-func (s State) withinBudget(o forestall.Operation) error {
+// checkBudget checks the budget of o. The state must already contain o.
+func (s State) checkBudget(o forestall.Operation) error {
 	b := BudgetFor(o)
 	if b == NoBudget || b == ReactiveBudget && s.Has(ConcurrentRecovery) {
 		return nil
@@ -220,15 +221,15 @@ func (s State) withinBudget(o forestall.Operation) error {
 	fleet, domain := s.BudgetOf(b, env)
 	switch {
 	case fleet.Used > fleet.Limit:
-		return no("guard budget-fleet: %d %s operations would run; the limit is %d for %d resources", fleet.Used, b, fleet.Limit, s.resources.n)
+		return refusef("guard budget-fleet: %d %s operations would run; the limit is %d for %d resources", fleet.Used, b, fleet.Limit, s.resources.n)
 	case domain.Used > domain.Limit:
-		return no("guard budget-domain: %d %s operations would run in %s; the limit is %d", domain.Used, b, env, domain.Limit)
+		return refusef("guard budget-domain: %d %s operations would run in %s; the limit is %d", domain.Used, b, env, domain.Limit)
 	}
 	return nil
 }
 
-// calm refuses predictive moves out of or into a domain in storm mode.
-func (s State) calm(o forestall.Operation) error {
+// checkNoStorm rejects predictive moves out of or into a failure domain in storm mode.
+func (s State) checkNoStorm(o forestall.Operation) error {
 	if BudgetFor(o) != PredictiveBudget || o.Kind == forestall.PreProvision && s.Has(ConcurrentRecovery) {
 		return nil
 	}
@@ -238,52 +239,52 @@ func (s State) calm(o forestall.Operation) error {
 	}
 	for _, e := range envs {
 		if storm, ok := s.storms.get(string(e)); ok {
-			return no("guard storm: %s has been in storm mode since %s (%s)", e, storm.Since.UTC().Format(time.RFC3339), storm.Reason)
+			return refusef("guard storm: %s has been in storm mode since %s (%s)", e, storm.Since.UTC().Format(time.RFC3339), storm.Reason)
 		}
 	}
 	return nil
 }
 
-// policy is the group's, with its defaults.
+// policy returns the group's policy with defaults applied.
 func policy(g forestall.Group) forestall.Policy { return g.Spec.WithDefaults().Policy }
 
-func writers(g forestall.Group) forestall.WriterPolicy {
+func writerPolicy(g forestall.Group) forestall.WriterPolicy {
 	if g.Spec.WriterPolicy == forestall.Multi {
 		return forestall.Multi
 	}
 	return forestall.Single
 }
 
-// real reports whether p proves that the old holder cannot write.
-func (p Proof) real() bool {
+// provesFencing reports whether p proves that the former writer cannot write.
+func (p Proof) provesFencing() bool {
 	return p == ProofSelfFence || p == ProofLease || p == ProofPower || p == ProofGone
 }
 
-// proven checks rule 1's proof for a group.
-func proven(g forestall.Group, p Proof) error {
+// checkFencingProof checks that p is valid for the writer policy of g (safety rule 1).
+func checkFencingProof(g forestall.Group, p Proof) error {
 	switch {
-	case p.real(), writers(g) == forestall.Multi && p == ProofMulti:
+	case p.provesFencing(), writerPolicy(g) == forestall.Multi && p == ProofMulti:
 		return nil
 	case p == "":
-		return no("guard proof: no proof that the former writer is fenced (writer policy %s)", writers(g))
+		return refusef("guard proof: no proof that the former writer is fenced (writer policy %s)", writerPolicy(g))
 	default:
-		return no("guard proof: %q is not a valid fencing proof for writer policy %s", p, writers(g))
+		return refusef("guard proof: %q is not a valid fencing proof for writer policy %s", p, writerPolicy(g))
 	}
 }
 
-// checkEpoch compares the epoch of an order with the group's.
+// checkEpoch returns an error unless a command's epoch is the group's current one.
 func checkEpoch(g forestall.Group, epoch uint64) error {
 	switch {
 	case epoch < g.Epoch:
 		return fmt.Errorf("guard epoch: got epoch %d, but %s is at epoch %d: %w", epoch, g.Spec.ID, g.Epoch, forestall.ErrStaleEpoch)
 	case epoch > g.Epoch:
-		return no("guard epoch: epoch %d was never committed; %s is at epoch %d", epoch, g.Spec.ID, g.Epoch)
+		return refusef("guard epoch: epoch %d was never committed; %s is at epoch %d", epoch, g.Spec.ID, g.Epoch)
 	}
 	return nil
 }
 
-// carriers counts the resources of a group that do its work.
-func (s State) carriers(g forestall.GroupID) int {
+// activeCount returns the number of active resources of a group.
+func (s State) activeCount(g forestall.GroupID) int {
 	n := 0
 	for _, r := range s.ResourcesOf(g) {
 		if r.IsActive() {

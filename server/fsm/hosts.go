@@ -147,7 +147,7 @@ func (t *tx) putHost(c PutHost) error {
 	case h.Index != old.Index:
 		return fmt.Errorf("host %s has changed; try again: %w", h.ID, forestall.ErrConflict)
 	case c.Forget && old.State != HostDestroyed:
-		return no("host %s is not destroyed", h.ID)
+		return refusef("host %s is not destroyed", h.ID)
 	case c.Forget:
 		t.hosts.del(string(h.ID))
 		return nil
@@ -172,9 +172,9 @@ func (t *tx) enterHostState(old, h Host) error {
 	env, _ := t.Environment(h.Environment)
 	switch {
 	case env.Provider == nil:
-		return no("environment %s has no provider", h.Environment)
+		return refusef("environment %s has no provider", h.Environment)
 	case !slices.Contains(hostTransitions[old.State], h.State):
-		return no("host %s cannot change from %q to %q", h.ID, old.State, h.State)
+		return refusef("host %s cannot change from %q to %q", h.ID, old.State, h.State)
 	}
 	_, joined := t.Node(h.ID)
 	switch h.State {
@@ -183,14 +183,14 @@ func (t *tx) enterHostState(old, h Host) error {
 			return fmt.Errorf("node %s: %w", h.ID, forestall.ErrExists)
 		}
 		if why := t.Spending(env).Blocks(h.HourlyCost()-old.HourlyCost(), !old.Billed()); why != "" {
-			return no("guard host-capacity: %s", why)
+			return refusef("guard host-capacity: %s", why)
 		}
 	case HostStopping, HostDestroying:
 		if user := t.HostUsers()[h.ID]; user != "" {
-			return no("guard resources: host %s is used by %s; move or remove that first", h.ID, user)
+			return refusef("guard resources: host %s is used by %s; move or remove that first", h.ID, user)
 		}
 		if h.Kept != "" || h.Unverified {
-			return no("guard resources: host %s may hold data: %s", h.ID, cmp.Or(h.Kept, "it has not reported since the cluster state was recovered"))
+			return refusef("guard resources: host %s may hold data: %s", h.ID, cmp.Or(h.Kept, "it has not reported since the cluster state was recovered"))
 		}
 	default:
 	}
@@ -237,13 +237,13 @@ func (t *tx) checkProviderChange(e forestall.Environment) error {
 		case h.State == HostDestroyed:
 			t.hosts.del(string(h.ID))
 		default:
-			return no("environment %s still has host %s; before you remove its provider or change the type or region, run: forestall host destroy %[2]s", e.ID, h.ID)
+			return refusef("environment %s still has host %s; before you remove its provider or change the type or region, run: forestall host destroy %[2]s", e.ID, h.ID)
 		}
 	}
 	for g := range t.Groups() {
 		for _, r := range g.Spec.Standbys {
 			if _, ok := e.Provider.Size(r.Size); !ok && g.Spec.HostSize(r) != "" && r.Environment == e.ID {
-				return no("size %s of environment %s is used by group %s; change the group first", r.Size, e.ID, g.Spec.ID)
+				return refusef("size %s of environment %s is used by group %s; change the group first", r.Size, e.ID, g.Spec.ID)
 			}
 		}
 	}

@@ -49,20 +49,20 @@ func (s *State) putGroupRecord(g forestall.Group) {
 	s.unindexGroup(g.Spec.ID)
 	s.groups.put(string(g.Spec.ID), g)
 	for _, trait := range traits(g) {
-		s.groupsWith.put(under(trait)+string(g.Spec.ID), g.Spec.ID)
+		s.groupsWith.put(keyPrefix(trait)+string(g.Spec.ID), g.Spec.ID)
 	}
 }
 
 func (s *State) unindexGroup(id forestall.GroupID) {
 	old, _ := s.groups.get(string(id))
 	for _, trait := range traits(old) {
-		s.groupsWith.del(under(trait) + string(id))
+		s.groupsWith.del(keyPrefix(trait) + string(id))
 	}
 }
 
 // groupsHaving yields the groups that have a trait.
 func (s State) groupsHaving(trait string) iter.Seq[forestall.Group] {
-	return follow(s.groupsWith, s.groups, under(trait))
+	return scanIndex(s.groupsWith, s.groups, keyPrefix(trait))
 }
 
 // indexResource must be called before r is stored.
@@ -75,14 +75,14 @@ func (s *State) indexResource(r forestall.Resource) {
 		return
 	}
 	s.unindexResource(r.ID)
-	s.resourcesOn.put(under(r.Node)+string(r.ID), r.ID)
+	s.resourcesOn.put(keyPrefix(r.Node)+string(r.ID), r.ID)
 	s.addToCounts(r, 1)
 	s.indexNode(r.Node)
 }
 
 func (s *State) unindexResource(id forestall.ResourceID) {
 	if old, known := s.resources.get(string(id)); known {
-		s.resourcesOn.del(under(old.Node) + string(id))
+		s.resourcesOn.del(keyPrefix(old.Node) + string(id))
 		s.addToCounts(old, -1)
 		s.indexNode(old.Node)
 	}
@@ -108,7 +108,7 @@ func (s *State) addToCounts(r forestall.Resource, delta int) {
 
 // ResourcesOn lists the resources on a node.
 func (s State) ResourcesOn(n forestall.NodeID) []forestall.Resource {
-	return lookUp(s.resourcesOn, s.resources, under(n))
+	return lookUp(s.resourcesOn, s.resources, keyPrefix(n))
 }
 
 // UsedSlots returns the number of resources on a node.
@@ -157,7 +157,7 @@ func (s State) GroupsIn(ids []forestall.GroupID) iter.Seq[forestall.Group] {
 func (s State) ResourcesIn(ids []forestall.GroupID) iter.Seq[forestall.Resource] {
 	return func(yield func(forestall.Resource) bool) {
 		for _, id := range ids {
-			for r := range follow(s.resourcesOf, s.resources, under(id)) {
+			for r := range scanIndex(s.resourcesOf, s.resources, keyPrefix(id)) {
 				if !yield(r) {
 					return
 				}
@@ -176,5 +176,5 @@ func (s *State) indexOutcome(o forestall.Operation) {
 
 // Unlabelled yields the ended predictive operations that have no outcome yet.
 func (s State) Unlabelled() iter.Seq[forestall.Operation] {
-	return follow(s.unlabelled, s.operations, "")
+	return scanIndex(s.unlabelled, s.operations, "")
 }

@@ -20,14 +20,14 @@ type SetLeaseScope struct {
 
 func (SetLeaseScope) command() {}
 
-// SiteOnly reports whether the current writer of g is told to ask only its own datacenter.
+// SiteOnly reports whether the current writer of g needs grants only from its own datacenter.
 func SiteOnly(g forestall.Group) bool {
 	return g.ControlLoss.Epoch == g.Epoch && g.ControlLoss.SiteOnly
 }
 
-// grants reports whether writer needs a peer lease grant from the site of m. Without a
+// needsGrantFrom reports whether writer needs a peer lease grant from the site of m. Without a
 // witness, a WAN failure stops the federation log, so the writer needs only its own site.
-func (s State) grants(writer, m forestall.Resource) bool {
+func (s State) needsGrantFrom(writer, m forestall.Resource) bool {
 	if s.sameSite(writer, m) {
 		return true
 	}
@@ -44,7 +44,7 @@ func (t *tx) setLeaseScope(c SetLeaseScope) error {
 	if err != nil || g.ControlLoss.SiteOnly == c.SiteOnly {
 		return err
 	}
-	if err := t.undelegated(g.Spec.ID); err != nil {
+	if err := t.checkNotDelegated(g.Spec.ID); err != nil {
 		return fmt.Errorf("lease scope of %s: %w", c.Group, err)
 	}
 	g.ControlLoss.SiteOnly = c.SiteOnly

@@ -26,7 +26,7 @@ func (r *replica) scope(siteOnly bool) SetLeaseScope {
 func (r *replica) startFencing() {
 	r.health("db-1", TriggerFail)
 	r.must(StartOperation{operation("op", forestall.Failover, "db", "db-1", "db-2")})
-	r.must(r.order("db-1", TriggerFenceFailed))
+	r.must(r.transition("db-1", TriggerFenceFailed))
 }
 
 func TestRemoteMemberIsNoProofUnderSiteScope(t *testing.T) {
@@ -36,7 +36,7 @@ func TestRemoteMemberIsNoProofUnderSiteScope(t *testing.T) {
 		t.Errorf("the writer still depends on %v", members)
 	}
 	r.startFencing()
-	r.refused(t, "is not among the members", r.isOver("db-2"))
+	r.refused(t, "is not among the members", r.leaseExpired("db-2"))
 }
 
 func TestWidenedScopeCountsAfterWriterConfirms(t *testing.T) {
@@ -47,9 +47,9 @@ func TestWidenedScopeCountsAfterWriterConfirms(t *testing.T) {
 	wide := r.index
 	r.startFencing()
 	r.confirm(narrow)
-	r.refused(t, "joined db after", r.isOver("db-2"))
+	r.refused(t, "joined db after", r.leaseExpired("db-2"))
 	r.confirm(wide)
-	r.must(r.isOver("db-2"))
+	r.must(r.leaseExpired("db-2"))
 }
 
 func TestLeaseScopeBelongsToSteadyWriter(t *testing.T) {

@@ -11,7 +11,7 @@ func TestListenChangePublishesRoute(t *testing.T) {
 		r, s := newReplica(t), spec("db", forestall.Single)
 		r.world()
 		r.must(PutGroup{Spec: s})
-		r.carrier("db", "db-1", "e1")
+		r.active("db", "db-1", "e1")
 		r.s.cluster.Rules = rules
 		before := r.group("db").Route.Version
 		for _, tls := range []string{"", "", forestall.TLSPass, forestall.TLSPass} {
@@ -22,7 +22,7 @@ func TestListenChangePublishesRoute(t *testing.T) {
 		if got := g.Route.Version - before; got != want {
 			t.Errorf("feature version %d: %d new route versions, want %d", rules, got, want)
 		}
-		recovered := (&tx{State: r.s}).leadingTo(g, r.s.ResourcesOf("db"))
+		recovered := (&tx{State: r.s}).recoveredRoute(g, r.s.ResourcesOf("db"))
 		for _, l := range []forestall.ListenSpec{g.Route.Listen, recovered.Listen} {
 			if applied := l.TLS == forestall.TLSPass && l.HoldMax > 0; applied != (want > 0) {
 				t.Errorf("feature version %d: %+v", rules, l)
@@ -38,7 +38,7 @@ func TestServiceOptionsRequireFeatureVersion(t *testing.T) {
 		{Listen: &forestall.ListenSpec{TrustedProxies: []string{"::1"}, StartRate: 1}},
 		{Redis: &forestall.RedisSpec{Users: []forestall.RedisUser{{Name: "app"}}}},
 	} {
-		if got := since(PutGroup{Spec: s}); got != Availability {
+		if got := requiredVersion(PutGroup{Spec: s}); got != Availability {
 			t.Errorf("%+v requires version %d", s, got)
 		}
 	}

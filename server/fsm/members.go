@@ -15,24 +15,24 @@ func (t *tx) checkMembers(spec forestall.GroupSpec) error {
 		r, adopted := t.Resource(m.ID)
 		// A driver checks at adoption that powering off the node would fence the member, but
 		// only if the group has a standby.
-		unchecked := adopted && len(old.Spec.Members()) == 1 && len(members) > 1 && writers(old) == forestall.Single && spec.Capabilities().Unmanaged
+		unchecked := adopted && len(old.Spec.Members()) == 1 && len(members) > 1 && writerPolicy(old) == forestall.Single && spec.Capabilities().Unmanaged
 		switch {
 		case m.Node != "" && !joined:
 			return badField(spec.Driver, string(m.Node), "no such node; use a name from forestall node list, or start its agent first")
 		case adopted && r.Group != spec.ID:
 			return badField(spec.Driver, string(m.ID), "group "+string(r.Group)+" has a resource with this ID; use another name")
 		case unchecked && m.Host != n.Address:
-			return no("%s is not known to run on node %s; run forestall group release %s and apply the spec again", m.ID, m.Node, spec.ID)
+			return refusef("%s is not known to run on node %s; run forestall group release %s and apply the spec again", m.ID, m.Node, spec.ID)
 		}
 	}
 	if len(members) > 0 && t.moving(old) && !slices.Equal(members, old.Spec.Members()) {
-		return t.busy(old, "change the members")
+		return t.busyError(old, "change the members")
 	}
 	return nil
 }
 
-// withdrawUnlisted takes the active members out of the route that a new spec has removed
-// or turned into standbys. The planner then releases them or keeps them as standbys.
+// withdrawUnlisted removes traffic from the active members that a new spec has dropped or
+// turned into standbys. The planner then releases them or keeps them as standbys.
 func (t *tx) withdrawUnlisted(spec forestall.GroupSpec) error {
 	if spec.Members() == nil {
 		return nil
@@ -41,15 +41,15 @@ func (t *tx) withdrawUnlisted(spec forestall.GroupSpec) error {
 	for _, surplus := range []bool{false, true} {
 		for _, r := range t.ResourcesOf(spec.ID) {
 			m, listed := spec.Member(r)
-			if !r.IsActive() || listed && !(surplus && m.Standby && !t.moving(g) && t.carriers(spec.ID) > spec.WithDefaults().Instances) {
+			if !r.IsActive() || listed && !(surplus && m.Standby && !t.moving(g) && t.activeCount(spec.ID) > spec.WithDefaults().Instances) {
 				continue
 			}
 			t.unroute(r)
 			g, _ = t.Group(spec.ID)
 			r.Role, r.Phase, r.PhaseSince, r.Reason, r.Index = forestall.RoleNone, forestall.Quarantine, t.now, "the group spec no longer lists it as active", t.index
 			t.putResource(r)
-			if t.carriers(spec.ID) == 0 || t.reachesWork(g.Route) != nil {
-				return no("%s has the group's traffic, so its entry cannot be changed or removed; switch over first, or run forestall group release %s and apply the spec again", r.ID, spec.ID)
+			if t.activeCount(spec.ID) == 0 || t.checkRouteUsable(g.Route) != nil {
+				return refusef("%s has the group's traffic, so its entry cannot be changed or removed; switch over first, or run forestall group release %s and apply the spec again", r.ID, spec.ID)
 			}
 			t.emitResource(EventResourcePhase, info, r, "%s is in phase %s: %s", r.ID, r.Phase, r.Reason)
 		}

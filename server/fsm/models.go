@@ -7,11 +7,12 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// Bounds of what is known of models.
+// Limits on stored models and predictions.
 const (
 	keptModels = 16
-	keptAlarms = 1024 // the newest
-	// maxParameters of one model, in bytes; those of the first that shipped take 3500.
+	keptAlarms = 1024 // the most recent predictions
+	// maxParameters limits one model's parameters, in bytes. The first released model needs
+	// 3500.
 	maxParameters = 64 << 10
 )
 
@@ -24,15 +25,15 @@ func (t *tx) putModel(c PutModel) error {
 	about := forestall.Event{}
 	switch {
 	case !known && m.Standing == forestall.Promoted:
-		return no("promote %s: the model has not run in shadow mode on this cluster", m.Version)
+		return refusef("promote %s: the model has not run in shadow mode on this cluster", m.Version)
 	case len(m.Parameters) > maxParameters:
-		return no("store model %s: its size is %d bytes; the limit is %d", m.Version, len(m.Parameters), maxParameters)
+		return refusef("store model %s: its size is %d bytes; the limit is %d", m.Version, len(m.Parameters), maxParameters)
 	case !known:
 		t.forgetModel()
 		m.Since, m.Index = t.now, t.index
 		m.Actor, m.Reason, m.Merit = "", "", nil
 		t.models.put(m.Version, m)
-		t.emit(EventModelAdded, info, about, shown(m), "model %s added: %s, %s", m.Version, m.Standing, m.Origin)
+		t.emit(EventModelAdded, info, about, withoutParameters(m), "model %s added: %s, %s", m.Version, m.Standing, m.Origin)
 		return nil
 	case m.Standing == forestall.ModelActive && t.cluster.Rules >= ScoringModels && !t.automatic():
 		t.useModel(old, m.Reason)
@@ -40,20 +41,20 @@ func (t *tx) putModel(c PutModel) error {
 	case m.Standing == old.Standing:
 		return nil
 	case old.Standing == forestall.ModelActive:
-		return no("%s is the base scoring model and cannot be promoted or demoted", m.Version)
+		return refusef("%s is the base scoring model and cannot be promoted or demoted", m.Version)
 	}
 	if m.Standing == forestall.Promoted {
 		if err := t.mayPromote(m); err != nil {
 			return err
 		}
-		for _, other := range t.models.list("") { // one has a say at a time
+		for _, other := range t.models.list("") { // at most one model is promoted at a time
 			if other.Standing == forestall.Promoted {
 				t.demote(other, fmt.Sprintf("replaced by %s", m.Version))
 			}
 		}
 		old.Standing, old.Merit = forestall.Promoted, m.Merit
-		t.stand(old, m.Reason)
-		t.emit(EventModelPromoted, warning, about, shown(old), "%s now contributes to the Failure Score: %s", m.Version, m.Reason)
+		t.storeModelRole(old, m.Reason)
+		t.emit(EventModelPromoted, warning, about, withoutParameters(old), "%s now contributes to the Failure Score: %s", m.Version, m.Reason)
 		return nil
 	}
 	t.demote(old, m.Reason)
@@ -69,44 +70,44 @@ func (t *tx) useModel(m forestall.Model, reason string) {
 	}
 	if m.Standing != forestall.ModelActive {
 		m.Standing, m.Merit = forestall.ModelActive, nil
-		t.stand(m, reason)
-		t.emit(EventModelPromoted, warning, forestall.Event{}, shown(m), "%s now computes the Failure Score: %s", m.Version, reason)
+		t.storeModelRole(m, reason)
+		t.emit(EventModelPromoted, warning, forestall.Event{}, withoutParameters(m), "%s now computes the Failure Score: %s", m.Version, reason)
 	}
 }
 
-// mayPromote: a person decides, and only about a model that was right more often here
-// than the score that acts.
+// mayPromote requires that an operator promotes the model, and that its precision on this
+// cluster is significantly higher than that of the base model.
 func (t *tx) mayPromote(m forestall.Model) error {
 	p := m.Merit
 	switch {
 	case t.automatic():
-		return no("promote %s: only an operator can promote a model", m.Version)
+		return refusef("promote %s: only an operator can promote a model", m.Version)
 	case p == nil || p.Known < forestall.EnoughAlarms:
-		return no("promote %s: too few of its predictions have a known outcome", m.Version)
+		return refusef("promote %s: too few of its predictions have a known outcome", m.Version)
 	case p.Least <= p.Bar:
-		return no("promote %s: its precision is not significantly higher than that of the base model", m.Version)
+		return refusef("promote %s: its precision is not significantly higher than that of the base model", m.Version)
 	}
 	return nil
 }
 
 func (t *tx) demote(m forestall.Model, reason string) {
 	m.Standing, m.Merit = forestall.ModelShadow, nil
-	t.stand(m, reason)
-	t.emit(EventModelDemoted, warning, forestall.Event{}, shown(m), "%s no longer contributes to the Failure Score: %s", m.Version, reason)
+	t.storeModelRole(m, reason)
+	t.emit(EventModelDemoted, warning, forestall.Event{}, withoutParameters(m), "%s no longer contributes to the Failure Score: %s", m.Version, reason)
 }
 
-// shown is m in an event: who follows those needs no parameters.
-func shown(m forestall.Model) forestall.Model {
+// withoutParameters returns m for use in an event, which omits the parameters.
+func withoutParameters(m forestall.Model) forestall.Model {
 	m.Parameters = nil
 	return m
 }
 
-func (t *tx) stand(m forestall.Model, reason string) {
+func (t *tx) storeModelRole(m forestall.Model, reason string) {
 	m.Actor, m.Reason, m.Changed, m.Index = t.actor, reason, t.now, t.index
 	t.models.put(m.Version, m)
 }
 
-// forgetModel makes room for one more: the oldest in shadow goes.
+// forgetModel deletes the oldest shadow model if the table is full.
 func (t *tx) forgetModel() {
 	var oldest forestall.Model
 	for _, m := range t.models.list("") {
@@ -125,7 +126,7 @@ func (t *tx) recordAlarm(c RecordAlarm) error {
 		return err
 	}
 	old, known := t.alarms.get(a.ID)
-	if known && old.Outcome != nil && t.automatic() { // a person may have said so meanwhile
+	if known && old.Outcome != nil && t.automatic() { // an operator may have set the outcome meanwhile
 		a.Outcome = old.Outcome
 	}
 	a.Index = t.index
@@ -148,7 +149,7 @@ func (t *tx) forgetAlarm() {
 	}
 	all := t.alarms.list("")
 	if ended := slices.DeleteFunc(slices.Clone(all), func(a forestall.Alarm) bool { return a.Outcome == nil }); len(ended) > 0 {
-		all = ended // one that is open would be raised again
+		all = ended // a prediction without an outcome would be recorded again
 	}
 	oldest := slices.MinFunc(all, func(a, b forestall.Alarm) int { return a.At.Compare(b.At) })
 	t.alarms.del(oldest.ID)

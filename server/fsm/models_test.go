@@ -9,9 +9,9 @@ import (
 	"github.com/forestall/forestall"
 )
 
-func TestAModelGetsASayByAPersonAndByWhatItDidHere(t *testing.T) {
+func TestModelPromotionRequiresOperatorAndBetterPrecision(t *testing.T) {
 	const newer = "learned/b"
-	earned := forestall.Promotion{Known: forestall.EnoughAlarms, Least: 801, Bar: 800}
+	merit := forestall.Promotion{Known: forestall.EnoughAlarms, Least: 801, Bar: 800}
 	promote := func(version string, p *forestall.Promotion) PutModel {
 		return PutModel{forestall.Model{Version: version, Standing: forestall.Promoted, Reason: "it was right", Merit: p}}
 	}
@@ -20,25 +20,25 @@ func TestAModelGetsASayByAPersonAndByWhatItDidHere(t *testing.T) {
 		PutModel
 		refused string
 	}{
-		"the leader":                 {ActorLeader, promote(newer, &earned), "only an operator"},
-		"the planner":                {ActorPlanner, promote(newer, &earned), "only an operator"},
-		"no figures":                 {"ann", promote(newer, nil), "too few"},
-		"too few alarms":             {"ann", promote(newer, &forestall.Promotion{Known: 19, Least: 900, Bar: 800}), "too few"},
-		"no better than what acts":   {"ann", promote(newer, &forestall.Promotion{Known: 20, Least: 800, Bar: 800}), "not significantly higher"},
-		"one that nobody knows":      {"ann", promote("learned/c", &earned), "not run in shadow"},
-		"the one that makes a score": {"ann", promote("baseline/1", &earned), "base scoring model"},
-		"what makes the score rests": {"ann", PutModel{forestall.Model{Version: "baseline/1", Standing: forestall.ModelShadow}}, "base scoring model"},
-		"a better one":               {"ann", promote(newer, &earned), ""},
+		"the leader":                    {ActorLeader, promote(newer, &merit), "only an operator"},
+		"the planner":                   {ActorPlanner, promote(newer, &merit), "only an operator"},
+		"no statistics":                 {"ann", promote(newer, nil), "too few"},
+		"too few predictions":           {"ann", promote(newer, &forestall.Promotion{Known: 19, Least: 900, Bar: 800}), "too few"},
+		"no better than the base model": {"ann", promote(newer, &forestall.Promotion{Known: 20, Least: 800, Bar: 800}), "not significantly higher"},
+		"unknown model":                 {"ann", promote("learned/c", &merit), "not run in shadow"},
+		"promoting the base model":      {"ann", promote("baseline/1", &merit), "base scoring model"},
+		"demoting the base model":       {"ann", PutModel{forestall.Model{Version: "baseline/1", Standing: forestall.ModelShadow}}, "base scoring model"},
+		"a better one":                  {"ann", promote(newer, &merit), ""},
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := newReplica(t)
 			r.must(PutModel{forestall.Model{Version: "baseline/1", Standing: forestall.ModelActive}},
-				PutModel{forestall.Model{Version: "learned/a", Standing: forestall.ModelShadow, Merit: &earned, Actor: "eve"}},
+				PutModel{forestall.Model{Version: "learned/a", Standing: forestall.ModelShadow, Merit: &merit, Actor: "eve"}},
 				PutModel{forestall.Model{Version: newer, Standing: forestall.ModelShadow}})
 			if m, _ := r.s.Model("learned/a"); m.Merit != nil || m.Actor != "" || !m.Since.Equal(r.at) {
-				t.Fatalf("new, it is %+v", m)
+				t.Fatalf("the new model is %+v", m)
 			}
-			if err := r.do("bob", promote("learned/a", &earned)); err != nil {
+			if err := r.do("bob", promote("learned/a", &merit)); err != nil {
 				t.Fatal(err)
 			}
 			err := r.do(c.actor, c.PutModel)
@@ -47,7 +47,7 @@ func TestAModelGetsASayByAPersonAndByWhatItDidHere(t *testing.T) {
 			}
 			a, _ := r.s.Model("learned/a")
 			b, _ := r.s.Model(newer)
-			if err == nil && (a.Standing != forestall.ModelShadow || a.Merit != nil || b.Standing != forestall.Promoted || b.Actor != "ann" || *b.Merit != earned) ||
+			if err == nil && (a.Standing != forestall.ModelShadow || a.Merit != nil || b.Standing != forestall.Promoted || b.Actor != "ann" || *b.Merit != merit) ||
 				err != nil && (a.Standing != forestall.Promoted || b.Standing != forestall.ModelShadow) {
 				t.Errorf("then one is %+v, the other %+v", a, b)
 			}
@@ -58,7 +58,7 @@ func TestAModelGetsASayByAPersonAndByWhatItDidHere(t *testing.T) {
 	}
 }
 
-func TestOnlySoManyModelsAreKnown(t *testing.T) {
+func TestStoredModelsAreBounded(t *testing.T) {
 	r := newReplica(t)
 	for i := range keptModels + 3 {
 		r.at = noon.Add(time.Duration(i) * time.Hour)
@@ -69,7 +69,7 @@ func TestOnlySoManyModelsAreKnown(t *testing.T) {
 	}
 }
 
-func TestAPersonsWordOnAnAlarmStands(t *testing.T) {
+func TestLeaderCannotOverwriteOperatorOutcome(t *testing.T) {
 	r := newReplica(t)
 	a := forestall.Alarm{ID: "a", Resource: "db-1", At: noon, By: []string{"learned/a"}}
 	r.must(RecordAlarm{a})
@@ -80,17 +80,17 @@ func TestAPersonsWordOnAnAlarmStands(t *testing.T) {
 	a.Outcome = &forestall.Outcome{Label: forestall.Verified, Reason: "it was seen to fail"}
 	r.must(RecordAlarm{a})
 	if kept, _ := r.s.Alarm("a"); kept.Outcome.Label != forestall.Refuted {
-		t.Errorf("the leader made it %+v", kept.Outcome)
+		t.Errorf("the leader changed the outcome to %+v", kept.Outcome)
 	}
 	if err := r.do("bob", RecordAlarm{a}); err != nil {
 		t.Fatal(err)
 	}
 	if kept, _ := r.s.Alarm("a"); kept.Outcome.Label != forestall.Verified {
-		t.Errorf("another person changes his mind, and it is %+v", kept.Outcome)
+		t.Errorf("after another operator's change, the outcome is %+v", kept.Outcome)
 	}
 }
 
-func TestTheOldestAlarmsThatEndedAreForgotten(t *testing.T) {
+func TestOldestLabelledPredictionsAreEvicted(t *testing.T) {
 	r := newReplica(t)
 	for i := range keptAlarms + 2 {
 		a := forestall.Alarm{ID: fmt.Sprintf("%d", (i*7)%5000), At: noon.Add(time.Duration(i) * time.Minute)}

@@ -134,11 +134,11 @@ func usesMoves(c Command) bool {
 }
 
 func checkMoveState(s MoveState) error {
-	return word("state of move", s, MoveRunning, MoveCancelling, MoveSucceeded, MoveIncomplete, MoveCancelled)
+	return checkEnum("state of move", s, MoveRunning, MoveCancelling, MoveSucceeded, MoveIncomplete, MoveCancelled)
 }
 
 func checkMoveKind(k forestall.OperationKind) error {
-	return word("kind of move", k, forestall.Failover, forestall.Failback)
+	return checkEnum("kind of move", k, forestall.Failover, forestall.Failback)
 }
 
 // Move returns the move with the given ID.
@@ -212,7 +212,7 @@ func (t *tx) checkMove(r MoveRequest) error {
 	case r.To == r.Environment:
 		return badField("to", string(r.To), "use another environment")
 	case r.To != "" && t.Evacuated(r.To):
-		return no("%s of %s: environment %s was failed over; run forestall environment failback %[3]s or forestall environment cancel %[3]s first", r.Kind, r.Environment, r.To)
+		return refusef("%s of %s: environment %s was failed over; run forestall environment failback %[3]s or forestall environment cancel %[3]s first", r.Kind, r.Environment, r.To)
 	}
 	return nil
 }
@@ -254,7 +254,7 @@ func (t *tx) updateMove(c UpdateMove) error {
 func (t *tx) cancelMove(c CancelMove) error {
 	m, _ := t.LatestMove(c.Environment)
 	if !m.InEffect() {
-		return no("cancel: environment %s has no running failover or failback, and is not evacuated", c.Environment)
+		return refusef("cancel: environment %s has no running failover or failback, and is not evacuated", c.Environment)
 	}
 	if m.Evacuated = false; m.State == MoveRunning {
 		m.State = MoveCancelling
@@ -279,8 +279,8 @@ func (t *tx) dropMoves(e forestall.EnvironmentID) {
 	}
 }
 
-// copyEvacuations keeps the environments evacuated that are so in from, unless t has a move
-// of its own for them. A move that was running does not resume.
+// copyEvacuations copies the evacuations in from, except for environments that already have a
+// move in t. A move that was running does not resume.
 func (t *tx) copyEvacuations(from State) {
 	for _, m := range from.Moves() {
 		if _, known := t.LatestMove(m.Environment); known || !m.Evacuated {

@@ -17,7 +17,7 @@ func (t *tx) putNode(c PutNode) error {
 	}
 	if h, ok := t.Host(n.ID); ok {
 		if h.Released() {
-			return no("host %s is being destroyed", n.ID)
+			return refusef("host %s is being destroyed", n.ID)
 		}
 		n.Slots = h.Size.SlotCount()
 	}
@@ -29,14 +29,14 @@ func (t *tx) putNode(c PutNode) error {
 	}
 	old, known := t.Node(n.ID)
 	if known && old.InstanceID != n.InstanceID {
-		return no("node %s is already registered with a different data directory; remove that node first, or use another name", n.ID)
+		return refusef("node %s is already registered with a different data directory; remove that node first, or use another name", n.ID)
 	}
 	used := t.UsedSlots(n.ID)
 	if used > n.Slots {
-		return no("node %s has %d resources, which exceeds %d slots", n.ID, used, n.Slots)
+		return refusef("node %s has %d resources, which exceeds %d slots", n.ID, used, n.Slots)
 	}
 	if known && used > 0 && old.Environment != n.Environment {
-		return no("node %s has %d resources in environment %s and cannot move to %s", n.ID, used, old.Environment, n.Environment)
+		return refusef("node %s has %d resources in environment %s and cannot move to %s", n.ID, used, old.Environment, n.Environment)
 	}
 	n.Index = t.index
 	switch {
@@ -46,15 +46,15 @@ func (t *tx) putNode(c PutNode) error {
 		n.JoinedAt = t.now
 	}
 	t.putNodeRecord(n)
-	kind, words := EventNodeJoined, "joined"
+	kind, detail := EventNodeJoined, "joined"
 	if known {
-		kind, words = EventNodeChanged, "changed"
+		kind, detail = EventNodeChanged, "changed"
 	}
-	t.emit(kind, info, forestall.Event{Node: n.ID}, n, "node %s %s: environment %s, %d slots, at %s", n.ID, words, n.Environment, n.Slots, n.Address)
+	t.emit(kind, info, forestall.Event{Node: n.ID}, n, "node %s %s: environment %s, %d slots, at %s", n.ID, detail, n.Environment, n.Slots, n.Address)
 	return nil
 }
 
-// deleteNode forgets a node, and with Gone what was on it.
+// deleteNode removes a node. With c.Gone it also removes the node's resources.
 func (t *tx) deleteNode(c DeleteNode) error {
 	n, ok := t.Node(c.ID)
 	if !ok {
@@ -62,7 +62,7 @@ func (t *tx) deleteNode(c DeleteNode) error {
 	}
 	left := t.ResourcesOn(c.ID)
 	for _, r := range left {
-		if err := t.forgettable(r, c.Gone); err != nil {
+		if err := t.checkRemovable(r, c.Gone); err != nil {
 			return fmt.Errorf("remove node %s: %w", c.ID, err)
 		}
 	}
@@ -84,28 +84,29 @@ func (t *tx) deleteNode(c DeleteNode) error {
 	return nil
 }
 
-// forgettable refuses to forget a resource together with its node while that
-// lives, and ever what may still write as the only writer: another could then be
-// made without rule 1's proof. What a deleted group has left may be forgotten.
-func (t *tx) forgettable(r forestall.Resource, gone bool) error {
+// checkRemovable returns an error if r may not be removed together with its node. The node
+// must be gone. A single writer that may still write is never removed, because another could
+// then be promoted without fencing proof (safety rule 1). Resources of a group that is being
+// deleted are exempt from that check.
+func (t *tx) checkRemovable(r forestall.Resource, gone bool) error {
 	g, _ := t.Group(r.Group)
 	switch {
 	case !gone && r.IsActive():
-		return no("guard resources: %s on this node is active for group %s, and the agent is running; switch over first: forestall group switchover %s", r.ID, r.Group, r.Group)
+		return refusef("guard resources: %s on this node is active for group %s, and the agent is running; switch over first: forestall group switchover %s", r.ID, r.Group, r.Group)
 	case !gone:
-		return no("guard resources: %s of group %s (%s) is on this node, and the agent is running; remove the resource first: forestall group standby remove %s --from %s", r.ID, r.Group, r.State(), r.Group, r.ID)
+		return refusef("guard resources: %s of group %s (%s) is on this node, and the agent is running; remove the resource first: forestall group standby remove %s --from %s", r.ID, r.Group, r.State(), r.Group, r.ID)
 	case g.Deleting:
 		return nil
 	case r.Claim != "":
-		return no("guard claim: operation %s uses resource %s on this node; wait for it to finish, or cancel it: forestall operation cancel %s", r.Claim, r.ID, r.Claim)
-	case writers(g) == forestall.Single && mayWrite(r):
-		return no("guard proof: %s on this node may still be the writer of group %s; bring the node back, or stop managing the group: forestall group release %s --as-is", r.ID, r.Group, r.Group)
+		return refusef("guard claim: operation %s uses resource %s on this node; wait for it to finish, or cancel it: forestall operation cancel %s", r.Claim, r.ID, r.Claim)
+	case writerPolicy(g) == forestall.Single && mayWrite(r):
+		return refusef("guard proof: %s on this node may still be the writer of group %s; bring the node back, or stop managing the group: forestall group release %s --as-is", r.ID, r.Group, r.Group)
 	}
 	return nil
 }
 
-// unroute takes all work from r. It stays in the route without weight: that
-// there was a carrier must not be forgotten, or an empty one would be placed.
+// unroute sets the route weight of r to 0. The endpoint stays as a record that the group had
+// an active instance. Without it, the planner would place a new, empty one.
 func (t *tx) unroute(r forestall.Resource) {
 	g, _ := t.Group(r.Group)
 	i := slices.IndexFunc(g.Route.Endpoints, func(e forestall.Endpoint) bool { return e.Resource == r.ID && e.Weight > 0 })

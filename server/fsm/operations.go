@@ -9,8 +9,9 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// hops move a group's work to another resource; each begins a cool-down.
-var hops = []forestall.OperationKind{forestall.Switchover, forestall.Failover, forestall.Failback, forestall.Rollout, forestall.Migrate}
+// moveKinds are the operations that move a group's traffic or writer role to another resource.
+// Each starts a cool-down.
+var moveKinds = []forestall.OperationKind{forestall.Switchover, forestall.Failover, forestall.Failback, forestall.Rollout, forestall.Migrate}
 
 func (t *tx) startOperation(c StartOperation) error {
 	o := c.Operation
@@ -24,48 +25,48 @@ func (t *tx) startOperation(c StartOperation) error {
 	}
 	if old, exists := t.Operation(o.ID); exists {
 		if g.Operation == o.ID && old.Kind == o.Kind {
-			return nil // a retry gets the first answer
+			return nil // a retry is idempotent
 		}
 		return fmt.Errorf("%s: operation %s of %s: %w", what, o.ID, old.Group, forestall.ErrExists)
 	}
 	switch {
 	case g.Recovery != nil:
-		return t.recovering(g, "%s", what)
+		return t.recoveryError(g, "%s", what)
 	case o.State != forestall.Running && o.State != forestall.AwaitingApproval:
 		return badField("state", string(o.State), "use running or awaiting_approval")
 	case o.Step == "":
 		return badField("step", "", "specify the first step")
 	case o.RequestedBy == "":
 		return badField("requested_by", "", "specify the requester")
-	case o.Rollout != nil && (o.Kind != forestall.Rollout || !g.Spec.Capabilities().Rollouts || writers(g) != forestall.Multi):
-		return no("%s: guard writer-policy: rollouts require writer_policy multi and driver process", what)
+	case o.Rollout != nil && (o.Kind != forestall.Rollout || !g.Spec.Capabilities().Rollouts || writerPolicy(g) != forestall.Multi):
+		return refusef("%s: guard writer-policy: rollouts require writer_policy multi and driver process", what)
 	}
 	if o.Rollout != nil {
 		if err := o.Rollout.Validate(); err != nil {
 			return fmt.Errorf("%s: %w", what, err)
 		}
 		if p := g.Spec.Process; p.Artifact == "" || !p.NamesArtifact() {
-			return no("%s: guard release: the group spec does not identify its release; use ${artifact} in process.command, set process.artifact, and apply the spec", what)
+			return refusef("%s: guard release: the group spec does not identify its release; use ${artifact} in process.command, set process.artifact, and apply the spec", what)
 		}
 	}
 	if r := o.Rollout; r != nil && (len(r.Steps) > 1 || r.Mirror > 0) && !slices.ContainsFunc(g.Spec.Probes, func(p forestall.ProbeSpec) bool { return p.Vantage != "peers" }) {
-		return no("%s: guard probes: no probe could detect a regression; add a probe whose vantage is own or all", what)
+		return refusef("%s: guard probes: no probe could detect a regression; add a probe whose vantage is own or all", what)
 	}
 	if r := o.Rollout; r != nil && r.Mirror > 0 && (g.Spec.Listen == nil || g.Spec.Listen.Protocol != forestall.ProtocolHTTP) {
-		return no("%s: guard mirror: request mirroring requires listen.protocol http", what)
+		return refusef("%s: guard mirror: request mirroring requires listen.protocol http", what)
 	}
 	if placed := o.Baseline != "" && o.BaselineNode != "" && o.Baseline != o.Destination; placed != (o.Rollout != nil && o.Rollout.Baseline) {
 		return badField("baseline", string(o.Baseline), "specify a baseline resource and node only if the rollout uses a baseline; a rollback to a retained instance does not")
 	}
 	if kept, ok := t.Resource(o.Destination); ok && o.Rollout != nil && kept.Artifact != o.Rollout.Artifact {
-		return no("%s: guard release: %s runs release %q, not %q", what, kept.ID, kept.Artifact, o.Rollout.Artifact)
+		return refusef("%s: guard release: %s runs release %q, not %q", what, kept.ID, kept.Artifact, o.Rollout.Artifact)
 	}
 	t.acceptPoweredOff(&g, &o)
 	replaced := t.preempt(&g, o)
-	if err := t.makeRoom(&g, o); err != nil {
+	if err := t.displaceRunning(&g, o); err != nil {
 		return fmt.Errorf("%s: %w", what, err)
 	}
-	o = t.begun(o, g)
+	o = t.initOperation(o, g)
 	var err error
 	switch {
 	case o.Relocates() && t.Has(VirtualMachines):
@@ -93,27 +94,29 @@ func (t *tx) startOperation(c StartOperation) error {
 	return nil
 }
 
-// makeRoom refuses a second operation of a group. A proposal of the planner's
-// that still awaits approval gives way to one that does not: a failure must not
-// wait for somebody who is asleep. A drill, proposed or running, gives way to
-// whatever is in earnest.
-func (t *tx) makeRoom(g *forestall.Group, o forestall.Operation) error {
+// displaceRunning enforces one operation per group. It cancels the current operation if that
+// yields to o, and returns ErrBusy otherwise.
+//
+// A planner proposal that awaits approval yields to a non-predictive operation that needs
+// none, so that a failover never waits for an absent operator. A drill, proposed or running,
+// yields to any other kind that needs no approval. For remedies, see PreemptsRemedy.
+func (t *tx) displaceRunning(g *forestall.Group, o forestall.Operation) error {
 	if g.Operation == "" {
 		return nil
 	}
 	old, _ := t.Operation(g.Operation)
-	rehearsal := old.Kind == forestall.Drill && o.Kind != forestall.Drill
+	drill := old.Kind == forestall.Drill && o.Kind != forestall.Drill
 	proposal := old.State == forestall.AwaitingApproval && old.RequestedBy == ActorPlanner && !o.Predictive
-	if !PreemptsRemedy(old.Kind, o.Kind) && (o.State != forestall.Running || !rehearsal && !proposal) {
-		return t.busy(*g, "guard operation")
+	if !PreemptsRemedy(old.Kind, o.Kind) && (o.State != forestall.Running || !drill && !proposal) {
+		return t.busyError(*g, "guard operation")
 	}
 	old.GaveWayTo = o.ID
 	t.end(g, old, EndOperation{ID: old.ID, State: forestall.Cancelled, Error: fmt.Sprintf("gave way to %s %s", o.Kind, o.ID)})
 	return nil
 }
 
-// begun is o with what only the state knows.
-func (t *tx) begun(o forestall.Operation, g forestall.Group) forestall.Operation {
+// initOperation returns o with the fields that the state machine assigns.
+func (t *tx) initOperation(o forestall.Operation, g forestall.Group) forestall.Operation {
 	o.Epoch, o.Index, o.CreatedAt, o.StepSince = g.Epoch, t.index, t.now, t.now
 	o.Sequence, o.GaveWayTo = t.nextSeq(), ""
 	o.Steps = []forestall.StepRecord{{Name: o.Step, Began: t.now}}
@@ -136,17 +139,17 @@ func (t *tx) claimAll(g forestall.Group, o forestall.Operation) error {
 	if o.Kind == forestall.Remedy {
 		return t.checkRemedy(g, o)
 	}
-	want := needs[o.Kind]
+	want := requirements[o.Kind]
 	if want == nil {
 		return badField("kind", string(o.Kind), "use a supported operation kind")
 	}
 	for _, part := range []struct {
 		name string
 		id   forestall.ResourceID
-		need need
+		need requirement
 	}{{"source", o.Source, want.source}, {"destination", o.Destination, want.destination}} {
 		if part.id == "" {
-			if part.need.must {
+			if part.need.required {
 				return badField(part.name, "", fmt.Sprintf("specify the %s of the %s", part.name, o.Kind))
 			}
 			continue
@@ -158,18 +161,18 @@ func (t *tx) claimAll(g forestall.Group, o forestall.Operation) error {
 		case !ok || r.Group != g.Spec.ID:
 			return unknown("resource of "+string(g.Spec.ID), part.id)
 		case r.Claim != "":
-			return no("guard claim: %s %s is claimed by operation %s", part.name, r.ID, r.Claim)
-		case part.need.be == nil || !part.need.be(r):
-			return no("guard %s: %s is %s/%s/%s, and a %s needs %s", part.name, r.ID, r.Role, r.Health, r.Phase, o.Kind, part.need.words)
+			return refusef("guard claim: %s %s is claimed by operation %s", part.name, r.ID, r.Claim)
+		case part.need.matches == nil || !part.need.matches(r):
+			return refusef("guard %s: %s is %s/%s/%s, and a %s needs %s", part.name, r.ID, r.Role, r.Health, r.Phase, o.Kind, part.need.description)
 		case part.name == "destination" && o.Kind != forestall.PreProvision && o.RequestedBy == ActorPlanner && r.HoldDownUntil.After(t.now) && !t.urgent(o):
-			return no("guard hold-down: %s recently recovered and is not eligible for another %s", r.ID, r.HoldDownUntil.Sub(t.now))
+			return refusef("guard hold-down: %s recently recovered and is not eligible for another %s", r.ID, r.HoldDownUntil.Sub(t.now))
 		}
 		t.claim(r, o.ID)
 	}
 	if o.Kind == forestall.Failover && o.Source == "" {
 		for _, r := range t.ResourcesOf(g.Spec.ID) {
 			if r.IsActive() {
-				return no("guard source: %s (%s) is the active instance; specify it as the source", r.ID, r.State())
+				return refusef("guard source: %s (%s) is the active instance; specify it as the source", r.ID, r.State())
 			}
 		}
 	}
@@ -181,35 +184,36 @@ func (t *tx) claim(r forestall.Resource, op forestall.OperationID) {
 	t.putResource(r)
 }
 
-// need says what a source or destination must be.
-type need struct {
-	must  bool // it cannot be left out
-	words string
-	be    func(forestall.Resource) bool // nil: there is none
+// requirement is a condition on an operation's source or destination.
+type requirement struct {
+	required    bool // the resource must be specified
+	description string
+	matches     func(forestall.Resource) bool // nil if no resource is allowed
 }
 
-// needs is what each kind of operation works on when it starts.
-var needs = map[forestall.OperationKind]*struct{ source, destination need }{
-	forestall.PreProvision: {need{be: anything}, need{words: "a standby or quarantined resource to resynchronize, or no destination", be: either(inPhase(forestall.Quarantine), follower)}},
-	forestall.Switchover:   {need{true, "an active instance that has not failed", carrying(false)}, need{true, "a standby", standby}},
-	forestall.Failback:     {need{true, "an active instance that has not failed", carrying(false)}, need{words: "a standby, or a quarantined resource to resynchronize", be: either(standby, inPhase(forestall.Quarantine))}},
-	forestall.Rollout:      {need{true, "an active instance that has not failed", carrying(false)}, need{words: "a quarantined instance, or no destination", be: inPhase(forestall.Quarantine)}},
-	forestall.Failover:     {need{words: "a failed active instance", be: carrying(true)}, need{words: "a standby", be: standby}},
-	forestall.Restart:      {need{true, "a failed active instance", carrying(true)}, need{}},
-	forestall.Deprovision:  {need{words: "an inactive resource", be: spare}, need{words: "an inactive resource", be: spare}},
-	forestall.Drill:        {need{words: "an active instance that has not failed", be: carrying(false)}, need{true, "a standby", standby}},
-	forestall.Redirect:     {need{be: anything}, need{be: anything}},
+// requirements lists the source and destination that each kind of operation needs to start.
+var requirements = map[forestall.OperationKind]*struct{ source, destination requirement }{
+	forestall.PreProvision: {requirement{matches: anyResource}, requirement{description: "a standby or quarantined resource to resynchronize, or no destination", matches: either(inPhase(forestall.Quarantine), anyStandby)}},
+	forestall.Switchover:   {requirement{true, "an active instance that has not failed", activeInstance(false)}, requirement{true, "a standby", usableStandby}},
+	forestall.Failback:     {requirement{true, "an active instance that has not failed", activeInstance(false)}, requirement{description: "a standby, or a quarantined resource to resynchronize", matches: either(usableStandby, inPhase(forestall.Quarantine))}},
+	forestall.Rollout:      {requirement{true, "an active instance that has not failed", activeInstance(false)}, requirement{description: "a quarantined instance, or no destination", matches: inPhase(forestall.Quarantine)}},
+	forestall.Failover:     {requirement{description: "a failed active instance", matches: activeInstance(true)}, requirement{description: "a standby", matches: usableStandby}},
+	forestall.Restart:      {requirement{true, "a failed active instance", activeInstance(true)}, requirement{}},
+	forestall.Deprovision:  {requirement{description: "an inactive resource", matches: inactive}, requirement{description: "an inactive resource", matches: inactive}},
+	forestall.Drill:        {requirement{description: "an active instance that has not failed", matches: activeInstance(false)}, requirement{true, "a standby", usableStandby}},
+	forestall.Redirect:     {requirement{matches: anyResource}, requirement{matches: anyResource}},
 }
 
-func anything(forestall.Resource) bool { return true }
+func anyResource(forestall.Resource) bool { return true }
 
 func inPhase(p forestall.Phase) func(forestall.Resource) bool {
 	return func(r forestall.Resource) bool { return r.Phase == p }
 }
 
-// carrying is a resource that does the group's work; one that failed may be in
-// any phase, since an operation before may have got stuck.
-func carrying(failed bool) func(forestall.Resource) bool {
+// activeInstance returns a predicate for an active resource that has failed, or for one that
+// has not and is steady. A failed one may be in any phase, because an earlier operation may
+// have got stuck.
+func activeInstance(failed bool) func(forestall.Resource) bool {
 	return func(r forestall.Resource) bool {
 		if failed {
 			return r.IsActive() && r.Health == forestall.HealthFailed
@@ -218,46 +222,46 @@ func carrying(failed bool) func(forestall.Resource) bool {
 	}
 }
 
-func standby(r forestall.Resource) bool {
+func usableStandby(r forestall.Resource) bool {
 	return r.Role == forestall.RoleStandby && r.Phase == forestall.Steady && r.Health != forestall.HealthFailed
 }
 
-// follower is a standby, ready or not.
-func follower(r forestall.Resource) bool {
+// anyStandby reports whether r is a standby, ready or not.
+func anyStandby(r forestall.Resource) bool {
 	return r.Role == forestall.RoleStandby && (r.Phase == forestall.Steady || r.Phase == forestall.Provisioning)
 }
 
-func spare(r forestall.Resource) bool { return !r.IsActive() && r.Phase != forestall.Activating }
+func inactive(r forestall.Resource) bool { return !r.IsActive() && r.Phase != forestall.Activating }
 
 func either(a, b func(forestall.Resource) bool) func(forestall.Resource) bool {
 	return func(r forestall.Resource) bool { return a(r) || b(r) }
 }
 
-// mayRun checks the guards of the planner's operations on the state with o in
-// it. A person's operation passes: they see what they do.
+// mayRun checks the guards of automatic operations. The state must already contain o. Manual
+// operations are exempt.
 func (t *tx) mayRun(g forestall.Group, o forestall.Operation) error {
 	if o.RequestedBy != ActorPlanner {
 		return nil
 	}
-	if err := t.heldBack(func(e ModeEffect) bool { return e.BarsAutomatic }, o.Group, o.Source, o.Destination); err != nil {
+	if err := t.checkHolds(func(e ModeEffect) bool { return e.BarsAutomatic }, o.Group, o.Source, o.Destination); err != nil {
 		return err
 	}
-	if err := t.inTurn(g, o); err != nil {
+	if err := t.checkMoveOrder(g, o); err != nil {
 		return err
 	}
-	if o.Predictive && slices.Contains(hops, o.Kind) && g.CoolDownUntil.After(t.now) && !t.rejoins(g, o) {
-		return no("guard cool-down: %s moved at %s; predictive moves are blocked for another %s", o.Group, g.MovedAt.UTC().Format("15:04:05Z"), g.CoolDownUntil.Sub(t.now))
+	if o.Predictive && slices.Contains(moveKinds, o.Kind) && g.CoolDownUntil.After(t.now) && !t.followsUnitMove(g, o) {
+		return refusef("guard cool-down: %s moved at %s; predictive moves are blocked for another %s", o.Group, g.MovedAt.UTC().Format("15:04:05Z"), g.CoolDownUntil.Sub(t.now))
 	}
-	if err := t.calm(o); err != nil {
+	if err := t.checkNoStorm(o); err != nil {
 		return err
 	}
 	if o.State == forestall.AwaitingApproval {
 		return nil
 	}
-	return t.withinBudget(o)
+	return t.checkBudget(o)
 }
 
-// countRestart counts a restart in place when it starts, however it ends.
+// countRestart counts an in-place restart when it starts, regardless of its result.
 func (t *tx) countRestart(o forestall.Operation) {
 	if r, ok := t.Resource(o.Source); ok && o.Kind == forestall.Restart && (o.Step != StepResume || !t.Has(ResumeVMs)) {
 		r.Restarts++
@@ -272,7 +276,7 @@ func (t *tx) approveOperation(c ApproveOperation) error {
 	case !ok:
 		return unknown("operation", c.ID)
 	case o.State != forestall.AwaitingApproval:
-		return no("approve %s: the operation is not awaiting approval (state: %s)", c.ID, o.State)
+		return refusef("approve %s: the operation is not awaiting approval (state: %s)", c.ID, o.State)
 	case c.Actor == "" || c.Actor == ActorPlanner || c.Actor == ActorLeader:
 		return badField("actor", c.Actor, "only an operator can approve an operation")
 	}
@@ -280,7 +284,7 @@ func (t *tx) approveOperation(c ApproveOperation) error {
 	o.State, o.ApprovedBy, o.Index = forestall.Running, c.Actor, t.index
 	o.StepSince, o.Epoch = t.now, g.Epoch
 	o.Steps = []forestall.StepRecord{{Name: o.Step, Began: t.now}}
-	if o.Restore != nil { // an undo must not bring back what was changed while it was looked at
+	if o.Restore != nil { // a rollback must keep route changes made while approval was pending
 		route := g.Route
 		o.Restore = &route
 	}
@@ -299,7 +303,7 @@ func (t *tx) advanceOperation(c AdvanceOperation) error {
 		return unknown("operation", c.ID)
 	}
 	g, _ := t.Group(o.Group)
-	if _, err := t.running(g, o.ID); err != nil {
+	if _, err := t.runningOperation(g, o.ID); err != nil {
 		return fmt.Errorf("advance %s: %w", o.ID, err)
 	}
 	switch {
@@ -310,12 +314,12 @@ func (t *tx) advanceOperation(c AdvanceOperation) error {
 	case c.Weight < 0 || c.Weight > 100:
 		return badField("weight", fmt.Sprint(c.Weight), "use 0 to 100 percent")
 	case c.Undo && o.State == forestall.Undoing:
-		return no("guard state: %s is already rolling back", o.ID)
+		return refusef("guard state: %s is already rolling back", o.ID)
 	case c.Undo && c.Escalate:
 		return badField("undo", "true", "undo or escalate, not both")
 	}
 	if c.Undo {
-		if err := t.wayBack(o); err != nil {
+		if err := t.checkCanRollBack(o); err != nil {
 			return err
 		}
 	} else if err := t.mayStep(o); err != nil {
@@ -324,17 +328,17 @@ func (t *tx) advanceOperation(c AdvanceOperation) error {
 	o.Steps = slices.Clone(o.Steps)
 	last := &o.Steps[len(o.Steps)-1]
 	last.Message = c.Message
-	if attempt(c.To, last.Name) {
+	if isRetryOf(c.To, last.Name) {
 		last.Attempts = max(1, last.Attempts) + 1
 	} else {
 		last.Ended = t.now
 		o.Steps = append(o.Steps, forestall.StepRecord{Name: c.To, Began: t.now})
 	}
 	o.Step, o.StepSince, o.Weight, o.Index = c.To, t.now, c.Weight, t.index
-	kind, severity, words := EventOperationStep, info, ""
+	kind, severity, detail := EventOperationStep, info, ""
 	if c.Undo {
 		o.State = forestall.Undoing
-		kind, severity, words = EventOperationUndoing, warning, ", rolling back"
+		kind, severity, detail = EventOperationUndoing, warning, ", rolling back"
 	}
 	if c.Destination != "" && c.Destination != o.Destination {
 		if err := t.chooseDestination(&o, c.Destination); err != nil {
@@ -345,52 +349,52 @@ func (t *tx) advanceOperation(c AdvanceOperation) error {
 		if err := t.escalate(&o); err != nil {
 			return fmt.Errorf("escalate %s: %w", o.ID, err)
 		}
-		kind, severity, words = EventOperationEscalated, critical, ", escalated to a failover because the source failed"
+		kind, severity, detail = EventOperationEscalated, critical, ", escalated to a failover because the source failed"
 	}
 	t.putOperation(o)
 	if c.Escalate {
-		if err := t.withinBudget(o); err != nil {
+		if err := t.checkBudget(o); err != nil {
 			return fmt.Errorf("escalate %s: %w", o.ID, err)
 		}
 	}
-	t.emitOperation(kind, severity, o, "%s of %s: %s done (%s), starting %s%s", o.Kind, o.Group, c.From, c.Message, c.To, words)
+	t.emitOperation(kind, severity, o, "%s of %s: %s done (%s), starting %s%s", o.Kind, o.Group, c.From, c.Message, c.To, detail)
 	return nil
 }
 
-// attempt reports whether a step to come is the one on record once more: attempt
-// N at step NAME is named NAME.N, and what is tried for ever stays one record.
-func attempt(to, name string) bool {
+// isRetryOf reports whether step to is another attempt at the recorded step name. Attempt N of
+// step NAME is named NAME.N, so endless retries use only one record.
+func isRetryOf(to, name string) bool {
 	base, _, numbered := strings.Cut(to, ".")
 	return numbered && base == name
 }
 
-// wayBack refuses to undo what has nothing to go back to: past the point of no
-// return, or when the source failed and the destination serves.
-func (t *tx) wayBack(o forestall.Operation) error {
+// checkCanRollBack rejects a rollback past the point of no return, or when the source has
+// failed and the destination is serving.
+func (t *tx) checkCanRollBack(o forestall.Operation) error {
 	source, _ := t.Resource(o.Source)
 	d, _ := t.Resource(o.Destination)
 	switch {
 	case o.NoReturn:
-		return no("guard no-return: operation %s is past the point of no return and cannot be rolled back", o.ID)
+		return refusef("guard no-return: operation %s is past the point of no return and cannot be rolled back", o.ID)
 	case source.Health == forestall.HealthFailed && d.IsActive() && d.Health != forestall.HealthFailed:
-		return no("guard source: operation %s cannot be rolled back because %s has failed and %s is serving", o.ID, source.ID, d.ID)
+		return refusef("guard source: operation %s cannot be rolled back because %s has failed and %s is serving", o.ID, source.ID, d.ID)
 	}
 	return nil
 }
 
-// chooseDestination claims the next candidate. The one before is released,
-// unless it still has to be fenced.
+// chooseDestination claims a new destination. It releases the previous one, unless that still
+// has to be fenced.
 func (t *tx) chooseDestination(o *forestall.Operation, id forestall.ResourceID) error {
 	r, ok := t.Resource(id)
 	switch {
 	case !ok || r.Group != o.Group:
 		return unknown("resource of "+string(o.Group), id)
 	case r.Claim != "" && r.Claim != o.ID:
-		return no("guard claim: destination %s is claimed by operation %s", id, r.Claim)
+		return refusef("guard claim: destination %s is claimed by operation %s", id, r.Claim)
 	case r.IsActive() && o.Kind != forestall.Deprovision:
-		return no("guard destination: %s is already active", id)
-	case r.Claim == "" && !standby(r):
-		return no("guard destination: %s is %s/%s/%s, not a usable standby", id, r.Role, r.Health, r.Phase)
+		return refusef("guard destination: %s is already active", id)
+	case r.Claim == "" && !usableStandby(r):
+		return refusef("guard destination: %s is %s/%s/%s, not a usable standby", id, r.Role, r.Health, r.Phase)
 	}
 	fallback := t.Has(Availability) && o.Destination == o.Source // the former primary may be needed again
 	if old, ok := t.Resource(o.Destination); ok && !fallback && old.Claim == o.ID && o.Kind != forestall.Deprovision && (old.Phase == forestall.Steady || old.Phase == forestall.Quarantine) && !old.IsActive() {
@@ -401,23 +405,23 @@ func (t *tx) chooseDestination(o *forestall.Operation, id forestall.ResourceID) 
 	return nil
 }
 
-// escalate turns a switchover whose source failed on the way into a failover,
-// and sends one forward again that was on its way back.
+// escalate turns a planned move whose source has failed into a failover. An operation that was
+// rolling back runs forward again.
 func (t *tx) escalate(o *forestall.Operation) error {
 	r, ok := t.Resource(o.Source)
 	switch {
-	case !slices.Contains(movers, o.Kind) && !(o.Kind == forestall.Failover && o.State == forestall.Undoing):
-		return no("guard operation: a %s cannot be escalated to a failover", o.Kind)
+	case !slices.Contains(plannedMoveKinds, o.Kind) && !(o.Kind == forestall.Failover && o.State == forestall.Undoing):
+		return refusef("guard operation: a %s cannot be escalated to a failover", o.Kind)
 	case !ok || r.Health != forestall.HealthFailed:
-		return no("guard source: %s has not failed", o.Source)
+		return refusef("guard source: %s has not failed", o.Source)
 	}
 	o.Kind, o.State, o.Predictive, o.Escalated = forestall.Failover, forestall.Running, false, true
 	return nil
 }
 
-// commitEpoch is the point of no return. For a single writer it needs rule 1's
-// proof, and that the state agrees: nothing may still carry or take up the work.
-// While an operation is undone it grants the next epoch to the same holder.
+// commitEpoch is the point of no return. For a single writer it requires fencing proof (safety
+// rule 1), and that no other resource is active, activating or being fenced. During a rollback
+// it grants the next epoch to the same writer.
 func (t *tx) commitEpoch(c CommitEpoch) error {
 	o, ok := t.Operation(c.Operation)
 	if !ok {
@@ -425,14 +429,14 @@ func (t *tx) commitEpoch(c CommitEpoch) error {
 	}
 	g, _ := t.Group(o.Group)
 	what := fmt.Sprintf("commit epoch %d of %s", c.Epoch, o.Group)
-	if _, err := t.running(g, o.ID); err != nil {
+	if _, err := t.runningOperation(g, o.ID); err != nil {
 		return fmt.Errorf("%s: %w", what, err)
 	}
 	switch {
 	case c.Epoch <= g.Epoch:
 		return fmt.Errorf("%s: the current epoch is %d: %w", what, g.Epoch, forestall.ErrStaleEpoch)
 	case c.Epoch != g.NextEpoch():
-		return no("%s: guard epoch: the current epoch is %d and the next must be %d", what, g.Epoch, g.NextEpoch())
+		return refusef("%s: guard epoch: the current epoch is %d and the next must be %d", what, g.Epoch, g.NextEpoch())
 	}
 	if err := t.mayIssue(o.Group, c.Epoch); err != nil {
 		return fmt.Errorf("%s: %w", what, err)
@@ -451,24 +455,24 @@ func (t *tx) commitEpoch(c CommitEpoch) error {
 	t.cluster.EpochFloor = max(t.cluster.EpochFloor, c.Epoch)
 	t.putGroupRecord(g)
 	t.putOperation(o)
-	words := "point of no return reached"
+	detail := "point of no return reached"
 	if !o.NoReturn {
-		words = "granted to the same writer again"
+		detail = "granted to the same writer again"
 	}
-	t.emit(EventGroupEpoch, info, forestall.Event{Group: o.Group, Op: o.ID}, g, "%s is at epoch %d (proof %q): %s", o.Group, c.Epoch, c.Proof, words)
+	t.emit(EventGroupEpoch, info, forestall.Event{Group: o.Group, Op: o.ID}, g, "%s is at epoch %d (proof %q): %s", o.Group, c.Epoch, c.Proof, detail)
 	return nil
 }
 
-// mayGrant is rule 1 for a group with a single writer.
+// mayGrant enforces safety rule 1 before a new epoch is issued.
 func (t *tx) mayGrant(g forestall.Group, o forestall.Operation, p Proof) error {
-	if writers(g) == forestall.Multi {
+	if writerPolicy(g) == forestall.Multi {
 		if p != "" {
-			return proven(g, p)
+			return checkFencingProof(g, p)
 		}
 		return nil
 	}
-	// Undo and restart grant to the holder itself, which then need not be gone; and so
-	// does a move whose new writer is to begin once more.
+	// A rollback or restart grants the epoch to the current holder, which therefore need not be
+	// fenced. The same applies when a move retries the new writer's activation.
 	holder := forestall.ResourceID("")
 	switch d, _ := t.Resource(o.Destination); {
 	case o.State == forestall.Undoing || o.Kind == forestall.Restart:
@@ -476,22 +480,22 @@ func (t *tx) mayGrant(g forestall.Group, o forestall.Operation, p Proof) error {
 	case o.NoReturn && p == "" && d.Phase == forestall.Activating && t.Has(EpochRetry):
 		holder = d.ID
 	}
-	carried := false
+	holderActive := false
 	for _, r := range t.ResourcesOf(o.Group) {
 		if r.ID != holder && mayWrite(r) {
-			return no("guard proof: %s is still %s in phase %s; fence it first (T10)", r.ID, r.Role, r.Phase)
+			return refusef("guard proof: %s is still %s in phase %s; fence it first (T10)", r.ID, r.Role, r.Phase)
 		}
-		carried = carried || r.ID == holder && r.IsActive()
+		holderActive = holderActive || r.ID == holder && r.IsActive()
 	}
 	switch {
-	case o.State == forestall.Undoing && carried, o.Kind == forestall.Restart && carried && p == "" && t.Has(EpochRetry):
+	case o.State == forestall.Undoing && holderActive, o.Kind == forestall.Restart && holderActive && p == "" && t.Has(EpochRetry):
 		return nil
-	case holder != "" && holder == o.Destination && t.Has(EpochRetry): // the epoch before was granted with proof
+	case holder != "" && holder == o.Destination && t.Has(EpochRetry): // the previous epoch was granted with proof
 		return nil
 	case o.Kind == forestall.PreProvision && o.Source == "" && p == "":
-		return nil // the first writer of the group: no T10 to prove
+		return nil // the group's first writer has no predecessor to fence
 	}
-	return proven(g, p)
+	return checkFencingProof(g, p)
 }
 
 func (t *tx) endOperation(c EndOperation) error {
@@ -503,7 +507,7 @@ func (t *tx) endOperation(c EndOperation) error {
 		if o.State == c.State {
 			return nil
 		}
-		return no("end %s as %s: the operation already ended as %s", c.ID, c.State, o.State)
+		return refusef("end %s as %s: the operation already ended as %s", c.ID, c.State, o.State)
 	}
 	g, _ := t.Group(o.Group)
 	if err := t.mayEnd(g, o, c); err != nil {
@@ -521,11 +525,11 @@ func (t *tx) mayEnd(g forestall.Group, o forestall.Operation, c EndOperation) er
 	}[o.State]
 	switch {
 	case !slices.Contains(allowed, c.State):
-		return no("guard state: an operation in state %s can only end as one of %v", o.State, allowed)
+		return refusef("guard state: an operation in state %s can only end as one of %v", o.State, allowed)
 	case c.State == forestall.Cancelled && len(o.Steps) > 1:
-		return no("guard state: the operation has started and must be rolled back instead of cancelled")
-	case o.NoReturn && c.State == forestall.FailedOperation && t.automatic() && t.carriers(o.Group) == 0 && !((o.Kind == forestall.PreProvision || t.Replaceable(g)) && t.idle(o.Group)):
-		return no("guard no-return: past the point of no return, the operation continues until %s has an active instance; only an operator can abandon it", o.Group)
+		return refusef("guard state: the operation has started and must be rolled back instead of cancelled")
+	case o.NoReturn && c.State == forestall.FailedOperation && t.automatic() && t.activeCount(o.Group) == 0 && !((o.Kind == forestall.PreProvision || t.Replaceable(g)) && t.noneMayWrite(o.Group)):
+		return refusef("guard no-return: past the point of no return, the operation continues until %s has an active instance; only an operator can abandon it", o.Group)
 	}
 	for _, r := range t.ResourcesOf(o.Group) {
 		if r.Claim != o.ID {
@@ -533,38 +537,38 @@ func (t *tx) mayEnd(g forestall.Group, o forestall.Operation, c EndOperation) er
 		}
 		switch {
 		case g.Deleting:
-			return no("guard deleting: %s is not stopped yet", r.ID)
+			return refusef("guard deleting: %s is not stopped yet", r.ID)
 		case r.Phase == forestall.Draining, r.Phase == forestall.Activating,
 			r.Phase == forestall.Fencing && (c.State != forestall.FailedOperation || r.Health != forestall.HealthFailed):
-			return no("guard phase: %s is still in phase %s", r.ID, r.Phase)
+			return refusef("guard phase: %s is still in phase %s", r.ID, r.Phase)
 		}
 	}
 	if c.State != forestall.Undone && c.State != forestall.Cancelled {
 		return nil
 	}
-	if slices.Contains(hops, o.Kind) {
+	if slices.Contains(moveKinds, o.Kind) {
 		if d, ok := t.Resource(o.Destination); ok && d.IsActive() {
-			return no("guard destination: %s is still active", d.ID)
+			return refusef("guard destination: %s is still active", d.ID)
 		}
 		if s, ok := t.Resource(o.Source); ok && !s.IsActive() {
-			return no("guard source: %s has not been reactivated", s.ID)
+			return refusef("guard source: %s has not been reactivated", s.ID)
 		}
 	}
 	if o.Restore != nil {
-		return t.restored(g, *o.Restore)
+		return t.checkWeightsRestored(g, *o.Restore)
 	}
 	return nil
 }
 
-// idle reports that nothing of a group may do its work: a first placement that
-// failed is over then, by rule 1's proof, and another may be tried elsewhere.
-func (t *tx) idle(g forestall.GroupID) bool {
+// noneMayWrite reports whether all resources of a group are inactive or fenced (safety rule
+// 1). A failed first placement may then end, and be retried elsewhere.
+func (t *tx) noneMayWrite(g forestall.GroupID) bool {
 	return !slices.ContainsFunc(t.ResourcesOf(g), mayWrite)
 }
 
-// restored is rule 4: an undone operation leaves the weights as they were, for
-// every endpoint that still exists.
-func (t *tx) restored(g forestall.Group, before forestall.Route) error {
+// checkWeightsRestored checks that a rollback has restored the route weight of every endpoint
+// that still exists (safety rule 4).
+func (t *tx) checkWeightsRestored(g forestall.Group, before forestall.Route) error {
 	weights := func(r forestall.Route) map[forestall.ResourceID]int {
 		out := map[forestall.ResourceID]int{}
 		for _, e := range r.Endpoints {
@@ -575,16 +579,16 @@ func (t *tx) restored(g forestall.Group, before forestall.Route) error {
 		return out
 	}
 	if !maps.Equal(weights(before), weights(g.Route)) {
-		return no("guard weights: route weights were not restored (before: %s; now: %s)", shares(before), shares(g.Route))
+		return refusef("guard weights: route weights were not restored (before: %s; now: %s)", describeWeights(before), describeWeights(g.Route))
 	}
 	return nil
 }
 
 func (t *tx) automatic() bool { return t.actor == ActorPlanner || t.actor == ActorLeader }
 
-// released makes artifact the release of what is placed from now on. What was placed
-// before g named any keeps the one that it runs.
-func (t *tx) released(g *forestall.Group, artifact string) {
+// setRelease makes artifact the release of new resources. Resources without a recorded release
+// keep the group's previous one.
+func (t *tx) setRelease(g *forestall.Group, artifact string) {
 	p := *g.Spec.Process
 	for _, r := range t.ResourcesOf(g.Spec.ID) {
 		if r.Artifact == "" {
@@ -597,9 +601,9 @@ func (t *tx) released(g *forestall.Group, artifact string) {
 	outdateAttempts(g)
 }
 
-// dismiss has what is left of o's baseline be removed, whatever the end of o is: it gets
-// no more work, and nobody else may use it.
-func (t *tx) dismiss(g *forestall.Group, o forestall.Operation) {
+// retireBaseline removes traffic from the baseline instance of o and retires it, however o
+// ends. No other operation may use it.
+func (t *tx) retireBaseline(g *forestall.Group, o forestall.Operation) {
 	r, ok := t.Resource(o.Baseline)
 	if !ok {
 		return
@@ -611,9 +615,9 @@ func (t *tx) dismiss(g *forestall.Group, o forestall.Operation) {
 	t.emitResource(EventResourcePhase, info, r, "%s is in phase %s: %s", r.ID, r.Phase, r.Reason)
 }
 
-// end closes o, releases its claims and forgets the oldest operations.
+// end finishes o, releases its claims and deletes the group's oldest finished operations.
 func (t *tx) end(g *forestall.Group, o forestall.Operation, c EndOperation) {
-	t.dismiss(g, o)
+	t.retireBaseline(g, o)
 	for _, r := range t.ResourcesOf(o.Group) {
 		if r.Claim == o.ID {
 			t.claim(r, "")
@@ -638,10 +642,10 @@ func (t *tx) end(g *forestall.Group, o forestall.Operation, c EndOperation) {
 		g.DrilledAt = t.now
 	}
 	if o.Kind == forestall.Rollout && o.Rollout != nil && o.State == forestall.Succeeded && g.Spec.Process != nil {
-		t.released(g, o.Rollout.Artifact)
+		t.setRelease(g, o.Rollout.Artifact)
 	}
 	t.putGroupRecord(*g)
-	t.unitMoved(o.Group, o, c.Moved)
+	t.updateUnitMove(o.Group, o, c.Moved)
 	t.forgetOperations(o.Group)
 	severity, why := info, ""
 	if o.State == forestall.FailedOperation {
@@ -671,7 +675,7 @@ func (t *tx) labelOperation(c LabelOperation) error {
 	case !ok:
 		return unknown("operation", c.ID)
 	case !o.State.Final():
-		return no("label %s: only a finished operation has an outcome (state: %s)", c.ID, o.State)
+		return refusef("label %s: only a finished operation has an outcome (state: %s)", c.ID, o.State)
 	}
 	outcome := c.Outcome
 	o.Outcome, o.Index = &outcome, t.index

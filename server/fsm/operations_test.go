@@ -9,9 +9,9 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// TestEachGuardOfAnOperation starts from a switchover of shop-1 to shop-2 that
-// runs in step first (or none, where prepare ends it), and is refused one thing.
-func TestEachGuardOfAnOperation(t *testing.T) {
+// TestOperationGuards checks one rejection per case. Each starts from a switchover of shop-1
+// to shop-2 in step first, unless prepare ends it.
+func TestOperationGuards(t *testing.T) {
 	step := func(edit func(*AdvanceOperation)) Command {
 		c := AdvanceOperation{ID: "op", From: "first", To: "second"}
 		edit(&c)
@@ -28,42 +28,42 @@ func TestEachGuardOfAnOperation(t *testing.T) {
 		Group: "shop", Version: 2, Epoch: 2,
 		Endpoints: []forestall.Endpoint{{Resource: "shop-1", Address: "10.0.0.9:1", Weight: 50}},
 	}}
-	byHand := half
-	byHand.Operation = ""
+	manual := half
+	manual.Operation = ""
 	for name, c := range map[string]struct {
-		prepare []Command
-		do      Command
-		is      error
-		says    string
+		prepare  []Command
+		do       Command
+		is       error
+		wantText string
 	}{
-		"approving what is not there":        {nil, ApproveOperation{ID: "x", Actor: "alice"}, forestall.ErrUnknown, "x"},
-		"a step without a name":              {nil, step(func(c *AdvanceOperation) { c.To = "" }), forestall.ErrInvalid, "next step"},
-		"more weight than all":               {nil, step(func(c *AdvanceOperation) { c.Weight = 101 }), forestall.ErrInvalid, "weight"},
-		"less weight than none":              {nil, step(func(c *AdvanceOperation) { c.Weight = -1 }), forestall.ErrInvalid, "weight"},
-		"both ways at once":                  {[]Command{Transition{Resource: "shop-1", Trigger: TriggerFail, Hard: true}}, step(func(c *AdvanceOperation) { c.Undo, c.Escalate = true, true }), forestall.ErrInvalid, "not both"},
-		"a destination that is not there":    {nil, step(func(c *AdvanceOperation) { c.Destination = "x" }), forestall.ErrUnknown, "x"},
-		"another group's destination":        {nil, step(func(c *AdvanceOperation) { c.Destination = "other-1" }), forestall.ErrUnknown, "other-1"},
-		"a destination that carries":         {nil, step(func(c *AdvanceOperation) { c.Destination = "shop-1" }), forestall.ErrRefused, "is already active"},
-		"a destination that is unready":      {[]Command{Transition{Resource: "shop-3", Trigger: TriggerUnready}}, step(func(c *AdvanceOperation) { c.Destination = "shop-3" }), forestall.ErrRefused, "not a usable standby"},
-		"a drill that becomes a failover":    {[]Command{end, StartOperation{operation("op-3", forestall.Drill, "shop", "shop-1", "shop-2")}, Transition{Resource: "shop-1", Trigger: TriggerFail, Hard: true}}, AdvanceOperation{ID: "op-3", From: "first", To: "b", Escalate: true}, forestall.ErrRefused, "cannot be escalated"},
-		"a recovered destination":            {[]Command{end, Transition{Resource: "shop-2", Trigger: TriggerDegrade}, Transition{Resource: "shop-2", Trigger: TriggerClear, HoldDown: noon.Add(time.Minute)}}, StartOperation{again}, forestall.ErrRefused, "guard hold-down"},
-		"restarting what has not failed":     {[]Command{end}, StartOperation{restart}, forestall.ErrRefused, "guard source"},
-		"failing over beside a carrier":      {[]Command{end}, StartOperation{operation("op-3", forestall.Failover, "shop", "", "shop-2")}, forestall.ErrRefused, "shop-1 (Active) is the active instance; specify it as the source"},
-		"undoing with nothing to go back to": {[]Command{order("shop-2", TriggerActivate), order("shop-2", TriggerActivate), Transition{Resource: "shop-1", Trigger: TriggerFail, Hard: true}}, undo, forestall.ErrRefused, "shop-1 has failed and shop-2 is serving"},
-		"a second end":                       {[]Command{end}, EndOperation{ID: "op", State: forestall.FailedOperation}, forestall.ErrRefused, "already ended as cancelled"},
-		"cancelling what has begun":          {[]Command{step(func(*AdvanceOperation) {})}, end, forestall.ErrRefused, "rolled back instead of cancelled"},
-		"undone with other weights":          {[]Command{undo, half}, EndOperation{ID: "op", State: forestall.Undone}, forestall.ErrRefused, "guard weights"},
-		"undone with the copy serving":       {[]Command{order("shop-2", TriggerActivate), order("shop-2", TriggerActivate), undo}, EndOperation{ID: "op", State: forestall.Undone}, forestall.ErrRefused, "guard destination"},
-		"failed while half drained":          {[]Command{order("shop-1", TriggerDrain)}, EndOperation{ID: "op", State: forestall.FailedOperation}, forestall.ErrRefused, "guard phase"},
-		"failed while a well one is fenced":  {[]Command{order("shop-1", TriggerDrain), order("shop-1", TriggerFence)}, EndOperation{ID: "op", State: forestall.FailedOperation}, forestall.ErrRefused, "guard phase"},
-		"a route by hand in the middle":      {nil, byHand, forestall.ErrBusy, "manual change"},
-		"an outcome before the end":          {nil, LabelOperation{ID: "op", Outcome: forestall.Outcome{Label: forestall.Verified}}, forestall.ErrRefused, "only a finished"},
+		"approving an unknown operation":                          {nil, ApproveOperation{ID: "x", Actor: "alice"}, forestall.ErrUnknown, "x"},
+		"a step without a name":                                   {nil, step(func(c *AdvanceOperation) { c.To = "" }), forestall.ErrInvalid, "next step"},
+		"weight above 100":                                        {nil, step(func(c *AdvanceOperation) { c.Weight = 101 }), forestall.ErrInvalid, "weight"},
+		"weight below 0":                                          {nil, step(func(c *AdvanceOperation) { c.Weight = -1 }), forestall.ErrInvalid, "weight"},
+		"undo and escalate together":                              {[]Command{Transition{Resource: "shop-1", Trigger: TriggerFail, Hard: true}}, step(func(c *AdvanceOperation) { c.Undo, c.Escalate = true, true }), forestall.ErrInvalid, "not both"},
+		"an unknown destination":                                  {nil, step(func(c *AdvanceOperation) { c.Destination = "x" }), forestall.ErrUnknown, "x"},
+		"another group's destination":                             {nil, step(func(c *AdvanceOperation) { c.Destination = "other-1" }), forestall.ErrUnknown, "other-1"},
+		"an active destination":                                   {nil, step(func(c *AdvanceOperation) { c.Destination = "shop-1" }), forestall.ErrRefused, "is already active"},
+		"a destination that is unready":                           {[]Command{Transition{Resource: "shop-3", Trigger: TriggerUnready}}, step(func(c *AdvanceOperation) { c.Destination = "shop-3" }), forestall.ErrRefused, "not a usable standby"},
+		"a drill that becomes a failover":                         {[]Command{end, StartOperation{operation("op-3", forestall.Drill, "shop", "shop-1", "shop-2")}, Transition{Resource: "shop-1", Trigger: TriggerFail, Hard: true}}, AdvanceOperation{ID: "op-3", From: "first", To: "b", Escalate: true}, forestall.ErrRefused, "cannot be escalated"},
+		"a recovered destination":                                 {[]Command{end, Transition{Resource: "shop-2", Trigger: TriggerDegrade}, Transition{Resource: "shop-2", Trigger: TriggerClear, HoldDown: noon.Add(time.Minute)}}, StartOperation{again}, forestall.ErrRefused, "guard hold-down"},
+		"restarting a healthy source":                             {[]Command{end}, StartOperation{restart}, forestall.ErrRefused, "guard source"},
+		"a failover without a source while an instance is active": {[]Command{end}, StartOperation{operation("op-3", forestall.Failover, "shop", "", "shop-2")}, forestall.ErrRefused, "shop-1 (Active) is the active instance; specify it as the source"},
+		"a rollback to a failed source":                           {[]Command{order("shop-2", TriggerActivate), order("shop-2", TriggerActivate), Transition{Resource: "shop-1", Trigger: TriggerFail, Hard: true}}, undo, forestall.ErrRefused, "shop-1 has failed and shop-2 is serving"},
+		"a second end":                                            {[]Command{end}, EndOperation{ID: "op", State: forestall.FailedOperation}, forestall.ErrRefused, "already ended as cancelled"},
+		"cancelling after the first step":                         {[]Command{step(func(*AdvanceOperation) {})}, end, forestall.ErrRefused, "rolled back instead of cancelled"},
+		"undone with other weights":                               {[]Command{undo, half}, EndOperation{ID: "op", State: forestall.Undone}, forestall.ErrRefused, "guard weights"},
+		"undone with the destination serving":                     {[]Command{order("shop-2", TriggerActivate), order("shop-2", TriggerActivate), undo}, EndOperation{ID: "op", State: forestall.Undone}, forestall.ErrRefused, "guard destination"},
+		"failed while half drained":                               {[]Command{order("shop-1", TriggerDrain)}, EndOperation{ID: "op", State: forestall.FailedOperation}, forestall.ErrRefused, "guard phase"},
+		"failed while a healthy source is being fenced":           {[]Command{order("shop-1", TriggerDrain), order("shop-1", TriggerFence)}, EndOperation{ID: "op", State: forestall.FailedOperation}, forestall.ErrRefused, "guard phase"},
+		"a manual route change during a move":                     {nil, manual, forestall.ErrBusy, "manual change"},
+		"an outcome before the end":                               {nil, LabelOperation{ID: "op", Outcome: forestall.Outcome{Label: forestall.Verified}}, forestall.ErrRefused, "only a finished"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := newReplica(t)
 			r.world()
 			r.setSpec(spec("shop", forestall.Multi))
-			r.carrier("shop", "shop-1", "e1")
+			r.active("shop", "shop-1", "e1")
 			r.standby("shop", "shop-2", "w1")
 			r.standby("shop", "shop-3", "w2")
 			r.setSpec(spec("other", forestall.Multi))
@@ -72,17 +72,17 @@ func TestEachGuardOfAnOperation(t *testing.T) {
 			if len(c.prepare) > 0 {
 				r.must(c.prepare...)
 			}
-			if err := r.do(ActorPlanner, c.do); !errors.Is(err, c.is) || !strings.Contains(err.Error(), c.says) {
-				t.Errorf("got %v, want %v and %q", err, c.is, c.says)
+			if err := r.do(ActorPlanner, c.do); !errors.Is(err, c.is) || !strings.Contains(err.Error(), c.wantText) {
+				t.Errorf("got %v, want %v and %q", err, c.is, c.wantText)
 			}
 		})
 	}
 }
 
-// TestNobodyTakesWhatAnotherOperationClaimed: the commands cannot make such a
-// state, one operation of a group at a time, but claims must not rest on that.
-func TestNobodyTakesWhatAnotherOperationClaimed(t *testing.T) {
-	sc := scene{from: forestall.Resource{Role: forestall.RoleServing, Health: forestall.Healthy, Phase: forestall.Steady}, writers: forestall.Multi, kind: forestall.Switchover, state: forestall.Running}
+// Commands cannot produce this state, because a group runs one operation at a time. The claim
+// checks must not rely on that.
+func TestResourceClaimedByAnotherOperationIsRejected(t *testing.T) {
+	sc := fixture{from: forestall.Resource{Role: forestall.RoleServing, Health: forestall.Healthy, Phase: forestall.Steady}, writers: forestall.Multi, kind: forestall.Switchover, state: forestall.Running}
 	tx := sc.build()
 	x, _ := tx.Resource("x")
 	x.Claim = "another"
@@ -105,13 +105,12 @@ func TestNobodyTakesWhatAnotherOperationClaimed(t *testing.T) {
 	}
 }
 
-// TestTheNextCandidateIsClaimedAndTheOneBeforeReleased, but not before a failed
-// activation is fenced.
-func TestTheNextCandidateIsClaimedAndTheOneBeforeReleased(t *testing.T) {
+// A destination whose activation failed stays claimed until it is fenced.
+func TestNewDestinationReleasesPreviousClaim(t *testing.T) {
 	r := newReplica(t)
 	r.world()
 	r.setSpec(spec("shop", forestall.Multi))
-	r.carrier("shop", "shop-1", "e1")
+	r.active("shop", "shop-1", "e1")
 	for _, id := range []string{"shop-2", "shop-3", "shop-4"} {
 		r.standby("shop", id, "w1")
 	}
@@ -140,12 +139,12 @@ func TestTheNextCandidateIsClaimedAndTheOneBeforeReleased(t *testing.T) {
 	}
 }
 
-func TestAnApprovedOperationRestoresTheRouteThatWasWhenItWasApproved(t *testing.T) {
+func TestRollbackRestoresRouteAsOfApproval(t *testing.T) {
 	r := newReplica(t)
 	r.world()
 	s := spec("shop", forestall.Multi)
 	r.setSpec(s)
-	r.carrier("shop", "shop-1", "e1")
+	r.active("shop", "shop-1", "e1")
 	r.standby("shop", "shop-2", "w1")
 	o := operation("op", forestall.Switchover, "shop", "shop-1", "shop-2")
 	o.State = forestall.AwaitingApproval
@@ -160,7 +159,7 @@ func TestAnApprovedOperationRestoresTheRouteThatWasWhenItWasApproved(t *testing.
 	}
 }
 
-func TestAFirstPlacementOfASingleWriterIsGivenUpOnlyWhenItSurelyDoesNotWrite(t *testing.T) {
+func TestFirstPlacementFailsOnlyAfterFencing(t *testing.T) {
 	r := newReplica(t)
 	r.world()
 	r.setSpec(spec("db", forestall.Single))
@@ -179,13 +178,13 @@ func TestAFirstPlacementOfASingleWriterIsGivenUpOnlyWhenItSurelyDoesNotWrite(t *
 	}
 	r.must(giveUp)
 
-	// The next candidate is granted a further epoch.
+	// The next candidate gets a new epoch.
 	r.standby("db", "db-2", "e2")
 	again := operation("again", forestall.PreProvision, "db", "", "")
 	r.must(StartOperation{again}, AdvanceOperation{ID: "again", From: "first", To: "activate", Destination: "db-2"}, CommitEpoch{"again", 3, "", forestall.Position{}})
 }
 
-func TestOnlyMovesOfThePlannerDrawOnABudget(t *testing.T) {
+func TestOnlyAutomaticMovesUseBudget(t *testing.T) {
 	for _, tc := range []struct {
 		o    forestall.Operation
 		want Budget
@@ -201,12 +200,12 @@ func TestOnlyMovesOfThePlannerDrawOnABudget(t *testing.T) {
 	}
 }
 
-func TestADrillGivesWayToWhatIsInEarnestAlsoWhileItAwaitsApproval(t *testing.T) {
+func TestSwitchoverCancelsRunningOrProposedDrill(t *testing.T) {
 	for _, state := range []forestall.OperationState{forestall.Running, forestall.AwaitingApproval} {
 		r := newReplica(t)
 		r.world()
 		r.setSpec(spec("shop", forestall.Multi))
-		r.carrier("shop", "shop-1", "e1")
+		r.active("shop", "shop-1", "e1")
 		r.standby("shop", "shop-2", "w1")
 		drill := operation("drill", forestall.Drill, "shop", "", "shop-2")
 		drill.State = state
@@ -225,11 +224,11 @@ func TestADrillGivesWayToWhatIsInEarnestAlsoWhileItAwaitsApproval(t *testing.T) 
 	}
 }
 
-func TestAttemptsAtAStepAreOneRecord(t *testing.T) {
+func TestStepRetriesShareOneRecord(t *testing.T) {
 	r := newReplica(t)
 	r.world()
 	r.setSpec(spec("shop", forestall.Multi))
-	r.carrier("shop", "shop-1", "e1")
+	r.active("shop", "shop-1", "e1")
 	o := operation("stop", forestall.Drill, "shop", "", "")
 	o.Kind, o.RequestedBy = forestall.Deprovision, "alice"
 	r.must(StartOperation{o}, AdvanceOperation{ID: "stop", From: "first", To: "fence-1"})
@@ -251,12 +250,12 @@ func TestAttemptsAtAStepAreOneRecord(t *testing.T) {
 	}
 }
 
-func TestAMoveThatBecomesAFailoverDrawsOnTheBudgetOfFailures(t *testing.T) {
+func TestEscalatedMoveUsesReactiveBudget(t *testing.T) {
 	r := newReplica(t)
 	r.worldAt(Availability)
 	for _, g := range []string{"a", "b"} {
 		r.setSpec(spec(g, forestall.Multi))
-		r.carrier(forestall.GroupID(g), g+"-1", "e1")
+		r.active(forestall.GroupID(g), g+"-1", "e1")
 		r.standby(forestall.GroupID(g), g+"-2", "w1")
 	}
 	move := operation("move", forestall.Switchover, "a", "a-1", "a-2")
@@ -270,32 +269,32 @@ func TestAMoveThatBecomesAFailoverDrawsOnTheBudgetOfFailures(t *testing.T) {
 	r.must(EndOperation{ID: "lost", State: forestall.FailedOperation}, escalate)
 }
 
-func TestWhatARolloutNeeds(t *testing.T) {
+func TestRolloutPreconditions(t *testing.T) {
 	for name, c := range map[string]struct {
-		spoil func(*forestall.GroupSpec, *forestall.Operation)
-		says  string
+		mutate   func(*forestall.GroupSpec, *forestall.Operation)
+		wantText string
 	}{
-		"all that it needs":              {func(*forestall.GroupSpec, *forestall.Operation) {}, ""},
-		"all at once, and no probe":      {func(g *forestall.GroupSpec, o *forestall.Operation) { g.Probes, o.Rollout.Steps = nil, []int{100} }, ""},
-		"no probe":                       {func(g *forestall.GroupSpec, _ *forestall.Operation) { g.Probes = nil }, "guard probes: "},
-		"probes from elsewhere only":     {func(g *forestall.GroupSpec, _ *forestall.Operation) { g.Probes[0].Vantage = "peers" }, "guard probes: "},
-		"one writer":                     {func(g *forestall.GroupSpec, _ *forestall.Operation) { g.WriterPolicy = forestall.Single }, "guard writer-policy: "},
-		"copies of what no router reads": {func(_ *forestall.GroupSpec, o *forestall.Operation) { o.Rollout.Mirror = o.Rollout.Soak }, "guard mirror: "},
-		"copies of requests": {func(g *forestall.GroupSpec, o *forestall.Operation) {
+		"valid rollout":                      {func(*forestall.GroupSpec, *forestall.Operation) {}, ""},
+		"all at once, and no probe":          {func(g *forestall.GroupSpec, o *forestall.Operation) { g.Probes, o.Rollout.Steps = nil, []int{100} }, ""},
+		"no probe":                           {func(g *forestall.GroupSpec, _ *forestall.Operation) { g.Probes = nil }, "guard probes: "},
+		"probes from elsewhere only":         {func(g *forestall.GroupSpec, _ *forestall.Operation) { g.Probes[0].Vantage = "peers" }, "guard probes: "},
+		"one writer":                         {func(g *forestall.GroupSpec, _ *forestall.Operation) { g.WriterPolicy = forestall.Single }, "guard writer-policy: "},
+		"mirroring without an HTTP listener": {func(_ *forestall.GroupSpec, o *forestall.Operation) { o.Rollout.Mirror = o.Rollout.Soak }, "guard mirror: "},
+		"mirroring with an HTTP listener": {func(g *forestall.GroupSpec, o *forestall.Operation) {
 			g.Listen, o.Rollout.Mirror = &forestall.ListenSpec{Address: ":80", Protocol: forestall.ProtocolHTTP}, o.Rollout.Soak
 		}, ""},
-		"no word for the release": {func(g *forestall.GroupSpec, _ *forestall.Operation) { g.Process.Command = []string{"shop"} }, "guard release: "},
+		"no artifact in the command": {func(g *forestall.GroupSpec, _ *forestall.Operation) { g.Process.Command = []string{"shop"} }, "guard release: "},
 		"a standby": {func(_ *forestall.GroupSpec, o *forestall.Operation) {
 			o.Destination, o.Rollout.Artifact = "shop-2", "1.0"
 		}, "a rollout needs a quarantined instance"},
 		"a baseline": {func(_ *forestall.GroupSpec, o *forestall.Operation) {
 			o.Rollout.Baseline, o.Baseline, o.BaselineNode = true, "shop-9-base", "e1"
 		}, ""},
-		"a baseline that goes nowhere": {func(_ *forestall.GroupSpec, o *forestall.Operation) { o.Rollout.Baseline = true }, "baseline: "},
-		"a baseline that nobody asked for": {func(_ *forestall.GroupSpec, o *forestall.Operation) {
+		"a baseline without a node": {func(_ *forestall.GroupSpec, o *forestall.Operation) { o.Rollout.Baseline = true }, "baseline: "},
+		"a baseline that the rollout does not use": {func(_ *forestall.GroupSpec, o *forestall.Operation) {
 			o.Baseline, o.BaselineNode = "shop-9-base", "e1"
 		}, "baseline: "},
-		"a copy of another release": {func(_ *forestall.GroupSpec, o *forestall.Operation) { o.Destination = "shop-2" }, `shop-2 runs release "1.0", not "1.1"`},
+		"an instance of another release": {func(_ *forestall.GroupSpec, o *forestall.Operation) { o.Destination = "shop-2" }, `shop-2 runs release "1.0", not "1.1"`},
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := newReplica(t)
@@ -306,28 +305,28 @@ func TestWhatARolloutNeeds(t *testing.T) {
 			o := operation("op", forestall.Rollout, "shop", "shop-1", "shop-9")
 			o.Node, o.RequestedBy = "e2", "ann"
 			o.Rollout = &forestall.RolloutSpec{Artifact: "1.1", Steps: []int{5, 100}, Soak: forestall.Duration(time.Minute)}
-			c.spoil(&g, &o)
+			c.mutate(&g, &o)
 			r.setSpec(g)
-			r.carrier("shop", "shop-1", "e1")
+			r.active("shop", "shop-1", "e1")
 			r.standby("shop", "shop-2", "w1")
 			err := r.do("ann", StartOperation{o})
-			if c.says == "" && err != nil || c.says != "" && (err == nil || !strings.Contains(err.Error(), c.says)) {
-				t.Errorf("got %v, want %q", err, c.says)
+			if c.wantText == "" && err != nil || c.wantText != "" && (err == nil || !strings.Contains(err.Error(), c.wantText)) {
+				t.Errorf("got %v, want %q", err, c.wantText)
 			}
 		})
 	}
 }
 
-// TestABaselineIsThereToCompareWithAndForNothingElse: it is of the old release, has work
-// while its rollout runs, and whatever the end of that is, nobody keeps it.
-func TestABaselineIsThereToCompareWithAndForNothingElse(t *testing.T) {
+// A baseline instance runs the old release, receives traffic only during its rollout, and is
+// retired however the rollout ends.
+func TestBaselineIsRetiredWhenRolloutEnds(t *testing.T) {
 	r := newReplica(t)
 	r.world()
 	g := spec("shop", forestall.Multi)
 	g.Process = &forestall.ProcessSpec{Command: []string{"${artifact}/shop"}, Artifact: "1.0"}
 	g.Probes = []forestall.ProbeSpec{{Name: "work", Type: "tcp"}}
 	r.setSpec(g)
-	r.carrier("shop", "shop-1", "e1")
+	r.active("shop", "shop-1", "e1")
 	o := operation("op", forestall.Rollout, "shop", "shop-1", "shop-9")
 	o.Node, o.RequestedBy, o.Baseline, o.BaselineNode = "e2", "ann", "shop-9-base", "e1"
 	o.Rollout = &forestall.RolloutSpec{Artifact: "1.1", Steps: []int{5, 100}, Soak: forestall.Duration(time.Minute), Baseline: true}
@@ -365,7 +364,7 @@ func TestABaselineIsThereToCompareWithAndForNothingElse(t *testing.T) {
 	r.must(RemoveResource{Resource: old.ID})
 }
 
-func TestAnotherReleaseComesByARollout(t *testing.T) {
+func TestReleaseChangeRequiresRollout(t *testing.T) {
 	r := newReplica(t)
 	r.world()
 	of := func(artifact string) forestall.GroupSpec {
@@ -376,10 +375,10 @@ func TestAnotherReleaseComesByARollout(t *testing.T) {
 	unnamed := of("")
 	unnamed.Process.Command = []string{"shop"}
 	r.setSpec(unnamed)
-	r.carrier("shop", "shop-1", "e1") // placed before the group named any
+	r.active("shop", "shop-1", "e1") // placed before the spec named a release
 	r.must(PutGroup{Spec: of("1.1")}, PutGroup{Spec: of("1.1")})
 	if err := r.do("ann", PutGroup{Spec: of("1.0")}); err == nil || !strings.Contains(err.Error(), "process.artifact: 1.0: use 1.1, which shop-1 is running; to change the release, run: forestall rollout start shop") {
-		t.Errorf("an old file: %v", err)
+		t.Errorf("an outdated spec: %v", err)
 	}
-	r.must(Transition{Resource: "shop-1", Trigger: TriggerFail, Hard: true}, PutGroup{Spec: of("1.2")}) // it may be why that failed
+	r.must(Transition{Resource: "shop-1", Trigger: TriggerFail, Hard: true}, PutGroup{Spec: of("1.2")}) // allowed, because the release may have caused the failure
 }

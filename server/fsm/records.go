@@ -11,7 +11,7 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// checkID accepts what may name an operation, decision or token.
+// checkID validates the ID of an operation, decision or token.
 func checkID(field, id string) error {
 	if id == "" || len(id) > maxID || strings.ContainsFunc(id, func(r rune) bool { return r < ' ' || r == 0x7f }) {
 		return badField(field, fmt.Sprintf("%q", id), fmt.Sprintf("use 1 to %d bytes without control characters", maxID))
@@ -19,8 +19,8 @@ func checkID(field, id string) error {
 	return nil
 }
 
-// recordDecision keeps a decision, or replaces the one with its id (which
-// counts on in Waited).
+// recordDecision stores a decision. It replaces one with the same ID, which is how Waited is
+// updated.
 func (t *tx) recordDecision(c RecordDecision) error {
 	d := c.Decision
 	if err := checkID("id", string(d.ID)); err != nil {
@@ -34,20 +34,20 @@ func (t *tx) recordDecision(c RecordDecision) error {
 		if old.Group != d.Group {
 			return fmt.Errorf("decision %s of group %s: %w", d.ID, old.Group, forestall.ErrExists)
 		}
-		if d.Outcome == nil { // who counts on may not have heard of it
+		if d.Outcome == nil { // the proposer may not have seen the stored outcome
 			d.Outcome = old.Outcome
 		}
-		t.putDecision(numbered{d, old.seq})
+		t.putDecision(sequencedDecision{d, old.seq})
 		if o := d.Outcome; o != nil && (old.Outcome == nil || o.Label != old.Outcome.Label || o.Reason != old.Outcome.Reason) {
 			d.Snapshot = nil
 			t.emit(EventDecisionLabelled, info, forestall.Event{Group: d.Group, Resource: d.Source}, d, "recommendation for %s is %s: %s", d.Group, o.Label, o.Reason)
 		}
 		return nil
 	}
-	t.putDecision(numbered{d, t.nextSeq()})
+	t.putDecision(sequencedDecision{d, t.nextSeq()})
 	g.LastDecision = d.ID
 	t.putGroupRecord(g)
-	kept := lookUp(t.decisionsOf, t.decisions, under(d.Group))
+	kept := lookUp(t.decisionsOf, t.decisions, keyPrefix(d.Group))
 	for _, old := range kept[:max(0, len(kept)-keptDecisions)] {
 		t.delDecision(old)
 	}
@@ -92,7 +92,8 @@ func modeEffect(m forestall.Mode) (ModeEffect, bool) {
 	return ModeEffect{}, false
 }
 
-// checkScope refuses a hold about nothing: a misspelt one would hold nothing.
+// checkScope rejects a hold whose target does not exist. A misspelt name would otherwise have
+// no effect.
 func (t *tx) checkScope(scope forestall.ScopeKind, name string) error {
 	ok := false
 	switch scope {
@@ -143,8 +144,8 @@ func (t *tx) liftHold(c LiftHold) error {
 	h, ok := t.holds.get(key)
 	if !ok {
 		if g, is := t.Group(forestall.GroupID(c.Name)); is && c.Scope == forestall.ScopeGroup && c.Mode == forestall.Maintenance {
-			if h, open := windowed(g.Spec, t.now); open {
-				return no("maintenance of group %s is scheduled in its spec (%s); remove the window and apply the spec", c.Name, h.Reason)
+			if h, open := maintenanceWindowHold(g.Spec, t.now); open {
+				return refusef("maintenance of group %s is scheduled in its spec (%s); remove the window and apply the spec", c.Name, h.Reason)
 			}
 		}
 		return unknown("hold", string(c.Mode)+" of "+scopeWords(c.Scope, c.Name))
@@ -156,14 +157,14 @@ func (t *tx) liftHold(c LiftHold) error {
 	return nil
 }
 
-// dropHolds takes away the holds of a thing that is no more.
+// dropHolds deletes all holds on the given target, which is being removed.
 func (t *tx) dropHolds(scope forestall.ScopeKind, name string) {
 	for _, m := range Modes() {
 		t.holds.del(holdKey(m.Mode, scope, name))
 	}
 }
 
-// latchStorm keeps the first cause; to latch again changes nothing.
+// latchStorm enables storm mode. If it is already on, the original reason is kept.
 func (t *tx) latchStorm(c LatchStorm) error {
 	s := c.Storm
 	if _, ok := t.Environment(s.Environment); !ok {
@@ -203,22 +204,22 @@ func (t *tx) putToken(c PutToken) error {
 	if tok.Grant != nil {
 		return t.putGrant(tok)
 	}
-	person := slices.Contains(forestall.UserRoles, tok.Role)
+	isUser := slices.Contains(forestall.UserRoles, tok.Role)
 	old, exists := t.Token(tok.ID)
 	switch {
-	case exists && (old.Role != forestall.Revoked || !person):
+	case exists && (old.Role != forestall.Revoked || !isUser):
 		return fmt.Errorf("token %s: %w: revoke it first", tok.ID, forestall.ErrExists)
-	case person && tok.ID == forestall.FirstAdmin:
+	case isUser && tok.ID == forestall.FirstAdmin:
 		return badField("id", tok.ID, "use another name; this one is reserved for the cluster's initial admin")
 	case len(tok.Hash) != sha256.Size:
 		return badField("hash", fmt.Sprintf("%d bytes", len(tok.Hash)), "send the SHA-256 of the secret")
-	case tok.Role != "agent" && tok.Role != "server" && tok.Role != RoleDatacenter && !person:
+	case tok.Role != "agent" && tok.Role != "server" && tok.Role != RoleDatacenter && !isUser:
 		return badField("role", tok.Role, "use agent, server, or one of the user roles "+strings.Join(forestall.UserRoles, ", "))
 	case !tok.ExpiresAt.After(t.now):
 		return badField("expires_at", tok.ExpiresAt.UTC().Format(time.RFC3339), "use a future time; the cluster time is "+t.now.Format(time.RFC3339))
 	}
 	if _, ok := t.Environment(tok.Environment); !ok && tok.Environment != "" {
-		return badField("environment", string(tok.Environment), "use an existing environment"+t.suggest())
+		return badField("environment", string(tok.Environment), "use an existing environment"+t.suggestEnvironments())
 	}
 	tok.UsedBy, tok.Former, tok.Index = "", old.UsedBy, t.index
 	if tok.CreatedAt.IsZero() {
@@ -235,7 +236,7 @@ func (t *tx) useToken(c UseToken) error {
 	}
 	tok, ok := t.Token(c.ID)
 	switch {
-	case !ok, tok.Grant != nil, subtle.ConstantTimeCompare(tok.Hash, c.Hash) != 1: // one answer: a guesser learns nothing
+	case !ok, tok.Grant != nil, subtle.ConstantTimeCompare(tok.Hash, c.Hash) != 1: // one error for all cases, so that token IDs cannot be probed
 		return denied("unknown token ID or wrong secret")
 	case c.By == "":
 		return badField("by", "", "specify who is using the token")
@@ -262,11 +263,11 @@ func (t *tx) deleteToken(c DeleteToken) error {
 	if !ok {
 		return unknown("token", c.ID)
 	}
-	if tok.Role == forestall.Revoked { // it must not be forgotten
+	if tok.Role == forestall.Revoked { // the revocation record must be kept
 		return nil
 	}
-	if tok.UsedBy+tok.Former != "" && slices.Contains(forestall.UserRoles, tok.Role) { // the certificate is there still
-		tok = revoked(tok)
+	if tok.UsedBy+tok.Former != "" && slices.Contains(forestall.UserRoles, tok.Role) { // the user still has a valid certificate
+		tok = revokedToken(tok)
 		tok.Index = t.index
 		t.tokens.put(tok.ID, tok)
 		t.emitToken(EventTokenDeleted, tok, "access of %s revoked", c.ID)
@@ -281,18 +282,18 @@ func (t *tx) deleteToken(c DeleteToken) error {
 	return nil
 }
 
-// revoked is the token of a person whose access ended: who came in by it, or, where
-// nobody did, by the one before.
-func revoked(tok forestall.JoinToken) forestall.JoinToken {
+// revokedToken marks a user's token as revoked. UsedBy is the user who logged in with it or,
+// if it is unused, with the previous token of that name.
+func revokedToken(tok forestall.JoinToken) forestall.JoinToken {
 	if tok.Role = forestall.Revoked; tok.UsedBy == "" {
 		tok.UsedBy, tok.Former = tok.Former, ""
 	}
 	return tok
 }
 
-// people are the tokens of those who came in by one, without its secret: they have
-// their certificates still, and a revoked one must stay so.
-func (s State) people() []forestall.JoinToken {
+// userTokens returns the tokens with which users have logged in, without their hashes. Those
+// users still hold certificates, so their roles and revocations must be kept.
+func (s State) userTokens() []forestall.JoinToken {
 	var out []forestall.JoinToken
 	for _, tok := range s.tokens.list("") {
 		switch {
@@ -301,7 +302,7 @@ func (s State) people() []forestall.JoinToken {
 		case tok.UsedBy == "" && tok.Former == "":
 			continue
 		case tok.UsedBy == "":
-			tok = revoked(tok)
+			tok = revokedToken(tok)
 		}
 		tok.Hash = nil
 		out = append(out, tok)
@@ -309,7 +310,7 @@ func (s State) people() []forestall.JoinToken {
 	return out
 }
 
-// emitToken leaves the hash out: nobody needs it.
+// emitToken emits an event for tok, without its hash.
 func (t *tx) emitToken(kind string, tok forestall.JoinToken, format string, args ...any) {
 	tok.Hash = nil
 	t.emit(kind, info, forestall.Event{}, tok, format, args...)

@@ -66,35 +66,35 @@ func (s State) Awaited() []forestall.NodeID { return s.awaited.list("") }
 // The most recent commits may have been lost with the other servers.
 func (s State) Recover(at time.Time, cause string) State {
 	t := &tx{State: s, actor: ActorLeader}
-	t.cluster.Known, t.cluster.Rules = t.now, max(t.cluster.Rules, Newest) // nobody else is there who must know them
+	t.cluster.Known, t.cluster.Rules = t.now, max(t.cluster.Rules, Newest) // no other server remains that must support the version
 	if at = at.UTC().Round(0); at.After(t.now) {
 		t.now = at
 	}
-	people := s.people()
-	for _, tok := range t.tokens.list("") { // one may have been used since, and a server that is lost must not come back by its own
+	users := s.userTokens()
+	for _, tok := range t.tokens.list("") { // a token may have been used since, and a lost server must not rejoin with its token
 		t.tokens.del(tok.ID)
 	}
-	for _, tok := range people {
+	for _, tok := range users {
 		t.tokens.put(tok.ID, tok)
 	}
 	for _, g := range t.groups.list("") {
-		g.Sync = forestall.SyncState{} // its writer may wait for fewer by now
+		g.Sync = forestall.SyncState{} // the writer may have reduced its synchronous standby set since
 		t.putGroupRecord(g)
 	}
-	t.recover(cause)
-	t.settle(anyTable.freeze)
+	t.startRecovery(cause)
+	t.eachTable(anyTable.freeze)
 	return t.State
 }
 
-// recovering refuses to begin anything for g.
-func (t *tx) recovering(g forestall.Group, format string, args ...any) error {
-	return no("%s: guard recovery: %s, and the group's running state has not been accepted yet; run: forestall group accept %s", fmt.Sprintf(format, args...), g.Recovery.Cause, g.Spec.ID)
+// recoveryError returns the error for a request that the recovery of g blocks.
+func (t *tx) recoveryError(g forestall.Group, format string, args ...any) error {
+	return refusef("%s: guard recovery: %s, and the group's running state has not been accepted yet; run: forestall group accept %s", fmt.Sprintf(format, args...), g.Recovery.Cause, g.Spec.ID)
 }
 
-// recover begins it.
-func (t *tx) recover(cause string) {
-	// What was lost had revisions too, and agents have seen them: go on above all of
-	// them. They rise by less than one a millisecond.
+// startRecovery ends all operations and puts every group and node into recovery.
+func (t *tx) startRecovery(cause string) {
+	// Agents may have seen revisions that were lost, so continue above all of them. Revisions
+	// grow by less than one per millisecond.
 	next := max(uint64(max(t.now.UnixMilli(), 0)), t.index+1)
 	t.cluster.Lift, t.index = t.cluster.Lift+next-t.index, next
 	for _, o := range t.RunningOperations() {
@@ -113,7 +113,7 @@ func (t *tx) recover(cause string) {
 		n.Recovery, n.Index = forestall.NodeAwaited, t.index
 		t.putNodeRecord(n)
 	}
-	t.distrustHosts()
+	t.markHostsUnverified()
 	t.emit(EventClusterRecovered, critical, forestall.Event{}, nil, "%s; workloads keep running, but each group's operations are blocked until you accept its running state: forestall group accept", cause)
 }
 
@@ -135,7 +135,7 @@ func (t *tx) stageSnapshot(c StageSnapshot) error {
 	return nil
 }
 
-func partKey(p StageSnapshot) string { return under(p.ID) + ordered(uint64(p.Part)) } //nolint:gosec // not negative: checked
+func partKey(p StageSnapshot) string { return keyPrefix(p.ID) + sortableKey(uint64(p.Part)) }
 
 // Staged assembles, verifies and decodes the uploaded parts of a snapshot file.
 func (s State) Staged(c RestoreSnapshot) (Backup, error) {
@@ -157,22 +157,22 @@ func (s State) Staged(c RestoreSnapshot) (Backup, error) {
 	return b, err
 }
 
-// restoreSnapshot takes up the state in a file. What is known of what runs now is
-// newer and stays, and so does who may talk to servers; a group or a node that only
-// the file knows comes back, and specs are as they were.
+// restoreSnapshot restores an uploaded snapshot file. The current runtime state and
+// credentials are newer and are kept. Groups and nodes that exist only in the file are added,
+// and specs revert to those in the file.
 func (t *tx) restoreSnapshot(c RestoreSnapshot) error {
 	b, err := t.Staged(c)
 	switch {
-	case errors.Is(err, ErrTooNew): // whoever proposed it could read it: to refuse it would be to differ
+	case errors.Is(err, ErrTooNew): // the proposer could decode it, so a rejection would make this server diverge
 		panic(fmt.Sprintf("fsm: %v", err))
 	case err != nil:
 		return err
 	case t.cluster.ID != b.State.cluster.ID:
-		return no("guard cluster: the snapshot is from cluster %s, whose agents do not trust this cluster (%s); set up the servers with the original cluster's certificates", b.State.cluster.ID, t.cluster.ID)
+		return refusef("guard cluster: the snapshot is from cluster %s, whose agents do not trust this cluster (%s); set up the servers with the original cluster's certificates", b.State.cluster.ID, t.cluster.ID)
 	}
 	for _, o := range t.RunningOperations() {
 		if o.State != forestall.AwaitingApproval {
-			return no("guard operation: %s (%s) of %s is running; wait for it to finish, or run: forestall operation cancel %s", o.ID, o.Kind, o.Group, o.ID)
+			return refusef("guard operation: %s (%s) of %s is running; wait for it to finish, or run: forestall operation cancel %s", o.ID, o.Kind, o.Group, o.ID)
 		}
 	}
 	if err := t.overlay(b.State); err != nil {
@@ -181,7 +181,7 @@ func (t *tx) restoreSnapshot(c RestoreSnapshot) error {
 	for _, p := range t.parts.list("") {
 		t.parts.del(partKey(p))
 	}
-	t.recover(fmt.Sprintf("%s restored the snapshot of %s", t.actor, b.At.UTC().Format(time.DateTime)))
+	t.startRecovery(fmt.Sprintf("%s restored the snapshot of %s", t.actor, b.At.UTC().Format(time.DateTime)))
 	return nil
 }
 
@@ -194,7 +194,7 @@ func (t *tx) overlay(old State) error {
 		now, ok := t.Node(n.ID)
 		shared = shared || ok && now.InstanceID == n.InstanceID
 	}
-	if !shared { // these servers do not know what became of the cluster since
+	if !shared { // these servers know nothing of the cluster after the snapshot
 		t.cluster.Known = old.now
 	}
 	t.overlayCapacity(old)
@@ -209,10 +209,10 @@ func (t *tx) overlay(old State) error {
 	}
 	for g := range old.Groups() {
 		if now, ok := t.Group(g.Spec.ID); ok {
-			if (writers(now) != writers(g) || now.Spec.Driver != g.Spec.Driver) && len(t.ResourcesOf(g.Spec.ID)) > 0 {
-				return no("guard spec: the driver or writer policy of group %s has changed since the snapshot; delete the group and its resources first", g.Spec.ID)
+			if (writerPolicy(now) != writerPolicy(g) || now.Spec.Driver != g.Spec.Driver) && len(t.ResourcesOf(g.Spec.ID)) > 0 {
+				return refusef("guard spec: the driver or writer policy of group %s has changed since the snapshot; delete the group and its resources first", g.Spec.ID)
 			}
-			now.ControlLoss = loosened(now, g.Spec)
+			now.ControlLoss = relaxedControlLoss(now, g.Spec)
 			now.Spec = g.Spec
 			g = now
 		} else {
@@ -225,14 +225,14 @@ func (t *tx) overlay(old State) error {
 		t.putGroupRecord(g)
 	}
 	for g := range old.Groups() {
-		if faults := t.checkSpec(g.Spec); len(faults) > 0 {
-			return fmt.Errorf("group %s: %w: %w", g.Spec.ID, forestall.ErrInvalid, faults)
+		if errs := t.checkSpec(g.Spec); len(errs) > 0 {
+			return fmt.Errorf("group %s: %w: %w", g.Spec.ID, forestall.ErrInvalid, errs)
 		}
-		if err := t.joins(g.Spec); err != nil {
+		if err := t.checkDependencies(g.Spec); err != nil {
 			return fmt.Errorf("group %s: %w", g.Spec.ID, err)
 		}
 	}
-	for _, tok := range old.people() {
+	for _, tok := range old.userTokens() {
 		if _, ok := t.Token(tok.ID); !ok {
 			tok.Index = t.index
 			t.tokens.put(tok.ID, tok)
@@ -249,8 +249,7 @@ func (t *tx) overlay(old State) error {
 	return nil
 }
 
-// noteHoldings keeps what a node says that it has, for each group that is to be
-// accepted.
+// noteHoldings stores a node's inventory in each group that is in recovery.
 func (t *tx) noteHoldings(c NoteHoldings) error {
 	h := c.Holdings
 	n, ok := t.Node(c.Node)
@@ -258,7 +257,7 @@ func (t *tx) noteHoldings(c NoteHoldings) error {
 		if t.cluster.Known.IsZero() || h.Node.ID != c.Node {
 			return unknown("node", c.Node)
 		}
-		t.place(h.Node.Environment)
+		t.ensureEnvironment(h.Node.Environment)
 		if err := t.putNode(PutNode{Node: h.Node}); err != nil {
 			return err
 		}
@@ -268,7 +267,7 @@ func (t *tx) noteHoldings(c NoteHoldings) error {
 	t.putNodeRecord(n)
 	t.noteCrossSite(h.CrossSite)
 	for _, spec := range h.Specs {
-		t.foreign(spec)
+		t.addReportedGroup(spec)
 	}
 	seen := maps.Clone(h.Epochs)
 	if seen == nil {
@@ -290,7 +289,7 @@ func (t *tx) noteHoldings(c NoteHoldings) error {
 			now := *g.Recovery
 			now.Found = slices.DeleteFunc(slices.Clone(now.Found), func(f forestall.InventoryItem) bool { return f.Resource.Node == n.ID })
 			for _, f := range h.Found {
-				if f.Resource.Group == id && t.mayHave(n, f.Resource) {
+				if f.Resource.Group == id && t.mayReport(n, f.Resource) {
 					f.Resource.Environment = n.Environment
 					now.Found = append(now.Found, f)
 				}
@@ -304,14 +303,15 @@ func (t *tx) noteHoldings(c NoteHoldings) error {
 	return nil
 }
 
-// mayHave refuses what a node says of others.
-func (t *tx) mayHave(n forestall.Node, r forestall.Resource) bool {
+// mayReport reports whether node n may list r in its inventory. It rejects resources of other
+// nodes.
+func (t *tx) mayReport(n forestall.Node, r forestall.Resource) bool {
 	old, known := t.Resource(r.ID)
 	return r.Node == n.ID && forestall.CheckName("id", string(r.ID)) == nil && (!known || old.Node == n.ID && old.Group == r.Group)
 }
 
-// place has an environment be there that only nodes know.
-func (t *tx) place(id forestall.EnvironmentID) {
+// ensureEnvironment creates an environment that nodes have reported, if it is missing.
+func (t *tx) ensureEnvironment(id forestall.EnvironmentID) {
 	if _, ok := t.Environment(id); !ok && forestall.CheckName("id", string(id)) == nil {
 		if f := t.Federation(); f.Log { // its datacenter publishes the details
 			t.environments.put(string(id), forestall.Environment{ID: id, FailureDomain: []string{f.datacenterIn(id), string(id)}, Index: t.index})
@@ -322,18 +322,18 @@ func (t *tx) place(id forestall.EnvironmentID) {
 	}
 }
 
-// foreign takes up a group that only nodes know.
-func (t *tx) foreign(spec forestall.GroupSpec) {
+// addReportedGroup adds a group that nodes have reported but the recovered state lacks.
+func (t *tx) addReportedGroup(spec forestall.GroupSpec) {
 	if _, ok := t.Group(spec.ID); ok || t.cluster.Known.IsZero() || forestall.CheckName("id", string(spec.ID)) != nil {
 		return
 	}
-	spec.DependsOn = nil // who applies it again says so
-	t.place(spec.Home)
+	spec.DependsOn = nil // restored when an operator applies the spec again
+	t.ensureEnvironment(spec.Home)
 	for _, rule := range spec.Standbys {
-		t.place(rule.Environment)
+		t.ensureEnvironment(rule.Environment)
 	}
-	if faults := t.checkSpec(spec); len(faults) > 0 {
-		t.emit(EventGroupChanged, critical, forestall.Event{}, nil, "group %s was reported by nodes but cannot be added to the recovered state: %s", spec.ID, faults)
+	if errs := t.checkSpec(spec); len(errs) > 0 {
+		t.emit(EventGroupChanged, critical, forestall.Event{}, nil, "group %s was reported by nodes but cannot be added to the recovered state: %s", spec.ID, errs)
 		return
 	}
 	g := forestall.Group{Spec: spec, Index: t.index, CreatedAt: t.now, Route: forestall.Route{Group: spec.ID}}
@@ -350,7 +350,7 @@ func (t *tx) waiveNode(c WaiveNode) error {
 	case n.Recovery == forestall.NodeExcluded:
 		return nil
 	case n.Recovery == "":
-		return no("waive node %s: no recovery is waiting for this node", c.Node)
+		return refusef("waive node %s: no recovery is waiting for this node", c.Node)
 	}
 	n.Recovery, n.Index = forestall.NodeExcluded, t.index
 	t.putNodeRecord(n)
@@ -358,7 +358,7 @@ func (t *tx) waiveNode(c WaiveNode) error {
 	return nil
 }
 
-// acceptGroup has a group go by what its nodes have.
+// acceptGroup replaces a group's state with what its nodes have reported.
 func (t *tx) acceptGroup(c AcceptGroup) error {
 	g, ok := t.Group(c.Group)
 	if !ok {
@@ -368,25 +368,25 @@ func (t *tx) acceptGroup(c AcceptGroup) error {
 		return nil
 	}
 	if t.MayBeCrossSite(c.Group) || t.Federation().Rebuilding {
-		return t.reserved(c.Group)
+		return t.checkNameFree(c.Group)
 	}
 	if left := t.Awaited(); len(left) > 0 {
-		return no("accept group %s: guard nodes: %s; bring each node back, or exclude it once its resources can no longer run: forestall node waive %s", c.Group, MissingInventories(left), left[0])
+		return refusef("accept group %s: guard nodes: %s; bring each node back, or exclude it once its resources can no longer run: forestall node waive %s", c.Group, MissingInventories(left), left[0])
 	}
-	if err := oneWrites(g); err != nil {
+	if err := checkSingleWriter(g); err != nil {
 		return fmt.Errorf("accept group %s: %w", c.Group, err)
 	}
-	all, writes := t.reconciled(g)
+	all, writes := t.mergeInventories(g)
 	if epoch := g.NextEpoch(); writes == 0 {
-		g.ControlLoss, g.Epoch = told(g, epoch), epoch
+		g.ControlLoss, g.Epoch = recoveredControlLoss(g, epoch), epoch
 	} else {
-		g.ControlLoss, g.Epoch = told(g, writes), writes
+		g.ControlLoss, g.Epoch = recoveredControlLoss(g, writes), writes
 	}
 	if g.Taken <= g.Epoch {
 		g.Taken = 0
 	}
 	t.cluster.EpochFloor = max(t.cluster.EpochFloor, g.Epoch)
-	g.Route = t.leadingTo(g, all)
+	g.Route = t.recoveredRoute(g, all)
 	g.Recovery, g.Index = nil, t.index
 	t.putGroupRecord(g)
 	for _, r := range t.ResourcesOf(c.Group) {
@@ -397,27 +397,27 @@ func (t *tx) acceptGroup(c AcceptGroup) error {
 	for _, r := range all {
 		t.putResource(r)
 		if r.Role == forestall.RoleWriter {
-			t.anotherWriter(r)
+			t.resetSyncForNewWriter(r)
 		}
 	}
 	g, _ = t.Group(c.Group)
-	t.emit(EventGroupAccepted, warning, forestall.Event{Group: c.Group}, g, "%s accepted the running state of group %s at epoch %d: %s (%s)", t.actor, c.Group, g.Epoch, whereabouts(all), c.Reason)
+	t.emit(EventGroupAccepted, warning, forestall.Event{Group: c.Group}, g, "%s accepted the running state of group %s at epoch %d: %s (%s)", t.actor, c.Group, g.Epoch, describeResources(all), c.Reason)
 	t.emitRoute(g.Route, "")
 	return nil
 }
 
-// oneWrites refuses what cannot be by rule 1: a node is wrong, or something has changed
-// since it spoke. To go on would be to stop one that may be well.
-func oneWrites(g forestall.Group) error {
+// checkSingleWriter rejects inventories that contradict safety rule 1. Either a node is wrong,
+// or its report is outdated. Accepting them could stop a healthy writer.
+func checkSingleWriter(g forestall.Group) error {
 	claims := slices.DeleteFunc(slices.Clone(g.Recovery.Found), func(f forestall.InventoryItem) bool { return f.Writes == 0 })
 	const again = "restart the agent on %s to refresh the inventory"
 	switch newest := max(g.Epoch, g.Taken); {
-	case writers(g) == forestall.Multi || len(claims) == 0:
+	case writerPolicy(g) == forestall.Multi || len(claims) == 0:
 		return nil
 	case len(claims) > 1:
-		return no("guard sole-writer: both %s and %s are reported as the writer; "+again, claims[0].Resource.ID, claims[1].Resource.ID, claims[0].Resource.Node+" and "+claims[1].Resource.Node)
+		return refusef("guard sole-writer: both %s and %s are reported as the writer; "+again, claims[0].Resource.ID, claims[1].Resource.ID, claims[0].Resource.Node+" and "+claims[1].Resource.Node)
 	case claims[0].Writes < newest:
-		return no("guard epoch: %s is the writer for epoch %d, but epoch %d has since been issued; "+again, claims[0].Resource.ID, claims[0].Writes, newest, claims[0].Resource.Node)
+		return refusef("guard epoch: %s is the writer for epoch %d, but epoch %d has since been issued; "+again, claims[0].Resource.ID, claims[0].Writes, newest, claims[0].Resource.Node)
 	}
 	return nil
 }
@@ -435,10 +435,11 @@ func MissingInventories(nodes []forestall.NodeID) string {
 	return strings.Join(names, ", ") + more + " did not report an inventory yet"
 }
 
-// told is what the writer of g may do without servers, once its group is at epoch:
-// the most of what the state and its nodes know that it may have been told.
-func told(g forestall.Group, epoch uint64) forestall.ControlLoss {
-	l := forestall.ControlLoss{Epoch: epoch, Policy: mayLose(g)}
+// recoveredControlLoss returns the ControlLoss of g for the given epoch. Its policy is the
+// most permissive that the writer may have received, according to the state and the
+// inventories.
+func recoveredControlLoss(g forestall.Group, epoch uint64) forestall.ControlLoss {
+	l := forestall.ControlLoss{Epoch: epoch, Policy: loosestPolicy(g)}
 	if g.ControlLoss.Epoch == g.Epoch {
 		l.Confirmed = g.ControlLoss.Confirmed
 	}
@@ -447,7 +448,7 @@ func told(g forestall.Group, epoch uint64) forestall.ControlLoss {
 		may = append(may, f.OnControlLoss)
 	}
 	for _, p := range may {
-		if looser[p] > looser[l.Policy] {
+		if permissiveness[p] > permissiveness[l.Policy] {
 			l.Policy = p
 		}
 	}
@@ -462,7 +463,7 @@ func (s State) Findings(id forestall.GroupID) (out []forestall.Finding, epoch ui
 		return nil, g.Epoch
 	}
 	t := &tx{State: s}
-	all, writes := t.reconciled(g)
+	all, writes := t.mergeInventories(g)
 	about := map[forestall.ResourceID]*forestall.Finding{}
 	of := func(r forestall.Resource) *forestall.Finding {
 		if about[r.ID] == nil {
@@ -499,14 +500,14 @@ func (s State) Findings(id forestall.GroupID) (out []forestall.Finding, epoch ui
 	return out, writes
 }
 
-// reconciled is what the resources of g are by the word of their nodes, and by which
-// epoch its one writer has a lease; 0: none has. Of a node that was waived they are
-// what the state says.
-func (t *tx) reconciled(g forestall.Group) (all []forestall.Resource, writes uint64) {
-	var waived []int // of all
+// mergeInventories returns the resources of g as its nodes have reported them. writes is the
+// epoch for which its single writer holds a lease, or 0. Resources on excluded nodes are taken
+// from the state.
+func (t *tx) mergeInventories(g forestall.Group) (all []forestall.Resource, writes uint64) {
+	var excluded []int // indexes into all
 	for _, r := range t.ResourcesOf(g.Spec.ID) {
 		if n, _ := t.Node(r.Node); n.Recovery == forestall.NodeExcluded {
-			waived = append(waived, len(all))
+			excluded = append(excluded, len(all))
 			all = append(all, r)
 		}
 	}
@@ -518,19 +519,19 @@ func (t *tx) reconciled(g forestall.Group) (all []forestall.Resource, writes uin
 		} else {
 			r.Joined = t.index
 		}
-		if f.Writes > writes && writers(g) == forestall.Single {
+		if f.Writes > writes && writerPolicy(g) == forestall.Single {
 			holder, writes = len(all), f.Writes
 		}
 		all = append(all, r)
 	}
-	if writers(g) == forestall.Single && holder < 0 { // who had the work last has the data
+	if writerPolicy(g) == forestall.Single && holder < 0 { // the most recent writer has the data
 		for i, r := range all {
 			if (r.Role == forestall.RoleWriter || r.Phase == forestall.Activating) && (holder < 0 || r.Epoch > all[holder].Epoch) {
 				holder = i
 			}
 		}
-		if holder < 0 && len(waived) > 0 {
-			holder = waived[0] // none of the others had it
+		if holder < 0 && len(excluded) > 0 {
+			holder = excluded[0] // no reporting node was the writer
 		}
 	}
 	for i := range all {
@@ -538,9 +539,9 @@ func (t *tx) reconciled(g forestall.Group) (all []forestall.Resource, writes uin
 		r.Claim, r.Index = "", t.index
 		r.Health, r.HealthSince, r.PhaseSince = forestall.Unknown, t.now, t.now
 		r.Reason = "recovered from the node's inventory"
-		r.Role, r.Phase = settled(*r)
+		r.Role, r.Phase = recoveredRoleAndPhase(*r)
 		switch {
-		case writers(g) == forestall.Multi:
+		case writerPolicy(g) == forestall.Multi:
 		case i == holder:
 			r.Role, r.Phase = forestall.RoleWriter, forestall.Steady
 		case r.IsActive():
@@ -557,9 +558,10 @@ func (t *tx) reconciled(g forestall.Group) (all []forestall.Resource, writes uin
 	return all, writes
 }
 
-// settled is what becomes of a resource whose operation is no more: what did work and
-// was not stopped does it, a standby must prove itself, and the rest is to be looked at.
-func settled(r forestall.Resource) (forestall.Role, forestall.Phase) {
+// recoveredRoleAndPhase returns the role and phase of a resource whose operation was lost.
+// Steady and draining resources keep their role, and an unready standby stays unready. All
+// others are quarantined.
+func recoveredRoleAndPhase(r forestall.Resource) (forestall.Role, forestall.Phase) {
 	switch {
 	case r.Phase == forestall.Steady && r.Role != forestall.RoleNone:
 		return r.Role, r.Phase
@@ -571,9 +573,9 @@ func settled(r forestall.Resource) (forestall.Role, forestall.Phase) {
 	return forestall.RoleNone, forestall.Quarantine
 }
 
-// leadingTo is the route to what carries the work of g, newer than any that a router
-// may have.
-func (t *tx) leadingTo(g forestall.Group, all []forestall.Resource) forestall.Route {
+// recoveredRoute returns a route to the active resources of g. Its version is higher than any
+// that a router may have.
+func (t *tx) recoveredRoute(g forestall.Group, all []forestall.Resource) forestall.Route {
 	was, most := map[forestall.ResourceID]int{}, 0
 	for _, e := range g.Route.Endpoints {
 		was[e.Resource], most = e.Weight, max(most, e.Weight)
@@ -588,8 +590,8 @@ func (t *tx) leadingTo(g forestall.Group, all []forestall.Resource) forestall.Ro
 		case r.Address == "" || !r.IsActive() && !routed:
 			continue
 		case !r.IsActive():
-			weight = 0 // that it was there must not be forgotten
-		case !routed || writers(g) == forestall.Single:
+			weight = 0 // keep the endpoint as a record of the former active instance
+		case !routed || writerPolicy(g) == forestall.Single:
 			weight = cmp.Or(most, 100)
 		}
 		route.Endpoints = append(route.Endpoints, forestall.Endpoint{Resource: r.ID, Address: r.Address, Weight: weight})

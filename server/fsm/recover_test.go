@@ -18,18 +18,18 @@ import (
 	"github.com/forestall/forestall/internal/testkit/bitrot"
 )
 
-// database is a writer db-1 on e1 with a standby db-2 on w1.
+// database returns a replica with the writer db-1 on e1 and the standby db-2 on w1.
 func database(t testing.TB) *replica {
 	t.Helper()
 	r := newReplica(t)
 	r.world()
 	r.setSpec(spec("db", forestall.Single))
-	r.carrier("db", "db-1", "e1")
+	r.active("db", "db-1", "e1")
 	r.standby("db", "db-2", "w1")
 	return r
 }
 
-// saved is the file of a backup.
+// saved returns a backup file of the state.
 func (r *replica) saved() []byte {
 	r.t.Helper()
 	var b bytes.Buffer
@@ -39,7 +39,7 @@ func (r *replica) saved() []byte {
 	return b.Bytes()
 }
 
-// restore brings a file back, in parts of a size.
+// restore uploads a backup file in parts of the given size, and restores it.
 func (r *replica) restore(file []byte, size int) error {
 	r.t.Helper()
 	n := 0
@@ -51,8 +51,8 @@ func (r *replica) restore(file []byte, size int) error {
 	return r.do("ann", RestoreSnapshot{ID: "x", Parts: n, SHA256: sum[:]})
 }
 
-// successor is a new cluster of the same name, a day later, with the file restored.
-func successor(t testing.TB, file []byte) *replica {
+// restoredCluster returns a new cluster of the same name that has restored file a day later.
+func restoredCluster(t testing.TB, file []byte) *replica {
 	t.Helper()
 	r := newReplica(t)
 	r.at = noon.Add(24 * time.Hour)
@@ -63,21 +63,21 @@ func successor(t testing.TB, file []byte) *replica {
 	return r
 }
 
-// says has a node say what it has of db, and the highest epoch that it stored.
-func (r *replica) says(node forestall.NodeID, epoch uint64, found ...forestall.InventoryItem) {
+// reportInventory reports a node's resources of group db, and its highest stored epoch.
+func (r *replica) reportInventory(node forestall.NodeID, epoch uint64, found ...forestall.InventoryItem) {
 	r.t.Helper()
 	h := Inventory{Found: found, Epochs: map[forestall.GroupID]uint64{"db": epoch}}
 	r.must(NoteHoldings{Node: node, Holdings: h})
 }
 
-func found(id, node string, role forestall.Role, phase forestall.Phase, epoch, writes uint64) forestall.InventoryItem {
+func inventoryItem(id, node string, role forestall.Role, phase forestall.Phase, epoch, writes uint64) forestall.InventoryItem {
 	return forestall.InventoryItem{
 		Resource: forestall.Resource{ID: forestall.ResourceID(id), Group: "db", Node: forestall.NodeID(node), Role: role, Phase: phase, Health: forestall.Healthy, Epoch: epoch, Address: node + ":1"},
 		Writes:   writes,
 	}
 }
 
-func TestAFlippedBitInASnapshotsFileIsSeen(t *testing.T) {
+func TestFlippedBitInBackupIsDetected(t *testing.T) {
 	r := database(t)
 	file := r.saved()
 	b, err := ReadBackup(bytes.NewReader(file))
@@ -87,7 +87,7 @@ func TestAFlippedBitInASnapshotsFileIsSeen(t *testing.T) {
 	bitrot.Each(t, "a snapshot that was saved", file, func(data []byte) error {
 		_, err := ReadBackup(bytes.NewReader(data))
 		if err != nil && !errors.Is(err, ErrCorrupt) {
-			t.Errorf("it is not said to be damaged: %v", err)
+			t.Errorf("the error is not ErrCorrupt: %v", err)
 		}
 		return err
 	})
@@ -98,22 +98,22 @@ func TestAFlippedBitInASnapshotsFileIsSeen(t *testing.T) {
 	}
 }
 
-func TestWhoAdmitsAndWhatPassedIsInNoSnapshot(t *testing.T) {
-	r := busy(t)
+func TestBackupOmitsJoinTokensAndHistory(t *testing.T) {
+	r := populated(t)
 	s := r.s.Saved()
 	if n := s.tokens.n + s.seen.n + s.operations.n + s.decisions.n; n > 0 || s.groups.n != r.s.groups.n || s.resources.n != r.s.resources.n || s.holds.n != r.s.holds.n {
 		t.Errorf("%s", describe(s))
 	}
-	if err := s.consistent(); err != nil {
+	if err := s.checkConsistency(); err != nil {
 		t.Error(err)
 	}
 }
 
-// TestAStateThatIsThreeMovesOldIsCorrectedByTheNodes: what they have is newer.
-func TestAStateThatIsThreeMovesOldIsCorrectedByTheNodes(t *testing.T) {
+// The snapshot is three epochs older than the nodes' inventories.
+func TestInventoriesCorrectOutdatedSnapshot(t *testing.T) {
 	old := database(t)
 	before := old.group("db")
-	r := successor(t, old.saved())
+	r := restoredCluster(t, old.saved())
 	if !r.s.Recovers("db") || r.s.Index() <= old.s.Index() || r.s.Cluster().Known != noon {
 		t.Fatalf("%s", describe(r.s))
 	}
@@ -125,14 +125,14 @@ func TestAStateThatIsThreeMovesOldIsCorrectedByTheNodes(t *testing.T) {
 		}
 	}
 	now := before.Epoch + 3
-	r.says("e1", now, found("db-1", "e1", forestall.RoleStandby, forestall.Steady, now, 0))
+	r.reportInventory("e1", now, inventoryItem("db-1", "e1", forestall.RoleStandby, forestall.Steady, now, 0))
 	if err := r.do("ann", AcceptGroup{Group: "db"}); !errors.Is(err, forestall.ErrRefused) || !strings.Contains(err.Error(), "forestall node waive") {
-		t.Fatalf("accepted before all nodes spoke: %v", err)
+		t.Fatalf("accepted before all nodes reported: %v", err)
 	}
-	r.says("w1", now, found("db-2", "w1", forestall.RoleWriter, forestall.Steady, now, now))
-	r.says("w2", now-1, found("db-3", "w2", forestall.RoleStandby, forestall.Provisioning, now, 0)) // which the state never heard of
+	r.reportInventory("w1", now, inventoryItem("db-2", "w1", forestall.RoleWriter, forestall.Steady, now, now))
+	r.reportInventory("w2", now-1, inventoryItem("db-3", "w2", forestall.RoleStandby, forestall.Provisioning, now, 0)) // the snapshot does not contain db-3
 	if err := r.do("ann", WaiveNode{Node: "w1"}); !errors.Is(err, forestall.ErrRefused) {
-		t.Errorf("a node that spoke is waived: %v", err)
+		t.Errorf("excluding a node that has reported: %v", err)
 	}
 	r.must(WaiveNode{Node: "e2", Reason: "its host burnt"})
 	r.must(AcceptGroup{Group: "db"})
@@ -148,17 +148,17 @@ func TestAStateThatIsThreeMovesOldIsCorrectedByTheNodes(t *testing.T) {
 	if g.Route.Version <= before.Route.Version || !slices.ContainsFunc(g.Route.Endpoints, func(e forestall.Endpoint) bool { return e.Resource == "db-2" && e.Weight == 100 }) {
 		t.Errorf("route %+v", g.Route)
 	}
-	if err := r.s.consistent(); err != nil {
+	if err := r.s.checkConsistency(); err != nil {
 		t.Error(err)
 	}
-	r.must(AcceptGroup{Group: "db"}) // asked again
+	r.must(AcceptGroup{Group: "db"}) // a repeat is accepted
 }
 
-func TestWhatANodeHasNoMoreIsForgotten(t *testing.T) {
-	r := successor(t, database(t).saved())
-	r.says("e1", 9, found("db-1", "e1", forestall.RoleWriter, forestall.Steady, 9, 9))
+func TestUnreportedResourceIsRemoved(t *testing.T) {
+	r := restoredCluster(t, database(t).saved())
+	r.reportInventory("e1", 9, inventoryItem("db-1", "e1", forestall.RoleWriter, forestall.Steady, 9, 9))
 	for _, n := range []forestall.NodeID{"e2", "w1", "w2"} {
-		r.says(n, 3)
+		r.reportInventory(n, 3)
 	}
 	r.must(AcceptGroup{Group: "db"})
 	if all := r.s.ResourcesOf("db"); len(all) != 1 || all[0].ID != "db-1" {
@@ -166,12 +166,11 @@ func TestWhatANodeHasNoMoreIsForgotten(t *testing.T) {
 	}
 }
 
-// TestTheWriterOnAWaivedNodeIsNotReplacedWithoutProof: a person's word ends the
-// waiting, not rule 1.
-func TestTheWriterOnAWaivedNodeIsNotReplacedWithoutProof(t *testing.T) {
-	r := successor(t, database(t).saved())
+// Excluding a node ends the wait for its inventory, but safety rule 1 still applies.
+func TestWriterOnExcludedNodeStillNeedsFencing(t *testing.T) {
+	r := restoredCluster(t, database(t).saved())
 	r.must(WaiveNode{Node: "e1"}, WaiveNode{Node: "e2"}, WaiveNode{Node: "w2"})
-	r.says("w1", 4, found("db-2", "w1", forestall.RoleStandby, forestall.Steady, 4, 0))
+	r.reportInventory("w1", 4, inventoryItem("db-2", "w1", forestall.RoleStandby, forestall.Steady, 4, 0))
 	r.must(AcceptGroup{Group: "db"})
 	if w := r.resource("db-1"); w.Role != forestall.RoleWriter || r.group("db").Epoch <= 4 {
 		t.Fatalf("%+v", w)
@@ -185,28 +184,28 @@ func TestTheWriterOnAWaivedNodeIsNotReplacedWithoutProof(t *testing.T) {
 	}
 	r.refused(t, "may keep writing without servers", func() Transition {
 		r.must(SetFenceable{Resource: "db-1", Fenceable: "its guardian"}, Transition{Resource: "db-1", Trigger: TriggerFenceFailed, Operation: "op", Epoch: r.group("db").Epoch})
-		return r.isOver("")
+		return r.leaseExpired("")
 	}())
-	r.must(r.isOver("db-2"))
+	r.must(r.leaseExpired("db-2"))
 }
 
-func TestNodesThatContradictEachOtherAreNotBelieved(t *testing.T) {
-	r := successor(t, database(t).saved())
+func TestContradictoryInventoriesAreRejected(t *testing.T) {
+	r := restoredCluster(t, database(t).saved())
 	r.must(WaiveNode{Node: "e2"}, WaiveNode{Node: "w2"})
-	r.says("e1", 8, found("db-1", "e1", forestall.RoleWriter, forestall.Steady, 8, 8))
-	r.says("w1", 9, found("db-2", "w1", forestall.RoleWriter, forestall.Steady, 9, 9))
+	r.reportInventory("e1", 8, inventoryItem("db-1", "e1", forestall.RoleWriter, forestall.Steady, 8, 8))
+	r.reportInventory("w1", 9, inventoryItem("db-2", "w1", forestall.RoleWriter, forestall.Steady, 9, 9))
 	r.refused(t, "both db-1 and db-2", AcceptGroup{Group: "db"})
-	r.says("w1", 9, found("db-2", "w1", forestall.RoleStandby, forestall.Steady, 9, 0))
+	r.reportInventory("w1", 9, inventoryItem("db-2", "w1", forestall.RoleStandby, forestall.Steady, 9, 0))
 	r.refused(t, "db-1 is the writer for epoch 8, but epoch 9", AcceptGroup{Group: "db"})
-	r.says("e1", 8, found("db-1", "e1", forestall.RoleWriter, forestall.Steady, 8, 0))
+	r.reportInventory("e1", 8, inventoryItem("db-1", "e1", forestall.RoleWriter, forestall.Steady, 8, 0))
 	r.must(AcceptGroup{Group: "db"})
 }
 
-func TestAGroupThatOnlyNodesKnowIsTakenUp(t *testing.T) {
-	r := successor(t, database(t).saved())
+func TestGroupMissingFromSnapshotIsRecoveredFromInventory(t *testing.T) {
+	r := restoredCluster(t, database(t).saved())
 	x := spec("x", forestall.Single)
 	x.Home = "north"
-	f := found("x-1", "n9", forestall.RoleWriter, forestall.Steady, 30, 30)
+	f := inventoryItem("x-1", "n9", forestall.RoleWriter, forestall.Steady, 30, 30)
 	f.Resource.Group = "x"
 	h := Inventory{
 		Node:  forestall.Node{ID: "n9", Environment: "north", Slots: 4, InstanceID: "i-n9", Key: "k"},
@@ -226,11 +225,11 @@ func TestAGroupThatOnlyNodesKnowIsTakenUp(t *testing.T) {
 	}
 	h.Node.ID = "n8"
 	if err := database(t).do(ActorLeader, NoteHoldings{Node: "n8", Holdings: h}); !errors.Is(err, forestall.ErrUnknown) {
-		t.Errorf("a removed node comes back to servers that lost nothing: %v", err)
+		t.Errorf("a removed node was added again outside a recovery: %v", err)
 	}
 }
 
-func TestARunningClusterTakesUpSpecsAndKeepsWhatItKnows(t *testing.T) {
+func TestRestoreRevertsSpecsAndKeepsRuntimeState(t *testing.T) {
 	r := database(t)
 	r.setSpec(spec("lost", forestall.Multi))
 	file := r.saved()
@@ -265,10 +264,10 @@ func TestARunningClusterTakesUpSpecsAndKeepsWhatItKnows(t *testing.T) {
 	}
 }
 
-// TestWhoWasRevokedStaysOutAfterARecovery: the certificate is still there.
-func TestWhoWasRevokedStaysOutAfterARecovery(t *testing.T) {
+// A revoked user still holds a valid certificate.
+func TestRevocationSurvivesRecovery(t *testing.T) {
 	r := database(t)
-	for i, role := range []string{"viewer", "admin", "viewer", "agent"} { // ann and eve are revoked, eve got another token
+	for i, role := range []string{"viewer", "admin", "viewer", "agent"} { // ann and eve are revoked, and eve gets a new token
 		id, hash := []string{"ann", "ben", "eve", "t-1"}[i], bytes.Repeat([]byte{9}, 32)
 		put := PutToken{forestall.JoinToken{ID: id, Hash: hash, Role: role, ExpiresAt: noon.Add(time.Hour)}}
 		r.must(put, UseToken{ID: id, Hash: hash, Role: role, By: id + " (key 1)"})
@@ -280,9 +279,9 @@ func TestWhoWasRevokedStaysOutAfterARecovery(t *testing.T) {
 		}
 	}
 	ben := PutToken{forestall.JoinToken{ID: "ben", Hash: bytes.Repeat([]byte{9}, 32), Role: "admin", ExpiresAt: noon.Add(time.Hour)}}
-	r.must(DeleteToken{ID: "ben"}, ben, UseToken{ID: "ben", Hash: ben.Token.Hash, Role: "admin", By: "ben (key 2)"}) // came back with another key
+	r.must(DeleteToken{ID: "ben"}, ben, UseToken{ID: "ben", Hash: ben.Token.Hash, Role: "admin", By: "ben (key 2)"}) // ben returns with a new key
 	if tok, _ := r.s.Recover(noon.Add(time.Hour), "s1 goes on alone").Token("ben"); tok.Former != "ben (key 1)" {
-		t.Errorf("who had that name before is forgotten: %+v", tok)
+		t.Errorf("the former user of that name was lost: %+v", tok)
 	}
 	check := func(after State) {
 		t.Helper()
@@ -293,10 +292,10 @@ func TestWhoWasRevokedStaysOutAfterARecovery(t *testing.T) {
 		}
 	}
 	check(r.s.Recover(noon.Add(time.Hour), "s1 goes on alone"))
-	check(successor(t, r.saved()).s)
+	check(restoredCluster(t, r.saved()).s)
 }
 
-func TestWhatTheLastServerKnowsIsTakenUpWithoutWhatWasUnderWay(t *testing.T) {
+func TestQuorumRecoveryEndsOperationsAndDropsJoinTokens(t *testing.T) {
 	r := database(t)
 	r.must(PutToken{forestall.JoinToken{ID: "t-1", Hash: bytes.Repeat([]byte{9}, 32), Role: "server", ExpiresAt: noon.Add(time.Hour)}})
 	r.must(StartOperation{operation("op", forestall.Switchover, "db", "db-1", "db-2")})
@@ -304,7 +303,7 @@ func TestWhatTheLastServerKnowsIsTakenUpWithoutWhatWasUnderWay(t *testing.T) {
 	if o, _ := s.Operation("op"); o.State != forestall.FailedOperation || len(s.RunningOperations()) > 0 || s.tokens.n > 0 || len(s.Awaited()) != 4 {
 		t.Errorf("%s", describe(s))
 	}
-	if err := s.consistent(); err != nil {
+	if err := s.checkConsistency(); err != nil {
 		t.Error(err)
 	}
 	after, _, _ := s.Apply(r.index+1+s.Cluster().Lift, Entry{At: noon.Add(time.Hour)})
@@ -313,12 +312,12 @@ func TestWhatTheLastServerKnowsIsTakenUpWithoutWhatWasUnderWay(t *testing.T) {
 	}
 }
 
-// TestWhateverNodesSayAtMostOneWritesAndNoEpochComesTwice: and one that has a lease
-// keeps it.
-func TestWhateverNodesSayAtMostOneWritesAndNoEpochComesTwice(t *testing.T) {
+// For any inventories, recovery leaves at most one writer, reuses no epoch, and keeps a valid
+// lease.
+func TestRecoveryKeepsSingleWriterAndUniqueEpochs(t *testing.T) {
 	file := database(t).saved()
 	rapid.Check(t, func(t *rapid.T) {
-		r := successor(panicking{}, file)
+		r := restoredCluster(panicking{}, file)
 		highest, holder := uint64(0), forestall.ResourceID("")
 		lease := rapid.Uint64Range(5, 20).Draw(t, "lease")
 		has := rapid.SampledFrom([]string{"", "e1", "e2", "w1", "w2"}).Draw(t, "holder")
@@ -329,16 +328,16 @@ func TestWhateverNodesSayAtMostOneWritesAndNoEpochComesTwice(t *testing.T) {
 			}
 			epoch := rapid.Uint64Range(1, lease).Draw(t, "epoch")
 			id := fmt.Sprintf("db-%d", []int{1, 3, 2, 4}[i])
-			f := found(id, n, rapid.SampledFrom([]forestall.Role{forestall.RoleNone, forestall.RoleStandby, forestall.RoleWriter}).Draw(t, "role"), rapid.SampledFrom(allPhases).Draw(t, "phase"), epoch, 0)
+			f := inventoryItem(id, n, rapid.SampledFrom([]forestall.Role{forestall.RoleNone, forestall.RoleStandby, forestall.RoleWriter}).Draw(t, "role"), rapid.SampledFrom(allPhases).Draw(t, "phase"), epoch, 0)
 			if n == has {
 				f.Writes, epoch, holder = lease, lease, f.Resource.ID
 			}
 			highest = max(highest, epoch)
-			r.says(forestall.NodeID(n), epoch, f)
+			r.reportInventory(forestall.NodeID(n), epoch, f)
 		}
 		r.must(AcceptGroup{Group: "db"})
 		g := r.group("db")
-		if err := errors.Join(r.s.consistent(), writersOf(g, r.s)); err != nil {
+		if err := errors.Join(r.s.checkConsistency(), checkWriters(g, r.s)); err != nil {
 			t.Fatal(err)
 		}
 		if g.NextEpoch() <= highest || holder == "" && g.Epoch <= highest {
@@ -350,7 +349,7 @@ func TestWhateverNodesSayAtMostOneWritesAndNoEpochComesTwice(t *testing.T) {
 	})
 }
 
-// FuzzReadBackup mutates what is behind the checksum and the compression.
+// FuzzReadBackup mutates the uncompressed content, and recomputes the checksum.
 func FuzzReadBackup(f *testing.F) {
 	file := database(f).saved()
 	z, err := gzip.NewReader(bytes.NewReader(file[len(backupMagic)+sha256.Size:]))
@@ -376,7 +375,7 @@ func FuzzReadBackup(f *testing.F) {
 		b, err := ReadBackup(io.MultiReader(strings.NewReader(backupMagic), bytes.NewReader(sum[:]), &packed))
 		if err != nil {
 			if !errors.Is(err, ErrTooNew) && !errors.Is(err, ErrCorrupt) {
-				t.Fatalf("an error that says neither: %v", err)
+				t.Fatalf("the error is neither ErrTooNew nor ErrCorrupt: %v", err)
 			}
 			return
 		}

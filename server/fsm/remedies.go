@@ -53,7 +53,7 @@ func usesRemedies(c Command) bool {
 }
 
 func checkRemedyResult(r forestall.RemedyResult) error {
-	return word("result of remedy", r, forestall.RemedyPending, forestall.RemedyCured, forestall.RemedyIneffective, forestall.RemedyUnknown)
+	return checkEnum("result of remedy", r, forestall.RemedyPending, forestall.RemedyCured, forestall.RemedyIneffective, forestall.RemedyUnknown)
 }
 
 // PreemptsRemedy reports whether starting an operation of kind next ends one of kind running
@@ -73,14 +73,14 @@ func (t *tx) checkRemedy(g forestall.Group, o forestall.Operation) error {
 		return badField("destination", string(o.Destination), "omit it, and name the resource as the source")
 	case !ok || r.Group != o.Group:
 		return unknown("resource of "+string(o.Group), o.Source)
-	case !carrying(false)(r) && !standby(r):
-		return no("guard source: %s is %s, and a remedy needs an active instance or standby that has not failed", r.ID, r.State())
+	case !activeInstance(false)(r) && !usableStandby(r):
+		return refusef("guard source: %s is %s, and a remedy needs an active instance or standby that has not failed", r.ID, r.State())
 	}
 	return nil
 }
 
 // noteAttempt adds an automatic operation that has just ended to its group's remedy attempts.
-// was is its state before.
+// was is its previous state.
 func (t *tx) noteAttempt(g *forestall.Group, o forestall.Operation, was forestall.OperationState) {
 	if o.Signal == "" || o.RequestedBy != ActorPlanner || was == forestall.AwaitingApproval {
 		return
@@ -122,7 +122,7 @@ func (t *tx) judgeRemedy(c JudgeRemedy) error {
 	case c.Result == "" || c.Result == forestall.RemedyPending:
 		return badField("result", string(c.Result), "use cured, ineffective or unknown")
 	case g.Remedies[i].Result != forestall.RemedyPending:
-		return no("the result of %s is already recorded as %s", c.Operation, g.Remedies[i].Result)
+		return refusef("the result of %s is already recorded as %s", c.Operation, g.Remedies[i].Result)
 	}
 	g.Remedies = slices.Clone(g.Remedies)
 	a := &g.Remedies[i]
@@ -144,12 +144,12 @@ func outdateAttempts(g *forestall.Group) {
 	}
 }
 
-// attemptsNotAfter moves the attempts of g that are dated after limit back to it, and reports
+// clampAttemptTimes moves the attempts of g that are dated after limit back to it, and reports
 // whether there were any.
-func attemptsNotAfter(limit time.Time, g *forestall.Group) (changed bool) {
+func clampAttemptTimes(limit time.Time, g *forestall.Group) (changed bool) {
 	g.Remedies = slices.Clone(g.Remedies)
 	for i := range g.Remedies {
-		changed = anyOf(changed, notAfter(limit, &g.Remedies[i].At))
+		changed = anyOf(changed, clampTimes(limit, &g.Remedies[i].At))
 	}
 	return changed
 }

@@ -8,7 +8,7 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// addResource is T1: none -> provisioning.
+// addResource adds a resource in phase provisioning (TriggerAdd).
 func (t *tx) addResource(c AddResource) error {
 	r := c.Resource
 	if err := forestall.CheckName("id", string(r.ID)); err != nil {
@@ -28,14 +28,14 @@ func (t *tx) addResource(c AddResource) error {
 	if r.Environment != "" && r.Environment != n.Environment {
 		return badField("environment", string(r.Environment), fmt.Sprintf("node %s is in %s", n.ID, n.Environment))
 	}
-	o, err := t.running(g, c.Claim)
+	o, err := t.runningOperation(g, c.Claim)
 	switch {
 	case err != nil:
 		return fmt.Errorf("T1 of %s: %w", r.ID, err)
 	case o.State == forestall.Undoing:
-		return no("T1 of %s: operation %s is rolling back", r.ID, o.ID)
-	case !slices.Contains(provisioners, o.Kind):
-		return no("T1 of %s: a %s operation cannot add resources", r.ID, o.Kind)
+		return refusef("T1 of %s: operation %s is rolling back", r.ID, o.ID)
+	case !slices.Contains(provisionKinds, o.Kind):
+		return refusef("T1 of %s: a %s operation cannot add resources", r.ID, o.Kind)
 	}
 	r.Environment = n.Environment
 	r.Role, r.Health, r.Phase = forestall.RoleNone, forestall.Unknown, forestall.Provisioning
@@ -45,7 +45,7 @@ func (t *tx) addResource(c AddResource) error {
 	}
 	r.Artifact = t.releaseOf(r.ID, g, o)
 	r.HealthSince, r.PhaseSince = t.now, t.now
-	if err := cmp.Or(t.undelegatedIn(r.Group, r.Environment), t.mayPlaceAssumed(r), t.mayPlace(g, o, r, n)); err != nil {
+	if err := cmp.Or(t.checkNotDelegatedIn(r.Group, r.Environment), t.mayPlaceAssumed(r), t.mayPlace(g, o, r, n)); err != nil {
 		return fmt.Errorf("T1 of %s: %w", r.ID, err)
 	}
 	t.putResource(r)
@@ -53,8 +53,8 @@ func (t *tx) addResource(c AddResource) error {
 	return nil
 }
 
-// releaseOf is what o places as id: the release that a rollout brings, beside it that
-// of its source, else the group's.
+// releaseOf returns the release of the new resource id. That is the new release for a
+// rollout's destination, the source's for its baseline, and otherwise the group's.
 func (t *tx) releaseOf(id forestall.ResourceID, g forestall.Group, o forestall.Operation) string {
 	switch source, _ := t.Resource(o.Source); {
 	case o.Kind == forestall.Rollout && o.Rollout != nil && id != o.Baseline:
@@ -67,87 +67,87 @@ func (t *tx) releaseOf(id forestall.ResourceID, g forestall.Group, o forestall.O
 	return ""
 }
 
-// mayPlace checks the state after r is added.
+// mayPlace checks the limits and holds that apply to adding r.
 func (t *tx) mayPlace(g forestall.Group, o forestall.Operation, r forestall.Resource, n forestall.Node) error {
 	env, _ := t.Environment(r.Environment)
 	onNode, inEnv := t.UsedSlots(r.Node)+1, t.ResourceCount(r.Environment)+1
 	switch {
 	case t.Parked(n.ID):
-		return no("guard host-ready: host %s is not running", n.ID)
+		return refusef("guard host-ready: host %s is not running", n.ID)
 	case onNode > n.Slots:
-		return no("guard slots: node %s would have %d resources; the limit is %d", n.ID, onNode, n.Slots)
+		return refusef("guard slots: node %s would have %d resources; the limit is %d", n.ID, onNode, n.Slots)
 	case env.Capacity > 0 && inEnv > env.Capacity:
-		return no("guard capacity: environment %s would have %d resources; the limit is %d", env.ID, inEnv, env.Capacity)
+		return refusef("guard capacity: environment %s would have %d resources; the limit is %d", env.ID, inEnv, env.Capacity)
 	case o.RequestedBy != ActorPlanner:
 		return nil
 	}
-	at := place{environments: []forestall.EnvironmentID{r.Environment, g.Spec.Home}, node: r.Node, group: r.Group}
+	at := holdTarget{environments: []forestall.EnvironmentID{r.Environment, g.Spec.Home}, node: r.Node, group: r.Group}
 	for _, m := range Modes() {
 		if h, ok := t.holdOf(t.now, m.Mode, at); ok && m.BarsAutomatic {
-			return heldBy(h)
+			return holdError(h)
 		}
 	}
 	if storm, ok := t.storms.get(string(r.Environment)); ok && o.Predictive && !t.Has(ConcurrentRecovery) {
-		return no("guard storm: %s is in storm mode (%s)", r.Environment, storm.Reason)
+		return refusef("guard storm: %s is in storm mode (%s)", r.Environment, storm.Reason)
 	}
 	if err := t.withinEnvironmentLimit(g, r, env); err != nil {
 		return err
 	}
-	return t.affordable(g, r)
+	return t.checkGroupSpendLimit(g, r)
 }
 
 // MissingInstances returns how many more active instances spec s needs in its home
 // environment. Defaults must have been applied to s. It returns 0 while any active
 // instance is in another environment, because the group has then moved away.
-func MissingInstances(s forestall.GroupSpec, carriers []forestall.Resource) int {
-	if s.WriterPolicy == forestall.Single || slices.ContainsFunc(carriers, func(r forestall.Resource) bool { return r.Environment != s.Home }) {
+func MissingInstances(s forestall.GroupSpec, active []forestall.Resource) int {
+	if s.WriterPolicy == forestall.Single || slices.ContainsFunc(active, func(r forestall.Resource) bool { return r.Environment != s.Home }) {
 		return 0
 	}
-	return max(0, s.Instances-len(carriers))
+	return max(0, s.Instances-len(active))
 }
 
-// affordable checks the hourly cost of all standbys with r among them.
-func (t *tx) affordable(g forestall.Group, r forestall.Resource) error {
+// checkGroupSpendLimit checks the hourly cost of the group's standbys, including r.
+func (t *tx) checkGroupSpendLimit(g forestall.Group, r forestall.Resource) error {
 	limit := g.Spec.Policy.SpendLimit
-	if limit <= 0 || g.Spec.Members() != nil || t.carriers(g.Spec.ID) < max(1, g.Spec.Instances) {
-		return nil // what is placed to carry the work is no standby
+	if limit <= 0 || g.Spec.Members() != nil || t.activeCount(g.Spec.ID) < max(1, g.Spec.Instances) {
+		return nil // a resource that is placed to become active is not a standby
 	}
-	total := t.hourly(g, r)
+	total := t.hourlyCost(g, r)
 	for _, other := range t.ResourcesOf(g.Spec.ID) {
 		if !other.IsActive() && other.Phase != forestall.Quarantine && other.Phase != forestall.Retiring {
-			total += t.hourly(g, other)
+			total += t.hourlyCost(g, other)
 		}
 	}
 	if total > limit {
-		return no("guard spend-limit: the standbys of %s would cost %s per hour; the limit is %s", g.Spec.ID, total, limit)
+		return refusef("guard spend-limit: the standbys of %s would cost %s per hour; the limit is %s", g.Spec.ID, total, limit)
 	}
 	return nil
 }
 
-func (t *tx) hourly(g forestall.Group, r forestall.Resource) forestall.Money {
+func (t *tx) hourlyCost(g forestall.Group, r forestall.Resource) forestall.Money {
 	env, _ := t.Environment(r.Environment)
 	h, _ := t.Host(r.Node)
 	return g.Spec.StandbyPrice(env, r.Tier, h.Size.Name)
 }
 
-// removeResource ends T15.
+// removeResource deletes a resource that is in phase retiring.
 func (t *tx) removeResource(c RemoveResource) error {
 	r, ok := t.Resource(c.Resource)
 	if !ok {
 		return unknown("resource", c.Resource)
 	}
 	g, _ := t.Group(r.Group)
-	o, err := t.running(g, c.Operation)
-	left := c.Operation == "" && r.Claim == "" && t.Has(Rollouts) // a rollout's baseline, which outlived it
+	o, err := t.runningOperation(g, c.Operation)
+	left := c.Operation == "" && r.Claim == "" && t.Has(Rollouts) // a baseline instance whose rollout has ended
 	switch {
 	case err != nil && !left:
 		return fmt.Errorf("remove %s: %w", r.ID, err)
 	case r.Claim != "" && r.Claim != o.ID:
-		return no("remove %s: guard claim: operation %s uses it", r.ID, r.Claim)
+		return refusef("remove %s: guard claim: operation %s uses it", r.ID, r.Claim)
 	case r.Phase != forestall.Retiring:
-		return no("remove %s: the phase is %s but must be retiring (T15)", r.ID, r.Phase)
+		return refusef("remove %s: the phase is %s but must be retiring (T15)", r.ID, r.Phase)
 	}
-	if err := t.unrouted(r); err != nil {
+	if err := t.checkNotRouted(r); err != nil {
 		return fmt.Errorf("remove %s: %w", r.ID, err)
 	}
 	why := "retired by operation " + string(o.ID)

@@ -7,8 +7,8 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// rollers lists the operation kinds that may use the transitions of a rolling restart.
-var rollers = []forestall.OperationKind{forestall.RollingRestart}
+// rollingKinds lists the operation kinds that may use the transitions of a rolling restart.
+var rollingKinds = []forestall.OperationKind{forestall.RollingRestart}
 
 // claimForRestart claims every steady member of the group for a rolling restart.
 func (t *tx) claimForRestart(o forestall.Operation) error {
@@ -16,12 +16,12 @@ func (t *tx) claimForRestart(o forestall.Operation) error {
 		return badField("destination", string(o.Destination), "omit it; to restart one resource, name it as the source")
 	}
 	for _, r := range t.ResourcesOf(o.Group) {
-		if r.Claim == "" && (carrying(false)(r) || standby(r)) {
+		if r.Claim == "" && (activeInstance(false)(r) || usableStandby(r)) {
 			t.claim(r, o.ID)
 		}
 	}
 	if r, _ := t.Resource(o.Source); o.Source != "" && r.Claim != o.ID {
-		return no("guard source: %s is not a running active instance or standby of %s", o.Source, o.Group)
+		return refusef("guard source: %s is not a running active instance or standby of %s", o.Source, o.Group)
 	}
 	return nil
 }

@@ -8,12 +8,12 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// unrouted refuses to take away what the route still sends work to.
-func (t *tx) unrouted(r forestall.Resource) error {
+// checkNotRouted returns an error if the route still sends traffic to r.
+func (t *tx) checkNotRouted(r forestall.Resource) error {
 	g, _ := t.Group(r.Group)
 	for _, e := range g.Route.Endpoints {
 		if e.Resource == r.ID && e.Weight > 0 {
-			return no("guard route: %s still has weight %d in route version %d of %s", r.ID, e.Weight, g.Route.Version, r.Group)
+			return refusef("guard route: %s still has weight %d in route version %d of %s", r.ID, e.Weight, g.Route.Version, r.Group)
 		}
 	}
 	return nil
@@ -35,10 +35,10 @@ func (t *tx) putRoute(c PutRoute) error {
 }
 
 func (t *tx) emitRoute(r forestall.Route, op forestall.OperationID) {
-	t.emit(EventRouteChanged, info, forestall.Event{Group: r.Group, Op: op}, r, "route of %s is at version %d: %s", r.Group, r.Version, shares(r))
+	t.emit(EventRouteChanged, info, forestall.Event{Group: r.Group, Op: op}, r, "route of %s is at version %d: %s", r.Group, r.Version, describeWeights(r))
 }
 
-func shares(r forestall.Route) string {
+func describeWeights(r forestall.Route) string {
 	var parts []string
 	for _, e := range r.Endpoints {
 		p := fmt.Sprintf("%s %d", e.Resource, e.Weight)
@@ -61,11 +61,11 @@ var movesTraffic = []forestall.OperationKind{forestall.Switchover, forestall.Fai
 
 func (t *tx) checkRoute(g forestall.Group, route forestall.Route, op forestall.OperationID) error {
 	if op != "" {
-		if _, err := t.running(g, op); err != nil {
+		if _, err := t.runningOperation(g, op); err != nil {
 			return err
 		}
 	} else if o, ok := t.Operation(g.Operation); ok && o.State != forestall.AwaitingApproval && slices.Contains(movesTraffic, o.Kind) {
-		return t.busy(g, "manual change")
+		return t.busyError(g, "manual change")
 	}
 	if route.Version != g.Route.Version+1 {
 		return fmt.Errorf("version %d does not follow %d: %w", route.Version, g.Route.Version, forestall.ErrConflict)
@@ -87,22 +87,22 @@ func (t *tx) checkRoute(g forestall.Group, route forestall.Route, op forestall.O
 		case e.Weight < 0 || e.Weight > 100:
 			return badField(field+".weight", fmt.Sprint(e.Weight), "use 0 to 100")
 		case e.Weight > 0 && !r.IsActive() && r.Phase != forestall.Activating && r.Phase != forestall.Baseline:
-			return no("guard role: %s would get weight %d, but is %s (%s, %s)", r.ID, e.Weight, r.State(), r.Role, r.Phase)
+			return refusef("guard role: %s would get weight %d, but is %s (%s, %s)", r.ID, e.Weight, r.State(), r.Role, r.Phase)
 		}
 		total += e.Weight
 	}
 	if g.Deleting {
-		return nil // nobody is to be served any more
+		return nil // a group that is being deleted need not serve traffic
 	}
-	if o, _ := t.Operation(op); len(route.Endpoints) > 0 && total == 0 && !(writers(g) == forestall.Single && op != "") && o.Kind != forestall.RollingRestart { // a writer that moves is waited for
-		return badField("endpoints", shares(route), "give at least one endpoint a weight above 0")
+	if o, _ := t.Operation(op); len(route.Endpoints) > 0 && total == 0 && !(writerPolicy(g) == forestall.Single && op != "") && o.Kind != forestall.RollingRestart { // routers queue clients while a writer moves
+		return badField("endpoints", describeWeights(route), "give at least one endpoint a weight above 0")
 	}
-	return t.reachesWork(route)
+	return t.checkRouteUsable(route)
 }
 
-// reachesWork is invariant I17: while a healthy resource carries the work, some
-// weight goes to one that is not failed, fenced, quarantined or there to compare with.
-func (t *tx) reachesWork(route forestall.Route) error {
+// checkRouteUsable enforces that, while a healthy resource is active, some traffic goes to a
+// resource that is not failed, being fenced, quarantined or a baseline.
+func (t *tx) checkRouteUsable(route forestall.Route) error {
 	usable := func(r forestall.Resource) bool {
 		return r.Health != forestall.HealthFailed && r.Phase != forestall.Fencing && r.Phase != forestall.Quarantine && r.Phase != forestall.Baseline
 	}
@@ -113,7 +113,7 @@ func (t *tx) reachesWork(route forestall.Route) error {
 	}
 	for _, r := range t.ResourcesOf(route.Group) {
 		if r.IsActive() && usable(r) && r.Phase == forestall.Steady {
-			return no("guard reach: the route would send all traffic to failed or fenced resources while %s is %s", r.ID, r.State())
+			return refusef("guard reach: the route would send all traffic to failed or fenced resources while %s is %s", r.ID, r.State())
 		}
 	}
 	return nil

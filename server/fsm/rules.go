@@ -70,17 +70,17 @@ const (
 	Newest = FederatedRecovery
 )
 
-// known refuses those of a later release.
-func (r FeatureVersion) known() error {
+// checkSupported returns ErrTooNew for the feature version of a later release.
+func (r FeatureVersion) checkSupported() error {
 	if r > Newest {
 		return fmt.Errorf("%w: the cluster feature version is %d, but this server supports up to %d", ErrTooNew, r, Newest)
 	}
 	return nil
 }
 
-// since are the rules that a command, or a field of it, came with; 0: it was there
-// from the first on.
-func since(c Command) FeatureVersion {
+// requiredVersion returns the cluster feature version that introduced c or one of the fields
+// that it sets, or 0 for the first version.
+func requiredVersion(c Command) FeatureVersion {
 	if usesRemedies(c) {
 		return Remedies
 	}
@@ -193,7 +193,7 @@ func since(c Command) FeatureVersion {
 // Proposers must call it first, because such a command would stop older servers.
 func (s State) MayWrite(commands ...Command) error {
 	for _, c := range commands {
-		if need := since(c); !s.Has(need) {
+		if need := requiredVersion(c); !s.Has(need) {
 			return fmt.Errorf("%w: requires cluster feature version %d (current: %d); upgrade all servers and retry after 24 hours", forestall.ErrRefused, need, max(s.cluster.Rules, 1))
 		}
 	}

@@ -11,28 +11,26 @@ import (
 	"github.com/forestall/forestall/server/fsm/wire"
 )
 
-// TestWhatTheReleaseBeforeRefusesWaitsForItsRules: else the servers of both would make
-// two states of one log (docs/adr/0176).
-func TestWhatTheReleaseBeforeRefusesWaitsForItsRules(t *testing.T) {
-	r := moving(t, forestall.Failover)
-	r.s.cluster.Rules = 0 // as the release before made it
-	away := r.order("db-1", TriggerQuarantine)
-	away.Proof = ProofGone
-	r.must(away, CommitEpoch{Operation: "op", Epoch: 3, Proof: ProofGone})
-	r.must(r.order("db-2", TriggerActivate))
+// Otherwise old and new servers would derive different states from one log (docs/adr/0176).
+func TestEpochRetryRequiresFeatureVersion(t *testing.T) {
+	r := fencingWriter(t, forestall.Failover)
+	r.s.cluster.Rules = 0 // as set by the previous release
+	quarantine := r.transition("db-1", TriggerQuarantine)
+	quarantine.Proof = ProofGone
+	r.must(quarantine, CommitEpoch{Operation: "op", Epoch: 3, Proof: ProofGone})
+	r.must(r.transition("db-2", TriggerActivate))
 	again := CommitEpoch{Operation: "op", Epoch: 4}
 	r.refused(t, "guard proof", again)
 	r.must(InitCluster{ID: "test", LeaseTTL: 4 * time.Second, Rules: EpochRetry}, again)
-	r.must(InitCluster{ID: "test", LeaseTTL: 4 * time.Second}) // a server of the release before says it so
+	r.must(InitCluster{ID: "test", LeaseTTL: 4 * time.Second}) // as proposed by a server of the previous release
 	if !r.s.Has(EpochRetry) {
-		t.Error("the rules fell")
+		t.Error("the feature version decreased")
 	}
 }
 
-// TestNoCommandIsWrittenThatStopsTheReleaseBefore: one mistyped order of a person would
-// end all servers that are not upgraded yet.
-func TestNoCommandIsWrittenThatStopsTheReleaseBefore(t *testing.T) {
-	const first = 52 // the last command on the wire that belongs to the first rules
+// Otherwise one mistyped operator command would stop all servers that are not upgraded yet.
+func TestNewCommandsRequireFeatureVersion(t *testing.T) {
+	const first = 52 // highest field number of a command in the first feature version
 	old, now := New(), New()
 	now.cluster.Rules = Newest
 	for _, c := range everyCommand() {
@@ -43,21 +41,21 @@ func TestNoCommandIsWrittenThatStopsTheReleaseBefore(t *testing.T) {
 		m := w.ProtoReflect()
 		later := m.WhichOneof(m.Descriptor().Oneofs().ByName("body")).Number() > first && !w.MaySkip
 		if err := old.MayWrite(c); (err != nil) != later || now.MayWrite(c) != nil {
-			t.Errorf("%T: by the first rules %v, by the newest %v", c, err, now.MayWrite(c))
+			t.Errorf("%T: at the first feature version %v, at the newest %v", c, err, now.MayWrite(c))
 		}
 	}
 }
 
-func TestADecisionBearsAnOutcomeOnceAllServersCanReadIt(t *testing.T) {
+func TestDecisionOutcomeRequiresFeatureVersion(t *testing.T) {
 	old, now := New(), New()
 	now.cluster.Rules = Newest
 	marked := RecordDecision{forestall.Decision{ID: "d", Outcome: &forestall.Outcome{Label: forestall.Refuted}}}
 	if old.MayWrite(marked) == nil || now.MayWrite(marked) != nil {
-		t.Errorf("by the first rules %v, by the newest %v", old.MayWrite(marked), now.MayWrite(marked))
+		t.Errorf("at the first feature version %v, at the newest %v", old.MayWrite(marked), now.MayWrite(marked))
 	}
 }
 
-func TestAGroupWithOptionsOfProbesWaitsForItsRules(t *testing.T) {
+func TestProbeOptionsRequireFeatureVersion(t *testing.T) {
 	old, now := New(), New()
 	old.cluster.Rules, now.cluster.Rules = Recovery, ProbeOptions
 	for _, p := range []forestall.ProbeSpec{{Options: map[string]string{"port": "53"}}, {Expect: []string{"took < 1s"}}} {
@@ -68,7 +66,7 @@ func TestAGroupWithOptionsOfProbesWaitsForItsRules(t *testing.T) {
 	}
 }
 
-func TestAServerStopsAtRulesThatItDoesNotKnow(t *testing.T) {
+func TestUnknownFeatureVersionIsRejected(t *testing.T) {
 	b, err := proto.Marshal(&wire.Entry{Requests: []*wire.Request{{Commands: []*wire.Command{
 		{Body: &wire.Command_InitCluster{InitCluster: &wire.InitCluster{Id: "test", LeaseTtlNs: 1, Rules: uint32(Newest) + 1}}},
 	}}}})
@@ -80,16 +78,15 @@ func TestAServerStopsAtRulesThatItDoesNotKnow(t *testing.T) {
 	}
 }
 
-// TestAGroupSaysHowItsWorkIsSharedOnceAllCanReadIt: an older server stops at a field
-// that it does not know.
-func TestAGroupSaysHowItsWorkIsSharedOnceAllCanReadIt(t *testing.T) {
+// An older server stops at an unknown field.
+func TestBalanceSettingRequiresFeatureVersion(t *testing.T) {
 	put := func(balance string) PutGroup {
 		return PutGroup{Spec: forestall.GroupSpec{Listen: &forestall.ListenSpec{Balance: balance}}}
 	}
 	s := New()
 	s.cluster.Rules = Balance - 1
 	if s.MayWrite(put("")) != nil || !errors.Is(s.MayWrite(put(forestall.BalanceFixed)), forestall.ErrRefused) {
-		t.Error("before the rules rose")
+		t.Error("wrong result below the required feature version")
 	}
 	s.cluster.Rules = Balance
 	if err := s.MayWrite(put(forestall.BalanceFixed)); err != nil {

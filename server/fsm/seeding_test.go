@@ -9,7 +9,7 @@ import (
 func TestPrometheusWithoutQueryNeedsFeatureVersion6(t *testing.T) {
 	for want, signal := range map[bool]forestall.MonitoringSignal{true: {OTLP: "queue"}, false: {Query: "queue"}} {
 		m := &forestall.MonitoringSpec{Prometheus: "http://prometheus:9090", Signals: []forestall.MonitoringSignal{signal}}
-		if got := since(PutGroup{Spec: forestall.GroupSpec{Monitoring: m}}); (got == HistorySeeding) != want {
+		if got := requiredVersion(PutGroup{Spec: forestall.GroupSpec{Monitoring: m}}); (got == HistorySeeding) != want {
 			t.Errorf("%+v requires feature version %d", signal, got)
 		}
 	}

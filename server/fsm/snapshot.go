@@ -20,8 +20,8 @@ import (
 	"github.com/forestall/forestall/server/fsm/wire"
 )
 
-// A snapshot is: the magic, a version byte, records as length and bytes of a
-// wire.SnapshotRecord, a length of 0, and the SHA-256 of everything before it.
+// A snapshot consists of the magic string, a version byte, length-prefixed wire.SnapshotRecord
+// messages, a zero length, and the SHA-256 of all preceding bytes.
 const (
 	snapshotMagic   = "forestall-fsm\n"
 	snapshotVersion = 1
@@ -50,7 +50,7 @@ func (s State) Snapshot(w io.Writer) error {
 func (s State) Digest() [sha256.Size]byte {
 	h := sha256.New()
 	if err := s.write(h); err != nil {
-		panic(fmt.Sprintf("fsm: digest: %v", err)) // a hash takes everything, and all records were JSON once
+		panic(fmt.Sprintf("fsm: digest: %v", err)) // unreachable: hashing cannot fail, and all records came from JSON
 	}
 	return [sha256.Size]byte(h.Sum(nil))
 }
@@ -75,12 +75,12 @@ func (s State) write(w io.Writer) error {
 	return err
 }
 
-// records yields everything that is kept, in the order of wire.proto.
+// records yields all stored records, in the order of wire.proto.
 func (s State) records() iter.Seq2[*wire.SnapshotRecord, error] {
 	return func(yield func(*wire.SnapshotRecord, error) bool) {
 		header := &wire.SnapshotHeader{
-			Index: s.index, Now: stamp(s.now), ClusterId: s.cluster.ID, LeaseTtlNs: int64(s.cluster.LeaseTTL),
-			EpochFloor: s.cluster.EpochFloor, Sequence: s.seq, Rules: uint32(s.cluster.Rules), Lift: s.cluster.Lift, Known: stamp(s.cluster.Known),
+			Index: s.index, Now: encodeTime(s.now), ClusterId: s.cluster.ID, LeaseTtlNs: int64(s.cluster.LeaseTTL),
+			EpochFloor: s.cluster.EpochFloor, Sequence: s.seq, Rules: uint32(s.cluster.Rules), Lift: s.cluster.Lift, Known: encodeTime(s.cluster.Known),
 		}
 		var err error
 		header.Federation, err = s.encodeFederation()
@@ -140,7 +140,7 @@ func (s State) records() iter.Seq2[*wire.SnapshotRecord, error] {
 			})
 		}
 		for id, a := range s.seen.all("") {
-			more = more && yield(&wire.SnapshotRecord{Record: &wire.SnapshotRecord_Answer{Answer: encodeAnswer(string(id), a)}}, nil)
+			more = more && yield(&wire.SnapshotRecord{Record: &wire.SnapshotRecord_Answer{Answer: encodeResult(string(id), a)}}, nil)
 		}
 		for v := range s.alerts.values() {
 			more = more && put(v, func(b []byte) *wire.SnapshotRecord {
@@ -173,19 +173,19 @@ func (s State) records() iter.Seq2[*wire.SnapshotRecord, error] {
 	}
 }
 
-func encodeAnswer(id string, a answer) *wire.Answer {
+func encodeResult(id string, a storedResult) *wire.Answer {
 	w := &wire.Answer{Request: id, Sequence: a.seq, Index: a.index}
 	if a.err != nil {
 		w.Code, w.Message = a.err.code, a.err.message
 		for _, f := range a.err.fields {
-			w.Fields = append(w.Fields, &wire.Field{Field: f.Field, Value: f.Value, Remedy: f.Remedy, Line: int32(f.Line)}) //nolint:gosec // a line of a file a person wrote
+			w.Fields = append(w.Fields, &wire.Field{Field: f.Field, Value: f.Value, Remedy: f.Remedy, Line: int32(f.Line)})
 		}
 	}
 	return w
 }
 
-func decodeAnswer(w *wire.Answer) (answer, error) {
-	a := answer{index: w.Index, seq: w.Sequence}
+func decodeResult(w *wire.Answer) (storedResult, error) {
+	a := storedResult{index: w.Index, seq: w.Sequence}
 	if w.Code == "" {
 		return a, nil
 	}
@@ -210,15 +210,15 @@ func Restore(r io.Reader) (State, error) {
 	return s, nil
 }
 
-// reader reads a snapshot and keeps its hash.
+// reader reads a snapshot and computes its checksum.
 type reader struct {
 	src  *bufio.Reader
 	hash hash.Hash
-	last string // place of the newest record: they must rise
+	last string // sort key of the previous record; keys must increase
 }
 
 func (in *reader) bytes(n int) ([]byte, error) {
-	b := make([]byte, 0, min(n, 64<<10)) // n may be a lie: grow as it comes
+	b := make([]byte, 0, min(n, 64<<10)) // n is untrusted, so grow the buffer as data arrives
 	for len(b) < n {
 		b = slices.Grow(b, min(n-len(b), 64<<10))
 		got, err := io.ReadFull(in.src, b[len(b):min(n, cap(b))])
@@ -263,7 +263,7 @@ func (in *reader) state() (State, error) {
 	case head[len(snapshotMagic)] != snapshotVersion:
 		return State{}, fmt.Errorf("%w: invalid snapshot version %d", ErrCorrupt, head[len(snapshotMagic)])
 	}
-	// The records are read and hashed before any is believed.
+	// Verify the checksum of all records before decoding any of them.
 	var records [][]byte
 	for {
 		n, err := in.length()
@@ -300,25 +300,25 @@ func (in *reader) build(records [][]byte) (State, error) {
 		if err := unmarshal(b, &w); err != nil {
 			return State{}, fmt.Errorf("record %d: %w", i, err)
 		}
-		if err := known(w.ProtoReflect()); err != nil {
+		if err := checkKnownFields(w.ProtoReflect()); err != nil {
 			return State{}, fmt.Errorf("record %d: %w", i, err)
 		}
 		if _, header := w.Record.(*wire.SnapshotRecord_Header); header != (i == 0) {
 			return State{}, fmt.Errorf("record %d: %w: expected exactly one header, as the first record", i, ErrCorrupt)
 		}
-		place, err := s.restore(&w)
+		key, err := s.restore(&w)
 		if err != nil {
 			return State{}, fmt.Errorf("record %d: %w", i, err)
 		}
-		if place <= in.last {
+		if key <= in.last {
 			return State{}, fmt.Errorf("record %d: %w: out of order", i, ErrCorrupt)
 		}
-		in.last = place
+		in.last = key
 	}
 	if len(records) == 0 {
 		return State{}, fmt.Errorf("%w: missing header", ErrCorrupt)
 	}
-	if err := s.consistent(); err != nil {
+	if err := s.checkConsistency(); err != nil {
 		return State{}, err
 	}
 	for _, t := range s.tables() {
@@ -327,63 +327,63 @@ func (in *reader) build(records [][]byte) (State, error) {
 	return s, nil
 }
 
-// restore puts one record in its table and returns its place in the order.
+// restore stores one record in its table and returns its sort key.
 func (s *State) restore(w *wire.SnapshotRecord) (string, error) {
 	var err error
 	switch b := w.Record.(type) {
 	case *wire.SnapshotRecord_Header:
 		h := b.Header
 		s.index, s.seq = h.Index, h.Sequence
-		known, err1 := moment(h.Known)
+		known, err1 := decodeTime(h.Known)
 		s.cluster = Cluster{ID: h.ClusterId, LeaseTTL: time.Duration(h.LeaseTtlNs), EpochFloor: h.EpochFloor, Rules: FeatureVersion(h.Rules), Lift: h.Lift, Known: known}
-		s.now, err = moment(h.Now)
-		return "\x01", errors.Join(err, err1, s.cluster.Rules.known(), s.restoreFederation(h.Federation))
+		s.now, err = decodeTime(h.Now)
+		return "\x01", errors.Join(err, err1, s.cluster.Rules.checkSupported(), s.restoreFederation(h.Federation))
 	case *wire.SnapshotRecord_Environment:
-		v, err := record[forestall.Environment](b.Environment)
+		v, err := decodeRecord[forestall.Environment](b.Environment)
 		s.environments.put(string(v.ID), v)
 		return "\x02" + string(v.ID), err
 	case *wire.SnapshotRecord_Node:
-		v, err := record[forestall.Node](b.Node)
+		v, err := decodeRecord[forestall.Node](b.Node)
 		s.putNodeRecord(v)
 		return "\x03" + string(v.ID), err
 	case *wire.SnapshotRecord_Group:
-		v, err := record[forestall.Group](b.Group)
+		v, err := decodeRecord[forestall.Group](b.Group)
 		s.putGroupRecord(v)
 		return "\x04" + string(v.Spec.ID), errors.Join(err, checkGroup(v.Spec))
 	case *wire.SnapshotRecord_Resource:
-		v, err := record[forestall.Resource](b.Resource)
+		v, err := decodeRecord[forestall.Resource](b.Resource)
 		s.putResource(v)
 		return "\x05" + string(v.ID), err
 	case *wire.SnapshotRecord_Operation:
-		v, err := record[forestall.Operation](b.Operation)
+		v, err := decodeRecord[forestall.Operation](b.Operation)
 		s.putOperation(v)
 		return "\x06" + string(v.ID), errors.Join(err, checkOperation(v))
 	case *wire.SnapshotRecord_Decision:
-		v, err := record[forestall.Decision](b.Decision.Decision)
-		s.putDecision(numbered{v, b.Decision.Sequence})
+		v, err := decodeRecord[forestall.Decision](b.Decision.Decision)
+		s.putDecision(sequencedDecision{v, b.Decision.Sequence})
 		return "\x07" + string(v.ID), err
 	case *wire.SnapshotRecord_Hold:
-		v, err := record[forestall.Hold](b.Hold)
+		v, err := decodeRecord[forestall.Hold](b.Hold)
 		s.putHold(v)
 		return "\x08" + holdKey(v.Mode, v.Scope, v.Name), errors.Join(err, checkHold(v.Mode, v.Scope))
 	case *wire.SnapshotRecord_Storm:
-		v, err := record[forestall.Storm](b.Storm)
+		v, err := decodeRecord[forestall.Storm](b.Storm)
 		s.storms.put(string(v.Environment), v)
 		return "\x09" + string(v.Environment), err
 	case *wire.SnapshotRecord_Token:
-		v, err := record[forestall.JoinToken](b.Token)
+		v, err := decodeRecord[forestall.JoinToken](b.Token)
 		s.tokens.put(v.ID, v)
 		return "\x0a" + v.ID, err
 	case *wire.SnapshotRecord_Security:
-		v, err := record[SecurityRecord](b.Security)
+		v, err := decodeRecord[SecurityRecord](b.Security)
 		s.security.put(v.Key, v)
 		return "\x0a\xff" + v.Key, err // after all tokens: their IDs are UTF-8
 	case *wire.SnapshotRecord_Answer:
-		a, err := decodeAnswer(b.Answer)
-		s.putAnswer(b.Answer.Request, a)
+		a, err := decodeResult(b.Answer)
+		s.putResult(b.Answer.Request, a)
 		return "\x0b" + b.Answer.Request, err
 	case *wire.SnapshotRecord_Alert:
-		v, err := record[forestall.Alert](b.Alert)
+		v, err := decodeRecord[forestall.Alert](b.Alert)
 		s.alerts.put(v.Key(), v)
 		return "\x0c" + v.Key(), err
 	case *wire.SnapshotRecord_Part:
@@ -391,18 +391,18 @@ func (s *State) restore(w *wire.SnapshotRecord) (string, error) {
 		s.parts.put(partKey(p), p)
 		return "\x0d" + partKey(p), nil
 	case *wire.SnapshotRecord_Model:
-		v, err := record[forestall.Model](b.Model)
+		v, err := decodeRecord[forestall.Model](b.Model)
 		s.models.put(v.Version, v)
-		return "\x0e" + v.Version, errors.Join(err, checkStanding(v.Standing))
+		return "\x0e" + v.Version, errors.Join(err, checkModelRole(v.Standing))
 	case *wire.SnapshotRecord_Alarm:
-		v, err := record[forestall.Alarm](b.Alarm)
+		v, err := decodeRecord[forestall.Alarm](b.Alarm)
 		s.alarms.put(v.ID, v)
 		return "\x0f" + v.ID, errors.Join(err, checkOutcome(v.Outcome))
 	case *wire.SnapshotRecord_Capacity:
 		key, err := s.restoreCapacity(b.Capacity)
 		return "\x0f\xff" + key, err
 	case *wire.SnapshotRecord_Move:
-		v, err := record[Move](b.Move)
+		v, err := decodeRecord[Move](b.Move)
 		s.moves.put(v.ID, v)
 		return "\x10" + v.ID, errors.Join(err, checkMoveKind(v.Kind), checkMoveState(v.State))
 	default:
@@ -410,9 +410,9 @@ func (s *State) restore(w *wire.SnapshotRecord) (string, error) {
 	}
 }
 
-// consistent asserts what every State keeps, so that a snapshot made by
-// something else than Snapshot cannot make Apply panic later.
-func (s *State) consistent() error {
+// checkConsistency checks the invariants of a State, so that a malformed snapshot cannot make
+// Apply panic later.
+func (s *State) checkConsistency() error {
 	bad := func(format string, args ...any) error {
 		return fmt.Errorf("%w: "+format, append([]any{ErrCorrupt}, args...)...)
 	}

@@ -20,22 +20,22 @@ import (
 // Listings are ordered by ID unless a method documents otherwise.
 type State struct {
 	index   uint64
-	now     time.Time // of the newest entry; goes back only by turnBack
+	now     time.Time // time of the latest entry; only setClockBack decreases it
 	cluster Cluster
-	seq     uint64 // next number of a decision or an answer
+	seq     uint64 // last sequence number that was assigned
 
 	environments table[forestall.Environment]
 	nodes        table[forestall.Node]
 	groups       table[forestall.Group]
 	resources    table[forestall.Resource]
 	operations   table[forestall.Operation]
-	decisions    table[numbered]
+	decisions    table[sequencedDecision]
 	holds        table[forestall.Hold] // mode, scope, name
 	storms       table[forestall.Storm]
 	tokens       table[forestall.JoinToken]
-	seen         table[answer] // request id -> first answer
+	seen         table[storedResult] // first result by request ID
 	alerts       table[forestall.Alert]
-	parts        table[StageSnapshot] // of a file that is being brought back
+	parts        table[StageSnapshot] // parts of a snapshot file that is being uploaded
 	models       table[forestall.Model]
 	alarms       table[forestall.Alarm]
 	federation   table[Federation] // at most one record
@@ -46,12 +46,12 @@ type State struct {
 	moves        table[Move]
 	delegations  table[Delegation]
 
-	// Second orders, rebuilt by Restore and so in no snapshot.
+	// Secondary indexes. They are not stored in snapshots; Restore rebuilds them.
 	resourcesOf  table[forestall.ResourceID]  // group, id
-	operationsOf table[forestall.OperationID] // group, created at, id
-	decisionsOf  table[forestall.DecisionID]  // group, number
-	unended      table[forestall.OperationID] // id, of operations that are not final
-	seenOrder    table[string]                // number -> request id
+	operationsOf table[forestall.OperationID] // group, sequence number, id
+	decisionsOf  table[forestall.DecisionID]  // group, sequence number
+	unfinished   table[forestall.OperationID] // IDs of unfinished operations
+	seenOrder    table[string]                // request IDs by sequence number
 	indexes
 	journal *journal
 }
@@ -71,8 +71,8 @@ type Cluster struct {
 	Known time.Time
 }
 
-// numbered is a decision with its place in the order of recording.
-type numbered struct {
+// sequencedDecision is a decision with the sequence number of its first recording.
+type sequencedDecision struct {
 	forestall.Decision
 	seq uint64
 }
@@ -80,7 +80,7 @@ type numbered struct {
 // New returns the state before the first entry.
 func New() State { return State{} }
 
-// anyTable is what Apply does to every table, whatever it holds.
+// anyTable holds the transaction methods that all tables have.
 type anyTable interface {
 	rollback()
 	accept()
@@ -92,7 +92,7 @@ func (s *State) tables() []anyTable {
 		&s.environments, &s.nodes, &s.groups, &s.resources, &s.operations, &s.decisions, &s.holds, &s.storms, &s.tokens, &s.security, &s.seen, &s.alerts, &s.parts, &s.models, &s.alarms,
 		&s.hosts, &s.ledgers, &s.usages, &s.moves,
 		&s.resourcesOn, &s.resourceCount, &s.occupancy, &s.awaited, &s.groupsWith, &s.unlabelled,
-		&s.resourcesOf, &s.operationsOf, &s.decisionsOf, &s.unended, &s.seenOrder, &s.federation, &s.delegations,
+		&s.resourcesOf, &s.operationsOf, &s.decisionsOf, &s.unfinished, &s.seenOrder, &s.federation, &s.delegations,
 	}
 }
 
@@ -139,7 +139,7 @@ func (s State) Resources() iter.Seq[forestall.Resource] { return s.resources.val
 
 // ResourcesOf lists the resources of a group.
 func (s State) ResourcesOf(g forestall.GroupID) []forestall.Resource {
-	return lookUp(s.resourcesOf, s.resources, under(g))
+	return lookUp(s.resourcesOf, s.resources, keyPrefix(g))
 }
 
 // Operation returns the operation with the given ID. The state retains all unfinished
@@ -153,18 +153,18 @@ func (s State) Operations() iter.Seq[forestall.Operation] { return s.operations.
 
 // OperationsOf lists the operations of a group in the order in which they began.
 func (s State) OperationsOf(g forestall.GroupID) []forestall.Operation {
-	return lookUp(s.operationsOf, s.operations, under(g))
+	return lookUp(s.operationsOf, s.operations, keyPrefix(g))
 }
 
 // History yields the operations of a group in the order in which they began.
 func (s State) History(g forestall.GroupID) iter.Seq[forestall.Operation] {
-	return follow(s.operationsOf, s.operations, under(g))
+	return scanIndex(s.operationsOf, s.operations, keyPrefix(g))
 }
 
 // RunningOperations lists the operations that have not ended, those that await
 // approval included.
 func (s State) RunningOperations() []forestall.Operation {
-	return lookUp(s.unended, s.operations, "")
+	return lookUp(s.unfinished, s.operations, "")
 }
 
 // Decision returns the decision with the given ID. The state retains each group's last
@@ -187,7 +187,7 @@ func (s State) Decisions() iter.Seq[forestall.Decision] {
 
 // DecisionsOf lists the decisions of a group, newest first.
 func (s State) DecisionsOf(g forestall.GroupID) []forestall.Decision {
-	found := lookUp(s.decisionsOf, s.decisions, under(g))
+	found := lookUp(s.decisionsOf, s.decisions, keyPrefix(g))
 	out := make([]forestall.Decision, len(found))
 	for i, d := range found {
 		out[len(found)-1-i] = d.Decision
@@ -203,7 +203,7 @@ func (s State) Holds() []forestall.Hold { return s.holds.list("") }
 func (s State) HoldsAt(now time.Time) []forestall.Hold {
 	all := s.Holds()
 	for g := range s.groupsHaving(hasMaintenance) {
-		if h, ok := windowed(g.Spec, now); ok {
+		if h, ok := maintenanceWindowHold(g.Spec, now); ok {
 			all = append(all, h)
 		}
 	}
@@ -238,24 +238,24 @@ func (s State) Token(id string) (forestall.JoinToken, bool) { return s.tokens.ge
 // Tokens yields all join tokens.
 func (s State) Tokens() iter.Seq[forestall.JoinToken] { return s.tokens.values() }
 
-// lookUp lists the values that an index names below prefix, in its order.
+// lookUp returns the values whose index keys start with prefix, in index order.
 func lookUp[K ~string, T any](index table[K], values table[T], prefix string) []T {
 	n := 0
-	for range index.all(prefix) { // cheap beside growing a list of records
+	for range index.all(prefix) { // counting is cheaper than growing a slice of records
 		n++
 	}
 	if n == 0 {
 		return nil
 	}
 	out := make([]T, 0, n)
-	for v := range follow(index, values, prefix) {
+	for v := range scanIndex(index, values, prefix) {
 		out = append(out, v)
 	}
 	return out
 }
 
-// follow yields the values that an index names below prefix, in its order.
-func follow[K ~string, T any](index table[K], values table[T], prefix string) iter.Seq[T] {
+// scanIndex yields the values whose index keys start with prefix, in index order.
+func scanIndex[K ~string, T any](index table[K], values table[T], prefix string) iter.Seq[T] {
 	return func(yield func(T) bool) {
 		for _, id := range index.all(prefix) {
 			v, ok := values.get(string(id))
@@ -269,18 +269,19 @@ func follow[K ~string, T any](index table[K], values table[T], prefix string) it
 	}
 }
 
-// The writers keep the second orders in step; nothing else writes these tables.
+// The following methods keep the secondary indexes up to date. No other code may write these
+// tables.
 
 func (s *State) putResource(r forestall.Resource) {
 	s.indexResource(r)
 	s.resources.put(string(r.ID), r)
-	s.resourcesOf.put(under(r.Group)+string(r.ID), r.ID)
+	s.resourcesOf.put(keyPrefix(r.Group)+string(r.ID), r.ID)
 }
 
 func (s *State) delResource(r forestall.Resource) {
 	s.unindexResource(r.ID)
 	s.resources.del(string(r.ID))
-	s.resourcesOf.del(under(r.Group) + string(r.ID))
+	s.resourcesOf.del(keyPrefix(r.Group) + string(r.ID))
 }
 
 func (s *State) putOperation(o forestall.Operation) {
@@ -288,9 +289,9 @@ func (s *State) putOperation(o forestall.Operation) {
 	s.operations.put(string(o.ID), o)
 	s.operationsOf.put(operationKey(o), o.ID)
 	if o.State.Final() {
-		s.unended.del(string(o.ID))
+		s.unfinished.del(string(o.ID))
 	} else {
-		s.unended.put(string(o.ID), o.ID)
+		s.unfinished.put(string(o.ID), o.ID)
 	}
 }
 
@@ -298,30 +299,30 @@ func (s *State) delOperation(o forestall.Operation) {
 	s.unlabelled.del(string(o.ID))
 	s.operations.del(string(o.ID))
 	s.operationsOf.del(operationKey(o))
-	s.unended.del(string(o.ID))
+	s.unfinished.del(string(o.ID))
 }
 
 func operationKey(o forestall.Operation) string {
-	return under(o.Group) + ordered(o.Sequence) + string(o.ID)
+	return keyPrefix(o.Group) + sortableKey(o.Sequence) + string(o.ID)
 }
 
-func (s *State) putDecision(d numbered) {
+func (s *State) putDecision(d sequencedDecision) {
 	s.decisions.put(string(d.ID), d)
-	s.decisionsOf.put(under(d.Group)+ordered(d.seq), d.ID)
+	s.decisionsOf.put(keyPrefix(d.Group)+sortableKey(d.seq), d.ID)
 }
 
-func (s *State) delDecision(d numbered) {
+func (s *State) delDecision(d sequencedDecision) {
 	s.decisions.del(string(d.ID))
-	s.decisionsOf.del(under(d.Group) + ordered(d.seq))
+	s.decisionsOf.del(keyPrefix(d.Group) + sortableKey(d.seq))
 }
 
-func (s *State) putAnswer(request string, a answer) {
+func (s *State) putResult(request string, a storedResult) {
 	s.seen.put(request, a)
-	s.seenOrder.put(ordered(a.seq), request)
+	s.seenOrder.put(sortableKey(a.seq), request)
 }
 
 func (s *State) putHold(h forestall.Hold) { s.holds.put(holdKey(h.Mode, h.Scope, h.Name), h) }
 
 func holdKey(m forestall.Mode, scope forestall.ScopeKind, name string) string {
-	return under(m) + under(scope) + name
+	return keyPrefix(m) + keyPrefix(scope) + name
 }

@@ -14,8 +14,8 @@ type FlushedPosition struct {
 	Position forestall.Position
 }
 
-// orderSync notes what a writer is to wait for before anybody tells it. What is
-// held is true from then on whether it knows already or not.
+// orderSync records a new synchronous standby set before it is sent to the writer. Held
+// becomes the guarantee that is valid under both the old and the new set.
 func (t *tx) orderSync(c OrderSync) error {
 	g, ok := t.Group(c.Group)
 	if !ok {
@@ -28,17 +28,17 @@ func (t *tx) orderSync(c OrderSync) error {
 	if d, ok := t.Delegated(c.Group); ok && !d.Recalled { // the leader repeats the order after the recall
 		return t.recallGroup(RecallGroup{Group: c.Group})
 	}
-	if err := t.undelegated(c.Group); err != nil {
+	if err := t.checkNotDelegated(c.Group); err != nil {
 		return fmt.Errorf("%s: %w", what, err)
 	}
 	i := slices.IndexFunc(t.ResourcesOf(c.Group), func(r forestall.Resource) bool { return r.Role == forestall.RoleWriter })
 	if i < 0 {
-		return no("%s: guard writer: the group has no writer", what)
+		return refusef("%s: guard writer: the group has no writer", what)
 	}
 	writer := t.ResourcesOf(c.Group)[i].ID
 	for _, m := range c.Next.Members {
 		if r, ok := t.Resource(m); !ok || r.Group != c.Group || m == writer {
-			return no("%s: guard members: %s must be a resource of the group other than the writer", what, m)
+			return refusef("%s: guard members: %s must be a resource of the group other than the writer", what, m)
 		}
 	}
 	if n := c.Next; n.K < 0 || n.K > len(n.Members) || n.K == 0 && len(n.Members) > 0 || !slices.IsSorted(n.Members) || len(slices.Compact(slices.Clone(n.Members))) != len(n.Members) {
@@ -56,8 +56,8 @@ func (t *tx) orderSync(c OrderSync) error {
 	return nil
 }
 
-// settleSync notes that each later commit waits as ordered, and that as many as
-// were waited for have all earlier ones.
+// settleSync records that the writer uses the ordered set, and that enough of its members have
+// all earlier commits.
 func (t *tx) settleSync(c SettleSync) error {
 	g, ok := t.Group(c.Group)
 	if !ok {
@@ -77,7 +77,7 @@ func (t *tx) settleSync(c SettleSync) error {
 		}
 	}
 	if len(have) < s.Ordered.K {
-		return no("confirm synchronous standbys of %s: guard caught-up: only %d members of the set (%s) have reached %s", c.Group, len(have), s.Ordered, c.From)
+		return refusef("confirm synchronous standbys of %s: guard caught-up: only %d members of the set (%s) have reached %s", c.Group, len(have), s.Ordered, c.From)
 	}
 	s.Held, s.Settled = s.Ordered, true
 	t.putSync(g, s, "synchronous standby set of %s is now %s", s.Writer, s.Held)
@@ -90,17 +90,17 @@ func (t *tx) putSync(g forestall.Group, s forestall.SyncState, format string, ar
 	t.emit(EventGroupSync, info, forestall.Event{Group: g.Spec.ID}, g, format, args...)
 }
 
-// anotherWriter forgets what was held of the commits of the writer before: r's own
-// have reached nobody yet, as far as is known.
-func (t *tx) anotherWriter(r forestall.Resource) {
+// resetSyncForNewWriter discards the former writer's synchronous standby set. No standby is
+// known to have the commits of r yet.
+func (t *tx) resetSyncForNewWriter(r forestall.Resource) {
 	if g, _ := t.Group(r.Group); g.Sync.Writer != "" && g.Sync.Writer != r.ID {
 		g.Sync = forestall.SyncState{Writer: r.ID}
 		t.putGroupRecord(g)
 	}
 }
 
-// leftBehind notes that nobody has followed the new writer yet.
-func (t *tx) leftBehind(writer forestall.Resource) {
+// markOthersStale marks all other members as not yet replicating from the new writer.
+func (t *tx) markOthersStale(writer forestall.Resource) {
 	for _, r := range t.ResourcesOf(writer.Group) {
 		if r.ID != writer.ID {
 			r.StaleSince, r.Index = t.now, t.index
@@ -128,7 +128,7 @@ func CheckReplicatedFrom(g forestall.Group, o forestall.Operation, r forestall.R
 	if r.StaleSince.IsZero() || r.Tier == forestall.Cold || o.Kind != forestall.Failover || o.Final.Known() || MustKeepCommits(g, o) || mayLoseWrites(o) {
 		return nil
 	}
-	return no("guard follower: %s has not replicated from %s since it became the writer", r.ID, o.Source)
+	return refusef("guard follower: %s has not replicated from %s since it became the writer", r.ID, o.Source)
 }
 
 // MustKeepCommits reports whether o must preserve every acknowledged commit although the
@@ -140,16 +140,17 @@ func MustKeepCommits(g forestall.Group, o forestall.Operation) bool {
 		o.Kind == forestall.Failover && !o.Final.Known() && !mayLoseWrites(o)
 }
 
-// checkKept is rule 3 of such a failover: who takes over is the furthest of so
-// many standbys that one of them must have each acknowledged commit. Where none is
-// known to, it must at least have followed the writer.
-func checkKept(_ *tx, m *move) error {
+// checkCommitsKept enforces safety rule 3 in a failover. If MustKeepCommits applies, the
+// candidate must be the most advanced of a quorum of the synchronous standby set, because one
+// member of any quorum has every acknowledged commit. Otherwise it must at least have
+// replicated from the writer.
+func checkCommitsKept(_ *tx, m *pendingTransition) error {
 	held := m.group.Sync.Held
 	if !MustKeepCommits(m.group, m.operation) {
 		return CheckReplicatedFrom(m.group, m.operation, m.before)
 	}
 	if held.K == 0 {
-		return no("guard synchrony: no standby of %s is confirmed to have all acknowledged commits", m.before.Group)
+		return refusef("guard synchrony: no standby of %s is confirmed to have all acknowledged commits", m.before.Group)
 	}
 	var most forestall.Position
 	compared := map[forestall.ResourceID]forestall.Position{}
@@ -163,11 +164,11 @@ func checkKept(_ *tx, m *move) error {
 	}
 	switch own, ok := compared[m.Resource]; {
 	case !ok:
-		return no("guard synchrony: %s is not confirmed to have all acknowledged commits (synchronous standby set: %s)", m.Resource, held)
+		return refusef("guard synchrony: %s is not confirmed to have all acknowledged commits (synchronous standby set: %s)", m.Resource, held)
 	case len(compared) < held.Quorum():
-		return no("guard synchrony: the synchronous standby set is %s; positions of %d members were compared, but %d are required", held, len(compared), held.Quorum())
+		return refusef("guard synchrony: the synchronous standby set is %s; positions of %d members were compared, but %d are required", held, len(compared), held.Quorum())
 	case own.Less(most):
-		return no("guard synchrony: %s is at %s, behind another standby at %s", m.Resource, own, most)
+		return refusef("guard synchrony: %s is at %s, behind another standby at %s", m.Resource, own, most)
 	}
 	return nil
 }

@@ -6,21 +6,21 @@ import (
 	"github.com/forestall/forestall"
 )
 
-func waits(k int, members ...forestall.ResourceID) forestall.SyncSet {
+func syncSet(k int, members ...forestall.ResourceID) forestall.SyncSet {
 	return forestall.SyncSet{K: k, Members: members}
 }
 
-// synchronous is a database db-1 whose commits wait for standbys, of which it has
-// db-2 and db-3.
+// synchronous returns a replica with the primary db-1, which uses synchronous replication, and
+// the standbys db-2 and db-3.
 func synchronous(t *testing.T) *replica {
 	t.Helper()
 	r := newReplica(t)
 	r.world()
-	r.fill(20) // so that the budget for failures is not what refuses
+	r.fill(20) // so that the reactive budget rejects nothing
 	s := spec("db", forestall.Single)
 	s.Driver, s.Postgres = "postgres", &forestall.PostgresSpec{Sync: 1}
 	r.setSpec(s)
-	r.carrier("db", "db-1", "e1")
+	r.active("db", "db-1", "e1")
 	r.standby("db", "db-2", "w1")
 	r.standby("db", "db-3", "w2")
 	r.must(SetFenceable{Resource: "db-1", Fenceable: "its guardian"})
@@ -29,7 +29,7 @@ func synchronous(t *testing.T) *replica {
 
 func at(offset uint64) forestall.Position { return forestall.Position{Timeline: 1, Offset: offset} }
 
-func TestWhatIsHeldOfCommitsChangesBeforeTheWriterIsToldAndGrowsAfter(t *testing.T) {
+func TestSyncGuaranteeWeakensOnOrderAndStrengthensOnSettle(t *testing.T) {
 	r := synchronous(t)
 	held := func(want string) {
 		t.Helper()
@@ -42,7 +42,7 @@ func TestWhatIsHeldOfCommitsChangesBeforeTheWriterIsToldAndGrowsAfter(t *testing
 		r.must(OrderSync{Group: "db", Epoch: r.group("db").Epoch, Next: next})
 		return r.group("db").Sync.Index
 	}
-	n := order(waits(1, "db-2"))
+	n := order(syncSet(1, "db-2"))
 	held("nobody")
 	r.refused(t, "guard caught-up", SettleSync{Group: "db", Order: n, From: at(100), Have: []FlushedPosition{{"db-2", at(99)}, {"db-3", at(100)}}})
 	r.refused(t, "guard caught-up", SettleSync{Group: "db", Order: n, From: at(100), Have: []FlushedPosition{{"db-2", forestall.Position{Timeline: 2, Offset: 100}}}})
@@ -51,29 +51,29 @@ func TestWhatIsHeldOfCommitsChangesBeforeTheWriterIsToldAndGrowsAfter(t *testing
 	}
 	r.must(SettleSync{Group: "db", Order: n, From: at(100), Have: []FlushedPosition{{"db-2", at(100)}}})
 	held("any 1 of db-2")
-	n = order(waits(1, "db-2", "db-3")) // a commit may be on db-3 alone from now on
+	n = order(syncSet(1, "db-2", "db-3")) // from now on a commit may exist only on db-3
 	held("any 1 of db-2, db-3")
 	r.must(SettleSync{Group: "db", Order: n, From: at(100), Have: []FlushedPosition{{"db-3", at(100)}}})
-	order(waits(1, "db-3"))
+	order(syncSet(1, "db-3"))
 	held("any 1 of db-2, db-3")
-	r.must(OrderSync{Group: "db", Epoch: r.group("db").Epoch, Next: waits(1, "db-3"), Broken: true})
+	r.must(OrderSync{Group: "db", Epoch: r.group("db").Epoch, Next: syncSet(1, "db-3"), Broken: true})
 	held("nobody")
 
 	for want, c := range map[string]OrderSync{
-		"guard members": {Group: "db", Epoch: 3, Next: waits(1, "db-1")},
-		"db-9":          {Group: "db", Epoch: 3, Next: waits(1, "db-9")},
-		"guard epoch":   {Group: "db", Epoch: 9, Next: waits(1, "db-2")},
+		"guard members": {Group: "db", Epoch: 3, Next: syncSet(1, "db-1")},
+		"db-9":          {Group: "db", Epoch: 3, Next: syncSet(1, "db-9")},
+		"guard epoch":   {Group: "db", Epoch: 9, Next: syncSet(1, "db-2")},
 	} {
 		r.refused(t, want, c)
 	}
-	for _, bad := range []forestall.SyncSet{waits(3, "db-2", "db-3"), waits(1, "db-3", "db-2"), waits(0, "db-2"), waits(1, "db-2", "db-2")} {
+	for _, bad := range []forestall.SyncSet{syncSet(3, "db-2", "db-3"), syncSet(1, "db-3", "db-2"), syncSet(0, "db-2"), syncSet(1, "db-2", "db-2")} {
 		if err := r.do(ActorLeader, OrderSync{Group: "db", Epoch: 3, Next: bad}); err == nil {
 			t.Errorf("%d of %v was accepted", bad.K, bad.Members)
 		}
 	}
 }
 
-func TestAFailoverTakesOnlyWhoIsKnownToHaveEachAcknowledgedCommit(t *testing.T) {
+func TestFailoverRequiresStandbyWithAllAcknowledgedCommits(t *testing.T) {
 	begin := func(held forestall.SyncSet, by string, compared ...FlushedPosition) (*replica, Transition) {
 		t.Helper()
 		r := synchronous(t)
@@ -86,9 +86,9 @@ func TestAFailoverTakesOnlyWhoIsKnownToHaveEachAcknowledgedCommit(t *testing.T) 
 		r.health("db-1", TriggerFail)
 		o := operation("op", forestall.Failover, "db", "db-1", "db-2")
 		o.RequestedBy = by
-		away := Transition{Resource: "db-1", Trigger: TriggerQuarantine, Operation: "op", Epoch: r.group("db").Epoch, Proof: ProofSelfFence}
-		r.must(StartOperation{o}, r.order("db-1", TriggerFenceFailed), away, CommitEpoch{Operation: "op", Epoch: r.group("db").Epoch + 1, Proof: ProofSelfFence})
-		c := r.order("db-2", TriggerActivate)
+		quarantine := Transition{Resource: "db-1", Trigger: TriggerQuarantine, Operation: "op", Epoch: r.group("db").Epoch, Proof: ProofSelfFence}
+		r.must(StartOperation{o}, r.transition("db-1", TriggerFenceFailed), quarantine, CommitEpoch{Operation: "op", Epoch: r.group("db").Epoch + 1, Proof: ProofSelfFence})
+		c := r.transition("db-2", TriggerActivate)
 		c.Compared = compared
 		return r, c
 	}
@@ -97,11 +97,11 @@ func TestAFailoverTakesOnlyWhoIsKnownToHaveEachAcknowledgedCommit(t *testing.T) 
 		compared []FlushedPosition
 		want     string
 	}{
-		"nobody has each":             {waits(0), []FlushedPosition{{"db-2", at(70)}}, "no standby of db is confirmed"},
-		"another was waited for":      {waits(1, "db-3"), []FlushedPosition{{"db-2", at(70)}, {"db-3", at(60)}}, "db-2 is not confirmed"},
-		"one of two was compared":     {waits(1, "db-2", "db-3"), []FlushedPosition{{"db-2", at(70)}}, "1 members were compared, but 2"},
-		"the same one was seen twice": {waits(1, "db-2", "db-3"), []FlushedPosition{{"db-2", at(70)}, {"db-2", at(70)}}, "1 members were compared, but 2"},
-		"the other has more":          {waits(1, "db-2", "db-3"), []FlushedPosition{{"db-2", at(70)}, {"db-3", at(71)}}, "another standby at 1/0/47"},
+		"no synchronous standby":         {syncSet(0), []FlushedPosition{{"db-2", at(70)}}, "no standby of db is confirmed"},
+		"another standby is synchronous": {syncSet(1, "db-3"), []FlushedPosition{{"db-2", at(70)}, {"db-3", at(60)}}, "db-2 is not confirmed"},
+		"one of two was compared":        {syncSet(1, "db-2", "db-3"), []FlushedPosition{{"db-2", at(70)}}, "1 members were compared, but 2"},
+		"the same one was seen twice":    {syncSet(1, "db-2", "db-3"), []FlushedPosition{{"db-2", at(70)}, {"db-2", at(70)}}, "1 members were compared, but 2"},
+		"the other has more":             {syncSet(1, "db-2", "db-3"), []FlushedPosition{{"db-2", at(70)}, {"db-3", at(71)}}, "another standby at 1/0/47"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			r, c := begin(x.held, ActorPlanner, x.compared...)
@@ -109,49 +109,49 @@ func TestAFailoverTakesOnlyWhoIsKnownToHaveEachAcknowledgedCommit(t *testing.T) 
 			r.refused(t, x.want, c)
 		})
 	}
-	r, c := begin(waits(1, "db-2", "db-3"), ActorPlanner, FlushedPosition{"db-2", at(70)}, FlushedPosition{"db-3", at(70)})
+	r, c := begin(syncSet(1, "db-2", "db-3"), ActorPlanner, FlushedPosition{"db-2", at(70)}, FlushedPosition{"db-3", at(70)})
 	r.must(c)
 	c.Phase = ""
 	r.must(c)
 	if s := r.group("db").Sync; s.Writer != "db-2" || s.Held.K != 0 || s.Index != 0 {
-		t.Errorf("of the next writer's commits is said %+v", s)
+		t.Errorf("the new writer's synchronous state is %+v", s)
 	}
-	r, c = begin(waits(0), "ada")
-	r.must(c) // who accepts a loss was told
+	r, c = begin(syncSet(0), "ada")
+	r.must(c) // an operator may accept data loss
 }
 
-func TestWhoHasNotFollowedTheWriterDoesNotTakeItsPlaceUnasked(t *testing.T) {
+func TestStaleStandbyIsNotPromotedAutomatically(t *testing.T) {
 	for _, c := range []struct {
 		name   string
 		by     string
 		notes  []Command
 		refuse bool
 	}{
-		{"nobody asked", ActorPlanner, nil, true},
-		{"it followed in the meantime", ActorPlanner, []Command{NoteFollower{"db-3"}}, false},
-		{"a person asked", "ada", nil, false},
+		{"automatic failover", ActorPlanner, nil, true},
+		{"standby has replicated since", ActorPlanner, []Command{NoteFollower{"db-3"}}, false},
+		{"manual failover", "ada", nil, false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			r := newReplica(t)
 			r.world()
 			r.fill(20)
 			r.setSpec(spec("db", forestall.Single))
-			r.carrier("db", "db-1", "e1")
+			r.active("db", "db-1", "e1")
 			r.standby("db", "db-2", "w1")
 			r.standby("db", "db-3", "w2")
 			fenced := func(id, by string, from, to forestall.ResourceID) (order func(forestall.ResourceID, Trigger) Transition) {
 				o := operation(id, forestall.Failover, "db", string(from), string(to))
 				o.RequestedBy = by
 				order = func(id forestall.ResourceID, trigger Trigger) Transition {
-					m := r.order(id, trigger)
+					m := r.transition(id, trigger)
 					m.Operation = o.ID
 					return m
 				}
 				r.health(string(from), TriggerFail)
 				r.must(StartOperation{o}, order(from, TriggerFenceFailed))
-				away := order(from, TriggerQuarantine)
-				away.Proof = ProofGone
-				r.must(away, CommitEpoch{Operation: o.ID, Epoch: r.group("db").NextEpoch(), Proof: ProofGone})
+				quarantine := order(from, TriggerQuarantine)
+				quarantine.Proof = ProofGone
+				r.must(quarantine, CommitEpoch{Operation: o.ID, Epoch: r.group("db").NextEpoch(), Proof: ProofGone})
 				return order
 			}
 			order := fenced("first", ActorPlanner, "db-1", "db-2")
@@ -165,7 +165,7 @@ func TestWhoHasNotFollowedTheWriterDoesNotTakeItsPlaceUnasked(t *testing.T) {
 				r.must(begin)
 				r.must(order("db-3", TriggerActivate))
 				if w := r.resource("db-3"); !w.StaleSince.IsZero() || r.resource("db-2").StaleSince.IsZero() {
-					t.Errorf("the writer is stale since %s, who was it before since %s", w.StaleSince, r.resource("db-2").StaleSince)
+					t.Errorf("the writer is stale since %s, and the former writer since %s", w.StaleSince, r.resource("db-2").StaleSince)
 				}
 			}
 		})

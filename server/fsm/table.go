@@ -7,10 +7,9 @@ import (
 	iradix "github.com/hashicorp/go-immutable-radix/v2"
 )
 
-// table is one ordered map of the State. Frozen it is a tree that never
-// changes; while an entry is applied it is a transaction on that tree, opened
-// by the first write, with a log from which a refused request is rolled back.
-// The zero table is empty.
+// table is one ordered map of the State. A frozen table is an immutable tree. While an entry
+// is applied, the first write opens a transaction on that tree, and an undo log allows a
+// rejected request to be rolled back. The zero table is empty.
 type table[T any] struct {
 	tree *iradix.Tree[T]
 	txn  *iradix.Txn[T]
@@ -18,7 +17,7 @@ type table[T any] struct {
 	undo []change[T]
 }
 
-// change is what a key held before a write.
+// change is an undo log record: the value of a key before a write.
 type change[T any] struct {
 	key []byte
 	old T
@@ -83,7 +82,7 @@ func (t *table[T]) rollback() {
 
 func (t *table[T]) accept() { t.undo = t.undo[:0] }
 
-// freeze ends the transaction; what others hold of the old tree stays.
+// freeze commits the transaction. Readers of the old tree are unaffected.
 func (t *table[T]) freeze() {
 	if t.txn != nil {
 		t.tree = t.txn.Commit()
@@ -91,8 +90,8 @@ func (t *table[T]) freeze() {
 	t.txn, t.undo = nil, nil
 }
 
-// all yields the values whose key begins with prefix, by key. Do not write to
-// the table meanwhile, nor to a key: list first.
+// all yields the entries whose keys start with prefix, in key order. The caller must not
+// modify the table or a key while iterating; use list for that.
 func (t table[T]) all(prefix string) iter.Seq2[[]byte, T] {
 	return func(yield func([]byte, T) bool) {
 		t.root().WalkPrefix([]byte(prefix), func(k []byte, v T) bool { return !yield(k, v) })
@@ -105,7 +104,8 @@ func (t table[T]) values() iter.Seq[T] {
 	}
 }
 
-// list is all of prefix, safe to write by.
+// list returns the values whose keys start with prefix. The table may be modified while
+// ranging over the result.
 func (t table[T]) list(prefix string) []T {
 	var out []T
 	for _, v := range t.all(prefix) {
@@ -114,11 +114,11 @@ func (t table[T]) list(prefix string) []T {
 	return out
 }
 
-// under is the prefix of the keys that belong to owner; owner has no NUL.
-func under[S ~string](owner S) string { return string(owner) + "\x00" }
+// keyPrefix returns the prefix of the keys that belong to owner, which must not contain NUL.
+func keyPrefix[S ~string](owner S) string { return string(owner) + "\x00" }
 
-// ordered writes n so that keys sort as numbers do.
-func ordered(n uint64) string {
+// sortableKey encodes n so that keys sort in numeric order.
+func sortableKey(n uint64) string {
 	var b [8]byte
 	binary.BigEndian.PutUint64(b[:], n)
 	return string(b[:])

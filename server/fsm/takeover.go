@@ -15,7 +15,7 @@ func (s State) NoTakeover(g forestall.Group, now time.Time) string {
 	can, p, held := g.Spec.Capabilities(), policy(g), g.Sync.Held
 	synchronous := can.Sync.Standbys > 0
 	active, remote := s.bySite(g)
-	// A synchronous standby can be promoted although it is not ready; see Heir.
+	// A synchronous standby can be promoted although it is not ready; see IsOrphanedSyncStandby.
 	remote = slices.DeleteFunc(remote, func(r forestall.Resource) bool {
 		follows := r.StaleSince.IsZero() || r.Tier == forestall.Cold
 		return !synchronous && !(follows && r.Phase == forestall.Steady && (r.Health == forestall.Healthy || r.Health == forestall.HealthDegraded))
@@ -28,7 +28,7 @@ func (s State) NoTakeover(g forestall.Group, now time.Time) string {
 		return "the federation has no witness"
 	case autonomy != forestall.Auto:
 		return "autonomy is " + string(autonomy)
-	case writers(g) == forestall.Single && p.OnControlLoss == forestall.KeepWriting:
+	case writerPolicy(g) == forestall.Single && p.OnControlLoss == forestall.KeepWriting:
 		return "on_control_loss is keep_writing"
 	case can.HoldsData && !synchronous && p.AutonomyFor[forestall.Failover] == "":
 		return "replication is asynchronous; accept the loss with policy.autonomy_for.failover: auto"
@@ -73,7 +73,7 @@ func (s State) WantedLeaseScope(g forestall.Group, now time.Time) *SetLeaseScope
 	if !s.Federation().Log || !s.Has(LeaseScopes) || g.ControlLoss.Epoch != g.Epoch || g.Recovery != nil {
 		return nil
 	}
-	if _, delegated := s.Delegated(g.Spec.ID); delegated { // it is recalled first
+	if _, delegated := s.Delegated(g.Spec.ID); delegated { // the delegation must be recalled first
 		return nil
 	}
 	siteOnly := s.NoTakeover(g, now) != ""

@@ -66,18 +66,18 @@ func (t *tx) exportGroups(c ExportGroups) error {
 		case !ok:
 			return unknown("group", id)
 		case g.Operation != "":
-			return t.busy(g, "transfer group %s", id)
+			return t.busyError(g, "transfer group %s", id)
 		case g.Recovery != nil:
-			return t.recovering(g, "transfer group %s", id)
+			return t.recoveryError(g, "transfer group %s", id)
 		case g.UnitMove != nil:
 			return fmt.Errorf("transfer group %s: its dependent groups are moving: %w", id, forestall.ErrBusy)
 		}
-		if err := cmp.Or(t.unassumed(id), t.undelegated(id)); err != nil {
+		if err := cmp.Or(t.checkNotAssumed(id), t.checkNotDelegated(id)); err != nil {
 			return fmt.Errorf("transfer group %s: %w", id, err)
 		}
 		for _, r := range t.ResourcesOf(id) {
 			if r.Phase == forestall.Fencing || r.Phase == forestall.Activating {
-				return no("transfer group %s: %s is %s; complete the failover first", id, r.ID, r.Phase)
+				return refusef("transfer group %s: %s is %s; complete the failover first", id, r.ID, r.Phase)
 			}
 			tr.Resources = append(tr.Resources, r)
 			tr.Holds = append(tr.Holds, t.takeHolds(forestall.ScopeResource, string(r.ID))...)
@@ -110,20 +110,20 @@ func (t *tx) importGroups(c ImportGroups) error {
 	f.Outgoing = slices.DeleteFunc(f.Outgoing, func(o Transfer) bool { return own && o.Index == tr.Index && o.To == tr.To })
 	switch {
 	case f.ID == "":
-		return no("import groups: this cluster is not federated")
+		return refusef("import groups: this cluster is not federated")
 	case own && len(f.Outgoing) == len(t.Federation().Outgoing), !own && tr.Index <= f.Received[tr.From]:
 		return nil
 	case tr.LeaseTTL > t.cluster.LeaseTTL:
-		return no("a running group cannot be transferred from %s (lease_ttl %s) to %s (lease_ttl %s); create a new group instead", tr.From, tr.LeaseTTL, t.cluster.ID, t.cluster.LeaseTTL)
+		return refusef("a running group cannot be transferred from %s (lease_ttl %s) to %s (lease_ttl %s); create a new group instead", tr.From, tr.LeaseTTL, t.cluster.ID, t.cluster.LeaseTTL)
 	}
-	t.liftAbove(tr.Index)
+	t.raiseRevisionAbove(tr.Index)
 	for _, g := range tr.Groups {
 		id := g.Spec.ID
 		if _, exists := t.Group(id); exists {
 			return fmt.Errorf("group %s in %s: %w", id, t.cluster.ID, forestall.ErrExists)
 		}
-		if faults := t.checkSpec(g.Spec); len(faults) > 0 && !own {
-			return fmt.Errorf("group %s: %w: %w", id, forestall.ErrInvalid, faults)
+		if errs := t.checkSpec(g.Spec); len(errs) > 0 && !own {
+			return fmt.Errorf("group %s: %w: %w", id, forestall.ErrInvalid, errs)
 		}
 		t.putGroupRecord(g)
 		t.cluster.EpochFloor = max(t.cluster.EpochFloor, g.Epoch, g.Taken)
@@ -133,7 +133,7 @@ func (t *tx) importGroups(c ImportGroups) error {
 	}
 	for _, r := range tr.Resources {
 		if n, _ := t.Node(r.Node); n.Environment != r.Environment && !own {
-			return no("node %s, which runs %s, is not available to %s; see forestall federation status", r.Node, r.ID, t.cluster.ID)
+			return refusef("node %s, which runs %s, is not available to %s; see forestall federation status", r.Node, r.ID, t.cluster.ID)
 		}
 		t.putResource(r)
 	}

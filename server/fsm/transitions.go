@@ -9,265 +9,268 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// The kinds of operation that may order a transition.
+// The kinds of operation that may request each transition.
 var (
-	provisioners = []forestall.OperationKind{forestall.PreProvision, forestall.Failover, forestall.Rollout}
-	movers       = []forestall.OperationKind{forestall.Switchover, forestall.Failback, forestall.Rollout}
-	fencers      = []forestall.OperationKind{forestall.Switchover, forestall.Failback, forestall.Rollout, forestall.Failover}
-	activators   = []forestall.OperationKind{forestall.Switchover, forestall.Failback, forestall.Rollout, forestall.Failover, forestall.PreProvision}
-	undoers      = activators
-	failovers    = []forestall.OperationKind{forestall.Failover}
-	// A deprovision has claimed a carrier only where the whole group is deleted.
-	drainers = append(slices.Clone(movers), forestall.Deprovision)
-	stoppers = append(slices.Clone(fencers), forestall.Deprovision)
-	endings  = append(slices.Clone(activators), forestall.Deprovision)
-	gone     = append(slices.Clone(failovers), forestall.Deprovision)
-	retirers = []forestall.OperationKind{forestall.Deprovision, forestall.PreProvision, forestall.Rollout}
-	restarts = []forestall.OperationKind{forestall.Restart}
-	rollouts = []forestall.OperationKind{forestall.Rollout}
+	provisionKinds   = []forestall.OperationKind{forestall.PreProvision, forestall.Failover, forestall.Rollout}
+	plannedMoveKinds = []forestall.OperationKind{forestall.Switchover, forestall.Failback, forestall.Rollout}
+	fenceKinds       = []forestall.OperationKind{forestall.Switchover, forestall.Failback, forestall.Rollout, forestall.Failover}
+	activateKinds    = []forestall.OperationKind{forestall.Switchover, forestall.Failback, forestall.Rollout, forestall.Failover, forestall.PreProvision}
+	rollBackKinds    = activateKinds
+	failoverKinds    = []forestall.OperationKind{forestall.Failover}
+	// A deprovision claims an active instance only when the whole group is deleted.
+	drainKinds       = append(slices.Clone(plannedMoveKinds), forestall.Deprovision)
+	stopKinds        = append(slices.Clone(fenceKinds), forestall.Deprovision)
+	quarantineKinds  = append(slices.Clone(activateKinds), forestall.Deprovision)
+	fenceFailedKinds = append(slices.Clone(failoverKinds), forestall.Deprovision)
+	retireKinds      = []forestall.OperationKind{forestall.Deprovision, forestall.PreProvision, forestall.Rollout}
+	restartKinds     = []forestall.OperationKind{forestall.Restart}
+	rolloutKinds     = []forestall.OperationKind{forestall.Rollout}
 )
 
-// rule is one row of the table of transitions. From and to are
-// role/health/phase; in each field: alternatives between |, * for any, and in
-// to: = for unchanged. A field that a command leaves empty keeps its value
-// where to allows that, else it becomes the first alternative of to.
+// rule is one row of the transition table. from and to have the form role/health/phase. In
+// each field, | separates alternatives, * matches any value, and = (only in to) means
+// unchanged. A field that a command leaves empty keeps its value if to allows that, and
+// otherwise takes the first alternative.
 //
-// With kinds, the resource is ordered about by the group's running operation,
-// which is of one of these kinds, has claimed it and names the group's epoch;
-// begins marks what a hold bars before the point of no return. Without kinds it
-// is an observation, which needs no operation and grants nothing.
+// If kinds is set, only the group's running operation may request the transition. It must be
+// of one of these kinds, have claimed the resource and give the group's epoch. startsStep
+// marks transitions that are blocked during a rollback, and by a hold before the point of no
+// return. If kinds is nil, the transition is an observation, which needs no operation and
+// grants no role.
 type rule struct {
-	trigger  Trigger
-	why      string
-	from, to string
-	kinds    []forestall.OperationKind
-	begins   bool
-	guards   []guard
+	trigger    Trigger
+	reason     string
+	from, to   string
+	kinds      []forestall.OperationKind
+	startsStep bool
+	guards     []guard
 }
 
-// guard is a named predicate; check's error begins with "guard NAME".
+// guard is a named precondition of a transition. Its errors start with "guard NAME".
 type guard struct {
 	name  string
-	check func(*tx, *move) error
+	check func(*tx, *pendingTransition) error
 }
 
-// move is a transition about to be made.
-type move struct {
+// pendingTransition is a transition that is being checked or applied.
+type pendingTransition struct {
 	Transition
 	before, after forestall.Resource
 	group         forestall.Group
 	operation     forestall.Operation // zero for observations
 }
 
-// rules is the transition table; see docs/dev/architecture.md. T1 is AddResource, T15 ends with RemoveResource,
-// T12 is PutRoute with AdvanceOperation, T16 is StartOperation of a failback.
+// transitionRules is the transition table; see docs/dev/architecture.md. Three triggers have
+// no row because other commands implement them: TriggerAdd is AddResource, TriggerShiftTraffic
+// is PutRoute with AdvanceOperation, and TriggerFailback is StartOperation. RemoveResource
+// completes TriggerRetire.
 //
-// Two encodings that the design leaves open. A restart in place (operation kind
-// restart) moves no role or phase: the carrier stays failed until T17, which
-// for its running restart may also go to unknown, and may give the new address;
-// restarts are counted when they start. A source that a multi group moved away
-// from goes T8, T9, T10 (in one request, if one likes) and runs on in
-// quarantine, where its health is still followed.
-var rules = []rule{
-	{TriggerReady, "readiness evidence complete", "none/*/provisioning", "standby/healthy/steady", provisioners, false, []guard{ready, addressed, lasting}},
-	{TriggerReady, "serving as the baseline for a new release", "none/*/provisioning", "none/healthy/baseline", rollouts, false, []guard{ready, addressed, baseline}},
-	{TriggerReady, "ready again", "standby/*/provisioning", "standby/healthy/steady", nil, false, []guard{ready}},
+// An in-place restart changes neither role nor phase. The active instance stays failed until
+// TriggerRecover, with which the restart may also set health unknown and a new address.
+// Restarts are counted when they start.
+//
+// The source of a multi-writer move goes through TriggerDrain, TriggerFence and
+// TriggerQuarantine, possibly in one request. It keeps running in quarantine, where its health
+// is still tracked.
+var transitionRules = []rule{
+	{TriggerReady, "readiness evidence complete", "none/*/provisioning", "standby/healthy/steady", provisionKinds, false, []guard{guardReady, guardAddress, guardNotBaseline}},
+	{TriggerReady, "serving as the baseline for a new release", "none/*/provisioning", "none/healthy/baseline", rolloutKinds, false, []guard{guardReady, guardAddress, guardBaseline}},
+	{TriggerReady, "ready again", "standby/*/provisioning", "standby/healthy/steady", nil, false, []guard{guardReady}},
 	{TriggerUnready, "readiness expired, or a drill failed", "standby/*/steady", "=/=/provisioning", nil, false, nil},
-	{TriggerDegrade, "score above the degraded threshold, or the progress probe is failing", "*/healthy/*", "=/degraded/=", nil, false, []guard{learned}},
+	{TriggerDegrade, "score above the degraded threshold, or the progress probe is failing", "*/healthy/*", "=/degraded/=", nil, false, []guard{guardNoMaintenance}},
 	{TriggerClear, "score below the clear threshold for the hold-down period", "*/degraded/*", "=/healthy/=", nil, false, nil},
 	{TriggerExpire, "evidence expired", "*/healthy|degraded|failed/*", "=/unknown/=", nil, false, nil},
-	{TriggerFail, "reported down by enough observers or by its own agent", "*/healthy|degraded|unknown/*", "=/failed/=", nil, false, []guard{learned, observed}},
-	{TriggerDrain, "draining before a move", "serving|writer/healthy|degraded|unknown/steady", "=/=/draining", drainers, true, nil},
-	{TriggerFence, "drained", "serving|writer/*/draining", "=/=/fencing", stoppers, true, nil},
-	{TriggerQuarantine, "fencing confirmed", "standby|serving|writer/*/fencing", "none/=/quarantine", endings, false, []guard{fenced}},
-	{TriggerActivate, "activation begins", "standby/healthy|degraded/steady", "=/=/activating", activators, true, []guard{ready, fit, rested, committed, wanted, replayed, kept}},
-	{TriggerActivate, "activation is verified", "standby/healthy|degraded|unknown/activating", "serving|writer/=|healthy/steady", activators, false, []guard{policyRole, committed, sole, wanted}},
-	{TriggerActivate, "promoted as a last resort", "none|standby/*/steady|provisioning|quarantine", "standby/unknown/activating", fencers, true, []guard{destination, single, committed, alone, lastResort}},
-	{TriggerFenceFailed, "fencing the failed active instance", "serving|writer/failed/steady|draining", "=/=/fencing", gone, true, nil},
-	{TriggerRejoin, "resynchronized from the active instance", "none/healthy/quarantine", "standby/=/steady", activators, false, []guard{ready, rested, addressed}},
-	{TriggerRejoin, "rejoining as a standby of the current writer", "none/*/quarantine", "=/unknown/provisioning", provisioners, true, []guard{rejoinable}},
-	{TriggerRejoin, "reactivated because its data reaches the final position", "none/*/quarantine", "standby/unknown/activating", fencers, true, []guard{source, single, committed, replayed, alone}},
-	{TriggerRetire, "standby is no longer needed", "standby/*/steady|provisioning", "none/=/retiring", retirers, false, []guard{idle}},
-	{TriggerRetire, "quarantine ended, or provisioning was rolled back", "none/*/quarantine|provisioning", "none/=/retiring", retirers, false, []guard{idle}},
+	{TriggerFail, "reported down by enough observers or by its own agent", "*/healthy|degraded|unknown/*", "=/failed/=", nil, false, []guard{guardNoMaintenance, guardObservers}},
+	{TriggerDrain, "draining before a move", "serving|writer/healthy|degraded|unknown/steady", "=/=/draining", drainKinds, true, nil},
+	{TriggerFence, "drained", "serving|writer/*/draining", "=/=/fencing", stopKinds, true, nil},
+	{TriggerQuarantine, "fencing confirmed", "standby|serving|writer/*/fencing", "none/=/quarantine", quarantineKinds, false, []guard{guardFenced}},
+	{TriggerActivate, "activation begins", "standby/healthy|degraded/steady", "=/=/activating", activateKinds, true, []guard{guardReady, guardHealth, guardHoldDown, guardEpochCommitted, guardInstances, guardReplayed, guardCommitsKept}},
+	{TriggerActivate, "activation is verified", "standby/healthy|degraded|unknown/activating", "serving|writer/=|healthy/steady", activateKinds, false, []guard{guardRole, guardEpochCommitted, guardNoActiveWriter, guardInstances}},
+	{TriggerActivate, "promoted as a last resort", "none|standby/*/steady|provisioning|quarantine", "standby/unknown/activating", fenceKinds, true, []guard{guardDestination, guardSingleWriter, guardEpochCommitted, guardNoPossibleWriter, guardLastResort}},
+	{TriggerFenceFailed, "fencing the failed active instance", "serving|writer/failed/steady|draining", "=/=/fencing", fenceFailedKinds, true, nil},
+	{TriggerRejoin, "resynchronized from the active instance", "none/healthy/quarantine", "standby/=/steady", activateKinds, false, []guard{guardReady, guardHoldDown, guardAddress}},
+	{TriggerRejoin, "rejoining as a standby of the current writer", "none/*/quarantine", "=/unknown/provisioning", provisionKinds, true, []guard{guardRejoinable}},
+	{TriggerRejoin, "reactivated because its data reaches the final position", "none/*/quarantine", "standby/unknown/activating", fenceKinds, true, []guard{guardSource, guardSingleWriter, guardEpochCommitted, guardReplayed, guardNoPossibleWriter}},
+	{TriggerRetire, "standby is no longer needed", "standby/*/steady|provisioning", "none/=/retiring", retireKinds, false, []guard{guardNotRouted}},
+	{TriggerRetire, "quarantine ended, or provisioning was rolled back", "none/*/quarantine|provisioning", "none/=/retiring", retireKinds, false, []guard{guardNotRouted}},
 	{TriggerRecover, "fresh evidence", "*/unknown|failed/*", "=/healthy|degraded/=", nil, false, nil},
-	{TriggerRecover, "restarted in place, awaiting evidence", "serving|writer/failed/steady", "=/unknown/=", restarts, false, nil},
-	{TriggerAbort, "provisioning failed", "none/*/provisioning", "none/failed/quarantine|retiring", provisioners, false, nil},
-	{TriggerAbort, "activation failed; fencing is required", "standby/*/activating", "=/failed/fencing", activators, false, nil},
-	{TriggerAbort, "activation failed in a multi-writer group", "standby/*/activating", "none/failed/quarantine", activators, false, []guard{many}},
-	{TriggerRollBack, "drain rolled back", "serving|writer/*/draining", "=/=/steady", undoers, false, []guard{undoing, source}},
-	{TriggerRollBack, "fencing rolled back", "serving|writer/*/fencing", "=/=/steady", undoers, false, []guard{undoing, source, regranted}},
-	{TriggerRollBack, "completed fence rolled back", "none/*/quarantine", "serving|writer/=/steady", undoers, false, []guard{undoing, source, regranted, policyRole, sole}},
-	{TriggerRollBack, "unfinished activation rolled back", "standby/*/activating", "=/=/steady", undoers, false, []guard{undoing, destination}},
-	{TriggerRollBack, "activation rolled back while the source is still serving", "serving/*/steady|draining", "standby/=/steady", undoers, false, []guard{undoing, destination, many, another, idle}},
-	{TriggerDrain, "drained for a rolling restart", "serving|writer/healthy|degraded|unknown/steady", "=/=/draining", rollers, true, nil},
-	{TriggerActivate, "covers for an instance that restarts", "standby/healthy|degraded/steady", "=/=/activating", rollers, true, []guard{many, destination, ready}},
-	{TriggerActivate, "serves while an instance restarts", "standby/healthy|degraded|unknown/activating", "serving/=/steady", rollers, false, []guard{many, destination}},
-	{TriggerRollBack, "back in service after a rolling restart", "serving|writer/*/steady|draining", "=/=/steady", rollers, false, nil},
-	{TriggerRollBack, "still a standby after a rolling restart", "standby/*/steady|activating", "=/=/steady", rollers, false, nil},
-	{TriggerRollBack, "becomes a standby after a rolling restart", "serving/*/steady", "standby/=/steady", rollers, false, []guard{many, another, idle}},
+	{TriggerRecover, "restarted in place, awaiting evidence", "serving|writer/failed/steady", "=/unknown/=", restartKinds, false, nil},
+	{TriggerAbort, "provisioning failed", "none/*/provisioning", "none/failed/quarantine|retiring", provisionKinds, false, nil},
+	{TriggerAbort, "activation failed; fencing is required", "standby/*/activating", "=/failed/fencing", activateKinds, false, nil},
+	{TriggerAbort, "activation failed in a multi-writer group", "standby/*/activating", "none/failed/quarantine", activateKinds, false, []guard{guardMultiWriter}},
+	{TriggerRollBack, "drain rolled back", "serving|writer/*/draining", "=/=/steady", rollBackKinds, false, []guard{guardRollingBack, guardSource}},
+	{TriggerRollBack, "fencing rolled back", "serving|writer/*/fencing", "=/=/steady", rollBackKinds, false, []guard{guardRollingBack, guardSource, guardNewEpoch}},
+	{TriggerRollBack, "completed fence rolled back", "none/*/quarantine", "serving|writer/=/steady", rollBackKinds, false, []guard{guardRollingBack, guardSource, guardNewEpoch, guardRole, guardNoActiveWriter}},
+	{TriggerRollBack, "unfinished activation rolled back", "standby/*/activating", "=/=/steady", rollBackKinds, false, []guard{guardRollingBack, guardDestination}},
+	{TriggerRollBack, "activation rolled back while the source is still serving", "serving/*/steady|draining", "standby/=/steady", rollBackKinds, false, []guard{guardRollingBack, guardDestination, guardMultiWriter, guardNotLastActive, guardNotRouted}},
+	{TriggerDrain, "drained for a rolling restart", "serving|writer/healthy|degraded|unknown/steady", "=/=/draining", rollingKinds, true, nil},
+	{TriggerActivate, "covers for an instance that restarts", "standby/healthy|degraded/steady", "=/=/activating", rollingKinds, true, []guard{guardMultiWriter, guardDestination, guardReady}},
+	{TriggerActivate, "serves while an instance restarts", "standby/healthy|degraded|unknown/activating", "serving/=/steady", rollingKinds, false, []guard{guardMultiWriter, guardDestination}},
+	{TriggerRollBack, "back in service after a rolling restart", "serving|writer/*/steady|draining", "=/=/steady", rollingKinds, false, nil},
+	{TriggerRollBack, "still a standby after a rolling restart", "standby/*/steady|activating", "=/=/steady", rollingKinds, false, nil},
+	{TriggerRollBack, "becomes a standby after a rolling restart", "serving/*/steady", "standby/=/steady", rollingKinds, false, []guard{guardMultiWriter, guardNotLastActive, guardNotRouted}},
 }
 
 var (
-	ready = guard{"readiness", func(t *tx, m *move) error {
+	guardReady = guard{"readiness", func(t *tx, m *pendingTransition) error {
 		switch at := m.after.ReadyAt; {
 		case at.IsZero():
-			return no("guard readiness: %s has never passed a readiness check", m.Resource)
+			return refusef("guard readiness: %s has never passed a readiness check", m.Resource)
 		case (m.after.Tier == "" || m.after.Tier == forestall.Hot) && t.now.Sub(at) > ReadinessTTL:
-			return no("guard readiness: %s was last ready %s ago; the limit is %s", m.Resource, t.now.Sub(at), ReadinessTTL)
+			return refusef("guard readiness: %s was last ready %s ago; the limit is %s", m.Resource, t.now.Sub(at), ReadinessTTL)
 		}
 		return nil
 	}}
-	addressed = guard{"address", func(_ *tx, m *move) error {
+	guardAddress = guard{"address", func(_ *tx, m *pendingTransition) error {
 		if m.after.Address == "" && m.after.Tier != forestall.Cold {
-			return no("guard address: %s has no known address", m.Resource)
+			return refusef("guard address: %s has no known address", m.Resource)
 		}
 		return nil
 	}}
-	learned = guard{"hold", func(t *tx, m *move) error {
-		r := m.before // where it is counts, not where its group is at home
+	guardNoMaintenance = guard{"hold", func(t *tx, m *pendingTransition) error {
+		r := m.before // the resource's own environment counts, not the group's home
 		for _, e := range Modes() {
-			if h, ok := t.holdOf(t.now, e.Mode, place{[]forestall.EnvironmentID{r.Environment}, r.Node, r.Group, r.ID}); ok && e.NothingLearned {
-				return heldBy(h)
+			if h, ok := t.holdOf(t.now, e.Mode, holdTarget{[]forestall.EnvironmentID{r.Environment}, r.Node, r.Group, r.ID}); ok && e.NothingLearned {
+				return holdError(h)
 			}
 		}
 		return nil
 	}}
-	observed = guard{"observers", checkObserved}
-	fenced   = guard{"proof", func(t *tx, m *move) error {
-		if m.Proof == ProofLease && writers(m.group) == forestall.Single {
-			return t.leaseOver(m)
+	guardObservers = guard{"observers", checkObserved}
+	guardFenced    = guard{"proof", func(t *tx, m *pendingTransition) error {
+		if m.Proof == ProofLease && writerPolicy(m.group) == forestall.Single {
+			return t.checkLeaseExpired(m)
 		}
-		return proven(m.group, m.Proof)
+		return checkFencingProof(m.group, m.Proof)
 	}}
-	replayed   = guard{"final-position", checkReplayed}
-	kept       = guard{"synchrony", checkKept}
-	fit        = guard{"health", func(t *tx, m *move) error { return t.healthyEnough(m.operation, m.before) }}
-	rested     = guard{"hold-down", func(t *tx, m *move) error { return t.heldDown(m.operation, m.before, t.now) }}
-	lastResort = guard{"acknowledged-writes", checkLastResort}
-	committed  = guard{"commit-epoch", func(_ *tx, m *move) error {
-		if writers(m.group) == forestall.Single && !(m.operation.NoReturn && m.operation.Epoch == m.group.Epoch) {
-			return no("guard commit-epoch: the operation must commit an epoch with fencing proof before activating a single writer")
+	guardReplayed       = guard{"final-position", checkReplayed}
+	guardCommitsKept    = guard{"synchrony", checkCommitsKept}
+	guardHealth         = guard{"health", func(t *tx, m *pendingTransition) error { return t.checkHealth(m.operation, m.before) }}
+	guardHoldDown       = guard{"hold-down", func(t *tx, m *pendingTransition) error { return t.checkHoldDown(m.operation, m.before, t.now) }}
+	guardLastResort     = guard{"acknowledged-writes", checkLastResort}
+	guardEpochCommitted = guard{"commit-epoch", func(_ *tx, m *pendingTransition) error {
+		if writerPolicy(m.group) == forestall.Single && !(m.operation.NoReturn && m.operation.Epoch == m.group.Epoch) {
+			return refusef("guard commit-epoch: the operation must commit an epoch with fencing proof before activating a single writer")
 		}
 		return nil
 	}}
-	wanted = guard{"instances", func(t *tx, m *move) error {
+	guardInstances = guard{"instances", func(t *tx, m *pendingTransition) error {
 		want := max(1, m.group.Spec.WithDefaults().Instances)
-		if n := t.carriers(m.before.Group); m.operation.Kind == forestall.PreProvision && n >= want {
-			return no("guard instances: %d of %d instances are already active", n, want)
+		if n := t.activeCount(m.before.Group); m.operation.Kind == forestall.PreProvision && n >= want {
+			return refusef("guard instances: %d of %d instances are already active", n, want)
 		}
 		return nil
 	}}
-	policyRole = guard{"writer-policy", func(_ *tx, m *move) error {
-		if want := carrierRole(m.group); m.after.Role != want {
-			return no("guard writer-policy: policy %s requires role %s, not %s", writers(m.group), want, m.after.Role)
+	guardRole = guard{"writer-policy", func(_ *tx, m *pendingTransition) error {
+		if want := activeRole(m.group); m.after.Role != want {
+			return refusef("guard writer-policy: policy %s requires role %s, not %s", writerPolicy(m.group), want, m.after.Role)
 		}
 		return nil
 	}}
-	sole = guard{"sole-writer", func(t *tx, m *move) error {
-		if writers(m.group) == forestall.Single && t.carriers(m.before.Group) > 0 {
-			return no("guard sole-writer: %s already has a writer", m.before.Group)
+	guardNoActiveWriter = guard{"sole-writer", func(t *tx, m *pendingTransition) error {
+		if writerPolicy(m.group) == forestall.Single && t.activeCount(m.before.Group) > 0 {
+			return refusef("guard sole-writer: %s already has a writer", m.before.Group)
 		}
 		return nil
 	}}
-	alone = guard{"sole-writer", func(t *tx, m *move) error {
+	guardNoPossibleWriter = guard{"sole-writer", func(t *tx, m *pendingTransition) error {
 		for _, r := range t.ResourcesOf(m.before.Group) {
 			if r.ID != m.Resource && mayWrite(r) {
-				return no("guard sole-writer: %s may write too: it is %s in phase %s", r.ID, r.Role, r.Phase)
+				return refusef("guard sole-writer: %s may write too: it is %s in phase %s", r.ID, r.Role, r.Phase)
 			}
 		}
 		return nil
 	}}
-	idle = guard{"route", func(t *tx, m *move) error { return t.unrouted(m.before) }}
-	many = guard{"writer-policy", func(_ *tx, m *move) error {
-		if writers(m.group) != forestall.Multi {
-			return no("guard writer-policy: policy %s requires fencing proof", writers(m.group))
+	guardNotRouted   = guard{"route", func(t *tx, m *pendingTransition) error { return t.checkNotRouted(m.before) }}
+	guardMultiWriter = guard{"writer-policy", func(_ *tx, m *pendingTransition) error {
+		if writerPolicy(m.group) != forestall.Multi {
+			return refusef("guard writer-policy: policy %s requires fencing proof", writerPolicy(m.group))
 		}
 		return nil
 	}}
-	single = guard{"writer-policy", func(_ *tx, m *move) error {
-		if writers(m.group) != forestall.Single {
-			return no("guard writer-policy: a group with policy %s has no final replication position", writers(m.group))
+	guardSingleWriter = guard{"writer-policy", func(_ *tx, m *pendingTransition) error {
+		if writerPolicy(m.group) != forestall.Single {
+			return refusef("guard writer-policy: a group with policy %s has no final replication position", writerPolicy(m.group))
 		}
 		return nil
 	}}
-	rejoinable = guard{single.name, func(t *tx, m *move) error {
+	guardRejoinable = guard{guardSingleWriter.name, func(t *tx, m *pendingTransition) error {
 		if m.group.Spec.Members() != nil {
 			return nil
 		}
-		return single.check(t, m)
+		return guardSingleWriter.check(t, m)
 	}}
-	undoing = guard{"undo", func(_ *tx, m *move) error {
+	guardRollingBack = guard{"undo", func(_ *tx, m *pendingTransition) error {
 		if m.operation.State != forestall.Undoing {
-			return no("guard undo: operation %s is %s, not rolling back", m.operation.ID, m.operation.State)
+			return refusef("guard undo: operation %s is %s, not rolling back", m.operation.ID, m.operation.State)
 		}
 		return nil
 	}}
-	source      = guard{"source", is("source", func(o forestall.Operation) forestall.ResourceID { return o.Source })}
-	destination = guard{"destination", is("destination", func(o forestall.Operation) forestall.ResourceID { return o.Destination })}
-	baseline    = guard{"baseline", is("baseline", func(o forestall.Operation) forestall.ResourceID { return o.Baseline })}
-	lasting     = guard{"lasting", func(_ *tx, m *move) error {
+	guardSource      = guard{"source", requirePart("source", func(o forestall.Operation) forestall.ResourceID { return o.Source })}
+	guardDestination = guard{"destination", requirePart("destination", func(o forestall.Operation) forestall.ResourceID { return o.Destination })}
+	guardBaseline    = guard{"baseline", requirePart("baseline", func(o forestall.Operation) forestall.ResourceID { return o.Baseline })}
+	guardNotBaseline = guard{"lasting", func(_ *tx, m *pendingTransition) error {
 		if m.Resource == m.operation.Baseline {
-			return no("guard lasting: %s is the baseline of rollout %s and cannot become a standby", m.Resource, m.operation.ID)
+			return refusef("guard lasting: %s is the baseline of rollout %s and cannot become a standby", m.Resource, m.operation.ID)
 		}
 		return nil
 	}}
-	regranted = guard{"epoch", func(_ *tx, m *move) error {
-		if writers(m.group) == forestall.Single && m.Epoch <= m.before.Epoch {
-			return no("guard epoch: writes were stopped in epoch %d; commit a new epoch first", m.before.Epoch)
+	guardNewEpoch = guard{"epoch", func(_ *tx, m *pendingTransition) error {
+		if writerPolicy(m.group) == forestall.Single && m.Epoch <= m.before.Epoch {
+			return refusef("guard epoch: writes were stopped in epoch %d; commit a new epoch first", m.before.Epoch)
 		}
 		return nil
 	}}
-	another = guard{"last", func(t *tx, m *move) error {
-		if t.carriers(m.before.Group) < 2 {
-			return no("guard last: %s has no other active instance", m.before.Group)
+	guardNotLastActive = guard{"last", func(t *tx, m *pendingTransition) error {
+		if t.activeCount(m.before.Group) < 2 {
+			return refusef("guard last: %s has no other active instance", m.before.Group)
 		}
 		return nil
 	}}
 )
 
-func is(part string, of func(forestall.Operation) forestall.ResourceID) func(*tx, *move) error {
-	return func(_ *tx, m *move) error {
+func requirePart(part string, of func(forestall.Operation) forestall.ResourceID) func(*tx, *pendingTransition) error {
+	return func(_ *tx, m *pendingTransition) error {
 		if of(m.operation) != m.Resource {
-			return no("guard %s: %s is not the %s of operation %s", part, m.Resource, part, m.operation.ID)
+			return refusef("guard %s: %s is not the %s of operation %s", part, m.Resource, part, m.operation.ID)
 		}
 		return nil
 	}
 }
 
-// checkReplayed is rule 3 of a planned move: who takes over has replayed all
-// that the writer before had when it was stopped, on the same timeline. One on a
-// later timeline has had a writer of its own, which may have parted from ours
-// before: nothing here can tell, so it is refused.
-func checkReplayed(_ *tx, m *move) error {
+// checkReplayed enforces safety rule 3 in a planned move: the new writer must have replayed
+// the former writer's final position, on the same timeline. A later timeline is rejected too.
+// It had a writer of its own, and may have diverged before that position.
+func checkReplayed(_ *tx, m *pendingTransition) error {
 	final := m.operation.Final
 	switch at := m.Position; {
-	case writers(m.group) != forestall.Single:
+	case writerPolicy(m.group) != forestall.Single:
 		return nil
-	case !final.Known() && at.Known() && slices.Contains(movers, m.operation.Kind):
-		return no("guard final-position: %s holds data, but the former writer's final position is unknown", m.Resource)
+	case !final.Known() && at.Known() && slices.Contains(plannedMoveKinds, m.operation.Kind):
+		return refusef("guard final-position: %s holds data, but the former writer's final position is unknown", m.Resource)
 	case final.Known() && (at.Timeline != final.Timeline || at.Offset < final.Offset):
-		return no("guard final-position: %s has replayed to %s but must reach %s", m.Resource, at, final)
+		return refusef("guard final-position: %s has replayed to %s but must reach %s", m.Resource, at, final)
 	}
 	return nil
 }
 
-// mayWrite reports whether r, of a group with a single writer, writes, is about
-// to, or has not been proven to have stopped.
+// mayWrite reports whether r is active, is being activated, or is not yet proven to be fenced.
 func mayWrite(r forestall.Resource) bool {
 	return r.IsActive() || r.Phase == forestall.Activating || r.Phase == forestall.Fencing
 }
 
-// leaseOver is rule 1's proof (b): it says whose lease, and that this ended, by
-// the leader's clock and the drift, and that its end stops the resource.
-func (t *tx) leaseOver(m *move) error {
+// checkLeaseExpired checks ProofLease (safety rule 1). The lease must be that of the current
+// epoch, it must have expired on the leader's clock including the drift allowance, and its
+// expiry must stop the resource.
+func (t *tx) checkLeaseExpired(m *pendingTransition) error {
 	ttl := t.cluster.LeaseTTL
 	switch l := m.Lease; {
 	case l.Epoch != m.group.Epoch:
-		return no("guard proof: the expired lease is for epoch %d, but %s is at epoch %d", l.Epoch, m.before.Group, m.group.Epoch)
+		return refusef("guard proof: the expired lease is for epoch %d, but %s is at epoch %d", l.Epoch, m.before.Group, m.group.Epoch)
 	case l.Idle <= forestall.LeaseExpiryWait(ttl):
-		return no("guard proof: the lease of %s may have been renewed %s ago, and lasts %s", m.Resource, l.Idle, forestall.LeaseExpiryWait(ttl))
+		return refusef("guard proof: the lease of %s may have been renewed %s ago, and lasts %s", m.Resource, l.Idle, forestall.LeaseExpiryWait(ttl))
 	case m.before.Fenceable == "" && !(t.Has(Availability) && m.before.Role == forestall.RoleStandby): // a standby that never obtained the lease
-		return no("guard proof: nothing other than its agent is known to stop %s when its lease expires", m.Resource)
+		return refusef("guard proof: nothing other than its agent is known to stop %s when its lease expires", m.Resource)
 	}
 	return t.CheckStopsWithoutGrants(m.before, m.Lease.Withheld)
 }
@@ -278,7 +281,7 @@ func (t *tx) setFenceable(c SetFenceable) error {
 	case !ok:
 		return unknown("resource", c.Resource)
 	case !t.HoldsLease(r):
-		return no("fenceable: %s has role %s, and only a writer has a lease", r.ID, r.Role)
+		return refusef("fenceable: %s has role %s, and only a writer has a lease", r.ID, r.Role)
 	}
 	r.Fenceable, r.Index = c.Fenceable, t.index
 	t.putResource(r)
@@ -302,49 +305,50 @@ func (s State) MayRenew(r forestall.ResourceID, epoch uint64) error {
 	case res.Phase == forestall.Activating:
 		return nil
 	case res.Role != forestall.RoleWriter:
-		return no("%s has role %s (%s)", r, res.Role, res.Phase)
-	case res.Phase == forestall.Fencing && !(op.Source == r && (op.State == forestall.Undoing || slices.Contains(movers, op.Kind))):
-		return no("%s is being fenced", r)
+		return refusef("%s has role %s (%s)", r, res.Role, res.Phase)
+	case res.Phase == forestall.Fencing && !(op.Source == r && (op.State == forestall.Undoing || slices.Contains(plannedMoveKinds, op.Kind))):
+		return refusef("%s is being fenced", r)
 	}
 	return nil
 }
 
-// checkObserved is the guard of T7: the resource's own agent saw the whole
-// process set gone, or enough vantage points agree; these are not enough for a
-// resource that seems healthy. Below ConcurrentRecovery, they are not enough in storm mode.
-func checkObserved(t *tx, m *move) error {
+// checkObserved guards TriggerFail. Either the resource's own agent saw all its processes
+// exit, or enough probing nodes report the failure. Their reports do not suffice for a
+// resource that is still healthy. Below ConcurrentRecovery, they do not suffice in storm mode
+// either.
+func checkObserved(t *tx, m *pendingTransition) error {
 	if m.Hard && (len(m.Observers) == 0 || slices.Contains(m.Observers, m.before.Node)) {
 		return nil
 	}
 	if m.Hard {
-		return no("guard observers: only the agent on node %s can confirm that the processes exited, not %v", m.before.Node, m.Observers)
+		return refusef("guard observers: only the agent on node %s can confirm that the processes exited, not %v", m.before.Node, m.Observers)
 	}
 	if m.before.Health == forestall.Healthy {
-		return no("guard observers: %s is healthy; only its own agent can mark it failed immediately", m.Resource)
+		return refusef("guard observers: %s is healthy; only its own agent can mark it failed immediately", m.Resource)
 	}
 	if t.Has(Availability) && m.before.Phase == forestall.Fencing && m.before.Health == forestall.Unknown {
 		return nil // it is already out of service, and no node probes it
 	}
 	if storm, ok := t.storms.get(string(m.before.Environment)); ok && !t.Has(ConcurrentRecovery) && m.Proof != ProofPower && m.Proof != ProofGone {
-		return no("guard storm: %s is in storm mode (%s); out-of-band confirmation of the failure is required", m.before.Environment, storm.Reason)
+		return refusef("guard storm: %s is in storm mode (%s); out-of-band confirmation of the failure is required", m.before.Environment, storm.Reason)
 	}
 	seen := slices.Compact(slices.Sorted(slices.Values(m.Observers)))
 	if want := policy(m.group).OnFailure.Observers; len(seen) < want {
-		return no("guard observers: %d observers reported the failure; %d are required", len(seen), want)
+		return refusef("guard observers: %d observers reported the failure; %d are required", len(seen), want)
 	}
 	return nil
 }
 
-// carrierRole is the role of what carries a group's work.
-func carrierRole(g forestall.Group) forestall.Role {
-	if writers(g) == forestall.Multi {
+// activeRole returns the role of the group's active instances.
+func activeRole(g forestall.Group) forestall.Role {
+	if writerPolicy(g) == forestall.Multi {
 		return forestall.RoleServing
 	}
 	return forestall.RoleWriter
 }
 
-// transition is the only way by which role, health or phase of a resource
-// changes, but for the baseline of an operation that ends.
+// transition changes a resource's role, health or phase, if a row of the table allows it and
+// the row's guards pass.
 func (t *tx) transition(c Transition) error {
 	r, ok := t.Resource(c.Resource)
 	if !ok {
@@ -352,12 +356,12 @@ func (t *tx) transition(c Transition) error {
 	}
 	g, _ := t.Group(r.Group)
 	if c.Role == "" && (c.Trigger == TriggerActivate && r.Phase == forestall.Activating || c.Trigger == TriggerRollBack && r.Phase == forestall.Quarantine) {
-		c.Role = carrierRole(g)
+		c.Role = activeRole(g)
 	}
-	m := &move{Transition: c, before: r, group: g}
+	m := &pendingTransition{Transition: c, before: r, group: g}
 	var first error
-	for i := range rules {
-		row := &rules[i]
+	for i := range transitionRules {
+		row := &transitionRules[i]
 		if row.trigger != c.Trigger || !row.matches(r) {
 			continue
 		}
@@ -366,22 +370,22 @@ func (t *tx) transition(c Transition) error {
 		}
 		err := t.permit(row, m)
 		if err == nil {
-			t.move(row, m)
+			t.applyTransition(row, m)
 			return nil
 		}
 		if first == nil {
 			first = err
 		}
 	}
-	from, to := triple(r.Role, r.Health, r.Phase), wish(c)
+	from, to := triple(r.Role, r.Health, r.Phase), requestedTriple(c)
 	if first != nil {
 		return fmt.Errorf("%s of %s from %s to %s: %w", c.Trigger, r.ID, from, to, first)
 	}
-	return no("%s of %s from %s to %s: %s", c.Trigger, r.ID, from, to, notListed(c.Trigger))
+	return refusef("%s of %s from %s to %s: %s", c.Trigger, r.ID, from, to, describeAllowed(c.Trigger))
 }
 
-// notListed says where a trigger leads, for a refusal.
-func notListed(trigger Trigger) string {
+// describeAllowed describes the transitions that a trigger allows, for an error message.
+func describeAllowed(trigger Trigger) string {
 	switch trigger {
 	case TriggerAdd:
 		return "resources are added by AddResource"
@@ -391,7 +395,7 @@ func notListed(trigger Trigger) string {
 		return "a failback is a separate operation"
 	}
 	var rows []string
-	for _, row := range rules {
+	for _, row := range transitionRules {
 		if row.trigger == trigger {
 			rows = append(rows, row.from+" -> "+row.to)
 		}
@@ -402,11 +406,11 @@ func notListed(trigger Trigger) string {
 	return "this trigger only allows " + strings.Join(rows, ", or ")
 }
 
-// permit checks what the row asks for, in a fixed order.
-func (t *tx) permit(row *rule, m *move) error {
+// permit checks the row's operation and then its guards, in order.
+func (t *tx) permit(row *rule, m *pendingTransition) error {
 	m.operation = forestall.Operation{}
 	if row.kinds != nil {
-		if err := t.ordered(row, m); err != nil {
+		if err := t.checkOperationMayRequest(row, m); err != nil {
 			return err
 		}
 	}
@@ -418,71 +422,72 @@ func (t *tx) permit(row *rule, m *move) error {
 	return nil
 }
 
-// ordered checks that the group's running operation may order this.
-func (t *tx) ordered(row *rule, m *move) error {
-	o, err := t.running(m.group, m.Operation)
+// checkOperationMayRequest checks that the group's running operation may request the
+// transition.
+func (t *tx) checkOperationMayRequest(row *rule, m *pendingTransition) error {
+	o, err := t.runningOperation(m.group, m.Operation)
 	if err != nil {
 		return err
 	}
 	m.operation = o
 	switch {
 	case !slices.Contains(row.kinds, o.Kind):
-		return no("guard operation: a %s operation may not request this transition", o.Kind)
+		return refusef("guard operation: a %s operation may not request this transition", o.Kind)
 	case m.before.Claim != o.ID && !(m.before.Claim == "" && row.trigger == TriggerRetire):
-		return no("guard claim: operation %s has not claimed the resource (current claim: %q)", o.ID, m.before.Claim)
-	case row.begins && o.State == forestall.Undoing:
-		return no("guard undo: operation %s is rolling back", o.ID)
+		return refusef("guard claim: operation %s has not claimed the resource (current claim: %q)", o.ID, m.before.Claim)
+	case row.startsStep && o.State == forestall.Undoing:
+		return refusef("guard undo: operation %s is rolling back", o.ID)
 	}
 	if err := checkEpoch(m.group, m.Epoch); err != nil {
 		return err
 	}
-	if err := t.undelegatedIn(o.Group, m.before.Environment); err != nil {
+	if err := t.checkNotDelegatedIn(o.Group, m.before.Environment); err != nil {
 		return err
 	}
-	if row.begins {
+	if row.startsStep {
 		return t.mayStep(o)
 	}
 	return nil
 }
 
-// mayStep refuses a further step of the planner's operation where a hold bars
-// it before the point of no return.
+// mayStep returns an error if a hold blocks the next step of an automatic operation. Holds
+// apply only before the point of no return.
 func (t *tx) mayStep(o forestall.Operation) error {
 	if o.RequestedBy != ActorPlanner || o.NoReturn || o.State == forestall.Undoing || Migrating(o) {
 		return nil
 	}
-	return t.heldBack(func(e ModeEffect) bool { return e.RunningWait }, o.Group, o.Source, o.Destination)
+	return t.checkHolds(func(e ModeEffect) bool { return e.RunningWait }, o.Group, o.Source, o.Destination)
 }
 
-// running returns the operation of the group that runs, if it is id.
-func (t *tx) running(g forestall.Group, id forestall.OperationID) (forestall.Operation, error) {
+// runningOperation returns operation id, or an error unless it is the running operation of g.
+func (t *tx) runningOperation(g forestall.Group, id forestall.OperationID) (forestall.Operation, error) {
 	o, ok := t.Operation(id)
 	switch {
 	case id == "":
-		return o, no("guard operation: the running operation of %s must be specified", g.Spec.ID)
+		return o, refusef("guard operation: the running operation of %s must be specified", g.Spec.ID)
 	case !ok:
 		return o, unknown("operation", id)
 	case g.Operation != id:
-		return o, no("guard operation: %s is not the running operation of %s (current: %q)", id, g.Spec.ID, g.Operation)
+		return o, refusef("guard operation: %s is not the running operation of %s (current: %q)", id, g.Spec.ID, g.Operation)
 	case o.State == forestall.AwaitingApproval:
-		return o, no("guard operation: %s awaits approval", id)
+		return o, refusef("guard operation: %s awaits approval", id)
 	}
 	return o, nil
 }
 
-// move carries out what was permitted.
-func (t *tx) move(row *rule, m *move) {
+// applyTransition stores the result of a permitted transition and emits its events.
+func (t *tx) applyTransition(row *rule, m *pendingTransition) {
 	r := m.after
 	p := policy(m.group)
 	r.Index, r.Reason = t.index, m.Reason
 	if r.Reason == "" {
-		r.Reason = row.why
+		r.Reason = row.reason
 	}
 	if m.operation.ID != "" {
 		r.Epoch = m.Epoch
 	}
 	if r.Health != m.before.Health {
-		if t.now.Sub(m.before.HealthSince) >= p.CoolDown.D() { // a whole cool-down of calm
+		if t.now.Sub(m.before.HealthSince) >= p.CoolDown.D() { // health was stable for a full cool-down
 			r.Flaps, r.Restarts = 0, 0
 		}
 		if row.trigger == TriggerClear || m.before.Health == forestall.HealthFailed && row.trigger == TriggerRecover {
@@ -500,23 +505,23 @@ func (t *tx) move(row *rule, m *move) {
 		r.Tier = forestall.Hot
 	}
 	if r.Role != m.before.Role {
-		r.Fenceable = "" // its agent says anew what stops it in this role
+		r.Fenceable = "" // the agent reports the fencing mechanism again for the new role
 	}
 	if r.Role == forestall.RoleWriter {
-		t.anotherWriter(r)
+		t.resetSyncForNewWriter(r)
 		if row.trigger == TriggerActivate && t.Has(Followers) {
-			r.StaleSince = time.Time{} // whatever it lacked, this is the data now
-			t.leftBehind(r)
+			r.StaleSince = time.Time{} // the new writer's data is now authoritative
+			t.markOthersStale(r)
 		}
 	}
 	if row.trigger == TriggerAbort && r.Phase != forestall.Fencing {
-		r.Claim = "" // a candidate that failed is free to be looked into
+		r.Claim = "" // release a failed candidate for investigation
 	}
 	t.putResource(r)
-	t.emitMove(row, m, r)
+	t.emitTransition(row, m, r)
 }
 
-func (t *tx) emitMove(row *rule, m *move, r forestall.Resource) {
+func (t *tx) emitTransition(row *rule, m *pendingTransition, r forestall.Resource) {
 	b := m.before
 	if b.Health != r.Health {
 		severity := info
@@ -536,18 +541,18 @@ func (t *tx) emitMove(row *rule, m *move, r forestall.Resource) {
 	}
 }
 
-// matches reports whether r is in a state from which the row goes.
+// matches reports whether the state of r matches row.from.
 func (row *rule) matches(r forestall.Resource) bool {
 	role, health, phase := split(row.from)
-	return among(role, string(r.Role)) && among(health, string(r.Health)) && among(phase, string(r.Phase))
+	return matchesPattern(role, string(r.Role)) && matchesPattern(health, string(r.Health)) && matchesPattern(phase, string(r.Phase))
 }
 
-// result is r as the command wants it, if the row leads there.
+// result returns r with the changes of c, and whether row.to allows them.
 func (row *rule) result(c Transition, r forestall.Resource) (forestall.Resource, bool) {
 	role, health, phase := split(row.to)
-	newRole, ok1 := next(role, string(r.Role), string(c.Role))
-	newHealth, ok2 := next(health, string(r.Health), string(c.Health))
-	newPhase, ok3 := next(phase, string(r.Phase), string(c.Phase))
+	newRole, ok1 := nextValue(role, string(r.Role), string(c.Role))
+	newHealth, ok2 := nextValue(health, string(r.Health), string(c.Health))
+	newPhase, ok3 := nextValue(phase, string(r.Phase), string(c.Phase))
 	r.Role, r.Health, r.Phase = forestall.Role(newRole), forestall.Health(newHealth), forestall.Phase(newPhase)
 	if c.Tier != "" {
 		r.Tier = c.Tier
@@ -564,10 +569,11 @@ func (row *rule) result(c Transition, r forestall.Resource) (forestall.Resource,
 	return r, ok1 && ok2 && ok3
 }
 
-// next is one field after a transition: what was asked for, else unchanged
-// where that is allowed, else the first alternative.
-func next(alternatives, was, asked string) (string, bool) {
-	unchanged := among(alternatives, "=") || among(alternatives, was)
+// nextValue returns a field's value after a transition, and whether it is allowed. That is the
+// requested value. Without one, it is the old value if that is allowed, and otherwise the
+// first alternative.
+func nextValue(alternatives, was, asked string) (string, bool) {
+	unchanged := matchesPattern(alternatives, "=") || matchesPattern(alternatives, was)
 	switch {
 	case asked == "" && unchanged:
 		return was, true
@@ -575,12 +581,12 @@ func next(alternatives, was, asked string) (string, bool) {
 		first, _, _ := strings.Cut(alternatives, "|")
 		return first, true
 	default:
-		return asked, asked == was && unchanged || among(alternatives, asked)
+		return asked, asked == was && unchanged || matchesPattern(alternatives, asked)
 	}
 }
 
-// among reports whether word is one of the alternatives.
-func among(alternatives, word string) bool {
+// matchesPattern reports whether word is one of the alternatives.
+func matchesPattern(alternatives, word string) bool {
 	for a := range strings.SplitSeq(alternatives, "|") {
 		if a == "*" || a == word {
 			return true
@@ -599,8 +605,9 @@ func triple(role forestall.Role, health forestall.Health, phase forestall.Phase)
 	return string(role) + "/" + string(health) + "/" + string(phase)
 }
 
-// wish is what a command asks for, with = for what it leaves open.
-func wish(c Transition) string {
+// requestedTriple formats the role, health and phase that c requests, with = for an empty
+// field.
+func requestedTriple(c Transition) string {
 	open := func(s string) string {
 		if s == "" {
 			return "="

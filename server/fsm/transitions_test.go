@@ -37,19 +37,19 @@ func everyTriple() []forestall.Resource {
 	return out
 }
 
-// scene is a state in which every guard of the table can hold: resource x of
-// group g is claimed by operation op.
-type scene struct {
-	from     forestall.Resource
-	writers  forestall.WriterPolicy
-	kind     forestall.OperationKind
-	state    forestall.OperationState
-	other    bool // another resource carries the work
-	isSource bool // x is op's source; else its destination
-	compared bool // x is op's baseline, and neither of these
+// fixture describes a state in which any guard of the table can pass. Operation op has claimed
+// resource x of group g.
+type fixture struct {
+	from        forestall.Resource
+	writers     forestall.WriterPolicy
+	kind        forestall.OperationKind
+	state       forestall.OperationState
+	otherActive bool // another resource is active
+	isSource    bool // x is the source of op, instead of its destination
+	isBaseline  bool // x is the baseline of op, and neither source nor destination
 }
 
-func (sc scene) build() *tx {
+func (sc fixture) build() *tx {
 	t := &tx{State: New()}
 	t.index, t.now = 7, noon
 	t.environments.put("east", forestall.Environment{ID: "east"})
@@ -60,8 +60,8 @@ func (sc scene) build() *tx {
 	x.ID, x.Group, x.Node, x.Environment, x.Claim = "x", "g", "e1", "east", "op"
 	x.Address, x.ReadyAt, x.Epoch, x.Tier = "10.0.0.1:1", noon, 4, forestall.Hot
 	t.putResource(x)
-	if sc.other {
-		role := carrierRole(g)
+	if sc.otherActive {
+		role := activeRole(g)
 		t.putResource(forestall.Resource{ID: "y", Group: "g", Node: "e1", Environment: "east", Role: role, Health: forestall.Healthy, Phase: forestall.Steady})
 	}
 	o := operation("op", sc.kind, "g", "", "x")
@@ -69,16 +69,15 @@ func (sc scene) build() *tx {
 	if sc.isSource {
 		o.Source, o.Destination = "x", ""
 	}
-	if sc.compared {
+	if sc.isBaseline {
 		o.Source, o.Destination, o.Baseline = "", "", "x"
 	}
 	t.putOperation(o)
 	return t
 }
 
-// allows plays one transition in the scene with everything that a guard could
-// ask of the command.
-func (sc scene) allows(trigger Trigger, to forestall.Resource) error {
+// allows tries one transition in the fixture, with every field that a guard may require.
+func (sc fixture) allows(trigger Trigger, to forestall.Resource) error {
 	t := sc.build()
 	proof := ProofSelfFence
 	if sc.writers == forestall.Multi {
@@ -94,9 +93,9 @@ func (sc scene) allows(trigger Trigger, to forestall.Resource) error {
 	return err
 }
 
-// who lists under which writer policies and by which operations a transition is
-// accepted, each combination tried for real.
-func who(trigger Trigger, from, to forestall.Resource) string {
+// acceptedBy tries all combinations, and lists the writer policies and operation kinds with
+// which a transition is accepted.
+func acceptedBy(trigger Trigger, from, to forestall.Resource) string {
 	var policies, kinds, states []string
 	add := func(list *[]string, s string) {
 		if !slices.Contains(*list, s) {
@@ -107,7 +106,7 @@ func who(trigger Trigger, from, to forestall.Resource) string {
 		for _, kind := range allKinds {
 			for _, state := range []forestall.OperationState{forestall.Running, forestall.Undoing} {
 				for i := range 6 {
-					sc := scene{from, w, kind, state, i&1 == 1, i&2 == 2, i&4 == 4}
+					sc := fixture{from, w, kind, state, i&1 == 1, i&2 == 2, i&4 == 4}
 					if sc.allows(trigger, to) == nil {
 						add(&policies, string(w))
 						add(&kinds, string(kind))
@@ -127,23 +126,23 @@ func who(trigger Trigger, from, to forestall.Resource) string {
 	return fmt.Sprintf("%-13s  %s", strings.Join(policies, "+"), by)
 }
 
-func TestTheTransitionsAreThoseOfTheTableAndNoOthers(t *testing.T) {
+func TestAcceptedTransitionsMatchGolden(t *testing.T) {
 	var out bytes.Buffer
 	fmt.Fprintln(&out, "Every transition (role/health/phase) that is accepted, of all 128 x 128 for each trigger;")
 	fmt.Fprintln(&out, "under which writer policy, and by which running operation. All others are refused.")
 	for _, trigger := range allTriggers {
 		fmt.Fprintf(&out, "\n%s", trigger)
-		for i, row := range rules {
+		for i, row := range transitionRules {
 			if row.trigger == trigger {
-				names := make([]string, len(rules[i].guards))
-				for j, g := range rules[i].guards {
+				names := make([]string, len(transitionRules[i].guards))
+				for j, g := range transitionRules[i].guards {
 					names[j] = g.name
 				}
-				fmt.Fprintf(&out, "  %s [%s]", row.why, strings.Join(names, " "))
+				fmt.Fprintf(&out, "  %s [%s]", row.reason, strings.Join(names, " "))
 			}
 		}
-		if !slices.ContainsFunc(rules, func(r rule) bool { return r.trigger == trigger }) {
-			fmt.Fprintf(&out, "  never a Transition: %s", notListed(trigger))
+		if !slices.ContainsFunc(transitionRules, func(r rule) bool { return r.trigger == trigger }) {
+			fmt.Fprintf(&out, "  never a Transition: %s", describeAllowed(trigger))
 		}
 		fmt.Fprintln(&out)
 		for _, from := range everyTriple() {
@@ -151,17 +150,17 @@ func TestTheTransitionsAreThoseOfTheTableAndNoOthers(t *testing.T) {
 				if !listed(trigger, from, to) {
 					continue
 				}
-				fmt.Fprintf(&out, "%-4s %-32s -> %-32s %s\n", trigger, triple(from.Role, from.Health, from.Phase), triple(to.Role, to.Health, to.Phase), who(trigger, from, to))
+				fmt.Fprintf(&out, "%-4s %-32s -> %-32s %s\n", trigger, triple(from.Role, from.Health, from.Phase), triple(to.Role, to.Health, to.Phase), acceptedBy(trigger, from, to))
 			}
 		}
 	}
 	golden(t, "transitions.golden", out.Bytes())
 }
 
-// listed asks the table alone.
+// listed reports whether the table has a row for the transition, ignoring guards.
 func listed(trigger Trigger, from, to forestall.Resource) bool {
 	c := Transition{Role: to.Role, Health: to.Health, Phase: to.Phase}
-	return slices.ContainsFunc(rules, func(row rule) bool {
+	return slices.ContainsFunc(transitionRules, func(row rule) bool {
 		if row.trigger != trigger || !row.matches(from) {
 			return false
 		}
@@ -170,13 +169,13 @@ func listed(trigger Trigger, from, to forestall.Resource) bool {
 	})
 }
 
-func TestWhatTheTableDoesNotListIsRefused(t *testing.T) {
+func TestUnlistedTransitionsAreRejected(t *testing.T) {
 	for _, trigger := range allTriggers {
 		for _, from := range everyTriple() {
-			s := scene{from: from, writers: forestall.Multi, kind: forestall.Switchover, state: forestall.Running}
+			s := fixture{from: from, writers: forestall.Multi, kind: forestall.Switchover, state: forestall.Running}
 			tx := s.build()
 			for i, to := range everyTriple() {
-				if i%5 != len(from.Phase)%5 || listed(trigger, from, to) { // a fifth of all, which takes long enough
+				if i%5 != len(from.Phase)%5 || listed(trigger, from, to) { // try a fifth of the targets, to limit the run time
 					continue
 				}
 				err := tx.transition(Transition{Resource: "x", Trigger: trigger, Role: to.Role, Health: to.Health, Phase: to.Phase, Operation: "op", Epoch: 5, Hard: true, Proof: ProofGone})
@@ -191,8 +190,8 @@ func TestWhatTheTableDoesNotListIsRefused(t *testing.T) {
 	}
 }
 
-func TestARefusalNamesTriggerFromToAndGuard(t *testing.T) {
-	sc := scene{from: forestall.Resource{Role: forestall.RoleWriter, Health: forestall.Healthy, Phase: forestall.Fencing}, writers: forestall.Single, kind: forestall.Switchover, state: forestall.Running}
+func TestRejectionNamesTriggerStateAndGuard(t *testing.T) {
+	sc := fixture{from: forestall.Resource{Role: forestall.RoleWriter, Health: forestall.Healthy, Phase: forestall.Fencing}, writers: forestall.Single, kind: forestall.Switchover, state: forestall.Running}
 	err := sc.build().transition(Transition{Resource: "x", Trigger: TriggerQuarantine, Operation: "op", Epoch: 5})
 	for _, want := range []string{"T10", "writer/healthy/fencing", "guard proof", "x"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
@@ -201,13 +200,13 @@ func TestARefusalNamesTriggerFromToAndGuard(t *testing.T) {
 	}
 }
 
-// TestEachGuardBarsByItself breaks one thing at a time.
-func TestEachGuardBarsByItself(t *testing.T) {
+// TestTransitionGuards violates one condition per case.
+func TestTransitionGuards(t *testing.T) {
 	standby := forestall.Resource{Role: forestall.RoleStandby, Health: forestall.Healthy, Phase: forestall.Steady}
 	activating := standby
 	activating.Phase = forestall.Activating
-	carrier := forestall.Resource{Role: forestall.RoleServing, Health: forestall.Healthy, Phase: forestall.Steady}
-	multi := scene{writers: forestall.Multi, kind: forestall.Switchover, state: forestall.Running}
+	active := forestall.Resource{Role: forestall.RoleServing, Health: forestall.Healthy, Phase: forestall.Steady}
+	multi := fixture{writers: forestall.Multi, kind: forestall.Switchover, state: forestall.Running}
 	single := multi
 	single.writers = forestall.Single
 	order := func(tr Trigger) Transition {
@@ -215,7 +214,7 @@ func TestEachGuardBarsByItself(t *testing.T) {
 	}
 	asStandby := order(TriggerRollBack)
 	asStandby.Role = forestall.RoleStandby
-	draining := carrier
+	draining := active
 	draining.Phase = forestall.Draining
 	editOp := func(edit func(*forestall.Operation)) func(*tx, *Transition) {
 		return func(t *tx, _ *Transition) {
@@ -232,22 +231,22 @@ func TestEachGuardBarsByItself(t *testing.T) {
 		}
 	}
 	for _, c := range []struct {
-		name  string
-		scene scene
-		from  forestall.Resource
-		do    Transition
-		spoil func(*tx, *Transition)
-		want  string
-		is    error
+		name   string
+		scene  fixture
+		from   forestall.Resource
+		do     Transition
+		mutate func(*tx, *Transition)
+		want   string
+		is     error
 	}{
-		{"no operation", multi, carrier, order(TriggerDrain), func(_ *tx, c *Transition) { c.Operation = "" }, "guard operation", forestall.ErrRefused},
-		{"an operation that is not there", multi, carrier, order(TriggerDrain), func(_ *tx, c *Transition) { c.Operation = "op-9" }, "op-9", forestall.ErrUnknown},
-		{"another kind", multi, carrier, order(TriggerDrain), editOp(func(o *forestall.Operation) { o.Kind = forestall.Drill }), "guard operation", forestall.ErrRefused},
-		{"awaiting approval", multi, carrier, order(TriggerDrain), editOp(func(o *forestall.Operation) { o.State = forestall.AwaitingApproval }), "guard operation", forestall.ErrRefused},
-		{"rolling back", multi, carrier, order(TriggerDrain), editOp(func(o *forestall.Operation) { o.State, o.NoReturn = forestall.Undoing, false }), "guard undo", forestall.ErrRefused},
-		{"claimed by another", multi, carrier, order(TriggerDrain), edit(func(x *forestall.Resource) { x.Claim = "op-2" }), "guard claim", forestall.ErrRefused},
-		{"an older epoch", multi, carrier, order(TriggerDrain), func(_ *tx, c *Transition) { c.Epoch = 4 }, "guard epoch", forestall.ErrStaleEpoch},
-		{"an epoch never committed", multi, carrier, order(TriggerDrain), func(_ *tx, c *Transition) { c.Epoch = 6 }, "guard epoch", forestall.ErrRefused},
+		{"no operation", multi, active, order(TriggerDrain), func(_ *tx, c *Transition) { c.Operation = "" }, "guard operation", forestall.ErrRefused},
+		{"an unknown operation", multi, active, order(TriggerDrain), func(_ *tx, c *Transition) { c.Operation = "op-9" }, "op-9", forestall.ErrUnknown},
+		{"another kind", multi, active, order(TriggerDrain), editOp(func(o *forestall.Operation) { o.Kind = forestall.Drill }), "guard operation", forestall.ErrRefused},
+		{"awaiting approval", multi, active, order(TriggerDrain), editOp(func(o *forestall.Operation) { o.State = forestall.AwaitingApproval }), "guard operation", forestall.ErrRefused},
+		{"rolling back", multi, active, order(TriggerDrain), editOp(func(o *forestall.Operation) { o.State, o.NoReturn = forestall.Undoing, false }), "guard undo", forestall.ErrRefused},
+		{"claimed by another", multi, active, order(TriggerDrain), edit(func(x *forestall.Resource) { x.Claim = "op-2" }), "guard claim", forestall.ErrRefused},
+		{"an older epoch", multi, active, order(TriggerDrain), func(_ *tx, c *Transition) { c.Epoch = 4 }, "guard epoch", forestall.ErrStaleEpoch},
+		{"an epoch never committed", multi, active, order(TriggerDrain), func(_ *tx, c *Transition) { c.Epoch = 6 }, "guard epoch", forestall.ErrRefused},
 		{"never ready", multi, standby, order(TriggerActivate), edit(func(x *forestall.Resource) { x.ReadyAt = x.HoldDownUntil }), "guard readiness", forestall.ErrRefused},
 		{"ready long ago", multi, standby, order(TriggerActivate), edit(func(x *forestall.Resource) { x.ReadyAt = noon.Add(-ReadinessTTL - 1) }), "guard readiness", forestall.ErrRefused},
 		{"degraded", multi, standby, order(TriggerActivate), edit(func(x *forestall.Resource) { x.Health = forestall.HealthDegraded }), "guard health", forestall.ErrRefused},
@@ -257,19 +256,19 @@ func TestEachGuardBarsByItself(t *testing.T) {
 		{"a second writer", single, activating, order(TriggerActivate), func(t *tx, _ *Transition) {
 			t.putResource(forestall.Resource{ID: "y", Group: "g", Role: forestall.RoleWriter})
 		}, "guard sole-writer", forestall.ErrRefused},
-		{"writer of many", multi, activating, order(TriggerActivate), func(_ *tx, c *Transition) { c.Role = forestall.RoleWriter }, "guard writer-policy", forestall.ErrRefused},
+		{"role writer in a multi-writer group", multi, activating, order(TriggerActivate), func(_ *tx, c *Transition) { c.Role = forestall.RoleWriter }, "guard writer-policy", forestall.ErrRefused},
 		{"enough instances", multi, standby, order(TriggerActivate), func(t *tx, c *Transition) {
 			editOp(func(o *forestall.Operation) { o.Kind = forestall.PreProvision })(t, c)
 			t.putResource(forestall.Resource{ID: "y", Group: "g", Role: forestall.RoleServing})
 		}, "guard instances", forestall.ErrRefused},
-		{"nowhere reached", scene{writers: forestall.Multi, kind: forestall.PreProvision, state: forestall.Running}, forestall.Resource{Role: forestall.RoleNone, Health: forestall.Unknown, Phase: forestall.Provisioning}, order(TriggerReady), edit(func(x *forestall.Resource) { x.Address = "" }), "guard address", forestall.ErrRefused},
-		{"the last carrier", scene{writers: forestall.Multi, kind: forestall.Switchover, state: forestall.Undoing, other: true}, carrier, asStandby, func(t *tx, _ *Transition) {
+		{"no address", fixture{writers: forestall.Multi, kind: forestall.PreProvision, state: forestall.Running}, forestall.Resource{Role: forestall.RoleNone, Health: forestall.Unknown, Phase: forestall.Provisioning}, order(TriggerReady), edit(func(x *forestall.Resource) { x.Address = "" }), "guard address", forestall.ErrRefused},
+		{"the last active instance", fixture{writers: forestall.Multi, kind: forestall.Switchover, state: forestall.Undoing, otherActive: true}, active, asStandby, func(t *tx, _ *Transition) {
 			y, _ := t.Resource("y")
 			t.delResource(y)
 		}, "guard last", forestall.ErrRefused},
-		{"not the destination", scene{writers: forestall.Multi, kind: forestall.Switchover, state: forestall.Undoing}, activating, order(TriggerRollBack), editOp(func(o *forestall.Operation) { o.Destination = "y" }), "guard destination", forestall.ErrRefused},
-		{"not the source", scene{writers: forestall.Multi, kind: forestall.Switchover, state: forestall.Undoing, isSource: true}, draining, order(TriggerRollBack), editOp(func(o *forestall.Operation) { o.Source = "y" }), "guard source", forestall.ErrRefused},
-		{"routed to", scene{writers: forestall.Multi, kind: forestall.Deprovision, state: forestall.Running}, standby, order(TriggerRetire), func(t *tx, _ *Transition) {
+		{"not the destination", fixture{writers: forestall.Multi, kind: forestall.Switchover, state: forestall.Undoing}, activating, order(TriggerRollBack), editOp(func(o *forestall.Operation) { o.Destination = "y" }), "guard destination", forestall.ErrRefused},
+		{"not the source", fixture{writers: forestall.Multi, kind: forestall.Switchover, state: forestall.Undoing, isSource: true}, draining, order(TriggerRollBack), editOp(func(o *forestall.Operation) { o.Source = "y" }), "guard source", forestall.ErrRefused},
+		{"routed to", fixture{writers: forestall.Multi, kind: forestall.Deprovision, state: forestall.Running}, standby, order(TriggerRetire), func(t *tx, _ *Transition) {
 			g, _ := t.Group("g")
 			g.Route.Endpoints = []forestall.Endpoint{{Resource: "x", Weight: 1}}
 			t.putGroupRecord(g)
@@ -278,10 +277,10 @@ func TestEachGuardBarsByItself(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			c.scene.from = c.from
 			if err := c.scene.build().transition(c.do); err != nil {
-				t.Fatalf("unspoilt: %v", err)
+				t.Fatalf("without the violation: %v", err)
 			}
 			tx := c.scene.build()
-			c.spoil(tx, &c.do)
+			c.mutate(tx, &c.do)
 			err := tx.transition(c.do)
 			if err == nil || !strings.Contains(err.Error(), c.want) || !errors.Is(err, c.is) {
 				t.Errorf("got %v, want %s and %v", err, c.want, c.is)
@@ -290,11 +289,11 @@ func TestEachGuardBarsByItself(t *testing.T) {
 	}
 }
 
-func TestHoldDownGrowsWithFlapsAndACalmCoolDownForgetsThem(t *testing.T) {
+func TestFlapCountResetsAfterStableCoolDown(t *testing.T) {
 	r := newReplica(t)
 	r.world()
 	r.setSpec(spec("shop", forestall.Multi))
-	r.carrier("shop", "shop-1", "e1")
+	r.active("shop", "shop-1", "e1")
 	for i := range 3 {
 		r.at = r.at.Add(1e9)
 		r.must(Transition{Resource: "shop-1", Trigger: TriggerDegrade})
@@ -305,11 +304,11 @@ func TestHoldDownGrowsWithFlapsAndACalmCoolDownForgetsThem(t *testing.T) {
 	}
 	r.must(Transition{Resource: "shop-1", Trigger: TriggerExpire}, Transition{Resource: "shop-1", Trigger: TriggerRecover, Health: forestall.Healthy, HoldDown: r.at})
 	if x := r.resource("shop-1"); x.Flaps != 3 || !x.HoldDownUntil.Equal(r.at.Add(60e9)) {
-		t.Fatalf("silence is no flap, and a hold-down is never shortened: %+v", x)
+		t.Fatalf("expired evidence must not count as a flap or shorten the hold-down: %+v", x)
 	}
 	r.at = r.at.Add(policy(r.group("shop")).CoolDown.D())
 	r.must(Transition{Resource: "shop-1", Trigger: TriggerDegrade})
 	if x := r.resource("shop-1"); x.Flaps != 0 {
-		t.Fatalf("after a whole cool-down of calm: %+v", x)
+		t.Fatalf("after a full cool-down without changes: %+v", x)
 	}
 }

@@ -72,7 +72,7 @@ func (t *tx) setVM(c SetVM) error {
 	case !ok:
 		return unknown("resource", c.Resource)
 	case len(c.VM.Definition) > MaxDefinition:
-		return no("the definition of %s has %d bytes; the limit is %d", r.ID, len(c.VM.Definition), MaxDefinition)
+		return refusef("the definition of %s has %d bytes; the limit is %d", r.ID, len(c.VM.Definition), MaxDefinition)
 	}
 	r.VM, r.Index = c.VM, t.index
 	t.putResource(r)
@@ -91,15 +91,15 @@ func (t *tx) claimForRelocation(g forestall.Group, o *forestall.Operation) error
 	case !known:
 		return unknown("node", o.Node)
 	case can.Migration == nil || r.VM.Definition == "":
-		return no("guard movable: %s is not a VM with a known definition", r.ID)
+		return refusef("guard movable: %s is not a VM with a known definition", r.ID)
 	case failover && !can.SharedStorage:
-		return no("guard movable: the disks of %s exist only on %s", r.ID, r.Node)
+		return refusef("guard movable: the disks of %s exist only on %s", r.ID, r.Node)
 	case r.Node == o.Node:
-		return no("guard destination: %s is already on %s", r.ID, o.Node)
+		return refusef("guard destination: %s is already on %s", r.ID, o.Node)
 	case r.Claim != "":
-		return no("guard claim: source %s is claimed by operation %s", r.ID, r.Claim)
-	case !carrying(failover)(r) && !(anyHealth && r.IsActive()):
-		return no("guard source: %s is %s, which does not allow a %s", r.ID, r.State(), o.Kind)
+		return refusef("guard claim: source %s is claimed by operation %s", r.ID, r.Claim)
+	case !activeInstance(failover)(r) && !(anyHealth && r.IsActive()):
+		return refusef("guard source: %s is %s, which does not allow a %s", r.ID, r.State(), o.Kind)
 	}
 	used := t.UsedSlots(n.ID) + 1
 	for _, other := range t.RunningOperations() {
@@ -108,7 +108,7 @@ func (t *tx) claimForRelocation(g forestall.Group, o *forestall.Operation) error
 		}
 	}
 	if used > n.Slots {
-		return no("guard slots: node %s would have %d resources; the limit is %d", n.ID, used, n.Slots)
+		return refusef("guard slots: node %s would have %d resources; the limit is %d", n.ID, used, n.Slots)
 	}
 	o.SourceNode = r.Node
 	t.claim(r, o.ID)
@@ -124,18 +124,18 @@ func (t *tx) relocate(c Relocate) error {
 		return unknown("operation", c.Operation)
 	}
 	g, _ := t.Group(o.Group)
-	if _, err := t.running(g, o.ID); err != nil {
+	if _, err := t.runningOperation(g, o.ID); err != nil {
 		return fmt.Errorf("relocate %s: %w", o.Source, err)
 	}
 	r, exists := t.Resource(o.Source)
 	n, known := t.Node(o.Node)
 	switch {
 	case !exists || !Arriving(o) || r.Claim != o.ID:
-		return no("guard operation: %s is not moving a VM", o.ID)
+		return refusef("guard operation: %s is not moving a VM", o.ID)
 	case !known:
 		return unknown("node", o.Node)
 	case c.Proof != ProofSelfFence && c.Proof != ProofPower:
-		return no("guard proof: %s may still run on %s; its hypervisor must stop it, or be powered off", r.ID, r.Node)
+		return refusef("guard proof: %s may still run on %s; its hypervisor must stop it, or be powered off", r.ID, r.Node)
 	}
 	if err := t.mayStep(o); err != nil {
 		return fmt.Errorf("relocate %s: %w", r.ID, err)
@@ -158,7 +158,7 @@ func (t *tx) checkVMSpec(spec forestall.GroupSpec, bad func(field, value, remedy
 	}
 	for i, env := range l.Migration.Environments {
 		if _, ok := t.Environment(env); !ok {
-			bad(fmt.Sprintf("libvirt.migration.environments[%d]", i), string(env), "use an existing environment"+t.suggest())
+			bad(fmt.Sprintf("libvirt.migration.environments[%d]", i), string(env), "use an existing environment"+t.suggestEnvironments())
 		}
 	}
 	if l.Adopt == nil {

@@ -34,13 +34,13 @@ func (t *tx) setWatcher(c SetWatcher) error {
 	case !known:
 		return unknown("node", c.Node)
 	case !AnyNodeWatches(g.Spec, r):
-		return no("%s is bound to node %s", r.ID, r.Node)
+		return refusef("%s is bound to node %s", r.ID, r.Node)
 	case r.Node == n.ID:
 		return nil
 	case !g.Spec.Reaches(n.Environment):
-		return no("group %s is confined and may not use environment %s", r.Group, n.Environment)
+		return refusef("group %s is confined and may not use environment %s", r.Group, n.Environment)
 	case t.UsedSlots(n.ID) >= n.Slots:
-		return no("guard slots: node %s has no free slot; the limit is %d", n.ID, n.Slots)
+		return refusef("guard slots: node %s has no free slot; the limit is %d", n.ID, n.Slots)
 	}
 	former := r.Node
 	t.delResource(r)

@@ -11,26 +11,26 @@ import (
 // permissive policy that the writer may have received. It is relaxed before the writer
 // is informed, and tightened only after the writer confirms the change.
 
-// looser are the policies, from what lets a writer do least.
-var looser = map[string]int{forestall.Fence: 0, forestall.Failsafe: 1, forestall.KeepWriting: 2}
+// permissiveness ranks the control-loss policies, from the strictest.
+var permissiveness = map[string]int{forestall.Fence: 0, forestall.Failsafe: 1, forestall.KeepWriting: 2}
 
-// mayLose is what the writer of g may do by now.
-func mayLose(g forestall.Group) string {
+// loosestPolicy returns the most permissive policy that the writer of g may be using.
+func loosestPolicy(g forestall.Group) string {
 	if g.ControlLoss.Epoch != g.Epoch {
-		return forestall.Fence // it was told nothing
+		return forestall.Fence // no policy was sent in this epoch
 	}
 	return g.ControlLoss.Policy
 }
 
-// confirmMembers begins, for an epoch, that its writer is told what it may do; or
-// notes that it knows what holds since Index.
+// confirmMembers records that the writer has received the member list and policy as of
+// c.Index. The first call in an epoch instead allows the policy to be sent.
 func (t *tx) confirmMembers(c ConfirmMembers) error {
 	g, ok := t.Group(c.Group)
 	switch {
 	case !ok:
 		return unknown("group", c.Group)
-	case writers(g) != forestall.Single:
-		return no("confirm members of %s: multi-writer groups do not use leases", c.Group)
+	case writerPolicy(g) != forestall.Single:
+		return refusef("confirm members of %s: multi-writer groups do not use leases", c.Group)
 	case c.Index > t.index:
 		return badField("index", fmt.Sprint(c.Index), fmt.Sprintf("use an index of at most %d", t.index))
 	}
@@ -38,13 +38,13 @@ func (t *tx) confirmMembers(c ConfirmMembers) error {
 		return fmt.Errorf("members of %s: %w", c.Group, err)
 	}
 	switch l := &g.ControlLoss; {
-	case l.Epoch != g.Epoch: // whatever it is told, it is told from now on
+	case l.Epoch != g.Epoch: // the writer can receive the policy only from this index on
 		*l = forestall.ControlLoss{Epoch: g.Epoch, Policy: policy(g).OnControlLoss, Confirmed: t.index}
 	case c.Index <= l.Confirmed:
 		return nil
 	default:
 		l.Confirmed = c.Index
-		if want, since := wantedOnControlLoss(g); c.Index >= since { // the spec is as it was then
+		if want, since := wantedOnControlLoss(g); c.Index >= since { // the spec has not changed since the confirmed index
 			l.Policy = want
 		}
 	}
@@ -52,11 +52,11 @@ func (t *tx) confirmMembers(c ConfirmMembers) error {
 	return nil
 }
 
-// loosened is what the writer of g may do once g has spec: it is told at its next
-// renewal, and nobody knows when it hears that.
-func loosened(g forestall.Group, spec forestall.GroupSpec) forestall.ControlLoss {
+// relaxedControlLoss returns the ControlLoss of g for a new spec. A more permissive policy
+// counts immediately, because the writer may receive it with any renewal.
+func relaxedControlLoss(g forestall.Group, spec forestall.GroupSpec) forestall.ControlLoss {
 	l := g.ControlLoss
-	if next := spec.WithDefaults().Policy.OnControlLoss; l.Epoch == g.Epoch && looser[next] > looser[l.Policy] {
+	if next := spec.WithDefaults().Policy.OnControlLoss; l.Epoch == g.Epoch && permissiveness[next] > permissiveness[l.Policy] {
 		l.Policy = next
 	}
 	return l
@@ -67,7 +67,7 @@ func loosened(g forestall.Group, spec forestall.GroupSpec) forestall.ControlLoss
 func (s State) Members(r forestall.Resource) []forestall.Resource {
 	var all []forestall.Resource
 	for _, m := range s.ResourcesOf(r.Group) {
-		if m.Node != r.Node && s.grants(r, m) {
+		if m.Node != r.Node && s.needsGrantFrom(r, m) {
 			all = append(all, m)
 		}
 	}
@@ -77,7 +77,7 @@ func (s State) Members(r forestall.Resource) []forestall.Resource {
 // ControlLossPolicy returns the control-loss policy to send to writer r for the given epoch.
 func (s State) ControlLossPolicy(r forestall.Resource, epoch uint64) string {
 	g, _ := s.Group(r.Group)
-	if r.Role != forestall.RoleWriter || epoch != g.Epoch || mayLose(g) == forestall.Fence {
+	if r.Role != forestall.RoleWriter || epoch != g.Epoch || loosestPolicy(g) == forestall.Fence {
 		return forestall.Fence
 	}
 	want, _ := wantedOnControlLoss(g)
@@ -92,28 +92,28 @@ func (s State) Unconfirmed(r forestall.Resource, held uint64) Command {
 	l := g.ControlLoss
 	want, since := wantedOnControlLoss(g)
 	// After a return, the writer's revisions are those of its datacenter until the delegation ends.
-	if d, _ := s.Delegated(r.Group); r.Role != forestall.RoleWriter || writers(g) != forestall.Single || d.Returned > 0 {
+	if d, _ := s.Delegated(r.Group); r.Role != forestall.RoleWriter || writerPolicy(g) != forestall.Single || d.Returned > 0 {
 		return nil
 	}
 	if l.Epoch != g.Epoch {
-		if want == forestall.Fence || want == forestall.Failsafe && !s.askable(r) {
+		if want == forestall.Fence || want == forestall.Failsafe && !s.hasPeerAddresses(r) {
 			return nil
 		}
 		return ConfirmMembers{Group: r.Group, Epoch: g.Epoch}
 	}
-	news := l.Policy != want && held >= since
+	changed := l.Policy != want && held >= since
 	for _, m := range s.Members(r) {
-		news = news || m.Joined > l.Confirmed && m.Joined <= held
+		changed = changed || m.Joined > l.Confirmed && m.Joined <= held
 	}
-	if !news || held <= l.Confirmed {
+	if !changed || held <= l.Confirmed {
 		return nil
 	}
 	return ConfirmMembers{Group: r.Group, Epoch: g.Epoch, Index: held}
 }
 
-// askable reports whether the agents of r and of all members can ask each other.
-// Those of an earlier release cannot: there nobody promises, and nobody withholds.
-func (s State) askable(r forestall.Resource) bool {
+// hasPeerAddresses reports whether the agents of r and of all members have a peer address.
+// Agents of earlier releases have none, and neither give nor stop peer lease grants.
+func (s State) hasPeerAddresses(r forestall.Resource) bool {
 	for _, m := range append(s.Members(r), r) {
 		if n, _ := s.Node(m.Node); n.Peer == "" {
 			return false
@@ -127,20 +127,20 @@ func (s State) askable(r forestall.Resource) bool {
 // writing.
 func (s State) CheckStopsWithoutGrants(r forestall.Resource, m forestall.ResourceID) error {
 	g, _ := s.Group(r.Group)
-	switch mayLose(g) {
+	switch loosestPolicy(g) {
 	case forestall.Fence:
 		return nil
 	case forestall.KeepWriting:
-		return no("guard proof: %s keeps writing without servers (policy.on_control_loss), so lease expiry does not prove that it stopped", r.ID)
+		return refusef("guard proof: %s keeps writing without servers (policy.on_control_loss), so lease expiry does not prove that it stopped", r.ID)
 	}
 	res, ok := s.Resource(m)
 	switch {
 	case m == "":
-		return no("guard proof: %s may keep writing without servers until another member of %s stops giving it peer lease grants", r.ID, r.Group)
-	case !ok || res.Group != r.Group || res.Node == r.Node || !s.grants(r, res):
-		return no("guard proof: %s is not among the members of %s from which %s needs a peer lease grant", m, r.Group, r.ID)
+		return refusef("guard proof: %s may keep writing without servers until another member of %s stops giving it peer lease grants", r.ID, r.Group)
+	case !ok || res.Group != r.Group || res.Node == r.Node || !s.needsGrantFrom(r, res):
+		return refusef("guard proof: %s is not among the members of %s from which %s needs a peer lease grant", m, r.Group, r.ID)
 	case res.Joined > g.ControlLoss.Confirmed:
-		return no("guard proof: %s joined %s after the writer last confirmed its member list", m, r.Group)
+		return refusef("guard proof: %s joined %s after the writer last confirmed its member list", m, r.Group)
 	}
 	return nil
 }

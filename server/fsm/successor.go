@@ -7,21 +7,22 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// lostTogether is the longest time between the detection of two failures that still counts
+// sameFailureWindow is the longest time between the detection of two failures that still counts
 // as one event.
-const lostTogether = 10 * time.Second
+const sameFailureWindow = 10 * time.Second
 
 // Successor reports whether r is a standby that may replace its failed primary without being
-// ready: a synchronous one (see Heir), or an asynchronous one whose data loss is accepted.
-// flushing tells whether r has kept up with the primary's log, however far its replay lags.
+// ready: a synchronous one (see [State.IsOrphanedSyncStandby]), or an asynchronous one whose
+// data loss is accepted. flushing tells whether r has kept up with the primary's log, however
+// far its replay lags.
 func (s State) Successor(r forestall.Resource, flushing bool) bool {
-	return s.IsOrphanedSyncStandby(r) || s.asyncHeir(r, flushing)
+	return s.IsOrphanedSyncStandby(r) || s.isAsyncSuccessor(r, flushing)
 }
 
-// asyncHeir reports whether r is an asynchronous standby that worked until its primary
+// isAsyncSuccessor reports whether r is an asynchronous standby that worked until its primary
 // failed, in a group whose spec accepts the loss of unreplicated writes. That consent does
 // not cover a standby that failed earlier, or that has stopped and had its data only in memory.
-func (s State) asyncHeir(r forestall.Resource, flushing bool) bool {
+func (s State) isAsyncSuccessor(r forestall.Resource, flushing bool) bool {
 	g, _ := s.Group(r.Group)
 	can := g.Spec.Capabilities()
 	if !can.HoldsData || can.Sync.Standbys > 0 || can.Volatile && !flushing || can.FixedMembers || g.Spec.Policy.AutonomyFor[forestall.Failover] != forestall.Auto {
@@ -34,6 +35,6 @@ func (s State) asyncHeir(r forestall.Resource, flushing bool) bool {
 	op, _ := s.Operation(g.Operation)
 	return slices.ContainsFunc(s.ResourcesOf(r.Group), func(m forestall.Resource) bool {
 		primary := m.Role == forestall.RoleWriter || op.Kind == forestall.Failover && op.Source == m.ID
-		return primary && m.Health == forestall.HealthFailed && (flushing || r.Health != forestall.HealthFailed || m.HealthSince.Sub(r.HealthSince) <= lostTogether)
+		return primary && m.Health == forestall.HealthFailed && (flushing || r.Health != forestall.HealthFailed || m.HealthSince.Sub(r.HealthSince) <= sameFailureWindow)
 	})
 }

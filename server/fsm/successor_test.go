@@ -6,7 +6,7 @@ import (
 	"github.com/forestall/forestall"
 )
 
-func TestUnreadyAsynchronousStandbyIsASuccessorWhileItFlushes(t *testing.T) {
+func TestUnreadyAsyncStandbyIsSuccessorWhileFlushing(t *testing.T) {
 	for _, consent := range []bool{true, false} {
 		r := newReplica(t)
 		r.world()
@@ -16,7 +16,7 @@ func TestUnreadyAsynchronousStandbyIsASuccessorWhileItFlushes(t *testing.T) {
 			s.Policy.AutonomyFor = map[forestall.OperationKind]forestall.Autonomy{forestall.Failover: forestall.Auto}
 		}
 		r.setSpec(s)
-		r.carrier("db", "db-1", "e1")
+		r.active("db", "db-1", "e1")
 		r.standby("db", "db-2", "w1")
 		r.must(Transition{Resource: "db-2", Trigger: TriggerUnready, Phase: forestall.Provisioning})
 		if r.s.Successor(r.resource("db-2"), true) {

@@ -12,28 +12,28 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// gambler draws commands that are often sensible, and often not.
-type gambler struct {
+// generator draws random commands, both valid and invalid.
+type generator struct {
 	t *rapid.T
 	s State
-	n int // commands so far, for new ids
+	n int // number of commands drawn, for new IDs
 }
 
 func pick[T any](t *rapid.T, label string, from ...T) T {
 	return rapid.SampledFrom(from).Draw(t, label)
 }
 
-func (g *gambler) chance(percent int) bool {
+func (g *generator) chance(percent int) bool {
 	return rapid.IntRange(1, 100).Draw(g.t, "chance") <= percent
 }
 
-func (g *gambler) group() forestall.Group {
+func (g *generator) group() forestall.Group {
 	v, _ := g.s.Group(pick(g.t, "group", forestall.GroupID("shop"), "db"))
 	return v
 }
 
-// resource is one of the group's, or rarely any other.
-func (g *gambler) resource(of forestall.GroupID, fits func(forestall.Resource) bool) forestall.ResourceID {
+// resource draws one of the group's resources, or occasionally an arbitrary ID.
+func (g *generator) resource(of forestall.GroupID, fits func(forestall.Resource) bool) forestall.ResourceID {
 	var ids []forestall.ResourceID
 	for _, r := range g.s.ResourcesOf(of) {
 		if fits == nil || fits(r) {
@@ -46,14 +46,14 @@ func (g *gambler) resource(of forestall.GroupID, fits func(forestall.Resource) b
 	return rapid.SampledFrom(ids).Draw(g.t, "resource")
 }
 
-func (g *gambler) epoch(group forestall.Group) uint64 {
+func (g *generator) epoch(group forestall.Group) uint64 {
 	if g.chance(95) {
 		return group.Epoch
 	}
 	return group.Epoch + 1 - uint64(rapid.IntRange(0, 2).Draw(g.t, "off"))
 }
 
-func (g *gambler) command() []Command {
+func (g *generator) command() []Command {
 	g.n++
 	group := g.group()
 	op := group.Operation
@@ -70,7 +70,7 @@ func (g *gambler) command() []Command {
 		c := AdvanceOperation{ID: op, From: o.Step, To: pick(g.t, "step", "a", "b", "c"), Weight: rapid.IntRange(0, 100).Draw(g.t, "weight"), Undo: g.chance(25)}
 		c.Escalate = !c.Undo && g.chance(25)
 		if g.chance(40) {
-			c.Destination = g.resource(group.Spec.ID, standby)
+			c.Destination = g.resource(group.Spec.ID, usableStandby)
 		}
 		return []Command{c}
 	case 4:
@@ -84,7 +84,7 @@ func (g *gambler) command() []Command {
 	case 8:
 		return []Command{RemoveResource{g.resource(group.Spec.ID, inPhase(forestall.Retiring)), op}}
 	case 9, 10, 11, 12:
-		return g.walk(group) // a saga's next steps in one request
+		return g.nextSteps(group) // several steps of an operation in one request
 	default:
 		r := g.resource(group.Spec.ID, nil)
 		c := Transition{Resource: r, Trigger: g.trigger(r), Operation: op, Epoch: g.epoch(group), Proof: g.proof(), Hard: g.chance(50)}
@@ -98,22 +98,23 @@ func (g *gambler) command() []Command {
 	}
 }
 
-// trigger is mostly one that leads somewhere from where the resource is.
-func (g *gambler) trigger(id forestall.ResourceID) Trigger {
+// trigger usually draws a trigger that is valid in the resource's current state.
+func (g *generator) trigger(id forestall.ResourceID) Trigger {
 	fit := allTriggers
 	if r, ok := g.s.Resource(id); ok && g.chance(80) {
 		fit = nil
-		for i := range rules {
-			if rules[i].matches(r) {
-				fit = append(fit, rules[i].trigger)
+		for i := range transitionRules {
+			if transitionRules[i].matches(r) {
+				fit = append(fit, transitionRules[i].trigger)
 			}
 		}
 	}
 	return rapid.SampledFrom(fit).Draw(g.t, "trigger")
 }
 
-// walk finishes what the running operation is for, whatever was done of it.
-func (g *gambler) walk(group forestall.Group) []Command {
+// nextSteps returns commands that try to complete the running operation, regardless of its
+// progress.
+func (g *generator) nextSteps(group forestall.Group) []Command {
 	o, _ := g.s.Operation(group.Operation)
 	at := func(epoch uint64, r forestall.ResourceID, tr Trigger) Command {
 		return Transition{Resource: r, Trigger: tr, Operation: o.ID, Epoch: epoch, Proof: ProofGone, ReadyAt: g.s.now, Address: "10.0.0.9:1"}
@@ -128,9 +129,9 @@ func (g *gambler) walk(group forestall.Group) []Command {
 	switch {
 	case o.State == forestall.AwaitingApproval:
 		return []Command{ApproveOperation{ID: o.ID, Actor: "alice"}}
-	case slices.Contains(movers, o.Kind) && source.Health == forestall.HealthFailed:
+	case slices.Contains(plannedMoveKinds, o.Kind) && source.Health == forestall.HealthFailed:
 		return []Command{AdvanceOperation{ID: o.ID, From: o.Step, To: "fence", Escalate: true}}
-	case !slices.Contains(activators, o.Kind) && o.Kind != forestall.Deprovision:
+	case !slices.Contains(activateKinds, o.Kind) && o.Kind != forestall.Deprovision:
 		return []Command{EndOperation{ID: o.ID, State: forestall.Succeeded}}
 	case o.State == forestall.Undoing:
 		back := at(e, o.Destination, TriggerRollBack).(Transition)
@@ -146,7 +147,7 @@ func (g *gambler) walk(group forestall.Group) []Command {
 			r = o.Destination
 		}
 		return []Command{at(e, r, TriggerRetire), RemoveResource{r, o.ID}, EndOperation{ID: o.ID, State: forestall.Succeeded}}
-	case slices.Contains(movers, o.Kind) && g.chance(20):
+	case slices.Contains(plannedMoveKinds, o.Kind) && g.chance(20):
 		return []Command{Transition{Resource: o.Source, Trigger: TriggerFail, Hard: true}, AdvanceOperation{ID: o.ID, From: o.Step, To: "fence", Escalate: true}}
 	case o.Source == "":
 		all = nil
@@ -163,35 +164,35 @@ func (g *gambler) walk(group forestall.Group) []Command {
 		}
 		return []Command{at(e, made, TriggerReady), EndOperation{ID: o.ID, State: forestall.Succeeded}}
 	}
-	if g.chance(30) { // only part of the way
+	if g.chance(30) { // only the first few steps
 		return all[:rapid.IntRange(1, len(all)).Draw(g.t, "part")]
 	}
 	return all
 }
 
-func (g *gambler) proof() Proof {
+func (g *generator) proof() Proof {
 	return pick(g.t, "proof", ProofGone, ProofSelfFence, ProofMulti, "")
 }
 
-func (g *gambler) start(group forestall.Group) Command {
+func (g *generator) start(group forestall.Group) Command {
 	o := operation(fmt.Sprintf("op-%d", g.n), rapid.SampledFrom(allKinds).Draw(g.t, "kind"), group.Spec.ID, "", "")
 	o.RequestedBy = pick(g.t, "by", ActorPlanner, ActorPlanner, "alice")
 	o.Predictive = g.chance(50)
 	if g.chance(15) {
 		o.State = forestall.AwaitingApproval
 	}
-	if n := needs[o.Kind]; true {
-		if n.source.be != nil && g.chance(80) {
-			o.Source = g.resource(group.Spec.ID, n.source.be)
+	if n := requirements[o.Kind]; true {
+		if n.source.matches != nil && g.chance(80) {
+			o.Source = g.resource(group.Spec.ID, n.source.matches)
 		}
-		if n.destination.be != nil && (n.destination.must || g.chance(50)) {
-			o.Destination = g.resource(group.Spec.ID, n.destination.be)
+		if n.destination.matches != nil && (n.destination.required || g.chance(50)) {
+			o.Destination = g.resource(group.Spec.ID, n.destination.matches)
 		}
 	}
 	return StartOperation{o}
 }
 
-func (g *gambler) route(group forestall.Group) Command {
+func (g *generator) route(group forestall.Group) Command {
 	route := forestall.Route{Group: group.Spec.ID, Version: group.Route.Version + 1, Epoch: g.epoch(group)}
 	for _, r := range g.s.ResourcesOf(group.Spec.ID) {
 		if r.IsActive() || g.chance(5) {
@@ -201,7 +202,7 @@ func (g *gambler) route(group forestall.Group) Command {
 	return PutRoute{Route: route, Operation: group.Operation}
 }
 
-func (g *gambler) rare(group forestall.Group) Command {
+func (g *generator) rare(group forestall.Group) Command {
 	hold := forestall.Hold{Mode: pick(g.t, "mode", forestall.Pause, forestall.Maintenance, forestall.Kill), Scope: forestall.ScopeGroup, Name: string(group.Spec.ID), Actor: "alice", Until: g.s.now.Add(time.Minute)}
 	return pick[Command](
 		g.t, "rare",
@@ -220,10 +221,10 @@ func (g *gambler) rare(group forestall.Group) Command {
 	)
 }
 
-// TestInvariantsHoldUnderAnyCommands plays random commands and checks, after
-// each entry, what must hold of every State, and that applying is a function.
+// TestInvariantsHoldUnderAnyCommands applies random commands. After each entry it checks the
+// invariants of the state, and that Apply is deterministic.
 func TestInvariantsHoldUnderAnyCommands(t *testing.T) {
-	done := map[string]int{} // what the runs got to: they must get somewhere
+	done := map[string]int{} // events and triggers seen, to check coverage
 	rapid.Check(t, func(t *rapid.T) {
 		var base replica
 		base.t = panicking{}
@@ -231,13 +232,13 @@ func TestInvariantsHoldUnderAnyCommands(t *testing.T) {
 		base.world()
 		base.setSpec(spec("shop", forestall.Multi))
 		base.setSpec(spec("db", forestall.Single))
-		base.carrier("shop", "shop-1", "e1")
-		base.carrier("db", "db-1", "e2")
+		base.active("shop", "shop-1", "e1")
+		base.active("db", "db-1", "e2")
 		base.standby("shop", "shop-2", "w1")
 		base.standby("db", "db-2", "w1")
 
-		g := &gambler{t: t, s: base.s}
-		other := base.s // a second replica, restored from a snapshot somewhere on the way
+		g := &generator{t: t, s: base.s}
+		other := base.s // a second replica, restored from a snapshot at a random entry
 		crash := rapid.IntRange(0, 99).Draw(t, "crash")
 		now := noon
 		for i := range 100 {
@@ -254,19 +255,19 @@ func TestInvariantsHoldUnderAnyCommands(t *testing.T) {
 				e.Requests = append(e.Requests, Request{ID: id, Actor: pick(t, "actor", ActorPlanner, ActorLeader, "alice"), Commands: g.command()})
 			}
 			before, index := g.s, g.s.Index()+1
-			compare := i%10 == 9 // digests cost more than all else
+			compare := i%10 == 9 // digests dominate the run time
 			var digest [32]byte
 			if compare {
 				digest = before.Digest()
 			}
 			after, results, events := before.Apply(index, e)
 			if i == crash {
-				other = thawed(t, other)
+				other = restoredInRapid(t, other)
 			}
 			var results2 []Result
 			other, results2, _ = other.Apply(index, e)
 			if fmt.Sprint(results) != fmt.Sprint(results2) {
-				t.Fatalf("two replicas answer differently to entry %d: %v, %v", index, results, results2)
+				t.Fatalf("two replicas have different results for entry %d: %v, %v", index, results, results2)
 			}
 			if compare && (other.Digest() != after.Digest() || before.Digest() != digest) {
 				t.Fatalf("after entry %d two replicas differ, or it changed the state before it", index)
@@ -295,9 +296,9 @@ func TestInvariantsHoldUnderAnyCommands(t *testing.T) {
 	t.Log(done)
 }
 
-func thawed(t *rapid.T, s State) State { return thawedBy(t, s) }
+func restoredInRapid(t *rapid.T, s State) State { return restoredCopy(t, s) }
 
-func thawedBy(t rapid.TB, s State) State {
+func restoredCopy(t rapid.TB, s State) State {
 	t.Helper()
 	var b bytes.Buffer
 	if err := s.Snapshot(&b); err != nil {
@@ -310,16 +311,16 @@ func thawedBy(t rapid.TB, s State) State {
 	return restored
 }
 
-// panicking is a TB for what cannot fail.
+// panicking is a testing.TB that panics, for set-up code that must not fail.
 type panicking struct{ testing.TB }
 
 func (panicking) Helper()                   {}
 func (panicking) Fatalf(f string, a ...any) { panic(fmt.Sprintf(f, a...)) }
 func (panicking) Fatal(a ...any)            { panic(fmt.Sprint(a...)) }
 
-// invariants is what no commands may bring about.
+// invariants returns an error if the change from before to after violates an invariant.
 func invariants(before, after State) error {
-	if err := after.consistent(); err != nil {
+	if err := after.checkConsistency(); err != nil {
 		return err
 	}
 	if d := before.now.Sub(after.now); d > 0 && d <= ClockTolerance {
@@ -327,11 +328,11 @@ func invariants(before, after State) error {
 	}
 	for o := range after.Operations() {
 		if o.CreatedAt.After(after.now) || o.StepSince.After(after.now) {
-			return fmt.Errorf("%s is of the future", o.ID)
+			return fmt.Errorf("%s has a future timestamp", o.ID)
 		}
 	}
 	if after.resourcesOf.n != after.resources.n || after.operationsOf.n != after.operations.n {
-		return fmt.Errorf("second orders out of step")
+		return fmt.Errorf("secondary indexes are inconsistent")
 	}
 	for r := range after.Resources() {
 		if o, ok := after.Operation(r.Claim); r.Claim != "" && (!ok || o.State.Final() || o.Group != r.Group) {
@@ -344,8 +345,8 @@ func invariants(before, after State) error {
 	for r := range before.Resources() {
 		g, ok := after.Group(r.Group)
 		_, there := after.Resource(r.ID)
-		if ok && !there && !g.Deleting && writers(g) == forestall.Single && (r.IsActive() || r.Phase == forestall.Activating || r.Phase == forestall.Fencing) {
-			return fmt.Errorf("%s of %s may still write, and is forgotten", r.ID, r.Group)
+		if ok && !there && !g.Deleting && writerPolicy(g) == forestall.Single && (r.IsActive() || r.Phase == forestall.Activating || r.Phase == forestall.Fencing) {
+			return fmt.Errorf("%s of %s was removed although it may still write", r.ID, r.Group)
 		}
 	}
 	for g := range after.Groups() {
@@ -355,7 +356,7 @@ func invariants(before, after State) error {
 				running++
 			}
 			if was, ok := before.Operation(o.ID); ok && was.NoReturn && (!o.NoReturn || o.State == forestall.Undoing) {
-				return fmt.Errorf("%s came back over the point of no return", o.ID)
+				return fmt.Errorf("%s is rolling back past the point of no return", o.ID)
 			}
 		}
 		if running > 1 {
@@ -365,15 +366,15 @@ func invariants(before, after State) error {
 		if g.Epoch < old.Epoch || g.Epoch > after.cluster.EpochFloor || g.Route.Version < old.Route.Version {
 			return fmt.Errorf("epoch or route version of %s fell", g.Spec.ID)
 		}
-		if err := writersOf(g, after); err != nil {
+		if err := checkWriters(g, after); err != nil {
 			return err
 		}
-		if err := hop(before, after, g); err != nil {
+		if err := checkCoolDown(before, after, g); err != nil {
 			return err
 		}
 		for _, e := range g.Route.Endpoints {
 			if _, ok := after.Resource(e.Resource); !ok && e.Weight > 0 {
-				return fmt.Errorf("the route of %s sends work to %s, which is gone", g.Spec.ID, e.Resource)
+				return fmt.Errorf("the route of %s sends traffic to %s, which is gone", g.Spec.ID, e.Resource)
 			}
 		}
 	}
@@ -394,14 +395,15 @@ func invariants(before, after State) error {
 	return nil
 }
 
-// writersOf is rule 1 as far as the state can know.
-func writersOf(g forestall.Group, s State) error {
+// checkWriters checks that at most one resource of a single-writer group may write (safety
+// rule 1).
+func checkWriters(g forestall.Group, s State) error {
 	var may []forestall.ResourceID
 	for _, r := range s.ResourcesOf(g.Spec.ID) {
 		if r.IsActive() || r.Phase == forestall.Activating || r.Phase == forestall.Fencing {
 			may = append(may, r.ID)
 		}
-		if r.IsActive() && r.Role != carrierRole(g) {
+		if r.IsActive() && r.Role != activeRole(g) {
 			return fmt.Errorf("%s is %s in a group of policy %s", r.ID, r.Role, g.Spec.WriterPolicy)
 		}
 	}
@@ -411,14 +413,14 @@ func writersOf(g forestall.Group, s State) error {
 	return nil
 }
 
-// hop checks cool-down, storm and holds of what began in this entry.
-func hop(before, after State, g forestall.Group) error {
+// checkCoolDown checks that no automatic predictive move started during a cool-down.
+func checkCoolDown(before, after State, g forestall.Group) error {
 	o, ok := after.Operation(g.Operation)
 	if _, known := before.Operation(o.ID); !ok || known || o.RequestedBy != ActorPlanner {
 		return nil
 	}
 	old, _ := before.Group(g.Spec.ID)
-	if o.Predictive && slices.Contains(hops, o.Kind) && old.CoolDownUntil.After(after.now) && g.CoolDownUntil.After(after.now) {
+	if o.Predictive && slices.Contains(moveKinds, o.Kind) && old.CoolDownUntil.After(after.now) && g.CoolDownUntil.After(after.now) {
 		return fmt.Errorf("%s began in the cool-down", o.ID)
 	}
 	return nil

@@ -21,7 +21,7 @@ type replica struct {
 
 func newReplica(t testing.TB) *replica { return &replica{t: t, s: New(), at: noon} }
 
-// apply puts requests into one entry and through the log's bytes.
+// apply encodes requests as one log entry, then decodes and applies it.
 func (r *replica) apply(requests ...Request) ([]Result, []forestall.Event) {
 	r.t.Helper()
 	b, err := EncodeEntry(Entry{At: r.at, Requests: requests})
@@ -40,14 +40,14 @@ func (r *replica) apply(requests ...Request) ([]Result, []forestall.Event) {
 	return results, events
 }
 
-// do applies commands as one request and returns why it was refused.
+// do applies commands as one request and returns its error.
 func (r *replica) do(actor string, commands ...Command) error {
 	r.t.Helper()
 	results, _ := r.apply(Request{Actor: actor, Commands: commands})
 	return results[0].Err
 }
 
-// must is do that may not be refused.
+// must is like do, but fails the test on an error.
 func (r *replica) must(commands ...Command) {
 	r.t.Helper()
 	if err := r.do(ActorLeader, commands...); err != nil {
@@ -73,7 +73,7 @@ func (r *replica) group(id forestall.GroupID) forestall.Group {
 	return v
 }
 
-// world has two environments with two nodes each.
+// world creates two environments with two nodes each.
 func (r *replica) world() { r.worldAt(Newest) }
 
 // worldAt is like world, at a cluster feature version.
@@ -117,8 +117,8 @@ func (r *replica) standby(g forestall.GroupID, id, node string) {
 		EndOperation{ID: op, State: forestall.Succeeded})
 }
 
-// carrier provisions a resource and lets it carry the work, all weight on it.
-func (r *replica) carrier(g forestall.GroupID, id, node string) {
+// active provisions a resource, activates it and routes all traffic to it.
+func (r *replica) active(g forestall.GroupID, id, node string) {
 	r.t.Helper()
 	r.standby(g, id, node)
 	res, op := forestall.ResourceID(id), forestall.OperationID("place-"+id)
@@ -146,7 +146,7 @@ func (r *replica) setSpec(s forestall.GroupSpec) {
 	r.must(PutGroup{Spec: s})
 }
 
-// fill adds resources in a group of its own, so that the fleet has n more.
+// fill adds a group with n resources, to enlarge the fleet.
 func (r *replica) fill(n int) {
 	r.t.Helper()
 	r.setSpec(spec("filler", forestall.Multi))

@@ -14,8 +14,8 @@ import (
 // The groups share a target environment. The order is enforced only for automatic
 // operations.
 
-// planned are the kinds by which the planner moves what has not failed.
-var planned = []forestall.OperationKind{forestall.Switchover, forestall.Failback}
+// orderedMoveKinds are the planned moves that must follow the dependency order.
+var orderedMoveKinds = []forestall.OperationKind{forestall.Switchover, forestall.Failback}
 
 // Units maps each group to all groups linked to it by depends_on, including itself, in
 // the order in which they move. Independent groups are omitted.
@@ -40,7 +40,7 @@ func (s State) Units() map[forestall.GroupID][]forestall.GroupID {
 				}
 			}
 		}
-		all = s.inOrder(all)
+		all = s.inDependencyOrder(all)
 		for _, member := range all {
 			units[member] = all
 		}
@@ -48,9 +48,9 @@ func (s State) Units() map[forestall.GroupID][]forestall.GroupID {
 	return units
 }
 
-// inOrder sorts groups so that each comes after what it depends on, then by id.
-// Those in a circle are left out.
-func (s State) inOrder(all []forestall.GroupID) []forestall.GroupID {
+// inDependencyOrder sorts groups so that each follows its dependencies, and otherwise by ID.
+// It omits groups in a dependency cycle.
+func (s State) inDependencyOrder(all []forestall.GroupID) []forestall.GroupID {
 	left := slices.Sorted(slices.Values(all))
 	var order []forestall.GroupID
 	for {
@@ -89,8 +89,9 @@ func (s State) ActiveOutside(g forestall.GroupID, env forestall.EnvironmentID) b
 	return at != "" && at != env
 }
 
-// joins checks a group's place in its unit, with its new spec in the state.
-func (t *tx) joins(spec forestall.GroupSpec) error {
+// checkDependencies validates a group's dependencies. The state must already contain the new
+// spec.
+func (t *tx) checkDependencies(spec forestall.GroupSpec) error {
 	for i, on := range spec.DependsOn {
 		if g, ok := t.Group(on); !ok || g.Deleting {
 			return badField(fmt.Sprintf("depends_on[%d]", i), string(on), "use an existing group; apply the dependency first")
@@ -124,20 +125,20 @@ func groupNames(ids []forestall.GroupID) string {
 	return strings.Join(all, ", ")
 }
 
-// neededBy refuses to delete what another group depends on.
-func (t *tx) neededBy(id forestall.GroupID) error {
+// checkNoDependents rejects the deletion of a group that another group depends on.
+func (t *tx) checkNoDependents(id forestall.GroupID) error {
 	for g := range t.groupsHaving(hasDependencies) {
 		if slices.Contains(g.Spec.DependsOn, id) {
-			return no("delete group %s: guard unit: group %s depends on it; delete that first, or apply it without %s in depends_on", id, g.Spec.ID, id)
+			return refusef("delete group %s: guard unit: group %s depends on it; delete that first, or apply it without %s in depends_on", id, g.Spec.ID, id)
 		}
 	}
 	return nil
 }
 
-// inTurn holds the planner's moves of a unit to one at a time and to their order:
-// forward what others depend on goes first, on the way back last.
-func (t *tx) inTurn(g forestall.Group, o forestall.Operation) error {
-	if !slices.Contains(planned, o.Kind) || t.HandsOver(o) {
+// checkMoveOrder makes the automatic moves of dependent groups run one at a time. Dependencies
+// move first, or last when the groups move back.
+func (t *tx) checkMoveOrder(g forestall.Group, o forestall.Operation) error {
+	if !slices.Contains(orderedMoveKinds, o.Kind) || t.HandsOver(o) {
 		return nil
 	}
 	unit := t.Units()[g.Spec.ID]
@@ -147,8 +148,8 @@ func (t *tx) inTurn(g forestall.Group, o forestall.Operation) error {
 	d, _ := t.Resource(o.Destination)
 	for _, id := range unit {
 		other, _ := t.Group(id)
-		if running, ok := t.Operation(other.Operation); ok && id != g.Spec.ID && running.State != forestall.AwaitingApproval && slices.Contains(hops, running.Kind) {
-			return no("guard unit: %s of %s is running, and dependent groups move one at a time", running.ID, id)
+		if running, ok := t.Operation(other.Operation); ok && id != g.Spec.ID && running.State != forestall.AwaitingApproval && slices.Contains(moveKinds, running.Kind) {
+			return refusef("guard unit: %s of %s is running, and dependent groups move one at a time", running.ID, id)
 		}
 	}
 	if m := g.UnitMove; m != nil && m.Back && m.To == d.Environment {
@@ -157,23 +158,23 @@ func (t *tx) inTurn(g forestall.Group, o forestall.Operation) error {
 	}
 	for _, id := range unit[:slices.Index(unit, g.Spec.ID)] {
 		if t.ActiveOutside(id, d.Environment) {
-			return no("guard unit: %s must move to %s before %s", id, d.Environment, g.Spec.ID)
+			return refusef("guard unit: %s must move to %s before %s", id, d.Environment, g.Spec.ID)
 		}
 	}
 	return nil
 }
 
-// rejoins reports that o takes its group to where its unit meets: part of a hop
-// that has begun, or of its way back, and so no new one for the cool-down.
-func (t *tx) rejoins(g forestall.Group, o forestall.Operation) bool {
+// followsUnitMove reports whether o moves g to the target environment of its dependent groups.
+// It then continues or reverts a move that has begun, and is exempt from the cool-down.
+func (t *tx) followsUnitMove(g forestall.Group, o forestall.Operation) bool {
 	d, _ := t.Resource(o.Destination)
 	return g.UnitMove != nil && !g.UnitMove.Failover && g.UnitMove.To == d.Environment
 }
 
-// unitMoved says what the end of o means for the others of its group's unit:
-// they are to follow, or those that had moved are to return.
-func (t *tx) unitMoved(id forestall.GroupID, o forestall.Operation, moved bool) {
-	if !slices.Contains(hops, o.Kind) {
+// updateUnitMove updates the shared target of dependent groups after o has ended. If o moved
+// its group, the others follow. If it failed to follow, those that have moved return.
+func (t *tx) updateUnitMove(id forestall.GroupID, o forestall.Operation, moved bool) {
+	if !slices.Contains(moveKinds, o.Kind) {
 		return
 	}
 	unit, at := t.Units()[id], t.ActiveEnvironment(id)
@@ -186,20 +187,20 @@ func (t *tx) unitMoved(id forestall.GroupID, o forestall.Operation, moved bool) 
 	case moved && o.Alone:
 		next = nil
 	case moved && (next == nil || next.To != at):
-		next = t.meeting(g, o, at)
-	case !moved && !o.Alone && o.GaveWayTo == "" && slices.Contains(planned, o.Kind) && t.rejoins(g, o) && !next.Back:
+		next = t.newUnitMove(g, o, at)
+	case !moved && !o.Alone && o.GaveWayTo == "" && slices.Contains(orderedMoveKinds, o.Kind) && t.followsUnitMove(g, o) && !next.Back:
 		back := *next
 		back.To, back.From, back.Group, back.Back = next.From, next.To, id, true
 		back.Reason = fmt.Sprintf("%s could not follow to %s (%s of %s: %s)", id, next.To, o.State, o.ID, o.Error)
 		next = &back
 	}
-	t.meet(unit, next)
+	t.setUnitMove(unit, next)
 }
 
-// meeting is where the unit meets after g moved by o: there, unless what it
-// depends on is elsewhere; a service that failed over alone returns to its
-// database, not the database to it.
-func (t *tx) meeting(g forestall.Group, o forestall.Operation, at forestall.EnvironmentID) *forestall.UnitMove {
+// newUnitMove returns the shared target after o moved g to environment at. That is at, unless
+// a dependency of g is elsewhere: a service that failed over alone returns to its database,
+// not the reverse.
+func (t *tx) newUnitMove(g forestall.Group, o forestall.Operation, at forestall.EnvironmentID) *forestall.UnitMove {
 	s, _ := t.Resource(o.Source)
 	m := &forestall.UnitMove{
 		To: at, From: s.Environment, Group: g.Spec.ID, By: o.ApprovedBy, Failover: o.Kind == forestall.Failover,
@@ -217,15 +218,15 @@ func (t *tx) meeting(g forestall.Group, o forestall.Operation, at forestall.Envi
 	return m
 }
 
-// meet gives all groups of a unit the same move, or, where they are all there,
-// none: then the cool-down begins for each of them.
-func (t *tx) meet(unit []forestall.GroupID, m *forestall.UnitMove) {
-	met := m != nil && !slices.ContainsFunc(unit, func(id forestall.GroupID) bool { return t.ActiveOutside(id, m.To) })
+// setUnitMove gives all groups of a unit the target m. If all have arrived, it clears the
+// target instead and starts each group's cool-down.
+func (t *tx) setUnitMove(unit []forestall.GroupID, m *forestall.UnitMove) {
+	arrived := m != nil && !slices.ContainsFunc(unit, func(id forestall.GroupID) bool { return t.ActiveOutside(id, m.To) })
 	for _, id := range unit {
 		g, _ := t.Group(id)
 		was := g.UnitMove
 		g.UnitMove = m
-		if met {
+		if arrived {
 			g.UnitMove = nil
 			g.CoolDownUntil = later(g.CoolDownUntil, t.now.Add(policy(g).CoolDown.D()))
 		}
@@ -235,9 +236,9 @@ func (t *tx) meet(unit []forestall.GroupID, m *forestall.UnitMove) {
 	}
 }
 
-// regroup is for units that changed while they may have been on their way: who
-// joins one that moves moves with it, and who has left is free.
-func (t *tx) regroup(ids []forestall.GroupID) {
+// refreshUnitMoves updates targets after dependencies have changed. A group that joins a
+// moving unit takes its target, and a group that is now independent has none.
+func (t *tx) refreshUnitMoves(ids []forestall.GroupID) {
 	joined := t.Units()
 	for _, id := range ids {
 		g, ok := t.Group(id)
@@ -249,7 +250,7 @@ func (t *tx) regroup(ids []forestall.GroupID) {
 		default:
 			for _, member := range unit {
 				if other, _ := t.Group(member); other.UnitMove != nil {
-					t.meet(unit, other.UnitMove)
+					t.setUnitMove(unit, other.UnitMove)
 					break
 				}
 			}

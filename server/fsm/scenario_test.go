@@ -25,12 +25,12 @@ func golden(t *testing.T, name string, got []byte) {
 	t.Helper()
 	path := filepath.Join("testdata", name)
 	if *update {
-		if err := os.WriteFile(path, got, 0o644); err != nil { //nolint:gosec // golden files are for all to read
+		if err := os.WriteFile(path, got, 0o644); err != nil {
 			t.Fatal(err)
 		}
 		return
 	}
-	want, err := os.ReadFile(path) //nolint:gosec // a name of ours
+	want, err := os.ReadFile(path)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -39,28 +39,28 @@ func golden(t *testing.T, name string, got []byte) {
 	}
 }
 
-// TestStories plays testdata/*.txt. A line that is not indented is input:
+// TestScenarios runs the scripts in testdata/*.txt. Unindented lines are input:
 //
 //	# a comment
 //	world [FEATURE VERSION]        two environments, four nodes
-//	multi G, single G, filler N    groups; a group of N standbys, to have a fleet
-//	carrier G RESOURCE NODE        placed, serving, all weight on it
-//	standby G RESOURCE NODE        provisioned and ready
-//	wait 10s                       the clock goes on
-//	show G                         the group, its operation and its resources
+//	multi G, single G, filler N    groups; filler adds N standbys to enlarge the fleet
+//	active G RESOURCE NODE         an active instance with all traffic
+//	standby G RESOURCE NODE        a ready standby
+//	wait 10s                       advance the clock
+//	show G                         print the group, its operation and its resources
 //	ACTOR[#REQUEST]: COMMAND FIELD=VALUE ... [; COMMAND ...]
-//	crash                          all servers restart from a snapshot
+//	crash                          restart all servers from a snapshot
 //
-// Below it, indented, is what came of it: the events, or the refusal.
-func TestStories(t *testing.T) {
+// The indented lines after an input are the expected events or rejection.
+func TestScenarios(t *testing.T) {
 	files, err := filepath.Glob("testdata/*.txt")
 	if err != nil || len(files) == 0 {
-		t.Fatalf("no stories: %v", err)
+		t.Fatalf("no scenarios: %v", err)
 	}
 	for _, f := range files {
 		name := filepath.Base(f)
 		t.Run(strings.TrimSuffix(name, ".txt"), func(t *testing.T) {
-			text, err := os.ReadFile(f) //nolint:gosec // ours
+			text, err := os.ReadFile(f)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -99,8 +99,8 @@ func (p *player) play(line string) {
 		n, err := strconv.Atoi(f[1])
 		p.check(err)
 		p.fill(n)
-	case "carrier":
-		p.carrier(forestall.GroupID(f[1]), f[2], f[3])
+	case "active":
+		p.active(forestall.GroupID(f[1]), f[2], f[3])
 	case "standby":
 		p.standby(forestall.GroupID(f[1]), f[2], f[3])
 	case "wait":
@@ -133,7 +133,7 @@ func (p *player) show(id forestall.GroupID) {
 	if o, ok := p.s.Operation(g.Operation); ok {
 		op = fmt.Sprintf("%s %s %s in %s, no return %v", o.Kind, o.ID, o.State, o.Step, o.NoReturn)
 	}
-	fmt.Fprintf(&p.out, "  %s: epoch %d, route v%d %s, %s\n", id, g.Epoch, g.Route.Version, shares(g.Route), op)
+	fmt.Fprintf(&p.out, "  %s: epoch %d, route v%d %s, %s\n", id, g.Epoch, g.Route.Version, describeWeights(g.Route), op)
 	for _, r := range p.s.ResourcesOf(id) {
 		claim := ""
 		if r.Claim != "" {
@@ -146,7 +146,7 @@ func (p *player) show(id forestall.GroupID) {
 func (p *player) request(line string) {
 	who, rest, ok := strings.Cut(line, ": ")
 	if !ok {
-		p.t.Fatalf("not a line of a story: %q", line)
+		p.t.Fatalf("invalid scenario line: %q", line)
 	}
 	actor, id, _ := strings.Cut(who, "#")
 	r := Request{Actor: actor, ID: id}
@@ -174,8 +174,8 @@ var commandTypes = map[string]reflect.Type{
 	"LatchStorm": reflect.TypeFor[LatchStorm](), "ClearStorm": reflect.TypeFor[ClearStorm](), "DeleteGroup": reflect.TypeFor[DeleteGroup](),
 }
 
-// parse reads COMMAND FIELD=VALUE ...; fields of the one record in a command
-// are named as if they were its own. Values may be "quoted".
+// parse reads COMMAND FIELD=VALUE ... The fields of a nested record are named without a
+// prefix. Values may be "quoted".
 func (p *player) parse(text string) Command {
 	words := fields(text)
 	typ, ok := commandTypes[words[0]]
@@ -231,7 +231,7 @@ func (p *player) set(f reflect.Value, value string) {
 		p.check(err)
 		f.SetUint(n)
 	default:
-		p.t.Fatalf("a story cannot set a %s", f.Type())
+		p.t.Fatalf("a scenario cannot set a %s", f.Type())
 	}
 }
 
@@ -248,7 +248,7 @@ func (p *player) field(v reflect.Value, name string) reflect.Value {
 	return reflect.Value{}
 }
 
-// fields splits at spaces, but not inside "quotes", which it takes away.
+// fields splits s at spaces outside double quotes, and removes the quotes.
 func fields(s string) []string {
 	var out []string
 	var word strings.Builder

@@ -19,18 +19,18 @@ func dependent(id string, on ...forestall.GroupID) forestall.GroupSpec {
 	return s
 }
 
-func TestAUnitIsOrderedAndItsGroupsFitEachOther(t *testing.T) {
+func TestDependenciesAreValidatedAndOrdered(t *testing.T) {
 	for name, c := range map[string]struct {
 		apply []forestall.GroupSpec
 		last  forestall.GroupSpec
-		want  string // of the unit, or of the refusal
+		want  string // the order of the groups, or part of the error
 	}{
-		"what others depend on first, then by id": {
+		"dependencies first, then by ID": {
 			[]forestall.GroupSpec{dependent("db"), dependent("cache"), dependent("web", "db", "cache")}, dependent("api", "db"), "cache db api web",
 		},
-		"one that is not there":  {nil, dependent("web", "db"), `depends_on[0]`},
-		"a circle":               {[]forestall.GroupSpec{dependent("db"), dependent("web", "db")}, dependent("db", "web"), "remove the circular dependency on db"},
-		"a home of its own":      {[]forestall.GroupSpec{dependent("db")}, home("west", dependent("web", "db")), "use east, the home of db"},
+		"unknown dependency":     {nil, dependent("web", "db"), `depends_on[0]`},
+		"a cycle":                {[]forestall.GroupSpec{dependent("db"), dependent("web", "db")}, dependent("db", "web"), "remove the circular dependency on db"},
+		"a different home":       {[]forestall.GroupSpec{dependent("db")}, home("west", dependent("web", "db")), "use east, the home of db"},
 		"a home that is changed": {[]forestall.GroupSpec{dependent("db"), dependent("web", "db")}, home("west", dependent("db")), "use east, the home of web"},
 		"several instances": {[]forestall.GroupSpec{dependent("db"), dependent("web", "db")}, func() forestall.GroupSpec {
 			s := dependent("db")
@@ -60,7 +60,7 @@ func home(env forestall.EnvironmentID, s forestall.GroupSpec) forestall.GroupSpe
 	return s
 }
 
-func TestWhatAnotherGroupDependsOnIsNotDeleted(t *testing.T) {
+func TestGroupWithDependentsCannotBeDeleted(t *testing.T) {
 	r := newReplica(t)
 	r.world()
 	r.setSpec(dependent("db"))
@@ -73,8 +73,8 @@ func TestWhatAnotherGroupDependsOnIsNotDeleted(t *testing.T) {
 	r.must(DeleteGroup{ID: "web", Disposition: forestall.Refuse}, DeleteGroup{ID: "db", Disposition: forestall.Refuse})
 }
 
-// unit is db <- api <- web in east, each with standbys in west, and in east for
-// the way back.
+// unit creates the dependency chain db <- api <- web in east. Each group has standbys in west,
+// and one in east for moving back.
 func unit(r *replica) []forestall.GroupID {
 	all := []forestall.GroupID{"db", "api", "web"}
 	for i, id := range all {
@@ -83,7 +83,7 @@ func unit(r *replica) []forestall.GroupID {
 			s.DependsOn = all[i-1 : i]
 		}
 		r.setSpec(s)
-		r.carrier(id, string(id)+"-1", "e1")
+		r.active(id, string(id)+"-1", "e1")
 		r.standby(id, string(id)+"-2", "w1")
 		r.standby(id, string(id)+"-3", "e2")
 		r.standby(id, string(id)+"-4", "w2")
@@ -91,7 +91,7 @@ func unit(r *replica) []forestall.GroupID {
 	return all
 }
 
-// start has the planner move a group to a standby in env; ok: it was accepted.
+// start starts an automatic switchover of g to a standby in env.
 func (r *replica) start(id string, g forestall.GroupID, env forestall.EnvironmentID) error {
 	o := operation(id, forestall.Switchover, g, "", "")
 	o.Predictive = true
@@ -99,15 +99,15 @@ func (r *replica) start(id string, g forestall.GroupID, env forestall.Environmen
 		switch {
 		case m.IsActive():
 			o.Source = m.ID
-		case standby(m) && m.Environment == env:
+		case usableStandby(m) && m.Environment == env:
 			o.Destination = m.ID
 		}
 	}
 	return r.do(ActorPlanner, StartOperation{o})
 }
 
-// carryOut ends it, moved or undone.
-func (r *replica) carryOut(id forestall.OperationID, moved bool) {
+// finish completes the operation if moved is true, and rolls it back otherwise.
+func (r *replica) finish(id forestall.OperationID, moved bool) {
 	r.t.Helper()
 	o, _ := r.s.Operation(id)
 	if !moved {
@@ -125,7 +125,7 @@ func (r *replica) carryOut(id forestall.OperationID, moved bool) {
 		EndOperation{ID: id, State: forestall.Succeeded, Moved: true})
 }
 
-func TestAUnitMovesInOrderAndReturnsInReverse(t *testing.T) {
+func TestDependentGroupsMoveInOrderAndReturnInReverse(t *testing.T) {
 	r := newReplica(t)
 	r.world()
 	all := unit(r)
@@ -144,24 +144,24 @@ func TestAUnitMovesInOrderAndReturnsInReverse(t *testing.T) {
 	try("db", "west", "")
 	running := last()
 	try("api", "west", "one at a time")
-	r.carryOut(running, true)
+	r.finish(running, true)
 	if m := r.group("web").UnitMove; m == nil || m.To != "west" || m.Group != "db" {
-		t.Fatalf("the others are not told to follow: %+v", m)
+		t.Fatalf("the other groups have no target: %+v", m)
 	}
-	r.s = thawedBy(t, r.s) // a leader that was not there knows it, too
+	r.s = restoredCopy(t, r.s) // the target survives a snapshot restore
 	try("web", "west", "api must move to west before web")
 	try("api", "west", "")
-	r.carryOut(last(), true)
+	r.finish(last(), true)
 	try("web", "west", "")
-	r.carryOut(last(), false)
+	r.finish(last(), false)
 	if m := r.group("db").UnitMove; m == nil || !m.Back || m.To != "east" || !strings.Contains(m.Reason, "web could not follow") {
-		t.Fatalf("those that moved are not told to return: %+v", m)
+		t.Fatalf("the groups that moved are not set to return: %+v", m)
 	}
 	try("db", "east", "api must move to east before db")
 	try("api", "east", "")
-	r.carryOut(last(), true)
+	r.finish(last(), true)
 	try("db", "east", "")
-	r.carryOut(last(), true)
+	r.finish(last(), true)
 	for _, g := range all {
 		if m := r.group(g).UnitMove; m != nil || r.s.ActiveEnvironment(g) != "east" {
 			t.Errorf("%s is in %s and still to move: %+v", g, r.s.ActiveEnvironment(g), m)
@@ -173,22 +173,21 @@ func TestAUnitMovesInOrderAndReturnsInReverse(t *testing.T) {
 	try("db", "west", "guard cool-down")
 }
 
-func TestAPersonMayMoveOneAloneAndNobodyFollows(t *testing.T) {
+func TestOperatorCanMoveOneDependentGroupAlone(t *testing.T) {
 	r := newReplica(t)
 	r.world()
 	unit(r)
 	o := operation("op-1", forestall.Switchover, "web", "web-1", "web-2")
 	o.RequestedBy, o.Alone = "ann", true
 	r.must(StartOperation{o})
-	r.carryOut("op-1", true)
+	r.finish("op-1", true)
 	if m := r.group("db").UnitMove; m != nil {
-		t.Errorf("the unit is to follow: %+v", m)
+		t.Errorf("the dependent groups have a target: %+v", m)
 	}
 }
 
-// TestMovesOfAUnitNeverOverlapAndKeepTheirOrder draws moves of the planner's, in
-// any order, to anywhere, of which some fail.
-func TestMovesOfAUnitNeverOverlapAndKeepTheirOrder(t *testing.T) {
+// TestDependentMovesAreSerialAndOrdered tries random automatic moves, some of which fail.
+func TestDependentMovesAreSerialAndOrdered(t *testing.T) {
 	met, back := 0, 0
 	rapid.Check(t, func(t *rapid.T) {
 		r := &replica{t: panicking{}, s: New(), at: noon}
@@ -218,7 +217,7 @@ func TestMovesOfAUnitNeverOverlapAndKeepTheirOrder(t *testing.T) {
 			}
 			if len(running) == 1 && rapid.Bool().Draw(t, "end") {
 				o := running[0]
-				r.carryOut(o.ID, rapid.IntRange(0, 3).Draw(t, "moved") > 0)
+				r.finish(o.ID, rapid.IntRange(0, 3).Draw(t, "moved") > 0)
 				r.standby(o.Group, fmt.Sprintf("%s-%d", o.Group, n+10), map[forestall.EnvironmentID]string{"east": "e1", "west": "w1"}[before.ActiveEnvironment(o.Group)])
 			}
 			together := r.s.ActiveEnvironment("db") == r.s.ActiveEnvironment("api") && r.s.ActiveEnvironment("api") == r.s.ActiveEnvironment("web")
