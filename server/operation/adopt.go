@@ -16,7 +16,7 @@ func (r run) adoptsReplica() bool {
 // The driver's state cannot decide that: a task may have succeeded although its result was
 // lost, and an earlier group may have left its state behind.
 func (r run) revertAdoption() forestall.Task {
-	if r.fixed() || r.spec.Capabilities().Migration != nil {
+	if r.hasFixedMembers() || r.spec.Capabilities().Migration != nil {
 		return r.task(forestall.VerbRelease, r.dst, retireWithin)
 	}
 	t := r.task(forestall.VerbDeprovision, r.dst, retireWithin) // the driver may have made a new copy instead
@@ -27,9 +27,9 @@ func (r run) revertAdoption() forestall.Task {
 // adoptionNeedsRestart reports whether a database that is being adopted has stopped accepting
 // writes, as it does when its lease is lost. Only then may a failed activation fence it.
 func (r run) adoptionNeedsRestart() bool {
-	if r.fixed() || r.spec.Capabilities().Migration != nil {
+	if r.hasFixedMembers() || r.spec.Capabilities().Migration != nil {
 		return false
 	}
 	seen := r.v.Seen[r.dst.ID]
-	return seen.Running == "no" || seen.Role == forestall.RoleStandby && r.attempts() >= triesBeforeAFence
+	return seen.Running == "no" || seen.Role == forestall.RoleStandby && r.attempts() >= attemptsBeforeFence
 }

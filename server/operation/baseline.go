@@ -10,20 +10,20 @@ import (
 	"github.com/forestall/forestall/server/fsm"
 )
 
-// The baseline of a rollout is a new copy of the old release, which begins with that of
-// the new one and has as much work: so both are as warm when they are compared. None of
-// its troubles is the rollout's, which then goes on as one without it.
+// A rollout's baseline is a new instance of the old release. It starts together with the new
+// release and gets the same share of traffic, so both are equally warm when they are compared.
+// If the baseline has a problem, the rollout continues without it.
 
-// raises is the identity of the order to op's baseline by which it is brought up.
-func raises(op forestall.Operation, verb forestall.TaskVerb) forestall.TaskID {
+// baselineTaskOf returns the ID of the task that provisions or activates the baseline of op.
+func baselineTaskOf(op forestall.Operation, verb forestall.TaskVerb) forestall.TaskID {
 	return forestall.TaskID(fmt.Sprintf("%s.baseline-%s", op.ID, verb))
 }
 
-// raise is the order that the baseline has not carried out yet, and what is known of it;
-// without a verb: it has carried out both.
-func (r run) raise() (forestall.Task, forestall.TaskResult) {
+// pendingBaselineTask returns the baseline's first task that has not succeeded, and its result
+// so far. The task has no verb once both have succeeded.
+func (r run) pendingBaselineTask() (forestall.Task, forestall.TaskResult) {
 	for _, t := range []forestall.Task{r.task(forestall.VerbProvision, r.base, provisionWithin), r.task(forestall.VerbActivate, r.base, activateWithin)} {
-		t.ID, t.Source = raises(r.op, t.Verb), r.src.Address
+		t.ID, t.Source = baselineTaskOf(r.op, t.Verb), r.src.Address
 		if res := r.v.Tasks[t.ID]; !res.Done || !res.OK {
 			return t, res
 		}
@@ -31,38 +31,39 @@ func (r run) raise() (forestall.Task, forestall.TaskResult) {
 	return forestall.Task{}, forestall.TaskResult{}
 }
 
-// attend brings the baseline up beside the new release, and has the source do its work
-// again as soon as it is not well.
-func (r run) attend() Step {
-	why, _ := r.lacks()
+// manageBaseline starts the baseline alongside the new release. If the baseline becomes
+// unhealthy, its traffic returns to the source.
+func (r run) manageBaseline() Step {
+	why, _ := r.baselineProblem()
 	switch {
 	case r.base.Phase == forestall.Provisioning:
-		switch t, res := r.raise(); {
+		switch t, res := r.pendingBaselineTask(); {
 		case t.Verb != "" && !res.Done:
 			return Step{Tasks: []forestall.Task{t}}
 		case t.Verb != "" || why != "":
 			return Step{}
 		}
 		seen := r.v.Seen[r.base.ID]
-		up := r.order(r.base.ID, fsm.TriggerReady, "baseline for comparison with %s", r.dst.ID)
+		up := r.transition(r.base.ID, fsm.TriggerReady, "baseline for comparison with %s", r.dst.ID)
 		up.Health, up.Phase, up.Address, up.ReadyAt = forestall.Healthy, forestall.Baseline, seen.Address, seen.At
 		return do(up)
 	case why == "" || routing.Weight(r.g.Route, r.base.ID) == 0:
 		return Step{}
-	case r.verb() == "ramp": // anew, so that there is time to compare with the source
-		return do(r.give(r.op.Weight, r.dst.Address, r.instead(why))...)
+	case r.verb() == "ramp": // restart the step, to allow time for a comparison with the source
+		return do(r.shiftToRelease(r.op.Weight, r.dst.Address, r.fallbackNote(why))...)
 	}
-	return do(r.route(r.withdrawn(), r.g.Epoch))
+	return do(r.route(r.routeWithoutBaseline(), r.g.Epoch))
 }
 
-// lacks says why the new release cannot be compared with its baseline; empty: it can, or
-// is to have none. It may come when its orders have not failed.
-func (r run) lacks() (why string, comes bool) {
+// baselineProblem returns why the new release cannot be compared with the baseline, or "" if
+// it can or the rollout has none. pending is true if the baseline may still start, because
+// none of its tasks has failed.
+func (r run) baselineProblem() (why string, pending bool) {
 	switch b := r.base; {
 	case b.ID == "":
 		return "", false
 	case b.Phase == forestall.Provisioning:
-		if t, res := r.raise(); t.Verb != "" {
+		if t, res := r.pendingBaselineTask(); t.Verb != "" {
 			return fmt.Sprintf("%s of %s on %s: %s", t.Verb, b.ID, b.Node, cmp.Or(res.Message, "no response yet")), !res.Done
 		}
 		ready, why := r.ready(b)
@@ -76,21 +77,22 @@ func (r run) lacks() (why string, comes bool) {
 	return "", false
 }
 
-// instead says with whom the new release is compared while its baseline lacks something.
-func (r run) instead(why string) string {
+// fallbackNote explains that the new release is compared with the source instead of the
+// baseline.
+func (r run) fallbackNote(why string) string {
 	return fmt.Sprintf("comparing with %s for now: %s", r.src.ID, why)
 }
 
-// withdrawn is the route without the baseline's share, which the source has again.
-func (r run) withdrawn() forestall.Route {
+// routeWithoutBaseline returns the route with the baseline's traffic given back to the source.
+func (r run) routeWithoutBaseline() forestall.Route {
 	return routing.Yield(r.g.Route, r.base.ID, r.src.ID, r.now.Add(r.spec.Policy.DrainTimeout.D()))
 }
 
-// shares gives percent of the source's work to the new release, and as much to a baseline
-// that is well, as long as the source has that much left.
-func (r run) shares(percent int, address string) forestall.Route {
-	next := routing.Shift(r.withdrawn(), r.src.ID, r.dst.ID, address, percent)
-	if why, _ := r.lacks(); why == "" && r.base.Phase == forestall.Baseline {
+// rolloutRoute shifts percent of the source's traffic to the new release. A healthy baseline
+// gets the same share, as long as the source has that much left.
+func (r run) rolloutRoute(percent int, address string) forestall.Route {
+	next := routing.Shift(r.routeWithoutBaseline(), r.src.ID, r.dst.ID, address, percent)
+	if why, _ := r.baselineProblem(); why == "" && r.base.Phase == forestall.Baseline {
 		next = routing.Match(next, r.src.ID, r.dst.ID, r.base.ID, r.base.Address)
 	}
 	return next
@@ -102,20 +104,21 @@ func IsLeftover(res forestall.Resource) bool {
 	return res.Phase == forestall.Retiring && res.Claim == ""
 }
 
-// clearAttempts is the number of removals per minute. The failover that left a resource
+// removalAttempts is the number of removals per minute. The failover that left a resource
 // behind may raise the epoch more than once, and the agent rejects a task of an earlier one.
-const clearAttempts = 4
+const removalAttempts = 4
 
-// clearing are the steps by which res, which is Left, is removed at now. Those after the first are
-// other ones each minute, for as long as it takes. Their names have the time in them: an
-// agent remembers what it did for an earlier resource of the same name.
-func clearing(res forestall.Resource, now time.Time) []forestall.Operation {
+// removalSteps returns the pseudo-operations that drain and remove the leftover res at now.
+// The removal steps get new names every minute until one succeeds. The IDs include a
+// timestamp, because an agent's journal may hold results for an earlier resource of the same
+// name.
+func removalSteps(res forestall.Resource, now time.Time) []forestall.Operation {
 	id := forestall.OperationID(fmt.Sprintf("%s-%d", res.ID, res.PhaseSince.Unix()))
 	drain := forestall.Operation{ID: id, Group: res.Group, Step: string(forestall.VerbDrain), StepSince: res.PhaseSince}
 	retire := drain
 	retire.Step = fmt.Sprintf("retire-%d", now.Sub(res.PhaseSince)/retireWithin)
 	steps := []forestall.Operation{drain, retire}
-	for n := 1; n < clearAttempts; n++ {
+	for n := 1; n < removalAttempts; n++ {
 		again := retire
 		again.Step += fmt.Sprintf("-%d", n)
 		steps = append(steps, again)
@@ -123,23 +126,23 @@ func clearing(res forestall.Resource, now time.Time) []forestall.Operation {
 	return steps
 }
 
-// ClearTasks returns the IDs of the tasks whose results Clear needs at now.
+// ClearTasks returns the IDs of the tasks whose results RemoveLeftover needs at now.
 func ClearTasks(res forestall.Resource, now time.Time) []forestall.TaskID {
 	var ids []forestall.TaskID
-	for _, step := range clearing(res, now) {
+	for _, step := range removalSteps(res, now) {
 		ids = append(ids, TaskOf(step))
 	}
 	return ids
 }
 
-// RemoveLeftover drains and removes a resource for which Left is true. It does not block the
-// group's next operation, and a pause, maintenance or kill switch does not stop it.
+// RemoveLeftover drains and removes a resource for which IsLeftover is true. It does not block
+// the group's next operation, and a pause, maintenance or kill switch does not stop it.
 func RemoveLeftover(s fsm.State, res forestall.Resource, v View, now time.Time) Step {
 	g, _ := s.Group(res.Group)
-	steps := clearing(res, now)
+	steps := removalSteps(res, now)
 	r := run{s: s, op: steps[0], g: g, spec: g.Spec.WithDefaults(), dst: res, v: v, now: now}
-	if res.Address != "" { // it may have served
-		if waiting, msg := r.emptied(res); msg == "" {
+	if res.Address != "" { // it may have served traffic
+		if waiting, msg := r.drainResource(res); msg == "" {
 			return waiting
 		}
 	}
@@ -152,5 +155,5 @@ func RemoveLeftover(s fsm.State, res forestall.Resource, v View, now time.Time) 
 	if v.Tasks[t.ID].OK {
 		return do(fsm.RemoveResource{Resource: res.ID})
 	}
-	return r.cutShort(r.inFlight(t, v.Tasks[t.ID]))
+	return r.withFenceFirst(r.inFlight(t, v.Tasks[t.ID]))
 }

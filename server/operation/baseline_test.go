@@ -11,12 +11,12 @@ import (
 	"github.com/forestall/forestall/server/fsm"
 )
 
-// TestWhateverBecomesOfABaselineItsRolloutGoesOn does each harm to it in each round: the
-// rollout ends as one without it, callers are sent to none that is known to be unwell,
-// and nothing of it is left once its host is back.
-func TestWhateverBecomesOfABaselineItsRolloutGoesOn(t *testing.T) {
+// TestRolloutSurvivesBaselineFaults injects each fault in each round. The rollout must end as
+// it does without the fault, an unhealthy baseline must get no traffic, and the baseline must
+// be removed once its host is back.
+func TestRolloutSurvivesBaselineFaults(t *testing.T) {
 	const base = forestall.ResourceID("shop-2-base")
-	harms := map[string]func(w *world){
+	faults := map[string]func(w *world){
 		"it dies": func(w *world) {
 			if p := w.procs[base]; p != nil {
 				p.running = false
@@ -28,21 +28,21 @@ func TestWhateverBecomesOfABaselineItsRolloutGoesOn(t *testing.T) {
 				w.observe(fsm.Transition{Resource: base, Trigger: fsm.TriggerExpire, Reason: "no evidence for 5s"})
 			}
 		},
-		"it does worse": func(w *world) {
+		"it degrades": func(w *world) {
 			if r := w.resource(base); r.Phase == forestall.Baseline && r.Health == forestall.Healthy {
 				w.observe(fsm.Transition{Resource: base, Trigger: fsm.TriggerDegrade, Reason: "score 86"})
 			}
 		},
-		"its orders fail": func(w *world) {
+		"its tasks fail": func(w *world) {
 			for _, verb := range []forestall.TaskVerb{forestall.VerbProvision, forestall.VerbActivate, forestall.VerbDrain} {
 				w.agents["w2"].bad[verb] = "it does not work"
 			}
 		},
-		"it is never ready":    func(w *world) { w.unready[base] = "behind" },
-		"another leader comes": (*world).newLeader,
+		"it is never ready":  func(w *world) { w.unready[base] = "behind" },
+		"the leader changes": (*world).newLeader,
 	}
-	tell := func(at int, harm func(w *world)) (w *world, rounds int) {
-		w = furnished(t, false)
+	runOnce := func(at int, fault func(w *world)) (w *world, rounds int) {
+		w = serviceWorld(t, false)
 		w.verdict = forestall.Verdict{Judgement: forestall.Pass, Why: "as fast as the old one"}
 		err := w.start(forestall.Rollout, "ann", func(op *forestall.Operation) {
 			op.Source, op.Destination, op.Node, op.Environment = "shop-1", "shop-2", "w1", "west"
@@ -54,7 +54,7 @@ func TestWhateverBecomesOfABaselineItsRolloutGoesOn(t *testing.T) {
 		}
 		for end := w.now.Add(5 * time.Minute); len(w.s.RunningOperations()) > 0 && w.now.Before(end); rounds++ {
 			if rounds == at {
-				harm(w)
+				fault(w)
 			}
 			w.step()
 			if r, has := w.resource(base), routing.Weight(w.group().Route, base); has > 0 && (r.Health != forestall.Healthy || has != routing.Weight(w.group().Route, "shop-2")) {
@@ -68,13 +68,13 @@ func TestWhateverBecomesOfABaselineItsRolloutGoesOn(t *testing.T) {
 		}
 		return w, rounds
 	}
-	good, rounds := tell(-1, nil)
+	good, rounds := runOnce(-1, nil)
 	if op := good.newest(); op.State != forestall.Succeeded || rounds < 20 {
 		t.Fatalf("%s after %d rounds", op.State, rounds)
 	}
-	for name, harm := range harms {
+	for name, fault := range faults {
 		for at := range rounds {
-			w, _ := tell(at, harm)
+			w, _ := runOnce(at, fault)
 			if got, p := w.summary(), w.procs[base]; got != good.summary() || p != nil && p.running {
 				t.Errorf("%s in round %d: %s\n%s", name, at, got, w.out.String())
 			}
@@ -82,9 +82,9 @@ func TestWhateverBecomesOfABaselineItsRolloutGoesOn(t *testing.T) {
 	}
 }
 
-// TestWhatARolloutLeftStandsInNobodysWay: its host is lost, and the group can be moved.
-func TestWhatARolloutLeftStandsInNobodysWay(t *testing.T) {
-	p := &player{t: t, dies: -1}
+// The baseline's host is lost, so the baseline cannot be removed.
+func TestLeftoverBaselineDoesNotBlockFailover(t *testing.T) {
+	p := &player{t: t, leaderDiesAt: -1}
 	for line := range strings.Lines("pair\nverdict pass well\nstart rollout from=shop-1 to=shop-3 node=w1 base=w2 by=ann\nuntil ramp-50\nsilent w2\nend") {
 		p.play(strings.TrimSpace(line))
 	}
@@ -102,10 +102,10 @@ func TestWhatARolloutLeftStandsInNobodysWay(t *testing.T) {
 	}
 }
 
-// TestWhatABaselineOfThatNameWasAskedBeforeSaysNothing: a group that is deleted and comes
-// again has the same names, and agents remember what they have done.
-func TestWhatABaselineOfThatNameWasAskedBeforeSaysNothing(t *testing.T) {
-	w := furnished(t, false)
+// A recreated group reuses resource names, and agents still have the earlier results in their
+// journals.
+func TestBaselineRemovalIgnoresOldTaskResults(t *testing.T) {
+	w := serviceWorld(t, false)
 	w.verdict = forestall.Verdict{Judgement: forestall.Pass, Why: "as fast as the old one"}
 	left := forestall.Resource{ID: "shop-2-base", Group: shop, Node: "w2", Phase: forestall.Retiring, PhaseSince: w.now.Add(-time.Hour)}
 	for _, id := range ClearTasks(left, left.PhaseSince.Add(time.Second)) {
@@ -113,7 +113,7 @@ func TestWhatABaselineOfThatNameWasAskedBeforeSaysNothing(t *testing.T) {
 			w.agents["w2"].journal[id] = forestall.TaskResult{ID: id, Done: true, OK: true}
 		}
 	}
-	p := &player{t: t, w: w, dies: -1}
+	p := &player{t: t, w: w, leaderDiesAt: -1}
 	for line := range strings.Lines("start rollout from=shop-1 to=shop-2 node=w1 base=w2 by=ann\nend") {
 		p.play(strings.TrimSpace(line))
 	}
@@ -125,10 +125,10 @@ func TestWhatABaselineOfThatNameWasAskedBeforeSaysNothing(t *testing.T) {
 // An agent rejects a task whose epoch a failover has just replaced, and returns that result
 // for each repeat of the task.
 func TestRejectedRemovalIsRetriedAtOnce(t *testing.T) {
-	w := furnished(t, false)
+	w := serviceWorld(t, false)
 	left := forestall.Resource{ID: "shop-2", Group: shop, Node: "w2", Phase: forestall.Retiring, PhaseSince: w.now}
 	v := View{Tasks: map[forestall.TaskID]forestall.TaskResult{}}
-	for attempt := range clearAttempts {
+	for attempt := range removalAttempts {
 		tasks := RemoveLeftover(w.s, left, v, w.now).Tasks
 		if len(tasks) == 0 {
 			t.Fatalf("no attempt after %d failures", attempt)

@@ -12,7 +12,7 @@ import (
 
 func TestDefaultMoveEndsBeforeThePredictedFailure(t *testing.T) {
 	for _, lead := range []time.Duration{12 * time.Second, 39 * time.Second, 2 * time.Minute, time.Hour} {
-		w := furnished(t, true)
+		w := serviceWorld(t, true)
 		spec := w.group().Spec
 		spec.Policy = forestall.Policy{}
 		w.setSpec(spec)

@@ -64,7 +64,7 @@ func (w *world) powerOff(id forestall.ResourceID) {
 
 func (w *world) wantPrimary(id forestall.ResourceID, within time.Duration) {
 	w.t.Helper()
-	w.settled(within)
+	w.runUntilIdle(within)
 	if !w.newest().State.Final() || w.primary() != id || !w.procs[id].writes {
 		w.t.Fatalf("%s is not the primary after %s:\n%s", id, within, w.out.String())
 	}
@@ -157,7 +157,7 @@ func TestDestinationLostDuringPromotion(t *testing.T) {
 			if leased {
 				w.v.LeaseEpoch = w.group().Epoch
 				for _, node := range []forestall.NodeID{"w2", "w1"} {
-					if w.settled(time.Minute); w.primary() != "" || !strings.Contains(Next(w.s, w.newest().ID, w.v, w.now).Waiting, "--powered-off w1") {
+					if w.runUntilIdle(time.Minute); w.primary() != "" || !strings.Contains(Next(w.s, w.newest().ID, w.v, w.now).Waiting, "--powered-off w1") {
 						t.Fatalf("it did not wait for the fencing of shop-2:\n%s", w.out.String())
 					}
 					w.failOver(forestall.ManualFailover{PoweredOff: node})
@@ -178,10 +178,10 @@ func TestPoweredOffStillWaitsForTheLease(t *testing.T) {
 func TestFailedPromotionOfLastStandbyIsRetried(t *testing.T) {
 	w := synchronous(t)
 	w.powerOff("shop-1")
-	lose(w, "e1")
+	reportFailed(w, "e1")
 	w.agents["w1"].bad[forestall.VerbActivate] = "disk full"
 	w.move(forestall.Failover, fsm.ActorPlanner)
-	w.settled(30 * time.Second)
+	w.runUntilIdle(30 * time.Second)
 	clear(w.agents["w1"].bad)
 	w.wantPrimary("shop-2", time.Minute)
 }
@@ -190,8 +190,8 @@ func TestAsynchronousSwitchoverDoesNotBecomeLossyFailover(t *testing.T) {
 	w := database(t)
 	w.move(forestall.Switchover, "alice")
 	w.powerOff("shop-1")
-	lose(w, "e1")
-	if w.settled(time.Minute); w.newest().State != forestall.Undone || w.procs["shop-2"].writes {
+	reportFailed(w, "e1")
+	if w.runUntilIdle(time.Minute); w.newest().State != forestall.Undone || w.procs["shop-2"].writes {
 		t.Error(w.out.String())
 	}
 }
@@ -212,7 +212,7 @@ func TestFailoverDoesNotWaitForProvisioning(t *testing.T) {
 		}
 	}
 	w.powerOff("shop-1")
-	lose(w, "e1")
+	reportFailed(w, "e1")
 	w.move(forestall.Failover, fsm.ActorPlanner)
 	if w.wantPrimary("shop-2", 10*time.Second); w.resource("shop-3").ID != "" {
 		t.Error("the unfinished copy was not removed")
@@ -246,7 +246,7 @@ func TestRestartEndsIfNewLeaderFindsPrimaryWriting(t *testing.T) {
 func TestStalledFailoverFreesTheBudget(t *testing.T) {
 	w := synchronous(t)
 	w.powerOff("shop-1")
-	lose(w, "e1")
+	reportFailed(w, "e1")
 	w.move(forestall.Failover, fsm.ActorPlanner)
 	for _, want := range []int{1, 0} {
 		w.now = w.now.Add(90 * time.Second)
@@ -273,7 +273,7 @@ func TestStoppedSynchronousStandbyIsStartedWhenPrimaryIsDown(t *testing.T) {
 	w := synchronous(t)
 	w.procs["shop-2"].running = false
 	w.powerOff("shop-1")
-	lose(w, "e1")
+	reportFailed(w, "e1")
 	w.step()
 	tasks := Synchronize(w.s, shop, w.v, w.now).Tasks
 	if len(tasks) != 1 || tasks[0].Resource != "shop-2" || tasks[0].Verb != forestall.VerbRestart || tasks[0].Role != forestall.RoleStandby {

@@ -15,11 +15,11 @@ func hostCheckOf(op forestall.Operation, now time.Time) forestall.TaskID {
 	return forestall.TaskID(fmt.Sprintf("%s-host-%d", TaskOf(op), now.Sub(op.StepSince)/hostCheckEvery))
 }
 
-// spareHost returns the step to take instead of powering off the host of a VM whose agent is
+// avoidPowerOff returns the step to take instead of powering off the host of a VM whose agent is
 // not reporting, or nil if the host is lost too. A stopped agent and a rebooting guest look
 // like a lost host, but a power-off would also kill the host's other guests. The destination
 // checks, because it has a network path and credentials for the other hypervisors.
-func (r run) spareHost() *Step {
+func (r run) avoidPowerOff() *Step {
 	if r.v.Seen[r.src.ID].Reached {
 		return new(r.abort("%s has recovered: its probes pass on another node", r.src.ID))
 	}

@@ -38,7 +38,7 @@ func (r run) slowStart(t forestall.Task, res forestall.TaskResult) (s Step, hand
 	case res.Progress == 0 && !r.firstStart():
 		return Step{}, false
 	case r.op.Step == FirstStep(forestall.Restart), r.op.Step == StepKill:
-		return do(r.another(string(forestall.VerbActivate), "%s is still starting: %s", r.src.ID, res.Message)), true
+		return do(r.newStep(string(forestall.VerbActivate), "%s is still starting: %s", r.src.ID, res.Message)), true
 	}
-	return do(r.again("%s is still starting: %s", r.src.ID, res.Message)), true
+	return do(r.nextAttempt("%s is still starting: %s", r.src.ID, res.Message)), true
 }

@@ -20,7 +20,7 @@ const (
 // startWithin is the time limit for starting a listed member that is stopped.
 const startWithin = 2 * time.Minute
 
-func (r run) fixed() bool { return r.spec.Capabilities().FixedMembers }
+func (r run) hasFixedMembers() bool { return r.spec.Capabilities().FixedMembers }
 
 // startLimit returns the time limit of a task that activates or restarts a resource.
 func (r run) startLimit(usual time.Duration) time.Duration {
@@ -34,7 +34,7 @@ func (r run) startLimit(usual time.Duration) time.Duration {
 // soon as it is adopted.
 func (r run) listedActive() bool {
 	m, listed := r.spec.Member(r.dst)
-	active := len(r.carriers())
+	active := len(r.activeResources())
 	return listed && !m.Standby && active < r.spec.Instances && (active > 0 || len(r.g.Route.Endpoints) == 0)
 }
 
@@ -42,19 +42,22 @@ func (r run) listedActive() bool {
 // recorded. The driver tries again before the source becomes a standby.
 func (r run) deactivateSource() Step {
 	t := r.task(forestall.VerbFence, r.src, activateWithin)
-	res, done, bad := r.outcome(t)
+	res, done, failure := r.outcome(t)
 	if !done && r.reachable(r.src) {
 		return r.inFlight(t, res)
 	}
 	end := r.end()
 	if end.Moved = true; !res.OK {
-		end.Error = string(r.src.ID) + " was not deactivated: " + cmp.Or(bad, "its agent is not reporting")
+		end.Error = string(r.src.ID) + " was not deactivated: " + cmp.Or(failure, "its agent is not reporting")
 	}
 	return do(end)
 }
 
-// retractionOf names the task that deactivates the destination in a rollback.
-func retractionOf(op forestall.Operation) forestall.TaskID { return TaskOf(op) + "-" + stepDeactivate }
+// deactivationTaskOf returns the ID of the task that deactivates the destination in a
+// rollback.
+func deactivationTaskOf(op forestall.Operation) forestall.TaskID {
+	return TaskOf(op) + "-" + stepDeactivate
+}
 
 // revertCommands undoes the effects that the destination's activation had outside the
 // route: it activates the source, and then deactivates the destination. It returns false
@@ -64,17 +67,17 @@ func (r run) revertCommands(undone *fsm.EndOperation) (Step, bool) {
 		return Step{}, false
 	}
 	restore, retract := r.task(forestall.VerbActivate, r.src, undoWithin), r.task(forestall.VerbFence, r.dst, undoWithin)
-	retract.ID = retractionOf(r.op)
+	retract.ID = deactivationTaskOf(r.op)
 	for _, t := range []forestall.Task{restore, retract} {
 		if t.Resource == r.src.ID && (r.src.ID == "" || r.src.Health == forestall.HealthFailed) {
 			continue
 		}
-		res, done, bad := r.outcome(t)
+		res, done, failure := r.outcome(t)
 		if !done && r.v.Connected[t.Node] {
 			return r.inFlight(t, res), true
 		}
 		if !res.OK { // if the source is not active, deactivating the destination would leave neither
-			undone.Error += "; " + string(r.dst.ID) + " may still be active: " + cmp.Or(bad, "the agent on "+string(t.Node)+" is not connected")
+			undone.Error += "; " + string(r.dst.ID) + " may still be active: " + cmp.Or(failure, "the agent on "+string(t.Node)+" is not connected")
 			break
 		}
 	}

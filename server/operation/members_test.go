@@ -34,10 +34,10 @@ func TestMoveDeactivatesTheEndpointWithoutTraffic(t *testing.T) {
 		if err := w.start(forestall.Switchover, "operator", func(op *forestall.Operation) { op.Source, op.Destination = "shop-1", "shop-2" }); err != nil {
 			t.Fatal(err)
 		}
-		if w.settled(2 * time.Second); state == forestall.Undone {
+		if w.runUntilIdle(2 * time.Second); state == forestall.Undone {
 			w.must(fsm.AdvanceOperation{ID: w.newest().ID, From: w.newest().Step, To: "undo", Undo: true})
 		}
-		w.settled(time.Minute)
+		w.runUntilIdle(time.Minute)
 		var tasks []string
 		for _, match := range regexp.MustCompile(`((?:activate|fence) of shop-\d), epoch`).FindAllStringSubmatch(w.out.String(), -1) {
 			tasks = append(tasks, match[1])

@@ -12,10 +12,10 @@ import (
 	"github.com/forestall/forestall/server/fsm"
 )
 
-// switchover moves the work from a source that cooperates: check, activate,
-// canary, ramp, drain, commit. Writer policy multi only: the destination may
-// serve beside the source, so nothing is fenced until the source is empty, and
-// everything before commit can be undone.
+// switchover moves traffic away from a working source. For a multi-writer group the steps are
+// check, activate, canary, ramp, drain and commit. The destination serves alongside the
+// source, so nothing is fenced until the source is drained, and every step before commit can
+// be rolled back.
 func (r run) switchover() Step {
 	switch {
 	case r.single():
@@ -33,7 +33,7 @@ func (r run) switchover() Step {
 		return do(r.advance("activate", "%s is ready", r.dst.ID))
 	case r.op.Step == "activate":
 		return r.activate(func(address string) []fsm.Command {
-			if r.fixed() && r.spec.Kind == forestall.Network && r.spec.Listen == nil {
+			if r.hasFixedMembers() && r.spec.Kind == forestall.Network && r.spec.Listen == nil {
 				return r.shift(100, stepSwitch, address)
 			}
 			if r.spec.Policy.Canary.WarmUp > 0 {
@@ -44,13 +44,13 @@ func (r run) switchover() Step {
 	case r.op.Step == stepSwitch:
 		return r.drainSource()
 	case r.op.Step == "warm":
-		return r.warmed(r.fitSoak(r.spec.Policy.Canary.WarmUp.D()))
+		return r.warmUp(r.fitSoak(r.spec.Policy.Canary.WarmUp.D()))
 	case r.op.Step == "canary":
-		return r.soaked(r.fitSoak(r.spec.Policy.Canary.Soak.D()))
+		return r.soakAndAdvance(r.fitSoak(r.spec.Policy.Canary.Soak.D()))
 	case strings.HasPrefix(r.op.Step, "ramp-"):
-		return r.soaked(r.fitSoak(r.spec.Policy.Ramp.Soak.D()))
+		return r.soakAndAdvance(r.fitSoak(r.spec.Policy.Ramp.Soak.D()))
 	case r.op.Step == "drain":
-		return r.drained()
+		return r.awaitDrain()
 	case r.op.Step == "commit":
 		return r.commit()
 	}
@@ -63,112 +63,113 @@ func Planned(k forestall.OperationKind) bool {
 	return k == forestall.Switchover || k == forestall.Failback
 }
 
-// warmed has the destination answer copies of reads for so long, and then gives it its
-// first callers, unless nobody hears of it.
-func (r run) warmed(lasts time.Duration) Step {
-	confirmed, _ := r.applied()
-	blind := r.blind(confirmed)
-	switch bad := r.trouble(); {
-	case bad != "":
-		return r.abort("during warm-up: %s", bad)
-	case r.since() < lasts:
-		return wait("warming up %s with mirrored requests for %s", r.dst.ID, lasts)
-	case blind != "" && min(r.waited(), r.since()-lasts) > appliedWithin:
-		return r.abort("warm-up was inconclusive: %s", blind)
-	case blind != "":
-		return wait("warming up %s with mirrored requests: %s", r.dst.ID, blind)
+// warmUp mirrors read requests to the destination for the given time, and then starts the
+// canary. It rolls back if reports about the destination are missing.
+func (r run) warmUp(duration time.Duration) Step {
+	confirmed, _ := r.routeConfirmations()
+	missing := r.missingEvidence(confirmed)
+	switch failure := r.destinationProblem(); {
+	case failure != "":
+		return r.abort("during warm-up: %s", failure)
+	case r.since() < duration:
+		return wait("warming up %s with mirrored requests for %s", r.dst.ID, duration)
+	case missing != "" && min(r.waited(), r.since()-duration) > appliedWithin:
+		return r.abort("warm-up was inconclusive: %s", missing)
+	case missing != "":
+		return wait("warming up %s with mirrored requests: %s", r.dst.ID, missing)
 	}
 	return do(r.shift(r.spec.Policy.Canary.Weight, "canary", r.dst.Address)...)
 }
 
-// escalate makes a failover of a move whose source failed on the way, in place:
-// same claim, same id (rule 5).
+// escalate turns a move whose source has failed into a failover. The operation keeps its ID
+// and claims (safety rule 5).
 func (r run) escalate() Step {
 	c := r.advance("escalated", "the source failed during the move: %s", r.src.Reason)
 	c.Escalate = true
 	return do(c)
 }
 
-// shift gives the destination w percent, as step name.
+// shift routes w percent of the source's traffic to the destination, and begins step name.
 func (r run) shift(w int, name, address string) []fsm.Command {
 	c := r.advance(name, "%d %% of traffic to %s%s", w, r.dst.ID, r.shortened())
 	c.Weight = w
 	return []fsm.Command{r.route(routing.Shift(r.g.Route, r.op.Source, r.dst.ID, address, w), r.g.Epoch), c}
 }
 
-// soaked waits until the connected routers have the weights and the soak has
-// passed without trouble at the destination, then takes the next step. Missing
-// data is no verdict: past its limit it is inconclusive, and undone.
-func (r run) soaked(soak time.Duration) Step {
-	confirmed, behind := r.applied()
-	if step, over := r.soaks(soak, soak+appliedWithin, behind, r.blind(confirmed)); !over {
+// soakAndAdvance waits until the connected routers have applied the weights and the soak has
+// passed without problems, and then begins the next step. Missing data never passes: after a
+// time limit the soak is inconclusive and the move is rolled back.
+func (r run) soakAndAdvance(soak time.Duration) Step {
+	confirmed, behind := r.routeConfirmations()
+	if step, over := r.checkSoak(soak, soak+appliedWithin, behind, r.missingEvidence(confirmed)); !over {
 		return step
 	}
 	w, more := routing.Ramp{Steps: r.spec.Policy.Ramp.Steps}.Next(r.op.Weight)
 	if !more {
 		w = 100
 	}
-	switch small := r.tooSmall(w); {
-	case small != "" && r.waited() > soak+appliedWithin:
-		return r.abort("at %d %%: %s", r.op.Weight, small)
-	case small != "":
-		return wait("soak at %d %%: %s", r.op.Weight, small)
+	switch shortage := r.cpuShortage(w); {
+	case shortage != "" && r.waited() > soak+appliedWithin:
+		return r.abort("at %d %%: %s", r.op.Weight, shortage)
+	case shortage != "":
+		return wait("soak at %d %%: %s", r.op.Weight, shortage)
 	case more:
 		return do(r.shift(w, fmt.Sprintf("ramp-%d", w), r.dst.Address)...)
 	}
 	return r.drainSource()
 }
 
-// roomy is the share of its processors that the destination may need: with more, what
-// waits for one grows without end (queueing theory's 1/(1-load)).
-const roomy = 0.9
+// maxCPULoad is the highest fraction of its CPUs that the destination may need. Above it,
+// queueing delay grows sharply, as 1/(1-load).
+const maxCPULoad = 0.9
 
-// tooSmall says why the destination cannot do percent of the source's work: by what it
-// uses for its share now, its host has not the processors. Some of that it uses whatever
-// it does, and some the source's host does too, so that the lower estimate counts.
-func (r run) tooSmall(percent int) string {
+// cpuShortage returns why the destination has too few CPUs for percent of the source's
+// traffic, or "". It extrapolates from the current CPU use of both resources. Each figure
+// includes idle use, so the lower estimate counts.
+func (r run) cpuShortage(percent int) string {
 	dst, src := r.v.Seen[r.dst.ID], r.v.Seen[r.src.ID]
 	need, known := dst.CPU*float64(percent)/float64(r.op.Weight), dst.CPUs > 0
 	if r.op.Weight < 100 {
 		need, known = min(need, src.CPU*float64(percent)/float64(100-r.op.Weight)), known && src.CPUs > 0
 	}
-	if !(known && need > roomy*dst.CPUs) { // what is not known, or no number, is no reason
+	if !(known && need > maxCPULoad*dst.CPUs) { // unknown or NaN values do not block the move
 		return ""
 	}
 	return fmt.Sprintf("%s uses %.1f CPUs and would need %.1f for %d %% of traffic, but is limited to %.1f", r.dst.ID, dst.CPU, need, percent, dst.CPUs)
 }
 
-// soaks reports whether a soak is over, without trouble and without anything that is
-// not known yet: blind. Else it says what to do; after most, that is to turn back.
-func (r run) soaks(soak, most time.Duration, behind, blind string) (step Step, over bool) {
-	if bad := r.trouble(); bad != "" {
-		return r.abort("at %d %%: %s", r.op.Weight, bad), false
+// checkSoak reports whether a soak has passed. Otherwise it returns the wait or rollback.
+// behind describes a router with an old route, and missing describes evidence that is still
+// needed. If that is still missing after most, the move is rolled back.
+func (r run) checkSoak(soak, most time.Duration, behind, missing string) (step Step, over bool) {
+	if failure := r.destinationProblem(); failure != "" {
+		return r.abort("at %d %%: %s", r.op.Weight, failure), false
 	}
 	switch {
 	case behind != "" && r.waited() < appliedWithin:
 		return wait("%s", behind), false
 	case r.since() < soak:
 		return wait("soak at %d %%: %s of %s", r.op.Weight, r.since().Round(100*time.Millisecond), soak), false
-	case blind != "" && r.waited() > most:
-		return r.abort("at %d %%: inconclusive: %s", r.op.Weight, blind), false
-	case blind != "":
-		return wait("soak at %d %%: %s", r.op.Weight, blind), false
+	case missing != "" && r.waited() > most:
+		return r.abort("at %d %%: inconclusive: %s", r.op.Weight, missing), false
+	case missing != "":
+		return wait("soak at %d %%: %s", r.op.Weight, missing), false
 	}
 	return Step{}, true
 }
 
-// drainSource lets the source finish what it has begun: the destination has the rest.
+// drainSource routes all new traffic to the destination, and starts to drain the source.
 func (r run) drainSource() Step {
 	deadline := r.now.Add(r.spec.Policy.DrainTimeout.D())
 	return do(
-		r.order(r.src.ID, fsm.TriggerDrain, "%s", r.op.Reason),
+		r.transition(r.src.ID, fsm.TriggerDrain, "%s", r.op.Reason),
 		r.route(routing.Drain(r.g.Route, r.src.ID, deadline), r.g.Epoch),
-		r.advance("drain", "%s receives all traffic%s; draining %s until %s at the latest", r.dst.ID, r.unused(), r.src.ID, deadline.UTC().Format(time.TimeOnly)),
+		r.advance("drain", "%s receives all traffic%s; draining %s until %s at the latest", r.dst.ID, r.noTrafficNote(), r.src.ID, deadline.UTC().Format(time.TimeOnly)),
 	)
 }
 
-// unused returns a note if the destination has passed on its probes alone.
-func (r run) unused() string {
+// noTrafficNote returns a note if the destination has passed on its probes alone.
+func (r run) noTrafficNote() string {
 	for _, st := range r.v.Routers {
 		if slices.ContainsFunc(st.Endpoints, func(e forestall.EndpointStatus) bool { return e.Resource == r.dst.ID && e.Total > 0 }) {
 			return ""
@@ -180,14 +181,14 @@ func (r run) unused() string {
 	return ", but no client request has reached it yet"
 }
 
-// trouble says what is wrong at the destination since it has weight: errors of
-// the routers, whose counts begin when it joins the route, its own agent's word, or
-// that a move's source does better.
-func (r run) trouble() string {
+// destinationProblem returns why the destination must not keep its traffic, or "". It checks
+// the routers' error counts, which start when the destination joins the route, the report of
+// its agent, and the comparison with the source of a planned move.
+func (r run) destinationProblem() string {
 	var total, failed uint64
 	for n, st := range r.v.Routers {
 		if !r.v.Connected[n] {
-			continue // what it said last is not what is
+			continue // the last report of a disconnected router is stale
 		}
 		for _, e := range st.Endpoints {
 			if e.Resource == r.dst.ID {
@@ -207,8 +208,8 @@ func (r run) trouble() string {
 	return ""
 }
 
-// blind says what must be seen of the destination before a soak is a pass.
-func (r run) blind(confirmed int) string {
+// missingEvidence returns the evidence that a soak still needs in order to pass, or "".
+func (r run) missingEvidence(confirmed int) string {
 	if r.spec.Listen != nil && confirmed == 0 {
 		return "no router has confirmed the weights"
 	}
@@ -241,9 +242,9 @@ func Routers(s fsm.State, spec forestall.GroupSpec) iter.Seq[forestall.Node] {
 	}
 }
 
-// applied counts the connected routers of the group that have its route, and
-// names one that has not.
-func (r run) applied() (confirmed int, behind string) {
+// routeConfirmations counts the connected routers that have applied the group's route. behind
+// describes one that has not.
+func (r run) routeConfirmations() (confirmed int, behind string) {
 	if r.spec.Listen == nil {
 		return 0, ""
 	}
@@ -261,23 +262,23 @@ func (r run) applied() (confirmed int, behind string) {
 	return confirmed, behind
 }
 
-// drained goes on to commit when the source is empty.
-func (r run) drained() Step {
-	waiting, msg := r.emptied(r.src)
+// awaitDrain advances to step commit once the source is drained.
+func (r run) awaitDrain() Step {
+	waiting, msg := r.drainResource(r.src)
 	if msg == "" {
 		return waiting
 	}
 	return do(r.advance("commit", "%s", msg))
 }
 
-// emptied asks res to finish and waits until no router has a connection to it,
-// or the deadline passed; then it says, in msg, how that went.
-func (r run) emptied(res forestall.Resource) (waiting Step, msg string) {
+// drainResource sends the drain task to res, and waits until no router has a connection to it
+// or the drain timeout has passed. msg is empty while it waits, and then describes the result.
+func (r run) drainResource(res forestall.Resource) (waiting Step, msg string) {
 	limit := r.spec.Policy.DrainTimeout.D()
 	t := r.task(forestall.VerbDrain, res, limit)
-	got, done, bad := r.outcome(t)
-	open := r.open(res.ID) + r.open(r.base.ID) // what either acknowledged must not go with it
-	confirmed, behind := r.applied()
+	got, done, failure := r.outcome(t)
+	open := r.openConnections(res.ID) + r.openConnections(r.base.ID) // wait for the baseline too, so that its acknowledged writes are not lost
+	confirmed, behind := r.routeConfirmations()
 	over := r.since() >= limit
 	switch {
 	case !done && !over:
@@ -293,19 +294,19 @@ func (r run) emptied(res forestall.Resource) (waiting Step, msg string) {
 	switch {
 	case !done:
 		msg += "; the drain request got no response"
-	case bad != "":
-		msg += "; the drain request failed: " + bad
+	case failure != "":
+		msg += "; the drain request failed: " + failure
 	}
 	return Step{}, msg
 }
 
-// open is how many connections the routers have to id.
-func (r run) open(id forestall.ResourceID) int {
+// openConnections returns the number of router connections to id.
+func (r run) openConnections(id forestall.ResourceID) int {
 	n, _ := r.connections(id)
 	return n
 }
 
-// connections are those of the routers to id, and of them those that wait there.
+// connections returns the numbers of open and of held router connections to id.
 func (r run) connections(id forestall.ResourceID) (open, held int) {
 	for node, st := range r.v.Routers {
 		if !r.v.Connected[node] {
@@ -320,9 +321,9 @@ func (r run) connections(id forestall.ResourceID) (open, held int) {
 	return open, held
 }
 
-// commit is the point of no return and the end: epoch + 1, source quarantined.
-// The destination must have been seen ready since the source is empty: it then
-// has all that the source acknowledged.
+// commit is the point of no return of a multi-writer move: it commits the next epoch and
+// quarantines the source. The destination must have reported ready after the drain, which
+// shows that it has every write that the source acknowledged.
 func (r run) commit() Step {
 	ready, why := r.ready(r.dst)
 	if ready && !r.v.Seen[r.dst.ID].At.After(r.op.StepSince) {
@@ -335,30 +336,30 @@ func (r run) commit() Step {
 	if r.op.Predictive && r.op.ForGroup == "" {
 		kept = "kept in quarantine to verify the predicted failure"
 	}
-	return do(append([]fsm.Command{r.order(r.src.ID, fsm.TriggerFence, "drained")}, r.takeOver(r.dst.Address, kept)...)...)
+	return do(append([]fsm.Command{r.transition(r.src.ID, fsm.TriggerFence, "drained")}, r.takeOver(r.dst.Address, kept)...)...)
 }
 
-// takeOver is the end of a move: the next epoch, a source that is in phase
-// fencing goes to quarantine, and the destination has all of its work.
+// takeOver returns the commands that complete a move. They commit the next epoch, quarantine
+// the source, which must be in phase fencing, and route its traffic to the destination.
 func (r run) takeOver(address, kept string) []fsm.Command {
 	epoch := r.g.NextEpoch()
 	c := []fsm.Command{fsm.CommitEpoch{Operation: r.op.ID, Epoch: epoch, Proof: fsm.ProofMulti}}
 	if r.src.ID != "" {
-		away := r.order(r.src.ID, fsm.TriggerQuarantine, "%s", kept)
-		away.Epoch, away.Proof = epoch, fsm.ProofMulti
-		c = append(c, away)
+		quarantine := r.transition(r.src.ID, fsm.TriggerQuarantine, "%s", kept)
+		quarantine.Epoch, quarantine.Proof = epoch, fsm.ProofMulti
+		c = append(c, quarantine)
 	}
 	if r.src.ID != "" && r.spec.Capabilities().RoleCommands {
 		return append(c, r.route(r.handOver(address), epoch), r.advance(stepDeactivate, "%s has all traffic in epoch %d", r.dst.ID, epoch))
 	}
 	end := r.end()
-	end.Moved = r.op.Kind != forestall.Rollout // what may be foretold of a new release must not wait
+	end.Moved = r.op.Kind != forestall.Rollout // a rollout starts no cool-down, which would delay predictive moves of the new release
 	return append(c, r.route(r.handOver(address), epoch), end)
 }
 
-// failover gives the work to the destination when the source is gone. With
-// many writers there is nothing to fence before: the source stays what it is
-// until the destination serves, and if it comes back first nothing has changed.
+// failover moves traffic to the destination after the source has failed. A multi-writer group
+// needs no fencing first. The source keeps its role until the destination serves, so nothing
+// has changed if it recovers before then.
 func (r run) failover() Step {
 	switch {
 	case r.single():
@@ -368,18 +369,18 @@ func (r run) failover() Step {
 	case r.dst.Health == forestall.HealthFailed:
 		return r.abort("the destination failed: %s", r.dst.Reason)
 	}
-	if other := r.otherCarrier(); r.src.ID == "" && other != "" {
+	if other := r.otherActive(); r.src.ID == "" && other != "" {
 		return r.abort("%s is active; specify it as the source", other)
 	}
 	last := func(address string) []fsm.Command {
 		var c []fsm.Command
 		if r.src.ID != "" {
-			c = append(c, r.order(r.src.ID, fsm.TriggerFenceFailed, "%s", r.op.Reason))
+			c = append(c, r.transition(r.src.ID, fsm.TriggerFenceFailed, "%s", r.op.Reason))
 		}
 		return append(c, r.takeOver(address, "failed; kept in quarantine for investigation")...)
 	}
 	switch {
-	case r.dst.IsActive(): // the switchover before it got that far
+	case r.dst.IsActive(): // activated by the switchover that was escalated
 		return do(last(r.dst.Address)...)
 	case r.op.Step == "fence", r.op.Step == "escalated":
 		return do(r.advance("activate", "a multi-writer group needs no fencing"))
@@ -389,8 +390,8 @@ func (r run) failover() Step {
 	return r.abort("unknown step %q", r.op.Step)
 }
 
-// otherCarrier is a resource that has the work beside source and destination.
-func (r run) otherCarrier() forestall.ResourceID {
+// otherActive returns an active resource other than the source and destination, or "".
+func (r run) otherActive() forestall.ResourceID {
 	for _, m := range r.s.ResourcesOf(r.op.Group) {
 		if m.IsActive() && m.ID != r.src.ID && m.ID != r.dst.ID {
 			return m.ID

@@ -13,12 +13,12 @@ import (
 	"github.com/forestall/forestall/server/fsm"
 )
 
-// eachRound begins a switchover, lets something happen after n rounds of it, for
-// every n, and hands over how that ended.
+// eachRound runs one switchover for every n, calls happens after n rounds, and checks how the
+// operation ended.
 func eachRound(t *testing.T, happens func(*world), check func(t *testing.T, w *world, n int, before forestall.Route)) {
 	t.Helper()
 	for n := 0; ; n++ {
-		w := furnished(t, true)
+		w := serviceWorld(t, true)
 		before := w.group().Route
 		if err := w.start(forestall.Switchover, fsm.ActorPlanner, func(op *forestall.Operation) { op.Source, op.Destination = "shop-1", "shop-2" }); err != nil {
 			t.Fatal(err)
@@ -28,7 +28,7 @@ func eachRound(t *testing.T, happens func(*world), check func(t *testing.T, w *w
 		}
 		over := w.newest().State.Final()
 		happens(w)
-		w.settled(10 * time.Minute)
+		w.runUntilIdle(10 * time.Minute)
 		if op := w.newest(); !op.State.Final() {
 			t.Fatalf("after round %d: it has not ended; it is %s in step %q", n, op.State, op.Step)
 		}
@@ -39,7 +39,7 @@ func eachRound(t *testing.T, happens func(*world), check func(t *testing.T, w *w
 	}
 }
 
-func TestASourceThatDiesInAnyRoundOfASwitchoverMakesItAFailoverInPlace(t *testing.T) {
+func TestSourceFailureEscalatesSwitchoverInAnyRound(t *testing.T) {
 	escalated := 0
 	eachRound(t, func(w *world) { w.procs["shop-1"].running = false }, func(t *testing.T, w *world, n int, _ forestall.Route) {
 		op, dst := w.newest(), w.resource("shop-2")
@@ -51,11 +51,11 @@ func TestASourceThatDiesInAnyRoundOfASwitchoverMakesItAFailoverInPlace(t *testin
 		}
 	})
 	if escalated < 10 {
-		t.Errorf("it escalated in %d rounds only: the story is not the one meant", escalated)
+		t.Errorf("it escalated in %d rounds only: too few for this scenario", escalated)
 	}
 }
 
-func TestASwitchoverCancelledInAnyRoundLeavesAllAsItWas(t *testing.T) {
+func TestCancelledSwitchoverIsRolledBackInAnyRound(t *testing.T) {
 	undone := 0
 	eachRound(t, func(w *world) {
 		if !w.newest().State.Final() {
@@ -72,11 +72,11 @@ func TestASwitchoverCancelledInAnyRoundLeavesAllAsItWas(t *testing.T) {
 		}
 	})
 	if undone < 10 {
-		t.Errorf("it was undone in %d rounds only: the story is not the one meant", undone)
+		t.Errorf("it was undone in %d rounds only: too few for this scenario", undone)
 	}
 }
 
-func TestADestinationThatDiesInAnyRoundBeforeTheLastGivesTheWorkBack(t *testing.T) {
+func TestDestinationFailureRestoresSourceTraffic(t *testing.T) {
 	undone := 0
 	eachRound(t, func(w *world) { w.procs["shop-2"].running = false }, func(t *testing.T, w *world, n int, before forestall.Route) {
 		if w.newest().State != forestall.Undone {
@@ -88,12 +88,12 @@ func TestADestinationThatDiesInAnyRoundBeforeTheLastGivesTheWorkBack(t *testing.
 		}
 	})
 	if undone < 10 {
-		t.Errorf("it was undone in %d rounds only: the story is not the one meant", undone)
+		t.Errorf("it was undone in %d rounds only: too few for this scenario", undone)
 	}
 }
 
-func TestAFailoverThatEscalatedIsNotCancelledSinceThereIsNothingToGoBackTo(t *testing.T) {
-	w := furnished(t, true)
+func TestEscalatedFailoverCannotBeCancelledWhileDestinationServes(t *testing.T) {
+	w := serviceWorld(t, true)
 	if err := w.start(forestall.Switchover, "bob", func(op *forestall.Operation) { op.Source, op.Destination = "shop-1", "shop-2" }); err != nil {
 		t.Fatal(err)
 	}
@@ -108,7 +108,7 @@ func TestAFailoverThatEscalatedIsNotCancelledSinceThereIsNothingToGoBackTo(t *te
 			w.raced = true
 		}
 	}
-	w.settled(time.Minute)
+	w.runUntilIdle(time.Minute)
 	if !errors.Is(refused, forestall.ErrRefused) || !strings.Contains(refused.Error(), "shop-1 has failed and shop-2 is serving") {
 		t.Errorf("cancelled: %v", refused)
 	}
@@ -117,8 +117,8 @@ func TestAFailoverThatEscalatedIsNotCancelledSinceThereIsNothingToGoBackTo(t *te
 	}
 }
 
-func TestAFailoverOnItsWayBackGoesForwardAgainWhenOnlyTheDestinationWorks(t *testing.T) {
-	w := furnished(t, true)
+func TestRollbackResumesFailoverIfOnlyDestinationWorks(t *testing.T) {
+	w := serviceWorld(t, true)
 	if err := w.start(forestall.Switchover, "bob", func(op *forestall.Operation) { op.Source, op.Destination = "shop-1", "shop-2" }); err != nil {
 		t.Fatal(err)
 	}
@@ -132,15 +132,15 @@ func TestAFailoverOnItsWayBackGoesForwardAgainWhenOnlyTheDestinationWorks(t *tes
 		fsm.AdvanceOperation{ID: op.ID, From: "escalated", To: "undo", Undo: true},
 		fsm.Transition{Resource: "shop-2", Trigger: fsm.TriggerRecover, Health: forestall.Healthy})
 	w.procs["shop-1"].running = false
-	w.settled(time.Minute)
+	w.runUntilIdle(time.Minute)
 	if op := w.newest(); op.State != forestall.Succeeded || w.resource("shop-1").IsActive() {
 		t.Errorf("left:\n%s", w.summary())
 	}
 }
 
-func TestARestartAtAnotherAddressMovesTheRouteWithIt(t *testing.T) {
+func TestRestartAtNewAddressUpdatesRoute(t *testing.T) {
 	for _, seenFirst := range []bool{false, true} {
-		w := furnished(t, false)
+		w := serviceWorld(t, false)
 		p := w.procs["shop-1"]
 		p.running = false
 		w.step()
@@ -149,8 +149,8 @@ func TestARestartAtAnotherAddressMovesTheRouteWithIt(t *testing.T) {
 		}
 		w.agents["e1"].slow[forestall.VerbRestart] = 8 * time.Second
 		w.step()
-		p.address, p.running = "10.0.0.9:9999", seenFirst // the fake's restart starts it where it says
-		w.settled(time.Minute)
+		p.address, p.running = "10.0.0.9:9999", seenFirst // the fake driver restarts it at this address
+		w.runUntilIdle(time.Minute)
 		r, e := w.resource("shop-1"), w.group().Route.Endpoints[0]
 		if r.Address != p.address || e.Address != p.address || r.Health != forestall.Unknown || e.Weight != 100 {
 			t.Errorf("seen first %v: resource at %s is %s, route to %s with %d", seenFirst, r.Address, r.Health, e.Address, e.Weight)
@@ -158,8 +158,8 @@ func TestARestartAtAnotherAddressMovesTheRouteWithIt(t *testing.T) {
 	}
 }
 
-func TestAMoveLeavesTheShareOfOtherCarriersAlone(t *testing.T) {
-	w := furnished(t, true)
+func TestMoveKeepsWeightsOfOtherInstances(t *testing.T) {
+	w := serviceWorld(t, true)
 	w.place("shop-3", "w2", "west", "shop-1")
 	if err := w.start(forestall.Switchover, "setup", func(op *forestall.Operation) { op.Source, op.Destination = "shop-1", "shop-3" }); err != nil {
 		t.Fatal(err)
@@ -173,11 +173,10 @@ func TestAMoveLeavesTheShareOfOtherCarriersAlone(t *testing.T) {
 	}
 }
 
-// TestRandomWorlds lets anything happen for a while: deaths, silence, losses,
-// slow and failing verbs, new leaders, holds, cancels, and changes between what
-// the leader saw and what it proposed. The invariants hold in every round; when
-// the world calms down, whatever runs comes to an end.
-func TestRandomWorlds(t *testing.T) {
+// TestRandomFaults injects crashes, disconnections, lost messages, slow and failing tasks,
+// leader changes, holds, cancellations and races with the leader's proposals. The invariants
+// must hold in every round, and every operation must end once the faults stop.
+func TestRandomFaults(t *testing.T) {
 	ended, deleted := map[string]int{}, 0
 	missing := func() (out []string) {
 		if deleted == 0 {
@@ -191,7 +190,7 @@ func TestRandomWorlds(t *testing.T) {
 		return out
 	}
 	world := func(rt *rapid.T) {
-		w := furnished(rt, rapid.IntRange(0, 3).Draw(rt, "standby") > 0)
+		w := serviceWorld(rt, rapid.IntRange(0, 3).Draw(rt, "standby") > 0)
 		pick := func(label string, of ...string) string { return rapid.SampledFrom(of).Draw(rt, label) }
 		id := func(s string) forestall.ResourceID { return forestall.ResourceID(s) }
 		disturb := func() {
@@ -210,7 +209,7 @@ func TestRandomWorlds(t *testing.T) {
 				if what == "lift" {
 					c = fsm.LiftHold{Mode: mode, Scope: forestall.ScopeFleet, Actor: "alice"}
 				}
-				w.apply("alice", c) //nolint:errcheck // there may be none to lift
+				w.apply("alice", c) // may be rejected
 			case "cancel":
 				if !w.newest().State.Final() {
 					w.cancel()
@@ -233,7 +232,7 @@ func TestRandomWorlds(t *testing.T) {
 					p.failed = 50
 				}
 			case "deaf", "hear":
-				w.routers[forestall.NodeID(pick("node", "e1", "w1", "w2"))].deaf = what == "deaf"
+				w.routers[forestall.NodeID(pick("node", "e1", "w1", "w2"))].ignoresRoutes = what == "deaf"
 			case "delete":
 				if w.delete(forestall.Stop) == nil {
 					deleted++
@@ -242,7 +241,7 @@ func TestRandomWorlds(t *testing.T) {
 				w.routers["w2"].lingers["shop-1"] = true
 			}
 		}
-		busy := rapid.IntRange(2, 40).Draw(rt, "busy") // one disturbance in so many chances
+		busy := rapid.IntRange(2, 40).Draw(rt, "busy") // mean number of chances between two faults
 		w.lossy = func() bool { return rapid.IntRange(0, 19).Draw(rt, "lost") == 0 }
 		w.before = func() {
 			if rapid.IntRange(0, busy).Draw(rt, "race") == 0 {
@@ -256,7 +255,7 @@ func TestRandomWorlds(t *testing.T) {
 			if w.group().Operation == "" && rapid.IntRange(0, 3).Draw(rt, "start") > 0 {
 				kind := forestall.OperationKind(pick("kind", "switchover", "switchover", "switchover", "failover", "restart", "pre-provision", "deprovision", "drill", "failback"))
 				by := pick("by", fsm.ActorPlanner, "bob")
-				w.start(kind, by, func(op *forestall.Operation) { //nolint:errcheck // it may not fit
+				w.start(kind, by, func(op *forestall.Operation) { // may be rejected
 					op.Source, op.Destination = id(pick("from", "shop-1", "shop-2", "")), id(pick("to", "shop-1", "shop-2", "new"))
 					switch kind {
 					case forestall.PreProvision:
@@ -273,19 +272,19 @@ func TestRandomWorlds(t *testing.T) {
 			}
 			w.step()
 		}
-		// It calms down: everything can be heard, nothing dies or is held any more.
+		// Stop the faults: reconnect all agents and remove all holds.
 		w.lossy, w.before = nil, nil
 		for _, h := range w.s.Holds() {
 			w.must(fsm.LiftHold{Mode: h.Mode, Scope: h.Scope, Name: h.Name, Actor: "alice"})
 		}
 		for n, a := range w.agents {
-			a.silent, w.routers[n].deaf = false, false
+			a.silent, w.routers[n].ignoresRoutes = false, false
 			clear(a.bad)
 		}
 		if op := w.newest(); op.State == forestall.AwaitingApproval {
 			w.must(fsm.ApproveOperation{ID: op.ID, Actor: "alice"})
 		}
-		w.settled(20 * time.Minute)
+		w.runUntilIdle(20 * time.Minute)
 		op := w.newest()
 		if w.group().Deleting {
 			rt.Fatalf("its group is not deleted yet; it is in step %q\n%s", op.Step, w.out.String())
@@ -297,20 +296,20 @@ func TestRandomWorlds(t *testing.T) {
 			ended[string(o.Kind)+" "+string(o.State)]++
 		}
 	}
-	// The rarest end comes three times in a hundred worlds: none in a hundred is luck, in a thousand it is not.
+	// The rarest result occurs in 3 % of the runs. It can be missing from 100 runs by chance,
+	// but not from 1,000.
 	for try := 0; try == 0 || try < 10 && len(missing()) > 0; try++ {
 		rapid.Check(t, world)
 	}
 	t.Logf("ended: %v, groups deleted: %d", ended, deleted)
 	if none := missing(); len(none) > 0 {
-		t.Errorf("not seen in all worlds, which are not random enough: %s", strings.Join(none, ", "))
+		t.Errorf("results that no random run produced: %s", strings.Join(none, ", "))
 	}
 }
 
-// TestANodeThatIsGoneBarsNoMove: what it had stays in the route, without weight, until
-// the next change of the route.
-func TestANodeThatIsGoneBarsNoMove(t *testing.T) {
-	w := furnished(t, true)
+// The removed node's endpoint stays in the route with weight 0 until the next route change.
+func TestRemovedNodeDoesNotBlockSwitchover(t *testing.T) {
+	w := serviceWorld(t, true)
 	g := w.group()
 	g.Spec.Instances = 2
 	w.must(fsm.PutGroup{Spec: g.Spec}, fsm.PutNode{Node: forestall.Node{ID: "e2", Environment: "east", Address: "10.0.0.7", Slots: 9, InstanceID: "i-e2", Peer: "10.0.0.1:7600"}})
@@ -322,7 +321,7 @@ func TestANodeThatIsGoneBarsNoMove(t *testing.T) {
 	if got := shares(w.group().Route); got != "shop-1=100 shop-3=0" {
 		t.Fatalf("the route is %s", got)
 	}
-	p := &player{t: t, w: w, dies: -1}
+	p := &player{t: t, w: w, leaderDiesAt: -1}
 	p.play("start switchover from=shop-1 to=shop-2")
 	p.play("end")
 	if op := w.newest(); op.State != forestall.Succeeded || shares(w.group().Route) != "shop-2=100" {

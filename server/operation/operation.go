@@ -105,7 +105,7 @@ type Step struct {
 	Successor forestall.NodeID
 }
 
-// undoes reports that the step turns back.
+// undoes reports whether the step starts a rollback.
 func (s Step) undoes() bool {
 	if len(s.Commands) != 1 {
 		return false
@@ -114,29 +114,29 @@ func (s Step) undoes() bool {
 	return ok && c.Undo
 }
 
-// Time limits of steps. A step past its limit has been looked at: its task's
-// result says what was seen (drivers/README.md), and the operation is undone,
-// or goes forward past the point of no return.
+// Time limits of steps. When a task times out, its result describes what the driver observed
+// (drivers/README.md). The operation is then rolled back or, past the point of no return,
+// continues.
 const (
 	provisionWithin = 5 * time.Minute
 	copyWithin      = 24 * time.Hour   // a database's initial copy, as long as it makes progress
-	prepareWithin   = 20 * time.Second // a driver's answer whether anything forbids a move, and what it does ahead
+	prepareWithin   = 20 * time.Second // for a driver to check and prepare a move
 	activateWithin  = 30 * time.Second
 	restartWithin   = 30 * time.Second
-	proveWithin     = time.Minute // also: until the state machine accepts what it refused
+	proveWithin     = time.Minute // for readiness, and for the state machine to accept a rejected proposal
 	drillWithin     = 5 * time.Minute
 	retireWithin    = time.Minute
-	undoWithin      = 10 * time.Second // rule 4
-	appliedWithin   = 10 * time.Second // routers confirm a route, or are held for absent
-	freshFor        = 5 * time.Second  // evidence of an agent
-	taskSlack       = 10 * time.Second // past a task's own timeout, for its report
-	connectWithin   = 3 * time.Second  // routers log in ahead of a move, while work goes on
-	settleWithin    = time.Second      // a session that is not held by then is one that cannot be moved
+	undoWithin      = 10 * time.Second // safety rule 4
+	appliedWithin   = 10 * time.Second // for routers to confirm a route, after which they are ignored
+	freshFor        = 5 * time.Second  // maximum age of an agent's report
+	taskSlack       = 10 * time.Second // added to a task's timeout, for its result to arrive
+	connectWithin   = 3 * time.Second  // for routers to log in at the destination while the source still serves
+	settleWithin    = time.Second      // a session that is not held by then cannot be migrated
 	retryAfter      = 10 * time.Second // doubles with each attempt past the point of no return
 	retryAtMost     = 10 * time.Minute
-	// To make a writer of a server that was adopted, or of the last one that is left,
-	// before it is stopped for that: its epoch may be burned.
-	triesBeforeAFence = 3
+	// attemptsBeforeFence is the number of attempts to activate an adopted server, or the last
+	// candidate, before it is fenced. Its epoch may have been revoked.
+	attemptsBeforeFence = 3
 )
 
 // run is one evaluation of Next.
@@ -145,8 +145,8 @@ type run struct {
 	op       forestall.Operation
 	g        forestall.Group
 	spec     forestall.GroupSpec
-	src, dst forestall.Resource // zero where the operation has none, or none yet
-	base     forestall.Resource // a rollout's baseline; as above
+	src, dst forestall.Resource // zero if the operation has none, or none yet
+	base     forestall.Resource // a rollout's baseline, or zero
 	v        View
 	now      time.Time
 }
@@ -162,20 +162,20 @@ func Next(s fsm.State, id forestall.OperationID, v View, now time.Time) Step {
 	r.src, _ = s.Resource(op.Source)
 	r.dst, _ = s.Resource(op.Destination)
 	r.base, _ = s.Resource(op.Baseline)
-	r.spec.Policy = r.hurried()
+	r.spec.Policy = r.effectivePolicy()
 	switch op.State {
 	case forestall.AwaitingApproval:
 		return r.awaitApproval()
 	case forestall.Undoing:
-		return r.accepted(r.undo())
+		return r.validated(r.undo())
 	default:
-		return r.accepted(r.running())
+		return r.validated(r.running())
 	}
 }
 
-// running is the next step under the holds in force. Before the point of no
-// return, kill undoes the planner's operations; the other modes let them finish
-// the step that was begun, and take no further one, but for the way back.
+// running returns the next step of a running operation, subject to holds. Before the point of
+// no return, a kill switch rolls back automatic operations. Under the other modes, the current
+// step's tasks continue and a rollback may start, but no other step does.
 func (r run) running() Step {
 	for _, m := range r.s.ResourcesOf(r.op.Group) {
 		if at := r.v.Seen[m.ID].Glass; !at.IsZero() && !RequestedAfter(r.op, at) {
@@ -183,8 +183,8 @@ func (r run) running() Step {
 		}
 	}
 	h, effect, held := r.hold()
-	if held && effect.RunningUndone && !r.stranded() {
-		return r.abort("%s", words(h))
+	if held && effect.RunningUndone && !r.onlyDestinationWorks() {
+		return r.abort("%s", describeHold(h))
 	}
 	if why := r.obstructsShutdown(); why != "" {
 		return r.abort("%s", why)
@@ -193,7 +193,7 @@ func (r run) running() Step {
 	if !held || step.undoes() || fsm.Migrating(r.op) {
 		return step
 	}
-	return Step{Tasks: step.Tasks, Waiting: words(h)}
+	return Step{Tasks: step.Tasks, Waiting: describeHold(h)}
 }
 
 // RequestedAfter reports whether an operator requested op after the break-glass promotion at
@@ -202,11 +202,11 @@ func RequestedAfter(op forestall.Operation, broken time.Time) bool {
 	return op.RequestedBy != fsm.ActorPlanner && op.CreatedAt.After(broken)
 }
 
-func words(h forestall.Hold) string {
+func describeHold(h forestall.Hold) string {
 	return strings.TrimSpace(fmt.Sprintf("%s of %s %s", h.Mode, h.Scope, h.Name)) + " by " + h.Actor + ": " + h.Reason
 }
 
-// hold is the one that bars a further step, those that undo first.
+// hold returns the hold that blocks the next step, preferring one that forces a rollback.
 func (r run) hold() (h forestall.Hold, effect fsm.ModeEffect, held bool) {
 	if r.op.RequestedBy != fsm.ActorPlanner || r.op.NoReturn {
 		return h, effect, false
@@ -253,10 +253,10 @@ func (r run) byKind() Step {
 	return r.fail("this release does not support operations of kind %s", r.op.Kind)
 }
 
-// accepted asks the state machine what it would say. What it refuses may be
-// accepted later (a hold-down ends, a budget is free again); when it is not,
-// the operation is undone where it can be.
-func (r run) accepted(step Step) Step {
+// validated applies the step's commands to a copy of the state. A rejection may be temporary,
+// for example until a hold-down ends or a budget is free. If it persists, the operation is
+// rolled back where possible.
+func (r run) validated(step Step) Step {
 	err := r.try(step.Commands)
 	if err == nil {
 		return step
@@ -298,8 +298,8 @@ func wait(format string, args ...any) Step { return Step{Waiting: fmt.Sprintf(fo
 
 func do(c ...fsm.Command) Step { return Step{Commands: c} }
 
-// since is how long the step has run; waited, how long of that this leader has
-// been there to hear an answer.
+// since returns the age of the current step. waited returns the part of that time during which
+// this server was the leader.
 func (r run) since() time.Duration { return r.now.Sub(r.op.StepSince) }
 
 func (r run) waited() time.Duration {
@@ -321,15 +321,16 @@ func (r run) fail(format string, args ...any) Step {
 	return do(fsm.EndOperation{ID: r.op.ID, State: forestall.FailedOperation, Error: fmt.Sprintf(format, args...)})
 }
 
-// abort turns to undoing (rule 4), which the FSM refuses past no return.
+// abort starts a rollback (safety rule 4). The state machine rejects it past the point of no
+// return.
 func (r run) abort(format string, args ...any) Step {
 	c := r.advance("undo", format, args...)
 	c.Undo = true
 	return do(c)
 }
 
-// order is a transition of res under the operation and the group's epoch.
-func (r run) order(res forestall.ResourceID, trigger fsm.Trigger, format string, args ...any) fsm.Transition {
+// transition returns a transition of res with the operation's ID and the group's epoch.
+func (r run) transition(res forestall.ResourceID, trigger fsm.Trigger, format string, args ...any) fsm.Transition {
 	return fsm.Transition{Resource: res, Trigger: trigger, Operation: r.op.ID, Epoch: r.g.Epoch, Reason: fmt.Sprintf(format, args...)}
 }
 
@@ -339,7 +340,7 @@ func TaskOf(op forestall.Operation) forestall.TaskID {
 	return forestall.TaskID(string(op.ID) + "." + op.Step)
 }
 
-// task is the order of the running step to the node of res.
+// task returns the current step's task for the node of res.
 func (r run) task(verb forestall.TaskVerb, res forestall.Resource, timeout time.Duration) forestall.Task {
 	return r.withVM(forestall.Task{
 		ID:       TaskOf(r.op),
@@ -356,17 +357,17 @@ func (r run) task(verb forestall.TaskVerb, res forestall.Resource, timeout time.
 	}, res)
 }
 
-// roleFor is what the verb is about: who does the work, or is to, or may have
-// begun to; or a standby.
+// roleFor returns the role that a task applies to. It is the active role if res is active, is
+// to be activated or may have begun to serve, and standby otherwise.
 func (r run) roleFor(verb forestall.TaskVerb, res forestall.Resource) forestall.Role {
 	if verb == forestall.VerbActivate || res.IsActive() || res.Phase == forestall.Activating || res.Phase == forestall.Fencing {
-		return r.carrying()
+		return r.activeRole()
 	}
 	return forestall.RoleStandby
 }
 
-// carrying is the role of who does the group's work.
-func (r run) carrying() forestall.Role {
+// activeRole returns the role of the group's active instances.
+func (r run) activeRole() forestall.Role {
 	if r.single() {
 		return forestall.RoleWriter
 	}
@@ -375,9 +376,9 @@ func (r run) carrying() forestall.Role {
 
 func (r run) single() bool { return r.spec.WriterPolicy == forestall.Single }
 
-// outcome is what became of the running step's task: pending (with the task to
-// keep in flight), done well, or done badly with why.
-func (r run) outcome(t forestall.Task) (res forestall.TaskResult, done bool, bad string) {
+// outcome returns the result of task t so far. done is false while it is pending. failure is
+// the error message if it has failed or timed out.
+func (r run) outcome(t forestall.Task) (res forestall.TaskResult, done bool, failure string) {
 	res, ok := r.v.Tasks[t.ID]
 	switch {
 	case ok && res.Done && res.OK:
@@ -401,8 +402,8 @@ func (r run) inFlight(t forestall.Task, res forestall.TaskResult) Step {
 	return s
 }
 
-// ready reports whether the readiness of res was seen within its TTL. A cold
-// standby is ready when its agent knows of it: there is no more to ask for.
+// ready reports whether a recent report shows res as ready, and otherwise why not. A cold
+// standby is ready as soon as its agent reports it.
 func (r run) ready(res forestall.Resource) (bool, string) {
 	s, ok := r.v.Seen[res.ID]
 	switch {
@@ -418,7 +419,8 @@ func (r run) ready(res forestall.Resource) (bool, string) {
 	return true, ""
 }
 
-// awaitReady waits for the readiness of the destination, but not for ever.
+// awaitReady waits for the destination to become ready. Before the point of no return, it
+// rolls back after proveWithin.
 func (r run) awaitReady(why string) Step {
 	if r.waited() > proveWithin && !r.op.NoReturn {
 		return r.abort("%s is not ready: %s", r.dst.ID, why)
@@ -426,17 +428,17 @@ func (r run) awaitReady(why string) Step {
 	return wait("waiting for %s to become ready: %s", r.dst.ID, why)
 }
 
-// activate brings the destination from standby to carrying by one task; after
-// says, by the address where it serves, what is to be committed with that.
+// activate makes the destination active with one task. after receives its address, and returns
+// the commands to commit together with the role change.
 func (r run) activate(after func(address string) []fsm.Command) Step {
 	if r.dst.Phase != forestall.Activating {
 		switch ready, why := r.ready(r.dst); {
-		case !ready && r.vanished():
+		case !ready && r.destinationAgentGone():
 			return r.abort("the agent on %s stopped reporting", r.dst.Node)
 		case !ready:
 			return r.awaitReady(why)
 		}
-		begin := r.order(r.dst.ID, fsm.TriggerActivate, "activating")
+		begin := r.transition(r.dst.ID, fsm.TriggerActivate, "activating")
 		begin.Phase, begin.ReadyAt = forestall.Activating, r.v.Seen[r.dst.ID].At
 		return do(begin)
 	}
@@ -448,32 +450,33 @@ func (r run) activate(after func(address string) []fsm.Command) Step {
 	if r.src.Health != forestall.HealthFailed {
 		t.Source = r.src.Address
 	}
-	res, done, bad := r.outcome(t)
+	res, done, failure := r.outcome(t)
 	switch {
-	case bad != "" && r.op.NoReturn && !r.v.Seen[r.dst.ID].Glass.IsZero():
-		return r.patiently("activate", bad) // it is the only one that works
-	case bad != "" && r.op.NoReturn && r.adopts() && !r.adoptionNeedsRestart():
-		return r.patiently("activate", bad) // it works on as it did for its owner
-	case bad != "" && r.op.NoReturn: // T18: it may have begun to write
-		return do(r.order(r.dst.ID, fsm.TriggerAbort, "activation failed: %s", bad), r.numbered(forestall.VerbFence, r.dst, "activation of %s failed: %s", r.dst.ID, bad))
-	case bad != "":
-		return r.abort("activation of %s failed: %s", r.dst.ID, bad)
-	case !done && r.vanished():
+	case failure != "" && r.op.NoReturn && !r.v.Seen[r.dst.ID].Glass.IsZero():
+		return r.retryWithBackoff("activate", failure) // after a break-glass promotion it is the only working instance
+	case failure != "" && r.op.NoReturn && r.adopts() && !r.adoptionNeedsRestart():
+		return r.retryWithBackoff("activate", failure) // an adopted server keeps running as before
+	case failure != "" && r.op.NoReturn: // it may have begun to write, so it must be fenced
+		return do(r.transition(r.dst.ID, fsm.TriggerAbort, "activation failed: %s", failure), r.newStepFor(forestall.VerbFence, r.dst, "activation of %s failed: %s", r.dst.ID, failure))
+	case failure != "":
+		return r.abort("activation of %s failed: %s", r.dst.ID, failure)
+	case !done && r.destinationAgentGone():
 		return r.abort("activation of %s failed: the agent on %s stopped reporting", r.dst.ID, r.dst.Node)
 	case !done:
 		return r.inFlight(t, res)
 	}
-	serving := r.order(r.dst.ID, fsm.TriggerActivate, "activated: %s", res.Message)
-	serving.Role, serving.Phase, serving.Address = r.carrying(), forestall.Steady, res.Address
+	serving := r.transition(r.dst.ID, fsm.TriggerActivate, "activated: %s", res.Message)
+	serving.Role, serving.Phase, serving.Address = r.activeRole(), forestall.Steady, res.Address
 	return do(append([]fsm.Command{serving}, after(cmp.Or(res.Address, r.dst.Address))...)...)
 }
 
-// route proposes next as the group's route, under an epoch. What was forgotten with its
-// node stays in it only where nothing else is left: that there was a carrier.
+// route returns the command that makes next the group's route in the given epoch. It drops the
+// endpoints of removed resources unless no other is left, in which case they record that the
+// group had an active instance.
 func (r run) route(next forestall.Route, epoch uint64) fsm.PutRoute {
 	gone := func(e forestall.Endpoint) bool {
-		_, there := r.s.Resource(e.Resource)
-		return !there
+		_, exists := r.s.Resource(e.Resource)
+		return !exists
 	}
 	if left := slices.DeleteFunc(slices.Clone(next.Endpoints), gone); len(left) > 0 {
 		next.Endpoints = left
@@ -486,10 +489,10 @@ func (r run) route(next forestall.Route, epoch uint64) fsm.PutRoute {
 	return fsm.PutRoute{Route: next, Operation: r.op.ID}
 }
 
-// handOver is the route after the destination took all of the source's work:
-// what other carriers have stays theirs. A release that was still being judged when the
-// source failed gets no more than it has, where others serve, or as good as nothing
-// where it had copies only.
+// handOver returns the route in which the destination has taken over the source's traffic.
+// Other active instances keep their weights. If the source fails during a rollout while others
+// serve, the unproven release keeps its current share, or gets 1 % if it had only mirrored
+// requests.
 func (r run) handOver(address string) forestall.Route {
 	next := r.g.Route
 	switch {
@@ -508,8 +511,8 @@ func (r run) handOver(address string) forestall.Route {
 	return next
 }
 
-// othersServe reports whether work goes to a carrier beside source and destination
-// that has not failed.
+// othersServe reports whether traffic goes to a working active instance other than the source
+// and destination.
 func (r run) othersServe() bool {
 	return slices.ContainsFunc(r.g.Route.Endpoints, func(e forestall.Endpoint) bool {
 		other, _ := r.s.Resource(e.Resource)

@@ -10,16 +10,15 @@ import (
 	"github.com/forestall/forestall/server/fsm"
 )
 
-// preProvision buys a standby: place, provision, prove. The first resource of
-// a group goes on to serve at once, since nothing carries the work yet. When a
-// single writer's first one cannot be activated it is fenced and removed, and
-// the planner may try another (T18); a server that was adopted is started again.
+// preProvision creates a standby in the steps place, provision and prove. A group's first
+// resource is then activated. If that fails for a single writer, the resource is fenced and
+// removed, and the planner may try another node. An adopted server is restarted instead.
 func (r run) preProvision() Step {
 	placed := r.dst.ID != ""
 	verb := r.verb()
 	switch {
 	case r.op.Step == "place" && placed:
-		return r.rejoin()
+		return r.beginRejoin()
 	case r.op.Step == "place":
 		return do(
 			fsm.AddResource{Claim: r.op.ID, Resource: forestall.Resource{
@@ -28,24 +27,24 @@ func (r run) preProvision() Step {
 			r.advance("provision", "%s placed on %s in %s, tier %s", r.op.Destination, r.op.Node, r.op.Environment, r.op.Tier),
 		)
 	case r.op.Step == "rejoin":
-		return r.rejoining()
+		return r.runRejoin()
 	case verb == "provision":
 		t := r.task(forestall.VerbProvision, r.dst, provisionLimit(r.spec, r.op))
-		t.Source, t.From, t.Sync = r.src.Address, r.from(), r.preset()
+		t.Source, t.From, t.Sync = r.src.Address, r.copySource(), r.initialSyncSet()
 		if r.listedActive() {
-			t.Role = r.carrying()
+			t.Role = r.activeRole()
 		}
-		res, done, bad := r.outcome(t)
+		res, done, failure := r.outcome(t)
 		switch {
-		case bad != "" && r.op.NoReturn: // what is there was fenced, and has all its data
-			return r.patiently(verb, bad)
-		case bad != "":
-			return r.abort("provisioning failed: %s", bad)
+		case failure != "" && r.op.NoReturn: // the resource was fenced and still has all its data
+			return r.retryWithBackoff(verb, failure)
+		case failure != "":
+			return r.abort("provisioning failed: %s", failure)
 		case !done && t.Timeout.D() > provisionWithin && min(r.waited(), r.now.Sub(r.v.Progressed)) > provisionWithin:
 			return r.abort("provisioning failed: no progress for %s (last: %q)", provisionWithin, res.Message)
-		case !done && r.vanished():
+		case !done && r.destinationAgentGone():
 			return r.abort("provisioning failed: the agent on %s stopped reporting", r.dst.Node)
-		case !done && r.orphaned():
+		case !done && r.sourceGone():
 			return r.abort("provisioning failed: the source %s failed (%s) before the copy was complete", r.src.ID, r.src.Reason)
 		case !done:
 			return r.inFlight(t, res)
@@ -53,39 +52,39 @@ func (r run) preProvision() Step {
 		return do(r.advance("prove", "listening on %s after %s", res.Address, res.Took.D().Round(time.Millisecond)))
 	case r.op.Step == "prove":
 		return r.prove()
-	case r.op.Step == "commit": // single writer: nobody has it, so there is nobody to fence
+	case r.op.Step == "commit": // a group's first single writer has no predecessor to fence
 		next := r.advance("activate", "epoch %d", r.g.NextEpoch())
-		if r.op.NoReturn { // each order is a new one
-			next = r.another("activate", "epoch %d", r.g.NextEpoch())
+		if r.op.NoReturn { // a new step name gives the task a new ID
+			next = r.newStep("activate", "epoch %d", r.g.NextEpoch())
 		}
 		return do(fsm.CommitEpoch{Operation: r.op.ID, Epoch: r.g.NextEpoch()}, next)
 	case verb == "activate":
-		return r.activate(r.first)
+		return r.activate(r.routeNewInstance)
 	case verb == string(forestall.VerbFence):
-		proven, said, waiting := r.fenced()
-		if said == "" {
+		proven, message, waiting := r.fenceDestination()
+		if message == "" {
 			return waiting
 		}
 		if r.adopts() {
-			again := r.order(r.dst.ID, fsm.TriggerRejoin, "restarting on its own data, which is the only copy")
+			again := r.transition(r.dst.ID, fsm.TriggerRejoin, "restarting on its own data, which is the only copy")
 			again.Health, again.Phase, again.Tier = forestall.Unknown, forestall.Provisioning, forestall.Hot
-			return do(proven, again, r.another("provision", "%s", said))
+			return do(proven, again, r.newStep("provision", "%s", message))
 		}
-		return do(proven, r.advance("retire", "%s", said))
+		return do(proven, r.advance("retire", "%s", message))
 	case r.op.Step == "retire":
-		return r.retire("activation failed", fsm.EndOperation{ID: r.op.ID, State: forestall.FailedOperation, Error: r.said("activate")})
+		return r.retire("activation failed", fsm.EndOperation{ID: r.op.ID, State: forestall.FailedOperation, Error: r.stepMessage("activate")})
 	}
 	return r.abort("unknown step %q", r.op.Step)
 }
 
-// from is a standby that has the data as well: a copy from there does not burden the
-// writer, which may be why there is to be a copy (rule 8). Empty: there is none.
-func (r run) from() string {
+// copySource returns the address of a standby to copy the data from, or "". That avoids load
+// on the primary, whose problems may be the reason for the copy (safety rule 8).
+func (r run) copySource() string {
 	best := ""
 	for _, m := range r.s.ResourcesOf(r.op.Group) {
 		fit, _ := r.ready(m)
 		// A standby that has not yet replicated from the current primary may have diverged.
-		if m.ID == r.dst.ID || !follows(m) || m.Health != forestall.Healthy || !fit || !m.StaleSince.IsZero() {
+		if m.ID == r.dst.ID || !isReplicating(m) || m.Health != forestall.Healthy || !fit || !m.StaleSince.IsZero() {
 			continue
 		}
 		if best == "" || m.Environment == r.dst.Environment {
@@ -95,22 +94,22 @@ func (r run) from() string {
 	return best
 }
 
-// adopts reports that the operation takes over a server which ran before us. It is
-// not ours to stop or to leave stopped because something went wrong on the way.
+// adopts reports whether the operation takes over a server that was already running. A failed
+// adoption must not stop it or leave it stopped.
 func (r run) adopts() bool {
-	return r.op.Kind == forestall.PreProvision && r.op.Source == "" && (r.spec.Capabilities().Adopt != nil || r.fixed())
+	return r.op.Kind == forestall.PreProvision && r.op.Source == "" && (r.spec.Capabilities().Adopt != nil || r.hasFixedMembers())
 }
 
-// patiently has the running step's order given again after a while.
-func (r run) patiently(verb, bad string) Step {
-	if pause := r.pause(verb); r.since() < pause {
-		return wait("%s of %s: %s; retrying after %s; %s", verb, r.dst.ID, bad, pause, r.wayOut())
+// retryWithBackoff repeats the current step's task after a delay.
+func (r run) retryWithBackoff(verb, failure string) Step {
+	if pause := r.backoff(verb); r.since() < pause {
+		return wait("%s of %s: %s; retrying after %s; %s", verb, r.dst.ID, failure, pause, r.releaseHint())
 	}
-	return do(r.again("%s of %s: %s", verb, r.dst.ID, bad))
+	return do(r.nextAttempt("%s of %s: %s", verb, r.dst.ID, failure))
 }
 
-// said is how the last step of that name ended.
-func (r run) said(step string) string {
+// stepMessage returns the message of the latest step with the given name.
+func (r run) stepMessage(step string) string {
 	for _, st := range slices.Backward(r.op.Steps) {
 		if st.Name == step {
 			return st.Message
@@ -127,89 +126,90 @@ func provisionLimit(spec forestall.GroupSpec, op forestall.Operation) time.Durat
 	return provisionWithin
 }
 
-// vanished reports whether the agent that provisions the destination has been gone for
-// longer than a restart of the agent takes. A group that is down does not wait that long.
-func (r run) vanished() bool {
-	patience := proveWithin
-	if r.down() {
-		patience = freshFor
+// destinationAgentGone reports whether the destination's agent has been disconnected for
+// longer than an agent restart takes. A group that is down does not wait that long.
+func (r run) destinationAgentGone() bool {
+	limit := proveWithin
+	if r.groupDown() {
+		limit = freshFor
 	}
-	return !r.op.NoReturn && !r.v.Connected[r.dst.Node] && min(r.waited(), r.now.Sub(r.v.Seen[r.dst.ID].At)) > patience
+	return !r.op.NoReturn && !r.v.Connected[r.dst.Node] && min(r.waited(), r.now.Sub(r.v.Seen[r.dst.ID].At)) > limit
 }
 
-// down reports whether an active instance of the group has failed, or its commits are blocked.
-func (r run) down() bool {
+// groupDown reports whether an active instance of the group has failed, or its commits are blocked.
+func (r run) groupDown() bool {
 	lacking := MissingSyncStandbys(r.s, r.g) > 0
-	if waits := r.v.Seen[r.op.Source].Waits; waits != nil { // a new primary may still wait for the former one
-		lacking = lacking || len(slices.DeleteFunc(slices.Clone(r.s.ResourcesOf(r.op.Group)), func(m forestall.Resource) bool { return !follows(m) })) < waits.K
+	if waits := r.v.Seen[r.op.Source].Waits; waits != nil { // a new primary's synchronous standby set may still list the former one
+		lacking = lacking || len(slices.DeleteFunc(slices.Clone(r.s.ResourcesOf(r.op.Group)), func(m forestall.Resource) bool { return !isReplicating(m) })) < waits.K
 	}
 	return lacking && !r.spec.Capabilities().Sync.Degrades ||
-		slices.ContainsFunc(r.carriers(), func(m forestall.Resource) bool { return m.Health == forestall.HealthFailed })
+		slices.ContainsFunc(r.activeResources(), func(m forestall.Resource) bool { return m.Health == forestall.HealthFailed })
 }
 
-// orphaned reports that what is copied from is no more: its process set is gone,
-// or its host is silent, for longer than the last of a copy takes to start. A
-// source that was known to have failed when this was decided may be all there is.
-func (r run) orphaned() bool {
+// sourceGone reports whether the source of a copy has failed, and its processes have exited or
+// its agent is disconnected. A nearly complete copy gets freshFor to start. A source that had
+// already failed when the operation began does not count, because it may be the only one.
+func (r run) sourceGone() bool {
 	if r.src.Health != forestall.HealthFailed || !r.src.HealthSince.After(r.op.CreatedAt) || r.now.Sub(r.src.HealthSince) < freshFor {
 		return false
 	}
 	return r.v.Seen[r.src.ID].Running == "no" || !r.v.Connected[r.src.Node]
 }
 
-// prove makes a standby of what was provisioned, when it is seen ready.
+// prove makes the provisioned resource a standby once it reports ready.
 func (r run) prove() Step {
 	if ready, why := r.ready(r.dst); !ready {
-		if !r.rejoins() && r.vanished() {
+		if !r.isRejoin() && r.destinationAgentGone() {
 			return r.abort("the agent on %s stopped reporting", r.dst.Node)
 		}
-		if r.rejoins() && (r.waited() > proveWithin || r.src.Health == forestall.HealthFailed) {
-			return r.leave("%s was set up to replicate from %s but is not ready: %s", r.dst.ID, r.upstream(), why)
+		if r.isRejoin() && (r.waited() > proveWithin || r.src.Health == forestall.HealthFailed) {
+			return r.failRejoin("%s was set up to replicate from %s but is not ready: %s", r.dst.ID, r.upstream(), why)
 		}
 		return r.awaitReady(why)
 	}
-	proven := r.provenReady()
-	others := r.carriers()
+	proven := r.readyTransition()
+	others := r.activeResources()
 	first := len(others) == 0 && len(r.g.Route.Endpoints) == 0 && r.op.Source == ""
 	switch {
 	case first && r.single():
 		return do(proven, r.advance("commit", "ready; the group has no active instance yet"))
 	case first:
 		return do(proven, r.advance("activate", "ready; the group has no active instance yet"))
-	case r.instance(others):
+	case r.isMissingInstance(others):
 		return do(proven, r.advance("activate", "ready; %d of %d instances are active", len(others), r.spec.Instances))
 	default:
 		return do(proven, r.end())
 	}
 }
 
-// provenReady makes a standby of the destination, which was seen ready.
-func (r run) provenReady() fsm.Transition {
+// readyTransition returns the transition that makes the ready destination a standby.
+func (r run) readyTransition() fsm.Transition {
 	seen := r.v.Seen[r.dst.ID]
-	proven := r.order(r.dst.ID, fsm.TriggerReady, "readiness check passed")
+	proven := r.transition(r.dst.ID, fsm.TriggerReady, "readiness check passed")
 	proven.Role, proven.Health, proven.Phase = forestall.RoleStandby, forestall.Healthy, forestall.Steady
 	proven.Tier, proven.Address, proven.ReadyAt = r.dst.Tier, seen.Address, seen.At
 	return proven
 }
 
-// carriers are the resources of the group that do its work.
-func (r run) carriers() []forestall.Resource {
+// activeResources returns the group's active resources.
+func (r run) activeResources() []forestall.Resource {
 	return slices.DeleteFunc(slices.Clone(r.s.ResourcesOf(r.op.Group)), func(m forestall.Resource) bool { return !m.IsActive() })
 }
 
-// instance: home wants more instances than it has, and this is one. No standby
-// is ever meant to be where all of the work is.
-func (r run) instance(others []forestall.Resource) bool {
-	if r.fixed() {
+// isMissingInstance reports whether the destination should become an additional active
+// instance, because the home environment has too few. Standbys are never placed in the
+// environment that has all the traffic.
+func (r run) isMissingInstance(others []forestall.Resource) bool {
+	if r.hasFixedMembers() {
 		return r.listedActive()
 	}
 	return r.dst.Environment == r.spec.Home && len(others) > 0 && fsm.MissingInstances(r.spec, others) > 0
 }
 
-// first gives the group's first carrier the whole route, and a further instance
-// its share. A single writer's epoch was committed before; many writers need
-// none before they serve.
-func (r run) first(address string) []fsm.Command {
+// routeNewInstance routes all traffic to a group's first instance, or a share to an additional
+// one. A single writer's epoch is already committed. A multi-writer instance needs none before
+// it serves.
+func (r run) routeNewInstance(address string) []fsm.Command {
 	next := routing.Join(r.g.Route, r.dst.ID, address)
 	if r.single() {
 		return []fsm.Command{r.route(next, r.g.Epoch), r.end()}
@@ -218,7 +218,7 @@ func (r run) first(address string) []fsm.Command {
 	return []fsm.Command{fsm.CommitEpoch{Operation: r.op.ID, Epoch: epoch, Proof: fsm.ProofMulti}, r.route(next, epoch), r.end()}
 }
 
-// deprovision retires a standby or what is left of a source.
+// deprovision removes a standby or a former source.
 func (r run) deprovision() Step {
 	switch {
 	case r.g.Deleting:
@@ -229,15 +229,15 @@ func (r run) deprovision() Step {
 	return r.retire(r.op.Reason, r.end())
 }
 
-// retire removes the destination and then ends the operation. Once that began
-// it is finished, whatever end says: half of a resource is of no use.
+// retire removes the destination and then ends the operation with end. A removal that has
+// begun is always completed, because a partly removed resource is unusable.
 func (r run) retire(why string, end fsm.EndOperation) Step {
 	if r.dst.Phase != forestall.Retiring {
 		var c []fsm.Command
 		if r.dst.Phase == forestall.Activating {
-			c = append(c, r.order(r.dst.ID, fsm.TriggerRollBack, "%s", why))
+			c = append(c, r.transition(r.dst.ID, fsm.TriggerRollBack, "%s", why))
 		}
-		away := r.order(r.dst.ID, fsm.TriggerRetire, "%s", why)
+		away := r.transition(r.dst.ID, fsm.TriggerRetire, "%s", why)
 		away.Role, away.Phase = forestall.RoleNone, forestall.Retiring
 		return do(append(c, away)...)
 	}
@@ -245,15 +245,15 @@ func (r run) retire(why string, end fsm.EndOperation) Step {
 	if r.adopts() || r.adoptsReplica() {
 		t = r.revertAdoption()
 	}
-	res, done, bad := r.outcome(t)
+	res, done, failure := r.outcome(t)
 	switch {
-	case !done && r.down() && !r.v.Connected[r.dst.Node] && !r.g.Deleting && t.Verb == forestall.VerbDeprovision:
-		return do(end) // see Clear, which removes it when its node returns
+	case !done && r.groupDown() && !r.v.Connected[r.dst.Node] && !r.g.Deleting && t.Verb == forestall.VerbDeprovision:
+		return do(end) // RemoveLeftover removes it when its node returns
 	case !done:
 		return r.inFlight(t, res)
 	}
-	if bad != "" {
-		left := fmt.Sprintf("the resource's files and processes on %s could not be removed: %s", r.dst.Node, bad)
+	if failure != "" {
+		left := fmt.Sprintf("the resource's files and processes on %s could not be removed: %s", r.dst.Node, failure)
 		switch {
 		case end.State == forestall.Succeeded:
 			end.State, end.Error = forestall.FailedOperation, left

@@ -50,8 +50,8 @@ func (r run) acknowledgedFence() bool {
 	return r.reachable(r.src) && r.now.Sub(r.v.Seen[r.src.ID].At) < max(r.s.Cluster().LeaseTTL, 2*time.Second)
 }
 
-// lost reports whether the agent of res has been silent for too long to wait for its task.
-func (r run) lost(res forestall.Resource) bool {
+// agentSilent reports whether the agent of res has been silent for too long to wait for its task.
+func (r run) agentSilent(res forestall.Resource) bool {
 	return r.now.Sub(r.v.Seen[res.ID].At) > 2*freshFor && r.waited() > 2*freshFor
 }
 
@@ -82,11 +82,11 @@ func (r run) tried() bool { return r.steps(string(forestall.VerbActivate)) > 0 }
 // lastResort returns the commands that begin the promotion of a destination that is not a
 // ready standby. The driver starts it on its own data.
 func (r run) lastResort(p fsm.Proof, why string) []fsm.Command {
-	begin := r.order(r.dst.ID, fsm.TriggerActivate, "%s", why)
+	begin := r.transition(r.dst.ID, fsm.TriggerActivate, "%s", why)
 	begin.Role, begin.Health, begin.Phase, begin.Epoch = forestall.RoleStandby, forestall.Unknown, forestall.Activating, r.g.NextEpoch()
 	return []fsm.Command{
 		r.nextEpoch(p, forestall.Position{}), begin,
-		r.numbered(forestall.VerbActivate, r.dst, "%s; epoch %d granted to %s", why, r.g.NextEpoch(), r.dst.ID),
+		r.newStepFor(forestall.VerbActivate, r.dst, "%s; epoch %d granted to %s", why, r.g.NextEpoch(), r.dst.ID),
 	}
 }
 
@@ -115,10 +115,10 @@ func (r run) fenceHint(res forestall.Resource) string {
 	return fmt.Sprintf("restart its agent, or power off %s and run forestall group failover %s --powered-off %s", res.Node, r.op.Group, res.Node)
 }
 
-// startHeirs returns the tasks that start the stopped or hung standbys of a group whose primary
+// startSuccessors returns the tasks that start the stopped or hung standbys of a group whose primary
 // is down, so that a failover can promote one. A standby understates its position while it
 // recovers. If positions must be compared, it is started only if its agent reports that state.
-func startHeirs(s fsm.State, g forestall.Group, v View, now time.Time) []forestall.Task {
+func startSuccessors(s fsm.State, g forestall.Group, v View, now time.Time) []forestall.Task {
 	if g.Deleting || g.Spec.Policy.Autonomy == forestall.Observe {
 		return nil
 	}

@@ -10,13 +10,13 @@ import (
 	"github.com/forestall/forestall/server/fsm"
 )
 
-// TestOnlyThatAWriterWasSeenGoneMakesRoomForAnother asks what follows from each answer
-// to the order to stop it, where the end of its lease proves nothing.
-func TestOnlyThatAWriterWasSeenGoneMakesRoomForAnother(t *testing.T) {
+// TestNextEpochRequiresConfirmedStop tries each result of the fence task on a writer for which
+// lease expiry is not proof.
+func TestNextEpochRequiresConfirmedStop(t *testing.T) {
 	at := forestall.Position{Timeline: 1, Offset: 1 << 30}
 	for _, kind := range []forestall.OperationKind{forestall.Switchover, forestall.Failover} {
 		t.Run(string(kind), func(t *testing.T) {
-			w := furnishedAs(t, forestall.Single, true)
+			w := worldWithPolicy(t, forestall.Single, true)
 			w.unfenceable = "it has no guardian"
 			w.step()
 			if kind == forestall.Failover {
@@ -41,10 +41,10 @@ func TestOnlyThatAWriterWasSeenGoneMakesRoomForAnother(t *testing.T) {
 				res  forestall.TaskResult
 				want bool
 			}{
-				{"nobody answers", forestall.TaskResult{}, false},
-				{"it says that it cannot", forestall.TaskResult{Done: true, Message: "no", Position: at}, false},
-				{"something of it was still there", forestall.TaskResult{Done: true, OK: true, Position: at}, false},
-				{"all of it was seen gone", forestall.TaskResult{Done: true, OK: true, Empty: true, Position: at}, true},
+				{"no response", forestall.TaskResult{}, false},
+				{"the task fails", forestall.TaskResult{Done: true, Message: "no", Position: at}, false},
+				{"some processes remain", forestall.TaskResult{Done: true, OK: true, Position: at}, false},
+				{"all processes have exited", forestall.TaskResult{Done: true, OK: true, Empty: true, Position: at}, true},
 			} {
 				v.Tasks = map[forestall.TaskID]forestall.TaskResult{TaskOf(op): c.res}
 				step := Next(w.s, op.ID, v, now)
@@ -56,8 +56,8 @@ func TestOnlyThatAWriterWasSeenGoneMakesRoomForAnother(t *testing.T) {
 	}
 }
 
-func TestWhoTakesOverIsToldWhereTheDataEnds(t *testing.T) {
-	w := furnishedAs(t, forestall.Single, true)
+func TestActivateTaskIncludesFinalPosition(t *testing.T) {
+	w := worldWithPolicy(t, forestall.Single, true)
 	w.agents["w1"].slow[forestall.VerbActivate] = time.Hour
 	if err := w.start(forestall.Switchover, "ann", func(op *forestall.Operation) { op.Source, op.Destination = "shop-1", "shop-2" }); err != nil {
 		t.Fatal(err)
@@ -68,13 +68,12 @@ func TestWhoTakesOverIsToldWhereTheDataEnds(t *testing.T) {
 	op := w.newest()
 	step := Next(w.s, op.ID, w.v, w.now)
 	if len(step.Tasks) != 1 || !op.Final.Known() || step.Tasks[0].MinPosition != op.Final {
-		t.Errorf("the data ends at %s, and it is ordered %+v", op.Final, step.Tasks)
+		t.Errorf("the final position is %s, but the tasks are %+v", op.Final, step.Tasks)
 	}
 }
 
-// TestStandbysAreComparedByWhatTheyHadOnceTheWriterHadStopped: before, any of them may
-// have received more since.
-func TestStandbysAreComparedByWhatTheyHadOnceTheWriterHadStopped(t *testing.T) {
+// Any standby may have received more log after an earlier report.
+func TestOnlyPositionsReportedAfterFencingAreCompared(t *testing.T) {
 	for seen, want := range map[time.Duration]int{-time.Second: 0, ClockSlack - 1: 0, ClockSlack: 2} {
 		s := Observation{At: noon.Add(seen), Received: forestall.Position{Timeline: 1, Offset: 5}}
 		r := run{
@@ -85,29 +84,29 @@ func TestStandbysAreComparedByWhatTheyHadOnceTheWriterHadStopped(t *testing.T) {
 			},
 			v: View{Seen: map[forestall.ResourceID]Observation{"b": s, "c": s}},
 		}
-		if list, why := r.compared(); len(list) != want || (why == "") != (want > 0) {
+		if list, why := r.flushedPositions(); len(list) != want || (why == "") != (want > 0) {
 			t.Errorf("seen %s after it stopped: %v, %s", seen, list, why)
 		}
 	}
 }
 
-// TestWhoTakesOverIsTheFurthestOfAQuorum has one standby fail that has more on disk than
-// the other: where only one of them need have each acknowledged commit, it is that one.
-func TestWhoTakesOverIsTheFurthestOfAQuorum(t *testing.T) {
-	w := furnishedAs(t, forestall.Single, true)
+// The standby with the most log has failed. The other may be promoted only if commits waited
+// for both.
+func TestCandidateIsMostAdvancedOfQuorum(t *testing.T) {
+	w := worldWithPolicy(t, forestall.Single, true)
 	w.place("shop-3", "w2", "west", "shop-1")
 	w.must(fsm.Transition{Resource: "shop-3", Trigger: fsm.TriggerFail, Hard: true})
 	for k, want := range map[int]forestall.ResourceID{1: "", 2: "shop-2"} {
 		g := w.group()
 		g.Spec.Driver, g.Spec.Postgres = "postgres", &forestall.PostgresSpec{Sync: k}
 		g.Sync = forestall.SyncState{Writer: "shop-1", Held: forestall.SyncSet{K: k, Members: []forestall.ResourceID{"shop-2", "shop-3"}}}
-		sight := func(offset uint64) Observation {
+		observe := func(offset uint64) Observation {
 			at := forestall.Position{Timeline: 1, Offset: offset}
 			return Observation{Running: "yes", Ready: true, At: w.now, Received: at, Replayed: at}
 		}
 		r := run{
 			s: w.s, g: g, spec: g.Spec, now: w.now, op: forestall.Operation{Kind: forestall.Failover, Group: shop, Source: "shop-1", RequestedBy: fsm.ActorPlanner},
-			v: View{Seen: map[forestall.ResourceID]Observation{"shop-2": sight(5), "shop-3": sight(7)}},
+			v: View{Seen: map[forestall.ResourceID]Observation{"shop-2": observe(5), "shop-3": observe(7)}},
 		}
 		best, why := r.candidate()
 		if best.ID != want {
@@ -116,31 +115,31 @@ func TestWhoTakesOverIsTheFurthestOfAQuorum(t *testing.T) {
 	}
 }
 
-func TestWhoHasNotFollowedTheWriterIsPassedOver(t *testing.T) {
+func TestStaleStandbyIsNotPromotable(t *testing.T) {
 	ready := Observation{Running: "yes", Ready: true, At: noon, Replayed: forestall.Position{Timeline: 1, Offset: 5}}
 	r := run{
 		now: noon, op: forestall.Operation{Kind: forestall.Failover, Source: "a", RequestedBy: "ann", Escalated: true},
 		v: View{Seen: map[forestall.ResourceID]Observation{"b": ready}},
 	}
 	for stale, want := range map[time.Time]bool{{}: true, noon.Add(-time.Second): false} {
-		if fit, why := r.fit(forestall.Resource{ID: "b", StaleSince: stale}); fit != want {
+		if fit, why := r.canPromote(forestall.Resource{ID: "b", StaleSince: stale}); fit != want {
 			t.Errorf("stale since %s: %t, %s", stale, fit, why)
 		}
 	}
 }
 
-// TestAWriterThatNobodyMayReplaceIsSoonStartedAgain: a move became a failover and stopped
-// the writer, and no standby is known to have each commit. None can catch up any more.
-func TestAWriterThatNobodyMayReplaceIsSoonStartedAgain(t *testing.T) {
+// An escalated move has stopped the writer. No standby is known to have all commits, and none
+// can catch up.
+func TestFailoverWithoutSyncStandbyRollsBackQuickly(t *testing.T) {
 	for _, c := range []struct {
 		name  string
-		k     int // of how many standbys the writer waited for
+		k     int // number of synchronous standbys
 		since time.Duration
 		undo  bool
 	}{
-		{"it was stopped just now", 0, time.Second, false}, // a new leader may not know all yet
+		{"it was stopped just now", 0, time.Second, false}, // a new leader may not have all reports yet
 		{"it was stopped", 0, undoWithin, true},
-		{"it was stopped, and another has each commit", 1, undoWithin, false},
+		{"it was stopped, and a standby has all commits", 1, undoWithin, false},
 	} {
 		r := run{
 			now: noon.Add(c.since),
@@ -156,7 +155,7 @@ func TestAWriterThatNobodyMayReplaceIsSoonStartedAgain(t *testing.T) {
 		}
 		r.v.Tasks = map[forestall.TaskID]forestall.TaskResult{TaskOf(r.op): {Done: true, OK: true, Empty: true}}
 		if step := r.singleFailover(); step.undoes() != c.undo {
-			t.Errorf("%s: it turns back: %t; %+v", c.name, !c.undo, step)
+			t.Errorf("%s: rolls back: %t; %+v", c.name, !c.undo, step)
 		}
 	}
 }

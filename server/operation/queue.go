@@ -10,8 +10,8 @@ import (
 	"github.com/forestall/forestall/server/fsm"
 )
 
-// Routers queue a single writer's clients while its route has no weight, and reject each
-// after listen.hold_for. This file keeps that period as short as it can be, and no shorter.
+// Routers queue a single writer's clients while its route has no weight, and reject each after
+// listen.hold_for. The functions in this file minimize that period.
 
 const (
 	// drainAttempts is how often clients are queued for one planned stop of a writer.

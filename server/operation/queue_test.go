@@ -89,8 +89,8 @@ func TestSwitchoverIsRefusedByDestinationBeforeClientsAreQueued(t *testing.T) {
 	w := database(t)
 	w.agents["w1"].bad[forestall.VerbPrepare], w.agents["w1"].forbids[forestall.VerbPrepare] = "invalid configuration", true
 	version := w.group().Route.Version
-	begin(w)
-	w.settled(time.Minute)
+	startMove(w)
+	w.runUntilIdle(time.Minute)
 	if op := w.newest(); op.State != forestall.Undone || !strings.Contains(op.Error, "invalid configuration") || w.group().Route.Version != version {
 		t.Errorf("want a refusal without a change of the route:\n%s", w.out.String())
 	}
@@ -99,7 +99,7 @@ func TestSwitchoverIsRefusedByDestinationBeforeClientsAreQueued(t *testing.T) {
 func TestSwitchoverUnblocksReplayAfterPrimaryHasStopped(t *testing.T) {
 	w := database(t)
 	w.procs["shop-2"].stuck = true
-	begin(w)
+	startMove(w)
 	w.reach("activate")
 	op, seen := w.newest(), w.v.Seen["shop-2"]
 	seen.Received = op.Final

@@ -10,16 +10,15 @@ import (
 	"github.com/forestall/forestall/server/fsm"
 )
 
-// A resource of a single writer's group that is there already, and follows nobody
-// or somebody who writes no more, is made a standby of the present writer by the
-// verb that makes any standby (docs/adr/0040): the writer before, from quarantine;
-// a standby that is not ready; one that failed. Nothing is removed where that
-// fails: its data may be all that is left.
+// A rejoin turns an existing resource of a single-writer group into a standby of the current
+// primary, with the ordinary provision task (docs/adr/0040). The resource is a quarantined
+// former primary, or an unready or failed standby. If the rejoin fails, nothing is removed,
+// because its data may be the only copy.
 
-// rejoin begins that.
-func (r run) rejoin() Step {
+// beginRejoin puts the destination into phase provisioning and begins step rejoin.
+func (r run) beginRejoin() Step {
 	switch {
-	case r.fixed(): // a listed member does not replicate through Forestall
+	case r.hasFixedMembers(): // a listed member does not replicate through Forestall
 	case !r.single():
 		return r.fail("%s already exists (%s) and cannot rejoin a multi-writer group; specify a new resource", r.dst.ID, r.dst.State())
 	case !r.src.IsActive() || r.src.Address == "":
@@ -28,13 +27,13 @@ func (r run) rejoin() Step {
 	next := r.advance("rejoin", "%s rejoins as a standby of %s", r.dst.ID, r.upstream())
 	switch r.dst.Phase {
 	case forestall.Quarantine:
-		back := r.order(r.dst.ID, fsm.TriggerRejoin, "rejoining as a standby of %s", r.upstream())
+		back := r.transition(r.dst.ID, fsm.TriggerRejoin, "rejoining as a standby of %s", r.upstream())
 		back.Health, back.Phase, back.Tier = forestall.Unknown, forestall.Provisioning, cmp.Or(r.op.Tier, forestall.Hot)
 		return do(back, next)
 	case forestall.Steady:
-		lost := r.order(r.dst.ID, fsm.TriggerUnready, "rejoining as a standby of %s", r.upstream())
+		lost := r.transition(r.dst.ID, fsm.TriggerUnready, "rejoining as a standby of %s", r.upstream())
 		lost.Phase = forestall.Provisioning
-		if r.fixed() {
+		if r.hasFixedMembers() {
 			lost.Tier = r.op.Tier
 		}
 		return do(lost, next)
@@ -42,59 +41,59 @@ func (r run) rejoin() Step {
 	return do(next)
 }
 
-// upstream names what the destination is a standby of.
+// upstream returns the name of the source, or of the group if there is none.
 func (r run) upstream() string { return cmp.Or(string(r.src.ID), string(r.op.Group)) }
 
-// rejoins reports whether the operation is about what was there before it.
-func (r run) rejoins() bool {
+// isRejoin reports whether the operation rejoins an existing resource.
+func (r run) isRejoin() bool {
 	return slices.ContainsFunc(r.op.Steps, func(st forestall.StepRecord) bool { return st.Name == "rejoin" })
 }
 
-// rejoining has the driver do it.
-func (r run) rejoining() Step {
+// runRejoin runs the provision task of a rejoin.
+func (r run) runRejoin() Step {
 	t := r.task(forestall.VerbProvision, r.dst, provisionWithin)
-	t.Source, t.From, t.Sync = r.src.Address, r.from(), r.preset()
-	if r.fixed() && (r.dst.Health == forestall.HealthFailed || r.dst.Tier == forestall.Hot) {
+	t.Source, t.From, t.Sync = r.src.Address, r.copySource(), r.initialSyncSet()
+	if r.hasFixedMembers() && (r.dst.Health == forestall.HealthFailed || r.dst.Tier == forestall.Hot) {
 		t.How = forestall.FenceImmediate // kill it if it does not respond
 	}
-	res, done, bad := r.outcome(t)
+	res, done, failure := r.outcome(t)
 	switch {
-	case r.fixed() && bad != "":
-		return r.leave("%s", bad)
-	case r.fixed() && done:
+	case r.hasFixedMembers() && failure != "":
+		return r.failRejoin("%s", failure)
+	case r.hasFixedMembers() && done:
 		return do(r.advance("prove", "%s", res.Message))
-	case bad != "":
-		return r.leave("could not start replication from %s: %s", r.src.ID, bad)
-	case !done && !r.fixed() && (r.src.Health == forestall.HealthFailed || !r.src.IsActive()):
-		return r.leave("the primary %s failed during the rejoin: %s", r.src.ID, r.src.Reason)
-	case !done && r.vanished():
-		return r.leave("the agent on %s stopped reporting", r.dst.Node)
+	case failure != "":
+		return r.failRejoin("could not start replication from %s: %s", r.src.ID, failure)
+	case !done && !r.hasFixedMembers() && (r.src.Health == forestall.HealthFailed || !r.src.IsActive()):
+		return r.failRejoin("the primary %s failed during the rejoin: %s", r.src.ID, r.src.Reason)
+	case !done && r.destinationAgentGone():
+		return r.failRejoin("the agent on %s stopped reporting", r.dst.Node)
 	case !done:
 		return r.inFlight(t, res)
 	}
 	return do(r.advance("prove", "replicating from %s after %s", r.src.ID, res.Took.D().Round(time.Millisecond)))
 }
 
-// leave ends what cannot be made a standby now: it stays what it is.
-func (r run) leave(format string, args ...any) Step {
+// failRejoin ends the operation as failed. The resource keeps its data.
+func (r run) failRejoin(format string, args ...any) Step {
 	why := fmt.Sprintf(format, args...)
-	if r.spec.Capabilities().HoldsData && !r.writes(r.src) {
+	if r.spec.Capabilities().HoldsData && !r.isWriting(r.src) {
 		why = fsm.PrimaryNotServing + why
 	}
-	return r.left(fsm.EndOperation{ID: r.op.ID, State: forestall.FailedOperation, Error: why})
+	return r.endRejoin(fsm.EndOperation{ID: r.op.ID, State: forestall.FailedOperation, Error: why})
 }
 
-// writes reports whether res has not failed, and its agent has just seen it as the primary.
-func (r run) writes(res forestall.Resource) bool {
+// isWriting reports whether res has not failed, and its agent has just seen it as the primary.
+func (r run) isWriting(res forestall.Resource) bool {
 	seen := r.v.Seen[res.ID]
 	return res.Health != forestall.HealthFailed && seen.Running == "yes" && seen.Role == forestall.RoleWriter && r.now.Sub(seen.At) <= freshFor
 }
 
-func (r run) left(end fsm.EndOperation) Step {
+func (r run) endRejoin(end fsm.EndOperation) Step {
 	if r.dst.Role != forestall.RoleNone || r.dst.Phase != forestall.Provisioning {
 		return do(end)
 	}
-	back := r.order(r.dst.ID, fsm.TriggerAbort, "%s", end.Error)
+	back := r.transition(r.dst.ID, fsm.TriggerAbort, "%s", end.Error)
 	back.Phase = forestall.Quarantine
 	return do(back, end)
 }

@@ -42,16 +42,16 @@ func (r run) withVM(t forestall.Task, res forestall.Resource) forestall.Task {
 	return t
 }
 
-// on runs the current step's task for the VM on node. It returns the step to take while
+// runOn runs the current step's task for the VM on node. It returns the step to take while
 // the task runs, or nil and the error message, if any. A lost agent is an error.
-func (r run) on(node forestall.NodeID, verb forestall.TaskVerb, timeout time.Duration) (res forestall.TaskResult, pending *Step, bad string) {
+func (r run) runOn(node forestall.NodeID, verb forestall.TaskVerb, timeout time.Duration) (res forestall.TaskResult, pending *Step, failure string) {
 	t := r.task(verb, r.src, timeout)
 	t.Node = node
-	res, done, bad := r.outcome(t)
+	res, done, failure := r.outcome(t)
 	switch {
 	case done:
-		return res, nil, bad
-	case node == r.src.Node && r.lost(r.src), node != r.src.Node && !r.v.Connected[node] && r.waited() > returnWithin:
+		return res, nil, failure
+	case node == r.src.Node && r.agentSilent(r.src), node != r.src.Node && !r.v.Connected[node] && r.waited() > returnWithin:
 		return res, nil, fmt.Sprintf("the agent on %s is not reporting", node)
 	}
 	step := r.inFlight(t, res)
@@ -72,17 +72,17 @@ func (r run) relocate() Step {
 		}
 		return r.fenceVM()
 	case "migrate":
-		res, pending, bad := r.on(r.op.SourceNode, forestall.VerbMigrate, r.migration().Timeout.D()+time.Minute)
+		res, pending, failure := r.runOn(r.op.SourceNode, forestall.VerbMigrate, r.migration().Timeout.D()+time.Minute)
 		switch {
 		case pending != nil:
 			return *pending
-		case bad != "":
-			return r.abort("%s", bad)
+		case failure != "":
+			return r.abort("%s", failure)
 		}
 		return r.moved(fsm.ProofSelfFence, res.Message)
 	case "undo":
 		if r.steps("migrate") == 0 {
-			return do(r.another("cleanup", "the VM has not left %s", r.op.SourceNode))
+			return do(r.newStep("cleanup", "the VM has not left %s", r.op.SourceNode))
 		}
 		return r.settleSource()
 	case "settle", "recheck", fsm.StepFollow:
@@ -96,11 +96,11 @@ func (r run) relocate() Step {
 	case "cleanup":
 		return r.cleanUp()
 	case "vacate":
-		res, pending, bad := r.on(r.op.SourceNode, forestall.VerbVacate, settleLimit)
+		res, pending, failure := r.runOn(r.op.SourceNode, forestall.VerbVacate, settleLimit)
 		if pending != nil {
 			return *pending
 		}
-		return do(r.advance(r.bootStep(), "%s: %s", r.op.SourceNode, cmp.Or(bad, res.Message)))
+		return do(r.advance(r.bootStep(), "%s: %s", r.op.SourceNode, cmp.Or(failure, res.Message)))
 	case stepQueue:
 		return r.queueVM()
 	}
@@ -112,20 +112,20 @@ func (r run) migration() forestall.MigrationSpec { return r.spec.Capabilities().
 func (r run) checkDestination() Step {
 	if node, n := r.busiest(); r.op.Kind == forestall.Migrate && n >= r.migration().Concurrency && r.src.Health != forestall.HealthFailed {
 		if r.since() > settleLimit { // the task's timeout counts from the start of the attempt
-			return do(r.again("queued behind other migrations on %s", node))
+			return do(r.nextAttempt("queued behind other migrations on %s", node))
 		}
 		return wait("queued: %d earlier migrations involve %s (libvirt.migration.concurrency)", n, node)
 	}
-	res, pending, bad := r.on(r.op.Node, forestall.VerbReceive, 2*settleLimit)
+	res, pending, failure := r.runOn(r.op.Node, forestall.VerbReceive, 2*settleLimit)
 	switch {
 	case r.op.Kind == forestall.Migrate && r.src.Health == forestall.HealthFailed:
 		return r.abort("%s failed before its migration began: %s", r.src.ID, r.src.Reason)
 	case pending != nil:
 		return *pending
-	case bad != "":
-		return r.abort("%s cannot run the VM: %s", r.op.Node, bad)
+	case failure != "":
+		return r.abort("%s cannot run the VM: %s", r.op.Node, failure)
 	case r.op.Kind == forestall.Failover:
-		return do(r.another("fence", "%s: %s", r.op.Node, res.Message))
+		return do(r.newStep("fence", "%s: %s", r.op.Node, res.Message))
 	}
 	return do(r.advance("migrate", "%s: %s", r.op.Node, res.Message))
 }
@@ -153,9 +153,9 @@ func (r run) fenceVM() Step {
 	node, seen, manual := r.src.Node, r.v.Seen[r.src.ID], r.op.Manual
 	t := r.task(forestall.VerbFence, r.src, settleLimit)
 	t.How = forestall.FenceImmediate
-	res, done, bad := r.outcome(t)
+	res, done, failure := r.outcome(t)
 	switch {
-	case done && bad == "" && res.Empty:
+	case done && failure == "" && res.Empty:
 		return r.moved(fsm.ProofSelfFence, res.Message)
 	case r.v.PoweredOff[node] != "":
 		return r.moved(fsm.ProofPower, r.v.PoweredOff[node])
@@ -163,105 +163,105 @@ func (r run) fenceVM() Step {
 		return r.moved(fsm.ProofPower, fmt.Sprintf("%s confirmed that %s is powered off", r.op.RequestedBy, node))
 	case manual == nil && r.reachable(r.src) && (seen.Ready || seen.Running == "yes") && !seen.Isolated && seen.At.After(r.op.CreatedAt):
 		return r.abort("%s is running on %s", r.src.ID, node)
-	case done && r.reachable(r.src) && r.since() >= r.pause("fence"):
-		return do(r.again("fencing not confirmed: %s", bad))
+	case done && r.reachable(r.src) && r.since() >= r.backoff("fence"):
+		return do(r.nextAttempt("fencing not confirmed: %s", failure))
 	}
 	step := wait("no proof that %s has stopped; %s", r.src.ID, r.fenceHint(r.src))
-	patience := freshFor // a new leader may not have heard from the agent yet
+	limit := freshFor // a new leader may not have the agent's report yet
 	if r.reachable(r.src) {
-		step, patience = r.inFlight(t, res), agentStopsWithin
+		step, limit = r.inFlight(t, res), agentStopsWithin
 	} else if r.op.RequestedBy == fsm.ActorPlanner {
-		if spared := r.spareHost(); spared != nil {
+		if spared := r.avoidPowerOff(); spared != nil {
 			return *spared
 		}
 	}
-	if min(r.now.Sub(StepStart(r.op)), r.now.Sub(r.v.Since)) > patience {
+	if min(r.now.Sub(StepStart(r.op)), r.now.Sub(r.v.Since)) > limit {
 		step.PowerOff, step.Successor = r.src.ID, r.op.Node
 	}
 	return step
 }
 
-// follows reports whether the operation records a move that an operator has already made.
-func (r run) follows() bool { return r.op.Steps[0].Name == fsm.StepFollow }
+// followsManualMove reports whether the operation records a move that an operator has already made.
+func (r run) followsManualMove() bool { return r.op.Steps[0].Name == fsm.StepFollow }
 
-// settleSource asks the source node what became of a migration that did not succeed. In
-// step recheck, the destination has already confirmed that it does not run the VM.
+// settleSource queries the source node for the VM's state after a migration that did not
+// succeed. In step recheck, the destination has already confirmed that it does not run the VM.
 func (r run) settleSource() Step {
 	from := r.op.SourceNode
-	res, pending, bad := r.on(from, forestall.VerbSettle, settleLimit)
+	res, pending, failure := r.runOn(from, forestall.VerbSettle, settleLimit)
 	switch {
 	case pending != nil:
 		return *pending
-	case bad == "" && res.Presence == forestall.VMRunning && r.follows():
+	case failure == "" && res.Presence == forestall.VMRunning && r.followsManualMove():
 		return r.abort("the VM is running on %s", from)
-	case bad == "" && res.Presence == forestall.VMRunning:
-		return do(r.another("cleanup", "the VM is still running on %s", from))
-	case bad == "":
-		return do(r.another("locate", "%s: %s", from, res.Message))
+	case failure == "" && res.Presence == forestall.VMRunning:
+		return do(r.newStep("cleanup", "the VM is still running on %s", from))
+	case failure == "":
+		return do(r.newStep("locate", "%s: %s", from, res.Message))
 	case r.verb() != "recheck":
-		return do(r.another("search", "%s", bad))
+		return do(r.newStep("search", "%s", failure))
 	case r.src.Health == forestall.HealthFailed:
-		return r.fail("%s failed during the migration and does not run on %s: %s", r.src.ID, r.op.Node, bad)
+		return r.fail("%s failed during the migration and does not run on %s: %s", r.src.ID, r.op.Node, failure)
 	}
-	return r.retryOn(from, bad)
+	return r.retryOn(from, failure)
 }
 
 // locate asks the destination after the source confirmed that it does not run the VM.
 func (r run) locate() Step {
-	res, pending, bad := r.on(r.op.Node, forestall.VerbSettle, settleLimit)
+	res, pending, failure := r.runOn(r.op.Node, forestall.VerbSettle, settleLimit)
 	switch {
 	case pending != nil:
 		return *pending
-	case bad == "" && res.Presence == forestall.VMAbsent && r.follows():
+	case failure == "" && res.Presence == forestall.VMAbsent && r.followsManualMove():
 		return r.abort("the VM has left %s", r.op.Node)
-	case bad == "" && res.Presence == forestall.VMAbsent:
-		return do(r.another("resume", "the VM never ran on %s", r.op.Node))
-	case bad == "":
+	case failure == "" && res.Presence == forestall.VMAbsent:
+		return do(r.newStep("resume", "the VM never ran on %s", r.op.Node))
+	case failure == "":
 		return r.moved(fsm.ProofSelfFence, fmt.Sprintf("%s: %s", r.op.Node, res.Message))
 	case r.spec.Capabilities().SharedStorage && r.waited() > settleLimit:
 		// The source's memory may be outdated. If the VM is down, a failover fences the destination.
-		return r.moved(fsm.ProofSelfFence, fmt.Sprintf("the VM may have run on %s: %s", r.op.Node, bad))
+		return r.moved(fsm.ProofSelfFence, fmt.Sprintf("the VM may have run on %s: %s", r.op.Node, failure))
 	}
-	return r.retryOn(r.op.Node, bad)
+	return r.retryOn(r.op.Node, failure)
 }
 
 // search asks the destination while the state of the source is unknown.
 func (r run) search() Step {
-	res, pending, bad := r.on(r.op.Node, forestall.VerbSettle, settleLimit)
+	res, pending, failure := r.runOn(r.op.Node, forestall.VerbSettle, settleLimit)
 	switch {
 	case pending != nil:
 		return *pending
-	case bad == "" && res.Presence == forestall.VMRunning: // the source paused for the handover, and only step resume undoes that
+	case failure == "" && res.Presence == forestall.VMRunning: // the source paused for the handover, and only step resume undoes that
 		return r.moved(fsm.ProofSelfFence, fmt.Sprintf("the VM is running on %s", r.op.Node))
-	case bad == "":
-		return do(r.another("recheck", "%s: %s", r.op.Node, res.Message))
+	case failure == "":
+		return do(r.newStep("recheck", "%s: %s", r.op.Node, res.Message))
 	case r.reachable(r.src) && r.v.Seen[r.src.ID].Running != "unknown" && r.since() > retryAfter:
-		return do(r.another("settle", "%s", bad))
+		return do(r.newStep("settle", "%s", failure))
 	}
-	return r.retryOn(r.op.Node, bad)
+	return r.retryOn(r.op.Node, failure)
 }
 
-func (r run) retryOn(node forestall.NodeID, bad string) Step {
+func (r run) retryOn(node forestall.NodeID, failure string) Step {
 	if r.v.Connected[node] && r.since() > settleLimit {
-		return do(r.again("%s", bad))
+		return do(r.nextAttempt("%s", failure))
 	}
-	return wait("the state of %s on %s is unknown: %s; restore that node's agent and libvirtd; %s", r.src.ID, node, bad, r.wayOut())
+	return wait("the state of %s on %s is unknown: %s; restore that node's agent and libvirtd; %s", r.src.ID, node, failure, r.releaseHint())
 }
 
 func (r run) resume() Step {
-	res, pending, bad := r.on(r.op.SourceNode, forestall.VerbActivate, bootWithin)
+	res, pending, failure := r.runOn(r.op.SourceNode, forestall.VerbActivate, bootWithin)
 	switch {
 	case pending != nil:
 		return *pending
-	case bad != "":
-		return r.fail("the migration failed, and %s could not be resumed on %s: %s", r.src.ID, r.op.SourceNode, bad)
+	case failure != "":
+		return r.fail("the migration failed, and %s could not be resumed on %s: %s", r.src.ID, r.op.SourceNode, failure)
 	}
-	return do(r.another("cleanup", "%s", res.Message))
+	return do(r.newStep("cleanup", "%s", res.Message))
 }
 
 // cleanUp ends a rollback by removing the incomplete copy from the destination.
 func (r run) cleanUp() Step {
-	_, pending, bad := r.on(r.op.Node, forestall.VerbVacate, settleLimit)
+	_, pending, failure := r.runOn(r.op.Node, forestall.VerbVacate, settleLimit)
 	if pending != nil {
 		return *pending
 	}
@@ -269,8 +269,8 @@ func (r run) cleanUp() Step {
 	if i := slices.IndexFunc(r.op.Steps, func(st forestall.StepRecord) bool { return st.Name == "undo" }); i > 0 {
 		end.Error = r.op.Steps[i-1].Message
 	}
-	if bad != "" && r.steps("migrate") > 0 {
-		end.Error += fmt.Sprintf("; an incomplete copy may remain on %s: %s", r.op.Node, bad)
+	if failure != "" && r.steps("migrate") > 0 {
+		end.Error += fmt.Sprintf("; an incomplete copy may remain on %s: %s", r.op.Node, failure)
 	}
 	return do(end)
 }
@@ -286,19 +286,19 @@ func (r run) moved(proof fsm.Proof, why string) Step {
 
 // startVM boots the VM on its new node, or verifies that it runs there.
 func (r run) startVM() Step {
-	res, pending, bad := r.on(r.op.Node, forestall.VerbActivate, bootWithin)
+	res, pending, failure := r.runOn(r.op.Node, forestall.VerbActivate, bootWithin)
 	switch {
 	case pending != nil:
 		return *pending
-	case bad != "":
-		return r.fail("%s is now assigned to %s, but is not confirmed to work there: %s", r.src.ID, r.op.Node, bad)
+	case failure != "":
+		return r.fail("%s is now assigned to %s, but is not confirmed to work there: %s", r.src.ID, r.op.Node, failure)
 	case !r.v.Seen[r.src.ID].At.After(r.op.StepSince) && r.waited() < freshFor:
 		return wait("waiting for the first report from %s", r.op.Node)
 	}
 	var c []fsm.Command
 	// Fresh evidence decides the health. The guest may have a new DHCP lease.
 	if r.src.Health == forestall.HealthFailed || res.Address != r.src.Address && r.src.Health != forestall.Unknown {
-		back := r.order(r.src.ID, fsm.TriggerExpire, "started on %s", r.op.Node)
+		back := r.transition(r.src.ID, fsm.TriggerExpire, "started on %s", r.op.Node)
 		back.Health, back.Address = forestall.Unknown, res.Address
 		c = append(c, back)
 	}

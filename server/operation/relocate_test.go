@@ -12,14 +12,14 @@ import (
 	"github.com/forestall/forestall/server/fsm"
 )
 
-// hypervisors answers tasks with a fixed state of the VM on each node. A node without an
+// hypervisors responds to tasks with a fixed state of the VM on each node. A node without an
 // entry is unreachable.
 type hypervisors struct {
 	*world
 	presence map[forestall.NodeID]forestall.Presence
 	off      map[forestall.NodeID]string
 	tasks    []string
-	host     forestall.TaskResult // of a check of another node
+	host     forestall.TaskResult // result of checking another node's host
 }
 
 // newHypervisors creates one VM on e1 for each name. Its group and resource have that name.

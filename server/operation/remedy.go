@@ -14,10 +14,10 @@ func (r run) remedy() Step {
 	command, named := r.spec.RemedyNamed(r.op.Signal)
 	t := r.task(forestall.VerbRemedy, r.src, command.TimeLimit())
 	t.Signal = r.op.Signal
-	res, done, bad := r.outcome(t)
+	res, done, failure := r.outcome(t)
 	switch {
-	case bad != "":
-		return r.fail("the command for %s on %s: %s", r.op.Signal, r.src.Node, bad)
+	case failure != "":
+		return r.fail("the command for %s on %s: %s", r.op.Signal, r.src.Node, failure)
 	case done:
 		return do(r.advance("done", "%s", res.Message))
 	case !named || r.src.ID == "":

@@ -24,7 +24,7 @@ func (r run) restart() Step {
 	case r.op.Step == fsm.StepResume:
 		return r.resumePaused()
 	case first && r.single():
-		return r.anew()
+		return r.restartWriter()
 	case first && r.forced():
 		return r.stopForRestart()
 	}
@@ -33,16 +33,16 @@ func (r run) restart() Step {
 	if r.verb() == string(forestall.VerbActivate) || r.forced() || r.single() && r.spec.Capabilities().HoldsData {
 		t.Verb = forestall.VerbActivate
 	}
-	res, done, bad := r.outcome(t)
+	res, done, failure := r.outcome(t)
 	if step, handled := r.slowStart(t, res); handled {
 		return step
 	}
-	switch _, behind := r.applied(); {
-	case bad != "":
-		return r.failRestart("restart of %s: %s", r.src.ID, bad)
+	switch _, behind := r.routeConfirmations(); {
+	case failure != "":
+		return r.failRestart("restart of %s: %s", r.src.ID, failure)
 	case !done && queueing(r.g.Route) && behind != "" && r.waited() < settleWithin:
 		return wait("%s", behind)
-	case !done && r.lost(r.src):
+	case !done && r.agentSilent(r.src):
 		return r.failRestart("restart of %s: the agent on %s stopped reporting", r.src.ID, r.src.Node)
 	case !done:
 		return r.inFlight(t, res)
@@ -56,17 +56,17 @@ func (r run) forced() bool { return r.op.RequestedBy != fsm.ActorPlanner || r.st
 // stopForRestart stops whatever is left of a multi-writer source.
 func (r run) stopForRestart() Step {
 	t := r.task(forestall.VerbFence, r.src, retireWithin)
-	switch res, done, bad := r.outcome(t); {
-	case bad != "":
-		return r.fail("cannot stop %s: %s", r.src.ID, bad)
-	case !done && r.lost(r.src):
+	switch res, done, failure := r.outcome(t); {
+	case failure != "":
+		return r.fail("cannot stop %s: %s", r.src.ID, failure)
+	case !done && r.agentSilent(r.src):
 		return r.fail("cannot stop %s: the agent on %s stopped reporting", r.src.ID, r.src.Node)
 	case !done:
 		return r.inFlight(t, res)
 	case !res.Empty:
 		return r.fail("could not confirm that all processes of %s have exited: %s", r.src.ID, res.Message)
 	default:
-		return do(r.another(string(forestall.VerbActivate), "stopped: %s", res.Message))
+		return do(r.newStep(string(forestall.VerbActivate), "stopped: %s", res.Message))
 	}
 }
 
@@ -122,9 +122,9 @@ func (r run) restarted(res forestall.TaskResult) Step {
 // reassess resets the health of the restarted source and stores its new address.
 func (r run) reassess(res forestall.TaskResult) (c []fsm.Command) {
 	moved := res.Address != "" && res.Address != r.src.Address
-	// Healthy is for fresh evidence to say, not for the one who repaired it; it
-	// may have said so already, but not about another address.
-	switch back := r.order(r.src.ID, fsm.TriggerRecover, "restarted: %s", res.Message); {
+	// Set health to unknown, because only fresh evidence may mark the source healthy. If
+	// evidence has already done so, it remains valid unless the address has changed.
+	switch back := r.transition(r.src.ID, fsm.TriggerRecover, "restarted: %s", res.Message); {
 	case r.src.Health == forestall.HealthFailed && r.src.Phase == forestall.Steady:
 		back.Health, back.Address = forestall.Unknown, res.Address
 		c = append(c, back)
@@ -135,12 +135,14 @@ func (r run) reassess(res forestall.TaskResult) (c []fsm.Command) {
 	return c
 }
 
-// anew starts a writer that is seen gone under the next epoch, since the one before
-// may be burned. Its links are of an epoch that is over, so the route gets the new one.
-// One that runs and takes no writes, as after a start by other means than ours, is made
-// the writer as it runs: under its epoch, and where that is burned under the next.
-// A forced restart kills a running writer instead.
-func (r run) anew() Step {
+// restartWriter restarts a single writer. If its processes have exited, it starts in the next
+// epoch, because the current one may be revoked. The route gets the new epoch too, since its
+// connections belong to the old one.
+//
+// A writer that runs read-only, as after a start outside Forestall, is promoted without a
+// restart. That uses the current epoch, or the next if it is revoked. A forced restart kills a
+// running writer instead.
+func (r run) restartWriter() Step {
 	s, ok := r.v.Seen[r.src.ID]
 	fresh := ok && r.now.Sub(s.At) <= freshFor
 	t := r.task(forestall.VerbActivate, r.src, restartWithin)
@@ -151,17 +153,17 @@ func (r run) anew() Step {
 	case res.Done && res.OK:
 		return r.restarted(res)
 	case res.Done && res.Refused && r.s.Has(fsm.EpochRetry):
-		return r.queueForRestart(r.nextEpoch("", forestall.Position{}), r.another(string(forestall.VerbActivate), "%s; epoch %d granted to %s for another attempt", res.Message, r.g.NextEpoch(), r.src.ID))
+		return r.queueForRestart(r.nextEpoch("", forestall.Position{}), r.newStep(string(forestall.VerbActivate), "%s; epoch %d granted to %s for another attempt", res.Message, r.g.NextEpoch(), r.src.ID))
 	case res.Done:
 		return r.fail("%s is read-only: %s", r.src.ID, res.Message)
 	case fresh && !r.forced() && s.Running == "yes" && (s.Role == forestall.RoleStandby || s.Role == forestall.RoleWriter && s.Ready) && r.waited() <= restartWithin+taskSlack:
 		// If it writes already, a new leader asks again and gets the result from the agent's journal.
 		return r.inFlight(t, res)
 	case fresh && s.Running == "no":
-		return r.queueForRestart(r.nextEpoch(fsm.ProofGone, forestall.Position{}), r.another(string(forestall.VerbRestart), "all its processes have exited; epoch %d granted to %s for the restart", r.g.NextEpoch(), r.src.ID))
-	case r.waited() > proveWithin, r.lost(r.src):
+		return r.queueForRestart(r.nextEpoch(fsm.ProofGone, forestall.Position{}), r.newStep(string(forestall.VerbRestart), "all its processes have exited; epoch %d granted to %s for the restart", r.g.NextEpoch(), r.src.ID))
+	case r.waited() > proveWithin, r.agentSilent(r.src):
 		return r.fail("%s was not restarted, because its agent did not confirm that its processes have exited", r.src.ID)
-	case fresh && r.forced(): // it hangs
+	case fresh && r.forced(): // the writer hangs
 		kill := r.task(forestall.VerbFence, r.src, restartWithin)
 		kill.ID, kill.How = kill.ID+"-kill", forestall.FenceImmediate
 		return r.inFlight(kill, forestall.TaskResult{})
@@ -169,7 +171,8 @@ func (r run) anew() Step {
 	return wait("waiting for the agent to confirm that the processes of %s have exited", r.src.ID)
 }
 
-// redirect sets weights that a person asked for, or says at once why not.
+// redirect applies the weights that an operator requested, or fails immediately with the
+// reason.
 func (r run) redirect() Step {
 	next := routing.WithWeights(r.g.Route, r.op.Weights)
 	if err := routing.Validate(next); err != nil {
@@ -182,16 +185,16 @@ func (r run) redirect() Step {
 	return step
 }
 
-// drill rehearses: a copy is started aside from the destination's data, proves
-// work and is stopped. Nothing that carries work is touched.
+// drill starts a temporary copy from the destination's data, checks that it works, and stops
+// it. Active instances are not affected.
 func (r run) drill() Step {
 	t := r.task(forestall.VerbDrill, r.dst, drillWithin)
 	t.Source = r.dst.Address
-	res, done, bad := r.outcome(t)
+	res, done, failure := r.outcome(t)
 	switch {
-	case bad != "":
-		return r.fail("drill of %s: %s", r.dst.ID, bad)
-	case !done && r.lost(r.dst): // this says nothing about the copy, so the drill has not failed
+	case failure != "":
+		return r.fail("drill of %s: %s", r.dst.ID, failure)
+	case !done && r.agentSilent(r.dst): // the copy's state is unknown, so the drill has not failed
 		return do(fsm.EndOperation{ID: r.op.ID, State: forestall.Cancelled, Error: "the agent on " + string(r.dst.Node) + " stopped reporting"})
 	case !done:
 		return r.inFlight(t, res)

@@ -11,7 +11,7 @@ import (
 
 // restartHung starts a manual restart of shop-1, which has failed but is still running.
 func restartHung(t *testing.T, policy forestall.WriterPolicy, prepare func(*world)) *world {
-	w := furnishedAs(t, policy, false)
+	w := worldWithPolicy(t, policy, false)
 	prepare(w)
 	w.must(fsm.Transition{Resource: "shop-1", Trigger: fsm.TriggerFail, Hard: true})
 	if err := w.start(forestall.Restart, "alice", func(op *forestall.Operation) { op.Source = "shop-1" }); err != nil {
@@ -23,7 +23,7 @@ func restartHung(t *testing.T, policy forestall.WriterPolicy, prepare func(*worl
 func TestManualRestartStartsNewProcess(t *testing.T) {
 	for _, policy := range []forestall.WriterPolicy{forestall.Multi, forestall.Single} {
 		w := restartHung(t, policy, func(w *world) { w.agents["e1"].slow[forestall.VerbFence] = time.Second })
-		w.settled(time.Minute)
+		w.runUntilIdle(time.Minute)
 		log := w.out.String()
 		stop, start := strings.Index(log, "fence of shop-1"), strings.Index(log, "activate of shop-1")
 		if w.newest().State != forestall.Succeeded || stop < 0 || start < stop || !w.procs["shop-1"].running {
@@ -38,7 +38,7 @@ func TestManualRestartFailsWithoutEffect(t *testing.T) {
 		"cannot kill":    func(w *world) { w.agents["e1"].bad[forestall.VerbFence] = "cannot kill" },
 	} {
 		w := restartHung(t, forestall.Multi, prepare)
-		if w.settled(2 * time.Minute); w.newest().State != forestall.FailedOperation || !strings.Contains(w.newest().Error, want) {
+		if w.runUntilIdle(2 * time.Minute); w.newest().State != forestall.FailedOperation || !strings.Contains(w.newest().Error, want) {
 			t.Errorf("%s:\n%s", want, w.out.String())
 		}
 	}

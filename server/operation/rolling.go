@@ -173,14 +173,14 @@ func (r run) prepareMember(m forestall.Resource) Step {
 		return step
 	}
 	t := r.prepareTask(m)
-	res, done, bad := r.outcome(t)
+	res, done, failure := r.outcome(t)
 	switch {
 	case !done:
 		return r.inFlight(t, res)
 	case res.Refused:
-		return r.abort("%s cannot be restarted now: %s", m.ID, bad)
+		return r.abort("%s cannot be restarted now: %s", m.ID, failure)
 	}
-	return do(r.advance(memberStep("drain", m), "%s", cmp.Or(bad, res.Message)))
+	return do(r.advance(memberStep("drain", m), "%s", cmp.Or(failure, res.Message)))
 }
 
 // coverMember activates a standby to serve while m, the only instance, restarts. The
@@ -194,7 +194,7 @@ func (r run) coverMember(m forestall.Resource) Step {
 	}
 	for _, o := range r.s.ResourcesOf(r.op.Group) {
 		if o.Claim == r.op.ID && o.Role == forestall.RoleStandby && o.Tier == forestall.Hot {
-			chosen := r.again("activating %s", o.ID)
+			chosen := r.nextAttempt("activating %s", o.ID)
 			chosen.Destination = o.ID
 			return do(chosen)
 		}
@@ -207,7 +207,7 @@ func (r run) drainMember(m forestall.Resource) Step {
 	other, covered := r.servingBeside(m)
 	limit := r.spec.Policy.DrainTimeout.D()
 	if m.Phase == forestall.Steady {
-		route := r.nobody()
+		route := r.queueingRoute()
 		if covered {
 			next := r.g.Route
 			if weightIn(next, other.ID) == 0 {
@@ -215,24 +215,24 @@ func (r run) drainMember(m forestall.Resource) Step {
 			}
 			route = r.route(routing.Drain(next, m.ID, r.now.Add(limit)), r.g.Epoch)
 		}
-		return do(r.order(m.ID, fsm.TriggerDrain, "rolling restart"), route)
+		return do(r.transition(m.ID, fsm.TriggerDrain, "rolling restart"), route)
 	}
-	if _, behind := r.applied(); behind != "" && r.waited() < appliedWithin {
+	if _, behind := r.routeConfirmations(); behind != "" && r.waited() < appliedWithin {
 		return wait("%s", behind)
 	}
 	t := r.drainTask(m)
 	if !covered { // clients are queued, so do not wait long for idle connections
 		limit = settleWithin / 2
 	}
-	switch res, done, bad := r.outcome(t); {
+	switch res, done, failure := r.outcome(t); {
 	case res.Refused && r.single(): // serve the queued clients, and wait for the open work meanwhile
-		return do(r.returnAs(m, m.Role), r.route(r.originalRoute(m), r.g.Epoch), r.advance(memberStep("prepare", m), "%s", bad))
-	case bad != "":
-		return r.abort("cannot drain %s: %s", m.ID, bad)
+		return do(r.returnAs(m, m.Role), r.route(r.originalRoute(m), r.g.Epoch), r.advance(memberStep("prepare", m), "%s", failure))
+	case failure != "":
+		return r.abort("cannot drain %s: %s", m.ID, failure)
 	case !done:
 		return r.inFlight(t, res)
-	case r.open(m.ID) > 0 && r.since() < limit:
-		return wait("%d connections to %s are still open", r.open(m.ID), m.ID)
+	case r.openConnections(m.ID) > 0 && r.since() < limit:
+		return wait("%d connections to %s are still open", r.openConnections(m.ID), m.ID)
 	}
 	return do(r.advance(memberStep("restart", m), "%s is drained", m.ID))
 }
@@ -253,10 +253,10 @@ func (r run) restartTask(m forestall.Resource) forestall.Task {
 
 func (r run) restartMember(m forestall.Resource) Step {
 	t := r.restartTask(m)
-	res, done, bad := r.outcome(t)
+	res, done, failure := r.outcome(t)
 	switch {
-	case bad != "":
-		return r.abort("restart of %s failed: %s", m.ID, bad)
+	case failure != "":
+		return r.abort("restart of %s failed: %s", m.ID, failure)
 	case !done:
 		return r.inFlight(t, res)
 	}
@@ -270,7 +270,7 @@ func (r run) restartMember(m forestall.Resource) Step {
 
 // returnAs makes m steady in the given role, at m.Address.
 func (r run) returnAs(m forestall.Resource, role forestall.Role) fsm.Transition {
-	t := r.order(m.ID, fsm.TriggerRollBack, "rolling restart")
+	t := r.transition(m.ID, fsm.TriggerRollBack, "rolling restart")
 	t.Role, t.Phase, t.Address = role, forestall.Steady, m.Address
 	return t
 }
@@ -318,10 +318,10 @@ func (r run) verifyMember(m forestall.Resource) Step {
 
 // uncoverMember makes the covering instance a standby again once it is drained.
 func (r run) uncoverMember(m forestall.Resource) Step {
-	if _, behind := r.applied(); behind != "" && r.waited() < appliedWithin {
+	if _, behind := r.routeConfirmations(); behind != "" && r.waited() < appliedWithin {
 		return wait("%s", behind)
 	}
-	if open := r.open(r.dst.ID); open > 0 && r.since() < r.spec.Policy.DrainTimeout.D() {
+	if open := r.openConnections(r.dst.ID); open > 0 && r.since() < r.spec.Policy.DrainTimeout.D() {
 		return wait("%d connections to %s are still open", open, r.dst.ID)
 	}
 	return r.nextMember(string(r.dst.ID)+" is a standby again", r.route(r.originalRoute(m), r.g.Epoch), r.returnAs(r.dst, forestall.RoleStandby))
@@ -344,11 +344,11 @@ func (r run) stopRollingRestart(end fsm.EndOperation) Step {
 	}
 	if works && m.Phase == forestall.Draining {
 		t := r.task(forestall.VerbActivate, m, activateWithin)
-		res, done, bad := r.outcome(t)
+		res, done, failure := r.outcome(t)
 		if !done {
 			return r.inFlight(t, res)
 		}
-		if works = bad == ""; works && r.v.Seen[m.ID].At.IsZero() {
+		if works = failure == ""; works && r.v.Seen[m.ID].At.IsZero() {
 			return wait("waiting for the first report of %s", m.ID)
 		}
 	} else if works && (action == "restart" || action == "verify") {

@@ -14,10 +14,9 @@ import (
 	"github.com/forestall/forestall/server/fsm"
 )
 
-// soakAtMost is how long a step of a rollout waits for a verdict before it is taken
-// back as inconclusive: a service that is asked rarely takes longer to be known. Forty
-// probes are the thirty that a pass takes, and those of the first seconds, which do not
-// count.
+// soakAtMost returns how long a rollout step waits for a verdict before it is rolled back as
+// inconclusive. A service with infrequent probes needs longer. A pass takes 30 probes, and 10
+// more allow for the first seconds, which are not counted.
 func soakAtMost(soak time.Duration, probes []forestall.ProbeSpec) time.Duration {
 	most := proveWithin
 	for _, p := range probes {
@@ -26,11 +25,11 @@ func soakAtMost(soak time.Duration, probes []forestall.ProbeSpec) time.Duration 
 	return 2*soak + most
 }
 
-// rollout brings another release of a group with many writers: place, provision, prove
-// and activate a copy of it beside the source, give it the source's work step by step,
-// and let the source go at the end, as a switchover does. Until then the source runs
-// on, and all of it can be undone. A copy that fails or is judged to be worse is taken
-// back at once; one of which too little is known, when a step has waited for long.
+// rollout deploys a new release of a multi-writer group. It places, provisions, proves and
+// activates a new instance alongside the source, shifts traffic to it step by step, and
+// finally quarantines the source as a switchover does. Until then the source keeps running, and
+// the rollout can be rolled back. That happens immediately if the new instance fails or
+// performs worse, and after a time limit if the analysis is inconclusive.
 func (r run) rollout() Step {
 	switch {
 	case r.op.Rollout == nil:
@@ -42,17 +41,17 @@ func (r run) rollout() Step {
 	case r.src.Health == forestall.HealthFailed:
 		return r.abort("%s failed before it could be replaced: %s", r.src.ID, r.src.Reason)
 	}
-	beside := r.attend()
-	if len(beside.Commands) > 0 && r.try(beside.Commands) == nil { // what is refused of it is no reason to wait, or to turn back
-		return beside
+	baseline := r.manageBaseline()
+	if len(baseline.Commands) > 0 && r.try(baseline.Commands) == nil { // a rejected baseline command must not delay or roll back the rollout
+		return baseline
 	}
-	step := r.bring()
-	step.Tasks = append(step.Tasks, beside.Tasks...)
+	step := r.advanceRelease()
+	step.Tasks = append(step.Tasks, baseline.Tasks...)
 	return step
 }
 
-// bring is the next step of the new release itself.
-func (r run) bring() Step {
+// advanceRelease returns the next step for the new release, ignoring the baseline's tasks.
+func (r run) advanceRelease() Step {
 	switch verb, at := r.verb(), r.percent(); verb {
 	case "place":
 		if r.dst.ID != "" {
@@ -69,9 +68,9 @@ func (r run) bring() Step {
 	case string(forestall.VerbProvision):
 		t := r.task(forestall.VerbProvision, r.dst, provisionWithin)
 		t.Source = r.src.Address
-		switch res, done, bad := r.outcome(t); {
-		case bad != "":
-			return r.abort("provisioning failed: %s", bad)
+		switch res, done, failure := r.outcome(t); {
+		case failure != "":
+			return r.abort("provisioning failed: %s", failure)
 		case !done:
 			return r.inFlight(t, res)
 		default:
@@ -81,55 +80,55 @@ func (r run) bring() Step {
 		if ready, why := r.ready(r.dst); !ready {
 			return r.awaitReady(why)
 		}
-		alone, comes := r.lacks()
-		if comes && r.waited() < proveWithin {
-			return wait("%s", alone)
+		problem, pending := r.baselineProblem()
+		if pending && r.waited() < proveWithin {
+			return wait("%s", problem)
 		}
-		proven := r.provenReady()
+		proven := r.readyTransition()
 		if r.dst.Phase == forestall.Quarantine {
 			proven.Trigger = fsm.TriggerRejoin
 		}
-		said := fmt.Sprintf("%s is ready", r.dst.ID)
-		if alone != "" {
-			said += "; " + r.instead(alone)
+		message := fmt.Sprintf("%s is ready", r.dst.ID)
+		if problem != "" {
+			message += "; " + r.fallbackNote(problem)
 		}
-		return do(proven, r.advance("activate", "%s", said))
+		return do(proven, r.advance("activate", "%s", message))
 	case "activate":
 		return r.activate(func(address string) []fsm.Command {
 			seen := fmt.Sprintf("%s is serving alongside %s", r.dst.ID, r.src.ID)
 			if r.op.Rollout.Mirror > 0 {
 				return []fsm.Command{r.route(routing.Mirror(r.g.Route, r.dst.ID, address), r.g.Epoch), r.advance("mirror", "%s", seen)}
 			}
-			return r.give(r.firstShare(), address, seen)
+			return r.shiftToRelease(r.firstShare(), address, seen)
 		})
 	case "pause":
-		if bad := r.worse(); bad != "" {
-			return r.abort("%s", bad)
+		if failure := r.regression(); failure != "" {
+			return r.abort("%s", failure)
 		}
 		return wait("paused; to continue at %d %%, run forestall rollout promote %s", at, r.op.Group)
 	case "window":
-		switch bad := r.worse(); {
-		case bad != "":
-			return r.abort("%s", bad)
+		switch failure := r.regression(); {
+		case failure != "":
+			return r.abort("%s", failure)
 		case r.inWindow():
-			return r.letOn(at, "the window is open")
+			return r.beginIfPassing(at, "the window is open")
 		}
 		return wait("the step to %d %% waits for a time window (%s UTC); to continue now, run forestall rollout promote %s", at, r.windows(), r.op.Group)
 	case "gate":
-		return r.gated()
+		return r.awaitGate()
 	case "resume":
-		return do(r.give(at, r.dst.Address, "resumed")...)
+		return do(r.shiftToRelease(at, r.dst.Address, "resumed")...)
 	case "ramp", "mirror":
-		return r.judged()
+		return r.awaitVerdict()
 	case "drain":
-		return r.drained()
+		return r.awaitDrain()
 	case "commit":
 		return r.commit()
 	}
 	return r.abort("unknown step %q", r.op.Step)
 }
 
-// inWindow reports whether a step may begin by itself now.
+// inWindow reports whether the rollout's time windows allow a step to begin now.
 func (r run) inWindow() bool {
 	all := r.op.Rollout.Windows
 	return len(all) == 0 || slices.ContainsFunc(all, func(w forestall.Window) bool {
@@ -150,89 +149,92 @@ func (r run) ramp() routing.Ramp {
 	return routing.Ramp{Steps: r.op.Rollout.Steps, Soak: r.op.Rollout.Soak.D()}
 }
 
-// firstShare is the step that comes at once.
+// firstShare returns the percentage of the first step, which needs no approval.
 func (r run) firstShare() int {
 	percent, _ := r.ramp().Next(0)
 	return percent
 }
 
-// percent is the one that the running step is named for.
+// percent returns the percentage in the name of the current step.
 func (r run) percent() (n int) {
 	_, _ = fmt.Sscanf(r.op.Step, r.verb()+"-%d", &n)
 	return n
 }
 
-// give shifts percent of the source's work to the new release, by what was seen.
-func (r run) give(percent int, address, seen string) []fsm.Command {
+// shiftToRelease shifts percent of the source's traffic to the new release. seen is the
+// message for the step that ends.
+func (r run) shiftToRelease(percent int, address, seen string) []fsm.Command {
 	c := r.advance(fmt.Sprintf("ramp-%d", percent), "%s", seen)
 	c.Weight = percent
-	return []fsm.Command{r.route(r.shares(percent, address), r.g.Epoch), c}
+	return []fsm.Command{r.route(r.rolloutRoute(percent, address), r.g.Epoch), c}
 }
 
-// begin gives percent to the new release, once its window and its gate are open.
-func (r run) begin(percent int, seen string) []fsm.Command {
+// beginStep shifts percent to the new release, or first waits for the time window or the
+// approval check.
+func (r run) beginStep(percent int, seen string) []fsm.Command {
 	switch {
 	case !r.inWindow():
 		return []fsm.Command{r.advance(fmt.Sprintf("window-%d", percent), "%s", seen)}
 	case r.op.Rollout.Gate != "" && r.verb() != "gate":
 		return []fsm.Command{r.advance(fmt.Sprintf("gate-%d", percent), "%s", seen)}
 	}
-	return r.give(percent, r.dst.Address, seen)
+	return r.shiftToRelease(percent, r.dst.Address, seen)
 }
 
-// A gate is asked anew each askEach. Its host gives it 10 s to answer, and up to one
-// before, so that not all gates are asked at once.
+// The approval check is repeated every gateInterval. The agent allows 10 s for a response,
+// after a delay of up to 1 s that spreads out the requests.
 const (
-	askEach   = 15 * time.Second
-	askWithin = 12 * time.Second
+	gateInterval = 15 * time.Second
+	gateTimeout  = 12 * time.Second
 )
 
-// asksOf are the identities of the newest question to op's gate at now, and of the one
-// before, whose answer may have taken until now.
-func asksOf(op forestall.Operation, now time.Time) []forestall.TaskID {
-	n := now.Sub(op.CreatedAt) / askEach
+// gateTasksOf returns the task IDs of the current approval check and of the previous one,
+// whose result may only just have arrived.
+func gateTasksOf(op forestall.Operation, now time.Time) []forestall.TaskID {
+	n := now.Sub(op.CreatedAt) / gateInterval
 	return []forestall.TaskID{
 		forestall.TaskID(fmt.Sprintf("%s.%s.%d", op.ID, op.Step, n)),
 		forestall.TaskID(fmt.Sprintf("%s.%s.%d", op.ID, op.Step, n-1)),
 	}
 }
 
-// gated has the new release's host ask the gate. Only an answer of success lets the step
-// begin; any other, or none, says nothing of the release.
-func (r run) gated() Step {
-	at, ids := r.percent(), asksOf(r.op, r.now)
-	switch bad := r.worse(); {
-	case bad != "":
-		return r.abort("%s", bad)
+// awaitGate runs the approval check from the new release's node. Only a successful response
+// starts the step. Any other result means waiting, and does not count against the release.
+func (r run) awaitGate() Step {
+	at, ids := r.percent(), gateTasksOf(r.op, r.now)
+	switch failure := r.regression(); {
+	case failure != "":
+		return r.abort("%s", failure)
 	case !r.inWindow():
-		return do(r.begin(at, "the window has closed")...)
+		return do(r.beginStep(at, "the window has closed")...)
 	}
-	said := "no response yet"
+	message := "no response yet"
 	if !r.v.Connected[r.dst.Node] {
-		said = fmt.Sprintf("the agent on %s, which sends the request, is not connected", r.dst.Node)
+		message = fmt.Sprintf("the agent on %s, which sends the request, is not connected", r.dst.Node)
 	}
 	for _, id := range slices.Backward(ids) {
 		switch res := r.v.Tasks[id]; {
 		case res.Done && res.OK:
-			return r.letOn(at, res.Message)
+			return r.beginIfPassing(at, res.Message)
 		case res.Done:
-			said = res.Message
+			message = res.Message
 		}
 	}
-	s := wait("the step to %d %% waits for approval from %s (%s); to continue now, run forestall rollout promote %s", at, r.op.Rollout.Gate, said, r.op.Group)
+	s := wait("the step to %d %% waits for approval from %s (%s); to continue now, run forestall rollout promote %s", at, r.op.Rollout.Gate, message, r.op.Group)
 	if !r.v.Tasks[ids[0]].Done {
-		t := r.task(forestall.VerbAsk, r.dst, askWithin)
-		t.ID, t.Ask = ids[0], r.question(at)
+		t := r.task(forestall.VerbAsk, r.dst, gateTimeout)
+		t.ID, t.Ask = ids[0], r.gateURL(at)
 		s.Tasks = []forestall.Task{t}
 	}
 	return s
 }
 
-// question is the gate's URL, with what it is asked about.
-func (r run) question(percent int) string {
+// gateURL returns the URL of the approval check, with the group, artifact and percentage as
+// query parameters.
+func (r run) gateURL(percent int) string {
 	u, err := url.Parse(r.op.Rollout.Gate)
 	if err != nil {
-		return r.op.Rollout.Gate // whoever asks it says what is wrong
+		return r.op.Rollout.Gate // the agent reports the invalid URL
 	}
 	q := u.Query()
 	q.Set("group", string(r.op.Group))
@@ -242,10 +244,10 @@ func (r run) question(percent int) string {
 	return u.String()
 }
 
-// worse says what speaks against the new release by now.
-func (r run) worse() string {
-	if bad := r.trouble(); bad != "" {
-		return fmt.Sprintf("at %d %%: %s", r.op.Weight, bad)
+// regression returns why the new release must be rolled back, or "".
+func (r run) regression() string {
+	if failure := r.destinationProblem(); failure != "" {
+		return fmt.Sprintf("at %d %%: %s", r.op.Weight, failure)
 	}
 	if v := r.v.Verdict; v.Judgement == forestall.Fail {
 		return fmt.Sprintf("at %d %%: fail: %s", r.op.Weight, v.Why)
@@ -253,45 +255,47 @@ func (r run) worse() string {
 	return ""
 }
 
-// unproven says what must be known of the new release before it gets more, and names a
-// router that has not its weights yet.
-func (r run) unproven() (why, behind string) {
-	confirmed, behind := r.applied()
-	blind := r.blind(confirmed)
+// missingVerdict returns the evidence that the new release still needs before it gets more
+// traffic, or "". behind describes a router that has not applied the weights.
+func (r run) missingVerdict() (why, behind string) {
+	confirmed, behind := r.routeConfirmations()
+	missing := r.missingEvidence(confirmed)
 	switch {
-	case blind != "":
-	case r.dst.Health != forestall.Healthy: // it has no room for more
-		blind = fmt.Sprintf("%s is %s: %s", r.dst.ID, r.dst.Health, r.dst.Reason)
-	case r.v.Verdict.Judgement != forestall.Pass && len(routing.Peers(r.g.Route, r.dst.ID)) > 0: // with more than half it has no peer, and passed before
-		if blind = r.v.Verdict.Why; r.verb() == "mirror" {
-			blind += "; only GET and HEAD requests through the group's routers are mirrored; omit --mirror if there are none"
+	case missing != "":
+	case r.dst.Health != forestall.Healthy: // an unhealthy instance cannot take more traffic
+		missing = fmt.Sprintf("%s is %s: %s", r.dst.ID, r.dst.Health, r.dst.Reason)
+	case r.v.Verdict.Judgement != forestall.Pass && len(routing.Peers(r.g.Route, r.dst.ID)) > 0: // above half of the traffic it has no peer to compare with, and has already passed
+		if missing = r.v.Verdict.Why; r.verb() == "mirror" {
+			missing += "; only GET and HEAD requests through the group's routers are mirrored; omit --mirror if there are none"
 		}
 	}
-	return blind, behind
+	return missing, behind
 }
 
-// letOn has a step begin for which the release had to wait, if it is still no worse.
-func (r run) letOn(percent int, seen string) Step {
-	if why, _ := r.unproven(); why != "" {
+// beginIfPassing begins a step that was waiting, provided that the canary analysis still
+// passes.
+func (r run) beginIfPassing(percent int, seen string) Step {
+	if why, _ := r.missingVerdict(); why != "" {
 		return wait("the step to %d %% waits for canary analysis to pass (%s); to continue now, run forestall rollout promote %s", percent, why, r.op.Group)
 	}
-	return do(r.begin(percent, seen)...)
+	return do(r.beginStep(percent, seen)...)
 }
 
-// judged waits until a step has soaked and its verdict is a pass, and takes the next.
-func (r run) judged() Step {
-	if bad := r.worse(); bad != "" {
-		return r.abort("%s", bad)
+// awaitVerdict waits until the step has soaked and the canary analysis passes, and then begins
+// the next step.
+func (r run) awaitVerdict() Step {
+	if failure := r.regression(); failure != "" {
+		return r.abort("%s", failure)
 	}
-	blind, behind := r.unproven()
-	so := fmt.Sprintf("%s: %s", r.v.Verdict.Judgement, r.v.Verdict.Why)
+	missing, behind := r.missingVerdict()
+	verdict := fmt.Sprintf("%s: %s", r.v.Verdict.Judgement, r.v.Verdict.Why)
 	soak := r.ramp().Soak
 	if r.verb() == "mirror" {
 		soak = r.op.Rollout.Mirror.D()
 	}
-	if step, over := r.soaks(soak, soakAtMost(soak, r.spec.Probes), behind, blind); !over {
-		if step.Waiting != "" && blind == "" {
-			step.Waiting += "; so far " + so
+	if step, over := r.checkSoak(soak, soakAtMost(soak, r.spec.Probes), behind, missing); !over {
+		if step.Waiting != "" && missing == "" {
+			step.Waiting += "; so far " + verdict
 		}
 		return step
 	}
@@ -300,34 +304,34 @@ func (r run) judged() Step {
 	case !more:
 		return r.drainSource()
 	case next == r.firstShare():
-		return do(r.give(next, r.dst.Address, so)...)
+		return do(r.shiftToRelease(next, r.dst.Address, verdict)...)
 	case slices.Contains(r.op.Rollout.Approve, next):
-		return do(r.advance(fmt.Sprintf("pause-%d", next), "%s", so))
+		return do(r.advance(fmt.Sprintf("pause-%d", next), "%s", verdict))
 	}
-	return do(r.begin(next, so)...)
+	return do(r.beginStep(next, verdict)...)
 }
 
-// takeBack undoes a rollout: the earlier weights first; then the new release finishes
-// what it has begun, and is removed, so that nothing ever fails over to it.
-func (r run) takeBack(undone fsm.EndOperation) Step {
+// undoRollout restores the earlier weights, drains the new release and removes it, so that it
+// can never be the target of a failover.
+func (r run) undoRollout(undone fsm.EndOperation) Step {
 	switch {
-	case r.stranded():
-		return r.goOn()
-	case r.dst.ID == "", r.dst.Phase == forestall.Quarantine: // nothing was placed, or what was kept still is
+	case r.onlyDestinationWorks():
+		return r.continueAsFailover()
+	case r.dst.ID == "", r.dst.Phase == forestall.Quarantine: // nothing was placed, or the retained instance is still in quarantine
 		return do(undone)
 	case r.op.Step == "empty":
 		msg := "the new instance failed"
-		switch n := r.open(r.base.ID); {
+		switch n := r.openConnections(r.base.ID); {
 		case r.dst.Health != forestall.HealthFailed:
 			var waiting Step
-			if waiting, msg = r.emptied(r.dst); msg == "" {
+			if waiting, msg = r.drainResource(r.dst); msg == "" {
 				return waiting
 			}
 		case n > 0 && r.since() < r.spec.Policy.DrainTimeout.D():
 			return wait("%d connections to %s are still open", n, r.base.ID)
 		}
 		return do(r.route(routing.Restore(r.g.Route, *r.op.Restore), r.g.Epoch), r.advance("settle", "%s", msg))
-	case r.op.Step == "settle": // what the new release acknowledged must not go with it
+	case r.op.Step == "settle": // the source must catch up with writes that the new release acknowledged
 		ready, why := r.ready(r.src)
 		if ready && !r.v.Seen[r.src.ID].At.After(r.op.StepSince) {
 			ready, why = false, "no report since "+string(r.dst.ID)+" was drained"
@@ -339,15 +343,15 @@ func (r run) takeBack(undone fsm.EndOperation) Step {
 	case r.op.Step == "retire":
 		return r.retire(undone.Error, undone)
 	case r.dst.IsActive() || r.dst.Phase == forestall.Activating || r.src.Phase == forestall.Draining:
-		return r.goBack(undone)
+		return r.undoMove(undone)
 	}
-	return r.cutShort(r.retire(undone.Error, undone))
+	return r.withFenceFirst(r.retire(undone.Error, undone))
 }
 
 // Pause returns the command that pauses the rollout op at its current step, recording
 // why as the reason. It returns nil if op is already paused.
 func Pause(op forestall.Operation, why string) (fsm.Command, error) {
-	return turn(op, "pause", why, "ramp", "window", "gate")
+	return switchStep(op, "pause", why, "ramp", "window", "gate")
 }
 
 // Resume returns the command that continues a rollout that is paused or waiting for an
@@ -357,10 +361,10 @@ func Resume(op forestall.Operation, why string) (fsm.Command, error) {
 	if verb, _, _ := strings.Cut(op.Step, "-"); verb == "ramp" {
 		return nil, nil
 	}
-	return turn(op, "resume", why, "pause", "window", "gate")
+	return switchStep(op, "resume", why, "pause", "window", "gate")
 }
 
-func turn(op forestall.Operation, to, why string, from ...string) (fsm.Command, error) {
+func switchStep(op forestall.Operation, to, why string, from ...string) (fsm.Command, error) {
 	switch verb, percent, _ := strings.Cut(op.Step, "-"); {
 	case op.Kind != forestall.Rollout || op.State != forestall.Running:
 		return nil, fmt.Errorf("%s %s: %w: the operation must be a running rollout, but it is a %s in state %s", to, op.ID, forestall.ErrRefused, op.Kind, op.State)

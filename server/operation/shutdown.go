@@ -11,9 +11,9 @@ import (
 // shutdownDrain is the longest drain of a source whose host is shutting down.
 const shutdownDrain = 20 * time.Second
 
-// hurried returns the policy of the running operation. A planned move from a host that is
+// effectivePolicy returns the policy of the running operation. A planned move from a host that is
 // shutting down shifts all traffic in one step.
-func (r run) hurried() forestall.Policy {
+func (r run) effectivePolicy() forestall.Policy {
 	p := r.spec.Policy
 	if Planned(r.op.Kind) && r.shuttingDown(r.src.Node) {
 		p.Canary.WarmUp, p.Canary.Soak, p.Canary.Weight, p.Ramp.Soak, p.Ramp.Steps = 0, 0, 100, 0, []int{100}

@@ -12,11 +12,11 @@ import (
 	"github.com/forestall/forestall/server/fsm"
 )
 
-// The ways of a group with a single writer (docs/adr/0040). What differs
-// from many writers: the source is stopped, and that is proven, before the
-// destination begins. The phase of the source says how far it is: draining while
-// work is held back, fencing from before it is asked to stop until the proof.
-// Past the next epoch an attempt follows another until there is a writer.
+// This file implements the moves of a single-writer group (docs/adr/0040). Unlike in a
+// multi-writer move, the source is stopped, with proof, before the destination is activated.
+// The source is in phase draining while clients are queued, and in phase fencing from before
+// the stop request until the proof. Once the next epoch is committed, attempts continue until
+// the group has a writer.
 
 // singleSwitchover moves the writer: check (and prepare), connect, hold, drain, stop,
 // activate.
@@ -24,7 +24,7 @@ func (r run) singleSwitchover() Step {
 	verb := r.verb()
 	switch {
 	case r.op.NoReturn:
-		return r.forward(verb)
+		return r.completePromotion(verb)
 	case r.src.Health == forestall.HealthFailed && (r.src.Phase != forestall.Fencing || !r.reachable(r.src)): // a stopped source looks failed
 		if !r.mayEscalate() {
 			return r.abort("%s failed, and a failover could lose writes: %s", r.src.ID, r.src.Reason)
@@ -46,107 +46,108 @@ func (r run) singleSwitchover() Step {
 		}
 		t := r.prepareTask(r.src)
 		t.Source = r.dst.Address
-		res, done, bad := r.outcome(t)
+		res, done, failure := r.outcome(t)
 		switch {
 		case !done:
 			return r.inFlight(t, res)
-		case res.Refused, !r.reachable(r.src) && bad != "":
-			return r.abort("%s cannot be switched over now: %s", r.src.ID, bad)
+		case res.Refused, !r.reachable(r.src) && failure != "":
+			return r.abort("%s cannot be switched over now: %s", r.src.ID, failure)
 		}
 		if step, pending := r.prepareStandby(); pending {
 			return step
 		}
-		said := fmt.Sprintf("%s is ready; %s: %s", r.dst.ID, r.src.ID, cmp.Or(bad, res.Message, "not prepared"))
-		if l := r.spec.Listen; l != nil && l.PassFile != "" && r.open(r.src.ID) > 0 && r.src.Phase == forestall.Steady {
-			return do(r.route(routing.Ahead(r.g.Route, r.dst.ID, r.dst.Address), r.g.Epoch), r.advance("connect", "%s", said))
+		message := fmt.Sprintf("%s is ready; %s: %s", r.dst.ID, r.src.ID, cmp.Or(failure, res.Message, "not prepared"))
+		if l := r.spec.Listen; l != nil && l.PassFile != "" && r.openConnections(r.src.ID) > 0 && r.src.Phase == forestall.Steady {
+			return do(r.route(routing.Ahead(r.g.Route, r.dst.ID, r.dst.Address), r.g.Epoch), r.advance("connect", "%s", message))
 		}
-		return r.holdBack(said)
+		return r.queueClients(message)
 	case "connect":
-		// Routers log the sessions that they can carry over in at the destination.
-		_, behind := r.applied()
-		of := r.open(r.src.ID)
-		_, there := r.connections(r.dst.ID)
-		if (behind != "" || there < of) && r.since() < connectWithin {
-			return wait("%d of %d sessions have logged in at %s", there, of, r.dst.ID)
+		// Routers log in at the destination for the sessions that they can migrate.
+		_, behind := r.routeConfirmations()
+		of := r.openConnections(r.src.ID)
+		_, loggedIn := r.connections(r.dst.ID)
+		if (behind != "" || loggedIn < of) && r.since() < connectWithin {
+			return wait("%d of %d sessions have logged in at %s", loggedIn, of, r.dst.ID)
 		}
 		if why := r.blocker(); why != "" {
 			return r.awaitReady(why)
 		}
-		return r.holdBack(fmt.Sprintf("%d of %d sessions have logged in at %s", there, of, r.dst.ID))
+		return r.queueClients(fmt.Sprintf("%d of %d sessions have logged in at %s", loggedIn, of, r.dst.ID))
 	case "hold":
-		if _, behind := r.applied(); behind != "" && r.waited() < appliedWithin {
+		if _, behind := r.routeConfirmations(); behind != "" && r.waited() < appliedWithin {
 			return wait("%s", behind)
 		}
 		if r.steps("drain") > 0 {
-			return do(r.another("drain", "routers are queueing new requests"))
+			return do(r.newStep("drain", "routers are queueing new requests"))
 		}
 		return do(r.advance("drain", "routers are queueing new requests"))
 	case "drain":
 		t := r.drainTask(r.src)
-		switch res, done, bad := r.outcome(t); {
+		switch res, done, failure := r.outcome(t); {
 		case res.Refused: // serve the queued clients, and wait for the open work meanwhile
-			return do(r.route(serving(r.g.Route, r.src.ID), r.g.Epoch), r.another("check", "%s", bad))
-		case bad != "":
-			return r.abort("could not drain %s: %s", r.src.ID, bad)
+			return do(r.route(serving(r.g.Route, r.src.ID), r.g.Epoch), r.newStep("check", "%s", failure))
+		case failure != "":
+			return r.abort("could not drain %s: %s", r.src.ID, failure)
 		case !done:
 			return r.inFlight(t, res)
-		case r.open(r.src.ID) > 0 && r.since() < settleWithin && r.spec.Listen.HoldsSessions():
-			return wait("%d sessions may still have a request in flight to %s", r.open(r.src.ID), r.src.ID)
+		case r.openConnections(r.src.ID) > 0 && r.since() < settleWithin && r.spec.Listen.HoldsSessions():
+			return wait("%d sessions may still have a request in flight to %s", r.openConnections(r.src.ID), r.src.ID)
 		case r.blocker() != "" && r.waited() < freshFor:
 			return wait("%s cannot be promoted: %s", r.dst.ID, r.blocker())
 		case r.blocker() != "":
 			return r.abort("%s cannot be promoted: %s", r.dst.ID, r.blocker())
 		default:
-			return do(r.order(r.src.ID, fsm.TriggerFence, "drained"), r.advance("stop", "%s", cmp.Or(res.Message, "drained")))
+			return do(r.transition(r.src.ID, fsm.TriggerFence, "drained"), r.advance("stop", "%s", cmp.Or(res.Message, "drained")))
 		}
 	case "stop":
-		return r.stopped()
+		return r.stopSource()
 	}
 	return r.abort("unknown step %q", r.op.Step)
 }
 
-// holdBack has the routers keep new work back, and the source finish what it has.
-func (r run) holdBack(said string) Step {
-	if r.src.Phase == forestall.Draining { // since an earlier attempt
-		return do(r.nobody(), r.advance("hold", "%s", said))
+// queueClients makes routers queue new requests, and puts the source into phase draining.
+func (r run) queueClients(message string) Step {
+	if r.src.Phase == forestall.Draining { // set by an earlier attempt
+		return do(r.queueingRoute(), r.advance("hold", "%s", message))
 	}
-	return do(r.order(r.src.ID, fsm.TriggerDrain, "%s", r.op.Reason), r.nobody(), r.advance("hold", "%s", said))
+	return do(r.transition(r.src.ID, fsm.TriggerDrain, "%s", r.op.Reason), r.queueingRoute(), r.advance("hold", "%s", message))
 }
 
-// nobody is the route with weight for nobody: routers hold what comes.
-func (r run) nobody() fsm.PutRoute {
+// queueingRoute returns the command that sets all weights to 0, which makes routers queue
+// clients.
+func (r run) queueingRoute() fsm.PutRoute {
 	return r.route(routing.WithWeights(r.g.Route, nil), r.g.Epoch)
 }
 
-// stopped asks the source to stop and to say where its data ends. That it has
-// stopped is proof (a); where its data ends is what the next writer must have.
-func (r run) stopped() Step {
+// stopSource stops the source gracefully and obtains its final replication position. The
+// confirmed stop is the fencing proof, and the next writer must reach that position.
+func (r run) stopSource() Step {
 	t := r.task(forestall.VerbFence, r.src, retireWithin)
 	t.How = forestall.FenceGraceful
-	res, done, bad := r.outcome(t)
+	res, done, failure := r.outcome(t)
 	switch {
 	case !done:
 		return r.inFlight(t, res)
-	case bad != "":
-		return r.abort("%s did not stop: %s", r.src.ID, bad)
+	case failure != "":
+		return r.abort("%s did not stop: %s", r.src.ID, failure)
 	case !res.Empty:
 		return r.abort("could not confirm that all processes of %s have exited: %s", r.src.ID, res.Message)
 	case !res.Position.Known():
-		if data, sure := r.data(); data || !sure && r.waited() > proveWithin {
+		if data, sure := r.holdsData(); data || !sure && r.waited() > proveWithin {
 			return r.abort("%s stopped without reporting its final replication position", r.src.ID)
 		} else if !sure {
 			return wait("%s stopped without reporting its final replication position; waiting for all members to report whether they hold data", r.src.ID)
 		}
 	}
-	away := r.order(r.src.ID, fsm.TriggerQuarantine, "stopped: %s", res.Message)
-	away.Proof = fsm.ProofSelfFence
-	return do(away, r.nextEpoch(fsm.ProofSelfFence, res.Position),
+	quarantine := r.transition(r.src.ID, fsm.TriggerQuarantine, "stopped: %s", res.Message)
+	quarantine.Proof = fsm.ProofSelfFence
+	return do(quarantine, r.nextEpoch(fsm.ProofSelfFence, res.Position),
 		r.advance("activate", "%s stopped at position %s; the new epoch is %d", r.src.ID, res.Position, r.g.NextEpoch()))
 }
 
-// data reports whether anything of the group says that it holds data; sure, that
-// each has been heard.
-func (r run) data() (data, sure bool) {
+// holdsData reports whether any member has reported a replication position. sure is true if
+// all members have reported.
+func (r run) holdsData() (data, sure bool) {
 	sure = true
 	for _, m := range r.s.ResourcesOf(r.op.Group) {
 		s, ok := r.v.Seen[m.ID]
@@ -155,7 +156,7 @@ func (r run) data() (data, sure bool) {
 	return data, sure
 }
 
-// verb is what the running step is about: its name without number and attempt.
+// verb returns the name of the current step without its number and attempt.
 func (r run) verb() string {
 	if i := strings.IndexAny(r.op.Step, "-."); i >= 0 {
 		return r.op.Step[:i]
@@ -163,8 +164,9 @@ func (r run) verb() string {
 	return r.op.Step
 }
 
-// another is the next step of a kind of which there may be several.
-func (r run) another(step, format string, args ...any) fsm.AdvanceOperation {
+// newStep begins a step that may occur more than once, by appending a unique number to its
+// name.
+func (r run) newStep(step, format string, args ...any) fsm.AdvanceOperation {
 	return r.advance(fmt.Sprintf("%s-%d", step, len(r.op.Steps)), format, args...)
 }
 
@@ -172,35 +174,37 @@ func (r run) nextEpoch(p fsm.Proof, final forestall.Position) fsm.CommitEpoch {
 	return fsm.CommitEpoch{Operation: r.op.ID, Epoch: r.g.NextEpoch(), Proof: p, Position: final}
 }
 
-// singleFailover replaces a writer that failed: fence, then as forward.
+// singleFailover fences a failed writer, and then continues with completePromotion.
 func (r run) singleFailover() Step {
 	verb := r.verb()
 	if r.op.NoReturn {
-		return r.forward(verb)
+		return r.completePromotion(verb)
 	}
 	switch {
 	case r.src.ID == "":
-		if other := r.otherCarrier(); other != "" {
+		if other := r.otherActive(); other != "" {
 			return r.abort("%s is active; specify it as the source", other)
 		}
-		return r.succeed(nil, fsm.ProofGone, "the group has no primary") // each of its resources left with a proof
+		return r.grantToSuccessor(nil, fsm.ProofGone, "the group has no primary") // every former writer was fenced with proof
 	case r.src.Phase != forestall.Fencing && r.src.Health != forestall.HealthFailed:
 		return r.abort("%s has recovered: %s", r.src.ID, r.src.Reason)
 	case r.src.Phase != forestall.Fencing:
-		if next, _, why := r.successor(); next.ID == "" { // it may still serve some clients
+		if next, _, why := r.successor(); next.ID == "" { // without a successor, leave the source unfenced: it may still serve some clients
 			return r.awaitCandidate(why)
 		}
-		c := []fsm.Command{r.order(r.src.ID, fsm.TriggerFenceFailed, "%s", r.op.Reason)}
+		c := []fsm.Command{r.transition(r.src.ID, fsm.TriggerFenceFailed, "%s", r.op.Reason)}
 		if slices.ContainsFunc(r.g.Route.Endpoints, func(e forestall.Endpoint) bool { return e.Weight > 0 }) {
-			c = append(c, r.nobody())
+			c = append(c, r.queueingRoute())
 		}
-		return do(append(c, r.another("fence", "fencing %s", r.src.ID))...)
-	case verb != string(forestall.VerbFence): // it was being stopped when the move became a failover
-		return do(r.another("fence", "fencing %s without a clean shutdown", r.src.ID))
+		return do(append(c, r.newStep("fence", "fencing %s", r.src.ID))...)
+	case verb != string(forestall.VerbFence): // a graceful stop was running when the move became a failover
+		return do(r.newStep("fence", "fencing %s without a clean shutdown", r.src.ID))
 	case r.outlivedFence():
 		return r.abort("%s works again, and could not be fenced", r.src.ID)
 	}
-	return r.proof(r.src, func(away fsm.Transition) Step { return r.succeed(&away, away.Proof, away.Reason) })
+	return r.awaitFenceProof(r.src, func(quarantine fsm.Transition) Step {
+		return r.grantToSuccessor(&quarantine, quarantine.Proof, quarantine.Reason)
+	})
 }
 
 // outlivedFence reports whether the source of an automatic failover is an external endpoint that
@@ -211,37 +215,38 @@ func (r run) outlivedFence() bool {
 		r.now.Sub(r.src.PhaseSince) > agentStopsWithin
 }
 
-// proof waits for rule 1's proof about res, which is in phase fencing: its
-// agent's word that its process set was seen empty and its epoch burned; or the
-// end of its lease, where that stops it. Nothing else will do, and never a
-// time-out of ours: without, it waits, visibly, for its agent or for a person.
-func (r run) proof(res forestall.Resource, with func(fsm.Transition) Step) Step {
+// awaitFenceProof waits for proof that res, which is in phase fencing, has stopped (safety
+// rule 1), and then calls with. Proof is the agent's confirmation that all processes have
+// exited and the epoch is revoked, a confirmed power-off, or the expiry of a lease that stops
+// res. A timeout is never proof. Until there is one, the step reports what the agent or an
+// operator must do.
+func (r run) awaitFenceProof(res forestall.Resource, with func(fsm.Transition) Step) Step {
 	t := r.task(forestall.VerbFence, res, retireWithin)
 	t.How = forestall.FenceImmediate
-	got, done, bad := r.outcome(t)
-	away := r.order(res.ID, fsm.TriggerQuarantine, "its agent confirmed that all its processes have exited")
-	over, missing := r.leaseOver(res)
+	got, done, failure := r.outcome(t)
+	quarantine := r.transition(res.ID, fsm.TriggerQuarantine, "its agent confirmed that all its processes have exited")
+	over, missing := r.leaseExpiry(res)
 	switch {
-	case done && bad == "" && got.Empty:
-		away.Proof = fsm.ProofSelfFence
-		return with(away)
+	case done && failure == "" && got.Empty:
+		quarantine.Proof = fsm.ProofSelfFence
+		return with(quarantine)
 	case r.poweredOff(res):
-		away.Proof, away.Reason = fsm.ProofPower, fmt.Sprintf("%s confirmed that %s is powered off", r.op.RequestedBy, res.Node)
-		return with(away)
+		quarantine.Proof, quarantine.Reason = fsm.ProofPower, fmt.Sprintf("%s confirmed that %s is powered off", r.op.RequestedBy, res.Node)
+		return with(quarantine)
 	case r.v.PoweredOff[res.Node] != "":
-		away.Proof, away.Reason = fsm.ProofPower, r.v.PoweredOff[res.Node]
-		return with(away)
+		quarantine.Proof, quarantine.Reason = fsm.ProofPower, r.v.PoweredOff[res.Node]
+		return with(quarantine)
 	case missing == "":
-		away.Proof, away.Lease = fsm.ProofLease, over
-		away.Reason = fmt.Sprintf("its lease for epoch %d was not renewed for %s, and %s", over.Epoch, over.Idle.Round(time.Millisecond), cmp.Or(res.Fenceable, "it never began its promotion"))
-		return with(away)
-	case done && r.v.Connected[res.Node] && r.since() >= r.pause(string(forestall.VerbFence)): // it is there: ask again
-		return do(r.again("fencing not confirmed: %s", cmp.Or(bad, "some of its processes may still be running")))
+		quarantine.Proof, quarantine.Lease = fsm.ProofLease, over
+		quarantine.Reason = fmt.Sprintf("its lease for epoch %d was not renewed for %s, and %s", over.Epoch, over.Idle.Round(time.Millisecond), cmp.Or(res.Fenceable, "it never began its promotion"))
+		return with(quarantine)
+	case done && r.v.Connected[res.Node] && r.since() >= r.backoff(string(forestall.VerbFence)): // the agent is connected, so retry
+		return do(r.nextAttempt("fencing not confirmed: %s", cmp.Or(failure, "some of its processes may still be running")))
 	}
 	s := r.inFlight(t, got)
-	s.Tasks = append(s.Tasks, r.withhold(res)...)
-	if bad != "" {
-		s.Waiting += ": " + bad
+	s.Tasks = append(s.Tasks, r.stopGrantsTasks(res)...)
+	if failure != "" {
+		s.Waiting += ": " + failure
 	}
 	s.Waiting += "; " + missing
 	if successor, needed := r.needsPowerOff(res); needed {
@@ -250,20 +255,20 @@ func (r run) proof(res forestall.Resource, with func(fsm.Transition) Step) Step 
 	return s
 }
 
-// leaseOver is what the leader's clock says of the lease of res; missing, what
-// that lacks as a proof.
-func (r run) leaseOver(res forestall.Resource) (over fsm.LeaseOver, missing string) {
-	lasts := forestall.LeaseExpiryWait(r.s.Cluster().LeaseTTL)
-	by := r.withheld(res)
-	goesOn := r.s.CheckStopsWithoutGrants(res, by)
+// leaseExpiry returns the leader's evidence that the lease of res has expired. If that is not
+// yet proof of fencing, missing explains why.
+func (r run) leaseExpiry(res forestall.Resource) (over fsm.LeaseOver, missing string) {
+	expiry := forestall.LeaseExpiryWait(r.s.Cluster().LeaseTTL)
+	by := r.grantsStoppedBy(res)
+	mayContinue := r.s.CheckStopsWithoutGrants(res, by)
 	switch {
 	case res.Fenceable == "" && !r.neverLeased(res):
 		return over, fmt.Sprintf("lease expiry does not prove that it has stopped (%s); %s",
 			cmp.Or(r.v.Seen[res.ID].Unfenceable, "its agent has not confirmed that it can be fenced"), r.fenceHint(res))
-	case r.v.LeaseIdle <= lasts:
-		return over, fmt.Sprintf("its lease expires within %s", (lasts - r.v.LeaseIdle).Round(100*time.Millisecond))
-	case goesOn != nil:
-		return over, goesOn.Error() + "; if this persists, " + r.fenceHint(res)
+	case r.v.LeaseIdle <= expiry:
+		return over, fmt.Sprintf("its lease expires within %s", (expiry - r.v.LeaseIdle).Round(100*time.Millisecond))
+	case mayContinue != nil:
+		return over, mayContinue.Error() + "; if this persists, " + r.fenceHint(res)
 	}
 	return fsm.LeaseOver{Epoch: r.g.Epoch, Idle: r.v.LeaseIdle, Withheld: by}, ""
 }
@@ -290,38 +295,39 @@ func Fenceable(s fsm.State, g forestall.GroupID, seen map[forestall.ResourceID]O
 	return c
 }
 
-// succeed gives the next epoch to the best standby, now that the holder before
-// is proven stopped by away (nil: there was none).
-func (r run) succeed(away *fsm.Transition, p fsm.Proof, said string) Step {
-	if held := r.g.Sync.Held; away != nil && fsm.MustKeepCommits(r.g, r.op) && held.Quorum() > 1 {
-		return do(*away, r.nextEpoch(p, forestall.Position{}), r.another("choose", "%s; every acknowledged write is on %s, so their positions are compared next", said, held))
+// grantToSuccessor grants the next epoch to the best standby. quarantine is the transition
+// that records the former writer's fencing, or nil if none is needed.
+func (r run) grantToSuccessor(quarantine *fsm.Transition, p fsm.Proof, message string) Step {
+	if held := r.g.Sync.Held; quarantine != nil && fsm.MustKeepCommits(r.g, r.op) && held.Quorum() > 1 {
+		return do(*quarantine, r.nextEpoch(p, forestall.Position{}), r.newStep("choose", "%s; every acknowledged write is on %s, so their positions are compared next", message, held))
 	}
 	var c []fsm.Command
-	if away != nil {
-		c = append(c, *away)
+	if quarantine != nil {
+		c = append(c, *quarantine)
 	}
 	best, unchecked, why := r.successor()
 	if best.ID == "" {
 		return r.awaitReplacement(c, why)
 	}
 	if unchecked {
-		return do(append(c, r.lastResort(p, said+"; data loss accepted")...)...)
+		return do(append(c, r.lastResort(p, message+"; data loss accepted")...)...)
 	}
-	return do(append(c, r.nextEpoch(p, forestall.Position{}), r.numbered(forestall.VerbActivate, best, "%s; epoch %d granted to %s", said, r.g.NextEpoch(), best.ID))...)
+	return do(append(c, r.nextEpoch(p, forestall.Position{}), r.newStepFor(forestall.VerbActivate, best, "%s; epoch %d granted to %s", message, r.g.NextEpoch(), best.ID))...)
 }
 
-// uncopied reports that the writer waited for no standby's copy of its commits: none may
-// take over, and none can catch up with a writer that is stopped.
-func (r run) uncopied() bool { return fsm.MustKeepCommits(r.g, r.op) && r.g.Sync.Held.K == 0 }
+// noSyncCopy reports whether the failover must keep all commits but the writer had no
+// synchronous standby. No standby may then take over, and none can catch up with a stopped
+// writer.
+func (r run) noSyncCopy() bool { return fsm.MustKeepCommits(r.g, r.op) && r.g.Sync.Held.K == 0 }
 
-// awaitCandidate waits for a standby; before the point of no return the way back
-// is to start the writer again.
+// awaitCandidate waits for a promotable standby. Before the point of no return, it rolls back
+// after a time limit, which reactivates the writer.
 func (r run) awaitCandidate(why string) Step {
-	patience := proveWithin
-	if r.uncopied() || r.src.IsActive() && r.reachable(r.src) {
-		patience = freshFor // a new leader may hear of one yet
+	limit := proveWithin
+	if r.noSyncCopy() || r.src.IsActive() && r.reachable(r.src) {
+		limit = freshFor // a new leader may not have received the standbys' reports yet
 	}
-	if r.waited() > patience && !r.op.NoReturn {
+	if r.waited() > limit && !r.op.NoReturn {
 		return r.abort("no standby can be promoted: %s", why)
 	}
 	return wait("no standby can be promoted: %s; %s", why, r.forceHint())
@@ -337,10 +343,10 @@ func (r run) awaitReplacement(fenced []fsm.Command, why string) Step {
 	return r.awaitCandidate(why)
 }
 
-// candidate is the standby with most of the log on disk, of those that may take
-// over.
+// candidate returns the promotable standby that has flushed the most log, or why there is
+// none.
 func (r run) candidate() (best forestall.Resource, why string) {
-	compared, short := r.compared()
+	compared, short := r.flushedPositions()
 	if short != "" {
 		return best, short
 	}
@@ -349,12 +355,12 @@ func (r run) candidate() (best forestall.Resource, why string) {
 		if m.Role != forestall.RoleStandby || m.Phase != forestall.Steady || m.ID == r.op.Source || m.Claim != "" && m.Claim != r.op.ID {
 			continue
 		}
-		if fit, not := r.fit(m); !fit {
+		if fit, not := r.canPromote(m); !fit {
 			why = fmt.Sprintf("%s: %s", m.ID, not)
 			continue
 		}
 		if compared != nil {
-			if _, short = r.upTo(m.ID, compared); short != "" {
+			if _, short = r.notAheadOf(m.ID, compared); short != "" {
 				why = short
 				continue
 			}
@@ -370,9 +376,8 @@ func (r run) candidate() (best forestall.Resource, why string) {
 	return best, why
 }
 
-// fit reports whether m may be made the writer now: it works, and has all that
-// it must have.
-func (r run) fit(m forestall.Resource) (bool, string) {
+// canPromote reports whether m works and has all required data, and otherwise why not.
+func (r run) canPromote(m forestall.Resource) (bool, string) {
 	s, ok := r.v.Seen[m.ID]
 	switch final := r.op.Final; {
 	case m.Health == forestall.HealthFailed:
@@ -386,56 +391,56 @@ func (r run) fit(m forestall.Resource) (bool, string) {
 	case fsm.CheckReplicatedFrom(r.g, r.op, m) != nil:
 		return false, fmt.Sprintf("it has not replicated from %s since that primary was promoted", r.op.Source)
 	case s.Ready, m.Tier == forestall.Cold, s.Running == "yes" && s.Replayed.Known():
-		return true, "" // without its source a standby that runs may call itself not ready
+		return true, "" // a running standby may report that it is not ready because its primary is down
 	}
 	return false, cmp.Or(s.Why, "not ready")
 }
 
-// forward is the rest of a move past the point of no return: it ends with a
-// verified writer, whoever that is.
-func (r run) forward(verb string) Step {
+// completePromotion runs the steps after the point of no return. They end with a verified
+// writer, which need not be the original destination.
+func (r run) completePromotion(verb string) Step {
 	switch verb {
 	case "activate":
 		if r.dst.Phase == forestall.Activating {
-			return r.promoted()
+			return r.awaitPromotion()
 		}
-		_, why := r.fit(r.dst)
-		compared, short := r.compared()
+		_, why := r.canPromote(r.dst)
+		compared, short := r.flushedPositions()
 		if compared != nil {
-			compared, short = r.upTo(r.dst.ID, compared)
+			compared, short = r.notAheadOf(r.dst.ID, compared)
 		}
 		if why = cmp.Or(why, short); why != "" {
 			if r.waited() < catchUpWithin && r.dst.Health != forestall.HealthFailed {
 				return r.awaitReplay(why)
 			}
-			return do(r.another("choose", "%s: %s", r.dst.ID, why))
+			return do(r.newStep("choose", "%s: %s", r.dst.ID, why))
 		}
 		seen := r.v.Seen[r.dst.ID]
-		begin := r.order(r.dst.ID, fsm.TriggerActivate, "activating")
+		begin := r.transition(r.dst.ID, fsm.TriggerActivate, "activating")
 		begin.Phase, begin.ReadyAt, begin.Position = forestall.Activating, seen.At, seen.Replayed
 		begin.Compared = compared
 		if err := r.try([]fsm.Command{begin}); err != nil && r.waited() >= catchUpWithin {
-			return do(r.another("choose", "%s: %v", r.dst.ID, err))
+			return do(r.newStep("choose", "%s: %v", r.dst.ID, err))
 		}
 		return do(begin)
 	case string(forestall.VerbFence):
 		for _, m := range r.s.ResourcesOf(r.op.Group) {
 			if m.Phase == forestall.Fencing {
-				return r.proof(m, func(away fsm.Transition) Step {
-					return do(away, r.another("choose", "%s: %s", m.ID, away.Reason))
+				return r.awaitFenceProof(m, func(quarantine fsm.Transition) Step {
+					return do(quarantine, r.newStep("choose", "%s: %s", m.ID, quarantine.Reason))
 				})
 			}
 		}
-		return do(r.another("choose", "the primary is already fenced"))
+		return do(r.newStep("choose", "the primary is already fenced"))
 	case "choose":
 		return r.choose()
 	}
 	return wait("unknown step %q", r.op.Step)
 }
 
-// promoted waits until the destination is the writer, and ends the move; or it
-// has it fenced, since it may have begun to write (T18).
-func (r run) promoted() Step {
+// awaitPromotion waits until the destination is the writer, and ends the move. If the
+// promotion fails, the destination is retried or fenced, because it may have begun to write.
+func (r run) awaitPromotion() Step {
 	t := r.task(forestall.VerbActivate, r.dst, r.startLimit(activateWithin))
 	if r.op.Kind == forestall.Failover && r.spec.Capabilities().Synchronous && r.dst.ID != r.src.ID && r.acknowledgedFence() {
 		t.Source = r.src.Address // the standby first fetches the log that it has not received
@@ -443,22 +448,22 @@ func (r run) promoted() Step {
 	if !fsm.AcceptsLoss(r.op) && t.MinPosition.Less(r.op.Final) {
 		t.MinPosition = r.op.Final
 	}
-	res, done, bad := r.outcome(t)
-	if !done && r.lost(r.dst) && !r.last() {
-		bad = fmt.Sprintf("the agent on %s stopped reporting", r.dst.Node)
+	res, done, failure := r.outcome(t)
+	if !done && r.agentSilent(r.dst) && !r.isLastCandidate() {
+		failure = fmt.Sprintf("the agent on %s stopped reporting", r.dst.Node)
 	}
 	switch {
-	case bad != "" && r.reachable(r.dst) && r.v.Seen[r.dst.ID].Glass.IsZero() && r.attempts() < triesBeforeAFence && r.now.Sub(StepStart(r.op)) < activateWithin && (!res.Refused || r.s.Has(fsm.EpochRetry)):
-		// It may have written before it failed, and then nobody else has that.
-		return r.onceMore(res, bad)
-	case bad != "" && (!r.v.Seen[r.dst.ID].Glass.IsZero() || r.last() && r.attempts() < triesBeforeAFence):
-		return r.patiently("activate", bad)
-	case bad != "":
-		return do(r.order(r.dst.ID, fsm.TriggerAbort, "activation failed: %s", bad), r.numbered(forestall.VerbFence, r.dst, "activation of %s failed: %s", r.dst.ID, bad))
+	case failure != "" && r.reachable(r.dst) && r.v.Seen[r.dst.ID].Glass.IsZero() && r.attempts() < attemptsBeforeFence && r.now.Sub(StepStart(r.op)) < activateWithin && (!res.Refused || r.s.Has(fsm.EpochRetry)):
+		// Retry on the same host: it may have acknowledged writes that no other member has.
+		return r.retryPromotion(res, failure)
+	case failure != "" && (!r.v.Seen[r.dst.ID].Glass.IsZero() || r.isLastCandidate() && r.attempts() < attemptsBeforeFence):
+		return r.retryWithBackoff("activate", failure)
+	case failure != "":
+		return do(r.transition(r.dst.ID, fsm.TriggerAbort, "activation failed: %s", failure), r.newStepFor(forestall.VerbFence, r.dst, "activation of %s failed: %s", r.dst.ID, failure))
 	case !done:
 		return r.inFlight(t, res)
 	}
-	serving := r.order(r.dst.ID, fsm.TriggerActivate, "promoted: %s", res.Message)
+	serving := r.transition(r.dst.ID, fsm.TriggerActivate, "promoted: %s", res.Message)
 	serving.Role, serving.Phase, serving.Address = forestall.RoleWriter, forestall.Steady, res.Address
 	end := r.end()
 	end.Moved = r.op.Destination != r.op.Source
@@ -468,27 +473,28 @@ func (r run) promoted() Step {
 	return do(serving, r.route(routing.Only(r.g.Route, r.dst.ID, cmp.Or(res.Address, r.dst.Address)), r.g.Epoch), end)
 }
 
-// onceMore has the destination activated again. The next epoch is for an order that
-// was refused, since the one before may be burned; with any other it would stop a
-// server that is still on its way up.
-func (r run) onceMore(res forestall.TaskResult, bad string) Step {
+// retryPromotion repeats the destination's activation. Only a refused task gets a new epoch,
+// because the current one may be revoked. After any other failure, a new epoch would stop a
+// server that is still starting.
+func (r run) retryPromotion(res forestall.TaskResult, failure string) Step {
 	if !res.Refused {
-		return do(r.again("%s", bad))
+		return do(r.nextAttempt("%s", failure))
 	}
-	return do(r.nextEpoch("", forestall.Position{}), r.again("%s; epoch %d granted to %s for another attempt", bad, r.g.NextEpoch(), r.dst.ID))
+	return do(r.nextEpoch("", forestall.Position{}), r.nextAttempt("%s; epoch %d granted to %s for another attempt", failure, r.g.NextEpoch(), r.dst.ID))
 }
 
-// attempts is how many further ones there were at the running step.
+// attempts returns the attempt count of the current step, which is 0 until its first retry.
 func (r run) attempts() int { return r.op.Steps[len(r.op.Steps)-1].Attempts }
 
-// last: when the destination is stopped nobody is left who could take over.
-func (r run) last() bool {
+// isLastCandidate reports whether no other resource could take over if the destination were
+// fenced.
+func (r run) isLastCandidate() bool {
 	best, _ := r.candidate()
 	return best.ID == "" && !r.reachable(r.src) && !r.s.Replaceable(r.g)
 }
 
-// choose takes the next candidate, or, where no standby is fit, the holder that
-// was stopped: it has all its own data.
+// choose selects the next candidate. If no standby can be promoted, it falls back to the
+// stopped former primary, which has all of its own data.
 func (r run) choose() Step {
 	// Each member gets one attempt without a delay.
 	n := r.steps("choose") - len(r.s.ResourcesOf(r.op.Group))
@@ -510,29 +516,28 @@ func (r run) choose() Step {
 		return do(r.lastResort(fsm.ProofGone, "retrying the promotion")...)
 	}
 	if best.ID != "" && !(back && (named(r.src.ID) || refused || unchecked && !named(best.ID))) {
-		return r.succeed(nil, fsm.ProofGone, "the next candidate is "+string(best.ID))
+		return r.grantToSuccessor(nil, fsm.ProofGone, "the next candidate is "+string(best.ID))
 	}
-	if _, short := r.compared(); short != "" && r.waited() < freshFor {
-		return wait("%s", short) // they are being looked at
+	if _, short := r.flushedPositions(); short != "" && r.waited() < freshFor {
+		return wait("%s", short) // wait for the standbys to report their positions
 	}
 	if back {
-		again := r.order(r.src.ID, fsm.TriggerRejoin, "restarting as the primary on its own data")
+		again := r.transition(r.src.ID, fsm.TriggerRejoin, "restarting as the primary on its own data")
 		again.Role, again.Health, again.Phase, again.Position, again.Epoch = forestall.RoleStandby, forestall.Unknown, forestall.Activating, r.op.Final, r.g.NextEpoch()
-		next := r.numbered(forestall.VerbActivate, r.src, "falling back to the former primary: epoch %d granted to %s", r.g.NextEpoch(), r.src.ID)
+		next := r.newStepFor(forestall.VerbActivate, r.src, "falling back to the former primary: epoch %d granted to %s", r.g.NextEpoch(), r.src.ID)
 		return do(r.nextEpoch(fsm.ProofGone, forestall.Position{}), again, next)
 	}
 	return r.awaitReplacement(nil, why)
 }
 
-// regrant undoes a stop: the next epoch is for the same holder, which is made
-// the writer again. Each attempt has an epoch of its own, since the one before
-// may be burned.
+// regrant rolls back a stop by reactivating the same writer in the next epoch. Each attempt
+// gets a new epoch, because the previous one may be revoked.
 func (r run) regrant(undone fsm.EndOperation) Step {
 	if best, _ := r.candidate(); best.ID != "" && r.src.Health == forestall.HealthFailed && !r.reachable(r.src) && r.mayEscalate() {
-		return r.escalate() // its own agent cannot be asked, and a standby is there
+		return r.escalate() // the source's agent is unreachable, and a standby can take over
 	}
 	again := func(format string, args ...any) Step {
-		return do(r.nextEpoch("", forestall.Position{}), r.again(format, args...))
+		return do(r.nextEpoch("", forestall.Position{}), r.nextAttempt(format, args...))
 	}
 	switch {
 	case !r.v.Connected[r.src.Node]:
@@ -541,26 +546,26 @@ func (r run) regrant(undone fsm.EndOperation) Step {
 		return again("epoch %d granted to %s to restart it as the primary", r.g.NextEpoch(), r.src.ID)
 	}
 	t := r.task(forestall.VerbActivate, r.src, activateWithin)
-	res, done, bad := r.outcome(t)
+	res, done, failure := r.outcome(t)
 	switch {
-	case bad != "":
+	case failure != "":
 		best, _ := r.candidate()
-		lostData := res.Refused && r.spec.Capabilities().Volatile // the standbys have all that is left
+		lostData := res.Refused && r.spec.Capabilities().Volatile // only the standbys still have the data
 		switch {
 		case best.ID == "":
 		case r.src.Health == forestall.HealthFailed && (r.mayEscalate() || lostData):
 			return r.escalate()
 		case lostData:
-			return do(fsm.Transition{Resource: r.src.ID, Trigger: fsm.TriggerFail, Hard: true, Observers: []forestall.NodeID{r.src.Node}, Reason: bad})
+			return do(fsm.Transition{Resource: r.src.ID, Trigger: fsm.TriggerFail, Hard: true, Observers: []forestall.NodeID{r.src.Node}, Reason: failure})
 		}
-		if pause := r.pause("undo"); r.since() < pause {
-			return wait("could not restart %s as the primary: %s; retrying after %s", r.src.ID, bad, pause)
+		if pause := r.backoff("undo"); r.since() < pause {
+			return wait("could not restart %s as the primary: %s; retrying after %s", r.src.ID, failure, pause)
 		}
-		return again("could not restart %s as the primary: %s", r.src.ID, bad)
+		return again("could not restart %s as the primary: %s", r.src.ID, failure)
 	case !done:
 		return r.inFlight(t, res)
 	}
-	back := r.order(r.src.ID, fsm.TriggerRollBack, "rolled back: primary again in epoch %d", r.g.Epoch)
+	back := r.transition(r.src.ID, fsm.TriggerRollBack, "rolled back: primary again in epoch %d", r.g.Epoch)
 	back.Phase, back.Address = forestall.Steady, res.Address
 	c := []fsm.Command{back}
 	if r.op.Restore != nil && (!routing.SameWeights(r.g.Route, *r.op.Restore) || r.g.Route.Epoch != r.g.Epoch) {

@@ -12,19 +12,18 @@ import (
 	"github.com/forestall/forestall/server/fsm"
 )
 
-// TestASingleWriterIsNeverOneOfTwoAndLosesNothingOnTheWay plays moves with
-// faults at any moment. The world itself ends the story when a second one begins
-// to write (promote), when a planned move loses an acknowledged write, and when
-// the state machine refuses what was proposed.
-func TestASingleWriterIsNeverOneOfTwoAndLosesNothingOnTheWay(t *testing.T) {
+// TestSingleWriterSafetyUnderRandomFaults runs moves with faults at any moment. The world
+// fails the test if a second resource begins to write (see promote), if a planned move loses
+// an acknowledged write, or if the state machine rejects a proposal.
+func TestSingleWriterSafetyUnderRandomFaults(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) { moves(rt, &world{}, none) })
 }
 
 func TestSwitchoverIsRolledBackWithoutThePrimarysFinalPosition(t *testing.T) {
 	w := database(t)
 	w.procs["shop-1"].hidesPosition = true
-	begin(w)
-	w.settled(time.Hour)
+	startMove(w)
+	w.runUntilIdle(time.Hour)
 	if op := w.newest(); op.State == forestall.Succeeded || !strings.Contains(op.Error, "final replication position") {
 		t.Errorf("the switchover is %s: %s", op.State, op.Error)
 	}
@@ -33,61 +32,61 @@ func TestSwitchoverIsRolledBackWithoutThePrimarysFinalPosition(t *testing.T) {
 	}
 }
 
-// mutant is a rule that a world breaks: each must be caught, or the property
-// above proves nothing about it.
+// mutant is a safety rule that a world deliberately breaks. The property test must detect
+// each, or it proves nothing about that rule.
 type mutant string
 
 const (
 	none           mutant = ""
 	notReplayed    mutant = "a standby is promoted before the final position is replayed"
-	fromMemory     mutant = "a lease is renewed from a stalled leader's memory"
-	epochForgotten mutant = "the epoch is not stored: an order of one before is carried out"
-	onlyRequested  mutant = "a stop that was asked for counts as done"
-	notBinding     mutant = "a failsafe answer is not binding"
+	fromMemory     mutant = "a deposed leader renews a lease"
+	epochForgotten mutant = "a task of an old epoch is run"
+	onlyRequested  mutant = "a requested stop counts as complete"
+	notBinding     mutant = "a peer lease grant is not waited for"
 )
 
-func TestEachBrokenRuleOfASingleWriterIsSeen(t *testing.T) {
+func TestBrokenRulesOfSingleWriterAreDetected(t *testing.T) {
 	caught := func(m mutant, n int) (int, string) {
-		gen := rapid.Custom(func(rt *rapid.T) (wrong string) {
+		gen := rapid.Custom(func(rt *rapid.T) (found string) {
 			w := &world{}
 			defer func() {
 				if recover() != nil {
-					wrong = w.wrong
+					found = w.violation
 				}
 			}()
 			moves(rt, w, m)
 			return ""
 		})
 		for seed := range n {
-			if wrong := gen.Example(seed); wrong != "" {
-				return seed, wrong
+			if found := gen.Example(seed); found != "" {
+				return seed, found
 			}
 		}
 		return n, ""
 	}
-	if seed, wrong := caught(none, 300); wrong != "" {
-		t.Fatalf("the search itself fails, at %d: it would find anything: %s", seed, wrong)
+	if seed, found := caught(none, 300); found != "" {
+		t.Fatalf("a violation without any mutant, at seed %d: %s", seed, found)
 	}
 	for _, m := range []mutant{notReplayed, fromMemory, epochForgotten, onlyRequested, notBinding} {
 		t.Run(string(m), func(t *testing.T) {
-			n, wrong := caught(m, 5000)
-			if wrong == "" {
+			n, found := caught(m, 5000)
+			if found == "" {
 				t.Errorf("not caught in %d runs", n)
 			}
-			t.Logf("caught after %d runs: %s", n, wrong)
+			t.Logf("caught after %d runs: %s", n, found)
 		})
 	}
 }
 
-// moves plays some moves of w, a world that breaks rule m.
+// moves runs a few random moves in w, which breaks rule m.
 func moves(rt *rapid.T, w *world, m mutant) {
-	*w = *furnishedAs(rt, forestall.Single, true)
+	*w = *worldWithPolicy(rt, forestall.Single, true)
 	w.broken, w.failsafe = m, true
 	w.place("shop-3", "w2", "west", "shop-1")
 	chance := func(percent int, what string) bool { return rapid.IntRange(1, 100).Draw(rt, what) <= percent }
 	nodes := []forestall.NodeID{"e1", "w1", "w2"}
 	for range rapid.IntRange(1, 3).Draw(rt, "moves") {
-		begin(w)
+		startMove(w)
 		for range rapid.IntRange(1, 80).Draw(rt, "rounds") {
 			n := rapid.SampledFrom(nodes).Draw(rt, "node")
 			a := w.agents[n]
@@ -115,7 +114,7 @@ func moves(rt *rapid.T, w *world, m mutant) {
 					}
 				}
 			case chance(4, "lost"):
-				lose(w, n)
+				reportFailed(w, n)
 			case chance(4, "leader"):
 				w.newLeader()
 			case chance(2, "cancel"):
@@ -125,7 +124,7 @@ func moves(rt *rapid.T, w *world, m mutant) {
 			}
 			w.step()
 		}
-		for _, n := range nodes { // all is repaired, and every move comes to an end
+		for _, n := range nodes { // repair all faults, after which every move must end
 			w.agents[n].silent, w.agents[n].down = false, false
 			clear(w.agents[n].bad)
 			clear(w.agents[n].slow)
@@ -133,7 +132,7 @@ func moves(rt *rapid.T, w *world, m mutant) {
 		for _, p := range w.procs {
 			p.stuck = false
 		}
-		w.settled(3 * time.Hour)
+		w.runUntilIdle(3 * time.Hour)
 		if op := w.newest(); !op.State.Final() {
 			rt.Fatalf("%s of %s has not ended in step %s: %s\n%s", op.Kind, op.Group, op.Step, w.waiting, w.out.String())
 		}
@@ -142,8 +141,9 @@ func moves(rt *rapid.T, w *world, m mutant) {
 
 var verbs = []forestall.TaskVerb{forestall.VerbActivate, forestall.VerbDrain, forestall.VerbFence}
 
-// lose has others than its agent say that the carrier on n failed.
-func lose(w *world, n forestall.NodeID) {
+// reportFailed marks the active instance on n as failed, based on probes from other nodes, if
+// its agent is not reporting.
+func reportFailed(w *world, n forestall.NodeID) {
 	for _, r := range w.s.ResourcesOf(shop) {
 		if r.Node != n || !r.IsActive() || !w.agents[n].silent && !w.agents[n].down {
 			continue
@@ -157,8 +157,8 @@ func lose(w *world, n forestall.NodeID) {
 	}
 }
 
-// begin starts a move to any standby, if there is one.
-func begin(w *world) {
+// startMove starts a move to any standby, if there is one.
+func startMove(w *world) {
 	var src, dst forestall.Resource
 	for _, r := range w.s.ResourcesOf(shop) {
 		switch {
@@ -176,5 +176,5 @@ func begin(w *world) {
 		return
 	}
 	err := w.start(kind, "alice", func(op *forestall.Operation) { op.Source, op.Destination = src.ID, dst.ID })
-	w.say("%-19s %s", "begins", fmt.Sprint(kind, " ", err))
+	w.logf("%-19s %s", "begins", fmt.Sprint(kind, " ", err))
 }

@@ -16,16 +16,16 @@ func (w *world) delete(how forestall.Disposition) error {
 	return w.apply("alice", fsm.DeleteGroup{ID: shop, Disposition: how, Operation: "delete-1"})
 }
 
-// gone reports whether the group is, and waits for that at most for d.
+// gone waits at most d for the group to be deleted, and reports whether it was.
 func (w *world) gone(d time.Duration) bool {
-	w.settled(d)
+	w.runUntilIdle(d)
 	_, ok := w.s.Group(shop)
 	return !ok
 }
 
-func TestAGroupThatIsDeletedIsDrainedFencedAndRemovedWhateverLeaderDies(t *testing.T) {
+func TestGroupDeletionSurvivesLeaderChange(t *testing.T) {
 	for n := 0; ; n++ {
-		w := furnished(t, true)
+		w := serviceWorld(t, true)
 		w.must(fsm.SetHold{Hold: forestall.Hold{Mode: forestall.Kill, Scope: forestall.ScopeFleet, Actor: "bob", Reason: "holds are for the planner"}})
 		if err := w.delete(forestall.Stop); err != nil {
 			t.Fatal(err)
@@ -53,8 +53,8 @@ func TestAGroupThatIsDeletedIsDrainedFencedAndRemovedWhateverLeaderDies(t *testi
 	}
 }
 
-func TestNobodyIsServedByWhatIsDrainedForItsDeletion(t *testing.T) {
-	w := furnished(t, true)
+func TestDeletionRemovesTrafficBeforeDraining(t *testing.T) {
+	w := serviceWorld(t, true)
 	w.must(fsm.DeleteGroup{ID: shop, Disposition: forestall.Stop, Operation: "delete-1"})
 	var order []string
 	for w.group().Deleting {
@@ -71,8 +71,8 @@ func TestNobodyIsServedByWhatIsDrainedForItsDeletion(t *testing.T) {
 	}
 }
 
-func TestACarrierThatFailsWhileItIsDrainedIsFencedAtOnce(t *testing.T) {
-	w := furnished(t, false)
+func TestInstanceThatFailsWhileDrainingIsFencedImmediately(t *testing.T) {
+	w := serviceWorld(t, false)
 	w.routers["w2"].lingers["shop-1"] = true
 	w.must(fsm.DeleteGroup{ID: shop, Disposition: forestall.Stop, Operation: "delete-1"})
 	for !strings.HasPrefix(w.newest().Step, "drain") {
@@ -84,16 +84,16 @@ func TestACarrierThatFailsWhileItIsDrainedIsFencedAtOnce(t *testing.T) {
 	}
 }
 
-func TestWhatCannotBeStoppedIsTriedAgainAndSaysTheWayOut(t *testing.T) {
-	w := furnished(t, false)
+func TestFailedStopIsRetriedAndSuggestsRelease(t *testing.T) {
+	w := serviceWorld(t, false)
 	w.agents["e1"].bad[forestall.VerbFence] = "a process does not die"
 	w.must(fsm.DeleteGroup{ID: shop, Disposition: forestall.Stop, Operation: "delete-1"})
 	if w.gone(time.Minute) {
 		t.Fatal("it was deleted, though a process does not die")
 	}
 	op := w.newest()
-	if says := Next(w.s, op.ID, w.v, w.now).Waiting; !strings.Contains(says, "a process does not die") || !strings.Contains(says, "--as-is") {
-		t.Errorf("waits: %s", says)
+	if reason := Next(w.s, op.ID, w.v, w.now).Waiting; !strings.Contains(reason, "a process does not die") || !strings.Contains(reason, "--as-is") {
+		t.Errorf("waits: %s", reason)
 	}
 	if n := op.Steps[len(op.Steps)-1].Attempts; n < 3 || n > 6 {
 		t.Errorf("%d attempts in a minute: %v", n, op.Steps)
@@ -104,16 +104,16 @@ func TestWhatCannotBeStoppedIsTriedAgainAndSaysTheWayOut(t *testing.T) {
 	}
 }
 
-func TestWhatIsOnASilentHostWaitsForItAndMayBeReleased(t *testing.T) {
-	w := furnished(t, false)
+func TestDeletionWaitsForDisconnectedAgentUntilReleased(t *testing.T) {
+	w := serviceWorld(t, false)
 	w.agents["e1"].silent = true
 	w.must(fsm.DeleteGroup{ID: shop, Disposition: forestall.Stop, Operation: "delete-1"})
 	if w.gone(time.Hour) {
-		t.Fatal("it was deleted, though nobody knows what became of its carrier")
+		t.Fatal("the group was deleted although the state of its instance is unknown")
 	}
 	op := w.newest()
-	if says := Next(w.s, op.ID, w.v, w.now).Waiting; !strings.Contains(says, "not connected") || !strings.Contains(says, "--as-is") {
-		t.Errorf("waits: %s", says)
+	if reason := Next(w.s, op.ID, w.v, w.now).Waiting; !strings.Contains(reason, "not connected") || !strings.Contains(reason, "--as-is") {
+		t.Errorf("waits: %s", reason)
 	}
 	if n := len(op.Steps); n > 5 {
 		t.Errorf("%d steps without an agent to do them", n)
@@ -129,19 +129,19 @@ func TestWhatIsOnASilentHostWaitsForItAndMayBeReleased(t *testing.T) {
 	}
 }
 
-func TestASilentHostIsStoppedWhenItComesBack(t *testing.T) {
-	w := furnished(t, false)
+func TestDeletionResumesWhenAgentReconnects(t *testing.T) {
+	w := serviceWorld(t, false)
 	w.agents["e1"].silent = true
 	w.must(fsm.DeleteGroup{ID: shop, Disposition: forestall.Stop, Operation: "delete-1"})
-	w.settled(time.Hour)
+	w.runUntilIdle(time.Hour)
 	w.agents["e1"].silent = false
 	if !w.gone(time.Minute) || len(w.procs) > 0 {
 		t.Errorf("it is in step %q\n%s", w.newest().Step, w.out.String())
 	}
 }
 
-func TestWhatCannotBeStoppedStaysOneRecordAndIsOverdueOnce(t *testing.T) {
-	w := furnished(t, true)
+func TestRetriedRemovalKeepsOneRecordAndStaysOverdue(t *testing.T) {
+	w := serviceWorld(t, true)
 	for _, a := range w.agents {
 		a.bad[forestall.VerbDeprovision] = "read-only file system"
 	}
@@ -166,13 +166,13 @@ func TestWhatCannotBeStoppedStaysOneRecordAndIsOverdueOnce(t *testing.T) {
 	}
 }
 
-func TestAGroupThatIsReleasedIsHandedBackAsItRunsWhateverLeaderDies(t *testing.T) {
+func TestGroupReleaseSurvivesLeaderChange(t *testing.T) {
 	for how, want := range map[forestall.Disposition]map[string]int{
 		forestall.HandBack:      {"release": 2},
 		forestall.HandBackAlone: {"deprovision": 1, "release": 1},
 	} {
 		for n := 0; ; n++ {
-			w := furnishedAs(t, forestall.Single, true)
+			w := worldWithPolicy(t, forestall.Single, true)
 			if err := w.delete(how); err != nil {
 				t.Fatal(err)
 			}
@@ -202,16 +202,16 @@ func TestAGroupThatIsReleasedIsHandedBackAsItRunsWhateverLeaderDies(t *testing.T
 	}
 }
 
-func TestWhoWritesIsHandedBackLastAndWhatCannotBeIsTriedAgain(t *testing.T) {
-	w := furnishedAs(t, forestall.Single, true)
+func TestWriterIsReleasedLastAndRetriedOnFailure(t *testing.T) {
+	w := worldWithPolicy(t, forestall.Single, true)
 	w.agents["e1"].bad[forestall.VerbRelease] = "its disk is full"
 	w.must(fsm.DeleteGroup{ID: shop, Disposition: forestall.HandBack, Operation: "delete-1"})
 	if w.gone(time.Minute) {
-		t.Fatal("it was forgotten, though it is not handed back")
+		t.Fatal("the group was deleted although its writer was not released")
 	}
 	op := w.newest()
-	if says := Next(w.s, op.ID, w.v, w.now).Waiting; op.Destination != "shop-1" || !strings.Contains(says, "its disk is full") || !strings.Contains(says, "--as-is") {
-		t.Errorf("at %s it waits: %s", op.Destination, says)
+	if reason := Next(w.s, op.ID, w.v, w.now).Waiting; op.Destination != "shop-1" || !strings.Contains(reason, "its disk is full") || !strings.Contains(reason, "--as-is") {
+		t.Errorf("at %s it waits: %s", op.Destination, reason)
 	}
 	if p := w.procs["shop-1"]; !p.writes || !p.running || shares(w.group().Route) != "shop-1=100" {
 		t.Errorf("meanwhile it does not serve as before: %+v, route %s", p, shares(w.group().Route))

@@ -13,8 +13,8 @@ import (
 // left uncorrected. A smaller offset cannot be told apart from network delay.
 const ClockSlack = 500 * time.Millisecond
 
-// syncWithin is how long a writer may take to wait for others than before: each of
-// its senders must know.
+// syncWithin is how long a writer may take to apply a synchronous standby set to all of its
+// WAL senders.
 const syncWithin = 30 * time.Second
 
 // SyncTask returns the ID of the task that applies the latest synchronous standby set
@@ -39,17 +39,17 @@ func Synchronize(s fsm.State, id forestall.GroupID, v View, now time.Time) Step 
 		return m.Role == forestall.RoleWriter && m.Phase == forestall.Steady && m.Health != forestall.HealthFailed
 	})
 	if !can.Synchronous || i < 0 {
-		return Step{Tasks: startHeirs(s, g, v, now)}
+		return Step{Tasks: startSuccessors(s, g, v, now)}
 	}
 	writer, seen := all[i], v.Seen[all[i].ID]
-	if now.Sub(seen.At) > freshFor || seen.Running != "yes" || seen.Role == forestall.RoleStandby { // which waits for nobody, and says nothing of what it was told as a writer
+	if now.Sub(seen.At) > freshFor || seen.Running != "yes" || seen.Role == forestall.RoleStandby { // a standby has no synchronous standby set to report
 		return Step{}
 	}
-	agreed := g.Sync
-	if agreed.Writer != writer.ID {
-		agreed = forestall.SyncState{}
+	committed := g.Sync
+	if committed.Writer != writer.ID {
+		committed = forestall.SyncState{}
 	}
-	if op, _ := s.Operation(g.Operation); fsm.HandBackMode(op) != "" { // it is to be alone, and then nobody's to order about
+	if op, _ := s.Operation(g.Operation); fsm.HandBackMode(op) != "" { // before a release, turn synchronous replication off, and then make no more changes
 		if op.Destination != "" {
 			return Step{}
 		}
@@ -62,75 +62,75 @@ func Synchronize(s fsm.State, id forestall.GroupID, v View, now time.Time) Step 
 	}
 	order := fsm.OrderSync{Group: id, Epoch: g.Epoch}
 	var change bool
-	if order.Next, change = members(can.Sync, writer, all, agreed, v.Seen, now); !change {
-		order.Next = agreed.Ordered
+	if order.Next, change = desiredSyncSet(can.Sync, writer, all, committed, v.Seen, now); !change {
+		order.Next = committed.Ordered
 	}
 	waits := seen.Waits != nil && seen.Waits.K > 0
-	since := now.Sub(agreed.Since)
+	since := now.Sub(committed.Since)
 	switch {
-	case agreed.Index == 0 && (!change || order.Next.K == 0 && !waits):
-		return Step{} // nobody is waited for, nor is to be; or it waits as it was told as a standby
-	case agreed.Index == 0 || !agreed.Ordered.Equal(order.Next):
-		return ordered(s, now, order)
-	case agreed.Settled && !asOrdered(seen, agreed.Ordered) && seen.At.Sub(agreed.Since) > freshFor:
-		order.Broken = true // somebody else told it
-		return ordered(s, now, order)
-	case agreed.Settled:
+	case committed.Index == 0 && (!change || order.Next.K == 0 && !waits):
+		return Step{} // replication is and stays asynchronous, or the writer keeps the set that it was given as a standby
+	case committed.Index == 0 || !committed.Ordered.Equal(order.Next):
+		return proposeSyncSet(s, now, order)
+	case committed.Settled && !usesSyncSet(seen, committed.Ordered) && seen.At.Sub(committed.Since) > freshFor:
+		order.Broken = true // the set was changed outside Forestall
+		return proposeSyncSet(s, now, order)
+	case committed.Settled:
 		return Step{}
 	}
 	t := forestall.Task{
 		ID: SyncTask(g), Node: writer.Node, Verb: forestall.VerbSynchronize, Group: id, Resource: writer.ID, Epoch: g.Epoch,
-		Role: forestall.RoleWriter, Sync: &agreed.Ordered, Timeout: forestall.Duration(syncWithin),
+		Role: forestall.RoleWriter, Sync: &committed.Ordered, Timeout: forestall.Duration(syncWithin),
 	}
 	res := v.Tasks[t.ID]
 	switch {
 	case res.Done && res.OK:
-		settle := fsm.SettleSync{Group: id, Order: agreed.Index, From: res.Position}
-		for _, m := range agreed.Ordered.Members {
+		settle := fsm.SettleSync{Group: id, Order: committed.Index, From: res.Position}
+		for _, m := range committed.Ordered.Members {
 			settle.Have = append(settle.Have, fsm.FlushedPosition{Resource: m, Position: v.Seen[m].Received})
 		}
 		switch err := try(s, now, []fsm.Command{settle}); {
 		case err == nil:
 			return do(settle)
-		case since > retryAfter: // its answer may have been of no use, or of a life before
-			return ordered(s, now, order)
+		case since > retryAfter: // the result may be unusable, or from before a restart
+			return proposeSyncSet(s, now, order)
 		default:
 			return wait("%v", err)
 		}
 	case res.Done && since > retryAfter, since > syncWithin+taskSlack:
-		return ordered(s, now, order) // once more, as another order
+		return proposeSyncSet(s, now, order) // retry as a new task
 	case res.Done:
-		return wait("%s has not applied the synchronous standby set (%s) yet: %s", writer.ID, agreed.Ordered, res.Message)
+		return wait("%s has not applied the synchronous standby set (%s) yet: %s", writer.ID, committed.Ordered, res.Message)
 	}
-	return Step{Tasks: []forestall.Task{t}, Waiting: fmt.Sprintf("%s is applying the synchronous standby set (%s)", writer.ID, agreed.Ordered)}
+	return Step{Tasks: []forestall.Task{t}, Waiting: fmt.Sprintf("%s is applying the synchronous standby set (%s)", writer.ID, committed.Ordered)}
 }
 
-// ordered proposes an order that the state machine accepts: one that names a standby
-// which was removed since it does not, until there is another to wait for.
-func ordered(s fsm.State, now time.Time, order fsm.OrderSync) Step {
+// proposeSyncSet proposes order if the state machine accepts it. A set that names a removed
+// standby is rejected, so the step waits until there is a replacement.
+func proposeSyncSet(s fsm.State, now time.Time, order fsm.OrderSync) Step {
 	if err := try(s, now, []fsm.Command{order}); err != nil {
 		return wait("%v", err)
 	}
 	return do(order)
 }
 
-// asOrdered reports that nothing seen of the writer says otherwise. One that answers
-// and does not say for whom it waits has a list that is not of our making.
-func asOrdered(seen Observation, ordered forestall.SyncSet) bool {
+// usesSyncSet reports whether the writer's report is consistent with ordered. A writer that
+// responds but reports no set has one that Forestall did not configure.
+func usesSyncSet(seen Observation, ordered forestall.SyncSet) bool {
 	if seen.Waits == nil {
 		return !seen.Replayed.Known() || ordered.K == 0
 	}
 	return seen.Waits.Equal(ordered)
 }
 
-// follows reports that m takes what its writer writes.
-func follows(m forestall.Resource) bool {
+// isReplicating reports whether m is a ready hot standby that is healthy or degraded.
+func isReplicating(m forestall.Resource) bool {
 	return m.Role == forestall.RoleStandby && m.Phase == forestall.Steady && m.Tier == forestall.Hot && (m.Health == forestall.Healthy || m.Health == forestall.HealthDegraded)
 }
 
-// MissingSyncStandbys returns the number of synchronous standbys that the primary of g is missing.
-// It acknowledges no commits until they are back. Lacking uses only the standbys' health;
-// Blocking is more accurate.
+// MissingSyncStandbys returns the number of synchronous standbys that the primary of g is
+// missing. It acknowledges no commits until they are back. MissingSyncStandbys uses only the
+// standbys' health; Blocking is more accurate.
 func MissingSyncStandbys(s fsm.State, g forestall.Group) int {
 	return Blocking(s, g, func(forestall.ResourceID) Flush { return Flush{} })
 }
@@ -142,34 +142,34 @@ func Blocking(s fsm.State, g forestall.Group, flush func(forestall.ResourceID) F
 	if p.Standbys == 0 || g.Sync.Writer == "" {
 		return 0
 	}
-	k := p.Standbys // what a new writer was told as a standby
+	k := p.Standbys // a new writer uses the set that it was given as a standby
 	if g.Sync.Index > 0 {
 		k = g.Sync.Ordered.K
 	}
 	for _, m := range s.ResourcesOf(g.Spec.ID) {
 		f := flush(m.ID)
-		if confirms := f.Flushing && m.Role == forestall.RoleStandby || follows(m) && !f.Stalled; confirms && (g.Sync.Index == 0 || slices.Contains(g.Sync.Ordered.Members, m.ID)) {
+		if confirms := f.Flushing && m.Role == forestall.RoleStandby || isReplicating(m) && !f.Stalled; confirms && (g.Sync.Index == 0 || slices.Contains(g.Sync.Ordered.Members, m.ID)) {
 			k--
 		}
 	}
 	return max(k, 0)
 }
 
-// alone says why the group's writer may still wait for a standby; empty: it waits
-// for nobody, and none that leaves is missed.
-func (r run) alone() string {
+// syncStillOn returns a waiting reason while the group's writer may still use synchronous
+// replication. It returns "" once standbys can be removed without blocking commits.
+func (r run) syncStillOn() string {
 	for _, m := range r.s.ResourcesOf(r.op.Group) {
-		told, waits := r.g.Sync, r.v.Seen[m.ID].Waits
-		if m.Role == forestall.RoleWriter && (waits != nil && waits.K > 0 || told.Writer == m.ID && told.Index > 0 && !told.Settled) {
+		sync, waits := r.g.Sync, r.v.Seen[m.ID].Waits
+		if m.Role == forestall.RoleWriter && (waits != nil && waits.K > 0 || sync.Writer == m.ID && sync.Index > 0 && !sync.Settled) {
 			return fmt.Sprintf("waiting for %s to turn off synchronous replication", m.ID)
 		}
 	}
 	return ""
 }
 
-// preset is for whom the destination is to wait once it is the writer, until it is
-// told anew; nil: its driver knows nothing of that.
-func (r run) preset() *forestall.SyncSet {
+// initialSyncSet returns the synchronous standby set that the destination uses from its
+// promotion until it gets a new one. It is nil if the driver has no synchronous replication.
+func (r run) initialSyncSet() *forestall.SyncSet {
 	can := r.spec.Capabilities()
 	if !can.Synchronous {
 		return nil
@@ -185,9 +185,9 @@ func (r run) preset() *forestall.SyncSet {
 	return &s
 }
 
-// compared is what those have on disk of whom one has each acknowledged commit;
-// nil: nobody asks that. short says why they are too few.
-func (r run) compared() (list []fsm.FlushedPosition, short string) {
+// flushedPositions returns the positions of the synchronous standby set's members, or nil if
+// the operation need not compare them. short is set if they are fewer than a quorum.
+func (r run) flushedPositions() (list []fsm.FlushedPosition, short string) {
 	held := r.g.Sync.Held
 	switch {
 	case !fsm.MustKeepCommits(r.g, r.op):
@@ -197,8 +197,8 @@ func (r run) compared() (list []fsm.FlushedPosition, short string) {
 	}
 	for _, m := range held.Members {
 		s := r.v.Seen[m]
-		// With one to compare, what it had before the writer stopped is enough: it is
-		// among those that have each.
+		// With a quorum of one, every member has all acknowledged commits, so a position from
+		// before the writer stopped suffices.
 		if r.now.Sub(s.At) <= freshFor && s.Received.Known() && (held.Quorum() == 1 || !s.Unreplayed && s.At.Sub(r.src.PhaseSince) >= ClockSlack) {
 			list = append(list, fsm.FlushedPosition{Resource: m, Position: s.Received})
 		}
@@ -209,10 +209,10 @@ func (r run) compared() (list []fsm.FlushedPosition, short string) {
 	return list, ""
 }
 
-// upTo are those of compared that have no more on disk than id, itself among them. The
-// furthest of a quorum has each acknowledged commit, and what others have beyond that
-// was acknowledged to nobody. short says why they are too few.
-func (r run) upTo(id forestall.ResourceID, compared []fsm.FlushedPosition) (list []fsm.FlushedPosition, short string) {
+// notAheadOf returns the members of compared that are not ahead of id, including id. The most
+// advanced member of a quorum has every acknowledged commit, so anything beyond its position
+// was never acknowledged. short is set if they are fewer than a quorum.
+func (r run) notAheadOf(id forestall.ResourceID, compared []fsm.FlushedPosition) (list []fsm.FlushedPosition, short string) {
 	if i := slices.IndexFunc(compared, func(c fsm.FlushedPosition) bool { return c.Resource == id }); i >= 0 {
 		own := compared[i].Position
 		list = slices.DeleteFunc(slices.Clone(compared), func(c fsm.FlushedPosition) bool { return own.Less(c.Position) })

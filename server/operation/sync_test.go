@@ -13,36 +13,36 @@ import (
 	"github.com/forestall/forestall/server/fsm"
 )
 
-// The rules of synchrony that a world may break.
+// Mutants of the synchronous replication protocol.
 const (
-	afterTheFact mutant = "the promotable set is changed after the writer was told"
-	notCaughtUp  mutant = "a standby counts before it has what was written before"
+	afterTheFact mutant = "the set is committed after the writer has applied it"
+	notCaughtUp  mutant = "a standby counts before it has caught up"
 )
 
-// TestWhoIsHeldToHaveEachCommitHasIt lets standbys come, go and lag while their
-// writer is told for whom to wait, and while nobody knows whether it does yet. At
-// any moment the writer may be lost: whoever is then the furthest of a quorum of
-// those that are held to have each acknowledged commit must have them all.
-func TestWhoIsHeldToHaveEachCommitHasIt(t *testing.T) {
+// TestSyncSetHasAllAcknowledgedCommits lets standbys join, leave and lag while the writer's
+// synchronous standby set changes, with uncertain task results. The writer may be lost at any
+// moment, so the most advanced member of any quorum of Sync.Held must always have every
+// acknowledged commit.
+func TestSyncSetHasAllAcknowledgedCommits(t *testing.T) {
 	held := 0
 	rapid.Check(t, func(rt *rapid.T) {
-		wrong, n := commits(rt, none)
-		if held += n; wrong != "" {
-			rt.Fatal(wrong)
+		found, n := commits(rt, none)
+		if held += n; found != "" {
+			rt.Fatal(found)
 		}
 	})
 	if held == 0 {
-		t.Error("nothing was ever held: nothing was tested")
+		t.Error("no run had a synchronous standby set")
 	}
 }
 
-func TestEachBrokenRuleOfSynchronyIsSeen(t *testing.T) {
+func TestBrokenRulesOfSyncReplicationAreDetected(t *testing.T) {
 	for _, m := range []mutant{afterTheFact, notCaughtUp} {
 		t.Run(string(m), func(t *testing.T) {
-			gen := rapid.Custom(func(rt *rapid.T) string { wrong, _ := commits(rt, m); return wrong })
+			gen := rapid.Custom(func(rt *rapid.T) string { found, _ := commits(rt, m); return found })
 			for seed := range 2000 {
-				if wrong := gen.Example(seed); wrong != "" {
-					t.Logf("caught after %d runs: %s", seed, wrong)
+				if found := gen.Example(seed); found != "" {
+					t.Logf("caught after %d runs: %s", seed, found)
 					return
 				}
 			}
@@ -51,16 +51,16 @@ func TestEachBrokenRuleOfSynchronyIsSeen(t *testing.T) {
 	}
 }
 
-// server is a writer whose processes may know different lists, and what its
-// standbys have on disk.
+// server models a primary whose processes may use different synchronous standby sets, and the
+// positions that its standbys have flushed.
 type server struct {
-	lists []forestall.SyncSet // a commit may go by any
+	lists []forestall.SyncSet // a commit may use any of these
 	at    uint64
 	acked uint64
 	have  map[forestall.ResourceID]uint64
 }
 
-// acknowledge acknowledges all that any list lets go.
+// acknowledge acknowledges all commits that satisfy at least one of the sets.
 func (p *server) acknowledge() {
 	for _, l := range p.lists {
 		if l.K == 0 {
@@ -76,9 +76,9 @@ func (p *server) acknowledge() {
 	}
 }
 
-// commits plays one story, and gives what must never be and was, and in how many
-// rounds anything was held.
-func commits(rt *rapid.T, m mutant) (wrong string, held int) {
+// commits runs one random scenario. It returns the violation, if any, and the number of rounds
+// in which Sync.Held was not empty.
+func commits(rt *rapid.T, m mutant) (found string, held int) {
 	w := database(rt)
 	w.place("shop-3", "w2", "west", "shop-1")
 	w.place("shop-4", "w2", "west", "shop-1")
@@ -87,7 +87,7 @@ func commits(rt *rapid.T, m mutant) (wrong string, held int) {
 	at := func(offset uint64) forestall.Position { return forestall.Position{Timeline: 1, Offset: offset} }
 	spec := w.group().Spec
 	away := map[forestall.ResourceID]bool{}
-	var late []fsm.Command // that the planted bug commits too late
+	var late []fsm.Command // commands that the mutant commits too late
 	for range rapid.IntRange(10, 60).Draw(rt, "rounds") {
 		w.now = w.now.Add(time.Second)
 		if rapid.IntRange(0, 9).Draw(rt, "spec") == 0 {
@@ -98,11 +98,11 @@ func commits(rt *rapid.T, m mutant) (wrong string, held int) {
 		for _, id := range standbys {
 			switch {
 			case rapid.IntRange(0, 7).Draw(rt, "comes or goes") > 0:
-			case away[id]: // it has all of its source before it is ready again
+			case away[id]: // a standby catches up before it is ready again
 				away[id], p.have[id] = false, p.at
 				w.must(fsm.Transition{Resource: id, Trigger: fsm.TriggerReady, ReadyAt: w.now})
 			default:
-				away[id], p.have[id] = true, 0 // to be copied anew
+				away[id], p.have[id] = true, 0 // it must be copied again
 				w.must(fsm.Transition{Resource: id, Trigger: fsm.TriggerUnready})
 			}
 			if !away[id] {
@@ -119,7 +119,7 @@ func commits(rt *rapid.T, m mutant) (wrong string, held int) {
 				}
 			}
 			if lack >= h.Quorum() {
-				return fmt.Sprintf("%d is acknowledged, and said to be on %s, which have %v", p.acked, h, p.have), held
+				return fmt.Sprintf("%d is acknowledged, and guaranteed to be on %s, which have %v", p.acked, h, p.have), held
 			}
 		}
 		if late != nil {
@@ -161,7 +161,7 @@ func commits(rt *rapid.T, m mutant) (wrong string, held int) {
 	return "", held
 }
 
-func TestAWriterWaitsForFewerOnlyAsItsPolicySays(t *testing.T) {
+func TestSyncSetShrinksOnlyAsPolicyAllows(t *testing.T) {
 	ago := func(d time.Duration) time.Time { return noon.Add(-d) }
 	writer := forestall.Resource{ID: "a", Role: forestall.RoleWriter, Phase: forestall.Steady, PhaseSince: ago(time.Hour)}
 	standby := func(id string, health forestall.Health, since time.Duration) forestall.Resource {
@@ -178,13 +178,13 @@ func TestAWriterWaitsForFewerOnlyAsItsPolicySays(t *testing.T) {
 		want   string
 		change bool
 	}{
-		"all that there are":                  {1, "strict", []forestall.Resource{c, b}, "any 1 of b, c", true},
+		"all standbys":                        {1, "strict", []forestall.Resource{c, b}, "any 1 of b, c", true},
 		"strict, and too few":                 {2, "strict", []forestall.Resource{b, gone}, "nobody", false},
 		"too few, but not for long enough":    {2, "degrade_after 30s", []forestall.Resource{b, gone}, "nobody", false},
 		"too few for long enough":             {2, "degrade_after 10s", []forestall.Resource{b, gone}, "any 1 of b", true},
 		"none left for long enough":           {1, "degrade_after 10s", []forestall.Resource{gone}, "nobody", true},
 		"enough, though one has left earlier": {1, "degrade_after 10s", []forestall.Resource{b, gone}, "any 1 of b", true},
-		"nobody is asked for":                 {0, "", []forestall.Resource{b}, "nobody", true},
+		"asynchronous replication":            {0, "", []forestall.Resource{b}, "nobody", true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			flushes := Observation{At: noon, Flush: Flush{Flushing: true, At: noon}}
@@ -194,7 +194,7 @@ func TestAWriterWaitsForFewerOnlyAsItsPolicySays(t *testing.T) {
 					seen[m.ID] = flushes
 				}
 			}
-			got, change := members(forestall.GroupSpec{Driver: "postgres", Postgres: &forestall.PostgresSpec{Sync: x.sync, SyncPolicy: x.policy}}.Capabilities().Sync, writer, append(x.others, writer), forestall.SyncState{}, seen, noon)
+			got, change := desiredSyncSet(forestall.GroupSpec{Driver: "postgres", Postgres: &forestall.PostgresSpec{Sync: x.sync, SyncPolicy: x.policy}}.Capabilities().Sync, writer, append(x.others, writer), forestall.SyncState{}, seen, noon)
 			if got.String() != x.want || change != x.change {
 				t.Errorf("got %s %t, want %s %t", got, change, x.want, x.change)
 			}
@@ -202,7 +202,7 @@ func TestAWriterWaitsForFewerOnlyAsItsPolicySays(t *testing.T) {
 	}
 }
 
-func TestAWriterThatIsHandedBackWaitsForNobodyBeforeAStandbyGoes(t *testing.T) {
+func TestReleaseDisablesSyncReplicationBeforeRemovingStandbys(t *testing.T) {
 	w := database(t)
 	spec := w.group().Spec
 	spec.Driver, spec.Postgres = "postgres", &forestall.PostgresSpec{Sync: 1}
@@ -217,7 +217,7 @@ func TestAWriterThatIsHandedBackWaitsForNobodyBeforeAStandbyGoes(t *testing.T) {
 	}
 	step := Synchronize(w.s, shop, w.v, w.now)
 	if len(step.Commands) != 1 {
-		t.Fatalf("its writer is not told: %+v", step)
+		t.Fatalf("no new set is proposed for the writer: %+v", step)
 	}
 	w.must(step.Commands...)
 	if next := w.group().Sync.Ordered; next.K != 0 {
@@ -229,27 +229,27 @@ func TestAWriterThatIsHandedBackWaitsForNobodyBeforeAStandbyGoes(t *testing.T) {
 		t.Errorf("it goes no further: %s", Next(w.s, op.ID, w.v, w.now).Waiting)
 	}
 	if step := Synchronize(w.s, shop, w.v, w.now); len(step.Commands)+len(step.Tasks) > 0 {
-		t.Errorf("ordered about while it is handed back: %+v", step)
+		t.Errorf("the set changed during the release: %+v", step)
 	}
 	if !w.gone(time.Minute) || !w.procs["shop-1"].writes {
-		t.Error("it was not handed back as it ran")
+		t.Error("the writer did not keep running after the release")
 	}
 }
 
-// TestAFailoverThatCannotCompareWaitsForWhoeverReturns loses the writer's host, and
-// with it one of the two standbys of which only one must have each write.
-func TestAFailoverThatCannotCompareWaitsForWhoeverReturns(t *testing.T) {
-	for name, back := range map[string]forestall.NodeID{"the writer before": "e1", "the other standby": "w2"} {
+// The writer's host is lost, together with one of two standbys. Each write is guaranteed to be
+// on only one of them.
+func TestFailoverWithoutQuorumWaitsForAnyMember(t *testing.T) {
+	for name, back := range map[string]forestall.NodeID{"the former primary": "e1", "the other standby": "w2"} {
 		t.Run(name, func(t *testing.T) {
 			w := failoverWithSilentStandby(t)
 			for range 300 {
 				w.step()
 			}
 			if op := w.newest(); op.State != forestall.Running || !op.NoReturn {
-				t.Fatalf("%s in step %s, and who has most is not known%s", op.State, op.Step, w.out.String())
+				t.Fatalf("%s in step %s, although the most advanced standby is unknown%s", op.State, op.Step, w.out.String())
 			}
 			w.agents[back].down, w.agents[back].silent = false, false
-			w.settled(time.Minute)
+			w.runUntilIdle(time.Minute)
 			writers := 0
 			for _, r := range w.s.ResourcesOf(shop) {
 				if r.IsActive() && w.procs[r.ID].writes {

@@ -19,14 +19,14 @@ type Flush struct {
 // the cause is that the primary is cut off, probes of the primary have failed by then.
 const probesFailWithin = 4 * time.Second
 
-// members returns the synchronous standby set that the primary should use, or false if
+// desiredSyncSet returns the synchronous standby set that the primary should use, or false if
 // it should keep its current one.
 //
 // A standby joins only while it flushes the primary's log. A member that flushes stays
 // for as long as it is needed, whatever its health. If too few are left, commits block
 // until the policy allows a smaller set. Delays are measured up to the primary's last
 // report, because standbys also stall when the primary has failed.
-func members(p forestall.SyncPolicy, writer forestall.Resource, all []forestall.Resource, agreed forestall.SyncState, seen map[forestall.ResourceID]Observation, now time.Time) (forestall.SyncSet, bool) {
+func desiredSyncSet(p forestall.SyncPolicy, writer forestall.Resource, all []forestall.Resource, committed forestall.SyncState, seen map[forestall.ResourceID]Observation, now time.Time) (forestall.SyncSet, bool) {
 	if p.Standbys == 0 {
 		return forestall.SyncSet{}, true
 	}
@@ -34,8 +34,8 @@ func members(p forestall.SyncPolicy, writer forestall.Resource, all []forestall.
 	if primary.Role != forestall.RoleWriter && primary.Waits == nil { // only its agent responds
 		return forestall.SyncSet{}, false
 	}
-	current := agreed.Ordered
-	if agreed.Index == 0 { // a new primary uses the set that it was given as a standby
+	current := committed.Ordered
+	if committed.Index == 0 { // a new primary uses the set that it was given as a standby
 		current.K = p.Standbys
 		if primary.Waits != nil {
 			current = *primary.Waits
@@ -46,20 +46,20 @@ func members(p forestall.SyncPolicy, writer forestall.Resource, all []forestall.
 	for _, m := range all {
 		s := seen[m.ID]
 		flushing := s.Flush.Flushing && now.Sub(s.At) <= freshFor
-		member, ordered := slices.Contains(current.Members, m.ID), slices.Contains(agreed.Ordered.Members, m.ID)
+		member, ordered := slices.Contains(current.Members, m.ID), slices.Contains(committed.Ordered.Members, m.ID)
 		changed := latest(m.PhaseSince, m.HealthSince)
 		switch {
 		case m.ID == writer.ID:
-		case follows(m) && (flushing || ordered && !s.Flush.Stalled):
+		case isReplicating(m) && (flushing || ordered && !s.Flush.Stalled):
 			if !ordered && changed.After(primary.At) {
 				continue
 			}
 			fit = append(fit, m.ID)
-		case ordered && (changed.After(primary.At) || follows(m) && primary.At.Sub(s.Flush.At) < probesFailWithin):
+		case ordered && (changed.After(primary.At) || isReplicating(m) && primary.At.Sub(s.Flush.At) < probesFailWithin):
 			return forestall.SyncSet{}, false
 		case member && flushing && m.Role == forestall.RoleStandby && m.Tier == forestall.Hot && (m.Phase == forestall.Steady || m.Phase == forestall.Provisioning):
 			unfit = append(unfit, m.ID)
-		case !ordered && (agreed.Index > 0 || m.Role != forestall.RoleStandby): // attempts to add others do not restart the delay
+		case !ordered && (committed.Index > 0 || m.Role != forestall.RoleStandby): // attempts to add others do not restart the delay
 		case s.Flush.Stalled:
 			left = append(left, s.Flush.At)
 		default:
@@ -76,7 +76,7 @@ func members(p forestall.SyncPolicy, writer forestall.Resource, all []forestall.
 		return next, true
 	}
 	// Commits have been blocked since one member too many left.
-	since := latest(writer.PhaseSince, agreed.Since)
+	since := latest(writer.PhaseSince, committed.Since)
 	slices.SortFunc(left, func(a, b time.Time) int { return b.Compare(a) })
 	if missing <= len(left) {
 		since = latest(writer.PhaseSince, left[missing-1])

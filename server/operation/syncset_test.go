@@ -73,7 +73,7 @@ func TestSynchronousSetFollowsFlushProgress(t *testing.T) {
 				all = append(all, forestall.Resource{ID: id, Role: forestall.RoleStandby, Phase: forestall.Steady, Tier: forestall.Hot, Health: s.health, HealthSince: s.changed})
 				seen[id] = Observation{At: noon, Flush: s.flush}
 			}
-			got, change := members(c.policy, primary, all, forestall.SyncState{Ordered: c.ordered, Index: 1, Since: ago(500)}, seen, noon)
+			got, change := desiredSyncSet(c.policy, primary, all, forestall.SyncState{Ordered: c.ordered, Index: 1, Since: ago(500)}, seen, noon)
 			if !change {
 				got = c.ordered
 			}

@@ -8,7 +8,7 @@ import (
 	"github.com/forestall/forestall/server/fsm"
 )
 
-// undo puts everything back as it was (rule 4).
+// undo returns the next step of a rollback (safety rule 4).
 func (r run) undo() Step {
 	undone := fsm.EndOperation{ID: r.op.ID, State: forestall.Undone}
 	for i, st := range slices.Backward(r.op.Steps) {
@@ -25,24 +25,24 @@ func (r run) undo() Step {
 	case r.op.Kind == forestall.RollingRestart:
 		return r.stopRollingRestart(undone)
 	case r.op.Kind == forestall.Rollout:
-		return r.takeBack(undone)
+		return r.undoRollout(undone)
 	case slices.Contains([]forestall.OperationKind{forestall.Switchover, forestall.Failback, forestall.Failover}, r.op.Kind):
-		return r.goBack(undone)
-	case r.rejoins(), r.op.Kind == forestall.PreProvision && r.steps("provision") == 0: // it existed before
-		return r.left(undone)
+		return r.undoMove(undone)
+	case r.isRejoin(), r.op.Kind == forestall.PreProvision && r.steps("provision") == 0: // the resource existed before the operation
+		return r.endRejoin(undone)
 	case (r.adopts() || r.adoptsReplica()) && r.dst.Claim == r.op.ID && r.dst.Phase != forestall.Quarantine:
-		return r.retire(undone.Error, undone) // its driver gives it back as it runs
+		return r.retire(undone.Error, undone) // the driver releases it and leaves it running
 	case r.op.Kind == forestall.PreProvision && r.dst.Claim == r.op.ID && r.dst.Phase != forestall.Quarantine:
-		return r.cutShort(r.retire(undone.Error, undone))
+		return r.withFenceFirst(r.retire(undone.Error, undone))
 	case r.op.Kind == forestall.Deprovision && r.dst.Phase == forestall.Retiring:
 		return r.retire(undone.Error, undone)
 	}
 	return do(undone)
 }
 
-// cutShort has a fence go before the order of s: it ends a provisioning that is
-// still under way, behind which the order would wait until it timed out.
-func (r run) cutShort(s Step) Step {
+// withFenceFirst sends a fence task before the tasks of s. It interrupts a running provision
+// task, behind which they would otherwise time out.
+func (r run) withFenceFirst(s Step) Step {
 	if len(s.Tasks) == 0 {
 		return s
 	}
@@ -52,26 +52,26 @@ func (r run) cutShort(s Step) Step {
 	return s
 }
 
-// stranded reports that the way back is worse: the source has failed, and the
-// destination serves.
-func (r run) stranded() bool {
+// onlyDestinationWorks reports whether the source has failed and the destination serves, so
+// that a rollback would cause an outage.
+func (r run) onlyDestinationWorks() bool {
 	return r.src.Health == forestall.HealthFailed && r.dst.IsActive() && r.dst.Health != forestall.HealthFailed
 }
 
-// goBack undoes a move: the source takes work again, then it gets the earlier
-// weights, then the destination is a standby as before.
-func (r run) goBack(undone fsm.EndOperation) Step {
-	if r.stranded() {
-		return r.goOn()
+// undoMove rolls back a move. It reactivates the source, restores the earlier weights, and
+// then makes the destination a standby again.
+func (r run) undoMove(undone fsm.EndOperation) Step {
+	if r.onlyDestinationWorks() {
+		return r.continueAsFailover()
 	}
 	if r.single() && r.src.Phase == forestall.Fencing {
 		return r.regrant(undone)
 	}
-	if why := r.unseen(); why != "" && r.waited() < undoWithin {
+	if why := r.sourceNotReady(); why != "" && r.waited() < undoWithin {
 		return wait("%s", why)
 	}
 	var c []fsm.Command
-	if before := r.earlier(); before != nil {
+	if before := r.rollbackRoute(); before != nil {
 		if back := r.route(*before, r.g.Epoch); !routing.SameWeights(r.g.Route, back.Route) {
 			c = append(c, back)
 		}
@@ -81,26 +81,26 @@ func (r run) goBack(undone fsm.EndOperation) Step {
 		return step
 	}
 	if r.src.Phase == forestall.Draining {
-		if r.src.Health != forestall.HealthFailed { // it was asked to take no new work
+		if r.src.Health != forestall.HealthFailed { // the drain made it reject new work
 			t := r.task(forestall.VerbActivate, r.src, undoWithin)
-			res, done, bad := r.outcome(t)
+			res, done, failure := r.outcome(t)
 			switch {
 			case !done && r.waited() < undoWithin && r.dst.Health == forestall.HealthFailed && len(c) > 0:
-				return do(c...) // even a source that drains is better than that
+				return do(c...) // a draining source is better than a failed destination
 			case !done && r.waited() < undoWithin:
 				return r.inFlight(t, res)
 			case !done:
 				undone.Error += "; the source did not confirm that it accepts traffic again"
-			case bad != "":
-				undone.Error += "; the source could not be reactivated: " + bad
+			case failure != "":
+				undone.Error += "; the source could not be reactivated: " + failure
 			}
 		}
-		back := r.order(r.src.ID, fsm.TriggerRollBack, "rolled back")
+		back := r.transition(r.src.ID, fsm.TriggerRollBack, "rolled back")
 		back.Phase = forestall.Steady
 		c = append(c, back)
 	}
 	if r.dst.Phase == forestall.Activating || r.dst.IsActive() {
-		back := r.order(r.dst.ID, fsm.TriggerRollBack, "rolled back")
+		back := r.transition(r.dst.ID, fsm.TriggerRollBack, "rolled back")
 		back.Role, back.Phase = forestall.RoleStandby, forestall.Steady
 		c = append(c, back)
 	}
@@ -110,9 +110,9 @@ func (r run) goBack(undone fsm.EndOperation) Step {
 	return do(append(c, undone)...)
 }
 
-// earlier is the route as it was before the operation. What a rollout takes back may
-// finish what it has begun, and then goes from the route.
-func (r run) earlier() *forestall.Route {
+// rollbackRoute returns the route from before the operation. The instances of a rollout stay
+// in it as draining endpoints, and are removed later.
+func (r run) rollbackRoute() *forestall.Route {
 	if r.op.Restore == nil {
 		return nil
 	}
@@ -125,9 +125,10 @@ func (r run) earlier() *forestall.Route {
 	return &before
 }
 
-// unseen says why the source does not get its weights back yet: while the
-// destination serves, it must have been heard of first (rule 4 bounds that).
-func (r run) unseen() string {
+// sourceNotReady returns why the source cannot get its traffic back yet, or "". While the
+// destination serves, that requires a recent report about the source. Safety rule 4 limits the
+// wait.
+func (r run) sourceNotReady() string {
 	if !r.dst.IsActive() || r.dst.Health == forestall.HealthFailed || r.src.Health == forestall.HealthFailed {
 		return ""
 	}
@@ -140,11 +141,11 @@ func (r run) unseen() string {
 	return ""
 }
 
-// goOn is for what cannot go back, since the source failed and the destination
-// serves: the move becomes a failover, or is one again.
-func (r run) goOn() Step {
+// continueAsFailover escalates a move that cannot be rolled back, because the source has
+// failed and the destination serves.
+func (r run) continueAsFailover() Step {
 	if h, _, held := r.hold(); held {
-		return wait("%s: not rolled back, because %s has failed and %s is serving", words(h), r.src.ID, r.dst.ID)
+		return wait("%s: not rolled back, because %s has failed and %s is serving", describeHold(h), r.src.ID, r.dst.ID)
 	}
 	return r.escalate()
 }

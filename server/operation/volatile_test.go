@@ -37,7 +37,7 @@ func TestRestartDoesNotPromotePrimaryThatLostData(t *testing.T) {
 			if err := w.start(forestall.Restart, fsm.ActorPlanner, func(op *forestall.Operation) { op.Source = "shop-1" }); err != nil {
 				t.Fatal(err)
 			}
-			if w.settled(time.Minute); w.newest().State != forestall.FailedOperation || w.procs["shop-2"].at != had {
+			if w.runUntilIdle(time.Minute); w.newest().State != forestall.FailedOperation || w.procs["shop-2"].at != had {
 				t.Errorf("the standby had %s and has %s:\n%s", had, w.procs["shop-2"].at, w.out.String())
 			}
 		})

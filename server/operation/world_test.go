@@ -18,57 +18,57 @@ import (
 var noon = time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
 
 const (
-	round = 500 * time.Millisecond // of the leader's loop and of every agent
+	round = 500 * time.Millisecond // interval of the leader's loop and of every agent
 	shop  = forestall.GroupID("shop")
 )
 
-// world is a leader, its log and what it acts on, on fake time. Agents do each
-// task once and keep the answer, as agent/act does; the leader's sight of them
-// is lost with the leader.
+// world simulates a leader, its log, agents and routers on a fake clock. Agents run each task
+// once and keep its result, as agent/act does. A leader change discards the leader's
+// observations.
 type world struct {
-	t           rapid.TB
-	s           fsm.State
-	index       uint64
-	now         time.Time
-	began       time.Time // of the story
-	v           View
-	agents      map[forestall.NodeID]*agent
-	procs       map[forestall.ResourceID]*proc
-	routers     map[forestall.NodeID]*router
-	unready     map[forestall.ResourceID]string // why it is not
-	glass       map[forestall.ResourceID]time.Time
-	before      func() // between what the leader saw and what it proposes
-	raced       bool   // a proposal of this round lost a race
-	headless    bool   // nobody leads
-	strange     int    // rounds until the agents have found this leader
-	lossy       func() bool
-	waiting     string
-	verdict     forestall.Verdict // on a rollout's new release
-	acked       uint64            // offset of the newest acknowledged write of a single writer
-	renewed     time.Time         // its lease, newest
-	unfenceable string
-	failsafe    bool  // its writer goes on without servers while all others promise
-	known       lists // by which the writer went at its newest renewal
-	asked       map[forestall.TaskID]bool
-	broken      mutant // the rule that this world breaks
-	wrong       string // what must never be, and was
-	out         strings.Builder
-	rounds      int
-	eventful    []int // rounds in which something was said
+	t             rapid.TB
+	s             fsm.State
+	index         uint64
+	now           time.Time
+	began         time.Time // start of the scenario
+	v             View
+	agents        map[forestall.NodeID]*agent
+	procs         map[forestall.ResourceID]*proc
+	routers       map[forestall.NodeID]*router
+	unready       map[forestall.ResourceID]string // why a resource is not ready
+	breakGlass    map[forestall.ResourceID]time.Time
+	before        func() // runs between the leader's decision and its proposal
+	raced         bool   // a proposal of this round lost a race
+	leaderless    bool   // there is no leader
+	reconnectIn   int    // rounds until the agents have connected to the new leader
+	lossy         func() bool
+	waiting       string
+	verdict       forestall.Verdict // result of the canary analysis
+	acked         uint64            // offset of the single writer's latest acknowledged write
+	renewed       time.Time         // time of the latest lease renewal
+	unfenceable   string
+	failsafe      bool       // the writer continues without servers while it has all peer lease grants
+	lastGrantList leaseTerms // terms that the writer reported in its latest renewal
+	asked         map[forestall.TaskID]bool
+	broken        mutant // the rule that this world breaks
+	violation     string // the safety violation that was found, if any
+	out           strings.Builder
+	rounds        int
+	eventful      []int // rounds with log output
 }
 
 type agent struct {
 	silent  bool // its stream does not reach the leader
-	down    bool // and it does nothing
+	down    bool // the agent is not running
 	journal map[forestall.TaskID]forestall.TaskResult
 	running map[forestall.TaskID]job
 	effects map[forestall.TaskID]int
-	bad     map[forestall.TaskVerb]string // what verbs answer
-	forbids map[forestall.TaskVerb]bool   // and that they were not tried
+	bad     map[forestall.TaskVerb]string // error message with which a task fails
+	forbids map[forestall.TaskVerb]bool   // the failure is a refusal, so the task had no effect
 	slow    map[forestall.TaskVerb]time.Duration
 
-	promised time.Time // until then it promised a writer elsewhere not to take over
-	withheld uint64    // it promises nothing to an epoch up to this one
+	grantedUntil    time.Time // expiry of its last peer lease grant
+	grantsStoppedAt uint64    // it gives no peer lease grants for epochs up to this one
 }
 
 type job struct {
@@ -80,30 +80,29 @@ type job struct {
 type proc struct {
 	running, draining bool
 	address           string
-	failed            uint64  // connections that routers could not make
-	needs, cpus       float64 // processors that all of the work takes there, and that there are; 0: not known
-	// Of a group with a single writer.
-	at     forestall.Position // what it has: each round of a writer adds to it
-	writes bool
-	epoch  uint64    // as which it writes
-	until  time.Time // the guardian stops it then
-	stuck  bool      // a standby that replays nothing more
-	free   bool      // handed back: nobody guards it
-	told   lists
+	failed            uint64  // failed router connections
+	needs, cpus       float64 // CPUs needed for all traffic, and CPUs available; 0 if unknown
+	// The remaining fields are for single-writer groups.
+	at        forestall.Position // replication position; a writer advances it every round
+	writes    bool
+	epoch     uint64    // epoch in which it writes
+	until     time.Time // lease expiry, at which the guardian stops it
+	stuck     bool      // the standby has stopped replaying
+	unmanaged bool      // released, so no guardian stops it
+	grantList leaseTerms
 
 	fenced        bool // activation starts it again
 	hidesPosition bool // it stops without reporting its final position
 }
 
 type router struct {
-	route   forestall.Route
-	deaf    bool
-	open    map[forestall.ResourceID]int
-	lingers map[forestall.ResourceID]bool // connections that do not end
+	route         forestall.Route
+	ignoresRoutes bool
+	open          map[forestall.ResourceID]int
+	lingers       map[forestall.ResourceID]bool // connections to these resources stay open
 }
 
-// single is what a task does in a group with a single writer, as agent/act and a
-// driver for data do it.
+// single runs a task in a single-writer group, like agent/act with a database driver.
 func (w *world) single(t forestall.Task, p *proc, res forestall.TaskResult) forestall.TaskResult {
 	bad := func(format string, args ...any) forestall.TaskResult {
 		res.Message = fmt.Sprintf(format, args...)
@@ -114,7 +113,7 @@ func (w *world) single(t forestall.Task, p *proc, res forestall.TaskResult) fore
 		p.running, p.at = true, forestall.Position{Timeline: 1, Offset: 1}
 	case forestall.VerbActivate, forestall.VerbRestart:
 		a := w.agents[t.Node]
-		if a.silent || a.down || w.headless {
+		if a.silent || a.down || w.leaderless {
 			return bad("no lease: no server answers")
 		}
 		if err := w.s.MayRenew(t.Resource, t.Epoch); err != nil && w.broken != epochForgotten {
@@ -144,26 +143,26 @@ func (w *world) single(t forestall.Task, p *proc, res forestall.TaskResult) fore
 	case forestall.VerbDeprovision:
 		delete(w.procs, t.Resource)
 	case forestall.VerbRelease:
-		p.free = true
+		p.unmanaged = true
 	default:
-		return bad("not played here: %s", t.Verb)
+		return bad("not simulated: %s", t.Verb)
 	}
 	res.OK, res.Address, res.Message = true, p.address, string(t.Verb)+" done"
 	return res
 }
 
-// promote makes p the writer, and fails the story if another may still write,
-// or if a planned move lost what was acknowledged.
+// promote makes p the writer. It fails the test if another resource may still write, or if a
+// planned move has lost an acknowledged write.
 func (w *world) promote(t forestall.Task, p *proc) {
 	for id, other := range w.procs {
 		if other != p && other.writes && other.running {
-			w.wrong = fmt.Sprintf("%s begins to write as epoch %d, and %s writes as epoch %d", t.Resource, t.Epoch, id, other.epoch)
-			w.t.Fatalf("%s\n%s", w.wrong, w.out.String())
+			w.violation = fmt.Sprintf("%s begins to write as epoch %d, and %s writes as epoch %d", t.Resource, t.Epoch, id, other.epoch)
+			w.t.Fatalf("%s\n%s", w.violation, w.out.String())
 		}
 	}
 	if op := w.newest(); op.Kind != forestall.Failover && p.at.Offset < w.acked {
-		w.wrong = fmt.Sprintf("%s loses: %d acknowledged, %s has %s", op.ID, w.acked, t.Resource, p.at)
-		w.t.Fatalf("%s", w.wrong)
+		w.violation = fmt.Sprintf("%s loses: %d acknowledged, %s has %s", op.ID, w.acked, t.Resource, p.at)
+		w.t.Fatalf("%s", w.violation)
 	}
 	if !p.writes {
 		p.at.Timeline++
@@ -172,22 +171,22 @@ func (w *world) promote(t forestall.Task, p *proc) {
 	w.acked = p.at.Offset
 }
 
-// write is a round of the data: who writes acknowledges, renews its lease and is
-// followed; who cannot renew is stopped by its guardian.
+// write runs one round of replication. A writer renews its lease, acknowledges a write and
+// replicates it. A writer whose lease has expired is stopped by its guardian.
 func (w *world) write() {
 	for _, id := range slices.Sorted(maps.Keys(w.procs)) {
 		p := w.procs[id]
-		if !p.writes || !p.running || p.free {
+		if !p.writes || !p.running || p.unmanaged {
 			continue
 		}
 		a := w.agents[w.resource(id).Node]
-		if !a.silent && !a.down && !w.headless && w.s.MayRenew(id, p.epoch) == nil {
+		if !a.silent && !a.down && !w.leaderless && w.s.MayRenew(id, p.epoch) == nil {
 			p.until, w.renewed = w.now.Add(w.s.Cluster().LeaseTTL), w.now
-			w.told(id, p)
-		} else if !a.down && w.goesOn(p) {
+			w.renewGrantList(id, p)
+		} else if !a.down && w.hasAllGrants(p) {
 			p.until = w.now.Add(w.s.Cluster().LeaseTTL)
 		} else if w.broken == fromMemory {
-			p.until = w.now.Add(w.s.Cluster().LeaseTTL) // by a leader that leads no more
+			p.until = w.now.Add(w.s.Cluster().LeaseTTL) // renewed by a deposed leader
 		}
 		if !p.until.After(w.now) {
 			p.running, p.writes = false, false
@@ -210,7 +209,7 @@ func (w *world) follow(p *proc) {
 func newWorld(t rapid.TB, policy forestall.WriterPolicy) *world {
 	w := &world{
 		t: t, s: fsm.New(), now: noon, began: noon, agents: map[forestall.NodeID]*agent{}, procs: map[forestall.ResourceID]*proc{},
-		routers: map[forestall.NodeID]*router{}, asked: map[forestall.TaskID]bool{}, unready: map[forestall.ResourceID]string{}, glass: map[forestall.ResourceID]time.Time{},
+		routers: map[forestall.NodeID]*router{}, asked: map[forestall.TaskID]bool{}, unready: map[forestall.ResourceID]string{}, breakGlass: map[forestall.ResourceID]time.Time{},
 	}
 	w.must(fsm.InitCluster{ID: "test", LeaseTTL: 4 * time.Second, Rules: fsm.Newest})
 	for _, e := range []forestall.EnvironmentID{"east", "west"} {
@@ -233,7 +232,7 @@ func newWorld(t rapid.TB, policy forestall.WriterPolicy) *world {
 		Ramp:   forestall.Ramp{Steps: []int{50, 100}, Soak: forestall.Duration(time.Second)}, DrainTimeout: forestall.Duration(3 * time.Second),
 	}
 	listen := &forestall.ListenSpec{Address: ":80", Protocol: forestall.ProtocolHTTP}
-	if policy == forestall.Single { // its sessions can be carried over
+	if policy == forestall.Single { // enable session migration
 		listen.Protocol, listen.PassFile = forestall.ProtocolPostgres, "/etc/pass"
 	}
 	w.must(fsm.PutGroup{Spec: forestall.GroupSpec{
@@ -243,13 +242,14 @@ func newWorld(t rapid.TB, policy forestall.WriterPolicy) *world {
 		Listen:  listen, Standbys: []forestall.StandbyRule{{Environment: "west"}}, Policy: p,
 	}})
 	w.newLeader()
-	w.strange = 0
+	w.reconnectIn = 0
 	return w
 }
 
-// newLeader knows the log and nothing else, and hears nothing at first.
+// newLeader replaces the leader with one that has only the log, and no reports for a few
+// rounds.
 func (w *world) newLeader() {
-	w.strange = 3
+	w.reconnectIn = 3
 	w.v = View{
 		Since: w.now, Tasks: map[forestall.TaskID]forestall.TaskResult{}, Seen: map[forestall.ResourceID]Observation{},
 		Routers: map[forestall.NodeID]forestall.RouterStatus{}, Connected: map[forestall.NodeID]bool{},
@@ -262,9 +262,9 @@ func (w *world) apply(actor string, c ...fsm.Command) error {
 	next, results, events := w.s.Apply(w.index, fsm.Entry{At: w.now, Requests: []fsm.Request{{Actor: actor, Commands: c}}})
 	w.s = next
 	for _, e := range events {
-		w.say("%-19s %s", e.Type, e.Message)
+		w.logf("%-19s %s", e.Type, e.Message)
 	}
-	w.ratchets(before)
+	w.checkMonotonic(before)
 	return results[0].Err
 }
 
@@ -280,7 +280,7 @@ func (w *world) setSpec(s forestall.GroupSpec) {
 	w.must(fsm.PutGroup{Spec: s})
 }
 
-func (w *world) say(format string, args ...any) {
+func (w *world) logf(format string, args ...any) {
 	w.eventful = append(w.eventful, w.rounds)
 	fmt.Fprintf(&w.out, "  %6.1fs  %s\n", w.now.Sub(w.began).Seconds(), strings.TrimRight(fmt.Sprintf(format, args...), " "))
 }
@@ -292,7 +292,7 @@ func (w *world) resource(id forestall.ResourceID) forestall.Resource {
 	return r
 }
 
-// newest is the group's operation that was started last.
+// newest returns the group's most recently started operation.
 func (w *world) newest() forestall.Operation {
 	all := w.s.OperationsOf(shop)
 	if len(all) == 0 {
@@ -301,7 +301,7 @@ func (w *world) newest() forestall.Operation {
 	return all[len(all)-1]
 }
 
-// step is one round: the world moves, the leader looks, and carries on.
+// step runs one round: agents work, the leader collects reports, and operations advance.
 func (w *world) step() {
 	w.rounds++
 	w.raced = false
@@ -310,10 +310,10 @@ func (w *world) step() {
 		w.work(n)
 	}
 	w.write()
-	if w.headless {
+	if w.leaderless {
 		return
 	}
-	w.look()
+	w.collectReports()
 	w.assess()
 	for _, c := range Fenceable(w.s, shop, w.v.Seen, w.now) {
 		w.must(c)
@@ -321,22 +321,22 @@ func (w *world) step() {
 	if w.failsafe {
 		w.confirm()
 	}
-	w.clear()
+	w.removeLeftovers()
 	for _, op := range w.s.RunningOperations() {
 		w.advance(op.ID)
 	}
 	w.invariants()
 }
 
-// clear is what the leader does with what a rollout left.
-func (w *world) clear() {
+// removeLeftovers removes resources that ended operations left behind, as the leader does.
+func (w *world) removeLeftovers() {
 	for _, res := range w.s.ResourcesOf(shop) {
 		if !IsLeftover(res) {
 			continue
 		}
 		step := RemoveLeftover(w.s, res, w.v, w.now)
 		for _, t := range step.Tasks {
-			w.order(t)
+			w.sendTask(t)
 		}
 		if len(step.Commands) > 0 {
 			w.must(step.Commands...)
@@ -344,19 +344,19 @@ func (w *world) clear() {
 	}
 }
 
-// work is a round of one host.
+// work runs one round of a node's agent and router.
 func (w *world) work(n forestall.NodeID) {
 	a, r := w.agents[n], w.routers[n]
 	if a.down {
 		return
 	}
 	for _, id := range slices.Sorted(maps.Keys(a.running)) {
-		if j := a.running[id]; !j.done.After(w.now) && !w.withholds(a, j) {
+		if j := a.running[id]; !j.done.After(w.now) && !w.stoppingGrants(a, j) {
 			delete(a.running, id)
 			a.journal[id] = w.effect(a, j.Task)
 		}
 	}
-	if g := w.group(); !r.deaf && !a.silent && g.Route.Version > r.route.Version {
+	if g := w.group(); !r.ignoresRoutes && !a.silent && g.Route.Version > r.route.Version {
 		r.route = g.Route
 	}
 	for _, e := range r.route.Endpoints {
@@ -373,7 +373,7 @@ func (w *world) work(n forestall.NodeID) {
 	}
 }
 
-// effect is what a task does, once.
+// effect runs a task, and fails the test if it has run before.
 func (w *world) effect(a *agent, t forestall.Task) forestall.TaskResult {
 	a.effects[t.ID]++
 	if a.effects[t.ID] > 1 {
@@ -413,8 +413,8 @@ func (w *world) effect(a *agent, t forestall.Task) forestall.TaskResult {
 	return res
 }
 
-// look is what reaches the leader in a round.
-func (w *world) look() {
+// collectReports updates the leader's view from the connected agents.
+func (w *world) collectReports() {
 	w.v.LeaseIdle, w.v.Verdict = 0, w.verdict
 	for _, r := range w.s.ResourcesOf(shop) {
 		if r.Phase != forestall.Fencing || w.s.MayRenew(r.ID, w.group().Epoch) == nil {
@@ -424,7 +424,7 @@ func (w *world) look() {
 			w.v.LeaseIdle = w.now.Sub(w.v.Since)
 		}
 	}
-	if w.strange = max(0, w.strange-1); w.strange > 0 {
+	if w.reconnectIn = max(0, w.reconnectIn-1); w.reconnectIn > 0 {
 		return
 	}
 	for _, n := range slices.Sorted(maps.Keys(w.agents)) {
@@ -433,7 +433,7 @@ func (w *world) look() {
 		if !w.v.Connected[n] || w.lossy != nil && w.lossy() {
 			continue
 		}
-		for id := range w.asked { // an answer comes to whoever asked
+		for id := range w.asked { // agents return results only for tasks that were sent
 			if res, ok := a.journal[id]; ok {
 				w.v.Tasks[id] = res
 			}
@@ -445,7 +445,7 @@ func (w *world) look() {
 			if p := w.procs[e.Resource]; p != nil {
 				failed = p.failed
 			}
-			ahead := 0 // sessions that have logged in where the work is to go
+			ahead := 0 // sessions that have logged in at the destination
 			for _, other := range r.route.Endpoints {
 				if e.Weight == 0 && !e.Draining && other.Weight > 0 {
 					ahead += r.open[other.Resource]
@@ -456,14 +456,14 @@ func (w *world) look() {
 		w.v.Routers[n] = st
 		for _, res := range w.s.ResourcesOf(shop) {
 			if res.Node == n {
-				w.v.Seen[res.ID] = w.sight(res)
+				w.v.Seen[res.ID] = w.observation(res)
 			}
 		}
 	}
 }
 
-func (w *world) sight(res forestall.Resource) Observation {
-	s := Observation{Running: "no", At: w.now, Why: "not running", Glass: w.glass[res.ID]}
+func (w *world) observation(res forestall.Resource) Observation {
+	s := Observation{Running: "no", At: w.now, Why: "not running", Glass: w.breakGlass[res.ID]}
 	if p := w.procs[res.ID]; p != nil {
 		s.Address = p.address
 		if p.running {
@@ -486,7 +486,7 @@ func (w *world) sight(res forestall.Resource) Observation {
 	return s
 }
 
-// assess is what scheduler.Assess would do of it.
+// assess updates resource health, like scheduler.Assess.
 func (w *world) assess() {
 	for _, r := range w.s.ResourcesOf(shop) {
 		seen, ok := w.v.Seen[r.ID]
@@ -511,7 +511,7 @@ func (w *world) observe(c fsm.Transition) {
 	}
 }
 
-// advance is what the leader does with an operation in a round.
+// advance runs an operation's steps for one round, as the leader does.
 func (w *world) advance(id forestall.OperationID) {
 	for range 8 {
 		op, ok := w.s.Operation(id)
@@ -521,10 +521,10 @@ func (w *world) advance(id forestall.OperationID) {
 		seen := w.s
 		step := Next(w.s, id, w.v, w.now)
 		for _, t := range step.Tasks {
-			w.order(t)
+			w.sendTask(t)
 		}
 		if len(step.Commands) == 0 {
-			w.waits(op, step)
+			w.logWait(op, step)
 			return
 		}
 		w.waiting = ""
@@ -542,23 +542,23 @@ func (w *world) advance(id forestall.OperationID) {
 	w.t.Fatalf("%s took 8 steps in one round", id)
 }
 
-// waits notes why, once for each reason.
-func (w *world) waits(op forestall.Operation, step Step) {
+// logWait logs an operation's waiting reason when it changes.
+func (w *world) logWait(op forestall.Operation, step Step) {
 	if step.Waiting == "" {
-		w.t.Fatalf("%s in step %q neither acts nor says why", op.ID, op.Step)
+		w.t.Fatalf("%s in step %q has no commands and no waiting reason", op.ID, op.Step)
 	}
 	first, _, _ := strings.Cut(step.Waiting, ": ")
 	if key := op.Step + first; key != w.waiting {
 		w.waiting = key
-		w.say("%-19s %s: %s", "waits", op.Step, step.Waiting)
+		w.logf("%-19s %s: %s", "waits", op.Step, step.Waiting)
 	}
 }
 
-// order gives a task to its agent, which does it once.
-func (w *world) order(t forestall.Task) {
+// sendTask sends a task to its agent, which runs it once.
+func (w *world) sendTask(t forestall.Task) {
 	if !w.asked[t.ID] {
 		w.asked[t.ID] = true
-		w.say("%-19s %s %s of %s, epoch %d", "order", t.ID, t.Verb, t.Resource, t.Epoch)
+		w.logf("%-19s %s %s of %s, epoch %d", "order", t.ID, t.Verb, t.Resource, t.Epoch)
 	}
 	a := w.agents[t.Node]
 	if !w.v.Connected[t.Node] || w.lossy != nil && w.lossy() {
@@ -569,7 +569,7 @@ func (w *world) order(t forestall.Task) {
 	}
 	if _, doing := a.running[t.ID]; !doing {
 		begins := w.now
-		for _, j := range a.running { // one at a time; a fence, once it is at it, is not cut short
+		for _, j := range a.running { // a running fence is not interrupted, so the task waits for it
 			if j.Resource == t.Resource && j.Verb == forestall.VerbFence && j.Role == forestall.RoleWriter && j.done.After(begins) {
 				begins = j.done
 			}
@@ -582,23 +582,26 @@ func (w *world) order(t forestall.Task) {
 func (w *world) start(kind forestall.OperationKind, by string, f func(*forestall.Operation)) error {
 	op := forestall.Operation{
 		ID: forestall.OperationID(fmt.Sprintf("%s-%d", kind, len(w.s.OperationsOf(shop))+1)), Kind: kind, Group: shop,
-		State: forestall.Running, Step: FirstStep(kind), RequestedBy: by, Reason: "the story wants it",
+		State: forestall.Running, Step: FirstStep(kind), RequestedBy: by, Reason: "requested by the test",
 	}
 	f(&op)
 	return w.apply(by, fsm.StartOperation{Operation: op})
 }
 
-// settled runs rounds until nothing runs, at most for d.
-func (w *world) settled(d time.Duration) {
+// runUntilIdle runs rounds until no operation is running, for at most d.
+func (w *world) runUntilIdle(d time.Duration) {
 	for end := w.now.Add(d); w.now.Before(end) && len(w.s.RunningOperations()) > 0; {
 		w.step()
 	}
 }
 
-// furnished has shop-1 serving on e1, and, with standby, shop-2 ready on w1.
-func furnished(t rapid.TB, standby bool) *world { return furnishedAs(t, forestall.Multi, standby) }
+// serviceWorld returns a multi-writer world in which shop-1 serves on e1. With standby, shop-2
+// is ready on w1.
+func serviceWorld(t rapid.TB, standby bool) *world {
+	return worldWithPolicy(t, forestall.Multi, standby)
+}
 
-func furnishedAs(t rapid.TB, policy forestall.WriterPolicy, standby bool) *world {
+func worldWithPolicy(t rapid.TB, policy forestall.WriterPolicy, standby bool) *world {
 	w := newWorld(t, policy)
 	w.place("shop-1", "e1", "east", "")
 	if standby {
@@ -628,14 +631,14 @@ func (w *world) place(id forestall.ResourceID, n forestall.NodeID, env forestall
 	if err != nil {
 		w.t.Fatal(err)
 	}
-	w.settled(time.Minute)
+	w.runUntilIdle(time.Minute)
 	if op := w.newest(); op.State != forestall.Succeeded {
 		w.t.Fatalf("placing %s: %s %s", id, op.State, op.Error)
 	}
 }
 
-// ratchets are what no command may turn back.
-func (w *world) ratchets(before fsm.State) {
+// checkMonotonic checks the invariants between two consecutive states.
+func (w *world) checkMonotonic(before fsm.State) {
 	was, ok := before.Group(shop)
 	if !ok {
 		return
@@ -660,7 +663,7 @@ func (w *world) ratchets(before fsm.State) {
 	}
 }
 
-// invariants hold after every round.
+// invariants checks the conditions that must hold after every round.
 func (w *world) invariants() {
 	g := w.group()
 	usable := func(id forestall.ResourceID) bool {
@@ -686,11 +689,11 @@ func (w *world) invariants() {
 			w.t.Fatalf("nothing runs, and %s was left in phase %s", r.ID, r.Phase)
 		}
 	}
-	// One that failed has said so, and left a carrier without weight; one that
-	// lost a race has its turn in the next round.
-	held := g.Spec.WriterPolicy == forestall.Single && g.Operation != "" // a writer that moves is waited for
+	// A failed operation may leave an active instance without traffic. One that lost a race
+	// continues in the next round.
+	held := g.Spec.WriterPolicy == forestall.Single && g.Operation != "" // routers queue clients while a writer moves
 	if !w.raced && !g.Deleting && !held && exists && !reaches && w.newest().State != forestall.FailedOperation {
-		w.t.Fatalf("the route %s reaches nobody who is known to work, though somebody is\n%s", shares(g.Route), w.out.String())
+		w.t.Fatalf("the route %s sends no traffic to a working instance, although one exists\n%s", shares(g.Route), w.out.String())
 	}
 	if g.Operation == "" && weighted > g.Spec.WithDefaults().Instances {
 		w.t.Fatalf("nothing runs, and too many have weight: %s", shares(g.Route))
@@ -700,7 +703,7 @@ func (w *world) invariants() {
 		w.t.Fatalf("%s is undone, but the route was %s and is %s", op.ID, shares(*op.Restore), shares(g.Route))
 	}
 	if len(op.Steps) > 40 {
-		w.t.Fatalf("%s goes round in circles: %d steps", op.ID, len(op.Steps))
+		w.t.Fatalf("%s is looping: %d steps", op.ID, len(op.Steps))
 	}
 }
 
@@ -712,7 +715,7 @@ func shares(r forestall.Route) string {
 	return strings.Join(parts, " ")
 }
 
-// summary is how a story ended, without its times.
+// summary describes the final state of a scenario, without timestamps.
 func (w *world) summary() string {
 	g, op := w.group(), w.newest()
 	b := &strings.Builder{}

@@ -7,10 +7,9 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// TestNoStepOfAMoveThatGoesWellIsLongerThanExpected: a long soak that the
-// policy asks for is expected.
-func TestNoStepOfAMoveThatGoesWellIsLongerThanExpected(t *testing.T) {
-	w := furnished(t, true)
+// A long soak that the policy requires must not count as overdue.
+func TestSuccessfulMoveMeetsStepDeadlines(t *testing.T) {
+	w := serviceWorld(t, true)
 	spec := w.group().Spec
 	spec.Policy.Canary.Soak, spec.Policy.DrainTimeout = forestall.Duration(time.Hour), forestall.Duration(20*time.Minute)
 	w.setSpec(spec)
@@ -34,8 +33,8 @@ func TestNoStepOfAMoveThatGoesWellIsLongerThanExpected(t *testing.T) {
 	}
 }
 
-func TestAWaitThatIsTooLongIsOneAfterWhatTheStepMayTake(t *testing.T) {
-	w := furnished(t, false)
+func TestStepDeadlineFollowsTaskTimeout(t *testing.T) {
+	w := serviceWorld(t, false)
 	w.agents["w1"].silent = true
 	if err := w.start(forestall.PreProvision, "bob", func(op *forestall.Operation) {
 		op.Source, op.Destination, op.Node, op.Environment, op.Tier = "shop-1", "shop-2", "w1", "west", forestall.Hot
@@ -48,13 +47,13 @@ func TestAWaitThatIsTooLongIsOneAfterWhatTheStepMayTake(t *testing.T) {
 	if got := StepDeadline(w.s, w.newest()).Sub(w.newest().StepSince); got != provisionWithin+taskSlack {
 		t.Errorf("provisioning may take %s", got)
 	}
-	w.settled(time.Hour)
+	w.runUntilIdle(time.Hour)
 	op := w.newest()
 	if got := StepDeadline(w.s, op); !op.State.Final() || !got.IsZero() {
 		t.Errorf("%s: %s", op.State, got)
 	}
 	op.State = forestall.AwaitingApproval
 	if got := StepDeadline(w.s, op); !got.IsZero() {
-		t.Errorf("a person may take until %s", got)
+		t.Errorf("waiting for approval has the deadline %s", got)
 	}
 }

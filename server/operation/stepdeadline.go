@@ -19,7 +19,7 @@ func StepStart(op forestall.Operation) time.Time {
 
 // StepDeadline returns when the current step of op is expected to end, based on the group's
 // policy or the step's own time limit. An operation that runs past this time is stuck.
-// Until returns the zero time if op has ended or is waiting for an approval or a time
+// StepDeadline returns the zero time if op has ended or is waiting for an approval or a time
 // window.
 func StepDeadline(s fsm.State, op forestall.Operation) time.Time {
 	if op.State != forestall.Running && op.State != forestall.Undoing {
@@ -48,25 +48,26 @@ func StepDeadline(s fsm.State, op forestall.Operation) time.Time {
 			soak = op.Rollout.Mirror
 		}
 		if slices.Contains([]string{"pause", "window", "gate"}, verb) {
-			return time.Time{} // it waits for a person, a time or a gate
+			return time.Time{} // waiting for an operator, a time window or an approval check
 		}
 		p.Ramp.Soak = forestall.Duration(soakAtMost(soak.D(), g.Spec.WithDefaults().Probes))
 	}
-	return StepStart(op).Add(lasts(p, dst.Tier, op.Step))
+	return StepStart(op).Add(stepLimit(p, dst.Tier, op.Step))
 }
 
-// closedLong is after which time a gate that lets nothing by is a matter for a person.
-const closedLong = time.Hour
+// gateNeedsOperatorAfter is how long an approval check may block a rollout before an operator
+// must act.
+const gateNeedsOperatorAfter = time.Hour
 
 // AwaitsOperator reports whether op is waiting for an operator at now.
 func AwaitsOperator(op forestall.Operation, now time.Time) bool {
 	verb, _, _ := strings.Cut(op.Step, "-")
 	return op.State == forestall.AwaitingApproval ||
-		op.Rollout != nil && op.State == forestall.Running && (verb == "pause" || verb == "gate" && now.Sub(op.StepSince) > closedLong)
+		op.Rollout != nil && op.State == forestall.Running && (verb == "pause" || verb == "gate" && now.Sub(op.StepSince) > gateNeedsOperatorAfter)
 }
 
-// lasts is how long a step takes at most, as long as nothing is wrong.
-func lasts(p forestall.Policy, tier forestall.Tier, step string) time.Duration {
+// stepLimit returns the longest expected duration of a step.
+func stepLimit(p forestall.Policy, tier forestall.Tier, step string) time.Duration {
 	verb, _, _ := strings.Cut(step, "-")
 	switch verb {
 	case "warm":
@@ -81,7 +82,7 @@ func lasts(p forestall.Policy, tier forestall.Tier, step string) time.Duration {
 		if tier == forestall.Cold {
 			return provisionWithin + taskSlack
 		}
-		return proveWithin + activateWithin + taskSlack // it awaits readiness first
+		return proveWithin + activateWithin + taskSlack // the step first waits for readiness
 	case string(forestall.VerbProvision), "rejoin":
 		return provisionWithin + taskSlack
 	case string(forestall.VerbDrill):
@@ -91,5 +92,5 @@ func lasts(p forestall.Policy, tier forestall.Tier, step string) time.Duration {
 	case "check", "prove", "commit":
 		return proveWithin
 	}
-	return retireWithin + taskSlack // restart, fence, deprovision and what follows on at once
+	return retireWithin + taskSlack // restart, fence, deprovision, and steps that end immediately
 }

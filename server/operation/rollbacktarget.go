@@ -23,22 +23,22 @@ func RollbackTarget(group forestall.GroupID, named forestall.ResourceID, all []f
 			names = append(names, fmt.Sprintf("%s (%s)", r.ID, r.Artifact))
 		}
 	}
-	no := func(format string, args ...any) (forestall.Resource, error) {
+	refuse := func(format string, args ...any) (forestall.Resource, error) {
 		return forestall.Resource{}, fmt.Errorf("undo the rollout of %s: %w: %s", group, forestall.ErrRefused, fmt.Sprintf(format, args...))
 	}
 	if len(kept) == 0 {
-		return no("no instance of another release is in quarantine; deploy that release with forestall rollout start %s --artifact RELEASE", group)
+		return refuse("no instance of another release is in quarantine; deploy that release with forestall rollout start %s --artifact RELEASE", group)
 	}
 	choose := "use --to with one of " + strings.Join(names, ", ")
 	already := "the latest rollout was already rolled back; " + choose
-	if r, there := kept[named]; there {
+	if r, retained := kept[named]; retained {
 		return r, nil
 	} else if named != "" {
-		return no("%s is not in quarantine; %s", named, choose)
+		return refuse("%s is not in quarantine; %s", named, choose)
 	}
 	rollouts := slices.DeleteFunc(slices.Clone(operations), func(o forestall.Operation) bool { return o.Kind != forestall.Rollout })
 	slices.Reverse(rollouts)
-	bad := "" // the release that was undone last: other instances may still have it
+	badRelease := "" // the release that was rolled back last; other instances may still run it
 	undone := map[forestall.OperationID]bool{}
 	for i, o := range rollouts {
 		if undone[o.ID] {
@@ -47,23 +47,23 @@ func RollbackTarget(group forestall.GroupID, named forestall.ResourceID, all []f
 		back := slices.IndexFunc(rollouts[i+1:], func(of forestall.Operation) bool {
 			return of.State == forestall.Succeeded && of.Source == o.Destination && of.Destination == o.Source
 		})
-		old, there := kept[o.Source]
+		old, retained := kept[o.Source]
 		switch {
 		case !o.State.Final():
-			return no("a rollout is in progress; stop it with forestall rollout abort %s", group)
+			return refuse("a rollout is in progress; stop it with forestall rollout abort %s", group)
 		case o.State == forestall.Succeeded && back >= 0:
 			of := rollouts[i+1+back]
-			undone[of.ID], bad = true, cmp.Or(bad, of.Rollout.Artifact)
-		case o.State != forestall.Succeeded && bad == "", bad != "" && o.Rollout.Artifact != bad:
-			return no("%s", already)
-		case o.State == forestall.Succeeded && there:
+			undone[of.ID], badRelease = true, cmp.Or(badRelease, of.Rollout.Artifact)
+		case o.State != forestall.Succeeded && badRelease == "", badRelease != "" && o.Rollout.Artifact != badRelease:
+			return refuse("%s", already)
+		case o.State == forestall.Succeeded && retained:
 			return old, nil
-		case bad == "":
-			return no("the previous instance %s is no longer in quarantine; %s", o.Source, choose)
+		case badRelease == "":
+			return refuse("the previous instance %s is no longer in quarantine; %s", o.Source, choose)
 		}
 	}
-	if bad != "" {
-		return no("%s", already)
+	if badRelease != "" {
+		return refuse("%s", already)
 	}
-	return no("the operation history contains no rollout; %s", choose)
+	return refuse("the operation history contains no rollout; %s", choose)
 }

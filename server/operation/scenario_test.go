@@ -19,44 +19,45 @@ import (
 
 var update = flag.Bool("update", false, "write golden files instead of comparing them")
 
-// TestStories plays testdata/*.txt. A line that is not indented is input, # a
-// comment:
+// TestScenarios runs the scripts in testdata/*.txt. Unindented lines are input, or comments
+// that start with #:
 //
 //	empty [single]                      a group without resources
-//	adopted                             its first one runs on e1 before us
-//	instances N                         that the spec wants
-//	carrier, pair [single]              shop-1 serves on e1; and shop-2 stands by on w1
-//	warm-up 3s                          of copies of reads, before a canary
-//	third                               and shop-3 on w2
-//	lost R                              it failed, seen by others than its agent
-//	stuck R, replays R                  a standby of a single writer that replays no more
-//	readonly R                          a writer that was started by other means than ours, and takes no writes
-//	glass R                             a person makes it the writer without servers
-//	unfenceable WORDS                   why the end of a lease stops nobody
-//	down NODE, up NODE                  its agent, not what it started
+//	adopted                             the group adopts a server that runs on e1
+//	instances N                         set instances in the spec
+//	active, pair [single]               shop-1 serves on e1; pair adds the standby shop-2 on w1
+//	warm-up 3s                          mirror read requests before the canary
+//	third                               add shop-3 on w2
+//	lost R                              probes from other nodes mark R as failed
+//	degraded R, healthy R               set the health of R
+//	stuck R, replays R                  a standby stops or resumes its replay
+//	readonly R                          a writer was started outside Forestall and rejects writes
+//	break-glass R                       an operator promotes R without servers
+//	unfenceable WORDS                   why lease expiry does not stop the writer
+//	down NODE, up NODE                  stop or start the agent, but not its workloads
 //	start KIND [from=R] [to=R] [node=N] [by=WHO] [weights=R:N,...] [await] [gate=N] [window=09:00-16:00] [ask=URL] [mirror=2s] [base=NODE]
-//	start rollout release=V ...         all at once, to a copy that is kept
-//	run 10s, end                        rounds go by; until the operation ended
-//	until STEP                          rounds go by until that step has begun
+//	start rollout release=V ...         roll out to a retained instance in one step
+//	run 10s, end                        run for a time, or until the operation ends
+//	until STEP                          run until that step has begun
 //	slow VERB NODE 5s, bad VERB NODE WORDS, good VERB NODE
-//	silent NODE, back NODE              its agent cannot be heard
+//	silent NODE, back NODE              the agent stops or resumes reporting
 //	die R, revive R, unready R WORDS, ready R
-//	errors R N                          connections the routers could not make
-//	needs R 3 of 2                      processors for all of the work, and those that there are
-//	linger R                            connections that do not end
-//	deaf NODE                           its router applies no route
+//	errors R N                          routers report N failed connections
+//	needs R 3 of 2                      CPUs needed for all traffic, and CPUs available
+//	linger R                            connections to R stay open
+//	deaf NODE                           the router ignores route updates
 //	hold MODE SCOPE NAME, lift MODE SCOPE NAME
-//	cancel, approve                     by alice
-//	verdict pass|fail|inconclusive WORDS of a rollout's new release
-//	pause, resume                       a rollout, by alice
-//	headless 60s                        nobody leads; then another, who has seen nothing
+//	cancel, approve                     as the operator alice
+//	verdict pass|fail|inconclusive WORDS  set the result of the canary analysis
+//	pause, resume                       pause or resume a rollout, as alice
+//	headless 60s                        no leader for a time, then a new one
 //
-// Below it, indented, is what came of it, and at the end how things are.
-// TestStoriesEndTheSameUnderAnyLeader plays them again.
-func TestStories(t *testing.T) {
-	for name, lines := range stories(t) {
+// The indented lines after an input are the expected output, and the final state comes last.
+// TestScenariosSurviveLeaderChange runs the same scripts.
+func TestScenarios(t *testing.T) {
+	for name, lines := range scenarios(t) {
 		t.Run(name, func(t *testing.T) {
-			p := &player{t: t, dies: -1}
+			p := &player{t: t, leaderDiesAt: -1}
 			out := &strings.Builder{}
 			for _, line := range lines {
 				fmt.Fprintln(out, line)
@@ -67,12 +68,12 @@ func TestStories(t *testing.T) {
 			out.WriteString("ends\n" + p.w.summary())
 			path := filepath.Join("testdata", name+".txt")
 			if *update {
-				if err := os.WriteFile(path, []byte(out.String()), 0o644); err != nil { //nolint:gosec // golden files are for all to read
+				if err := os.WriteFile(path, []byte(out.String()), 0o644); err != nil {
 					t.Fatal(err)
 				}
 				return
 			}
-			want, err := os.ReadFile(path) //nolint:gosec // a name of ours
+			want, err := os.ReadFile(path)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -83,25 +84,25 @@ func TestStories(t *testing.T) {
 	}
 }
 
-// TestStoriesEndTheSameUnderAnyLeader kills the leader in each round of each
-// story.
-func TestStoriesEndTheSameUnderAnyLeader(t *testing.T) {
-	for name, lines := range stories(t) {
+// TestScenariosSurviveLeaderChange replaces the leader in each round of each scenario. The
+// final state must be the same.
+func TestScenariosSurviveLeaderChange(t *testing.T) {
+	for name, lines := range scenarios(t) {
 		t.Run(name, func(t *testing.T) {
-			tell := func(dies int) *world {
-				p := &player{t: t, dies: dies}
+			runOnce := func(dies int) *world {
+				p := &player{t: t, leaderDiesAt: dies}
 				for _, line := range lines {
 					p.play(line)
 				}
 				return p.w
 			}
-			first := tell(-1)
+			first := runOnce(-1)
 			for dies := range first.rounds {
-				// Between two rounds in which something happens, one is like the other.
+				// Idle rounds are equivalent, so test only a sample of them.
 				if !slices.Contains(first.eventful, dies) && !slices.Contains(first.eventful, dies-1) && dies%97 != 0 {
 					continue
 				}
-				if got := tell(dies); got.summary() != first.summary() {
+				if got := runOnce(dies); got.summary() != first.summary() {
 					t.Errorf("with a new leader after round %d of %d (-want +got):\n%s", dies, first.rounds, diff.Diff(first.summary(), got.summary()))
 				}
 			}
@@ -109,15 +110,15 @@ func TestStoriesEndTheSameUnderAnyLeader(t *testing.T) {
 	}
 }
 
-func stories(t *testing.T) map[string][]string {
+func scenarios(t *testing.T) map[string][]string {
 	t.Helper()
 	files, err := filepath.Glob("testdata/*.txt")
 	if err != nil || len(files) == 0 {
-		t.Fatalf("no stories: %v", err)
+		t.Fatalf("no scenarios: %v", err)
 	}
 	out := map[string][]string{}
 	for _, f := range files {
-		text, err := os.ReadFile(f) //nolint:gosec // ours
+		text, err := os.ReadFile(f)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -133,13 +134,13 @@ func stories(t *testing.T) map[string][]string {
 }
 
 type player struct {
-	t    *testing.T
-	w    *world
-	dies int // the round after which another leads; -1: none
+	t            *testing.T
+	w            *world
+	leaderDiesAt int // round after which the leader changes, or -1
 }
 
 func (p *player) step() {
-	if p.w.rounds == p.dies {
+	if p.w.rounds == p.leaderDiesAt {
 		p.w.newLeader()
 	}
 	p.w.step()
@@ -164,8 +165,8 @@ func (p *player) play(line string) {
 		}
 		p.w = newWorld(p.t, policy)
 		p.w.out.Reset()
-	case "carrier", "pair":
-		p.w = furnishedAs(p.t, cmp.Or(forestall.WriterPolicy(f[1]), forestall.Multi), f[0] == "pair")
+	case "active", "pair":
+		p.w = worldWithPolicy(p.t, cmp.Or(forestall.WriterPolicy(f[1]), forestall.Multi), f[0] == "pair")
 		p.w.rounds, p.w.eventful = 0, nil
 	case "adopted":
 		g, _ := w.s.Group(shop)
@@ -191,14 +192,14 @@ func (p *player) play(line string) {
 		w.procs[id].stuck = f[0] == "stuck"
 	case "readonly":
 		w.procs[id].running, w.procs[id].writes, w.procs[id].until = true, false, time.Time{}
-	case "glass":
-		w.glass[id] = w.now
+	case "break-glass":
+		w.breakGlass[id] = w.now
 	case "lost":
 		w.must(fsm.Transition{Resource: id, Trigger: fsm.TriggerExpire, Reason: "no report"})
 		w.must(fsm.Transition{Resource: id, Trigger: fsm.TriggerFail, Observers: []forestall.NodeID{"w1", "w2"}, Reason: "no progress"})
-	case "unwell":
+	case "degraded":
 		w.must(fsm.Transition{Resource: id, Trigger: fsm.TriggerDegrade, Health: forestall.HealthDegraded, Reason: "score 90"})
-	case "well":
+	case "healthy":
 		w.must(fsm.Transition{Resource: id, Trigger: fsm.TriggerClear, Health: forestall.Healthy, Reason: "score 0"})
 	case "unfenceable":
 		w.unfenceable = strings.Join(strings.Fields(line)[1:], " ")
@@ -207,7 +208,7 @@ func (p *player) play(line string) {
 	case "start":
 		p.start(strings.Fields(line)[1:])
 	case "run":
-		for end := w.now.Add(p.duration(f[1])); w.now.Before(end) || w.strange > 0; {
+		for end := w.now.Add(p.duration(f[1])); w.now.Before(end) || w.reconnectIn > 0; {
 			p.step()
 		}
 	case "end":
@@ -216,7 +217,7 @@ func (p *player) play(line string) {
 				p.t.Fatalf("it has not ended after 15 min; it is in step %q", w.newest().Step)
 			}
 		}
-		for range 8 { // the world comes to rest
+		for range 8 { // let pending tasks finish
 			p.step()
 		}
 	case "until":
@@ -237,7 +238,7 @@ func (p *player) play(line string) {
 	case "silent", "back":
 		w.agents[node].silent = f[0] == "silent"
 	case "deaf":
-		w.routers[node].deaf = true
+		w.routers[node].ignoresRoutes = true
 	case "die", "revive":
 		w.procs[id].running = f[0] == "revive"
 	case "unready", "ready":
@@ -247,7 +248,7 @@ func (p *player) play(line string) {
 		if _, err := fmt.Sscan(f[2], &n); err != nil {
 			p.t.Fatal(err)
 		}
-		w.procs[id].failed = uint64(n) //nolint:gosec // small
+		w.procs[id].failed = uint64(n)
 	case "needs":
 		if _, err := fmt.Sscan(f[2]+" "+f[4], &w.procs[id].needs, &w.procs[id].cpus); err != nil {
 			p.t.Fatal(err)
@@ -270,25 +271,25 @@ func (p *player) play(line string) {
 			turn = Resume
 		}
 		if c, err := turn(w.newest(), f[0]+"d by alice"); err != nil {
-			w.say("refused: %v", err)
+			w.logf("refused: %v", err)
 		} else {
 			p.check(w.apply("alice", c))
 		}
 	case "approve":
 		p.check(w.apply("alice", fsm.ApproveOperation{ID: w.newest().ID, Actor: "alice", Reason: "go"}))
 	case "headless":
-		w.headless = true
+		w.leaderless = true
 		for end := w.now.Add(p.duration(f[1])); w.now.Before(end); {
 			p.step()
 		}
-		w.headless = false
+		w.leaderless = false
 		w.newLeader()
 	default:
-		p.t.Fatalf("not a line of a story: %q", line)
+		p.t.Fatalf("invalid scenario line: %q", line)
 	}
 }
 
-// cancel is what the API does; refusals are in the story.
+// cancel cancels the latest operation as the API does, and logs a rejection.
 func (w *world) cancel() {
 	op := w.newest()
 	var c fsm.Command = fsm.AdvanceOperation{ID: op.ID, From: op.Step, To: "undo", Message: "cancelled by alice", Undo: true}
@@ -296,7 +297,7 @@ func (w *world) cancel() {
 		c = fsm.EndOperation{ID: op.ID, State: forestall.Cancelled, Error: "cancelled by alice"}
 	}
 	if err := w.apply("alice", c); err != nil {
-		w.say("refused: %v", err)
+		w.logf("refused: %v", err)
 	}
 }
 

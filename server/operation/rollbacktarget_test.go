@@ -8,10 +8,10 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// TestUndoGoesBackOnceAndNeverToWhatWasUndone: two people on call may ask for it.
-func TestUndoGoesBackOnceAndNeverToWhatWasUndone(t *testing.T) {
+// Two on-call operators may both request the same rollback.
+func TestRollbackTargetNeverRestoresRolledBackRelease(t *testing.T) {
 	for _, c := range []struct {
-		rollouts   string // oldest first: from>to=release, and ! if it was taken back, ? if it runs
+		rollouts   string // oldest first: from>to=release, with ! if it was rolled back and ? if it is running
 		kept, want string
 	}{
 		{"a>b=v1", "a", "a"},
@@ -19,7 +19,7 @@ func TestUndoGoesBackOnceAndNeverToWhatWasUndone(t *testing.T) {
 		{"a>b=v1 b>c=v2", "a", "the previous instance b is no longer in quarantine; use --to with one of a (v0)"},
 		{"a>b=v1 b>c=v2!", "a", "already rolled back"},
 		{"a>b=v1 b>a=v0", "b", "already rolled back"},
-		{"a>b=v1 b>c=v2 c>b=v1", "a c", "already rolled back"}, // a has v0: one too far back
+		{"a>b=v1 b>c=v2 c>b=v1", "a c", "already rolled back"}, // a runs v0, which is one release too far back
 		{"a>b=v1 d>e=v1 e>d=v0", "a e", "a"},                   // another instance still has v1
 		{"a>b=v1 b>c=v2 c>b=v1 b>a=v0", "b c", "already rolled back"},
 		{"a>b=v1 b>c=v2?", "a", "in progress; stop it with forestall rollout abort shop"},
@@ -46,7 +46,7 @@ func TestUndoGoesBackOnceAndNeverToWhatWasUndone(t *testing.T) {
 			resources = append(resources, forestall.Resource{ID: forestall.ResourceID(id), Phase: forestall.Quarantine, Artifact: "v0"})
 		}
 		got, err := RollbackTarget("shop", "", resources, all)
-		if said := string(got.ID) + fmt.Sprint(err); !strings.Contains(said, c.want) || (err == nil) != (len(c.want) == 1) {
+		if text := string(got.ID) + fmt.Sprint(err); !strings.Contains(text, c.want) || (err == nil) != (len(c.want) == 1) {
 			t.Errorf("%s, and %q is kept: %s %v, want %s", c.rollouts, c.kept, got.ID, err, c.want)
 		}
 	}
