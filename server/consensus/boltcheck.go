@@ -10,17 +10,16 @@ import (
 	"os"
 )
 
-// bbolt trusts its file. Where that is damaged it panics, follows a page number
-// out of its map (a fault that no recover catches), or shows less than was
-// stored: one of its two headers is enough for it, though the older one does
-// not know the newest entries. So before bbolt opens a file we walk it: both
-// headers whole, the file as long as they say, and each page that can be
-// reached from the newer one laid out exactly as bbolt writes it. What the
-// pages hold has checksums of its own (logs.go, votes.go).
+// bbolt does not validate its file. With a damaged one it may panic, fault on a page outside
+// its memory map (which recover cannot catch), or lose data: it accepts either of its two
+// headers, although the older one lacks the newest entries. The file is therefore checked
+// before bbolt opens it. Both headers must be intact, the file must be as long as they
+// specify, and every page reachable from the newer one must have the exact layout that bbolt
+// writes. The stored values have their own checksums (logs.go, votes.go).
 //
-// The layout is that of go.etcd.io/bbolt/internal/common, unchanged since 2013:
-// a page is a header of 16 bytes (id u64, flags u16, count u16, overflow u32),
-// count elements of 16 bytes, then their keys and values in order, no gaps.
+// The layout is that of go.etcd.io/bbolt/internal/common, unchanged since 2013. A page has a
+// 16-byte header (id u64, flags u16, count u16, overflow u32), then count elements of 16
+// bytes, then their keys and values in order, without gaps.
 const (
 	boltHeader  = 16
 	boltElement = 16
@@ -36,7 +35,7 @@ const (
 	boltMaxDepth  = 32
 )
 
-// checkBolt returns why a bbolt file must not be opened; nil if there is none.
+// checkBolt returns an error if the bbolt file at path is damaged. A missing file is valid.
 func checkBolt(path string) error {
 	b, err := os.ReadFile(path)
 	if errors.Is(err, os.ErrNotExist) {
@@ -46,23 +45,23 @@ func checkBolt(path string) error {
 		return fmt.Errorf("check %s: %w", path, err)
 	}
 	if len(b) == 0 {
-		return nil // bbolt makes a new one
+		return nil // bbolt initializes an empty file
 	}
 	if err := walkBolt(b); err != nil {
-		return doubt("%s: %w", path, err)
+		return corruptf("%s: %w", path, err)
 	}
 	return nil
 }
 
-// boltFile is a file in memory and the pages that were seen in it.
+// boltFile is the content of a bbolt file, and the pages visited so far.
 type boltFile struct {
 	data []byte
 	page uint64 // page size in bytes
-	end  uint64 // pages below it may be used
+	end  uint64 // first page number beyond the used range
 	seen map[uint64]bool
 }
 
-// walkBolt returns what is wrong with the bytes of a bbolt file.
+// walkBolt validates the content of a bbolt file.
 func walkBolt(b []byte) error {
 	page, err := boltPageSize(b)
 	if err != nil {
@@ -88,8 +87,8 @@ func walkBolt(b []byte) error {
 	return f.free(free)
 }
 
-// free checks the list of pages that may be used again, unless it is not kept: bbolt
-// writes where it says, over what is in use as well.
+// free validates the free list, if the file has one. bbolt overwrites any page that the list
+// names, even one in use.
 func (f *boltFile) free(id uint64) error {
 	const notKept = math.MaxUint64
 	if id == notKept {
@@ -105,7 +104,7 @@ func (f *boltFile) free(id uint64) error {
 		return damaged
 	}
 	ids, count := head[boltHeader:pages*f.page], uint64(binary.NativeEndian.Uint16(head[10:]))
-	if count == math.MaxUint16 { // more than fit there: the first one says how many
+	if count == math.MaxUint16 { // the count overflowed, and is stored in the first element
 		ids, count = ids[8:], binary.NativeEndian.Uint64(ids)
 	}
 	if count > uint64(len(ids))/8 {
@@ -122,7 +121,7 @@ func (f *boltFile) free(id uint64) error {
 	return nil
 }
 
-// boltPageSize is what the first header says, which must be whole.
+// boltPageSize returns the page size from the first header.
 func boltPageSize(b []byte) (uint64, error) {
 	if len(b) < boltHeader+boltMeta {
 		return 0, fmt.Errorf("is truncated at %d bytes", len(b))
@@ -148,7 +147,7 @@ func boltMetaAt(b []byte, i, page uint64) ([]byte, error) {
 	return m, nil
 }
 
-// tree walks the page id and all below it.
+// tree validates page id and its descendants.
 func (f *boltFile) tree(id uint64, depth int) error {
 	if id < 2 || id >= f.end || f.seen[id] || depth > boltMaxDepth {
 		return fmt.Errorf("invalid reference to page %d", id)
@@ -165,11 +164,11 @@ func (f *boltFile) tree(id uint64, depth int) error {
 	return nil
 }
 
-// elements checks one page, whose bytes are p, and walks on.
+// elements validates page p and the pages that it refers to.
 func (f *boltFile) elements(p []byte, depth int) error {
 	damaged := errors.New("is damaged")
 	flags, count := binary.NativeEndian.Uint16(p[8:]), uint64(binary.NativeEndian.Uint16(p[10:]))
-	next, size := boltHeader+count*boltElement, uint64(len(p)) // where the next key must be
+	next, size := boltHeader+count*boltElement, uint64(len(p)) // expected offset of the next key
 	if flags != flagBranch && flags != flagLeaf || next > size {
 		return damaged
 	}
@@ -208,7 +207,7 @@ func (f *boltFile) elements(p []byte, depth int) error {
 	return nil
 }
 
-// bucket walks a bucket, which has pages of its own or lies in its value.
+// bucket validates a bucket, which has its own pages or is inline in v.
 func (f *boltFile) bucket(v []byte, depth int) error {
 	if len(v) < 16 || depth > boltMaxDepth {
 		return errors.New("is damaged")

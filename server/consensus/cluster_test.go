@@ -18,7 +18,7 @@ import (
 	"github.com/forestall/forestall/server/fsm"
 )
 
-// stream is a raft.StreamLayer on a host in memory.
+// stream is a raft.StreamLayer on an in-memory network.
 type stream struct {
 	net.Listener
 	host *memnet.Host
@@ -100,16 +100,16 @@ func (d *disk) StoreLogs(logs []*raft.Log) error {
 	return d.InmemStore.StoreLogs(logs)
 }
 
-// StoreLog must not reach the embedded store past wait.
+// StoreLog overrides the embedded method, which would bypass wait.
 func (d *disk) StoreLog(l *raft.Log) error { return d.StoreLogs([]*raft.Log{l}) }
 
-// Set is how the vote is written: the same disk.
+// Set delays writes of the vote like those of the log.
 func (d *disk) Set(k, v []byte) error {
 	d.wait()
 	return d.InmemStore.Set(k, v)
 }
 
-// server is one node of a cluster and what it keeps over restarts.
+// server is one node of a cluster, with the stores that survive its restarts.
 type server struct {
 	*Node
 	id     forestall.ServerID
@@ -118,11 +118,11 @@ type server struct {
 	stop   func() error
 
 	mu    sync.Mutex // guards terms
-	terms []uint64   // in which lead was called
+	terms []uint64   // terms in which lead was called
 	now   context.Context
 }
 
-// cluster is servers s1.. over a network in memory.
+// cluster holds the servers s1, s2 and so on, on an in-memory network.
 type cluster struct {
 	t       testing.TB
 	net     *memnet.Network
@@ -149,14 +149,14 @@ func newCluster(t testing.TB, size int, change func(*Config)) *cluster {
 			s.disk.release()
 			_ = s.stop()
 		}
-		time.Sleep(time.Minute) // what raft does not wait for runs out
+		time.Sleep(time.Minute) // let goroutines finish that raft does not wait for
 	})
 	return c
 }
 
 func address(id forestall.ServerID) string { return string(id) + ":1" }
 
-// add makes a server that is in no cluster yet.
+// add starts a server that is not yet a member.
 func (c *cluster) add(id forestall.ServerID) *server {
 	c.t.Helper()
 	s := &server{id: id, disk: &disk{InmemStore: raft.NewInmemStore()}}
@@ -204,7 +204,7 @@ func (s *server) led() ([]uint64, context.Context) {
 	return append([]uint64(nil), s.terms...), s.now
 }
 
-// leader waits until one of the servers but those named leads.
+// leader waits for a leader that is not in not, and returns it.
 func (c *cluster) leader(not ...*server) *server {
 	c.t.Helper()
 	for range 6000 {
@@ -232,14 +232,14 @@ func in(s *server, list []*server) bool {
 	return false
 }
 
-// put is a request that makes an environment of that name.
+// put returns a request that creates the environment id.
 func put(id string) fsm.Request {
 	return fsm.Request{ID: id, Actor: "test", Commands: []fsm.Command{
 		fsm.PutEnvironment{Environment: forestall.Environment{ID: forestall.EnvironmentID(id), FailureDomain: []string{"region", id}, Capacity: 10}},
 	}}
 }
 
-// try proposes with a deadline of its own.
+// try proposes req with timeout d.
 func try(s *server, req fsm.Request, d time.Duration) error {
 	ctx, cancel := context.WithTimeout(context.Background(), d)
 	defer cancel()
@@ -247,7 +247,7 @@ func try(s *server, req fsm.Request, d time.Duration) error {
 	return errors.Join(err, r.Err)
 }
 
-// commit proposes to whoever leads, with the same request id, until it is done.
+// commit retries req on the current leader until it is committed.
 func (c *cluster) commit(req fsm.Request, not ...*server) *server {
 	c.t.Helper()
 	for range 100 {
@@ -278,8 +278,8 @@ func dump(t testing.TB, s fsm.State) string {
 	return b.String()
 }
 
-// agree waits until all states are equal and returns one.
-func (c *cluster) agree(servers ...*server) fsm.State {
+// converge waits until all states are equal, and returns that state.
+func (c *cluster) converge(servers ...*server) fsm.State {
 	c.t.Helper()
 	if len(servers) == 0 {
 		for _, s := range c.servers {

@@ -41,7 +41,7 @@ func TestLogCompactionDoesNotStallAppends(t *testing.T) {
 		}
 		s := &logStore{
 			inner: coldStore{raft.NewInmemStore(), make(chan struct{}, 1)}, snaps: raft.NewInmemSnapshotStore(),
-			dog: newWatchdog(500*time.Millisecond, stalled, func() {}), metrics: m, log: slog.New(slog.DiscardHandler),
+			watchdog: newWatchdog(500*time.Millisecond, stalled, func() {}), metrics: m, log: slog.New(slog.DiscardHandler),
 		}
 		last := uint64(0)
 		appendOne := func() {

@@ -13,10 +13,10 @@ import (
 	"github.com/forestall/forestall/internal/testkit/memnet"
 )
 
-// confirmed asks a leader whether it leads, from when nothing that it sends arrives
-// any more, at several moments of its heartbeats: what the others answered before is
-// still on its way then. It counts how often the answer was yes.
-func confirmed(t *testing.T, ask func(context.Context, *Node) error) (yes int) {
+// countStaleConfirmations drops a leader's outgoing messages while responses to an earlier
+// heartbeat are in flight, and then calls ask. It returns how many of 8 trials wrongly
+// confirmed the leadership.
+func countStaleConfirmations(t *testing.T, ask func(context.Context, *Node) error) (yes int) {
 	c := newCluster(t, 3, nil)
 	c.leader()
 	c.net.SetAll(memnet.Link{Delay: 50 * time.Millisecond})
@@ -24,9 +24,9 @@ func confirmed(t *testing.T, ask func(context.Context, *Node) error) (yes int) {
 		time.Sleep(3 * time.Second)
 		leader := c.leader()
 		if err := ask(t.Context(), leader.Node); err != nil {
-			t.Fatalf("all is well, and it is not confirmed: %v", err)
+			t.Fatalf("a connected leader was not confirmed: %v", err)
 		}
-		go ask(t.Context(), leader.Node) //nolint:errcheck // so that there is a heartbeat
+		go ask(t.Context(), leader.Node) // triggers a heartbeat
 		time.Sleep(60 * time.Millisecond)
 		for id := range c.servers {
 			if id != leader.id {
@@ -45,32 +45,32 @@ func confirmed(t *testing.T, ask func(context.Context, *Node) error) (yes int) {
 	return yes
 }
 
-func TestTheBareLibraryConfirmsALeadershipByAnswersToEarlierQuestions(t *testing.T) {
+func TestBareLibraryCountsEarlierHeartbeatResponses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		if confirmed(t, func(ctx context.Context, n *Node) error {
+		if countStaleConfirmations(t, func(ctx context.Context, n *Node) error {
 			return n.await(ctx, func() error { return n.raft.VerifyLeader().Error() })
 		}) == 0 {
-			t.Error("it does not any more: take the guard out of verifyRound")
+			t.Error("the library is fixed; remove the workaround from verifyRound")
 		}
 	})
 }
 
-func TestALeadershipIsConfirmedByAnswersToThisQuestionOnly(t *testing.T) {
+func TestConfirmIgnoresEarlierHeartbeatResponses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		if yes := confirmed(t, func(ctx context.Context, n *Node) error { return n.Confirm(ctx) }); yes > 0 {
-			t.Errorf("%d of 8 times it was confirmed by what was said before it was asked", yes)
+		if yes := countStaleConfirmations(t, func(ctx context.Context, n *Node) error { return n.Confirm(ctx) }); yes > 0 {
+			t.Errorf("%d of 8 confirmations used responses to earlier heartbeats", yes)
 		}
 	})
 }
 
-func TestAServerClosesWhileItsLeadershipIsConfirmed(t *testing.T) {
-	for range 20 { // the library drops a question half of the time
+func TestCloseDuringConfirm(t *testing.T) {
+	for range 20 { // the library loses the request in half of the runs
 		synctest.Test(t, func(t *testing.T) {
 			leader := newCluster(t, 1, nil).leader()
 			leader.disk.hang()
-			go try(leader, put("e1"), time.Second) //nolint:errcheck // so that the library is busy
+			go try(leader, put("e1"), time.Second) // keeps the library busy
 			time.Sleep(time.Millisecond)
-			go leader.Confirm(t.Context()) //nolint:errcheck // it is on its way when the server closes
+			go leader.Confirm(t.Context()) // pending when the server closes
 			time.Sleep(time.Millisecond)
 			time.AfterFunc(time.Millisecond, leader.disk.release)
 			if err := leader.Close(); err != nil {
@@ -80,7 +80,7 @@ func TestAServerClosesWhileItsLeadershipIsConfirmed(t *testing.T) {
 	}
 }
 
-func TestARequestThatWasGivenUpBeforeItBeganIsNeverDone(t *testing.T) {
+func TestAbandonedQueuedRequestIsNeverApplied(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newCluster(t, 1, nil).leader()
 		s.disk.hang()
@@ -88,7 +88,7 @@ func TestARequestThatWasGivenUpBeforeItBeganIsNeverDone(t *testing.T) {
 		go func() { first <- try(s, put("e1"), 10*time.Second) }()
 		time.Sleep(10 * time.Millisecond)
 		if err := try(s, put("e2"), 50*time.Millisecond); !errors.Is(err, forestall.ErrUnavailable) {
-			t.Errorf("while the one before is written: %v", err)
+			t.Errorf("while the previous entry is being written: %v", err)
 		}
 		s.disk.release()
 		if err := errors.Join(<-first, try(s, put("e3"), time.Second)); err != nil {
@@ -100,7 +100,7 @@ func TestARequestThatWasGivenUpBeforeItBeganIsNeverDone(t *testing.T) {
 	})
 }
 
-func TestOnlyWhatSurelyDidNotHappenIsSaidNotToHave(t *testing.T) {
+func TestAmbiguousRaftErrorsAreOutcomeUnknown(t *testing.T) {
 	for err, want := range map[error]error{
 		raft.ErrNotLeader:                    forestall.ErrNotLeader,
 		raft.ErrEnqueueTimeout:               forestall.ErrUnavailable,
@@ -109,7 +109,7 @@ func TestOnlyWhatSurelyDidNotHappenIsSaidNotToHave(t *testing.T) {
 		raft.ErrRaftShutdown:                 forestall.ErrOutcomeUnknown,
 		errors.New("the disk is full"):       forestall.ErrOutcomeUnknown,
 	} {
-		if got := certainty(err); !errors.Is(got, want) {
+		if got := classifyError(err); !errors.Is(got, want) {
 			t.Errorf("%v means %v, not %v", err, got, want)
 		}
 	}

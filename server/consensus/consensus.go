@@ -33,14 +33,13 @@ const (
 	Fast Profile = "fast" // half of LAN's timeouts, for servers at a single site
 )
 
-// timing is what a profile stands for. The lease stays at half of the
-// heartbeat: with both equal, two servers believed to lead 58 times as often.
+// timing holds the timeouts of a profile. The lease is half of the heartbeat timeout: with
+// equal values, two servers acted as leader at the same time 58 times as often.
 type timing struct {
 	heartbeat, election, lease time.Duration
-	// stall is how long a log write may take before the gate shuts. A write that
-	// ends within stall + lease leaves the leader where it is; one that does not
-	// costs the leadership: new commits after 1.05 s (LAN), or 1.9 s if the word to
-	// the successor is lost.
+	// stall is how long a log write may take before replication is suspended. The leader keeps
+	// its role if the write ends within stall + lease. Otherwise commits resume under a new
+	// leader after 1.05 s (LAN), or 1.9 s if the takeover request is lost.
 	stall time.Duration
 }
 
@@ -49,9 +48,9 @@ func (p Profile) timing() (timing, error) {
 	case LAN, "":
 		return timing{time.Second, time.Second, 500 * time.Millisecond, 500 * time.Millisecond}, nil
 	case Fast:
-		// Its stall is longer than LAN's: whole clusters run under it on one busy
-		// disk (tests, demo), where a write of half a second passes. New commits
-		// after 1.3 s, or 1.7 s.
+		// The stall limit is longer than LAN's, because tests and the demo run whole clusters on
+		// one busy disk, where a write can take half a second. Commits resume after 1.3 s, or 1.7
+		// s if the takeover request is lost.
 		return timing{500 * time.Millisecond, 500 * time.Millisecond, 250 * time.Millisecond, time.Second}, nil
 	}
 	return timing{}, fmt.Errorf("raft profile %q: use lan or fast", p)
@@ -96,58 +95,58 @@ type Config struct {
 	ManualVoters bool
 }
 
-// closeTimeout bounds how long Run waits, at its end, for a disk that hangs.
+// closeTimeout limits how long shutdown waits for a hung disk.
 const closeTimeout = 5 * time.Second
 
-// answerTimeout is how long of that it waits for answers to what was asked before.
-const answerTimeout = time.Second
+// raftCallTimeout limits how long shutdown waits for pending calls into raft.
+const raftCallTimeout = time.Second
 
 // Node is one member of the cluster. Its methods may be called concurrently.
 type Node struct {
-	cfg     Config
-	timing  timing
-	raft    *raft.Raft
-	trans   *transport
-	stores  *Stores
-	machine *machine
-	metrics *metrics
-	dog     *watchdog
-	disk    *diskWriter
-	// stalledIn is the term of the leadership that the last stall cost; 0: none, or another led and committed since.
+	cfg      Config
+	timing   timing
+	raft     *raft.Raft
+	trans    *transport
+	stores   *Stores
+	machine  *machine
+	metrics  *metrics
+	watchdog *watchdog
+	disk     *diskWriter
+	// stalledIn is the term in which a stall last ended this server's leadership. It is 0 if
+	// that never happened, or another leader has committed since.
 	stalledIn atomic.Uint64
-	upkeep    *upkeep
+	members   *memberManager
 
-	reopened chan struct{}         // closed when the present stall ends; the watchdog's callbacks only
-	hint     func(<-chan struct{}) // handOver; tests of what happens without put nothing here
+	stallEnded   chan struct{}         // closed when the current stall ends; used only by the watchdog's callbacks
+	handOverFunc func(<-chan struct{}) // handOver; tests replace it with a no-op
 
-	proposals chan *proposal
-	turn      chan struct{} // held while an entry is committed, or the leadership handed over
-	verifies  chan *verification
-	notify    chan bool // from raft: we lead, or no longer
+	proposals  chan *proposal
+	commitSlot chan struct{} // held during a commit or a leadership transfer
+	verifies   chan *verification
+	notify     chan bool // raft's notifications of gained and lost leadership
 
-	mu      sync.Mutex // guards leader, shut and ended; never held across a call into raft
-	leader  bool       // raft says so
-	shut    bool       // the stall gate is, or will be at once
-	ended   bool       // no tenure any more
-	tenure  atomic.Pointer[tenure]
-	changed chan struct{} // capacity 1: tenure changed
+	mu        sync.Mutex // guards leader, suspended and ended; never held across a call into raft
+	leader    bool       // raft reports that this server is the leader
+	suspended bool       // replication is suspended by a stall, or is about to be
+	ended     bool       // the node is stopping, so no new tenure begins
+	tenure    atomic.Pointer[tenure]
+	changed   chan struct{} // capacity 1: tenure changed
 
 	failed   chan struct{} // closed with failure set: the process must stop
 	failOnce sync.Once
 	failure  error
 
 	done      chan struct{}  // closed by Close: background goroutines end
-	wg        sync.WaitGroup // of them
-	asked     sync.WaitGroup // calls into raft that are not answered yet
-	verifying chan struct{}  // capacity 1: taken by a question to raft, which it never answers once it is shut down
+	wg        sync.WaitGroup // background goroutines
+	raftCalls sync.WaitGroup // pending calls into raft
+	verifying chan struct{}  // capacity 1: held during VerifyLeader, which never returns after raft has shut down
 	once      sync.Once
 }
 
-// Open verifies the stored state and starts the node as a follower. A node without
-// state is idle until it is bootstrapped or added to a cluster. The caller must then
-// call Run or Close.
+// Open verifies the stored state and starts the node as a follower. A node without state is
+// idle until it is bootstrapped or added to a cluster. The caller must then call Run or Close.
 //
-// Open returns ErrDoubtful if the log or vote may be corrupt. Such a server must never
+// Open returns ErrPossiblyCorrupt if the log or vote may be corrupt. Such a server must never
 // vote again under the same ID.
 func Open(cfg Config) (*Node, error) {
 	t, err := cfg.Profile.timing()
@@ -159,22 +158,22 @@ func Open(cfg Config) (*Node, error) {
 	}
 	n := &Node{
 		cfg: cfg, timing: t,
-		proposals: make(chan *proposal, proposalQueue),
-		turn:      make(chan struct{}, 1),
-		verifies:  make(chan *verification, verifyQueue),
-		verifying: make(chan struct{}, 1),
-		notify:    make(chan bool, 16),
-		changed:   make(chan struct{}, 1),
-		failed:    make(chan struct{}),
-		done:      make(chan struct{}),
+		proposals:  make(chan *proposal, proposalQueue),
+		commitSlot: make(chan struct{}, 1),
+		verifies:   make(chan *verification, verifyQueue),
+		verifying:  make(chan struct{}, 1),
+		notify:     make(chan bool, 16),
+		changed:    make(chan struct{}, 1),
+		failed:     make(chan struct{}),
+		done:       make(chan struct{}),
 	}
 	if n.metrics, err = newMetrics(cfg.Metrics); err != nil {
 		return nil, fmt.Errorf("open consensus: %w", err)
 	}
 	n.machine = newMachine(cfg.OnApply, n.fail)
-	n.machine.term = n.applied
-	n.hint = n.handOver
-	n.dog = newWatchdog(t.stall, n.stalled, n.unstalled)
+	n.machine.term = n.noteAppliedTerm
+	n.handOverFunc = n.handOver
+	n.watchdog = newWatchdog(t.stall, n.stalled, n.unstalled)
 	n.disk = newDiskWriter(cfg.Log, n.metrics.writeFailing)
 	if err := n.start(); err != nil {
 		if n.trans != nil {
@@ -186,12 +185,12 @@ func Open(cfg Config) (*Node, error) {
 		return nil, fmt.Errorf("open consensus as %s: %w", cfg.ID, err)
 	}
 	n.wg.Go(n.watch)
-	n.wg.Go(n.miss)
+	n.wg.Go(n.monitorLeader)
 	return n, nil
 }
 
 func (n *Node) start() error {
-	logs := &logStore{file: n.cfg.file(), dog: n.dog, metrics: n.metrics, fail: n.fail, log: n.cfg.Log}
+	logs := &logStore{file: n.cfg.file(), watchdog: n.watchdog, metrics: n.metrics, fail: n.fail, log: n.cfg.Log}
 	stores, votes, err := readDisk(n.cfg, logs)
 	if n.stores = stores; err != nil {
 		return err
@@ -202,21 +201,21 @@ func (n *Node) start() error {
 		return fmt.Errorf("cache the log: %w", err)
 	}
 	logger := newLogger(n.cfg.Log)
-	n.trans = newTransport(n.cfg, n.dog, n.disk, logger)
+	n.trans = newTransport(n.cfg, n.watchdog, n.disk, logger)
 	if n.raft, err = raft.NewRaft(n.raftConfig(logger), n.machine, cached, votes, n.stores.Snapshots, n.trans); err != nil {
-		return fmt.Errorf("start raft: %w", cmp.Or(n.machine.broken, err)) // raft does not say why it cannot restore
+		return fmt.Errorf("start raft: %w", cmp.Or(n.machine.broken, err)) // raft's error omits why a restore failed
 	}
-	n.trans.follow(n.raft)
+	n.trans.attach(n.raft)
 	logs.commitIndex.Store(new(n.raft.CommitIndex))
-	n.upkeep = newUpkeep(n)
+	n.members = newMemberManager(n)
 	return nil
 }
 
-// readDisk opens what cfg names, the log into logs, and verifies it all. What was opened
-// is returned beside an error, too.
+// readDisk opens and verifies the stores that cfg names, and attaches the log to logs. It also
+// returns the stores with an error, so that the caller can close them.
 func readDisk(cfg Config, logs *logStore) (stores *Stores, votes *voteStore, err error) {
 	stores = new(Stores)
-	err = caught(cfg.file(), func() error {
+	err = recoverAsCorrupt(cfg.file(), func() error {
 		err := stores.open(cfg, logs.fail)
 		if err != nil {
 			return err
@@ -232,16 +231,15 @@ func readDisk(cfg Config, logs *logStore) (stores *Stores, votes *voteStore, err
 
 // Raft settings that do not depend on the profile.
 const (
-	maxAppendEntries = 64  // one of ours already holds up to 256 requests
-	logCache         = 512 // newest entries kept in memory, above our checksums
+	maxAppendEntries = 64  // each entry already holds up to 256 requests
+	logCache         = 512 // most recent entries cached in memory, in front of the checksum layer
 	snapshotsKept    = 2
 	transportPool    = 3
 	transportTimeout = 10 * time.Second
-	// One RPC in flight, that is no pipeline. With it, replication to a follower
-	// whose disk stalled stays wedged until the leader restarts (raft#612). The
-	// 11 to 35 % of throughput that it brings to independent entries is nothing
-	// to us: Propose has one entry in flight and puts what comes meanwhile into
-	// the next.
+	// One RPC in flight disables pipelining. With pipelining, replication to a follower whose
+	// disk stalled hangs until the leader restarts (raft#612). It gains 11 to 35 % throughput
+	// only for independent entries, whereas Propose keeps one entry in flight and batches later
+	// requests into the next.
 	maxInFlight = 1
 )
 
@@ -300,19 +298,19 @@ func (n *Node) Close() error {
 	var err error
 	n.once.Do(func() {
 		n.endTenure()
-		n.settle(answerTimeout)
+		n.awaitRaftCalls(raftCallTimeout)
 		closed := make(chan error, 1)
 		go func() {
-			n.verifying <- struct{}{}        // nobody asks after this: there is no tenure
+			n.verifying <- struct{}{}        // no verification starts after this, because the tenure has ended
 			err := n.raft.Shutdown().Error() // closes the transport too
 			close(n.done)
 			n.wg.Wait()
-			n.asked.Wait()
+			n.raftCalls.Wait()
 			closed <- errors.Join(err, n.stores.close())
 		}()
-		// Before raft is down: its goroutines wait for answers of peers.
+		// Close the transport without waiting for raft, whose goroutines may be waiting for peers.
 		_ = n.trans.Close()
-		close(n.disk.stop) // only now: see voteStore.SetUint64
+		close(n.disk.stop) // must follow the transport; see voteStore.SetUint64
 		t := time.NewTimer(closeTimeout)
 		defer t.Stop()
 		select {
@@ -324,12 +322,12 @@ func (n *Node) Close() error {
 	return err
 }
 
-// settle waits until what was asked of raft is answered, or for d. A raft that is shut
-// down forgets whom it owes an answer.
-func (n *Node) settle(d time.Duration) {
+// awaitRaftCalls waits at most d for pending calls into raft. After a shutdown, raft never
+// completes them.
+func (n *Node) awaitRaftCalls(d time.Duration) {
 	answered := make(chan struct{})
 	go func() {
-		n.asked.Wait()
+		n.raftCalls.Wait()
 		close(answered)
 	}()
 	t := time.NewTimer(d)
@@ -340,7 +338,8 @@ func (n *Node) settle(d time.Duration) {
 	}
 }
 
-// fail makes Run return err: going on would diverge from the other servers.
+// fail makes Run return err. It is for errors after which this server would diverge from the
+// others.
 func (n *Node) fail(err error) {
 	n.failOnce.Do(func() {
 		n.cfg.Log.Error("fatal consensus error; stopping", "err", err)
@@ -349,11 +348,11 @@ func (n *Node) fail(err error) {
 	})
 }
 
-// await runs f, a call into raft that may never return while a disk hangs, and
-// returns its error, or ctx's if that ends first; f then finishes unheard.
+// await runs f, a call into raft that may block while a disk hangs, and returns its error. If
+// ctx is done first, it returns the context's error and f finishes in the background.
 func (n *Node) await(ctx context.Context, f func() error) error {
 	answer := make(chan error, 1)
-	n.asked.Go(func() { answer <- f() })
+	n.raftCalls.Go(func() { answer <- f() })
 	select {
 	case err := <-answer:
 		return err
@@ -397,7 +396,7 @@ type Stats struct {
 func (n *Node) Stats() Stats {
 	s := Stats{
 		State: n.raft.State().String(), Term: n.raft.CurrentTerm(), LastIndex: n.raft.LastIndex(),
-		CommitIndex: n.raft.CommitIndex(), AppliedIndex: n.machine.applied.Load(), Stalled: n.dog.shut(),
+		CommitIndex: n.raft.CommitIndex(), AppliedIndex: n.machine.applied.Load(), Stalled: n.watchdog.isStalled(),
 	}
 	if s.State != raft.Leader.String() {
 		s.LastContact = -1

@@ -20,7 +20,7 @@ import (
 	"github.com/forestall/forestall/server/fsm"
 )
 
-func TestNoTwoWritesOfARecordShareItsRevision(t *testing.T) {
+func TestWritesToOneRecordGetDistinctRevisions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		leader := newCluster(t, 3, nil).leader()
 		var revisions sync.Map
@@ -28,13 +28,13 @@ func TestNoTwoWritesOfARecordShareItsRevision(t *testing.T) {
 		for i := range 20 {
 			wg.Go(func() {
 				req := put("one")
-				req.ID = "" // no repetition of another
+				req.ID = "" // disable deduplication
 				r, err := leader.Propose(t.Context(), req)
 				if err != nil || r.Err != nil {
 					t.Errorf("write %d: %v, %v", i, err, r.Err)
 				}
 				if other, twice := revisions.LoadOrStore(r.Index, i); twice {
-					t.Errorf("writes %d and %d are both told revision %d", i, other, r.Index)
+					t.Errorf("writes %d and %d both got revision %d", i, other, r.Index)
 				}
 			})
 		}
@@ -42,7 +42,7 @@ func TestNoTwoWritesOfARecordShareItsRevision(t *testing.T) {
 	})
 }
 
-func TestWhoWritesOneRecordWithoutEndDelaysNobodyElse(t *testing.T) {
+func TestHotRecordDoesNotDelayOtherWrites(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
 		leader := c.leader()
@@ -51,7 +51,7 @@ func TestWhoWritesOneRecordWithoutEndDelaysNobodyElse(t *testing.T) {
 		for range 40 {
 			wg.Go(func() {
 				req := put("one")
-				req.ID = "" // no repetition of another
+				req.ID = "" // disable deduplication
 				if _, err := leader.Propose(t.Context(), req); err != nil {
 					t.Error(err)
 				}
@@ -63,13 +63,13 @@ func TestWhoWritesOneRecordWithoutEndDelaysNobodyElse(t *testing.T) {
 			t.Fatal(err)
 		}
 		if took := time.Since(began); took > 300*time.Millisecond {
-			t.Errorf("another record waited %s: longer than the entry under way and its own take", took)
+			t.Errorf("a write to another record waited %s, longer than two commits", took)
 		}
 		wg.Wait()
 	})
 }
 
-func TestThreeServersElectCommitAndLoseTheirLeader(t *testing.T) {
+func TestClusterSurvivesLeaderLoss(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var events sync.Map
 		c := newCluster(t, 3, func(cfg *Config) {
@@ -93,7 +93,7 @@ func TestThreeServersElectCommitAndLoseTheirLeader(t *testing.T) {
 		if n := first.Stats().LastIndex; n > 50 {
 			t.Errorf("200 concurrent requests took %d entries: not coalesced", n)
 		}
-		c.agree()
+		c.converge()
 
 		start := time.Now()
 		c.net.Isolate(string(first.id))
@@ -102,7 +102,7 @@ func TestThreeServersElectCommitAndLoseTheirLeader(t *testing.T) {
 			t.Errorf("new commit after %v", took)
 		}
 		if first.Leading() {
-			t.Error("an isolated leader still believes that it leads")
+			t.Error("an isolated server still acts as leader")
 		}
 		if _, now := first.led(); now.Err() == nil {
 			t.Error("lead's context outlived the leadership")
@@ -112,7 +112,7 @@ func TestThreeServersElectCommitAndLoseTheirLeader(t *testing.T) {
 		}
 		c.net.Rejoin(string(first.id))
 		c.commit(put("healed"))
-		s := c.agree()
+		s := c.converge()
 		if got := len(slices.Collect(s.Environments())); got != 202 {
 			t.Errorf("%d environments, want 202", got)
 		}
@@ -122,7 +122,7 @@ func TestThreeServersElectCommitAndLoseTheirLeader(t *testing.T) {
 		n := 0
 		events.Range(func(any, any) bool { n++; return true })
 		if n < 3*202 {
-			t.Errorf("OnApply told of %d events on 3 servers for 202 changes", n)
+			t.Errorf("OnApply received %d events on 3 servers for 202 changes", n)
 		}
 		if id, addr := second.Leader(); id != second.id || addr != address(second.id) {
 			t.Errorf("the leader is %s at %s", id, addr)
@@ -130,7 +130,7 @@ func TestThreeServersElectCommitAndLoseTheirLeader(t *testing.T) {
 	})
 }
 
-func TestAtMostOneLeadRunsPerTermAndTermsRise(t *testing.T) {
+func TestLeadRunsAtMostOncePerTerm(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
 		for i := range 5 {
@@ -161,7 +161,7 @@ func TestAtMostOneLeadRunsPerTermAndTermsRise(t *testing.T) {
 	})
 }
 
-func TestReadsAreTheLeadersAndLinearizableOnesNeedAQuorum(t *testing.T) {
+func TestReadConsistencyLevels(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
 		leader := c.leader()
@@ -174,7 +174,7 @@ func TestReadsAreTheLeadersAndLinearizableOnesNeedAQuorum(t *testing.T) {
 				t.Errorf("%q on the leader: %q, %v", how, environments(s), err)
 			}
 		}
-		c.agree()
+		c.converge()
 		for _, s := range c.servers {
 			if st, err := s.Read(t.Context(), Stale); err != nil || environments(st) != "e1" {
 				t.Errorf("stale on %s: %v", s.id, err)
@@ -191,7 +191,7 @@ func TestReadsAreTheLeadersAndLinearizableOnesNeedAQuorum(t *testing.T) {
 		if _, err := leader.Read(t.Context(), "fresh"); !errors.Is(err, forestall.ErrInvalid) {
 			t.Errorf("unknown consistency: %v", err)
 		}
-		// Cut off, the leader still believes for the length of its lease.
+		// An isolated leader serves default reads until its lease expires.
 		c.net.Isolate(string(leader.id))
 		if _, err := leader.Read(t.Context(), Default); err != nil {
 			t.Errorf("default read within the lease: %v", err)
@@ -202,7 +202,7 @@ func TestReadsAreTheLeadersAndLinearizableOnesNeedAQuorum(t *testing.T) {
 	})
 }
 
-func TestAnAnswerThatDoesNotComeIsUnknownAndARetryIsDoneOnce(t *testing.T) {
+func TestRetryAfterUnknownOutcomeIsAppliedOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		changes := map[forestall.ServerID]int{}
 		var mu sync.Mutex
@@ -219,10 +219,10 @@ func TestAnAnswerThatDoesNotComeIsUnknownAndARetryIsDoneOnce(t *testing.T) {
 		if err := try(first, put("e1"), 200*time.Millisecond); !errors.Is(err, forestall.ErrOutcomeUnknown) {
 			t.Errorf("deadline while in flight: %v", err)
 		}
-		c.net.Rejoin(string(first.id)) // within the lease: the entry reaches the others after all
+		c.net.Rejoin(string(first.id)) // within the lease, so the entry is still replicated
 		time.Sleep(5 * time.Second)
 		c.commit(put("e1"))
-		c.agree()
+		c.converge()
 		mu.Lock()
 		defer mu.Unlock()
 		for id, n := range changes {
@@ -233,7 +233,7 @@ func TestAnAnswerThatDoesNotComeIsUnknownAndARetryIsDoneOnce(t *testing.T) {
 	})
 }
 
-func TestARequestThatCannotBeIsRefusedBeforeTheLog(t *testing.T) {
+func TestOversizedRequestAndFullQueueAreRejected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 1, nil)
 		s := c.leader()
@@ -246,7 +246,7 @@ func TestARequestThatCannotBeIsRefusedBeforeTheLog(t *testing.T) {
 		if s.Stats().LastIndex != before {
 			t.Error("it reached the log")
 		}
-		// While one is in flight the queue fills, and then refuses.
+		// While one entry is in flight, the queue fills up and then rejects requests.
 		s.disk.hang()
 		var full atomic.Int32
 		var wg sync.WaitGroup
@@ -260,12 +260,12 @@ func TestARequestThatCannotBeIsRefusedBeforeTheLog(t *testing.T) {
 		wg.Wait()
 		s.disk.release()
 		if full.Load() == 0 {
-			t.Error("nobody was told that the queue is full")
+			t.Error("no request was rejected for a full queue")
 		}
 	})
 }
 
-func TestAServerRestartsFromSnapshotAndLog(t *testing.T) {
+func TestServerRestartsFromSnapshotAndLog(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, func(cfg *Config) {
 			cfg.SnapshotThreshold, cfg.SnapshotInterval, cfg.TrailingLogs = 10, time.Second, 5
@@ -274,7 +274,7 @@ func TestAServerRestartsFromSnapshotAndLog(t *testing.T) {
 			c.commit(put(fmt.Sprintf("e%02d", i)))
 			time.Sleep(100 * time.Millisecond)
 		}
-		c.agree()
+		c.converge()
 		var down *server
 		for _, s := range c.servers {
 			if !s.Leading() {
@@ -284,7 +284,7 @@ func TestAServerRestartsFromSnapshotAndLog(t *testing.T) {
 		if err := down.stop(); err != nil {
 			t.Fatal(err)
 		}
-		for i := 50; i < 100; i++ { // more than the others keep: it needs their snapshot
+		for i := 50; i < 100; i++ { // more entries than the others retain, so it needs a snapshot
 			c.commit(put(fmt.Sprintf("e%02d", i)), down)
 			time.Sleep(100 * time.Millisecond)
 		}
@@ -296,21 +296,21 @@ func TestAServerRestartsFromSnapshotAndLog(t *testing.T) {
 		if had, err := down.HasState(); err != nil || !had {
 			t.Errorf("HasState: %v, %v", had, err)
 		}
-		s := c.agree()
+		s := c.converge()
 		if n := len(slices.Collect(s.Environments())); n != 100 {
 			t.Errorf("%d environments, want 100", n)
 		}
 		c.commit(put("more"))
-		c.agree()
+		c.converge()
 		if err := down.stop(); err != nil {
 			t.Fatal(err)
 		}
-		c.start(down) // what the leader's snapshot replaced leaves no hole in the log
-		c.agree()
+		c.start(down) // the installed snapshot must have left no gap in the log
+		c.converge()
 	})
 }
 
-func TestAnEntryThatCannotBeReadStopsTheServer(t *testing.T) {
+func TestUndecodableEntryStopsServer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 1, nil)
 		s := c.leader()
@@ -330,20 +330,20 @@ func TestAnEntryThatCannotBeReadStopsTheServer(t *testing.T) {
 			t.Error("a snapshot of a state that stopped short was taken")
 		}
 		if err := s.stop(); err == nil {
-			t.Error("Run did not say why it ended")
+			t.Error("Run returned no error")
 		}
 	})
 }
 
-func TestACommandOfANewerReleaseStopsTheServerAndTheRemedyIsNamed(t *testing.T) {
+func TestNewerCommandStopsServerWithUpgradeHint(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 1, nil)
 		s := c.commit(put("e1"))
 		message := func(field protowire.Number, body []byte) []byte {
 			return protowire.AppendBytes(protowire.AppendTag(nil, field, protowire.BytesType), body)
 		}
-		s.raft.Apply(message(2, message(3, message(9999, nil))), time.Second) // Entry.requests, Request.commands, a body that no release has
-		for range 2 {                                                         // a restart does not get past it either
+		s.raft.Apply(message(2, message(3, message(9999, nil))), time.Second) // Entry.requests, Request.commands, an unknown body
+		for range 2 {                                                         // it stops again after a restart
 			<-s.failed
 			if err := s.stop(); !errors.Is(err, fsm.ErrTooNew) || !strings.Contains(err.Error(), "upgrade this server") {
 				t.Errorf("Run ended with %v", err)
@@ -365,7 +365,7 @@ func encode(t *testing.T, r fsm.Request) []byte {
 	return b
 }
 
-func TestALeadThatFailsEndsRun(t *testing.T) {
+func TestRunReturnsLeadError(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 1, nil)
 		s := c.leader()
@@ -383,7 +383,7 @@ func TestALeadThatFailsEndsRun(t *testing.T) {
 	})
 }
 
-func TestBootstrapIsForTheFirstTimeOnly(t *testing.T) {
+func TestBootstrapDoesNotChangeExistingMembers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
 		s := c.leader()
@@ -397,7 +397,7 @@ func TestBootstrapIsForTheFirstTimeOnly(t *testing.T) {
 	})
 }
 
-// alive is gossip's word, as the test sets it.
+// alive is a Liveness that the test controls.
 type alive struct {
 	mu   sync.Mutex // guards gone
 	gone map[forestall.ServerID]bool
@@ -409,7 +409,7 @@ func (a *alive) Alive(id forestall.ServerID) bool {
 	return !a.gone[id]
 }
 
-func TestADeadServerIsReplacedAndOnlyThenRemoved(t *testing.T) {
+func TestDeadServerIsRemovedOnlyAfterReplacement(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		gossip := &alive{gone: map[forestall.ServerID]bool{}}
 		c := newCluster(t, 3, func(cfg *Config) { cfg.Liveness, cfg.DeadAfter = gossip, time.Minute })
@@ -420,7 +420,7 @@ func TestADeadServerIsReplacedAndOnlyThenRemoved(t *testing.T) {
 				dead = s
 			}
 		}
-		// Gossip alone removes nobody who still answers.
+		// A server that gossip has lost but that still responds is not removed.
 		gossip.mu.Lock()
 		gossip.gone[dead.id] = true
 		gossip.mu.Unlock()
@@ -436,9 +436,9 @@ func TestADeadServerIsReplacedAndOnlyThenRemoved(t *testing.T) {
 			t.Errorf("the new server has no vote: %+v", v)
 		}
 		if _, ok := leader.server(dead.id); !ok {
-			t.Fatal("a server that answers was removed because gossip does not see it")
+			t.Fatal("a responding server was removed because gossip does not see it")
 		}
-		// Dead for both: removed, for there are three others.
+		// Once it stops responding too, it is removed, because three voters remain.
 		if err := dead.stop(); err != nil {
 			t.Fatal(err)
 		}
@@ -446,7 +446,7 @@ func TestADeadServerIsReplacedAndOnlyThenRemoved(t *testing.T) {
 		if _, ok := leader.server(dead.id); ok {
 			t.Error("a dead server with a replacement is still a member")
 		}
-		// The next dead one has no replacement: it stays.
+		// The next dead server has no replacement, so it stays.
 		var next *server
 		for _, s := range c.servers {
 			if s != leader && s != dead {
@@ -463,7 +463,7 @@ func TestADeadServerIsReplacedAndOnlyThenRemoved(t *testing.T) {
 		if _, ok := leader.server(next.id); !ok {
 			t.Error("a dead server without a replacement was removed")
 		}
-		// And no human may take the cluster's quorum either.
+		// An operator cannot remove a server that the quorum needs either.
 		for _, s := range leader.Servers() {
 			if s.ID != leader.id && s.ID != next.id {
 				if err := leader.RemoveServer(t.Context(), s.ID); !errors.Is(err, forestall.ErrRefused) {

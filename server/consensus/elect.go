@@ -7,26 +7,26 @@ import (
 )
 
 const (
-	// looks is how often a follower looks at its leader in a heartbeat's time-out.
-	looks = 20
-	// turns is how many looks later each next follower notices. Heartbeats reach two
-	// of them up to a fifth of the time-out apart; and who stands while another does
-	// takes its votes away.
-	turns = 6
-	// patience is how many time-outs the library waits while we look.
-	patience = 2
+	// checksPerTimeout is how often a follower checks for leader contact per heartbeat timeout.
+	checksPerTimeout = 20
+	// checksPerRank is the number of checks by which each follower delays its election after the
+	// previous one. Followers receive heartbeats up to a fifth of the timeout apart, and
+	// simultaneous candidates split the vote.
+	checksPerRank = 6
+	// timeoutFactor extends the library's own timeouts while monitorLeader sees a leader.
+	timeoutFactor = 2
 )
 
-// miss has raft stand for election soon after the leader was silent for a heartbeat's
-// time-out, one follower after the other. By itself the library looks at any time, once
-// in one to two time-outs: two may stand at once, and until the last has noticed it
-// grants the others no vote (docs/adr/0005). Time in which this process did not run
-// itself says nothing of the leader: a look counts once, however late it comes.
-func (n *Node) miss() {
-	tick := time.NewTicker(n.timing.heartbeat / looks)
+// monitorLeader starts an election soon after one heartbeat timeout without leader contact, on
+// one follower at a time. The library alone checks at random, every one to two timeouts. Two
+// followers may then become candidates at once, and a follower grants no vote until it has
+// noticed the loss itself (docs/adr/0005). The function counts checks instead of elapsed time,
+// so a pause of this process is not taken for a lost leader.
+func (n *Node) monitorLeader() {
+	tick := time.NewTicker(n.timing.heartbeat / checksPerTimeout)
 	defer tick.Stop()
 	var last time.Time
-	silent, hears := 0, false
+	missed, extended := 0, false
 	for {
 		select {
 		case <-n.done:
@@ -34,22 +34,23 @@ func (n *Node) miss() {
 		case <-tick.C:
 		}
 		follows := n.raft.State() == raft.Follower
-		switch heard := n.raft.LastContact(); {
-		case follows && heard != last:
-			last, silent = heard, 0
+		switch lastContact := n.raft.LastContact(); {
+		case follows && lastContact != last:
+			last, missed = lastContact, 0
 		case follows:
-			silent++
+			missed++
 		}
-		if follows && silent == 0 && !hears {
-			hears = n.wait(patience)
-		} else if hears && (!follows || silent > looks && silent > looks+turns*n.place()) {
-			hears = !n.wait(1) // a follower looks at once when its time-out is made shorter
+		if follows && missed == 0 && !extended {
+			extended = n.scaleTimeouts(timeoutFactor)
+		} else if extended && (!follows || missed > checksPerTimeout && missed > checksPerTimeout+checksPerRank*n.rank()) {
+			extended = !n.scaleTimeouts(1) // shortening the timeout makes the library check immediately
 		}
 	}
 }
 
-// wait sets the library's time-outs, in those of the profile.
-func (n *Node) wait(times time.Duration) bool {
+// scaleTimeouts sets the library's timeouts to a multiple of the profile's, and reports
+// whether it succeeded.
+func (n *Node) scaleTimeouts(times time.Duration) bool {
 	c := n.raft.ReloadableConfig()
 	c.HeartbeatTimeout, c.ElectionTimeout = times*n.timing.heartbeat, times*n.timing.election
 	err := n.raft.ReloadConfig(c)
@@ -59,8 +60,8 @@ func (n *Node) wait(times time.Duration) bool {
 	return err == nil
 }
 
-// place is how many voters come before this one, its leader left out.
-func (n *Node) place() int {
+// rank returns the number of voters with a lower ID than this server, excluding the leader.
+func (n *Node) rank() int {
 	_, leader := n.raft.LeaderWithID()
 	before := 0
 	for _, v := range n.voters() {

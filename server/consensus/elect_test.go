@@ -8,14 +8,14 @@ import (
 	"time"
 )
 
-// TestALostLeaderIsSucceededSoon has leaders fall silent at any time. The
-// library alone takes up to 3 s, and half of the times more than 2 s.
-func TestALostLeaderIsSucceededSoon(t *testing.T) {
+// TestLostLeaderIsReplacedQuickly isolates leaders at random times. The library alone takes up
+// to 3 s, and more than 2 s in half of the cases.
+func TestLostLeaderIsReplacedQuickly(t *testing.T) {
 	silent := func(c *cluster, s *server) func() {
 		c.net.Isolate(string(s.id))
 		return func() { c.net.Rejoin(string(s.id)) }
 	}
-	// Whoever asks a server that was restarted for its vote may have an old connection to it.
+	// A candidate may have a stale pooled connection to a restarted server.
 	after := func(c *cluster, s *server) func() {
 		first := c.servers["s1"]
 		if first != s {
@@ -23,7 +23,7 @@ func TestALostLeaderIsSucceededSoon(t *testing.T) {
 				c.t.Error(err)
 			}
 			c.start(first)
-			c.agree()
+			c.converge()
 		}
 		return silent(c, s)
 	}
@@ -50,10 +50,10 @@ func TestALostLeaderIsSucceededSoon(t *testing.T) {
 					c.commit(put(fmt.Sprintf("after%d", i)), old)
 					longest = max(longest, time.Since(since))
 					back()
-					c.agree()
+					c.converge()
 				}
 				if longest > 1800*time.Millisecond {
-					t.Errorf("a leader was succeeded after %s", longest)
+					t.Errorf("a leader was replaced after %s", longest)
 				}
 			})
 		})

@@ -19,8 +19,8 @@ import (
 	"github.com/forestall/forestall/internal/testkit/memnet"
 )
 
-// bare is a server of the unwrapped library on the same network and disk: the
-// control of each test here.
+// bare is a server of the unwrapped library, with the same fake network and disk. It is the
+// control in these tests.
 type bare struct {
 	*raft.Raft
 	id    string
@@ -29,7 +29,7 @@ type bare struct {
 	stop  func()
 }
 
-// start begins, or goes on, with what is on its disk.
+// start starts or restarts the server from its disk.
 func (b *bare) start(t *testing.T, n *memnet.Network) {
 	t.Helper()
 	s := newStream(t, n.Host(b.id))
@@ -37,7 +37,7 @@ func (b *bare) start(t *testing.T, n *memnet.Network) {
 	c := raft.DefaultConfig()
 	c.LocalID, c.Logger = raft.ServerID(b.id), hclog.NewNullLogger()
 	var err error
-	if b.Raft, err = raft.NewRaft(c, nothing{}, b.disk, b.disk, b.snaps, trans); err != nil {
+	if b.Raft, err = raft.NewRaft(c, noopFSM{}, b.disk, b.disk, b.snaps, trans); err != nil {
 		t.Fatal(err)
 	}
 	b.stop = sync.OnceFunc(func() {
@@ -51,8 +51,7 @@ func (b *bare) start(t *testing.T, n *memnet.Network) {
 	t.Cleanup(b.stop)
 }
 
-// newBare starts three bare servers that are settled when it returns: leader
-// first.
+// newBare starts three bare servers, waits for a leader, and returns it first.
 func newBare(t *testing.T, n *memnet.Network) []*bare {
 	t.Helper()
 	var all []*bare
@@ -75,16 +74,16 @@ func newBare(t *testing.T, n *memnet.Network) []*bare {
 	return all
 }
 
-// nothing is a state machine without a state, and its snapshot.
-type nothing struct{}
+// noopFSM is an empty state machine, and its snapshot.
+type noopFSM struct{}
 
-func (nothing) Apply(*raft.Log) any                  { return nil }
-func (nothing) Snapshot() (raft.FSMSnapshot, error)  { return nothing{}, nil }
-func (nothing) Restore(io.ReadCloser) error          { return nil }
-func (nothing) Persist(sink raft.SnapshotSink) error { return sink.Close() }
-func (nothing) Release()                             {}
+func (noopFSM) Apply(*raft.Log) any                  { return nil }
+func (noopFSM) Snapshot() (raft.FSMSnapshot, error)  { return noopFSM{}, nil }
+func (noopFSM) Restore(io.ReadCloser) error          { return nil }
+func (noopFSM) Persist(sink raft.SnapshotSink) error { return sink.Close() }
+func (noopFSM) Release()                             {}
 
-func TestTheBareLibraryKeepsALeaderWhoseDiskHangs(t *testing.T) {
+func TestBareLibraryKeepsLeaderWithHungDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		all := newBare(t, memnet.New(1))
 		leader := all[0]
@@ -93,23 +92,23 @@ func TestTheBareLibraryKeepsALeaderWhoseDiskHangs(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		for _, b := range all[1:] {
 			if _, id := b.LeaderWithID(); string(id) != leader.id {
-				t.Errorf("%s follows %q: the library has learnt to give up; remove the stall gate?", b.id, id)
+				t.Errorf("%s follows %q: the library now steps down; remove the stall watchdog?", b.id, id)
 			}
 		}
 	})
 }
 
-func TestAStalledLogStoreCostsTheLeadershipAndNoMore(t *testing.T) {
+func TestStalledLeaderIsReplacedWithoutDataLoss(t *testing.T) {
 	for _, hint := range []bool{true, false} {
 		t.Run(fmt.Sprintf("hint=%v", hint), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c := newCluster(t, 3, nil)
 				old := c.leader()
 				c.commit(put("before"))
-				c.agree()
+				c.converge()
 				_, led := old.led()
-				if !hint { // the word to a peer to take over is lost; time-outs must do
-					old.hint = func(<-chan struct{}) {}
+				if !hint { // the takeover request is lost, so election timeouts must suffice
+					old.handOverFunc = func(<-chan struct{}) {}
 				}
 
 				old.disk.hang()
@@ -123,7 +122,7 @@ func TestAStalledLogStoreCostsTheLeadershipAndNoMore(t *testing.T) {
 					t.Errorf("its outcome was called unknown after %v", took)
 				}
 				if led.Err() == nil {
-					t.Error("lead's context outlived the stall gate")
+					t.Error("lead's context was not cancelled by the stall")
 				}
 				c.commit(put("after"), old)
 				took := time.Since(start)
@@ -135,9 +134,9 @@ func TestAStalledLogStoreCostsTheLeadershipAndNoMore(t *testing.T) {
 					t.Errorf("reading at the stalled leader: %v", err)
 				}
 
-				old.disk.release() // it steps down and cuts what nobody else has
+				old.disk.release() // it steps down and truncates its unreplicated entry
 				c.commit(put("healed"))
-				s := c.agree()
+				s := c.converge()
 				if _, ok := s.Environment("hung"); ok {
 					t.Error("the entry of the stalled leader came back")
 				}
@@ -151,13 +150,13 @@ func TestAStalledLogStoreCostsTheLeadershipAndNoMore(t *testing.T) {
 	}
 }
 
-func TestADiskThatHangsAgainCostsNoMoreThanTheFirstTime(t *testing.T) {
+func TestRepeatedStallsDoNotSlowTakeover(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
 		bad := c.leader()
 		for i := range 6 {
 			c.commit(put(fmt.Sprintf("before%d", i)))
-			c.agree()
+			c.converge()
 			bad.disk.hang()
 			start := time.Now()
 			go func() { _ = try(bad, put("hung"), time.Minute) }()
@@ -167,7 +166,7 @@ func TestADiskThatHangsAgainCostsNoMoreThanTheFirstTime(t *testing.T) {
 			}
 			bad.disk.release()
 			c.commit(put(fmt.Sprintf("healed%d", i)))
-			c.agree()
+			c.converge()
 			if leader := c.leader(); leader != bad {
 				if err := leader.TransferLeadership(t.Context(), bad.id); err != nil {
 					t.Fatal(err)
@@ -180,11 +179,11 @@ func TestADiskThatHangsAgainCostsNoMoreThanTheFirstTime(t *testing.T) {
 	})
 }
 
-func TestAShortStallLeavesALeaderThatLeadsAgain(t *testing.T) {
+func TestClusterCommitsAgainAfterShortStall(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
 		old := c.leader()
-		for _, s := range c.servers { // nobody can take over
+		for _, s := range c.servers { // prevent a takeover
 			if s != old {
 				c.net.Cut(string(old.id), string(s.id))
 			}
@@ -202,11 +201,11 @@ func TestAShortStallLeavesALeaderThatLeadsAgain(t *testing.T) {
 			}
 		}
 		c.commit(put("e2"))
-		c.agree()
+		c.converge()
 	})
 }
 
-func TestWhereEveryDiskIsSlowTheLeaderStaysAndCommits(t *testing.T) {
+func TestLeaderIsKeptWhenAllDisksAreSlow(t *testing.T) {
 	for _, slow := range []time.Duration{550 * time.Millisecond, 900 * time.Millisecond} {
 		t.Run(slow.String(), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -215,16 +214,16 @@ func TestWhereEveryDiskIsSlowTheLeaderStaysAndCommits(t *testing.T) {
 				before := leader.Stats().Term
 				c.slow(slow)
 				for i := range 20 {
-					if err := try(leader, put(fmt.Sprintf("e%d", i)), 10*time.Second); err != nil && i > 5 { // by then it has learnt
+					if err := try(leader, put(fmt.Sprintf("e%d", i)), 10*time.Second); err != nil && i > 5 { // the stall limit has adapted by then
 						t.Errorf("commit %d: %v", i, err)
 					}
 					time.Sleep(20 * time.Second)
 				}
 				if after := leader.Stats().Term; after != before || !leader.Leading() {
-					t.Errorf("term went from %d to %d: the leader gave up for nothing", before, after)
+					t.Errorf("term went from %d to %d: the leader stepped down needlessly", before, after)
 				}
 				if _, now := leader.led(); now.Err() != nil {
-					t.Error("nothing runs by its leadership")
+					t.Error("lead is not running")
 				}
 				c.slow(0)
 			})
@@ -240,7 +239,7 @@ func (c *cluster) slow(d time.Duration) {
 	}
 }
 
-func TestTheWatchdogLearnsAndForgets(t *testing.T) {
+func TestWatchdogLimitGrowsAndDecays(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var shut []time.Duration
 		w := newWatchdog(time.Second, func(limit time.Duration) bool { shut = append(shut, limit); return true }, func() {})
@@ -250,23 +249,23 @@ func TestTheWatchdogLearnsAndForgets(t *testing.T) {
 		write(1500 * time.Millisecond)
 		write(2500 * time.Millisecond) // over 2 s
 		if want := []time.Duration{time.Second, 2 * time.Second}; !slices.Equal(shut, want) {
-			t.Fatalf("shut at %v, want %v", shut, want)
+			t.Fatalf("stalled at %v, want %v", shut, want)
 		}
-		if w.shut() {
-			t.Error("shut when nothing is written")
+		if w.isStalled() {
+			t.Error("stalled although no write is pending")
 		}
 		for range 10 {
-			time.Sleep(calmAfter)
+			time.Sleep(decayAfter)
 			write(time.Millisecond)
 		}
 		write(1100 * time.Millisecond)
 		if len(shut) != 3 || shut[2] != time.Second {
-			t.Errorf("after a quiet while: %v", shut)
+			t.Errorf("after a period of fast writes: %v", shut)
 		}
 	})
 }
 
-// heartbeat is what a leader of another term sends beside its entries.
+// heartbeat returns an empty append from a fake leader of the given term.
 func heartbeat(term uint64) *raft.AppendEntriesRequest {
 	return &raft.AppendEntriesRequest{
 		RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte("x"), Addr: []byte("x:1")},
@@ -274,11 +273,10 @@ func heartbeat(term uint64) *raft.AppendEntriesRequest {
 	}
 }
 
-// foreign counts the tries in which a leader stores an entry under a term that
-// it does not lead (raft#695): a heartbeat of a newer term makes it a follower
-// beside its main loop, which waits as a leader; what is proposed next is
-// stored under the new term, which belongs to somebody else.
-func foreign(t *testing.T, net *memnet.Network, tries int, leader func() (r *raft.Raft, d *disk, id string)) int {
+// countWrongTermEntries counts the trials in which a leader stores an entry with another
+// leader's term (raft#695). A heartbeat of a newer term makes it a follower while its main
+// loop still runs as leader, so the next proposal gets the new term.
+func countWrongTermEntries(t *testing.T, net *memnet.Network, tries int, leader func() (r *raft.Raft, d *disk, id string)) int {
 	t.Helper()
 	from := raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
 		Stream: newStream(t, net.Host("x")), MaxPool: 3, Timeout: 2 * time.Second, Logger: hclog.NewNullLogger(),
@@ -309,11 +307,11 @@ func foreign(t *testing.T, net *memnet.Network, tries int, leader func() (r *raf
 	return bad
 }
 
-func TestTheBareLibraryStoresEntriesUnderATermThatItDoesNotLead(t *testing.T) {
+func TestBareLibraryStoresEntriesWithWrongTerm(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := memnet.New(1)
 		all := newBare(t, net)
-		bad := foreign(t, net, 20, func() (*raft.Raft, *disk, string) {
+		bad := countWrongTermEntries(t, net, 20, func() (*raft.Raft, *disk, string) {
 			for {
 				for _, b := range all {
 					if b.State() == raft.Leader && b.VerifyLeader().Error() == nil {
@@ -325,15 +323,15 @@ func TestTheBareLibraryStoresEntriesUnderATermThatItDoesNotLead(t *testing.T) {
 		})
 		t.Logf("%d of 20 tries", bad)
 		if bad == 0 {
-			t.Error("in no try: the library is mended (raft#695); remove the heartbeat filter?")
+			t.Error("no wrong term in any trial: the library is fixed (raft#695); remove the heartbeat filter?")
 		}
 	})
 }
 
-func TestTheHeartbeatFilterKeepsForeignTermsOutOfTheLog(t *testing.T) {
+func TestHeartbeatFilterPreventsWrongTerms(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
-		bad := foreign(t, c.net, 20, func() (*raft.Raft, *disk, string) {
+		bad := countWrongTermEntries(t, c.net, 20, func() (*raft.Raft, *disk, string) {
 			s := c.leader()
 			return s.raft, s.disk, string(s.id)
 		})
@@ -343,7 +341,7 @@ func TestTheHeartbeatFilterKeepsForeignTermsOutOfTheLog(t *testing.T) {
 	})
 }
 
-// forge sends one append of a stranger's term that conflicts at index 2.
+// forge sends an append from a fake leader that conflicts at index 2.
 func forge(t *testing.T, net *memnet.Network, id string, term, prevTerm uint64) {
 	t.Helper()
 	req := heartbeat(term)
@@ -361,7 +359,7 @@ func send(t *testing.T, net *memnet.Network, id string, req *raft.AppendEntriesR
 	_ = from.AppendEntries(raft.ServerID(id), raft.ServerAddress(id+":1"), req, &raft.AppendEntriesResponse{})
 }
 
-func TestAForgedAppendCannotCutWhatIsCommitted(t *testing.T) {
+func TestForgedAppendCannotTruncateCommittedEntries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := memnet.New(1)
 		all := newBare(t, net)
@@ -381,7 +379,7 @@ func TestAForgedAppendCannotCutWhatIsCommitted(t *testing.T) {
 		for i := range 20 {
 			c.commit(put(fmt.Sprintf("e%d", i)))
 		}
-		c.agree()
+		c.converge()
 		var victim *server
 		for _, s := range c.servers {
 			if !s.Leading() {
@@ -394,14 +392,14 @@ func TestAForgedAppendCannotCutWhatIsCommitted(t *testing.T) {
 			t.Errorf("the log went from %d to %d", before, last)
 		}
 		c.commit(put("after"))
-		c.agree()
+		c.converge()
 	})
 }
 
-// overtaken gives a server an entry that a leader of term 98 did not commit, and
-// then the append of one of term 99 that committed another in its place after it
-// had decided to send nothing. It returns whether the server commits its own.
-func overtaken(t *testing.T, net *memnet.Network, id string, r *raft.Raft) bool {
+// commitsStaleEntry gives a server an uncommitted entry of term 98. It then sends an empty
+// append of term 99, whose commit index covers another entry at that index. It reports whether
+// the server commits its stale entry.
+func commitsStaleEntry(t *testing.T, net *memnet.Network, id string, r *raft.Raft) bool {
 	t.Helper()
 	last := r.LastIndex()
 	term := r.CurrentTerm()
@@ -418,32 +416,32 @@ func overtaken(t *testing.T, net *memnet.Network, id string, r *raft.Raft) bool 
 	return r.CommitIndex() > last
 }
 
-func TestOnlyWhatTheLeaderIsKnownToHaveIsCommitted(t *testing.T) {
+func TestFollowerCommitsOnlyVerifiedEntries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := memnet.New(1)
 		all := newBare(t, net)
 		time.Sleep(time.Second)
-		if !overtaken(t, net, all[1].id, all[1].Raft) {
-			t.Error("control: the bare library committed nothing of its own; remove the guard?")
+		if !commitsStaleEntry(t, net, all[1].id, all[1].Raft) {
+			t.Error("control: the bare library did not commit its stale entry; remove the guard?")
 		}
 	})
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
 		leader := c.commit(put("e1"))
-		c.agree()
+		c.converge()
 		victim := c.servers["s1"]
 		if victim == leader {
 			victim = c.servers["s2"]
 		}
-		if overtaken(t, c.net, string(victim.id), victim.raft) {
+		if commitsStaleEntry(t, c.net, string(victim.id), victim.raft) {
 			t.Error("it committed an entry that its leader does not have")
 		}
 	})
 }
 
-// outrun ends the leader after 40 entries that nobody else has; the others
-// commit 20 in their place, and keep little more of them than a snapshot.
-func outrun(t *testing.T, net *memnet.Network, entry []byte, id string, old *raft.Raft, stop func(), next func() *raft.Raft) {
+// divergeLeader stops the leader with 40 unreplicated entries. The others commit 20 entries in
+// their place, and compact most of them into a snapshot.
+func divergeLeader(t *testing.T, net *memnet.Network, entry []byte, id string, old *raft.Raft, stop func(), next func() *raft.Raft) {
 	t.Helper()
 	net.Isolate(id)
 	for range 40 {
@@ -459,11 +457,11 @@ func outrun(t *testing.T, net *memnet.Network, entry []byte, id string, old *raf
 	if err := leader.Snapshot().Error(); err != nil {
 		t.Fatal(err)
 	}
-	time.Sleep(time.Minute) // no append from before the snapshot is under way any more
+	time.Sleep(time.Minute) // wait until no append from before the snapshot is in flight
 	net.Rejoin(id)
 }
 
-func TestASnapshotEndsWhatConflictsWithIt(t *testing.T) {
+func TestSnapshotReplacesConflictingLog(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := memnet.New(1)
 		all := newBare(t, net)
@@ -474,7 +472,7 @@ func TestASnapshotEndsWhatConflictsWithIt(t *testing.T) {
 			}
 		}
 		var next *raft.Raft
-		outrun(t, net, []byte("x"), old.id, old.Raft, old.stop, func() *raft.Raft {
+		divergeLeader(t, net, []byte("x"), old.id, old.Raft, old.stop, func() *raft.Raft {
 			for next == nil {
 				time.Sleep(10 * time.Millisecond)
 				for _, b := range all[1:] {
@@ -488,13 +486,13 @@ func TestASnapshotEndsWhatConflictsWithIt(t *testing.T) {
 		old.start(t, net)
 		time.Sleep(10 * time.Second)
 		if old.LastIndex() == next.LastIndex() {
-			t.Error("control: the bare library got over it; remove the guard?")
+			t.Error("control: the bare library recovered; remove the guard?")
 		}
 	})
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, func(cfg *Config) { cfg.TrailingLogs = 1 })
 		old := c.commit(put("before"))
-		outrun(t, c.net, encode(t, put("after")), string(old.id), old.raft, func() { _ = old.stop() }, func() *raft.Raft { return c.leader(old).raft })
+		divergeLeader(t, c.net, encode(t, put("after")), string(old.id), old.raft, func() { _ = old.stop() }, func() *raft.Raft { return c.leader(old).raft })
 		c.start(old)
 		<-old.failed
 		if err := old.stop(); !errors.Is(err, ErrReopen) {
@@ -502,15 +500,15 @@ func TestASnapshotEndsWhatConflictsWithIt(t *testing.T) {
 		}
 		c.start(old)
 		c.commit(put("healed"))
-		if s := c.agree(); environments(s) != "after before healed" {
+		if s := c.converge(); environments(s) != "after before healed" {
 			t.Errorf("the state is %s", environments(s))
 		}
 	})
 }
 
-// late sends a server the newest snapshot of snaps, as a leader's first try that was
-// long under way, and returns what it applied before and after.
-func late(t *testing.T, net *memnet.Network, id string, r *raft.Raft, snaps raft.SnapshotStore) (before, after uint64) {
+// sendLateSnapshot sends the newest snapshot in snaps to a server that is already past it. It
+// returns the server's applied index before and after.
+func sendLateSnapshot(t *testing.T, net *memnet.Network, id string, r *raft.Raft, snaps raft.SnapshotStore) (before, after uint64) {
 	t.Helper()
 	all, err := snaps.List()
 	if err != nil || len(all) == 0 {
@@ -540,7 +538,7 @@ func late(t *testing.T, net *memnet.Network, id string, r *raft.Raft, snaps raft
 	return before, r.AppliedIndex()
 }
 
-func TestASnapshotThatComesLateTakesNothingBack(t *testing.T) {
+func TestLateSnapshotDoesNotRevertState(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := memnet.New(1)
 		all := newBare(t, net)
@@ -550,7 +548,7 @@ func TestASnapshotThatComesLateTakesNothingBack(t *testing.T) {
 			}
 		}
 		time.Sleep(time.Second)
-		if before, after := late(t, net, all[1].id, all[1].Raft, all[0].snaps); after >= before {
+		if before, after := sendLateSnapshot(t, net, all[1].id, all[1].Raft, all[0].snaps); after >= before {
 			t.Errorf("control: the bare library went from %d to %d; remove the guard?", before, after)
 		}
 	})
@@ -561,24 +559,24 @@ func TestASnapshotThatComesLateTakesNothingBack(t *testing.T) {
 			t.Fatal(err)
 		}
 		c.commit(put("after"))
-		c.agree()
+		c.converge()
 		for _, s := range c.servers {
 			if s == leader {
 				continue
 			}
-			if before, after := late(t, c.net, string(s.id), s.raft, leader.stores.Snapshots); after < before {
+			if before, after := sendLateSnapshot(t, c.net, string(s.id), s.raft, leader.stores.Snapshots); after < before {
 				t.Errorf("%s went from %d back to %d", s.id, before, after)
 			}
 			break
 		}
 		c.commit(put("last"))
-		if s := c.agree(); environments(s) != "after before last" {
+		if s := c.converge(); environments(s) != "after before last" {
 			t.Errorf("the state is %s", environments(s))
 		}
 	})
 }
 
-func TestAFlippedBitIsFoundAndStopsTheServer(t *testing.T) {
+func TestFlippedBitStopsServer(t *testing.T) {
 	flip := func(t *testing.T, s *raft.InmemStore) {
 		t.Helper()
 		var l raft.Log
@@ -624,8 +622,7 @@ func TestAFlippedBitIsFoundAndStopsTheServer(t *testing.T) {
 	})
 }
 
-// failing is a stable store whose writes fail from the n-th on, as a crash
-// there would have it.
+// failing is a stable store that simulates a crash by failing all writes after the first few.
 type failing struct {
 	*raft.InmemStore
 	left int
@@ -645,7 +642,7 @@ func (f *failing) SetUint64(k []byte, v uint64) error {
 	return f.InmemStore.SetUint64(k, v)
 }
 
-// persistVote is what raft does to store a vote (raft.go, persistVote).
+// persistVote stores a vote as the library does (raft.go, persistVote).
 func persistVote(s raft.StableStore, term uint64, candidate string) error {
 	if err := s.SetUint64(keyVoteTerm, term); err != nil {
 		return err
@@ -653,13 +650,13 @@ func persistVote(s raft.StableStore, term uint64, candidate string) error {
 	return s.Set(keyVoteFor, []byte(candidate))
 }
 
-func TestAVoteIsStoredWholeOrNotAtAll(t *testing.T) {
+func TestVoteIsStoredAtomically(t *testing.T) {
 	type pair struct {
 		term uint64
 		who  string
 	}
-	// stored is what a crash after n writes leaves of a vote for a in term 1,
-	// then one for b in term 2.
+	// stored votes for a in term 1 and for b in term 2, crashes after n writes, and returns the
+	// stored vote.
 	stored := func(wrap func(raft.StableStore) raft.StableStore, n int) pair {
 		disk := raft.NewInmemStore()
 		s := wrap(&failing{disk, n})
@@ -689,11 +686,11 @@ func TestAVoteIsStoredWholeOrNotAtAll(t *testing.T) {
 		}
 	}
 	if torn == 0 {
-		t.Error("control: the bare order of writes tears no vote")
+		t.Error("control: separate writes never left a partial vote")
 	}
 }
 
-func TestTermAndVoteNeverGoBack(t *testing.T) {
+func TestTermAndVoteAreMonotonic(t *testing.T) {
 	disk := raft.NewInmemStore()
 	v, err := openVotes(disk, "s1")
 	if err != nil {
@@ -727,7 +724,7 @@ func TestTermAndVoteNeverGoBack(t *testing.T) {
 	}
 }
 
-func TestADoubtfulDirectoryIsRefused(t *testing.T) {
+func TestOpenRejectsCorruptState(t *testing.T) {
 	for name, damage := range map[string]func(*testing.T, *raft.InmemStore){
 		"a flipped bit in the vote": func(t *testing.T, s *raft.InmemStore) {
 			b, err := s.Get(keyRecord)
@@ -761,7 +758,7 @@ func TestADoubtfulDirectoryIsRefused(t *testing.T) {
 	}
 }
 
-func FuzzDecodeVoteAcceptsOnlyWhatEncodeWrites(f *testing.F) {
+func FuzzDecodeVote(f *testing.F) {
 	f.Add(vote{server: "s1", term: 3, voteTerm: 2, voteFor: []byte("a:1")}.encode())
 	f.Add(vote{}.encode())
 	f.Fuzz(func(t *testing.T, b []byte) {

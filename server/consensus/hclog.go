@@ -11,11 +11,11 @@ import (
 	"github.com/hashicorp/go-hclog"
 )
 
-// hclogger is what the HashiCorp libraries log to.
+// hclogger is the logger interface of the HashiCorp libraries.
 type hclogger = hclog.Logger
 
-// logger writes their lines to slog: the library's words become the reason. It
-// has one level of its own: Debug of theirs is not worth ours.
+// logger forwards the libraries' log lines to slog, with their message as the attribute
+// "reason". It discards their Trace and Debug levels.
 type logger struct {
 	out  *slog.Logger
 	name string
@@ -24,9 +24,9 @@ type logger struct {
 
 func newLogger(out *slog.Logger) hclog.Logger { return logger{out: out} }
 
-// quieter are lines that the libraries call errors and that are everyday life:
-// every planned hand-over, every restart of a peer, every shut gate.
-var quieter = []string{
+// routineErrors are messages that the libraries log as errors, but that occur in every
+// leadership transfer, peer restart or stall. They are logged at debug level.
+var routineErrors = []string{
 	"peer has newer term", "failed to heartbeat to", "failed to appendEntries to", "failed to make requestVote RPC",
 	"failed to pipeline appendEntries", "failed to decode incoming command", "failed to flush response", "failed to accept connection",
 	"failed to contact", "failed to start pipeline replication to",
@@ -38,12 +38,12 @@ func (l logger) Log(level hclog.Level, msg string, args ...any) {
 	case hclog.Error:
 		to = slog.LevelError
 	case hclog.Warn:
-		to = slog.LevelInfo // the library's warnings are news, not trouble
+		to = slog.LevelInfo // the library's warnings are informational
 	case hclog.Info:
 		to = slog.LevelDebug
 	}
-	for _, q := range quieter {
-		if strings.HasPrefix(msg, q) && !strings.Contains(msg, "stepping down") { // why leadership ended is news
+	for _, q := range routineErrors {
+		if strings.HasPrefix(msg, q) && !strings.Contains(msg, "stepping down") { // keep the reason why leadership ended
 			to = slog.LevelDebug
 		}
 	}

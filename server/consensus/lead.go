@@ -14,33 +14,33 @@ import (
 // errTenureOver is the cause with which a tenure's context ends.
 var errTenureOver = fmt.Errorf("leadership ended: %w", forestall.ErrNotLeader)
 
-// tenure is one stretch of leadership: of one term, and not across a stall.
+// tenure is one uninterrupted period of leadership. It ends with the term, or at a stall.
 type tenure struct {
 	term   uint64
-	ctx    context.Context //nolint:containedctx // it is the tenure: it ends when leadership does
+	ctx    context.Context // cancelled when the tenure ends
 	cancel context.CancelCauseFunc
-	ready  chan struct{} // closed when a barrier of this term was applied
+	ready  chan struct{} // closed once a barrier of this term has been applied
 }
 
-// watch follows raft's notices of leadership won and lost.
+// watch processes raft's leadership notifications.
 func (n *Node) watch() {
 	for {
 		select {
 		case leader := <-n.notify:
-			n.retenure(func() { n.leader = leader })
+			n.updateTenure(func() { n.leader = leader })
 		case <-n.done:
 			return
 		}
 	}
 }
 
-// stalled is called by the watchdog before the gate shuts: what runs by our
-// leadership ends first.
+// stalled is called by the watchdog before replication is suspended, so that the leader's work
+// is cancelled first.
 func (n *Node) stalled(limit time.Duration) (wasLeading bool) {
 	wasLeading = n.Leading()
-	n.retenure(func() { n.shut = true })
+	n.updateTenure(func() { n.suspended = true })
 	n.metrics.stalls.Inc()
-	n.reopened = make(chan struct{})
+	n.stallEnded = make(chan struct{})
 	if !wasLeading {
 		n.cfg.Log.Warn("log store stalled", "took", limit)
 		return false
@@ -48,42 +48,43 @@ func (n *Node) stalled(limit time.Duration) (wasLeading bool) {
 	term := n.raft.CurrentTerm()
 	n.stalledIn.Store(term)
 	n.cfg.Log.Error("log store stalled; stepping down as leader", "term", term, "took", limit)
-	reopened := n.reopened
-	n.wg.Go(func() { n.hint(reopened) })
+	stallEnded := n.stallEnded
+	n.wg.Go(func() { n.handOverFunc(stallEnded) })
 	return true
 }
 
-// applied hears the term of each entry that is applied.
-func (n *Node) applied(term uint64) {
+// noteAppliedTerm is called with the term of each applied entry. It resets the stall limit
+// once another leader has committed.
+func (n *Node) noteAppliedTerm(term uint64) {
 	if lost := n.stalledIn.Load(); lost != 0 && term > lost && !n.Leading() {
 		n.stalledIn.Store(0)
-		n.dog.outdone()
+		n.watchdog.resetLimit()
 	}
 }
 
-// unstalled is called after the gate opened.
+// unstalled is called by the watchdog after replication has resumed.
 func (n *Node) unstalled() {
 	n.cfg.Log.Info("log store recovered")
-	close(n.reopened)
-	n.retenure(func() { n.shut = false })
+	close(n.stallEnded)
+	n.updateTenure(func() { n.suspended = false })
 }
 
-func (n *Node) endTenure() { n.retenure(func() { n.ended = true }) }
+func (n *Node) endTenure() { n.updateTenure(func() { n.ended = true }) }
 
-// retenure applies a change and begins or ends the tenure accordingly. When it
-// returns, the context of a tenure that ended is done.
-func (n *Node) retenure(change func()) {
+// updateTenure calls change under mu, and begins or ends the tenure accordingly. When it
+// returns, the context of an ended tenure is done.
+func (n *Node) updateTenure(change func()) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	was := n.leader
 	change()
 	t := n.tenure.Load()
-	if t != nil && (!n.leader || n.shut || n.ended) {
+	if t != nil && (!n.leader || n.suspended || n.ended) {
 		n.tenure.Store(nil)
 		t.cancel(errTenureOver)
 		t = nil
 	}
-	if t == nil && n.leader && !n.shut && !n.ended {
+	if t == nil && n.leader && !n.suspended && !n.ended {
 		t = &tenure{term: n.raft.CurrentTerm(), ready: make(chan struct{})}
 		t.ctx, t.cancel = context.WithCancelCause(context.Background())
 		n.tenure.Store(t)
@@ -97,29 +98,29 @@ func (n *Node) retenure(change func()) {
 	}
 }
 
-// handOver tells the peer with the newest log to start an election, unless the
-// gate opens before: one lease after it shut, for a leader that heard nobody
-// for so long steps down in any case. Any earlier, an election would cost more
-// than a stall that passes, most of all where every disk is slow: it needs two
-// writes of each candidate. The others grant it although they know a leader, as
-// in a leadership transfer (Ongaro's thesis, 3.10), so it saves the time that
-// they would wait for the old one and for one another. It is a hint: if it is
-// lost, their time-outs do the same.
-func (n *Node) handOver(reopened <-chan struct{}) {
+// handOver asks the peer with the newest log to start an election, unless the stall ends
+// within one leader lease. After that time the leader would step down anyway. An earlier
+// election would cost more than a brief stall, especially if all disks are slow, because each
+// candidate needs two writes.
+//
+// As in a leadership transfer (Ongaro's thesis, 3.10), the other servers vote although they
+// know a leader, which saves their election timeouts. If the request is lost, those timeouts
+// lead to the same result.
+func (n *Node) handOver(stallEnded <-chan struct{}) {
 	id, addr, ok := n.trans.successor(n.voters(), 2*n.timing.heartbeat)
 	if !ok {
 		return
 	}
-	patience := time.NewTimer(n.timing.lease)
-	defer patience.Stop()
+	timer := time.NewTimer(n.timing.lease)
+	defer timer.Stop()
 	select {
-	case <-reopened:
+	case <-stallEnded:
 		return
 	case <-n.done:
 		return
-	case <-patience.C:
+	case <-timer.C:
 	}
-	if err := n.trans.takeOver(raft.ServerID(n.cfg.ID), id, addr); err != nil {
+	if err := n.trans.requestTakeover(raft.ServerID(n.cfg.ID), id, addr); err != nil {
 		n.cfg.Log.Warn("asked a peer to take over", "peer", id, "err", err)
 		return
 	}
@@ -144,7 +145,8 @@ func (n *Node) leadLoop(ctx context.Context, lead func(context.Context, uint64) 
 	}
 }
 
-// lead catches up, leads, and returns when the tenure is over.
+// lead waits until all earlier commits are applied, calls lead, and returns when the tenure
+// has ended.
 func (n *Node) lead(t *tenure, lead func(context.Context, uint64) error) error {
 	if err := n.catchUp(t); err != nil {
 		n.cfg.Log.Info("failed to establish leadership", "term", t.term, "err", err)
@@ -153,13 +155,13 @@ func (n *Node) lead(t *tenure, lead func(context.Context, uint64) error) error {
 	close(t.ready)
 	n.cfg.Log.Info("leading", "term", t.term)
 	start := time.Now()
-	n.upkeep.start(t.ctx)
+	n.members.start(t.ctx)
 	err := lead(t.ctx, t.term)
 	if err != nil && t.ctx.Err() == nil {
 		return fmt.Errorf("lead term %d: %w", t.term, err)
 	}
 	<-t.ctx.Done()
-	n.upkeep.stop()
+	n.members.stop()
 	n.cfg.Log.Info("leadership ended", "term", t.term, "took", time.Since(start))
 	return nil
 }
@@ -175,7 +177,7 @@ func (n *Node) catchUp(t *tenure) error {
 		if t.ctx.Err() != nil {
 			return context.Cause(t.ctx)
 		}
-		// Raft was busy, or the notice of the end is still on its way to us.
+		// Raft was busy, or the notification of lost leadership has not arrived yet.
 		wait := time.NewTimer(n.timing.heartbeat / 10)
 		select {
 		case <-t.ctx.Done():
@@ -209,8 +211,8 @@ func (n *Node) TransferLeadership(ctx context.Context, to forestall.ServerID) er
 	ctx, cancel := context.WithTimeout(ctx, n.timing.election)
 	defer cancel()
 	select {
-	case n.turn <- struct{}{}: // nothing is committed meanwhile: who is to lead needs the whole log
-		defer func() { <-n.turn }()
+	case n.commitSlot <- struct{}{}: // block commits, because the successor needs the whole log
+		defer func() { <-n.commitSlot }()
 	case <-ctx.Done():
 		return fmt.Errorf("transfer leadership: not started: %w: %w", forestall.ErrUnavailable, ctx.Err())
 	}
@@ -223,7 +225,7 @@ func (n *Node) TransferLeadership(ctx context.Context, to forestall.ServerID) er
 		case <-time.After(n.timing.heartbeat / 100):
 		}
 	}
-	if err := n.await(ctx, func() error { return n.trans.takeOver(raft.ServerID(n.cfg.ID), id, address) }); err != nil && ctx.Err() == nil {
+	if err := n.await(ctx, func() error { return n.trans.requestTakeover(raft.ServerID(n.cfg.ID), id, address) }); err != nil && ctx.Err() == nil {
 		return fmt.Errorf("transfer leadership: %w: %w", forestall.ErrUnavailable, err)
 	}
 	select {

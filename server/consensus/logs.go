@@ -16,15 +16,15 @@ import (
 	bolterrors "go.etcd.io/bbolt/errors"
 )
 
-// logStore guards a raft.LogStore: it times writes for the stall gate, puts a
-// checksum before each entry's data (a flipped bit was returned as good data by
-// bbolt in 54 of 150 tries, by raft-wal in 130), and refuses to cut what is
-// committed (one forged append made three bare servers do so).
+// logStore wraps a raft.LogStore with three protections. It times writes for the stall
+// watchdog. It prefixes each entry's data with a checksum, because a flipped bit went
+// undetected in 54 of 150 trials with bbolt, and in 130 with raft-wal. It refuses to truncate
+// committed entries, which one forged append made three unwrapped servers do.
 type logStore struct {
 	file        string
 	inner       raft.LogStore
 	snaps       raft.SnapshotStore
-	dog         *watchdog
+	watchdog    *watchdog
 	disk        *diskWriter
 	metrics     *metrics
 	fail        func(error)
@@ -34,7 +34,8 @@ type logStore struct {
 
 var _ raft.MonotonicLogStore = (*logStore)(nil)
 
-// The envelope of an entry's data: version, then CRC-32C of all that counts.
+// The envelope of an entry's data is a version byte and a CRC-32C of the entry's index, term,
+// type, data and extensions.
 const (
 	envelope        = 5
 	envelopeVersion = 1
@@ -50,18 +51,18 @@ func (s *logStore) IsMonotonic() bool { return true }
 
 // GetLog reads and verifies an entry. A damaged one stops the process.
 func (s *logStore) GetLog(index uint64, l *raft.Log) error {
-	err := caught(s.file, func() error { return s.inner.GetLog(index, l) })
+	err := recoverAsCorrupt(s.file, func() error { return s.inner.GetLog(index, l) })
 	switch {
 	case errors.Is(err, raft.ErrLogNotFound), errors.Is(err, bolterrors.ErrDatabaseNotOpen), errors.Is(err, wal.ErrClosed), errors.Is(err, os.ErrClosed):
 		return err // unwrapped, because raft compares ErrLogNotFound
 	case err != nil:
 		err = fmt.Errorf("entry at index %d is unreadable: %w", index, err)
 	default:
-		err = open(index, l)
+		err = verifyChecksum(index, l)
 	}
 	if err != nil {
 		s.metrics.damaged.Inc()
-		s.fail(doubt("%s: %w", s.file, err))
+		s.fail(corruptf("%s: %w", s.file, err))
 	}
 	return err
 }
@@ -71,13 +72,13 @@ func (s *logStore) StoreLog(l *raft.Log) error { return s.StoreLogs([]*raft.Log{
 
 // StoreLogs stores entries, monitored by the stall watchdog.
 func (s *logStore) StoreLogs(logs []*raft.Log) error {
-	sealed := make([]*raft.Log, len(logs))
+	withChecksums := make([]*raft.Log, len(logs))
 	for i, l := range logs {
-		sealed[i] = seal(l)
+		withChecksums[i] = addChecksum(l)
 	}
 	start := time.Now()
-	done := s.dog.begin()
-	err := s.disk.write(func() error { return s.inner.StoreLogs(sealed) })
+	done := s.watchdog.begin()
+	err := s.disk.write(func() error { return s.inner.StoreLogs(withChecksums) })
 	done()
 	s.metrics.storeSeconds.Observe(time.Since(start).Seconds())
 	if err != nil {
@@ -98,11 +99,11 @@ func (s *logStore) DeleteRange(lo, hi uint64) error {
 	if err != nil {
 		return fmt.Errorf("delete entries: %w", err)
 	}
-	covered, term, err := s.covered()
+	covered, term, err := s.snapshotEnd()
 	if err != nil {
 		return fmt.Errorf("delete entries: %w", err)
 	}
-	committed := uint64(0) // none is known until raft runs
+	committed := uint64(0) // unknown until raft runs
 	if f := s.commitIndex.Load(); f != nil {
 		committed = (*f)()
 	}
@@ -120,14 +121,14 @@ func (s *logStore) DeleteRange(lo, hi uint64) error {
 	// The transport does not pass on a snapshot that this server already has.
 	ahead := replaced && first <= covered && last >= covered
 	if ahead && s.has(covered, term) {
-		return nil // what follows the snapshot may be acknowledged (Raft, figure 13, rule 6)
+		return nil // entries after the snapshot may have been acknowledged (Raft, figure 13, rule 6)
 	}
 	if err := s.inner.DeleteRange(lo, hi); err != nil {
 		return fmt.Errorf("delete entries %d to %d: %w", lo, hi, err)
 	}
 	if ahead {
-		// Raft remembers the last entry that the log had, refuses what follows the
-		// snapshot for its sake, and would be sent the snapshot for ever (raft#697).
+		// Raft caches the old last index. It would reject the entries after the snapshot, and the
+		// leader would resend the snapshot forever (raft#697).
 		s.fail(ErrReopen)
 	}
 	return nil
@@ -146,7 +147,7 @@ func (s *logStore) compact(first, hi uint64) error {
 	return nil
 }
 
-// extent is the first and the last index; 0 and 0 for an empty log.
+// extent returns the first and last index, which are 0 for an empty log.
 func (s *logStore) extent() (first, last uint64, err error) {
 	if first, err = s.inner.FirstIndex(); err == nil {
 		last, err = s.inner.LastIndex()
@@ -154,8 +155,9 @@ func (s *logStore) extent() (first, last uint64, err error) {
 	return first, last, err
 }
 
-// covered is where the newest snapshot ends; 0 without one.
-func (s *logStore) covered() (index, term uint64, err error) {
+// snapshotEnd returns the last index and term of the newest snapshot, or zeros if there is
+// none.
+func (s *logStore) snapshotEnd() (index, term uint64, err error) {
 	metas, err := s.snaps.List()
 	if err != nil || len(metas) == 0 {
 		return 0, 0, err
@@ -169,8 +171,8 @@ func (s *logStore) has(index, term uint64) bool {
 	return s.inner.GetLog(index, &l) == nil && l.Term == term
 }
 
-// seal returns a copy of l whose data begins with the envelope.
-func seal(l *raft.Log) *raft.Log {
+// addChecksum returns a copy of l whose data begins with the envelope.
+func addChecksum(l *raft.Log) *raft.Log {
 	c := *l
 	c.Data = make([]byte, envelope, envelope+len(l.Data))
 	c.Data[0] = envelopeVersion
@@ -179,8 +181,8 @@ func seal(l *raft.Log) *raft.Log {
 	return &c
 }
 
-// open verifies and removes the envelope of the entry read at index.
-func open(index uint64, l *raft.Log) error {
+// verifyChecksum verifies and removes the envelope of the entry read at index.
+func verifyChecksum(index uint64, l *raft.Log) error {
 	if l.Index != index {
 		return fmt.Errorf("entry at index %d is damaged: it contains index %d", index, l.Index)
 	}
@@ -205,9 +207,9 @@ func checksum(l *raft.Log, data []byte) uint32 {
 	return crc32.Update(c, castagnoli, l.Extensions)
 }
 
-// verify reads everything that Open found and returns why it is in doubt. The
-// log must be whole, readable, in order of terms and not ahead of the stored
-// term, and what it no longer holds must be in a snapshot.
+// verify reads all stored state, and returns ErrPossiblyCorrupt if it is inconsistent. The log
+// must be readable and without gaps, its terms must not decrease or exceed the stored term,
+// and a snapshot must cover all entries before it.
 func verify(s *logStore, votes *voteStore) error {
 	first, last, err := s.extent()
 	if err != nil {
@@ -217,48 +219,48 @@ func verify(s *logStore, votes *voteStore) error {
 	for i := first; i <= last && last > 0; i++ {
 		var l raft.Log
 		if err := s.inner.GetLog(i, &l); err != nil {
-			return doubt("%s: entry at index %d: %w", s.file, i, err)
+			return corruptf("%s: entry at index %d: %w", s.file, i, err)
 		}
-		if err := open(i, &l); err != nil {
-			return doubt("%s: %w", s.file, err)
+		if err := verifyChecksum(i, &l); err != nil {
+			return corruptf("%s: %w", s.file, err)
 		}
 		if l.Term < term {
-			return doubt("%s: entry at index %d has term %d but follows an entry with term %d", s.file, i, l.Term, term)
+			return corruptf("%s: entry at index %d has term %d but follows an entry with term %d", s.file, i, l.Term, term)
 		}
 		term = l.Term
 	}
-	if sealed, ok := s.snaps.(*snapshotStore); ok {
-		if err := sealed.settle(first, last); err != nil {
+	if snapshots, ok := s.snaps.(*snapshotStore); ok {
+		if err := snapshots.dropDamaged(first, last); err != nil {
 			return err
 		}
-		if first, err = s.follow(sealed, first, last); err != nil {
+		if first, err = s.alignWithSnapshot(snapshots, first, last); err != nil {
 			return err
 		}
 	}
-	covered, coveredTerm, err := s.covered()
+	covered, coveredTerm, err := s.snapshotEnd()
 	if err != nil {
 		return fmt.Errorf("list snapshots: %w", err)
 	}
 	if term = max(term, coveredTerm); term > votes.saved.term {
-		return doubt("%s: there are entries of term %d, but the stored term is %d: the vote is lost or older than the log", s.file, term, votes.saved.term)
+		return corruptf("%s: there are entries of term %d, but the stored term is %d: the vote is lost or older than the log", s.file, term, votes.saved.term)
 	}
 	if first > covered+1 {
-		return doubt("%s: the log begins at index %d, but the newest snapshot ends at %d", s.file, first, covered)
+		return corruptf("%s: the log begins at index %d, but the newest snapshot ends at %d", s.file, first, covered)
 	}
 	return nil
 }
 
-// follow makes sure that the log goes on from the newest snapshot. One of our
-// own state ends within the log. One that a leader sent took the place of a log
-// that does not have its last entry: a crash came between the two, if that is
-// still there. It returns where the log begins then.
-func (s *logStore) follow(sealed *snapshotStore, first, last uint64) (uint64, error) {
-	k, ok := sealed.newest()
+// alignWithSnapshot ensures that the log continues from the newest snapshot, and returns the
+// log's first index. A local snapshot must end within the log. A leader's snapshot replaces a
+// log that lacks its last entry. If that log still exists, a crash interrupted the
+// installation, so it is deleted now.
+func (s *logStore) alignWithSnapshot(snapshots *snapshotStore, first, last uint64) (uint64, error) {
+	k, ok := snapshots.newest()
 	if !ok || first > k.Index || s.has(k.Index, k.Term) {
 		return first, nil
 	}
 	if !k.Received {
-		return 0, doubt("%s: the log ends at index %d, but a snapshot of it goes up to %d", s.file, last, k.Index)
+		return 0, corruptf("%s: the log ends at index %d, but a snapshot of it goes up to %d", s.file, last, k.Index)
 	}
 	if last == 0 {
 		return 0, nil
@@ -269,13 +271,13 @@ func (s *logStore) follow(sealed *snapshotStore, first, last uint64) (uint64, er
 	return 0, nil
 }
 
-// caught runs f, which reads files that may be damaged: bbolt panics on a page
-// that makes no sense, and follows it outside of its map.
-func caught(file string, f func() error) (err error) {
+// recoverAsCorrupt runs f, which reads files that may be damaged, and turns a panic or memory
+// fault into ErrPossiblyCorrupt. bbolt causes either on an invalid page.
+func recoverAsCorrupt(file string, f func() error) (err error) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() {
 		if p := recover(); p != nil {
-			err = doubt("%s: cannot be read: %v", file, p)
+			err = corruptf("%s: cannot be read: %v", file, p)
 		}
 	}()
 	return f()

@@ -19,7 +19,7 @@ func storeOver(t *testing.T, inner raft.LogStore) (*logStore, *error) {
 		t.Fatal(err)
 	}
 	for index := uint64(11); index <= 13; index++ {
-		if err := inner.StoreLog(seal(&raft.Log{Index: index, Term: 1})); err != nil {
+		if err := inner.StoreLog(addChecksum(&raft.Log{Index: index, Term: 1})); err != nil {
 			t.Fatal(err)
 		}
 	}

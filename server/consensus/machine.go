@@ -17,11 +17,11 @@ import (
 // called from one goroutine.
 type machine struct {
 	state   atomic.Pointer[fsm.State]
-	applied atomic.Uint64 // index of the newest command applied; raft's own is of those handed over
+	applied atomic.Uint64 // index of the last applied command; raft's own index also counts queued ones
 	onApply func(fsm.State, []forestall.Event)
 	fail    func(error)
-	term    func(uint64) // hears the term of each entry that is applied; nil: nobody
-	broken  error        // an entry could not be read: the state stands still for ever
+	term    func(uint64) // optional; called with the term of each applied entry
+	broken  error        // set once decoding has failed; nothing is applied afterwards
 }
 
 var _ raft.BatchingFSM = (*machine)(nil)
@@ -100,12 +100,12 @@ func (m *machine) Restore(r io.ReadCloser) error {
 
 type snapshot struct {
 	state    fsm.State
-	replaces bool // the log, which ends here: see Recover
+	replaces bool // the snapshot replaces the log; see Recover
 }
 
 func (s snapshot) Persist(sink raft.SnapshotSink) error {
-	if k, ok := sink.(*sealedSink); ok {
-		k.seal.Received = s.replaces
+	if k, ok := sink.(*recordingSink); ok {
+		k.record.Received = s.replaces
 	}
 	w := bufio.NewWriter(sink)
 	err := s.state.Snapshot(w)

@@ -79,8 +79,7 @@ func names(servers []raft.Server) string {
 	return s
 }
 
-// configuration is the newest member list, sorted by id; it may not be
-// committed yet.
+// configuration returns the latest member list, sorted by ID. It may not be committed yet.
 func (n *Node) configuration() raft.Configuration {
 	latest := n.raft.GetConfiguration().Configuration()
 	c := latest.Clone()
@@ -168,18 +167,18 @@ func (n *Node) RemoveServer(ctx context.Context, id forestall.ServerID) error {
 		return fmt.Errorf("%s: %w", what, forestall.ErrUnknown)
 	}
 	if s.Voter {
-		left, there := 0, 0
+		left, responding := 0, 0
 		for _, v := range n.Servers() {
 			if v.ID == id || !v.Voter {
 				continue
 			}
 			left++
 			if v.Contact >= 0 && v.Contact < 2*n.timing.heartbeat && v.WriteError == "" {
-				there++
+				responding++
 			}
 		}
-		if there < left/2+1 {
-			return fmt.Errorf("%s: %d voters would remain and only %d are responding, too few for a quorum: %w", what, left, there, forestall.ErrRefused)
+		if responding < left/2+1 {
+			return fmt.Errorf("%s: %d voters would remain and only %d are responding, too few for a quorum: %w", what, left, responding, forestall.ErrRefused)
 		}
 	}
 	if id == n.cfg.ID {
@@ -193,7 +192,7 @@ func (n *Node) RemoveServer(ctx context.Context, id forestall.ServerID) error {
 	}))
 }
 
-// changeError says what an error of a membership change means.
+// changeError wraps the error of a membership change in the matching sentinel error.
 func (n *Node) changeError(what string, err error) error {
 	switch {
 	case err == nil:
@@ -201,7 +200,7 @@ func (n *Node) changeError(what string, err error) error {
 	case errors.Is(err, context.Canceled), errors.Is(err, context.DeadlineExceeded):
 		return fmt.Errorf("%s: %w: %w", what, forestall.ErrOutcomeUnknown, err)
 	}
-	return fmt.Errorf("%s: %w: %w", what, certainty(err), err)
+	return fmt.Errorf("%s: %w: %w", what, classifyError(err), err)
 }
 
 // Liveness reports whether servers are alive according to gossip. It is only a hint.
@@ -209,20 +208,19 @@ type Liveness interface {
 	Alive(id forestall.ServerID) bool
 }
 
-// The upkeep's defaults.
+// Defaults of the memberManager.
 const (
 	defaultMinVoters   = 3
 	defaultStableAfter = 10 * time.Second
 	defaultDeadAfter   = 10 * time.Minute
-	maxTrailing        = 250 // entries that a healthy server may be behind
+	maxTrailing        = 250 // entries by which a healthy server may lag
 )
 
-// upkeep is the leader's care for the member list (raft-autopilot): a new
-// server gets a vote once it has been healthy for StableAfter, and a server
-// that gossip has missed for DeadAfter, and that does not answer us either, is
-// removed once there is another in its place: never below MinVoters, never a
-// majority, one at a time.
-type upkeep struct {
+// memberManager maintains the member list on the leader, with raft-autopilot. A new server
+// becomes a voter once it has been healthy for StableAfter. A server that neither gossip nor
+// Raft has reached for DeadAfter is removed once it has a replacement. Servers are removed one
+// at a time, never below MinVoters, and never a majority.
+type memberManager struct {
 	n     *Node
 	pilot *autopilot.Autopilot
 
@@ -230,15 +228,15 @@ type upkeep struct {
 	missing map[raft.ServerID]time.Time
 }
 
-var _ autopilot.ApplicationIntegration = (*upkeep)(nil)
+var _ autopilot.ApplicationIntegration = (*memberManager)(nil)
 
-func newUpkeep(n *Node) *upkeep {
-	u := &upkeep{n: n, missing: map[raft.ServerID]time.Time{}}
+func newMemberManager(n *Node) *memberManager {
+	u := &memberManager{n: n, missing: map[raft.ServerID]time.Time{}}
 	u.pilot = autopilot.New(n.raft, u, autopilot.WithLogger(newLogger(n.cfg.Log)))
 	return u
 }
 
-func (u *upkeep) start(ctx context.Context) {
+func (u *memberManager) start(ctx context.Context) {
 	u.mu.Lock()
 	u.missing = map[raft.ServerID]time.Time{}
 	u.mu.Unlock()
@@ -247,8 +245,9 @@ func (u *upkeep) start(ctx context.Context) {
 	}
 }
 
-// stop waits, except for a change that the disk holds up.
-func (u *upkeep) stop() {
+// stop stops autopilot. It waits at most closeTimeout, because a hung disk can block a
+// membership change.
+func (u *memberManager) stop() {
 	t := time.NewTimer(closeTimeout)
 	defer t.Stop()
 	select {
@@ -258,7 +257,7 @@ func (u *upkeep) stop() {
 }
 
 // AutopilotConfig returns the configuration. Autopilot calls it on every pass.
-func (u *upkeep) AutopilotConfig() *autopilot.Config {
+func (u *memberManager) AutopilotConfig() *autopilot.Config {
 	return &autopilot.Config{
 		CleanupDeadServers:      u.n.cfg.Liveness != nil,
 		LastContactThreshold:    2 * u.n.timing.heartbeat,
@@ -270,7 +269,7 @@ func (u *upkeep) AutopilotConfig() *autopilot.Config {
 
 // KnownServers returns the Raft member list rather than the gossip members. Gossip is
 // empty just after a start, and autopilot would remove unknown servers as stale.
-func (u *upkeep) KnownServers() map[raft.ServerID]*autopilot.Server {
+func (u *memberManager) KnownServers() map[raft.ServerID]*autopilot.Server {
 	out := map[raft.ServerID]*autopilot.Server{}
 	now := time.Now()
 	for _, s := range u.n.configuration().Servers {
@@ -286,14 +285,14 @@ func (u *upkeep) KnownServers() map[raft.ServerID]*autopilot.Server {
 	return out
 }
 
-// dead reports whether gossip and we have missed a server for long enough.
-func (u *upkeep) dead(id raft.ServerID, now time.Time) bool {
+// dead reports whether neither gossip nor Raft has reached a server for DeadAfter.
+func (u *memberManager) dead(id raft.ServerID, now time.Time) bool {
 	c, heard := u.n.trans.contact(id)
-	there := heard && now.Sub(c.at) < 2*u.n.timing.heartbeat ||
+	responding := heard && now.Sub(c.at) < 2*u.n.timing.heartbeat ||
 		u.n.cfg.Liveness == nil || u.n.cfg.Liveness.Alive(forestall.ServerID(id))
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	if there {
+	if responding {
 		delete(u.missing, id)
 		return false
 	}
@@ -305,7 +304,7 @@ func (u *upkeep) dead(id raft.ServerID, now time.Time) bool {
 }
 
 // FetchServerStats returns statistics gathered from AppendEntries responses.
-func (u *upkeep) FetchServerStats(_ context.Context, servers map[raft.ServerID]*autopilot.Server) map[raft.ServerID]*autopilot.ServerStats {
+func (u *memberManager) FetchServerStats(_ context.Context, servers map[raft.ServerID]*autopilot.Server) map[raft.ServerID]*autopilot.ServerStats {
 	lastTerm, _ := strconv.ParseUint(u.n.raft.Stats()["last_log_term"], 10, 64)
 	current := u.n.raft.CurrentTerm()
 	out := map[raft.ServerID]*autopilot.ServerStats{}
@@ -328,10 +327,10 @@ func (u *upkeep) FetchServerStats(_ context.Context, servers map[raft.ServerID]*
 }
 
 // NotifyState does nothing. Servers and the metrics already expose this state.
-func (*upkeep) NotifyState(*autopilot.State) {}
+func (*memberManager) NotifyState(*autopilot.State) {}
 
 // RemoveFailedServer removes a dead server that autopilot considers safe to remove.
-func (u *upkeep) RemoveFailedServer(s *autopilot.Server) {
+func (u *memberManager) RemoveFailedServer(s *autopilot.Server) {
 	u.n.wg.Go(func() {
 		t := u.n.tenure.Load()
 		if t == nil {

@@ -6,7 +6,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// metrics answers: do we commit, how fast, and what did the guards catch?
+// metrics holds the Prometheus metrics for leadership, commit latency and storage errors.
 type metrics struct {
 	leader        prometheus.Gauge
 	writeFailing  prometheus.Gauge

@@ -17,7 +17,7 @@ import (
 	"github.com/forestall/forestall/internal/file/durable"
 )
 
-// openLog opens log and vote in cfg.Dir.
+// openLog opens the log store and the stable store in cfg.Dir.
 func (s *Stores) openLog(cfg Config) error {
 	switch cfg.Storage {
 	case Bolt, "":
@@ -41,7 +41,7 @@ func (s *Stores) openBolt(path string) error {
 		MsgpackUseNewTimeFormat: true,
 		BoltOptions: &bbolt.Options{
 			Timeout:        lockTimeout,
-			NoFreelistSync: true, // else each commit writes all free pages again
+			NoFreelistSync: true, // otherwise each commit rewrites the whole free list
 			FreelistType:   bbolt.FreelistMapType,
 		},
 	})
@@ -52,8 +52,8 @@ func (s *Stores) openBolt(path string) error {
 	return nil
 }
 
-// openWAL opens raft-wal with a lock and a metadata store of our own: without,
-// it waits for ever for a directory in use, and never lets go of one.
+// openWAL opens raft-wal with a separate lock and metadata store. Without them, it blocks
+// forever on a directory in use, and never releases its own.
 func (s *Stores) openWAL(dir string, cfg Config) error {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return fmt.Errorf("create the log directory: %w", err)
@@ -75,7 +75,8 @@ func (s *Stores) openWAL(dir string, cfg Config) error {
 	return nil
 }
 
-// walStable copies what it returns: raft-wal hands out memory of its map.
+// walStable copies the values that it returns, because raft-wal returns slices of its memory
+// map.
 type walStable struct{ *wal.WAL }
 
 func (w walStable) Get(key []byte) ([]byte, error) {

@@ -2,7 +2,7 @@ package consensus
 
 import "fmt"
 
-// openLog refuses: bbolt and raft-wal map files into memory, which is not to be had here.
+// openLog always fails, because bbolt and raft-wal need mmap, which WASI lacks.
 func (s *Stores) openLog(cfg Config) error {
 	return fmt.Errorf("raft storage %q: replay supports only memory storage", cfg.Storage)
 }

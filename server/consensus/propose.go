@@ -13,24 +13,23 @@ import (
 	"github.com/forestall/forestall/server/fsm"
 )
 
-// Group commit: one entry is in flight, and what is proposed meanwhile goes
-// into the next, up to these bounds. Many requests in one entry are what makes
-// the log fast.
+// Limits of group commit. One entry is in flight at a time, and requests that arrive meanwhile
+// are batched into the next. Throughput depends on this batching.
 const (
-	maxEntryBytes    = fsm.MaxEntryBytes - 32 // leaves room for the time
+	maxEntryBytes    = fsm.MaxEntryBytes - 32 // leaves room for the timestamp
 	maxEntryRequests = 256
-	proposalQueue    = 4096 // requests waiting; one more is refused
+	proposalQueue    = 4096 // queued requests; further ones are rejected
 )
 
 // enqueueTimeout bounds the wait for raft's main loop to take an entry.
 const enqueueTimeout = 2 * time.Second
 
-// proposal is a request on its way. Who proposed it may give up, and who
-// commits may take it, but not both.
+// proposal is a queued request. Either the proposer abandons it or the committer takes it,
+// never both.
 type proposal struct {
 	req     fsm.Request
-	encoded []byte      // an entry with only this request, and no time
-	taken   atomic.Bool // by the committer, or by a proposer who gave up
+	encoded []byte      // an entry with only this request, and no timestamp
+	taken   atomic.Bool // set by the committer, or by a proposer that has abandoned it
 	answer  chan outcome
 }
 
@@ -106,9 +105,9 @@ func (p *proposal) wait(ctx context.Context) (fsm.Result, error) {
 	}
 }
 
-// propose commits what is in the queue, entry by entry, until ctx ends.
+// propose commits queued requests, one entry at a time, until ctx is done.
 func (n *Node) propose(ctx context.Context) {
-	var waiting []*proposal // from the queue, and not in an entry yet
+	var waiting []*proposal // dequeued, but not in an entry yet
 	for {
 		if len(waiting) == 0 {
 			select {
@@ -118,7 +117,7 @@ func (n *Node) propose(ctx context.Context) {
 			}
 		}
 		if ctx.Err() != nil {
-			n.turnAway(waiting)
+			n.rejectPending(waiting)
 			return
 		}
 		var batch []*proposal
@@ -128,8 +127,8 @@ func (n *Node) propose(ctx context.Context) {
 	}
 }
 
-// turnAway answers what waits when Run ends.
-func (n *Node) turnAway(waiting []*proposal) {
+// rejectPending fails all queued proposals with ErrNotLeader when Run ends.
+func (n *Node) rejectPending(waiting []*proposal) {
 	for {
 		for _, p := range waiting {
 			if p.taken.CompareAndSwap(false, true) {
@@ -145,11 +144,12 @@ func (n *Node) turnAway(waiting []*proposal) {
 	}
 }
 
-// gather takes what fits into one entry: first of waiting, then of the queue. A
-// record's revision is the index of its entry: of two callers who write the same one,
-// the second is left for the next, or the first would hold the second's revision and
-// overwrite it unseen. Whoever writes something else passes them: else one record that
-// is written without end would hold up a failover.
+// gather selects the proposals for one entry, first from waiting and then from the queue.
+//
+// A record's revision is the index of its entry, so a second write to the same record is
+// deferred to the next entry. Otherwise the first caller would hold the second's revision, and
+// could overwrite that change unnoticed. Other requests overtake deferred ones, so that
+// constant writes to one record cannot delay a failover.
 func (n *Node) gather(waiting []*proposal) (batch, left []*proposal) {
 	size, revised := 0, map[string]bool{}
 	for len(batch) < maxEntryRequests && len(left) < maxEntryRequests {
@@ -163,13 +163,13 @@ func (n *Node) gather(waiting []*proposal) (batch, left []*proposal) {
 				return batch, left
 			}
 		}
-		r := record(p.req)
+		r := revisionKey(p.req)
 		if size+len(p.encoded) > maxEntryBytes || revised[r] {
 			left = append(left, p)
 			continue
 		}
 		if !p.taken.CompareAndSwap(false, true) {
-			continue // who proposed it gave up
+			continue // the proposer has abandoned it
 		}
 		size += len(p.encoded)
 		revised[r] = r != ""
@@ -178,9 +178,9 @@ func (n *Node) gather(waiting []*proposal) (batch, left []*proposal) {
 	return batch, append(left, waiting...)
 }
 
-// record is what a request writes and its caller may compare the revision of; empty:
-// nothing of that kind.
-func record(r fsm.Request) string {
+// revisionKey identifies the record that r writes, if clients can make conditional updates on
+// its revision. Otherwise it returns "".
+func revisionKey(r fsm.Request) string {
 	for _, c := range r.Commands {
 		switch c := c.(type) {
 		case fsm.PutEnvironment:
@@ -192,7 +192,7 @@ func record(r fsm.Request) string {
 	return ""
 }
 
-// commit makes one entry of batch and answers each.
+// commit commits batch as one entry, and sends each proposal its result.
 func (n *Node) commit(batch []*proposal) {
 	results, err := n.apply(batch)
 	for i, p := range batch {
@@ -210,8 +210,8 @@ func (n *Node) apply(batch []*proposal) ([]fsm.Result, error) {
 		return nil, fmt.Errorf("propose: %w", forestall.ErrNotLeader)
 	}
 	select {
-	case n.turn <- struct{}{}:
-		defer func() { <-n.turn }()
+	case n.commitSlot <- struct{}{}:
+		defer func() { <-n.commitSlot }()
 	case <-t.ctx.Done():
 	}
 	if t.ctx.Err() != nil {
@@ -226,7 +226,7 @@ func (n *Node) apply(batch []*proposal) ([]fsm.Result, error) {
 	}
 	start := time.Now()
 	var future raft.ApplyFuture
-	// The future is not answered while the disk hangs; the tenure ends then.
+	// The future does not complete while the disk hangs, but the tenure then ends.
 	err = n.await(t.ctx, func() error {
 		f := n.raft.Apply(data, enqueueTimeout)
 		err := f.Error()
@@ -234,7 +234,7 @@ func (n *Node) apply(batch []*proposal) ([]fsm.Result, error) {
 		return err
 	})
 	if err != nil {
-		return nil, fmt.Errorf("propose: %w: %w", certainty(err), err)
+		return nil, fmt.Errorf("propose: %w: %w", classifyError(err), err)
 	}
 	n.metrics.commitSeconds.Observe(time.Since(start).Seconds())
 	n.metrics.entryRequests.Observe(float64(len(batch)))
@@ -251,10 +251,10 @@ func (n *Node) apply(batch []*proposal) ([]fsm.Result, error) {
 	}
 }
 
-// certainty says what an error of raft.Apply means for the request: surely not
-// appended, or unknown. ErrLeadershipLost, a failed write and a shutdown are
-// unknown: the entry may be on some disk and come back.
-func certainty(err error) error {
+// classifyError maps an error of raft.Apply to a sentinel that tells whether the entry was
+// definitely not appended. After ErrLeadershipLost, a failed write or a shutdown, the outcome
+// is unknown: the entry may be on some disk and be committed later.
+func classifyError(err error) error {
 	switch {
 	case errors.Is(err, raft.ErrNotLeader):
 		return forestall.ErrNotLeader

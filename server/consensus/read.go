@@ -35,7 +35,7 @@ const verifyQueue = 4096
 // callers share each round, so the cost does not grow with the number of leases.
 const maxVerifyRounds = 50
 
-// verification is somebody who waits for a quorum's word.
+// verification is a pending request to confirm leadership with a quorum.
 type verification struct{ answer chan error }
 
 // Read returns the state at the given consistency level. The empty string means
@@ -101,9 +101,9 @@ func (n *Node) Confirm(ctx context.Context) error {
 	}
 }
 
-// verify runs rounds: whoever came before a round began shares it.
+// verify runs heartbeat rounds. Each round serves all requests that arrived before it began.
 func (n *Node) verify(ctx context.Context) {
-	pace := rate.NewLimiter(maxVerifyRounds, maxVerifyRounds)
+	limiter := rate.NewLimiter(maxVerifyRounds, maxVerifyRounds)
 	for {
 		var round []*verification
 		select {
@@ -114,7 +114,7 @@ func (n *Node) verify(ctx context.Context) {
 			}
 			return
 		case v := <-n.verifies:
-			time.Sleep(pace.Reserve().Delay())
+			time.Sleep(limiter.Reserve().Delay())
 			round = n.waiting(append(round, v))
 		}
 		err := n.verifyRound()
@@ -124,7 +124,7 @@ func (n *Node) verify(ctx context.Context) {
 	}
 }
 
-// waiting adds everybody in the queue to round.
+// waiting appends all queued requests to round.
 func (n *Node) waiting(round []*verification) []*verification {
 	for {
 		select {
@@ -143,7 +143,7 @@ func (n *Node) verifyRound() error {
 	}
 	ctx, cancel := context.WithTimeout(t.ctx, readTimeout)
 	defer cancel()
-	asked := n.trans.number.Add(1)
+	asked := n.trans.sequence.Add(1)
 	err := n.await(ctx, func() error {
 		select {
 		case n.verifying <- struct{}{}:
@@ -151,9 +151,9 @@ func (n *Node) verifyRound() error {
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		}
-		// The library counts answers to heartbeats that were on their way already.
+		// Repeat if necessary, because the library also counts responses to earlier heartbeats.
 		for {
-			if err := n.raft.VerifyLeader().Error(); err != nil || n.followed(asked) || ctx.Err() != nil {
+			if err := n.raft.VerifyLeader().Error(); err != nil || n.quorumConfirmed(asked) || ctx.Err() != nil {
 				return err
 			}
 		}
@@ -169,12 +169,12 @@ func (n *Node) verifyRound() error {
 	return nil
 }
 
-// followed reports whether a quorum took something from us as its leader that was sent
-// after the question of that number.
-func (n *Node) followed(asked uint64) bool {
+// quorumConfirmed reports whether a quorum has responded, in this server's term, to an append
+// with a sequence number above asked.
+func (n *Node) quorumConfirmed(asked uint64) bool {
 	others, follow := n.voters(), 0
 	for _, v := range others {
-		if c, ok := n.trans.contact(v.ID); ok && c.took > asked {
+		if c, ok := n.trans.contact(v.ID); ok && c.acked > asked {
 			follow++
 		}
 	}

@@ -32,17 +32,17 @@ func Recover(cfg Config, address string, take func(fsm.State) fsm.State) error {
 	return offline(cfg, func(m *machine, c *raft.Config, logs *logStore, votes *voteStore, snaps raft.SnapshotStore) error {
 		_, trans := raft.NewInmemTransport("")
 		alone := raft.Configuration{Servers: []raft.Server{{ID: raft.ServerID(cfg.ID), Address: raft.ServerAddress(address), Suffrage: raft.Voter}}}
-		return raft.RecoverCluster(c, taken{m, take}, logs, votes, snaps, trans, alone)
+		return raft.RecoverCluster(c, transformedMachine{m, take}, logs, votes, snaps, trans, alone)
 	})
 }
 
-// taken is a machine whose snapshot is what take makes of its state.
-type taken struct {
+// transformedMachine is a machine that applies take to the state in its snapshots.
+type transformedMachine struct {
 	*machine
 	take func(fsm.State) fsm.State
 }
 
-func (t taken) Snapshot() (raft.FSMSnapshot, error) {
+func (t transformedMachine) Snapshot() (raft.FSMSnapshot, error) {
 	s, err := t.machine.Snapshot()
 	if err != nil {
 		return nil, err
@@ -50,7 +50,7 @@ func (t taken) Snapshot() (raft.FSMSnapshot, error) {
 	return snapshot{t.take(s.(snapshot).state), true}, nil
 }
 
-// offline has f use what is on disk, verified.
+// offline opens and verifies the stores of a stopped server, and calls f with them.
 func offline(cfg Config, f func(*machine, *raft.Config, *logStore, *voteStore, raft.SnapshotStore) error) error {
 	metrics, err := newMetrics(nil)
 	if err != nil {
@@ -58,7 +58,7 @@ func offline(cfg Config, f func(*machine, *raft.Config, *logStore, *voteStore, r
 	}
 	var damaged error
 	fail := func(err error) { damaged = errors.Join(damaged, err) }
-	logs := &logStore{file: cfg.file(), dog: newWatchdog(closeTimeout, func(time.Duration) bool { return false }, func() {}), metrics: metrics, fail: fail, log: cfg.Log}
+	logs := &logStore{file: cfg.file(), watchdog: newWatchdog(closeTimeout, func(time.Duration) bool { return false }, func() {}), metrics: metrics, fail: fail, log: cfg.Log}
 	stores, votes, err := readDisk(cfg, logs)
 	if err == nil {
 		c := raft.DefaultConfig()

@@ -12,19 +12,19 @@ import (
 	"github.com/forestall/forestall/server/fsm"
 )
 
-func TestTheLastServerGoesOnAloneWithAllThatItHad(t *testing.T) {
+func TestRecoverKeepsStateOfLastServer(t *testing.T) {
 	for _, storage := range []Storage{Bolt, WAL} {
 		t.Run(string(storage), func(t *testing.T) {
 			cfg := Config{ID: "s1", Dir: t.TempDir(), Storage: storage, Log: slog.New(slog.DiscardHandler)}
 			synctest.Test(t, func(t *testing.T) {
-				n, stop, err := lone(t, cfg.Dir, storage)
+				n, stop, err := openSingle(t, cfg.Dir, storage)
 				if err != nil {
 					t.Fatal(err)
 				}
 				if r, err := n.Propose(t.Context(), put("east")); err != nil || r.Err != nil {
 					t.Fatal(err, r.Err)
 				}
-				n.raft.AddVoter("s2", "s2:1", 0, 0) // who never answers: from now on nothing is committed
+				n.raft.AddVoter("s2", "s2:1", 0, 0) // s2 never responds, so nothing is committed from now on
 				time.Sleep(10 * time.Second)
 				if n.Leading() {
 					t.Fatal("it leads without the other")
@@ -40,7 +40,7 @@ func TestTheLastServerGoesOnAloneWithAllThatItHad(t *testing.T) {
 				if err := Recover(cfg, "s1:1", func(s fsm.State) fsm.State { return s.Recover(at, "the test") }); err != nil {
 					t.Fatal(err)
 				}
-				n, stop, err = lone(t, cfg.Dir, storage)
+				n, stop, err = openSingle(t, cfg.Dir, storage)
 				if err != nil {
 					t.Fatal(err)
 				}

@@ -6,52 +6,50 @@ import (
 	"time"
 )
 
-// A raft leader whose disk hangs keeps its leadership for ever: heartbeats run
-// beside the log writer (raft#503). The watchdog times each write of the log;
-// while one takes longer than the limit the gate is shut: the transport sends
-// no appends and no heartbeats, so that the others elect.
+// A raft leader with a hung disk never steps down, because heartbeats are independent of log
+// writes (raft#503). The watchdog therefore times each log write. While one exceeds the limit,
+// the transport sends no appends or heartbeats, so that the other servers elect a new leader.
 //
-// Where every disk is slow, giving up helps nobody and would repeat without
-// end. So each time that it costs the leadership the limit doubles, up to
-// stallGrowth times, and halves again after calmAfter without a write of even
-// a quarter of it. It is back at once where another leader commits meanwhile:
-// then it is our disk alone, and more patience would only cost everybody more.
+// If every disk is slow, stepping down does not help and would repeat forever. The limit
+// therefore doubles each time that a stall ends the leadership, up to a factor of stallGrowth.
+// It halves after decayAfter in which no write took a quarter of it. It resets immediately if
+// another leader commits, which shows that only the local disk is slow.
 const (
 	stallGrowth = 16
-	calmAfter   = time.Minute
+	decayAfter  = time.Minute
 )
 
-// watchdog is the gate and its timer. onShut runs before the gate shuts and
-// says whether that costs the leadership; onOpen runs after it opened. Neither
-// may call the watchdog.
+// watchdog detects stalled log writes. onStall runs before replication is suspended, and
+// reports whether that ends the leadership. onResume runs after replication has resumed.
+// Neither may call the watchdog.
 type watchdog struct {
-	base   time.Duration
-	onShut func(limit time.Duration) bool
-	onOpen func()
-	isShut atomic.Bool
+	base     time.Duration
+	onStall  func(limit time.Duration) bool
+	onResume func()
+	overdue  atomic.Bool
 
-	mu      sync.Mutex // guards all below; held across onShut and onOpen, which so alternate
-	now     time.Duration
-	since   time.Time     // of the last change of now
-	slowest time.Duration // write since then
-	stalled int           // writes over the limit and not done
+	mu      sync.Mutex // guards all below; held across onStall and onResume, so that they alternate
+	limit   time.Duration
+	since   time.Time     // when limit last changed or was reviewed
+	slowest time.Duration // slowest write since then
+	stalled int           // number of unfinished writes over the limit
 }
 
 func newWatchdog(limit time.Duration, onShut func(time.Duration) bool, onOpen func()) *watchdog {
-	return &watchdog{base: limit, now: limit, onShut: onShut, onOpen: onOpen}
+	return &watchdog{base: limit, limit: limit, onStall: onShut, onResume: onOpen}
 }
 
-// shut reports whether a write is overdue.
-func (w *watchdog) shut() bool { return w.isShut.Load() }
+// isStalled reports whether a write is overdue.
+func (w *watchdog) isStalled() bool { return w.overdue.Load() }
 
-// begin times a write; the function that it returns ends it.
+// begin starts timing a write. The caller must call done when the write ends.
 func (w *watchdog) begin() (done func()) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	start := time.Now()
-	w.calm(start)
+	w.decayLimit(start)
 	finished, late := false, false
-	timer := time.AfterFunc(w.now, func() {
+	timer := time.AfterFunc(w.limit, func() {
 		w.mu.Lock()
 		defer w.mu.Unlock()
 		if finished {
@@ -59,10 +57,10 @@ func (w *watchdog) begin() (done func()) {
 		}
 		late = true
 		if w.stalled++; w.stalled == 1 {
-			lost := w.onShut(w.now)
-			w.isShut.Store(true)
-			if lost && w.now < stallGrowth*w.base {
-				w.now, w.since, w.slowest = 2*w.now, time.Now(), 0
+			lost := w.onStall(w.limit)
+			w.overdue.Store(true)
+			if lost && w.limit < stallGrowth*w.base {
+				w.limit, w.since, w.slowest = 2*w.limit, time.Now(), 0
 			}
 		}
 	})
@@ -76,28 +74,29 @@ func (w *watchdog) begin() (done func()) {
 			return
 		}
 		if w.stalled--; w.stalled == 0 {
-			w.isShut.Store(false)
-			w.onOpen()
+			w.overdue.Store(false)
+			w.onResume()
 		}
 	}
 }
 
-// outdone tells that another leader commits, and so that its disk is no such one.
-func (w *watchdog) outdone() {
+// resetLimit restores the base limit. It is called when another leader has committed, which
+// shows that not every disk is slow.
+func (w *watchdog) resetLimit() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.now > w.base {
-		w.now, w.since, w.slowest = w.base, time.Now(), 0
+	if w.limit > w.base {
+		w.limit, w.since, w.slowest = w.base, time.Now(), 0
 	}
 }
 
-// calm lowers a raised limit after a quiet while. Callers hold mu.
-func (w *watchdog) calm(now time.Time) {
-	if w.now == w.base || now.Sub(w.since) < calmAfter {
+// decayLimit halves a raised limit after a period of fast writes. The caller must hold mu.
+func (w *watchdog) decayLimit(now time.Time) {
+	if w.limit == w.base || now.Sub(w.since) < decayAfter {
 		return
 	}
-	if w.slowest > 0 && w.slowest < w.now/4 { // nothing written teaches nothing
-		w.now /= 2
+	if w.slowest > 0 && w.slowest < w.limit/4 { // a period without writes is no evidence
+		w.limit /= 2
 	}
 	w.since, w.slowest = now, 0
 }

@@ -44,7 +44,8 @@ func (s *Stores) close() error {
 	return errors.Join(errs...)
 }
 
-// open opens what cfg names. What it opened before an error, or a panic, is for close.
+// open opens the stores that cfg names. The caller must call close even after an error or
+// panic.
 func (s *Stores) open(cfg Config, fail func(error)) error {
 	if cfg.Storage == Memory {
 		*s = *cmp.Or(cfg.Stores, NewMemory())
@@ -57,14 +58,14 @@ func (s *Stores) open(cfg Config, fail func(error)) error {
 		return err
 	}
 	snapshots, err := openSnapshots(cfg.Dir, s.Stable, fail, cfg.Log)
-	if errors.Is(err, ErrPossiblyCorrupt) { // what we know of them lies beside the vote
+	if errors.Is(err, ErrPossiblyCorrupt) { // the snapshot records are in the same file as the vote
 		err = fmt.Errorf("%s: %w", cfg.file(), err)
 	}
 	s.Snapshots = snapshots
 	return err
 }
 
-// file is where log and vote are, for messages.
+// file returns the location of the log and vote, for messages.
 func (c Config) file() string {
 	switch c.Storage {
 	case WAL:

@@ -29,9 +29,9 @@ import (
 	"github.com/forestall/forestall/server/port"
 )
 
-// lone opens the only server of a cluster, on files in dir, and returns it when
-// it leads.
-func lone(t testing.TB, dir string, storage Storage) (*Node, func() error, error) {
+// openSingle opens a one-server cluster with its files in dir, and waits until it is the
+// leader.
+func openSingle(t testing.TB, dir string, storage Storage) (*Node, func() error, error) {
 	t.Helper()
 	n, err := Open(Config{
 		ID: "s1", Dir: dir, Storage: storage, Log: slog.New(slog.DiscardHandler),
@@ -60,14 +60,14 @@ func lone(t testing.TB, dir string, storage Storage) (*Node, func() error, error
 	return n, stop, nil
 }
 
-func TestWhatWasAcknowledgedIsThereAfterARestartFromFiles(t *testing.T) {
+func TestAcknowledgedRequestsSurviveRestart(t *testing.T) {
 	for _, storage := range []Storage{Bolt, WAL} {
 		t.Run(string(storage), func(t *testing.T) {
 			dir := t.TempDir()
 			synctest.Test(t, func(t *testing.T) {
 				want := ""
 				for round := range 3 {
-					n, stop, err := lone(t, dir, storage)
+					n, stop, err := openSingle(t, dir, storage)
 					if err != nil {
 						t.Fatal(err)
 					}
@@ -79,7 +79,7 @@ func TestWhatWasAcknowledgedIsThereAfterARestartFromFiles(t *testing.T) {
 							t.Fatal(err, r.Err)
 						}
 					}
-					time.Sleep(5 * time.Second) // a snapshot is taken, the log shortened
+					time.Sleep(5 * time.Second) // wait for a snapshot and log compaction
 					want = dump(t, n.State())
 					if err := stop(); err != nil {
 						t.Fatal(err)
@@ -90,16 +90,16 @@ func TestWhatWasAcknowledgedIsThereAfterARestartFromFiles(t *testing.T) {
 	}
 }
 
-func TestTwoServersDoNotShareADirectory(t *testing.T) {
+func TestTwoServersCannotShareDirectory(t *testing.T) {
 	for _, storage := range []Storage{Bolt, WAL} {
 		t.Run(string(storage), func(t *testing.T) {
 			dir := t.TempDir()
 			synctest.Test(t, func(t *testing.T) {
-				_, stop, err := lone(t, dir, storage)
+				_, stop, err := openSingle(t, dir, storage)
 				if err != nil {
 					t.Fatal(err)
 				}
-				if _, _, err := lone(t, dir, storage); err == nil {
+				if _, _, err := openSingle(t, dir, storage); err == nil {
 					t.Error("both opened it")
 				}
 				if err := stop(); err != nil {
@@ -113,12 +113,12 @@ func TestTwoServersDoNotShareADirectory(t *testing.T) {
 	}
 }
 
-// filled is a directory with n environments in it, and a snapshot of them.
+// filled returns a data directory with n environments and a snapshot, and its state.
 func filled(t *testing.T, storage Storage, n int) (dir, state string) {
 	t.Helper()
 	dir = t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
-		node, stop, err := lone(t, dir, storage)
+		node, stop, err := openSingle(t, dir, storage)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -138,7 +138,7 @@ func filled(t *testing.T, storage Storage, n int) (dir, state string) {
 	return dir, state
 }
 
-func TestATruncatedFileIsRefusedNotMapped(t *testing.T) {
+func TestTruncatedBoltFileIsRejected(t *testing.T) {
 	dir, _ := filled(t, Bolt, 30)
 	path := filepath.Join(dir, "raft.db")
 	whole, err := os.ReadFile(path)
@@ -153,24 +153,24 @@ func TestATruncatedFileIsRefusedNotMapped(t *testing.T) {
 			t.Fatal(err)
 		}
 		synctest.Test(t, func(t *testing.T) {
-			if _, _, err := lone(t, dir, Bolt); !errors.Is(err, ErrPossiblyCorrupt) {
+			if _, _, err := openSingle(t, dir, Bolt); !errors.Is(err, ErrPossiblyCorrupt) {
 				t.Errorf("%d of %d bytes: %v", size, len(whole), err)
 			}
 		})
 	}
 }
 
-func TestNoFlippedBitGoesUnnoticed(t *testing.T) { flipped(t, Bolt) }
+func TestFlippedBitInBoltIsDetected(t *testing.T) { checkFlippedBits(t, Bolt) }
 
-func TestNoFlippedBitOfTheOtherLogGoesUnnoticed(t *testing.T) {
+func TestFlippedBitInWALIsDetected(t *testing.T) {
 	if os.Getenv("FORESTALL_FLIPS") == "" {
 		t.Skip("its files have 64 MiB: make bitrot")
 	}
-	flipped(t, WAL)
+	checkFlippedBits(t, WAL)
 }
 
-// TestALogWithoutItsVoteIsInDoubtAndClosed: the library panics once the log is open.
-func TestALogWithoutItsVoteIsInDoubtAndClosed(t *testing.T) {
+// The library panics after it has opened the log, which must then be closed.
+func TestLogWithoutVoteIsRejectedAndClosed(t *testing.T) {
 	dir, _ := filled(t, WAL, 10)
 	path := filepath.Join(dir, "wal", metadb.FileName)
 	b, err := os.ReadFile(path)
@@ -180,19 +180,19 @@ func TestALogWithoutItsVoteIsInDoubtAndClosed(t *testing.T) {
 	if err := os.WriteFile(path, bytes.ReplaceAll(b, []byte(metadb.StableBucket), []byte("stablf")), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	synctest.Test(t, func(t *testing.T) { // which sees whatever still runs
-		if _, _, err := lone(t, dir, WAL); !errors.Is(err, ErrPossiblyCorrupt) {
+	synctest.Test(t, func(t *testing.T) { // synctest detects leaked goroutines
+		if _, _, err := openSingle(t, dir, WAL); !errors.Is(err, ErrPossiblyCorrupt) {
 			t.Errorf("%v", err)
 		}
 	})
 }
 
-func flipped(t *testing.T, storage Storage) {
-	for _, n := range []int{10, 100} { // the log has all, or goes back to a snapshot only
+func checkFlippedBits(t *testing.T, storage Storage) {
+	for _, n := range []int{10, 100} { // with the full log, and with a compacted one
 		dir, _ := filled(t, storage, n)
 		bitrot.Flip(t, dir, func(dir string) (state string, err error) {
 			synctest.Test(t, func(t *testing.T) {
-				node, stop, failed := lone(t, dir, storage)
+				node, stop, failed := openSingle(t, dir, storage)
 				if err = failed; err == nil {
 					state = dump(t, node.State())
 					err = stop()
@@ -203,7 +203,7 @@ func flipped(t *testing.T, storage Storage) {
 	}
 }
 
-func TestADamagedSnapshotIsDoneWithoutWhereTheLogHasItAll(t *testing.T) {
+func TestDamagedSnapshotIsSkippedIfLogIsComplete(t *testing.T) {
 	flip := func(path string) error {
 		b, err := os.ReadFile(path)
 		if err == nil {
@@ -217,13 +217,13 @@ func TestADamagedSnapshotIsDoneWithoutWhereTheLogHasItAll(t *testing.T) {
 		damage func(snapshot string) error
 	}{
 		{"a bit of the state", func(s string) error { return flip(filepath.Join(s, "state.bin")) }},
-		{"a bit of what describes it", func(s string) error { return flip(filepath.Join(s, "meta.json")) }},
+		{"a bit of the metadata", func(s string) error { return flip(filepath.Join(s, "meta.json")) }},
 		{"the end of the state", func(s string) error { return os.Truncate(filepath.Join(s, "state.bin"), 100) }},
 		{"the state", func(s string) error { return os.Remove(filepath.Join(s, "state.bin")) }},
-		{"what describes it", func(s string) error { return os.Remove(filepath.Join(s, "meta.json")) }},
+		{"the metadata", func(s string) error { return os.Remove(filepath.Join(s, "meta.json")) }},
 		{"all of it", os.RemoveAll},
 	} {
-		for _, n := range []int{10, 100} { // the log keeps 20 entries behind a snapshot
+		for _, n := range []int{10, 100} { // the log retains 20 entries before a snapshot
 			dir, want := filled(t, Bolt, n)
 			snaps, err := filepath.Glob(filepath.Join(dir, "snapshots", "*"))
 			if err != nil || len(snaps) != 1 {
@@ -233,7 +233,7 @@ func TestADamagedSnapshotIsDoneWithoutWhereTheLogHasItAll(t *testing.T) {
 				t.Fatal(err)
 			}
 			synctest.Test(t, func(t *testing.T) {
-				node, stop, err := lone(t, dir, Bolt)
+				node, stop, err := openSingle(t, dir, Bolt)
 				if n == 100 {
 					if !errors.Is(err, ErrPossiblyCorrupt) || !strings.Contains(err.Error(), snaps[0]) {
 						t.Errorf("without %s: %v", tt.what, err)
@@ -244,7 +244,7 @@ func TestADamagedSnapshotIsDoneWithoutWhereTheLogHasItAll(t *testing.T) {
 					t.Fatalf("without %s, which the log has: %v", tt.what, err)
 				}
 				if dump(t, node.State()) != want {
-					t.Errorf("without %s the state is another", tt.what)
+					t.Errorf("without %s the state differs", tt.what)
 				}
 				if err := stop(); err != nil {
 					t.Error(err)
@@ -254,13 +254,13 @@ func TestADamagedSnapshotIsDoneWithoutWhereTheLogHasItAll(t *testing.T) {
 	}
 }
 
-func TestAFreePageThatIsInUseIsSeenBeforeItIsWritten(t *testing.T) {
+func TestInvalidFreeListIsDetected(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "x")
 	db, err := bbolt.Open(path, 0o600, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
-	for i := range 5 { // each leaves pages free
+	for i := range 5 { // each update frees pages
 		err = errors.Join(err, db.Update(func(tx *bbolt.Tx) error {
 			b, err := tx.CreateBucketIfNotExists([]byte("a"))
 			return errors.Join(err, b.Put([]byte{byte(i)}, make([]byte, 9000)))
@@ -280,11 +280,11 @@ func TestAFreePageThatIsInUseIsSeenBeforeItIsWritten(t *testing.T) {
 		}
 	}
 	if err := walkBolt(b); err == nil {
-		t.Error("a page past the end is taken for free")
+		t.Error("a free page beyond the end of the file was accepted")
 	}
 }
 
-func FuzzWalkBoltTakesNoBytesForGranted(f *testing.F) {
+func FuzzWalkBolt(f *testing.F) {
 	dir := f.TempDir()
 	db, err := bbolt.Open(filepath.Join(dir, "x"), 0o600, &bbolt.Options{NoFreelistSync: true})
 	if err != nil {
@@ -443,9 +443,8 @@ func BenchmarkCommit(b *testing.B) {
 	}
 }
 
-// TestALogThatEndsBeforeWhatWasTakenOfItIsInDoubt: entries that were acknowledged are gone,
-// and with them perhaps a vote that they stand for.
-func TestALogThatEndsBeforeWhatWasTakenOfItIsInDoubt(t *testing.T) {
+// Acknowledged entries are missing, and a vote may be too.
+func TestLogEndingBeforeItsSnapshotIsRejected(t *testing.T) {
 	dir, _ := filled(t, Bolt, 100)
 	file := Config{Dir: dir}.file()
 	log, err := raftboltdb.New(raftboltdb.Options{Path: file})
@@ -458,12 +457,12 @@ func TestALogThatEndsBeforeWhatWasTakenOfItIsInDoubt(t *testing.T) {
 		t.Fatal(err)
 	}
 	synctest.Test(t, func(t *testing.T) {
-		_, stop, err := lone(t, dir, Bolt)
+		_, stop, err := openSingle(t, dir, Bolt)
 		if !errors.Is(err, ErrPossiblyCorrupt) || !strings.Contains(err.Error(), "but a snapshot of it goes up to") {
 			t.Errorf("%v", err)
 		}
 		if err == nil {
-			stop() //nolint:errcheck // it should not have begun
+			stop()
 		}
 	})
 }

@@ -8,13 +8,13 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// TestAServerThatCouldNotHandOverLeadsAgain has a leader asked three times to hand over to
-// a server that it does not reach, and then lose the leadership for another reason.
-// Whether the library's transfer is stuck then is up to chance.
-func TestAServerThatCouldNotHandOverLeadsAgain(t *testing.T) {
+// TestServerLeadsAgainAfterFailedTransfer makes a leader attempt three transfers to an
+// unreachable server, and then lose its leadership for another reason. The library's transfer
+// hangs only in some runs.
+func TestServerLeadsAgainAfterFailedTransfer(t *testing.T) {
 	leadsAgain := func(c *cluster, handOver func(old, to *server)) bool {
 		old := c.commit(put("before"))
-		c.agree()
+		c.converge()
 		var to, other *server
 		for _, s := range c.servers {
 			if s != old && to == nil {
@@ -34,8 +34,8 @@ func TestAServerThatCouldNotHandOverLeadsAgain(t *testing.T) {
 		time.Sleep(time.Minute)
 		c.net.Rejoin(string(old.id))
 		c.commit(put("healed"))
-		c.agree()
-		for range 10 { // until it leads again, one way or another
+		c.converge()
+		for range 10 { // until it is the leader again
 			if s := c.leader(); s != old {
 				_ = s.raft.LeadershipTransferToServer(raft.ServerID(old.id), raft.ServerAddress(address(old.id))).Error()
 			}
@@ -50,7 +50,7 @@ func TestAServerThatCouldNotHandOverLeadsAgain(t *testing.T) {
 	stuck := false
 	for i := 0; i < 300 && !stuck; i++ {
 		func() {
-			defer func() { _ = recover() }() // the bubble's: the goroutine of a transfer that is stuck is left over
+			defer func() { _ = recover() }() // synctest panics because the hung transfer leaks a goroutine
 			synctest.Test(t, func(t *testing.T) {
 				stuck = !leadsAgain(newCluster(t, 3, nil), func(old, to *server) {
 					_ = old.raft.LeadershipTransferToServer(raft.ServerID(to.id), raft.ServerAddress(address(to.id))).Error()
@@ -64,7 +64,7 @@ func TestAServerThatCouldNotHandOverLeadsAgain(t *testing.T) {
 	for range 6 {
 		synctest.Test(t, func(t *testing.T) {
 			if !leadsAgain(newCluster(t, 3, nil), func(old, to *server) { _ = old.TransferLeadership(t.Context(), to.id) }) {
-				t.Error("it leads, and refuses all that is proposed")
+				t.Error("the server is the leader again but rejects all proposals")
 			}
 		})
 	}

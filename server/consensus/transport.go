@@ -14,36 +14,36 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// errStalled is what raft gets for an append while the gate is shut.
+// errStalled is returned for appends while replication is suspended.
 var errStalled = errors.New("replication is suspended because the local log store has stalled")
 
-// transport is raft's NetworkTransport with two guards: the stall gate, which
-// stops a leader whose disk hangs from holding its followers, and the heartbeat
-// filter (raft#695). What elects is asked again where an old connection was closed.
+// transport wraps raft's NetworkTransport. It suspends replication during a stall, so that
+// followers replace a leader with a hung disk. It filters heartbeats (raft#695), and retries
+// election RPCs that fail on a closed pooled connection.
 type transport struct {
 	*raft.NetworkTransport
-	dog    *watchdog
-	disk   *diskWriter
-	target func(raft.ServerID, raft.ServerAddress) raft.ServerAddress
-	leader atomic.Pointer[sender] // see noteLeader
-	raft   atomic.Pointer[raft.Raft]
-	rpcs   chan raft.RPC
-	done   chan struct{}
-	once   sync.Once
+	watchdog *watchdog
+	disk     *diskWriter
+	target   func(raft.ServerID, raft.ServerAddress) raft.ServerAddress
+	leader   atomic.Pointer[sender] // see noteLeader
+	raft     atomic.Pointer[raft.Raft]
+	rpcs     chan raft.RPC
+	done     chan struct{}
+	once     sync.Once
 
-	number atomic.Uint64 // of the newest append, or of the newest question who follows us
+	sequence atomic.Uint64 // sequence number of the latest append or leadership verification
 
 	mu         sync.Mutex // guards all below
 	peers      map[raft.ServerID]contact
 	rejections map[raft.ServerID]rejection
 }
 
-// contact is what a peer's newest answer to an append said.
+// contact is a peer's latest response to an append.
 type contact struct {
 	at        time.Time
-	took      uint64 // number of the newest append that it took from us as its leader
-	term      uint64 // its current term
-	lastIndex uint64 // in its log
+	acked     uint64 // sequence number of the latest append to which it responded in the sender's term
+	term      uint64 // the peer's current term
+	lastIndex uint64 // last index in the peer's log
 }
 
 var (
@@ -52,21 +52,21 @@ var (
 	_ raft.WithClose   = (*transport)(nil)
 )
 
-func newTransport(cfg Config, dog *watchdog, disk *diskWriter, logger hclogger) *transport {
+func newTransport(cfg Config, wd *watchdog, disk *diskWriter, logger hclogger) *transport {
 	t := &transport{
 		NetworkTransport: raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
 			Stream: cfg.Stream, MaxPool: transportPool, Timeout: transportTimeout, MaxRPCsInFlight: maxInFlight, Logger: logger,
 		}),
-		dog: dog, rpcs: make(chan raft.RPC), done: make(chan struct{}), peers: map[raft.ServerID]contact{},
+		watchdog: wd, rpcs: make(chan raft.RPC), done: make(chan struct{}), peers: map[raft.ServerID]contact{},
 		disk: disk, target: cfg.target, rejections: map[raft.ServerID]rejection{},
 	}
 	go t.forward()
 	return t
 }
 
-// follow tells the transport whose state the heartbeat filter looks at. Until
-// then all heartbeats go through the main queue.
-func (t *transport) follow(r *raft.Raft) { t.raft.Store(r) }
+// attach gives the heartbeat filter access to raft's state. Until then, all heartbeats go
+// through the main queue.
+func (t *transport) attach(r *raft.Raft) { t.raft.Store(r) }
 
 // forward moves requests to the queue that the heartbeat filter also feeds. It
 // ends with Close.
@@ -81,11 +81,13 @@ func (t *transport) forward() {
 	}
 }
 
-// enqueue hands raft a request. An append says how far the leader has committed
-// when it is sent, but how much it brings is decided before, and so long ago if
-// the peer did not answer for a while. Raft would commit that far in what this
-// server has, whoever wrote it; only up to the end of the append is it proven to
-// be the leader's (Ongaro's thesis, figure 3.1, AppendEntries, rule 5).
+// enqueue passes an incoming request to raft.
+//
+// The leader selects an append's entries before it reads its commit index, possibly long
+// before if the peer was not responding. Raft would commit local entries up to that index,
+// whichever leader wrote them. Only the entries up to the end of the append are known to match
+// the leader's, so the index is capped there (Ongaro's thesis, figure 3.1, AppendEntries, rule
+// 5).
 func (t *transport) enqueue(rpc raft.RPC) {
 	switch c := rpc.Command.(type) {
 	case *raft.AppendEntriesRequest:
@@ -93,17 +95,17 @@ func (t *transport) enqueue(rpc raft.RPC) {
 	case *raft.RequestVoteRequest:
 		nameCandidate(c)
 	case *raft.InstallSnapshotRequest:
-		if t.holds(c) {
+		if t.alreadyCommitted(c) {
 			_, err := io.Copy(io.Discard, rpc.Reader)
 			rpc.Respond(&raft.InstallSnapshotResponse{RPCHeader: c.RPCHeader, Term: c.Term, Success: true}, err)
 			return
 		}
 	}
-	t.give(rpc)
+	t.deliver(rpc)
 }
 
-// give passes a request to raft's main loop, or rejects it while that waits for the disk.
-func (t *transport) give(rpc raft.RPC) {
+// deliver passes a request to raft's main loop, or rejects it while that waits for the disk.
+func (t *transport) deliver(rpc raft.RPC) {
 	for {
 		failing, err := t.disk.state()
 		if err != nil {
@@ -121,20 +123,21 @@ func (t *transport) give(rpc raft.RPC) {
 	}
 }
 
-// holds reports whether all that a snapshot has is committed here. Raft would take the
-// state back to it: one that was long under way comes after what followed it. It is
-// asked after a heartbeat of the same leader, when raft is done with what came before.
-func (t *transport) holds(c *raft.InstallSnapshotRequest) bool {
+// alreadyCommitted reports whether all entries of a snapshot are committed locally. A delayed
+// snapshot can arrive after later entries, and raft would revert the state to it. The check
+// first sends raft a heartbeat from the same leader, so that all earlier requests have been
+// processed.
+func (t *transport) alreadyCommitted(c *raft.InstallSnapshotRequest) bool {
 	r := t.raft.Load()
 	if r == nil {
 		return false
 	}
 	answer := make(chan raft.RPCResponse, 1)
-	t.give(raft.RPC{Command: &raft.AppendEntriesRequest{RPCHeader: c.RPCHeader, Term: c.Term}, RespChan: answer})
+	t.deliver(raft.RPC{Command: &raft.AppendEntriesRequest{RPCHeader: c.RPCHeader, Term: c.Term}, RespChan: answer})
 	select {
 	case a := <-answer:
-		took, ok := a.Response.(*raft.AppendEntriesResponse)
-		return ok && took.Success && c.LastLogIndex <= max(r.CommitIndex(), r.AppliedIndex())
+		resp, ok := a.Response.(*raft.AppendEntriesResponse)
+		return ok && resp.Success && c.LastLogIndex <= max(r.CommitIndex(), r.AppliedIndex())
 	case <-t.done:
 		return false
 	}
@@ -163,19 +166,19 @@ func (t *transport) SetHeartbeatHandler(fast func(raft.RPC)) {
 
 // AppendEntries sends entries or a heartbeat, unless the log store has stalled.
 func (t *transport) AppendEntries(id raft.ServerID, to raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
-	if t.dog.shut() {
+	if t.watchdog.isStalled() {
 		return errStalled
 	}
-	number := t.number.Add(1)
+	number := t.sequence.Add(1)
 	err := t.NetworkTransport.AppendEntries(id, t.target(id, to), req, resp)
 	t.noteWrite(id, resp.Success && req.PrevLogEntry+uint64(len(req.Entries)) > 0, err) // a heartbeat needs no disk
 	if err != nil {
 		return err
 	}
 	t.mu.Lock()
-	c := contact{at: time.Now(), took: t.peers[id].took, term: resp.Term, lastIndex: resp.LastLog}
+	c := contact{at: time.Now(), acked: t.peers[id].acked, term: resp.Term, lastIndex: resp.LastLog}
 	if resp.Term == req.Term {
-		c.took = max(c.took, number)
+		c.acked = max(c.acked, number)
 	}
 	t.peers[id] = c
 	t.mu.Unlock()
@@ -185,7 +188,7 @@ func (t *transport) AppendEntries(id raft.ServerID, to raft.ServerAddress, req *
 // InstallSnapshot sends a snapshot, unless the log store has stalled. Followers would
 // count it as contact with a working leader.
 func (t *transport) InstallSnapshot(id raft.ServerID, to raft.ServerAddress, req *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader) error {
-	if t.dog.shut() {
+	if t.watchdog.isStalled() {
 		return errStalled
 	}
 	err := t.NetworkTransport.InstallSnapshot(id, t.target(id, to), req, resp, data)
@@ -197,31 +200,31 @@ func (t *transport) InstallSnapshot(id raft.ServerID, to raft.ServerAddress, req
 // maxInFlight exceeds 1, a pipeline sends an empty append every CommitTimeout, so
 // blocking AppendEntries alone is not enough.
 func (t *transport) AppendEntriesPipeline(id raft.ServerID, to raft.ServerAddress) (raft.AppendPipeline, error) {
-	if t.dog.shut() {
+	if t.watchdog.isStalled() {
 		return nil, errStalled
 	}
 	p, err := t.NetworkTransport.AppendEntriesPipeline(id, t.target(id, to))
 	if err != nil {
-		return nil, err // as it is: raft compares it
+		return nil, err // unwrapped, because raft compares it
 	}
-	return gatedPipeline{p, t.dog}, nil
+	return gatedPipeline{p, t.watchdog}, nil
 }
 
 type gatedPipeline struct {
 	raft.AppendPipeline
-	dog *watchdog
+	watchdog *watchdog
 }
 
 func (p gatedPipeline) AppendEntries(req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
-	if p.dog.shut() {
+	if p.watchdog.isStalled() {
 		return nil, errStalled
 	}
 	return p.AppendPipeline.AppendEntries(req, resp)
 }
 
-// afresh calls again while a connection from the pool turns out to be closed: by a
-// peer that was restarted long ago. Without, an election waits for another time-out.
-func afresh(call func() error) (err error) {
+// retryIfClosed repeats call while it fails on a pooled connection that the peer has closed,
+// for example in an earlier restart. Otherwise an election would wait for another timeout.
+func retryIfClosed(call func() error) (err error) {
 	for range transportPool + 1 {
 		if err = call(); !slices.ContainsFunc([]error{io.EOF, net.ErrClosed, syscall.EPIPE, syscall.ECONNRESET}, func(closed error) bool { return errors.Is(err, closed) }) {
 			break
@@ -232,20 +235,20 @@ func afresh(call func() error) (err error) {
 
 // RequestVote requests a vote. It is safe to retry.
 func (t *transport) RequestVote(id raft.ServerID, to raft.ServerAddress, req *raft.RequestVoteRequest, resp *raft.RequestVoteResponse) error {
-	return afresh(func() error { return t.NetworkTransport.RequestVote(id, t.target(id, to), req, resp) })
+	return retryIfClosed(func() error { return t.NetworkTransport.RequestVote(id, t.target(id, to), req, resp) })
 }
 
 // RequestPreVote asks whether a peer would grant its vote.
 func (t *transport) RequestPreVote(id raft.ServerID, to raft.ServerAddress, req *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse) error {
-	return afresh(func() error { return t.NetworkTransport.RequestPreVote(id, t.target(id, to), req, resp) })
+	return retryIfClosed(func() error { return t.NetworkTransport.RequestPreVote(id, t.target(id, to), req, resp) })
 }
 
 // TimeoutNow asks a peer to start an election.
 func (t *transport) TimeoutNow(id raft.ServerID, to raft.ServerAddress, req *raft.TimeoutNowRequest, resp *raft.TimeoutNowResponse) error {
-	return afresh(func() error { return t.NetworkTransport.TimeoutNow(id, t.target(id, to), req, resp) })
+	return retryIfClosed(func() error { return t.NetworkTransport.TimeoutNow(id, t.target(id, to), req, resp) })
 }
 
-// contact is the newest answer of a peer; false if it never gave one.
+// contact returns a peer's latest response, or false if it has never responded.
 func (t *transport) contact(id raft.ServerID) (contact, bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -253,8 +256,8 @@ func (t *transport) contact(id raft.ServerID) (contact, bool) {
 	return c, ok
 }
 
-// successor is the voter with the newest log among those heard within recent;
-// the first by id of equals.
+// successor returns the voter with the newest log among those that responded within recent and
+// can write. The lowest ID breaks a tie.
 func (t *transport) successor(voters []raft.Server, recent time.Duration) (raft.ServerID, raft.ServerAddress, bool) {
 	var best raft.Server
 	newest, found := contact{}, false
@@ -270,8 +273,8 @@ func (t *transport) successor(voters []raft.Server, recent time.Duration) (raft.
 	return best.ID, best.Address, found
 }
 
-// takeOver sends TimeoutNow, past the gate.
-func (t *transport) takeOver(self, id raft.ServerID, to raft.ServerAddress) error {
+// requestTakeover sends TimeoutNow, even while replication is suspended.
+func (t *transport) requestTakeover(self, id raft.ServerID, to raft.ServerAddress) error {
 	req := raft.TimeoutNowRequest{RPCHeader: raft.RPCHeader{
 		ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(self), Addr: t.EncodePeer(self, t.LocalAddr()),
 	}}

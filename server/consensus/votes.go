@@ -18,13 +18,12 @@ import (
 // guarantees.
 var ErrPossiblyCorrupt = errors.New("the stored Raft log or vote may be corrupt")
 
-// doubt wraps a reason.
-func doubt(format string, args ...any) error {
+// corruptf formats an error that wraps ErrPossiblyCorrupt.
+func corruptf(format string, args ...any) error {
 	return fmt.Errorf("%w: %w", ErrPossiblyCorrupt, fmt.Errorf(format, args...))
 }
 
-// The keys by which raft asks for its term and vote, and ours, under which both
-// lie in one record.
+// The keys that raft uses for its term and vote, and the key of the record that stores both.
 var (
 	keyCurrentTerm = []byte("CurrentTerm")
 	keyVoteTerm    = []byte("LastVoteTerm")
@@ -34,30 +33,29 @@ var (
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// voteStore keeps raft's term and vote in one checksummed record, written in
-// one transaction. The library writes the vote's term and its candidate one
-// after the other (raft#661): a crash between them leaves a vote for somebody
-// else. The term never falls.
+// voteStore keeps raft's term and vote in one checksummed record, written in one transaction.
+// The library writes the vote's term and candidate separately (raft#661), so a crash in
+// between would leave a vote for the wrong candidate. The term never decreases.
 type voteStore struct {
 	inner raft.StableStore
 	disk  *diskWriter
 
 	mu      sync.Mutex // guards all below
 	saved   vote
-	pending uint64 // term of a vote whose candidate comes next
+	pending uint64 // term of a vote whose candidate has not been set yet
 }
 
-// vote is the record.
+// vote is the stored record.
 type vote struct {
-	server   forestall.ServerID // whose it is
+	server   forestall.ServerID // owner of the data directory
 	term     uint64
 	voteTerm uint64
-	voteFor  []byte // nil: did not vote
+	voteFor  []byte // nil if the server has not voted
 }
 
 var _ raft.StableStore = (*voteStore)(nil)
 
-// openVotes reads the record, or begins one for a fresh directory.
+// openVotes reads the stored record, or starts an empty one for a new directory.
 func openVotes(inner raft.StableStore, server forestall.ServerID) (*voteStore, error) {
 	s := &voteStore{inner: inner, saved: vote{server: server}}
 	b, err := read(inner, keyRecord)
@@ -68,7 +66,7 @@ func openVotes(inner raft.StableStore, server forestall.ServerID) (*voteStore, e
 		return s, nil
 	}
 	if s.saved, err = decodeVote(b); err != nil {
-		return nil, doubt("vote: %w", err)
+		return nil, corruptf("vote: %w", err)
 	}
 	if s.saved.server != server {
 		return nil, fmt.Errorf("the data directory belongs to server %s, not %s; give each server a directory of its own", s.saved.server, server)
@@ -76,7 +74,7 @@ func openVotes(inner raft.StableStore, server forestall.ServerID) (*voteStore, e
 	return s, nil
 }
 
-// read is the value of a key; nil if there is none.
+// read returns the value of key, or nil if there is none.
 func read(s raft.StableStore, key []byte) ([]byte, error) {
 	b, err := s.Get(key)
 	if err != nil && err.Error() != "not found" { // no store exports its error
@@ -158,8 +156,8 @@ func (s *voteStore) Get(key []byte) ([]byte, error) {
 	return bytes.Clone(s.saved.voteFor), nil
 }
 
-// encode is CRC-32C, term, vote's term, length and text of server and
-// candidate; a length of candidate + 1, so that nil and empty differ.
+// encode returns the CRC-32C, the term, the vote's term, and the length-prefixed server and
+// candidate. The candidate's length is stored plus one, to distinguish nil from empty.
 func (v vote) encode() []byte {
 	b := make([]byte, 4, 64)
 	b = binary.BigEndian.AppendUint64(b, v.term)
