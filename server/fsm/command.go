@@ -63,6 +63,37 @@ const (
 	TriggerRollBack     Trigger = "T19" // a step is rolled back
 )
 
+var triggerNames = map[Trigger]string{
+	TriggerAdd:          "add",
+	TriggerReady:        "ready",
+	TriggerUnready:      "unready",
+	TriggerDegrade:      "degrade",
+	TriggerClear:        "clear",
+	TriggerExpire:       "expire",
+	TriggerFail:         "fail",
+	TriggerDrain:        "drain",
+	TriggerFence:        "fence",
+	TriggerQuarantine:   "quarantine",
+	TriggerActivate:     "activate",
+	TriggerShiftTraffic: "shift-traffic",
+	TriggerFenceFailed:  "fence-failed",
+	TriggerRejoin:       "rejoin",
+	TriggerRetire:       "retire",
+	TriggerFailback:     "failback",
+	TriggerRecover:      "recover",
+	TriggerAbort:        "abort",
+	TriggerRollBack:     "roll-back",
+}
+
+// Name returns the name that events and errors use for t, such as "fail" or "roll-back".
+// For an unknown trigger it returns the stored value.
+func (t Trigger) Name() string {
+	if name, ok := triggerNames[t]; ok {
+		return name
+	}
+	return string(t)
+}
+
 // Proof is the kind of evidence that a former writer can no longer write (safety rule
 // 1).
 type Proof string

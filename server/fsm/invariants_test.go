@@ -281,7 +281,7 @@ func TestInvariantsHoldUnderAnyCommands(t *testing.T) {
 			for i, r := range e.Requests {
 				for _, c := range r.Commands {
 					if tr, ok := c.(Transition); ok && results[i].Err == nil && r.ID == "" {
-						done[string(tr.Trigger)]++
+						done[tr.Trigger.Name()]++
 					}
 				}
 			}

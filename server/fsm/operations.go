@@ -483,7 +483,7 @@ func (t *tx) mayGrant(g forestall.Group, o forestall.Operation, p Proof) error {
 	holderActive := false
 	for _, r := range t.ResourcesOf(o.Group) {
 		if r.ID != holder && mayWrite(r) {
-			return refusef("guard proof: %s is still %s in phase %s; fence it first (T10)", r.ID, r.Role, r.Phase)
+			return refusef("guard proof: %s is still %s in phase %s; fence it first", r.ID, r.Role, r.Phase)
 		}
 		holderActive = holderActive || r.ID == holder && r.IsActive()
 	}

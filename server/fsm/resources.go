@@ -31,11 +31,11 @@ func (t *tx) addResource(c AddResource) error {
 	o, err := t.runningOperation(g, c.Claim)
 	switch {
 	case err != nil:
-		return fmt.Errorf("T1 of %s: %w", r.ID, err)
+		return fmt.Errorf("add resource %s: %w", r.ID, err)
 	case o.State == forestall.Undoing:
-		return refusef("T1 of %s: operation %s is rolling back", r.ID, o.ID)
+		return refusef("add resource %s: operation %s is rolling back", r.ID, o.ID)
 	case !slices.Contains(provisionKinds, o.Kind):
-		return refusef("T1 of %s: a %s operation cannot add resources", r.ID, o.Kind)
+		return refusef("add resource %s: a %s operation cannot add resources", r.ID, o.Kind)
 	}
 	r.Environment = n.Environment
 	r.Role, r.Health, r.Phase = forestall.RoleNone, forestall.Unknown, forestall.Provisioning
@@ -46,7 +46,7 @@ func (t *tx) addResource(c AddResource) error {
 	r.Artifact = t.releaseOf(r.ID, g, o)
 	r.HealthSince, r.PhaseSince = t.now, t.now
 	if err := cmp.Or(t.checkNotDelegatedIn(r.Group, r.Environment), t.mayPlaceAssumed(r), t.mayPlace(g, o, r, n)); err != nil {
-		return fmt.Errorf("T1 of %s: %w", r.ID, err)
+		return fmt.Errorf("add resource %s: %w", r.ID, err)
 	}
 	t.putResource(r)
 	t.emitResource(EventResourceAdded, info, r, "provisioning resource %s of group %s on node %s in %s for operation %s", r.ID, r.Group, r.Node, r.Environment, o.ID)
@@ -145,7 +145,7 @@ func (t *tx) removeResource(c RemoveResource) error {
 	case r.Claim != "" && r.Claim != o.ID:
 		return refusef("remove %s: guard claim: operation %s uses it", r.ID, r.Claim)
 	case r.Phase != forestall.Retiring:
-		return refusef("remove %s: the phase is %s but must be retiring (T15)", r.ID, r.Phase)
+		return refusef("remove %s: the phase is %s but must be retiring", r.ID, r.Phase)
 	}
 	if err := t.checkNotRouted(r); err != nil {
 		return fmt.Errorf("remove %s: %w", r.ID, err)

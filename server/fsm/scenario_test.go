@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"reflect"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -192,6 +193,12 @@ func (p *player) parse(text string) Command {
 		name, value, _ := strings.Cut(w, "=")
 		f := p.field(v, name)
 		switch f.Interface().(type) {
+		case Trigger:
+			i := slices.IndexFunc(allTriggers, func(t Trigger) bool { return t.Name() == value })
+			if i < 0 {
+				p.t.Fatalf("unknown trigger %q", value)
+			}
+			f.Set(reflect.ValueOf(allTriggers[i]))
 		case time.Time:
 			d, err := time.ParseDuration(value)
 			p.check(err)

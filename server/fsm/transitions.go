@@ -379,9 +379,9 @@ func (t *tx) transition(c Transition) error {
 	}
 	from, to := triple(r.Role, r.Health, r.Phase), requestedTriple(c)
 	if first != nil {
-		return fmt.Errorf("%s of %s from %s to %s: %w", c.Trigger, r.ID, from, to, first)
+		return fmt.Errorf("transition %s of %s from %s to %s: %w", c.Trigger.Name(), r.ID, from, to, first)
 	}
-	return refusef("%s of %s from %s to %s: %s", c.Trigger, r.ID, from, to, describeAllowed(c.Trigger))
+	return refusef("transition %s of %s from %s to %s: %s", c.Trigger.Name(), r.ID, from, to, describeAllowed(c.Trigger))
 }
 
 // describeAllowed describes the transitions that a trigger allows, for an error message.
@@ -531,13 +531,13 @@ func (t *tx) emitTransition(row *rule, m *pendingTransition, r forestall.Resourc
 		case r.Health == forestall.HealthFailed, r.Health == forestall.HealthDegraded:
 			severity = warning
 		}
-		t.emitResource(EventResourceHealth, severity, r, "%s is %s, was %s (%s: %s)", r.ID, r.Health, b.Health, row.trigger, r.Reason)
+		t.emitResource(EventResourceHealth, severity, r, "%s is %s, was %s (%s: %s)", r.ID, r.Health, b.Health, row.trigger.Name(), r.Reason)
 	}
 	if b.Role != r.Role {
-		t.emitResource(EventResourceRole, info, r, "%s has role %s, had %s (%s: %s)", r.ID, r.Role, b.Role, row.trigger, r.Reason)
+		t.emitResource(EventResourceRole, info, r, "%s has role %s, had %s (%s: %s)", r.ID, r.Role, b.Role, row.trigger.Name(), r.Reason)
 	}
 	if b.Phase != r.Phase {
-		t.emitResource(EventResourcePhase, info, r, "%s is in phase %s, was in %s (%s: %s)", r.ID, r.Phase, b.Phase, row.trigger, r.Reason)
+		t.emitResource(EventResourcePhase, info, r, "%s is in phase %s, was in %s (%s: %s)", r.ID, r.Phase, b.Phase, row.trigger.Name(), r.Reason)
 	}
 }
 

@@ -88,7 +88,7 @@ func (sc fixture) allows(trigger Trigger, to forestall.Resource) error {
 		Proof: proof, Hard: true, Observers: []forestall.NodeID{"e1", "w1"}, ReadyAt: noon,
 	})
 	if x, _ := t.Resource("x"); err == nil && triple(x.Role, x.Health, x.Phase) != triple(to.Role, to.Health, to.Phase) {
-		panic(fmt.Sprintf("%s: asked for %v, got %v", trigger, to, x))
+		panic(fmt.Sprintf("%s: asked for %v, got %v", trigger.Name(), to, x))
 	}
 	return err
 }
@@ -131,7 +131,7 @@ func TestAcceptedTransitionsMatchGolden(t *testing.T) {
 	fmt.Fprintln(&out, "Every transition (role/health/phase) that is accepted, of all 128 x 128 for each trigger;")
 	fmt.Fprintln(&out, "under which writer policy, and by which running operation. All others are refused.")
 	for _, trigger := range allTriggers {
-		fmt.Fprintf(&out, "\n%s", trigger)
+		fmt.Fprintf(&out, "\n%s", trigger.Name())
 		for i, row := range transitionRules {
 			if row.trigger == trigger {
 				names := make([]string, len(transitionRules[i].guards))
@@ -150,7 +150,7 @@ func TestAcceptedTransitionsMatchGolden(t *testing.T) {
 				if !listed(trigger, from, to) {
 					continue
 				}
-				fmt.Fprintf(&out, "%-4s %-32s -> %-32s %s\n", trigger, triple(from.Role, from.Health, from.Phase), triple(to.Role, to.Health, to.Phase), acceptedBy(trigger, from, to))
+				fmt.Fprintf(&out, "%-12s %-32s -> %-32s %s\n", trigger.Name(), triple(from.Role, from.Health, from.Phase), triple(to.Role, to.Health, to.Phase), acceptedBy(trigger, from, to))
 			}
 		}
 	}
@@ -180,20 +180,34 @@ func TestUnlistedTransitionsAreRejected(t *testing.T) {
 				}
 				err := tx.transition(Transition{Resource: "x", Trigger: trigger, Role: to.Role, Health: to.Health, Phase: to.Phase, Operation: "op", Epoch: 5, Hard: true, Proof: ProofGone})
 				if !errors.Is(err, forestall.ErrRefused) {
-					t.Fatalf("%s from %v to %v: %v", trigger, from, to, err)
+					t.Fatalf("%s from %v to %v: %v", trigger.Name(), from, to, err)
 				}
 			}
 			if x, _ := tx.Resource("x"); triple(x.Role, x.Health, x.Phase) != triple(from.Role, from.Health, from.Phase) {
-				t.Fatalf("%s: a refused transition changed %v", trigger, from)
+				t.Fatalf("%s: a refused transition changed %v", trigger.Name(), from)
 			}
 		}
+	}
+}
+
+// The stored values are part of the log format. The names appear only in messages.
+func TestTriggersKeepStoredValuesAndHaveUniqueNames(t *testing.T) {
+	seen := map[string]bool{}
+	for i, trigger := range allTriggers {
+		if want := fmt.Sprintf("T%d", i+1); string(trigger) != want || fmt.Sprint(trigger) != want {
+			t.Errorf("%s has the value %s, want %s", trigger.Name(), trigger, want)
+		}
+		if trigger.Name() == string(trigger) || seen[trigger.Name()] {
+			t.Errorf("%s has no name of its own: %s", trigger, trigger.Name())
+		}
+		seen[trigger.Name()] = true
 	}
 }
 
 func TestRejectionNamesTriggerStateAndGuard(t *testing.T) {
 	sc := fixture{from: forestall.Resource{Role: forestall.RoleWriter, Health: forestall.Healthy, Phase: forestall.Fencing}, writers: forestall.Single, kind: forestall.Switchover, state: forestall.Running}
 	err := sc.build().transition(Transition{Resource: "x", Trigger: TriggerQuarantine, Operation: "op", Epoch: 5})
-	for _, want := range []string{"T10", "writer/healthy/fencing", "guard proof", "x"} {
+	for _, want := range []string{"transition quarantine", "writer/healthy/fencing", "guard proof", "x"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%v does not name %q", err, want)
 		}
