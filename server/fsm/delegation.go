@@ -110,10 +110,17 @@ func (s State) delegationTarget(g forestall.Group) string {
 	if !slices.ContainsFunc(s.ResourcesOf(g.Spec.ID), spare) || slices.ContainsFunc(active, elsewhere) {
 		return ""
 	}
-	if loss := policy(g).OnControlLoss; writerPolicy(g) == forestall.Single && (!SiteOnly(g) || loss == forestall.Fence || permissiveness[loosestPolicy(g)] > permissiveness[loss]) {
+	if writerPolicy(g) == forestall.Single && leasePreventsDelegation(g) {
 		return ""
 	}
 	return s.DatacenterOf(active[0].Environment)
+}
+
+// leasePreventsDelegation reports whether the writer of g needs grants from other datacenters,
+// stops without servers, or may still use a more permissive policy than its spec has.
+func leasePreventsDelegation(g forestall.Group) bool {
+	loss := policy(g).OnControlLoss
+	return !SiteOnly(g) || loss == forestall.Fence || permissiveness[loosestPolicy(g)] > permissiveness[loss]
 }
 
 // targetOf returns the datacenter of the resource that o adds, removes or activates, or "".

@@ -148,7 +148,7 @@ func (t *tx) checkMoveOrder(g forestall.Group, o forestall.Operation) error {
 	d, _ := t.Resource(o.Destination)
 	for _, id := range unit {
 		other, _ := t.Group(id)
-		if running, ok := t.Operation(other.Operation); ok && id != g.Spec.ID && running.State != forestall.AwaitingApproval && slices.Contains(moveKinds, running.Kind) {
+		if running, ok := t.Operation(other.Operation); ok && id != g.Spec.ID && isStartedMove(running) {
 			return refusef("guard unit: %s of %s is running, and dependent groups move one at a time", running.ID, id)
 		}
 	}
@@ -162,6 +162,11 @@ func (t *tx) checkMoveOrder(g forestall.Group, o forestall.Operation) error {
 		}
 	}
 	return nil
+}
+
+// isStartedMove reports whether o is a move that is not waiting for approval.
+func isStartedMove(o forestall.Operation) bool {
+	return o.State != forestall.AwaitingApproval && slices.Contains(moveKinds, o.Kind)
 }
 
 // followsUnitMove reports whether o moves g to the target environment of its dependent groups.

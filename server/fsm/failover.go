@@ -23,9 +23,14 @@ func Preempts(policy forestall.WriterPolicy, old, next forestall.Operation) bool
 	case upkeep && old.NoReturn, Migrating(old):
 		return false
 	case next.Manual != nil:
-		return single || old.Relocates() || !slices.Contains(moveKinds, old.Kind) && old.Kind != forestall.RollingRestart || old.State == forestall.AwaitingApproval
+		return single || old.Relocates() || !shiftsTraffic(old.Kind) || old.State == forestall.AwaitingApproval
 	}
 	return single && InterruptsUpkeep(old, next)
+}
+
+// shiftsTraffic reports whether operations of kind k shift traffic between instances.
+func shiftsTraffic(k forestall.OperationKind) bool {
+	return slices.Contains(moveKinds, k) || k == forestall.RollingRestart
 }
 
 // InterruptsUpkeep reports whether next repairs the group while old only adds or removes a

@@ -136,7 +136,9 @@ func (t *tx) checkSpec(spec forestall.GroupSpec) forestall.FieldErrors {
 // has not passed a rollout, or on one that a rollout has already replaced.
 func (t *tx) conflictingRelease(spec forestall.GroupSpec) (forestall.Resource, bool) {
 	now, _ := t.Group(spec.ID)
-	if p := spec.Process; p == nil || p.Artifact == "" || now.Spec.Process == nil || now.Spec.Process.Artifact == p.Artifact || writerPolicy(forestall.Group{Spec: spec}) != forestall.Multi {
+	p := spec.Process
+	keepsRelease := p == nil || p.Artifact == "" || now.Spec.Process == nil || now.Spec.Process.Artifact == p.Artifact
+	if keepsRelease || writerPolicy(forestall.Group{Spec: spec}) != forestall.Multi {
 		return forestall.Resource{}, false
 	}
 	for _, r := range t.ResourcesOf(spec.ID) {
@@ -217,7 +219,8 @@ func (t *tx) deleteGroup(c DeleteGroup) error {
 	if err := cmp.Or(t.checkNotAssumed(c.ID), t.checkNoDependents(c.ID)); err != nil {
 		return err
 	}
-	if stops := c.Disposition == forestall.Stop || c.Disposition == forestall.HandBackAlone; stops && g.Spec.Members() != nil && g.Spec.Capabilities().Unmanaged {
+	stops := c.Disposition == forestall.Stop || c.Disposition == forestall.HandBackAlone
+	if stops && g.Spec.Members() != nil && g.Spec.Capabilities().Unmanaged {
 		c.Disposition = forestall.HandBack // the driver stops nothing
 	}
 	left := t.ResourcesOf(c.ID)

@@ -49,7 +49,7 @@ func (t *tx) startOperation(c StartOperation) error {
 			return refusef("%s: guard release: the group spec does not identify its release; use ${artifact} in process.command, set process.artifact, and apply the spec", what)
 		}
 	}
-	if r := o.Rollout; r != nil && (len(r.Steps) > 1 || r.Mirror > 0) && !slices.ContainsFunc(g.Spec.Probes, func(p forestall.ProbeSpec) bool { return p.Vantage != "peers" }) {
+	if r := o.Rollout; r != nil && (len(r.Steps) > 1 || r.Mirror > 0) && !hasLocalProbe(g.Spec) {
 		return refusef("%s: guard probes: no probe could detect a regression; add a probe whose vantage is own or all", what)
 	}
 	if r := o.Rollout; r != nil && r.Mirror > 0 && (g.Spec.Listen == nil || g.Spec.Listen.Protocol != forestall.ProtocolHTTP) {
@@ -92,6 +92,11 @@ func (t *tx) startOperation(c StartOperation) error {
 	t.countRestart(o)
 	t.emitOperation(EventOperationStarted, info, o, "%s of %s started by %s: %s", o.Kind, o.Group, o.RequestedBy, o.Reason)
 	return nil
+}
+
+// hasLocalProbe reports whether a probe of spec runs on the resource's own node.
+func hasLocalProbe(spec forestall.GroupSpec) bool {
+	return slices.ContainsFunc(spec.Probes, func(p forestall.ProbeSpec) bool { return p.Vantage != "peers" })
 }
 
 // displaceRunning enforces one operation per group. It cancels the current operation if that
@@ -164,7 +169,7 @@ func (t *tx) claimAll(g forestall.Group, o forestall.Operation) error {
 			return refusef("guard claim: %s %s is claimed by operation %s", part.name, r.ID, r.Claim)
 		case part.need.matches == nil || !part.need.matches(r):
 			return refusef("guard %s: %s is %s/%s/%s, and a %s needs %s", part.name, r.ID, r.Role, r.Health, r.Phase, o.Kind, part.need.description)
-		case part.name == "destination" && o.Kind != forestall.PreProvision && o.RequestedBy == ActorPlanner && r.HoldDownUntil.After(t.now) && !t.urgent(o):
+		case part.name == "destination" && t.holdDownBlocksClaim(o, r):
 			return refusef("guard hold-down: %s recently recovered and is not eligible for another %s", r.ID, r.HoldDownUntil.Sub(t.now))
 		}
 		t.claim(r, o.ID)
@@ -177,6 +182,12 @@ func (t *tx) claimAll(g forestall.Group, o forestall.Operation) error {
 		}
 	}
 	return nil
+}
+
+// holdDownBlocksClaim reports whether the hold-down of r keeps o from using it as its
+// destination.
+func (t *tx) holdDownBlocksClaim(o forestall.Operation, r forestall.Resource) bool {
+	return o.Kind != forestall.PreProvision && o.RequestedBy == ActorPlanner && r.HoldDownUntil.After(t.now) && !t.urgent(o)
 }
 
 func (t *tx) claim(r forestall.Resource, op forestall.OperationID) {
@@ -397,12 +408,19 @@ func (t *tx) chooseDestination(o *forestall.Operation, id forestall.ResourceID) 
 		return refusef("guard destination: %s is %s/%s/%s, not a usable standby", id, r.Role, r.Health, r.Phase)
 	}
 	fallback := t.Has(Availability) && o.Destination == o.Source // the former primary may be needed again
-	if old, ok := t.Resource(o.Destination); ok && !fallback && old.Claim == o.ID && o.Kind != forestall.Deprovision && (old.Phase == forestall.Steady || old.Phase == forestall.Quarantine) && !old.IsActive() {
+	if old, ok := t.Resource(o.Destination); ok && !fallback && mayReleaseClaim(*o, old) {
 		t.claim(old, "")
 	}
 	t.claim(r, o.ID)
 	o.Destination = id
 	return nil
+}
+
+// mayReleaseClaim reports whether o may release its former destination r, which must be
+// inactive and not in the middle of a transition.
+func mayReleaseClaim(o forestall.Operation, r forestall.Resource) bool {
+	return r.Claim == o.ID && o.Kind != forestall.Deprovision &&
+		(r.Phase == forestall.Steady || r.Phase == forestall.Quarantine) && !r.IsActive()
 }
 
 // escalate turns a planned move whose source has failed into a failover. An operation that was
@@ -528,7 +546,7 @@ func (t *tx) mayEnd(g forestall.Group, o forestall.Operation, c EndOperation) er
 		return refusef("guard state: an operation in state %s can only end as one of %v", o.State, allowed)
 	case c.State == forestall.Cancelled && len(o.Steps) > 1:
 		return refusef("guard state: the operation has started and must be rolled back instead of cancelled")
-	case o.NoReturn && c.State == forestall.FailedOperation && t.automatic() && t.activeCount(o.Group) == 0 && !((o.Kind == forestall.PreProvision || t.Replaceable(g)) && t.noneMayWrite(o.Group)):
+	case o.NoReturn && c.State == forestall.FailedOperation && t.automatic() && t.mustContinue(g, o):
 		return refusef("guard no-return: past the point of no return, the operation continues until %s has an active instance; only an operator can abandon it", o.Group)
 	}
 	for _, r := range t.ResourcesOf(o.Group) {
@@ -558,6 +576,16 @@ func (t *tx) mayEnd(g forestall.Group, o forestall.Operation, c EndOperation) er
 		return t.checkWeightsRestored(g, *o.Restore)
 	}
 	return nil
+}
+
+// mustContinue reports whether ending o would leave g without an active instance, in a state
+// from which the planner cannot safely place another.
+func (t *tx) mustContinue(g forestall.Group, o forestall.Operation) bool {
+	if t.activeCount(o.Group) != 0 {
+		return false
+	}
+	plannerCanRetry := (o.Kind == forestall.PreProvision || t.Replaceable(g)) && t.noneMayWrite(o.Group)
+	return !plannerCanRetry
 }
 
 // noneMayWrite reports whether all resources of a group are inactive or fenced (safety rule

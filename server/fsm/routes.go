@@ -94,10 +94,16 @@ func (t *tx) checkRoute(g forestall.Group, route forestall.Route, op forestall.O
 	if g.Deleting {
 		return nil // a group that is being deleted need not serve traffic
 	}
-	if o, _ := t.Operation(op); len(route.Endpoints) > 0 && total == 0 && !(writerPolicy(g) == forestall.Single && op != "") && o.Kind != forestall.RollingRestart { // routers queue clients while a writer moves
+	if o, _ := t.Operation(op); len(route.Endpoints) > 0 && total == 0 && !mayQueueClients(g, op, o.Kind) {
 		return badField("endpoints", describeWeights(route), "give at least one endpoint a weight above 0")
 	}
 	return t.checkRouteUsable(route)
+}
+
+// mayQueueClients reports whether operation op may set a route without weight, which makes
+// routers queue clients. op is empty for a manual route change.
+func mayQueueClients(g forestall.Group, op forestall.OperationID, kind forestall.OperationKind) bool {
+	return writerPolicy(g) == forestall.Single && op != "" || kind == forestall.RollingRestart
 }
 
 // checkRouteUsable enforces that, while a healthy resource is active, some traffic goes to a

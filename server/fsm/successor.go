@@ -25,7 +25,9 @@ func (s State) Successor(r forestall.Resource, flushing bool) bool {
 func (s State) isAsyncSuccessor(r forestall.Resource, flushing bool) bool {
 	g, _ := s.Group(r.Group)
 	can := g.Spec.Capabilities()
-	if !can.HoldsData || can.Sync.Standbys > 0 || can.Volatile && !flushing || can.FixedMembers || g.Spec.Policy.AutonomyFor[forestall.Failover] != forestall.Auto {
+	notAsynchronous := !can.HoldsData || can.Sync.Standbys > 0
+	mayBeEmpty := can.Volatile && !flushing
+	if notAsynchronous || mayBeEmpty || can.FixedMembers || g.Spec.Policy.AutonomyFor[forestall.Failover] != forestall.Auto {
 		return false
 	}
 	current := r.Phase == forestall.Steady || r.Phase == forestall.Provisioning && flushing
@@ -35,6 +37,12 @@ func (s State) isAsyncSuccessor(r forestall.Resource, flushing bool) bool {
 	op, _ := s.Operation(g.Operation)
 	return slices.ContainsFunc(s.ResourcesOf(r.Group), func(m forestall.Resource) bool {
 		primary := m.Role == forestall.RoleWriter || op.Kind == forestall.Failover && op.Source == m.ID
-		return primary && m.Health == forestall.HealthFailed && (flushing || r.Health != forestall.HealthFailed || m.HealthSince.Sub(r.HealthSince) <= sameFailureWindow)
+		return primary && m.Health == forestall.HealthFailed && (flushing || workedUntilFailureOf(r, m))
 	})
+}
+
+// workedUntilFailureOf reports whether standby r has not failed, or failed at most
+// sameFailureWindow before primary did.
+func workedUntilFailureOf(r, primary forestall.Resource) bool {
+	return r.Health != forestall.HealthFailed || primary.HealthSince.Sub(r.HealthSince) <= sameFailureWindow
 }

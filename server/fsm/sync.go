@@ -41,7 +41,7 @@ func (t *tx) orderSync(c OrderSync) error {
 			return refusef("%s: guard members: %s must be a resource of the group other than the writer", what, m)
 		}
 	}
-	if n := c.Next; n.K < 0 || n.K > len(n.Members) || n.K == 0 && len(n.Members) > 0 || !slices.IsSorted(n.Members) || len(slices.Compact(slices.Clone(n.Members))) != len(n.Members) {
+	if n := c.Next; invalidSyncSet(n) {
 		return badField("next", n.String(), "list distinct members in sorted order and require between 1 and all of them, or leave the set empty")
 	}
 	s := g.Sync
@@ -54,6 +54,12 @@ func (t *tx) orderSync(c OrderSync) error {
 	s.Held, s.Ordered, s.Settled, s.Since, s.Index = s.Held.Either(c.Next), c.Next, false, t.now, t.index
 	t.putSync(g, s, "synchronous standby set of %s is changing to %s; until then, commits are guaranteed on: %s", writer, s.Ordered, s.Held)
 	return nil
+}
+
+// invalidSyncSet reports whether K is out of range, or the members are unsorted or repeated.
+func invalidSyncSet(n forestall.SyncSet) bool {
+	badCount := n.K < 0 || n.K > len(n.Members) || n.K == 0 && len(n.Members) > 0
+	return badCount || !slices.IsSorted(n.Members) || len(slices.Compact(slices.Clone(n.Members))) != len(n.Members)
 }
 
 // settleSync records that the writer uses the ordered set, and that enough of its members have
@@ -72,7 +78,7 @@ func (t *tx) settleSync(c SettleSync) error {
 	}
 	have := map[forestall.ResourceID]bool{}
 	for _, h := range c.Have {
-		if slices.Contains(s.Ordered.Members, h.Resource) && c.From.Known() && h.Position.Timeline == c.From.Timeline && h.Position.Offset >= c.From.Offset {
+		if slices.Contains(s.Ordered.Members, h.Resource) && hasReached(h.Position, c.From) {
 			have[h.Resource] = true
 		}
 	}
@@ -82,6 +88,11 @@ func (t *tx) settleSync(c SettleSync) error {
 	s.Held, s.Settled = s.Ordered, true
 	t.putSync(g, s, "synchronous standby set of %s is now %s", s.Writer, s.Held)
 	return nil
+}
+
+// hasReached reports whether target is known, and at is at or past it on the same timeline.
+func hasReached(at, target forestall.Position) bool {
+	return target.Known() && at.Timeline == target.Timeline && at.Offset >= target.Offset
 }
 
 func (t *tx) putSync(g forestall.Group, s forestall.SyncState, format string, args ...any) {
@@ -125,10 +136,16 @@ func (t *tx) noteFollower(c NoteFollower) error {
 // replicated from it. The check is skipped if no data can be lost that way, or if an
 // operator requested the failover.
 func CheckReplicatedFrom(g forestall.Group, o forestall.Operation, r forestall.Resource) error {
-	if r.StaleSince.IsZero() || r.Tier == forestall.Cold || o.Kind != forestall.Failover || o.Final.Known() || MustKeepCommits(g, o) || mayLoseWrites(o) {
+	if r.StaleSince.IsZero() || r.Tier == forestall.Cold || allowsStaleStandby(g, o) {
 		return nil
 	}
 	return refusef("guard follower: %s has not replicated from %s since it became the writer", r.ID, o.Source)
+}
+
+// allowsStaleStandby reports whether o need not check that its destination has replicated from
+// the writer, because a stricter check applies or an operator has accepted data loss.
+func allowsStaleStandby(g forestall.Group, o forestall.Operation) bool {
+	return o.Kind != forestall.Failover || o.Final.Known() || MustKeepCommits(g, o) || mayLoseWrites(o)
 }
 
 // MustKeepCommits reports whether o must preserve every acknowledged commit although the

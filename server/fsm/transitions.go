@@ -306,10 +306,15 @@ func (s State) MayRenew(r forestall.ResourceID, epoch uint64) error {
 		return nil
 	case res.Role != forestall.RoleWriter:
 		return refusef("%s has role %s (%s)", r, res.Role, res.Phase)
-	case res.Phase == forestall.Fencing && !(op.Source == r && (op.State == forestall.Undoing || slices.Contains(plannedMoveKinds, op.Kind))):
+	case res.Phase == forestall.Fencing && !stopsGracefully(op, r):
 		return refusef("%s is being fenced", r)
 	}
 	return nil
+}
+
+// stopsGracefully reports whether r is the source of a planned move, or of a rollback.
+func stopsGracefully(op forestall.Operation, r forestall.ResourceID) bool {
+	return op.Source == r && (op.State == forestall.Undoing || slices.Contains(plannedMoveKinds, op.Kind))
 }
 
 // checkObserved guards TriggerFail. Either the resource's own agent saw all its processes
@@ -355,7 +360,7 @@ func (t *tx) transition(c Transition) error {
 		return unknown("resource", c.Resource)
 	}
 	g, _ := t.Group(r.Group)
-	if c.Role == "" && (c.Trigger == TriggerActivate && r.Phase == forestall.Activating || c.Trigger == TriggerRollBack && r.Phase == forestall.Quarantine) {
+	if c.Role == "" && becomesActive(c.Trigger, r.Phase) {
 		c.Role = activeRole(g)
 	}
 	m := &pendingTransition{Transition: c, before: r, group: g}
@@ -382,6 +387,11 @@ func (t *tx) transition(c Transition) error {
 		return fmt.Errorf("transition %s of %s from %s to %s: %w", c.Trigger.Name(), r.ID, from, to, first)
 	}
 	return refusef("transition %s of %s from %s to %s: %s", c.Trigger.Name(), r.ID, from, to, describeAllowed(c.Trigger))
+}
+
+// becomesActive reports whether trigger makes a resource in the given phase active.
+func becomesActive(trigger Trigger, from forestall.Phase) bool {
+	return trigger == TriggerActivate && from == forestall.Activating || trigger == TriggerRollBack && from == forestall.Quarantine
 }
 
 // describeAllowed describes the transitions that a trigger allows, for an error message.
