@@ -140,10 +140,15 @@ func (r run) destinationAgentGone() bool {
 func (r run) groupDown() bool {
 	lacking := MissingSyncStandbys(r.s, r.g) > 0
 	if waits := r.v.Seen[r.op.Source].Waits; waits != nil { // a new primary's synchronous standby set may still list the former one
-		lacking = lacking || len(slices.DeleteFunc(slices.Clone(r.s.ResourcesOf(r.op.Group)), func(m forestall.Resource) bool { return !isReplicating(m) })) < waits.K
+		lacking = lacking || r.replicatingCount() < waits.K
 	}
 	return lacking && !r.spec.Capabilities().Sync.Degrades ||
 		slices.ContainsFunc(r.activeResources(), func(m forestall.Resource) bool { return m.Health == forestall.HealthFailed })
+}
+
+// replicatingCount returns the number of the group's standbys that are replicating.
+func (r run) replicatingCount() int {
+	return len(slices.DeleteFunc(slices.Clone(r.s.ResourcesOf(r.op.Group)), func(m forestall.Resource) bool { return !isReplicating(m) }))
 }
 
 // sourceGone reports whether the source of a copy has failed, and its processes have exited or

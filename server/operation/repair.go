@@ -105,7 +105,8 @@ func (r run) restarted(res forestall.TaskResult) Step {
 	if moved || !r.forced() {
 		c = r.reassess(res)
 	}
-	elsewhere := moved && slices.ContainsFunc(r.g.Route.Endpoints, func(e forestall.Endpoint) bool { return e.Resource == r.src.ID && e.Address != res.Address })
+	outdated := func(e forestall.Endpoint) bool { return e.Resource == r.src.ID && e.Address != res.Address }
+	elsewhere := moved && slices.ContainsFunc(r.g.Route.Endpoints, outdated)
 	route, queued := r.g.Route, queueing(r.g.Route)
 	if queued {
 		route = serving(route, r.src.ID)
@@ -156,7 +157,7 @@ func (r run) restartWriter() Step {
 		return r.queueForRestart(r.nextEpoch("", forestall.Position{}), r.newStep(string(forestall.VerbActivate), "%s; epoch %d granted to %s for another attempt", res.Message, r.g.NextEpoch(), r.src.ID))
 	case res.Done:
 		return r.fail("%s is read-only: %s", r.src.ID, res.Message)
-	case fresh && !r.forced() && s.Running == "yes" && (s.Role == forestall.RoleStandby || s.Role == forestall.RoleWriter && s.Ready) && r.waited() <= restartWithin+taskSlack:
+	case fresh && !r.forced() && activatableInPlace(s) && r.waited() <= restartWithin+taskSlack:
 		// If it writes already, a new leader asks again and gets the result from the agent's journal.
 		return r.inFlight(t, res)
 	case fresh && s.Running == "no":
@@ -169,6 +170,11 @@ func (r run) restartWriter() Step {
 		return r.inFlight(kill, forestall.TaskResult{})
 	}
 	return wait("waiting for the agent to confirm that the processes of %s have exited", r.src.ID)
+}
+
+// activatableInPlace reports whether a writer is running, and is read-only or already ready.
+func activatableInPlace(s Observation) bool {
+	return s.Running == "yes" && (s.Role == forestall.RoleStandby || s.Role == forestall.RoleWriter && s.Ready)
 }
 
 // redirect applies the weights that an operator requested, or fails immediately with the

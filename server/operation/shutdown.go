@@ -40,9 +40,11 @@ func (r run) obstructsShutdown() string {
 	}
 	// Copying a new standby could delay the hand-over to an existing one for hours.
 	ready := func(m forestall.Resource) bool {
-		return m.Role == forestall.RoleStandby && m.Phase == forestall.Steady && m.Claim == "" && m.Health != forestall.HealthFailed && r.v.Connected[m.Node] && !r.shuttingDown(m.Node)
+		available := m.Role == forestall.RoleStandby && m.Phase == forestall.Steady && m.Claim == "" && m.Health != forestall.HealthFailed
+		return available && r.v.Connected[m.Node] && !r.shuttingDown(m.Node)
 	}
-	if r.op.Kind == forestall.PreProvision && r.op.RequestedBy == fsm.ActorPlanner && r.op.CreatedAt.Before(r.v.ShuttingDown[r.src.Node]) && slices.ContainsFunc(r.s.ResourcesOf(r.op.Group), ready) {
+	automaticCopy := r.op.Kind == forestall.PreProvision && r.op.RequestedBy == fsm.ActorPlanner
+	if automaticCopy && r.op.CreatedAt.Before(r.v.ShuttingDown[r.src.Node]) && slices.ContainsFunc(r.s.ResourcesOf(r.op.Group), ready) {
 		return "the source " + string(r.src.Node) + " is shutting down"
 	}
 	return ""

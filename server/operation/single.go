@@ -453,7 +453,7 @@ func (r run) awaitPromotion() Step {
 		failure = fmt.Sprintf("the agent on %s stopped reporting", r.dst.Node)
 	}
 	switch {
-	case failure != "" && r.reachable(r.dst) && r.v.Seen[r.dst.ID].Glass.IsZero() && r.attempts() < attemptsBeforeFence && r.now.Sub(StepStart(r.op)) < activateWithin && (!res.Refused || r.s.Has(fsm.EpochRetry)):
+	case failure != "" && r.mayRetryPromotion(res):
 		// Retry on the same host: it may have acknowledged writes that no other member has.
 		return r.retryPromotion(res, failure)
 	case failure != "" && (!r.v.Seen[r.dst.ID].Glass.IsZero() || r.isLastCandidate() && r.attempts() < attemptsBeforeFence):
@@ -471,6 +471,14 @@ func (r run) awaitPromotion() Step {
 		end.State, end.Error = forestall.FailedOperation, "no standby could be promoted: "+string(r.op.Source)+" is the primary again"
 	}
 	return do(serving, r.route(routing.Only(r.g.Route, r.dst.ID, cmp.Or(res.Address, r.dst.Address)), r.g.Epoch), end)
+}
+
+// mayRetryPromotion reports whether the failed promotion res may be retried immediately on the
+// same host. A refused one needs a new epoch, which requires EpochRetry.
+func (r run) mayRetryPromotion(res forestall.TaskResult) bool {
+	return r.reachable(r.dst) && r.v.Seen[r.dst.ID].Glass.IsZero() &&
+		r.attempts() < attemptsBeforeFence && r.now.Sub(StepStart(r.op)) < activateWithin &&
+		(!res.Refused || r.s.Has(fsm.EpochRetry))
 }
 
 // retryPromotion repeats the destination's activation. Only a refused task gets a new epoch,

@@ -57,7 +57,7 @@ func Synchronize(s fsm.State, id forestall.GroupID, v View, now time.Time) Step 
 	}
 	// The standbys of an isolated primary must stay eligible for the failover. Isolation is
 	// established only after the grace period.
-	if seen.Isolated || !seen.UnreachedSince.IsZero() && now.Sub(seen.UnreachedSince) < g.Spec.WithDefaults().Policy.OnFailure.Grace.D()+freshFor {
+	if seen.Isolated || mayBeIsolated(g, seen, now) {
 		can.Sync.Degrades = false
 	}
 	order := fsm.OrderSync{Group: id, Epoch: g.Epoch}
@@ -105,6 +105,12 @@ func Synchronize(s fsm.State, id forestall.GroupID, v View, now time.Time) Step 
 	return Step{Tasks: []forestall.Task{t}, Waiting: fmt.Sprintf("%s is applying the synchronous standby set (%s)", writer.ID, committed.Ordered)}
 }
 
+// mayBeIsolated reports whether probes of the primary fail on other nodes, but too recently for
+// its isolation to be established.
+func mayBeIsolated(g forestall.Group, seen Observation, now time.Time) bool {
+	return !seen.UnreachedSince.IsZero() && now.Sub(seen.UnreachedSince) < g.Spec.WithDefaults().Policy.OnFailure.Grace.D()+freshFor
+}
+
 // proposeSyncSet proposes order if the state machine accepts it. A set that names a removed
 // standby is rejected, so the step waits until there is a replacement.
 func proposeSyncSet(s fsm.State, now time.Time, order fsm.OrderSync) Step {
@@ -125,7 +131,8 @@ func usesSyncSet(seen Observation, ordered forestall.SyncSet) bool {
 
 // isReplicating reports whether m is a ready hot standby that is healthy or degraded.
 func isReplicating(m forestall.Resource) bool {
-	return m.Role == forestall.RoleStandby && m.Phase == forestall.Steady && m.Tier == forestall.Hot && (m.Health == forestall.Healthy || m.Health == forestall.HealthDegraded)
+	readyHotStandby := m.Role == forestall.RoleStandby && m.Phase == forestall.Steady && m.Tier == forestall.Hot
+	return readyHotStandby && (m.Health == forestall.Healthy || m.Health == forestall.HealthDegraded)
 }
 
 // MissingSyncStandbys returns the number of synchronous standbys that the primary of g is
@@ -148,7 +155,8 @@ func Blocking(s fsm.State, g forestall.Group, flush func(forestall.ResourceID) F
 	}
 	for _, m := range s.ResourcesOf(g.Spec.ID) {
 		f := flush(m.ID)
-		if confirms := f.Flushing && m.Role == forestall.RoleStandby || isReplicating(m) && !f.Stalled; confirms && (g.Sync.Index == 0 || slices.Contains(g.Sync.Ordered.Members, m.ID)) {
+		confirms := f.Flushing && m.Role == forestall.RoleStandby || isReplicating(m) && !f.Stalled
+		if confirms && (g.Sync.Index == 0 || slices.Contains(g.Sync.Ordered.Members, m.ID)) {
 			k--
 		}
 	}
@@ -199,7 +207,7 @@ func (r run) flushedPositions() (list []fsm.FlushedPosition, short string) {
 		s := r.v.Seen[m]
 		// With a quorum of one, every member has all acknowledged commits, so a position from
 		// before the writer stopped suffices.
-		if r.now.Sub(s.At) <= freshFor && s.Received.Known() && (held.Quorum() == 1 || !s.Unreplayed && s.At.Sub(r.src.PhaseSince) >= ClockSlack) {
+		if r.now.Sub(s.At) <= freshFor && s.Received.Known() && (held.Quorum() == 1 || r.positionIsFinal(s)) {
 			list = append(list, fsm.FlushedPosition{Resource: m, Position: s.Received})
 		}
 	}
@@ -207,6 +215,12 @@ func (r run) flushedPositions() (list []fsm.FlushedPosition, short string) {
 		return nil, fmt.Sprintf("every acknowledged write is on %s; %d of them reported a position, and %d must", held, len(list), held.Quorum())
 	}
 	return list, ""
+}
+
+// positionIsFinal reports whether a standby's position is complete, and was reported after the
+// source's last change of phase.
+func (r run) positionIsFinal(s Observation) bool {
+	return !s.Unreplayed && s.At.Sub(r.src.PhaseSince) >= ClockSlack
 }
 
 // notAheadOf returns the members of compared that are not ahead of id, including id. The most

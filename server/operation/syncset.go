@@ -57,7 +57,7 @@ func desiredSyncSet(p forestall.SyncPolicy, writer forestall.Resource, all []for
 			fit = append(fit, m.ID)
 		case ordered && (changed.After(primary.At) || isReplicating(m) && primary.At.Sub(s.Flush.At) < probesFailWithin):
 			return forestall.SyncSet{}, false
-		case member && flushing && m.Role == forestall.RoleStandby && m.Tier == forestall.Hot && (m.Phase == forestall.Steady || m.Phase == forestall.Provisioning):
+		case member && flushing && isHotStandby(m):
 			unfit = append(unfit, m.ID)
 		case !ordered && (committed.Index > 0 || m.Role != forestall.RoleStandby): // attempts to add others do not restart the delay
 		case s.Flush.Stalled:
@@ -85,6 +85,11 @@ func desiredSyncSet(p forestall.SyncPolicy, writer forestall.Resource, all []for
 		return next, true
 	}
 	return forestall.SyncSet{}, false
+}
+
+// isHotStandby reports whether m is a hot standby, ready or not.
+func isHotStandby(m forestall.Resource) bool {
+	return m.Role == forestall.RoleStandby && m.Tier == forestall.Hot && (m.Phase == forestall.Steady || m.Phase == forestall.Provisioning)
 }
 
 func latest(times ...time.Time) time.Time { return slices.MaxFunc(times, time.Time.Compare) }
