@@ -42,7 +42,7 @@ type tally struct {
 // writers and replicates asynchronously, so the loss of a host may lose recent orders.
 func (s *shopLoad) end() (last tally, seconds []history.Write, err error) {
 	s.process.Stop(20 * time.Second)
-	for i, line := range strings.Split(strings.TrimSpace(s.process.Said()), "\n") {
+	for i, line := range strings.Split(strings.TrimSpace(s.process.Output()), "\n") {
 		before := last
 		if err := json.Unmarshal([]byte(line), &last); err != nil {
 			return last, seconds, fmt.Errorf("unexpected output %q from the shop's load generator: %w", line, err)

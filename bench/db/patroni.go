@@ -112,7 +112,7 @@ func (p *patroni) Start(ctx context.Context, dir string) error {
 		if err := local.Until(ctx, 90*time.Second, "Patroni "+n.name, func(ctx context.Context) (bool, error) {
 			return p.get(ctx, n, "/health", nil)
 		}); err != nil {
-			return fmt.Errorf("%w: %s", err, tail(n.Said()))
+			return fmt.Errorf("%w: %s", err, tail(n.Output()))
 		}
 	}
 	if err := p.startProxy(); err != nil {

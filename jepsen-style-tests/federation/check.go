@@ -142,7 +142,7 @@ func reportShopLoad(shoppers []*local.Process) (err error) {
 	for _, p := range shoppers {
 		var tally struct{ OK, Failed int }
 		p.Kill()
-		lines := strings.Split(strings.TrimSpace(p.Said()), "\n")
+		lines := strings.Split(strings.TrimSpace(p.Output()), "\n")
 		err = errors.Join(err, json.Unmarshal([]byte(lines[len(lines)-1]), &tally))
 		ok, failed = ok+tally.OK, failed+tally.Failed
 	}

@@ -285,7 +285,7 @@ func (w *world) down() error {
 	err := os.MkdirAll(out, 0o755)
 	for _, s := range w.sites {
 		for _, p := range s.processes {
-			err = errors.Join(err, os.WriteFile(filepath.Join(out, s.name+"-"+p.Name+".log"), []byte(p.Said()), 0o600))
+			err = errors.Join(err, os.WriteFile(filepath.Join(out, s.name+"-"+p.Name+".log"), []byte(p.Output()), 0o600))
 		}
 		if s.Cluster != nil && s.Client != nil {
 			err = errors.Join(err, s.Close())

@@ -88,7 +88,7 @@ func TestDemo(t *testing.T) {
 		}), err
 	})
 	load.Stop(time.Minute)
-	lines := strings.Split(strings.TrimSpace(load.Said()), "\n")
+	lines := strings.Split(strings.TrimSpace(load.Output()), "\n")
 	var tally struct {
 		Final              bool
 		Sent, Failed, Lost int

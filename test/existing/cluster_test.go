@@ -73,7 +73,7 @@ func startCluster(t testing.TB, cfg localcluster.Config, control network.Namespa
 			t.Log(o.try("group", "describe", o.group))
 			t.Log(o.try("events", "--group", o.group))
 			for name, p := range c.Agents {
-				log := p.Said()
+				log := p.Output()
 				t.Logf("%s:\n%s", name, log[max(0, len(log)-2500):])
 			}
 		}

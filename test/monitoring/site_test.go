@@ -68,7 +68,7 @@ func newSite(t *testing.T, servers int) *site {
 func (s *site) stop() {
 	for name, p := range s.processes {
 		if p.Kill(); s.Failed() {
-			log := p.Said()
+			log := p.Output()
 			s.Logf("%s:\n%s", name, log[max(0, len(log)-1500):])
 		}
 	}

@@ -170,7 +170,7 @@ func runUntilExit(t *testing.T, c *localcluster.Cluster, program, config string)
 	if err != nil {
 		t.Error(err)
 	}
-	return result{code: code, errout: p.Said()}
+	return result{code: code, errout: p.Output()}
 }
 
 // config returns the configuration of a server or agent, with the given replacements.

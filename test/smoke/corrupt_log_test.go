@@ -57,11 +57,11 @@ func TestServerWithCorruptLogRejoins(t *testing.T) {
 			}
 			return err == nil && slices.Equal(have, members), fmt.Errorf("the voters are %v (%v)", have, err)
 		}); err != nil {
-			t.Fatalf("%v\n%.3000s", err, server.Said())
+			t.Fatalf("%v\n%.3000s", err, server.Output())
 		}
 		t.Logf("%s, leader: %v: %s is a voter %.1f s after the start", victim, leads, members[i], time.Since(began).Seconds())
-		if !strings.Contains(server.Said(), "raft.db") {
-			t.Errorf("the log does not name the file:\n%.3000s", server.Said())
+		if !strings.Contains(server.Output(), "raft.db") {
+			t.Errorf("the log does not name the file:\n%.3000s", server.Output())
 		}
 		if _, err := c.ApplyEnvironment(t.Context(), &forestallpb.ApplyEnvironmentRequest{Environment: &forestallpb.Environment{Id: "south", FailureDomain: []string{"loopback", "south", members[i]}}}); err != nil {
 			t.Error(err)

@@ -42,7 +42,7 @@ func TestDevRunsScenariosHeadless(t *testing.T) {
 	}
 	out := must(t, exec.Command("cat", filepath.Join(dir, "report.json")))
 	if code != 0 {
-		t.Fatalf("exit %d: %s\n%s", code, out, p.Said())
+		t.Fatalf("exit %d: %s\n%s", code, out, p.Output())
 	}
 	lines := strings.Split(strings.TrimSpace(out), "\n")
 	var report struct {

@@ -69,14 +69,14 @@ func TestLeaderWithFullDiskStepsDown(t *testing.T) {
 	}); err != nil {
 		t.Fatalf("%v; the last write: %v", err, last)
 	}
-	t.Logf("s2 was last the leader %.1f s after its disk was full, %d leaderships later", time.Since(began).Seconds(), strings.Count(c.Server("s2").Said(), `msg="became leader"`)-1)
+	t.Logf("s2 was last the leader %.1f s after its disk was full, %d leaderships later", time.Since(began).Seconds(), strings.Count(c.Server("s2").Output(), `msg="became leader"`)-1)
 	for range 200 {
 		if err := write(t.Context()); err != nil {
 			t.Fatalf("the other servers do not commit: %v", err)
 		}
 	}
-	if !strings.Contains(c.Server("s2").Said(), "no space left on device") {
-		t.Errorf("s2 does not log that its disk is full:\n%.3000s", c.Server("s2").Said())
+	if !strings.Contains(c.Server("s2").Output(), "no space left on device") {
+		t.Errorf("s2 does not log that its disk is full:\n%.3000s", c.Server("s2").Output())
 	}
 	if err := os.Remove(filler); err != nil {
 		t.Fatal(err)

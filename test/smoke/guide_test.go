@@ -206,8 +206,8 @@ func (r *guideRunner) daemon(hosts []string, text string) {
 			r.daemons[h] = p
 			continue
 		}
-		if code, err := p.Wait(20 * time.Second); code != 0 || err != nil || p.Said() != "ok\n" {
-			r.t.Fatalf("%s on %s: exit %d, %v: %s", strings.TrimSpace(text), h, code, err, p.Said())
+		if code, err := p.Wait(20 * time.Second); code != 0 || err != nil || p.Output() != "ok\n" {
+			r.t.Fatalf("%s on %s: exit %d, %v: %s", strings.TrimSpace(text), h, code, err, p.Output())
 		}
 	}
 }

@@ -284,7 +284,7 @@ func (r *guideRunner) checkLogLevelReload(t *testing.T) {
 				if conn, err := net.DialTimeout("tcp", r.ports[d.gossip], time.Second); err == nil {
 					_ = conn.Close()
 				}
-				return strings.Contains(r.daemons[d.host].Said(), what), nil
+				return strings.Contains(r.daemons[d.host].Output(), what), nil
 			}); err != nil {
 				t.Error(err)
 			}

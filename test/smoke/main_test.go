@@ -212,7 +212,7 @@ func load(t *testing.T, dir, address string) (finish func() tally) {
 	t.Cleanup(p.Kill)
 	return func() tally {
 		p.Stop(20 * time.Second)
-		lines := strings.Split(strings.TrimSpace(p.Said()), "\n")
+		lines := strings.Split(strings.TrimSpace(p.Output()), "\n")
 		var last tally
 		if err := json.Unmarshal([]byte(lines[len(lines)-1]), &last); err != nil || !last.Final {
 			t.Fatalf("the load generator printed no final report: %v: %s", err, lines[len(lines)-1])

@@ -76,7 +76,7 @@ func (r *guideRunner) startDevCluster(command string) {
 	})
 	r.exports = string(line)
 	if strings.Count(r.exports, "\n") != 1 || !strings.HasPrefix(r.exports, "export FORESTALL_ADDR=") {
-		r.t.Fatalf("this is not one line to paste: %s%s", r.exports, p.Said())
+		r.t.Fatalf("this is not one line to paste: %s%s", r.exports, p.Output())
 	}
 	for _, a := range address.FindAllString(r.exports, -1) {
 		r.ports[a] = a // these addresses need no substitution

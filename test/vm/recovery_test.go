@@ -125,7 +125,7 @@ func TestVMsOfLostHostRestartTogether(t *testing.T) {
 	}
 	powerOffs := 0
 	for _, server := range s.Servers {
-		powerOffs += strings.Count(server.Said(), "powering off a node")
+		powerOffs += strings.Count(server.Output(), "powering off a node")
 	}
 	if powerOffs != 1 {
 		t.Errorf("h1 was powered off %d times", powerOffs)

@@ -150,7 +150,7 @@ func (s *site) stop() {
 			s.Logf("libvirtd on %s:\n%s", h.Name, out[max(0, len(out)-1000):])
 		}
 		for name, p := range s.Agents {
-			said := p.Said()
+			said := p.Output()
 			s.Logf("%s:\n%s", name, said[max(0, len(said)-1500):])
 		}
 	}

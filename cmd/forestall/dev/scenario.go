@@ -291,7 +291,7 @@ func (r *runner) runGroup(ctx context.Context, sc Scenario, rep *Report, l *Life
 	}
 	if l.inject != nil && !injected.Running() {
 		if code, _ := injected.Wait(0); code != 0 {
-			err = errors.Join(fmt.Errorf("inject: exit code %d: %s", code, injected.Said()), err)
+			err = errors.Join(fmt.Errorf("inject: exit code %d: %s", code, injected.Output()), err)
 		}
 	}
 	if err = errors.Join(err, keep()); err != nil {

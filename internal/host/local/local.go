@@ -108,8 +108,12 @@ func (p *Process) Wait(limit time.Duration) (int, error) {
 	}
 }
 
-// Said returns p's output so far.
-func (p *Process) Said() string {
+// Said is the former name of [Process.Output]. It is reachable through the released
+// packages cmd/forestall/dev and test/smoke/cluster.
+func (p *Process) Said() string { return p.Output() }
+
+// Output returns what p has written to its log so far.
+func (p *Process) Output() string {
 	data, err := os.ReadFile(p.Log)
 	if err != nil {
 		return err.Error()

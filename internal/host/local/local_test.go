@@ -38,7 +38,7 @@ func TestSweepKillsOnlyDescendants(t *testing.T) {
 		t.Fatal(err)
 	}
 	if code, err := p.Wait(10 * time.Second); code != 0 || err != nil {
-		t.Fatalf("exit %d, %v: %s", code, err, p.Said())
+		t.Fatalf("exit %d, %v: %s", code, err, p.Output())
 	}
 	data, err := os.ReadFile(out)
 	if err != nil {

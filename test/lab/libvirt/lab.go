@@ -150,7 +150,7 @@ func (h *Host) PowerOn(ctx context.Context) error {
 	return local.Until(ctx, time.Minute, "libvirtd on "+h.Name, func(ctx context.Context) (bool, error) {
 		c, err := virt.Dial(ctx, h.URI)
 		if err != nil {
-			return false, fmt.Errorf("%w: %s", err, h.process.Said())
+			return false, fmt.Errorf("%w: %s", err, h.process.Output())
 		}
 		c.Close()
 		return true, nil
