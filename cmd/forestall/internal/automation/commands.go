@@ -57,7 +57,7 @@ func drawStatus(w io.Writer, r *forestallpb.ListHoldsResponse) {
 
 // MaintenanceCommand returns the "forestall maintenance" command.
 func MaintenanceCommand(env *cli.Env) *cobra.Command {
-	return cli.Parent("maintenance", "Suspend automation and failure detection for planned work", "  forestall maintenance on node node-3 --for 2h --reason 'new disk' --drain",
+	return cli.Parent("maintenance", "Suspend automation and failure detection for planned work", "  forestall maintenance on node node-3 --for 2h --reason 'new disk' --drain\n  forestall automation status",
 		enableCommand(env, "maintenance", "on", "maintenance", false), disableCommand(env, "maintenance", "off", "maintenance"),
 		cli.OlderForm(enableCommand(env, "maintenance", "start", "maintenance", false), "maintenance on"),
 		cli.OlderForm(disableCommand(env, "maintenance", "stop", "maintenance"), "maintenance off"),
@@ -66,13 +66,13 @@ func MaintenanceCommand(env *cli.Env) *cobra.Command {
 
 // PauseCommand returns the "forestall pause" command.
 func PauseCommand(env *cli.Env) *cobra.Command {
-	return cli.Parent("pause", "Pause automatic operations", "  forestall pause on group shop --reason 'release'",
+	return cli.Parent("pause", "Pause automatic operations", "  forestall pause on group shop --reason 'release'\n  forestall automation status",
 		enableCommand(env, "pause", "on", "pause", false), disableCommand(env, "pause", "off", "pause"), listCommand(env, "pause", "pause"))
 }
 
 // KillSwitchCommand returns the "forestall kill-switch" command.
 func KillSwitchCommand(env *cli.Env) *cobra.Command {
-	return cli.Parent("kill-switch", "Stop automation and roll back running automatic operations", "  forestall kill-switch on fleet --reason 'unexpected switchovers'",
+	return cli.Parent("kill-switch", "Stop automation and roll back running automatic operations", "  forestall kill-switch on fleet --reason 'unexpected switchovers'\n  forestall automation status",
 		enableCommand(env, "kill-switch", "on", "kill", true), disableCommand(env, "kill-switch", "off", "kill"), listCommand(env, "kill-switch", "kill"))
 }
 
@@ -104,5 +104,5 @@ func StormCommand(env *cli.Env) *cobra.Command {
 			return nil
 		})
 	}
-	return cli.Parent("storm", "End storm mode, which stops predictive moves when many resources are unhealthy", clearing.Example, cli.OlderForm(list, "automation status"), clearing)
+	return cli.Parent("storm", "End storm mode, which stops predictive moves when many resources are unhealthy", clearing.Example+"\n  forestall automation status", cli.OlderForm(list, "automation status"), clearing)
 }
