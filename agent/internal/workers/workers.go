@@ -8,7 +8,9 @@ import (
 
 // Set holds the running goroutines by ID. The zero value is an empty set.
 type Set[V any] struct {
-	mu      sync.Mutex // guards running
+	reconciling sync.Mutex // held throughout Reconcile
+
+	mu      sync.Mutex // guards running; never held while waiting for a goroutine
 	running map[string]worker[V]
 	wg      sync.WaitGroup
 }
@@ -40,21 +42,26 @@ func (s *Set[V]) All() map[string]V {
 // Reconcile stops the goroutines whose value is missing from want or has changed, and starts
 // one for each new value. A goroutine has exited before its replacement starts.
 func (s *Set[V]) Reconcile(ctx context.Context, want map[string]V, same func(a, b V) bool, run func(context.Context, V)) {
+	s.reconciling.Lock()
+	defer s.reconciling.Unlock()
+	stopping := map[string]worker[V]{}
+	for id, r := range s.running { // only Reconcile writes it
+		if v, ok := want[id]; !ok || !same(v, r.value) {
+			r.cancel()
+			stopping[id] = r
+		}
+	}
+	for _, r := range stopping {
+		<-r.done
+	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.running == nil {
 		s.running = map[string]worker[V]{}
 	}
-	for id, r := range s.running {
-		if v, ok := want[id]; !ok || !same(v, r.value) {
-			r.cancel()
-		}
-	}
-	for id, r := range s.running {
-		if v, ok := want[id]; !ok || !same(v, r.value) {
-			<-r.done
-			delete(s.running, id)
-		}
+	for id := range stopping {
+		delete(s.running, id)
 	}
 	for id, v := range want {
 		if _, ok := s.running[id]; ok {
