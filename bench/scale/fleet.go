@@ -208,7 +208,7 @@ func (f *fleet) untilServing(ctx context.Context) error {
 }
 
 func (f *fleet) explain(id forestall.GroupID) []byte {
-	why, _ := f.cluster.Command("forestall", "explain", string(id)).CombinedOutput() // includes any error
+	why, _ := f.cluster.Command("forestall", "explain", string(id), "--verbose").CombinedOutput() // includes any error
 	return why
 }
 

@@ -30,9 +30,11 @@ func TestReleasedGoAPI(t *testing.T) {
 	apidiff := strings.TrimSpace(output(t, current, "go", "tool", "-modfile=tools/apidiff/go.mod", "-n", "apidiff"))
 	exported := filepath.Join(t.TempDir(), "released.api")
 	output(t, released, apidiff, "-m", "-w", exported, module)
+	aliases := exportedAliases(t, current)
+	checkMovedTypes(t, apidiff, released, current, aliases)
 	for line := range strings.Lines(output(t, current, apidiff, "-m", "-incompatible", exported, module)) {
 		line = strings.TrimSpace(line)
-		if slices.ContainsFunc(tolerated, func(r *regexp.Regexp) bool { return r.MatchString(line) }) {
+		if onlyRenames(line, aliases) || slices.ContainsFunc(tolerated, func(r *regexp.Regexp) bool { return r.MatchString(line) }) {
 			t.Logf("tolerated: %s", line)
 		} else {
 			t.Errorf("incompatible change: %s", line)

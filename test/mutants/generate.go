@@ -114,6 +114,10 @@ func generate(name string, src []byte) ([]Mutant, error) {
 				for _, e := range n.Results {
 					parts(e)
 				}
+			case *ast.AssignStmt: // a condition with a name
+				for _, e := range n.Rhs {
+					parts(e)
+				}
 			case *ast.CompositeLit:
 				list, ok := n.Type.(*ast.ArrayType)
 				if !ok || !slices.Contains([]string{"guard", "check"}, text(list.Elt)) {

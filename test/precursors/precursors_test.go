@@ -213,7 +213,7 @@ func TestEachInputMovesItsGroup(t *testing.T) {
 				}
 				return move != nil, err
 			}); err != nil {
-				explanation, _ := l.Command("forestall", "explain", s.name).CombinedOutput()
+				explanation, _ := l.Command("forestall", "explain", s.name, "--verbose").CombinedOutput()
 				t.Fatalf("%v\n%s", err, explanation)
 			}
 			t.Logf("moved after %s: %s", time.Since(injected).Round(time.Second), move.GetReason())

@@ -181,7 +181,7 @@ func (r *guideRunner) checkObserveChangesNothing(t *testing.T, before hostState)
 		_ = conn.Close()
 		t.Error("a router listens for a group that is only observed")
 	}
-	if got := r.shell("you", "forestall explain shop\n"); !strings.Contains(got, "observe") || !strings.Contains(got, "reproduces this decision") {
+	if got := r.shell("you", "forestall explain shop --verbose\n"); !strings.Contains(got, "observe") || !strings.Contains(got, "reproduces this decision") {
 		t.Errorf("explain does not mention autonomy observe:\n%s", got)
 	}
 }

@@ -38,7 +38,7 @@ func TestReadmeQuickStart(t *testing.T) {
 			if got := r.shell("you", command); !strings.Contains(got, "Directory listing") {
 				t.Errorf("the group does not respond right after apply --wait returns: %s", got)
 			}
-		case strings.HasPrefix(command, "bin/forestall group explain"):
+		case strings.HasPrefix(command, "bin/forestall explain"):
 			if got := r.shell("you", command); !strings.Contains(got, "reproduces this decision") {
 				t.Errorf("explain: %s", got)
 			}

@@ -54,7 +54,7 @@ func growUntil(t *testing.T, c *localcluster.Cluster, group string, grow func() 
 	t.Helper()
 	for began := time.Now(); time.Since(began) < 5*time.Minute; time.Sleep(time.Second) {
 		err := grow()
-		explained = run(t, c.Command("forestall", "explain", group)).out
+		explained = run(t, c.Command("forestall", "explain", group, "--verbose")).out
 		if err != nil {
 			t.Fatalf("%v\n%s", err, explained)
 		}

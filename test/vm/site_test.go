@@ -141,7 +141,7 @@ func newSite(t *testing.T) *site {
 
 func (s *site) stop() {
 	if s.Failed() {
-		for _, args := range [][]string{{"events", "--group", "app"}, {"explain", "app"}} {
+		for _, args := range [][]string{{"events", "--group", "app"}, {"explain", "app", "--verbose"}} {
 			out, _ := s.Command("forestall", args...).CombinedOutput()
 			s.Logf("%s:\n%s", args, out)
 		}

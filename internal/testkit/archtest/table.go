@@ -446,7 +446,7 @@ var table = []row{
 	},
 	{
 		from:  "internal/analysis/simulator",
-		may:   []string{".", "agent/...", "server/...", "scoring/...", "routing", "internal/..."},
+		may:   []string{".", "agent/...", "server/...", "scoring/...", "routing", "drivers", "probes", "internal/..."},
 		third: []string{anyone},
 		why:   "runs the production control logic against simulated databases, networks and clocks",
 	},
