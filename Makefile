@@ -186,7 +186,7 @@ sim-trace: ## Print the trace of the simulation scenario SEED
 	@go test ./internal/analysis/simulator -count=1 -v -run SafetyInvariants -sim.trace -sim.seed $(SEED)
 
 # The repository includes neither of these arguments. DATA is a directory of labelled
-# data sets; docs/benchmarks.md lists their sources.
+# data sets; docs/dev/measurements.md lists their sources.
 .PHONY: need-DATA
 need-DATA: need-%:
 	@test -d "$($*)" || { echo "$* must name a directory: make $(MAKECMDGOALS) $*=DIR" >&2; exit 2; }

@@ -14,7 +14,7 @@ import (
 
 // This benchmark sends the same requests to five endpoints, of which one or all are faulty,
 // through this package and through other balancing algorithms. `make bench-balance` prints the
-// table for docs/benchmarks.md. The number in brackets is the share of requests that went to
+// table for docs/dev/measurements.md. The number in brackets is the share of requests that went to
 // the faulty endpoint.
 
 const (

@@ -13,7 +13,6 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 	"syscall"
 	"time"
@@ -77,7 +76,6 @@ type Result struct {
 	Key     string  `json:"key"`              // cache key covering all inputs
 	Caught  string  `json:"caught,omitempty"` // name of the test that failed; empty if the mutant survived
 	Seconds float64 `json:"seconds"`          // running time of the suite
-	Hours   float64 `json:"hours,omitempty"`  // simulated time covered
 }
 
 // results is the cache of results, by mutant and suite.
@@ -197,7 +195,7 @@ func (r *runner) known(m Mutant) (*row, error) {
 		}
 		out.Seconds += res.Seconds
 		if res.Caught != "" {
-			out.Suite, out.Test, out.Hours = s.pkg, res.Caught, res.Hours
+			out.Suite, out.Test = s.pkg, res.Caught
 			return &out, nil
 		}
 	}
@@ -352,10 +350,7 @@ func (r *runner) compiled(ctx context.Context, s suite) (string, error) {
 // test binary.
 const panicOrTimeout = "(panic or timeout)"
 
-var (
-	failed = regexp.MustCompile(`(?m)^\s*--- FAIL: ([^\s/]+)`)
-	hours  = regexp.MustCompile(`([\d.]+) hours of a group`)
-)
+var failed = regexp.MustCompile(`(?m)^\s*--- FAIL: ([^\s/]+)`)
 
 // run runs a suite, or one test of it, with the given mutant enabled. Number 0 enables none.
 func (r *runner) run(ctx context.Context, s suite, path string, number int, test string, args ...string) (Result, error) {
@@ -378,9 +373,6 @@ func (r *runner) run(ctx context.Context, s suite, path string, number int, test
 	began := time.Now()
 	err := cmd.Run()
 	res := Result{Seconds: time.Since(began).Round(10 * time.Millisecond).Seconds()}
-	if h := hours.FindSubmatch(out.Bytes()); h != nil {
-		res.Hours, _ = strconv.ParseFloat(string(h[1]), 64)
-	}
 	exit := &exec.ExitError{}
 	switch {
 	case ctx.Err() != nil:

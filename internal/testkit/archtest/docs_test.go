@@ -72,6 +72,8 @@ func TestArchitecturePageMatchesTree(t *testing.T) {
 	}
 }
 
+const testingPage = "docs/dev/testing.md"
+
 var testFunction = regexp.MustCompile(`\b(?:Test|Fuzz|Benchmark)[A-Z]\w+`)
 
 // A renamed test would otherwise leave a stale reference, or a make target that runs nothing.
@@ -83,6 +85,9 @@ func TestCitedTestsExist(t *testing.T) {
 				tests = append(tests, testFunction.FindString(declared))
 			}
 		}
+	}
+	if cited := testFunction.FindAllString(sourceFiles(t, testingPage)[testingPage], -1); len(cited) < 10 {
+		t.Errorf("%s cites only %d tests", testingPage, len(cited))
 	}
 	selection := regexp.MustCompile(`-(?:run|skip|bench|test\.run) '?([\w^$|()]+)`)
 	for file, text := range sourceFiles(t, "*.md", "Makefile", "*.mk", "*.sh") {
