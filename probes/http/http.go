@@ -86,7 +86,11 @@ func Ask(ctx context.Context, address string) (string, error) {
 		return "", err
 	}
 	_, summary, err := request(ctx, t.Address, "", forestall.HTTPCheck{Path: u.RequestURI(), Status: success, Timeout: forestall.Duration(10 * time.Second)}, secure)
-	return summary, err
+	withoutPath := strings.NewReplacer(http.MethodGet+" "+u.RequestURI(), http.MethodGet) // it may hold a secret
+	if err != nil {
+		return "", errors.New(withoutPath.Replace(err.Error()))
+	}
+	return withoutPath.Replace(summary), nil
 }
 
 // response is an HTTP response with up to maxBody bytes of its body.

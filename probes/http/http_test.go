@@ -218,3 +218,18 @@ func TestHostHeaderSelectsVirtualHost(t *testing.T) {
 		}
 	}
 }
+
+// Viewers can read the result, and the path or query may hold a secret.
+func TestAskOmitsPathAndQueryFromResult(t *testing.T) {
+	for _, status := range []int{http.StatusOK, http.StatusServiceUnavailable} {
+		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(status) }))
+		summary, err := Ask(t.Context(), server.URL+"/secret?key=secret")
+		server.Close()
+		if err != nil {
+			summary = err.Error()
+		}
+		if strings.Contains(summary, "secret") || !strings.Contains(summary, strconv.Itoa(status)) {
+			t.Errorf("status %d: %s", status, summary)
+		}
+	}
+}

@@ -220,7 +220,7 @@ func (r run) awaitGate() Step {
 			message = res.Message
 		}
 	}
-	s := wait("the step to %d %% waits for approval from %s (%s); to continue now, run forestall rollout promote %s", at, r.op.Rollout.Gate, message, r.op.Group)
+	s := wait("the step to %d %% waits for approval from %s (%s); to continue now, run forestall rollout promote %s", at, gateHost(r.op.Rollout.Gate), message, r.op.Group)
 	if !r.v.Tasks[ids[0]].Done {
 		t := r.task(forestall.VerbAsk, r.dst, gateTimeout)
 		t.ID, t.Ask = ids[0], r.gateURL(at)
@@ -375,4 +375,12 @@ func switchStep(op forestall.Operation, to, why string, from ...string) (fsm.Com
 	default:
 		return fsm.AdvanceOperation{ID: op.ID, From: op.Step, To: to + "-" + percent, Message: why, Weight: op.Weight}, nil
 	}
+}
+
+// gateHost returns the part of an approval URL that viewers may see. The rest may hold a secret.
+func gateHost(address string) string {
+	if u, err := url.Parse(address); err == nil {
+		return u.Host
+	}
+	return "an invalid URL"
 }
