@@ -38,9 +38,9 @@ type Authenticator struct {
 }
 
 // Identify returns the caller of a gRPC call.
-func (s *Authenticator) Identify(ctx context.Context) (rpc.Caller, bool) {
+func (a *Authenticator) Identify(ctx context.Context) (rpc.Caller, bool) {
 	if datacenter := wan.Caller(ctx); datacenter != "" {
-		return s.peerCaller(datacenter)
+		return a.peerCaller(datacenter)
 	}
 	p, found := peer.FromContext(ctx)
 	if !found {
@@ -54,26 +54,26 @@ func (s *Authenticator) Identify(ctx context.Context) (rpc.Caller, bool) {
 	if header := metadata.ValueFromIncomingContext(ctx, "authorization"); len(header) == 1 {
 		secret = apihttp.BearerToken(header[0])
 	}
-	return s.authenticate(ctx, &t.State, secret)
+	return a.authenticate(ctx, &t.State, secret)
 }
 
 // CallerOf returns the caller of an HTTP request.
-func (s *Authenticator) CallerOf(r *http.Request) (rpc.Caller, bool) {
-	c, ok := s.authenticate(r.Context(), r.TLS, apihttp.Secret(r, s.SessionCookie()))
+func (a *Authenticator) CallerOf(r *http.Request) (rpc.Caller, bool) {
+	c, ok := a.authenticate(r.Context(), r.TLS, apihttp.Secret(r, a.SessionCookie()))
 	c.From = r.RemoteAddr
 	if !ok {
-		s.Unauthenticated(r)
+		a.Unauthenticated(r)
 	}
 	return c, ok
 }
 
 // authenticate identifies a caller by its client certificate or, if it has none, by a
 // token. cs is nil for plain HTTP.
-func (s *Authenticator) authenticate(ctx context.Context, cs *tls.ConnectionState, secret string) (rpc.Caller, bool) {
+func (a *Authenticator) authenticate(ctx context.Context, cs *tls.ConnectionState, secret string) (rpc.Caller, bool) {
 	if cs != nil && len(cs.VerifiedChains) > 0 {
-		return s.proved(*cs)
+		return a.certificateCaller(*cs)
 	}
-	c, ok := s.bearer(ctx, secret)
+	c, ok := a.tokenCaller(ctx, secret)
 	if ok {
 		port.Authenticated(ctx)
 	}
@@ -82,36 +82,37 @@ func (s *Authenticator) authenticate(ctx context.Context, cs *tls.ConnectionStat
 
 // SessionCookie includes the cluster's name, because browsers share cookies between
 // all ports of a host.
-func (s *Authenticator) SessionCookie() string {
-	return "forestall-session-" + s.Identity.Identity().Cluster
+func (a *Authenticator) SessionCookie() string {
+	return "forestall-session-" + a.Identity.Identity().Cluster
 }
 
-// proved is who the peer of a connection has proved to be. A person whose access was
-// revoked may do nothing.
-func (s *Authenticator) proved(cs tls.ConnectionState) (rpc.Caller, bool) {
-	if _, ok := tlsx.IdentityOf(cs); !ok || s.Identity.CheckIssuer(cs) != nil {
+// certificateCaller identifies a caller by its verified certificate. A user whose access was
+// revoked gets no permissions.
+func (a *Authenticator) certificateCaller(cs tls.ConnectionState) (rpc.Caller, bool) {
+	if _, ok := tlsx.IdentityOf(cs); !ok || a.Identity.CheckIssuer(cs) != nil {
 		return rpc.Caller{}, false
 	}
 	c := trust.CallerOf(cs.VerifiedChains[0][0])
-	if _, removed := s.Removed(c); removed {
+	if _, removed := a.Removed(c); removed {
 		c.Role = rpc.RoleRemoved
 	}
-	if s.IsRevoked(c) {
+	if a.IsRevoked(c) {
 		c.Access = ""
 	}
 	return c, true
 }
 
-// IsRevoked reports whether the newest token of that name ended what c may do. This
-// server may not have heard yet that a newer one was made, or that c has used it.
-func (s *Authenticator) IsRevoked(c rpc.Caller) bool {
+// IsRevoked reports whether c's access has ended, for example because a newer token has the
+// same name. This server may not yet have applied the creation of a newer token, or its use by
+// c.
+func (a *Authenticator) IsRevoked(c rpc.Caller) bool {
 	if c.Datacenter != "" { // its own datacenter checks the credentials
-		return !slices.Contains(forestall.UserRoles, s.Raft.State().Federation().Access[c.Datacenter])
+		return !slices.Contains(forestall.UserRoles, a.Raft.State().Federation().Access[c.Datacenter])
 	}
-	if _, removed := s.Removed(c); removed || s.grantEnded(c) {
+	if _, removed := a.Removed(c); removed || a.grantEnded(c) {
 		return true
 	}
-	t, known := s.Raft.State().Token(c.Name)
+	t, known := a.Raft.State().Token(c.Name)
 	if !known || c.Role != rpc.RoleOperator {
 		return false
 	}
@@ -121,11 +122,11 @@ func (s *Authenticator) IsRevoked(c rpc.Caller) bool {
 	case t.Former:
 		return true
 	}
-	return c.Issued.Before(t.CreatedAt.Truncate(time.Second)) // a certificate knows no less
+	return c.Issued.Before(t.CreatedAt.Truncate(time.Second)) // certificates have one-second precision
 }
 
 // peerCaller identifies a server of another datacenter, with the access that its users have.
-func (s *Authenticator) peerCaller(datacenter string) (rpc.Caller, bool) {
-	r := s.Raft.State().Federation()
+func (a *Authenticator) peerCaller(datacenter string) (rpc.Caller, bool) {
+	r := a.Raft.State().Federation()
 	return rpc.Caller{Name: datacenter, Role: rpc.RoleDatacenter, Access: rpc.Access(r.Access[datacenter])}, r.Datacenter(datacenter) != nil
 }

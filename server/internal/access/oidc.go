@@ -24,10 +24,10 @@ type Role struct {
 const OIDCPrefix = "oidc:"
 
 // oidcCaller maps a user's groups to roles. Access is the highest of them, or empty.
-func (s *Authenticator) oidcCaller(user sso.User) rpc.Caller {
+func (a *Authenticator) oidcCaller(user sso.User) rpc.Caller {
 	// Escaping keeps the name printable, and valid in gRPC metadata.
 	c := rpc.Caller{Name: OIDCPrefix + url.PathEscape(user.Name), Role: rpc.RoleOperator, Scope: &forestall.AccessScope{}}
-	for _, r := range s.Roles {
+	for _, r := range a.Roles {
 		if slices.Contains(user.Groups, r.MemberOf) {
 			if c.Scope.Roles = append(c.Scope.Roles, r.RoleBinding); !c.May(rpc.Access(r.Role)) {
 				c.Access = rpc.Access(r.Role)
@@ -41,25 +41,25 @@ func (s *Authenticator) oidcCaller(user sso.User) rpc.Caller {
 }
 
 // HasOIDC implements rpc.SecurityBackend.
-func (s *Authenticator) HasOIDC() bool { return s.SSO.Issuer != "" }
+func (a *Authenticator) HasOIDC() bool { return a.SSO.Issuer != "" }
 
 // StartOIDC implements rpc.SecurityBackend.
-func (s *Authenticator) StartOIDC(ctx context.Context, redirect string) (out *forestallpb.StartOIDCResponse, err error) {
+func (a *Authenticator) StartOIDC(ctx context.Context, redirect string) (out *forestallpb.StartOIDCResponse, err error) {
 	out = &forestallpb.StartOIDCResponse{State: rand.Text()}
-	out.Url, out.Verifier, err = s.SSO.Start(ctx, redirect, out.GetState())
+	out.Url, out.Verifier, err = a.SSO.Start(ctx, redirect, out.GetState())
 	return out, err
 }
 
 // FinishOIDC implements rpc.SecurityBackend.
-func (s *Authenticator) FinishOIDC(ctx context.Context, r *forestallpb.FinishOIDCRequest) (string, error) {
-	user, err := s.SSO.Finish(ctx, r.GetRedirectUri(), r.GetCode(), r.GetVerifier())
+func (a *Authenticator) FinishOIDC(ctx context.Context, r *forestallpb.FinishOIDCRequest) (string, error) {
+	user, err := a.SSO.Finish(ctx, r.GetRedirectUri(), r.GetCode(), r.GetVerifier())
 	if err != nil {
 		return "", err
 	}
-	c := s.oidcCaller(user)
+	c := a.oidcCaller(user)
 	if c.Access == "" {
 		return "", fmt.Errorf("%s: %w: none of your groups %q has a role; ask an admin to check oidc.roles", c.Name, forestall.ErrPermissionDenied, user.Groups)
 	}
-	_, code, err := s.CreateSignInCode(ctx, c)
+	_, code, err := a.CreateSignInCode(ctx, c)
 	return code, err
 }
