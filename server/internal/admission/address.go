@@ -15,13 +15,13 @@ import (
 
 // updateNode stores what an admitted agent's configuration has changed since the node joined.
 // A failure does not reject the agent.
-func (s *Gate) updateNode(ctx context.Context, id forestall.NodeID, h *forestallpb.Hello) {
+func (g *Gate) updateNode(ctx context.Context, id forestall.NodeID, h *forestallpb.Hello) {
 	if h.GetGossip() != "" {
-		s.gossipAt.Store(id, h.GetGossip())
+		g.gossipAt.Store(id, h.GetGossip())
 	} else {
-		s.gossipAt.Delete(id)
+		g.gossipAt.Delete(id)
 	}
-	state := s.Raft.State()
+	state := g.Raft.State()
 	old, known := state.Node(id)
 	if !known || h.GetAddress() == "" { // the earliest releases do not send it
 		return
@@ -35,22 +35,22 @@ func (s *Gate) updateNode(ctx context.Context, id forestall.NodeID, h *forestall
 		return
 	}
 	n.Peer = h.GetPeer()
-	if err := s.Raft.Commit(ctx, fsm.ActorLeader, fsm.PutNode{Node: n}); err != nil {
-		s.Log.Warn("the node's record was not updated; restart its agent to retry", "node", id, "err", err)
+	if err := g.Raft.Commit(ctx, fsm.ActorLeader, fsm.PutNode{Node: n}); err != nil {
+		g.Log.Warn("the node's record was not updated; restart its agent to retry", "node", id, "err", err)
 	}
 }
 
 // InviteAgents brings connected agents back into gossip until ctx ends. If an agent and all the
 // members that it knew have moved, neither side can find the other.
-func (s *Gate) InviteAgents(ctx context.Context, pool *gossip.Gossip) {
+func (g *Gate) InviteAgents(ctx context.Context, pool *gossip.Gossip) {
 	for backoff.Sleep(ctx, 2*time.Second) {
 		alive := map[string]bool{}
 		for _, m := range pool.Members() {
 			alive[m.Name] = m.Status == gossip.Alive
 		}
 		var missing []string
-		for id, address := range s.gossipAt.Range {
-			if id := id.(forestall.NodeID); !alive[peers.AgentName(id)] && s.Agents.Connected(id) {
+		for id, address := range g.gossipAt.Range {
+			if id := id.(forestall.NodeID); !alive[peers.AgentName(id)] && g.Agents.Connected(id) {
 				missing = append(missing, address.(string))
 			}
 		}

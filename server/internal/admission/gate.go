@@ -38,23 +38,24 @@ type Gate struct {
 	gossipAt sync.Map // gossip address by node ID, as its agent reported it
 }
 
-// AgentStream hands a node's stream to the leader loop.
-func (s *Gate) AgentStream(node forestall.NodeID, stream forestallpb.AgentLink_ConnectServer) error {
-	if id, addr := s.Raft.Leader(); id != s.ID {
+// AgentStream admits a node's agent, and serves its stream until it ends. A server that is not
+// the leader redirects the agent.
+func (g *Gate) AgentStream(node forestall.NodeID, stream forestallpb.AgentLink_ConnectServer) error {
+	if id, addr := g.Raft.Leader(); id != g.ID {
 		return stream.Send(&forestallpb.ConnectResponse{Item: &forestallpb.ConnectResponse_Redirect{Redirect: &forestallpb.Redirect{Address: addr}}})
 	}
 	c := rpc.CallerOf(stream.Context())
-	stream, end := s.Tap(node, &ownedStream{AgentLink_ConnectServer: stream, gate: s, caller: c})
+	stream, end := g.Tap(node, &ownedStream{AgentLink_ConnectServer: stream, gate: g, caller: c})
 	defer end()
-	err := s.Agents.Serve(node, c.Key, s.Raft.State, func(h *forestallpb.Hello) error {
-		if err := s.admit(stream.Context(), node, c, h); err != nil {
+	err := g.Agents.Serve(node, c.Key, g.Raft.State, func(h *forestallpb.Hello) error {
+		if err := g.admit(stream.Context(), node, c, h); err != nil {
 			return err
 		}
-		s.updateNode(stream.Context(), node, h)
+		g.updateNode(stream.Context(), node, h)
 		return nil
 	}, stream)
-	if denied := errors.Is(err, forestall.ErrPermissionDenied) || status.Code(err) == codes.PermissionDenied; denied && s.Agents.NoteRejection(node, err) {
-		s.Raft.NoteRefusal(stream.Context(), "agent "+string(node), err.Error())
+	if denied := errors.Is(err, forestall.ErrPermissionDenied) || status.Code(err) == codes.PermissionDenied; denied && g.Agents.NoteRejection(node, err) {
+		g.Raft.NoteRefusal(stream.Context(), "agent "+string(node), err.Error())
 	}
 	return err
 }

@@ -16,10 +16,10 @@ import (
 	"github.com/forestall/forestall/server/internal/federation/sites"
 )
 
-// admit lets an agent in, and, where an older state was taken up, has that know what
-// the agent's node has.
-func (s *Gate) admit(ctx context.Context, node forestall.NodeID, c rpc.Caller, h *forestallpb.Hello) error {
-	state := s.Raft.State()
+// admit authorizes an agent's connection. During a recovery, it also records the node's
+// inventory in the cluster state.
+func (g *Gate) admit(ctx context.Context, node forestall.NodeID, c rpc.Caller, h *forestallpb.Hello) error {
+	state := g.Raft.State()
 	n, known := state.Node(node)
 	if known || !agentlink.MayBeUnregistered(state, c) {
 		if err := agentlink.Admit(node, c.Key, h, state); err != nil {
@@ -32,27 +32,27 @@ func (s *Gate) admit(ctx context.Context, node forestall.NodeID, c rpc.Caller, h
 		return nil
 	}
 	if !h.GetComplete() {
-		if h.GetEnvironment() == "" { // an earlier release: a person says what is there
+		if h.GetEnvironment() == "" { // earlier releases send no inventory, so an operator must decide
 			return agentlink.Admit(node, c.Key, h, state)
 		}
 		return fmt.Errorf("node %s cannot report its writers because its guardian is not responding: %w", node, forestall.ErrUnavailable)
 	}
-	what, err := Inventory(node, c.Key, h)
+	inventory, err := Inventory(node, c.Key, h)
 	if err != nil {
 		return err
 	}
 	if !state.Has(fsm.FederatedRecovery) { // new and recovered servers have it; others have a current federation record
-		what.CrossSite = nil
+		inventory.CrossSite = nil
 	}
-	has := fsm.NoteHoldings{Node: node, Holdings: what}
-	if err := state.MayWrite(has); err != nil {
+	record := fsm.NoteHoldings{Node: node, Holdings: inventory}
+	if err := state.MayWrite(record); err != nil {
 		return fmt.Errorf("record the inventory of node %s: %w", node, err)
 	}
-	res, err := s.Raft.Propose(ctx, fsm.Request{Actor: fsm.ActorLeader, Commands: []fsm.Command{has}})
+	res, err := g.Raft.Propose(ctx, fsm.Request{Actor: fsm.ActorLeader, Commands: []fsm.Command{record}})
 	if err = errors.Join(err, res.Err); err != nil {
 		return fmt.Errorf("record the inventory of node %s: %w", node, err)
 	}
-	return agentlink.Admit(node, c.Key, h, s.Raft.State())
+	return agentlink.Admit(node, c.Key, h, g.Raft.State())
 }
 
 // Inventory returns the local groups and resources that an agent's first message lists.
