@@ -19,65 +19,65 @@ import (
 
 // Assign sends each connected node its assignment, if that has changed. Only the
 // leader loop calls it.
-func (a *Hub) Assign(s fsm.State) {
-	servers := a.servers()
-	probersChanged := a.assigner.SetLost(a.losses.Nodes(a.seen, s, time.Now()))
-	a.mu.Lock()
+func (hub *Hub) Assign(s fsm.State) {
+	servers := hub.servers()
+	probersChanged := hub.assigner.SetLost(hub.losses.Nodes(hub.evidence, s, time.Now()))
+	hub.mu.Lock()
 	// During recovery, a node that has not reported may host groups that the state
 	// lacks. Until all have reported, every node keeps its assignment.
-	if s.Index() == a.assigned && slices.Equal(servers, a.named) && !probersChanged || len(s.Awaited()) > 0 {
-		a.mu.Unlock()
+	if s.Index() == hub.assigned && slices.Equal(servers, hub.sentServers) && !probersChanged || len(s.Awaited()) > 0 {
+		hub.mu.Unlock()
 		return
 	}
-	everyone, connected := !slices.Equal(servers, a.named), a.assigned == 0
-	a.assigned, a.named = s.Index(), servers
-	a.mu.Unlock()
-	changed, all := a.assigner.Update(s)
-	sessions := a.outdated(changed, all || everyone, connected)
+	serversChanged, connected := !slices.Equal(servers, hub.sentServers), hub.assigned == 0
+	hub.assigned, hub.sentServers = s.Index(), servers
+	hub.mu.Unlock()
+	changed, all := hub.assigner.Update(s)
+	sessions := hub.outdated(changed, all || serversChanged, connected)
 	var enc assignmentEncoder
-	for _, me := range sessions {
-		if _, err := RegisteredNode(s, me.node, me.key); err != nil { // the node was removed or replaced
-			a.log.Info("disconnecting agent", "node", me.node, "reason", err.Error())
-			a.mu.Lock()
-			a.drop(me)
-			a.mu.Unlock()
+	for _, sess := range sessions {
+		if _, err := RegisteredNode(s, sess.node, sess.key); err != nil { // the node was removed or replaced
+			hub.log.Info("disconnecting agent", "node", sess.node, "reason", err.Error())
+			hub.mu.Lock()
+			hub.drop(sess)
+			hub.mu.Unlock()
 			continue
 		}
-		next := a.assigner.Of(me.node)
-		if len(next.Common.Keep) > 0 && !me.keeps {
+		next := hub.assigner.Of(sess.node)
+		if len(next.Common.Keep) > 0 && !sess.supportsKeep {
 			continue // an older agent would drop the groups that it must keep
 		}
-		if next.Equal(me.last) && slices.Equal(servers, me.servers) {
+		if next.Equal(sess.last) && slices.Equal(servers, sess.servers) {
 			continue
 		}
 		var m *forestallpb.Assignment
-		if me.deltas && me.last.Common != nil {
-			m = enc.encodeDelta(me.last, next, me.node)
+		if sess.deltas && sess.last.Common != nil {
+			m = enc.encodeDelta(sess.last, next, sess.node)
 		}
 		if m == nil {
-			m = enc.encode(next, me.node)
+			m = enc.encode(next, sess.node)
 		}
-		me.last, me.servers = next, servers
+		sess.last, sess.servers = next, servers
 		m.Servers, m.Revision = servers, s.Index()
-		a.send(me, &forestallpb.ConnectResponse{Item: &forestallpb.ConnectResponse_Assignment{Assignment: m}})
+		hub.send(sess, &forestallpb.ConnectResponse{Item: &forestallpb.ConnectResponse_Assignment{Assignment: m}})
 	}
 }
 
 // outdated returns the sessions of the changed nodes, or all sessions. If an agent has
 // just connected, it adds those that have no assignment yet.
-func (a *Hub) outdated(changed []forestall.NodeID, all, connected bool) (sessions []*session) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
+func (hub *Hub) outdated(changed []forestall.NodeID, all, connected bool) (sessions []*session) {
+	hub.mu.Lock()
+	defer hub.mu.Unlock()
 	if all || connected {
-		for _, me := range a.sessions {
-			if all || me.last.Common == nil {
-				sessions = append(sessions, me)
+		for _, sess := range hub.sessions {
+			if all || sess.last.Common == nil {
+				sessions = append(sessions, sess)
 			}
 		}
 	}
 	for _, node := range changed {
-		if me := a.sessions[node]; me != nil && !all {
-			sessions = append(sessions, me)
+		if sess := hub.sessions[node]; sess != nil && !all {
+			sessions = append(sessions, sess)
 		}
 	}
 	return sessions
@@ -88,7 +88,7 @@ func (a *Hub) outdated(changed []forestall.NodeID, all, connected bool) (session
 type assignmentEncoder struct {
 	common *forestallpb.Assignment
 	specs  map[forestall.ResourceID][]byte
-	deltas map[*reconcile.CommonAssignment]commonDelta // by the older one
+	deltas map[*reconcile.CommonAssignment]commonDelta // by the previous common assignment
 }
 
 func (e *assignmentEncoder) encode(as reconcile.Assignment, node forestall.NodeID) *forestallpb.Assignment {

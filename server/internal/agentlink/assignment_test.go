@@ -112,7 +112,7 @@ func (f *assignedFleet) pass() map[forestall.NodeID]*forestallpb.Assignment {
 	return sent
 }
 
-func TestAssignSendsExactlyWhatChanged(t *testing.T) {
+func TestAssignSendsOnlyChangedAssignments(t *testing.T) {
 	f := newAssignedFleet(t, 8)
 	held := f.pass()
 	for _, step := range []struct {

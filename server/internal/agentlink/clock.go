@@ -10,35 +10,35 @@ import (
 	"github.com/forestall/forestall/server/operation"
 )
 
-// remembered is of how many reports, one a second, a clock is judged: enough to see
-// past a moment of bad network, few enough to follow a clock that was set.
-const remembered = 30
+// clockSamples is the number of reports, at one per second, from which the clock offset is
+// estimated. It is enough to outlast a brief network delay, and small enough to follow a clock
+// step.
+const clockSamples = 30
 
-// clock relates one agent's clock to ours. The zero value is one
-// that has heard nothing.
+// clock estimates the offset between an agent's clock and the leader's. The zero value has no
+// samples.
 type clock struct {
-	ahead []time.Duration // our clock at receipt, minus the agent's at sending, of the last reports
+	differences []time.Duration // receive time minus send time of the latest reports
 }
 
-// offset takes when a report was sent and received, each by its own clock, and
-// returns what to add to the agent's times. The smallest difference of late is
-// the one that the network distorts least, so a report that was held up on its
-// way is as old as it is.
+// offset returns the correction to add to the agent's timestamps, given a report's send time
+// by the agent's clock and its receive time by the leader's. It uses the smallest recent
+// difference, which has the least network delay, so that a delayed report does not look fresh.
 func (c *clock) offset(sent, received time.Time) time.Duration {
 	if sent.IsZero() {
 		return 0
 	}
-	c.ahead = append(c.ahead, received.Sub(sent))
-	c.ahead = c.ahead[max(0, len(c.ahead)-remembered):]
-	if o := slices.Min(c.ahead); o.Abs() > operation.ClockSlack {
+	c.differences = append(c.differences, received.Sub(sent))
+	c.differences = c.differences[max(0, len(c.differences)-clockSamples):]
+	if o := slices.Min(c.differences); o.Abs() > operation.ClockSlack {
 		return o
 	}
 	return 0
 }
 
-// read takes a report's content, its times by our clock, and by how much the
-// agent's was off.
-func (c *clock) read(r *forestallpb.Report, received time.Time) (evs []forestall.Evidence, obs []forestall.Observed, off time.Duration) {
+// adjust returns a report's evidence and observations with their timestamps converted to the
+// leader's clock, and the offset that it applied.
+func (c *clock) adjust(r *forestallpb.Report, received time.Time) (evs []forestall.Evidence, obs []forestall.Observed, off time.Duration) {
 	off = c.offset(convert.FromTime(r.GetAt()), received)
 	evs, obs = slices.Grow(evs, len(r.GetEvidence())), slices.Grow(obs, len(r.GetObserved()))
 	for _, m := range r.GetEvidence() {
@@ -55,10 +55,10 @@ func (c *clock) read(r *forestallpb.Report, received time.Time) (evs []forestall
 }
 
 // ClockOffset returns the correction for a connected agent's clock.
-func (a *Hub) ClockOffset(node forestall.NodeID) (_ time.Duration, connected bool) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if s := a.sessions[node]; s != nil {
+func (hub *Hub) ClockOffset(node forestall.NodeID) (_ time.Duration, connected bool) {
+	hub.mu.Lock()
+	defer hub.mu.Unlock()
+	if s := hub.sessions[node]; s != nil {
 		return time.Duration(s.skew.Load()), true
 	}
 	return 0, false

@@ -9,19 +9,19 @@ import (
 	"github.com/forestall/forestall/api/forestallpb"
 )
 
-// skewed is an agent whose clock is off by as much, seen through a network.
-type skewed struct {
+// skewedAgent simulates an agent whose clock is wrong by off.
+type skewedAgent struct {
 	clock
 	off  time.Duration
-	noon time.Time // ours
+	noon time.Time // by the leader's clock
 }
 
-// tells says how old, by our clock, what the agent saw at is when its report of
-// sent arrives, delay later. All but delay is seconds after noon.
-func (s *skewed) tells(at, sent float64, delay time.Duration) (evidence, observed time.Duration) {
+// ages returns the age, by the leader's clock, of data that was measured at time at, sent at
+// time sent, and received delay later. at and sent are seconds after noon.
+func (s *skewedAgent) ages(at, sent float64, delay time.Duration) (evidence, observed time.Duration) {
 	ours := func(sec float64) time.Time { return s.noon.Add(time.Duration(sec * float64(time.Second))) }
 	received := ours(sent).Add(delay)
-	evs, obs, _ := s.read(&forestallpb.Report{
+	evs, obs, _ := s.adjust(&forestallpb.Report{
 		At:       convert.Time(ours(sent).Add(s.off)),
 		Evidence: []*forestallpb.Evidence{convert.Evidence(forestall.Evidence{At: ours(at).Add(s.off)})},
 		Observed: []*forestallpb.Observed{convert.Observed(forestall.Observed{At: ours(at).Add(s.off)})},
@@ -29,9 +29,9 @@ func (s *skewed) tells(at, sent float64, delay time.Duration) (evidence, observe
 	return received.Sub(evs[0].At), received.Sub(obs[0].At)
 }
 
-func TestAnAgentWhoseClockIsOffIsBelievedAsOneWhoseClockIsRight(t *testing.T) {
+func TestReportTimesAreCorrectedForClockSkew(t *testing.T) {
 	for _, off := range []time.Duration{0, 100 * time.Millisecond, -3 * time.Second, 7 * time.Second, -time.Hour, 50 * 365 * 24 * time.Hour} {
-		s := skewed{off: off, noon: time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)}
+		s := skewedAgent{off: off, noon: time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)}
 		near := func(what string, got, want time.Duration) {
 			t.Helper()
 			if (got - want).Abs() > 150*time.Millisecond {
@@ -39,41 +39,41 @@ func TestAnAgentWhoseClockIsOffIsBelievedAsOneWhoseClockIsRight(t *testing.T) {
 			}
 		}
 		for sec := range 60 {
-			e, o := s.tells(float64(sec)-0.4, float64(sec), 20*time.Millisecond)
+			e, o := s.ages(float64(sec)-0.4, float64(sec), 20*time.Millisecond)
 			near("evidence", e, 420*time.Millisecond)
 			near("an observation", o, 420*time.Millisecond)
 		}
-		e, _ := s.tells(50, 60, 20*time.Millisecond)
+		e, _ := s.ages(50, 60, 20*time.Millisecond)
 		near("old evidence", e, 10*time.Second)
-		e, _ = s.tells(61+3600, 61, 20*time.Millisecond)
+		e, _ = s.ages(61+3600, 61, 20*time.Millisecond)
 		near("evidence from the future", e, -time.Hour)
-		e, _ = s.tells(61.6, 62, 8*time.Second)
-		near("what was held up on its way", e, 8400*time.Millisecond)
+		e, _ = s.ages(61.6, 62, 8*time.Second)
+		near("a delayed report", e, 8400*time.Millisecond)
 	}
 }
 
-func TestAClockThatIsSetIsFollowedWithinThirtyReports(t *testing.T) {
-	s := skewed{noon: time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)}
+func TestOffsetFollowsClockStepWithinThirtyReports(t *testing.T) {
+	s := skewedAgent{noon: time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)}
 	for sec := range 100 {
-		s.tells(float64(sec), float64(sec), 0)
+		s.ages(float64(sec), float64(sec), 0)
 	}
-	s.off = -time.Minute // set back: the difference of before is smaller, for a while
-	for sec := 100; sec < 100+remembered; sec++ {
-		s.tells(float64(sec), float64(sec), 0)
+	s.off = -time.Minute // a step back; the older, smaller differences apply until they expire
+	for sec := 100; sec < 100+clockSamples; sec++ {
+		s.ages(float64(sec), float64(sec), 0)
 	}
-	if e, _ := s.tells(131, 131, 0); e != 0 {
+	if e, _ := s.ages(131, 131, 0); e != 0 {
 		t.Errorf("set back: still %v old", e)
 	}
 	s.off = time.Minute
-	if e, _ := s.tells(132, 132, 0); e != 0 {
+	if e, _ := s.ages(132, 132, 0); e != 0 {
 		t.Errorf("set forward: %v old", e)
 	}
 }
 
-func TestAReportWithoutATimeIsTakenAsItIs(t *testing.T) {
+func TestReportWithoutSendTimeIsNotAdjusted(t *testing.T) {
 	var c clock
 	at := time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
-	evs, obs, off := c.read(&forestallpb.Report{
+	evs, obs, off := c.adjust(&forestallpb.Report{
 		Evidence: []*forestallpb.Evidence{convert.Evidence(forestall.Evidence{At: at})},
 		Observed: []*forestallpb.Observed{convert.Observed(forestall.Observed{At: at})},
 	}, at.Add(time.Hour))

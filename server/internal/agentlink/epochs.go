@@ -16,8 +16,8 @@ const confirmEpochsEvery = 250 * time.Millisecond
 // confirmEpochs treats report seq as an epoch check for each single-writer group that the
 // node routes. This replaces one request per router, group and second. The quorum check
 // runs in the background, so that it does not delay the next report.
-func (a *Hub) confirmEpochs(ctx context.Context, me *session, s fsm.State, seq uint64, routers []forestall.RouterStatus) {
-	if a.ValidEpochs == nil || time.Since(me.epochsAt) < confirmEpochsEvery {
+func (hub *Hub) confirmEpochs(ctx context.Context, sess *session, s fsm.State, seq uint64, routers []forestall.RouterStatus) {
+	if hub.ValidEpochs == nil || time.Since(sess.epochsAt) < confirmEpochsEvery {
 		return
 	}
 	var groups []forestall.GroupID
@@ -26,14 +26,14 @@ func (a *Hub) confirmEpochs(ctx context.Context, me *session, s fsm.State, seq u
 			groups = append(groups, st.Group)
 		}
 	}
-	if len(groups) == 0 || !me.confirming.CompareAndSwap(false, true) {
+	if len(groups) == 0 || !sess.confirming.CompareAndSwap(false, true) {
 		return
 	}
-	me.epochsAt = time.Now()
+	sess.epochsAt = time.Now()
 	go func() { // ends with the stream at the latest
-		defer me.confirming.Store(false)
-		if valid := a.ValidEpochs(ctx, groups); len(valid) > 0 {
-			a.send(me, &forestallpb.ConnectResponse{Item: &forestallpb.ConnectResponse_ValidEpochs{ValidEpochs: &forestallpb.ValidEpochs{Seq: seq, Epochs: valid}}})
+		defer sess.confirming.Store(false)
+		if valid := hub.ValidEpochs(ctx, groups); len(valid) > 0 {
+			hub.send(sess, &forestallpb.ConnectResponse{Item: &forestallpb.ConnectResponse_ValidEpochs{ValidEpochs: &forestallpb.ValidEpochs{Seq: seq, Epochs: valid}}})
 		}
 	}()
 }

@@ -29,7 +29,7 @@ func (w *endpointWatch) failed(s fsm.State, routers []forestall.RouterStatus, no
 		}
 		for _, e := range st.Endpoints {
 			r, _ := s.Resource(e.Resource)
-			closes := r.Health == forestall.HealthFailed && w.abandons(s, g, r, now)
+			closes := r.Health == forestall.HealthFailed && w.shouldClose(s, g, r, now)
 			if !slices.ContainsFunc(g.Route.Endpoints, func(in forestall.Endpoint) bool { return in.Resource == e.Resource }) {
 				since, known := before[e.Resource]
 				if !known {
@@ -49,9 +49,9 @@ func (w *endpointWatch) failed(s fsm.State, routers []forestall.RouterStatus, no
 	return out
 }
 
-// abandons reports whether it is time to close the connections to the failed resource r. If its
-// clients have no other endpoint and its host is up, they get drain_timeout to finish.
-func (w *endpointWatch) abandons(s fsm.State, g forestall.Group, r forestall.Resource, now time.Time) bool {
+// shouldClose reports whether it is time to close the connections to the failed resource r. If
+// its clients have no other endpoint and its host is up, they get drain_timeout to finish.
+func (w *endpointWatch) shouldClose(s fsm.State, g forestall.Group, r forestall.Resource, now time.Time) bool {
 	if !w.reporting(r.Node) {
 		return true
 	}

@@ -10,7 +10,7 @@ import (
 	"github.com/forestall/forestall/server/internal/statetest"
 )
 
-func TestWhenRoutersCloseAnEndpoint(t *testing.T) {
+func TestRoutersCloseFailedAndUnroutedEndpoints(t *testing.T) {
 	const drain = 30 * time.Second
 	both := []string{"shop-e", "shop-w"}
 	for name, c := range map[string]struct {
@@ -25,7 +25,7 @@ func TestWhenRoutersCloseAnEndpoint(t *testing.T) {
 		"no other endpoint, hosts lost":  {failed: both, lost: true, atOnce: both, later: both},
 		"left the route without a drain": {unrouted: []string{"shop-3"}, later: []string{"shop-3"}},
 	} {
-		s := newTown(t).state
+		s := newLocalityFixture(t).state
 		for _, id := range c.failed {
 			fail := fsm.Transition{Resource: forestall.ResourceID(id), Trigger: fsm.TriggerFail, Health: forestall.HealthFailed, Hard: true}
 			next, results, _ := s.Apply(s.Index()+1, fsm.Entry{At: statetest.Noon, Requests: []fsm.Request{{Actor: fsm.ActorLeader, Commands: []fsm.Command{fail}}}})

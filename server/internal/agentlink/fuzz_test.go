@@ -22,15 +22,15 @@ import (
 	"github.com/forestall/forestall/server/scheduler"
 )
 
-// said is the stream of an agent that says all it has to say at once.
-type said struct {
+// scriptedStream is an agent's stream that delivers a fixed list of messages.
+type scriptedStream struct {
 	forestallpb.AgentLink_ConnectServer
 	left []*forestallpb.ConnectRequest
 }
 
-func (s *said) Context() context.Context { return context.Background() }
+func (s *scriptedStream) Context() context.Context { return context.Background() }
 
-func (s *said) Recv() (*forestallpb.ConnectRequest, error) {
+func (s *scriptedStream) Recv() (*forestallpb.ConnectRequest, error) {
 	if len(s.left) == 0 {
 		return nil, io.EOF
 	}
@@ -39,9 +39,9 @@ func (s *said) Recv() (*forestallpb.ConnectRequest, error) {
 	return m, nil
 }
 
-// FuzzNothingThatAnAgentSaysStopsTheLeader: an agent that is broken, of another
-// release or not ours any more says anything twice; the leader still scores and plans.
-func FuzzNothingThatAnAgentSaysStopsTheLeader(f *testing.F) {
+// FuzzAgentMessageDoesNotCrashLeader sends an arbitrary message twice, as a faulty,
+// incompatible or compromised agent might. The leader must still score and plan.
+func FuzzAgentMessageDoesNotCrashLeader(f *testing.F) {
 	at := timestamppb.New(statetest.Noon)
 	far := &timestamppb.Timestamp{Seconds: math.MaxInt64, Nanos: -1}
 	for _, m := range []*forestallpb.ConnectRequest{
@@ -61,7 +61,7 @@ func FuzzNothingThatAnAgentSaysStopsTheLeader(f *testing.F) {
 			f.Fatal(err)
 		}
 		f.Add(b)
-		f.Add(protowire.AppendVarint(protowire.AppendTag(b, 5000, protowire.VarintType), 1)) // of a later release
+		f.Add(protowire.AppendVarint(protowire.AppendTag(b, 5000, protowire.VarintType), 1)) // an unknown field from a later release
 	}
 	s := statetest.Build(f, statetest.Serving()...)
 	f.Fuzz(func(t *testing.T, message []byte) {
@@ -73,17 +73,17 @@ func FuzzNothingThatAnAgentSaysStopsTheLeader(f *testing.F) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		a := NewHub(seen, func() {}, func() []string { return nil }, slog.New(slog.DiscardHandler))
-		a.Lead(1)
+		hub := NewHub(seen, func() {}, func() []string { return nil }, slog.New(slog.DiscardHandler))
+		hub.Lead(1)
 		now := time.Now().UTC()
 		seen.Tick(s, now)
-		me := &session{node: "n1", term: 1, out: make(chan *forestallpb.ConnectResponse, 8), gone: make(chan struct{}), sent: map[forestall.TaskID]*order{}}
-		_ = a.receive(me, func() fsm.State { return s }, &said{left: []*forestallpb.ConnectRequest{m, m}})
+		sess := &session{node: "n1", term: 1, out: make(chan *forestallpb.ConnectResponse, 8), closed: make(chan struct{}), sent: map[forestall.TaskID]*sentTask{}}
+		_ = hub.receive(sess, func() fsm.State { return s }, &scriptedStream{left: []*forestallpb.ConnectRequest{m, m}})
 		for i := range 3 {
 			at := now.Add(time.Duration(i) * time.Second)
 			seen.Tick(s, at)
 			v := seen.View(s, at)
-			if score, ok := seen.Score("shop-1", at); ok && !(score.Percent >= 0 && score.Percent <= 100) { // NaN neither
+			if score, ok := seen.Score("shop-1", at); ok && !(score.Percent >= 0 && score.Percent <= 100) { // also catches NaN
 				t.Errorf("the score is %v", score.Percent)
 			}
 			scheduler.Assess(s, v, at)

@@ -26,10 +26,10 @@ import (
 
 // Hub is the leader's end of the evidence streams: one session per node.
 type Hub struct {
-	log     *slog.Logger
-	seen    *evidence.Store
-	wake    func()
-	servers func() []string // addresses of all there are
+	log      *slog.Logger
+	evidence *evidence.Store
+	wake     func()
+	servers  func() []string // addresses of all servers
 
 	// KeyGeneration returns the generation of the keys that agents should have. It is nil if
 	// they get no keys.
@@ -45,32 +45,33 @@ type Hub struct {
 	// for lease renewals and failovers, and slows agents down through flow control.
 	ingesting chan struct{}
 
-	mu       sync.Mutex // guards all below
-	term     uint64     // that we lead; 0: we do not
-	sessions map[forestall.NodeID]*session
-	assigned uint64                      // state index of the newest assignment
-	named    []string                    // servers in it
-	refused  map[forestall.NodeID]string // why an agent was turned away last, in this term
-	since    time.Time                   // of term
-	callers  map[forestall.GroupID]*callers
+	mu          sync.Mutex // guards all below
+	term        uint64     // of the current leadership; 0 on a follower
+	sessions    map[forestall.NodeID]*session
+	assigned    uint64                      // state index of the newest assignment
+	sentServers []string                    // server addresses in that assignment
+	rejections  map[forestall.NodeID]string // latest reason for rejecting each agent in this term
+	since       time.Time                   // start of the term
+	traffic     map[forestall.GroupID]*groupTraffic
 }
 
-// session is one connected agent. out is bounded: an agent that does not read
-// is cut off and comes back for the whole assignment.
+// session is one connected agent. The queue out is bounded: an agent that stops reading is
+// disconnected, and gets its full assignment when it reconnects.
 type session struct {
 	node    forestall.NodeID
-	key     string // that it proved to have
-	term    uint64 // of the leadership that it reports to
+	key     string // public key of the agent's certificate
+	term    uint64 // leader term in which the session began
 	out     chan *forestallpb.ConnectResponse
-	gone    chan struct{}
-	last    reconcile.Assignment        // the assignment that was sent last
-	servers []string                    // the server addresses that were sent with it
-	sent    map[forestall.TaskID]*order // that the leader waits for
-	version string                      // the agent's release
-	peer    string                      // where other agents ask it, as it says
-	// keeps: it can be told to leave a group as it is, which earlier releases cannot.
-	keeps bool
-	skew  atomic.Int64 // nanoseconds added to the agent's timestamps
+	closed  chan struct{}
+	last    reconcile.Assignment           // the assignment that was sent last
+	servers []string                       // the server addresses that were sent with it
+	sent    map[forestall.TaskID]*sentTask // tasks that the leader is waiting for
+	version string                         // the agent's release
+	peer    string                         // address of the agent's peer port, as it reported it
+	// supportsKeep is true if the agent can be told to leave a group unchanged. Earlier releases
+	// cannot.
+	supportsKeep bool
+	skew         atomic.Int64 // nanoseconds added to the agent's timestamps
 	// deltas is true if the agent accepts assignment deltas.
 	deltas bool
 	// keys and rootWorkloads are from the latest report.
@@ -84,48 +85,48 @@ type session struct {
 // NewHub returns a hub without sessions. wake requests a reconcile pass, and servers returns
 // the addresses that agents should use.
 func NewHub(seen *evidence.Store, wake func(), servers func() []string, log *slog.Logger) *Hub {
-	return &Hub{ingesting: make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2)), seen: seen, wake: wake, servers: servers, log: log, sessions: map[forestall.NodeID]*session{}, callers: map[forestall.GroupID]*callers{}}
+	return &Hub{ingesting: make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2)), evidence: seen, wake: wake, servers: servers, log: log, sessions: map[forestall.NodeID]*session{}, traffic: map[forestall.GroupID]*groupTraffic{}}
 }
 
-// Lead opens the door for a term; 0 shuts it, and every session is told to go
-// elsewhere.
-func (a *Hub) Lead(term uint64) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	a.term = term
-	a.assigned = 0
-	a.refused = map[forestall.NodeID]string{}
-	a.since, a.callers = time.Now(), map[forestall.GroupID]*callers{}
+// Lead starts accepting agents for a leader term. Term 0 ends the leadership and closes all
+// sessions, so that the agents look for the new leader.
+func (hub *Hub) Lead(term uint64) {
+	hub.mu.Lock()
+	defer hub.mu.Unlock()
+	hub.term = term
+	hub.assigned = 0
+	hub.rejections = map[forestall.NodeID]string{}
+	hub.since, hub.traffic = time.Now(), map[forestall.GroupID]*groupTraffic{}
 	if term == 0 {
-		for _, s := range a.sessions {
-			a.drop(s)
+		for _, s := range hub.sessions {
+			hub.drop(s)
 		}
 	}
 }
 
-// drop ends a session; mu is held.
-func (a *Hub) drop(s *session) {
-	if a.sessions[s.node] == s {
-		delete(a.sessions, s.node)
-		a.seen.Connected(s.node, false, time.Now().UTC())
+// drop ends a session. The caller must hold mu.
+func (hub *Hub) drop(s *session) {
+	if hub.sessions[s.node] == s {
+		delete(hub.sessions, s.node)
+		hub.evidence.Connected(s.node, false, time.Now().UTC())
 	}
 	select {
-	case <-s.gone:
+	case <-s.closed:
 	default:
-		close(s.gone)
+		close(s.closed)
 	}
 }
 
 // Connected reports whether a node has a session.
-func (a *Hub) Connected(n forestall.NodeID) bool {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	return a.sessions[n] != nil
+func (hub *Hub) Connected(n forestall.NodeID) bool {
+	hub.mu.Lock()
+	defer hub.mu.Unlock()
+	return hub.sessions[n] != nil
 }
 
-// Serve answers one agent's stream until it ends. node and key are from the
-// certificate; admit refuses it, by what it says first.
-func (a *Hub) Serve(node forestall.NodeID, key string, s func() fsm.State, admit func(*forestallpb.Hello) error, stream forestallpb.AgentLink_ConnectServer) error {
+// Serve handles one agent's stream until it ends. node and key come from the certificate.
+// admit checks the hello message, and can reject the agent.
+func (hub *Hub) Serve(node forestall.NodeID, key string, s func() fsm.State, admit func(*forestallpb.Hello) error, stream forestallpb.AgentLink_ConnectServer) error {
 	first, err := stream.Recv()
 	if err != nil {
 		return err
@@ -137,30 +138,30 @@ func (a *Hub) Serve(node forestall.NodeID, key string, s func() fsm.State, admit
 	if err := admit(hello); err != nil {
 		return err
 	}
-	me := &session{node: node, key: key, peer: hello.GetPeer(), version: fmt.Sprintf("%.128s", hello.GetVersion()), keeps: hello.GetEnvironment() != "", deltas: hello.GetDeltas(), out: make(chan *forestallpb.ConnectResponse, 256), gone: make(chan struct{}), sent: map[forestall.TaskID]*order{}}
-	a.mu.Lock()
-	if a.term == 0 {
-		a.mu.Unlock()
+	sess := &session{node: node, key: key, peer: hello.GetPeer(), version: fmt.Sprintf("%.128s", hello.GetVersion()), supportsKeep: hello.GetEnvironment() != "", deltas: hello.GetDeltas(), out: make(chan *forestallpb.ConnectResponse, 256), closed: make(chan struct{}), sent: map[forestall.TaskID]*sentTask{}}
+	hub.mu.Lock()
+	if hub.term == 0 {
+		hub.mu.Unlock()
 		return convert.Status(forestall.ErrNotLeader).Err()
 	}
-	if old := a.sessions[node]; old != nil {
-		a.drop(old)
+	if old := hub.sessions[node]; old != nil {
+		hub.drop(old)
 	}
-	a.sessions[node] = me
-	me.term = a.term
-	a.assigned = 0
-	a.mu.Unlock()
-	a.seen.Connected(node, true, time.Now().UTC())
-	a.log.Info("agent connected", "node", node)
-	a.wake()
+	hub.sessions[node] = sess
+	sess.term = hub.term
+	hub.assigned = 0
+	hub.mu.Unlock()
+	hub.evidence.Connected(node, true, time.Now().UTC())
+	hub.log.Info("agent connected", "node", node)
+	hub.wake()
 	defer func() {
-		a.mu.Lock()
-		a.drop(me)
-		a.mu.Unlock()
-		a.log.Info("agent disconnected", "node", node)
+		hub.mu.Lock()
+		hub.drop(sess)
+		hub.mu.Unlock()
+		hub.log.Info("agent disconnected", "node", node)
 	}()
 	received := make(chan error, 1)
-	go func() { received <- a.receive(me, s, stream) }() // ends with the stream, which ends when serve returns
+	go func() { received <- hub.receive(sess, s, stream) }() // ends with the stream, which ends when Serve returns
 	for {
 		select {
 		case err := <-received:
@@ -168,11 +169,11 @@ func (a *Hub) Serve(node forestall.NodeID, key string, s func() fsm.State, admit
 				return nil
 			}
 			return err
-		case <-me.gone:
+		case <-sess.closed:
 			return convert.Status(forestall.ErrNotLeader).Err()
 		case <-stream.Context().Done():
 			return stream.Context().Err()
-		case m := <-me.out:
+		case m := <-sess.out:
 			if err := stream.Send(m); err != nil {
 				return err
 			}
@@ -181,45 +182,45 @@ func (a *Hub) Serve(node forestall.NodeID, key string, s func() fsm.State, admit
 }
 
 // Version returns the release of a connected agent, or "".
-func (a *Hub) Version(node forestall.NodeID) string {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if s := a.sessions[node]; s != nil {
+func (hub *Hub) Version(node forestall.NodeID) string {
+	hub.mu.Lock()
+	defer hub.mu.Unlock()
+	if s := hub.sessions[node]; s != nil {
 		return s.version
 	}
 	return ""
 }
 
-// NoteRejection reports that an agent is turned away for another reason than the last
-// time: it comes back each second.
-func (a *Hub) NoteRejection(node forestall.NodeID, why error) bool {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if a.term == 0 || a.refused[node] == why.Error() {
+// NoteRejection records why an agent was rejected, and reports whether the reason is new.
+// Agents retry every second, so only a new reason is worth recording in the log.
+func (hub *Hub) NoteRejection(node forestall.NodeID, why error) bool {
+	hub.mu.Lock()
+	defer hub.mu.Unlock()
+	if hub.term == 0 || hub.rejections[node] == why.Error() {
 		return false
 	}
-	a.refused[node] = why.Error()
+	hub.rejections[node] = why.Error()
 	return true
 }
 
-// send queues m, or cuts the session off when its queue is full.
-func (a *Hub) send(s *session, m *forestallpb.ConnectResponse) {
+// send queues m, or closes the session if its queue is full.
+func (hub *Hub) send(s *session, m *forestallpb.ConnectResponse) {
 	select {
 	case s.out <- m:
 	default:
-		a.log.Warn("disconnecting an agent that is not reading its stream", "node", s.node)
-		a.mu.Lock()
-		a.drop(s)
-		a.mu.Unlock()
+		hub.log.Warn("disconnecting an agent that is not reading its stream", "node", s.node)
+		hub.mu.Lock()
+		hub.drop(s)
+		hub.mu.Unlock()
 	}
 }
 
 // Peers returns the peer address reported by each connected agent.
-func (a *Hub) Peers() map[forestall.NodeID]string {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	all := make(map[forestall.NodeID]string, len(a.sessions))
-	for n, s := range a.sessions {
+func (hub *Hub) Peers() map[forestall.NodeID]string {
+	hub.mu.Lock()
+	defer hub.mu.Unlock()
+	all := make(map[forestall.NodeID]string, len(hub.sessions))
+	for n, s := range hub.sessions {
 		all[n] = s.peer
 	}
 	return all
@@ -227,31 +228,32 @@ func (a *Hub) Peers() map[forestall.NodeID]string {
 
 // noteKeys records the security state in an agent's report, and returns the generation
 // of the keys that the agent should have.
-func (a *Hub) noteKeys(me *session, r *forestallpb.Report) uint64 {
-	me.keys.Store(r.GetKeysVersion())
-	me.rootWorkloads.Store(r.GetRootWorkloads())
-	if a.KeyGeneration == nil {
+func (hub *Hub) noteKeys(sess *session, r *forestallpb.Report) uint64 {
+	sess.keys.Store(r.GetKeysVersion())
+	sess.rootWorkloads.Store(r.GetRootWorkloads())
+	if hub.KeyGeneration == nil {
 		return 0
 	}
-	return a.KeyGeneration()
+	return hub.KeyGeneration()
 }
 
-// SecurityOf returns what a node last reported, or zero values if it is not connected.
-func (a *Hub) SecurityOf(n forestall.NodeID) (generation uint64, rootWorkloads bool) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if me := a.sessions[n]; me != nil {
-		return me.keys.Load(), me.rootWorkloads.Load()
+// SecurityOf returns a node's key generation and whether it runs workloads as root. It returns
+// zero values if the node is not connected.
+func (hub *Hub) SecurityOf(n forestall.NodeID) (generation uint64, rootWorkloads bool) {
+	hub.mu.Lock()
+	defer hub.mu.Unlock()
+	if sess := hub.sessions[n]; sess != nil {
+		return sess.keys.Load(), sess.rootWorkloads.Load()
 	}
 	return 0, false
 }
 
 // SendTo queues m for a node's agent, if it is connected.
-func (a *Hub) SendTo(node forestall.NodeID, m *forestallpb.ConnectResponse) {
-	a.mu.Lock()
-	s := a.sessions[node]
-	a.mu.Unlock()
+func (hub *Hub) SendTo(node forestall.NodeID, m *forestallpb.ConnectResponse) {
+	hub.mu.Lock()
+	s := hub.sessions[node]
+	hub.mu.Unlock()
 	if s != nil {
-		a.send(s, m)
+		hub.send(s, m)
 	}
 }

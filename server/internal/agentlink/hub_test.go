@@ -20,56 +20,56 @@ import (
 	"github.com/forestall/forestall/server/reconcile"
 )
 
-func TestAnAgentThatIsTurnedAwayIsInTheLogOnceForEachReason(t *testing.T) {
-	a := NewHub(nil, func() {}, func() []string { return nil }, slog.New(slog.DiscardHandler))
+func TestRejectionIsRecordedOncePerReason(t *testing.T) {
+	hub := NewHub(nil, func() {}, func() []string { return nil }, slog.New(slog.DiscardHandler))
 	removed, other := errors.New("removed"), errors.New("another key")
-	if a.NoteRejection("n1", removed) {
-		t.Error("a server that does not lead has no say")
+	if hub.NoteRejection("n1", removed) {
+		t.Error("a follower recorded a rejection")
 	}
-	a.Lead(7)
+	hub.Lead(7)
 	var got []bool
 	for _, why := range []error{removed, removed, other, other} {
-		got = append(got, a.NoteRejection("n1", why))
+		got = append(got, hub.NoteRejection("n1", why))
 	}
-	if want := []bool{true, false, true, false}; !slices.Equal(got, want) || !a.NoteRejection("n2", removed) {
+	if want := []bool{true, false, true, false}; !slices.Equal(got, want) || !hub.NoteRejection("n2", removed) {
 		t.Errorf("%v, want %v", got, want)
 	}
 }
 
-func TestATaskIsSentAgainUntilTheAgentSpeaksOfIt(t *testing.T) {
+func TestTaskIsResentUntilAcknowledged(t *testing.T) {
 	seen, err := evidence.NewStore(prometheus.NewRegistry())
 	if err != nil {
 		t.Fatal(err)
 	}
-	a := NewHub(seen, func() {}, func() []string { return nil }, slog.New(slog.DiscardHandler))
-	me := &session{node: "n1", out: make(chan *forestallpb.ConnectResponse, 64), gone: make(chan struct{}), sent: map[forestall.TaskID]*order{}}
-	a.sessions["n1"] = me
+	hub := NewHub(seen, func() {}, func() []string { return nil }, slog.New(slog.DiscardHandler))
+	sess := &session{node: "n1", out: make(chan *forestallpb.ConnectResponse, 64), closed: make(chan struct{}), sent: map[forestall.TaskID]*sentTask{}}
+	hub.sessions["n1"] = sess
 	fence, stop := forestall.Task{ID: "op1/fence/1", Node: "n1"}, forestall.Task{ID: "op1/stop/1", Node: "n1"}
 	var sent []int       // in quarters of a second
-	for i := range 100 { // as the leader loop looks, four times a second
+	for i := range 100 { // four reconcile passes per second
 		now := statetest.Noon.Add(time.Duration(i) * time.Second / 4)
 		if i == 50 {
-			a.heard(me, fence.ID)
+			hub.acknowledgeTask(sess, fence.ID)
 		}
-		a.Order(fsm.New(), fence, now)
-		for len(me.out) > 0 {
-			<-me.out
+		hub.Order(fsm.New(), fence, now)
+		for len(sess.out) > 0 {
+			<-sess.out
 			sent = append(sent, i)
 		}
 	}
 	if want := []int{0, 20, 40}; !slices.Equal(sent, want) {
-		t.Errorf("sent at %v, want %v: each 5 s until it is heard of at 50", sent, want)
+		t.Errorf("sent at %v, want %v: every 5 s until the acknowledgement at 50", sent, want)
 	}
-	a.Order(fsm.New(), stop, statetest.Noon.Add(10*time.Minute))
-	if len(me.out) != 1 || len(me.sent) != 1 {
-		t.Errorf("%d sent, %d remembered: what nobody waits for is forgotten", len(me.out), len(me.sent))
+	hub.Order(fsm.New(), stop, statetest.Noon.Add(10*time.Minute))
+	if len(sess.out) != 1 || len(sess.sent) != 1 {
+		t.Errorf("%d sent, %d remembered: a task that is no longer requested must be dropped", len(sess.out), len(sess.sent))
 	}
 }
 
-func TestAReportWakesTheLeaderOnlyWithWhatAnOperationCanWaitFor(t *testing.T) {
+func TestReportWakesLeaderOnlyIfOperationCanAdvance(t *testing.T) {
 	idle := statetest.Build(t, statetest.Serving()...)
 	moving := statetest.Build(t, statetest.Serving(statetest.Failed(), statetest.Repairing(forestall.Restart, forestall.Running, statetest.Noon))...)
-	look := func(ready bool, offset uint64, second int) []forestall.Observed {
+	observe := func(ready bool, offset uint64, second int) []forestall.Observed {
 		return []forestall.Observed{{
 			Resource: "shop-1", Running: "yes", Ready: ready, PIDs: second, At: statetest.Noon.Add(time.Duration(second) * time.Second),
 			Data: &forestall.DataState{Replayed: forestall.Position{Timeline: 1, Offset: offset}},
@@ -78,7 +78,7 @@ func TestAReportWakesTheLeaderOnlyWithWhatAnOperationCanWaitFor(t *testing.T) {
 	router := func(version uint64, open int) []forestall.RouterStatus {
 		return []forestall.RouterStatus{{Group: "shop", Version: version, Endpoints: []forestall.EndpointStatus{{Resource: "shop-1", Open: open}}}}
 	}
-	var h heard
+	var h lastReport
 	for _, c := range []struct {
 		name     string
 		state    fsm.State
@@ -87,28 +87,28 @@ func TestAReportWakesTheLeaderOnlyWithWhatAnOperationCanWaitFor(t *testing.T) {
 		routers  []forestall.RouterStatus
 		want     bool
 	}{
-		{"the first report", idle, 3, look(true, 10, 1), router(4, 9), true},
-		{"the same a second later", idle, 3, look(true, 10, 2), router(4, 9), false},
-		{"an assignment in force", idle, 5, nil, router(4, 9), true},
-		{"a route in force, before its assignment is on disk", idle, 5, nil, router(5, 9), true},
-		{"fewer sessions at work", idle, 5, nil, router(5, 1), false},
-		{"none", idle, 5, nil, router(5, 0), true},
-		{"none still", idle, 5, nil, router(5, 0), false},
-		{"more data, and nobody waits", idle, 5, look(true, 20, 3), router(5, 0), false},
-		{"more data in a group with an operation", moving, 5, look(true, 30, 4), router(5, 0), true},
-		{"no more", moving, 5, look(true, 30, 5), router(5, 0), false},
-		{"not ready", moving, 5, look(false, 30, 6), router(5, 0), true},
-		{"nothing seen", moving, 5, nil, router(5, 0), false},
-		{"another's", moving, 5, []forestall.Observed{{Resource: "cart-1", Running: "no"}}, router(5, 0), false},
-		{"nothing is routed here any more", moving, 5, nil, nil, true},
+		{"the first report", idle, 3, observe(true, 10, 1), router(4, 9), true},
+		{"the same a second later", idle, 3, observe(true, 10, 2), router(4, 9), false},
+		{"assignment applied", idle, 5, nil, router(4, 9), true},
+		{"route applied before its assignment is on disk", idle, 5, nil, router(5, 9), true},
+		{"fewer open connections", idle, 5, nil, router(5, 1), false},
+		{"last connection closed", idle, 5, nil, router(5, 0), true},
+		{"still no connections", idle, 5, nil, router(5, 0), false},
+		{"replication advances without an operation", idle, 5, observe(true, 20, 3), router(5, 0), false},
+		{"replication advances during an operation", moving, 5, observe(true, 30, 4), router(5, 0), true},
+		{"same replication position", moving, 5, observe(true, 30, 5), router(5, 0), false},
+		{"not ready", moving, 5, observe(false, 30, 6), router(5, 0), true},
+		{"no observations", moving, 5, nil, router(5, 0), false},
+		{"unknown resource", moving, 5, []forestall.Observed{{Resource: "cart-1", Running: "no"}}, router(5, 0), false},
+		{"last route removed", moving, 5, nil, nil, true},
 	} {
-		if got := h.hear(c.state, c.applied, c.observed, c.routers); got != c.want {
+		if got := h.update(c.state, c.applied, c.observed, c.routers); got != c.want {
 			t.Errorf("%s: wakes %t", c.name, got)
 		}
 	}
 }
 
-func TestANameAloneAdmitsNobodyAndARefusalTellsNothing(t *testing.T) {
+func TestAdmitChecksKeyAndInstanceWithoutRevealingThem(t *testing.T) {
 	commands := statetest.Base()[:3]
 	put := commands[2].(fsm.PutNode)
 	put.Node.Key = "key-of-i1"
@@ -123,20 +123,20 @@ func TestANameAloneAdmitsNobodyAndARefusalTellsNothing(t *testing.T) {
 		{"a host that was removed and knows the instance", bound, "key-of-i0", "i1", false},
 		{"a host that was removed", bound, "key-of-i0", "i0", false},
 		{"another data directory with the key", bound, "key-of-i1", "i0", false},
-		{"a host that joined before keys were kept", statetest.Build(t, commands...), "key-of-i1", "i1", true},
-		{"another data directory then", statetest.Build(t, commands...), "key-of-i1", "i0", false},
+		{"a host that joined before keys were stored", statetest.Build(t, commands...), "key-of-i1", "i1", true},
+		{"another data directory without a stored key", statetest.Build(t, commands...), "key-of-i1", "i0", false},
 	} {
 		err := Admit("n1", tt.key, &forestallpb.Hello{Node: "n1", Cluster: "c1", InstanceId: tt.instance}, tt.state)
 		if (err == nil) != tt.admitted {
 			t.Errorf("%s: %v", tt.name, err)
 		}
 		if err != nil && (strings.Contains(err.Error(), "i1") || convert.Status(err).Code() != codes.PermissionDenied) {
-			t.Errorf("%s: %v: it tells the stranger what it lacks, or is no refusal", tt.name, err)
+			t.Errorf("%s: %v: the error reveals the expected value, or is not PermissionDenied", tt.name, err)
 		}
 	}
 }
 
-func TestANodeThatIsRemovedLosesItsSession(t *testing.T) {
+func TestRemovedNodeLosesItsSession(t *testing.T) {
 	seen, err := evidence.NewStore(prometheus.NewRegistry())
 	if err != nil {
 		t.Fatal(err)
@@ -145,27 +145,27 @@ func TestANodeThatIsRemovedLosesItsSession(t *testing.T) {
 	put := commands[2].(fsm.PutNode)
 	put.Node.Key = "old"
 	commands[2] = put
-	anew := put
-	anew.Node.Key, anew.Node.InstanceID = "new", "i2"
+	replacement := put
+	replacement.Node.Key, replacement.Node.InstanceID = "new", "i2"
 	for _, tt := range []struct {
 		name  string
 		after []fsm.Command
 		stays bool
 	}{
-		{"it is there", nil, true},
-		{"it was removed", []fsm.Command{fsm.DeleteNode{ID: "n1"}}, false},
-		{"another joined under its name", []fsm.Command{fsm.DeleteNode{ID: "n1"}, anew}, false},
+		{"node is registered", nil, true},
+		{"node was removed", []fsm.Command{fsm.DeleteNode{ID: "n1"}}, false},
+		{"another host joined under its name", []fsm.Command{fsm.DeleteNode{ID: "n1"}, replacement}, false},
 	} {
-		a := NewHub(seen, func() {}, func() []string { return nil }, slog.New(slog.DiscardHandler))
-		a.sessions["n1"] = &session{node: "n1", key: "old", out: make(chan *forestallpb.ConnectResponse, 1), gone: make(chan struct{})}
-		a.Assign(statetest.Build(t, append(slices.Clone(commands), tt.after...)...))
-		if a.Connected("n1") != tt.stays {
-			t.Errorf("%s: connected %t", tt.name, a.Connected("n1"))
+		hub := NewHub(seen, func() {}, func() []string { return nil }, slog.New(slog.DiscardHandler))
+		hub.sessions["n1"] = &session{node: "n1", key: "old", out: make(chan *forestallpb.ConnectResponse, 1), closed: make(chan struct{})}
+		hub.Assign(statetest.Build(t, append(slices.Clone(commands), tt.after...)...))
+		if hub.Connected("n1") != tt.stays {
+			t.Errorf("%s: connected %t", tt.name, hub.Connected("n1"))
 		}
 	}
 }
 
-func TestRoutersMayAvoidWhoDoesWorseOnlyWhereThatIsAllowed(t *testing.T) {
+func TestAdaptiveBalancingAppliesOnlyToEligibleGroups(t *testing.T) {
 	all := statetest.Build(t, fsm.InitCluster{ID: "c1", LeaseTTL: 4 * time.Second, Rules: fsm.Newest})
 	old := statetest.Build(t, fsm.InitCluster{ID: "c1", LeaseTTL: 4 * time.Second, Rules: fsm.Balance - 1})
 	for _, c := range []struct {
@@ -176,10 +176,10 @@ func TestRoutersMayAvoidWhoDoesWorseOnlyWhereThatIsAllowed(t *testing.T) {
 		want    bool
 	}{
 		{"many writers", all, forestall.Multi, &forestall.ListenSpec{}, true},
-		{"many writers, by the route alone", all, forestall.Multi, &forestall.ListenSpec{Balance: forestall.BalanceFixed}, false},
+		{"many writers with fixed balancing", all, forestall.Multi, &forestall.ListenSpec{Balance: forestall.BalanceFixed}, false},
 		{"a single writer", all, forestall.Single, &forestall.ListenSpec{}, false},
 		{"no listener", all, forestall.Multi, nil, false},
-		{"a server of the release before cannot turn it off", old, forestall.Multi, &forestall.ListenSpec{}, false},
+		{"feature version too low to disable it", old, forestall.Multi, &forestall.ListenSpec{}, false},
 	} {
 		if got := reconcile.Adaptive(c.s, forestall.Group{Spec: forestall.GroupSpec{WriterPolicy: c.writers, Listen: c.listen}}); got != c.want {
 			t.Errorf("%s: %v", c.name, got)
@@ -187,12 +187,12 @@ func TestRoutersMayAvoidWhoDoesWorseOnlyWhereThatIsAllowed(t *testing.T) {
 	}
 }
 
-func TestARouterIsToldTheScoresThatCallForSomething(t *testing.T) {
+func TestRouterReceivesScoresAboveClearThreshold(t *testing.T) {
 	seen, err := evidence.NewStore(prometheus.NewRegistry())
 	if err != nil {
 		t.Fatal(err)
 	}
-	a := NewHub(seen, func() {}, func() []string { return nil }, slog.New(slog.DiscardHandler))
+	hub := NewHub(seen, func() {}, func() []string { return nil }, slog.New(slog.DiscardHandler))
 	put := statetest.Base()[3].(fsm.PutGroup)
 	put.Spec.Listen = &forestall.ListenSpec{Address: "127.0.0.1:8088"}
 	s := statetest.Build(t, statetest.Serving(
@@ -205,19 +205,19 @@ func TestARouterIsToldTheScoresThatCallForSomething(t *testing.T) {
 	if m := new(assignmentEncoder).encode(new(reconcile.Assigner).Assign(s)["n1"], "n1"); !slices.Equal(m.GetAdaptive(), []string{"shop"}) {
 		t.Errorf("adaptive: %v", m.GetAdaptive())
 	}
-	tell := func(p float64, now time.Time) []*forestallpb.EndpointScore {
+	report := func(p float64, now time.Time) []*forestallpb.EndpointScore {
 		seen.Tick(s, now)
 		seen.Report("n1", now, []forestall.Evidence{{
 			Resource: "shop-1", Signal: "memory.data.forecast", Value: p, Cause: forestall.CauseHost, At: now, TTL: forestall.Duration(5 * time.Second),
 			ToLimit: &forestall.Forecast{Lower: forestall.Duration(10 * time.Second), Median: forestall.Duration(12 * time.Second), Upper: forestall.Duration(14 * time.Second), Probability: p},
 		}}, nil, nil)
 		seen.Tick(s, now)
-		return a.scores(s, []forestall.RouterStatus{{Group: "shop"}, {Group: "gone"}}, now)
+		return hub.scores(s, []forestall.RouterStatus{{Group: "shop"}, {Group: "gone"}}, now)
 	}
-	if got := tell(0.1, statetest.Noon); len(got) != 0 {
-		t.Errorf("of a healthy one: %v", got)
+	if got := report(0.1, statetest.Noon); len(got) != 0 {
+		t.Errorf("scores of a healthy endpoint:%v", got)
 	}
-	if got := tell(0.85, statetest.Noon.Add(time.Second)); len(got) != 1 || got[0].GetResource() != "shop-1" || got[0].GetPercent() != 85 {
+	if got := report(0.85, statetest.Noon.Add(time.Second)); len(got) != 1 || got[0].GetResource() != "shop-1" || got[0].GetPercent() != 85 {
 		t.Errorf("got %v", got)
 	}
 }

@@ -12,9 +12,10 @@ import (
 	"github.com/forestall/forestall/server/fsm"
 )
 
-// Admit refuses strangers: a node that was removed (its certificate says that it
-// had joined), another cluster's agent, and a second host under a known name.
-// What they lack they are not told.
+// Admit rejects an agent whose node was removed, an agent of another cluster, and a second
+// host that uses a registered name. A valid certificate shows that a node once joined, so an
+// unknown node must have been removed. The errors do not reveal the expected key or instance
+// ID.
 func Admit(node forestall.NodeID, key string, h *forestallpb.Hello, s fsm.State) error {
 	n, err := RegisteredNode(s, node, key)
 	switch {
@@ -30,9 +31,9 @@ func Admit(node forestall.NodeID, key string, h *forestallpb.Hello, s fsm.State)
 	return nil
 }
 
-// RegisteredNode returns the node if key is the one that it joined with
-// (docs/adr/0058): its name is also in the certificate of a host that was removed
-// before another joined under it.
+// RegisteredNode returns the node if key is the one with which it joined (docs/adr/0058). The
+// name is not enough, because a removed host still has a certificate with the name that its
+// replacement uses.
 func RegisteredNode(s fsm.State, node forestall.NodeID, key string) (forestall.Node, error) {
 	n, ok := s.Node(node)
 	switch {
@@ -44,10 +45,9 @@ func RegisteredNode(s fsm.State, node forestall.NodeID, key string) (forestall.N
 	return n, nil
 }
 
-// MayBeUnregistered reports whether an agent of an unknown node may belong to the cluster all
-// the same: it joined after the state that was taken up, since its certificate is newer
-// than that, or none was taken up yet, and no node is known. One that was removed is
-// known to be no part of it.
+// MayBeUnregistered reports whether the agent of an unknown node may still belong to the
+// cluster. That is the case if its certificate is newer than the restored state, or if the
+// cluster has no nodes and nothing has been restored yet. Otherwise the node was removed.
 func MayBeUnregistered(s fsm.State, c rpc.Caller) bool {
 	if known := s.Cluster().Known; !known.IsZero() {
 		return c.Issued.After(known)

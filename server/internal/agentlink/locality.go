@@ -12,88 +12,90 @@ import (
 )
 
 const (
-	// memory is how long callers count, until 1/e of one's weight is left.
-	memory = 20 * time.Second
-	// enough callers within memory say where they come from; of fewer, a part goes by the
-	// route.
-	enough = 100
+	// trafficDecay is the time constant with which request counts decay to 1/e.
+	trafficDecay = 20 * time.Second
+	// minRequests is the number of requests within trafficDecay that gives full confidence in
+	// their origin. With fewer, part of the traffic follows the route's weights.
+	minRequests = 100
 )
 
-// callers are those of one group that prefers what is near.
-type callers struct {
-	of    map[forestall.NodeID]*flow // by the node to whose router they come
-	at    time.Time                  // of what follows
-	from  map[forestall.EnvironmentID]float64
-	known float64 // as routing.Near takes it
+// groupTraffic is the client traffic of one group with locality-aware routing.
+type groupTraffic struct {
+	routers    map[forestall.NodeID]*routerTraffic // by the router's node
+	at         time.Time                           // when rates and confidence were computed
+	rates      map[forestall.EnvironmentID]float64
+	confidence float64 // the argument known of routing.Near
 }
 
-// flow is what one router does.
-type flow struct {
+// routerTraffic is the client traffic of one router.
+type routerTraffic struct {
 	environment forestall.EnvironmentID
 	at          time.Time
-	asked       uint64                          // as it counts
-	did         map[forestall.ResourceID]uint64 // by each endpoint, as it counts
+	received    uint64                          // the router's request counter
+	served      map[forestall.ResourceID]uint64 // the router's counter for each endpoint
 
-	// Of late, the older the less: callers, the seconds in which they came, and what was
-	// done for them, near and in all.
-	callers, seconds, near, all float64
+	// Exponentially decayed sums: the requests received, the seconds over which they were
+	// counted, and the requests served by local endpoints and by all endpoints.
+	requests, seconds, local, all float64
 }
 
-// hear takes what a router has counted, and which endpoints are near it.
-func (f *flow) hear(st forestall.RouterStatus, near func(forestall.ResourceID) bool, now time.Time) {
-	took := max(now.Sub(f.at), 0).Seconds()
-	left := math.Exp(-took / memory.Seconds())
-	f.callers, f.seconds, f.near, f.all = f.callers*left+more(st.Asked, f.asked), f.seconds*left+took, f.near*left, f.all*left
-	did := make(map[forestall.ResourceID]uint64, len(st.Endpoints))
+// update adds a router's latest counters. near reports whether an endpoint is in the router's
+// environment.
+func (t *routerTraffic) update(st forestall.RouterStatus, near func(forestall.ResourceID) bool, now time.Time) {
+	elapsed := max(now.Sub(t.at), 0).Seconds()
+	decay := math.Exp(-elapsed / trafficDecay.Seconds())
+	t.requests, t.seconds, t.local, t.all = t.requests*decay+increase(st.Asked, t.received), t.seconds*decay+elapsed, t.local*decay, t.all*decay
+	served := make(map[forestall.ResourceID]uint64, len(st.Endpoints))
 	for _, e := range st.Endpoints {
-		did[e.Resource] = e.Total
-		n := more(e.Total, f.did[e.Resource])
-		f.all += n
+		served[e.Resource] = e.Total
+		n := increase(e.Total, t.served[e.Resource])
+		t.all += n
 		if near(e.Resource) {
-			f.near += n
+			t.local += n
 		}
 	}
-	if f.at.IsZero() { // what it did before is not of late
-		f.callers, f.seconds, f.near, f.all = 0, 0, 0, 0
+	if t.at.IsZero() { // the first sample only sets the counters' starting values
+		t.requests, t.seconds, t.local, t.all = 0, 0, 0, 0
 	}
-	f.asked, f.did, f.at = st.Asked, did, now
+	t.received, t.served, t.at = st.Asked, served, now
 }
 
-// more is how much was counted since; who counts less than before has begun again.
-func more(is, was uint64) float64 {
+// increase returns the growth of a counter. A lower value means that the counter was reset.
+func increase(is, was uint64) float64 {
 	if is < was {
 		was = 0
 	}
 	return float64(is - was)
 }
 
-// count adds up who comes from where, once a second.
-func (c *callers) count(now time.Time) {
-	if now.Sub(c.at) < time.Second {
+// aggregate computes the request rate of each environment, at most once a second.
+func (g *groupTraffic) aggregate(now time.Time) {
+	if now.Sub(g.at) < time.Second {
 		return
 	}
-	c.at, c.from, c.known = now, map[forestall.EnvironmentID]float64{}, 0
-	for node, f := range c.of {
+	g.at, g.rates, g.confidence = now, map[forestall.EnvironmentID]float64{}, 0
+	for node, f := range g.routers {
 		if now.Sub(f.at) > routing.NearFor {
-			delete(c.of, node)
+			delete(g.routers, node)
 			continue
 		}
-		c.from[f.environment] += f.callers / max(f.seconds, 1)
-		c.known += f.callers / enough
+		g.rates[f.environment] += f.requests / max(f.seconds, 1)
+		g.confidence += f.requests / minRequests
 	}
 }
 
-// near is how the router of node is to share out its callers, of all the routes that it
-// has: none while an operation is at work, whose weights hold exactly. A new leader that
-// does not know yet where callers are has it go on as before.
-func (a *Hub) near(s fsm.State, node forestall.NodeID, routers []forestall.RouterStatus, now time.Time) (out []*forestallpb.NearShares) {
+// localityShares returns how the routers of node should divide their traffic among the
+// endpoints. It omits groups with a running operation, whose weights must apply exactly. A new
+// leader without enough data sends empty shares, which makes the routers keep their current
+// ones.
+func (hub *Hub) localityShares(s fsm.State, node forestall.NodeID, routers []forestall.RouterStatus, now time.Time) (out []*forestallpb.NearShares) {
 	here, _ := s.Node(node)
-	a.mu.Lock()
-	defer a.mu.Unlock()
+	hub.mu.Lock()
+	defer hub.mu.Unlock()
 	for _, st := range routers {
 		g, ok := s.Group(st.Group)
 		if !ok || g.Spec.Listen == nil || g.Spec.Listen.Prefer != forestall.PreferNear {
-			delete(a.callers, st.Group)
+			delete(hub.traffic, st.Group)
 			continue
 		}
 		places := make(map[forestall.ResourceID]forestall.EnvironmentID, len(g.Route.Endpoints))
@@ -101,28 +103,28 @@ func (a *Hub) near(s fsm.State, node forestall.NodeID, routers []forestall.Route
 			r, _ := s.Resource(e.Resource)
 			places[e.Resource] = r.Environment
 		}
-		c := a.callers[st.Group]
+		c := hub.traffic[st.Group]
 		if c == nil {
-			maps.DeleteFunc(a.callers, func(id forestall.GroupID, _ *callers) bool { // no router tells of them any more
-				_, there := s.Group(id)
-				return !there
+			maps.DeleteFunc(hub.traffic, func(id forestall.GroupID, _ *groupTraffic) bool { // routers no longer report deleted groups
+				_, exists := s.Group(id)
+				return !exists
 			})
-			c = &callers{of: map[forestall.NodeID]*flow{}}
-			a.callers[st.Group] = c
+			c = &groupTraffic{routers: map[forestall.NodeID]*routerTraffic{}}
+			hub.traffic[st.Group] = c
 		}
-		if c.of[node] == nil {
-			c.of[node] = &flow{}
+		if c.routers[node] == nil {
+			c.routers[node] = &routerTraffic{}
 		}
-		c.of[node].environment = here.Environment
-		c.of[node].hear(st, func(id forestall.ResourceID) bool { return places[id] == here.Environment }, now)
+		c.routers[node].environment = here.Environment
+		c.routers[node].update(st, func(id forestall.ResourceID) bool { return places[id] == here.Environment }, now)
 		if g.Operation != "" {
 			continue
 		}
 		m := &forestallpb.NearShares{Group: string(st.Group), Epoch: g.Route.Epoch, Version: g.Route.Version}
-		if now.Sub(a.since) >= memory {
-			c.count(now)
+		if now.Sub(hub.since) >= trafficDecay {
+			c.aggregate(now)
 			m.Shares = map[string]float64{}
-			for id, share := range routing.Near(g.Route, places, c.from, c.known, here.Environment) {
+			for id, share := range routing.Near(g.Route, places, c.rates, c.confidence, here.Environment) {
 				m.Shares[string(id)] = share
 			}
 		}
@@ -131,18 +133,18 @@ func (a *Hub) near(s fsm.State, node forestall.NodeID, routers []forestall.Route
 	return out
 }
 
-// LocalShares is the part, in percent, of what the routers of each environment did of late
-// that was done there.
-func (a *Hub) LocalShares(id forestall.GroupID) map[forestall.EnvironmentID]float64 {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	c := a.callers[id]
+// LocalShares returns, for each environment, the percentage of its routers' recent traffic
+// that was served in the same environment.
+func (hub *Hub) LocalShares(id forestall.GroupID) map[forestall.EnvironmentID]float64 {
+	hub.mu.Lock()
+	defer hub.mu.Unlock()
+	c := hub.traffic[id]
 	if c == nil {
 		return nil
 	}
 	near, all := map[forestall.EnvironmentID]float64{}, map[forestall.EnvironmentID]float64{}
-	for _, f := range c.of {
-		near[f.environment] += f.near
+	for _, f := range c.routers {
+		near[f.environment] += f.local
 		all[f.environment] += f.all
 	}
 	for env, n := range all {

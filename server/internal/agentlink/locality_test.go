@@ -15,17 +15,17 @@ import (
 	"github.com/forestall/forestall/server/internal/statetest"
 )
 
-// town is a group with one endpoint in the east and one in the west, the routers of two
-// nodes, who share out callers as the leader says, and that leader.
-type town struct {
+// localityFixture is a leader and a group with one endpoint each in east and west. The routers
+// of both nodes divide their traffic as the leader instructs.
+type localityFixture struct {
 	*testing.T
 	leader  *Hub
 	state   fsm.State
 	routers map[forestall.NodeID]*forestall.RouterStatus
-	shares  map[forestall.NodeID]map[string]float64 // nil: by the route
+	shares  map[forestall.NodeID]map[string]float64 // nil means the route's weights
 }
 
-func newTown(t *testing.T) *town {
+func newLocalityFixture(t *testing.T) *localityFixture {
 	commands := []fsm.Command{
 		fsm.PutEnvironment{Environment: forestall.Environment{ID: "east", FailureDomain: []string{"east"}}},
 		fsm.PutEnvironment{Environment: forestall.Environment{ID: "west", FailureDomain: []string{"west"}}},
@@ -57,143 +57,143 @@ func newTown(t *testing.T) *town {
 			fsm.PutRoute{Operation: op, Route: route},
 			fsm.EndOperation{ID: op, State: forestall.Succeeded})
 	}
-	c := &town{T: t, state: statetest.Build(t, commands...), shares: map[forestall.NodeID]map[string]float64{}, routers: map[forestall.NodeID]*forestall.RouterStatus{}}
+	f := &localityFixture{T: t, state: statetest.Build(t, commands...), shares: map[forestall.NodeID]map[string]float64{}, routers: map[forestall.NodeID]*forestall.RouterStatus{}}
 	for _, node := range []forestall.NodeID{"e", "w"} {
-		c.restart(node)
+		f.restart(node)
 	}
-	c.elect()
-	return c
+	f.elect()
+	return f
 }
 
-func (c *town) restart(node forestall.NodeID) {
-	c.routers[node] = &forestall.RouterStatus{Group: "shop", Version: 2, Endpoints: []forestall.EndpointStatus{{Resource: "shop-e"}, {Resource: "shop-w"}}}
+func (f *localityFixture) restart(node forestall.NodeID) {
+	f.routers[node] = &forestall.RouterStatus{Group: "shop", Version: 2, Endpoints: []forestall.EndpointStatus{{Resource: "shop-e"}, {Resource: "shop-w"}}}
 }
 
-func (c *town) elect() {
-	c.leader = NewHub(nil, func() {}, func() []string { return nil }, slog.New(slog.DiscardHandler))
-	c.leader.Lead(7)
+func (f *localityFixture) elect() {
+	f.leader = NewHub(nil, func() {}, func() []string { return nil }, slog.New(slog.DiscardHandler))
+	f.leader.Lead(7)
 }
 
-// live lets so many callers come each second, and returns the part of all that each
-// endpoint had to do in the last one.
-func (c *town) live(seconds int, callers map[forestall.NodeID]uint64) (east, west float64) {
+// run sends the given requests per second to each router, and returns each endpoint's share of
+// the last second's traffic.
+func (f *localityFixture) run(seconds int, callers map[forestall.NodeID]uint64) (east, west float64) {
 	for range seconds {
 		time.Sleep(time.Second)
 		did, all := [2]float64{}, 0.0
 		for _, node := range []forestall.NodeID{"e", "w"} {
-			r, n := c.routers[node], float64(callers[node])
+			r, n := f.routers[node], float64(callers[node])
 			share := 0.5
-			if s := c.shares[node]; s != nil {
+			if s := f.shares[node]; s != nil {
 				share = s["shop-e"]
 			}
 			r.Asked += callers[node]
 			r.Endpoints[0].Total += uint64(math.Round(n * share))
 			r.Endpoints[1].Total += uint64(math.Round(n * (1 - share)))
 			did[0], did[1], all = did[0]+n*share, did[1]+n*(1-share), all+n
-			c.tell(node, c.leader.near(c.state, node, []forestall.RouterStatus{*r}, time.Now()))
+			f.applyShares(node, f.leader.localityShares(f.state, node, []forestall.RouterStatus{*r}, time.Now()))
 		}
 		east, west = did[0]/all, did[1]/all
 	}
 	return east, west
 }
 
-func (c *town) tell(node forestall.NodeID, all []*forestallpb.NearShares) {
+func (f *localityFixture) applyShares(node forestall.NodeID, all []*forestallpb.NearShares) {
 	switch {
 	case len(all) == 0:
-		c.shares[node] = nil
+		f.shares[node] = nil
 	case all[0].GetEpoch() != 3 || all[0].GetVersion() != 2:
-		c.Errorf("shares of another route: %v", all[0])
+		f.Errorf("shares of another route: %v", all[0])
 	case len(all[0].GetShares()) > 0:
-		c.shares[node] = all[0].GetShares()
+		f.shares[node] = all[0].GetShares()
 	}
 }
 
-func (c *town) near(east, west float64) {
-	c.Helper()
-	got := c.leader.LocalShares("shop")
+func (f *localityFixture) wantLocal(east, west float64) {
+	f.Helper()
+	got := f.leader.LocalShares("shop")
 	if math.Abs(got["east"]-east) > 1.5 || math.Abs(got["west"]-west) > 1.5 {
-		c.Errorf("done near: %v, want %v and %v %%", got, east, west)
+		f.Errorf("local shares: %v, want %v and %v %%", got, east, west)
 	}
 }
 
-func TestCallersStayNearThroughAllThatHappens(t *testing.T) {
+func TestLocalitySharesSurviveLoadShiftsRestartsAndElections(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newTown(t)
+		f := newLocalityFixture(t)
 		even := map[forestall.NodeID]uint64{"e": 100, "w": 100}
-		if c.live(19, even); c.shares["e"] != nil {
-			t.Errorf("the leader knows after 19 s where callers are: %v", c.shares)
+		if f.run(19, even); f.shares["e"] != nil {
+			t.Errorf("the leader sent shares after only 19 s: %v", f.shares)
 		}
-		c.live(120, even)
-		c.near(97.5, 97.5)
+		f.run(120, even)
+		f.wantLocal(97.5, 97.5)
 
 		crowd := map[forestall.NodeID]uint64{"e": 300, "w": 100}
-		if east, _ := c.live(1, crowd); east < 0.7 {
-			t.Errorf("nobody knows of the crowd yet, and the east does %.2f", east)
+		if east, _ := f.run(1, crowd); east < 0.7 {
+			t.Errorf("before the leader has seen the surge, east serves %.2f", east)
 		}
-		if east, _ := c.live(40, crowd); east > 0.55 {
-			t.Errorf("a crowd came to the east 40 s ago, which does %.3f of the work", east)
+		if east, _ := f.run(40, crowd); east > 0.55 {
+			t.Errorf("40 s after the surge began, east serves %.3f of the traffic", east)
 		}
-		c.live(120, crowd)
-		c.near(69, 97.5) // 0.525 of 0.75, and of a twentieth half
+		f.run(120, crowd)
+		f.wantLocal(69, 97.5) // east serves 0.525 of its 0.75; in west, half of the 5 % that follow the route leave
 
-		c.restart("e")
-		if east, west := c.live(5, crowd); east > 0.53 || west > 0.53 {
-			t.Errorf("after a restart of a router the east does %.3f, the west %.3f", east, west)
-		}
-
-		before := c.shares["e"]["shop-e"]
-		c.elect()
-		if c.live(19, crowd); c.shares["e"]["shop-e"] != before {
-			t.Errorf("a new leader changes %.3f to %.3f before it can know", before, c.shares["e"]["shop-e"])
-		}
-		if east, west := c.live(1, crowd); east > 0.53 || west > 0.53 || c.shares["e"]["shop-e"] == before {
-			t.Errorf("by the new leader the east does %.3f, the west %.3f", east, west)
+		f.restart("e")
+		if east, west := f.run(5, crowd); east > 0.53 || west > 0.53 {
+			t.Errorf("after a restart of a router east serves %.3f, west %.3f", east, west)
 		}
 
-		steady := c.state
-		c.state = statetest.Build(t) // the same cluster without the group, then with an operation
-		if c.live(1, crowd); c.shares["e"] != nil || len(c.leader.callers) != 0 {
-			t.Error("callers are counted of a group that there is not")
+		before := f.shares["e"]["shop-e"]
+		f.elect()
+		if f.run(19, crowd); f.shares["e"]["shop-e"] != before {
+			t.Errorf("a new leader changes %.3f to %.3f before it has enough data", before, f.shares["e"]["shop-e"])
 		}
-		c.state = steady
-		c.live(30, even)
+		if east, west := f.run(1, crowd); east > 0.53 || west > 0.53 || f.shares["e"]["shop-e"] == before {
+			t.Errorf("with the new leader's shares, east serves %.3f, west %.3f", east, west)
+		}
+
+		steady := f.state
+		f.state = statetest.Build(t) // the same cluster without the group, then with an operation
+		if f.run(1, crowd); f.shares["e"] != nil || len(f.leader.traffic) != 0 {
+			t.Error("traffic is tracked for a group that does not exist")
+		}
+		f.state = steady
+		f.run(30, even)
 		move := statetest.Provisioning(forestall.Running, statetest.Noon)
 		move.Operation.ID, move.Operation.Destination, move.Operation.Node = "op-more", "shop-more", "e"
 		next, results, _ := steady.Apply(1000, fsm.Entry{At: statetest.Noon, Requests: []fsm.Request{{Actor: "ann", Commands: []fsm.Command{move}}}})
 		if results[0].Err != nil {
 			t.Fatal(results[0].Err)
 		}
-		c.state = next
-		if c.live(1, even); c.shares["e"] != nil || c.shares["w"] != nil {
-			t.Errorf("while an operation is at work: %v", c.shares)
+		f.state = next
+		if f.run(1, even); f.shares["e"] != nil || f.shares["w"] != nil {
+			t.Errorf("shares during an operation: %v", f.shares)
 		}
 	})
 }
 
-func TestASilentRouterHasItsCallersForAsLongAsItGoesOn(t *testing.T) {
+func TestTrafficOfSilentRouterCountsUntilItsSharesExpire(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newTown(t)
-		c.live(60, map[forestall.NodeID]uint64{"e": 300, "w": 100})
-		of := c.leader.callers["shop"]
+		f := newLocalityFixture(t)
+		f.run(60, map[forestall.NodeID]uint64{"e": 300, "w": 100})
+		of := f.leader.traffic["shop"]
 		at := time.Now()
-		of.count(at.Add(routing.NearFor))
-		if part := of.from["east"] / (of.from["east"] + of.from["west"]); math.Abs(part-0.75) > 0.01 {
-			t.Errorf("%.2f come up in the east", part)
+		of.aggregate(at.Add(routing.NearFor))
+		if part := of.rates["east"] / (of.rates["east"] + of.rates["west"]); math.Abs(part-0.75) > 0.01 {
+			t.Errorf("%.2f of the traffic originates in east", part)
 		}
-		of.count(at.Add(routing.NearFor + 2*time.Second))
-		if len(of.from) != 0 || of.known != 0 {
-			t.Errorf("after that: %v", of.from)
+		of.aggregate(at.Add(routing.NearFor + 2*time.Second))
+		if len(of.rates) != 0 || of.confidence != 0 {
+			t.Errorf("after that: %v", of.rates)
 		}
 	})
 }
 
-func TestGroupsThatNobodyTellsOfAreForgotten(t *testing.T) {
+func TestTrafficOfDeletedGroupIsDropped(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newTown(t)
-		c.leader.callers["gone"] = &callers{}
-		c.live(1, nil)
-		if len(c.leader.callers) != 1 || c.leader.callers["shop"] == nil {
-			t.Errorf("callers of %d groups", len(c.leader.callers))
+		f := newLocalityFixture(t)
+		f.leader.traffic["gone"] = &groupTraffic{}
+		f.run(1, nil)
+		if len(f.leader.traffic) != 1 || f.leader.traffic["shop"] == nil {
+			t.Errorf("traffic of %d groups is tracked", len(f.leader.traffic))
 		}
 	})
 }

@@ -15,10 +15,10 @@ import (
 	"github.com/forestall/forestall/server/reconcile"
 )
 
-func (a *Hub) receive(me *session, s func() fsm.State, stream forestallpb.AgentLink_ConnectServer) error {
+func (hub *Hub) receive(sess *session, s func() fsm.State, stream forestallpb.AgentLink_ConnectServer) error {
 	var clock clock
-	var before heard
-	endpoints := endpointWatch{reporting: func(n forestall.NodeID) bool { seen, _ := a.seen.Node(n, time.Now()); return seen.Connected }}
+	var last lastReport
+	endpoints := endpointWatch{reporting: func(n forestall.NodeID) bool { seen, _ := hub.evidence.Node(n, time.Now()); return seen.Connected }}
 	warned := false
 	for {
 		m, err := stream.Recv()
@@ -31,45 +31,45 @@ func (a *Hub) receive(me *session, s func() fsm.State, stream forestallpb.AgentL
 			now := time.Now().UTC()
 			routine := !slices.ContainsFunc(r.GetEvidence(), (*forestallpb.Evidence).GetHard)
 			if routine {
-				a.ingesting <- struct{}{}
+				hub.ingesting <- struct{}{}
 			}
-			evs, obs, off := clock.read(r, now)
-			me.skew.Store(int64(off))
-			if off != 0 && !warned && len(clock.ahead) == remembered { // with fewer reports, a delay looks like skew
+			evs, obs, off := clock.adjust(r, now)
+			sess.skew.Store(int64(off))
+			if off != 0 && !warned && len(clock.differences) == clockSamples { // with fewer reports, a delay looks like skew
 				warned = true
-				a.log.Warn("agent clock is skewed; using server time for its reports", "node", me.node, "reason", off.Round(time.Millisecond).String())
+				hub.log.Warn("agent clock is skewed; using server time for its reports", "node", sess.node, "reason", off.Round(time.Millisecond).String())
 			}
 			var routers []forestall.RouterStatus
 			for _, st := range r.GetRouters() {
 				routers = append(routers, convert.FromRouterStatus(st))
 			}
 			if h := r.GetHost(); h != nil {
-				a.seen.ReportHost(me.node, convert.FromHostReport(h))
+				hub.evidence.ReportHost(sess.node, convert.FromHostReport(h))
 			}
 			if r.GetForecasts() != nil {
-				a.Forecasts.Put(me.node, r.GetForecasts(), r.GetAt().AsTime(), now)
+				hub.Forecasts.Put(sess.node, r.GetForecasts(), r.GetAt().AsTime(), now)
 			}
-			handOvers := a.handOvers(s(), me.node, r, now) // first, so that no pass sees a stopped resource without its cause
-			a.seen.Report(me.node, now, evs, obs, routers)
+			handOvers := hub.handOvers(s(), sess.node, r, now) // first, so that no pass sees a stopped resource without its cause
+			hub.evidence.Report(sess.node, now, evs, obs, routers)
 			if routine {
-				<-a.ingesting
+				<-hub.ingesting
 			}
-			a.send(me, &forestallpb.ConnectResponse{Item: &forestallpb.ConnectResponse_Ack{Ack: &forestallpb.ReportAck{Seq: r.GetSeq(), Term: me.term, Nodes: uint32(s().NodeCount()), KeysVersion: a.noteKeys(me, r), Scores: a.scores(s(), routers, now), Near: a.near(s(), me.node, routers, now), HandOvers: handOvers, FailedEndpoints: endpoints.failed(s(), routers, now)}}})
-			a.confirmEpochs(stream.Context(), me, s(), r.GetSeq(), routers)
-			news := before.hear(s(), r.GetAssignment(), obs, routers)
-			if news {
-				a.seen.MarkUrgent(operating(s(), me.node, routers)...)
+			hub.send(sess, &forestallpb.ConnectResponse{Item: &forestallpb.ConnectResponse_Ack{Ack: &forestallpb.ReportAck{Seq: r.GetSeq(), Term: sess.term, Nodes: uint32(s().NodeCount()), KeysVersion: hub.noteKeys(sess, r), Scores: hub.scores(s(), routers, now), Near: hub.localityShares(s(), sess.node, routers, now), HandOvers: handOvers, FailedEndpoints: endpoints.failed(s(), routers, now)}}})
+			hub.confirmEpochs(stream.Context(), sess, s(), r.GetSeq(), routers)
+			changed := last.update(s(), r.GetAssignment(), obs, routers)
+			if changed {
+				hub.evidence.MarkUrgent(groupsWithOperation(s(), sess.node, routers)...)
 			}
-			if news || !routine {
-				a.wake()
+			if changed || !routine {
+				hub.wake()
 			}
 		case *forestallpb.ConnectRequest_Task:
 			res := convert.FromTaskUpdate(m.Task)
-			group := a.heard(me, res.ID)
-			a.seen.TaskResult(me.node, res)
+			group := hub.acknowledgeTask(sess, res.ID)
+			hub.evidence.TaskResult(sess.node, res)
 			if res.Done {
-				a.seen.MarkUrgent(group)
-				a.wake()
+				hub.evidence.MarkUrgent(group)
+				hub.wake()
 			}
 		default:
 			return status.Error(codes.InvalidArgument, "hello must be sent only once, as the first message")
@@ -77,8 +77,8 @@ func (a *Hub) receive(me *session, s func() fsm.State, stream forestallpb.AgentL
 	}
 }
 
-// operating returns the groups with a running operation that a node hosts or routes.
-func operating(s fsm.State, node forestall.NodeID, routers []forestall.RouterStatus) (groups []forestall.GroupID) {
+// groupsWithOperation returns the groups with a running operation that a node hosts or routes.
+func groupsWithOperation(s fsm.State, node forestall.NodeID, routers []forestall.RouterStatus) (groups []forestall.GroupID) {
 	for _, r := range s.ResourcesOn(node) {
 		groups = append(groups, r.Group)
 	}
@@ -91,61 +91,61 @@ func operating(s fsm.State, node forestall.NodeID, routers []forestall.RouterSta
 	})
 }
 
-// heard is what an agent's last report said of all that an operation can wait
-// for. The zero value has heard nothing.
-type heard struct {
-	applied uint64                        // the assignment in force
-	routes  map[forestall.GroupID]uint64  // versions in force
-	open    int                           // sessions at work
-	seen    map[forestall.ResourceID]told // own resources
+// lastReport holds the parts of an agent's previous report that an operation can wait for. The
+// zero value means that there was no report.
+type lastReport struct {
+	applied   uint64                                 // revision of the applied assignment
+	routes    map[forestall.GroupID]uint64           // applied route versions
+	open      int                                    // open client connections
+	resources map[forestall.ResourceID]resourceState // the node's own resources
 }
 
-// told is what of an observation lets an operation go on.
-type told struct {
+// resourceState is the part of an observation that can let an operation advance.
+type resourceState struct {
 	running, address string
 	ready            bool
 	replayed         forestall.Position
 }
 
-// hear takes a report and says whether it is news to an operation: an assignment
-// or a route came into force, the last session came to rest, or a resource of a
-// group with an operation is not as it was. Evidence is not: it is scored by the
-// second. So the leader is woken at most once a report, which agents send once a
-// second and when something of this changed.
-func (h *heard) hear(s fsm.State, applied uint64, observed []forestall.Observed, routers []forestall.RouterStatus) bool {
-	next := heard{applied: applied, routes: map[forestall.GroupID]uint64{}, open: atWork(routers), seen: h.seen}
+// update stores a report, and reports whether it can let an operation advance: an assignment
+// or route was applied, the last client connection closed, or a resource changed in a group
+// with an operation. Evidence does not count, because it is scored every second. The leader is
+// therefore woken at most once per report, and agents report every second and after each such
+// change.
+func (l *lastReport) update(s fsm.State, applied uint64, observed []forestall.Observed, routers []forestall.RouterStatus) bool {
+	next := lastReport{applied: applied, routes: map[forestall.GroupID]uint64{}, open: openConnections(routers), resources: l.resources}
 	for _, st := range routers {
 		next.routes[st.Group] = st.Version
 	}
-	if next.seen == nil {
-		next.seen = map[forestall.ResourceID]told{}
+	if next.resources == nil {
+		next.resources = map[forestall.ResourceID]resourceState{}
 	}
-	news := applied != h.applied || next.open == 0 && h.open > 0 || !maps.Equal(next.routes, h.routes)
+	changed := applied != l.applied || next.open == 0 && l.open > 0 || !maps.Equal(next.routes, l.routes)
 	for _, o := range observed {
-		now := told{running: o.Running, address: o.Address, ready: o.Ready}
+		now := resourceState{running: o.Running, address: o.Address, ready: o.Ready}
 		if o.Data != nil {
 			now.replayed = o.Data.Replayed
 		}
-		if was, ok := next.seen[o.Resource]; ok && was == now {
+		if was, ok := next.resources[o.Resource]; ok && was == now {
 			continue
 		}
 		res, known := s.Resource(o.Resource)
-		if !known { // nor is it kept
+		if !known { // unknown resources are not stored
 			continue
 		}
 		g, _ := s.Group(res.Group)
-		news = news || g.Operation != "" && now != next.seen[o.Resource]
-		next.seen[o.Resource] = now
+		changed = changed || g.Operation != "" && now != next.resources[o.Resource]
+		next.resources[o.Resource] = now
 	}
-	if applied != h.applied {
-		maps.DeleteFunc(next.seen, func(id forestall.ResourceID, _ told) bool { _, known := s.Resource(id); return !known })
+	if applied != l.applied {
+		maps.DeleteFunc(next.resources, func(id forestall.ResourceID, _ resourceState) bool { _, known := s.Resource(id); return !known })
 	}
-	*h = next
-	return news
+	*l = next
+	return changed
 }
 
-// atWork is how many sessions are at work through a router.
-func atWork(routers []forestall.RouterStatus) (n int) {
+// openConnections counts the open client connections of a node's routers.
+func openConnections(routers []forestall.RouterStatus) (n int) {
 	for _, st := range routers {
 		for _, e := range st.Endpoints {
 			n += e.Open
@@ -154,9 +154,9 @@ func atWork(routers []forestall.RouterStatus) (n int) {
 	return n
 }
 
-// scores are the Failure Scores that call for something, of the endpoints that a
-// node's routers may avoid.
-func (a *Hub) scores(s fsm.State, routers []forestall.RouterStatus, now time.Time) (out []*forestallpb.EndpointScore) {
+// scores returns the Failure Scores above the clear threshold, for the endpoints among which a
+// node's routers balance adaptively.
+func (hub *Hub) scores(s fsm.State, routers []forestall.RouterStatus, now time.Time) (out []*forestallpb.EndpointScore) {
 	for _, st := range routers {
 		g, ok := s.Group(st.Group)
 		if !ok || len(g.Route.Endpoints) < 2 || !reconcile.Adaptive(s, g) {
@@ -164,7 +164,7 @@ func (a *Hub) scores(s fsm.State, routers []forestall.RouterStatus, now time.Tim
 		}
 		clear := float64(g.Spec.WithDefaults().Policy.Clear)
 		for _, e := range g.Route.Endpoints {
-			if sc, known := a.seen.Score(e.Resource, now); known && !sc.Stale && sc.Cause != forestall.CauseSensor && sc.Percent > clear {
+			if sc, known := hub.evidence.Score(e.Resource, now); known && !sc.Stale && sc.Cause != forestall.CauseSensor && sc.Percent > clear {
 				out = append(out, &forestallpb.EndpointScore{Resource: string(e.Resource), Percent: sc.Percent})
 			}
 		}

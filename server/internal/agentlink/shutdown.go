@@ -10,15 +10,15 @@ import (
 	"github.com/forestall/forestall/server/scheduler"
 )
 
-// handOvers records what a report says about its host's shutdown, and returns the progress of
-// the node's groups. node comes from the agent's certificate, so an agent can announce only
+// handOvers records the shutdown state in a report, and returns the progress of moving the
+// node's groups away. node comes from the agent's certificate, so an agent can announce only
 // its own shutdown.
-func (a *Hub) handOvers(s fsm.State, node forestall.NodeID, r *forestallpb.Report, now time.Time) (out []*forestallpb.HandOver) {
+func (hub *Hub) handOvers(s fsm.State, node forestall.NodeID, r *forestallpb.Report, now time.Time) (out []*forestallpb.HandOver) {
 	var stopped []forestall.ResourceID
 	for _, id := range r.GetStoppedByShutdown() {
 		stopped = append(stopped, forestall.ResourceID(id))
 	}
-	a.seen.ReportShutdown(node, r.GetShuttingDown(), stopped, now)
+	hub.evidence.ReportShutdown(node, r.GetShuttingDown(), stopped, now)
 	if !r.GetShuttingDown() {
 		return nil
 	}
@@ -28,10 +28,10 @@ func (a *Hub) handOvers(s fsm.State, node forestall.NodeID, r *forestallpb.Repor
 	}
 	slices.Sort(groups)
 	groups = slices.Compact(groups)
-	a.seen.MarkUrgent(groups...)
-	a.wake()
-	view := a.seen.ViewGroups(groups, now)
-	view.Nodes = a.seen.ViewNodes(now)
+	hub.evidence.MarkUrgent(groups...)
+	hub.wake()
+	view := hub.evidence.ViewGroups(groups, now)
+	view.Nodes = hub.evidence.ViewNodes(now)
 	survey := scheduler.NewSurvey(s, view, now)
 	for g := range s.GroupsIn(groups) {
 		pending, reason := survey.HandOver(g, node)
