@@ -10,75 +10,76 @@ import (
 	"github.com/forestall/forestall/server/fsm"
 )
 
-// bulletin is what a human should know at one moment.
-type bulletin struct {
-	alerts []forestall.Alert
-	mayEnd bool // the leader has heard enough to know that one is over
-	at     time.Time
+// scanResult holds the alerts whose conditions held in one scan.
+type scanResult struct {
+	alerts     []forestall.Alert
+	mayResolve bool // the leader has had time to collect the reports that show an alert has ended
+	at         time.Time
 }
 
-// agree commits what changed among the alerts, then tells of it, until ctx ends.
-func (l *Monitor) agree(ctx context.Context) error {
-	untold := 0
+// commitAlerts commits the changes in each scan result, and then notifies the receivers, until
+// ctx ends.
+func (m *Monitor) commitAlerts(ctx context.Context) error {
+	dropped := 0
 	for {
-		var k bulletin
+		var result scanResult
 		select {
 		case <-ctx.Done():
 			return nil
-		case k = <-l.alerts:
+		case result = <-m.results:
 		}
-		for more := true; more && len(l.alerts) == 0; { // a newer bulletin replaces this one
-			kept := l.cfg.State().Alerts()
-			commands, left := fitting(kept, changes(kept, k.alerts, k.mayEnd), k.at)
-			if l.cfg.Metrics.untold.Set(float64(left)); left > 0 && untold == 0 {
-				l.cfg.Log.Warn("alert limit reached; further alerts are not sent", "reason", fmt.Sprintf("%d stored, %d dropped", fsm.MaxAlerts, left))
+		for more := true; more && len(m.results) == 0; { // a newer result replaces this one
+			kept := m.cfg.State().Alerts()
+			commands, left := nextBatch(kept, alertChanges(kept, result.alerts, result.mayResolve), result.at)
+			if m.cfg.Metrics.dropped.Set(float64(left)); left > 0 && dropped == 0 {
+				m.cfg.Log.Warn("alert limit reached; further alerts are not sent", "reason", fmt.Sprintf("%d stored, %d dropped", fsm.MaxAlerts, left))
 			}
-			untold = left
+			dropped = left
 			var err error
 			if len(commands) > 0 {
-				if err = l.cfg.Planner.Commit(ctx, commands...); err != nil && ctx.Err() == nil {
-					l.cfg.Log.Warn("failed to commit alerts", "reason", fmt.Sprintf("%d changes", len(commands)), "err", err)
+				if err = m.cfg.Planner.Commit(ctx, commands...); err != nil && ctx.Err() == nil {
+					m.cfg.Log.Warn("failed to commit alerts", "reason", fmt.Sprintf("%d changes", len(commands)), "err", err)
 				}
 			}
-			l.notify.update(k.at, l.cfg.State().Alerts())
+			m.notifier.update(result.at, m.cfg.State().Alerts())
 			more = err == nil && len(commands) == maxChanges
 		}
 	}
 }
 
-// changes is what to commit so that the alerts kept are those
-// that are true now; mayEnd is false while a leader is too new to know that one is over.
-func changes(kept, current []forestall.Alert, mayEnd bool) []fsm.Command {
+// alertChanges returns the commands that make the stored alerts match the current ones.
+// mayResolve is false while a leader is too new to know that an alert has ended.
+func alertChanges(kept, current []forestall.Alert, mayResolve bool) []fsm.Command {
 	var out []fsm.Command
-	fires := map[string]bool{}
+	firing := map[string]bool{}
 	for _, a := range kept {
-		fires[a.Key()] = a.Ended.IsZero()
+		firing[a.Key()] = a.Ended.IsZero()
 	}
 	now := map[string]bool{}
 	for _, a := range current {
-		if now[a.Key()] = true; !fires[a.Key()] {
+		if now[a.Key()] = true; !firing[a.Key()] {
 			out = append(out, fsm.RaiseAlert{Alert: a})
 		}
 	}
 	for _, a := range kept {
-		if mayEnd && a.Ended.IsZero() && !now[a.Key()] {
+		if mayResolve && a.Ended.IsZero() && !now[a.Key()] {
 			out = append(out, fsm.EndAlert{Name: a.Name, Group: a.Group, Subject: a.Subject})
 		}
 	}
 	return out
 }
 
-// maxChanges bounds one request, and so one entry of the log: hundreds of alerts
-// when a domain goes dark are agreed on in a few rounds.
+// maxChanges limits the commands in one request, and thus the size of a log entry. The
+// hundreds of alerts after the loss of a failure domain take a few requests.
 const maxChanges = 128
 
-// fitting is what of commands goes into one request and finds room, ends first,
-// and how many new alerts find none: they are not proposed, since one that is
-// refused would take the whole request with it, every round anew.
-func fitting(kept []forestall.Alert, commands []fsm.Command, now time.Time) (fit []fsm.Command, left int) {
+// nextBatch returns the commands for one request, with resolutions first, and the number of
+// new alerts that exceed the storage limit. Those are not proposed, because one rejected
+// command would fail the whole request on every attempt.
+func nextBatch(kept []forestall.Alert, commands []fsm.Command, now time.Time) (fit []fsm.Command, left int) {
 	room := fsm.MaxAlerts
 	for _, a := range kept {
-		if a.Ended.IsZero() || now.Sub(a.Ended) < fsm.KeptAlert { // the others make room
+		if a.Ended.IsZero() || now.Sub(a.Ended) < fsm.KeptAlert { // older resolved alerts are evicted
 			room--
 		}
 	}

@@ -12,16 +12,16 @@ import (
 // EnvironmentLost fires while the failovers out of a lost environment wait for an operator.
 const EnvironmentLost = "EnvironmentLost"
 
-func (p picture) environmentAlerts() (out []forestall.Alert) {
+func (in ruleInput) environmentAlerts() (out []forestall.Alert) {
 	waiting := map[forestall.EnvironmentID]bool{}
-	for _, d := range p.decisions {
+	for _, d := range in.decisions {
 		if slices.ContainsFunc(d.Guards, func(g forestall.Guard) bool { return g.Name == scheduler.GuardEnvironmentApproval && !g.OK }) {
-			source, _ := p.state.Resource(d.Source)
+			source, _ := in.state.Resource(d.Source)
 			waiting[source.Environment] = true
 		}
 	}
-	for n := range p.state.Nodes() {
-		if p.view.Nodes[n.ID].Connected {
+	for n := range in.state.Nodes() {
+		if in.view.Nodes[n.ID].Connected {
 			delete(waiting, n.Environment)
 		}
 	}

@@ -11,7 +11,7 @@ type Metrics struct {
 	survey   surveyMetrics
 	alerts   *prometheus.GaugeVec
 	webhooks prometheus.Counter
-	untold   prometheus.Gauge
+	dropped  prometheus.Gauge
 }
 
 // NewMetrics registers the metrics with r.
@@ -20,9 +20,9 @@ func NewMetrics(r prometheus.Registerer) *Metrics {
 		survey:   newSurveyMetrics(r),
 		alerts:   prometheus.NewGaugeVec(prometheus.GaugeOpts{Name: "forestall_alert", Help: "Currently firing alerts, by name and group."}, []string{"name", "group"}),
 		webhooks: prometheus.NewCounter(prometheus.CounterOpts{Name: "forestall_webhook_failures_total", Help: "Number of alerts that could not be delivered to a webhook."}),
-		untold:   prometheus.NewGauge(prometheus.GaugeOpts{Name: "forestall_alerts_untold", Help: "Number of alerts not sent because the limit of stored alerts was reached."}),
+		dropped:  prometheus.NewGauge(prometheus.GaugeOpts{Name: "forestall_alerts_untold", Help: "Number of alerts not sent because the limit of stored alerts was reached."}),
 	}
-	r.MustRegister(m.alerts, m.webhooks, m.untold)
+	r.MustRegister(m.alerts, m.webhooks, m.dropped)
 	return m
 }
 
@@ -30,7 +30,7 @@ func NewMetrics(r prometheus.Registerer) *Metrics {
 func (m *Metrics) Clear() {
 	m.alerts.Reset()
 	m.survey.clear()
-	m.untold.Set(0)
+	m.dropped.Set(0)
 }
 
 type surveyMetrics struct{ protected, pending *prometheus.GaugeVec }

@@ -54,28 +54,28 @@ type ServerHealth struct {
 
 // Monitor raises and ends alerts during one leadership.
 type Monitor struct {
-	cfg      Config
-	notify   *notifier
-	surveyed surveyResult
-	alerting map[string]time.Time // since when each alert's condition has held, by key
-	alerts   chan bulletin        // the latest result that has not been committed
+	cfg          Config
+	notifier     *notifier
+	surveyed     surveyResult
+	pendingSince map[string]time.Time // since when each alert's condition has held, by key
+	results      chan scanResult      // the latest result that has not been committed
 }
 
 // NewMonitor returns the monitor of a new leadership.
 func NewMonitor(cfg Config) *Monitor {
 	return &Monitor{
-		cfg: cfg, alerts: make(chan bulletin, 1),
-		notify: newNotifier(cfg.Cluster, cfg.Receivers, cfg.Client, cfg.Metrics.alerts, cfg.Metrics.webhooks, cfg.Log),
+		cfg: cfg, results: make(chan scanResult, 1),
+		notifier: newNotifier(cfg.Cluster, cfg.Receivers, cfg.Client, cfg.Metrics.alerts, cfg.Metrics.webhooks, cfg.Log),
 	}
 }
 
 // Run evaluates, commits and delivers alerts until ctx ends.
-func (l *Monitor) Run(ctx context.Context) error {
+func (m *Monitor) Run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
-	g.Go(func() error { return l.notify.run(ctx) })
-	g.Go(func() error { return l.agree(ctx) })
-	g.Go(func() error { return l.survey(ctx) })
-	g.Go(func() error { l.watchAlerts(ctx); return nil })
+	g.Go(func() error { return m.notifier.run(ctx) })
+	g.Go(func() error { return m.commitAlerts(ctx) })
+	g.Go(func() error { return m.survey(ctx) })
+	g.Go(func() error { m.watchAlerts(ctx); return nil })
 	return g.Wait()
 }
 
@@ -85,7 +85,7 @@ const backgroundShare = 50
 
 // watchAlerts updates alerts and gauges beside the reconcile loop, so that scanning the
 // fleet never delays a failover.
-func (l *Monitor) watchAlerts(ctx context.Context) {
+func (m *Monitor) watchAlerts(ctx context.Context) {
 	for pause := reconcile.TickEvery; ; {
 		select {
 		case <-ctx.Done():
@@ -93,40 +93,40 @@ func (l *Monitor) watchAlerts(ctx context.Context) {
 		case <-time.After(pause):
 		}
 		began := time.Now()
-		l.tell(began.UTC())
+		m.scan(began.UTC())
 		pause = min(max(reconcile.TickEvery, backgroundShare*time.Since(began)), 3*time.Second)
 	}
 }
 
-// tell keeps metrics current, and hands what a human should know to whoever
-// agrees on it with the others: planning does not wait for that.
-func (l *Monitor) tell(now time.Time) {
-	s := l.cfg.State()
-	v := l.cfg.Evidence.View(s, now)
+// scan evaluates the alert rules and updates the metrics. It passes the result to commitAlerts
+// without waiting for the commit.
+func (m *Monitor) scan(now time.Time) {
+	s := m.cfg.State()
+	v := m.cfg.Evidence.View(s, now)
 	if v.Since.IsZero() { // the first pass has not run yet
-		v.Since = l.cfg.Since
+		v.Since = m.cfg.Since
 	}
-	l.cfg.Scanned(s, v)
+	m.cfg.Scanned(s, v)
 	var decisions []forestall.Decision
 	for g := range s.Groups() {
-		if d, ok := l.cfg.Planner.Decision(g.Spec.ID); ok {
+		if d, ok := m.cfg.Planner.Decision(g.Spec.ID); ok {
 			decisions = append(decisions, d)
 		}
 	}
-	servers := l.cfg.Servers()
-	current := picture{
-		state: s, view: v, decisions: decisions, routes: l.cfg.Evidence.RouteFaults(now), clocks: servers.Clocks, leader: servers.Leader,
-		quorumAtRisk: servers.QuorumAtRisk, host: l.cfg.Evidence.Host, flush: l.cfg.Evidence.Flush, now: now,
+	servers := m.cfg.Servers()
+	current := ruleInput{
+		state: s, view: v, decisions: decisions, routes: m.cfg.Evidence.RouteFaults(now), clocks: servers.Clocks, leader: servers.Leader,
+		quorumAtRisk: servers.QuorumAtRisk, host: m.cfg.Evidence.Host, flush: m.cfg.Evidence.Flush, now: now,
 	}.alerts()
-	if time.Since(l.cfg.Since) < settle {
-		l.alerting = continueFiring(l.alerting, s.Alerts())
+	if time.Since(m.cfg.Since) < resolveDelay {
+		m.pendingSince = continueFiring(m.pendingSince, s.Alerts())
 	}
-	current, l.alerting = lasting(slices.Concat(current, servers.Alerts, l.cfg.Forecasts.Update(now)), l.alerting, now, l.cfg.Forecasts.Wait)
-	current = append(current, l.surveyed.alerts()...)
-	current = append(current, l.cfg.Capacity()...)
+	current, m.pendingSince = sustained(slices.Concat(current, servers.Alerts, m.cfg.Forecasts.Update(now)), m.pendingSince, now, m.cfg.Forecasts.Wait)
+	current = append(current, m.surveyed.alerts()...)
+	current = append(current, m.cfg.Capacity()...)
 	select {
-	case <-l.alerts: // an older picture that nobody has looked at is of no use
+	case <-m.results: // discard an older result that was not consumed
 	default:
 	}
-	l.alerts <- bulletin{current, time.Since(l.cfg.Since) >= settle, now} // never waits: only we send
+	m.results <- scanResult{current, time.Since(m.cfg.Since) >= resolveDelay, now} // never blocks, because this is the only sender
 }

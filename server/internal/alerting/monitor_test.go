@@ -22,9 +22,9 @@ import (
 	"github.com/forestall/forestall/server/scheduler"
 )
 
-// dark is a leader all of whose agents are silent, each commit of which takes
-// 5 ms, and what it logs.
-func dark(t *testing.T, hosts int) (l *Monitor, commits *int, logged *bytes.Buffer) {
+// newSilentCluster returns the monitor of a leader whose agents are all not reporting, with
+// its commit count and its log. Each commit takes 5 ms.
+func newSilentCluster(t *testing.T, hosts int) (l *Monitor, commits *int, logged *bytes.Buffer) {
 	t.Helper()
 	entry := fsm.Entry{At: statetest.Noon, Requests: []fsm.Request{
 		{Actor: "ann", Commands: []fsm.Command{fsm.PutEnvironment{Environment: forestall.Environment{ID: "east", FailureDomain: []string{"east"}}}}},
@@ -60,7 +60,7 @@ func dark(t *testing.T, hosts int) (l *Monitor, commits *int, logged *bytes.Buff
 	}), commits, logged
 }
 
-func TestHoweverManyAlertsThereAreTheLeadersRoundDoesNotWaitForThem(t *testing.T) {
+func TestScanDoesNotWaitForAlertCommits(t *testing.T) {
 	for _, tt := range []struct {
 		hosts, kept, commits int
 	}{
@@ -68,15 +68,15 @@ func TestHoweverManyAlertsThereAreTheLeadersRoundDoesNotWaitForThem(t *testing.T
 		{fsm.MaxAlerts + 4, fsm.MaxAlerts, fsm.MaxAlerts / maxChanges},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			l, commits, logged := dark(t, tt.hosts)
+			l, commits, logged := newSilentCluster(t, tt.hosts)
 			ctx, cancel := context.WithCancel(t.Context())
 			done := make(chan error, 1)
-			go func() { done <- l.agree(ctx) }()
+			go func() { done <- l.commitAlerts(ctx) }()
 			for range tt.commits + 4 {
 				began := time.Now()
-				l.tell(began.Add(time.Hour))
+				l.scan(began.Add(time.Hour))
 				if took := time.Since(began); took != 0 {
-					t.Fatalf("the round waited %s", took)
+					t.Fatalf("the scan waited %s", took)
 				}
 				time.Sleep(reconcile.TickEvery)
 				synctest.Wait()
@@ -86,25 +86,25 @@ func TestHoweverManyAlertsThereAreTheLeadersRoundDoesNotWaitForThem(t *testing.T
 			if kept := len(l.cfg.State().Alerts()); kept != tt.kept || *commits != tt.commits {
 				t.Errorf("%d hosts: %d alerts kept after %d commits, want %d after %d", tt.hosts, kept, *commits, tt.kept, tt.commits)
 			}
-			var untold dto.Metric
-			if err := l.cfg.Metrics.untold.Write(&untold); err != nil || int(untold.GetGauge().GetValue()) != tt.hosts-tt.kept {
-				t.Errorf("%d hosts: %v alerts untold, %v", tt.hosts, untold.GetGauge().GetValue(), err)
+			var dropped dto.Metric
+			if err := l.cfg.Metrics.dropped.Write(&dropped); err != nil || int(dropped.GetGauge().GetValue()) != tt.hosts-tt.kept {
+				t.Errorf("%d hosts: %v alerts dropped, %v", tt.hosts, dropped.GetGauge().GetValue(), err)
 			}
-			if said := strings.Count(logged.String(), "level=WARN"); said != min(1, tt.hosts-tt.kept) {
-				t.Errorf("%d hosts: %d warnings:\n%s", tt.hosts, said, logged)
+			if warnings := strings.Count(logged.String(), "level=WARN"); warnings != min(1, tt.hosts-tt.kept) {
+				t.Errorf("%d hosts: %d warnings:\n%s", tt.hosts, warnings, logged)
 			}
 		})
 	}
 }
 
-func TestEndsMakeRoomBeforeNewAlertsTakeIt(t *testing.T) {
+func TestBatchPutsResolutionsFirstAndRespectsAlertLimit(t *testing.T) {
 	var kept []forestall.Alert
 	for i := range fsm.MaxAlerts - 2 {
 		kept = append(kept, forestall.Alert{Name: "AgentSilent", Subject: fmt.Sprint(i)})
 	}
 	kept[0].Ended, kept[1].Ended = statetest.Noon.Add(-fsm.KeptAlert), statetest.Noon.Add(-fsm.KeptAlert+time.Second)
 	raise := fsm.RaiseAlert{Alert: forestall.Alert{Name: "Storm"}}
-	fit, left := fitting(kept, []fsm.Command{raise, raise, raise, raise, fsm.EndAlert{Name: "AgentSilent", Subject: "7"}}, statetest.Noon)
+	fit, left := nextBatch(kept, []fsm.Command{raise, raise, raise, raise, fsm.EndAlert{Name: "AgentSilent", Subject: "7"}}, statetest.Noon)
 	if _, ends := fit[0].(fsm.EndAlert); !ends || len(fit) != 4 || left != 1 {
 		t.Errorf("%d commands, first %T, %d left; want the end and three of four alerts", len(fit), fit[0], left)
 	}
@@ -112,17 +112,17 @@ func TestEndsMakeRoomBeforeNewAlertsTakeIt(t *testing.T) {
 
 func TestOneScanCommitsAllAlertsMostUrgentFirst(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l, _, _ := dark(t, 0)
+		l, _, _ := newSilentCluster(t, 0)
 		var alerts []forestall.Alert
 		for i := range 1000 {
 			alerts = append(alerts, forestall.Alert{Name: GroupDown, Severity: "critical", Group: forestall.GroupID(fmt.Sprint("g", i))})
 		}
 		storm := forestall.Alert{Name: "Storm", Severity: "critical", Subject: "east"}
-		l.alerts <- bulletin{alerts: append(alerts, storm), at: time.Now()}
+		l.results <- scanResult{alerts: append(alerts, storm), at: time.Now()}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		first := l.cfg.State().Index() + 1
-		if err := l.agree(ctx); err != nil {
+		if err := l.commitAlerts(ctx); err != nil {
 			t.Fatal(err)
 		}
 		if a, _ := l.cfg.State().Alert(storm.Key()); a.Index != first || len(l.cfg.State().Alerts()) != 1001 {

@@ -20,34 +20,34 @@ type Alert struct {
 	Cluster string `json:"cluster"`
 }
 
-// notifier tells receivers what changed among the alerts that are agreed on. It
-// belongs to one leadership: a new leader tells once more of what fires, and of
-// what ended lately, since the one before may have died before it could.
+// notifier sends changes of the committed alerts to the receivers during one leadership. A new
+// leader sends the firing and recently resolved alerts again, because the previous leader may
+// have failed before it delivered them.
 type notifier struct {
 	cluster string
 	hooks   []*hook
 	gauge   *prometheus.GaugeVec
-	told    map[string]forestall.Alert
+	sent    map[string]forestall.Alert
 }
 
 func newNotifier(cluster string, hooks []Receiver, client *http.Client, gauge *prometheus.GaugeVec, failed prometheus.Counter, log *slog.Logger) *notifier {
-	n := &notifier{cluster: cluster, gauge: gauge, told: map[string]forestall.Alert{}}
+	n := &notifier{cluster: cluster, gauge: gauge, sent: map[string]forestall.Alert{}}
 	for _, h := range hooks {
 		n.hooks = append(n.hooks, &hook{Receiver: h, client: client, log: log, failed: failed, wake: make(chan struct{}, 1)})
 	}
 	return n
 }
 
-// update takes the alerts that are agreed on and queues what is new of them.
+// update queues a notification for each committed alert that has changed.
 func (n *notifier) update(now time.Time, kept []forestall.Alert) {
 	n.gauge.Reset()
-	told := map[string]forestall.Alert{}
+	sent := map[string]forestall.Alert{}
 	for _, a := range kept {
 		if a.Ended.IsZero() {
 			n.gauge.WithLabelValues(a.Name, string(a.Group)).Inc()
 		}
-		told[a.Key()] = a
-		last, known := n.told[a.Key()]
+		sent[a.Key()] = a
+		last, known := n.sent[a.Key()]
 		if known && last.Index == a.Index || !known && !a.Ended.IsZero() && now.Sub(a.Ended) >= fsm.KeptAlert {
 			continue
 		}
@@ -55,10 +55,10 @@ func (n *notifier) update(now time.Time, kept []forestall.Alert) {
 			h.send(Alert{Alert: a, Firing: a.Ended.IsZero(), Cluster: n.cluster})
 		}
 	}
-	n.told = told
+	n.sent = sent
 }
 
-// run posts until ctx ends, to each receiver in order.
+// run delivers the notifications until ctx ends. Each receiver gets them in order.
 func (n *notifier) run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
 	for _, h := range n.hooks {

@@ -19,18 +19,18 @@ const (
 
 // predictionAlerts reports risky nodes, missing series and predicted failures that no
 // move averts.
-func (p picture) predictionAlerts() (out []forestall.Alert) {
-	for _, d := range p.decisions {
-		if summary := p.notAverted(d); summary != "" {
+func (in ruleInput) predictionAlerts() (out []forestall.Alert) {
+	for _, d := range in.decisions {
+		if summary := in.notAverted(d); summary != "" {
 			out = append(out, forestall.Alert{Name: failureNotAverted, Severity: "critical", Group: d.Group, Summary: summary})
 		}
 	}
-	if p.host == nil {
+	if in.host == nil {
 		return out
 	}
 	warned := map[forestall.GroupID]bool{}
-	for n := range p.state.Nodes() {
-		h := p.host(n.ID, p.now)
+	for n := range in.state.Nodes() {
+		h := in.host(n.ID, in.now)
 		if h == nil {
 			continue
 		}
@@ -45,7 +45,7 @@ func (p picture) predictionAlerts() (out []forestall.Alert) {
 				continue
 			}
 			// A standby may be frozen, or may not have created its counters yet.
-			if r, ok := p.state.Resource(w.Resource); ok && r.Node == n.ID && r.IsActive() && r.Health != forestall.HealthFailed && !warned[r.Group] {
+			if r, ok := in.state.Resource(w.Resource); ok && r.Node == n.ID && r.IsActive() && r.Health != forestall.HealthFailed && !warned[r.Group] {
 				warned[r.Group] = true
 				out = append(out, forestall.Alert{
 					Name: seriesMissing, Severity: "warning", Group: r.Group,
@@ -59,24 +59,24 @@ func (p picture) predictionAlerts() (out []forestall.Alert) {
 
 // notAverted describes a predicted failure in d's group against which nothing is running
 // or recommended. It returns "" if there is none.
-func (p picture) notAverted(d forestall.Decision) string {
-	helps := func(k forestall.OperationKind) bool { return pressing(k) || moves(k) }
+func (in ruleInput) notAverted(d forestall.Decision) string {
+	helps := func(k forestall.OperationKind) bool { return needsAttention(k) || isMove(k) }
 	if d.Class == "steady" || d.Class == scheduler.ClassRemedyWait || helps(d.Operation) || helps(forestall.OperationKind(strings.TrimPrefix(d.Class, "recommend-"))) {
 		return ""
 	}
-	g, ok := p.state.Group(d.Group)
-	if op, busy := p.state.Operation(g.Operation); !ok || g.Deleting || busy && !op.State.Final() && helps(op.Kind) {
+	g, ok := in.state.Group(d.Group)
+	if op, busy := in.state.Operation(g.Operation); !ok || g.Deleting || busy && !op.State.Final() && helps(op.Kind) {
 		return ""
 	}
 	policy := g.Spec.WithDefaults().Policy
 	threshold := policy.Activate
-	if d.Class == "too-late" || p.fires(failureNotAverted, g) {
+	if d.Class == "too-late" || in.isFiring(failureNotAverted, g) {
 		threshold = policy.PreProvision
 	}
-	for _, r := range p.state.ResourcesOf(d.Group) {
-		s := p.view.Scores[r.ID]
-		_, maintained := p.state.HoldAt(p.now, forestall.Maintenance, d.Group, r.ID)
-		predicted := s.Permille >= 10*threshold && !s.Hard && p.now.Sub(s.At) <= evidence.TTL &&
+	for _, r := range in.state.ResourcesOf(d.Group) {
+		s := in.view.Scores[r.ID]
+		_, maintained := in.state.HoldAt(in.now, forestall.Maintenance, d.Group, r.ID)
+		predicted := s.Permille >= 10*threshold && !s.Hard && in.now.Sub(s.At) <= evidence.TTL &&
 			slices.Contains([]forestall.CauseClass{forestall.CauseHost, forestall.CauseWorkload}, s.Cause)
 		if !predicted || policy.Prediction == "off" || maintained || !r.IsActive() || r.Health == forestall.HealthFailed {
 			continue

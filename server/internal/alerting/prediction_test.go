@@ -26,7 +26,7 @@ func TestFailureNotAvertedAlert(t *testing.T) {
 		"network path":        {"path", 900, forestall.CausePath, 0, false},
 		"stale score":         {"stale", 900, forestall.CauseHost, time.Minute, false},
 	} {
-		p := picture{state: statetest.Build(t, statetest.Serving()...), now: statetest.Noon, decisions: []forestall.Decision{{Group: "shop", Class: tt.class}}}
+		p := ruleInput{state: statetest.Build(t, statetest.Serving()...), now: statetest.Noon, decisions: []forestall.Decision{{Group: "shop", Class: tt.class}}}
 		p.view.Scores = map[forestall.ResourceID]scheduler.Score{"shop-1": {Permille: tt.permille, Cause: tt.cause, At: statetest.Noon.Add(-tt.age)}}
 		if got := p.predictionAlerts(); (len(got) == 1) != tt.fires {
 			t.Errorf("%s: %v", name, got)

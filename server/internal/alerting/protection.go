@@ -41,16 +41,16 @@ func (r *surveyResult) alerts() []forestall.Alert {
 
 // survey checks the protection and configuration status of every group until ctx ends. It
 // runs beside the reconcile loop, so that it never delays a failover.
-func (l *Monitor) survey(ctx context.Context) error {
+func (m *Monitor) survey(ctx context.Context) error {
 	tick := time.NewTicker(surveyEvery)
 	defer tick.Stop()
-	s := surveyor{Monitor: l}
+	s := surveyor{Monitor: m}
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
 		case now := <-tick.C:
-			l.surveyed.latest.Store(new(s.pass(now.UTC())))
+			m.surveyed.latest.Store(new(s.pass(now.UTC())))
 			tick.Reset(min(max(surveyEvery, backgroundShare*time.Since(now)), 30*time.Second))
 		}
 	}
@@ -131,9 +131,9 @@ func (s *surveyor) configuration(state fsm.State, g forestall.Group) (pending in
 }
 
 // fenceAlerts returns an alert for each node whose fence device failed its last use.
-func (l *Monitor) fenceAlerts(s fsm.State, now time.Time) (alerts []forestall.Alert) {
+func (m *Monitor) fenceAlerts(s fsm.State, now time.Time) (alerts []forestall.Alert) {
 	for n := range s.Nodes() {
-		if seen, _ := l.cfg.Evidence.Node(n.ID, now); seen.FenceError != "" && len(alerts) < maxSurveyAlerts {
+		if seen, _ := m.cfg.Evidence.Node(n.ID, now); seen.FenceError != "" && len(alerts) < maxSurveyAlerts {
 			alerts = append(alerts, forestall.Alert{
 				Name: "FenceDeviceFailing", Severity: "warning", Node: n.ID, Subject: string(n.ID),
 				Summary: fmt.Sprintf("the fence device of %s is not working; run forestall node describe %[1]s", n.ID),

@@ -16,22 +16,22 @@ import (
 
 // Alert thresholds. See docs/troubleshooting.md.
 const (
-	stuckAfter  = 2 * time.Minute // and past what the step's own soak or deadline allows
+	stuckAfter  = 2 * time.Minute // and beyond the step's own soak time or deadline
 	silentAfter = 15 * time.Second
-	maxSkew     = 2 * time.Second // agents' evidence is believed as far ahead as this: consolidate.Skew
+	maxSkew     = 2 * time.Second // matches consolidate.Skew, by which evidence may be ahead
 )
 
-// settle is how long a new leader ends no alert: it has not yet heard what the
-// one before had seen, and must not take its ignorance for the end.
-const settle = silentAfter + evidence.TTL
+// resolveDelay is how long a new leader resolves no alert. It lacks the previous leader's
+// observations, and must not mistake missing data for a recovery.
+const resolveDelay = silentAfter + evidence.TTL
 
-// picture is all that alerts are made of.
-type picture struct {
+// ruleInput is the input of the alert rules.
+type ruleInput struct {
 	state        fsm.State
 	view         scheduler.View
-	decisions    []forestall.Decision // newest of each group
+	decisions    []forestall.Decision // the newest decision of each group
 	routes       []forestall.RouteFault
-	clocks       map[forestall.ServerID]time.Duration // ahead of the leader's, as far as that is beyond doubt
+	clocks       map[forestall.ServerID]time.Duration // minimum offsets from the leader's clock
 	leader       forestall.ServerID
 	quorumAtRisk bool
 	host         func(forestall.NodeID, time.Time) *forestall.HostReport
@@ -41,98 +41,98 @@ type picture struct {
 
 // progress returns the flush progress of a standby. One that is no longer reported keeps
 // its last value in the store, so old progress counts as unknown.
-func (p picture) progress(id forestall.ResourceID) operation.Flush {
-	if p.flush == nil {
+func (in ruleInput) progress(id forestall.ResourceID) operation.Flush {
+	if in.flush == nil {
 		return operation.Flush{}
 	}
-	f := operation.Flush(p.flush(id))
-	f.Flushing = f.Flushing && p.now.Sub(f.At) <= evidence.TTL
+	f := operation.Flush(in.flush(id))
+	f.Flushing = f.Flushing && in.now.Sub(f.At) <= evidence.TTL
 	return f
 }
 
-// alerts is what a human should know, from the same inputs as the planner.
-func (p picture) alerts() []forestall.Alert {
-	out := append(p.predictionAlerts(), p.environmentAlerts()...)
+// alerts returns the alerts whose conditions hold. It uses the same inputs as the planner.
+func (in ruleInput) alerts() []forestall.Alert {
+	out := append(in.predictionAlerts(), in.environmentAlerts()...)
 	add := func(name, severity string, about forestall.Alert, format string, args ...any) {
 		about.Name, about.Severity, about.Summary = name, severity, fmt.Sprintf(format, args...)
 		out = append(out, about)
 	}
 	const warning, critical = "warning", "critical"
-	for _, d := range p.decisions {
-		if op, ok := strings.CutPrefix(d.Class, "recommend-"); ok && pressing(forestall.OperationKind(op)) {
+	for _, d := range in.decisions {
+		if op, ok := strings.CutPrefix(d.Class, "recommend-"); ok && needsAttention(forestall.OperationKind(op)) {
 			add("Recommendation", warning, forestall.Alert{Group: d.Group, Subject: op}, "%s", d.Reason)
 		}
 	}
-	for _, op := range p.state.RunningOperations() {
-		about, until := forestall.Alert{Group: op.Group, Subject: string(op.ID)}, operation.StepDeadline(p.state, op)
+	for _, op := range in.state.RunningOperations() {
+		about, until := forestall.Alert{Group: op.Group, Subject: string(op.ID)}, operation.StepDeadline(in.state, op)
 		switch {
-		case operation.AwaitsOperator(op, p.now):
+		case operation.AwaitsOperator(op, in.now):
 			add("ApprovalWanted", warning, about, "%s of %s is waiting for approval: %s", op.Kind, op.Group, op.Reason)
-		case !until.IsZero() && p.now.Sub(operation.StepStart(op)) > stuckAfter && p.now.After(until):
+		case !until.IsZero() && in.now.Sub(operation.StepStart(op)) > stuckAfter && in.now.After(until):
 			add("OperationStuck", critical, about, "%s has been in step %s since %s; run forestall operation show %[1]s", op.ID, op.Step, operation.StepStart(op).UTC().Format(time.RFC3339))
 		}
 	}
-	if groups := p.state.Recovering(); len(groups) > 0 {
-		g, _ := p.state.Group(groups[0])
+	if groups := in.state.Recovering(); len(groups) > 0 {
+		g, _ := in.state.Group(groups[0])
 		next := "run forestall group accept " + string(groups[0])
-		if left := p.state.Awaited(); len(left) > 0 {
+		if left := in.state.Awaited(); len(left) > 0 {
 			next = fsm.MissingInventories(left)
 		}
 		add("StateRecovered", critical, forestall.Alert{}, "%s: automation is suspended for %d groups, including %s; %s", g.Recovery.Cause, len(groups), groups[0], next)
 	}
-	for g := range p.state.Groups() {
+	for g := range in.state.Groups() {
 		about := forestall.Alert{Group: g.Spec.ID}
-		if why := p.down(g); why != "" {
+		if why := in.downReason(g); why != "" {
 			add(GroupDown, critical, about, "%s is down: %s", g.Spec.ID, why)
 		}
-		if floor := p.floorLost(g); floor > 0 {
+		if floor := in.missingStandbys(g); floor > 0 {
 			add(noStandbyReady, critical, about, "%s has no ready standby (required: %d)", g.Spec.ID, floor)
 		}
-		for _, r := range p.state.ResourcesOf(g.Spec.ID) {
-			if by := p.view.Seen[r.ID].Glass; by != "" {
+		for _, r := range in.state.ResourcesOf(g.Spec.ID) {
+			if by := in.view.Seen[r.ID].Glass; by != "" {
 				add("GlassBroken", critical, about, "automation of %s is suspended after a break-glass promotion, until an operator chooses which writes to keep: %s", g.Spec.ID, by)
 			}
 		}
-		if n := operation.Blocking(p.state, g, p.progress); n > 0 {
+		if n := operation.Blocking(in.state, g, in.progress); n > 0 {
 			add(writesWait, critical, about, "commits on %s are blocked: %s is waiting for synchronous standbys (%d missing)", g.Spec.ID, g.Sync.Writer, n)
 		}
-		if m := g.UnitMove; m != nil && p.state.ActiveOutside(g.Spec.ID, m.To) {
+		if m := g.UnitMove; m != nil && in.state.ActiveOutside(g.Spec.ID, m.To) {
 			add(unitApart, warning, about, "%s has not moved to %s with its dependent groups: %s", g.Spec.ID, m.To, m.Reason)
 		}
 	}
-	for _, st := range p.state.Storms() {
+	for _, st := range in.state.Storms() {
 		add("Storm", critical, forestall.Alert{Subject: string(st.Environment)}, "storm mode in %s: %s", st.Environment, st.Reason)
 	}
-	for n := range p.state.Nodes() {
-		since := p.view.Since // a node that this leader never heard was silent from then on
-		seen := p.view.Nodes[n.ID]
+	for n := range in.state.Nodes() {
+		since := in.view.Since // a node that never reported to this leader counts from the start of its term
+		seen := in.view.Nodes[n.ID]
 		if seen.Since.After(since) {
 			since = seen.Since
 		}
-		if !seen.Connected && p.now.Sub(since) > silentAfter && !p.state.Parked(n.ID) {
+		if !seen.Connected && in.now.Sub(since) > silentAfter && !in.state.Parked(n.ID) {
 			add("AgentSilent", warning, forestall.Alert{Node: n.ID, Subject: string(n.ID)}, "the agent on %s is not reporting", n.ID)
 		}
 	}
-	for _, f := range p.routes {
-		if _, ok := p.state.Group(f.Group); ok {
+	for _, f := range in.routes {
+		if _, ok := in.state.Group(f.Group); ok {
 			add("RouteNotServed", critical, forestall.Alert{Group: f.Group, Node: f.Node, Subject: string(f.Node)}, "%s cannot serve the route of %s: %s", f.Node, f.Group, f.Error)
 		}
 	}
-	off := slices.DeleteFunc(slices.Sorted(maps.Keys(p.clocks)), func(id forestall.ServerID) bool { return p.clocks[id].Abs() <= maxSkew })
-	if len(off) > 1 && 2*len(off) > len(p.clocks) { // rather than all of them it is we
-		add("ClockOff", critical, forestall.Alert{Subject: string(p.leader)}, "the clock of leader %s differs from %d of %d other servers by more than %s; synchronize it with NTP", p.leader, len(off), len(p.clocks), maxSkew)
+	off := slices.DeleteFunc(slices.Sorted(maps.Keys(in.clocks)), func(id forestall.ServerID) bool { return in.clocks[id].Abs() <= maxSkew })
+	if len(off) > 1 && 2*len(off) > len(in.clocks) { // if most clocks differ, the leader's own is wrong
+		add("ClockOff", critical, forestall.Alert{Subject: string(in.leader)}, "the clock of leader %s differs from %d of %d other servers by more than %s; synchronize it with NTP", in.leader, len(off), len(in.clocks), maxSkew)
 		off = nil
 	}
 	for _, id := range off {
-		add("ClockOff", critical, forestall.Alert{Subject: string(id)}, "the clock of %s differs by %s from leader %s; synchronize it with NTP", id, p.clocks[id].Round(100*time.Millisecond), p.leader)
+		add("ClockOff", critical, forestall.Alert{Subject: string(id)}, "the clock of %s differs by %s from leader %s; synchronize it with NTP", id, in.clocks[id].Round(100*time.Millisecond), in.leader)
 	}
-	if p.quorumAtRisk {
+	if in.quorumAtRisk {
 		add("QuorumAtRisk", critical, forestall.Alert{}, "losing one more server would lose quorum and stop failovers")
 	}
 	return out
 }
 
-// The alerts that one operation may give cause for and the next one end.
+// Alerts whose condition one operation can cause and the next one can clear.
 const (
 	GroupDown      = "GroupDown"
 	noStandbyReady = "NoStandbyReady"
@@ -140,9 +140,9 @@ const (
 	writesWait     = "WritesWait"
 )
 
-// lasts is for how long in a row an alert must be true before a human is told:
-// between two operations of a group there is a moment in which none runs.
-func lasts(name string) time.Duration {
+// minDuration returns how long an alert's condition must hold without interruption before it
+// fires. This covers, for example, the gap between two operations of a group.
+func minDuration(name string) time.Duration {
 	switch name {
 	case GroupDown:
 		return 3 * time.Second
@@ -155,14 +155,15 @@ func lasts(name string) time.Duration {
 	case "DatacenterUnreachable", "FederationLeaderLost":
 		return 10 * time.Second
 	case unitApart:
-		return 15 * time.Minute // the groups before it take their time to soak
+		return 15 * time.Minute // the groups that move earlier need time to soak
 	}
 	return 0
 }
 
-// lasting are the current alerts that have been true for long enough, and since
-// when each of them is true, by key. wait gives the times that depend on more than an alert's name.
-func lasting(current []forestall.Alert, since map[string]time.Time, now time.Time, wait func(forestall.Alert) time.Duration) ([]forestall.Alert, map[string]time.Time) {
+// sustained returns the current alerts whose conditions have held long enough, and the start
+// time of each condition by key. wait returns the delays that depend on more than an alert's
+// name.
+func sustained(current []forestall.Alert, since map[string]time.Time, now time.Time, wait func(forestall.Alert) time.Duration) ([]forestall.Alert, map[string]time.Time) {
 	var out []forestall.Alert
 	still := map[string]time.Time{}
 	for _, a := range current {
@@ -170,7 +171,7 @@ func lasting(current []forestall.Alert, since map[string]time.Time, now time.Tim
 		if !known {
 			from = now
 		}
-		if now.Sub(from) >= max(lasts(a.Name), wait(a)) {
+		if now.Sub(from) >= max(minDuration(a.Name), wait(a)) {
 			out, from = append(out, a), time.Time{} // a longer wait must not end an alert that is firing
 		}
 		still[a.Key()] = from
@@ -191,26 +192,27 @@ func continueFiring(since map[string]time.Time, kept []forestall.Alert) map[stri
 	return since
 }
 
-// pressing reports that a human is told when k is recommended. The rest is
-// housekeeping, which may wait for ever: explain shows it.
-func pressing(k forestall.OperationKind) bool {
+// needsAttention reports whether a recommendation of k raises an alert. Other kinds are
+// housekeeping that can wait indefinitely, and appear only in explain.
+func needsAttention(k forestall.OperationKind) bool {
 	return k == forestall.PreProvision || k == forestall.Switchover || k == forestall.Failover || k == forestall.Restart || k == forestall.Migrate || k == forestall.Remedy
 }
 
-// down says why nothing carries the work of g, or nothing. Neither autonomy nor
-// prediction matter: whoever is not allowed to mend it must be told all the more.
-// What nobody sees is unknown, which is another alert (rule 7).
-func (p picture) down(g forestall.Group) string {
+// downReason returns why g has no working active instance, or "". It ignores the autonomy and
+// prediction settings, because an operator needs the alert most when automation may not repair
+// the group. An instance without observations is unknown, which raises another alert (safety
+// rule 7).
+func (in ruleInput) downReason(g forestall.Group) string {
 	if g.Deleting {
 		return ""
 	}
 	var bad []string
-	for _, r := range p.state.ResourcesOf(g.Spec.ID) {
+	for _, r := range in.state.ResourcesOf(g.Spec.ID) {
 		if !r.IsActive() {
 			continue
 		}
-		seen := p.view.Seen[r.ID]
-		_, held := p.state.HoldAt(p.now, forestall.Maintenance, g.Spec.ID, r.ID)
+		seen := in.view.Seen[r.ID]
+		_, held := in.state.HoldAt(in.now, forestall.Maintenance, g.Spec.ID, r.ID)
 		switch {
 		case held:
 			return ""
@@ -220,20 +222,20 @@ func (p picture) down(g forestall.Group) string {
 			bad = append(bad, fmt.Sprintf("%s can commit, but its probes fail on its own host too; check its connection limit and load", r.ID))
 		case seen.Unreachable:
 			bad = append(bad, fmt.Sprintf("%s is unreachable from other hosts; check the network and firewall of %s", r.ID, r.Node))
-		case len(seen.FailingFrom) > 0 && len(seen.PassingFrom) == 0 && p.now.Sub(seen.At) <= evidence.TTL:
+		case len(seen.FailingFrom) > 0 && len(seen.PassingFrom) == 0 && in.now.Sub(seen.At) <= evidence.TTL:
 			bad = append(bad, fmt.Sprintf("all probes of %s fail", r.ID))
 		default:
 			return ""
 		}
 	}
-	if p.provided(g) && !p.fires(GroupDown, g) {
+	if in.beingRestored(g) && !in.isFiring(GroupDown, g) {
 		return ""
 	}
 	switch {
 	case bad != nil:
 	case len(g.Route.Endpoints) > 0:
 		return "it has no active instance"
-	case g.Spec.WithDefaults().Policy.Autonomy == forestall.Observe: // nobody is to place it
+	case g.Spec.WithDefaults().Policy.Autonomy == forestall.Observe: // Forestall is not meant to start it
 		return ""
 	default:
 		return "no instance has started yet"
@@ -241,62 +243,61 @@ func (p picture) down(g forestall.Group) string {
 	return strings.Join(bad, "; ")
 }
 
-// mendWithin is for how long an operation that brings the work back is waited
-// for without a word.
-const mendWithin = 10 * time.Second
+// repairGrace is how long a repair operation may run before GroupDown fires.
+const repairGrace = 10 * time.Second
 
-// provided reports that an operation is about to have the work of g carried: its
-// first placement, of which nobody can miss anything yet, or a quick repair.
-func (p picture) provided(g forestall.Group) bool {
-	op, ok := p.running(g)
+// beingRestored reports whether an operation is about to give g an active instance. That is
+// either its first placement, before it has any clients, or a repair that started recently.
+func (in ruleInput) beingRestored(g forestall.Group) bool {
+	op, ok := in.running(g)
 	switch {
 	case !ok:
 		return false
 	case op.Kind == forestall.PreProvision:
 		return len(g.Route.Endpoints) == 0
 	}
-	return (op.Kind == forestall.Restart || moves(op.Kind)) && p.now.Sub(op.CreatedAt) < mendWithin
+	return (op.Kind == forestall.Restart || isMove(op.Kind)) && in.now.Sub(op.CreatedAt) < repairGrace
 }
 
-// moves reports that k makes a carrier of a standby.
-func moves(k forestall.OperationKind) bool {
+// isMove reports whether k makes another instance the active one.
+func isMove(k forestall.OperationKind) bool {
 	return k == forestall.Switchover || k == forestall.Failover || k == forestall.Failback || k == forestall.Migrate
 }
 
-// floorLost is how many standbys g wants at all times, while none of them is
-// ready; 0 also while an operation provides or uses the one there is.
-func (p picture) floorLost(g forestall.Group) int {
+// missingStandbys returns the number of permanent standbys that g requires if none is ready,
+// and otherwise 0. It also returns 0 while an operation is adding or using the standby.
+func (in ruleInput) missingStandbys(g forestall.Group) int {
 	floor := 0
 	for _, r := range g.Spec.Standbys {
 		if r.When.Always {
 			floor = max(floor, 1, r.Count) // the rules are alternatives
 		}
 	}
-	// A new leader has heard of no readiness yet.
-	if g.Deleting || p.now.Sub(p.view.Since) < evidence.TTL {
+	// A new leader has no readiness reports yet.
+	if g.Deleting || in.now.Sub(in.view.Since) < evidence.TTL {
 		return 0
 	}
-	for _, r := range p.state.ResourcesOf(g.Spec.ID) {
-		if seen := p.view.Seen[r.ID]; r.Role == forestall.RoleStandby && (seen.Ready || seen.Running == "yes" && p.state.Successor(r, seen.Flushing)) {
+	for _, r := range in.state.ResourcesOf(g.Spec.ID) {
+		if seen := in.view.Seen[r.ID]; r.Role == forestall.RoleStandby && (seen.Ready || seen.Running == "yes" && in.state.Successor(r, seen.Flushing)) {
 			return 0
 		}
 	}
-	op, ok := p.running(g)
-	if ok && !p.fires(noStandbyReady, g) && (op.Kind == forestall.PreProvision || moves(op.Kind)) {
+	op, ok := in.running(g)
+	if ok && !in.isFiring(noStandbyReady, g) && (op.Kind == forestall.PreProvision || isMove(op.Kind)) {
 		return 0
 	}
 	return floor
 }
 
-// running is the operation that g is in; a proposal is none yet.
-func (p picture) running(g forestall.Group) (forestall.Operation, bool) {
-	op, ok := p.state.Operation(g.Operation)
+// running returns the group's running operation. One that awaits approval does not count.
+func (in ruleInput) running(g forestall.Group) (forestall.Operation, bool) {
+	op, ok := in.state.Operation(g.Operation)
 	return op, ok && !op.State.Final() && op.State != forestall.AwaitingApproval
 }
 
-// fires reports whether a human was told: an operation that sets out to mend it
-// is no end of it.
-func (p picture) fires(name string, g forestall.Group) bool {
-	a, known := p.state.Alert(forestall.Alert{Name: name, Group: g.Spec.ID}.Key())
+// isFiring reports whether an alert about g is already firing. The start of a repair does not
+// resolve such an alert.
+func (in ruleInput) isFiring(name string, g forestall.Group) bool {
+	a, known := in.state.Alert(forestall.Alert{Name: name, Group: g.Spec.ID}.Key())
 	return known && a.Ended.IsZero()
 }

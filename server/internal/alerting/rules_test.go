@@ -23,7 +23,8 @@ import (
 	"github.com/forestall/forestall/server/scheduler"
 )
 
-// soaking is an operation in a step that the policy lets last for ten minutes.
+// soaking returns a state with an operation in a step that the policy allows to take ten
+// minutes.
 func soaking(since time.Time) []fsm.Command {
 	all := statetest.Base()
 	put := all[len(all)-1].(fsm.PutGroup)
@@ -34,7 +35,7 @@ func soaking(since time.Time) []fsm.Command {
 	return append(all, op)
 }
 
-// rollingOut is a rollout in step since noon.
+// rollingOut returns a state with a rollout that has been in step since noon.
 func rollingOut(step string) []fsm.Command {
 	all := statetest.Serving()
 	put := all[3].(fsm.PutGroup)
@@ -47,7 +48,7 @@ func rollingOut(step string) []fsm.Command {
 	return append(all, op)
 }
 
-// leftBehind is a web in west that depends on the shop, which moved in east.
+// leftBehind adds the group web in west, which depends on shop, and a move of shop in east.
 func leftBehind() []fsm.Command {
 	web := statetest.Base()[3].(fsm.PutGroup)
 	web.Spec.ID, web.Spec.DependsOn = "web", []forestall.GroupID{"shop"}
@@ -71,7 +72,7 @@ func leftBehind() []fsm.Command {
 	}
 }
 
-func TestAHumanIsToldWhatOnlyAHumanCanMend(t *testing.T) {
+func TestAlertRules(t *testing.T) {
 	here := func(since time.Time) scheduler.View {
 		return scheduler.View{Since: since, Nodes: map[forestall.NodeID]scheduler.NodeObservation{"n1": {Alive: true, Connected: true, Since: since}}}
 	}
@@ -100,28 +101,28 @@ func TestAHumanIsToldWhatOnlyAHumanCanMend(t *testing.T) {
 		want      []string
 	}{
 		{
-			name: "a group is not where its unit meets", view: here(long), want: []string{"AgentSilent//n2", "NoStandbyReady/shop/", "NoStandbyReady/web/", "UnitApart/web/"},
+			name: "a group has not moved with its dependent groups", view: here(long), want: []string{"AgentSilent//n2", "NoStandbyReady/shop/", "NoStandbyReady/web/", "UnitApart/web/"},
 			commands: statetest.Serving(leftBehind()...),
 		},
-		{name: "the standby that is always kept is missing", commands: statetest.Serving(), view: here(long), want: []string{"NoStandbyReady/shop/"}},
-		{name: "a new leader has heard of no standby yet", commands: statetest.Serving(), view: here(statetest.Noon.Add(-time.Second))},
+		{name: "the permanent standby is missing", commands: statetest.Serving(), view: here(long), want: []string{"NoStandbyReady/shop/"}},
+		{name: "a new leader has no standby report yet", commands: statetest.Serving(), view: here(statetest.Noon.Add(-time.Second))},
 		{name: "an operation provides the standby", commands: statetest.Serving(statetest.AddingStandby()), view: here(long)},
 		{
-			name: "an operation provides the standby that was missed already", view: here(long), want: []string{"NoStandbyReady/shop/"},
+			name: "an operation provides a standby whose alert is already firing", view: here(long), want: []string{"NoStandbyReady/shop/"},
 			commands: statetest.Serving(fsm.RaiseAlert{Alert: forestall.Alert{Name: "NoStandbyReady", Group: "shop", Summary: "none", Severity: "critical"}}, statetest.AddingStandby()),
 		},
-		{name: "nothing was placed", commands: statetest.Base(), view: here(statetest.Noon), want: []string{"GroupDown/shop/"}},
-		{name: "nothing is to be placed", commands: observed, view: here(statetest.Noon)},
-		{name: "all that carries a group has failed", commands: statetest.Serving(statetest.Failed()), view: here(statetest.Noon), want: []string{"GroupDown/shop/"}},
-		{name: "all probes of what carries a group fail", commands: statetest.Serving(), view: probed([]forestall.NodeID{"n1"}, nil), want: []string{"GroupDown/shop/"}},
-		{name: "some probes of what carries a group pass", commands: statetest.Serving(), view: probed([]forestall.NodeID{"n1"}, []forestall.NodeID{"n2"})},
+		{name: "no instance has started", commands: statetest.Base(), view: here(statetest.Noon), want: []string{"GroupDown/shop/"}},
+		{name: "no instance with autonomy observe", commands: observed, view: here(statetest.Noon)},
+		{name: "all active instances have failed", commands: statetest.Serving(statetest.Failed()), view: here(statetest.Noon), want: []string{"GroupDown/shop/"}},
+		{name: "all probes of the active instance fail", commands: statetest.Serving(), view: probed([]forestall.NodeID{"n1"}, nil), want: []string{"GroupDown/shop/"}},
+		{name: "some probes of the active instance pass", commands: statetest.Serving(), view: probed([]forestall.NodeID{"n1"}, []forestall.NodeID{"n2"})},
 		{
-			name: "what carries a group failed under maintenance", view: here(statetest.Noon),
+			name: "the active instance failed under maintenance", view: here(statetest.Noon),
 			commands: statetest.Serving(statetest.Failed(), fsm.SetHold{Hold: forestall.Hold{Mode: forestall.Maintenance, Scope: forestall.ScopeGroup, Name: "shop", Actor: "ann", Reason: "upgrade", Since: statetest.Noon}}),
 		},
-		{name: "a restart mends it", commands: statetest.Serving(statetest.Failed(), statetest.Repairing(forestall.Restart, forestall.Running, statetest.Noon)), view: here(statetest.Noon)},
+		{name: "a restart is running", commands: statetest.Serving(statetest.Failed(), statetest.Repairing(forestall.Restart, forestall.Running, statetest.Noon)), view: here(statetest.Noon)},
 		{
-			name: "a restart does not mend it for long", now: statetest.Noon.Add(10 * time.Second), view: here(statetest.Noon.Add(10 * time.Second)),
+			name: "a restart takes too long", now: statetest.Noon.Add(10 * time.Second), view: here(statetest.Noon.Add(10 * time.Second)),
 			commands: statetest.Serving(statetest.Failed(), statetest.Repairing(forestall.Restart, forestall.Running, statetest.Noon)), want: []string{"GroupDown/shop/"},
 		},
 		{
@@ -130,8 +131,8 @@ func TestAHumanIsToldWhatOnlyAHumanCanMend(t *testing.T) {
 		},
 		{name: "an agent is silent", commands: statetest.Base()[:3], view: gone(long, statetest.Noon.Add(-16*time.Second)), want: []string{"AgentSilent//n1"}},
 		{name: "an agent was lost a moment ago", commands: statetest.Base()[:3], view: gone(long, statetest.Noon.Add(-10*time.Second))},
-		{name: "a new leader has not heard an agent yet", commands: statetest.Base()[:3], view: gone(statetest.Noon.Add(-time.Second), time.Time{})},
-		{name: "a new leader waited for an agent in vain", commands: statetest.Base()[:3], view: gone(statetest.Noon.Add(-16*time.Second), time.Time{}), want: []string{"AgentSilent//n1"}},
+		{name: "a new leader has no report from an agent yet", commands: statetest.Base()[:3], view: gone(statetest.Noon.Add(-time.Second), time.Time{})},
+		{name: "an agent never reports to a new leader", commands: statetest.Base()[:3], view: gone(statetest.Noon.Add(-16*time.Second), time.Time{}), want: []string{"AgentSilent//n1"}},
 		{
 			name: "the planner recommends", commands: statetest.Base()[:3], view: here(long),
 			decisions: []forestall.Decision{{Group: "shop", Class: "recommend-switchover", Reason: "score 91"}, {Group: "other", Class: "steady"}, {Group: "rusty", Class: "recommend-drill"}},
@@ -154,20 +155,20 @@ func TestAHumanIsToldWhatOnlyAHumanCanMend(t *testing.T) {
 			name: "an operation is stuck", commands: append(statetest.Base(), statetest.Provisioning(forestall.Running, statetest.Noon)), now: statetest.Noon.Add(121 * time.Second),
 			view: here(statetest.Noon.Add(120 * time.Second)), want: []string{"OperationStuck/shop/op1"},
 		},
-		{name: "a rollout waits for a person", commands: rollingOut("pause-100"), view: here(statetest.Noon), want: []string{"ApprovalWanted/shop/op2"}},
+		{name: "a rollout waits for an operator", commands: rollingOut("pause-100"), view: here(statetest.Noon), want: []string{"ApprovalWanted/shop/op2"}},
 		{name: "a rollout waits for its window", commands: rollingOut("window-100"), now: statetest.Noon.Add(24 * time.Hour), view: here(statetest.Noon.Add(24 * time.Hour))},
 		{name: "the gate of a rollout is closed", commands: rollingOut("gate-100"), now: statetest.Noon.Add(time.Hour), view: here(statetest.Noon.Add(time.Hour))},
 		{
-			name: "the gate of a rollout is closed for long", commands: rollingOut("gate-100"), now: statetest.Noon.Add(61 * time.Minute), view: here(statetest.Noon.Add(61 * time.Minute)),
+			name: "the gate of a rollout stays closed for over an hour", commands: rollingOut("gate-100"), now: statetest.Noon.Add(61 * time.Minute), view: here(statetest.Noon.Add(61 * time.Minute)),
 			want: []string{"ApprovalWanted/shop/op2"},
 		},
 		{
 			name: "a domain is in storm mode", commands: append(statetest.Base()[:3], fsm.LatchStorm{Storm: forestall.Storm{Environment: "east", Reason: "much", Since: statetest.Noon}}),
 			view: here(long), want: []string{"Storm//east"},
 		},
-		{name: "one more server lost would stop decisions", commands: statetest.Base()[:3], view: here(long), risk: true, want: []string{"QuorumAtRisk//"}},
+		{name: "quorum is at risk", commands: statetest.Base()[:3], view: here(long), risk: true, want: []string{"QuorumAtRisk//"}},
 		{
-			name: "a router does not offer a route", commands: statetest.Serving(), view: here(statetest.Noon), want: []string{"RouteNotServed/shop/n1"},
+			name: "a router cannot serve a route", commands: statetest.Serving(), view: here(statetest.Noon), want: []string{"RouteNotServed/shop/n1"},
 			routes: []forestall.RouteFault{{Group: "shop", Node: "n1", Error: "listen 127.0.0.1:80: address already in use"}, {Group: "deleted", Node: "n1", Error: "in use"}},
 		},
 		{
@@ -184,11 +185,11 @@ func TestAHumanIsToldWhatOnlyAHumanCanMend(t *testing.T) {
 				tt.now = statetest.Noon
 			}
 			var got []string
-			p := picture{state: statetest.Build(t, tt.commands...), view: tt.view, decisions: tt.decisions, routes: tt.routes, clocks: tt.clocks, leader: "s1", quorumAtRisk: tt.risk, now: tt.now}
+			p := ruleInput{state: statetest.Build(t, tt.commands...), view: tt.view, decisions: tt.decisions, routes: tt.routes, clocks: tt.clocks, leader: "s1", quorumAtRisk: tt.risk, now: tt.now}
 			for _, a := range p.alerts() {
 				got = append(got, strings.ReplaceAll(a.Key(), "\x00", "/"))
 				if a.Summary == "" || a.Severity != "warning" && a.Severity != "critical" {
-					t.Errorf("%+v does not say what, or how bad it is", a)
+					t.Errorf("%+v lacks a summary or a valid severity", a)
 				}
 			}
 			slices.Sort(got)
@@ -199,7 +200,7 @@ func TestAHumanIsToldWhatOnlyAHumanCanMend(t *testing.T) {
 	}
 }
 
-func TestAHumanIsToldOfWhatLasts(t *testing.T) {
+func TestAlertFiresAfterMinimumDuration(t *testing.T) {
 	down := forestall.Alert{Name: "GroupDown", Group: "shop"}
 	since := map[string]time.Time{}
 	for i, step := range []struct {
@@ -210,12 +211,12 @@ func TestAHumanIsToldOfWhatLasts(t *testing.T) {
 		{0, []forestall.Alert{down, storm}, []forestall.Alert{storm}},
 		{2 * time.Second, []forestall.Alert{down}, nil},
 		{3 * time.Second, []forestall.Alert{down}, []forestall.Alert{down}},
-		{4 * time.Second, nil, nil}, // a moment of life begins it anew
+		{4 * time.Second, nil, nil}, // a brief recovery restarts the delay
 		{5 * time.Second, []forestall.Alert{down}, nil},
 		{8 * time.Second, []forestall.Alert{down}, []forestall.Alert{down}},
 	} {
 		var got []forestall.Alert
-		got, since = lasting(step.now, since, statetest.Noon.Add(step.after), func(forestall.Alert) time.Duration { return 0 })
+		got, since = sustained(step.now, since, statetest.Noon.Add(step.after), func(forestall.Alert) time.Duration { return 0 })
 		if diff := cmp.Diff(step.want, got); diff != "" {
 			t.Errorf("step %d: %s", i, diff)
 		}
@@ -234,29 +235,29 @@ func TestFiringAlertDoesNotWaitAgain(t *testing.T) {
 		{2 * time.Minute, 5 * time.Minute, 1},
 	} {
 		var got []forestall.Alert
-		got, since = lasting(current, since, statetest.Noon.Add(step.after), func(forestall.Alert) time.Duration { return step.wait })
+		got, since = sustained(current, since, statetest.Noon.Add(step.after), func(forestall.Alert) time.Duration { return step.wait })
 		if len(got) != step.firing {
 			t.Errorf("%+v: got %v", step, got)
 		}
 	}
 }
 
-// ledger keeps alerts as the state machine does.
-type ledger struct {
+// alertStore stores alerts in a state machine.
+type alertStore struct {
 	t     *testing.T
 	state fsm.State
 }
 
-// settle commits what follows from the alerts that are true now.
-func (l *ledger) settle(now time.Time, mayEnd bool, current ...forestall.Alert) []forestall.Alert {
-	for _, c := range changes(l.state.Alerts(), current, mayEnd) {
-		next, results, _ := l.state.Apply(l.state.Index()+1, fsm.Entry{At: now, Requests: []fsm.Request{{Actor: fsm.ActorLeader, Commands: []fsm.Command{c}}}})
+// commit applies the changes for the current alerts, and returns the stored ones.
+func (s *alertStore) commit(now time.Time, mayResolve bool, current ...forestall.Alert) []forestall.Alert {
+	for _, c := range alertChanges(s.state.Alerts(), current, mayResolve) {
+		next, results, _ := s.state.Apply(s.state.Index()+1, fsm.Entry{At: now, Requests: []fsm.Request{{Actor: fsm.ActorLeader, Commands: []fsm.Command{c}}}})
 		if err := results[0].Err; err != nil {
-			l.t.Fatal(err)
+			s.t.Fatal(err)
 		}
-		l.state = next
+		s.state = next
 	}
-	return l.state.Alerts()
+	return s.state.Alerts()
 }
 
 var (
@@ -264,8 +265,8 @@ var (
 	silent = forestall.Alert{Name: "AgentSilent", Subject: "n1", Summary: "silent", Severity: "warning"}
 )
 
-func TestANewLeaderEndsNoAlertBeforeItHasListened(t *testing.T) {
-	l := &ledger{t: t, state: statetest.Build(t)}
+func TestNewLeaderDelaysResolvingAlerts(t *testing.T) {
+	l := &alertStore{t: t, state: statetest.Build(t)}
 	fires := func(kept []forestall.Alert) (out []string) {
 		for _, a := range kept {
 			if a.Ended.IsZero() {
@@ -274,24 +275,24 @@ func TestANewLeaderEndsNoAlertBeforeItHasListened(t *testing.T) {
 		}
 		return out
 	}
-	if got := fires(l.settle(statetest.Noon, true, storm, silent)); !slices.Equal(got, []string{"AgentSilent", "Storm"}) {
+	if got := fires(l.commit(statetest.Noon, true, storm, silent)); !slices.Equal(got, []string{"AgentSilent", "Storm"}) {
 		t.Fatalf("fires: %v", got)
 	}
-	if got := fires(l.settle(statetest.Noon, false)); !slices.Equal(got, []string{"AgentSilent", "Storm"}) {
-		t.Errorf("a leader that has heard nothing yet ended an alert: %v fire", got)
+	if got := fires(l.commit(statetest.Noon, false)); !slices.Equal(got, []string{"AgentSilent", "Storm"}) {
+		t.Errorf("a leader without reports resolved an alert: %v fire", got)
 	}
-	if got := fires(l.settle(statetest.Noon, true, storm)); !slices.Equal(got, []string{"Storm"}) {
+	if got := fires(l.commit(statetest.Noon, true, storm)); !slices.Equal(got, []string{"Storm"}) {
 		t.Errorf("fires: %v", got)
 	}
-	if c := changes(l.state.Alerts(), []forestall.Alert{storm}, true); len(c) != 0 {
+	if c := alertChanges(l.state.Alerts(), []forestall.Alert{storm}, true); len(c) != 0 {
 		t.Errorf("nothing changed and %v is proposed", c)
 	}
 }
 
-// receiver is a webhook that fails as often as it is told.
+// receiver is a webhook whose first fail requests fail.
 type receiver struct {
 	fail int
-	got  []string // begin or end, name and subject, in order
+	got  []string // name, cluster and firing state of each notification, in order
 	at   []time.Time
 }
 
@@ -312,8 +313,8 @@ func (r *receiver) RoundTrip(q *http.Request) (*http.Response, error) {
 	return &http.Response{StatusCode: http.StatusNoContent, Body: io.NopCloser(strings.NewReader(""))}, nil
 }
 
-// measured is metrics, and the sum of one of them by name.
-func measured(t *testing.T) (*Metrics, func(name string) float64) {
+// newTestMetrics returns new metrics, and a function that sums a metric by name.
+func newTestMetrics(t *testing.T) (*Metrics, func(name string) float64) {
 	reg := prometheus.NewRegistry()
 	return NewMetrics(reg), func(name string) (sum float64) {
 		families, err := reg.Gather()
@@ -331,9 +332,9 @@ func measured(t *testing.T) (*Metrics, func(name string) float64) {
 	}
 }
 
-// notifying runs a notifier with r as its hook until stop.
-func notifying(t *testing.T, r *receiver) (n *notifier, metric func(string) float64, stop func()) {
-	m, metric := measured(t)
+// startNotifier runs a notifier that posts to r, until stop is called.
+func startNotifier(t *testing.T, r *receiver) (n *notifier, metric func(string) float64, stop func()) {
+	m, metric := newTestMetrics(t)
 	n = newNotifier("c1", []Receiver{{URL: "http://pager/alerts"}}, &http.Client{Transport: r}, m.alerts, m.webhooks, slog.New(slog.DiscardHandler))
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error)
@@ -346,13 +347,13 @@ func notifying(t *testing.T, r *receiver) (n *notifier, metric func(string) floa
 	}
 }
 
-func TestAnAlertIsToldWhenItBeginsAndWhenItEnds(t *testing.T) {
+func TestWebhookReceivesFiringAndResolvedAlerts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := &receiver{}
-		n, metric, stop := notifying(t, r)
-		l := &ledger{t: t, state: statetest.Build(t)}
+		n, metric, stop := startNotifier(t, r)
+		l := &alertStore{t: t, state: statetest.Build(t)}
 		for _, current := range [][]forestall.Alert{{storm}, {storm}, {storm, silent}, {silent}, {}, {}} {
-			n.update(statetest.Noon, l.settle(statetest.Noon, true, current...))
+			n.update(statetest.Noon, l.commit(statetest.Noon, true, current...))
 			synctest.Wait()
 		}
 		want := []string{"Storm c1 true", "AgentSilent c1 true", "Storm c1 false", "AgentSilent c1 false"}
@@ -366,15 +367,15 @@ func TestAnAlertIsToldWhenItBeginsAndWhenItEnds(t *testing.T) {
 	})
 }
 
-func TestANewLeaderTellsWhatReceiversMayNotHaveHeard(t *testing.T) {
+func TestNewLeaderResendsRecentAlerts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := &ledger{t: t, state: statetest.Build(t)}
-		l.settle(statetest.Noon, true, storm, silent) // and the leader died before it told anybody
+		l := &alertStore{t: t, state: statetest.Build(t)}
+		l.commit(statetest.Noon, true, storm, silent) // the leader then fails before it sends a notification
 		r := &receiver{}
-		n, metric, stop := notifying(t, r)
-		n.update(statetest.Noon, l.settle(statetest.Noon, false))
+		n, metric, stop := startNotifier(t, r)
+		n.update(statetest.Noon, l.commit(statetest.Noon, false))
 		synctest.Wait()
-		n.update(statetest.Noon, l.settle(statetest.Noon, true, silent)) // what ended while nobody led
+		n.update(statetest.Noon, l.commit(statetest.Noon, true, silent)) // Storm ended while there was no leader
 		synctest.Wait()
 		want := []string{"AgentSilent c1 true", "Storm c1 true", "Storm c1 false"}
 		if diff := cmp.Diff(want, r.got); diff != "" {
@@ -386,7 +387,7 @@ func TestANewLeaderTellsWhatReceiversMayNotHaveHeard(t *testing.T) {
 		stop()
 
 		r = &receiver{}
-		n, _, stop = notifying(t, r)
+		n, _, stop = startNotifier(t, r)
 		n.update(statetest.Noon.Add(time.Minute), l.state.Alerts())
 		synctest.Wait()
 		if diff := cmp.Diff([]string{"AgentSilent c1 true", "Storm c1 false"}, r.got); diff != "" {
@@ -395,7 +396,7 @@ func TestANewLeaderTellsWhatReceiversMayNotHaveHeard(t *testing.T) {
 		stop()
 
 		r = &receiver{}
-		n, _, stop = notifying(t, r)
+		n, _, stop = startNotifier(t, r)
 		n.update(statetest.Noon.Add(fsm.KeptAlert), l.state.Alerts())
 		synctest.Wait()
 		if diff := cmp.Diff([]string{"AgentSilent c1 true"}, r.got); diff != "" {
@@ -405,9 +406,9 @@ func TestANewLeaderTellsWhatReceiversMayNotHaveHeard(t *testing.T) {
 	})
 }
 
-func TestAReceiverThatIsDeadDelaysNoOther(t *testing.T) {
+func TestUnresponsiveReceiverDoesNotDelayOthers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m, _ := measured(t)
+		m, _ := newTestMetrics(t)
 		r := &receiver{}
 		dead := func(q *http.Request) (*http.Response, error) {
 			if q.URL.Host == "pager" {
@@ -421,12 +422,12 @@ func TestAReceiverThatIsDeadDelaysNoOther(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		done := make(chan error)
 		go func() { done <- n.run(ctx) }()
-		l := &ledger{t: t, state: statetest.Build(t)}
-		n.update(statetest.Noon, l.settle(statetest.Noon, true, storm))
-		n.update(statetest.Noon, l.settle(statetest.Noon, true))
+		l := &alertStore{t: t, state: statetest.Build(t)}
+		n.update(statetest.Noon, l.commit(statetest.Noon, true, storm))
+		n.update(statetest.Noon, l.commit(statetest.Noon, true))
 		synctest.Wait()
 		if len(r.got) != 2 {
-			t.Errorf("the other receiver was told %v", r.got)
+			t.Errorf("the other receiver got %v", r.got)
 		}
 		cancel()
 		if err := <-done; err != nil {
@@ -439,16 +440,16 @@ type transport func(*http.Request) (*http.Response, error)
 
 func (f transport) RoundTrip(q *http.Request) (*http.Response, error) { return f(q) }
 
-func TestAFullQueueNeverHoldsUpPlanning(t *testing.T) {
-	m, metric := measured(t)
+func TestFullWebhookQueueDoesNotBlock(t *testing.T) {
+	m, metric := newTestMetrics(t)
 	n := newNotifier("c1", []Receiver{{URL: "http://pager"}}, nil, m.alerts, m.webhooks, slog.New(slog.DiscardHandler))
 	var all []forestall.Alert
 	for i := range hookQueue + 3 {
 		all = append(all, forestall.Alert{Name: "AgentSilent", Subject: fmt.Sprint(i)})
 	}
-	n.update(statetest.Noon, all) // nobody takes from the queue
+	n.update(statetest.Noon, all) // the queue has no consumer
 	if got := metric("forestall_webhook_failures_total"); got != 3 {
-		t.Errorf("%v are counted as failed, 3 found no room", got)
+		t.Errorf("%v are counted as failed, want the 3 that overflowed the queue", got)
 	}
 }
 
@@ -457,8 +458,8 @@ func TestGroupDownBlamesTheNetworkOnlyIfLocalProbesPass(t *testing.T) {
 	g, _ := s.Group("shop")
 	for want, failing := range map[string][]forestall.NodeID{"firewall": {"n2"}, "connection limit": {"n1", "n2"}} {
 		seen := scheduler.Observation{Running: "yes", Commits: true, Unreachable: true, FailingFrom: failing, At: statetest.Noon}
-		p := picture{state: s, view: scheduler.View{Seen: map[forestall.ResourceID]scheduler.Observation{"shop-1": seen}}, now: statetest.Noon}
-		if got := p.down(g); !strings.Contains(got, want) {
+		p := ruleInput{state: s, view: scheduler.View{Seen: map[forestall.ResourceID]scheduler.Observation{"shop-1": seen}}, now: statetest.Noon}
+		if got := p.downReason(g); !strings.Contains(got, want) {
 			t.Errorf("failing from %v: %s", failing, got)
 		}
 	}

@@ -53,7 +53,7 @@ func TestWebhookRetries(t *testing.T) {
 					return res, nil
 				})}
 				var log bytes.Buffer
-				m, metric := measured(t)
+				m, metric := newTestMetrics(t)
 				n := newNotifier("c1", []Receiver{{URL: "http://hidden:hidden@pager/hidden?key=hidden"}}, client, m.alerts, m.webhooks, slog.New(slog.NewTextHandler(&log, nil)))
 				n.update(began, []forestall.Alert{storm})
 				ctx, cancel := context.WithTimeout(t.Context(), 2*time.Hour)
@@ -101,7 +101,7 @@ func TestAlertmanagerGetsAlertsUntilResolved(t *testing.T) {
 		began := time.Now()
 		resolved, validUntil := began.Add(time.Hour), began
 		var posts []time.Time
-		m, _ := measured(t)
+		m, _ := newTestMetrics(t)
 		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Hour)
 		defer cancel()
 		err := alertmanager{
