@@ -19,22 +19,22 @@ import (
 )
 
 const (
-	policyRecord   = "approval-policy"
-	approvalPrefix = "approval/"
+	policyRecord  = "approval-policy"
+	requestPrefix = "approval/"
 
 	eventApprovalPolicy    = "approval.policy"
 	eventApprovalRequested = "approval.requested"
 	eventApprovalReviewed  = "approval.reviewed"
 
-	approvalTTL  = 24 * time.Hour // of a request, and again of its approval
-	retryTime    = time.Minute    // in which a used approval covers retries of the same call
-	maxApprovals = 32             // open requests of one user
+	requestTTL      = 24 * time.Hour // lifetime of a request, and again of its approval
+	retryWindow     = time.Minute    // during which a used approval covers retries of the same call
+	maxOpenRequests = 32             // open requests of one user
 )
 
 // Store keeps the policy and the requests in the datacenter's log.
 type Store struct {
 	Raft *raftlog.Log
-	// Roles are those of single sign-on.
+	// Roles are the role mappings of single sign-on.
 	Roles []access.Role
 }
 
@@ -53,27 +53,27 @@ func readApproval(record fsm.SecurityRecord) (a approval, ok bool) {
 }
 
 // ApprovalRequired implements rpc.SecurityBackend.
-func (b *Store) ApprovalRequired() bool {
-	return string(b.Raft.State().SecurityRecord(policyRecord).Value) == "true"
+func (s *Store) ApprovalRequired() bool {
+	return string(s.Raft.State().SecurityRecord(policyRecord).Value) == "true"
 }
 
 // SetApprovalPolicy implements rpc.SecurityBackend.
-func (b *Store) SetApprovalPolicy(ctx context.Context, w rpc.Write, required bool) error {
-	state, err := b.Raft.Read(ctx, consensus.Default)
+func (s *Store) SetApprovalPolicy(ctx context.Context, w rpc.Write, required bool) error {
+	state, err := s.Raft.Read(ctx, consensus.Default)
 	if err != nil {
 		return err
 	}
-	if required && !b.hasSecondApprover(state, w.Caller) {
+	if required && !s.hasSecondApprover(state, w.Caller) {
 		return fmt.Errorf("%w: no other user could approve your changes; first add one, who must log in: forestall token create --role approver --name NAME", forestall.ErrRefused)
 	}
 	record, message := state.SecurityRecord(policyRecord), "changes no longer require a second person's approval"
 	if record.Backup = true; required {
 		message = "changes now require a second person's approval"
 	}
-	return b.Raft.PutSecurity(ctx, w, record, required, eventApprovalPolicy, message)
+	return s.Raft.PutSecurity(ctx, w, record, required, eventApprovalPolicy, message)
 }
 
-func (b *Store) hasSecondApprover(state fsm.State, c rpc.Caller) bool {
+func (s *Store) hasSecondApprover(state fsm.State, c rpc.Caller) bool {
 	approves := func(role string) bool { return role == string(rpc.Approver) || role == string(rpc.Admin) }
 	for t := range state.Tokens() {
 		if approves(t.Role) && t.UsedBy != "" && t.Scope == nil {
@@ -81,14 +81,14 @@ func (b *Store) hasSecondApprover(state fsm.State, c rpc.Caller) bool {
 		}
 	}
 	return c.Name != forestall.FirstAdmin && !isAPIToken(c) ||
-		slices.ContainsFunc(b.Roles, func(r access.Role) bool { return approves(r.Role) && !r.Limited() })
+		slices.ContainsFunc(s.Roles, func(r access.Role) bool { return approves(r.Role) && !r.Limited() })
 }
 
 func isAPIToken(c rpc.Caller) bool { return strings.HasPrefix(c.Name, forestall.TokenAPI+".") }
 
 // Approvals implements rpc.SecurityBackend.
-func (b *Store) Approvals() (open []rpc.Approval) {
-	for _, record := range b.Raft.State().SecurityRecords(approvalPrefix) {
+func (s *Store) Approvals() (open []rpc.Approval) {
+	for _, record := range s.Raft.State().SecurityRecords(requestPrefix) {
 		if a, ok := readApproval(record); ok && !a.Used {
 			open = append(open, a.Approval)
 		}
@@ -98,34 +98,34 @@ func (b *Store) Approvals() (open []rpc.Approval) {
 }
 
 // UseApproval implements rpc.SecurityBackend.
-func (b *Store) UseApproval(ctx context.Context, c rpc.Caller, call rpc.Approval, requestID string) (rpc.Approval, error) {
-	state, err := b.Raft.Read(ctx, consensus.Default)
+func (s *Store) UseApproval(ctx context.Context, c rpc.Caller, call rpc.Approval, requestID string) (rpc.Approval, error) {
+	state, err := s.Raft.Read(ctx, consensus.Default)
 	if err != nil {
 		return call, err
 	}
-	key := fmt.Sprintf("%s%x", approvalPrefix, sha256.Sum256(fmt.Appendf(nil, "%q %q %q %q", c.Name, call.Method, call.Target, call.Request)))
+	key := fmt.Sprintf("%s%x", requestPrefix, sha256.Sum256(fmt.Appendf(nil, "%q %q %q %q", c.Name, call.Method, call.Target, call.Request)))
 	w, record, now := rpc.Write{Caller: c}, state.SecurityRecord(key), time.Now().UTC()
 	a, exists := readApproval(record)
 	switch {
 	case exists && (a.Approver == "" || a.Used && requestID != "" && a.RequestID == requestID):
 		return a.Approval, nil
 	case exists && !a.Used:
-		a.Used, a.RequestID, record.Expires = true, requestID, now.Add(retryTime)
-		return a.Approval, b.Raft.PutSecurity(ctx, w, record, a, "", "")
+		a.Used, a.RequestID, record.Expires = true, requestID, now.Add(retryWindow)
+		return a.Approval, s.Raft.PutSecurity(ctx, w, record, a, "", "")
 	}
-	if own := slices.DeleteFunc(b.Approvals(), func(a rpc.Approval) bool { return a.Requester != c.Name }); len(own) >= maxApprovals {
+	if own := slices.DeleteFunc(s.Approvals(), func(a rpc.Approval) bool { return a.Requester != c.Name }); len(own) >= maxOpenRequests {
 		return call, fmt.Errorf("%w: you have %d open requests; withdraw some with forestall approval reject", forestall.ErrRefused, len(own))
 	}
 	a = approval{Approval: call}
-	a.ID, a.Requester, a.Created, record.Expires = raftlog.RandomID(5), c.Name, now, now.Add(approvalTTL)
+	a.ID, a.Requester, a.Created, record.Expires = raftlog.RandomID(5), c.Name, now, now.Add(requestTTL)
 	if t, ok := state.Token(c.Token); ok && isAPIToken(c) {
 		a.Owner = t.CreatedBy
 	}
-	return a.Approval, b.Raft.PutSecurity(ctx, w, record, a, eventApprovalRequested, fmt.Sprintf("request %s by %s needs approval: %s", a.ID, c.Name, a))
+	return a.Approval, s.Raft.PutSecurity(ctx, w, record, a, eventApprovalRequested, fmt.Sprintf("request %s by %s needs approval: %s", a.ID, c.Name, a))
 }
 
-func (b *Store) findApproval(id string) (fsm.SecurityRecord, approval, error) {
-	for _, record := range b.Raft.State().SecurityRecords(approvalPrefix) {
+func (s *Store) find(id string) (fsm.SecurityRecord, approval, error) {
+	for _, record := range s.Raft.State().SecurityRecords(requestPrefix) {
 		if a, ok := readApproval(record); ok && a.ID == id {
 			return record, a, nil
 		}
@@ -134,37 +134,37 @@ func (b *Store) findApproval(id string) (fsm.SecurityRecord, approval, error) {
 }
 
 // RestoreApproval implements rpc.SecurityBackend.
-func (b *Store) RestoreApproval(ctx context.Context, c rpc.Caller, used rpc.Approval) error {
-	record, a, err := b.findApproval(used.ID)
-	if err != nil || time.Until(used.Expires) <= retryTime { // a retry, whose first attempt may have succeeded
+func (s *Store) RestoreApproval(ctx context.Context, c rpc.Caller, used rpc.Approval) error {
+	record, a, err := s.find(used.ID)
+	if err != nil || time.Until(used.Expires) <= retryWindow { // a retry, whose first attempt may have succeeded
 		return err
 	}
 	a.Used, record.Expires = false, used.Expires
-	return b.Raft.PutSecurity(ctx, rpc.Write{Caller: c}, record, a, "", "")
+	return s.Raft.PutSecurity(ctx, rpc.Write{Caller: c}, record, a, "", "")
 }
 
-// person reduces an actor's name to the part that a user's certificate, single sign-on
+// personOf reduces an actor's name to the part that a user's certificate, single sign-on
 // account and name in another datacenter usually share.
-func person(name string) string {
+func personOf(name string) string {
 	name, _, _ = strings.Cut(strings.TrimPrefix(name, access.OIDCPrefix), "@")
 	return strings.ToLower(name)
 }
 
 // ReviewApproval implements rpc.SecurityBackend.
-func (b *Store) ReviewApproval(ctx context.Context, w rpc.Write, id string, approve bool) (rpc.Approval, error) {
-	record, a, err := b.findApproval(id)
-	switch reviewer := person(w.Caller.Name); {
+func (s *Store) ReviewApproval(ctx context.Context, w rpc.Write, id string, approve bool) (rpc.Approval, error) {
+	record, a, err := s.find(id)
+	switch reviewer := personOf(w.Caller.Name); {
 	case err != nil:
 	case !approve:
-		err = b.Raft.PutSecurity(ctx, w, record, nil, eventApprovalReviewed, fmt.Sprintf("request %s by %s rejected: %s", id, a.Requester, a))
+		err = s.Raft.PutSecurity(ctx, w, record, nil, eventApprovalReviewed, fmt.Sprintf("request %s by %s rejected: %s", id, a.Requester, a))
 	case isAPIToken(w.Caller):
 		err = fmt.Errorf("%w: an API token cannot approve a request", forestall.ErrPermissionDenied)
-	case reviewer == person(a.Requester) || reviewer == person(a.Owner):
+	case reviewer == personOf(a.Requester) || reviewer == personOf(a.Owner):
 		err = fmt.Errorf("%w: request %s is your own or your API token's; another person must approve it", forestall.ErrPermissionDenied, id)
 	case a.Approver == "":
-		a.Approver, a.Expires = w.Caller.Name, time.Now().UTC().Add(approvalTTL)
+		a.Approver, a.Expires = w.Caller.Name, time.Now().UTC().Add(requestTTL)
 		record.Expires = a.Expires
-		err = b.Raft.PutSecurity(ctx, w, record, a, eventApprovalReviewed, fmt.Sprintf("request %s by %s approved: %s", id, a.Requester, a))
+		err = s.Raft.PutSecurity(ctx, w, record, a, eventApprovalReviewed, fmt.Sprintf("request %s by %s approved: %s", id, a.Requester, a))
 	}
 	return a.Approval, err
 }
