@@ -27,10 +27,10 @@ import (
 )
 
 const (
-	defaultAuditRetention = 400 * 24 * time.Hour
-	auditBatch            = 200 * time.Millisecond // between writes, so that they do not compete with Raft's
-	auditCopyEvery        = 10 * time.Second
-	auditCopyTimeout      = 2 * time.Second
+	defaultRetention = 400 * 24 * time.Hour
+	writeEvery       = 200 * time.Millisecond // pause between writes, so that they do not compete with Raft's
+	copyEvery        = 10 * time.Second
+	copyTimeout      = 2 * time.Second
 )
 
 // routineEvents are left out of the audit log unless a user caused them. They are
@@ -57,24 +57,24 @@ type Config struct {
 // Auditor holds this server's audit log and its position in the other servers' logs.
 type Auditor struct {
 	cfg       Config
-	audit     *audit.Log
+	store     *audit.Log
 	copied    sync.Map      // server ID to an immutable map of offsets by file
-	anonymous *rate.Limiter // of records about unauthenticated HTTP requests
+	anonymous *rate.Limiter // limits the records about unauthenticated HTTP requests
 }
 
 // New returns an auditor that writes to cfg.Dir.
 func New(cfg Config) *Auditor {
-	return &Auditor{cfg: cfg, anonymous: rate.NewLimiter(0.1, 1000), audit: audit.New(cfg.Dir, cmp.Or(cfg.Retention, defaultAuditRetention))}
+	return &Auditor{cfg: cfg, anonymous: rate.NewLimiter(0.1, 1000), store: audit.New(cfg.Dir, cmp.Or(cfg.Retention, defaultRetention))}
 }
 
-func (s *Auditor) addAudit(r audit.Record) {
-	if !s.audit.Add(r) {
-		s.cfg.Log.Error("the audit log cannot be written; check the disk", "record", r)
+func (a *Auditor) add(r audit.Record) {
+	if !a.store.Add(r) {
+		a.cfg.Log.Error("the audit log cannot be written; check the disk", "record", r)
 	}
 }
 
 // RecordEvents records the events of one Raft entry. All servers derive the same records.
-func (s *Auditor) RecordEvents(events []forestall.Event) {
+func (a *Auditor) RecordEvents(events []forestall.Event) {
 	for _, e := range events {
 		if (e.Actor == fsm.ActorLeader || e.Actor == fsm.ActorPlanner) && slices.Contains(routineEvents, e.Type) {
 			continue
@@ -86,23 +86,23 @@ func (s *Auditor) RecordEvents(events []forestall.Event) {
 		if e.Type == fsm.EventRequestRefused {
 			r.Result = "refused"
 		}
-		s.addAudit(r)
+		a.add(r)
 	}
 }
 
 // Audit implements rpc.SecurityBackend.
-func (s *Auditor) Audit(m *forestallpb.AuditRecord) {
-	s.addAudit(audit.Record{
-		At: time.Now().UTC(), ID: string(s.cfg.ID) + "-" + raftlog.RandomID(4), Actor: m.GetActor(), Action: m.GetAction(), Target: m.GetTarget(),
+func (a *Auditor) Audit(m *forestallpb.AuditRecord) {
+	a.add(audit.Record{
+		At: time.Now().UTC(), ID: string(a.cfg.ID) + "-" + raftlog.RandomID(4), Actor: m.GetActor(), Action: m.GetAction(), Target: m.GetTarget(),
 		Result: m.GetResult(), Message: m.GetMessage(), Reason: m.GetReason(), From: m.GetFrom(), Approver: m.GetApprover(),
 	})
 }
 
 // RecordUnauthenticated records an HTTP request that is denied before it becomes an RPC.
 // It skips reads without a bearer token, which every signed-out browser makes.
-func (s *Auditor) RecordUnauthenticated(r *http.Request) {
-	if (r.Method != http.MethodGet || r.Header.Get("Authorization") != "") && s.anonymous.Allow() {
-		s.Audit(&forestallpb.AuditRecord{
+func (a *Auditor) RecordUnauthenticated(r *http.Request) {
+	if (r.Method != http.MethodGet || r.Header.Get("Authorization") != "") && a.anonymous.Allow() {
+		a.Audit(&forestallpb.AuditRecord{
 			Actor: "anonymous", Action: r.Method, Target: fmt.Sprintf("%.128s", r.URL.EscapedPath()), Result: "denied", From: r.RemoteAddr,
 			Message: "the credentials are missing, expired or revoked",
 		})
@@ -110,52 +110,53 @@ func (s *Auditor) RecordUnauthenticated(r *http.Request) {
 }
 
 // Flush writes the queued records, and reports whether it succeeded.
-func (s *Auditor) Flush() bool {
-	err := s.audit.Flush()
+func (a *Auditor) Flush() bool {
+	err := a.store.Flush()
 	if err != nil {
-		s.cfg.Log.Error("cannot write the audit log; retrying", "err", err)
+		a.cfg.Log.Error("cannot write the audit log; retrying", "err", err)
 	}
 	return err == nil
 }
 
 // Write writes queued records and deletes expired ones until ctx ends.
-func (s *Auditor) Write(ctx context.Context) {
+func (a *Auditor) Write(ctx context.Context) {
 	hourly := time.NewTicker(time.Hour)
 	defer hourly.Stop()
-	for backoff.Sleep(ctx, auditBatch) {
+	for backoff.Sleep(ctx, writeEvery) {
 		select {
 		case <-ctx.Done():
-		case <-s.audit.Added:
-			for !s.Flush() {
-				if !backoff.Sleep(ctx, auditCopyEvery) {
+		case <-a.store.Added:
+			for !a.Flush() {
+				if !backoff.Sleep(ctx, copyEvery) {
 					return
 				}
 			}
 		case <-hourly.C:
-			if err := s.audit.ExpireOne(); err != nil {
-				s.cfg.Log.Warn("cannot delete an expired audit file", "err", err)
+			if err := a.store.ExpireOne(); err != nil {
+				a.cfg.Log.Warn("cannot delete an expired audit file", "err", err)
 			}
 		}
 	}
 }
 
 // Replicate copies the other servers' records until ctx ends.
-func (s *Auditor) Replicate(ctx context.Context) {
-	for backoff.Sleep(ctx, auditCopyEvery) {
-		s.copyAudit(ctx)
+func (a *Auditor) Replicate(ctx context.Context) {
+	for backoff.Sleep(ctx, copyEvery) {
+		a.copyAll(ctx)
 	}
 }
 
-// copyAudit returns the servers whose logs it could not copy completely.
-func (s *Auditor) copyAudit(ctx context.Context) []string {
-	ctx, cancel := context.WithTimeout(ctx, auditCopyTimeout)
+// copyAll copies the new records of all other servers. It returns the servers whose logs it
+// could not copy completely.
+func (a *Auditor) copyAll(ctx context.Context) []string {
+	ctx, cancel := context.WithTimeout(ctx, copyTimeout)
 	defer cancel()
-	members := s.cfg.Servers()
+	members := a.cfg.Servers()
 	failed := make([]string, len(members))
 	var wg sync.WaitGroup
 	for i, m := range members {
 		wg.Go(func() {
-			if m.ID != s.cfg.ID && s.cfg.Serves() == nil && s.copyAuditFrom(ctx, m) != nil {
+			if m.ID != a.cfg.ID && a.cfg.Serves() == nil && a.copyFrom(ctx, m) != nil {
 				failed[i] = string(m.ID)
 			}
 		})
@@ -164,20 +165,20 @@ func (s *Auditor) copyAudit(ctx context.Context) []string {
 	return slices.DeleteFunc(failed, func(id string) bool { return id == "" })
 }
 
-func (s *Auditor) copyAuditFrom(ctx context.Context, m consensus.Server) error {
-	conn, err := s.cfg.Peers.Conn(m.Address)
+func (a *Auditor) copyFrom(ctx context.Context, m consensus.Server) error {
+	conn, err := a.cfg.Peers.Conn(m.Address)
 	if err != nil {
 		return err
 	}
-	stored, _ := s.copied.LoadOrStore(m.ID, map[string]int64{})
+	stored, _ := a.copied.LoadOrStore(m.ID, map[string]int64{})
 	offsets := maps.Clone(stored.(map[string]int64))
-	defer s.copied.Store(m.ID, offsets)
+	defer a.copied.Store(m.ID, offsets)
 	for {
 		r, err := forestallpb.NewSecurityClient(conn).CopyAuditLog(ctx, &forestallpb.CopyAuditLogRequest{Offsets: offsets})
 		if err != nil || len(r.GetLines()) == 0 {
 			return err
 		}
-		if err := s.audit.Merge(r.GetLines()); err != nil {
+		if err := a.store.Merge(r.GetLines()); err != nil {
 			return err
 		}
 		if offsets[r.GetFile()] = r.GetOffset(); ctx.Err() != nil {
@@ -187,19 +188,19 @@ func (s *Auditor) copyAuditFrom(ctx context.Context, m consensus.Server) error {
 }
 
 // TailAudit implements rpc.SecurityBackend.
-func (s *Auditor) TailAudit(offsets map[string]int64) (*forestallpb.CopyAuditLogResponse, error) {
-	s.Flush()
-	lines, file, offset, err := s.audit.Tail(offsets)
+func (a *Auditor) TailAudit(offsets map[string]int64) (*forestallpb.CopyAuditLogResponse, error) {
+	a.Flush()
+	lines, file, offset, err := a.store.Tail(offsets)
 	return &forestallpb.CopyAuditLogResponse{Lines: lines, File: file, Offset: offset}, err
 }
 
 // ListAudit implements rpc.SecurityBackend.
-func (s *Auditor) ListAudit(ctx context.Context, r *forestallpb.ListAuditRecordsRequest) (*forestallpb.ListAuditRecordsResponse, error) {
-	out := &forestallpb.ListAuditRecordsResponse{Unreachable: s.copyAudit(ctx)}
-	if !s.Flush() {
-		out.Unreachable = append(out.Unreachable, string(s.cfg.ID))
+func (a *Auditor) ListAudit(ctx context.Context, r *forestallpb.ListAuditRecordsRequest) (*forestallpb.ListAuditRecordsResponse, error) {
+	out := &forestallpb.ListAuditRecordsResponse{Unreachable: a.copyAll(ctx)}
+	if !a.Flush() {
+		out.Unreachable = append(out.Unreachable, string(a.cfg.ID))
 	}
-	page, more, err := s.audit.List(audit.Query{
+	page, more, err := a.store.List(audit.Query{
 		Since: convert.FromTime(r.GetSince()), Actor: r.GetActor(), NewestFirst: r.GetNewestFirst(), After: r.GetPageToken(), Limit: int(r.GetPageSize()),
 	})
 	if err != nil {
