@@ -43,15 +43,15 @@ type Config struct {
 
 // Backend answers the API calls about one log.
 type Backend struct {
-	cfg     Config
-	replica *replica.Replica
-	node    *raftlog.Log    // of replica
-	seen    *evidence.Store // of replica
+	cfg      Config
+	replica  *replica.Replica
+	raft     *raftlog.Log    // same as replica.Raft
+	evidence *evidence.Store // same as replica.Evidence
 }
 
 // New returns the backend of r.
 func New(r *replica.Replica, cfg Config) *Backend {
-	return &Backend{cfg: cfg, replica: r, node: r.Raft, seen: r.Evidence}
+	return &Backend{cfg: cfg, replica: r, raft: r.Raft, evidence: r.Evidence}
 }
 
 // Serves returns an error if this server was removed from the cluster.
@@ -62,12 +62,12 @@ func (b *Backend) Revoked(c rpc.Caller) bool { return b.cfg.Revoked(c) }
 
 // Read returns the state at the requested consistency level.
 func (b *Backend) Read(ctx context.Context, c rpc.Consistency) (rpc.State, error) {
-	return b.node.Read(ctx, string(c))
+	return b.raft.Read(ctx, string(c))
 }
 
 // LeaderConn returns the connection for forwarding requests to the leader.
 func (b *Backend) LeaderConn(context.Context) (grpc.ClientConnInterface, bool, error) {
-	id, addr := b.node.Leader()
+	id, addr := b.raft.Leader()
 	switch {
 	case id == "":
 		return nil, false, forestall.ErrNoLeader

@@ -23,29 +23,29 @@ var _ rpc.CostBackend = (*Backend)(nil)
 // checkProvider lets only an admin change a provider, which runs on the servers. It returns
 // the etag that keeps another user from reverting a concurrent change.
 func (b *Backend) checkProvider(ctx context.Context, w rpc.Write, e forestall.Environment) (uint64, error) {
-	old, _ := b.node.State().Environment(e.ID)
+	old, _ := b.raft.State().Environment(e.ID)
 	switch {
 	case w.Caller.May(rpc.Admin), old.Provider == nil && e.Provider == nil:
 		return w.Etag, nil
 	case reflect.DeepEqual(old.Provider, e.Provider):
 		return cmp.Or(w.Etag, old.Index), nil
 	}
-	return 0, b.node.Refuse(ctx, w, fmt.Errorf("environment %s: %w: only an admin may add, change or remove a provider", e.ID, forestall.ErrPermissionDenied))
+	return 0, b.raft.Refuse(ctx, w, fmt.Errorf("environment %s: %w: only an admin may add, change or remove a provider", e.ID, forestall.ErrPermissionDenied))
 }
 
 // GetCost implements rpc.CostBackend.
 func (b *Backend) GetCost(ctx context.Context, r *forestallpb.GetCostRequest) (*forestallpb.GetCostResponse, error) {
-	s, err := b.node.Read(ctx, consensus.Default)
+	s, err := b.raft.Read(ctx, consensus.Default)
 	if err != nil {
 		return nil, err
 	}
 	now := time.Now().UTC()
-	return capacity.Report(s, b.seen.View(s, now), now, forestall.GroupID(r.GetGroup()))
+	return capacity.Report(s, b.evidence.View(s, now), now, forestall.GroupID(r.GetGroup()))
 }
 
 // PlanCost implements rpc.CostBackend.
 func (b *Backend) PlanCost(ctx context.Context, r *forestallpb.PlanCostRequest) (*forestallpb.PlanCostResponse, error) {
-	before, err := b.node.Read(ctx, consensus.Default)
+	before, err := b.raft.Read(ctx, consensus.Default)
 	if err != nil {
 		return nil, err
 	}
@@ -58,16 +58,16 @@ func (b *Backend) PlanCost(ctx context.Context, r *forestallpb.PlanCostRequest) 
 		if only = cmp.Or(only, spec.ID); only != spec.ID {
 			return nil, &forestall.FieldError{Field: "group", Value: string(only), Remedy: "omit it, or use the spec's id"}
 		}
-		if after, err = b.node.Change(ctx, rpc.Write{Caller: rpc.CallerOf(ctx), ValidateOnly: true}, fsm.PutGroup{Spec: spec}); err != nil {
+		if after, err = b.raft.Change(ctx, rpc.Write{Caller: rpc.CallerOf(ctx), ValidateOnly: true}, fsm.PutGroup{Spec: spec}); err != nil {
 			return nil, err
 		}
 	}
-	return capacity.WhatIf(before, after, b.seen.View(before, now), now, only, r)
+	return capacity.WhatIf(before, after, b.evidence.View(before, now), now, only, r)
 }
 
 // CreateHost implements rpc.CostBackend.
 func (b *Backend) CreateHost(ctx context.Context, w rpc.Write, environment, name string) (*forestallpb.ManagedHost, error) {
-	e, ok := b.node.State().Environment(forestall.EnvironmentID(environment))
+	e, ok := b.raft.State().Environment(forestall.EnvironmentID(environment))
 	switch {
 	case !ok:
 		return nil, fmt.Errorf("environment %s: %w", environment, forestall.ErrUnknown)
@@ -84,7 +84,7 @@ func (b *Backend) CreateHost(ctx context.Context, w rpc.Write, environment, name
 
 // DestroyHost implements rpc.CostBackend.
 func (b *Backend) DestroyHost(ctx context.Context, w rpc.Write, id string, acceptDataLoss bool) (*forestallpb.ManagedHost, error) {
-	s := b.node.State()
+	s := b.raft.State()
 	h, ok := s.Host(forestall.NodeID(id))
 	switch {
 	case !ok:
@@ -100,7 +100,7 @@ func (b *Backend) DestroyHost(ctx context.Context, w rpc.Write, id string, accep
 
 func (b *Backend) putHost(ctx context.Context, w rpc.Write, h fsm.Host) (*forestallpb.ManagedHost, error) {
 	h.Reason = "requested by " + w.Caller.Name + ": " + cmp.Or(w.Reason, "manual request")
-	s, err := b.node.Change(ctx, w, fsm.PutHost{Host: h})
+	s, err := b.raft.Change(ctx, w, fsm.PutHost{Host: h})
 	if err != nil {
 		return nil, err
 	}

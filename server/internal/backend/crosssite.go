@@ -25,6 +25,7 @@ type CrossSite interface {
 	LatestMove(forestall.EnvironmentID) fsm.Move
 	// StartMove starts the cross-site part of a move, and adds the result to local.
 	StartMove(ctx context.Context, w rpc.Write, r fsm.MoveRequest, local *forestallpb.EnvironmentMove) *forestallpb.EnvironmentMove
+	// GetMove, ListMoves and CancelMove handle the cross-site part of moves.
 	GetMove(ctx context.Context, e forestall.EnvironmentID, id, consistency string) *forestallpb.EnvironmentMove
 	ListMoves(ctx context.Context, consistency string) []*forestallpb.EnvironmentMove
 	CancelMove(context.Context, rpc.Write, forestall.EnvironmentID) (*forestallpb.EnvironmentMove, error)

@@ -14,7 +14,7 @@ import (
 
 // Plan returns the decisions that the leader's planner would make now.
 func (b *Backend) Plan(ctx context.Context, id forestall.GroupID, spec *forestall.GroupSpec) ([]forestall.Decision, uint64, error) {
-	s, err := b.node.Read(ctx, consensus.Default)
+	s, err := b.raft.Read(ctx, consensus.Default)
 	if err != nil {
 		return nil, 0, err
 	}
@@ -27,7 +27,7 @@ func (b *Backend) Plan(ctx context.Context, id forestall.GroupID, spec *forestal
 		s = after
 	}
 	var out []forestall.Decision
-	for d := range scheduler.Drafts(s, b.seen.View(s, now), now) {
+	for d := range scheduler.Drafts(s, b.evidence.View(s, now), now) {
 		if id == "" || d.Group == id {
 			out = append(out, d.Sealed())
 		}
@@ -40,7 +40,7 @@ func (b *Backend) Plan(ctx context.Context, id forestall.GroupID, spec *forestal
 
 // Explain returns a stored decision and reruns the planner on its snapshot.
 func (b *Backend) Explain(ctx context.Context, subject string) (rpc.Explanation, error) {
-	s, err := b.node.Read(ctx, consensus.Default)
+	s, err := b.raft.Read(ctx, consensus.Default)
 	if err != nil {
 		return rpc.Explanation{}, err
 	}
@@ -55,19 +55,19 @@ func (b *Backend) Explain(ctx context.Context, subject string) (rpc.Explanation,
 			return out, fmt.Errorf("decisions of %q: %w yet; the planner runs every second, so retry shortly", subject, forestall.ErrUnknown)
 		}
 		for _, r := range s.ResourcesOf(g.Spec.ID) {
-			if sc, ok := b.seen.Score(r.ID, time.Now()); ok {
+			if sc, ok := b.evidence.Score(r.ID, time.Now()); ok {
 				out.Scores = append(out.Scores, sc)
 			}
 		}
 	}
 	out.Decision = d
-	out.Decision.Waited = max(d.Waited, b.seen.Repeats(d.Group, d.ID))
+	out.Decision.Waited = max(d.Waited, b.evidence.Repeats(d.Group, d.ID))
 	for _, op := range s.OperationsOf(d.Group) {
 		if op.Decision == d.ID || !ok && !op.State.Final() {
 			out.Operation = &op
 		}
 	}
-	if d.Planner != scheduler.Version { // of before an upgrade: told as it is stored
+	if d.Planner != scheduler.Version { // made by another planner version, so it cannot be rerun
 		return out, nil
 	}
 	_, out.Identical, err = scheduler.Rerun(d)

@@ -13,12 +13,13 @@ import (
 	"github.com/forestall/forestall/server/scheduler"
 )
 
+// ApplyEnvironment creates or updates an environment.
 func (b *Backend) ApplyEnvironment(ctx context.Context, w rpc.Write, e forestall.Environment) (forestall.Environment, error) {
 	etag, err := b.checkProvider(ctx, w, e)
 	if err != nil {
 		return forestall.Environment{}, err
 	}
-	s, err := b.node.Change(ctx, w, fsm.PutEnvironment{Environment: e, IfIndex: etag})
+	s, err := b.raft.Change(ctx, w, fsm.PutEnvironment{Environment: e, IfIndex: etag})
 	if err != nil {
 		return forestall.Environment{}, err
 	}
@@ -26,47 +27,49 @@ func (b *Backend) ApplyEnvironment(ctx context.Context, w rpc.Write, e forestall
 	return e, nil
 }
 
+// DeleteEnvironment deletes an environment.
 func (b *Backend) DeleteEnvironment(ctx context.Context, w rpc.Write, id forestall.EnvironmentID) error {
-	_, err := b.node.Change(ctx, w, fsm.DeleteEnvironment{ID: id})
+	_, err := b.raft.Change(ctx, w, fsm.DeleteEnvironment{ID: id})
 	return err
 }
 
+// ApplyGroup creates or updates a group, and returns the planner's next decision for it.
 func (b *Backend) ApplyGroup(ctx context.Context, w rpc.Write, spec forestall.GroupSpec) (rpc.Applied, error) {
-	if err := checkSpecChange(b.node.State(), spec); err != nil {
-		return rpc.Applied{}, b.node.Refuse(ctx, w, err)
+	if err := checkSpecChange(b.raft.State(), spec); err != nil {
+		return rpc.Applied{}, b.raft.Refuse(ctx, w, err)
 	}
 	if b.cfg.CrossSite.Spans(spec) {
 		return b.cfg.CrossSite.ApplyGroup(ctx, w, spec)
 	}
-	s, err := b.node.Change(ctx, w, fsm.PutGroup{Spec: spec, IfIndex: w.Etag})
+	s, err := b.raft.Change(ctx, w, fsm.PutGroup{Spec: spec, IfIndex: w.Etag})
 	if err != nil {
 		return rpc.Applied{}, err
 	}
 	g, _ := s.Group(spec.ID)
 	out := rpc.Applied{Group: g, Departures: conf.Departures(spec)}
 	now := time.Now().UTC()
-	out.Plan = scheduler.Decide(scheduler.NewSnapshot(s, b.seen.ViewOf(s, spec.ID, now), g, now))
+	out.Plan = scheduler.Decide(scheduler.NewSnapshot(s, b.evidence.ViewOf(s, spec.ID, now), g, now))
 	return out, nil
 }
 
 // DeleteGroup deletes a group and its route. If the group has resources, the caller
 // must choose whether to stop them or leave them running.
 func (b *Backend) DeleteGroup(ctx context.Context, w rpc.Write, id forestall.GroupID, how forestall.Disposition) (rpc.Deleted, error) {
-	s, err := b.node.Read(ctx, consensus.Default)
+	s, err := b.raft.Read(ctx, consensus.Default)
 	if err != nil {
 		return rpc.Deleted{}, err
 	}
 	out := rpc.Deleted{Resources: s.ResourcesOf(id)}
 	c := fsm.DeleteGroup{ID: id, IfIndex: w.Etag, Disposition: how}
 	if how == forestall.HandBack || how == forestall.HandBackAlone {
-		if err := b.reachable(s, id); err != nil {
-			return rpc.Deleted{}, b.node.Refuse(ctx, w, err)
+		if err := b.checkAgentsConnected(s, id); err != nil {
+			return rpc.Deleted{}, b.raft.Refuse(ctx, w, err)
 		}
 	}
 	if how != forestall.Refuse && how != forestall.Release {
 		c.Operation = operationID(w, rpc.Ask{Group: id, Kind: forestall.Deprovision})
 	}
-	after, err := b.node.Change(ctx, w, c)
+	after, err := b.raft.Change(ctx, w, c)
 	if err != nil {
 		return rpc.Deleted{}, err
 	}
@@ -76,9 +79,9 @@ func (b *Backend) DeleteGroup(ctx context.Context, w rpc.Write, id forestall.Gro
 	return out, nil
 }
 
-// reachable refuses to begin to hand a group back while an agent that would have
-// to do it is away: from then on nobody would take over from a writer that fails.
-func (b *Backend) reachable(s fsm.State, id forestall.GroupID) error {
+// checkAgentsConnected rejects the release of a group while one of its agents is disconnected.
+// The release could not finish, and meanwhile a failed writer would have no failover.
+func (b *Backend) checkAgentsConnected(s fsm.State, id forestall.GroupID) error {
 	if g, ok := s.Group(id); !ok || g.Deleting {
 		return nil
 	}

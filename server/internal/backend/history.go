@@ -16,7 +16,7 @@ func (b *Backend) History(group forestall.GroupID, window time.Duration) ([]*for
 		return nil, &forestall.FieldError{Field: "window", Value: window.String(), Remedy: "use a positive duration of at most 24h"}
 	}
 	now := time.Now()
-	if g, ok := b.node.State().Group(group); ok { // omit a deleted group of the same name
+	if g, ok := b.raft.State().Group(group); ok { // omit a deleted group of the same name
 		window = min(window, now.Sub(g.CreatedAt))
 	}
 	return historyMessages(b.replica.History.Query(string(group), now, window)), nil

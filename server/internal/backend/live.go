@@ -11,7 +11,7 @@ import (
 	"github.com/forestall/forestall/server/fsm"
 )
 
-// healthyContact is how lately a server must have answered the leader.
+// healthyContact is the maximum time since a healthy server last responded to the leader.
 const healthyContact = 5 * time.Second
 
 // Live returns this server's in-memory, unreplicated view of the cluster.
@@ -20,17 +20,17 @@ func (b *Backend) Live() rpc.Live { return live{b} }
 type live struct{ *Backend }
 
 func (l live) Score(id forestall.ResourceID) (forestall.FailureScore, bool) {
-	return l.seen.Score(id, time.Now())
+	return l.evidence.Score(id, time.Now())
 }
 
 func (l live) Needless(id forestall.GroupID) forestall.FalsePositiveMoves {
-	return l.seen.FalsePositiveMoves(id, time.Now())
+	return l.evidence.FalsePositiveMoves(id, time.Now())
 }
 
-func (l live) RouteFaults() []forestall.RouteFault { return l.seen.RouteFaults(time.Now()) }
+func (l live) RouteFaults() []forestall.RouteFault { return l.evidence.RouteFaults(time.Now()) }
 
 func (l live) Routers(id forestall.GroupID) map[forestall.NodeID]forestall.RouterStatus {
-	return l.seen.Routers(id)
+	return l.evidence.Routers(id)
 }
 
 func (l live) Near(id forestall.GroupID) map[forestall.EnvironmentID]float64 {
@@ -38,24 +38,24 @@ func (l live) Near(id forestall.GroupID) map[forestall.EnvironmentID]float64 {
 }
 
 func (l live) Evidence(id forestall.ResourceID) []forestall.Evidence {
-	return l.seen.Evidence(id)
+	return l.evidence.Evidence(id)
 }
 
 func (l live) Observed(id forestall.ResourceID) (forestall.Observed, bool) {
-	return l.seen.Observed(id)
+	return l.evidence.Observed(id)
 }
 
-func (l live) Waiting(id forestall.OperationID) string { return l.seen.Waiting(id) }
+func (l live) Waiting(id forestall.OperationID) string { return l.evidence.Waiting(id) }
 
 func (l live) Node(id forestall.NodeID) rpc.NodeLive {
-	n, _ := l.seen.Node(id, time.Now())
-	return rpc.NodeLive{Alive: l.cfg.Members.AgentAlive(id), Connected: n.Connected, ShuttingDown: n.Connected && !l.seen.ShuttingDown(id).IsZero(), Version: l.replica.Agents.Version(id), LastReport: n.LastReport, Host: l.seen.Host(id, time.Now()), FenceAgent: n.FenceAgent, FenceError: n.FenceError}
+	n, _ := l.evidence.Node(id, time.Now())
+	return rpc.NodeLive{Alive: l.cfg.Members.AgentAlive(id), Connected: n.Connected, ShuttingDown: n.Connected && !l.evidence.ShuttingDown(id).IsZero(), Version: l.replica.Agents.Version(id), LastReport: n.LastReport, Host: l.evidence.Host(id, time.Now()), FenceAgent: n.FenceAgent, FenceError: n.FenceError}
 }
 
 func (l live) Servers() []rpc.Server {
 	var out []rpc.Server
-	leader, _ := l.node.Leader()
-	for _, m := range l.node.Servers() {
+	leader, _ := l.raft.Leader()
+	for _, m := range l.raft.Servers() {
 		sv := rpc.Server{ID: m.ID, Address: m.Address, Leader: m.ID == leader, Voter: m.Voter, Version: l.cfg.Members.Version(m.ID), ClockOffset: forestall.Duration(l.cfg.Members.ClockOffset(m.ID)), WriteError: m.WriteError}
 		alive := l.replica.Alive(m.ID)
 		if m.ID == l.replica.ID || l.cfg.Members.InGossip(m.ID) {
@@ -67,7 +67,7 @@ func (l live) Servers() []rpc.Server {
 			sv.Healthy = new(alive && m.Contact >= 0 && m.Contact < healthyContact)
 		}
 		if m.ID == l.replica.ID {
-			sv.LastIndex = l.node.Stats().LastIndex
+			sv.LastIndex = l.raft.Stats().LastIndex
 		}
 		out = append(out, sv)
 	}
@@ -76,7 +76,7 @@ func (l live) Servers() []rpc.Server {
 }
 
 func (l live) Status() rpc.Status {
-	leader, _ := l.node.Leader()
+	leader, _ := l.raft.Leader()
 	q := l.replica.Quorum()
-	return rpc.Status{Rules: uint32(max(l.node.State().Cluster().Rules, 1)), Known: uint32(fsm.Newest), Leader: leader, Term: l.node.Stats().Term, Server: l.replica.ID, Version: version.String(), QuorumAtRisk: q.AtRisk(), QuorumLost: q.Lost(), Alerts: l.replica.FiringAlerts(), Agreed: l.cfg.Members.InitialMembers()}
+	return rpc.Status{Rules: uint32(max(l.raft.State().Cluster().Rules, 1)), Known: uint32(fsm.Newest), Leader: leader, Term: l.raft.Stats().Term, Server: l.replica.ID, Version: version.String(), QuorumAtRisk: q.AtRisk(), QuorumLost: q.Lost(), Alerts: l.replica.FiringAlerts(), Agreed: l.cfg.Members.InitialMembers()}
 }

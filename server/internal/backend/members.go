@@ -18,26 +18,26 @@ import (
 // connected. If other nodes still see signs that the host is running, an operator must
 // declare it lost.
 func (b *Backend) RemoveNode(ctx context.Context, w rpc.Write, r rpc.Removal) error {
-	s, err := b.node.Read(ctx, consensus.Default)
+	s, err := b.raft.Read(ctx, consensus.Default)
 	if err != nil {
 		return err
 	}
 	now := time.Now().UTC()
 	gone := !b.replica.Agents.Connected(r.Node) && !b.cfg.Members.AgentAlive(r.Node)
-	if signs := lives(s, b.seen.View(s, now), r.Node, now); gone && len(signs) > 0 {
+	if signs := signsOfLife(s, b.evidence.View(s, now), r.Node, now); gone && len(signs) > 0 {
 		if !r.Lost {
-			return b.node.Refuse(ctx, w, fmt.Errorf("remove node %s: %w: guard host: its agent is not reporting, but %s; stop the host first, or declare it lost: forestall node remove %s --lost",
+			return b.raft.Refuse(ctx, w, fmt.Errorf("remove node %s: %w: guard host: its agent is not reporting, but %s; stop the host first, or declare it lost: forestall node remove %s --lost",
 				r.Node, forestall.ErrRefused, strings.Join(signs, "; "), r.Node))
 		}
 		b.replica.Log.Warn("removing a node that an operator declared lost", "node", r.Node, "reason", strings.Join(signs, "; "), "peer", w.Caller.Name)
 	}
-	_, err = b.node.Change(ctx, w, fsm.DeleteNode{ID: r.Node, Gone: gone})
+	_, err = b.raft.Change(ctx, w, fsm.DeleteNode{ID: r.Node, Gone: gone})
 	return err
 }
 
-// lives is what speaks for a node's host being there although its agent is
-// silent: probes of its resources pass from elsewhere, or routes send them work.
-func lives(s fsm.State, v scheduler.View, node forestall.NodeID, now time.Time) []string {
+// signsOfLife lists the signs that a node's host is running although its agent is not
+// reporting: other nodes' probes of its resources pass, or routes send traffic to them.
+func signsOfLife(s fsm.State, v scheduler.View, node forestall.NodeID, now time.Time) []string {
 	var out []string
 	for r := range s.Resources() {
 		if r.Node != node {
@@ -60,15 +60,16 @@ func lives(s fsm.State, v scheduler.View, node forestall.NodeID, now time.Time) 
 	return out
 }
 
+// TransferLeadership transfers the leadership, and returns the new leader once there is one.
 func (b *Backend) TransferLeadership(ctx context.Context, w rpc.Write, to forestall.ServerID) (forestall.ServerID, error) {
 	if to == b.replica.ID {
-		return to, nil // it leads already
+		return to, nil // it is already the leader
 	}
-	if err := b.node.TransferLeadership(ctx, to); err != nil {
+	if err := b.raft.TransferLeadership(ctx, to); err != nil {
 		return "", err
 	}
 	for {
-		if id, _ := b.node.Leader(); id != "" && id != b.replica.ID {
+		if id, _ := b.raft.Leader(); id != "" && id != b.replica.ID {
 			return id, nil
 		}
 		select {

@@ -11,7 +11,7 @@ import (
 	"github.com/forestall/forestall/server/scheduler"
 )
 
-func TestAHostWithASilentAgentIsThereWhileOthersSeeItsResources(t *testing.T) {
+func TestSignsOfLifeIncludeRemoteProbesAndTraffic(t *testing.T) {
 	seen := func(at time.Time, passing ...forestall.NodeID) scheduler.View {
 		return scheduler.View{Seen: map[forestall.ResourceID]scheduler.Observation{"shop-1": {Running: "unknown", PassingFrom: passing, At: at}}}
 	}
@@ -23,12 +23,12 @@ func TestAHostWithASilentAgentIsThereWhileOthersSeeItsResources(t *testing.T) {
 		want []string
 	}{
 		{"a probe from elsewhere passes", seen(statetest.Noon, "n2"), "n1", []string{"probes of shop-1 pass from n2", weight}},
-		{"its own word is none", seen(statetest.Noon, "n1"), "n1", []string{weight}},
-		{"an old one is none", seen(statetest.Noon.Add(-6*time.Second), "n2"), "n1", []string{weight}},
-		{"nothing is seen, but the route sends it work", scheduler.View{}, "n1", []string{weight}},
-		{"nothing is on it", seen(statetest.Noon, "n2"), "n2", nil},
+		{"a local probe does not count", seen(statetest.Noon, "n1"), "n1", []string{weight}},
+		{"a stale probe does not count", seen(statetest.Noon.Add(-6*time.Second), "n2"), "n1", []string{weight}},
+		{"no observations, but the route sends traffic", scheduler.View{}, "n1", []string{weight}},
+		{"the node has no resources", seen(statetest.Noon, "n2"), "n2", nil},
 	} {
-		if diff := cmp.Diff(tt.want, lives(statetest.Build(t, statetest.Serving()...), tt.view, tt.node, statetest.Noon)); diff != "" {
+		if diff := cmp.Diff(tt.want, signsOfLife(statetest.Build(t, statetest.Serving()...), tt.view, tt.node, statetest.Noon)); diff != "" {
 			t.Errorf("%s: %s", tt.name, diff)
 		}
 	}

@@ -22,14 +22,14 @@ import (
 // decision, it labels the operation that the decision started, or else the
 // recommendation. The prediction that was open at the time gets the same label.
 func (b *Backend) MarkOutcome(ctx context.Context, w rpc.Write, subject string, label forestall.OutcomeLabel) (string, forestall.Outcome, error) {
-	s, err := b.node.Read(ctx, consensus.Default)
+	s, err := b.raft.Read(ctx, consensus.Default)
 	if err != nil {
 		return "", forestall.Outcome{}, err
 	}
 	out := forestall.Outcome{Label: label, Reason: fmt.Sprintf("marked by %s: %s", w.Caller.Name, cmp.Or(w.Reason, "no reason given")), At: time.Now().UTC()}
 	if a, ok := s.Alarm(subject); ok {
 		a.Outcome = &out
-		_, err = b.node.Change(ctx, w, fsm.RecordAlarm{Alarm: a})
+		_, err = b.raft.Change(ctx, w, fsm.RecordAlarm{Alarm: a})
 		return a.ID, out, err
 	}
 	op, ok := s.Operation(forestall.OperationID(subject))
@@ -47,17 +47,18 @@ func (b *Backend) MarkOutcome(ctx context.Context, w rpc.Write, subject string, 
 	case ok && !op.SourceWasPredicted(), !ok && (!d.Predictive || !strings.HasPrefix(d.Class, "recommend-")):
 		return "", out, fmt.Errorf("mark %s: %w: it did not predict a failure; specify a predictive operation, or a decision that recommends one", subject, forestall.ErrRefused)
 	case ok:
-		_, err = b.node.Change(ctx, w, append(behind(s, op.Source, op.CreatedAt, out), fsm.LabelOperation{ID: op.ID, Outcome: out})...)
+		_, err = b.raft.Change(ctx, w, append(labelOpenPrediction(s, op.Source, op.CreatedAt, out), fsm.LabelOperation{ID: op.ID, Outcome: out})...)
 		return string(op.ID), out, err
 	}
 	d.Outcome = &out
-	_, err = b.node.Change(ctx, w, append(behind(s, d.Source, d.At, out), fsm.RecordDecision{Decision: d})...)
+	_, err = b.raft.Change(ctx, w, append(labelOpenPrediction(s, d.Source, d.At, out), fsm.RecordDecision{Decision: d})...)
 	return string(d.ID), out, err
 }
 
-// behind labels the alarm about source that was open at a time, or raised within the
-// seconds after it, in which models count.
-func behind(s fsm.State, source forestall.ResourceID, at time.Time, out forestall.Outcome) []fsm.Command {
+// labelOpenPrediction returns the command that labels the prediction about source that was
+// open at the given time. A prediction raised up to a minute later also counts, because models
+// take some seconds to raise one.
+func labelOpenPrediction(s fsm.State, source forestall.ResourceID, at time.Time, out forestall.Outcome) []fsm.Command {
 	for _, a := range s.Alarms() {
 		if a.Resource == source && len(a.By) > 0 && a.At.Before(at.Add(time.Minute)) && (a.Outcome == nil || a.Outcome.At.After(at)) {
 			a.Outcome = &out
@@ -69,35 +70,36 @@ func behind(s fsm.State, source forestall.ResourceID, at time.Time, out forestal
 
 // Models returns each model's accuracy on this cluster.
 func (b *Backend) Models(ctx context.Context, c rpc.Consistency) (rpc.Models, error) {
-	s, err := b.node.Read(ctx, string(c))
+	s, err := b.raft.Read(ctx, string(c))
 	if err != nil {
 		return rpc.Models{}, err
 	}
 	out := rpc.Models{Alarms: s.Alarms(), Index: s.Index()}
 	slices.SortFunc(out.Alarms, func(a, b forestall.Alarm) int { return cmp.Or(b.At.Compare(a.At), cmp.Compare(a.ID, b.ID)) })
 	for _, m := range s.Models() {
-		out.All = append(out.All, b.judged(s, m))
+		out.All = append(out.All, b.evaluate(s, m))
 	}
 	return out, nil
 }
 
-// judged is m with how it did since it runs here, and the one that makes the score beside
-// it.
-func (b *Backend) judged(s fsm.State, m forestall.Model) rpc.JudgedModel {
+// evaluate returns m with its accuracy since it was added, and that of the active scoring
+// model over the same period.
+func (b *Backend) evaluate(s fsm.State, m forestall.Model) rpc.JudgedModel {
 	alarms := calibrate.Since(m.Since, s.Alarms())
 	// A promoted model is compared with the one that it replaced.
 	acting := evidence.Acting(slices.DeleteFunc(s.Models(), func(other forestall.Model) bool {
 		return other.Version == m.Version && other.Standing == forestall.Promoted
 	}))
 	out := rpc.JudgedModel{Model: m, Tally: calibrate.Judge(m.Version, alarms), Acting: calibrate.Judge(acting, alarms)}
-	if _, err := b.merit(s, m); m.Standing == forestall.ModelShadow && err != nil {
+	if _, err := b.checkPromotion(s, m); m.Standing == forestall.ModelShadow && err != nil {
 		out.Lacks = err.Error()
 	}
 	return out
 }
 
-// merit is why m may be promoted, or what it lacks.
-func (b *Backend) merit(s fsm.State, m forestall.Model) (forestall.Promotion, error) {
+// checkPromotion returns the statistics that justify promoting m, or an error that says which
+// requirement it misses.
+func (b *Backend) checkPromotion(s fsm.State, m forestall.Model) (forestall.Promotion, error) {
 	if err := consolidate.Runnable(m); err != nil {
 		return forestall.Promotion{}, fmt.Errorf("this release cannot run the model: %w", err)
 	}
@@ -109,14 +111,14 @@ func (b *Backend) merit(s fsm.State, m forestall.Model) (forestall.Promotion, er
 
 // PromoteModel lets a model contribute to the Failure Score, if it is precise enough.
 func (b *Backend) PromoteModel(ctx context.Context, w rpc.Write, version string) (rpc.JudgedModel, error) {
-	return b.stand(ctx, w, version, func(s fsm.State, m *forestall.Model) error {
+	return b.changeModel(ctx, w, version, func(s fsm.State, m *forestall.Model) error {
 		was := m.Standing
-		if m.Standing = forestall.Promoted; was != forestall.ModelShadow { // nothing to do, or nothing to promote
+		if m.Standing = forestall.Promoted; was != forestall.ModelShadow { // only a model in shadow mode is checked
 			return nil
 		}
-		p, err := b.merit(s, *m)
+		p, err := b.checkPromotion(s, *m)
 		if err != nil {
-			return b.node.Refuse(ctx, w, fmt.Errorf("promote %s: %w: %w", m.Version, forestall.ErrRefused, err))
+			return b.raft.Refuse(ctx, w, fmt.Errorf("promote %s: %w: %w", m.Version, forestall.ErrRefused, err))
 		}
 		m.Merit = &p
 		return nil
@@ -125,18 +127,18 @@ func (b *Backend) PromoteModel(ctx context.Context, w rpc.Write, version string)
 
 // AddModel adds a model file written by backtest --train or model train, in shadow mode.
 func (b *Backend) AddModel(ctx context.Context, w rpc.Write, file []byte) (rpc.JudgedModel, error) {
-	m, err := offered(file, origin(w))
+	m, err := decodeModel(file, origin(w))
 	if err != nil {
 		return rpc.JudgedModel{}, fmt.Errorf("%w: %w", forestall.ErrInvalid, err)
 	}
-	if m, known := b.node.State().Model(m.Version); known {
+	if m, known := b.raft.State().Model(m.Version); known {
 		return rpc.JudgedModel{}, fmt.Errorf("model %s (origin: %s): %w", m.Version, m.Origin, forestall.ErrExists)
 	}
 	return b.register(ctx, w, m)
 }
 
-// offered decodes a scoring model, which is plain JSON, or a compressed anomaly model.
-func offered(file []byte, origin string) (forestall.Model, error) {
+// decodeModel decodes a scoring model, which is plain JSON, or a compressed anomaly model.
+func decodeModel(file []byte, origin string) (forestall.Model, error) {
 	if bytes.HasPrefix(bytes.TrimLeft(file, "\ufeff \t\r\n"), []byte("{")) {
 		scorer, err := consolidate.ParseScorer(file)
 		if err != nil {
@@ -152,24 +154,24 @@ func offered(file []byte, origin string) (forestall.Model, error) {
 }
 
 func (b *Backend) register(ctx context.Context, w rpc.Write, m forestall.Model) (rpc.JudgedModel, error) {
-	s, err := b.node.Change(ctx, w, fsm.PutModel{Model: m})
+	s, err := b.raft.Change(ctx, w, fsm.PutModel{Model: m})
 	if err != nil {
 		return rpc.JudgedModel{}, err
 	}
 	m, _ = s.Model(m.Version)
-	return b.judged(s, m), nil
+	return b.evaluate(s, m), nil
 }
 
 // DemoteModel returns a model to shadow mode immediately.
 func (b *Backend) DemoteModel(ctx context.Context, w rpc.Write, version string) (rpc.JudgedModel, error) {
-	return b.stand(ctx, w, version, func(_ fsm.State, m *forestall.Model) error {
+	return b.changeModel(ctx, w, version, func(_ fsm.State, m *forestall.Model) error {
 		m.Standing = forestall.ModelShadow
 		return nil
 	})
 }
 
-func (b *Backend) stand(ctx context.Context, w rpc.Write, version string, change func(fsm.State, *forestall.Model) error) (rpc.JudgedModel, error) {
-	s, err := b.node.Read(ctx, consensus.Default)
+func (b *Backend) changeModel(ctx context.Context, w rpc.Write, version string, change func(fsm.State, *forestall.Model) error) (rpc.JudgedModel, error) {
+	s, err := b.raft.Read(ctx, consensus.Default)
 	if err != nil {
 		return rpc.JudgedModel{}, err
 	}
@@ -183,9 +185,9 @@ func (b *Backend) stand(ctx context.Context, w rpc.Write, version string, change
 		return rpc.JudgedModel{}, err
 	}
 	m.Reason = w.Reason
-	if s, err = b.node.Change(ctx, w, fsm.PutModel{Model: m}); err != nil {
+	if s, err = b.raft.Change(ctx, w, fsm.PutModel{Model: m}); err != nil {
 		return rpc.JudgedModel{}, err
 	}
 	m, _ = s.Model(m.Version)
-	return b.judged(s, m), nil
+	return b.evaluate(s, m), nil
 }

@@ -22,8 +22,8 @@ import (
 	"github.com/forestall/forestall/server/lease"
 )
 
-// alone calls fn with the backend of a cluster of one server, which has a group pg.
-func alone(t *testing.T, fn func(t *testing.T, b *Backend, propose func(...fsm.Command))) {
+// withBackend calls fn with the backend of a single-server cluster that has the group pg.
+func withBackend(t *testing.T, fn func(t *testing.T, b *Backend, propose func(...fsm.Command))) {
 	statetest.SingleServer(t, func(t *testing.T, n *consensus.Node, propose func(...fsm.Command)) {
 		r, err := replica.New(replica.Config{ID: "s1", Registry: prometheus.NewRegistry(), Log: slog.New(slog.DiscardHandler)})
 		if err != nil {
@@ -34,11 +34,11 @@ func alone(t *testing.T, fn func(t *testing.T, b *Backend, propose func(...fsm.C
 	})
 }
 
-func TestAPersonPromotesAModelOnceItWasRightMoreOften(t *testing.T) {
-	alone(t, func(t *testing.T, b *Backend, propose func(...fsm.Command)) {
+func TestPromoteModelRequiresBetterAccuracy(t *testing.T) {
+	withBackend(t, func(t *testing.T, b *Backend, propose func(...fsm.Command)) {
 		ann := rpc.Write{Caller: rpc.Caller{Name: "ann"}, Reason: "it was right"}
 		var acting, learned string
-		for _, m := range b.seen.Models()[:2] {
+		for _, m := range b.evidence.Models()[:2] {
 			propose(fsm.PutModel{Model: m})
 			acting, learned = learned, m.Version
 		}
@@ -59,13 +59,13 @@ func TestAPersonPromotesAModelOnceItWasRightMoreOften(t *testing.T) {
 			t.Errorf("after 12 alarms: %v", err)
 		}
 		raise(9, forestall.Verified, learned)
-		look := ann
-		look.ValidateOnly = true
-		for _, w := range []rpc.Write{look, ann} {
+		dryRun := ann
+		dryRun.ValidateOnly = true
+		for _, w := range []rpc.Write{dryRun, ann} {
 			if m, err := b.PromoteModel(t.Context(), w, hash); err != nil || m.Standing != forestall.Promoted || m.Actor != "ann" || m.Merit.Known != 21 || m.Merit.Bar != 750 {
 				t.Errorf("after 21 it is %+v: %v", m, err)
 			}
-			if m, _ := b.node.State().Model(learned); (m.Standing == forestall.Promoted) == w.ValidateOnly {
+			if m, _ := b.raft.State().Model(learned); (m.Standing == forestall.Promoted) == w.ValidateOnly {
 				t.Errorf("asked with %+v, it is %s", w, m.Standing)
 			}
 		}
@@ -74,19 +74,19 @@ func TestAPersonPromotesAModelOnceItWasRightMoreOften(t *testing.T) {
 			t.Errorf("all are %+v: %v", all.All, err)
 		}
 		if _, err := b.PromoteModel(t.Context(), ann, acting); !errors.Is(err, forestall.ErrRefused) || !strings.Contains(err.Error(), "base scoring model") {
-			t.Errorf("the one that acts: %v", err)
+			t.Errorf("promoting the active model: %v", err)
 		}
 		if m, err := b.DemoteModel(t.Context(), ann, learned); err != nil || m.Standing != forestall.ModelShadow || m.Merit != nil {
 			t.Errorf("demoted it is %+v: %v", m, err)
 		}
 		if _, err := b.DemoteModel(t.Context(), ann, "x"); !errors.Is(err, forestall.ErrUnknown) {
-			t.Errorf("one that is not there: %v", err)
+			t.Errorf("unknown model: %v", err)
 		}
 	})
 }
 
-func TestAModelThatSomebodyBringsRunsInShadow(t *testing.T) {
-	alone(t, func(t *testing.T, b *Backend, _ func(...fsm.Command)) {
+func TestAddedModelRunsInShadowMode(t *testing.T) {
+	withBackend(t, func(t *testing.T, b *Backend, _ func(...fsm.Command)) {
 		ann := rpc.Write{Caller: rpc.Caller{Name: "ann"}, Reason: "learned from last year"}
 		l, err := consolidate.Shipped()
 		if err != nil {
@@ -101,21 +101,21 @@ func TestAModelThatSomebodyBringsRunsInShadow(t *testing.T) {
 			t.Fatal(err)
 		}
 		if _, err := b.AddModel(t.Context(), ann, file.Bytes()[:99]); !errors.Is(err, forestall.ErrInvalid) {
-			t.Errorf("a part of it: %v", err)
+			t.Errorf("truncated file: %v", err)
 		}
 		m, err := b.AddModel(t.Context(), ann, file.Bytes())
 		if err != nil || m.Version != l.Version || m.Standing != forestall.ModelShadow || m.Origin != "ann: learned from last year" || !strings.Contains(m.Lacks, "promotion requires 20") {
 			t.Errorf("it is %+v: %v", m, err)
 		}
 		if _, err := b.AddModel(t.Context(), ann, file.Bytes()); !errors.Is(err, forestall.ErrExists) {
-			t.Errorf("once more: %v", err)
+			t.Errorf("duplicate model: %v", err)
 		}
 	})
 }
 
-// TestWhoMarksARecommendationMarksItsAlarm: there is one truth about it.
-func TestWhoMarksARecommendationMarksItsAlarm(t *testing.T) {
-	alone(t, func(t *testing.T, b *Backend, propose func(...fsm.Command)) {
+// A recommendation and its prediction must have the same outcome.
+func TestMarkingRecommendationLabelsItsPrediction(t *testing.T) {
+	withBackend(t, func(t *testing.T, b *Backend, propose func(...fsm.Command)) {
 		now := time.Now().UTC()
 		ended := &forestall.Outcome{Label: forestall.Verified, At: now.Add(-time.Minute)}
 		propose(fsm.RecordDecision{Decision: forestall.Decision{ID: "d", Group: "pg", Source: "pg-1", At: now, Predictive: true, Class: "recommend-switchover"}},
@@ -124,14 +124,14 @@ func TestWhoMarksARecommendationMarksItsAlarm(t *testing.T) {
 			fsm.RecordAlarm{Alarm: forestall.Alarm{ID: "long after", Group: "pg", Resource: "pg-1", At: now.Add(time.Hour), By: []string{"learned/a"}}},
 			fsm.RecordAlarm{Alarm: forestall.Alarm{ID: "of another", Group: "pg", Resource: "pg-2", At: now, By: []string{"learned/a"}}})
 		mark := func(subject string, label forestall.OutcomeLabel) {
-			if said, _, err := b.MarkOutcome(t.Context(), rpc.Write{Caller: rpc.Caller{Name: "ann"}}, subject, label); err != nil || said != subject {
-				t.Errorf("%s: %q, %v", subject, said, err)
+			if marked, _, err := b.MarkOutcome(t.Context(), rpc.Write{Caller: rpc.Caller{Name: "ann"}}, subject, label); err != nil || marked != subject {
+				t.Errorf("%s: %q, %v", subject, marked, err)
 			}
 		}
 		mark("d", forestall.Refuted)
 		mark("of another", forestall.Censored)
 		want := map[string]forestall.OutcomeLabel{"its own": forestall.Refuted, "before": forestall.Verified, "long after": "", "of another": forestall.Censored}
-		for _, a := range b.node.State().Alarms() {
+		for _, a := range b.raft.State().Alarms() {
 			got := forestall.OutcomeLabel("")
 			if a.Outcome != nil {
 				got = a.Outcome.Label
@@ -143,8 +143,8 @@ func TestWhoMarksARecommendationMarksItsAlarm(t *testing.T) {
 	})
 }
 
-func TestANodeRenewsTheLeasesOfItsOwnResourcesAlone(t *testing.T) {
-	alone(t, func(t *testing.T, b *Backend, propose func(...fsm.Command)) {
+func TestNodeRenewsOnlyItsOwnLeases(t *testing.T) {
+	withBackend(t, func(t *testing.T, b *Backend, propose func(...fsm.Command)) {
 		for _, node := range []forestall.NodeID{"e1", "e2"} {
 			propose(fsm.PutNode{Node: forestall.Node{ID: node, Environment: "east", Address: "10.0.0.1", Slots: 9, InstanceID: string(node)}})
 		}

@@ -34,7 +34,7 @@ var _ rpc.MoveBackend = (*Backend)(nil)
 func (b *Backend) Moves() rpc.EnvironmentMover { return moveAPI{b, b.replica.Mover()} }
 
 func (a moveAPI) Start(ctx context.Context, w rpc.Write, r *forestallpb.StartEnvironmentMoveRequest) (*forestallpb.EnvironmentMove, error) {
-	s, err := a.node.Read(ctx, consensus.Default)
+	s, err := a.raft.Read(ctx, consensus.Default)
 	if err != nil {
 		return nil, err
 	}
@@ -54,7 +54,7 @@ func (a moveAPI) Start(ctx context.Context, w rpc.Write, r *forestallpb.StartEnv
 	defer cancel()
 	start, out, err := a.bulk.Prepare(checks, s, request, w.ValidateOnly)
 	if err == nil && !w.ValidateOnly {
-		_, err = a.node.Change(ctx, w, start)
+		_, err = a.raft.Change(ctx, w, start)
 	}
 	if err != nil {
 		return nil, err
@@ -83,7 +83,7 @@ func newMoveID(w rpc.Write, kind forestall.OperationKind) string {
 }
 
 func (a moveAPI) Get(ctx context.Context, r *forestallpb.GetEnvironmentMoveRequest) (*forestallpb.EnvironmentMove, error) {
-	s, err := a.node.Read(ctx, cmp.Or(r.GetConsistency(), consensus.Default))
+	s, err := a.raft.Read(ctx, cmp.Or(r.GetConsistency(), consensus.Default))
 	if err != nil {
 		return nil, err
 	}
@@ -96,7 +96,7 @@ func (a moveAPI) Get(ctx context.Context, r *forestallpb.GetEnvironmentMoveReque
 	}
 	var local *forestallpb.EnvironmentMove
 	if m, ok := s.Move(id); ok && m.Environment == environment {
-		local = bulkmove.Report(s, m, a.seen.Waiting, time.Now())
+		local = bulkmove.Report(s, m, a.evidence.Waiting, time.Now())
 	}
 	crossSite := a.cfg.CrossSite.GetMove(ctx, environment, id, r.GetConsistency())
 	if crossSite == nil && local != nil && id == latest.ID && a.cfg.CrossSite.Hosts(environment) {
@@ -109,7 +109,7 @@ func (a moveAPI) Get(ctx context.Context, r *forestallpb.GetEnvironmentMoveReque
 }
 
 func (a moveAPI) List(ctx context.Context, r *forestallpb.ListEnvironmentMovesRequest) (all []*forestallpb.EnvironmentMove, _ error) {
-	s, err := a.node.Read(ctx, cmp.Or(r.GetConsistency(), consensus.Default))
+	s, err := a.raft.Read(ctx, cmp.Or(r.GetConsistency(), consensus.Default))
 	if err != nil {
 		return nil, err
 	}
@@ -132,7 +132,7 @@ func (a moveAPI) List(ctx context.Context, r *forestallpb.ListEnvironmentMovesRe
 }
 
 func (a moveAPI) Cancel(ctx context.Context, w rpc.Write, environment forestall.EnvironmentID) (out *forestallpb.EnvironmentMove, _ error) {
-	s, err := a.node.Read(ctx, consensus.Default)
+	s, err := a.raft.Read(ctx, consensus.Default)
 	if err != nil {
 		return nil, err
 	}
@@ -142,7 +142,7 @@ func (a moveAPI) Cancel(ctx context.Context, w rpc.Write, environment forestall.
 	local, _ := s.LatestMove(environment)
 	crossSite := a.cfg.CrossSite.LatestMove(environment)
 	if local.InEffect() || !crossSite.InEffect() {
-		if s, err = a.node.Change(ctx, w, fsm.CancelMove{Environment: environment, Reason: w.Reason}); err != nil {
+		if s, err = a.raft.Change(ctx, w, fsm.CancelMove{Environment: environment, Reason: w.Reason}); err != nil {
 			return nil, err
 		}
 		local, _ = s.LatestMove(environment)

@@ -26,7 +26,7 @@ func (b *Backend) StartOperation(ctx context.Context, w rpc.Write, ask rpc.Ask) 
 	if err != nil || !w.ValidateOnly {
 		return op, d, err
 	}
-	guards, err := b.replica.CheckOnNodes(ctx, b.node.State(), op)
+	guards, err := b.replica.CheckOnNodes(ctx, b.raft.State(), op)
 	if d.Guards = slices.Concat(d.Guards, guards); err != nil {
 		return forestall.Operation{}, d, err
 	}
@@ -35,7 +35,7 @@ func (b *Backend) StartOperation(ctx context.Context, w rpc.Write, ask rpc.Ask) 
 
 // startOperation is StartOperation without a dry run's checks on the nodes, which take time.
 func (b *Backend) startOperation(ctx context.Context, w rpc.Write, ask rpc.Ask) (forestall.Operation, forestall.Decision, error) {
-	s, err := b.node.Read(ctx, consensus.Default)
+	s, err := b.raft.Read(ctx, consensus.Default)
 	if err != nil {
 		return forestall.Operation{}, forestall.Decision{}, err
 	}
@@ -46,14 +46,14 @@ func (b *Backend) startOperation(ctx context.Context, w rpc.Write, ask rpc.Ask) 
 	now := time.Now().UTC()
 	id := operationID(w, ask)
 	ask.Kind = restartKind(s, ask)
-	op, again := s.Operation(id) // of the same request
+	op, retry := s.Operation(id) // exists if this request is a retry
 	switch {
-	case again && ask.Undo:
+	case retry && ask.Undo:
 		ask.Destination, ask.Rollout = op.Destination, op.Rollout
 	case ask.Undo:
 		kept, err := operation.RollbackTarget(g.Spec.ID, ask.Destination, s.ResourcesOf(g.Spec.ID), s.OperationsOf(g.Spec.ID))
 		if err != nil {
-			return forestall.Operation{}, forestall.Decision{}, b.node.Refuse(ctx, w, err)
+			return forestall.Operation{}, forestall.Decision{}, b.raft.Refuse(ctx, w, err)
 		}
 		ask.Destination, ask.Rollout = kept.ID, &forestall.RolloutSpec{Artifact: kept.Artifact, Steps: []int{100}, Soak: forestall.Duration(time.Second)}
 	}
@@ -64,25 +64,25 @@ func (b *Backend) startOperation(ctx context.Context, w rpc.Write, ask rpc.Ask) 
 	if ask.Rollout != nil {
 		asked.Artifact, asked.Baseline = ask.Rollout.Artifact, ask.Rollout.Baseline
 	}
-	d := scheduler.Decide(scheduler.NewRequestSnapshot(s, b.seen.ViewOf(s, g.Spec.ID, now), g, now, asked))
-	if again { // what it needed then need not be there any more
+	d := scheduler.Decide(scheduler.NewRequestSnapshot(s, b.evidence.ViewOf(s, g.Spec.ID, now), g, now, asked))
+	if retry { // the operation's preconditions may no longer hold
 		return op, d, nil
 	}
-	if err := redirectable(g, ask); err != nil {
+	if err := checkWeights(g, ask); err != nil {
 		return forestall.Operation{}, d, err
 	}
 	if veto := scheduler.Binding(d); veto != nil {
-		is := forestall.ErrRefused
+		kind := forestall.ErrRefused
 		if veto.Name == "operation" {
-			is = forestall.ErrBusy
+			kind = forestall.ErrBusy
 		}
 		b.recordRefused(ctx, w, s, d)
-		return forestall.Operation{}, d, b.node.Refuse(ctx, w, fmt.Errorf("%s of %s: %w: guard %s: %s (required: %s); to unblock: %s", ask.Kind, ask.Group, is, veto.Name, veto.Value, veto.Limit, veto.Lifts))
+		return forestall.Operation{}, d, b.raft.Refuse(ctx, w, fmt.Errorf("%s of %s: %w: guard %s: %s (required: %s); to unblock: %s", ask.Kind, ask.Group, kind, veto.Name, veto.Value, veto.Limit, veto.Lifts))
 	}
 	op = scheduler.StartRequested(d, asked, id, s)
 	op.Step, op.StepSince, op.Weights, op.Rollout = operation.FirstStep(ask.Kind), now, ask.Weights, ask.Rollout
 	op.Restore = operation.RouteBeforeRestart(s, g)
-	after, err := b.node.Change(ctx, w, fsm.RecordDecision{Decision: d}, fsm.StartOperation{Operation: op})
+	after, err := b.raft.Change(ctx, w, fsm.RecordDecision{Decision: d}, fsm.StartOperation{Operation: op})
 	if err != nil {
 		return forestall.Operation{}, d, err
 	}
@@ -92,11 +92,11 @@ func (b *Backend) startOperation(ctx context.Context, w rpc.Write, ask rpc.Ask) 
 	return op, d, nil
 }
 
-// recordRefused keeps the decision on what a person asked for in vain (rule 11),
-// unless the last one by hand says the same: who asks again and again must not
-// push the others out, and each refusal is an event besides. It is best effort,
-// since the refusal stands either way. It bears no request id: the same request
-// may be granted later.
+// recordRefused stores the decision that rejected a manual operation (safety rule 11), unless
+// the latest manual decision has the same reason. Repeated requests must not evict other
+// decisions, and each rejection is also an event. A failure is only logged, because the
+// rejection applies either way. The entry has no request ID, because the same request may be
+// accepted later.
 func (b *Backend) recordRefused(ctx context.Context, w rpc.Write, s fsm.State, d forestall.Decision) {
 	if w.ValidateOnly {
 		return
@@ -109,13 +109,13 @@ func (b *Backend) recordRefused(ctx context.Context, w rpc.Write, s fsm.State, d
 		}
 	}
 	w.RequestID = ""
-	if _, err := b.node.Change(ctx, w, fsm.RecordDecision{Decision: d}); err != nil {
+	if _, err := b.raft.Change(ctx, w, fsm.RecordDecision{Decision: d}); err != nil {
 		b.replica.Log.Warn("failed to record a rejected manual operation", "group", d.Group, "reason", d.Reason, "err", err)
 	}
 }
 
-// operationID is the same for the same request id, so that one who asks again
-// after an answer was lost finds what was started.
+// operationID returns the same ID for the same request ID, so that a retry after a lost
+// response finds its operation.
 func operationID(w rpc.Write, ask rpc.Ask) forestall.OperationID {
 	tail := raftlog.RandomID(4)
 	if w.RequestID != "" {
@@ -125,8 +125,8 @@ func operationID(w rpc.Write, ask rpc.Ask) forestall.OperationID {
 	return forestall.OperationID(fmt.Sprintf("%s-%s-%s", ask.Group, ask.Kind, tail))
 }
 
-// redirectable refuses weights that the route cannot have.
-func redirectable(g forestall.Group, ask rpc.Ask) error {
+// checkWeights rejects a redirect with weights that are invalid for the group's route.
+func checkWeights(g forestall.Group, ask rpc.Ask) error {
 	if ask.Kind != forestall.Redirect {
 		return nil
 	}
@@ -140,10 +140,10 @@ func redirectable(g forestall.Group, ask rpc.Ask) error {
 
 // ApproveOperation starts a proposed operation or resumes a paused rollout.
 func (b *Backend) ApproveOperation(ctx context.Context, w rpc.Write, id forestall.OperationID) (forestall.Operation, error) {
-	if op, ok := b.node.State().Operation(id); ok && op.Rollout != nil && op.State == forestall.Running {
-		return b.turn(ctx, w, id, operation.Resume, "approved")
+	if op, ok := b.raft.State().Operation(id); ok && op.Rollout != nil && op.State == forestall.Running {
+		return b.changeOperation(ctx, w, id, operation.Resume, "approved")
 	}
-	s, err := b.node.Change(ctx, w, fsm.ApproveOperation{ID: id, Actor: w.Caller.Name, Reason: w.Reason})
+	s, err := b.raft.Change(ctx, w, fsm.ApproveOperation{ID: id, Actor: w.Caller.Name, Reason: w.Reason})
 	if err != nil {
 		return forestall.Operation{}, err
 	}
@@ -153,15 +153,15 @@ func (b *Backend) ApproveOperation(ctx context.Context, w rpc.Write, id forestal
 
 // PauseOperation pauses a rollout at its current stage.
 func (b *Backend) PauseOperation(ctx context.Context, w rpc.Write, id forestall.OperationID) (forestall.Operation, error) {
-	return b.turn(ctx, w, id, operation.Pause, "paused")
+	return b.changeOperation(ctx, w, id, operation.Pause, "paused")
 }
 
-// turn does to a running operation what how says, for a person. It needs no request id:
-// what is so already is no change.
-func (b *Backend) turn(ctx context.Context, w rpc.Write, id forestall.OperationID, how func(forestall.Operation, string) (fsm.Command, error), what string) (op forestall.Operation, err error) {
+// changeOperation commits the command that an operator's request produces for an operation. It
+// needs no request ID, because a repeated request changes nothing.
+func (b *Backend) changeOperation(ctx context.Context, w rpc.Write, id forestall.OperationID, command func(forestall.Operation, string) (fsm.Command, error), verb string) (op forestall.Operation, err error) {
 	w.RequestID = ""
-	for range turns { // the step may end while we ask
-		s, readErr := b.node.Read(ctx, consensus.Default)
+	for range maxAttempts { // the operation may advance concurrently
+		s, readErr := b.raft.Read(ctx, consensus.Default)
 		if readErr != nil {
 			return op, readErr
 		}
@@ -169,14 +169,14 @@ func (b *Backend) turn(ctx context.Context, w rpc.Write, id forestall.OperationI
 		if op, ok = s.Operation(id); !ok {
 			return op, fmt.Errorf("operation %q: %w", id, forestall.ErrUnknown)
 		}
-		c, refused := how(op, what+" by "+w.Caller.Name+": "+w.Reason)
+		c, refused := command(op, verb+" by "+w.Caller.Name+": "+w.Reason)
 		if refused != nil {
 			return op, refused
 		}
-		if c == nil { // it is so already
+		if c == nil { // it is already in the requested state
 			return op, nil
 		}
-		if s, err = b.node.Change(ctx, w, c); err == nil {
+		if s, err = b.raft.Change(ctx, w, c); err == nil {
 			op, _ = s.Operation(id)
 			return op, nil
 		} else if !errors.Is(err, forestall.ErrConflict) {
@@ -186,13 +186,14 @@ func (b *Backend) turn(ctx context.Context, w rpc.Write, id forestall.OperationI
 	return forestall.Operation{}, err
 }
 
-// turns is how often an operation may end a step before a person's word.
-const turns = 5
+// maxAttempts limits the retries of an operator's request that conflicts with the operation's
+// own progress.
+const maxAttempts = 5
 
 // CancelOperation cancels an operation that awaits approval, or rolls back a running
 // one.
 func (b *Backend) CancelOperation(ctx context.Context, w rpc.Write, id forestall.OperationID) (forestall.Operation, error) {
-	return b.turn(ctx, w, id, cancel, "cancelled")
+	return b.changeOperation(ctx, w, id, cancel, "cancelled")
 }
 
 func cancel(op forestall.Operation, why string) (fsm.Command, error) {

@@ -14,14 +14,14 @@ var _ rpc.ProtectionReporter = (*Backend)(nil)
 
 // Protection implements rpc.ProtectionReporter.
 func (b *Backend) Protection() func(forestall.Group) forestall.Protection {
-	s, now := b.node.State(), time.Now().UTC()
-	view, units := b.seen.ViewGroups(nil, now), s.Units()
+	s, now := b.raft.State(), time.Now().UTC()
+	view, units := b.evidence.ViewGroups(nil, now), s.Units()
 	survey := sync.OnceValue(func() scheduler.Survey {
-		view.Nodes = b.seen.ViewNodes(now)
+		view.Nodes = b.evidence.ViewNodes(now)
 		return scheduler.NewSurvey(s, view, now)
 	})
 	return func(g forestall.Group) forestall.Protection { // reads only the groups that are asked for
-		b.seen.Extend(view, append([]forestall.GroupID{g.Spec.ID}, units[g.Spec.ID]...), now)
+		b.evidence.Extend(view, append([]forestall.GroupID{g.Spec.ID}, units[g.Spec.ID]...), now)
 		p := survey().Protection(g)
 		if p.State != "" {
 			p.Exposure = sites.Warning(s, g, now)

@@ -17,12 +17,12 @@ import (
 
 // SaveSnapshot streams the committed state as a snapshot file.
 func (b *Backend) SaveSnapshot(ctx context.Context, w rpc.Write, send func([]byte) error) error {
-	s, err := b.node.Change(ctx, w, fsm.NoteSnapshot{})
+	s, err := b.raft.Change(ctx, w, fsm.NoteSnapshot{})
 	if err != nil {
 		return err
 	}
 	var file bytes.Buffer
-	if err := (fsm.Backup{Term: b.node.Stats().Term, At: time.Now().UTC(), Server: b.replica.ID, Version: version.String(), State: s}).Write(&file); err != nil {
+	if err := (fsm.Backup{Term: b.raft.Stats().Term, At: time.Now().UTC(), Server: b.replica.ID, Version: version.String(), State: s}).Write(&file); err != nil {
 		return err
 	}
 	for part := range slices.Chunk(file.Bytes(), fsm.MaxPartBytes) {
@@ -33,15 +33,16 @@ func (b *Backend) SaveSnapshot(ctx context.Context, w rpc.Write, send func([]byt
 	return nil
 }
 
+// StageSnapshot stores one part of a snapshot file for RestoreSnapshot.
 func (b *Backend) StageSnapshot(ctx context.Context, w rpc.Write, id string, part int, data []byte) error {
-	_, err := b.node.Change(ctx, w, fsm.StageSnapshot{ID: id, Part: part, Data: data})
+	_, err := b.raft.Change(ctx, w, fsm.StageSnapshot{ID: id, Part: part, Data: data})
 	return err
 }
 
 // RestoreSnapshot restores the staged snapshot file. The returned changes are computed
 // just before the restore.
 func (b *Backend) RestoreSnapshot(ctx context.Context, w rpc.Write, id string, parts int, sum []byte) (forestall.Snapshot, []string, error) {
-	before, err := b.node.Read(ctx, consensus.Default)
+	before, err := b.raft.Read(ctx, consensus.Default)
 	if err != nil {
 		return forestall.Snapshot{}, nil, err
 	}
@@ -50,20 +51,20 @@ func (b *Backend) RestoreSnapshot(ctx context.Context, w rpc.Write, id string, p
 	switch {
 	case errors.Is(err, fsm.ErrTooNew):
 		return forestall.Snapshot{}, nil, fmt.Errorf("%w: %w", forestall.ErrInvalid, err)
-	case errors.Is(err, forestall.ErrConflict): // the parts may be gone because the same request was answered
-		_, err = b.node.Change(ctx, w, c)
+	case errors.Is(err, forestall.ErrConflict): // the parts may be gone because an earlier attempt of this request succeeded
+		_, err = b.raft.Change(ctx, w, c)
 		return forestall.Snapshot{}, []string{"this request has already restored the snapshot"}, err
 	case err != nil:
 		return forestall.Snapshot{}, nil, err
 	}
-	_, err = b.node.Change(ctx, w, c)
+	_, err = b.raft.Change(ctx, w, c)
 	return file.Describe(), before.Changes(file), err
 }
 
 // AcceptGroup adopts the nodes' inventories as a group's state. It returns the
 // findings even if the request is rejected.
 func (b *Backend) AcceptGroup(ctx context.Context, w rpc.Write, id forestall.GroupID) (rpc.Accepted, error) {
-	s, err := b.node.Read(ctx, consensus.Default)
+	s, err := b.raft.Read(ctx, consensus.Default)
 	if err != nil {
 		return rpc.Accepted{}, err
 	}
@@ -72,11 +73,12 @@ func (b *Backend) AcceptGroup(ctx context.Context, w rpc.Write, id forestall.Gro
 		out.Cause = g.Recovery.Cause
 	}
 	out.Findings, out.Epoch = s.Findings(id)
-	_, err = b.node.Change(ctx, w, fsm.AcceptGroup{Group: id, Reason: w.Reason})
+	_, err = b.raft.Change(ctx, w, fsm.AcceptGroup{Group: id, Reason: w.Reason})
 	return out, err
 }
 
+// WaiveNode excludes a lost node from a recovery.
 func (b *Backend) WaiveNode(ctx context.Context, w rpc.Write, id forestall.NodeID) error {
-	_, err := b.node.Change(ctx, w, fsm.WaiveNode{Node: id, Reason: w.Reason})
+	_, err := b.raft.Change(ctx, w, fsm.WaiveNode{Node: id, Reason: w.Reason})
 	return err
 }

@@ -13,7 +13,7 @@ import (
 // checkSpecChange refuses a spec that cannot be applied to the running group.
 func checkSpecChange(s fsm.State, spec forestall.GroupSpec) error {
 	g, _ := s.Group(spec.ID)
-	if len(g.Route.Endpoints) == 0 || len(s.ResourcesOf(spec.ID)) == 0 { // nothing has served yet, or nothing is left
+	if len(g.Route.Endpoints) == 0 || len(s.ResourcesOf(spec.ID)) == 0 { // the group has never served, or has no resources left
 		return nil
 	}
 	// The remaining members would restart with a spec that no standby has tested.

@@ -16,8 +16,8 @@ import (
 
 var _ rpc.ScoringBackend = (*Backend)(nil)
 
-// leastOutcomes is the number of labelled alarms that training requires.
-const leastOutcomes = 5
+// minOutcomes is the number of labelled alarms that training requires.
+const minOutcomes = 5
 
 func scoringEnabled(s fsm.State) error {
 	if s.Has(fsm.ScoringModels) {
@@ -29,16 +29,16 @@ func scoringEnabled(s fsm.State) error {
 // TrainModel implements rpc.ScoringBackend. It always starts from the shipped model, so
 // that repeated training does not count an incident twice.
 func (b *Backend) TrainModel(ctx context.Context, w rpc.Write) (rpc.JudgedModel, error) {
-	s, err := b.node.Read(ctx, consensus.Default)
+	s, err := b.raft.Read(ctx, consensus.Default)
 	if err != nil {
 		return rpc.JudgedModel{}, err
 	}
 	if err := scoringEnabled(s); err != nil {
 		return rpc.JudgedModel{}, err
 	}
-	examples, failures, refuted := b.seen.TrainingSet(s.Alarms(), time.Now())
-	if failures+refuted < leastOutcomes {
-		return rpc.JudgedModel{}, fmt.Errorf("train a model: %w: %d predictions or failures have an outcome and recorded evidence, and training requires %d; wait for more, or label open predictions with forestall operation mark", forestall.ErrRefused, failures+refuted, leastOutcomes)
+	examples, failures, refuted := b.evidence.TrainingSet(s.Alarms(), time.Now())
+	if failures+refuted < minOutcomes {
+		return rpc.JudgedModel{}, fmt.Errorf("train a model: %w: %d predictions or failures have an outcome and recorded evidence, and training requires %d; wait for more, or label open predictions with forestall operation mark", forestall.ErrRefused, failures+refuted, minOutcomes)
 	}
 	shipped, err := consolidate.ShippedScorer()
 	if err != nil {
@@ -53,7 +53,7 @@ func (b *Backend) TrainModel(ctx context.Context, w rpc.Write) (rpc.JudgedModel,
 		return rpc.JudgedModel{}, err
 	}
 	if same, known := s.Model(m.Version); known { // the history has not changed
-		return b.judged(s, same), nil
+		return b.evaluate(s, same), nil
 	}
 	return b.register(ctx, w, m)
 }
@@ -62,7 +62,7 @@ func origin(w rpc.Write) string { return w.Caller.Name + ": " + cmp.Or(w.Reason,
 
 // UseModel implements rpc.ScoringBackend.
 func (b *Backend) UseModel(ctx context.Context, w rpc.Write, version string) (rpc.JudgedModel, error) {
-	return b.stand(ctx, w, version, func(s fsm.State, m *forestall.Model) error {
+	return b.changeModel(ctx, w, version, func(s fsm.State, m *forestall.Model) error {
 		if !consolidate.IsScorer(m.Version) {
 			return fmt.Errorf("use %s: %w: an anomaly model cannot compute the score; choose %s or a trained/ model from forestall model list", m.Version, forestall.ErrRefused, consolidate.Baseline)
 		}

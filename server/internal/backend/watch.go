@@ -9,6 +9,7 @@ import (
 	"github.com/forestall/forestall/api/rpc"
 )
 
+// Events returns about limit events after a revision, and the revision to continue from.
 func (b *Backend) Events(_ context.Context, after uint64, group forestall.GroupID, limit int) ([]forestall.Event, uint64, error) {
 	events, revision := b.replica.Events.List(after, group, limit)
 	return events, revision, nil
@@ -40,14 +41,14 @@ func (b *Backend) Watch(ctx context.Context, w rpc.Watching, send func(rpc.Item)
 			return push(rpc.Item{Event: &e})
 		}, func(to uint64) error { return push(rpc.Item{Resync: to}) })
 	}()
-	defer func() { cancel(); <-failed }() // after failed was read once it stays closed to us
+	defer func() { cancel(); <-failed }() // the loop below puts a value back if it has read failed
 	scores := time.NewTicker(time.Second)
 	defer scores.Stop()
-	type told struct {
+	type sentScore struct {
 		at    time.Time
 		stale bool
 	}
-	sent := map[forestall.ResourceID]told{}
+	sent := map[forestall.ResourceID]sentScore{}
 	for {
 		select {
 		case err := <-failed:
@@ -71,7 +72,7 @@ func (b *Backend) Watch(ctx context.Context, w rpc.Watching, send func(rpc.Item)
 				if last := sent[sc.Resource]; last.at.Equal(sc.At) && last.stale == sc.Stale {
 					continue
 				}
-				sent[sc.Resource] = told{sc.At, sc.Stale}
+				sent[sc.Resource] = sentScore{sc.At, sc.Stale}
 				if err := send(rpc.Item{Score: &sc}); err != nil {
 					return err
 				}
@@ -82,11 +83,11 @@ func (b *Backend) Watch(ctx context.Context, w rpc.Watching, send func(rpc.Item)
 
 func (b *Backend) scores(group forestall.GroupID) []forestall.FailureScore {
 	var out []forestall.FailureScore
-	for r := range b.node.State().Resources() {
+	for r := range b.raft.State().Resources() {
 		if group != "" && r.Group != group {
 			continue
 		}
-		if sc, ok := b.seen.Score(r.ID, time.Now()); ok {
+		if sc, ok := b.evidence.Score(r.ID, time.Now()); ok {
 			out = append(out, sc)
 		}
 	}
