@@ -16,8 +16,8 @@ import (
 
 const (
 	// A move whose remaining groups are all blocked ends after this long without progress.
-	patience          = 10 * time.Second
-	transientPatience = time.Minute
+	blockedWait   = 10 * time.Second
+	transientWait = time.Minute
 
 	maxDetail = 768 // bytes
 	maxBatch  = 128 // groups per command
@@ -32,7 +32,7 @@ func jobOf(s fsm.State, m fsm.Move) Job {
 			Planned: forestall.Failback, Destination: "in " + string(m.Environment),
 			Admits: func(e forestall.EnvironmentID, _ forestall.NodeID) bool { return e == m.Environment },
 			Leaves: func(spec forestall.GroupSpec, r forestall.Resource) bool {
-				listed, ok := spec.Member(r) // a listed active member is at home wherever it is
+				listed, ok := spec.Member(r) // a listed active member never needs a failback
 				return spec.Home == m.Environment && r.Environment != m.Environment && (!ok || listed.Standby)
 			},
 		}
@@ -155,8 +155,8 @@ func Advance(in Input, m fsm.Move) []fsm.Request {
 	return requests
 }
 
-// differs reports whether a record is worth storing again. The progress of an operation is not,
-// nor are the ages and counts in a reason.
+// differs reports whether a record has changed enough to be stored again. It ignores the
+// progress of an operation, and the ages and counts in a reason.
 func differs(stored, current fsm.GroupMove) bool {
 	for _, rec := range []*fsm.GroupMove{&stored, &current} {
 		if rec.State == Moving || rec.State == Pending {
@@ -176,9 +176,9 @@ func outcome(in Input, m fsm.Move, records []fsm.GroupMove, steps []Step) fsm.Mo
 		case step.State == Pending || step.State == Moving:
 			return ""
 		case step.State == Blocked && step.Transient:
-			wait = transientPatience
+			wait = transientWait
 		case step.State == Blocked:
-			wait = max(wait, patience)
+			wait = max(wait, blockedWait)
 		}
 	}
 	if wait == 0 {

@@ -82,7 +82,7 @@ func (in Input) measure(rec fsm.GroupMove) fsm.GroupMove {
 func (in Input) awaitCommits(step Step, since time.Time) Step {
 	g, _ := in.State.Group(step.Group)
 	step.State, step.Detail = Moving, step.Detail+"; commits are waiting for a synchronous standby"
-	if !g.Spec.Capabilities().Sync.Degrades && g.Operation == "" && in.Now.Sub(since) > patience {
+	if !g.Spec.Capabilities().Sync.Degrades && g.Operation == "" && in.Now.Sub(since) > blockedWait {
 		step.State, step.Detail = Blocked, step.Detail+"; add one, or change the group's sync_policy"
 	}
 	return step
@@ -164,8 +164,9 @@ func (in Input) othersServe(op forestall.Operation) bool {
 	})
 }
 
-// queued returns for how long routers queued requests during a single writer's switchover, and
-// when they last began to. Only such a move has the step hold, which a new check ends.
+// queued returns how long routers queued requests during a single writer's switchover, and
+// when they last began to. Queuing starts with the step hold, which only such a move has, and
+// ends when a check step follows.
 func queued(op forestall.Operation) (total time.Duration, since time.Time) {
 	for _, step := range op.Steps {
 		switch {
@@ -194,7 +195,8 @@ func guestPause(op forestall.Operation) (time.Duration, bool) {
 	return 0, false
 }
 
-// dataLoss tells whether a move that succeeded is proven to have kept every acknowledged write.
+// dataLoss returns LossNone if a successful move is proven to have kept every acknowledged
+// write, and otherwise LossUnknown.
 func dataLoss(spec forestall.GroupSpec, op forestall.Operation) string {
 	switch can := spec.Capabilities(); {
 	case op.Kind != forestall.Failover:

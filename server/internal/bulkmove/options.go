@@ -122,9 +122,9 @@ func (p *planner) usable(g forestall.Group) (all []forestall.EnvironmentID) {
 	return all
 }
 
-// awaited returns a dependency that must move before this group. A group that is down does not
+// pendingDependency returns a dependency that must move before this group. A group that is down does not
 // wait for one that is serving.
-func (m mover) awaited() forestall.GroupID {
+func (m mover) pendingDependency() forestall.GroupID {
 	for _, on := range m.g.Spec.DependsOn {
 		if step := m.steps[on]; (step.State == Pending || step.State == Moving) && (!m.down || step.Method == forestall.Failover) {
 			return on
@@ -245,7 +245,7 @@ func (m mover) provision(environments []forestall.EnvironmentID) (option, *refus
 	if n := len(attempts); n >= provisionTries+max(1, m.g.Spec.Instances) {
 		return option{}, refuse("no usable standby after %d attempts: %s", n, failure(attempts[n-1]))
 	}
-	if why := m.immovable(); why != nil {
+	if why := m.checkMovable(); why != nil {
 		return option{}, why
 	}
 	var asks []scheduler.Request
@@ -273,8 +273,8 @@ func (m mover) provision(environments []forestall.EnvironmentID) (option, *refus
 	return option{}, cmp.Or(why, refuse("it has no usable standby %s, and no standby rule for such an environment; add one", m.job.Destination))
 }
 
-// immovable returns a refusal if the group could not move even with a new standby.
-func (m mover) immovable() *refusal {
+// checkMovable returns a refusal if the group could not move even with a new standby.
+func (m mover) checkMovable() *refusal {
 	a := scheduler.Request{Kind: m.job.Planned, Source: m.source.ID, Alone: true}
 	if m.down {
 		return nil
@@ -304,7 +304,7 @@ func (m mover) decide(a scheduler.Request) forestall.Decision {
 func (m mover) check(a scheduler.Request) (option, *refusal) {
 	a.By, a.Reason = m.job.By, m.job.Reason
 	d := m.decide(a)
-	if why := cmp.Or(m.repeats(a), m.unready(a, d), vetoes(d)); why != nil {
+	if why := cmp.Or(m.checkNotTried(a), m.checkReady(a, d), vetoes(d)); why != nil {
 		return option{}, why
 	}
 	if !m.job.Admits(d.Environment, d.Node) || a.Environment != "" && d.Environment != a.Environment {
@@ -336,8 +336,8 @@ func (in Input) try(actor string, commands ...fsm.Command) (fsm.State, error) {
 	return after, results[0].Err
 }
 
-// repeats refuses a move that this job has already tried. Clients would be interrupted again.
-func (m mover) repeats(a scheduler.Request) *refusal {
+// checkNotTried refuses a move that this job has already tried. Clients would be interrupted again.
+func (m mover) checkNotTried(a scheduler.Request) *refusal {
 	for op := range m.State.History(m.g.Spec.ID) {
 		same := op.Kind == a.Kind && isMove(a.Kind) && (a.Destination != "" && op.Destination == a.Destination || a.Destination == "" && op.Environment == a.Environment)
 		if same && op.State.Final() && op.State != forestall.Succeeded && m.job.Tried(op) {
@@ -347,8 +347,8 @@ func (m mover) repeats(a scheduler.Request) *refusal {
 	return nil
 }
 
-// unready refuses a switchover that an operator could start, but that would be rolled back.
-func (m mover) unready(a scheduler.Request, d forestall.Decision) *refusal {
+// checkReady refuses a switchover that an operator could start, but that would be rolled back.
+func (m mover) checkReady(a scheduler.Request, d forestall.Decision) *refusal {
 	to, ok := m.State.Resource(a.Destination)
 	if !ok || a.Kind != m.job.Planned {
 		return nil
@@ -381,7 +381,7 @@ func vetoes(d forestall.Decision) *refusal {
 	return refuse("%s", strings.Join(all, "; also "))
 }
 
-// describe says what an option does.
+// describe returns a description of an option for the operator.
 func (m mover) describe(next option) string {
 	op := next.op
 	to := cmp.Or(string(op.Destination), string(op.Node))

@@ -168,7 +168,7 @@ func (p *planner) failed(r forestall.Resource) bool {
 func (p *planner) plan(g forestall.Group) Step {
 	source := p.source(g)
 	op, busy := p.State.Operation(g.Operation)
-	busy = busy && op.State != forestall.AwaitingApproval && op.Kind != forestall.Drill // these give way
+	busy = busy && op.State != forestall.AwaitingApproval && op.Kind != forestall.Drill // a move preempts proposals and drills
 	warm := !p.View.Since.IsZero() && p.Now.Sub(p.View.Since) >= warmUp
 	step := Step{State: Pending, From: source.Environment, Method: p.job.Planned}
 	if p.failed(source) && p.job.Failover {
@@ -184,7 +184,7 @@ func (p *planner) plan(g forestall.Group) Step {
 			return step
 		}
 	case source.ID == "":
-		return p.arrived(g)
+		return p.completedStep(g)
 	case !warm:
 		step.Detail = "waiting for the agents to report to the new leader"
 		return step
@@ -201,7 +201,7 @@ func (p *planner) plan(g forestall.Group) Step {
 	next, refusal := m.next()
 	switch {
 	case refusal == nil:
-		return p.take(step, m, next)
+		return p.reserve(step, m, next)
 	case busy && !isMove(op.Kind):
 		return p.await(step, op)
 	}
@@ -209,8 +209,8 @@ func (p *planner) plan(g forestall.Group) Step {
 	return step
 }
 
-// arrived describes a group that has nothing left to move.
-func (p *planner) arrived(g forestall.Group) Step {
+// completedStep describes a group that has nothing left to move.
+func (p *planner) completedStep(g forestall.Group) Step {
 	step := Step{State: Blocked, Detail: "it has no active instance; see forestall explain " + string(g.Spec.ID)}
 	var nodes []string
 	for _, r := range p.State.ResourcesOf(g.Spec.ID) {
@@ -257,13 +257,13 @@ func (p *planner) unblocks(op forestall.Operation, source forestall.Resource) bo
 		(p.job.AcceptDataLoss && !had.AcceptDataLoss || slices.Contains(p.job.PoweredOff, source.Node) && had.PoweredOff == "")
 }
 
-// take completes a step with its next operation, and reserves what that operation needs.
-func (p *planner) take(step Step, m mover, next option) Step {
+// reserve completes a step with its next operation, and reserves what that operation needs.
+func (p *planner) reserve(step Step, m mover, next option) Step {
 	p.State = next.after
 	step.State, step.Operation, step.To, step.Detail = Pending, next.op, p.destination(next.op), m.describe(next)
 	if isMove(next.op.Kind) {
 		step.Method = next.op.Kind
-		if on := m.awaited(); on != "" {
+		if on := m.pendingDependency(); on != "" {
 			step.Detail += ", after " + string(on)
 			return step
 		}
