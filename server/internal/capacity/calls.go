@@ -34,8 +34,8 @@ func (r *retry) failed(now time.Time) {
 	r.failures++
 }
 
-// siteMemory is what the leader knows of one environment's provider.
-type siteMemory struct {
+// providerState is the leader's in-memory state of one environment's provider.
+type providerState struct {
 	revision uint64 // of the environment
 	machines []provider.Machine
 	listedAt time.Time // start of the last complete listing
@@ -46,8 +46,9 @@ type siteMemory struct {
 	calls    int
 }
 
-// hostMemory is what the leader knows of one host in its current state.
-type hostMemory struct {
+// hostState is the leader's in-memory state of one host. It is reset when the host's
+// replicated state changes.
+type hostState struct {
 	state        fsm.HostState
 	since        time.Time // when this leader first saw the state
 	busy         bool
@@ -59,27 +60,28 @@ type hostMemory struct {
 	idleSince    time.Time
 }
 
-func (c *Controller) memory(h fsm.Host) *hostMemory {
+func (c *Controller) memory(h fsm.Host) *hostState {
 	m := entry(c.hosts, h.ID)
 	if m.state != h.State {
-		*m = hostMemory{state: h.State, since: c.now, busy: m.busy}
+		*m = hostState{state: h.State, since: c.now, busy: m.busy}
 	}
 	return m
 }
 
-// is reports whether m is the machine of h, and not a copy with the same tags.
-func is(h fsm.Host, m provider.Machine) bool {
+// isMachineOf reports whether m is the machine of h, and not a copy with the same tags.
+func isMachineOf(h fsm.Host, m provider.Machine) bool {
 	return m.Host == h.ID && (h.Instance == "" || m.Instance == "" || m.Instance == h.Instance)
 }
 
-func (s *siteMemory) find(h fsm.Host) (provider.Machine, bool) {
-	if i := slices.IndexFunc(s.machines, func(m provider.Machine) bool { return is(h, m) }); i >= 0 {
+func (s *providerState) find(h fsm.Host) (provider.Machine, bool) {
+	if i := slices.IndexFunc(s.machines, func(m provider.Machine) bool { return isMachineOf(h, m) }); i >= 0 {
 		return s.machines[i], true
 	}
 	return provider.Machine{}, false
 }
 
-// background runs call in a goroutine, and the function that it returns on the controller's.
+// background runs call in a new goroutine. The function that call returns then runs on the
+// controller's goroutine.
 func (c *Controller) background(ctx context.Context, timeout time.Duration, call func(context.Context) func()) {
 	c.calls.Go(func() {
 		limited, cancel := context.WithTimeout(ctx, timeout)
@@ -99,7 +101,7 @@ func (c *Controller) refresh(ctx context.Context, e forestall.Environment, hosts
 			l.Blocked = nil
 			c.commit(ctx, fsm.PutLedger{Ledger: l})
 		}
-		site = &siteMemory{revision: e.Index}
+		site = &providerState{revision: e.Index}
 		c.sites[e.ID] = site
 	}
 	if slices.ContainsFunc(hosts, func(h fsm.Host) bool {
@@ -132,8 +134,8 @@ func (c *Controller) mayCall(h fsm.Host) bool {
 	return !m.busy && site.calls < maxCalls && !c.now.Before(m.retry.until) && !c.now.Before(site.throttle.until)
 }
 
-// act starts the action that h's committed state calls for, unless it must wait.
-func (c *Controller) act(ctx context.Context, e forestall.Environment, h fsm.Host, action string) {
+// startAction starts the action that h's committed state calls for, unless it must wait.
+func (c *Controller) startAction(ctx context.Context, e forestall.Environment, h fsm.Host, action string) {
 	if !c.mayCall(h) {
 		return
 	}
@@ -160,13 +162,13 @@ func (c *Controller) act(ctx context.Context, e forestall.Environment, h fsm.Hos
 				site.throttle.failed(c.now)
 			}
 			if current, _ := c.State().Host(h.ID); current.State == h.State && ctx.Err() == nil {
-				c.acted(ctx, current, r.Action, token, response, err)
+				c.handleResult(ctx, current, r.Action, token, response, err)
 			}
 		}
 	})
 }
 
-func (c *Controller) acted(ctx context.Context, h fsm.Host, action, token string, response provider.Response, err error) {
+func (c *Controller) handleResult(ctx context.Context, h fsm.Host, action, token string, response provider.Response, err error) {
 	m := c.memory(h)
 	if err == nil {
 		if m.failure, m.retry = "", (retry{until: c.now.Add(repeatAfter)}); m.done.IsZero() {
@@ -202,11 +204,11 @@ func message(err error, token string) string {
 	return string(runes)
 }
 
-// forget drops the memory of hosts and providers that no longer exist.
+// forget drops the in-memory state of hosts and providers that no longer exist.
 func (c *Controller) forget() {
 	s := c.State()
-	maps.DeleteFunc(c.hosts, func(id forestall.NodeID, _ *hostMemory) bool { _, ok := s.Host(id); return !ok })
-	maps.DeleteFunc(c.sites, func(id forestall.EnvironmentID, _ *siteMemory) bool {
+	maps.DeleteFunc(c.hosts, func(id forestall.NodeID, _ *hostState) bool { _, ok := s.Host(id); return !ok })
+	maps.DeleteFunc(c.sites, func(id forestall.EnvironmentID, _ *providerState) bool {
 		e, _ := s.Environment(id)
 		return e.Provider == nil
 	})

@@ -60,9 +60,9 @@ type Controller struct {
 
 	now       time.Time
 	view      func() scheduler.View
-	groups    map[forestall.GroupID]*groupMemory
-	sites     map[forestall.EnvironmentID]*siteMemory
-	hosts     map[forestall.NodeID]*hostMemory
+	groups    map[forestall.GroupID]*groupState
+	sites     map[forestall.EnvironmentID]*providerState
+	hosts     map[forestall.NodeID]*hostState
 	accounted uint64 // the last revision that the ledgers reflect
 	pools     map[offerKey]cost.Pool
 	unmet     []forestall.Alert
@@ -73,7 +73,7 @@ type Controller struct {
 func New(cfg Config) *Controller {
 	return &Controller{
 		Config: cfg, results: make(chan func()),
-		groups: map[forestall.GroupID]*groupMemory{}, sites: map[forestall.EnvironmentID]*siteMemory{}, hosts: map[forestall.NodeID]*hostMemory{},
+		groups: map[forestall.GroupID]*groupState{}, sites: map[forestall.EnvironmentID]*providerState{}, hosts: map[forestall.NodeID]*hostState{},
 	}
 }
 

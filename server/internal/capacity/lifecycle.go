@@ -78,12 +78,12 @@ func (c *Controller) abandon(ctx context.Context, h fsm.Host, reason string) {
 	c.move(ctx, h, fsm.HostDestroying, reason, fsm.PutLedger{Ledger: l})
 }
 
-// observation is a host with what is known about it.
+// observation combines a host's record with the provider's listing and the leader's state.
 type observation struct {
 	fsm.Host
 	env     forestall.Environment
-	site    *siteMemory
-	memory  *hostMemory
+	site    *providerState
+	memory  *hostState
 	machine provider.Machine
 	// listed and absent are both false until there is a listing from the host's current state.
 	listed, absent bool
@@ -107,7 +107,7 @@ func (c *Controller) observe(e forestall.Environment, h fsm.Host) observation {
 	return o
 }
 
-// advance takes the next step in the life of h.
+// advance takes the next step in the lifecycle of h.
 func (c *Controller) advance(ctx context.Context, e forestall.Environment, h fsm.Host) {
 	o := c.observe(e, h)
 	if o.memory.retry.failures >= 3 {
@@ -154,7 +154,7 @@ func (c *Controller) launch(ctx context.Context, o observation) {
 	if c.move(ctx, o.Host, fsm.HostCreating, o.Reason, fsm.PutToken{Token: token}) {
 		o.State = fsm.HostCreating
 		c.memory(o.Host).token = secret.String()
-		c.act(ctx, o.env, o.Host, provider.Create)
+		c.startAction(ctx, o.env, o.Host, provider.Create)
 	}
 }
 
@@ -173,11 +173,11 @@ func (c *Controller) advancePending(ctx context.Context, o observation) {
 	case o.memory.failure != "" && waited > createWithin:
 		c.abandon(ctx, o.Host, o.memory.failure)
 	case o.memory.token != "":
-		c.act(ctx, o.env, o.Host, provider.Create)
+		c.startAction(ctx, o.env, o.Host, provider.Create)
 	case waited > o.env.Provider.JoinWithin():
 		c.abandon(ctx, o.Host, fmt.Sprintf("host %s did not join within %s; check its image, provider.setup and its route to the servers", o.ID, o.env.Provider.JoinWithin()))
 	case o.State == fsm.HostStarting && (o.memory.done.IsZero() || o.machine.Stopped):
-		c.act(ctx, o.env, o.Host, provider.Start)
+		c.startAction(ctx, o.env, o.Host, provider.Start)
 	case o.State != fsm.HostCreating:
 	case o.listed:
 		c.move(ctx, o.Host, fsm.HostBooting, o.Reason)
@@ -200,7 +200,7 @@ func (c *Controller) advanceStopped(ctx context.Context, o observation) {
 	case c.now.Sub(o.Since) > callTimeout:
 		c.move(ctx, o.Host, fsm.HostDestroying, "it did not stop")
 	default:
-		c.act(ctx, o.env, o.Host, provider.Stop)
+		c.startAction(ctx, o.env, o.Host, provider.Stop)
 	}
 }
 
@@ -247,7 +247,7 @@ func (c *Controller) advanceReleased(ctx context.Context, o observation) {
 	case o.State == fsm.HostDestroying && o.absent && !o.memory.done.IsZero() && o.site.listedAt.After(o.memory.done):
 		c.move(ctx, o.Host, fsm.HostDestroyed, o.Reason)
 	case o.State == fsm.HostDestroying:
-		if c.act(ctx, o.env, o.Host, provider.Destroy); c.now.Sub(o.Since) > callTimeout {
+		if c.startAction(ctx, o.env, o.Host, provider.Destroy); c.now.Sub(o.Since) > callTimeout {
 			c.warn(providerFailing, string(o.Environment), "host %s still exists %s after it was released", o.ID, callTimeout)
 		}
 	case o.listed:
@@ -277,14 +277,15 @@ func (c *Controller) verify(ctx context.Context, o observation) {
 }
 
 // findOrphans handles tagged machines without a record. Every host is recorded before it is
-// created, so these come from a lost state or from someone else. They are never destroyed.
+// created, so these come from a lost state or were created outside this cluster. They are
+// never destroyed.
 func (c *Controller) findOrphans(ctx context.Context, e forestall.Environment) {
 	for _, m := range c.sites[e.ID].machines {
 		h, recorded := c.State().Host(m.Host)
 		node, _ := c.State().Node(m.Host)
 		size, sized := e.Provider.Size(m.Size)
 		switch {
-		case recorded && is(h, m):
+		case recorded && isMachineOf(h, m):
 		case !recorded && sized && node.Environment == e.ID:
 			h = fsm.Host{ID: m.Host, Environment: e.ID, Size: size, Instance: m.Instance, Unverified: true}
 			if !c.recovering() {

@@ -239,7 +239,7 @@ func TestConnectedHostSurvivesIncompleteList(t *testing.T) {
 	})
 }
 
-func TestMachinesOfOthersAreOnlyReported(t *testing.T) {
+func TestUnknownMachinesAreReportedButNotDestroyed(t *testing.T) {
 	withRig(t, func(r *rig) {
 		id := r.join(r.request("a"))
 		r.locked(func() {

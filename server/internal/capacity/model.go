@@ -256,7 +256,7 @@ func (m *model) placements(spec forestall.GroupSpec, u fsm.Usage, active foresta
 	return usable
 }
 
-// target returns what the planner must know of the i-th group's outcome.
+// target returns the standby target that the planner needs for the i-th group's outcome.
 func (m *model) target(i int, o cost.Outcome) fsm.StandbyTarget {
 	if !m.members[i].Spec.Optimized() {
 		if m.members[i].drill {

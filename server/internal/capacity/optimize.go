@@ -15,8 +15,8 @@ import (
 // saveEvery is how often load statistics are replicated if nothing else has changed.
 const saveEvery = 15 * time.Minute
 
-// groupMemory is what the leader knows of a group beyond its fsm.Usage.
-type groupMemory struct {
+// groupState is the leader's in-memory state of a group, in addition to its fsm.Usage.
+type groupState struct {
 	meter
 	created    time.Time // distinguishes groups of the same name
 	hysteresis cost.Hysteresis
@@ -32,7 +32,7 @@ func managed(s fsm.State, spec forestall.GroupSpec) bool {
 // optimize updates the groups' statistics and targets, and the sizes of the spare pools.
 func (c *Controller) optimize(ctx context.Context) {
 	s, before := c.State(), c.groups
-	c.groups, c.pools, c.unmet = map[forestall.GroupID]*groupMemory{}, map[offerKey]cost.Pool{}, nil
+	c.groups, c.pools, c.unmet = map[forestall.GroupID]*groupState{}, map[offerKey]cost.Pool{}, nil
 	usages := map[forestall.GroupID]fsm.Usage{}
 	for g := range s.Groups() {
 		if managed(s, g.Spec) {
@@ -72,10 +72,10 @@ func (c *Controller) optimize(ctx context.Context) {
 }
 
 // measure returns the group's current statistics. memory is that of the last pass, or nil.
-func (c *Controller) measure(s fsm.State, g forestall.Group, memory *groupMemory) fsm.Usage {
+func (c *Controller) measure(s fsm.State, g forestall.Group, memory *groupState) fsm.Usage {
 	u := usageOf(s, g, c.now)
 	if memory == nil || !memory.created.Equal(g.CreatedAt) {
-		memory = &groupMemory{created: g.CreatedAt, savedAt: c.now, meter: meter{load: cost.LoadHistory{Peaks: u.Load, Hour: u.LoadHour}, served: u.Served}}
+		memory = &groupState{created: g.CreatedAt, savedAt: c.now, meter: meter{load: cost.LoadHistory{Peaks: u.Load, Hour: u.LoadHour}, served: u.Served}}
 	}
 	if c.groups[u.Group] = memory; countsRequests(g.Spec) && c.now.Sub(memory.at).Abs() >= loadWindow {
 		routers := c.Routers(u.Group)
