@@ -11,17 +11,17 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// keptEvents is how much history a watch can resume from, at least; older
-// revisions get a resync and read the state anew.
+// keptEvents is the minimum number of events from which a watch can resume. A watcher at an
+// older revision gets a resync, and must read the state again.
 const keptEvents = 8192
 
-// catchUp is how long a watch from a revision that this server has not reached
-// waits for it: the caller may come from a server that is ahead. After that the
-// revision is not of this history, and the caller reads the state anew.
-const catchUp = 2 * time.Second
+// catchUpWithin is how long a watch waits for a revision that this server has not reached. The
+// client may come from a server that is ahead. After the wait, the revision is assumed to
+// belong to another history, and the client gets a resync.
+const catchUpWithin = 2 * time.Second
 
-// Broker keeps the newest events and wakes those who follow. Events come in
-// Raft order from the one goroutine that applies entries.
+// Broker keeps the latest events and wakes watchers. One goroutine, which applies the log
+// entries, publishes the events in Raft order.
 type Broker struct {
 	mu     sync.Mutex // guards all below
 	events []forestall.Event
@@ -30,10 +30,11 @@ type Broker struct {
 	more   chan struct{}
 }
 
+// NewBroker returns a broker without events.
 func NewBroker() *Broker { return &Broker{more: make(chan struct{})} }
 
-// Publish takes what one applied entry changed, or that the state was restored:
-// then there are no events, and what happened on the way is not known here.
+// Publish adds the events of an applied entry. A gap in the index without events means that
+// the state was restored from a snapshot, so the events in between are unknown.
 func (b *Broker) Publish(index uint64, events []forestall.Event) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -52,7 +53,7 @@ func (b *Broker) Publish(index uint64, events []forestall.Event) {
 	// Watchers may still read the old slice, so events are dropped by copying, in batches.
 	if extra := len(b.events) - keptEvents; extra > keptEvents/8 {
 		b.floor = b.events[extra-1].Index
-		// An index is kept whole or not at all.
+		// Never drop only some of an entry's events.
 		for extra < len(b.events) && b.events[extra].Index == b.floor {
 			extra++
 		}
@@ -62,8 +63,8 @@ func (b *Broker) Publish(index uint64, events []forestall.Event) {
 	b.more = make(chan struct{})
 }
 
-// since returns the events after a revision, the revision they reach, whether
-// that history is complete, and a channel that closes when there is more.
+// since returns the events after a revision, whether that history is complete, and a channel
+// that is closed when more events arrive.
 func (b *Broker) since(after uint64) (events []forestall.Event, complete bool, more <-chan struct{}) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -81,16 +82,17 @@ func (b *Broker) since(after uint64) (events []forestall.Event, complete bool, m
 	return b.events[lo:len(b.events):len(b.events)], true, b.more
 }
 
-// Revision is the newest published index.
+// Revision returns the latest published index.
 func (b *Broker) Revision() uint64 {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.index
 }
 
-// reaches waits, at most catchUp, until a revision is published here.
-func (b *Broker) reaches(ctx context.Context, revision uint64) bool {
-	ctx, cancel := context.WithTimeout(ctx, catchUp)
+// waitFor waits up to catchUpWithin for a revision to be published, and reports whether it
+// was.
+func (b *Broker) waitFor(ctx context.Context, revision uint64) bool {
+	ctx, cancel := context.WithTimeout(ctx, catchUpWithin)
 	defer cancel()
 	for {
 		_, _, more := b.since(revision)
@@ -100,16 +102,16 @@ func (b *Broker) reaches(ctx context.Context, revision uint64) bool {
 		select {
 		case <-more:
 		case <-ctx.Done():
-			return b.Revision() >= revision // entries without events wake nobody
+			return b.Revision() >= revision // entries without events do not close more
 		}
 	}
 }
 
-// Follow sends every event after the revision, in order and each once, until
-// ctx or send ends it. Where history is gone, or never was, it calls resync with
-// the revision to go on from. ErrUnavailable: this server knows of nothing yet.
+// Follow sends each event after a revision once and in order, until ctx ends or send fails. If
+// the history is no longer kept, or the revision is unknown, it calls resync with the revision
+// to continue from. It returns ErrUnavailable if this server has applied no entry yet.
 func (b *Broker) Follow(ctx context.Context, after uint64, send func(forestall.Event) error, resync func(uint64) error) error {
-	known := b.reaches(ctx, after)
+	known := b.waitFor(ctx, after)
 	if !known && b.Revision() == 0 {
 		return fmt.Errorf("watch after %d: this server has not applied any log entries yet: %w", after, forestall.ErrUnavailable)
 	}
@@ -140,7 +142,7 @@ func (b *Broker) Follow(ctx context.Context, after uint64, send func(forestall.E
 // List returns about limit events after a revision, and the revision to continue from.
 // An empty group selects all groups.
 func (b *Broker) List(after uint64, group forestall.GroupID, limit int) ([]forestall.Event, uint64) {
-	index := b.Revision() // before: what comes meanwhile is not skipped
+	index := b.Revision() // read first, so that concurrent events are not skipped
 	events, complete, _ := b.since(after)
 	if !complete {
 		b.mu.Lock()
@@ -151,12 +153,12 @@ func (b *Broker) List(after uint64, group forestall.GroupID, limit int) ([]fores
 	if group != "" {
 		events = slices.DeleteFunc(slices.Clone(events), func(e forestall.Event) bool { return e.Group != group })
 	}
-	if after == 0 && len(events) > limit { // without a revision to go on from, the newest are meant
+	if after == 0 && len(events) > limit { // without a revision, return the latest events
 		return events[len(events)-limit:], index
 	}
 	var out []forestall.Event
 	for _, e := range events {
-		// An index is given whole: the client goes on after it.
+		// Return all events of an entry, because the client continues after its index.
 		if len(out) >= limit && e.Index != out[len(out)-1].Index {
 			return out, out[len(out)-1].Index
 		}
