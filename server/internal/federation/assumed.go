@@ -25,7 +25,7 @@ func omitAssumed(local fsm.State, response proto.Message) {
 	case *forestallpb.ListGroupsResponse:
 		removeMatching(&r.Groups, func(g *forestallpb.Group) bool { return assumed(g.GetSpec().GetId()) })
 	case *forestallpb.ListGroupSummariesResponse:
-		r.Total -= int32(removeMatching(&r.Groups, func(g *forestallpb.GroupSummary) bool { return assumed(g.GetId()) })) //nolint:gosec // at most Total
+		r.Total -= int32(removeMatching(&r.Groups, func(g *forestallpb.GroupSummary) bool { return assumed(g.GetId()) }))
 	case *forestallpb.ListResourcesResponse:
 		removeMatching(&r.Resources, ofAssumed)
 	case *forestallpb.GetNodeResponse:

@@ -39,59 +39,60 @@ type continuity struct {
 }
 
 // StillDelegated reports whether d is known not to have been revoked.
-func (f *Participant) StillDelegated(d fsm.Delegation) bool {
-	if index, _ := f.continuity.renewed.Load(d.Group); index == d.Index {
+func (p *Participant) StillDelegated(d fsm.Delegation) bool {
+	if index, _ := p.continuity.renewed.Load(d.Group); index == d.Index {
 		return true
 	}
-	current := f.continuity.current.Load() // before the copy is read
-	known, ok := f.State().Delegated(d.Group)
+	current := p.continuity.current.Load() // before the copy is read
+	known, ok := p.State().Delegated(d.Group)
 	return current && ok && known.Index == d.Index
 }
 
 // confirmCopy sets continuity.current as soon as this datacenter has a delegation.
-func (f *Participant) confirmCopy(ctx context.Context) {
-	defer f.continuity.current.Store(false)
+func (p *Participant) confirmCopy(ctx context.Context) {
+	defer p.continuity.current.Store(false)
 	for backoff.Sleep(ctx, 500*time.Millisecond) {
-		if len(f.delegations(f.State())) > 0 && f.catchUp(ctx) == nil {
-			f.continuity.current.Store(true)
+		if len(p.delegations(p.State())) > 0 && p.catchUp(ctx) == nil {
+			p.continuity.current.Store(true)
 			<-ctx.Done()
 		}
 	}
 }
 
-// delegations returns those of log that name this datacenter.
-func (f *Participant) delegations(log fsm.State) []fsm.Delegation {
-	return slices.DeleteFunc(log.Delegations(), func(d fsm.Delegation) bool { return d.Datacenter != f.cfg.Name })
+// delegations returns the delegations in log that name this datacenter.
+func (p *Participant) delegations(log fsm.State) []fsm.Delegation {
+	return slices.DeleteFunc(log.Delegations(), func(d fsm.Delegation) bool { return d.Datacenter != p.cfg.Name })
 }
 
 // assumed reports whether this datacenter manages a cross-site group in its own log.
-func (f *Participant) assumed(id forestall.GroupID) bool {
-	_, ok := f.local.Raft.State().Assumed(id)
+func (p *Participant) assumed(id forestall.GroupID) bool {
+	_, ok := p.local.Raft.State().Assumed(id)
 	return ok
 }
 
-// tendDelegations is one pass of the local leader, whose leadership began at began.
-func (f *Participant) tendDelegations(ctx context.Context, began time.Time) error {
-	switch since, last := f.relay.Contact(); {
+// reconcileDelegations assumes or returns delegated groups, depending on the relay. It runs on
+// the local leader, whose leadership started at began.
+func (p *Participant) reconcileDelegations(ctx context.Context, began time.Time) error {
+	switch since, last := p.relay.Contact(); {
 	case time.Since(last) <= relay.Timeout:
-		return errors.Join(f.returnGroups(ctx, time.Since(since)), f.endDelegations(ctx))
+		return errors.Join(p.returnGroups(ctx, time.Since(since)), p.endDelegations(ctx))
 	case time.Since(last) > assumeAfter && time.Since(began) > assumeAfter:
-		return f.assumeGroups(ctx)
+		return p.assumeGroups(ctx)
 	}
 	return nil
 }
 
-func (f *Participant) assumeGroups(ctx context.Context) error {
-	if !f.continuity.current.Load() {
+func (p *Participant) assumeGroups(ctx context.Context) error {
+	if !p.continuity.current.Load() {
 		return nil
 	}
-	local, log := f.local.Raft.State(), f.State()
+	local, log := p.local.Raft.State(), p.State()
 	var requests []fsm.Request
-	for _, d := range f.delegations(log) {
-		if d.Recalled || !local.Shares(d.Group) || f.mayHaveAssumed(local, log, d) {
+	for _, d := range p.delegations(log) {
+		if d.Recalled || !local.Shares(d.Group) || p.mayHaveAssumed(local, log, d) {
 			continue
 		}
-		c := sites.Assumption(local, log, d, f.unqualified)
+		c := sites.Assumption(local, log, d, p.unqualified)
 		if _, err := sites.Try(local, c); errors.Join(err, local.MayWrite(c)) == nil {
 			requests = append(requests, fsm.Request{Actor: fsm.ActorLeader, Commands: []fsm.Command{c}})
 		}
@@ -99,48 +100,48 @@ func (f *Participant) assumeGroups(ctx context.Context) error {
 	// The first commit restarts the leader, which ends ctx.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), linkTimeout)
 	defer cancel()
-	return errors.Join(f.local.Raft.ProposeAll(ctx, requests)...)
+	return errors.Join(p.local.Raft.ProposeAll(ctx, requests)...)
 }
 
 // mayHaveAssumed reports whether this datacenter may have promoted a standby under d, in a part of
 // its log that a restore has lost. The federation log's writer would then lack acknowledged writes.
-func (f *Participant) mayHaveAssumed(local, log fsm.State, d fsm.Delegation) bool {
+func (p *Participant) mayHaveAssumed(local, log fsm.State, d fsm.Delegation) bool {
 	state := log.StateOf(d)
 	awaited := func(r forestall.Resource) bool {
 		n, known := local.Node(r.Node)
 		return n.Recovery == forestall.NodeAwaited || !known && !local.Cluster().Known.IsZero()
 	}
-	promoted := f.reports.epoch(d.Group) > state.Group.Epoch
+	promoted := p.reports.epoch(d.Group) > state.Group.Epoch
 	return state.Group.Spec.Leased() && (promoted || slices.ContainsFunc(state.Resources, awaited))
 }
 
 // returnGroups gives the assumed groups back, after the relay has worked for the given time.
-func (f *Participant) returnGroups(ctx context.Context, connected time.Duration) error {
+func (p *Participant) returnGroups(ctx context.Context, connected time.Duration) error {
 	var returns errgroup.Group
 	returns.SetLimit(32)
-	for _, d := range f.local.Raft.State().Delegations() {
-		returns.Go(func() error { return f.returnGroup(ctx, d, connected) })
+	for _, d := range p.local.Raft.State().Delegations() {
+		returns.Go(func() error { return p.returnGroup(ctx, d, connected) })
 	}
 	return returns.Wait()
 }
 
 // returnGroup keeps managing the group until the federation log has its latest state, so that a
 // WAN failure during the return interrupts nothing.
-func (f *Participant) returnGroup(ctx context.Context, d fsm.Delegation, connected time.Duration) error {
-	revoked := func() bool { known, _ := f.State().Delegated(d.Group); return known.Index != d.Index }
-	state, forget := f.local.Raft.State().StateOf(d), fsm.ForgetAssumed{Group: d.Group}
+func (p *Participant) returnGroup(ctx context.Context, d fsm.Delegation, connected time.Duration) error {
+	revoked := func() bool { known, _ := p.State().Delegated(d.Group); return known.Index != d.Index }
+	state, forget := p.local.Raft.State().StateOf(d), fsm.ForgetAssumed{Group: d.Group}
 	switch {
 	case revoked():
-		if err := f.catchUp(ctx); err != nil || !revoked() { // the copy may have been outdated
+		if err := p.catchUp(ctx); err != nil || !revoked() { // the copy may have been outdated
 			return err
 		}
-		forget.Synced = f.State().Index()
+		forget.Synced = p.State().Index()
 	case connected < returnAfter, connected < returnBusyAfter && state.Group.Operation != "", state.Group.Recovery != nil:
 		return nil
 	default:
-		res, err := f.propose(ctx, fsm.Request{Actor: fsm.ActorLeader, Commands: []fsm.Command{fsm.ReturnGroup{State: sites.Rename(f.qualified).GroupState(state)}}})
+		res, err := p.propose(ctx, fsm.Request{Actor: fsm.ActorLeader, Commands: []fsm.Command{fsm.ReturnGroup{State: sites.Rename(p.qualified).GroupState(state)}}})
 		if res.Err != nil {
-			f.local.Log.Warn("the federation log has not taken a group back; retrying", "group", d.Group, "err", res.Err)
+			p.local.Log.Warn("the federation log has not taken a group back; retrying", "group", d.Group, "err", res.Err)
 			backoff.Sleep(ctx, time.Second)
 		}
 		if err := errors.Join(err, res.Err); err != nil {
@@ -148,27 +149,27 @@ func (f *Participant) returnGroup(ctx context.Context, d fsm.Delegation, connect
 		}
 		forget.Returned, forget.Synced = state.Revision, res.Index
 	}
-	defer f.relay.Reopen() // the last assignments lacked the group
-	return f.local.Raft.Commit(ctx, fsm.ActorLeader, forget)
+	defer p.relay.Reopen() // the last assignments lacked the group
+	return p.local.Raft.Commit(ctx, fsm.ActorLeader, forget)
 }
 
 // endDelegations gives up the recalled delegations of the groups that are not assumed.
-func (f *Participant) endDelegations(ctx context.Context) error {
-	local, log := f.local.Raft.State(), f.State()
-	recalled := slices.DeleteFunc(f.delegations(log), func(d fsm.Delegation) bool {
+func (p *Participant) endDelegations(ctx context.Context) error {
+	local, log := p.local.Raft.State(), p.State()
+	recalled := slices.DeleteFunc(p.delegations(log), func(d fsm.Delegation) bool {
 		g, _ := log.Group(d.Group)
 		op, _ := log.Operation(g.Operation)
-		return !d.Recalled || f.assumed(d.Group) || f.mayHaveAssumed(local, log, d) && !fsm.AcceptsLoss(op)
+		return !d.Recalled || p.assumed(d.Group) || p.mayHaveAssumed(local, log, d) && !fsm.AcceptsLoss(op)
 	})
 	if len(recalled) == 0 {
 		return nil
 	}
 	// From this commit on, no copy from before the recall can be used to assume a group.
-	err := f.changeLocal(ctx, fsm.ActorLeader, "", func(r *fsm.Federation) error { r.Synced = max(r.Synced, log.Index()); return nil })
+	err := p.changeLocal(ctx, fsm.ActorLeader, "", func(r *fsm.Federation) error { r.Synced = max(r.Synced, log.Index()); return nil })
 	if err != nil {
 		return err
 	}
-	local = f.local.Raft.State()
+	local = p.local.Raft.State()
 	var commands []fsm.Command
 	for _, d := range recalled {
 		if _, assumed := local.Assumed(d.Group); !assumed {
@@ -176,7 +177,7 @@ func (f *Participant) endDelegations(ctx context.Context) error {
 		}
 	}
 	for batch := range slices.Chunk(commands, 256) {
-		if err := f.commit(ctx, fsm.ActorLeader, batch...); err != nil {
+		if err := p.commit(ctx, fsm.ActorLeader, batch...); err != nil {
 			return err
 		}
 	}
@@ -184,17 +185,17 @@ func (f *Participant) endDelegations(ctx context.Context) error {
 }
 
 // delegationProblems describes the cross-site groups that the federation log cannot manage now.
-func (f *Participant) delegationProblems(local, log fsm.State) (all []string) {
-	for _, d := range f.delegations(log) {
-		if _, assumed := local.Assumed(d.Group); !assumed && d.Recalled && f.mayHaveAssumed(local, log, d) {
-			all = append(all, fmt.Sprintf("%[1]s may have failed over while %[2]s was isolated, and the restored state has no record of it; start or waive the group's nodes, or choose the primary: forestall group failover %[1]s --to RESOURCE --accept-data-loss", d.Group, f.cfg.Name))
+func (p *Participant) delegationProblems(local, log fsm.State) (all []string) {
+	for _, d := range p.delegations(log) {
+		if _, assumed := local.Assumed(d.Group); !assumed && d.Recalled && p.mayHaveAssumed(local, log, d) {
+			all = append(all, fmt.Sprintf("%[1]s may have failed over while %[2]s was isolated, and the restored state has no record of it; start or waive the group's nodes, or choose the primary: forestall group failover %[1]s --to RESOURCE --accept-data-loss", d.Group, p.cfg.Name))
 		}
 	}
 	if assumed := local.Delegations(); len(assumed) > 0 {
-		all = append(all, fmt.Sprintf("%s manages %d of the cross-site groups, such as %s, until the federation has been reachable for %s", f.cfg.Name, len(assumed), assumed[0].Group, returnAfter))
+		all = append(all, fmt.Sprintf("%s manages %d of the cross-site groups, such as %s, until the federation has been reachable for %s", p.cfg.Name, len(assumed), assumed[0].Group, returnAfter))
 	}
 	return all
 }
 
 // NoteRenewal records that a running writer has renewed its lease under d.
-func (f *Participant) NoteRenewal(d fsm.Delegation) { f.continuity.renewed.Store(d.Group, d.Index) }
+func (p *Participant) NoteRenewal(d fsm.Delegation) { p.continuity.renewed.Store(d.Group, d.Index) }

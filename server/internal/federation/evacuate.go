@@ -25,10 +25,10 @@ const stepStays = "stays"
 const evacuationCancelled = "the evacuation was cancelled"
 
 // EvacuateDatacenter records the request in the federation log, whose leader carries it out.
-func (a federationAPI) EvacuateDatacenter(ctx context.Context, r *forestallpb.EvacuateDatacenterRequest) (*forestallpb.EvacuateDatacenterResponse, error) {
+func (svc service) EvacuateDatacenter(ctx context.Context, r *forestallpb.EvacuateDatacenterRequest) (*forestallpb.EvacuateDatacenterResponse, error) {
 	name, actor := r.GetDatacenter(), rpc.CallerOf(ctx).Name
-	switch d := a.record().Datacenter(name); {
-	case a.record().ID == "":
+	switch d := svc.record().Datacenter(name); {
+	case svc.record().ID == "":
 		return nil, errNotFederated
 	case d == nil:
 		return nil, fmt.Errorf("datacenter %q: %w; see forestall datacenter list", name, forestall.ErrUnknown)
@@ -38,11 +38,11 @@ func (a federationAPI) EvacuateDatacenter(ctx context.Context, r *forestallpb.Ev
 		return nil, &forestall.FieldError{Field: "reason", Remedy: "give a reason of up to 512 bytes for the event log"}
 	}
 	if !r.GetValidateOnly() {
-		request, message := &fsm.Evacuation{By: actor, Reason: r.GetReason(), Since: a.State().Now()}, "started: "+r.GetReason()
+		request, message := &fsm.Evacuation{By: actor, Reason: r.GetReason(), Since: svc.State().Now()}, "started: "+r.GetReason()
 		if r.GetCancel() {
 			request, message = nil, "ended"
 		}
-		err := a.changeLog(ctx, actor, evacuationOf(name)+message, func(record *fsm.Federation) error {
+		err := svc.changeLog(ctx, actor, evacuationOf(name)+message, func(record *fsm.Federation) error {
 			if d := record.Datacenter(name); d != nil {
 				d.Evacuation = request
 			}
@@ -52,15 +52,15 @@ func (a federationAPI) EvacuateDatacenter(ctx context.Context, r *forestallpb.Ev
 			return &forestallpb.EvacuateDatacenterResponse{}, err
 		}
 	}
-	log, err := a.describe(ctx, a.leader(), &forestallpb.DescribeLogRequest{Status: true, Evacuate: name})
+	log, err := svc.describe(ctx, svc.leader(), &forestallpb.DescribeLogRequest{Status: true, Evacuate: name})
 	out := &forestallpb.EvacuateDatacenterResponse{}
 	for _, d := range log.GetStatus().GetDatacenters() {
 		if d.GetName() == name {
 			out.Steps = d.GetEvacuation()
 		}
 	}
-	for g := range a.local.Raft.State().Groups() {
-		if name == a.cfg.Name {
+	for g := range svc.local.Raft.State().Groups() {
+		if name == svc.cfg.Name {
 			out.Steps = append(out.Steps, &forestallpb.EvacuationStep{Group: string(g.Spec.ID), State: stepStays, Detail: "its spec names no other datacenter"})
 		}
 	}
@@ -76,21 +76,21 @@ func evacuates(op forestall.Operation, datacenter string) bool {
 
 // evacuate runs on the leader of the federation log. It starts the next operation of each
 // evacuation, and rolls back that of a cancelled one. It keeps no state of its own.
-func (s *logReplica) evacuate(ctx context.Context) {
+func (l *logReplica) evacuate(ctx context.Context) {
 	for backoff.Sleep(ctx, time.Second) {
-		for _, d := range s.Raft.State().Federation().Datacenters {
+		for _, d := range l.Raft.State().Federation().Datacenters {
 			var err error
 			if e := d.Evacuation; e == nil {
-				for _, op := range s.Raft.State().RunningOperations() {
+				for _, op := range l.Raft.State().RunningOperations() {
 					if evacuates(op, d.Name) && op.State == forestall.Running && !op.NoReturn {
-						_, err = s.backend.CancelOperation(ctx, rpc.Write{Caller: rpc.Caller{Name: op.RequestedBy}, Reason: evacuationCancelled}, op.ID)
+						_, err = l.backend.CancelOperation(ctx, rpc.Write{Caller: rpc.Caller{Name: op.RequestedBy}, Reason: evacuationCancelled}, op.ID)
 					}
 				}
-			} else if _, next := s.planEvacuation(d); next != nil {
-				_, err = s.Raft.Change(ctx, rpc.Write{Caller: rpc.Caller{Name: e.By}}, next...)
+			} else if _, next := l.planEvacuation(d); next != nil {
+				_, err = l.Raft.Change(ctx, rpc.Write{Caller: rpc.Caller{Name: e.By}}, next...)
 			}
 			if err != nil && ctx.Err() == nil {
-				s.Log.Warn("the evacuation did not advance", "peer", d.Name, "err", err)
+				l.Log.Warn("the evacuation did not advance", "peer", d.Name, "err", err)
 			}
 		}
 	}
@@ -98,8 +98,8 @@ func (s *logReplica) evacuate(ctx context.Context) {
 
 // planEvacuation returns a step for each group that uses d, in dependency order, and the
 // commands that start the next operation, if any. Groups move one at a time.
-func (s *logReplica) planEvacuation(d fsm.Datacenter) (steps []*forestallpb.EvacuationStep, next []fsm.Command) {
-	log, request := s.Raft.State(), cmp.Or(d.Evacuation, &fsm.Evacuation{By: "evacuation", Since: time.Now()})
+func (l *logReplica) planEvacuation(d fsm.Datacenter) (steps []*forestallpb.EvacuationStep, next []fsm.Command) {
+	log, request := l.Raft.State(), cmp.Or(d.Evacuation, &fsm.Evacuation{By: "evacuation", Since: time.Now()})
 	inside := func(e forestall.EnvironmentID) bool { return log.DatacenterOf(e) == d.Name }
 	job := bulkmove.Job{
 		Scope: bulkmove.Scope{
@@ -120,7 +120,7 @@ func (s *logReplica) planEvacuation(d fsm.Datacenter) (steps []*forestallpb.Evac
 			users = append(users, g.Spec.ID)
 		}
 	}
-	for _, step := range bulkmove.Plan(s.MoveInput(log), job, users) {
+	for _, step := range bulkmove.Plan(l.MoveInput(log), job, users) {
 		steps = append(steps, &forestallpb.EvacuationStep{Group: string(step.Group), State: step.State, Detail: step.Detail})
 		if next == nil {
 			next = step.Commands

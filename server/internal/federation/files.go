@@ -24,13 +24,13 @@ type membership struct {
 	Index      uint64 `json:"index"`      // of the federation record for which it was written
 }
 
-func (f *Participant) path(name string) string {
-	return filepath.Join(f.cfg.DataDir, "federation", name)
+func (p *Participant) path(name string) string {
+	return filepath.Join(p.cfg.DataDir, "federation", name)
 }
 
 // readMembership returns the zero value if the file is missing or damaged.
-func (f *Participant) readMembership() (m membership, err error) {
-	b, err := os.ReadFile(f.path("member.json"))
+func (p *Participant) readMembership() (m membership, err error) {
+	b, err := os.ReadFile(p.path("member.json"))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return m, err
 	}
@@ -40,61 +40,62 @@ func (f *Participant) readMembership() (m membership, err error) {
 	return m, nil
 }
 
-func (f *Participant) writeMembership(m membership) error {
+func (p *Participant) writeMembership(m membership) error {
 	b, err := json.Marshal(m)
 	if err != nil {
 		return err
 	}
-	if err := os.MkdirAll(f.path("raft"), 0o700); err != nil {
+	if err := os.MkdirAll(p.path("raft"), 0o700); err != nil {
 		return err
 	}
-	return durable.WriteFile(f.path("member.json"), durable.Seal(b), 0o600)
+	return durable.WriteFile(p.path("member.json"), durable.Seal(b), 0o600)
 }
 
 // setAside replaces the previous discarded copy of the log with the current one.
-func (f *Participant) setAside() error {
-	dir := f.path("")
+func (p *Participant) setAside() error {
+	dir := p.path("")
 	if _, err := os.Stat(dir); errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
 	return errors.Join(os.RemoveAll(dir+".old"), os.Rename(dir, dir+".old"))
 }
 
-func (f *Participant) newID() string {
-	return wan.Member{Datacenter: f.cfg.Name, Server: string(f.local.ID), Instance: raftlog.RandomID(4)}.ID()
+func (p *Participant) newID() string {
+	return wan.Member{Datacenter: p.cfg.Name, Server: string(p.local.ID), Instance: raftlog.RandomID(4)}.ID()
 }
 
-func (f *Participant) member(id string) wan.Member {
-	return wan.ParseMember(id + "/" + f.cfg.Address)
+func (p *Participant) member(id string) wan.Member {
+	return wan.ParseMember(id + "/" + p.cfg.Address)
 }
 
-// prepare makes the data directory fit record. It returns false if there is no log to open.
-func (f *Participant) prepare(record fsm.Federation) (self wan.Member, open bool, err error) {
-	m, err := f.readMembership()
+// prepare updates the data directory to match record. It returns false if there is no log to
+// open.
+func (p *Participant) prepare(record fsm.Federation) (self wan.Member, open bool, err error) {
+	m, err := p.readMembership()
 	switch {
 	case err != nil || record.Index == 0 || record.Index < m.Index:
 		return self, false, err
 	case record.ID == "":
-		return self, false, f.setAside()
+		return self, false, p.setAside()
 	case m.Generation == generationOf(record):
-		return f.member(m.ID), true, nil
-	case f.seedsRebuild(record):
-		m.ID, err = record.Seed, f.setAside()
+		return p.member(m.ID), true, nil
+	case p.seedsRebuild(record):
+		m.ID, err = record.Seed, p.setAside()
 	case m.ID == record.Seed: // RecoverFederation found every committed entry in this copy
-		err = consensus.Recover(f.raftConfig(m.ID, nil), f.member(m.ID).String(), func(s fsm.State) fsm.State { return s })
+		err = consensus.Recover(p.raftConfig(m.ID, nil), p.member(m.ID).String(), func(s fsm.State) fsm.State { return s })
 	default:
-		m.ID, err = f.newID(), f.setAside()
+		m.ID, err = p.newID(), p.setAside()
 	}
 	if err != nil {
-		return self, false, fmt.Errorf("prepare %s: %w", f.path(""), err)
+		return self, false, fmt.Errorf("prepare %s: %w", p.path(""), err)
 	}
-	return f.member(m.ID), true, f.writeMembership(membership{generationOf(record), m.ID, record.Index})
+	return p.member(m.ID), true, p.writeMembership(membership{generationOf(record), m.ID, record.Index})
 }
 
-func (f *Participant) raftConfig(id string, applied func(fsm.State, []forestall.Event)) consensus.Config {
-	c := consensus.Config{ID: forestall.ServerID(id), Dir: f.path("raft"), Log: f.local.Log.With("log", sites.LogName), OnApply: applied, ManualVoters: true}
-	if f.cfg.Raft != nil {
-		f.cfg.Raft(&c)
+func (p *Participant) raftConfig(id string, applied func(fsm.State, []forestall.Event)) consensus.Config {
+	c := consensus.Config{ID: forestall.ServerID(id), Dir: p.path("raft"), Log: p.local.Log.With("log", sites.LogName), OnApply: applied, ManualVoters: true}
+	if p.cfg.Raft != nil {
+		p.cfg.Raft(&c)
 	}
 	return c
 }

@@ -23,8 +23,8 @@ const reclaimAfter = 15 * time.Second
 
 // ResolveSpec implements rpc.FederationBackend. Names without a datacenter belong to the one in
 // which the request was made.
-func (f *Participant) ResolveSpec(ctx context.Context, spec forestall.GroupSpec) (forestall.GroupSpec, error) {
-	s := f.local.Raft.State()
+func (p *Participant) ResolveSpec(ctx context.Context, spec forestall.GroupSpec) (forestall.GroupSpec, error) {
+	s := p.local.Raft.State()
 	if s.Federation().ID == "" {
 		return spec, nil
 	}
@@ -32,20 +32,20 @@ func (f *Participant) ResolveSpec(ctx context.Context, spec forestall.GroupSpec)
 		if _, exists := s.Environment(e); exists {
 			return e
 		}
-		return f.unqualified(e)
+		return p.unqualified(e)
 	}).Spec(spec)
-	if f.Spans(spec) {
+	if p.Spans(spec) {
 		return spec.AcrossDatacenters()
 	}
 	return spec, spec.Validate()
 }
 
-func (f *Participant) qualified(e forestall.EnvironmentID) forestall.EnvironmentID {
-	return sites.Qualified(f.cfg.Name, e)
+func (p *Participant) qualified(e forestall.EnvironmentID) forestall.EnvironmentID {
+	return sites.Qualified(p.cfg.Name, e)
 }
 
-func (f *Participant) unqualified(e forestall.EnvironmentID) forestall.EnvironmentID {
-	return forestall.EnvironmentID(strings.TrimPrefix(string(e), f.cfg.Name+"."))
+func (p *Participant) unqualified(e forestall.EnvironmentID) forestall.EnvironmentID {
+	return forestall.EnvironmentID(strings.TrimPrefix(string(e), p.cfg.Name+"."))
 }
 
 func crossSiteSpec(log fsm.State, from string, spec forestall.GroupSpec) (forestall.GroupSpec, error) {
@@ -70,8 +70,8 @@ func crossSiteSpec(log fsm.State, from string, spec forestall.GroupSpec) (forest
 }
 
 // Spans reports whether a spec names another datacenter or depends on a cross-site group.
-func (f *Participant) Spans(spec forestall.GroupSpec) bool {
-	s := f.local.Raft.State()
+func (p *Participant) Spans(spec forestall.GroupSpec) bool {
+	s := p.local.Raft.State()
 	return slices.ContainsFunc(spec.DependsOn, s.Shares) || slices.ContainsFunc(sites.Named(spec), func(e forestall.EnvironmentID) bool {
 		_, own := s.Environment(e)
 		datacenter, _ := sites.Split(s.Federation(), e)
@@ -80,17 +80,17 @@ func (f *Participant) Spans(spec forestall.GroupSpec) bool {
 }
 
 // ApplyGroup creates a cross-site group, or turns a running local group into one.
-func (f *Participant) ApplyGroup(ctx context.Context, w rpc.Write, spec forestall.GroupSpec) (out rpc.Applied, err error) {
-	err = f.exclusively(ctx, func() error {
-		if _, err := f.describe(ctx, f.leader(), &forestallpb.DescribeLogRequest{}); err != nil {
+func (p *Participant) ApplyGroup(ctx context.Context, w rpc.Write, spec forestall.GroupSpec) (out rpc.Applied, err error) {
+	err = p.exclusively(ctx, func() error {
+		if _, err := p.describe(ctx, p.leader(), &forestallpb.DescribeLogRequest{}); err != nil {
 			return err // an export would leave the group without a leader
 		}
-		log := f.State()
-		if spec, err = crossSiteSpec(log, f.cfg.Name, spec); err != nil {
+		log := p.State()
+		if spec, err = crossSiteSpec(log, p.cfg.Name, spec); err != nil {
 			return err
 		}
 		put := fsm.PutGroup{Spec: spec, IfIndex: w.Etag}
-		exports, log, err := f.planExports(log, spec)
+		exports, log, err := p.planExports(log, spec)
 		if err == nil {
 			log, err = sites.Try(log, put)
 		}
@@ -99,22 +99,22 @@ func (f *Participant) ApplyGroup(ctx context.Context, w rpc.Write, spec forestal
 		}
 		if !w.ValidateOnly {
 			for _, c := range exports {
-				if _, err := f.local.Raft.Change(ctx, rpc.Write{Caller: w.Caller}, c); err != nil {
+				if _, err := p.local.Raft.Change(ctx, rpc.Write{Caller: w.Caller}, c); err != nil {
 					return err
 				}
-				if err := f.completeExport(ctx); err != nil {
+				if err := p.completeExport(ctx); err != nil {
 					return err
 				}
 			}
 			actor := w.Caller.Name
 			if w.Caller.Datacenter == "" {
-				actor += "@" + f.cfg.Name
+				actor += "@" + p.cfg.Name
 			}
-			res, err := f.propose(ctx, fsm.Request{ID: w.RequestID, Actor: actor, Commands: []fsm.Command{put}})
-			if err := errors.Join(err, res.Err, f.follow(ctx)); err != nil {
+			res, err := p.propose(ctx, fsm.Request{ID: w.RequestID, Actor: actor, Commands: []fsm.Command{put}})
+			if err := errors.Join(err, res.Err, p.follow(ctx)); err != nil {
 				return err
 			}
-			if now := f.State(); now.Index() >= res.Index {
+			if now := p.State(); now.Index() >= res.Index {
 				log = now
 			}
 		}
@@ -127,8 +127,8 @@ func (f *Participant) ApplyGroup(ctx context.Context, w rpc.Write, spec forestal
 
 // planExports returns the commands that export the local groups that spec involves, and the
 // federation log as it would be with them.
-func (f *Participant) planExports(log fsm.State, spec forestall.GroupSpec) (exports []fsm.Command, _ fsm.State, _ error) {
-	local := f.local.Raft.State()
+func (p *Participant) planExports(log fsm.State, spec forestall.GroupSpec) (exports []fsm.Command, _ fsm.State, _ error) {
+	local := p.local.Raft.State()
 	var covered []forestall.GroupID
 	for _, id := range append([]forestall.GroupID{spec.ID}, spec.DependsOn...) {
 		if _, own := local.Group(id); !own || slices.Contains(covered, id) {
@@ -136,7 +136,7 @@ func (f *Participant) planExports(log fsm.State, spec forestall.GroupSpec) (expo
 		}
 		if have, need := log.Cluster().Rules, local.Cluster().Rules; have < need { // the group's state may have fields that a member cannot read
 			return nil, log, fmt.Errorf("%w: group %s cannot become cross-site while the federation log has feature version %d and %s has %d; upgrade the other members (see forestall federation status)",
-				forestall.ErrRefused, id, have, f.cfg.Name, need)
+				forestall.ErrRefused, id, have, p.cfg.Name, need)
 		}
 		c := fsm.ExportGroups{Group: id, To: sites.LogName}
 		after, err := sites.Try(local, c)
@@ -145,10 +145,10 @@ func (f *Participant) planExports(log fsm.State, spec forestall.GroupSpec) (expo
 		}
 		tr := after.Federation().Outgoing[0]
 		tr.Index += uint64(len(exports))
-		if err := f.checkRelayed(local, tr); err != nil {
+		if err := p.checkRelayed(local, tr); err != nil {
 			return nil, log, err
 		}
-		if log, err = sites.Try(log, fsm.ImportGroups{Transfer: sites.Rename(f.qualified).Transfer(tr)}); err != nil {
+		if log, err = sites.Try(log, fsm.ImportGroups{Transfer: sites.Rename(p.qualified).Transfer(tr)}); err != nil {
 			return nil, log, err
 		}
 		exports, covered = append(exports, c), append(covered, local.UnitOf(id)...)
@@ -156,16 +156,17 @@ func (f *Participant) planExports(log fsm.State, spec forestall.GroupSpec) (expo
 	return exports, log, nil
 }
 
-// checkRelayed refuses a transfer that a node of the groups could not follow.
-func (f *Participant) checkRelayed(local fsm.State, tr fsm.Transfer) error {
+// checkRelayed rejects a transfer if a node that runs or routes the groups is not connected to
+// the federation.
+func (p *Participant) checkRelayed(local fsm.State, tr fsm.Transfer) error {
 	for _, g := range tr.Groups {
 		if _, err := g.Spec.AcrossDatacenters(); err != nil && len(tr.Groups) > 1 {
 			return fmt.Errorf("group %s, which depends_on links with this one: %w", g.Spec.ID, err)
 		}
 		for n := range local.Nodes() {
-			routes := g.Spec.RoutedBy(n) && f.local.Agents.Connected(n.ID)
+			routes := g.Spec.RoutedBy(n) && p.local.Agents.Connected(n.ID)
 			hosts := slices.ContainsFunc(tr.Resources, func(r forestall.Resource) bool { return r.Node == n.ID })
-			if (routes || hosts) && !f.relay.Relays(n.ID) {
+			if (routes || hosts) && !p.relay.Relays(n.ID) {
 				return fmt.Errorf("%w: node %s runs or routes %s but is not connected to the federation; share its environment (forestall federation grant --share %s), start or upgrade its agent, and check forestall federation status",
 					forestall.ErrRefused, n.ID, g.Spec.ID, n.Environment)
 			}
@@ -174,8 +175,8 @@ func (f *Participant) checkRelayed(local fsm.State, tr fsm.Transfer) error {
 	return nil
 }
 
-// importRequest has the same ID at each attempt, so a refusal is final. Only then may the source
-// take the groups back.
+// importRequest has the same ID at each attempt, so a rejection is final. Only then may the
+// source take the groups back.
 func importRequest(tr fsm.Transfer) fsm.Request {
 	return fsm.Request{ID: fmt.Sprintf("import-%s-%d", bundleDigest(tr.From), tr.Index), Actor: fsm.ActorLeader, Commands: []fsm.Command{fsm.ImportGroups{Transfer: tr}}}
 }
@@ -185,38 +186,38 @@ func forgetTransfer(r *fsm.Federation, tr fsm.Transfer) {
 }
 
 // completeExport passes exported groups to the federation log.
-func (f *Participant) completeExport(ctx context.Context) error {
-	outgoing := f.record().Outgoing
+func (p *Participant) completeExport(ctx context.Context) error {
+	outgoing := p.record().Outgoing
 	if len(outgoing) == 0 {
 		return nil
 	}
 	tr := outgoing[0]
-	res, err := f.propose(ctx, importRequest(sites.Rename(f.qualified).Transfer(tr)))
+	res, err := p.propose(ctx, importRequest(sites.Rename(p.qualified).Transfer(tr)))
 	if err == nil && res.Err != nil {
-		err = f.local.Raft.Commit(ctx, fsm.ActorLeader, fsm.ImportGroups{Transfer: tr})
+		err = p.local.Raft.Commit(ctx, fsm.ActorLeader, fsm.ImportGroups{Transfer: tr})
 	}
 	if err != nil {
 		return err
 	}
-	return errors.Join(res.Err, f.changeLocal(ctx, fsm.ActorLeader, "", func(r *fsm.Federation) error {
+	return errors.Join(res.Err, p.changeLocal(ctx, fsm.ActorLeader, "", func(r *fsm.Federation) error {
 		forgetTransfer(r, tr)
 		r.Synced = max(r.Synced, res.Index)
 		return nil
 	}))
 }
 
-// reclaim moves groups that have used only this datacenter for the given time back to the local
-// log. since holds when each was first found so.
-func (f *Participant) reclaim(ctx context.Context, since map[forestall.GroupID]time.Time, after time.Duration) error {
-	if err := f.completeImport(ctx); err != nil {
+// reclaim moves groups that have used only this datacenter for the given time back to the
+// local log. since records when each group was first seen to use only this datacenter.
+func (p *Participant) reclaim(ctx context.Context, since map[forestall.GroupID]time.Time, after time.Duration) error {
+	if err := p.completeImport(ctx); err != nil {
 		return err
 	}
-	log := f.State()
-	maps.DeleteFunc(since, func(id forestall.GroupID, _ time.Time) bool { return !log.Confined(id, f.cfg.Name) })
+	log := p.State()
+	maps.DeleteFunc(since, func(id forestall.GroupID, _ time.Time) bool { return !log.Confined(id, p.cfg.Name) })
 	var refusals []error
 	for g := range log.Groups() {
 		id := g.Spec.ID
-		if !f.State().Confined(id, f.cfg.Name) {
+		if !p.State().Confined(id, p.cfg.Name) {
 			continue
 		}
 		if since[id].IsZero() {
@@ -225,14 +226,14 @@ func (f *Participant) reclaim(ctx context.Context, since map[forestall.GroupID]t
 		if time.Since(since[id]) < after {
 			continue
 		}
-		c := fsm.ExportGroups{Group: id, To: f.cfg.Name}
-		trial, err := sites.Try(f.State(), c)
+		c := fsm.ExportGroups{Group: id, To: p.cfg.Name}
+		trial, err := sites.Try(p.State(), c)
 		if outgoing := trial.Federation().Outgoing; err == nil {
-			_, err = sites.Try(f.local.Raft.State(), fsm.ImportGroups{Transfer: sites.Rename(f.unqualified).Transfer(outgoing[len(outgoing)-1])})
+			_, err = sites.Try(p.local.Raft.State(), fsm.ImportGroups{Transfer: sites.Rename(p.unqualified).Transfer(outgoing[len(outgoing)-1])})
 		}
 		if err != nil {
 			refusals = append(refusals, err)
-		} else if err := errors.Join(f.commit(ctx, fsm.ActorLeader, c), f.completeImport(ctx)); err != nil {
+		} else if err := errors.Join(p.commit(ctx, fsm.ActorLeader, c), p.completeImport(ctx)); err != nil {
 			return err
 		}
 	}
@@ -240,19 +241,19 @@ func (f *Participant) reclaim(ctx context.Context, since map[forestall.GroupID]t
 }
 
 // completeImport takes the groups that the federation log has exported to this datacenter.
-func (f *Participant) completeImport(ctx context.Context) error {
-	for _, tr := range f.State().Federation().Outgoing {
-		if tr.To != f.cfg.Name {
+func (p *Participant) completeImport(ctx context.Context) error {
+	for _, tr := range p.State().Federation().Outgoing {
+		if tr.To != p.cfg.Name {
 			continue
 		}
-		res, err := f.local.Raft.Propose(ctx, importRequest(sites.Rename(f.unqualified).Transfer(tr)))
+		res, err := p.local.Raft.Propose(ctx, importRequest(sites.Rename(p.unqualified).Transfer(tr)))
 		if err == nil && res.Err != nil {
-			err = f.commit(ctx, fsm.ActorLeader, fsm.ImportGroups{Transfer: tr})
+			err = p.commit(ctx, fsm.ActorLeader, fsm.ImportGroups{Transfer: tr})
 		}
 		if err != nil {
 			return err
 		}
-		return f.changeLog(ctx, fsm.ActorLeader, "", func(r *fsm.Federation) error { forgetTransfer(r, tr); return nil })
+		return p.changeLog(ctx, fsm.ActorLeader, "", func(r *fsm.Federation) error { forgetTransfer(r, tr); return nil })
 	}
 	return nil
 }

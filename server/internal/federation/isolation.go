@@ -23,15 +23,15 @@ type localReports struct {
 }
 
 type localReport struct {
-	at      time.Time
-	stopped map[forestall.ResourceID]bool
-	glass   bool // a resource was promoted with break-glass
+	at         time.Time
+	stopped    map[forestall.ResourceID]bool
+	breakGlass bool // a resource was promoted with break-glass
 }
 
 func (l *localReports) note(node forestall.NodeID, observed []*forestallpb.Observed) {
 	r := localReport{at: time.Now(), stopped: map[forestall.ResourceID]bool{}}
 	for _, o := range observed {
-		r.glass = r.glass || o.GetGlass() != nil
+		r.breakGlass = r.breakGlass || o.GetGlass() != nil
 		r.stopped[forestall.ResourceID(o.GetResource())] = o.GetRunning() == "no" || o.GetData().GetRole() == string(forestall.RoleStandby)
 	}
 	if len(observed) > 0 {
@@ -51,7 +51,7 @@ func (l *localReports) epoch(group forestall.GroupID) (highest uint64) {
 	for node, stored := range l.epochs.Range {
 		last, _ := l.byNode.Load(node)
 		epochs, _ := stored.(map[string]uint64)
-		if report, _ := last.(localReport); !report.glass {
+		if report, _ := last.(localReport); !report.breakGlass {
 			highest = max(highest, epochs[string(group)])
 		}
 	}
@@ -60,31 +60,31 @@ func (l *localReports) epoch(group forestall.GroupID) (highest uint64) {
 
 // isolationAlerts raises GroupDown for the cross-site groups whose active instances are all in
 // this datacenter and have stopped, while the federation log cannot do so.
-func (f *Participant) isolationAlerts() (all []forestall.Alert) {
-	if f.leader().Address != "" {
+func (p *Participant) isolationAlerts() (all []forestall.Alert) {
+	if p.leader().Address != "" {
 		return nil
 	}
-	log := f.State()
+	log := p.State()
 	for g := range log.Groups() {
-		if why := f.downHere(log, g); why != "" && !f.assumed(g.Spec.ID) {
+		if why := p.downHere(log, g); why != "" && !p.assumed(g.Spec.ID) {
 			all = append(all, forestall.Alert{Name: alerting.GroupDown, Group: g.Spec.ID, Severity: "critical", Summary: fmt.Sprintf(
-				"%s is down in %s: %s, and no leader of the federation log is reachable; check whether another datacenter has taken over", g.Spec.ID, f.cfg.Name, why)})
+				"%s is down in %s: %s, and no leader of the federation log is reachable; check whether another datacenter has taken over", g.Spec.ID, p.cfg.Name, why)})
 		}
 	}
 	return all
 }
 
-func (f *Participant) downHere(log fsm.State, g forestall.Group) string {
+func (p *Participant) downHere(log fsm.State, g forestall.Group) string {
 	var causes []string
 	for _, r := range log.ResourcesOf(g.Spec.ID) {
 		_, maintained := log.HoldAt(time.Now(), forestall.Maintenance, r.Group, r.ID)
 		switch {
 		case !r.IsActive():
-		case g.Deleting || maintained || log.DatacenterOf(r.Environment) != f.cfg.Name:
+		case g.Deleting || maintained || log.DatacenterOf(r.Environment) != p.cfg.Name:
 			return ""
-		case f.reports.stopped(r):
+		case p.reports.stopped(r):
 			causes = append(causes, fmt.Sprintf("%s has stopped", r.ID))
-		case r.Fenceable != "" && !f.local.Agents.Connected(r.Node): // without its agent, the lease expires
+		case r.Fenceable != "" && !p.local.Agents.Connected(r.Node): // without its agent, the lease expires
 			causes = append(causes, fmt.Sprintf("the agent of %s is not reporting", r.ID))
 		default:
 			return ""

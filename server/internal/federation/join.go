@@ -27,15 +27,15 @@ import (
 	"github.com/forestall/forestall/server/internal/trust"
 )
 
-// federationAPI implements the Federation service.
-type federationAPI struct {
+// service implements the Federation service.
+type service struct {
 	forestallpb.UnimplementedFederationServer
 	*Participant
 }
 
 // Federation implements rpc.FederationBackend.
-func (f *Participant) Federation() forestallpb.FederationServer {
-	return federationAPI{Participant: f}
+func (p *Participant) Federation() forestallpb.FederationServer {
+	return service{Participant: p}
 }
 
 var errNotFederated = fmt.Errorf("%w: this cluster is not federated; see forestall federation --help", forestall.ErrRefused)
@@ -57,58 +57,58 @@ func checkDatacenterName(name string, taken ...fsm.Datacenter) error {
 }
 
 // checkGrant validates the rights in a request.
-func (f *Participant) checkGrant(access string, share []string) error {
-	s := f.local.Raft.State()
+func (p *Participant) checkGrant(access string, share []string) error {
+	s := p.local.Raft.State()
 	if access != "" && access != "none" && !slices.Contains(forestall.UserRoles, access) {
 		return &forestall.FieldError{Field: "access", Value: access, Remedy: "use none, " + strings.Join(forestall.UserRoles, ", ")}
 	}
 	for _, e := range sites.Retype[forestall.EnvironmentID](share) {
 		if _, ok := s.Environment(e); !ok {
-			return &forestall.FieldError{Field: "share", Value: string(e), Remedy: "use an environment of " + f.cfg.Name + "; see forestall environment list"}
+			return &forestall.FieldError{Field: "share", Value: string(e), Remedy: "use an environment of " + p.cfg.Name + "; see forestall environment list"}
 		}
-		if err := forestall.CheckName("share", string(f.qualified(e))); err != nil {
+		if err := forestall.CheckName("share", string(p.qualified(e))); err != nil {
 			return err
 		}
 	}
-	return cmp.Or(s.MayWrite(fsm.PutFederation{}), checkDatacenterName(f.cfg.Name))
+	return cmp.Or(s.MayWrite(fsm.PutFederation{}), checkDatacenterName(p.cfg.Name))
 }
 
 func share(r *fsm.Federation, environments []string) {
 	r.Environments = slices.Compact(slices.Sorted(slices.Values(append(r.Environments, sites.Retype[forestall.EnvironmentID](environments)...))))
 }
 
-func (a federationAPI) CreateFederationToken(ctx context.Context, r *forestallpb.CreateFederationTokenRequest) (*forestallpb.CreateFederationTokenResponse, error) {
+func (svc service) CreateFederationToken(ctx context.Context, r *forestallpb.CreateFederationTokenRequest) (*forestallpb.CreateFederationTokenResponse, error) {
 	name, ttl, w := r.GetDatacenter(), cmp.Or(r.GetTtl().AsDuration(), time.Hour), rpc.Write{Caller: rpc.CallerOf(ctx)}
-	self, err := a.describeSelf()
+	self, err := svc.describeSelf()
 	// A member that was restored without its membership needs a token too. Its CA must match.
-	others := slices.DeleteFunc(slices.Clone(a.record().Datacenters), func(d fsm.Datacenter) bool { return d.Name == name })
-	if err := cmp.Or(err, a.checkGrant(r.GetAccess(), r.GetShare()), checkDatacenterName(name, self), checkDatacenterName(name, others...)); err != nil {
+	others := slices.DeleteFunc(slices.Clone(svc.record().Datacenters), func(d fsm.Datacenter) bool { return d.Name == name })
+	if err := cmp.Or(err, svc.checkGrant(r.GetAccess(), r.GetShare()), checkDatacenterName(name, self), checkDatacenterName(name, others...)); err != nil {
 		return nil, err
 	}
-	if record := a.record(); record.ID == "" && len(record.Unconfirmed) > 0 {
-		return nil, fmt.Errorf("%w: %s", forestall.ErrRefused, a.rejoinAdvice())
+	if record := svc.record(); record.ID == "" && len(record.Unconfirmed) > 0 {
+		return nil, fmt.Errorf("%w: %s", forestall.ErrRefused, svc.rejoinAdvice())
 	}
 	if ttl < time.Second || ttl > 7*24*time.Hour {
 		return nil, &forestall.FieldError{Field: "ttl", Value: ttl.String(), Remedy: "use 1s to 168h"}
 	}
 	access := cmp.Or(r.GetAccess(), string(rpc.Viewer))
-	err = a.exclusively(ctx, func() error {
-		return a.changeLocal(ctx, w.Caller.Name, fmt.Sprintf("%s was invited to the federation with access %s", name, access), func(record *fsm.Federation) error {
+	err = svc.exclusively(ctx, func() error {
+		return svc.changeLocal(ctx, w.Caller.Name, fmt.Sprintf("%s was invited to the federation with access %s", name, access), func(record *fsm.Federation) error {
 			record.Access[name] = access
 			if share(record, r.GetShare()); record.ID != "" {
 				return nil
 			}
-			record.ID, record.Generation, record.Seed, record.Datacenters = raftlog.RandomID(16), 1, a.newID(), []fsm.Datacenter{self}
-			return errors.Join(a.setAside(), a.writeMembership(membership{generationOf(*record), record.Seed, record.Index + 1}))
+			record.ID, record.Generation, record.Seed, record.Datacenters = raftlog.RandomID(16), 1, svc.newID(), []fsm.Datacenter{self}
+			return errors.Join(svc.setAside(), svc.writeMembership(membership{generationOf(*record), record.Seed, record.Index + 1}))
 		})
 	})
 	if err != nil {
 		return nil, err
 	}
-	if !a.await(ctx, func() bool { return a.record().Synced > 0 }) {
-		return nil, fmt.Errorf("%w: the federation log has not started; see the log of server %s", forestall.ErrUnavailable, a.record().Seed)
+	if !svc.await(ctx, func() bool { return svc.record().Synced > 0 }) {
+		return nil, fmt.Errorf("%w: the federation log has not started; see the log of server %s", forestall.ErrUnavailable, svc.record().Seed)
 	}
-	_, secret, err := a.cfg.Tokens.CreateToken(ctx, w, fsm.RoleDatacenter, name+"-"+raftlog.RandomID(3), "", ttl)
+	_, secret, err := svc.cfg.Tokens.CreateToken(ctx, w, fsm.RoleDatacenter, name+"-"+raftlog.RandomID(3), "", ttl)
 	return &forestallpb.CreateFederationTokenResponse{Secret: secret, Servers: self.Servers}, err
 }
 
@@ -127,28 +127,28 @@ func (*Participant) await(ctx context.Context, done func() bool) bool {
 	return true
 }
 
-func (a federationAPI) JoinFederation(ctx context.Context, r *forestallpb.JoinFederationRequest) (*forestallpb.JoinFederationResponse, error) {
+func (svc service) JoinFederation(ctx context.Context, r *forestallpb.JoinFederationRequest) (*forestallpb.JoinFederationResponse, error) {
 	out := &forestallpb.JoinFederationResponse{}
-	return out, a.exclusively(ctx, func() error {
+	return out, svc.exclusively(ctx, func() error {
 		// A restored datacenter may have the membership of a federation that was since founded again.
-		if record := a.record(); record.ID != "" && (len(record.Unconfirmed) == 0 || a.leader().Address != "") {
-			return fmt.Errorf("%w: %s is already in a federation; leave it first: forestall federation leave", forestall.ErrRefused, a.cfg.Name)
+		if record := svc.record(); record.ID != "" && (len(record.Unconfirmed) == 0 || svc.leader().Address != "") {
+			return fmt.Errorf("%w: %s is already in a federation; leave it first: forestall federation leave", forestall.ErrRefused, svc.cfg.Name)
 		}
-		if err := a.checkGrant(r.GetAccess(), r.GetShare()); err != nil {
+		if err := svc.checkGrant(r.GetAccess(), r.GetShare()); err != nil {
 			return err
 		}
-		joined, err := a.requestAdmission(ctx, r)
+		joined, err := svc.requestAdmission(ctx, r)
 		if err != nil {
 			return err
 		}
 		for _, d := range joined.Datacenters {
 			out.Datacenters = append(out.Datacenters, d.Name)
 		}
-		return a.changeLocal(ctx, cmp.Or(rpc.CallerOf(ctx).Name, fsm.ActorLeader), "joined the federation of "+strings.Join(out.Datacenters, ", "), func(record *fsm.Federation) error {
+		return svc.changeLocal(ctx, cmp.Or(rpc.CallerOf(ctx).Name, fsm.ActorLeader), "joined the federation of "+strings.Join(out.Datacenters, ", "), func(record *fsm.Federation) error {
 			record.ID, record.Generation, record.Seed, record.Datacenters = joined.ID, joined.Generation, joined.Seed, joined.Datacenters
 			record.Synced = joined.Synced
 			for _, d := range joined.Datacenters {
-				if d.Name != a.cfg.Name && !d.Witness {
+				if d.Name != svc.cfg.Name && !d.Witness {
 					record.Access[d.Name] = cmp.Or(r.GetAccess(), string(rpc.Viewer))
 				}
 			}
@@ -158,18 +158,18 @@ func (a federationAPI) JoinFederation(ctx context.Context, r *forestallpb.JoinFe
 	})
 }
 
-func (f *Participant) requestAdmission(ctx context.Context, r *forestallpb.JoinFederationRequest) (joined fsm.Federation, err error) {
+func (p *Participant) requestAdmission(ctx context.Context, r *forestallpb.JoinFederationRequest) (joined fsm.Federation, err error) {
 	t, err := tlsx.ParseToken(r.GetToken())
 	if err != nil {
 		return joined, &forestall.FieldError{Field: "token", Remedy: "copy the whole token from the output of forestall federation token"}
 	}
-	self, err := f.describeSelf()
+	self, err := p.describeSelf()
 	if err := cmp.Or(err, checkAddresses(r.GetServers())); err != nil {
 		return joined, err
 	}
 	c, err := client.Dial(client.Config{Addresses: r.GetServers(), TLS: tlsx.PinnedConfig(t.CAHash, "h2"), Options: []grpc.DialOption{
 		grpc.WithContextDialer(func(ctx context.Context, address string) (net.Conn, error) {
-			return f.network.Dial(ctx, "tcp", address)
+			return p.network.Dial(ctx, "tcp", address)
 		}),
 	}})
 	if err != nil {
@@ -177,8 +177,8 @@ func (f *Participant) requestAdmission(ctx context.Context, r *forestallpb.JoinF
 	}
 	defer c.Close()
 	res, err := c.Federation().AdmitDatacenter(ctx, &forestallpb.AdmitDatacenterRequest{
-		Token: r.GetToken(), Name: self.Name, Ca: []byte(self.CA), Servers: self.Servers, Witness: self.Witness, Rules: uint32(f.local.Raft.State().Cluster().Rules),
-		Rejoin: len(f.record().Unconfirmed) > 0,
+		Token: r.GetToken(), Name: self.Name, Ca: []byte(self.CA), Servers: self.Servers, Witness: self.Witness, Rules: uint32(p.local.Raft.State().Cluster().Rules),
+		Rejoin: len(p.record().Unconfirmed) > 0,
 	})
 	if err != nil {
 		return joined, admissionError(strings.Join(r.GetServers(), ", "), err)
@@ -196,16 +196,16 @@ func checkAddresses(servers []string) error {
 
 // AdmitDatacenter checks everything before it uses the token. The same cluster may repeat the
 // call if the response was lost.
-func (a federationAPI) AdmitDatacenter(ctx context.Context, r *forestallpb.AdmitDatacenterRequest) (*forestallpb.AdmitDatacenterResponse, error) {
+func (svc service) AdmitDatacenter(ctx context.Context, r *forestallpb.AdmitDatacenterRequest) (*forestallpb.AdmitDatacenterResponse, error) {
 	d := fsm.Datacenter{Name: r.GetName(), CA: string(r.GetCa()), Servers: r.GetServers(), Witness: r.GetWitness()}
 	t, err := tlsx.ParseToken(r.GetToken())
-	stored, known := a.local.Raft.State().Token(t.ID)
-	if err != nil || !known || !t.Matches(stored.Hash) || stored.Role != fsm.RoleDatacenter || a.record().Access[invitee(t)] == "" {
-		return nil, fmt.Errorf("%w: the token is mistyped, revoked or not a federation token; create one in %s: forestall federation token NAME", forestall.ErrPermissionDenied, a.cfg.Name)
+	stored, known := svc.local.Raft.State().Token(t.ID)
+	if err != nil || !known || !t.Matches(stored.Hash) || stored.Role != fsm.RoleDatacenter || svc.record().Access[invitee(t)] == "" {
+		return nil, fmt.Errorf("%w: the token is mistyped, revoked or not a federation token; create one in %s: forestall federation token NAME", forestall.ErrPermissionDenied, svc.cfg.Name)
 	}
 	add := func(record *fsm.Federation) error {
 		// Raising the log's version changes the record, so this check is then repeated.
-		if need := max(a.State().Cluster().Rules, fsm.Federated); fsm.FeatureVersion(r.GetRules()) < need {
+		if need := max(svc.State().Cluster().Rules, fsm.Federated); fsm.FeatureVersion(r.GetRules()) < need {
 			return fmt.Errorf("%w: incompatible version: the federation requires cluster feature version %d, but %s has %d; upgrade its servers", forestall.ErrRefused, need, d.Name, r.GetRules())
 		}
 		if old := record.Datacenter(d.Name); old != nil && old.CA == d.CA {
@@ -213,14 +213,14 @@ func (a federationAPI) AdmitDatacenter(ctx context.Context, r *forestallpb.Admit
 			return nil
 		}
 		// Another federation's log would free the names of the groups that the cluster still runs.
-		if r.GetRejoin() && !a.State().Federation().Rebuilding {
+		if r.GetRejoin() && !svc.State().Federation().Rebuilding {
 			return fmt.Errorf("%w: %s was restored and has cross-site groups, but is not a member of this federation; use a token of its own federation, or give up these groups in %[2]s: forestall federation leave --force", forestall.ErrRefused, d.Name)
 		}
 		err := checkDatacenterName(d.Name, record.Datacenters...)
 		record.Datacenters = append(record.Datacenters, d)
 		return err
 	}
-	if err := cmp.Or(add(new(a.record().Clone())), checkAddresses(d.Servers)); err != nil {
+	if err := cmp.Or(add(new(svc.record().Clone())), checkAddresses(d.Servers)); err != nil {
 		return nil, err
 	}
 	switch invited := invitee(t); {
@@ -230,43 +230,43 @@ func (a federationAPI) AdmitDatacenter(ctx context.Context, r *forestallpb.Admit
 		return nil, &forestall.FieldError{Field: "ca", Remedy: "send the cluster's CA certificates as PEM"}
 	}
 	actor := "datacenter " + d.Name
-	if err := a.local.Raft.Commit(ctx, actor, fsm.UseToken{ID: t.ID, Hash: t.Hash(), Role: fsm.RoleDatacenter, By: trust.Holder(d.Name, bundleDigest(d.CA))}); err != nil {
+	if err := svc.local.Raft.Commit(ctx, actor, fsm.UseToken{ID: t.ID, Hash: t.Hash(), Role: fsm.RoleDatacenter, By: trust.Holder(d.Name, bundleDigest(d.CA))}); err != nil {
 		return nil, err
 	}
-	if err := a.changeLog(ctx, actor, d.Name+" joined the federation", add); err != nil {
+	if err := svc.changeLog(ctx, actor, d.Name+" joined the federation", add); err != nil {
 		return nil, err
 	}
-	if !a.await(ctx, func() bool { return a.record().Datacenter(d.Name) != nil }) {
+	if !svc.await(ctx, func() bool { return svc.record().Datacenter(d.Name) != nil }) {
 		return nil, fmt.Errorf("%w: the new member list has not arrived; repeat the command", forestall.ErrUnavailable)
 	}
-	record := a.record()
+	record := svc.record()
 	b, err := json.Marshal(fsm.Federation{ID: record.ID, Generation: record.Generation, Seed: record.Seed, Datacenters: record.Datacenters, Synced: record.Synced})
 	return &forestallpb.AdmitDatacenterResponse{Federation: b}, err
 }
 
-func (a federationAPI) GrantFederation(ctx context.Context, r *forestallpb.GrantFederationRequest) (*forestallpb.GrantFederationResponse, error) {
+func (svc service) GrantFederation(ctx context.Context, r *forestallpb.GrantFederationRequest) (*forestallpb.GrantFederationResponse, error) {
 	name, unshare := r.GetDatacenter(), sites.Retype[forestall.EnvironmentID](r.GetUnshare())
-	switch record := a.record(); {
+	switch record := svc.record(); {
 	case record.ID == "":
 		return nil, errNotFederated
 	case (name == "") != (r.GetAccess() == ""):
 		return nil, &forestall.FieldError{Field: "access", Value: r.GetAccess(), Remedy: "give a datacenter together with its access"}
-	case name == a.cfg.Name || name != "" && record.Datacenter(name) == nil:
+	case name == svc.cfg.Name || name != "" && record.Datacenter(name) == nil:
 		return nil, &forestall.FieldError{Field: "datacenter", Value: name, Remedy: "name another member; see forestall datacenter list"}
 	}
 	for _, e := range unshare {
-		if !slices.Contains(a.record().Environments, e) {
-			return nil, &forestall.FieldError{Field: "unshare", Value: string(e), Remedy: "use an environment that " + a.cfg.Name + " shares"}
+		if !slices.Contains(svc.record().Environments, e) {
+			return nil, &forestall.FieldError{Field: "unshare", Value: string(e), Remedy: "use an environment that " + svc.cfg.Name + " shares"}
 		}
 	}
-	if err := cmp.Or(a.checkGrant(r.GetAccess(), r.GetShare()), a.checkUnused(func(e forestall.EnvironmentID) bool { return slices.Contains(unshare, a.unqualified(e)) })); err != nil {
+	if err := cmp.Or(svc.checkGrant(r.GetAccess(), r.GetShare()), svc.checkUnused(func(e forestall.EnvironmentID) bool { return slices.Contains(unshare, svc.unqualified(e)) })); err != nil {
 		return nil, err
 	}
 	message := fmt.Sprintf("federation rights changed: shared %v, unshared %v", r.GetShare(), unshare)
 	if name != "" {
 		message += fmt.Sprintf(", access of %s: %s", name, r.GetAccess())
 	}
-	return &forestallpb.GrantFederationResponse{}, a.changeLocal(ctx, rpc.CallerOf(ctx).Name, message, func(record *fsm.Federation) error {
+	return &forestallpb.GrantFederationResponse{}, svc.changeLocal(ctx, rpc.CallerOf(ctx).Name, message, func(record *fsm.Federation) error {
 		if name != "" {
 			record.Access[name] = r.GetAccess()
 		}
@@ -277,8 +277,8 @@ func (a federationAPI) GrantFederation(ctx context.Context, r *forestallpb.Grant
 }
 
 // checkUnused returns an error if a cross-site group uses a matching environment.
-func (f *Participant) checkUnused(matches func(forestall.EnvironmentID) bool) error {
-	log, record := f.State(), f.record()
+func (p *Participant) checkUnused(matches func(forestall.EnvironmentID) bool) error {
+	log, record := p.State(), p.record()
 	if len(record.Shared) > 0 && log.Index() < record.Synced || len(record.Outgoing) > 0 {
 		return fmt.Errorf("%w: this server's copy of the federation log is not current", forestall.ErrUnavailable)
 	}
@@ -309,15 +309,15 @@ func admissionError(servers string, err error) error {
 }
 
 // joinAsWitness retries while no server responds. A rejected token stops the server.
-func (f *Participant) joinAsWitness(ctx context.Context) error {
-	cfg := f.cfg
-	for f.record().ID == "" && ctx.Err() == nil {
+func (p *Participant) joinAsWitness(ctx context.Context) error {
+	cfg := p.cfg
+	for p.record().ID == "" && ctx.Err() == nil {
 		attempt, cancel := context.WithTimeout(ctx, 30*time.Second)
-		_, err := federationAPI{Participant: f}.JoinFederation(attempt, &forestallpb.JoinFederationRequest{Token: cfg.JoinToken, Servers: cfg.Servers})
+		_, err := service{Participant: p}.JoinFederation(attempt, &forestallpb.JoinFederationRequest{Token: cfg.JoinToken, Servers: cfg.Servers})
 		cancel()
 		switch {
 		case errors.Is(err, errNoAdmission):
-			f.local.Log.Warn("cannot join the federation yet", "err", err)
+			p.local.Log.Warn("cannot join the federation yet", "err", err)
 			backoff.Sleep(ctx, 2*time.Second)
 		case err != nil:
 			return fmt.Errorf("join the federation with join_token and servers: %w", err)

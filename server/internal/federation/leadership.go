@@ -22,9 +22,9 @@ const outOfReachAfter = 700 * time.Millisecond
 
 // voterView returns the Raft IDs of the voters, and their description. Those that responded to
 // this leader within the given time are healthy.
-func (s *logReplica) voterView(within time.Duration) (ids []string, voters []sites.Server) {
-	record := s.federation.record()
-	for _, v := range s.Raft.Servers() {
+func (l *logReplica) voterView(within time.Duration) (ids []string, voters []sites.Server) {
+	record := l.participant.record()
+	for _, v := range l.Raft.Servers() {
 		if d := record.Datacenter(wan.ParseMember(v.Address).Datacenter); v.Voter && d != nil {
 			ids = append(ids, string(v.ID))
 			voters = append(voters, sites.Server{Site: d.Name, Witness: d.Witness, Voter: true, Healthy: v.Contact >= 0 && v.Contact <= within, Leader: v.Leader})
@@ -34,17 +34,17 @@ func (s *logReplica) voterView(within time.Duration) (ids []string, voters []sit
 }
 
 // followDemand transfers the leadership whenever another site would serve more instances.
-func (s *logReplica) followDemand(ctx context.Context) {
+func (l *logReplica) followDemand(ctx context.Context) {
 	for wait := outOfReachAfter; backoff.Sleep(ctx, wait); {
 		wait = 100 * time.Millisecond
-		ids, voters := s.voterView(outOfReachAfter)
+		ids, voters := l.voterView(outOfReachAfter)
 		if !slices.ContainsFunc(voters, func(v sites.Server) bool { return !v.Healthy && !v.Witness }) {
 			continue
 		}
-		if to := s.betterLeader(ctx, ids, voters); to != "" {
-			s.Log.Warn("transferring the leadership, because a datacenter with active groups is reachable only through another site", "to", to)
-			if err := s.Raft.TransferLeadership(ctx, forestall.ServerID(to)); err != nil {
-				s.Log.Warn("the leadership was not transferred", "err", err)
+		if to := l.betterLeader(ctx, ids, voters); to != "" {
+			l.Log.Warn("transferring the leadership, because a datacenter with active groups is reachable only through another site", "to", to)
+			if err := l.Raft.TransferLeadership(ctx, forestall.ServerID(to)); err != nil {
+				l.Log.Warn("the leadership was not transferred", "err", err)
 			}
 		}
 		wait = outOfReachAfter / 2
@@ -52,19 +52,19 @@ func (s *logReplica) followDemand(ctx context.Context) {
 }
 
 // betterLeader returns the ID of a voter through which more demand would be served, or "".
-func (s *logReplica) betterLeader(ctx context.Context, ids []string, voters []sites.Server) string {
-	demand := sites.DemandOf(s.Raft.State())
+func (l *logReplica) betterLeader(ctx context.Context, ids []string, voters []sites.Server) string {
+	demand := sites.DemandOf(l.Raft.State())
 	if demand.Served(voters) == demand.Served(reaching(voters, ids, ids)) {
 		return ""
 	}
-	asked := map[string]bool{s.federation.cfg.Name: true}
+	asked := map[string]bool{l.participant.cfg.Name: true}
 	for i, v := range voters {
 		if !v.Healthy || asked[v.Site] {
 			continue
 		}
 		asked[v.Site] = true
-		r, err := s.federation.describe(ctx, s.member(ids[i]), &forestallpb.DescribeLogRequest{Probe: ids})
-		_, now := s.voterView(outOfReachAfter) // the link may be back
+		r, err := l.participant.describe(ctx, l.member(ids[i]), &forestallpb.DescribeLogRequest{Probe: ids})
+		_, now := l.voterView(outOfReachAfter) // the link may be back
 		if err == nil && demand.ServedAfterTransfer(v, reaching(voters, ids, r.GetReached())) > demand.Served(now) {
 			return ids[i]
 		}
@@ -82,8 +82,8 @@ func reaching(voters []sites.Server, ids, reached []string) []sites.Server {
 }
 
 // member returns the member of the federation log with a Raft ID, or the zero value.
-func (s *logReplica) member(id string) wan.Member {
-	for _, m := range s.Raft.Servers() {
+func (l *logReplica) member(id string) wan.Member {
+	for _, m := range l.Raft.Servers() {
 		if string(m.ID) == id {
 			return wan.ParseMember(m.Address)
 		}
@@ -92,18 +92,18 @@ func (s *logReplica) member(id string) wan.Member {
 }
 
 // probeMembers returns the members of the federation log among ids that respond to this server.
-func (s *logReplica) probeMembers(ctx context.Context, ids []string) []string {
+func (l *logReplica) probeMembers(ctx context.Context, ids []string) []string {
 	ctx, cancel := context.WithTimeout(ctx, outOfReachAfter)
 	defer cancel()
 	var probes sync.WaitGroup
-	members := s.Raft.Servers()
+	members := l.Raft.Servers()
 	reached := make([]string, len(members))
 	for i, m := range members {
 		if !slices.Contains(ids, string(m.ID)) {
 			continue
 		}
 		probes.Go(func() {
-			if r, _ := s.federation.describe(ctx, wan.ParseMember(m.Address), &forestallpb.DescribeLogRequest{}); r.GetId() == string(m.ID) {
+			if r, _ := l.participant.describe(ctx, wan.ParseMember(m.Address), &forestallpb.DescribeLogRequest{}); r.GetId() == string(m.ID) {
 				reached[i] = r.GetId()
 			}
 		})
@@ -114,17 +114,17 @@ func (s *logReplica) probeMembers(ctx context.Context, ids []string) []string {
 
 // passLeadership ends a witness's leadership, so that its own loss causes no election. It
 // waits briefly for the datacenter with the most demand to respond.
-func (s *logReplica) passLeadership(ctx context.Context) {
+func (l *logReplica) passLeadership(ctx context.Context) {
 	for began := time.Now(); ; {
-		demand, waited := sites.DemandOf(s.Raft.State()), time.Since(began)
-		ids, voters := s.voterView(min(waited, outOfReachAfter))
+		demand, waited := sites.DemandOf(l.Raft.State()), time.Since(began)
+		ids, voters := l.voterView(min(waited, outOfReachAfter))
 		to, i := "", demand.Successor(voters)
 		if i >= 0 && waited < 5*outOfReachAfter { // after that, any voter is better than the witness
 			to = ids[i]
 		}
 		ideal := demand.Successor(reaching(voters, ids, ids))
 		ready := waited >= outOfReachAfter || ideal < 0 || i >= 0 && demand[voters[i].Site] == demand[voters[ideal].Site]
-		if ready && s.Raft.TransferLeadership(ctx, forestall.ServerID(to)) == nil || !backoff.Sleep(ctx, 25*time.Millisecond) {
+		if ready && l.Raft.TransferLeadership(ctx, forestall.ServerID(to)) == nil || !backoff.Sleep(ctx, 25*time.Millisecond) {
 			return
 		}
 	}

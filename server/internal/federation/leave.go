@@ -15,54 +15,54 @@ import (
 	"github.com/forestall/forestall/server/internal/federation/wan"
 )
 
-func (a federationAPI) LeaveFederation(ctx context.Context, r *forestallpb.LeaveFederationRequest) (*forestallpb.LeaveFederationResponse, error) {
-	name, actor := cmp.Or(r.GetDatacenter(), a.cfg.Name), rpc.CallerOf(ctx).Name
-	return &forestallpb.LeaveFederationResponse{}, a.exclusively(ctx, func() error {
-		record := a.record()
+func (svc service) LeaveFederation(ctx context.Context, r *forestallpb.LeaveFederationRequest) (*forestallpb.LeaveFederationResponse, error) {
+	name, actor := cmp.Or(r.GetDatacenter(), svc.cfg.Name), rpc.CallerOf(ctx).Name
+	return &forestallpb.LeaveFederationResponse{}, svc.exclusively(ctx, func() error {
+		record := svc.record()
 		switch {
-		case len(record.Unconfirmed) > 0 && name == a.cfg.Name && r.GetForce() && a.leader().Address == "": // the rest of the federation is lost
-			return a.forgetMembership(ctx, actor)
+		case len(record.Unconfirmed) > 0 && name == svc.cfg.Name && r.GetForce() && svc.leader().Address == "": // the rest of the federation is lost
+			return svc.forgetMembership(ctx, actor)
 		case len(record.Unconfirmed) > 0:
-			return fmt.Errorf("%w: %s", forestall.ErrRefused, a.rejoinAdvice())
+			return fmt.Errorf("%w: %s", forestall.ErrRefused, svc.rejoinAdvice())
 		case record.ID == "":
 			return errNotFederated
 		case record.Datacenter(name) == nil:
 			return fmt.Errorf("datacenter %q: %w; see forestall datacenter list", name, forestall.ErrUnknown)
-		case name == a.cfg.Name && !r.GetForce():
-			if err := a.reclaim(ctx, map[forestall.GroupID]time.Time{}, 0); err != nil {
+		case name == svc.cfg.Name && !r.GetForce():
+			if err := svc.reclaim(ctx, map[forestall.GroupID]time.Time{}, 0); err != nil {
 				return err
 			}
 		}
 		// With force, the state machine decides which resources of a lost datacenter it can forget.
-		if lost := r.GetForce() && !a.reachable(name); !lost {
-			if err := a.checkUnused(func(e forestall.EnvironmentID) bool { return a.State().DatacenterOf(e) == name }); err != nil {
+		if lost := r.GetForce() && !svc.reachable(name); !lost {
+			if err := svc.checkUnused(func(e forestall.EnvironmentID) bool { return svc.State().DatacenterOf(e) == name }); err != nil {
 				return err
 			}
 		}
 		others := slices.ContainsFunc(record.Datacenters, func(d fsm.Datacenter) bool { return d.Name != name && !d.Witness })
-		if name != a.cfg.Name || others && !r.GetForce() {
-			if err := a.remove(ctx, actor, name); err != nil || name != a.cfg.Name {
+		if name != svc.cfg.Name || others && !r.GetForce() {
+			if err := svc.remove(ctx, actor, name); err != nil || name != svc.cfg.Name {
 				return err
 			}
 		}
-		return a.forgetMembership(ctx, actor)
+		return svc.forgetMembership(ctx, actor)
 	})
 }
 
-func (f *Participant) forgetMembership(ctx context.Context, actor string) error {
-	return f.changeLocal(ctx, actor, "left the federation", func(record *fsm.Federation) error {
+func (p *Participant) forgetMembership(ctx context.Context, actor string) error {
+	return p.changeLocal(ctx, actor, "left the federation", func(record *fsm.Federation) error {
 		*record = fsm.Federation{Index: record.Index}
 		return nil
 	})
 }
 
-// remove takes a datacenter's environments and votes away, and then its membership.
-func (f *Participant) remove(ctx context.Context, actor, name string) error {
-	err := changeRecord(ctx, f.State, func(c fsm.PutFederation) error {
-		log, commands := f.State(), []fsm.Command{c}
+// remove removes a datacenter's environments and votes, and then its membership.
+func (p *Participant) remove(ctx context.Context, actor, name string) error {
+	err := changeRecord(ctx, p.State, func(c fsm.PutFederation) error {
+		log, commands := p.State(), []fsm.Command{c}
 		for n := range log.Nodes() {
 			if log.DatacenterOf(n.Environment) == name {
-				commands = append(commands, fsm.DeleteNode{ID: n.ID, Gone: !f.reachable(name)})
+				commands = append(commands, fsm.DeleteNode{ID: n.ID, Gone: !p.reachable(name)})
 			}
 		}
 		for e := range log.Environments() {
@@ -70,7 +70,7 @@ func (f *Participant) remove(ctx context.Context, actor, name string) error {
 				commands = append(commands, fsm.DeleteEnvironment{ID: e.ID})
 			}
 		}
-		return f.commit(ctx, actor, commands...)
+		return p.commit(ctx, actor, commands...)
 	}, func(r *fsm.Federation) error {
 		if d := r.Datacenter(name); d != nil {
 			d.Leaving = true
@@ -81,22 +81,22 @@ func (f *Participant) remove(ctx context.Context, actor, name string) error {
 		return err
 	}
 	// A server that has been removed no longer receives the log, so it asks the others.
-	if !f.await(ctx, func() bool { return f.removed(ctx, name) }) {
+	if !p.await(ctx, func() bool { return p.removed(ctx, name) }) {
 		return fmt.Errorf("%w: the servers of %s are still members of the federation log; repeat the command", forestall.ErrUnavailable, name)
 	}
 	return nil
 }
 
-// removed reports whether a server of another datacenter knows that name has no votes left.
-func (f *Participant) removed(ctx context.Context, name string) bool {
-	if name != f.cfg.Name {
-		return f.record().Datacenter(name) == nil
+// removed reports whether a server of another datacenter confirms that name has no votes left.
+func (p *Participant) removed(ctx context.Context, name string) bool {
+	if name != p.cfg.Name {
+		return p.record().Datacenter(name) == nil
 	}
-	return slices.ContainsFunc(f.alive(), func(m wan.Member) bool {
+	return slices.ContainsFunc(p.alive(), func(m wan.Member) bool {
 		if m.Datacenter == name {
 			return false
 		}
-		r, err := f.describe(ctx, m, &forestallpb.DescribeLogRequest{})
+		r, err := p.describe(ctx, m, &forestallpb.DescribeLogRequest{})
 		if err != nil {
 			return errors.Is(err, forestall.ErrPermissionDenied)
 		}

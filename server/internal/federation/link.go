@@ -19,25 +19,25 @@ import (
 	"github.com/forestall/forestall/server/internal/federation/wan"
 )
 
-// federationLink serves the other servers of the federation.
-type federationLink struct {
+// linkService serves the other servers of the federation.
+type linkService struct {
 	forestallpb.UnimplementedFederationLinkServer
 	log *logReplica
 }
 
 // caller returns the calling datacenter. Its connection may have outlived its membership.
-func (l federationLink) caller(ctx context.Context) (*fsm.Datacenter, error) {
-	if d := l.log.federation.record().Datacenter(wan.Caller(ctx)); d != nil {
+func (l linkService) caller(ctx context.Context) (*fsm.Datacenter, error) {
+	if d := l.log.participant.record().Datacenter(wan.Caller(ctx)); d != nil {
 		return d, nil
 	}
 	return nil, convert.Status(fmt.Errorf("%w: %s is not a member of the federation", forestall.ErrPermissionDenied, wan.Caller(ctx))).Err()
 }
 
-func (l federationLink) DescribeLog(ctx context.Context, r *forestallpb.DescribeLogRequest) (*forestallpb.DescribeLogResponse, error) {
+func (l linkService) DescribeLog(ctx context.Context, r *forestallpb.DescribeLogRequest) (*forestallpb.DescribeLogResponse, error) {
 	if _, err := l.caller(ctx); err != nil {
 		return nil, err
 	}
-	out := &forestallpb.DescribeLogResponse{Id: string(l.log.ID), ClusterRules: uint32(l.log.federation.local.Raft.State().Cluster().Rules)}
+	out := &forestallpb.DescribeLogResponse{Id: string(l.log.ID), ClusterRules: uint32(l.log.participant.local.Raft.State().Cluster().Rules)}
 	out.LastTerm, out.LastIndex = l.log.Raft.LastEntry()
 	for _, m := range l.log.Raft.Servers() {
 		if out.Members = append(out.Members, string(m.ID)); m.Voter {
@@ -46,12 +46,12 @@ func (l federationLink) DescribeLog(ctx context.Context, r *forestallpb.Describe
 	}
 	out.Reached = l.log.probeMembers(ctx, r.GetProbe())
 	if r.GetStatus() {
-		out.Status = l.log.describeFederation(r.GetEvacuate())
+		out.Status = l.log.status(r.GetEvacuate())
 	}
 	return out, nil
 }
 
-func (l federationLink) ProposeEntry(ctx context.Context, r *forestallpb.ProposeEntryRequest) (*forestallpb.ProposeEntryResponse, error) {
+func (l linkService) ProposeEntry(ctx context.Context, r *forestallpb.ProposeEntryRequest) (*forestallpb.ProposeEntryResponse, error) {
 	if _, err := l.caller(ctx); err != nil {
 		return nil, err
 	}
@@ -79,12 +79,12 @@ const linkTimeout = 3 * time.Second
 
 // propose commits a request to the federation log. If it returns an error, the outcome is
 // unknown.
-func (f *Participant) propose(ctx context.Context, r fsm.Request) (res fsm.Result, err error) {
+func (p *Participant) propose(ctx context.Context, r fsm.Request) (res fsm.Result, err error) {
 	entry, err := fsm.EncodeEntry(fsm.Entry{Requests: []fsm.Request{r}})
 	if err != nil {
 		return fsm.Result{Err: err}, nil
 	}
-	conn, err := f.toLeader(wan.Link)
+	conn, err := p.toLeader(wan.Link)
 	if err != nil {
 		return res, err
 	}
@@ -98,14 +98,14 @@ func (f *Participant) propose(ctx context.Context, r fsm.Request) (res fsm.Resul
 	if err := proto.Unmarshal(out.GetRefusal(), &refusal); err != nil {
 		return res, err
 	}
-	for wait := 0; wait < 50 && f.State().Index() < out.GetIndex(); wait++ { // so that callers usually read their write
+	for wait := 0; wait < 50 && p.State().Index() < out.GetIndex(); wait++ { // so that callers usually read their write
 		backoff.Sleep(ctx, 20*time.Millisecond)
 	}
 	return fsm.Result{Index: out.GetIndex(), Err: convert.FromError(status.ErrorProto(&refusal))}, nil
 }
 
-func (f *Participant) commit(ctx context.Context, actor string, commands ...fsm.Command) error {
-	res, err := f.propose(ctx, fsm.Request{Actor: actor, Commands: commands})
+func (p *Participant) commit(ctx context.Context, actor string, commands ...fsm.Command) error {
+	res, err := p.propose(ctx, fsm.Request{Actor: actor, Commands: commands})
 	if err != nil {
 		return err
 	}
@@ -113,11 +113,11 @@ func (f *Participant) commit(ctx context.Context, actor string, commands ...fsm.
 }
 
 // describe asks a server for its view of the federation log.
-func (f *Participant) describe(ctx context.Context, m wan.Member, r *forestallpb.DescribeLogRequest) (*forestallpb.DescribeLogResponse, error) {
+func (p *Participant) describe(ctx context.Context, m wan.Member, r *forestallpb.DescribeLogRequest) (*forestallpb.DescribeLogResponse, error) {
 	if m.Address == "" {
-		return nil, errNoFederationLeader
+		return nil, errNoLeader
 	}
-	conn, err := f.network.Client(wan.Link, m.Datacenter, m.Address)
+	conn, err := p.network.Client(wan.Link, m.Datacenter, m.Address)
 	if err != nil {
 		return nil, err
 	}
@@ -128,7 +128,7 @@ func (f *Participant) describe(ctx context.Context, m wan.Member, r *forestallpb
 }
 
 // Relay gives each of a datacenter's agents a session with the leader of the federation log.
-func (l federationLink) Relay(stream forestallpb.FederationLink_RelayServer) error {
+func (l linkService) Relay(stream forestallpb.FederationLink_RelayServer) error {
 	from, err := l.caller(stream.Context())
 	if err != nil {
 		return err

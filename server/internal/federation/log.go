@@ -28,76 +28,76 @@ const crossSiteTerms = 1_000_000
 // logReplica is this server's replica of the federation log.
 type logReplica struct {
 	*replica.Replica
-	federation *Participant
-	pool       *gossip.Gossip // the WAN pool
-	backend    *backend.Backend
+	participant *Participant
+	pool        *gossip.Gossip // the WAN pool
+	backend     *backend.Backend
 }
 
 // openLog opens the federation log.
-func (f *Participant) openLog(record fsm.Federation, self wan.Member, pool *gossip.Gossip) (_ *logReplica, err error) {
-	s := &logReplica{federation: f, pool: pool}
-	s.Replica, err = replica.New(replica.Config{
-		ID: forestall.ServerID(self.ID()), CrossSite: f.State, Peers: f.local.Peers,
-		Registry: prometheus.NewRegistry(), Log: f.local.Log.With("log", sites.LogName),
+func (p *Participant) openLog(record fsm.Federation, self wan.Member, pool *gossip.Gossip) (_ *logReplica, err error) {
+	l := &logReplica{participant: p, pool: pool}
+	l.Replica, err = replica.New(replica.Config{
+		ID: forestall.ServerID(self.ID()), CrossSite: p.State, Peers: p.local.Peers,
+		Registry: prometheus.NewRegistry(), Log: p.local.Log.With("log", sites.LogName),
 		Servers: func() []string { return nil },
 		Alive: func(id forestall.ServerID) bool {
-			return slices.ContainsFunc(f.alive(), func(m wan.Member) bool { return m.ID() == string(id) })
+			return slices.ContainsFunc(p.alive(), func(m wan.Member) bool { return m.ID() == string(id) })
 		},
 		Applied: func(events []forestall.Event) {
-			f.cfg.Audit(events)
-			notify(f.logChanged)
+			p.cfg.Audit(events)
+			notify(p.logChanged)
 		},
 	})
 	if err != nil {
 		return nil, err
 	}
-	s.backend = backend.New(s.Replica, backend.Config{
+	l.backend = backend.New(l.Replica, backend.Config{
 		Members: noGossip{}, CrossSite: backend.NoCrossSite{},
 		Revoked: func(rpc.Caller) bool { return false }, // the caller's datacenter checks credentials
 	})
-	rc := f.raftConfig(self.ID(), s.OnApply)
-	rc.Stream, rc.Locate = f.network.Raft(generationOf(record), self), locateInPool(pool)
-	if err = s.Open(rc); err != nil {
+	rc := p.raftConfig(self.ID(), l.OnApply)
+	rc.Stream, rc.Locate = p.network.Raft(generationOf(record), self), locateInPool(pool)
+	if err = l.Open(rc); err != nil {
 		return nil, errors.Join(err, rc.Stream.Close())
 	}
-	started, err := s.Raft.HasState()
+	started, err := l.Raft.HasState()
 	if err == nil && !started && record.Seed == self.ID() && record.Synced == 0 {
-		err = s.Raft.Bootstrap([]consensus.Server{{ID: rc.ID, Address: self.String()}})
+		err = l.Raft.Bootstrap([]consensus.Server{{ID: rc.ID, Address: self.String()}})
 	}
 	if err != nil {
-		return nil, errors.Join(err, s.Raft.Close())
+		return nil, errors.Join(err, l.Raft.Close())
 	}
-	return s, nil
+	return l, nil
 }
 
-// leadFederation is one leadership of the federation log.
-func (s *logReplica) leadFederation(ctx context.Context, term uint64) error {
-	local := s.federation.local
+// lead runs one leadership of the federation log.
+func (l *logReplica) lead(ctx context.Context, term uint64) error {
+	local := l.participant.local
 
-	for s.Raft.State().ClusterID() == "" {
+	for l.Raft.State().ClusterID() == "" {
 		// Only the first generation and a rebuilt one begin with an empty log.
-		r, founder := s.federation.record(), local.Raft.State().Cluster()
-		err := s.Raft.Commit(ctx, fsm.ActorLeader,
+		r, founder := l.participant.record(), local.Raft.State().Cluster()
+		err := l.Raft.Commit(ctx, fsm.ActorLeader,
 			fsm.InitCluster{ID: sites.LogName, LeaseTTL: founder.LeaseTTL, Rules: founder.Rules},
 			fsm.PutFederation{Federation: fsm.Federation{ID: r.ID, Datacenters: r.Datacenters, Log: true, Rebuilding: r.Generation > 1}})
 		if err != nil && !backoff.Sleep(ctx, time.Second) {
 			return nil
 		}
 	}
-	if s.federation.cfg.Witness {
-		s.passLeadership(ctx)
+	if l.participant.cfg.Witness {
+		l.passLeadership(ctx)
 		return nil
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	var running sync.WaitGroup
 	defer running.Wait()
 	defer cancel()
-	running.Go(func() { s.keepVoters(ctx) })
-	running.Go(func() { s.followDemand(ctx) })
-	running.Go(func() { s.evacuate(ctx) })
-	running.Go(func() { s.raiseLogVersion(ctx) })
-	return s.Lead(ctx, crossSiteTerms+term, replica.Duties{
-		Cluster: sites.LogName, CA: s.federation.cfg.CA, StillDelegated: s.federation.StillDelegated,
+	running.Go(func() { l.maintainMembers(ctx) })
+	running.Go(func() { l.followDemand(ctx) })
+	running.Go(func() { l.evacuate(ctx) })
+	running.Go(func() { l.raiseLogVersion(ctx) })
+	return l.Lead(ctx, crossSiteTerms+term, replica.Duties{
+		Cluster: sites.LogName, CA: l.participant.cfg.CA, StillDelegated: l.participant.StillDelegated,
 	})
 }
 

@@ -19,11 +19,11 @@ import (
 	"github.com/forestall/forestall/server/internal/federation/wan"
 )
 
-// crossSiteAPI returns the API of the federation log. The servers of all datacenters may
+// newAPIServer returns the API of the federation log. The servers of all datacenters may
 // forward calls to it, but a witness may not.
-func (s *logReplica) crossSiteAPI() *grpc.Server {
-	api, _ := rpc.New(rpc.Config{Backend: logAPI{Backend: s.backend, log: s}, Log: s.Log, Metrics: s.Registry, Identify: func(ctx context.Context) (rpc.Caller, bool) {
-		d := s.federation.record().Datacenter(wan.Caller(ctx))
+func (l *logReplica) newAPIServer() *grpc.Server {
+	api, _ := rpc.New(rpc.Config{Backend: logAPI{Backend: l.backend, log: l}, Log: l.Log, Metrics: l.Registry, Identify: func(ctx context.Context) (rpc.Caller, bool) {
+		d := l.participant.record().Datacenter(wan.Caller(ctx))
 		return rpc.Caller{Name: wan.Caller(ctx), Role: rpc.RoleServer}, d != nil && !d.Witness
 	}})
 	return api
@@ -53,7 +53,7 @@ var _ interface {
 	rpc.ProtectionReporter
 } = logAPI{}
 
-func (a logAPI) Datacenter() string { return a.log.federation.Datacenter() }
+func (a logAPI) Datacenter() string { return a.log.participant.Datacenter() }
 
 func (a logAPI) Federation() forestallpb.FederationServer {
 	return forestallpb.UnimplementedFederationServer{}
@@ -61,12 +61,13 @@ func (a logAPI) Federation() forestallpb.FederationServer {
 
 func (a logAPI) AddCrossSite(context.Context, string, proto.Message, proto.Message) {}
 
-// ResolveSpec gives names without a datacenter that of the caller.
+// ResolveSpec qualifies environment names without a datacenter with the caller's datacenter.
 func (a logAPI) ResolveSpec(ctx context.Context, spec forestall.GroupSpec) (forestall.GroupSpec, error) {
 	return crossSiteSpec(a.log.Raft.State(), wan.Caller(ctx), spec)
 }
 
-// Route forwards nothing. It gives names without a datacenter that of the caller.
+// Route never forwards a call. It qualifies environment names without a datacenter with the
+// caller's datacenter.
 func (a logAPI) Route(ctx context.Context, _, method string, req any) (grpc.ClientConnInterface, error) {
 	if !slices.Contains(crossSiteMethods, path.Base(method)) {
 		return nil, errDatacenterOnly(path.Base(method))
@@ -121,7 +122,8 @@ func (datacenterOnly) SignIn(context.Context, string) (forestall.JoinToken, stri
 	return forestall.JoinToken{}, "", errDatacenterOnly("SignIn")
 }
 
-// noGossip implements backend.Members. Only a datacenter's own servers know these details.
+// noGossip implements backend.Members for the federation log, which has no gossip data about
+// servers or agents.
 type noGossip struct{}
 
 func (noGossip) Serves() error                                { return nil }

@@ -39,48 +39,48 @@ func renameMove(req any, rename sites.Rename) forestall.EnvironmentID {
 
 // foreignMove reports whether req is about the move of another datacenter's environment. It
 // removes this datacenter's name from the environments in req.
-func (f *Participant) foreignMove(s fsm.State, req any) bool {
+func (p *Participant) foreignMove(s fsm.State, req any) bool {
 	e := renameMove(req, func(e forestall.EnvironmentID) forestall.EnvironmentID {
 		if _, own := s.Environment(e); own {
 			return e
 		}
-		return f.unqualified(e)
+		return p.unqualified(e)
 	})
 	_, own := s.Environment(e)
-	return !own && f.State().DatacenterOf(e) != ""
+	return !own && p.State().DatacenterOf(e) != ""
 }
 
 // LatestMove returns the latest move of a local environment in this server's copy of the
 // federation log, or the zero value.
-func (f *Participant) LatestMove(e forestall.EnvironmentID) fsm.Move {
-	m, _ := f.State().LatestMove(f.qualified(e))
+func (p *Participant) LatestMove(e forestall.EnvironmentID) fsm.Move {
+	m, _ := p.State().LatestMove(p.qualified(e))
 	return m
 }
 
 // Hosts reports whether cross-site groups may run in a local environment.
-func (f *Participant) Hosts(e forestall.EnvironmentID) bool {
-	record := f.record()
+func (p *Participant) Hosts(e forestall.EnvironmentID) bool {
+	record := p.record()
 	return len(record.Shared) > 0 && slices.Contains(record.Environments, e)
 }
 
 // StartMove repeats a request on the federation log, and adds the result to the local one.
 // A failure is a warning, because the local groups must not depend on the WAN.
-func (f *Participant) StartMove(ctx context.Context, w rpc.Write, r fsm.MoveRequest, local *forestallpb.EnvironmentMove) *forestallpb.EnvironmentMove {
-	log := f.State()
-	if !f.Hosts(r.Environment) && !f.LatestMove(r.Environment).Evacuated {
+func (p *Participant) StartMove(ctx context.Context, w rpc.Write, r fsm.MoveRequest, local *forestallpb.EnvironmentMove) *forestallpb.EnvironmentMove {
+	log := p.State()
+	if !p.Hosts(r.Environment) && !p.LatestMove(r.Environment).Evacuated {
 		return local
 	}
 	request := &forestallpb.StartEnvironmentMoveRequest{
-		Id: r.ID, Environment: string(f.qualified(r.Environment)), Kind: string(r.Kind), To: string(sites.Resolve(log, f.cfg.Name)(r.To)),
+		Id: r.ID, Environment: string(p.qualified(r.Environment)), Kind: string(r.Kind), To: string(sites.Resolve(log, p.cfg.Name)(r.To)),
 		AcceptDataLoss: r.AcceptDataLoss, Reason: r.Reason, RequestId: w.RequestID, ValidateOnly: w.ValidateOnly,
 	}
 	for _, id := range r.PoweredOff {
-		if n, _ := log.Node(id); log.DatacenterOf(n.Environment) == f.cfg.Name {
+		if n, _ := log.Node(id); log.DatacenterOf(n.Environment) == p.cfg.Name {
 			request.PoweredOff = append(request.PoweredOff, string(id))
 		}
 	}
 	var response *forestallpb.StartEnvironmentMoveResponse
-	conn, err := f.toLeader(wan.Log)
+	conn, err := p.toLeader(wan.Log)
 	if err == nil {
 		ctx, cancel := context.WithTimeout(ctx, backend.MoveChecksWithin)
 		defer cancel()
@@ -92,48 +92,51 @@ func (f *Participant) StartMove(ctx context.Context, w rpc.Write, r fsm.MoveRequ
 	return bulkmove.Merge(local, response.GetMove())
 }
 
-func (f *Participant) GetMove(ctx context.Context, e forestall.EnvironmentID, id, consistency string) *forestallpb.EnvironmentMove {
-	if id == "" || !f.Hosts(e) {
+// GetMove returns the cross-site part of a local environment's move, or nil.
+func (p *Participant) GetMove(ctx context.Context, e forestall.EnvironmentID, id, consistency string) *forestallpb.EnvironmentMove {
+	if id == "" || !p.Hosts(e) {
 		return nil
 	}
-	request := &forestallpb.GetEnvironmentMoveRequest{Environment: string(f.qualified(e)), Id: id, Consistency: consistency}
-	return f.localNames(readLog(ctx, f, forestallpb.EnvironmentMoves_GetEnvironmentMove_FullMethodName, request, &forestallpb.GetEnvironmentMoveResponse{}).GetMove())
+	request := &forestallpb.GetEnvironmentMoveRequest{Environment: string(p.qualified(e)), Id: id, Consistency: consistency}
+	return p.localNames(readLog(ctx, p, forestallpb.EnvironmentMoves_GetEnvironmentMove_FullMethodName, request, &forestallpb.GetEnvironmentMoveResponse{}).GetMove())
 }
 
-func (f *Participant) ListMoves(ctx context.Context, consistency string) []*forestallpb.EnvironmentMove {
-	if len(f.State().Moves()) == 0 {
+// ListMoves returns the moves in the federation log.
+func (p *Participant) ListMoves(ctx context.Context, consistency string) []*forestallpb.EnvironmentMove {
+	if len(p.State().Moves()) == 0 {
 		return nil
 	}
 	request := &forestallpb.ListEnvironmentMovesRequest{Consistency: consistency}
-	all := readLog(ctx, f, forestallpb.EnvironmentMoves_ListEnvironmentMoves_FullMethodName, request, &forestallpb.ListEnvironmentMovesResponse{}).GetMoves()
+	all := readLog(ctx, p, forestallpb.EnvironmentMoves_ListEnvironmentMoves_FullMethodName, request, &forestallpb.ListEnvironmentMovesResponse{}).GetMoves()
 	for _, m := range all {
-		f.localNames(m)
+		p.localNames(m)
 	}
 	return all
 }
 
-func (f *Participant) CancelMove(ctx context.Context, w rpc.Write, e forestall.EnvironmentID) (*forestallpb.EnvironmentMove, error) {
+// CancelMove cancels the cross-site part of a local environment's move.
+func (p *Participant) CancelMove(ctx context.Context, w rpc.Write, e forestall.EnvironmentID) (*forestallpb.EnvironmentMove, error) {
 	var response *forestallpb.CancelEnvironmentMoveResponse
-	conn, err := f.toLeader(wan.Log)
+	conn, err := p.toLeader(wan.Log)
 	if err == nil {
-		request := &forestallpb.CancelEnvironmentMoveRequest{Environment: string(f.qualified(e)), Reason: w.Reason, RequestId: w.RequestID}
+		request := &forestallpb.CancelEnvironmentMoveRequest{Environment: string(p.qualified(e)), Reason: w.Reason, RequestId: w.RequestID}
 		response, err = forestallpb.NewEnvironmentMovesClient(conn).CancelEnvironmentMove(ctx, request)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("cancel the move of the cross-site groups: %w", err)
 	}
-	return f.localNames(response.GetMove()), nil
+	return p.localNames(response.GetMove()), nil
 }
 
-func (f *Participant) localNames(m *forestallpb.EnvironmentMove) *forestallpb.EnvironmentMove {
+func (p *Participant) localNames(m *forestallpb.EnvironmentMove) *forestallpb.EnvironmentMove {
 	if m != nil {
-		m.Environment = string(f.unqualified(forestall.EnvironmentID(m.GetEnvironment())))
+		m.Environment = string(p.unqualified(forestall.EnvironmentID(m.GetEnvironment())))
 	}
 	return m
 }
 
 // HasEnvironment reports whether the federation log has an environment of that name.
-func (f *Participant) HasEnvironment(e forestall.EnvironmentID) bool {
-	_, shared := f.State().Environment(e)
+func (p *Participant) HasEnvironment(e forestall.EnvironmentID) bool {
+	_, shared := p.State().Environment(e)
 	return shared
 }

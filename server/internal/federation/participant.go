@@ -34,7 +34,7 @@ import (
 
 // Config holds what a server contributes to a federation.
 type Config struct {
-	// Name is that of this datacenter.
+	// Name is the name of this datacenter.
 	Name    string
 	DataDir string
 	// Address is where other servers reach this one.
@@ -78,28 +78,28 @@ type Participant struct {
 
 // New returns the participant of the server whose own log is local.
 func New(local *replica.Replica, cfg Config) *Participant {
-	f := &Participant{
+	p := &Participant{
 		cfg: cfg, local: local,
 		localChanged: make(chan struct{}, 1), logChanged: make(chan struct{}, 1), changing: make(chan struct{}, 1),
 	}
-	f.relay.Config = relay.Config{
-		Local: func() fsm.State { return local.Raft.State() }, Log: f.State, SendTo: local.Agents.SendTo, Observer: observer{f}, Logger: local.Log,
+	p.relay.Config = relay.Config{
+		Local: func() fsm.State { return local.Raft.State() }, Log: p.State, SendTo: local.Agents.SendTo, Observer: observer{p}, Logger: local.Log,
 	}
-	f.network = &wan.Network{Certificate: cfg.Identity.Certificate, Bundle: f.bundle, Dial: cfg.Dial}
+	p.network = &wan.Network{Certificate: cfg.Identity.Certificate, Bundle: p.bundle, Dial: cfg.Dial}
 	if cfg.Dial == nil {
-		f.network.Dial = new(net.Dialer).DialContext
+		p.network.Dial = new(net.Dialer).DialContext
 	}
-	return f
+	return p
 }
 
 // Network returns the part of the server's port that other datacenters use.
-func (f *Participant) Network() *wan.Network { return f.network }
+func (p *Participant) Network() *wan.Network { return p.network }
 
 // Relay returns the relay for this datacenter's agents.
-func (f *Participant) Relay() *relay.Relay { return &f.relay }
+func (p *Participant) Relay() *relay.Relay { return &p.relay }
 
 // LocalChanged must be called after each entry of the datacenter's own log.
-func (f *Participant) LocalChanged() { notify(f.localChanged) }
+func (p *Participant) LocalChanged() { notify(p.localChanged) }
 
 // Tags of the WAN gossip pool.
 const (
@@ -109,23 +109,23 @@ const (
 )
 
 // record returns this datacenter's federation record.
-func (f *Participant) record() fsm.Federation { return f.local.Raft.State().Federation() }
+func (p *Participant) record() fsm.Federation { return p.local.Raft.State().Federation() }
 
 // State returns this server's copy of the federation log, which may be stale or empty.
-func (f *Participant) State() fsm.State {
-	if log := f.log.Load(); log != nil {
+func (p *Participant) State() fsm.State {
+	if log := p.log.Load(); log != nil {
 		return log.Raft.State()
 	}
 	return fsm.New()
 }
 
-func (f *Participant) bundle(datacenter string) string {
-	d := f.record().Datacenter(datacenter)
+func (p *Participant) bundle(datacenter string) string {
+	d := p.record().Datacenter(datacenter)
 	if d == nil {
 		return ""
 	}
-	if datacenter == f.cfg.Name {
-		if own, err := f.cfg.Identity.TrustBundle(); err == nil {
+	if datacenter == p.cfg.Name {
+		if own, err := p.cfg.Identity.TrustBundle(); err == nil {
 			return own
 		}
 	}
@@ -140,10 +140,10 @@ func notify(c chan<- struct{}) {
 }
 
 // exclusively runs change while no other change of membership or transfer is running.
-func (f *Participant) exclusively(ctx context.Context, change func() error) error {
+func (p *Participant) exclusively(ctx context.Context, change func() error) error {
 	select {
-	case f.changing <- struct{}{}:
-		defer func() { <-f.changing }()
+	case p.changing <- struct{}{}:
+		defer func() { <-p.changing }()
 		return change()
 	case <-ctx.Done():
 		return fmt.Errorf("another change of the federation is running: %w", forestall.ErrBusy)
@@ -152,24 +152,24 @@ func (f *Participant) exclusively(ctx context.Context, change func() error) erro
 
 // Run keeps the federation log open while the cluster is a member. A failure of that log never
 // stops the server, because local groups do not depend on it.
-func (f *Participant) Run(ctx context.Context, api *grpc.Server) {
-	defer f.network.Close()
+func (p *Participant) Run(ctx context.Context, api *grpc.Server) {
+	defer p.network.Close()
 	for ctx.Err() == nil {
-		record := f.record()
+		record := p.record()
 		session, end := context.WithCancel(ctx)
 		var running sync.WaitGroup
 		running.Go(func() {
-			for err := f.takePart(session, record, api); err != nil && session.Err() == nil; err = f.takePart(session, record, api) {
-				f.local.Log.Error("the federation log failed on this server; local groups are not affected", "err", err)
+			for err := p.runGeneration(session, record, api); err != nil && session.Err() == nil; err = p.runGeneration(session, record, api) {
+				p.local.Log.Error("the federation log failed on this server; local groups are not affected", "err", err)
 				backoff.Sleep(session, 5*time.Second)
 			}
 		})
 		// While the local log is being replayed, the record may be older than the files.
-		stored, _ := f.readMembership()
-		for now := record; ctx.Err() == nil && generationOf(now) == generationOf(record) && (record.Index >= stored.Index || now.Index < stored.Index); now = f.record() {
+		stored, _ := p.readMembership()
+		for now := record; ctx.Err() == nil && generationOf(now) == generationOf(record) && (record.Index >= stored.Index || now.Index < stored.Index); now = p.record() {
 			select {
 			case <-ctx.Done():
-			case <-f.localChanged:
+			case <-p.localChanged:
 			}
 		}
 		end()
@@ -181,36 +181,36 @@ func generationOf(r fsm.Federation) string {
 	return fmt.Sprintf("%s %d %s", r.ID, r.Generation, r.Seed)
 }
 
-// takePart serves one generation of the federation log until ctx ends.
-func (f *Participant) takePart(ctx context.Context, record fsm.Federation, api *grpc.Server) (err error) {
-	self, member, err := f.prepare(record)
+// runGeneration serves one generation of the federation log until ctx ends.
+func (p *Participant) runGeneration(ctx context.Context, record fsm.Federation, api *grpc.Server) (err error) {
+	self, member, err := p.prepare(record)
 	if err != nil || !member || ctx.Err() != nil {
 		return err
 	}
 	defer func() {
 		if errors.Is(err, consensus.ErrPossiblyCorrupt) {
-			err = errors.Join(err, f.setAside())
+			err = errors.Join(err, p.setAside())
 		}
 	}()
 	key := sha256.Sum256([]byte(record.ID)) // memberlist requires a key; TLS protects the pool
 	pool, err := gossip.Open(gossip.Config{
 		Name: self.Datacenter + "." + self.Server, Cluster: sites.LogName, Bind: self.Address, Advertise: self.Address, Key: key[:],
 		Tags: map[string]string{tagMember: self.String(), tagGeneration: fmt.Sprint(record.Generation), tagSeed: record.Seed},
-		Log:  f.local.Log.With("log", sites.LogName), Transport: f.network.Gossip(), Snapshot: f.path(""),
+		Log:  p.local.Log.With("log", sites.LogName), Transport: p.network.Gossip(), Snapshot: p.path(""),
 	})
 	if err != nil {
 		return err
 	}
-	log, err := f.openLog(record, self, pool)
+	log, err := p.openLog(record, self, pool)
 	if err != nil {
 		return errors.Join(err, pool.Close())
 	}
-	f.log.Store(log)
-	defer f.log.Store(nil)
+	p.log.Store(log)
+	defer p.log.Store(nil)
 
 	link := grpc.NewServer(grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: 10 * time.Second}))
-	forestallpb.RegisterFederationLinkServer(link, federationLink{log: log})
-	logAPI := log.crossSiteAPI()
+	forestallpb.RegisterFederationLinkServer(link, linkService{log: log})
+	logAPI := log.newAPIServer()
 	ctx, cancel := context.WithCancel(ctx)
 	var running sync.WaitGroup
 	defer running.Wait()
@@ -218,26 +218,26 @@ func (f *Participant) takePart(ctx context.Context, record fsm.Federation, api *
 	defer link.Stop()
 	defer logAPI.Stop()
 	for protocol, server := range map[string]*grpc.Server{wan.API: api, wan.Log: logAPI, wan.Link: link} {
-		l := f.network.Listen(protocol)
+		l := p.network.Listen(protocol)
 		defer l.Close()
 		running.Go(func() { _ = server.Serve(l) }) // returns when l is closed
 	}
 	running.Go(func() { _ = pool.Run(ctx) })
-	running.Go(func() { f.joinPool(ctx, pool) })
-	running.Go(func() { f.confirmCopy(ctx) })
-	return log.Raft.Run(ctx, log.leadFederation)
+	running.Go(func() { p.joinPool(ctx, pool) })
+	running.Go(func() { p.confirmCopy(ctx) })
+	return log.Raft.Run(ctx, log.lead)
 }
 
 // joinPool contacts the members' servers that the WAN pool does not list as alive.
-func (f *Participant) joinPool(ctx context.Context, pool *gossip.Gossip) {
+func (p *Participant) joinPool(ctx context.Context, pool *gossip.Gossip) {
 	for turn := 0; backoff.Sleep(ctx, 500*time.Millisecond); turn++ {
-		missing := f.local.Addresses() // the record is outdated if these servers have moved
-		for _, d := range f.record().Datacenters {
-			if d.Name != f.cfg.Name {
+		missing := p.local.Addresses() // the record is outdated if these servers have moved
+		for _, d := range p.record().Datacenters {
+			if d.Name != p.cfg.Name {
 				missing = append(missing, d.Servers...)
 			}
 		}
-		for _, m := range f.alive() {
+		for _, m := range p.alive() {
 			missing = slices.DeleteFunc(missing, func(address string) bool { return address == m.Address })
 		}
 		if len(missing) > 0 {
@@ -247,8 +247,8 @@ func (f *Participant) joinPool(ctx context.Context, pool *gossip.Gossip) {
 }
 
 // pool returns the live members of the WAN pool that belong to the federation.
-func (f *Participant) pool() []gossip.Member {
-	log, record := f.log.Load(), f.record()
+func (p *Participant) pool() []gossip.Member {
+	log, record := p.log.Load(), p.record()
 	if log == nil {
 		return nil
 	}
@@ -257,33 +257,33 @@ func (f *Participant) pool() []gossip.Member {
 	})
 }
 
-func (f *Participant) alive() (all []wan.Member) {
-	for _, m := range f.pool() {
+func (p *Participant) alive() (all []wan.Member) {
+	for _, m := range p.pool() {
 		all = append(all, wan.ParseMember(m.Tags[tagMember]))
 	}
 	return all
 }
 
-func (f *Participant) reachable(datacenter string) bool {
-	return datacenter == f.cfg.Name || slices.ContainsFunc(f.alive(), func(m wan.Member) bool { return m.Datacenter == datacenter })
+func (p *Participant) reachable(datacenter string) bool {
+	return datacenter == p.cfg.Name || slices.ContainsFunc(p.alive(), func(m wan.Member) bool { return m.Datacenter == datacenter })
 }
 
 // leader returns the leader of the federation log, or the zero value.
-func (f *Participant) leader() wan.Member {
+func (p *Participant) leader() wan.Member {
 	var address string
-	if log := f.log.Load(); log != nil {
+	if log := p.log.Load(); log != nil {
 		_, address = log.Raft.Leader()
 	}
 	return wan.ParseMember(address)
 }
 
-var errNoFederationLeader = fmt.Errorf("%w: no leader of the federation log is reachable; see forestall federation status", forestall.ErrUnavailable)
+var errNoLeader = fmt.Errorf("%w: no leader of the federation log is reachable; see forestall federation status", forestall.ErrUnavailable)
 
 // toLeader returns a connection to the leader of the federation log.
-func (f *Participant) toLeader(protocol string) (*grpc.ClientConn, error) {
-	m := f.leader()
+func (p *Participant) toLeader(protocol string) (*grpc.ClientConn, error) {
+	m := p.leader()
 	if m.Address == "" {
-		return nil, errNoFederationLeader
+		return nil, errNoLeader
 	}
-	return f.network.Client(protocol, m.Datacenter, m.Address)
+	return p.network.Client(protocol, m.Datacenter, m.Address)
 }

@@ -50,24 +50,24 @@ func TestFederationCachesOnlyEpochChecks(t *testing.T) {
 }
 
 func TestFederationFlippedBitInMembershipChangesRaftID(t *testing.T) {
-	f := &Participant{local: &replica.Replica{Config: replica.Config{ID: "s1"}}, cfg: Config{Name: "east", DataDir: t.TempDir()}}
+	p := &Participant{local: &replica.Replica{Config: replica.Config{ID: "s1"}}, cfg: Config{Name: "east", DataDir: t.TempDir()}}
 	id := func() string {
-		self, _, err := f.prepare(fsm.Federation{ID: "f", Generation: 2, Seed: "west/s1/a", Index: 5})
+		self, _, err := p.prepare(fsm.Federation{ID: "f", Generation: 2, Seed: "west/s1/a", Index: 5})
 		if err != nil {
 			t.Fatal(err)
 		}
 		return self.ID()
 	}
 	first := id()
-	if _, open, err := f.prepare(fsm.Federation{ID: "f", Generation: 1, Seed: "west/s2/a", Index: 4}); open || err != nil || id() != first {
+	if _, open, err := p.prepare(fsm.Federation{ID: "f", Generation: 1, Seed: "west/s2/a", Index: 4}); open || err != nil || id() != first {
 		t.Fatalf("replaying an old record changed the log (%v)", err)
 	}
-	b, err := os.ReadFile(f.path("member.json"))
+	b, err := os.ReadFile(p.path("member.json"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	b[len(b)/2] ^= 1
-	if err := os.WriteFile(f.path("member.json"), b, 0o600); err != nil || id() == first {
+	if err := os.WriteFile(p.path("member.json"), b, 0o600); err != nil || id() == first {
 		t.Errorf("the server kept its ID (%v)", err)
 	}
 }

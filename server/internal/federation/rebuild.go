@@ -25,38 +25,38 @@ const allLost = "all"
 
 // rebuildLog starts a generation of the federation log without a copy of the previous one. A
 // datacenter that was restored without its membership founds a new federation in this way.
-func (f *Participant) rebuildLog(ctx context.Context, actor, reason string) error {
-	record := f.record()
-	self, err := f.describeSelf()
+func (p *Participant) rebuildLog(ctx context.Context, actor, reason string) error {
+	record := p.record()
+	self, err := p.describeSelf()
 	if err != nil {
 		return err
 	}
-	if err := f.local.Raft.State().MayWrite(fsm.PutFederation{Federation: fsm.Federation{Rebuilding: true}}); err != nil {
+	if err := p.local.Raft.State().MayWrite(fsm.PutFederation{Federation: fsm.Federation{Rebuilding: true}}); err != nil {
 		return err
 	}
 	for _, d := range record.Datacenters {
-		if _, complete := sites.Newest(f.copies(ctx, d.Name, d.Servers)); complete && !d.Witness {
+		if _, complete := sites.Newest(p.copies(ctx, d.Name, d.Servers)); complete && !d.Witness {
 			return fmt.Errorf("%w: %s has a complete copy of the federation log; run there: forestall federation recover --lost DATACENTER", forestall.ErrRefused, d.Name)
 		}
 	}
-	return f.changeLocal(ctx, actor, fmt.Sprintf("the federation log is rebuilt from the nodes: %.1024s", reason), func(next *fsm.Federation) error {
+	return p.changeLocal(ctx, actor, fmt.Sprintf("the federation log is rebuilt from the nodes: %.1024s", reason), func(next *fsm.Federation) error {
 		if next.ID == "" {
 			next.ID, next.Datacenters = raftlog.RandomID(16), []fsm.Datacenter{self}
 		}
-		next.Generation, next.Seed, next.Synced = max(next.Generation, 1)+1, f.newID(), 0
+		next.Generation, next.Seed, next.Synced = max(next.Generation, 1)+1, p.newID(), 0
 		return nil
 	})
 }
 
 // seedsRebuild reports whether rebuildLog chose this server to start the generation of record.
-func (f *Participant) seedsRebuild(record fsm.Federation) bool {
+func (p *Participant) seedsRebuild(record fsm.Federation) bool {
 	seed := wan.ParseMember(record.Seed)
-	return record.Generation > 1 && record.Synced == 0 && seed.Datacenter == f.cfg.Name && seed.Server == string(f.local.ID)
+	return record.Generation > 1 && record.Synced == 0 && seed.Datacenter == p.cfg.Name && seed.Server == string(p.local.ID)
 }
 
 // markReported records that the rebuild no longer waits for a datacenter.
-func (f *Participant) markReported(ctx context.Context, actor, datacenter, message string) error {
-	return f.changeLog(ctx, actor, message, func(r *fsm.Federation) error {
+func (p *Participant) markReported(ctx context.Context, actor, datacenter, message string) error {
+	return p.changeLog(ctx, actor, message, func(r *fsm.Federation) error {
 		if r.Rebuilding && !slices.Contains(r.Reported, datacenter) {
 			r.Reported = append(r.Reported, datacenter)
 		}
@@ -82,9 +82,9 @@ func needsInventories(log fsm.State) bool {
 }
 
 // noteInventory keeps the cross-site part of an agent's first message.
-func (f *Participant) noteInventory(node forestall.NodeID, h *forestallpb.Hello) {
-	local := f.local.Raft.State()
-	if !needsInventories(f.State()) || len(local.Delegations()) > 0 { // the groups are about to be given up
+func (p *Participant) noteInventory(node forestall.NodeID, h *forestallpb.Hello) {
+	local := p.local.Raft.State()
+	if !needsInventories(p.State()) || len(local.Delegations()) > 0 { // the groups are about to be given up
 		return
 	}
 	h = proto.CloneOf(h)
@@ -92,7 +92,7 @@ func (f *Participant) noteInventory(node forestall.NodeID, h *forestallpb.Hello)
 		// A group that was assumed has this datacenter's names.
 		var spec forestall.GroupSpec
 		if r := x.GetResource(); local.Shares(forestall.GroupID(r.GetGroup())) && r.GetEnvironment() == h.GetEnvironment() && json.Unmarshal(x.GetSpec(), &spec) == nil {
-			r.Environment, x.Spec = string(f.qualified(forestall.EnvironmentID(r.GetEnvironment()))), agentlink.SpecJSON(sites.Rename(f.qualified).Spec(spec))
+			r.Environment, x.Spec = string(p.qualified(forestall.EnvironmentID(r.GetEnvironment()))), agentlink.SpecJSON(sites.Rename(p.qualified).Spec(spec))
 		}
 	}
 	groups := admission.CrossSiteGroups(h)
@@ -100,29 +100,29 @@ func (f *Participant) noteInventory(node forestall.NodeID, h *forestallpb.Hello)
 		return !slices.Contains(groups, forestall.GroupID(x.GetResource().GetGroup()))
 	})
 	h.Cluster, h.CrossSite = sites.LogName, nil
-	f.inventories.mu.Lock()
-	defer f.inventories.mu.Unlock()
-	if f.inventories.byNode == nil {
-		f.inventories.byNode = map[forestall.NodeID]*inventory{}
+	p.inventories.mu.Lock()
+	defer p.inventories.mu.Unlock()
+	if p.inventories.byNode == nil {
+		p.inventories.byNode = map[forestall.NodeID]*inventory{}
 	}
-	f.inventories.byNode[node] = &inventory{generation: generationOf(f.record()), hello: h}
+	p.inventories.byNode[node] = &inventory{generation: generationOf(p.record()), hello: h}
 }
 
 // inventoryOf returns a node's inventory for the current generation of the log, or nil.
-func (f *Participant) inventoryOf(node forestall.NodeID) *inventory {
-	f.inventories.mu.Lock()
-	defer f.inventories.mu.Unlock()
-	if x := f.inventories.byNode[node]; x != nil && x.generation == generationOf(f.record()) {
+func (p *Participant) inventoryOf(node forestall.NodeID) *inventory {
+	p.inventories.mu.Lock()
+	defer p.inventories.mu.Unlock()
+	if x := p.inventories.byNode[node]; x != nil && x.generation == generationOf(p.record()) {
 		return x
 	}
 	return nil
 }
 
 // missingInventory describes what keeps this datacenter's report incomplete, or returns "".
-func (f *Participant) missingInventory() string {
-	local, log := f.local.Raft.State(), f.State()
+func (p *Participant) missingInventory() string {
+	local, log := p.local.Raft.State(), p.State()
 	for n := range local.Nodes() {
-		x := f.inventoryOf(n.ID)
+		x := p.inventoryOf(n.ID)
 		published, _ := log.Node(n.ID)
 		switch {
 		case x == nil && n.Recovery == forestall.NodeExcluded:
@@ -139,20 +139,20 @@ func (f *Participant) missingInventory() string {
 
 // reportInventories commits new inventories to the federation log, and then completes this
 // datacenter's part of a rebuild.
-func (f *Participant) reportInventories(ctx context.Context) error {
-	local, log := f.local.Raft.State(), f.State()
+func (p *Participant) reportInventories(ctx context.Context) error {
+	local, log := p.local.Raft.State(), p.State()
 	if !needsInventories(log) {
 		return nil
 	}
-	complete := f.missingInventory() == ""
+	complete := p.missingInventory() == ""
 	for n := range local.Nodes() {
-		x := f.inventoryOf(n.ID)
-		if published, _ := f.State().Node(n.ID); x == nil || x.committed || !x.hello.GetComplete() || published.InstanceID != n.InstanceID || x.hello.GetInstanceId() != n.InstanceID {
+		x := p.inventoryOf(n.ID)
+		if published, _ := p.State().Node(n.ID); x == nil || x.committed || !x.hello.GetComplete() || published.InstanceID != n.InstanceID || x.hello.GetInstanceId() != n.InstanceID {
 			continue
 		}
 		found, err := admission.Inventory(n.ID, n.Key, x.hello)
 		if err == nil {
-			err = f.commit(ctx, fsm.ActorLeader, fsm.NoteHoldings{Node: n.ID, Holdings: found})
+			err = p.commit(ctx, fsm.ActorLeader, fsm.NoteHoldings{Node: n.ID, Holdings: found})
 		}
 		if err != nil {
 			return err
@@ -162,15 +162,15 @@ func (f *Participant) reportInventories(ctx context.Context) error {
 	if !complete {
 		return nil
 	}
-	return f.markReported(ctx, fsm.ActorLeader, f.cfg.Name, f.cfg.Name+" reported its cross-site resources")
+	return p.markReported(ctx, fsm.ActorLeader, p.cfg.Name, p.cfg.Name+" reported its cross-site resources")
 }
 
 // rebuildAdvice describes the next step of a rebuild, or returns "" if there is none.
-func (f *Participant) rebuildAdvice() string {
-	log := f.State()
+func (p *Participant) rebuildAdvice() string {
+	log := p.State()
 	switch waiting, groups := log.Unreported(), log.Recovering(); {
-	case slices.Contains(waiting, f.cfg.Name):
-		return strings.TrimSuffix("the federation log is being rebuilt and is waiting for "+f.cfg.Name+": "+f.missingInventory(), ": ")
+	case slices.Contains(waiting, p.cfg.Name):
+		return strings.TrimSuffix("the federation log is being rebuilt and is waiting for "+p.cfg.Name+": "+p.missingInventory(), ": ")
 	case len(waiting) > 0:
 		return fmt.Sprintf("the federation log is being rebuilt and is waiting for %s; restore that datacenter, or if all its hosts are powered off, run: forestall federation recover --lost %s", strings.Join(waiting, ", "), waiting[0])
 	case len(groups) > 0:

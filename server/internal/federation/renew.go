@@ -20,17 +20,17 @@ import (
 
 // routeRenewal returns the connection on which to forward a lease request for a cross-site group, or
 // nil if this datacenter's leader must see it first.
-func (f *Participant) routeRenewal(ctx context.Context, req *forestallpb.RenewRequest) (grpc.ClientConnInterface, error) {
+func (p *Participant) routeRenewal(ctx context.Context, req *forestallpb.RenewRequest) (grpc.ClientConnInterface, error) {
 	id, unassumed := forestall.GroupID(req.GetGroup()), false
-	if _, delegated := f.State().Delegated(id); delegated && req.GetResource() != "" {
-		if f.behind() {
+	if _, delegated := p.State().Delegated(id); delegated && req.GetResource() != "" {
+		if p.isFollower() {
 			return nil, nil
 		}
-		s, err := f.local.Raft.Read(ctx, consensus.Linearizable)
+		s, err := p.local.Raft.Read(ctx, consensus.Linearizable)
 		unassumed = err == nil && s.Shares(id)
 	}
-	conn, err := f.toLeader(wan.Log)
-	return renewals{conn, &f.epochs, unassumed}, err
+	conn, err := p.toLeader(wan.Log)
+	return renewals{conn, &p.epochs, unassumed}, err
 }
 
 // epochCache lets all routers of a datacenter share one epoch check across the WAN.

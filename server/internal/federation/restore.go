@@ -16,37 +16,38 @@ import (
 const reportWithin = 10 * time.Minute
 
 // confirmGroups checks the unconfirmed names of a restored state against the federation log.
-func (f *Participant) confirmGroups(ctx context.Context) error {
-	ids := f.record().Unconfirmed
-	if len(ids) == 0 || !f.State().Federation().Log {
+func (p *Participant) confirmGroups(ctx context.Context) error {
+	ids := p.record().Unconfirmed
+	if len(ids) == 0 || !p.State().Federation().Log {
 		return nil
 	}
-	if err := f.catchUp(ctx); err != nil {
+	if err := p.catchUp(ctx); err != nil {
 		return err
 	}
-	return f.changeLocal(ctx, fsm.ActorLeader, "", func(r *fsm.Federation) error {
-		*r = sites.Confirm(f.local.Raft.State(), f.State(), ids)
+	return p.changeLocal(ctx, fsm.ActorLeader, "", func(r *fsm.Federation) error {
+		*r = sites.Confirm(p.local.Raft.State(), p.State(), ids)
 		return nil
 	})
 }
 
-// catchUp returns nil if this server's copy of the federation log has all that was committed before
-// the call. A new copy is first replayed. An entry that changes nothing shows when it is current.
-func (f *Participant) catchUp(ctx context.Context) error {
-	res, err := f.propose(ctx, fsm.Request{Actor: fsm.ActorLeader, Commands: []fsm.Command{fsm.PutFederation{Federation: f.State().Federation()}}})
-	if err == nil && (res.Index == 0 || f.State().Index() < res.Index) {
+// catchUp returns nil if this server's copy of the federation log has every entry that was
+// committed before the call. A new copy must replay the log first, so catchUp commits an entry
+// without effect and checks that it has arrived.
+func (p *Participant) catchUp(ctx context.Context) error {
+	res, err := p.propose(ctx, fsm.Request{Actor: fsm.ActorLeader, Commands: []fsm.Command{fsm.PutFederation{Federation: p.State().Federation()}}})
+	if err == nil && (res.Index == 0 || p.State().Index() < res.Index) {
 		return fmt.Errorf("%w: this server's copy of the federation log is behind", forestall.ErrUnavailable)
 	}
 	return err
 }
 
 // rejoinAdvice describes how a restored datacenter gets its cross-site groups back.
-func (f *Participant) rejoinAdvice() string {
-	record := f.record()
-	problem := fmt.Sprintf("%s was restored and has not reached the federation log, which manages %s", f.cfg.Name, strings.Join(sites.Retype[string](record.Unconfirmed), ", "))
-	remedy := "check the other datacenters, and without a witness run there: forestall federation recover --lost " + f.cfg.Name
+func (p *Participant) rejoinAdvice() string {
+	record := p.record()
+	problem := fmt.Sprintf("%s was restored and has not reached the federation log, which manages %s", p.cfg.Name, strings.Join(sites.Retype[string](record.Unconfirmed), ", "))
+	remedy := "check the other datacenters, and without a witness run there: forestall federation recover --lost " + p.cfg.Name
 	if record.ID == "" {
-		remedy = "to rejoin, run in another datacenter: forestall federation token " + f.cfg.Name + ", and then here: forestall federation join"
+		remedy = "to rejoin, run in another datacenter: forestall federation token " + p.cfg.Name + ", and then here: forestall federation join"
 	}
 	return problem + "; " + remedy + "; if every datacenter has lost its servers, run in one of them: forestall federation recover --lost all"
 }

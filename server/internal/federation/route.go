@@ -19,13 +19,13 @@ import (
 )
 
 // Datacenter implements rpc.FederationBackend.
-func (f *Participant) Datacenter() string { return f.cfg.Name }
+func (p *Participant) Datacenter() string { return p.cfg.Name }
 
 // Route implements rpc.FederationBackend. A call about a cross-site group goes to the leader of
 // the federation log.
-func (f *Participant) Route(ctx context.Context, datacenter, method string, req any) (grpc.ClientConnInterface, error) {
-	s := f.local.Raft.State()
-	here := datacenter == "" || datacenter == f.cfg.Name
+func (p *Participant) Route(ctx context.Context, datacenter, method string, req any) (grpc.ClientConnInterface, error) {
+	s := p.local.Raft.State()
+	here := datacenter == "" || datacenter == p.cfg.Name
 	if here && s.Federation().ID == "" {
 		return nil, nil
 	}
@@ -33,26 +33,26 @@ func (f *Participant) Route(ctx context.Context, datacenter, method string, req 
 	switch {
 	case datacenter == sites.LogName && !supported:
 		return nil, errDatacenterOnly(path.Base(method))
-	case here && !(supported && f.concerns(s, req)):
+	case here && !(supported && p.isCrossSite(s, req)):
 		return nil, nil
 	case !here && (datacenter != sites.LogName || s.Federation().ID == ""):
-		return f.toDatacenter(datacenter)
+		return p.toDatacenter(datacenter)
 	}
-	if r, ok := req.(*forestallpb.GetGroupRequest); ok && r.GetConsistency() != string(rpc.Linearizable) && f.leader().Address == "" {
-		conn, err := f.network.Client(wan.Log, f.cfg.Name, f.cfg.Address)
+	if r, ok := req.(*forestallpb.GetGroupRequest); ok && r.GetConsistency() != string(rpc.Linearizable) && p.leader().Address == "" {
+		conn, err := p.network.Client(wan.Log, p.cfg.Name, p.cfg.Address)
 		return lastKnown{conn}, err
 	}
 	if r, ok := req.(interface{ GetConsistency() string }); ok && r.GetConsistency() == string(rpc.Stale) {
-		return f.network.Client(wan.Log, f.cfg.Name, f.cfg.Address)
+		return p.network.Client(wan.Log, p.cfg.Name, p.cfg.Address)
 	}
 	if r, renews := req.(*forestallpb.RenewRequest); renews {
-		return f.routeRenewal(ctx, r)
+		return p.routeRenewal(ctx, r)
 	}
-	return f.toLeader(wan.Log)
+	return p.toLeader(wan.Log)
 }
 
-// concerns reports whether a request is about a cross-site group.
-func (f *Participant) concerns(s fsm.State, req any) bool {
+// isCrossSite reports whether a request is about a cross-site group.
+func (p *Participant) isCrossSite(s fsm.State, req any) bool {
 	var name string
 	switch r := req.(type) {
 	case *forestallpb.PlanRequest:
@@ -61,12 +61,12 @@ func (f *Participant) concerns(s fsm.State, req any) bool {
 		return s.Shares(forestall.GroupID(r.GetSpec().GetId()))
 	case *forestallpb.ClearStormRequest:
 		_, own := s.Environment(forestall.EnvironmentID(r.GetEnvironment()))
-		return !own && f.State().DatacenterOf(forestall.EnvironmentID(r.GetEnvironment())) != ""
+		return !own && p.State().DatacenterOf(forestall.EnvironmentID(r.GetEnvironment())) != ""
 	case *forestallpb.StartEnvironmentMoveRequest, *forestallpb.GetEnvironmentMoveRequest, *forestallpb.CancelEnvironmentMoveRequest:
-		return f.foreignMove(s, req)
+		return p.foreignMove(s, req)
 	case *forestallpb.GetNodeRequest:
 		_, own := s.Node(forestall.NodeID(r.GetId()))
-		_, shared := f.State().Node(forestall.NodeID(r.GetId()))
+		_, shared := p.State().Node(forestall.NodeID(r.GetId()))
 		return !own && shared
 	case interface{ GetGroup() string }:
 		return s.Shares(forestall.GroupID(r.GetGroup()))
@@ -83,14 +83,15 @@ func (f *Participant) concerns(s fsm.State, req any) bool {
 		}
 	}
 	// An operation may be too new for this server's copy, but its ID starts with its group.
-	return !hasObject(s, name) && (hasObject(f.State(), name) ||
-		slices.ContainsFunc(s.SharedGroups(), func(g forestall.GroupID) bool { return strings.HasPrefix(name+"-", string(g)+"-") }) && !f.behind())
+	return !hasObject(s, name) && (hasObject(p.State(), name) ||
+		slices.ContainsFunc(s.SharedGroups(), func(g forestall.GroupID) bool { return strings.HasPrefix(name+"-", string(g)+"-") }) && !p.isFollower())
 }
 
-// behind reports whether this server may lack local objects. The local leader then decides.
-func (f *Participant) behind() bool {
-	leader, _ := f.local.Raft.Leader()
-	return leader != "" && leader != f.local.ID
+// isFollower reports whether another server leads this datacenter. This server may then lack
+// local objects, so the leader must decide.
+func (p *Participant) isFollower() bool {
+	leader, _ := p.local.Raft.Leader()
+	return leader != "" && leader != p.local.ID
 }
 
 func hasObject(s fsm.State, name string) bool {
@@ -102,17 +103,17 @@ func hasObject(s fsm.State, name string) bool {
 }
 
 // toDatacenter returns a connection to the API of another datacenter.
-func (f *Participant) toDatacenter(name string) (grpc.ClientConnInterface, error) {
-	if f.record().Datacenter(name) == nil {
+func (p *Participant) toDatacenter(name string) (grpc.ClientConnInterface, error) {
+	if p.record().Datacenter(name) == nil {
 		return nil, fmt.Errorf("datacenter %q: %w; see forestall datacenter list", name, forestall.ErrUnknown)
 	}
-	for _, m := range f.alive() {
+	for _, m := range p.alive() {
 		if m.Datacenter != name {
 			continue
 		}
-		if conn, err := f.network.Client(wan.API, name, m.Address); err != nil || conn.GetState() != connectivity.TransientFailure {
+		if conn, err := p.network.Client(wan.API, name, m.Address); err != nil || conn.GetState() != connectivity.TransientFailure {
 			return conn, err
 		}
 	}
-	return nil, fmt.Errorf("%w: datacenter %s is unreachable from %s", forestall.ErrUnavailable, name, f.cfg.Name)
+	return nil, fmt.Errorf("%w: datacenter %s is unreachable from %s", forestall.ErrUnavailable, name, p.cfg.Name)
 }

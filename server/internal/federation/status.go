@@ -20,17 +20,17 @@ import (
 	"github.com/forestall/forestall/server/internal/federation/wan"
 )
 
-// describeFederation describes the federation log. Only its leader knows the replication lag and
+// status describes the federation log. Only its leader knows the replication lag and
 // the progress of evacuations. It also plans the evacuation of the datacenter named plan.
-func (s *logReplica) describeFederation(plan string) *forestallpb.GetFederationResponse {
-	log := s.Raft.State()
+func (l *logReplica) status(plan string) *forestallpb.GetFederationResponse {
+	log := l.Raft.State()
 	out := &forestallpb.GetFederationResponse{AutomaticFailover: log.Federation().Automatic}
-	if s.Raft.Leading() {
-		out.Leader = wan.ParseMember(string(s.ID)).Name()
+	if l.Raft.Leading() {
+		out.Leader = wan.ParseMember(string(l.ID)).Name()
 	}
 	for _, d := range log.Federation().Datacenters {
 		m := &forestallpb.Datacenter{Name: d.Name, Witness: d.Witness, Servers: int32(len(d.Servers)), Evacuated: d.Evacuation != nil}
-		for _, member := range s.Raft.Servers() {
+		for _, member := range l.Raft.Servers() {
 			if member.Voter && wan.ParseMember(member.Address).Datacenter == d.Name {
 				m.Voters++
 			}
@@ -41,13 +41,13 @@ func (s *logReplica) describeFederation(plan string) *forestallpb.GetFederationR
 			}
 		}
 		if out.Leader != "" && (m.Evacuated || d.Name == plan) {
-			m.Evacuation, _ = s.planEvacuation(d)
+			m.Evacuation, _ = l.planEvacuation(d)
 		}
 		out.Datacenters = append(out.Datacenters, m)
 	}
 	for g := range log.Groups() {
 		e := sites.Expose(log, g, time.Now(), func(id forestall.ResourceID) *forestall.DataState {
-			if o, ok := s.Evidence.Observed(id); ok && time.Since(o.At) <= evidence.TTL {
+			if o, ok := l.Evidence.Observed(id); ok && time.Since(o.At) <= evidence.TTL {
 				return o.Data
 			}
 			return nil
@@ -61,33 +61,33 @@ func (s *logReplica) describeFederation(plan string) *forestallpb.GetFederationR
 }
 
 // GetFederation falls back on this server's copy of the log if the leader is unreachable.
-func (a federationAPI) GetFederation(ctx context.Context, _ *forestallpb.GetFederationRequest) (*forestallpb.GetFederationResponse, error) {
-	out, record := &forestallpb.GetFederationResponse{}, a.record()
-	if r, err := a.describe(ctx, a.leader(), &forestallpb.DescribeLogRequest{Status: true}); err == nil {
+func (svc service) GetFederation(ctx context.Context, _ *forestallpb.GetFederationRequest) (*forestallpb.GetFederationResponse, error) {
+	out, record := &forestallpb.GetFederationResponse{}, svc.record()
+	if r, err := svc.describe(ctx, svc.leader(), &forestallpb.DescribeLogRequest{Status: true}); err == nil {
 		out = r.GetStatus()
-	} else if log := a.log.Load(); log != nil {
-		out = log.describeFederation("")
+	} else if log := svc.log.Load(); log != nil {
+		out = log.status("")
 	}
 	if len(out.Datacenters) == 0 {
 		for _, d := range record.Datacenters {
 			out.Datacenters = append(out.Datacenters, &forestallpb.Datacenter{Name: d.Name, Witness: d.Witness, Servers: int32(len(d.Servers))})
 		}
 	}
-	versions := a.memberVersions(ctx)
+	versions := svc.memberVersions(ctx)
 	for _, d := range out.Datacenters {
-		d.Reachable, d.Access, d.FeatureVersion = a.reachable(d.GetName()), record.Access[d.GetName()], uint32(versions[d.GetName()])
+		d.Reachable, d.Access, d.FeatureVersion = svc.reachable(d.GetName()), record.Access[d.GetName()], uint32(versions[d.GetName()])
 	}
-	out.FeatureVersion = uint32(a.State().Cluster().Rules)
-	out.Datacenter, out.Warnings = a.cfg.Name, a.problems()
-	for _, alert := range a.ownAlerts() {
+	out.FeatureVersion = uint32(svc.State().Cluster().Rules)
+	out.Datacenter, out.Warnings = svc.cfg.Name, svc.problems()
+	for _, alert := range svc.ownAlerts() {
 		out.Warnings = append(out.Warnings, alert.Summary)
 	}
 	return out, nil
 }
 
 // problems describes what limits the federation, other than outages.
-func (f *Participant) problems() (all []string) {
-	local, log := f.local.Raft.State(), f.State()
+func (p *Participant) problems() (all []string) {
+	local, log := p.local.Raft.State(), p.State()
 	if !log.Federation().Log {
 		return nil
 	}
@@ -95,41 +95,41 @@ func (f *Participant) problems() (all []string) {
 		all = append(all, "cross-site failover is manual: add a witness or a third datacenter to break ties")
 	}
 	for g := range log.Groups() {
-		if _, own := local.Group(g.Spec.ID); own && !f.assumed(g.Spec.ID) {
-			all = append(all, fmt.Sprintf("cross-site group %s cannot run in %s, which has a local group of that name; delete one of them", g.Spec.ID, f.cfg.Name))
+		if _, own := local.Group(g.Spec.ID); own && !p.assumed(g.Spec.ID) {
+			all = append(all, fmt.Sprintf("cross-site group %s cannot run in %s, which has a local group of that name; delete one of them", g.Spec.ID, p.cfg.Name))
 		}
 	}
 	_, warnings := sites.Publish(local, log)
-	return slices.Concat(all, f.delegationProblems(local, log), warnings)
+	return slices.Concat(all, p.delegationProblems(local, log), warnings)
 }
 
 // ownAlerts describes this datacenter's connection to the federation.
-func (f *Participant) ownAlerts() (all []forestall.Alert) {
-	record := f.record()
+func (p *Participant) ownAlerts() (all []forestall.Alert) {
+	record := p.record()
 	for _, d := range record.Datacenters {
-		if !f.reachable(d.Name) {
-			all = append(all, forestall.Alert{Name: "DatacenterUnreachable", Subject: d.Name, Severity: "warning", Summary: fmt.Sprintf("%s is unreachable from %s", d.Name, f.cfg.Name)})
+		if !p.reachable(d.Name) {
+			all = append(all, forestall.Alert{Name: "DatacenterUnreachable", Subject: d.Name, Severity: "warning", Summary: fmt.Sprintf("%s is unreachable from %s", d.Name, p.cfg.Name)})
 		}
 	}
-	if advice := f.rebuildAdvice(); advice != "" {
+	if advice := p.rebuildAdvice(); advice != "" {
 		all = append(all, forestall.Alert{Name: "StateRecovered", Subject: sites.LogName, Severity: "critical", Summary: advice})
 	}
 	switch {
-	case f.leader().Address != "":
+	case p.leader().Address != "":
 	case len(record.Unconfirmed) > 0:
-		all = append(all, forestall.Alert{Name: "FederationLeaderLost", Severity: "critical", Summary: f.rejoinAdvice()})
+		all = append(all, forestall.Alert{Name: "FederationLeaderLost", Severity: "critical", Summary: p.rejoinAdvice()})
 	case record.ID != "":
-		all = append(all, forestall.Alert{Name: "FederationLeaderLost", Severity: "critical", Summary: f.cfg.Name + " cannot reach a leader of the federation log, so only the cross-site groups that are delegated to it can fail over here; local groups are not affected"})
+		all = append(all, forestall.Alert{Name: "FederationLeaderLost", Severity: "critical", Summary: p.cfg.Name + " cannot reach a leader of the federation log, so only the cross-site groups that are delegated to it can fail over here; local groups are not affected"})
 	}
 	return all
 }
 
 // Alerts returns the alerts that a datacenter raises for the federation. They include
 // those of the cross-site groups, so that each datacenter's receivers get them.
-func (f *Participant) Alerts() []forestall.Alert {
-	all := append(f.ownAlerts(), f.isolationAlerts()...)
-	for _, a := range f.State().Alerts() {
-		if (a.Group != "" || a.Name == alerting.EnvironmentLost) && a.Ended.IsZero() && !f.assumed(a.Group) && !slices.ContainsFunc(all, func(own forestall.Alert) bool { return own.Key() == a.Key() }) {
+func (p *Participant) Alerts() []forestall.Alert {
+	all := append(p.ownAlerts(), p.isolationAlerts()...)
+	for _, a := range p.State().Alerts() {
+		if (a.Group != "" || a.Name == alerting.EnvironmentLost) && a.Ended.IsZero() && !p.assumed(a.Group) && !slices.ContainsFunc(all, func(own forestall.Alert) bool { return own.Key() == a.Key() }) {
 			all = append(all, forestall.Alert{Name: a.Name, Group: a.Group, Node: a.Node, Subject: a.Subject, Severity: a.Severity, Summary: a.Summary})
 		}
 	}
@@ -137,8 +137,8 @@ func (f *Participant) Alerts() []forestall.Alert {
 }
 
 // AddCrossSite implements rpc.FederationBackend. Cross-site items follow the local ones.
-func (f *Participant) AddCrossSite(ctx context.Context, method string, req, resp proto.Message) {
-	if f.record().ID == "" {
+func (p *Participant) AddCrossSite(ctx context.Context, method string, req, resp proto.Message) {
+	if p.record().ID == "" {
 		return
 	}
 	if r, ok := req.(interface{ GetGroup() string }); ok && r.GetGroup() != "" {
@@ -149,23 +149,23 @@ func (f *Participant) AddCrossSite(ctx context.Context, method string, req, resp
 	}
 	switch out := resp.(type) {
 	case *forestallpb.ListGroupsResponse:
-		out.Groups = append(out.Groups, readLog(ctx, f, method, req, out).GetGroups()...)
+		out.Groups = append(out.Groups, readLog(ctx, p, method, req, out).GetGroups()...)
 	case *forestallpb.ListResourcesResponse:
-		out.Resources = append(out.Resources, readLog(ctx, f, method, req, out).GetResources()...)
+		out.Resources = append(out.Resources, readLog(ctx, p, method, req, out).GetResources()...)
 	case *forestallpb.GetNodeResponse:
-		if more := readLog(ctx, f, method, req, out); f.State().DatacenterOf(forestall.EnvironmentID(more.GetNode().GetEnvironment())) == f.cfg.Name {
+		if more := readLog(ctx, p, method, req, out); p.State().DatacenterOf(forestall.EnvironmentID(more.GetNode().GetEnvironment())) == p.cfg.Name {
 			out.Resources = append(out.Resources, more.GetResources()...)
 		}
 	case *forestallpb.ListOperationsResponse:
-		out.Operations = append(out.Operations, readLog(ctx, f, method, req, out).GetOperations()...)
+		out.Operations = append(out.Operations, readLog(ctx, p, method, req, out).GetOperations()...)
 	case *forestallpb.ListHoldsResponse:
-		more := readLog(ctx, f, method, req, out)
-		out.Holds, out.Storms = append(out.Holds, f.unmirrored(more.GetHolds())...), append(out.Storms, more.GetStorms()...)
+		more := readLog(ctx, p, method, req, out)
+		out.Holds, out.Storms = append(out.Holds, p.unmirrored(more.GetHolds())...), append(out.Storms, more.GetStorms()...)
 	case *forestallpb.ListGroupSummariesResponse:
 		r, _ := proto.Clone(req).(*forestallpb.ListGroupSummariesRequest)
 		last := r.Offset+int32(len(out.Groups)) >= out.Total
 		r.Offset = max(0, r.Offset-out.Total)
-		more := readLog(ctx, f, method, r, out)
+		more := readLog(ctx, p, method, r, out)
 		if out.Total += more.GetTotal(); last {
 			out.Groups = append(out.Groups, more.GetGroups()...)
 		}
@@ -173,16 +173,16 @@ func (f *Participant) AddCrossSite(ctx context.Context, method string, req, resp
 			out.Groups = out.Groups[:min(size, len(out.Groups))]
 		}
 	case *forestallpb.GetStatusResponse:
-		f.addStatus(out, readLog(ctx, f, method, req, out))
+		p.addStatus(out, readLog(ctx, p, method, req, out))
 	}
 }
 
 // unmirrored omits the copies of this datacenter's own holds.
-func (f *Participant) unmirrored(holds []*forestallpb.Hold) []*forestallpb.Hold {
-	return slices.DeleteFunc(holds, func(h *forestallpb.Hold) bool { return strings.HasSuffix(h.GetActor(), " in "+f.cfg.Name) })
+func (p *Participant) unmirrored(holds []*forestallpb.Hold) []*forestallpb.Hold {
+	return slices.DeleteFunc(holds, func(h *forestallpb.Hold) bool { return strings.HasSuffix(h.GetActor(), " in "+p.cfg.Name) })
 }
 
-func (f *Participant) addStatus(out, more *forestallpb.GetStatusResponse) {
+func (p *Participant) addStatus(out, more *forestallpb.GetStatusResponse) {
 	add := func(into, from []*forestallpb.GroupsInState) []*forestallpb.GroupsInState {
 		for _, x := range from {
 			if i := slices.IndexFunc(into, func(y *forestallpb.GroupsInState) bool { return x.GetState() == y.GetState() }); i >= 0 {
@@ -194,17 +194,17 @@ func (f *Participant) addStatus(out, more *forestallpb.GetStatusResponse) {
 		return into
 	}
 	out.Groups, out.OperationsRunning = out.Groups+more.GetGroups(), out.OperationsRunning+more.GetOperationsRunning()
-	out.Holds, out.Storms = append(out.Holds, f.unmirrored(more.GetHolds())...), append(out.Storms, more.GetStorms()...)
+	out.Holds, out.Storms = append(out.Holds, p.unmirrored(more.GetHolds())...), append(out.Storms, more.GetStorms()...)
 	out.GroupStates, out.ConfigStates = add(out.GroupStates, more.GetGroupStates()), add(out.ConfigStates, more.GetConfigStates())
 	out.ProtectionStates = add(out.ProtectionStates, more.GetProtectionStates())
 	var names []string
-	for _, d := range f.record().Datacenters {
-		if !f.reachable(d.Name) {
+	for _, d := range p.record().Datacenters {
+		if !p.reachable(d.Name) {
 			d.Name += " (UNREACHABLE)"
 		}
 		names = append(names, d.Name)
 	}
-	out.Federation = append([]string{strings.Join(names, ", ")}, f.problems()...)
+	out.Federation = append([]string{strings.Join(names, ", ")}, p.problems()...)
 	if slices.ContainsFunc(more.GetGroupStates(), func(in *forestallpb.GroupsInState) bool { return in.GetState() == staleState }) {
 		out.Federation = append(out.Federation, "the state of cross-site groups is stale: the leader of the federation log is unreachable")
 	}
@@ -213,11 +213,11 @@ func (f *Participant) addStatus(out, more *forestallpb.GetStatusResponse) {
 // readLog repeats a read on the federation log, and returns all pages as one response of the same
 // type as like. If the leader is slow, it reads this server's copy: a WAN failure must not break
 // local lists.
-func readLog[M proto.Message](ctx context.Context, f *Participant, method string, req proto.Message, like M) (all M) {
-	if len(f.record().Shared) == 0 {
+func readLog[M proto.Message](ctx context.Context, p *Participant, method string, req proto.Message, like M) (all M) {
+	if len(p.record().Shared) == 0 {
 		return all
 	}
-	defer func() { omitAssumed(f.local.Raft.State(), all) }()
+	defer func() { omitAssumed(p.local.Raft.State(), all) }()
 	req = proto.Clone(req)
 	set := func(name protoreflect.Name, value string) {
 		if field := req.ProtoReflect().Descriptor().Fields().ByName(name); field != nil {
@@ -227,7 +227,7 @@ func readLog[M proto.Message](ctx context.Context, f *Participant, method string
 	read := func(from wan.Member) error {
 		ctx, cancel := context.WithTimeout(ctx, time.Second)
 		defer cancel()
-		conn, err := f.network.Client(wan.Log, from.Datacenter, from.Address)
+		conn, err := p.network.Client(wan.Log, from.Datacenter, from.Address)
 		all, _ = like.ProtoReflect().New().Interface().(M)
 		for set("page_token", ""); err == nil; {
 			page := like.ProtoReflect().New().Interface()
@@ -241,12 +241,12 @@ func readLog[M proto.Message](ctx context.Context, f *Participant, method string
 		}
 		return err
 	}
-	if leader := f.leader(); leader.Address != "" && read(leader) == nil {
+	if leader := p.leader(); leader.Address != "" && read(leader) == nil {
 		return all
 	}
 	set("consistency", string(rpc.Stale))
-	if err := read(wan.Member{Datacenter: f.cfg.Name, Address: f.cfg.Address}); err != nil {
-		f.local.Log.Debug("cross-site groups are missing from a response", "method", method, "err", err)
+	if err := read(wan.Member{Datacenter: p.cfg.Name, Address: p.cfg.Address}); err != nil {
+		p.local.Log.Debug("cross-site groups are missing from a response", "method", method, "err", err)
 	}
 	markStale(all)
 	return all

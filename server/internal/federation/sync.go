@@ -19,11 +19,11 @@ import (
 	"github.com/forestall/forestall/server/internal/federation/wan"
 )
 
-// Lead is the local leader's work for the federation. It keeps the two logs in step and relays
-// for the agents.
-func (f *Participant) Lead(ctx context.Context) error {
-	if f.cfg.Witness {
-		if err := f.joinAsWitness(ctx); err != nil {
+// Lead does the local leader's work for the federation. It keeps the two logs synchronized,
+// and relays for the agents.
+func (p *Participant) Lead(ctx context.Context) error {
+	if p.cfg.Witness {
+		if err := p.joinAsWitness(ctx); err != nil {
 			return err
 		}
 	}
@@ -32,15 +32,15 @@ func (f *Participant) Lead(ctx context.Context) error {
 	repeat := func(interval time.Duration, what string, work func() error) {
 		running.Go(func() {
 			for backoff.Sleep(ctx, interval) {
-				if f.record().ID == "" {
+				if p.record().ID == "" {
 					backoff.Sleep(ctx, time.Second)
 				} else if err := work(); err != nil {
-					f.local.Log.Debug("federation: "+what+" was interrupted", "err", err)
+					p.local.Log.Debug("federation: "+what+" was interrupted", "err", err)
 				}
 			}
 		})
 	}
-	repeat(100*time.Millisecond, "the relay", func() error { return f.relayTo(ctx, f.leader()) })
+	repeat(100*time.Millisecond, "the relay", func() error { return p.relayTo(ctx, p.leader()) })
 	type inputs struct {
 		local, log uint64
 		keepNodes  bool
@@ -48,31 +48,31 @@ func (f *Participant) Lead(ctx context.Context) error {
 	var published inputs
 	began := time.Now()
 	repeat(250*time.Millisecond, "publishing", func() (err error) {
-		local := f.local.Raft.State()
+		local := p.local.Raft.State()
 		restored := !local.Cluster().Known.IsZero()
-		if now := (inputs{local.Index(), f.State().Index(), restored && time.Since(began) < reportWithin}); now != published {
-			if err = f.publish(ctx, now.keepNodes); err == nil {
+		if now := (inputs{local.Index(), p.State().Index(), restored && time.Since(began) < reportWithin}); now != published {
+			if err = p.publish(ctx, now.keepNodes); err == nil {
 				published = now
 			}
 		}
 		return err
 	})
-	repeat(100*time.Millisecond, "delegation", func() error { return f.tendDelegations(ctx, began) })
+	repeat(100*time.Millisecond, "delegation", func() error { return p.reconcileDelegations(ctx, began) })
 	confined := map[forestall.GroupID]time.Time{}
 	repeat(time.Second, "upkeep", func() error {
-		return errors.Join(f.reportInventories(ctx), f.confirmGroups(ctx), f.publishSelf(ctx), f.exclusively(ctx, func() error {
-			return errors.Join(f.completeExport(ctx), f.reclaim(ctx, confined, reclaimAfter))
+		return errors.Join(p.reportInventories(ctx), p.confirmGroups(ctx), p.publishSelf(ctx), p.exclusively(ctx, func() error {
+			return errors.Join(p.completeExport(ctx), p.reclaim(ctx, confined, reclaimAfter))
 		}))
 	})
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-f.logChanged:
+		case <-p.logChanged:
 		case <-time.After(time.Second):
 		}
-		if err := f.follow(ctx); err != nil && ctx.Err() == nil {
-			f.local.Log.Warn("the federation record was not updated", "err", err)
+		if err := p.follow(ctx); err != nil && ctx.Err() == nil {
+			p.local.Log.Warn("the federation record was not updated", "err", err)
 		}
 	}
 }
@@ -92,33 +92,33 @@ func changeRecord(ctx context.Context, state func() fsm.State, commit func(fsm.P
 }
 
 // changeLocal changes this datacenter's record.
-func (f *Participant) changeLocal(ctx context.Context, actor, message string, change func(*fsm.Federation) error) error {
-	return changeRecord(ctx, f.local.Raft.State, func(c fsm.PutFederation) error {
-		c.Message, c.EpochFloor = message, f.State().Cluster().EpochFloor
-		return f.local.Raft.Commit(ctx, actor, c)
+func (p *Participant) changeLocal(ctx context.Context, actor, message string, change func(*fsm.Federation) error) error {
+	return changeRecord(ctx, p.local.Raft.State, func(c fsm.PutFederation) error {
+		c.Message, c.EpochFloor = message, p.State().Cluster().EpochFloor
+		return p.local.Raft.Commit(ctx, actor, c)
 	}, change)
 }
 
 // changeLog changes the record of the federation log.
-func (f *Participant) changeLog(ctx context.Context, actor, message string, change func(*fsm.Federation) error) error {
-	if !f.State().Federation().Log {
+func (p *Participant) changeLog(ctx context.Context, actor, message string, change func(*fsm.Federation) error) error {
+	if !p.State().Federation().Log {
 		return fmt.Errorf("%w: this server has no copy of the federation log yet", forestall.ErrUnavailable)
 	}
-	return changeRecord(ctx, f.State, func(c fsm.PutFederation) error {
+	return changeRecord(ctx, p.State, func(c fsm.PutFederation) error {
 		c.Message = message
-		return f.commit(ctx, actor, c)
+		return p.commit(ctx, actor, c)
 	}, change)
 }
 
 // follow copies the member list and the names of the cross-site groups to the local log. It also
 // adopts a newer generation, which another datacenter began while this one was lost.
-func (f *Participant) follow(ctx context.Context) error {
-	if f.record().ID == "" {
+func (p *Participant) follow(ctx context.Context) error {
+	if p.record().ID == "" {
 		return nil
 	}
-	return f.changeLocal(ctx, fsm.ActorLeader, "", func(r *fsm.Federation) error {
-		*r = sites.Follow(f.local.Raft.State(), f.State())
-		for _, m := range f.pool() {
+	return p.changeLocal(ctx, fsm.ActorLeader, "", func(r *fsm.Federation) error {
+		*r = sites.Follow(p.local.Raft.State(), p.State())
+		for _, m := range p.pool() {
 			if generation, _ := strconv.ParseUint(m.Tags[tagGeneration], 10, 64); generation > r.Generation && r.ID != "" {
 				r.Generation, r.Seed = generation, m.Tags[tagSeed]
 			}
@@ -129,9 +129,9 @@ func (f *Participant) follow(ctx context.Context) error {
 
 // publish copies the shared environments and their nodes to the federation log. With keepNodes,
 // it removes no node that has resources there.
-func (f *Participant) publish(ctx context.Context, keepNodes bool) error {
-	local, log := f.local.Raft.State(), f.State()
-	if d := log.Federation().Datacenter(f.cfg.Name); d == nil || d.Leaving {
+func (p *Participant) publish(ctx context.Context, keepNodes bool) error {
+	local, log := p.local.Raft.State(), p.State()
+	if d := log.Federation().Datacenter(p.cfg.Name); d == nil || d.Leaving {
 		return nil
 	}
 	commands, _ := sites.Publish(local, log)
@@ -143,30 +143,30 @@ func (f *Participant) publish(ctx context.Context, keepNodes bool) error {
 		commands = append(commands, fsm.PutFederation{Federation: log.Federation(), EpochFloor: floor})
 	}
 	for batch := range slices.Chunk(commands, 256) {
-		if err := f.commit(ctx, fsm.ActorLeader, batch...); err != nil {
+		if err := p.commit(ctx, fsm.ActorLeader, batch...); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (f *Participant) describeSelf() (fsm.Datacenter, error) {
-	ca, err := f.cfg.Identity.TrustBundle()
-	return fsm.Datacenter{Name: f.cfg.Name, CA: ca, Servers: f.local.Addresses(), Witness: f.cfg.Witness}, err
+func (p *Participant) describeSelf() (fsm.Datacenter, error) {
+	ca, err := p.cfg.Identity.TrustBundle()
+	return fsm.Datacenter{Name: p.cfg.Name, CA: ca, Servers: p.local.Addresses(), Witness: p.cfg.Witness}, err
 }
 
 // publishSelf keeps this datacenter's trust bundle and addresses current in the federation log.
-func (f *Participant) publishSelf(ctx context.Context) error {
-	self, err := f.describeSelf()
+func (p *Participant) publishSelf(ctx context.Context) error {
+	self, err := p.describeSelf()
 	if err != nil {
 		return err
 	}
 	trusts := map[string]string{}
-	for _, d := range f.record().Datacenters {
+	for _, d := range p.record().Datacenters {
 		trusts[d.Name] = bundleDigest(d.CA)
 	}
-	return f.changeLog(ctx, fsm.ActorLeader, "", func(r *fsm.Federation) error {
-		if d := r.Datacenter(f.cfg.Name); d != nil && !d.Leaving {
+	return p.changeLog(ctx, fsm.ActorLeader, "", func(r *fsm.Federation) error {
+		if d := r.Datacenter(p.cfg.Name); d != nil && !d.Leaving {
 			d.CA, d.Servers, d.Trusts = self.CA, self.Servers, trusts
 		}
 		return nil
@@ -176,9 +176,9 @@ func (f *Participant) publishSelf(ctx context.Context) error {
 func bundleDigest(bundle string) string { return fmt.Sprintf("%.8x", sha256.Sum256([]byte(bundle))) }
 
 // Lacking returns the other datacenters that have not stored this one's trust bundle yet.
-func (f *Participant) Lacking(bundle []byte) (names []string) {
-	for _, d := range f.record().Datacenters {
-		if d.Name != f.cfg.Name && d.Trusts[f.cfg.Name] != bundleDigest(string(bundle)) {
+func (p *Participant) Lacking(bundle []byte) (names []string) {
+	for _, d := range p.record().Datacenters {
+		if d.Name != p.cfg.Name && d.Trusts[p.cfg.Name] != bundleDigest(string(bundle)) {
 			names = append(names, d.Name)
 		}
 	}
@@ -186,12 +186,12 @@ func (f *Participant) Lacking(bundle []byte) (names []string) {
 }
 
 // relayTo relays until the link fails, or the leader or the trust bundles change.
-func (f *Participant) relayTo(ctx context.Context, leader wan.Member) error {
-	conn, err := f.toLeader(wan.Link)
+func (p *Participant) relayTo(ctx context.Context, leader wan.Member) error {
+	conn, err := p.toLeader(wan.Link)
 	if err != nil {
 		return err
 	}
-	return f.relay.Run(ctx, conn, func() bool { return f.leader() == leader })
+	return p.relay.Run(ctx, conn, func() bool { return p.leader() == leader })
 }
 
 // observer implements relay.Observer.

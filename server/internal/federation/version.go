@@ -12,13 +12,13 @@ import (
 )
 
 // memberVersions returns the feature version of each reachable member's own cluster.
-func (f *Participant) memberVersions(ctx context.Context) map[string]fsm.FeatureVersion {
+func (p *Participant) memberVersions(ctx context.Context) map[string]fsm.FeatureVersion {
 	versions := map[string]fsm.FeatureVersion{}
 	var mu sync.Mutex
 	var asking sync.WaitGroup
-	for _, m := range f.alive() {
+	for _, m := range p.alive() {
 		asking.Go(func() {
-			r, err := f.describe(ctx, m, &forestallpb.DescribeLogRequest{})
+			r, err := p.describe(ctx, m, &forestallpb.DescribeLogRequest{})
 			if err != nil {
 				return
 			}
@@ -34,14 +34,14 @@ func (f *Participant) memberVersions(ctx context.Context) map[string]fsm.Feature
 
 // raiseLogVersion raises the feature version of the federation log once every member has
 // raised its own. Each has then passed its time for a downgrade, so the log does not wait again.
-func (s *logReplica) raiseLogVersion(ctx context.Context) {
-	for s.Raft.State().Cluster().Rules < fsm.Newest && backoff.Sleep(ctx, 10*time.Second) {
-		commands := sites.RaiseVersion(s.Raft.State(), s.federation.memberVersions(ctx))
+func (l *logReplica) raiseLogVersion(ctx context.Context) {
+	for l.Raft.State().Cluster().Rules < fsm.Newest && backoff.Sleep(ctx, 10*time.Second) {
+		commands := sites.RaiseVersion(l.Raft.State(), l.participant.memberVersions(ctx))
 		if len(commands) == 0 {
 			continue
 		}
-		if err := s.Raft.Commit(ctx, fsm.ActorLeader, commands...); err != nil && ctx.Err() == nil {
-			s.Log.Warn("failed to raise the feature version of the federation log", "err", err)
+		if err := l.Raft.Commit(ctx, fsm.ActorLeader, commands...); err != nil && ctx.Err() == nil {
+			l.Log.Warn("failed to raise the feature version of the federation log", "err", err)
 		}
 	}
 }
