@@ -24,7 +24,7 @@ const (
 	Timeout   = 3 * time.Second // without a heartbeat, or without a report from an agent
 )
 
-// Observer is told what agents report about cross-site groups.
+// Observer receives the agents' reports about cross-site groups.
 type Observer interface {
 	// Hello is called with an agent's first message, before its cross-site part is removed.
 	Hello(forestall.NodeID, *forestallpb.Hello)
@@ -43,24 +43,25 @@ type Config struct {
 	Logger   *slog.Logger
 }
 
-// Relay passes what agents report about cross-site groups to the leader of the federation log,
-// and its assignments and tasks back. It runs on the local leader. An idle agent's unchanged
-// reports are not sent: the heartbeat stands for them.
+// Relay passes the agents' reports about cross-site groups to the leader of the federation
+// log, and its assignments and tasks back. It runs on the local leader. An idle agent's
+// unchanged reports are not sent, because the heartbeat replaces them.
 type Relay struct {
 	Config
 
 	mu   sync.Mutex // guards all below, and the fields of each tap
 	taps map[forestall.NodeID]*tap
 	send func(*forestallpb.RelayRequest) // nil while there is no link
-	// heard is when the leader last sent a message, and since is when it began to after a gap.
-	since, heard time.Time
+	// received is the time of the leader's last message, and since that of its first message
+	// after a gap.
+	since, received time.Time
 }
 
 // Contact returns when the leader last sent a message, and since when it has done so without a gap.
 func (r *Relay) Contact() (since, last time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.since, r.heard
+	return r.since, r.received
 }
 
 // Reopen starts new sessions, in which the leader sends each node its whole assignment.
@@ -126,14 +127,14 @@ func (r *Relay) Run(ctx context.Context, conn grpc.ClientConnInterface, wanted f
 	}
 	stream.Context() // disables gRPC's transparent retry, which would block Send until it has reconnected
 	out := make(chan *forestallpb.RelayRequest, queueSize)
-	r.use(func(m *forestallpb.RelayRequest) {
+	r.setLink(func(m *forestallpb.RelayRequest) {
 		select {
 		case out <- m:
 		default:
 			cancel()
 		}
 	})
-	defer r.use(nil)
+	defer r.setLink(nil)
 	bundles := bundlesOf(r.Local().Federation())
 	return exchange(ctx, stream.Send, stream.Recv, out,
 		func() bool { return wanted() && bundlesOf(r.Local().Federation()) == bundles },
@@ -149,7 +150,7 @@ func bundlesOf(r fsm.Federation) (all string) {
 	return all
 }
 
-func (r *Relay) use(send func(*forestallpb.RelayRequest)) {
+func (r *Relay) setLink(send func(*forestallpb.RelayRequest)) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.send = send
@@ -175,10 +176,10 @@ func (r *Relay) deliver(ctx context.Context, response *forestallpb.RelayResponse
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if time.Since(r.heard) > Timeout {
+	if time.Since(r.received) > Timeout {
 		r.since = time.Now()
 	}
-	r.heard = time.Now()
+	r.received = time.Now()
 	switch t := r.taps[forestall.NodeID(response.GetNode())]; {
 	case response.GetNode() == "":
 		for _, t := range r.taps {

@@ -20,9 +20,9 @@ type tap struct {
 	node  forestall.NodeID
 	hello *forestallpb.Hello
 
-	open, ended     bool // the session with the federation log; the agent's stream
+	open, ended     bool // state of the session with the federation log, and of the agent's stream
 	reported, acked time.Time
-	idle            *forestallpb.ConnectRequest // what the heartbeat stands for
+	idle            *forestallpb.ConnectRequest // the report that each heartbeat implies
 	ack             *forestallpb.ReportAck
 	tasks           map[string]bool // relayed and not finished
 	withdrawn       string          // groups that the node was told to drop
