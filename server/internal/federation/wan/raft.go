@@ -10,7 +10,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Member is a server's place in the federation log.
+// Member identifies a server in the federation log.
 type Member struct {
 	Datacenter, Server string
 	// Instance is random, and changes whenever the server discards its copy of the log.
