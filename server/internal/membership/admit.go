@@ -13,16 +13,16 @@ import (
 	"github.com/forestall/forestall/server/internal/peers"
 )
 
-// joined reports whether server id joined by token t.
-func joined(t forestall.JoinToken, id forestall.ServerID) bool {
+// joinedWith reports whether server id joined with token t.
+func joinedWith(t forestall.JoinToken, id forestall.ServerID) bool {
 	return t.Role == tlsx.RoleServer && strings.HasPrefix(t.UsedBy, string(id)+" (key ")
 }
 
-// AdmitServers adds servers that joined by token, as non-voters that autopilot
-// promotes once they are stable, and follows members to new addresses. Gossip
-// only names them: the token's use is agreed, and Raft itself talks to nobody
-// without a server certificate of this cluster.
-func (s *Members) AdmitServers(ctx context.Context) error {
+// AdmitServers adds the servers that joined with a token as non-voters, which autopilot
+// promotes once they are stable. It also records the new addresses of members. Gossip only
+// supplies candidates: the use of the token is committed through Raft, and Raft accepts only
+// peers with a server certificate of this cluster.
+func (ms *Members) AdmitServers(ctx context.Context) error {
 	tick := time.NewTicker(2 * time.Second)
 	defer tick.Stop()
 	for {
@@ -31,36 +31,37 @@ func (s *Members) AdmitServers(ctx context.Context) error {
 			return nil
 		case <-tick.C:
 		}
-		s.recordAddresses(ctx)
-		for _, found := range AliveServers(s.Gossip) {
-			if s.isMember(found.ID) || !s.admits(found.ID) {
+		ms.recordAddresses(ctx)
+		for _, found := range AliveServers(ms.Gossip) {
+			if ms.isMember(found.ID) || !ms.hasJoinToken(found.ID) {
 				continue
 			}
-			if err := s.proves(ctx, found); err != nil {
+			if err := ms.verify(ctx, found); err != nil {
 				if ctx.Err() == nil {
-					s.Log.Warn("cannot verify the identity of a server found by gossip", "peer", found.ID, "err", err)
+					ms.Log.Warn("cannot verify the identity of a server found by gossip", "peer", found.ID, "err", err)
 				}
 				continue
 			}
-			if err := s.Raft.AddServer(ctx, found.ID, found.Address); err != nil && ctx.Err() == nil {
-				s.Log.Warn("server not added yet", "peer", found.ID, "err", err)
+			if err := ms.Raft.AddServer(ctx, found.ID, found.Address); err != nil && ctx.Err() == nil {
+				ms.Log.Warn("server not added yet", "peer", found.ID, "err", err)
 			}
 		}
 	}
 }
 
-// admits reports whether a server that is no member may become one.
-func (s *Members) admits(id forestall.ServerID) bool {
-	for t := range s.Raft.State().Tokens() {
-		if joined(t, id) {
+// hasJoinToken reports whether a server has used a join token, and may therefore become a
+// member.
+func (ms *Members) hasJoinToken(id forestall.ServerID) bool {
+	for t := range ms.Raft.State().Tokens() {
+		if joinedWith(t, id) {
 			return true
 		}
 	}
 	return false
 }
 
-// Verify asks found's address for its certificate: every agent has the gossip
-// key, so gossip alone says nothing about who is a server.
+// Verify checks that the server at found's address has the certificate of found. Gossip cannot
+// prove that a member is a server, because every agent has the gossip key.
 func Verify(ctx context.Context, pool *peers.Pool, identity *tlsx.Keeper, found consensus.Server) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
@@ -68,7 +69,7 @@ func Verify(ctx context.Context, pool *peers.Pool, identity *tlsx.Keeper, found 
 	if err != nil {
 		return err
 	}
-	defer raw.Close() //nolint:errcheck // nothing was asked
+	defer raw.Close()
 	c := tls.Client(raw, identity.ClientConfig("h2"))
 	if err := c.HandshakeContext(ctx); err != nil {
 		return err
@@ -79,6 +80,6 @@ func Verify(ctx context.Context, pool *peers.Pool, identity *tlsx.Keeper, found 
 	return nil
 }
 
-func (s *Members) proves(ctx context.Context, found consensus.Server) error {
-	return Verify(ctx, s.Peers, s.Keys.Identity, found)
+func (ms *Members) verify(ctx context.Context, found consensus.Server) error {
+	return Verify(ctx, ms.Peers, ms.Keys.Identity, found)
 }

@@ -19,23 +19,23 @@ import (
 const locateEvery = 500 * time.Millisecond
 
 // Locate implements consensus.Config.Locate.
-func (s *Members) Locate(id forestall.ServerID) string {
-	if id == s.ID {
-		return s.Address
+func (ms *Members) Locate(id forestall.ServerID) string {
+	if id == ms.ID {
+		return ms.Address
 	}
-	found, _ := s.located.Load(id)
+	found, _ := ms.located.Load(id)
 	address, _ := found.(string)
 	return address
 }
 
 // LocateServers keeps the addresses of moved members current until ctx ends.
-func (s *Members) LocateServers(ctx context.Context) {
+func (ms *Members) LocateServers(ctx context.Context) {
 	for backoff.Sleep(ctx, locateEvery) {
 		var checks sync.WaitGroup
-		announced := s.announced()
-		for _, m := range s.Raft.Servers() {
-			if m.ID != s.ID {
-				checks.Go(func() { s.locateServer(ctx, m, announced[m.ID]) })
+		announced := ms.announced()
+		for _, m := range ms.Raft.Servers() {
+			if m.ID != ms.ID {
+				checks.Go(func() { ms.locateServer(ctx, m, announced[m.ID]) })
 			}
 		}
 		checks.Wait()
@@ -43,9 +43,9 @@ func (s *Members) LocateServers(ctx context.Context) {
 }
 
 // announced returns the servers that gossip lists as alive.
-func (s *Members) announced() map[forestall.ServerID]gossip.Member {
+func (ms *Members) announced() map[forestall.ServerID]gossip.Member {
 	all := map[forestall.ServerID]gossip.Member{}
-	for _, m := range s.Gossip.Members() {
+	for _, m := range ms.Gossip.Members() {
 		if id := forestall.ServerID(m.Tags[gossip.TagID]); m.Status == gossip.Alive && m.Tags[gossip.TagRole] == tlsx.RoleServer && m.Name == peers.ServerName(id) {
 			all[id] = m
 		}
@@ -54,33 +54,33 @@ func (s *Members) announced() map[forestall.ServerID]gossip.Member {
 }
 
 // locateServer accepts the address that gossip announces for m if m's certificate is there.
-func (s *Members) locateServer(ctx context.Context, m consensus.Server, announced gossip.Member) {
+func (ms *Members) locateServer(ctx context.Context, m consensus.Server, announced gossip.Member) {
 	address := announced.Tags[gossip.TagAPI]
 	switch {
 	case m.Previous == "" && (address == "" || address == m.Address):
-		s.located.Delete(m.ID) // the member list is current
+		ms.located.Delete(m.ID) // the member list is current
 	case address == m.Address:
 	case address == "":
-		if s.proves(ctx, m) != nil {
-			s.located.Delete(m.ID)
+		if ms.verify(ctx, m) != nil {
+			ms.located.Delete(m.ID)
 		}
-	case announced.Ambiguous && s.proves(ctx, m) == nil:
+	case announced.Ambiguous && ms.verify(ctx, m) == nil:
 		// A copy of the server is running. The two must not alternate as one Raft member.
-	case s.proves(ctx, consensus.Server{ID: m.ID, Address: address}) == nil:
-		s.Log.Info("a server has a new address", "peer", m.ID, "from", m.Address, "to", address)
-		s.located.Store(m.ID, address)
+	case ms.verify(ctx, consensus.Server{ID: m.ID, Address: address}) == nil:
+		ms.Log.Info("a server has a new address", "peer", m.ID, "from", m.Address, "to", address)
+		ms.located.Store(m.ID, address)
 	}
 }
 
 // recordAddresses writes the addresses of moved members to the member list. Only the leader
 // calls it.
-func (s *Members) recordAddresses(ctx context.Context) {
-	for _, m := range s.Raft.Servers() {
-		if m.Previous == "" || s.proves(ctx, m) != nil {
+func (ms *Members) recordAddresses(ctx context.Context) {
+	for _, m := range ms.Raft.Servers() {
+		if m.Previous == "" || ms.verify(ctx, m) != nil {
 			continue
 		}
-		if err := s.Raft.AddServer(ctx, m.ID, m.Address); err != nil && ctx.Err() == nil {
-			s.Log.Warn("the new address of a server was not recorded yet", "peer", m.ID, "err", err)
+		if err := ms.Raft.AddServer(ctx, m.ID, m.Address); err != nil && ctx.Err() == nil {
+			ms.Log.Warn("the new address of a server was not recorded yet", "peer", m.ID, "err", err)
 		}
 	}
 }

@@ -37,31 +37,33 @@ type Members struct {
 	Log    *slog.Logger
 
 	skews   skews
-	located sync.Map                           // verified address by ID, of the servers that have moved
-	removed atomic.Bool                        // from the cluster
-	agreed  atomic.Pointer[[]consensus.Server] // the initial member list
+	located sync.Map                           // verified addresses of the servers that have moved, by ID
+	removed atomic.Bool                        // this server was removed from the cluster
+	initial atomic.Pointer[[]consensus.Server] // the initial member list
 }
 
 // ClockOffset returns how far a server's clock is ahead of the leader's, or 0 if it is unknown.
-func (s *Members) ClockOffset(id forestall.ServerID) time.Duration { return s.skews.of(id) }
+func (ms *Members) ClockOffset(id forestall.ServerID) time.Duration { return ms.skews.of(id) }
 
 // CertainClockOffsets returns the offsets of the other servers' clocks, less the measurement error.
-func (s *Members) CertainClockOffsets() map[forestall.ServerID]time.Duration { return s.skews.sure() }
+func (ms *Members) CertainClockOffsets() map[forestall.ServerID]time.Duration {
+	return ms.skews.certain()
+}
 
 // AgentAlive reports whether gossip considers an agent alive.
-func (s *Members) AgentAlive(id forestall.NodeID) bool { return s.Gossip.Alive(peers.AgentName(id)) }
+func (ms *Members) AgentAlive(id forestall.NodeID) bool { return ms.Gossip.Alive(peers.AgentName(id)) }
 
 // Alive reports to autopilot whether gossip considers a server alive.
-func (s *Members) Alive(id forestall.ServerID) bool {
-	return id == s.ID || s.Gossip.Alive(peers.ServerName(id))
+func (ms *Members) Alive(id forestall.ServerID) bool {
+	return id == ms.ID || ms.Gossip.Alive(peers.ServerName(id))
 }
 
-// InGossip reports whether gossip ever heard of a server.
-func (s *Members) InGossip(id forestall.ServerID) bool {
-	return slices.ContainsFunc(s.Gossip.Members(), func(m gossip.Member) bool { return m.Name == peers.ServerName(id) })
+// InGossip reports whether gossip has ever listed a server.
+func (ms *Members) InGossip(id forestall.ServerID) bool {
+	return slices.ContainsFunc(ms.Gossip.Members(), func(m gossip.Member) bool { return m.Name == peers.ServerName(id) })
 }
 
-// AliveServers are the alive servers by gossip, by id.
+// AliveServers returns the servers that are alive in gossip, sorted by ID.
 func AliveServers(pool *gossip.Gossip) []consensus.Server {
 	var out []consensus.Server
 	for _, m := range pool.Members() {
@@ -79,8 +81,8 @@ func AliveServers(pool *gossip.Gossip) []consensus.Server {
 }
 
 // Version returns the release that a server announces in gossip, or "".
-func (s *Members) Version(id forestall.ServerID) string {
-	for _, m := range s.Gossip.Members() {
+func (ms *Members) Version(id forestall.ServerID) string {
+	for _, m := range ms.Gossip.Members() {
 		if m.Name == peers.ServerName(id) {
 			return m.Tags[peers.TagVersion]
 		}
@@ -89,9 +91,9 @@ func (s *Members) Version(id forestall.ServerID) string {
 }
 
 // GossipAddresses returns the gossip addresses of the live servers.
-func (s *Members) GossipAddresses() []string {
+func (ms *Members) GossipAddresses() []string {
 	var out []string
-	for _, m := range s.Gossip.Members() {
+	for _, m := range ms.Gossip.Members() {
 		if m.Status == gossip.Alive && m.Tags[gossip.TagRole] == tlsx.RoleServer {
 			out = append(out, m.Address)
 		}
@@ -99,13 +101,13 @@ func (s *Members) GossipAddresses() []string {
 	return out
 }
 
-// statusOf is what m, or the leader it knows, says of the cluster.
-func (s *Members) statusOf(ctx context.Context, m consensus.Server) (*forestallpb.GetStatusResponse, error) {
-	conn, err := s.Peers.Conn(m.Address)
+// statusOf requests the cluster status from m, which may forward the call to its leader.
+func (ms *Members) statusOf(ctx context.Context, m consensus.Server) (*forestallpb.GetStatusResponse, error) {
+	conn, err := ms.Peers.Conn(m.Address)
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, membershipWithin)
+	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
 	defer cancel()
 	return forestallpb.NewControlPlaneClient(conn).GetStatus(ctx, &forestallpb.GetStatusRequest{})
 }

@@ -23,9 +23,9 @@ import (
 const (
 	removedPrefix      = "removed/"
 	eventServerRemoved = "server.removed"
-	// successionTime is how long a server that removed itself keeps its access, which it
+	// rejoinWithin is how long a server that removed itself keeps its access, which it
 	// needs to rejoin under a new ID.
-	successionTime = 24 * time.Hour
+	rejoinWithin = 24 * time.Hour
 )
 
 // removal is the replicated record of a removed server.
@@ -34,68 +34,68 @@ type removal struct {
 	CAs []string  `json:"cas"` // fingerprints of the CAs whose keys it has
 }
 
-func (s *Members) isMember(id forestall.ServerID) bool {
-	return slices.ContainsFunc(s.Raft.Servers(), func(m consensus.Server) bool { return m.ID == id })
+func (ms *Members) isMember(id forestall.ServerID) bool {
+	return slices.ContainsFunc(ms.Raft.Servers(), func(m consensus.Server) bool { return m.ID == id })
 }
 
 // removeAndRevoke removes a server from Raft and ends its access. The record comes
 // first, because it has no effect while the server is a member.
-func (s *Members) removeAndRevoke(ctx context.Context, w rpc.Write, id forestall.ServerID) error {
-	state, key := s.Raft.State(), removedPrefix+string(id)
-	if !state.Has(fsm.Security) || !s.isMember(id) {
-		return s.Raft.RemoveServer(ctx, id)
+func (ms *Members) removeAndRevoke(ctx context.Context, w rpc.Write, id forestall.ServerID) error {
+	state, key := ms.Raft.State(), removedPrefix+string(id)
+	if !state.Has(fsm.Security) || !ms.isMember(id) {
+		return ms.Raft.RemoveServer(ctx, id)
 	}
-	r := removal{At: time.Now().UTC(), CAs: tlsx.Fingerprints(s.Keys.Current().Bundle())}
+	r := removal{At: time.Now().UTC(), CAs: tlsx.Fingerprints(ms.Keys.Current().Bundle())}
 	if w.Caller.Role == rpc.RoleServer && w.Caller.Name == string(id) {
-		r = removal{At: r.At.Add(successionTime)}
+		r = removal{At: r.At.Add(rejoinWithin)}
 	}
-	if err := s.Raft.PutSecurity(ctx, w, state.SecurityRecord(key), r, eventServerRemoved, fmt.Sprintf("removal of server %s requested: %s", id, w.Reason)); err != nil {
+	if err := ms.Raft.PutSecurity(ctx, w, state.SecurityRecord(key), r, eventServerRemoved, fmt.Sprintf("removal of server %s requested: %s", id, w.Reason)); err != nil {
 		return err
 	}
-	return s.Raft.RemoveServer(ctx, id)
+	return ms.Raft.RemoveServer(ctx, id)
 }
 
 // Removed reports whether c is a server that was removed, and since when. A
 // server that has joined under the same ID since then has another key.
-func (s *Members) Removed(c rpc.Caller) (time.Time, bool) {
+func (ms *Members) Removed(c rpc.Caller) (time.Time, bool) {
 	if c.Role != rpc.RoleServer {
 		return time.Time{}, false
 	}
 	var r removal
-	state, id := s.Raft.State(), forestall.ServerID(c.Name)
+	state, id := ms.Raft.State(), forestall.ServerID(c.Name)
 	record := state.SecurityRecord(removedPrefix + c.Name)
 	if record.Index == 0 || json.Unmarshal(record.Value, &r) != nil || len(r.CAs) == 0 && time.Now().Before(r.At) {
 		return r.At, false
 	}
 	replaced := false
 	for t := range state.Tokens() {
-		if joined(t, id) {
+		if joinedWith(t, id) {
 			if t.UsedBy == trust.Holder(c.Name, c.Key) {
 				return r.At, false
 			}
 			replaced = true
 		}
 	}
-	return r.At, replaced || !s.isMember(id)
+	return r.At, replaced || !ms.isMember(id)
 }
 
 // AdmitRaft rejects Raft connections from removed servers. It admits a certificate that
 // is newer than the removal: a follower that is behind must not reject a leader that
 // has rejoined since.
-func (s *Members) AdmitRaft(cs tls.ConnectionState) error {
+func (ms *Members) AdmitRaft(cs tls.ConnectionState) error {
 	c := trust.CallerOf(cs.VerifiedChains[0][0])
-	if at, removed := s.Removed(c); removed && c.Issued.Before(at.Truncate(time.Second)) {
+	if at, removed := ms.Removed(c); removed && c.Issued.Before(at.Truncate(time.Second)) {
 		return fmt.Errorf("server %s was removed from the cluster", c.Name)
 	}
 	return nil
 }
 
 // ExposedTo lists the removed servers that have the key of the signing CA.
-func (s *Members) ExposedTo(keys keyring.Ring) (ids []string) {
-	for _, record := range s.Raft.State().SecurityRecords(removedPrefix) {
+func (ms *Members) ExposedTo(keys keyring.Ring) (ids []string) {
+	for _, record := range ms.Raft.State().SecurityRecords(removedPrefix) {
 		var r removal
 		id := strings.TrimPrefix(record.Key, removedPrefix)
-		_, removed := s.Removed(rpc.Caller{Role: rpc.RoleServer, Name: id})
+		_, removed := ms.Removed(rpc.Caller{Role: rpc.RoleServer, Name: id})
 		if removed && json.Unmarshal(record.Value, &r) == nil && slices.Contains(r.CAs, keys.Signer().Fingerprint()) {
 			ids = append(ids, id)
 		}
@@ -105,53 +105,52 @@ func (s *Members) ExposedTo(keys keyring.Ring) (ids []string) {
 
 // RemoveServer removes a server and its join record, so that it is not added again
 // while it is still running. It needs a new token to rejoin.
-func (s *Members) RemoveServer(ctx context.Context, w rpc.Write, id forestall.ServerID) error {
+func (ms *Members) RemoveServer(ctx context.Context, w rpc.Write, id forestall.ServerID) error {
 	if w.ValidateOnly {
 		return nil
 	}
 	var forget []fsm.Command
-	for t := range s.Raft.State().Tokens() {
-		if joined(t, id) {
+	for t := range ms.Raft.State().Tokens() {
+		if joinedWith(t, id) {
 			forget = append(forget, fsm.DeleteToken{ID: t.ID})
 		}
 	}
 	if len(forget) > 0 {
-		if _, err := s.Raft.Change(ctx, w, forget...); err != nil {
+		if _, err := ms.Raft.Change(ctx, w, forget...); err != nil {
 			return err
 		}
 	}
-	return s.removeAndRevoke(ctx, w, id)
+	return ms.removeAndRevoke(ctx, w, id)
 }
 
-// A server that was removed hears no leader any more, and perhaps never heard
-// why: it asks the others.
+// A removed server no longer receives heartbeats, and may never have received the entry that
+// removed it. It therefore queries the other servers.
 const (
-	membershipEvery  = 2 * time.Second
-	membershipWithin = time.Second
+	removalCheckEvery = 2 * time.Second
+	statusTimeout     = time.Second
 )
 
-// errRemoved is every answer of a server that was removed: what it has is old,
-// and gets older.
+// errRemoved is a removed server's response to every request, because its state is stale.
 var errRemoved = fmt.Errorf("this server was removed from the cluster; use another server: %w", forestall.ErrNotLeader)
 
-// Serves is nil unless this server was removed.
-func (s *Members) Serves() error {
-	if s.removed.Load() {
+// Serves returns an error if this server was removed from the cluster.
+func (ms *Members) Serves() error {
+	if ms.removed.Load() {
 		return errRemoved
 	}
 	return nil
 }
 
-// WatchRemoval finds out whether this server was removed.
-func (s *Members) WatchRemoval(ctx context.Context) error {
-	tick := time.NewTicker(membershipEvery)
+// WatchRemoval periodically checks whether this server was removed, until ctx ends.
+func (ms *Members) WatchRemoval(ctx context.Context) error {
+	tick := time.NewTicker(removalCheckEvery)
 	defer tick.Stop()
 	for {
-		removed := s.isRemoved(ctx)
-		if was := s.removed.Swap(removed); removed && !was {
-			s.Log.Error("this server was removed from the cluster and rejects all requests; stop it", "node", s.ID)
+		removed := ms.isRemoved(ctx)
+		if was := ms.removed.Swap(removed); removed && !was {
+			ms.Log.Error("this server was removed from the cluster and rejects all requests; stop it", "node", ms.ID)
 		} else if was && !removed {
-			s.Log.Info("this server is a member again", "node", s.ID)
+			ms.Log.Info("this server is a member again", "node", ms.ID)
 		}
 		select {
 		case <-ctx.Done():
@@ -161,26 +160,27 @@ func (s *Members) WatchRemoval(ctx context.Context) error {
 	}
 }
 
-// isRemoved reports whether this server has been a member and is none any more.
-// One that hears a leader is one, or is about to be: its log may be behind.
-func (s *Members) isRemoved(ctx context.Context) bool {
-	if leader, _ := s.Raft.Leader(); leader != "" {
+// isRemoved reports whether this server was a member and no longer is. A server that has a
+// leader is a member or is about to become one, even if its log is behind.
+func (ms *Members) isRemoved(ctx context.Context) bool {
+	if leader, _ := ms.Raft.Leader(); leader != "" {
 		return false
 	}
-	for _, m := range s.Raft.Servers() { // none before it was ever one
-		if m.ID == s.ID {
+	for _, m := range ms.Raft.Servers() { // empty if this server was never a member
+		if m.ID == ms.ID {
 			continue
 		}
-		if list, ok := s.membersBy(ctx, m); ok {
-			return !slices.Contains(list, string(s.ID))
+		if list, ok := ms.membersKnownTo(ctx, m); ok {
+			return !slices.Contains(list, string(ms.ID))
 		}
 	}
-	return s.removed.Load() // nobody who knows a leader was reached: as before
+	return ms.removed.Load() // no server with a leader responded, so keep the last result
 }
 
-// membersBy is the member list of a server that knows a leader.
-func (s *Members) membersBy(ctx context.Context, m consensus.Server) ([]string, bool) {
-	r, err := s.statusOf(ctx, m)
+// membersKnownTo returns the member list according to m. It returns false if m does not
+// respond or has no leader.
+func (ms *Members) membersKnownTo(ctx context.Context, m consensus.Server) ([]string, bool) {
+	r, err := ms.statusOf(ctx, m)
 	if errors.Is(convert.FromError(err), forestall.ErrPermissionDenied) { // m has revoked this server
 		return nil, true
 	}

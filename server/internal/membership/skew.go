@@ -12,96 +12,97 @@ import (
 	"github.com/forestall/forestall/server/fsm"
 )
 
-// The leader asks each server for the time this often, and waits so long.
+// The interval and timeout of the leader's clock checks.
 const (
 	skewEvery  = 10 * time.Second
 	skewWithin = 2 * time.Second
 )
 
-// skews is how far the clocks of the other servers are ahead of the leader's, as
-// measured last; those that did not answer are not in it.
+// skews holds the latest measured offsets of the other servers' clocks from the leader's. It
+// omits servers that did not respond.
 type skews struct {
 	mu    sync.Mutex // guards found
 	found map[forestall.ServerID]skew
 }
 
-// skew is a clock minus ours, give or take within.
-type skew struct{ by, within time.Duration }
+// skew is another server's clock minus the local clock, with the measurement's uncertainty.
+type skew struct{ offset, uncertainty time.Duration }
 
-// estimate is Cristian's (1989): the answer was made half way between asking and
-// hearing it, give or take that half.
-func estimate(asked, theirs, heard time.Time) skew {
-	half := heard.Sub(asked) / 2
-	return skew{theirs.Sub(asked.Add(half)), half}
+// estimate applies Cristian's algorithm (1989). It assumes that the remote clock was read
+// halfway through the round trip, so the uncertainty is half of the round-trip time.
+func estimate(sent, theirs, received time.Time) skew {
+	half := received.Sub(sent) / 2
+	return skew{theirs.Sub(sent.Add(half)), half}
 }
 
-// sure is the skew less all that the journey may have made of it.
-func (o skew) sure() time.Duration {
+// certain returns the part of the offset that network delay cannot explain.
+func (s skew) certain() time.Duration {
 	switch {
-	case o.by > o.within:
-		return o.by - o.within
-	case o.by < -o.within:
-		return o.by + o.within
+	case s.offset > s.uncertainty:
+		return s.offset - s.uncertainty
+	case s.offset < -s.uncertainty:
+		return s.offset + s.uncertainty
 	}
 	return 0
 }
 
-func (c *skews) set(found map[forestall.ServerID]skew) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.found = found
+func (s *skews) set(found map[forestall.ServerID]skew) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.found = found
 }
 
-// of is the skew of a server; 0 when it was not measured.
-func (c *skews) of(id forestall.ServerID) time.Duration {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.found[id].by
+// of returns the measured offset of a server's clock, or 0 if there is none.
+func (s *skews) of(id forestall.ServerID) time.Duration {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.found[id].offset
 }
 
-// sure is what every clock is off, at least.
-func (c *skews) sure() map[forestall.ServerID]time.Duration {
-	c.mu.Lock()
-	defer c.mu.Unlock()
+// certain returns the minimum offset of each server's clock.
+func (s *skews) certain() map[forestall.ServerID]time.Duration {
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	out := map[forestall.ServerID]time.Duration{}
-	for id, o := range c.found {
-		out[id] = o.sure()
+	for id, o := range s.found {
+		out[id] = o.certain()
 	}
 	return out
 }
 
-// WatchServers asks the other servers while we lead. Cool-downs, tokens and the age
-// of evidence go by the leader's clock, so that of the next leader must not differ;
-// and the rules of the cluster rise when all know newer ones.
-func (s *Members) WatchServers(ctx context.Context) error {
-	defer s.skews.set(nil)
-	rules := upgrade{known: map[forestall.ServerID]fsm.FeatureVersion{s.ID: fsm.Newest}}
+// WatchServers polls the other servers during a leadership. It measures their clocks, because
+// cool-downs, tokens and the age of evidence use the leader's clock, and the next leader's
+// must not differ. It also raises the cluster feature version once all servers support a newer
+// one.
+func (ms *Members) WatchServers(ctx context.Context) error {
+	defer ms.skews.set(nil)
+	pending := upgrade{supported: map[forestall.ServerID]fsm.FeatureVersion{ms.ID: fsm.Newest}}
 	tick := time.NewTicker(skewEvery)
 	defer tick.Stop()
 	for {
 		found := map[forestall.ServerID]skew{}
-		var mu sync.Mutex // guards found and rules
+		var mu sync.Mutex // guards found and pending
 		var wg sync.WaitGroup
-		for _, m := range s.Raft.Servers() {
-			if m.ID == s.ID {
+		for _, m := range ms.Raft.Servers() {
+			if m.ID == ms.ID {
 				continue
 			}
 			wg.Go(func() {
-				r, o, err := s.ask(ctx, m)
+				r, o, err := ms.measureSkew(ctx, m)
 				mu.Lock()
 				defer mu.Unlock()
 				if err == nil {
-					rules.known[m.ID] = max(fsm.FeatureVersion(r.GetRulesKnown()), 1)
+					pending.supported[m.ID] = max(fsm.FeatureVersion(r.GetRulesKnown()), 1)
 				}
-				if err == nil && r.GetAt() != nil { // an older release does not tell its time
+				if err == nil && r.GetAt() != nil { // older releases do not report their time
 					found[m.ID] = o
 				}
 			})
 		}
 		wg.Wait()
-		s.skews.set(found)
-		if next := rules.due(s.Raft.Servers(), s.Raft.State().Cluster().Rules, time.Now(), s.Log); next > 0 {
-			s.raise(ctx, next)
+		ms.skews.set(found)
+		if next := pending.due(ms.Raft.Servers(), ms.Raft.State().Cluster().Rules, time.Now(), ms.Log); next > 0 {
+			ms.raiseVersion(ctx, next)
 		}
 		select {
 		case <-ctx.Done():
@@ -111,9 +112,9 @@ func (s *Members) WatchServers(ctx context.Context) error {
 	}
 }
 
-// ask has one server tell its status, and by that its clock.
-func (s *Members) ask(ctx context.Context, m consensus.Server) (*forestallpb.GetStatusResponse, skew, error) {
-	conn, err := s.Peers.Conn(m.Address)
+// measureSkew requests a server's status, and estimates its clock offset from the response.
+func (ms *Members) measureSkew(ctx context.Context, m consensus.Server) (*forestallpb.GetStatusResponse, skew, error) {
+	conn, err := ms.Peers.Conn(m.Address)
 	if err != nil {
 		return nil, skew{}, err
 	}
@@ -130,7 +131,8 @@ func (s *Members) ask(ctx context.Context, m consensus.Server) (*forestallpb.Get
 	return r, estimate(asked, r.GetAt().AsTime(), time.Now()), nil
 }
 
-// CertainOffset returns how far a clock that read theirs during a call is at least ahead of ours.
+// CertainOffset returns the minimum offset of a remote clock that read theirs during a call
+// that was sent and received at the given local times.
 func CertainOffset(sent, theirs, received time.Time) time.Duration {
-	return estimate(sent, theirs, received).sure()
+	return estimate(sent, theirs, received).certain()
 }

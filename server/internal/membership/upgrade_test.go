@@ -11,11 +11,10 @@ import (
 	"github.com/forestall/forestall/server/internal/statetest"
 )
 
-// TestTheRulesRiseADayAfterTheLastServerKnowsThem: until then the last release can be
-// put back on each of them.
-func TestTheRulesRiseADayAfterTheLastServerKnowsThem(t *testing.T) {
+// Until the version is raised, each server can be downgraded.
+func TestFeatureVersionIsRaisedOneDayAfterLastUpgrade(t *testing.T) {
 	members := []consensus.Server{{ID: "s1"}, {ID: "s2"}, {ID: "s3"}}
-	u := upgrade{known: map[forestall.ServerID]fsm.FeatureVersion{"s1": fsm.Newest}}
+	u := upgrade{supported: map[forestall.ServerID]fsm.FeatureVersion{"s1": fsm.Newest}}
 	for _, c := range []struct {
 		hour  int
 		says  forestall.ServerID
@@ -23,16 +22,16 @@ func TestTheRulesRiseADayAfterTheLastServerKnowsThem(t *testing.T) {
 		want  fsm.FeatureVersion
 	}{
 		{0, "s2", 1, 0},
-		{48, "s3", fsm.Newest, 0}, // s2 holds them up
+		{48, "s3", fsm.Newest, 0}, // s2 blocks the change
 		{49, "s2", fsm.Newest, 0},
 		{72, "", 0, 0},
-		{72, "s3", 1, 0}, // the last release was put back
+		{72, "s3", 1, 0}, // s3 was downgraded
 		{73, "s3", fsm.Newest, 0},
 		{96, "", 0, 0},
 		{97, "", 0, fsm.Newest},
 	} {
 		if c.says != "" {
-			u.known[c.says] = c.rules
+			u.supported[c.says] = c.rules
 		}
 		if got := u.due(members, 0, statetest.Noon.Add(time.Duration(c.hour)*time.Hour), slog.New(slog.DiscardHandler)); got != c.want {
 			t.Errorf("after %d hours, %s knowing %d: %d, want %d", c.hour, c.says, c.rules, got, c.want)
@@ -42,6 +41,6 @@ func TestTheRulesRiseADayAfterTheLastServerKnowsThem(t *testing.T) {
 		t.Errorf("raised again to %d", got)
 	}
 	if got := u.due(append(members, consensus.Server{ID: "s4"}), 0, statetest.Noon.Add(200*time.Hour), slog.New(slog.DiscardHandler)); got != 0 {
-		t.Errorf("raised to %d though s4 has not said what it knows", got)
+		t.Errorf("raised to %d though s4 has not reported its version", got)
 	}
 }
