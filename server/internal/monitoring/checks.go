@@ -30,8 +30,8 @@ const (
 )
 
 // ListChecks runs the checks once for all concurrent callers.
-func (m *Service) ListChecks(ctx context.Context, _ *forestallpb.ListChecksRequest) (*forestallpb.ListChecksResponse, error) {
-	results, _, _ := m.checking.Do("", func() (any, error) { return m.checkCluster(context.WithoutCancel(ctx)), nil })
+func (s *Service) ListChecks(ctx context.Context, _ *forestallpb.ListChecksRequest) (*forestallpb.ListChecksResponse, error) {
+	results, _, _ := s.checking.Do("", func() (any, error) { return s.checkCluster(context.WithoutCancel(ctx)), nil })
 	checks, err := convert.Messages(results.([]diagnose.Result), func() *forestallpb.CheckResult { return new(forestallpb.CheckResult) })
 	return &forestallpb.ListChecksResponse{Checks: checks}, err
 }
@@ -62,7 +62,7 @@ func (s *Service) checkCluster(ctx context.Context) []diagnose.Result {
 	} else {
 		c.report.Problem(diagnose.Failed, "quorum", c.self, "there is no leader, so the nodes were not checked", "start a majority of the servers; see docs/troubleshooting.md")
 	}
-	_ = c.tasks.Wait() // tasks put their errors in the report
+	_ = c.tasks.Wait() // the tasks add their errors to the report
 	var voters []diagnose.Voter
 	for i, server := range servers {
 		if server.WriteError != "" {

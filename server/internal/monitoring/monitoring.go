@@ -53,16 +53,17 @@ type Service struct {
 	checking singleflight.Group
 }
 
-func (m *Service) ReceiveAlerts(ctx context.Context, r *forestallpb.ReceiveAlertsRequest) (*forestallpb.ReceiveAlertsResponse, error) {
+// ReceiveAlerts passes alerts from Alertmanager to the inbox.
+func (s *Service) ReceiveAlerts(ctx context.Context, r *forestallpb.ReceiveAlertsRequest) (*forestallpb.ReceiveAlertsResponse, error) {
 	if n := len(r.GetAlerts()); n > maxReceivedAlerts {
 		return nil, &forestall.FieldError{Field: "alerts", Value: fmt.Sprint(n), Remedy: fmt.Sprintf("send at most %d at a time; see Alertmanager's group_by", maxReceivedAlerts)}
 	}
-	out, state := &forestallpb.ReceiveAlertsResponse{}, m.Raft.State()
+	out, state := &forestallpb.ReceiveAlertsResponse{}, s.Raft.State()
 	var denied error
 	for _, a := range r.GetAlerts() {
 		err := errors.New("it is one of Forestall's own alerts")
 		if a.GetLabels()[alerting.ClusterLabel] == "" {
-			err = m.Inbox.Receive(state, inbox.Alert{
+			err = s.Inbox.Receive(state, inbox.Alert{
 				Labels: a.GetLabels(), Summary: a.GetSummary(), Sender: rpc.CallerOf(ctx).Name, Firing: a.GetFiring(), Received: time.Now(), Ends: convert.FromTime(a.GetEndsAt()),
 			})
 		}
@@ -80,13 +81,13 @@ func (m *Service) ReceiveAlerts(ctx context.Context, r *forestallpb.ReceiveAlert
 	if denied != nil {
 		return nil, denied // Alertmanager logs only errors
 	}
-	m.Log.Debug("received alerts", "accepted", out.Accepted, "ignored", out.Ignored)
+	s.Log.Debug("received alerts", "accepted", out.Accepted, "ignored", out.Ignored)
 	return out, nil
 }
 
 // ListScrapeTargets uses this server's copy of the state, so it works without a quorum.
-func (m *Service) ListScrapeTargets(_ context.Context, r *forestallpb.ListScrapeTargetsRequest) (*forestallpb.ListScrapeTargetsResponse, error) {
-	state, port := m.Raft.State(), r.GetPort()
+func (s *Service) ListScrapeTargets(_ context.Context, r *forestallpb.ListScrapeTargetsRequest) (*forestallpb.ListScrapeTargetsResponse, error) {
+	state, port := s.Raft.State(), r.GetPort()
 	if state.ClusterID() == "" { // an empty list would make Prometheus drop its targets
 		return nil, fmt.Errorf("this server has not loaded the cluster state yet: %w", forestall.ErrUnavailable)
 	}
@@ -102,7 +103,7 @@ func (m *Service) ListScrapeTargets(_ context.Context, r *forestallpb.ListScrape
 	}
 	switch r.GetKind() {
 	case "servers":
-		for _, server := range m.Raft.Servers() {
+		for _, server := range s.Raft.Servers() {
 			add(server.Address, map[string]string{"forestall_server": string(server.ID)})
 		}
 	case "nodes":
