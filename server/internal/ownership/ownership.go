@@ -57,16 +57,16 @@ func (c Claimant) restartOf(other Claimant) bool {
 	return c.Boot == other.Boot && c.Source == other.Source
 }
 
-// ownership is the owner of one node, and the agents that were rejected in its favor.
-type ownership struct {
+// nodeState holds the owner of one node, and the agents that were rejected in its favor.
+type nodeState struct {
 	owner             Claimant
-	reported, renewed time.Time // zero if this leader has admitted no owner
+	reported, renewed time.Time // the owner's last report and lease renewal; zero if this leader has admitted no owner
 	rivals            map[Claimant]*rival
 }
 
 type rival struct {
-	first, last time.Time // attempts
-	overlaps    int       // attempts since the one before which the owner was active
+	first, last time.Time // connection attempts
+	overlaps    int       // number of attempts for which the owner was active since the previous attempt
 	duplicate   bool
 }
 
@@ -80,23 +80,23 @@ type NodeKey struct {
 type Owners struct {
 	mu    sync.Mutex // guards all below
 	since time.Time
-	nodes map[NodeKey]*ownership
+	nodes map[NodeKey]*nodeState
 }
 
 // Reset starts a leadership.
 func (o *Owners) Reset(now time.Time) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	o.since, o.nodes = now, map[NodeKey]*ownership{}
+	o.since, o.nodes = now, map[NodeKey]*nodeState{}
 }
 
-// of returns the ownership of a node. mu is held.
-func (o *Owners) of(id NodeKey) *ownership {
+// of returns the state of a node. The caller must hold mu.
+func (o *Owners) of(id NodeKey) *nodeState {
 	if o.nodes == nil {
-		o.nodes = map[NodeKey]*ownership{}
+		o.nodes = map[NodeKey]*nodeState{}
 	}
 	if o.nodes[id] == nil {
-		o.nodes[id] = &ownership{rivals: map[Claimant]*rival{}}
+		o.nodes[id] = &nodeState{rivals: map[Claimant]*rival{}}
 	}
 	return o.nodes[id]
 }
