@@ -54,11 +54,11 @@ func (p *Pool) Conn(addr string) (*grpc.ClientConn, error) {
 	if c, ok := p.conns[addr]; ok {
 		return c, nil
 	}
-	if p.closed { // a call that had begun before
+	if p.closed { // the call began before the shutdown
 		return nil, fmt.Errorf("this server is shutting down: %w", forestall.ErrUnavailable)
 	}
 	redial := backoff.DefaultConfig
-	redial.MaxDelay = 2 * time.Second // a server that was down for long may be the next leader
+	redial.MaxDelay = 2 * time.Second // a server that was down for a long time may become the next leader
 	opts := []grpc.DialOption{
 		grpc.WithTransportCredentials(p.credentials),
 		grpc.WithConnectParams(grpc.ConnectParams{Backoff: redial, MinConnectTimeout: 10 * time.Second}),

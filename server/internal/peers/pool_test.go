@@ -10,10 +10,10 @@ import (
 	"github.com/forestall/forestall"
 )
 
-func TestNobodyIsCalledThroughAServerThatStopped(t *testing.T) {
+func TestClosedPoolOpensNoConnection(t *testing.T) {
 	p := Pool{credentials: insecure.NewCredentials(), conns: map[string]*grpc.ClientConn{}}
 	p.Close()
 	if c, err := p.Conn("127.0.0.1:1"); !errors.Is(err, forestall.ErrUnavailable) {
-		t.Errorf("a connection that nobody closes: %v, %v", c, err)
+		t.Errorf("the closed pool opened a connection that would leak: %v, %v", c, err)
 	}
 }
