@@ -16,7 +16,7 @@ import (
 	"github.com/forestall/forestall/server/fsm"
 )
 
-// Log is a Raft node, with the ways in which the rest of the server writes to it.
+// Log is a Raft node with helpers for proposing commands.
 type Log struct {
 	// Node is nil until the log has been opened.
 	*consensus.Node
@@ -28,10 +28,10 @@ type Log struct {
 // opening it requires.
 func New(logger *slog.Logger) *Log { return &Log{logger: logger, wake: make(chan struct{}, 1)} }
 
-// Woken receives after a call of Wake.
+// Woken returns a channel that receives a value after a call of Wake.
 func (l *Log) Woken() <-chan struct{} { return l.wake }
 
-// Wake asks the leader loop for a round now; one that waits is enough.
+// Wake requests an immediate reconcile pass. Requests that are still pending are merged.
 func (l *Log) Wake() {
 	select {
 	case l.wake <- struct{}{}:
@@ -45,8 +45,9 @@ func (l *Log) Commit(ctx context.Context, actor string, commands ...fsm.Command)
 	return errors.Join(err, res.Err)
 }
 
-// Change proposes commands for a caller and returns the state after them. With
-// ValidateOnly the same Apply runs on a copy: no second set of checks.
+// Change proposes commands on behalf of a caller, and returns the resulting state. With
+// ValidateOnly, it applies them to a copy of the state, so a dry run has exactly the same
+// checks.
 func (l *Log) Change(ctx context.Context, w rpc.Write, commands ...fsm.Command) (fsm.State, error) {
 	if err := l.State().MayWrite(commands...); err != nil {
 		return fsm.State{}, err
@@ -69,8 +70,8 @@ func (l *Log) Change(ctx context.Context, w rpc.Write, commands ...fsm.Command) 
 	return l.State(), res.Err
 }
 
-// Refuse puts err in the log as what the caller was refused, and returns it. What
-// is only asked about is no order.
+// Refuse records the rejection of a caller's request in the log, and returns err. It does not
+// record dry runs.
 func (l *Log) Refuse(ctx context.Context, w rpc.Write, err error) error {
 	if !w.ValidateOnly {
 		l.NoteRefusal(ctx, w.Caller.Name, err.Error())
@@ -78,8 +79,8 @@ func (l *Log) Refuse(ctx context.Context, w rpc.Write, err error) error {
 	return err
 }
 
-// NoteRefusal puts what somebody was refused in the log (rule 11). That it could
-// not be is no reason to answer otherwise.
+// NoteRefusal records a rejected request in the log (safety rule 11). A failure to record it
+// is only logged, and does not change the response.
 func (l *Log) NoteRefusal(ctx context.Context, actor, why string) {
 	if _, err := l.Propose(ctx, fsm.Request{Actor: actor, Commands: []fsm.Command{fsm.NoteRefusal{Message: why}}}); err != nil {
 		l.logger.Warn("failed to record a rejected request", "peer", actor, "reason", why, "err", err)
@@ -97,7 +98,7 @@ func (l *Log) PutSecurity(ctx context.Context, w rpc.Write, record fsm.SecurityR
 	return err
 }
 
-// RandomID is n random bytes, in hexadecimal.
+// RandomID returns n random bytes in hexadecimal.
 func RandomID(n int) string {
 	b := make([]byte, n)
 	if _, err := rand.Read(b); err != nil {
