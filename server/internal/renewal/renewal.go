@@ -38,15 +38,15 @@ type Service struct {
 }
 
 // Lead installs the lease clock of a leadership. A nil clock ends the leadership.
-func (b *Service) Lead(clock *lease.Clock) { b.leases.Store(clock) }
+func (svc *Service) Lead(clock *lease.Clock) { svc.leases.Store(clock) }
 
 // Leading reports whether this server leads and has applied the log.
-func (b *Service) Leading() bool { return b.leases.Load() != nil }
+func (svc *Service) Leading() bool { return svc.leases.Load() != nil }
 
 // Renew handles a writer's lease renewal. It confirms leadership with a quorum after
 // the request arrives (safety rule 2), then checks the epoch.
-func (b *Service) Renew(ctx context.Context, node forestall.NodeID, req *forestallpb.RenewRequest) (*forestallpb.RenewResponse, error) {
-	s, err := b.Raft.Read(ctx, consensus.Linearizable)
+func (svc *Service) Renew(ctx context.Context, node forestall.NodeID, req *forestallpb.RenewRequest) (*forestallpb.RenewResponse, error) {
+	s, err := svc.Raft.Read(ctx, consensus.Linearizable)
 	if err != nil {
 		return nil, err
 	}
@@ -54,18 +54,18 @@ func (b *Service) Renew(ctx context.Context, node forestall.NodeID, req *foresta
 		return nil, errElsewhere
 	}
 	c := rpc.CallerOf(ctx)
-	if _, known := s.Node(node); !known && agentlink.MayBeUnregistered(s, c) { // who writes there does as if nobody had answered
+	if _, known := s.Node(node); !known && agentlink.MayBeUnregistered(s, c) { // the writer treats this like an unreachable leader
 		return nil, fmt.Errorf("renew for %q: %w: its node is not registered yet", req.GetResource(), forestall.ErrUnavailable)
 	}
 	if _, err := agentlink.RegisteredNode(s, node, c.Key); err != nil {
 		return nil, fmt.Errorf("renew for %q: %w", req.GetResource(), err)
 	}
 	if req.GetResource() != "" {
-		if err := b.Owners.Renew(ownership.NodeKey{Node: node, Key: c.Key}, req.GetBootId(), peers.Host(c.From), time.Now()); err != nil {
+		if err := svc.Owners.Renew(ownership.NodeKey{Node: node, Key: c.Key}, req.GetBootId(), peers.Host(c.From), time.Now()); err != nil {
 			return nil, fmt.Errorf("renew for %q: %w", req.GetResource(), err)
 		}
 	}
-	clock := b.leases.Load()
+	clock := svc.leases.Load()
 	ask := reconcile.Renewal{
 		Group: forestall.GroupID(req.GetGroup()), Resource: forestall.ResourceID(req.GetResource()), Epoch: req.GetEpoch(), Revision: req.GetRevision(), Holds: req.GetHolds(),
 	}
@@ -78,14 +78,14 @@ func (b *Service) Renew(ctx context.Context, node forestall.NodeID, req *foresta
 		return nil, errElsewhere
 	case s.Recovers(ask.Group) && (!known || r.Node == node):
 		grant := reconcile.Renew(s, clock, ask, time.Now())
-		if grant.Unknown { // routers ask the writer's own agent then
+		if grant.Unknown { // routers then query the writer's own agent
 			return nil, fmt.Errorf("renew for %q: %w: %s", ask.Resource, forestall.ErrUnavailable, grant.Reason)
 		}
 		return Response(true, grant.TTL, ""), nil
 	case !ok:
 		return &forestallpb.RenewResponse{Released: true, Reason: "the group no longer exists"}, nil
 	case req.GetResource() == "":
-		return stands(g, req.GetEpoch(), clock.Left(g.Spec.ID, req.GetEpoch(), time.Now())), nil
+		return checkEpoch(g, req.GetEpoch(), clock.Left(g.Spec.ID, req.GetEpoch(), time.Now())), nil
 	case !known || r.Group != g.Spec.ID || r.Node != node:
 		return nil, fmt.Errorf("renew for %q on %q: %w", req.GetResource(), node, forestall.ErrPermissionDenied)
 	}
@@ -93,8 +93,8 @@ func (b *Service) Renew(ctx context.Context, node forestall.NodeID, req *foresta
 	if grant.Unknown {
 		return nil, fmt.Errorf("renew for %q: %w: %s", ask.Resource, forestall.ErrUnavailable, grant.Reason)
 	}
-	if d, assumed := s.Assumed(ask.Group); assumed && ask.Holds && grant.TTL > 0 && b.AssumedRenewed != nil {
-		b.AssumedRenewed(d)
+	if d, assumed := s.Assumed(ask.Group); assumed && ask.Holds && grant.TTL > 0 && svc.AssumedRenewed != nil {
+		svc.AssumedRenewed(d)
 	}
 	m := Response(grant.TTL > 0, grant.TTL, grant.Reason)
 	m.OnControlLoss, m.Revision, m.Members = grant.OnControlLoss, grant.Revision, agentlink.Members(s, grant.Members)
@@ -103,9 +103,9 @@ func (b *Service) Renew(ctx context.Context, node forestall.NodeID, req *foresta
 
 // ValidEpochs returns the leases that are running, after a quorum has confirmed the leader.
 // The agent calls Renew for the other groups.
-func (b *Service) ValidEpochs(ctx context.Context, groups []forestall.GroupID) (valid []*forestallpb.ValidEpoch) {
-	state, err := b.Raft.Read(ctx, consensus.Linearizable)
-	clock := b.leases.Load()
+func (svc *Service) ValidEpochs(ctx context.Context, groups []forestall.GroupID) (valid []*forestallpb.ValidEpoch) {
+	state, err := svc.Raft.Read(ctx, consensus.Linearizable)
+	clock := svc.leases.Load()
 	if err != nil || clock == nil {
 		return nil
 	}
@@ -118,8 +118,9 @@ func (b *Service) ValidEpochs(ctx context.Context, groups []forestall.GroupID) (
 	return valid
 }
 
-// stands answers a router: for how long epoch of g stands.
-func stands(g forestall.Group, epoch uint64, left time.Duration) *forestallpb.RenewResponse {
+// checkEpoch returns the response to a router's epoch check: how long the epoch of g remains
+// valid.
+func checkEpoch(g forestall.Group, epoch uint64, left time.Duration) *forestallpb.RenewResponse {
 	switch {
 	case epoch != g.Epoch:
 		return Response(false, 0, fmt.Sprintf("%s is at epoch %d", g.Spec.ID, g.Epoch))

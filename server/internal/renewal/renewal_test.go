@@ -16,9 +16,8 @@ import (
 	"github.com/forestall/forestall/server/internal/statetest"
 )
 
-// TestALeaderThatReachesNobodyRenewsNoLease asks one that is cut off, and still
-// believes that it leads.
-func TestALeaderThatReachesNobodyRenewsNoLease(t *testing.T) {
+// The isolated server does not know yet that it has lost the leadership.
+func TestIsolatedLeaderRenewsNoLease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network, ctx := memnet.New(1), t.Context()
 		var list []consensus.Server
@@ -57,13 +56,13 @@ func TestALeaderThatReachesNobodyRenewsNoLease(t *testing.T) {
 				_, err := (&Service{Raft: n}).Renew(ctx, "e1", &forestallpb.RenewRequest{Group: "pg", Resource: "pg-1", Epoch: 7})
 				return err
 			}
-			const read = "its node is not registered yet" // who says so has read the state
+			const read = "its node is not registered yet" // this error shows that the state was read
 			if err := ask(); err == nil || !strings.Contains(err.Error(), read) {
 				t.Errorf("while it leads: %v", err)
 			}
 			network.Isolate(id)
 			if err := ask(); err == nil || strings.Contains(err.Error(), read) {
-				t.Errorf("cut off it answers for the cluster: %v", err)
+				t.Errorf("the isolated leader still responded: %v", err)
 			}
 			network.Rejoin(id)
 			break
@@ -71,6 +70,6 @@ func TestALeaderThatReachesNobodyRenewsNoLease(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		cancel()
 		wg.Wait()
-		time.Sleep(time.Minute) // what raft does not wait for runs out
+		time.Sleep(time.Minute) // lets Raft's remaining timers expire
 	})
 }
