@@ -12,11 +12,11 @@ import (
 	"github.com/forestall/forestall/server/internal/peers"
 )
 
-// followResources records the new addresses of resources whose node has moved, until ctx ends.
+// trackAddresses records the new addresses of resources whose node has moved, until ctx ends.
 // This concerns workloads that Forestall did not restart, such as a systemd unit after a boot.
-func (s *Replica) followResources(ctx context.Context) {
+func (rep *Replica) trackAddresses(ctx context.Context) {
 	for backoff.Sleep(ctx, time.Second) {
-		state := s.Raft.State()
+		state := rep.Raft.State()
 		if !state.Has(fsm.AddressChanges) {
 			continue
 		}
@@ -26,15 +26,15 @@ func (s *Replica) followResources(ctx context.Context) {
 				continue
 			}
 			// Earlier releases report the new address even if nothing listens there.
-			o, ok := s.Evidence.Observed(r.ID)
-			if !ok || o.Running != "yes" || peers.Host(o.Address) != n.Address || time.Since(o.At) > evidence.TTL || !s.Owners.HasBootID(ownership.NodeKey{Node: n.ID, Key: n.Key}) {
+			o, ok := rep.Evidence.Observed(r.ID)
+			if !ok || o.Running != "yes" || peers.Host(o.Address) != n.Address || time.Since(o.At) > evidence.TTL || !rep.Owners.HasBootID(ownership.NodeKey{Node: n.ID, Key: n.Key}) {
 				continue
 			}
 			if g, _ := state.Group(r.Group); g.Operation != "" || g.Recovery != nil || r.Phase != forestall.Steady {
 				continue
 			}
-			if err := s.Raft.Commit(ctx, fsm.ActorLeader, fsm.SetAddress{Resource: r.ID, Address: o.Address}); err != nil && ctx.Err() == nil {
-				s.Log.Warn("the new address of a resource was not recorded yet", "group", r.Group, "resource", r.ID, "err", err)
+			if err := rep.Raft.Commit(ctx, fsm.ActorLeader, fsm.SetAddress{Resource: r.ID, Address: o.Address}); err != nil && ctx.Err() == nil {
+				rep.Log.Warn("the new address of a resource was not recorded yet", "group", r.Group, "resource", r.ID, "err", err)
 			}
 		}
 	}

@@ -10,10 +10,10 @@ import (
 // maxDials limits the leader's concurrent TCP checks.
 const maxDials = 64
 
-// observe checks whether active resources accept TCP connections from the leader, until
+// dialResources checks whether active resources accept TCP connections from the leader, until
 // ctx is done. It sends no data. A server never runs a group's probes, because they can
 // name programs and secret files.
-func (s *Replica) observe(ctx context.Context) error {
+func (rep *Replica) dialResources(ctx context.Context) error {
 	tick := time.NewTicker(time.Second)
 	defer tick.Stop()
 	for {
@@ -24,12 +24,12 @@ func (s *Replica) observe(ctx context.Context) error {
 		}
 		var checks errgroup.Group
 		checks.SetLimit(maxDials)
-		for id, address := range s.Evidence.Dials(time.Now().UTC()) {
+		for id, address := range rep.Evidence.Dials(time.Now().UTC()) {
 			checks.Go(func() error {
 				ctx, cancel := context.WithTimeout(ctx, time.Second)
 				defer cancel()
-				conn, err := s.Peers.Dial(ctx, "tcp", address)
-				s.Evidence.Dialed(id, err == nil, time.Now().UTC())
+				conn, err := rep.Peers.Dial(ctx, "tcp", address)
+				rep.Evidence.Dialed(id, err == nil, time.Now().UTC())
 				if err != nil {
 					return nil
 				}
@@ -37,7 +37,7 @@ func (s *Replica) observe(ctx context.Context) error {
 			})
 		}
 		if err := checks.Wait(); err != nil {
-			s.Log.Debug("failed to close the connection of a TCP check", "err", err)
+			rep.Log.Debug("failed to close the connection of a TCP check", "err", err)
 		}
 	}
 }

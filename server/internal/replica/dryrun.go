@@ -17,7 +17,7 @@ const nodeCheckWithin = 12 * time.Second
 
 // CheckOnNodes runs the checks that the drivers would make before op affects clients, and
 // returns each as a guard. The error is the refusal that op would end with.
-func (s *Replica) CheckOnNodes(ctx context.Context, state fsm.State, op forestall.Operation) (guards []forestall.Guard, refusal error) {
+func (rep *Replica) CheckOnNodes(ctx context.Context, state fsm.State, op forestall.Operation) (guards []forestall.Guard, refusal error) {
 	within := nodeCheckWithin
 	if deadline, ok := ctx.Deadline(); ok {
 		within = min(within, time.Until(deadline)*3/4)
@@ -26,12 +26,12 @@ func (s *Replica) CheckOnNodes(ctx context.Context, state fsm.State, op forestal
 	defer cancel()
 	tasks := operation.NodeChecks(state, op, forestall.TaskID(fmt.Sprintf("%s.dry-run-%s", op.Group, raftlog.RandomID(4))), within)
 	for _, t := range tasks {
-		s.Evidence.Expect(t.ID, t.Node)
-		s.Agents.Order(state, t, time.Now())
+		rep.Evidence.Expect(t.ID, t.Node)
+		rep.Agents.Order(state, t, time.Now())
 	}
 	for _, t := range tasks {
 		g := forestall.Guard{Name: "node-check", Limit: "no objection from the driver", Lifts: "resolve this on " + string(t.Node)}
-		res := s.awaitTask(ctx, t)
+		res := rep.awaitTask(ctx, t)
 		_, warning, warns := strings.Cut(res.Message, "warning: ")
 		switch {
 		case res.Refused:
@@ -52,14 +52,14 @@ func (s *Replica) CheckOnNodes(ctx context.Context, state fsm.State, op forestal
 }
 
 // awaitTask returns the result of t, or a failure if there is none when ctx ends.
-func (s *Replica) awaitTask(ctx context.Context, t forestall.Task) forestall.TaskResult {
+func (rep *Replica) awaitTask(ctx context.Context, t forestall.Task) forestall.TaskResult {
 	ticks := time.NewTicker(20 * time.Millisecond)
 	defer ticks.Stop()
 	for {
-		if res, _ := s.Evidence.Task(t.ID); res.Done {
+		if res, _ := rep.Evidence.Task(t.ID); res.Done {
 			return res
 		}
-		if ctx.Err() != nil || !s.Agents.Connected(t.Node) {
+		if ctx.Err() != nil || !rep.Agents.Connected(t.Node) {
 			return forestall.TaskResult{Message: fmt.Sprintf("the agent on %s did not respond", t.Node)}
 		}
 		<-ticks.C

@@ -20,18 +20,18 @@ const copyHistoryEvery = 5 * time.Second
 
 // recordHistory samples the scores and their metrics until ctx ends. It runs on the
 // leader, outside the reconcile loop.
-func (s *Replica) recordHistory(ctx context.Context) {
+func (rep *Replica) recordHistory(ctx context.Context) {
 	var evidence []forestall.Evidence
 	for backoff.Sleep(ctx, history.Step-time.Duration(time.Now().UnixNano())%history.Step) {
 		now := time.Now()
-		for r := range s.Raft.State().Resources() {
-			score, ok := s.Evidence.Score(r.ID, now)
+		for r := range rep.Raft.State().Resources() {
+			score, ok := rep.Evidence.Score(r.ID, now)
 			if !ok || score.Stale {
 				continue
 			}
 			m := history.Meta{Group: string(r.Group), Resource: string(r.ID), Signal: history.Score, Unit: "percent"}
-			s.History.Record(m, now, score.Percent, true)
-			evidence = s.Evidence.AppendEvidence(evidence[:0], r.ID)
+			rep.History.Record(m, now, score.Percent, true)
+			evidence = rep.Evidence.AppendEvidence(evidence[:0], r.ID)
 			for _, e := range evidence {
 				if e.Vantage != r.Node || e.Unit == "" || !e.Fresh(now, time.Second) {
 					continue
@@ -39,7 +39,7 @@ func (s *Replica) recordHistory(ctx context.Context) {
 				contributes := slices.ContainsFunc(score.Why, func(c forestall.Contribution) bool { return c.Signal == e.Signal && c.Percent >= 1 })
 				if contributes || e.Limit > 0 || e.Signal == "errors.rate" || strings.HasPrefix(e.Signal, "probe.") {
 					m.Signal, m.Unit, m.Limit = e.Signal, e.Unit, e.Limit
-					s.History.Record(m, now, e.Measure, contributes)
+					rep.History.Record(m, now, e.Measure, contributes)
 				}
 			}
 		}
@@ -48,27 +48,27 @@ func (s *Replica) recordHistory(ctx context.Context) {
 
 // ReplicateHistory copies new history from the leader until ctx ends. A server that
 // becomes the leader before it has any copy takes one from a follower.
-func (s *Replica) ReplicateHistory(ctx context.Context) {
+func (rep *Replica) ReplicateHistory(ctx context.Context) {
 	var copied time.Time // the local history is complete up to here
 	for backoff.Sleep(ctx, copyHistoryEvery) {
 		now := time.Now()
-		s.History.Prune(now)
-		if state := s.Raft.State(); s.Raft.Stats().AppliedIndex > 0 {
-			s.History.DropDeleted(now, func(group string) bool { _, ok := state.Group(forestall.GroupID(group)); return ok })
-			s.History.DropReplaced(now, func(id string) bool { _, ok := state.Resource(forestall.ResourceID(id)); return ok })
+		rep.History.Prune(now)
+		if state := rep.Raft.State(); rep.Raft.Stats().AppliedIndex > 0 {
+			rep.History.DropDeleted(now, func(group string) bool { _, ok := state.Group(forestall.GroupID(group)); return ok })
+			rep.History.DropReplaced(now, func(id string) bool { _, ok := state.Resource(forestall.ResourceID(id)); return ok })
 		}
-		leader, _ := s.Raft.Leader()
-		leads := leader == s.ID
+		leader, _ := rep.Raft.Leader()
+		leads := leader == rep.ID
 		if leads && !copied.IsZero() {
 			copied = now
 			continue
 		}
-		for _, m := range s.Raft.Servers() {
-			if m.ID == s.ID || !leads && m.ID != leader || !s.Alive(m.ID) {
+		for _, m := range rep.Raft.Servers() {
+			if m.ID == rep.ID || !leads && m.ID != leader || !rep.Alive(m.ID) {
 				continue
 			}
-			if err := s.copyHistory(ctx, m.Address, copied); err != nil {
-				s.Log.Debug("history was not copied", "peer", m.ID, "err", err)
+			if err := rep.copyHistory(ctx, m.Address, copied); err != nil {
+				rep.Log.Debug("history was not copied", "peer", m.ID, "err", err)
 				continue
 			}
 			copied = now
@@ -77,8 +77,8 @@ func (s *Replica) ReplicateHistory(ctx context.Context) {
 	}
 }
 
-func (s *Replica) copyHistory(ctx context.Context, address string, since time.Time) error {
-	conn, err := s.Peers.Conn(address)
+func (rep *Replica) copyHistory(ctx context.Context, address string, since time.Time) error {
+	conn, err := rep.Peers.Conn(address)
 	if err != nil {
 		return err
 	}
@@ -91,7 +91,7 @@ func (s *Replica) copyHistory(ctx context.Context, address string, since time.Ti
 			return err
 		}
 		for _, m := range page.GetSeries() {
-			s.History.Merge(history.Series{
+			rep.History.Merge(history.Series{
 				Meta: history.Meta{Group: m.GetGroup(), Resource: m.GetResource(), Signal: m.GetSignal(), Unit: m.GetUnit(), Limit: m.GetLimit()},
 				Step: m.GetStep().AsDuration(), Times: m.GetTimes(), Values: m.GetValues(),
 			})

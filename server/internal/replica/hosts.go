@@ -15,25 +15,25 @@ import (
 
 // newPowerController returns the controller for a new leadership, and registers the
 // devices with the evidence store.
-func (s *Replica) newPowerController(devices map[forestall.NodeID][]power.Device) *power.Controller {
-	checked := func(node forestall.NodeID, err error) { s.Evidence.SetFenceDevice(node, devices[node][0].Agent, err) }
+func (rep *Replica) newPowerController(devices map[forestall.NodeID][]power.Device) *power.Controller {
+	checked := func(node forestall.NodeID, err error) { rep.Evidence.SetFenceDevice(node, devices[node][0].Agent, err) }
 	for node := range devices {
 		checked(node, nil)
 	}
 	return power.New(power.Config{
-		Devices: devices, Confirm: s.Raft.Confirm, Checked: checked, Log: s.Log,
+		Devices: devices, Confirm: rep.Raft.Confirm, Checked: checked, Log: rep.Log,
 		LastReport: func(node forestall.NodeID) time.Time {
-			n, _ := s.Evidence.Node(node, time.Now())
+			n, _ := rep.Evidence.Node(node, time.Now())
 			return n.LastReport
 		},
 	})
 }
 
-func (s *Replica) newCapacityController(d Duties, commit func(context.Context, ...fsm.Command) error) *capacity.Controller {
+func (rep *Replica) newCapacityController(d Duties, commit func(context.Context, ...fsm.Command) error) *capacity.Controller {
 	cfg := capacity.Config{
-		State: s.Raft.State, Routers: s.Evidence.Routers, Commit: commit, Provider: d.Provider, Servers: s.Addresses, Log: s.Log,
+		State: rep.Raft.State, Routers: rep.Evidence.Routers, Commit: commit, Provider: d.Provider, Servers: rep.Addresses, Log: rep.Log,
 		CA:   d.CA,
-		View: func(state fsm.State, now time.Time) scheduler.View { return s.Evidence.View(state, now) },
+		View: func(state fsm.State, now time.Time) scheduler.View { return rep.Evidence.View(state, now) },
 	}
 	if cfg.Provider == nil {
 		cfg.Provider = callProvider

@@ -41,96 +41,96 @@ type Duties struct {
 	Run func(ctx context.Context, term uint64) error
 }
 
-// errRecovered ends what a leader remembers: the state is an older one, and its agents
-// are to say what they have.
-var errRecovered = errors.New("the cluster state was restored")
+// errRestored restarts a leadership after a restore. The leader's in-memory state must be
+// discarded, and the agents must report their inventories.
+var errRestored = errors.New("the cluster state was restored")
 
-// Lead is one leadership, from consensus.Node.Run: ctx ends when it does. It begins
-// anew when an older state is taken up.
-func (s *Replica) Lead(ctx context.Context, term uint64, d Duties) error {
+// Lead runs one leadership, for consensus.Node.Run. ctx ends when the leadership does. Lead
+// restarts its work when a snapshot is restored.
+func (rep *Replica) Lead(ctx context.Context, term uint64, d Duties) error {
 	for {
-		if err := s.leadOn(ctx, term, d); !errors.Is(err, errRecovered) || ctx.Err() != nil {
+		if err := rep.leadOnce(ctx, term, d); !errors.Is(err, errRestored) || ctx.Err() != nil {
 			return err
 		}
 	}
 }
 
-func (s *Replica) leadOn(ctx context.Context, term uint64, d Duties) error {
-	s.Log.Info("became leader", "term", term)
-	if s.Raft.State().ClusterID() == "" {
+func (rep *Replica) leadOnce(ctx context.Context, term uint64, d Duties) error {
+	rep.Log.Info("became leader", "term", term)
+	if rep.Raft.State().ClusterID() == "" {
 		init := fsm.InitCluster{ID: d.Cluster, LeaseTTL: d.LeaseTTL, Rules: fsm.Newest}
-		if res, err := s.Raft.Propose(ctx, fsm.Request{ID: "init-cluster", Actor: "leader", Commands: []fsm.Command{init}}); errors.Join(err, res.Err) != nil {
-			s.Log.Warn("cluster not initialised yet", "err", errors.Join(err, res.Err))
+		if res, err := rep.Raft.Propose(ctx, fsm.Request{ID: "init-cluster", Actor: "leader", Commands: []fsm.Command{init}}); errors.Join(err, res.Err) != nil {
+			rep.Log.Warn("cluster not initialised yet", "err", errors.Join(err, res.Err))
 			return nil
 		}
 	}
-	lift := s.Raft.State().Cluster().Lift // above it no term is given twice either
-	ttl := s.Raft.State().Cluster().LeaseTTL
+	lift := rep.Raft.State().Cluster().Lift // also added to the term, so that no term is reused after a restore
+	ttl := rep.Raft.State().Cluster().LeaseTTL
 	since := time.Now()
 	leases := lease.New(ttl, since)
-	s.Owners.Reset(since)
-	s.Leases.Lead(leases)
-	s.Evidence.Reset()
+	rep.Owners.Reset(since)
+	rep.Leases.Lead(leases)
+	rep.Evidence.Reset()
 	if d.Begin != nil {
 		d.Begin()
 	}
-	s.Agents.Lead(term)
+	rep.Agents.Lead(term)
 	defer func() {
-		s.Agents.Lead(0)
-		s.Evidence.Reset()
-		s.Leases.Lead(nil)
-		s.metrics.clear()
-		s.AlertMetrics.Clear()
-		s.Log.Info("no longer the leader", "term", term)
+		rep.Agents.Lead(0)
+		rep.Evidence.Reset()
+		rep.Leases.Lead(nil)
+		rep.metrics.clear()
+		rep.AlertMetrics.Clear()
+		rep.Log.Info("no longer the leader", "term", term)
 	}()
-	power := s.newPowerController(d.FenceDevices)
+	power := rep.newPowerController(d.FenceDevices)
 	passes := reconcile.New(reconcile.Config{
-		Term: lift + term, Since: since, Propose: s.Raft.Propose, ProposeAll: s.Raft.ProposeAll, State: s.Raft.State, Seen: s.Evidence, Leases: leases, Agents: s.Agents, Power: power, Listener: s.metrics, Log: s.Log,
+		Term: lift + term, Since: since, Propose: rep.Raft.Propose, ProposeAll: rep.Raft.ProposeAll, State: rep.Raft.State, Seen: rep.Evidence, Leases: leases, Agents: rep.Agents, Power: power, Listener: rep.metrics, Log: rep.Log,
 		Lift: lift, StillDelegated: d.StillDelegated,
 	})
-	hosts := s.newCapacityController(d, passes.Commit)
+	hosts := rep.newCapacityController(d, passes.Commit)
 	alerts := alerting.NewMonitor(alerting.Config{
-		Cluster: d.Cluster, Since: since, State: s.Raft.State, Planner: passes, Evidence: s.Evidence,
-		Forecasts: &forecasts.Monitor{Store: &s.Agents.Forecasts, Gauges: s.metrics.forecasts, Fleet: s.Fleet},
+		Cluster: d.Cluster, Since: since, State: rep.Raft.State, Planner: passes, Evidence: rep.Evidence,
+		Forecasts: &forecasts.Monitor{Store: &rep.Agents.Forecasts, Gauges: rep.metrics.forecasts, Fleet: rep.Fleet},
 		Servers: func() alerting.ServerHealth {
 			health := alerting.ServerHealth{
-				Leader: s.ID, QuorumAtRisk: s.Quorum().AtRisk(),
-				Alerts: slices.Concat(s.WriteAlerts(), s.Owners.Alerts(s.Raft.State().Node, time.Now())),
+				Leader: rep.ID, QuorumAtRisk: rep.Quorum().AtRisk(),
+				Alerts: slices.Concat(rep.WriteAlerts(), rep.Owners.Alerts(rep.Raft.State().Node, time.Now())),
 			}
 			if d.Health != nil {
 				d.Health(&health)
 			}
 			return health
 		},
-		Capacity: hosts.Alerts, Scanned: s.metrics.gauges, Receivers: d.Receivers, Client: d.Client, Metrics: s.AlertMetrics, Log: s.Log,
+		Capacity: hosts.Alerts, Scanned: rep.metrics.setGauges, Receivers: d.Receivers, Client: d.Client, Metrics: rep.AlertMetrics, Log: rep.Log,
 	})
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { hosts.Run(ctx); return nil })
-	g.Go(func() error { s.Mover().Run(ctx); return nil })
+	g.Go(func() error { rep.Mover().Run(ctx); return nil })
 	g.Go(func() error { return alerts.Run(ctx) })
-	g.Go(func() error { return s.loop(ctx, passes, lift) })
+	g.Go(func() error { return rep.reconcileLoop(ctx, passes, lift) })
 	g.Go(func() error { power.Run(ctx); return nil })
-	g.Go(func() error { s.recordHistory(ctx); return nil })
-	g.Go(func() error { s.applyAlerts(ctx); return nil })
-	g.Go(func() error { return s.observe(ctx) })
-	g.Go(func() error { s.followResources(ctx); return nil })
+	g.Go(func() error { rep.recordHistory(ctx); return nil })
+	g.Go(func() error { rep.applyAlerts(ctx); return nil })
+	g.Go(func() error { return rep.dialResources(ctx) })
+	g.Go(func() error { rep.trackAddresses(ctx); return nil })
 	if d.Run != nil {
 		g.Go(func() error { return d.Run(ctx, term) })
 	}
 	return g.Wait()
 }
 
-// loop runs reconcile passes. Hard faults and finished tasks wake it between ticks.
-func (s *Replica) loop(ctx context.Context, passes *reconcile.Loop, lift uint64) error {
+// reconcileLoop runs reconcile passes. Hard faults and finished tasks wake it between ticks.
+func (rep *Replica) reconcileLoop(ctx context.Context, passes *reconcile.Loop, lift uint64) error {
 	tick := time.NewTicker(reconcile.TickEvery)
 	defer tick.Stop()
 	for ctx.Err() == nil {
-		if s.Raft.State().Cluster().Lift != lift {
-			return errRecovered
+		if rep.Raft.State().Cluster().Lift != lift {
+			return errRestored
 		}
 		now := time.Now()
 		more := passes.Pass(ctx, now)
-		s.metrics.round.Observe(time.Since(now).Seconds())
+		rep.metrics.passDuration.Observe(time.Since(now).Seconds())
 		if more {
 			continue
 		}
@@ -138,15 +138,15 @@ func (s *Replica) loop(ctx context.Context, passes *reconcile.Loop, lift uint64)
 		case <-ctx.Done():
 		case <-tick.C:
 			passes.Tick()
-		case <-s.Raft.Woken():
+		case <-rep.Raft.Woken():
 		}
 	}
 	return nil
 }
 
 // applyAlerts keeps the evidence from received alerts current while this server leads.
-func (s *Replica) applyAlerts(ctx context.Context) {
-	defer s.Inbox.Clear()
+func (rep *Replica) applyAlerts(ctx context.Context) {
+	defer rep.Inbox.Clear()
 	tick := time.NewTicker(time.Second)
 	defer tick.Stop()
 	for {
@@ -154,8 +154,8 @@ func (s *Replica) applyAlerts(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case now := <-tick.C:
-			for id, evidence := range s.Inbox.Evidence(s.Raft.State(), now) {
-				s.Evidence.SetExternal(id, evidence)
+			for id, evidence := range rep.Inbox.Evidence(rep.Raft.State(), now) {
+				rep.Evidence.SetExternal(id, evidence)
 			}
 		}
 	}

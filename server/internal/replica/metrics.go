@@ -11,36 +11,36 @@ import (
 	"github.com/forestall/forestall/server/scheduler"
 )
 
-// metrics are the leader's; a follower's stand still.
+// metrics are the leader's metrics. They do not change on a follower.
 type metrics struct {
-	forecasts  *forecasts.Gauges
-	resources  *prometheus.GaugeVec
-	running    prometheus.Gauge
-	connected  prometheus.Gauge
-	decisions  *prometheus.CounterVec
-	operations *prometheus.CounterVec
-	leadTime   prometheus.Histogram
-	round      prometheus.Histogram
-	counted    map[[2]string]int // the values of resources
+	forecasts    *forecasts.Gauges
+	resources    *prometheus.GaugeVec
+	running      prometheus.Gauge
+	connected    prometheus.Gauge
+	decisions    *prometheus.CounterVec
+	operations   *prometheus.CounterVec
+	leadTime     prometheus.Histogram
+	passDuration prometheus.Histogram
+	counted      map[[2]string]int // current values of the resources gauge
 }
 
 func newMetrics(r prometheus.Registerer) *metrics {
 	m := &metrics{
-		forecasts:  forecasts.NewGauges(r),
-		resources:  prometheus.NewGaugeVec(prometheus.GaugeOpts{Name: "forestall_resources", Help: "Number of resources, by group and state."}, []string{"group", "state"}),
-		running:    prometheus.NewGauge(prometheus.GaugeOpts{Name: "forestall_operations_running", Help: "Number of unfinished operations."}),
-		connected:  prometheus.NewGauge(prometheus.GaugeOpts{Name: "forestall_agents_connected", Help: "Number of agents connected to this leader."}),
-		decisions:  prometheus.NewCounterVec(prometheus.CounterOpts{Name: "forestall_decisions_total", Help: "Number of planner decisions, by operation (empty for no action) and reason class."}, []string{"operation", "class"}),
-		operations: prometheus.NewCounterVec(prometheus.CounterOpts{Name: "forestall_operations_total", Help: "Number of finished operations, by kind and outcome."}, []string{"operation", "outcome"}),
-		leadTime:   prometheus.NewHistogram(prometheus.HistogramOpts{Name: "forestall_activation_lead_time_seconds", Help: "Time between the completion of a predictive move and the failure of its source.", Buckets: []float64{1, 3, 10, 30, 100, 300, 1000, 3600, 10800}}),
-		round:      prometheus.NewHistogram(prometheus.HistogramOpts{Name: "forestall_leader_round_seconds", Help: "Duration of the leader's reconcile passes.", Buckets: prometheus.ExponentialBuckets(0.001, 3, 8)}),
+		forecasts:    forecasts.NewGauges(r),
+		resources:    prometheus.NewGaugeVec(prometheus.GaugeOpts{Name: "forestall_resources", Help: "Number of resources, by group and state."}, []string{"group", "state"}),
+		running:      prometheus.NewGauge(prometheus.GaugeOpts{Name: "forestall_operations_running", Help: "Number of unfinished operations."}),
+		connected:    prometheus.NewGauge(prometheus.GaugeOpts{Name: "forestall_agents_connected", Help: "Number of agents connected to this leader."}),
+		decisions:    prometheus.NewCounterVec(prometheus.CounterOpts{Name: "forestall_decisions_total", Help: "Number of planner decisions, by operation (empty for no action) and reason class."}, []string{"operation", "class"}),
+		operations:   prometheus.NewCounterVec(prometheus.CounterOpts{Name: "forestall_operations_total", Help: "Number of finished operations, by kind and outcome."}, []string{"operation", "outcome"}),
+		leadTime:     prometheus.NewHistogram(prometheus.HistogramOpts{Name: "forestall_activation_lead_time_seconds", Help: "Time between the completion of a predictive move and the failure of its source.", Buckets: []float64{1, 3, 10, 30, 100, 300, 1000, 3600, 10800}}),
+		passDuration: prometheus.NewHistogram(prometheus.HistogramOpts{Name: "forestall_leader_round_seconds", Help: "Duration of the leader's reconcile passes.", Buckets: prometheus.ExponentialBuckets(0.001, 3, 8)}),
 	}
-	r.MustRegister(m.resources, m.running, m.connected, m.decisions, m.operations, m.leadTime, m.round)
+	r.MustRegister(m.resources, m.running, m.connected, m.decisions, m.operations, m.leadTime, m.passDuration)
 	return m
 }
 
-// gauges sets what is a picture of now.
-func (m *metrics) gauges(s fsm.State, v scheduler.View) {
+// setGauges updates the gauges from the current state.
+func (m *metrics) setGauges(s fsm.State, v scheduler.View) {
 	counts := make(map[[2]string]int, len(m.counted))
 	for r := range s.Resources() {
 		counts[[2]string{string(r.Group), string(r.State())}]++
@@ -65,7 +65,7 @@ func (m *metrics) gauges(s fsm.State, v scheduler.View) {
 	m.connected.Set(float64(n))
 }
 
-// clear forgets the picture when leadership ends: a follower sees nothing.
+// clear resets the gauges when a leadership ends, because a follower has no observations.
 func (m *metrics) clear() {
 	m.counted = nil
 	m.resources.Reset()

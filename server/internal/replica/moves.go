@@ -9,20 +9,20 @@ import (
 )
 
 // Mover returns the component that moves all groups of an environment.
-func (s *Replica) Mover() bulkmove.Config {
+func (rep *Replica) Mover() bulkmove.Config {
 	return bulkmove.Config{
-		State: func() fsm.State { return s.Raft.State() }, Input: s.MoveInput, CheckOnNodes: s.CheckOnNodes, Log: s.Log,
+		State: func() fsm.State { return rep.Raft.State() }, Input: rep.MoveInput, CheckOnNodes: rep.CheckOnNodes, Log: rep.Log,
 		Propose: func(ctx context.Context, requests []fsm.Request) []error {
 			if len(requests) > 0 {
-				defer s.Raft.Wake()
+				defer rep.Raft.Wake()
 			}
-			return s.Raft.ProposeAll(ctx, requests)
+			return rep.Raft.ProposeAll(ctx, requests)
 		},
 	}
 }
 
 // MoveInput returns the input for planning moves in state.
-func (s *Replica) MoveInput(state fsm.State) bulkmove.Input {
+func (rep *Replica) MoveInput(state fsm.State) bulkmove.Input {
 	now := time.Now().UTC()
-	return bulkmove.Input{State: state, View: s.Evidence.View(state, now), Now: now, Observed: s.Evidence.Observed, Waiting: s.Evidence.Waiting}
+	return bulkmove.Input{State: state, View: rep.Evidence.View(state, now), Now: now, Observed: rep.Evidence.Observed, Waiting: rep.Evidence.Waiting}
 }

@@ -12,51 +12,52 @@ type Quorum struct {
 	voters     int
 	alive      int // according to gossip, and able to write
 	unwritable int
-	led        bool
+	hasLeader  bool
 }
 
 // Quorum returns the state of the voters, as this server sees it.
-func (s *Replica) Quorum() Quorum {
-	leader, _ := s.Raft.Leader()
-	q := Quorum{led: leader != ""}
-	for _, m := range s.Raft.Servers() {
+func (rep *Replica) Quorum() Quorum {
+	leader, _ := rep.Raft.Leader()
+	q := Quorum{hasLeader: leader != ""}
+	for _, m := range rep.Raft.Servers() {
 		if !m.Voter {
 			continue
 		}
 		q.voters++
 		if m.WriteError != "" {
 			q.unwritable++
-		} else if s.Alive(m.ID) {
+		} else if rep.Alive(m.ID) {
 			q.alive++
 		}
 	}
 	return q
 }
 
-// AtRisk reports that one more server lost would stop decisions: also while all two
-// voters live, and a third is yet to get its vote.
+// AtRisk reports whether the loss of one more server would lose the quorum. This includes two
+// live voters while a third server has no vote yet.
 func (q Quorum) AtRisk() bool {
 	return !q.Lost() && q.voters > 1 && q.alive <= q.voters/2+1
 }
 
-// Lost reports that nothing can be committed, and that no election can change that. A leader
-// has a majority whatever gossip reports, unless that includes servers that cannot write.
+// Lost reports whether nothing can be committed, and no election can change that. A leader has
+// a majority whatever gossip reports, unless that majority includes servers that cannot write.
 func (q Quorum) Lost() bool {
-	return (!q.led || q.unwritable > 0) && q.voters > 0 && q.alive <= q.voters/2
+	return (!q.hasLeader || q.unwritable > 0) && q.voters > 0 && q.alive <= q.voters/2
 }
 
-// FiringAlerts is what fires, as far as this server has heard.
-func (s *Replica) FiringAlerts() []forestall.Alert {
+// FiringAlerts returns the firing alerts in this server's copy of the state, and those that it
+// detects itself.
+func (rep *Replica) FiringAlerts() []forestall.Alert {
 	var out []forestall.Alert
-	if s.Quorum().Lost() { // nobody can agree on it, so each says it
+	if rep.Quorum().Lost() { // this alert cannot be committed, so each server reports it
 		out = append(out, forestall.Alert{Name: "QuorumLost", Severity: "critical", Summary: "quorum is LOST: no failover or other change is possible; agents continue with their last assignments"})
 	}
-	for _, a := range s.Raft.State().Alerts() {
+	for _, a := range rep.Raft.State().Alerts() {
 		if a.Ended.IsZero() {
 			out = append(out, a)
 		}
 	}
-	for _, a := range s.WriteAlerts() { // it cannot be committed if a majority is affected
+	for _, a := range rep.WriteAlerts() { // it cannot be committed if a majority is affected
 		if !slices.ContainsFunc(out, func(known forestall.Alert) bool { return known.Key() == a.Key() }) {
 			out = append(out, a)
 		}
@@ -68,8 +69,8 @@ func (s *Replica) FiringAlerts() []forestall.Alert {
 const WriteErrorRemedy = "free space in its data_dir or repair the disk; it then recovers without a restart"
 
 // WriteAlerts names the servers that cannot write their Raft log, as far as this one knows.
-func (s *Replica) WriteAlerts() (out []forestall.Alert) {
-	for _, m := range s.Raft.Servers() {
+func (rep *Replica) WriteAlerts() (out []forestall.Alert) {
+	for _, m := range rep.Raft.Servers() {
 		if m.WriteError != "" {
 			out = append(out, forestall.Alert{
 				Name: "ServerCannotWrite", Severity: "critical", Subject: string(m.ID),

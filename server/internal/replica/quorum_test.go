@@ -2,20 +2,20 @@ package replica
 
 import "testing"
 
-func TestAQuorumIsLostWhenNobodyLeadsAndNoMajorityIsThere(t *testing.T) {
+func TestQuorumIsLostWithoutLeaderAndMajority(t *testing.T) {
 	for _, tt := range []struct {
 		q            Quorum
 		atRisk, lost bool
 	}{
-		{Quorum{voters: 3, alive: 3, led: true}, false, false},
-		{Quorum{voters: 3, alive: 2, led: true}, true, false},
-		{Quorum{voters: 3, alive: 1, led: true}, true, false}, // gossip is behind
-		{Quorum{voters: 3, alive: 2}, true, false},            // an election
+		{Quorum{voters: 3, alive: 3, hasLeader: true}, false, false},
+		{Quorum{voters: 3, alive: 2, hasLeader: true}, true, false},
+		{Quorum{voters: 3, alive: 1, hasLeader: true}, true, false}, // gossip is behind
+		{Quorum{voters: 3, alive: 2}, true, false},                  // an election
 		{Quorum{voters: 3, alive: 1}, false, true},
-		{Quorum{voters: 2, alive: 2, led: true}, true, false}, // a third joins
-		{Quorum{voters: 5, alive: 4, led: true}, false, false},
+		{Quorum{voters: 2, alive: 2, hasLeader: true}, true, false}, // a third joins
+		{Quorum{voters: 5, alive: 4, hasLeader: true}, false, false},
 		{Quorum{voters: 5, alive: 2}, false, true},
-		{Quorum{voters: 1, alive: 1, led: true}, false, false},
+		{Quorum{voters: 1, alive: 1, hasLeader: true}, false, false},
 		{Quorum{voters: 1, alive: 1}, false, false},
 		{Quorum{}, false, false}, // no cluster yet
 	} {

@@ -57,34 +57,34 @@ type Replica struct {
 
 // New returns a replica whose log is not open yet.
 func New(cfg Config) (_ *Replica, err error) {
-	s := &Replica{
+	rep := &Replica{
 		Config: cfg, Raft: raftlog.New(cfg.Log), Events: events.NewBroker(),
 		AlertMetrics: alerting.NewMetrics(cfg.Registry), metrics: newMetrics(cfg.Registry),
 	}
-	if s.Evidence, err = evidence.NewStore(cfg.Registry); err != nil {
+	if rep.Evidence, err = evidence.NewStore(cfg.Registry); err != nil {
 		return nil, err
 	}
-	s.Agents = agentlink.NewHub(s.Evidence, s.Raft.Wake, cfg.Servers, cfg.Log)
-	s.Leases.Raft, s.Leases.Owners = s.Raft, &s.Owners
-	return s, nil
+	rep.Agents = agentlink.NewHub(rep.Evidence, rep.Raft.Wake, cfg.Servers, cfg.Log)
+	rep.Leases.Raft, rep.Leases.Owners = rep.Raft, &rep.Owners
+	return rep, nil
 }
 
 // Open opens the log. cfg.OnApply must call OnApply.
-func (s *Replica) Open(cfg consensus.Config) (err error) {
-	s.Raft.Node, err = consensus.Open(cfg)
+func (rep *Replica) Open(cfg consensus.Config) (err error) {
+	rep.Raft.Node, err = consensus.Open(cfg)
 	return err
 }
 
 // OnApply publishes the events of an applied entry.
-func (s *Replica) OnApply(state fsm.State, applied []forestall.Event) {
-	s.Events.Publish(state.Index(), applied)
-	s.Applied(applied)
+func (rep *Replica) OnApply(state fsm.State, applied []forestall.Event) {
+	rep.Events.Publish(state.Index(), applied)
+	rep.Applied(applied)
 }
 
-// Addresses are where the API of each member of the cluster is.
-func (s *Replica) Addresses() []string {
+// Addresses returns the API addresses of the cluster's members.
+func (rep *Replica) Addresses() []string {
 	var all []string
-	for _, m := range s.Raft.Servers() {
+	for _, m := range rep.Raft.Servers() {
 		if m.Located() {
 			all = append(all, m.Address)
 		}
@@ -93,6 +93,6 @@ func (s *Replica) Addresses() []string {
 }
 
 // Fleet returns the groups for which forecasts are listed.
-func (s *Replica) Fleet() forecasts.Fleet {
-	return forecasts.Fleet{Local: s.Raft.State(), CrossSite: s.CrossSite(), View: s.Evidence.ViewOf}
+func (rep *Replica) Fleet() forecasts.Fleet {
+	return forecasts.Fleet{Local: rep.Raft.State(), CrossSite: rep.CrossSite(), View: rep.Evidence.ViewOf}
 }
