@@ -50,6 +50,6 @@ func SingleServer(t *testing.T, fn func(t *testing.T, n *consensus.Node, propose
 		fn(t, n, propose)
 		cancel()
 		wg.Wait()
-		time.Sleep(time.Minute) // what raft does not wait for runs out
+		time.Sleep(time.Minute) // lets Raft's remaining timers expire
 	})
 }

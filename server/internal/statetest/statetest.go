@@ -26,7 +26,7 @@ func Build(t testing.TB, commands ...fsm.Command) fsm.State {
 	return s
 }
 
-// Base has one node, and a group that wants a standby at all times.
+// Base returns the commands for one node, and a group that requires a permanent standby.
 func Base() []fsm.Command {
 	return []fsm.Command{
 		fsm.PutEnvironment{Environment: forestall.Environment{ID: "east", FailureDomain: []string{"east"}}},
@@ -39,7 +39,7 @@ func Base() []fsm.Command {
 	}
 }
 
-// Provisioning is an operation of the planner, as it was started.
+// Provisioning returns the command with which the planner starts the group's first placement.
 func Provisioning(state forestall.OperationState, since time.Time) fsm.StartOperation {
 	return fsm.StartOperation{Operation: forestall.Operation{
 		ID: "op1", Kind: forestall.PreProvision, Group: "shop", Destination: "shop-1", Environment: "east", Node: "n1", Tier: forestall.Hot,
@@ -47,7 +47,8 @@ func Provisioning(state forestall.OperationState, since time.Time) fsm.StartOper
 	}}
 }
 
-// Serving is base with the first placement done: shop-1 serves on n1.
+// Serving returns Base with the first placement completed, so that shop-1 serves on n1,
+// followed by more.
 func Serving(more ...fsm.Command) []fsm.Command {
 	order := func(trigger fsm.Trigger, role forestall.Role, phase forestall.Phase, epoch uint64) fsm.Transition {
 		return fsm.Transition{
@@ -70,19 +71,19 @@ func Serving(more ...fsm.Command) []fsm.Command {
 	return append(all, more...)
 }
 
-// Failed is shop-1 seen to be gone.
+// Failed returns the command that marks shop-1 as failed.
 func Failed() fsm.Command {
 	return fsm.Transition{Resource: "shop-1", Trigger: fsm.TriggerFail, Health: forestall.HealthFailed, Hard: true, Observers: []forestall.NodeID{"n1"}, Reason: "its process set is gone"}
 }
 
-// Repairing is an operation of kind that was begun on shop-1.
+// Repairing returns the command that starts an operation of the given kind on shop-1.
 func Repairing(kind forestall.OperationKind, state forestall.OperationState, since time.Time) fsm.StartOperation {
 	return fsm.StartOperation{Operation: forestall.Operation{
 		ID: "op2", Kind: kind, Group: "shop", Source: "shop-1", State: state, Step: "restart", StepSince: since, RequestedBy: "planner", Reason: "it failed", CreatedAt: since,
 	}}
 }
 
-// AddingStandby is an operation that buys the standby.
+// AddingStandby returns the command that starts provisioning a standby.
 func AddingStandby() fsm.StartOperation {
 	op := Provisioning(forestall.Running, Noon).Operation
 	op.ID, op.Source, op.Destination, op.Environment, op.Node = "op3", "shop-1", "shop-2", "east", "n1"

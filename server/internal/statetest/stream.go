@@ -16,7 +16,7 @@ func Stream(l net.Listener, host *memnet.Host) raft.StreamLayer {
 	return &stream{Listener: l, host: host}
 }
 
-// stream are the connections of one server over a network in memory.
+// stream is one server's Raft transport over an in-memory network.
 type stream struct {
 	net.Listener
 	host *memnet.Host
@@ -25,26 +25,26 @@ type stream struct {
 	open []net.Conn
 }
 
-func (w *stream) keep(c net.Conn, err error) (net.Conn, error) {
+func (s *stream) track(c net.Conn, err error) (net.Conn, error) {
 	if err == nil {
-		w.mu.Lock()
-		w.open = append(w.open, c)
-		w.mu.Unlock()
+		s.mu.Lock()
+		s.open = append(s.open, c)
+		s.mu.Unlock()
 	}
 	return c, err
 }
 
-func (w *stream) Accept() (net.Conn, error) { return w.keep(w.Listener.Accept()) }
+func (s *stream) Accept() (net.Conn, error) { return s.track(s.Listener.Accept()) }
 
-func (w *stream) Dial(a raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
-	return w.keep(w.host.Dial(string(a), timeout))
+func (s *stream) Dial(a raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
+	return s.track(s.host.Dial(string(a), timeout))
 }
 
-func (w *stream) Close() error {
-	err := w.Listener.Close()
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	for _, c := range w.open {
+func (s *stream) Close() error {
+	err := s.Listener.Close()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, c := range s.open {
 		err = errors.Join(err, c.Close())
 	}
 	return err
