@@ -54,5 +54,5 @@ func CallerOf(cert *x509.Certificate) rpc.Caller {
 	return c
 }
 
-// Holder is who used a token: a name, and the key that goes by it from then on.
+// Holder formats the name and public key of the server, agent or user that used a token.
 func Holder(name, key string) string { return fmt.Sprintf("%s (key %s)", name, key) }

@@ -29,45 +29,47 @@ type Enrollment struct {
 	Log             *slog.Logger
 }
 
-func (b *Enrollment) CreateToken(ctx context.Context, w rpc.Write, role, name string, env forestall.EnvironmentID, ttl time.Duration) (forestall.JoinToken, string, error) {
-	t, err := tlsx.NewToken(cmp.Or(name, raftlog.RandomID(6)), b.Keys.Current().Bundle())
+// CreateToken stores a new join token, and returns it with its secret.
+func (e *Enrollment) CreateToken(ctx context.Context, w rpc.Write, role, name string, env forestall.EnvironmentID, ttl time.Duration) (forestall.JoinToken, string, error) {
+	t, err := tlsx.NewToken(cmp.Or(name, raftlog.RandomID(6)), e.Keys.Current().Bundle())
 	if err != nil {
 		return forestall.JoinToken{}, "", err
 	}
 	now := time.Now().UTC()
 	j := forestall.JoinToken{ID: t.ID, Hash: t.Hash(), Role: role, Environment: env, Scope: w.Scope, CreatedBy: w.Caller.Name, CreatedAt: now, ExpiresAt: now.Add(ttl)}
-	s, err := b.Raft.Change(ctx, w, fsm.PutToken{Token: j})
+	s, err := e.Raft.Change(ctx, w, fsm.PutToken{Token: j})
 	if err != nil {
 		return forestall.JoinToken{}, "", err
 	}
-	if kept, _ := s.Token(t.ID); !t.Matches(kept.Hash) { // of an earlier call by the same request_id
+	if kept, _ := s.Token(t.ID); !t.Matches(kept.Hash) { // an earlier call with the same request_id created the token
 		return forestall.JoinToken{}, "", fmt.Errorf("token for request %q: %w: the secret is shown only once and is not stored; retry with a new request_id", w.RequestID, forestall.ErrExists)
 	}
 	return j, t.String(), nil
 }
 
-func (b *Enrollment) RevokeToken(ctx context.Context, w rpc.Write, id string) error {
-	_, err := b.Raft.Change(ctx, w, fsm.DeleteToken{ID: id})
+// RevokeToken deletes a token.
+func (e *Enrollment) RevokeToken(ctx context.Context, w rpc.Write, id string) error {
+	_, err := e.Raft.Change(ctx, w, fsm.DeleteToken{ID: id})
 	return err
 }
 
 // Enroll exchanges a join token for a certificate. Any server can sign it. The token
 // is consumed through Raft, so it can be used only once across the cluster.
-func (b *Enrollment) Enroll(ctx context.Context, from string, req *forestallpb.EnrollRequest) (*forestallpb.EnrollResponse, error) {
+func (e *Enrollment) Enroll(ctx context.Context, from string, req *forestallpb.EnrollRequest) (*forestallpb.EnrollResponse, error) {
 	if c := rpc.CallerOf(ctx); req.GetToken() == "" {
-		return b.reissue(ctx, c, req)
+		return e.reissue(ctx, c, req)
 	}
 	t, err := tlsx.ParseToken(req.GetToken())
 	if err != nil {
 		return nil, forestall.FieldErrors{{Field: "token", Remedy: err.Error()}}
 	}
-	s, err := b.Raft.Read(ctx, consensus.Default)
+	s, err := e.Raft.Read(ctx, consensus.Default)
 	if err != nil {
 		return nil, err
 	}
 	j, ok := s.Token(t.ID)
 	if !ok || !t.Matches(j.Hash) || j.Role == forestall.Revoked {
-		b.Log.Warn("join refused", "reason", "unknown token", "peer", from)
+		e.Log.Warn("join refused", "reason", "unknown token", "peer", from)
 		return nil, fmt.Errorf("join token: %w: the token is mistyped, revoked or from another cluster; create a new one: forestall token create", forestall.ErrPermissionDenied)
 	}
 	id := tlsx.Identity{Role: j.Role, Name: req.GetName()}
@@ -76,7 +78,7 @@ func (b *Enrollment) Enroll(ctx context.Context, from string, req *forestallpb.E
 	} else if err := forestall.CheckName("name", req.GetName()); err != nil {
 		return nil, err
 	}
-	chain, key, err := b.sign(req, id, j.Scope) // before the token is used: a bad request must not use it up
+	chain, key, err := e.sign(req, id, j.Scope) // sign first, so that an invalid request does not consume the token
 	if err != nil {
 		return nil, err
 	}
@@ -88,15 +90,15 @@ func (b *Enrollment) Enroll(ctx context.Context, from string, req *forestallpb.E
 			InstanceID: req.GetInstanceId(), Version: req.GetVersion(), JoinedAt: time.Now().UTC(), Key: key,
 		}})
 	}
-	if _, err := b.Raft.Change(ctx, w, commands...); err != nil {
+	if _, err := e.Raft.Change(ctx, w, commands...); err != nil {
 		return nil, err
 	}
-	keys := b.Keys.Current()
-	out := &forestallpb.EnrollResponse{Certificate: chain, Ca: keys.Bundle(), Cluster: s.ClusterID(), Environment: string(j.Environment), Servers: b.Servers()}
+	keys := e.Keys.Current()
+	out := &forestallpb.EnrollResponse{Certificate: chain, Ca: keys.Bundle(), Cluster: s.ClusterID(), Environment: string(j.Environment), Servers: e.Servers()}
 	if id.Role == tlsx.RoleOperator {
 		return out, nil
 	}
-	out.GossipKey, out.Gossip = keys.Gossip[0], b.Gossip()
+	out.GossipKey, out.Gossip = keys.Gossip[0], e.Gossip()
 	if j.Role == tlsx.RoleServer {
 		if out.CaKey, err = keys.Signer().KeyPEM(); err == nil && keys.Revision > 0 {
 			out.Keyring, err = json.Marshal(keys)
@@ -108,11 +110,11 @@ func (b *Enrollment) Enroll(ctx context.Context, from string, req *forestallpb.E
 	return out, nil
 }
 
-// reissue signs another certificate for an agent or a person who has proved the
-// present one by the connection that asks (docs/adr/0058). A node that was removed,
-// or whose directory is another, gets none, nor does a person whose access was revoked.
-func (b *Enrollment) reissue(ctx context.Context, c rpc.Caller, req *forestallpb.EnrollRequest) (*forestallpb.EnrollResponse, error) {
-	s, err := b.Raft.Read(ctx, consensus.Default)
+// reissue renews the certificate with which an agent or user has authenticated the connection
+// (docs/adr/0058). It rejects a removed node, a node with another data directory, and a user
+// whose access was revoked.
+func (e *Enrollment) reissue(ctx context.Context, c rpc.Caller, req *forestallpb.EnrollRequest) (*forestallpb.EnrollResponse, error) {
+	s, err := e.Raft.Read(ctx, consensus.Default)
 	if err != nil {
 		return nil, err
 	}
@@ -123,7 +125,7 @@ func (b *Enrollment) reissue(ctx context.Context, c rpc.Caller, req *forestallpb
 		err = fmt.Errorf("%w: cannot renew under the name %s", forestall.ErrPermissionDenied, req.GetName())
 	case c.Token != "":
 		err = fmt.Errorf("%w: a token cannot be exchanged for a certificate", forestall.ErrPermissionDenied)
-	case len(b.Keys.Current().CAs) > 1 && !b.Keys.registered(b.Keys.Current(), c): // the old CA's key may have been stolen
+	case len(e.Keys.Current().CAs) > 1 && !e.Keys.registered(e.Keys.Current(), c): // the old CA's key may have been stolen
 		err = fmt.Errorf("%w: the CA is being replaced and this key is not registered; afterwards, run forestall-server admin or log in again", forestall.ErrPermissionDenied)
 	case c.Role == rpc.RoleOperator:
 		c := c
@@ -140,21 +142,21 @@ func (b *Enrollment) reissue(ctx context.Context, c rpc.Caller, req *forestallpb
 	if err != nil {
 		return nil, fmt.Errorf("renew the certificate of %s: %w", c, err)
 	}
-	chain, key, err := b.sign(req, id, c.Scope)
+	chain, key, err := e.sign(req, id, c.Scope)
 	if err != nil {
 		return nil, err
 	}
 	if key != c.Key {
 		return nil, fmt.Errorf("renew the certificate of %s: %w: the request must use the certificate's existing key", c, forestall.ErrPermissionDenied)
 	}
-	b.Log.Info("certificate renewed", "peer", c.String())
+	e.Log.Info("certificate renewed", "peer", c.String())
 	return &forestallpb.EnrollResponse{
-		Certificate: chain, Ca: b.Keys.Current().Bundle(), Cluster: s.ClusterID(), Environment: string(n.Environment),
+		Certificate: chain, Ca: e.Keys.Current().Bundle(), Cluster: s.ClusterID(), Environment: string(n.Environment),
 	}, nil
 }
 
-// sign issues the certificate of one who joins, and says which key it is for.
-func (b *Enrollment) sign(req *forestallpb.EnrollRequest, id tlsx.Identity, scope *forestall.AccessScope) (chain []byte, key string, err error) {
+// sign issues a certificate, and returns it with the ID of its key.
+func (e *Enrollment) sign(req *forestallpb.EnrollRequest, id tlsx.Identity, scope *forestall.AccessScope) (chain []byte, key string, err error) {
 	host, _, err := net.SplitHostPort(req.GetAddress())
 	if err != nil {
 		host = req.GetAddress()
@@ -170,8 +172,8 @@ func (b *Enrollment) sign(req *forestallpb.EnrollRequest, id tlsx.Identity, scop
 	if id.Role == tlsx.RoleAgent {
 		validity = tlsx.AgentValidity
 	}
-	id.Cluster = b.Keys.Cluster()
-	chain, err = b.Keys.Current().Signer().Issue(req.GetCsr(), id, names, ips, validity, scopeUnits(scope)...)
+	id.Cluster = e.Keys.Cluster()
+	chain, err = e.Keys.Current().Signer().Issue(req.GetCsr(), id, names, ips, validity, scopeUnits(scope)...)
 	if err != nil {
 		return nil, "", fmt.Errorf("certificate request of %s: %w: %w", id.Name, forestall.ErrInvalid, err)
 	}

@@ -15,21 +15,20 @@ import (
 	"github.com/forestall/forestall/server/internal/statetest"
 )
 
-// TestASecretThatAdmitsNobodyIsNotGiven: the answer to the first call is lost, and the
-// client asks again.
-func TestASecretThatAdmitsNobodyIsNotGiven(t *testing.T) {
+// The response to the first call is lost, and the client retries.
+func TestRetriedCreateTokenReturnsNoInvalidSecret(t *testing.T) {
 	statetest.SingleServer(t, func(t *testing.T, n *consensus.Node, _ func(...fsm.Command)) {
-		b := &Enrollment{Keys: &Keys{}, Raft: raftlog.New(slog.New(slog.DiscardHandler))}
-		b.Raft.Node = n
+		e := &Enrollment{Keys: &Keys{}, Raft: raftlog.New(slog.New(slog.DiscardHandler))}
+		e.Raft.Node = n
 		var err error
-		if b.Keys.ca, err = tlsx.NewCA("test"); err != nil {
+		if e.Keys.ca, err = tlsx.NewCA("test"); err != nil {
 			t.Fatal(err)
 		}
 		w := rpc.Write{Caller: rpc.Caller{Name: "admin"}, RequestID: "r-1"}
-		if _, _, err := b.CreateToken(t.Context(), w, "viewer", "ann", "", time.Hour); err != nil {
+		if _, _, err := e.CreateToken(t.Context(), w, "viewer", "ann", "", time.Hour); err != nil {
 			t.Fatal(err)
 		}
-		if _, secret, err := b.CreateToken(t.Context(), w, "viewer", "ann", "", time.Hour); !errors.Is(err, forestall.ErrExists) {
+		if _, secret, err := e.CreateToken(t.Context(), w, "viewer", "ann", "", time.Hour); !errors.Is(err, forestall.ErrExists) {
 			t.Errorf("asked again: %q, %v", secret, err)
 		}
 	})

@@ -59,7 +59,7 @@ func Init(dir, cluster string, servers []string) error {
 	return issue(ca, filepath.Join(dir, "operator"), firstAdmin(cluster), tlsx.ServerValidity)
 }
 
-// firstAdmin is who made the cluster.
+// firstAdmin returns the identity of the admin who created the cluster.
 func firstAdmin(cluster string) tlsx.Identity {
 	return tlsx.Identity{Cluster: cluster, Role: tlsx.RoleOperator, Access: string(rpc.Admin), Name: forestall.FirstAdmin}
 }
@@ -80,7 +80,7 @@ func IssueAdmin(tlsDir, dir string) error {
 	return issue(ca, dir, firstAdmin(k.Identity().Cluster), tlsx.ServerValidity)
 }
 
-// issue makes a key and a certificate for id in dir.
+// issue creates a key and a certificate for id in dir.
 func issue(ca *tlsx.CA, dir string, id tlsx.Identity, validity time.Duration) error {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err
@@ -99,7 +99,7 @@ func issue(ca *tlsx.CA, dir string, id tlsx.Identity, validity time.Duration) er
 // JoinConfig describes a server that joins a running cluster.
 type JoinConfig struct {
 	ID        forestall.ServerID
-	Dir       string // for its keys
+	Dir       string // directory for its keys
 	Address   string
 	JoinToken string
 	Servers   []string

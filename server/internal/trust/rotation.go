@@ -55,8 +55,8 @@ const (
 
 // newestKeys returns the replicated keyring, or this server's if that is newer, as it
 // is after a recovery from an older state.
-func (s *Rotation) newestKeys(state fsm.State) (keyring.Ring, error) {
-	own, record := s.Keys.Current(), state.SecurityRecord(keyringRecord)
+func (rot *Rotation) newestKeys(state fsm.State) (keyring.Ring, error) {
+	own, record := rot.Keys.Current(), state.SecurityRecord(keyringRecord)
 	if record.Index == 0 {
 		return own, nil
 	}
@@ -67,12 +67,12 @@ func (s *Rotation) newestKeys(state fsm.State) (keyring.Ring, error) {
 }
 
 // RotateKeys implements rpc.SecurityBackend.
-func (s *Rotation) RotateKeys(ctx context.Context, w rpc.Write, ca, gossip bool, grace time.Duration) error {
-	state, err := s.Raft.Read(ctx, consensus.Default)
+func (rot *Rotation) RotateKeys(ctx context.Context, w rpc.Write, ca, gossip bool, grace time.Duration) error {
+	state, err := rot.Raft.Read(ctx, consensus.Default)
 	if err != nil {
 		return err
 	}
-	r, err := s.newestKeys(state)
+	r, err := rot.newestKeys(state)
 	now, message := time.Now().UTC(), "key rotation started"
 	switch {
 	case err != nil:
@@ -87,29 +87,29 @@ func (s *Rotation) RotateKeys(ctx context.Context, w rpc.Write, ca, gossip bool,
 	if err != nil {
 		return err
 	}
-	return s.Raft.PutSecurity(ctx, w, state.SecurityRecord(keyringRecord), r, eventKeysRotated, message)
+	return rot.Raft.PutSecurity(ctx, w, state.SecurityRecord(keyringRecord), r, eventKeysRotated, message)
 }
 
 // Drive advances rotations while this server is the leader.
-func (s *Rotation) Drive(ctx context.Context) {
+func (rot *Rotation) Drive(ctx context.Context) {
 	for wait := reconnectTime; backoff.Sleep(ctx, wait); wait = time.Second {
-		if own := s.Keys.Current(); own.Step == "" && own.Lingering == 0 {
+		if own := rot.Keys.Current(); own.Step == "" && own.Lingering == 0 {
 			continue
 		}
-		if err := s.advanceRotation(ctx); err != nil && ctx.Err() == nil {
-			s.Log.Warn("cannot advance the key rotation; retrying", "err", err)
+		if err := rot.advance(ctx); err != nil && ctx.Err() == nil {
+			rot.Log.Warn("cannot advance the key rotation; retrying", "err", err)
 		}
 	}
 }
 
-func (s *Rotation) advanceRotation(ctx context.Context) error {
-	state := s.Raft.State()
-	r, err := s.newestKeys(state)
+func (rot *Rotation) advance(ctx context.Context) error {
+	state := rot.Raft.State()
+	r, err := rot.newestKeys(state)
 	if err != nil {
 		return err
 	}
 	next, event, message := r, "", "key rotation completed"
-	switch p := s.rotationProgress(ctx, r); {
+	switch p := rot.progress(ctx, r); {
 	case r.Step == "":
 		next = r.CatchUp(p.behind, time.Now().UTC())
 	case len(p.waiting) == 0:
@@ -121,7 +121,7 @@ func (s *Rotation) advanceRotation(ctx context.Context) error {
 	if stored, err := keyring.Parse(record.Value); err == nil && stored.Revision == next.Revision {
 		return nil
 	}
-	return s.Raft.PutSecurity(ctx, rpc.Write{Caller: rpc.Caller{Name: fsm.ActorLeader}}, record, next, event, message)
+	return rot.Raft.PutSecurity(ctx, rpc.Write{Caller: rpc.Caller{Name: fsm.ActorLeader}}, record, next, event, message)
 }
 
 // rotationProgress describes which members have installed a keyring.
@@ -131,11 +131,11 @@ type rotationProgress struct {
 	behind  []forestall.NodeID // nodes that lack the keyring, or are offline
 }
 
-func (s *Rotation) rotationProgress(ctx context.Context, r keyring.Ring) (p rotationProgress) {
+func (rot *Rotation) progress(ctx context.Context, r keyring.Ring) (p rotationProgress) {
 	var connected []string
-	for n := range s.Raft.State().Nodes() {
-		if generation, _ := s.Agents.SecurityOf(n.ID); generation != r.Generation {
-			if p.behind = append(p.behind, n.ID); s.Agents.Connected(n.ID) {
+	for n := range rot.Raft.State().Nodes() {
+		if generation, _ := rot.Agents.SecurityOf(n.ID); generation != r.Generation {
+			if p.behind = append(p.behind, n.ID); rot.Agents.Connected(n.ID) {
 				connected = append(connected, string(n.ID))
 			}
 		}
@@ -146,8 +146,8 @@ func (s *Rotation) rotationProgress(ctx context.Context, r keyring.Ring) (p rota
 	if len(connected) > 0 {
 		p.waiting = append(p.waiting, "agents on "+abridged(connected))
 	}
-	for _, m := range s.Raft.Servers() {
-		switch keys, err := s.keysOf(ctx, m); {
+	for _, m := range rot.Raft.Servers() {
+		switch keys, err := rot.keysOf(ctx, m); {
 		case err != nil:
 			p.waiting = append(p.waiting, fmt.Sprintf("server %s (unreachable: start it or remove it)", m.ID))
 		case keys.GetGeneration() != r.Generation:
@@ -156,7 +156,7 @@ func (s *Rotation) rotationProgress(ctx context.Context, r keyring.Ring) (p rota
 			p.servers = append(p.servers, keyHolder(rpc.Caller{Role: rpc.RoleServer, Name: string(m.ID), Key: keys.GetKeyId()}))
 		}
 	}
-	for _, name := range s.Lacking(r.Bundle()) {
+	for _, name := range rot.Lacking(r.Bundle()) {
 		p.waiting = append(p.waiting, "datacenter "+name)
 	}
 	if r.Step == keyring.Distribute && time.Now().Before(r.Wait) {
@@ -165,11 +165,11 @@ func (s *Rotation) rotationProgress(ctx context.Context, r keyring.Ring) (p rota
 	return p
 }
 
-func (s *Rotation) keysOf(ctx context.Context, m consensus.Server) (*forestallpb.GetServerKeysResponse, error) {
-	if m.ID == s.ID {
-		return s.ServerKeys(), nil
+func (rot *Rotation) keysOf(ctx context.Context, m consensus.Server) (*forestallpb.GetServerKeysResponse, error) {
+	if m.ID == rot.ID {
+		return rot.ServerKeys(), nil
 	}
-	conn, err := s.Peers.Conn(m.Address)
+	conn, err := rot.Peers.Conn(m.Address)
 	if err != nil {
 		return nil, err
 	}
@@ -186,38 +186,38 @@ func abridged(names []string) string {
 }
 
 // SecurityStatus implements rpc.SecurityBackend.
-func (s *Rotation) SecurityStatus(ctx context.Context) (*forestallpb.GetSecurityStatusResponse, error) {
-	state, own := s.Raft.State(), s.Keys.Current()
-	r, err := s.newestKeys(state)
+func (rot *Rotation) SecurityStatus(ctx context.Context) (*forestallpb.GetSecurityStatusResponse, error) {
+	state, own := rot.Raft.State(), rot.Keys.Current()
+	r, err := rot.newestKeys(state)
 	if err != nil {
 		return nil, err
 	}
 	out := &forestallpb.GetSecurityStatusResponse{
 		CaBundle: string(own.Bundle()), CaFingerprint: own.Signer().Fingerprint(), CaExpiresAt: convert.Time(own.Signer().Certificate().NotAfter),
 		GossipKeyId: fmt.Sprintf("%.4x", sha256.Sum256(own.Gossip[0])), Rotation: r.Step, RotatedAt: convert.Time(r.Started),
-		WaitingFor: s.rotationProgress(ctx, r).waiting, ApprovalRequired: s.RequiresApproval(), OidcIssuer: s.OIDCIssuer,
+		WaitingFor: rot.progress(ctx, r).waiting, ApprovalRequired: rot.RequiresApproval(), OidcIssuer: rot.OIDCIssuer,
 	}
 	for _, n := range r.Outdated {
 		out.OutdatedNodes = append(out.OutdatedNodes, string(n))
 	}
 	var root []string
 	for n := range state.Nodes() {
-		if _, asRoot := s.Agents.SecurityOf(n.ID); asRoot {
+		if _, asRoot := rot.Agents.SecurityOf(n.ID); asRoot {
 			root = append(root, string(n.ID))
 		}
 	}
 	if len(root) > 0 {
 		out.Warnings = append(out.Warnings, "workloads run as root by default on "+abridged(root)+"; set workload_user in the agent configuration")
 	}
-	if exposed := s.ExposedTo(own); len(exposed) > 0 {
+	if exposed := rot.ExposedTo(own); len(exposed) > 0 {
 		out.Warnings = append(out.Warnings, "removed servers still have the CA key ("+abridged(exposed)+"); run forestall security rotate")
 	}
 	return out, nil
 }
 
 // CAFingerprints implements rpc.SecurityBackend.
-func (s *Rotation) CAFingerprints() (hashes []string) {
-	if r := s.Keys.ring.Load(); r != nil {
+func (rot *Rotation) CAFingerprints() (hashes []string) {
+	if r := rot.Keys.ring.Load(); r != nil {
 		for _, ca := range r.CAs {
 			hashes = append(hashes, ca.Fingerprint())
 		}
@@ -226,17 +226,17 @@ func (s *Rotation) CAFingerprints() (hashes []string) {
 }
 
 // ServerKeys implements rpc.SecurityBackend.
-func (s *Rotation) ServerKeys() *forestallpb.GetServerKeysResponse {
-	return &forestallpb.GetServerKeysResponse{Generation: s.Keys.Current().Generation, KeyId: tlsx.KeyID(s.Keys.Identity.Certificate().Leaf)}
+func (rot *Rotation) ServerKeys() *forestallpb.GetServerKeysResponse {
+	return &forestallpb.GetServerKeysResponse{Generation: rot.Keys.Current().Generation, KeyId: tlsx.KeyID(rot.Keys.Identity.Certificate().Leaf)}
 }
 
 // SyncKeys implements rpc.SecurityBackend.
-func (s *Rotation) SyncKeys(c rpc.Caller, workloadRequest []byte) (*forestallpb.SyncKeysResponse, error) {
-	n, err := agentlink.RegisteredNode(s.Raft.State(), forestall.NodeID(c.Name), c.Key)
+func (rot *Rotation) SyncKeys(c rpc.Caller, workloadRequest []byte) (*forestallpb.SyncKeysResponse, error) {
+	n, err := agentlink.RegisteredNode(rot.Raft.State(), forestall.NodeID(c.Name), c.Key)
 	if err != nil {
 		return nil, err
 	}
-	r := s.Keys.Current()
+	r := rot.Keys.Current()
 	cert, err := r.Signer().IssueWorkload(workloadRequest, n.Address)
 	if err != nil {
 		return nil, fmt.Errorf("workload_csr: %w: %w", forestall.ErrInvalid, err)
