@@ -140,58 +140,6 @@ const (
 	writesWait     = "WritesWait"
 )
 
-// minDuration returns how long an alert's condition must hold without interruption before it
-// fires. This covers, for example, the gap between two operations of a group.
-func minDuration(name string) time.Duration {
-	switch name {
-	case GroupDown:
-		return 3 * time.Second
-	case noStandbyReady, writesWait:
-		return evidence.TTL
-	case failureNotAverted:
-		return evidence.TTL
-	case nodeAtRisk, seriesMissing:
-		return 30 * time.Second
-	case "DatacenterUnreachable", "FederationLeaderLost":
-		return 10 * time.Second
-	case unitApart:
-		return 15 * time.Minute // the groups that move earlier need time to soak
-	}
-	return 0
-}
-
-// sustained returns the current alerts whose conditions have held long enough, and the start
-// time of each condition by key. wait returns the delays that depend on more than an alert's
-// name.
-func sustained(current []forestall.Alert, since map[string]time.Time, now time.Time, wait func(forestall.Alert) time.Duration) ([]forestall.Alert, map[string]time.Time) {
-	var out []forestall.Alert
-	still := map[string]time.Time{}
-	for _, a := range current {
-		from, known := since[a.Key()]
-		if !known {
-			from = now
-		}
-		if now.Sub(from) >= max(minDuration(a.Name), wait(a)) {
-			out, from = append(out, a), time.Time{} // a longer wait must not end an alert that is firing
-		}
-		still[a.Key()] = from
-	}
-	return out, still
-}
-
-// continueFiring marks the alerts that an earlier leader raised as having lasted long enough.
-func continueFiring(since map[string]time.Time, kept []forestall.Alert) map[string]time.Time {
-	if since == nil {
-		since = map[string]time.Time{}
-	}
-	for _, a := range kept {
-		if a.Ended.IsZero() {
-			since[a.Key()] = time.Time{}
-		}
-	}
-	return since
-}
-
 // needsAttention reports whether a recommendation of k raises an alert. Other kinds are
 // housekeeping that can wait indefinitely, and appear only in explain.
 func needsAttention(k forestall.OperationKind) bool {

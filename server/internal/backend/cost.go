@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"reflect"
 	"slices"
 	"time"
 
@@ -19,19 +18,6 @@ import (
 )
 
 var _ rpc.CostBackend = (*Backend)(nil)
-
-// checkProvider lets only an admin change a provider, which runs on the servers. It returns
-// the etag that keeps another user from reverting a concurrent change.
-func (b *Backend) checkProvider(ctx context.Context, w rpc.Write, e forestall.Environment) (uint64, error) {
-	old, _ := b.raft.State().Environment(e.ID)
-	switch {
-	case w.Caller.May(rpc.Admin), old.Provider == nil && e.Provider == nil:
-		return w.Etag, nil
-	case reflect.DeepEqual(old.Provider, e.Provider):
-		return cmp.Or(w.Etag, old.Index), nil
-	}
-	return 0, b.raft.Refuse(ctx, w, fmt.Errorf("environment %s: %w: only an admin may add, change or remove a provider", e.ID, forestall.ErrPermissionDenied))
-}
 
 // GetCost implements rpc.CostBackend.
 func (b *Backend) GetCost(ctx context.Context, r *forestallpb.GetCostRequest) (*forestallpb.GetCostResponse, error) {

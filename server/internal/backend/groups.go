@@ -13,26 +13,6 @@ import (
 	"github.com/forestall/forestall/server/scheduler"
 )
 
-// ApplyEnvironment creates or updates an environment.
-func (b *Backend) ApplyEnvironment(ctx context.Context, w rpc.Write, e forestall.Environment) (forestall.Environment, error) {
-	etag, err := b.checkProvider(ctx, w, e)
-	if err != nil {
-		return forestall.Environment{}, err
-	}
-	s, err := b.raft.Change(ctx, w, fsm.PutEnvironment{Environment: e, IfIndex: etag})
-	if err != nil {
-		return forestall.Environment{}, err
-	}
-	e, _ = s.Environment(e.ID)
-	return e, nil
-}
-
-// DeleteEnvironment deletes an environment.
-func (b *Backend) DeleteEnvironment(ctx context.Context, w rpc.Write, id forestall.EnvironmentID) error {
-	_, err := b.raft.Change(ctx, w, fsm.DeleteEnvironment{ID: id})
-	return err
-}
-
 // ApplyGroup creates or updates a group, and returns the planner's next decision for it.
 func (b *Backend) ApplyGroup(ctx context.Context, w rpc.Write, spec forestall.GroupSpec) (rpc.Applied, error) {
 	if err := checkSpecChange(b.raft.State(), spec); err != nil {

@@ -1,0 +1,86 @@
+package agentlink
+
+import (
+	"maps"
+	"slices"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/server/fsm"
+)
+
+// lastReport holds the parts of an agent's previous report that an operation can wait for. The
+// zero value means that there was no report.
+type lastReport struct {
+	applied   uint64                                 // revision of the applied assignment
+	routes    map[forestall.GroupID]uint64           // applied route versions
+	open      int                                    // open client connections
+	resources map[forestall.ResourceID]resourceState // the node's own resources
+}
+
+// resourceState is the part of an observation that can let an operation advance.
+type resourceState struct {
+	running, address string
+	ready            bool
+	replayed         forestall.Position
+}
+
+// update stores a report, and reports whether it can let an operation advance: an assignment
+// or route was applied, the last client connection closed, or a resource changed in a group
+// with an operation. Evidence does not count, because it is scored every second. The leader is
+// therefore woken at most once per report, and agents report every second and after each such
+// change.
+func (l *lastReport) update(s fsm.State, applied uint64, observed []forestall.Observed, routers []forestall.RouterStatus) bool {
+	next := lastReport{applied: applied, routes: map[forestall.GroupID]uint64{}, open: openConnections(routers), resources: l.resources}
+	for _, st := range routers {
+		next.routes[st.Group] = st.Version
+	}
+	if next.resources == nil {
+		next.resources = map[forestall.ResourceID]resourceState{}
+	}
+	changed := applied != l.applied || next.open == 0 && l.open > 0 || !maps.Equal(next.routes, l.routes)
+	for _, o := range observed {
+		now := resourceState{running: o.Running, address: o.Address, ready: o.Ready}
+		if o.Data != nil {
+			now.replayed = o.Data.Replayed
+		}
+		if was, ok := next.resources[o.Resource]; ok && was == now {
+			continue
+		}
+		res, known := s.Resource(o.Resource)
+		if !known { // unknown resources are not stored
+			continue
+		}
+		g, _ := s.Group(res.Group)
+		changed = changed || g.Operation != "" && now != next.resources[o.Resource]
+		next.resources[o.Resource] = now
+	}
+	if applied != l.applied {
+		maps.DeleteFunc(next.resources, func(id forestall.ResourceID, _ resourceState) bool { _, known := s.Resource(id); return !known })
+	}
+	*l = next
+	return changed
+}
+
+// openConnections counts the open client connections of a node's routers.
+func openConnections(routers []forestall.RouterStatus) (n int) {
+	for _, st := range routers {
+		for _, e := range st.Endpoints {
+			n += e.Open
+		}
+	}
+	return n
+}
+
+// groupsWithOperation returns the groups with a running operation that a node hosts or routes.
+func groupsWithOperation(s fsm.State, node forestall.NodeID, routers []forestall.RouterStatus) (groups []forestall.GroupID) {
+	for _, r := range s.ResourcesOn(node) {
+		groups = append(groups, r.Group)
+	}
+	for _, st := range routers {
+		groups = append(groups, st.Group)
+	}
+	return slices.DeleteFunc(groups, func(id forestall.GroupID) bool {
+		g, _ := s.Group(id)
+		return g.Operation == ""
+	})
+}
