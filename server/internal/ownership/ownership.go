@@ -70,6 +70,11 @@ type rival struct {
 	duplicate   bool
 }
 
+// activeDuplicate reports whether r is a duplicate that has tried to connect recently.
+func (r *rival) activeDuplicate(now time.Time) bool {
+	return r.duplicate && now.Sub(r.last) <= rivalExpiry
+}
+
 // NodeKey includes the public key, because a node that was removed may still use its name.
 type NodeKey struct {
 	Node forestall.NodeID
@@ -113,19 +118,23 @@ func (o *Owners) Claim(id NodeKey, c Claimant, recorded string, copied bool, now
 	if c.Boot != n.owner.Boot && c.Boot != "" && n.renewed.After(active) {
 		active = n.renewed
 	}
+	noOwner, ownerSilent := n.reported.IsZero(), now.Sub(active) >= ownerSilence
+	otherAddress := recorded != "" && c.Address != "" && c.Address != recorded
+	newLeader := now.Sub(o.since) < ownerReturn
 	switch {
 	case copied:
 		r.duplicate = true
 	case r.duplicate && c.Boot == "": // an earlier release does not store that it is a copy
-	case r.duplicate && c.Boot != n.owner.Boot && now.Sub(active) < ownerSilence:
-	case n.reported.IsZero() && recorded != "" && c.Address != "" && c.Address != recorded && now.Sub(o.since) < ownerReturn:
-	case n.reported.IsZero(), c.restartOf(n.owner), now.Sub(active) >= ownerSilence:
+	case r.duplicate && c.Boot != n.owner.Boot && !ownerSilent:
+	case noOwner && otherAddress && newLeader: // wait for the agent at the recorded address
+	case noOwner, c.restartOf(n.owner), ownerSilent:
 		n.owner, n.reported, n.renewed = c, now, time.Time{}
 		delete(n.rivals, c)
 		return nil
 	case active.After(r.last):
 		r.overlaps++
-		r.duplicate = r.duplicate || r.overlaps >= duplicateAfter && now.Sub(r.first) >= ownerReturn
+		persistent := r.overlaps >= duplicateAfter && now.Sub(r.first) >= ownerReturn
+		r.duplicate = r.duplicate || persistent
 	}
 	if r.last = now; len(n.rivals) < maxRivals {
 		n.rivals[c] = r
@@ -171,7 +180,8 @@ func (o *Owners) Renew(id NodeKey, boot, source string, now time.Time) error {
 		return ErrDuplicate
 	}
 	for c, r := range n.rivals {
-		if r.duplicate && c.Boot == boot && c.Source == source && source != n.owner.Source && now.Sub(r.last) <= rivalExpiry {
+		fromRival := c.Boot == boot && c.Source == source && source != n.owner.Source
+		if fromRival && r.activeDuplicate(now) {
 			return ErrDuplicate
 		}
 	}
@@ -188,7 +198,7 @@ func (o *Owners) Alerts(node func(forestall.NodeID) (forestall.Node, bool), now 
 	for id, n := range o.nodes {
 		var copies []string
 		for c, r := range n.rivals {
-			if r.duplicate && now.Sub(r.last) <= rivalExpiry {
+			if r.activeDuplicate(now) {
 				copies = append(copies, c.String())
 			}
 		}
