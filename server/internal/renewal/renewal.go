@@ -71,12 +71,14 @@ func (svc *Service) Renew(ctx context.Context, node forestall.NodeID, req *fores
 	}
 	g, ok := s.Group(ask.Group)
 	r, known := s.Resource(forestall.ResourceID(req.GetResource()))
+	onOtherNode, epochCheck := known && r.Node != node, req.GetResource() == ""
+	ownResource := known && r.Group == g.Spec.ID && r.Node == node
 	switch {
 	case clock == nil:
 		return nil, forestall.ErrNotLeader
 	case mayBeAssumed(ctx, s, clock, req):
 		return nil, errElsewhere
-	case s.Recovers(ask.Group) && (!known || r.Node == node):
+	case s.Recovers(ask.Group) && !onOtherNode:
 		grant := reconcile.Renew(s, clock, ask, time.Now())
 		if grant.Unknown { // routers then query the writer's own agent
 			return nil, fmt.Errorf("renew for %q: %w: %s", ask.Resource, forestall.ErrUnavailable, grant.Reason)
@@ -84,16 +86,17 @@ func (svc *Service) Renew(ctx context.Context, node forestall.NodeID, req *fores
 		return Response(true, grant.TTL, ""), nil
 	case !ok:
 		return &forestallpb.RenewResponse{Released: true, Reason: "the group no longer exists"}, nil
-	case req.GetResource() == "":
+	case epochCheck:
 		return checkEpoch(g, req.GetEpoch(), clock.Left(g.Spec.ID, req.GetEpoch(), time.Now())), nil
-	case !known || r.Group != g.Spec.ID || r.Node != node:
+	case !ownResource:
 		return nil, fmt.Errorf("renew for %q on %q: %w", req.GetResource(), node, forestall.ErrPermissionDenied)
 	}
 	grant := reconcile.Renew(s, clock, ask, time.Now())
 	if grant.Unknown {
 		return nil, fmt.Errorf("renew for %q: %w: %s", ask.Resource, forestall.ErrUnavailable, grant.Reason)
 	}
-	if d, assumed := s.Assumed(ask.Group); assumed && ask.Holds && grant.TTL > 0 && svc.AssumedRenewed != nil {
+	writerRenewed := ask.Holds && grant.TTL > 0
+	if d, assumed := s.Assumed(ask.Group); assumed && writerRenewed && svc.AssumedRenewed != nil {
 		svc.AssumedRenewed(d)
 	}
 	m := Response(grant.TTL > 0, grant.TTL, grant.Reason)
