@@ -54,7 +54,8 @@ func (g *Gate) AgentStream(node forestall.NodeID, stream forestallpb.AgentLink_C
 		g.updateNode(stream.Context(), node, h)
 		return nil
 	}, stream)
-	if denied := errors.Is(err, forestall.ErrPermissionDenied) || status.Code(err) == codes.PermissionDenied; denied && g.Agents.NoteRejection(node, err) {
+	denied := errors.Is(err, forestall.ErrPermissionDenied) || status.Code(err) == codes.PermissionDenied
+	if denied && g.Agents.NoteRejection(node, err) {
 		g.Raft.NoteRefusal(stream.Context(), "agent "+string(node), err.Error())
 	}
 	return err

@@ -28,7 +28,8 @@ func (g *Gate) admit(ctx context.Context, node forestall.NodeID, c rpc.Caller, h
 	} else if state.Cluster().Known.IsZero() {
 		return fmt.Errorf("%w: this is a new cluster in which node %s is not registered; restore a snapshot, or join again with a token", forestall.ErrUnavailable, node)
 	}
-	if known && n.Recovery == "" && len(state.Recovering()) == 0 {
+	needsInventory := !known || n.Recovery != "" || len(state.Recovering()) > 0
+	if !needsInventory {
 		return nil
 	}
 	if !h.GetComplete() {
