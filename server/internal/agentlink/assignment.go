@@ -23,9 +23,10 @@ func (hub *Hub) Assign(s fsm.State) {
 	servers := hub.servers()
 	probersChanged := hub.assigner.SetLost(hub.losses.Nodes(hub.evidence, s, time.Now()))
 	hub.mu.Lock()
+	unchanged := s.Index() == hub.assigned && slices.Equal(servers, hub.sentServers) && !probersChanged
 	// During recovery, a node that has not reported may host groups that the state
 	// lacks. Until all have reported, every node keeps its assignment.
-	if s.Index() == hub.assigned && slices.Equal(servers, hub.sentServers) && !probersChanged || len(s.Awaited()) > 0 {
+	if unchanged || len(s.Awaited()) > 0 {
 		hub.mu.Unlock()
 		return
 	}
