@@ -109,7 +109,8 @@ func (p *Participant) mayHaveAssumed(local, log fsm.State, d fsm.Delegation) boo
 	state := log.StateOf(d)
 	awaited := func(r forestall.Resource) bool {
 		n, known := local.Node(r.Node)
-		return n.Recovery == forestall.NodeAwaited || !known && !local.Cluster().Known.IsZero()
+		missingAfterRestore := !known && !local.Cluster().Known.IsZero()
+		return n.Recovery == forestall.NodeAwaited || missingAfterRestore
 	}
 	promoted := p.reports.epoch(d.Group) > state.Group.Epoch
 	return state.Group.Spec.Leased() && (promoted || slices.ContainsFunc(state.Resources, awaited))
@@ -130,13 +131,15 @@ func (p *Participant) returnGroups(ctx context.Context, connected time.Duration)
 func (p *Participant) returnGroup(ctx context.Context, d fsm.Delegation, connected time.Duration) error {
 	revoked := func() bool { known, _ := p.State().Delegated(d.Group); return known.Index != d.Index }
 	state, forget := p.local.Raft.State().StateOf(d), fsm.ForgetAssumed{Group: d.Group}
+	busy := state.Group.Operation != ""
+	linkStable := connected >= returnAfter && (!busy || connected >= returnBusyAfter)
 	switch {
 	case revoked():
 		if err := p.catchUp(ctx); err != nil || !revoked() { // the copy may have been outdated
 			return err
 		}
 		forget.Synced = p.State().Index()
-	case connected < returnAfter, connected < returnBusyAfter && state.Group.Operation != "", state.Group.Recovery != nil:
+	case !linkStable, state.Group.Recovery != nil:
 		return nil
 	default:
 		res, err := p.propose(ctx, fsm.Request{Actor: fsm.ActorLeader, Commands: []fsm.Command{fsm.ReturnGroup{State: sites.Rename(p.qualified).GroupState(state)}}})
@@ -159,7 +162,11 @@ func (p *Participant) endDelegations(ctx context.Context) error {
 	recalled := slices.DeleteFunc(p.delegations(log), func(d fsm.Delegation) bool {
 		g, _ := log.Group(d.Group)
 		op, _ := log.Operation(g.Operation)
-		return !d.Recalled || p.assumed(d.Group) || p.mayHaveAssumed(local, log, d) && !fsm.AcceptsLoss(op)
+		if !d.Recalled || p.assumed(d.Group) {
+			return true
+		}
+		// Keep the delegation if ending it could lose writes without an operator's consent.
+		return p.mayHaveAssumed(local, log, d) && !fsm.AcceptsLoss(op)
 	})
 	if len(recalled) == 0 {
 		return nil

@@ -166,7 +166,11 @@ func (p *Participant) Run(ctx context.Context, api *grpc.Server) {
 		})
 		// While the local log is being replayed, the record may be older than the files.
 		stored, _ := p.readMembership()
-		for now := record; ctx.Err() == nil && generationOf(now) == generationOf(record) && (record.Index >= stored.Index || now.Index < stored.Index); now = p.record() {
+		mustReopen := func(now fsm.Federation) bool {
+			replayCaughtUp := record.Index < stored.Index && now.Index >= stored.Index
+			return generationOf(now) != generationOf(record) || replayCaughtUp
+		}
+		for now := record; ctx.Err() == nil && !mustReopen(now); now = p.record() {
 			select {
 			case <-ctx.Done():
 			case <-p.localChanged:

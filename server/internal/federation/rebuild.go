@@ -147,7 +147,10 @@ func (p *Participant) reportInventories(ctx context.Context) error {
 	complete := p.missingInventory() == ""
 	for n := range local.Nodes() {
 		x := p.inventoryOf(n.ID)
-		if published, _ := p.State().Node(n.ID); x == nil || x.committed || !x.hello.GetComplete() || published.InstanceID != n.InstanceID || x.hello.GetInstanceId() != n.InstanceID {
+		published, _ := p.State().Node(n.ID)
+		pending := x != nil && !x.committed && x.hello.GetComplete()
+		sameInstance := x != nil && published.InstanceID == n.InstanceID && x.hello.GetInstanceId() == n.InstanceID
+		if !pending || !sameInstance {
 			continue
 		}
 		found, err := admission.Inventory(n.ID, n.Key, x.hello)

@@ -32,7 +32,8 @@ func (l *logReplica) adjustMembers(ctx context.Context) error {
 	}
 	current := map[string]string{} // Raft ID by address
 	for _, found := range l.participant.pool() {
-		if m := wan.ParseMember(found.Tags[tagMember]); staying(m) && !found.Ambiguous && found.Tags[tagGeneration] == fmt.Sprint(own.Generation) && found.Tags[tagSeed] == own.Seed {
+		sameGeneration := found.Tags[tagGeneration] == fmt.Sprint(own.Generation) && found.Tags[tagSeed] == own.Seed
+		if m := wan.ParseMember(found.Tags[tagMember]); staying(m) && !found.Ambiguous && sameGeneration {
 			current[m.Address] = m.ID()
 			if err := l.Raft.AddServer(ctx, forestall.ServerID(m.ID()), m.String()); err != nil {
 				return err

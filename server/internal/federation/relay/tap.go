@@ -69,7 +69,9 @@ func (t *tap) Recv() (*forestallpb.ConnectRequest, error) {
 	if err == nil && t.relay.Log().Federation().Rebuilding && !t.relay.Observer.HasInventory(t.node) {
 		return nil, errInventoryNeeded
 	}
-	if f := s.Federation(); err != nil || f.Index == 0 || len(f.Unconfirmed) > 0 || !t.hello.GetFederates() {
+	f := s.Federation()
+	confirmed := f.Index != 0 && len(f.Unconfirmed) == 0
+	if err != nil || !confirmed || !t.hello.GetFederates() {
 		return m, err
 	}
 	t.relay.mu.Lock()
@@ -125,15 +127,16 @@ func (t *tap) connect(s fsm.State) {
 	relay.taps[t.node], t.reported = t, time.Now()
 	n, _ := s.Node(t.node)
 	published, _ := t.relay.Log().Node(t.node)
+	isPublished := published.InstanceID == n.InstanceID
 	if !slices.Contains(s.Federation().Environments, n.Environment) {
 		// After a restore, the federation log may still have resources on the node.
-		if t.close(); published.InstanceID != n.InstanceID && t.withdrawn != fmt.Sprint(s.SharedGroups()) {
+		if t.close(); !isPublished && t.withdrawn != fmt.Sprint(s.SharedGroups()) {
 			t.withdrawn = fmt.Sprint(s.SharedGroups())
 			t.assign(&forestallpb.Assignment{CrossSite: sites.Retype[string](s.SharedGroups())})
 		}
 		return
 	}
-	if !t.open && relay.send != nil && published.InstanceID == n.InstanceID {
+	if !t.open && relay.send != nil && isPublished {
 		t.open, t.idle, t.withdrawn = true, nil, ""
 		t.forward(&forestallpb.ConnectRequest{Item: &forestallpb.ConnectRequest_Hello{Hello: &forestallpb.Hello{
 			Node: string(t.node), Cluster: sites.LogName, InstanceId: n.InstanceID, Peer: t.hello.GetPeer(), BootId: t.hello.GetBootId(), Environment: string(published.Environment),
