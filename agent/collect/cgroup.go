@@ -12,11 +12,11 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// cgroup is the control group of a process set, of version 2 or 1, as far as its
-// files are there. A set that is moved to another is found again.
+// cgroup reads the control group (version 1 or 2) of a process set. Missing files are skipped.
+// If the processes move to another cgroup, its files are opened instead.
 type cgroup struct {
 	root  string // where hierarchies are mounted
-	names string // what /proc/PID/cgroup said
+	names string // content of /proc/PID/cgroup
 	at    time.Time
 
 	// A limit on any ancestor applies too, so each controller has one entry for
@@ -26,8 +26,8 @@ type cgroup struct {
 	// slab is the host's reclaimable slab memory in bytes, or 0 if it is unknown.
 	slab float64
 
-	most float64 // CPUs, the highest quota seen
-	used usual   // CPUs
+	maxQuota float64      // CPUs, the highest quota seen
+	used     slowBaseline // CPUs
 }
 
 // controller holds the open files of one controller at one level. For the CPU
@@ -45,8 +45,9 @@ func (g *cgroup) close() {
 	*g = cgroup{root: g.root}
 }
 
-// look opens the files of the group that pid is in.
-func (g *cgroup) look(now time.Time, proc string) {
+// refresh opens the cgroup files of the process whose /proc directory is proc, if its cgroup
+// has changed.
+func (g *cgroup) refresh(now time.Time, proc string) {
 	if now.Sub(g.at) < limitsEvery {
 		return
 	}
@@ -55,9 +56,9 @@ func (g *cgroup) look(now time.Time, proc string) {
 	if err != nil || string(b) == g.names {
 		return
 	}
-	most, used, slab := g.most, g.used, g.slab
+	most, used, slab := g.maxQuota, g.used, g.slab
 	g.close()
-	g.at, g.names, g.most, g.used, g.slab = now, string(b), most, used, slab
+	g.at, g.names, g.maxQuota, g.used, g.slab = now, string(b), most, used, slab
 	g.memory = append(g.open("", "memory.max", "memory.current", "memory.stat"),
 		g.open("memory", "memory.limit_in_bytes", "memory.usage_in_bytes", "memory.stat")...)
 	g.tasks = append(g.open("", "pids.max", "pids.current", ""), g.open("pids", "pids.max", "pids.current", "")...)
@@ -134,8 +135,8 @@ func pageCache(stat []byte) (size float64) {
 	return size
 }
 
-// sample adds what is left of the group's memory, tasks and CPU time; cpu is how many
-// CPUs the set uses. It returns how many the set may use.
+// sample adds the cgroup's memory, task and CPU quota series. cpu is the number of CPUs that
+// the processes use. It returns the CPU quota.
 func (g *cgroup) sample(cpu float64, buf []byte, s *sink) float64 {
 	if used, limit := g.tightest(g.memory, buf); limit > 0 {
 		s.add("memory.cgroup", used, limit, "bytes", RoleUsage)
@@ -143,14 +144,14 @@ func (g *cgroup) sample(cpu float64, buf []byte, s *sink) float64 {
 	if used, limit := g.tightest(g.tasks, buf); limit > 0 {
 		s.add("threads.cgroup", used, limit, "count", RoleUsage)
 	}
-	// A quota is no limit to run into: what uses all of it is slower and lives. One
-	// that falls below what is usually used ends in a queue without end.
+	// Reaching a CPU quota only throttles a process, so it is not a failure. A quota that drops
+	// below the baseline usage is one, because the queue then grows without bound.
 	quota, ok := g.cpus(buf)
-	g.used.seen(cpu)
-	if g.most = max(g.most, quota); !ok || quota == g.most || g.used.mean > 0.8*g.most {
+	g.used.observe(cpu)
+	if g.maxQuota = max(g.maxQuota, quota); !ok || quota == g.maxQuota || g.used.mean > 0.8*g.maxQuota {
 		return quota
 	}
-	s.blame(forestall.CauseHost).add("cpu.withheld", g.most-quota, g.most-g.used.mean, "count", RoleUsage)
+	s.withCause(forestall.CauseHost).add("cpu.withheld", g.maxQuota-quota, g.maxQuota-g.used.mean, "count", RoleUsage)
 	return quota
 }
 

@@ -40,7 +40,7 @@ func TestCgroupReportsTheTightestLimit(t *testing.T) {
 			for file, text := range c.files {
 				write(t, text+"\n", g.root, file)
 			}
-			g.look(noon, proc)
+			g.refresh(noon, proc)
 			var s sink
 			got := map[string]Sample{"cpus": {Limit: g.sample(0, make([]byte, 4096), &s)}}
 			for _, x := range s.samples {

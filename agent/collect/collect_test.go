@@ -75,7 +75,7 @@ func find(t testing.TB, b Batch, series string) Sample {
 	return Sample{}
 }
 
-func TestHostFiguresAreWhatRoseBetweenTwoSamples(t *testing.T) {
+func TestHostRatesAreDeltasBetweenSamples(t *testing.T) {
 	proc, sys := tree(t)
 	c := New(Config{
 		Proc: proc, Sys: sys, Kmsg: filepath.Join(proc, "none"), Dir: proc,
@@ -114,7 +114,7 @@ func TestHostFiguresAreWhatRoseBetweenTwoSamples(t *testing.T) {
 	}
 }
 
-func TestAbsentAndBrokenFilesGiveFewerSeriesAndNeverWrongOnes(t *testing.T) {
+func TestMissingOrMalformedProcFilesOmitSeries(t *testing.T) {
 	for name, text := range map[string]string{
 		"empty": "", "cut": "cpu  1 2 3", "words": "cpu  a b c d e f g h\nMemTotal: lots\n", "other": "\x00\xff\n\n\n",
 	} {
@@ -159,7 +159,7 @@ func sleeper(t testing.TB) *exec.Cmd {
 	return cmd
 }
 
-func TestARealProcessIsMeasuredAgainstItsOwnLimits(t *testing.T) {
+func TestRealProcessIsMeasuredAgainstItsRlimits(t *testing.T) {
 	cmd := sleeper(t)
 	pid := cmd.Process.Pid
 	for resource, limit := range map[int]uint64{unix.RLIMIT_DATA: 900 << 20, unix.RLIMIT_NOFILE: 77} {
@@ -199,7 +199,7 @@ func TestARealProcessIsMeasuredAgainstItsOwnLimits(t *testing.T) {
 	cmd.Process.Kill()
 	cmd.Wait()
 	if got := c.Sample(t.Context(), noon.Add(2*time.Second), targets)[1]; len(got.Samples) != 0 {
-		t.Errorf("of a dead process there is %v", got.Samples)
+		t.Errorf("samples of an exited process: %v", got.Samples)
 	}
 	if n := len(c.resources["db-1"].processes.known); n != 0 {
 		t.Errorf("%d dead processes are kept open", n)
@@ -227,7 +227,7 @@ func writeProcess(t testing.TB, proc string, pid int, cpuTicks, dataPages, start
 	write(t, fmt.Sprintf("%d 0 1\n", cpuTicks*10_000_000), dir, "task", fmt.Sprint(pid), "schedstat")
 }
 
-func TestAProcessSetIsSummedAndTheOneNearestItsLimitCounts(t *testing.T) {
+func TestProcessSetSumsUsageAndReportsTightestLimit(t *testing.T) {
 	proc, sys := tree(t)
 	writeProcess(t, proc, 10, 100, 1000, 5)
 	writeProcess(t, proc, 11, 100, 9000, 5)
@@ -242,7 +242,7 @@ func TestAProcessSetIsSummedAndTheOneNearestItsLimitCounts(t *testing.T) {
 	c.Sample(t.Context(), noon, targets)
 	writeProcess(t, proc, 10, 150, 1000, 5)
 	writeProcess(t, proc, 11, 125, 9000, 5)
-	write(t, "500000000 500000000 2\n", proc, "11/task/11/schedstat") // starts anew: not counted
+	write(t, "500000000 500000000 2\n", proc, "11/task/11/schedstat") // counter reset: not counted
 	b := c.Sample(t.Context(), noon.Add(time.Second), targets)[1]
 	want := map[string]float64{
 		"processes": 3, "threads": 2, "memory.data": 9000 * 4096, "memory.cgroup": 4.5e6, "threads.cgroup": 40, "memory.rss": 50 * 4096, "files.open": 2, "cpu": 0.75, "stall.cpu": 0,
@@ -263,7 +263,7 @@ func TestAProcessSetIsSummedAndTheOneNearestItsLimitCounts(t *testing.T) {
 	}
 }
 
-func TestAQuotaCountsOnceItFallsTowardsTheUsualUse(t *testing.T) {
+func TestReducedCPUQuotaIsReported(t *testing.T) {
 	for name, c := range map[string]struct {
 		cgroup string
 		files  func(quota string) map[string]string
@@ -291,7 +291,7 @@ func TestAQuotaCountsOnceItFallsTowardsTheUsualUse(t *testing.T) {
 				return values(Batch{Samples: s.samples})
 			}
 			for range 10 {
-				if v, said := sample(c.none)["cpu.withheld"]; said {
+				if v, reported := sample(c.none)["cpu.withheld"]; reported {
 					t.Fatalf("without a quota %g CPUs are withheld", v)
 				}
 			}
@@ -302,7 +302,7 @@ func TestAQuotaCountsOnceItFallsTowardsTheUsualUse(t *testing.T) {
 	}
 }
 
-func TestReadingsThatAreNoNumberAreDroppedAndCounted(t *testing.T) {
+func TestNonFiniteReadingsAreDroppedAndCounted(t *testing.T) {
 	reg := prometheus.NewRegistry()
 	srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		fmt.Fprint(w, "pool_used NaN\nqueue +Inf\ndepth 3\n")
@@ -324,7 +324,7 @@ func TestReadingsThatAreNoNumberAreDroppedAndCounted(t *testing.T) {
 	}
 }
 
-func TestKernelMessagesAreJudgedBySeverityAndByWords(t *testing.T) {
+func TestKernelErrorsAreDetectedBySeverityAndText(t *testing.T) {
 	for record, want := range map[string]bool{
 		"6,339,5140900,-;NET: Registered PF_INET protocol\n":      false,
 		"3,340,5140901,-;EXT4-fs error (device vda): bad block\n": true,
@@ -332,7 +332,7 @@ func TestKernelMessagesAreJudgedBySeverityAndByWords(t *testing.T) {
 		"11,342,5140903,-;a daemon's own error\n":                 false, // facility user
 		"": false, "x": false,
 	} {
-		if got := kernelTrouble([]byte(record)); got != want {
+		if got := isKernelError([]byte(record)); got != want {
 			t.Errorf("%q: %v", record, got)
 		}
 	}
@@ -368,7 +368,7 @@ func TestDirectorySizeFollowsItsFiles(t *testing.T) {
 	step("back again", 4)
 }
 
-func TestALargeDirectoryIsWalkedOverSeveralSamplesAndThenExact(t *testing.T) {
+func TestLargeDirectoryIsScannedIncrementally(t *testing.T) {
 	dir := t.TempDir()
 	for i := range 30 {
 		for j := range 10 {
@@ -381,7 +381,7 @@ func TestALargeDirectoryIsWalkedOverSeveralSamplesAndThenExact(t *testing.T) {
 	now := time.Now()
 	size, ok := d.sample(now, buf)
 	if ok {
-		t.Fatal("300 files were seen with 100 looks")
+		t.Fatal("300 files were measured with 100 stat calls")
 	}
 	for range 20 {
 		now = now.Add(time.Second)
@@ -392,7 +392,7 @@ func TestALargeDirectoryIsWalkedOverSeveralSamplesAndThenExact(t *testing.T) {
 	if !ok || size != 600 {
 		t.Fatalf("size %g, %v; want 600", size, ok)
 	}
-	now = now.Add(2 * hotFor) // all are cold but the one that grows
+	now = now.Add(2 * hotFor) // let all files become cold before one of them grows
 	for range 10 {
 		d.sample(now, buf)
 	}

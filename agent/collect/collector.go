@@ -71,7 +71,7 @@ type resource struct {
 	runtimes  runtimes
 	warmUp    warmUp
 	failing   map[string]failure        // by source
-	notes     []forestall.WatchedSeries // what other sources report about their series
+	notes     []forestall.WatchedSeries // status of the series from other sources
 	service   bool
 	samples   []Sample
 	seen      bool
@@ -164,8 +164,8 @@ func (s *sink) find(series string) *Sample {
 	return nil
 }
 
-// blame has the next sample bear a cause.
-func (s *sink) blame(c forestall.CauseClass) *sink {
+// withCause sets the cause class of the next sample.
+func (s *sink) withCause(c forestall.CauseClass) *sink {
 	s.cause = c
 	return s
 }
@@ -194,10 +194,10 @@ func (c *Collector) Sample(ctx context.Context, now time.Time, targets []Target)
 		r := c.resource(&targets[i])
 		r.seen = true
 		if r.scraper != nil {
-			scrapes.Go(func() { c.read(r, targets[i].Resource, "metrics", r.scraper.fetch(ctx)) })
+			scrapes.Go(func() { c.recordRead(r, targets[i].Resource, "metrics", r.scraper.fetch(ctx)) })
 		}
 		if r.database != nil {
-			scrapes.Go(func() { c.read(r, targets[i].Resource, "database", r.database.Query(ctx, now)) })
+			scrapes.Go(func() { c.recordRead(r, targets[i].Resource, "database", r.database.Query(ctx, now)) })
 		}
 	}
 	for id, r := range c.resources {
@@ -279,7 +279,7 @@ func (c *Collector) sampleProcesses(now time.Time, t *Target, r *resource, s *si
 	r.warmUp.mark(s.samples)
 }
 
-// resource returns what is kept for t, made to fit what t says now.
+// resource returns the sampling state of t, updated to t's current settings.
 func (c *Collector) resource(t *Target) *resource {
 	r := c.resources[t.Resource]
 	if r == nil {
@@ -300,7 +300,7 @@ func (c *Collector) resource(t *Target) *resource {
 	reachable := t.Address != "" && (len(t.PIDs) > 0 || t.Remote)
 	r.notes, r.service = append(r.notes[:0], t.Missing...), reachable && t.Spec.Kind == forestall.Service
 	wanted := t.Spec.Metrics.Path != "" && reachable
-	if r.scraper != nil && (!wanted || !r.scraper.fits(t)) {
+	if r.scraper != nil && (!wanted || !r.scraper.matchesTarget(t)) {
 		r.scraper.close()
 		r.scraper = nil
 		delete(r.failing, "metrics")
@@ -320,9 +320,9 @@ func (c *Collector) resource(t *Target) *resource {
 	return r
 }
 
-// read notes how reading what a workload says of itself went; of a lasting
-// failure the log has the beginning and the end. Two may be read at once.
-func (c *Collector) read(r *resource, id forestall.ResourceID, what string, err error) {
+// recordRead records the result of reading a workload's metrics or database statistics. It
+// logs only the start and the end of a run of failures. It is safe for concurrent use.
+func (c *Collector) recordRead(r *resource, id forestall.ResourceID, what string, err error) {
 	outcome := "ok"
 	if err != nil {
 		outcome = "failed"
@@ -344,9 +344,9 @@ func (c *Collector) read(r *resource, id forestall.ResourceID, what string, err 
 	}
 }
 
-// sampleDir says how full it is where the resource keeps its files: what is below
-// its directory against the limit that it was given, else the filesystem's own
-// figures, which whoever writes there brings to their end.
+// sampleDir adds the disk usage of the resource's directory. With process.limits.disk, it
+// compares the directory's size with that limit. Otherwise it reports the whole file system,
+// which other writers can also fill.
 func (c *Collector) sampleDir(now time.Time, t *Target, r *resource, s *sink) {
 	if t.Dir == "" {
 		return

@@ -6,39 +6,38 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// The bounds of a directory's watch: looks (one stat each) per sample, and
-// files remembered. With 2000 looks a sample costs about 3 ms of system time;
-// a tree within the first bound is known exactly each second, one within the
-// second every few seconds with its growing files each second, and a larger
-// one is left to the filesystem's own figures (host.disk.used).
+// Limits on stat calls per sample and on tracked files. 2000 calls cost about 3 ms of system
+// time. A tree within the first limit is measured exactly every second. A tree within the
+// second is measured every few seconds, and its growing files every second. A larger one is
+// covered only by the file system's usage (host.disk.used).
 const (
-	looksPerSample = 2000
+	statsPerSample = 2000
 	maxFiles       = 50_000
 	hotFor         = time.Minute
 )
 
-// dirSize follows the size of what is below a directory: the sum of the files'
-// sizes, as a quota that a process keeps for itself counts it.
+// dirSize tracks the sum of the file sizes below a directory, which is how an application
+// counts its own quota.
 type dirSize struct {
-	root   string
-	dirs   map[string]*dirEntry
-	files  []fileEntry
-	free   []int          // of files, to be used again
-	byPath map[string]int // index into files
-	hot    map[int]time.Time
-	cursor int // the next of files to look at again
-	queue  []string
-	total  float64
-	whole  bool // every directory was listed at least once
-	tooBig bool
-	budget int // looks per sample
+	root        string
+	dirs        map[string]*dirEntry
+	files       []fileEntry
+	free        []int          // unused indexes of files
+	byPath      map[string]int // index into files
+	hot         map[int]time.Time
+	cursor      int // index of the next file to check
+	queue       []string
+	total       float64
+	fullyListed bool // every directory was listed at least once
+	tooBig      bool
+	budget      int // stat calls per sample
 
 	scratch []byte
 }
 
 type dirEntry struct {
 	mtime  unix.Timespec
-	listed bool // and nothing can have been added since without a new mtime
+	listed bool // any later change will update mtime
 }
 
 type fileEntry struct {
@@ -48,18 +47,18 @@ type fileEntry struct {
 
 func newDirSize(root string) *dirSize {
 	return &dirSize{
-		root: root, budget: looksPerSample, dirs: map[string]*dirEntry{root: {}}, byPath: map[string]int{}, hot: map[int]time.Time{},
+		root: root, budget: statsPerSample, dirs: map[string]*dirEntry{root: {}}, byPath: map[string]int{}, hot: map[int]time.Time{},
 	}
 }
 
-// sample returns the size; false until the tree was seen whole once, when it
-// does not exist, or is too large to follow.
+// sample returns the size. It returns false before the first full scan, if the directory does
+// not exist, or if it has too many files.
 func (d *dirSize) sample(now time.Time, buf []byte) (size float64, ok bool) {
 	if d.tooBig {
 		return 0, false
 	}
 	looks := d.budget
-	// Directories first: a changed mtime tells of new, removed and renamed entries.
+	// Check directories first. A changed mtime indicates new, removed or renamed entries.
 	if len(d.queue) == 0 {
 		for path := range d.dirs {
 			d.queue = append(d.queue, path)
@@ -71,14 +70,14 @@ func (d *dirSize) sample(now time.Time, buf []byte) (size float64, ok bool) {
 		looks -= d.list(path, now, buf)
 	}
 	if len(d.queue) == 0 {
-		d.whole = true
+		d.fullyListed = true
 	}
 	for i, since := range d.hot {
 		if looks <= 0 {
 			break
 		}
 		looks--
-		d.look(i, now)
+		d.restat(i, now)
 		if now.Sub(since) > hotFor {
 			delete(d.hot, i)
 		}
@@ -88,20 +87,20 @@ func (d *dirSize) sample(now time.Time, buf []byte) (size float64, ok bool) {
 			d.cursor = 0
 		}
 		if _, hot := d.hot[d.cursor]; !hot {
-			d.look(d.cursor, now)
+			d.restat(d.cursor, now)
 		}
 		d.cursor++
 	}
 	_, exists := d.dirs[d.root]
 	if !exists {
-		d.dirs[d.root] = &dirEntry{} // it may come back
+		d.dirs[d.root] = &dirEntry{} // the directory may be recreated
 		return 0, false
 	}
-	return d.total, d.whole && !d.tooBig
+	return d.total, d.fullyListed && !d.tooBig
 }
 
-// list looks at a directory and reads its names when they changed; it returns
-// what that cost in looks.
+// list reads a directory's entries if its mtime has changed. It returns the number of stat
+// calls for new entries.
 func (d *dirSize) list(path string, now time.Time, buf []byte) (looks int) {
 	entry := d.dirs[path]
 	var st unix.Stat_t
@@ -115,8 +114,8 @@ func (d *dirSize) list(path string, now time.Time, buf []byte) (looks int) {
 	if entry.listed && entry.mtime == st.Mtim {
 		return 0
 	}
-	// Time stamps are as coarse as the kernel's tick: one this young may hide
-	// another entry made within the same tick.
+	// Timestamps have the resolution of a kernel tick, so a recent mtime may hide another entry
+	// created within the same tick.
 	entry.listed = now.Sub(time.Unix(st.Mtim.Unix())) > time.Second
 	entry.mtime = st.Mtim
 	eachEntry(path, buf, func(name []byte) bool {
@@ -137,7 +136,7 @@ func (d *dirSize) list(path string, now time.Time, buf []byte) (looks int) {
 		case unix.S_IFDIR:
 			d.dirs[child] = &dirEntry{}
 			d.queue = append(d.queue, child)
-			d.whole = false
+			d.fullyListed = false
 		case unix.S_IFREG:
 			if len(d.byPath) >= maxFiles {
 				d.tooBig = true
@@ -163,8 +162,8 @@ func (d *dirSize) add(path string, size int64, now time.Time) {
 	d.total += float64(size)
 }
 
-// look brings one file up to date.
-func (d *dirSize) look(i int, now time.Time) {
+// restat updates the size of one file.
+func (d *dirSize) restat(i int, now time.Time) {
 	f := &d.files[i]
 	if f.path == "" {
 		return

@@ -10,7 +10,7 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// The series with RoleFault. Those that begin with "host." blame the machine.
+// The series with RoleFault. Those that begin with "host." are faults of the machine.
 const (
 	FaultDiskErrors     = "host.disk.io_errors"
 	FaultDiskStall      = "host.disk.stalled"
@@ -40,7 +40,7 @@ type faults struct {
 	dirs    []string // the root, the agent's directory, and those of the resources
 	disks   map[string]*diskProgress
 
-	// What happened since the previous sample.
+	// Events since the previous sample.
 	ioErrors   map[string]string // a message for each device
 	cgroupOOMs []string          // cgroups that reached their limit
 

@@ -5,12 +5,12 @@ import "math"
 // footprint is the memory that garbage-collected heaps take from the operating system, in bytes.
 type footprint struct {
 	resident, committed float64
-	most                float64 // the maximum size
+	maxSize             float64 // the maximum size
 	unmeasured          bool    // only the maximum size is known
 }
 
 func (f *footprint) add(other footprint) {
-	f.resident, f.committed, f.most = f.resident+other.resident, f.committed+other.committed, f.most+other.most
+	f.resident, f.committed, f.maxSize = f.resident+other.resident, f.committed+other.committed, f.maxSize+other.maxSize
 	f.unmeasured = f.unmeasured || other.unmeasured
 }
 
@@ -25,11 +25,11 @@ type heapShare struct {
 // fits. A runtime takes memory until it has touched its whole heap, however little of it is live.
 // heap is the heap's part of total.
 func (h *heapShare) discount(total *Sample, heap float64, f footprint) {
-	if total == nil || total.Limit == 0 || f.most == 0 {
+	if total == nil || total.Limit == 0 || f.maxSize == 0 {
 		return
 	}
 	if f.unmeasured {
-		heap = min(f.most, 0.9*total.Value)
+		heap = min(f.maxSize, 0.9*total.Value)
 	}
 	if h.totalHigh == 0 {
 		h.totalHigh, h.heapHigh = total.Value, heap
@@ -41,7 +41,7 @@ func (h *heapShare) discount(total *Sample, heap float64, f footprint) {
 	// The two are not read at the same instant. The cap is for heaps that were touched in advance.
 	h.heapGrowth = min(kept*(h.heapGrowth+max(0, heap-h.heapHigh)), h.totalGrowth+recent/5)
 	h.totalHigh, h.heapHigh = h.totalHigh+grown, max(h.heapHigh, heap)
-	if h.heapGrowth > h.totalGrowth/2 && total.Value+(f.most-heap)*max(1, h.totalGrowth/h.heapGrowth) < total.Limit {
+	if h.heapGrowth > h.totalGrowth/2 && total.Value+(f.maxSize-heap)*max(1, h.totalGrowth/h.heapGrowth) < total.Limit {
 		total.Doubt = expected
 	}
 }

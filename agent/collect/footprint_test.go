@@ -8,12 +8,12 @@ func TestOnlyGrowthOfAHeapThatFitsIsDiscounted(t *testing.T) {
 		f                  footprint
 		heap, native, want float64 // the heap grows first, from 100, and then the rest, from 50
 	}{
-		"heap":                       {footprint{most: 850}, 850, 50, expected},
-		"heap that does not fit":     {footprint{most: 980}, 700, 50, 0},
-		"native memory":              {footprint{most: 700}, 300, 150, 0},
-		"native memory near limit":   {footprint{most: 900}, 900, 80, 0},
-		"no counters":                {footprint{most: 750, unmeasured: true}, 750, 50, expected},
-		"no counters, native memory": {footprint{most: 500, unmeasured: true}, 500, 150, 0},
+		"heap":                       {footprint{maxSize: 850}, 850, 50, expected},
+		"heap that does not fit":     {footprint{maxSize: 980}, 700, 50, 0},
+		"native memory":              {footprint{maxSize: 700}, 300, 150, 0},
+		"native memory near limit":   {footprint{maxSize: 900}, 900, 80, 0},
+		"no counters":                {footprint{maxSize: 750, unmeasured: true}, 750, 50, expected},
+		"no counters, native memory": {footprint{maxSize: 500, unmeasured: true}, 500, 150, 0},
 	} {
 		var share heapShare
 		var total Sample

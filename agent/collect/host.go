@@ -15,10 +15,10 @@ import (
 // Go runs on (man 5 proc, sysconf(_SC_CLK_TCK)).
 const userHz = 100
 
-// host samples what all processes of the node share.
+// host samples the node's host-wide CPU, memory, disk and network metrics.
 type host struct {
 	sys     string
-	dir     string // whose filesystem is watched
+	dir     string // selects the file system to sample
 	stat    *file
 	meminfo *file
 	arc     *file // nil without ZFS
@@ -172,7 +172,7 @@ func (h *host) samplePressure(now time.Time, which int, b []byte, s *sink) {
 		if !ok {
 			return
 		}
-		if rate, ok := h.psiWas[which][i].rate(total, now); ok && (which > 0 || i == 0) { // "full" means nothing for cpu
+		if rate, ok := h.psiWas[which][i].rate(total, now); ok && (which > 0 || i == 0) { // "full" is undefined for cpu
 			s.add(pressureSeries[which][i], min(rate/1e6, 1), 0, "ratio", RoleStall)
 		}
 	}
@@ -195,8 +195,8 @@ func (h *host) sampleSpace(s *sink) {
 	}
 }
 
-// space returns what is used and what an ordinary user can still use of the
-// filesystem that holds dir, in bytes and in files.
+// space returns the used and available bytes and inodes of the file system that holds dir.
+// Space reserved for root does not count as available.
 func space(dir string) (used, free, files, filesFree float64, err error) {
 	var fs unix.Statfs_t
 	if err := unix.Statfs(dir, &fs); err != nil {
@@ -250,8 +250,8 @@ func (h *host) sampleDisks(now time.Time, b []byte, s *sink) {
 	}
 }
 
-// newDisk returns counters for a whole physical or virtual disk, nil for what
-// only repeats one (partitions, loop devices) or is memory.
+// newDisk returns counters for a whole physical or virtual disk. It returns nil for RAM disks,
+// and for devices whose I/O is already counted on a disk, such as partitions and loop devices.
 func (h *host) newDisk(name string) *diskCounters {
 	for _, prefix := range []string{"loop", "ram", "zram", "dm-", "md", "sr", "fd"} {
 		if strings.HasPrefix(name, prefix) {
@@ -264,7 +264,8 @@ func (h *host) newDisk(name string) *diskCounters {
 	return &diskCounters{}
 }
 
-// diskName cuts "  254  0 vda 1 2 ..." after the name.
+// diskName splits a diskstats line, such as " 254 0 vda 1 2 ...", into the device name and the
+// counters.
 func diskName(b []byte) (name, rest []byte) {
 	for field := 0; ; field++ {
 		b = bytes.TrimLeft(b, " ")

@@ -109,7 +109,7 @@ func (j *jvm) sample(buf []byte, s *sink) (f footprint) {
 		limit:    old,
 		minor:    completed("collector.0."), major: completed("collector.1."),
 	}
-	f.committed, f.most = get("generation.0.capacity")+get("generation.1.capacity"), old
+	f.committed, f.maxSize = get("generation.0.capacity")+get("generation.1.capacity"), old
 	for i, space := range [...]string{"generation.0.space.0.used", "generation.0.space.1.used", "generation.0.space.2.used", "generation.1.space.0.used"} {
 		j.touched[i] = max(j.touched[i], get(space))
 		f.resident = min(f.committed, f.resident+j.touched[i])
@@ -119,7 +119,7 @@ func (j *jvm) sample(buf []byte, s *sink) (f footprint) {
 		r.marked = pauses
 		j.heap.sample(r, s)
 	case survivor > 0: // Serial and Parallel divide the heap, and keep one survivor space empty
-		r.limit, f.most = old+young-survivor, old+young
+		r.limit, f.maxSize = old+young-survivor, old+young
 		r.overflows = get("generation.1.space.0.used") > 0.97*old
 		j.heap.sample(r, s)
 	default: // ZGC and Shenandoah free memory outside the pauses that they count

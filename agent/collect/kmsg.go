@@ -32,7 +32,7 @@ func (k *kmsg) read(buf []byte, classify func(text string) bool) (troubles int, 
 	for range 1024 {
 		n, err := unix.Read(k.fd, buf)
 		switch {
-		case err == unix.EPIPE: // the ring overran us: the next read goes on after the gap
+		case err == unix.EPIPE: // the ring buffer overflowed; the next read continues after the gap
 			continue
 		case err != nil || n == 0:
 			return troubles, true
@@ -44,7 +44,7 @@ func (k *kmsg) read(buf []byte, classify func(text string) bool) (troubles int, 
 				continue
 			}
 			_, text, _ := bytes.Cut(bytes.TrimSpace(record), []byte(";"))
-			if !classify(string(text)) && kernelTrouble(record) && !incidentalMessage.Match(text) {
+			if !classify(string(text)) && isKernelError(record) && !incidentalMessage.Match(text) {
 				troubles++
 			}
 		}
@@ -58,9 +58,9 @@ func (k *kmsg) close() {
 	}
 }
 
-// kernelTrouble judges one record, "6,339,5140900,-;text\n": the first number
-// is facility*8 + severity, as in syslog; facility 0 is the kernel itself.
-func kernelTrouble(record []byte) bool {
+// isKernelError reports whether a record, such as "6,339,5140900,-;text", is an error of the
+// kernel. The first number is facility*8 + severity, as in syslog. Facility 0 is the kernel.
+func isKernelError(record []byte) bool {
 	var priority [1]uint64
 	if numbers(record, priority[:]) != 1 || priority[0] >= 8 {
 		return false
@@ -69,7 +69,7 @@ func kernelTrouble(record []byte) bool {
 		return true
 	}
 	_, text, _ := bytes.Cut(record, []byte(";"))
-	for _, words := range kernelTroubles {
+	for _, words := range kernelErrorTexts {
 		if bytes.Contains(text, []byte(words)) {
 			return true
 		}
@@ -77,8 +77,8 @@ func kernelTrouble(record []byte) bool {
 	return false
 }
 
-// kernelTroubles are those that kernels log below severity error.
-var kernelTroubles = [...]string{
+// kernelErrorTexts identify errors that kernels log at a lower severity than "error".
+var kernelErrorTexts = [...]string{
 	"Out of memory", "oom-kill", "I/O error", "blocked for more than", "soft lockup", "remounting filesystem read-only",
 	"Hardware Error", "link is down", "Link is Down", "nf_conntrack: table full",
 }

@@ -75,15 +75,15 @@ func (h *opaqueHeap) sample(used, limit float64, s *sink) {
 // concurrentHeap is an opaqueHeap whose collection cycles are counted. Its collector may wait until
 // the heap is almost full, so a size counts only after it has outlasted two cycles.
 type concurrentHeap struct {
-	heap   opaqueHeap
-	doubts float64 // value of cycles when the size was last in doubt
+	heap           opaqueHeap
+	lastDoubtCycle float64 // value of cycles when the size was last in doubt
 }
 
 func (h *concurrentHeap) sample(used, limit, cycles float64, s *sink) {
 	h.heap.sample(used, limit, s)
 	if last := &s.samples[len(s.samples)-1]; last.Doubt > 0 || h.heap.low.n == 1 {
-		h.doubts, last.Doubt = cycles, unconfirmed
-	} else if cycles < h.doubts+2 {
+		h.lastDoubtCycle, last.Doubt = cycles, unconfirmed
+	} else if cycles < h.lastDoubtCycle+2 {
 		last.Doubt = unconfirmed
 	}
 }

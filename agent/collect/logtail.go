@@ -7,9 +7,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// The bounds of a log's watch: bytes read per sample, and templates remembered.
-// A log that grows faster is read on from its end, so that the rates are of
-// now; its skipped part is not guessed at.
+// Limits on the bytes read per sample and on remembered templates. If a log grows faster, only
+// its end is read, so that the rates stay current. The skipped part is not estimated.
 const (
 	maxLogRead   = 1 << 20
 	maxTemplates = 512
@@ -18,14 +17,14 @@ const (
 // logTail follows one log file through rotation and truncation and counts its
 // lines, its error lines and the error templates not seen before.
 type logTail struct {
-	path      string
-	fd        int // -1: not open
-	dev, ino  uint64
-	offset    int64
-	looked    bool   // for the file at least once: a later one is read from its beginning
-	partial   []byte // the end of a line that is not complete yet
-	skipping  bool   // in a line longer than partial may be, or in the first, cut one
-	templates map[uint64]struct{}
+	path        string
+	fd          int // -1: not open
+	dev, ino    uint64
+	offset      int64
+	pathChecked bool   // sample has run before, so a file that appears now is read from its beginning
+	partial     []byte // the last line, while it is incomplete
+	skipping    bool   // discarding the rest of an overlong line, or of a line whose start was missed
+	templates   map[uint64]struct{}
 
 	lines, errors, fresh counter
 	nLines, nErrors      uint64
@@ -47,14 +46,14 @@ func (l *logTail) sample(now time.Time, buf []byte, s *sink) {
 	var st unix.Stat_t
 	exists := unix.Stat(l.path, &st) == nil
 	if l.fd >= 0 && (!exists || st.Ino != l.ino || uint64(st.Dev) != l.dev) {
-		l.drain(buf) // what was written before it was rotated away
+		l.drain(buf) // read the rest of the rotated file
 		l.close()
 		l.partial = l.partial[:0]
 	}
 	if l.fd < 0 && exists {
 		l.open(st)
 	}
-	l.looked = true
+	l.pathChecked = true
 	if l.fd < 0 {
 		return
 	}
@@ -76,8 +75,8 @@ func (l *logTail) sample(now time.Time, buf []byte, s *sink) {
 	}
 }
 
-// open starts at the end of a file that was there before us, whose past is not
-// news, and at the beginning of one that appeared since.
+// open starts at the end of a file that existed at the first sample, to ignore old lines. It
+// starts at the beginning of a file that appeared later.
 func (l *logTail) open(st unix.Stat_t) {
 	if st.Mode&unix.S_IFMT != unix.S_IFREG {
 		return
@@ -87,7 +86,7 @@ func (l *logTail) open(st unix.Stat_t) {
 		return
 	}
 	l.fd, l.dev, l.ino, l.offset, l.skipping = fd, uint64(st.Dev), st.Ino, 0, false
-	if !l.looked && st.Size > 0 {
+	if !l.pathChecked && st.Size > 0 {
 		l.offset = st.Size
 		var before [1]byte
 		n, err := unix.Pread(fd, before[:], st.Size-1)
@@ -95,7 +94,7 @@ func (l *logTail) open(st unix.Stat_t) {
 	}
 }
 
-// drain reads what was added, maxLogRead at most.
+// drain reads up to maxLogRead new bytes.
 func (l *logTail) drain(buf []byte) {
 	for read := 0; read < maxLogRead; {
 		n, err := unix.Pread(l.fd, buf, l.offset)
@@ -108,7 +107,7 @@ func (l *logTail) drain(buf []byte) {
 	}
 }
 
-// feed takes the next bytes of the log.
+// feed processes the next bytes of the log.
 func (l *logTail) feed(b []byte) {
 	for len(b) > 0 {
 		i := bytes.IndexByte(b, '\n')
@@ -117,7 +116,7 @@ func (l *logTail) feed(b []byte) {
 				l.partial = append(l.partial, b...)
 				return
 			}
-			if !l.skipping { // a very long line: its beginning decides
+			if !l.skipping { // classify an overlong line by its beginning
 				l.line(append(l.partial, b[:min(len(b), 256)]...))
 			}
 			l.partial, l.skipping = l.partial[:0], true
@@ -156,10 +155,9 @@ func (l *logTail) line(b []byte) {
 	}
 }
 
-// errorLine judges a line by the first level word near its beginning, so that
-// "level=info msg=..." is not an error whatever the message says; where there is
-// none, by a word such as panic anywhere there. "no error", "error=nil" and
-// "errors: 0" are not errors.
+// errorLine classifies a line by the first level word near its beginning, so "level=info
+// msg=..." is never an error. Without a level, a word such as "panic" in that part counts. "no
+// error", "error=nil" and "errors: 0" are not errors.
 func errorLine(b []byte) bool {
 	b = b[:min(len(b), 256)]
 	negated := false
@@ -174,10 +172,10 @@ func errorLine(b []byte) bool {
 		}
 		word := b[:i]
 		b = b[i:]
-		switch rank(word) {
-		case fine:
+		switch wordLevel(word) {
+		case notErrorLevel:
 			return false
-		case trouble:
+		case errorLevel:
 			if !negated && !emptyValue(b) {
 				return true
 			}
@@ -190,56 +188,56 @@ func errorLine(b []byte) bool {
 type level int
 
 const (
-	plain level = iota
-	fine
-	trouble
+	noLevel level = iota
+	notErrorLevel
+	errorLevel
 )
 
-// rank says what a word says of its line.
-func rank(word []byte) level {
+// wordLevel returns the log level that a word indicates.
+func wordLevel(word []byte) level {
 	switch len(word) {
 	case 3:
 		if equalFold(word, "err") {
-			return trouble
+			return errorLevel
 		}
 	case 4:
 		if equalFold(word, "info") || equalFold(word, "warn") {
-			return fine
+			return notErrorLevel
 		}
 		if equalFold(word, "crit") {
-			return trouble
+			return errorLevel
 		}
 	case 5:
 		if equalFold(word, "debug") || equalFold(word, "trace") {
-			return fine
+			return notErrorLevel
 		}
 		if equalFold(word, "error") || equalFold(word, "fatal") || equalFold(word, "panic") || equalFold(word, "emerg") || equalFold(word, "alert") {
-			return trouble
+			return errorLevel
 		}
 	case 6:
 		if equalFold(word, "notice") {
-			return fine
+			return notErrorLevel
 		}
 		if equalFold(word, "severe") {
-			return trouble
+			return errorLevel
 		}
 	case 7:
 		if equalFold(word, "warning") {
-			return fine
+			return notErrorLevel
 		}
 	case 8:
 		if equalFold(word, "critical") {
-			return trouble
+			return errorLevel
 		}
 	case 9:
 		if equalFold(word, "exception") || equalFold(word, "traceback") {
-			return trouble
+			return errorLevel
 		}
 	}
-	return plain
+	return noLevel
 }
 
-// emptyValue reports whether b, which follows a word, gives it no value: "=nil".
+// emptyValue reports whether b, the text after a word, assigns an empty value such as "=nil".
 func emptyValue(b []byte) bool {
 	i := 0
 	for i < len(b) && (b[i] == '"' || b[i] == '=' || b[i] == ':' || b[i] == ' ' || b[i] == '<') {
@@ -257,9 +255,8 @@ func emptyValue(b []byte) bool {
 	return i >= 2 && bytes.HasSuffix(bytes.TrimRight(b[:i], " "), []byte(`""`))
 }
 
-// template is a hash of the line's words, without its numbers, so that lines
-// which differ only in those are one (after Drain, He et al. 2017, section III,
-// cut down to the tokens without digits).
+// template hashes the words of a line that contain no digits, so that lines which differ only
+// in numbers share a template. This is a simplified Drain (He et al. 2017, section III).
 func template(b []byte) uint64 {
 	b = b[:min(len(b), 512)]
 	hash := uint64(14695981039346656037) // FNV-1a
@@ -284,7 +281,7 @@ func template(b []byte) uint64 {
 
 func letter(c byte) bool { return c|0x20 >= 'a' && c|0x20 <= 'z' }
 
-// equalFold compares letters only, s in lower case.
+// equalFold compares ASCII letters, ignoring case. s must be lower case.
 func equalFold(b []byte, s string) bool {
 	if len(b) != len(s) {
 		return false

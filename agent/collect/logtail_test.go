@@ -52,14 +52,14 @@ func (f *logFixture) want(what string, lines, errors uint64) {
 	}
 }
 
-func TestALogsPastIsNotNews(t *testing.T) {
+func TestExistingLogLinesAreIgnored(t *testing.T) {
 	f := newLogFixture(t, "ERROR long ago\nERROR half a li")
 	f.want("nothing new", 0, 0)
 	f.append("ne\nERROR now\nok\n")
 	f.want("two whole lines", 2, 1)
 }
 
-func TestALineIsCountedOnceHoweverItArrives(t *testing.T) {
+func TestPartialLogLineIsCountedOnce(t *testing.T) {
 	f := newLogFixture(t, "")
 	f.append("ERR")
 	f.want("half", 0, 0)
@@ -90,7 +90,7 @@ func TestRotationAndTruncationLoseNoLine(t *testing.T) {
 	f.want("there again", 1, 1)
 }
 
-func TestALogThatRunsAwayIsReadFromItsEnd(t *testing.T) {
+func TestFastGrowingLogIsReadFromItsEnd(t *testing.T) {
 	f := newLogFixture(t, "")
 	f.append(strings.Repeat("error: again\n", 3*maxLogRead/13))
 	n, e := f.sample()
@@ -100,7 +100,7 @@ func TestALogThatRunsAwayIsReadFromItsEnd(t *testing.T) {
 	f.want("nothing more", 0, 0)
 }
 
-func TestTheFirstLevelWordDecidesWhetherALineIsAnError(t *testing.T) {
+func TestErrorLineUsesFirstLevelWord(t *testing.T) {
 	for text, want := range map[string]bool{
 		`time=2026-01-02T03:04:05Z level=ERROR msg="write failed"`:   true,
 		`time=2026-01-02T03:04:05Z level=INFO msg="error page sent"`: false,
@@ -128,7 +128,7 @@ func TestTheFirstLevelWordDecidesWhetherALineIsAnError(t *testing.T) {
 	}
 }
 
-func TestLinesThatDifferInTheirNumbersAreOneTemplate(t *testing.T) {
+func TestLogTemplateIgnoresNumbers(t *testing.T) {
 	a, b := []byte("ERROR 17 write of item-9 took 31ms"), []byte("ERROR 4 write of item-10 took 2ms")
 	if template(a) != template(b) {
 		t.Error("two templates")

@@ -21,8 +21,8 @@ func openFile(path string) (*file, error) {
 	return &file{fd: fd}, nil
 }
 
-// read fills buf from the file's beginning and returns what there was; nil
-// when the file is nil or gives an error, as the files of a dead process do.
+// read fills buf from the start of the file and returns the data. It returns nil if f is nil
+// or the read fails, as it does for an exited process.
 func (f *file) read(buf []byte) []byte {
 	if f == nil {
 		return nil
@@ -37,8 +37,8 @@ func (f *file) read(buf []byte) []byte {
 			return nil
 		}
 		total += n
-		// The kernel gives a short file at once; only longer ones, made of many
-		// records, come in pieces of about a page.
+		// The kernel returns a short file in one read. Longer files with many records come in
+		// pieces of about a page.
 		if n < 2048 {
 			break
 		}
@@ -95,14 +95,14 @@ func line(b []byte) (head, rest []byte) {
 	return b, nil
 }
 
-// counter turns a count that only rises into what it rose by.
+// counter computes the increase of a monotonic counter.
 type counter struct {
 	last uint64
 	at   time.Time
 }
 
-// rise returns by how much and in how many seconds v has risen since the last
-// call; false at first, and when v fell, because then somebody began anew.
+// rise returns the increase of v and the elapsed seconds since the last call. It returns false
+// on the first call and after a counter reset.
 func (c *counter) rise(v uint64, at time.Time) (by, seconds float64, ok bool) {
 	before := *c
 	c.last, c.at = v, at
@@ -112,7 +112,7 @@ func (c *counter) rise(v uint64, at time.Time) (by, seconds float64, ok bool) {
 	return float64(v - before.last), seconds, true
 }
 
-// rate is rise per second.
+// rate returns the increase per second.
 func (c *counter) rate(v uint64, at time.Time) (perSecond float64, ok bool) {
 	by, seconds, ok := c.rise(v, at)
 	if !ok {

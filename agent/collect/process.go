@@ -10,15 +10,15 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// The bounds of what is watched of one resource: beyond them only the first
-// are. They keep the agent's open files and its cost independent of what runs.
+// Limits on the processes and threads sampled per resource. Further ones are ignored, which
+// bounds the agent's open files and CPU time.
 const (
 	maxProcesses = 128
-	maxThreads   = 32 // per process, for the run-queue wait, which is a ratio and so survives a sample
+	maxThreads   = 32 // per process; the run-queue wait is a ratio, so a subset is enough
 )
 
-// limitsEvery is how often a process's limits are read again: prlimit can
-// change them at any time, and hardly ever does.
+// limitsEvery is how often a process's limits are reread. prlimit can change them at any time,
+// but that is rare.
 const limitsEvery = 10 * time.Second
 
 // processes samples the whole process set of one resource.
@@ -30,8 +30,8 @@ type processes struct {
 }
 
 type process struct {
-	bound               bool   // by a limit on its user's processes: root's is not
-	start               uint64 // clock ticks since boot: tells a reused pid
+	nprocApplies        bool   // false for root, which is exempt from RLIMIT_NPROC
+	start               uint64 // clock ticks since boot; detects PID reuse
 	stat, statm, io     *file
 	cpu                 counter
 	readBytes, written  counter
@@ -73,13 +73,13 @@ func (p *processes) forget(pid int) {
 	delete(p.known, pid)
 }
 
-// totals is one sample of a set, summed; nearest keeps the process that is
-// nearest to a limit that binds each process by itself.
+// totals holds the sums of one sample of a process set. For per-process limits, it holds the
+// process that is closest to its limit.
 type totals struct {
 	cpu, rss, read, written float64
 	cpuOK, ioOK             bool
 	threads                 uint64
-	tasksLimit              float64 // of the user whose processes they are: all of them, where it is the set's own
+	tasksLimit              float64 // RLIMIT_NPROC, which counts all tasks of the user; exact if the set has a dedicated user
 	data, as, files         nearest
 }
 
@@ -93,7 +93,7 @@ func (n *nearest) take(value, limit float64) {
 	}
 }
 
-// sample reads every process of pids and adds what the set uses.
+// sample reads every process in pids and adds the usage of the set.
 func (p *processes) sample(now time.Time, pids []int, buf []byte, s *sink) {
 	for _, q := range p.known {
 		q.seen = false
@@ -115,7 +115,7 @@ func (p *processes) sample(now time.Time, pids []int, buf []byte, s *sink) {
 		}
 	}
 	if alive == 0 {
-		p.cgroup.close() // the next life may be in another
+		p.cgroup.close() // a restarted process may be in another cgroup
 		return
 	}
 	s.add("processes", float64(len(pids)), 0, "count", "")
@@ -128,7 +128,7 @@ func (p *processes) sample(now time.Time, pids []int, buf []byte, s *sink) {
 	if t.as.limit > 0 {
 		s.add("memory.virtual", t.as.value, t.as.limit, "bytes", RoleUsage)
 	}
-	p.cgroup.look(now, filepath.Join(p.proc, strconv.Itoa(pids[0])))
+	p.cgroup.refresh(now, filepath.Join(p.proc, strconv.Itoa(pids[0])))
 	cpus := p.cgroup.sample(t.cpu, buf, s)
 	s.add("memory.rss", t.rss, 0, "bytes", "")
 	if t.files.value > 0 {
@@ -141,8 +141,8 @@ func (p *processes) sample(now time.Time, pids []int, buf []byte, s *sink) {
 		s.add("io.read", t.read, 0, "bytes_per_second", "")
 		s.add("io.written", t.written, 0, "bytes_per_second", "")
 	}
-	// Of the time in which the set's threads wanted a CPU, the share in which
-	// they had none. Below a millisecond wanted it says nothing.
+	// stall.cpu is the share of runnable time that the threads spent waiting for a CPU. Below a
+	// millisecond of runnable time, the ratio is only noise.
 	if wanted := p.wait + p.run; wanted > 1e6 {
 		s.add("stall.cpu", p.wait/wanted, 0, "ratio", RoleStall)
 	} else if t.cpuOK {
@@ -153,22 +153,23 @@ func (p *processes) sample(now time.Time, pids []int, buf []byte, s *sink) {
 func (p *processes) sampleOne(now time.Time, pid int, buf []byte, t *totals) bool {
 	q := p.known[pid]
 	if q == nil {
-		if q = p.adopt(pid); q == nil {
+		if q = p.openProcess(pid); q == nil {
 			return false
 		}
 		p.known[pid] = q
 	}
-	// pid (comm) state ppid ... man 5 proc; comm may hold anything, so from its end.
+	// The format is "pid (comm) state ppid ..." (proc(5)). comm can contain any character, so
+	// search for the last parenthesis.
 	b := q.stat.read(buf)
 	i := bytes.LastIndexByte(b, ')')
 	if i < 0 {
-		return false // gone; forgotten by the caller
+		return false // the process has exited; the caller removes it
 	}
-	var v [21]uint64 // of field 4 on: ppid is v[0], utime v[10], stime v[11], threads v[16], start v[18], rss v[20]
+	var v [21]uint64 // from field 4 on: ppid is v[0], utime v[10], stime v[11], threads v[16], start v[18], rss v[20]
 	if numbers(b[i+1:], v[:]) < 21 {
 		return false
 	}
-	if q.start != 0 && q.start != v[18] { // kept-open files never show another process, but a fixture may
+	if q.start != 0 && q.start != v[18] { // PID reuse; an open /proc file never shows it, but a test fixture can
 		return false
 	}
 	q.start, q.seen = v[18], true
@@ -209,7 +210,7 @@ func (p *processes) sampleOne(now time.Time, pid int, buf []byte, t *totals) boo
 
 var pageSize = float64(os.Getpagesize())
 
-func (p *processes) adopt(pid int) *process {
+func (p *processes) openProcess(pid int) *process {
 	dir := filepath.Join(p.proc, strconv.Itoa(pid))
 	stat, err := openFile(dir + "/stat")
 	if err != nil {
@@ -217,8 +218,8 @@ func (p *processes) adopt(pid int) *process {
 	}
 	q := &process{stat: stat, fdPath: dir + "/fd", threadsPath: dir + "/task", threads: map[int]*thread{}}
 	var st unix.Stat_t
-	q.bound = unix.Stat(dir, &st) == nil && st.Uid != 0
-	q.statm, _ = openFile(dir + "/statm") // absent when gone meanwhile, or not ours to see
+	q.nprocApplies = unix.Stat(dir, &st) == nil && st.Uid != 0
+	q.statm, _ = openFile(dir + "/statm") // nil if the process has exited or access is denied
 	q.io, _ = openFile(dir + "/io")
 	return q
 }
@@ -233,7 +234,7 @@ func (p *processes) readLimits(pid int, q *process, buf []byte) {
 	q.dataLimit = softLimit(b, "Max data size")
 	q.asLimit = softLimit(b, "Max address space")
 	q.filesLimit = softLimit(b, "Max open files")
-	if q.tasksLimit = softLimit(b, "Max processes"); !q.bound {
+	if q.tasksLimit = softLimit(b, "Max processes"); !q.nprocApplies {
 		q.tasksLimit = 0
 	}
 }
@@ -252,8 +253,8 @@ func softLimit(b []byte, name string) float64 {
 	return float64(v[0])
 }
 
-// sampleThreads sums what the threads ran and waited for a CPU, in nanoseconds
-// (kernel: Documentation/scheduler/sched-stats.rst, /proc/PID/task/TID/schedstat).
+// sampleThreads sums the threads' run time and run-queue wait, in nanoseconds (kernel:
+// Documentation/scheduler/sched-stats.rst, /proc/PID/task/TID/schedstat).
 func (p *processes) sampleThreads(now time.Time, q *process, count uint64, buf []byte) {
 	if count != q.threadCount {
 		q.threadCount = count
@@ -262,7 +263,7 @@ func (p *processes) sampleThreads(now time.Time, q *process, count uint64, buf [
 	for _, t := range q.threads {
 		var v [2]uint64
 		if numbers(t.sched.read(buf), v[:]) < 2 {
-			q.threadCount = 0 // it ended: look for another next time
+			q.threadCount = 0 // the thread has exited; list the threads again at the next sample
 			continue
 		}
 		run, _, ok1 := t.run.rise(v[0], now)
@@ -306,8 +307,8 @@ func (q *process) findThreads(buf []byte) {
 	}
 }
 
-// entries counts what is in a directory. For /proc/PID/fd the kernel has told
-// the number as the size since 6.2; before that it is counted.
+// entries counts the entries of a directory. Since Linux 6.2, the size of /proc/PID/fd is that
+// count, which avoids listing it.
 func entries(dir string, buf []byte) (n int, ok bool) {
 	var st unix.Stat_t
 	if err := unix.Stat(dir, &st); err != nil {
@@ -321,7 +322,7 @@ func entries(dir string, buf []byte) (n int, ok bool) {
 	return n, ok
 }
 
-// eachEntry calls f for each name in dir but "." and "..", until f says stop.
+// eachEntry calls f for each name in dir except "." and "..", until f returns false.
 func eachEntry(dir string, buf []byte, f func(name []byte) bool) bool {
 	fd, err := unix.Open(dir, unix.O_RDONLY|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
 	if err != nil {

@@ -84,7 +84,7 @@ func (r *runtimes) sample(now time.Time, pids []int, memory float64, buf []byte,
 			total.add(p.heap.sample(buf, &r.scratch))
 			r.source = p.heap.source()
 		} else if p.most > 0 {
-			total.add(footprint{most: p.most, unmeasured: true})
+			total.add(footprint{maxSize: p.most, unmeasured: true})
 			r.problem = noCounters
 		}
 	}

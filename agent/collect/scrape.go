@@ -27,14 +27,13 @@ import (
 const (
 	scrapeTimeout  = 500 * time.Millisecond
 	maxScrapeBytes = 8 << 20
-	maxScrapeKept  = 1 << 20 // of the lines that are wanted
+	maxScrapeKept  = 1 << 20 // total size of the selected lines
 	maxCounters    = 20_000  // above this, series that disappear are forgotten immediately
 )
 
-// scraper turns the workload's own metrics into what every service has:
-// requests, errors, latency, and the gauges that have a limit. Other metrics
-// are not read: they have no direction, and parsing them would cost more than
-// everything else here.
+// scraper extracts requests, errors, latency and gauges with a limit from a workload's metrics
+// endpoint. It skips other metrics: it is unknown whether their higher or lower values are
+// worse, and parsing them would dominate the collector's cost.
 type scraper struct {
 	client *http.Client
 	url    string
@@ -71,7 +70,7 @@ func newScraper(spec forestall.GroupSpec, address string) *scraper {
 				DialContext:            netallow.Dialer(net.Dialer{Timeout: scrapeTimeout}),
 				MaxConnsPerHost:        1,
 				IdleConnTimeout:        time.Minute,
-				DisableCompression:     true, // on the same host bytes are cheaper than inflating
+				DisableCompression:     true, // on the same host, decompression costs more than it saves
 				MaxResponseHeaderBytes: 16 << 10,
 			},
 			CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
@@ -108,7 +107,8 @@ func newScraper(spec forestall.GroupSpec, address string) *scraper {
 
 var selectorWords = strings.NewReplacer("!=", "_not_", "!~", "_not_", "=~", "_", `"`, "", "'", "", "}", "", " ", "")
 
-// seriesName makes a metric's name one word of a series: a-z, 0-9 and _.
+// seriesName converts a metric's name to one component of a series name, using only a-z, 0-9
+// and _.
 func seriesName(metric string) string {
 	b := []byte(selectorWords.Replace(metric))
 	if len(b) > 160 { // the leader rejects long signal names
@@ -126,8 +126,8 @@ func seriesName(metric string) string {
 	return string(b)
 }
 
-// fits reports whether c still scrapes what t says.
-func (c *scraper) fits(t *Target) bool {
+// matchesTarget reports whether c's URL and settings still match t.
+func (c *scraper) matchesTarget(t *Target) bool {
 	m := t.Spec.Metrics
 	return c.url == "http://"+t.Address+m.Path && c.limit == t.Spec.CallerTimeout.D().Seconds() &&
 		c.spec.Requests == m.Requests && c.spec.Errors == m.Errors && c.spec.Latency == m.Latency && slices.Equal(c.spec.Limits, m.Limits)
@@ -135,7 +135,7 @@ func (c *scraper) fits(t *Target) bool {
 
 func (c *scraper) close() { c.client.CloseIdleConnections() }
 
-// fetch gets and parses the metrics; families is nil when that failed.
+// fetch gets and parses the metrics. After an error, c.families is nil.
 func (c *scraper) fetch(ctx context.Context) error {
 	c.families = nil
 	ctx, cancel := context.WithTimeout(ctx, scrapeTimeout)
@@ -162,8 +162,8 @@ func (c *scraper) fetch(ctx context.Context) error {
 
 var errTooLong = errors.New("the response exceeds 8 MiB, or the selected metrics exceed 1 MiB")
 
-// parse reads the text format 0.0.4, but hands only the lines of wanted
-// metrics to the parser. After an error there are no families.
+// parse reads the text format 0.0.4, but passes only the lines of selected metrics to the
+// parser. After an error, c.families is nil.
 func (c *scraper) parse(r io.Reader) (err error) {
 	c.families = nil
 	c.kept.Reset()
@@ -172,7 +172,7 @@ func (c *scraper) parse(r io.Reader) (err error) {
 	c.buf.Reset(&all)
 	for {
 		text, err := c.buf.ReadSlice('\n')
-		if err == bufio.ErrBufferFull { // one line of 32 KiB: none of ours
+		if err == bufio.ErrBufferFull { // skip lines over 32 KiB; no selected metric is that long
 			for err == bufio.ErrBufferFull {
 				_, err = c.buf.ReadSlice('\n')
 			}

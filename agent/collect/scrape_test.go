@@ -39,7 +39,7 @@ func page(requests, failed float64, buckets [3]int, depth string) string {
 	return b.String()
 }
 
-// feed parses a scrape taken at and returns what it says.
+// feed parses a scrape taken at the given time and returns the resulting series.
 func feed(t *testing.T, c *scraper, text string, at time.Time) map[string]float64 {
 	t.Helper()
 	if err := c.parse(strings.NewReader(text)); err != nil {
@@ -51,11 +51,11 @@ func feed(t *testing.T, c *scraper, text string, at time.Time) map[string]float6
 	return values(Batch{Samples: s.samples})
 }
 
-func TestAScrapeBecomesRatesAndTheNinetyNinthPercentile(t *testing.T) {
+func TestScrapeYieldsRatesAndP99Latency(t *testing.T) {
 	c := newScraper(shop, "127.0.0.1:1")
 	defer c.close()
 	if got := feed(t, c, page(10, 1, [3]int{5, 10, 10}, "4"), noon); len(got) != 1 || got["app.shop_queue_depth"] != 4 {
-		t.Fatalf("the first scrape says %v", got)
+		t.Fatalf("the first scrape yields %v", got)
 	}
 	got := feed(t, c, page(210, 3, [3]int{105, 110, 110}, "5"), noon.Add(2*time.Second))
 	want := map[string]float64{"app.requests": 100, "app.errors": 1, "app.latency_p99": 0.099, "app.shop_queue_depth": 5}
@@ -81,7 +81,7 @@ func TestAScrapeBecomesRatesAndTheNinetyNinthPercentile(t *testing.T) {
 	}
 }
 
-func TestASummaryTellsThePercentileItself(t *testing.T) {
+func TestSummaryQuantileIsUsedDirectly(t *testing.T) {
 	c := newScraper(shop, "127.0.0.1:1")
 	defer c.close()
 	got := feed(t, c, `# TYPE shop_seconds summary
@@ -98,7 +98,7 @@ shop_Queue:depth{quantile="0.99"} 9
 	}
 }
 
-func TestCountersOfARestartedWorkloadCountFromZero(t *testing.T) {
+func TestScrapeHandlesCounterReset(t *testing.T) {
 	c := newScraper(shop, "127.0.0.1:1")
 	defer c.close()
 	feed(t, c, page(1000, 10, [3]int{500, 900, 1000}, "1"), noon)
@@ -111,7 +111,7 @@ func TestCountersOfARestartedWorkloadCountFromZero(t *testing.T) {
 	}
 }
 
-func TestTheRealClientLibraryIsUnderstoodOverTheWire(t *testing.T) {
+func TestScrapeOfPrometheusClientLibrary(t *testing.T) {
 	reg := prometheus.NewRegistry()
 	requests := prometheus.NewCounter(prometheus.CounterOpts{Name: "shop_requests_total", Help: "x"})
 	latency := prometheus.NewHistogram(prometheus.HistogramOpts{Name: "shop_seconds", Help: "x"})
@@ -136,7 +136,7 @@ func TestTheRealClientLibraryIsUnderstoodOverTheWire(t *testing.T) {
 	}
 }
 
-func TestAScrapeThatFailsSaysNothing(t *testing.T) {
+func TestFailedScrapeYieldsNoSamples(t *testing.T) {
 	answer := http.StatusOK
 	body := page(1, 1, [3]int{1, 1, 1}, "1")
 	srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {

@@ -75,7 +75,7 @@ func (v *v8) sample(buf []byte, s *sink) footprint {
 	if v.size > 0 && v.limit > 0 {
 		v.heap.sample(v.size, v.limit, s)
 	}
-	return footprint{resident: v.size, committed: v.size, most: v.limit}
+	return footprint{resident: v.size, committed: v.size, maxSize: v.limit}
 }
 
 // v8Mapping returns the size of a mapping if it belongs to V8's heap, and 0 otherwise.
