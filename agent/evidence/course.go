@@ -28,8 +28,8 @@ func (s *series) observeCourse(t float64) {
 	s.course.Observe(t, used)
 }
 
-// addHistory attaches the series' course to its forecast unless the series is calm or
-// already at its limit, or the collector doubts that its growth matters.
+// addHistory attaches the series' moving averages to its forecast. It skips a series that is
+// steady or already at its limit, and a sample with a nonzero Doubt.
 func (s *series) addHistory(e *forestall.Evidence) {
 	if e.Value == 1 || s.sample.Doubt > 0 || e.Value < 0.01 && !s.course.Rising() {
 		return

@@ -25,7 +25,7 @@ import (
 // Pipeline.Refused counts the samples of further series.
 const MaxSeries = 512
 
-// forgetAfter is how long a series that is not seen any more is remembered.
+// forgetAfter is how long the state of a series is kept without new samples.
 const forgetAfter = 15 * time.Minute
 
 // Config configures a Pipeline or an Unusual.
@@ -40,25 +40,25 @@ type Pipeline struct {
 	cfg Config
 
 	mu        sync.Mutex // guards all below
-	origin    time.Time  // from which detectors count seconds
+	origin    time.Time  // time zero of the detectors
 	resources map[forestall.ResourceID]*resource
 	refused   uint64
-	out       []forestall.Evidence // what Observe returned last
+	out       []forestall.Evidence // the last result of Observe
 	histories map[forestall.ResourceID]*histories
 	faults    []*fault
 }
 
-// resource is what is remembered of one resource, or of the host (no id).
+// resource holds the detector state of one resource, or of the host if id is empty.
 type resource struct {
-	id     forestall.ResourceID
-	prefix string // of its signals: host. where all resources of the node share them
-	series map[string]*series
-	order  []*series // the same, in order of appearance
-	load   detect.Load
-	errors detect.Rate
-	said   said      // of the load
-	at     time.Time // of the newest batch
-	pruned time.Time
+	id         forestall.ResourceID
+	prefix     string // of its signal names; "host." for the host
+	series     map[string]*series
+	order      []*series // the same, in order of appearance
+	load       detect.Load
+	errors     detect.Rate
+	loadReason cachedReason // cached reason of the load evidence
+	at         time.Time    // of the newest batch
+	pruned     time.Time
 
 	symptomState
 
@@ -69,26 +69,26 @@ type resource struct {
 
 // series is the state of all detectors of one series.
 type series struct {
-	forecast, level string // signal names; no forecast without a trend
-	trend           *forecast.Series
-	zero            float64   // subtracted from the values and the limit of trend and course
-	long            *longTerm // nil if the series has no history
-	soon            shortTerm
-	course          detect.Course
-	normal          detect.Level
-	shift           detect.Shift
-	recent          float64   // average of about three samples
-	over            int       // samples in a row that are unlike the usual
-	probe           bool      // fed by one, which speaks for itself
-	on, ended       bool      // its level speaks now; ceased to with the newest sample
-	near            bool      // the newest sample is likely to be followed by the limit
-	warming         bool      // the newest sample is part of a warm-up
-	overHalf        bool      // it exceeds half of the limit
-	turn            uint8     // 0 or 1: in which seconds it is not told of while it is calm
-	said            said      // while it nears no limit
-	calm            time.Time // when it was last looked at and was not
-	sample          collect.Sample
-	at              time.Time
+	forecast, level  string // signal names; no forecast without a trend
+	trend            *forecast.Series
+	zero             float64   // subtracted from the values and the limit of trend and course
+	long             *longTerm // nil if the series has no history
+	soon             shortTerm
+	course           detect.Course
+	normal           detect.Level
+	shift            detect.Shift
+	recent           float64      // average of about three samples
+	anomalyRun       int          // consecutive samples far above the baseline
+	probe            bool         // fed by a probe; ObserveProbe emits its evidence
+	anomalous, ended bool         // the level is anomalous now; the anomaly ended with the newest sample
+	near             bool         // the forecast for the newest sample may reach the limit
+	warming          bool         // the newest sample is part of a warm-up
+	overHalf         bool         // it exceeds half of the limit
+	skipParity       uint8        // 0 or 1: parity of the seconds in which a calm series is skipped
+	idleReason       cachedReason // cached reason while the series is not approaching its limit
+	calmAt           time.Time    // time of the last forecast, if it was far from the limit
+	sample           collect.Sample
+	at               time.Time
 }
 
 func (c Config) withDefaults() Config {
@@ -160,7 +160,7 @@ func (p *Pipeline) resource(id forestall.ResourceID, at time.Time) *resource {
 	return r
 }
 
-// get finds or makes a series; nil when there are too many.
+// get finds or creates a series. It returns nil if there are too many.
 func (p *Pipeline) get(r *resource, name string) *series {
 	s := r.series[name]
 	if s == nil {
@@ -168,14 +168,14 @@ func (p *Pipeline) get(r *resource, name string) *series {
 			p.refused++
 			return nil
 		}
-		s = &series{level: r.signal(name) + ".level", turn: uint8(len(r.order) % 2)}
+		s = &series{level: r.signal(name) + ".level", skipParity: uint8(len(r.order) % 2)}
 		r.series[name] = s
 		r.order = append(r.order, s)
 	}
 	return s
 }
 
-// signal is what a series' signals begin with.
+// signal returns the prefix of a series' signal names.
 func (r *resource) signal(series string) string {
 	return r.prefix + strings.TrimPrefix(series, "host.")
 }
@@ -210,18 +210,18 @@ func (p *Pipeline) Observe(b collect.Batch, spec forestall.GroupSpec) []forestal
 	}
 	w := writer{p: p, r: r, load: &r.load, t: t, at: b.At, horizon: spec.Policy.Horizon.D(), id: b.Resource, out: p.out[:0]}
 	w.errors()
-	w.all(r)
+	w.addAllSeries(r)
 	w.precursors(!b.Remote)
 	if host := p.resources[""]; host != nil && !b.Remote && b.At.Sub(host.at).Abs() <= p.cfg.TTL {
 		w.prefix, w.at = host.prefix, host.at
-		w.all(host)
+		w.addAllSeries(host)
 	}
 	p.out = w.out
 	return w.out
 }
 
-// learnLoad feeds the load and the share of errors, which the other series are
-// read against. Only a lasting change of load moves the other baselines.
+// learnLoad updates the request rate and the error ratio, against which other series are
+// evaluated. Only a lasting change of load resets the other baselines.
 func (p *Pipeline) learnLoad(r *resource, t float64, samples []collect.Sample) {
 	requests, errors, known := 0.0, 0.0, false
 	for i := range samples {
@@ -273,7 +273,7 @@ func (p *Pipeline) learn(r *resource, t float64, at time.Time, in *collect.Sampl
 		s.sample.Limit = callers.Seconds()
 	}
 	if in.Role == collect.RoleLog && r.load.Usual() > 0 && s.normal.Known() {
-		s.sample.Limit = s.normal.Base() + r.load.Now() // where no request goes without one more
+		s.sample.Limit = s.normal.Base() + r.load.Now() // the limit is one additional error line per request
 	}
 	if s.sample.Limit > 0 && (in.Role == collect.RoleUsage || in.Role == collect.RoleLatency || in.Role == collect.RoleLog) {
 		if s.trend == nil {
@@ -289,22 +289,22 @@ func (p *Pipeline) learn(r *resource, t float64, at time.Time, in *collect.Sampl
 	s.normal.Observe(in.Value)
 	s.shift.Observe(t, z)
 	if z > 6 {
-		s.over++
+		s.anomalyRun++
 	} else {
-		s.over = 0
+		s.anomalyRun = 0
 	}
-	was := s.on
+	was := s.anomalous
 	switch _, up := s.shift.Up(); in.Role {
 	case collect.RoleEvent:
-		s.on = in.Value > 0
+		s.anomalous = in.Value > 0
 	case collect.RoleStall:
-		s.on = up && s.recent > s.normal.Base()+0.05
+		s.anomalous = up && s.recent > s.normal.Base()+0.05
 	default:
-		s.on = s.over >= 3
+		s.anomalous = s.anomalyRun >= 3
 	}
-	s.ended = was && !s.on
+	s.ended = was && !s.anomalous
 	if _, down := s.shift.Down(); down && in.Role == collect.RoleLatency && t > 60 {
-		s.normal.Rebase() // faster for good is the new usual
+		s.normal.Rebase() // a lasting drop in latency becomes the new baseline
 		s.shift = detect.Shift{}
 	}
 }
@@ -324,7 +324,7 @@ func (p *Pipeline) ObserveProbe(id forestall.ResourceID, ps forestall.ProbeSpec,
 	name := "probe." + ps.Name
 	if res.Verdict == probes.Fail {
 		w.intermittent(name, true)
-		r.drop(name) // what passes after it may be another life: how long it takes has no trend across that
+		r.drop(name) // the process may restart before the next pass, so discard the latency trend
 		w.add(forestall.Evidence{Signal: name, Value: 1, Measure: res.Took.Seconds(), Unit: "seconds", Reason: res.Reason})
 		return w.out
 	}
@@ -337,7 +337,7 @@ func (p *Pipeline) ObserveProbe(id forestall.ResourceID, ps forestall.ProbeSpec,
 	forecast := func(name string) {
 		if s := r.series[name]; s != nil {
 			s.probe = true
-			w.reach(s, s.forecast)
+			w.addForecast(s, s.forecast)
 		}
 	}
 	forecast(name)
@@ -348,10 +348,10 @@ func (p *Pipeline) ObserveProbe(id forestall.ResourceID, ps forestall.ProbeSpec,
 	}
 	w.intermittent(name, false)
 	if !res.Ends.IsZero() {
-		w.ends(name+".certificate.forecast", res.Ends)
+		w.addCertificateExpiry(name+".certificate.forecast", res.Ends)
 	}
 	return w.out
 }
 
-// finite also refuses what no series measures, so that sums and squares hold.
+// finite also rejects implausibly large values, so that sums and squares cannot overflow.
 func finite(v float64) bool { return math.Abs(v) <= 1e30 }

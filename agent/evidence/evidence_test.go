@@ -22,7 +22,7 @@ func spec() forestall.GroupSpec {
 	return forestall.GroupSpec{ID: "shop", Kind: forestall.Service, Driver: "process", Policy: forestall.Policy{Horizon: forestall.Duration(15 * time.Second)}}.WithDefaults()
 }
 
-// feed observes n seconds of samples and returns what was said last, by signal.
+// feed observes n seconds of samples and returns the last second's evidence, by signal.
 func feed(p *Pipeline, id forestall.ResourceID, from, n int, samples func(t int) []collect.Sample) map[string]forestall.Evidence {
 	out := map[string]forestall.Evidence{}
 	for t := from; t < from+n; t++ {
@@ -46,7 +46,7 @@ func latency(v float64) collect.Sample {
 	return collect.Sample{Series: "app.p99", Value: v, Unit: "seconds", Role: collect.RoleLatency}
 }
 
-func TestALeakIsSaidInWordsWithNumbersAndUnits(t *testing.T) {
+func TestLeakReasonHasNumbersAndUnits(t *testing.T) {
 	p := New(Config{Node: "east-1"})
 	got := feed(p, "shop-1", 0, 45, func(t int) []collect.Sample {
 		return []collect.Sample{memory((30 + 3*math.Max(0, float64(t-15))) * mib)}
@@ -67,7 +67,7 @@ func TestALeakIsSaidInWordsWithNumbersAndUnits(t *testing.T) {
 	}
 }
 
-func TestLatencyThatFollowsTheLoadIsTheWorkloads(t *testing.T) {
+func TestLoadDrivenLatencyHasWorkloadCause(t *testing.T) {
 	for _, c := range []struct {
 		name string
 		load func(t int) float64
@@ -89,7 +89,7 @@ func TestLatencyThatFollowsTheLoadIsTheWorkloads(t *testing.T) {
 	}
 }
 
-func TestMemoryIsTheLoadsOnlyAsFarAsTheLoadGrew(t *testing.T) {
+func TestMemoryGrowthBeyondLoadHasHostCause(t *testing.T) {
 	for _, c := range []struct {
 		slope float64
 		want  forestall.CauseClass
@@ -107,7 +107,7 @@ func TestMemoryIsTheLoadsOnlyAsFarAsTheLoadGrew(t *testing.T) {
 	}
 }
 
-func TestErrorsStallsLogsAndEventsSpeak(t *testing.T) {
+func TestErrorsStallsLogsAndEventsYieldEvidence(t *testing.T) {
 	bad := func(t int) bool { return t >= 30 }
 	pick := func(b bool, yes, no float64) float64 {
 		if b {
@@ -129,7 +129,7 @@ func TestErrorsStallsLogsAndEventsSpeak(t *testing.T) {
 	p := New(Config{})
 	for s, e := range feed(p, "r", 0, 30, samples) {
 		if e.Value != 0 {
-			t.Errorf("while all is well %s is %v: %s", s, e.Value, e.Reason)
+			t.Errorf("while healthy, %s is %v: %s", s, e.Value, e.Reason)
 		}
 	}
 	got := feed(p, "r", 30, 11, samples)
@@ -139,67 +139,67 @@ func TestErrorsStallsLogsAndEventsSpeak(t *testing.T) {
 		}
 	}
 	if c := got["path.west-1.level"].Cause; c != forestall.CausePath {
-		t.Errorf("a slow path is blamed on %q", c)
+		t.Errorf("a slow path has cause %q", c)
 	}
 	if e, ok := feed(p, "r", 41, 1, samples)["kernel.oom.level"]; !ok || e.Value != 0 {
-		t.Errorf("the end of the events is not said: %+v %v", e, ok)
+		t.Errorf("the end of the events was not reported: %+v %v", e, ok)
 	}
 	if e, ok := feed(p, "r", 42, 1, samples)["kernel.oom.level"]; ok {
-		t.Errorf("and it is said for ever: %+v", e)
+		t.Errorf("the end of the events was reported again: %+v", e)
 	}
 }
 
-func TestTheHostSpeaksThroughEachResourceOfTheNode(t *testing.T) {
+func TestHostEvidenceIsIncludedForEachResource(t *testing.T) {
 	p := New(Config{})
 	disk := func(t int) []collect.Sample {
 		return []collect.Sample{{Series: "host.disk.used", Value: 20 + 2*float64(t), Limit: 100, Unit: "bytes", Role: collect.RoleUsage}}
 	}
-	spoke := map[forestall.ResourceID]int{"a": -1, "b": -1}
+	lastReported := map[forestall.ResourceID]int{"a": -1, "b": -1}
 	for i := range 36 {
 		at := noon.Add(time.Duration(i) * time.Second)
 		if out := p.Observe(collect.Batch{At: at, Samples: disk(i)}, spec()); out != nil {
-			t.Fatalf("a batch of the host says %+v", out)
+			t.Fatalf("a host batch returned %+v", out)
 		}
 		for _, id := range []forestall.ResourceID{"a", "b"} {
 			var found *forestall.Evidence
 			for _, e := range p.Observe(collect.Batch{Resource: id, At: at.Add(time.Millisecond), Samples: []collect.Sample{memory(40 * mib)}}, spec()) {
 				if e.Signal == "host.disk.used.forecast" && e.Resource == id {
-					found, spoke[id] = &e, i
+					found, lastReported[id] = &e, i
 				}
 			}
-			if i-spoke[id] > 1 || i == 35 && (found == nil || found.Value < 0.8) {
+			if i-lastReported[id] > 1 || i == 35 && (found == nil || found.Value < 0.8) {
 				t.Fatalf("%s at %d s: %+v", id, i, found)
 			}
 		}
 	}
 	for _, e := range p.Observe(collect.Batch{Resource: "a", At: noon.Add(time.Minute), Samples: []collect.Sample{memory(40 * mib)}}, spec()) {
 		if strings.HasPrefix(e.Signal, "host.") {
-			t.Errorf("the host is 25 s old and still speaks: %+v", e)
+			t.Errorf("host evidence from 25 s ago was included: %+v", e)
 		}
 	}
 }
 
-// A limit that is far is told of every other second, to whichever resource it matters;
-// once it is near for one of them, each second.
-func TestWhatIsFarFromItsLimitIsToldEveryOtherSecond(t *testing.T) {
+// A series far from its limit is reported every other second for all resources. Once the limit
+// is within the horizon of any of them, it is reported every second.
+func TestSeriesFarFromLimitIsReportedEveryOtherSecond(t *testing.T) {
 	p := New(Config{})
 	patient := spec()
 	patient.Policy.Horizon = forestall.Duration(time.Hour)
-	told := map[forestall.ResourceID]int{}
+	reports := map[forestall.ResourceID]int{}
 	for i := range 60 {
 		at := noon.Add(time.Duration(i) * time.Second)
 		p.Observe(collect.Batch{At: at, Samples: []collect.Sample{{Series: "host.disk.used", Value: 20 + float64(max(0, i-30))/10, Limit: 100, Role: collect.RoleUsage}}}, spec())
 		for id, s := range map[forestall.ResourceID]forestall.GroupSpec{"hasty": spec(), "patient": patient} {
 			for range p.Observe(collect.Batch{Resource: id, At: at}, s) {
-				told[id]++
+				reports[id]++
 			}
 		}
-		if i == 29 && (told["hasty"] > 16 || told["patient"] != told["hasty"]) {
-			t.Errorf("of a level disk: %v", told)
+		if i == 29 && (reports["hasty"] > 16 || reports["patient"] != reports["hasty"]) {
+			t.Errorf("reports for a steady disk: %v", reports)
 		}
 	}
-	if told["hasty"] < 40 || told["hasty"] != told["patient"] {
-		t.Errorf("of a disk that fills within the hour: %v", told)
+	if reports["hasty"] < 40 || reports["hasty"] != reports["patient"] {
+		t.Errorf("reports for a disk that fills within the hour: %v", reports)
 	}
 }
 
@@ -207,21 +207,21 @@ func TestProbes(t *testing.T) {
 	p := New(Config{Node: "west-1"})
 	ps := forestall.ProbeSpec{Name: "work", Type: "http"}
 	if out := p.ObserveProbe("r", ps, probes.Result{Verdict: probes.Inconclusive}, noon, spec()); out != nil {
-		t.Errorf("an inconclusive probe says %+v", out)
+		t.Errorf("an inconclusive probe yields %+v", out)
 	}
 	out := p.ObserveProbe("r", ps, probes.Result{Verdict: probes.Fail, Took: time.Second, Reason: "no answer in 1s"}, noon, spec())
 	if len(out) != 1 || out[0].Signal != "probe.work" || out[0].Value != 1 || out[0].Reason != "no answer in 1s" || out[0].Vantage != "west-1" || out[0].Hard {
-		t.Errorf("a failed probe says %+v", out)
+		t.Errorf("a failed probe yields %+v", out)
 	}
 	for i := range 40 { // slower by 20 ms each second
 		out = p.ObserveProbe("r", ps, probes.Result{Verdict: probes.Pass, Took: time.Duration(20+20*i) * time.Millisecond}, noon.Add(time.Duration(i+1)*time.Second), spec())
 	}
 	if len(out) != 2 || out[0].Value != 0 || out[1].Signal != "probe.work.forecast" || out[1].Value < 0.8 || out[1].Limit != 1 {
-		t.Errorf("a probe that slows down to the callers' limit says %+v", out)
+		t.Errorf("a probe that approaches caller_timeout yields %+v", out)
 	}
 }
 
-func TestAServerThatWasStartedAgainIsSlowAtFirstAndHeadsNowhere(t *testing.T) {
+func TestSlowProbesAfterRestartAreNotForecastAsFailure(t *testing.T) {
 	p := New(Config{Node: "west-1"})
 	ps := forestall.ProbeSpec{Name: "work", Type: "postgres"}
 	second := 0
@@ -246,7 +246,7 @@ func TestAServerThatWasStartedAgainIsSlowAtFirstAndHeadsNowhere(t *testing.T) {
 	}
 }
 
-func TestForgetBeginsAnew(t *testing.T) {
+func TestForgetResetsDetectors(t *testing.T) {
 	p := New(Config{})
 	leak := func(t int) []collect.Sample { return []collect.Sample{memory((30 + 2*float64(t)) * mib)} }
 	if e := feed(p, "r", 0, 45, leak)["memory.data.forecast"]; e.Value < 0.8 {
@@ -276,7 +276,7 @@ func TestSeriesAreBounded(t *testing.T) {
 	}
 }
 
-func TestAnySamplesGiveSoundEvidence(t *testing.T) {
+func TestArbitrarySamplesYieldValidEvidence(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		p := New(Config{Node: "n"})
 		at := noon
@@ -320,24 +320,24 @@ func BenchmarkObserve(b *testing.B) {
 	b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(b.N)/n, "ns/sample")
 }
 
-func TestWhatAProbeExpectsToStayBelowALimitIsForetold(t *testing.T) {
+func TestProbeValueWithLimitIsForecast(t *testing.T) {
 	p := New(Config{Node: "n"})
 	s := spec()
 	s.Policy.Horizon = forestall.Duration(10 * time.Minute)
 	ps := forestall.ProbeSpec{Name: "jobs", Type: "mysql"}
-	var said forestall.Evidence
+	var latestForecast forestall.Evidence
 	probe := func(second int, value float64) forestall.Evidence {
 		at := noon.Add(time.Duration(second) * time.Second)
 		out := p.ObserveProbe("r", ps, probes.Result{Verdict: probes.Pass, Took: time.Millisecond, Limits: []probes.Limit{{Subject: "result", Value: value, Limit: 1000}}}, at, s)
 		for _, e := range out {
 			if e.Signal == "probe.jobs.result.forecast" {
-				said = e
+				latestForecast = e
 			}
 		}
-		if at.Sub(said.At) > time.Second {
-			t.Fatalf("nothing is said of the figure: %+v", out)
+		if at.Sub(latestForecast.At) > time.Second {
+			t.Fatalf("no forecast for the probe's value: %+v", out)
 		}
-		return said
+		return latestForecast
 	}
 	for second := range 120 {
 		if e := probe(second, 100); e.Value > 0.1 {
@@ -353,7 +353,7 @@ func TestWhatAProbeExpectsToStayBelowALimitIsForetold(t *testing.T) {
 	}
 }
 
-func TestTheEndOfACertificateIsForetoldAndNoReasonToMove(t *testing.T) {
+func TestCertificateExpiryIsForecastWithWorkloadCause(t *testing.T) {
 	s := spec()
 	s.Policy.Horizon = forestall.Duration(time.Hour)
 	for left, want := range map[time.Duration]float64{30 * 24 * time.Hour: 0, time.Hour + 1: 0, time.Hour: 1, -time.Hour: 1} {

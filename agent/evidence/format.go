@@ -9,8 +9,9 @@ import (
 	"github.com/forestall/forestall/agent/collect"
 )
 
-// Reasons are read at three in the morning: a name, numbers with units, and
-// what follows. They are built once a second per signal, so by appending.
+// text concatenates the parts of a reason. Reasons are built once a second per signal, so it
+// avoids fmt. Operators read them during incidents: give a name, numbers with units, and the
+// consequence.
 
 func text(b []byte, parts ...string) string {
 	n := len(b)
@@ -25,7 +26,7 @@ func text(b []byte, parts ...string) string {
 	return string(out)
 }
 
-// words makes "memory data" of memory.data and app_latency.p99.
+// words converts a series name such as memory.data to "memory data".
 func words(series string) string {
 	return strings.Map(func(r rune) rune {
 		if r == '.' || r == '_' {
@@ -43,7 +44,7 @@ func subjectOf(s *collect.Sample) string {
 	return words(s.Series)
 }
 
-// figure writes v with its unit and about three digits.
+// figure formats v with its unit and about three digits.
 func figure(v float64, unit string) string {
 	switch unit {
 	case "bytes":
@@ -64,7 +65,7 @@ func figure(v float64, unit string) string {
 	}
 }
 
-// of writes "93 MiB of 128 MiB".
+// of formats a value and its limit, such as "93 MiB of 128 MiB".
 func of(v, limit float64, unit string) string { return figure(v, unit) + " of " + figure(limit, unit) }
 
 func speed(v float64, unit string) string { return figure(v, unit) + "/s" }
@@ -86,7 +87,7 @@ func number(v float64) string {
 	a := math.Abs(v)
 	digits := 0
 	switch {
-	case a < 0.0001: // an average that fades for ever is nothing
+	case a < 0.0001: // a decaying average never quite reaches zero
 		return "0"
 	case a < 0.01:
 		return strconv.FormatFloat(v, 'g', 2, 64)
@@ -102,7 +103,7 @@ func number(v float64) string {
 	return s
 }
 
-// span writes a time in its largest fitting unit: 31 s, 4 min, 7.5 h, 12 d.
+// span formats a duration in a suitable unit: 31 s, 4 min, 7.5 h, 12 d.
 func span(d time.Duration) string {
 	switch s := d.Seconds(); {
 	case s < 90:

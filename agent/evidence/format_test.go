@@ -2,7 +2,7 @@ package evidence
 
 import "testing"
 
-func TestFiguresHaveUnitsAndNoMoreDigitsThanPeopleRead(t *testing.T) {
+func TestFigureFormatsUnitsAndRoundsDigits(t *testing.T) {
 	for _, x := range []struct {
 		value float64
 		unit  string

@@ -20,8 +20,8 @@ func (p *Pipeline) HostForecasts(horizon time.Duration) []forestall.Evidence {
 	for _, s := range host.order {
 		if s.at.Equal(host.at) && s.sample.Role == collect.RoleUsage {
 			scratch := *s // leaves the reporting schedule of the resources unchanged
-			scratch.calm = time.Time{}
-			w.reach(&scratch, s.forecast)
+			scratch.calmAt = time.Time{}
+			w.addForecast(&scratch, s.forecast)
 			s.soon = scratch.soon
 		}
 	}

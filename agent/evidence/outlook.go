@@ -53,7 +53,8 @@ func (s *series) longTermForecast(at time.Time) (outlook.Forecast, bool) {
 		return outlook.Forecast{}, false
 	}
 	f, ok := s.long.Forecast(at.Unix(), s.sample.Value, s.sample.Limit)
-	// The collector doubts counts and latencies because of bursts, which do not last for hours.
+	// The collector sets Doubt on counts and latencies because of bursts. These do not last for
+	// hours, so only byte series are discounted here.
 	if doubt := s.sample.Doubt; s.sample.Unit == "bytes" && doubt > 0 && doubt <= 1 {
 		f.Confidence *= 1 - doubt
 	}

@@ -19,9 +19,9 @@ import (
 	"github.com/forestall/forestall/scoring/consolidate"
 )
 
-// watch is a real server and a clock of our own: between two seconds of it the
-// story does to the server what a second would have brought.
-type watch struct {
+// databaseFixture samples a real server on a simulated clock. Between two samples, the test
+// applies one second's worth of load.
+type databaseFixture struct {
 	server  *pgtest.Server
 	collect *collect.Collector
 	detect  *evidence.Pipeline
@@ -29,36 +29,36 @@ type watch struct {
 	at      time.Time
 	top     float64 // highest score so far
 	batch   collect.Batch
-	said    []forestall.Evidence
+	emitted []forestall.Evidence
 }
 
-func watching(t *testing.T, s *pgtest.Server) *watch {
+func newDatabaseFixture(t *testing.T, s *pgtest.Server) *databaseFixture {
 	t.Helper()
 	spec := forestall.GroupSpec{ID: "orders", Kind: forestall.Database, Driver: "postgres", Postgres: &forestall.PostgresSpec{PasswordFile: s.PasswordFile}}.WithDefaults()
-	w := &watch{
+	w := &databaseFixture{
 		server: s, collect: collect.New(collect.Config{}), detect: evidence.New(evidence.Config{Node: "east-1"}),
 		at: time.Date(2026, 1, 2, 12, 0, 0, 0, time.UTC),
-		// A process that is not there: what our own machine does besides is not in the story.
+		// A nonexistent PID keeps other activity on the test machine out of the samples.
 		target: collect.Target{Resource: "db-1", Spec: spec, PIDs: []int{1 << 30}, Dir: s.Dir, Address: s.Address},
 	}
 	t.Cleanup(w.collect.Close)
 	return w
 }
 
-// second samples, and gives the score of the moment.
-func (w *watch) second(t *testing.T) forestall.FailureScore {
+// second takes one sample and returns the resulting score.
+func (w *databaseFixture) second(t *testing.T) forestall.FailureScore {
 	t.Helper()
 	w.at = w.at.Add(time.Second)
 	w.batch = w.collect.Sample(t.Context(), w.at, []collect.Target{w.target})[1]
-	w.said = w.detect.Observe(w.batch, w.target.Spec)
+	w.emitted = w.detect.Observe(w.batch, w.target.Spec)
 	score := consolidate.Score(consolidate.Input{
-		Resource: "db-1", Kind: w.target.Spec.Kind, Workload: w.target.Spec.Workload, Horizon: w.target.Spec.Policy.Horizon.D(), Evidence: w.said, Now: w.at,
+		Resource: "db-1", Kind: w.target.Spec.Kind, Workload: w.target.Spec.Workload, Horizon: w.target.Spec.Policy.Horizon.D(), Evidence: w.emitted, Now: w.at,
 	})
 	w.top = max(w.top, score.Percent)
 	return score
 }
 
-func (w *watch) sample(series string) collect.Sample {
+func (w *databaseFixture) sample(series string) collect.Sample {
 	for _, s := range w.batch.Samples {
 		if s.Series == series {
 			return s
@@ -67,18 +67,18 @@ func (w *watch) sample(series string) collect.Sample {
 	return collect.Sample{}
 }
 
-// until lives seconds, each with what it brings, until the score passes activate;
-// before that series reaches its limit.
-func (w *watch) until(t *testing.T, series string, cause forestall.CauseClass, brings func(i int)) {
+// until calls applyLoad once per simulated second until the score reaches the activate threshold.
+// That must happen before series reaches its limit.
+func (w *databaseFixture) until(t *testing.T, series string, cause forestall.CauseClass, applyLoad func(i int)) {
 	t.Helper()
 	for range 15 {
 		w.second(t)
 	}
 	if w.top >= 20 {
-		t.Errorf("a score of %g before anything happened: %+v", w.top, w.said)
+		t.Errorf("a score of %g before anything happened: %+v", w.top, w.emitted)
 	}
 	for i := 0; ; i++ {
-		brings(i)
+		applyLoad(i)
 		score := w.second(t)
 		s := w.sample(series)
 		if s.Limit == 0 {
@@ -95,7 +95,7 @@ func (w *watch) until(t *testing.T, series string, cause forestall.CauseClass, b
 			t.Logf("  %5.1f %s %s: %s", why.Percent, why.Cause, why.Signal, why.Reason)
 		}
 		if score.Cause != cause {
-			t.Errorf("it blames %s, want %s", score.Cause, cause)
+			t.Errorf("cause %s, want %s", score.Cause, cause)
 		}
 		return
 	}
@@ -121,26 +121,26 @@ func exec(t *testing.T, c *pgx.Conn, sql string) {
 	}
 }
 
-// fill writes about kib of data, and as much log.
+// fill returns SQL that writes about kib KiB of data and as much WAL.
 func fill(kib int) string {
 	return fmt.Sprintf("INSERT INTO app.fill SELECT repeat(md5(i::text), 30) FROM generate_series(1, %d) i", kib)
 }
 
-func TestTheScoreOfADatabaseRisesBeforeItsLimit(t *testing.T) {
-	t.Run("a disk that fills", func(t *testing.T) {
+func TestDatabaseScoreRisesBeforeLimitIsReached(t *testing.T) {
+	t.Run("disk fills up", func(t *testing.T) {
 		s := pgtest.New(t, 256<<20, "min_wal_size = 32MB", "max_wal_size = 64MB")
-		w, c := watching(t, s), application(t, s)
+		w, c := newDatabaseFixture(t, s), application(t, s)
 		exec(t, c, "CREATE TABLE app.fill (t text); ALTER TABLE app.fill ALTER t SET STORAGE PLAIN")
 		w.until(t, "disk.used", forestall.CauseHost, func(int) { exec(t, c, fill(3000)) })
 	})
-	t.Run("connections that nobody closes", func(t *testing.T) {
+	t.Run("connection leak", func(t *testing.T) {
 		s := pgtest.New(t, 0, "max_connections = 60")
-		w := watching(t, s)
+		w := newDatabaseFixture(t, s)
 		w.until(t, "connections.used", forestall.CauseWorkload, func(int) { application(t, s) })
 	})
 	t.Run("sessions that wait for a lock", func(t *testing.T) {
 		s := pgtest.New(t, 0, "max_connections = 60")
-		w, holder := watching(t, s), application(t, s)
+		w, holder := newDatabaseFixture(t, s), application(t, s)
 		exec(t, holder, "CREATE TABLE app.t (n int)")
 		ctx, cancel := context.WithCancel(context.Background())
 		var waiting sync.WaitGroup
@@ -150,14 +150,14 @@ func TestTheScoreOfADatabaseRisesBeforeItsLimit(t *testing.T) {
 				exec(t, holder, "BEGIN; LOCK app.t IN ACCESS EXCLUSIVE MODE")
 			}
 			c := application(t, s)
-			waiting.Go(func() { c.Exec(ctx, "SELECT * FROM app.t") }) //nolint:errcheck // it waits until the test ends
+			waiting.Go(func() { c.Exec(ctx, "SELECT * FROM app.t") })
 			for s.SQL(t, "SELECT count(*) FROM pg_stat_activity WHERE wait_event_type = 'Lock'") != fmt.Sprint(i+1) {
 			}
 		})
 	})
-	t.Run("log that a dead slot holds", func(t *testing.T) {
+	t.Run("WAL retained by an inactive slot", func(t *testing.T) {
 		s := pgtest.New(t, 320<<20, "min_wal_size = 32MB", "max_wal_size = 64MB")
-		w := watching(t, s)
+		w := newDatabaseFixture(t, s)
 		s.SQL(t, "SELECT pg_create_physical_replication_slot('gone', true)")
 		w.until(t, "disk.held_by_slots", forestall.CauseHost, func(int) {
 			s.SQL(t, "SELECT pg_logical_emit_message(false, 'x', repeat('x', 4 << 20))")
@@ -166,7 +166,7 @@ func TestTheScoreOfADatabaseRisesBeforeItsLimit(t *testing.T) {
 	t.Run("a standby that falls behind", func(t *testing.T) {
 		s := pgtest.New(t, 0)
 		standby := s.Standby(t, "")
-		w := watching(t, standby)
+		w := newDatabaseFixture(t, standby)
 		w.until(t, "lag.bytes", forestall.CauseHost, func(i int) {
 			if i == 0 {
 				standby.SQL(t, "SELECT pg_wal_replay_pause()")
@@ -181,9 +181,9 @@ func TestTheScoreOfADatabaseRisesBeforeItsLimit(t *testing.T) {
 	})
 }
 
-func TestWhatADatabaseDoesAnywayMovesNothing(t *testing.T) {
+func TestRoutineDatabaseActivityCausesNoMove(t *testing.T) {
 	s := pgtest.New(t, 640<<20, "min_wal_size = 32MB", "max_wal_size = 96MB")
-	w, c := watching(t, s), application(t, s)
+	w, c := newDatabaseFixture(t, s), application(t, s)
 	exec(t, c, "CREATE TABLE app.fill (t text); ALTER TABLE app.fill ALTER t SET STORAGE PLAIN")
 	exec(t, c, fill(20_000))
 	quiet := func(seconds int) {
@@ -192,7 +192,7 @@ func TestWhatADatabaseDoesAnywayMovesNothing(t *testing.T) {
 			w.second(t)
 		}
 	}
-	told := func(what string) {
+	checkNoMove := func(what string) {
 		t.Helper()
 		t.Logf("%s: the score was at most %g", what, w.top)
 		if w.top >= float64(w.target.Spec.Policy.Activate) {
@@ -201,7 +201,7 @@ func TestWhatADatabaseDoesAnywayMovesNothing(t *testing.T) {
 		w.top = 0
 	}
 	quiet(60)
-	told("nothing")
+	checkNoMove("nothing")
 
 	// A batch: 25 s of one COPY, a tenth of the disk.
 	in, feed := io.Pipe()
@@ -223,7 +223,7 @@ func TestWhatADatabaseDoesAnywayMovesNothing(t *testing.T) {
 		t.Fatal(err)
 	}
 	quiet(60)
-	told("a COPY")
+	checkNoMove("a COPY")
 
 	exec(t, c, "DELETE FROM app.fill WHERE ctid IN (SELECT ctid FROM app.fill LIMIT 30000)")
 	cleaner := s.Program(t.Context(), "psql", "-X", "-q", "-c", "SET vacuum_cost_delay = 1", "-c", "VACUUM ANALYZE app.fill")
@@ -235,7 +235,7 @@ func TestWhatADatabaseDoesAnywayMovesNothing(t *testing.T) {
 		t.Fatal(err)
 	}
 	quiet(40)
-	told("a vacuum")
+	checkNoMove("a vacuum")
 
 	backup := s.Program(t.Context(), "pg_basebackup", "-D", "-", "-Ft", "-X", "fetch", "-c", "fast", "-r", "64M")
 	backup.Stdout = io.Discard
@@ -247,5 +247,5 @@ func TestWhatADatabaseDoesAnywayMovesNothing(t *testing.T) {
 		t.Fatal(err)
 	}
 	quiet(40)
-	told("a base backup")
+	checkNoMove("a base backup")
 }

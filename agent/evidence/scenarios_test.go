@@ -16,9 +16,9 @@ import (
 	"github.com/forestall/forestall/scoring/consolidate"
 )
 
-// A life is a resource second by second: what is measured of it, until it
-// fails or the story ends. Faults and benign look-alikes have the same slopes.
-type life struct {
+// scenario generates a resource's metrics for each second, until the resource fails or the
+// scenario ends. Faults and benign look-alikes have the same slopes.
+type scenario struct {
 	noise *rand.Rand
 	rate  float64 // requests per second
 	// Functions of the seconds since the start; shares of the head-room above
@@ -29,15 +29,15 @@ type life struct {
 	baseMemory          float64                 // share of the limit
 	baseLatency         float64                 // seconds
 	jitter              float64                 // of latency, relative
-	ends                float64                 // seconds, when it fails or the story is over
-	early               float64                 // seconds before the failure that count as foreseen
+	ends                float64                 // seconds until the failure or the end of the scenario
+	minLead             float64                 // lead time in seconds that counts as a successful prediction
 	fails               bool
 }
 
 const mib = 1 << 20
 
-// measure gives the batch of second t.
-func (l *life) measure(t float64, at time.Time) collect.Batch {
+// measure returns the batch of second t.
+func (l *scenario) measure(t float64, at time.Time) collect.Batch {
 	const memLimit, diskLimit = 128 * mib, 64 * mib
 	load := l.load(t)
 	mem := (l.baseMemory + (1-l.baseMemory)*l.memory(t)) * memLimit
@@ -66,10 +66,10 @@ func (l *life) measure(t float64, at time.Time) collect.Batch {
 func zero(float64) float64 { return 0 }
 func one(float64) float64  { return 1 }
 
-func newLife(r *rand.Rand) *life {
-	return &life{
+func newScenario(r *rand.Rand) *scenario {
+	return &scenario{
 		noise: r, rate: 200, memory: zero, disk: zero, creep: zero, slow: one, load: one, logs: zero, pool: zero,
-		baseMemory: 0.2 + 0.2*r.Float64(), baseLatency: 0.005 + 0.04*r.Float64(), jitter: 0.03 + 0.05*r.Float64(), early: 8,
+		baseMemory: 0.2 + 0.2*r.Float64(), baseLatency: 0.005 + 0.04*r.Float64(), jitter: 0.03 + 0.05*r.Float64(), minLead: 8,
 	}
 }
 
@@ -82,43 +82,43 @@ func capped(f func(float64) float64, top float64) func(float64) float64 {
 	return func(t float64) float64 { return math.Min(top, f(t)) }
 }
 
-// The kinds of life. T is the time from the fault's start to the failure.
+// kinds lists the kinds of scenario. T is the time from the fault's start to the failure.
 var kinds = []struct {
 	name  string
 	fatal bool
-	make  func(r *rand.Rand, l *life, start, T float64)
+	make  func(r *rand.Rand, l *scenario, start, T float64)
 }{
-	{"memory leak", true, func(_ *rand.Rand, l *life, start, T float64) { l.memory, l.ends = ramp(start, T), start+T }},
-	{"latency creep", true, func(_ *rand.Rand, l *life, start, T float64) { l.creep, l.ends = ramp(start, T), start+T }},
-	{"disk fill", true, func(_ *rand.Rand, l *life, start, T float64) { l.disk, l.ends = ramp(start, T), start+T }},
-	{"pool drain", true, func(_ *rand.Rand, l *life, start, T float64) { l.pool, l.ends = ramp(start, T), start+T }},
-	{"log errors", true, func(_ *rand.Rand, l *life, start, T float64) {
-		l.logs, l.ends, l.early = ramp(start, T), start+T, 3 // lines come by chance: their trend is known later
+	{"memory leak", true, func(_ *rand.Rand, l *scenario, start, T float64) { l.memory, l.ends = ramp(start, T), start+T }},
+	{"latency creep", true, func(_ *rand.Rand, l *scenario, start, T float64) { l.creep, l.ends = ramp(start, T), start+T }},
+	{"disk fill", true, func(_ *rand.Rand, l *scenario, start, T float64) { l.disk, l.ends = ramp(start, T), start+T }},
+	{"pool drain", true, func(_ *rand.Rand, l *scenario, start, T float64) { l.pool, l.ends = ramp(start, T), start+T }},
+	{"log errors", true, func(_ *rand.Rand, l *scenario, start, T float64) {
+		l.logs, l.ends, l.minLead = ramp(start, T), start+T, 3 // log lines arrive randomly, so their trend is detected later
 	}},
-	{"log plateau", false, func(r *rand.Rand, l *life, start, T float64) {
+	{"log plateau", false, func(r *rand.Rand, l *scenario, start, T float64) {
 		l.logs, l.ends = capped(ramp(start, T), 0.3+0.3*r.Float64()), start+T+30
 	}},
-	{"wordy release", false, func(r *rand.Rand, l *life, start, T float64) { // and its cache is cold
+	{"verbose release", false, func(r *rand.Rand, l *scenario, start, T float64) { // a release that logs more and starts with a cold cache
 		more := 0.1 + 2*r.Float64()
 		l.logs = func(t float64) float64 { return more * math.Min(1, ramp(start, 0.1)(t)) }
 		l.slow = func(t float64) float64 { return 1 + 2*math.Min(1, ramp(start, 0.1)(t))*math.Exp(-(t-start)/10) }
 		l.ends = start + 60
 	}},
-	{"memory plateau", false, func(r *rand.Rand, l *life, start, T float64) {
+	{"memory plateau", false, func(r *rand.Rand, l *scenario, start, T float64) {
 		l.memory, l.ends = capped(ramp(start, T), 0.3+0.3*r.Float64()), start+T+30
 	}},
-	{"latency plateau", false, func(r *rand.Rand, l *life, start, T float64) {
+	{"latency plateau", false, func(r *rand.Rand, l *scenario, start, T float64) {
 		l.creep, l.ends = capped(ramp(start, T), 0.3+0.3*r.Float64()), start+T+30
 	}},
-	{"disk plateau", false, func(r *rand.Rand, l *life, start, T float64) {
+	{"disk plateau", false, func(r *rand.Rand, l *scenario, start, T float64) {
 		l.disk, l.ends = capped(ramp(start, T), 0.3+0.3*r.Float64()), start+T+30
 	}},
-	{"cache warm-up", false, func(r *rand.Rand, l *life, start, T float64) {
+	{"cache warm-up", false, func(r *rand.Rand, l *scenario, start, T float64) {
 		tau, top := 6+12*r.Float64(), (0.7-l.baseMemory)/(1-l.baseMemory)
 		l.memory = func(t float64) float64 { return top * (1 - math.Exp(-math.Max(0, t-start)/tau)) }
 		l.ends = start + 90
 	}},
-	{"nightly batch", false, func(r *rand.Rand, l *life, start, T float64) {
+	{"nightly batch", false, func(r *rand.Rand, l *scenario, start, T float64) {
 		top, hold := 0.3+0.25*r.Float64(), 10*r.Float64()
 		up := top * T
 		f := func(t float64) float64 {
@@ -127,8 +127,8 @@ var kinds = []struct {
 		l.memory, l.disk, l.ends = f, func(t float64) float64 { return 0.7 * f(t) }, start+2*up+hold+20
 		l.slow = func(t float64) float64 { return 1 + f(t) }
 	}},
-	{"no fault", false, func(_ *rand.Rand, l *life, _, _ float64) { l.ends = 120 }},
-	{"overload", false, func(r *rand.Rand, l *life, start, _ float64) {
+	{"no fault", false, func(_ *rand.Rand, l *scenario, _, _ float64) { l.ends = 120 }},
+	{"overload", false, func(r *rand.Rand, l *scenario, start, _ float64) {
 		rise := 10 * r.Float64()
 		up := capped(ramp(start, rise+0.01), 1)
 		lag := capped(ramp(start, rise+1+8*r.Float64()), 1)
@@ -146,7 +146,7 @@ type outcome struct {
 	wrong    int     // seconds at or over activate with a cause other than workload
 	highest  float64
 	crossed  bool
-	early    bool // enough
+	early    bool // the lead time was at least minLead
 	pairs    []calibrate.Pair
 	why      string
 }
@@ -160,8 +160,8 @@ func spec(horizon time.Duration) forestall.GroupSpec {
 
 var noon = time.Date(2026, 1, 2, 12, 0, 0, 0, time.UTC)
 
-// live runs one life through the agent's pipeline and the leader's consolidation.
-func live(l *life, sp forestall.GroupSpec, step float64, preprovision, activate float64) outcome {
+// runScenario runs one scenario through the agent's pipeline and the leader's consolidation.
+func runScenario(l *scenario, sp forestall.GroupSpec, step float64, preprovision, activate float64) outcome {
 	p := evidence.New(evidence.Config{Node: "east-1"})
 	out := outcome{lead: math.NaN(), prepared: math.NaN()}
 	var recent, low []bool
@@ -194,7 +194,7 @@ func live(l *life, sp forestall.GroupSpec, step float64, preprovision, activate 
 			out.prepared = l.ends - t
 		}
 		if kOf(recent) && !out.crossed {
-			out.crossed, out.lead, out.early = true, l.ends-t, l.ends-t >= l.early
+			out.crossed, out.lead, out.early = true, l.ends-t, l.ends-t >= l.minLead
 		}
 	}
 	return out
@@ -220,10 +220,10 @@ func run(kind, n int, horizon time.Duration, preprovision, activate float64) []o
 	var out []outcome
 	for i := range n {
 		r := rand.New(rand.NewPCG(uint64(i), uint64(kind)+7))
-		l := newLife(r)
+		l := newScenario(r)
 		k.make(r, l, 14+10*r.Float64(), 25+25*r.Float64())
 		l.fails = k.fatal
-		out = append(out, live(l, spec(horizon), 1, preprovision, activate))
+		out = append(out, runScenario(l, spec(horizon), 1, preprovision, activate))
 	}
 	return out
 }
@@ -238,15 +238,15 @@ func quantile(v []float64, q float64) float64 {
 	return v[int(q*float64(len(v)-1))]
 }
 
-// TestLivesAreToldApart is the evidence for the constants of scoring/forecast
-// and the weights of baseline/1: 200 seeded lives of each kind, the benign with
-// the same slopes as the fatal. Some pairs nobody can tell apart: what grows
-// towards its limit and stops ten seconds before it is a leak until then.
-func TestLivesAreToldApart(t *testing.T) {
+// TestScoreSeparatesFatalFromBenignScenarios justifies the constants of scoring/forecast and
+// the weights of baseline/1. It runs 200 seeded scenarios of each kind, with equal slopes for
+// benign and fatal ones. Some pairs are indistinguishable: growth that stops ten seconds
+// before the limit looks like a leak until then.
+func TestScoreSeparatesFatalFromBenignScenarios(t *testing.T) {
 	const n = 200
 	const horizon, preprovision, activate = 15 * time.Second, 40, 80
-	t.Logf("horizon %s, preprovision %d, activate %d, 3 of 5; %d lives of each kind, T 25 to 50 s; seconds before the failure (or end)", horizon, preprovision, activate, n)
-	t.Logf("%-16s %9s %9s %6s %6s %6s | %6s %6s | %8s", "life", "activated", "early", "p2", "p50", "p98", "prep2", "prep50", "wrong")
+	t.Logf("horizon %s, preprovision %d, activate %d, 3 of 5; %d scenarios of each kind, T 25 to 50 s; seconds before the failure (or end)", horizon, preprovision, activate, n)
+	t.Logf("%-16s %9s %9s %6s %6s %6s | %6s %6s | %8s", "scenario", "activated", "early", "p2", "p50", "p98", "prep2", "prep50", "wrong")
 	var pairs []calibrate.Pair
 	fatal, caught, benign, alarmed := 0, 0, 0, 0
 	for i, k := range kinds {
@@ -263,7 +263,7 @@ func TestLivesAreToldApart(t *testing.T) {
 			}
 			wrong += o.wrong
 			if k.fatal && !o.early || !k.fatal && o.crossed {
-				t.Logf("  life %d: lead %.0f s, highest %.0f: %s", j, o.lead, o.highest, o.why)
+				t.Logf("  scenario %d: lead %.0f s, highest %.0f: %s", j, o.lead, o.highest, o.why)
 			}
 		}
 		t.Logf("%-16s %9d %9d %6.1f %6.1f %6.1f | %6.1f %6.1f | %8d", k.name, crossed, good,
@@ -278,35 +278,35 @@ func TestLivesAreToldApart(t *testing.T) {
 			t.Errorf("%s: only %d of %d activated early enough", k.name, good, n)
 		case !k.fatal && crossed > n*7/100:
 			t.Errorf("%s: %d of %d activated", k.name, crossed, n)
-		case k.name == "overload" && wrong > n/100: // a second here and there, before the load is known to be up
+		case k.name == "overload" && wrong > n/100: // allow a few seconds before the increased load is detected
 			t.Errorf("overload: %d s at or over activate without cause workload", wrong)
 		}
 	}
-	t.Logf("in all: %d of %d fatal lives activated early enough, %d of %d benign ones at all", caught, fatal, alarmed, benign)
+	t.Logf("in all: %d of %d fatal scenarios activated early enough, %d of %d benign ones at all", caught, fatal, alarmed, benign)
 	if caught*100 < fatal*98 {
-		t.Errorf("only %d of %d fatal lives activated early enough", caught, fatal)
+		t.Errorf("only %d of %d fatal scenarios activated early enough", caught, fatal)
 	}
 	if alarmed*100 > benign {
-		t.Errorf("%d of %d benign lives activated", alarmed, benign)
+		t.Errorf("%d of %d benign scenarios activated", alarmed, benign)
 	}
 	brier, ece := calibrate.Brier(pairs), calibrate.ECE(pairs, 10)
-	t.Logf("calibration over all seconds of all lives: Brier %.3f, ECE %.3f", brier, ece)
+	t.Logf("calibration over all seconds of all scenarios: Brier %.3f, ECE %.3f", brier, ece)
 	for _, b := range calibrate.Reliability(pairs, 10) {
-		t.Logf("  said %.2f, failed %.2f (%.0f)", b.Predicted, b.Observed, b.Weight)
+		t.Logf("  predicted %.2f, failed %.2f (%.0f)", b.Predicted, b.Observed, b.Weight)
 	}
 	if brier > 0.03 || ece > 0.08 {
 		t.Errorf("Brier %.3f, ECE %.3f", brier, ece)
 	}
 }
 
-// TestALeakOfTwoHoursIsSeenTenMinutesAhead uses the default policy: horizon
-// 10 min, one sample a second.
-func TestALeakOfTwoHoursIsSeenTenMinutesAhead(t *testing.T) {
+// TestTwoHourLeakIsPredictedMinutesAhead uses the default policy: a horizon of 10 minutes and
+// one sample per second.
+func TestTwoHourLeakIsPredictedMinutesAhead(t *testing.T) {
 	for seed := range uint64(3) {
 		r := rand.New(rand.NewPCG(seed, 99))
-		l := newLife(r)
+		l := newScenario(r)
 		l.memory, l.ends, l.fails = ramp(0, 7200), 7200, true
-		o := live(l, spec(10*time.Minute), 1, 40, 80)
+		o := runScenario(l, spec(10*time.Minute), 1, 40, 80)
 		t.Logf("preprovision %.0f s before, activate %.0f s before", o.prepared, o.lead)
 		if !(o.lead >= 240 && o.lead <= 900) {
 			t.Errorf("seed %d: activate %.0f s before the failure", seed, o.lead)

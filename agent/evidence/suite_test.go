@@ -12,8 +12,7 @@ import (
 	"github.com/forestall/forestall/agent/collect"
 )
 
-// suite is all that an agent makes of what it measures: one resource and its host, both
-// busy and well.
+// suite runs all of an agent's detectors on one busy, healthy resource and its host.
 type suite struct {
 	p    *Pipeline
 	u    *Unusual
@@ -24,13 +23,13 @@ type suite struct {
 	own  collect.Batch
 }
 
-// sorts are what a service and its host are measured by: so many series of each sort.
-var sorts = []struct {
+// seriesKinds lists how many series of each kind a service and its host have.
+var seriesKinds = []struct {
 	own, host   int
 	role        collect.Role
 	unit        string
-	limit, lies float64 // where it lies, and by how much it varies below
-	varies      float64
+	limit, mean float64
+	spread      float64 // width of the noise around the mean
 }{
 	{8, 6, collect.RoleUsage, "bytes", 1 << 30, 300 << 20, 1 << 20},
 	{1, 0, collect.RoleRequests, "per_second", 0, 200, 5},
@@ -46,7 +45,7 @@ const measured = 50 // series of a suite
 func newSuite() *suite {
 	s := &suite{p: New(Config{Node: "n"}), u: NewUnusual(Config{Node: "n"}), spec: spec(), r: rand.New(rand.NewPCG(1, 1)), own: collect.Batch{Resource: "r"}}
 	s.spec.Policy.Horizon = forestall.Duration(time.Minute)
-	for i, of := range sorts {
+	for i, of := range seriesKinds {
 		for k := range of.own {
 			s.own.Samples = append(s.own.Samples, collect.Sample{Series: fmt.Sprintf("own%d.%d", i, k), Role: of.role, Unit: of.unit, Limit: of.limit})
 		}
@@ -57,18 +56,18 @@ func newSuite() *suite {
 	return s
 }
 
-// second measures once, and has it judged.
+// second generates one sample of each series and runs the detectors.
 func (s *suite) second() {
 	s.t++
 	s.own.At = noon.Add(time.Duration(s.t) * time.Second)
 	s.host.At = s.own.At
 	own, host := s.own.Samples, s.host.Samples
-	for _, of := range sorts {
+	for _, of := range seriesKinds {
 		for k := range of.own {
-			own[k].Value = of.lies + of.varies*(s.r.Float64()-0.5)
+			own[k].Value = of.mean + of.spread*(s.r.Float64()-0.5)
 		}
 		for k := range of.host {
-			host[k].Value = of.lies + of.varies*(s.r.Float64()-0.5)
+			host[k].Value = of.mean + of.spread*(s.r.Float64()-0.5)
 		}
 		own, host = own[of.own:], host[of.host:]
 	}
@@ -77,7 +76,7 @@ func (s *suite) second() {
 	s.u.Observe(s.host, s.own, true, s.spec.Policy.Horizon.D())
 }
 
-func TestAHostThatIsWellCostsNoMemoryEachSecond(t *testing.T) {
+func TestDetectorsDoNotAllocateOnHealthyHost(t *testing.T) {
 	s := newSuite()
 	for range 3000 {
 		s.second()
@@ -99,12 +98,12 @@ func BenchmarkSuite(b *testing.B) {
 	before, suites := heap(), make([]*suite, many)
 	for i := range suites {
 		suites[i] = newSuite()
-		for range 1500 { // the usual is known
+		for range 1500 { // long enough to learn the baselines
 			suites[i].second()
 		}
 	}
 	kept := heap() - before
-	busy := func() float64 { // microseconds of this process: others may want the machine too
+	busy := func() float64 { // CPU time of this process in microseconds, which other processes do not affect
 		var u syscall.Rusage
 		if err := syscall.Getrusage(syscall.RUSAGE_SELF, &u); err != nil {
 			b.Fatal(err)

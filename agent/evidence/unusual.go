@@ -13,10 +13,10 @@ import (
 	"github.com/forestall/forestall/scoring/detect"
 )
 
-// Bounds of what an Unusual remembers: at most 60 KiB a resource. What is over them
-// is left out.
+// These limits keep an Unusual below 60 KiB per resource. Further metrics and resources are
+// ignored.
 const (
-	maxMetrics = 64 // of a resource and its host, the resource's first
+	maxMetrics = 64 // of a resource and its host; the resource's take precedence
 	maxWatched = 64 // resources
 )
 
@@ -26,32 +26,32 @@ const (
 // the agent. It is not safe for concurrent use.
 type Unusual struct {
 	cfg Config
-	of  map[forestall.ResourceID]*watched
+	of  map[forestall.ResourceID]*anomalyState
 }
 
-// watched is one resource.
-type watched struct {
-	every   time.Duration // between two rows
-	carries bool          // work: a standby's usual is another
+// anomalyState is the anomaly detector state of one resource.
+type anomalyState struct {
+	every   time.Duration // interval between rows
+	active  bool          // the resource is active; a standby has a different baseline
 	metrics []metric
-	next    int            // of metrics: they come in the same order each second
-	vector  *detect.Vector // nil: no row was taken yet
+	next    int            // index of the metric expected next; they arrive in the same order each second
+	vector  *detect.Vector // nil before the first row
 	row     []float64
 
-	from, at time.Time // the row in course, and the newest batch
-	signals  []float32 // of the newest row; nil: too few were taken
+	from, at time.Time // start of the current row, and time of the newest batch
+	signals  []float32 // of the newest row; nil until there are enough rows
 	reason   string
 }
 
 type metric struct {
 	Series string  `json:"series"`
 	Unit   string  `json:"unit,omitempty"`
-	sum, n float64 // of the row in course
+	sum, n float64 // of the current row
 }
 
 // NewUnusual returns an Unusual with no baselines.
 func NewUnusual(cfg Config) *Unusual {
-	return &Unusual{cfg: cfg.withDefaults(), of: map[forestall.ResourceID]*watched{}}
+	return &Unusual{cfg: cfg.withDefaults(), of: map[forestall.ResourceID]*anomalyState{}}
 }
 
 // Observe processes one batch each from a resource and its host, and returns the
@@ -60,7 +60,7 @@ func NewUnusual(cfg Config) *Unusual {
 func (u *Unusual) Observe(host, b collect.Batch, carries bool, horizon time.Duration) (forestall.Evidence, bool) {
 	every := max(time.Second, (horizon / detect.Ahead).Round(time.Second))
 	w := u.of[b.Resource]
-	if w == nil || w.every != every || w.carries != carries {
+	if w == nil || w.every != every || w.active != carries {
 		for id, old := range u.of {
 			// Removed resources must not take the place of a new one.
 			if idle := b.At.Sub(old.at); idle > forgetAfter || idle > time.Minute && w == nil && len(u.of) >= maxWatched {
@@ -70,13 +70,13 @@ func (u *Unusual) Observe(host, b collect.Batch, carries bool, horizon time.Dura
 		if w == nil && len(u.of) >= maxWatched {
 			return forestall.Evidence{}, false
 		}
-		w = &watched{every: every, carries: carries}
-		w.learns()
+		w = &anomalyState{every: every, active: carries}
+		w.setLearningReason()
 		u.of[b.Resource] = w
 	}
 	if from := b.At.Truncate(every); !from.Equal(w.from) {
 		if !w.from.IsZero() {
-			w.close()
+			w.finishRow()
 		}
 		w.from = from
 	}
@@ -89,9 +89,9 @@ func (u *Unusual) Observe(host, b collect.Batch, carries bool, horizon time.Dura
 	}, true
 }
 
-// add takes samples into the row in course. A metric that comes later than the others
-// has all begin anew, unless they know their usual by then: it is left out.
-func (w *watched) add(samples []collect.Sample) {
+// add accumulates samples in the current row. A new metric restarts learning for all metrics.
+// Once the baseline is established, new metrics are ignored.
+func (w *anomalyState) add(samples []collect.Sample) {
 	for i := range samples {
 		s := &samples[i]
 		if s.Role == collect.RolePath || s.Role == collect.RoleFault || !finite(s.Value) {
@@ -99,7 +99,7 @@ func (w *watched) add(samples []collect.Sample) {
 		}
 		m := w.find(s.Series)
 		if m == nil {
-			if len(w.metrics) >= maxMetrics || w.known() {
+			if len(w.metrics) >= maxMetrics || w.hasBaseline() {
 				continue
 			}
 			w.metrics = append(w.metrics, metric{Series: s.Series, Unit: s.Unit})
@@ -110,8 +110,8 @@ func (w *watched) add(samples []collect.Sample) {
 	}
 }
 
-// find looks for a series from the one on that followed the last time; nil: there is none.
-func (w *watched) find(series string) *metric {
+// find returns the metric of a series, or nil. The search starts after the previous match.
+func (w *anomalyState) find(series string) *metric {
 	for range w.metrics {
 		m := &w.metrics[w.next%len(w.metrics)]
 		w.next = (w.next + 1) % len(w.metrics)
@@ -122,16 +122,16 @@ func (w *watched) find(series string) *metric {
 	return nil
 }
 
-func (w *watched) known() bool { return w.vector != nil && w.vector.Rows() >= detect.Enough }
+func (w *anomalyState) hasBaseline() bool { return w.vector != nil && w.vector.Rows() >= detect.Enough }
 
-// close ends the row in course.
-func (w *watched) close() {
+// finishRow passes the current row to the detector.
+func (w *anomalyState) finishRow() {
 	if len(w.metrics) == 0 {
 		return
 	}
 	if w.vector == nil {
 		w.vector, w.row = detect.NewVector(len(w.metrics)), make([]float64, len(w.metrics))
-		w.metrics = slices.Clone(w.metrics) // without the room for more
+		w.metrics = slices.Clone(w.metrics) // release the spare capacity
 	}
 	for i := range w.metrics {
 		m := &w.metrics[i]
@@ -139,25 +139,25 @@ func (w *watched) close() {
 		m.sum, m.n = 0, 0
 	}
 	signals := w.vector.Observe(w.from.Unix(), w.row)
-	if !w.known() {
-		w.learns()
+	if !w.hasBaseline() {
+		w.setLearningReason()
 		return
 	}
-	w.signals, w.reason = slices.Clone(signals), w.words(w.vector.Worst())
+	w.signals, w.reason = slices.Clone(signals), w.describeDeviation(w.vector.Worst())
 }
 
-// learns says for how long nothing is known yet.
-func (w *watched) learns() {
+// setLearningReason sets the reason to the time left until the baseline is established.
+func (w *anomalyState) setLearningReason() {
 	rows := 0
 	if w.vector != nil {
-		rows = min(w.vector.Rows(), detect.Enough-1) // known, but not looked at since the agent began
+		rows = min(w.vector.Rows(), detect.Enough-1) // a loaded baseline still needs one row after the agent starts
 	}
 	w.reason = text(nil, "learning the baseline, ", span(time.Duration(detect.Enough-rows)*w.every), " remaining")
 }
 
-// words says what lies furthest from its usual; below some five typical distances
-// something always does.
-func (w *watched) words(o detect.Oddity) string {
+// describeDeviation describes the metric that deviates most from its baseline. Below five
+// typical deviations it names none, because some metric always deviates that much.
+func (w *anomalyState) describeDeviation(o detect.Oddity) string {
 	if math.Abs(o.Distance) < 5 {
 		return "combined pattern of all metrics; none stands out alone"
 	}
@@ -169,8 +169,8 @@ func (w *watched) words(o detect.Oddity) string {
 	return text(nil, words(m.Series), " ", by, figure(o.Value, m.Unit), ", usually ", figure(o.Usual, m.Unit))
 }
 
-// kept is what a file has of one resource.
-type kept struct {
+// savedBaseline is the stored form of one resource's baseline.
+type savedBaseline struct {
 	Resource forestall.ResourceID `json:"resource"`
 	Every    forestall.Duration   `json:"every"`
 	Carries  bool                 `json:"carries"`
@@ -180,10 +180,10 @@ type kept struct {
 
 // Save encodes the baselines for Load.
 func (u *Unusual) Save() ([]byte, error) {
-	all := []kept{}
+	all := []savedBaseline{}
 	for id, w := range u.of {
 		if w.vector != nil {
-			all = append(all, kept{id, forestall.Duration(w.every), w.carries, w.metrics, w.vector.Save(nil)})
+			all = append(all, savedBaseline{id, forestall.Duration(w.every), w.active, w.metrics, w.vector.Save(nil)})
 		}
 	}
 	return json.Marshal(all)
@@ -191,24 +191,24 @@ func (u *Unusual) Save() ([]byte, error) {
 
 // Load restores baselines encoded by Save. After an error, u has no baselines.
 func (u *Unusual) Load(data []byte, now time.Time) error {
-	var all []kept
+	var all []savedBaseline
 	if err := json.Unmarshal(data, &all); err != nil {
 		return err
 	}
-	of := map[forestall.ResourceID]*watched{}
+	of := map[forestall.ResourceID]*anomalyState{}
 	for _, k := range all {
 		if n := len(k.Metrics); n == 0 || n > maxMetrics || len(of) >= maxWatched {
 			return fmt.Errorf("%s: %d metrics", k.Resource, n)
 		}
 		v, _, err := detect.LoadVector(len(k.Metrics), k.Usual)
 		if errors.Is(err, detect.ErrVersion) {
-			continue // it alone is learned anew
+			continue // only this resource's baseline is retrained
 		}
 		if err != nil {
 			return fmt.Errorf("%s: %w", k.Resource, err)
 		}
-		w := &watched{every: k.Every.D(), carries: k.Carries, metrics: k.Metrics, vector: v, row: make([]float64, len(k.Metrics)), at: now}
-		w.learns()
+		w := &anomalyState{every: k.Every.D(), active: k.Carries, metrics: k.Metrics, vector: v, row: make([]float64, len(k.Metrics)), at: now}
+		w.setLearningReason()
 		of[k.Resource] = w
 	}
 	u.of = of

@@ -17,9 +17,9 @@ import (
 	"github.com/forestall/forestall/scoring/detect"
 )
 
-// hours feeds seconds of a resource whose host is busy by the share that busy gives,
-// and returns what was said last.
-func hours(u *Unusual, from, seconds int, carries bool, busy float64) forestall.Evidence {
+// feedAnomalyDetector feeds samples of a resource whose host has the CPU utilization busy, and
+// returns the last evidence.
+func feedAnomalyDetector(u *Unusual, from, seconds int, carries bool, busy float64) forestall.Evidence {
 	r := rand.New(rand.NewPCG(1, uint64(from)))
 	var last forestall.Evidence
 	for t := from; t < from+seconds; t++ {
@@ -34,29 +34,29 @@ func hours(u *Unusual, from, seconds int, carries bool, busy float64) forestall.
 	return last
 }
 
-func TestWhatIsUnlikeItsUsualIsSaidOnceTheUsualIsKnown(t *testing.T) {
+func TestAnomalyIsReportedOnceBaselineIsLearned(t *testing.T) {
 	u := NewUnusual(Config{Node: "east-1"})
 	const row = 2 // seconds: a thirtieth of the horizon
-	e := hours(u, 0, 300*row, true, 0.3)
+	e := feedAnomalyDetector(u, 0, 300*row, true, 0.3)
 	if e.Signals != nil || e.Reason != "learning the baseline, 11 min remaining" || e.Value != 0 || e.Signal != detect.SignalUnusual || e.Vantage != "east-1" {
 		t.Errorf("after 300 rows: %+v", e)
 	}
-	e = hours(u, 300*row, 2000*row, true, 0.3)
+	e = feedAnomalyDetector(u, 300*row, 2000*row, true, 0.3)
 	if len(e.Signals) != len(detect.Signals()) || e.Reason != "combined pattern of all metrics; none stands out alone" {
 		t.Errorf("after 2300 rows: %+v", e)
 	}
-	e = hours(u, 2300*row, 2*row, true, 0.95)
+	e = feedAnomalyDetector(u, 2300*row, 2*row, true, 0.95)
 	if !strings.HasPrefix(e.Reason, "host cpu busy 9") || !strings.HasSuffix(e.Reason, " %, usually 30 %") || e.Signals[0] < 1 {
 		t.Errorf("busy: %+v", e)
 	}
-	if e = hours(u, 2302*row, 2*row, false, 0.3); e.Signals != nil {
-		t.Errorf("as a standby it is judged by what was usual when it carried the work: %+v", e)
+	if e = feedAnomalyDetector(u, 2302*row, 2*row, false, 0.3); e.Signals != nil {
+		t.Errorf("the standby kept its baseline from when it was active: %+v", e)
 	}
 }
 
-func TestTheUsualOutlivesARestart(t *testing.T) {
+func TestBaselineSurvivesRestart(t *testing.T) {
 	u, again := NewUnusual(Config{Node: "east-1"}), NewUnusual(Config{Node: "east-1"})
-	hours(u, 0, 1400, true, 0.3)
+	feedAnomalyDetector(u, 0, 1400, true, 0.3)
 	data, err := u.Save()
 	if err != nil {
 		t.Fatal(err)
@@ -64,42 +64,42 @@ func TestTheUsualOutlivesARestart(t *testing.T) {
 	if err := again.Load(data, noon.Add(1400*time.Second)); err != nil {
 		t.Fatal(err)
 	}
-	if e := hours(again, 1400, 1, true, 0.3); e.Signals != nil || !strings.HasSuffix(e.Reason, "2 s remaining") {
+	if e := feedAnomalyDetector(again, 1400, 1, true, 0.3); e.Signals != nil || !strings.HasSuffix(e.Reason, "2 s remaining") {
 		t.Errorf("before its first row: %+v", e)
 	}
-	if e := hours(again, 1402, 4, true, 0.9); e.Signals == nil || !strings.HasPrefix(e.Reason, "host cpu busy") {
+	if e := feedAnomalyDetector(again, 1402, 4, true, 0.9); e.Signals == nil || !strings.HasPrefix(e.Reason, "host cpu busy") {
 		t.Errorf("after: %+v", e)
 	}
 }
 
-func TestWhatAnotherReleaseKeptIsLearnedAnewAlone(t *testing.T) {
+func TestOnlyBaselineInOldFormatIsRetrained(t *testing.T) {
 	u, again := NewUnusual(Config{}), NewUnusual(Config{})
-	hours(u, 0, 1400, true, 0.3)
-	u.of["old"] = &watched{every: time.Second, metrics: []metric{{Series: "memory"}}, vector: detect.NewVector(1)}
+	feedAnomalyDetector(u, 0, 1400, true, 0.3)
+	u.of["old"] = &anomalyState{every: time.Second, metrics: []metric{{Series: "memory"}}, vector: detect.NewVector(1)}
 	data, err := u.Save()
 	if err != nil {
 		t.Fatal(err)
 	}
-	var all []kept
+	var all []savedBaseline
 	if err := json.Unmarshal(data, &all); err != nil {
 		t.Fatal(err)
 	}
 	for _, k := range all {
 		if k.Resource == "old" {
-			k.Usual[0] = 2 // as it was before 0268
+			k.Usual[0] = 2 // an earlier format version
 		}
 	}
 	if data, err = json.Marshal(all); err != nil {
 		t.Fatal(err)
 	}
 	if err := again.Load(data, noon); err != nil || again.of["db-1"] == nil || again.of["old"] != nil {
-		t.Errorf("%v, of %d resources something is known", err, len(again.of))
+		t.Errorf("error %v; %d baselines loaded", err, len(again.of))
 	}
 }
 
-func TestNoFlippedBitMakesAnotherUsual(t *testing.T) {
+func TestFlippedBitInBaselineFileIsDetected(t *testing.T) {
 	u := NewUnusual(Config{})
-	hours(u, 0, 10, true, 0.3)
+	feedAnomalyDetector(u, 0, 10, true, 0.3)
 	data, err := u.Save()
 	if err != nil {
 		t.Fatal(err)
@@ -121,7 +121,7 @@ func TestNoFlippedBitMakesAnotherUsual(t *testing.T) {
 	})
 }
 
-func TestWhatIsWatchedIsBounded(t *testing.T) {
+func TestTrackedMetricsAndResourcesAreBounded(t *testing.T) {
 	u := NewUnusual(Config{})
 	var many []collect.Sample
 	for i := range 2 * maxMetrics {
@@ -137,7 +137,7 @@ func TestWhatIsWatchedIsBounded(t *testing.T) {
 	}
 	u.Observe(collect.Batch{}, collect.Batch{Resource: "new", At: noon.Add(time.Hour)}, true, time.Second)
 	if u.of["new"] == nil || len(u.of) != 1 {
-		t.Error("those that are gone keep their place")
+		t.Error("removed resources were not evicted")
 	}
 }
 
@@ -151,9 +151,9 @@ func TestRemovedResourcesMakeRoomForNewOnes(t *testing.T) {
 	}
 }
 
-func FuzzTheUsualFromAFile(f *testing.F) {
+func FuzzLoadBaselines(f *testing.F) {
 	u := NewUnusual(Config{})
-	hours(u, 0, 10, true, 0.3)
+	feedAnomalyDetector(u, 0, 10, true, 0.3)
 	data, err := u.Save()
 	if err != nil {
 		f.Fatal(err)
@@ -162,7 +162,7 @@ func FuzzTheUsualFromAFile(f *testing.F) {
 	f.Fuzz(func(t *testing.T, data []byte) {
 		u := NewUnusual(Config{})
 		if u.Load(data, noon) == nil {
-			hours(u, 0, 5, true, 0.3)
+			feedAnomalyDetector(u, 0, 5, true, 0.3)
 		}
 	})
 }

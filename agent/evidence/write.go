@@ -10,11 +10,11 @@ import (
 	"github.com/forestall/forestall/scoring/detect"
 )
 
-// writer puts the evidence of one moment of one resource together.
+// writer builds the evidence of one resource at one time.
 type writer struct {
 	p       *Pipeline
-	r       *resource    // that is spoken of
-	load    *detect.Load // against which they are read
+	r       *resource    // the resource that the evidence describes
+	load    *detect.Load // the request rate against which the series are evaluated
 	t       float64      // seconds since the pipeline's origin
 	at      time.Time
 	id      forestall.ResourceID
@@ -31,8 +31,8 @@ func (w *writer) add(e forestall.Evidence) {
 	w.out = append(w.out, e)
 }
 
-// errors gives errors.rate and the load itself, which consolidation and people
-// read beside the rest.
+// errors adds the errors.rate and load evidence. Consolidation and operators use the load to
+// interpret other evidence.
 func (w *writer) errors() {
 	if w.load.Now() <= 0 && w.load.Usual() <= 0 {
 		return
@@ -40,19 +40,19 @@ func (w *writer) errors() {
 	now, usual := w.load.Now(), w.load.Usual()
 	ratio := w.load.Ratio()
 	e := forestall.Evidence{Signal: detect.SignalLoad, Measure: ratio, Unit: "ratio", Cause: forestall.CauseWorkload}
-	if s := &w.r.said; !s.holds(now, usual, 0.05*usual) {
+	if s := &w.r.loadReason; !s.stillValid(now, usual, 0.05*usual) {
 		if s.reason = text(nil, "load ", rate(now), "; learning the baseline"); usual > 0 {
 			s.reason = text(nil, "load ", rate(now), ", ", figure(ratio, ""), " times the usual ", rate(usual))
 		}
 	}
-	e.Reason = w.r.said.reason
+	e.Reason = w.r.loadReason.reason
 	w.add(e)
 	if !w.r.countsErrors { // an unknown rate must not be shown as zero
 		return
 	}
 	share, least := w.r.errors.Share()
 	f := forestall.Evidence{Signal: "errors.rate", Measure: share, Unit: "ratio"}
-	// Half strength at one error in twenty: an SRE's page, not a blip.
+	// Half strength at an error rate of 5 %, which would page an SRE.
 	if f.Value = least / (least + 0.05); least > 0 {
 		f.Reason = text(nil, "errors ", percent(share), " of requests, at least ", percent(least))
 		f.Cause = w.cause(w.t - 5)
@@ -63,8 +63,9 @@ func (w *writer) errors() {
 	w.add(f)
 }
 
-// all says what each series of r says now; r is the resource or its host.
-func (w *writer) all(r *resource) {
+// addAllSeries adds the evidence of each current series of r, which is the resource or its
+// host.
+func (w *writer) addAllSeries(r *resource) {
 	for _, s := range r.order {
 		if s.at.Equal(w.at) && !s.probe {
 			w.series(s)
@@ -75,17 +76,17 @@ func (w *writer) all(r *resource) {
 func (w *writer) series(s *series) {
 	switch s.sample.Role {
 	case collect.RoleUsage:
-		w.reach(s, s.forecast)
+		w.addForecast(s, s.forecast)
 		w.level(s, s.level, "")
 	case collect.RoleLatency:
-		w.reach(s, s.forecast)
+		w.addForecast(s, s.forecast)
 		w.latency(s)
 	case collect.RoleStall:
 		w.stall(s)
 	case collect.RoleLog:
 		w.log(s)
 	case collect.RoleEvent:
-		if v := s.sample.Value; s.on || s.ended {
+		if v := s.sample.Value; s.anomalous || s.ended {
 			w.add(forestall.Evidence{
 				Signal: s.level, Value: 1 - math.Exp(-math.Max(0, v)/3), Measure: v, Unit: s.sample.Unit,
 				Reason: text(nil, subjectOf(&s.sample), " ", figure(v, ""), " since the last sample"),
@@ -98,16 +99,16 @@ func (w *writer) series(s *series) {
 	}
 }
 
-// said is a reason that stands for as long as its figures stay about the same: most are
-// read by nobody, and each second they would be most of the work.
-type said struct {
+// cachedReason is a reason text that is reused while its values barely change. Most reasons
+// are never read, and formatting them every second would dominate the cost.
+type cachedReason struct {
 	reason    string
 	now, past float64
 }
 
-// holds reports whether the reason still stands for these figures; else the caller
-// writes it anew for them.
-func (s *said) holds(now, past, grain float64) bool {
+// stillValid reports whether the cached text still fits these values. If not, the caller must
+// rewrite it.
+func (s *cachedReason) stillValid(now, past, grain float64) bool {
 	if s.reason != "" && math.Abs(now-s.now) <= grain && math.Abs(past-s.past) <= grain {
 		return true
 	}
@@ -115,36 +116,37 @@ func (s *said) holds(now, past, grain float64) bool {
 	return false
 }
 
-// What is less likely than slight to reach its limit within the horizon is looked at and
-// told every other second, half of all series at a time; after longest in any case, so
-// that the evidence does not run out where a second was missed.
+// A series whose probability of reaching its limit within the horizon is below
+// negligibleProbability is forecast only every other second, half of all series at a time. It
+// is never skipped after maxSkipInterval, so that a missed second does not let its evidence
+// expire.
 const (
-	slight  = 0.001
-	longest = 2500 * time.Millisecond
+	negligibleProbability = 0.001
+	maxSkipInterval       = 2500 * time.Millisecond
 )
 
-// reach gives the forecast of a series that has a limit.
-func (w *writer) reach(s *series, signal string) {
+// addForecast adds the forecast of a series that has a limit.
+func (w *writer) addForecast(s *series, signal string) {
 	limit, v := s.sample.Limit, s.sample.Value
 	if s.trend == nil || limit <= 0 {
 		return
 	}
-	if last := w.at.Sub(s.calm); last > 0 && last < longest && w.at.Unix()%2 == int64(s.turn) {
+	if last := w.at.Sub(s.calmAt); last > 0 && last < maxSkipInterval && w.at.Unix()%2 == int64(s.skipParity) {
 		return
 	}
 	e := forestall.Evidence{Signal: signal, Measure: v, Limit: limit, Unit: s.sample.Unit}
 	f, trend, ok := s.trend.Reach(limit-s.zero, w.horizon)
-	if f.Probability >= slight { // for one resource at least, where the host has several
-		s.near, s.calm = true, time.Time{}
+	if f.Probability >= negligibleProbability { // a host series counts as near if it is near for any of the host's resources
+		s.near, s.calmAt = true, time.Time{}
 	} else if !s.near {
-		s.calm = w.at
+		s.calmAt = w.at
 	}
 	switch {
 	case !ok:
-		if !s.said.holds(v, limit, 0.02*limit) {
-			s.said.reason = text(nil, subjectOf(&s.sample), " ", of(v, limit, s.sample.Unit), ", not approaching the limit")
+		if !s.idleReason.stillValid(v, limit, 0.02*limit) {
+			s.idleReason.reason = text(nil, subjectOf(&s.sample), " ", of(v, limit, s.sample.Unit), ", not approaching the limit")
 		}
-		e.Reason = s.said.reason
+		e.Reason = s.idleReason.reason
 	case f.Median == 0 && f.Probability == 1:
 		e.Value, e.ToLimit = 1, new(f)
 		e.Reason = text(nil, subjectOf(&s.sample), " ", of(v, limit, s.sample.Unit), ": at its limit")
@@ -167,7 +169,7 @@ func (w *writer) reach(s *series, signal string) {
 	w.outlook(s, &e)
 	if e.Value > 0 || e.History != nil {
 		if since, up := s.shift.Up(); up || s.sample.Unit == "count" {
-			e.Cause = w.explained(s, since)
+			e.Cause = w.attributeCause(s, since)
 		}
 		if s.sample.Cause != "" {
 			e.Cause = s.sample.Cause
@@ -181,9 +183,9 @@ func (w *writer) reach(s *series, signal string) {
 	}
 }
 
-// ends says when a certificate ends: no forecast is surer. A move would take it
-// along, so its cause is the workload.
-func (w *writer) ends(signal string, end time.Time) {
+// addCertificateExpiry adds the forecast of a certificate's expiry, which is certain. The
+// certificate would move with the workload, so the cause is the workload.
+func (w *writer) addCertificateExpiry(signal string, end time.Time) {
 	left, horizon := max(end.Sub(w.at), 0), w.horizon
 	f := forestall.Forecast{Median: forestall.Duration(left), Lower: forestall.Duration(left), Upper: forestall.Duration(left), Horizon: forestall.Duration(horizon)}
 	if left <= horizon {
@@ -195,16 +197,16 @@ func (w *writer) ends(signal string, end time.Time) {
 	})
 }
 
-// explained blames the load for what rose with it. What is used up is the load's doing
-// only as far as it rose no more than the load; what is counted (connections, files,
-// threads) also as far as requests take longer (Little 1961), whenever it began.
-func (w *writer) explained(s *series, since float64) forestall.CauseClass {
+// attributeCause attributes a rise to the workload if it coincides with a rise in load. Usage
+// qualifies only if it grew no more than the load. Counts (connections, files, threads) may
+// also grow with the request duration (Little 1961), regardless of when the rise began.
+func (w *writer) attributeCause(s *series, since float64) forestall.CauseClass {
 	c := w.cause(since)
 	load, base := w.load.Ratio(), s.normal.Base()
 	switch {
 	case s.sample.Role != collect.RoleUsage:
 	case s.sample.Unit == "count" && load >= detect.Elevated:
-		if c = forestall.CauseHost; s.sample.Value <= few+1.5*load*w.slower()*base {
+		if c = forestall.CauseHost; s.sample.Value <= countSlack+1.5*load*w.latencyRatio()*base {
 			c = forestall.CauseWorkload
 		}
 	case c == forestall.CauseWorkload && s.sample.Value > 1.1*load*base:
@@ -213,11 +215,11 @@ func (w *writer) explained(s *series, since float64) forestall.CauseClass {
 	return c
 }
 
-// few of what is counted are there by chance.
-const few = 5
+// countSlack is the random variation allowed in a count.
+const countSlack = 5
 
-// slower is how much longer than usual requests take, at least 1.
-func (w *writer) slower() float64 {
+// latencyRatio returns the ratio of request latency to its baseline, at least 1.
+func (w *writer) latencyRatio() float64 {
 	ratio := 1.0
 	for _, s := range w.r.order {
 		if s.sample.Role == collect.RoleLatency && !s.probe && s.normal.Base() > 0 {
@@ -234,66 +236,66 @@ func (w *writer) cause(since float64) forestall.CauseClass {
 	return forestall.CauseHost
 }
 
-// latency says how far of the way from the usual to the callers' limit it went.
+// latency adds how far the latency has risen from its baseline toward caller_timeout.
 func (w *writer) latency(s *series) {
 	base, now := s.normal.Base(), s.sample.Value
 	since, up := s.shift.Up()
 	e := forestall.Evidence{Signal: w.prefix + "latency.level", Measure: now, Limit: s.sample.Limit, Unit: s.sample.Unit}
 	if up && s.sample.Limit > base && now > base {
 		e.Value = math.Min(1, (now-base)/(s.sample.Limit-base))
-		e.Cause = w.explained(s, since)
+		e.Cause = w.attributeCause(s, since)
 		e.Reason = text(nil, subjectOf(&s.sample), " ", figure(now, s.sample.Unit), ", usually ", figure(base, s.sample.Unit))
 	}
 	w.add(e)
 }
 
-// stall says how much more of the time than usual work waits.
+// stall adds how far the share of stalled time exceeds its baseline.
 func (w *writer) stall(s *series) {
 	base, now := s.normal.Base(), s.recent
-	if !s.on && !s.ended {
+	if !s.anomalous && !s.ended {
 		return
 	}
 	e := forestall.Evidence{Signal: w.prefix + "stall.level", Measure: s.sample.Value, Unit: s.sample.Unit}
-	if s.on {
+	if s.anomalous {
 		since, _ := s.shift.Up()
 		e.Value = math.Min(1, (now-base-0.05)/0.5)
-		e.Cause = w.explained(s, since)
+		e.Cause = w.attributeCause(s, since)
 		e.Reason = text(nil, subjectOf(&s.sample), ": stalled ", percent(now), " of the time, usually ", percent(base))
 	}
 	w.add(e)
 }
 
-// log says how many more error lines than usual there are, and whether they grow
-// towards one for each request. Once there they foretell nothing: a release that logs
-// more than the last one does so from its first second.
+// log adds the rate of error lines above the baseline, and a forecast of its growth toward one
+// line per request. At or above that limit there is no forecast, because a release that logs
+// more than its predecessor does so from the start.
 func (w *writer) log(s *series) {
 	if s.sample.Value < s.sample.Limit {
-		w.reach(s, s.forecast)
+		w.addForecast(s, s.forecast)
 	}
 	base := s.normal.Base()
 	since, up := s.shift.Up()
 	e := forestall.Evidence{Signal: w.prefix + "log.errors", Measure: s.sample.Value, Unit: s.sample.Unit}
 	if extra := s.sample.Value - base; up && extra > 0 {
 		e.Value = 1 - math.Exp(-extra/5)
-		e.Cause = w.explained(s, since)
+		e.Cause = w.attributeCause(s, since)
 		e.Reason = text(nil, subjectOf(&s.sample), " ", rate(s.sample.Value), ", usually ", rate(base))
 	}
 	w.add(e)
 }
 
-// level speaks only of what has been far from its usual for three samples, and
-// once more when that is over.
+// level adds evidence for a series that has been far above its baseline for three samples, and
+// once more when the anomaly ends.
 func (w *writer) level(s *series, signal string, cause forestall.CauseClass) {
-	if !s.on && !s.ended {
+	if !s.anomalous && !s.ended {
 		return
 	}
 	e := forestall.Evidence{Signal: signal, Measure: s.sample.Value, Limit: s.sample.Limit, Unit: s.sample.Unit, Cause: cause}
-	if s.on {
+	if s.anomalous {
 		z := s.normal.Z(s.sample.Value)
 		e.Value = math.Min(1, z/24)
 		if e.Cause = cmp.Or(cause, s.sample.Cause); e.Cause == "" {
 			since, _ := s.shift.Up()
-			e.Cause = w.explained(s, since)
+			e.Cause = w.attributeCause(s, since)
 		}
 		e.Reason = text(nil, subjectOf(&s.sample), " ", figure(s.sample.Value, s.sample.Unit), ", usually ", figure(s.normal.Base(), s.sample.Unit))
 	}
