@@ -44,7 +44,7 @@ func eachPoint(m *metrics.Metric, scale float64, f func(labels map[string]string
 	for _, d := range explicit.GetDataPoints() {
 		buckets, counts := map[float64]float64{}, d.GetBucketCounts()
 		if len(d.GetExplicitBounds()) == 0 {
-			counts = nil // a single bucket says nothing about the values
+			counts = nil // a single bucket carries no information about the values
 		}
 		for i, count := range counts[:min(len(counts), maxBuckets+1)] {
 			bound := math.Inf(1)
