@@ -62,8 +62,8 @@ type Client struct {
 	cas      *atomic.Pointer[[]string] // fingerprints from the latest response
 }
 
-// pause is between attempts; with its jitter five attempts take about 2 s.
-var pause = retry.Policy{Min: 100 * time.Millisecond, Max: time.Second}
+// retryBackoff is the delay between attempts. With jitter, five attempts take about 2 s.
+var retryBackoff = retry.Policy{Min: 100 * time.Millisecond, Max: time.Second}
 
 // Dial prepares a client; it connects when first used. Close it after use.
 func Dial(cfg Config) (*Client, error) {
@@ -87,14 +87,14 @@ func Dial(cfg Config) (*Client, error) {
 		grpc.WithResolvers(servers),
 		grpc.WithTransportCredentials(credentials.NewTLS(tlsx.ForGRPC(cfg.TLS))),
 		grpc.WithDefaultServiceConfig(`{"loadBalancingConfig": [{"round_robin": {}}]}`),
-		grpc.WithDisableRetry(), // ours know what may be repeated
+		grpc.WithDisableRetry(), // the retry interceptor decides which calls are safe to retry
 		grpc.WithConnectParams(grpc.ConnectParams{
 			MinConnectTimeout: 3 * time.Second,
 			Backoff:           backoff.Config{BaseDelay: 100 * time.Millisecond, Multiplier: 1.6, Jitter: 0.2, MaxDelay: 2 * time.Second},
 		}),
 		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 15 * time.Second, Timeout: 5 * time.Second}),
 		grpc.WithChainUnaryInterceptor(retrying(cfg), noteCAs(cas)),
-		grpc.WithChainStreamInterceptor(translating),
+		grpc.WithChainStreamInterceptor(convertStreamErrors),
 	}, cfg.Options...)
 	conn, err := grpc.NewClient("forestall:///servers", options...)
 	if err != nil {
@@ -121,24 +121,23 @@ func (c *Client) Conn() grpc.ClientConnInterface { return c.conn }
 // Close ends all calls and connections.
 func (c *Client) Close() error { return c.conn.Close() }
 
-// retrying repeats what may be repeated, while there is a chance: an answer that
-// nothing was done, for reads and writes alike; an unknown outcome only for a
-// read or a write with a request id. The pause between has jitter, and the
-// number of attempts and the caller's deadline bound it all.
+// retrying retries a call when that is safe. Any call is retried if the server reports that it
+// had no effect. After an unknown outcome, only reads and writes with a request ID are
+// retried. The number of attempts and the caller's deadline limit the retries.
 func retrying(cfg Config) grpc.UnaryClientInterceptor {
 	return func(ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
-		var doubt error // of an attempt that may have been carried out
+		var uncertain error // error of an attempt that may have taken effect
 		for n := 0; ; n++ {
 			err := convert.FromError(invoke(ctx, method, req, reply, cc, opts...))
 			if e, ok := errors.AsType[*convert.Error](err); ok && e.Retry == convert.RetrySameRequestID {
-				doubt = err
+				uncertain = err
 			}
-			if err == nil || n+1 >= cfg.Attempts || !repeatable(method, req, err) || pause.Wait(ctx, n) != nil {
-				if e, ok := errors.AsType[*convert.Error](err); ok && doubt != nil && !reads(method) && e.Retry == convert.RetrySafe {
-					err = doubt // that this attempt did nothing says nothing of the one before
+			if err == nil || n+1 >= cfg.Attempts || !isRetryable(method, req, err) || retryBackoff.Wait(ctx, n) != nil {
+				if e, ok := errors.AsType[*convert.Error](err); ok && uncertain != nil && !isRead(method) && e.Retry == convert.RetrySafe {
+					err = uncertain // this attempt had no effect, but an earlier one may have
 				}
-				if e, ok := errors.AsType[*convert.Error](err); ok && reads(method) && e.Retry == convert.RetrySameRequestID {
-					e.Retry = convert.RetrySafe // whatever became of it, nothing was done
+				if e, ok := errors.AsType[*convert.Error](err); ok && isRead(method) && e.Retry == convert.RetrySameRequestID {
+					e.Retry = convert.RetrySafe // a read has no effect, whatever its outcome
 				}
 				return err
 			}
@@ -149,49 +148,50 @@ func retrying(cfg Config) grpc.UnaryClientInterceptor {
 	}
 }
 
-// repeatable reports whether the same call again can do no harm and may help.
-func repeatable(method string, req any, err error) bool {
+// isRetryable reports whether a retry is safe and may succeed.
+func isRetryable(method string, req any, err error) bool {
 	var e *convert.Error
-	if !errors.As(err, &e) || ended(err) || strings.HasSuffix(method, "/Renew") || strings.HasSuffix(method, "/Enroll") {
-		return false // a lease counts from its own request; the caller of both tries again by itself
+	if !errors.As(err, &e) || isContextError(err) || strings.HasSuffix(method, "/Renew") || strings.HasSuffix(method, "/Enroll") {
+		return false // a lease counts from its own request, and the callers of Renew and Enroll do their own retries
 	}
 	switch e.Reason {
 	case "NO_LEADER", "NOT_LEADER", "UNAVAILABLE":
-		return true // nothing was done
+		return true // the call had no effect
 	case "", "OUTCOME_UNKNOWN":
-		return e.Retry == convert.RetrySameRequestID && harmless(method, req)
+		return e.Retry == convert.RetrySameRequestID && isIdempotent(method, req)
 	default:
 		return false
 	}
 }
 
-func ended(err error) bool {
+func isContextError(err error) bool {
 	return errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled)
 }
 
-// harmless reports whether doing it twice is doing it once.
-func harmless(method string, req any) bool {
+// isIdempotent reports whether repeating the call has no additional effect.
+func isIdempotent(method string, req any) bool {
 	if r, ok := req.(interface{ GetRequestId() string }); ok {
 		return r.GetRequestId() != ""
 	}
-	return reads(method)
+	return isRead(method)
 }
 
-func reads(method string) bool {
+func isRead(method string) bool {
 	name := method[strings.LastIndexByte(method, '/')+1:]
 	return strings.HasPrefix(name, "Get") || strings.HasPrefix(name, "List") || name == "Plan" || name == "Explain"
 }
 
-// translating gives the errors of streams their sentinels.
-func translating(ctx context.Context, desc *grpc.StreamDesc, cc *grpc.ClientConn, method string, streamer grpc.Streamer, opts ...grpc.CallOption) (grpc.ClientStream, error) {
+// convertStreamErrors makes stream errors match the sentinel errors of package forestall.
+func convertStreamErrors(ctx context.Context, desc *grpc.StreamDesc, cc *grpc.ClientConn, method string, streamer grpc.Streamer, opts ...grpc.CallOption) (grpc.ClientStream, error) {
 	s, err := streamer(ctx, desc, cc, method, opts...)
 	if err != nil {
 		return nil, convert.FromError(err)
 	}
-	return translated{s}, nil
+	return convertingStream{s}, nil
 }
 
-type translated struct{ grpc.ClientStream }
+type convertingStream struct{ grpc.ClientStream }
 
-func (t translated) RecvMsg(m any) error { return convert.FromError(t.ClientStream.RecvMsg(m)) }
-func (t translated) SendMsg(m any) error { return convert.FromError(t.ClientStream.SendMsg(m)) }
+func (t convertingStream) RecvMsg(m any) error { return convert.FromError(t.ClientStream.RecvMsg(m)) }
+
+func (t convertingStream) SendMsg(m any) error { return convert.FromError(t.ClientStream.SendMsg(m)) }

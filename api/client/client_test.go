@@ -21,7 +21,7 @@ import (
 
 const admin = "operator/ada/admin"
 
-func TestOnlyWhatCanDoNoHarmIsRepeated(t *testing.T) {
+func TestOnlySafeCallsAreRetried(t *testing.T) {
 	apply := func(id string) func(context.Context, *client.Client) error {
 		return func(ctx context.Context, c *client.Client) error {
 			_, err := c.ApplyEnvironment(ctx, &forestallpb.ApplyEnvironmentRequest{Environment: &forestallpb.Environment{Id: "east", FailureDomain: []string{"eu"}}, RequestId: id})
@@ -39,13 +39,13 @@ func TestOnlyWhatCanDoNoHarmIsRepeated(t *testing.T) {
 		want  error
 	}{
 		"no leader, then one":           {apply("r-1"), []error{forestall.ErrNoLeader, forestall.ErrNotLeader}, 3, nil},
-		"no leader, without request id": {apply(""), []error{forestall.ErrNoLeader}, 2, nil}, // nothing was done: no harm
+		"no leader, without request id": {apply(""), []error{forestall.ErrNoLeader}, 2, nil}, // the call had no effect, so a retry is safe
 		"unknown, with request id":      {apply("r-1"), []error{forestall.ErrOutcomeUnknown}, 2, nil},
 		"unknown, without request id":   {apply(""), []error{forestall.ErrOutcomeUnknown}, 1, forestall.ErrOutcomeUnknown},
 		"unknown, and no such field":    {remove, []error{forestall.ErrOutcomeUnknown}, 1, forestall.ErrOutcomeUnknown},
 		"refused":                       {apply("r-1"), []error{forestall.ErrRefused}, 1, forestall.ErrRefused},
 		"conflict":                      {apply("r-1"), []error{forestall.ErrConflict}, 1, forestall.ErrConflict},
-		"busy":                          {apply("r-1"), []error{forestall.ErrBusy}, 1, forestall.ErrBusy}, // it would last longer than we wait
+		"busy":                          {apply("r-1"), []error{forestall.ErrBusy}, 1, forestall.ErrBusy}, // an operation outlasts the retry period
 		"no leader for long": {apply("r-1"), []error{
 			forestall.ErrNoLeader, forestall.ErrNoLeader, forestall.ErrNoLeader, forestall.ErrNoLeader, forestall.ErrNoLeader, forestall.ErrNoLeader,
 		}, 5, forestall.ErrNoLeader},
@@ -69,7 +69,7 @@ func TestOnlyWhatCanDoNoHarmIsRepeated(t *testing.T) {
 	}
 }
 
-func TestOneAttemptThatDidNothingDoesNotSpeakForTheOneBefore(t *testing.T) {
+func TestUnknownOutcomeIsReportedAfterLaterSafeFailure(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := fakeapi.Serve(t)
 		s.FailNext(forestall.ErrOutcomeUnknown, forestall.ErrNoLeader, forestall.ErrNoLeader, forestall.ErrNoLeader, forestall.ErrNoLeader, forestall.ErrNoLeader)
@@ -77,12 +77,12 @@ func TestOneAttemptThatDidNothingDoesNotSpeakForTheOneBefore(t *testing.T) {
 			Environment: &forestallpb.Environment{Id: "east", FailureDomain: []string{"eu"}}, RequestId: "r-1",
 		})
 		if e, ok := errors.AsType[*convert.Error](err); !ok || e.Retry != convert.RetrySameRequestID {
-			t.Errorf("the caller is told %v, and may do it twice", err)
+			t.Errorf("got %v, want an error that requires the same request ID", err)
 		}
 	})
 }
 
-func TestARetryEndsWithTheCallersDeadline(t *testing.T) {
+func TestRetriesStopAtCallerDeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := fakeapi.Serve(t)
 		s.LoseLeader(true)
@@ -96,7 +96,7 @@ func TestARetryEndsWithTheCallersDeadline(t *testing.T) {
 	})
 }
 
-func TestAWatchGoesOnThroughLostConnectionsWithoutGapOrRepeat(t *testing.T) {
+func TestWatchResumesWithoutGapsOrDuplicates(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		leader, follower := fakeapi.Serve(t), fakeapi.Serve(t)
 		conn := leader.Conn(t, "server/server-2")
@@ -117,7 +117,7 @@ func TestAWatchGoesOnThroughLostConnectionsWithoutGapOrRepeat(t *testing.T) {
 		synctest.Wait()
 		leader.Emit(2, forestall.Event{Type: "a", Severity: "info"})
 		synctest.Wait()
-		_ = conn.Close() // the leader is cut off in the middle
+		_ = conn.Close() // disconnect the leader during the watch
 		leader.Emit(2, forestall.Event{Type: "b", Severity: "info"})
 		synctest.Wait()
 		follower.Follow(leader.Conn(t, "server/server-2"))
@@ -132,12 +132,12 @@ func TestAWatchGoesOnThroughLostConnectionsWithoutGapOrRepeat(t *testing.T) {
 			t.Error(d)
 		}
 		if lost == 0 {
-			t.Error("nobody heard of the break")
+			t.Error("Lost was not called")
 		}
 	})
 }
 
-func TestAWatchFromNowOnMissesNothingWhenItsFirstConnectionBreaks(t *testing.T) {
+func TestWatchWithoutRevisionLosesNoEventsOnReconnect(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		leader, follower := fakeapi.Serve(t), fakeapi.Serve(t)
 		conn := leader.Conn(t, "server/server-2")
@@ -163,7 +163,7 @@ func TestAWatchFromNowOnMissesNothingWhenItsFirstConnectionBreaks(t *testing.T) 
 	})
 }
 
-func TestAWatchEndsWhereTryingAgainCannotHelp(t *testing.T) {
+func TestWatchEndsOnPermanentError(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := fakeapi.Serve(t)
 		err := s.Client(t, "agent/node-1").Follow(t.Context(), client.Watching{}, func(*forestallpb.WatchResponse) error { return nil })
@@ -179,7 +179,7 @@ func TestAWatchEndsWhereTryingAgainCannotHelp(t *testing.T) {
 	})
 }
 
-func TestFlagsStandAboveEnvironmentAboveFile(t *testing.T) {
+func TestContextPrecedenceIsFlagsEnvironmentFile(t *testing.T) {
 	dir := t.TempDir()
 	path := filepath.Join(dir, "forestall", "config.yaml")
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
@@ -246,7 +246,7 @@ func FuzzContexts(f *testing.F) {
 		}
 		c, err := client.LoadContext(client.Context{}, "", env)
 		if err == nil && c.CACert != "" && !filepath.IsAbs(c.CACert) {
-			t.Errorf("%q: %+v depends on where one stands", data, c)
+			t.Errorf("%q: %+v depends on the working directory", data, c)
 		}
 	})
 }

@@ -51,7 +51,7 @@ func ContextFile(getenv func(string) string) string {
 	return filepath.Join(dir, "forestall", "config.yaml")
 }
 
-// readContexts reads that file; empty where there is none.
+// readContexts reads the configuration file at path. A missing file yields no contexts.
 func readContexts(path string) (file Contexts, err error) {
 	data, err := os.ReadFile(path)
 	switch {

@@ -28,7 +28,7 @@ type Watching struct {
 func (c *Client) Follow(ctx context.Context, w Watching, fn func(*forestallpb.WatchResponse) error) error {
 	at := w.After
 	for failed := 0; ; {
-		if at == (convert.Revision{}) { // fix what "now" is, so that a break loses nothing
+		if at == (convert.Revision{}) { // pin the current revision, so that a reconnection loses no events
 			s, err := c.GetStatus(ctx, &forestallpb.GetStatusRequest{})
 			if err == nil {
 				at, err = convert.ParseRevision(fmt.Sprint(s.GetIndex()))
@@ -39,13 +39,13 @@ func (c *Client) Follow(ctx context.Context, w Watching, fn func(*forestallpb.Wa
 		}
 		from := at
 		err := c.follow(ctx, w, &at, fn)
-		var stop stopped
+		var stop callbackError
 		switch {
 		case errors.As(err, &stop):
 			return stop.error
 		case ctx.Err() != nil:
 			return ctx.Err()
-		case lasting(err):
+		case isPermanent(err):
 			return fmt.Errorf("watch: %w", err)
 		}
 		if at != from {
@@ -54,22 +54,22 @@ func (c *Client) Follow(ctx context.Context, w Watching, fn func(*forestallpb.Wa
 		if w.Lost != nil {
 			w.Lost(err)
 		}
-		if err := pause.Wait(ctx, failed); err != nil {
+		if err := retryBackoff.Wait(ctx, failed); err != nil {
 			return err
 		}
 		failed++
 	}
 }
 
-// stopped is an error of the caller's own function.
-type stopped struct{ error }
+// callbackError wraps an error returned by the caller's function.
+type callbackError struct{ error }
 
-// lasting reports whether trying again cannot help.
-func lasting(err error) bool {
+// isPermanent reports whether a retry cannot succeed.
+func isPermanent(err error) bool {
 	return errors.Is(err, forestall.ErrPermissionDenied) || errors.Is(err, forestall.ErrInvalid) || errors.Is(err, forestall.ErrUnknown)
 }
 
-// follow is one connection's worth; at is the last revision handed to fn.
+// follow watches over a single connection. It updates at to the last revision passed to fn.
 func (c *Client) follow(ctx context.Context, w Watching, at *convert.Revision, fn func(*forestallpb.WatchResponse) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -87,7 +87,7 @@ func (c *Client) follow(ctx context.Context, w Watching, at *convert.Revision, f
 			continue
 		}
 		if err := fn(m); err != nil {
-			return stopped{err}
+			return callbackError{err}
 		}
 		switch i := m.GetItem().(type) {
 		case *forestallpb.WatchResponse_Event:
