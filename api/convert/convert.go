@@ -60,9 +60,9 @@ func Messages[T any, M proto.Message](records []T, message func() M) ([]M, error
 	return out, nil
 }
 
-// seenOnly are the fields that the API shows beside a record and that no
-// record has: what the leader sees, and projections.
-var seenOnly = map[protoreflect.FullName][]protoreflect.Name{
+// outputOnlyFields lists the message fields that have no counterpart in a record. They hold
+// the leader's live observations and derived values.
+var outputOnlyFields = map[protoreflect.FullName][]protoreflect.Name{
 	"forestall.v1.Node":     {"alive", "connected", "last_report", "route_faults", "fence_agent", "fence_error", "risk"},
 	"forestall.v1.Group":    {"resources", "scores", "route_faults", "offered_by", "state", "unit", "protection", "config_status"},
 	"forestall.v1.Resource": {"state", "replication", "config_status", "config"},
@@ -76,7 +76,7 @@ func Record[T any](m proto.Message) (T, error) {
 	if !r.IsValid() {
 		return record, nil
 	}
-	value, err := plain(r, "")
+	value, err := jsonMessage(r, "")
 	if err != nil {
 		return record, fmt.Errorf("read %s: %w", r.Descriptor().FullName(), err)
 	}
@@ -92,10 +92,10 @@ func Record[T any](m proto.Message) (T, error) {
 	return record, nil
 }
 
-// plain is protobuf's JSON mapping but for one thing: integers of 64 bits are
-// numbers, as encoding/json writes and reads them, not text. What JSON cannot say
-// is refused by its path.
-func plain(m protoreflect.Message, path string) (any, error) {
+// jsonMessage applies protobuf's JSON mapping, except that 64-bit integers are numbers, as
+// encoding/json expects. A value that JSON cannot represent yields an error with its field
+// path.
+func jsonMessage(m protoreflect.Message, path string) (any, error) {
 	switch v := m.Interface().(type) {
 	case *timestamppb.Timestamp:
 		if err := v.CheckValid(); err != nil {
@@ -111,24 +111,24 @@ func plain(m protoreflect.Message, path string) (any, error) {
 	out := map[string]any{}
 	var err error
 	m.Range(func(f protoreflect.FieldDescriptor, v protoreflect.Value) bool {
-		for _, n := range seenOnly[m.Descriptor().FullName()] {
+		for _, n := range outputOnlyFields[m.Descriptor().FullName()] {
 			if f.Name() == n {
 				return true
 			}
 		}
-		out[string(f.Name())], err = plainField(f, v, strings.TrimPrefix(path+"."+string(f.Name()), "."))
+		out[string(f.Name())], err = jsonField(f, v, strings.TrimPrefix(path+"."+string(f.Name()), "."))
 		return err == nil
 	})
 	return out, err
 }
 
-func plainField(f protoreflect.FieldDescriptor, v protoreflect.Value, path string) (any, error) {
+func jsonField(f protoreflect.FieldDescriptor, v protoreflect.Value, path string) (any, error) {
 	switch {
 	case f.IsList():
 		list := make([]any, v.List().Len())
 		for i := range list {
 			var err error
-			if list[i], err = plainValue(f, v.List().Get(i), fmt.Sprintf("%s[%d]", path, i)); err != nil {
+			if list[i], err = jsonValue(f, v.List().Get(i), fmt.Sprintf("%s[%d]", path, i)); err != nil {
 				return nil, err
 			}
 		}
@@ -137,19 +137,19 @@ func plainField(f protoreflect.FieldDescriptor, v protoreflect.Value, path strin
 		entries := map[string]any{}
 		var err error
 		v.Map().Range(func(k protoreflect.MapKey, v protoreflect.Value) bool {
-			entries[k.String()], err = plainValue(f.MapValue(), v, path+"."+k.String())
+			entries[k.String()], err = jsonValue(f.MapValue(), v, path+"."+k.String())
 			return err == nil
 		})
 		return entries, err
 	default:
-		return plainValue(f, v, path)
+		return jsonValue(f, v, path)
 	}
 }
 
-func plainValue(f protoreflect.FieldDescriptor, v protoreflect.Value, path string) (any, error) {
+func jsonValue(f protoreflect.FieldDescriptor, v protoreflect.Value, path string) (any, error) {
 	switch f.Kind() {
 	case protoreflect.MessageKind:
-		return plain(v.Message(), path)
+		return jsonMessage(v.Message(), path)
 	case protoreflect.BytesKind:
 		return base64.StdEncoding.EncodeToString(v.Bytes()), nil
 	case protoreflect.Uint64Kind:
@@ -166,9 +166,10 @@ func plainValue(f protoreflect.FieldDescriptor, v protoreflect.Value, path strin
 	}
 }
 
-// duration is v, if a time.Duration can hold it (292 years).
+// duration converts v, or returns an error if it exceeds the range of time.Duration (292
+// years).
 func duration(v *durationpb.Duration, path string) (time.Duration, error) {
-	d := v.AsDuration() // the nearest that there is
+	d := v.AsDuration() // saturates on overflow
 	if v.CheckValid() != nil || d == math.MaxInt64 || d == math.MinInt64 {
 		return 0, &forestall.FieldError{Field: path, Value: fmt.Sprintf("%d.%09ds", v.GetSeconds(), v.GetNanos()), Remedy: "use a duration below 292 years, such as 30s"}
 	}

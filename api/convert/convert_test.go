@@ -58,7 +58,7 @@ func fill(v reflect.Value, n *int) {
 	case reflect.Int, reflect.Int64:
 		v.SetInt(int64(*n) * 1000)
 	case reflect.Uint64:
-		v.SetUint(1<<63 + uint64(*n)) // more than a float holds
+		v.SetUint(1<<63 + uint64(*n)) // too large for a float64 to hold exactly
 	case reflect.Uint32:
 		v.SetUint(1<<31 + uint64(*n))
 	case reflect.Uint8:
@@ -77,21 +77,21 @@ func full[T any]() T {
 	return v
 }
 
-// survive sends a fully populated T over the bridge and back, and wants every
-// field of the message set, but for those in seenOnly.
-func survive[T any](m proto.Message, seenOnly ...string) func(*testing.T) {
+// roundTripTest converts a fully populated T to a message and back. Every field of the message
+// must be set, except the listed output-only ones.
+func roundTripTest[T any](m proto.Message, outputOnly ...string) func(*testing.T) {
 	return func(t *testing.T) {
 		want := full[T]()
 		if _, err := convert.Message(want, m); err != nil {
 			t.Fatal(err)
 		}
 		unset := map[string]bool{}
-		for _, f := range seenOnly {
+		for _, f := range outputOnly {
 			unset[f] = true
 		}
-		empty(t, m.ProtoReflect(), "", unset)
+		checkAllFieldsSet(t, m.ProtoReflect(), "", unset)
 		for f := range unset {
-			t.Errorf("%s was expected to be the API's own, but is filled or gone", f)
+			t.Errorf("%s is listed as output-only, but is set or does not exist", f)
 		}
 		data, err := proto.Marshal(m)
 		if err != nil {
@@ -114,8 +114,9 @@ func survive[T any](m proto.Message, seenOnly ...string) func(*testing.T) {
 	}
 }
 
-// empty reports fields of m, at any depth, that have no value.
-func empty(t *testing.T, m protoreflect.Message, path string, expected map[string]bool) {
+// checkAllFieldsSet fails the test for each unset field of m, at any depth, that is not in
+// expected.
+func checkAllFieldsSet(t *testing.T, m protoreflect.Message, path string, expected map[string]bool) {
 	if m.Descriptor().ParentFile().Package() != "forestall.v1" {
 		return // a timestamp of a whole second has no nanoseconds
 	}
@@ -129,85 +130,86 @@ func empty(t *testing.T, m protoreflect.Message, path string, expected map[strin
 			t.Errorf("%s%s: no record fills it", path, f.Name())
 		case f.IsMap():
 		case f.IsList() && f.Kind() == protoreflect.MessageKind:
-			empty(t, m.Get(f).List().Get(0).Message(), path+string(f.Name())+".", expected)
+			checkAllFieldsSet(t, m.Get(f).List().Get(0).Message(), path+string(f.Name())+".", expected)
 		case !f.IsList() && f.Kind() == protoreflect.MessageKind:
-			empty(t, m.Get(f).Message(), path+string(f.Name())+".", expected)
+			checkAllFieldsSet(t, m.Get(f).Message(), path+string(f.Name())+".", expected)
 		}
 	}
 }
 
-func TestEveryRecordSurvivesTheWire(t *testing.T) {
-	t.Run("Environment", survive[forestall.Environment](&forestallpb.Environment{}))
-	t.Run("Node", survive[forestall.Node](&forestallpb.Node{}, "alive", "connected", "last_report", "risk", "fence_agent", "fence_error", "route_faults", "shutting_down"))
-	t.Run("GroupSpec", survive[forestall.GroupSpec](&forestallpb.GroupSpec{}))
-	t.Run("Group", survive[forestall.Group](&forestallpb.Group{}, "resources", "scores", "route_faults", "offered_by", "state", "unchecked", "lost_weights", "near", "unit", "protection", "config_status", "stale",
+func TestEveryRecordRoundTrips(t *testing.T) {
+	t.Run("Environment", roundTripTest[forestall.Environment](&forestallpb.Environment{}))
+	t.Run("Node", roundTripTest[forestall.Node](&forestallpb.Node{}, "alive", "connected", "last_report", "risk", "fence_agent", "fence_error", "route_faults", "shutting_down"))
+	t.Run("GroupSpec", roundTripTest[forestall.GroupSpec](&forestallpb.GroupSpec{}))
+	t.Run("Group", roundTripTest[forestall.Group](&forestallpb.Group{}, "resources", "scores", "route_faults", "offered_by", "state", "unchecked", "lost_weights", "near", "unit", "protection", "config_status", "stale",
 		"recovery.found.resource.state", "recovery.found.resource.replication", "recovery.found.resource.config_status", "recovery.found.resource.config"))
-	t.Run("Resource", survive[forestall.Resource](&forestallpb.Resource{}, "state", "replication", "config_status", "config"))
-	t.Run("Operation", survive[forestall.Operation](&forestallpb.Operation{}))
-	t.Run("Decision", survive[forestall.Decision](&forestallpb.Decision{}))
-	t.Run("Snapshot", survive[forestall.Snapshot](&forestallpb.Snapshot{}))
-	t.Run("Finding", survive[forestall.Finding](&forestallpb.Finding{}))
-	t.Run("Hold", survive[forestall.Hold](&forestallpb.Hold{}))
-	t.Run("Alert", survive[forestall.Alert](&forestallpb.Alert{}))
-	t.Run("Model", survive[forestall.Model](&forestallpb.Model{}, "tally", "lacks", "acting"))
-	t.Run("Tally", survive[forestall.Tally](&forestallpb.Tally{}))
-	t.Run("Alarm", survive[forestall.Alarm](&forestallpb.Alarm{}))
-	t.Run("Storm", survive[forestall.Storm](&forestallpb.Storm{}))
-	t.Run("Route", survive[forestall.Route](&forestallpb.Route{}))
-	t.Run("RouterStatus", survive[forestall.RouterStatus](&forestallpb.RouterStatus{}))
-	t.Run("Event", survive[forestall.Event](&forestallpb.Event{}))
-	t.Run("JoinToken", survive[forestall.JoinToken](&forestallpb.JoinToken{}))
-	t.Run("Evidence", survive[forestall.Evidence](&forestallpb.Evidence{}))
-	t.Run("Observed", survive[forestall.Observed](&forestallpb.Observed{}))
-	t.Run("FailureScore", survive[forestall.FailureScore](&forestallpb.FailureScore{}))
-	t.Run("TaskResult", survive[forestall.TaskResult](&forestallpb.TaskUpdate{}))
+	t.Run("Resource", roundTripTest[forestall.Resource](&forestallpb.Resource{}, "state", "replication", "config_status", "config"))
+	t.Run("Operation", roundTripTest[forestall.Operation](&forestallpb.Operation{}))
+	t.Run("Decision", roundTripTest[forestall.Decision](&forestallpb.Decision{}))
+	t.Run("Snapshot", roundTripTest[forestall.Snapshot](&forestallpb.Snapshot{}))
+	t.Run("Finding", roundTripTest[forestall.Finding](&forestallpb.Finding{}))
+	t.Run("Hold", roundTripTest[forestall.Hold](&forestallpb.Hold{}))
+	t.Run("Alert", roundTripTest[forestall.Alert](&forestallpb.Alert{}))
+	t.Run("Model", roundTripTest[forestall.Model](&forestallpb.Model{}, "tally", "lacks", "acting"))
+	t.Run("Tally", roundTripTest[forestall.Tally](&forestallpb.Tally{}))
+	t.Run("Alarm", roundTripTest[forestall.Alarm](&forestallpb.Alarm{}))
+	t.Run("Storm", roundTripTest[forestall.Storm](&forestallpb.Storm{}))
+	t.Run("Route", roundTripTest[forestall.Route](&forestallpb.Route{}))
+	t.Run("RouterStatus", roundTripTest[forestall.RouterStatus](&forestallpb.RouterStatus{}))
+	t.Run("Event", roundTripTest[forestall.Event](&forestallpb.Event{}))
+	t.Run("JoinToken", roundTripTest[forestall.JoinToken](&forestallpb.JoinToken{}))
+	t.Run("Evidence", roundTripTest[forestall.Evidence](&forestallpb.Evidence{}))
+	t.Run("Observed", roundTripTest[forestall.Observed](&forestallpb.Observed{}))
+	t.Run("FailureScore", roundTripTest[forestall.FailureScore](&forestallpb.FailureScore{}))
+	t.Run("TaskResult", roundTripTest[forestall.TaskResult](&forestallpb.TaskUpdate{}))
 }
 
-// fast compares a hand-written pair with the bridge, for a full and an empty record.
-func fast[T any, M proto.Message](to func(T) M, from func(M) T, bridge M, seenOnly ...protoreflect.Name) func(*testing.T) {
+// fastPathTest compares a pair of dedicated conversion functions with the generic conversion,
+// for a full and an empty record.
+func fastPathTest[T any, M proto.Message](to func(T) M, from func(M) T, generic M, outputOnly ...protoreflect.Name) func(*testing.T) {
 	return func(t *testing.T) {
 		for name, v := range map[string]T{"full": full[T](), "zero": *new(T)} {
 			m := to(v)
 			if d := cmp.Diff(v, from(m)); d != "" {
-				t.Errorf("%s: there and back: %s", name, d)
+				t.Errorf("%s: round trip: %s", name, d)
 			}
 			if name == "zero" {
-				continue // where the bridge sends "0s", the hand-written sends nothing
+				continue // the generic conversion sends "0s" where the dedicated one omits the field
 			}
-			for _, f := range seenOnly {
+			for _, f := range outputOnly {
 				m.ProtoReflect().Clear(m.ProtoReflect().Descriptor().Fields().ByName(f))
 			}
-			want, err := convert.Message(v, bridge)
+			want, err := convert.Message(v, generic)
 			if err != nil {
 				t.Fatal(err)
 			}
 			if d := cmp.Diff(want, m, protocmp.Transform()); d != "" {
-				t.Errorf("%s: not as the bridge has it: %s", name, d)
+				t.Errorf("%s: differs from the generic conversion: %s", name, d)
 			}
 		}
 	}
 }
 
-func TestTheHandWrittenConversionsSayWhatTheBridgeSays(t *testing.T) {
-	t.Run("Evidence", fast(convert.Evidence, convert.FromEvidence, &forestallpb.Evidence{}))
-	t.Run("FailureScore", fast(convert.Score, convert.FromScore, &forestallpb.FailureScore{}))
-	t.Run("Observed", fast(convert.Observed, convert.FromObserved, &forestallpb.Observed{}))
-	t.Run("RouterStatus", fast(convert.RouterStatus, convert.FromRouterStatus, &forestallpb.RouterStatus{}))
-	t.Run("TaskResult", fast(convert.TaskUpdate, convert.FromTaskUpdate, &forestallpb.TaskUpdate{}))
-	t.Run("Route", fast(convert.Route, convert.FromRoute, &forestallpb.Route{}))
-	t.Run("Resource", fast(convert.Resource, convert.FromResource, &forestallpb.Resource{}, "state"))
+func TestDedicatedConversionsMatchGenericConversion(t *testing.T) {
+	t.Run("Evidence", fastPathTest(convert.Evidence, convert.FromEvidence, &forestallpb.Evidence{}))
+	t.Run("FailureScore", fastPathTest(convert.Score, convert.FromScore, &forestallpb.FailureScore{}))
+	t.Run("Observed", fastPathTest(convert.Observed, convert.FromObserved, &forestallpb.Observed{}))
+	t.Run("RouterStatus", fastPathTest(convert.RouterStatus, convert.FromRouterStatus, &forestallpb.RouterStatus{}))
+	t.Run("TaskResult", fastPathTest(convert.TaskUpdate, convert.FromTaskUpdate, &forestallpb.TaskUpdate{}))
+	t.Run("Route", fastPathTest(convert.Route, convert.FromRoute, &forestallpb.Route{}))
+	t.Run("Resource", fastPathTest(convert.Resource, convert.FromResource, &forestallpb.Resource{}, "state"))
 }
 
-func TestATaskSurvivesTheWire(t *testing.T) { // its spec is bytes on the wire, JSON in the record
+func TestTaskRoundTrips(t *testing.T) { // its spec is bytes on the wire, JSON in the record
 	want := full[forestall.Task]()
 	m := convert.Task(want)
-	empty(t, m.ProtoReflect(), "", nil)
+	checkAllFieldsSet(t, m.ProtoReflect(), "", nil)
 	if d := cmp.Diff(want, convert.FromTask(m)); d != "" {
 		t.Error(d)
 	}
 }
 
-func TestAFieldOnOneSideOnlyIsAnError(t *testing.T) {
+func TestUnmatchedFieldIsAnError(t *testing.T) {
 	if _, err := convert.Message(struct {
 		Extra string `json:"extra"`
 	}{"x"}, &forestallpb.Hold{}); err == nil {
@@ -218,7 +220,7 @@ func TestAFieldOnOneSideOnlyIsAnError(t *testing.T) {
 	}
 }
 
-func TestAnErrorKeepsItsMeaningAcrossTheWire(t *testing.T) {
+func TestSentinelErrorsRoundTrip(t *testing.T) {
 	for _, sentinel := range []error{
 		forestall.ErrUnknown, forestall.ErrExists, forestall.ErrConflict, forestall.ErrRefused, forestall.ErrBusy, forestall.ErrStaleEpoch, forestall.ErrInvalid,
 		forestall.ErrNotLeader, forestall.ErrNoLeader, forestall.ErrOutcomeUnknown, forestall.ErrPermissionDenied, forestall.ErrUnavailable,
@@ -228,14 +230,14 @@ func TestAnErrorKeepsItsMeaningAcrossTheWire(t *testing.T) {
 		wire := status.FromProto(proto.CloneOf(convert.Status(sent).Proto())).Err()
 		got := convert.FromError(wire)
 		if !errors.Is(got, sentinel) {
-			t.Errorf("%v: came as %v, which is not it", sentinel, got)
+			t.Errorf("%v: received %v, which does not match it", sentinel, got)
 		}
 		if got.Error() != sent.Error() {
 			t.Errorf("text: got %q, want %q", got, sent)
 		}
 		for _, other := range []error{forestall.ErrUnknown, forestall.ErrNoLeader, forestall.ErrRefused} {
 			if !errors.Is(sentinel, other) && errors.Is(got, other) {
-				t.Errorf("%v came also as %v", sentinel, other)
+				t.Errorf("%v also matches %v", sentinel, other)
 			}
 		}
 		if again := convert.Status(got); again.Code() != convert.Status(sent).Code() || len(again.Details()) != 1 {
@@ -246,11 +248,11 @@ func TestAnErrorKeepsItsMeaningAcrossTheWire(t *testing.T) {
 		t.Errorf("an error of no known kind is %s, want Internal", s.Code())
 	}
 	if convert.Status(nil).Err() != nil || convert.FromError(nil) != nil {
-		t.Error("no error became one")
+		t.Error("a nil error became non-nil")
 	}
 }
 
-func TestEveryFaultOfAFileArrivesWithPathValueLineAndRemedy(t *testing.T) {
+func TestFieldErrorsRoundTrip(t *testing.T) {
 	want := forestall.FieldErrors{
 		{Field: "policy.activate", Value: "140", Remedy: "use a percentage in (0, 100], such as 80", Line: 12},
 		{Field: "home", Remedy: "name an environment"},
@@ -268,14 +270,14 @@ func TestEveryFaultOfAFileArrivesWithPathValueLineAndRemedy(t *testing.T) {
 	}
 }
 
-func TestABrokenConnectionIsNeverTakenForNothingDone(t *testing.T) {
+func TestBrokenConnectionRequiresSameRequestID(t *testing.T) {
 	var e *convert.Error
 	if err := convert.FromError(status.Error(codes.Unavailable, "connection reset")); !errors.As(err, &e) || e.Retry != convert.RetrySameRequestID {
 		t.Errorf("got %+v, want a retry with the same request_id only", err)
 	}
 }
 
-func TestARevisionResumesWithoutGapOrRepeat(t *testing.T) {
+func TestRevisionResumesWithoutGapsOrDuplicates(t *testing.T) {
 	var events []*forestallpb.Event
 	for index := uint64(2); index < 6; index++ {
 		for seq := range int32(3) {

@@ -17,9 +17,9 @@ import (
 	"github.com/forestall/forestall/test/corpus"
 )
 
-// TestWhatAgentsOfEveryReleaseSayIsRead: an agent may be older than the servers, and
-// younger. All that agents, servers and newcomers say to each other is kept.
-func TestWhatAgentsOfEveryReleaseSayIsRead(t *testing.T) {
+// TestAgentMessagesOfEveryReleaseDecode checks a corpus of all agent link, peer and enrollment
+// messages, because an agent may be older or newer than the servers.
+func TestAgentMessagesOfEveryReleaseDecode(t *testing.T) {
 	const dir = "testdata/corpus"
 	seen := map[protoreflect.FullName]bool{}
 	var keep func(d protoreflect.MessageDescriptor)
@@ -33,7 +33,7 @@ func TestWhatAgentsOfEveryReleaseSayIsRead(t *testing.T) {
 			t.Fatal(err)
 		}
 		m := kind.New()
-		complete(m)
+		populate(m)
 		b, err := proto.MarshalOptions{Deterministic: true}.Marshal(m.Interface())
 		if err != nil {
 			t.Fatal(err)
@@ -59,7 +59,7 @@ func TestWhatAgentsOfEveryReleaseSayIsRead(t *testing.T) {
 			t.Errorf("%s: %v: agents of an earlier release send it", f, err)
 			continue
 		}
-		data, err := os.ReadFile(f) //nolint:gosec // ours
+		data, err := os.ReadFile(f)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -80,9 +80,10 @@ func TestWhatAgentsOfEveryReleaseSayIsRead(t *testing.T) {
 	}
 }
 
-// complete sets every field to a value of its own: its number. Of a oneof the last stays;
-// each of its messages is kept by itself. A message inside has its first fields only.
-func complete(m protoreflect.Message) {
+// populate sets every field to a value derived from its field number. In a oneof the last
+// field wins; the corpus stores each of its messages separately. Nested messages get only
+// their first field.
+func populate(m protoreflect.Message) {
 	fields := m.Descriptor().Fields()
 	for i := range fields.Len() {
 		f := fields.Get(i)

@@ -28,9 +28,9 @@ const (
 	RetryNever         Retry = "no"              // a retry would fail in the same way
 )
 
-// kinds pairs each sentinel with how it looks on the wire. The first that
-// matches wins, so the more precise stand first.
-var kinds = []struct {
+// errorMappings maps each sentinel error to its gRPC code, reason and retry class. The first
+// match wins, so more specific errors come first.
+var errorMappings = []struct {
 	err    error
 	code   codes.Code
 	reason string
@@ -59,28 +59,29 @@ func Status(err error) *status.Status {
 	if err == nil {
 		return nil
 	}
-	// Not errors.As: our own sentinel around a foreign status is the news.
+	// errors.As is not used, because a sentinel that wraps another service's status takes
+	// precedence.
 	if s, ok := err.(interface{ GRPCStatus() *status.Status }); ok {
 		return s.GRPCStatus()
 	}
 	info := &errdetails.ErrorInfo{Domain: Domain, Reason: "INTERNAL", Metadata: map[string]string{"retry": string(RetrySameRequestID)}}
 	code, known := codes.Internal, false
-	for _, k := range kinds {
+	for _, k := range errorMappings {
 		if errors.Is(err, k.err) {
 			code, known, info.Reason, info.Metadata["retry"] = k.code, true, k.reason, string(k.retry)
 			break
 		}
 	}
-	details := []protoadapt.MessageV1{protoadapt.MessageV1Of(info)} // what a caller sent is in them: any bytes
+	details := []protoadapt.MessageV1{protoadapt.MessageV1Of(info)} // the details quote client input, which may be invalid UTF-8
 	if faults := fieldErrors(err); len(faults) > 0 {
 		if !known {
 			code, info.Reason, info.Metadata["retry"] = codes.InvalidArgument, "INVALID", string(RetryNever)
 		}
 		bad := &errdetails.BadRequest{}
 		for i, f := range faults {
-			bad.FieldViolations = append(bad.FieldViolations, &errdetails.BadRequest_FieldViolation{Field: legible(f.Field), Description: legible(f.Remedy)})
+			bad.FieldViolations = append(bad.FieldViolations, &errdetails.BadRequest_FieldViolation{Field: toValidUTF8(f.Field), Description: toValidUTF8(f.Remedy)})
 			if f.Value != "" {
-				info.Metadata[fmt.Sprintf("value.%d", i)] = legible(f.Value)
+				info.Metadata[fmt.Sprintf("value.%d", i)] = toValidUTF8(f.Value)
 			}
 			if f.Line > 0 {
 				info.Metadata[fmt.Sprintf("line.%d", i)] = strconv.Itoa(f.Line)
@@ -88,17 +89,17 @@ func Status(err error) *status.Status {
 		}
 		details = append(details, protoadapt.MessageV1Of(bad))
 	} else if inner, ok := status.FromError(err); !known && ok {
-		return inner // a foreign status, wrapped
+		return inner // a wrapped status from another service
 	}
-	s, derr := status.New(code, legible(err.Error())).WithDetails(details...)
-	if derr != nil { // only for code OK, which no kind has
+	s, derr := status.New(code, toValidUTF8(err.Error())).WithDetails(details...)
+	if derr != nil { // fails only for code OK, which no mapping uses
 		return status.New(codes.Internal, err.Error())
 	}
 	return s
 }
 
-// legible is s as far as it is text: a status holds nothing else.
-func legible(s string) string { return strings.ToValidUTF8(s, "\ufffd") }
+// toValidUTF8 replaces invalid UTF-8, which a gRPC status cannot hold.
+func toValidUTF8(s string) string { return strings.ToValidUTF8(s, "\ufffd") }
 
 func fieldErrors(err error) forestall.FieldErrors {
 	if all, ok := errors.AsType[forestall.FieldErrors](err); ok {
@@ -163,19 +164,20 @@ func FromError(err error) error {
 		f.Value = values[fmt.Sprintf("value.%d", i)]
 		f.Line, _ = strconv.Atoi(values[fmt.Sprintf("line.%d", i)]) // absent: 0, unknown
 	}
-	for _, k := range kinds {
+	for _, k := range errorMappings {
 		if k.reason == e.Reason {
 			e.sentinel = k.err
 		}
 	}
 	if e.Reason == "" { // from gRPC itself, such as a connection that broke
-		e.foreign()
+		e.classifyTransportError()
 	}
 	return e
 }
 
-// foreign gives a status that no server of ours made its nearest meaning.
-func (e *Error) foreign() {
+// classifyTransportError sets the closest sentinel and retry class for a status that no
+// Forestall server produced.
+func (e *Error) classifyTransportError() {
 	switch e.Status.Code() {
 	case codes.Unavailable:
 		// The connection may have broken after the request arrived.
