@@ -42,9 +42,9 @@ import (
 
 // Limits of a request.
 const (
-	maxBody   = 1 << 20          // bytes
-	heartbeat = 15 * time.Second // between comments on a quiet event stream
-	patience  = 10 * time.Second // for one write to a client that does not read
+	maxBody      = 1 << 20          // bytes
+	heartbeat    = 15 * time.Second // between comments on a quiet event stream
+	writeTimeout = 10 * time.Second // for one write to a client that does not read
 )
 
 // Config contains the parameters for [New].
@@ -77,27 +77,27 @@ type Handler struct {
 	api      forestallpb.ControlPlaneClient
 }
 
-// marshaler spells fields as the .proto files do, as our documents say, and
-// refuses unknown ones.
+// marshaler uses the field names of the .proto files, as documented, and rejects unknown
+// fields.
 func marshaler() runtime.Marshaler {
-	return whole{&runtime.JSONPb{
+	return singleDocument{&runtime.JSONPb{
 		MarshalOptions:   protojson.MarshalOptions{UseProtoNames: true},
 		UnmarshalOptions: protojson.UnmarshalOptions{DiscardUnknown: false},
 	}}
 }
 
-// whole reads a body to its end: the gateway's own decoder takes the first document
-// and leaves what follows unread.
-type whole struct{ *runtime.JSONPb }
+// singleDocument requires the body to be exactly one JSON document. The gateway's own decoder
+// ignores anything after the first one.
+type singleDocument struct{ *runtime.JSONPb }
 
-func (m whole) NewDecoder(r io.Reader) runtime.Decoder {
+func (m singleDocument) NewDecoder(r io.Reader) runtime.Decoder {
 	return runtime.DecoderFunc(func(into any) error {
 		b, err := io.ReadAll(r)
 		switch {
 		case err != nil:
 			return err
 		case len(b) == 0:
-			return io.EOF // no body, which some calls need not have
+			return io.EOF // some calls allow an empty body
 		case !json.Valid(b):
 			return errors.New("the body is not one JSON document")
 		}
@@ -105,8 +105,8 @@ func (m whole) NewDecoder(r io.Reader) runtime.Decoder {
 	})
 }
 
-// parseStrictly is done once per process: the gateway keeps the parser in a
-// variable of its package, and whoever sets it for one mux sets it for all.
+// parseStrictly installs the query parser once per process. The gateway stores it in a package
+// variable, so it applies to every mux.
 var parseStrictly sync.Once
 
 // New returns a handler for all HTTP paths. Its resources are released when Run
@@ -123,9 +123,9 @@ func New(cfg Config) (*Handler, error) {
 	gateway := runtime.NewServeMux(
 		runtime.WithDisablePathLengthFallback(), // a POST to a path that can only be read is an error, not a read
 		runtime.WithMarshalerOption(runtime.MIMEWildcard, marshaler()),
-		// Callers set no gRPC metadata: who they are is for OnBehalf to say.
+		// Clients cannot set gRPC metadata. Only OnBehalf supplies their identity.
 		runtime.WithMetadata(func(ctx context.Context, _ *nethttp.Request) metadata.MD {
-			md, _ := metadata.FromOutgoingContext(ctx) // OnBehalf's, which the gateway would replace
+			md, _ := metadata.FromOutgoingContext(ctx) // keep the metadata from OnBehalf, which the gateway would replace
 			return md
 		}),
 		runtime.WithForwardResponseOption(h.setCookie),
@@ -177,22 +177,22 @@ func (q strictQuery) Parse(m proto.Message, values url.Values, filter *utilities
 func (h *Handler) routes(gateway nethttp.Handler) nethttp.Handler {
 	mux := nethttp.NewServeMux()
 	mux.HandleFunc("GET /healthz", func(w nethttp.ResponseWriter, _ *nethttp.Request) { document(w, "text/plain", []byte("ok\n")) })
-	mux.Handle("GET /readyz", h.known(nethttp.HandlerFunc(h.ready)))
-	mux.Handle("GET /metrics", h.viewers(h.cfg.Metrics))
-	mux.Handle("GET /openapi.json", h.viewers(file("application/json", openapi.JSON)))
+	mux.Handle("GET /readyz", h.requireAuth(nethttp.HandlerFunc(h.ready)))
+	mux.Handle("GET /metrics", h.requireViewer(h.cfg.Metrics))
+	mux.Handle("GET /openapi.json", h.requireViewer(file("application/json", openapi.JSON)))
 	for name, schema := range h.cfg.Schemas {
-		mux.Handle("GET /schema/"+name+".json", h.viewers(file("application/schema+json", schema)))
+		mux.Handle("GET /schema/"+name+".json", h.requireViewer(file("application/schema+json", schema)))
 	}
-	mux.Handle("GET /v1/watch", h.known(nethttp.HandlerFunc(h.watch)))
-	mux.Handle("POST /v1/alertmanager", h.known(nethttp.HandlerFunc(h.receiveAlerts)))
-	mux.Handle("GET /v1/prometheus/{kind}", h.known(nethttp.HandlerFunc(h.scrapeTargets)))
+	mux.Handle("GET /v1/watch", h.requireAuth(nethttp.HandlerFunc(h.watch)))
+	mux.Handle("POST /v1/alertmanager", h.requireAuth(nethttp.HandlerFunc(h.receiveAlerts)))
+	mux.Handle("GET /v1/prometheus/{kind}", h.requireAuth(nethttp.HandlerFunc(h.scrapeTargets)))
 	mux.Handle("GET /{$}", nethttp.RedirectHandler("/ui/", nethttp.StatusFound))
 	mux.HandleFunc("GET /ui/", h.page)
 	mux.HandleFunc("GET /ui/assets/{name}", h.asset)
 	for _, route := range []string{"POST /v1/session", "GET /v1/oidc", "POST /v1/oidc:start", "POST /v1/oidc:finish"} {
 		mux.Handle(route, h.signIn(gateway))
 	}
-	mux.Handle("/v1/", h.known(gateway))
+	mux.Handle("/v1/", h.requireAuth(gateway))
 	// A browser sends its certificate with any site's request.
 	return nethttp.NewCrossOriginProtection().Handler(mux)
 }
@@ -216,15 +216,15 @@ func (h *Handler) Run(ctx context.Context) error {
 // ServeHTTP implements http.Handler.
 func (h *Handler) ServeHTTP(w nethttp.ResponseWriter, r *nethttp.Request) {
 	r.Body = nethttp.MaxBytesReader(w, r.Body, maxBody)
-	if err := legible(r.URL); err != nil {
+	if err := validateURL(r.URL); err != nil {
 		fail(w, r, err)
 		return
 	}
 	h.mux.ServeHTTP(w, r)
 }
 
-// legible refuses what gRPC would not carry: text that is none.
-func legible(u *url.URL) error {
+// validateURL rejects a malformed query, and invalid UTF-8, which gRPC cannot transmit.
+func validateURL(u *url.URL) error {
 	if !utf8.ValidString(u.Path) {
 		return &forestall.FieldError{Field: "path", Value: u.EscapedPath(), Remedy: "use UTF-8"}
 	}
@@ -242,8 +242,8 @@ func legible(u *url.URL) error {
 	return nil
 }
 
-// known lets through who showed a certificate, and says for whom calls are.
-func (h *Handler) known(next nethttp.Handler) nethttp.Handler {
+// requireAuth rejects unauthenticated requests, and adds the client's identity to the context.
+func (h *Handler) requireAuth(next nethttp.Handler) nethttp.Handler {
 	return nethttp.HandlerFunc(func(w nethttp.ResponseWriter, r *nethttp.Request) {
 		ctx, ok := h.cfg.OnBehalf(r.Context(), r)
 		if !ok {
@@ -261,9 +261,9 @@ func (h *Handler) known(next nethttp.Handler) nethttp.Handler {
 	})
 }
 
-// viewers lets through who may read all that the API shows.
-func (h *Handler) viewers(next nethttp.Handler) nethttp.Handler {
-	return h.known(nethttp.HandlerFunc(func(w nethttp.ResponseWriter, r *nethttp.Request) {
+// requireViewer rejects clients without read access to the whole cluster.
+func (h *Handler) requireViewer(next nethttp.Handler) nethttp.Handler {
+	return h.requireAuth(nethttp.HandlerFunc(func(w nethttp.ResponseWriter, r *nethttp.Request) {
 		if err := h.cfg.MayView(r); err != nil {
 			fail(w, r, fmt.Errorf("%s: %w", r.URL.Path, err))
 			return
@@ -287,10 +287,10 @@ func file(kind string, body []byte) nethttp.Handler {
 func document(w nethttp.ResponseWriter, kind string, body []byte) {
 	w.Header().Set("Content-Type", kind)
 	w.Header().Set("X-Content-Type-Options", "nosniff")
-	_, _ = w.Write(body) // who has gone needs no answer
+	_, _ = w.Write(body) // a write fails only if the client has disconnected
 }
 
-// fail answers as the gateway does: google.rpc.Status as JSON.
+// fail writes err in the gateway's format: google.rpc.Status as JSON.
 func fail(w nethttp.ResponseWriter, r *nethttp.Request, err error) {
 	runtime.DefaultHTTPErrorHandler(r.Context(), runtime.NewServeMux(), marshaler(), w, r, convert.Status(err).Err())
 }

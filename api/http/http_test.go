@@ -22,8 +22,8 @@ import (
 	"github.com/forestall/forestall/test/fakeapi"
 )
 
-// site is the handler over a fake backend. Who a request is from stands in
-// X-Test-Certificate: the access of an operator, or agent, or server.
+// site is the handler with a fake backend. The header X-Test-Certificate gives the client's
+// identity: an operator's access level, agent or server.
 type site struct {
 	*fakeapi.Server
 	handler *http.Handler
@@ -68,12 +68,12 @@ func caller(r *nethttp.Request) rpc.Caller {
 	return c
 }
 
-func (s *site) ask(access, method, path, body string) (int, string) {
+func (s *site) request(access, method, path, body string) (int, string) {
 	r := httptest.NewRequest(method, path, strings.NewReader(body))
 	if access != "" {
 		r.Header.Set("X-Test-Certificate", access)
 	}
-	// What a forger would send.
+	// Forged identity headers, which the handler must ignore.
 	r.Header.Set("Grpc-Metadata-Forestall-Caller", `{"name":"eve","role":"server"}`)
 	r.Header.Set("Grpc-Metadata-Forestall-Gateway", fakeapi.Secret)
 	w := httptest.NewRecorder()
@@ -81,55 +81,55 @@ func (s *site) ask(access, method, path, body string) (int, string) {
 	return w.Code, w.Body.String()
 }
 
-func TestOnlyHealthzIsOpenToStrangers(t *testing.T) {
+func TestOnlyHealthzAllowsAnonymousClients(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := serve(t)
 		for path, known := range map[string]int{
 			"/readyz": 200, "/metrics": 200, "/openapi.json": 200, "/schema/group.json": 200, "/schema/environment.json": 200, "/v1/status": 200, "/v1/groups": 200,
 		} {
-			if code, body := s.ask("", "GET", path, ""); code != 403 || !strings.Contains(body, "PERMISSION_DENIED") {
+			if code, body := s.request("", "GET", path, ""); code != 403 || !strings.Contains(body, "PERMISSION_DENIED") {
 				t.Errorf("%s without a certificate: %d %s", path, code, body)
 			}
-			if code, body := s.ask("viewer", "GET", path, ""); code != known || body == "" {
+			if code, body := s.request("viewer", "GET", path, ""); code != known || body == "" {
 				t.Errorf("%s: %d %s", path, code, body)
 			}
 		}
-		if code, _ := s.ask("", "GET", "/v1/watch", ""); code != 403 {
+		if code, _ := s.request("", "GET", "/v1/watch", ""); code != 403 {
 			t.Errorf("watch without a certificate: %d", code)
 		}
-		if code, body := s.ask("", "GET", "/healthz", ""); code != 200 || body != "ok\n" {
+		if code, body := s.request("", "GET", "/healthz", ""); code != 200 || body != "ok\n" {
 			t.Errorf("healthz: %d %s", code, body)
 		}
 		s.ready = errors.New("no leader is known")
-		if code, body := s.ask("viewer", "GET", "/readyz", ""); code != 503 || !strings.Contains(body, "no leader") {
+		if code, body := s.request("viewer", "GET", "/readyz", ""); code != 503 || !strings.Contains(body, "no leader") {
 			t.Errorf("readyz: %d %s", code, body)
 		}
 	})
 }
 
-func TestAnAgentReadsNothingAboutTheCluster(t *testing.T) {
+func TestAgentCannotReadClusterState(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := serve(t)
 		for _, path := range []string{"/metrics", "/openapi.json", "/schema/group.json", "/v1/groups", "/v1/status", "/v1/watch"} {
-			if code, body := s.ask("agent", "GET", path, ""); code != 403 || !strings.Contains(body, "access viewer") {
+			if code, body := s.request("agent", "GET", path, ""); code != 403 || !strings.Contains(body, "access viewer") {
 				t.Errorf("%s: %d %s", path, code, body)
 			}
 		}
 		for _, who := range []string{"server", "viewer", "admin"} {
-			if code, body := s.ask(who, "GET", "/metrics", ""); code != 200 || body != "forestall_up 1\n" {
+			if code, body := s.request(who, "GET", "/metrics", ""); code != 200 || body != "forestall_up 1\n" {
 				t.Errorf("metrics for %s: %d %s", who, code, body)
 			}
 		}
-		if code, _ := s.ask("agent", "GET", "/readyz", ""); code != 200 {
+		if code, _ := s.request("agent", "GET", "/readyz", ""); code != 200 {
 			t.Errorf("readyz: %d", code)
 		}
 	})
 }
 
-func TestWhatTheCallerDidWrongIsNeverTheServersFault(t *testing.T) {
+func TestInvalidInputReturnsBadRequest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := serve(t)
-		for _, c := range []struct{ method, path, body, says string }{
+		for _, c := range []struct{ method, path, body, wantText string }{
 			{"PUT", "/v1/environments/east", `{"environment":{"failure_domain":["eu"],"hourly_cost":"NaN"}}`, "hourly_cost"},
 			{"PUT", "/v1/environments/east", `{"environment":{"failure_domain":["eu"],"hourly_cost":"-Infinity"}}`, "finite"},
 			{"PUT", "/v1/groups/shop", `{"spec":{"policy":{"benefit":{"efficacy":"NaN"}}}}`, "policy.benefit.efficacy"},
@@ -147,7 +147,7 @@ func TestWhatTheCallerDidWrongIsNeverTheServersFault(t *testing.T) {
 			{"POST", "/v1/tokens", `{"role":"agent","ttl":"-1s"}`, "ttl"},
 			{"POST", "/v1/tokens", `{"role":"agent"}`, "ttl"},
 		} {
-			if code, body := s.ask("admin", c.method, c.path, c.body); code != 400 || !strings.Contains(body, c.says) {
+			if code, body := s.request("admin", c.method, c.path, c.body); code != 400 || !strings.Contains(body, c.wantText) {
 				t.Errorf("%s %s %s: %d %s", c.method, c.path, c.body, code, body)
 			}
 		}
@@ -157,9 +157,9 @@ func TestWhatTheCallerDidWrongIsNeverTheServersFault(t *testing.T) {
 	})
 }
 
-// TestJSONThatTwoReadersWouldReadDifferentlyIsRefused: one of them may have been asked
-// whether the request is allowed.
-func TestJSONThatTwoReadersWouldReadDifferentlyIsRefused(t *testing.T) {
+// TestAmbiguousJSONIsRejected covers input that two parsers could read differently. One of
+// them may be a proxy that authorizes the request.
+func TestAmbiguousJSONIsRejected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := serve(t)
 		deep := strings.Repeat(`{"environment":`, 10000) + "{}" + strings.Repeat("}", 10000)
@@ -175,23 +175,24 @@ func TestJSONThatTwoReadersWouldReadDifferentlyIsRefused(t *testing.T) {
 			"lists without end":           `{"environment":` + strings.Repeat("[", 500000) + "}",
 			"half of a character":         `{"environment":{"failure_domain":["\ud800"]}}`,
 		} {
-			if code, body := s.ask("admin", "PUT", "/v1/environments/east", body); code != 400 {
+			if code, body := s.request("admin", "PUT", "/v1/environments/east", body); code != 400 {
 				t.Errorf("%s: %d %.200s", name, code, body)
 			}
 		}
 		if n := len(s.Writes()); n != 0 {
 			t.Errorf("%d writes reached the backend", n)
 		}
-		// A whole number may be text, as protobuf's JSON has it where 64 bits are more than a browser can count.
-		if code, body := s.ask("admin", "PUT", "/v1/environments/east", `{"environment":{"failure_domain":["eu"],"capacity":"7"}}`); code != 200 {
+		// An integer may be a string, which protobuf's JSON uses for 64-bit values that JavaScript
+		// cannot represent.
+		if code, body := s.request("admin", "PUT", "/v1/environments/east", `{"environment":{"failure_domain":["eu"],"capacity":"7"}}`); code != 200 {
 			t.Errorf("a number as text: %d %s", code, body)
 		}
 	})
 }
 
-// FuzzNoInputMakesTheServerFail: whatever is sent, what is wrong with it is the
-// sender's fault (4xx), or nothing is.
-func FuzzNoInputMakesTheServerFail(f *testing.F) {
+// FuzzRequestNeverCausesServerError checks that invalid input yields a 4xx status, never a
+// 5xx.
+func FuzzRequestNeverCausesServerError(f *testing.F) {
 	for _, c := range [][3]string{
 		{"PUT", "/v1/environments/east", `{"environment":{"failure_domain":["eu"],"hourly_cost":"NaN"}}`},
 		{"PUT", "/v1/groups/shop", `{"spec":{"home":"east","kind":"service","policy":{"horizon":"-1s"}},"etag":"1"}`},
@@ -212,11 +213,11 @@ func FuzzNoInputMakesTheServerFail(f *testing.F) {
 	s := serve(f)
 	f.Fuzz(func(t *testing.T, method, target, body string) {
 		if !slices.Contains([]string{"GET", "PUT", "POST", "DELETE"}, method) {
-			t.Skip("a method that we do not know")
+			t.Skip("unsupported HTTP method")
 		}
 		u, err := url.ParseRequestURI(target)
 		if err != nil || u.Host != "" || strings.HasPrefix(u.Path, "/v1/watch") || strings.HasSuffix(u.Path, "/panic") {
-			t.Skip("no target of ours, a stream, or the test backend's own bug")
+			t.Skip("invalid target, a stream, or the fake backend's deliberate panic")
 		}
 		r := httptest.NewRequest("GET", "/", strings.NewReader(body))
 		r.Method, r.URL, r.RequestURI = method, u, target
@@ -229,10 +230,10 @@ func FuzzNoInputMakesTheServerFail(f *testing.F) {
 	})
 }
 
-func TestRESTSaysWhatGRPCSaysUnderTheCallersName(t *testing.T) {
+func TestRESTForwardsToGRPCWithCallerIdentity(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := serve(t)
-		code, body := s.ask("operator", "PUT", "/v1/environments/east", `{"environment":{"failure_domain":["eu","fra"],"hourly_cost":0.12},"request_id":"r-1"}`)
+		code, body := s.request("operator", "PUT", "/v1/environments/east", `{"environment":{"failure_domain":["eu","fra"],"hourly_cost":0.12},"request_id":"r-1"}`)
 		if code != 200 {
 			t.Fatalf("%d %s", code, body)
 		}
@@ -242,7 +243,7 @@ func TestRESTSaysWhatGRPCSaysUnderTheCallersName(t *testing.T) {
 		var answer struct {
 			Environments []forestall.Environment `json:"environments"`
 		}
-		code, body = s.ask("viewer", "GET", "/v1/environments", "")
+		code, body = s.request("viewer", "GET", "/v1/environments", "")
 		body = strings.ReplaceAll(body, `"index":"11"`, `"index":11`) // 64 bits are text in protobuf's JSON
 		if err := json.Unmarshal([]byte(body), &answer); code != 200 || err != nil || len(answer.Environments) != 1 || answer.Environments[0].HourlyCost != 120 {
 			t.Errorf("%d %s %v", code, body, err)
@@ -250,7 +251,7 @@ func TestRESTSaysWhatGRPCSaysUnderTheCallersName(t *testing.T) {
 		for _, c := range []struct {
 			access, method, path, body string
 			code                       int
-			says                       string
+			wantText                   string
 		}{
 			{"viewer", "PUT", "/v1/environments/west", `{"environment":{"failure_domain":["eu"]}}`, 403, "requires access operator"},
 			{"operator", "PUT", "/v1/environments/west", `{"environment":{"failure_domian":["eu"]}}`, 400, "failure_domian"},
@@ -263,18 +264,18 @@ func TestRESTSaysWhatGRPCSaysUnderTheCallersName(t *testing.T) {
 			{"admin", "DELETE", "/v1/environments/east?validate_onyl=true", "", 400, "validate_onyl"},
 			{"admin", "POST", "/v1/holds", `{"mode":"pause","scope":"fleet","reason":"` + strings.Repeat("x", 1<<20) + `"}`, 400, ""},
 		} {
-			if code, body := s.ask(c.access, c.method, c.path, c.body); code != c.code || !strings.Contains(body, c.says) {
-				t.Errorf("%s %s: %d %s, want %d with %q", c.method, c.path, code, body, c.code, c.says)
+			if code, body := s.request(c.access, c.method, c.path, c.body); code != c.code || !strings.Contains(body, c.wantText) {
+				t.Errorf("%s %s: %d %s, want %d with %q", c.method, c.path, code, body, c.code, c.wantText)
 			}
 		}
 		s.LoseLeader(true)
-		if code, body := s.ask("viewer", "GET", "/v1/groups", ""); code != 503 || !strings.Contains(body, "NO_LEADER") {
+		if code, body := s.request("viewer", "GET", "/v1/groups", ""); code != 503 || !strings.Contains(body, "NO_LEADER") {
 			t.Errorf("without a leader: %d %s", code, body)
 		}
 	})
 }
 
-func TestAnotherSitesPageCannotUseABrowsersCertificate(t *testing.T) {
+func TestCrossSiteRequestIsRejected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := serve(t)
 		r := httptest.NewRequest("POST", "/v1/holds", strings.NewReader(`{"mode":"kill","scope":"fleet","reason":"x"}`))
@@ -288,8 +289,8 @@ func TestAnotherSitesPageCannotUseABrowsersCertificate(t *testing.T) {
 	})
 }
 
-// live reads a stream of events as a browser does.
-type live struct {
+// eventStream reads server-sent events as a browser does.
+type eventStream struct {
 	lines  *bufio.Scanner
 	cancel context.CancelFunc
 	done   chan struct{}
@@ -305,7 +306,7 @@ func (p pipe) Header() nethttp.Header { return p.header }
 func (p pipe) WriteHeader(int)        {}
 func (p pipe) Flush()                 {}
 
-func (s *site) watch(t *testing.T, query, last string) *live {
+func (s *site) watch(t *testing.T, query, last string) *eventStream {
 	ctx, cancel := context.WithCancel(t.Context())
 	r := httptest.NewRequest("GET", "/v1/watch"+query, nil).WithContext(ctx)
 	r.Header.Set("X-Test-Certificate", "viewer")
@@ -313,7 +314,7 @@ func (s *site) watch(t *testing.T, query, last string) *live {
 		r.Header.Set("Last-Event-ID", last)
 	}
 	in, out := io.Pipe()
-	l := &live{lines: bufio.NewScanner(in), cancel: cancel, done: make(chan struct{})}
+	l := &eventStream{lines: bufio.NewScanner(in), cancel: cancel, done: make(chan struct{})}
 	go func() {
 		defer close(l.done)
 		s.handler.ServeHTTP(pipe{out, nethttp.Header{}}, r)
@@ -326,8 +327,8 @@ func (s *site) watch(t *testing.T, query, last string) *live {
 	return l
 }
 
-// next is the next block, without its data but for a resync's.
-func (l *live) next() string {
+// next returns the next event. It omits the data line, except for a resync.
+func (l *eventStream) next() string {
 	var block []string
 	for l.lines.Scan() {
 		line := l.lines.Text()
@@ -341,7 +342,7 @@ func (l *live) next() string {
 	return "end"
 }
 
-func TestAnEventStreamResumesAfterTheLastEventWithoutGapOrRepeat(t *testing.T) {
+func TestEventStreamResumesAfterLastEventID(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := serve(t)
 		s.Emit(3, forestall.Event{Type: "a", Severity: "info", Group: "shop"}) // 11.0 to 11.2
@@ -352,7 +353,7 @@ func TestAnEventStreamResumesAfterTheLastEventWithoutGapOrRepeat(t *testing.T) {
 			want        []string
 		}{
 			{"", "11.0", []string{"11.1", "11.2", "12.0", "13.0"}},
-			{"?after=13.0", "11.2", []string{"12.0", "13.0"}}, // what the browser remembers counts
+			{"?after=13.0", "11.2", []string{"12.0", "13.0"}}, // Last-Event-ID takes precedence
 			{"?after=11", "", []string{"12.0", "13.0"}},
 			{"?after=11.1&group=shop", "", []string{"11.2", "13.0"}},
 		} {
@@ -368,7 +369,7 @@ func TestAnEventStreamResumesAfterTheLastEventWithoutGapOrRepeat(t *testing.T) {
 	})
 }
 
-func TestAnEventStreamGoesOnLiveWithScoresAndSignsOfLife(t *testing.T) {
+func TestEventStreamSendsScoresAndHeartbeats(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := serve(t)
 		s.Put(forestall.FailureScore{Resource: "shop-1", Percent: 50, Horizon: 1, At: time.Now()})
@@ -387,7 +388,7 @@ func TestAnEventStreamGoesOnLiveWithScoresAndSignsOfLife(t *testing.T) {
 	})
 }
 
-func TestAWatchBehindTheHistorySaysResync(t *testing.T) {
+func TestWatchFromExpiredRevisionSendsResync(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := serve(t)
 		for range 5 {
@@ -400,7 +401,7 @@ func TestAWatchBehindTheHistorySaysResync(t *testing.T) {
 	})
 }
 
-func TestAWatchAheadOfTheHistoryReadsAnewAndMissesNothingAfter(t *testing.T) {
+func TestWatchFromFutureRevisionResyncsAndContinues(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := serve(t)
 		l := s.watch(t, "", "9000.2")
@@ -414,16 +415,16 @@ func TestAWatchAheadOfTheHistoryReadsAnewAndMissesNothingAfter(t *testing.T) {
 	})
 }
 
-func TestAWatchThatIsAskedWronglySaysWhatIsWrong(t *testing.T) {
+func TestWatchErrorsNameTheirCause(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := serve(t)
-		for query, says := range map[string]string{"?after=x": "revision", "?scores=maybe": "scores", "?since=4": "since"} {
-			if code, body := s.ask("viewer", "GET", "/v1/watch"+query, ""); code != 400 || !strings.Contains(body, says) {
+		for query, wantText := range map[string]string{"?after=x": "revision", "?scores=maybe": "scores", "?since=4": "since"} {
+			if code, body := s.request("viewer", "GET", "/v1/watch"+query, ""); code != 400 || !strings.Contains(body, wantText) {
 				t.Errorf("%s: %d %s", query, code, body)
 			}
 		}
 		s.LoseLeader(true)
-		if code, body := s.ask("viewer", "GET", "/v1/watch?scores=1", ""); code != 503 || !strings.Contains(body, "NO_LEADER") {
+		if code, body := s.request("viewer", "GET", "/v1/watch?scores=1", ""); code != 503 || !strings.Contains(body, "NO_LEADER") {
 			t.Errorf("scores without a leader: %d %s", code, body)
 		}
 	})

@@ -18,11 +18,11 @@ import (
 
 var errNoCertificate = fmt.Errorf("%w: use a client certificate of this cluster, a valid API token, or a session from forestall ui", forestall.ErrPermissionDenied)
 
-// watch streams server-sent events: "event" with id index.seq, "score", and
-// "resync" when the history after the asked revision is gone. It goes on after
-// the header Last-Event-ID, which a browser sends by itself, or ?after=.
+// watch streams server-sent events: "event" with the ID index.seq, "score", and "resync" if
+// the history after the requested revision is no longer available. It resumes after the
+// Last-Event-ID header, which browsers send automatically, or else after ?after=.
 func (h *Handler) watch(w nethttp.ResponseWriter, r *nethttp.Request) {
-	at, req, err := asked(r)
+	at, req, err := parseWatchRequest(r)
 	if err != nil {
 		fail(w, r, err)
 		return
@@ -35,20 +35,20 @@ func (h *Handler) watch(w nethttp.ResponseWriter, r *nethttp.Request) {
 		return
 	}
 	if header, err := stream.Header(); err != nil || len(header.Get(convert.WatchingHeader)) == 0 {
-		_, err := stream.Recv() // refused: the reason is here
+		_, err := stream.Recv() // the watch was rejected; Recv returns the reason
 		fail(w, r, err)
 		return
 	}
 	w.Header().Set("Content-Type", "text/event-stream")
 	w.Header().Set("Cache-Control", "no-store")
-	w.Header().Set("X-Accel-Buffering", "no") // a proxy must not hold events back
+	w.Header().Set("X-Accel-Buffering", "no") // disable buffering in reverse proxies
 	if err := h.pump(ctx, cancel, w, stream, at); err != nil && r.Context().Err() == nil {
 		h.cfg.Log.Debug("an event stream ended", "peer", r.RemoteAddr, "err", err)
 	}
 }
 
-// asked reads where to begin and what is wanted.
-func asked(r *nethttp.Request) (convert.Revision, *forestallpb.WatchRequest, error) {
+// parseWatchRequest returns the start revision and the gRPC request for r.
+func parseWatchRequest(r *nethttp.Request) (convert.Revision, *forestallpb.WatchRequest, error) {
 	q := r.URL.Query()
 	for name := range q {
 		if name != "after" && name != "group" && name != "scores" {
@@ -76,10 +76,10 @@ func asked(r *nethttp.Request) (convert.Revision, *forestallpb.WatchRequest, err
 	return at, &forestallpb.WatchRequest{After: at.After(), Group: q.Get("group"), Scores: scores}, nil
 }
 
-// pump writes what the stream brings, and a comment when it brings nothing,
-// until either side ends. Only one goroutine writes.
+// pump writes the stream's items, and heartbeat comments while it is idle, until either side
+// closes. Only one goroutine writes.
 func (h *Handler) pump(ctx context.Context, cancel context.CancelFunc, w nethttp.ResponseWriter, stream forestallpb.ControlPlane_WatchClient, at convert.Revision) error {
-	items := make(chan *forestallpb.WatchResponse) // unbuffered: gRPC's own flow control holds the sender back
+	items := make(chan *forestallpb.WatchResponse) // unbuffered, so that gRPC flow control throttles the sender
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error {
 		for {
@@ -95,7 +95,7 @@ func (h *Handler) pump(ctx context.Context, cancel context.CancelFunc, w nethttp
 		}
 	})
 	g.Go(func() error {
-		defer cancel() // a client that has gone ends the stream too
+		defer cancel() // end the gRPC stream when the client disconnects
 		return write(ctx, w, items, at)
 	})
 	return g.Wait()
@@ -105,7 +105,7 @@ func write(ctx context.Context, w nethttp.ResponseWriter, items <-chan *forestal
 	c := nethttp.NewResponseController(w)
 	send := func(text []byte) error {
 		// Not every writer has deadlines; those of tests do not.
-		_ = c.SetWriteDeadline(time.Now().Add(patience))
+		_ = c.SetWriteDeadline(time.Now().Add(writeTimeout))
 		if _, err := w.Write(text); err != nil {
 			return err
 		}
@@ -125,7 +125,7 @@ func write(ctx context.Context, w nethttp.ResponseWriter, items <-chan *forestal
 			err = send([]byte(": still here\n\n"))
 		case m := <-items:
 			if _, resync := m.GetItem().(*forestallpb.WatchResponse_Resync); resync {
-				at = convert.Revision{} // what the client had seen was of another history
+				at = convert.Revision{} // the client's revision belongs to another history
 			}
 			if e := m.GetEvent(); e != nil && at.Seen(e) {
 				continue
