@@ -32,10 +32,10 @@ const (
 
 	agentOnly  Access = "agent"  // an agent, about its own node
 	serverOnly Access = "server" // another server of this cluster
-	anybody    Access = "nobody" // even without a certificate
+	noAuth     Access = "nobody" // even without a certificate
 )
 
-// level is 0 for what is none.
+// level returns the rank of a user's access level, or 0 if a is not one.
 func (a Access) level() int { return slices.Index(forestall.UserRoles, string(a)) + 1 }
 
 // Caller identifies the client of a call. The zero value is an anonymous client.
@@ -66,7 +66,7 @@ func (c Caller) String() string {
 // about their own node.
 func (c Caller) May(need Access) bool {
 	switch {
-	case need == anybody:
+	case need == noAuth:
 		return true
 	case need == agentOnly:
 		return c.Role == RoleAgent
@@ -77,27 +77,27 @@ func (c Caller) May(need Access) bool {
 	}
 }
 
-// place is where a call is answered.
-type place int
+// servedBy selects the server that handles a call.
+type servedBy int
 
 const (
-	here         place = iota // on the server that was asked
-	leader                    // on the leader only
-	unlessStale               // on the leader, but for consistency=stale
-	leaderIfKnow              // on the leader while there is one
+	here          servedBy = iota // on the server that received the call
+	leader                        // on the leader only
+	unlessStale                   // on the leader, unless consistency=stale
+	leaderIfKnown                 // on the leader while there is one
 )
 
-// rule is what the table says of one method.
+// rule holds the access and routing requirements of one method.
 type rule struct {
 	need  Access
-	where place
+	where servedBy
 	write bool // its default deadline is the long one, and its outcome can be unknown
 }
 
-// rules has every method that this server answers; a method that is not in it
-// is refused (TestEveryMethodHasARule).
+// rules lists every method of this server. A method that is not listed is rejected
+// (TestEveryMethodEnforcesItsAccessRule).
 var rules = map[string]rule{
-	forestallpb.ControlPlane_GetStatus_FullMethodName:          {need: Viewer, where: leaderIfKnow},
+	forestallpb.ControlPlane_GetStatus_FullMethodName:          {need: Viewer, where: leaderIfKnown},
 	forestallpb.ControlPlane_ListEnvironments_FullMethodName:   {need: Viewer, where: unlessStale},
 	forestallpb.ControlPlane_ApplyEnvironment_FullMethodName:   {need: Operator, where: leader, write: true},
 	forestallpb.ControlPlane_DeleteEnvironment_FullMethodName:  {need: Operator, where: leader, write: true},
@@ -124,7 +124,7 @@ var rules = map[string]rule{
 	forestallpb.ControlPlane_ListNodes_FullMethodName:          {need: Viewer, where: unlessStale},
 	forestallpb.ControlPlane_GetNode_FullMethodName:            {need: Viewer, where: unlessStale},
 	forestallpb.ControlPlane_RemoveNode_FullMethodName:         {need: Admin, where: leader, write: true},
-	forestallpb.ControlPlane_ListServers_FullMethodName:        {need: Viewer, where: leaderIfKnow},
+	forestallpb.ControlPlane_ListServers_FullMethodName:        {need: Viewer, where: leaderIfKnown},
 	forestallpb.ControlPlane_RemoveServer_FullMethodName:       {need: Admin, where: leader, write: true},
 	forestallpb.ControlPlane_TransferLeadership_FullMethodName: {need: Admin, where: leader, write: true},
 	forestallpb.ControlPlane_Plan_FullMethodName:               {need: Viewer, where: leader},
@@ -137,7 +137,7 @@ var rules = map[string]rule{
 	forestallpb.ControlPlane_CreateToken_FullMethodName:        {need: Admin, where: leader, write: true},
 	forestallpb.ControlPlane_ListTokens_FullMethodName:         {need: Admin, where: unlessStale},
 	forestallpb.ControlPlane_RevokeToken_FullMethodName:        {need: Admin, where: leader, write: true},
-	forestallpb.ControlPlane_SaveSnapshot_FullMethodName:       {need: Admin, write: true}, // passes it on to the leader itself
+	forestallpb.ControlPlane_SaveSnapshot_FullMethodName:       {need: Admin, write: true}, // the handler forwards it to the leader
 	forestallpb.ControlPlane_StageSnapshot_FullMethodName:      {need: Admin, where: leader, write: true},
 	forestallpb.ControlPlane_RestoreSnapshot_FullMethodName:    {need: Admin, where: leader, write: true},
 	forestallpb.ControlPlane_AcceptGroup_FullMethodName:        {need: Approver, where: leader, write: true},
@@ -147,11 +147,11 @@ var rules = map[string]rule{
 
 	forestallpb.Console_GetIdentity_FullMethodName:        {need: Viewer},
 	forestallpb.Console_CreateSignInCode_FullMethodName:   {need: Viewer, where: leader, write: true},
-	forestallpb.Console_SignIn_FullMethodName:             {need: anybody, where: leader, write: true},
+	forestallpb.Console_SignIn_FullMethodName:             {need: noAuth, where: leader, write: true},
 	forestallpb.Console_SignOut_FullMethodName:            {need: Viewer, where: leader, write: true},
 	forestallpb.Console_CreateAPIToken_FullMethodName:     {need: Admin, where: leader, write: true},
 	forestallpb.Console_ListGroupSummaries_FullMethodName: {need: Viewer, where: unlessStale},
-	forestallpb.Console_GetHistory_FullMethodName:         {need: Viewer, where: leaderIfKnow},
+	forestallpb.Console_GetHistory_FullMethodName:         {need: Viewer, where: leaderIfKnown},
 	forestallpb.Console_ListHistory_FullMethodName:        {need: Viewer},
 	forestallpb.Console_GetGroupDocument_FullMethodName:   {need: Viewer, where: leader},
 	forestallpb.Console_ParseGroupDocument_FullMethodName: {need: Operator},
@@ -159,17 +159,17 @@ var rules = map[string]rule{
 
 	forestallpb.Monitoring_ReceiveAlerts_FullMethodName:     {need: Viewer, where: leader}, // each group names its sender
 	forestallpb.Monitoring_ListScrapeTargets_FullMethodName: {need: Viewer},
-	forestallpb.Monitoring_ListChecks_FullMethodName:        {need: Viewer, where: leaderIfKnow},
+	forestallpb.Monitoring_ListChecks_FullMethodName:        {need: Viewer, where: leaderIfKnown},
 
-	forestallpb.Security_GetSecurityStatus_FullMethodName: {need: Viewer, where: leaderIfKnow},
+	forestallpb.Security_GetSecurityStatus_FullMethodName: {need: Viewer, where: leaderIfKnown},
 	forestallpb.Security_RotateKeys_FullMethodName:        {need: Admin, where: leader, write: true},
 	forestallpb.Security_SetApprovalPolicy_FullMethodName: {need: Admin, where: leader, write: true},
 	forestallpb.Security_ListApprovals_FullMethodName:     {need: Operator, where: leader},
 	forestallpb.Security_ReviewApproval_FullMethodName:    {need: Operator, where: leader, write: true},
 	forestallpb.Security_ListAuditRecords_FullMethodName:  {need: Admin},
-	forestallpb.Security_GetSignInMethods_FullMethodName:  {need: anybody},
-	forestallpb.Security_StartOIDC_FullMethodName:         {need: anybody},
-	forestallpb.Security_FinishOIDC_FullMethodName:        {need: anybody, where: leader, write: true},
+	forestallpb.Security_GetSignInMethods_FullMethodName:  {need: noAuth},
+	forestallpb.Security_StartOIDC_FullMethodName:         {need: noAuth},
+	forestallpb.Security_FinishOIDC_FullMethodName:        {need: noAuth, where: leader, write: true},
 	forestallpb.Security_SyncKeys_FullMethodName:          {need: agentOnly, where: leader},
 	forestallpb.Security_GetServerKeys_FullMethodName:     {need: serverOnly},
 	forestallpb.Security_CopyAuditLog_FullMethodName:      {need: serverOnly},
@@ -184,7 +184,7 @@ var rules = map[string]rule{
 	forestallpb.Federation_GetFederation_FullMethodName:         {need: Viewer},
 	forestallpb.Federation_CreateFederationToken_FullMethodName: {need: Admin, where: leader, write: true},
 	forestallpb.Federation_JoinFederation_FullMethodName:        {need: Admin, where: leader, write: true},
-	forestallpb.Federation_AdmitDatacenter_FullMethodName:       {need: anybody, where: leader, write: true},
+	forestallpb.Federation_AdmitDatacenter_FullMethodName:       {need: noAuth, where: leader, write: true},
 	forestallpb.Federation_GrantFederation_FullMethodName:       {need: Admin, where: leader, write: true},
 	forestallpb.Federation_LeaveFederation_FullMethodName:       {need: Admin, where: leader, write: true},
 	forestallpb.Federation_RecoverFederation_FullMethodName:     {need: Admin, where: leader, write: true},
@@ -195,7 +195,7 @@ var rules = map[string]rule{
 	forestallpb.EnvironmentMoves_GetEnvironmentMove_FullMethodName:    {need: Viewer, where: unlessStale},
 	forestallpb.EnvironmentMoves_ListEnvironmentMoves_FullMethodName:  {need: Viewer, where: unlessStale},
 
-	forestallpb.Enrollment_Enroll_FullMethodName: {need: anybody, where: leader, write: true},
+	forestallpb.Enrollment_Enroll_FullMethodName: {need: noAuth, where: leader, write: true},
 
 	forestallpb.AgentLink_Connect_FullMethodName: {need: agentOnly},
 	forestallpb.AgentLink_Renew_FullMethodName:   {need: agentOnly, where: leader, write: true},

@@ -69,8 +69,8 @@ func onlyStops(req proto.Message, holds func() ([]forestall.Hold, error)) bool {
 	})
 }
 
-// holdsAbroad lists the holds of another datacenter or of the federation log.
-func holdsAbroad(ctx context.Context, conn grpc.ClientConnInterface) (holds []forestall.Hold, _ error) {
+// remoteHolds lists the holds of another datacenter or of the federation log.
+func remoteHolds(ctx context.Context, conn grpc.ClientConnInterface) (holds []forestall.Hold, _ error) {
 	r, err := forestallpb.NewControlPlaneClient(conn).ListHolds(onBehalf(ctx), &forestallpb.ListHoldsRequest{})
 	for _, m := range r.GetHolds() {
 		h := forestall.Hold{Mode: forestall.Mode(m.GetMode()), Scope: forestall.ScopeKind(m.GetScope()), Name: m.GetName()}

@@ -69,7 +69,7 @@ func (c console) CreateSignInCode(ctx context.Context, _ *forestallpb.CreateSign
 }
 
 func (c console) SignIn(ctx context.Context, r *forestallpb.SignInRequest) (*forestallpb.SignInResponse, error) {
-	if err := given("code", r.GetCode(), "use the link that forestall ui prints"); err != nil {
+	if err := requireField("code", r.GetCode(), "use the link that forestall ui prints"); err != nil {
 		return nil, err
 	}
 	t, secret, err := c.backend.SignIn(ctx, r.GetCode())

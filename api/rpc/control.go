@@ -20,7 +20,8 @@ import (
 	"github.com/forestall/forestall/api/forestallpb"
 )
 
-// controlPlane answers people and programs: reads here, changes in write.go.
+// controlPlane implements the ControlPlane service. Reads are in this file, and writes in
+// write.go.
 type controlPlane struct {
 	forestallpb.UnimplementedControlPlaneServer
 	backend Backend
@@ -34,14 +35,14 @@ const (
 )
 
 func (p *controlPlane) read(ctx context.Context, consistency string) (State, error) {
-	c, err := freshness(consistency)
+	c, err := parseConsistency(consistency)
 	if err != nil {
 		return nil, err
 	}
 	return p.backend.Read(ctx, c)
 }
 
-func freshness(consistency string) (Consistency, error) {
+func parseConsistency(consistency string) (Consistency, error) {
 	c := cmp.Or(Consistency(consistency), Default)
 	if c != Default && c != Linearizable && c != Stale {
 		return "", &forestall.FieldError{Field: "consistency", Value: consistency, Remedy: "use default, linearizable or stale"}
@@ -49,8 +50,8 @@ func freshness(consistency string) (Consistency, error) {
 	return c, nil
 }
 
-// page cuts all, which is sorted by key, after the token and to size; it returns
-// the token of the next page, empty at the end.
+// page returns up to size items that follow token in all, which is sorted by key. It also
+// returns the token of the next page, which is empty on the last one.
 func page[T any](all iter.Seq[T], key func(T) string, size int32, token string, keep func(T) bool) ([]T, string, error) {
 	if size < 0 || size > maxPage {
 		return nil, "", &forestall.FieldError{Field: "page_size", Value: fmt.Sprint(size), Remedy: fmt.Sprintf("use a number in [1, %d]; 0 means %d", maxPage, defaultPage)}
@@ -73,13 +74,12 @@ func page[T any](all iter.Seq[T], key func(T) string, size int32, token string, 
 	return out, "", nil
 }
 
-// newestFirst sorts by a time in nanoseconds, newest first, then by id; the key
-// that goes with it is timeKey's.
+// newestFirst sorts by a key from timeKey: newest first, then by ID.
 func newestFirst[T any](all iter.Seq[T], key func(T) string) iter.Seq[T] {
 	return slices.Values(slices.SortedFunc(all, func(a, b T) int { return cmp.Compare(key(a), key(b)) }))
 }
 
-// timeKey sorts later times before earlier ones, as text.
+// timeKey returns a string key that sorts later times first.
 func timeKey(unixNano int64, id string) string {
 	return fmt.Sprintf("%020d/%s", uint64(1)<<63-uint64(max(unixNano, 0)), id)
 }
@@ -87,7 +87,7 @@ func timeKey(unixNano int64, id string) string {
 func (p *controlPlane) GetStatus(ctx context.Context, r *forestallpb.GetStatusRequest) (*forestallpb.GetStatusResponse, error) {
 	s, err := p.read(ctx, r.GetConsistency())
 	if errors.Is(err, forestall.ErrNotLeader) || errors.Is(err, forestall.ErrNoLeader) {
-		s, err = p.read(ctx, string(Stale)) // without a leader, say so
+		s, err = p.read(ctx, string(Stale)) // without a leader, report the local state
 	}
 	if err != nil {
 		return nil, err
@@ -133,38 +133,38 @@ func (p *controlPlane) GetStatus(ctx context.Context, r *forestallpb.GetStatusRe
 
 func newOf[T any]() *T { return new(T) }
 
-// badToGood are the states of what carries a group's work, worst first: trouble,
-// then what is being done about it, then that all is well.
-var badToGood = [...]forestall.State{forestall.Failed, noneActive, forestall.Degraded, "", forestall.Active}
+// statesWorstFirst orders the states of active resources. The empty entry stands for all
+// transitional states.
+var statesWorstFirst = [...]forestall.State{forestall.Failed, noneActive, forestall.Degraded, "", forestall.Active}
 
-// noneActive is the state of a group that nothing carries the work of.
+// noneActive is the state of a group without an active resource.
 const noneActive forestall.State = "none active"
 
-// groupState is the worst state of the resources that carry a group's work.
+// groupState returns the worst state of a group's active resources.
 func groupState(resources []forestall.Resource) forestall.State {
 	state := noneActive
 	for _, r := range resources {
-		if r.IsActive() && (state == noneActive || badness(r.State()) < badness(state)) {
+		if r.IsActive() && (state == noneActive || stateRank(r.State()) < stateRank(state)) {
 			state = r.State()
 		}
 	}
 	return state
 }
 
-// badness is the place of a state in badToGood; all that are not there share one.
-func badness(s forestall.State) int {
-	i := slices.Index(badToGood[:], s)
+// stateRank returns the index of a state in statesWorstFirst. Unlisted states share one rank.
+func stateRank(s forestall.State) int {
+	i := slices.Index(statesWorstFirst[:], s)
 	if i < 0 {
-		i = slices.Index(badToGood[:], "")
+		i = slices.Index(statesWorstFirst[:], "")
 	}
 	return i
 }
 
-// namedGroups is how many groups of one state a status names.
+// namedGroups is the number of groups that a status lists by name for each state.
 const namedGroups = 5
 
-// groupStates counts the groups by state, worst first, and names the first of
-// those that are not well.
+// groupStates counts the groups by state, worst first. It names the first few in each state
+// except Active.
 func groupStates(s State) []*forestallpb.GroupsInState {
 	in := map[forestall.State]*forestallpb.GroupsInState{}
 	for g := range s.Groups() {
@@ -178,7 +178,7 @@ func groupStates(s State) []*forestallpb.GroupsInState {
 		}
 	}
 	return slices.SortedFunc(maps.Values(in), func(a, b *forestallpb.GroupsInState) int {
-		return cmp.Or(cmp.Compare(badness(forestall.State(a.GetState())), badness(forestall.State(b.GetState()))), cmp.Compare(a.GetState(), b.GetState()))
+		return cmp.Or(cmp.Compare(stateRank(forestall.State(a.GetState())), stateRank(forestall.State(b.GetState()))), cmp.Compare(a.GetState(), b.GetState()))
 	})
 }
 
@@ -200,7 +200,7 @@ func (p *controlPlane) ListEnvironments(ctx context.Context, r *forestallpb.List
 	return &forestallpb.ListEnvironmentsResponse{Environments: list, Index: s.Index()}, err
 }
 
-// group is g with its resources and their scores.
+// group converts g, and adds its resources and their scores.
 func (v statusView) group(g forestall.Group) (*forestallpb.Group, error) {
 	out, err := convert.Message(g, &forestallpb.Group{})
 	if err != nil {
@@ -218,12 +218,12 @@ func (v statusView) group(g forestall.Group) (*forestallpb.Group, error) {
 	out.OfferedBy = offeredBy(live, g)
 	out.Unchecked = unchecked(live, g.Spec.ID)
 	out.LostWeights = lostWeights(live, g.Spec.ID)
-	out.Near = nearWork(live, g.Spec.ID)
+	out.Near = localTrafficShares(live, g.Spec.ID)
 	out.RouteFaults, err = routeFaults(live, func(f forestall.RouteFault) bool { return f.Group == g.Spec.ID })
 	return out, err
 }
 
-// offeredBy are the nodes whose router offers the group's route as it is now.
+// offeredBy returns the connected nodes whose router serves the group's current route.
 func offeredBy(live Live, g forestall.Group) []string {
 	var out []string
 	for node, st := range live.Routers(g.Spec.ID) {
@@ -235,7 +235,8 @@ func offeredBy(live Live, g forestall.Group) []string {
 	return out
 }
 
-// unchecked are the places that follow the group's route and ask for no epoch.
+// unchecked returns the routing integrations that apply the group's route without checking
+// epochs.
 func unchecked(live Live, id forestall.GroupID) []string {
 	var out []string
 	for node, st := range live.Routers(id) {
@@ -247,7 +248,8 @@ func unchecked(live Live, id forestall.GroupID) []string {
 	return out
 }
 
-// lostWeights are what routers keep from endpoints of the group, by resource and node.
+// lostWeights returns the weight reductions that routers apply to the group's endpoints,
+// sorted by resource and node.
 func lostWeights(live Live, id forestall.GroupID) []*forestallpb.LostWeight {
 	var out []*forestallpb.LostWeight
 	for node, st := range live.Routers(id) {
@@ -263,8 +265,9 @@ func lostWeights(live Live, id forestall.GroupID) []*forestallpb.LostWeight {
 	return out
 }
 
-// nearWork is how much of the group's work is done where it comes up, by environment.
-func nearWork(live Live, id forestall.GroupID) []*forestallpb.NearWork {
+// localTrafficShares returns, for each environment, the share of the group's traffic that is
+// served locally.
+func localTrafficShares(live Live, id forestall.GroupID) []*forestallpb.NearWork {
 	near := live.Near(id)
 	var out []*forestallpb.NearWork
 	for _, env := range slices.Sorted(maps.Keys(near)) {
@@ -273,7 +276,7 @@ func nearWork(live Live, id forestall.GroupID) []*forestallpb.NearWork {
 	return out
 }
 
-// routeFaults are those that of wants.
+// routeFaults returns the route faults for which of returns true.
 func routeFaults(live Live, of func(forestall.RouteFault) bool) ([]*forestallpb.RouteFault, error) {
 	return convert.Messages(slices.DeleteFunc(slices.Clone(live.RouteFaults()), func(f forestall.RouteFault) bool { return !of(f) }), newOf[forestallpb.RouteFault])
 }
@@ -317,7 +320,7 @@ func (p *controlPlane) GetGroup(ctx context.Context, r *forestallpb.GetGroupRequ
 	for _, id := range s.Units()[g.Spec.ID] {
 		out.Group.Unit = append(out.Group.Unit, string(id))
 	}
-	if out.Needless, err = needless(p.backend.Live(), g); err != nil {
+	if out.Needless, err = falsePositiveStats(p.backend.Live(), g); err != nil {
 		return nil, err
 	}
 	if d, ok := Newest(s, g.Spec.ID); ok {
@@ -348,15 +351,16 @@ func Newest(s State, g forestall.GroupID) (forestall.Decision, bool) {
 	return forestall.Decision{}, false
 }
 
-// needless is nil where nobody watched.
-func needless(live Live, g forestall.Group) (*forestallpb.NeedlessMoves, error) {
+// falsePositiveStats returns a group's false-positive move statistics, or nil if there are
+// none.
+func falsePositiveStats(live Live, g forestall.Group) (*forestallpb.NeedlessMoves, error) {
 	n := live.Needless(g.Spec.ID)
 	if len(n.At) == 0 {
 		return nil, nil
 	}
 	out, err := convert.Message(n, &forestallpb.NeedlessMoves{})
 	if err == nil {
-		out.Activate = int32(g.Spec.WithDefaults().Policy.Activate) //nolint:gosec // a percentage
+		out.Activate = int32(g.Spec.WithDefaults().Policy.Activate)
 	}
 	return out, err
 }
@@ -365,7 +369,7 @@ func unknown(kind, id string) error {
 	return fmt.Errorf("%s %q: %w", kind, id, forestall.ErrUnknown)
 }
 
-// decision is d without its snapshot, which only Explain shows.
+// decision converts d without its snapshot, which only Explain returns.
 func decision(d forestall.Decision) (*forestallpb.Decision, error) {
 	if d.Group == "" {
 		return nil, nil
@@ -477,7 +481,7 @@ func (p *controlPlane) ListNodes(ctx context.Context, r *forestallpb.ListNodesRe
 	return out, nil
 }
 
-// node is n with what is seen of it.
+// node converts n, and adds its live status.
 func node(live Live, n forestall.Node) (*forestallpb.Node, error) {
 	m, err := convert.Message(n, &forestallpb.Node{})
 	if err != nil {
@@ -566,7 +570,7 @@ func (p *controlPlane) Plan(ctx context.Context, r *forestallpb.PlanRequest) (*f
 }
 
 func (p *controlPlane) Explain(ctx context.Context, r *forestallpb.ExplainRequest) (*forestallpb.ExplainResponse, error) {
-	if err := given("subject", r.GetSubject(), "specify a group or a decision"); err != nil {
+	if err := requireField("subject", r.GetSubject(), "specify a group or a decision"); err != nil {
 		return nil, err
 	}
 	x, err := p.backend.Explain(ctx, r.GetSubject())
@@ -577,16 +581,16 @@ func (p *controlPlane) Explain(ctx context.Context, r *forestallpb.ExplainReques
 	for _, s := range x.Scores {
 		out.Scores = append(out.Scores, convert.Score(s))
 	}
-	if len(x.Scores) > 0 { // it was asked of a group, as it is now
+	if len(x.Scores) > 0 { // the subject is a group, so add its current status
 		out.LostWeights = lostWeights(p.backend.Live(), x.Decision.Group)
-		out.Near = nearWork(p.backend.Live(), x.Decision.Group)
+		out.Near = localTrafficShares(p.backend.Live(), x.Decision.Group)
 		s, err := p.read(ctx, "")
 		if err != nil {
 			return nil, err
 		}
 		if g, ok := s.Group(x.Decision.Group); ok {
 			out.Protection = convert.Protection(p.statusView(s).protection(g))
-			if out.Needless, err = needless(p.backend.Live(), g); err != nil {
+			if out.Needless, err = falsePositiveStats(p.backend.Live(), g); err != nil {
 				return nil, err
 			}
 		}
@@ -667,7 +671,7 @@ func (p *controlPlane) GetModel(ctx context.Context, r *forestallpb.GetModelRequ
 }
 
 func (p *controlPlane) models(ctx context.Context, consistency string) (Models, error) {
-	c, err := freshness(consistency)
+	c, err := parseConsistency(consistency)
 	if err != nil {
 		return Models{}, err
 	}
@@ -699,7 +703,7 @@ func (p *controlPlane) ListEvents(ctx context.Context, r *forestallpb.ListEvents
 // forwarded, at most once, to the leader.
 func (p *controlPlane) Watch(r *forestallpb.WatchRequest, out forestallpb.ControlPlane_WatchServer) error {
 	ctx := out.Context()
-	from, err := p.watchElsewhere(ctx, r)
+	from, err := p.forwardWatch(ctx, r)
 	if err != nil {
 		return err
 	}
@@ -728,7 +732,7 @@ func (p *controlPlane) Watch(r *forestallpb.WatchRequest, out forestallpb.Contro
 	})
 }
 
-func (p *controlPlane) watchElsewhere(ctx context.Context, r *forestallpb.WatchRequest) (forestallpb.ControlPlane_WatchClient, error) {
+func (p *controlPlane) forwardWatch(ctx context.Context, r *forestallpb.WatchRequest) (forestallpb.ControlPlane_WatchClient, error) {
 	if !r.GetScores() {
 		return nil, nil
 	}
@@ -744,8 +748,8 @@ func (p *controlPlane) watchElsewhere(ctx context.Context, r *forestallpb.WatchR
 	return forestallpb.NewControlPlaneClient(conn).Watch(onBehalf(ctx), r)
 }
 
-// relay passes on what the leader sends. When the leader goes, so does the
-// watch: the client resumes by revision, here or elsewhere.
+// relay forwards the leader's watch stream. The watch ends if the leader is lost, and the
+// client then resumes by revision on any server.
 func relay(from forestallpb.ControlPlane_WatchClient, to forestallpb.ControlPlane_WatchServer) error {
 	for {
 		m, err := from.Recv()

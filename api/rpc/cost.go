@@ -26,7 +26,7 @@ func (c costService) GetCost(ctx context.Context, r *forestallpb.GetCostRequest)
 }
 
 func (c costService) PlanCost(ctx context.Context, r *forestallpb.PlanCostRequest) (*forestallpb.PlanCostResponse, error) {
-	if err := understood(r.ProtoReflect()); err != nil {
+	if err := rejectUnknownFields(r.ProtoReflect()); err != nil {
 		return nil, err
 	}
 	return c.backend.PlanCost(ctx, r)
@@ -34,7 +34,7 @@ func (c costService) PlanCost(ctx context.Context, r *forestallpb.PlanCostReques
 
 func (c costService) CreateHost(ctx context.Context, r *forestallpb.CreateHostRequest) (*forestallpb.CreateHostResponse, error) {
 	w, err := write(ctx, r)
-	if err := cmp.Or(err, given("environment", r.GetEnvironment(), "name an environment that has a provider")); err != nil {
+	if err := cmp.Or(err, requireField("environment", r.GetEnvironment(), "name an environment that has a provider")); err != nil {
 		return nil, err
 	}
 	h, err := c.backend.CreateHost(ctx, w, r.GetEnvironment(), r.GetSize())

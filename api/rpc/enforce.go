@@ -129,15 +129,17 @@ func (i *interceptor) filtered(method string, r rule, next grpc.StreamHandler) g
 	}
 }
 
-// enforceAbroad forwards a call to another datacenter or to the federation log, which
+// enforceRemote forwards a call to another datacenter or to the federation log, which
 // applies the caller's scope. This datacenter's approval policy and audit log apply too.
-func (i *interceptor) enforceAbroad(ctx context.Context, conn grpc.ClientConnInterface, method string, r rule, request any) (resp any, err error) {
+func (i *interceptor) enforceRemote(ctx context.Context, conn grpc.ClientConnInterface, method string, r rule, request any) (resp any, err error) {
 	req, _ := request.(proto.Message)
 	c, approver, changes := CallerOf(ctx), "", r.changes(req)
-	send := func(ctx context.Context, req any) (any, error) { return forward(i.abroad(ctx), conn, method, r, req) }
-	holds := func() ([]forestall.Hold, error) { return holdsAbroad(i.abroad(ctx), conn) }
+	send := func(ctx context.Context, req any) (any, error) {
+		return forward(i.withHomeDatacenter(ctx), conn, method, r, req)
+	}
+	holds := func() ([]forestall.Hold, error) { return remoteHolds(i.withHomeDatacenter(ctx), conn) }
 	if changes && i.security != nil && needsApproval(c, r, req) && i.security.ApprovalRequired() && !onlyStops(req, holds) {
-		if home, err := i.elsewhere(ctx, r, req, ctx.Value(forwardedKey{}) != nil); err != nil {
+		if home, err := i.forwardTarget(ctx, r, req, ctx.Value(forwardedKey{}) != nil); err != nil {
 			return nil, err
 		} else if home != nil {
 			return forward(ctx, addressed{home, namedDatacenter(ctx)}, method, r, req)

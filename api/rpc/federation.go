@@ -59,7 +59,7 @@ func remoteUser(peer Caller, claims []string) (Caller, error) {
 // homeOnly reports whether a method exchanges credentials, which are valid only in the
 // caller's own datacenter.
 func homeOnly(method string, r rule) bool {
-	return r.need == anybody || method == forestallpb.Console_CreateSignInCode_FullMethodName || method == forestallpb.Console_SignOut_FullMethodName
+	return r.need == noAuth || method == forestallpb.Console_CreateSignInCode_FullMethodName || method == forestallpb.Console_SignOut_FullMethodName
 }
 
 func namedDatacenter(ctx context.Context) string {
@@ -79,8 +79,9 @@ func (i *interceptor) route(ctx context.Context, method string, r rule, req any)
 	return b.Route(ctx, namedDatacenter(ctx), method, req)
 }
 
-// abroad marks the caller as one whose credentials this datacenter has checked.
-func (i *interceptor) abroad(ctx context.Context) context.Context {
+// withHomeDatacenter marks the caller as authenticated by this datacenter, unless it already
+// has one.
+func (i *interceptor) withHomeDatacenter(ctx context.Context) context.Context {
 	c := CallerOf(ctx)
 	if b, ok := i.cfg.Backend.(FederationBackend); ok {
 		c.Datacenter = cmp.Or(c.Datacenter, b.Datacenter())
@@ -94,12 +95,12 @@ func (i *interceptor) addCrossSite(ctx context.Context, method string, req, resp
 	question, _ := req.(proto.Message)
 	answer, _ := resp.(proto.Message)
 	if c := CallerOf(ctx); federates && answer != nil && c.Role == RoleOperator && c.Datacenter == "" && namedDatacenter(ctx) == "" {
-		b.AddCrossSite(onBehalf(i.abroad(ctx)), method, question, answer)
+		b.AddCrossSite(onBehalf(i.withHomeDatacenter(ctx)), method, question, answer)
 	}
 }
 
-// routed returns a handler that forwards a server stream if Route says so, and otherwise
-// calls next.
+// routed returns a handler that forwards a server stream if Route returns a connection, and
+// otherwise calls next.
 func (i *interceptor) routed(info *grpc.StreamServerInfo, next grpc.StreamHandler) grpc.StreamHandler {
 	method := info.FullMethod
 	if info.IsClientStream || !strings.HasPrefix(method, "/forestall.") {
@@ -120,7 +121,7 @@ func (i *interceptor) routed(info *grpc.StreamServerInfo, next grpc.StreamHandle
 		if conn == nil {
 			return next(srv, replayed{ss, req})
 		}
-		ctx, cancel := context.WithCancel(onBehalf(i.abroad(ss.Context())))
+		ctx, cancel := context.WithCancel(onBehalf(i.withHomeDatacenter(ss.Context())))
 		defer cancel()
 		remote, err := conn.NewStream(ctx, &grpc.StreamDesc{ServerStreams: true}, method)
 		if err != nil {

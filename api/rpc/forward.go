@@ -16,9 +16,8 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// elsewhere returns the connection on which to ask the leader, or nil when the
-// call is answered here.
-func (i *interceptor) elsewhere(ctx context.Context, r rule, req any, forwarded bool) (grpc.ClientConnInterface, error) {
+// forwardTarget returns the connection to the leader, or nil if this server handles the call.
+func (i *interceptor) forwardTarget(ctx context.Context, r rule, req any, forwarded bool) (grpc.ClientConnInterface, error) {
 	if r.where == here {
 		return nil, nil
 	}
@@ -27,27 +26,27 @@ func (i *interceptor) elsewhere(ctx context.Context, r rule, req any, forwarded 
 	}
 	conn, self, err := i.cfg.Backend.LeaderConn(ctx)
 	switch {
-	case r.where == leaderIfKnow && (err != nil || forwarded):
-		return nil, nil // who leads, and who is there, is best asked when nobody leads
+	case r.where == leaderIfKnown && (err != nil || forwarded):
+		return nil, nil // status and membership are needed most when there is no leader
 	case err != nil:
 		return nil, err
 	case self:
 		return nil, nil
-	case forwarded: // the other server's view is behind ours, or ours behind its
+	case forwarded: // the two servers disagree about the leader
 		return nil, forestall.ErrNotLeader
 	}
 	return conn, nil
 }
 
-// forward asks the leader on the caller's behalf and hands its answer on.
+// forward calls the leader on the client's behalf and returns its response.
 func forward(ctx context.Context, conn grpc.ClientConnInterface, method string, r rule, req any) (any, error) {
 	_, resp, err := newMessages(method)
 	if err != nil {
 		return nil, err
 	}
 	err = conn.Invoke(onBehalf(ctx), method, req, resp)
-	if s := status.Convert(err); s.Code() == codes.Unavailable && len(s.Details()) == 0 { // the connection, not the leader
-		if r.write { // it may have broken after the leader began
+	if s := status.Convert(err); s.Code() == codes.Unavailable && len(s.Details()) == 0 { // a transport error, not a response from the leader
+		if r.write { // the leader may already have started the write
 			return nil, fmt.Errorf("%s, forwarded to the leader: %w: %s", short(method), forestall.ErrOutcomeUnknown, s.Message())
 		}
 		return nil, fmt.Errorf("%s, forwarded to the leader: %w: %s", short(method), forestall.ErrUnavailable, s.Message())
@@ -58,8 +57,8 @@ func forward(ctx context.Context, conn grpc.ClientConnInterface, method string, 
 	return resp, nil
 }
 
-// onBehalf is ctx for a call to another server: it says who asks, and so also
-// that it is the only hop.
+// onBehalf returns a context for a call to another server. It carries the client's identity,
+// which also prevents a second hop.
 func onBehalf(ctx context.Context) context.Context {
 	return metadata.NewOutgoingContext(ctx, metadata.Pairs(callerHeader, CallerOf(ctx).header()))
 }

@@ -18,21 +18,21 @@ import (
 	"github.com/forestall/forestall/test/fakeapi"
 )
 
-// raw sends bytes as they are, so that a server gets what no client would send.
+// raw is a codec that sends bytes unchanged, so that tests can send malformed messages.
 type raw struct{}
 
 func (raw) Name() string                       { return "proto" }
 func (raw) Marshal(v any) ([]byte, error)      { return v.([]byte), nil }
 func (raw) Unmarshal(data []byte, v any) error { *v.(*[]byte) = data; return nil }
 
-// FuzzNoMessageMakesACallFail: whatever arrives at whichever method, what is wrong
-// with it is the caller's fault.
-func FuzzNoMessageMakesACallFail(f *testing.F) {
+// FuzzMessageNeverCausesServerError checks that every method reports an invalid message as a
+// client error.
+func FuzzMessageNeverCausesServerError(f *testing.F) {
 	s := fakeapi.Serve(f)
 	s.Put(forestall.Environment{ID: "east", FailureDomain: []string{"eu"}}, forestall.Group{Spec: forestall.GroupSpec{ID: "shop", Home: "east"}})
 	all := methods(s)
 	slices.Sort(all)
-	all = slices.DeleteFunc(all, func(m string) bool { // streams have targets of their own
+	all = slices.DeleteFunc(all, func(m string) bool { // streaming methods have their own fuzz targets
 		return strings.HasSuffix(m, "/Watch") || strings.HasSuffix(m, "/SaveSnapshot") || strings.Contains(m, "AgentLink") || strings.HasPrefix(m, "/grpc.")
 	})
 	conn := s.Conn(f, admin)
@@ -52,13 +52,13 @@ func FuzzNoMessageMakesACallFail(f *testing.F) {
 			f.Add(uint8(i), b)
 		}
 		f.Add(uint8(i), protowire.AppendVarint(protowire.AppendTag(nil, 5000, protowire.VarintType), 1)) // a field of a later release
-		f.Add(uint8(i), []byte{0x0a, 0x02, 0xff, 0xfe})                                                  // not text
-		f.Add(uint8(i), []byte{0x0a, 0xff, 0xff, 0xff, 0xff, 0x0f})                                      // longer than it is
+		f.Add(uint8(i), []byte{0x0a, 0x02, 0xff, 0xfe})                                                  // invalid UTF-8
+		f.Add(uint8(i), []byte{0x0a, 0xff, 0xff, 0xff, 0xff, 0x0f})                                      // the length exceeds the data
 	}
 	f.Fuzz(func(t *testing.T, which uint8, message []byte) {
 		method := all[int(which)%len(all)]
 		if strings.HasSuffix(method, "/Explain") && strings.Contains(string(message), "panic") {
-			t.Skip("the test backend's own bug")
+			t.Skip("the fake backend's deliberate panic")
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
@@ -66,7 +66,7 @@ func FuzzNoMessageMakesACallFail(f *testing.F) {
 		err := conn.Invoke(ctx, method, message, &answer, grpc.ForceCodec(raw{}))
 		switch status.Code(err) {
 		case codes.Internal:
-			if strings.Contains(err.Error(), "failed to unmarshal the received message") { // gRPC's own word for what is no protobuf
+			if strings.Contains(err.Error(), "failed to unmarshal the received message") { // gRPC reports invalid protobuf as Internal
 				return
 			}
 			fallthrough

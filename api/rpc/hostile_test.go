@@ -20,7 +20,7 @@ import (
 	"github.com/forestall/forestall/test/fakeapi"
 )
 
-func TestACompressedBombIsRefusedBeforeItIsUnpacked(t *testing.T) {
+func TestDecompressionBombIsRejected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := fakeapi.Serve(t)
 		api := forestallpb.NewControlPlaneClient(s.Conn(t, admin))
@@ -34,8 +34,9 @@ func TestACompressedBombIsRefusedBeforeItIsUnpacked(t *testing.T) {
 	})
 }
 
-// TestANameIsNoPathAndNoText: names become directories, labels and parts of URIs.
-func TestANameIsNoPathAndNoText(t *testing.T) {
+// TestUnsafeNamesAreRejected matters because names become directories, labels and parts of
+// URIs.
+func TestUnsafeNamesAreRejected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := fakeapi.Serve(t)
 		api := forestallpb.NewControlPlaneClient(s.Conn(t, admin))
@@ -54,9 +55,9 @@ func TestANameIsNoPathAndNoText(t *testing.T) {
 	})
 }
 
-// TestWhatALaterReleaseAddedIsNotLeftOutOfAWrite: the caller would take for done what
-// this server has never heard of.
-func TestWhatALaterReleaseAddedIsNotLeftOutOfAWrite(t *testing.T) {
+// TestWriteWithUnknownFieldsIsRejected ensures that a newer client cannot assume that a field
+// took effect which this server ignored.
+func TestWriteWithUnknownFieldsIsRejected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := fakeapi.Serve(t)
 		api := forestallpb.NewControlPlaneClient(s.Conn(t, admin))
@@ -73,13 +74,13 @@ func TestWhatALaterReleaseAddedIsNotLeftOutOfAWrite(t *testing.T) {
 		if n := len(s.Writes()); n != 0 {
 			t.Errorf("%d writes reached the backend", n)
 		}
-		// A read asks for nothing that could be lost.
+		// Reads may have unknown fields, because ignoring them loses no change.
 		read := &forestallpb.GetStatusRequest{}
 		read.ProtoReflect().SetUnknown(later)
 		if _, err := api.GetStatus(t.Context(), read); err != nil {
 			t.Error(err)
 		}
-		// A follower passes on what it does not know: its leader may be of that release.
+		// A follower forwards unknown fields, because its leader may run the newer release.
 		follower := fakeapi.Serve(t)
 		follower.Follow(s.Conn(t, "server/server-2"))
 		if _, err := forestallpb.NewControlPlaneClient(follower.Conn(t, admin)).ApplyEnvironment(t.Context(), inner); err == nil || !strings.Contains(err.Error(), "newer") {
@@ -88,7 +89,7 @@ func TestWhatALaterReleaseAddedIsNotLeftOutOfAWrite(t *testing.T) {
 	})
 }
 
-func TestTimesThatNoClockShowsAreRefused(t *testing.T) {
+func TestInvalidHoldDurationsAreRejected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := fakeapi.Serve(t)
 		api := forestallpb.NewControlPlaneClient(s.Conn(t, admin))

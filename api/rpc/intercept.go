@@ -22,8 +22,9 @@ import (
 	"github.com/forestall/forestall/api/convert"
 )
 
-// interceptor is what every call goes through: measure, catch panics, identify,
-// authorise, bound in time, forward to the leader, and give errors their status.
+// interceptor wraps every call. It records metrics, recovers from panics, authenticates and
+// authorizes the client, limits the deadline, forwards to the leader, and converts errors to
+// gRPC statuses.
 type interceptor struct {
 	cfg      Config
 	requests *prometheus.CounterVec
@@ -57,7 +58,7 @@ func (i *interceptor) unary(ctx context.Context, req any, info *grpc.UnaryServer
 	began := time.Now()
 	defer func() {
 		err = i.finish(info.FullMethod, recover(), err)
-		if known(info.FullMethod) {
+		if isKnownMethod(info.FullMethod) {
 			i.seconds.WithLabelValues(short(info.FullMethod)).Observe(time.Since(began).Seconds())
 		}
 	}()
@@ -66,20 +67,20 @@ func (i *interceptor) unary(ctx context.Context, req any, info *grpc.UnaryServer
 		return nil, err
 	}
 	i.announceCAs(ctx)
-	ctx, cancel := bounded(ctx, rule)
+	ctx, cancel := withDeadlineLimit(ctx, rule)
 	defer cancel()
 	switch conn, err := i.route(ctx, info.FullMethod, rule, req); {
 	case err != nil:
 		return nil, err
 	case conn != nil:
-		return i.enforceAbroad(ctx, conn, info.FullMethod, rule, req)
+		return i.enforceRemote(ctx, conn, info.FullMethod, rule, req)
 	}
 	defer func() {
 		if err == nil && !forwarded {
 			i.addCrossSite(ctx, info.FullMethod, req, resp)
 		}
 	}()
-	if conn, err := i.elsewhere(ctx, rule, req, forwarded); err != nil || conn != nil {
+	if conn, err := i.forwardTarget(ctx, rule, req, forwarded); err != nil || conn != nil {
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", short(info.FullMethod), err)
 		}
@@ -107,15 +108,15 @@ func (i *interceptor) stream(srv any, ss grpc.ServerStream, info *grpc.StreamSer
 	return i.routed(info, i.filtered(info.FullMethod, rule, next))(srv, stream{ss, ctx})
 }
 
-// stream is a grpc.ServerStream whose context knows the caller.
+// stream is a grpc.ServerStream whose context carries the caller.
 type stream struct {
 	grpc.ServerStream
-	ctx context.Context //nolint:containedctx // the interface asks for it
+	ctx context.Context
 }
 
 func (s stream) Context() context.Context { return s.ctx }
 
-// finish gives the call's error its status and counts it.
+// finish converts the call's error or panic to a gRPC status, and counts the call.
 func (i *interceptor) finish(method string, panicked any, err error) error {
 	if panicked != nil {
 		i.panics.Inc()
@@ -123,18 +124,18 @@ func (i *interceptor) finish(method string, panicked any, err error) error {
 		err = status.Error(codes.Internal, short(method)+": internal error (a bug in the server); see the server log, and check whether the request took effect before retrying")
 	}
 	s := convert.Status(err)
-	if known(method) { // a stranger cannot make labels
+	if isKnownMethod(method) { // clients must not be able to create metric labels
 		i.requests.WithLabelValues(short(method), s.Code().String()).Inc()
 	}
 	return s.Err()
 }
 
-func known(method string) bool {
+func isKnownMethod(method string) bool {
 	_, ok := rules[method]
 	return ok
 }
 
-// admit finds out who calls and whether they may.
+// admit authenticates and authorizes the caller.
 func (i *interceptor) admit(ctx context.Context, method string, req any) (context.Context, rule, bool, error) {
 	c, forwarded, err := i.identify(ctx)
 	if err != nil {
@@ -148,7 +149,7 @@ func (i *interceptor) admit(ctx context.Context, method string, req any) (contex
 		i.audit(c, method, m, "", err)
 		return nil, rule{}, false, err
 	}
-	if strings.HasPrefix(method, "/forestall.") { // of its health it may still speak
+	if strings.HasPrefix(method, "/forestall.") { // health checks and reflection stay available
 		if err := i.cfg.Backend.Serves(); err != nil {
 			return nil, rule{}, false, fmt.Errorf("%s: %w", short(method), err)
 		}
@@ -160,10 +161,9 @@ func (i *interceptor) admit(ctx context.Context, method string, req any) (contex
 	return ctx, r, forwarded, nil
 }
 
-// The metadata by which this process's gateway, and other servers, say for whom
-// they ask. From anybody else they are an attempt to be somebody else. From a
-// server it is also the hop guard: what was forwarded once is answered here or
-// not at all.
+// These metadata keys let the in-process gateway and other servers name the client on whose
+// behalf they call. From any other peer they are an impersonation attempt. From a server,
+// callerHeader also marks the call as forwarded, so that it is not forwarded again.
 const (
 	callerHeader  = "forestall-caller"  // Caller as JSON
 	gatewayHeader = "forestall-gateway" // Config.GatewaySecret
@@ -171,7 +171,7 @@ const (
 
 type forwardedKey struct{}
 
-// identify tells who asks, and whether another server forwarded it.
+// identify returns the caller, and whether another server forwarded the call.
 func (i *interceptor) identify(ctx context.Context) (c Caller, forwarded bool, err error) {
 	if p, ok := peer.FromContext(ctx); ok && p.Addr != nil {
 		c.From = p.Addr.String()
@@ -200,7 +200,7 @@ func (i *interceptor) identify(ctx context.Context) (c Caller, forwarded bool, e
 	if err != nil {
 		return c, false, err
 	}
-	if !gateway && i.cfg.Backend.Revoked(claimed) { // which the other server had not heard yet
+	if !gateway && i.cfg.Backend.Revoked(claimed) { // the forwarding server may not have applied the revocation yet
 		claimed.Access = ""
 	}
 	if suffix := "@" + claimed.Datacenter; claimed.Role == RoleOperator && claimed.Datacenter != "" && !strings.HasSuffix(claimed.Name, suffix) {
@@ -229,8 +229,8 @@ func (c Caller) header() string {
 	return string(b)
 }
 
-// bounded caps the call's deadline, or sets the default.
-func bounded(ctx context.Context, r rule) (context.Context, context.CancelFunc) {
+// withDeadlineLimit caps the call's deadline, or sets the default.
+func withDeadlineLimit(ctx context.Context, r rule) (context.Context, context.CancelFunc) {
 	limit := MaxDeadline
 	if _, given := ctx.Deadline(); !given && !r.write {
 		limit = ReadDeadline

@@ -25,18 +25,20 @@ type EnvironmentMover interface {
 
 type moveService struct {
 	forestallpb.UnimplementedEnvironmentMovesServer
-	mover  EnvironmentMover
-	abroad func(context.Context) context.Context
+	mover              EnvironmentMover
+	withHomeDatacenter func(context.Context) context.Context
 }
 
-func (s moveService) forwarding(ctx context.Context) context.Context { return onBehalf(s.abroad(ctx)) }
+func (s moveService) forwarding(ctx context.Context) context.Context {
+	return onBehalf(s.withHomeDatacenter(ctx))
+}
 
 func (s moveService) StartEnvironmentMove(ctx context.Context, r *forestallpb.StartEnvironmentMoveRequest) (*forestallpb.StartEnvironmentMoveResponse, error) {
 	w, err := write(ctx, r)
 	kind := forestall.OperationKind(r.GetKind())
-	faults := []error{given("environment", r.GetEnvironment(), "specify the environment"), oneOf("kind", kind, forestall.Failover, forestall.Failback)}
+	faults := []error{requireField("environment", r.GetEnvironment(), "specify the environment"), oneOf("kind", kind, forestall.Failover, forestall.Failback)}
 	if !w.ValidateOnly {
-		faults = append(faults, given("reason", r.GetReason(), "give a reason for the audit log"))
+		faults = append(faults, requireField("reason", r.GetReason(), "give a reason for the audit log"))
 	}
 	if kind == forestall.Failback && r.GetTo() != "" {
 		faults = append(faults, &forestall.FieldError{Field: "to", Value: r.GetTo(), Remedy: "omit it; a failback moves groups to their home"})
@@ -52,7 +54,7 @@ func (s moveService) StartEnvironmentMove(ctx context.Context, r *forestallpb.St
 }
 
 func (s moveService) GetEnvironmentMove(ctx context.Context, r *forestallpb.GetEnvironmentMoveRequest) (*forestallpb.GetEnvironmentMoveResponse, error) {
-	if err := given("environment", r.GetEnvironment(), "specify the environment"); err != nil {
+	if err := requireField("environment", r.GetEnvironment(), "specify the environment"); err != nil {
 		return nil, err
 	}
 	m, err := s.mover.Get(s.forwarding(ctx), r)
@@ -66,7 +68,7 @@ func (s moveService) ListEnvironmentMoves(ctx context.Context, r *forestallpb.Li
 
 func (s moveService) CancelEnvironmentMove(ctx context.Context, r *forestallpb.CancelEnvironmentMoveRequest) (*forestallpb.CancelEnvironmentMoveResponse, error) {
 	w, err := write(ctx, r)
-	if err := cmp.Or(err, given("environment", r.GetEnvironment(), "specify the environment")); err != nil {
+	if err := cmp.Or(err, requireField("environment", r.GetEnvironment(), "specify the environment")); err != nil {
 		return nil, err
 	}
 	m, err := s.mover.Cancel(s.forwarding(ctx), w, forestall.EnvironmentID(r.GetEnvironment()))

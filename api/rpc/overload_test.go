@@ -13,7 +13,7 @@ import (
 	"github.com/forestall/forestall/api/forestallpb"
 )
 
-func TestOverloadRefusesAtOnceAndSparesLeasesAndFailovers(t *testing.T) {
+func TestOverloadFailsFastAndSparesLeasesAndFailovers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a := newAdmission()
 		enter := func(method string) error { return a.unary(method, rules[method]).enter(t.Context()) }

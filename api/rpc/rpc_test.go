@@ -24,7 +24,7 @@ import (
 
 const admin = "operator/ada/admin"
 
-// methods are all that the server answers, as it says itself.
+// methods returns all methods that are registered with the server.
 func methods(s *fakeapi.Server) (all []string) {
 	for service, info := range s.GRPC.GetServiceInfo() {
 		for _, m := range info.Methods {
@@ -34,8 +34,8 @@ func methods(s *fakeapi.Server) (all []string) {
 	return all
 }
 
-// knock calls a method with an empty message and tells the code.
-func knock(t *testing.T, conn *grpc.ClientConn, method string) codes.Code {
+// callEmpty calls a method with an empty message and returns the status code.
+func callEmpty(t *testing.T, conn *grpc.ClientConn, method string) codes.Code {
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 	defer cancel()
 	s, err := conn.NewStream(ctx, &grpc.StreamDesc{ClientStreams: true, ServerStreams: true}, method)
@@ -43,14 +43,14 @@ func knock(t *testing.T, conn *grpc.ClientConn, method string) codes.Code {
 		_ = s.SendMsg(&forestallpb.GetStatusRequest{})
 		_ = s.CloseSend()
 		if header, herr := s.Header(); herr == nil && len(header.Get(convert.WatchingHeader)) > 0 {
-			return codes.OK // a watch goes on for ever
+			return codes.OK // a watch never ends
 		}
 		err = s.RecvMsg(&forestallpb.GetStatusResponse{})
 	}
 	return status.Code(err)
 }
 
-func TestEveryMethodHasARuleAndKeepsIt(t *testing.T) {
+func TestEveryMethodEnforcesItsAccessRule(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := fakeapi.Serve(t)
 		all := methods(s)
@@ -74,12 +74,12 @@ func TestEveryMethodHasARuleAndKeepsIt(t *testing.T) {
 				case strings.Contains(m, "Enrollment"):
 					want = true
 				}
-				code := knock(t, conn, m)
+				code := callEmpty(t, conn, m)
 				if strings.Contains(m, "Enrollment") && code == codes.InvalidArgument {
-					code = codes.OK // an empty request, but let in
+					code = codes.OK // authorized, but the empty request is invalid
 				}
 				if got := code != codes.PermissionDenied; got != want {
-					t.Errorf("%q calls %s: %s, want let in %v", who, m, code, want)
+					t.Errorf("%q calls %s: %s, want authorized %v", who, m, code, want)
 				}
 				if code == codes.Unimplemented {
 					t.Errorf("%s is not implemented", m)
@@ -87,17 +87,17 @@ func TestEveryMethodHasARuleAndKeepsIt(t *testing.T) {
 			}
 		}
 		for _, who := range []string{"operator/x/", "operator/x/root", "nobody/x/admin", "operator/x/agent", "operator/x/nobody"} {
-			if code := knock(t, s.Conn(t, who), forestallpb.ControlPlane_GetStatus_FullMethodName); code != codes.PermissionDenied {
-				t.Errorf("%q was let in: %s", who, code)
+			if code := callEmpty(t, s.Conn(t, who), forestallpb.ControlPlane_GetStatus_FullMethodName); code != codes.PermissionDenied {
+				t.Errorf("%q was authorized: %s", who, code)
 			}
 		}
-		if code := knock(t, s.Conn(t, admin), "/forestall.v1.ControlPlane/Unheard"); code != codes.Unimplemented {
+		if code := callEmpty(t, s.Conn(t, admin), "/forestall.v1.ControlPlane/Unheard"); code != codes.Unimplemented {
 			t.Errorf("an unknown method: %s", code)
 		}
 	})
 }
 
-func TestNobodyButAServerOrTheGatewaySpeaksForOthers(t *testing.T) {
+func TestOnlyServersAndGatewayMayForwardIdentity(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := fakeapi.Serve(t)
 		claim := rpc.Caller{Name: "eve", Role: rpc.RoleOperator, Access: rpc.Admin}
@@ -128,7 +128,7 @@ func TestNobodyButAServerOrTheGatewaySpeaksForOthers(t *testing.T) {
 	})
 }
 
-func TestAFollowerForwardsOnceAndSaysForWhom(t *testing.T) {
+func TestFollowerForwardsWithCallerIdentity(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		leader, follower := fakeapi.Serve(t), fakeapi.Serve(t)
 		follower.Follow(leader.Conn(t, "server/server-2"))
@@ -151,11 +151,11 @@ func TestAFollowerForwardsOnceAndSaysForWhom(t *testing.T) {
 		if err != nil || len(r.GetEnvironments()) != 0 {
 			t.Errorf("a stale read came from the leader: %v %v", r, err)
 		}
-		// The access is the caller's, not the server's that forwards.
+		// The client's access level applies, not that of the forwarding server.
 		if _, err := api.CreateToken(t.Context(), &forestallpb.CreateTokenRequest{Role: "agent"}); status.Code(err) != codes.PermissionDenied {
 			t.Errorf("an operator made a token through a follower: %v", err)
 		}
-		// An error keeps its meaning over two wires.
+		// A forwarded error still matches its sentinel.
 		_, err = api.GetGroup(t.Context(), &forestallpb.GetGroupRequest{Id: "nobody"})
 		if !errors.Is(convert.FromError(err), forestall.ErrUnknown) {
 			t.Errorf("forwarded error: %v", err)
@@ -171,14 +171,14 @@ func TestAFollowerForwardsOnceAndSaysForWhom(t *testing.T) {
 		if m, err := w.Recv(); err != nil || m.GetScore().GetPercent() != 42 {
 			t.Errorf("watched %v %v", m, err)
 		}
-		leader.Revoke("ada") // the follower has not heard yet
+		leader.Revoke("ada") // the follower has not applied the revocation yet
 		if r, err := api.ListEnvironments(t.Context(), &forestallpb.ListEnvironmentsRequest{}); status.Code(err) != codes.PermissionDenied {
 			t.Errorf("after her access was revoked, through a follower: %v %v", r, err)
 		}
 	})
 }
 
-func TestTwoFollowersThatPointAtEachOtherDoNotLoop(t *testing.T) {
+func TestForwardingBetweenFollowersDoesNotLoop(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := fakeapi.Serve(t), fakeapi.Serve(t)
 		a.Follow(b.Conn(t, "server/a"))
@@ -195,13 +195,13 @@ func TestTwoFollowersThatPointAtEachOtherDoNotLoop(t *testing.T) {
 		if !errors.Is(convert.FromError(err), forestall.ErrNotLeader) {
 			t.Errorf("watch: got %v, want ErrNotLeader", err)
 		}
-		if n := counted(t, b, "ControlPlane/Plan", "Unavailable"); n != 1 {
-			t.Errorf("b was asked %v times, want once", n)
+		if n := requestCount(t, b, "ControlPlane/Plan", "Unavailable"); n != 1 {
+			t.Errorf("b was called %v times, want once", n)
 		}
 	})
 }
 
-func counted(t *testing.T, s *fakeapi.Server, method, code string) float64 {
+func requestCount(t *testing.T, s *fakeapi.Server, method, code string) float64 {
 	families, err := s.Metrics.Gather()
 	if err != nil {
 		t.Fatal(err)
@@ -223,7 +223,7 @@ func counted(t *testing.T, s *fakeapi.Server, method, code string) float64 {
 	return 0
 }
 
-func TestWithoutALeaderStatusStillAnswersAndAllElseSaysSo(t *testing.T) {
+func TestStatusAndStaleReadsWorkWithoutLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := fakeapi.Serve(t)
 		s.LoseLeader(true)
@@ -243,7 +243,7 @@ func TestWithoutALeaderStatusStillAnswersAndAllElseSaysSo(t *testing.T) {
 	})
 }
 
-func TestALeaderThatCannotBeReachedLeavesAWritesOutcomeUnknown(t *testing.T) {
+func TestWriteToUnreachableLeaderHasUnknownOutcome(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := fakeapi.Serve(t)
 		s.Follow(broken{})
@@ -258,31 +258,31 @@ func TestALeaderThatCannotBeReachedLeavesAWritesOutcomeUnknown(t *testing.T) {
 	})
 }
 
-// broken is a connection that breaks under each call.
+// broken is a connection on which every call fails with a transport error.
 type broken struct{ grpc.ClientConnInterface }
 
 func (broken) Invoke(context.Context, string, any, any, ...grpc.CallOption) error {
 	return status.Error(codes.Unavailable, "transport is closing")
 }
 
-// slow tells the deadline that a forwarded call has.
-type slow struct {
+// deadlineRecorder reports the deadline of a forwarded call, and blocks until it passes.
+type deadlineRecorder struct {
 	grpc.ClientConnInterface
 	left chan time.Duration
 }
 
-func (s slow) Invoke(ctx context.Context, _ string, _, _ any, _ ...grpc.CallOption) error {
+func (s deadlineRecorder) Invoke(ctx context.Context, _ string, _, _ any, _ ...grpc.CallOption) error {
 	deadline, _ := ctx.Deadline()
 	s.left <- time.Until(deadline)
 	<-ctx.Done()
 	return ctx.Err()
 }
 
-func TestNoCallIsWithoutDeadline(t *testing.T) {
+func TestEveryCallHasDeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := fakeapi.Serve(t)
 		left := make(chan time.Duration, 1)
-		s.Follow(slow{left: left})
+		s.Follow(deadlineRecorder{left: left})
 		api := forestallpb.NewControlPlaneClient(s.Conn(t, admin))
 		read := func(ctx context.Context) error {
 			_, err := api.ListGroups(ctx, &forestallpb.ListGroupsRequest{})
@@ -318,7 +318,7 @@ func TestNoCallIsWithoutDeadline(t *testing.T) {
 	})
 }
 
-func TestAPanicIsOneCallsErrorAndTheServerGoesOn(t *testing.T) {
+func TestHandlerPanicFailsOnlyThatCall(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := fakeapi.Serve(t)
 		api := forestallpb.NewControlPlaneClient(s.Conn(t, admin))
@@ -328,13 +328,13 @@ func TestAPanicIsOneCallsErrorAndTheServerGoesOn(t *testing.T) {
 		if _, err := api.GetStatus(t.Context(), &forestallpb.GetStatusRequest{}); err != nil {
 			t.Errorf("afterwards: %v", err)
 		}
-		if n := counted(t, s, "ControlPlane/Explain", "Internal"); n != 1 {
+		if n := requestCount(t, s, "ControlPlane/Explain", "Internal"); n != 1 {
 			t.Errorf("counted %v", n)
 		}
 	})
 }
 
-func TestPagesCoverAllOnceInOrder(t *testing.T) {
+func TestPaginationReturnsEachItemOnceInOrder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := fakeapi.Serve(t)
 		for i := range 25 {
@@ -475,7 +475,7 @@ func TestBadInputNamesTheFieldAndChangesNothing(t *testing.T) {
 	})
 }
 
-func TestAnAgentIsItsCertificatesNode(t *testing.T) {
+func TestAgentIdentityComesFromCertificate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := fakeapi.Serve(t)
 		agent := forestallpb.NewAgentLinkClient(s.Conn(t, "agent/node-1"))
@@ -490,12 +490,12 @@ func TestAnAgentIsItsCertificatesNode(t *testing.T) {
 			t.Fatal(err)
 		}
 		if _, err := stream.Recv(); !errors.Is(convert.FromError(err), forestall.ErrPermissionDenied) {
-			t.Errorf("node-1 said it is node-2: %v", err)
+			t.Errorf("node-1 claimed to be node-2: %v", err)
 		}
 	})
 }
 
-func TestHealthAnswersWhoHasACertificate(t *testing.T) {
+func TestHealthCheckServesAuthenticatedClient(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := fakeapi.Serve(t)
 		r, err := grpc_health_v1.NewHealthClient(s.Conn(t, "operator/vi/viewer")).Check(t.Context(), &grpc_health_v1.HealthCheckRequest{})
@@ -505,7 +505,7 @@ func TestHealthAnswersWhoHasACertificate(t *testing.T) {
 	})
 }
 
-func TestADryRunThatWouldBeRefusedAnswersWithTheGuardsAndWhy(t *testing.T) {
+func TestRejectedDryRunReturnsGuardsAndReason(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := fakeapi.Serve(t)
 		s.Put(
@@ -516,7 +516,7 @@ func TestADryRunThatWouldBeRefusedAnswersWithTheGuardsAndWhy(t *testing.T) {
 		api := forestallpb.NewControlPlaneClient(s.Conn(t, admin))
 		for _, c := range []struct {
 			group, source string
-			code          codes.Code // of the order, and of its dry run where nothing is refused
+			code          codes.Code // of the real request, and of its dry run if refusal is empty
 			refusal       string
 		}{
 			{"shop", "", codes.FailedPrecondition, "there is no standby"},
@@ -543,7 +543,7 @@ func TestADryRunThatWouldBeRefusedAnswersWithTheGuardsAndWhy(t *testing.T) {
 	})
 }
 
-func TestANodeIsShownWithWhatIsOnItAndWhatHoldsForIt(t *testing.T) {
+func TestGetNodeListsResourcesHoldsAndRoutes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := fakeapi.Serve(t)
 		s.Put(
@@ -576,7 +576,7 @@ func TestANodeIsShownWithWhatIsOnItAndWhatHoldsForIt(t *testing.T) {
 	})
 }
 
-func TestTheDecisionOfAGroupIsThatOfWhatRunsAndNoOrderThatWasRefused(t *testing.T) {
+func TestGroupDecisionPrefersRunningAndSkipsRejected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := fakeapi.Serve(t)
 		s.Put(
@@ -599,7 +599,7 @@ func TestTheDecisionOfAGroupIsThatOfWhatRunsAndNoOrderThatWasRefused(t *testing.
 	})
 }
 
-func TestTheStateOfAGroupIsTheWorstOfWhatCarriesItsWork(t *testing.T) {
+func TestGroupStateIsWorstOfActiveResources(t *testing.T) {
 	for _, c := range []struct {
 		want   string
 		health []forestall.Health

@@ -44,7 +44,7 @@ func newScope(role string, groups, environments []string) (*forestall.AccessScop
 
 // checkScope returns an error unless one of c's roles covers all that the request affects.
 func checkScope(c Caller, need Access, s State, method string, req proto.Message) error {
-	if need == anybody || strings.HasPrefix(method, "/grpc.") || c.hasRole(need, func(b forestall.RoleBinding) bool { return limitedRole{b, s, c.Datacenter}.covers(req) }) {
+	if need == noAuth || strings.HasPrefix(method, "/grpc.") || c.hasRole(need, func(b forestall.RoleBinding) bool { return limitedRole{b, s, c.Datacenter}.covers(req) }) {
 		return nil
 	}
 	call := strings.TrimSpace(path.Base(method) + " " + targetOf(req))

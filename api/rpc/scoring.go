@@ -35,6 +35,6 @@ func (s scoring) TrainModel(ctx context.Context, r *forestallpb.TrainModelReques
 }
 
 func (s scoring) UseModel(ctx context.Context, r *forestallpb.UseModelRequest) (*forestallpb.UseModelResponse, error) {
-	m, err := stand(ctx, r, s.backend.UseModel)
+	m, err := changeModelRole(ctx, r, s.backend.UseModel)
 	return &forestallpb.UseModelResponse{Model: m}, err
 }

@@ -110,7 +110,7 @@ func (s security) admitSignIn(redirect string) error {
 	case !s.signIns.Allow():
 		return fmt.Errorf("%w: too many sign-ins; retry shortly", forestall.ErrUnavailable)
 	}
-	return check(given("redirect_uri", redirect, "give a redirect URI that is registered with the issuer"), atMost("redirect_uri", redirect, maxOIDCText))
+	return check(requireField("redirect_uri", redirect, "give a redirect URI that is registered with the issuer"), atMost("redirect_uri", redirect, maxOIDCText))
 }
 
 func (s security) StartOIDC(ctx context.Context, r *forestallpb.StartOIDCRequest) (*forestallpb.StartOIDCResponse, error) {

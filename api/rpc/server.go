@@ -86,7 +86,7 @@ func New(cfg Config) (*grpc.Server, *health.Server) {
 		forestallpb.RegisterFederationServer(s, b.Federation())
 	}
 	if b, ok := cfg.Backend.(MoveBackend); ok {
-		forestallpb.RegisterEnvironmentMovesServer(s, moveService{mover: b.Moves(), abroad: i.abroad})
+		forestallpb.RegisterEnvironmentMovesServer(s, moveService{mover: b.Moves(), withHomeDatacenter: i.withHomeDatacenter})
 	}
 	if i.security != nil {
 		forestallpb.RegisterSecurityServer(s, newSecurity(cfg.Backend, i.security))
@@ -94,6 +94,6 @@ func New(cfg Config) (*grpc.Server, *health.Server) {
 	forestallpb.RegisterEnrollmentServer(s, enrollment{backend: cfg.Backend})
 	forestallpb.RegisterAgentLinkServer(s, agentLink{backend: cfg.Backend})
 	grpc_health_v1.RegisterHealthServer(s, h)
-	reflection.Register(s) // the table keeps strangers out
+	reflection.Register(s) // reflection requires viewer access; see rules
 	return s, h
 }

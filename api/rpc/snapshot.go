@@ -55,7 +55,7 @@ func (p *controlPlane) RestoreSnapshot(ctx context.Context, r *forestallpb.Resto
 	if err != nil {
 		return nil, err
 	}
-	if err := check(given("reason", w.Reason, "give a reason for the audit log")); err != nil {
+	if err := check(requireField("reason", w.Reason, "give a reason for the audit log")); err != nil {
 		return nil, err
 	}
 	s, changes, err := p.backend.RestoreSnapshot(ctx, w, r.GetId(), int(r.GetParts()), r.GetSha256())
@@ -86,7 +86,7 @@ func (p *controlPlane) AcceptGroup(ctx context.Context, r *forestallpb.AcceptGro
 func (p *controlPlane) WaiveNode(ctx context.Context, r *forestallpb.WaiveNodeRequest) (*forestallpb.WaiveNodeResponse, error) {
 	w, err := write(ctx, r)
 	if err == nil {
-		err = check(given("reason", w.Reason, "explain, for the audit log, why the node's resources can no longer run"))
+		err = check(requireField("reason", w.Reason, "explain, for the audit log, why the node's resources can no longer run"))
 	}
 	if err == nil {
 		err = p.backend.WaiveNode(ctx, w, forestall.NodeID(r.GetId()))

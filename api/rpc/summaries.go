@@ -66,7 +66,7 @@ func (c console) ListGroupSummaries(ctx context.Context, r *forestallpb.ListGrou
 		all = append(all, rank(s, view.live, g))
 	}
 	slices.SortFunc(all, func(a, b *rankedGroup) int {
-		return cmp.Or(cmp.Compare(b.risk(), a.risk()), cmp.Compare(badness(a.state), badness(b.state)), cmp.Compare(a.Spec.ID, b.Spec.ID))
+		return cmp.Or(cmp.Compare(b.risk(), a.risk()), cmp.Compare(stateRank(a.state), stateRank(b.state)), cmp.Compare(a.Spec.ID, b.Spec.ID))
 	})
 	out := &forestallpb.ListGroupSummariesResponse{Total: int32(len(all))}
 	for _, g := range all[min(offset, len(all)):min(offset+size, len(all))] {

@@ -17,15 +17,15 @@ import (
 	"github.com/forestall/forestall/api/forestallpb"
 )
 
-// given is an error unless value is there.
-func given(field, value, remedy string) error {
+// requireField returns a field error if value is empty.
+func requireField(field, value, remedy string) error {
 	if value == "" {
 		return &forestall.FieldError{Field: field, Remedy: remedy}
 	}
 	return nil
 }
 
-// check joins faults that are each about one field; nil when there are none.
+// check combines field errors. It returns nil if there are none.
 func check(errs ...error) error {
 	var all forestall.FieldErrors
 	for _, err := range errs {
@@ -48,11 +48,11 @@ func oneOf[T ~string](field string, value T, allowed ...T) error {
 	return &forestall.FieldError{Field: field, Value: string(value), Remedy: fmt.Sprintf("use one of %v", allowed)}
 }
 
-// write gathers what every change bears from its request, and refuses texts
-// that would bloat the log, and what this release would leave out.
+// write extracts the parameters common to all writes from a request. It rejects text that
+// would bloat the log, and fields that this release does not know.
 func write(ctx context.Context, r proto.Message) (Write, error) {
 	w := Write{Caller: CallerOf(ctx)}
-	if i, ok := r.(interface{ GetRequestId() string }); ok { // one without does no more when asked twice
+	if i, ok := r.(interface{ GetRequestId() string }); ok { // requests without this field are idempotent
 		w.RequestID = i.GetRequestId()
 	}
 	if e, ok := r.(interface{ GetEtag() uint64 }); ok {
@@ -67,16 +67,16 @@ func write(ctx context.Context, r proto.Message) (Write, error) {
 	if err := check(atMost("request_id", w.RequestID, maxRequestID), atMost("reason", w.Reason, maxReason), printable("reason", w.Reason)); err != nil {
 		return w, err
 	}
-	if err := understood(r.ProtoReflect()); err != nil {
+	if err := rejectUnknownFields(r.ProtoReflect()); err != nil {
 		return w, err
 	}
-	w.RequestID = bound(w, r)
+	w.RequestID = scopedRequestID(w, r)
 	return w, nil
 }
 
-// understood refuses fields of a later release, at any depth: their sender would take
-// for done what was never heard of here.
-func understood(m protoreflect.Message) error {
+// rejectUnknownFields rejects fields of a later release, at any depth. The client would
+// otherwise assume that they took effect.
+func rejectUnknownFields(m protoreflect.Message) error {
 	if n := len(m.GetUnknown()); n > 0 {
 		return &forestall.FieldError{Field: string(m.Descriptor().Name()), Value: fmt.Sprintf("%d bytes of unknown fields", n), Remedy: "the request is from a newer client; upgrade the servers first"}
 	}
@@ -86,24 +86,24 @@ func understood(m protoreflect.Message) error {
 		case f.Message() == nil, f.IsMap() && f.MapValue().Message() == nil:
 		case f.IsList():
 			for i := 0; i < v.List().Len() && err == nil; i++ {
-				err = understood(v.List().Get(i).Message())
+				err = rejectUnknownFields(v.List().Get(i).Message())
 			}
 		case f.IsMap():
 			v.Map().Range(func(_ protoreflect.MapKey, v protoreflect.Value) bool {
-				err = understood(v.Message())
+				err = rejectUnknownFields(v.Message())
 				return err == nil
 			})
 		default:
-			err = understood(v.Message())
+			err = rejectUnknownFields(v.Message())
 		}
 		return err == nil
 	})
 	return err
 }
 
-// bound ties a request id to who asks and what for: the same id with another
-// body, or of another caller, must not get the first one's answer for its own.
-func bound(w Write, m proto.Message) string {
+// scopedRequestID hashes the request ID together with the caller and the request. The same ID
+// with another body or caller must not return the first request's result.
+func scopedRequestID(w Write, m proto.Message) string {
 	if w.RequestID == "" {
 		return w.RequestID
 	}
@@ -196,8 +196,7 @@ func (p *controlPlane) ApplyGroup(ctx context.Context, r *forestallpb.ApplyGroup
 	return out, err
 }
 
-// dispositions are those of the API; a group with resources is not deleted
-// without a word about them.
+// dispositions maps the API's values. Without one, a group that has resources is not deleted.
 var dispositions = map[forestallpb.Disposition]forestall.Disposition{
 	forestallpb.Disposition_DISPOSITION_UNSPECIFIED:     forestall.Refuse,
 	forestallpb.Disposition_DISPOSITION_STOP:            forestall.Stop,
@@ -229,9 +228,9 @@ func (p *controlPlane) DeleteGroup(ctx context.Context, r *forestallpb.DeleteGro
 	return out, err
 }
 
-// named is an error when what was asked for names a resource that is none of the
-// group's: a name that nobody knows is no matter of a guard.
-func (p *controlPlane) named(ctx context.Context, ask Ask) error {
+// checkResourcesExist returns ErrUnknown if the request names a resource that is not in the
+// group. An unknown name must not be reported as a failed guard.
+func (p *controlPlane) checkResourcesExist(ctx context.Context, ask Ask) error {
 	s, err := p.backend.Read(ctx, Default)
 	if err != nil {
 		return err
@@ -257,13 +256,13 @@ func (p *controlPlane) StartOperation(ctx context.Context, r *forestallpb.StartO
 		AcceptDataLoss: r.GetAcceptDataLoss(), PoweredOff: forestall.NodeID(r.GetPoweredOff()), Node: forestall.NodeID(r.GetNode()), Signal: r.GetSignal(),
 	}
 	if err := check(
-		given("group", r.GetGroup(), "specify the group"),
-		given("reason", r.GetReason(), "give a reason for the audit log"),
+		requireField("group", r.GetGroup(), "specify the group"),
+		requireField("reason", r.GetReason(), "give a reason for the audit log"),
 		oneOf("kind", ask.Kind, forestall.PreProvision, forestall.Switchover, forestall.Failover, forestall.Failback,
 			forestall.Deprovision, forestall.Redirect, forestall.Drill, forestall.Restart, forestall.RollingRestart, forestall.Rollout, forestall.Migrate, forestall.Remedy),
 		remedyOptions(ask),
 		weights(&ask, r.GetWeights()),
-		alone(ask),
+		checkAlone(ask),
 		failoverOptions(ask),
 		vmDestination(ask),
 	); err != nil {
@@ -275,7 +274,7 @@ func (p *controlPlane) StartOperation(ctx context.Context, r *forestallpb.StartO
 	out := &forestallpb.StartOperationResponse{}
 	o, d, err := p.backend.StartOperation(ctx, w, ask)
 	if errors.Is(err, forestall.ErrRefused) || errors.Is(err, forestall.ErrBusy) {
-		if err := p.named(ctx, ask); err != nil {
+		if err := p.checkResourcesExist(ctx, ask); err != nil {
 			return nil, err
 		}
 		if w.ValidateOnly && d.Group != "" {
@@ -325,15 +324,15 @@ func failoverOptions(ask Ask) error {
 	return nil
 }
 
-// alone is a word about moves.
-func alone(ask Ask) error {
+// checkAlone rejects the option alone for operations that are not moves.
+func checkAlone(ask Ask) error {
 	if ask.Alone && ask.Kind != forestall.Switchover && ask.Kind != forestall.Failover && ask.Kind != forestall.Failback {
 		return &forestall.FieldError{Field: "alone", Value: "true", Remedy: "omit it; it applies only to a switchover, failover or failback"}
 	}
 	return nil
 }
 
-// rollout reads what one brings.
+// rollout validates the rollout options and stores the spec in ask.
 func rollout(ask *Ask, in *forestallpb.RolloutSpec) error {
 	switch {
 	case ask.Kind != forestall.Rollout && in != nil:
@@ -355,7 +354,8 @@ func rollout(ask *Ask, in *forestallpb.RolloutSpec) error {
 	return spec.Validate()
 }
 
-// weights reads those of a redirect: percent, and in all 100.
+// weights validates the percentages of a redirect, which must sum to 100, and stores them in
+// ask.
 func weights(ask *Ask, in map[string]int32) error {
 	if ask.Kind != forestall.Redirect {
 		if len(in) > 0 {
@@ -423,7 +423,7 @@ func (p *controlPlane) MarkOutcome(ctx context.Context, r *forestallpb.MarkOutco
 		return nil, err
 	}
 	label := forestall.OutcomeLabel(r.GetLabel())
-	if err := check(given("subject", r.GetSubject(), "specify the ID of an operation, a decision or a prediction (alarm)"), oneOf("label", label, forestall.Verified, forestall.Refuted, forestall.Censored)); err != nil {
+	if err := check(requireField("subject", r.GetSubject(), "specify the ID of an operation, a decision or a prediction (alarm)"), oneOf("label", label, forestall.Verified, forestall.Refuted, forestall.Censored)); err != nil {
 		return nil, err
 	}
 	subject, o, err := p.backend.MarkOutcome(ctx, w, r.GetSubject(), label)
@@ -434,7 +434,7 @@ func (p *controlPlane) MarkOutcome(ctx context.Context, r *forestallpb.MarkOutco
 	return &forestallpb.MarkOutcomeResponse{Subject: subject, Outcome: m}, err
 }
 
-// maxModel is how large the file of a model may be; ours has 180 KB.
+// maxModel is the size limit of a model file. The built-in one has 180 KB.
 const maxModel = 1 << 20
 
 func (p *controlPlane) AddModel(ctx context.Context, r *forestallpb.AddModelRequest) (*forestallpb.AddModelResponse, error) {
@@ -454,17 +454,17 @@ func (p *controlPlane) AddModel(ctx context.Context, r *forestallpb.AddModelRequ
 }
 
 func (p *controlPlane) PromoteModel(ctx context.Context, r *forestallpb.PromoteModelRequest) (*forestallpb.PromoteModelResponse, error) {
-	m, err := stand(ctx, r, p.backend.PromoteModel)
+	m, err := changeModelRole(ctx, r, p.backend.PromoteModel)
 	return &forestallpb.PromoteModelResponse{Model: m}, err
 }
 
 func (p *controlPlane) DemoteModel(ctx context.Context, r *forestallpb.DemoteModelRequest) (*forestallpb.DemoteModelResponse, error) {
-	m, err := stand(ctx, r, p.backend.DemoteModel)
+	m, err := changeModelRole(ctx, r, p.backend.DemoteModel)
 	return &forestallpb.DemoteModelResponse{Model: m}, err
 }
 
-// stand changes what a model has to say.
-func stand(ctx context.Context, r interface {
+// changeModelRole validates a request to promote, demote or use a model, and calls change.
+func changeModelRole(ctx context.Context, r interface {
 	proto.Message
 	GetVersion() string
 }, change func(context.Context, Write, string) (JudgedModel, error),
@@ -473,7 +473,7 @@ func stand(ctx context.Context, r interface {
 	if err != nil {
 		return nil, err
 	}
-	if err := check(given("version", r.GetVersion(), "specify a model")); err != nil {
+	if err := check(requireField("version", r.GetVersion(), "specify a model")); err != nil {
 		return nil, err
 	}
 	m, err := change(ctx, w, r.GetVersion())
@@ -494,7 +494,7 @@ func (p *controlPlane) RemoveNode(ctx context.Context, r *forestallpb.RemoveNode
 func (p *controlPlane) RemoveServer(ctx context.Context, r *forestallpb.RemoveServerRequest) (*forestallpb.RemoveServerResponse, error) {
 	w, err := write(ctx, r)
 	if err == nil {
-		err = given("id", r.GetId(), "specify the server")
+		err = requireField("id", r.GetId(), "specify the server")
 	}
 	if err == nil {
 		err = p.backend.RemoveServer(ctx, w, forestall.ServerID(r.GetId()))
@@ -511,8 +511,8 @@ func (p *controlPlane) TransferLeadership(ctx context.Context, r *forestallpb.Tr
 	return &forestallpb.TransferLeadershipResponse{Leader: string(to)}, err
 }
 
-// target checks mode and scope of a hold.
-func target(mode, scope, name string) error {
+// checkHoldTarget validates the mode and scope of a hold.
+func checkHoldTarget(mode, scope, name string) error {
 	errs := []error{
 		oneOf("mode", forestall.Mode(mode), forestall.Pause, forestall.Maintenance, forestall.Kill),
 		oneOf("scope", forestall.ScopeKind(scope), forestall.ScopeFleet, forestall.ScopeEnvironment, forestall.ScopeNode, forestall.ScopeGroup, forestall.ScopeResource),
@@ -531,10 +531,10 @@ func (p *controlPlane) SetHold(ctx context.Context, r *forestallpb.SetHoldReques
 	if err != nil {
 		return nil, err
 	}
-	if err := target(r.GetMode(), r.GetScope(), r.GetName()); err != nil {
+	if err := checkHoldTarget(r.GetMode(), r.GetScope(), r.GetName()); err != nil {
 		return nil, err
 	}
-	if err := given("reason", r.GetReason(), "give a reason for other operators and the audit log"); err != nil {
+	if err := requireField("reason", r.GetReason(), "give a reason for other operators and the audit log"); err != nil {
 		return nil, err
 	}
 	lasts := r.GetLasts().AsDuration()
@@ -554,7 +554,7 @@ func (p *controlPlane) SetHold(ctx context.Context, r *forestallpb.SetHoldReques
 func (p *controlPlane) LiftHold(ctx context.Context, r *forestallpb.LiftHoldRequest) (*forestallpb.LiftHoldResponse, error) {
 	w, err := write(ctx, r)
 	if err == nil {
-		err = target(r.GetMode(), r.GetScope(), r.GetName())
+		err = checkHoldTarget(r.GetMode(), r.GetScope(), r.GetName())
 	}
 	if err == nil {
 		err = p.backend.LiftHold(ctx, w, forestall.Mode(r.GetMode()), forestall.ScopeKind(r.GetScope()), r.GetName())
@@ -608,16 +608,16 @@ func (p *controlPlane) RevokeToken(ctx context.Context, r *forestallpb.RevokeTok
 	return &forestallpb.RevokeTokenResponse{}, err
 }
 
-// enrollment lets strangers in who hold a token.
+// enrollment issues certificates to clients that have a join token.
 type enrollment struct {
 	forestallpb.UnimplementedEnrollmentServer
 	backend Backend
 }
 
 func (e enrollment) Enroll(ctx context.Context, r *forestallpb.EnrollRequest) (*forestallpb.EnrollResponse, error) {
-	token := given("token", r.GetToken(), "give a join token: forestall token create")
+	token := requireField("token", r.GetToken(), "give a join token: forestall token create")
 	if role := CallerOf(ctx).Role; role == RoleAgent || role == RoleOperator {
-		token = nil // its certificate, which it renews, speaks for it
+		token = nil // a renewal is authenticated by the current certificate
 	}
 	if err := token; err != nil {
 		return nil, err
@@ -625,7 +625,7 @@ func (e enrollment) Enroll(ctx context.Context, r *forestallpb.EnrollRequest) (*
 	return e.backend.Enroll(ctx, CallerOf(ctx).From, r)
 }
 
-// agentLink hands agents over as they are: their certificate says which node.
+// agentLink passes agent calls to the backend. The node ID comes from the certificate.
 type agentLink struct {
 	forestallpb.UnimplementedAgentLinkServer
 	backend Backend
