@@ -45,7 +45,7 @@ func main() {
 	err := run(ctx, os.Args[1:])
 	var wrong usageError
 	switch {
-	case err == nil, errors.As(err, &wrong) && errors.Is(wrong.error, flag.ErrHelp): // which was shown
+	case err == nil, errors.As(err, &wrong) && errors.Is(wrong.error, flag.ErrHelp): // the help text was already printed
 	case errors.As(err, &wrong):
 		fmt.Fprintf(os.Stderr, "forestall-server: %v\n", err)
 		os.Exit(2)
@@ -55,7 +55,7 @@ func main() {
 	}
 }
 
-// usageError is the user's to mend.
+// usageError marks invalid arguments or configuration, which exit with code 2.
 type usageError struct{ error }
 
 func run(ctx context.Context, args []string) error {
@@ -69,7 +69,7 @@ func run(ctx context.Context, args []string) error {
 		return admin(args[1:])
 	}
 	if len(args) > 0 && args[0] == "recover" {
-		return recoverAlone(ctx, args[1:])
+		return recoverQuorum(ctx, args[1:])
 	}
 	if len(args) > 0 && (args[0] == "version" || args[0] == "-version") {
 		fmt.Println(version.String())
@@ -95,14 +95,14 @@ func run(ctx context.Context, args []string) error {
 		return nil
 	}
 	level := &slog.LevelVar{}
-	_ = level.UnmarshalText([]byte(cfg.LogLevel)) // checked
+	_ = level.UnmarshalText([]byte(cfg.LogLevel)) // validated by read
 	log := slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: level}))
 	ctx, cancel := context.WithCancel(ctx)
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
 		conf.Reload(ctx, func() (server.Config, error) { return read(*path) }, func(cfg server.Config) {
-			_ = level.UnmarshalText([]byte(cfg.LogLevel)) // checked
+			_ = level.UnmarshalText([]byte(cfg.LogLevel)) // validated by read
 			log.Info("log level reloaded; other configuration changes require a restart", "reason", cfg.LogLevel)
 		}, log)
 	}()
@@ -113,7 +113,7 @@ func run(ctx context.Context, args []string) error {
 	return server.Run(ctx, cfg, log, server.Parts{UI: ui.Files()})
 }
 
-// join gets a certificate where there is none yet.
+// join obtains a certificate if the server has none yet.
 func join(ctx context.Context, cfg server.Config) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
@@ -128,8 +128,9 @@ func read(path string) (server.Config, error) {
 	return cfg, conf.Within(path, cfg.Check())
 }
 
-// recoverAlone is the step that a person takes when most servers are gone for good.
-func recoverAlone(ctx context.Context, args []string) error {
+// recoverQuorum implements the recover subcommand, which an operator runs after the permanent
+// loss of a majority of servers.
+func recoverQuorum(ctx context.Context, args []string) error {
 	fs := flag.NewFlagSet("forestall-server recover", flag.ContinueOnError)
 	path := fs.String("config", "", "configuration file of the surviving server, which must be stopped")
 	lost := fs.String("lost", "", "comma-separated IDs of all other servers, which must be permanently lost")
@@ -175,7 +176,8 @@ func initTrust(args []string) error {
 	return nil
 }
 
-// admin is how who made the cluster comes in again when the certificate is over or lost.
+// admin issues a new certificate for the initial admin, whose previous one has expired or was
+// lost.
 func admin(args []string) error {
 	fs := flag.NewFlagSet("forestall-server admin", flag.ContinueOnError)
 	path := fs.String("config", "", "configuration file of the local server, which may be running")
