@@ -69,8 +69,8 @@ type sink struct {
 	cause   forestall.CauseClass
 }
 
-// blame sets the cause class of the next sample.
-func (s *sink) blame(c forestall.CauseClass) *sink {
+// withCause sets the cause class of the next sample.
+func (s *sink) withCause(c forestall.CauseClass) *sink {
 	s.cause = c
 	return s
 }

@@ -15,42 +15,42 @@ import (
 	"github.com/forestall/forestall/internal/db/pglogin"
 )
 
-// database watches a PostgreSQL server by one query a second on one connection
-// that it keeps, so that it still sees when nobody else gets in. The role needs
-// pg_monitor and is no superuser. What the server does not tell is absent.
+// database samples a PostgreSQL server with one query per second. It keeps its connection, so
+// that it still works at max_connections. The role needs pg_monitor, not superuser. Statistics
+// that the server does not provide are omitted.
 type database struct {
 	opener  pglogin.Opener
 	login   pglogin.Login
 	address string
-	slow    time.Duration // a statement past it is slow: the callers' time limit
+	slow    time.Duration // caller_timeout; longer statements count as slow
 
 	conn      *pgx.Conn
 	retry     retry
 	sequences sequences
 
-	now      *state // of the newest answer; nil when there was none
-	at       time.Time
-	transact floatCounter
-	synced   floatCounter // seconds
-	syncs    floatCounter
-	archive  floatCounter
-	writes   floatCounter
-	usual    usual // share of what the open sessions can write that is written
+	now        *state // result of the latest query; nil if it failed
+	at         time.Time
+	transact   floatCounter
+	synced     floatCounter // seconds
+	syncs      floatCounter
+	archive    floatCounter
+	writes     floatCounter
+	commitLoad slowBaseline // write rate as a share of what the open sessions can commit
 }
 
-// usual is what a value has been for as long as it is known, and later for the last
-// hours: what grows within minutes does not get usual.
-type usual struct{ mean, n float64 }
+// slowBaseline is the mean of all values at first, then a moving average over about two hours.
+// Growth within minutes hardly moves it.
+type slowBaseline struct{ mean, n float64 }
 
-// seen adds the value of a second, and returns what is usual.
-func (u *usual) seen(v float64) float64 {
+// observe adds one second's value and returns the baseline.
+func (u *slowBaseline) observe(v float64) float64 {
 	u.n = min(u.n+1, 2*3600)
 	u.mean += (v - u.mean) / u.n
 	return u.mean
 }
 
-// state is one answer. A pointer is nil where the server does not know or the
-// role may not.
+// state is the result of stateQuery. A pointer is nil if the value is undefined or not visible
+// to the role.
 type state struct {
 	Standby, Sees          bool // Sees: the role may see the sessions of others
 	Room                   float64
@@ -58,19 +58,19 @@ type state struct {
 	BlockedFor, Oldest     float64  // seconds
 	Slow, Awaiting         float64  // sessions: slow; waiting for a standby
 	Flushing               float64  // 1 while a checkpoint waits for its files to be on disk
-	Transactions, Writes   float64  // ended; that wrote
+	Transactions, Writes   float64  // counters of finished transactions and of write transactions
 	Age, Multis            *float64 // transactions since the oldest frozen one
-	Held                   *float64 // bytes of log that slots keep
-	Idle                   *float64 // of them, slots that nobody uses
-	Keep                   *float64 // bytes: what slots may keep; -1: all
-	SyncTime, Syncs        float64  // of the log: seconds, if track_wal_io_timing is on; how often
-	Failed                 *float64 // by the archiver
-	Behind, BehindFor      *float64 // of a standby that receives: bytes, seconds
+	Held                   *float64 // bytes of WAL retained by replication slots
+	Idle                   *float64 // number of inactive slots
+	Keep                   *float64 // max_slot_wal_keep_size in bytes; -1 means unlimited
+	SyncTime, Syncs        float64  // total seconds (with track_wal_io_timing) and number of WAL syncs
+	Failed                 *float64 // failed attempts of the archiver
+	Behind, BehindFor      *float64 // replay lag of a streaming standby, in bytes and seconds
 }
 
-// stopsAt is the age at which PostgreSQL takes no more transactions: 3 million
-// before the wraparound at 2^31 (access/transam/varsup.c).
-const stopsAt = 1<<31 - 1 - 3_000_000
+// xidStopAge is the age at which PostgreSQL stops assigning transaction IDs: 3 million before
+// the wraparound at 2^31 (access/transam/varsup.c).
+const xidStopAge = 1<<31 - 1 - 3_000_000
 
 // stateQuery reads shared memory and one small catalog. In order of state's fields.
 const stateQuery = `SELECT pg_is_in_recovery(), pg_has_role(current_user, 'pg_read_all_stats', 'USAGE'),
@@ -118,7 +118,7 @@ func newDatabase(spec forestall.GroupSpec, address string) *database {
 func (d *database) Report(spec forestall.GroupSpec, dir string) Report {
 	var s sink
 	d.report(spec.Postgres, dir, &s)
-	logDisk(dir, &s)
+	reportWALDisk(dir, &s)
 	return Report{s.samples, s.watched}
 }
 
@@ -149,7 +149,7 @@ func (d *database) disconnect() {
 func (d *database) Query(ctx context.Context, now time.Time) error {
 	d.now = nil
 	return d.retry.attempt(ctx, now, d.address, func(ctx context.Context) error {
-		s, err := d.look(ctx)
+		s, err := d.queryState(ctx)
 		if err != nil {
 			d.disconnect()
 			return err
@@ -162,10 +162,10 @@ func (d *database) Query(ctx context.Context, now time.Time) error {
 	})
 }
 
-func (d *database) look(ctx context.Context) (*state, error) {
+func (d *database) queryState(ctx context.Context) (*state, error) {
 	if d.conn == nil {
 		c, err := d.opener.Open(ctx, d.login, d.address, "forestall-telemetry", map[string]string{
-			"statement_timeout": strconv.FormatInt(askTimeout.Milliseconds(), 10), "default_transaction_read_only": "on",
+			"statement_timeout": strconv.FormatInt(queryTimeout.Milliseconds(), 10), "default_transaction_read_only": "on",
 		})
 		if err != nil {
 			return nil, err
@@ -179,8 +179,8 @@ func (d *database) look(ctx context.Context) (*state, error) {
 	return &s, err
 }
 
-// report adds what the newest answer says. data is the data directory, empty
-// where it is not known.
+// report adds the series of the latest query. data is the data directory, or empty if it is
+// unknown.
 func (d *database) report(spec *forestall.PostgresSpec, data string, s *sink) {
 	n := d.now
 	if n == nil {
@@ -189,7 +189,7 @@ func (d *database) report(spec *forestall.PostgresSpec, data string, s *sink) {
 	if rate, ok := d.transact.rate(n.Transactions, d.at); ok {
 		s.add("transactions.rate", rate, 0, "per_second", roleRequests)
 	}
-	if n.Sees { // else the sessions of others are counted and not seen
+	if n.Sees { // otherwise the state of other sessions is hidden
 		d.sessions(n, s)
 	} else {
 		s.note(seriesClients, forestall.NotWatched, "other sessions are not visible; run GRANT pg_monitor TO "+d.login.User)
@@ -203,40 +203,39 @@ func (d *database) report(spec *forestall.PostgresSpec, data string, s *sink) {
 		}
 		return
 	}
-	// It is in the data, which every standby has too: to move changes nothing.
+	// Every standby has the same transaction ID age, so a move would not help.
 	if n.Age != nil && n.Multis != nil {
-		s.blame(forestall.CauseWorkload).add("xid.age", *n.Age, stopsAt, "count", roleUsage)
-		s.blame(forestall.CauseWorkload).add("xid.multis", *n.Multis, stopsAt, "count", roleUsage)
+		s.withCause(forestall.CauseWorkload).add("xid.age", *n.Age, xidStopAge, "count", roleUsage)
+		s.withCause(forestall.CauseWorkload).add("xid.multis", *n.Multis, xidStopAge, "count", roleUsage)
 	}
-	d.log(n, data, s)
+	d.reportWAL(n, data, s)
 	d.sequences.report(d.login.User, s)
 }
 
-// sessions reports who is in, and what they wait for. When most of them neither
-// run nor wait for the machine they are idle or wait for each other, which they
-// would do elsewhere too.
+// sessions adds the session counts and waits. If most sessions are idle or wait for locks, the
+// cause is the workload, because they would do the same on another host.
 func (d *database) sessions(n *state, s *sink) {
 	cause := forestall.CauseClass("")
 	if n.Busy < n.Clients/2 {
 		cause = forestall.CauseWorkload
 	}
-	// One more than the others: ourselves.
-	s.blame(cause).add(seriesClients, n.Clients+1, n.Room, "count", roleUsage)
-	s.blame(forestall.CauseWorkload).add("connections.blocked", n.Blocked, n.Room, "count", roleUsage)
-	s.blame(forestall.CauseWorkload).add("connections.blocked_for", n.BlockedFor, 0, "seconds", "")
-	s.blame(forestall.CauseWorkload).add("transactions.oldest", n.Oldest, 0, "seconds", "")
+	// Add the telemetry connection, which the query excludes.
+	s.withCause(cause).add(seriesClients, n.Clients+1, n.Room, "count", roleUsage)
+	s.withCause(forestall.CauseWorkload).add("connections.blocked", n.Blocked, n.Room, "count", roleUsage)
+	s.withCause(forestall.CauseWorkload).add("connections.blocked_for", n.BlockedFor, 0, "seconds", "")
+	s.withCause(forestall.CauseWorkload).add("transactions.oldest", n.Oldest, 0, "seconds", "")
 	s.add("transactions.slow", n.Slow, 0, "count", "")
 	s.add("transactions.await_standby", n.Awaiting, 0, "count", "")
 	s.add("stall.checkpoint", min(n.Flushing, 1), 0, "ratio", roleStall)
 }
 
-// log reports what becomes of the write-ahead log.
-func (d *database) log(n *state, data string, s *sink) {
+// reportWAL adds the series for WAL syncs, archiving and replication slots.
+func (d *database) reportWAL(n *state, data string, s *sink) {
 	took, known := d.synced.rate(n.SyncTime, d.at)
 	writes, _ := d.writes.rate(n.Writes, d.at)
 	if syncs, ok := d.syncs.rate(n.Syncs, d.at); ok && known && took > 0 && syncs > 0 {
-		// What every commit waits for.
-		s.add("commit.sync", took/syncs, d.bears(n, writes, took/syncs), "seconds", roleLatency)
+		// Every commit waits for a sync.
+		s.add("commit.sync", took/syncs, d.syncLatencyLimit(n, writes, took/syncs), "seconds", roleLatency)
 	}
 	if n.Failed != nil {
 		before := d.archive.last
@@ -247,8 +246,8 @@ func (d *database) log(n *state, data string, s *sink) {
 	if n.Held == nil || n.Keep == nil {
 		return
 	}
-	// Where what slots may keep fits on the disk the server drops a slot at that
-	// bound, and lives. Else the disk is what ends it.
+	// If max_slot_wal_keep_size fits on the disk, the server invalidates a slot at that size and
+	// keeps running. Otherwise the free disk space is the limit.
 	limit := 0.0
 	if _, free, err := space(filepath.Join(data, "pg_wal")); data != "" && err == nil && (*n.Keep < 0 || *n.Keep > *n.Held+free) {
 		limit = *n.Held + free
@@ -259,30 +258,30 @@ func (d *database) log(n *state, data string, s *sink) {
 	}
 }
 
-// bears is how long a sync of the log may take at most, in seconds: a commit waits for
-// up to two, the one under way and its own, so the sessions that are open carry the
-// writes a second that come only below it (Little 1961); beyond it callers queue, until
-// their time limit. Callers who write as fast as they are answered are there always, on
-// the best disk too: for them only the time limit is one.
-func (d *database) bears(n *state, writes, sync float64) float64 {
+// syncLatencyLimit returns the longest sustainable WAL sync, in seconds. A commit waits for up
+// to two syncs: the one in progress and its own. Above the limit, the open sessions cannot
+// sustain the write rate (Little 1961), and clients queue until they time out. Closed-loop
+// clients always saturate their sessions, even on the fastest disk, so only caller_timeout
+// applies to them.
+func (d *database) syncLatencyLimit(n *state, writes, sync float64) float64 {
 	limit := d.slow.Seconds()
 	if !n.Sees || n.Clients == 0 || writes == 0 {
 		return limit
 	}
 	carried := n.Clients / (2 * writes)
-	if d.usual.seen(sync/carried) > atCapacity {
+	if d.commitLoad.observe(sync/carried) > atCapacity {
 		return limit
 	}
-	return min(limit, max(carried, harmless.Seconds()))
+	return min(limit, max(carried, minSyncLimit.Seconds()))
 }
 
 const (
-	atCapacity = 0.5
-	harmless   = 20 * time.Millisecond // a disk at which nobody complains
+	atCapacity   = 0.5
+	minSyncLimit = 20 * time.Millisecond // a sync latency that is always acceptable
 )
 
-// logDisk reports the filesystem of pg_wal where it is not that of the data.
-func logDisk(data string, s *sink) {
+// reportWALDisk adds the usage of pg_wal's file system, if it differs from that of the data.
+func reportWALDisk(data string, s *sink) {
 	var at, of unix.Stat_t
 	wal := filepath.Join(data, "pg_wal")
 	if unix.Stat(wal, &at) != nil || unix.Stat(data, &of) != nil || at.Dev == of.Dev {

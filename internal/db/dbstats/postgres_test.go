@@ -22,8 +22,8 @@ func databaseOf(s *pgtest.Server) *database {
 	return newDatabase(spec, s.Address)
 }
 
-// told asks once and gives the series.
-func told(t *testing.T, d *database, data string, now time.Time) map[string]float64 {
+// querySeries runs one query and returns the series.
+func querySeries(t *testing.T, d *database, data string, now time.Time) map[string]float64 {
 	t.Helper()
 	if err := d.Query(t.Context(), now); err != nil {
 		t.Fatal(err)
@@ -33,16 +33,16 @@ func told(t *testing.T, d *database, data string, now time.Time) map[string]floa
 	return values(s.samples)
 }
 
-func TestAServerTellsHowItIsAndHidesWhatTheRoleMayNotSee(t *testing.T) {
+func TestPostgresReportsOnlySeriesVisibleToRole(t *testing.T) {
 	s := pgtest.New(t, 0, "track_wal_io_timing = on", "fsync = on")
 	d := databaseOf(s)
 	defer d.Close()
-	told(t, d, s.Dir, noon)
+	querySeries(t, d, s.Dir, noon)
 	s.SQL(t, "CREATE TABLE t AS SELECT 1")
 	var got map[string]float64
-	for at := noon; got["commit.sync"] == 0; { // the server adds its figures up now and then
+	for at := noon; got["commit.sync"] == 0; { // the server updates its statistics only periodically
 		at = at.Add(time.Second)
-		got = told(t, d, s.Dir, at)
+		got = querySeries(t, d, s.Dir, at)
 	}
 	for _, series := range []string{
 		"transactions.rate", "transactions.oldest", "transactions.slow", "transactions.await_standby", "connections.used", "connections.blocked",
@@ -62,8 +62,8 @@ func TestAServerTellsHowItIsAndHidesWhatTheRoleMayNotSee(t *testing.T) {
 	}
 
 	s.SQL(t, "REVOKE pg_monitor FROM forestall")
-	d.Close() // rights of a session last
-	less := told(t, d, s.Dir, noon.Add(2*time.Second))
+	d.Close() // an open session keeps its privileges
+	less := querySeries(t, d, s.Dir, noon.Add(2*time.Second))
 	if _, ok := less["connections.used"]; ok || less["xid.age"] <= 0 {
 		t.Errorf("without pg_monitor: %v", less)
 	}
@@ -81,11 +81,11 @@ func TestAServerTellsHowItIsAndHidesWhatTheRoleMayNotSee(t *testing.T) {
 	var bounded sink
 	d.report(&forestall.PostgresSpec{}, s.Dir, &bounded)
 	if held := find(t, bounded.samples, "disk.held_by_slots"); held.Limit != 0 {
-		t.Errorf("a slot is dropped at its bound, and the server lives: %+v", held)
+		t.Errorf("got a limit although max_slot_wal_keep_size fits on the disk: %+v", held)
 	}
 }
 
-func TestASyncMayTakeAsLongAsTheSessionsCarryTheWrites(t *testing.T) {
+func TestSyncLatencyLimitDependsOnSessionsAndWriteRate(t *testing.T) {
 	const minute = 60
 	for _, c := range []struct {
 		name            string
@@ -94,69 +94,69 @@ func TestASyncMayTakeAsLongAsTheSessionsCarryTheWrites(t *testing.T) {
 		blind           bool
 		want            float64
 	}{
-		{"20 sessions carry 200 writes a second up to 50 ms", 20, 200, 0.001, 0.03, false, 0.05},
-		{"callers who write as fast as they are answered", 20, 10_000, 0.001, 0.01, false, 5},
+		{"20 sessions sustain 200 writes a second up to 50 ms", 20, 200, 0.001, 0.03, false, 0.05},
+		{"closed-loop clients", 20, 10_000, 0.001, 0.01, false, 5},
 		{"the same on a slow disk", 20, 400, 0.025, 0.05, false, 5},
 		{"few writes", 20, 1, 0.001, 0.03, false, 5},
-		{"nobody complains of 20 ms", 2, 100, 0.001, 0.015, false, 0.02},
+		{"the limit is at least 20 ms", 2, 100, 0.001, 0.015, false, 0.02},
 		{"a role that sees no sessions", 20, 200, 0.001, 0.03, true, 5},
 		{"no writes", 20, 0, 0.001, 0.03, false, 5},
 		{"no sessions", 0, 3, 0.001, 0.03, false, 5},
 	} {
 		d := &database{slow: 5 * time.Second}
 		for range minute {
-			d.bears(&state{Clients: c.clients, Sees: true}, c.writes, c.usually)
+			d.syncLatencyLimit(&state{Clients: c.clients, Sees: true}, c.writes, c.usually)
 		}
-		if got := d.bears(&state{Clients: c.clients, Sees: !c.blind}, c.writes, c.now); math.Abs(got-c.want) > 1e-9 {
+		if got := d.syncLatencyLimit(&state{Clients: c.clients, Sees: !c.blind}, c.writes, c.now); math.Abs(got-c.want) > 1e-9 {
 			t.Errorf("%s: %g s, want %g", c.name, got, c.want)
 		}
 	}
 }
 
-func TestAServerThatDoesNotAnswerIsAskedEverMoreSeldom(t *testing.T) {
+func TestQueriesBackOffWhileServerHangs(t *testing.T) {
 	s := pgtest.New(t, 0)
 	d := databaseOf(s)
 	defer d.Close()
-	told(t, d, s.Dir, noon)
+	querySeries(t, d, s.Dir, noon)
 	if err := s.Signal(syscall.SIGSTOP); err != nil {
 		t.Fatal(err)
 	}
-	told(t, d, s.Dir, noon) // our session is its own process
-	pglogin.Close(d.conn)   // and is lost
+	querySeries(t, d, s.Dir, noon) // the existing backend still responds
+	pglogin.Close(d.conn)          // force a reconnection
 	asked := 0
 	for second := range 100 {
 		err := d.Query(t.Context(), noon.Add(time.Duration(second)*time.Second))
 		if err == nil || d.now != nil {
-			t.Fatal("an answer of a server whose postmaster is stopped")
+			t.Fatal("a query succeeded while the postmaster was stopped")
 		}
 		if !errors.Is(err, errLater) {
 			asked++
 		}
 	}
 	if asked != 8 { // at 0, 1, 3, 7, 15, 31, 61, 91
-		t.Errorf("asked %d times in 100 s", asked)
+		t.Errorf("queried %d times in 100 s", asked)
 	}
 	var silent sink
 	d.report(&forestall.PostgresSpec{}, s.Dir, &silent)
 	if len(silent.samples) != 0 {
-		t.Errorf("it says %v", silent.samples)
+		t.Errorf("got samples without a response: %v", silent.samples)
 	}
 	if err := s.Signal(syscall.SIGCONT); err != nil {
 		t.Fatal(err)
 	}
-	if got := told(t, d, s.Dir, noon.Add(time.Hour)); got["xid.age"] <= 0 {
+	if got := querySeries(t, d, s.Dir, noon.Add(time.Hour)); got["xid.age"] <= 0 {
 		t.Errorf("%v", got)
 	}
 }
 
-func TestTheLogsOwnDiskIsASeriesOfItsOwn(t *testing.T) {
+func TestSeparateWALDiskGetsOwnSeries(t *testing.T) {
 	data := t.TempDir()
 	wal := filepath.Join(data, "pg_wal")
 	if err := os.Mkdir(wal, 0o700); err != nil {
 		t.Fatal(err)
 	}
 	var same sink
-	if logDisk(data, &same); len(same.samples) != 0 {
+	if reportWALDisk(data, &same); len(same.samples) != 0 {
 		t.Errorf("one disk for both: %v", same.samples)
 	}
 	if err := syscall.Mount("forestall", wal, "tmpfs", 0, "size=8m"); err != nil {
@@ -171,14 +171,14 @@ func TestTheLogsOwnDiskIsASeriesOfItsOwn(t *testing.T) {
 		t.Fatal(err)
 	}
 	var own sink
-	logDisk(data, &own)
+	reportWALDisk(data, &own)
 	if got := find(t, own.samples, "disk.log_used"); got.Value != 2<<20 || got.Limit != 8<<20 || got.Role != roleUsage {
 		t.Errorf("%+v", got)
 	}
 }
 
-// BenchmarkDatabase is one second's look at a server with 100 sessions: the
-// CPU time of ours, and of the server's process that answers.
+// BenchmarkDatabase measures one query against a server with 100 sessions. It reports the CPU
+// time of the client and of the backend.
 func BenchmarkDatabase(b *testing.B) {
 	s := pgtest.New(b, 0, "max_connections = 120")
 	for range 100 {
@@ -207,7 +207,7 @@ func BenchmarkDatabase(b *testing.B) {
 	b.ReportMetric((ran(b, backend)-theirs)/float64(b.N), "server-us/op")
 }
 
-// cpu is what this process used, in microseconds.
+// cpu returns the CPU time of this process in microseconds.
 func cpu(b *testing.B) float64 {
 	var u syscall.Rusage
 	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &u); err != nil {
@@ -216,7 +216,7 @@ func cpu(b *testing.B) float64 {
 	return float64(u.Utime.Nano()+u.Stime.Nano()) / 1000
 }
 
-// ran is how long a process ran, in microseconds.
+// ran returns the run time in a schedstat file, in microseconds.
 func ran(b *testing.B, file string) float64 {
 	text, err := os.ReadFile(file)
 	if err != nil {

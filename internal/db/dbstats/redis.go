@@ -109,7 +109,7 @@ func (r *redis) number(field string) float64 {
 func (r *redis) Report(forestall.GroupSpec, string) Report {
 	var s sink
 	if limit := r.number("maxclients"); limit > 0 {
-		s.blame(forestall.CauseWorkload).add(seriesClients, r.number("connected_clients")+r.number("connected_slaves"), limit, "count", roleUsage)
+		s.withCause(forestall.CauseWorkload).add(seriesClients, r.number("connected_clients")+r.number("connected_slaves"), limit, "count", roleUsage)
 		s.note(seriesClients, forestall.Watched, fmt.Sprintf("limit %.0f (maxclients)", limit))
 	}
 	r.reportMemory(&s)
@@ -141,7 +141,7 @@ func (r *redis) reportMemory(s *sink) {
 	if r.rejecting && used >= nearlyFull*limit {
 		used = max(used, limit)
 	}
-	s.blame(forestall.CauseWorkload).add(seriesMaxMemory, used, limit, "bytes", roleUsage)
+	s.withCause(forestall.CauseWorkload).add(seriesMaxMemory, used, limit, "bytes", roleUsage)
 	s.note(seriesMaxMemory, forestall.Watched, detail)
 }
 

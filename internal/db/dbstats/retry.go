@@ -8,9 +8,9 @@ import (
 )
 
 const (
-	askTimeout = 500 * time.Millisecond
-	firstWait  = time.Second
-	longest    = 30 * time.Second
+	queryTimeout = 500 * time.Millisecond
+	firstWait    = time.Second
+	maxWait      = 30 * time.Second
 )
 
 // errLater means that no query was sent, because the previous one failed.
@@ -28,14 +28,14 @@ func (r *retry) attempt(ctx context.Context, now time.Time, address string, quer
 	if now.Before(r.at) {
 		return fmt.Errorf("%w; %w", r.err, errLater)
 	}
-	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
 	err := query(ctx)
 	if err == nil {
 		*r = retry{}
 		return nil
 	}
-	r.wait = min(max(2*r.wait, firstWait), longest)
+	r.wait = min(max(2*r.wait, firstWait), maxWait)
 	r.at, r.err = now.Add(r.wait), fmt.Errorf("query the statistics of the server at %s: %w", address, err)
 	return r.err
 }

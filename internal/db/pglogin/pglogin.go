@@ -39,16 +39,16 @@ type Login struct {
 // ErrSecret means that the password could not be read, so no connection was attempted.
 var ErrSecret = errors.New("the password is unavailable")
 
-// keptFor is how long the output of a password command is cached. Probes connect every
+// passwordCacheTTL is how long the output of a password command is cached. Probes connect every
 // second, which would overload a secret store. A password file is read every time.
-const keptFor = time.Minute
+const passwordCacheTTL = time.Minute
 
 // Opener opens connections and caches the output of password commands. The zero value
 // is ready to use and safe for concurrent use.
 type Opener struct {
-	mu      sync.Mutex // guards printed
-	printed map[string]secret
-	running singleflight.Group
+	mu        sync.Mutex // guards passwords
+	passwords map[string]secret
+	running   singleflight.Group
 }
 
 type secret struct {
@@ -107,23 +107,23 @@ func (l Login) Config(name string) (*pgx.ConnConfig, error) {
 		// An operator's write freeze must not fail a probe or a promotion.
 		"default_transaction_read_only": "off",
 	}
-	cfg.DefaultQueryExecMode = pgx.QueryExecModeSimpleProtocol // one round trip, and nothing prepared to be lost
+	cfg.DefaultQueryExecMode = pgx.QueryExecModeSimpleProtocol // one round trip, and no prepared statements to invalidate
 	if l.SSLMode == "prefer" {
 		cfg.TLSConfig, cfg.Fallbacks, cfg.DialFunc = nil, nil, preferTLS(cfg.DialFunc)
 	}
 	return cfg, nil
 }
 
-// preferTLS asks the server for encryption, and goes on without where it has none
-// (PostgreSQL 15, 55.2.10). pgx by itself would then connect once more, and the
-// server begin another process: what is done each second must not cost that.
+// preferTLS requests TLS, and continues on the same connection without it if the server
+// declines (PostgreSQL 15, 55.2.10). pgx would reconnect instead, and the server would fork
+// another backend. That is too expensive for a probe that runs every second.
 func preferTLS(dial pgconn.DialFunc) pgconn.DialFunc {
 	return func(ctx context.Context, network, address string) (net.Conn, error) {
 		c, err := dial(ctx, network, address)
 		if err != nil {
 			return nil, err
 		}
-		stop := context.AfterFunc(ctx, func() { c.SetDeadline(time.Now()) }) //nolint:errcheck // closed already
+		stop := context.AfterFunc(ctx, func() { c.SetDeadline(time.Now()) })
 		defer stop()
 		answer := make([]byte, 1)
 		if _, err = c.Write([]byte{0, 0, 0, 8, 4, 210, 22, 47}); err == nil { // SSLRequest
@@ -131,7 +131,7 @@ func preferTLS(dial pgconn.DialFunc) pgconn.DialFunc {
 		}
 		switch {
 		case err == nil && answer[0] == 'S':
-			return tls.Client(c, &tls.Config{InsecureSkipVerify: true}), nil // by what it is called, prefer verifies nobody
+			return tls.Client(c, &tls.Config{InsecureSkipVerify: true}), nil // sslmode=prefer does not verify the server
 		case err == nil && answer[0] == 'N':
 			return c, nil
 		case err == nil:
@@ -145,7 +145,7 @@ func preferTLS(dial pgconn.DialFunc) pgconn.DialFunc {
 func Close(c *pgx.Conn) {
 	ctx, cancel := context.WithTimeout(context.Background(), 100*time.Millisecond)
 	defer cancel()
-	c.Close(ctx) //nolint:errcheck // nothing is outstanding on it
+	c.Close(ctx)
 }
 
 // Code returns the SQLSTATE in err, or "" if err did not come from the server.
@@ -175,7 +175,7 @@ func (o *Opener) Password(ctx context.Context, l Login) (string, error) {
 		}
 		return oneLine(l, b)
 	case len(l.PasswordCommand) > 0:
-		return o.ask(ctx, l)
+		return o.commandPassword(ctx, l)
 	}
 	return "", fmt.Errorf("%w: set password_file or password_command for role %s", ErrSecret, l.User)
 }
@@ -186,14 +186,14 @@ func key(l Login) string { return strings.Join(append([]string{l.User}, l.Passwo
 // deadline, so that a later call can use the output of a slow command.
 const commandTimeout = 30 * time.Second
 
-// ask returns the cached output of the password command. An expired password stays in
+// commandPassword returns the cached output of the password command. An expired password stays in
 // use while the command runs again in the background, or if it fails.
-func (o *Opener) ask(ctx context.Context, l Login) (string, error) {
+func (o *Opener) commandPassword(ctx context.Context, l Login) (string, error) {
 	o.mu.Lock()
-	cached := o.printed[key(l)]
-	expired := time.Since(cached.at) >= keptFor
+	cached := o.passwords[key(l)]
+	expired := time.Since(cached.at) >= passwordCacheTTL
 	if cached.word != "" && expired {
-		o.printed[key(l)] = secret{cached.word, time.Now()} // one refresh per period
+		o.passwords[key(l)] = secret{cached.word, time.Now()} // one refresh per period
 	}
 	o.mu.Unlock()
 	if !expired {
@@ -227,18 +227,18 @@ func (o *Opener) runCommand(ctx context.Context, l Login) (string, error) {
 	}
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if o.printed == nil {
-		o.printed = map[string]secret{}
+	if o.passwords == nil {
+		o.passwords = map[string]secret{}
 	}
-	o.printed[key(l)] = secret{word, time.Now()}
+	o.passwords[key(l)] = secret{word, time.Now()}
 	return word, nil
 }
 
-// forget drops what a command printed: the server did not take it.
+// forget drops a cached password after the server has rejected it.
 func (o *Opener) forget(l Login) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	delete(o.printed, key(l))
+	delete(o.passwords, key(l))
 }
 
 func oneLine(l Login, out []byte) (string, error) {

@@ -14,7 +14,7 @@ import (
 	"time"
 )
 
-func TestAPasswordIsOneLineFromAFileOrACommandAndIsNeverTold(t *testing.T) {
+func TestPasswordIsValidatedAndNeverInErrors(t *testing.T) {
 	dir := t.TempDir()
 	file := func(name, text string) string {
 		path := filepath.Join(dir, name)
@@ -33,8 +33,8 @@ func TestAPasswordIsOneLineFromAFileOrACommandAndIsNeverTold(t *testing.T) {
 		"two lines":          {Login{PasswordFile: file("two", "s3cret\ns3cret\n")}, ""},
 		"not ASCII":          {Login{PasswordFile: file("utf8", "s3cret\xc3\xa9\n")}, ""},
 		"a command":          {Login{PasswordCommand: []string{"/bin/echo", "s3cret"}}, "s3cret"},
-		"one that fails":     {Login{PasswordCommand: []string{"/bin/sh", "-c", "echo s3cret; exit 1"}}, ""},
-		"neither of the two": {Login{}, ""},
+		"a failing command":  {Login{PasswordCommand: []string{"/bin/sh", "-c", "echo s3cret; exit 1"}}, ""},
+		"no file or command": {Login{}, ""},
 	} {
 		t.Run(name, func(t *testing.T) {
 			var o Opener
@@ -43,13 +43,13 @@ func TestAPasswordIsOneLineFromAFileOrACommandAndIsNeverTold(t *testing.T) {
 				t.Errorf("%q %v", got, err)
 			}
 			if err != nil && strings.Contains(err.Error(), "s3cret") {
-				t.Errorf("it tells: %v", err)
+				t.Errorf("the error contains the password: %v", err)
 			}
 		})
 	}
 }
 
-func TestNothingOfTheEnvironmentIsInAConnection(t *testing.T) {
+func TestConfigIgnoresPGEnvironmentVariables(t *testing.T) {
 	for name, value := range map[string]string{
 		"PGHOST": "elsewhere", "PGPASSWORD": "theirs", "PGOPTIONS": "-c work_mem=1", "PGAPPNAME": "theirs", "PGUSER": "theirs",
 		"PGDATABASE": "theirs", "PGSSLMODE": "require", "PGCONNECT_TIMEOUT": "77", "PGTARGETSESSIONATTRS": "read-only",
@@ -66,7 +66,7 @@ func TestNothingOfTheEnvironmentIsInAConnection(t *testing.T) {
 	}
 }
 
-func TestWhatACommandPrintedIsKeptUntilTheServerRefusesIt(t *testing.T) {
+func TestCommandPasswordIsCachedUntilRejected(t *testing.T) {
 	count := filepath.Join(t.TempDir(), "count")
 	l := Login{User: "forestall", PasswordCommand: []string{"/bin/sh", "-c", "echo x >> " + count + "; wc -l < " + count}}
 	var o Opener
@@ -82,8 +82,8 @@ func TestWhatACommandPrintedIsKeptUntilTheServerRefusesIt(t *testing.T) {
 	ask("2")
 }
 
-// The server is one that says it is starting up, with and without encryption.
-func TestPreferTakesOneConnectionWhateverTheServerCan(t *testing.T) {
+// The fake server reports that it is starting up, once with and once without TLS.
+func TestSSLModePreferUsesOneConnection(t *testing.T) {
 	keys := httptest.NewTLSServer(nil)
 	defer keys.Close()
 	for _, can := range []byte("SN") {
@@ -91,7 +91,7 @@ func TestPreferTakesOneConnectionWhateverTheServerCan(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		defer l.Close() //nolint:errcheck // a test's
+		defer l.Close()
 		accepted := make(chan int, 1)
 		go func() {
 			n := 0
@@ -102,14 +102,14 @@ func TestPreferTakesOneConnectionWhateverTheServerCan(t *testing.T) {
 					return
 				}
 				n++
-				io.ReadFull(c, make([]byte, 8)) //nolint:errcheck // the next line tells
-				c.Write([]byte{can})            //nolint:errcheck // as above
+				io.ReadFull(c, make([]byte, 8))
+				c.Write([]byte{can})
 				if can == 'S' {
 					c = tls.Server(c, keys.TLS)
 				}
-				c.Read(make([]byte, 1024))                                                          //nolint:errcheck // as above
-				c.Write(append([]byte{'E', 0, 0, 0, 4 + 7 + 7 + 1}, "SFATAL\x00C57P03\x00\x00"...)) //nolint:errcheck // as above
-				c.Close()                                                                           //nolint:errcheck // as above
+				c.Read(make([]byte, 1024))
+				c.Write(append([]byte{'E', 0, 0, 0, 4 + 7 + 7 + 1}, "SFATAL\x00C57P03\x00\x00"...))
+				c.Close()
 			}
 		}()
 		var o Opener
@@ -117,7 +117,7 @@ func TestPreferTakesOneConnectionWhateverTheServerCan(t *testing.T) {
 		if Code(err) != "57P03" {
 			t.Errorf("%c: %v", can, err)
 		}
-		l.Close() //nolint:errcheck // it stops accepting
+		l.Close()
 		if n := <-accepted; n != 1 {
 			t.Errorf("%c: %d connections", can, n)
 		}
@@ -141,7 +141,7 @@ func TestPasswordCommandOutlivesTheCallersDeadline(t *testing.T) {
 		t.Fatalf("got %q, %v; want the output of the first run", word, err)
 	}
 
-	o.printed[key(l)] = secret{word, time.Now().Add(-keptFor)}
+	o.passwords[key(l)] = secret{word, time.Now().Add(-passwordCacheTTL)}
 	if word, err := impatient(); word != "1" || err != nil {
 		t.Errorf("during a refresh: got %q, %v; want the cached password", word, err)
 	}

@@ -76,7 +76,7 @@ func Dial(ctx context.Context, address, user, password string) (*Conn, error) {
 }
 
 // Close ends the connection.
-func (c *Conn) Close() { c.c.Close() } //nolint:errcheck // nothing is outstanding
+func (c *Conn) Close() { c.c.Close() }
 
 // Do sends one command and reads its reply: string, int64, nil or []any of
 // those. An Error inside an array is an element of it.
@@ -85,7 +85,7 @@ func (c *Conn) Do(ctx context.Context, args ...string) (any, error) {
 	if err := c.c.SetDeadline(time.Time{}); err != nil {
 		return nil, err
 	}
-	stop := context.AfterFunc(ctx, func() { c.c.SetDeadline(past) }) //nolint:errcheck // closed: it ends anyway
+	stop := context.AfterFunc(ctx, func() { c.c.SetDeadline(past) })
 	defer stop()
 	b := fmt.Appendf(nil, "*%d\r\n", len(args))
 	for _, a := range args {
@@ -95,14 +95,14 @@ func (c *Conn) Do(ctx context.Context, args ...string) (any, error) {
 	var v any
 	if err == nil {
 		v, err = Read(c.r)
-	} else if errors.Is(err, syscall.EPIPE) { // the server may have said why it closed the connection
+	} else if errors.Is(err, syscall.EPIPE) { // the server may have sent an error before it closed the connection
 		if last, _ := Read(c.r); last == ErrMaxClients {
 			v, err = last, nil
 		}
 	}
 	if err == nil {
 		if e, is := v.(Error); is {
-			return nil, fmt.Errorf("%s: %w", args[0], e) // no argument is told: it may be a secret
+			return nil, fmt.Errorf("%s: %w", args[0], e) // omit the arguments, which may be secret
 		}
 		return v, nil
 	}
@@ -154,7 +154,7 @@ func read(r *bufio.Reader, depth int) (any, error) {
 	case n == -1 && (kind == '$' || kind == '*'):
 		return nil, nil
 	case kind == '$' && n >= 0 && n <= maxBulk:
-		var b strings.Builder // grows with what comes, not with what is claimed
+		var b strings.Builder // grows with the received data, not with the declared length
 		if _, err := io.CopyN(&b, r, n); err != nil {
 			return nil, err
 		}
