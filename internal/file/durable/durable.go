@@ -10,8 +10,8 @@ import (
 	"path/filepath"
 )
 
-// suffix marks what was not put in place yet. It is always the same, so that a
-// crash leaves at most one such file, which the next write takes over.
+// suffix marks the temporary file. It is constant, so a crash leaves at most one such file,
+// which the next write reuses.
 const suffix = ".new"
 
 // WriteFile atomically replaces path with data and sets its mode to exactly perm. It
@@ -41,13 +41,13 @@ func Remove(path string) error {
 	return nil
 }
 
-// stage puts data on disk under a name that nobody reads.
+// stage writes data to a temporary file and syncs it.
 func stage(name string, data []byte, perm os.FileMode) error {
 	f, err := os.OpenFile(name, os.O_CREATE|os.O_WRONLY|os.O_TRUNC, perm)
 	if err != nil {
 		return err
 	}
-	err = f.Chmod(perm) // before the content: the umask, or a leftover, may have another mode
+	err = f.Chmod(perm) // before writing, because the umask or a leftover file may give another mode
 	if err == nil {
 		_, err = f.Write(data)
 	}
@@ -60,8 +60,8 @@ func stage(name string, data []byte, perm os.FileMode) error {
 	return nil
 }
 
-// syncDir puts the directory's entries on disk: without it a power cut may undo
-// a rename (fsync(2)).
+// syncDir syncs a directory's entries. Without it, a power failure may undo a rename
+// (fsync(2)).
 func syncDir(dir string) error {
 	d, err := os.Open(dir)
 	if err != nil {

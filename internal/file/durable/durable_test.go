@@ -30,7 +30,7 @@ func names(t *testing.T, dir string) (out []string) {
 	return out
 }
 
-func TestAFileIsReplacedWithContentAndMode(t *testing.T) {
+func TestWriteFileReplacesContentAndMode(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "f")
 	for _, c := range []struct {
 		data string
@@ -51,12 +51,12 @@ func TestAFileIsReplacedWithContentAndMode(t *testing.T) {
 	}
 }
 
-func TestACrashBeforeTheRenameLeavesTheOldFileAndTheNextWriteTakesOver(t *testing.T) {
+func TestCrashBeforeRenameKeepsOldFile(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "f")
 	if err := WriteFile(path, []byte("old"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	// All that WriteFile does before the rename; the rest never came.
+	// Simulate a crash of WriteFile just before the rename.
 	if err := stage(path+suffix, []byte("never in force, and long"), 0o644); err != nil {
 		t.Fatal(err)
 	}
@@ -77,13 +77,13 @@ func TestACrashBeforeTheRenameLeavesTheOldFileAndTheNextWriteTakesOver(t *testin
 	}
 }
 
-func TestAWriterKilledAtAnyMomentLeavesAWholeFile(t *testing.T) {
+func TestKilledWriterLeavesCompleteFile(t *testing.T) {
 	if path := os.Getenv("DURABLE_TEST_PATH"); path != "" {
 		for b := byte('a'); ; b = 'a' + (b-'a'+1)%26 {
 			if err := WriteFile(path, bytes.Repeat([]byte{b}, 64<<10), 0o600); err != nil {
 				t.Fatal(err)
 			}
-			os.Stdout.Write([]byte{'.'}) //nolint:errcheck // SIGPIPE ends us when nobody reads any more
+			os.Stdout.Write([]byte{'.'})
 		}
 	}
 	path := filepath.Join(t.TempDir(), "f")
@@ -91,7 +91,7 @@ func TestAWriterKilledAtAnyMomentLeavesAWholeFile(t *testing.T) {
 		t.Fatal(err)
 	}
 	for i := range 5 {
-		c := exec.Command(os.Args[0], "-test.run=^TestAWriterKilledAtAnyMomentLeavesAWholeFile$")
+		c := exec.Command(os.Args[0], "-test.run=^TestKilledWriterLeavesCompleteFile$")
 		c.Env = append(os.Environ(), "DURABLE_TEST_PATH="+path)
 		out, err := c.StdoutPipe()
 		if err != nil {
@@ -100,13 +100,13 @@ func TestAWriterKilledAtAnyMomentLeavesAWholeFile(t *testing.T) {
 		if err := c.Start(); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := io.ReadFull(out, make([]byte, 1+i)); err != nil { // it is at work
+		if _, err := io.ReadFull(out, make([]byte, 1+i)); err != nil { // wait until the child is writing
 			t.Fatal(err)
 		}
 		if err := c.Process.Kill(); err != nil {
 			t.Fatal(err)
 		}
-		c.Wait() //nolint:errcheck // it was killed
+		c.Wait()
 		got := content(t, path)
 		if len(got) != 64<<10 || got != string(bytes.Repeat([]byte{got[0]}, len(got))) {
 			t.Fatalf("kill %d left %d bytes that are not of one write", i, len(got))
@@ -114,17 +114,17 @@ func TestAWriterKilledAtAnyMomentLeavesAWholeFile(t *testing.T) {
 	}
 }
 
-func TestAFailedWriteLeavesTheOldFileAndNothingElse(t *testing.T) {
+func TestFailedWriteKeepsOldFileAndCleansUp(t *testing.T) {
 	dir := t.TempDir()
 	if err := WriteFile(filepath.Join(dir, "missing", "f"), []byte("x"), 0o600); err == nil {
-		t.Error("a directory that is not there was no error")
+		t.Error("no error for a missing directory")
 	}
 	path := filepath.Join(dir, "f")
-	if err := os.MkdirAll(filepath.Join(path, "full"), 0o700); err != nil { // no file can take its place
+	if err := os.MkdirAll(filepath.Join(path, "full"), 0o700); err != nil { // a rename cannot replace a non-empty directory
 		t.Fatal(err)
 	}
 	if err := WriteFile(path, []byte("x"), 0o600); err == nil {
-		t.Error("a rename that cannot be done was no error")
+		t.Error("no error for a failed rename")
 	}
 	if n := names(t, dir); len(n) != 1 {
 		t.Errorf("left behind: %v", n)
@@ -133,18 +133,18 @@ func TestAFailedWriteLeavesTheOldFileAndNothingElse(t *testing.T) {
 	if err := WriteFile(old, []byte("old"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if err := os.Mkdir(old+suffix, 0o700); err != nil { // nothing can be staged
+	if err := os.Mkdir(old+suffix, 0o700); err != nil { // makes the temporary file unwritable
 		t.Fatal(err)
 	}
 	if err := WriteFile(old, []byte("new"), 0o600); err == nil {
-		t.Error("a file that cannot be staged was no error")
+		t.Error("no error for an unwritable temporary file")
 	}
 	if got := content(t, old); got != "old" {
 		t.Errorf("a write that failed left %q", got)
 	}
 }
 
-func TestRemoveTakesTheLeftoverToo(t *testing.T) {
+func TestRemoveDeletesTemporaryFile(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "f")
 	for _, p := range []string{path, path + suffix} {
 		if err := os.WriteFile(p, nil, 0o600); err != nil {

@@ -10,7 +10,7 @@ import (
 // ErrDamaged is returned by Unseal on a checksum mismatch.
 var ErrDamaged = errors.New("damaged on disk: checksum mismatch")
 
-// sealSize is 32 bits, as blanks and tabs, and a newline.
+// sealSize is the length of the checksum: 32 bits encoded as spaces and tabs, and a newline.
 const sealSize = 33
 
 // Seal appends a checksum to data. The checksum is encoded as white space, so that jq
@@ -34,7 +34,7 @@ func Unseal(data []byte) ([]byte, error) {
 			blank++
 		}
 	}
-	if blank < sealSize-1 { // a seal in which a bit flipped is one still
+	if blank < sealSize-1 { // a checksum with one corrupt byte is still recognized
 		return data, nil
 	}
 	if !bytes.Equal(Seal(body), data) {

@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-func TestASealMissesNoBitAndIsStillJSON(t *testing.T) {
+func TestChecksumDetectsEveryBitFlipAndKeepsJSONValid(t *testing.T) {
 	const text = `{"epoch": 12}`
 	sealed := Seal([]byte(text))
 	if b, err := Unseal(sealed); err != nil || string(b) != text {
@@ -18,7 +18,7 @@ func TestASealMissesNoBitAndIsStillJSON(t *testing.T) {
 		t.Errorf("as JSON: %+v, %v", v, err)
 	}
 	if b, err := Unseal([]byte(text)); err != nil || string(b) != text {
-		t.Errorf("without a seal: %q, %v", b, err)
+		t.Errorf("without a checksum: %q, %v", b, err)
 	}
 	for bit := range 8 * len(sealed) {
 		sealed[bit/8] ^= 1 << (bit % 8)
@@ -29,7 +29,7 @@ func TestASealMissesNoBitAndIsStillJSON(t *testing.T) {
 	}
 }
 
-func FuzzWhatIsReadWasSealedAsItIsOrNotAtAll(f *testing.F) {
+func FuzzUnsealReturnsOnlyVerifiedOrUnchangedData(f *testing.F) {
 	f.Add(Seal([]byte(`{"epoch": 12}`)))
 	f.Add(Seal(nil))
 	f.Add([]byte("[]\n"))
