@@ -31,7 +31,7 @@ type Proc struct {
 	Kernel               bool   // true for kernel threads
 }
 
-// buffers are for what is read of one process after another.
+// buffers holds reusable buffers for reading /proc files.
 var buffers = sync.Pool{New: func() any { return new([4 << 10]byte) }}
 
 // Look returns the process with the given PID, or false if there is none.
@@ -41,14 +41,15 @@ func Look(pid int) (Proc, bool) {
 	return parse(b[:read(pid, "stat", b[:])])
 }
 
-// read reads the beginning of a file of a process, and returns how much. Clients
-// wait while a process set is seen to be empty, so it makes no system call too many.
+// read reads the start of a /proc/PID file and returns the number of bytes. It avoids
+// unnecessary system calls, because clients wait while a stop verifies that no process is
+// left.
 func read(pid int, name string, into []byte) int {
 	fd, err := unix.Open("/proc/"+strconv.Itoa(pid)+"/"+name, unix.O_RDONLY|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return 0
 	}
-	defer unix.Close(fd) //nolint:errcheck // only read
+	defer unix.Close(fd)
 	n, err := unix.Read(fd, into)
 	if err != nil {
 		return 0
@@ -86,7 +87,7 @@ func parse(b []byte) (Proc, bool) {
 	return p, fields >= 20
 }
 
-// field takes what stands n fields after the command's name.
+// field parses the nth field after the command name.
 func (p *Proc) field(n int, f []byte) (err error) {
 	switch n {
 	case 1:
@@ -129,7 +130,7 @@ func Find(ours func(Proc) bool) ([]Proc, error) {
 	if err != nil {
 		return nil, err
 	}
-	defer dir.Close() //nolint:errcheck // only read
+	defer dir.Close()
 	names, err := dir.Readdirnames(-1)
 	if err != nil {
 		return nil, err
@@ -148,8 +149,9 @@ func Find(ours func(Proc) bool) ([]Proc, error) {
 	return out, nil
 }
 
-// kernelThreads are the numbers of those that kthreadd, always process 2, has just now:
-// on a big host most of all processes. None in a container, which does not see them.
+// kernelThreads returns the PIDs of the current children of kthreadd, which is always process
+// 2. On a large host they are most of the processes. In a container they are not visible, and
+// the result is empty.
 func kernelThreads() map[string]bool {
 	const kthreadd = 2
 	if p, ok := Look(kthreadd); !ok || !p.Kernel {
@@ -173,8 +175,8 @@ func (p Proc) Bears(settings ...string) bool {
 	b := buffers.Get().(*[4 << 10]byte)
 	defer buffers.Put(b)
 	env := b[:read(p.PID, "environ", b[:])]
-	if len(env) == len(b) { // there is more
-		env, _ = os.ReadFile(fmt.Sprintf("/proc/%d/environ", p.PID)) //nolint:errcheck // it has ended: no setting is left
+	if len(env) == len(b) { // the environment may exceed the buffer
+		env, _ = os.ReadFile(fmt.Sprintf("/proc/%d/environ", p.PID))
 	}
 	for setting := range bytes.SplitSeq(env, []byte{0}) {
 		if slices.ContainsFunc(settings, func(s string) bool { return s == string(setting) }) {
@@ -213,7 +215,7 @@ func Resolved(path string) string {
 func (p Proc) Signal(sig syscall.Signal) error {
 	fd, err := unix.PidfdOpen(p.PID, 0)
 	if err == nil {
-		defer unix.Close(fd) //nolint:errcheck // nothing was written
+		defer unix.Close(fd)
 		if !p.Alive() {
 			return nil
 		}
@@ -252,7 +254,7 @@ func (p Proc) Ended(ctx context.Context) error {
 		return err
 	}
 	f := os.NewFile(uintptr(fd), "pidfd")
-	defer f.Close() //nolint:errcheck // nothing was written
+	defer f.Close()
 	if !p.Alive() {
 		return nil
 	}
@@ -261,7 +263,7 @@ func (p Proc) Ended(ctx context.Context) error {
 		return err
 	}
 	past := time.Unix(1, 0)
-	defer context.AfterFunc(ctx, func() { f.SetReadDeadline(past) })() //nolint:errcheck // closed: the wait is over anyway
+	defer context.AfterFunc(ctx, func() { f.SetReadDeadline(past) })()
 	err = conn.Read(func(fd uintptr) bool {
 		poll := []unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}
 		n, err := unix.Poll(poll, 0)

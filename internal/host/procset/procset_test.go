@@ -13,7 +13,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-func TestTheCommandNameCannotForgeAProcess(t *testing.T) {
+func TestCommandNameCannotForgeStatFields(t *testing.T) {
 	want := Proc{PID: 42, Parent: 7, Session: 41, State: 'S', Threads: 9, Start: 123456, CPU: 11}
 	rapid.Check(t, func(t *rapid.T) {
 		comm := rapid.StringMatching(`[ -~]{0,15}`).Draw(t, "comm")
@@ -29,7 +29,7 @@ func TestTheCommandNameCannotForgeAProcess(t *testing.T) {
 	}
 }
 
-func TestKillEndsStoppedProcessesTooAndReapSaysHow(t *testing.T) {
+func TestKillEndsStoppedProcessAndReapReportsSignal(t *testing.T) {
 	mark := "PROCSET_TEST=" + t.TempDir()
 	cmd := exec.Command("sleep", "600")
 	cmd.Env = append(os.Environ(), mark)
@@ -39,7 +39,7 @@ func TestKillEndsStoppedProcessesTooAndReapSaysHow(t *testing.T) {
 	}
 	find := func() ([]Proc, error) { return Find(func(p Proc) bool { return p.Bears(mark) }) }
 	set, err := find()
-	for err == nil && len(set) == 0 { // for a moment inside its execve a process shows no environment
+	for err == nil && len(set) == 0 { // the environment is briefly empty during execve
 		set, err = find()
 	}
 	if err != nil || len(set) != 1 || set[0].PID != cmd.Process.Pid || set[0].Directory() != Resolved(cmd.Dir) {
@@ -63,7 +63,7 @@ func TestKillEndsStoppedProcessesTooAndReapSaysHow(t *testing.T) {
 		t.Errorf("%q", how)
 	}
 	again := set[0]
-	again.PID, again.Start = os.Getpid(), again.Start+1 // another process's number
+	again.PID, again.Start = os.Getpid(), again.Start+1 // simulate PID reuse
 	if err := again.Signal(syscall.SIGKILL); err != nil {
 		t.Error(err)
 	}
