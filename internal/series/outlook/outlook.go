@@ -109,7 +109,7 @@ func (t *Tracker) compute(v view) Forecast {
 		}
 	}
 	for _, c := range v.cycles {
-		// Where the level wanders, a higher one says little about the next peak.
+		// If the level wanders, a higher level is weak evidence about the next peak.
 		if f, ok := v.passage(trend{}, c.peaks(v, 0), limit+2*c.wander); ok && f.Period != 0 {
 			f.Confidence = peakConfidence
 			all = append(all, f)

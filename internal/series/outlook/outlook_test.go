@@ -60,7 +60,7 @@ func play(s shape, step int64, hours float64, visit func(t *Tracker, now int64, 
 
 func hour(at int64) float64 { return float64(at-epoch) / 3600 }
 
-func TestSlowFailureIsDatedInAdvanceAtAnyStep(t *testing.T) {
+func TestSlowFailureIsForecastAtAnySamplingInterval(t *testing.T) {
 	for name, c := range map[string]struct {
 		shape shape
 		lead  float64 // hours ahead at which the forecast is checked
@@ -161,7 +161,7 @@ func TestForecastEndsWhenTheProblemIsFixed(t *testing.T) {
 	}
 }
 
-func TestDoubtAboutARise(t *testing.T) {
+func TestEarlierHarmlessRisesDiscountForecast(t *testing.T) {
 	dump := constant(54).plus(job(24, constant(31)))
 	for name, c := range map[string]struct {
 		shape    shape

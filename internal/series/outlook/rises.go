@@ -93,8 +93,8 @@ func (r rise) covers(at int64) bool {
 	return since <= r.ended-r.began+2*sameTime
 }
 
-// asSteepAs returns the rises that climbed at a third of slope or more. A log that is rotated in time
-// at its usual rate says nothing about much faster growth.
+// asSteepAs returns the rises that climbed at a third of slope or more. A log that is rotated
+// in time at its normal rate is no evidence that much faster growth is harmless.
 func (r rises) asSteepAs(slope float64) rises {
 	return slices.DeleteFunc(slices.Clone(r), func(p rise) bool { return p.slope < slope/3 })
 }

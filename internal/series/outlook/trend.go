@@ -70,7 +70,8 @@ func (v view) trends() (all []trend) {
 			if t.size = s.size; !t.fit(s.fewest, min(leastRise*v.limit, max(v.limit-v.value, 0.05*leastRise*v.limit)/10)) {
 				continue
 			}
-			// A peak that stays away looks like a drop, and its end like growth.
+			// A missing daily peak looks like a drop in the adjusted series, and its end looks like
+			// growth.
 			raw := blocks[len(blocks)-len(t.blocks):]
 			if !t.adjusted || float64(raw[len(raw)-1].Low-raw[0].Low) > 0.3*t.growth(t.lasted()) && !collected(raw) {
 				all = append(all, t)
