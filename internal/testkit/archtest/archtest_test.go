@@ -21,7 +21,7 @@ import (
 
 const root = "../../.."
 
-func TestTheModuleKeepsItsTable(t *testing.T) {
+func TestModuleFollowsArchitectureRules(t *testing.T) {
 	noticeNewFiles(t)
 	for _, p := range list(t, "-e", "./...") {
 		pkg := relative(p.ImportPath)
@@ -31,7 +31,7 @@ func TestTheModuleKeepsItsTable(t *testing.T) {
 		fset := token.NewFileSet()
 		files := parse(t, fset, p)
 		if undocumented(files) {
-			t.Errorf("%s: no file says what the package is for and what it refuses to do: add a package comment", pkg)
+			t.Errorf("%s: missing package comment; describe the package's purpose and what it does not do", pkg)
 		}
 		if slices.ContainsFunc(pure, func(pattern string) bool { return matches(pattern, pkg) }) {
 			for _, fault := range impurities(fset, files) {
@@ -41,7 +41,7 @@ func TestTheModuleKeepsItsTable(t *testing.T) {
 	}
 }
 
-func TestNoMapOrderShowsInWhatServersMustAgreeOn(t *testing.T) {
+func TestDeterministicPackagesDoNotRangeOverMaps(t *testing.T) {
 	var patterns []string
 	for _, pkg := range steady {
 		patterns = append(patterns, "./"+pkg)
@@ -59,7 +59,7 @@ func TestNoMapOrderShowsInWhatServersMustAgreeOn(t *testing.T) {
 	}
 }
 
-func TestRowsAllowWhatTheySayAndNothingElse(t *testing.T) {
+func TestImportRulesAllowOnlyListedImports(t *testing.T) {
 	for _, c := range []struct {
 		pkg, imports string
 		ok           bool
@@ -156,7 +156,7 @@ func TestRowsAllowWhatTheySayAndNothingElse(t *testing.T) {
 	}
 }
 
-func TestEveryRowHasAReasonAndIsSeenToRefuse(t *testing.T) {
+func TestEveryImportRuleHasReasonAndIsEnforced(t *testing.T) {
 	for i, r := range table {
 		if r.why == "" {
 			t.Errorf("row %q has no reason", r.from)
@@ -167,19 +167,19 @@ func TestEveryRowHasAReasonAndIsSeenToRefuse(t *testing.T) {
 		}
 		faults := checkImports(table, pkg, []string{module + "/cmd/planted"})
 		if len(faults) != 1 || !strings.Contains(faults[0], r.why) {
-			t.Errorf("row %q: nobody may import cmd, but got %q", r.from, faults)
+			t.Errorf("row %q: no package may import cmd, but got %q", r.from, faults)
 		}
 	}
 }
 
-func TestAPackageWithoutARowIsToldToAddOne(t *testing.T) {
+func TestPackageWithoutImportRuleIsReported(t *testing.T) {
 	faults := checkImports(table, "planted", nil)
 	if len(faults) != 1 || !strings.Contains(faults[0], "add a row") {
 		t.Errorf("got %q", faults)
 	}
 }
 
-func TestPlantedImpuritiesAreFound(t *testing.T) {
+func TestPurityCheckDetectsViolations(t *testing.T) {
 	const other = "package p\n\nvar elsewhere int\n"
 	for _, c := range []struct {
 		name, src string
@@ -192,9 +192,9 @@ func TestPlantedImpuritiesAreFound(t *testing.T) {
 		{"sleep", `import "time"; func f() { time.Sleep(1) }`, "time.Sleep"},
 		{"time as a value", `import "time"; func f(t, u time.Time) bool { return t.After(u) }`, ""},
 		{"a variable called time", `import _ "time"; func f(time struct{ Now int }) int { return time.Now }`, ""},
-		{"global dice", `import "math/rand"; func f() int { return rand.Intn(6) }`, "math/rand.Intn"},
-		{"global dice of v2", `import "math/rand/v2"; func f() int { return rand.N(6) }`, "math/rand/v2.N"},
-		{"seeded dice", `import "math/rand/v2"; func f(seed uint64) int { return rand.New(rand.NewPCG(seed, 0)).IntN(6) }`, ""},
+		{"global rand", `import "math/rand"; func f() int { return rand.Intn(6) }`, "math/rand.Intn"},
+		{"global rand v2", `import "math/rand/v2"; func f() int { return rand.N(6) }`, "math/rand/v2.N"},
+		{"seeded rand", `import "math/rand/v2"; func f(seed uint64) int { return rand.New(rand.NewPCG(seed, 0)).IntN(6) }`, ""},
 		{"entropy", `import _ "crypto/rand"`, "crypto/rand"},
 		{"environment", `import "os"; var home = os.Getenv("HOME")`, "imports os:"},
 		{"process", `import _ "os/exec"`, "os/exec"},
@@ -220,7 +220,7 @@ func TestPlantedImpuritiesAreFound(t *testing.T) {
 	}
 }
 
-func TestPlantedMapLoopsAreFound(t *testing.T) {
+func TestMapRangeCheckDetectsViolations(t *testing.T) {
 	packages := list(t, "-export", "-deps", "maps", "slices")
 	for _, c := range []struct{ name, src, want string }{
 		{"map", `type set map[int]bool; func f(m set) { for range m {} }`, "loops over a map"},
@@ -236,7 +236,7 @@ func TestPlantedMapLoopsAreFound(t *testing.T) {
 	}
 }
 
-func TestAPackageSaysWhatItIsFor(t *testing.T) {
+func TestMissingPackageCommentIsDetected(t *testing.T) {
 	for _, c := range []struct {
 		name  string
 		files []string
@@ -270,13 +270,13 @@ func expect(t *testing.T, faults []string, part string) {
 	}
 }
 
-// goPackage is what `go list` tells of a package, tests left out.
+// goPackage is the output of `go list` for a package, without its tests.
 type goPackage struct {
 	ImportPath, Dir, Export string
 	GoFiles, Imports        []string
 }
 
-// list asks the go command for packages, from the root of the module.
+// list runs `go list` in the root of the module.
 func list(t *testing.T, args ...string) []goPackage {
 	t.Helper()
 	cmd := exec.Command("go", append([]string{"list", "-json=ImportPath,Dir,Export,GoFiles,Imports"}, args...)...)
@@ -339,9 +339,9 @@ func check(t *testing.T, fset *token.FileSet, path string, files []*ast.File, pa
 	return info
 }
 
-// noticeNewFiles opens every directory of the module. The go command runs a
-// cached test again when a file or directory that the test opened has changed,
-// but knows nothing of what `go list` opened.
+// noticeNewFiles opens every directory of the module, so that a new file invalidates the
+// cached test result. The test cache tracks the files that the test opens, but not those that
+// `go list` opens.
 func noticeNewFiles(t *testing.T) {
 	t.Helper()
 	err := filepath.WalkDir(root, func(path string, d fs.DirEntry, err error) error {

@@ -14,8 +14,8 @@ import (
 // module is the import path of the module under test.
 const module = "github.com/forestall/forestall"
 
-// checkImports says what is wrong with the package pkg (relative to the module,
-// "." for its root) importing imports, given as import paths.
+// checkImports returns the import rule violations of pkg, which is relative to the module ("."
+// for its root). imports holds full import paths.
 func checkImports(table []row, pkg string, imports []string) []string {
 	i := slices.IndexFunc(table, func(r row) bool { return matches(r.from, pkg) })
 	if i < 0 {
@@ -57,7 +57,7 @@ func matches(pattern, pkg string) bool {
 	}
 	ok, err := path.Match(pattern, pkg)
 	if err != nil {
-		panic(fmt.Sprintf("archtest: pattern %q: %v", pattern, err)) // the table is ours
+		panic(fmt.Sprintf("archtest: pattern %q: %v", pattern, err)) // an invalid pattern is a bug in the table
 	}
 	return ok
 }

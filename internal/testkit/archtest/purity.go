@@ -11,20 +11,19 @@ import (
 	"strings"
 )
 
-// clock and dice name the functions that make an answer depend on more than the
-// arguments. Of math/rand only what draws from the hidden global source counts:
-// a generator made from a given seed is an argument.
+// clock and globalRandFuncs list the functions that make a result depend on more than its
+// arguments. Only the math/rand functions that use the global source count. A seeded generator
+// is allowed.
 var (
-	clock = []string{"Now", "Since", "Until", "Sleep", "After", "AfterFunc", "Tick", "NewTicker", "NewTimer"}
-	dice  = []string{
+	clock           = []string{"Now", "Since", "Until", "Sleep", "After", "AfterFunc", "Tick", "NewTicker", "NewTimer"}
+	globalRandFuncs = []string{
 		"ExpFloat64", "Float32", "Float64", "Int", "Int31", "Int31n", "Int32", "Int32N", "Int63", "Int63n", "Int64", "Int64N",
 		"IntN", "Intn", "N", "NormFloat64", "Perm", "Read", "Seed", "Shuffle", "Uint", "Uint32", "Uint32N", "Uint64", "Uint64N", "UintN",
 	}
 )
 
-// impurities says what makes the package of files depend on, or change, more
-// than its arguments. It reads syntax only, so it can be evaded by someone who
-// wants to; it is there for those who forget. Generated files are left out.
+// impurities returns the purity violations in a package's files. It checks only syntax, so it
+// catches mistakes but not deliberate evasion. It skips generated files.
 func impurities(fset *token.FileSet, files []*ast.File) []string {
 	globals := packageVars(files)
 	var faults []string
@@ -38,7 +37,7 @@ func impurities(fset *token.FileSet, files []*ast.File) []string {
 		names := map[string]string{} // of imports in this file -> import path
 		for _, s := range f.Imports {
 			imp, _ := strconv.Unquote(s.Path.Value) // the parser has checked it
-			if touchesTheWorld(imp) {
+			if isIOPackage(imp) {
 				fault(s, "imports %s: a pure package must not do I/O; let its caller do it and pass the result", imp)
 			}
 			names[importName(s, imp)] = imp
@@ -49,7 +48,7 @@ func impurities(fset *token.FileSet, files []*ast.File) []string {
 				switch imp := importOf(n.X, names); {
 				case imp == "time" && slices.Contains(clock, n.Sel.Name):
 					fault(n, "uses time.%s: a pure package must take the time as an argument", n.Sel.Name)
-				case strings.HasPrefix(imp, "math/rand") && slices.Contains(dice, n.Sel.Name):
+				case strings.HasPrefix(imp, "math/rand") && slices.Contains(globalRandFuncs, n.Sel.Name):
 					fault(n, "uses %s.%s: a pure package must take its random generator as an argument", imp, n.Sel.Name)
 				}
 			case *ast.GoStmt:
@@ -75,9 +74,9 @@ func impurities(fset *token.FileSet, files []*ast.File) []string {
 	return faults
 }
 
-// touchesTheWorld reports whether using package imp means I/O, the environment
+// isIOPackage reports whether using package imp means I/O, the environment
 // or entropy. net/netip and net/url only parse.
-func touchesTheWorld(imp string) bool {
+func isIOPackage(imp string) bool {
 	switch imp {
 	case "net/netip", "net/url":
 		return false
@@ -150,8 +149,8 @@ func globalUnder(x ast.Expr, globals map[string]*ast.ValueSpec) string {
 	}
 }
 
-// mapRanges says where files, type-checked into info, loop over a map, whose
-// order differs from run to run and so from server to server.
+// mapRanges reports the loops over a map in files, which were type-checked into info. Map
+// order differs between runs, and therefore between servers.
 func mapRanges(fset *token.FileSet, files []*ast.File, info *types.Info) []string {
 	var faults []string
 	for _, f := range files {
@@ -188,8 +187,8 @@ func unordered(x ast.Expr, info *types.Info) bool {
 	return ok && fn.Pkg() != nil && fn.Pkg().Path() == "maps" && slices.Contains([]string{"All", "Keys", "Values"}, fn.Name())
 }
 
-// undocumented reports whether no file that a person wrote has a package
-// comment. A package of generated files only needs none.
+// undocumented reports whether no hand-written file has a package comment. A package with only
+// generated files needs none.
 func undocumented(files []*ast.File) bool {
 	written := slices.DeleteFunc(slices.Clone(files), ast.IsGenerated)
 	return len(written) > 0 && !slices.ContainsFunc(written, func(f *ast.File) bool {

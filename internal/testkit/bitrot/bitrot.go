@@ -19,10 +19,10 @@ import (
 	"testing"
 )
 
-// number is what differs in a file's name from run to run.
+// number matches the parts of a file name that differ between runs.
 var number = regexp.MustCompile(`[0-9]{2,}`)
 
-// all are the files in dir, by their names from there.
+// all returns the contents of the files below dir, by relative path.
 func all(t *testing.T, dir string) map[string][]byte {
 	t.Helper()
 	files := map[string][]byte{}
@@ -40,11 +40,11 @@ func all(t *testing.T, dir string) map[string][]byte {
 	return files
 }
 
-// outcome is what became of flips in one kind of file.
+// outcome counts the detected and the harmless flips in one kind of file.
 type outcome struct{ found, harmless int }
 
-// tell says so in a line that `make bitrot` adds up.
-func tell(t *testing.T, kind string, o outcome) {
+// logOutcome logs o in the format that `make bitrot` sums up.
+func logOutcome(t *testing.T, kind string, o outcome) {
 	t.Helper()
 	t.Logf("%-40s %6d found %6d without effect", kind, o.found, o.harmless)
 }
@@ -63,7 +63,7 @@ func Each(t *testing.T, name string, data []byte, read func(data []byte) error) 
 		}
 		data[bit/8] ^= 1 << (bit % 8)
 	}
-	tell(t, name, outcome{found: 8 * len(data)})
+	logOutcome(t, name, outcome{found: 8 * len(data)})
 }
 
 // Flip flips single bits in fresh copies of the files in dir and calls read on each
@@ -82,13 +82,14 @@ func Flip(t *testing.T, dir string, read func(dir string) (string, error)) {
 	flips, _ := strconv.Atoi(os.Getenv("FORESTALL_FLIPS"))
 	seed, _ := strconv.ParseUint(os.Getenv("FORESTALL_SEED"), 10, 64)
 	rng := rand.New(rand.NewPCG(seed, 1))
-	// look has read look at a copy in which that bit of that file is another; of none if name is empty.
+	// look calls read on a copy of dir in which one bit of the named file is flipped. An empty
+	// name flips none.
 	look := func(name string, bit int) (string, error) {
 		at, err := os.MkdirTemp("", "bitrot-")
 		if err != nil {
 			t.Fatal(err)
 		}
-		defer os.RemoveAll(at) //nolint:errcheck // the system's own directory for such
+		defer os.RemoveAll(at)
 		for other, data := range files {
 			if other == name {
 				data = slices.Clone(data)
@@ -98,13 +99,13 @@ func Flip(t *testing.T, dir string, read func(dir string) (string, error)) {
 			if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 				t.Fatal(err)
 			}
-			// What a file has room for need not be written: some have much.
+			// Write trailing zeros as a hole, because some files preallocate much space.
 			if err := errors.Join(os.WriteFile(path, bytes.TrimRight(data, "\x00"), 0o600), os.Truncate(path, int64(len(data)))); err != nil {
 				t.Fatal(err)
 			}
 		}
-		said, err := read(at)
-		return strings.ReplaceAll(said, at, ""), err
+		content, err := read(at)
+		return strings.ReplaceAll(content, at, ""), err
 	}
 	want, err := look("", 0)
 	if err != nil {
@@ -135,7 +136,7 @@ func Flip(t *testing.T, dir string, read func(dir string) (string, error)) {
 	found := 0
 	for kind, o := range sum {
 		found += o.found
-		tell(t, kind, o)
+		logOutcome(t, kind, o)
 	}
 	if found == 0 {
 		t.Error("no flip was detected, so the test is ineffective")

@@ -23,8 +23,8 @@ type Disk struct {
 	volumes map[string]*Volume
 	slow    time.Duration
 	full    bool
-	hung    chan struct{} // closed when it answers again; nil: it does
-	pending []*write      // begun, in order
+	hung    chan struct{} // closed when the hang ends; nil if the disk is not hung
+	pending []*write      // writes in progress, oldest first
 }
 
 // Volume is one server's storage. It implements raft.LogStore and raft.StableStore.
@@ -37,7 +37,7 @@ type Volume struct {
 	snapshots []*snapshot // newest first
 }
 
-// write is one that may be on the disk or not while it has not returned.
+// write is a write in progress. After a crash, it may or may not be on the disk.
 type write struct {
 	volume string
 	do     func(*Volume)
@@ -82,13 +82,13 @@ func (d *Disk) Hang() (answer func()) {
 		d.mu.Lock()
 		defer d.mu.Unlock()
 		if d.hung == hung {
-			d.answer()
+			d.resume()
 		}
 	}
 }
 
-// answer ends a hang; mu is held.
-func (d *Disk) answer() {
+// resume ends a hang. The caller holds mu.
+func (d *Disk) resume() {
 	if d.hung != nil {
 		close(d.hung)
 		d.hung = nil
@@ -123,11 +123,11 @@ func (d *Disk) Crash(kept bool) *Disk {
 			w.do(next.volumes[w.volume])
 		}
 	}
-	d.answer() // the last life is to end
+	d.resume() // let the crashed process's goroutines finish
 	return next
 }
 
-// write does what do says once the disk gets to it.
+// write applies do after the disk's latency and any hang.
 func (v *Volume) write(do func(*Volume)) error {
 	d, w := v.disk, &write{v.name, do}
 	d.mu.Lock()
@@ -226,7 +226,8 @@ func (v *Volume) Get(key []byte) ([]byte, error) {
 	return bytes.Clone(v.keys[string(key)]), nil
 }
 
-// errNumbers is why there are none: server/consensus keeps term and vote in one record.
+// errNumbers rejects integer values, which are unused: server/consensus stores the term and
+// the vote in one record.
 var errNumbers = errors.New("memdisk does not support integer values")
 
 // SetUint64 implements raft.StableStore.

@@ -9,7 +9,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-func TestAfterACrashAWriteIsThereIfItReturnedAndElseWholeOrNotAtAll(t *testing.T) {
+func TestCrashKeepsCompletedWritesAndIsAtomic(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := New()
 		v := d.Volume("s1")
@@ -30,7 +30,7 @@ func TestAfterACrashAWriteIsThereIfItReturnedAndElseWholeOrNotAtAll(t *testing.T
 			if last, _ := next.Volume("s1").LastIndex(); last != want {
 				t.Errorf("kept %t: the log ends at %d, want %d", kept, last, want)
 			}
-			if kept { // the last life, which does not know that it is over, goes on
+			if kept { // the crashed process's pending write still returns
 				if err := <-done; err != nil {
 					t.Error(err)
 				}

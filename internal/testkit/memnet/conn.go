@@ -41,7 +41,7 @@ func (c *conn) Read(p []byte) (int, error) { return c.in.read(p) }
 // here.
 func (c *conn) Write(p []byte) (int, error) {
 	n, err := c.out.write(p)
-	if errors.Is(err, syscall.EPIPE) && !c.in.over() {
+	if errors.Is(err, syscall.EPIPE) && !c.in.eofArrived() {
 		return len(p), nil
 	}
 	return n, err
@@ -100,8 +100,8 @@ type half struct {
 	writeBy  deadline
 }
 
-// segment is bytes on their way, or the end (err set). A parked one waits for
-// its link to heal.
+// segment is data in transit, or the end of the stream if err is set. A parked segment waits
+// for its link to heal.
 type segment struct {
 	data   []byte
 	err    error
@@ -151,8 +151,9 @@ func (h *half) read(p []byte) (int, error) {
 	}
 }
 
-// over reports whether the reader knows that nothing more comes.
-func (h *half) over() bool {
+// eofArrived reports whether the stream's end has reached the reader, or the reader has
+// closed.
+func (h *half) eofArrived() bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.shut || slices.ContainsFunc(h.queue, func(s segment) bool {
@@ -196,7 +197,7 @@ func (h *half) send(s segment) {
 
 // schedule gives s its due time, or parks it. Callers hold mu.
 func (h *half) schedule(s *segment) {
-	delay, lost, cut := h.net.fate(h.from, h.to)
+	delay, lost, cut := h.net.sampleLink(h.from, h.to)
 	if lost {
 		delay += retransmit
 	}
@@ -220,11 +221,11 @@ func (h *half) wake() {
 	h.mu.Unlock()
 }
 
-// relink looks at the link again: what a cut holds or frees changes.
+// relink parks or reschedules the queued segments after a change of the link.
 func (h *half) relink() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	_, _, cut := h.net.fate(h.from, h.to)
+	_, _, cut := h.net.sampleLink(h.from, h.to)
 	for i := range h.queue {
 		switch s := &h.queue[i]; {
 		case cut && s.due.After(time.Now()):
@@ -243,7 +244,7 @@ func (h *half) finish(why error) {
 		return
 	}
 	h.finished = true
-	if why != io.EOF { // a reset overtakes what was not read
+	if why != io.EOF { // a reset discards unread data
 		h.queue, h.size = nil, 0
 	}
 	h.send(segment{err: why})

@@ -24,7 +24,7 @@ type Host struct {
 	packets   map[int]*PacketConn
 	conns     map[*conn]struct{}
 	nextPort  int
-	dead      bool // another has its name
+	dead      bool // replaced by Reborn
 }
 
 // Name returns the host's name.
@@ -54,7 +54,7 @@ func (h *Host) port(want int) int {
 	return want
 }
 
-// Dial connects within timeout; 0 waits for ever.
+// Dial connects within timeout; 0 means no timeout.
 func (h *Host) Dial(addr string, timeout time.Duration) (net.Conn, error) {
 	ctx := context.Background()
 	if timeout > 0 {
@@ -75,7 +75,7 @@ func (h *Host) DialContext(ctx context.Context, _, addr string) (net.Conn, error
 	// SYN and its answer; a lost one is sent again after a second, as TCP does.
 	for _, leg := range [][2]string{{h.name, to.name}, {to.name, h.name}} {
 		for {
-			delay, lost, cut := h.net.fate(leg[0], leg[1])
+			delay, lost, cut := h.net.sampleLink(leg[0], leg[1])
 			if lost || cut {
 				delay = time.Second
 			}
@@ -92,7 +92,7 @@ func (h *Host) DialContext(ctx context.Context, _, addr string) (net.Conn, error
 	local := Addr{h.name, h.nextPort}
 	h.mu.Unlock()
 	here, there := pipe(h, to, local, Addr{to.name, port})
-	if h.gone() { // it may have died after the connection was made, and then it is closed already
+	if h.isReplaced() { // checked after pipe, so that a later crash closes the connection
 		here.abort()
 		there.abort()
 		return nil, fmt.Errorf("memnet: dial %s from %s, which has restarted: %w", addr, h.name, syscall.ENETDOWN)
@@ -115,7 +115,7 @@ func (h *Host) DialContext(ctx context.Context, _, addr string) (net.Conn, error
 	return here, nil
 }
 
-// sleep waits; a ctx that is over is an error even when d is 0.
+// sleep waits for d. It returns an error if ctx is done, even if d is 0.
 func sleep(ctx context.Context, d time.Duration) error {
 	if d <= 0 {
 		return ctx.Err()
@@ -163,8 +163,8 @@ func (h *Host) Reborn() *Host {
 	return next
 }
 
-// gone reports whether another has its name.
-func (h *Host) gone() bool {
+// isReplaced reports whether Reborn has replaced h.
+func (h *Host) isReplaced() bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.dead

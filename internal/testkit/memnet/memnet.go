@@ -26,8 +26,8 @@ type Link struct {
 	Cut    bool          // nothing arrives
 }
 
-// retransmit is what one lost segment costs a stream: Linux' least TCP
-// retransmission timeout (RFC 6298 allows 1 s).
+// retransmit is the delay of a lost stream segment: the minimum TCP retransmission timeout of
+// Linux (RFC 6298 allows 1 s).
 const retransmit = 200 * time.Millisecond
 
 // Network joins hosts. All methods may be called concurrently.
@@ -124,7 +124,7 @@ func (n *Network) cut(from, to string, cut bool) {
 	})
 }
 
-// change applies f and tells the streams, which may now flow or stop.
+// change applies f, and then updates all streams, which may resume or stall.
 func (n *Network) change(f func()) {
 	n.mu.Lock()
 	f()
@@ -150,7 +150,7 @@ func (n *Network) names() []string {
 	return out
 }
 
-// key is a host's name, whichever way it was called. Callers hold mu.
+// key returns the name of a host, given its name or address. Callers hold mu.
 func (n *Network) key(host string) string {
 	if h, ok := n.hosts[host]; ok {
 		return h.name
@@ -158,15 +158,15 @@ func (n *Network) key(host string) string {
 	return host
 }
 
-// again draws whether a packet arrives once more.
-func (n *Network) again(from, to string) bool {
+// duplicates randomly decides whether a packet is delivered twice.
+func (n *Network) duplicates(from, to string) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	twice := n.link(from, to).Twice
 	return twice > 0 && n.rng.Float64() < twice
 }
 
-// link is how traffic fares that way. Callers hold mu.
+// link returns the settings of one direction between two hosts. Callers hold mu.
 func (n *Network) link(from, to string) Link {
 	if l, ok := n.links[[2]string{from, to}]; ok {
 		return l
@@ -174,9 +174,9 @@ func (n *Network) link(from, to string) Link {
 	return n.base
 }
 
-// fate draws what happens to one segment or packet: how long it takes and
-// whether it is lost or held by a cut.
-func (n *Network) fate(from, to string) (delay time.Duration, lost, cut bool) {
+// sampleLink draws the delay and loss of one segment or packet, and reports whether the link
+// is cut.
+func (n *Network) sampleLink(from, to string) (delay time.Duration, lost, cut bool) {
 	if from == to {
 		return 0, false, false // loopback
 	}

@@ -31,7 +31,7 @@ func connect(t *testing.T, n *Network) (net.Conn, net.Conn) {
 	return c, s
 }
 
-func TestAStreamDeliversEveryByteInOrderDespiteLossAndJitter(t *testing.T) {
+func TestStreamDeliversInOrderDespiteLossAndJitter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := New(1)
 		n.SetAll(Link{Delay: 10 * time.Millisecond, Jitter: 50 * time.Millisecond, Loss: 0.3})
@@ -78,7 +78,7 @@ func TestDelayIsDirected(t *testing.T) {
 	})
 }
 
-func TestACutHoldsAStreamsBytesUntilItHeals(t *testing.T) {
+func TestPartitionDelaysStreamDataUntilHealed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := New(1)
 		c, s := connect(t, n)
@@ -110,7 +110,7 @@ func TestDialFailsAsTCPDoes(t *testing.T) {
 		n := New(1)
 		n.Host("b")
 		if _, err := n.Host("a").Dial("b:80", time.Second); !errors.Is(err, syscall.ECONNREFUSED) {
-			t.Errorf("nobody listens: %v", err)
+			t.Errorf("without a listener: %v", err)
 		}
 		l, err := n.Host("b").Listen(80)
 		if err != nil {
@@ -128,7 +128,7 @@ func TestDialFailsAsTCPDoes(t *testing.T) {
 	})
 }
 
-func TestAWriterToAReaderThatDoesNotReadBlocksUntilItsDeadline(t *testing.T) {
+func TestWriteToFullStreamBlocksUntilDeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, _ := connect(t, New(1))
 		_ = c.SetWriteDeadline(time.Now().Add(time.Second))
@@ -139,7 +139,7 @@ func TestAWriterToAReaderThatDoesNotReadBlocksUntilItsDeadline(t *testing.T) {
 	})
 }
 
-func TestACrashResetsPeersAndFreesThePort(t *testing.T) {
+func TestCrashResetsPeersAndFreesPort(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := New(1)
 		c, _ := connect(t, n)
@@ -158,7 +158,7 @@ func TestACrashResetsPeersAndFreesThePort(t *testing.T) {
 	})
 }
 
-func TestACrashBehindACutIsKnownOnlyWhenItHeals(t *testing.T) {
+func TestCrashDuringPartitionIsSeenOnlyAfterHealing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := New(1)
 		c, _ := connect(t, n)
@@ -167,11 +167,11 @@ func TestACrashBehindACutIsKnownOnlyWhenItHeals(t *testing.T) {
 		n.Host("b").Crash()
 		time.Sleep(time.Minute)
 		if _, err := c.Write([]byte("x")); err != nil {
-			t.Errorf("a write knows of a crash that no read can see: %v", err)
+			t.Errorf("a write failed while the partition hid the crash: %v", err)
 		}
 		n.Rejoin("b")
 		if _, err := c.Write([]byte("x")); err != nil {
-			t.Errorf("a write knows before the reset arrived: %v", err)
+			t.Errorf("a write failed before the reset arrived: %v", err)
 		}
 		if _, err := c.Read(make([]byte, 1)); !errors.Is(err, syscall.ECONNRESET) {
 			t.Errorf("read: %v", err)
@@ -182,7 +182,7 @@ func TestACrashBehindACutIsKnownOnlyWhenItHeals(t *testing.T) {
 	})
 }
 
-func TestPacketsAreLostByTheLinksProbability(t *testing.T) {
+func TestPacketLossMatchesLinkProbability(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := New(7)
 		n.SetAll(Link{Loss: 0.3})
@@ -212,7 +212,7 @@ func TestPacketsAreLostByTheLinksProbability(t *testing.T) {
 	})
 }
 
-func TestAFullPacketQueueDropsAndCounts(t *testing.T) {
+func TestFullPacketQueueDropsAndCounts(t *testing.T) {
 	n := New(1)
 	from, _ := n.Host("a").ListenPacket(1)
 	to, _ := n.Host("b").ListenPacket(1)
@@ -226,7 +226,7 @@ func TestAFullPacketQueueDropsAndCounts(t *testing.T) {
 	}
 }
 
-func TestWhatOutlivesItsHostHasNoNetwork(t *testing.T) {
+func TestReplacedHostIsDisconnected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := New(1)
 		c, s := connect(t, n)
@@ -236,30 +236,30 @@ func TestWhatOutlivesItsHostHasNoNetwork(t *testing.T) {
 			t.Errorf("its peer reads %v", err)
 		}
 		if _, err := s.Write([]byte("x")); err == nil {
-			t.Error("it writes")
+			t.Error("the replaced host can still write")
 		}
-		if _, err := old.Listen(80); err != nil { // which is its own affair
+		if _, err := old.Listen(80); err != nil { // succeeds, but the listener is unreachable
 			t.Fatal(err)
 		}
 		if _, err := n.Host("a").Dial("b:80", time.Second); !errors.Is(err, syscall.ECONNREFUSED) {
-			t.Errorf("it is reached: %v", err)
+			t.Errorf("dialing the replaced host's listener: %v", err)
 		}
 		if _, err := next.Listen(80); err != nil {
 			t.Fatal(err)
 		}
 		if _, err := old.Dial("a:80", time.Second); !errors.Is(err, syscall.ENETDOWN) {
-			t.Errorf("it dials: %v", err)
+			t.Errorf("dialing from the replaced host: %v", err)
 		}
 		in, err := n.Host("a").Dial("b:80", time.Second)
 		if err != nil {
-			t.Fatalf("the next life is not reached: %v", err)
+			t.Fatalf("the restarted host is unreachable: %v", err)
 		}
 		_ = in.Close()
 		next.Crash()
 	})
 }
 
-func TestAPacketArrivesTwiceWhereTheLinkDoublesIt(t *testing.T) {
+func TestLinkDuplicatesPackets(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := New(1)
 		n.Host("a")

@@ -79,20 +79,20 @@ func (p *PacketConn) WriteTo(b []byte, to net.Addr) (int, error) {
 	if err != nil {
 		return 0, err
 	}
-	if p.host.gone() {
+	if p.host.isReplaced() {
 		return len(b), nil
 	}
 	m := packet{data: append([]byte(nil), b...), from: p.addr}
-	p.host.net.carry(p.host.name, dest, port, m)
-	if p.host.net.again(p.host.name, dest.name) {
-		p.host.net.carry(p.host.name, dest, port, m)
+	p.host.net.sendPacket(p.host.name, dest, port, m)
+	if p.host.net.duplicates(p.host.name, dest.name) {
+		p.host.net.sendPacket(p.host.name, dest, port, m)
 	}
 	return len(b), nil
 }
 
-// carry takes one packet to its port, or loses it.
-func (n *Network) carry(from string, to *Host, port int, m packet) {
-	switch delay, lost, cut := n.fate(from, to.name); {
+// sendPacket delivers one packet to its port, unless the link drops it.
+func (n *Network) sendPacket(from string, to *Host, port int, m packet) {
+	switch delay, lost, cut := n.sampleLink(from, to.name); {
 	case lost || cut:
 	case delay <= 0:
 		to.deliver(port, m)

@@ -54,7 +54,7 @@ func New(tb testing.TB, size int64, lines ...string) *Server {
 	if testing.Short() {
 		tb.Skip("starts real servers: not in -short")
 	}
-	s := place(tb, size)
+	s := prepareServer(tb, size)
 	s.PasswordFile = filepath.Join(s.home, "secret")
 	if err := os.WriteFile(s.PasswordFile, []byte(Password+"\n"), 0o644); err != nil {
 		tb.Fatal(err)
@@ -73,7 +73,7 @@ func New(tb testing.TB, size int64, lines ...string) *Server {
 // not empty.
 func (s *Server) Standby(tb testing.TB, slot string, lines ...string) *Server {
 	tb.Helper()
-	n := place(tb, 0)
+	n := prepareServer(tb, 0)
 	n.PasswordFile = s.PasswordFile
 	args := []string{"pg_basebackup", "-D", n.Dir, "-h", "127.0.0.1", "-p", s.port, "-U", "postgres", "-X", "stream", "-c", "fast", "-R", "--no-sync"}
 	if slot != "" {
@@ -84,8 +84,9 @@ func (s *Server) Standby(tb testing.TB, slot string, lines ...string) *Server {
 	return n
 }
 
-// place makes the directories, outside the test's own, which nobody else may enter.
-func place(tb testing.TB, size int64) *Server {
+// prepareServer creates the directories and picks a port. It does not use the test's temporary
+// directory, which the postgres user cannot enter.
+func prepareServer(tb testing.TB, size int64) *Server {
 	tb.Helper()
 	home, err := os.MkdirTemp("", "forestall-pgtest-")
 	if err != nil {
@@ -144,14 +145,14 @@ func (s *Server) start(tb testing.TB, lines []string) {
 	if err != nil {
 		tb.Fatal(err)
 	}
-	f.Close() //nolint:errcheck // written
+	f.Close()
 	hba := "host all postgres 127.0.0.1/32 trust\nhost replication postgres 127.0.0.1/32 trust\nhost all all 127.0.0.1/32 scram-sha-256\n"
 	if err := os.WriteFile(filepath.Join(s.Dir, "pg_hba.conf"), []byte(hba), 0o600); err != nil {
 		tb.Fatal(err)
 	}
-	tb.Cleanup(func() { // not with the test's context, which has ended
+	tb.Cleanup(func() { // the test's context has already ended, so do not use it
 		if err := s.Signal(syscall.SIGCONT); err == nil {
-			s.command("pg_ctl", "-D", s.Dir, "-m", "immediate", "-w", "stop").Run() //nolint:errcheck // it may have ended
+			s.command("pg_ctl", "-D", s.Dir, "-m", "immediate", "-w", "stop").Run()
 		}
 	})
 	s.Start(tb)
