@@ -153,8 +153,8 @@ func memberlistConfig(cfg Config) (*memberlist.Config, error) {
 	}
 	m.Keyring = keyring
 	m.GossipVerifyIncoming, m.GossipVerifyOutgoing = true, true
-	// RequireNodeNames stays off: it refuses a join by address alone, and whom we
-	// join we do not know by name yet.
+	// RequireNodeNames stays off. It would reject a join by address, and the peer's name is not
+	// known before the join.
 	m.DeadNodeReclaimTime = 30 * time.Second // for a member that has moved and lost its cache; see alias
 	m.UDPBufferSize = 1400
 	m.LogOutput, m.Logger = nil, log.New(logWriter{cfg.Log}, "", 0)
@@ -171,7 +171,7 @@ func memberlistConfig(cfg Config) (*memberlist.Config, error) {
 	return m, nil
 }
 
-// rejoin is the pace at which somebody who is alone looks for others.
+// rejoin is the back-off between join attempts while no other member is alive.
 var rejoin = backoff.Policy{Min: 500 * time.Millisecond, Max: 30 * time.Second}
 
 // Run delivers events, and retries joining while no other member is alive, until ctx
@@ -181,7 +181,7 @@ func (g *Gossip) Run(ctx context.Context) error {
 	group.Go(func() error { g.deliver(ctx); return nil })
 	group.Go(func() error { g.stayJoined(ctx); return nil })
 	group.Go(func() error { g.stayMerged(ctx); return nil })
-	group.Go(func() error { g.stayKnown(ctx); return nil })
+	group.Go(func() error { g.announcePeriodically(ctx); return nil })
 	group.Go(func() error { g.announceMove(ctx); return nil })
 	_ = group.Wait()
 	return g.Close()
@@ -266,11 +266,11 @@ var presence = backoff.Policy{Min: 5 * time.Minute, Max: 5 * time.Minute}
 // its idle traffic would grow with the pool.
 const announcers = 32
 
-// stayKnown announces this member periodically. Anyone with the key can declare a member
+// announcePeriodically announces this member periodically. Anyone with the key can declare a member
 // dead at the highest incarnation number. Its refutation then wraps around to 0, which the
 // others ignore even after they have forgotten the forgery (memberlist#358). They do accept
 // the next number.
-func (g *Gossip) stayKnown(ctx context.Context) {
+func (g *Gossip) announcePeriodically(ctx context.Context) {
 	for presence.Wait(ctx, 0) == nil {
 		if rand.IntN(max(g.serf.Memberlist().NumMembers(), 1)) >= announcers {
 			continue
@@ -359,8 +359,8 @@ func member(m serf.Member) Member {
 	return Member{Name: name, Address: net.JoinHostPort(m.Addr.String(), strconv.Itoa(int(m.Port))), Tags: m.Tags, Status: status, moves: moves}
 }
 
-// logWriter turns serf's and memberlist's lines into ours, one level lower:
-// what they call an error is a peer that did not answer.
+// logWriter passes serf's and memberlist's log lines to slog, one level lower, because they
+// log an unresponsive peer as an error.
 type logWriter struct{ log *slog.Logger }
 
 func (w logWriter) Write(b []byte) (int, error) {

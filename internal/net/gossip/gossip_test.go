@@ -22,7 +22,7 @@ import (
 
 var key = bytes.Repeat([]byte{7}, KeySize)
 
-// pool is members over a network in memory, stopped when the test ends.
+// pool runs members on an in-memory network, and stops them when the test ends.
 type pool struct {
 	t      *testing.T
 	net    *memnet.Network
@@ -31,7 +31,7 @@ type pool struct {
 	run    func(*Gossip, context.Context) error
 
 	mu     sync.Mutex // guards events
-	events []string   // what the member "n1" saw
+	events []string   // events received by the member "n1"
 }
 
 func newPool(t *testing.T) *pool {
@@ -102,7 +102,7 @@ func statuses(g *Gossip) string {
 	return strings.Join(s, " ")
 }
 
-func TestFiveMembersFindEachOtherAndNoticeWhoLeavesAndWhoFails(t *testing.T) {
+func TestMembersConvergeAndDetectLeaveAndFailure(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newPool(t)
 		for i := 1; i <= 5; i++ {
@@ -131,7 +131,7 @@ func TestFiveMembersFindEachOtherAndNoticeWhoLeavesAndWhoFails(t *testing.T) {
 		p.net.Isolate("n5")
 		time.Sleep(15 * time.Second)
 		if got := statuses(g); got != "n1:alive n2:left n3:alive n4:alive n5:failed" {
-			t.Errorf("after a goodbye and a cut: %s", got)
+			t.Errorf("after a leave and a partition: %s", got)
 		}
 		if g.Alive("n5") || !g.Alive("n4") || g.Alive("n99") {
 			t.Error("Alive disagrees")
@@ -149,7 +149,7 @@ func TestFiveMembersFindEachOtherAndNoticeWhoLeavesAndWhoFails(t *testing.T) {
 	})
 }
 
-func TestAnotherKeyOrLabelOrNoKeyStaysOutside(t *testing.T) {
+func TestWrongKeyOrLabelCannotJoin(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newPool(t)
 		g := p.add("n1", nil)
@@ -171,7 +171,7 @@ func TestAnotherKeyOrLabelOrNoKeyStaysOutside(t *testing.T) {
 	})
 }
 
-func TestTwoOfOneNameDoNotEndEachOther(t *testing.T) {
+func TestDuplicateNameDoesNotEvictMember(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newPool(t)
 		g := p.add("n1", nil)
@@ -180,12 +180,12 @@ func TestTwoOfOneNameDoNotEndEachOther(t *testing.T) {
 		p.add("twin", func(c *Config) { c.Name = "n2" })
 		time.Sleep(time.Minute)
 		if !g.Alive("n2") || !g.Alive("n1") {
-			t.Errorf("after a twin came: %s", statuses(g))
+			t.Errorf("after a duplicate joined: %s", statuses(g))
 		}
 	})
 }
 
-func TestGarbageInTheSnapshotIsNoObstacle(t *testing.T) {
+func TestMemberStartsWithCorruptSnapshot(t *testing.T) {
 	dir := t.TempDir()
 	if err := os.WriteFile(filepath.Join(dir, "members.snapshot"), []byte("alive: n9 10.0.\x00\xff\nclock: x\n\n"), 0o600); err != nil {
 		t.Fatal(err)
@@ -200,15 +200,14 @@ func TestGarbageInTheSnapshotIsNoObstacle(t *testing.T) {
 	})
 }
 
-// The snapshot is a cache: whatever a flipped bit makes of it, its owner finds the
-// others.
-func TestNoFlippedBitOfTheSnapshotCounts(t *testing.T) {
+// The snapshot is only a cache. The member must find the others despite any flipped bit.
+func TestFlippedBitInSnapshotIsHarmless(t *testing.T) {
 	dir := t.TempDir()
 	read := func(dir string) (seen string, err error) {
 		kept, _ := os.ReadFile(filepath.Join(dir, "members.snapshot"))
 		for line := range strings.Lines(string(kept)) {
 			if at := line[strings.LastIndexByte(line, ' ')+1:]; strings.HasPrefix(line, "alive: ") && net.ParseIP(strings.Split(at, ":")[0]) == nil {
-				return "", errors.New("members.snapshot: serf asks the DNS for " + at) // which is outside of the bubble
+				return "", errors.New("members.snapshot: serf asks the DNS for " + at) // DNS is not available in a synctest bubble
 			}
 		}
 		synctest.Test(t, func(t *testing.T) {
@@ -231,7 +230,7 @@ func TestNoFlippedBitOfTheSnapshotCounts(t *testing.T) {
 	bitrot.Flip(t, dir, read)
 }
 
-func TestTagsThatDoNotFitAreRefused(t *testing.T) {
+func TestOversizedTagsAreRejected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newPool(t)
 		g := p.add("n1", nil)
@@ -241,8 +240,9 @@ func TestTagsThatDoNotFitAreRefused(t *testing.T) {
 	})
 }
 
-// accuse has one member suspect another for ever, by one forged message.
-func (p *pool) accuse(at, whom string) {
+// forgeSuspicion sends one forged message that makes the member at suspect another
+// permanently.
+func (p *pool) forgeSuspicion(at, whom string) {
 	p.t.Helper()
 	packet, err := forge.Suspicion(key, "c1", whom)
 	if err != nil {
@@ -258,9 +258,9 @@ func (p *pool) accuse(at, whom string) {
 	}
 }
 
-// forged has five members take a forged suspicion of n2, and says who still has it for
-// lost after a quarter of an hour.
-func forged(t *testing.T, bare bool) (lost []string) {
+// membersAfterForgery sends a forged suspicion of n2 to a pool of five. It returns the members
+// that still consider n2 failed after 15 minutes.
+func membersAfterForgery(t *testing.T, bare bool) (lost []string) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newPool(t)
 		if bare {
@@ -270,7 +270,7 @@ func forged(t *testing.T, bare bool) (lost []string) {
 			p.add(fmt.Sprintf("n%d", i), nil)
 		}
 		time.Sleep(20 * time.Second)
-		p.accuse("n1", "n2")
+		p.forgeSuspicion("n1", "n2")
 		time.Sleep(time.Minute)
 		if p.member["n1"].Alive("n2") {
 			t.Fatal("the forged message had no effect: has memberlist learnt to refuse it?")
@@ -285,14 +285,14 @@ func forged(t *testing.T, bare bool) (lost []string) {
 	return lost
 }
 
-func TestAForgedSuspicionEvictsNobodyForGood(t *testing.T) {
-	if lost := forged(t, false); len(lost) > 0 {
+func TestMemberRecoversFromForgedSuspicion(t *testing.T) {
+	if lost := membersAfterForgery(t, false); len(lost) > 0 {
 		t.Errorf("after a quarter of an hour %v see no n2", lost)
 	}
-	for range 6 { // the library alone gets over it by luck, now and then
-		if len(forged(t, true)) > 0 {
+	for range 6 { // memberlist alone occasionally recovers by chance
+		if len(membersAfterForgery(t, true)) > 0 {
 			return
 		}
 	}
-	t.Error("memberlist alone gets over it too: is ours still needed?")
+	t.Error("memberlist recovers without announcePeriodically; it may no longer be needed")
 }

@@ -59,8 +59,7 @@ func (f fields) pack(kind byte) []byte {
 	return out
 }
 
-// hostile is a host that has the gossip key: any agent of the cluster, if it is not
-// ours any more.
+// hostile simulates a compromised agent, which has the gossip key.
 type hostile struct {
 	t       testing.TB
 	host    *memnet.Host
@@ -119,7 +118,7 @@ func (h *hostile) stream(plain []byte) {
 	if err != nil {
 		h.t.Fatal(err)
 	}
-	defer c.Close() //nolint:errcheck // nothing is outstanding
+	defer c.Close()
 	if err := memberlist.AddLabelHeaderToStream(c, "c1"); err != nil {
 		h.t.Fatal(err)
 	}
@@ -134,7 +133,8 @@ func (h *hostile) stream(plain []byte) {
 	}
 }
 
-// bomb is more than memberlist unpacks (40 MiB), in some kilobytes.
+// bomb returns a message of a few kilobytes that decompresses to more than memberlist's limit
+// of 40 MiB.
 var bomb = sync.OnceValue(func() []byte {
 	var small bytes.Buffer
 	w := lzw.NewWriter(&small, lzw.LSB, 8)
@@ -145,18 +145,17 @@ var bomb = sync.OnceValue(func() []byte {
 	return fields{"Algo": 0, "Buf": small.String()}.pack(compressMsg)
 })
 
-// TestWhoHasTheKeyCanEndNoMember: what any agent could send, if it were not ours any
-// more, costs nobody else the membership, and no process its life.
-func TestWhoHasTheKeyCanEndNoMember(t *testing.T) {
+// TestKeyHolderCannotCrashOrEvictMembers sends messages that a compromised agent could send.
+func TestKeyHolderCannotCrashOrEvictMembers(t *testing.T) {
 	current := string([]byte{1, 5, 2, 2, 5, 4})
 	addr := string([]byte{10, 0, 0, 99})
 	long := strings.Repeat("x", 10<<10)
 	for name, send := range map[string]func(*hostile){
 		"a packet of an old version whose padding is longer than it": func(h *hostile) { h.version = 0; h.packet(bytes.Repeat([]byte{255}, 16)) },
 		"a stream of an old version whose padding is longer than it": func(h *hostile) { h.version = 0; h.stream(bytes.Repeat([]byte{255}, 16)) },
-		"a stream with nothing in it":                                func(h *hostile) { h.stream(nil) },
-		"a packet with nothing in it":                                func(h *hostile) { h.packet(nil) },
-		"a member without versions":                                  func(h *hostile) { h.packet(fields{"Node": "n9", "Addr": addr, "Port": 1, "Vsn": ""}.pack(aliveMsg)) },
+		"an empty stream":           func(h *hostile) { h.stream(nil) },
+		"an empty packet":           func(h *hostile) { h.packet(nil) },
+		"a member without versions": func(h *hostile) { h.packet(fields{"Node": "n9", "Addr": addr, "Port": 1, "Vsn": ""}.pack(aliveMsg)) },
 		"a member with half of its versions": func(h *hostile) {
 			h.packet(fields{"Node": "n2", "Addr": addr, "Port": 1, "Vsn": "\x01\x05\x02"}.pack(aliveMsg))
 		},
@@ -168,15 +167,15 @@ func TestWhoHasTheKeyCanEndNoMember(t *testing.T) {
 		},
 		"a compressed bomb in a packet": func(h *hostile) { h.packet(bomb()) },
 		"a compressed bomb in a stream": func(h *hostile) { h.stream(bomb()) },
-		"an exchange that lies about its length": func(h *hostile) {
+		"a state exchange with a false length": func(h *hostile) {
 			h.stream(fields{"Nodes": 1 << 30, "UserStateLen": 1 << 30, "Join": 1}.pack(pushPullMsg))
 			h.stream(fields{"Nodes": -1, "UserStateLen": -1}.pack(pushPullMsg))
 			h.stream(fields{"Nodes": 2}.pack(pushPullMsg))
 		},
-		"a user's event above all bounds": func(h *hostile) {
+		"an oversized user event": func(h *hostile) {
 			h.packet(append([]byte{userMsg}, fields{"LTime": math.MaxInt64, "Name": long, "Payload": long}.pack(3)...))
 		},
-		"what was sent before": func(h *hostile) {
+		"a replayed packet": func(h *hostile) {
 			b := h.packet(fields{"Node": "n2", "Incarnation": 0, "From": "n9"}.pack(suspectMsg))
 			time.Sleep(20 * time.Second)
 			h.raw(b)
@@ -199,7 +198,7 @@ func TestWhoHasTheKeyCanEndNoMember(t *testing.T) {
 	}
 }
 
-// FuzzPackets sends what begins as a member's packets do, encrypted with the right key.
+// FuzzPackets sends arbitrary messages with a valid header, encrypted with the right key.
 func FuzzPackets(f *testing.F) {
 	f.Add(false, byte(1), fields{"Node": "n2", "Incarnation": 7, "From": "n9"}.pack(deadMsg))
 	f.Add(false, byte(1), fields{"Node": "n9", "Addr": "\x0a\x00\x00\x09", "Port": 1, "Vsn": "\x01\x05\x02\x02\x05\x04", "Meta": "\xff\x81\xa4role\xa5agent"}.pack(aliveMsg))
@@ -227,11 +226,11 @@ func FuzzPackets(f *testing.F) {
 		}
 		h.version = 1
 		h.packet(fields{"SeqNo": 1, "Node": "n1"}.pack(pingMsg))
-		if _, _, err := h.packets.ReadFrom(make([]byte, 2048)); err != nil { // it answers still
+		if _, _, err := h.packets.ReadFrom(make([]byte, 2048)); err != nil { // the member must still respond
 			t.Fatal(err)
 		}
 		if !g.Alive("n1") {
-			t.Errorf("%v %d %x made it forget itself", stream, version, plain)
+			t.Errorf("%v %d %x made the member consider itself failed", stream, version, plain)
 		}
 	})
 }

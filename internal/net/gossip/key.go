@@ -11,8 +11,8 @@ import (
 	"github.com/forestall/forestall/internal/file/durable"
 )
 
-// The key's file, and that with its checksum: a key in which a bit flipped is as
-// good a key, with which nobody answers.
+// The files of the key and of its checksum. Without a checksum, a corrupt key would look
+// valid, and peers would silently ignore the member.
 const (
 	keyFile = "gossip.key"
 	sumFile = "gossip.key.crc32c"

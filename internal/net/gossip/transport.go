@@ -15,17 +15,16 @@ import (
 	"github.com/forestall/forestall/internal/net/netlimit"
 )
 
-// What is encrypted begins with the version of the encryption, and has a nonce and
-// a tag. Ours is the only version that members of this protocol send.
+// An encrypted message starts with the encryption version, and contains a nonce and a tag.
+// Members of this protocol version send only version 1.
 const (
 	encryption = 1
 	overhead   = 1 + 12 + 16
 )
 
-// screened refuses what makes memberlist v0.7.0 panic (docs/adr/0002): one packet of
-// the old encryption whose padding is longer than it, or one stream with nothing in
-// it, ends the process that gets it. To send them takes the gossip key, which every
-// agent has.
+// screened drops input that makes memberlist v0.7.0 panic (docs/adr/0002): a packet in the old
+// encryption format whose padding exceeds its length, or an empty stream. Sending them
+// requires the gossip key, which every agent has.
 type screened struct {
 	memberlist.NodeAwareTransport
 	log     *slog.Logger
@@ -104,15 +103,15 @@ func (s *screened) Shutdown() error {
 	}
 }
 
-// stream is a connection whose other side begins with one encrypted message.
+// stream is a connection whose incoming data must start with an encrypted message.
 type stream struct {
 	net.Conn
-	from io.Reader // nil until the beginning was read
+	from io.Reader // nil until the header has been read
 }
 
 func (s *stream) Read(b []byte) (int, error) {
 	if s.from == nil {
-		head, err := begins(s.Conn)
+		head, err := readStreamHeader(s.Conn)
 		if err != nil {
 			return 0, err
 		}
@@ -121,9 +120,9 @@ func (s *stream) Read(b []byte) (int, error) {
 	return s.from.Read(b)
 }
 
-// begins reads the label, if there is one, and the head of an encrypted message: its
-// type, its length and the version of the encryption.
-func begins(r io.Reader) ([]byte, error) {
+// readStreamHeader reads the optional label and the header of an encrypted message: its type,
+// length and encryption version.
+func readStreamHeader(r io.Reader) ([]byte, error) {
 	const labelled, encrypted = 244, 10
 	head := make([]byte, 6, 6+2+memberlist.LabelMaxSize)
 	if _, err := io.ReadFull(r, head); err != nil {

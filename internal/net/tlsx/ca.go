@@ -28,7 +28,7 @@ const (
 	AgentValidity  = 30 * 24 * time.Hour
 )
 
-// skew is how far a peer's clock may be behind ours.
+// skew is how far a peer's clock may be behind the issuer's.
 const skew = 5 * time.Minute
 
 // ServerName returns the DNS name in all server certificates of a cluster. Clients
@@ -44,7 +44,7 @@ type CA struct {
 
 // NewCA makes a certificate authority with a fresh ECDSA P-256 key.
 func NewCA(cluster string) (*CA, error) {
-	if !plain(cluster) {
+	if !validName(cluster) {
 		return nil, fmt.Errorf("cluster %q: invalid name", cluster)
 	}
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
@@ -153,7 +153,7 @@ func (c *CA) Issue(requestPEM []byte, id Identity, dns []string, ips []net.IP, v
 	return c.sign(req.PublicKey, id, dns, ips, validity, units...)
 }
 
-// parseRequest reads a request and checks that who made it has the key.
+// parseRequest decodes a certificate request and verifies its signature.
 func parseRequest(requestPEM []byte) (*x509.CertificateRequest, error) {
 	block, _ := pem.Decode(requestPEM)
 	if block == nil || block.Type != "CERTIFICATE REQUEST" {
@@ -223,7 +223,7 @@ func (c *CA) sign(key crypto.PublicKey, id Identity, dns []string, ips []net.IP,
 	return append(encode("CERTIFICATE", der), c.CertificatePEM()...), nil
 }
 
-// withName puts name first and drops a second mention of it.
+// withName returns name followed by the other entries of more.
 func withName(name string, more []string) []string {
 	out := []string{name}
 	for _, m := range more {

@@ -50,8 +50,8 @@ func (k *Keeper) AgentConfig(name, key string, protocols ...string) *tls.Config 
 	return &tls.Config{
 		MinVersion: tls.VersionTLS13,
 		NextProtos: protocols,
-		// VerifyConnection does all the verifying: an agent has no name of a host.
-		InsecureSkipVerify: true, //nolint:gosec // see above
+		// VerifyConnection does all verification, because an agent's certificate has no host name.
+		InsecureSkipVerify: true,
 		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
 			return k.Certificate(), nil
 		},
@@ -135,7 +135,7 @@ func PinnedConfig(caHash string, protocols ...string) *tls.Config {
 		NextProtos: protocols,
 		// The CA is not known yet, only its hash: VerifyConnection does all the
 		// verifying, of chain, role and cluster, against the CA so pinned.
-		InsecureSkipVerify: true, //nolint:gosec // see above
+		InsecureSkipVerify: true,
 		VerifyConnection: func(cs tls.ConnectionState) error {
 			for _, ca := range cs.PeerCertificates {
 				if ca.IsCA && fingerprint(ca) == caHash {

@@ -24,8 +24,8 @@ const (
 	keyFile   = "node.key"
 )
 
-// recheck is how often at most the files are looked at: once a second, at a
-// handshake.
+// recheck is the minimum interval between checks for changed files. Handshakes trigger the
+// checks.
 const recheck = time.Second
 
 // recheckWait is how long a handshake waits for that check. A lease renewal may need a new
@@ -147,8 +147,8 @@ func (k *Keeper) stat() string {
 	return s
 }
 
-// selfSigned is a CA's certificate, signed by itself. Nobody else looks at that
-// signature, but others know the certificate by its hash.
+// selfSigned parses a CA certificate and verifies its self-signature. Chain verification skips
+// that signature, but peers identify the CA by the hash of the whole certificate.
 func selfSigned(der []byte) (*x509.Certificate, error) {
 	c, err := x509.ParseCertificate(der)
 	if err == nil {
@@ -160,7 +160,7 @@ func selfSigned(der []byte) (*x509.Certificate, error) {
 	return c, nil
 }
 
-// authorities are the certificates in a PEM file.
+// authorities returns the CA certificates in a PEM file.
 func authorities(text []byte) (*x509.CertPool, error) {
 	pool, found := x509.NewCertPool(), false
 	for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {
@@ -183,7 +183,7 @@ func (k *Keeper) read() error {
 	if err != nil {
 		return fmt.Errorf("load %s and %s of %s: %w", certFile, keyFile, k.dir, err)
 	}
-	for _, der := range cert.Certificate[1:] { // which we show, and do not look at ourselves
+	for _, der := range cert.Certificate[1:] { // the chain is sent to peers, and not otherwise verified here
 		if _, err := selfSigned(der); err != nil {
 			return fmt.Errorf("load %s and %s of %s: %w", certFile, keyFile, k.dir, err)
 		}

@@ -71,9 +71,9 @@ func ParseIdentity(u *url.URL) (Identity, error) {
 	return i, nil
 }
 
-// check says whether the parts may stand in a certificate.
+// check returns an error unless the identity is valid for a certificate.
 func (i Identity) check() error {
-	if !plain(i.Cluster) || !plain(i.Name) {
+	if !validName(i.Cluster) || !validName(i.Name) {
 		return fmt.Errorf("identity %q: cluster and name must be 1 to 63 characters from a-z, A-Z, 0-9, '-', '_' and '.'", i)
 	}
 	switch i.Role {
@@ -91,7 +91,7 @@ func (i Identity) check() error {
 	return nil
 }
 
-func plain(s string) bool {
+func validName(s string) bool {
 	for _, c := range []byte(s) {
 		if (c < 'a' || c > 'z') && (c < 'A' || c > 'Z') && (c < '0' || c > '9') && c != '-' && c != '_' && c != '.' {
 			return false
@@ -130,7 +130,7 @@ func RequestKeyID(requestPEM []byte) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	der, err := x509.MarshalPKIXPublicKey(req.PublicKey) // as in the certificate, however the request spells it
+	der, err := x509.MarshalPKIXPublicKey(req.PublicKey) // normalize the encoding to that of the certificate
 	if err != nil {
 		return "", fmt.Errorf("certificate request: %w", err)
 	}

@@ -17,12 +17,13 @@ import (
 	"github.com/forestall/forestall/internal/file/durable"
 )
 
-// renewAgain is the pace at which a renewal is tried again: the last third of a
-// life has room for hundreds of tries.
-var renewAgain = backoff.Policy{Min: time.Minute, Max: time.Hour}
+// renewBackoff is the delay between renewal attempts. The last third of a certificate's
+// lifetime allows hundreds of them.
+var renewBackoff = backoff.Policy{Min: time.Minute, Max: time.Hour}
 
-// lookAgain bounds one wait: the clock may be set, and stops while a host sleeps.
-const lookAgain = time.Hour
+// maxRenewWait limits one wait, because the clock may be stepped, and timers stop while a host
+// is suspended.
+const maxRenewWait = time.Hour
 
 // Renew renews the certificate whenever two thirds of its lifetime have passed, until
 // ctx is done. ask sends the PEM request to the CA and returns the new chain.
@@ -32,7 +33,7 @@ const lookAgain = time.Hour
 // certificate.
 func (k *Keeper) Renew(ctx context.Context, ask func(ctx context.Context, requestPEM []byte) (chainPEM []byte, err error)) {
 	for tries := 0; ; {
-		wait := min(max(time.Until(k.RenewAt()), 0), lookAgain)
+		wait := min(max(time.Until(k.RenewAt()), 0), maxRenewWait)
 		if wait == 0 {
 			err := k.RenewNow(ctx, ask)
 			if ctx.Err() != nil {
@@ -41,10 +42,10 @@ func (k *Keeper) Renew(ctx context.Context, ask func(ctx context.Context, reques
 			end := k.Certificate().Leaf.NotAfter.Format(time.RFC3339)
 			if err == nil {
 				k.log.Info("certificate renewed", "reason", "valid until "+end)
-				wait, tries = renewAgain.Min, 0 // a life may be too short to wait for
+				wait, tries = renewBackoff.Min, 0 // avoid a busy loop if the lifetime is very short
 			} else {
 				k.log.Warn("certificate not renewed; trying again", "err", err, "reason", "expires at "+end)
-				wait = renewAgain.Delay(tries)
+				wait = renewBackoff.Delay(tries)
 				tries++
 			}
 		}
@@ -83,7 +84,7 @@ func (k *Keeper) RenewNow(ctx context.Context, ask func(context.Context, []byte)
 	if err != nil {
 		return err
 	}
-	if err := k.fits(chain, key); err != nil {
+	if err := k.checkRenewed(chain, key); err != nil {
 		return fmt.Errorf("check the issued certificate: %w", err)
 	}
 	if err := durable.WriteFile(filepath.Join(k.dir, certFile), chain, 0o644); err != nil {
@@ -92,8 +93,8 @@ func (k *Keeper) RenewNow(ctx context.Context, ask func(context.Context, []byte)
 	return k.reload()
 }
 
-// fits refuses a certificate that we could not use, or that is no newer.
-func (k *Keeper) fits(chainPEM []byte, key crypto.Signer) error {
+// checkRenewed rejects a certificate that is unusable or no newer than the current one.
+func (k *Keeper) checkRenewed(chainPEM []byte, key crypto.Signer) error {
 	_, roots, id := k.current()
 	leaf, err := parseCertificate(chainPEM)
 	if err != nil {

@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-func TestACertificateIsRenewedAfterTwoThirdsOfItsLifeForEver(t *testing.T) {
+func TestCertificateIsRenewedAtTwoThirdsOfEachLifetime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const life = 30 * 24 * time.Hour
 		ca := authority(t, "c1")
@@ -22,7 +22,7 @@ func TestACertificateIsRenewedAfterTwoThirdsOfItsLifeForEver(t *testing.T) {
 			defer close(done)
 			k.Renew(ctx, func(_ context.Context, request []byte) ([]byte, error) {
 				at = append(at, time.Since(began))
-				if len(at) == 1 { // the first answer is lost
+				if len(at) == 1 { // the first attempt fails
 					return nil, errors.New("away")
 				}
 				return ca.Reissue(request, first, life)
@@ -45,7 +45,7 @@ func TestACertificateIsRenewedAfterTwoThirdsOfItsLifeForEver(t *testing.T) {
 	})
 }
 
-func TestACertificateThatCannotBeUsedReplacesNothing(t *testing.T) {
+func TestUnusableRenewalKeepsCurrentCertificate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ca := authority(t, "c1")
 		k := keeper(t, ca, s1, time.Hour)
@@ -62,16 +62,16 @@ func TestACertificateThatCannotBeUsedReplacesNothing(t *testing.T) {
 				_, r, _ := NewRequest(other)
 				return ca.Issue(r, other, nil, nil, 2*time.Hour)
 			},
-			"that ends earlier":  func(r []byte) ([]byte, error) { return ca.Issue(r, s1, nil, nil, time.Minute) },
-			"that is none":       func([]byte) ([]byte, error) { return []byte("hello"), nil },
-			"that was not given": func([]byte) ([]byte, error) { return nil, errors.New("no") },
+			"that expires earlier": func(r []byte) ([]byte, error) { return ca.Issue(r, s1, nil, nil, time.Minute) },
+			"that is malformed":    func([]byte) ([]byte, error) { return []byte("hello"), nil },
+			"that was denied":      func([]byte) ([]byte, error) { return nil, errors.New("no") },
 		} {
 			if err := k.RenewNow(t.Context(), func(_ context.Context, r []byte) ([]byte, error) { return ask(r) }); err == nil {
-				t.Errorf("one %s was taken", name)
+				t.Errorf("a certificate %s was accepted", name)
 			}
 			time.Sleep(2 * recheck)
 			if k.Certificate().Leaf.SerialNumber.Cmp(old.SerialNumber) != 0 {
-				t.Errorf("one %s replaced a good one", name)
+				t.Errorf("a certificate %s replaced the valid one", name)
 			}
 		}
 	})

@@ -58,8 +58,8 @@ func save(t *testing.T, dir string, ca *CA, id Identity, validity time.Duration)
 	}
 }
 
-// handshake connects the two and returns what each side ends with. The server's
-// answer counts: in TLS 1.3 a client may finish before it is refused.
+// handshake connects a client to a server, and returns the server's connection state. It waits
+// for the server's result, because in TLS 1.3 a client may finish before it is rejected.
 func handshake(t *testing.T, server, client *tls.Config) (tls.ConnectionState, error) {
 	t.Helper()
 	n := memnet.New(1)
@@ -105,7 +105,7 @@ var (
 	ann = Identity{Cluster: "c1", Role: RoleOperator, Name: "ann", Access: "approver"}
 )
 
-func TestAnIdentitySurvivesItsURI(t *testing.T) {
+func TestIdentityRoundTripsThroughURI(t *testing.T) {
 	for _, id := range []Identity{s1, a1, ann} {
 		got, err := ParseIdentity(id.URI())
 		if err != nil || got != id {
@@ -114,7 +114,7 @@ func TestAnIdentitySurvivesItsURI(t *testing.T) {
 	}
 }
 
-func TestOnlyTheCanonicalSpellingIsAnIdentity(t *testing.T) {
+func TestParseIdentityRejectsNonCanonicalURIs(t *testing.T) {
 	for _, s := range []string{
 		"spiffe://c1/server", "spiffe://c1/server/", "spiffe://c1/server/a/b", "spiffe://c1/root/a", "spiffe:///server/a",
 		"https://c1/server/a", "spiffe://c1/server/..", "spiffe://c1/server/a%2fb", "spiffe://c1/server/a?x=1", "spiffe://c1/server/a#x",
@@ -131,7 +131,7 @@ func TestOnlyTheCanonicalSpellingIsAnIdentity(t *testing.T) {
 	}
 }
 
-func FuzzParseIdentityOnlyAcceptsWhatItWouldWrite(f *testing.F) {
+func FuzzParseIdentityRoundTrip(f *testing.F) {
 	f.Add("spiffe://c1/server/s1")
 	f.Add("spiffe://c1/operator/admin/ann")
 	f.Fuzz(func(t *testing.T, s string) {
@@ -148,18 +148,18 @@ func FuzzParseIdentityOnlyAcceptsWhatItWouldWrite(f *testing.F) {
 	})
 }
 
-func TestWhoMayTalkToAServer(t *testing.T) {
+func TestServerVerifiesClientCertificates(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ca, other := authority(t, "c1"), authority(t, "c1")
 		server := keeper(t, ca, s1, time.Hour)
 		expired := keeper(t, ca, a1, time.Nanosecond)
-		time.Sleep(time.Second) // fake time: a1's second certificate has now run out
+		time.Sleep(time.Second) // fake time: the short-lived certificate has now expired
 		old := keeper(t, ca, a1, time.Hour).ClientConfig()
 		old.MinVersion, old.MaxVersion = tls.VersionTLS12, tls.VersionTLS12
 		anonymous := keeper(t, ca, a1, time.Hour).ClientConfig()
 		anonymous.GetClientCertificate = nil
 		stranger := keeper(t, other, a1, time.Hour).ClientConfig()
-		stranger.RootCAs, stranger.VerifyConnection = anonymous.RootCAs, nil // it trusts us; we do not trust it
+		stranger.RootCAs, stranger.VerifyConnection = anonymous.RootCAs, nil // the client trusts the server, but the server does not trust its CA
 		for _, c := range []struct {
 			name   string
 			config *tls.Config
@@ -169,8 +169,8 @@ func TestWhoMayTalkToAServer(t *testing.T) {
 		}{
 			{"an agent of the cluster", keeper(t, ca, a1, time.Hour).ClientConfig(), a1, true, ""},
 			{"an operator", keeper(t, ca, ann, time.Hour).ClientConfig(), ann, true, ""},
-			{"nobody in particular", anonymous, Identity{}, false, ""},
-			{"somebody certified by another CA", stranger, Identity{}, false, "unknown authority"},
+			{"an anonymous client", anonymous, Identity{}, false, ""},
+			{"a client of another CA", stranger, Identity{}, false, "unknown authority"},
 			{"an expired agent", expired.ClientConfig(), Identity{}, false, "expired"},
 			{"a client of TLS 1.2", old, Identity{}, false, "version"},
 		} {
@@ -192,16 +192,16 @@ func TestWhoMayTalkToAServer(t *testing.T) {
 	})
 }
 
-func TestACertificateThatHasNotBegunIsRefused(t *testing.T) {
+func TestNotYetValidCertificateIsRejected(t *testing.T) {
 	ca := authority(t, "c1")
 	server, client := keeper(t, ca, s1, time.Hour).ServerConfig(), keeper(t, ca, a1, time.Hour).ClientConfig()
-	server.Time = func() time.Time { return time.Now().AddDate(-1, 0, 0) } // for the CA it is too early as well
+	server.Time = func() time.Time { return time.Now().AddDate(-1, 0, 0) } // the CA's certificate is not yet valid either
 	if _, err := handshake(t, server, client); err == nil || !strings.Contains(err.Error(), "not yet valid") {
 		t.Errorf("a year before it begins: %v", err)
 	}
 }
 
-func TestAClientTalksToServersOfItsClusterOnly(t *testing.T) {
+func TestClientAcceptsOnlyServersOfItsCluster(t *testing.T) {
 	ca := authority(t, "c1")
 	client := keeper(t, ca, a1, time.Hour)
 	other := authority(t, "c2")
@@ -211,7 +211,7 @@ func TestAClientTalksToServersOfItsClusterOnly(t *testing.T) {
 		ok     bool
 	}{
 		{"a server", keeper(t, ca, s1, time.Hour), true},
-		{"an agent that plays server", keeper(t, ca, a1, time.Hour), false},
+		{"an agent acting as a server", keeper(t, ca, a1, time.Hour), false},
 		{"a server of another cluster", keeper(t, other, Identity{Cluster: "c2", Role: RoleServer, Name: "s1"}, time.Hour), false},
 	} {
 		if _, err := handshake(t, c.server.ServerConfig(), client.ClientConfig()); (err == nil) != c.ok {
@@ -220,7 +220,7 @@ func TestAClientTalksToServersOfItsClusterOnly(t *testing.T) {
 	}
 }
 
-func TestAnAgentTalksToTheAgentThatItMeansOnly(t *testing.T) {
+func TestAgentAcceptsOnlyExpectedPeer(t *testing.T) {
 	ours, theirs := authority(t, "c1"), authority(t, "c1")
 	a2 := Identity{Cluster: "c1", Role: RoleAgent, Name: "a2"}
 	client, other := keeper(t, ours, a1, time.Hour), keeper(t, ours, a2, time.Hour)
@@ -230,12 +230,12 @@ func TestAnAgentTalksToTheAgentThatItMeansOnly(t *testing.T) {
 		key    string
 		ok     bool
 	}{
-		"it":                          {other, key, true},
-		"it, with a key not known":    {other, "", true},
-		"another host under its name": {keeper(t, ours, a2, time.Hour), key, false},
-		"another agent":               {client, "", false},
-		"a server":                    {keeper(t, ours, s1, time.Hour), "", false},
-		"of another CA":               {keeper(t, theirs, a2, time.Hour), "", false},
+		"the expected agent":                       {other, key, true},
+		"the expected agent, without a pinned key": {other, "", true},
+		"another host under its name":              {keeper(t, ours, a2, time.Hour), key, false},
+		"another agent":                            {client, "", false},
+		"a server":                                 {keeper(t, ours, s1, time.Hour), "", false},
+		"of another CA":                            {keeper(t, theirs, a2, time.Hour), "", false},
 	} {
 		if _, err := handshake(t, c.server.ServerConfig(), client.AgentConfig("a2", c.key)); (err == nil) != c.ok {
 			t.Errorf("%s: %v", name, err)
@@ -243,7 +243,7 @@ func TestAnAgentTalksToTheAgentThatItMeansOnly(t *testing.T) {
 	}
 }
 
-func TestAPinnedClientFindsOnlyTheCAOfItsToken(t *testing.T) {
+func TestPinnedClientAcceptsOnlyTokenCA(t *testing.T) {
 	ca, other := authority(t, "c1"), authority(t, "c1")
 	hash, err := CAHash(ca.CertificatePEM())
 	if err != nil {
@@ -262,7 +262,7 @@ func TestAPinnedClientFindsOnlyTheCAOfItsToken(t *testing.T) {
 			t.Errorf("%s: %v", c.name, err)
 		}
 	}
-	// Another CA's server that shows our CA beside its own certificate.
+	// A server of another CA that presents the pinned CA in its chain.
 	liar := keeper(t, other, s1, time.Hour)
 	liar.cert.Certificate = [][]byte{liar.cert.Certificate[0], ca.cert.Raw}
 	if _, err := handshake(t, liar.ServerConfig(), PinnedConfig(hash)); err == nil {
@@ -270,7 +270,7 @@ func TestAPinnedClientFindsOnlyTheCAOfItsToken(t *testing.T) {
 	}
 }
 
-func TestTheCASignsOnlyWhatItIsTold(t *testing.T) {
+func TestCARejectsInvalidRequests(t *testing.T) {
 	ca := authority(t, "c1")
 	_, asServer, err := NewRequest(s1)
 	if err != nil {
@@ -332,7 +332,7 @@ func TestReissueKeepsIdentityNamesAndAddresses(t *testing.T) {
 	}
 }
 
-func TestChangedFilesAreUsedAndBadOnesAreNot(t *testing.T) {
+func TestKeeperReloadsOnlyValidFiles(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ca := authority(t, "c1")
 		k := keeper(t, ca, s1, time.Hour)
@@ -352,7 +352,7 @@ func TestChangedFilesAreUsedAndBadOnesAreNot(t *testing.T) {
 	})
 }
 
-func TestKeysAreForTheirOwnerOnly(t *testing.T) {
+func TestKeyFilesHaveMode0600(t *testing.T) {
 	ca := authority(t, "c1")
 	k := keeper(t, ca, s1, time.Hour)
 	if err := ca.Save(k.dir); err != nil {
@@ -370,7 +370,7 @@ func TestKeysAreForTheirOwnerOnly(t *testing.T) {
 	}
 }
 
-func TestATokenSurvivesItsTextAndKeepsItsSecret(t *testing.T) {
+func TestTokenRoundTripsAndIsRedactedInLogs(t *testing.T) {
 	ca := authority(t, "c1")
 	tok, err := NewToken("t-1", ca.CertificatePEM())
 	if err != nil {
@@ -390,7 +390,7 @@ func TestATokenSurvivesItsTextAndKeepsItsSecret(t *testing.T) {
 	}
 }
 
-func FuzzParseTokenAcceptsOnlyWhatStringWrites(f *testing.F) {
+func FuzzParseTokenRoundTrip(f *testing.F) {
 	f.Add("t1." + strings.Repeat("a", 52) + "." + strings.Repeat("0", 64))
 	f.Add("..")
 	f.Fuzz(func(t *testing.T, s string) {
@@ -407,7 +407,7 @@ func FuzzParseTokenAcceptsOnlyWhatStringWrites(f *testing.F) {
 	})
 }
 
-func FuzzWhateverIsAskedForTheNameIsTheOneThatWasAllowed(f *testing.F) {
+func FuzzIssueSignsOnlyAuthorizedIdentity(f *testing.F) {
 	_, request, err := NewRequest(a1)
 	if err != nil {
 		f.Fatal(err)

@@ -24,7 +24,7 @@ var secrets = base32.StdEncoding.WithPadding(base32.NoPadding)
 
 // NewToken generates a token with the given ID for the CA's cluster.
 func NewToken(id string, caPEM []byte) (JoinToken, error) {
-	if !plain(id) {
+	if !validName(id) {
 		return JoinToken{}, fmt.Errorf("token id %q: letters, digits, '-' and '.' only", id)
 	}
 	hash, err := CAHash(caPEM)
@@ -42,11 +42,11 @@ func NewToken(id string, caPEM []byte) (JoinToken, error) {
 // do not repeat the token.
 func ParseToken(s string) (JoinToken, error) {
 	part := strings.Split(strings.TrimSpace(s), ".")
-	if n := len(part) - 2; n > 1 { // dots of the id
+	if n := len(part) - 2; n > 1 { // the ID may contain dots
 		part = []string{strings.Join(part[:n], "."), part[n], part[n+1]}
 	}
 	bad := errors.New("join token: not of the form ID.SECRET.CAHASH; copy it whole from `forestall token create`")
-	if len(part) != 3 || !plain(part[0]) {
+	if len(part) != 3 || !validName(part[0]) {
 		return JoinToken{}, bad
 	}
 	t := JoinToken{ID: part[0], Secret: part[1], CAHash: part[2]}
