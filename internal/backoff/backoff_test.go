@@ -9,7 +9,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-func TestDelayGrowsToItsLimitAndNeverBeyond(t *testing.T) {
+func TestDelayGrowsUpToMax(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		p := Policy{Min: time.Duration(rapid.Int64Range(1, 1e9).Draw(t, "min"))}
 		p.Max = p.Min * time.Duration(rapid.Int64Range(1, 1000).Draw(t, "factor"))

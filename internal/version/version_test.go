@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestStampedVersionWinsOverWhatTheToolchainRecorded(t *testing.T) {
+func TestStampedVersionOverridesBuildInfo(t *testing.T) {
 	const hash = "0123456789abcdef0123456789abcdef01234567"
 	recorded := &debug.BuildInfo{
 		Main:     debug.Module{Version: "v1.2.3"},
