@@ -84,10 +84,10 @@ type Report struct {
 	Symptoms []Symptom
 }
 
-// part is one signal that counts.
+// part is one signal's contribution to a score.
 type part struct {
 	family string
-	p      float64 // probability that it alone gives
+	p      float64 // failure probability from this signal alone
 	cause  forestall.CauseClass
 	e      forestall.Evidence
 	input  Term
@@ -107,7 +107,7 @@ func Consolidate(in Input) Report {
 	m := ModelFor(in.Kind, in.Workload)
 	r := Report{Score: forestall.FailureScore{Resource: in.Resource, Horizon: forestall.Duration(in.Horizon), Model: in.Scorer.Name()}}
 	evidence := slices.Clone(in.Evidence)
-	slices.SortFunc(evidence, func(a, b forestall.Evidence) int { // ties never depend on arrival
+	slices.SortFunc(evidence, func(a, b forestall.Evidence) int { // ties must not depend on the order of arrival
 		return cmp.Or(cmp.Compare(a.Signal, b.Signal), cmp.Compare(a.Vantage, b.Vantage), a.At.Compare(b.At))
 	})
 	pass, fail := probes(evidence, in.Now)
@@ -117,16 +117,16 @@ func Consolidate(in Input) Report {
 	var parts []part
 	expected, present := 0, 0
 	for _, e := range evidence {
-		if e.Signal == detect.SignalUnusual { // for learned models alone
+		if e.Signal == detect.SignalUnusual { // only learned models use this signal
 			continue
 		}
-		if absurd(e, in.Now) {
+		if isInvalidEvidence(e, in.Now) {
 			r.Ignored++
 			continue
 		}
 		class, family := classify(e.Signal)
 		regular := class != levels && class != fixedRule && !flaky(e.Signal) && !IsOutlook(&e)
-		if regular { // the others are sent only while they say something
+		if regular { // the other signals are sent only while they are active
 			expected++
 		}
 		if !e.Fresh(in.Now, Skew) {
@@ -139,7 +139,7 @@ func Consolidate(in Input) Report {
 		if e.At.After(r.Score.At) {
 			r.Score.At = e.At
 		}
-		if class == forecasts && e.Unit == "seconds" { // whatever the series is called
+		if class == forecasts && e.Unit == "seconds" { // regardless of the series' name
 			family = "latency"
 		}
 		if IsOutlook(&e) {
@@ -154,7 +154,7 @@ func Consolidate(in Input) Report {
 			p.p, r.Hard = 1, true
 		case class == fixedRule:
 			r.applyRule(&in, &p, evidence)
-		case class == probeFails && fail > 0 && pass > 0: // it works from elsewhere
+		case class == probeFails && fail > 0 && pass > 0: // the probe passes from another node
 			p.cause, p.p = forestall.CausePath, p.p*m.OneVantage
 			p.e.Reason = fmt.Sprintf("%s; passes from %d of %d probing nodes, which suggests a network problem", e.Reason, pass, pass+fail)
 		case class == probeFails && fail == 1:
@@ -203,7 +203,7 @@ func Consolidate(in Input) Report {
 	if r.Score.Shadow == nil || !r.Score.Shadow.Promoted {
 		return r
 	}
-	if learned, says := voice(r.Score, parts); says {
+	if learned, contributes := learnedContribution(r.Score, parts); contributes {
 		r.Score.Why = nil
 		m.sum(&r.Score, strongest(append(parts, learned)))
 		r.Probability = r.Score.Percent / 100
@@ -230,7 +230,7 @@ func (r *Report) candidates(in *Input, inputs []part) {
 	}
 }
 
-// learned asks each learned model. The one that has a say is shown, else the newest.
+// learned runs each learned model. The promoted one is shown, or else the newest.
 func (r *Report) learned(in Input, evidence []forestall.Evidence) {
 	for _, l := range in.Learned {
 		x, signals := l.score(evidence, in.Now)
@@ -250,42 +250,42 @@ func (r *Report) learned(in Input, evidence []forestall.Evidence) {
 	}
 }
 
-// voice is what a promoted model adds to a score that the host is to blame for: no more
-// than all that speaks for it already. So it makes news of nothing, and never turns what
-// the load or the path did into a reason to move.
-func voice(s forestall.FailureScore, others []part) (part, bool) {
+// learnedContribution returns what a promoted model adds to a host-caused score. It is capped
+// at the combined probability of the other host evidence. The model therefore cannot raise a
+// score alone, or turn a load or network problem into a reason to move.
+func learnedContribution(s forestall.FailureScore, others []part) (part, bool) {
 	x := s.Shadow
 	if !x.Known || s.Cause != forestall.CauseHost || others[0].p == 1 {
 		return part{}, false
 	}
-	well := 1.0
+	survival := 1.0
 	for _, o := range others {
 		if o.cause == forestall.CauseHost {
-			well *= 1 - o.p
+			survival *= 1 - o.p
 		}
 	}
-	p := math.Min(x.Percent/100, 1-well)
+	p := math.Min(x.Percent/100, 1-survival)
 	return part{family: "learned", p: p, cause: forestall.CauseHost, e: forestall.Evidence{
 		Signal: detect.SignalUnusual, Reason: fmt.Sprintf("%s predicts %.0f %%: %s", x.Model, x.Percent, x.Reason),
 	}}, p > 0
 }
 
-// maxSoft is the most that inference alone may give: certainty is for facts.
+// maxSoft caps the probability of inferred evidence. Only hard faults reach 1.
 const maxSoft = 0.99
 
-func absurd(e forestall.Evidence, now time.Time) bool {
+func isInvalidEvidence(e forestall.Evidence, now time.Time) bool {
 	t := e.ToLimit
 	return !(e.Value >= 0 && e.Value <= 1) || e.At.After(now.Add(Skew)) || e.TTL <= 0 ||
 		t != nil && !(t.Probability >= 0 && t.Probability <= 1 && t.Lower >= 0 && t.Median >= t.Lower && t.Upper >= t.Median) ||
 		math.IsNaN(e.Measure) || math.IsInf(e.Measure, 0) || math.IsNaN(e.Limit) || math.IsInf(e.Limit, 0)
 }
 
-// probes counts the vantage points that see the resource work, and those that
-// see at least one probe fail.
+// probes counts the probing nodes on which all probes pass, and those on which at least one
+// fails.
 func probes(evidence []forestall.Evidence, now time.Time) (pass, fail int) {
 	failing := map[forestall.NodeID]bool{}
 	for _, e := range evidence {
-		if class, _ := classify(e.Signal); class == probeFails && !absurd(e, now) && e.Fresh(now, Skew) {
+		if class, _ := classify(e.Signal); class == probeFails && !isInvalidEvidence(e, now) && e.Fresh(now, Skew) {
 			failing[e.Vantage] = failing[e.Vantage] || e.Value >= 0.5
 		}
 	}
@@ -301,20 +301,20 @@ func probes(evidence []forestall.Evidence, now time.Time) (pass, fail int) {
 
 func load(evidence []forestall.Evidence, now time.Time) float64 {
 	for _, e := range evidence {
-		if e.Signal == detect.SignalLoad && !absurd(e, now) && e.Fresh(now, Skew) {
+		if e.Signal == detect.SignalLoad && !isInvalidEvidence(e, now) && e.Fresh(now, Skew) {
 			return e.Measure
 		}
 	}
 	return 0
 }
 
-// followsLoad reports whether more requests alone can raise the signal. Memory,
-// disk and files that run towards their limit kill the process whoever asked.
+// followsLoad reports whether more requests alone can raise the signal. Exhausted memory, disk
+// or files kill the process regardless of the load.
 func followsLoad(e forestall.Evidence, class string) bool {
 	return class != forecasts || e.Unit == "seconds" || e.Unit == "per_second"
 }
 
-// shared reports whether the load, or what most peers see too, carries it.
+// shared reports whether elevated load explains e, or most peers show the same signal.
 func (in Input) shared(e forestall.Evidence) bool {
 	if in.Load >= detect.Elevated {
 		return true
@@ -328,7 +328,7 @@ func (in Input) shared(e forestall.Evidence) bool {
 	return e.Value > 0 && with > 0 && 2*with > len(in.Peers)
 }
 
-// nearest is the earliest host-borne forecast that is likelier than not.
+// nearest returns the earliest host-caused forecast with a probability above 5 %, or nil.
 func nearest(parts []part) *forestall.Forecast {
 	var f *forestall.Forecast
 	for _, p := range parts {
@@ -367,8 +367,8 @@ func strongest(parts []part) []part {
 	return out
 }
 
-// perPercent is the grain of percentages: eighths are exact in binary, so that
-// the parts sum to the whole to the last bit.
+// perPercent is the number of steps per percentage point. Eighths are exact in binary, so the
+// contributions sum exactly to the score.
 const perPercent = 8
 
 func (m Model) sum(s *forestall.FailureScore, parts []part) {
@@ -393,7 +393,7 @@ func (m Model) sum(s *forestall.FailureScore, parts []part) {
 		s.Why = append(s.Why, forestall.Contribution{Signal: p.e.Signal, Percent: float64(given[i]) / perPercent, Cause: p.cause, Reason: p.e.Reason})
 	}
 	s.Percent = float64(units) / perPercent
-	// A tie goes to the cause that moves nothing.
+	// In a tie, prefer a cause that does not trigger a move.
 	best := 0
 	for _, c := range []forestall.CauseClass{forestall.CauseSensor, forestall.CausePath, forestall.CauseWorkload, forestall.CauseHost} {
 		if byCause[c] > best {
@@ -402,8 +402,8 @@ func (m Model) sum(s *forestall.FailureScore, parts []part) {
 	}
 }
 
-// apportion splits units by weight with largest remainders (Hamilton), earlier
-// parts first among equals, so that largest first stays true.
+// apportion splits units by weight, using the largest remainder method (Hamilton). Ties go to
+// earlier parts, which keeps the result in descending order.
 func apportion(units int, weights []float64, total float64) []int {
 	out := make([]int, len(weights))
 	if total <= 0 {
@@ -428,9 +428,9 @@ func apportion(units int, weights []float64, total float64) []int {
 	return out
 }
 
-// classify says by its name what a signal is and which cause it belongs to.
-// Names are <series>.forecast, <series>.level, errors.rate, log.errors,
-// probe.<name>; a leading "host." only says where it was measured.
+// classify returns the class and family of a signal from its name. Names are
+// <series>.forecast, <series>.level, errors.rate, log.errors and probe.<name>. A leading
+// "host." only indicates where it was measured.
 func classify(signal string) (class, family string) {
 	if family := ruleFamily(signal); family != "" {
 		return fixedRule, family

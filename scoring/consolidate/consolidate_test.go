@@ -57,29 +57,29 @@ func TestScores(t *testing.T) {
 		ignored  int
 		confLess bool
 	}{
-		{name: "nothing is zero", in: in()},
-		{name: "a forecast counts as the probability it is", in: in(ev("memory.data.forecast", 0.86)), lo: 86, hi: 86, cause: forestall.CauseHost, whyLen: 1, signals: 1},
+		{name: "no evidence scores zero", in: in()},
+		{name: "a forecast counts as its probability", in: in(ev("memory.data.forecast", 0.86)), lo: 86, hi: 86, cause: forestall.CauseHost, whyLen: 1, signals: 1},
 		{name: "signals of one family count once", in: in(ev("memory.data.forecast", 0.8), ev("memory.rss.forecast", 0.8), ev("host.memory.used.forecast", 0.7)), lo: 80, hi: 80, cause: forestall.CauseHost, whyLen: 1, signals: 3},
-		{name: "latency is one family, whoever measured it", in: in(ev("app.p99.forecast", 0.8, seconds), ev("probe.work.forecast", 0.7, seconds), ev("latency.level", 1)), lo: 80, hi: 80, cause: forestall.CauseHost, whyLen: 1, signals: 3},
-		{name: "errors in the log and their forecast are one piece of news", in: in(ev("log.errors.forecast", 0.8), ev("log.errors", 1)), lo: 80, hi: 80, cause: forestall.CauseHost, whyLen: 1, signals: 2},
-		{name: "more callers make more errors", in: in(loaded(2), ev("log.errors.forecast", 0.8, func(e *forestall.Evidence) { e.Unit = "per_second" })), lo: 80, hi: 80, cause: forestall.CauseWorkload, whyLen: 1},
+		{name: "all latency signals form one family", in: in(ev("app.p99.forecast", 0.8, seconds), ev("probe.work.forecast", 0.7, seconds), ev("latency.level", 1)), lo: 80, hi: 80, cause: forestall.CauseHost, whyLen: 1, signals: 3},
+		{name: "log errors and their forecast count once", in: in(ev("log.errors.forecast", 0.8), ev("log.errors", 1)), lo: 80, hi: 80, cause: forestall.CauseHost, whyLen: 1, signals: 2},
+		{name: "errors under high load have cause workload", in: in(loaded(2), ev("log.errors.forecast", 0.8, func(e *forestall.Evidence) { e.Unit = "per_second" })), lo: 80, hi: 80, cause: forestall.CauseWorkload, whyLen: 1},
 		{name: "families add as hazards", in: in(ev("memory.data.forecast", 0.5), ev("disk.used.forecast", 0.5)), lo: 75, hi: 75, cause: forestall.CauseHost, whyLen: 2, signals: 2},
-		{name: "a hard fact is certain", in: in(ev("process.gone", 1, func(e *forestall.Evidence) { e.Hard = true }), ev("disk.used.forecast", 0.5)), lo: 100, hi: 100, cause: forestall.CauseHost, whyLen: 2, hard: true, signals: 2},
-		{name: "inference is never certain", in: in(ev("memory.data.forecast", 1)), lo: 99, hi: 99, cause: forestall.CauseHost, whyLen: 1, signals: 1},
-		{name: "a probe that fails from everywhere", in: in(ev("probe.work", 1, from("a")), ev("probe.work", 1, from("b"))), lo: 90, hi: 99, cause: forestall.CauseHost, whyLen: 1, signals: 2},
-		{name: "a probe that fails from one point of two indicts the path", in: in(ev("probe.work", 1, from("a")), ev("probe.work", 0, from("b"))), lo: 20, hi: 45, cause: forestall.CausePath, whyLen: 1},
-		{name: "a probe that fails where only one looks is weak", in: in(ev("probe.work", 1, from("a"))), lo: 20, hi: 45, cause: forestall.CauseHost, whyLen: 1, signals: 1},
-		{name: "workload-borne latency is shown and moves nothing", in: in(ev("app.latency_p99.forecast", 0.9, cause(forestall.CauseWorkload), seconds)), lo: 90, hi: 90, cause: forestall.CauseWorkload, whyLen: 1},
-		{name: "probes that fail under twice the load are the load's", in: in(loaded(2), ev("probe.work", 1, from("a")), ev("probe.work", 1, from("b"))), lo: 90, hi: 99, cause: forestall.CauseWorkload, whyLen: 1},
-		{name: "a leak under twice the load is still the host's", in: in(loaded(2), ev("memory.data.forecast", 0.9)), lo: 90, hi: 90, cause: forestall.CauseHost, whyLen: 1, signals: 1},
-		{name: "what most peers see too is load", in: peers(in(ev("app.latency_p99.forecast", 0.9, seconds)), 0.8, 0.7), lo: 90, hi: 90, cause: forestall.CauseWorkload, whyLen: 1},
-		{name: "what few peers see is the host's", in: peers(in(ev("app.latency_p99.forecast", 0.9, seconds)), 0.8, 0, 0), lo: 90, hi: 90, cause: forestall.CauseHost, whyLen: 1, signals: 1},
-		{name: "the dominating cause names the whole", in: in(ev("app.latency_p99.forecast", 0.9, cause(forestall.CauseWorkload), seconds), ev("disk.used.forecast", 0.3)), lo: 93, hi: 93, cause: forestall.CauseWorkload, whyLen: 2, signals: 1},
+		{name: "a hard fault scores 100", in: in(ev("process.gone", 1, func(e *forestall.Evidence) { e.Hard = true }), ev("disk.used.forecast", 0.5)), lo: 100, hi: 100, cause: forestall.CauseHost, whyLen: 2, hard: true, signals: 2},
+		{name: "inferred evidence is capped at 99", in: in(ev("memory.data.forecast", 1)), lo: 99, hi: 99, cause: forestall.CauseHost, whyLen: 1, signals: 1},
+		{name: "a probe that fails from all nodes", in: in(ev("probe.work", 1, from("a")), ev("probe.work", 1, from("b"))), lo: 90, hi: 99, cause: forestall.CauseHost, whyLen: 1, signals: 2},
+		{name: "a probe that fails from one of two nodes has cause path", in: in(ev("probe.work", 1, from("a")), ev("probe.work", 0, from("b"))), lo: 20, hi: 45, cause: forestall.CausePath, whyLen: 1},
+		{name: "a probe that runs from only one node is weak evidence", in: in(ev("probe.work", 1, from("a"))), lo: 20, hi: 45, cause: forestall.CauseHost, whyLen: 1, signals: 1},
+		{name: "workload-caused latency keeps its cause", in: in(ev("app.latency_p99.forecast", 0.9, cause(forestall.CauseWorkload), seconds)), lo: 90, hi: 90, cause: forestall.CauseWorkload, whyLen: 1},
+		{name: "probe failures under double load have cause workload", in: in(loaded(2), ev("probe.work", 1, from("a")), ev("probe.work", 1, from("b"))), lo: 90, hi: 99, cause: forestall.CauseWorkload, whyLen: 1},
+		{name: "a leak under double load has cause host", in: in(loaded(2), ev("memory.data.forecast", 0.9)), lo: 90, hi: 90, cause: forestall.CauseHost, whyLen: 1, signals: 1},
+		{name: "a symptom shared by most peers has cause workload", in: peers(in(ev("app.latency_p99.forecast", 0.9, seconds)), 0.8, 0.7), lo: 90, hi: 90, cause: forestall.CauseWorkload, whyLen: 1},
+		{name: "a symptom shared by few peers has cause host", in: peers(in(ev("app.latency_p99.forecast", 0.9, seconds)), 0.8, 0, 0), lo: 90, hi: 90, cause: forestall.CauseHost, whyLen: 1, signals: 1},
+		{name: "the largest contribution sets the cause", in: in(ev("app.latency_p99.forecast", 0.9, cause(forestall.CauseWorkload), seconds), ev("disk.used.forecast", 0.3)), lo: 93, hi: 93, cause: forestall.CauseWorkload, whyLen: 2, signals: 1},
 		{name: "stale evidence drops out and lowers the confidence", in: in(ev("memory.data.forecast", 0.9, aged(6*time.Second)), ev("disk.used.forecast", 0)), confLess: true},
 		{name: "older evidence counts less", in: in(ev("memory.data.forecast", 0.8, aged(5*time.Second))), lo: 40, hi: 40, cause: forestall.CauseHost, whyLen: 1, signals: 1},
-		{name: "absurd evidence is ignored and counted", in: in(ev("a.forecast", math.NaN()), ev("b.forecast", math.Inf(1)), ev("c.forecast", -1), ev("d.forecast", 1.5), ev("e.forecast", 1, aged(-3*time.Second)), ev("f.forecast", 1, func(e *forestall.Evidence) { e.TTL = 0 }), ev("g.forecast", 1, func(e *forestall.Evidence) { e.ToLimit = &forestall.Forecast{Probability: math.NaN()} })), ignored: 7},
-		{name: "a clock two seconds ahead is believed", in: in(ev("memory.data.forecast", 0.5, aged(-2*time.Second))), lo: 50, hi: 50, cause: forestall.CauseHost, whyLen: 1, signals: 1},
-		{name: "anomalies without a limit alone activate nothing", in: in(ev("cpu.process.level", 1), ev("net.drops.level", 1), ev("app.queue.level", 1), ev("stall.level", 1), ev("log.errors", 1)), lo: 20, hi: 45, cause: forestall.CauseHost, whyLen: 5, signals: 5},
+		{name: "invalid evidence is ignored and counted", in: in(ev("a.forecast", math.NaN()), ev("b.forecast", math.Inf(1)), ev("c.forecast", -1), ev("d.forecast", 1.5), ev("e.forecast", 1, aged(-3*time.Second)), ev("f.forecast", 1, func(e *forestall.Evidence) { e.TTL = 0 }), ev("g.forecast", 1, func(e *forestall.Evidence) { e.ToLimit = &forestall.Forecast{Probability: math.NaN()} })), ignored: 7},
+		{name: "a clock two seconds ahead is tolerated", in: in(ev("memory.data.forecast", 0.5, aged(-2*time.Second))), lo: 50, hi: 50, cause: forestall.CauseHost, whyLen: 1, signals: 1},
+		{name: "deviations alone stay below the activate threshold", in: in(ev("cpu.process.level", 1), ev("net.drops.level", 1), ev("app.queue.level", 1), ev("stall.level", 1), ev("log.errors", 1)), lo: 20, hi: 45, cause: forestall.CauseHost, whyLen: 5, signals: 5},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			r := Consolidate(c.in)
@@ -101,7 +101,7 @@ func peers(i Input, values ...float64) Input {
 	return i
 }
 
-// anyEvidence draws evidence of all sorts, most of it sound.
+// anyEvidence generates arbitrary evidence, most of it valid.
 func anyEvidence(t *rapid.T) []forestall.Evidence {
 	return rapid.SliceOfN(rapid.Custom(func(t *rapid.T) forestall.Evidence {
 		return forestall.Evidence{
@@ -117,7 +117,7 @@ func anyEvidence(t *rapid.T) []forestall.Evidence {
 	}), 0, 40).Draw(t, "evidence")
 }
 
-func TestTheContributionsSumToThePercentExactly(t *testing.T) {
+func TestContributionsSumExactlyToScore(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		i := in(anyEvidence(t)...)
 		s := Score(i)
@@ -138,11 +138,11 @@ func TestTheContributionsSumToThePercentExactly(t *testing.T) {
 	})
 }
 
-func TestTheOrderOfEvidenceDoesNotMatterAndNothingIsChanged(t *testing.T) {
+func TestScoreIsIndependentOfEvidenceOrder(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		e := anyEvidence(t)
 		seen := map[[2]string]bool{}
-		for i := range e { // as the store keeps it: one by signal and vantage point
+		for i := range e { // the store keeps one item per signal and probing node
 			k := [2]string{e[i].Signal, string(e[i].Vantage)}
 			if seen[k] {
 				e[i].Signal += "2"
@@ -158,7 +158,7 @@ func TestTheOrderOfEvidenceDoesNotMatterAndNothingIsChanged(t *testing.T) {
 	})
 }
 
-func TestAbsurdEvidenceNeverRaisesAScore(t *testing.T) {
+func TestInvalidEvidenceNeverRaisesScore(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		e := anyEvidence(t)
 		before := Score(in(e...)).Percent
@@ -169,7 +169,7 @@ func TestAbsurdEvidenceNeverRaisesAScore(t *testing.T) {
 	})
 }
 
-func TestTheNearestHostBorneForecastIsGiven(t *testing.T) {
+func TestScoreReportsEarliestHostForecast(t *testing.T) {
 	at := func(m time.Duration, p float64) func(*forestall.Evidence) {
 		return func(e *forestall.Evidence) {
 			e.ToLimit = &forestall.Forecast{Lower: forestall.Duration(m) / 2, Median: forestall.Duration(m), Upper: 2 * forestall.Duration(m), Probability: p}
@@ -186,7 +186,7 @@ func TestTheNearestHostBorneForecastIsGiven(t *testing.T) {
 	}
 }
 
-func TestAnUnknownWorkloadGetsADefaultModel(t *testing.T) {
+func TestUnknownWorkloadGetsDefaultModel(t *testing.T) {
 	for _, k := range []Key{{forestall.Database, "postgres"}, {forestall.Service, "anything"}, {"", ""}} {
 		if m := ModelFor(k.Kind, k.Workload); m.Version != "baseline/1" || m.Map.Check() != nil {
 			t.Errorf("%v: %q", k, m.Version)

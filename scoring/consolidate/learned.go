@@ -66,8 +66,8 @@ func (s *Voice) check() error {
 
 func finite(v float64) bool { return v-v == 0 }
 
-// margin is what x counts for: straight between what was learned, and past it
-// one more for each doubling.
+// margin returns the log odds for x. It interpolates linearly between the learned points.
+// Beyond the last one it adds 1 per unit of x, which is a doubling of the underlying value.
 func (s *Voice) margin(x float32) float64 {
 	i, _ := slices.BinarySearch(s.At, x)
 	switch {
@@ -256,11 +256,11 @@ func (p *Expert) Raw(x []float32, fold int) float64 {
 func (p *Expert) Probability(x []float32, fold int) float64 {
 	const tilt = 1e-3
 	raw := p.Raw(x, fold)
-	said := (1-tilt)*p.Map.At(raw) + tilt*raw
+	calibrated := (1-tilt)*p.Map.At(raw) + tilt*raw
 	if p.Ceiling > 0 {
-		return math.Min(said, p.Ceiling)
+		return math.Min(calibrated, p.Ceiling)
 	}
-	return said
+	return calibrated
 }
 
 // Rows returns the predicted number of rows until failure and its 90 % interval. The

@@ -8,7 +8,7 @@ import (
 	"github.com/forestall/forestall/scoring/detect"
 )
 
-func TestTheModelThatShipsWatchesWhatAgentsHave(t *testing.T) {
+func TestShippedModelMatchesAgentSignals(t *testing.T) {
 	l, err := Shipped()
 	if err != nil {
 		t.Fatal(err)
@@ -16,7 +16,7 @@ func TestTheModelThatShipsWatchesWhatAgentsHave(t *testing.T) {
 	for _, kind := range []string{"vm", "service", "database", "network"} {
 		p := l.Find(kind, false, 1800)
 		if kind == "database" {
-			p = l.Find(kind, true, 1800) // databases were learned from by one metric only
+			p = l.Find(kind, true, 1800) // the database training data is univariate
 		}
 		if p == nil {
 			t.Errorf("no expert of %s", kind)
@@ -28,7 +28,7 @@ func TestTheModelThatShipsWatchesWhatAgentsHave(t *testing.T) {
 	}
 }
 
-func TestAHigherRawScoreAlwaysGivesAHigherOne(t *testing.T) {
+func TestProbabilityIncreasesStrictlyWithRawScore(t *testing.T) {
 	l, err := Shipped()
 	if err != nil {
 		t.Fatal(err)
@@ -51,7 +51,7 @@ func TestAHigherRawScoreAlwaysGivesAHigherOne(t *testing.T) {
 	}
 }
 
-func TestASpikeCountsAsMuchAsWhatIsAsRare(t *testing.T) {
+func TestSpikeMarginIsInterpolatedAndValidated(t *testing.T) {
 	s := Voice{At: []float32{2, 3, 4}, Margin: []float64{-1, 0, 2}}
 	for x, want := range map[float32]float64{1.9: math.Inf(-1), 2: -1, 2.5: -0.5, 3: 0, 3.5: 1, 4: 2, 5: 3} {
 		if got := s.margin(x); got != want {
@@ -60,12 +60,12 @@ func TestASpikeCountsAsMuchAsWhatIsAsRare(t *testing.T) {
 	}
 	for _, bad := range []Voice{{}, {At: []float32{1}}, {At: []float32{1, 1}, Margin: []float64{0, 1}}, {At: []float32{1, 2}, Margin: []float64{1, 0}}, {At: []float32{1}, Margin: []float64{math.NaN()}}} {
 		if bad.check() == nil {
-			t.Errorf("%+v is taken", bad)
+			t.Errorf("%+v was accepted", bad)
 		}
 	}
 }
 
-func FuzzAModelFromAFile(f *testing.F) {
+func FuzzReadModel(f *testing.F) {
 	f.Add(shipped)
 	f.Add([]byte("{}"))
 	f.Fuzz(func(t *testing.T, b []byte) {

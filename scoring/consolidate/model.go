@@ -8,11 +8,11 @@ import (
 	"github.com/forestall/forestall/scoring/calibrate"
 )
 
-// The classes of signal that a model weighs, beside the names errors.rate,
-// log.errors, latency.level, stall.level and process.gone themselves.
+// The signal classes that a model weighs. The signals errors.rate, log.errors, latency.level,
+// stall.level and process.gone are each their own class.
 const (
 	forecasts  = "forecast" // a probability already
-	levels     = "level"    // unlike the usual, with no direction known
+	levels     = "level"    // a deviation from the baseline that may or may not be harmful
 	probeFails = "probe"
 )
 
@@ -42,12 +42,14 @@ type Key struct {
 	Workload string
 }
 
-// Weights: a forecast is a probability and counts as such. A probe that fails
-// from everywhere is failure seen, not foretold. Errors that users get are half
-// a failure. Being unlike the usual is weak evidence (on public anomaly sets such
-// scores are no probabilities, Brier skill below zero: docs/adr/0007-failure-score.md;
-// on the benign lives of TestLives nothing ever followed), so that all of it
-// together stays far below any sensible activate threshold.
+// The baseline weights. A forecast is already a probability and counts in full. A probe that
+// fails from all nodes is an observed failure. Errors that reach users count as about half a
+// failure.
+//
+// A deviation from the baseline is weak evidence, so all deviations together stay far below
+// any sensible activate threshold. On public anomaly data sets such scores have a negative
+// Brier skill (docs/adr/0007-failure-score.md), and in the benign scenarios of
+// agent/evidence/scenarios_test.go no failure follows them.
 var baseline = Model{
 	Version: Baseline,
 	Weight: map[string]float64{

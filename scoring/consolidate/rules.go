@@ -86,7 +86,7 @@ func (in *Input) locate(p *part, probe string, wantFast int, evidence []forestal
 	fast, agree := 0, 0
 	for _, e := range evidence {
 		switch {
-		case absurd(e, in.Now) || !e.Fresh(in.Now, Skew):
+		case isInvalidEvidence(e, in.Now) || !e.Fresh(in.Now, Skew):
 		case e.Signal == probe && e.Value < 0.5 && e.Measure < p.e.Measure/3:
 			fast++
 		case e.Signal == p.e.Signal:

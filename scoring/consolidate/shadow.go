@@ -145,7 +145,7 @@ func (s *Shadow) score(evidence []forestall.Evidence, now time.Time) (*forestall
 		return out, nil
 	}
 	p := s.probability(newest.Signals)
-	if !finite(p) { // weights can be such that two of them make no number
+	if !finite(p) { // extreme weights can overflow to NaN
 		out.Reason = "the model returned NaN for these signals"
 		return out, nil
 	}

@@ -13,7 +13,7 @@ import (
 	"github.com/forestall/forestall/scoring/detect"
 )
 
-func TestTheLearnedScoreStandsBesideTheOneThatActs(t *testing.T) {
+func TestShadowModelDoesNotChangeScore(t *testing.T) {
 	l, err := Shipped()
 	if err != nil {
 		t.Fatal(err)
@@ -29,12 +29,12 @@ func TestTheLearnedScoreStandsBesideTheOneThatActs(t *testing.T) {
 		e = append(e, forestall.Evidence{Resource: "r", Signal: "memory.forecast", Vantage: "own", Value: 0.3, Reason: "memory", At: noon, TTL: 5 * second})
 		return Score(Input{Resource: "r", Kind: forestall.Database, Horizon: time.Hour, Evidence: e, Learned: []*Shadow{l.Shadow()}, Now: noon})
 	}
-	without, calm, wild := score(), score(unusual(0, 0)), score(unusual(3, 0), unusual(0, time.Second))
-	if without.Shadow != nil || calm.Shadow == nil || !calm.Shadow.Known || calm.Shadow.Percent >= wild.Shadow.Percent || wild.Shadow.Percent > 100 {
-		t.Errorf("without signals %+v, calm %+v, wild %+v", without.Shadow, calm.Shadow, wild.Shadow)
+	without, calm, anomalous := score(), score(unusual(0, 0)), score(unusual(3, 0), unusual(0, time.Second))
+	if without.Shadow != nil || calm.Shadow == nil || !calm.Shadow.Known || calm.Shadow.Percent >= anomalous.Shadow.Percent || anomalous.Shadow.Percent > 100 {
+		t.Errorf("without signals %+v, calm %+v, anomalous %+v", without.Shadow, calm.Shadow, anomalous.Shadow)
 	}
-	if wild.Shadow.Model != l.Version || wild.Shadow.Reason != "cpu busy 95 %, usually 30 %" {
-		t.Errorf("it says %+v", wild.Shadow)
+	if anomalous.Shadow.Model != l.Version || anomalous.Shadow.Reason != "cpu busy 95 %, usually 30 %" {
+		t.Errorf("shadow score %+v", anomalous.Shadow)
 	}
 	if s := score(unusual(3, time.Minute)).Shadow; s != nil {
 		t.Errorf("by signals that are a minute old: %+v", s)
@@ -42,24 +42,24 @@ func TestTheLearnedScoreStandsBesideTheOneThatActs(t *testing.T) {
 	young := unusual(0, 0)
 	young.Signals = nil
 	if s := score(young).Shadow; s == nil || s.Known || s.Percent != 0 {
-		t.Errorf("while the usual is being learned: %+v", s)
+		t.Errorf("while the baseline is being learned: %+v", s)
 	}
-	wild.Shadow = nil
-	if d := cmp.Diff(without, wild); d != "" {
-		t.Errorf("what a model says in shadow changed the score that acts:\n%s", d)
+	anomalous.Shadow = nil
+	if d := cmp.Diff(without, anomalous); d != "" {
+		t.Errorf("a shadow model changed the score:\n%s", d)
 	}
 }
 
-// TestAPromotedModelHasOneSay: it makes what others say louder, by no more than they say
-// themselves, and never begins anything.
-func TestAPromotedModelHasOneSay(t *testing.T) {
+// TestPromotedModelContributionIsCapped checks that the model adds at most as much as the
+// other evidence, and never raises a score alone.
+func TestPromotedModelContributionIsCapped(t *testing.T) {
 	l, err := Shipped()
 	if err != nil {
 		t.Fatal(err)
 	}
-	wild := forestall.Evidence{Resource: "r", Signal: detect.SignalUnusual, Vantage: "own", Reason: "cpu busy 95 %", At: noon, TTL: 5 * second}
+	anomalous := forestall.Evidence{Resource: "r", Signal: detect.SignalUnusual, Vantage: "own", Reason: "cpu busy 95 %", At: noon, TTL: 5 * second}
 	for range detect.Width {
-		wild.Signals = append(wild.Signals, 20)
+		anomalous.Signals = append(anomalous.Signals, 20)
 	}
 	says := func(value float64, cause forestall.CauseClass) forestall.Evidence {
 		return forestall.Evidence{Resource: "r", Signal: "memory.forecast", Vantage: "own", Value: value, Cause: cause, Hard: value == 1, Reason: "memory is full in 5m", At: noon, TTL: 5 * second}
@@ -71,23 +71,23 @@ func TestAPromotedModelHasOneSay(t *testing.T) {
 		}
 		return Consolidate(in)
 	}
-	if p := report(false, wild).Score.Shadow.Percent; p < 60 {
-		t.Fatalf("the learned model says %v only", p)
+	if p := report(false, anomalous).Score.Shadow.Percent; p < 60 {
+		t.Fatalf("the learned model predicts only %v", p)
 	}
 	for name, c := range map[string]struct {
 		others []forestall.Evidence
 		most   float64 // percent
 		parts  int
 	}{
-		"alone it says nothing":          {nil, 0, 0},
-		"it says as much as another":     {[]forestall.Evidence{says(0.5, forestall.CauseHost)}, 75, 2},
-		"and no more than a faint one":   {[]forestall.Evidence{says(0.1, forestall.CauseHost)}, 19, 2},
-		"load is no reason to move":      {[]forestall.Evidence{says(0.5, forestall.CauseWorkload)}, 50, 1},
-		"a fact takes nobody's say":      {[]forestall.Evidence{says(1, forestall.CauseHost)}, 100, 1},
-		"nor does it turn what load did": {[]forestall.Evidence{says(0.5, forestall.CauseWorkload), {Resource: "r", Signal: "disk.forecast", Vantage: "own", Value: 0.4, Reason: "disk", At: noon, TTL: 5 * second}}, 70, 2},
+		"adds nothing alone":                       {nil, 0, 0},
+		"adds as much as other evidence":           {[]forestall.Evidence{says(0.5, forestall.CauseHost)}, 75, 2},
+		"is capped by weak evidence":               {[]forestall.Evidence{says(0.1, forestall.CauseHost)}, 19, 2},
+		"adds nothing to a workload cause":         {[]forestall.Evidence{says(0.5, forestall.CauseWorkload)}, 50, 1},
+		"adds nothing to a hard fault":             {[]forestall.Evidence{says(1, forestall.CauseHost)}, 100, 1},
+		"does not change a workload cause to host": {[]forestall.Evidence{says(0.5, forestall.CauseWorkload), {Resource: "r", Signal: "disk.forecast", Vantage: "own", Value: 0.4, Reason: "disk", At: noon, TTL: 5 * second}}, 70, 2},
 	} {
 		t.Run(name, func(t *testing.T) {
-			r, before := report(true, append(c.others, wild)...), report(false, append(c.others, wild)...)
+			r, before := report(true, append(c.others, anomalous)...), report(false, append(c.others, anomalous)...)
 			s := r.Score
 			sum := 0.0
 			for i, part := range s.Why {
@@ -103,14 +103,15 @@ func TestAPromotedModelHasOneSay(t *testing.T) {
 				t.Errorf("without it %v, was %v; %d signals, were %d; cause %s, was %s", r.Without, before.Score.Percent, r.Signals, before.Signals, s.Cause, before.Score.Cause)
 			}
 			if !s.Shadow.Promoted || before.Score.Shadow.Promoted {
-				t.Error("nobody is told that it has a say")
+				t.Error("Shadow.Promoted does not reflect the promotion")
 			}
 		})
 	}
 }
 
-// FuzzAModelStopsNoLeader: whoever leads runs what is agreed on.
-func FuzzAModelStopsNoLeader(f *testing.F) {
+// FuzzModelParametersNeverCrashScoring matters because every leader runs the models that are
+// committed through Raft.
+func FuzzModelParametersNeverCrashScoring(f *testing.F) {
 	l, err := Shipped()
 	if err != nil {
 		f.Fatal(err)
@@ -139,12 +140,12 @@ func FuzzAModelStopsNoLeader(f *testing.F) {
 			return
 		}
 		if x, _ := s.score([]forestall.Evidence{e}, noon); x != nil && !(x.Percent >= 0 && x.Percent <= 100) {
-			t.Errorf("it says %v", x.Percent)
+			t.Errorf("prediction %v is out of range", x.Percent)
 		}
 	})
 }
 
-func TestAModelIsCheckedBeforeAClusterTakesIt(t *testing.T) {
+func TestOfferedValidatesModelFile(t *testing.T) {
 	file := func(change func(*Learned), after func(*Learned)) []byte {
 		l, err := Shipped()
 		if err != nil {
@@ -167,19 +168,19 @@ func TestAModelIsCheckedBeforeAClusterTakesIt(t *testing.T) {
 		file []byte
 		says string
 	}{
-		"ours":             {whole, ""},
-		"no model":         {[]byte("tree\nversion=v4\n"), "read a model"},
-		"a part of one":    {whole[:len(whole)/2], "read a model: unexpected EOF"},
-		"another's name":   {file(as, func(l *Learned) { l.Version = "learned/00000000" }), "its content hashes to learned/"},
-		"changed by hand":  {file(as, func(l *Learned) { l.Experts[1].Ceiling = 0.5 }), "its content hashes to learned/"},
-		"of other signals": {file(func(l *Learned) { l.Experts[1].Parts[0].Line.Names[0] = "x" }, as), "its parts read different signals"},
-		"for disks alone":  {file(func(l *Learned) { l.Experts = l.Experts[5:6] }, as), "does not cover the data that agents collect"},
-		"of hosts, by their lives": {file(func(l *Learned) {
+		"shipped model":     {whole, ""},
+		"no model":          {[]byte("tree\nversion=v4\n"), "read a model"},
+		"truncated":         {whole[:len(whole)/2], "read a model: unexpected EOF"},
+		"wrong version":     {file(as, func(l *Learned) { l.Version = "learned/00000000" }), "its content hashes to learned/"},
+		"modified content":  {file(as, func(l *Learned) { l.Experts[1].Ceiling = 0.5 }), "its content hashes to learned/"},
+		"different signals": {file(func(l *Learned) { l.Experts[1].Parts[0].Line.Names[0] = "x" }, as), "its parts read different signals"},
+		"disk expert only":  {file(func(l *Learned) { l.Experts = l.Experts[5:6] }, as), "does not cover the data that agents collect"},
+		"history detector for VMs": {file(func(l *Learned) {
 			l.Experts = l.Experts[5:6]
 			p := &l.Experts[0]
 			p.Types, p.Lone, p.Horizon = []string{string(forestall.VM)}, false, detect.Ahead*p.Step
 		}, as), "does not cover the data that agents collect"},
-		"a fault in its maps": {file(func(l *Learned) { l.Experts[1].Map.Y[0] = 2 }, as), "is outside [0, 1]"},
+		"invalid calibration": {file(func(l *Learned) { l.Experts[1].Map.Y[0] = 2 }, as), "is outside [0, 1]"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s, err := Offered(c.file)

@@ -11,7 +11,7 @@ import (
 	"sync"
 )
 
-// What `make train` wrote.
+// shipped is the model written by `make train`.
 //
 //go:embed learned.json.gz
 var shipped []byte
@@ -33,7 +33,7 @@ func IsShipped(version string) bool { return version == shippedVersion() }
 // Read decodes and validates a model written by [Learned.Write].
 func Read(r io.Reader) (*Learned, error) { return read(r, 64<<20) }
 
-// read takes so many bytes of JSON at most.
+// read decodes a model whose uncompressed JSON is limited to most bytes.
 func read(r io.Reader, most int64) (*Learned, error) {
 	z, err := gzip.NewReader(r)
 	if err != nil {
