@@ -2,13 +2,13 @@ package detect
 
 import "gonum.org/v1/gonum/mat"
 
-// shape is the covariance of a stream of vectors, and how far a new one lies from
-// what it allows: the Mahalanobis distance with a ridge (Ledoit and Wolf 2004),
-// which sees both a value that is far out and a correlation that broke. The inverse
-// is made anew seldom; a step costs d*d multiplications.
+// shape tracks the covariance of a stream of vectors, and returns each new vector's
+// Mahalanobis distance with a ridge (Ledoit and Wolf 2004). That detects both outliers and
+// broken correlations. The factorization is recomputed rarely, and a step costs d*d
+// multiplications.
 type shape struct {
 	mean    []float32
-	square  []float32 // by rows: the covariance from the diagonal on, and left of it the factor's
+	square  []float32 // row-major: the covariance on and above the diagonal, and the Cholesky factor below it
 	pivot   []float32 // diagonal of the Cholesky factor of covariance + ridge; its first is 0 until the first fit
 	n, next int
 	centred []float32 // of the newest vector
@@ -71,7 +71,7 @@ func (s *shape) fit() {
 		sym.SetSym(i, i, float64(s.square[i*d+i])+ridge*total/float64(d)+1e-9)
 	}
 	var c mat.Cholesky
-	if !c.Factorize(sym) { // the last one holds
+	if !c.Factorize(sym) { // keep the previous factor
 		return
 	}
 	var l mat.TriDense

@@ -17,7 +17,7 @@ import (
 	"gonum.org/v1/gonum/mathext"
 )
 
-// warm is how many samples a baseline takes before it is believed.
+// warm is the number of samples needed to establish a baseline.
 const warm = 8
 
 // Level tracks a series' location and scale with Huberised exponential averages (Huber
@@ -49,7 +49,8 @@ func (l *Level) Observe(v float64) {
 	}
 }
 
-// floor keeps a constant series from having no scale: 2 % of its location.
+// floor returns the scale, but at least 2 % of the location, so that a constant series has one
+// too.
 func (l *Level) floor(loc, dev float64) float64 {
 	return math.Max(dev, math.Max(0.02*math.Abs(loc), 1e-9))
 }
@@ -115,7 +116,7 @@ type Rate struct{ bad, all, at float64 }
 // Observe adds bad failures out of all attempts at t seconds. bad must not be
 // negative. If all is less than bad, it is raised to bad.
 func (r *Rate) Observe(t, bad, all float64) {
-	const most = 1e12 // per sample: more is no count
+	const most = 1e12 // larger counts per sample are invalid
 	if !(bad >= 0 && bad <= most) || !(all >= 0 && all <= most) {
 		return
 	}
@@ -137,7 +138,7 @@ func (r *Rate) Share() (estimate, atLeast float64) {
 		return 0, 0
 	}
 	estimate = r.bad / r.all
-	if r.all > 1e4 { // the posterior is normal by then, and the inverse slow
+	if r.all > 1e4 { // the posterior is nearly normal here, and the exact inverse is slow
 		return estimate, math.Max(0, estimate-1.645*math.Sqrt(estimate*(1-estimate)/r.all))
 	}
 	return estimate, math.Min(estimate, mathext.InvRegIncBeta(r.bad+0.5, math.Max(0, r.all-r.bad)+0.5, 0.05))

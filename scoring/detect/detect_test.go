@@ -8,7 +8,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-func TestASlowDriftIsNotLearnedAsNormal(t *testing.T) {
+func TestSlowDriftDoesNotMoveBaseline(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 1))
 	var l Level
 	for i := range 2000 {
@@ -22,7 +22,7 @@ func TestASlowDriftIsNotLearnedAsNormal(t *testing.T) {
 	}
 }
 
-func TestALevelSaysNothingBeforeItIsWarm(t *testing.T) {
+func TestLevelReturnsZeroDuringWarmUp(t *testing.T) {
 	var l Level
 	for i := range warm - 1 {
 		l.Observe(float64(i))
@@ -32,11 +32,11 @@ func TestALevelSaysNothingBeforeItIsWarm(t *testing.T) {
 	}
 	l.Observe(3)
 	if !l.Known() || l.Z(1e9) <= 0 {
-		t.Error("after warm-up it still says nothing")
+		t.Error("no z-score after warm-up")
 	}
 }
 
-func TestOneWildReadingHardlyMovesALevel(t *testing.T) {
+func TestLevelIsRobustToOutlier(t *testing.T) {
 	var l Level
 	for i := range 100 {
 		l.Observe(10 + 0.2*float64(i%5))
@@ -48,7 +48,7 @@ func TestOneWildReadingHardlyMovesALevel(t *testing.T) {
 	}
 }
 
-func TestAShiftIsDatedToWhenItBegan(t *testing.T) {
+func TestShiftReportsChangePoint(t *testing.T) {
 	r := rand.New(rand.NewPCG(2, 1))
 	for range 50 {
 		var s Shift
@@ -70,7 +70,7 @@ func TestAShiftIsDatedToWhenItBegan(t *testing.T) {
 	}
 }
 
-func TestSteadyNoiseSeldomShifts(t *testing.T) {
+func TestShiftRarelyFiresOnNoise(t *testing.T) {
 	r := rand.New(rand.NewPCG(3, 1))
 	var s Shift
 	alarms, was := 0, false
@@ -104,7 +104,7 @@ func TestMoreEvidenceMakesTheLowerBoundHigher(t *testing.T) {
 	}
 }
 
-func TestErrorsAreForgottenByHalfInFiveSeconds(t *testing.T) {
+func TestRateHasFiveSecondHalfLife(t *testing.T) {
 	var r Rate
 	r.Observe(0, 100, 100)
 	for i := 1; i <= 5; i++ {
@@ -115,7 +115,7 @@ func TestErrorsAreForgottenByHalfInFiveSeconds(t *testing.T) {
 	}
 }
 
-func TestARateStaysARateWhateverIsFed(t *testing.T) {
+func TestRateStaysInUnitIntervalForAnyInput(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		var r Rate
 		for range rapid.IntRange(0, 20).Draw(t, "n") {
@@ -138,7 +138,7 @@ func drive(l *Load, from, n int, rate float64, r *rand.Rand) (moved int) {
 	return moved
 }
 
-func TestADoubledLoadExplainsWhatRisesWithItAndNotWhatRoseBefore(t *testing.T) {
+func TestElevatedLoadExplainsOnlyLaterRises(t *testing.T) {
 	r := rand.New(rand.NewPCG(4, 1))
 	var l Load
 	drive(&l, 0, 30, 200, r)
@@ -175,24 +175,24 @@ func TestSteadyLoadIsNeverElevated(t *testing.T) {
 	}
 }
 
-func TestALastingLoadBecomesTheUsual(t *testing.T) {
+func TestLastingLoadBecomesBaseline(t *testing.T) {
 	r := rand.New(rand.NewPCG(6, 1))
 	var l Load
 	drive(&l, 0, 30, 200, r)
 	if moved := drive(&l, 30, 100, 400, r); moved != 0 {
-		t.Error("the usual moved within 100 s: an overload would become normal")
+		t.Error("the baseline moved within 100 s: an overload would become normal")
 	}
 	if moved := drive(&l, 130, 300, 400, r); moved != 1 || math.Abs(l.Usual()-400) > 40 {
 		t.Errorf("after six minutes: moved %d times, usual %.0f", moved, l.Usual())
 	}
 }
 
-func TestBeginningToCarryWorkStartsAnew(t *testing.T) {
+func TestLoadBaselineResetsOnActivation(t *testing.T) {
 	r := rand.New(rand.NewPCG(7, 1))
 	var l Load
 	drive(&l, 0, 30, 1, r)
 	if moved := drive(&l, 30, 10, 200, r); moved == 0 {
-		t.Error("from 1/s to 200/s nothing else was to be learned anew")
+		t.Error("a rise from 1/s to 200/s did not reset the baseline")
 	}
 	drive(&l, 40, 20, 200, r)
 	if l.Explains(60, 60) || math.Abs(l.Usual()-200) > 30 {

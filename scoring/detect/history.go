@@ -76,8 +76,8 @@ func (m *moments) dev() float64 { return math.Sqrt(m.square / math.Max(1, m.n)) 
 
 func finite(v float64) bool { return v-v == 0 }
 
-// conditions cuts sorted values where they fall into a few groups that are
-// narrow, far apart, and none of them rare; nil where they do not.
+// conditions returns the boundaries between clusters of sorted values. It returns nil unless
+// there are a few narrow, well separated clusters, none of them rare.
 func conditions(sorted []float64) (cuts []float32) {
 	const most = 16
 	if len(sorted) == 0 {
@@ -135,8 +135,9 @@ func (s *Scale) read(metric int, v float64) float64 {
 	return v
 }
 
-// deviation of what was read from the usual. One wild reading is not a life, so
-// it is bounded, but for counts: there the decades are the news.
+// deviation returns the z-score of v under an operating condition. It is clipped, so that one
+// outlier cannot dominate a lifetime's features. Counts are not clipped, because their order
+// of magnitude is the signal.
 func (s *Scale) deviation(condition, metric int, v float64) float64 {
 	d := float64(s.Dev[condition][metric])
 	if d == 0 {
@@ -149,14 +150,14 @@ func (s *Scale) deviation(condition, metric int, v float64) float64 {
 	return math.Max(-6, math.Min(6, v))
 }
 
-// What a History tells of each metric, in this order. All but the last are in
-// deviations from what is usual under the present condition.
+// traces lists the features that a History computes for each metric, in order. All but the
+// last are in standard deviations from the baseline of the current operating condition.
 var traces = [...]string{
 	"now",
 	"fast",    // mean of about the last 15 rows
-	"gap",     // fast, less the mean of about the last 60
-	"grown",   // all that it ever rose by, from row to row; what fell again counts too
-	"stopped", // how unlikely it is that it stands still so long: the log odds, from how often it used to change
+	"gap",     // fast minus the mean of about the last 60 rows
+	"grown",   // sum of all increases between rows, including those that were reversed
+	"stopped", // negative log probability of staying unchanged this long, given how often it used to change
 }
 
 // Features returns the names of all features that a History can compute, as "METRIC
@@ -177,7 +178,7 @@ func (s *Scale) Features() []string {
 type History struct {
 	scale *Scale
 	of    []trace
-	reads []int // of the features, those that are asked for
+	reads []int // indexes of the requested features
 	all   []float32
 	out   []float32
 }
@@ -210,7 +211,7 @@ func (h *History) Observe(_ int64, row []float64) []float32 {
 			now = h.scale.deviation(c, m, h.scale.read(m, raw))
 			t.observe(now, raw)
 		}
-		t.tell(now, out)
+		t.writeFeatures(now, out)
 	}
 	for i, k := range h.reads {
 		h.out[i] = h.all[k]
@@ -222,13 +223,13 @@ type trace struct {
 	n, last, now   float64
 	fast, slow     float64
 	grown          float64
-	changes, still float64 // rows that changed it, and rows since the last that did
+	changes, still float64 // rows in which the value changed, and rows since the last change
 }
 
 func (t *trace) observe(now, raw float64) {
 	switch {
 	case t.n > 0 && raw == t.last:
-		t.still = math.Min(10, t.still+1) // longer says no more
+		t.still = math.Min(10, t.still+1) // a longer run adds no information
 	case t.n > 0:
 		t.changes, t.still = t.changes+1, 0
 	}
@@ -241,7 +242,7 @@ func (t *trace) observe(now, raw float64) {
 	t.slow += math.Max(1/t.n, 1.0/30) * (now - t.slow)
 }
 
-func (t *trace) tell(now float64, out []float32) {
+func (t *trace) writeFeatures(now float64, out []float32) {
 	if t.n == 0 {
 		for i := range out {
 			out[i] = float32(math.NaN())

@@ -18,7 +18,7 @@ type Load struct {
 	level         Level
 	recent        [5]float64
 	n             int
-	slow          float64 // minute's average, to see whether the rate is steady
+	slow          float64 // average over about a minute, to test whether the rate is steady
 	raisedAt      float64
 	steadySince   float64
 	raised, moved bool
@@ -88,7 +88,7 @@ func (l *Load) Ratio() float64 {
 	if !l.level.Known() {
 		return 1
 	}
-	// Below one request a second any ratio is chance.
+	// Adding 1 damps the ratio below one request per second, where it is only noise.
 	return (l.now() + 1) / (l.level.Base() + 1)
 }
 

@@ -4,39 +4,39 @@ import "math"
 
 const (
 	hours = 24
-	// typical is after how many samples the short average has forgotten one.
-	typical = 10
-	// steady is by which share of a whole a metric may always move: what never left
-	// 0..1 is taken for one. A millionth of a processor more is news of nothing.
-	steady = 0.003
+	// fastWindow is the time constant of the fast average, in samples.
+	fastWindow = 10
+	// minShareDeviation is the least typical deviation of a ratio, which is any metric that has
+	// stayed within [0, 1]. A millionth of a CPU is not an anomaly.
+	minShareDeviation = 0.003
 )
 
-// metric is what a Vector remembers of one metric: half a KiB.
+// metric is a Vector's state for one metric. It takes half a KiB.
 type metric struct {
 	n            int32
-	rises        uint8 // among the first
+	rises        uint8 // increases among the first 32 samples
 	fell         bool
 	counter      bool
-	raw, value   float64 // the newest; value is the increase where raw counts
-	fast, slow   float64 // averages over about ten samples, and over the memory
+	raw, value   float64 // the newest sample; for a counter, value is the increase
+	fast, slow   float64 // averages over about fastWindow and memory samples
 	fastDev      float64 // typical distance of a value from each
 	slowDev      float64
 	dayDev       float64
 	day          [hours]float32 // average by hour of the day, UTC
 	seen         [hours]uint8
 	onset, apart tail
-	drift        float64 // average of the newest distances from the usual, with their signs
+	drift        float64 // moving average of the signed distances from the baseline
 	spike        spike
 }
 
-// surprise is what one value says: how unlike the newest ones (onset) and how
-// unlike the usual for the time of day (level) it is, as tail.unusual tells; what
-// the usual is, and how many typical distances from it the value lies, with its sign;
-// and what spike makes of it.
-type surprise struct{ onset, level, usual, distance, spike float64 }
+// anomalyScores is the evaluation of one value. onset compares it with recent values, and
+// level with the baseline for the time of day; both come from tail.anomalyScore. usual is that
+// baseline, distance the signed number of typical deviations from it, and spike the spike
+// detector's result.
+type anomalyScores struct{ onset, level, usual, distance, spike float64 }
 
-// observe takes a finite value at t Unix seconds.
-func (m *metric) observe(t int64, raw float64) surprise {
+// observe adds a finite value at t Unix seconds.
+func (m *metric) observe(t int64, raw float64) anomalyScores {
 	v := m.increase(raw)
 	m.n++
 	if m.n == 1 {
@@ -49,21 +49,21 @@ func (m *metric) observe(t int64, raw float64) surprise {
 	day, known := 0.0, m.seen[h] >= 3 && m.seen[next] >= 3
 	if known {
 		day = float64(m.day[h])*(1-part) + float64(m.day[next])*part
-		if m.dayDev < 0.95*m.slowDev { // the hour foretells it better than the average does
+		if m.dayDev < 0.95*m.slowDev { // the hourly baseline predicts better than the overall average
 			usual, dev = day, m.dayDev
 		}
 	}
 	jump := m.spike.observe(v, m.n)
-	if m.counter { // what is counted comes in bursts
+	if m.counter { // counters increase in bursts
 		jump = 0
 	}
 	least := 1e-9 + 1e-4*math.Abs(m.slow) // a constant has no typical distance
-	if m.spike.share() {
-		least = math.Max(least, steady)
+	if m.spike.isRatio() {
+		least = math.Max(least, minShareDeviation)
 	}
 	fast, apart := math.Abs(v-m.fast)/math.Max(m.fastDev, least), (v-usual)/math.Max(dev, least)
-	onset, level := place(fast), place(math.Abs(apart))
-	s := surprise{onset: m.onset.unusual(onset), level: m.apart.unusual(level), usual: usual, distance: apart, spike: jump}
+	onset, level := binPosition(fast), binPosition(math.Abs(apart))
+	s := anomalyScores{onset: m.onset.anomalyScore(onset), level: m.apart.anomalyScore(level), usual: usual, distance: apart, spike: jump}
 	m.drift += 0.3 * (math.Max(-30, math.Min(30, apart)) - m.drift)
 	m.onset.learn(onset, memory)
 	m.apart.learn(level, memory)
@@ -71,7 +71,8 @@ func (m *metric) observe(t int64, raw float64) surprise {
 	return s
 }
 
-// increase makes a rate of what only counts up, and goes on over a reset.
+// increase detects a monotonic counter and converts it to increases, bridging resets. It
+// returns other values unchanged.
 func (m *metric) increase(raw float64) float64 {
 	switch {
 	case m.n == 0 || m.n > 32:
@@ -93,7 +94,7 @@ func (m *metric) increase(raw float64) float64 {
 	return v
 }
 
-// learn moves the averages; no value moves them by more than four typical distances.
+// learn updates the averages. Residuals are clipped to four typical deviations.
 func (m *metric) learn(v float64, hour int, day float64, known bool) {
 	bound := func(r, dev float64) float64 {
 		if m.n < 8 || dev == 0 {
@@ -104,7 +105,7 @@ func (m *metric) learn(v float64, hour int, day float64, known bool) {
 	n := float64(m.n)
 	long := math.Max(1/n, 1.0/memory)
 	r := v - m.fast
-	m.fast += math.Max(1/n, 1.0/typical) * r
+	m.fast += math.Max(1/n, 1.0/fastWindow) * r
 	m.fastDev += math.Max(1/n, 0.01) * (math.Abs(bound(r, m.fastDev)) - m.fastDev)
 	r = bound(v-m.slow, m.slowDev)
 	m.slow += long * r

@@ -5,8 +5,8 @@ import (
 	"testing"
 )
 
-// TestWhatComesAgainIsNotNovel gives a daily wave three odd days, two of them alike.
-func TestWhatComesAgainIsNotNovel(t *testing.T) {
+// TestRecurringShapeIsNotNovel interrupts a daily wave with two identical anomalous days.
+func TestRecurringShapeIsNotNovel(t *testing.T) {
 	const day = 288
 	wave := func(i int) float64 { return 50 - 40*math.Sin(2*math.Pi*float64(i)/day) }
 	for _, unit := range []float64{1e-3, 1, 1e9} {
@@ -22,7 +22,7 @@ func TestWhatComesAgainIsNotNovel(t *testing.T) {
 			live(wave)
 		}
 		usual := live(wave)
-		flat := func(i int) float64 { // as when nobody comes: never out of its range
+		flat := func(i int) float64 { // a period without traffic, within the normal range
 			if i > 100 && i < 180 {
 				return 50
 			}
@@ -30,25 +30,25 @@ func TestWhatComesAgainIsNotNovel(t *testing.T) {
 		}
 		first, again := live(flat), live(flat)
 		if first < usual+1.5 || again > usual+0.5 {
-			t.Errorf("unit %g: an afternoon without callers is %.1f, the next one %.1f, and a usual day %.1f", unit, first, again, usual)
+			t.Errorf("unit %g: an afternoon without traffic is %.1f, the next one %.1f, and a usual day %.1f", unit, first, again, usual)
 		}
 	}
 }
 
-func TestAConstantThatHardlyMovesIsNotNovel(t *testing.T) {
-	var f forms
-	for range 200_000 { // what it once moved is forgotten
+func TestTinyChangeOfConstantIsNotNovel(t *testing.T) {
+	var f shapeNovelty
+	for range 200_000 { // long enough for the range to decay
 		f.observe(100, 0)
 	}
 	if far := f.observe(100.001, 0); far > 0.01 {
-		t.Errorf("a hundred-thousandth is %.3f of all that it moved", far)
+		t.Errorf("a hundred-thousandth is %.3f of the range", far)
 	}
-	if far := f.observe(200, 0); far < 0.5 || far > furthestForm {
+	if far := f.observe(200, 0); far < 0.5 || far > maxShapeDistance {
 		t.Errorf("twice as much is %.3f of it", far)
 	}
 }
 
-func TestACounterIsAsNovelAsWhatItCounts(t *testing.T) {
+func TestCounterNoveltyMatchesThatOfItsRate(t *testing.T) {
 	const day = 288
 	gauge, counter, sum := NewVector(1), NewVector(1), 1e9
 	var novel, counted float32
@@ -65,11 +65,11 @@ func TestACounterIsAsNovelAsWhatItCounts(t *testing.T) {
 		}
 	}
 	if math.Abs(float64(novel-counted)) > 0.2 {
-		t.Errorf("an afternoon without callers is %.1f, counted %.1f", novel, counted)
+		t.Errorf("an afternoon without traffic is %.1f, counted %.1f", novel, counted)
 	}
 }
 
-func TestAnIdleShareThatHardlyMovesIsNotNovel(t *testing.T) {
+func TestTinyChangeOfIdleRatioIsNotNovel(t *testing.T) {
 	v := NewVector(1)
 	for row := range 2000 {
 		v.Observe(int64(row)*60, []float64{0})

@@ -7,8 +7,8 @@ import (
 	"math"
 )
 
-// stateVersion is the first byte of what Save writes of so many metrics. What is kept of a
-// Vector changes with it, and a Vector of another version begins anew.
+// stateVersion returns the format version, the first byte that Save writes, for a Vector with
+// the given number of metrics. A Vector stored in another version is retrained.
 func stateVersion(metrics int) byte {
 	if metrics == 1 {
 		return 3
@@ -39,7 +39,8 @@ func LoadVector(metrics int, b []byte) (*Vector, []byte, error) {
 	return v, s.b, s.err
 }
 
-// state writes what it is shown, or reads it: one list of what is kept serves both.
+// state encodes or decodes the fields passed to it, so that one list of fields serves both
+// directions.
 type state struct {
 	b     []byte
 	reads bool
@@ -66,7 +67,7 @@ func (s *state) word(v uint64, size int) uint64 {
 
 func (s *state) counts(all ...*int) {
 	for _, p := range all {
-		if *p = int(s.word(uint64(*p), 4)); *p > math.MaxInt32 { //nolint:gosec // counts are at least 0
+		if *p = int(s.word(uint64(*p), 4)); *p > math.MaxInt32 {
 			s.err = errState
 		}
 	}
@@ -82,7 +83,8 @@ func (s *state) flags(all ...*bool) {
 	}
 }
 
-// most is far above what a metric may be, and its square is still a number.
+// most is the largest valid stored value. It far exceeds any metric, and its square is still
+// finite.
 const most = 1e100
 
 func (s *state) floats(all ...*float64) {
@@ -93,7 +95,7 @@ func (s *state) floats(all ...*float64) {
 	}
 }
 
-// wide are kept as doubles, as they once were in memory too.
+// wide stores float32 values as float64, as earlier releases did.
 func (s *state) wide(all ...*float32) {
 	for _, p := range all {
 		v := float64(*p)
@@ -106,7 +108,7 @@ func (s *state) wide(all ...*float32) {
 
 func (s *state) singles(all []float32) {
 	for i := range all {
-		if all[i] = math.Float32frombits(uint32(s.word(uint64(math.Float32bits(all[i])), 4))); !finite(float64(all[i])) { //nolint:gosec // four bytes
+		if all[i] = math.Float32frombits(uint32(s.word(uint64(math.Float32bits(all[i])), 4))); !finite(float64(all[i])) {
 			all[i], s.err = 0, errState
 		}
 	}
@@ -115,7 +117,7 @@ func (s *state) singles(all []float32) {
 func (v *Vector) visit(s *state) {
 	s.counts(&v.n)
 	s.floats(&v.now, &v.highest)
-	const novel = (len(signals) - 1) * len(paces) // a lone metric alone has it
+	const novel = (len(signals) - 1) * len(smoothingFactors) // only a univariate Vector stores the novel signal
 	s.singles(v.out[:novel])
 	s.singles(v.out[Spike:Novelty])
 	for i := range v.metrics {
@@ -134,16 +136,16 @@ func (v *Vector) visit(s *state) {
 		v.novel.visit(s)
 	}
 	for _, o := range v.out {
-		if !(o >= 0 && o <= surest) {
+		if !(o >= 0 && o <= maxAnomalyScore) {
 			s.err = errState
 		}
 	}
 }
 
-func (f *forms) visit(s *state) {
+func (f *shapeNovelty) visit(s *state) {
 	known := len(f.known)
 	s.counts(&f.n, &known)
-	if known > keptForms {
+	if known > maxShapes {
 		s.err = errState
 		return
 	}
@@ -159,21 +161,21 @@ func (f *forms) visit(s *state) {
 
 func (m *metric) visit(s *state) {
 	n, rises := int(m.n), int(m.rises)
-	again := n // spike once counted for itself
+	again := n // unused slot: spike once had its own sample count
 	s.counts(&n, &rises, &again)
-	m.n, m.rises = int32(n), uint8(min(rises, math.MaxUint8)) //nolint:gosec // counts are checked
+	m.n, m.rises = int32(n), uint8(min(rises, math.MaxUint8))
 	s.flags(&m.fell, &m.counter)
 	s.floats(&m.raw, &m.value, &m.fast, &m.slow, &m.fastDev, &m.slowDev, &m.dayDev, &m.drift, &m.spike.mean, &m.spike.variance, &m.spike.low, &m.spike.high)
 	s.singles(m.day[:])
 	for i := range m.seen {
-		m.seen[i] = uint8(min(s.word(uint64(m.seen[i]), 2), math.MaxUint8)) //nolint:gosec // bounded; there were more once
+		m.seen[i] = uint8(min(s.word(uint64(m.seen[i]), 2), math.MaxUint8))
 	}
 	m.onset.visit(s)
 	m.apart.visit(s)
 }
 
 func (t *tail) visit(s *state) {
-	var scores [tailBins + 1]float32 // and their sum
+	var scores [tailBins + 1]float32 // the bins, followed by their sum
 	for k, n := range t.bins {
 		scores[k] = float32(n) / parts
 	}
@@ -188,14 +190,14 @@ func (t *tail) visit(s *state) {
 		}
 		t.bins[k] = uint16(v * parts)
 		if total += int(t.bins[k]); t.bins[k] > 0 {
-			t.top = uint16(k) //nolint:gosec // below tailBins
+			t.top = uint16(k)
 		}
 	}
 	if total > memory*parts*3/2 {
 		s.err = errState
 		return
 	}
-	t.total = uint16(total) //nolint:gosec // bounded above
+	t.total = uint16(total)
 }
 
 func (h *shape) visit(s *state) {

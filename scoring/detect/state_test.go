@@ -10,8 +10,9 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// lived is a Vector with a past: one metric counts up, one was missing for a while.
-func lived(metrics, rows int) (*Vector, func(i int) []float64) {
+// trainedVector returns a Vector that has observed the given number of rows. One metric is a
+// counter, and one has gaps.
+func trainedVector(metrics, rows int) (*Vector, func(i int) []float64) {
 	r := rand.New(rand.NewPCG(3, uint64(metrics)))
 	row := func(i int) []float64 {
 		x := make([]float64, metrics)
@@ -33,9 +34,9 @@ func lived(metrics, rows int) (*Vector, func(i int) []float64) {
 	return v, row
 }
 
-func TestAVectorGoesOnWhereItWasSaved(t *testing.T) {
+func TestVectorResumesFromSavedState(t *testing.T) {
 	for _, c := range []struct{ metrics, rows int }{{1, 0}, {1, 900}, {5, 20}, {5, 3000}} {
-		v, row := lived(c.metrics, c.rows)
+		v, row := trainedVector(c.metrics, c.rows)
 		b := v.Save([]byte("before"))
 		back, rest, err := LoadVector(c.metrics, append(b[len("before"):], "after"...))
 		if err != nil || string(rest) != "after" {
@@ -53,8 +54,9 @@ func TestAVectorGoesOnWhereItWasSaved(t *testing.T) {
 	}
 }
 
-// testdata has what lived(3, 9000) was kept as while more of it was counted in fractions.
-func TestWhatOlderReleasesKeptIsStillUsual(t *testing.T) {
+// The test data is trainedVector(3, 9000) as saved by a release that kept more of its state in
+// floating point.
+func TestVectorLoadsStateOfOlderRelease(t *testing.T) {
 	b, err := os.ReadFile("testdata/usual-floats.bin")
 	if err != nil {
 		t.Fatal(err)
@@ -63,7 +65,7 @@ func TestWhatOlderReleasesKeptIsStillUsual(t *testing.T) {
 	if err != nil || len(rest) > 0 {
 		t.Fatalf("%d bytes are left, %v", len(rest), err)
 	}
-	v, row := lived(3, 9000)
+	v, row := trainedVector(3, 9000)
 	for i := 9000; i < 9100; i++ {
 		x := row(i)
 		got, want := old.Observe(int64(i)*60, x), v.Observe(int64(i)*60, x)
@@ -75,8 +77,8 @@ func TestWhatOlderReleasesKeptIsStillUsual(t *testing.T) {
 	}
 }
 
-func FuzzAVectorFromAFile(f *testing.F) {
-	v, _ := lived(3, 900)
+func FuzzLoadVector(f *testing.F) {
+	v, _ := trainedVector(3, 900)
 	f.Add(v.Save(nil))
 	f.Add([]byte{stateVersion(3)})
 	f.Fuzz(func(t *testing.T, b []byte) {
@@ -86,7 +88,7 @@ func FuzzAVectorFromAFile(f *testing.F) {
 		}
 		for i := range 100 {
 			for k, s := range v.Observe(int64(i)*60, []float64{1, float64(i), math.NaN()}) {
-				if !(s >= 0 && s <= surest) {
+				if !(s >= 0 && s <= maxAnomalyScore) {
 					t.Fatalf("row %d: %s is %v", i, Signals()[k], s)
 				}
 			}

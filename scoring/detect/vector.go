@@ -6,13 +6,13 @@ import (
 )
 
 const (
-	// memory is over how many samples a Vector averages at most: 3.5 days of minutes.
+	// memory is the longest averaging window in samples: 3.5 days at one per minute.
 	memory = 5000
-	// lags is how many of its newest values stand for the shape of a lone metric.
+	// lags is the number of recent values that form the vector of a univariate series.
 	lags = 16
-	// block is over how many samples the extremes are taken that peak learns from.
+	// block is the number of samples per extreme value that the peak signal learns from.
 	block = 40
-	// far bounds how much one metric can say, in typical distances.
+	// far caps one metric's distance, in typical deviations.
 	far = 20
 	// Ahead is the prediction horizon in rows. It matches the training data: 30 minutes at
 	// one row per minute.
@@ -26,18 +26,19 @@ const (
 // Value is always 0, because only a learned model interprets them.
 const SignalUnusual = "metrics.unusual"
 
-// paces are how fast each signal follows: at once, and in about twenty samples.
-// What jumps is seen by the first, what stays by the second.
-var paces = [...]float32{1, 0.05}
+// smoothingFactors give each signal an immediate and a smoothed version, over about twenty
+// samples. The first detects jumps, and the second lasting changes.
+var smoothingFactors = [...]float32{1, 0.05}
 
-// signals of a Vector, by what they look at. Surprise is tail's: 3 is one in a thousand.
+// signals lists the signals of a Vector. Most are anomaly scores from tail, where 3 means one
+// in a thousand.
 var signals = [...]string{
-	"onset", // metrics unlike their own newest values, on average
-	"level", // metrics unlike their usual for the time of day
-	"drift", // the same where they stay on one side: log10 of 1 + typical distances
-	"apart", // all together: correlations that broke, or the form of a lone metric
-	"peak",  // the same against the extremes of the past: how seldom it got so far
-	"novel", // the course of a lone metric, unlike any before; of others nothing
+	"onset", // mean deviation of the metrics from their recent values
+	"level", // mean deviation from the baseline for the time of day
+	"drift", // lasting one-sided deviation: log10(1 + typical deviations)
+	"apart", // joint deviation: broken correlations, or the window shape of a univariate series
+	"peak",  // the joint deviation compared with earlier extremes
+	"novel", // novelty of a univariate series' window shape; 0 for several metrics
 }
 
 const (
@@ -47,7 +48,7 @@ const (
 	// Spike is the size of a jump, as log2(1 + standard deviations). Novelty is how much a
 	// univariate series' recent shape differs from all earlier ones, as log2(1 + percent
 	// of its range). They mainly improve the timing of predictions.
-	Spike   = len(signals) * len(paces)
+	Spike   = len(signals) * len(smoothingFactors)
 	Novelty = Spike + 1
 )
 
@@ -55,7 +56,7 @@ const (
 func Signals() []string {
 	var names []string
 	for _, s := range signals {
-		for i := range paces {
+		for i := range smoothingFactors {
 			names = append(names, fmt.Sprintf("%s/%d", s, i))
 		}
 	}
@@ -74,8 +75,8 @@ type Vector struct {
 	now         float64 // distance of the newest samples
 	highest     float64 // of this block
 	distances   []float64
-	form        []float64 // of a lone metric: its newest distances
-	forms       forms     // and its course
+	form        []float64    // univariate only: the most recent distances
+	forms       shapeNovelty // univariate only: the novelty detector
 	novel       tail
 	out         []float32
 	worst       Oddity
@@ -96,7 +97,7 @@ func NewVector(metrics int) *Vector {
 	v := &Vector{metrics: make([]metric, metrics), distances: make([]float64, metrics), out: make([]float32, Width)}
 	if metrics == 1 {
 		v.form = make([]float64, lags)
-		v.forms.known = make([]form, 0, keptForms)
+		v.forms.known = make([]windowShape, 0, maxShapes)
 		v.shape = newShape(lags)
 	} else {
 		v.shape = newShape(metrics)
@@ -119,34 +120,34 @@ func (v *Vector) Observe(t int64, x []float64) []float32 {
 		onset += s.onset
 		level += s.level
 		drift += math.Abs(m.drift)
-		spike += s.spike * math.Sqrt(s.spike) // a mean of powers: between the furthest of them and how many there are
+		spike += s.spike * math.Sqrt(s.spike) // power mean, between the mean and the maximum of the spikes
 		if math.Abs(s.distance) > math.Abs(v.worst.Distance) {
 			v.worst = Oddity{i, m.value, s.usual, m.counter, s.distance}
 		}
 		v.distances[i] = math.Max(-far, math.Min(far, s.distance))
 	}
 	n := float64(len(v.metrics))
-	apart, peak := v.together()
+	apart, peak := v.jointScores()
 	novel := 0.0
 	v.out[Novelty] = 0
 	if v.form != nil && math.Abs(x[0]) <= 1e30 {
 		m := &v.metrics[0]
-		if m.n == 1 { // it may have been found to be a counter: what it was is no course of it
-			v.forms = forms{known: v.forms.known[:0]}
+		if m.n == 1 { // the metric may have just been recognized as a counter, so discard its earlier shapes
+			v.forms = shapeNovelty{known: v.forms.known[:0]}
 		}
 		least := 0.0
-		if m.spike.share() {
-			least = steady
+		if m.spike.isRatio() {
+			least = minShareDeviation
 		}
 		far := 100 * v.forms.observe(m.value, least)
 		v.out[Novelty] = float32(math.Log2(1 + far))
-		at := place(far)
-		novel = v.novel.unusual(at)
+		at := binPosition(far)
+		novel = v.novel.anomalyScore(at)
 		v.novel.learn(at, memory)
 	}
 	for i, s := range [len(signals)]float64{onset / n, level / n, math.Log10(1 + drift/n), apart, peak, novel} {
-		for k, pace := range paces {
-			o := &v.out[i*len(paces)+k]
+		for k, pace := range smoothingFactors {
+			o := &v.out[i*len(smoothingFactors)+k]
 			*o += pace * (float32(s) - *o)
 		}
 	}
@@ -154,8 +155,8 @@ func (v *Vector) Observe(t int64, x []float64) []float32 {
 	return v.out
 }
 
-// together is how surprising all distances are at once.
-func (v *Vector) together() (apart, peak float64) {
+// jointScores returns the anomaly scores of all metrics' distances taken together.
+func (v *Vector) jointScores() (apart, peak float64) {
 	y := v.distances
 	if v.form != nil {
 		copy(v.form, v.form[1:])
@@ -164,14 +165,14 @@ func (v *Vector) together() (apart, peak float64) {
 	}
 	v.n++
 	d := v.shape.observe(y)
-	x := place(d)
-	apart = v.apart.unusual(x)
+	x := binPosition(d)
+	apart = v.apart.anomalyScore(x)
 	v.apart.learn(x, memory)
 	v.now += 0.3 * (d - v.now)
-	peak = v.peak.unusual(place(v.now))
+	peak = v.peak.anomalyScore(binPosition(v.now))
 	v.highest = math.Max(v.highest, v.now)
 	if v.n%block == 0 {
-		v.peak.learn(place(v.highest), memory/block*8)
+		v.peak.learn(binPosition(v.highest), memory/block*8)
 		v.highest = 0
 	}
 	return apart, peak

@@ -16,47 +16,47 @@ func signal(t *testing.T, out []float32, name string) float64 {
 	return float64(out[i])
 }
 
-func TestASurpriseMeansTheSameWhateverTheUnit(t *testing.T) {
+func TestAnomalyScoreIsScaleInvariant(t *testing.T) {
 	for _, unit := range []float64{0.1, 1, 1e3} {
 		r := rand.New(rand.NewPCG(1, 1))
-		var all [20]tail // of one the highest scores are few
+		var all [20]tail // average several, because one has few samples in the tail
 		for i := range all {
 			for range memory {
-				all[i].learn(place(unit*r.ExpFloat64()), memory)
+				all[i].learn(binPosition(unit*r.ExpFloat64()), memory)
 			}
 		}
 		for _, want := range []float64{1, 2, 3} {
 			got := 0.0
 			for i := range all {
-				got += all[i].unusual(place(unit*want*math.Ln10)) / float64(len(all))
+				got += all[i].anomalyScore(binPosition(unit*want*math.Ln10)) / float64(len(all))
 			}
 			if math.Abs(got-want) > 0.15 {
-				t.Errorf("unit %v: what comes once in 10^%v has surprise %.2f", unit, want, got)
+				t.Errorf("unit %v: a tail probability of 10^-%v has anomaly score %.2f", unit, want, got)
 			}
 		}
 	}
 }
 
-func TestASurpriseGrowsPastAllThatWasSeen(t *testing.T) {
+func TestAnomalyScoreGrowsBeyondObservedRange(t *testing.T) {
 	var seen tail
-	if seen.unusual(place(1e9)) != 0 {
-		t.Error("surprised before it knows anything")
+	if seen.anomalyScore(binPosition(1e9)) != 0 {
+		t.Error("nonzero anomaly score without data")
 	}
 	for range 100 {
-		seen.learn(place(1), 1000)
+		seen.learn(binPosition(1), 1000)
 	}
-	last := seen.unusual(place(1))
+	last := seen.anomalyScore(binPosition(1))
 	for _, s := range []float64{2, 4, 40, 4000} {
-		now := seen.unusual(place(s))
+		now := seen.anomalyScore(binPosition(s))
 		if now <= last {
-			t.Errorf("surprise at %v is %.2f, and was %.2f below", s, now, last)
+			t.Errorf("anomaly score at %v is %.2f, and was %.2f below", s, now, last)
 		}
 		last = now
 	}
 }
 
-// stream feeds days of minutes in which two metrics go together and follow the hour,
-// and returns the last signals after the metrics were changed by then.
+// stream feeds days of per-minute rows in which two metrics are correlated and one has a daily
+// cycle. then modifies the last ten rows. It returns the last signals.
 func stream(v *Vector, days int, then func(t int64, x []float64)) []float32 {
 	r := rand.New(rand.NewPCG(7, 7))
 	var out []float32
@@ -73,7 +73,7 @@ func stream(v *Vector, days int, then func(t int64, x []float64)) []float32 {
 	return out
 }
 
-func TestAVectorIsSurprisedByWhatIsNew(t *testing.T) {
+func TestVectorDetectsAnomalies(t *testing.T) {
 	calm := slices.Clone(stream(NewVector(3), 7, func(int64, []float64) {}))
 	for _, x := range []struct {
 		what, signal string
@@ -91,8 +91,8 @@ func TestAVectorIsSurprisedByWhatIsNew(t *testing.T) {
 	}
 }
 
-func TestAJumpThatReturnsSaysLess(t *testing.T) {
-	for _, unit := range []float64{0.01, 1e6} { // a share, and what has no bounds
+func TestRepeatedSpikeScoresLower(t *testing.T) {
+	for _, unit := range []float64{0.01, 1e6} { // a ratio and an unbounded metric
 		var s spike
 		r := rand.New(rand.NewPCG(1, 1))
 		n := int32(0)
@@ -113,7 +113,7 @@ func TestAJumpThatReturnsSaysLess(t *testing.T) {
 	}
 }
 
-func TestASharesLeastMovesAreNoNews(t *testing.T) {
+func TestTinyChangeOfRatioScoresLower(t *testing.T) {
 	level := func(whole float64) float64 {
 		v := NewVector(2)
 		for i := range int64(3000) {
@@ -122,7 +122,7 @@ func TestASharesLeastMovesAreNoNews(t *testing.T) {
 		return signal(t, v.Observe(180_000, []float64{0.2005 * whole, 0.3 * whole}), "level/0")
 	}
 	if share, other := level(1), level(100); share > 0.7*other {
-		t.Errorf("half a thousandth of the whole: surprise %.2f, and %.2f where nobody knows the whole", share, other)
+		t.Errorf("a change of 0.0005 scores %.2f for a ratio, and %.2f for an unbounded metric", share, other)
 	}
 }
 
@@ -134,7 +134,7 @@ func TestWorstNamesTheMetric(t *testing.T) {
 	}
 }
 
-func TestACounterIsReadByItsRate(t *testing.T) {
+func TestCounterIsConvertedToRate(t *testing.T) {
 	v := NewVector(1)
 	r := rand.New(rand.NewPCG(3, 3))
 	total := 1e6
@@ -145,15 +145,15 @@ func TestACounterIsReadByItsRate(t *testing.T) {
 			total = 0 // a restart
 		}
 		if out = v.Observe(i, []float64{total}); i >= 2000 && i < 2010 && signal(t, out, "level/0") > 4 {
-			t.Fatalf("surprised by a reset: %v", out)
+			t.Fatalf("a counter reset was anomalous: %v", out)
 		}
 	}
 	if out = v.Observe(3000, []float64{total + 200}); signal(t, out, "onset/0") < 3 {
-		t.Errorf("not surprised by twice the rate: %v", out)
+		t.Errorf("a doubled rate was not anomalous: %v", out)
 	}
 }
 
-func TestWhateverComesTheSignalsAreNumbers(t *testing.T) {
+func TestSignalsAreFiniteForAnyInput(t *testing.T) {
 	hostile := []float64{math.NaN(), math.Inf(1), math.Inf(-1), 0, 1e300, -1e29, 1e-300, 5, 5, 5}
 	for _, metrics := range []int{1, 2, 40} {
 		v := NewVector(metrics)
@@ -172,14 +172,14 @@ func TestWhateverComesTheSignalsAreNumbers(t *testing.T) {
 	}
 }
 
-func TestATimeBefore1970IsATimeOfDayToo(t *testing.T) {
+func TestVectorAcceptsTimesBefore1970(t *testing.T) {
 	v := NewVector(1)
 	for i := range int64(3000) {
 		v.Observe(60*i-90_000, []float64{float64(i % 7)})
 	}
 }
 
-func TestAVectorAllocatesNothingWhileItWatches(t *testing.T) {
+func TestVectorObserveDoesNotAllocate(t *testing.T) {
 	v := NewVector(20)
 	x := make([]float64, 20)
 	at := int64(0)
