@@ -22,7 +22,7 @@ func Judge(model string, alarms []forestall.Alarm) forestall.Tally {
 	type group struct{ right, wrong, hidden int }
 	var t forestall.Tally
 	groups := map[string]*group{}
-	var order []string // sums of floats depend on it
+	var order []string // a fixed order keeps floating-point sums deterministic
 	for _, a := range alarms {
 		called := slices.Contains(a.By, model)
 		if a.Outcome != nil && a.Outcome.Label == forestall.Verified {
@@ -60,7 +60,7 @@ func Judge(model string, alarms []forestall.Alarm) forestall.Tally {
 	for _, by := range order {
 		g := groups[by]
 		known := float64(g.right + g.wrong)
-		if known == 0 { // they say nothing
+		if known == 0 { // no known outcome can represent these predictions
 			continue
 		}
 		weight := (known + float64(g.hidden)) / known
@@ -128,8 +128,7 @@ func Fallen(lately forestall.Tally, p forestall.Promotion) bool {
 	return lately.Known() >= forestall.EnoughAlarms && lately.Precision*1000 < float64(p.Bar)
 }
 
-// wilson is the interval that holds the true share in 95 % of cases, where p was seen
-// among n.
+// wilson returns the 95 % Wilson score interval for a proportion p in n trials.
 func wilson(p, n float64) (least, most float64) {
 	const z = 1.96
 	middle := (p + z*z/(2*n)) / (1 + z*z/n)

@@ -11,7 +11,7 @@ import (
 
 var noon = time.Date(2026, 1, 2, 12, 0, 0, 0, time.UTC)
 
-// raised are n alarms by models, one a minute from the first on.
+// raised returns n positive predictions by the given models, one per minute from minute first.
 func raised(first, n int, label forestall.OutcomeLabel, by ...string) (all []forestall.Alarm) {
 	for i := range n {
 		a := forestall.Alarm{At: noon.Add(time.Duration(first+i) * time.Minute), By: by}
@@ -30,9 +30,9 @@ func join(parts ...[]forestall.Alarm) (all []forestall.Alarm) {
 	return all
 }
 
-func TestWhatIsHiddenCountsAsWhatIsKnownOfItsLike(t *testing.T) {
-	// Where the old model called too we acted, and know of 2 of 10 only, both true; of
-	// its own the new one has 10, all false.
+func TestJudgeWeightsOutcomesForCensoredPredictions(t *testing.T) {
+	// Both models made 10 predictions that led to action. Only 2 have a known outcome, both
+	// true. The new model alone made 10 more, all false.
 	alarms := join(
 		raised(0, 2, forestall.Verified, "new", "old"), raised(2, 8, forestall.Censored, "old", "new"),
 		raised(10, 10, forestall.Refuted, "new"), raised(20, 3, forestall.Verified), raised(23, 1, "", "new"),
@@ -41,20 +41,21 @@ func TestWhatIsHiddenCountsAsWhatIsKnownOfItsLike(t *testing.T) {
 	if got.Alarms != 21 || got.True != 2 || got.False != 10 || got.Open != 1 || got.Failures != 5 || got.Foretold != 2 {
 		t.Errorf("counted %+v", got)
 	}
-	if math.Abs(got.Precision-0.5) > 1e-9 { // 10 like the 2, and 10
+	if math.Abs(got.Precision-0.5) > 1e-9 { // 10 true after weighting, and 10 false
 		t.Errorf("precision %v", got.Precision)
 	}
-	// Weights of 5 and 1 are worth 400 / 60 alarms.
+	// Weights of 5 and 1 give an effective sample size of 400 / 60.
 	if math.Abs(got.Least-0.200) > 0.005 || math.Abs(got.Most-0.800) > 0.005 {
 		t.Errorf("from %v to %v", got.Least, got.Most)
 	}
 	if none := Judge("new", raised(0, 9, forestall.Censored, "new")); none.Precision != 0 || none.Least != 0 || none.Most != 1 {
-		t.Errorf("of nothing known it makes %+v", none)
+		t.Errorf("without known outcomes: %+v", none)
 	}
 }
 
-// TestTheIntervalIsWilsons: 0.8389 is in his tables for 20 of 20, 0.2993 and 0.7007 for 10.
-func TestTheIntervalIsWilsons(t *testing.T) {
+// TestWilsonIntervalMatchesPublishedValues expects 0.8389 for 20 of 20, and 0.2993 to 0.7007
+// for 10 of 20.
+func TestWilsonIntervalMatchesPublishedValues(t *testing.T) {
 	if least, most := wilson(1, 20); math.Abs(least-0.8389) > 1e-4 || most != 1 {
 		t.Errorf("20 of 20: %v to %v", least, most)
 	}
@@ -63,25 +64,25 @@ func TestTheIntervalIsWilsons(t *testing.T) {
 	}
 }
 
-func TestWhatAModelLacks(t *testing.T) {
+func TestMeritExplainsUnmetPromotionCriteria(t *testing.T) {
 	for name, c := range map[string]struct {
 		alarms []forestall.Alarm
 		lacks  string
 	}{
-		"alarms": {raised(0, 19, forestall.Verified, "new"), "19 of its predictions have a known outcome; promotion requires 20"},
-		"alarms whose end is known": {
+		"too few predictions": {raised(0, 19, forestall.Verified, "new"), "19 of its predictions have a known outcome; promotion requires 20"},
+		"too few known outcomes": {
 			join(raised(0, 19, forestall.Verified, "new"), raised(19, 9, forestall.Censored, "new"), raised(28, 9, "", "new")), "19 of its predictions",
 		},
-		"being right": {
+		"low precision": {
 			join(raised(0, 12, forestall.Verified, "new"), raised(12, 10, forestall.Refuted, "new")), "its precision is 55 % (12 of 22), with a lower confidence bound of only 35 %; precision must exceed 50 %",
 		},
-		"being better than what acts": {
+		"no better than the base model": {
 			join(raised(0, 20, forestall.Verified, "new"), raised(20, 9, forestall.Verified, "old"), raised(29, 1, forestall.Refuted, "old")), "lower confidence bound of only 84 %; the base model has 90 % (9 of 10)",
 		},
-		"being right lately": {
+		"low recent precision": {
 			join(raised(0, 200, forestall.Verified, "new"), raised(200, 11, forestall.Refuted, "new")), "of its last 20 predictions, 9 were correct",
 		},
-		"nothing": {join(raised(0, 20, forestall.Verified, "new"), raised(20, 4, forestall.Verified, "old"), raised(24, 1, forestall.Refuted, "old")), ""},
+		"qualifies": {join(raised(0, 20, forestall.Verified, "new"), raised(20, 4, forestall.Verified, "old"), raised(24, 1, forestall.Refuted, "old")), ""},
 	} {
 		t.Run(name, func(t *testing.T) {
 			p, err := Merit("new", "old", c.alarms)
@@ -95,7 +96,7 @@ func TestWhatAModelLacks(t *testing.T) {
 	}
 }
 
-func TestAModelFallsByItsNewestAlarms(t *testing.T) {
+func TestDemotionUsesMostRecentPredictions(t *testing.T) {
 	over := forestall.Promotion{Bar: 800}
 	for name, c := range map[string]struct {
 		alarms []forestall.Alarm

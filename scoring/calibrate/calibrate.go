@@ -139,7 +139,7 @@ func Fit(pairs []Pair, source string) (Map, error) {
 		y := (q.y*q.w + 2*failed/total) / (q.w + 2)
 		if k := len(m.Y); k > 0 {
 			y = math.Max(y, m.Y[k-1])
-			if q.x <= m.X[k-1] { // a mean of the smallest numbers, rounded to its neighbour
+			if q.x <= m.X[k-1] { // the mean of subnormal values can round to the previous point
 				m.Y[k-1] = y
 				continue
 			}

@@ -8,7 +8,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-// skewed says p and fails with p squared: overconfident.
+// skewed returns overconfident predictions: a prediction p fails with probability p squared.
 func skewed(n int, seed uint64) []Pair {
 	r := rand.New(rand.NewPCG(seed, 1))
 	var out []Pair
@@ -19,7 +19,7 @@ func skewed(n int, seed uint64) []Pair {
 	return out
 }
 
-func TestAFittedMapCalibratesDataItHasNotSeen(t *testing.T) {
+func TestFittedMapCalibratesUnseenData(t *testing.T) {
 	m, err := Fit(skewed(5000, 1), "test")
 	if err != nil {
 		t.Fatal(err)
@@ -40,7 +40,7 @@ func TestAFittedMapCalibratesDataItHasNotSeen(t *testing.T) {
 	}
 }
 
-func TestAMapIsMonotoneAndKeepsTheEnds(t *testing.T) {
+func TestMapIsMonotoneAndPreservesEndpoints(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		var pairs []Pair
 		for range rapid.IntRange(2, 60).Draw(t, "n") {
@@ -67,7 +67,7 @@ func TestAMapIsMonotoneAndKeepsTheEnds(t *testing.T) {
 	})
 }
 
-func TestPointsThatRoundToOneAreOne(t *testing.T) {
+func TestFitMergesPointsThatRoundToSameValue(t *testing.T) {
 	tiny := math.SmallestNonzeroFloat64
 	m, err := Fit([]Pair{{P: 0}, {P: tiny, Failed: true, Weight: 0.3}, {P: 2 * tiny, Weight: 0.2}, {P: 1, Failed: true}}, "")
 	if err != nil {
@@ -78,7 +78,7 @@ func TestPointsThatRoundToOneAreOne(t *testing.T) {
 	}
 }
 
-func TestFitRefusesWhatCannotBeFitted(t *testing.T) {
+func TestFitRejectsInvalidData(t *testing.T) {
 	for name, pairs := range map[string][]Pair{
 		"nothing":      nil,
 		"one outcome":  {{P: 0.2}, {P: 0.9}},
@@ -90,7 +90,7 @@ func TestFitRefusesWhatCannotBeFitted(t *testing.T) {
 	}
 }
 
-func TestThePerfectAndTheIgnorantForecastHaveTheKnownBrier(t *testing.T) {
+func TestBrierScoreOfPerfectAndBaseRateForecasts(t *testing.T) {
 	perfect := []Pair{{P: 1, Failed: true}, {P: 0}, {P: 0}, {P: 0}}
 	ignorant := []Pair{{P: 0.25, Failed: true}, {P: 0.25}, {P: 0.25}, {P: 0.25}}
 	if b := Brier(perfect); b != 0 {
@@ -104,7 +104,7 @@ func TestThePerfectAndTheIgnorantForecastHaveTheKnownBrier(t *testing.T) {
 	}
 }
 
-func TestCheckNamesABadCurve(t *testing.T) {
+func TestCheckRejectsInvalidCurve(t *testing.T) {
 	for _, m := range []Map{{X: []float64{0.5}, Y: nil}, {X: []float64{0.5, 0.4}, Y: []float64{0.1, 0.2}}, {X: []float64{0.2, 0.4}, Y: []float64{0.3, 0.2}}, {X: []float64{2}, Y: []float64{0}}} {
 		if m.Check() == nil {
 			t.Errorf("%+v passed", m)
@@ -112,9 +112,9 @@ func TestCheckNamesABadCurve(t *testing.T) {
 	}
 }
 
-// A pool that is shrunk towards evens says 1 in 3 of one quiet row, and no row
-// that was rated worse may then get less.
-func TestOneQuietRowDoesNotRaiseAllOthers(t *testing.T) {
+// Smoothing toward 50 % would give a single negative row a probability of 1/3. Monotonicity
+// would then raise all higher-scored rows to at least that.
+func TestSingleNegativeRowDoesNotInflateCalibration(t *testing.T) {
 	pairs := []Pair{{P: 0.0001}}
 	for i := range 10000 {
 		pairs = append(pairs, Pair{P: 0.001, Failed: i < 10}, Pair{P: 0.5, Failed: i < 5000, Weight: 0.01})
@@ -124,6 +124,6 @@ func TestOneQuietRowDoesNotRaiseAllOthers(t *testing.T) {
 		t.Fatal(err)
 	}
 	if p := m.At(0.001); p < 0.0005 || p > 0.01 {
-		t.Errorf("what came true once in a thousand is given %.4f", p)
+		t.Errorf("an outcome rate of 0.001 is calibrated to %.4f", p)
 	}
 }

@@ -50,19 +50,19 @@ const Margin = 0.05
 // less sensitive to brief slowdowns, but detect large regressions later.
 const Block = 3
 
-// doubtful is the e-value from which on a difference that matters is no pass any more:
-// who bet on it has trebled the stake.
-const doubtful = 3
+// inconclusiveEValue is the e-value from which a relevant difference makes the result
+// inconclusive instead of a pass.
+const inconclusiveEValue = 3
 
-// What was good for hours says little of a step that has just begun: so much of it counts
-// on, at most.
+// Limits on the data carried into a new rollout step, because hours of good results are weak
+// evidence about a step that has just begun.
 const (
-	pairsBefore    = 60 * Block * Block
-	requestsBefore = 10000
+	maxCarriedPairs    = 60 * Block * Block
+	maxCarriedRequests = 10000
 )
 
-// kept is of how many of the newest points of each side people are told the median.
-const kept = 99
+// medianWindow is the number of recent samples per side whose median is shown in messages.
+const medianWindow = 99
 
 // Metric describes a compared metric and its tolerances.
 type Metric struct {
@@ -80,11 +80,11 @@ type Metric struct {
 // one.
 type Points struct {
 	Metric
-	log         [len(stakes)]float64 // of what each bet has become
+	log         [len(stakes)]float64 // log e-value for each stake
 	wins, pairs float64              // of all pairs within blocks, those in which the new release is worse; ties count half
-	newest      [2][]float64         // points of the old release and of the new one, as all pairs here
+	newest      [2][]float64         // recent samples of the baseline and the canary, in that order, as in the fields below
 	counts      [2]int
-	open        [2][]float64 // of the block that is being filled
+	open        [2][]float64 // samples of the incomplete block
 }
 
 // Add records concurrent samples from both sides, ignoring invalid numbers. A block is
@@ -107,8 +107,8 @@ func (p *Points) Add(base, canary []float64) {
 	}
 }
 
-// block plays one round: a stake wins by the share of pairs in which the new release is
-// worse by more than is allowed, less the share of the others.
+// block updates the e-values with one block. Each grows by its stake times the share of pairs
+// in which the canary is worse beyond the tolerance, minus the share of the other pairs.
 func (p *Points) block(base, canary []float64) {
 	n, m := float64(len(base)), float64(len(canary))
 	u := p.worse(base, canary, cmp.Or(p.Times, 1+Margin), p.Slack)
@@ -118,12 +118,12 @@ func (p *Points) block(base, canary []float64) {
 	p.wins, p.pairs = p.wins+p.worse(base, canary, 1, 0), p.pairs+n*m
 	for i, more := range [2][]float64{base, canary} {
 		all := append(p.newest[i], more...)
-		p.newest[i], p.counts[i] = all[max(0, len(all)-kept):], p.counts[i]+len(more)
+		p.newest[i], p.counts[i] = all[max(0, len(all)-medianWindow):], p.counts[i]+len(more)
 	}
 }
 
-// worse is in how many pairs the new release is worse by more than a factor and a
-// slack; ties count half.
+// worse counts the pairs in which the canary is worse by more than a factor and a slack. Ties
+// count half.
 func (p *Points) worse(base, canary []float64, factor, slack float64) (u float64) {
 	for _, b := range base {
 		for _, c := range canary {
@@ -151,15 +151,15 @@ func (p *Points) Effect() float64 {
 	return 2*p.wins/p.pairs - 1
 }
 
-// stakes are the shares of what one has that are bet on each block.
+// stakes are the betting fractions of the sequential test. Each has its own e-value.
 var stakes = [...]float64{0.1, 0.3, 0.6, 0.95}
 
-// e is what a bet of 1 against "it is no worse" has become.
-func (p *Points) e() float64 { return stock(p.log[:]) }
+// e returns the e-value against the hypothesis that the canary is no worse.
+func (p *Points) e() float64 { return mixtureEValue(p.log[:]) }
 
-// stock is what equal parts of a bet have become together; log has the logarithm of each,
-// had all of the bet been there from the beginning. Half of it was.
-func stock(log []float64) float64 {
+// mixtureEValue returns half the mean of the e-values whose logarithms are in log. The other
+// half of the weight is reserved for later rollout steps.
+func mixtureEValue(log []float64) float64 {
 	sum := 0.0
 	for _, l := range log {
 		sum += math.Exp(l)
@@ -167,25 +167,27 @@ func stock(log []float64) float64 {
 	return sum / float64(len(log)) / 2
 }
 
-// raise adds to each part of a bet what is kept for the nth step: 1/(n(n+1)), 1 in all.
-func raise(log []float64, n float64) {
+// addStepWeight adds the weight reserved for step n to each e-value. The weights 1/(n(n+1))
+// sum to 1.
+func addStepWeight(log []float64, n float64) {
 	more := -math.Log(n * (n + 1))
 	for i, l := range log {
-		log[i] = max(l, more) + math.Log1p(math.Exp(-math.Abs(l-more))) // of the sum of both
+		log[i] = max(l, more) + math.Log1p(math.Exp(-math.Abs(l-more))) // log-sum-exp
 	}
 }
 
 func (p *Points) result(l Limits, alarm float64) forestall.Judgement {
-	return weigh(min(p.counts[0], p.counts[1]) >= p.Least, p.Effect() >= l.Effect, p.e(), alarm)
+	return verdict(min(p.counts[0], p.counts[1]) >= p.Least, p.Effect() >= l.Effect, p.e(), alarm)
 }
 
-// weigh is the result where a difference was seen that matters, or none. A bet that is
-// won needs no least number of points: it holds for few of them too.
-func weigh(enough, matters bool, e, alarm float64) forestall.Judgement {
+// verdict returns the result of one metric. matters tells whether the observed effect is large
+// enough to be relevant. A failure needs no minimum sample count, because an e-value is valid
+// at any sample size.
+func verdict(enough, matters bool, e, alarm float64) forestall.Judgement {
 	switch {
 	case matters && e >= 1/alarm:
 		return forestall.Fail
-	case !enough || matters && e >= doubtful:
+	case !enough || matters && e >= inconclusiveEValue:
 		return forestall.Inconclusive
 	}
 	return forestall.Pass
@@ -194,25 +196,25 @@ func weigh(enough, matters bool, e, alarm float64) forestall.Judgement {
 func (p *Points) why(l Limits, alarm float64) string {
 	r := p.result(l, alarm)
 	if r != forestall.Fail && min(p.counts[0], p.counts[1]) < max(p.Least, 1) {
-		return few(p.Name+": ", "points", uint64(p.counts[0]), uint64(p.counts[1]), p.Least)
+		return insufficientData(p.Name+": ", "points", uint64(p.counts[0]), uint64(p.counts[1]), p.Least)
 	}
-	said := fmt.Sprintf("%s %s, %s %s (%d and %d samples)", p.Name, p.say(median(p.newest[1])), p.say(median(p.newest[0])), l.Beside, p.counts[1], p.counts[0])
+	summary := fmt.Sprintf("%s %s, %s %s (%d and %d samples)", p.Name, p.formatValue(median(p.newest[1])), p.formatValue(median(p.newest[0])), l.Beside, p.counts[1], p.counts[0])
 	if r != forestall.Pass {
-		return fmt.Sprintf("%s: worse in %.0f %% of comparisons%s", said, 50*(1+p.Effect()), chance(r, alarm))
+		return fmt.Sprintf("%s: worse in %.0f %% of comparisons%s", summary, 50*(1+p.Effect()), significanceNote(r, alarm))
 	}
-	return said
+	return summary
 }
 
-// few says that there is too little to go by; nothing where that is allowed.
-func few(of, what string, base, canary uint64, least int) string {
+// insufficientData describes a lack of samples. It returns "" for an optional metric.
+func insufficientData(of, what string, base, canary uint64, least int) string {
 	if least == 0 {
 		return ""
 	}
 	return fmt.Sprintf("%s%d %s of the new release and %d of the old, %d of each are needed", of, canary, what, base, least)
 }
 
-// chance says how likely a difference is by chance.
-func chance(r forestall.Judgement, alarm float64) string {
+// significanceNote describes the statistical significance of a difference.
+func significanceNote(r forestall.Judgement, alarm float64) string {
 	switch r {
 	case forestall.Fail:
 		return fmt.Sprintf("; the probability of this by chance is below 1 in %.0f", 1/alarm)
@@ -222,7 +224,7 @@ func chance(r forestall.Judgement, alarm float64) string {
 	return ""
 }
 
-func (p *Points) say(v float64) string {
+func (p *Points) formatValue(v float64) string {
 	if p.Unit == "seconds" {
 		return time.Duration(v * float64(time.Second)).Round(10 * time.Microsecond).String()
 	}
@@ -243,13 +245,13 @@ type Count struct{ Total, Failed uint64 }
 type Errors struct {
 	Name         string   // label for the requests, such as "probes"
 	Least        int      // requests per side required to pass; 0 makes the comparison optional
-	open         [2]Count // until both sides were asked
+	open         [2]Count // accumulated until both sides have requests
 	base, canary Count
-	log          [len(odds)]float64 // of each bet
+	log          [len(odds)]float64 // log e-value for each entry of odds
 }
 
-// odds are how many times likelier an error of the new release may be than one of the
-// old: one bet on each.
+// odds are the alternative hypotheses: ratios of the canary's error rate to the baseline's.
+// Each has its own e-value.
 var odds = [...]float64{2, 5, 25}
 
 // Add records both sides' request counts for the same interval.
@@ -265,29 +267,29 @@ func (c *Errors) Add(base, canary Count) {
 	c.open = [2]Count{}
 	c.base = Count{c.base.Total + base.Total, c.base.Failed + base.Failed}
 	c.canary = Count{c.canary.Total + canary.Total, c.canary.Failed + canary.Failed}
-	share := float64(canary.Total) / float64(base.Total+canary.Total) // of the errors that are the new one's, if it is no worse
+	share := float64(canary.Total) / float64(base.Total+canary.Total) // the canary's expected share of the errors, if it is no worse
 	for i, o := range odds {
 		bet := o * share / (o*share + 1 - share)
 		c.log[i] += float64(canary.Failed)*math.Log(bet/share) + float64(base.Failed)*math.Log((1-bet)/(1-share))
 	}
 }
 
-// e is what a bet of 1 against "it fails no more often" has become, spread evenly over
-// odds. Which of the requests failed is drawn without replacement if it does not
-// matter who was asked; that wins no more than a draw with replacement, for which
-// each bet is fair (Hoeffding, J. Amer. Statist. Assoc. 58, 1963, theorem 4).
-func (c *Errors) e() float64 { return stock(c.log[:]) }
+// e returns the e-value against the hypothesis that the canary fails no more often, averaged
+// over odds. Under that hypothesis, the failed requests are a sample without replacement. Its
+// expected e-value is at most that of a sample with replacement, which is 1 (Hoeffding, J.
+// Amer. Statist. Assoc. 58, 1963, theorem 4).
+func (c *Errors) e() float64 { return mixtureEValue(c.log[:]) }
 
 func (c *Errors) result(l Limits, alarm float64) forestall.Judgement {
-	return weigh(min(c.canary.Total, c.base.Total) >= uint64(c.Least), c.canary.rate()-c.base.rate() >= l.Errors, c.e(), alarm)
+	return verdict(min(c.canary.Total, c.base.Total) >= uint64(c.Least), c.canary.rate()-c.base.rate() >= l.Errors, c.e(), alarm)
 }
 
 func (c *Errors) why(l Limits, alarm float64) string {
 	r := c.result(l, alarm)
 	if r != forestall.Fail && min(c.canary.Total, c.base.Total) < uint64(max(c.Least, 1)) {
-		return few("", c.Name, c.base.Total, c.canary.Total, c.Least)
+		return insufficientData("", c.Name, c.base.Total, c.canary.Total, c.Least)
 	}
-	return fmt.Sprintf("%s of %d %s fail, %s of %d %s", percent(c.canary.rate()), c.canary.Total, c.Name, percent(c.base.rate()), c.base.Total, l.Beside) + chance(r, alarm)
+	return fmt.Sprintf("%s of %d %s fail, %s of %d %s", percent(c.canary.rate()), c.canary.Total, c.Name, percent(c.base.rate()), c.base.Total, l.Beside) + significanceNote(r, alarm)
 }
 
 func (c Count) rate() float64 { return float64(c.Failed) / float64(max(c.Total, 1)) }
@@ -300,32 +302,32 @@ func percent(share float64) string { return fmt.Sprintf("%.3g %%", 100*share) }
 type Trial struct {
 	Points []*Points
 	Errors []*Errors
-	steps  float64 // that began
+	steps  float64 // number of rollout steps started
 }
 
 // More marks the start of a rollout step in which the canary receives more traffic.
 func (t *Trial) More() {
 	t.steps++
 	for _, p := range t.Points {
-		raise(p.log[:], t.steps)
-		part := min(1, pairsBefore/max(p.pairs, 1))
+		addStepWeight(p.log[:], t.steps)
+		part := min(1, maxCarriedPairs/max(p.pairs, 1))
 		p.wins, p.pairs = p.wins*part, p.pairs*part
 	}
 	for _, c := range t.Errors {
-		raise(c.log[:], t.steps)
-		for c.canary.Total > requestsBefore {
+		addStepWeight(c.log[:], t.steps)
+		for c.canary.Total > maxCarriedRequests {
 			c.canary, c.base = c.canary.half(), c.base.half()
 		}
 	}
 }
 
-// metric is one of those that a trial has.
+// metric is one comparison of a Trial.
 type metric interface {
 	result(l Limits, alarm float64) forestall.Judgement
-	why(l Limits, alarm float64) string // empty: nothing is known, and need not be
+	why(l Limits, alarm float64) string // empty for an optional metric without data
 }
 
-// metrics are all of them, and the part of the false alarms that each may have.
+// metrics returns all comparisons, and each one's share of the false-positive rate.
 func (t *Trial) metrics(l Limits) ([]metric, float64) {
 	var all []metric
 	for _, p := range t.Points {

@@ -10,9 +10,9 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// TestABlockBetsFairly goes through every way in which a block's points can be dealt to
-// its two sides: whatever their values and the stake, nobody wins on average.
-func TestABlockBetsFairly(t *testing.T) {
+// TestBlockEValueHasMeanOne enumerates every assignment of a block's samples to the two sides.
+// The mean e-value must be 1 for any values and any stake.
+func TestBlockEValueHasMeanOne(t *testing.T) {
 	for name, values := range map[string][2 * Block]float64{
 		"all differ":  {1, 2, 3, 4, 5, 6},
 		"some tie":    {1, 1, 1, 2, 2, 3},
@@ -31,7 +31,7 @@ func TestABlockBetsFairly(t *testing.T) {
 				sides[side] = append(sides[side], v)
 			}
 			for i := range sides[1] {
-				sides[1][i] *= 1 + Margin // as much worse as is allowed
+				sides[1][i] *= 1 + Margin // exactly at the tolerance
 			}
 			var p Points
 			p.Add(sides[0], sides[1])
@@ -48,9 +48,9 @@ func TestABlockBetsFairly(t *testing.T) {
 	}
 }
 
-// TestABetOnErrorsIsFair deals four errors among thirty requests, ten of them to the
-// new release, in every way. Half of the bet is there from the beginning.
-func TestABetOnErrorsIsFair(t *testing.T) {
+// TestErrorEValueHasMeanAtMostOne enumerates every distribution of four errors over 30
+// requests, ten of which go to the canary. The initial weight is 1/2.
+func TestErrorEValueHasMeanAtMostOne(t *testing.T) {
 	choose := func(n, k int) float64 {
 		a, _ := math.Lgamma(float64(n + 1))
 		b, _ := math.Lgamma(float64(k + 1))
@@ -68,8 +68,8 @@ func TestABetOnErrorsIsFair(t *testing.T) {
 	}
 }
 
-// trial looks at both sides each second for as long as asked, and returns the second in
-// which the new release fails, or 0.
+// trial samples both sides every second for the given time. It returns the second in which the
+// canary fails, or 0.
 func trial(r *rand.Rand, seconds int, slower, errors float64, drift func(int) float64) int {
 	tr := Trial{Points: []*Points{{Metric: Metric{Name: "an answer takes", Unit: "seconds", Least: 30}}}, Errors: []*Errors{{Name: "requests", Least: 30}}}
 	takes := func(at int) float64 { return 0.02 * drift(at) * math.Exp(0.4*r.NormFloat64()) }
@@ -92,7 +92,7 @@ func trial(r *rand.Rand, seconds int, slower, errors float64, drift func(int) fl
 	return 0
 }
 
-func TestLookingEachSecondRaisesNoMoreFalseAlarms(t *testing.T) {
+func TestRepeatedChecksKeepFalsePositiveRate(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	for name, drift := range map[string]func(int) float64{
 		"steady":         func(int) float64 { return 1 },
@@ -112,7 +112,7 @@ func TestLookingEachSecondRaisesNoMoreFalseAlarms(t *testing.T) {
 	}
 }
 
-func TestAWorseReleaseFailsAndABetterOneDoesNot(t *testing.T) {
+func TestWorseReleaseFailsAndBetterDoesNot(t *testing.T) {
 	r := rand.New(rand.NewPCG(3, 4))
 	steady := func(int) float64 { return 1 }
 	for _, c := range []struct {
@@ -137,13 +137,13 @@ func TestAWorseReleaseFailsAndABetterOneDoesNot(t *testing.T) {
 	}
 }
 
-// TestWhatWasGoodForHoursFailsSoonOnceItIsWorse, as where a rollout waited for Monday and
-// then gave more work to a release that cannot do it.
-func TestWhatWasGoodForHoursFailsSoonOnceItIsWorse(t *testing.T) {
+// TestRegressionAfterLongHealthyPeriodIsDetectedQuickly models a rollout that waits over a
+// weekend, and then sends more traffic than the release can handle.
+func TestRegressionAfterLongHealthyPeriodIsDetectedQuickly(t *testing.T) {
 	r := rand.New(rand.NewPCG(5, 6))
 	for _, c := range []struct {
 		name           string
-		vary           float64 // how much answers do
+		vary           float64 // relative variation of the latency
 		slower, errors float64
 	}{
 		{"slower", 0.4, 2, 0}, {"slower, where all take the same", 0.01, 2, 0}, {"it fails", 0.4, 1, 0.02},
@@ -174,7 +174,7 @@ func TestWhatWasGoodForHoursFailsSoonOnceItIsWorse(t *testing.T) {
 	}
 }
 
-func TestAVerdictSaysWhyInTheUsersUnits(t *testing.T) {
+func TestVerdictReasonUsesMetricUnits(t *testing.T) {
 	many := func(n int, v float64) []float64 {
 		out := make([]float64, n)
 		for i := range out {
@@ -191,16 +191,16 @@ func TestAVerdictSaysWhyInTheUsersUnits(t *testing.T) {
 		why          string
 	}{
 		{"nothing is known", Metric{Name: "an answer takes", Least: 30}, nil, nil, [2]Count{}, forestall.Inconclusive, "0 points of the new release"},
-		{"the old one is silent", Metric{Name: "an answer takes", Least: 30}, nil, many(99, 1), [2]Count{{99, 0}, {99, 0}}, forestall.Inconclusive, "30 of each are needed"},
+		{"no baseline samples", Metric{Name: "an answer takes", Least: 30}, nil, many(99, 1), [2]Count{{99, 0}, {99, 0}}, forestall.Inconclusive, "30 of each are needed"},
 		{"the same", Metric{"an answer takes", "seconds", false, 30, 0, 0}, many(99, 0.02), many(99, 0.02), [2]Count{{99, 0}, {99, 0}}, forestall.Pass, "an answer takes 20.04ms, 20.04ms on the old release"},
-		{"slower by what nobody notices", Metric{"an answer takes", "seconds", false, 30, 0.001, 0}, many(99, 0.0002), many(99, 0.0008), [2]Count{{99, 0}, {99, 0}}, forestall.Pass, "an answer takes 800µs"},
+		{"slower within the slack", Metric{"an answer takes", "seconds", false, 30, 0.001, 0}, many(99, 0.0002), many(99, 0.0008), [2]Count{{99, 0}, {99, 0}}, forestall.Pass, "an answer takes 800µs"},
 		{"slower", Metric{"an answer takes", "seconds", false, 30, 0, 0}, many(99, 0.02), many(99, 0.03), [2]Count{{99, 0}, {99, 0}}, forestall.Fail, "worse in 100 % of comparisons; the probability of this by chance is below 1 in 200"},
 		{"errors beyond doubt, of few requests", Metric{Name: "an answer takes"}, nil, nil, [2]Count{{400, 0}, {20, 9}}, forestall.Fail, "45 % of 20 requests fail, 0 % of 400 on the old release"},
 		{"as good, after few points", Metric{"an answer takes", "seconds", false, 30, 0, 0}, many(20, 0.02), many(20, 0.02), [2]Count{{99, 0}, {99, 0}}, forestall.Inconclusive, "30 of each are needed"},
 		{"less throughput", Metric{"throughput", "rows/s", true, 30, 0, 0}, many(99, 900), many(99, 300), [2]Count{{99, 0}, {99, 0}}, forestall.Fail, "throughput 300.6 rows/s, 901.8 rows/s on the old release"},
 		{"more throughput", Metric{"throughput", "rows/s", true, 30, 0, 0}, many(99, 300), many(99, 900), [2]Count{{99, 0}, {99, 0}}, forestall.Pass, "throughput 901.8 rows/s"},
 		{"errors", Metric{"an answer takes", "seconds", false, 30, 0, 0}, many(99, 0.02), many(99, 0.02), [2]Count{{2000, 1}, {100, 9}}, forestall.Fail, "9 % of 100 requests fail, 0.05 % of 2000 on the old release"},
-		{"it may be silent", Metric{Name: "throughput"}, nil, nil, [2]Count{{99, 0}, {99, 0}}, forestall.Pass, "0 % of 99 requests fail"},
+		{"optional metric without samples", Metric{Name: "throughput"}, nil, nil, [2]Count{{99, 0}, {99, 0}}, forestall.Pass, "0 % of 99 requests fail"},
 		{"one error in a few", Metric{"an answer takes", "seconds", false, 30, 0, 0}, many(99, 0.02), many(99, 0.02), [2]Count{{99, 0}, {99, 1}}, forestall.Pass, "1.01 % of 99 requests fail"},
 		{"all fail on both sides", Metric{"an answer takes", "seconds", false, 30, 0, 0}, many(99, 0.02), many(99, 0.02), [2]Count{{99, 99}, {99, 99}}, forestall.Pass, "100 % of 99"},
 	} {
@@ -215,7 +215,7 @@ func TestAVerdictSaysWhyInTheUsersUnits(t *testing.T) {
 	}
 }
 
-func TestWhatIsNoNumberCountsForNothing(t *testing.T) {
+func TestNonFiniteSamplesAreIgnored(t *testing.T) {
 	p := Points{Metric: Metric{Name: "an answer takes", Least: 30}}
 	for range 100 {
 		p.Add([]float64{1}, []float64{math.NaN(), math.Inf(1)})

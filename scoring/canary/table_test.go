@@ -13,7 +13,7 @@ import (
 	"github.com/forestall/forestall"
 )
 
-var rollouts = flag.Int("rollouts", 100, "how many are simulated of each kind")
+var rollouts = flag.Int("rollouts", 100, "number of simulated rollouts per scenario")
 
 // The simulated rollout: three steps of 100 s, a probe of each side and 200 requests a
 // second, of which the new release gets its share.
@@ -25,30 +25,30 @@ const (
 
 var steps = []float64{0.05, 0.25, 0.5}
 
-// second is what is measured of one side in one second.
+// second holds the measurements of one side in one second.
 type second struct {
 	took  []float64 // seconds
 	count Count
 }
 
-// world is a kind of rollout: how long an answer of the old release takes, what the
-// new one does to that, and how many of its requests fail beyond one in a thousand.
-type world struct {
+// scenario describes a simulated rollout: the baseline's latency, the canary's slowdown, and
+// its error rate above the common one of 0.1 %.
+type scenario struct {
 	name   string
 	worse  bool
 	takes  func(r *rand.Rand) float64
-	load   func(r *rand.Rand, at int, last float64) float64 // on both sides, 1 when usual
+	load   func(r *rand.Rand, at int, last float64) float64 // latency factor on both sides; normally 1
 	slower float64
 	errors float64
 	bursts bool    // each host has its own slow moments
-	cold   float64 // how much longer the new release takes at first, as a share that falls to a third each minute
-	beside bool    // so does the other side
-	later  int     // seconds until any of this shows
+	cold   float64 // the canary's initial extra latency as a ratio, which falls to a third each minute
+	beside bool    // the baseline has the same cold start
+	later  int     // seconds until the regression begins
 }
 
 func usual(r *rand.Rand) float64 { return 0.05 * math.Exp(0.5*r.NormFloat64()) }
 
-// heavy has one answer in twenty from a tail without a variance.
+// heavy draws one latency in twenty from a tail with infinite variance.
 func heavy(r *rand.Rand) float64 {
 	if r.Float64() < 0.05 {
 		return 0.05 * math.Pow(1-r.Float64(), -1/1.2)
@@ -56,18 +56,18 @@ func heavy(r *rand.Rand) float64 {
 	return usual(r)
 }
 
-// sharp is a service that hardly varies, on which the smallest difference shows.
+// sharp draws nearly constant latencies, which expose the smallest difference.
 func sharp(r *rand.Rand) float64 { return 0.05 * math.Exp(0.02*r.NormFloat64()) }
 
 func steady(*rand.Rand, int, float64) float64 { return 1 }
 
-// busier trebles within the rollout, with gusts that last for half a minute.
+// busier triples the load during the rollout, with bursts of about half a minute.
 func busier(r *rand.Rand, at int, last float64) float64 {
 	trend := func(at int) float64 { return 1 + 2*float64(at)/float64(stepLasts*len(steps)) }
 	return trend(at) * math.Exp(0.97*math.Log(last/trend(at-1))+0.08*r.NormFloat64())
 }
 
-var worlds = []world{
+var scenarios = []scenario{
 	{"no worse", false, usual, steady, 1, 0, false, 0, false, 0},
 	{"no worse, heavy tails", false, heavy, steady, 1, 0, false, 0, false, 0},
 	{"no worse, drifting baseline", false, usual, busier, 1, 0, false, 0, false, 0},
@@ -81,11 +81,11 @@ var worlds = []world{
 	{"the same, of answers that hardly vary", true, sharp, steady, 2, 0, false, 0, false, 2 * stepLasts},
 	{"1 % more errors", true, usual, steady, 1, 0.01, false, 0, false, 0},
 	{"10 % more errors", true, usual, steady, 1, 0.1, false, 0, false, 0},
-	{"no worse, 2 x latency at first", true, usual, steady, 1, 0, false, 1, false, 0}, // it looks worse
+	{"no worse, 2 x latency at first", true, usual, steady, 1, 0, false, 1, false, 0}, // indistinguishable from a regression
 	{"the same, beside a baseline", false, usual, steady, 1, 0, false, 1, true, 0},
 }
 
-// failing is how many of n requests fail, by the gaps between them.
+// failing draws the number of failures in n requests, from the gaps between failures.
 func failing(r *rand.Rand, n int, rate float64) (k uint64) {
 	for i := 0; ; k++ {
 		if i += 1 + int(r.ExpFloat64()/-math.Log1p(-rate)); i > n {
@@ -94,17 +94,17 @@ func failing(r *rand.Rand, n int, rate float64) (k uint64) {
 	}
 }
 
-// played is one rollout that goes on for as long as a method wants.
-type played struct {
-	world
+// simulatedRollout generates the data of one rollout for as long as a method requests it.
+type simulatedRollout struct {
+	scenario
 	r    *rand.Rand
 	at   int
 	load float64
 	slow [2]bool // each side, in a burst
 }
 
-// burst is how much longer a host takes now that is slow for 5 s, each 50 s on average.
-func (p *played) burst(side int) float64 {
+// burst returns the current slowdown of a host that is slow for 5 s about every 50 s.
+func (p *simulatedRollout) burst(side int) float64 {
 	if !p.bursts {
 		return 1
 	}
@@ -114,8 +114,8 @@ func (p *played) burst(side int) float64 {
 	return 1
 }
 
-// second is the next one of both sides, with a share of the requests for the new release.
-func (p *played) second(share float64) (base, canary second) {
+// second returns the next second of both sides. share is the canary's share of the requests.
+func (p *simulatedRollout) second(share float64) (base, canary second) {
 	side := func(n int, slower, errors float64) second {
 		s := second{count: Count{uint64(n), failing(p.r, n, 0.001+errors)}}
 		for range probes {
@@ -123,7 +123,7 @@ func (p *played) second(share float64) (base, canary second) {
 		}
 		return s
 	}
-	p.load = p.world.load(p.r, p.at, p.load)
+	p.load = p.scenario.load(p.r, p.at, p.load)
 	young, old := 1+p.cold*math.Exp(-float64(p.at)/60), 1.0
 	if p.beside {
 		old = young
@@ -137,8 +137,8 @@ func (p *played) second(share float64) (base, canary second) {
 	return side(requests-n, old*p.burst(0), 0), side(n, young*slower*p.burst(1), errors)
 }
 
-// step is one of stepLasts.
-func (p *played) step(share float64) (base, canary []second) {
+// step returns the stepLasts seconds of one rollout step.
+func (p *simulatedRollout) step(share float64) (base, canary []second) {
 	for range stepLasts {
 		b, c := p.second(share)
 		base, canary = append(base, b), append(canary, c)
@@ -146,17 +146,17 @@ func (p *played) step(share float64) (base, canary []second) {
 	return base, canary
 }
 
-// A method says whether it takes the release back, until when it plays.
+// method is a canary analysis. judge runs a rollout, and returns true to roll it back.
 type method struct {
 	name  string
-	judge func(*played) bool
+	judge func(*simulatedRollout) bool
 }
 
 var methods = []method{{"Forestall", ours}, {"Kayenta", kayenta}, {"Flagger", flagger}}
 
-// ours goes on as server/operation does: a step without a pass lasts longer, and is
-// inconclusive after a minute more than twice its time.
-func ours(p *played) bool {
+// ours mirrors server/operation: a step continues until it passes, and is inconclusive after
+// twice its duration plus a minute.
+func ours(p *simulatedRollout) bool {
 	t := Trial{Points: []*Points{{Metric: Metric{Name: "an answer takes", Least: 30}}}, Errors: []*Errors{{Name: "requests", Least: 30}}}
 	for _, share := range steps {
 		t.More()
@@ -181,7 +181,7 @@ func ours(p *played) bool {
 // nonparametric test, here Mann-Whitney's at 98 %; the run fails where less than 75 %
 // of the metrics pass, and the last run where less than 95 % do.
 // spinnaker.io/docs/guides/user/canary/judge and .../canary/best-practices
-func kayenta(p *played) bool {
+func kayenta(p *simulatedRollout) bool {
 	const each = 2 // seconds: 50 points a run
 	series := func(side []second, of func([]second) float64) (out []float64) {
 		for s := range slices.Chunk(side, each) {
@@ -258,11 +258,11 @@ func mannWhitney(a, b []float64) float64 {
 	return (u - n*m/2) / deviation
 }
 
-// flagger is the analysis of its documentation's examples: the new release alone is
-// asked, here every 30 s, whether at least 99 % of its requests succeed and the 99th
-// percentile of their duration is at most 500 ms; after 5 failed checks it is taken
-// back. docs.flagger.app/usage/metrics and .../how-it-works
-func flagger(p *played) bool {
+// flagger implements the analysis in the examples of Flagger's documentation. It checks only
+// the canary, here every 30 s: at least 99 % of requests must succeed, and their p99 latency
+// must be at most 500 ms. It rolls back after 5 failed checks. docs.flagger.app/usage/metrics
+// and .../how-it-works
+func flagger(p *simulatedRollout) bool {
 	const interval, threshold = 30, 5
 	bad := 0
 	var asked []second
@@ -287,18 +287,18 @@ func flagger(p *played) bool {
 	return false
 }
 
-// TestTable prints, for each kind of rollout and method, how many are taken back and,
-// in the median, after how long. `make bench-canary` does so for 10 000 of each.
+// TestTable prints the share of rollbacks and the median time to a rollback, for each scenario
+// and method. `make bench-canary` runs 10 000 rollouts of each.
 func TestTable(t *testing.T) {
-	rows := make([]string, len(worlds))
-	t.Run("worlds", func(t *testing.T) {
-		for i, w := range worlds {
+	rows := make([]string, len(scenarios))
+	t.Run("scenarios", func(t *testing.T) {
+		for i, w := range scenarios {
 			t.Run(w.name, func(t *testing.T) {
 				t.Parallel()
 				taken := make([][]int, len(methods))
 				for n := range *rollouts {
 					for m := range methods {
-						p := &played{world: w, r: rand.New(rand.NewPCG(uint64(i), uint64(n))), load: 1}
+						p := &simulatedRollout{scenario: w, r: rand.New(rand.NewPCG(uint64(i), uint64(n))), load: 1}
 						if methods[m].judge(p) {
 							taken[m] = append(taken[m], p.at)
 						}
@@ -315,7 +315,7 @@ func TestTable(t *testing.T) {
 				}
 				share := float64(len(taken[0])) / float64(*rollouts)
 				if chance := 3 * math.Sqrt(0.01/float64(*rollouts)); !w.worse && share > Default().FalseAlarms+chance || w.worse && share < 0.65 {
-					t.Errorf("%.3g of the rollouts are taken back", share)
+					t.Errorf("%.3g of the rollouts were rolled back", share)
 				}
 			})
 		}

@@ -21,7 +21,7 @@ func TestExpectedIsProbabilityTimesLossTimesEfficacy(t *testing.T) {
 		{860, 100_000, 800, 68_800},
 		{0, 100_000, 800, 0},
 		{1000, 100_000, 1000, 100_000},
-		{1, 999, 1000, 0}, // rounds down: a benefit is never flattered
+		{1, 999, 1000, 0}, // rounds down, so a benefit is never overstated
 		{-5, 100_000, 800, 0},
 		{5000, 100_000, 5000, 100_000},
 		{500, -100_000, 800, 0},
@@ -41,7 +41,7 @@ func TestKeepIsPricePerHourTimesTimeRoundedUp(t *testing.T) {
 	}{
 		{120, time.Hour, 120},
 		{120, 30 * time.Minute, 60},
-		{1, time.Second, 1}, // rounds up: a cost is never flattered
+		{1, time.Second, 1}, // rounds up, so a cost is never understated
 		{0, time.Hour, 0},
 		{120, -time.Hour, 0},
 		{math.MaxInt64, 1000 * time.Hour, math.MaxInt64},
@@ -52,7 +52,7 @@ func TestKeepIsPricePerHourTimesTimeRoundedUp(t *testing.T) {
 	}
 }
 
-func TestNothingOverflows(t *testing.T) {
+func TestExpectedAndKeepDoNotOverflow(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		p, eff := rapid.IntRange(0, 1000).Draw(t, "p"), rapid.IntRange(0, 1000).Draw(t, "efficacy")
 		loss := rapid.Int64Range(0, math.MaxInt64).Draw(t, "loss")

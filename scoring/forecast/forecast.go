@@ -33,23 +33,23 @@ const (
 	ratio   = 8
 	buckets = 16
 
-	// persistence is the Pareto shape alpha. 0.37 gives a leak that has lasted
-	// 55 % of its life 0.80: earlier than that nobody can tell it from a growth
-	// that stops at 60 %. Source: TestLivesAreToldApart in agent/evidence.
+	// persistence is the Pareto shape alpha. With 0.37, a leak has a probability of 0.80 after
+	// 55 % of its time to failure. Before that, it is indistinguishable from growth that stops
+	// at 60 %. Source: agent/evidence/scenarios_test.go.
 	persistence = 0.37
-	// farthest is how many times the time a growth has lasted it is carried on
-	// without further doubt.
+	// farthest is how far growth is extrapolated without a further discount, as a multiple of
+	// its duration so far.
 	farthest = 3
-	// priorOdds against a trend in any one window, before the data spoke.
+	// priorOdds are the prior odds against a trend in any one window.
 	priorOdds = 50.0
-	// noiseFloor is the smallest noise believed, as a share of the limit: a
-	// quantised series has spans without any.
+	// noiseFloor is the minimum noise, as a share of the limit. A quantized series has periods
+	// without any.
 	noiseFloor = 0.002
 	// Close to the limit, the floor shrinks with the headroom, down to leastHeadroom.
 	leastHeadroom = 0.0001
 	never         = 10 * 365 * 24 * time.Hour
 
-	most  = 1e30 // squares and single precision hold it
+	most  = 1e30 // the largest value; its square is finite, and it fits a float32
 	least = time.Millisecond
 )
 
@@ -59,11 +59,11 @@ const (
 type Series struct {
 	origin     time.Time
 	last, step float64 // seconds since origin of the newest sample; typical spacing
-	n          int     // used of t and v
+	n          int     // number of entries used in t and v
 	t, v       [fine]float64
 	noise      float64 // typical |difference| of neighbours, robust
-	low, peak  float64 // lowest since the last fall; highest from which it fell by itself
-	falls      int     // how often it fell from about there
+	low, peak  float64 // lowest value since the last drop; highest value from which the series has dropped
+	falls      int     // number of drops from about peak
 	fellAt     float64
 	between    float64 // typical time between falls
 	coarse     [scales]ring
@@ -98,7 +98,7 @@ func (s *Series) Observe(at time.Time, v float64) bool {
 		return true
 	case dt < least.Seconds():
 		return false
-	case s.step > 0 && dt > fine*s.step: // a gap longer than the window: the fine past is over
+	case s.step > 0 && dt > fine*s.step: // a gap longer than the window invalidates the raw samples
 		s.n = 0
 		s.low = v
 	case s.step > 0:
@@ -108,7 +108,7 @@ func (s *Series) Observe(at time.Time, v float64) bool {
 	}
 	s.last = t
 	if s.n > 0 {
-		s.fall(t, v)
+		s.detectDrop(t, v)
 	}
 	if s.n == fine {
 		copy(s.t[:], s.t[1:])
@@ -131,11 +131,10 @@ func (s *Series) start(at time.Time, v float64) {
 	s.v[0], s.n = v, 1
 }
 
-// fall notices a value that gives back, at once, most of what was gained: the
-// end of a batch, a garbage collection, a restart. The fine past is forgotten;
-// the height is remembered, because a growth that came back by itself twice is
-// not a leak below that height.
-func (s *Series) fall(t, v float64) {
+// detectDrop detects a sudden loss of most of the growth, as after a batch job, a garbage
+// collection or a restart. It discards the raw samples but records the peak, because growth
+// that has receded twice is not a leak below that level.
+func (s *Series) detectDrop(t, v float64) {
 	prev := s.v[s.n-1]
 	diff := math.Abs(v - prev)
 	down := prev - v
@@ -163,8 +162,8 @@ func (s *Series) fall(t, v float64) {
 	}
 }
 
-// despike pulls the sample before the newest back to its neighbours when it
-// stands out of both by far: one reading is no trend.
+// despike clips the second newest sample to its neighbours if it is far from both, so that one
+// outlier cannot create a trend.
 func (s *Series) despike() {
 	if s.n < 4 {
 		return
@@ -219,13 +218,13 @@ func (s *Series) Reach(limit float64, horizon time.Duration) (forestall.Forecast
 	floor := min(noiseFloor*limit, max(limit-s.v[s.n-1], leastHeadroom*limit)/20)
 	var best passage
 	bestP := -1.0
-	if s.v[s.n-1]-s.low > 2*floor && s.n >= 4 && !s.cameBack(limit) && within(s.t[:s.n], s.v[:s.n], limit-s.v[s.n-1], h) {
+	if s.v[s.n-1]-s.low > 2*floor && s.n >= 4 && !s.isSawtooth(limit) && within(s.t[:s.n], s.v[:s.n], limit-s.v[s.n-1], h) {
 		newest, uncut, w := segment(s.t[:s.n], s.v[:s.n], floor)
 		best, bestP = mix(newest.passage(s.last, newest.at(s.last), limit), uncut.passage(s.last, uncut.at(s.last), limit), w, h)
 	}
 	roof := s.v[s.n-1]
 	if s.falls >= 2 && s.last-s.fellAt <= 2*s.between {
-		roof = math.Max(roof, s.peak) // where the teeth end
+		roof = math.Max(roof, s.peak) // the peak of the sawtooth
 	}
 	for i := range s.coarse {
 		r := &s.coarse[i]
@@ -233,7 +232,7 @@ func (s *Series) Reach(limit float64, horizon time.Duration) (forestall.Forecast
 			best, bestP = p, q
 		}
 	}
-	if !(bestP >= 0 && bestP <= 1 && best.b > 0) { // or lost in rounding
+	if !(bestP >= 0 && bestP <= 1 && best.b > 0) { // no forecast, or one lost to rounding
 		return forestall.Forecast{}, Trend{}, false
 	}
 	f := forestall.Forecast{Horizon: forestall.Duration(horizon), Probability: bestP}
@@ -241,17 +240,18 @@ func (s *Series) Reach(limit float64, horizon time.Duration) (forestall.Forecast
 	return f, Trend{Slope: best.b, Lasted: seconds(best.d), Slows: best.kappa > 0}, true
 }
 
-// cameBack reports a sawtooth below a height that it left by itself before. A
-// height near the limit does not count: that may have been the failure.
-func (s *Series) cameBack(limit float64) bool {
+// isSawtooth reports whether the series is below a peak from which it has repeatedly dropped.
+// A peak near the limit does not count, because that drop may have been a failure.
+func (s *Series) isSawtooth(limit float64) bool {
 	return s.falls >= 2 && s.peak < 0.9*limit && s.v[s.n-1] <= s.peak+2*s.noise && s.last-s.fellAt <= 2*s.between
 }
 
-// ahead is how many horizons away a limit has to be, at the steepest rise seen,
-// for it not to be worth the arithmetic.
+// ahead is the number of horizons beyond which a limit is not forecast, at the steepest slope
+// in the window.
 const ahead = 4
 
-// within is that bound: cheap, and true of every series that matters.
+// within is a cheap test of whether the steepest slope covers distance within ahead horizons
+// of h seconds.
 func within(t, v []float64, distance, h float64) bool {
 	const span = 3
 	for i := span; i < len(v); i++ {
@@ -262,12 +262,12 @@ func within(t, v []float64, distance, h float64) bool {
 	return false
 }
 
-// established is how many buckets a rise takes to count: fewer are a curve as
-// often as a line.
+// established is the number of buckets that a rise must span. With fewer, a curve cannot be
+// distinguished from a line.
 const established = 6
 
-// mix averages over whether there was a break (weight w) or not, and gives the
-// passage that carries more of the result.
+// mix averages the probabilities with a change point (weight w) and without one. It also
+// returns the passage that contributes more.
 func mix(cut, uncut passage, w, h float64) (passage, float64) {
 	a, b := w*cut.probability(h), 0.0
 	if w < 1 {
@@ -279,11 +279,10 @@ func mix(cut, uncut passage, w, h float64) (passage, float64) {
 	return cut, a + b
 }
 
-// passage turns the envelope of a ring into a first passage and its
-// probability within h; below zero when there is none. The slope is that of the
-// floor (what garbage collection cannot take back), the level that of the roof:
-// at least roof.
-// A newest value that fell behind the line refutes it.
+// passage returns the first passage of a ring's envelope, and its probability within h, which
+// is negative if there is none. The slope comes from the lower envelope, which garbage
+// collection cannot reduce. The level comes from the upper envelope, and is at least roof. A
+// line is rejected if the newest value is well below it.
 func (r *ring) passage(now, newest, roof, limit, floor, h float64) (passage, float64) {
 	n := int(r.n)
 	if n < established || float64(r.curHi) <= float64(r.lo[0])+2*floor {
@@ -298,7 +297,7 @@ func (r *ring) passage(now, newest, roof, limit, floor, h float64) (passage, flo
 		second = max(second, min(hi, top))
 		top = max(top, hi)
 	}
-	roof = math.Max(roof, float64(second)) // one spike is no roof
+	roof = math.Max(roof, float64(second)) // use the second highest value, to ignore a single spike
 	if !within(t[:n], v[:n], limit-roof, h) {
 		return passage{}, -1
 	}

@@ -13,32 +13,32 @@ import (
 
 var noon = time.Date(2026, 1, 2, 12, 0, 0, 0, time.UTC)
 
-// story is a series against a limit of 100, one sample every step, and what
-// must be said of it.
-type story struct {
+// scenario is a series with a limit of 100, sampled every step, and the expected forecast.
+type scenario struct {
 	name    string
 	length  time.Duration
 	step    time.Duration
 	horizon time.Duration
 	value   func(t float64, r *rand.Rand) float64
-	// never: three of five probabilities stay below this; 0: not asked. What
-	// nobody could know yet, before after, does not count.
+	// The median of five consecutive probabilities must stay below never, once the time after
+	// has passed. 0 disables the check.
 	never float64
 	after time.Duration
-	// by: at least 0.8, and a median within a third of the truth or slack, from
-	// this long before the failure on, in nine samples of ten; 0: not asked.
+	// From the time by before the failure, nine in ten samples must have a probability of at
+	// least 0.8 and a median within a third of the true time, or within slack. 0 disables the
+	// check.
 	by, slack time.Duration
 }
 
-func TestEachStoryIsToldForWhatItIs(t *testing.T) {
-	stories := []story{
+func TestForecastSeparatesLeaksFromBenignSeries(t *testing.T) {
+	scenarios := []scenario{
 		{
 			name: "a leak of 25 s", length: 45 * time.Second, step: time.Second, horizon: 15 * time.Second, by: 11 * time.Second,
 			value: func(t float64, r *rand.Rand) float64 { return 20 + 80*math.Max(0, (t-20)/25) + 0.5*r.NormFloat64() },
 		},
 		{name: "a leak of 2 h in steps of 4", length: 2 * time.Hour, step: time.Second, horizon: 10 * time.Minute, by: 5 * time.Minute, slack: 370 * time.Second, // a step lasts 6 min
 			value: func(t float64, _ *rand.Rand) float64 { return math.Floor((20+80*t/7200)/4) * 4 }},
-		{name: "a disk that fills in 4 days, looked at every minute", length: 96 * time.Hour, step: time.Minute, horizon: 6 * time.Hour, by: 4 * time.Hour, slack: 40 * time.Minute, // as long as the noise's roof is early
+		{name: "a disk that fills in 4 days, sampled every minute", length: 96 * time.Hour, step: time.Minute, horizon: 6 * time.Hour, by: 4 * time.Hour, slack: 40 * time.Minute, // the upper envelope of the noise reaches the limit this much earlier
 			value: func(t float64, r *rand.Rand) float64 { return 40 + 60*t/(96*3600) + 0.2*r.NormFloat64() }},
 		{name: "a leak of 1 h under a sawtooth", length: time.Hour, step: time.Second, horizon: 10 * time.Minute, by: 5 * time.Minute, slack: 2 * time.Minute, // a quarter of a tooth
 			value: func(t float64, r *rand.Rand) float64 { return 10 + 80*t/3600 + math.Mod(t, 20)/2 + 0.3*r.NormFloat64() }},
@@ -61,14 +61,14 @@ func TestEachStoryIsToldForWhatItIs(t *testing.T) {
 			},
 		},
 		{
-			name: "the same, far ahead", length: 5 * time.Minute, step: time.Second, horizon: 10 * time.Minute, never: 0.8,
+			name: "a warm-up with a long horizon", length: 5 * time.Minute, step: time.Second, horizon: 10 * time.Minute, never: 0.8,
 			value: func(t float64, r *rand.Rand) float64 {
 				return 20 + 50*(1-math.Exp(-math.Max(0, t-20)/20)) + 0.4*r.NormFloat64()
 			},
 		},
 		{name: "a random walk far below", length: 30 * time.Minute, step: time.Second, horizon: 60 * time.Second, never: 0.8, value: walk(30, 0.3)},
 		{
-			name: "one reading that is wild", length: 10 * time.Minute, step: time.Second, horizon: time.Minute, never: 0.3,
+			name: "an occasional outlier", length: 10 * time.Minute, step: time.Second, horizon: time.Minute, never: 0.3,
 			value: func(t float64, r *rand.Rand) float64 {
 				if math.Mod(t, 60) == 59 {
 					return 95
@@ -86,7 +86,7 @@ func TestEachStoryIsToldForWhatItIs(t *testing.T) {
 			},
 		},
 	}
-	for _, st := range stories {
+	for _, st := range scenarios {
 		t.Run(st.name, func(t *testing.T) {
 			r := rand.New(rand.NewPCG(1, 2))
 			var s Series
@@ -114,7 +114,7 @@ func TestEachStoryIsToldForWhatItIs(t *testing.T) {
 				t.Errorf("probability %.2f after %.0f s, must stay below %.2f", highest, highestAt, st.never)
 			}
 			if st.by > 0 && good*10 < asked*9 {
-				t.Errorf("told rightly in %d of %d samples", good, asked)
+				t.Errorf("forecast was correct in %d of %d samples", good, asked)
 			}
 		})
 	}
@@ -136,7 +136,7 @@ func feed(s *Series, from time.Time, n int, v func(i int) float64) time.Time {
 	return from
 }
 
-func TestAPlateauIsRecognisedInFourSamples(t *testing.T) {
+func TestPlateauIsRecognisedWithinFourSamples(t *testing.T) {
 	for _, slope := range []float64{1.6, 2.4, 3.2} { // of a limit of 100: T = 50 to 25 s from 20
 		for _, quantum := range []float64{0.01, 3} {
 			var s Series
@@ -152,7 +152,7 @@ func TestAPlateauIsRecognisedInFourSamples(t *testing.T) {
 	}
 }
 
-func TestARestartForgetsTheGrowthBefore(t *testing.T) {
+func TestRestartDiscardsEarlierGrowth(t *testing.T) {
 	var s Series
 	at := feed(&s, noon, 30, func(i int) float64 { return 20 + 2*float64(i) })
 	if f, _, _ := s.Reach(100, 15*time.Second); f.Probability < 0.8 {
@@ -164,7 +164,7 @@ func TestARestartForgetsTheGrowthBefore(t *testing.T) {
 	}
 }
 
-func TestALeakAfterARestartNearTheLimitIsNotTakenForASawtooth(t *testing.T) {
+func TestRepeatedLeakToLimitIsNotSawtooth(t *testing.T) {
 	var s Series
 	at := noon
 	for range 3 { // it was killed at its limit twice
@@ -192,7 +192,7 @@ func TestUnevenSamplingAndGapsDoNotHideALeak(t *testing.T) {
 	}
 }
 
-func TestTheClockSetBackStartsAnewAndALittleBackIsIgnored(t *testing.T) {
+func TestLargeClockStepBackResetsAndSmallIsIgnored(t *testing.T) {
 	var s Series
 	at := feed(&s, noon, 20, func(i int) float64 { return float64(i) })
 	if s.Observe(at.Add(-10*time.Second), 50) {
@@ -203,7 +203,7 @@ func TestTheClockSetBackStartsAnewAndALittleBackIsIgnored(t *testing.T) {
 	}
 }
 
-func TestAtTheLimitIsCertain(t *testing.T) {
+func TestSeriesAtLimitHasProbabilityOne(t *testing.T) {
 	var s Series
 	feed(&s, noon, 10, func(int) float64 { return 100 })
 	if f, _, ok := s.Reach(100, time.Minute); !ok || f.Probability != 1 || f.Median != 0 {
@@ -228,7 +228,7 @@ func TestAnyInputGivesAProbabilityAndOrderedBounds(t *testing.T) {
 	})
 }
 
-func TestSumsLostInRoundingAreNoForecast(t *testing.T) {
+func TestRoundingErrorsYieldValidProbability(t *testing.T) {
 	var s Series
 	for i, v := range []float64{1, 1, 0, 1, -1, 1} {
 		s.Observe(noon.Add(time.Duration(i)*time.Millisecond), v)
@@ -238,7 +238,7 @@ func TestSumsLostInRoundingAreNoForecast(t *testing.T) {
 	}
 }
 
-func TestASeriesTakesLessThanTwoKiB(t *testing.T) {
+func TestSeriesFitsInTwoKiB(t *testing.T) {
 	if n := unsafe.Sizeof(Series{}); n > 2048 {
 		t.Errorf("a series takes %d bytes", n)
 	}

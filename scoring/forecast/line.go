@@ -6,7 +6,7 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// line is the newest of the straight pieces of a window.
+// line is the newest linear segment of a window.
 type line struct {
 	n          int
 	from, last float64 // when the growth began; the newest point
@@ -17,8 +17,8 @@ type line struct {
 	noise      float64 // standard deviation of a point like the newest
 	inflate    float64 // of the variances: points off the line, serial correlation
 	kappa      float64 // rate at which the slope decays, per second; 0 = it does not
-	lasted     float64 // how long the growth is known to go on, s
-	chosen     float64 // twice the log of the places among which its beginning was chosen
+	lasted     float64 // known duration of the growth, in seconds
+	chosen     float64 // BIC penalty for choosing the start: twice the log of the number of candidates
 }
 
 func (l line) at(t float64) float64 { return l.mean + l.slope*(t-l.mid) }
@@ -44,15 +44,13 @@ func (s *sums) piece(i, j int) fit {
 	return f
 }
 
-// segment cuts the window (len(t) in [3, fine]) into lines. It returns the
-// newest, the line that holds if the newest break is none after all, and the
-// weight of the former in (0, 1]: its posterior by the BIC. floor > 0 is the
-// smallest noise believed.
+// segment splits the window (len(t) in [3, fine]) into linear segments. It returns the newest
+// segment, the segment that applies without the newest change point, and the posterior weight
+// of the former by the BIC, in (0, 1]. floor > 0 is the minimum noise.
 //
-// Noise has a part that grows with the level (latency) and one that does not.
-// Its size is taken from the second differences, a sixth of whose mean square
-// is the variance about any smooth line (Gasser, Sroka and Jennen-Steinmetz
-// 1986); a kink or a step hardly moves it.
+// Noise has a constant part and one that grows with the level, as in latency. It is estimated
+// from the second differences: a sixth of their mean square is the variance about any smooth
+// line (Gasser, Sroka and Jennen-Steinmetz 1986). A kink or a step hardly affects that.
 func segment(t, v []float64, floor float64) (newest, uncut line, weight float64) {
 	var s sums
 	n := len(t)
@@ -87,14 +85,14 @@ func segment(t, v []float64, floor float64) (newest, uncut line, weight float64)
 		if cut < 0 { // every sum was lost in rounding
 			break
 		}
-		// Three more parameters: the place, a level, a slope.
+		// A change point adds three parameters: its position, a level and a slope.
 		e := (s.piece(from, n).sse-low)/math.Max(1, low/math.Max(1, m-4)) - penalty*math.Log(m)
 		if e < -4 && last > 0 || e < -12 {
 			break
 		}
 		last, excess = last+1, e
 		cuts[last] = cut
-		if e <= 0 { // unlikely, but a rise that ends is news: it gets its weight
+		if e <= 0 { // the change point is unlikely, but still gets its weight, because it may end a rise
 			break
 		}
 	}
@@ -113,7 +111,7 @@ func (s *sums) line(t, v []float64, cuts []int, noise float64) line {
 	k := n - from
 	f := s.piece(from, n)
 	l := line{n: k, from: t[from], last: t[n-1], slope: f.slope, sxx: f.sxx, weight: f.w, mean: f.v + v[n-1], mid: f.t + t[n-1], noise: noise}
-	l.inflate = math.Max(1, (f.sse+4)/float64(k-2+4)) // the noise seen elsewhere is worth four points
+	l.inflate = math.Max(1, (f.sse+4)/float64(k-2+4)) // the window's noise estimate counts as four points
 	if from > 0 {
 		l.chosen = 2 * math.Log(float64(n))
 	}
@@ -166,15 +164,15 @@ func autocorrelation(t, v []float64, l line) float64 {
 	return math.Min(0.8, math.Max(0, num/den))
 }
 
-// passage is the first passage of a line through a limit that is a away.
+// passage is the first passage of a line through a limit at distance a.
 type passage struct {
 	a, b   float64 // distance; slope per second
 	kappa  float64 // decay of the slope
 	v0, v2 float64 // variance of the level at now+h: about v0 + v2 (h+lag)^2
 	lag    float64 // from the centre of the fit to now
-	d      float64 // the growth has lasted, s
+	d      float64 // duration of the growth so far, in seconds
 	z2     float64 // squared t of the slope
-	doubt  float64 // what z2 has to exceed before it says anything: BIC, and the choice
+	doubt  float64 // threshold that z2 must exceed: the BIC penalty plus line.chosen
 }
 
 func (l line) passage(now, level, limit float64) passage {
@@ -187,7 +185,7 @@ func (l line) passage(now, level, limit float64) passage {
 	return p
 }
 
-// grown is how much is added until t seconds from now.
+// grown returns the growth in the next t seconds.
 func (p passage) grown(t float64) float64 {
 	if p.kappa > 0 {
 		return p.b * (1 - math.Exp(-p.kappa*t)) / p.kappa

@@ -81,19 +81,19 @@ func (t Table) w(i int) float64 {
 	return float64(t.W[i])
 }
 
-// cell is what a bin, or a node, holds: first and second derivative of the
-// loss, and rows.
+// cell holds the totals of a bin or node: the first and second derivatives of the loss, and
+// the row count.
 type cell struct{ g, h, n float64 }
 
 func (a cell) plus(b cell) cell  { return cell{a.g + b.g, a.h + b.h, a.n + b.n} }
 func (a cell) minus(b cell) cell { return cell{a.g - b.g, a.h - b.h, a.n - b.n} }
 
-// node of a tree that grows. Its rows are rows[from:to].
+// node is a node of the tree being grown. Its rows are rows[from:to].
 type node struct {
 	from, to    int
 	sum         cell
 	hist        []cell
-	gain        float64 // of the split below; 0: none is worth it
+	gain        float64 // gain of the best split; 0 if no split helps
 	column      int
 	bin         uint8 // the last that goes left
 	missingLeft bool
@@ -105,7 +105,7 @@ type fitter struct {
 	Table
 	Options
 	code    [][]uint8   // bin of each value, [column][row]; 0: missing
-	split   [][]float32 // of each column, what parts bin k+1 from the next
+	split   [][]float32 // for each column, the threshold between bin k+1 and the next
 	start   []int       // of each column's bins in a histogram
 	used    []int       // the columns drawn for this tree
 	margin  []float64
@@ -280,8 +280,8 @@ func (f *fitter) tally(k int, rows []int32) []cell {
 	return hist
 }
 
-// divide splits leaf at as its search found. The smaller child is counted into
-// histogram k, the other one is what remains.
+// divide applies the best split of leaf at. It builds histogram k for the smaller child, and
+// derives the other child's by subtraction.
 func (f *fitter) divide(at, k int) {
 	p := f.nodes[at]
 	rows, code := f.rows[p.from:p.to], f.code[p.column]
@@ -324,7 +324,7 @@ func (n *node) goesLeft(code uint8) bool {
 	return code == 0 && n.missingLeft || code != 0 && code <= n.bin
 }
 
-// step is the best correction for what c holds.
+// step returns the Newton step for the rows in c.
 func (f *fitter) step(c cell) float64 {
 	if c.h+f.L2 <= 0 {
 		return 0
@@ -332,7 +332,7 @@ func (f *fitter) step(c cell) float64 {
 	return -c.g / (c.h + f.L2)
 }
 
-// saved is by how much step makes the loss of c smaller.
+// saved returns the reduction of c's loss by step.
 func (f *fitter) saved(c cell, step float64) float64 {
 	return -(c.g*step + (c.h+f.L2)*step*step/2)
 }
@@ -356,9 +356,9 @@ func (f *fitter) search(n *node) {
 		missing, left := bins[0], cell{}
 		for b := 1; b < len(bins); b++ {
 			left = left.plus(bins[b])
-			last := b == len(bins)-1 // all that is known goes left
+			last := b == len(bins)-1 // all non-missing values go left
 			switch {
-			case missing.n == 0 && !last: // what is missing later follows the many
+			case missing.n == 0 && !last: // missing values at prediction time go to the larger child
 				try(c, b, left, 2*left.n >= n.sum.n)
 			case missing.n > 0:
 				try(c, b, left, false)

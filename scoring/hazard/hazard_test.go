@@ -12,8 +12,8 @@ import (
 
 var nan = float32(math.NaN())
 
-// made is n rows of two uniform columns in [0, 1) and their outcome.
-func made(n int, seed uint64, y func(a, b float64, r *rand.Rand) float64) Table {
+// syntheticTable returns n rows of two uniform columns in [0, 1), and their outcomes.
+func syntheticTable(n int, seed uint64, y func(a, b float64, r *rand.Rand) float64) Table {
 	r := rand.New(rand.NewPCG(seed, 1))
 	t := Table{X: make([][]float32, 2), Names: []string{"a", "b"}}
 	for range n {
@@ -51,10 +51,10 @@ func (t Table) row(i int) []float32 {
 	return row
 }
 
-func TestLearnsWhatNoSingleColumnTells(t *testing.T) {
+func TestForestLearnsXOR(t *testing.T) {
 	xor := func(a, b float64, _ *rand.Rand) float64 { return yes((a > 0.5) != (b > 0.5)) }
-	f := fit(t, made(2000, 1, xor), Options{Trees: 60, Leaves: 6, Rate: 0.3, L2: 1})
-	fresh, wrong := made(1000, 2, xor), 0
+	f := fit(t, syntheticTable(2000, 1, xor), Options{Trees: 60, Leaves: 6, Rate: 0.3, L2: 1})
+	fresh, wrong := syntheticTable(1000, 2, xor), 0
 	for i, y := range fresh.Y {
 		if (f.Margin(fresh.row(i)) > 0) != (y == 1) {
 			wrong++
@@ -65,8 +65,8 @@ func TestLearnsWhatNoSingleColumnTells(t *testing.T) {
 	}
 }
 
-func TestTheMarginIsTheLogOddsOfWhatHappens(t *testing.T) {
-	f := fit(t, made(20000, 3, func(a, _ float64, r *rand.Rand) float64 { return yes(r.Float64() < 0.1+0.6*a) }),
+func TestMarginIsLogOddsOfOutcome(t *testing.T) {
+	f := fit(t, syntheticTable(20000, 3, func(a, _ float64, r *rand.Rand) float64 { return yes(r.Float64() < 0.1+0.6*a) }),
 		Options{Trees: 50, Leaves: 4, Rate: 0.2, L2: 1, MinRows: 200})
 	for _, a := range []float32{0.1, 0.5, 0.9} {
 		if p, want := Probability(f.Margin([]float32{a, 0.5})), 0.1+0.6*float64(a); math.Abs(p-want) > 0.05 {
@@ -75,8 +75,8 @@ func TestTheMarginIsTheLogOddsOfWhatHappens(t *testing.T) {
 	}
 }
 
-func TestThatAValueIsMissingSaysSomething(t *testing.T) {
-	table := made(2000, 5, func(_, b float64, _ *rand.Rand) float64 { return yes(b > 0.7) })
+func TestForestLearnsFromMissingValues(t *testing.T) {
+	table := syntheticTable(2000, 5, func(_, b float64, _ *rand.Rand) float64 { return yes(b > 0.7) })
 	for i, y := range table.Y {
 		if y == 1 && i%10 != 0 {
 			table.X[0][i] = nan
@@ -89,8 +89,8 @@ func TestThatAValueIsMissingSaysSomething(t *testing.T) {
 	}
 }
 
-func TestAWeightCountsAsThatManyRows(t *testing.T) {
-	table := made(600, 6, func(a, _ float64, r *rand.Rand) float64 { return yes(r.Float64() < a) })
+func TestWeightEqualsDuplicatedRows(t *testing.T) {
+	table := syntheticTable(600, 6, func(a, _ float64, r *rand.Rand) float64 { return yes(r.Float64() < a) })
 	for i, v := range table.X[0] { // few values, so that both tables get the same bins
 		table.X[0][i], table.X[1][i] = float32(int(20*v)), float32(int(20*table.X[1][i]))
 	}
@@ -115,12 +115,12 @@ func TestAWeightCountsAsThatManyRows(t *testing.T) {
 		without += math.Abs(m-plain.Margin(table.row(i))) / float64(len(table.Y))
 	}
 	if apart > 0.02 || without < 0.05 {
-		t.Errorf("mean difference %.4f from rows that stand twice, %.4f from no weights", apart, without)
+		t.Errorf("mean difference %.4f from duplicated rows, %.4f from no weights", apart, without)
 	}
 }
 
-func TestANumberIsLearnedByItsMean(t *testing.T) {
-	table := made(10000, 7, func(a, _ float64, r *rand.Rand) float64 { return 100*a + 20*r.ExpFloat64() })
+func TestSquaredLossPredictsMean(t *testing.T) {
+	table := syntheticTable(10000, 7, func(a, _ float64, r *rand.Rand) float64 { return 100*a + 20*r.ExpFloat64() })
 	o := Options{Trees: 30, Leaves: 6, Rate: 0.2, MinRows: 500, Loss: Squared}
 	f := fit(t, table, o)
 	for _, a := range []float32{0.2, 0.8} {
@@ -130,8 +130,8 @@ func TestANumberIsLearnedByItsMean(t *testing.T) {
 	}
 }
 
-func TestTheSameTableGivesTheSameForest(t *testing.T) {
-	table := made(500, 8, func(a, b float64, r *rand.Rand) float64 { return yes(a*b > 0.3*r.Float64()) })
+func TestFitIsDeterministic(t *testing.T) {
+	table := syntheticTable(500, 8, func(a, b float64, r *rand.Rand) float64 { return yes(a*b > 0.3*r.Float64()) })
 	o := Options{Trees: 10, Leaves: 6, Rate: 0.3, Rows: 0.6, Columns: 0.5, Seed: 1}
 	a, b := fit(t, table, o), fit(t, table, o)
 	if !reflect.DeepEqual(a, b) {
@@ -143,8 +143,8 @@ func TestTheSameTableGivesTheSameForest(t *testing.T) {
 	}
 }
 
-func TestAForestFromAFileSaysTheSame(t *testing.T) {
-	table := made(1000, 9, func(a, _ float64, r *rand.Rand) float64 { return yes(a > 0.8*r.Float64()) })
+func TestForestRoundTripsThroughJSON(t *testing.T) {
+	table := syntheticTable(1000, 9, func(a, _ float64, r *rand.Rand) float64 { return yes(a > 0.8*r.Float64()) })
 	made := fit(t, table, Options{Trees: 30, Leaves: 8, Rate: 0.3, L2: 1})
 	written, err := json.Marshal(made)
 	if err != nil {
@@ -162,14 +162,14 @@ func TestAForestFromAFileSaysTheSame(t *testing.T) {
 }
 
 func TestScoringDoesNotAllocate(t *testing.T) {
-	f := fit(t, made(500, 10, func(a, _ float64, _ *rand.Rand) float64 { return yes(a > 0.5) }), Options{Trees: 10, Leaves: 4, Rate: 0.3})
+	f := fit(t, syntheticTable(500, 10, func(a, _ float64, _ *rand.Rand) float64 { return yes(a > 0.5) }), Options{Trees: 10, Leaves: 4, Rate: 0.3})
 	x := []float32{0.1, nan}
 	if n := testing.AllocsPerRun(100, func() { f.Margin(x) }); n != 0 {
 		t.Errorf("%v allocations", n)
 	}
 }
 
-func TestATableThatMakesNoSenseIsRefused(t *testing.T) {
+func TestFitRejectsInvalidTable(t *testing.T) {
 	good := func() (Table, Options) {
 		return Table{X: [][]float32{{1, 2}, {3, nan}}, Y: []float32{0, 1}, Names: []string{"a", "b"}}, Options{Trees: 1, Leaves: 2, Rate: 1}
 	}
@@ -192,12 +192,12 @@ func TestATableThatMakesNoSenseIsRefused(t *testing.T) {
 		table, o := good()
 		spoil(&table, &o)
 		if _, err := Fit(table, o); err == nil {
-			t.Errorf("%s: taken", name)
+			t.Errorf("%s: accepted", name)
 		}
 	}
 }
 
-func TestAnyTableGivesAForestThatCanBeUsed(t *testing.T) {
+func TestArbitraryTableYieldsValidForest(t *testing.T) {
 	values := rapid.OneOf(rapid.Float32(), rapid.SampledFrom([]float32{0, 1, nan, math.MaxFloat32, -math.MaxFloat32}))
 	rapid.Check(t, func(t *rapid.T) {
 		n := rapid.IntRange(2, 40).Draw(t, "rows")
@@ -221,7 +221,7 @@ func TestAnyTableGivesAForestThatCanBeUsed(t *testing.T) {
 	})
 }
 
-func FuzzAForestThatPassesCheckNeverPanics(f *testing.F) {
+func FuzzCheckedForestNeverPanics(f *testing.F) {
 	f.Add([]byte(`{"names":["a","b"],"bias":-3,"roots":[0,3],"test":[3,0,0,0],"split":[0.5,0,0,0],"right":[2,0,0,0],"value":[0,-1,1,0.1]}`))
 	f.Add([]byte(`{"names":["a"],"roots":[0],"test":[0],"split":[0],"right":[-1],"value":[0]}`))
 	f.Add([]byte(`{"names":[],"roots":[0],"test":[0,0,0],"split":[0,0,0],"right":[2,0,0],"value":[0,0,0]}`))
@@ -243,7 +243,7 @@ func FuzzAForestThatPassesCheckNeverPanics(f *testing.F) {
 }
 
 func BenchmarkMargin(b *testing.B) {
-	f := fit(b, made(5000, 11, func(a, c float64, r *rand.Rand) float64 { return yes(a*c > 0.3*r.Float64()) }), Options{Trees: 100, Leaves: 8, Rate: 0.1})
+	f := fit(b, syntheticTable(5000, 11, func(a, c float64, r *rand.Rand) float64 { return yes(a*c > 0.3*r.Float64()) }), Options{Trees: 100, Leaves: 8, Rate: 0.1})
 	x := []float32{0.3, 0.6}
 	for b.Loop() {
 		f.Margin(x)

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestALineFindsWhatMattersAndNeverCountsAgainstIt(t *testing.T) {
+func TestFitLineFindsRelevantNonNegativeWeights(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 1))
 	table := Table{Names: []string{"matters", "noise", "less is worse"}, X: make([][]float32, 3)}
 	for range 4000 {
