@@ -49,7 +49,7 @@ func TestVersion3AgainstNetSNMP(t *testing.T) {
 	}
 	if err := local.Until(t.Context(), 30*time.Second, "a passing probe", func(context.Context) (bool, error) {
 		r := probe("user", "u")
-		return r.Verdict == probes.Pass, errors.New(r.Reason + p.Said())
+		return r.Verdict == probes.Pass, errors.New(r.Reason + p.Output())
 	}); err != nil {
 		t.Fatal(err)
 	}

@@ -56,7 +56,7 @@ zone "example.com" { type primary; file "zone"; allow-update { key forestall; };
 	ask := new(dns.Msg).SetQuestion("example.com.", dns.TypeSOA)
 	if err := local.Until(t.Context(), 20*time.Second, "answer of BIND", func(ctx context.Context) (bool, error) {
 		_, err := dns.ExchangeContext(ctx, ask, ports[0])
-		return err == nil, errors.Join(err, errors.New(p.Said()))
+		return err == nil, errors.Join(err, errors.New(p.Output()))
 	}); err != nil {
 		t.Fatal(err)
 	}

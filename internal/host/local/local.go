@@ -108,8 +108,9 @@ func (p *Process) Wait(limit time.Duration) (int, error) {
 	}
 }
 
-// Said is the former name of [Process.Output]. It is reachable through the released
-// packages cmd/forestall/dev and test/smoke/cluster.
+// Said is reachable through the released packages cmd/forestall/dev and test/smoke/cluster.
+//
+// Deprecated: Use [Process.Output].
 func (p *Process) Said() string { return p.Output() }
 
 // Output returns what p has written to its log so far.

@@ -151,7 +151,7 @@ func TestPollsRealAgent(t *testing.T) {
 			all, err = p.Poll(ctx)
 			return err == nil && sample(all, "link.lo.loss").Value >= 0, err
 		}); err != nil {
-			t.Fatal(version, err, daemon.Said())
+			t.Fatal(version, err, daemon.Output())
 		}
 		if memory := sample(all, "memory.device"); memory.Limit <= memory.Value || memory.Value < 0 ||
 			math.Abs(sample(all, "sensor.temperature").Value-120.5) > 1e-9 || sample(all, "cpu.device").Value != 0.4 {
