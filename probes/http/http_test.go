@@ -100,7 +100,7 @@ func TestAskAcceptsAny2xxStatus(t *testing.T) {
 	defer secure.Close()
 	for url, bad := range map[string]string{
 		plain.URL + "/go?status=200": "", plain.URL + "/go?status=204": "", plain.URL + "?status=299": "",
-		plain.URL + "/go?status=302":  "GET /go?status=302: status 302 instead of 2xx",
+		plain.URL + "/go?status=302":  "GET: status 302 instead of 2xx",
 		plain.URL + "/go?status=503":  "as said",
 		secure.URL + "/go?status=200": "certificate", // the certificate is not trusted
 	} {
