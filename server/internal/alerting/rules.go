@@ -69,7 +69,7 @@ func (in ruleInput) alerts() []forestall.Alert {
 		case operation.AwaitsOperator(op, in.now):
 			add("ApprovalWanted", warning, about, "%s of %s is waiting for approval: %s", op.Kind, op.Group, op.Reason)
 		case !until.IsZero() && in.now.Sub(operation.StepStart(op)) > stuckAfter && in.now.After(until):
-			add("OperationStuck", critical, about, "%s has been in step %s since %s; run forestall operation show %[1]s", op.ID, op.Step, operation.StepStart(op).UTC().Format(time.RFC3339))
+			add("OperationStuck", critical, about, "%s has been in step %s since %s; run forestall operation describe %[1]s", op.ID, op.Step, operation.StepStart(op).UTC().Format(time.RFC3339))
 		}
 	}
 	if groups := in.state.Recovering(); len(groups) > 0 {

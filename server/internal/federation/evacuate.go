@@ -31,7 +31,7 @@ func (svc service) EvacuateDatacenter(ctx context.Context, r *forestallpb.Evacua
 	case svc.record().ID == "":
 		return nil, errNotFederated
 	case d == nil:
-		return nil, fmt.Errorf("datacenter %q: %w; see forestall datacenter list", name, forestall.ErrUnknown)
+		return nil, fmt.Errorf("datacenter %q: %w; see forestall federation status", name, forestall.ErrUnknown)
 	case d.Witness:
 		return nil, &forestall.FieldError{Field: "datacenter", Value: name, Remedy: "name a datacenter; a witness runs no groups"}
 	case strings.TrimSpace(r.GetReason()) == "" && !r.GetValidateOnly() && !r.GetCancel(), len(r.GetReason()) > 512:

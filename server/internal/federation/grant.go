@@ -22,7 +22,7 @@ func (svc service) GrantFederation(ctx context.Context, r *forestallpb.GrantFede
 	case (name == "") != (r.GetAccess() == ""):
 		return nil, &forestall.FieldError{Field: "access", Value: r.GetAccess(), Remedy: "give a datacenter together with its access"}
 	case name == svc.cfg.Name || name != "" && record.Datacenter(name) == nil:
-		return nil, &forestall.FieldError{Field: "datacenter", Value: name, Remedy: "name another member; see forestall datacenter list"}
+		return nil, &forestall.FieldError{Field: "datacenter", Value: name, Remedy: "name another member; see forestall federation status"}
 	}
 	for _, e := range unshare {
 		if !slices.Contains(svc.record().Environments, e) {

@@ -63,7 +63,7 @@ func crossSiteSpec(log fsm.State, from string, spec forestall.GroupSpec) (forest
 			if i > 0 {
 				field = fmt.Sprintf("standbys[%d].environment", i-1)
 			}
-			return spec, &forestall.FieldError{Field: field, Value: string(e), Remedy: fmt.Sprintf("use an environment that forestall datacenter list shows, or run in %s: forestall federation grant --share %s", datacenter, name)}
+			return spec, &forestall.FieldError{Field: field, Value: string(e), Remedy: fmt.Sprintf("use an environment that forestall federation status shows, or run in %s: forestall federation grant --share %s", datacenter, name)}
 		}
 	}
 	return spec, spec.Validate()

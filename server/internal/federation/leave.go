@@ -27,7 +27,7 @@ func (svc service) LeaveFederation(ctx context.Context, r *forestallpb.LeaveFede
 		case record.ID == "":
 			return errNotFederated
 		case record.Datacenter(name) == nil:
-			return fmt.Errorf("datacenter %q: %w; see forestall datacenter list", name, forestall.ErrUnknown)
+			return fmt.Errorf("datacenter %q: %w; see forestall federation status", name, forestall.ErrUnknown)
 		case name == svc.cfg.Name && !r.GetForce():
 			if err := svc.reclaim(ctx, map[forestall.GroupID]time.Time{}, 0); err != nil {
 				return err

@@ -31,7 +31,7 @@ func (svc service) RecoverFederation(ctx context.Context, r *forestallpb.Recover
 		}
 		err = svc.markReported(ctx, actor, lost, fmt.Sprintf("the federation log is rebuilt without %s: %.1024s", lost, r.GetReason()))
 	case lost != allLost && record.Datacenter(lost) == nil || lost == svc.cfg.Name:
-		return nil, &forestall.FieldError{Field: "lost", Value: lost, Remedy: "name the other datacenter; see forestall datacenter list"}
+		return nil, &forestall.FieldError{Field: "lost", Value: lost, Remedy: "name the other datacenter; see forestall federation status"}
 	case svc.leader().Address != "":
 		return nil, fmt.Errorf("%w: the federation log has a leader (%s) and needs no recovery", forestall.ErrRefused, svc.leader().Name())
 	case lost == allLost:

@@ -105,7 +105,7 @@ func hasObject(s fsm.State, name string) bool {
 // toDatacenter returns a connection to the API of another datacenter.
 func (p *Participant) toDatacenter(name string) (grpc.ClientConnInterface, error) {
 	if p.record().Datacenter(name) == nil {
-		return nil, fmt.Errorf("datacenter %q: %w; see forestall datacenter list", name, forestall.ErrUnknown)
+		return nil, fmt.Errorf("datacenter %q: %w; see forestall federation status", name, forestall.ErrUnknown)
 	}
 	for _, m := range p.alive() {
 		if m.Datacenter != name {
