@@ -78,7 +78,7 @@ func aliasesIn(dir string, file *ast.File) (all []alias) {
 var (
 	typeChange = regexp.MustCompile(`^- \S+: changed from (.*) to (.*)$`)
 	ownPackage = regexp.MustCompile(regexp.QuoteMeta(module) + `[\w/-]*\.`)
-	identifier = regexp.MustCompile(`\w+`)
+	word       = regexp.MustCompile(`\w+`)
 )
 
 // onlyRenames reports whether the two types in a report differ only in aliases, and in the paths
@@ -89,15 +89,15 @@ func onlyRenames(report string, aliases []alias) bool {
 		return false
 	}
 	before, after := ownPackage.ReplaceAllString(types[1], ""), ownPackage.ReplaceAllString(types[2], "")
-	if identifier.ReplaceAllString(before, "_") != identifier.ReplaceAllString(after, "_") {
+	if word.ReplaceAllString(before, "_") != word.ReplaceAllString(after, "_") {
 		return false
 	}
 	renamed := map[[2]string]bool{}
 	for _, a := range aliases {
 		renamed[[2]string{a.name, a.targetName}] = true
 	}
-	current := identifier.FindAllString(after, -1)
-	for i, name := range identifier.FindAllString(before, -1) {
+	current := word.FindAllString(after, -1)
+	for i, name := range word.FindAllString(before, -1) {
 		if name != current[i] && !renamed[[2]string{name, current[i]}] {
 			return false
 		}
@@ -132,7 +132,7 @@ func checkMovedTypes(t *testing.T, apidiff, released, current string, aliases []
 		flags := "GOFLAGS=" + os.Getenv("GOFLAGS") + " -overlay=" + overlay
 		for report := range strings.Lines(output(t, current, "env", flags, apidiff, "-incompatible", exported, "./"+dirs[1])) {
 			report = strings.TrimSpace(report)
-			subject := identifier.FindString(report)
+			subject := word.FindString(report)
 			isMoved := slices.ContainsFunc(moved, func(a alias) bool { return a.name == subject || a.targetName == subject })
 			if isMoved && !onlyRenames(report, aliases) {
 				t.Errorf("incompatible change of %s, which is now in %s: %s", dirs[0], dirs[1], report)
