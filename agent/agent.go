@@ -100,7 +100,7 @@ type Agent struct {
 	parts Parts
 	log   *slog.Logger
 
-	// newAgent sets these.
+	// The following fields are set by newAgent.
 	dir         datadir.Dir
 	node        identity.Node
 	keeper      *tlsx.Keeper
@@ -115,7 +115,7 @@ type Agent struct {
 	monitoring  *monitoring.Sources
 	sampler     *sampler.Sampler
 
-	// run sets these before it starts the goroutines that use them.
+	// The following fields are set by run, before it starts the goroutines that use them.
 	guardian    Guardian
 	epochs      *epochs.Cache
 	runner      *act.Runner

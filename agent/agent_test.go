@@ -461,7 +461,7 @@ func TestDrainedSessionsAreReportedWithin10Milliseconds(t *testing.T) {
 	})
 }
 
-func TestClaimedResourceIsCheckedOftenForThreeSeconds(t *testing.T) {
+func TestPendingOperationSpeedsUpStatusChecksForThreeSeconds(t *testing.T) {
 	for _, tt := range []struct {
 		claim    forestall.OperationID
 		phase    forestall.Phase
@@ -735,7 +735,8 @@ func storeOf(a *assignment.Assignment) *assignment.Store {
 	return s
 }
 
-// A retiring resource is no longer probed when it leaves the assignment.
+// A retiring resource is no longer probed by the time it leaves the node's assignment. Its
+// detector state must be released nevertheless.
 func TestDetectorsOfARemovedResourceAreReleased(t *testing.T) {
 	a := &Agent{evidence: evidence.New(evidence.Config{}), parts: Parts{Metrics: prometheus.NewRegistry()}}
 	a.sampler = a.newSampler(nil, "")

@@ -16,7 +16,8 @@ func (a *Agent) applyAssignments(ctx context.Context) error {
 	defer a.prober.Stop()
 	defer a.watchers.Stop()
 	a.apply(ctx, a.assignments.Current())
-	// During a switchover, the leader waits for the router's sessions to become idle.
+	// Poll the router's sessions during a switchover, because the leader waits for them to
+	// become idle.
 	ticks := time.NewTicker(drainPollEvery)
 	ticks.Stop()
 	defer ticks.Stop()
@@ -106,7 +107,8 @@ func (a *Agent) apply(ctx context.Context, next *assignment.Assignment) {
 	}
 	removed := a.watchers.Apply(ctx, next)
 	a.prober.Apply(ctx, next)
-	// State is dropped last, because a running watcher or probe would create it again.
+	// Drop the state of removed resources last, because a running watcher or probe would
+	// recreate it.
 	for _, id := range removed {
 		a.outbox.Forget(id)
 		a.sampler.ResetDetectors(id)

@@ -20,8 +20,8 @@ type Router interface {
 	Run(ctx context.Context) error
 }
 
-// remover is a router that can delete a route. A group that is removed and created again
-// restarts its route versions.
+// remover is a router that can delete a route. Deletion is needed because route versions start
+// over when a group is removed and created again.
 type remover interface {
 	Remove(ctx context.Context, group forestall.GroupID) error
 }

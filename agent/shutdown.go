@@ -17,7 +17,8 @@ type Shutdown struct {
 	Progress func(message string)
 }
 
-// serveShutdown runs Parts.Shutdowns. The agent also works without it.
+// serveShutdown accepts host shutdown requests through Parts.Shutdowns. If that fails, it logs
+// the error and the agent keeps running.
 func (a *Agent) serveShutdown(ctx context.Context) {
 	if a.parts.Shutdowns == nil {
 		return

@@ -87,7 +87,8 @@ func (a *Agent) newWatchers() *watch.Set {
 	})
 }
 
-// usable returns as with the spec that this node may use for monitoring.
+// usable returns the assigned resource with its spec restricted to what this node's allow
+// lists permit for monitoring.
 func (a *Agent) usable(as assignment.Assigned) assignment.Assigned {
 	if a.cfg.allowPolicy().Restricts() {
 		spec, _ := a.runner.Usable(as.Resource.ID, as.Spec) // the reloader reports the error

@@ -29,7 +29,8 @@ type journal struct {
 type entry struct {
 	Result forestall.TaskResult `json:"result"`
 	Acked  bool                 `json:"acked,omitempty"`
-	// running hides Result, which applies only if the agent exits before the task ends.
+	// running is true while the task runs. Its Result is then a placeholder, which is reported
+	// only if the agent exits before the task ends.
 	running bool
 }
 
@@ -58,7 +59,8 @@ func openJournal(path string, limit int, log *slog.Logger) (*journal, error) {
 	return j, nil
 }
 
-// change applies f to the entries, calls edited, and then writes the file.
+// change applies f to the journal's entries, calls edited, and then writes the journal to
+// disk.
 func (j *journal) change(f func([]entry) []entry, edited func()) error {
 	j.write.Lock()
 	defer j.write.Unlock()
@@ -76,8 +78,8 @@ func (j *journal) change(f func([]entry) []entry, edited func()) error {
 	return nil
 }
 
-// begin stores that a task which must not be repeated is about to start. It fails if the task
-// has started before.
+// begin records the start of a task that must not run twice. It fails if the task has started
+// before.
 func (j *journal) begin(id forestall.TaskID) error {
 	var again bool
 	err := j.change(func(es []entry) []entry {
@@ -93,7 +95,7 @@ func (j *journal) begin(id forestall.TaskID) error {
 	return err
 }
 
-// add records a result and passes it to tell before it is written to disk.
+// add records a task's result, and passes it to the callback tell before writing it to disk.
 func (j *journal) add(res forestall.TaskResult, tell func(forestall.TaskResult)) error {
 	return j.change(func(es []entry) []entry {
 		es = append(slices.DeleteFunc(es, func(e entry) bool { return e.running && e.Result.ID == res.ID }), entry{Result: res})

@@ -10,7 +10,8 @@ import (
 	"github.com/forestall/forestall/drivers/fake"
 )
 
-// stuckDriver returns err from Activate when the time runs out.
+// stuckDriver is a fake driver whose Activate blocks until the task times out, and then
+// returns err.
 type stuckDriver struct {
 	*fake.Driver
 	err error

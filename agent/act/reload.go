@@ -17,7 +17,8 @@ import (
 	"github.com/forestall/forestall/internal/file/durable"
 )
 
-// verbReload marks a resource's queue while Reload runs. Servers never send it.
+// verbReload is an internal task action that occupies a resource's queue while Reload runs.
+// Servers never send it.
 const verbReload forestall.TaskVerb = "reload"
 
 // reloadTimeout limits one call of a driver's Reload.
@@ -58,7 +59,7 @@ func (r *Runner) Reload(ctx context.Context, d drivers.Driver, ref drivers.Ref, 
 	return state
 }
 
-// digested is a spec with its digest.
+// digested caches the digest of a group spec.
 type digested struct {
 	spec   forestall.GroupSpec
 	digest string
@@ -112,7 +113,7 @@ func (r *Runner) reconfigure(d drivers.Driver, t forestall.Task) Verb {
 		if _, err := reload(ctx, d, ref); err != nil {
 			return drivers.Result{}, fmt.Errorf("not restarted, because the configuration is invalid: %w", err)
 		}
-		// Keep a third of the time for the rollback.
+		// Reserve a third of the task's timeout for rolling back a failed restart.
 		first, cancel := context.WithTimeout(ctx, t.Timeout.D()*2/3)
 		defer cancel()
 		got, err := stopAndStart(first, d, ref, t.Role)

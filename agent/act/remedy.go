@@ -11,8 +11,8 @@ import (
 	"github.com/forestall/forestall/drivers"
 )
 
-// lane returns the name of the queue of t. Remedy commands have their own, so that they never
-// delay a fence or an activation.
+// lane returns the name of the queue in which task t runs. Remedy commands have a separate
+// queue, so that they never delay a fence or an activation.
 func lane(t forestall.Task) forestall.ResourceID {
 	if isRemedy(t) {
 		return t.Resource + "/remedy"
@@ -24,7 +24,8 @@ func isRemedy(t forestall.Task) bool {
 	return t.Verb == forestall.VerbRemedy || t.Verb == forestall.VerbStopRemedy
 }
 
-// remedy runs the command of t, unless this node forbids it or has started it before.
+// remedy runs the remedy command of task t, unless this node forbids the command or has
+// already started this task.
 func (r *Runner) remedy(ctx context.Context, t forestall.Task, spec forestall.GroupSpec) (string, error) {
 	spec, err := r.restrict(spec)
 	if err != nil {

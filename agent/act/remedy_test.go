@@ -80,7 +80,7 @@ func TestRemedyIsNotRepeatedAfterAgentRestart(t *testing.T) {
 	})
 }
 
-func TestRemedyDoesNotStartUnlessRecordedAndAllowed(t *testing.T) {
+func TestRemedyDoesNotStartUnlessJournaledAndAllowed(t *testing.T) {
 	for want, change := range map[string]func(*harness){
 		"was not started": func(b *harness) { b.journal.path = filepath.Join(os.DevNull, "tasks.json") },
 		"not allowed": func(b *harness) {

@@ -69,7 +69,7 @@ type Config struct {
 	Restrict func(forestall.GroupSpec) (forestall.GroupSpec, error)
 }
 
-// Limits.
+// Size and time limits of the task runner.
 const (
 	maxQueued        = 256             // waiting tasks; Submit rejects any more
 	maxJournal       = 512             // stored results; the oldest acknowledged one is evicted first
@@ -78,8 +78,8 @@ const (
 	progressInterval = time.Second
 )
 
-// loadingPercent is the progress of a task that timed out while its resource was loading
-// data. Every other failed task has none.
+// loadingPercent is the progress reported for a task that timed out while its resource was
+// loading data. Other failed tasks report no progress.
 const loadingPercent = 90
 
 // Runner executes tasks. It is safe for concurrent use. Run must be called only once.
@@ -100,7 +100,7 @@ type Runner struct {
 	halts     sync.Map // the IDs of the tasks of Halt
 }
 
-// queue is one resource's tasks.
+// queue holds the tasks of one resource.
 type queue struct {
 	Queue
 	cancel context.CancelCauseFunc // cancels the running task

@@ -328,7 +328,7 @@ func TestFenceJumpsQueueAndCancelsRunningTask(t *testing.T) {
 	})
 }
 
-func TestDrillYieldsToOtherTasks(t *testing.T) {
+func TestOtherTasksPreemptDrill(t *testing.T) {
 	withRunner(t, func(t *testing.T, b *harness) {
 		b.d.Next(forestall.VerbDrill, fake.Outcome{Delay: time.Hour})
 		b.submit(t, newTask("1", forestall.VerbDrill, "r1", 1))
@@ -350,7 +350,7 @@ func TestDrillYieldsToOtherTasks(t *testing.T) {
 	})
 }
 
-func TestApprovalRequestHasNoEffectAndYieldsToTasks(t *testing.T) {
+func TestApprovalRequestNeitherChangesResourceNorDelaysTasks(t *testing.T) {
 	withRunner(t, func(t *testing.T, b *harness) {
 		ask := func(id, url string) {
 			q := newTask(id, forestall.VerbAsk, "r1", 1)

@@ -47,9 +47,9 @@ func (s SingleWriter) Wrap(t forestall.Task, do Verb) Verb {
 	return do
 }
 
-// release stops managing the resource. The driver may end the guardian's supervision early
-// through ref.LetGo. Otherwise it ends when the driver has succeeded, even if the driver had
-// nothing to do.
+// release stops managing the resource and ends the guardian's supervision of it. The driver
+// may end the supervision early through ref.LetGo. Otherwise the supervision ends when the
+// driver call succeeds, even if the driver had nothing to do.
 func (s SingleWriter) release(ctx context.Context, ref drivers.Ref, do Verb) (drivers.Result, error) {
 	ref.LetGo = func(ctx context.Context) error {
 		return s.Leases.Release(ctx, ref.Group, ref.Resource, ref.Epoch)
@@ -70,9 +70,10 @@ func (s SingleWriter) promote(ctx context.Context, ref drivers.Ref, do Verb) (dr
 	return s.promoteWhile(ctx, held, ref, do)
 }
 
-// promoteWhile makes the resource the writer while held lasts. It checks the right to write
-// before and after the driver call, and immediately fences a writer that has lost it. After
-// any other failure it leaves the resource as it is, for the leader to fence or retry.
+// promoteWhile makes the resource the writer. The context held is cancelled if the lease is
+// lost. promoteWhile checks the right to write before and after the driver call, and
+// immediately fences a writer that has lost that right. After any other failure it leaves the
+// resource as it is, for the leader to fence or retry.
 func (s SingleWriter) promoteWhile(ctx, held context.Context, ref drivers.Ref, do Verb) (drivers.Result, error) {
 	if !s.Leases.MayWrite(ctx, ref.Group, ref.Resource, ref.Epoch) {
 		return drivers.Result{}, fmt.Errorf("epoch %d: the guardian does not let %s write: %w", ref.Epoch, ref.Resource, forestall.ErrRefused)

@@ -30,9 +30,9 @@ type cgroup struct {
 	used     slowBaseline // CPUs
 }
 
-// controller holds the open files of one controller at one level. For the CPU
-// controller, extra is the period of version 1; for memory, it is memory.stat.
-// kernel is the kernel memory of version 1.
+// controller holds the open files of one cgroup controller at one level of the hierarchy.
+// extra is the cgroup v1 period file for the CPU controller, and memory.stat for the memory
+// controller. kernel is the cgroup v1 file with the kernel memory usage.
 type controller struct{ limit, usage, extra, kernel *file }
 
 func (g *cgroup) close() {
@@ -117,7 +117,8 @@ func (g *cgroup) reclaimable(c controller, buf []byte) float64 {
 	stat := c.extra.read(buf)
 	slab, _ := number(stat, "\nslab_reclaimable ")
 	size := pageCache(stat) + float64(slab)
-	// Version 1 does not divide its kernel memory. No more of it is reclaimable than on the whole host.
+	// cgroup v1 does not report how much of its kernel memory is reclaimable. Cap that amount at
+	// the host's reclaimable slab memory.
 	var kernel [1]uint64
 	numbers(c.kernel.read(buf), kernel[:])
 	return size + min(float64(kernel[0]), g.slab)
@@ -145,7 +146,7 @@ func (g *cgroup) sample(cpu float64, buf []byte, s *sink) float64 {
 		s.add("threads.cgroup", used, limit, "count", RoleUsage)
 	}
 	// Reaching a CPU quota only throttles a process, so it is not a failure. A quota that drops
-	// below the baseline usage is one, because the queue then grows without bound.
+	// below the baseline usage is a failure, because work then queues up without bound.
 	quota, ok := g.cpus(buf)
 	g.used.observe(cpu)
 	if g.maxQuota = max(g.maxQuota, quota); !ok || quota == g.maxQuota || g.used.mean > 0.8*g.maxQuota {

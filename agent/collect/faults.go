@@ -10,7 +10,8 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// The series with RoleFault. Those that begin with "host." are faults of the machine.
+// Names of the series that report faults (RoleFault). Names that begin with "host." are faults
+// of the machine.
 const (
 	FaultDiskErrors     = "host.disk.io_errors"
 	FaultDiskStall      = "host.disk.stalled"
@@ -40,7 +41,7 @@ type faults struct {
 	dirs    []string // the root, the agent's directory, and those of the resources
 	disks   map[string]*diskProgress
 
-	// Events since the previous sample.
+	// The following fields record kernel events since the previous sample.
 	ioErrors   map[string]string // a message for each device
 	cgroupOOMs []string          // cgroups that reached their limit
 
@@ -54,7 +55,8 @@ type diskProgress struct {
 	stall                      string // describes a stall since the previous sample
 }
 
-// watch prepares for the next sample.
+// watch updates the list of monitored file systems, and clears the kernel events of the
+// previous sample.
 func (f *faults) watch(now time.Time, agentDir string, targets []Target) {
 	f.dirs = append(f.dirs[:0], "/", agentDir)
 	for i := range targets {
@@ -104,8 +106,9 @@ func (f *faults) message(text string, s *sink) bool {
 	return kind != unclassified
 }
 
-// inferOOMKills replaces kernel messages that cannot be read. The kernel's counter includes
-// kills at a cgroup's limit, so it counts only while the host's memory is nearly exhausted.
+// inferOOMKills detects host OOM kills from the kernel's counter if the kernel log is
+// unreadable. The counter includes kills at a cgroup's limit, so it is used only while the
+// host's memory is nearly exhausted.
 func (f *faults) inferOOMKills(s *sink) {
 	before := f.memoryUsed
 	if memory := s.find("host.memory.used"); memory != nil && memory.Limit > 0 {
@@ -175,7 +178,7 @@ func (f *faults) sampleStorage(dir string, s *sink) {
 	}
 }
 
-// describe lists the disks and interfaces whose faults count.
+// describe adds the disks and network interfaces that are monitored for faults to list.
 func (f *faults) describe(list *coverage) {
 	var disks, interfaces []string
 	for _, v := range f.volumes.byMount {

@@ -70,7 +70,8 @@ func (m *machine) mount(device, options string) {
 	write(m.t, fmt.Sprintf("1 0 8:1 / / rw - ext4 /dev/sda1 rw\n2 1 %s / %s rw shared:1 - ext4 /dev/%s %s\n", deviceNumbers[device], m.dir, device, options), m.proc, "self/mountinfo")
 }
 
-// traffic advances the counters by one second, in which eth1 is a backup link.
+// traffic advances the fixture's network counters by one second. eth1 carries almost no
+// traffic, like a backup link.
 func (m *machine) traffic(faulty string, packets, errors, drops int) {
 	var b strings.Builder
 	second := int(m.now.Sub(noon).Seconds())
@@ -109,7 +110,7 @@ func (m *machine) expect(want string) {
 	}
 }
 
-func TestKernelMessagesAreAttributed(t *testing.T) {
+func TestKernelMessagesAreAttributedToHostOrResource(t *testing.T) {
 	const diskErrors, failed = "db-1 " + FaultDiskErrors, "db-1 " + FaultFileSystem
 	for _, c := range []struct{ device, messages, want string }{
 		{"sdb1", "end_request: I/O error, dev sdb, sector 4096", diskErrors},
@@ -160,7 +161,7 @@ func TestKernelMessagesAreAttributed(t *testing.T) {
 	}
 }
 
-func TestWatchedNamesTheDisksAndInterfaces(t *testing.T) {
+func TestCollectorListsMonitoredDisksAndInterfaces(t *testing.T) {
 	watched := map[string]string{}
 	for _, w := range newMachine(t, "dm-1").c.Watched() {
 		watched[w.Series] = w.Detail
@@ -170,7 +171,7 @@ func TestWatchedNamesTheDisksAndInterfaces(t *testing.T) {
 	}
 }
 
-func TestProgramsCannotReportKernelFaults(t *testing.T) {
+func TestUserspaceKmsgMessagesAreNotKernelFaults(t *testing.T) {
 	m := newMachine(t, "sdb1")
 	if _, err := m.kmsg.WriteString("11,2,2,-;EXT4-fs (sdb1): Remounting filesystem read-only\n"); err != nil {
 		t.Fatal(err)
@@ -200,7 +201,7 @@ func TestFileSystemFailureLastsUntilItIsMountedAgain(t *testing.T) {
 	m.expect(failed)
 }
 
-func TestDiskStallNeedsALackOfProgress(t *testing.T) {
+func TestHungDiskCountsAsStalledButBusyDiskDoesNot(t *testing.T) {
 	const stalled = "db-1 " + FaultDiskStall
 	for name, c := range map[string]struct {
 		disk                                      string

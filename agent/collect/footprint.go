@@ -14,16 +14,17 @@ func (f *footprint) add(other footprint) {
 	f.unmeasured = f.unmeasured || other.unmeasured
 }
 
-// heapShare tracks how much of the recent growth of a process's memory was that of its heap. Recent
-// refers to the last tenth of the limit, or less near it, so that the rate of growth does not matter.
+// heapShare tracks how much of a process's recent memory growth is heap growth. "Recent" is
+// measured in bytes, so that the growth rate does not matter: it covers a tenth of the memory
+// limit, or less when usage is near the limit.
 type heapShare struct {
 	totalHigh, heapHigh     float64
 	totalGrowth, heapGrowth float64
 }
 
-// discount marks the growth of total as expected if most of it is the heap's and the whole heap
-// fits. A runtime takes memory until it has touched its whole heap, however little of it is live.
-// heap is the heap's part of total.
+// discount marks the growth of total memory as expected if it is mostly heap growth and the
+// maximum heap fits within the memory limit. A runtime keeps taking memory until it has
+// touched its whole heap, however little data is live. heap is the heap's part of total.
 func (h *heapShare) discount(total *Sample, heap float64, f footprint) {
 	if total == nil || total.Limit == 0 || f.maxSize == 0 {
 		return
@@ -38,7 +39,8 @@ func (h *heapShare) discount(total *Sample, heap float64, f footprint) {
 	recent := max(0.01*total.Limit, min(0.1*total.Limit, (total.Limit-h.totalHigh)/3))
 	kept := math.Exp(-grown / recent)
 	h.totalGrowth = kept * (h.totalGrowth + grown)
-	// The two are not read at the same instant. The cap is for heaps that were touched in advance.
+	// Heap size and total memory are not read at the same instant. The cap handles pre-touched
+	// heaps, which grow without raising total memory.
 	h.heapGrowth = min(kept*(h.heapGrowth+max(0, heap-h.heapHigh)), h.totalGrowth+recent/5)
 	h.totalHigh, h.heapHigh = h.totalHigh+grown, max(h.heapHigh, heap)
 	if h.heapGrowth > h.totalGrowth/2 && total.Value+(f.maxSize-heap)*max(1, h.totalGrowth/h.heapGrowth) < total.Limit {

@@ -2,7 +2,7 @@ package collect
 
 import "testing"
 
-func TestOnlyGrowthOfAHeapThatFitsIsDiscounted(t *testing.T) {
+func TestMemoryGrowthIsExpectedOnlyIfMaxHeapFitsLimit(t *testing.T) {
 	const limit = 1000
 	for name, tt := range map[string]struct {
 		f                  footprint
@@ -51,7 +51,7 @@ func TestMaxHeapFollowsTheJVMFlags(t *testing.T) {
 	}
 }
 
-func TestExhaustedHeapIsAtItsLimit(t *testing.T) {
+func TestHeapStillFullAfterGCIsReportedAtLimit(t *testing.T) {
 	var g generations
 	var s sink
 	for major := range 3 {

@@ -1,10 +1,13 @@
 package collect
 
-// Shares of the heap that survive a collection of the old generation.
+// Thresholds for the share of the heap that survives a garbage collection of the old
+// generation.
 const (
-	// nearlyFull is needed before growth can cause a move. Healthy services keep up to about 70 % live.
+	// nearlyFull is the share of live heap data above which heap growth can cause a move.
+	// Healthy services keep up to about 70 % of the heap live.
 	nearlyFull = 0.75
-	// exhausted counts as the limit. The JVM then collects continuously, and its heap hardly grows.
+	// exhausted is the share of live heap data at which the heap counts as full. The JVM then
+	// collects garbage continuously, and its heap hardly grows.
 	exhausted = 0.97
 )
 
@@ -15,8 +18,9 @@ type gcReading struct {
 	overflows             bool    // the old generation is full, so live data stays in eden
 }
 
-// generations estimates the live data of a generational heap in two steps: what will
-// survive the next young collection, and what of that will survive the next old one.
+// generations estimates the live data of a generational heap in two steps: first the data that
+// will survive the next young collection, then the part of it that will survive the next old
+// collection.
 type generations struct {
 	young   liveSet
 	old     oldGenerationSet
@@ -54,15 +58,17 @@ func (g *generations) sample(r gcReading, s *sink) {
 	if live = g.old.estimate(live); g.proven && g.old.base > exhausted*r.limit {
 		live = r.limit
 	}
-	// Every old generation fills up before it is collected, so its level alone proves nothing.
+	// The old generation always fills up before it is garbage collected, so high usage alone
+	// does not indicate a leak.
 	if !g.proven || !g.spilled && g.old.base < nearlyFull*r.limit {
 		s.doubt = unconfirmed
 	}
 	s.add(seriesHeap, live, r.limit, "bytes", RoleUsage)
 }
 
-// mixedEnded reports whether G1 has finished freeing what it marked. A marking has two pauses. The
-// second young collection after them is the first of several that shrink the old generation.
+// mixedEnded reports whether the G1 garbage collector has finished its mixed collections. A
+// marking cycle has two pauses. The second young collection after these pauses is the first of
+// several that shrink the old generation.
 func (g *generations) mixedEnded(r gcReading) bool {
 	if r.marked != g.last.marked {
 		if g.mixedAt == 0 {
@@ -75,9 +81,10 @@ func (g *generations) mixedEnded(r gcReading) bool {
 	return g.mixedAt > 0 && r.minor >= g.mixedAt && r.minor != g.last.minor && r.retained > g.last.retained-0.005*r.limit
 }
 
-// oldGenerationSet is a liveSet for a space that can take days to fill. Growth of the last ten minutes
-// may be a fast leak, and survives as in the previous cycle. Earlier growth counts only as far as
-// two cycles agree. Garbage that accumulates slowly therefore has no trend, and a slow leak has one.
+// oldGenerationSet estimates the live data of an old generation, which can take days to fill.
+// Growth in the last ten minutes may be a fast leak, so it is assumed to survive at the rate
+// of the previous GC cycle. Earlier growth is assumed to survive at the lower rate of the last
+// two cycles. A slow leak therefore shows a trend, but slowly accumulating garbage does not.
 type oldGenerationSet struct {
 	liveSet
 	before, agreed float64 // survival in the previous cycle, and the lower of the last two

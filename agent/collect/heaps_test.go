@@ -43,8 +43,9 @@ func readLines(t *testing.T, path string) []string {
 	return strings.Split(strings.TrimSpace(string(text)), "\n")
 }
 
-// Each trace has a JVM's flags, the column names and one row a second. That of a leak ends with the failure.
-func TestRecordedHeaps(t *testing.T) {
+// Each recorded trace holds the JVM's flags, the column names and one row per second. The
+// trace of a memory leak ends when the JVM fails.
+func TestLeakPredictionOnRecordedJVMHeaps(t *testing.T) {
 	files, _ := filepath.Glob("testdata/heaps/*.csv.gz")
 	scorer, err := consolidate.ShippedScorer()
 	if err != nil || len(files) == 0 {

@@ -158,9 +158,9 @@ func (h *host) sampleMemory(now time.Time, buf []byte, s *sink) {
 	}
 }
 
-// samplePressure reads one PSI file: the share of time in which some, and in
-// which all, work waited (kernel: Documentation/accounting/psi.rst). The totals
-// in microseconds are used, because the kernel's own averages span 10 s and more.
+// samplePressure reads one pressure stall (PSI) file: the share of time in which some or all
+// tasks were stalled (kernel: Documentation/accounting/psi.rst). It uses the totals in
+// microseconds, because the kernel's own averages span 10 s or more.
 func (h *host) samplePressure(now time.Time, which int, b []byte, s *sink) {
 	for i, kind := range [2]string{"some", "full"} {
 		var head []byte

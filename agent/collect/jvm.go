@@ -7,7 +7,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// The number by which one cycle of a concurrent collector raises its counter.
+// One cycle of ZGC or Shenandoah increments the JVM's collection counter by these amounts.
 const zgcPauses, shenandoahPhases = 3, 16
 
 // perfData is the file or the memory that holds a JVM's performance counters.
@@ -92,7 +92,8 @@ func (j *jvm) sample(buf []byte, s *sink) (f footprint) {
 		}
 		return 0
 	}
-	// A collection is counted when it begins, but the sizes change only when it ends.
+	// The JVM counts a garbage collection when it begins, but updates the heap sizes only when
+	// it ends.
 	completed := func(collector string) float64 {
 		if get(collector+"lastEntryTime") > get(collector+"lastExitTime") {
 			return get(collector+"invocations") - 1

@@ -10,7 +10,8 @@ type messageKind int
 
 const (
 	unclassified messageKind = iota
-	// incidental messages accompany a classified one, or concern no resource.
+	// incidental marks kernel messages that are ignored because they accompany a classified
+	// message or affect no resource.
 	incidental
 	ioError        // subject: the block device
 	fsFailed       // subject: the block device
@@ -23,8 +24,9 @@ const (
 	hardwareFailed // an uncorrected machine check
 )
 
-// messageFormats cover Linux 3.10 and later. The first match counts. A pattern runs only on
-// messages that contain its key, and its first group that matched is the subject.
+// messageFormats classify the kernel messages of Linux 3.10 and later. The first match wins. A
+// pattern runs only on messages that contain its key. Its first matching capture group is the
+// affected object, such as a device.
 var messageFormats = []struct {
 	kind    messageKind
 	key     string
@@ -62,8 +64,9 @@ var messageFormats = []struct {
 	{hardwareFailed, "[Hardware Error]", regexp.MustCompile(`event severity: fatal|Uncorrected, software (?:restartable|containable) error`)},
 }
 
-// incidentalMessage matches the reports of single devices, paths and processes. If such a fault
-// reaches a resource, a classified message or a counter shows it.
+// incidentalMessage matches kernel messages about individual devices, paths and processes,
+// which are ignored. If such a fault affects a resource, a classified message or a counter
+// also shows it.
 var incidentalMessage = regexp.MustCompile(`(?i)^(?:s[dr] \d|scsi|ata\d|usb |floppy|nvme|loop|blk_|print_req_error|buffer_io_error|lost page write|md[/:]|device-mapper|` +
 	` ?rport-| ?connection\d|qla2xxx|lpfc|mpt\dsas|\w+-fs|xfs|btrfs|jbd2|aborting journal|isofs|squashfs|cifs|nfs|edac|killed process)|` +
 	`oom[-_]|out of memory|hardware error|AER:|PCIe Bus Error|^pcieport|link is down`)

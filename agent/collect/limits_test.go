@@ -66,7 +66,7 @@ func TestGarbageDoesNotCountAsLiveData(t *testing.T) {
 	}
 }
 
-func TestWarmUpEnds(t *testing.T) {
+func TestMemoryWarmUpEndsAtPlateauOrHalfOfLimit(t *testing.T) {
 	for name, tt := range map[string]struct {
 		values []float64
 		doubt  float64
@@ -87,7 +87,7 @@ func TestWarmUpEnds(t *testing.T) {
 	}
 }
 
-func TestLongWarmUpOutlastsShortPause(t *testing.T) {
+func TestShortPauseInMemoryGrowthDoesNotEndLongWarmUp(t *testing.T) {
 	for pause, want := range map[int]float64{8: expected, 20: 0} {
 		var w warmUp
 		var samples []Sample
@@ -101,7 +101,7 @@ func TestLongWarmUpOutlastsShortPause(t *testing.T) {
 	}
 }
 
-func TestKernelTablesAreSampledOnceTheyFill(t *testing.T) {
+func TestAlmostEmptyKernelTablesAreNotSampled(t *testing.T) {
 	proc, sys := tree(t)
 	write(t, "0.20 0.18 0.12 1/800 11206\n", proc, "loadavg")
 	write(t, "1000\n", proc, "sys/kernel/pid_max")
@@ -118,7 +118,7 @@ func TestKernelTablesAreSampledOnceTheyFill(t *testing.T) {
 }
 
 // During execve, /proc shows the new executable before it shows its arguments.
-func TestNodeLimitIsReadOnceTheProcessHasStarted(t *testing.T) {
+func TestNodeJSHeapLimitIsReadAfterExecCompletes(t *testing.T) {
 	proc := t.TempDir()
 	write(t, "10000000-10040000 rw-p 00000000 00:00 0\n", proc, "7/maps")
 	write(t, "", proc, "7/cmdline")

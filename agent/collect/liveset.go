@@ -4,10 +4,10 @@ import "slices"
 
 // Values of Sample.Doubt.
 const (
-	// unconfirmed keeps a forecast between the default thresholds, so that it can start
-	// a standby but not a move.
+	// unconfirmed is the Doubt of growth that may not be a leak. It keeps the forecast between
+	// the default thresholds, so that the forecast can start a standby but not a move.
 	unconfirmed = 0.4
-	// expected is for growth that healthy programs show too.
+	// expected is the Doubt of growth that also occurs in healthy programs.
 	expected = 0.95
 )
 
@@ -20,7 +20,7 @@ type liveSet struct {
 	survives float64 // from 0 to 1
 }
 
-// collected records a collection that left the given size.
+// collected records a garbage collection. left is the size that survived it.
 func (l *liveSet) collected(left float64) {
 	if grown := max(l.peak, left) - l.base; grown > 0 {
 		l.survives = max(0, left-l.base) / grown
@@ -72,8 +72,9 @@ func (h *opaqueHeap) sample(used, limit float64, s *sink) {
 	s.add(seriesHeap, live, limit, "bytes", RoleUsage)
 }
 
-// concurrentHeap is an opaqueHeap whose collection cycles are counted. Its collector may wait until
-// the heap is almost full, so a size counts only after it has outlasted two cycles.
+// concurrentHeap estimates the live data of a heap with a concurrent garbage collector whose
+// cycles are counted. Such a collector may wait until the heap is almost full, so a heap size
+// is trusted only after it has persisted for two cycles.
 type concurrentHeap struct {
 	heap           opaqueHeap
 	lastDoubtCycle float64 // value of cycles when the size was last in doubt

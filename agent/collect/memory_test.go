@@ -8,7 +8,7 @@ import (
 	"github.com/forestall/forestall"
 )
 
-func TestReclaimableCachesOfTheHost(t *testing.T) {
+func TestUsedMemoryExcludesReclaimableCaches(t *testing.T) {
 	proc, sys := tree(t)
 	write(t, "MemTotal: 1000 kB\nMemAvailable: 100 kB\nSReclaimable: 40 kB\n", proc, "meminfo")
 	write(t, "name type data\nc_min 4 102400\nsize 4 716800\ndata_size 4 1\n", proc, "spl/kstat/zfs/arcstats")

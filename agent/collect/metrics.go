@@ -15,7 +15,8 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// query is a selector from the group spec, or the standard candidates if it has none.
+// query holds a metric selector from the group spec or, if the spec has none, the selectors of
+// the standard metrics.
 type query struct {
 	field, text string // in the spec; text is empty if the series is detected
 	selectors   []forestall.MetricSelector
@@ -155,7 +156,8 @@ func (c *scraper) report(s *sink) {
 	})
 }
 
-// absent records why q selects nothing. name is its metric, if that exists.
+// absent records why q matches no series. name is the name of the selected metric if the
+// endpoint exports it.
 func (c *scraper) absent(series string, q query, name string) {
 	problem := c.spec.Path + " has no such metric; correct the name, or export it from the start"
 	switch {
@@ -197,7 +199,7 @@ func (c *scraper) reportRates(s *sink) {
 			}
 		}
 	}
-	// Most libraries create a labelled series with its first error.
+	// Most metrics libraries create a labelled error series only when the first error occurs.
 	name, failed := c.first(c.errors, "")
 	switch {
 	case len(failed) > 0:

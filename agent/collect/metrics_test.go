@@ -93,7 +93,7 @@ func TestSeriesWithoutUsableDataAreNotWatched(t *testing.T) {
 	}
 }
 
-func TestLatencyBeyondAllBucketBoundsIsTheMean(t *testing.T) {
+func TestLatencyAboveAllHistogramBucketsFallsBackToMean(t *testing.T) {
 	for series, bounded := range map[string]string{"app.latency_mean": "", "app.latency_p99": "l_bucket{le=\"1\"} 0\n"} {
 		c := newScraper(forestall.GroupSpec{Metrics: forestall.MetricsSpec{Latency: "l"}}, "")
 		var got map[string]float64

@@ -15,9 +15,11 @@ import (
 
 const (
 	interfacesEvery = 30 * time.Second
-	// An interface is faulty at this many errors per second, if they are this share of the packets.
+	// A network interface is faulty if it reaches both nicErrorRate errors per second and
+	// nicErrorShare errors per packet.
 	nicErrorRate, nicErrorShare = 10, 0.002
-	// nicInUse is the least share of the traffic that tells an active link from a backup link.
+	// nicInUse is the minimum share of the node's traffic at which a link counts as active and
+	// not as a backup link.
 	nicInUse = 0.1
 )
 

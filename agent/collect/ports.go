@@ -13,7 +13,8 @@ import (
 
 const (
 	seriesPorts = "host.ports.ephemeral"
-	// Sockets are listed at most every portsEvery, and for at most 1/portsPause of the time.
+	// Sockets are listed at most once per portsEvery, and listing them may take at most
+	// 1/portsPause of the elapsed time.
 	portsEvery = 2 * time.Second
 	portsPause = 200
 	// timeWait is the fixed duration of the TCP state TIME_WAIT. Sockets that entered it within
@@ -45,13 +46,15 @@ type portSettings struct {
 	reuse     uint64  // net.ipv4.tcp_tw_reuse
 }
 
-// route is what the sockets that compete for ports have in common.
+// route is a local address and a destination. Sockets with the same route compete for the same
+// ephemeral ports.
 type route struct {
 	from netip.Addr
 	to   netip.AddrPort
 }
 
-// portUse counts the sockets of a route. recent is a part of waiting.
+// portUse counts the open and TIME_WAIT sockets of a route. recent counts those that entered
+// TIME_WAIT recently, which waiting also includes.
 type portUse struct{ open, waiting, recent float64 }
 
 type portListing struct {

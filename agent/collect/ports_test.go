@@ -24,7 +24,7 @@ func portsOf(t *testing.T, portRange, reserved, reuse string) *ports {
 	return p
 }
 
-// listed returns the samples after one listing.
+// listed waits until p has listed the sockets once, and returns its samples.
 func listed(p *ports) []Sample {
 	var s sink
 	for i := 0; len(s.samples) == 0 && i < 2; i++ {

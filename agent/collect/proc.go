@@ -52,8 +52,8 @@ func (f *file) close() {
 	}
 }
 
-// numbers reads the unsigned decimal numbers of b up to its first newline into
-// dst and returns how many there were. Anything else separates them.
+// numbers parses the unsigned decimal numbers in the first line of b into dst, and returns
+// their count. Any non-digit is a separator.
 func numbers(b []byte, dst []uint64) int {
 	n, in := 0, false
 	for _, c := range b {

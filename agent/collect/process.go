@@ -185,8 +185,9 @@ func (p *processes) sampleOne(now time.Time, pid int, buf []byte, t *totals) boo
 	if q.tasksLimit > 0 && (t.tasksLimit == 0 || q.tasksLimit < t.tasksLimit) {
 		t.tasksLimit = q.tasksLimit
 	}
-	// size resident shared text lib data dt, in pages. "data" is the data
-	// segment, to which RLIMIT_DATA applies, plus the main stack of about 132 KiB.
+	// The fields of /proc/PID/statm are "size resident shared text lib data dt", in pages.
+	// "data" is the data segment, to which RLIMIT_DATA applies, plus the main stack of about 132
+	// KiB.
 	var m [7]uint64
 	if numbers(q.statm.read(buf), m[:]) == 7 {
 		t.data.take(float64(m[5])*pageSize, q.dataLimit)

@@ -23,7 +23,7 @@ import (
 	"github.com/forestall/forestall/internal/net/netallow"
 )
 
-// The bounds of one scrape.
+// Time and size limits for one scrape of a metrics endpoint.
 const (
 	scrapeTimeout  = 500 * time.Millisecond
 	maxScrapeBytes = 8 << 20
@@ -220,8 +220,8 @@ func (c *scraper) wanted(text []byte) bool {
 	return ok && !declaration
 }
 
-// shed stops reading the largest detected metrics, so that they cannot crowd out the
-// configured ones. Buckets go first.
+// shed stops reading automatically detected metrics, so that they cannot crowd out the
+// configured ones. It drops histogram buckets first, because they are the largest.
 func (c *scraper) shed() {
 	for _, suffix := range []string{"_bucket", ""} {
 		before := len(c.want)

@@ -64,7 +64,8 @@ func TestScrapeYieldsRatesAndP99Latency(t *testing.T) {
 			t.Errorf("%s = %g, want %g", series, got[series], v)
 		}
 	}
-	// 100 below 0.1 s, 100 between 0.1 and 0.5 s: rank 198 is 98 % of the way up.
+	// 100 requests took less than 0.1 s, and 100 took 0.1 to 0.5 s. The p99 (rank 198) is
+	// therefore 98 % of the way through the second bucket.
 	got = feed(t, c, page(410, 3, [3]int{155, 210, 210}, "5"), noon.Add(3*time.Second))
 	if v := got["app.latency_p99"]; math.Abs(v-0.492) > 1e-9 {
 		t.Errorf("p99 = %g", v)

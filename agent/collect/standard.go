@@ -13,7 +13,8 @@ var requestHistograms = []string{
 
 var requestCounters = []string{"http_requests_total", "django_http_responses_total_by_status_total", "grpc_server_handled_total"}
 
-// notMonitoring excludes scrapes, including the agent's own, from detected series.
+// notMonitoring is a label filter that excludes requests to monitoring endpoints, including
+// the agent's own scrapes, from automatically detected series.
 const notMonitoring = `{uri!~"/actuator.*|/metrics",handler!="/metrics",path!="/metrics",route!="/metrics"}`
 
 var (
@@ -38,7 +39,8 @@ var standardGauges = []struct {
 
 const oldGeneration = `=~".*(Old|Tenured).*|ZHeap|Shenandoah"}`
 
-// The JVM's heap according to Micrometer, and to client_java since and before 1.0.
+// Selectors for the JVM heap metrics of Micrometer and of Prometheus's client_java, which
+// renamed them in version 1.0.
 var (
 	jvmHeapUsed = []string{"jvm_memory_used_bytes{id" + oldGeneration, "jvm_memory_pool_used_bytes{pool" + oldGeneration, "jvm_memory_pool_bytes_used{pool" + oldGeneration}
 	jvmHeapMax  = []string{`jvm_memory_max_bytes{area="heap",id!="ZGC Young Generation"}`, `jvm_memory_bytes_max{area="heap"}`}

@@ -68,7 +68,8 @@ func (v *v8) sample(buf []byte, s *sink) footprint {
 		})
 		v.skip = lines / 2000 // bounds the cost of a large heap
 	}
-	// A process that survives well above the limit has a higher one than was found.
+	// If the heap grows well beyond the detected limit and the process survives, the real limit
+	// is higher. Treat it as unknown.
 	if v.size > 1.25*v.limit {
 		v.limit = 0
 	}

@@ -16,10 +16,11 @@ const mountsEvery = 10 * time.Second
 // volume is a mounted file system that holds a watched directory.
 type volume struct {
 	point, name string // the mount point and its block device
-	// devices are the block devices whose errors reach the file system. disks are the lowest of them.
+	// devices are the block devices whose errors reach the file system. disks are those at the
+	// bottom of the device stack.
 	devices, disks []string
-	writable       bool   // at first
-	readOnly       bool   // now
+	writable       bool   // was writable when first seen
+	readOnly       bool   // is read-only now
 	damaged        bool   // the mount table shows that an error has stopped it
 	failure        string // the kernel message that reported such an error
 }
@@ -73,7 +74,8 @@ func (v *volumes) update(now time.Time, dirs []string) {
 	}
 }
 
-// refresh returns the current state of m. vol is its previous state, or nil.
+// refresh returns the current state of the volume at mount m. vol is its previous state, or
+// nil.
 func (v *volumes) refresh(vol *volume, m *mount) *volume {
 	has := func(option string) bool { return slices.Contains(strings.Split(m.options, ","), option) }
 	if vol == nil {

@@ -4,14 +4,15 @@ import "strings"
 
 const (
 	warmUpSamples  = 300 // the longest warm-up
-	settledSamples = 4   // the fewest samples without growth that end it
-	// A warm-up slows down, so its pauses get longer. One that ends it must also last the duration
-	// of the growth, divided by settledRatio.
+	settledSamples = 4   // minimum number of samples without growth that end a warm-up
+	// Growth slows down during a warm-up, so the pauses in it get longer. To end the warm-up, a
+	// pause must also last at least the duration of the growth divided by settledRatio.
 	settledRatio = 8
 )
 
-// warmUp marks the growth that begins with a process, as its caches and pools fill. The
-// warm-up of a series ends when it first stops growing or passes half of its limit.
+// warmUp marks usage growth after a process starts as expected, because caches and pools are
+// filling. The warm-up of a series ends when the series first stops growing or passes half of
+// its limit.
 type warmUp struct {
 	samples int
 	series  map[string]initialGrowth

@@ -18,7 +18,7 @@ var limitSources = map[string]string{
 	"memory.cgroup": "cgroup", "threads.cgroup": "cgroup", "memory.metaspace": "MaxMetaspaceSize",
 }
 
-// coverage collects the watched series of one resource, or of the host.
+// coverage lists the monitoring state of each series of one resource, or of the host.
 type coverage []forestall.WatchedSeries
 
 // note adds a series, unless it is already listed.
@@ -110,7 +110,8 @@ func (r *resource) describeSources(list *coverage) {
 	}
 	if r.scraper != nil && r.failing["metrics"].count < missingAfter {
 		for _, w := range r.scraper.status {
-			// Another source, such as a PromQL query, may supply what the endpoint lacks.
+			// Another source, such as a PromQL query, may supply a series that the metrics endpoint
+			// lacks.
 			if w.State != forestall.NotWatched || (&sink{samples: r.samples}).find(w.Series) == nil {
 				list.note(w.Series, w.State, w.Detail)
 			}

@@ -8,16 +8,18 @@ import (
 // failedShare is the share of failed requests or probes at which a resource has failed.
 const failedShare = 0.5
 
-// fewRequests per second keep a single error from counting as a failure.
+// fewRequests is the minimum denominator of the error ratio, in requests per second. It keeps
+// a single error at low traffic from counting as a failure.
 const fewRequests = 4
 
 // longestGap is the most consecutive probe failures that count as intermittent. A longer
 // run is an outage, for which policy.on_failure applies.
 const longestGap = 3
 
-// observeCourse restarts the course after a warm-up, so that this does not count as growth.
-// The exception is one that ends by passing half of the limit: it may have been a leak from
-// the start, whose second half alone would look like a harmless step.
+// observeCourse updates the series' moving averages. It resets them after a process's warm-up,
+// so that the warm-up does not count as growth. They are kept if the warm-up ends by passing
+// half of the limit: that may be a leak from the start, whose second half alone would look
+// like a harmless step.
 func (s *series) observeCourse(t float64) {
 	used := max(-1, min(1, (s.sample.Value-s.zero)/(s.sample.Limit-s.zero)))
 	warming, overHalf := s.sample.Doubt > 0.9, used > 0.5
@@ -48,8 +50,9 @@ type flakiness struct {
 	gap     int           // failures since the last pass
 }
 
-// resumeLatency continues the course of a probe's latency after intermittent failures.
-// They are typically timeouts of a latency that is about to reach its limit.
+// resumeLatency restores the moving averages of a probe's latency after intermittent probe
+// failures. Such failures are typically timeouts, caused by a latency that is about to reach
+// its limit.
 func (r *resource) resumeLatency(probe string, t float64) {
 	if f, s := r.probes[probe], r.series[probe]; f != nil && s != nil && s.trend != nil && f.gap > 0 && f.gap <= longestGap {
 		s.course = f.latency
@@ -57,7 +60,8 @@ func (r *resource) resumeLatency(probe string, t float64) {
 	}
 }
 
-// intermittent adds a probe's verdict, and reports the share of failures if it is rising.
+// intermittent records whether a probe run failed, and adds evidence if the share of
+// intermittent failures is rising.
 func (w *writer) intermittent(probe string, failed bool) {
 	f := w.r.probes[probe]
 	if f == nil {

@@ -353,5 +353,6 @@ func (p *Pipeline) ObserveProbe(id forestall.ResourceID, ps forestall.ProbeSpec,
 	return w.out
 }
 
-// finite also rejects implausibly large values, so that sums and squares cannot overflow.
+// finite reports whether v is neither NaN, infinite nor implausibly large, so that sums and
+// squares cannot overflow.
 func finite(v float64) bool { return math.Abs(v) <= 1e30 }

@@ -203,7 +203,7 @@ func TestSeriesFarFromLimitIsReportedEveryOtherSecond(t *testing.T) {
 	}
 }
 
-func TestProbes(t *testing.T) {
+func TestProbeResultsYieldFailureAndLatencyEvidence(t *testing.T) {
 	p := New(Config{Node: "west-1"})
 	ps := forestall.ProbeSpec{Name: "work", Type: "http"}
 	if out := p.ObserveProbe("r", ps, probes.Result{Verdict: probes.Inconclusive}, noon, spec()); out != nil {

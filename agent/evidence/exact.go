@@ -5,9 +5,10 @@ import (
 	"github.com/forestall/forestall/scoring/detect"
 )
 
-// anchor sets the value from which an exact counter is measured. The detectors ignore changes below a
-// fixed share of the limit, which would hide the last thousand of two billion values.
-// It starts them again if the counter was reset, its limit changed, or it skipped 99 % of what was left.
+// anchor sets the zero point from which an exact counter, such as a database sequence, is
+// measured. Without it, the last thousand of two billion values would go unnoticed, because
+// the detectors ignore changes below a fixed share of the limit. anchor resets the detectors
+// if the counter was reset, its limit changed, or it skipped 99 % of its remaining range.
 func (s *series) anchor(next *collect.Sample) {
 	last := &s.sample
 	skipped := next.Value < next.Limit && next.Limit-next.Value < (last.Limit-last.Value)/100

@@ -33,7 +33,8 @@ var faultRules = map[string]faultRule{
 	collect.FaultKernelLockups:  {"kernel lockup or bug:", 0.3, 2 * time.Minute},
 }
 
-// A fault counts at most maxFault, and is forgotten below minFault.
+// The failure probability of a fault is capped at maxFault. The fault is forgotten once it
+// decays below minFault.
 const minFault, maxFault = 0.01, 0.95
 
 // fault is the state of one precursor of a resource, or of the host.
@@ -47,7 +48,8 @@ type fault struct {
 
 func hazardOf(probability float64) float64 { return -math.Log1p(-probability) }
 
-// hazardAt returns the decayed hazard. It is constant until the next sample is due.
+// hazardAt returns the fault's hazard after exponential decay. The decay starts one second
+// after the last occurrence, when the next sample is due.
 func (f *fault) hazardAt(at time.Time) float64 {
 	return f.hazard * math.Exp2(-float64(max(0, at.Sub(f.last)-time.Second))/float64(faultRules[f.series].halfLife))
 }
@@ -62,7 +64,8 @@ func (f *fault) evidence(at time.Time) forestall.Evidence {
 	return e
 }
 
-// learnFaults records the faults in b. Those of the machine outlast a restart of the resource.
+// learnFaults records the faults in batch b. Host faults persist across a restart of the
+// resource.
 func (p *Pipeline) learnFaults(b collect.Batch) {
 	p.faults = slices.DeleteFunc(p.faults, func(f *fault) bool { return f.hazardAt(b.At) < minFault || f.last.Sub(b.At) > time.Minute })
 	for i := range b.Samples {
@@ -83,7 +86,8 @@ func (p *Pipeline) learnFaults(b collect.Batch) {
 	}
 }
 
-// forgetProcessFaults discards the faults of a resource that a new process cures.
+// forgetProcessFaults discards the faults of a resource that a process restart fixes, and
+// keeps host faults.
 func (p *Pipeline) forgetProcessFaults(id forestall.ResourceID) {
 	p.faults = slices.DeleteFunc(p.faults, func(f *fault) bool { return f.resource == id && !f.ofHost() })
 }
@@ -103,7 +107,8 @@ func (p *Pipeline) strongestFaults(at time.Time, keep func(*fault) bool) (out []
 	return slices.CompactFunc(out, func(a, b forestall.Evidence) bool { return a.Signal == b.Signal })
 }
 
-// precursors adds the faults and sustained symptoms of a resource, and of its host if it is local.
+// precursors adds evidence for the faults and sustained symptoms of a resource. If the
+// resource runs on this node, it includes those of the host.
 func (w *writer) precursors(local bool) {
 	for _, e := range w.p.strongestFaults(w.at, func(f *fault) bool { return f.resource == w.id || local && f.resource == "" }) {
 		w.add(e)

@@ -18,7 +18,7 @@ type Forecast struct {
 	Resource forestall.ResourceID // empty for the host
 	collect.Sample
 	At time.Time
-	// Forecast is zero if no limit is in sight.
+	// Forecast is zero if the series is not predicted to reach its limit.
 	outlook.Forecast
 	Full   bool
 	Reason string
@@ -62,7 +62,7 @@ func (p *Pipeline) Forecasts(now time.Time) (all []Forecast) {
 	return all
 }
 
-// hasForecast reports whether s is current, and has a history and a real limit.
+// hasForecast reports whether the series has a recent sample, a history and a real limit.
 func (s *series) hasForecast(now time.Time) bool {
 	return s.long != nil && s.trend != nil && s.sample.Limit > 0 && s.sample.Role != collect.RoleLog && now.Sub(s.at) <= time.Minute
 }
@@ -77,8 +77,9 @@ func (p *Pipeline) repeatsHost(s *series) bool {
 	return same != nil && max(math.Abs(same.sample.Limit-s.sample.Limit), math.Abs(same.sample.Value-s.sample.Value)) <= tolerance*s.sample.Limit
 }
 
-// shortTerm holds the latest short-term forecast of a series while it is likely. One that has
-// lasted also outlives a short dip unless the series falls, and a longer one if the series keeps pace.
+// shortTerm holds the latest likely short-term forecast of a series. An established forecast
+// is kept through a brief drop in its probability, unless the series' value falls. It is kept
+// through a longer drop if the series continues to grow fast enough (see keepsPace).
 type shortTerm struct {
 	latest *forestall.Evidence
 	since  time.Time
@@ -98,7 +99,8 @@ func (s *shortTerm) note(e *forestall.Evidence) {
 }
 
 // keepsPace reports whether the series has grown by at least half of what the latest forecast
-// expected. A change of the slope hides a trend until the new one is established.
+// expected. This is needed because, after a change of slope, no trend is detected until the
+// new slope is established.
 func (s *shortTerm) keepsPace(e *forestall.Evidence) bool {
 	const longest = 2 * time.Minute
 	age, left := e.At.Sub(s.latest.At), s.latest.ToLimit.Median.D()
@@ -106,7 +108,8 @@ func (s *shortTerm) keepsPace(e *forestall.Evidence) bool {
 		e.Measure-s.latest.Measure >= (e.Limit-s.latest.Measure)*age.Seconds()/left.Seconds()/2
 }
 
-// lasting returns the forecast if it has been likely for longer than a burst lasts, and otherwise nil.
+// lasting returns the forecast if it has been likely for at least 15 seconds, which rules out
+// a short burst. Otherwise it returns nil.
 func (s *shortTerm) lasting() *forestall.Evidence {
 	const burst = 15 * time.Second
 	if s.latest == nil || s.latest.At.Sub(s.since) < burst {
@@ -115,7 +118,8 @@ func (s *shortTerm) lasting() *forestall.Evidence {
 	return s.latest
 }
 
-// describe returns the earlier of the short-term and the long-term forecast, if it is likely.
+// describe returns the series' short-term or long-term forecast, whichever likely forecast
+// reaches the limit first.
 func (s *series) describe(id forestall.ResourceID) Forecast {
 	now := s.at.Unix()
 	f := Forecast{Resource: id, Sample: s.sample, At: s.at, Since: time.Unix(s.long.History.Start(), 0)}

@@ -9,8 +9,9 @@ import (
 	"github.com/forestall/forestall/internal/series/outlook"
 )
 
-// listedAs feeds the host's memory for each second, and returns whether it was listed as running out.
-// The node's resource has a horizon that is too short for the limit.
+// listedAs feeds one sample of host memory per second, and returns for each second whether
+// memory was listed as running out. The forecast horizon of the node's only resource is too
+// short to see the limit.
 func listedAs(seconds int, used func(second int) float64) (runningOut []bool) {
 	p, start := New(Config{}), time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
 	spec := forestall.GroupSpec{ID: "shop", Policy: forestall.Policy{Horizon: forestall.Duration(10 * time.Second)}}
@@ -34,7 +35,7 @@ func TestFastHostForecastIsListedRegardlessOfGroupHorizon(t *testing.T) {
 	}
 }
 
-func TestBurstIsNotListedAsRunningOut(t *testing.T) {
+func TestShortMemoryBurstIsNotForecastAsExhaustion(t *testing.T) {
 	for second, runningOut := range listedAs(120, func(second int) float64 { return 300 + 60*float64(min(max(0, second-60), 10)) }) {
 		if runningOut {
 			t.Fatalf("listed after %d s", second)

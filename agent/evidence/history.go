@@ -13,7 +13,7 @@ import (
 const (
 	// maxHistories is the number of series with a history, per resource.
 	maxHistories = 64
-	// maxFormer is the number of former resources whose histories are kept.
+	// maxFormer is the number of removed resources whose metric histories are kept.
 	maxFormer = 64
 	// inheritAfter is how long a resource must be without samples before another resource of its
 	// group continues its history.
@@ -112,7 +112,8 @@ func (p *Pipeline) record(id forestall.ResourceID, at time.Time, s *collect.Samp
 	return l
 }
 
-// markRestart records that a resource's processes ended. That may also relieve its host.
+// markRestart records the exit of a resource's processes in its metric histories. It also
+// marks the host's histories, because the exit may lower the host's usage.
 func (p *Pipeline) markRestart(id forestall.ResourceID, at time.Time) {
 	for _, h := range []*histories{p.histories[id], p.histories[""]} {
 		if h == nil {

@@ -15,8 +15,9 @@ import (
 // longer. It covers the wait for a weekly window.
 const outlookRange = 14 * 24 * time.Hour
 
-// discountFamiliar lowers the short-term forecast e of a rise that has been harmless before. It
-// removes the course, from which the scoring model would raise the forecast again.
+// discountFamiliar lowers the probability of the short-term forecast e if similar rises of the
+// series were harmless in the past. It also removes the moving averages from e, because the
+// scoring model would use them to raise the forecast again.
 func (w *writer) discountFamiliar(s *series, e *forestall.Evidence) {
 	if s.long == nil || e.Value == 1 || e.Value < 0.01 && e.History == nil {
 		return
@@ -53,16 +54,17 @@ func (s *series) longTermForecast(at time.Time) (outlook.Forecast, bool) {
 		return outlook.Forecast{}, false
 	}
 	f, ok := s.long.Forecast(at.Unix(), s.sample.Value, s.sample.Limit)
-	// The collector sets Doubt on counts and latencies because of bursts. These do not last for
-	// hours, so only byte series are discounted here.
+	// The collector sets Doubt on counts and latencies because they have bursts. Bursts do not
+	// last for hours, so the long-term forecast applies Doubt only to series measured in bytes.
 	if doubt := s.sample.Doubt; s.sample.Unit == "bytes" && doubt > 0 && doubt <= 1 {
 		f.Confidence *= 1 - doubt
 	}
 	return f, ok
 }
 
-// outlook adds the long-term forecast of the series whose short-term forecast is short. Its value
-// is 0, because only the leader knows how long the group's standby and move take.
+// outlook adds the long-term forecast of s as evidence. short is the series' short-term
+// forecast. The evidence's value is 0, because only the leader knows how long the group needs
+// to provision a standby and move.
 func (w *writer) outlook(s *series, short *forestall.Evidence) {
 	f, ok := s.longTermForecast(w.at)
 	left := func(at int64) forestall.Duration {

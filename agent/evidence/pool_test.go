@@ -6,7 +6,7 @@ import (
 	"github.com/forestall/forestall/agent/collect"
 )
 
-func TestPoolCountsFullyOnlyAfterMinutesOfGrowth(t *testing.T) {
+func TestConnectionPoolLeakScoresHigherThanBriefSaturation(t *testing.T) {
 	for name, c := range map[string]struct {
 		seconds int // from 10 to 99 connections of 100
 		moves   bool

@@ -203,7 +203,7 @@ func TestRoutineDatabaseActivityCausesNoMove(t *testing.T) {
 	quiet(60)
 	checkNoMove("nothing")
 
-	// A batch: 25 s of one COPY, a tenth of the disk.
+	// Simulate a batch job: one COPY that runs for 25 s and fills a tenth of the disk.
 	in, feed := io.Pipe()
 	done := make(chan error, 1)
 	batch := application(t, s)

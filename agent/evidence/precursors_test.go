@@ -8,7 +8,7 @@ import (
 	"github.com/forestall/forestall/agent/collect"
 )
 
-func TestFaultsOfTheMachineOutlastARestartAndCountForTheNode(t *testing.T) {
+func TestHostFaultsAreReportedForNodeAndSurviveResourceRestart(t *testing.T) {
 	p := New(Config{})
 	p.Observe(collect.Batch{At: noon}, spec())
 	p.Observe(collect.Batch{Resource: "a", At: noon, Samples: []collect.Sample{
@@ -27,7 +27,7 @@ func TestFaultsOfTheMachineOutlastARestartAndCountForTheNode(t *testing.T) {
 	}
 }
 
-func TestErrorsOfANightlyJobCountOnlyTwice(t *testing.T) {
+func TestNightlyErrorSpikeIsIgnoredFromThirdNight(t *testing.T) {
 	p := New(Config{})
 	var highest [4]float64
 	for minute := range len(highest) * 24 * 60 {

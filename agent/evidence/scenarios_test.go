@@ -21,8 +21,9 @@ import (
 type scenario struct {
 	noise *rand.Rand
 	rate  float64 // requests per second
-	// Functions of the seconds since the start; shares of the head-room above
-	// the base, except slow, which is a factor on latency, and load on rate.
+	// These functions take the seconds since the scenario's start. memory, disk and creep return
+	// a share of the headroom above the base level. slow multiplies the latency, and load
+	// multiplies the request rate.
 	memory, disk, creep func(t float64) float64
 	slow, load          func(t float64) float64
 	logs, pool          func(t float64) float64 // error lines for each request; share of a pool that is not returned
@@ -228,7 +229,7 @@ func run(kind, n int, horizon time.Duration, preprovision, activate float64) []o
 	return out
 }
 
-// quantile of the non-NaN leads.
+// quantile returns the q-quantile of v, ignoring NaN values.
 func quantile(v []float64, q float64) float64 {
 	v = slices.DeleteFunc(slices.Clone(v), math.IsNaN)
 	if len(v) == 0 {

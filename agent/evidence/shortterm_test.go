@@ -7,7 +7,7 @@ import (
 	"github.com/forestall/forestall"
 )
 
-func TestListedForecastOutlivesADipButNotAFall(t *testing.T) {
+func TestForecastSurvivesBriefProbabilityDropUnlessUsageFalls(t *testing.T) {
 	for name, c := range map[string]struct {
 		likely, unlikely int // seconds
 		measure          float64
@@ -32,7 +32,7 @@ func TestListedForecastOutlivesADipButNotAFall(t *testing.T) {
 	}
 }
 
-func TestListedForecastOutlivesLongerDipWhileGrowthKeepsPace(t *testing.T) {
+func TestForecastSurvivesLongProbabilityDropWhileUsageGrows(t *testing.T) {
 	for name, c := range map[string]struct {
 		dip    int     // seconds
 		slope  float64 // during the dip; the forecast has 0.1

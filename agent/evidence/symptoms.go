@@ -11,8 +11,8 @@ import (
 	"github.com/forestall/forestall/scoring/detect"
 )
 
-// symptomRule defines a sustained rise of a series above its own normal level. The rise counts
-// from quiet seconds on, and reaches maxSymptom after full seconds.
+// symptomRule defines when a series has a sustained rise above its baseline. The rise is
+// ignored for the first quiet seconds, and its evidence reaches maxSymptom after full seconds.
 type symptomRule struct {
 	factor      float64 // least ratio to the normal level
 	margin      float64 // least difference from the normal level
@@ -25,8 +25,9 @@ var (
 	slowResponse = symptomRule{factor: 4, ofLimit: 0.5, quiet: 180, full: 480}
 	slowNetwork  = symptomRule{factor: 3, margin: 0.1, quiet: 60, full: 240}
 
-	// hostTotals are the rules for counters of the whole host. All but the first apply only to
-	// recordings of releases whose collector did not attribute faults to devices.
+	// hostTotals are the symptom rules for host-wide counters. All except kernel.errors apply
+	// only to data recorded by older releases, whose collector did not attribute faults to
+	// devices.
 	hostTotals = map[string]*symptomRule{
 		"kernel.errors":    {factor: 10, margin: 10, quiet: 60, full: 240},
 		"kernel.oom_kills": {factor: 10, margin: 0.5, quiet: 60, full: 240},
@@ -40,9 +41,10 @@ const (
 	// learnNormal is how many seconds a series is observed before a rise can count. It covers the
 	// ramp of traffic to a new active instance.
 	learnNormal = 120
-	// The time constants of the normal level, in seconds. A rise that lasts for hours becomes normal.
+	// Time constants of a series' baseline, in seconds. A rise that lasts for hours becomes the
+	// new baseline.
 	normalMemory, raisedMemory = 3600, 24 * 3600
-	// recovery is how much faster a symptom recedes than it builds up.
+	// recovery is the factor by which a symptom's evidence decays faster than it builds up.
 	recovery = 3
 )
 
@@ -225,8 +227,9 @@ func (s *symptom) evidence(subject string) forestall.Evidence {
 	return e
 }
 
-// symptoms adds the evidence of r's sampled series. Round-trip times count against the host only if
-// they have risen to all of at least two nodes.
+// symptoms adds evidence for sustained rises in r's sampled series. High round-trip times are
+// attributed to this host only if it has at least two peers and the times to all of them have
+// risen.
 func (w *writer) symptoms(r *resource) {
 	var fastest *symptom
 	paths := 0

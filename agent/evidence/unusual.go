@@ -13,8 +13,8 @@ import (
 	"github.com/forestall/forestall/scoring/detect"
 )
 
-// These limits keep an Unusual below 60 KiB per resource. Further metrics and resources are
-// ignored.
+// These limits keep the anomaly detector's memory below 60 KiB per resource. Further metrics
+// and resources are ignored.
 const (
 	maxMetrics = 64 // of a resource and its host; the resource's take precedence
 	maxWatched = 64 // resources
@@ -62,7 +62,8 @@ func (u *Unusual) Observe(host, b collect.Batch, carries bool, horizon time.Dura
 	w := u.of[b.Resource]
 	if w == nil || w.every != every || w.active != carries {
 		for id, old := range u.of {
-			// Removed resources must not take the place of a new one.
+			// Evict idle resources, so that removed ones do not use up the slots that new resources
+			// need.
 			if idle := b.At.Sub(old.at); idle > forgetAfter || idle > time.Minute && w == nil && len(u.of) >= maxWatched {
 				delete(u.of, id)
 			}

@@ -52,7 +52,7 @@ func (w *writer) errors() {
 	}
 	share, least := w.r.errors.Share()
 	f := forestall.Evidence{Signal: "errors.rate", Measure: share, Unit: "ratio"}
-	// Half strength at an error rate of 5 %, which would page an SRE.
+	// The evidence's value is 0.5 at an error rate of 5 %, a rate that would page an SRE.
 	if f.Value = least / (least + 0.05); least > 0 {
 		f.Reason = text(nil, "errors ", percent(share), " of requests, at least ", percent(least))
 		f.Cause = w.cause(w.t - 5)
@@ -116,10 +116,10 @@ func (s *cachedReason) stillValid(now, past, grain float64) bool {
 	return false
 }
 
-// A series whose probability of reaching its limit within the horizon is below
-// negligibleProbability is forecast only every other second, half of all series at a time. It
-// is never skipped after maxSkipInterval, so that a missed second does not let its evidence
-// expire.
+// To save work, a series is forecast only every other second if its probability of reaching
+// its limit within the horizon is below negligibleProbability. Half of these series are
+// forecast in each second. A forecast older than maxSkipInterval is always renewed, so that a
+// missed second does not let its evidence expire.
 const (
 	negligibleProbability = 0.001
 	maxSkipInterval       = 2500 * time.Millisecond

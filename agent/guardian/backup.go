@@ -130,7 +130,8 @@ type backupGuardian struct {
 	cfg     Config
 	last    map[forestall.GroupID]Group // the newest page that could be read
 	running sync.WaitGroup
-	// stops has the overdue lease of each group whose stop is running or has succeeded.
+	// stops maps a group to its overdue lease while its writer is being stopped, and after the
+	// stop has succeeded.
 	stops sync.Map
 }
 
@@ -181,8 +182,8 @@ func (m *backupGuardian) stopWriter(ctx context.Context, id forestall.GroupID, l
 	m.cfg.Log.Warn("the backup guardian stopped a writer whose lease expired, because the guardian did not", "group", id, "resource", lease.holder, "epoch", lease.epoch)
 }
 
-// formerPage returns the page and process of the backup guardian that an earlier guardian of
-// dir left running, or nil.
+// formerPage returns the shared memory page and the process of the backup guardian that an
+// earlier guardian of dir left running, or nil.
 func formerPage(dir string) (*Page, *os.Process) {
 	text, err := os.ReadFile(filepath.Join(dir, backupPIDFile))
 	if err != nil {
@@ -195,8 +196,9 @@ func formerPage(dir string) (*Page, *os.Process) {
 	return pageOf(pid, dir)
 }
 
-// unlistedPage is like formerPage for a backup guardian that could not write its PID file.
-// Without a guard file, dir is new and must not inherit the leases of a removed directory.
+// unlistedPage is like formerPage, but searches /proc for a backup guardian that could not
+// write its PID file. It returns nil if dir has no guard file, because a new directory must
+// not inherit the leases of a removed one.
 func unlistedPage(dir string) (*Page, *os.Process) {
 	if _, err := os.Stat(filepath.Join(dir, guardFile)); err != nil {
 		return nil, nil
@@ -219,7 +221,8 @@ func hasPage(pid int) bool {
 	return err == nil && strings.HasPrefix(name, "/memfd:"+pageName)
 }
 
-// pageOf returns the page and handle of a process, or nil unless it is dir's backup guardian.
+// pageOf returns the shared memory page and the handle of a process, or nil unless the process
+// is dir's backup guardian.
 func pageOf(pid int, dir string) (*Page, *os.Process) {
 	// Get the process handle before checking the process, so that a PID that is reused
 	// afterwards cannot refer to another process.

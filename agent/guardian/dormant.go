@@ -19,8 +19,8 @@ func (d dormantGroup) group() Group {
 	return Group{Epoch: d.epoch, Burned: d.revoked, Withheld: d.noPeerGrants}
 }
 
-// use notes a request about a group, and wakes it if it is dormant. As after a restart of
-// the guardian, earlier tickets are then invalid. g.mu is held.
+// use records a request for a group, and reactivates the group if it is dormant. Reactivation
+// invalidates earlier lease tickets, as a restart of the guardian does. g.mu is held.
 func (g *Guardian) use(id forestall.GroupID) {
 	if d, ok := g.dormant[id]; ok {
 		delete(g.dormant, id)

@@ -24,7 +24,7 @@ type Clock struct {
 	Wall time.Duration `json:"wall"` // CLOCK_REALTIME since 1970; may be stepped
 }
 
-// Clock tolerances.
+// Timing constants for lease checks.
 const (
 	// Gap is the largest tolerated divergence of two clocks between checks, and the
 	// largest tolerated delay of a check. NTP slews by at most 0.5 ms per second.
@@ -98,7 +98,7 @@ func (g Group) endLease() Group {
 	return g
 }
 
-// differsOnDisk reports whether a and b differ on disk.
+// differsOnDisk reports whether a and b differ in any field that is stored in the guard file.
 func differsOnDisk(a, b Group) bool {
 	return a.Epoch != b.Epoch || a.Burned != b.Burned || a.Holder != b.Holder || a.Stopping != b.Stopping || a.Blind != b.Blind ||
 		a.Promised != b.Promised || a.Withheld != b.Withheld || a.Glass.ID != b.Glass.ID
@@ -273,7 +273,7 @@ type Held struct {
 	Left     time.Duration        `json:"left"` // time until the writer is stopped; 0 after a clock gap
 }
 
-// held returns the holder's lease at now.
+// held returns the lease holder, its epoch and the lease time that remains at now.
 func (g Group) held(now Clock) Held {
 	h := Held{Resource: g.Holder, Epoch: g.Epoch, TTL: g.ttl}
 	if g = g.Advance(now); !g.suspended {

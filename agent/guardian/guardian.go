@@ -47,7 +47,8 @@ type Config struct {
 	Watchdog Watchdog
 }
 
-// track reports the resource that g guards, if any, to Track.
+// track passes the group's lease holder, or else the writer that is being stopped, to the
+// Track callback.
 func (cfg Config) track(g Group) {
 	if r := cmp.Or(g.Holder, g.Stopping); r != "" && cfg.Track != nil {
 		cfg.Track(r)
@@ -106,8 +107,8 @@ func New(cfg Config) (*Guardian, error) {
 	if cfg.Page == nil {
 		return g, nil
 	}
-	// The page of the previous guardian is newer than its file. Resume from the page, as if that
-	// process had only been descheduled.
+	// The previous guardian's shared memory page is newer than its guard file. Resume from the
+	// page, as if that process had only been descheduled.
 	previous, err := cfg.Page.read()
 	if err != nil {
 		cfg.Log.Warn("cannot read the leases of the previous guardian", "err", err)
@@ -141,8 +142,8 @@ func (g *Guardian) group(id forestall.GroupID) Group {
 	return s
 }
 
-// put replaces the state of a group. It triggers any necessary stop immediately, without
-// waiting for the store that it also triggers. g.mu is held.
+// put replaces the state of a group and triggers a write of the guard file. If a writer must
+// be stopped, the stop begins without waiting for that write. g.mu is held.
 func (g *Guardian) put(id forestall.GroupID, next Group) {
 	was, known := g.groups[id]
 	g.groups[id] = next

@@ -30,8 +30,8 @@ func bubbleClock() Clock {
 	return Clock{Mono: d, Boot: d, Wall: d}
 }
 
-// stops records the resources that a guardian stopped. The first fail attempts return an
-// error.
+// stops records the resources that a guardian stopped. Its field fail is the number of initial
+// attempts that return an error.
 type stops struct {
 	mu    sync.Mutex
 	names []forestall.ResourceID

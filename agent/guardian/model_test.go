@@ -252,8 +252,8 @@ func (w *world) releasePeerGrants(i int, sent time.Duration) {
 	h.rounds = slices.DeleteFunc(h.rounds, func(r round) bool { return r.sent <= sent })
 }
 
-// stopPeerGrants tells all members except the holder to stop granting, and repeats that until
-// the move has ended.
+// stopPeerGrants tells all hosts except the lease holder to stop granting peer leases, and
+// repeats that until the move has ended.
 func (w *world) stopPeerGrants(epoch uint64) {
 	if w.epoch != epoch || w.next < 0 || w.holder < 0 {
 		return

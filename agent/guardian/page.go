@@ -66,7 +66,8 @@ func (l pageEntry) group() Group {
 // pageHeaderSize is the size of the header, which holds the body's length and checksum.
 const pageHeaderSize = 8
 
-// write replaces the content. A concurrent reader detects a partial write by its checksum.
+// write replaces the group states in the shared memory page. A concurrent reader detects a
+// partial write by its checksum.
 func (p *Page) write(groups map[forestall.GroupID]Group) error {
 	entries := make(map[forestall.GroupID]pageEntry, len(groups))
 	for id, g := range groups {
@@ -86,8 +87,8 @@ func (p *Page) write(groups map[forestall.GroupID]Group) error {
 	return nil
 }
 
-// read returns the content, which is empty before the first write. It retries after a partial
-// write.
+// read returns the group states in the shared memory page, which is empty before the first
+// write. It retries if it sees a partial write.
 func (p *Page) read() (groups map[forestall.GroupID]Group, err error) {
 	for range 3 {
 		if groups, err = p.readOnce(); err == nil {

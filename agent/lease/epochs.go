@@ -84,8 +84,8 @@ func (s *ValidEpochs) Watch(ctx context.Context, epochs map[forestall.GroupID]ui
 	wg.Wait()
 }
 
-// set replaces the tracked epochs and returns the new ones. busy is true if the caller queries
-// those itself.
+// set replaces the tracked epochs and returns those that were not tracked before. busy is true
+// if the caller will check their validity itself.
 func (s *ValidEpochs) set(epochs map[forestall.GroupID]uint64, busy bool) map[forestall.GroupID]*trackedEpoch {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -112,7 +112,8 @@ func signal(c chan<- struct{}) {
 	}
 }
 
-// expiresSoon is the remainder of a lease below which its writer has probably missed a renewal.
+// expiresSoon is the remaining lease time below which the writer has probably missed a
+// renewal.
 const expiresSoon = time.Second
 
 // renew queries one epoch and schedules its next query.
@@ -125,8 +126,9 @@ func (s *ValidEpochs) renew(ctx context.Context, group forestall.GroupID, g *tra
 	}
 	s.mu.Unlock()
 	a, err := askWithTimeout(ctx, within, s.askLeader, group, g.epoch)
-	// A writer that is cut off from the servers may continue, and its guardian knows for how long.
-	// It is asked before the leader's lease expires, or the router would drop connections in between.
+	// A writer that is cut off from the servers may keep running, and its guardian knows for how
+	// long. Ask that guardian before the lease from the leader expires, or the router would drop
+	// connections in the meantime.
 	if granted := err == nil && a.Granted; !granted || a.TTL < expiresSoon {
 		at, from := s.clock(), time.Now()
 		if b, e := askWithTimeout(ctx, within, s.askWriter, group, g.epoch); e == nil && b.Granted && (!granted || b.TTL > a.TTL) {

@@ -126,7 +126,7 @@ func TestRestoredEpochIsInvalidUntilConfirmed(t *testing.T) {
 	})
 }
 
-func TestConfirmationCountsFromTheReportAndOnlyForItsEpoch(t *testing.T) {
+func TestLeaderConfirmationExtendsOnlyMatchingEpochFromSendTime(t *testing.T) {
 	withValidEpochs(t, func(t *testing.T, s *ValidEpochs, l *leader, _ *time.Duration) {
 		s.Watch(t.Context(), map[forestall.GroupID]uint64{"pg": 7})
 		l.mu.Lock()
@@ -145,7 +145,7 @@ func TestConfirmationCountsFromTheReportAndOnlyForItsEpoch(t *testing.T) {
 	})
 }
 
-func TestEpochStaysValidWhileTheLeadersLeaseExpires(t *testing.T) {
+func TestEpochValidityHasNoGapWhenWriterOutlivesLeaderLease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		began := time.Now()
 		answer := func(left func() time.Duration) Ask {

@@ -10,7 +10,7 @@ import (
 	"github.com/forestall/forestall"
 )
 
-func TestImportedLeaseIsExtendedOnlyUntilItIsShared(t *testing.T) {
+func TestLeaseHolderExtendsWithoutServersOnlyUntilNewAgentStarts(t *testing.T) {
 	withNode(t, func(t *testing.T, h *testNode) {
 		h.l.loss, h.l.members, h.l.index = forestall.Failsafe, two, 9
 		if _, err := h.Hold(t.Context(), "pg", "db-1", 7); err != nil {

@@ -134,7 +134,7 @@ func (k *Keeper) Hold(ctx context.Context, group forestall.GroupID, resource for
 	}
 }
 
-// put starts renewing l, which the response a has granted.
+// put starts renewing a newly granted lease. a is the response that granted it.
 func (k *Keeper) put(l *lease, a Answer) {
 	k.mu.Lock()
 	var before State
@@ -274,8 +274,8 @@ func (k *Keeper) Run(ctx context.Context) error {
 	}
 }
 
-// waitForKick waits for a kick or, unless wait is 0, until wait has passed. It returns false
-// if ctx ends.
+// waitForKick blocks until kick is signalled or wait has passed. A wait of 0 means no timeout.
+// It returns false if ctx ends.
 func waitForKick(ctx context.Context, wait time.Duration, kick <-chan struct{}) bool {
 	var timer <-chan time.Time
 	if wait > 0 {

@@ -135,7 +135,7 @@ func TestPeerGrantsAreReleasedAfterRenewalOrStop(t *testing.T) {
 	}
 }
 
-func TestWriterConfirmsRevisionAndIgnoresOlderTerms(t *testing.T) {
+func TestWriterIgnoresLeaseResponseWithOlderRevision(t *testing.T) {
 	withNode(t, func(t *testing.T, h *testNode) {
 		h.l.loss, h.l.members, h.l.index = forestall.Failsafe, two[:1], 10
 		if _, err := h.Hold(t.Context(), "pg", "db-1", 7); err != nil {

@@ -13,7 +13,7 @@ import (
 	"github.com/forestall/forestall/routing"
 )
 
-// snapshot is the advice from one acknowledgement.
+// snapshot holds the scores and locality weights that the leader sent in one acknowledgement.
 type snapshot struct {
 	at     time.Time
 	scores map[forestall.ResourceID]float64 // percent

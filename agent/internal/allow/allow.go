@@ -90,7 +90,8 @@ func (p Policy) Restrict(spec forestall.GroupSpec) (forestall.GroupSpec, error) 
 	return spec, errors.Join(errs...)
 }
 
-// permitIncluded is like permit, and also checks what an included file refers to.
+// permitIncluded checks ref against the allow lists. If ref is a file that includes further
+// references, it checks those recursively.
 func (p Policy) permitIncluded(ref specref.Ref, read map[string]bool) error {
 	if err := p.permit(ref); err != nil || ref.Includes == nil || !filepath.IsAbs(ref.Name) {
 		return err

@@ -22,9 +22,9 @@ import (
 
 const classesFile = "testdata/field-classes.txt"
 
-// field is a leaf of a document that users write and agents receive.
+// field is a leaf field of a user-written document that agents receive, such as a group spec.
 type field struct {
-	// set stores a value in the field, creating what leads to it, and returns the field's
+	// set stores a value in the field, creating its parents as needed, and returns the field's
 	// path with list indexes. It is nil for a field that is not in a group spec.
 	set func(spec *forestall.GroupSpec, value string) string
 }

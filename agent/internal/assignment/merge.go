@@ -29,7 +29,8 @@ func ExpandDelta(m, last *forestallpb.Assignment) *forestallpb.Assignment {
 	return whole
 }
 
-// merged returns a copy of m with the entries of last whose group is kept.
+// merged returns a copy of assignment m, plus the entries of the previous assignment last for
+// the groups that kept selects.
 func merged(m, last *forestallpb.Assignment, kept func(group string) bool) *forestallpb.Assignment {
 	m = proto.CloneOf(m)
 	for _, r := range last.GetResources() {
@@ -60,8 +61,9 @@ func merged(m, last *forestallpb.Assignment, kept func(group string) bool) *fore
 	return m
 }
 
-// overlay returns local with its kept groups replaced by those of crossSite, unless last
-// already has a newer version of them.
+// overlay merges the cross-site assignment into the local one. It replaces only the groups
+// that local lists under keep, and only if the previous assignment last has no newer version
+// of them.
 func overlay(local, crossSite, last *forestallpb.Assignment) *forestallpb.Assignment {
 	if len(local.GetKeep()) == 0 && len(crossSite.GetFederationCa()) == 0 {
 		return local
@@ -71,7 +73,8 @@ func overlay(local, crossSite, last *forestallpb.Assignment) *forestallpb.Assign
 	}
 	m := proto.CloneOf(local)
 	m.CrossSite, m.FederationCa, m.FederationRevision = kept(last.GetCrossSite()), last.GetFederationCa(), last.GetFederationRevision()
-	// Revision 0 comes from the local leader, for a node that is not shared.
+	// A cross-site assignment with revision 0 comes from the local leader, for a node that is
+	// not shared with other datacenters.
 	revision := crossSite.GetRevision()
 	outdated := len(m.CrossSite) > 0 && revision != 0 && revision < m.FederationRevision
 	if crossSite == nil || outdated {

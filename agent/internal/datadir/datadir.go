@@ -36,7 +36,8 @@ func (d Dir) Resource(id forestall.ResourceID) string { return d.Path("resources
 
 // Open creates the directory if necessary and locks it exclusively.
 func Open(dir string) (Dir, error) {
-	// Workloads of other users can reach their own directories, but cannot list this one.
+	// With mode 0711, workloads that run as other users can reach their own directories, but
+	// cannot list the data directory.
 	if err := os.MkdirAll(dir, 0o711); err != nil {
 		return Dir{}, fmt.Errorf("create the data directory: %w", err)
 	}

@@ -29,7 +29,8 @@ import (
 
 const (
 	originFile = "origin.json"
-	// copyReportEvery is the interval at which a copy reports itself and rereads originFile.
+	// copyReportEvery is the interval at which an agent with a copied data directory reports
+	// that to the servers and rereads originFile.
 	copyReportEvery = 2 * time.Second
 )
 
@@ -97,7 +98,8 @@ func (o origin) otherHost(now origin) bool {
 	return changed >= 2
 }
 
-// copyReason returns why the data directory is a copy. Otherwise it records the present host.
+// copyReason returns why the data directory is considered a copy of another agent's. If it is
+// not a copy, copyReason records the current host and returns "".
 func (d Detector) copyReason() (reason string) {
 	var was origin
 	now := d.currentOrigin()
@@ -175,7 +177,8 @@ func (d Detector) reportCopy(ctx context.Context, servers *conns.Pool[string], s
 	if err != nil {
 		return
 	}
-	// The leader rejects this message, and other servers redirect it. Both end the stream.
+	// The leader rejects a Hello from a duplicate agent, and other servers respond with a
+	// redirect. Either response ends the stream.
 	_ = stream.Send(&forestallpb.ConnectRequest{Item: &forestallpb.ConnectRequest_Hello{Hello: &forestallpb.Hello{
 		Node: string(d.Node.Node), Cluster: d.Node.Cluster, InstanceId: d.Node.InstanceID, Version: version.String(), Address: d.Address, BootId: BootID(d.Dir.Root()), Copy: true,
 	}}})

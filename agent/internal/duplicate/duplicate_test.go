@@ -2,7 +2,7 @@ package duplicate
 
 import "testing"
 
-func TestOriginRecognizesAnotherHost(t *testing.T) {
+func TestDataDirectoryCopiedToAnotherHostIsDetected(t *testing.T) {
 	was := origin{Hardware: "h1", System: "s1", Address: "a1"}
 	for name, tt := range map[string]struct {
 		now   origin

@@ -31,7 +31,7 @@ func FuzzNodeFileMatchesNodeOrIsRejected(f *testing.F) {
 	})
 }
 
-func TestNoFlippedBitGoesUnnoticed(t *testing.T) {
+func TestFlippedBitInDataDirectoryIsDetectedOrHarmless(t *testing.T) {
 	root := t.TempDir()
 	cfg := Config{Node: "east-1", Environment: "east"}
 	read := func(root string) (string, error) {

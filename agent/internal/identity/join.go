@@ -38,7 +38,8 @@ func Enroll(ctx context.Context, dataDir string, cfg Config) (_ forestall.Enviro
 	isNew := n.Cluster == ""
 	_, err = loadCertificate(ctx, dir, cfg, &n)
 	if err != nil && joining && (!retryable(err) || tlsx.HasIdentity(dir.Path("tls"))) {
-		// The name or the token's role was wrong. Leave nothing that blocks another attempt.
+		// The node name or the token's role was wrong. Remove the files that would block another
+		// attempt to join.
 		if err = errors.Join(err, os.RemoveAll(dir.Path("tls"))); isNew {
 			err = errors.Join(err, os.Remove(dir.Path(File)))
 		}

@@ -51,7 +51,7 @@ type Keys struct {
 	installed atomic.Uint64
 	// federationChanged is set when the CAs of other datacenters have been stored.
 	federationChanged atomic.Bool
-	// Only Follow uses these.
+	// These CA bundles are accessed only by the Follow method.
 	clusterCAs, savedCAs []byte
 }
 

@@ -55,8 +55,9 @@ func latest[P dataPoint](at time.Time, points []P) time.Time {
 	return at
 }
 
-// noteIdle drops the delta streams that the export received now lacks. A collector can split one export into
-// several requests, so a stream is kept for the first half of its next interval.
+// noteIdle drops the delta-temporality streams that are missing from the latest OTLP export. A
+// collector can split one export into several requests, so a missing stream is kept for the
+// first half of its next interval.
 func (sig *signal) noteIdle(exporter uint64, exported, now time.Time) {
 	streams := len(sig.streams)
 	maps.DeleteFunc(sig.streams, func(_ uint64, st *stream) bool {

@@ -26,7 +26,7 @@ func (f *fixture) values(ahead time.Duration) map[string]float64 {
 	return all
 }
 
-func TestBurstEndsWithTheNextExportOfTheSDK(t *testing.T) {
+func TestDeltaRateDropsToZeroAfterIdleOTLPExport(t *testing.T) {
 	for _, stillActive := range []string{"nothing", "another scope", "another series"} {
 		t.Run(stillActive, func(t *testing.T) {
 			ctx, f, l := t.Context(), newFixture(t, Config{OTLP: true}, otlpSignals), must(net.Listen("tcp", "127.0.0.1:0"))
@@ -69,7 +69,7 @@ func delta(name, kind string, at time.Time, fields string) string {
 	return strings.Replace(export("shop", name, kind, at, fields), `ity": 2`, `ity": 1`, 1)
 }
 
-func TestDeltaRateSurvivesASplitExportButNotASilentExporter(t *testing.T) {
+func TestDeltaRateSurvivesSplitExportButExpiresWhenExportsStop(t *testing.T) {
 	f, now := newFixture(t, Config{OTLP: true}, otlpSignals), time.Now()
 	f.post("application/json", "", delta("duration", "sum", now.Add(-time.Second), `"asInt": 50`))
 	f.post("application/json", "", delta("other", "sum", now, `"asInt": 1`))

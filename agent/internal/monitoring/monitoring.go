@@ -76,7 +76,7 @@ type signal struct {
 	changed bool // streams changed since the reading was computed
 }
 
-// reading is a signal's latest value.
+// reading is the latest value of a signal from Prometheus or OpenTelemetry.
 type reading struct {
 	value float64
 	at    time.Time // when it was measured, by the local clock; zero if there is no data
@@ -162,7 +162,8 @@ func (in *instance) report(t *collect.Target, now time.Time) {
 			sig.reported = sig.reading
 			continue
 		}
-		// A new instance has no data yet, and an idle one has no requests to measure.
+		// A signal without a value is not always a problem: a new instance has no data yet, and an
+		// idle instance has no requests to measure.
 		state := forestall.NotWatched
 		if sig.err != nil || sig.Type == forestall.SignalUsage && now.Sub(in.created) > sig.MaxAge.D() {
 			state = forestall.WatchMissing

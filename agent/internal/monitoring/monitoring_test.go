@@ -48,7 +48,8 @@ func newFixture(tb testing.TB, cfg Config, spec forestall.MonitoringSpec) *fixtu
 	return f
 }
 
-// fill returns the target as of a time in the future, and waits for the queries that are due.
+// fill calls Fill with the clock advanced by ahead, waits for the queries that this starts,
+// and returns the filled target.
 func (f *fixture) fill(ahead time.Duration) collect.Target {
 	targets := []collect.Target{f.target}
 	f.Fill(f.tb.Context(), time.Now().Add(ahead), targets)
@@ -56,7 +57,7 @@ func (f *fixture) fill(ahead time.Duration) collect.Target {
 	return targets[0]
 }
 
-func TestSelectors(t *testing.T) {
+func TestSelectorsAreExtractedFromPromQL(t *testing.T) {
 	for query, want := range map[string]string{
 		`vector(1e3) + time()`: `[] false`,
 		`sum by (le, job) (rate(a_bucket{x="}", y=~'b{2}'}[5m] offset 1h30m))`:    `[a_bucket{x="}",y=~'b{2}'}] false`,
@@ -205,7 +206,7 @@ func TestCounterRate(t *testing.T) {
 	}
 }
 
-func TestEvidenceEndsWithStaleData(t *testing.T) {
+func TestStaleOTLPDataYieldsNoEvidence(t *testing.T) {
 	f, pipeline, start := newFixture(t, Config{OTLP: true}, otlpSignals), evidence.New(evidence.Config{}), time.Now().Add(-time.Second)
 	for i := range 2 {
 		for _, name := range []string{"depth", "duration", "responses"} {
@@ -228,7 +229,7 @@ func TestEvidenceEndsWithStaleData(t *testing.T) {
 	}
 }
 
-func TestReceiverRejects(t *testing.T) {
+func TestOTLPReceiverRejectsInvalidExports(t *testing.T) {
 	var large bytes.Buffer
 	zip := gzip.NewWriter(&large)
 	must(zip.Write(make([]byte, maxExportBytes+1)))

@@ -17,20 +17,24 @@ import (
 )
 
 const (
-	// bootTolerance is in seconds. The kernel derives the boot time from the clock, so it can shift.
+	// bootTolerance is how many seconds node_exporter's boot time may differ from this
+	// machine's. The kernel derives the boot time from the clock, so it can shift.
 	bootTolerance = 3
-	// limitTolerance is a share of the limit. Some file systems adjust their limits continuously.
+	// limitTolerance is the fraction by which a limit from node_exporter may differ from the
+	// locally measured one. Some file systems adjust their limits continuously.
 	limitTolerance = 0.01
 	// maxExporters bounds the scrape targets that are used for one machine.
 	maxExporters = 3
 )
 
-// nodeMetric expresses a series of the host in node_exporter's metrics. {} stands for a selector.
+// nodeMetric maps a host series to PromQL expressions over node_exporter's metrics. In the
+// expressions, {} is a placeholder for a label selector.
 type nodeMetric struct {
 	series, value, limit string
 	// tolerance is the share of the limit by which the value may have changed since the last scrape.
 	tolerance float64
-	// fileSystem is true if resources have the series too, for the file system of their data.
+	// fileSystem is true if each resource also has this series, for the file system that holds
+	// its data.
 	fileSystem bool
 }
 

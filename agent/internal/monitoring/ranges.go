@@ -16,8 +16,9 @@ import (
 
 const rangeTimeout = time.Minute
 
-// rangeTiers lists how data is read, by age and in seconds. The steps are those of history.Series.
-// Each point is the lowest or highest of the values at the resolution within its step.
+// rangeTiers lists the parameters of Prometheus range queries for each age of data, in
+// seconds. The steps match those of history.Series. Each point is the minimum or maximum of
+// its step, sampled at the given resolution.
 var rangeTiers = [...]struct{ age, step, resolution, chunk int64 }{
 	{6 * history.Hour, history.Minute, 15, history.Day},
 	{15 * history.Day, 10 * history.Minute, 60, 5 * history.Day},
@@ -30,8 +31,9 @@ func (s *Sources) instant(ctx context.Context, server, query string) ([]model.Sa
 	return s.query(ctx, server, url.Values{"query": {query}})
 }
 
-// fetchHistory reads the lows and highs of an expression with one series, from a time backwards. It
-// stops where five days have no data. With an error, it returns the newer part that it has read.
+// fetchHistory reads the minima and maxima of a single-series PromQL expression, going back in
+// time from before. It stops at a gap of five days. After an error, it also returns the newer
+// data that it has already read.
 func (s *Sources) fetchHistory(ctx context.Context, server, expression string, before, now int64) (*history.Series, error) {
 	const longestGap = 5 * history.Day
 	var points []model.SamplePair

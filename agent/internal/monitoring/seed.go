@@ -16,14 +16,16 @@ import (
 
 const (
 	seedEvery = 2 * time.Second
-	// A failed attempt is repeated after a delay that doubles between these bounds.
+	// A failed backfill from Prometheus is retried after a delay that doubles between these
+	// bounds.
 	firstSeedRetry = 30 * time.Second
 	lastSeedRetry  = 10 * time.Minute
-	// completeHistory is the length from which a history is not seeded, in seconds.
+	// completeHistory is the length, in seconds, at which a series' history needs no backfill
+	// from Prometheus.
 	completeHistory = history.Retention - 2*history.Day
 )
 
-// seedKey identifies one source of the history of a series.
+// seedKey identifies a series and the Prometheus source from which its history is backfilled.
 type seedKey struct {
 	resource forestall.ResourceID // empty for the host
 	series   string
@@ -31,13 +33,13 @@ type seedKey struct {
 	query    string // empty for node_exporter's metrics
 }
 
-// seeding is the progress of one seedKey since the agent's start.
+// seeding is the state of one series' backfill from Prometheus since the agent started.
 type seeding struct {
 	done  bool
 	err   error
 	due   time.Time
 	delay time.Duration
-	start int64 // of the history after the latest attempt
+	start int64 // start of the series' history after the latest attempt
 }
 
 // Seed extends the histories in p with older data from each group's Prometheus, until ctx ends. It
@@ -55,11 +57,12 @@ func (s *Sources) Seed(ctx context.Context, p *evidence.Pipeline) {
 	}
 }
 
-// seedDue makes the attempts that are due.
+// seedDue runs the history backfills that are due.
 func (s *Sources) seedDue(ctx context.Context, p *evidence.Pipeline, now time.Time) {
 	r := seedRound{Sources: s, pipeline: p, now: now, exporters: map[string]exporters{}, fetched: map[fetchKey]*history.Series{}}
 	for _, key := range s.dueSeedings(now) {
-		// Earlier attempts may have taken minutes, so the sample is read again.
+		// Earlier backfills in this loop may have taken minutes, so read the series' current
+		// sample again.
 		current, ok := r.current(key)
 		if !ok || ctx.Err() != nil {
 			continue
@@ -78,7 +81,8 @@ func (s *Sources) seedDue(ctx context.Context, p *evidence.Pipeline, now time.Ti
 	}
 }
 
-// dueSeedings brings the list of seedings up to date with the instances, and returns those that are due.
+// dueSeedings updates the list of history backfills to match the current instances, and
+// returns the backfills that are due.
 func (s *Sources) dueSeedings(now time.Time) (due []seedKey) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -98,7 +102,8 @@ func (s *Sources) dueSeedings(now time.Time) (due []seedKey) {
 			continue
 		}
 		for _, sig := range in.signals {
-			// A query that cannot be expanded is reported with the signal.
+			// Skip a query whose variables cannot be expanded. The signal's status already reports
+			// that error.
 			if query, err := s.expand(sig.Query, in.group, id, in.address); err == nil && query != "" && !sig.isRate() {
 				want(seedKey{id, "app." + sig.Name, server, query})
 			}
@@ -174,13 +179,13 @@ func (s *Sources) Watched() (all []forestall.WatchedSeries) {
 	return all
 }
 
-// seedRound shares results among the attempts that are due at one time.
+// seedRound caches Prometheus query results for the backfills that run in one pass.
 type seedRound struct {
 	*Sources
 	pipeline  *evidence.Pipeline
 	now       time.Time
 	exporters map[string]exporters // by server
-	// fetched saves queries, because many resources usually share a file system.
+	// fetched caches the fetched histories, because many resources usually share a file system.
 	fetched map[fetchKey]*history.Series
 }
 

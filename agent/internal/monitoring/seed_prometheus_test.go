@@ -18,7 +18,8 @@ import (
 	"github.com/forestall/forestall/internal/series/outlook"
 )
 
-// storedSeries has a value for each age, in days.
+// storedSeries is a series to load into Prometheus. value returns its value at a given age in
+// days.
 type storedSeries struct {
 	name  string
 	days  int

@@ -38,7 +38,8 @@ func newSeedFixture(tb testing.TB, node forestall.NodeID, spec forestall.Monitor
 	return f
 }
 
-// seedAfter observes the samples again after some time, and makes the attempts that are due.
+// seedAfter advances the clock by d, feeds the same samples again, and runs the history
+// backfills that are due.
 func (f *seedFixture) seedAfter(d time.Duration) {
 	f.now = f.now.Add(d)
 	for _, b := range f.batches {

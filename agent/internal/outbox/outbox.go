@@ -118,7 +118,7 @@ func (o *Outbox) AddEvidence(all ...forestall.Evidence) {
 	}
 }
 
-// shift removes the n oldest items of soft evidence.
+// shift removes the n oldest items from the queue of soft evidence.
 func (o *Outbox) shift(n int) {
 	for _, e := range o.soft[:n] {
 		delete(o.index, signalKey{e.Resource, e.Signal})

@@ -199,7 +199,8 @@ func (pr *Prober) isRemote(e forestall.EnvironmentID) bool {
 	return e != "" && !strings.HasPrefix(string(e), pr.cfg.Cluster+".")
 }
 
-// verdictOnly drops the latency forecast of a probe, which across datacenters describes the WAN.
+// verdictOnly keeps only a probe's pass or fail evidence. It drops the latency forecast,
+// because across datacenters the latency reflects the WAN.
 func verdictOnly(all []forestall.Evidence, probe string) []forestall.Evidence {
 	return slices.DeleteFunc(all, func(e forestall.Evidence) bool { return e.Signal != "probe."+probe })
 }

@@ -14,7 +14,8 @@ import (
 )
 
 const (
-	// checkForecastsEvery is also the delay of the first report, which must include all resources.
+	// checkForecastsEvery is the interval at which forecasts are checked for changes. It also
+	// delays the first report, which must include all resources.
 	checkForecastsEvery  = 10 * time.Second
 	repeatForecastsEvery = 5 * time.Minute
 	// maxForecasts keeps a report below the servers' message size limit.
@@ -29,7 +30,8 @@ type forecastReport struct {
 	checked, composed time.Time
 }
 
-// update replaces the message if the forecasts have changed noticeably, or if it is old.
+// update rebuilds the forecast report for the leader if the forecasts have changed noticeably,
+// or if the report is old.
 func (r *forecastReport) update(p *evidence.Pipeline, sources *monitoring.Sources, now time.Time) {
 	if r.checked.IsZero() {
 		r.checked = now

@@ -71,7 +71,8 @@ func nodeRisk(risks []forestall.Evidence) (r forestall.NodeRisk) {
 	return r
 }
 
-// boundWatched drops series beyond maxWatchedBytes. Half of that is reserved for warnings.
+// boundWatched trims the list of watched series to maxWatchedBytes. Half of that size is
+// reserved for series that are reported as missing.
 func boundWatched(all []forestall.WatchedSeries) []forestall.WatchedSeries {
 	size := map[bool]int{}
 	return slices.DeleteFunc(all, func(w forestall.WatchedSeries) bool {

@@ -56,7 +56,8 @@ func (s *session) send(ctx context.Context) error {
 	var seq, acked uint64
 	lastAck := time.Now()
 	for {
-		// Extra reports wait for the leader to catch up, and are merged meanwhile.
+		// While too many reports are unacknowledged, send only periodic ones. Urgent updates
+		// accumulate in the outbox until the next report.
 		urgent := s.cfg.Outbox.Urgent()
 		if seq >= acked+maxUnacknowledged {
 			urgent = nil

@@ -30,7 +30,8 @@ const (
 	// ackTimeout is how long reports may stay unacknowledged before the agent looks for another
 	// leader. A frozen leader does not close its connections.
 	ackTimeout = 3 * time.Second
-	// maxUnacknowledged is the number of reports in flight at which only periodic ones are sent.
+	// maxUnacknowledged is the number of unacknowledged reports at which the agent stops sending
+	// urgent reports and sends only periodic ones.
 	maxUnacknowledged = 2
 )
 
@@ -233,8 +234,8 @@ func (u *Uplink) open(ctx context.Context, cancel context.CancelFunc, conn *grpc
 	defer timer.Stop()
 	stream, err := forestallpb.NewAgentLinkClient(conn).Connect(ctx)
 	if err == nil {
-		// This disables gRPC's transparent retry, which blocks Send while it waits for a new
-		// connection to the same server.
+		// Calling Context disables gRPC's transparent retry, which blocks Send while it waits for
+		// a new connection to the same server.
 		stream.Context()
 	}
 	return stream, err

@@ -33,7 +33,8 @@ type reloadResult struct {
 	at    time.Time
 }
 
-// covers reports whether another reload can wait.
+// covers reports whether the last reload is recent and was made for the same status and spec,
+// so that no new reload is needed yet.
 func (r *reloadResult) covers(check statusCheck, spec []byte) bool {
 	return r != nil && check == r.check && time.Since(r.at) < reloadEvery && bytes.Equal(spec, r.spec)
 }

@@ -6,8 +6,9 @@ import (
 	"time"
 )
 
-// A worker that is stopping may wait for a lock whose holder reads the set.
-func TestSetCanBeReadWhileWorkerStops(t *testing.T) {
+// Reading the set of workers must not block while a worker stops, because that worker may be
+// waiting for a lock that the reader holds.
+func TestListingWorkersDoesNotBlockWhileWorkerStops(t *testing.T) {
 	var s Set[int]
 	read := make(chan struct{})
 	s.Reconcile(t.Context(), map[string]int{"a": 1}, nil, func(ctx context.Context, _ int) {
