@@ -30,9 +30,10 @@ func setUpCgroup(cfg *agent.Config, log *slog.Logger) error {
 	return nil
 }
 
-// unitCgroup returns the cgroup v2 directory of the systemd service that this process belongs to.
-// The agent stays in it, so the kernel enables no controllers below it. That is necessary,
-// because systemd could otherwise not start the next agent beside the running workloads.
+// unitCgroup returns the cgroup v2 directory of the systemd service that this process belongs
+// to. The agent stays in that cgroup, which keeps the kernel from enabling controllers for
+// child cgroups. With controllers enabled, systemd could not start the next agent beside the
+// running workloads.
 func unitCgroup() (string, error) {
 	groups, err := os.ReadFile("/proc/self/cgroup")
 	if err != nil {

@@ -27,8 +27,9 @@ type driverEntry struct {
 	new func(agent.Config, *slog.Logger) drivers.Driver
 	// owns reports whether a resource directory has this driver's state file.
 	owns func(dir string) bool
-	// locate reads the directory ahead of a fence. killer is the substitute if that has not
-	// succeeded, and must not access a disk. Both are nil if the guardian kills nothing.
+	// locate reads the resource's directory before any fence, and returns a Killer for its
+	// processes. killer is the fallback if locate has not succeeded, and must not access a disk.
+	// Both are nil for a driver whose processes the guardian does not kill.
 	locate func(dir string, id forestall.ResourceID, cgroup string) (owned.Killer, error)
 	killer func(dir string, id forestall.ResourceID, cgroup string) owned.Killer
 	// stop kills the resource without the agent's help. It returns nil only after
@@ -81,8 +82,8 @@ var driverTable = []driverEntry{
 	{
 		new:  func(agent.Config, *slog.Logger) drivers.Driver { return external.New(allProbes()) },
 		owns: external.Owns,
-		// There is nothing that Forestall may stop. The driver is not Fenceable, so servers
-		// never use the end of its lease as proof.
+		// Forestall may not stop external resources. The driver is not Fenceable, so servers never
+		// treat an expired lease as proof that the resource has stopped.
 		stop: func(context.Context, string, forestall.ResourceID, string) error { return nil },
 	},
 	{

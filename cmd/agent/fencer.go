@@ -76,15 +76,17 @@ func (f *fencer) killer(id forestall.ResourceID) owned.Killer {
 	return defaultKiller(f.dir(id), id, f.cgroup)
 }
 
-// stop implements guardian.Config.Stop. The kill needs no disk. Only the driver's stop,
-// which does, can confirm the fence, because it also cancels pending starts.
+// stop implements guardian.Config.Stop. It kills the resource's processes, which needs no disk
+// access, and also calls the driver's stop function, which does. Only the driver can confirm
+// the fence, because it also cancels pending starts.
 func (f *fencer) stop(ctx context.Context, id forestall.ResourceID) error {
 	kill, returned := f.killer(id), make(chan struct{})
 	var killing sync.WaitGroup
 	defer killing.Wait() // a late kill could hit the resource's next instance
 	defer close(returned)
 	killing.Go(func() {
-		// The guardian cannot retry while the driver is blocked, so this outlasts ctx.
+		// Keep retrying the kill even after ctx ends, because the guardian cannot retry while the
+		// driver is blocked.
 		for {
 			attempt, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
 			err := kill(attempt)

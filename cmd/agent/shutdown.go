@@ -63,7 +63,8 @@ func shutDown(ctx context.Context, args []string, stdout io.Writer) error {
 	ctx, cancel := context.WithTimeout(ctx, *timeout+shutdownSlack)
 	defer cancel()
 	if *ifStopping {
-		// The exit status is 1 for every state but "running".
+		// Use the output of systemctl and not its exit status, which is 1 for every state except
+		// "running".
 		switch out, err := exec.CommandContext(ctx, "systemctl", "is-system-running").Output(); {
 		case len(out) == 0:
 			return fmt.Errorf("systemctl is-system-running reported no state: %w", err)

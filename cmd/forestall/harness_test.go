@@ -166,7 +166,8 @@ func shop(t *testing.T) *fakeapi.Server {
 	return s
 }
 
-// shopFor is shop, with a failed active instance if args is a failover.
+// shopFor returns the shop test cluster. If args is a failover command, the active instance is
+// marked as failed.
 func shopFor(t *testing.T, args []string) *fakeapi.Server {
 	s := shop(t)
 	if args[1] == "failover" {
@@ -175,8 +176,8 @@ func shopFor(t *testing.T, args []string) *fakeapi.Server {
 	return s
 }
 
-// troubledShop is shop with holds, a route fault, a stale score, and a failed and a running
-// operation.
+// troubledShop returns the shop test cluster with pauses, maintenance, a kill switch, a route
+// fault, a stale score, and a failed and a running operation.
 func troubledShop(t *testing.T) *fakeapi.Server {
 	s := shop(t)
 	s.Put(forestall.Environment{ID: "north"})

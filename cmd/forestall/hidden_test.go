@@ -23,7 +23,7 @@ func allCommands(c *cobra.Command) []*cobra.Command {
 	return all
 }
 
-func TestOlderFormsBehaveLikeDocumentedForms(t *testing.T) {
+func TestLegacyCommandsBehaveLikeTheirReplacements(t *testing.T) {
 	for _, c := range []struct {
 		older, documented, args string
 		code                    int
@@ -52,7 +52,7 @@ func TestOlderFormsBehaveLikeDocumentedForms(t *testing.T) {
 	}
 }
 
-func TestAutomationStatusIncludesOlderLists(t *testing.T) {
+func TestAutomationStatusIncludesOutputOfLegacyListCommands(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := troubledShop(t)
 		entries := func(args ...string) map[string]int {
@@ -95,7 +95,7 @@ func TestFederationStatusIncludesDatacenterList(t *testing.T) {
 	}
 }
 
-func TestDocumentedFormsHaveFlagsOfOlderForms(t *testing.T) {
+func TestReplacementCommandsKeepLegacyFlags(t *testing.T) {
 	root := rootCommand(&cli.Env{})
 	for _, older := range allCommands(root) {
 		path := cli.DocumentedPath(older)
@@ -114,7 +114,7 @@ func TestDocumentedFormsHaveFlagsOfOlderForms(t *testing.T) {
 	}
 }
 
-func TestHelpNamesOnlyDocumentedForms(t *testing.T) {
+func TestHelpOmitsLegacyCommands(t *testing.T) {
 	all := allCommands(rootCommand(&cli.Env{}))
 	for _, c := range all {
 		if c.Hidden || c.IsAdditionalHelpTopicCommand() {

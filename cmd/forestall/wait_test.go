@@ -39,7 +39,7 @@ func TestNoCommandWaitsForever(t *testing.T) {
 	}
 }
 
-func TestOnlyRealProgressExtendsAWait(t *testing.T) {
+func TestOnlyProgressExtendsCommandWaitDeadline(t *testing.T) {
 	for status, want := range map[string]time.Duration{
 		"copied %d %%":                  19*time.Minute + cli.ProgressWait,
 		"last report %dm3.5s ago":       cli.ProgressWait,

@@ -38,7 +38,8 @@ func perform(ctx context.Context, r provider.Request) (provider.Response, error)
 		return provider.Response{}, err
 	}
 	client := ec2.NewFromConfig(cfg, func(o *ec2.Options) {
-		// The leader retries. A retry here could hide an attempt whose result is unknown.
+		// Disable the AWS SDK's retries, which could hide an API call whose result is unknown. The
+		// leader retries instead.
 		o.Retryer = aws.NopRetryer{}
 		if r.EC2.Endpoint != "" {
 			o.BaseEndpoint = &r.EC2.Endpoint

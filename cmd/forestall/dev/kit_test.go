@@ -109,7 +109,7 @@ func TestTableReportsStallsSeparatelyFromFailures(t *testing.T) {
 	}
 }
 
-func TestKindsListsEachFaultSeparately(t *testing.T) {
+func TestKitListsOneScenarioPerFault(t *testing.T) {
 	k := kit(t, "shop")
 	seen := map[string]bool{}
 	for _, sc := range k.Kinds() {

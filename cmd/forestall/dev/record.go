@@ -24,8 +24,9 @@ import (
 	"github.com/forestall/forestall/internal/host/local"
 )
 
-// stretch makes each recorded second a minute in the data set. Faults that take hours in
-// production run for minutes here, and the backtest looks half an hour ahead.
+// stretch scales time, so that each recorded second becomes a minute in the data set. Faults
+// that take hours in production take minutes in a dev scenario, and the backtest looks half an
+// hour ahead.
 const stretch = 60
 
 // recordedBaseline is the longer healthy period before a recorded fault, from which the
@@ -40,8 +41,8 @@ type recording struct {
 	roles  map[string]string
 }
 
-// shouldRecord reports whether to record l: either a control group that will fail because
-// prediction is off, or a group with a harmless fault.
+// shouldRecord reports whether to record the metrics of group l. It selects control groups,
+// which will fail because prediction is off, and groups with a harmless fault.
 func (r *runner) shouldRecord(sc Scenario, l *Life) bool {
 	return r.record != "" && !sc.KillLeader && (sc.Expect == movedEarly && l.Prediction == "off" || sc.Expect == unmoved)
 }

@@ -24,7 +24,7 @@ import (
 	"github.com/forestall/forestall/internal/host/local"
 )
 
-// Durations of a scenario, which takes about a minute.
+// Durations and timeouts of a scenario's stages. A scenario takes about a minute.
 const (
 	baseline       = 5 * time.Second  // load before the fault
 	shortest       = 25 * time.Second // minimum time from fault to failure

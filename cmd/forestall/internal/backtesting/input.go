@@ -30,7 +30,8 @@ type backtestInput struct {
 	skipped           []error // files that could not be read
 }
 
-// extend adds the input flags to c. It runs c with data pointing to the imported set.
+// extend adds the input flags to command c. It wraps c to import the input first, and to set
+// *data to the imported data set.
 func (in *backtestInput) extend(env *cli.Env, c *cobra.Command, data, out *string) {
 	f := c.Flags()
 	in.flags(env, f)
@@ -178,8 +179,8 @@ func (in *backtestInput) skip(err error) error {
 	return nil
 }
 
-// each is like set.Each, but applies the format flags, prints warnings and skips
-// unreadable files.
+// each calls fn for each series in the data set. It applies the CSV format flags, prints
+// warnings and skips unreadable files.
 func (in *backtestInput) each(set backtest.Set, fn func(backtest.Series) error) error {
 	set.Format = in.format
 	return in.skip(set.Each(func(s backtest.Series) error {

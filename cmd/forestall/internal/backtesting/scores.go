@@ -30,7 +30,8 @@ func scorer(name string) (*consolidate.Scorer, error) {
 	return shipped, nil
 }
 
-// scoreSource passes the scores of each series to add, with the number of values behind them.
+// scoreSource calls add for each series, with its scores and the number of values that were
+// scored.
 type scoreSource func(add func(scores backtest.Scores, values int, took time.Duration) error) error
 
 // openScores prepares to score a data set, or the agents' recordings at path.

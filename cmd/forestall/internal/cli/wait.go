@@ -25,7 +25,8 @@ type Progress struct {
 	Timed   bool   // the server ends this phase after a configured time, such as a soak
 }
 
-// counters matches the parts of a status that change even if nothing advances.
+// counters matches durations, epochs and port numbers in a status message. They change even
+// when there is no progress.
 var counters = regexp.MustCompile(`\b(\d[\d.]*(h|ms|µs|m|s))+\b|epoch \d+|:\d+\b`)
 
 // Poll calls check until nothing is missing, and prints progress to stderr once quiet has passed.

@@ -52,7 +52,8 @@ func DoctorCommand(env *cli.Env) *cobra.Command {
 	return cmd
 }
 
-// checkCluster adds the checks of the CLI's own setup to local, and returns the leader's.
+// checkCluster checks the CLI's certificates, connectivity and clock, and adds the results to
+// local. It returns the results of the leader's checks.
 func checkCluster(ctx context.Context, env *cli.Env, login client.Context, local *diagnose.Report) (checks []*forestallpb.CheckResult) {
 	if login.Cert != "" && login.CACert != "" {
 		local.CertificateFile(login.Cert, diagnose.RenewUser)

@@ -95,7 +95,8 @@ func groupCounts(r *forestallpb.GetStatusResponse) string {
 	return format.Number(r.GetGroups()) + format.If(len(r.GetGroupStates()) > 0, ": ") + stateCounts(r.GetGroupStates())
 }
 
-// stateCounts formats group counts in reverse order, each with the groups that it names.
+// stateCounts formats the number of groups in each state, in reverse order, with any group
+// names that the server listed.
 func stateCounts(all []*forestallpb.GroupsInState) string {
 	var parts []string
 	for _, in := range slices.Backward(all) {

@@ -61,7 +61,8 @@ func Register(env *cli.Env, c *cobra.Command) {
 	}
 	c.LocalFlags().VisitAll(func(f *pflag.Flag) {
 		if kind := cli.FlagKind(f); kind != "" {
-			// An error means that a flag is registered twice, which panics at its definition.
+			// The only possible error is a duplicate flag, which would already have panicked when it
+			// was defined.
 			_ = c.RegisterFlagCompletionFunc(f.Name, func(c *cobra.Command, _ []string, _ string) ([]cobra.Completion, cobra.ShellCompDirective) {
 				return complete(c.Context(), env, kind)
 			})

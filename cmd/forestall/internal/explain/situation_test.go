@@ -13,7 +13,8 @@ func TestHeadlineShowsMostUrgentFact(t *testing.T) {
 		Resources: []*forestallpb.Resource{{Id: "db-1", Role: "writer"}}, Route: &forestallpb.Route{Endpoints: []*forestallpb.Endpoint{{}}},
 	}
 	d, running := &forestallpb.Decision{Class: "steady", Reason: "score 1"}, &forestallpb.GetOperationResponse{}
-	// Each change is more urgent than all those before it.
+	// Each case adds a more urgent problem than the previous cases, so it must take over the
+	// headline.
 	for _, c := range []struct {
 		change func()
 		want   string

@@ -31,7 +31,8 @@ func Command(env *cli.Env) *cobra.Command {
 		statusCommand(env), tokenCommand(env), joinCommand(env), grantCommand(env), leaveCommand(env), recoverCommand(env))
 }
 
-// callAndShow makes one call to the Federation service, and prints its response or the text.
+// callAndShow makes one call to the Federation service. It prints the response or the text
+// that call returns, depending on the output format.
 func callAndShow(env *cli.Env, cmd *cobra.Command, call func(context.Context, forestallpb.FederationClient) (proto.Message, string, error)) error {
 	return env.Call(cmd.Context(), func(ctx context.Context, c *client.Client) error {
 		r, text, err := call(ctx, c.Federation())

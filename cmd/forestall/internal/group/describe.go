@@ -147,7 +147,8 @@ func syncStatus(g *forestallpb.Group) string {
 func watchedSeries(ctx context.Context, env *cli.Env, c *client.Client, g *forestallpb.Group) []*forestallpb.WatchedSeries {
 	for _, r := range g.GetResources() {
 		if (forestall.Resource{Role: forestall.Role(r.GetRole())}).IsActive() {
-			// The resource may have been removed since. The group is still worth showing.
+			// Ignore errors: the resource may have been removed since the group was read, and the
+			// group should still be shown.
 			if found, err := c.GetResource(ctx, &forestallpb.GetResourceRequest{Id: r.GetId(), Consistency: env.Consistency}); err == nil {
 				return found.GetWatched()
 			}

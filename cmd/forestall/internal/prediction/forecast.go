@@ -20,7 +20,8 @@ import (
 )
 
 const (
-	// steadyRows is how many series are listed in all, if fewer are running out or nearly full.
+	// steadyRows is the number of rows up to which the forecast table is filled with steady
+	// series, after those that are running out or nearly full.
 	steadyRows   = 10
 	forecastPage = 1000
 	sparkWidth   = 24

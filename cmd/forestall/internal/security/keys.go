@@ -96,8 +96,8 @@ func rotateCommand(env *cli.Env) *cobra.Command {
 	return cmd
 }
 
-// followRotation reports progress until the rotation ends or, with a grace period,
-// until it waits for nothing else.
+// followRotation prints progress until the key rotation ends. If grace is set, it returns as
+// soon as only the grace period remains.
 func followRotation(ctx context.Context, env *cli.Env, grace bool) error {
 	deadline := time.After(cmp.Or(env.WaitLimit, 5*time.Minute))
 	for shown := ""; ; {
