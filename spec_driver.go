@@ -36,7 +36,7 @@ type driverEntry struct {
 	// probeType is a probe type that takes its credentials from the section, and is
 	// therefore invalid without it.
 	probeType string
-	// probeFields and keywordFields are described in DriverSection.
+	// probeFields and keywordFields supply the fields of the same names in DriverSection.
 	probeFields, keywordFields []string
 	// defaults fills in the defaults of the section.
 	defaults func(GroupSpec) GroupSpec
@@ -45,8 +45,8 @@ type driverEntry struct {
 	configure func(GroupSpec, Capabilities) Capabilities
 	// members returns the resources that the section lists. FixedMembers requires it.
 	members func(GroupSpec) []ListedMember
-	// crossSite implements AcrossDatacenters. Without it, only services that hold no data
-	// can span datacenters.
+	// crossSite adapts a spec for a group that spans datacenters (see AcrossDatacenters). If it
+	// is nil, only services that hold no data can span datacenters.
 	crossSite func(GroupSpec) (GroupSpec, error)
 	// wrongDriverRemedy replaces the default remedy for a section in a group that uses
 	// another driver.

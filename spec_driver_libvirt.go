@@ -323,7 +323,8 @@ func (s GroupSpec) NewVM(r Resource, members []Resource) VMTask {
 			t.IP = ip
 		}
 	}
-	// A rule places its standbys at home while the group is active in its environment.
+	// While the group is active in a standby rule's environment, that rule places its standbys
+	// in the group's home environment.
 	best := 0
 	for _, rule := range s.Standbys {
 		match := 0

@@ -86,8 +86,9 @@ func (s GroupSpec) withListedInstances(members []ListedMember) GroupSpec {
 	return s
 }
 
-// listedCapabilities assumes that a single-writer database replicates asynchronously,
-// because Forestall cannot see its replication.
+// listedCapabilities returns the capabilities of a group whose spec lists its members. It
+// assumes that a single-writer database replicates asynchronously, because Forestall cannot
+// see its replication.
 func (s GroupSpec) listedCapabilities(c Capabilities) Capabilities {
 	c.HoldsData = s.Kind == Database && s.WriterPolicy != Multi
 	return c

@@ -58,7 +58,7 @@ func validateRedisRules(f *fieldChecker, field string, rules []string) {
 	if len(rules) == 0 {
 		f.missing(field, "give the user's ACL rules, such as ~cache:* +@read +@write")
 	}
-	// Selectors are excluded because they could grant a reserved command.
+	// The pattern rejects Redis ACL selectors, because they could grant a reserved command.
 	form := regexp.MustCompile(`^((~|%[rw]{1,2}~|&)[!-~]+|[+-]@?[a-z0-9_.|-]+|(all|reset)(keys|channels)|(all|no)commands)$`)
 	for i, rule := range rules {
 		reserved := func(c string) bool { return rule == "+"+c || strings.HasPrefix(rule, "+"+c+"|") }

@@ -143,8 +143,8 @@ func TestDefaultProbeDetectsHungDatabase(t *testing.T) {
 	}
 }
 
-// needsScan reports whether a field can refer to something on a node in a way that a names
-// tag does not declare.
+// needsScan reports whether a spec field holds free-form text or an address and has no "names"
+// struct tag. Allow lists need driver-specific code to check such a field.
 func needsScan(f reflect.StructField) bool {
 	freeForm := f.Type == reflect.TypeFor[map[string]string]() || f.Type == reflect.TypeFor[[]string]() || f.Tag.Get("redact") != ""
 	key := yamlKey(f)

@@ -19,7 +19,7 @@ const SchemaEnvironment = "forestall.environment/v1"
 // WriterPolicy determines how many resources of a group may write at a time.
 type WriterPolicy string
 
-// The writer policies.
+// Writer policies, which define how many instances of a group may write.
 const (
 	Single WriterPolicy = "single" // one fenced writer (safety rules 1 to 3)
 	Multi  WriterPolicy = "multi"  // all active instances may write; the workload resolves conflicts

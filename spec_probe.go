@@ -228,8 +228,8 @@ type defaultProbe struct {
 	ProbeSpec
 	// always is true if no declared probe replaces this one.
 	always bool
-	// database is true if the resource must also be probed from its own node, and if TCP
-	// and ICMP probes do not replace this one.
+	// database is true for a database's probe. The resource must then also be probed from its
+	// own node, and declared TCP and ICMP probes do not replace the default probe.
 	database bool
 }
 

@@ -5,7 +5,7 @@ import "time"
 // CauseClass is the origin of a risk. It determines whether a move would help.
 type CauseClass string
 
-// The cause classes.
+// Cause classes, which identify where the problem behind a piece of evidence originates.
 const (
 	CauseHost     CauseClass = "host"     // the host; a move helps
 	CauseWorkload CauseClass = "workload" // the workload or its load; a move does not help

@@ -52,7 +52,7 @@ type ControlLoss struct {
 // Disposition determines what happens to the resources of a deleted group.
 type Disposition string
 
-// The dispositions.
+// Dispositions, which define what happens to a group's resources when the group is deleted.
 const (
 	Refuse  Disposition = "refuse"  // reject the deletion if the group has resources
 	Stop    Disposition = "stop"    // drain, fence and remove each resource, then delete the group

@@ -5,7 +5,7 @@ import "time"
 // Mode is a way in which an operator can suspend automation.
 type Mode string
 
-// Modes of a Hold. See docs/failover.md for their effects.
+// Modes that suspend automation. See docs/failover.md for their effects.
 const (
 	Pause       Mode = "pause"       // blocks new automatic operations and suspends reversible ones
 	Maintenance Mode = "maintenance" // like Pause, and failures are not recorded
@@ -15,7 +15,7 @@ const (
 // ScopeKind is the type of object to which a hold or budget applies.
 type ScopeKind string
 
-// Scopes, from widest to narrowest.
+// Scopes of a pause, maintenance or kill switch, from widest to narrowest.
 const (
 	ScopeFleet       ScopeKind = "fleet"
 	ScopeEnvironment ScopeKind = "environment" // a failure domain

@@ -107,7 +107,7 @@ type Operation struct {
 // Judgement is the result of canary analysis.
 type Judgement string
 
-// The judgements, worst first. Missing data is inconclusive.
+// Results of a canary analysis, worst first. Missing data is inconclusive.
 const (
 	Fail         Judgement = "fail"
 	Inconclusive Judgement = "inconclusive"

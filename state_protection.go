@@ -3,7 +3,7 @@ package forestall
 // ProtectionState describes what would happen if a group lost its active host now.
 type ProtectionState string
 
-// The protection states.
+// Protection states, which describe what would happen if a group's active instance failed.
 const (
 	Protected         ProtectionState = "protected"   // the group would recover automatically
 	ProtectedManually ProtectionState = "manual"      // a standby is ready, but an operator must start or approve the failover

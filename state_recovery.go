@@ -26,7 +26,7 @@ type InventoryItem struct {
 // reported its inventory.
 type NodeRecovery string
 
-// Statuses of a node that has not reported.
+// Statuses of a node that has not yet reported its inventory during cluster recovery.
 const (
 	NodeAwaited  NodeRecovery = "awaited" // recovery is waiting for the node
 	NodeExcluded NodeRecovery = "waived"  // an operator excluded the node from recovery

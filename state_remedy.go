@@ -35,7 +35,8 @@ func BlamesHost(series string) bool {
 // RemedyKind is a way to remove a risk.
 type RemedyKind string
 
-// The kinds of remedy. A switchover is a move if the risk lies in the host or its storage.
+// Kinds of remedy. A switchover counts as RemedyMove if the predicted failure is in the host
+// or its storage.
 const (
 	RemedyCommand    RemedyKind = "command"
 	RemedyNewProcess RemedyKind = "new-process"

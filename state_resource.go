@@ -19,7 +19,7 @@ const (
 // Role is what a resource may do.
 type Role string
 
-// Roles. An active resource is RoleWriter in a single-writer group and RoleServing
+// Resource roles. An active resource is RoleWriter in a single-writer group and RoleServing
 // otherwise.
 const (
 	RoleNone    Role = "none"
@@ -43,7 +43,7 @@ const (
 // Phase is the lifecycle stage of a resource.
 type Phase string
 
-// The phases.
+// Lifecycle phases of a resource.
 const (
 	Steady       Phase = "steady"
 	Provisioning Phase = "provisioning"
@@ -60,7 +60,7 @@ const (
 // Tier is the readiness level at which a standby is kept.
 type Tier string
 
-// Tiers, from cheapest to fastest to activate.
+// Standby tiers, from the cheapest to the fastest to activate.
 const (
 	Cold Tier = "cold" // capacity reserved
 	Warm Tier = "warm" // stopped or frozen, with a copy of the data

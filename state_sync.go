@@ -60,8 +60,8 @@ func (s SyncSet) Either(o SyncSet) SyncSet {
 	return best
 }
 
-// guaranteedAmong returns the minimum number of resources in among that have any commit
-// acknowledged under s.
+// guaranteedAmong returns how many of the given resources are guaranteed to have each commit
+// that was acknowledged under the synchronous standby set s.
 func (s SyncSet) guaranteedAmong(among []ResourceID) int {
 	n := s.K
 	for _, m := range s.Members {
