@@ -17,7 +17,8 @@ import (
 
 const (
 	ec2Program = "forestall-provider-ec2"
-	// stopGrace lets an interrupted program record what it has created.
+	// stopGrace is how long an interrupted provider program has to record the hosts that it has
+	// created.
 	stopGrace = 3 * time.Second
 )
 

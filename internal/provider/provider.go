@@ -15,7 +15,7 @@ import (
 // call at a time for each host.
 type Func func(context.Context, *forestall.HostProvider, Request) (Response, error)
 
-// Actions. All but Create may be repeated.
+// The actions that a host provider supports. All except Create are safe to repeat.
 const (
 	Create  = "create"
 	List    = "list"

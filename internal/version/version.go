@@ -19,8 +19,8 @@ func String() string {
 	return describe(version, commit, info)
 }
 
-// describe prefers what the linker stamped over what the toolchain recorded in
-// info, which may be nil.
+// describe formats the version and commit. It prefers the values set by the linker to the
+// build information in info, which may be nil.
 func describe(version, commit string, info *debug.BuildInfo) string {
 	if info != nil {
 		if version == "" {

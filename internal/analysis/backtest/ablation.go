@@ -50,13 +50,14 @@ func Ablate(dirs []string, say func(string)) (all []Share, err error) {
 	return all, nil
 }
 
-// part is a set of features that are omitted together.
+// part is a set of model features that the ablation omits together.
 type part struct {
 	name  string
 	reads []string
 }
 
-// partsOf groups a model's feature names, which have the form SIGNAL/PACE or METRIC TRACE.
+// partsOf groups a model's features for the ablation, by signal and by smoothing factor.
+// Feature names have the form SIGNAL/PACE or METRIC TRACE.
 func partsOf(names []string) (parts []part) {
 	add := func(name, reads string) {
 		i := slices.IndexFunc(parts, func(p part) bool { return p.name == name })
@@ -213,12 +214,12 @@ func outcome(yes bool) float64 {
 	return 0
 }
 
-// contribution is one series' part of a metric that is computed as the sum of values divided
-// by the sum of sizes.
+// contribution is what one series adds to an evaluation metric, which is the sum of all
+// series' values divided by the sum of their sizes.
 type contribution struct{ whole, rest, size float64 }
 
-// share compares the complete model with the reduced one, and bootstraps over series for the
-// confidence interval.
+// share compares the complete model with one that lacks some features. It computes the
+// confidence interval by bootstrapping over series.
 func share(set, name, measure string, of []contribution) Share {
 	const draws = 2000
 	s := Share{Set: set, Part: name, Measure: measure}

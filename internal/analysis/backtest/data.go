@@ -218,7 +218,8 @@ func readTable(path string, f Format) (t timetable.Table, err error) {
 	return t, nil
 }
 
-// readFile returns the listed series of a file. It may also hold those of other sets.
+// readFile returns the listed series from a file, which may also contain series of other data
+// sets.
 func (s Set) readFile(path string, infos []SeriesInfo) ([]Series, error) {
 	t, err := readTable(path, s.Format)
 	if err != nil {

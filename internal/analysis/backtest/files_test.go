@@ -41,7 +41,7 @@ func TestUnreadableFileDoesNotStopOtherSeries(t *testing.T) {
 	}
 }
 
-func TestImportFromARestrictedServer(t *testing.T) {
+func TestImportHandlesPrometheusAuthAndQueryLimits(t *testing.T) {
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		start, _ := strconv.Atoi(r.FormValue("start"))
 		switch _, password, _ := r.BasicAuth(); {

@@ -13,7 +13,8 @@ import (
 	"github.com/forestall/forestall/scoring/hazard"
 )
 
-// lifetime is the series of one resource that wears out.
+// lifetime is the time series of one resource that degrades until it fails or the observation
+// ends.
 type lifetime struct {
 	Series
 	fold    int
@@ -34,8 +35,8 @@ func (l lifetime) outcome(i int, horizon int64) (fails, known bool) {
 	return false, l.T[i]+horizon <= l.T[len(l.T)-1]+l.Step
 }
 
-// trainWearExpert trains the expert for a data set whose series end in a failure or are
-// censored.
+// trainWearExpert trains the wear model for a data set in which each series ends in a failure
+// or is right-censored.
 func trainWearExpert(set Set, truth Truth) (consolidate.Expert, error) {
 	p, names, lives, err := loadLifetimes(set, truth)
 	if err != nil {
@@ -45,8 +46,8 @@ func trainWearExpert(set Set, truth Truth) (consolidate.Expert, error) {
 	return p, err
 }
 
-// loadLifetimes reads a data set. It returns an untrained expert, the names of its features
-// and the series.
+// loadLifetimes reads a run-to-failure data set. It returns an untrained model, the names of
+// its features and the series.
 func loadLifetimes(set Set, truth Truth) (consolidate.Expert, []string, []lifetime, error) {
 	p := consolidate.Expert{Horizon: set.Horizon, Watch: consolidate.History, Trained: make([][]uint32, folds)}
 	var lives []lifetime
@@ -96,7 +97,8 @@ func loadLifetimes(set Set, truth Truth) (consolidate.Expert, []string, []lifeti
 	return p, scale.Features(), lives, nil
 }
 
-// fitLifetimes trains p's per-fold models on the named features.
+// fitLifetimes trains one model per cross-validation fold on the named features, and stores
+// them in p.
 func fitLifetimes(p *consolidate.Expert, names []string, lives []lifetime, longest float64) error {
 	whole := p.Ceiling > 0
 	t, err := buildTrainingRows(p.Scale, names, lives, p.Horizon, longest)
@@ -197,8 +199,8 @@ func (s *trainingRows) without(out int, y []float32) hazard.Table {
 	return t
 }
 
-// calibrateLifetimes fits p's calibration and its intervals for the remaining lifetime to
-// out-of-fold predictions.
+// calibrateLifetimes uses out-of-fold predictions to fit the probability calibration of model
+// p, and its prediction intervals for the remaining lifetime.
 func calibrateLifetimes(p *consolidate.Expert, lives []lifetime) error {
 	type pair struct{ said, was float64 }
 	var pairs []calibrate.Pair
@@ -228,7 +230,8 @@ func calibrateLifetimes(p *consolidate.Expert, lives []lifetime) error {
 	if p.Left == nil {
 		return nil
 	}
-	// Conformal intervals (Lei et al. 2018) within groups of similar predictions.
+	// Compute conformal prediction intervals (Lei et al. 2018) separately for each group of
+	// similar predictions.
 	const groups = 20
 	slices.SortFunc(left, func(a, b pair) int { return cmp.Compare(a.said, b.said) })
 	for part := range slices.Chunk(left, len(left)/groups+1) {

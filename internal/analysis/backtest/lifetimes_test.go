@@ -133,8 +133,9 @@ func TestTrainRejectsMismatchedMetrics(t *testing.T) {
 	}
 }
 
-// The mean of several forests is less extreme than each of them. Thresholds and calibration
-// fitted to single forests would therefore not hold if new series used the mean.
+// Each cross-validation fold has its own forest, and thresholds and calibration are fitted to
+// single forests. An average of forests gives less extreme predictions, so a new series must
+// be scored by one forest.
 func TestNewSeriesAreScoredBySingleFold(t *testing.T) {
 	p, _ := scored(t, pumps(t, 20, 40))
 	l := &consolidate.Learned{Experts: []consolidate.Expert{*p}}

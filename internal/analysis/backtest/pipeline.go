@@ -80,8 +80,8 @@ func (p *Pipeline) Score(set Set, s Series) (Scores, error) {
 	fold := model.Fold(s.fingerprint())
 	by := fold
 	if fold < 0 && model.Watch == consolidate.History {
-		// The mean of several forests is less extreme than each, and the calibration was
-		// fitted to single ones.
+		// Score a new series with one fold's forest. The calibration was fitted to single forests,
+		// and their average would give less extreme predictions.
 		by = int(s.fingerprint() % uint32(len(model.Parts)))
 	}
 	in := consolidate.Input{Kind: forestall.Kind(s.Type), Workload: p.Workload, Horizon: time.Duration(set.Horizon) * time.Second, Scorer: p.Scorer, Anomaly: model.Shadow(by)}
@@ -120,7 +120,8 @@ func (p *Pipeline) Score(set Set, s Series) (Scores, error) {
 	return out, nil
 }
 
-// newDetectors returns a function that turns a row into the agent's evidence.
+// newDetectors returns a function that converts one row of metric values to the evidence that
+// an agent would report.
 func newDetectors(pipeline *evidence.Pipeline, l Label, metrics []string, horizon time.Duration) func(time.Time, []float64) []forestall.Evidence {
 	batch := collect.Batch{Resource: home}
 	var columns []int

@@ -8,7 +8,7 @@ import (
 	"github.com/forestall/forestall/scoring/consolidate"
 )
 
-func TestAnomalyAloneStartsAStandbyButNoMove(t *testing.T) {
+func TestAnomalyAloneProvisionsStandbyWithoutSwitchover(t *testing.T) {
 	c := Case{Ready: time.Second, Spec: forestall.GroupSpec{ID: "g", Kind: forestall.Service, Driver: "process", Home: "east", Standbys: []forestall.StandbyRule{{Environment: "west"}}}}
 	for anomalyOnly, moves := range map[bool]int{true: 0, false: 1} {
 		var s Scores

@@ -101,7 +101,8 @@ func (c Case) At(activate int) Case {
 	return c
 }
 
-// span is the period of a move or of a predictive standby, in Unix seconds.
+// span is the start and end, in Unix seconds, of a switchover or of a standby that was
+// provisioned because of a prediction.
 type span struct {
 	from, until int64
 	made        forestall.ResourceID // the provisioned standby, or the destination of the move
@@ -232,7 +233,8 @@ func (r *replay) run(set Set, truth Truth, s Scores) Tally {
 	return r.tally
 }
 
-// read sets the active resource's recent scores as the leader would have them at now.
+// read sets the active resource's recent Failure Scores to those that the leader would have at
+// time now.
 func (r *replay) read(s Scores, i int, now int64) {
 	r.recent, r.cause = r.recent[:0], forestall.CauseHost
 	if s.Cause != nil {
@@ -311,8 +313,8 @@ func (r *replay) step(now *int64, next int64) bool {
 	return true
 }
 
-// band numbers the interval between thresholds that contains all recent scores. It returns 0
-// if they span a threshold.
+// band returns the number of the range between two policy thresholds that contains all recent
+// Failure Scores. It returns 0 if the scores lie on both sides of a threshold.
 func (r *replay) band() int {
 	if len(r.recent) < r.in.Spec.Policy.Suspicion.M { // more of the same scores can still change the plan
 		return 0
@@ -383,7 +385,8 @@ func (r *replay) move(d forestall.Decision, now int64) {
 	clear(r.recent) // the new active resource has no elevated scores
 }
 
-// resumeRecording makes the recording stand for the currently active resource again.
+// resumeRecording ends a simulated move, so that the recorded scores apply to the active
+// resource again.
 func (r *replay) resumeRecording(now int64) {
 	if r.away != 0 {
 		r.release(r.moves[len(r.moves)-1].made, now)
@@ -391,7 +394,7 @@ func (r *replay) resumeRecording(now int64) {
 	r.away = 0
 }
 
-// release ends the period of a predictive standby.
+// release records the end of a standby that was provisioned because of a prediction.
 func (r *replay) release(id forestall.ResourceID, now int64) {
 	for i := range r.predictiveStandbys {
 		if b := &r.predictiveStandbys[i]; b.made == id {
@@ -417,7 +420,8 @@ func (r *replay) pay(id forestall.ResourceID, now int64) {
 	r.tally.Cost += cost.Keep(hourly, time.Duration(now-since)*time.Second)
 }
 
-// veto counts a guard when it starts to block a move.
+// veto increments a guard's count each time that the guard starts to block a predictive
+// switchover.
 func (r *replay) veto(d forestall.Decision) {
 	name := ""
 	if g := d.Vetoed(); g != nil && d.Class == "risk-move" {
@@ -452,7 +456,8 @@ func (r *replay) evaluate(o Outcome, truth Truth, end int64) {
 		if slices.ContainsFunc(r.incidents, func(w [2]int64) bool { return w[0] <= max(x.until, x.from+r.horizon) && w[1] >= x.from }) {
 			return false
 		}
-		// For a censored series, the outcome of the last horizon is unknown.
+		// If the series ends without a failure (is censored), it is unknown whether predictions
+		// within one horizon of its end were correct.
 		return o.at(x.from, r.horizon, truth.Blackout) == rowHealthy && (truth.Kind != "failure" || o.Failure != 0 || x.from+r.horizon <= end)
 	}
 	for _, x := range r.moves {

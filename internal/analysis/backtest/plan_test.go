@@ -68,7 +68,8 @@ func TestReplayCountsPlannerDecisions(t *testing.T) {
 		// hour.
 		{"moved before", rows(map[int]float64{100: 0.5, 130: 0.9, 170: 0}), windows(160, 165), want{averted: 1, moves: 1, standbys: 1, lead: 30*time.Minute - 2*time.Second, cost: 50_000 + 2_000 + 300}},
 		{"false-positive move", rows(map[int]float64{100: 0.5, 130: 0.9, 170: 0}), windows(), want{moves: 1, needless: 1, standbys: 1, needlessStandbys: 1, cost: 2_000 + 300}},
-		// The score stays high for six hours, so each horizon ends in another move.
+		// The score stays high for six hours, so the planner moves the group again after each
+		// prediction horizon.
 		{"repeated false-positive moves", rows(map[int]float64{100: 0.9, 460: 0}), windows(), want{moves: 6, needless: 6, standbys: 6, needlessStandbys: 6, cost: 13_200}},
 		{"a long incident causes one move", rows(map[int]float64{100: 0.9, 460: 0}), windows(110, 460), want{averted: 1, moves: 1, standbys: 1, lead: 5*time.Minute - 2*time.Second, cost: 50_000 + 2_000 + 50}},
 		{"no standby in time", rows(map[int]float64{100: 0.9, 130: 0}), windows(103, 120), want{late: 1, moves: 1, standbys: 1, cost: 100_000 + 2_000 + 50}},
@@ -135,7 +136,7 @@ func TestMoveInCensoredHorizonIsNotFalsePositive(t *testing.T) {
 	}
 }
 
-func TestLowerThresholdsKeepTheirOrder(t *testing.T) {
+func TestChangingActivateThresholdKeepsOtherThresholdsBelowIt(t *testing.T) {
 	c := orders()
 	c.Spec.Standbys[0].When.Score = 70
 	for _, at := range []int{5, 10, 40, 90} {
@@ -150,7 +151,7 @@ func TestLowerThresholdsKeepTheirOrder(t *testing.T) {
 	}
 }
 
-func TestCheckRejectsCaseWithoutPossibleAction(t *testing.T) {
+func TestBacktestRejectsSpecThatCanNeverSwitchOver(t *testing.T) {
 	for want, change := range map[string]func(*Case){
 		"has no standbys":       func(c *Case) { c.Spec.Standbys = nil },
 		"policy.prediction off": func(c *Case) { c.Spec.Policy.Prediction = "off" },

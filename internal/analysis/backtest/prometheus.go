@@ -45,8 +45,9 @@ type Recording struct {
 // StandardMetrics selects common series of node_exporter and the client libraries.
 const StandardMetrics = `{__name__=~"node_(load1|memory_Mem(Available|Total)_bytes|filesystem_(avail|size)_bytes|filefd_(allocated|maximum)|pressure_.*_waiting_seconds_total|disk_io_time_seconds_total)|process_(cpu_seconds_total|resident_memory_bytes|(open|max)_fds)",fstype!~"tmpfs|overlay|squashfs"}`
 
-// standardLimits pairs metrics with their limits. If used is set, the metric is the
-// free amount, and is converted to a series of that name.
+// standardLimits maps well-known metrics to the metrics that hold their limits. If the field
+// used is set, the metric reports the free amount, and is converted to a usage series with
+// that name.
 var standardLimits = map[string]struct{ limit, used string }{
 	"process_open_fds":               {"process_max_fds", ""},
 	"node_filefd_allocated":          {"node_filefd_maximum", ""},

@@ -25,7 +25,8 @@ type drawn struct {
 	left   int
 }
 
-// curve is the highest score in each of 800 equal spans of a series.
+// curve holds the points to plot for a series: the highest score in each of 800 equal time
+// spans.
 type curve struct {
 	id       string
 	from, to int64

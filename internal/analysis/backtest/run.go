@@ -23,7 +23,7 @@ type watcher interface {
 	Observe(t int64, x []float64) []float32
 }
 
-// watch returns the watcher that produces p's input.
+// watch returns the watcher that computes the input signals of model p.
 func watch(p *consolidate.Expert, metrics []string) (watcher, error) {
 	if p.Watch == consolidate.Vector {
 		return detect.NewVector(len(metrics)), nil
@@ -67,7 +67,8 @@ type Scores struct {
 	Alerts   []Event
 	alerting map[string]alertState
 
-	// Consolidate follows the resource's health with these, once it has a long-term forecast.
+	// Consolidate uses these fields to track the resource's health once there is a long-term
+	// forecast.
 	policy   *forestall.Policy
 	degraded bool
 	elevated time.Time // when the score was last at policy.clear or above
@@ -76,8 +77,8 @@ type Scores struct {
 	Range []consolidate.Range // prediction intervals for Left
 }
 
-// expert returns l's expert for a series of set, and the watcher for its input. If there is no
-// expert, the error names the series' type.
+// expert returns the model in l that applies to series s, and the watcher that computes its
+// input. If no model applies, the error names the series' resource type.
 func expert(l *consolidate.Learned, set Set, s Series) (*consolidate.Expert, watcher, error) {
 	p := l.Find(s.Type, len(s.Metrics) == 1, set.Horizon)
 	if p == nil && slices.Contains([]forestall.Kind{forestall.VM, forestall.Service, forestall.Database, forestall.Network}, forestall.Kind(s.Type)) {

@@ -50,8 +50,8 @@ func readShadow(b []byte) (s *Shadow, err error) {
 	var trees *leaves.Ensemble
 	switch {
 	case bytes.HasPrefix(b, []byte("tree\n")):
-		// LightGBM 4.0 writes version v4, but the parts that the library reads are the same as in
-		// v3.
+		// LightGBM 4.0 writes model format v4. The parts that the leaves library reads are the
+		// same as in v3, so relabel the file.
 		b = bytes.Replace(b, []byte("\nversion=v4\n"), []byte("\nversion=v3\n"), 1)
 		trees, err = leaves.LGEnsembleFromReader(bufio.NewReader(bytes.NewReader(b)), true)
 	case bytes.HasPrefix(b, []byte("{")):
@@ -141,7 +141,8 @@ func (t Truth) outcome(s Series, i int, horizon int64) (fails, known bool) {
 	return is != rowHealthy, is != rowExcluded && i >= o.Probation
 }
 
-// signals calls visit with the signals of each row of s, and the expert that reads them.
+// signals calls visit with the signals of each row of s, and the model that takes them as
+// input.
 func signals(l *consolidate.Learned, set Set, s Series, visit func(i int, p *consolidate.Expert, x []float32) error) error {
 	p, w, err := expert(l, set, s)
 	if err != nil {

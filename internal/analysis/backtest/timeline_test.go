@@ -32,7 +32,7 @@ func scoreDisk(t *testing.T, group Case, kind string, rows int, value func(row i
 	return set, scores
 }
 
-func TestTimelineOfASlowFailureForEveryKind(t *testing.T) {
+func TestSlowFailureTimelineForEveryResourceKind(t *testing.T) {
 	const rows = 2 * 24 * 60
 	group := Case{Ready: 70 * time.Minute, Spec: forestall.GroupSpec{ID: "g", Kind: forestall.Service, Driver: "process", Home: "east", Standbys: []forestall.StandbyRule{{Environment: "west"}}}}
 	for _, kind := range []forestall.Kind{forestall.Service, forestall.Database, forestall.VM, forestall.Network} {
@@ -58,7 +58,7 @@ func TestFirstRowsOfAFlatSeriesDoNotScore(t *testing.T) {
 	}
 }
 
-func TestNoStandbyStartsThatWouldBeReadyTooLate(t *testing.T) {
+func TestStandbyIsNotProvisionedIfItCannotBeReadyBeforeFailure(t *testing.T) {
 	for ready, standbys := range map[time.Duration]int{time.Minute: 1, time.Hour: 0} {
 		c := Case{Ready: ready, Spec: forestall.GroupSpec{ID: "g", Kind: forestall.Service, Driver: "process", Home: "east", Standbys: []forestall.StandbyRule{{Environment: "west"}}}}
 		left := forestall.Duration(5 * time.Minute)

@@ -118,7 +118,8 @@ func (s Set) univariate() (lone bool, err error) {
 	return lone, err
 }
 
-// trainAnomalyExperts returns one expert for each of the sets that are trained together.
+// trainAnomalyExperts trains on several data sets together, and returns one anomaly model per
+// set.
 func trainAnomalyExperts(sets []labelled, say func(string)) ([]consolidate.Expert, error) {
 	lessons, err := loadTrainingSeries(sets, say)
 	if err != nil {
@@ -204,10 +205,10 @@ func fitLines(lessons []trainingSeries, without []string) (parts []consolidate.P
 	return parts, nil
 }
 
-// fitSignalMargins maps the values of one signal to margins by matching quantiles. It uses the
-// maxima of healthy windows of detect.Ahead rows: a value maps to the margin that is exceeded
-// in as many windows. Only the top 1 % is mapped, because the linear models are more accurate
-// below that.
+// fitSignalMargins maps the values of one signal to model margins (raw outputs) by matching
+// quantiles. It takes the maximum of both in each healthy window of detect.Ahead rows, and
+// maps a signal value to the margin that is exceeded in equally many windows. Only the top 1 %
+// is mapped, because the linear models are more accurate below that.
 func fitSignalMargins(lessons []trainingSeries, parts []consolidate.Part, signal int) *consolidate.Voice {
 	var highest []float32
 	var margins []float64

@@ -105,7 +105,7 @@ func total(series string, v float64, attributed bool) scenario {
 	}
 }
 
-func TestEveryInputCanCauseAMove(t *testing.T) {
+func TestEachFailureSignalCanTriggerSwitchover(t *testing.T) {
 	for _, c := range []struct {
 		signal string
 		within int // seconds
@@ -154,7 +154,7 @@ func TestEveryInputCanCauseAMove(t *testing.T) {
 	}
 }
 
-func TestFaultsCountEquallyInEveryModelWithoutWarmUp(t *testing.T) {
+func TestDiskErrorsGetSameScoreInEveryModelWithoutWarmUp(t *testing.T) {
 	for _, scorer := range []*consolidate.Scorer{nil, shipped(t)} {
 		if s := play(t, scorer, 0, 2, faultFor(1, collect.FaultDiskErrors))[0]; s.Percent != 30 || !strings.Contains(s.Why[0].Reason, "I/O errors on sda") {
 			t.Errorf("%s: %+v", scorer.Name(), s)
@@ -205,7 +205,7 @@ func TestHarmlessSymptomsStartNoStandby(t *testing.T) {
 	}
 }
 
-func TestSharedSymptomDoesNotHideAFault(t *testing.T) {
+func TestSymptomsInOtherGroupsDoNotMaskDiskErrors(t *testing.T) {
 	s := play(t, shipped(t), 300, 500, func(t int, s *second) {
 		if faultFor(600, collect.FaultDiskErrors)(t-490, s); t >= 0 {
 			s.logs, s.otherLogs, s.latency, s.requests = 300, 300, 3, 500
@@ -216,7 +216,7 @@ func TestSharedSymptomDoesNotHideAFault(t *testing.T) {
 	}
 }
 
-func TestRecordingKeepsFaults(t *testing.T) {
+func TestRecordingPreservesFaultSamples(t *testing.T) {
 	var file bytes.Buffer
 	want := []collect.Sample{{Series: collect.FaultDiskErrors, Value: 1, Role: collect.RoleFault, Detail: "sda"}, {Series: "host.disk.wait", Value: 2, Attributed: true}}
 	w, err := recording.NewWriter(&file, "n1")

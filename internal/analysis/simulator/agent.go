@@ -11,8 +11,8 @@ import (
 	"github.com/forestall/forestall/server/evidence"
 )
 
-// agent is the memory of one agent process. See task.go and lease.go for how it
-// runs the code of agent/act and agent/lease.
+// agent is the in-memory state of one simulated agent process. task.go and lease.go connect it
+// to the production code in agent/act and agent/lease.
 type agent struct {
 	session    *session
 	revision   uint64 // revision of the last assignment

@@ -111,7 +111,7 @@ func (n *node) managed() bool {
 	return n.alive(n.process) && n.alive(n.guard) && n.w.linked(string(n.id), toServers)
 }
 
-// usable reports whether d is running or can be started, and clients can reach it.
+// usable reports whether database d is running or can be started, and clients can reach it.
 func (d *database) usable() bool {
 	return d.node.managed() && d.group.clientsReach(d.node) && max(d.full, d.slow, d.stopped) <= d.node.w.now
 }
@@ -174,8 +174,8 @@ func (b *groupModel) checkCopy(id forestall.ResourceID) {
 	}
 }
 
-// onlyCrashedBefore reports whether the most recent fault was the crash of standby d, and op
-// started after it.
+// onlyCrashedBefore reports whether the most recent fault was the crash of standby d, and
+// operation op started after that crash.
 func (d *database) onlyCrashedBefore(op forestall.Operation) bool {
 	return d.crashed > 0 && d.crashed == d.group.w.injected && op.CreatedAt.After(startTime.Add(d.crashed))
 }

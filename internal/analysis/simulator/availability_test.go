@@ -78,8 +78,9 @@ func TestOrdinaryFailures(t *testing.T) {
 	}
 }
 
-// A group that needs more observers than there are hosts never fails over. It
-// recovers once the fault has ended, so only the availability check can notice.
+// A group whose policy requires more observers of a failure than there are hosts never fails
+// over. It recovers once the fault has ended, so only the availability check can detect the
+// problem.
 func TestAvailabilityCheckDetectsAMissingFailover(t *testing.T) {
 	s := pair(2, Fault{At: time.Minute, For: 10 * time.Minute, Kind: PowerCut, Node: onWriter})
 	s.Specs[0].Policy.OnFailure.Observers = 3

@@ -50,8 +50,8 @@ func (w *World) group(g forestall.GroupID) *groupModel {
 	return w.groups[i]
 }
 
-// point is a position in a group's log. Diverging timelines can have the same number, so each
-// branch has its own unique ID.
+// point is a position in a group's write-ahead log. Diverging timelines can have the same
+// timeline number, so each branch of the log has its own unique ID.
 type point struct {
 	branch int
 	at     uint64
@@ -205,8 +205,8 @@ func (b *groupModel) acknowledge(d *database) {
 	}
 }
 
-// lacksAcknowledged reports whether the newest acknowledged write was made on another branch
-// than write x, and is missing from d's log.
+// lacksAcknowledged reports whether database d is missing the newest acknowledged write, and
+// that write was made on a different timeline than write x.
 func (b *groupModel) lacksAcknowledged(d *database, x point) bool {
 	last := point{b.newest, b.acked[b.newest]}
 	return last.branch != x.branch && last.at > b.forks[last.branch].at && !b.has(d.point, last)
@@ -244,7 +244,8 @@ func (b *groupModel) promote(d *database, planned bool) {
 	b.checkSingleWriter()
 }
 
-// branches returns the branches that have acknowledged writes, oldest first.
+// branches returns the IDs of the log branches (timelines) that contain acknowledged writes,
+// oldest first.
 func (b *groupModel) branches() []int {
 	var all []int
 	for x := range b.acked {
@@ -254,7 +255,8 @@ func (b *groupModel) branches() []int {
 	return all
 }
 
-// shared returns the position up to which a branch is contained in a log that ends at end.
+// shared returns the last position that a log branch has in common with the log that ends at
+// end.
 func (b *groupModel) shared(end point, branch int) uint64 {
 	for end.branch != branch {
 		if end.branch == 0 {

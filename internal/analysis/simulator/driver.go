@@ -17,7 +17,7 @@ import (
 
 var errNoResponse = errors.New("the database does not respond")
 
-// drive is the driver method for the job's task.
+// drive runs the simulated driver method that the job's task calls for.
 func (j *job) drive(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
 	if d := j.db(); d != nil {
 		d.crashed = 0
@@ -81,8 +81,8 @@ func (j *job) result(err error) (drivers.Result, error) {
 	return res, nil
 }
 
-// start starts the server as a standby of its previous source, because a start never accepts
-// writes by itself.
+// start starts the database as a standby of its previous replication source. Starting a
+// database never makes it accept writes.
 func (j *job) start() {
 	if d := j.db(); d != nil && !d.runs && d.full <= j.n.w.now {
 		d.runs, d.writes, d.stopped = true, false, 0
@@ -173,8 +173,8 @@ func (j *job) bringUp(ctx context.Context, ref drivers.Ref) error {
 	if err := ref.MayWrite(ctx); err != nil || d.writes {
 		return err
 	}
-	// The server completes the promotion even if the agent dies, unless the driver
-	// withdraws the permit.
+	// PostgreSQL completes the promotion even if the agent dies, unless the driver withdraws its
+	// permission to write.
 	d.permit = true
 	w.after(w.between(30*time.Millisecond, 100*time.Millisecond), func() { d.promoted(j) })
 	if err := j.sleep(ctx, 110*time.Millisecond); err != nil {

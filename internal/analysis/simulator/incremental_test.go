@@ -29,9 +29,10 @@ func checkIndexes(t *testing.T, s fsm.State) {
 	}
 }
 
-// TestIncrementalPlanEqualsFullPlan stops simulated fleets at random moments during
-// faults. Planning only the groups that changed or are not quiet, from only their
-// observations, must give the same commands, decisions and assignments as planning all.
+// TestIncrementalPlanEqualsFullPlan stops simulated fleets at random moments during faults.
+// Incremental planning covers only the groups that changed or are not idle, and reads only
+// their observations. It must give the same commands, decisions and assignments as planning
+// all groups.
 func TestIncrementalPlanEqualsFullPlan(t *testing.T) {
 	var skipped, commands, operations int
 	for seed := range uint64(4) {

@@ -21,7 +21,8 @@ type held struct {
 	lost   func() // interrupts the task that acquired the lease; may be nil
 }
 
-// renewing reports whether the agent, or the lease holder that it left, is running.
+// renewing reports whether n can renew leases: its agent is running, or the lease holder
+// process that a stopped agent leaves behind.
 func (n *node) renewing() bool { return n.alive(n.process) || n.active() && n.grace > n.w.now }
 
 func (x *nodeGroup) forget() {
@@ -82,7 +83,8 @@ func (x *nodeGroup) request(s lease.State, holds bool, then func(lease.Answer, e
 	})
 }
 
-// keep is called once per lease.Interval, for as long as it returns true.
+// keep starts a lease renewal unless one is in progress. It is called once per lease.Interval,
+// for as long as it returns true.
 func (x *nodeGroup) keep() bool {
 	if x.lease != nil && !x.lease.trying {
 		x.renew(x.lease)
@@ -120,7 +122,8 @@ func (x *nodeGroup) renew(l *held) {
 	x.request(l.State, true, then)
 }
 
-// renewed performs the action that lease.State.Renewed returns.
+// renewed handles the response to a lease renewal by performing the action that
+// lease.State.Renewed returns.
 func (x *nodeGroup) renewed(l *held, a lease.Answer, err error, sent time.Time) {
 	s, do, release := l.Renewed(a, err, sent)
 	l.State = s
@@ -162,7 +165,8 @@ func (x *nodeGroup) releaseGrantsWhenStopped(r lease.Round) {
 	}
 }
 
-// extend requests the peer grants that lease.State.BeginExtension calls for.
+// extend tries to extend a lease without the servers, by requesting a grant from each peer
+// that lease.State.BeginExtension names.
 func (x *nodeGroup) extend(l *held) {
 	n, w := x.n, x.n.w
 	ticket, err := x.ticket()
@@ -199,7 +203,7 @@ func (x *nodeGroup) extend(l *held) {
 	finish()
 }
 
-// releaseGrants releases the peer grants of round r.
+// releaseGrants releases the lease grants that peers gave in extension round r.
 func (x *nodeGroup) releaseGrants(r lease.Round) {
 	for _, m := range r.Members {
 		x.askPeer(m.Node, func(g guardian.Group) (guardian.Group, error) { return g.ReleasePeerGrant(r.ID), nil }, func() {})

@@ -125,7 +125,7 @@ func (x *nodeGroup) put(g guardian.Group) {
 	x.watch()
 }
 
-// halt is the guardian's stop of writer r.
+// halt simulates the guardian killing writer r.
 func (x *nodeGroup) halt(r forestall.ResourceID) {
 	if x.n.alive(x.n.guard) && x.guarded.Stopping == r {
 		x.kill(r)

@@ -4,7 +4,8 @@ package simulator
 // invariant checks notice.
 type Rule string
 
-// The rules that can be broken.
+// The safety mechanisms that a test can disable, to show that the simulator detects the
+// resulting violation.
 const (
 	NoBackupGuardian    Rule = "no-mate"         // there is no backup guardian
 	NoEpochCheck        Rule = "epoch-forgotten" // agents accept tasks of outdated epochs

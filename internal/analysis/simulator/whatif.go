@@ -87,8 +87,9 @@ const (
 	longestFault = 10 * time.Minute
 )
 
-// faults returns an empty Answer for each fault of q. For a fault that Alone does not list, or
-// an unknown node, the error wraps forestall.ErrUnknown.
+// faults returns an empty Answer for each fault that q asks about. The error wraps
+// forestall.ErrUnknown if q names an unknown node, or a fault that the function Alone does not
+// list.
 func (q Question) faults() (out []Answer, err error) {
 	if len(q.Kinds) == 0 {
 		for _, m := range Alone() {
@@ -203,7 +204,8 @@ func (q Question) placed(seed uint64, writes time.Duration) (*World, error) {
 	return w, nil
 }
 
-// fault returns the fault of a, with an effect of about the given duration.
+// fault returns the fault to inject for answer a, timed so that its effect lasts about the
+// given duration.
 func (a Answer) fault(lasts time.Duration) Fault {
 	switch a.kind() {
 	case AgentKilled:

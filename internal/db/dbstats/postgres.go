@@ -72,7 +72,8 @@ type state struct {
 // the wraparound at 2^31 (access/transam/varsup.c).
 const xidStopAge = 1<<31 - 1 - 3_000_000
 
-// stateQuery reads shared memory and one small catalog. In order of state's fields.
+// stateQuery reads only shared memory and one small catalog. Its columns are in the order of
+// the fields of type state.
 const stateQuery = `SELECT pg_is_in_recovery(), pg_has_role(current_user, 'pg_read_all_stats', 'USAGE'),
 	(current_setting('max_connections')::int - current_setting('superuser_reserved_connections')::int - coalesce(current_setting('reserved_connections', true)::int, 0))::float8,
 	a.clients::float8, a.busy::float8, a.blocked::float8, coalesce(a.blocked_for, 0)::float8, coalesce(a.oldest, 0)::float8, a.slow::float8, a.awaiting::float8,

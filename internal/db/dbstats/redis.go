@@ -17,10 +17,12 @@ import (
 const (
 	// redisUser is the user that the redis driver creates for Forestall.
 	redisUser = "forestall"
-	// fewExpiring is the number of expiring keys that count as none. Forestall's probes write some.
+	// fewExpiring is how many keys with an expiry are ignored, because Forestall's own probes
+	// write some.
 	fewExpiring = 8
-	// A server that uses this share of maxmemory is at its limit for fullFor after it has rejected a
-	// write. The buffers of a write count as well, so the usage itself may never reach the limit.
+	// After Redis rejects a write, it counts as full for the duration fullFor while it uses the
+	// share nearlyFull of maxmemory. A write's own buffers count toward maxmemory, so the
+	// reported usage may never reach the limit.
 	nearlyFull = 0.95
 	fullFor    = 30 * time.Second
 
@@ -122,7 +124,7 @@ func (r *redis) reportMemory(s *sink) {
 		return
 	}
 	detail := fmt.Sprintf("limit %s (maxmemory, %s)", forestall.Bytes(limit), policy)
-	// The server leaves its replication and AOF buffers out of the comparison.
+	// Redis excludes its replication and AOF buffers when it compares its usage with maxmemory.
 	used := max(0, r.number("used_memory")-r.number("mem_not_counted_for_evict"))
 	switch {
 	case r.info["role"] != "master":

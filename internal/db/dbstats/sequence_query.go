@@ -15,20 +15,23 @@ import (
 const (
 	// sequenceBatch bounds the locks that one statement holds.
 	sequenceBatch = 200
-	// DROP DATABASE and CREATE DATABASE wait 5 s for other sessions to end. A session starts no
-	// further statement after sessionBudget, and is closed after sessionTimeout.
+	// Keep sessions short, because DROP DATABASE and CREATE DATABASE wait only 5 s for other
+	// sessions to end. A session starts no further statement after sessionBudget, and is closed
+	// after sessionTimeout.
 	sessionBudget  = 500 * time.Millisecond
 	sessionTimeout = 3 * time.Second
 )
 
-// sequenceSettings override those of the database, whose owner could otherwise substitute functions.
+// sequenceSettings are session settings that override the database's own. Its owner could
+// otherwise use them to substitute the functions that the query calls.
 var sequenceSettings = map[string]string{
 	"statement_timeout": "2s", "lock_timeout": "1ms", "default_transaction_read_only": "on", "search_path": "pg_catalog, pg_temp",
 	"jit": "off", "enable_seqscan": "off", "enable_hashjoin": "off", "enable_mergejoin": "off",
 	"standard_conforming_strings": "on", "client_encoding": "UTF8",
 }
 
-// databasesQuery lists the databases that can have sequences in use. Invalid ones have the limit -2.
+// databasesQuery lists the databases that can have sequences in use. A datconnlimit of -2
+// marks an invalid database.
 const databasesQuery = `SELECT datname::text FROM pg_database WHERE datallowconn AND NOT datistemplate AND datconnlimit <> -2 ORDER BY oid`
 
 // obstacleQuery returns why no session should be opened in database $1 now, if anything. A session

@@ -18,21 +18,24 @@ import (
 )
 
 const (
-	// A scan of all databases pauses for sessionPause times the duration of each session. The next
-	// scan follows after scanPause times their total, and at least after scanEvery.
+	// After each session, a sequence scan pauses for sessionPause times that session's duration.
+	// The pause between scans is scanPause times the total duration of the sessions, but at
+	// least scanEvery.
 	scanEvery    = 30 * time.Second
 	scanPause    = 100
 	sessionPause = 10
-	// A reported sequence is also read about a hundred times in the time that it has left.
+	// Between scans, a reported sequence is reread often enough to get about a hundred readings
+	// before it runs out.
 	readingsToLimit = 100
 	soonestReading  = 2 * time.Second
 	retryReading    = 10 * time.Second
-	// maxFailures in a row end the attempts on a database until the next scan.
+	// After maxFailures failed sessions in a row, a database is skipped until the next scan.
 	maxFailures = 3
-	// spareConnections must be free on the server for a session to be opened.
+	// spareConnections is how many connection slots the server must have free before the scan
+	// opens a session.
 	spareConnections = 3
-	// A sequence can get a series from notableShare of its range. That many of the fullest
-	// and of those that run out first are reported.
+	// A sequence is tracked once it has used notableShare of its range. reportedSequences is how
+	// many of the fullest sequences are reported, and how many of those that will run out first.
 	notableShare      = 0.01
 	reportedSequences = 4
 
@@ -217,7 +220,8 @@ func (db *databaseSequences) record(r sequenceResult, at time.Time) {
 	maps.DeleteFunc(db.notable, func(oid int64, _ *sequence) bool { return covered(oid) && !present[oid] })
 }
 
-// count advances the scan of the database.
+// count adds a session's sequences to the totals of the database's current scan, and advances
+// the scan's cursor.
 func (db *databaseSequences) count(r sequenceResult) {
 	for i := range r.rows {
 		switch row := &r.rows[i]; {
@@ -269,7 +273,8 @@ func (q *sequence) observe(used, limit float64, source string, at time.Time, too
 	}
 }
 
-// choose selects the sequences to report. Abandoned ones that are full must not hide one that is about to run out.
+// choose selects the sequences to report. Sequences that are full but no longer used must not
+// displace one that is about to run out.
 func (s *sequences) choose() {
 	var all []*sequence
 	for _, db := range s.databases {

@@ -15,7 +15,7 @@ import (
 	"github.com/forestall/forestall/internal/testkit/pgtest"
 )
 
-// scanner drives a source on a clock of its own.
+// scanner runs the sequence scan against a test server, with a fake clock.
 type scanner struct {
 	*database
 	t      testing.TB
@@ -64,7 +64,7 @@ func newScanner(t testing.TB) *scanner {
 	return s
 }
 
-func TestSequences(t *testing.T) {
+func TestSequenceUsageScan(t *testing.T) {
 	s := newScanner(t)
 	admin := s.session("postgres")
 	admin("CREATE DATABASE shop")

@@ -11,7 +11,8 @@ import (
 const (
 	reserveSuffix  = ".reserve"
 	replacedSuffix = ".replaced" // a second link to the old content, which becomes the next reserve
-	// reserveSlack is how much a file can grow while its disk is full, at the least.
+	// reserveSlack is the minimum number of bytes by which a file can still grow while its disk
+	// is full.
 	reserveSlack = 512
 )
 
@@ -32,7 +33,8 @@ func WriteReserved(path string, data []byte, perm os.FileMode) error {
 	return err
 }
 
-// swapReserve overwrites the reserve with data and exchanges it with path.
+// swapReserve writes data into the preallocated reserve file and exchanges that file with
+// path.
 func swapReserve(path string, data []byte) error {
 	reserve, replaced := path+reserveSuffix, path+replacedSuffix
 	f, err := os.OpenFile(reserve, os.O_WRONLY, 0)
@@ -43,8 +45,8 @@ func swapReserve(path string, data []byte) error {
 	if err := errors.Join(err, f.Truncate(int64(len(data))), f.Sync(), f.Close()); err != nil {
 		return err
 	}
-	// Without the link, another process would take the blocks of the old content. The
-	// write itself does not depend on it.
+	// Keep a hard link to the old file, so that its blocks are not freed and taken by another
+	// process. The write succeeds even if linking fails.
 	_ = os.Remove(replaced)
 	linked := os.Link(path, replaced) == nil
 	if err := os.Rename(reserve, path); err != nil {

@@ -14,7 +14,7 @@ import (
 // UTF-8 and UTF-16 with a byte order mark, and reads anything else as Windows-1252.
 func Normalize(data []byte) []byte {
 	if !utf8.Valid(data) {
-		// These decoders replace invalid input instead of failing.
+		// The error can be ignored, because the decoders replace invalid input instead of failing.
 		data, _, _ = transform.Bytes(unicode.BOMOverride(charmap.Windows1252.NewDecoder()), data)
 	}
 	data = bytes.TrimLeft(data, "\ufeff")

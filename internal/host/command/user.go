@@ -17,7 +17,8 @@ type User struct {
 	Credential *syscall.Credential
 }
 
-// workloadUser applies to the whole process, so that no caller can forget to pass it on.
+// workloadUser is the OS user that runs workloads. It is global, so that no caller can forget
+// to pass it on.
 var workloadUser atomic.Pointer[User]
 
 // SetWorkloadUser sets the user for [FromSpec]. With nil, it is the process's own.

@@ -19,10 +19,11 @@ import (
 	"github.com/forestall/forestall/scoring/consolidate"
 )
 
-// keptDays is the length of a disk's history.
+// keptDays is how many days of SMART readings are kept per disk.
 const keptDays = 60
 
-// reading is the latest reading of one day. The model takes one per day.
+// reading holds a disk's last SMART values of one day. The disk failure model takes one
+// reading per day.
 type reading struct {
 	Day    int64              `json:"day"` // since the Unix epoch
 	Inputs map[string]float64 `json:"inputs"`
@@ -110,7 +111,8 @@ func (d *disks) assess(name string, s smart, today int64) Finding {
 	days = append(days[max(0, len(days)-keptDays+1):], reading{today, in})
 	d.history[id] = days
 	p, reason := s.selfAssessment()
-	// The model knows only hard disks of one era, and underrates this on other devices.
+	// Check for new defects separately. The disk failure model was trained only on hard disks of
+	// one era, and underrates new defects on other devices.
 	before := days[max(0, len(days)-15)].Inputs
 	if n := newDefects(before, in); p == 0 && n >= 10 {
 		p, reason = serious, fmt.Sprintf("%.0f new bad sectors or media errors within 14 days", n)
@@ -134,11 +136,13 @@ func (d *disks) assess(name string, s smart, today int64) Finding {
 	return finding("disk."+name, p, "disk %s: %s", name, reason)
 }
 
-// manyDefects is the total of bad sectors or uncorrected errors at which a hard disk is suspect without growth.
+// manyDefects is the number of bad sectors or uncorrected errors at which a hard disk is
+// suspect even if the number is not growing.
 const manyDefects = 100
 
-// newDefects returns the largest growth of a count. It skips counts that the earlier reading
-// lacks, because an earlier release did not record them.
+// newDefects returns the largest increase of any SMART defect counter between two readings. It
+// skips counters that the earlier reading lacks, because an earlier release did not record
+// them.
 func newDefects(before, now map[string]float64) float64 {
 	n := now[reallocated] + now[pending] - before[reallocated] - before[pending]
 	for _, name := range []string{uncorrected, offline, grown} {

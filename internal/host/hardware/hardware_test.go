@@ -124,13 +124,13 @@ func TestUnreadableDiskIsReportedAndKeepsItsAssessment(t *testing.T) {
 	}
 }
 
-func TestCountsThatAnEarlierReleaseDidNotRecordAreNotNew(t *testing.T) {
+func TestSMARTCountersAddedByUpgradeAreNotNewDefects(t *testing.T) {
 	if n := newDefects(map[string]float64{reallocated: 0, pending: 0}, map[string]float64{grown: 40, uncorrected: 40}); n != 0 {
 		t.Errorf("%v new defects", n)
 	}
 }
 
-func TestComponentsWithoutUsableDataAreNotWatched(t *testing.T) {
+func TestHardwareWithoutUsableDataIsReportedAsUnmonitored(t *testing.T) {
 	cfg, s := fixture(t), newSensors(t.TempDir())
 	write(t, cfg.Smartctl+".json", "{"+fmt.Sprintf(attribute, 9, "Power_On_Hours", 99, 100)+"}")
 	write(t, s.sys+"/devices/system/edac/mc/mc0/mc_name", "no counters")

@@ -19,8 +19,9 @@ const day = 24 * time.Hour
 type sensors struct {
 	sys      string
 	counters map[string]counter // by file
-	// When each temperature was last well below, and at all below, its critical value.
-	// A sensor that never was is assumed to be faulty.
+	// cool is when each temperature sensor last read well below its critical value, and safe
+	// when it last read below that value at all. A sensor that never did is assumed to be
+	// faulty.
 	cool, safe map[string]time.Time
 }
 

@@ -109,7 +109,8 @@ const (
 	pending     = "smart_197_raw"
 )
 
-// Counts that only the rule for new defects uses. One bad sector can raise several counts.
+// SMART counters that are used by the rules for defects but not by the disk failure model. One
+// bad sector can raise several counters.
 const (
 	uncorrected = "uncorrected" // errors that were returned to the host
 	offline     = "offline"     // sectors that a background scan could not read
@@ -157,8 +158,9 @@ func (s smart) inputs() map[string]float64 {
 // from 100 to 1 or 0 as an SSD wears. Their IDs differ between vendors.
 var lifeLeft = []string{"Wear_Leveling_Count", "Media_Wearout_Indicator", "SSD_Life_Left", "Percent_Lifetime_Remain", "Percent_Life_Remaining", "Remaining_Lifetime_Perc"}
 
-// enduranceUsed returns the used percentage of an SSD's rated endurance. For ATA attributes, it
-// returns only 100 or 0. A value of 0 is ignored, because unused attributes have it too.
+// enduranceUsed returns the used percentage of an SSD's rated endurance. ATA life-left
+// attributes only show whether it is used up: the value 1 counts as 100 %. The value 0 is
+// ignored, because unused attributes have it too.
 func (s smart) enduranceUsed() int {
 	used := s.Endurance.Used
 	if s.NVMe != nil {

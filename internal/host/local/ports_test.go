@@ -9,7 +9,8 @@ import (
 	"testing"
 )
 
-// Two independent random draws of 400 ports share 16 on average.
+// The test uses 400 ports per process, because two random choices of that size would have 16
+// ports in common on average.
 func TestPortsAreUniqueAcrossCallsAndProcesses(t *testing.T) {
 	const child, n = "FORESTALL_TEST_PRINT_PORTS", 400
 	var all []string

@@ -22,7 +22,8 @@ import (
 // If the system does not permit the socket, Reserve succeeds without a reservation, so
 // that callers can still use a port that is free.
 func Reserve(port int) (release func(), ok bool) {
-	// Some versions of Node.js pad the name to the full length of sun_path, so all callers do.
+	// Pad the abstract socket's name to the full length of sun_path. Some versions of Node.js do
+	// so, and all programs must use the same name.
 	var name [108]byte
 	copy(name[:], "@forestall-port-"+strconv.Itoa(port))
 	l, err := net.Listen("unix", string(name[:]))

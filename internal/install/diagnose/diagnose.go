@@ -178,7 +178,8 @@ func (r *Report) Quorum(voters []Voter) {
 			unplaced = append(unplaced, v.ID)
 		}
 		for i := range v.Domain {
-			// A region that contains all servers is a choice, not a placement error.
+			// Skip a parent failure domain, such as a region, that contains all servers. That is a
+			// deliberate choice and not a placement error.
 			if prefix := v.Domain[:i+1]; len(prefix) == len(v.Domain) || slices.ContainsFunc(voters, func(o Voter) bool { return len(o.Domain) > i && !slices.Equal(o.Domain[:i+1], prefix) }) {
 				place := "failure domain " + strings.Join(prefix, "/")
 				places[place] = append(places[place], v.ID)

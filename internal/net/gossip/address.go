@@ -33,8 +33,9 @@ func setAddresses(m *memberlist.Config, cfg Config) error {
 		if err != nil {
 			host = cfg.Host
 		}
-		// If Host is of no use, memberlist looks for a private address. Debian maps
-		// the machine's own name to a loopback address, which no peer can reach.
+		// If the host name does not resolve to a usable address, let memberlist pick a private
+		// one. Debian, for example, maps the machine's own name to a loopback address, which no
+		// peer can reach.
 		ip, err := lookup(ctx, host)
 		if err == nil && !ip.IsUnspecified() && (!ip.IsLoopback() || host == ip.String() || host == "localhost") {
 			m.AdvertiseAddr, m.AdvertisePort = ip.String(), m.BindPort

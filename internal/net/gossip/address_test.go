@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// After a long partition serf has forgotten the other site, just as here it has
-// never met it.
+// After a long partition, serf has forgotten the other site's members. The test simulates that
+// with two sites that are partitioned from the start.
 func TestSitesWithSeveralMembersMerge(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newPool(t)

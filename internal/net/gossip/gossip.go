@@ -258,7 +258,7 @@ func (g *Gossip) stayMerged(ctx context.Context) {
 	}
 }
 
-// presence is the interval between announcements.
+// presence is the interval at which members announce that they are alive.
 var presence = backoff.Policy{Min: 5 * time.Minute, Max: 5 * time.Minute}
 
 // announcers is the average number of members that announce themselves in one interval, in a
@@ -266,10 +266,11 @@ var presence = backoff.Policy{Min: 5 * time.Minute, Max: 5 * time.Minute}
 // its idle traffic would grow with the pool.
 const announcers = 32
 
-// announcePeriodically announces this member periodically. Anyone with the key can declare a member
-// dead at the highest incarnation number. Its refutation then wraps around to 0, which the
-// others ignore even after they have forgotten the forgery (memberlist#358). They do accept
-// the next number.
+// announcePeriodically rebroadcasts this member's alive message, to recover from a forged
+// failure. Anyone with the gossip key can declare a member dead at the highest incarnation
+// number. The member's refutation then wraps around to 0, which other members ignore even
+// after they have forgotten the forgery (memberlist#358). They do accept the next incarnation
+// number.
 func (g *Gossip) announcePeriodically(ctx context.Context) {
 	for presence.Wait(ctx, 0) == nil {
 		if rand.IntN(max(g.serf.Memberlist().NumMembers(), 1)) >= announcers {

@@ -34,7 +34,8 @@ const (
 	encryptMsg  = 10
 )
 
-// fields is a message as msgpack writes a struct.
+// fields holds the fields of a forged message. msgpack encodes this map in the same way as a
+// struct.
 type fields map[string]any
 
 func (f fields) pack(kind byte) []byte {

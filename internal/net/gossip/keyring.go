@@ -17,8 +17,8 @@ func (g *Gossip) SetKeys(keys [][]byte) error {
 		errs = append(errs, g.keyring.AddKey(key))
 	}
 	errs = append(errs, g.keyring.UseKey(keys[0]))
-	// RemoveKey shifts the following keys in a slice that receivers read without a lock.
-	// Going backwards removes the last key first, which shifts nothing.
+	// Remove keys in reverse order. RemoveKey shifts the later keys in a slice that receivers
+	// read without a lock, and removing the last key shifts nothing.
 	for _, old := range slices.Backward(slices.Clone(g.keyring.GetKeys())) {
 		if !slices.ContainsFunc(keys, func(key []byte) bool { return bytes.Equal(key, old) }) {
 			errs = append(errs, g.keyring.RemoveKey(old))

@@ -77,8 +77,8 @@ func current(all []Member) []Member {
 	return out
 }
 
-// chooseAlias returns the alias of the member that starts at address. If it has moved, it
-// also returns the other cached members, which cannot know where it is.
+// chooseAlias returns the gossip name under which this member joins. If its address has
+// changed, it also returns the other cached members, which do not know the new address yet.
 func chooseAlias(cfg Config, address string) (_ string, uninformed []Member) {
 	cached := Cached(cfg.Snapshot)
 	i := slices.IndexFunc(cached, func(m Member) bool { return m.Name == cfg.Name })
@@ -93,9 +93,9 @@ func chooseAlias(cfg Config, address string) (_ string, uninformed []Member) {
 	return alias(cfg.Name, moves+1), slices.Delete(cached, i, i+1)
 }
 
-// announceMove contacts the former members that are not in the pool, in random order. One that
-// responds introduces all that it knows. Serf itself stops at the first response, which may
-// be from another member that has moved.
+// announceMove contacts, in random order, each previously known member that is not alive in
+// the pool. A member that responds shares its whole member list. Serf's own rejoin stops at
+// the first response, which may come from another member whose address has changed.
 func (g *Gossip) announceMove(ctx context.Context) {
 	rand.Shuffle(len(g.uninformed), func(i, j int) { g.uninformed[i], g.uninformed[j] = g.uninformed[j], g.uninformed[i] })
 	for _, m := range g.uninformed {
@@ -120,7 +120,8 @@ func (g *Gossip) Contact(address string) {
 	}()
 }
 
-// event describes a change of m. The end of an old alias is not a failure of the member.
+// event returns the membership event for m. If a member's old alias disappears after an
+// address change, the member is not reported as gone.
 func (g *Gossip) event(m Member, gone bool) Event {
 	if _, moved := g.aliases.Load(m.Name); !moved && m.moves == 0 {
 		return Event{Member: m, Gone: gone}

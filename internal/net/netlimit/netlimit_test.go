@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-func TestRateIsPerAddress(t *testing.T) {
+func TestRateLimitIsPerClientAddress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := NewRate(5)
 		allowed := func(host string) (n int) {
@@ -45,7 +45,7 @@ func (b *backlog) Accept() (net.Conn, error) {
 	return c, nil
 }
 
-func TestListenerRefusesExcess(t *testing.T) {
+func TestListenerRefusesConnectionsOverLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for reason, waiting := range map[string]int{"full": 3, "rate": burstSeconds*PerSecond + 1} {
 			var refused []string

@@ -22,7 +22,8 @@ var errDown = errors.New("down")
 // ready to use. It is not safe for concurrent use.
 type Checker struct {
 	rows map[string]string // by interface name
-	// A search for rows may need several checks on a large or slow device.
+	// On a large or slow device, the search for the interfaces' table rows may span several
+	// checks.
 	search *cursor
 	found  table
 }
@@ -79,7 +80,7 @@ func (k *Checker) readKnown(c *gosnmp.GoSNMP, interfaces []string) error {
 	return nil
 }
 
-// locate finds the rows of interfaces, and checks them.
+// locate finds the SNMP table row of each named interface, and checks the interfaces' status.
 func (k *Checker) locate(c *gosnmp.GoSNMP, interfaces []string) error {
 	if k.search == nil {
 		k.found = table{}

@@ -136,7 +136,8 @@ func (p *Poller) recentFlaps(name string, flapped bool) float64 {
 	return float64(len(p.flaps[name]))
 }
 
-// allPorts sums the device's ports, so that one bad access port does not condemn it.
+// allPorts returns totals over all of the device's ports, so that one bad access port does not
+// make the whole device look unhealthy.
 func (p *Poller) allPorts(t, old table, seconds float64) []Sample {
 	var total traffic
 	flaps, measured := Sample{Series: series("all", "flaps"), Unit: "count", Role: "event"}, false

@@ -104,7 +104,7 @@ func TestMeasuresWithoutDataAreOmitted(t *testing.T) {
 	}
 }
 
-func TestAvailableMemoryIsNotUsed(t *testing.T) {
+func TestUsedMemoryExcludesAvailableMemory(t *testing.T) {
 	used, size := table{
 		hrStorageType: {"1": hrStorageRAM, "7": "other", "11": "other"}, hrStorageDescr: {"7": "Cached memory", "11": "Available memory"},
 		hrStorageUnits: {"1": 1, "7": 1, "11": 1}, hrStorageSize: {"1": 1000, "7": 100, "11": 800}, hrStorageUsed: {"1": 990, "7": 100, "11": 0},
@@ -114,7 +114,7 @@ func TestAvailableMemoryIsNotUsed(t *testing.T) {
 	}
 }
 
-func TestPollsRealAgent(t *testing.T) {
+func TestPollerReadsRealSNMPAgent(t *testing.T) {
 	if _, err := os.Stat("/usr/sbin/snmpd"); err != nil {
 		t.Skip("needs the package snmpd")
 	}

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-func TestAddHostsChangesOnlyTheNames(t *testing.T) {
+func TestAddHostsChangesOnlyCertificateHostNames(t *testing.T) {
 	ca := authority(t, "c1")
 	k := keeper(t, ca, s1, time.Hour)
 	old := k.Certificate().Leaf

@@ -23,8 +23,9 @@ const hintPrefix = "forestall-ca/"
 
 func hint(caHash string) string { return hintPrefix + caHash[:min(len(caHash), 16)] }
 
-// withHints adds a hint for each CA in bundle. Without a protocol to select, hints
-// would fail the handshake.
+// withHints appends one ALPN entry per CA in bundle, to tell the server which CAs the client
+// trusts. If protocols is empty it adds none, because the handshake would fail without a
+// protocol that the server can select.
 func withHints(protocols []string, bundle []byte) []string {
 	if len(protocols) == 0 {
 		return nil

@@ -20,7 +20,8 @@ const (
 	Retention = 92 * Day
 )
 
-// resolutions lists the tiers from finest to coarsest. Each receives every sample.
+// resolutions lists the history's storage tiers from finest to coarsest. Every sample is added
+// to all tiers.
 var resolutions = [...]struct{ width, span int64 }{
 	{Minute, 6 * Hour},
 	{10 * Minute, 15 * Day},
@@ -55,7 +56,8 @@ type Series struct {
 	tiers    [len(resolutions)]tier
 	restarts []int64 // in increasing order
 	newest   int64   // time of the latest sample
-	// strayFrom is the time of the first of the latest samples that were ignored, or 0.
+	// strayFrom is the timestamp of the first sample in the current run of samples that were
+	// ignored because they predate the history, or 0.
 	strayFrom int64
 }
 
@@ -105,7 +107,8 @@ func (s *Series) Add(at int64, v float64) {
 	}
 }
 
-// rewind discards what is later than at, and reports whether it did.
+// rewind handles a clock that was set back: it discards the history after time at, and reports
+// whether it did.
 func (s *Series) rewind(at int64) bool {
 	if at < s.Start() {
 		if s.strayFrom == 0 || at < s.strayFrom {
@@ -174,7 +177,8 @@ func (s *Series) Since(from int64) iter.Seq[Bucket] {
 	}
 }
 
-// handOver returns the index of the first bucket of tier i whose samples the next finer tier has.
+// handOver returns the index of the first bucket of tier i whose samples are also in the next
+// finer tier.
 func (s *Series) handOver(i int) int64 {
 	finer := &s.tiers[i-1]
 	ratio := resolutions[i].width / resolutions[i-1].width

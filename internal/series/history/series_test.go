@@ -53,7 +53,7 @@ func TestSinceCoversEachSampleOnceAtTheFinestResolution(t *testing.T) {
 	}
 }
 
-func TestBlocksHardlyDependOnTheSamplingStep(t *testing.T) {
+func TestDownsampledRangesAreSimilarAtAnySamplingInterval(t *testing.T) {
 	fine, coarse := ramp(0, 20*Day, 10), ramp(0, 20*Day, 5*Minute)
 	for _, size := range []int64{5 * Minute, Hour, Day} {
 		a, _ := fine.Blocks(fine.Newest(), size, 18)

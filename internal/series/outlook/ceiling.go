@@ -7,16 +7,17 @@ import (
 	"github.com/forestall/forestall/internal/series/history"
 )
 
-// cleanUpWithin is the longest time in which a clean-up lowers a series.
+// cleanUpWithin is the longest that a drop in usage may take and still count as a clean-up.
 const cleanUpWithin = 30 * history.Minute
 
-// cleanUp is a sudden drop without a restart.
+// cleanUp is a sudden drop in usage, such as a cache eviction, that no process restart
+// explains.
 type cleanUp struct {
 	at           int64
 	peak, trough float64
 }
 
-// cleanUps returns those of the last two weeks, the latest first.
+// cleanUps returns the clean-ups of the last two weeks, newest first.
 func (v view) cleanUps() (found []cleanUp) {
 	all := slices.Collect(v.history.Since(v.now - 2*history.Week))
 	for i := 0; i < len(all); i++ {
@@ -36,12 +37,13 @@ func (v view) cleanUps() (found []cleanUp) {
 	return found
 }
 
-// ceilingDoubt returns the probability that clean-ups at a fixed level end growth of the given slope,
-// as a cache's eviction or a size-based retention does. Earlier rises do not show this, because
-// the growth up to the first clean-up is longer and higher than any of them.
+// ceilingDoubt returns the probability that growth of the given slope is harmless because a
+// clean-up runs whenever usage reaches a fixed level, as with cache eviction or size-based
+// retention. Comparing with earlier rises does not detect this, because the growth up to the
+// first clean-up is longer and higher than any of them.
 //
-// A clean-up repeats the latest one if it has about the same peak and trough, although the growth in
-// between would have raised them.
+// An earlier clean-up counts as evidence if it has about the same peak and trough as the
+// latest one, although the growth in between would have raised both.
 func (v view) ceilingDoubt(all []cleanUp, slope float64) float64 {
 	if len(all) < 2 {
 		return 0
@@ -58,15 +60,17 @@ func (v view) ceilingDoubt(all []cleanUp, slope float64) float64 {
 		}
 		ceiling = max(ceiling, c.peak)
 	}
-	// A series that would long since have reached the ceiling at this slope is in another kind of rise.
+	// At this slope, usage would have reached the clean-up level long ago, so the current growth
+	// is unrelated to those clean-ups.
 	if slope*float64(v.now-latest.at) > 4*depth {
 		return 0
 	}
 	return [...]float64{0, doubtAfterOne, doubtAfterTwo}[repeats] * v.below(ceiling)
 }
 
-// triggeredByLevel reports whether the clean-up at next, which followed c, can have been triggered by the
-// level. A rotation instead recurs at one time of day, and a temporary file exists only briefly.
+// triggeredByLevel reports whether the clean-up at time next, which followed clean-up c, may
+// have been triggered by usage reaching a threshold. It rules out log rotation, which recurs
+// at one time of day, and the deletion of a short-lived temporary file.
 func (v view) triggeredByLevel(c cleanUp, next int64) bool {
 	gap := next - c.at
 	if gap > history.Day/2 && (gap+jitter)%history.Day <= 2*jitter {

@@ -7,8 +7,9 @@ import (
 	"time"
 )
 
-// downloads grows from 50 % by about a percent at random times, some 20 times a day. While collects
-// holds, reaching 85 % frees 5 to 7 %. It also returns the hours of these clean-ups.
+// downloads returns a usage curve that grows from 50 % by about one percent at random times,
+// some 20 times a day. While collects returns true, a clean-up frees 5 to 7 % whenever usage
+// reaches 85 %. It also returns the hours of these clean-ups.
 func downloads(seed uint64, collects func(hours float64) bool) (s shape, cleanUps []float64) {
 	r, levels := rand.New(rand.NewPCG(seed, 0)), []float64{50}
 	for minute := range 12 * 24 * 60 {
@@ -40,7 +41,7 @@ func alerts(s shape, hours float64) (all [][2]float64, end float64) {
 	return all, end
 }
 
-func TestGrowthThatCleanUpsCapStopsAlerting(t *testing.T) {
+func TestAlertsStopWhenCleanUpsCapUsage(t *testing.T) {
 	for seed := range uint64(6) {
 		s, cleanUps := downloads(seed, func(float64) bool { return true })
 		all, _ := alerts(s, 200)

@@ -8,22 +8,25 @@ import (
 )
 
 const (
-	// anchorSpan is the time over which the present level is compared with that of earlier periods.
+	// anchorSpan is the window over which current usage is compared with usage at the same time
+	// in earlier periods.
 	anchorSpan = 4 * history.Hour
 	// jitter is how much earlier or later a scheduled job may run.
 	jitter = 30 * history.Minute
-	// leastSwing is the share of the limit that a cycle must span.
+	// leastSwing is the smallest amplitude, as a share of the limit, at which a periodic pattern
+	// counts as a cycle.
 	leastSwing = 0.005
 )
 
-// cycle is the course of the next period without any growth. It is the median of the previous
-// periods, each moved to the present level.
+// cycle is the expected usage over the next period of a recurring pattern, assuming no growth.
+// It is the median of the previous periods, each shifted to the current usage level.
 type cycle struct {
 	period, step int64
 	start        int64 // of the first entry
 	repeats      int   // periods that it rests on
 	lows, highs  []float64
-	// wander is how far the level at one phase commonly differs between two periods, apart from growth.
+	// wander is the typical difference in usage between the same point of two periods, excluding
+	// growth.
 	wander float64
 }
 
@@ -35,7 +38,7 @@ func (v *view) findCycles() {
 	}
 }
 
-// fit uses up to c.repeats periods, and needs two.
+// fit estimates the cycle from up to c.repeats past periods. It needs at least two.
 func (c *cycle) fit(v view) bool {
 	if v.now-v.history.Start() < 2*c.period {
 		return false
@@ -89,8 +92,9 @@ func (c *cycle) fit(v view) bool {
 	return true
 }
 
-// wander returns the 90th percentile of the deviations of the highs from those a period earlier.
-// Deviations count from their median.
+// wander measures how much usage peaks vary between periods. It takes the change of each
+// block's maximum since one period earlier, and returns the 90th percentile of these changes'
+// distance from their median.
 func wander(blocks []history.Range, period int) float64 {
 	var changes []float64
 	for i := period; i < len(blocks); i += 3 {
@@ -109,7 +113,7 @@ func wander(blocks []history.Range, period int) float64 {
 	return changes[len(changes)*9/10]
 }
 
-// lowest returns the lowest value of the cycle from one time until another.
+// lowest returns the cycle's lowest expected usage between two times.
 func (c cycle) lowest(from, until int64) float64 {
 	low, n := math.Inf(1), int64(len(c.lows))
 	for at := from; at < until; at += c.step {
@@ -118,7 +122,8 @@ func (c cycle) lowest(from, until int64) float64 {
 	return low
 }
 
-// subtract returns blocks of the given size and end, less the cycle.
+// subtract returns a copy of blocks with the cycle's expected usage subtracted. Each block
+// spans size seconds, and the last one ends at end.
 func (c cycle) subtract(blocks []history.Range, size, end int64) []history.Range {
 	out := slices.Clone(blocks)
 	for i := range out {
@@ -129,8 +134,9 @@ func (c cycle) subtract(blocks []history.Range, size, end int64) []history.Range
 	return out
 }
 
-// peaks returns the highs of the next period. The cycle's level is a median over hours, so this
-// corrects it for a recent drop, and for recent growth at the given slope.
+// peaks returns the expected usage maxima of the next period. The cycle's level is a median
+// over hours, so peaks corrects it for a recent drop, and for recent growth at the given
+// slope.
 func (c cycle) peaks(v view, slope float64) profile {
 	shift := min(0, v.value-c.lowest(c.start-2*jitter, c.start+2*jitter))
 	if ahead := v.value - c.highs[0]; ahead > 0 {

@@ -3,22 +3,26 @@ package outlook
 import "github.com/forestall/forestall/internal/series/history"
 
 const (
-	// briefLapse is how long a distant forecast keeps its confidence without a trend.
+	// briefLapse is how long a forecast of a distant failure keeps its confidence after its
+	// trend is no longer detected.
 	briefLapse = 30 * history.Minute
-	// longestLapse limits how long any forecast outlives its trend.
+	// longestLapse is the longest that any forecast is kept after its trend is no longer
+	// detected.
 	longestLapse = 3 * history.Hour
 )
 
-// confirmed is the latest forecast that rested on a trend or a cycle, and the state at that time.
+// confirmed is the latest forecast that was backed by a detected trend or cycle, with the
+// time, usage and limit at that moment.
 type confirmed struct {
 	forecast     Forecast
 	at           int64
 	value, limit float64
 }
 
-// bridge returns f, or the confirmed forecast while noise or a pause hides the trend. Its alert would
-// otherwise end and begin again. After a brief lapse, the dates move with the pause, and the confidence
-// is enough to keep an alert but not to raise one. A drop or a higher limit ends the forecast at once.
+// bridge keeps a forecast's alert from flapping. It returns f, or the last confirmed forecast
+// while noise or a pause in growth hides the trend. After briefLapse, the predicted times are
+// postponed by the length of the pause, and the confidence is enough to keep an alert but not
+// to raise one. A drop in usage or a higher limit ends the forecast at once.
 func (c *confirmed) bridge(f Forecast, v view) Forecast {
 	lapse, last := v.now-c.at, c.forecast
 	switch {
@@ -33,7 +37,8 @@ func (c *confirmed) bridge(f Forecast, v view) Forecast {
 	return f
 }
 
-// relieves reports whether a clean-up or a larger volume has made room.
+// relieves reports whether usage has dropped or the limit has grown significantly, as after a
+// clean-up or a volume resize.
 func relieves(valueBefore, limitBefore, value, limit float64) bool {
 	return valueBefore-value > 0.1*(limitBefore-valueBefore)+noiseFloor*limit || limit > 1.002*limitBefore
 }

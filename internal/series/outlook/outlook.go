@@ -15,14 +15,15 @@ import (
 )
 
 const (
-	// farthest is the longest forecast, in seconds.
+	// farthest is how far ahead a forecast can reach, in seconds.
 	farthest = 365 * history.Day
 	// leastConfidence is the confidence below which a forecast is dropped.
 	leastConfidence = 0.25
 	// Likely is the confidence from which a forecast is worth an operator's attention.
 	Likely = 0.4
-	// peakConfidence applies to a recurring peak that would exceed the limit without any trend.
-	// A peak does not always add to the level from which it starts.
+	// peakConfidence is the confidence of a forecast that a recurring usage peak will exceed the
+	// limit although there is no growth trend. It is below 1 because a peak does not always rise
+	// by the same amount from a higher starting level.
 	peakConfidence = 0.7
 )
 
@@ -76,7 +77,7 @@ func (t *Tracker) Doubt(now int64, value, limit float64) float64 {
 	return t.earlierRises(now, limit, history.Minute).doubt(v, v.lowest(2*history.Hour), 0)
 }
 
-// earlierRises may return a result of up to the given age.
+// earlierRises returns the series' past peaks. The result is cached for up to age seconds.
 func (t *Tracker) earlierRises(now int64, limit float64, age int64) rises {
 	if now < t.risesAt || now >= t.risesAt+age {
 		t.rises, t.risesAt = findRises(t.History, limit), now
@@ -109,7 +110,8 @@ func (t *Tracker) compute(v view) Forecast {
 		}
 	}
 	for _, c := range v.cycles {
-		// If the level wanders, a higher level is weak evidence about the next peak.
+		// Add a margin to the limit: if usage varies between periods, a higher current level is
+		// weak evidence that the next peak will be higher.
 		if f, ok := v.passage(trend{}, c.peaks(v, 0), limit+2*c.wander); ok && f.Period != 0 {
 			f.Confidence = peakConfidence
 			all = append(all, f)
@@ -118,14 +120,16 @@ func (t *Tracker) compute(v view) Forecast {
 	return choose(all, now)
 }
 
-// persistence returns the probability that growth of a given age continues for the time left. It
-// is a Pareto survival function, whose tail is heavier for growth that has lasted for hours.
+// persistence returns the probability that growth that has continued for lasted seconds
+// continues for another left seconds. It is a Pareto survival function, whose tail is heavier
+// for growth that has lasted for hours.
 func persistence(lasted, left float64) float64 {
 	shape := 0.5 + 0.5*math.Min(1, float64(history.Hour)/lasted)
 	return math.Pow(lasted/(lasted+left), shape)
 }
 
-// choose returns the most confident of the forecasts that agree with the first likely one.
+// choose finds the earliest forecast, preferring those with a confidence of at least Likely.
+// It returns the most confident forecast that predicts about the same time.
 func choose(all []Forecast, now int64) Forecast {
 	if likely := slices.DeleteFunc(slices.Clone(all), func(f Forecast) bool { return f.Confidence < Likely }); len(likely) > 0 {
 		all = likely
@@ -145,7 +149,7 @@ func choose(all []Forecast, now int64) Forecast {
 	return best
 }
 
-// view is a series at one moment.
+// view is the input of one forecast: a series' history, and its current value and limit.
 type view struct {
 	history      *history.Series
 	now          int64
@@ -153,7 +157,7 @@ type view struct {
 	cycles       []cycle
 }
 
-// lowest returns the lowest value of the last seconds.
+// lowest returns the series' lowest value within the given number of seconds before now.
 func (v view) lowest(seconds int64) float64 {
 	low := v.value
 	for b := range v.history.Since(v.now - seconds) {

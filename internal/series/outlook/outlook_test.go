@@ -14,7 +14,7 @@ const (
 	limit = 100
 )
 
-// shape gives the percentage used after some hours.
+// shape is a usage curve: it returns the percentage used after the given number of hours.
 type shape func(hours float64) float64
 
 func growth(base, from, perHour float64) shape {
@@ -161,7 +161,7 @@ func TestForecastEndsWhenTheProblemIsFixed(t *testing.T) {
 	}
 }
 
-func TestEarlierHarmlessRisesDiscountForecast(t *testing.T) {
+func TestEarlierHarmlessPeaksLowerForecastConfidence(t *testing.T) {
 	dump := constant(54).plus(job(24, constant(31)))
 	for name, c := range map[string]struct {
 		shape    shape
@@ -195,7 +195,7 @@ func TestEarlierHarmlessRisesDiscountForecast(t *testing.T) {
 	}
 }
 
-func TestLeakThatDeploysResetIsLikelyOnlyAfterTheyStop(t *testing.T) {
+func TestLeakIsForecastOnlyAfterRegularDeploysStop(t *testing.T) {
 	const lastDeploy = 240
 	leak := func(h float64) float64 { return 30 + 0.8*(h-min(lastDeploy, 48*math.Floor(h/48))) }
 	var first float64
@@ -213,7 +213,7 @@ func TestLeakThatDeploysResetIsLikelyOnlyAfterTheyStop(t *testing.T) {
 	}
 }
 
-func TestFullSeriesIsReportedSoonerTheFullerItIs(t *testing.T) {
+func TestHigherUsageIsReportedAsFullSooner(t *testing.T) {
 	for level, want := range map[float64]float64{94: 0, 96: 16, 99.9: 2} {
 		var minutes float64
 		play(func(h float64) float64 { return 60 + (level-60)*min(1, math.Floor(h)) }, 60, 2, func(tr *Tracker, now int64, v float64) {
@@ -227,7 +227,7 @@ func TestFullSeriesIsReportedSoonerTheFullerItIs(t *testing.T) {
 	}
 }
 
-func TestPeakIsNamedByItsShortestPeriod(t *testing.T) {
+func TestForecastReportsDailyOrWeeklyPeriodOfPeak(t *testing.T) {
 	for period, every := range map[int64]float64{history.Day: 24, history.Week: 168} {
 		named := map[int64]int{}
 		play(growth(50, 0, 0.02).plus(job(every, constant(30))), 600, 700, func(tr *Tracker, now int64, v float64) {

@@ -8,16 +8,17 @@ import (
 )
 
 const (
-	// noiseFloor is the least uncertainty of a level, as a share of the limit.
+	// noiseFloor is the minimum uncertainty of a usage value, as a share of the limit.
 	noiseFloor = 0.002
 	// z90 is the normal deviate of the 90th percentile.
 	z90 = 1.2816
-	// collectedBy is the share of the limit by which a heap has been collected. A heap whose
-	// survivors take as much is exhausted.
+	// collectedBy is the heap usage, as a share of the limit, by which garbage collection is
+	// assumed to have run. A heap whose live data reaches this share is exhausted.
 	collectedBy = 0.95
 )
 
-// profile is the level from now on without any growth. It repeats.
+// profile is the expected usage from now on, assuming no growth. Its values repeat
+// periodically.
 type profile struct {
 	step   int64
 	lag    int64 // seconds of the first step that have passed
@@ -31,12 +32,14 @@ func (p profile) at(seconds int64) float64 {
 	return p.values[(seconds+p.lag)/p.step%int64(len(p.values))] + p.shift
 }
 
-// follow extrapolates t from the level that fits it.
+// follow forecasts when trend t reaches the limit. It extrapolates from the recent usage
+// minimum or maximum, depending on the kind of trend.
 func (v view) follow(t trend) (Forecast, bool) {
 	low, high := v.envelope(t)
 	switch {
 	case t.highs:
-		// A drop below the previous block's low lowers the coming peaks as well.
+		// If usage has fallen below the previous time block's minimum, lower the predicted peaks
+		// by the same amount.
 		drop := 0.0
 		if previous := t.blocks[len(t.blocks)-2]; previous.Known() {
 			drop = max(0, float64(previous.Low)-v.value)
@@ -62,15 +65,17 @@ func (v view) follow(t trend) (Forecast, bool) {
 	return earliest, earliest.Expected != 0
 }
 
-// collected reports whether the highs of blocks stay behind their rising lows, as those of a heap do
-// whose garbage fills the rest. A single high block at the start is a job, not such a ceiling.
+// collected reports whether usage looks like a garbage-collected heap: the blocks' minima rise
+// while their maxima rise much less, because garbage fills the remaining space. It checks the
+// first two blocks, because a single high block may be a one-off job.
 func collected(blocks []history.Range) bool {
 	last := blocks[len(blocks)-1]
 	behind := func(first history.Range) bool { return !first.Known() || last.High-first.High < (last.Low-first.Low)/2 }
 	return behind(blocks[0]) && behind(blocks[1])
 }
 
-// envelope returns the lowest and highest value of the last block, each grown to the present.
+// envelope returns the lowest and highest usage in the last time block, each extrapolated to
+// now along trend t.
 func (v view) envelope(t trend) (low, high float64) {
 	low, high = v.value, v.value
 	for b := range v.history.Since(v.now - t.size) {
@@ -80,7 +85,8 @@ func (v view) envelope(t trend) (low, high float64) {
 	return low, high
 }
 
-// usualSwing returns how far the highs of recent blocks lie above their lows, apart from growth.
+// usualSwing returns the median range between minimum and maximum usage in recent time blocks,
+// excluding growth.
 func (t trend) usualSwing() float64 {
 	var swings []float64
 	for _, b := range t.blocks[max(0, len(t.blocks)-5):] {
@@ -91,7 +97,8 @@ func (t trend) usualSwing() float64 {
 	return median(swings)
 }
 
-// lastPeriod returns the highs of the last block, a day or a week, grown to the present.
+// lastPeriod returns the usage maxima over the last time block, which is a day or a week,
+// extrapolated to now along trend t.
 func (v view) lastPeriod(t trend, drop float64) profile {
 	p := profile{step: max(10*history.Minute, t.size/168), shift: -drop}
 	blocks, end := v.history.Blocks(v.now, p.step, int(t.size/p.step)+1)
@@ -102,7 +109,8 @@ func (v view) lastPeriod(t trend, drop float64) profile {
 	return p
 }
 
-// passage returns when level, with the growth of t, first reaches limit.
+// passage forecasts when the usage profile level, plus the growth of trend t, first reaches
+// limit.
 func (v view) passage(t trend, level profile, limit float64) (Forecast, bool) {
 	top := slices.Max(level.values) + level.shift
 	first := func(z float64) int64 {
@@ -138,7 +146,8 @@ func (v view) passage(t trend, level profile, limit float64) (Forecast, bool) {
 	return f, true
 }
 
-// search returns the first second at which reached holds, to within half a percent, or farthest.
+// search returns the first number of seconds for which reached is true, to within half a
+// percent. It returns farthest if there is none.
 func search(reached func(int64) bool) int64 {
 	if reached(0) {
 		return 0

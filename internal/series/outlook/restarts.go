@@ -3,16 +3,19 @@ package outlook
 import "github.com/forestall/forestall/internal/series/history"
 
 const (
-	// lifetimesJudged is how many of the latest lifetimes of a process are considered.
+	// lifetimesJudged is how many of the most recent intervals between process restarts are
+	// considered.
 	lifetimesJudged = 8
-	// earlyEnd is the share of the time to the limit before which a lifetime was ended by something
-	// else than the growth, or a move because of it.
+	// A restart that came before the share earlyEnd of the time needed to reach the limit is
+	// assumed to be unrelated to the growth. A later one may have been a failure or a move that
+	// the growth caused.
 	earlyEnd = 0.7
 )
 
-// outlastsRestarts returns the probability that the process runs until the limit is reached. It is
-// below 1 if restarts have ended the same growth well before, as frequent deploys end a slow leak.
-// It returns to 1 as the process outlives those before it, or as the limit comes close.
+// outlastsRestarts returns the probability that the process is not restarted before it reaches
+// the limit. The result is below 1 if earlier restarts ended the same growth well before the
+// limit, as frequent deploys end a slow leak. It returns to 1 as the process runs longer than
+// its predecessors, or as the limit comes close.
 func (v view) outlastsRestarts(f Forecast) float64 {
 	all := v.history.Restarts()
 	if all = all[max(0, len(all)-lifetimesJudged-1):]; len(all) < 2 {
@@ -32,7 +35,7 @@ func (v view) outlastsRestarts(f Forecast) float64 {
 	return longEnough / longer
 }
 
-// dropAt returns by how much the series fell around a time.
+// dropAt returns by how much usage fell around the given time.
 func (v view) dropAt(at int64) (drop float64) {
 	var before float32
 	for b := range v.history.Since(at - history.Hour) {

@@ -9,22 +9,24 @@ import (
 )
 
 const (
-	// exhausted is the share of the limit from which a peak may have been a failure.
+	// exhausted is the share of the limit above which a past usage peak may have been a failure.
 	exhausted = 0.995
-	// sameTime is how far apart two times of day may be for one scheduled job. It allows for
-	// daylight saving time.
+	// sameTime is how far two times of day may differ and still be attributed to the same
+	// scheduled job. It allows for daylight saving time.
 	sameTime = 90 * history.Minute
-	// Beyond the maxRises highest peaks, only those that climbed for slowClimb are kept.
+	// The maxRises highest usage peaks are kept. Lower ones are kept only if they took at least
+	// slowClimb to build up.
 	maxRises  = 128
 	slowClimb = history.Hour
 
-	// The doubts about a rise that stays below one earlier peak, and below two. After one, the
-	// default policy still provisions a standby, but does not switch over.
+	// The probability that rising usage is harmless while it stays below one earlier harmless
+	// peak, and below two. With one, the default policy still provisions a standby, but does not
+	// switch over.
 	doubtAfterOne = 0.4
 	doubtAfterTwo = 0.9
 )
 
-// rise is an earlier peak that receded without a restart.
+// rise is an earlier usage peak that receded without a process restart.
 type rise struct {
 	base, peak   float64
 	began, ended int64
@@ -34,7 +36,7 @@ type rise struct {
 
 func (r rise) height() float64 { return r.peak - r.base }
 
-// rises lists the highest first.
+// rises is a list of earlier usage peaks, highest first.
 type rises []rise
 
 // findRises measures each peak by its topographic prominence. Its base is the higher of the lowest
@@ -87,21 +89,23 @@ func valleys(all []history.Bucket, direction int) []float64 {
 	return out
 }
 
-// covers reports whether the rise was under way at the time of day of at.
+// covers reports whether the time of day of at falls within the hours during which r took
+// place.
 func (r rise) covers(at int64) bool {
 	since := ((at-r.began+sameTime)%history.Day + history.Day) % history.Day
 	return since <= r.ended-r.began+2*sameTime
 }
 
-// asSteepAs returns the rises that climbed at a third of slope or more. A log that is rotated
-// in time at its normal rate is no evidence that much faster growth is harmless.
+// asSteepAs returns the earlier peaks that grew at least a third as fast as slope. A log that
+// is rotated in time at its normal growth rate is no evidence that much faster growth is
+// harmless.
 func (r rises) asSteepAs(slope float64) rises {
 	return slices.DeleteFunc(slices.Clone(r), func(p rise) bool { return p.slope < slope/3 })
 }
 
-// doubt returns the probability that the present rise from base is harmless. It judges by
-// the earlier ones that receded at least half way to base, and climbed for at least leastClimb
-// seconds. It fades as the series passes their peaks.
+// doubt returns the probability that the current rise in usage from base is harmless. It
+// compares the rise with earlier peaks that grew for at least leastClimb seconds and then
+// receded at least half way to base. The probability falls as usage exceeds those peaks.
 func (r rises) doubt(v view, base float64, leastClimb int64) float64 {
 	alike := slices.DeleteFunc(slices.Clone(r), func(p rise) bool { return p.climb < leastClimb || p.base > (base+p.peak)/2 })
 	anyTime := !scheduled(alike)
@@ -125,7 +129,8 @@ func (r rises) doubt(v view, base float64, leastClimb int64) float64 {
 	return max(doubtAfterOne*v.below(first), doubtAfterTwo*v.below(second))
 }
 
-// below returns 1 up to an earlier peak, and falls to 0 half way from there to the limit.
+// below returns a weight that is 1 while usage is below an earlier peak, and falls to 0 half
+// way between that peak and the limit.
 func (v view) below(peak float64) float64 {
 	if math.IsInf(peak, -1) {
 		return 0
@@ -138,7 +143,8 @@ func leastHeight(base, limit float64) float64 {
 	return max(noiseFloor*limit, min(0.05*limit, (limit-base)/5))
 }
 
-// scheduled reports whether the large rises, which come first, share a time of day.
+// scheduled reports whether the largest usage peaks recur at the same time of day, as with a
+// scheduled job. They must come first in all.
 func scheduled(all []rise) bool {
 	const sample = 16
 	large := all[:min(len(all), sample)]

@@ -7,8 +7,9 @@ import (
 	"github.com/forestall/forestall/internal/series/history"
 )
 
-// scales lists the block sizes at which trends are sought. Noise, garbage collection and rotation
-// vanish from the lows and highs of blocks that are longer than they are.
+// scales lists the lengths of the time blocks in which to look for trends. Noise, garbage
+// collection and log rotation do not affect the minima and maxima of blocks that are longer
+// than their period.
 var scales = [...]struct {
 	size         int64
 	fewest, most int // blocks
@@ -22,11 +23,12 @@ var scales = [...]struct {
 	{history.Week, 4, 13},
 }
 
-// leastRise is the share of the limit by which a trend must have risen.
+// leastRise is the minimum growth, as a share of the limit, that counts as a trend.
 const leastRise = 0.002
 
-// trend is steady growth of the latest blocks, modelled as a random walk with drift. Unlike a
-// fitted line, this model finds no trend in a single step or in a level that wanders.
+// trend is steady growth over the latest time blocks, modelled as a random walk with drift.
+// Unlike linear regression, this model finds no trend in a single step or in usage that
+// fluctuates randomly.
 type trend struct {
 	size     int64           // of a block
 	blocks   []history.Range // those that the growth spans
@@ -42,7 +44,7 @@ type trend struct {
 func (t trend) steps() float64  { return float64(len(t.blocks) - 1) }
 func (t trend) lasted() float64 { return t.steps() * float64(t.size) }
 
-// growth returns how much the trend adds in the next seconds.
+// growth returns how much usage grows under the trend within the given number of seconds.
 func (t trend) growth(seconds float64) float64 {
 	if t.decay > 0 {
 		return -t.slope * math.Expm1(-t.decay*seconds) / t.decay
@@ -50,7 +52,8 @@ func (t trend) growth(seconds float64) float64 {
 	return t.slope * seconds
 }
 
-// variance returns that of growth(seconds). Rates change, so it includes a tenth of the growth.
+// variance returns the variance of growth(seconds). Growth rates change, so it includes an
+// uncertainty of a tenth of the growth.
 func (t trend) variance(seconds float64) float64 {
 	if t.size == 0 {
 		return 0
@@ -70,8 +73,8 @@ func (v view) trends() (all []trend) {
 			if t.size = s.size; !t.fit(s.fewest, min(leastRise*v.limit, max(v.limit-v.value, 0.05*leastRise*v.limit)/10)) {
 				continue
 			}
-			// A missing daily peak looks like a drop in the adjusted series, and its end looks like
-			// growth.
+			// Require growth in the raw series too. With the daily cycle subtracted, a skipped daily
+			// peak looks like a drop, and the end of that drop looks like growth.
 			raw := blocks[len(blocks)-len(t.blocks):]
 			if !t.adjusted || float64(raw[len(raw)-1].Low-raw[0].Low) > 0.3*t.growth(t.lasted()) && !collected(raw) {
 				all = append(all, t)
@@ -100,7 +103,8 @@ func increments(blocks []history.Range, highs bool) (all []float64) {
 	return all
 }
 
-// fit keeps the run of latest blocks whose growth is least likely to be chance.
+// fit fits the trend to the most recent time blocks, choosing the number of blocks whose
+// growth is statistically most significant.
 func (t *trend) fit(fewest int, rise float64) bool {
 	last := len(t.blocks) - 1
 	if !t.blocks[last].Known() {
@@ -136,8 +140,9 @@ func normalDeviate(t, freedom float64) float64 {
 	return (8*freedom + 1) / (8*freedom + 3) * math.Sqrt(freedom*math.Log1p(t*t/freedom))
 }
 
-// bend adjusts the slope if the later half of the steps differs from the earlier one. Slowing
-// growth is damped, because a cache that fills levels off.
+// bend adjusts the trend's slope if the growth rate in the second half of steps differs from
+// that in the first. Slowing growth is modelled as decaying, because a cache levels off as it
+// fills.
 func (t *trend) bend(steps []float64) {
 	half := len(steps) / 2
 	var early, late, noise float64
@@ -156,7 +161,8 @@ func (t *trend) bend(steps []float64) {
 	}
 }
 
-// stalled reports whether growth that never paused has stopped. Smaller blocks show that sooner.
+// stalled reports whether previously uninterrupted growth has stopped. It also checks shorter
+// time blocks than the trend's, which show a stop sooner.
 func (v view) stalled(t trend) bool {
 	for _, s := range scales {
 		if s.size > t.size || t.adjusted {

@@ -98,7 +98,8 @@ type line struct {
 	Reset    bool                  `json:"reset,omitempty"`
 }
 
-// position is the state against which the next line is encoded.
+// position is the context left by the earlier lines of a recording. The next line is encoded
+// relative to it.
 type position struct {
 	at       int64
 	resource forestall.ResourceID

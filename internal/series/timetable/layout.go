@@ -58,7 +58,7 @@ func (l layout) eachRow(f func(line int, row []string) error) error {
 func (l layout) visit(line int, row []string, f func(int, []string) error) error {
 	blank := true
 	for i, cell := range row {
-		// Without this, an open quote would silently swallow the following rows.
+		// Detect an unclosed quote, which would silently merge the following rows into one cell.
 		if _, rest, _ := strings.Cut(cell, "\n"); l.header != nil && line > l.headerLine && strings.Count(rest, string(l.delimiter)) >= len(l.header)-1 {
 			return fmt.Errorf("line %d: a quote is not closed; remove or double it", line)
 		}
@@ -113,8 +113,8 @@ func detectLayout(data []byte, timeColumn string) (best layout, err error) {
 	return best, nil
 }
 
-// findTime locates the time column, given the next row. It returns 0 if l.header is not
-// a header, and a higher rank the more certain it is.
+// findTime locates the time column, using the row after the header. It returns 0 if l.header
+// is not a header row, and otherwise a rank that is higher the more certain the match is.
 func (l *layout) findTime(next []string, timeColumn string) (rank int) {
 	isDate := func(cell string) bool {
 		at, ok := (&clock{zone: time.UTC}).parse(cell)

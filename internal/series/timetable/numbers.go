@@ -12,7 +12,8 @@ import (
 // numbers parses the metric columns.
 type numbers struct {
 	comma bool // the decimal separator
-	// Cells that are valid with only one separator, and with both, such as 1,234.
+	// Counts of the cells that parse with only one of the two decimal separators, and of
+	// ambiguous cells such as 1,234.
 	points, commas, eitherPoint, eitherComma tally
 }
 

@@ -179,9 +179,9 @@ func (r *reader) seriesID(row []string) (id string) {
 	return id
 }
 
-// order sorts the rows and keeps the first of each second. A repeated row still fills
-// the gaps of the first. It returns the number of steps against the file's direction,
-// and of dropped rows.
+// order sorts the rows by time and keeps one row per second. Duplicate rows only fill in the
+// missing values of the first. It returns how often the timestamps went against the file's
+// prevailing order, and the number of dropped rows.
 func (s *Series) order() (steps, dropped int) {
 	rows := make([]int, len(s.T))
 	up, down := 0, 0

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-func TestVariationsGiveTheSameSeries(t *testing.T) {
+func TestCSVFormatVariantsParseToSameSeries(t *testing.T) {
 	const want = "[cpu] [1769817600 1769864400] [[1.5] [2048]]"
 	for name, text := range map[string]string{
 		"clean":          "timestamp,cpu\n1769817600,1.5\n1769864400,2048\n",
@@ -30,7 +30,7 @@ func TestVariationsGiveTheSameSeries(t *testing.T) {
 	}
 }
 
-func TestProblemsAreReported(t *testing.T) {
+func TestCSVProblemsAreReported(t *testing.T) {
 	for text, want := range map[string]string{
 		"time,a\n01/02/2026,1\n":               "--date-order",
 		"time,a\n13/02/2026,1\n02/14/2026,1\n": "different date orders",
@@ -48,7 +48,7 @@ func TestProblemsAreReported(t *testing.T) {
 	}
 }
 
-func TestOptionsResolveAmbiguity(t *testing.T) {
+func TestOptionsResolveAmbiguousCSVFormats(t *testing.T) {
 	o := Options{Zone: time.FixedZone("", 3600), DateOrder: "dmy", Decimal: "comma", TimeColumn: "when", SeriesColumn: "rack"}
 	got, err := Read([]byte("rack;when;a\n1;01/02/2026 01:00;1,234\n2;01/02/2026 01:00;2\n"), o)
 	if want := "[{1 [1769904000] [[1.234]]} {2 [1769904000] [[2]]}]"; err != nil || fmt.Sprint(got.Series) != want {

@@ -24,7 +24,7 @@ func TestCommentMustStateTheActualDefault(t *testing.T) {
 	}
 }
 
-func TestMetricIsListedOrRejected(t *testing.T) {
+func TestMetricDeclarationIsDocumentedOnlyIfLiteral(t *testing.T) {
 	for source, want := range map[string]string{
 		`prometheus.NewGaugeVec(o{Name: "a", Help: "H."}, []string{"x", "y"})`: "| `a` | gauge | `x`, `y` | H. |\n",
 		`prometheus.NewDesc("a_total", "H.", nil, nil)`:                        "| `a_total` | counter |  | H. |\n",

@@ -15,7 +15,7 @@ import (
 // Effect describes how a change to a field reaches a running group.
 type Effect string
 
-// The effects.
+// The ways in which a change to a spec field takes effect.
 const (
 	// Live fields are read each time they are used.
 	Live Effect = "live"

@@ -48,7 +48,7 @@ func service() forestall.GroupSpec {
 	}
 }
 
-func TestChanges(t *testing.T) {
+func TestSpecChangesAreListedWithTheirEffects(t *testing.T) {
 	if got := Changes(service(), service().WithDefaults()); got != nil {
 		t.Errorf("writing out the defaults is a change: %v", got)
 	}
@@ -87,7 +87,7 @@ func TestImmutableFieldsAreRefused(t *testing.T) {
 	}
 }
 
-func TestStatusOf(t *testing.T) {
+func TestResourceConfigStatusAfterSpecChange(t *testing.T) {
 	members := []forestall.Resource{
 		{ID: "web-1", Role: forestall.RoleServing, Environment: "east", Artifact: "v1"},
 		{ID: "web-2", Role: forestall.RoleServing, Environment: "east", Artifact: "v1"},

@@ -55,8 +55,8 @@ func StatusOf(spec forestall.GroupSpec, members []forestall.Resource, r forestal
 	return status, &state
 }
 
-// surplus reports more active instances than the spec asks for. During an operation
-// that is normal.
+// surplus returns a pending change if r is active and the group has more active instances than
+// its spec asks for. That is normal during an operation.
 func surplus(spec forestall.GroupSpec, members []forestall.Resource, r forestall.Resource) []forestall.PendingChange {
 	active, want := 0, spec.WithDefaults().Instances
 	for _, m := range members {

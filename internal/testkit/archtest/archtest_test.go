@@ -259,7 +259,8 @@ func TestMissingPackageCommentIsDetected(t *testing.T) {
 	}
 }
 
-// expect wants one fault that contains part, or none if part is empty.
+// expect checks that there is exactly one violation and that it contains part. If part is
+// empty, there must be none.
 func expect(t *testing.T, faults []string, part string) {
 	t.Helper()
 	switch {

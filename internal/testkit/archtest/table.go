@@ -1,9 +1,8 @@
 package archtest
 
-// row says what the packages matching from may import, apart from the standard
-// library and themselves. Patterns are as in import patterns of the go command,
-// relative to the module: "." is the root package, "a/*" one level below a, and
-// "a/..." is a and all below it.
+// row lists what the packages that match its from pattern may import, apart from the standard
+// library and each other. Patterns are those of the go command, relative to the module: "." is
+// the root package, "a/*" is one level below a, and "a/..." is a and everything below it.
 type row struct {
 	from  string
 	may   []string // patterns of packages of this module
@@ -19,9 +18,9 @@ func cliImports(more ...string) []string {
 	return append([]string{".", "api/client", "api/convert", "api/forestallpb", cli + "cli", cli + "format", cli + "query", cli + "render", cli + "specfile"}, more...)
 }
 
-// table holds who may import whom. The first row that matches a package counts,
-// so the particular stand before the general. What no row allows is refused;
-// a package that no row matches is refused too.
+// table holds the import rules. The first row that matches a package applies, so specific rows
+// come before general ones. An import that the row does not allow is a violation, and so is a
+// package that no row matches.
 var table = []row{
 	{
 		from: "bench/cost", may: []string{".", "scoring/cost"},
@@ -36,7 +35,8 @@ var table = []row{
 		why: "measures the built programs from outside",
 	},
 
-	// The vocabulary and the pure packages, which know it and nothing that acts.
+	// The root package with the shared types, and the pure packages. These import no package
+	// that has side effects.
 	{
 		from: ".",
 		why:  "every package imports the root package and would inherit its dependencies",
@@ -80,7 +80,7 @@ var table = []row{
 		why:  "routes and rollout stages are values, read by agents and servers alike",
 	},
 
-	// Packages that act, behind interfaces of their callers.
+	// Packages with side effects, which their callers use through interfaces.
 	{
 		from:  "probes",
 		may:   []string{".", "internal/..."},
@@ -162,7 +162,7 @@ var table = []row{
 		why:   "one package per external system, independent of the others and of the server",
 	},
 
-	// The API: what agents, servers and people say to each other.
+	// The API between agents, servers and operators.
 	{
 		from: "api/forestallpb",
 		third: []string{
@@ -330,7 +330,8 @@ var table = []row{
 		why:  "runs one command",
 	},
 
-	// The two that wire. Neither imports the other: they meet in the API.
+	// The agent and the server, which connect the other packages. Neither imports the other:
+	// they communicate through the API.
 	{
 		from: "agent/...",
 		may: []string{
@@ -375,7 +376,7 @@ var table = []row{
 		why:   "the server decides and never acts on a resource: no probe, no driver, no agent",
 	},
 
-	// Programs and what stands outside the product.
+	// The programs, and packages that are not part of the product.
 	{
 		from:  "cmd/agent",
 		may:   []string{".", "agent/...", "probes/...", "drivers/...", "routing/...", "api/...", "internal/..."},
@@ -754,8 +755,8 @@ var table = []row{
 	},
 }
 
-// pure lists the packages whose answers depend on their arguments alone; steady
-// those in which, moreover, the order of a map must not show.
+// pure lists the packages whose results must depend only on their arguments. steady lists
+// those that must also not depend on map iteration order.
 var (
 	pure   = []string{".", "scoring/...", "server/fsm/...", "server/scheduler", "server/operation", "server/reconcile", "routing"}
 	steady = []string{"server/fsm", "server/scheduler"}

@@ -72,7 +72,7 @@ func (h *Host) DialContext(ctx context.Context, _, addr string) (net.Conn, error
 	if err != nil {
 		return nil, err
 	}
-	// SYN and its answer; a lost one is sent again after a second, as TCP does.
+	// Simulate the SYN and the SYN-ACK. A lost one is retransmitted after a second, as in TCP.
 	for _, leg := range [][2]string{{h.name, to.name}, {to.name, h.name}} {
 		for {
 			delay, lost, cut := h.net.sampleLink(leg[0], leg[1])

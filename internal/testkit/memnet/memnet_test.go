@@ -55,7 +55,7 @@ func TestStreamDeliversInOrderDespiteLossAndJitter(t *testing.T) {
 	})
 }
 
-func TestDelayIsDirected(t *testing.T) {
+func TestLinkDelayAppliesToOneDirection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := New(1)
 		c, s := connect(t, n)

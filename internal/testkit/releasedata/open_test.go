@@ -48,7 +48,8 @@ func TestServersAndAgentsOpenReleasedDirectories(t *testing.T) {
 			}
 			for name, d := range a.Datacenters {
 				api := h.dial(name)
-				// Agents stay down, because their reports could hide a gap.
+				// Check the servers before starting the agents, whose reports could hide data that the
+				// servers failed to load.
 				h.until(name+": records", func(ctx context.Context) error {
 					now, err := Read(ctx, api)
 					return errors.Join(err, Preserved("declared", d.Records.Declared, now.Declared), Preserved("history", d.Records.History, now.History))

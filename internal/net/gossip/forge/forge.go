@@ -19,7 +19,8 @@ func Suspicion(key []byte, cluster, whom string) ([]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("forge a suspicion: %w", err)
 	}
-	// memberlist's type 3 and a map of three in msgpack.
+	// The message is memberlist's suspect message (type 3), followed by a msgpack map with three
+	// fields.
 	msg := fmt.Appendf(nil, "\x03\x83\xabIncarnation\xce\xff\xff\xff\xff\xa4Node%s%s\xa4From\xa1x", []byte{0xa0 | byte(len(whom))}, whom)
 	nonce := make([]byte, seal.NonceSize())
 	packet := fmt.Appendf(nil, "%s%s\x01%s", []byte{244, byte(len(cluster))}, cluster, nonce) // label, version of the encryption
