@@ -82,7 +82,8 @@ func startHypervisor(t *testing.T, programs ...string) hypervisor {
 	h.conn, err = virt.Dial(t.Context(), h.URI)
 	check(t, err)
 	disk := "<devices><disk type='file'><driver name='qemu' type='qcow2'/><source file='" + lab.Image + "'/><target dev='vda'/></disk>"
-	// On a busy machine the guest would fall back to the emulated HPET, which slows Go programs down.
+	// Set tsc=reliable. On a busy machine the guest would otherwise fall back to the emulated
+	// HPET clock, which slows Go programs down.
 	_, err = h.conn.DomainDefineXML(strings.NewReplacer("<devices>", "<name>template</name>"+disk, "<cmdline>", "<cmdline>tsc=reliable ").Replace(lab.Template(guestIP)))
 	check(t, err)
 	t.Cleanup(func() {

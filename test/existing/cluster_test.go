@@ -155,7 +155,8 @@ func (o *operator) prediction() string {
 	return ""
 }
 
-// drill satisfies the guard drill-age. The short tests do not wait for the automatic drill.
+// drill waits until the group has passed a drill, as the drill-age guard requires. With
+// -short, it starts the drill instead of waiting for the automatic one.
 func (o *operator) drill() {
 	o.t.Helper()
 	o.until("a drill has passed", func() bool {
@@ -168,8 +169,8 @@ func (o *operator) drill() {
 	})
 }
 
-// readmit waits until a quarantined member is a standby again. The short tests do not wait
-// for policy.hold_down.
+// readmit waits until a quarantined member is a standby again. With -short, it adds the
+// standby instead of waiting for policy.hold_down.
 func (o *operator) readmit(member string) {
 	o.t.Helper()
 	o.until(member+" has left quarantine", func() bool {

@@ -116,7 +116,8 @@ func (r Recorded) plan(s backtest.Scores) Result {
 	if !r.Failure.IsZero() {
 		outcome.Failure = r.Failure.Add(-MoveTime).Unix() + 1
 	}
-	// With a horizon beyond the run's end, only the first move counts, however early it is.
+	// Use a prediction horizon longer than the run, so that only the first move counts, however
+	// early it is.
 	var t backtest.Tally
 	t.Add(c.Replay(backtest.Set{Horizon: 1 << 30}, backtest.Truth{Series: map[string]backtest.Outcome{s.ID: outcome}}, s))
 	switch lead := t.Lead.D() + MoveTime - time.Second; {

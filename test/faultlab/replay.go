@@ -81,8 +81,8 @@ func replay(entries []recording.Entry, horizon time.Duration, visit func(playbac
 	return nil
 }
 
-// weight returns how much the second at the given time counts in training. A fault counts
-// about once in all. These weights are the base rates on which the calibration rests.
+// weight returns the training weight of the sample at the given time. The weights of one fault
+// run add up to about 1. They set the base rates for the model's calibration.
 func (r Run) weight(at time.Time) float64 {
 	const lookAlike = 2.2
 	switch {

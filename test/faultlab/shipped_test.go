@@ -44,7 +44,7 @@ func startUp(t *testing.T, seconds int, peak float64) (result Result, lastScore 
 	return Recorded{Run: run}.plan(scores), lastScore
 }
 
-func TestLeakThatBeginsWithTheProcessIsAverted(t *testing.T) {
+func TestLeakFromProcessStartIsPredictedInTime(t *testing.T) {
 	for _, seconds := range []int{40, 50, 80, 200, 500} {
 		if r, _ := startUp(t, seconds, 1); r.MedianLead().Seconds() < float64(seconds)/5 {
 			t.Errorf("limit after %d s: lead time %s, want at least a fifth of that", seconds, r.MedianLead())

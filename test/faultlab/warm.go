@@ -11,7 +11,8 @@ import (
 const (
 	// warmUp is longer than the anomaly model needs for its first score.
 	warmUp = 4 * time.Hour
-	// Most of the warm-up has one sample for each row of that model. Its end has one each second.
+	// The simulated warm-up has one sample per sparseStep, which is one row of the anomaly
+	// model. Its last denseFor has one sample per second.
 	sparseStep, denseFor = 20 * time.Second, 5 * time.Minute
 	calmSeconds          = 15
 )
@@ -19,8 +20,9 @@ const (
 // CanWarm reports whether the run has calm seconds before its onset.
 func (r Run) CanWarm() bool { return r.Onset.Sub(r.Start) >= 10*time.Second }
 
-// warmed inserts hours of uptime before the onset, drawn from the run's last calm seconds. Earlier
-// entries move back in time, and later ones keep theirs.
+// warmed inserts hours of simulated uptime before the fault's onset, sampled from the run's
+// last healthy seconds. Entries before the onset are shifted back in time, and later ones keep
+// their timestamps.
 func (r Run) warmed(entries []recording.Entry) (all []recording.Entry) {
 	calm := make([][]recording.Entry, min(calmSeconds, int(r.Onset.Sub(r.Start).Seconds())/2))
 	onset := len(entries)

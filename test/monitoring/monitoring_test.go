@@ -76,7 +76,8 @@ func TestMonitoringGuideExamples(t *testing.T) {
 	// Prometheus returns a sample for five minutes, with the time of the query.
 	exporter := s.startMonitoring("1s", fmt.Sprint(sessions, "1000 ", time.Now().Add(-100*time.Second).UnixMilli()))
 	s.apply("shop", "recommend", strings.Replace(s.example("monitoring:"), "limit: 500", "limit: 500, max_age: 5s", 1))
-	// The reason and the evidence table also show past evidence.
+	// Strip the reason and the evidence table from the output, because they also show past
+	// evidence.
 	instance := s.output("forestall resource describe shop-1 | sed '/^reason/d; /^evidence/,/^$/d'")
 
 	t.Log("service discovery")

@@ -101,7 +101,8 @@ func TestHostShutdownAndLoss(t *testing.T) {
 		t.Fatalf("restarting the units moved a group:\n%s", operations)
 	}
 
-	// Every unit stops as in a reboot. The final kill follows, but no call to the kernel.
+	// Simulate a reboot without rebooting the kernel: stop every systemd unit, and then kill the
+	// remaining processes.
 	stopLoad, began := s.load("w1"), time.Now()
 	s.run("e1", "systemctl start shutdown.target")
 	t.Logf("the shutdown took %s:\n%s", time.Since(began), s.run("e1", "journalctl --output=cat --unit=forestall-shutdown"))

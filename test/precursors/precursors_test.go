@@ -24,10 +24,11 @@ import (
 	"github.com/forestall/forestall/internal/testkit/testdir"
 )
 
-// learning is how long the agents need to learn normal levels, with a margin.
+// learning is how long the agents need to establish their metric baselines, plus a margin.
 const learning = 135 * time.Second
 
-// scenario is a fault of the node, environment and group that have its name.
+// scenario is one injected fault. It runs on its own node, environment and group, which are
+// all named after it.
 type scenario struct {
 	name      string
 	reason    string // a pattern for the explanation
@@ -74,7 +75,8 @@ func scenarios() []scenario {
 			name: "io", reason: `I/O errors on .*loop\d`, nodeScore: true,
 			prepare: func(t *testing.T, l *lab) { l.disk(t, "io", "mount -t tmpfs -o size=130M none $n.store") },
 			inject: func(t *testing.T, l *lab, _ string) {
-				// The file's block becomes a hole in the image, which cannot be written because its store is full.
+				// Cause I/O errors: punch a hole in the disk image at the file's block, and fill the
+				// file system that holds the image so that the hole cannot be written.
 				const write = "dd if=/dev/zero of=io/file bs=4k count=1 oflag=direct conv=notrunc,fsync"
 				shell(t, l.dir, write+`; block=$(filefrag -e io/file | awk '$1 == "0:" {print $4 + 0}')
 fallocate -p -o $((block * 4096)) -l 4096 io.store/image; ! dd if=/dev/zero of=io.store/filler bs=4k`)
@@ -164,7 +166,7 @@ func (l *lab) operations(ctx context.Context, group string) ([]*forestallpb.Oper
 	return list.GetOperations(), err
 }
 
-func TestEachInputMovesItsGroup(t *testing.T) {
+func TestEachFailureSignalMovesAffectedGroup(t *testing.T) {
 	bin, err := filepath.Abs("../../bin")
 	check(t, err)
 	l := &lab{dir: testdir.New(t, "precursors"), hosts: map[string]*host{}}

@@ -84,7 +84,8 @@ func TestPostgreSQLClientsAreQueuedOnlyWithoutPrimary(t *testing.T) {
 	cli := func(line string) *exec.Cmd { return c.Command("forestall", strings.Fields(line)...) }
 	session(dsn, "CREATE TABLE t (n int)")
 
-	// The dry run reports an old transaction. A newer one is still open when clients are queued.
+	// The dry run must report a long-running transaction. A second transaction is still open
+	// when the switchover starts to queue clients.
 	old := session(dsn, "BEGIN")
 	wait(t, time.Second)
 	if r := run(t, cli("group switchover db --dry-run")); !strings.Contains(r.out, "idle in transaction") || !strings.Contains(r.out, standby.GetId()+" passed") {

@@ -109,7 +109,7 @@ func TestRemedyCommandForFillingDisk(t *testing.T) {
 	}
 }
 
-func TestRemedyBlocksCopyToEqualDisk(t *testing.T) {
+func TestRemedyGuardBlocksMoveToEquallySmallDisk(t *testing.T) {
 	c := smallDisks(t, "e1", "w1")
 	listen, secret := port(t), filepath.Join(c.Dir, "secret")
 	if err := os.WriteFile(secret, []byte(rand.Text()), 0o600); err != nil {

@@ -26,7 +26,7 @@ func (s *site) awaitNode(h *libvirt.Host) {
 	s.await("the VM on "+h.Name, func(r *forestallpb.Resource) bool { return r.GetNode() == h.Name && r.GetHealth() != "failed" })
 }
 
-func TestOperatorActionsDamageNothing(t *testing.T) {
+func TestManualVirshCommandsDoNotDamageManagedVM(t *testing.T) {
 	s := newSite(t)
 	boot := s.startDomain("wiki", guestIP, "shared")
 	s.adopt("shared", "", "autonomy: auto, prediction: off")

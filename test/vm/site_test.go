@@ -43,8 +43,9 @@ func TestMain(m *testing.M) {
 	m.Run()
 }
 
-// fenceAgent follows the fence_* protocol. Its plug is the first process of a host, which
-// exits only after every other process of that host has.
+// fenceAgent is a script that implements the fence_* agent protocol. Its plug parameter is the
+// PID of a simulated host's init process, which exits only after every other process of that
+// host has.
 const fenceAgent = `#!/bin/sh
 while IFS== read -r name value; do
 	case $name in action) action=$value ;; plug) plug=$value ;; esac
@@ -319,8 +320,8 @@ func (s *site) print(op *forestallpb.Operation) {
 	}
 }
 
-// expectOnly checks that the domain wiki runs, without a reboot, on the node that the
-// cluster reports, and that the other node has nothing of it.
+// expectOnly checks that the VM named wiki is running, without a reboot, on the node that the
+// cluster reports, and is not defined on the other node.
 func (s *site) expectOnly(bootID string) (on, other *libvirt.Host) {
 	s.Helper()
 	if on, other = s.h1, s.h2; s.active().GetNode() == "h2" {

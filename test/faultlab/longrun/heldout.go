@@ -2,8 +2,9 @@ package longrun
 
 import "math"
 
-// The patterns and growths in this file must not be used for tuning. After a change that they have
-// prompted, move them to the tuning set and write new ones.
+// The usage patterns and growth curves in this file are held-out test data and must not be
+// used for tuning. If they lead to a change in the forecaster, move them to the tuning set and
+// write new ones.
 
 var heldOutPatterns = []Pattern{
 	{Name: "snapshots kept for a week", Series: "disk.used", HeldOut: true, make: func(d dice) usage {

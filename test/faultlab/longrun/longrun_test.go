@@ -36,7 +36,8 @@ func TestReferenceRulesWarnAtDocumentedLeadTime(t *testing.T) {
 	}
 }
 
-// replayed runs a fault of three days on a pattern, after three days without it.
+// replayed replays three healthy days of a usage pattern followed by a three-day fault, and
+// returns the summary.
 func replayed(t *testing.T, pattern, growth string, step time.Duration) (s Summary) {
 	t.Helper()
 	scorer, err := consolidate.ShippedScorer()
@@ -68,7 +69,7 @@ func TestSlowFaultIsAvertedDespiteAgentRestart(t *testing.T) {
 	}
 }
 
-func TestBurstyFaultKeepsItsStandby(t *testing.T) {
+func TestBurstyDiskGrowthProvisionsOnlyOneStandby(t *testing.T) {
 	if s := replayed(t, "steady disk", "bursts", time.Minute); len(s.Moves[1]) != 1 || s.Standbys[1] != 1 {
 		t.Errorf("moves %.1f h ahead, with %d standbys", s.Moves[1], s.Standbys[1])
 	}

@@ -51,7 +51,8 @@ func newAgent() agent {
 	return agent{evidence.New(evidence.Config{}), evidence.NewUnusual(evidence.Config{})}
 }
 
-// restart returns an agent that has only what a had stored.
+// restart simulates an agent restart. The returned agent has only the state that a had saved
+// to disk.
 func (a agent) restart(now time.Time) (agent, error) {
 	next := newAgent()
 	history, err := a.pipeline.SaveHistory(resource)

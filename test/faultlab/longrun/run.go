@@ -12,12 +12,14 @@ import (
 type Growth struct {
 	Name    string
 	HeldOut bool
-	// make returns the share of the headroom that is used at time h by a fault that begins at onset,
-	// and takes about the given hours. It must pass 1 in the end.
+	// make returns a fault's growth curve: the share of the free capacity that it has used at
+	// hour h. The fault begins at onset and takes about the given hours. The curve must
+	// eventually exceed 1.
 	make func(d dice, onset, hours float64) func(h float64) float64
 }
 
-// accumulate turns a rate with a mean of 1 into a growth.
+// accumulate integrates a growth rate with a mean of 1 into a curve that reaches 1 about the
+// given hours after onset.
 func accumulate(onset, hours float64, rate func(h float64) float64) func(h float64) float64 {
 	const step = 0.1
 	sums := []float64{0}
@@ -57,7 +59,8 @@ var (
 	heldOutScales = []float64{12, 30, 10 * day}
 )
 
-// healthyFor is the length of a run without a fault, and learning its first part.
+// healthyFor is the length of a run without a fault. learning is the initial part of it, in
+// which the forecaster collects history.
 const healthyFor, learning = 44 * day, 2 * week
 
 // Run is the usage of one resource. Its times are hours.

@@ -27,10 +27,10 @@ type Pattern struct {
 type usage struct {
 	at    func(h float64) float64
 	noise float64 // standard deviation of a sample
-	// collectAt is the level at which a garbage collector runs, and period the time between its
-	// runs. If they are set, at gives the live data.
+	// collectAt is the usage at which a garbage collector runs, and period is the time between
+	// its runs. If they are set, the field at returns only the live data.
 	collectAt, period float64
-	// deploys restart the process. A leak begins again after each.
+	// deploys holds the times at which a deploy restarts the process, which resets a leak.
 	deploys []float64
 }
 
@@ -46,7 +46,8 @@ func (d dice) times(shortest, longestGap float64) (all []float64) {
 	return all
 }
 
-// draws returns a function that gives each whole number its own value between two bounds.
+// draws returns a function that maps each integer to a fixed random value between low and
+// high.
 func (d dice) draws(low, high float64) func(n float64) float64 {
 	seed := d.Uint64()
 	return func(n float64) float64 {

@@ -186,7 +186,8 @@ func (l *lab) run(ctx context.Context, run *faultlab.Run, serial int, r *rand.Ra
 		background.Go(func() {
 			everySecond(ctx, func(now time.Time) bool {
 				if x := now.Sub(run.Onset).Seconds() / float64(run.Seconds); x > 0 {
-					// Near the limit the injection itself fails. The client decides the outcome.
+					// Ignore errors: near the limit, the fault injection itself fails. Only client
+					// requests decide whether the program has failed.
 					_ = in.press[run.Pressure](ctx, shape(x))
 				}
 				return true

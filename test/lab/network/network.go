@@ -124,7 +124,7 @@ func (l *Lab) attach(ctx context.Context, r *Router, number int, dir string) err
 	return err
 }
 
-// cable copies frames until it is closed.
+// cable copies Ethernet frames from one tap device to another until either is closed.
 func cable(to, from *os.File) error {
 	for frame := make([]byte, 2048); ; {
 		n, err := from.Read(frame)
@@ -173,7 +173,8 @@ func (l *Lab) startTraffic() error {
 	return nil
 }
 
-// untilClosed repeats step in the background. Other errors are lost packets.
+// untilClosed repeats step in the background until it returns net.ErrClosed. Other errors are
+// ignored as packet loss.
 func (l *Lab) untilClosed(step func(packet []byte) error) {
 	l.tasks.Go(func() error {
 		for packet := make([]byte, 200); ; {
