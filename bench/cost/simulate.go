@@ -7,8 +7,8 @@ import (
 	"github.com/forestall/forestall/scoring/cost"
 )
 
-// alarmHours is how long a host is paid for after an alarm: the horizon, min_keep and
-// idle_timeout, at their defaults.
+// alarmHours is how long an extra host is paid for after a predicted failure: the sum of the
+// default horizon, min_keep and idle_timeout.
 const alarmHours = 50.0 / 60
 
 // strategy returns the plan for an hour. past holds the incidents of the hour before.
@@ -19,7 +19,8 @@ type result struct {
 	downtime []time.Duration // by group
 }
 
-// pool holds the times at which the spare slots that are in use will have been replaced.
+// pool tracks the spare slots that are in use. Each entry is the time at which one of them
+// will have been replaced.
 type pool []time.Duration
 
 func (p *pool) take(size, n int, e incident) bool {
@@ -31,8 +32,8 @@ func (p *pool) take(size, n int, e incident) bool {
 	return true
 }
 
-// simulate plays the incidents against a strategy's plans. It does not use the optimiser's
-// risk model. predictable is negative for a strategy that ignores predictions.
+// simulate replays the incidents against a strategy's hourly plans, without using the
+// optimiser's risk model. predictable is negative for a strategy that ignores predictions.
 func simulate(w world, next strategy, predictable float64) result {
 	out := result{downtime: make([]time.Duration, len(w.groups))}
 	var running, stopped pool

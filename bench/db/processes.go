@@ -34,8 +34,9 @@ func postmaster(data string) (int, error) {
 	return pid, nil
 }
 
-// faultInjector returns a function that injects f into a server and, for Freeze and Node, into
-// its manager. again restarts the manager.
+// faultInjector returns a function that injects fault f into a PostgreSQL server. The faults
+// Freeze and Node also affect the process that manages the server, which the function again
+// restarts.
 func faultInjector(f Fault, server, manager int, again func() error) (Strike, error) {
 	one, err := os.FindProcess(server)
 	if err != nil {

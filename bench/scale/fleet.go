@@ -108,7 +108,8 @@ func (f *fleet) join(ctx context.Context, i int) error {
 	cfg.Peer = cfg.Address + ":7600"
 	cfg.DataDir, cfg.Slots = filepath.Join(f.agentsDir, string(cfg.Node)), 32
 	cfg.Servers, cfg.JoinToken = f.cluster.Addresses, token.GetSecret()
-	// These apply to the whole worker. Different values keep workers from collecting together.
+	// The garbage collector settings apply to the whole worker process. Different values keep
+	// the workers from collecting garbage at the same time.
 	cfg.MemoryLimit, cfg.GCPercent = 4<<30, 500+25*(i%len(f.workers)%20)
 	f.nodes = append(f.nodes, cfg)
 	return f.call(i, "Worker.Start", cfg)

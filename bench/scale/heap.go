@@ -6,8 +6,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// reserveHeap asks for huge pages for the next bytes of this process's heap. Real agents do
-// not share a TLB. Here, their misses would take CPU time that the servers need.
+// reserveHeap requests huge pages for the next bytes of this process's heap. Unlike real
+// agents, the simulated ones share a TLB, and its misses would take CPU time that the servers
+// need.
 func reserveHeap(bytes int) {
 	_ = unix.Madvise(make([]byte, bytes), unix.MADV_HUGEPAGE) // the benchmark also works without them
 	runtime.GC()

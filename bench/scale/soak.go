@@ -14,7 +14,8 @@ import (
 const (
 	churnEvery  = 2 * time.Second
 	soakSamples = 60
-	// maxGrowth is the most that a flat measure rises from the first third of the samples to the last.
+	// maxGrowth is the largest relative growth in resource use that the soak test allows between
+	// the first and the last third of its samples.
 	maxGrowth = 0.1
 )
 

@@ -66,7 +66,7 @@ func (f *fleet) readUsage(ctx context.Context, n int) ([]reading, error) {
 	}, nil
 }
 
-// saveProfile does nothing without -profiles.
+// saveProfile writes a pprof profile to the -profiles directory, if that flag is set.
 func (f *fleet) saveProfile(name string, profile []byte) error {
 	if f.profiles == "" {
 		return nil

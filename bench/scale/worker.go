@@ -41,7 +41,8 @@ func startWorker(w *world, interval time.Duration) (*workerProcess, error) {
 	if err != nil {
 		return nil, err
 	}
-	// With this priority, nine workers get the core that they need, and leave the rest to the servers.
+	// At nice level 3, nine worker processes together get the one core that they need, and leave
+	// the rest to the servers.
 	p := &workerProcess{cmd: exec.Command("nice", "-n", "3", self, "-interval", interval.String(), workerArgument)}
 	p.cmd.Env, p.cmd.Stderr = append(os.Environ(), "GOMAXPROCS=1", "GODEBUG=gcshrinkstackoff=1"), os.Stderr
 	var conns [2]net.Conn

@@ -52,7 +52,7 @@ func (w *world) of(group forestall.GroupID) *workload {
 	return l.(*workload)
 }
 
-// groupOf relies on resources being named GROUP-N.
+// groupOf returns a resource's group, which it takes from the resource ID of the form GROUP-N.
 func groupOf(r forestall.ResourceID) forestall.GroupID {
 	return forestall.GroupID(r[:strings.LastIndexByte(string(r), '-')])
 }
@@ -132,7 +132,7 @@ type Workloads struct {
 	worker *rpc.Client
 }
 
-// verbExpire is a guardian's stop of a writer.
+// verbExpire is the pseudo-task with which a guardian stops a writer.
 const verbExpire forestall.TaskVerb = "expire"
 
 // Task is a driver call. Without a verb, it only subscribes to the workload's state.
