@@ -146,7 +146,7 @@ func (g *generator) sendRequests(ctx context.Context, often schedule, r *rand.Ra
 		case <-time.After(time.Until(next)):
 			continue
 		}
-		// Printing the line delays the next request by microseconds.
+		// Printing the once-per-second totals delays the next request only by microseconds.
 		time.Sleep(time.Until(next))
 	}
 }
