@@ -11,9 +11,9 @@ import (
 	"github.com/forestall/forestall/jepsen-style-tests/host"
 )
 
-// journal copies an agent's output from a named pipe to a log file, as journald does. The
-// file is not on the host's disk, so it survives every fault. hang makes the agent's log
-// writes block as if it were.
+// journal copies an agent's output from a named pipe to a log file, as journald does. The file
+// is not on the simulated host's disk, so it survives every fault. The method hang blocks the
+// agent's log writes, as a hung disk would.
 type journal struct {
 	pipe, log *os.File
 	stopped   chan struct{} // closed when copying has stopped

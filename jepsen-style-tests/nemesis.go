@@ -33,7 +33,8 @@ type nemesis struct {
 	// disruptsAll exempts a fault from the availability check because it impairs every
 	// host that could be the primary.
 	disruptsAll bool
-	// then is the manual operation that follows the fault; empty: chosen by the seed.
+	// then is the manual operation to start after the fault. If it is empty, the seed chooses
+	// one.
 	then forestall.OperationKind
 	// planned means that the nemesis runs switchovers and injects no fault.
 	planned bool

@@ -176,7 +176,8 @@ type mark struct {
 	Class, Says    string
 }
 
-// column counts the outcomes of the operations that ended within one pixel.
+// column is one pixel column of the timeline chart. It counts the client operations that
+// succeeded and failed in that time span.
 type column struct{ X, OK, Bad int }
 
 // clients is the chart of one kind of client. Y is the baseline of its columns.

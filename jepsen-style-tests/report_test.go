@@ -35,7 +35,7 @@ func sampleRound(nemesis string, violations ...string) round {
 	return r
 }
 
-func TestReportFailsOnViolationOrMissedControl(t *testing.T) {
+func TestReportFailsOnViolationOrUndetectedControlAnomaly(t *testing.T) {
 	looked := sampleRound(control)
 	looked.Records = register.Verdict{Illegal: []string{"r"}}
 	for name, c := range map[string]struct {

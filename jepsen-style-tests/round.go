@@ -92,7 +92,8 @@ func (s *suite) startLoad(ctx context.Context, r *round) (load, error) {
 			c.Records = append(c.Records, fmt.Sprintf("%s-%d", l.name, i))
 		}
 		if r.Nemesis == control {
-			// A client that writes can spend the whole fault waiting for the isolated server.
+			// Add a read-only client, because a client that also writes can spend the whole fault
+			// waiting for the isolated server.
 			reader := c
 			reader.ID, reader.Read, reader.OnlyReads = len(s.apis)+i, "stale", true
 			reader.Dice = rand.New(rand.NewPCG(s.seed, c.Dice.Uint64()))

@@ -103,7 +103,8 @@ func (w *world) write(ctx context.Context, run string, rows *history.Recorder) (
 	return func() { cancel(); clients.Wait() }, err
 }
 
-// available reports whether the client of one router has committed in every second of steadyFor.
+// available reports whether the client of at least one router committed a write in every
+// second of the steadyFor period that starts at since.
 func available(writes []history.Write, since time.Duration) bool {
 	return slices.ContainsFunc([]int{0, 1}, func(client int) bool {
 		for at := since; at < since+steadyFor; at += time.Second {

@@ -10,13 +10,14 @@ import (
 	"github.com/forestall/forestall/internal/host/local"
 )
 
-// localRound needs a second node in the primary's datacenter, which is added before its clients start.
+// localRound names the round that fails over within one datacenter. It needs a second node in
+// the primary's datacenter, which is added before the round's clients start.
 const localRound = "local-failover"
 
 func (s *site) spareNode() string { return s.name + "-2" }
 
-// addLocalStandby moves the primary to a second node of its datacenter. The first one, which routes
-// the clients, keeps a standby.
+// addLocalStandby moves the primary to a second node in its datacenter. The first node, which
+// runs the clients' router, keeps a standby.
 func (w *world) addLocalStandby(ctx context.Context) error {
 	primary, err := w.active(ctx, "ledger")
 	if err != nil {

@@ -45,7 +45,8 @@ func (s *site) untilWarned(ctx context.Context, text string) error {
 	})
 }
 
-// isolatePrimary cuts off the primary's datacenter, which makes a second primary visible.
+// isolatePrimary disconnects the primary's datacenter from the others, so that the clients
+// would reveal a second primary.
 func (w *world) isolatePrimary(ctx context.Context) error {
 	if err := w.settle(ctx); err != nil {
 		return err

@@ -88,7 +88,8 @@ func (w *world) other(s *site) *site {
 	return w.east
 }
 
-// noTakeover makes replication asynchronous, so the isolated primary must keep running.
+// noTakeover isolates a primary whose replication is asynchronous. The primary must keep
+// running.
 func noTakeover(ctx context.Context, w *world, owner *site) error {
 	if err := w.apply("ledger", w.ledger(asyncStandby)); err != nil {
 		return err
@@ -115,7 +116,8 @@ func noTakeover(ctx context.Context, w *world, owner *site) error {
 	return errors.Join(owner.cli("group list"), owner.cli("group describe ledger"))
 }
 
-// split cuts the link between the datacenters, so the leadership must move to the primary's.
+// split cuts the link between the two datacenters. The federation's leadership must then move
+// to the primary's datacenter.
 func split(ctx context.Context, w *world, owner *site) error {
 	ledFrom := func(s *site) (bool, error) {
 		r, err := s.Federation().GetFederation(ctx, &forestallpb.GetFederationRequest{})

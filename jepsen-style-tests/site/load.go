@@ -73,7 +73,7 @@ func (l *load) request(ctx context.Context, g group) {
 	}
 }
 
-// successes returns when the requests of g succeeded after since, in order.
+// successes returns the times after since at which requests to group g succeeded, in order.
 func (l *load) successes(g group, since time.Time) (all []time.Time) {
 	if r := l.writes[g.id]; r != nil {
 		began := time.Now().Add(-r.Now())
@@ -91,7 +91,8 @@ func (l *load) successes(g group, since time.Time) (all []time.Time) {
 	return slices.DeleteFunc(all, func(t time.Time) bool { return t.Before(since) })
 }
 
-// resumed returns the first success of g that cannot be a response from before off.
+// resumed returns the time of the first successful request to group g that cannot have been
+// answered before the power cut at time off.
 func (l *load) resumed(g group, off time.Time) (at time.Time, steady bool) {
 	all := l.successes(g, off.Add(requestEvery))
 	if len(all) < steadyRequests {
