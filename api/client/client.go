@@ -59,7 +59,7 @@ type Client struct {
 	// Security has the calls for key rotation, approvals, the audit log and single sign-on.
 	Security forestallpb.SecurityClient
 	conn     *grpc.ClientConn
-	cas      *atomic.Pointer[[]string] // fingerprints from the latest response
+	cas      *atomic.Pointer[[]string] // CA fingerprints from the latest response
 }
 
 // retryBackoff is the delay between attempts. With jitter, five attempts take about 2 s.

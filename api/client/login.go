@@ -61,7 +61,8 @@ func Login(ctx context.Context, path string, addresses []string, token string, o
 	return k.Identity(), own, file.save(path, r.GetCluster(), own)
 }
 
-// save makes c the current context and writes the file.
+// save stores c under name, makes it the current context, and writes the configuration file to
+// path.
 func (file Contexts) save(path, name string, c Context) error {
 	if file.Contexts == nil {
 		file.Contexts = map[string]Context{}

@@ -92,8 +92,8 @@ func noteCAs(latest *atomic.Pointer[[]string]) grpc.UnaryClientInterceptor {
 	}
 }
 
-// rotatedBundle returns the cluster's CAs if a response has shown that they differ from
-// those in c.CACert, and otherwise nil.
+// rotatedBundle fetches the cluster's CA bundle if the fingerprints in the latest response
+// differ from those of the CAs in c.CACert. Otherwise it returns nil.
 func (c Context) rotatedBundle(ctx context.Context, by *Client) ([]byte, error) {
 	if by == nil || by.cas == nil || by.cas.Load() == nil {
 		return nil, nil
@@ -105,7 +105,8 @@ func (c Context) rotatedBundle(ctx context.Context, by *Client) ([]byte, error) 
 	return []byte(r.GetCaBundle()), err
 }
 
-// followRotation updates c's files after a CA rotation. k is nil for a session.
+// followRotation updates the context's certificate files after a CA rotation. k is nil if the
+// client uses a session instead of a client certificate; then only the CA file is updated.
 func (c Context) followRotation(ctx context.Context, by *Client, k *tlsx.Keeper) error {
 	bundle, err := c.rotatedBundle(ctx, by)
 	switch {

@@ -61,7 +61,7 @@ func (c *Client) Follow(ctx context.Context, w Watching, fn func(*forestallpb.Wa
 	}
 }
 
-// callbackError wraps an error returned by the caller's function.
+// callbackError wraps an error returned by the watch callback.
 type callbackError struct{ error }
 
 // isPermanent reports whether a retry cannot succeed.
@@ -69,7 +69,8 @@ func isPermanent(err error) bool {
 	return errors.Is(err, forestall.ErrPermissionDenied) || errors.Is(err, forestall.ErrInvalid) || errors.Is(err, forestall.ErrUnknown)
 }
 
-// follow watches over a single connection. It updates at to the last revision passed to fn.
+// follow runs one watch stream, without reconnecting, and calls fn for each item. It advances
+// *at to the last revision that fn has handled.
 func (c *Client) follow(ctx context.Context, w Watching, at *convert.Revision, fn func(*forestallpb.WatchResponse) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

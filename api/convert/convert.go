@@ -31,7 +31,7 @@ import (
 // Message fills m from record, a value of package forestall, and returns m. It fails
 // if m lacks one of the record's fields.
 func Message[M proto.Message](record any, m M) (M, error) {
-	if t, ok := record.(forestall.JoinToken); ok { // its hash never leaves the servers
+	if t, ok := record.(forestall.JoinToken); ok { // the token's hash never leaves the servers
 		record = struct {
 			forestall.JoinToken
 			Hash *struct{} `json:"hash,omitempty"`
@@ -60,8 +60,8 @@ func Messages[T any, M proto.Message](records []T, message func() M) ([]M, error
 	return out, nil
 }
 
-// outputOnlyFields lists the message fields that have no counterpart in a record. They hold
-// the leader's live observations and derived values.
+// outputOnlyFields lists the protobuf fields that have no counterpart in the stored Go
+// structs. They hold the leader's live observations and derived values.
 var outputOnlyFields = map[protoreflect.FullName][]protoreflect.Name{
 	"forestall.v1.Node":     {"alive", "connected", "last_report", "route_faults", "fence_agent", "fence_error", "risk"},
 	"forestall.v1.Group":    {"resources", "scores", "route_faults", "offered_by", "state", "unit", "protection", "config_status"},

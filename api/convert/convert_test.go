@@ -77,8 +77,8 @@ func full[T any]() T {
 	return v
 }
 
-// roundTripTest converts a fully populated T to a message and back. Every field of the message
-// must be set, except the listed output-only ones.
+// roundTripTest converts a fully populated T to a protobuf message and back. Every field of
+// the message must be set, except the listed output-only ones.
 func roundTripTest[T any](m proto.Message, outputOnly ...string) func(*testing.T) {
 	return func(t *testing.T) {
 		want := full[T]()
@@ -137,7 +137,7 @@ func checkAllFieldsSet(t *testing.T, m protoreflect.Message, path string, expect
 	}
 }
 
-func TestEveryRecordRoundTrips(t *testing.T) {
+func TestEveryRecordTypeRoundTripsThroughProtobuf(t *testing.T) {
 	t.Run("Environment", roundTripTest[forestall.Environment](&forestallpb.Environment{}))
 	t.Run("Node", roundTripTest[forestall.Node](&forestallpb.Node{}, "alive", "connected", "last_report", "risk", "fence_agent", "fence_error", "route_faults", "shutting_down"))
 	t.Run("GroupSpec", roundTripTest[forestall.GroupSpec](&forestallpb.GroupSpec{}))
@@ -164,8 +164,8 @@ func TestEveryRecordRoundTrips(t *testing.T) {
 	t.Run("TaskResult", roundTripTest[forestall.TaskResult](&forestallpb.TaskUpdate{}))
 }
 
-// fastPathTest compares a pair of dedicated conversion functions with the generic conversion,
-// for a full and an empty record.
+// fastPathTest checks that a type's hand-written conversions to and from protobuf give the
+// same result as the generic conversion, for a fully populated and an empty value.
 func fastPathTest[T any, M proto.Message](to func(T) M, from func(M) T, generic M, outputOnly ...protoreflect.Name) func(*testing.T) {
 	return func(t *testing.T) {
 		for name, v := range map[string]T{"full": full[T](), "zero": *new(T)} {
@@ -190,7 +190,7 @@ func fastPathTest[T any, M proto.Message](to func(T) M, from func(M) T, generic 
 	}
 }
 
-func TestDedicatedConversionsMatchGenericConversion(t *testing.T) {
+func TestHandWrittenProtobufConversionsMatchGenericOne(t *testing.T) {
 	t.Run("Evidence", fastPathTest(convert.Evidence, convert.FromEvidence, &forestallpb.Evidence{}))
 	t.Run("FailureScore", fastPathTest(convert.Score, convert.FromScore, &forestallpb.FailureScore{}))
 	t.Run("Observed", fastPathTest(convert.Observed, convert.FromObserved, &forestallpb.Observed{}))
@@ -209,7 +209,7 @@ func TestTaskRoundTrips(t *testing.T) { // its spec is bytes on the wire, JSON i
 	}
 }
 
-func TestUnmatchedFieldIsAnError(t *testing.T) {
+func TestConversionRejectsFieldMissingFromTargetType(t *testing.T) {
 	if _, err := convert.Message(struct {
 		Extra string `json:"extra"`
 	}{"x"}, &forestallpb.Hold{}); err == nil {
@@ -270,14 +270,14 @@ func TestFieldErrorsRoundTrip(t *testing.T) {
 	}
 }
 
-func TestBrokenConnectionRequiresSameRequestID(t *testing.T) {
+func TestRetryAfterBrokenConnectionRequiresSameRequestID(t *testing.T) {
 	var e *convert.Error
 	if err := convert.FromError(status.Error(codes.Unavailable, "connection reset")); !errors.As(err, &e) || e.Retry != convert.RetrySameRequestID {
 		t.Errorf("got %+v, want a retry with the same request_id only", err)
 	}
 }
 
-func TestRevisionResumesWithoutGapsOrDuplicates(t *testing.T) {
+func TestResumingAfterRevisionSkipsAndRepeatsNoEvent(t *testing.T) {
 	var events []*forestallpb.Event
 	for index := uint64(2); index < 6; index++ {
 		for seq := range int32(3) {

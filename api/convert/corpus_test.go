@@ -80,9 +80,9 @@ func TestAgentMessagesOfEveryReleaseDecode(t *testing.T) {
 	}
 }
 
-// populate sets every field to a value derived from its field number. In a oneof the last
-// field wins; the corpus stores each of its messages separately. Nested messages get only
-// their first field.
+// populate sets every field of a message to a value derived from its field number. In a oneof
+// only the last field stays set, so the test corpus stores each alternative's message
+// separately. Nested messages get only their first field.
 func populate(m protoreflect.Message) {
 	fields := m.Descriptor().Fields()
 	for i := range fields.Len() {

@@ -21,7 +21,7 @@ const Domain = "forestall"
 // Retry indicates whether a failed call can safely be retried.
 type Retry string
 
-// Retry classifications.
+// Values of Retry, which tell a client whether it may repeat a failed call.
 const (
 	RetrySafe          Retry = "safe"            // the call had no effect
 	RetrySameRequestID Retry = "same_request_id" // the call may have taken effect; retry only with the same request_id
@@ -59,8 +59,8 @@ func Status(err error) *status.Status {
 	if err == nil {
 		return nil
 	}
-	// errors.As is not used, because a sentinel that wraps another service's status takes
-	// precedence.
+	// Use a type assertion, not errors.As: if a sentinel error wraps another service's gRPC
+	// status, the sentinel must determine the result.
 	if s, ok := err.(interface{ GRPCStatus() *status.Status }); ok {
 		return s.GRPCStatus()
 	}

@@ -7,7 +7,7 @@ import (
 	"github.com/forestall/forestall/api/forestallpb"
 )
 
-// all applies f to each; nil stays nil.
+// all returns the result of f for each element of in, or nil if in is nil.
 func all[A, B any](in []A, f func(A) B) []B {
 	if in == nil {
 		return nil

@@ -40,7 +40,7 @@ import (
 	"github.com/forestall/forestall/api/openapi"
 )
 
-// Limits of a request.
+// Size and time limits of an HTTP request.
 const (
 	maxBody      = 1 << 20          // bytes
 	heartbeat    = 15 * time.Second // between comments on a quiet event stream
@@ -105,8 +105,8 @@ func (m singleDocument) NewDecoder(r io.Reader) runtime.Decoder {
 	})
 }
 
-// parseStrictly installs the query parser once per process. The gateway stores it in a package
-// variable, so it applies to every mux.
+// parseStrictly installs the strict query parser once per process. grpc-gateway stores its
+// parser in a package variable, so it applies to every mux.
 var parseStrictly sync.Once
 
 // New returns a handler for all HTTP paths. Its resources are released when Run
@@ -123,7 +123,8 @@ func New(cfg Config) (*Handler, error) {
 	gateway := runtime.NewServeMux(
 		runtime.WithDisablePathLengthFallback(), // a POST to a path that can only be read is an error, not a read
 		runtime.WithMarshalerOption(runtime.MIMEWildcard, marshaler()),
-		// Clients cannot set gRPC metadata. Only OnBehalf supplies their identity.
+		// HTTP clients cannot set gRPC metadata. The client's identity comes only from the
+		// metadata that OnBehalf put in the context.
 		runtime.WithMetadata(func(ctx context.Context, _ *nethttp.Request) metadata.MD {
 			md, _ := metadata.FromOutgoingContext(ctx) // keep the metadata from OnBehalf, which the gateway would replace
 			return md
@@ -193,7 +194,8 @@ func (h *Handler) routes(gateway nethttp.Handler) nethttp.Handler {
 		mux.Handle(route, h.signIn(gateway))
 	}
 	mux.Handle("/v1/", h.requireAuth(gateway))
-	// A browser sends its certificate with any site's request.
+	// Reject cross-origin requests (CSRF): a browser also presents its client certificate for
+	// requests that another site triggers.
 	return nethttp.NewCrossOriginProtection().Handler(mux)
 }
 

@@ -22,8 +22,8 @@ import (
 	"github.com/forestall/forestall/test/fakeapi"
 )
 
-// site is the handler with a fake backend. The header X-Test-Certificate gives the client's
-// identity: an operator's access level, agent or server.
+// site is the HTTP handler under test, with a fake backend. The header X-Test-Certificate sets
+// the client's identity: an operator's access level, "agent" or "server".
 type site struct {
 	*fakeapi.Server
 	handler *http.Handler
@@ -296,7 +296,8 @@ type eventStream struct {
 	done   chan struct{}
 }
 
-// pipe is a response that is read while it is written.
+// pipe is an HTTP response writer whose body a test can read while the handler is still
+// writing.
 type pipe struct {
 	*io.PipeWriter
 	header nethttp.Header
@@ -327,7 +328,7 @@ func (s *site) watch(t *testing.T, query, last string) *eventStream {
 	return l
 }
 
-// next returns the next event. It omits the data line, except for a resync.
+// next returns the next server-sent event. It omits the data line, except for a resync event.
 func (l *eventStream) next() string {
 	var block []string
 	for l.lines.Scan() {

@@ -33,8 +33,8 @@ func BearerToken(header string) string {
 
 type secureKey struct{}
 
-// signIn passes on a request that needs no credentials. It notes whether the browser
-// uses HTTPS, which may end at a reverse proxy.
+// signIn wraps the handler of the sign-in routes, which need no credentials. It records in the
+// context whether the browser uses HTTPS, even if a reverse proxy terminates TLS.
 func (h *Handler) signIn(next nethttp.Handler) nethttp.Handler {
 	return nethttp.HandlerFunc(func(w nethttp.ResponseWriter, r *nethttp.Request) {
 		secure := r.TLS != nil || strings.HasPrefix(r.Header.Get("Origin"), "https:")

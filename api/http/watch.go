@@ -104,7 +104,7 @@ func (h *Handler) pump(ctx context.Context, cancel context.CancelFunc, w nethttp
 func write(ctx context.Context, w nethttp.ResponseWriter, items <-chan *forestallpb.WatchResponse, at convert.Revision) error {
 	c := nethttp.NewResponseController(w)
 	send := func(text []byte) error {
-		// Not every writer has deadlines; those of tests do not.
+		// Setting a write deadline can fail: the ResponseWriters used in tests do not support it.
 		_ = c.SetWriteDeadline(time.Now().Add(writeTimeout))
 		if _, err := w.Write(text); err != nil {
 			return err
@@ -142,7 +142,8 @@ func write(ctx context.Context, w nethttp.ResponseWriter, items <-chan *forestal
 	}
 }
 
-// format writes one item as a server-sent event. JSON has no line breaks here.
+// format encodes one watch item as a server-sent event. The JSON has no line breaks, so it
+// fits on one data line.
 func format(m *forestallpb.WatchResponse) ([]byte, error) {
 	var b bytes.Buffer
 	names := protojson.MarshalOptions{UseProtoNames: true}

@@ -157,7 +157,7 @@ var rules = map[string]rule{
 	forestallpb.Console_ParseGroupDocument_FullMethodName: {need: Operator},
 	forestallpb.Console_ListDrivers_FullMethodName:        {need: Viewer},
 
-	forestallpb.Monitoring_ReceiveAlerts_FullMethodName:     {need: Viewer, where: leader}, // each group names its sender
+	forestallpb.Monitoring_ReceiveAlerts_FullMethodName:     {need: Viewer, where: leader}, // each group's spec names who may send its alerts
 	forestallpb.Monitoring_ListScrapeTargets_FullMethodName: {need: Viewer},
 	forestallpb.Monitoring_ListChecks_FullMethodName:        {need: Viewer, where: leaderIfKnown},
 
@@ -208,7 +208,7 @@ var rules = map[string]rule{
 	"/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo": {need: Viewer},
 }
 
-// authorise returns the rule of a method that c may call.
+// authorise checks that c may call method, and returns the method's access rule.
 func authorise(c Caller, method string) (rule, error) {
 	r, ok := rules[method]
 	switch {
@@ -249,7 +249,7 @@ func (c Caller) lacks(need Access) error {
 	}
 }
 
-// short is the method without the package: ControlPlane/GetStatus.
+// short returns a gRPC method name without its package, such as ControlPlane/GetStatus.
 func short(method string) string { return method[strings.LastIndexByte(method, '.')+1:] }
 
 type callerKey struct{}

@@ -38,8 +38,9 @@ func (a Approval) String() string { return strings.TrimSpace(path.Base(a.Method)
 
 var errApprovalPending = fmt.Errorf("%w: this change needs a second person's approval", forestall.ErrRefused)
 
-// needsApproval reports whether the approval policy applies to a write. It applies to
-// every method that is not listed here. See also onlyStops and unchanged.
+// needsApproval reports whether the second-person approval policy applies to a write request.
+// Only the request types listed in the switch are exempt. See onlyStops and unchanged for
+// further exemptions.
 func needsApproval(c Caller, r rule, req proto.Message) bool {
 	switch req.(type) {
 	case *forestallpb.CancelOperationRequest, *forestallpb.PauseOperationRequest, *forestallpb.RevokeTokenRequest, *forestallpb.CancelEnvironmentMoveRequest, // these only stop something
@@ -50,9 +51,9 @@ func needsApproval(c Caller, r rule, req proto.Message) bool {
 	return c.Role == RoleOperator && r.need.level() >= Operator.level()
 }
 
-// onlyStops reports whether req sets a pause or kill switch without shortening one that is in
-// force. Stopping automation must not wait for an approval (safety rule 11). If the holds cannot
-// be listed, that is certain only of a hold that never expires.
+// onlyStops reports whether req sets a pause or kill switch without shortening an existing
+// one. Such a request needs no approval, because stopping automation must never wait (safety
+// rule 11). If the existing ones cannot be listed, only a request without an expiry qualifies.
 func onlyStops(req proto.Message, holds func() ([]forestall.Hold, error)) bool {
 	r, _ := req.(*forestallpb.SetHoldRequest)
 	if mode := forestall.Mode(r.GetMode()); mode != forestall.Pause && mode != forestall.Kill {
@@ -69,7 +70,8 @@ func onlyStops(req proto.Message, holds func() ([]forestall.Hold, error)) bool {
 	})
 }
 
-// remoteHolds lists the holds of another datacenter or of the federation log.
+// remoteHolds lists the pauses, maintenance modes and kill switches that are set in another
+// datacenter or in the federation log.
 func remoteHolds(ctx context.Context, conn grpc.ClientConnInterface) (holds []forestall.Hold, _ error) {
 	r, err := forestallpb.NewControlPlaneClient(conn).ListHolds(onBehalf(ctx), &forestallpb.ListHoldsRequest{})
 	for _, m := range r.GetHolds() {

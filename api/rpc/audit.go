@@ -27,8 +27,9 @@ const (
 	resultUnknown = "unknown"
 )
 
-// Each actor's failed calls are recorded up to this rate per second, and counted beyond
-// it, so that a client cannot fill the disk. Anonymous clients count as one actor.
+// Rate limit (per second) and burst for writing one actor's failed calls to the audit log, so
+// that a client cannot fill the disk. Further failures are only counted. All anonymous clients
+// count as one actor.
 const failureRate, failureBurst = 0.1, 1000
 
 type failureBudget struct {
@@ -37,7 +38,8 @@ type failureBudget struct {
 	omitted int
 }
 
-// take reports whether a failure may be recorded, and how many were omitted before it.
+// take reports whether another failed call may be written to the audit log, and how many were
+// omitted since the last one written.
 func (b *failureBudget) take() (omitted int, ok bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -64,7 +66,8 @@ func resultOf(err error) string {
 	return resultUnknown
 }
 
-// audit records a call. req may be nil. Its parameters may be secret and are not recorded.
+// audit writes a call to the audit log. req may be nil. The request's parameters may be secret
+// and are not recorded.
 func (i *interceptor) audit(c Caller, method string, req proto.Message, approver string, err error) {
 	if i.security == nil {
 		return

@@ -12,8 +12,9 @@ import (
 // confinedSince is the cluster feature version that enables the spec field confined.
 const confinedSince = 6
 
-// confine sets confined in a spec from a caller whose role is limited to environments.
-// Without it, nodes in every environment would listen for the group and run its probes.
+// confine sets the field confined in a submitted group spec if the caller's role is limited to
+// some environments. Otherwise nodes in every environment would listen for the group and run
+// its probes.
 func confine(c Caller, need Access, s State, live func() Live, req proto.Message) error {
 	r, ok := req.(interface{ GetSpec() *forestallpb.GroupSpec })
 	if !ok || r.GetSpec() == nil || r.GetSpec().GetConfined() {
@@ -40,7 +41,8 @@ func confine(c Caller, need Access, s State, live func() Live, req proto.Message
 	return nil
 }
 
-// outsideRouter returns a node that would stop serving a group if the group were confined.
+// outsideRouter returns a node whose router would stop serving the group if its spec had
+// confined set.
 func outsideRouter(s State, id forestall.GroupID) (forestall.Node, bool) {
 	g, _ := s.Group(id)
 	confined := g.Spec

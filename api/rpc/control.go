@@ -27,7 +27,7 @@ type controlPlane struct {
 	backend Backend
 }
 
-// Page sizes of the lists.
+// Size limits of list responses.
 const (
 	defaultPage = 100
 	maxPage     = 1000
@@ -200,7 +200,7 @@ func (p *controlPlane) ListEnvironments(ctx context.Context, r *forestallpb.List
 	return &forestallpb.ListEnvironmentsResponse{Environments: list, Index: s.Index()}, err
 }
 
-// group converts g, and adds its resources and their scores.
+// group converts g to its API message, and adds its resources and their Failure Scores.
 func (v statusView) group(g forestall.Group) (*forestallpb.Group, error) {
 	out, err := convert.Message(g, &forestallpb.Group{})
 	if err != nil {
@@ -276,7 +276,8 @@ func localTrafficShares(live Live, id forestall.GroupID) []*forestallpb.NearWork
 	return out
 }
 
-// routeFaults returns the route faults for which of returns true.
+// routeFaults returns the route errors that routers have reported, filtered by the predicate
+// of.
 func routeFaults(live Live, of func(forestall.RouteFault) bool) ([]*forestallpb.RouteFault, error) {
 	return convert.Messages(slices.DeleteFunc(slices.Clone(live.RouteFaults()), func(f forestall.RouteFault) bool { return !of(f) }), newOf[forestallpb.RouteFault])
 }
@@ -369,7 +370,8 @@ func unknown(kind, id string) error {
 	return fmt.Errorf("%s %q: %w", kind, id, forestall.ErrUnknown)
 }
 
-// decision converts d without its snapshot, which only Explain returns.
+// decision converts a planner decision to its API message. It omits the planner's input
+// snapshot, which only Explain returns.
 func decision(d forestall.Decision) (*forestallpb.Decision, error) {
 	if d.Group == "" {
 		return nil, nil
@@ -481,7 +483,7 @@ func (p *controlPlane) ListNodes(ctx context.Context, r *forestallpb.ListNodesRe
 	return out, nil
 }
 
-// node converts n, and adds its live status.
+// node converts n to its API message, and adds the node's live status.
 func node(live Live, n forestall.Node) (*forestallpb.Node, error) {
 	m, err := convert.Message(n, &forestallpb.Node{})
 	if err != nil {
@@ -492,7 +494,7 @@ func node(live Live, n forestall.Node) (*forestallpb.Node, error) {
 		m.Risk = convert.NodeRisk(seen.Host.Risk)
 	}
 	m.Alive, m.LastReport = seen.Alive, convert.Time(seen.LastReport)
-	if seen.Version != "" { // the stored one dates from joining
+	if seen.Version != "" { // the stored version is from when the node joined
 		m.Version = seen.Version
 	}
 	m.FenceAgent, m.FenceError = seen.FenceAgent, seen.FenceError

@@ -57,7 +57,8 @@ func (i *interceptor) enforce(ctx context.Context, method string, r rule, reques
 	return resp, err
 }
 
-// announceCAs tells a user's client which CAs are current, so that it can follow a rotation.
+// announceCAs sends the fingerprints of the current CAs in a gRPC trailer, so that a user's
+// client can detect a CA rotation.
 func (i *interceptor) announceCAs(ctx context.Context) {
 	if i.security == nil || CallerOf(ctx).Role != RoleOperator {
 		return
@@ -154,7 +155,7 @@ func (i *interceptor) enforceRemote(ctx context.Context, conn grpc.ClientConnInt
 	return resp, err
 }
 
-// addressed passes on the datacenter that a client has named.
+// addressed is a client connection that adds the requested datacenter to each forwarded call.
 type addressed struct {
 	grpc.ClientConnInterface
 	datacenter string

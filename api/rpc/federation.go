@@ -66,7 +66,8 @@ func namedDatacenter(ctx context.Context) string {
 	return strings.Join(metadata.ValueFromIncomingContext(ctx, datacenterHeader), ",")
 }
 
-// route returns the connection to the datacenter or log that handles a call, or nil.
+// route returns the connection to the remote datacenter or the federation log that must handle
+// a call. It returns nil if this datacenter handles the call.
 func (i *interceptor) route(ctx context.Context, method string, r rule, req any) (grpc.ClientConnInterface, error) {
 	b, ok := i.cfg.Backend.(FederationBackend)
 	remote := CallerOf(ctx).Datacenter != ""
@@ -79,8 +80,8 @@ func (i *interceptor) route(ctx context.Context, method string, r rule, req any)
 	return b.Route(ctx, namedDatacenter(ctx), method, req)
 }
 
-// withHomeDatacenter marks the caller as authenticated by this datacenter, unless it already
-// has one.
+// withHomeDatacenter records this datacenter as the one that authenticated the caller, unless
+// another is already recorded.
 func (i *interceptor) withHomeDatacenter(ctx context.Context) context.Context {
 	c := CallerOf(ctx)
 	if b, ok := i.cfg.Backend.(FederationBackend); ok {
@@ -89,7 +90,8 @@ func (i *interceptor) withHomeDatacenter(ctx context.Context) context.Context {
 	return context.WithValue(ctx, callerKey{}, c)
 }
 
-// addCrossSite completes a response on the server that the client called.
+// addCrossSite adds information about cross-site groups to a response. Only the server that
+// the user called directly does so.
 func (i *interceptor) addCrossSite(ctx context.Context, method string, req, resp any) {
 	b, federates := i.cfg.Backend.(FederationBackend)
 	question, _ := req.(proto.Message)
@@ -99,8 +101,8 @@ func (i *interceptor) addCrossSite(ctx context.Context, method string, req, resp
 	}
 }
 
-// routed returns a handler that forwards a server stream if Route returns a connection, and
-// otherwise calls next.
+// routed wraps the handler of a server-streaming call. It forwards the call if another
+// datacenter or the federation log must handle it, and otherwise calls next.
 func (i *interceptor) routed(info *grpc.StreamServerInfo, next grpc.StreamHandler) grpc.StreamHandler {
 	method := info.FullMethod
 	if info.IsClientStream || !strings.HasPrefix(method, "/forestall.") {
@@ -160,7 +162,8 @@ func (r replayed) RecvMsg(m any) error {
 	return nil
 }
 
-// resolvedSpec is like groupSpec, and also resolves the names of environments.
+// resolvedSpec converts a group spec like groupSpec, and also resolves its environment names
+// within the federation.
 func (p *controlPlane) resolvedSpec(ctx context.Context, m *forestallpb.GroupSpec) (forestall.GroupSpec, error) {
 	spec, err := groupSpec(m)
 	if b, ok := p.backend.(FederationBackend); ok && err == nil {

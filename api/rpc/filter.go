@@ -16,8 +16,8 @@ import (
 	"github.com/forestall/forestall/internal/spec/specref"
 )
 
-// view is what one caller may see. It works on message types, not on methods, so it
-// also covers the responses of new methods.
+// view filters responses down to the data that one caller may see. It works on message types,
+// not on methods, so it also covers the responses of new methods.
 type view struct {
 	caller Caller
 	state  State // set if the caller has a scope

@@ -37,7 +37,8 @@ func (s forecastService) ListForecasts(ctx context.Context, r *forestallpb.ListF
 	return &forestallpb.ListForecastsResponse{Forecasts: all[min(offset, len(all)):min(offset+size, len(all))], Total: int32(len(all))}, nil
 }
 
-// visibleTo returns nil if c may read all groups.
+// visibleTo returns a function that reports whether caller c may read a group, or nil if c may
+// read all groups.
 func (s forecastService) visibleTo(c Caller) func(State, forestall.GroupID) bool {
 	if !c.Limited(Viewer) {
 		return nil

@@ -38,7 +38,7 @@ func (p *controlPlane) statusView(s State) statusView {
 	return v
 }
 
-// resource converts a resource of a stored group.
+// resource converts r to its API message, looking up its group in the cluster state.
 func (v statusView) resource(r forestall.Resource) *forestallpb.Resource {
 	g, _ := v.state.Group(r.Group)
 	return v.member(g, v.state.ResourcesOf(r.Group), r)
@@ -72,7 +72,7 @@ func (v statusView) replication(members []forestall.Resource, id forestall.Resou
 		}
 	}
 	switch {
-	case d.Source == "": // it cannot know its own lag
+	case d.Source == "": // the standby cannot know its own lag
 		out.SyncState = "disconnected"
 		out.LagBytes = max(out.LagBytes, int64(primary.Replayed.Offset-min(d.Replayed.Offset, primary.Replayed.Offset)))
 	case slices.Contains(primary.Synchronous, id):
@@ -101,7 +101,8 @@ func (v statusView) summarize(out *forestallpb.GetStatusResponse) {
 	})
 }
 
-// countBy counts groups by state, and names the first few in each state except good.
+// countBy counts groups by the state that stateOf returns. For each state other than the
+// argument good, it also lists the first few group IDs.
 func (v statusView) countBy(good string, stateOf func(forestall.Group) string) []*forestallpb.GroupsInState {
 	counts := map[string]*forestallpb.GroupsInState{}
 	for g := range v.state.Groups() {

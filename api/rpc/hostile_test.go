@@ -89,7 +89,7 @@ func TestWriteWithUnknownFieldsIsRejected(t *testing.T) {
 	})
 }
 
-func TestInvalidHoldDurationsAreRejected(t *testing.T) {
+func TestInvalidPauseDurationsAreRejected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := fakeapi.Serve(t)
 		api := forestallpb.NewControlPlaneClient(s.Conn(t, admin))

@@ -75,8 +75,9 @@ func (s moveService) CancelEnvironmentMove(ctx context.Context, r *forestallpb.C
 	return &forestallpb.CancelEnvironmentMoveResponse{Move: m}, err
 }
 
-// move requires the whole environment, and every group that is active there. A group may go to
-// any environment of its spec, as in a manual failover.
+// move reports whether the role may move all groups out of an environment. The role must cover
+// the whole environment and every group that is active there. As in a manual failover, a group
+// may go to any environment in its spec.
 func (l limitedRole) move(environment string) bool {
 	for r := range l.state.Resources() {
 		if string(r.Environment) == environment && r.IsActive() && !l.group(string(r.Group)) {

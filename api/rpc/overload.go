@@ -11,7 +11,7 @@ import (
 	"github.com/forestall/forestall/api/forestallpb"
 )
 
-// maxQueueTime is how long a call may wait for its turn.
+// maxQueueTime is how long a call may wait for a free slot of its concurrency limit.
 const maxQueueTime = 2 * time.Second
 
 // admission limits the calls that run at once, so that users' requests cannot delay lease
@@ -28,7 +28,8 @@ func newAdmission() admission {
 	}
 }
 
-// unary returns the limit of a call, or nil for the cluster's own traffic.
+// unary returns the concurrency limit for a unary call, or nil for the cluster's internal
+// traffic, which is not limited.
 func (a admission) unary(method string, r rule) *limit {
 	switch name := short(method); {
 	case r.need == agentOnly, r.need == serverOnly, !strings.HasPrefix(method, "/forestall."):
@@ -48,7 +49,7 @@ func (a admission) unary(method string, r rule) *limit {
 	return a.reads
 }
 
-// stream is like unary for a streaming call.
+// stream returns the concurrency limit for a streaming call, as unary does for a unary call.
 func (a admission) stream(r rule) *limit {
 	if r.need.level() == 0 {
 		return nil
@@ -75,7 +76,7 @@ func newPacedLimit(name string) *limit {
 	return l
 }
 
-// enter waits for a turn. If it succeeds, the caller must call leave.
+// enter waits for a free slot. If it succeeds, the caller must call leave.
 func (l *limit) enter(ctx context.Context) error {
 	if l == nil {
 		return nil
@@ -98,8 +99,9 @@ func (l *limit) enter(ctx context.Context) error {
 		forestall.ErrUnavailable, l.name, cap(l.running), l.maxWaiting)
 }
 
-// finish is like leave for a call that was admitted at the given time. While many calls
-// are queued at a paced limit, its two slots together use at most a quarter of a core.
+// finish releases the slot of a call that was admitted at the given time. If the limit is
+// paced and many calls are queued, the release is delayed by seven times the call's duration,
+// so that the limit's two slots together use at most a quarter of a CPU core.
 func (l *limit) finish(admitted time.Time) {
 	const flood, idleFactor, maxIdle = 8, 7, 30 * time.Second
 	if l != nil && l.paced && l.waiting.Load() >= flood {

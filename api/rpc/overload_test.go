@@ -13,7 +13,7 @@ import (
 	"github.com/forestall/forestall/api/forestallpb"
 )
 
-func TestOverloadFailsFastAndSparesLeasesAndFailovers(t *testing.T) {
+func TestOverloadedServerShedsCallsButServesLeasesAndFailovers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a := newAdmission()
 		enter := func(method string) error { return a.unary(method, rules[method]).enter(t.Context()) }
@@ -48,7 +48,7 @@ func TestOverloadFailsFastAndSparesLeasesAndFailovers(t *testing.T) {
 	})
 }
 
-func TestFloodOfListsGetsAQuarterOfACore(t *testing.T) {
+func TestListRequestFloodIsThrottledToQuarterOfCPUCore(t *testing.T) {
 	for _, tt := range []struct {
 		clients int
 		each    time.Duration

@@ -58,7 +58,7 @@ func TestEveryMethodEnforcesItsAccessRule(t *testing.T) {
 			t.Fatalf("only %d methods", len(all))
 		}
 		ranks := []string{"", "agent/node-1", "operator/vi/viewer", "operator/op/operator", "operator/ap/approver", admin}
-		// least is the first of ranks that may call it; all after it may too.
+		// least maps each method to the index in ranks of the lowest identity that may call it.
 		least := map[string]int{
 			"ApplyEnvironment": 3, "DeleteEnvironment": 3, "ApplyGroup": 3, "DeleteGroup": 3, "StartOperation": 3, "CancelOperation": 3, "PauseOperation": 3, "MarkOutcome": 3, "DemoteModel": 3, "AddModel": 3, "SetHold": 3, "LiftHold": 3, "ClearStorm": 3,
 			"ApproveOperation": 4, "PromoteModel": 4, "AcceptGroup": 4, "SaveSnapshot": 5, "StageSnapshot": 5, "RestoreSnapshot": 5, "WaiveNode": 5, "RemoveNode": 5, "RemoveServer": 5, "TransferLeadership": 5, "CreateToken": 5, "ListTokens": 5, "RevokeToken": 5,
@@ -576,7 +576,7 @@ func TestGetNodeListsResourcesHoldsAndRoutes(t *testing.T) {
 	})
 }
 
-func TestGroupDecisionPrefersRunningAndSkipsRejected(t *testing.T) {
+func TestGetGroupReturnsDecisionOfRunningOperationOrLatestNotRejected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := fakeapi.Serve(t)
 		s.Put(

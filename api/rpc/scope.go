@@ -18,7 +18,8 @@ func (c Caller) Limited(need Access) bool {
 	return !c.hasRole(need, func(b forestall.RoleBinding) bool { return !b.Limited() })
 }
 
-// hasRole reports whether c has no scope, or a sufficient role for which covers is true.
+// hasRole reports whether c is unrestricted, or has a role with at least the needed access
+// level that is either unlimited or satisfies covers.
 func (c Caller) hasRole(need Access, covers func(forestall.RoleBinding) bool) bool {
 	return c.Scope == nil || slices.ContainsFunc(c.Scope.Roles, func(b forestall.RoleBinding) bool {
 		return Access(b.Role).level() >= need.level() && (!b.Limited() || covers(b))
@@ -51,7 +52,8 @@ func checkScope(c Caller, need Access, s State, method string, req proto.Message
 	return fmt.Errorf("%s: %w: the access of %s is limited to: %s", call, forestall.ErrPermissionDenied, c.Name, c.Scope)
 }
 
-// limitedRole decides what a role that is limited to groups or environments covers.
+// limitedRole authorizes requests for a role that is limited to certain groups or
+// environments.
 type limitedRole struct {
 	forestall.RoleBinding
 	state State
@@ -87,7 +89,8 @@ func (l limitedRole) HasEnvironment(id forestall.EnvironmentID) bool {
 	})
 }
 
-// covers denies every request that it does not list. Responses are filtered separately.
+// covers reports whether the role permits req. Request types that are not listed are denied.
+// Responses are filtered separately.
 func (l limitedRole) covers(req proto.Message) bool {
 	switch r := req.(type) {
 	case *forestallpb.GetStatusRequest, *forestallpb.ListEnvironmentsRequest, *forestallpb.ListGroupsRequest, *forestallpb.ListGroupSummariesRequest,
@@ -96,7 +99,7 @@ func (l limitedRole) covers(req proto.Message) bool {
 		*forestallpb.GetIdentityRequest, *forestallpb.CreateSignInCodeRequest, *forestallpb.SignOutRequest, *forestallpb.GetSecurityStatusRequest,
 		*forestallpb.GetFederationRequest, *forestallpb.GetEnvironmentMoveRequest, *forestallpb.ListEnvironmentMovesRequest,
 		*forestallpb.ListApprovalsRequest, *forestallpb.ReviewApprovalRequest, // their handlers check the scope of each request
-		*forestallpb.ReceiveAlertsRequest: // each group names its sender
+		*forestallpb.ReceiveAlertsRequest: // each group's spec names who may send its alerts
 		return true
 	case *forestallpb.ListOperationsRequest, *forestallpb.ListResourcesRequest, *forestallpb.ListDecisionsRequest,
 		*forestallpb.ListEventsRequest, *forestallpb.WatchRequest, *forestallpb.GetCostRequest, *forestallpb.ListForecastsRequest:
@@ -137,7 +140,8 @@ func (l limitedRole) covers(req proto.Message) bool {
 	return false
 }
 
-// group reports whether the role covers a group's name and, if it exists, its home.
+// group reports whether the role covers a group's name and, if the group exists, its home
+// environment.
 func (l limitedRole) group(id string) bool {
 	g, exists := l.state.Group(forestall.GroupID(id))
 	return id != "" && l.HasGroup(forestall.GroupID(id)) && (!exists || l.HasEnvironment(g.Spec.Home))
@@ -160,8 +164,9 @@ func (l limitedRole) node(id string) bool {
 	return l.HasEnvironment(n.Environment)
 }
 
-// spec requires every environment in which the group runs or would run, because a spec
-// decides which programs run there. It also requires the groups that it would move.
+// spec reports whether the role may apply a group spec. The role must cover every environment
+// in which the group runs or would run, because a spec decides which programs run there. It
+// must also cover the groups in depends_on, which move with this one.
 func (l limitedRole) spec(spec *forestallpb.GroupSpec) bool {
 	ok := l.group(spec.GetId()) && l.HasEnvironment(forestall.EnvironmentID(spec.GetHome()))
 	for _, rule := range spec.GetStandbys() {
@@ -185,8 +190,8 @@ func (l limitedRole) spec(spec *forestallpb.GroupSpec) bool {
 	return ok
 }
 
-// start allows the environments of the group's spec as destinations, so that a group's
-// operator can always fail it over.
+// start reports whether the role may start an operation. Every environment in the group's spec
+// is permitted as a destination, so that a group's operator can always fail it over.
 func (l limitedRole) start(r *forestallpb.StartOperationRequest) bool {
 	g, _ := l.state.Group(forestall.GroupID(r.GetGroup()))
 	g.Spec.Confined = true

@@ -15,7 +15,8 @@ import (
 const (
 	maxGrace    = 90 * 24 * time.Hour
 	maxOIDCText = 8 << 10
-	// Sign-ins need no credentials and cause requests to the issuer, so they are limited.
+	// OIDC sign-ins are rate limited, because they need no credentials and cause requests to the
+	// identity provider.
 	oidcRate, oidcBurst = 10, 100
 )
 

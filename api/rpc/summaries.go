@@ -16,7 +16,7 @@ import (
 type rankedGroup struct {
 	*forestall.Group
 	state forestall.State
-	score forestall.FailureScore // the highest of an active resource; zero if none has one
+	score forestall.FailureScore // highest score among the active resources; zero if none has one
 	nodes []string
 }
 

@@ -6,7 +6,8 @@ import (
 	"github.com/forestall/forestall/api/forestallpb"
 )
 
-// watched returns the series of one resource on the node, or of the host if id is empty.
+// watched returns the monitored metric series of one resource on the node, or those of the
+// host if id is empty.
 func (n NodeLive) watched(id forestall.ResourceID) (out []*forestallpb.WatchedSeries) {
 	if n.Host == nil {
 		return nil

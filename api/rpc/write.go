@@ -196,7 +196,8 @@ func (p *controlPlane) ApplyGroup(ctx context.Context, r *forestallpb.ApplyGroup
 	return out, err
 }
 
-// dispositions maps the API's values. Without one, a group that has resources is not deleted.
+// dispositions maps the API's options for what happens to a deleted group's resources to the
+// internal ones. If none is specified, a group that has resources is not deleted.
 var dispositions = map[forestallpb.Disposition]forestall.Disposition{
 	forestallpb.Disposition_DISPOSITION_UNSPECIFIED:     forestall.Refuse,
 	forestallpb.Disposition_DISPOSITION_STOP:            forestall.Stop,
@@ -300,7 +301,9 @@ func remedyOptions(ask Ask) error {
 	return nil
 }
 
-// vmDestination checks that a node is the destination only of operations that move a VM.
+// vmDestination validates the destination options. The option node is allowed only for the
+// migration or failover of a VM. The option destination is allowed neither with node nor for a
+// migration.
 func vmDestination(ask Ask) error {
 	switch {
 	case ask.Node != "" && ask.Kind != forestall.Migrate && ask.Kind != forestall.Failover:
@@ -311,7 +314,8 @@ func vmDestination(ask Ask) error {
 	return nil
 }
 
-// failoverOptions rejects the options of a failover in other operations.
+// failoverOptions returns an error if accept_data_loss or powered_off is set for an operation
+// other than a failover.
 func failoverOptions(ask Ask) error {
 	const remedy = "omit it: it applies only to a failover"
 	switch {
@@ -324,7 +328,8 @@ func failoverOptions(ask Ask) error {
 	return nil
 }
 
-// checkAlone rejects the option alone for operations that are not moves.
+// checkAlone returns an error if the option "alone" (do not move dependent groups) is set for
+// an operation other than a switchover, failover or failback.
 func checkAlone(ask Ask) error {
 	if ask.Alone && ask.Kind != forestall.Switchover && ask.Kind != forestall.Failover && ask.Kind != forestall.Failback {
 		return &forestall.FieldError{Field: "alone", Value: "true", Remedy: "omit it; it applies only to a switchover, failover or failback"}
@@ -332,7 +337,7 @@ func checkAlone(ask Ask) error {
 	return nil
 }
 
-// rollout validates the rollout options and stores the spec in ask.
+// rollout validates the rollout options and stores the rollout spec in ask.Rollout.
 func rollout(ask *Ask, in *forestallpb.RolloutSpec) error {
 	switch {
 	case ask.Kind != forestall.Rollout && in != nil:
@@ -354,8 +359,8 @@ func rollout(ask *Ask, in *forestallpb.RolloutSpec) error {
 	return spec.Validate()
 }
 
-// weights validates the percentages of a redirect, which must sum to 100, and stores them in
-// ask.
+// weights validates the traffic percentages of a redirect operation, which must sum to 100,
+// and stores them in ask.Weights.
 func weights(ask *Ask, in map[string]int32) error {
 	if ask.Kind != forestall.Redirect {
 		if len(in) > 0 {
@@ -434,7 +439,7 @@ func (p *controlPlane) MarkOutcome(ctx context.Context, r *forestallpb.MarkOutco
 	return &forestallpb.MarkOutcomeResponse{Subject: subject, Outcome: m}, err
 }
 
-// maxModel is the size limit of a model file. The built-in one has 180 KB.
+// maxModel is the size limit of a prediction model file. The built-in model is 180 KB.
 const maxModel = 1 << 20
 
 func (p *controlPlane) AddModel(ctx context.Context, r *forestallpb.AddModelRequest) (*forestallpb.AddModelResponse, error) {
@@ -511,7 +516,8 @@ func (p *controlPlane) TransferLeadership(ctx context.Context, r *forestallpb.Tr
 	return &forestallpb.TransferLeadershipResponse{Leader: string(to)}, err
 }
 
-// checkHoldTarget validates the mode and scope of a hold.
+// checkHoldTarget validates the mode (pause, maintenance or kill switch) of a request, and the
+// scope and name to which it applies.
 func checkHoldTarget(mode, scope, name string) error {
 	errs := []error{
 		oneOf("mode", forestall.Mode(mode), forestall.Pause, forestall.Maintenance, forestall.Kill),
