@@ -14,8 +14,9 @@ import (
 const NearFor = 5 * time.Minute
 
 const (
-	// localOverload is how far a local endpoint may exceed its share before traffic spills over
-	// to other environments. Client traffic is not measured more precisely than this.
+	// localOverload is the fraction by which a local endpoint's traffic may exceed its weighted
+	// share before traffic spills over to other environments. A smaller margin would be below
+	// the precision of the traffic measurement.
 	localOverload = 0.05
 	// remoteSampleShare is the fraction of traffic that always follows the route's weights. It
 	// lets a router measure remote endpoints and compare the local ones with them.

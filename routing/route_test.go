@@ -42,7 +42,7 @@ func sum(r forestall.Route) (n int) {
 	return n
 }
 
-func TestShiftChangesOnlySourceAndDestination(t *testing.T) {
+func TestTrafficShiftChangesOnlySourceAndDestinationWeights(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		r := route(t)
 		was := forestall.Route{Endpoints: append([]forestall.Endpoint(nil), r.Endpoints...)}
@@ -76,9 +76,9 @@ func TestShiftChangesOnlySourceAndDestination(t *testing.T) {
 	})
 }
 
-// The baseline gets the canary's weight if the old instance has enough left, and Yield returns
-// that weight.
-func TestMatchGivesBaselineTheCanaryWeight(t *testing.T) {
+// Match gives the baseline instance the same weight as the canary, if the old instance has
+// that much left. Yield gives the weight back to the old instance.
+func TestBaselineInstanceGetsSameWeightAsCanary(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		was := route(t)
 		r := Shift(was, "a", "y", "y:1", rapid.IntRange(1, 100).Draw(t, "percent"))
@@ -97,7 +97,7 @@ func TestMatchGivesBaselineTheCanaryWeight(t *testing.T) {
 	})
 }
 
-func TestRestoreRevertsEndpointsAndKeepsVersion(t *testing.T) {
+func TestRouteRestoreRevertsEndpointsAndKeepsVersion(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		saved := route(t)
 		r := Drain(Shift(saved, "a", "z", "z:1", rapid.IntRange(1, 100).Draw(t, "percent")), "a", noon)
@@ -113,7 +113,7 @@ func TestRestoreRevertsEndpointsAndKeepsVersion(t *testing.T) {
 	})
 }
 
-func TestSharesSumToOneAndFollowTheWeights(t *testing.T) {
+func TestTrafficSharesSumToOneAndFollowWeights(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		r, total := route(t), 0.0
 		shares := Shares(r)

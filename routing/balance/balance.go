@@ -22,17 +22,19 @@ const (
 	// penalty. The penalty rises at once and decays slowly, like Finagle's peak EWMA.
 	statsDecay   = 2 * time.Second
 	penaltyDecay = 5 * time.Second
-	// An endpoint is penalized once its excess share of failed or slow requests reaches
-	// avoidFrom. Its weight is then scaled so that the excess amounts to at most tolerated of
-	// its normal traffic. The penalty ends when the excess falls to tolerated.
+	// An endpoint is penalized once its rate of failed or slow requests exceeds that of its
+	// peers by avoidFrom. Its weight is then reduced until those extra bad requests are at most
+	// the fraction tolerated of its normal traffic. The penalty ends when the excess rate falls
+	// to tolerated.
 	avoidFrom, tolerated = 0.05, 0.01
 	// noiseSigmas is the number of standard deviations of a count that are treated as noise.
 	noiseSigmas = 3
 	// minPart is the fraction of its weight that an endpoint always keeps, so that its recovery
 	// can be observed.
 	minPart = 0.01
-	// scoreMargin is how many percentage points a Failure Score must exceed the median before it
-	// reduces the weight. A move requires the same margin of its destination.
+	// scoreMargin is by how many percentage points an endpoint's Failure Score must exceed the
+	// median before its weight is reduced. A move requires the same margin between its source
+	// and destination.
 	scoreMargin = 20
 	// minTotalWeight is the fraction of the total weight that always remains, so that no
 	// endpoint gets more than twice its share because others are penalized.
@@ -175,8 +177,9 @@ func decay(d, constant time.Duration) float64 {
 	return math.Exp(-d.Seconds() / constant.Seconds())
 }
 
-// lowerMedian returns the median value of the weighted endpoints. It takes the lower one, so
-// that up to half of the endpoints may be unhealthy.
+// lowerMedian returns the median of a metric over the endpoints with a positive weight. With
+// an even count it takes the lower middle value, so that up to half of the endpoints may be
+// unhealthy.
 func (b *Balance) lowerMedian(of func(*Endpoint) (value float64, has bool)) float64 {
 	var all []float64
 	for i := range b.Ends {
@@ -191,8 +194,9 @@ func (b *Balance) lowerMedian(of func(*Endpoint) (value float64, has bool)) floa
 	return all[(len(all)-1)/2]
 }
 
-// record scales each endpoint's statistics by left, adds the new observations and updates
-// b.Late. It returns the totals of all weighted endpoints.
+// record decays each endpoint's statistics by the factor left, adds the new observations, and
+// updates the slow-response threshold b.Late. It returns the totals of all endpoints with a
+// positive weight.
 func (b *Balance) record(seen []Seen, left float64) (all requestStats) {
 	for i, s := range seen {
 		e := &b.Ends[i]

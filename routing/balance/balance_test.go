@@ -29,14 +29,15 @@ func parts(b *Balance) []float64 {
 	return all
 }
 
-// Observations for one second at 100 requests per second.
+// One second of observations of an endpoint that gets 100 requests per second.
 var (
 	healthy = Seen{Answers: 100, Took: time.Second}
 	slow    = Seen{Answers: 100, Took: 10 * time.Second, Late: 100}
 	errs    = Seen{Answers: 80, Took: 800 * time.Millisecond, Failures: 20}
 )
 
-// after reports the same observations to b once per second, starting from its last update.
+// after feeds the same observations to the balancer once per second, for the given number of
+// seconds.
 func after(b *Balance, seconds int, seen ...Seen) *Balance {
 	for range seconds {
 		b.Weigh(seen, b.at.Add(time.Second))
@@ -187,7 +188,7 @@ func TestDistantEndpointIsNotPenalized(t *testing.T) {
 	}
 }
 
-func TestTallyCountsEachRequestOnce(t *testing.T) {
+func TestEndpointStatisticsCountEachRequestOnce(t *testing.T) {
 	t0 := time.Unix(1000, 0)
 	at := func(ms int) time.Time { return t0.Add(time.Duration(ms) * time.Millisecond) }
 	var all Tally

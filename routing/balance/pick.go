@@ -37,9 +37,9 @@ func (b *Balance) Pick(tried func(int) bool, now time.Time) int {
 	return -1
 }
 
-// percent returns the traffic that one percent of weight represents, in thousandths of a
-// percent. The eligible endpoints first get their locality shares, and the rest is divided by
-// weight.
+// percent returns the share of traffic that one point of route weight is worth, in thousandths
+// of a percent. Locality-aware routing first assigns the eligible endpoints their shares, and
+// only the rest is divided by weight.
 func (b *Balance) percent(may func(int) bool) float64 {
 	near, weights := 0.0, 0.0
 	for i := range b.Ends {
@@ -54,7 +54,8 @@ func (b *Balance) percent(may func(int) bool) float64 {
 	return max(1-near, 0) * 100_000 / weights
 }
 
-// effective returns the current weight in thousandths of a percent. It is at least 1.
+// effective returns the endpoint's weight after locality and penalties are applied, in
+// thousandths of a percent. It is at least 1.
 func (e *Endpoint) effective(percent float64) int {
 	return max(1, int((e.Near*100_000+float64(e.Weight)*percent)*e.weightFactor()+0.5))
 }

@@ -8,7 +8,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-func TestPickFollowsWeights(t *testing.T) {
+func TestBalancerPicksEndpointsByWeight(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		weights := rapid.SliceOfN(rapid.IntRange(0, 100), 1, 5).Draw(t, "weights")
 		b, sum := withWeights(weights...), 0
@@ -34,7 +34,7 @@ func TestPickFollowsWeights(t *testing.T) {
 	})
 }
 
-func TestPickTriesSuspectsLastAndSkipsZeroWeight(t *testing.T) {
+func TestBalancerTriesSuspectEndpointsLastAndSkipsZeroWeight(t *testing.T) {
 	now := time.Unix(1000, 0)
 	b := Balance{Ends: []Endpoint{{Weight: 90, Suspect: now.Add(time.Second)}, {Weight: 10}, {Weight: 0}}}
 	var order []int
@@ -60,7 +60,7 @@ func TestPickTriesSuspectsLastAndSkipsZeroWeight(t *testing.T) {
 
 // The locality share of an unhealthy or suspect endpoint is redistributed to the others by
 // weight.
-func TestLostLocalityShareIsRedistributedByWeight(t *testing.T) {
+func TestUnhealthyLocalEndpointsTrafficIsRedistributedByWeight(t *testing.T) {
 	now := time.Unix(1000, 0)
 	near := func() *Balance {
 		return &Balance{Ends: []Endpoint{{Weight: 25, Near: 0.6}, {Weight: 25, Near: 0.3}, {Weight: 10, Near: 0.1}, {Weight: 40}}}

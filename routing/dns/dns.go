@@ -74,7 +74,8 @@ func New(cfg Config) *Server {
 	return s
 }
 
-// set calls change to edit s.routed, and then rebuilds the zone.
+// set calls change under the lock to edit the routes in s.routed, and then rebuilds the DNS
+// zone.
 func (s *Server) set(change func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -93,7 +94,7 @@ func (s *Server) set(change func()) {
 	s.zone = z
 }
 
-// records is the follow.Place for one group's DNS records.
+// records publishes one group's route as DNS records. It implements follow.Place.
 type records struct {
 	server  *Server
 	group   forestall.GroupID

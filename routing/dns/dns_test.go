@@ -116,7 +116,8 @@ func TestOnlyWeightedEndpointsArePublished(t *testing.T) {
 		{"shop.db.example.com TXT", []string{"NOERROR qr aa rd", none}},
 		{"shop-4.shop.db.example.com A", []string{"NXDOMAIN qr aa rd", none}},
 		{"blog.db.example.com A", []string{"NXDOMAIN qr aa rd", none}},
-		// This agent has no route but another may, so the response must not be cached.
+		// This agent has no route for the group, but another agent may, so it returns SERVFAIL
+		// instead of a cacheable negative response.
 		{"eu.mail.db.example.com A", []string{"SERVFAIL qr rd"}},
 		{"example.com A", []string{"REFUSED qr rd"}},
 		{"db.example.com SOA", []string{"NOERROR qr aa rd", none}},
@@ -198,7 +199,7 @@ func TestPortInUseIsReported(t *testing.T) {
 	}
 }
 
-func TestAddressFrequencyFollowsWeight(t *testing.T) {
+func TestDNSReturnsAddressesInProportionToWeight(t *testing.T) {
 	all := []target{{"a", netip.AddrPort{}, 80}, {"b", netip.AddrPort{}, 20}, {"c", netip.AddrPort{}, 1}}
 	in := map[forestall.ResourceID]float64{}
 	const n = 100_000
@@ -237,7 +238,7 @@ func FuzzQuestions(f *testing.F) {
 	})
 }
 
-func TestHeaderWithoutQuestionGetsFormatError(t *testing.T) {
+func TestDNSQueryWithoutQuestionGetsFormatError(t *testing.T) {
 	s, dig := startServer(t)
 	dig("db.example.com", "SOA") // waits for the listener
 	for _, network := range []string{"udp", "tcp"} {

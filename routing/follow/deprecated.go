@@ -1,6 +1,6 @@
 package follow
 
-// This file keeps released names that have been replaced.
+// This file keeps deprecated exported names for compatibility with earlier releases.
 
 // Deprecated: Use [ErrUnreachable].
 var ErrDeaf = ErrUnreachable

@@ -49,7 +49,8 @@ type Config struct {
 	Log           *slog.Logger
 }
 
-// checkInterval is how often targets are checked for external changes.
+// checkInterval is how often the external systems that publish routes are checked for changes
+// made by others.
 const checkInterval = time.Second
 
 // applyWait is how long Apply and Remove wait for the result. A slower update continues in the
@@ -78,7 +79,8 @@ func (s *Sink) SetFailed(failed []forestall.ResourceID) {
 	s.failed, s.failedAt = failed, time.Now()
 }
 
-// usable returns the part of r that the places should publish.
+// usable returns the route to publish: r without the recently failed endpoints if
+// ExcludeFailed is set, and otherwise r.
 func (s *Sink) usable(r forestall.Route) forestall.Route {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -94,7 +96,8 @@ type syncRequest struct {
 	done chan struct{}
 }
 
-// follower is a target and its current state.
+// follower is one external system that publishes a group's route, such as an HAProxy backend,
+// and its current state.
 type follower struct {
 	group forestall.GroupID
 	place Place
@@ -241,8 +244,8 @@ func (s *Sink) Status() []forestall.RouterStatus {
 	return out
 }
 
-// reconcile updates the targets to match their routes. If one is unreachable, the rest are
-// skipped.
+// reconcile applies each follower's route to its external system. Once one is unreachable, the
+// remaining ones are skipped.
 func (s *Sink) reconcile(ctx context.Context, followers []*follower) {
 	var unreachable error
 	for _, f := range followers {
@@ -287,8 +290,8 @@ func (s *Sink) attempt(ctx context.Context, p Place, r forestall.Route) ([]fores
 	return ends, err
 }
 
-// forget calls Forget on the target of a follower without a route, unless an earlier call
-// succeeded.
+// forget tells a follower's external system that the group has no route any more, by calling
+// Place.Forget. It does nothing once that call has succeeded.
 func (s *Sink) forget(ctx context.Context, f *follower, old state) {
 	if old.forgotten {
 		return
@@ -308,7 +311,7 @@ func (s *Sink) forget(ctx context.Context, f *follower, old state) {
 	s.logChange(f, old.err, next.err)
 }
 
-// logChange logs when a target's error appears, changes or clears.
+// logChange logs when the error from applying a follower's route appears, changes or clears.
 func (s *Sink) logChange(f *follower, before, now error) {
 	switch {
 	case now != nil && (before == nil || before.Error() != now.Error()):

@@ -46,7 +46,8 @@ type Config struct {
 	Dial func(ctx context.Context) (net.Conn, error)
 }
 
-// backend is the follow.Place for one HAProxy backend. Only Backend and api must be set.
+// backend applies a group's route to one HAProxy backend. It implements follow.Place. Only
+// Backend and api must be set.
 type backend struct {
 	Backend
 	*api
@@ -206,7 +207,8 @@ func targets(ctx context.Context, r forestall.Route) (out []target, err error) {
 		if t.address, err = follow.Resolve(ctx, e.Address); err != nil {
 			return nil, fmt.Errorf("address of %s: %w", e.Resource, err)
 		}
-		// An error would leave the previous route in effect. The built-in router reports it.
+		// Skip an address that the node's allow list forbids. Returning an error would leave the
+		// previous route in effect, and the built-in router already reports the problem.
 		if netallow.CheckResolved(ctx, e.Address, t.address.String()) == nil {
 			out = append(out, t)
 		}

@@ -23,7 +23,8 @@ import (
 // program is the path of Debian's HAProxy, which `make deps` installs.
 const program = "/usr/sbin/haproxy"
 
-// others adds an unmanaged backend, and one with too few slots.
+// others is extra HAProxy configuration: an unmanaged backend, and one with too few server
+// slots.
 const others = `
 listen other
   bind DIR/other.sock

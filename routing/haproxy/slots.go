@@ -82,9 +82,10 @@ func differs(s slot, t *target) string {
 	return ""
 }
 
-// planCommands returns one command line for each slot of backend that differs from placed, and
-// a description of the differences. Slots that stop receiving connections come first, so that
-// two primaries are never enabled together.
+// planCommands compares the backend's current server slots with the desired ones in placed. It
+// returns one HAProxy command line for each slot that differs, and a description of the
+// differences. Slots that stop receiving connections come first, so that two primaries are
+// never enabled together.
 func planCommands(backend string, have []slot, placed map[string]target) (lines, differences []string) {
 	var begins []string
 	for _, s := range have {
@@ -107,8 +108,8 @@ func planCommands(backend string, have []slot, placed map[string]target) (lines,
 	return append(lines, begins...), differences
 }
 
-// change returns the commands that turn s into t, or disable s if t is nil. Sessions are
-// closed unless the address stays the same.
+// change returns the HAProxy commands that bring server slot s to the desired state t, or
+// disable it if t is nil. The slot's sessions are closed unless its address stays the same.
 func change(server string, s slot, t *target) (c []string) {
 	add := func(format string, args ...any) { c = append(c, fmt.Sprintf(format, args...)) }
 	moved := t == nil || s.address != t.address

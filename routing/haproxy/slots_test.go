@@ -43,7 +43,7 @@ func applyCommands(t *rapid.T, slots []slot, line string) (cut string) {
 	return cut
 }
 
-func TestSlotsConvergeWithoutClosingValidSessions(t *testing.T) {
+func TestServerSlotsReachDesiredStateWithoutClosingValidSessions(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		address := func(i int) netip.AddrPort {
 			return netip.AddrPortFrom(netip.MustParseAddr("10.0.0.1"), uint16(5432+i))

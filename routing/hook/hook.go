@@ -34,7 +34,7 @@ type Config struct {
 	Log  *slog.Logger
 }
 
-// The verbs of a request to a receiver.
+// The actions that a route hook (a program or webhook) is asked to perform.
 const (
 	apply = "apply" // apply the given route
 	read  = "read"  // return the current route
@@ -50,7 +50,7 @@ const checkInterval = 10 * time.Second
 // retryBackoff spaces the retries after a failure.
 var retryBackoff = backoff.Policy{Min: time.Second, Max: 30 * time.Second}
 
-// receiver is a follow.Place.
+// receiver is a program or webhook that is sent a group's route. It implements follow.Place.
 type receiver struct {
 	name           string
 	call           func(ctx context.Context, verb string, order []byte) (answer []byte, err error)
@@ -99,8 +99,8 @@ func (p *receiver) Fit(ctx context.Context, r forestall.Route) ([]forestall.Endp
 	return nil, p.fault
 }
 
-// sync sends r, or checks that it is still applied. It returns the reason if r is not in
-// effect.
+// sync sends route r to the hook or, if it was already sent, checks that it is still applied.
+// It returns an error if r is not in effect.
 func (p *receiver) sync(ctx context.Context, r forestall.Route) error {
 	if !p.done {
 		return p.send(ctx, r)

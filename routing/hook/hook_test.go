@@ -203,7 +203,7 @@ func TestExternalChangesAreReportedOrReverted(t *testing.T) {
 	}
 }
 
-func TestRetriesBackOffUntilNextRoute(t *testing.T) {
+func TestFailingHookIsRetriedWithBackoffUntilRouteChanges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		other := &fakeReceiver{err: errors.New("no")}
 		p := &receiver{name: "it", call: other.call}

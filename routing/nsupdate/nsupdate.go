@@ -39,10 +39,10 @@ type Config struct {
 	Log  *slog.Logger
 }
 
-// attemptTimeout limits one query together with its update.
+// attemptTimeout limits one DNS query together with the dynamic update that follows it.
 const attemptTimeout = 3 * time.Second
 
-// checkInterval is how often the name is checked for external changes.
+// checkInterval is how often the DNS records are checked for changes made by others.
 const checkInterval = 10 * time.Second
 
 // New returns a sink for one DNS name.
@@ -52,7 +52,7 @@ func New(cfg Config) *follow.Sink {
 	return follow.New(follow.Config{Places: map[forestall.GroupID]follow.Place{cfg.Group: p}, Last: cfg.Last, Within: attemptTimeout, Log: cfg.Log})
 }
 
-// name is a follow.Place.
+// name is a DNS name whose address records follow a group's route. It implements follow.Place.
 type name struct {
 	Config
 	done forestall.Route // the last route that was confirmed in DNS
@@ -86,8 +86,8 @@ func (p *name) Fit(ctx context.Context, r forestall.Route) ([]forestall.Endpoint
 	if err != nil {
 		return nil, fmt.Errorf("the name has a newer route: %w", err)
 	}
-	// While no endpoint has a weight, keep the records: resolvers would cache a negative
-	// response for longer.
+	// While no endpoint has a weight, keep the old DNS records: resolvers would cache a negative
+	// response for longer than the records.
 	drifted := len(wanted) > 0 && !slices.Equal(has, wanted)
 	switch {
 	case drifted && !news && !p.Reassert:

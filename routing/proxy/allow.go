@@ -11,14 +11,15 @@ import (
 	"github.com/forestall/forestall/internal/net/netallow"
 )
 
-// restriction is a route as it was received, and the error for any part that the node forbids.
+// restriction holds a route as it was received, and an error for any file or address in it
+// that the node's allow lists forbid.
 type restriction struct {
 	declared forestall.Route
 	err      error
 }
 
-// restrict returns r without the files that the node forbids. The route must still be
-// applied, or clients would stay with a former primary.
+// restrict removes from r the file paths that the node's allow list forbids. The rest of the
+// route must still be applied, or clients would stay with a former primary.
 func (p *Proxy) restrict(r forestall.Route) (forestall.Route, restriction) {
 	found := restriction{declared: r}
 	for _, f := range []struct {
@@ -50,8 +51,8 @@ func (p *Proxy) withRefusal(s forestall.RouterStatus) forestall.RouterStatus {
 	return s
 }
 
-// declaredRoutes returns the routes as they were received, so that a stored route is
-// checked against the configuration of the next start.
+// declaredRoutes returns the routes as they were received, before restrict. Storing these lets
+// the next start check them against the allow lists configured then.
 func (p *Proxy) declaredRoutes() []forestall.Route {
 	routes := p.Routes()
 	p.mu.Lock()

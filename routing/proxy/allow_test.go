@@ -63,7 +63,7 @@ func TestRouterConnectsOnlyToAllowedAddresses(t *testing.T) {
 	}
 }
 
-func TestStoredRouteIsCheckedAgainstNewLists(t *testing.T) {
+func TestStoredRouteIsCheckedAgainstChangedAllowLists(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "routes.json")
 	r := routeOf(1, time.Second, forestall.Endpoint{Resource: "a", Address: serve(t, "a", nil).address(), Weight: 100})
 	r.Listen.PassFile = "/etc/other"

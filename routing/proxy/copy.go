@@ -20,7 +20,8 @@ var chunkPool = sync.Pool{New: func() any { return new([chunkSize]byte) }}
 // valid.
 var errFenced = errors.New("the endpoint's epoch is no longer valid")
 
-// fenced reports whether there is an epoch check and it fails.
+// fenced reports whether the epoch is no longer valid. A nil epochValid means that epochs are
+// not checked.
 func fenced(epochValid func() bool) bool { return epochValid != nil && !epochValid() }
 
 // copyStream copies data until EOF, when it returns a nil error, or until an error.

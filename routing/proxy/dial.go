@@ -10,12 +10,13 @@ import (
 	"github.com/forestall/forestall/routing/balance"
 )
 
-// countFailure is the callback for attempt that counts a failed endpoint, once per client
-// connection.
+// countFailure increments e's counter of failed connections. It is passed to attempt once per
+// client connection, so that retries are not counted.
 func (rt *route) countFailure(e *endpoint) { e.failed.Add(1) }
 
-// attempt tries each weighted endpoint once, in the balancer's order. login is the client that
-// will log in and must pass the login limiter. If it is nil, the limiter is skipped.
+// attempt dials the endpoints that have a weight, each once and in the balancer's order, and
+// returns the first link that succeeds, or nil. login is the connection of a client that must
+// pass the login limiter, or nil to skip the limiter.
 func (rt *route) attempt(ctx context.Context, login net.Conn, failed func(*endpoint)) *link {
 	own := callOf(ctx)
 	tried := []*endpoint{own.exclude}
@@ -53,8 +54,9 @@ var errChanged = errors.New("the route has changed")
 // not count as a failure of the endpoint.
 var errLoginQueue = errors.New("timed out in the login queue")
 
-// dial waits for turn and connects to e. It gives up as soon as e stops accepting traffic, so
-// that a client that is dialling a lost host can use the replacement.
+// dial waits until slow start admits the client (turn is closed), and connects to e. It gives
+// up as soon as e stops accepting traffic, so that a client that is dialling a lost host can
+// use the replacement.
 func (rt *route) dial(ctx context.Context, e *endpoint, turn chan struct{}, login net.Conn) (*link, error) {
 	all := ctx
 	ctx, cancel := context.WithCancel(ctx)
@@ -124,9 +126,9 @@ func (rt *route) addressAndEpoch(e *endpoint) (address string, epoch uint64) {
 	return e.Address, rt.now.Epoch
 }
 
-// pick chooses an endpoint that is not in tried. It skips endpoints that are at their
-// slow-start rate limit. If only those remain and the client is queued, which means that ctx
-// has a deadline, pick returns a turn to wait for.
+// pick chooses an endpoint that is not in tried, preferring those below their slow-start rate
+// limit. If all are at the limit and the client is queued (ctx has a deadline), pick also
+// returns a channel that is closed when the client may connect.
 func (rt *route) pick(ctx context.Context, tried []*endpoint) (e *endpoint, turn chan struct{}) {
 	rt.weigh()
 	rt.mu.Lock()

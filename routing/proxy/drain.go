@@ -58,8 +58,9 @@ func (rt *route) closeIdleListener() {
 	}
 }
 
-// hasActiveClients reports whether connections are being accepted, or are open and may finish
-// without intervention. PostgreSQL sessions are instead ended between two transactions.
+// hasActiveClients reports whether the route is still accepting connections, or has open ones
+// that may finish by themselves. PostgreSQL sessions do not count, because the router ends
+// them between two transactions.
 func (rt *route) hasActiveClients() bool {
 	return rt.acceptors.Load() > 0 || rt.spec().Listen.Protocol != forestall.ProtocolPostgres && (rt.openClients.Load() > 0 || len(rt.links()) > 0)
 }
@@ -85,7 +86,7 @@ func (rt *route) links() (all []*link) {
 	return all
 }
 
-// fence closes the links whose epoch is no longer valid.
+// fence closes the backend connections that were opened in an epoch that is no longer valid.
 func (rt *route) fence() {
 	if rt.p.cfg.Authority == nil {
 		return
@@ -97,8 +98,8 @@ func (rt *route) fence() {
 	}
 }
 
-// isFenced reports whether l was opened in an epoch that is no longer valid. An early login
-// has no epoch yet.
+// isFenced reports whether l was opened in an epoch that is no longer valid. A connection
+// opened in advance for a session migration has no epoch yet, and is never fenced.
 func (rt *route) isFenced(l *link) bool { return !l.spare.Load() && !rt.epochValid(l.epoch) }
 
 // epochValid reports whether responses from an endpoint chosen in epoch may still be

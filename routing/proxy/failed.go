@@ -25,7 +25,8 @@ func (p *Proxy) SetFailed(failed []forestall.ResourceID) {
 	}
 }
 
-// setFailed reports whether there are connections to close.
+// setFailed records which endpoints have failed, and marks the connections of newly failed
+// ones for closing. It reports whether any connections are marked.
 func (rt *route) setFailed(failed []forestall.ResourceID, now time.Time) bool {
 	rt.mu.Lock()
 	defer rt.mu.Unlock()

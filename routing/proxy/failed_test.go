@@ -153,7 +153,7 @@ func TestTransactionOnFailedServerEnds(t *testing.T) {
 	})
 }
 
-func TestConnectionsThatSurvive(t *testing.T) {
+func TestRepeatedFailureReportAndRollbackKeepConnectionsOpen(t *testing.T) {
 	a, b := serve(t, "a", nil), serve(t, "b", nil)
 	p := run(t, Config{})
 	address := apply(t, p, routeOf(1, 0, end("a", a.address(), 100)))

@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-// lookahead limits how many bytes are examined after a keyword.
+// lookahead limits how many bytes of a query are examined after an SQL keyword.
 const lookahead = 4 << 10
 
 // usesHiddenState reports whether query may create or use session state that the server does
@@ -70,7 +70,8 @@ func setsCustom(b []byte) bool {
 	return bytes.IndexByte(before, '.') >= 0
 }
 
-// isLocal reports whether b is an argument list that ends with the literal true.
+// isLocal reports whether b, the argument list of a set_config call, ends with the literal
+// true, which limits the setting to the transaction.
 func isLocal(b []byte) bool {
 	if b = bytes.TrimSpace(b); !begins(b, "(") {
 		return false
@@ -101,8 +102,8 @@ func isLocal(b []byte) bool {
 	return false
 }
 
-// loadsLibrary reports whether the word LOAD, between before and after, may be
-// followed by a file name.
+// loadsLibrary reports whether the word LOAD in a query may be an SQL LOAD command, that is,
+// followed by a file name. before and after are the text around the word.
 func loadsLibrary(before, after []byte) bool {
 	if bytes.HasSuffix(before, []byte("'")) && begins(after, "'") && !begins(after, "''") {
 		return false // the literal 'load'

@@ -119,7 +119,8 @@ func (w *httpRoute) Accept() (net.Conn, error) {
 func (*httpRoute) Close() error   { return nil }
 func (*httpRoute) Addr() net.Addr { return &net.TCPAddr{} }
 
-// noBackendError is the reason why a request was not sent; see route.connect.
+// noBackendError is the reason, from route.connect, why no backend was available for a
+// request.
 type noBackendError string
 
 func (u noBackendError) Error() string { return "no backend is available: " + string(u) }
@@ -320,8 +321,8 @@ func (w *httpRoute) dial(ctx context.Context, _, _ string) (net.Conn, error) {
 	return c, nil
 }
 
-// exchange is the backend connection of one request. Its meter sees the first bytes in each
-// direction.
+// exchange is the backend connection of one HTTP request. It passes the first bytes in each
+// direction to a meter, which measures the response time.
 type exchange struct {
 	*link
 	rt                    *route

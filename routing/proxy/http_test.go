@@ -232,7 +232,8 @@ func TestSlowReadIsHedged(t *testing.T) {
 			t.Error(got)
 		}
 	}
-	// Every request that lost is cancelled. On a busy machine, some are cancelled before they arrive.
+	// The slower request of each hedged pair is cancelled. On a busy machine, some are cancelled
+	// before they reach the backend.
 	until(t, func() bool { return left.Load() > 0 && left.Load() == arrived.Load() && counts(t, p, "a").Open == 0 })
 	r.Version, r.Listen.AnswerWithin = 3, forestall.Duration(100*time.Millisecond)
 	if err := p.Apply(t.Context(), r); err != nil {

@@ -11,8 +11,9 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// listen updates the listener to match the route. It opens the new listener before it closes
-// the old one, and keeps one that already matches. It returns when to retry.
+// listen updates the listener to match the route's listen address. It opens the new listener
+// before it closes the old one, and keeps one that already matches. After a failure it returns
+// the time of the next retry, and otherwise zero.
 func (rt *route) listen(ctx context.Context, now time.Time) time.Time {
 	rt.mu.Lock()
 	want, bound, again := rt.now.Listen.Address, rt.bound, rt.again
@@ -70,7 +71,7 @@ func (rt *route) rebind(ctx context.Context, want, bound string) (net.Listener, 
 	return nil, errors.Join(err, reopenErr)
 }
 
-// fail records why there is no listener and returns when to retry.
+// fail records the error from opening the listener, and returns the time of the next retry.
 func (rt *route) fail(err error, now time.Time) time.Time {
 	rt.mu.Lock()
 	defer rt.mu.Unlock()

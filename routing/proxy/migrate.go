@@ -44,7 +44,8 @@ var stateRequest = slices.Concat(
 	encode('S'),
 )
 
-// stateKeep lists the message types whose bodies sessionState.add needs.
+// stateKeep lists the PostgreSQL message types whose bodies sessionState.add needs: DataRow,
+// ErrorResponse and ReadyForQuery.
 const stateKeep = "DEZ"
 
 // sessionState is the parsed response to stateRequest.
@@ -161,7 +162,8 @@ func (s *session) startEarlyLogin(ctx context.Context, e *endpoint) {
 			s.rt.p.cfg.Log.Debug("early login to the standby failed", "group", s.rt.group, "err", err)
 		}
 		if refused, ok := errors.AsType[*pgconn.PgError](err); ok && refused.Code == tooManyConns {
-			// Free the connection slots for the standby's readers and for monitoring.
+			// The standby has reached its connection limit. Close all sessions' advance logins
+			// there, to free slots for its readers and for monitoring.
 			e.full.Store(true)
 			for _, other := range s.rt.sessions() {
 				other.dropEarlyLogin(func(at *endpoint) bool { return at != e })
@@ -225,8 +227,8 @@ func (a *earlyLogin) discard(rt *route) {
 	rt.leave(a.link)
 }
 
-// dropEarlyLogin closes the early login, unless has reports that its server is still in the
-// route.
+// dropEarlyLogin closes the connection that was opened in advance for the session's migration,
+// unless the function has reports that its server is still in the route.
 func (s *session) dropEarlyLogin(has func(*endpoint) bool) {
 	s.mu.Lock()
 	a := s.early
@@ -241,7 +243,8 @@ func (s *session) dropEarlyLogin(has func(*endpoint) bool) {
 	}
 }
 
-// takeEarlyLogin returns the early login if its server now accepts traffic, or nil.
+// takeEarlyLogin returns the connection that was opened in advance for the session's
+// migration, if its server now accepts traffic. Otherwise it returns nil.
 func (s *session) takeEarlyLogin() *earlyLogin {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -259,8 +262,9 @@ func (s *session) takeEarlyLogin() *earlyLogin {
 	return a
 }
 
-// migrate moves the session to a's server. why is a key of endReasons, or empty on success.
-// again reports whether a retry may succeed.
+// migrate moves the session to the server that a is connected to. why is the reason for a
+// failure, as a key of endReasons, or empty on success. again reports whether a retry may
+// succeed.
 func (s *session) migrate(ctx context.Context, a *earlyLogin) (why string, again bool) {
 	s.mu.Lock()
 	old, user := s.server, s.hello.params["user"]

@@ -55,7 +55,7 @@ func TestOnlyReadsAreMirroredAndResponsesAreDiscarded(t *testing.T) {
 	until(t, func() bool { return mirrorStats(t, p, "new").Without == 1 })
 }
 
-func TestMirrorReceivesOneEndpointsShare(t *testing.T) {
+func TestMirrorReceivesAsManyRequestsAsOneEndpoint(t *testing.T) {
 	a, b, fresh := newSite(t, "a"), newSite(t, "b"), newSite(t, "new")
 	p, _, ask := httpClient(t, time.Second, end("a", at(a), 50), end("b", at(b), 50), mirrorAt(at(fresh)))
 	for range 20 {
@@ -94,7 +94,8 @@ func TestUnresponsiveMirrorDoesNotDelayClients(t *testing.T) {
 	}
 }
 
-// A long poll is not evidence for or against either release.
+// If the original request also outlasts the mirror's timeout, as a long poll does, the timeout
+// must not count against the mirror.
 func TestMirrorTimeoutIsIgnoredForLongPoll(t *testing.T) {
 	var m mirror
 	m.add(requestResult{took: mirrorTimeout + time.Second}, requestResult{took: mirrorTimeout, failed: true})

@@ -328,7 +328,8 @@ func TestRealPostgresCopyIsNotInterruptedByPause(t *testing.T) {
 	}
 }
 
-// lines is a reader that returns the remaining lines and calls half at the midpoint.
+// lines is a reader that generates a given number of lines, and calls the function half
+// midway.
 type lines struct {
 	left int
 	half func()

@@ -6,10 +6,10 @@ import (
 	"time"
 )
 
-// connect returns a link to an endpoint chosen by weight, or the reason why there is none.
-// Both are empty if the client has disconnected. login is as in attempt. An endpoint that
-// refuses the connection is tried last for a second; no data was sent to it, so the client
-// does not notice. While no endpoint accepts, the client is queued.
+// connect returns a connection to an endpoint chosen by weight, or the reason why there is
+// none. Both are empty if the client has disconnected. For login, see attempt. An endpoint
+// that refuses the connection is tried last for the next second; no data was sent to it, so
+// the client does not notice. While no endpoint accepts connections, the client is queued.
 func (rt *route) connect(ctx context.Context, login net.Conn) (l *link, reason string) {
 	changed := rt.waker()
 	if l := rt.attempt(ctx, login, rt.countFailure); l != nil {
@@ -61,8 +61,8 @@ func (rt *route) queue(ctx context.Context) (held context.Context, done func(), 
 	return held, func() { stop(); cancel(); rt.waiting.Add(-1) }, ""
 }
 
-// hold waits until endpoints may accept connections again. Only one queued connection polls
-// them, with exponential backoff, and wakes the others on success.
+// hold blocks a queued client until an endpoint may accept connections again. Only one queued
+// client polls the endpoints, with exponential backoff, and wakes the others on success.
 func (rt *route) hold(ctx context.Context, login net.Conn, changed <-chan struct{}) *link {
 	select {
 	case <-changed:

@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// relay connects client to an endpoint, sends first, and copies data in both directions until
-// both have ended.
+// relay connects client to an endpoint, sends the already read bytes in first, and copies data
+// in both directions until both have ended.
 func (rt *route) relay(ctx context.Context, client net.Conn, first []byte) {
 	l, reason := rt.connect(ctx, nil)
 	if l == nil {
@@ -63,8 +63,8 @@ func cutShort(asking int32, err error) bool {
 	return asking == 0 && err == nil || asking != 1 && errors.Is(err, syscall.ECONNRESET)
 }
 
-// leave removes l from its endpoint. It also drops the endpoints that have left the route and
-// have no links.
+// leave unregisters connection l from its endpoint. It also forgets the endpoints that were
+// removed from the route and have no connections left.
 func (rt *route) leave(l *link) {
 	rt.mu.Lock()
 	defer rt.mu.Unlock()

@@ -13,8 +13,8 @@ import (
 	"github.com/forestall/forestall/routing/balance"
 )
 
-// relisten is the backoff for a listen address that another process uses. Its range suits an
-// operator who frees the address and waits for the result.
+// relisten is the retry backoff for a listen address that another process uses. The delays are
+// short, because an operator may free the address and wait for the result.
 var relisten = backoff.Policy{Min: 500 * time.Millisecond, Max: 5 * time.Second}
 
 // route is one group's listener, endpoints and connections.
@@ -88,8 +88,8 @@ type link struct {
 	loginSlot *loginSlot    // nil if the link needs no login slot
 	held      atomic.Bool   // its session is paused between transactions and can outlive the link
 	spare     atomic.Bool   // an early login that has no session or epoch yet
-	// drop closes the link with a key of endReasons. It may be called repeatedly and at any
-	// time, and does not wait for the cleanup.
+	// drop closes the connection; why is a key of endReasons. It may be called repeatedly and at
+	// any time, and does not wait for the cleanup.
 	drop func(why string)
 }
 

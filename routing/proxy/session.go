@@ -179,8 +179,9 @@ func (s *session) end(ctx context.Context) {
 	s.closeClient(ctx, fatal(adminShutdown, "connection closed by the Forestall router: "+endReasons[why]))
 }
 
-// closeClient sends last and lets the client read it before closing. Closing with unread
-// requests would send a reset, which could discard the message.
+// closeClient sends the final message last, and lets the client read it before closing the
+// connection. Closing with unread requests would send a TCP reset, which could discard the
+// message.
 func (s *session) closeClient(ctx context.Context, last []byte) {
 	defer s.client.Close()
 	if ctx.Err() != nil && last == nil {
@@ -290,8 +291,9 @@ func (s *session) admitMessage(ctx context.Context) bool {
 	}
 }
 
-// mustPause reports whether the session is between transactions, and is parked or on a server
-// that no longer accepts traffic. The caller holds s.mu.
+// mustPause reports whether the client's next message must wait: the session is between
+// transactions, and is either already paused or on a server that no longer accepts traffic.
+// The caller holds s.mu.
 func (s *session) mustPause() bool {
 	return (!s.server.e.active.Load() || s.parked) && s.tracker.boundary()
 }
@@ -389,9 +391,9 @@ func (s *session) migrationBlocker() string {
 	return b.state.migrationBlocker(s.hello.params["user"], s.tracker.named())
 }
 
-// settle adapts an idle session to the route. The session is parked or resumed, or ends at
-// once if traffic has moved and it cannot be migrated. A migration happens on the client's
-// next request.
+// settle updates an idle session after a route change. It pauses or resumes the session, or
+// ends it at once if traffic has moved and the session cannot be migrated. The migration
+// itself happens on the client's next request.
 func (s *session) settle() {
 	s.park()
 	offers := s.rt.hasWeight()
@@ -410,8 +412,8 @@ func (s *session) settle() {
 	}
 }
 
-// settle adapts all sessions to the route, and starts early logins at the destination of an
-// upcoming switchover.
+// settle updates all PostgreSQL sessions after a route change, and logs them in ahead of time
+// at the destination of an upcoming switchover.
 func (rt *route) settle(ctx context.Context) {
 	next := rt.nextPrimary()
 	for _, s := range rt.sessions() {
@@ -423,8 +425,8 @@ func (rt *route) settle(ctx context.Context) {
 	}
 }
 
-// drop closes link b and ends the session, unless the session is parked and can be migrated,
-// or has already left b.
+// drop closes the connection to server b and ends the session. The session survives if it is
+// paused and can be migrated, or has already moved to another server.
 func (s *session) drop(b *server, why string) {
 	s.mu.Lock()
 	canMigrate := s.parked && why != "shutdown" && s.migrationBlocker() == ""
@@ -605,8 +607,8 @@ func (s *session) recordState(b *server, m message) {
 	}
 }
 
-// serverClosed records that b has disconnected. A parked session may continue on another
-// server. Any other session ends, without an error message from the router.
+// serverClosed records that server b has disconnected. A paused session may continue on
+// another server. Any other session ends, without an error message from the router.
 func (s *session) serverClosed(b *server, split bool) {
 	s.mu.Lock()
 	b.gone = true

@@ -763,7 +763,7 @@ func TestCancelRequestReachesCurrentServer(t *testing.T) {
 	})
 }
 
-func TestSSLRequestIsRefusedOrPassedThrough(t *testing.T) {
+func TestPostgresSSLRequestIsRefusedOrPassedThrough(t *testing.T) {
 	for tls, want := range map[string]string{"": "N", forestall.TLSRefuse: "N", forestall.TLSPass: "S"} {
 		synctest.Test(t, func(t *testing.T) {
 			w := newPGFixture(t, func(_ *Config, r *forestall.Route) { r.Listen.TLS = tls })
@@ -783,7 +783,7 @@ func TestSSLRequestIsRefusedOrPassedThrough(t *testing.T) {
 	}
 }
 
-func TestMigrationRetriesStartingServerButNotWrongPassword(t *testing.T) {
+func TestSessionMigrationRetriesOnServerStartupButNotWrongPassword(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newPGFixture(t, nil)
 		w.server("a", 0)

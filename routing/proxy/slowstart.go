@@ -43,8 +43,9 @@ func (rt *route) admitNext(e *endpoint) {
 	}
 }
 
-// await waits until turn is closed and returns true, or returns false if ctx ends first. A nil
-// turn needs no wait.
+// await waits until slow start admits the client by closing turn. If ctx ends first, it
+// removes the client from e's queue and returns false. A nil turn means that the client is
+// already admitted.
 func (rt *route) await(ctx context.Context, e *endpoint, turn chan struct{}) bool {
 	if turn == nil {
 		return true

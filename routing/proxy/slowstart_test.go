@@ -64,7 +64,8 @@ func TestSlowStartLimitsConnectionRate(t *testing.T) {
 	})
 }
 
-// begin applies a route to ends with a slow-start rate, in connections per second.
+// begin applies a route with the given endpoints and slow-start rate, in connections per
+// second.
 func (m *httpFixture) begin(version uint64, rate int, hold time.Duration, ends ...forestall.Endpoint) {
 	m.Helper()
 	r := forestall.Route{Group: "shop", Version: version, Epoch: version, Endpoints: ends}

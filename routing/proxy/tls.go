@@ -40,8 +40,8 @@ type fileCache[T any] struct {
 	value   T
 }
 
-// get returns the last valid value, even with an error: files that are only half
-// renewed must not interrupt the service.
+// get returns the value parsed from the files. On an error it also returns the last valid
+// value, so that a partly written certificate renewal does not interrupt the service.
 func (c *fileCache[T]) get(parse func([]byte) (T, error), paths ...string) (T, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -95,7 +95,7 @@ func (rt *route) terminate(c net.Conn, protocol string) *tls.Conn {
 	return tls.Server(c, &tls.Config{MinVersion: tls.VersionTLS12, NextProtos: []string{protocol}, GetCertificate: rt.certificate, SessionTicketsDisabled: true})
 }
 
-// transport returns the connection below a client's TLS.
+// transport returns the raw connection underneath a client's TLS connection.
 func transport(c net.Conn) net.Conn {
 	if t, ok := c.(*tls.Conn); ok {
 		c = t.NetConn()
@@ -106,7 +106,7 @@ func transport(c net.Conn) net.Conn {
 	return c
 }
 
-// prefixed is a connection from which some bytes are read again.
+// prefixed is a connection whose Read first replays some bytes that were already read from it.
 type prefixed struct {
 	net.Conn
 	unread []byte
@@ -181,7 +181,8 @@ func (rt *route) backendConfig(l forestall.ListenSpec, address string) (*tls.Con
 	return config, nil
 }
 
-// parseRoots gives each set of CAs its own session cache.
+// parseRoots returns a TLS client configuration that trusts the CAs in a PEM bundle. Each
+// bundle gets its own TLS session cache.
 func parseRoots(bundle []byte) (*tls.Config, error) {
 	roots := x509.NewCertPool()
 	if !roots.AppendCertsFromPEM(bundle) {

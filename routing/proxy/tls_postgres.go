@@ -68,11 +68,12 @@ func readMessage(r io.Reader) ([]byte, error) {
 	return m, err
 }
 
-// bridgeLogin handles SCRAM on an encrypted link. Everything else is relayed as usual.
+// bridgeLogin handles SCRAM authentication when the connection to the PostgreSQL server uses
+// TLS. Other logins are relayed unchanged.
 //
-// Such a server offers channel binding, which fails by design if TLS ends at a proxy.
-// For a client without TLS, it is enough to remove the offer. A client with TLS would
-// then report a downgrade, so the router asks it for the password and logs in itself.
+// Over TLS the server offers channel binding, which fails by design if a proxy terminates TLS.
+// For a client without TLS, it is enough to remove the offer. A client with TLS would then
+// report a downgrade, so the router asks it for the password and logs in itself.
 func (s *session) bridgeLogin(ctx context.Context, l *link) (err error) {
 	backend, ok := l.Conn.(*encrypted)
 	if !ok {

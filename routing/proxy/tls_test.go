@@ -70,7 +70,7 @@ func TestHTTPSIsTerminatedAndBackendsAreVerified(t *testing.T) {
 	}
 }
 
-func TestHalfRenewedFileKeepsPreviousValue(t *testing.T) {
+func TestFileCacheKeepsPreviousValueWhileFileIsPartlyWritten(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var cache fileCache[string]
 		path := filepath.Join(t.TempDir(), "file")
@@ -92,7 +92,7 @@ func TestHalfRenewedFileKeepsPreviousValue(t *testing.T) {
 	})
 }
 
-func FuzzTerminatedGreeting(f *testing.F) {
+func FuzzPostgresStartupWithTLSTermination(f *testing.F) {
 	for _, seed := range []string{"\x00\x00\x00\x08\x04\xd2\x16\x2f\x16\x03\x01", "\x00\x00\x00\x08\x04\xd2\x16\x30", "\x16\x03\x01\x00\x04\x01\x00\x00\x00", "\x00\x00\x00\x10\x00\x03\x00\x00user\x00a\x00\x00"} {
 		f.Add([]byte(seed))
 	}

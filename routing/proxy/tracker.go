@@ -16,9 +16,9 @@ const maxStatements = 1 << 20
 // the reverse. It does no I/O.
 type protocolTracker struct {
 	inside bool // the client is in the middle of a message
-	// awaitingReady lists the messages that will each get a ReadyForQuery. It can stay too long
-	// permanently, because a server ignores Syncs within COPY data and messages after an error.
-	// Such a session is never seen at a boundary again.
+	// awaitingReady lists the client messages that will each get a ReadyForQuery. An entry can
+	// remain forever, because a server ignores Syncs within COPY data and messages after an
+	// error. Such a session is never again considered to be between transactions.
 	awaitingReady []byte
 	// copying is true while the server expects COPY data. Any other message aborts the COPY and
 	// is itself lost.
@@ -33,8 +33,8 @@ type protocolTracker struct {
 	blocker    string            // why the session cannot be migrated, regardless of the server's state; empty if it can
 }
 
-// sent is an unconfirmed Parse or Close. It is resolved at the latest by ReadyForQuery number
-// due.
+// sent is a Parse or Close message that the server has not confirmed yet. due is the number of
+// the ReadyForQuery by which it has been either confirmed or skipped.
 type sent struct {
 	kind  byte
 	name  string
@@ -60,7 +60,7 @@ func (t *protocolTracker) block(why string) {
 	}
 }
 
-// The message types whose bodies clientMessage and serverMessage need.
+// The PostgreSQL message types whose bodies clientMessage and serverMessage need.
 const (
 	clientKeep = "QPC"
 	serverKeep = "Z"

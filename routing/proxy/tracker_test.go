@@ -123,7 +123,7 @@ func (s *serverModel) take(kind byte, text string) (out []message) {
 // For any client messages, pipelined or invalid, and any interleaving of the two streams: when
 // the tracker reports a boundary, the server is idle, has responded to every forwarded
 // message, and has exactly the statements that a migration would recreate.
-func TestBoundaryImpliesIdleServer(t *testing.T) {
+func TestTrackerReportsTransactionBoundaryOnlyWhenServerIsIdle(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		talk := newProtocolTracker()
 		s := &serverModel{status: 'I', names: map[string]bool{}}

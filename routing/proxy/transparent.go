@@ -32,7 +32,8 @@ const continueWithin = time.Second
 // reused even if the backend responds without reading it.
 const drainMax = 256 << 10
 
-// transparent returns a handler that forwards requests with a copy of base.
+// transparent returns a handler that forwards each request through its own copy of the reverse
+// proxy base, without net/http's default changes to the messages.
 func (w *httpRoute) transparent(base httputil.ReverseProxy) http.HandlerFunc {
 	return func(rw http.ResponseWriter, r *http.Request) {
 		_ = http.NewResponseController(rw).EnableFullDuplex() // always supported by HTTP/1

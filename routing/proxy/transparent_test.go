@@ -44,7 +44,8 @@ func newPeer(c net.Conn) *peer {
 func (p *peer) send(parts ...string) { io.WriteString(p, strings.Join(parts, "")) }
 func (p *peer) note(what ...any)     { p.seen = append(p.seen, fmt.Sprintln(what...)) }
 
-// noteHeader omits the differences that the manual lists.
+// noteHeader records the received headers, except those that the router is documented to
+// change.
 func (p *peer) noteHeader(h http.Header) {
 	for _, name := range []string{"Connection", "X-Forwarded-For", "X-Forwarded-Host", "X-Forwarded-Proto"} {
 		h.Del(name)
@@ -210,7 +211,8 @@ func (s script) client(p *peer, received chan<- struct{}) {
 	p.note(res.Trailer)
 }
 
-// play runs s through address and returns what each end saw.
+// play runs the scripted HTTP exchange through address, and returns what the client and the
+// backend each received.
 func (s script) play(t *testing.T, backend *net.TCPListener, address string) map[string][]string {
 	received, served := make(chan struct{}, 1), make(chan []string, 1)
 	backend.SetDeadline(time.Now().Add(20 * time.Second))

@@ -101,7 +101,7 @@ func announce(at *net.Interface, ip netip.Addr) (err error) {
 	return nil
 }
 
-// arp is ETH_P_ARP in network order.
+// arp is the EtherType of ARP (ETH_P_ARP) in network byte order.
 var arp = binary.NativeEndian.Uint16([]byte{unix.ETH_P_ARP >> 8, unix.ETH_P_ARP & 0xff})
 
 // gratuitous returns an ARP announcement: a request for ip with ip as the sender (RFC 5227,

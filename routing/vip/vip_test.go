@@ -187,8 +187,8 @@ func TestVirtualIPFollowsRoute(t *testing.T) {
 	found := func(want string) {
 		t.Helper()
 		for _, v := range both {
-			// Without an announcement, the client's neighbour cache would keep the previous host for
-			// longer than this.
+			// Without a gratuitous ARP or neighbour advertisement, the client's neighbour cache
+			// would point to the previous host for longer than this limit.
 			limit := 10 * time.Second
 			if want == "" {
 				limit = time.Second

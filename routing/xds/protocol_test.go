@@ -153,8 +153,8 @@ func TestRejectedUpdateIsNotResentAndStaleNonceIsIgnored(t *testing.T) {
 	if second.GetVersionInfo() == first.GetVersionInfo() || second.GetNonce() == first.GetNonce() {
 		t.Errorf("after %v: %v", first, second)
 	}
-	// An acknowledgement of the first response that crossed the second. Its resource names are
-	// stale.
+	// Acknowledge the first response after the second was sent. The server must ignore this
+	// request's stale resource names.
 	ask(&discovery.DiscoveryRequest{TypeUrl: endpoints, ResponseNonce: first.GetNonce()})
 	apply(to("mail", 1, end("mail-1", "10.0.0.2:25", 100)))
 	if m := next(); len(m.GetResources()) != 1 {
@@ -176,7 +176,7 @@ func TestRejectedUpdateIsNotResentAndStaleNonceIsIgnored(t *testing.T) {
 	silent()
 }
 
-func TestDeltaSendsOnlyChangedGroups(t *testing.T) {
+func TestDeltaXDSSendsOnlyChangedGroups(t *testing.T) {
 	t.Parallel()
 	var groups []forestall.GroupID
 	var last []forestall.Route

@@ -10,7 +10,7 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// Types of resources.
+// Type URLs of the xDS resources and filters.
 const (
 	listeners = "type.googleapis.com/envoy.config.listener.v3.Listener"
 	routes    = "type.googleapis.com/envoy.config.route.v3.RouteConfiguration"
@@ -123,7 +123,7 @@ func cluster(name string) []byte {
 	return slices.Concat(text(1, name), count(2, 3), message(3, message(1, byADS())))
 }
 
-// Health of an endpoint.
+// Values of Envoy's HealthStatus enum for an endpoint.
 const (
 	healthy  = 1
 	draining = 3

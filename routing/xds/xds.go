@@ -69,7 +69,7 @@ func New(cfg Config) *Server {
 	return s
 }
 
-// name is the follow.Place for one group's xDS resources.
+// name publishes one group's route as xDS resources. It implements follow.Place.
 type name struct {
 	server *Server
 	group  forestall.GroupID
@@ -153,7 +153,8 @@ func (s *Server) serve(ctx context.Context, up func()) error {
 	return server.Serve(netlimit.Listener(l, 4096, nil))
 }
 
-// handler returns the gRPC handler for the incremental or the state-of-the-world variant.
+// handler returns the gRPC handler for the incremental (delta) or the state-of-the-world
+// variant of xDS.
 func (s *Server) handler(delta bool) grpc.StreamHandler {
 	read := readRequest
 	if delta {
