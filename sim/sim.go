@@ -10,7 +10,7 @@ import (
 	"github.com/forestall/forestall/internal/analysis/simulator"
 )
 
-// Types of [simulator].
+// Aliases for the types of package [simulator].
 type (
 	Answer   = simulator.Answer
 	Config   = simulator.Config
@@ -27,7 +27,7 @@ type (
 	World    = simulator.World
 )
 
-// Constants of [simulator].
+// Constants re-exported from package [simulator].
 const (
 	AgentFrozen    = simulator.AgentFrozen
 	AgentKilled    = simulator.AgentKilled

@@ -9,7 +9,7 @@ import (
 	"github.com/forestall/forestall/scoring/consolidate"
 )
 
-// Types of [backtest].
+// Aliases for the types of package [backtest].
 type (
 	Case       = backtest.Case
 	Export     = backtest.Export
@@ -31,12 +31,12 @@ type (
 	Writer     = backtest.Writer
 )
 
-// Constants of [backtest].
+// Constants re-exported from package [backtest].
 const (
 	StandardMetrics = backtest.StandardMetrics
 )
 
-// Variables of [backtest].
+// Variables re-exported from package [backtest].
 var (
 	ErrUnreadable = backtest.ErrUnreadable
 )

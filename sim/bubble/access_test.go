@@ -29,7 +29,8 @@ import (
 
 var updateAccess = flag.Bool("update-access", false, "rewrite the table in docs/reference/access.md")
 
-// withCertificate connects with the identity in a directory of the cluster.
+// withCertificate returns an API client that authenticates with the certificate in a
+// subdirectory of the test cluster.
 func withCertificate(c *Cluster, dir ...string) *client.Client {
 	keeper, err := tlsx.Load(c.path(dir...), c.log.logger("user", nil))
 	c.must(err)
@@ -143,7 +144,7 @@ func TestEveryRPCAgainstEveryRole(t *testing.T) {
 	}
 }
 
-// removeFollower removes and stops a server.
+// removeFollower removes a Raft follower from the cluster, stops it and returns its ID.
 func removeFollower(c *Cluster) forestall.ServerID {
 	i := slices.IndexFunc(c.Servers, func(s *Server) bool { return s != c.Leader() })
 	s := c.Servers[i]
@@ -157,7 +158,7 @@ func removeFollower(c *Cluster) forestall.ServerID {
 	return s.ID
 }
 
-func TestLimitedRoleReachesOnlyItsGroupsAndEnvironments(t *testing.T) {
+func TestLimitedRoleCanAccessOnlyItsGroupsAndEnvironments(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := Up(t, Config{})
 		other := placed(c, manualSpec("payroll"))

@@ -105,8 +105,9 @@ func TestServersRestartAtNewAddresses(t *testing.T) {
 	}
 }
 
-// s1 would otherwise vote twice, once for itself and once as s2.
-func TestServerAtAnotherServersAddressDoesNotCountAsIt(t *testing.T) {
+// Server s1 restarts at the address of s2. It must not get two Raft votes, its own and that of
+// s2.
+func TestServerAtAnotherServersAddressDoesNotVoteTwice(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := Up(t, Config{})
@@ -190,7 +191,8 @@ func TestAgentRestartsAtNewAddress(t *testing.T) {
 	})
 }
 
-// Without a witness, the federation log has no quorum until the moved servers are found.
+// Without a witness, the federation log has no quorum until the other datacenter finds the
+// servers at their new addresses.
 func TestFederationFindsServersAtNewAddresses(t *testing.T) {
 	withSites(t, 1, func(t *testing.T, s *sites) {
 		s.federate(false)

@@ -107,7 +107,8 @@ func (a *Agent) Start() {
 	go func() { done <- agent.Run(ctx, a.Config, parts) }()
 }
 
-// guardianProcess stands for a node's guardian, which is a separate process in production.
+// guardianProcess runs a node's guardian in the test process. In production it is a separate
+// process.
 type guardianProcess struct {
 	*guardian.Guardian // nil while it is not running
 	cancel             context.CancelFunc
@@ -243,7 +244,8 @@ func (c *Cluster) Slow(id forestall.ResourceID, took func(time.Duration) time.Du
 	c.slow.since[id], c.slow.took[id] = time.Now(), took
 }
 
-// probe passes if the resource runs on any node, after the latency set by Slow.
+// probe is the simulated health probe. It waits for the latency injected with Slow, and passes
+// if the resource runs on any node.
 func (a *Agent) probe(ctx context.Context, t probes.Target) probes.Result {
 	c := a.c
 	took := 5 * time.Millisecond

@@ -52,7 +52,7 @@ type fakeAgent struct {
 	c      *Cluster
 	stream forestallpb.AgentLink_ConnectClient
 	seq    uint64
-	off    time.Duration // its clock offset
+	off    time.Duration // the agent's clock offset
 }
 
 // connectFakeAgent stops an agent and connects to the leader with its identity. change, if not
@@ -205,8 +205,9 @@ func TestInvalidAndUnauthorizedEvidenceIsIgnored(t *testing.T) {
 		if n := len(c.State().OperationsOf("shop")); n != before {
 			t.Errorf("%d operations were started:%s", n-before, c.describe())
 		}
-		// Six of the owner's items and all four of the other node's are rejected. The item that is
-		// only old is accepted and has no effect.
+		// In each round the leader rejects six invalid items from the resource's own node, and all
+		// four items from the other node. The evidence that is merely old is accepted and has no
+		// effect.
 		if got, want := metric(c, leader, "forestall_evidence_refused_total")-refused, float64(rounds*(6+4)); got != want {
 			t.Errorf("%v refusals are counted, want %v", got, want)
 		}

@@ -9,7 +9,8 @@ import (
 	"github.com/forestall/forestall/drivers/fake"
 )
 
-// perform injects the fault of a step and lets its time pass. It returns the repair.
+// perform injects a step's fault and waits for the step's duration. It returns a function that
+// repairs the fault.
 func (c *availabilityCheck) perform(step faultStep) (repair func()) {
 	g := c.watched[step.group]
 	target, found := g.aim(step)
@@ -30,7 +31,7 @@ func (c *availabilityCheck) perform(step faultStep) (repair func()) {
 	return repair
 }
 
-// aim returns the instance at which a step is aimed.
+// aim chooses the instance of the group that a step's fault will hit.
 func (g *watchedGroup) aim(step faultStep) (fake.Instance, bool) {
 	fitting := slices.DeleteFunc(slices.Clone(g.Instances), func(i fake.Instance) bool { return !g.usable[i.Location] })
 	if preferred := slices.DeleteFunc(slices.Clone(fitting), func(i fake.Instance) bool { return i.Active == step.standby }); len(preferred) > 0 {
@@ -83,7 +84,8 @@ func (c *availabilityCheck) hitInstance(step faultStep, g *watchedGroup, i fake.
 	}
 }
 
-// hitLocations injects a fault of the hardware at or around a location.
+// hitLocations injects a power or network fault at a location and, depending on the kind of
+// fault, at related ones. It returns a function that repairs the fault.
 func (c *availabilityCheck) hitLocations(step faultStep, at *location) (repair func()) {
 	hit := c.locationsOf(step, at)
 	var names []string
@@ -156,7 +158,8 @@ func (c *availabilityCheck) locationsOf(step faultStep, at *location) (hit []*lo
 	return hit
 }
 
-// dependsOn reports whether a fault of p can delay the group's recovery.
+// dependsOn reports whether a fault at location p can delay the group's recovery: p is a
+// server, or has one of the group's instances.
 func (g *watchedGroup) dependsOn(p *location) bool {
 	return p.server != nil || slices.ContainsFunc(g.Instances, func(i fake.Instance) bool { return i.Location == p.name })
 }

@@ -25,14 +25,15 @@ const (
 	fencedFor = 40 * time.Second
 )
 
-// location is a host, a server or the appliances of an environment.
+// location is a simulated machine: an agent's host, a server, or an environment's endpoints
+// that have no agent.
 type location struct {
 	name, environment string
 	agent             *Agent
 	server            *Server
 	fenceDevice       bool
 
-	// Each counter is the number of active faults.
+	// The number of active faults of each kind at this location.
 	unpowered, isolated, noContact int
 	fencedUntil                    time.Time
 	poweredSince                   time.Time // zero while it has no power
@@ -40,7 +41,8 @@ type location struct {
 	stopping                       sync.WaitGroup
 }
 
-// simulatedFleet is a cluster with the hardware of a layout. Only the test's goroutine changes it.
+// simulatedFleet is a test cluster whose hosts, power and network are simulated according to a
+// layout. Only the test's goroutine changes it.
 type simulatedFleet struct {
 	*Cluster
 	layout
@@ -138,7 +140,8 @@ func (f *simulatedFleet) applyGroups() {
 	}
 }
 
-// reaches reports whether the network connects two locations, whatever their power.
+// reaches reports whether the network connects two locations, whether or not they are powered
+// on.
 func (f *simulatedFleet) reaches(from, to string) bool {
 	f.network.RLock()
 	defer f.network.RUnlock()
@@ -205,8 +208,9 @@ func (f *simulatedFleet) switchPower(changed bool) {
 	}
 }
 
-// canPowerOff reports whether p has a fence device that responds. A device has its own power
-// supply and network port, but it is lost with its environment.
+// canPowerOff reports whether host p has a fence device that responds. A fence device has its
+// own power supply and network port, but is unreachable if its whole environment loses power
+// or is isolated.
 func (f *simulatedFleet) canPowerOff(p *location) bool {
 	return p.fenceDevice && f.darkSite[p.environment]+f.isolatedSites[p.environment] == 0
 }
@@ -237,7 +241,8 @@ func (f *simulatedFleet) usable(p *location) bool {
 	return p.running && f.reaches(clientLocation, p.name)
 }
 
-// managed reports whether p is a usable host whose agent reaches a majority of the servers.
+// managed reports whether p is a host that clients can reach, and whose agent reaches a
+// majority of the servers.
 func (f *simulatedFleet) managed(p *location) bool {
 	if p.agent == nil || !f.usable(p) {
 		return false

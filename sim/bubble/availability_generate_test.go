@@ -18,13 +18,14 @@ type layout struct {
 	groups       []groupPlan
 }
 
-// groupPlan is a spec, and the locations of the members that it lists.
+// groupPlan is a generated group spec, and the locations of the members that the spec lists.
 type groupPlan struct {
 	forestall.GroupSpec
 	locations []string
 }
 
-// scenario is a fleet and its faults. It is a function of the seed.
+// scenario is a generated fleet and the faults to inject into it. The random seed fully
+// determines it.
 type scenario struct {
 	layout
 	steps []faultStep
@@ -49,19 +50,21 @@ const (
 	serversPower         faultKind = "power loss of all servers"
 )
 
-// onlyContact reports whether the fault leaves the workloads and their network intact.
+// onlyContact reports whether the fault only cuts agents off from the servers, and leaves the
+// workloads and their network intact.
 func (k faultKind) onlyContact() bool {
 	return k == hostContact || k == environmentContact || k == fleetContact || k == serversPower
 }
 
-// faultStep is one fault. It is aimed at an instance of a group, wherever that is by then.
+// faultStep is one injected fault. It targets an instance of a group, wherever that instance
+// runs at the time.
 type faultStep struct {
 	kind    faultKind
 	group   int
 	standby bool // aim at a standby instead of an active instance
 	draw    int  // chooses among the instances, and the further hosts
-	// The step lasts for the given time. With await, it then continues until every group
-	// that can be served is served.
+	// lasts is the duration of the step. If await is set, the step then continues until every
+	// group that can recover has recovered.
 	lasts time.Duration
 	await bool
 	stays bool          // the fault is repaired only after the last step
@@ -208,7 +211,8 @@ func (l layout) generateGroup(r *rand.Rand, n int, workload string) groupPlan {
 	return g
 }
 
-// missingFile keeps the agents' collectors from connecting to a database, which is simulated.
+// missingFile is a password file that does not exist. It keeps the agents' metric collectors
+// from connecting to the simulated database.
 const missingFile = "/nonexistent/password"
 
 func (l layout) otherEnvironments(home forestall.EnvironmentID) (all []forestall.EnvironmentID) {
@@ -229,7 +233,8 @@ func (l layout) addStandbys(r *rand.Rand, g *groupPlan, tiers ...forestall.Tier)
 	return count
 }
 
-// memberHosts returns the hosts of the active members, and then those of one to three standbys.
+// memberHosts picks random hosts for a group: first those of the active members in the home
+// environment, then those of one to three standbys elsewhere.
 func (l layout) memberHosts(r *rand.Rand, home forestall.EnvironmentID, active int) (all []string) {
 	for _, i := range r.Perm(l.hostsEach)[:active] {
 		all = append(all, hostName(string(home), i))
@@ -241,7 +246,8 @@ func (l layout) memberHosts(r *rand.Rand, home forestall.EnvironmentID, active i
 	return all
 }
 
-// addEndpoints lists external services, which may run on nodes, or network devices.
+// addEndpoints makes g a group of the external driver, and adds its endpoints. These are
+// either network devices or services, which may run on nodes.
 func (l layout) addEndpoints(r *rand.Rand, g *groupPlan, n int, policy forestall.WriterPolicy, active int) {
 	device := g.Driver == "network"
 	g.Driver, g.WriterPolicy, g.External = "external", policy, &forestall.ExternalSpec{}

@@ -18,21 +18,23 @@ const (
 	recoveryBound = 45 * time.Second
 	// slowCommandTime is the documented time for which a single-threaded server may be unresponsive.
 	slowCommandTime = time.Minute
-	// peerLossTime is how long the servers may take to detect that no other node reaches a node
-	// either.
+	// peerLossTime is how long the servers may take to detect that a node is unreachable for all
+	// other nodes too.
 	peerLossTime = 30 * time.Second
-	// electionTime is how much later a failure may be detected if the leader fails with it.
+	// electionTime is the extra delay in detecting a failure if the leader is lost at the same
+	// time.
 	electionTime = 6 * time.Second
 	// reportTime is the longest time between two reports of an agent.
 	reportTime = 2 * time.Second
-	// restoreBound is the time from the last repair to full protection.
+	// restoreBound is how long the cluster may take, after the last fault is repaired, to
+	// protect every group again.
 	restoreBound = 5 * time.Minute
 	// settleTime is how long a change may take to reach the routers, the displayed protection
 	// and the servers' record of the synchronous standbys.
 	settleTime = 10 * time.Second
 )
 
-// truth is the state of the hardware at one moment.
+// truth is the actual state of the simulated hardware at one moment.
 type truth struct {
 	*simulatedFleet
 	now     time.Time
@@ -42,17 +44,18 @@ type truth struct {
 	routers []*location    // nodes whose routers must send clients to a working instance
 }
 
-// groupTruth is the state of one group at that moment.
+// groupTruth is the actual state of one group's workload and of the hardware at one moment.
 type groupTruth struct {
 	*truth
 	fake.Workload
 	spec forestall.GroupSpec // with defaults
-	// peers lists where the other instances were when the servers last reached the writer.
-	// alone is true if all of those had been down for peerLossTime.
+	// peers lists the locations of the group's other instances at the last time the servers
+	// reached the writer. alone is true if all those instances had then been down for
+	// peerLossTime.
 	peers []string
 	alone bool
-	// startable holds when the servers last reached each destination of a VM. The time is zero if
-	// they cannot have told that destination to start the VM.
+	// startable maps each host on which a VM could be started to the time when the servers last
+	// reached it. The time is zero if the servers cannot have told that host to start the VM.
 	startable map[string]time.Time
 }
 
@@ -93,8 +96,8 @@ func (g groupTruth) serving() (all []fake.Instance) {
 	return routed
 }
 
-// bound returns how long the group may be down although it could be served.
-// hung is the active instance that hung during this outage, if any.
+// bound returns the longest permitted outage of a group that could be recovered. hung is the
+// active instance that hung during this outage, if any.
 func (g groupTruth) bound(hung fake.Instance) time.Duration {
 	can := g.spec.Capabilities()
 	bound := recoveryBound + can.Sync.DegradeAfter
@@ -133,8 +136,8 @@ func (g groupTruth) remedy() string {
 	return fence + ", and " + next
 }
 
-// holdsGuestMemory reports whether i is a hung VM. A reset would discard its memory, and no spec
-// consents to that.
+// holdsGuestMemory reports whether i is a hung VM. Such a VM must not be reset, because that
+// would discard its memory, which no group spec permits.
 func (g groupTruth) holdsGuestMemory(i fake.Instance) bool {
 	return i.Hung && g.spec.Kind == forestall.VM
 }
@@ -164,10 +167,12 @@ func (g groupTruth) fence() string {
 	return ""
 }
 
-// mayPowerOff excludes a usable host, which may serve other groups.
+// mayPowerOff reports whether the servers may power off a host through its fence device. They
+// must not if clients can still reach the host, because it may serve other groups.
 func (t *truth) mayPowerOff(host string) bool { return !t.usable[host] && t.canPowerOff(t.named[host]) }
 
-// trackPeers updates what the writer can know about the other instances.
+// trackPeers updates g.peers and g.alone, which model the writer's knowledge of the other
+// instances, while the servers can reach the writer.
 func (g *groupTruth) trackPeers(downSince map[string]time.Time) {
 	if !g.single() || !g.truth.managed[g.Writer.Location] {
 		return
@@ -184,8 +189,8 @@ func (g *groupTruth) trackPeers(downSince map[string]time.Time) {
 	}
 }
 
-// trackDestinations updates startable. A destination is told to start a VM only after the VM
-// has stopped, and only while the servers consider the destination reachable.
+// trackDestinations updates g.startable. The servers tell a destination host to start a VM
+// only after the VM has stopped, and only while they consider that host reachable.
 func (g *groupTruth) trackDestinations() {
 	previous := g.startable
 	g.startable = map[string]time.Time{}
@@ -200,13 +205,15 @@ func (g *groupTruth) trackDestinations() {
 	}
 }
 
-// fenceable reports whether the hardware allows a failover from the current host. A writer
-// without a lease may have moved to a host that has no fence device.
+// fenceable reports whether the group's writer, if any, can be fenced on its current host, as
+// a failover requires. A writer without a lease may have moved to a host that has no fence
+// device.
 func (g groupTruth) fenceable() bool {
 	return !g.single() || g.spec.Capabilities().Fenceable || g.named[g.Writer.Location].fenceDevice
 }
 
-// replacement describes what can serve instead of former.
+// replacement describes an instance or free host that can take over from the instance former,
+// or returns "" if there is none.
 func (g groupTruth) replacement(former fake.Instance) string {
 	if g.replicated() {
 		return g.promotable()
@@ -245,8 +252,9 @@ func (g groupTruth) freeHosts() (hosts []string) {
 	return hosts
 }
 
-// promotable describes a standby whose promotion keeps the data-loss policy (safety rule 3).
-// Having every write by luck is not enough: the synchronous standbys that are left must prove it.
+// promotable describes a standby that can be promoted without violating the data-loss policy
+// (safety rule 3). It is not enough that the standby happens to have every write: the
+// surviving synchronous standbys must prove it.
 func (g groupTruth) promotable() string {
 	w := g.Writer
 	var best fake.Instance
@@ -263,10 +271,10 @@ func (g groupTruth) promotable() string {
 		}
 	}
 	lossless := w.Waits.K > 0 && confirmed > len(w.Waits.Members)-w.Waits.K && best.Has == g.Acknowledged && g.AcknowledgedAt.Sub(g.WaitsSince) >= settleTime
-	// The consent to data loss covers recent writes, not all that a stopped standby has missed.
-	// Without persistence, a standby that has stopped has nothing left.
-	// The documented limit of 10 s applies to the primary's reports, or for a stopped standby, to
-	// the detections of the two failures.
+	// A spec that accepts data loss accepts only the loss of recent writes, not of all that a
+	// stopped standby has missed. A stopped standby without persistence has no data left. The
+	// documented limit of 10 s is measured between the primary's reports or, for a stopped
+	// standby, between the detections of the two failures.
 	recent := settleTime - reportTime
 	if best.PID == 0 {
 		recent = settleTime - electionTime

@@ -71,7 +71,7 @@ type availabilityCheck struct {
 	*simulatedFleet
 	watched      []*watchedGroup
 	began        time.Time
-	changedAt    time.Time // the latest fault, repair or boot
+	changedAt    time.Time // time of the latest fault, repair or boot
 	dialedAt     time.Time
 	usableSince  map[string]time.Time
 	downSince    map[string]time.Time
@@ -87,12 +87,13 @@ type watchedGroup struct {
 	serves []fake.Instance
 	failed bool // a violation was reported
 
-	hitAt       time.Time // the latest fault that hit it
+	hitAt       time.Time // time of the latest fault that hit the group
 	servedSince time.Time
-	owedSince   time.Time     // it has been down since then although a remedy exists
+	owedSince   time.Time     // start of the current avoidable outage
 	hung        fake.Instance // the active instance that hung during this outage
-	promisedAt  time.Time     // it was shown as protected, and then lost its active host
-	// pinned holds the instances that must keep serving because only the servers lost contact.
+	promisedAt  time.Time     // when the group lost its active host while shown as protected
+	// pinned holds the instances that must keep serving, because the current fault only cuts
+	// agents off from the servers.
 	pinned      []fake.Instance
 	pinnedUntil time.Time // zero while the fault lasts
 }
@@ -133,15 +134,16 @@ func (c *availabilityCheck) run(steps []faultStep) {
 	c.restore("not restored", protected)
 }
 
-// awaitProtection waits until every group is complete, and returns those that are shown as protected.
+// awaitProtection waits until every group has all its instances and standbys, and returns the
+// groups that the API shows as protected.
 func (c *availabilityCheck) awaitProtection() map[forestall.GroupID]bool {
 	c.restore("not started", nil)
 	c.pass(settleTime)
 	return c.shownProtected()
 }
 
-// restore waits until all hardware runs, every group is complete, and the given groups are
-// shown as protected.
+// restore waits until all hosts are running, every group has all its instances and standbys,
+// and the API shows the given groups as protected.
 func (c *availabilityCheck) restore(property string, protected map[forestall.GroupID]bool) {
 	for {
 		c.pass(time.Second)
@@ -188,15 +190,17 @@ func (c *availabilityCheck) shownProtected() map[forestall.GroupID]bool {
 	return shown
 }
 
-// shownProtectedOn returns the groups that serve from a host and are shown as protected.
-// Directly after another change, the display may be outdated.
+// shownProtectedOn returns the groups that serve from a host and that the API shows as
+// protected. It returns none shortly after a fault or repair, when that status may be
+// outdated.
 func (c *availabilityCheck) shownProtectedOn(host *location) (groups []*watchedGroup) {
 	if time.Since(c.changedAt) < settleTime || len(c.managedSince) == 0 {
 		return nil
 	}
 	shown := c.shownProtected()
 	for _, g := range c.watched {
-		// Only a start reveals that a stopped standby has broken since its last drill.
+		// The servers cannot know that a stopped standby has broken since its last drill until
+		// they start it.
 		hidden := slices.ContainsFunc(g.Instances, func(i fake.Instance) bool { return i.Resting && i.Broken })
 		if shown[g.spec.ID] && !g.failed && !hidden && slices.ContainsFunc(g.serves, func(i fake.Instance) bool { return i.Location == host.name }) {
 			groups = append(groups, g)
@@ -213,8 +217,9 @@ func (c *availabilityCheck) note(format string, args ...any) {
 	c.log.add(line)
 }
 
-// disturb records that a fault is about to hit the chosen groups. If only the servers lose
-// contact, it pins the serving instances of each group that has no other problem.
+// disturb records that a fault is about to hit the chosen groups. If the fault only cuts
+// agents off from the servers, it also records that the serving instances of each otherwise
+// healthy group must keep serving.
 func (c *availabilityCheck) disturb(chosen func(*watchedGroup) bool, onlyContact bool) {
 	now := time.Now()
 	for _, g := range c.watched {
@@ -231,8 +236,8 @@ func (c *availabilityCheck) disturb(chosen func(*watchedGroup) bool, onlyContact
 	}
 }
 
-// undisturbed reports whether a group has been serving with all its hosts in reach. Without
-// them, on_control_loss failsafe stops a writer.
+// undisturbed reports whether a group has been serving, with all its hosts reachable, for
+// settleTime. If some are unreachable, the policy on_control_loss: failsafe stops the writer.
 func (c *availabilityCheck) undisturbed(g *watchedGroup) bool {
 	settled := func(since time.Time) bool { return !since.IsZero() && time.Since(since) >= settleTime }
 	return settled(g.servedSince) && time.Since(g.hitAt) >= settleTime && !slices.ContainsFunc(g.Instances, func(i fake.Instance) bool {
@@ -273,7 +278,8 @@ func (c *availabilityCheck) tick() {
 	}
 }
 
-// powerOff carries out a request to a fence device. It must not cause an outage.
+// powerOff simulates a fence device switching off a host. It records a violation if that
+// causes an outage.
 func (c *availabilityCheck) powerOff(host *location) {
 	c.note("%s is powered off by its fence device", host.name)
 	for _, g := range c.watched {
@@ -392,7 +398,7 @@ func (c *availabilityCheck) report() {
 	}
 }
 
-// redial connects the operator again after a change, as each command does. An older
+// redial reconnects the API client after a fault or repair, as each CLI command would. The old
 // connection may lead to a server that is lost.
 func (c *availabilityCheck) redial() {
 	if c.dialedAt.Before(c.changedAt) {

@@ -19,7 +19,7 @@ import (
 	"github.com/forestall/forestall/server/fsm"
 )
 
-// cloud is a provider whose machines run real agents.
+// cloud is a fake cloud provider whose machines run real agents.
 type cloud struct {
 	*Cluster
 	killAt  string // the leader crashes when it first reaches this step
@@ -91,7 +91,8 @@ func (p *cloud) call(ctx context.Context, _ *forestall.HostProvider, r provider.
 	return out, ctx.Err()
 }
 
-// until is Cluster.Until that also runs the machines' agents and crashes the leader.
+// until waits for a condition like Cluster.Until. Meanwhile it starts and stops the agents of
+// the cloud machines, and crashes the leader at the step p.killAt.
 func (p *cloud) until(what string, ok func() bool) {
 	p.t.Helper()
 	p.Until(4*time.Minute, what, func() bool {
@@ -177,7 +178,7 @@ func TestCapacitySurvivesLeaderCrashAtEachStep(t *testing.T) {
 	}
 }
 
-func TestCapacityIsCreatedForDrillAndForRisingRisk(t *testing.T) {
+func TestCloudHostIsCreatedForDrillAndForRisingRisk(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		p := upWithCloud(t, "")
@@ -206,7 +207,7 @@ func TestCapacityIsCreatedForDrillAndForRisingRisk(t *testing.T) {
 	})
 }
 
-func TestCapacityStoppedSpareReplacesLostHost(t *testing.T) {
+func TestCapacityStartsStoppedSpareToReplaceLostHost(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		p := upWithCloud(t, "after stop")
@@ -224,7 +225,8 @@ func TestCapacityStoppedSpareReplacesLostHost(t *testing.T) {
 		p.On("east-1").Crash(false)
 		p.On("east-2").Crash(false) // a free slot at home would be used first
 		p.until("the failover", p.has(forestall.RoleServing, "cloud"))
-		// Its replacement in the pool boots just as fast here, so either may get the instance.
+		// The new host that replaces the spare in the pool boots just as fast in this test, so
+		// either host may get the instance.
 		if h, _ := p.State().Host(spare); h.State == fsm.HostStopped || !strings.HasPrefix(h.Reason, "for group shop") {
 			t.Errorf("the spare was not started for the group: %+v", p.State().Hosts())
 		}
@@ -232,7 +234,7 @@ func TestCapacityStoppedSpareReplacesLostHost(t *testing.T) {
 	})
 }
 
-func TestCapacityReportsCostOfUnmetTarget(t *testing.T) {
+func TestCapacityReportsCostOfReachingUnmetServiceLevel(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		p := upWithCloud(t, "")
@@ -263,7 +265,7 @@ func TestCapacityReportsCostOfUnmetTarget(t *testing.T) {
 	})
 }
 
-func TestCapacityFallsBackToNextRuleAndChangesTier(t *testing.T) {
+func TestCapacityFallsBackToNextStandbyRuleAndChangesTier(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		p := upWithCloud(t, "")

@@ -38,7 +38,7 @@ import (
 	"github.com/forestall/forestall/server/port"
 )
 
-// The ports of every host.
+// The ports on which every simulated host listens.
 const (
 	apiPort    = 7000
 	gossipPort = 7946
@@ -78,7 +78,8 @@ type Cluster struct {
 	dir  string
 	log  *journal
 	slow probeLatencies
-	// reaches replaces the check whether a probe from a node finds its target running.
+	// reaches, if set, decides whether a probe from a node to a resource passes. By default it
+	// passes if the resource is running.
 	reaches func(from forestall.NodeID, target forestall.ResourceID) bool
 
 	mu      sync.Mutex // guards the fields below

@@ -60,7 +60,7 @@ func TestLimitedRoleUsesNoNodeInAnotherEnvironment(t *testing.T) {
 	})
 }
 
-func TestLimitedRoleDoesNotCloseListenersUnknowingly(t *testing.T) {
+func TestLimitedRoleMustSetConfinedToCloseListenersElsewhere(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := Up(t, Config{})
 		eve := newUser(c, "eve", forestall.RoleBinding{Role: "operator", Environments: []string{"east"}})

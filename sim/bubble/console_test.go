@@ -58,7 +58,8 @@ func TestAPITokenHasOnlyItsRoleAndLifetime(t *testing.T) {
 		wantDenied(c, api.Enrollment.Enroll, &pb.EnrollRequest{})
 		wantDenied(c, withToken(c, secret+"A").ListGroups, &pb.ListGroupsRequest{})
 
-		// The watch outlasts the limit for anonymous connections, and ends with the token.
+		// A watch that uses an API token must outlast the time limit for anonymous connections,
+		// and end when the token expires.
 		ctx, cancel := context.WithTimeout(t.Context(), 80*time.Second)
 		defer cancel()
 		watch, err := api.ControlPlaneClient.Watch(ctx, &pb.WatchRequest{})

@@ -10,8 +10,9 @@ import (
 	"github.com/forestall/forestall/drivers/fake"
 )
 
-// awaitConfirmedStandbys waits until the writer has confirmed all its standbys. Until then it
-// could extend its lease without their grants, so it is not replaced automatically.
+// awaitConfirmedStandbys waits until the writer has confirmed that it knows all its standbys.
+// Until then the writer could extend its lease without their peer lease grants, so it is not
+// failed over automatically.
 func awaitConfirmedStandbys(c *Cluster) {
 	c.t.Helper()
 	c.Until(longLease, "the writer to know of its standbys", func() bool {

@@ -28,7 +28,7 @@ func followers(c *Cluster) []*Server {
 	return slices.DeleteFunc(slices.Clone(c.Servers), func(s *Server) bool { return s == leader })
 }
 
-func TestServerWithFullDisk(t *testing.T) {
+func TestServerWithFullDiskIsReportedAndRecovers(t *testing.T) {
 	for name, pick := range map[string]func(*Cluster) *Server{
 		"leader":   (*Cluster).Leader,
 		"follower": func(c *Cluster) *Server { return followers(c)[0] },

@@ -59,7 +59,8 @@ func TestClonedAgentIsRejected(t *testing.T) {
 					t.Errorf("%d log entries in a minute", c.State().Index()-index)
 				}
 
-				// The original is cut off from the servers, and its writer continues on peer grants.
+				// Cut the original agent off from the servers. Its writer keeps running on peer lease
+				// grants.
 				for _, s := range c.Servers {
 					c.Net.Cut(string(original.Node), string(s.ID))
 				}
@@ -78,7 +79,7 @@ func TestClonedAgentIsRejected(t *testing.T) {
 	}
 }
 
-func TestCopiedDataDirectoryTakesOverOnceConfirmed(t *testing.T) {
+func TestAgentWithCopiedDataDirectoryConnectsOnlyAfterConfirmation(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := Up(t, Config{})
@@ -97,7 +98,7 @@ func TestCopiedDataDirectoryTakesOverOnceConfirmed(t *testing.T) {
 	})
 }
 
-func TestRebootBehindHalfOpenConnectionIsNotDelayed(t *testing.T) {
+func TestRebootedAgentReconnectsDespiteHalfOpenConnection(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := Up(t, Config{})
@@ -105,7 +106,8 @@ func TestRebootBehindHalfOpenConnectionIsNotDelayed(t *testing.T) {
 		before := c.Agents[0]
 		c.Net.Isolate(string(before.Node))
 		time.Sleep(3 * time.Second)
-		// Another directory gives the agent another boot ID. The old connection is never reset.
+		// Simulate a reboot: a cloned agent has another directory, and so another boot ID. The old
+		// connection is never reset.
 		after := cloneAgent(before, "rebooted")
 		forgetOrigin(after)
 		after.Start()

@@ -20,7 +20,8 @@ import (
 
 const sampleEvery = 100 * time.Millisecond
 
-// rehearsal is a fleet in east and west whose downtime is measured as a client of west-1 sees it.
+// rehearsal is a test fleet in the environments east and west. It measures each group's
+// downtime as seen by a client of the router on west-1.
 type rehearsal struct {
 	*simulatedFleet
 	t    *testing.T
@@ -84,7 +85,8 @@ func movableVM(id forestall.GroupID) forestall.GroupSpec {
 	}
 }
 
-// servedIn returns the environments in which the instances that clients are sent to respond.
+// servedIn returns the environments, separated by commas, of a group's active instances that
+// receive client traffic and respond.
 func (r *rehearsal) servedIn(id forestall.GroupID) string {
 	var in []string
 	for _, i := range r.world.Workload(id).Instances {
@@ -137,7 +139,8 @@ func (r *rehearsal) request(q *pb.StartEnvironmentMoveRequest) *pb.EnvironmentMo
 	return slowCall(r.t, r.API.Moves().StartEnvironmentMove, q).GetMove()
 }
 
-// report waits for the end of the latest move, and checks its state.
+// report waits until the latest environment move out of east has ended, checks its final state
+// and returns it.
 func (r *rehearsal) report(state string) *pb.EnvironmentMove {
 	r.t.Helper()
 	r.until(3*time.Minute, "the end of the move", func() bool { m, _ := r.State().LatestMove("east"); return m.State.Final() })
@@ -309,7 +312,7 @@ func TestEnvironmentFailoverWaitsForRestartingAgent(t *testing.T) {
 	})
 }
 
-func TestLostEnvironmentWaitsForOneApproval(t *testing.T) {
+func TestFailoverOfLostEnvironmentWaitsForSingleApproval(t *testing.T) {
 	specs := []forestall.GroupSpec{
 		movableDatabase("db", 1), movableService("app", true, "db"), movableService("a", true), movableService("b", true), movableService("c", false),
 		movableDatabase("async", 0), movableVM("vm"),
@@ -388,7 +391,7 @@ func TestEnvironmentReportCountsBlockedCommits(t *testing.T) {
 	})
 }
 
-func TestEnvironmentFailoverUsesTheSpecsConsentToDataLoss(t *testing.T) {
+func TestEnvironmentFailoverAcceptsDataLossIfGroupSpecAllowsIt(t *testing.T) {
 	async := movableDatabase("async", 0)
 	async.Policy.AutonomyFor = map[forestall.OperationKind]forestall.Autonomy{forestall.Failover: forestall.Auto}
 	rehearse(t, false, []forestall.GroupSpec{async}, func(t *testing.T, r *rehearsal) {
@@ -405,7 +408,7 @@ func TestEnvironmentFailoverUsesTheSpecsConsentToDataLoss(t *testing.T) {
 	})
 }
 
-func TestPowerOffConfirmationEndsWhenHostReturns(t *testing.T) {
+func TestOperatorPowerOffConfirmationExpiresWhenHostReturns(t *testing.T) {
 	rehearse(t, false, []forestall.GroupSpec{movableDatabase("async", 0)}, func(t *testing.T, r *rehearsal) {
 		r.setPower("east-1", false)
 		r.setPower("east-2", false)
@@ -421,7 +424,7 @@ func TestPowerOffConfirmationEndsWhenHostReturns(t *testing.T) {
 	})
 }
 
-func TestLostHostNeedsNoEnvironmentApproval(t *testing.T) {
+func TestSingleHostLossNeedsNoEnvironmentFailoverApproval(t *testing.T) {
 	rehearse(t, false, []forestall.GroupSpec{movableDatabase("db", 1)}, func(t *testing.T, r *rehearsal) {
 		r.requireApproval()
 		r.pass(time.Minute) // the hosts have only just joined

@@ -13,7 +13,8 @@ import (
 	pb "github.com/forestall/forestall/api/forestallpb"
 )
 
-// checkShorteningNeedsApproval sets holds on a scope while approvals are required.
+// checkShorteningNeedsApproval checks that shortening a pause or kill switch needs approval,
+// and that setting or extending one does not.
 func checkShorteningNeedsApproval(c *Cluster, user *client.Client, scope, name string) {
 	c.t.Helper()
 	for _, mode := range []string{"kill", "pause"} {
@@ -42,7 +43,7 @@ func requireApprovals(c *Cluster) (operator *client.Client) {
 	return operator
 }
 
-func TestShorteningHoldNeedsApproval(t *testing.T) {
+func TestShorteningPauseOrKillSwitchNeedsApproval(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := Up(t, Config{})
 		checkShorteningNeedsApproval(c, requireApprovals(c), "fleet", "")
@@ -79,7 +80,8 @@ func TestRolesAndApprovalsCoverCrossSiteGroups(t *testing.T) {
 			t.Error("east's audit log does not name the datacenter of west's user")
 		}
 
-		// The environment main of another datacenter is not the user's own.
+		// A role for environment "main" in the user's own datacenter must not apply to the
+		// environment of the same name in another datacenter.
 		visitor := newUser(s.west, "val", forestall.RoleBinding{Role: "operator", Environments: []string{"main"}})
 		if _, err := visitor.SetHold(inDatacenter(t, "east"), &pb.SetHoldRequest{Mode: "pause", Scope: "environment", Name: "main", Reason: "test"}); err == nil {
 			t.Error("a role for west's main paused east's main")

@@ -22,7 +22,8 @@ func (s *sites) isolateEast() {
 	time.Sleep(25 * time.Second)
 }
 
-// untilFollowed waits until the routers of all running agents in a datacenter lead to the writer.
+// untilFollowed waits until the routers of all running agents in a datacenter send traffic to
+// the writer.
 func (s *sites) untilFollowed(c *Cluster) {
 	s.t.Helper()
 	s.until(time.Minute, "the routers of "+c.cfg.Name, func() bool {
@@ -30,7 +31,8 @@ func (s *sites) untilFollowed(c *Cluster) {
 	})
 }
 
-// heal repairs all faults, and waits until the federation log protects db with two standbys.
+// heal repairs all faults, and waits until the federation log manages group db again and the
+// group has two standbys.
 func (s *sites) heal() {
 	s.t.Helper()
 	for _, c := range s.all {
@@ -82,7 +84,7 @@ func TestIsolatedDatacenterFailsOverLocally(t *testing.T) {
 
 // Until the standby in west leaves the synchronous set, it may be the only standby with some
 // commits.
-func TestHostLossAtIsolationWaitsForRemoteStandby(t *testing.T) {
+func TestFailoverWaitsForRemoteStandbyIfHostAndWANFailTogether(t *testing.T) {
 	withSites(t, 1, func(t *testing.T, s *sites) {
 		s.withLocalStandby()
 		s.isolate("east")
@@ -96,7 +98,7 @@ func TestHostLossAtIsolationWaitsForRemoteStandby(t *testing.T) {
 	})
 }
 
-func TestHoldOfFederationLogAppliesInIsolatedDatacenter(t *testing.T) {
+func TestFederationWidePauseBlocksFailoverInIsolatedDatacenter(t *testing.T) {
 	withSites(t, 1, func(t *testing.T, s *sites) {
 		s.withLocalStandby()
 		_, err := s.west.API.SetHold(inDatacenter(t, "federation"), &forestallpb.SetHoldRequest{Mode: "pause", Scope: "fleet", Reason: "test"})
@@ -127,8 +129,9 @@ func TestIsolatedDatacenterFailsOverWithoutWitness(t *testing.T) {
 	})
 }
 
-// The WAN returns during a local failover, and fails again during the group's return.
-func TestFederationWANChangesDuringLocalFailoverAndReturn(t *testing.T) {
+// The WAN recovers during a failover within the isolated datacenter, and fails again while
+// that datacenter returns the group to the federation log.
+func TestFederationSurvivesWANFlapDuringLocalFailover(t *testing.T) {
 	t.Parallel()
 	for seed := range max(*siteSeeds, 1) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
@@ -148,8 +151,9 @@ func TestFederationWANChangesDuringLocalFailoverAndReturn(t *testing.T) {
 	}
 }
 
-// The operator's confirmation holds only until east has power again, which may be before its WAN.
-func TestDatacenterStaysDownAfterForcedTakeover(t *testing.T) {
+// The operator confirms that east is powered off, to force a failover to west. East may get
+// power back before its WAN link, and must not start a second writer then.
+func TestIsolatedDatacenterStartsNoWriterAfterForcedFailover(t *testing.T) {
 	t.Parallel()
 	for name, before := range map[string]func(*sites){"lost": func(*sites) {}, "isolated and then lost": (*sites).isolateEast} {
 		t.Run(name, func(t *testing.T) {
@@ -171,8 +175,9 @@ func TestDatacenterStaysDownAfterForcedTakeover(t *testing.T) {
 	}
 }
 
-// snapshotOften restarts a datacenter's servers so that they keep a recent snapshot of the federation
-// log. Without one, a server that starts in isolation has an empty copy.
+// snapshotOften restarts a datacenter's servers so that they snapshot the federation log every
+// second. Without a snapshot, a server that starts while isolated has an empty copy of that
+// log's state.
 func (s *sites) snapshotOften(c *Cluster) {
 	base := c.cfg.Parts
 	c.cfg.Parts = func(p *server.Parts) {
@@ -233,7 +238,7 @@ func TestRestoreDuringIsolationKeepsPromotedStandby(t *testing.T) {
 	})
 }
 
-func TestRebuiltFederationLogTakesAssumedGroup(t *testing.T) {
+func TestRebuiltFederationLogTakesBackGroupFromIsolatedDatacenter(t *testing.T) {
 	withSites(t, 1, func(t *testing.T, s *sites) {
 		s.withLocalStandby()
 		snapshot := saved(s.west)
@@ -277,7 +282,7 @@ func TestIsolatedDatacenterFailsOverService(t *testing.T) {
 				s.crash(s.east.On("east-1"))
 				s.until(time.Minute, "the local standby to serve", routesTo(s.east.On("east-2"), "east-2"))
 				s.powerOn(s.east)
-				// Nothing keeps west from starting its own instance of a multi-writer service meanwhile.
+				// For a multi-writer service, west may start its own instance while east is isolated.
 				active := map[forestall.WriterPolicy]forestall.NodeID{forestall.Single: "east-2", forestall.Multi: "west-1"}[writers]
 				for _, a := range slices.Concat(s.east.Agents, s.west.Agents) {
 					s.until(2*time.Minute, "the router of "+string(a.Node), routesTo(a, active))
@@ -287,15 +292,17 @@ func TestIsolatedDatacenterFailsOverService(t *testing.T) {
 	}
 }
 
-// untilDelegated waits until db is protected, and east could manage it alone.
+// untilDelegated waits until group db is protected, and datacenter east is authorized to
+// manage it alone if it becomes isolated.
 func (s *sites) untilDelegated() {
 	s.t.Helper()
 	s.untilProtected(2)
 	s.until(time.Minute, "the delegation", func() bool { d, ok := s.state().Delegated("db"); return ok && !d.Recalled })
-	time.Sleep(3 * time.Second) // the servers confirm their copies, and the writer its members
+	time.Sleep(3 * time.Second) // wait for the servers to confirm their copies, and the writer its members
 }
 
-// forceTakeover loses east, and has an operator promote the standby in west.
+// forceTakeover powers off datacenter east, and has an operator force a failover to the
+// standby in west.
 func (s *sites) forceTakeover() {
 	s.t.Helper()
 	s.powerOff(s.east)
@@ -396,7 +403,7 @@ func TestFederationDelegationSurvivesFaults(t *testing.T) {
 	}
 }
 
-// usable reports whether db has a standby on a node.
+// usable reports whether a node has a standby that can be promoted.
 func (s *sites) usable(node forestall.NodeID) bool {
 	return slices.ContainsFunc(s.state().ResourcesOn(node), fsm.Promotable)
 }

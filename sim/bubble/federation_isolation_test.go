@@ -70,7 +70,7 @@ func TestIsolatedPrimaryContinuesIfNoRemoteStandbyMayTakeOver(t *testing.T) {
 	})
 }
 
-func TestLocalStandbyTakesOverUnderSiteLeaseScope(t *testing.T) {
+func TestCrossSiteGroupWithLocalStandbySurvivesPrimaryHostLoss(t *testing.T) {
 	withSites(t, 1, func(t *testing.T, s *sites) {
 		s.withLocalStandby()
 		s.crash(s.east.On("east-1"))
@@ -177,7 +177,7 @@ func TestIsolatedDatacenterReportsStaleStateAndStoppedPrimary(t *testing.T) {
 	})
 }
 
-func TestFormerPrimaryReturnsAsItsDatacentersStandby(t *testing.T) {
+func TestFormerPrimaryRejoinsAsStandbyInItsDatacenter(t *testing.T) {
 	t.Parallel()
 	for name, leave := range map[string]func(*sites){
 		"site loss": func(s *sites) {
@@ -200,7 +200,8 @@ func TestFormerPrimaryReturnsAsItsDatacentersStandby(t *testing.T) {
 				s.federate(true)
 				s.east.Apply(crossSite(1, "west.main", "west.spare"))
 				s.untilProtected(1)
-				// Both rules are met while the primary is in west, but east still lacks its standby.
+				// While the primary is in west, these standbys satisfy both standby rules, but east
+				// still has no standby.
 				s.west.Order(&forestallpb.StartOperationRequest{Group: "db", Kind: string(forestall.PreProvision), Environment: "west.spare"})
 				s.untilProtected(2)
 				leave(s)

@@ -24,7 +24,8 @@ func (s *sites) untilWarned(c *Cluster, text string) {
 	})
 }
 
-// acceptRebuilt follows the advice of federation status.
+// acceptRebuilt waits until the federation status recommends `group accept db` after a rebuild
+// of the federation log, and then accepts the group.
 func (s *sites) acceptRebuilt(c *Cluster) {
 	s.t.Helper()
 	s.untilWarned(c, "forestall group accept db")
@@ -50,7 +51,7 @@ func TestFederationLogIsRebuiltAfterAllServersAreLost(t *testing.T) {
 			s.untilWarned(s.west, "forestall federation recover --lost all")
 			s.west.must(s.recoverWithout(s.west, "all"))
 			s.untilWarned(s.west, "is waiting for east")
-			// West knows only the standby so far.
+			// East, which has the primary, has not rejoined yet, so accepting the group must fail.
 			if _, err := s.west.API.AcceptGroup(inDatacenter(t, "federation"), &forestallpb.AcceptGroupRequest{Id: "db", Reason: "test"}); !strings.Contains(fmt.Sprint(err), "waiting for east") {
 				t.Fatalf("accepting without the primary's datacenter returned %v", err)
 			}
@@ -62,7 +63,8 @@ func TestFederationLogIsRebuiltAfterAllServersAreLost(t *testing.T) {
 	})
 }
 
-// Release 0f86fe7 saved no membership, so the federation is founded again.
+// Snapshots from release 0f86fe7 contain no federation membership, so the federation must be
+// created again after the restore.
 func TestFederationIsRebuiltFromSnapshotsWithoutMembership(t *testing.T) {
 	withSites(t, 1, func(t *testing.T, s *sites) {
 		east, west := saved(s.east), saved(s.west)
@@ -90,7 +92,7 @@ func TestFederationIsRebuiltFromSnapshotsWithoutMembership(t *testing.T) {
 	})
 }
 
-func TestMistakenRebuildDoesNotRenewIsolatedWriter(t *testing.T) {
+func TestMistakenFederationRebuildDoesNotRenewIsolatedWritersLease(t *testing.T) {
 	withSites(t, 1, func(t *testing.T, s *sites) {
 		s.federate(true)
 		s.east.Apply(crossSite(1, "west.main"))
@@ -115,7 +117,7 @@ func TestMistakenRebuildDoesNotRenewIsolatedWriter(t *testing.T) {
 	})
 }
 
-func TestRebuildWithoutDestroyedDatacenter(t *testing.T) {
+func TestFederationIsRebuiltWithoutPermanentlyLostDatacenter(t *testing.T) {
 	for _, lost := range []string{"west", "east"} {
 		t.Run("without "+lost, func(t *testing.T) {
 			withSites(t, 1, func(t *testing.T, s *sites) {

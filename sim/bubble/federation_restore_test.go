@@ -26,7 +26,8 @@ func restore(c *Cluster, snapshot []byte) {
 	Call(c, c.API.RestoreSnapshot, stage(c, snapshot))
 }
 
-// neverLocal tries for a while to accept db as a local group, as an operator would.
+// neverLocal repeatedly tries to accept the cross-site group db, as an operator would, and
+// fails the test if it becomes a local group.
 func neverLocal(c *Cluster) {
 	c.t.Helper()
 	for range 20 {
@@ -39,7 +40,8 @@ func neverLocal(c *Cluster) {
 	}
 }
 
-// survivesLossOfEast cuts the WAN, which makes any second writer visible.
+// survivesLossOfEast isolates datacenter east and checks that group db fails over to west. The
+// isolation would also expose a second writer.
 func (s *sites) survivesLossOfEast() {
 	s.t.Helper()
 	s.untilWhole()
@@ -73,8 +75,9 @@ func TestRestoredDatacenterRejoinsFederation(t *testing.T) {
 	}
 }
 
-// Release 0f86fe7 saved no membership, like a cluster that has not joined yet.
-func TestSnapshotWithoutMembershipNeedsNewToken(t *testing.T) {
+// Snapshots from release 0f86fe7 contain no federation membership. The test uses a snapshot
+// taken before the cluster joined, which has none either.
+func TestRestoreWithoutFederationMembershipNeedsNewJoinToken(t *testing.T) {
 	for _, withGroup := range []bool{false, true} {
 		t.Run(fmt.Sprint("with the group: ", withGroup), func(t *testing.T) {
 			withSites(t, 1, func(t *testing.T, s *sites) {
@@ -109,7 +112,7 @@ func TestSnapshotWithoutMembershipNeedsNewToken(t *testing.T) {
 	}
 }
 
-func TestRestoredDatacenterWithoutWitnessIsRecoveredByTheOther(t *testing.T) {
+func TestWitnesslessFederationIsRecoveredFromIntactDatacenter(t *testing.T) {
 	withSites(t, 1, func(t *testing.T, s *sites) {
 		s.federate(false)
 		s.east.Apply(crossSite(1, "west.main"))
@@ -133,7 +136,7 @@ func TestRestoreKeepsCrossSiteStandbyOnNewerNode(t *testing.T) {
 		Call(s.east, s.east.API.ApplyEnvironment, &forestallpb.ApplyEnvironmentRequest{Environment: &forestallpb.Environment{Id: "spare", FailureDomain: []string{"spare"}}})
 		s.federate(true)
 		snapshot := saved(s.east)
-		time.Sleep(2 * time.Second) // a certificate's date has whole seconds
+		time.Sleep(2 * time.Second) // certificate timestamps have a resolution of one second
 		s.agent(s.east, "east-2", "spare", s.data)
 		s.untilWhole()
 		s.east.Apply(crossSite(1, "west.main", "spare"))
@@ -152,7 +155,7 @@ func TestRestoreKeepsCrossSiteStandbyOnNewerNode(t *testing.T) {
 	})
 }
 
-func TestBreakGlassSeesWhatOtherDatacenterDid(t *testing.T) {
+func TestBreakGlassPromotionIsRefusedAfterFailoverToOtherDatacenter(t *testing.T) {
 	withSites(t, 1, func(t *testing.T, s *sites) {
 		s.federate(true)
 		s.east.Apply(crossSite(1, "west.main"))

@@ -34,7 +34,8 @@ func withSites(t *testing.T, servers int, test func(*testing.T, *sites)) {
 	synctest.Test(t, func(t *testing.T) { test(t, newSites(t, servers)) })
 }
 
-// crossSite is a database in main, with a standby in each of the given environments.
+// crossSite returns the spec of a database whose home is the environment "main", with a
+// standby in each of the given environments.
 func crossSite(synchronous int, standbys ...forestall.EnvironmentID) forestall.GroupSpec {
 	s := replicated(synchronous, 1)
 	s.Home, s.Standbys, s.Policy.OnFailure = "main", nil, forestall.OnFailure{}
@@ -120,7 +121,7 @@ func TestFederationSurvivesFaults(t *testing.T) {
 	}
 }
 
-func TestFederationJoinErrorsAndPeerRights(t *testing.T) {
+func TestFederationRejectsBadJoinsAndEnforcesRemoteAccessLevels(t *testing.T) {
 	withSites(t, 1, func(t *testing.T, s *sites) {
 		twin, token := s.datacenter("twin", "east", 1), s.invite("west")
 		for _, c := range []struct {
@@ -233,7 +234,7 @@ func TestFederationWithoutWitnessFailsOverManually(t *testing.T) {
 	})
 }
 
-func TestFederationNeedsConsentToLoseWritesAndSparesLocalGroups(t *testing.T) {
+func TestFederationFailoverNeedsDataLossConsentAndKeepsLocalGroupsRunning(t *testing.T) {
 	withSites(t, 1, func(t *testing.T, s *sites) {
 		localData, local := &fake.Data{}, database("local")
 		local.Home, local.Listen, local.Policy.OnControlLoss = "apps", nil, forestall.Fence
@@ -275,7 +276,8 @@ func TestFederationPrefersLocalStandby(t *testing.T) {
 	})
 }
 
-// services places cross-site services in east. Each depends on the groups in on.
+// services creates cross-site service groups with the given IDs in datacenter east. Each
+// depends on the groups listed in the argument on.
 func (s *sites) services(always bool, on []forestall.GroupID, ids ...forestall.GroupID) {
 	for _, id := range ids {
 		g := spec(id)

@@ -11,9 +11,9 @@ import (
 	"github.com/forestall/forestall/server/scheduler"
 )
 
-// TestFleetLargerThanOnePass has more groups than one reconcile pass covers, and more
-// nodes than a stored decision lists.
-func TestFleetLargerThanOnePass(t *testing.T) {
+// TestFleetLargerThanOneReconcilePass has more groups than one reconcile pass covers, and more
+// nodes than a stored planner decision lists.
+func TestFleetLargerThanOneReconcilePass(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := Up(t, Config{})
 		for i := range 10 {

@@ -15,7 +15,8 @@ import (
 	pb "github.com/forestall/forestall/api/forestallpb"
 )
 
-// setMemory sets the memory usage of all hosts of a cluster. Agents read it if it was set before their start.
+// setMemory sets the memory usage of all hosts of a cluster. An agent reports it only if it
+// was first set before the agent started.
 func setMemory(c *Cluster, percent int) {
 	c.must(os.MkdirAll(c.path("void"), 0o700))
 	c.must(os.WriteFile(c.path("void", "meminfo"), fmt.Appendf(nil, "MemTotal: 10000000 kB\nMemAvailable: %d kB\n", (100-percent)*100000), 0o600))
@@ -105,7 +106,8 @@ func TestNearlyFullAlertSurvivesRestartsAndEndsAfterCleanUp(t *testing.T) {
 			t.Errorf("summary: %s", first.Summary)
 		}
 
-		// The new leader gets its first report long after it has begun to end alerts.
+		// The alert must survive even if the new leader gets the node's first report long after it
+		// has begun resolving alerts.
 		c.must(a.Stop())
 		c.Leader().Crash(true)
 		time.Sleep(40 * time.Second)

@@ -10,7 +10,7 @@ import (
 	"github.com/forestall/forestall/api/forestallpb"
 )
 
-// hold sets a hold on a group.
+// hold sets a pause, maintenance mode or kill switch on a group.
 func hold(c *Cluster, mode forestall.Mode, group string) {
 	c.t.Helper()
 	Call(c, c.API.SetHold, &forestallpb.SetHoldRequest{Mode: string(mode), Scope: "group", Name: group, Reason: "the test"})

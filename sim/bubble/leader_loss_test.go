@@ -18,9 +18,9 @@ import (
 	"github.com/forestall/forestall/api/forestallpb"
 )
 
-// leaderLosses removes the leader once at each step of each kind of operation, just after the
-// step is committed. It does so again just after an agent has executed the step's task and
-// before it reports the result.
+// leaderLosses makes the leader fail once at each step of each kind of operation, just after
+// the step is committed. It does so again after an agent has executed the step's task, before
+// the agent reports the result.
 type leaderLosses struct {
 	c   *Cluster
 	how loss
@@ -34,8 +34,8 @@ type leaderLosses struct {
 type loss string
 
 // A leader can lose its whole network, its process, or only its links to the other servers. In
-// the last case it acknowledges an agent's task result that the next leader never receives.
-// That case is therefore used only after a task.
+// the last case it can acknowledge an agent's task result that the next leader never receives,
+// so that case is injected only after a task.
 const (
 	cutOff    loss = "cut off"
 	crashed   loss = "crashed"
@@ -50,7 +50,8 @@ func injectLeaderLosses(c *Cluster, how loss) *leaderLosses {
 	return l
 }
 
-// onEvent runs on the leader's applying goroutine, so the leader sends nothing after the step.
+// onEvent makes the leader fail when it applies a step of an operation. It runs on the
+// goroutine that applies the Raft log, so the leader sends nothing after that step.
 func (l *leaderLosses) onEvent(s *Server, e forestall.Event) {
 	if l.how == fromPeers || s != l.c.Leader() || !strings.HasPrefix(e.Type, "operation.") {
 		return
@@ -60,7 +61,8 @@ func (l *leaderLosses) onEvent(s *Server, e forestall.Event) {
 	}
 }
 
-// onTask runs on the agent's task goroutine.
+// onTask makes the leader fail when an agent has executed a task. It runs on the agent's task
+// goroutine.
 func (l *leaderLosses) onTask(task forestall.TaskID) {
 	id, step, _ := strings.Cut(string(task), ".")
 	if strings.HasPrefix(step, string(forestall.VerbWithhold)) { // the step name includes a resource and an epoch
@@ -72,8 +74,8 @@ func (l *leaderLosses) onTask(task forestall.TaskID) {
 	}
 }
 
-// lose removes leader s, unless this point was already covered or another lost leader is not
-// back yet.
+// lose makes leader s fail at the named step, unless a leader has already failed there or the
+// previously failed one has not recovered yet.
 func (l *leaderLosses) lose(s *Server, at string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -109,7 +111,7 @@ func (l *leaderLosses) recovered() bool {
 	}
 }
 
-// points returns the points at which a leader was lost.
+// points returns the operation steps at which a leader was made to fail.
 func (l *leaderLosses) points() []string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -322,7 +324,7 @@ func runAllOperations(l *leaderLosses) {
 		l.mustSucceed(ask(forestall.Failover))
 		away(carrier)
 		carrier = next
-		// Return home with a switchover, since failback was tested above.
+		// Move back to the home environment with a switchover, since failback was tested above.
 		next = standby("east")
 		l.mustSucceed(ask(forestall.Switchover))
 		away(carrier)

@@ -44,7 +44,8 @@ func placed(c *Cluster, s forestall.GroupSpec) forestall.ResourceID {
 	return c.Group(s.ID).Route.Endpoints[0].Resource
 }
 
-// creep is a probe latency that reaches the clients' timeout after 100 seconds.
+// creep returns a probe latency that grows with age, and reaches the clients' timeout after
+// 100 seconds.
 func creep(age time.Duration) time.Duration { return 5*time.Millisecond + age/100 }
 
 // ended waits until the group's operation of that kind has ended.

@@ -10,7 +10,7 @@ import (
 	"github.com/forestall/forestall/server/fsm"
 )
 
-func TestAsynchronousStandbyThatReturnsAlone(t *testing.T) {
+func TestPromotionOfAsynchronousStandbyThatRestartsAfterPrimaryLoss(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct {
 		name              string

@@ -11,8 +11,9 @@ import (
 	"github.com/forestall/forestall/internal/testkit/memnet"
 )
 
-// defaultLeasePair returns a cluster with a primary and a standby. Its function waits, and
-// fails the test if the primary stops or a router withholds its responses meanwhile.
+// defaultLeasePair returns a cluster with a primary and a standby. The returned function waits
+// for a duration, and fails the test if the primary stops or a router blocks its responses
+// meanwhile.
 func defaultLeasePair(t *testing.T) (*Cluster, func(time.Duration)) {
 	c, data := Up(t, Config{}), &fake.Data{}
 	for _, a := range c.Agents {
@@ -36,7 +37,7 @@ func defaultLeasePair(t *testing.T) (*Cluster, func(time.Duration)) {
 	}
 }
 
-func TestReportsReplaceTheRoutersEpochChecks(t *testing.T) {
+func TestRoutersSendNoLeaseRequestsWhileAgentsReport(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c, serves := defaultLeasePair(t)

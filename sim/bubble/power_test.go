@@ -15,7 +15,8 @@ import (
 	"github.com/forestall/forestall/server"
 )
 
-// powerLab is a cluster whose database runs on east-1, which fence_dummy controls.
+// powerLab is a test cluster whose database runs on host east-1, which the fence agent
+// fence_dummy can power off.
 type powerLab struct {
 	*Cluster
 	data   *fake.Data
@@ -104,7 +105,7 @@ func TestPowerFencingSparesHostThatStillServes(t *testing.T) {
 	})
 }
 
-func TestFenceDeviceOfAnotherHostIsNoProof(t *testing.T) {
+func TestFenceDeviceWiredToWrongHostDoesNotAllowPromotion(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newPowerLab(t, "off", forestall.KeepWriting)
 		l.Until(6*time.Minute, "the alert", func() bool {

@@ -92,7 +92,7 @@ func TestFailureIsDetectedWhenProbingNodesAreLostWithTheResource(t *testing.T) {
 	})
 }
 
-func TestProbesStayWhenOnlyServersLoseContact(t *testing.T) {
+func TestProbingNodesAreKeptWhenAgentsLoseServerContact(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		p := newProbedService(t)

@@ -14,8 +14,8 @@ import (
 	"github.com/forestall/forestall/drivers/fake"
 )
 
-// The reported status must match what happens when the primary's host is then lost.
-func TestProtectionPredictsTheLossOfTheActiveHost(t *testing.T) {
+// The reported protection status must match what happens when the primary's host is then lost.
+func TestProtectionStatusMatchesOutcomeOfActiveHostLoss(t *testing.T) {
 	type spec = forestall.GroupSpec
 	async := func(_ *Cluster, s *spec) { s.Postgres.Sync, s.Postgres.SyncPolicy = 0, "" }
 	for name, tc := range map[string]struct {

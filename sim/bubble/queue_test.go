@@ -12,7 +12,7 @@ import (
 	"github.com/forestall/forestall/drivers/fake"
 )
 
-func TestSwitchoverIsCheckedOnNodesAndRetriesRefusedDrain(t *testing.T) {
+func TestSwitchoverRunsNodePreflightChecksAndRetriesRefusedDrain(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c, data := upWithWrites(t)

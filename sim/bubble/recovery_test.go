@@ -93,7 +93,8 @@ func TestSingleWriterRecoversWhenItsDestinationIsLostBeforeItStarts(t *testing.T
 	}
 }
 
-// With its only peer lost, nothing but a power-off proves that the writer has stopped.
+// When the writer's only standby is lost too, only a power-off can prove that the writer has
+// stopped.
 func TestSingleWriterIsPoweredOffAndReplacedWhenItsOnlyStandbyIsLostToo(t *testing.T) {
 	for delay := time.Duration(0); delay <= 6*time.Second; delay += time.Second {
 		t.Run(delay.String(), func(t *testing.T) {
@@ -117,7 +118,8 @@ func TestSingleWriterIsPoweredOffAndReplacedWhenItsOnlyStandbyIsLostToo(t *testi
 	}
 }
 
-// A host that is powered off stays off, so the power-off would only prevent the writer's return.
+// A fenced host stays powered off. If no node can take over, fencing would only prevent the
+// writer from coming back.
 func TestHostIsNotPoweredOffWhileNoOtherNodeCanTakeOver(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := shop(func(g *groupPlan) {
@@ -199,8 +201,9 @@ func TestRecoveryWithoutAHotStandby(t *testing.T) {
 	}
 }
 
-// With any one of two standbys confirming a commit, a failover must compare both.
-func TestFailoverStartsTheStandbysThatItMustCompare(t *testing.T) {
+// If either of two standbys may confirm a commit, a failover must compare the replication
+// positions of both.
+func TestFailoverStartsStoppedStandbysToCompareReplicationPositions(t *testing.T) {
 	db := shop(func(g *groupPlan) {
 		g.Kind, g.Driver, g.WriterPolicy, g.Process, g.Probes = forestall.Database, "postgres", "", nil, nil
 		g.Postgres = &forestall.PostgresSpec{PasswordFile: missingFile, Sync: 1}

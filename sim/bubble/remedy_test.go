@@ -18,7 +18,8 @@ import (
 	"github.com/forestall/forestall/drivers/fake"
 )
 
-// leaking is a cluster whose resources report memory.heap. It grows from 10 % for those in since.
+// leaking is a test cluster that simulates memory leaks. Its resources report the signal
+// memory.heap, which grows from 10 % for the resources in the map since.
 type leaking struct {
 	*Cluster
 	cause    forestall.CauseClass
@@ -49,7 +50,8 @@ func (d leakingDriver) Sample(ctx context.Context, ref drivers.Ref, report func(
 	}
 }
 
-// run is a remedy command that takes the time in its second word. The program raise raises the limit.
+// run simulates a remedy command. args[1] is how long it takes. If args[0] is "raise", it
+// raises the memory limit.
 func (l *leaking) run(ctx context.Context, args []string) (string, error) {
 	l.commands.Add(1)
 	takes, _ := time.ParseDuration(args[1])
@@ -72,7 +74,8 @@ func upLeaking(t *testing.T, cfg Config, cause forestall.CauseClass, fullIn time
 	return l
 }
 
-// leak places a group with the given command, and starts a leak in its instance.
+// leak creates a group with the given remedy command, and starts a memory leak in its
+// instance.
 func (l *leaking) leak(s forestall.GroupSpec, command ...string) forestall.Resource {
 	if command != nil {
 		s.Remedies = []forestall.RemedySpec{{Signal: "memory", Command: command, Timeout: forestall.Duration(10 * time.Minute)}}
@@ -105,7 +108,7 @@ func (l *leaking) wantAttempts(want ...string) {
 	l.t.Fatalf("got the attempts %q, want %q%s", got, want, l.describe())
 }
 
-func TestApprovedCommandCuresWorkloadAndRunsOnceAcrossLeaderChange(t *testing.T) {
+func TestApprovedRemedyCommandFixesWorkloadAndRunsOnceAcrossLeaderChange(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		l := upLeaking(t, Config{}, forestall.CauseWorkload, 100*time.Second)
@@ -131,7 +134,7 @@ func TestApprovedCommandCuresWorkloadAndRunsOnceAcrossLeaderChange(t *testing.T)
 	})
 }
 
-func TestMoveFollowsInTimeIfCommandDoesNotHelp(t *testing.T) {
+func TestGroupIsMovedBeforeFailureIfRemedyCommandDoesNotHelp(t *testing.T) {
 	for takes, result := range map[string]string{"0s": "ineffective", "9m": "unknown"} {
 		t.Run(takes, func(t *testing.T) {
 			t.Parallel()
@@ -152,7 +155,7 @@ func TestMoveFollowsInTimeIfCommandDoesNotHelp(t *testing.T) {
 	}
 }
 
-func TestInterruptedCommandIsNotRepeated(t *testing.T) {
+func TestInterruptedRemedyCommandIsNotRepeated(t *testing.T) {
 	for name, c := range map[string]struct {
 		interrupt func(*leaking, forestall.Resource)
 		state     forestall.OperationState

@@ -27,7 +27,7 @@ func fileOf(c *Cluster, path ...string) []byte {
 	return data
 }
 
-func TestAgentAndUserCatchUpAfterTwoRotations(t *testing.T) {
+func TestOfflineAgentAndUserReconnectAfterTwoCARotations(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, _ := upWithWrites(t)
 		placed(c, database("db"))
@@ -74,7 +74,7 @@ func TestAgentAndUserCatchUpAfterTwoRotations(t *testing.T) {
 	})
 }
 
-func TestRotationResumesAfterCrashInEachStep(t *testing.T) {
+func TestKeyRotationResumesAfterCrashInEachStep(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := Up(t, Config{})
 		removeFollower(c)

@@ -10,7 +10,8 @@ import (
 	"github.com/forestall/forestall/api/forestallpb"
 )
 
-// This covers the whole path from the agent's collectors to the API.
+// This test covers the shadow model's score end to end, from the agent's metric collectors to
+// the API.
 func TestShadowScoreAppearsOnceBaselineIsLearned(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

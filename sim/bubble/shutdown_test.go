@@ -46,7 +46,7 @@ func slowService(id forestall.GroupID, port string) forestall.GroupSpec {
 	return s
 }
 
-func TestShutdownHandsOverAllGroupsAtOnce(t *testing.T) {
+func TestHostShutdownMovesAllGroupsConcurrently(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c, data := upWithWrites(t)
@@ -73,7 +73,8 @@ func TestShutdownHandsOverAllGroupsAtOnce(t *testing.T) {
 		if !Call(c, c.API.GetNode, &forestallpb.GetNodeRequest{Id: "east-1"}).GetNode().GetShuttingDown() {
 			t.Error("the API does not show the shutdown")
 		}
-		// The groups now lack standbys, and this is the only node in their home.
+		// The groups now lack standbys, and the host that is shutting down is the only node in
+		// their home environment. No standby may be placed on it.
 		time.Sleep(2 * time.Minute)
 		for op := range c.State().Operations() {
 			if op.State != forestall.Succeeded || op.Kind == forestall.Failover {
@@ -199,7 +200,7 @@ func TestAllHostsShutDownTogether(t *testing.T) {
 	}
 }
 
-func TestShutdownHurriesRunningSwitchoverOrRollsItBack(t *testing.T) {
+func TestHostShutdownSpeedsUpOrRollsBackRunningSwitchover(t *testing.T) {
 	for host, want := range map[string]forestall.OperationState{"source": forestall.Succeeded, "destination": forestall.Undone} {
 		t.Run(host, func(t *testing.T) {
 			t.Parallel()

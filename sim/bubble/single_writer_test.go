@@ -173,7 +173,7 @@ func TestReleasedGroupKeepsAcceptingWrites(t *testing.T) {
 	}
 }
 
-func TestHandBackIsRefusedWhileAgentIsUnreachable(t *testing.T) {
+func TestStopManagingGroupIsRefusedWhileAgentIsUnreachable(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c, data := upWithWrites(t)

@@ -35,7 +35,8 @@ type sites struct {
 	traffic             atomic.Int64             // bytes between sites
 }
 
-// newSites starts two unfederated clusters, each with one agent in the environment main.
+// newSites starts two clusters that are not federated yet, each with one agent in the
+// environment "main".
 func newSites(t *testing.T, servers int) *sites {
 	s := &sites{t: t, net: memnet.New(1), log: &journal{}}
 	s.data = &fake.Data{Cut: func(from, to string) bool { return s.separated(s.nodeAt(from), s.nodeAt(to)) }}
@@ -105,7 +106,8 @@ func (s *sites) invite(name string) string {
 	return slowCall(s.t, s.east.API.Federation().CreateFederationToken, &forestallpb.CreateFederationTokenRequest{Datacenter: name, Share: environmentsOf(s.east)}).GetSecret()
 }
 
-// federate joins the two clusters, and a witness if asked.
+// federate joins the two clusters into a federation, and adds a witness server if witness is
+// true.
 func (s *sites) federate(witness bool) {
 	slowCall(s.t, s.west.API.Federation().JoinFederation, &forestallpb.JoinFederationRequest{Token: s.invite("west"), Servers: s.east.addresses(), Share: environmentsOf(s.west)})
 	if witness {
@@ -123,7 +125,8 @@ func (s *sites) status(c *Cluster) *forestallpb.GetFederationResponse {
 	return r
 }
 
-// untilWhole waits until every site has its votes and every agent is relayed.
+// untilWhole waits until every datacenter has its voters in the federation log, and every
+// agent is connected to that log's leader.
 func (s *sites) untilWhole() {
 	s.t.Helper()
 	s.until(2*time.Minute, "a complete federation", func() bool {
@@ -256,7 +259,8 @@ func (s *sites) writer() forestall.NodeID {
 	return ""
 }
 
-// untilProtected waits until db could fail over to each of its standbys, and all routers follow.
+// untilProtected waits until group db could fail over to each of its standbys, and all routers
+// send traffic to its writer.
 func (s *sites) untilProtected(standbys int) {
 	s.t.Helper()
 	s.until(2*time.Minute, "a writer and its standbys", func() bool {
@@ -272,8 +276,8 @@ func (s *sites) untilProtected(standbys int) {
 	})
 }
 
-// leaseScopeSettled reports whether the writer of g has the lease scope that it should have, and
-// has confirmed its members.
+// leaseScopeSettled reports whether no change is pending in the set of members whose peer
+// lease grants g's writer needs, and the writer has confirmed all those members.
 func leaseScopeSettled(state fsm.State, g forestall.Group) bool {
 	writer, _ := state.SteadyWriter(g.Spec.ID)
 	return state.WantedLeaseScope(g, time.Now()) == nil &&
@@ -285,8 +289,8 @@ func (s *sites) routes(a *Agent) bool {
 	return slices.Equal(weightedEndpoints(a.Sink.Route("db")), s.data.Writers()) && a.Sink.Passes("db")
 }
 
-// untilAvailable checks safety rule 13: writes are acknowledged for longer than a lease. It
-// returns when the first of them was.
+// untilAvailable waits until writes have been acknowledged continuously for longer than a
+// lease (safety rule 13). It returns the start of that period.
 func (s *sites) untilAvailable(within time.Duration) (since time.Time) {
 	s.t.Helper()
 	last, since := s.data.Written(), time.Now()

@@ -11,7 +11,7 @@ import (
 	"github.com/forestall/forestall/drivers/fake"
 )
 
-func TestSlowLeakGetsStandbyAndMoveByTheirDeadlines(t *testing.T) {
+func TestSlowLeakTriggersStandbyAndSwitchoverInTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const provisioning = 4 * time.Minute
 		l := upLeaking(t, Config{OneServer: true}, "", 2*time.Hour)

@@ -118,7 +118,8 @@ var faults = []struct {
 			}
 		}
 	}},
-	// Its network and disk I/O block as in a stopped process, but its timers keep running.
+	// The paused server's network and disk I/O block, as in a stopped process, but its timers
+	// keep running.
 	{"server paused", 2, func(s *storm, r *rand.Rand) func() {
 		x := s.randomServer(r)
 		if x == nil {
@@ -223,7 +224,7 @@ func (s *storm) crashAgent(a *Agent, power bool) func() {
 	return func() { a.Start(); s.free(string(a.Node)) }
 }
 
-// replace joins a fourth server with its token, and then removes one of the others.
+// replace adds a fourth server to the cluster. The returned function removes a random server.
 func replace(s *storm, r *rand.Rand) func() {
 	if s.spare.Runs() || !s.take(string(s.spare.ID)) {
 		return nil

@@ -118,7 +118,7 @@ type storm struct {
 	gone   map[string]bool // hosts that were removed permanently
 }
 
-// shape modifies a network link for a fault.
+// shape is a network fault: it modifies the simulated link between two hosts.
 type shape func(from, to string, l *memnet.Link)
 
 func runStorm(t *testing.T, seed uint64, seen *coverage) {
@@ -260,7 +260,8 @@ func (s *storm) recover() {
 	s.seen.took("full recovery after the storm", time.Since(repaired))
 }
 
-// retire stops the servers whose removal was committed but not acknowledged.
+// retire stops the servers that are no longer members: their removal was committed, but the
+// test got no acknowledgement.
 func (s *storm) retire() {
 	var list []string
 	s.c.Until(leaderWithin, "the member list", func() bool {

@@ -16,7 +16,8 @@ type watchedPair struct {
 	a, b forestall.ResourceID
 }
 
-// startEndpoints lists two endpoints in west, on hosts without an agent. The group's home is east.
+// startEndpoints starts a fleet with a group of two external endpoints in west, on hosts
+// without an agent. The group's home environment is east.
 func startEndpoints(t *testing.T, edit func(*groupPlan)) watchedPair {
 	g := groupPlan{locations: []string{applianceOf("west"), applianceOf("west")}, GroupSpec: forestall.GroupSpec{
 		Schema: forestall.SchemaGroup, ID: "web", Kind: forestall.Service, Driver: "external", WriterPolicy: forestall.Multi, Home: "east",
@@ -64,7 +65,7 @@ func (p watchedPair) staysHealthy(period time.Duration) {
 	}
 }
 
-func TestEndpointTakesOverAlthoughItsWatchingNodeIsLost(t *testing.T) {
+func TestStandbyEndpointTakesOverAlthoughItsMonitoringNodeIsLost(t *testing.T) {
 	t.Parallel()
 	for name, edit := range map[string]func(*groupPlan){
 		"any node":   func(*groupPlan) {},
@@ -82,7 +83,7 @@ func TestEndpointTakesOverAlthoughItsWatchingNodeIsLost(t *testing.T) {
 	}
 }
 
-func TestEndpointsAreWatchedFromAnotherEnvironmentUntilHomeReturns(t *testing.T) {
+func TestEndpointsAreMonitoredFromAnotherEnvironmentWhileHomeIsDown(t *testing.T) {
 	t.Parallel()
 	for name, edit := range map[string]func(*groupPlan){
 		"commands": withCommands,
@@ -112,7 +113,7 @@ func TestEndpointsAreWatchedFromAnotherEnvironmentUntilHomeReturns(t *testing.T)
 	}
 }
 
-func TestWatchersStayWhenOnlyServersLoseContact(t *testing.T) {
+func TestMonitoringNodesAreKeptWhenAgentsLoseServerContact(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		p := startEndpoints(t, withCommands)
@@ -131,7 +132,7 @@ func TestWatchersStayWhenOnlyServersLoseContact(t *testing.T) {
 	})
 }
 
-func TestOperatorMovesToListedMemberWithoutItsAgent(t *testing.T) {
+func TestManualMoveToStaticMemberWorksWhileItsAgentIsDown(t *testing.T) {
 	t.Parallel()
 	for name, edit := range map[string]func(*groupPlan){
 		"external": func(g *groupPlan) { g.External.Endpoints[1].Node = "east-2" },
