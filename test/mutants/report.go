@@ -42,6 +42,7 @@ type row struct {
 	Suite   string  `json:"suite,omitempty"` // the suite that caught it; empty if it survived
 	Test    string  `json:"test,omitempty"`
 	Seconds float64 `json:"seconds,omitempty"` // time until it was caught, including earlier suites
+	Hours   float64 `json:"hours,omitempty"`   // simulated time until it was caught
 	Argued  string  `json:"argued,omitempty"`  // why its survival is acceptable
 }
 
@@ -137,6 +138,9 @@ func document(w io.Writer, summary string, rows []row) error {
 			name = "**" + name + "**"
 		}
 		after := fmt.Sprintf("%.1f s", r.Seconds)
+		if r.Hours > 0 {
+			after += fmt.Sprintf(", %.1f simulated hours", r.Hours)
+		}
 		if r.Suite == "" {
 			after = "never"
 		}

@@ -13,6 +13,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"syscall"
 	"time"
@@ -76,6 +77,7 @@ type Result struct {
 	Key     string  `json:"key"`              // cache key covering all inputs
 	Caught  string  `json:"caught,omitempty"` // name of the test that failed; empty if the mutant survived
 	Seconds float64 `json:"seconds"`          // running time of the suite
+	Hours   float64 `json:"hours,omitempty"`  // simulated time covered
 }
 
 // results is the cache of results, by mutant and suite.
@@ -195,7 +197,7 @@ func (r *runner) known(m Mutant) (*row, error) {
 		}
 		out.Seconds += res.Seconds
 		if res.Caught != "" {
-			out.Suite, out.Test = s.pkg, res.Caught
+			out.Suite, out.Test, out.Hours = s.pkg, res.Caught, res.Hours
 			return &out, nil
 		}
 	}
@@ -350,7 +352,10 @@ func (r *runner) compiled(ctx context.Context, s suite) (string, error) {
 // test binary.
 const panicOrTimeout = "(panic or timeout)"
 
-var failed = regexp.MustCompile(`(?m)^\s*--- FAIL: ([^\s/]+)`)
+var (
+	failed = regexp.MustCompile(`(?m)^\s*--- FAIL: ([^\s/]+)`)
+	years  = regexp.MustCompile(`([\d.]+) group-years`)
+)
 
 // run runs a suite, or one test of it, with the given mutant enabled. Number 0 enables none.
 func (r *runner) run(ctx context.Context, s suite, path string, number int, test string, args ...string) (Result, error) {
@@ -373,6 +378,10 @@ func (r *runner) run(ctx context.Context, s suite, path string, number int, test
 	began := time.Now()
 	err := cmd.Run()
 	res := Result{Seconds: time.Since(began).Round(10 * time.Millisecond).Seconds()}
+	if found := years.FindSubmatch(out.Bytes()); found != nil {
+		simulated, _ := strconv.ParseFloat(string(found[1]), 64)
+		res.Hours = simulated * 365 * 24
+	}
 	exit := &exec.ExitError{}
 	switch {
 	case ctx.Err() != nil:
