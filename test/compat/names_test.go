@@ -158,6 +158,13 @@ func keys(t *testing.T, root string) (names []string) {
 			}
 		}
 	})
+	for _, a := range exportedAliases(t, root) { // an alias has the keys of its target
+		for _, name := range names {
+			if field, ok := strings.CutPrefix(name, a.targetDir+" "+a.targetName+"."); ok {
+				names = append(names, a.dir+" "+a.name+"."+field)
+			}
+		}
+	}
 	return names
 }
 
