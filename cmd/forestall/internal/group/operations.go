@@ -43,6 +43,9 @@ func startCommand(env *cli.Env, verb, short, example string, disruptive bool) *c
 func standbyRemoveCommand(env *cli.Env) *cobra.Command {
 	c := startCommand(env, "remove", "Stop a standby and remove it", "shop-west-1", true)
 	c.Use, c.Args = "remove GROUP [RESOURCE]", cobra.RangeArgs(1, 2)
+	for _, name := range []string{"from", "to", "environment"} { // the argument is the documented form
+		c.Flag(name).Hidden = true
+	}
 	start := c.RunE
 	c.RunE = func(cmd *cobra.Command, args []string) error {
 		if len(args) == 2 {
