@@ -10,7 +10,7 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// defaultLogSize applies to databases, and to processes without log_max_size.
+// defaultLogSize is the log size limit for databases, and for processes without log_max_size.
 const defaultLogSize = 16 << 20
 
 // RotateLogs rotates the stdout and stderr files of the resource in dir if they

@@ -10,7 +10,7 @@ import (
 	"github.com/forestall/forestall"
 )
 
-func TestRotateLogsWhileTheWriterStaysOpen(t *testing.T) {
+func TestLogIsRotatedWhileOpenForWriting(t *testing.T) {
 	check := func(err error) {
 		t.Helper()
 		if err != nil {

@@ -88,7 +88,8 @@ func (s Subject) testGuardianStop(t *testing.T) {
 	}
 }
 
-// do calls f with a deadline and a new driver.
+// do calls the driver method f on a new driver instance with a deadline, and fails the test on
+// an error.
 func (s Subject) do(t *testing.T, f driverMethod, ref drivers.Ref) drivers.Result {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), callTimeout)
@@ -100,8 +101,8 @@ func (s Subject) do(t *testing.T, f driverMethod, ref drivers.Ref) drivers.Resul
 	return res
 }
 
-// prepare provisions a resource that holds data. Other resources can be activated without
-// that.
+// prepare provisions the resource if the driver manages data. Resources without data can be
+// activated without provisioning.
 func (s Subject) prepare(t *testing.T, ref drivers.Ref) {
 	t.Helper()
 	if s.Data {

@@ -57,7 +57,8 @@ func runCommand(ctx context.Context, ref drivers.Ref, r record, action string, a
 		c.Env = append(c.Env, "FORESTALL_"+strings.ToUpper(name)+"="+value)
 	}
 	ref.Report(0, "running the "+action+" command")
-	// Run also fails if the command succeeds and leaves a daemon that holds its output.
+	// Check the exit status, because Run also returns an error if a successful command leaves a
+	// daemon that keeps its output pipe open.
 	if err := c.Run(); err != nil && (c.ProcessState == nil || !c.ProcessState.Success()) {
 		return "", fmt.Errorf("the %s command failed: %w; output: %q", action, err, strings.TrimSpace(output.String()))
 	}

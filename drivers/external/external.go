@@ -115,8 +115,9 @@ func (d *Driver) verify(ctx context.Context, ref drivers.Ref, e forestall.Extern
 	return nil
 }
 
-// checkFenceTarget rejects a single writer whose node is not its host. Powering off
-// that node would be mistaken for a fence (safety rule 1).
+// checkFenceTarget rejects a single-writer endpoint that runs on a different host than its
+// node. Powering off the node would not stop the endpoint, but would count as a fence (safety
+// rule 1).
 func checkFenceTarget(ref drivers.Ref, r record) error {
 	if ref.Spec.WriterPolicy == forestall.Single && len(ref.Spec.Members()) > 1 && !r.Local.IsValid() {
 		return fmt.Errorf("%s is not an address of its node, so it cannot be fenced; set node to the endpoint's own host, or use writer_policy: multi: %w", r.Endpoint, forestall.ErrRefused)

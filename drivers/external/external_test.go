@@ -29,7 +29,8 @@ func check(t *testing.T, err error) {
 
 func newDriver() *Driver { return New(map[string]probes.Probe{"tcp": tcp.Probe}) }
 
-// serve starts a process that holds a listening socket, and lists it as an endpoint.
+// serve starts a process that holds a listening socket, and returns a resource whose spec
+// lists it as an external endpoint.
 func serve(t *testing.T) (drivers.Ref, procset.Proc) {
 	t.Helper()
 	l, err := net.ListenTCP("tcp", &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)})
@@ -51,7 +52,7 @@ func serve(t *testing.T) (drivers.Ref, procset.Proc) {
 	return drivers.Ref{Task: "t", Group: "web", Resource: "web-a", Epoch: 1, Spec: spec.WithDefaults(), Dir: filepath.Join(dir, "state"), Host: "127.0.0.1"}, p
 }
 
-func TestConformance(t *testing.T) {
+func TestDriverConformance(t *testing.T) {
 	servers := map[string]procset.Proc{}
 	alive := func(ref drivers.Ref) []procset.Proc {
 		return slices.DeleteFunc([]procset.Proc{servers[ref.Dir]}, func(p procset.Proc) bool { return !p.Alive() })
@@ -130,7 +131,7 @@ func TestSingleWriterOnAnotherHostIsRejected(t *testing.T) {
 	ref, _ := serve(t)
 	ref.Spec.WriterPolicy = forestall.Single
 	ref.Spec.External.Endpoints = []forestall.ExternalEndpoint{{Name: "a", Address: "203.0.113.1:5432"}, {Name: "b", Standby: true}}
-	// A driver without probes makes no connection.
+	// The driver has no probes, so the test never connects to this address.
 	if _, err := New(nil).Provision(t.Context(), ref); !errors.Is(err, forestall.ErrRefused) {
 		t.Errorf("got %v, want a refusal", err)
 	}

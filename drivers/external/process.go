@@ -19,8 +19,8 @@ import (
 	"github.com/forestall/forestall/internal/host/procset"
 )
 
-// localAddress resolves host:port if it belongs to this host, which other nodes reach
-// as self. Otherwise it returns the zero value.
+// localAddress resolves host:port if it is an address of this host, and otherwise returns the
+// zero value. self is the name by which other nodes reach this host.
 func localAddress(ctx context.Context, address, self string) (netip.AddrPort, error) {
 	host, service, splitErr := net.SplitHostPort(address)
 	port, portErr := strconv.ParseUint(service, 10, 16)
@@ -51,8 +51,8 @@ func checkFiles(e forestall.ExternalEndpoint) error {
 	return f.Err()
 }
 
-// readPIDFile returns the process in the file's first line, or the zero value if it is
-// not running.
+// readPIDFile returns the process whose PID is on the file's first line, or the zero value if
+// it is not running.
 func readPIDFile(path string) (procset.Proc, error) {
 	switch st, err := os.Stat(path); {
 	case errors.Is(err, fs.ErrNotExist):
@@ -81,7 +81,7 @@ func listener(address netip.AddrPort) (procset.Proc, error) {
 	if len(sockets) == 0 {
 		return procset.Proc{}, err
 	}
-	// With socket activation, the service manager holds the socket too.
+	// Skip PID 1: with socket activation, systemd holds the socket too.
 	holders, err := procset.Find(func(p procset.Proc) bool { return p.PID != 1 && sockets.HeldBy(p) })
 	if len(holders) == 0 {
 		return procset.Proc{}, cmp.Or(err, fmt.Errorf("cannot see the process that listens on %s; run the agent as root, or set pid_file", address))

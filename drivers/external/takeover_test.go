@@ -9,7 +9,7 @@ import (
 	"github.com/forestall/forestall"
 )
 
-func TestNewWatcherDeactivatesOnlyAnActiveEndpoint(t *testing.T) {
+func TestFenceAfterTakeoverDeactivatesOnlyActiveEndpoint(t *testing.T) {
 	ref, _ := serve(t)
 	d, mark := newDriver(), filepath.Join(t.TempDir(), "deactivated")
 	ref.Spec.External.Deactivate = []string{"touch", mark}
@@ -32,7 +32,7 @@ func TestNewWatcherDeactivatesOnlyAnActiveEndpoint(t *testing.T) {
 	}
 }
 
-func TestWatchAcceptsUnreachableEndpointOnlyAfterFailure(t *testing.T) {
+func TestTakeoverAcceptsUnreachableEndpointOnlyAfterFailure(t *testing.T) {
 	ref, _ := serve(t)
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	check(t, err)

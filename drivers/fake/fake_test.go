@@ -9,7 +9,7 @@ import (
 	"github.com/forestall/forestall/drivers/conformance"
 )
 
-func TestConformance(t *testing.T) {
+func TestDriverConformance(t *testing.T) {
 	d := &Driver{}
 	dir := t.TempDir()
 	conformance.Run(t, conformance.Subject{

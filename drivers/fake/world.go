@@ -27,7 +27,8 @@ type World struct {
 	serial    int // source of process IDs, ports and guest addresses
 }
 
-// placement identifies an instance. A VM has one on each node that defines it.
+// placement identifies an instance by location and resource ID. A VM has an instance on each
+// node that defines its domain.
 type placement struct {
 	location string
 	id       forestall.ResourceID
@@ -58,8 +59,9 @@ type instance struct {
 	Instance
 	workload *workload
 	epoch    uint64
-	// incoming is set for a VM that was received and has not run here yet. stoppedHere is
-	// set if its hypervisor remembers that it stopped, and interrupted if that was before a reboot.
+	// incoming is set for a VM that was migrated to this node and has not run here yet.
+	// stoppedHere is set if the hypervisor has a record that the VM stopped on it, and
+	// interrupted if the VM stopped before a reboot of the host.
 	incoming, stoppedHere, interrupted bool
 }
 
@@ -144,7 +146,8 @@ func (w *World) stop(i *instance) {
 	if i.PID == 0 {
 		return
 	}
-	// A standby VM that was paused can still be booted, unlike a frozen process.
+	// A paused standby VM remains a valid standby after it stops, because it can be booted. A
+	// frozen process does not.
 	i.PID, i.Hung, i.Resting, i.stoppedHere = 0, false, i.Resting && i.workload.spec.Libvirt != nil, true
 	for _, c := range w.watchers[placement{i.Location, i.ID}] {
 		select {
@@ -238,7 +241,7 @@ func (w *World) Workload(id forestall.GroupID) Workload {
 // Reply is the outcome of a request to an address.
 type Reply int
 
-// Values of Reply.
+// The possible outcomes of a simulated request.
 const (
 	Unknown   Reply = iota // no instance has ever had the address
 	Silence                // the request times out

@@ -60,7 +60,7 @@ func (w *World) replicate(primary *instance) {
 	}
 }
 
-// promote makes i the writer of a single-writer group.
+// promote makes instance i the writer of a single-writer group.
 func (w *World) promote(i *instance) {
 	l := i.workload
 	for _, other := range l.instances {

@@ -11,7 +11,7 @@ import (
 	"github.com/forestall/forestall/drivers"
 )
 
-// Durations of the work that tasks do in a World.
+// Simulated durations of driver tasks.
 const (
 	BootTime  = 10 * time.Second // of a VM
 	startTime = time.Second      // of any other workload
@@ -36,7 +36,8 @@ func (nodeDriver) Describe() drivers.Description { return new(Driver).Describe()
 
 func (nodeDriver) Check(forestall.GroupSpec) error { return nil }
 
-// find returns the instance of ref, or nil. An external endpoint can be anywhere.
+// find returns the instance of ref on this node, or nil. An external endpoint is looked up by
+// address, because it can run on any host.
 func (d nodeDriver) find(ref drivers.Ref) *instance {
 	if e, listed := ref.Spec.Endpoint(ref.Resource); listed {
 		return d.addresses[e.Address]
@@ -44,7 +45,8 @@ func (d nodeDriver) find(ref drivers.Ref) *instance {
 	return d.placed[placement{d.node, ref.Resource}]
 }
 
-// task is a running task. It holds the world's lock except while it sleeps.
+// task is a simulated driver call in progress. It holds the World's mutex except while it
+// sleeps.
 type task struct {
 	nodeDriver
 	*instance // nil if the node has none
@@ -54,7 +56,8 @@ type task struct {
 
 var errNoInstance = fmt.Errorf("this node does not have the resource: %w", forestall.ErrRefused)
 
-// attempt runs a task whose instance may not exist.
+// attempt checks the epoch and runs a driver task, even if the resource has no instance on
+// this node.
 func (d nodeDriver) attempt(ctx context.Context, ref drivers.Ref, do func(*task) error) (drivers.Result, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -84,7 +87,8 @@ func (d nodeDriver) run(ctx context.Context, ref drivers.Ref, do func(*task) err
 	})
 }
 
-// sleep lets time pass. A task cannot continue on a host without power.
+// sleep releases the World's mutex and waits for d. It returns an error if the task's host is
+// powered off.
 func (t *task) sleep(ctx context.Context, d time.Duration) error {
 	if d > 0 {
 		t.mu.Unlock()
@@ -100,7 +104,8 @@ func (t *task) sleep(ctx context.Context, d time.Duration) error {
 	return ctx.Err()
 }
 
-// up starts or resumes the instance, and waits until it responds. A writer needs its lease.
+// up starts or resumes the instance, and waits until it responds. Activating a writer fails
+// without a valid lease.
 func (t *task) up(ctx context.Context, active bool) error {
 	for t.Hung && t.ref.Spec.Process == nil { // the process driver only connects
 		if err := t.sleep(ctx, time.Second); err != nil {
@@ -201,7 +206,8 @@ func (t *task) probe() error {
 	return nil
 }
 
-// copyData gives a database the data of its source. Writes that only it has are discarded.
+// copyData copies the source's data to a standby database, and discards the standby's diverged
+// writes.
 func (t *task) copyData(ctx context.Context) error {
 	if t.ref.Source == "" {
 		if !t.Position.Known() {
@@ -379,7 +385,8 @@ func (d nodeDriver) Monitor(ctx context.Context, ref drivers.Ref) (forestall.Obs
 	return o, nil
 }
 
-// observeEndpoint reports an exit only of an endpoint on this node.
+// observeEndpoint probes an external endpoint. An unresponsive endpoint is reported as exited
+// only if it ran on this node; otherwise its state is unknown.
 func (t *task) observeEndpoint(o *forestall.Observed) {
 	if err := t.probe(); err != nil {
 		o.ReadyWhy = err.Error()

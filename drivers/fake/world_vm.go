@@ -13,7 +13,8 @@ import (
 // hostCheckTimeout is how long a node waits for another hypervisor to respond.
 const hostCheckTimeout = 3 * time.Second
 
-// observeVM uses the guest's address as the definition of its domain.
+// observeVM adds the VM's details to o. The guest's address stands in for the domain
+// definition.
 func (t *task) observeVM(o *forestall.Observed) {
 	if t.incoming {
 		return

@@ -11,7 +11,8 @@ import (
 	"github.com/forestall/forestall/internal/net/netallow"
 )
 
-// forbid refuses every value that contains its text.
+// forbid is an allow list that rejects every path or domain XML that contains the given
+// string.
 type forbid string
 
 func (f forbid) PermitDomain(field, xml string) error { return f.PermitFile(field, xml) }

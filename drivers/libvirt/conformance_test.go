@@ -27,8 +27,9 @@ func TestMain(m *testing.M) {
 	m.Run()
 }
 
-// template has no operating system, which saves dozens of boots. QEMU's own network stack
-// accepts connections on the host's address while the domain runs. test/vm has real guests.
+// template is a domain without an operating system, which saves dozens of boots. QEMU's
+// user-mode network accepts connections in place of a guest while the domain runs. The tests
+// in test/vm use real guests.
 const template = `<domain type='qemu' xmlns:qemu='http://libvirt.org/schemas/domain/qemu/1.0'>
   <memory unit='MiB'>32</memory>
   <os><type arch='x86_64' machine='pc'>hvm</type></os>
@@ -95,7 +96,7 @@ func (f *fixture) expect(t *testing.T, domains string, volumes int) {
 	}
 }
 
-func TestConformance(t *testing.T) {
+func TestDriverConformance(t *testing.T) {
 	f := newFixture(t)
 	bad := f.ref(t, "bad").Spec
 	bad.Libvirt.Image = ""
@@ -114,7 +115,7 @@ func TestConformance(t *testing.T) {
 	f.expect(t, "", 0)
 }
 
-func TestMissingPrerequisiteChangesNothing(t *testing.T) {
+func TestProvisionWithMissingPrerequisiteCreatesNothing(t *testing.T) {
 	f := newFixture(t)
 	type spec = *forestall.LibvirtSpec
 	device := func(xml string) func(spec) { return func(l spec) { l.Template = f.template(t, xml) } }
@@ -138,7 +139,7 @@ func TestMissingPrerequisiteChangesNothing(t *testing.T) {
 	}
 }
 
-func TestForeignDomainIsNeverDeleted(t *testing.T) {
+func TestAdoptedOrReleasedDomainIsNeverDeleted(t *testing.T) {
 	f, d := newFixture(t), &Driver{}
 	run := func(ref drivers.Ref, verbs ...func(context.Context, drivers.Ref) (drivers.Result, error)) {
 		for _, verb := range verbs {
@@ -161,7 +162,7 @@ func TestForeignDomainIsNeverDeleted(t *testing.T) {
 	f.expect(t, "theirs", 2)
 }
 
-func TestFrozenDaemonProvesNothing(t *testing.T) {
+func TestHungLibvirtdGivesUnknownStatusAndFailsFence(t *testing.T) {
 	f, d := newFixture(t), &Driver{}
 	ref := f.ref(t, "app-1")
 	_, err := d.Activate(t.Context(), ref)
@@ -236,7 +237,7 @@ func TestHostCheckDistinguishesStoppedGuestFromHungHost(t *testing.T) {
 	expect("", forestall.VMHalted)
 }
 
-func TestVMIsInterruptedOnlyIfLastSeenBeforeAReboot(t *testing.T) {
+func TestVMIsReportedInterruptedOnlyAfterHostReboot(t *testing.T) {
 	f, d := newFixture(t), &Driver{}
 	ref := f.ref(t, "app-1")
 	bootID := procset.BootID
@@ -273,7 +274,7 @@ func TestVMIsInterruptedOnlyIfLastSeenBeforeAReboot(t *testing.T) {
 	expect("d", forestall.VMHalted)
 }
 
-func TestCopyIsFoundAndOutdatedDisksAreNotBooted(t *testing.T) {
+func TestSettleFindsDomainAndRestartRejectsOutdatedDisks(t *testing.T) {
 	f, d := newFixture(t), &Driver{}
 	ref := f.ref(t, "app-1")
 	_, err := d.Activate(t.Context(), ref)

@@ -49,8 +49,9 @@ func findCopy(ctx context.Context, ref drivers.Ref, id identity) (drivers.Result
 	return res, nil
 }
 
-// neverRanLibvirt reports whether a connection failed because the directory of libvirt's socket
-// does not exist. A daemon that has stopped leaves it behind, with the state of its guests.
+// neverRanLibvirt reports whether a connection failed because the directory of libvirt's
+// socket does not exist. A stopped libvirtd leaves that directory behind, with the state of
+// its guests, so its absence means that libvirtd never ran.
 func neverRanLibvirt(err error) bool {
 	dial, ok := errors.AsType[*net.OpError](err)
 	if !ok || dial.Net != "unix" || dial.Addr == nil {
@@ -60,8 +61,8 @@ func neverRanLibvirt(err error) bool {
 	return errors.Is(err, fs.ErrNotExist)
 }
 
-// hasNotLeft reports whether an inactive domain stopped on this node, failed to start on it, or
-// has yet to be started after a failover.
+// hasNotLeft reports whether an inactive domain is known not to have migrated away: it stopped
+// on this node, failed to start here, or has yet to be started here after a failover.
 func (v *vm) hasNotLeft() bool {
 	if rec, err := stateFile.Read(owned.PlaceOf(v.ref.Dir)); err == nil && rec.UUID == v.UUID && rec.Incoming != "" {
 		return true
@@ -76,8 +77,9 @@ func (v *vm) stoppedOrFailedHere() (bool, error) {
 	return reason == lv.DomainShutoffFailed || slices.Contains(stoppedHere, reason), err
 }
 
-// checkLatestDisks returns an error if the local disks of a stopped VM may be outdated,
-// because node ref.From has the domain too and libvirt did not see it stop here.
+// checkLatestDisks returns an error if the local disks of a stopped VM may be outdated. That
+// is the case if the domain is also defined on node ref.From and libvirt has no record that it
+// stopped on this node.
 func (v *vm) checkLatestDisks() error {
 	if v.ref.From == "" || v.spec.Storage == forestall.StorageShared {
 		return nil
@@ -89,8 +91,8 @@ func (v *vm) checkLatestDisks() error {
 	return fmt.Errorf("domain %s is also defined on %s, whose disks may be newer; start the right copy with virsh start, or undefine the one on %[2]s", v.Name, v.ref.From)
 }
 
-// takeOver makes a domain that has arrived on this node persistent, and gives it a state
-// file. Both are missing only if an operator moved it.
+// takeOver makes a domain that was migrated to this node persistent, and creates its state
+// file. These steps are needed only if an operator migrated it manually.
 func (v *vm) takeOver() error {
 	persistent, err := v.DomainIsPersistent(v.domain())
 	if err != nil {

@@ -58,8 +58,8 @@ var (
 	httpCookies     = regexp.MustCompile(`(?s)<cookies>.*?</cookies>`)
 )
 
-// withoutSecrets removes the secrets that libvirt's secure XML includes. A console
-// password is replaced with an expired one, because omitting it would open the console.
+// withoutSecrets removes the secrets from a domain's XML. A console password is replaced with
+// an expired one, because without a password anyone could use the console.
 func withoutSecrets(xml string) string {
 	return consolePassword.ReplaceAllString(httpCookies.ReplaceAllString(xml, ""), ` passwd='expired' passwdValidTo='1970-01-02T00:00:00'`)
 }

@@ -55,7 +55,7 @@ type identity struct {
 	Volumes   []string  `json:"volumes,omitempty"`   // created together with the domain
 }
 
-// record is the state file.
+// record is the content of a VM's state file.
 type record struct {
 	owned.Entry
 	identity
@@ -86,7 +86,8 @@ func (*Driver) Describe() drivers.Description {
 // Check implements drivers.Driver. Provision and Receive check the hypervisor.
 func (*Driver) Check(spec forestall.GroupSpec) error { return spec.Validate() }
 
-// vm is one driver call's view of a resource.
+// vm holds a resource's libvirt connection, state file and spec for the duration of one driver
+// call.
 type vm struct {
 	*virt.Conn
 	record
@@ -96,7 +97,7 @@ type vm struct {
 	allow Allow // may be nil
 }
 
-// connect returns the VM with a connection that ends with ctx.
+// connect connects to libvirt for the VM of ref. The connection is closed when ctx ends.
 func connect(ctx context.Context, ref drivers.Ref, rec record) (*vm, error) {
 	v := &vm{record: rec, ref: ref, spec: ref.Spec.Libvirt.Resolved()}
 	var err error
@@ -184,7 +185,7 @@ func (v *vm) state() (state, error) {
 	return running, nil
 }
 
-// permanent marks an error that ends a poll.
+// permanent wraps an error that makes poll stop retrying.
 type permanent struct{ error }
 
 // poll repeats check until it succeeds, and reports its errors as progress.

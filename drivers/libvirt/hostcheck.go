@@ -46,8 +46,9 @@ func checkHost(ctx context.Context, ref drivers.Ref, id identity) (drivers.Resul
 	return drivers.Result{Address: ref.Source, Message: "its libvirtd responds"}, nil
 }
 
-// refuses reports whether a host rejects connections to its agent's address, which it does
-// while the agent is stopped. A lost host does not respond, and a hung one accepts them.
+// refuses reports whether a TCP connection to a host's agent is refused, which means that the
+// host is up and its agent is stopped. A connection to a lost host times out, and a hung host
+// still accepts it.
 func refuses(ctx context.Context, agent string) bool {
 	c, err := (&net.Dialer{Timeout: dialWithin}).DialContext(ctx, "tcp", agent)
 	if err == nil {

@@ -39,7 +39,8 @@ func (v *vm) recordLastSeen(s state) {
 	}
 }
 
-// shutOffReasonLost reports whether libvirt responds, and does not know that the domain stopped here.
+// shutOffReasonLost reports whether libvirt responds but has no record that the domain stopped
+// on this node.
 func (v *vm) shutOffReasonLost() bool {
 	stopped, err := v.stoppedOrFailedHere()
 	return err == nil && !stopped

@@ -17,7 +17,8 @@ import (
 )
 
 const (
-	// finishWithin limits the calls that end a migration, which outlast a cancelled task.
+	// finishWithin is the timeout of the calls that end a migration. They run even after the
+	// task is canceled.
 	finishWithin = 20 * time.Second
 	// stallAfter is how long a migration may transfer nothing.
 	stallAfter = 30 * time.Second
@@ -124,8 +125,8 @@ func (m *migration) run(ctx context.Context, abort context.CancelCauseFunc) erro
 	if err != nil {
 		return err
 	}
-	// confirm ends the job on the source. It stops the VM there, or resumes it after a failure.
-	// If the call fails, Settle or Vacate does the same.
+	// confirm ends the migration job on the source host. It stops the source VM after a success,
+	// or resumes it after a failure. If the call fails, a later Settle or Vacate does the same.
 	confirm := func(cookie []byte, failure error) error {
 		_ = m.DomainMigrateConfirm3Params(dom, m.params, cookie, uint32(source), cancelled(failure))
 		return failure
@@ -169,7 +170,8 @@ func cancelled(failure error) int32 {
 	return 0
 }
 
-// watch reports progress until the copy ends. It aborts the job when ctx ends.
+// watch reports a migration's progress until the transfer ends. It aborts the migration job
+// when ctx ends.
 func (m *migration) watch(ctx context.Context, abort context.CancelCauseFunc, copied <-chan struct{}) {
 	ticks := time.NewTicker(time.Second)
 	defer ticks.Stop()

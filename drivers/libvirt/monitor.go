@@ -159,7 +159,8 @@ func (d *Driver) Sample(ctx context.Context, ref drivers.Ref, report func(driver
 	}
 }
 
-// balloonWithin is the number of readings after which missing memory statistics are reported.
+// balloonWithin is the number of consecutive telemetry readings without guest memory
+// statistics after which they are reported as missing.
 const balloonWithin = 120
 
 type sampler struct {

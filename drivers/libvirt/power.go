@@ -136,7 +136,8 @@ func (v *vm) boot(ctx context.Context, s state) error {
 	return v.DomainCreate(v.domain())
 }
 
-// resize gives the definition of a created VM the spec's size, and returns what changed.
+// resize sets the CPUs and memory in the domain definition d to the spec's values, and returns
+// the changes. Adopted VMs are not resized.
 func (v *vm) resize(d *libvirtxml.Domain) (changes []forestall.PendingChange) {
 	if v.Adopted {
 		return nil
@@ -213,14 +214,16 @@ func (v *vm) stop(ctx context.Context, how forestall.FenceMethod) error {
 	if err := v.Destroy(v.domain()); err != nil {
 		return err
 	}
-	// Saved memory is invalid once another VM has written to the disk.
+	// Delete any managed save image: the saved memory is invalid once another VM has written to
+	// the disk.
 	if saved, err := v.DomainHasManagedSaveImage(v.domain(), 0); err != nil || saved == 0 {
 		return err
 	}
 	return v.DomainManagedSaveRemove(v.domain(), 0)
 }
 
-// scaleUp gives the running domain its maximum CPUs and memory, and describes them.
+// scaleUp gives the running domain its maximum CPUs and memory, and returns a description of
+// the new size.
 func (v *vm) scaleUp(ctx context.Context) (string, error) {
 	def, _, err := v.describe(0)
 	if err != nil {

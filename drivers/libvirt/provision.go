@@ -43,7 +43,7 @@ func (d *Driver) Provision(ctx context.Context, ref drivers.Ref) (drivers.Result
 	})
 }
 
-// adopt records the domain without changing it.
+// adopt records an existing domain in the state file without changing the domain.
 func (v *vm) adopt(ctx context.Context) error {
 	want := v.spec.Adopt
 	dom, err := v.DomainLookupByName(want.Domain)
@@ -117,7 +117,7 @@ func (v *vm) create() error {
 	return err
 }
 
-// permit checks a new VM's expanded template and the paths of its volumes.
+// permit checks a new VM's expanded template and volume paths against the node's allow list.
 func (v *vm) permit(template string, volumes []string) error {
 	if v.allow == nil {
 		return nil
@@ -129,7 +129,8 @@ func (v *vm) permit(template string, volumes []string) error {
 	return err
 }
 
-// reduce makes d boot at the given size. Its maximums stay, so that it can grow while it runs.
+// reduce makes the domain d boot with the given, smaller CPU count and memory. The maximums
+// are unchanged, so that the VM can be scaled up while it runs.
 func reduce(d *libvirtxml.Domain, size forestall.VMSize) error {
 	d.VCPU = cmp.Or(d.VCPU, &libvirtxml.DomainVCPU{Value: 1})
 	switch {
@@ -144,7 +145,8 @@ func reduce(d *libvirtxml.Domain, size forestall.VMSize) error {
 	return nil
 }
 
-// park brings a VM that has been started to its tier.
+// park puts a running standby VM into the state for its tier: shut down if cold, saved or
+// paused if warm, and running if hot.
 func (v *vm) park(ctx context.Context) error {
 	switch {
 	case v.ref.Tier == forestall.Cold:

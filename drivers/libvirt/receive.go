@@ -41,7 +41,8 @@ func (d *Driver) Receive(ctx context.Context, ref drivers.Ref) (drivers.Result, 
 		if next.Copies, err = v.checkStorage(def, dom); err != nil {
 			return "", err
 		}
-		// From here on, a persistent definition shows that the migration finished.
+		// Remove any old definition, so that a persistent domain on this node proves that the
+		// migration finished.
 		if err := v.Undefine(next.domain()); err != nil {
 			return "", err
 		}
@@ -67,8 +68,8 @@ func (v *vm) checkMemory(d *libvirtxml.Domain) error {
 	return err
 }
 
-// checkStorage checks that shared disks exist and that copies would overwrite nothing. It
-// returns the paths of the copies.
+// checkStorage checks, before a migration, that shared disks exist on this node and that
+// copying local disks would overwrite no file. It returns the paths of the disks to be copied.
 func (v *vm) checkStorage(def definition, d *libvirtxml.Domain) (copies []string, err error) {
 	disks, err := v.writableDisks(d)
 	if err != nil {
@@ -197,7 +198,8 @@ func (d *Driver) Vacate(ctx context.Context, ref drivers.Ref) (drivers.Result, e
 	return drivers.Result{Message: strings.Join(notes, "; ")}, ref.Wrap("vacate", err)
 }
 
-// setAside renames a disk image if possible. It returns its path, or "" if it is gone.
+// setAside renames a disk image with a .migrated suffix if possible. It returns the image's
+// resulting path, or "" if the image does not exist.
 func setAside(path string) string {
 	info, err := os.Lstat(path)
 	if errors.Is(err, fs.ErrNotExist) {

@@ -12,7 +12,8 @@ import (
 	"github.com/forestall/forestall/drivers/owned"
 )
 
-// retryIOWithin is how long QEMU is given to repeat the failed request after a resume.
+// retryIOWithin is how long QEMU is given to retry the failed disk I/O after a paused VM is
+// resumed.
 const retryIOWithin = 2 * time.Second
 
 var _ drivers.Resumer = (*Driver)(nil)
@@ -43,7 +44,8 @@ func (d *Driver) Resume(ctx context.Context, ref drivers.Ref) (drivers.Result, e
 	})
 }
 
-// pauseCause returns "" for libvirt's own pauses, such as the handover of a migration.
+// pauseCause returns why the VM is paused: an I/O error or a user's request. It returns "" if
+// libvirt itself paused the VM, as it does at the end of a migration.
 func (v *vm) pauseCause(s state) forestall.PauseCause {
 	if s == blocked {
 		return forestall.PausedByIOError

@@ -9,7 +9,7 @@ import (
 	"github.com/forestall/forestall/internal/host/procset"
 )
 
-func TestLoadingRequiresProgressOfOneProcess(t *testing.T) {
+func TestErrLoadingRequiresRisingCPUTimeOfSameProcess(t *testing.T) {
 	for name, c := range map[string]struct {
 		samples []procset.Proc
 		want    bool

@@ -120,7 +120,7 @@ func TestObserveReadsStateFileAndRejectsOtherResource(t *testing.T) {
 	}
 }
 
-func TestRemovalKeepsForeignFiles(t *testing.T) {
+func TestResourceRemovalKeepsUnrelatedFiles(t *testing.T) {
 	ref := refIn(t)
 	p := PlaceOf(ref.Dir)
 	if _, there, err := testFile.Leave(ref); there || err != nil {
@@ -244,7 +244,7 @@ func TestLastLinesReadsLastFourKiB(t *testing.T) {
 	}
 }
 
-func TestGoneReportsEachExitOnce(t *testing.T) {
+func TestEachProcessExitIsReportedOnce(t *testing.T) {
 	p := PlaceOf(t.TempDir())
 	if err := os.Mkdir(p.Log(), 0o700); err != nil {
 		t.Fatal(err)
@@ -309,7 +309,7 @@ func TestGoneReportsEachExitOnce(t *testing.T) {
 	}
 }
 
-func TestExitStatusIsKeptIfProcessExitsBeforeAnnounce(t *testing.T) {
+func TestExitStatusIsKeptIfProcessExitsBeforeStartIsAnnounced(t *testing.T) {
 	var w Watch
 	short := func(status string) {
 		t.Helper()

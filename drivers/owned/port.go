@@ -61,8 +61,9 @@ type reservation struct {
 	release func()
 }
 
-// reserve makes port the one reservation of the resource in dir, and reports false if
-// another resource holds it. It also releases the ports of removed resources.
+// reserve reserves port for the resource in dir, replacing its previous reservation. It
+// returns false if another resource holds the port. It also releases the ports of removed
+// resources.
 func reserve(dir string, port int) bool {
 	reservations.Lock()
 	defer reservations.Unlock()

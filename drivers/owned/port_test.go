@@ -9,7 +9,8 @@ import (
 	"github.com/forestall/forestall/drivers"
 )
 
-// The second process uses the same directory, so its search starts at the same port.
+// The test's second process uses the same resource directory, so its search for a free port
+// starts at the same port.
 func TestFreePortIsReservedUntilResourceIsRemoved(t *testing.T) {
 	const childDir = "FORESTALL_TEST_PORT_OF"
 	pick := func(dir string) int {

@@ -25,7 +25,8 @@ type Watch struct {
 	exits  map[forestall.ResourceID]string        // exit status of the last main process, if it was the agent's child
 }
 
-// set is a process set, cached for monitoring and telemetry. Tasks never use the cache.
+// set is the cached list of a resource's processes, used for monitoring and telemetry. Driver
+// tasks never use the cache.
 type set struct {
 	first procset.Proc
 	pids  []int
@@ -33,9 +34,9 @@ type set struct {
 	since time.Time // when the main process was first seen
 }
 
-// maxAge returns how long the set may be cached. Scanning all processes of the host is
-// expensive. A new server is still starting its children, however, and telemetry would
-// learn an incomplete set as its baseline.
+// maxAge returns how long a resource's process list may be cached. Scanning all processes of
+// the host is expensive, but a new server's list expires sooner: it is still starting its
+// children, and telemetry would learn an incomplete list as its baseline.
 func (s set) maxAge() time.Duration {
 	if s.at.Sub(s.since) < 15*time.Second {
 		return 500 * time.Millisecond

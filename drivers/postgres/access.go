@@ -65,8 +65,9 @@ func (f serverFiles) admitAgent(spec *forestall.PostgresSpec, a owned.Account) e
 // accessFile is a pg_hba.conf or pg_ident.conf.
 type accessFile struct {
 	path, text string
-	// shared holds the operator's lines, with included files and @file lists expanded.
-	// local holds those that carry localMark.
+	// shared holds the operator's rules that are copied to the group's other servers, with
+	// included files and @file lists expanded. local holds the rules that end in localMark and
+	// stay on this host.
 	shared, local string
 	files         []string // every file that was read
 	broken        error    // why an included file could not be read
@@ -126,8 +127,8 @@ func (f *accessFile) expandLists(from, text string, depth int) (out string, err 
 	return out, err
 }
 
-// replace returns the edit that gives f the rules in shared, if its own differ.
-// Forestall's block and the host's local rules stay in front.
+// replace returns the edit that replaces the shared rules in f with the given ones, or nil if
+// they are equal. Forestall's block and the host's local rules stay at the top of the file.
 func (f accessFile) replace(shared string) []change {
 	if slices.Equal(accessRules(f.shared), accessRules(shared)) {
 		return nil

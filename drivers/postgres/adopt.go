@@ -18,8 +18,8 @@ import (
 	"github.com/forestall/forestall/internal/host/procset"
 )
 
-// adopted locates the files of a server that Forestall did not create. They stay where
-// they are; the resource's directory has links to the data and the socket.
+// adopted holds the file locations of a server that Forestall did not create. The files are
+// not moved; the resource's directory has symbolic links to the data directory and the socket.
 type adopted struct {
 	Data    string `json:"data"`
 	Config  string `json:"config"` // its postgresql.conf, pg_hba.conf and pg_ident.conf
@@ -35,8 +35,9 @@ type adopted struct {
 	Copied bool `json:"copied,omitempty"`
 }
 
-// takenOver reports whether the server has the operator's data, and its adoption has gone
-// too far for undo. A replica's former slot, for example, has been dropped.
+// takenOver reports whether the server still runs on the operator's original data and its
+// adoption can no longer be rolled back, for example because a replica's former slot has been
+// dropped.
 func (r *record) takenOver() bool {
 	return r.Adopted != nil && r.Adopted.Taken && !r.Adopted.Copied && !r.adoptionPending()
 }
@@ -83,8 +84,8 @@ func (ad adopted) links(p resourceDir, port int) [][2]string {
 	return [][2]string{{p.Data(), ad.Data}, {filepath.Join(p.Run(), socket), filepath.Join(ad.Sockets, socket)}}
 }
 
-// changes returns the edits that add Forestall's lines to the operator's files or,
-// with out, remove them.
+// changes returns the edits that add Forestall's lines to the operator's configuration files,
+// or remove them if out is true.
 func (ad adopted) changes(spec *forestall.PostgresSpec, p resourceDir, a owned.Account, out bool) ([]change, error) {
 	list, err := ad.files().accessBlocks(spec, a, out)
 	if err != nil {
@@ -94,7 +95,8 @@ func (ad adopted) changes(spec *forestall.PostgresSpec, p resourceDir, a owned.A
 	return append(list, reads), err
 }
 
-// applyChanges applies the edits that changes returns.
+// applyChanges adds Forestall's lines to the operator's configuration files, or removes them
+// if out is true.
 func (ad adopted) applyChanges(spec *forestall.PostgresSpec, p resourceDir, a owned.Account, out bool) error {
 	list, err := ad.changes(spec, p, a, out)
 	if err != nil {
@@ -142,7 +144,8 @@ func (d *Driver) adopt(ctx context.Context, ref drivers.Ref, p resourceDir, r *r
 	return d.alignReplica(ctx, ref, p, r, facts.Settings["primary_slot_name"])
 }
 
-// examine admits Forestall's role to the server and repeats the preflight checks.
+// examine adds access rules for Forestall's role to the server being adopted, and repeats the
+// preflight checks as that role.
 func (d *Driver) examine(ctx context.Context, ref drivers.Ref, p resourceDir, r record) (f Facts, err error) {
 	a, err := d.layOut(ctx, ref, p)
 	if err != nil {
@@ -204,8 +207,8 @@ func (d *Driver) takeOver(ctx context.Context, ref drivers.Ref, p resourceDir, r
 	if err != nil {
 		return err
 	}
-	// The order matters: first every start becomes a standby's, then only the agent
-	// can promote.
+	// The order matters. First write standby.signal, so that the server always starts as a
+	// standby. Then apply the settings that let only the agent promote it.
 	if err := a.Write(p.Data(), standbySignal, nil); err != nil {
 		return err
 	}
@@ -230,8 +233,8 @@ func (d *Driver) takeOver(ctx context.Context, ref drivers.Ref, p resourceDir, r
 	if _, err := d.publish(ctx, ref, p, r); err != nil {
 		return err
 	}
-	// An epoch from an earlier adoption, perhaps by another cluster, must not block
-	// the epochs of this one.
+	// Delete any epoch that an earlier adoption stored, perhaps in another Forestall cluster. A
+	// higher stored epoch would block activation.
 	return d.statement(ctx, ref, p, r.Port, "SET LOCAL synchronous_commit = local; DELETE FROM forestall.writer")
 }
 
@@ -269,8 +272,8 @@ func (d *Driver) awaitSettings(ctx context.Context, ref drivers.Ref, p resourceD
 	return nil
 }
 
-// restoreOperatorFiles removes Forestall's lines from the operator's files and restores the displaced
-// settings.
+// restoreOperatorFiles removes Forestall's lines from the operator's configuration files, and
+// restores the settings that adoption removed from postgresql.auto.conf.
 func (d *Driver) restoreOperatorFiles(ref drivers.Ref, p resourceDir, r record) error {
 	a, err := accountOf(ref.Spec.Postgres)
 	if err != nil {
@@ -381,7 +384,8 @@ func (d *Driver) stopManaging(ctx context.Context, ref drivers.Ref, p resourceDi
 			return "", err
 		}
 	}
-	// Otherwise `pg_ctl restart` would reuse the options that block a promotion.
+	// Rewrite postmaster.opts. Otherwise `pg_ctl restart` would reuse the command-line options
+	// that block a promotion.
 	opts := fmt.Sprintf("%s \"-D\" \"%s\"", filepath.Join(ref.Spec.Postgres.BinDir, "postgres"), procset.Resolved(p.Data()))
 	if r.Adopted != nil {
 		opts += fmt.Sprintf(" \"-c\" \"config_file=%s\"", r.Adopted.Config)
@@ -399,11 +403,12 @@ func (d *Driver) stopManaging(ctx context.Context, ref drivers.Ref, p resourceDi
 		notes = append(notes, fmt.Sprintf("its data is in %s and its settings are in %s", p.Data(), filepath.Join(p.Conf(), ourConf)))
 	case r.Source == "" || r.Writer:
 		notes = append(notes, "Forestall's lines were removed from its files")
-		// This takes effect at the reload after the release is recorded. Until then
-		// the agent must be able to connect.
+		// The restored files take effect at the next reload, after the release has been recorded.
+		// Until then the agent must still be able to connect.
 		err = errors.Join(d.restoreOperatorFiles(ref, p, *r), os.RemoveAll(filepath.Join(r.Adopted.Data, sharedFile)))
 		if err == nil && len(ref.Spec.Postgres.AdoptReplicas) > 0 && r.SyncHandover == "" {
-			// The replicas no longer use the names that commits would wait for.
+			// Adoption changed the replicas' application names, so the original
+			// synchronous_standby_names would no longer match them.
 			notes = append(notes, "commits are asynchronous until you set synchronous_standby_names")
 			err = r.files(p).edit(a, func(settings, system map[string]string) {
 				delete(settings, "synchronous_standby_names")

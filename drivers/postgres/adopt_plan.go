@@ -38,7 +38,8 @@ func (d *Driver) Adoption(ctx context.Context, ref drivers.Ref) (Adoption, error
 	return out, ref.Wrap("adopt", err)
 }
 
-// localTarget returns the server in spec that runs on this host, by preference the primary.
+// localTarget returns the spec's adoption entry for the server that runs on this host. It
+// prefers the primary to a replica.
 func localTarget(spec *forestall.PostgresSpec) forestall.AdoptSpec {
 	for i, target := range append([]forestall.AdoptSpec{*spec.Adopt}, spec.AdoptReplicas...) {
 		_, stopped := findPostmaster(target.DataDir)

@@ -19,8 +19,8 @@ import (
 	"github.com/forestall/forestall/internal/db/pglogin"
 )
 
-// adoptionTarget returns the running server that provisioning ref takes over, or nil
-// if it should use or create the resource's own data.
+// adoptionTarget returns the running server that Provision should adopt for ref, or nil if
+// Provision should use or create the resource's own data directory.
 func adoptionTarget(ref drivers.Ref, r record) *forestall.AdoptSpec {
 	spec := ref.Spec.Postgres
 	switch {
@@ -40,8 +40,9 @@ func adoptionTarget(ref drivers.Ref, r record) *forestall.AdoptSpec {
 	if r.Adopted != nil { // an interrupted attempt
 		return &target
 	}
-	// The entry stays in the spec after the adoption. It must not prevent a new copy
-	// once that replica has been removed or its host has been rebuilt.
+	// The postgres.adopt_replicas entry stays in the spec after the adoption. Ignore it once
+	// that replica has been removed or its host has been rebuilt, so that a new base backup can
+	// be taken.
 	server, err := findPostmaster(target.DataDir)
 	if err != nil {
 		if _, err := os.Stat(filepath.Join(target.DataDir, sharedFile)); err == nil || ref.Epoch > 1 {
@@ -109,7 +110,7 @@ func (d *Driver) alignReplica(ctx context.Context, ref drivers.Ref, p resourceDi
 			restart, err = awaitingRestart(ctx, primary, standby)
 			return err
 		}))
-	if err != nil { // failing here would stop a replica that works
+	if err != nil { // only warn: returning an error would stop a working replica
 		d.cfg.Log.Warn("replica adopted with warnings", "group", ref.Group, "resource", ref.Resource, "err", err)
 	}
 	if len(restart) == 0 {

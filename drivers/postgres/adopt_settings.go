@@ -37,9 +37,9 @@ func (f serverFiles) edit(a owned.Account, edit func(settings, system map[string
 	return f.apply(a, false, append(c.settings.rewrite(settings), c.system.rewrite(system)...)...)
 }
 
-// takeSettings removes the replicationSettings from postgresql.auto.conf, after saving
-// them in the record. It writes settings from the server's command line to its files,
-// because the agent starts the server without them.
+// takeSettings saves the replicationSettings from postgresql.auto.conf in the state file, and
+// removes them from postgresql.auto.conf. It also copies the server's command-line settings
+// into postgresql.conf, because the agent will start the server without those options.
 func (d *Driver) takeSettings(ctx context.Context, ref drivers.Ref, p resourceDir, r *record, a owned.Account) error {
 	ad := *r.Adopted
 	c, err := ad.files().read(a)
@@ -96,7 +96,8 @@ func handover(spec *forestall.PostgresSpec, names string) string {
 	return names
 }
 
-// handover returns r.SyncHandover unless the spec gives up synchronous commits.
+// handover returns the synchronous_standby_names kept from the adoption, or "" if the spec
+// allows asynchronous commits.
 func (r record) handover(spec *forestall.PostgresSpec) string {
 	if spec.Sync == 0 || spec.AdoptAsync {
 		return ""

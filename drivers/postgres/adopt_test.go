@@ -42,7 +42,7 @@ func TestManagedConfigLinesAreAddedAndRemovedCleanly(t *testing.T) {
 	}
 }
 
-func TestAdoptionAndReleaseNeedNoRestart(t *testing.T) {
+func TestServerIsAdoptedAndReleasedWithoutRestart(t *testing.T) {
 	b := newBench(t)
 	s := newUnmanagedServer(t, b, "listen_addresses = '127.0.0.1, ::1'\nwal_log_hints = on\n")
 	b.Spec.Postgres.Adopt = &forestall.AdoptSpec{Node: "node-1", DataDir: s.data, Port: s.port}
@@ -199,7 +199,7 @@ func TestAdoptionAndReleaseNeedNoRestart(t *testing.T) {
 	if n := s.sql(t, "SELECT count(*) FROM t"); n != "2" {
 		t.Errorf("%s rows", n)
 	}
-	// After a crash, pg_ctl starts it read-only.
+	// After a crash, pg_ctl starts the adopted server read-only.
 	if err := dirOf(one).kill(t.Context()); err != nil {
 		t.Fatal(err)
 	}
@@ -209,7 +209,8 @@ func TestAdoptionAndReleaseNeedNoRestart(t *testing.T) {
 	refusesWrites(t, one)
 	b.Do(t, (*Driver).Activate, one)
 
-	// A release restores the original files and keeps all sessions open.
+	// Releasing the server from management restores the original files and keeps all sessions
+	// open.
 	ours, running = session(), pid()
 	b.Do(t, (*Driver).Fence, two)
 	if _, err := b.Driver.Synchronize(t.Context(), one, forestall.SyncSet{K: 1, Members: []forestall.ResourceID{"pg-2"}}); err != nil {

@@ -32,14 +32,15 @@ func (p resourceDir) unarchived() (names []string) {
 	return names
 }
 
-// backlog is the archiver's queue when it was last seen to make progress.
+// backlog lists the WAL files that were waiting to be archived when the archiver last made
+// progress.
 type backlog struct {
 	files []string
 	since time.Time
 }
 
-// archiverStall returns how long the archiver has been seen with work and without
-// progress. It is 0 if the archiver has finished a file since the last call.
+// archiverStall returns how long WAL files have been waiting without the archiver finishing
+// any. It returns 0 if the archiver has finished a file since the last call.
 func (d *Driver) archiverStall(p resourceDir) time.Duration {
 	now := p.unarchived()
 	before, _ := d.backlogs.get(p)
@@ -57,8 +58,8 @@ func (p resourceDir) runsBackend(kind string) bool {
 	return err != nil || slices.ContainsFunc(set, func(q procset.Proc) bool { return isBackend(q, kind) })
 }
 
-// checkArchiver finds out whether the archiver is stuck while clients can still
-// write, so that the shutdown need not wait to find out. It returns a warning, or "".
+// checkArchiver detects a stuck WAL archiver before a switchover, while clients can still
+// write, so that detecting it does not lengthen the shutdown. It returns a warning, or "".
 func (d *Driver) checkArchiver(ctx context.Context, ref drivers.Ref, p resourceDir) string {
 	if len(p.unarchived()) == 0 || !p.runsBackend("archiver") {
 		return ""

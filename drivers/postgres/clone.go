@@ -92,9 +92,10 @@ type dataEntry struct {
 	inRoot string   // relative to root
 }
 
-// walkData visits what a copy needs, except the names for which skip is true. It
-// follows the links that move part of a cluster to another disk. Files that vanish
-// during the walk are ignored, because replay recreates or removes them.
+// walkData visits the files and directories that a copy of the data directory needs, except
+// the names for which skip is true. It follows symbolic links to other disks, such as pg_wal
+// and tablespaces. Files that vanish during the walk are ignored, because WAL replay recreates
+// or removes them.
 func walkData(ctx context.Context, p resourceDir, a owned.Account, skip func(string) bool, visit func(dataEntry) error) error {
 	major, err := p.major()
 	if err != nil {

@@ -83,7 +83,8 @@ func isInclude(name string) bool {
 	return name == "include" || name == "include_if_exists" || name == "include_dir"
 }
 
-// includedFiles lists the files that an include directive in the file from names.
+// includedFiles lists the files that an include directive refers to. from is the file that
+// contains the directive.
 func includedFiles(from, directive, argument string) ([]string, error) {
 	path := inDir(filepath.Dir(from), argument)
 	if directive != "include_dir" {
@@ -168,9 +169,9 @@ func (t confTree) marked() (names []string) {
 	return names
 }
 
-// rewrite returns the smallest edits after which values returns want. A changed
-// setting is edited where it is defined. A new one goes to the top of the root file,
-// so that any line that an operator adds later overrides it.
+// rewrite returns the smallest file edits that give the configuration exactly the settings in
+// want. A changed setting is edited where it is defined. A new setting goes to the top of the
+// root file, so that any line that an operator adds later overrides it.
 func (t confTree) rewrite(want map[string]string) []change {
 	edited := map[string][]string{}
 	for path, lines := range t.lines {

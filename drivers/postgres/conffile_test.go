@@ -32,7 +32,7 @@ func noError(t *testing.T, err error) {
 	}
 }
 
-func TestConfTreeReadsIncludesAndRewritesToAnyValues(t *testing.T) {
+func TestConfigWithIncludesIsParsedAndRewritten(t *testing.T) {
 	main := filepath.Join(writeTree(t, map[string]string{
 		mainConf:         "A 1 # comment\nb='it''s \\'#\\101\\n'\ninclude_dir 'conf.d'\ninclude_if_exists = 'none'\ne.f=-1.5",
 		"conf.d/1.conf":  "a = 2\nc = x\n",
@@ -63,7 +63,7 @@ func TestConfTreeReadsIncludesAndRewritesToAnyValues(t *testing.T) {
 	}
 }
 
-func TestAccessFileExpandsReferencesAndKeepsLocalRules(t *testing.T) {
+func TestHBAFileExpandsIncludesAndKeepsLocalRules(t *testing.T) {
 	const local = "host all ops 10.1.0.0/16 md5 " + localMark + "\n"
 	var f accessFile
 	noError(t, f.read(filepath.Join(writeTree(t, map[string]string{
@@ -82,7 +82,7 @@ func TestAccessFileExpandsReferencesAndKeepsLocalRules(t *testing.T) {
 	}
 }
 
-func TestAgentRulesRequireTLSWhenTheSpecOrTheOperatorDoes(t *testing.T) {
+func TestAgentHBARulesRequireTLSIfSpecOrExistingRulesDo(t *testing.T) {
 	const tlsOnly = "host all all 127.0.0.1/32 md5\nhostssl all app all md5\n"
 	for _, c := range []struct {
 		sslmode, rules string

@@ -22,9 +22,11 @@ import (
 type mode struct {
 	blockStart bool // block any start: standby.signal is briefly absent during a promotion
 	drill      bool // isolate the server from the network
-	// released lets the operator promote the server.
+	// released omits the settings that block a promotion outside Forestall, so that the operator
+	// can promote the server.
 	released bool
-	// interimSyncNames is an intermediate value of synchronous_standby_names, if not empty.
+	// interimSyncNames, if not empty, is a temporary synchronous_standby_names that is used
+	// while the number of synchronous standbys is raised.
 	interimSyncNames string
 }
 
@@ -98,7 +100,8 @@ func (d *Driver) settings(ref drivers.Ref, p resourceDir, r record, m mode) (str
 			"passfile", filepath.Join(p.Run(), passFile))+" "+sslOptions(ref)+" "+conninfo("connect_timeout", "2"))
 	}
 	if m.blockStart {
-		// The running server is not affected: its real data_directory is on its command line.
+		// An invalid data_directory makes any new start fail. The running server is not affected,
+		// because its real data_directory is on its command line.
 		set("data_directory", filepath.Join(p.String(), "a-promotion-was-cut-short-so-only-the-agent-may-start-this"))
 	}
 	return b.String(), nil
@@ -178,7 +181,7 @@ var managedSettings = []string{
 	"synchronous_standby_names", "hot_standby", "wal_log_hints",
 }
 
-// settingsSetIn returns those of names that are set in auto, the content of
+// settingsSetIn returns the settings from names that appear in auto, the content of
 // postgresql.auto.conf.
 func settingsSetIn(auto string, names []string) []string {
 	var out []string

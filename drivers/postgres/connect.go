@@ -50,7 +50,8 @@ func localConnConfig(ref drivers.Ref, p resourceDir, port int) (*pgx.ConnConfig,
 	}
 	cfg.LookupFunc = func(context.Context, string) ([]string, error) { return []string{"localhost"}, nil }
 	cfg.DialFunc = func(ctx context.Context, _, _ string) (net.Conn, error) {
-		// A socket path is limited to 107 bytes, so go through the open directory.
+		// A Unix socket path is limited to 107 bytes, so use the short /proc/self/fd path of the
+		// socket's directory.
 		dir, err := os.Open(p.Run())
 		if err != nil {
 			return nil, err

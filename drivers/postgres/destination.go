@@ -17,13 +17,14 @@ import (
 	"github.com/forestall/forestall/internal/db/pglogin"
 )
 
-// destinationWait is how long a planned move waits for its destination to receive a
-// recent change. The destination's agent fetches changes every five seconds.
+// destinationWait is how long a switchover waits for the target standby to receive a recent
+// configuration change. The standby's agent fetches changes every five seconds.
 const destinationWait = 8 * time.Second
 
-// checkDestination compares the primary with the standby at ref.Source before a
-// planned move. It refuses the move if the standby would behave differently and the
-// operator can fix that. note lists what the move loses or what could not be checked.
+// checkDestination compares the configuration and logical slots of the primary and the standby
+// at ref.Source before a switchover. It rejects the switchover if they differ in a way that
+// the operator can fix. note describes what the switchover will lose, or why the check could
+// not run.
 func (d *Driver) checkDestination(ctx context.Context, ref drivers.Ref, p resourceDir, r *record) (note string, err error) {
 	if ref.Source == "" {
 		return "", nil

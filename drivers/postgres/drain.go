@@ -60,8 +60,8 @@ func (d *Driver) vetoes(ctx context.Context, ref drivers.Ref, p resourceDir, r r
 	return out
 }
 
-// runVetoCommand runs the postgres.veto command. It returns the objection, or "" if there is
-// none.
+// runVetoCommand runs the postgres.veto command. It returns the reason why the command blocks
+// the switchover, or "" if the command succeeds.
 func (d *Driver) runVetoCommand(ctx context.Context, ref drivers.Ref, p resourceDir, words []string) string {
 	ctx, cancel := context.WithTimeout(ctx, vetoTimeout)
 	defer cancel()
@@ -89,8 +89,8 @@ func (d *Driver) runVetoCommand(ctx context.Context, ref drivers.Ref, p resource
 	return fmt.Sprintf("veto command %s objected (%v): %s", args[0], err, output[:min(len(output), 200)])
 }
 
-// prepareTimeout limits the checkpoint and the configuration check before a planned stop. The
-// checkpoint only shortens the shutdown, and a failing disk may never complete either.
+// prepareTimeout limits the checkpoint and the configuration check before a planned stop. On a
+// failing disk, either may never finish. The checkpoint is only there to shorten the shutdown.
 const prepareTimeout = 5 * time.Second
 
 // Prepare implements drivers.Preparer. It rejects a switchover that would be unsafe or
@@ -156,8 +156,9 @@ const openQuery = `FROM pg_stat_activity WHERE backend_type = 'client backend' A
 // describeOpen describes each transaction that openQuery selects.
 const describeOpen = "SELECT 'process ' || pid || ' of ' || coalesce(usename, '?') || ', ' || state || ' for ' || date_trunc('second', now() - xact_start) " + openQuery
 
-// checkTransactions predicts the result of awaitTransactions without waiting. It assumes
-// that a transaction older than drain_for will not end in time, and warns about others.
+// checkTransactions predicts, for a dry run, whether open transactions would block a
+// switchover. It assumes that a transaction older than drain_for will not end in time, and
+// returns a warning for other long transactions.
 func checkTransactions(ctx context.Context, c *pgx.Conn, spec *forestall.PostgresSpec) (warning string, err error) {
 	var now time.Time
 	if err := c.QueryRow(ctx, "SELECT now()").Scan(&now); err != nil {
@@ -226,16 +227,17 @@ func drain(ctx context.Context, c *pgx.Conn, ref drivers.Ref) (string, error) {
 	return fmt.Sprintf("open transactions finished after %v", time.Since(began).Round(time.Millisecond)), nil
 }
 
-// longTransaction is the age from which a transaction is waited for before routers
-// queue clients.
+// longTransaction is the minimum age of the transactions that Prepare waits for, before
+// routers start to queue clients.
 const longTransaction = time.Second
 
-// awaitTransactions waits for the transactions that are at least age old, and returns
-// the time before which they began. What happens to those that outlast drain_for depends
-// on postgres.long_transactions: they are returned for termination, or the error is a refusal.
+// awaitTransactions waits for the transactions that are at least age old, and returns the
+// cutoff for their start time. If some outlast drain_for, postgres.long_transactions
+// determines whether they are returned for termination or the call fails with ErrRefused.
 //
-// queueLimit, if not zero, is how long clients may be queued meanwhile. The error is then a
-// refusal too, except that the last attempt of a drain treats the transactions as overdue.
+// queueLimit, if not zero, is how long routers may queue clients meanwhile. Exceeding it also
+// fails with ErrRefused, except that the last attempt of a drain treats the transactions as
+// having outlasted drain_for.
 func awaitTransactions(ctx context.Context, c *pgx.Conn, ref drivers.Ref, age, queueLimit time.Duration) (from time.Time, left []string, err error) {
 	began, spec := time.Now(), ref.Spec.Postgres
 	terminates := spec.LongTransactions == forestall.TerminateTransactions

@@ -12,7 +12,8 @@ import (
 	"github.com/forestall/forestall/drivers/conformance"
 )
 
-// Prepare runs while clients can still write, and Drain while routers queue them.
+// Prepare waits for long transactions while clients can still write. Drain waits for the
+// remaining ones while routers queue clients.
 func TestPrepareWaitsForLongTransactions(t *testing.T) {
 	b := newBench(t)
 	ref, _ := b.Server(t, "pg-1", "", 1)
@@ -49,7 +50,7 @@ func TestPrepareWaitsForLongTransactions(t *testing.T) {
 	_, err = b.Try(t, (*Driver).Prepare, dry)
 	wantRefusal(t, err, "of app, idle in transaction")
 
-	// The move can still be rejected after Prepare, so Prepare terminates nothing.
+	// A switchover can still be rejected after Prepare, so Prepare terminates no transaction.
 	b.Do(t, (*Driver).Prepare, policy(forestall.TerminateTransactions, 20*time.Millisecond))
 	var commit sync.Once
 	committed := false
@@ -72,7 +73,8 @@ func TestPrepareWaitsForLongTransactions(t *testing.T) {
 		t.Errorf("got %q, want one terminated session", res.Message)
 	}
 
-	// Drain gives up before routers reject clients. Only its last attempt terminates early.
+	// Drain fails before routers start to reject queued clients. Only its last attempt
+	// terminates transactions before drain_for has passed.
 	c = client(t, ref)
 	_, err = c.Exec(t.Context(), "BEGIN")
 	noError(t, err)

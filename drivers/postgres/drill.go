@@ -18,12 +18,13 @@ import (
 	"github.com/forestall/forestall/internal/db/pglogin"
 )
 
-// errNewTablespace means that the copy would replay a CREATE TABLESPACE. The record
-// holds an absolute path, so the copy would write to the real tablespace.
+// errNewTablespace means that a drill's copy of the data would replay a CREATE TABLESPACE. The
+// WAL record holds an absolute path, so the copy would write to the real server's tablespace.
 var errNewTablespace = errors.New("a tablespace was created after the last checkpoint; repeat the drill after the next one")
 
-// isolation returns the settings that keep a scratch server from affecting anything
-// outside its data directory. They go on the command line to override ALTER SYSTEM.
+// isolation returns the settings that keep a temporary server, such as a drill's, from
+// affecting anything outside its data directory. They go on the command line to override ALTER
+// SYSTEM.
 func isolation() [][2]string {
 	return [][2]string{
 		// No clients and no replication.
@@ -41,7 +42,7 @@ func isolation() [][2]string {
 		{"max_worker_processes", "0"},
 		{"max_logical_replication_workers", "0"},
 		{"autovacuum", "off"},
-		// No shared files.
+		// Write no PID or log files that the real server also uses.
 		{"external_pid_file", "external.pid"},
 		{"logging_collector", "off"},
 		{"log_destination", "stderr"},
@@ -49,7 +50,7 @@ func isolation() [][2]string {
 		{"log_line_prefix", ""},
 		{"log_error_verbosity", "default"},
 		{"lc_messages", "C"},
-		// Leave the memory to the real server.
+		// Use little memory, so that the real server does not run short.
 		{"shared_buffers", "128MB"},
 		{"huge_pages", "off"},
 	}
@@ -76,7 +77,7 @@ func (d *Driver) Drill(ctx context.Context, ref drivers.Ref) (drivers.Result, er
 	}, ref.Wrap("drill", err)
 }
 
-// clearDrill stops and removes the scratch server, even if ctx has ended.
+// clearDrill stops and removes a drill's temporary server, even if ctx has ended.
 func (p resourceDir) clearDrill(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
 	defer cancel()
@@ -150,8 +151,8 @@ func (d *Driver) launchCopy(ctx context.Context, ref drivers.Ref, p resourceDir,
 	return d.launch(ref, p, *r, s.account, overrides)
 }
 
-// checkReplayIsContained reads the WAL that the copy in p will replay, and returns
-// errNewTablespace if that would reach outside the copy.
+// checkReplayIsContained scans the WAL that the drill's copy in p will replay. It returns
+// errNewTablespace if the replay would write outside the copy.
 func (d *Driver) checkReplayIsContained(ctx context.Context, ref drivers.Ref, p resourceDir, a owned.Account) error {
 	c, err := d.control(ctx, ref, p)
 	if err != nil {
@@ -181,7 +182,7 @@ func (d *Driver) checkReplayIsContained(ctx context.Context, ref drivers.Ref, p 
 	return nil
 }
 
-// backupStart returns the LSN at which backup_label has replay start.
+// backupStart returns the LSN at which WAL replay starts, according to backup_label.
 func (p resourceDir) backupStart() (uint64, error) {
 	label, err := readInside(p.Data(), "backup_label")
 	if err != nil {

@@ -13,7 +13,8 @@ import (
 	"github.com/forestall/forestall/drivers"
 )
 
-// serverDir creates a directory of the server's user outside every resource.
+// serverDir creates a directory that belongs to the server's user and is outside every
+// resource's directory.
 func (b *bench) serverDir(t *testing.T, name string) string {
 	t.Helper()
 	dir := filepath.Join(b.Dir, name)
@@ -35,7 +36,7 @@ func stampTree(t *testing.T, dir string) (stamps []string) {
 	return stamps
 }
 
-func TestDrillHasNoEffectOutsideItsCopy(t *testing.T) {
+func TestDrillHasNoEffectOutsideItsDataCopy(t *testing.T) {
 	b := newBench(t)
 	ref, _ := b.Server(t, "pg-1", "", 1)
 	outside, data := b.serverDir(t, "outside"), dirOf(ref).Data()
@@ -47,7 +48,8 @@ func TestDrillHasNoEffectOutsideItsCopy(t *testing.T) {
 	must(t, ref, "CREATE TABLESPACE other LOCATION '"+b.serverDir(t, "outside/tablespace")+"'")
 	must(t, ref, "ALTER TABLE forestall.writer SET TABLESPACE other") // the table that a drill writes to
 
-	// With the real server stopped, every change outside is the drill's.
+	// Stop the real server first, so that only the drill can change files outside its copy of
+	// the data.
 	drill := func(ref drivers.Ref, want error) {
 		t.Helper()
 		crash(t, ref)
@@ -73,7 +75,8 @@ func TestDrillHasNoEffectOutsideItsCopy(t *testing.T) {
 	}
 	drill(ref, nil)
 
-	// Neither the subscription's worker nor that of the extension can run in the copy.
+	// The drill's server starts no background workers, neither for the subscription nor for
+	// pg_prewarm.
 	r, err := stateFile.Read(dirOf(ref).Place)
 	if err == nil {
 		_, err = b.Driver.runDrill(t.Context(), ref, dirOf(ref), r)
@@ -86,7 +89,7 @@ func TestDrillHasNoEffectOutsideItsCopy(t *testing.T) {
 	wantSQL(t, copied, "SELECT current_setting('max_worker_processes'), current_setting('listen_addresses'), count(*) FROM pg_stat_activity WHERE backend_type ~ 'logical|prewarm'", "0||0")
 }
 
-func TestDrillOfAStandbyRightAfterCreateTablespace(t *testing.T) {
+func TestStandbyDrillSucceedsRightAfterCreateTablespace(t *testing.T) {
 	b := newBench(t)
 	b.Spec.Postgres.Settings["allow_in_place_tablespaces"] = "on" // both servers are on one host
 	one, two := b.pair(t)

@@ -143,8 +143,9 @@ func (d *Driver) makePrimary(ctx context.Context, ref drivers.Ref, r record) (dr
 		found, ran = d.launched.get(p)
 	}
 	if err != nil && ran && !errors.Is(err, forestall.ErrRefused) && !errors.Is(err, forestall.ErrStaleEpoch) && d.awaitExit(ctx, ref, p, r.Port, found) {
-		// The server exits if an interrupted promotion finds its permit gone, or if the
-		// last of the WAL raises a limit. A new start repairs both.
+		// The server exits if an interrupted promotion continues after its permit file was
+		// deleted, or if the last WAL records raise a limit such as max_connections. Starting the
+		// server again fixes both.
 		at, err = d.upAndPromote(ctx, ref, p, &r)
 	}
 	res := drivers.Result{Address: r.Address(ref.Host), Position: at.position}
@@ -229,7 +230,8 @@ func (d *Driver) Fence(ctx context.Context, ref drivers.Ref) (drivers.Result, er
 	began, p := time.Now(), dirOf(ref)
 	handoff := ref.How == forestall.FenceImmediate && (r.Writer || r.Fenced)
 	if err != nil {
-		// A full or read-only disk cannot store the epoch, but its WAL is still readable.
+		// Offer the WAL to the standby even if the epoch could not be stored: a full or read-only
+		// disk is still readable.
 		if handoff && r.Mine(ref) == nil && d.stop(ctx, p, 0) == nil {
 			d.offerWAL(ref, p, r.Address(ref.Host))
 		}
@@ -246,7 +248,8 @@ func (d *Driver) Fence(ctx context.Context, ref drivers.Ref) (drivers.Result, er
 	if handoff {
 		d.offerWAL(ref, p, res.Address)
 	}
-	// The stop comes first, because it must not wait for the disk.
+	// Update the state file only after the server has stopped, so that a slow disk cannot delay
+	// the stop.
 	if err := r.change(p, func(r *record) {
 		if r.Writer {
 			r.Fenced, r.Writer, r.Source = true, false, ""

@@ -21,8 +21,8 @@ import (
 	"github.com/forestall/forestall/internal/host/procset"
 )
 
-// originalSuffix is appended to the name under which the operator's version of a file
-// or directory is kept when Forestall first replaces it.
+// originalSuffix is added to the name of the backup that Forestall keeps when it first
+// replaces one of the operator's files or directories.
 const originalSuffix = ".before-forestall"
 
 // serverFiles locates a server's data directory and the files that its operator edits.
@@ -53,7 +53,7 @@ type localConfig struct {
 	hbaRules, identRules accessFile
 }
 
-// read reads the files with the permissions of the server's user.
+// read reads the server's configuration files with the permissions of the server's user.
 func (f serverFiles) read(a owned.Account) (localConfig, error) {
 	c := localConfig{serverFiles: f}
 	err := asAccount(a, func() (err error) {
@@ -88,8 +88,9 @@ func asAccount(a owned.Account, f func() error) error {
 	go func() {
 		runtime.LockOSThread()
 		if unix.Gettid() == unix.Getpid() {
-			// Changing the main thread's credentials would clear the process's
-			// parent-death signal. While it is locked here, another thread is chosen.
+			// Changing the main thread's credentials would clear the process's parent-death signal.
+			// Keep the main thread locked and call asAccount again, which then runs on another
+			// thread.
 			defer runtime.UnlockOSThread()
 			done <- asAccount(a, f)
 			return
@@ -155,8 +156,8 @@ func (f serverFiles) apply(a owned.Account, backup bool, changes ...change) erro
 	return nil
 }
 
-// replaceFile replaces a file so that it never has another owner or mode than the
-// given ones.
+// replaceFile atomically replaces a file. The new file has the given owner and mode before it
+// is renamed into place.
 func replaceFile(owner owned.Account, dir, name, content string, mode fs.FileMode) error {
 	staged := name + ".forestall"
 	if err := owner.Write(dir, staged, []byte(content)); err != nil {
@@ -180,7 +181,8 @@ func syncDir(path string) error {
 	return errors.Join(dir.Sync(), dir.Close())
 }
 
-// savedFiles holds the host's configuration files while the data directory is replaced.
+// savedFiles returns the path of the file that stores the host's configuration files while the
+// data directory is replaced.
 func (p resourceDir) savedFiles() string { return filepath.Join(p.Conf(), "saved.json") }
 
 // saveHostFiles saves the configuration and TLS files that are inside the data

@@ -23,14 +23,15 @@ import (
 // promoteFile is the file that makes a standby promote itself when it receives SIGUSR1.
 const promoteFile = "promote"
 
-// permitPrefix starts the file name of a promotion permit. The gate accepts only the permit
-// that is named after the postmaster's PID and start time.
+// permitPrefix starts the name of a promotion permit, the file without which
+// recovery_end_command aborts a promotion. Only the permit that is named after the
+// postmaster's PID and start time is accepted.
 const permitPrefix = "promote."
 
 // errReplayBehind means that a standby has not replayed up to ref.MinPosition.
 var errReplayBehind = errors.New("the standby has not replayed the primary's final position")
 
-// dropPermits deletes all promotion permits.
+// dropPermits deletes all promotion permit files, so that the server cannot be promoted.
 func dropPermits(p resourceDir) error {
 	entries, err := os.ReadDir(p.Run())
 	if errors.Is(err, fs.ErrNotExist) {
@@ -58,9 +59,10 @@ type promotion struct {
 	note     string // appended to the task's message
 }
 
-// promoteWithoutSession promotes a server that admits no session during recovery. The
-// position is checked against the WAL on disk. The epoch in the data can be read only
-// afterwards; the lease and the epoch in the state file are checked before, as always.
+// promoteWithoutSession promotes a server that does not accept connections during recovery. It
+// checks ref.MinPosition against the WAL files on disk. The epoch stored in the database can
+// be checked only after the promotion; the lease and the epoch in the state file are checked
+// before it, as usual.
 func (d *Driver) promoteWithoutSession(ctx context.Context, ref drivers.Ref, p resourceDir, r *record, m mode) (promotion, error) {
 	a, err := accountOf(ref.Spec.Postgres)
 	if err != nil {
@@ -152,18 +154,19 @@ func (d *Driver) promote(ctx context.Context, ref drivers.Ref, p resourceDir, r 
 	if _, err := os.Lstat(filepath.Join(p.Data(), standbySignal)); err != nil {
 		return done, fmt.Errorf("the primary is unfenceable: %s is missing from its data directory (%w)", standbySignal, err)
 	}
-	// standby.signal is back, so starts outside Forestall are safe again. Remove the start block
-	// concurrently, so that the epoch's commit does not wait for that write.
+	// standby.signal exists again, so a start outside Forestall is safe. Remove the setting that
+	// blocks starts concurrently, so that committing the epoch does not wait for that file
+	// write.
 	unblocked := make(chan error, 1)
 	go func() { unblocked <- errors.Join(d.configure(ref, p, *r, a, m), reload(p)) }()
 	done.position, err = commitEpoch(ctx, c, ref)
 	return done, errors.Join(err, <-unblocked)
 }
 
-// promoteWithPermit promotes the server through the start-up write block. It stores the role and a
-// configuration that prevents outside starts, creates the permit, signals the server
-// and calls poll until recovery has ended. From then on, Restart promotes the server
-// again.
+// promoteWithPermit promotes the server. It records the writer role, writes a configuration
+// that prevents starts outside Forestall, creates the permit file that recovery_end_command
+// requires, signals the server and calls poll until recovery has ended. From then on, Restart
+// promotes the server again.
 func (d *Driver) promoteWithPermit(ctx context.Context, ref drivers.Ref, p resourceDir, r *record, a owned.Account, m mode, poll func(recovering *bool) error) (err error) {
 	m.blockStart = true
 	writer := *r
@@ -189,7 +192,8 @@ func (d *Driver) promoteWithPermit(ctx context.Context, ref drivers.Ref, p resou
 			return err
 		}
 	}
-	// Both files are valid only for this postmaster process, so they need no fsync.
+	// The permit and the promote file are valid only for this postmaster process, so they need
+	// no fsync.
 	if err := a.Touch(p.Run(), fmt.Sprintf("%s%d.%s", permitPrefix, pid, began)); err != nil {
 		return err
 	}
@@ -231,7 +235,8 @@ func (d *Driver) awaitMinPosition(ctx context.Context, ref drivers.Ref, p resour
 			return s, err
 		}
 		enough := !s.data.Replayed.Less(ref.MinPosition)
-		// A promotion ends a pause, but it begins only after ref.MinPosition is replayed.
+		// A promotion resumes paused replay, but the driver promotes only after ref.MinPosition
+		// has been replayed. Resume the replay explicitly.
 		if s.paused && (!enough || ref.Role == forestall.RoleStandby) {
 			if err := d.resumeReplay(ctx, ref, p, r, c); err != nil {
 				return s, err
@@ -241,8 +246,8 @@ func (d *Driver) awaitMinPosition(ctx context.Context, ref drivers.Ref, p resour
 		case enough && s.partialSegment == "":
 			return s, nil
 		case enough && s.status == "":
-			// No WAL receiver will complete this segment. An older timeline's file has all the
-			// replayed WAL, so nothing that this server has read is lost by setting it aside.
+			// No WAL receiver is running to complete this partial segment, so rename it. No replayed
+			// WAL is lost, because an older timeline's file has all of it.
 			d.cfg.Log.Warn("renaming a partially received WAL segment before the promotion", "group", ref.Group, "resource", ref.Resource, "epoch", ref.Epoch, "reason", s.partialSegment)
 			file := filepath.Join(p.Data(), "pg_wal", s.partialSegment)
 			if err := os.Rename(file, file+".partial"); err != nil { // PostgreSQL ignores files with this suffix

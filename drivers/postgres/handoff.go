@@ -30,7 +30,8 @@ const (
 	handoffClients  = 32        // concurrent connections
 )
 
-// handoffRequest is sent by the standby, big-endian.
+// handoffRequest is a standby's request for the fenced primary's remaining WAL. It is encoded
+// big-endian.
 type handoffRequest struct {
 	Timeline    uint32
 	SegmentSize uint64
@@ -38,7 +39,8 @@ type handoffRequest struct {
 	Received    uint64 // the first byte to send
 }
 
-// handoffResponse is followed by the WAL from Received up to End.
+// handoffResponse is the header of the fenced primary's reply. The WAL from the request's
+// Received up to End follows it.
 type handoffResponse struct {
 	Status uint8
 	End    uint64
@@ -115,7 +117,7 @@ func (d *Driver) offerWAL(ref drivers.Ref, p resourceDir, address string) {
 	}()
 }
 
-// endHandoff frees address if offerWAL is listening on it.
+// endHandoff stops serving a fenced primary's WAL on address, which frees the port.
 func (d *Driver) endHandoff(address string) {
 	if end, ok := d.handoffs.get(address); ok {
 		end()
@@ -136,7 +138,8 @@ func withDeadline(ctx context.Context, conn net.Conn, f func(context.Context) er
 	return errors.Join(err, <-closed)
 }
 
-// sendWAL responds to one request. It sends only records with a valid checksum.
+// sendWAL responds to one standby's request for the remaining WAL. It sends only records with
+// a valid checksum.
 func sendWAL(ctx context.Context, ref drivers.Ref, p resourceDir, peer io.ReadWriter) (err error) {
 	var req handoffRequest
 	if err := binary.Read(peer, binary.BigEndian, &req); err != nil {
@@ -168,12 +171,13 @@ func sendWAL(ctx context.Context, ref drivers.Ref, p resourceDir, peer io.ReadWr
 	return wal.copyRange(peer, req.Received, res.End)
 }
 
-// fetchWAL completes the standby's WAL from the fenced primary at ref.Source and
-// waits for the replay. It describes the outcome; a failure does not stop the promotion.
+// fetchWAL fetches the WAL that the standby lacks from the fenced primary at ref.Source, and
+// waits until it is replayed. It returns a note for the task's message; a failure does not
+// stop the promotion.
 func (d *Driver) fetchWAL(ctx context.Context, ref drivers.Ref, p resourceDir, c *pgx.Conn, s serverStatus) string {
 	ref.Report(40, "fetching the remaining WAL from the former primary at "+ref.Source)
-	// After a start, Received lags behind the local WAL until that has been replayed.
-	// The local WAL must never be overwritten with a failed host's copy.
+	// After a start, the standby's received position is too low until it has replayed its local
+	// WAL. Wait for that, so that local WAL is never overwritten with a failed host's copy.
 	unblock := d.unblocker(ctx, ref, p, c)
 	s, err := awaitReplay(ctx, c, p, s, unblock, func(s serverStatus) bool { return s.idle || s.data.Replayed.Offset < s.data.Received.Offset })
 	var end uint64
@@ -219,8 +223,8 @@ func awaitReplay(ctx context.Context, c *pgx.Conn, p resourceDir, s serverStatus
 	return s, nil
 }
 
-// requestWAL stores the WAL after the standby's position in pg_wal and returns its
-// end. It can return an end together with an error if the sender had more.
+// requestWAL downloads the WAL after the standby's position into pg_wal, and returns the LSN
+// at which it ends. It can return both an LSN and an error if only part of the WAL was sent.
 func requestWAL(ctx context.Context, ref drivers.Ref, p resourceDir, s serverStatus) (end uint64, err error) {
 	a, err := accountOf(ref.Spec.Postgres)
 	if err != nil {
@@ -280,7 +284,8 @@ func storeWAL(dir *os.Root, a owned.Account, s serverStatus, from io.Reader, end
 				return err
 			}
 		}
-		// Archiving a complete segment is the job of the primary that wrote it.
+		// Mark a complete segment as archived, because archiving it is the job of the primary that
+		// wrote it.
 		if lsn += n; lsn%s.segmentSize == 0 && !s.archives {
 			if f, err = createOwned(dir, "archive_status/"+name+".done", a); err != nil {
 				return err

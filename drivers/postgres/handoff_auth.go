@@ -23,9 +23,9 @@ const handoffProtocol = "forestall-wal/1"
 
 var errHandoffDenied = errors.New("authentication failed; both nodes need the same replication password")
 
-// handoffKey derives the key from the password file that the server itself uses, so
-// that a failover does not depend on password_command. The salt includes the system
-// identifier, which keeps out the WAL of any other database cluster.
+// handoffKey derives the authentication key for a WAL handoff from the server's own password
+// file, so that a failover does not depend on password_command. The salt includes the system
+// identifier, so a standby cannot fetch the WAL of another database cluster.
 func handoffKey(p resourceDir) ([]byte, error) {
 	secret, err := readInside(p.Run(), passFile)
 	if err != nil {
@@ -72,7 +72,7 @@ func verifyProof(conn *tls.Conn, key []byte, role string) error {
 	return nil
 }
 
-// handoffServer authenticates connections for a fenced primary.
+// handoffServer authenticates the standbys that connect to fetch a fenced primary's WAL.
 type handoffServer struct {
 	key []byte
 	tls *tls.Config
@@ -108,13 +108,15 @@ func (s *handoffServer) accept(ctx context.Context, raw net.Conn) (*tls.Conn, er
 	return conn, sendProof(conn, s.key, "primary")
 }
 
-// joinHandoff authenticates the standby in p and its peer to each other.
+// joinHandoff performs mutual authentication between the standby in p and the fenced primary's
+// agent.
 func joinHandoff(ctx context.Context, p resourceDir, raw net.Conn) (*tls.Conn, error) {
 	key, err := handoffKey(p)
 	if err != nil {
 		return nil, err
 	}
-	// The certificate is a throwaway; verifyProof authenticates the peer.
+	// Skip certificate verification: the peer's certificate is temporary and self-signed, and
+	// verifyProof authenticates the peer.
 	conn := tls.Client(raw, &tls.Config{MinVersion: tls.VersionTLS13, NextProtos: []string{handoffProtocol}, InsecureSkipVerify: true})
 	if err := conn.HandshakeContext(ctx); err != nil {
 		return nil, err

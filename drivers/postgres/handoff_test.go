@@ -76,7 +76,7 @@ func TestFailoverFetchesUnsentWAL(t *testing.T) {
 		one, two = two, one
 	}
 
-	// A damaged record ends the WAL; what precedes it is still delivered.
+	// The WAL handoff stops at a corrupt record, but still delivers the records before it.
 	b.failWithUnsentWAL(t, &one, &two, insert, insert)
 	end, err := b.Driver.endOfWAL(t.Context(), one, dirOf(one), 0)
 	if err != nil {

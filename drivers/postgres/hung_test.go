@@ -20,7 +20,8 @@ func TestHungStandbyIsRestarted(t *testing.T) {
 	})
 }
 
-// afterHang suspends a standby and runs task on it. The result reports whether it replicates.
+// afterHang suspends a standby's processes and runs task on it. The returned function reports
+// whether the standby is replicating again.
 func afterHang(t *testing.T, task func(*Driver, context.Context, drivers.Ref) (drivers.Result, error)) func() bool {
 	t.Parallel()
 	b := newBench(t)

@@ -50,8 +50,9 @@ func (d *Driver) inherit(ctx context.Context, ref drivers.Ref, p resourceDir, r 
 
 func (d *Driver) applyShared(ctx context.Context, ref drivers.Ref, p resourceDir, r *record, f serverFiles, s sharedConfig, a owned.Account) error {
 	if r.operatorRules() && s.Rules == nil {
-		// An earlier release copied this primary without the operator's configuration.
-		// Its defaults must not replace the original.
+		// The primary has no access rules to share, because an earlier release created it without
+		// the operator's configuration. Do not overwrite this standby's original configuration
+		// with the primary's defaults.
 		return nil
 	}
 	changes, err := d.planInheritance(ctx, ref, p, f, s, a)
@@ -81,8 +82,8 @@ func (d *Driver) reconfigure(ref drivers.Ref, p resourceDir, r record, a owned.A
 	return reload(p)
 }
 
-// planInheritance returns the edits that make the files f match s, after checking that
-// this host can run the result.
+// planInheritance returns the edits that make a standby's files f match the primary's
+// configuration s, after checking that this host can run the result.
 func (d *Driver) planInheritance(ctx context.Context, ref drivers.Ref, p resourceDir, f serverFiles, s sharedConfig, a owned.Account) ([]change, error) {
 	c, err := f.read(a)
 	if err != nil {
@@ -121,10 +122,10 @@ func (d *Driver) planInheritance(ctx context.Context, ref drivers.Ref, p resourc
 	return changes, nil
 }
 
-// hasOwnCertificate reports whether the standby is configured with a server certificate
-// of its own. Certificates usually name a host, so it keeps that one. Debian's
-// placeholder does not count, and a standby that used the primary's path follows when
-// that primary changes it.
+// hasOwnCertificate reports whether the standby is configured with its own server certificate,
+// which it keeps because certificates usually name a host. Debian's snakeoil certificate does
+// not count. Neither does a path inherited from the current primary, so that a change of that
+// path is inherited too.
 func (c localConfig) hasOwnCertificate(before, now sharedConfig) bool {
 	own := effective(c.settings.values(), c.system.values())
 	cert := own["ssl_cert_file"]

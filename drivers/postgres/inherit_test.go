@@ -22,7 +22,7 @@ func (s unmanagedServer) shell(t *testing.T, format string, args ...any) {
 	s.run(t, "/bin/sh", "-ec", "PATH="+binDir+":$PATH; cd "+filepath.Dir(s.data)+"\n"+fmt.Sprintf(format, args...))
 }
 
-// adoptable gives the server Forestall's role and names it in the spec.
+// adoptable creates Forestall's role on the server and sets postgres.adopt to that server.
 func (s unmanagedServer) adoptable(t *testing.T) {
 	t.Helper()
 	s.sql(t, Rights("forestall")+`ALTER ROLE forestall PASSWORD 'cafe:\'' au lait'`)
@@ -44,7 +44,8 @@ func (b *bench) prepareMove(t *testing.T, from, to drivers.Ref) (drivers.Result,
 	return b.Try(t, (*Driver).Prepare, from)
 }
 
-// swapRoles promotes to and makes from its standby.
+// swapRoles performs a switchover: it promotes the standby (to), and rejoins the former
+// primary (from) as its standby.
 func (b *bench) swapRoles(t *testing.T, from, to *drivers.Ref) {
 	t.Helper()
 	from.Epoch++
@@ -61,7 +62,7 @@ func wantRefusal(t *testing.T, err error, text string) {
 	}
 }
 
-func TestConfigurationSurvivesMovesAndNewCopies(t *testing.T) {
+func TestConfigurationSurvivesSwitchoverAndBaseBackup(t *testing.T) {
 	t.Parallel()
 	b := newBench(t)
 	b.Spec.Postgres.Settings = nil
@@ -105,7 +106,7 @@ EOF
 		t.Fatalf("the copy has the volumes %q, want WAL and a tablespace", volumes)
 	}
 
-	// Later changes reach the standby too, unless they are invalid.
+	// Later configuration changes on the primary reach the standby too, unless they are invalid.
 	s.shell(t, "echo nonsense >> etc/pg_hba.conf")
 	if _, err := b.Driver.Reload(t.Context(), one); err == nil {
 		t.Error("an invalid pg_hba.conf was not reported")
@@ -205,7 +206,8 @@ func TestSynchronousReplicaIsAdoptedInPlace(t *testing.T) {
 		t.Errorf("slots: %s", got)
 	}
 
-	// The primary diverges. pg_rewind must not give it the replica's port and rules.
+	// Make the primary diverge from the replica. pg_rewind must not overwrite the former
+	// primary's port and access rules with the replica's.
 	b.Do(t, (*Driver).Fence, two)
 	s.sql(t, "SET synchronous_commit = local; CREATE TABLE lost ()")
 	b.Do(t, (*Driver).Fence, one)
@@ -227,7 +229,7 @@ func TestSynchronousReplicaIsAdoptedInPlace(t *testing.T) {
 	}
 }
 
-func TestLogicalSlotSurvivesMoveOrIsReported(t *testing.T) {
+func TestLogicalSlotSurvivesSwitchoverOrLossIsReported(t *testing.T) {
 	t.Parallel()
 	b := newBench(t)
 	b.Spec.Postgres.Settings["wal_level"] = "logical"

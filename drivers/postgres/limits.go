@@ -24,7 +24,8 @@ var (
 	limitLabels   = [len(limitSettings)]string{"max_connections", "max_worker_processes", "max_wal_senders", "max_prepared_xacts", "max_locks_per_xact"}
 )
 
-// limits holds the values of limitSettings.
+// limits holds the values of the settings, such as max_connections, that must be at least as
+// high on a standby as on its primary.
 type limits [len(limitSettings)]int
 
 // above returns the settings for which l is higher than other, with the values of l.
@@ -44,8 +45,9 @@ func (l limits) atLeast(floor limits) limits {
 	return l
 }
 
-// limitOptions returns the spec's limits as server options. A new database cluster is
-// bootstrapped with them, so that initdb's defaults do not become a lower bound.
+// limitOptions returns the spec's values for max_connections and the other limitSettings as
+// command-line options. A new database cluster is bootstrapped with them, so that initdb's
+// defaults do not become a lower bound.
 func limitOptions(spec *forestall.PostgresSpec) (args []string) {
 	for name, value := range spec.Settings {
 		if slices.Contains(limitSettings[:], strings.ToLower(name)) {
@@ -77,8 +79,8 @@ func (d *Driver) configuredLimits(ctx context.Context, ref drivers.Ref, p resour
 	return l, err
 }
 
-// raiseLimits restarts a standby if its replay is paused because the primary raised a
-// limit. It reports whether it restarted the server.
+// raiseLimits restarts a standby if its replay is paused because the primary raised a limit
+// such as max_connections. It reports whether it restarted the server.
 func (d *Driver) raiseLimits(ctx context.Context, ref drivers.Ref, p resourceDir, r *record, s serverStatus) (bool, error) {
 	if !s.paused {
 		return false, nil
@@ -107,13 +109,13 @@ func (d *Driver) raiseLimits(ctx context.Context, ref drivers.Ref, p resourceDir
 	return true, d.recoverData(ctx, ref, p, r)
 }
 
-// lowerLimits records lowered limits in the WAL of a primary that was shut down
-// cleanly, so that the next start can use them. Only a server that starts without hot
-// standby accepts lower values, so it is promoted once that way, closed to clients,
-// and shut down again. After a crash the decrease stays pending, to save time.
+// lowerLimits applies a decrease of max_connections or a similar limit to a cleanly stopped
+// primary. PostgreSQL accepts lower values only with hot_standby off. So the server is started
+// that way without client access, promoted to write the values to the WAL, and shut down
+// again. After a crash this step is skipped to save time, and the decrease stays pending.
 func (d *Driver) lowerLimits(ctx context.Context, ref drivers.Ref, p resourceDir, r *record) error {
 	if !p.exists() || r.Rewinding {
-		return nil // the start reports this
+		return nil // the following start reports the missing data
 	}
 	if c, err := d.control(ctx, ref, p); err != nil || !c.cleanWriter() {
 		return err
@@ -130,7 +132,8 @@ func (d *Driver) lowerLimits(ctx context.Context, ref drivers.Ref, p resourceDir
 	if err == nil {
 		_, err = d.promoteWithoutSession(ctx, ref, p, r, mode{})
 	}
-	// A repeated task must not find this server and take it for the primary.
+	// Always stop this temporary server, so that a retried task does not mistake it for the
+	// primary.
 	cleanup, cancel := context.WithTimeout(context.WithoutCancel(ctx), grace(ctx, ref)+queryTimeout)
 	defer cancel()
 	return errors.Join(err, d.stop(cleanup, p, grace(ctx, ref)))
@@ -141,8 +144,8 @@ func (p resourceDir) hasPreparedTransactions() (bool, error) {
 	return len(entries) > 0, err
 }
 
-// lowering reports whether the postmaster q was started by lowerLimits. One is left
-// over if the agent dies in that function.
+// lowering reports whether the postmaster q is the temporary server of lowerLimits, which is
+// left running if the agent crashes in that function.
 func lowering(q procset.Proc) bool {
 	return strings.Contains(commandLine(q), "\x00hot_standby=off\x00-c\x00listen_addresses=\x00")
 }

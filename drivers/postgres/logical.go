@@ -18,9 +18,9 @@ func (p resourceDir) syncsSlots() bool {
 	return err == nil && major >= slotSyncVersion
 }
 
-// sendSlots turns slot synchronization on while the primary has failover slots. Their
-// consumers then wait for the streaming standbys, so that no consumer has seen a change
-// that a failover would lose.
+// sendSlots turns on logical slot synchronization while the primary has failover slots.
+// Logical consumers then receive a change only after the streaming standbys have it, so they
+// never see a change that a failover would lose.
 func (d *Driver) sendSlots(ctx context.Context, ref drivers.Ref, p resourceDir, r *record) error {
 	if !p.syncsSlots() {
 		return nil
@@ -46,7 +46,7 @@ func (d *Driver) receiveSlots(ctx context.Context, ref drivers.Ref, p resourceDi
 	if _, runs := p.server(); !runs {
 		on = on && r.SlotSync
 	} else if on && !r.SlotSync {
-		// A standby that has not yet restarted with wal_level = logical cannot do it.
+		// A standby cannot synchronize slots until it has been restarted with wal_level = logical.
 		if err := queryLocal(ctx, ref, p, r.Port, "SELECT current_setting('wal_level') = 'logical'", &on); err != nil {
 			return err
 		}

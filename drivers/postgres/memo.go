@@ -2,8 +2,8 @@ package postgres
 
 import "sync"
 
-// memo holds state that need not survive a restart of the agent. The zero value is
-// empty and safe for concurrent use.
+// memo is an in-memory map for state that need not survive a restart of the agent. The zero
+// value is empty and safe for concurrent use.
 type memo[K comparable, V any] struct{ m sync.Map }
 
 func (m *memo[K, V]) get(key K) (V, bool) {

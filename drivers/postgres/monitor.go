@@ -33,10 +33,10 @@ type serverStatus struct {
 	version        string
 	status         string // of the WAL receiver, such as streaming; empty if there is none
 	idle           bool   // recovery is waiting for more WAL
-	refetching     bool   // it is receiving a replayed segment again, on a new timeline
+	refetching     bool   // the standby is receiving a replayed segment again, on a new timeline
 	partialSegment string // a WAL file that still lacks the last replayed record, or ""
 	paused         bool   // replay is paused
-	unreplayed     bool   // it has not reached the end of the WAL that it had when it started
+	unreplayed     bool   // the standby has not yet replayed all the WAL that it had at startup
 	archives       bool   // archive_mode is always
 	segmentSize    uint64
 	data           forestall.DataState
@@ -52,8 +52,9 @@ const statusQuery = `SELECT pg_is_in_recovery(), current_setting('server_version
 	CASE WHEN pg_is_in_recovery() THEN pg_is_wal_replay_paused() ELSE false END, current_setting('archive_mode') = 'always'
 	FROM (SELECT) one LEFT JOIN pg_stat_wal_receiver r ON true`
 
-// syncStatusQuery runs only on a primary. A new session must plan each of these views again,
-// which on a standby would delay the promotion.
+// syncStatusQuery reads the state of synchronous replication. It runs only on a primary,
+// because each new session must plan these views again, which would delay a standby's
+// promotion.
 const syncStatusQuery = `SELECT ARRAY(SELECT application_name FROM pg_stat_replication WHERE sync_state IN ('sync', 'quorum') ORDER BY application_name),
 	current_setting('synchronous_standby_names'), current_setting('synchronous_commit'), ARRAY(` + weakCommitQuery + `)`
 
@@ -129,14 +130,15 @@ func queryStatusOn(ctx context.Context, c *pgx.Conn, p resourceDir) (serverStatu
 	return s, nil
 }
 
-// partialSegment returns the WAL file from which a promotion would read the last replayed
-// record, if that page is missing from it but present in an older timeline's file. Otherwise
-// it returns "".
+// partialSegment returns the name of a partially received WAL file that would make a promotion
+// fail, or "". Such a file lacks the page of the last replayed record, although an older
+// timeline's file has that page.
 //
-// A standby that changes timeline receives the segment with the fork again from its start,
-// into a file of the new timeline. PostgreSQL 15 prefers that file, so a promotion panics
-// ("invalid magic number 0000") until it is filled up to the fork. A position at a segment
-// boundary is not checked, because a WAL switch leaves the rest of the segment empty.
+// When a standby changes timeline, it receives the segment that contains the switch again from
+// its start, into a file of the new timeline. PostgreSQL 15 prefers that file, so a promotion
+// panics ("invalid magic number 0000") until the file is filled up to the switch. A position
+// at a segment boundary is not checked, because a WAL switch leaves the rest of the segment
+// empty.
 func partialSegment(wal string, files []string, at, size uint64) string {
 	if at == 0 || at%size == 0 {
 		return ""
@@ -219,8 +221,9 @@ func checkReadiness(ctx context.Context, c *pgx.Conn, ref drivers.Ref, p resourc
 	}
 	o.Version, o.Data, o.Unreplayed = s.version, &s.data, s.unreplayed
 	if s.data.Role == forestall.RoleWriter {
-		// This is the smallest write whose commit is flushed to disk; an empty transaction is not
-		// flushed. Both statements run in one transaction.
+		// Test that the primary can commit. A logical message is the smallest write whose commit
+		// is flushed to disk; an empty transaction is not flushed. Both statements run in one
+		// transaction.
 		_, err := c.Exec(ctx, "SET LOCAL synchronous_commit = local; SELECT pg_logical_emit_message(true, 'forestall', '')")
 		if o.Commits = err == nil; c.IsClosed() {
 			o.ReadyWhy = "a test commit did not complete: " + err.Error()

@@ -48,7 +48,8 @@ func fileStamp(path string) string {
 	return fmt.Sprint(path, " ", st.Ino, st.Size, st.Ctim)
 }
 
-// createOwned opens a file of the account for writing, and creates it if necessary.
+// createOwned opens a file for writing, creates it if necessary, and makes the account its
+// owner.
 func createOwned(dir *os.Root, name string, a owned.Account) (*os.File, error) {
 	f, err := dir.OpenFile(name, os.O_CREATE|os.O_WRONLY, 0o600)
 	if err != nil || !a.SwitchTo {
@@ -60,7 +61,7 @@ func createOwned(dir *os.Root, name string, a owned.Account) (*os.File, error) {
 	return f, nil
 }
 
-// mkdirOwned creates a directory of the account unless it exists.
+// mkdirOwned creates a directory unless it exists, and makes the account its owner.
 func mkdirOwned(dir *os.Root, name string, a owned.Account) error {
 	if err := dir.Mkdir(name, 0o700); err != nil && !errors.Is(err, os.ErrExist) {
 		return err

@@ -19,8 +19,8 @@ const (
 	connIdleTimeout = 3 * time.Second  // an unused connection is closed after this time
 )
 
-// maxIdleConns is the number of idle connections kept per server: a task may run beside
-// Monitor.
+// maxIdleConns is the number of idle connections kept per server. Two are needed because a
+// task may run at the same time as Monitor.
 const maxIdleConns = 2
 
 // connPool is a pool of read-only connections to local servers. The zero value is ready
@@ -42,7 +42,8 @@ func (l *connPool) use(ctx context.Context, ref drivers.Ref, p resourceDir, port
 	key := keyOf(p, port)
 	c := l.take(key)
 	if c != nil && !time.Now().Before(c.until) {
-		// If no connection slot is free, the old connection stays in use.
+		// Replace the expired connection. If the server has reached max_connections, keep using
+		// the old one.
 		fresh, err := connectLocal(ctx, ref, p, port)
 		if pglogin.Code(err) != tooManyConnections {
 			go pglogin.Close(c.Conn)
@@ -82,7 +83,7 @@ const (
 	adminShutdown      = "57P01"
 )
 
-// newPooledConn prepares a new session.
+// newPooledConn makes a new session read-only and sets its expiry time.
 func newPooledConn(ctx context.Context, c *pgx.Conn) (*pooledConn, error) {
 	if _, err := c.Exec(ctx, "SET default_transaction_read_only = on"); err != nil {
 		go pglogin.Close(c)

@@ -34,8 +34,8 @@ func parsePosition(timeline, lsn string) (forestall.Position, error) {
 	return forestall.Position{Timeline: uint32(n), Offset: at}, err
 }
 
-// fork is an entry of a timeline history: an ancestor timeline and the LSN at which it was
-// left.
+// fork is an entry of a timeline history file: an ancestor timeline and the LSN at which the
+// next timeline branched off.
 type fork struct {
 	timeline uint32
 	end      uint64
@@ -88,8 +88,9 @@ const (
 	rejoinByCopy      rejoinMethod = "copy"
 )
 
-// chooseRejoinMethod returns the cheapest safe method and the reason for it. l and o must have
-// the same system identifier.
+// chooseRejoinMethod returns the cheapest safe way to make the local data l a standby of the
+// source o (streaming, pg_rewind or a full copy), and the reason. l and o must have the same
+// system identifier.
 func chooseRejoinMethod(l localData, o sourceInfo) (rejoinMethod, string) {
 	switch end, known := o.endOf(l.at.Timeline); {
 	case l.rewindInterrupted:
@@ -127,9 +128,9 @@ func segment(at, size uint64) string {
 	return fmt.Sprintf("%08X%08X", n/per, n%per)
 }
 
-// timelineAt returns the timeline of the WAL at an LSN: the highest that has a file for that
-// segment among names, the entries of pg_wal. This is reliable because a standby receives a
-// timeline's files only after checking that its own data leads to that timeline.
+// timelineAt returns the highest timeline that has a WAL file for the given LSN. names lists
+// the files in pg_wal. The result is reliable because a standby receives a timeline's files
+// only after checking that its own data leads to that timeline.
 func timelineAt(names []string, at, size uint64) uint32 {
 	for _, n := range filesOf(names, at, size) {
 		if tl, err := strconv.ParseUint(n[:8], 16, 32); err == nil {

@@ -58,7 +58,7 @@ func TestDivergedStandbyIsRewoundOrCopied(t *testing.T) {
 	})
 }
 
-func TestSlotNamesAreUniqueAndValid(t *testing.T) {
+func TestReplicationSlotNamesAreUniqueAndValid(t *testing.T) {
 	id := rapid.StringMatching(`[a-z0-9]([a-z0-9.-]{0,61}[a-z0-9])?`)
 	rapid.Check(t, func(t *rapid.T) {
 		a, b := id.Draw(t, "a"), id.Draw(t, "b")
@@ -164,7 +164,7 @@ max_locks_per_xact setting:           64
 	}
 }
 
-func TestValuesAreQuoted(t *testing.T) {
+func TestConninfoAndSettingValuesAreQuoted(t *testing.T) {
 	if got := conninfo("host", `a b`, "passfile", `/x'y\z`); got != `host='a b' passfile='/x\'y\\z'` {
 		t.Error(got)
 	}
@@ -173,8 +173,8 @@ func TestValuesAreQuoted(t *testing.T) {
 	}
 }
 
-// Every login in the other tests checks that PostgreSQL accepts the verifier. This test checks
-// only that it depends on both inputs.
+// This test checks only that the SCRAM verifier depends on the password and the salt. The
+// logins in the other tests check that PostgreSQL accepts it.
 func TestSCRAMVerifierDependsOnPasswordAndSalt(t *testing.T) {
 	seen := map[string]bool{}
 	for _, in := range [][2]string{{"a", "salt"}, {"b", "salt"}, {"a", "tlas"}} {

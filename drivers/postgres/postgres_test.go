@@ -7,7 +7,7 @@ import (
 	"github.com/forestall/forestall/drivers/conformance"
 )
 
-func TestConformance(t *testing.T) {
+func TestDriverConformance(t *testing.T) {
 	b := newBench(t)
 	bad := func(change func(*forestall.PostgresSpec)) forestall.GroupSpec {
 		s := b.Spec

@@ -26,7 +26,7 @@ type Finding struct {
 // Needs describes the impact of a remedy on the running server.
 type Needs string
 
-// Values of Needs.
+// The impacts that the remedy for a preflight finding can have.
 const (
 	NeedsReload  Needs = "reload"       // a reload or an SQL statement; sessions are not affected
 	NeedsRestart Needs = "restart"      // a restart, which closes all sessions
@@ -295,7 +295,8 @@ func syncOverrideFindings(f Facts, _ Wanted) []Finding {
 	return out
 }
 
-// host holds the processes and files of the server's host that can reveal another manager.
+// host holds the processes and files on the server's host that show whether another tool, such
+// as Patroni, manages the server.
 type host struct {
 	postmaster int // PID, or 0 if it was not found
 	procs      []process

@@ -9,7 +9,8 @@ import (
 	"github.com/forestall/forestall/drivers"
 )
 
-// wantedBy returns what a group requires of the server that ref adopts.
+// wantedBy returns the settings of ref's group spec that the preflight checks for an adoption
+// depend on.
 func wantedBy(ref drivers.Ref) Wanted {
 	spec, listen := ref.Spec.Postgres, ref.Spec.Listen
 	return Wanted{
@@ -65,7 +66,8 @@ func tlsFindings(f Facts, w Wanted) []Finding {
 	return []Finding{{Check: "hba.hostssl", Found: "pg_hba.conf admits remote clients only over TLS", Remedy: "set listen.tls: pass in the group spec, or terminate together with listen.backend_tls; by default the router declines TLS, so no client could connect through it"}}
 }
 
-// hostFileFindings names what every host must provide because Forestall does not copy it.
+// hostFileFindings reports the TLS files, archive programs and directories that the operator
+// must provide on every host, because Forestall does not copy them.
 func hostFileFindings(f Facts, _ Wanted) (out []Finding) {
 	add := func(check, found, remedy string) {
 		if found != "" {

@@ -28,7 +28,7 @@ func adoptableFacts() Facts {
 	}
 }
 
-func TestFindingsReportImpactAndWhetherTheyBlock(t *testing.T) {
+func TestPreflightFindingsReportImpactAndWhetherTheyBlockAdoption(t *testing.T) {
 	set := func(name, value string) func(*Facts) { return func(f *Facts) { f.Settings[name] = value } }
 	for _, c := range []struct {
 		check  string // empty if no finding is expected
@@ -104,7 +104,7 @@ func TestFindingsReportImpactAndWhetherTheyBlock(t *testing.T) {
 	}
 }
 
-func TestPreflightDetectsOnlyManagersOfThisServer(t *testing.T) {
+func TestPreflightDetectsOnlyToolsThatManageThisServer(t *testing.T) {
 	postmaster := process{pid: 100, parent: 50, args: []string{"/usr/lib/postgresql/15/bin/postgres", "-D", "/data"}}
 	for _, c := range []struct {
 		want string // the managers' names, comma-separated
@@ -250,7 +250,8 @@ func TestPreflightInspectsRealServerWithoutWriting(t *testing.T) {
 	if d := cmp.Diff(hints, others); d != "" {
 		t.Error(d)
 	}
-	// The SQL from Rights grants every privilege and is idempotent.
+	// The SQL that Rights returns grants every privilege that Forestall needs, and is
+	// idempotent.
 	s.sql(t, Rights("forestall"))
 	s.sql(t, Rights("forestall"))
 	before := s.sql(t, "SELECT pg_snapshot_xmax(pg_current_snapshot())")

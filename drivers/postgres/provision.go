@@ -171,7 +171,8 @@ func (d *Driver) join(ctx context.Context, ref drivers.Ref, p resourceDir, r *re
 		if err == nil || ctx.Err() != nil || !r.Rewinding {
 			return err
 		}
-		// pg_rewind may lack the WAL that it needs to find the last common checkpoint.
+		// pg_rewind failed, perhaps because the WAL back to the last common checkpoint is gone.
+		// Fall back to a base backup.
 		d.cfg.Log.Warn("cannot rewind; taking a new base backup", "group", ref.Group, "resource", ref.Resource, "operation", ref.Task, "epoch", ref.Epoch, "err", err)
 		ref.Report(5, "copy: "+err.Error())
 	}
@@ -301,8 +302,8 @@ func (d *Driver) rewind(ctx context.Context, ref drivers.Ref, p resourceDir, r *
 	if _, err := run(d.command(ctx, ref, p, a, "pg_rewind", "-D", p.Data(), "--source-server", from, "--no-ensure-shutdown")); err != nil {
 		return err
 	}
-	// Recovery starts before the point of divergence. A source that was copied since then never
-	// had that WAL.
+	// A rewound server replays WAL from before the point of divergence, so check that this WAL
+	// is available. A source that was created from a later base backup never had it.
 	begin, err := p.backupStart()
 	if err != nil {
 		return err
@@ -402,8 +403,8 @@ func (d *Driver) initCluster(ctx context.Context, ref drivers.Ref, p resourceDir
 	return nil
 }
 
-// bootstrap creates the role with its privileges. With postgres -j, each statement must end
-// with a semicolon and an empty line.
+// bootstrap is the SQL that creates Forestall's role and grants its privileges. With postgres
+// -j, each statement must end with a semicolon and an empty line.
 const bootstrap = `CREATE ROLE ${role} LOGIN REPLICATION PASSWORD '${verifier}';
 
 ` + grants
@@ -540,12 +541,13 @@ func parseProgress(line string) (int, bool) {
 	return min(percent, 99), ok && found && err == nil && percent >= 0
 }
 
-// emptyCommitEvery is the number of status checks of a standby without lag between two calls
-// of commitEmptyTransaction.
+// emptyCommitEvery is how often, in status checks, awaitCatchUp commits an empty transaction
+// on an idle source to advance the standby's received position.
 const emptyCommitEvery = 5
 
-// errWALRemoved means that the source removed WAL after the standby was told to follow it.
-// A new primary has no slot for the other standbys when its first checkpoint runs.
+// errWALRemoved means that the source removed WAL that the standby needs, after the standby
+// was configured to replicate from it. This can happen because a new primary runs its first
+// checkpoint before the other standbys have slots on it.
 var errWALRemoved = errors.New("the source no longer has the WAL that the standby needs")
 
 // walRemoved reports whether the oldest WAL segment of ref.Source is newer than the one that
@@ -566,8 +568,8 @@ func walRemoved(ctx context.Context, ref drivers.Ref, s serverStatus) bool {
 	return err == nil && oldest > segment(max(s.data.Received.Offset, s.data.Replayed.Offset)+1, size)
 }
 
-// checkSourceEvery is the number of status checks of a standby between two checks that its
-// source still has the WAL.
+// checkSourceEvery is how often, in status checks, awaitCatchUp verifies that the source still
+// has the WAL that the standby needs.
 const checkSourceEvery = 50
 
 // awaitCatchUp waits until a standby streams from its source within postgres.max_lag. It

@@ -34,7 +34,7 @@ func TestExternallyStartedPrimaryIsPromotedWithoutRestart(t *testing.T) {
 	}
 }
 
-func TestWriteFreezeSurvivesSwitchover(t *testing.T) {
+func TestReadOnlySettingSurvivesSwitchover(t *testing.T) {
 	b := newBench(t)
 	one, two := b.pair(t)
 	await := func(ref drivers.Ref, want string) {
@@ -55,7 +55,8 @@ func TestWriteFreezeSurvivesSwitchover(t *testing.T) {
 		t.Errorf("the frozen primary is ready: %t, commits: %t (%s)", o.Ready, o.Commits, o.ReadyWhy)
 	}
 
-	// Ending the freeze reaches the former primary too.
+	// Resetting default_transaction_read_only on the new primary also resets it on the former
+	// primary.
 	must(t, two, "ALTER SYSTEM RESET default_transaction_read_only")
 	b.exchange(t, two, one)
 	await(one, "off")

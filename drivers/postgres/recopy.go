@@ -8,8 +8,8 @@ import (
 	"github.com/forestall/forestall/drivers/owned"
 )
 
-// An adopted server that needs a new copy keeps its paths, port and configuration files.
-// The copy is made beside its data directory and then takes that directory's place.
+// An adopted server that needs a new base backup keeps its paths, port and configuration
+// files. The backup is written next to the data directory and then replaces it.
 
 func (ad adopted) staging() string { return ad.Data + ".forestall-copy" }
 

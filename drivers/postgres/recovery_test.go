@@ -28,17 +28,19 @@ func TestRejoinReplacesEmptiedDataDirectory(t *testing.T) {
 	}
 }
 
-func TestInterruptedActivationKeepsRecovering(t *testing.T) {
+func TestCrashRecoveryContinuesAfterActivateIsCanceled(t *testing.T) {
 	b := newBench(t)
 	ref, _ := b.Server(t, "pg-1", "", 1)
 	b.Do(t, (*Driver).Activate, ref)
-	// The replay must take much longer than the 15 ticks of CPU time after which it is paused.
+	// Write enough WAL that crash recovery needs much more than 15 ticks of CPU time, after
+	// which the test suspends it.
 	must(t, ref, "CREATE TABLE t AS SELECT 0 AS n; INSERT INTO t SELECT generate_series(1, 2000000)")
 	crash(t, ref)
 	ref.Epoch, ref.MinPosition = 2, forestall.Position{}
 	p := dirOf(ref)
 
-	// The attempt ends when the startup process has worked for a while, and is then paused.
+	// Interrupt the first Activate during crash recovery: suspend the startup process once it
+	// has used some CPU time, and then cancel the call.
 	ctx, cancel := context.WithCancel(t.Context())
 	paused := make(chan func() error, 1)
 	go func() {

@@ -10,7 +10,7 @@ import (
 	"github.com/forestall/forestall/drivers/conformance"
 )
 
-func TestRejoinCopiesIfSourceRemovesWALMeanwhile(t *testing.T) {
+func TestRejoinTakesBaseBackupIfSourceRemovesNeededWAL(t *testing.T) {
 	b := newBench(t)
 	one, two := b.pair(t)
 	crash(t, two)

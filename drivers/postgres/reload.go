@@ -38,8 +38,8 @@ func (c *userConfig) digest() string {
 	return fmt.Sprintf("%x", sha256.Sum256(fmt.Appendf(nil, "%q", *c)))
 }
 
-// usable replaces a configuration that Reload rejected with the last valid one, so
-// that a typo in the spec cannot prevent a restart or a failover.
+// usable returns ref with the last valid configuration if Reload rejected the one in its spec,
+// so that a typo cannot prevent a restart or a failover.
 func (r *record) usable(ref drivers.Ref) drivers.Ref {
 	if r.Accepted == nil || r.Rejected == "" || r.Rejected != userConfigOf(ref.Spec.Postgres).digest() {
 		return ref
@@ -66,8 +66,8 @@ type reloaded struct {
 	password string // known to be valid on this server while it is the primary
 }
 
-// revalidateAfter is when a rejected configuration is tried again although the spec
-// is unchanged. A missing library may have been installed, for example.
+// revalidateAfter is the interval after which a rejected configuration is validated again
+// although the spec is unchanged. A missing library may have been installed, for example.
 const revalidateAfter = 30 * time.Second
 
 // Reload implements drivers.Reloader. It applies settings, access rules, TLS files
@@ -186,8 +186,8 @@ func (d *Driver) applyConfig(ctx context.Context, ref drivers.Ref, p resourceDir
 	return nil
 }
 
-// applyPassword gives the current password to the WAL receiver and, on the primary,
-// to the role.
+// applyPassword writes the current replication password to the WAL receiver's password file.
+// On the primary, it also changes the role's password.
 func (d *Driver) applyPassword(ctx context.Context, ref drivers.Ref, p resourceDir, r record, a owned.Account, last *reloaded) error {
 	const invalidPassword = "28P01"
 	spec := ref.Spec.Postgres
@@ -206,7 +206,8 @@ func (d *Driver) applyPassword(ctx context.Context, ref drivers.Ref, p resourceD
 	if pglogin.Code(err) != invalidPassword {
 		return nil // probes report other failures, and the next call checks again
 	}
-	// The failed login emptied the cache, so an outdated password is never set.
+	// Read the password again. The failed login cleared the password cache, so the role is never
+	// set to an outdated password.
 	if secret, err = d.logins.Password(ctx, loginOf(spec)); err != nil {
 		return err
 	}
@@ -247,8 +248,9 @@ func (d *Driver) pendingRestart(ctx context.Context, ref drivers.Ref, p resource
 	if port := r.wantedPort(spec); port != 0 && port != r.Port {
 		pending = append(pending, forestall.PendingChange{Field: "postgres.port", Detail: fmt.Sprintf("%d -> %d", r.Port, port)})
 	}
-	// A limit on the command line was raised above its configured value for the start.
-	// data_directory is flagged by a reload during a promotion.
+	// Also select limits such as max_connections that the driver raised on the command line to
+	// let the server start. Ignore data_directory, which a reload during a promotion marks as
+	// pending.
 	rows, err := c.Query(ctx, `SELECT name, setting, current_setting(name) FROM pg_settings
 		WHERE pending_restart AND name <> 'data_directory' OR source = 'command line' AND name = ANY($1::text[]) ORDER BY name`, limitSettings[:])
 	if err != nil {

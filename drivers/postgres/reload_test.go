@@ -53,7 +53,7 @@ func issueCertificate(t *testing.T, ref drivers.Ref, name string) {
 	}
 }
 
-func TestReload(t *testing.T) {
+func TestReloadAppliesConfigurationChanges(t *testing.T) {
 	b := newBench(t)
 	b.Spec.Postgres.Settings["shared_preload_libraries"] = "pg_stat_statements, pg_prewarm" // must load during validation
 	one, two := b.pair(t)

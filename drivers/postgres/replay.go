@@ -15,9 +15,9 @@ import (
 	"github.com/forestall/forestall/internal/host/procset"
 )
 
-// conflictQuery returns the startup process and the sessions that it may be waiting for.
-// They are known only for a lock, for which pg_blocking_pids omits the startup process.
-// Otherwise each open transaction is a candidate.
+// conflictQuery returns the standby's startup process and the sessions that may be blocking
+// its WAL replay. For a lock wait, the blockers come from pg_locks, because pg_blocking_pids
+// omits the startup process. For other conflicts, every open transaction is a candidate.
 const conflictQuery = `SELECT s.pid, a.pid FROM pg_stat_activity s, pg_stat_activity a
 	WHERE s.backend_type = 'startup' AND a.backend_type = 'client backend' AND a.pid <> pg_backend_pid() AND a.usename IS DISTINCT FROM current_user
 	AND CASE WHEN s.wait_event_type = 'Lock' THEN a.pid IN (SELECT held.pid FROM pg_locks wanted JOIN pg_locks held USING (database, relation) WHERE wanted.pid = s.pid AND NOT wanted.granted)
@@ -52,8 +52,9 @@ func (d *Driver) endConflicts(ctx context.Context, ref drivers.Ref, p resourceDi
 	return nil
 }
 
-// unblocker returns a function for a loop that waits for replay. That function calls
-// endConflicts once per conflictsEvery, so a promotion without conflicts runs no query.
+// unblocker returns a function to call repeatedly while waiting for WAL replay. That function
+// terminates the sessions that block replay, at most once per conflictsEvery, so a promotion
+// without conflicts runs no extra query.
 func (d *Driver) unblocker(ctx context.Context, ref drivers.Ref, p resourceDir, c *pgx.Conn) func() {
 	last := time.Now()
 	return func() {
@@ -67,8 +68,8 @@ func (d *Driver) unblocker(ctx context.Context, ref drivers.Ref, p resourceDir, 
 	}
 }
 
-// resumeReplay ends an operator's pause. If the role lacks that privilege, it restarts the
-// standby instead and returns errRestarted.
+// resumeReplay resumes WAL replay that an operator paused. If Forestall's role lacks that
+// privilege, it restarts the standby instead and returns errRestarted.
 func (d *Driver) resumeReplay(ctx context.Context, ref drivers.Ref, p resourceDir, r *record, c *pgx.Conn) error {
 	const insufficientPrivilege = "42501"
 	d.cfg.Log.Warn("resuming paused WAL replay before a promotion", "group", ref.Group, "resource", ref.Resource)
@@ -84,9 +85,9 @@ func (d *Driver) resumeReplay(ctx context.Context, ref drivers.Ref, p resourceDi
 	return errRestarted
 }
 
-// prepareStandby is Prepare for the destination of a switchover. It checks the standby
-// and lets it replay what it has received. With ref.MinPosition, the primary has already
-// stopped, so the checks are skipped.
+// prepareStandby implements Prepare for the target of a switchover. It checks that the standby
+// can take over, and waits until it has replayed the WAL it received. If ref.MinPosition is
+// set, the primary has already stopped, so the checks are skipped.
 func (d *Driver) prepareStandby(ctx context.Context, ref drivers.Ref, p resourceDir, r *record) (string, error) {
 	if _, runs := p.server(); !runs {
 		return "the standby is not running", nil

@@ -78,14 +78,16 @@ func TestPromotionUnblocksReplay(t *testing.T) {
 		t.Error("the standby was restarted to resume replay")
 	}
 
-	// A role from an earlier release may not resume replay.
+	// Prepare must also work with a role from an earlier release, which lacks the privilege to
+	// resume replay.
 	must(t, primary, "REVOKE EXECUTE ON FUNCTION pg_wal_replay_resume() FROM forestall")
 	mark()
 	prepare()
 	pause()
 	prepare()
 
-	// A failover has no final position, so the promotion itself meets the conflict.
+	// In a failover there is no final position to wait for, so the promotion itself must resolve
+	// the recovery conflict.
 	ended = block("DELETE FROM report", "VACUUM report")
 	crash(t, primary)
 	standby.Epoch, standby.Source = 2, ""

@@ -50,8 +50,8 @@ func TestFencedPrimaryStaysReadOnlyWhenStartedExternally(t *testing.T) {
 		t.Fatalf("%v: %s", err, output)
 	}
 	refusesWrites(t, one)
-	// A superuser promotes it manually. Without a permit, the server exits before it accepts a
-	// write, and it starts as a standby again.
+	// A superuser promotes the fenced server manually. Without Forestall's permit file, the
+	// server exits before it accepts a write, and starts as a standby again.
 	sql(t, one, "SELECT pg_promote(true, 20)") // the connection is lost when the server exits
 	conformance.Until(t, "the manually promoted server exits", func() bool { return instances(t, one) == 0 })
 	if _, err := os.Stat(filepath.Join(one.Dir, "data", standbySignal)); err != nil {
@@ -62,7 +62,8 @@ func TestFencedPrimaryStaysReadOnlyWhenStartedExternally(t *testing.T) {
 	}
 	refusesWrites(t, one)
 
-	// Monitor reports it as fenced until Provision gives it a replication source.
+	// Monitor reports the former primary as fenced until Provision gives it a replication
+	// source.
 	if o := b.Observe(t, one); o.Ready || !strings.Contains(o.ReadyWhy, "fenced") {
 		t.Errorf("%+v", o)
 	}
@@ -82,7 +83,8 @@ func TestFencedPrimaryStaysReadOnlyWhenStartedExternally(t *testing.T) {
 		t.Errorf("activated without the final position: %v", err)
 	}
 	refusesWrites(t, one)
-	// The epoch in the data rejects a stale task even if the state file has lost its epoch.
+	// The epoch stored in the database rejects a stale task even if the state file has lost its
+	// epoch.
 	if err := os.Remove(dirOf(two).At(string(stateFile))); err != nil {
 		t.Fatal(err)
 	}
@@ -149,8 +151,8 @@ func TestCrashDuringPromotionBlocksExternalStart(t *testing.T) {
 	b.Do(t, (*Driver).Fence, ref)
 	ref.Epoch = 2
 
-	// The gate hangs, so the server can be killed while standby.signal is missing and before it
-	// accepts writes.
+	// Make recovery_end_command hang, so that the server can be killed while standby.signal is
+	// missing and before it accepts writes.
 	slow := b.withGate("sleep 600")
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error, 1)
@@ -192,7 +194,8 @@ func TestCrashDuringPromotionBlocksExternalStart(t *testing.T) {
 		t.Errorf("%+v %+v", o, o.Data)
 	}
 
-	// If the gate cannot recreate standby.signal, the server exits without serving clients.
+	// If recovery_end_command cannot recreate standby.signal, the server exits without serving
+	// clients.
 	b.Do(t, (*Driver).Fence, ref)
 	slow.Driver.gate = strings.Replace(gate, "sync", "no-such-program", 1)
 	if _, err := slow.Try(t, (*Driver).Activate, ref); err == nil {
@@ -212,8 +215,8 @@ func TestCrashDuringPromotionBlocksExternalStart(t *testing.T) {
 	if _, err := b.Try(t, (*Driver).Activate, ref); err == nil || !strings.Contains(err.Error(), "unfenceable") {
 		t.Errorf("got %v", err)
 	}
-	// ALTER SYSTEM cannot disable the gate. The running server has it on its command line, and
-	// the next start fails with an error that names the setting.
+	// ALTER SYSTEM cannot override recovery_end_command. The running server has the setting on
+	// its command line, and the next start fails with an error that names it.
 	must(t, ref, "ALTER SYSTEM SET recovery_end_command = ''")
 	must(t, ref, "SELECT pg_reload_conf()")
 	if is := must(t, ref, "SHOW recovery_end_command"); is != gate {
@@ -348,7 +351,8 @@ func TestFenceKillsSuspendedProcesses(t *testing.T) {
 			q, ok := procset.Look(server.PID)
 			return ok && q.Stopped()
 		})
-		// Within its deadline, a status check reports the state as unknown, not as stopped.
+		// A status check of the suspended server returns within its deadline, and reports the
+		// state as unknown, not as stopped.
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		o, err := b.Driver.Monitor(ctx, ref)
 		cancel()
@@ -429,7 +433,8 @@ func TestSlotIsDroppedAfterFailedCopyOrSourceChange(t *testing.T) {
 	if got := slots(one); got != "forestall_pg__2" {
 		t.Errorf("slots %q", got)
 	}
-	// A retry from a standby succeeds, and the new standby changes its source without a restart.
+	// Retrying the base backup from a standby succeeds, and the new standby changes its
+	// replication source without a restart.
 	spec := *three.Spec.Postgres
 	spec.CopyRate = 16 << 20
 	three.Spec.Postgres = &spec
@@ -631,7 +636,7 @@ func TestPrepareReportsEachSwitchoverBlocker(t *testing.T) {
 	if err := <-done; err != nil {
 		t.Error(err)
 	}
-	// The operator's postgres.veto command.
+	// The operator's postgres.veto command can block a switchover.
 	check := filepath.Join(b.Dir, "may-move")
 	if err := os.WriteFile(check, []byte("#!/bin/sh\n[ \"$1\" = orders ] || exit 0\necho hello; echo \"month end of $2\" >&2; exit 3\n"), 0o755); err != nil {
 		t.Fatal(err)
@@ -655,8 +660,8 @@ func TestPrepareReportsEachSwitchoverBlocker(t *testing.T) {
 	if err := b.Driver.Check(with(check, "${data}").Spec); err == nil || !strings.Contains(err.Error(), "postgres.veto[1]") {
 		t.Errorf("got %v", err)
 	}
-	// A server that accepts no new connections can still be checked through the pool. One that
-	// does not respond at all blocks the switchover.
+	// A server that accepts no new connections can still be checked on a pooled connection. A
+	// server that does not respond at all blocks the switchover.
 	q, ok := dirOf(ref).server()
 	all, err := dirOf(ref).members()
 	if !ok || err != nil {

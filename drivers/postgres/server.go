@@ -34,8 +34,9 @@ const (
 
 // members returns all processes of the resource. PostgreSQL's own processes overwrite their
 // environment, so they are matched by program and working directory. Programs that they or the
-// driver start are matched by the marker. Session and parent IDs are of no use: each child of
-// a postmaster has its own session, and is reparented when the postmaster dies.
+// driver start are matched by the resource's marker environment variable. Session and parent
+// IDs cannot be used: each child of a postmaster has its own session, and is reparented when
+// the postmaster dies.
 func (p resourceDir) members() ([]procset.Proc, error) { return membersOf(p) }
 
 // membersOf returns the processes of several resources in one scan. A scan reads /proc for
@@ -145,9 +146,9 @@ func writePassFile(spec *forestall.PostgresSpec, p resourceDir, a owned.Account,
 	return a.Write(p.Run(), passFile, []byte(line))
 }
 
-// command returns a command that runs a PostgreSQL program or a hook as the server's user. It
-// has the resource's marker, inherits none of the agent's environment, and is killed when ctx
-// ends.
+// command returns a command that runs a PostgreSQL program or a hook as the server's user. The
+// process has an environment variable that marks it as the resource's, inherits none of the
+// agent's environment, and is killed when ctx ends.
 func (d *Driver) command(ctx context.Context, ref drivers.Ref, p resourceDir, a owned.Account, args ...string) *exec.Cmd {
 	path := args[0]
 	if !filepath.IsAbs(path) {
@@ -183,8 +184,8 @@ func run(cmd *exec.Cmd) (string, error) {
 // step fails, the exit status above 125 stops the server (docs/adr/0030).
 const gate = `: >> standby.signal && sync standby.signal . && { read pid; read dir; read began; } < postmaster.pid && rm ../run/promote.$pid.$began || exit 200`
 
-// gateSettings returns the settings that the gate depends on. They are set in forestall.conf
-// and on the server's command line, which ALTER SYSTEM cannot override.
+// gateSettings returns the settings that block a promotion outside Forestall. They are set in
+// forestall.conf and on the server's command line, which ALTER SYSTEM cannot override.
 func (d *Driver) gateSettings(p resourceDir, r record) [][2]string {
 	command := d.gate
 	if r.Adopted != nil { // its data is elsewhere, so use an absolute path; PostgreSQL expands %
@@ -251,7 +252,8 @@ var (
 	errorLine = regexp.MustCompile(`FATAL|ERROR|PANIC|error:`)
 	// PostgreSQL logs the cause of a configuration error at level LOG.
 	causeLine = regexp.MustCompile(`LOG: .*(parameter "|syntax error|could not (bind|open))`)
-	// noiseLine is the rejection of a connection, such as the driver's own, during recovery.
+	// noiseLine matches the log line for a connection that was rejected during recovery, such as
+	// one of the driver's own.
 	noiseLine = regexp.MustCompile(`FATAL: +the database system is`)
 )
 

@@ -23,13 +23,14 @@ import (
 	"github.com/forestall/forestall/internal/host/procset"
 )
 
-// sharedFile holds a sharedConfig. It is in the data directory, where the other
-// agents of the group can read it with the rights that pg_rewind needs anyway.
+// sharedFile stores the configuration that standbys inherit from the primary, a sharedConfig.
+// It is in the data directory, where the group's other agents can read it with the privileges
+// that pg_rewind needs anyway.
 const sharedFile = "forestall.config"
 
-// sharedConfig is the part of a primary's configuration that is not in the group spec
-// and must survive a move (docs/adr/0302). A primary stores what it has. A standby
-// stores what it last received, with any problems.
+// sharedConfig is the part of a primary's configuration that is not in the group spec and must
+// survive a switchover or failover (docs/adr/0302). A primary stores its current
+// configuration. A standby stores the last one it received, and any problem in applying it.
 type sharedConfig struct {
 	Primary  forestall.ResourceID `json:"primary"`
 	Settings map[string]string    `json:"settings"`        // postgresql.conf and its includes
@@ -77,8 +78,8 @@ func enabled(value string) bool {
 	return value == "on" || value != "" && strings.Contains("ty1a", value[:1])
 }
 
-// shareConfig publishes a running primary's configuration, or gives a running standby
-// that of its primary. An unreachable primary is not an error.
+// shareConfig publishes the configuration of a running primary, or applies the primary's
+// configuration to a standby. An unreachable primary is not an error.
 func (d *Driver) shareConfig(ctx context.Context, ref drivers.Ref, p resourceDir, r *record) error {
 	switch {
 	case r.Writer || r.Source == "" && !r.Fenced:
@@ -169,8 +170,8 @@ func commandPaths(command string) (paths []string) {
 	return paths
 }
 
-// readShared returns the sharedConfig in a data directory. It is empty if the file is
-// missing or damaged; the next exchange replaces it.
+// readShared returns the sharedConfig in a data directory. The result is empty if the file is
+// missing or corrupt; the next configuration sync rewrites the file.
 func readShared(data string, a owned.Account) (s sharedConfig) {
 	err := asAccount(a, func() error {
 		b, err := os.ReadFile(filepath.Join(data, sharedFile))

@@ -25,8 +25,8 @@ var (
 	errNoHotStandby = errors.New("recovery needs more WAL before the server accepts connections")
 )
 
-// start runs the server as a standby, of r.Source if that is set, and returns when it
-// accepts connections. A start never makes a primary.
+// start starts the server as a standby, replicating from r.Source if that is set, and returns
+// when it accepts connections. It never starts the server as a primary.
 func (d *Driver) start(ctx context.Context, ref drivers.Ref, p resourceDir, r *record) error {
 	for {
 		if err := d.recoverData(ctx, ref, p, r); !errors.Is(err, errNoHotStandby) {
@@ -65,21 +65,24 @@ func (d *Driver) recoverData(ctx context.Context, ref drivers.Ref, p resourceDir
 		if ref.Spec.Postgres.Port == 0 && r.Adopted == nil && strings.Contains(err.Error(), "Address already in use") {
 			return errors.Join(err, r.change(p, func(r *record) { r.Port = 0 })) // the next attempt picks another
 		}
-		// Recovery stores a higher limit from the WAL in pg_control before it exits.
+		// If the WAL raised a limit such as max_connections, the server stored the new value in
+		// pg_control before it exited. Retry with that value.
 		if c, cerr := d.control(ctx, ref, p); cerr != nil || len(c.Limits.above(used)) == 0 {
 			return err
 		}
 	}
 }
 
-// startup is what prepareStart learned about a server.
+// startup holds the account and the limits, such as max_connections, with which a server is
+// about to start.
 type startup struct {
 	account    owned.Account
 	configured limits // from the configuration files
 	required   limits // from pg_control
 }
 
-// prepareStart kills leftover processes and writes everything that the server reads.
+// prepareStart kills leftover processes and writes the configuration and other files that the
+// server needs to start.
 func (d *Driver) prepareStart(ctx context.Context, ref drivers.Ref, p resourceDir, r *record, m mode) (s startup, err error) {
 	if err := d.checkVersion(ctx, ref, p); err != nil {
 		return s, err
@@ -188,7 +191,8 @@ func (d *Driver) launch(ref drivers.Ref, p resourceDir, r record, a owned.Accoun
 	if r.Adopted != nil {
 		sockets = r.Adopted.Sockets
 	}
-	// No server is running, but another process may have reused the PID in a lock file.
+	// Remove stale lock files. No server is running, but PostgreSQL would refuse to start if
+	// another process had reused the PID in one of them.
 	for _, lock := range []string{filepath.Join(sockets, fmt.Sprintf(".s.PGSQL.%d.lock", r.Port)), filepath.Join(p.Data(), "postmaster.pid")} {
 		if err := os.Remove(lock); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
@@ -201,13 +205,13 @@ func (d *Driver) launch(ref drivers.Ref, p resourceDir, r record, a owned.Accoun
 	return err
 }
 
-// idleSamples is how many times the startup process must be seen asleep before
-// recovery counts as waiting for WAL. During replay it runs or waits for the disk. A
-// wrong guess is safe, because a promotion replays all WAL first.
+// idleSamples is how many times the startup process must be seen sleeping before the driver
+// concludes that recovery is waiting for more WAL. During replay, that process is running or
+// in disk wait. A wrong conclusion is safe, because a promotion replays all WAL first.
 const idleSamples = 10
 
-// awaitConnection waits until the server runs a query. It returns errExited or
-// errNoHotStandby if waiting will not help.
+// awaitConnection waits until the server responds to a query. It returns errExited if the
+// server exits, and errNoHotStandby if recovery needs more WAL first.
 func (d *Driver) awaitConnection(ctx context.Context, ref drivers.Ref, p resourceDir, port int) error {
 	idle := 0
 	return d.awaitServer(ctx, ref, p, port, func(refusal error, set []procset.Proc) error {

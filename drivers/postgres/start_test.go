@@ -56,7 +56,7 @@ func (b *bench) rejoinWithoutCopy(t *testing.T, ref, primary drivers.Ref) {
 	conformance.Until(t, "the standby is ready", func() bool { return b.Observe(t, ref).Ready })
 }
 
-func TestCrashWithOverflowedSubtransactions(t *testing.T) {
+func TestServerRecoversFromCrashWithOverflowedSubtransactions(t *testing.T) {
 	b := newBench(t)
 	one, two := b.pair(t)
 	must(t, one, "CREATE ROLE app LOGIN PASSWORD 'app'; CREATE TABLE t (n int); GRANT ALL ON t TO app; INSERT INTO t VALUES (1)")
@@ -78,7 +78,8 @@ func TestCrashWithOverflowedSubtransactions(t *testing.T) {
 	b.Do(t, (*Driver).Restart, one)
 	wantSQL(t, one, "SELECT sum(n) FROM t", "1")
 
-	// The standby restarts from such a checkpoint too, and the primary must be rewound.
+	// The standby also restarts from a checkpoint with overflowed subtransactions, and the
+	// former primary must be rewound.
 	overflow()
 	must(t, one, "INSERT INTO t VALUES (2)")
 	awaitSQL(t, two, "SELECT sum(n) FROM t", "3")
@@ -93,7 +94,7 @@ func TestCrashWithOverflowedSubtransactions(t *testing.T) {
 	wantSQL(t, one, "SELECT sum(n) FROM t", "3")
 }
 
-func TestChangedLimitsNeverPreventAStart(t *testing.T) {
+func TestChangedMaxSettingsNeverPreventServerStart(t *testing.T) {
 	b := newBench(t)
 	b.Spec.Postgres.Settings["max_connections"] = "50" // below initdb's default
 	one, two := b.pair(t)
@@ -107,7 +108,7 @@ func TestChangedLimitsNeverPreventAStart(t *testing.T) {
 		})
 	}, &one, &two)
 
-	// After a crash, both servers restart with the old values.
+	// After a crash, both servers restart with the old limits, and the decrease stays pending.
 	for _, ref := range []drivers.Ref{one, two} {
 		crash(t, ref)
 		b.Do(t, (*Driver).Restart, ref)
@@ -118,7 +119,7 @@ func TestChangedLimitsNeverPreventAStart(t *testing.T) {
 		}
 	}
 
-	// A planned restart, primary first, lowers them.
+	// A planned restart, primary first, applies the lower limits.
 	restartPrimary := func() {
 		t.Helper()
 		b.Do(t, (*Driver).Fence, one)
@@ -137,7 +138,8 @@ func TestChangedLimitsNeverPreventAStart(t *testing.T) {
 		}
 	}
 
-	// Raising a limit on the primary alone pauses the standby. A rejoin repairs that.
+	// Raising max_connections only on the primary pauses the standby's replay. Rejoining the
+	// standby resumes it.
 	raise := func(value string) {
 		t.Helper()
 		editSetting("max_connections", value, &one)
@@ -152,7 +154,7 @@ func TestChangedLimitsNeverPreventAStart(t *testing.T) {
 	b.rejoinWithoutCopy(t, two, one)
 	awaitSQL(t, two, "SELECT sum(n) FROM t", "2")
 
-	// So does a promotion.
+	// Promoting the standby also resumes replay that a raised max_connections has paused.
 	raise("70")
 	two.Epoch, two.MinPosition = 2, b.Do(t, (*Driver).Fence, one).Position
 	b.Do(t, (*Driver).Activate, two)
@@ -178,7 +180,7 @@ func TestCrashedStandbyRestartsOnItsOwnData(t *testing.T) {
 	}
 }
 
-func TestVersionsAreCheckedByNumber(t *testing.T) {
+func TestUnsupportedOrMismatchedMajorVersionIsRejected(t *testing.T) {
 	b := newBench(t)
 	ref := b.Ref("pg-1", 1)
 	for version, want := range map[string]string{

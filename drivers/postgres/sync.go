@@ -23,13 +23,14 @@ func anyOf(s forestall.SyncSet) string {
 	return fmt.Sprintf("ANY %d (%s)", s.K, quoted(s.Members))
 }
 
-// placeholderStandby is listed first by firstOf, so that every member's sync_priority differs
-// from its priority under anyOf. It is not a valid resource ID.
+// placeholderStandby is a dummy name at the start of the FIRST list that firstOf builds. It
+// makes every real standby's sync_priority differ from its priority in an ANY list. It is not
+// a valid resource ID.
 const placeholderStandby = "+"
 
-// firstOf returns the synchronous_standby_names that waits for the first K connected members,
-// which is as many as anyOf. A standby's sync_priority then shows whether its WAL sender has
-// loaded this value.
+// firstOf returns a synchronous_standby_names value that waits for the first K connected
+// members of s. It requires as many standbys as the ANY form but gives them different
+// priorities, so sync_priority shows which WAL senders have loaded it.
 func firstOf(s forestall.SyncSet) string {
 	return fmt.Sprintf("FIRST %d (%s)", s.K, quoted(append([]forestall.ResourceID{placeholderStandby}, s.Members...)))
 }
@@ -66,8 +67,8 @@ func parseAnyOf(names string) (forestall.SyncSet, bool) {
 }
 
 // parseSyncSettings returns the synchronous standby set of a primary with these settings, or
-// nil if Forestall did not set names. It also lists the settings that let commits bypass that
-// set.
+// nil if synchronous_standby_names was set outside Forestall. It also lists the settings that
+// let commits bypass that set.
 func parseSyncSettings(names, commit string, weaker []string) (*forestall.SyncSet, []string) {
 	s, ours := parseAnyOf(names)
 	if !ours {
@@ -82,7 +83,8 @@ func parseSyncSettings(names, commit string, weaker []string) (*forestall.SyncSe
 	return &s, weaker
 }
 
-// normalizeSyncSet validates want, and sorts and deduplicates its members.
+// normalizeSyncSet validates a synchronous standby set, and sorts and deduplicates its
+// members.
 func normalizeSyncSet(ref drivers.Ref, want forestall.SyncSet) (forestall.SyncSet, error) {
 	s := forestall.SyncSet{K: want.K, Members: slices.Compact(slices.Sorted(slices.Values(want.Members)))}
 	switch {
@@ -143,9 +145,10 @@ func (d *Driver) applySyncSet(ctx context.Context, ref drivers.Ref, p resourceDi
 	if err := r.change(p, func(r *record) { r.Sync, r.Settled = want, false }); err != nil {
 		return "", err
 	}
-	// Each WAL sender releases commits according to the value that it has loaded.
-	// pg_stat_replication shows a sender's priority but not its K. To raise K, first load an
-	// interim value that changes every priority.
+	// Each WAL sender releases commits according to the synchronous_standby_names that it has
+	// loaded. pg_stat_replication shows a sender's priority, but not the number of standbys (K)
+	// that it requires. To confirm a higher K, first load an interim value that changes every
+	// priority.
 	if want.K > 1 && (!settled || was.K < want.K) {
 		if err := d.loadSyncNames(ctx, ref, p, *r, a, mode{interimSyncNames: firstOf(want)}, firstOf(want), prioritiesOf(want, true)); err != nil {
 			return "", err
@@ -165,8 +168,8 @@ func (d *Driver) applySyncSet(ctx context.Context, ref drivers.Ref, p resourceDi
 	return "confirmed by all WAL senders", r.change(p, func(r *record) { r.Settled = true })
 }
 
-// loadSyncNames writes and reloads the configuration, and waits until every WAL sender has
-// loaded names.
+// loadSyncNames writes and reloads the configuration, and waits until every WAL sender uses
+// names as its synchronous_standby_names.
 func (d *Driver) loadSyncNames(ctx context.Context, ref drivers.Ref, p resourceDir, r record, a owned.Account, m mode, names string, priorities map[string]int) error {
 	if err := d.configure(ref, p, r, a, m); err != nil {
 		return err
@@ -177,8 +180,8 @@ func (d *Driver) loadSyncNames(ctx context.Context, ref drivers.Ref, p resourceD
 	return d.awaitSyncNames(ctx, ref, p, r.Port, names, priorities)
 }
 
-// prioritiesOf returns each member's expected sync_priority in pg_stat_replication: under
-// firstOf if byRank is true, and otherwise under anyOf.
+// prioritiesOf returns each member's expected sync_priority in pg_stat_replication: for the
+// FIRST list if byRank is true, and otherwise for the ANY list.
 func prioritiesOf(s forestall.SyncSet, byRank bool) map[string]int {
 	out := map[string]int{}
 	for i, m := range s.Members {
@@ -190,8 +193,8 @@ func prioritiesOf(s forestall.SyncSet, byRank bool) map[string]int {
 	return out
 }
 
-// awaitSyncNames waits until a new session shows names, and every WAL sender whose standby has
-// reported a flush position has the expected priority.
+// awaitSyncNames waits until synchronous_standby_names equals names in a new session, and
+// every WAL sender whose standby has reported a flush position has the expected priority.
 func (d *Driver) awaitSyncNames(ctx context.Context, ref drivers.Ref, p resourceDir, port int, names string, priorities map[string]int) error {
 	for {
 		is, other, err := d.findStaleSender(ctx, ref, p, port, priorities)
@@ -209,9 +212,9 @@ func (d *Driver) awaitSyncNames(ctx context.Context, ref drivers.Ref, p resource
 }
 
 // findStaleSender returns synchronous_standby_names as a new session sees it, and a standby
-// whose WAL sender does not have the expected priority, if any. The senders of a standby are
-// skipped: their priority is always 0, and they read the list again when they restart
-// streaming after a promotion.
+// whose WAL sender does not have the expected priority, if any. On a standby, cascading WAL
+// senders are skipped: their priority is always 0, and they read the setting again when they
+// restart streaming after a promotion.
 func (d *Driver) findStaleSender(ctx context.Context, ref drivers.Ref, p resourceDir, port int, priorities map[string]int) (names, other string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()

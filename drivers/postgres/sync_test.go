@@ -92,7 +92,7 @@ func (n *progressLog) contains(part string) bool {
 	return strings.Contains(n.last, part)
 }
 
-func TestSynchronizeReturnsOnlyOnceCommitsWait(t *testing.T) {
+func TestSynchronizeReturnsOnlyOnceCommitsWaitForStandbys(t *testing.T) {
 	b := newBench(t)
 	one, two := b.pair(t)
 	three, _ := b.Server(t, "pg-3", b.Observe(t, one).Address, 1)
@@ -154,7 +154,8 @@ func TestSynchronizeReturnsOnlyOnceCommitsWait(t *testing.T) {
 	set(syncSet(1, two))
 	set(syncSet(1, two)) // idempotent
 	set(syncSet(1, two, three))
-	// Synchronize does not return while a WAL sender may still use the old set.
+	// Synchronize does not return while a WAL sender may still use the old synchronous standby
+	// set.
 	sender := must(t, one, "SELECT pid FROM pg_stat_replication WHERE application_name = 'pg-3'")
 	signal(sender, unix.SIGSTOP)
 	var progress progressLog
@@ -172,7 +173,8 @@ func TestSynchronizeReturnsOnlyOnceCommitsWait(t *testing.T) {
 		t.Fatal(err)
 	}
 	set(syncSet(2, two, three))
-	// With two of two required, one lost standby blocks all commits until K is lowered.
+	// With both standbys required, losing one blocks all commits until the required number is
+	// lowered.
 	crash(t, three)
 	first := insert()
 	conformance.Until(t, "the commit waits", waits)
@@ -182,7 +184,8 @@ func TestSynchronizeReturnsOnlyOnceCommitsWait(t *testing.T) {
 	if err := <-first; err != nil {
 		t.Error(err)
 	}
-	// An empty set releases the commits that wait for the last, lost standby.
+	// An empty synchronous standby set releases the commits that are waiting for the last
+	// standby, which was lost.
 	crash(t, two)
 	second := insert()
 	conformance.Until(t, "the commit waits", waits)
@@ -216,7 +219,8 @@ func TestSynchronizeReturnsOnlyOnceCommitsWait(t *testing.T) {
 	if err := <-third; err != nil {
 		t.Error(err)
 	}
-	// Roles whose commits do not wait are reported, and a stale epoch changes nothing.
+	// Monitor reports roles whose commits do not wait for standbys. Synchronize with a stale
+	// epoch changes nothing.
 	must(t, one, "CREATE ROLE app; ALTER ROLE app SET synchronous_commit = local; ALTER DATABASE postgres SET synchronous_commit = on")
 	conformance.Until(t, "pg-2 is a synchronous standby", func() bool { return len(b.Observe(t, one).Data.Synchronous) == 1 })
 	if got := b.Observe(t, one).Data.Unsynchronous; len(got) != 1 || !strings.Contains(got[0], "role app") {
@@ -233,7 +237,7 @@ func TestSynchronizeReturnsOnlyOnceCommitsWait(t *testing.T) {
 	if d := b.Observe(t, one).Data; d.Waits == nil || d.Waits.K != 1 {
 		t.Errorf("%+v", d.Waits)
 	}
-	// A standby stores the set and applies it after its promotion.
+	// A standby stores the synchronous standby set and applies it after its promotion.
 	two.Epoch = 2
 	if err := <-begin(two, syncSet(1, one)); err != nil {
 		t.Fatal(err)
@@ -271,7 +275,8 @@ func TestFlippedBitInConfigurationIsRepairedBeforeStart(t *testing.T) {
 	bitrot.Mend(t, ref.Dir, write)
 }
 
-// After a switchover, a third copy can reconnect to the former primary while that rejoins.
+// A standby can have WAL senders: after a switchover, a third server can reconnect to the
+// former primary while it rejoins.
 func TestSynchronizeOnStandbyIgnoresCascadingSenders(t *testing.T) {
 	b := newBench(t)
 	one, two := b.pair(t)
@@ -286,7 +291,7 @@ func TestSynchronizeOnStandbyIgnoresCascadingSenders(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	// The set applies to the same sender after a promotion.
+	// After the promotion, the already connected cascading standby becomes synchronous.
 	two.MinPosition, two.Epoch = b.Do(t, (*Driver).Fence, one).Position, 2
 	b.Do(t, (*Driver).Activate, two)
 	conformance.Until(t, "pg-3 is a synchronous standby", func() bool {

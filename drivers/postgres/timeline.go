@@ -21,9 +21,9 @@ func (p resourceDir) timelineHistory(timeline uint32) ([]fork, error) {
 	return parseHistory(string(content))
 }
 
-// collides reports whether l and o use the same number for different timelines. That
-// happens when a former primary is promoted again without having seen its successor's
-// timeline. Both may even have branched off at the same position.
+// collides reports whether the local data l and the source o use the same number for different
+// timelines. That happens when a former primary is promoted again without having seen its
+// successor's timeline. The two timelines may even have branched off at the same LSN.
 func collides(l localData, o sourceInfo) bool {
 	return l.promoted && l.at.Timeline == o.timeline || !slices.Equal(l.history, o.history[:min(len(l.history), len(o.history))])
 }

@@ -6,7 +6,7 @@ import (
 	"github.com/forestall/forestall"
 )
 
-func TestRejoinCopiesWhenTimelineNumberWasUsedTwice(t *testing.T) {
+func TestRejoinTakesBaseBackupIfTimelineNumberWasReused(t *testing.T) {
 	l := localData{at: forestall.Position{Timeline: 2, Offset: 150}, history: []fork{{1, 100}}, rewindable: true}
 	for name, c := range map[string]struct {
 		promoted bool

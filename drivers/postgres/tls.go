@@ -13,10 +13,12 @@ import (
 	"github.com/forestall/forestall/internal/net/tlsx"
 )
 
-// issuedPair is the server's copy of the node's certificate and key.
+// issuedPair is the name of the file that holds the server's copy of the node's certificate
+// and key.
 const issuedPair = "server.pem"
 
-// workload returns the node's certificate directory. Resources are in DATA_DIR/resources.
+// workload returns the directory of the node's workload certificate. It is in the agent's data
+// directory, two levels above the resource's directory.
 func (p resourceDir) workload() tlsx.Workload {
 	return tlsx.WorkloadIn(filepath.Dir(filepath.Dir(p.String())))
 }
@@ -45,8 +47,9 @@ func installCertificate(spec *forestall.PostgresSpec, p resourceDir, a owned.Acc
 	}
 }
 
-// protectConf lets only the server's group read the configuration, whose settings may
-// be secret. New files inherit the group, so the server can read them at every moment.
+// protectConf lets only the server's Unix group read the configuration directory, because
+// settings may be secret. New files inherit that group, so the server can read them as soon as
+// they are created.
 func protectConf(p resourceDir, a owned.Account) error {
 	if err := os.MkdirAll(p.Conf(), 0o750); err != nil {
 		return err

@@ -7,7 +7,7 @@ import (
 	"github.com/forestall/forestall/drivers/conformance"
 )
 
-func TestRestartedStandbyReportsThatItsPositionIsTooLow(t *testing.T) {
+func TestRestartedStandbyReportsUnreplayedWAL(t *testing.T) {
 	t.Parallel()
 	b := newBench(t)
 	primary, standby := b.pair(t)

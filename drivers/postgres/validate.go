@@ -28,9 +28,9 @@ func (p resourceDir) inData(path string) string {
 	return filepath.Join(p.Data(), path)
 }
 
-// checkStart refuses a planned stop or a promotion if the server could not start with its
-// files as they are now. A check that cannot run is no reason to refuse, because a
-// failing host may be why the primary moves.
+// checkStart rejects a planned stop or a promotion if the server could not start with its
+// current configuration files. If the check itself cannot run, the operation proceeds, because
+// a failing host may be the reason for the switchover.
 func (d *Driver) checkStart(ctx context.Context, ref drivers.Ref, p resourceDir, r record) error {
 	if r.Adopted != nil && !r.Adopted.Taken {
 		return nil

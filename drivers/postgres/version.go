@@ -15,7 +15,8 @@ import (
 // The range of supported major versions. `make test-versions` covers it.
 const oldestVersion, newestVersion = 15, 18
 
-// supportedVersion is the version rule for both new and adopted servers.
+// supportedVersion returns an error for an unsupported PostgreSQL major version. It applies to
+// both new and adopted servers.
 func supportedVersion(major int) error {
 	if major < oldestVersion || major > newestVersion {
 		return fmt.Errorf("PostgreSQL %d is not supported; use version %d to %d", major, oldestVersion, newestVersion)

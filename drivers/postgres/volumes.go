@@ -22,7 +22,8 @@ import (
 
 // A volume is a directory outside the data directory that holds a tablespace or WAL.
 
-// relocated matches the suffix that claimVolume adds to a path that is in use.
+// relocated matches the suffix that claimVolume adds to a tablespace or WAL path that is
+// already in use.
 var relocated = regexp.MustCompile(`[./]` + slotPrefix + `\w*__\d+$`)
 
 // claimVolumes chooses this host's directories for the tablespaces of the server at
@@ -93,7 +94,7 @@ func onParentFileSystem(dir string) bool {
 		own.Attributes&unix.STATX_ATTR_MOUNT_ROOT == 0 && own.Dev_major == parent.Dev_major && own.Dev_minor == parent.Dev_minor
 }
 
-// linkedVolumes lists the volumes that a data directory links to.
+// linkedVolumes lists the tablespace and WAL directories that a data directory links to.
 func linkedVolumes(data string) (dirs []string) {
 	links := []string{filepath.Join(data, "pg_wal")}
 	entries, _ := os.ReadDir(filepath.Join(data, "pg_tblspc")) // none, if there is no data
@@ -108,8 +109,8 @@ func linkedVolumes(data string) (dirs []string) {
 	return dirs
 }
 
-// discardData removes a stopped server's data with its volumes. For an adopted server
-// it removes only the link to the data directory.
+// discardData removes a stopped server's data, tablespace and WAL directories. For an adopted
+// server it removes only the link to the data directory.
 func discardData(ref drivers.Ref, p resourceDir, r *record) error {
 	if r.Adopted != nil {
 		return os.RemoveAll(p.Data())
@@ -117,7 +118,8 @@ func discardData(ref drivers.Ref, p resourceDir, r *record) error {
 	if !r.OwnData {
 		return nil
 	}
-	// The links include tablespaces that were created after the copy.
+	// Read the links in the data directory, to include tablespaces that were created after the
+	// base backup.
 	err := r.change(p, func(r *record) { r.Volumes = slices.Concat(r.Volumes, linkedVolumes(p.Data())) })
 	if err != nil {
 		return err
@@ -134,8 +136,8 @@ func discardData(ref drivers.Ref, p resourceDir, r *record) error {
 
 var walEntry = regexp.MustCompile(`^([0-9A-F]{24}(\..*)?|[0-9A-F]{8}\.history|archive_status|summaries|xlogtemp\.\d+|RECOVERY[A-Z]+)$`)
 
-// clearVolumes removes PostgreSQL's files from r.Volumes. It leaves other files alone,
-// and any directory that another server uses too.
+// clearVolumes removes PostgreSQL's files from the tablespace and WAL directories in
+// r.Volumes. It keeps other files, and skips any directory that another server also uses.
 func clearVolumes(p resourceDir, r *record, a owned.Account) error {
 	if len(r.Volumes) == 0 {
 		return nil

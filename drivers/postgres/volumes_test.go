@@ -8,7 +8,7 @@ import (
 	"github.com/forestall/forestall/drivers/owned"
 )
 
-func TestVolumeIsReusedOnceClearedAndForeignFilesStay(t *testing.T) {
+func TestClearedVolumeIsReusedAndKeepsUnrelatedFiles(t *testing.T) {
 	top := writeTree(t, map[string]string{"fast/PG_15_1/5/1": "", "wal/000000010000000000000001": "", "wal/notes": ""})
 	claim := func(path, want string) {
 		t.Helper()

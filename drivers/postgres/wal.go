@@ -122,8 +122,8 @@ func (w *walReader) loadPage(lsn uint64) error {
 	return nil
 }
 
-// read passes n bytes of the record at start to consume, beginning at lsn and
-// skipping page headers. It returns the position that it reached.
+// read passes n bytes of a WAL record to consume, beginning at lsn and skipping page headers.
+// start is the LSN of the record. It returns the LSN after the last byte read.
 func (w *walReader) read(start, lsn, n uint64, consume func([]byte)) (uint64, error) {
 	for n > 0 {
 		if err := w.loadPage(lsn); err != nil {
@@ -145,7 +145,8 @@ func (w *walReader) read(start, lsn, n uint64, consume func([]byte)) (uint64, er
 	return lsn, nil
 }
 
-// record verifies the record at start and returns the position of the next one.
+// record verifies the checksum of the WAL record at start and returns the LSN of the next
+// record.
 func (w *walReader) record(start uint64) (next uint64, kind recordType, err error) {
 	header := make([]byte, 0, recordHeader)
 	if next, err = w.read(start, start, recordHeader, func(b []byte) { header = append(header, b...) }); err != nil {

@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-func TestEnvFileVariantsAndErrors(t *testing.T) {
+func TestEnvFileParsing(t *testing.T) {
 	read := func(text string) ([]string, error) {
 		path := filepath.Join(t.TempDir(), "env")
 		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {

@@ -27,10 +27,11 @@ import (
 var errLeftoverProcesses = errors.New("processes from a previous start are still running")
 
 // start starts the resource's process unless it is already running. It first stores a new
-// start token in the state file. The launcher then starts in its own session, with the marker
-// in its environment. It checks the token, records its PID, sets the limits and executes the
-// command. If start is interrupted at any step, the state file or the marker still identifies
-// the process, and a retry never starts a second one.
+// start token in the state file. It then runs the launcher in a new session, with an
+// environment variable that marks it as the resource's. The launcher checks the token, records
+// its PID, sets the limits and executes the command. If start is interrupted at any step, the
+// state file or the marker variable still identifies the process, so a retry never starts a
+// second one.
 func (d *Driver) start(ctx context.Context, ref drivers.Ref) (record, error) {
 	already, cg := false, d.group(ref.Resource)
 	prepare := func(r *record) error {
@@ -189,7 +190,7 @@ func execWithLimits(args []string) error {
 	if err := setTag(tagOf(*dir)); err != nil {
 		return fmt.Errorf("tag the process: %w", err)
 	}
-	// Raising this limit may require root, so it comes before the change of user.
+	// Set the open files limit before switching user, because raising it may require root.
 	if err := setLimit(unix.RLIMIT_NOFILE, *files); err != nil {
 		return fmt.Errorf("set process.limits.open_files to %d: %w", *files, err)
 	}

@@ -40,7 +40,8 @@ func (r record) membersSince(start uint64, resourceDir, cgroup string) ([]procse
 	return procset.Find(func(p procset.Proc) bool { return p.Start >= start && (isMember(p) || p.Bears(mark)) })
 }
 
-// killer kills the members that can be recognized without the marker or a disk.
+// killer returns a Killer for the instance's processes. It finds them by cgroup, tag and
+// session, so it needs neither their environment nor disk access.
 func (r record) killer(resourceDir, cgroup string) owned.Killer {
 	below := owned.PlaceOf(resourceDir).String() + "/"
 	return func(ctx context.Context) error {
@@ -48,7 +49,8 @@ func (r record) killer(resourceDir, cgroup string) owned.Killer {
 	}
 }
 
-// matcher recognizes members by cgroup, tag and session, for one scan.
+// matcher returns a function that recognizes an instance's processes by cgroup, rlimit tag and
+// session. It is valid for one scan of the host's processes.
 func (r record) matcher(resourceDir, below, cgroup string) func(procset.Proc) bool {
 	inGroup := cgroupMembers(cgroup)
 	known := r.PID != 0 && r.Boot == procset.BootID()

@@ -60,11 +60,11 @@ func readinessProbes(ref drivers.Ref, r record) []forestall.ProbeSpec {
 	return slices.DeleteFunc(slices.Clone(ref.Spec.Probes), func(p forestall.ProbeSpec) bool { return p.Vantage == "peers" })
 }
 
-// drillProbes runs the group's probes against a drill's copy.
+// drillProbes runs the group's probes against the temporary instance that a drill started.
 func (d *Driver) drillProbes(ctx context.Context, ref drivers.Ref, r record) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
-	// A probe with a fixed port would reach the real instance.
+	// Skip probes with a fixed port: they would reach the real instance instead of the drill's.
 	specs := slices.DeleteFunc(slices.Clone(ref.Spec.Probes), func(p forestall.ProbeSpec) bool { return p.Options["port"] != "" })
 	report, err := d.awaitProbes(ctx, ref, r, specs)
 	return cmp.Or(report, "; the group has no probe that applies to the copy"), err
@@ -92,7 +92,8 @@ func (d *Driver) probesPassed(ctx context.Context, ref drivers.Ref, r record) (s
 	}
 }
 
-// startProbes starts a run, unless one is in progress or has passed.
+// startProbes runs the readiness probes in the background, unless they are already running or
+// have passed for the current process.
 func (d *Driver) startProbes(ctx context.Context, ref drivers.Ref, r record) *probeRun {
 	run := &probeRun{process: r.mainProcess(), done: make(chan struct{}), waiting: errors.New("waiting for the probes to pass")}
 	stored, _ := d.probeRuns.Load(ref.Dir)

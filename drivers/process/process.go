@@ -214,8 +214,8 @@ func (d *Driver) await(ctx context.Context, ref drivers.Ref, r record, check fun
 	}
 }
 
-// staysUp watches a ready process briefly: a daemon opens its port before its
-// parent exits.
+// staysUp checks that the main process keeps running briefly after it becomes ready. This
+// detects a program that daemonizes, whose port opens before the parent exits.
 func (d *Driver) staysUp(ctx context.Context, ref drivers.Ref, r record) error {
 	brief, cancel := context.WithTimeout(ctx, 200*time.Millisecond)
 	defer cancel()
@@ -225,7 +225,8 @@ func (d *Driver) staysUp(ctx context.Context, ref drivers.Ref, r record) error {
 	return ctx.Err()
 }
 
-// failedStart kills what the exited main process left behind and explains the exit.
+// failedStart kills any processes that remain after the main process has exited, and returns
+// an error that explains the exit.
 func (d *Driver) failedStart(ctx context.Context, ref drivers.Ref, r record) error {
 	d.watch.Reap(ref.Resource, r.mainProcess())
 	err := d.target(ref).stop(ctx, 0)
@@ -257,7 +258,8 @@ func (d *Driver) Restart(ctx context.Context, ref drivers.Ref) (drivers.Result, 
 	return d.serve(ctx, ref, "restart", func(r *record) bool { return r.Serving })
 }
 
-// serve starts the process and, if should returns true, sends the process.serve request.
+// serve starts the process and, if the should callback returns true, sends it the
+// process.serve request.
 func (d *Driver) serve(ctx context.Context, ref drivers.Ref, verb string, should func(*record) bool) (drivers.Result, error) {
 	r, message, err := d.up(ctx, ref)
 	if err != nil {
@@ -485,7 +487,8 @@ func (d *Driver) listProcesses(ref drivers.Ref) (first procset.Proc, all []procs
 	if r.alive() {
 		first = r.mainProcess()
 	}
-	// The set was empty when the main process started, so older processes need no inspection.
+	// The resource had no processes when its main process started, so the scan can skip all
+	// older processes.
 	all, err = r.membersSince(first.Start, ref.Dir, d.group(ref.Resource))
 	return first, all, err
 }

@@ -82,7 +82,8 @@ func workload(address, data string) {
 			}
 		}
 	})
-	// Start one child in its own session, and one in this session without the marker.
+	// Start one child in its own session, and one in this session without the resource's marker
+	// environment variable.
 	http.HandleFunc("/fork", func(w http.ResponseWriter, _ *http.Request) {
 		for _, attr := range []*syscall.SysProcAttr{{Setsid: true}, {}} {
 			c := exec.Command("sleep", "600")
@@ -216,7 +217,7 @@ func get(t *testing.T, d *Driver, ref drivers.Ref, path string) (string, error) 
 	return string(b), err
 }
 
-func TestConformance(t *testing.T) {
+func TestDriverConformance(t *testing.T) {
 	dir := t.TempDir()
 	conformance.Run(t, conformance.Subject{
 		Owns:      Owns,
@@ -396,8 +397,9 @@ func TestFenceKillsOrphanedChildren(t *testing.T) {
 	}
 }
 
-// orphan starts a process without the marker in a session whose leader has exited, as a daemon
-// does. Its output goes to out. It returns the state record of that leader, and the process.
+// orphan starts a daemon-like process: it lacks the marker environment variable, and its
+// session leader has exited. Its output goes to out. orphan returns a state record for the
+// session leader, and the process.
 func orphan(t *testing.T, out string) (record, procset.Proc) {
 	t.Helper()
 	c := exec.Command("/bin/sh", "-c", `sleep 600 >>"$0" 2>&1 </dev/null & echo $!`, out)
@@ -453,7 +455,7 @@ func TestUnrelatedProcessWithReusedSessionIDIsIgnored(t *testing.T) {
 	}
 }
 
-func TestUnmarkedOrphanIsFoundByOpenFiles(t *testing.T) {
+func TestOrphanWithoutEnvMarkerIsFoundByOpenFiles(t *testing.T) {
 	d, ref := driver(), refIn(t.TempDir(), "old")
 	if err := os.MkdirAll(owned.PlaceOf(ref.Dir).Log(), 0o700); err != nil {
 		t.Fatal(err)

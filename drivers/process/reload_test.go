@@ -9,7 +9,7 @@ import (
 	"github.com/forestall/forestall"
 )
 
-func TestChangesArePendingUntilTheProcessRestarts(t *testing.T) {
+func TestSpecChangesArePendingUntilProcessRestarts(t *testing.T) {
 	config := filepath.Join(t.TempDir(), "app.conf")
 	write := func(text string) {
 		if err := os.WriteFile(config, []byte(text), 0o600); err != nil {

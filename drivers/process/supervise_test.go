@@ -37,9 +37,10 @@ func wantError(t *testing.T, err error, parts ...string) {
 	}
 }
 
-func TestDaemonIsReportedAndKilled(t *testing.T) {
+func TestDaemonizingProcessIsReportedAndKilled(t *testing.T) {
 	d := driver()
-	// The daemon keeps no session, environment, directory or file of the instance.
+	// The daemon shares no session, environment, working directory or open file with the
+	// instance that started it.
 	ref := shell(t, d, `(cd /; setsid env -i sh -c 'sleep 60 >/dev/null & echo $!' 2>/dev/null) | cat >pid`)
 	_, err := d.Provision(t.Context(), ref)
 	wantError(t, err, "must stay in the foreground")

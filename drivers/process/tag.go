@@ -18,13 +18,14 @@ import (
 // 2.4.25, so the driver stores a tag in that limit to recognize every descendant
 // of an instance without a cgroup.
 
-// tagOf returns the tag of the instance in dir. It is too large to be a real limit.
+// tagOf returns the RLIMIT_LOCKS value that marks the processes of the instance in dir. The
+// value is too large to be a real limit.
 func tagOf(dir string) uint64 {
 	sum := sha256.Sum256([]byte(owned.PlaceOf(dir)))
 	return 1<<62 | binary.BigEndian.Uint64(sum[:])>>2
 }
 
-// setTag tags the calling process, unless a hard limit prevents that.
+// setTag stores tag in the calling process's RLIMIT_LOCKS, unless the hard limit is too low.
 func setTag(tag uint64) error {
 	var l unix.Rlimit
 	if err := unix.Getrlimit(unix.RLIMIT_LOCKS, &l); err != nil || l.Max < tag {
@@ -39,7 +40,7 @@ func hasTag(pid int, tag uint64) bool {
 	if err := unix.Prlimit(pid, unix.RLIMIT_LOCKS, nil, &l); !errors.Is(err, unix.EPERM) || os.Geteuid() != 0 {
 		return l.Cur == tag
 	}
-	// In a container, root usually lacks the capability that prlimit needs.
+	// Fall back to /proc: in a container, root usually lacks the capability that prlimit needs.
 	limits, err := os.ReadFile(fmt.Sprintf("/proc/%d/limits", pid))
 	return err == nil && bytes.Contains(limits, fmt.Appendf(nil, " %d ", tag))
 }

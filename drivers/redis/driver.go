@@ -196,9 +196,10 @@ func dialMember(ctx context.Context, ref drivers.Ref, address string) (*resp.Con
 	return resp.Dial(ctx, address, adminUser, secret)
 }
 
-// streaming reports whether a linked replica has received a command from its source.
-// After a diskless full sync, the link is up as much as a second before the source
-// streams. An idle source is prompted with a message, which changes no data.
+// streaming reports whether a connected replica has received a command from its source. After
+// a diskless full sync, the link can be up for a second before the source streams. If the
+// source is idle, streaming publishes a message on it to generate traffic without changing
+// data.
 func streaming(ctx context.Context, ref drivers.Ref, s state) bool {
 	if s.streamed {
 		return true
@@ -308,7 +309,8 @@ func (d *Driver) promote(ctx context.Context, ref drivers.Ref, p resourceDir, r 
 			return s, err
 		}
 	}
-	// The write block is removed last, just before the timeline is written.
+	// Clear min-replicas-to-write, which blocks writes, as the last step before the timeline is
+	// written.
 	if err := run(ctx, c, []string{"REPLICAOF", "NO", "ONE"}, []string{"CLIENT", "UNPAUSE"}, []string{"CONFIG", "SET", minReplicas, "0"}); err != nil {
 		return s, err
 	}
@@ -342,11 +344,13 @@ func awaitMinPosition(ctx context.Context, ref drivers.Ref, r record, c *resp.Co
 			return s, err
 		}
 		at := s.position()
-		// An append-only file has every write but no offset. A snapshot has its own offset.
+		// An append-only file contains every write but no replication offset, so use the position
+		// that the fence recorded. A snapshot stores its own offset.
 		if s.logged && at.Less(r.Final) && s.timeline == r.Final.Timeline {
 			at = r.Final
 		}
-		// After the last write, only pings advanced the offsets of the replicas.
+		// The snapshot contains the primary's last write. The replicas' offsets are higher only
+		// because of replication pings, so treat MinPosition as reached.
 		if r.Source == "" && r.Saved.Known() && at.Timeline == r.Saved.Timeline && !at.Less(r.Saved) && at.Timeline == ref.MinPosition.Timeline {
 			at.Offset = max(at.Offset, ref.MinPosition.Offset)
 		}
@@ -406,7 +410,8 @@ func (d *Driver) Fence(ctx context.Context, ref drivers.Ref) (drivers.Result, er
 	if err != nil {
 		return drivers.Result{}, ref.Wrap("fence", err)
 	}
-	// The stop comes first, because it must not wait for the disk.
+	// Update the state file only after the server has stopped, so that a slow disk cannot delay
+	// the stop.
 	if err := r.change(p, func(r *record) {
 		if r.Writer {
 			r.Fenced, r.Writer, r.Source, r.Final, r.Saved = true, false, "", final, saved
@@ -673,7 +678,8 @@ func (d *Driver) Monitor(ctx context.Context, ref drivers.Ref) (forestall.Observ
 func (d *Driver) checkReadiness(ctx context.Context, ref drivers.Ref, p resourceDir, r record, o *forestall.Observed) {
 	s, err := queryLocal(ctx, ref, p)
 	if errors.Is(err, resp.ErrMaxClients) {
-		// The thread that rejects a connection also serves the existing ones.
+		// The server is still serving its existing clients, because the thread that rejected this
+		// connection also handles theirs.
 		o.Commits, o.ReadyWhy = r.Writer, "maxclients is reached, so the server rejects new connections"
 		return
 	}
@@ -722,8 +728,8 @@ func (d *Driver) checkReadiness(ctx context.Context, ref drivers.Ref, p resource
 	}
 }
 
-// missingWriteBlock describes what redis.conf lacks of the start-up write block. It returns ""
-// if the block is complete.
+// missingWriteBlock describes which of the directives that block writes at startup are missing
+// from redis.conf. It returns "" if none is.
 func missingWriteBlock(p resourceDir) string {
 	b, err := os.ReadFile(filepath.Join(p.Conf(), "redis.conf"))
 	if err != nil {

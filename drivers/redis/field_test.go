@@ -42,7 +42,7 @@ func (b *bench) switchover(t *testing.T, from, to *drivers.Ref) string {
 	return b.Do(t, (*Driver).Activate, *to).Address
 }
 
-func TestFullServerCanBeMovedAndDrilled(t *testing.T) {
+func TestSwitchoverAndDrillWorkAtMaxmemory(t *testing.T) {
 	b := newBench(t)
 	b.Spec.Redis.Settings = map[string]string{"maxmemory": "4mb"}
 	writer, standby, at := b.pair(t)
@@ -128,8 +128,8 @@ func TestUnsupportedVersionsAreRefused(t *testing.T) {
 	}
 }
 
-// reload reloads each server with the running driver and with a restarted one, and
-// checks which fields are pending.
+// reload reloads each server, using both the existing driver and a new one, and checks which
+// spec fields are reported as pending a restart.
 func (b *bench) reload(t *testing.T, want string, refs ...drivers.Ref) {
 	t.Helper()
 	for _, ref := range refs {
@@ -186,7 +186,7 @@ func TestReloadAppliesSettingsOrReportsThemPending(t *testing.T) {
 	}
 }
 
-func TestUsersAndPasswordsReloadAndSurviveAMove(t *testing.T) {
+func TestUsersAndPasswordsReloadAndSurviveSwitchover(t *testing.T) {
 	b := newBench(t)
 	spec := b.Spec.Redis
 	spec.Users = []forestall.RedisUser{{Name: "old", PasswordFile: b.Secret(t, "old", "0"), Rules: "~* +@all"}}

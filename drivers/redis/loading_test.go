@@ -9,7 +9,7 @@ import (
 	"github.com/forestall/forestall/drivers"
 )
 
-func TestInterruptedActivationKeepsLoading(t *testing.T) {
+func TestDataLoadContinuesAfterActivateTimesOut(t *testing.T) {
 	b := newBench(t)
 	b.Spec.Redis.Settings = map[string]string{"key-load-delay": "1000"}
 	writer, _, at := b.pair(t)

@@ -31,8 +31,8 @@ func timelineLibrary(timeline uint32) string {
 	return fmt.Sprintf("#!lua name=%s\nredis.register_function{function_name='%s', callback=function() return '%d' end, flags={'no-writes'}}", library, function, timeline)
 }
 
-// nextTimeline returns the timeline for a promotion in epoch of data whose current timeline is
-// had.
+// nextTimeline returns the timeline number for a promotion in the given epoch. had is the
+// data's current timeline.
 func nextTimeline(had uint32, epoch uint64) (uint32, error) {
 	switch of := uint64(had / timelinesPerEpoch); {
 	case epoch >= 1<<24:
@@ -72,8 +72,9 @@ func (s state) position() forestall.Position {
 	return forestall.Position{Timeline: s.timeline, Offset: s.offset}
 }
 
-// queryState returns the server's replication state. A full Redis 7.0 rejects MULTI, so
-// it reads the timeline before and after the offset until both readings agree.
+// queryState returns the server's replication state. Redis 7.0 rejects MULTI at maxmemory, so
+// queryState reads the timeline before and after the offset, and repeats until both readings
+// agree.
 func queryState(ctx context.Context, c *resp.Conn) (state, error) {
 	for {
 		before, _, err := readTimeline(ctx, c)
@@ -108,8 +109,8 @@ func readTimeline(ctx context.Context, c *resp.Conn) (timeline uint32, loading b
 	return timelineIn(v), false, err
 }
 
-// writeTimeline stores timeline in the data. A full server rejects that, so its
-// maxmemory is lifted and saved in r; finishPromotion restores it.
+// writeTimeline stores the timeline number in the Redis data. A server at maxmemory rejects
+// that write, so the limit is saved in r and removed; finishPromotion restores it.
 func writeTimeline(ctx context.Context, p resourceDir, r *record, c *resp.Conn, timeline uint32) error {
 	load := []string{"FUNCTION", "LOAD", "REPLACE", timelineLibrary(timeline)}
 	if _, err := c.Do(ctx, load...); resp.Kind(err) != "OOM" {

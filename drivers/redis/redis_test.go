@@ -29,7 +29,8 @@ const (
 	clientPassword = "tea with milk"
 )
 
-// program is the server under test. `make test-versions` selects others.
+// program is the path of the Redis server under test. `make test-versions` runs the tests with
+// other versions.
 var program = cmp.Or(os.Getenv("FORESTALL_TEST_REDIS_SERVER"), "/usr/bin/redis-server")
 
 type bench struct{ *conformance.Bench[*Driver] }
@@ -73,7 +74,7 @@ func must(tb testing.TB, address string, args ...string) any {
 	return v
 }
 
-// admin runs one command as Forestall does.
+// admin runs one command as Forestall's admin user, over the Unix socket.
 func admin(tb testing.TB, ref drivers.Ref, args ...string) (any, error) {
 	tb.Helper()
 	c, err := connectLocal(context.Background(), ref, dirOf(ref.Dir))
@@ -100,7 +101,7 @@ func instances(tb testing.TB, ref drivers.Ref) int {
 	})
 }
 
-func TestConformance(t *testing.T) {
+func TestDriverConformance(t *testing.T) {
 	b := newBench(t)
 	bad := func(change func(*forestall.RedisSpec)) forestall.GroupSpec {
 		s := b.Spec
@@ -122,7 +123,7 @@ func TestConformance(t *testing.T) {
 	conformance.Run(t, subject)
 }
 
-func TestRequireSyncIsRefusedWithTheReason(t *testing.T) {
+func TestSynchronousReplicationIsRejectedWithReason(t *testing.T) {
 	spec := forestall.GroupSpec{Driver: "redis", Redis: &forestall.RedisSpec{PasswordFile: "/etc/secret", RequireSync: true}}.WithDefaults()
 	var faults forestall.FieldErrors
 	if err := New(Config{}).Check(spec); !errors.As(err, &faults) || !strings.Contains(err.Error(), "even with WAIT") {

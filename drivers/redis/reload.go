@@ -20,7 +20,7 @@ import (
 	"github.com/forestall/forestall/internal/db/resp"
 )
 
-// The start-up write block depends on these two settings.
+// The two settings with which the driver blocks writes on a newly started server.
 const (
 	minReplicas = "min-replicas-to-write"
 	maxLag      = "min-replicas-max-lag"
@@ -166,7 +166,7 @@ func (d *Driver) reload(ctx context.Context, ref drivers.Ref, r record, want rel
 	return append(pending, immutable...), err
 }
 
-// differing returns, in order, the names whose value is not the same in all three.
+// differing returns the sorted keys whose values are not the same in all three maps.
 func differing(a, b, c map[string]string) []string {
 	all := maps.Clone(a)
 	maps.Copy(all, b)
@@ -211,8 +211,8 @@ func (d *Driver) evaluate(ctx context.Context, ref drivers.Ref, names []string) 
 	return values, nil
 }
 
-// applySettings sets the values that differ in one atomic command. It returns
-// those that need a restart.
+// applySettings applies the changed settings in one atomic CONFIG SET. It returns the changes
+// that need a restart.
 func applySettings(ctx context.Context, c *resp.Conn, values map[string]string) (pending []forestall.PendingChange, err error) {
 	var pairs []string
 	for _, name := range slices.Sorted(maps.Keys(values)) {
@@ -223,7 +223,8 @@ func applySettings(ctx context.Context, c *resp.Conn, values map[string]string) 
 		if current == values[name] {
 			continue
 		}
-		// Setting the current value fails only if the setting cannot be changed.
+		// Test whether the setting can be changed at run time: CONFIG SET with the current value
+		// fails only if it cannot.
 		switch _, err := c.Do(ctx, "CONFIG", "SET", name, current); {
 		case err == nil:
 			pairs = append(pairs, name, values[name])
@@ -239,9 +240,9 @@ func applySettings(ctx context.Context, c *resp.Conn, values map[string]string) 
 	return pending, err
 }
 
-// persist prepares a primary for a restart in place. Without a complete
-// append-only file it would come back empty and empty its replicas, so persist
-// pauses writes and saves a snapshot. On an error the server keeps running.
+// persist prepares a primary for a restart in place. Without a complete append-only file, the
+// primary would restart with no data and erase its replicas' data, so persist pauses writes
+// and saves a snapshot. On an error the server keeps running.
 func persist(ctx context.Context, ref drivers.Ref, p resourceDir) error {
 	if _, runs := p.server(); !runs {
 		return nil

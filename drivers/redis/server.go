@@ -33,8 +33,8 @@ const (
 	adminUser = "forestall"
 	// defaultOSUser is the operating system user that Debian creates for Redis.
 	defaultOSUser = "redis"
-	// A newly started server is a replica of this placeholder address. Only root can listen on a
-	// local port below 1024.
+	// A newly started server is a replica of this placeholder address. The port is below 1024,
+	// so an unprivileged process cannot pose as its primary.
 	placeholderHost, placeholderPort = "127.0.0.1", "1"
 	// blockingMinReplicas is the unreachable min-replicas-to-write of a newly started server.
 	// The setting applies only to a primary, so it blocks writes after a promotion outside
@@ -46,7 +46,7 @@ const (
 )
 
 // members returns all processes of the resource: servers that run in its data directory,
-// however they were started, and processes with its marker.
+// however they were started, and processes with its marker environment variable.
 func (p resourceDir) members() ([]procset.Proc, error) {
 	data := procset.Resolved(p.Data())
 	return procset.Find(func(q procset.Proc) bool {
@@ -150,8 +150,8 @@ func (d *Driver) layOut(ref drivers.Ref, p resourceDir, r record, drill bool) (o
 	return a, p.configure(a, text+writeBlock)
 }
 
-// writeBlock is the start-up write block. It ends every redis.conf with which the driver
-// starts a server.
+// writeBlock holds the directives that make a newly started server reject writes. They end
+// every redis.conf with which the driver starts a server.
 const writeBlock = "replicaof " + placeholderHost + " " + placeholderPort + "\nmin-replicas-to-write " + blockingMinReplicas + "\n"
 
 // conf returns the path of redis.conf.
@@ -254,7 +254,8 @@ func (d *Driver) start(ctx context.Context, ref drivers.Ref, p resourceDir, r *r
 	if err == nil {
 		err = d.launch(ctx, ref, p, a)
 	}
-	// An invalid spec must not keep a crashed server down. Reload goes on reporting it.
+	// Fall back to the last working configuration, so that an invalid spec does not keep a
+	// crashed server down. Reload still reports the error.
 	if err != nil && ctx.Err() == nil && previous != "" && p.configure(a, previous) == nil && d.launch(ctx, ref, p, a) == nil {
 		ref.Report(90, "started with the previous configuration: "+err.Error())
 		return nil
@@ -265,8 +266,8 @@ func (d *Driver) start(ctx context.Context, ref drivers.Ref, p resourceDir, r *r
 	return err
 }
 
-// lastWorking returns the redis.conf with which the server last ran, or "" if
-// start must not fall back to it. A rolling restart has its own rollback.
+// lastWorking returns the redis.conf with which the server last ran, or "" if start must not
+// fall back to it, as in a rolling restart, which has its own rollback.
 func lastWorking(ref drivers.Ref, p resourceDir, r record) string {
 	file, err := os.ReadFile(p.conf())
 	conf, ran := string(file), r.Writer || r.Fenced || r.Source != ""
@@ -317,7 +318,8 @@ func connectLocal(ctx context.Context, ref drivers.Ref, p resourceDir) (*resp.Co
 		return nil, err
 	}
 	defer dir.Close()
-	// A socket path is limited to 107 bytes, so go through the open directory.
+	// A Unix socket path is limited to 107 bytes, so use the short /proc/self/fd path of the
+	// socket's directory.
 	socket := fmt.Sprintf("/proc/self/fd/%d/s", dir.Fd())
 	secret, err := password(ref.Spec.Redis.PasswordFile)
 	if err == nil {
@@ -366,7 +368,8 @@ func (d *Driver) awaitLoaded(ctx context.Context, ref drivers.Ref, p resourceDir
 		if serr == nil && len(set) == 0 {
 			return nil, fmt.Errorf("the server exited during startup; server log: %s", p.logSummary())
 		}
-		// A loading server responds only between large parts of its data.
+		// A timeout can also mean that the server is loading, because it responds only between
+		// large chunks of data.
 		if q, ok := mainProcess(set); ok && (errors.Is(err, errLoading) || errors.Is(err, context.DeadlineExceeded)) {
 			load.Note(q)
 		} else {

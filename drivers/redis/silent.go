@@ -15,9 +15,10 @@ import (
 // counts as dead. A replica sends one every second.
 const silentAfter = 3
 
-// skipSilentReplicas keeps a paused primary's shutdown from waiting for the links of lost
-// replicas, which Redis keeps for a minute. It does so only after every responsive replica, and
-// at least one, has acknowledged offset. After an error, the shutdown waits as usual.
+// skipSilentReplicas keeps a paused primary's shutdown from waiting for unreachable replicas,
+// whose connections Redis keeps for a minute. It acts only after every responsive replica, and
+// at least one, has acknowledged the given offset. After an error, the shutdown waits as
+// usual.
 func skipSilentReplicas(ctx context.Context, ref drivers.Ref, p resourceDir, offset uint64) {
 	ctx, cancel := context.WithTimeout(ctx, silentAfter*time.Second)
 	defer cancel()

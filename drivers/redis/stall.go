@@ -10,8 +10,8 @@ import (
 // as hung. A slow disk can delay a single write for several seconds.
 const stalledAfter = 15 * time.Second
 
-// stall tracks how long an unresponsive server has been in uninterruptible sleep. A slow
-// command uses CPU time instead.
+// stall tracks how long an unresponsive server has been in uninterruptible sleep. This
+// distinguishes hung storage from a slow command, which uses CPU time.
 type stall struct {
 	first procset.Proc
 	since time.Time
@@ -31,8 +31,8 @@ func (s stall) next(server procset.Proc, now time.Time) stall {
 
 func (s stall) hung(now time.Time) bool { return !s.since.IsZero() && now.Sub(s.since) >= stalledAfter }
 
-// halted returns why the unresponsive server in p cannot be executing a command, or "" if
-// it may be.
+// halted returns the reason if the unresponsive server in p is suspended or blocked on I/O. It
+// returns "" if the server may just be running a slow command.
 func (d *Driver) halted(p resourceDir) string {
 	server, ok := p.server()
 	if ok && server.Stopped() {

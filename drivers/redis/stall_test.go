@@ -7,7 +7,7 @@ import (
 	"github.com/forestall/forestall/internal/host/procset"
 )
 
-func TestStallDistinguishesHungStorageFromSlowWork(t *testing.T) {
+func TestHungStorageIsDistinguishedFromSlowCommand(t *testing.T) {
 	for name, tt := range map[string]struct {
 		sample func(second int) procset.Proc
 		hungAt int // 0: never

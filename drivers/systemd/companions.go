@@ -17,14 +17,16 @@ import (
 	"github.com/forestall/forestall/internal/file/durable"
 )
 
-// companions are the mount and socket units that exist only for a single writer. systemd
-// starts them even if the service's gate is closed, and does not stop them with the
-// service, so they are gated and fenced separately (docs/adr/0306).
+// companions are the mount and socket units that only a single-writer service uses. systemd
+// starts them even if the service's start gate blocks the service, and does not stop them with
+// it, so they are gated and fenced separately (docs/adr/0306).
 type companions struct {
 	sockets, mounts []unit
-	// blocked has the units that would have to be fenced too, but must not be stopped.
+	// blocked lists the mounts and sockets that a fence would have to stop, but that cannot be
+	// stopped safely.
 	blocked []blockedUnit
-	// hostDevices has the network block devices that the host mounts. They may be shared.
+	// hostDevices lists the network block devices that the host mounts independently of the
+	// service. Other hosts may share them.
 	hostDevices []unit
 }
 
@@ -66,11 +68,13 @@ func (u unit) belongsToHost() bool {
 		slices.ContainsFunc(u.dependents(), func(name string) bool { return slices.Contains(bootTargets, name) })
 }
 
-// findCompanions reads the current dependencies of the service.
+// findCompanions finds the mount and socket units that belong to the service, from its current
+// dependencies.
 func (m *manager) findCompanions(ctx context.Context, r record, service unit) (c companions, err error) {
 	own := map[string]unit{} // candidates, by name
 	queue := service.dependencies()
-	// systemd unloads a stopped socket that nothing refers to, so the record lists them too.
+	// Also check the sockets in the state file, because systemd unloads a stopped socket that no
+	// unit refers to.
 	for _, name := range slices.Concat(service.related("TriggeredBy"), r.Sockets) {
 		if !strings.HasSuffix(name, ".socket") || own[name] != nil {
 			continue
@@ -113,8 +117,8 @@ func (c *companions) block(u unit, reason string) {
 	c.blocked = append(c.blocked, blockedUnit{u, reason})
 }
 
-// classify keeps the candidates that only the service and other companions depend on.
-// systemd would stop any other dependent unit with them.
+// classify accepts a mount or socket as a companion only if just the service and its other
+// companions depend on it. Stopping it would otherwise make systemd stop an unrelated unit.
 func (c *companions) classify(own map[string]unit, service string) {
 	for before := -1; before != len(own); {
 		before = len(own)
@@ -158,8 +162,9 @@ func (c companions) checkFenceable(dir string) error {
 	return nil
 }
 
-// checkStopsWithLease returns an error if the expiry of a lease does not prove the fence. An
-// unmount writes to the storage, and can take any time or fail.
+// checkStopsWithLease returns an error if the service has mounts, because an expired lease
+// then does not prove that it is fenced. An unmount writes to the storage, and can take any
+// time or fail.
 func (c companions) checkStopsWithLease() error {
 	if len(c.mounts) > 0 {
 		return fmt.Errorf("%s may still be mounted when the lease expires, so only its agent or power fencing can confirm the fence", c.mounts[0].text("Where"))
@@ -167,8 +172,9 @@ func (c companions) checkStopsWithLease() error {
 	return nil
 }
 
-// checkAdoptable is checkFenceable, and also rejects storage that is only suspected of
-// being shared. That suspicion must not block the failover of a managed group.
+// checkAdoptable is like checkFenceable, but also rejects storage that is only suspected of
+// being shared. That check applies only at adoption, so that it cannot block the failover of a
+// managed group.
 func (c companions) checkAdoptable(dir string) error {
 	if len(c.hostDevices) > 0 {
 		return blockedUnit{c.hostDevices[0], "is a network block device that the host mounts; list it in fstab with noauto"}.err()
@@ -182,7 +188,8 @@ func (r record) companionHeader() string {
 	return fmt.Sprintf("# Part of the start gate of Forestall resource %s.\n", r.Resource)
 }
 
-// companionGates returns the content of each drop-in, by path.
+// companionGates returns, by path, the drop-ins that keep the service's mounts and sockets
+// from starting without the permit file.
 func (r record) companionGates(c companions) map[string]string {
 	gates := map[string]string{}
 	add := func(name, key, value string) {
@@ -192,15 +199,17 @@ func (r record) companionGates(c companions) map[string]string {
 	for _, u := range slices.Concat(c.sockets, c.mounts) {
 		add(u.text("Id"), "ConditionPathExists", r.permit())
 	}
-	// A skipped mount satisfies Requires=. If the permit appears just afterwards, the
-	// service must not start on the empty mount point.
+	// A mount that was skipped for lack of the permit file still satisfies Requires=. Add a
+	// condition so that the service cannot start on the empty mount point if the permit appears
+	// just afterwards.
 	for _, u := range c.mounts {
 		add(r.Unit, "ConditionPathIsMountPoint", u.text("Where"))
 	}
 	return gates
 }
 
-// checkCompanionGates returns an error unless every companion's gate is on disk and loaded.
+// checkCompanionGates returns an error unless the start gate drop-in of each of the service's
+// mounts and sockets is on disk and loaded.
 func (r record) checkCompanionGates(c companions) error {
 	gates := r.companionGates(c)
 	for _, u := range slices.Concat(c.sockets, c.mounts) {
@@ -212,7 +221,8 @@ func (r record) checkCompanionGates(c companions) error {
 	return nil
 }
 
-// writeCompanionGates makes gates the resource's only companion drop-ins.
+// writeCompanionGates writes the given drop-ins for the service's mounts and sockets, and
+// removes the resource's obsolete ones.
 func (r record) writeCompanionGates(gates map[string]string) (changed bool, err error) {
 	existing, _ := filepath.Glob(filepath.Join(unitDir, "*.d", companionDropIn)) // the pattern is valid
 	for _, path := range existing {
@@ -228,7 +238,7 @@ func (r record) writeCompanionGates(gates map[string]string) (changed bool, err 
 	return changed, err
 }
 
-// companionsOf reads the service and its companions.
+// companionsOf queries systemd for the service and the mounts and sockets that belong to it.
 func (m *manager) companionsOf(ctx context.Context, r record) (companions, error) {
 	u, err := m.status(ctx, r.Unit)
 	if err != nil {
@@ -237,7 +247,8 @@ func (m *manager) companionsOf(ctx context.Context, r record) (companions, error
 	return m.findCompanions(ctx, r, u)
 }
 
-// gateCompanions installs the gates of the current companions. It stops nothing.
+// gateCompanions installs start gates on the service's current mounts and sockets. It stops no
+// unit.
 func (d *Driver) gateCompanions(ctx context.Context, dir string, r *record) error {
 	c, err := d.systemd.companionsOf(ctx, *r)
 	if err != nil {
@@ -260,7 +271,8 @@ func (d *Driver) gateCompanions(ctx context.Context, dir string, r *record) erro
 	return nil
 }
 
-// stopWithCompanions stops a service whose gate is closed, then its sockets and mounts.
+// stopWithCompanions stops a service, and then its sockets and mounts. The service's start
+// gate must already block starts.
 func (m *manager) stopWithCompanions(ctx context.Context, r record, grace time.Duration) error {
 	if err := errors.Join(m.stopSockets(ctx, r), m.stop(ctx, r.Unit, grace)); err != nil {
 		return err

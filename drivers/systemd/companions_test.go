@@ -82,7 +82,7 @@ func TestFenceCoversTheWritersMountsAndSockets(t *testing.T) {
 	}
 	check(t, busy.Close())
 
-	// An earlier release gated only the service.
+	// Remove the mount's start gate, to simulate an earlier release that gated only the service.
 	check(t, os.RemoveAll(filepath.Join(unitDir, "data.mount.d")))
 	if !strings.Contains(untilRunning(t, d, ref, "no").Data.Unfenceable, "start gate") {
 		t.Error("a mount without a gate is not reported")
@@ -143,7 +143,7 @@ func TestMountThatAnotherUnitNeedsIsNeverStopped(t *testing.T) {
 	}
 }
 
-func TestParentOfASharedMountIsNotACompanion(t *testing.T) {
+func TestParentOfSharedMountIsNotFencedWithService(t *testing.T) {
 	own := map[string]unit{}
 	for name, users := range map[string][]string{
 		"a.mount":   {"db.service", "a-b.mount"},
@@ -159,7 +159,7 @@ func TestParentOfASharedMountIsNotACompanion(t *testing.T) {
 	}
 }
 
-func TestLeaseExpiryDoesNotProveAnUnmount(t *testing.T) {
+func TestLeaseExpiryDoesNotFenceWriterWithMount(t *testing.T) {
 	if err := (companions{sockets: []unit{{"Id": "db.socket"}}}).checkStopsWithLease(); err != nil {
 		t.Errorf("without a mount: %v", err)
 	}

@@ -38,7 +38,8 @@ func recordOf(dir string) record {
 	return record{Entry: owned.Entry{Resource: forestall.ResourceID(filepath.Base(dir))}}
 }
 
-// withPermit completes r from its permit, which is in memory and names the unit.
+// withPermit fills in r's unit name from the permit file, which is on a tmpfs and so needs no
+// disk access.
 func (r record) withPermit() record {
 	for _, path := range []string{r.pending(), r.permit()} {
 		if name, err := os.ReadFile(path); err == nil && len(name) > 0 {
@@ -48,7 +49,8 @@ func (r record) withPermit() record {
 	return r
 }
 
-// withDropIn completes r from its start gate, which remains after the permit is revoked.
+// withDropIn fills in r's unit name by finding its start gate drop-in, which remains after the
+// permit file is removed.
 func (r record) withDropIn() record {
 	if r.Gated {
 		return r
@@ -72,6 +74,7 @@ func (r record) kill(ctx context.Context) error {
 func (r record) fence(ctx context.Context) error {
 	var systemd manager
 	defer systemd.close()
-	// The first two steps do not depend on a responsive systemd.
+	// Revoking the permit and killing the cgroup's processes come first, because they work even
+	// if systemd does not respond.
 	return errors.Join(r.revoke(), kill(ctx, r.Cgroup), systemd.stopWithCompanions(ctx, r, 0))
 }

@@ -28,7 +28,8 @@ const (
 	permitDir = "/run/forestall-permits"
 )
 
-// needsGate reports whether another unit could take over the writer role.
+// needsGate reports whether the unit needs a start gate: its group has a single writer, and
+// another member could take over that role.
 func needsGate(spec forestall.GroupSpec) bool {
 	return spec.WriterPolicy == forestall.Single && len(spec.Members()) > 1
 }
@@ -37,7 +38,8 @@ func (r record) dropIn() string  { return filepath.Join(unitDir, r.Unit+".d", "z
 func (r record) permit() string  { return filepath.Join(permitDir, string(r.Resource)) }
 func (r record) pending() string { return r.permit() + "~" }
 
-// gate returns the drop-in. Unlike a Condition, ExecCondition also applies to Restart=.
+// gate returns the drop-in that lets the unit start only while its permit file exists. It uses
+// ExecCondition, which unlike a Condition setting also applies to Restart=.
 func (r record) gate() string {
 	return fmt.Sprintf(`# This unit starts only while it is the primary of Forestall group %s.
 # "forestall group release %[1]s" removes this file.
@@ -46,7 +48,8 @@ ExecCondition=+/usr/bin/test -e %s
 `, r.Group, r.permit())
 }
 
-// checkGate returns an error unless the gate is loaded and would survive a reboot.
+// checkGate returns an error unless the unit's start gate drop-in is loaded and would survive
+// a reboot.
 func (r record) checkGate(u unit) error {
 	content, err := os.ReadFile(r.dropIn())
 	loaded := slices.ContainsFunc(u.commands("ExecCondition"), func(c []string) bool { return slices.Contains(c, r.permit()) })
@@ -56,7 +59,8 @@ func (r record) checkGate(u unit) error {
 	return nil
 }
 
-// checkFence returns an error unless the service and its companions are gated and can be stopped.
+// checkFence returns an error unless the service and its mounts and sockets have start gates
+// and can be stopped.
 func (d *Driver) checkFence(ctx context.Context, dir string, r record, u unit) (companions, error) {
 	if err := r.checkGate(u); err != nil {
 		return companions{}, err
@@ -65,7 +69,8 @@ func (d *Driver) checkFence(ctx context.Context, dir string, r record, u unit) (
 	return c, cmp.Or(err, c.checkFenceable(dir), r.checkCompanionGates(c))
 }
 
-// checkGateable returns an error if the gate could not be installed. It changes nothing.
+// checkGateable returns an error if the start gate drop-in could not be installed for the
+// unit. It changes nothing.
 func (r record) checkGateable(u unit) error {
 	if _, supported := u["ExecCondition"]; !supported {
 		return fmt.Errorf("a single-writer group with a standby needs systemd 243 or newer: %w", forestall.ErrRefused)
@@ -92,7 +97,8 @@ func (r record) checkContained(u unit) error {
 	return fmt.Errorf("no process of %s listens on TCP port %d, so stopping the unit may not fence the service; correct the port, or use driver external with power fencing: %w", r.Unit, r.Port, forestall.ErrRefused)
 }
 
-// installGate does not affect a running unit.
+// installGate installs the drop-in that blocks starts without a permit file. It does not
+// affect a running unit.
 func (d *Driver) installGate(ctx context.Context, r record) error {
 	u, err := d.systemd.status(ctx, r.Unit)
 	if err != nil || r.checkGate(u) == nil {
@@ -108,7 +114,7 @@ func (d *Driver) installGate(ctx context.Context, r record) error {
 	return cmp.Or(err, r.checkGate(u))
 }
 
-// setGate allows or prevents starts of the unit, if its group needs a gate.
+// setGate allows or prevents starts of the unit, if its group needs a start gate for fencing.
 func (d *Driver) setGate(ctx context.Context, ref drivers.Ref, r *record, open bool) error {
 	if !needsGate(ref.Spec) && !r.Gated {
 		return nil
@@ -129,8 +135,9 @@ func (d *Driver) setGate(ctx context.Context, ref drivers.Ref, r *record, open b
 	return d.gateCompanions(ctx, ref.Dir, r)
 }
 
-// grant creates the permit. The lease is checked between creating and renaming a file
-// that revoke also removes, so a stalled agent cannot grant after the lease has expired.
+// grant creates the permit file that lets the unit start. It writes a temporary file, checks
+// the lease and renames the file. A fence removes the temporary file too, so a stalled agent
+// cannot create the permit after its lease has expired.
 func (r record) grant(ctx context.Context, ref drivers.Ref) error {
 	if ref.MayWrite == nil {
 		return fmt.Errorf("%s may start only under a lease: %w", r.Unit, forestall.ErrRefused)

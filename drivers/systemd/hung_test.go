@@ -28,7 +28,8 @@ func TestRejoinRestartsOnlyAStandbyThatFailsItsProbes(t *testing.T) {
 		t.Error("a working standby was restarted")
 	}
 
-	// The running process keeps the port from before the change, so only a restart helps.
+	// Change the unit's port. The running process still listens on the old one, so its probes
+	// fail until it is restarted.
 	moved := install(t, "standby", forestall.Multi, "Type=exec")
 	ref.Spec, ref.Dir = moved.Spec, moved.Dir
 	rejoin()

@@ -48,7 +48,7 @@ func (f *follower) follow(ctx context.Context) (err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	stderr := &command.Output{Most: 512}
-	// Without --all, a field of more than 4096 bytes is null.
+	// Without --all, journalctl prints null for a field of more than 4096 bytes.
 	c := command.New(ctx, []string{"journalctl", "--system", "--follow", "--since=now", "--no-tail", "--all", "--output=json", "--output-fields=MESSAGE,PRIORITY", "--unit=" + f.unit})
 	c.Stderr, c.SysProcAttr.Pdeathsig = stderr, syscall.SIGKILL
 	entries, err := c.StdoutPipe()
@@ -63,8 +63,9 @@ func (f *follower) follow(ctx context.Context) (err error) {
 // maxEntry is the number of bytes of a journal entry that are copied.
 const maxEntry = 2048
 
-// copyEntries writes one line per entry, and marks those of priority err or worse. The
-// others are classified by their text, because plain output always has priority info.
+// copyEntries writes one log line per journal entry, and marks entries of priority err or
+// worse as errors. Other entries are classified later by their text, because a service's plain
+// output always has priority info.
 func copyEntries(log io.Writer, entries io.Reader) error {
 	for decoder := json.NewDecoder(entries); ; {
 		var entry struct{ Message, Priority json.RawMessage }

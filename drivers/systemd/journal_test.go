@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestJournalEntriesBecomeBoundedLines(t *testing.T) {
+func TestJournalEntriesAreCopiedAsLengthLimitedLines(t *testing.T) {
 	long := "ERROR " + strings.Repeat("x", 5000)
 	for entry, want := range map[string]string{
 		`{"MESSAGE":"` + long + `","PRIORITY":"6"}`:      long[:maxEntry],

@@ -46,7 +46,8 @@ func (m *manager) connect(ctx context.Context) (*dbus.Conn, error) {
 	if os.Getenv("DBUS_SYSTEM_BUS_ADDRESS") != "" {
 		dial = dbus.NewSystemConnectionContext
 	}
-	// The connection lives as long as its context, so ctx may bound only the handshake.
+	// The D-Bus connection closes when its context ends, so give it a separate context and let
+	// ctx limit only the handshake.
 	var lifetime context.Context
 	lifetime, m.cancel = context.WithCancel(context.WithoutCancel(ctx))
 	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
@@ -59,7 +60,8 @@ func (m *manager) connect(ctx context.Context) (*dbus.Conn, error) {
 	return m.conn, nil
 }
 
-// close requires m.mu, unless m has a single user.
+// close closes the D-Bus connection. The caller must hold m.mu if m is shared between
+// goroutines.
 func (m *manager) close() {
 	if m.cancel != nil {
 		m.cancel()
@@ -181,7 +183,8 @@ func processesOf(cgroup string) (all []procset.Proc, err error) {
 				}
 			}
 		}
-		// systemd removes an empty group, and a threaded group's parent lists its processes.
+		// Ignore cgroups that cannot be listed: systemd removes an empty cgroup, and the processes
+		// of a threaded cgroup are listed by its parent.
 		if errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENODEV) || errors.Is(err, errors.ErrUnsupported) {
 			return nil
 		}

@@ -7,11 +7,13 @@ import (
 	"github.com/coreos/go-systemd/v22/dbus"
 )
 
-// shutdownUnit hands over the host's work when it is stopped; see tools/package.
+// shutdownUnit is the unit that moves the host's resources to other nodes when the host shuts
+// down; see tools/package.
 const shutdownUnit = "forestall-shutdown.service"
 
-// stopAfterHandOver keeps a unit running at shutdown until shutdownUnit has stopped. That unit
-// is ordered only after the enabled units, so a transient one links it to this unit.
+// stopAfterHandOver keeps the named unit running during a host shutdown until shutdownUnit has
+// moved the resources away. shutdownUnit is ordered only after enabled units, so a transient
+// unit adds the ordering between the two.
 func (m *manager) stopAfterHandOver(ctx context.Context, name string) error {
 	link := "forestall-after-" + strings.ReplaceAll(name, "@", "-")
 	if u, err := m.status(ctx, link); err != nil || u.text("LoadState") == "loaded" {
@@ -28,8 +30,9 @@ func (m *manager) stopAfterHandOver(ctx context.Context, name string) error {
 	return err
 }
 
-// stopMode returns the job mode for stopping a unit. During a shutdown, the unit's stop job
-// is queued behind the hand-over, which waits for that stop, so the ordering must be ignored.
+// stopMode returns the job mode for stopping a unit. During a host shutdown, the stop job is
+// queued behind shutdownUnit, which is itself waiting for this stop. The ordering is then
+// ignored to avoid a deadlock.
 func stopMode(ctx context.Context, conn *dbus.Conn) string {
 	if state, err := conn.SystemStateContext(ctx); err == nil && state.Value.Value() == "stopping" {
 		return "ignore-dependencies"

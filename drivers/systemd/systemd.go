@@ -122,12 +122,13 @@ func (d *Driver) Provision(ctx context.Context, ref drivers.Ref) (drivers.Result
 	case u.active():
 		result.Message, err = "adopted without a restart", d.adopt(ctx, ref, &r, u)
 	case ref.Spec.WriterPolicy == forestall.Single || ref.Spec.Policy.Autonomy == forestall.Observe:
-		// The writer may be running on another node.
+		// Do not start the unit: the writer may be running on another node.
 		err = fmt.Errorf("%v; start it, or list the node on which it runs: %w", u, forestall.ErrRefused)
 	default:
 		first := !r.Managed && u.stopped()
 		if result.Message, err = "started", d.start(ctx, ref, &r, u); err != nil && first {
-			// The rollback of an adoption stops nothing.
+			// Stop the unit that was just started, because rolling back the adoption does not stop
+			// it.
 			cleanUp, cancel := context.WithTimeout(context.WithoutCancel(ctx), revertTimeout)
 			defer cancel()
 			err = errors.Join(err, d.stop(cleanUp, ref, &r))
@@ -221,7 +222,7 @@ func (d *Driver) awaitReady(ctx context.Context, ref drivers.Ref, r *record) err
 	}
 }
 
-// stop closes the start gate, if there is one, and stops every process of the unit.
+// stop blocks further starts of the unit, if it has a start gate, and stops all its processes.
 func (d *Driver) stop(ctx context.Context, ref drivers.Ref, r *record) error {
 	grace := owned.Grace(ctx, time.Hour) // the unit's own TimeoutStopSec applies
 	if ref.How == forestall.FenceImmediate {

@@ -102,7 +102,7 @@ func untilRunning(t *testing.T, d drivers.Driver, ref drivers.Ref, want string) 
 	return o
 }
 
-func TestConformance(t *testing.T) {
+func TestDriverConformance(t *testing.T) {
 	if delegated(t) {
 		return
 	}

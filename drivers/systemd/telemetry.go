@@ -44,8 +44,8 @@ func (d *Driver) Sample(ctx context.Context, ref drivers.Ref, report func(driver
 
 // usage measures a unit's processes against MemoryMax and TasksMax.
 func usage(u unit, all []procset.Proc) (samples []drivers.Sample) {
-	// With memory accounting, the agent reads this limit from the control group, whose
-	// usage figure is exact.
+	// Report MemoryMax only if memory accounting is off. Otherwise the agent reads the limit and
+	// the exact usage from the cgroup.
 	if limit := u.limit("MemoryMax"); limit > 0 && u.limit("MemoryCurrent") == 0 {
 		samples = append(samples, drivers.Sample{Series: "memory.unit", Value: anonymousMemory(all), Limit: limit, Unit: "bytes", Role: "usage"})
 	}

@@ -28,7 +28,7 @@ type Checker struct {
 	runs sync.Map // *run by resource directory
 }
 
-// run is one pass over a resource's probes.
+// run is one execution of all of a resource's probes.
 type run struct {
 	began    time.Time
 	previous error // the result until done is closed
@@ -105,7 +105,7 @@ func (c *Checker) current(ctx context.Context, ref drivers.Ref, address string) 
 	return next
 }
 
-// lifetime returns how long a result is reused.
+// lifetime returns how long the result of a resource's probes is cached.
 func lifetime(spec forestall.GroupSpec, result error) time.Duration {
 	longest := time.Second
 	if result != nil {
