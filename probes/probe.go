@@ -20,7 +20,7 @@ import (
 // Verdict is the outcome of a probe.
 type Verdict string
 
-// The possible verdicts.
+// The possible verdicts of a probe.
 const (
 	Pass         Verdict = "pass"
 	Fail         Verdict = "fail"
@@ -144,8 +144,8 @@ func callRecovering(ctx context.Context, work Work, t Target) (a Answer, err err
 	return work(ctx, t)
 }
 
-// checkExpectations checks a response against the probe's expectations, and returns the values
-// that have an upper bound.
+// checkExpectations checks a response against the probe's expectations. It also returns each
+// measured value for which an expectation sets an upper limit.
 func checkExpectations(expected []string, a Answer, took time.Duration) (limits []Limit, err error) {
 	for i, text := range expected {
 		e, err := forestall.ParseExpectation(text)

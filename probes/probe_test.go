@@ -15,7 +15,7 @@ import (
 	"github.com/forestall/forestall"
 )
 
-func TestRunMapsWorkResultToVerdict(t *testing.T) {
+func TestRunMapsProbeResultToVerdict(t *testing.T) {
 	values := Values(map[string]string{"value": "7"})
 	for name, c := range map[string]struct {
 		work    Work
@@ -109,7 +109,7 @@ func TestUnreadableSecretIsInconclusive(t *testing.T) {
 	}
 }
 
-func TestLineEscapesAndTruncatesResponse(t *testing.T) {
+func TestResponseTextIsEscapedAndTruncated(t *testing.T) {
 	for text, want := range map[string]string{"  a \"b\" é\nmore": `a "b" é`, "\x1b[2Jgone": `\x1b[2Jgone`, strings.Repeat("x", 500): strings.Repeat("x", 120)} {
 		if got := Line(text); got != want {
 			t.Errorf("%q: %q", text, got)

@@ -49,8 +49,8 @@ func errorPacket(code uint16, message string) string {
 	return "\xff" + string(binary.LittleEndian.AppendUint16(nil, code)) + "#HY000" + message
 }
 
-// session checks the client's password against word, and responds to queries from the answers
-// map.
+// session serves one MySQL connection. It checks that the client's password is word, and
+// responds to queries from the answers map.
 func (s *server) session(word string, answers map[string]string) {
 	s.send("\x0a8.0.36\x00\x01\x00\x00\x00", salt[:8], "\x00\x0f\xa2\x21\x02\x00\x08\x00\x15", strings.Repeat("\x00", 10), salt[8:], "\x00mysql_native_password\x00")
 	login := s.receive()

@@ -25,8 +25,9 @@ import (
 // name is the application name of the probe's sessions.
 const name = "forestall-probe"
 
-// maxStuckProbes is the number of blocked earlier probes at which a probe fails without
-// writing. This keeps probes from using up the server's connections.
+// maxStuckProbes limits how many earlier probes may still be blocked on the server. At this
+// limit, a new probe fails without writing, so that probes cannot use up the server's
+// connections.
 const maxStuckProbes = 4
 
 // New returns the probe of type postgres. It takes the role and password from the
@@ -93,8 +94,8 @@ func (p *prober) probe(ctx context.Context, t probes.Target) probes.Result {
 // errUnclear marks an error that makes the probe inconclusive.
 var errUnclear = errors.New("the server's health cannot be determined")
 
-// unclear reports whether err makes the probe inconclusive, as a problem with its login or
-// privileges does. 42501 is a missing privilege, and 3F000 a missing schema.
+// unclear reports whether err makes the probe inconclusive, such as a failed login or a
+// missing privilege. SQLSTATE 42501 is a missing privilege, and 3F000 a missing schema.
 func unclear(err error) bool {
 	switch pglogin.Code(err) {
 	case "42501", "3F000":

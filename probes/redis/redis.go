@@ -95,7 +95,8 @@ func replication(ctx context.Context, c *resp.Conn) (map[string]string, error) {
 func write(ctx context.Context, c *resp.Conn, key string) (string, error) {
 	value := rand.Text()
 	if _, err := c.Do(ctx, "SET", key, value, "EX", "60"); resp.Kind(err) == "OOM" {
-		// A replica has the same data and limit, so a failover would not help.
+		// Reaching maxmemory is only a warning: a replica has the same data and limit, so a
+		// failover would not help.
 		_, err = c.Do(ctx, "GET", key)
 		return "warning: writes are rejected because maxmemory is reached; a read succeeded", err
 	} else if err != nil {

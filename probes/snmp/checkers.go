@@ -8,7 +8,8 @@ import (
 	"github.com/forestall/forestall/internal/net/snmp"
 )
 
-// keepChecker is how long the interface rows of a device that is no longer probed are kept.
+// keepChecker is how long a device's cached SNMP interface table rows are kept after its last
+// probe.
 const keepChecker = 10 * time.Minute
 
 // device identifies a probed endpoint.
@@ -17,7 +18,8 @@ type device struct {
 	address  string
 }
 
-// idleChecker is a checker between two probes.
+// idleChecker is a device's cached snmp.Checker, with the timer that discards it if no further
+// probe runs.
 type idleChecker struct {
 	snmp.Checker
 	expiry *time.Timer

@@ -98,7 +98,7 @@ func startRouter(t *testing.T) *router {
 	return r
 }
 
-func TestSlowDeviceFailsOnlyIfInterfaceIsDownOrNothingResponds(t *testing.T) {
+func TestProbeOfSlowDeviceFailsOnlyOnDownInterfaceOrNoResponse(t *testing.T) {
 	const up, down = 1, 2
 	r := startRouter(t)
 	target := probes.Target{

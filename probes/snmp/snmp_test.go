@@ -95,7 +95,7 @@ func TestProbeChecksObjectValue(t *testing.T) {
 	}
 }
 
-func TestUserOptionSelectsVersion3(t *testing.T) {
+func TestUserOptionSelectsSNMPv3(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "word")
 	if err := os.WriteFile(file, []byte("long enough\n"), 0o600); err != nil {
 		t.Fatal(err)
