@@ -6,9 +6,9 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// adoptReplica redirects a proposal for a new standby to a node that the spec lists as
-// already running a replica. Applying the spec was the consent. The list describes the
-// original topology, so it is ignored once the primary is on another node.
+// adoptReplica redirects a proposal for a new standby to a node that the spec lists as already
+// running a replica. No approval is needed, because the operator applied that spec. The list
+// describes the original topology, so it is ignored once the primary is on another node.
 func (k *situation) adoptReplica(p proposal) proposal {
 	can := k.in.Spec.Capabilities()
 	if can.Adopt == nil || k.source.Node != can.Adopt.Node {

@@ -6,7 +6,7 @@ import (
 	"github.com/forestall/forestall"
 )
 
-func TestListedReplicaIsAdoptedWithoutFurtherConsent(t *testing.T) {
+func TestReplicaListedInSpecIsAdoptedWithoutApproval(t *testing.T) {
 	in := base()
 	in.Members = []Member{activeMember("shop-1", "east", 20)}
 	in.Members[0].Role, in.Members[0].Fenceable = forestall.RoleWriter, "the guardian"

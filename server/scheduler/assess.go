@@ -138,7 +138,7 @@ func inMaintenance(r *forestall.Resource, holds []forestall.Hold, now time.Time)
 	})
 }
 
-// holdCoversResource reports whether the scope of h includes r.
+// holdCoversResource reports whether the pause, maintenance or kill switch h applies to r.
 func holdCoversResource(h forestall.Hold, r *forestall.Resource) bool {
 	return h.Scope == forestall.ScopeFleet || h.Scope == forestall.ScopeGroup && h.Name == string(r.Group) ||
 		h.Scope == forestall.ScopeResource && h.Name == string(r.ID) || holdCovers(h, r.Environment, r.Node)
@@ -165,7 +165,8 @@ func (p *assessment) leaderWarmedUp() bool { return p.now.Sub(p.leaderSince) > 2
 func (p *assessment) exited() bool {
 	hotStandby := p.Role == forestall.RoleStandby && p.Tier == forestall.Hot
 	shouldRun := p.IsActive() || hotStandby || p.Phase == forestall.Quarantine || p.Phase == forestall.Baseline
-	// An observation from before the last change of health has already been acted on.
+	// Ignore an observation from before the last health transition, which has already accounted
+	// for it.
 	return p.observed() && p.seen.Running == "no" && shouldRun && p.seen.At.After(p.HealthSince)
 }
 
@@ -222,9 +223,10 @@ func (p *assessment) livenessNote() string {
 	return ""
 }
 
-// suspect reports whether k of the last m scores reached the preprovision threshold, based on
-// two signals or a hard fault. It ignores a standby that has just become ready, whose recent
-// scores include the probes that failed while it was starting.
+// suspect reports whether k of the resource's last m scores reached the preprovision
+// threshold, and the score is based on at least two signals or a hard fault. It is false for a
+// standby that has just become ready, whose recent scores include the probes that failed while
+// it was starting.
 func (p *assessment) suspect() bool {
 	if p.Role == forestall.RoleStandby && p.now.Sub(p.PhaseSince) < evidenceTTL {
 		return false
@@ -244,9 +246,9 @@ func (p *assessment) holdDown() time.Time {
 	return p.now.Add(p.policy.HoldDown.D() << min(p.Flaps, 5))
 }
 
-// assess returns the resource's next transition, if any. While a resource is being
-// provisioned, activated or retired, its operation makes the transitions. The same applies to
-// the recovery of a failed resource that an operation has claimed.
+// assess returns the resource's next state transition, if any. While a resource is being
+// provisioned, activated or retired, the running operation changes its state instead. So does
+// an operation that has claimed a failed resource.
 func (p *assessment) assess() (fsm.Transition, bool) {
 	t := fsm.Transition{Resource: p.ID}
 	to := func(trigger fsm.Trigger, h forestall.Health, format string, args ...any) (fsm.Transition, bool) {
@@ -271,7 +273,8 @@ func (p *assessment) assess() (fsm.Transition, bool) {
 		t.Observers = append(slices.Compact(slices.Sorted(slices.Values(p.seen.FailingFrom))), p.seen.Confirmed...)
 		return to(fsm.TriggerFail, forestall.HealthFailed, "failing for %s, observed by %s", p.now.Sub(p.seen.FailingSince).Round(100*time.Millisecond), names(t.Observers))
 	case p.lostWhileFencing() && !p.inMaintenance && !p.legacy:
-		// No node probes a primary that is being stopped.
+		// A primary that is being stopped is not probed, so probe failures cannot mark it as
+		// failed.
 		return to(fsm.TriggerFail, forestall.HealthFailed, "its node stopped reporting while it was being stopped")
 	case p.Health == forestall.HealthFailed && p.canTakeOver() && p.seen.At.After(p.HealthSince):
 		return to(fsm.TriggerRecover, forestall.HealthDegraded, "running again, and needed because the primary is down")
@@ -292,7 +295,8 @@ func (p *assessment) assess() (fsm.Transition, bool) {
 		t.HoldDown = p.holdDown()
 		return to(fsm.TriggerRecover, forestall.Healthy, "running again, score %s", pct(p.score.Permille))
 	case p.Health == forestall.HealthFailed && p.Claim == "" && p.usableAgain() && p.healthOlderThanGrace():
-		// While it is marked as failed it would get no standby, although it urgently needs one.
+		// Mark the resource as degraded although its score is still high. A failed resource would
+		// get no standby, and this one urgently needs one.
 		return to(fsm.TriggerRecover, forestall.HealthDegraded, "running again but not yet healthy, score %s", pct(p.score.Permille))
 	case p.Health == forestall.Unknown && stoppedStandby(&p.Resource) && !p.scored() && p.observed() && p.seen.Ready:
 		return to(fsm.TriggerRecover, forestall.Healthy, "reporting again")
@@ -337,8 +341,8 @@ func (p *assessment) reportsAgain() bool {
 	return p.scored() && p.observed() && !p.exited() && (!p.starting() || p.now.Sub(p.HealthSince) > evidenceTTL)
 }
 
-// usableAgain reports whether a failed resource can serve again, whatever its score. A node
-// that is still cut off from it does not keep it failed.
+// usableAgain reports whether a failed resource can serve again, whatever its score. Probes
+// may still fail from a node that is partitioned from the resource.
 func (p *assessment) usableAgain() bool {
 	return p.scored() && p.running() && (p.IsActive() || p.readyStandbyBelowClear()) &&
 		!p.readOnly() && !p.starting() && len(p.seen.PassingFrom) > 0 &&
@@ -381,7 +385,8 @@ func because(why string) string {
 // reports yet and some agents reconnect late. It skips a standby whose primary may be down,
 // because the failover needs that standby.
 func (p *assessment) lostReadiness() (fsm.Transition, bool) {
-	// A frozen standby is not probed, so only this notices that its processes are gone.
+	// A frozen (warm) standby is not probed, so only this check detects that its processes have
+	// exited.
 	checked := p.Tier == forestall.Hot || p.Tier == forestall.Warm && p.observed() && p.seen.Running == "no"
 	exempt := p.Health == forestall.HealthFailed || p.inMaintenance || p.writerUnconfirmed || p.Claim != ""
 	if p.Role != forestall.RoleStandby || p.Phase != forestall.Steady || !checked || exempt || !p.unreadyTooLong() {

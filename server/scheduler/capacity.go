@@ -10,7 +10,8 @@ import (
 	"github.com/forestall/forestall/server/fsm"
 )
 
-// guardHostReady fails while a placement waits for a provider's host.
+// guardHostReady names the guard that fails while a placement waits for a provider to create a
+// host.
 const guardHostReady = "host-ready"
 
 // Sizing is the planner's input from the optimiser and the load measurements.
@@ -51,7 +52,7 @@ func Throughput(r forestall.StandbyRule, size forestall.HostSize, served map[str
 	return served[size.Name], true
 }
 
-// addSupply adds the provider's hosts and the environment's spend to p.
+// addSupply adds the provider's hosts and the environment's current spending to p.
 func (c *fleetTotals) addSupply(p *EnvironmentInfo) {
 	if p.Provider == nil && p.SpendLimit == 0 {
 		return
@@ -91,8 +92,9 @@ func (c *fleetTotals) addSupply(p *EnvironmentInfo) {
 	}
 }
 
-// applySizing expresses the optimiser's target as permanent standby rules. The target's
-// environment comes first, and the other rules remain as fallbacks.
+// applySizing rewrites the snapshot's standby rules so that they keep the standbys that the
+// cost optimiser chose. Rules for the chosen environment come first, and the others remain as
+// fallbacks.
 func (c *fleetTotals) applySizing(in *Snapshot) {
 	u, ok := c.state.Usage(in.Spec.ID)
 	if !ok {
@@ -136,7 +138,8 @@ func (k *situation) misfits() (out []*Member) {
 	return out
 }
 
-// removable returns the standbys from which a surplus one is taken.
+// removable returns the candidates for removal when the group has too many standbys. Standbys
+// of the wrong tier or size go first.
 func (k *situation) removable() []*Member {
 	if misfits := k.misfits(); len(misfits) > 0 {
 		return misfits
@@ -161,8 +164,8 @@ func (k *situation) ruleFor(env forestall.EnvironmentID) forestall.StandbyRule {
 	return forestall.StandbyRule{}
 }
 
-// throughput returns the request rate that one instance can serve on size, and its share
-// of the rule's minimum.
+// throughput returns the request rate that one instance can serve on a host of the given size,
+// and the rate per instance that the standby rule requires.
 func (k *situation) throughput(r forestall.StandbyRule, size forestall.HostSize) (have, need int) {
 	have, _ = Throughput(r, size, cmp.Or(k.in.Sizing, &Sizing{}).Served)
 	n := max(1, k.in.Spec.Instances)
@@ -193,12 +196,14 @@ func (k *situation) sizes(e *EnvironmentInfo) []forestall.HostSize {
 	return slices.DeleteFunc(slices.Clone(all), func(s forestall.HostSize) bool { return lacks(s) > lacks(all[0]) })
 }
 
-// suits reports whether n has one of sizes, or was not created by a provider.
+// suits reports whether the node has one of the given host sizes, or was not created by a
+// provider.
 func suits(n NodeInfo, sizes []forestall.HostSize) bool {
 	return n.Size == "" || slices.ContainsFunc(sizes, func(s forestall.HostSize) bool { return s.Name == n.Size })
 }
 
-// packing ranks nodes so that a provider's hosts are used last and filled one by one.
+// packing returns a node's sort key for bin packing: hosts created by a provider are used
+// last, fullest first.
 func packing(n NodeInfo) int {
 	if n.Size == "" {
 		return 0
@@ -206,7 +211,8 @@ func packing(n NodeInfo) int {
 	return n.Slots - n.Used
 }
 
-// awaitHost completes a placement for which e has no eligible node yet.
+// awaitHost adds the host size, price and failing guard to a placement that needs a new host,
+// because environment e has no eligible node yet.
 func (k *situation) awaitHost(p *placement, e *EnvironmentInfo, sizes []forestall.HostSize) *placement {
 	p.size = sizes[max(0, slices.IndexFunc(sizes, func(s forestall.HostSize) bool { return e.Supply.Blocked[s.Name] == "" }))].Name
 	p.hourly = k.hourly(e.ID, p.tier, p.size)
@@ -229,8 +235,8 @@ func slotLimit(e *EnvironmentInfo, limit int) forestall.Guard {
 	return guard("environment-capacity", e.Used < limit, fmt.Sprintf("%d slots used in %s", e.Used, e.ID), fmt.Sprint("fewer than ", limit), "raise the capacity of "+string(e.ID)+", or remove resources from it")
 }
 
-// bootsTooSlowly reports whether the source will have failed before p has a host. Another
-// rule is then preferred.
+// bootsTooSlowly reports whether the source will have failed before a new host for placement p
+// has booted. Another standby rule is then preferred.
 func (k *situation) bootsTooSlowly(p *placement, forecast bool) bool {
 	if p.node != "" || k.failed() {
 		return p.node == ""
@@ -241,8 +247,8 @@ func (k *situation) bootsTooSlowly(p *placement, forecast bool) bool {
 	return (k.environment(p.env).Supply.Boot + k.in.Activation[p.tier]).D() > time.Duration(k.source.Score.MedianMS)*time.Millisecond
 }
 
-// environmentSpend returns the guard for the environment's spend limit, if one applies. A
-// provider's host is already paid for.
+// environmentSpend returns the guard for the environment's spend limit, if one applies. It
+// does not apply on a host created by a provider, whose cost is already counted.
 func (k *situation) environmentSpend(p *placement) []forestall.Guard {
 	e := k.environment(p.env)
 	if e == nil || e.Supply == nil || e.SpendLimit == 0 || p.size != "" || p.hourly == 0 {
@@ -252,15 +258,15 @@ func (k *situation) environmentSpend(p *placement) []forestall.Guard {
 	return []forestall.Guard{guard("spend", total <= e.SpendLimit, fmt.Sprintf("%s per hour in %s", total, e.ID), e.SpendLimit.String(), "raise the spend_limit of environment "+string(e.ID))}
 }
 
-// lacksOnlyHost reports whether an automatic placement is blocked by nothing but a missing
-// host and the need for an operator's consent.
+// lacksOnlyHost reports whether an automatic placement is blocked only by a missing host, and
+// possibly by the need for an operator's approval.
 func (k *situation) lacksOnlyHost(vetoes []forestall.Guard, a forestall.Autonomy) bool {
 	return k.in.Asked == nil && len(vetoes) > 0 && vetoes[0].Name == guardHostReady &&
 		(len(vetoes) == 1 || len(vetoes) == 2 && a == forestall.Recommend)
 }
 
-// requestHost turns d into a demand for a host. A host costs money, so without autonomy
-// auto it is only recommended.
+// requestHost turns decision d into a request for a new host. A host costs money, so it is
+// only recommended unless the autonomy is auto.
 func (k *situation) requestHost(d *forestall.Decision, p proposal, what string) {
 	d.Operation = ""
 	if d.Autonomy != forestall.Auto {
@@ -290,7 +296,8 @@ func (k *situation) tooSlow(m *Member) (forestall.Guard, bool) {
 		"use a larger size, or declare requests_per_second on the size or the standby rule"), have < need
 }
 
-// onDemand returns the protection of a service for which the optimiser keeps no standby.
+// onDemand returns the protection status of a service for which the cost optimiser keeps no
+// standby, so that a replacement starts only after a failure.
 func (k *situation) onDemand() (forestall.Protection, bool) {
 	if !k.in.Spec.Optimized() || k.in.Spec.WriterPolicy != forestall.Multi || k.floor() > 0 || k.standbyCount() > 0 ||
 		k.autonomy(proposal{kind: forestall.Failover}) != forestall.Auto {

@@ -48,8 +48,9 @@ func (d Draft) Sealed() forestall.Decision {
 	return d.Decision
 }
 
-// choose evaluates the policy rules in order. If a yielding rule is vetoed, later rules may
-// still act. If none of them proposes an action, the first vetoed decision is returned.
+// choose evaluates the policy rules in order and returns the decision. If a guard blocks a
+// rule that has yields set, later rules may still act. If none of them proposes an action, the
+// first blocked decision is returned.
 func (k *situation) choose() forestall.Decision {
 	if k.in.Asked != nil {
 		return k.evaluate(forestall.ClassManual, k.requestedVMMove(k.requestedProposal()))
@@ -86,7 +87,7 @@ type proposal struct {
 	failback   bool              // a migration to the home environment
 	resume     bool              // a restart that only resumes a paused VM
 	handOver   bool              // the source's host is shutting down
-	consented  bool              // applying the spec was the consent
+	consented  bool              // needs no approval, because the operator applied the spec
 	forGroup   forestall.GroupID // the related group that causes this operation, if any
 	signal     string            // selects a remedy command
 	why        string

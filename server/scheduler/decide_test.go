@@ -579,7 +579,7 @@ func TestPolicyRuleConditions(t *testing.T) {
 	}
 }
 
-func TestVetoedYieldingRuleLetsLaterRuleAct(t *testing.T) {
+func TestBlockedPolicyRuleCanFallThroughToLaterRule(t *testing.T) {
 	in := situations[forestall.Deprovision]() // has a surplus standby
 	in.Spec.Standbys = append(in.Spec.Standbys, forestall.StandbyRule{Environment: "north", When: forestall.StandbyWhen{Always: true}, Count: 3, Tier: forestall.Hot})
 	in.Members = append(in.Members, func() Member {
@@ -661,7 +661,7 @@ func TestSlowTierIsUpgradedToHotBeforePredictedFailure(t *testing.T) {
 	}
 }
 
-func TestWorstInstanceMovesToBestStandby(t *testing.T) {
+func TestLeastHealthyInstanceMovesToBestStandby(t *testing.T) {
 	in := base()
 	in.Members = []Member{activeMember("shop-1", "east", 820), activeMember("shop-2", "east", 910), standbyMember("shop-3", "west"), standbyMember("shop-4", "west"), standbyMember("shop-5", "west")}
 	in.Members[2].Seen.Ready = false

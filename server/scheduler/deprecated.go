@@ -7,7 +7,7 @@ import (
 	"github.com/forestall/forestall/server/fsm"
 )
 
-// This file keeps released names that have been replaced.
+// This file keeps deprecated exported names for backward compatibility.
 
 // Deprecated: Use [Observation].
 type Seen = Observation

@@ -6,11 +6,12 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// The failure domain of a standby is a preference. It yields while commits wait for a standby,
-// and the group gets a standby in another domain again as soon as one has room.
+// Placing a standby in another failure domain is only a preference. It is ignored while
+// synchronous commits are blocked for lack of a standby. The group gets a standby in another
+// domain again as soon as one has capacity.
 
-// commitsBlocked reports whether the primary has fewer standbys than its commits wait for. A
-// new group's commits wait only for the standbys that it has had.
+// commitsBlocked reports whether the primary has fewer standbys than synchronous commits
+// require. A new group requires only as many synchronous standbys as it has had so far.
 func (k *situation) commitsBlocked() bool {
 	sync, status := k.in.Spec.Capabilities().Sync, k.in.Status
 	needed := status.Held.K
@@ -32,14 +33,15 @@ func (k *situation) permanentRules() []forestall.StandbyRule {
 	return slices.DeleteFunc(k.standbyRules(), func(r forestall.StandbyRule) bool { return !r.When.Always })
 }
 
-// inOneDomain reports whether a group with permanent standbys would be lost entirely with the
-// failure domain of its source.
+// inOneDomain reports whether a group with permanent standbys has all its instances and
+// standbys in the source's failure domain.
 func (k *situation) inOneDomain() bool {
 	return len(k.standby) > 0 && !k.countsPerSite() && !slices.ContainsFunc(k.standby, func(m *Member) bool { return !k.inSourceDomain(m.Environment) }) &&
 		len(k.remote()) == 0 && len(k.permanentRules()) > 0
 }
 
-// lastRemote reports whether removing m would leave such a group in one failure domain.
+// lastRemote reports whether removing m would leave a group with permanent standbys in a
+// single failure domain.
 func (k *situation) lastRemote(m *Member) bool {
 	return len(k.permanentRules()) > 0 && slices.Equal(k.remote(), []*Member{m}) &&
 		slices.ContainsFunc(k.standby, func(other *Member) bool { return other != m })

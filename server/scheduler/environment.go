@@ -12,17 +12,17 @@ import (
 const GuardEnvironmentApproval = "environment-approval"
 
 const (
-	// lossSpread is how long after a failure some host of its environment must still report. The
-	// hosts of a lost environment stop within a few seconds of each other, and each is noticed
-	// only after two missed reports.
+	// lossSpread is how long another host must keep reporting after a failure, to show that the
+	// whole environment was not lost. The hosts of a lost environment stop within a few seconds
+	// of each other, and each is detected only after two missed reports.
 	lossSpread = 8 * time.Second
-	// returnGrace is how long a host that reconnects does not count as a survivor, because the hosts
-	// of a lost environment also return one by one.
+	// returnGrace is how long a reconnected host is not counted as proof that its environment is
+	// up, because the hosts of a lost environment return one by one.
 	returnGrace = time.Minute
 )
 
-// environmentGuards returns the guards that an operator's choices about whole environments add
-// to an automatic move.
+// environmentGuards returns the guards that enforce environment-wide settings on an automatic
+// move: failover: approve at the source, and evacuation of the destination.
 func (k *situation) environmentGuards(p proposal) []check {
 	from, to := k.environment(envOf(p.source)), k.environment(target(p))
 	switch {
@@ -45,8 +45,8 @@ func inService(_ *situation, p proposal) forestall.Guard {
 		fmt.Sprintf("run forestall environment failback %s, or forestall environment cancel %[1]s", target(p)))
 }
 
-// environmentApproved lets a failover start if an operator has failed over its environment, or if
-// that environment is known to have outlived the source.
+// environmentApproved is the guard for an environment with failover: approve. It passes if an
+// operator has failed over the environment, or if the environment is known to be still up.
 func environmentApproved(k *situation, p proposal) forestall.Guard {
 	const limit = "a host that still reports, or an operator's approval"
 	m, e := p.source, k.environment(p.source.Environment)
@@ -67,7 +67,8 @@ func environmentApproved(k *situation, p proposal) forestall.Guard {
 		fmt.Sprintf("wait until they have outlived it by %s, or %s", lossSpread, approve))
 }
 
-// noteEnvironment adds what environmentGuards needs to p.
+// noteEnvironment records in p whether the environment is evacuated and how many of its hosts
+// still report, for environmentGuards.
 func (c *fleetTotals) noteEnvironment(p *EnvironmentInfo) {
 	p.Evacuated = c.state.Evacuated(p.ID)
 	if p.Failover != forestall.Approve {
@@ -82,8 +83,8 @@ func (c *fleetTotals) noteEnvironment(p *EnvironmentInfo) {
 	}
 }
 
-// needsApprovalWithout returns the environment of node if losing the node would be the loss of that
-// whole environment, and need an operator's approval.
+// needsApprovalWithout returns the node's environment if the node is its last connected host
+// and failing over that environment needs an operator's approval. Otherwise it returns "".
 func needsApprovalWithout(in Snapshot, node forestall.NodeID) forestall.EnvironmentID {
 	for _, e := range in.Places {
 		has := slices.ContainsFunc(e.Nodes, func(n NodeInfo) bool { return n.ID == node })
@@ -95,8 +96,8 @@ func needsApprovalWithout(in Snapshot, node forestall.NodeID) forestall.Environm
 	return ""
 }
 
-// awaitsApproval returns the protection of a group whose host is the last one of an environment
-// that has failover: approve.
+// awaitsApproval returns the protection status of a group that runs on the last host of an
+// environment with failover: approve.
 func awaitsApproval(d forestall.Decision, e forestall.EnvironmentID) forestall.Protection {
 	return forestall.Protection{
 		State: forestall.ProtectedManually, Guard: GuardEnvironmentApproval, Remedy: fmt.Sprintf("add a host to %s, or set its failover to auto", e),

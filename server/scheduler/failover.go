@@ -10,8 +10,8 @@ import (
 	"github.com/forestall/forestall/server/fsm"
 )
 
-// manual reports whether p is a failover that an operator requested, in a cluster that
-// supports one in any state.
+// manual reports whether p is a failover that an operator requested, and the cluster feature
+// version allows manual failovers whatever the group's state.
 func (k *situation) manual(p proposal) bool {
 	return k.in.Asked != nil && p.kind == forestall.Failover && !k.in.Status.Legacy
 }
@@ -36,8 +36,8 @@ func (k *situation) interrupted() *RunningOperation {
 	return nil
 }
 
-// failoverTarget returns the default destination of a manual failover: the best standby
-// whose node is connected, or else the connected resource that is likely to have the most data.
+// failoverTarget returns the default destination of a manual failover: the best standby if its
+// node is connected, or else the connected resource that is likely to have the most data.
 func (k *situation) failoverTarget(p proposal) *Member {
 	best := k.bestStandby(forestall.Failover, p.source)
 	if !k.manual(p) || k.in.Spec.WriterPolicy == forestall.Multi || best != nil && k.node(best).Connected {
@@ -185,7 +185,7 @@ const (
 	helpedAfter   = 30 * time.Second
 )
 
-// delay returns how long after the streak's last failover the next one may start.
+// delay returns the back-off between the last of these consecutive failovers and the next one.
 func (s Streak) delay() time.Duration {
 	if s.Count < freeFailovers {
 		return 0
@@ -200,7 +200,8 @@ type Streak struct {
 	EndedAt     time.Time            `json:"ended_at"`    // when the last one ended
 }
 
-// extendStreaks adds an ended operation to the streaks, of which each instance has its own.
+// extendStreaks updates the counts of consecutive failovers with an ended operation. Each
+// instance has its own count.
 func extendStreaks(streaks []Streak, op forestall.Operation) []Streak {
 	if op.Kind != forestall.Failover || op.State != forestall.Succeeded || op.RequestedBy != fsm.ActorPlanner {
 		return streaks
@@ -216,8 +217,8 @@ func extendStreaks(streaks []Streak, op forestall.Operation) []Streak {
 	return append(streaks, next)
 }
 
-// backOff delays a failover when the previous ones did not help. A lost host and a crashed
-// database are always replaced at once.
+// backOff delays a failover if the previous failovers did not fix the fault. A lost host and a
+// crashed database are always replaced at once.
 func backOff(k *situation, p proposal) forestall.Guard {
 	const name = "failover-backoff"
 	m := p.source

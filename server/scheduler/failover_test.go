@@ -75,7 +75,7 @@ func TestIsolatedPrimaryIsReplaced(t *testing.T) {
 	if primary.Health = change.Health; len(change.Observers) != 2 {
 		t.Fatalf("%+v", change)
 	}
-	// None of this may block the failover.
+	// The standby's degraded state and the running operation below must not block the failover.
 	standby.Seen.Ready, standby.Seen.PassingFrom, standby.Seen.FailingFrom = false, nil, east
 	standby.Health, standby.HoldDownUntil = forestall.HealthDegraded, noon.Add(time.Hour)
 	in.Status.Operation = &RunningOperation{ID: "op", Kind: forestall.PreProvision, State: forestall.Running}

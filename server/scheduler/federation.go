@@ -52,8 +52,9 @@ func (k *situation) distance(from, to *Member) int {
 	return 0
 }
 
-// The standby rules of a local group are alternatives. A cross-site group keeps the permanent
-// standbys of each datacenter's rules, because a local standby cannot replace a remote one.
+// countsPerSite reports whether standbys are counted per datacenter. The standby rules of a
+// local group are alternatives, but a cross-site group keeps the permanent standbys of each
+// datacenter, because a local standby cannot replace a remote one.
 func (k *situation) countsPerSite() bool { return k.in.Federation != nil && !k.in.Spec.Optimized() }
 
 // ruleSite returns the datacenter in which a rule currently places its standbys.
@@ -75,7 +76,7 @@ func (k *situation) siteFloor(site string) (n int) {
 	return n
 }
 
-// allSiteFloors returns the sum of the datacenters' floors.
+// allSiteFloors returns the number of permanent standbys, summed over all datacenters.
 func (k *situation) allSiteFloors() (n int) {
 	counted := map[string]bool{}
 	for _, r := range k.in.Spec.Standbys {
@@ -86,7 +87,8 @@ func (k *situation) allSiteFloors() (n int) {
 	return n
 }
 
-// wantsBack reports whether the group, or the datacenter of m, lacks a standby that m could be.
+// wantsBack reports whether m is needed as a standby again, because the group or m's
+// datacenter has too few.
 func (k *situation) wantsBack(m *Member) bool {
 	return k.standbyCount() < max(1, k.floor()) || k.countsPerSite() && k.siteSurplus(k.datacenter(m)) < 0
 }
@@ -98,14 +100,14 @@ func (k *situation) superseded(m *Member) bool {
 	return len(k.standby) >= max(1, k.floor()) && (!k.countsPerSite() || len(ready) >= k.siteFloor(site))
 }
 
-// siteSurplus returns how many standbys a datacenter has beyond its floor.
+// siteSurplus returns how many more standbys a datacenter has than its required minimum.
 func (k *situation) siteSurplus(site string) int {
 	all := slices.Concat(k.standby, k.provisioning, slices.DeleteFunc(slices.Concat(k.unready, k.failedStandbys), func(m *Member) bool { return !k.recovering(m) }))
 	return len(slices.DeleteFunc(all, func(m *Member) bool { return k.datacenter(m) != site })) - k.siteFloor(site)
 }
 
-// needsStandby reports whether a rule has fewer standbys than it asks for, or can provide
-// a synchronous standby that the group lacks.
+// needsStandby reports whether the group has fewer standbys than rule r requires, or lacks a
+// synchronous standby that r can provide.
 func (k *situation) needsStandby(r forestall.StandbyRule) bool {
 	if r.When.Always && r.Tier != forestall.Warm && k.standbyCount() < k.in.Spec.Capabilities().Sync.Standbys {
 		return true
@@ -116,7 +118,7 @@ func (k *situation) needsStandby(r forestall.StandbyRule) bool {
 	return k.standbyCount() < r.Count
 }
 
-// floorStatus describes the standbys that a permanent rule lacks.
+// floorStatus describes how many standbys are missing for a permanent standby rule.
 func (k *situation) floorStatus(r forestall.StandbyRule) string {
 	if site := k.ruleSite(r); k.countsPerSite() {
 		return fmt.Sprintf("the group has %d of %d permanent standbys in %s", k.siteFloor(site)+k.siteSurplus(site), k.siteFloor(site), site)
@@ -124,7 +126,7 @@ func (k *situation) floorStatus(r forestall.StandbyRule) string {
 	return fmt.Sprintf("the group has %d of %d permanent standbys", k.standbyCount(), max(r.Count, k.in.Spec.Capabilities().Sync.Standbys))
 }
 
-// crossSite checks a move to another datacenter.
+// crossSite is the guard for a move to another datacenter.
 func crossSite(k *situation, p proposal) forestall.Guard {
 	const name = "datacenter"
 	f, asked, to := k.in.Federation, k.in.Asked, k.datacenter(p.dest)

@@ -37,8 +37,8 @@ func failoverTargetGuards() []check {
 	return []check{destinationReady, destinationCapacity, destinationHoldDown}
 }
 
-// guardsFor returns all guards of a proposal, in display order. Autonomy follows the
-// operation's own guards, so that it is the first veto only if they all pass.
+// guardsFor returns all guards of a proposal, in display order. The autonomy guard comes after
+// the operation's own guards, so that it is reported as the blocker only if they all pass.
 func (k *situation) guardsFor(p proposal) []check {
 	all := append(k.environmentGuards(p), k.guardsOf(p)...)
 	if k.startsOn(p) != "" {
@@ -259,8 +259,8 @@ func coolDown(k *situation, _ proposal) forestall.Guard {
 // that failed needs time to recover.
 const retryAfter = 5 * time.Second
 
-// retryWithin is the lower limit both for how long a failure is remembered and for the maximum
-// retry delay. It prevents a retry loop when the cool-down is short.
+// retryWithin is the minimum time for which a failed attempt is remembered, and the lowest cap
+// on the retry delay. It prevents a retry loop when the cool-down is short.
 const retryWithin = time.Minute
 
 // maxRetryDelay returns the longest delay between attempts, which is also how long an
@@ -361,7 +361,8 @@ func target(p proposal) forestall.EnvironmentID {
 	return envOf(p.dest)
 }
 
-// budgetDomain, like the other budget guards, counts the proposed operation too.
+// budgetDomain limits the concurrent predictive operations in the source's environment. Like
+// the other budget guards, it counts the proposed operation too.
 func budgetDomain(k *situation, p proposal) forestall.Guard {
 	env := cmp.Or(envOf(p.source), k.in.Spec.Home)
 	return budget("budget-domain", k.in.Budgets.PredictiveIn[env]+1, domainLimit, "predictive operations in "+string(env))
@@ -445,8 +446,8 @@ func (k *situation) nothingToFence() bool {
 	return k.source == nil && !k.in.Status.LegacyRecovery && !k.in.Spec.Capabilities().HoldsData && !slices.ContainsFunc(k.in.Members, unfenced)
 }
 
-// fencedByAgent is the "writer-policy" guard for a listed member that only its agent can
-// fence, such as one with storage to unmount.
+// fencedByAgent is the "writer-policy" guard for a member that only its own agent can fence,
+// such as a systemd unit whose storage must be unmounted.
 func (k *situation) fencedByAgent(m *Member) forestall.Guard {
 	const name, limit = "writer-policy", "a primary that can be fenced"
 	if k.node(m).Connected && k.observed(m) && !m.Seen.Silent {
@@ -486,7 +487,7 @@ func keepsAcknowledgedWrites(k *situation, p proposal) forestall.Guard {
 
 // syncStandbysRemain checks that the new primary of a strictly synchronous group will have
 // enough standbys to commit. The former primary counts, because it rejoins automatically
-// unless a hold prevents that.
+// unless a pause, maintenance or kill switch prevents that.
 func syncStandbysRemain(k *situation, p proposal) forestall.Guard {
 	const name = "synchrony"
 	sync := k.in.Spec.Capabilities().Sync
@@ -506,7 +507,7 @@ func syncStandbysRemain(k *situation, p proposal) forestall.Guard {
 		"add a standby or set sync_policy: degrade_after; otherwise commits on the new primary would block")
 }
 
-// stillFailing requires fresh evidence of the failure.
+// stillFailing is the guard that requires fresh evidence that the source is still failing.
 func stillFailing(k *situation, p proposal) forestall.Guard {
 	m := p.source
 	if p.kind == forestall.PreProvision { // p.source is the instance to copy from, not the failed one
@@ -570,8 +571,8 @@ func (k *situation) mustBeRunning(m *Member) bool {
 }
 
 // replicatedUntilFailure reports whether m is a running standby in a single writer's failover.
-// It must have replicated until the primary failed, or fsm.TriggerUnready would have moved it
-// out of the steady phase. The operation compares the replication positions.
+// Such a standby was replicating until the primary failed; otherwise it would have been marked
+// unready (fsm.TriggerUnready). The failover itself compares the replication positions.
 func (k *situation) replicatedUntilFailure(m *Member, p proposal) bool {
 	return p.kind == forestall.Failover && k.in.Spec.WriterPolicy != forestall.Multi && m.Seen.Running == "yes"
 }
@@ -697,7 +698,8 @@ func recentlyDrilled(k *situation, p proposal) forestall.Guard {
 	if !at.IsZero() {
 		value = k.age(at).String() + " ago"
 	}
-	// Only healthy groups are drilled, so a group without a permanent standby could never pass.
+	// Exempt a standby that was provisioned for a predicted failure. Only healthy groups are
+	// drilled, so a group without a permanent standby could never pass this guard.
 	if !ok && p.dest != nil && p.dest.OnDemand {
 		return guard("drill-age", true, fmt.Sprintf("not required: %s was provisioned for a predicted failure", p.dest.ID), "", "")
 	}

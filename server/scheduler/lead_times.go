@@ -8,7 +8,8 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// moveMargin leaves time to retry a move before a slow failure.
+// moveMargin is extra lead time before a failure with a long-term forecast, so that a failed
+// move can be retried.
 const moveMargin = 30 * time.Minute
 
 // Durations holds how long a group's operations take. A zero entry is unknown.
@@ -19,7 +20,8 @@ type Durations struct {
 	CopyRate int64 `json:"copy_rate,omitempty"`
 }
 
-// largeCopy is the size from which copying, rather than starting, determines a standby's time.
+// largeCopy is the data size in bytes from which copying, rather than start-up, dominates a
+// standby's provisioning time.
 const largeCopy = 1 << 30
 
 // Measure returns the longest of the last three successful provisionings and moves among a group's
@@ -56,8 +58,9 @@ func (d Durations) Copying(bytes int64) Durations {
 	return d
 }
 
-// measure sets the durations of the group's operations, if a score may call for one. The group's own
-// provisioning times replace the fleet's averages, which mix small services with large databases.
+// measure adds to the snapshot how long the group's past provisioning and moves took, if an
+// active instance has an elevated score. The group's own provisioning times replace the
+// fleet's averages, which mix small services with large databases.
 func (c *fleetTotals) measure(g forestall.Group, in *Snapshot) {
 	var elevated bool
 	var bytes int64
@@ -91,8 +94,8 @@ func (d Durations) Leads(windows []forestall.Window, now time.Time) (standby, mo
 	return move + provision + untilLaterWindow(windows, now, provision), move + untilLaterWindow(windows, now, 0)
 }
 
-// untilLaterWindow returns the time from now until the window after those that are open within the
-// given time. It returns 0 if none is open by then.
+// untilLaterWindow returns the time until the first window that opens later than now+within.
+// It returns 0 unless another window is open at some time before then.
 func untilLaterWindow(windows []forestall.Window, now time.Time, within time.Duration) time.Duration {
 	var open bool
 	var next time.Time

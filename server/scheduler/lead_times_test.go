@@ -8,7 +8,7 @@ import (
 	"github.com/forestall/forestall"
 )
 
-func TestMeasureTakesTheLongestOfTheRecentSuccesses(t *testing.T) {
+func TestMeasureUsesLongestRecentSuccessfulOperation(t *testing.T) {
 	op := func(kind forestall.OperationKind, state forestall.OperationState, took time.Duration) forestall.Operation {
 		return forestall.Operation{Kind: kind, State: state, CreatedAt: noon, EndedAt: noon.Add(took)}
 	}
@@ -26,7 +26,7 @@ func TestMeasureTakesTheLongestOfTheRecentSuccesses(t *testing.T) {
 	}
 }
 
-func TestLeadTimesExtendToNextWindow(t *testing.T) {
+func TestLeadTimesCoverWaitForNextMaintenanceWindow(t *testing.T) {
 	const week = 7 * 24 * time.Hour
 	opens := time.Date(2026, 1, 10, 23, 0, 0, 0, time.UTC)
 	saturday := []forestall.Window{{Days: []string{"sat"}, Start: "23:00", End: "03:00"}}

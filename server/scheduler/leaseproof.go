@@ -32,16 +32,18 @@ func grantsOf(s fsm.State, g forestall.Group) *Grants {
 
 const guardLeaseProof = "lease-proof"
 
-// needsLeaseProof reports whether p would start to fence a writer that has Grants. A
-// recommendation does not, and the manual failover that follows it is checked.
+// needsLeaseProof reports whether p would start a failover of a cross-site writer that can
+// keep running on peer lease grants. A recommendation starts nothing; the manual failover that
+// follows it is checked instead.
 func (k *situation) needsLeaseProof(p proposal) bool {
 	f := k.in.Federation
 	return p.kind == forestall.Failover && f != nil && f.Grants != nil && p.source != nil && p.source.Resource.ID == f.Grants.Writer &&
 		rank(k.autonomy(p)) >= rank(forestall.Approve)
 }
 
-// leaseProof blocks a failover that could not prove that the writer has stopped. It would wait
-// until the WAN returns, and then stop a writer that has been serving all along.
+// leaseProof blocks a failover that could not prove that the writer has stopped. Such a
+// failover would wait until the WAN recovers, and then stop a writer that has been serving all
+// along.
 func leaseProof(k *situation, p proposal) forestall.Guard {
 	const limit = "a primary that can be stopped"
 	m := p.source
@@ -69,8 +71,9 @@ func (k *situation) powerOffAdvice(m *Member) string {
 	return fmt.Sprintf("power off %[1]s, then run forestall group failover %[2]s --powered-off %[1]s", m.Node, k.in.Spec.ID)
 }
 
-// resolvePoweredOff replaces the confirmation that a datacenter is powered off with one for the node
-// of the group's active resource there. It does not if a node of that datacenter is reporting.
+// resolvePoweredOff translates an operator's confirmation that a datacenter is powered off
+// into one for the node that hosts the group's active resource there. It does nothing if any
+// node of that datacenter is connected.
 func (c *fleetTotals) resolvePoweredOff(in *Snapshot) {
 	off := in.Asked.PoweredOff
 	if in.Federation == nil || !strings.HasPrefix(string(off), fsm.PoweredOffDatacenter) {
@@ -88,7 +91,8 @@ func (c *fleetTotals) resolvePoweredOff(in *Snapshot) {
 	}
 }
 
-// withoutLeaseProof describes a group whose failover only the "lease-proof" guard would block.
+// withoutLeaseProof returns the protection status of a group whose failover would be blocked
+// only by the "lease-proof" guard.
 func withoutLeaseProof(d forestall.Decision) forestall.Protection {
 	if d.Autonomy == forestall.Auto {
 		return unprotected(guardLeaseProof, "the primary has not confirmed its standbys yet, so its lease could not be revoked", "wait for the next lease renewals")

@@ -6,7 +6,7 @@ import (
 	"github.com/forestall/forestall"
 )
 
-func TestFailoverNeedsAnAgentThatCanEndTheLease(t *testing.T) {
+func TestFailoverRequiresAgentThatCanRevokeLease(t *testing.T) {
 	for name, c := range map[string]struct {
 		from []forestall.ResourceID
 		veto string

@@ -56,7 +56,7 @@ func (k *situation) rules() []rule {
 	for _, r := range policy() {
 		switch r.class {
 		case "place":
-			// A move that can start now goes first.
+			// Adoption waits if a failover or switchover can start now.
 			free := k.source != nil && !k.failed() && !k.moveDue() || !slices.ContainsFunc(k.standby, k.mayTakeOver)
 			all = append(all, rule{"adopt", true, func(k *situation) bool { return free && !k.restartable() && k.adoptMember().act }, (*situation).adoptMember})
 		case "failed-no-standby":
@@ -75,14 +75,15 @@ func (k *situation) rules() []rule {
 	return all
 }
 
-// mayTakeOver reports whether standby m can replace the source, or has had no time to show it.
+// mayTakeOver reports whether standby m can replace the source, or became a standby too
+// recently to have passed its checks.
 func (k *situation) mayTakeOver(m *Member) bool {
 	return !k.failed() && k.source != nil || k.usable(m) || k.reporting(m) && k.in.Now.Sub(m.PhaseSince) < evidenceTTL
 }
 
-// adoptMember adopts a listed member, or returns one to its standby tier. It takes the one with
-// the fewest failed attempts, so that a broken member does not block the others. Listing a
-// member was the consent.
+// adoptMember proposes to adopt a member that the spec lists, or to make one a standby again.
+// It picks the member with the fewest failed attempts, so that a broken member does not block
+// the others. No approval is needed, because the operator listed the member.
 func (k *situation) adoptMember() proposal {
 	var options []proposal
 	for _, standbys := range []bool{false, true} {
@@ -111,8 +112,8 @@ func (k *situation) adoptMember() proposal {
 	return p
 }
 
-// failureRank ranks a proposal of adoptMember by its failed attempts. A blocked one comes
-// last.
+// failureRank returns the sort key of an adoption proposal: its number of failed attempts. A
+// blocked proposal sorts last.
 func (k *situation) failureRank(p proposal) int {
 	if !hold(k, p).OK || p.place != nil && p.place.node == "" {
 		return k.attempt(forestall.PreProvision).Failures + 1
@@ -162,22 +163,23 @@ func (k *situation) rejoinReason(m *Member, listed forestall.ListedMember) strin
 	return ""
 }
 
-// hungAlone reports whether m has been unresponsive for hungFor, without a fault that the
-// source shares.
+// hungAlone reports whether m has been unresponsive for hungFor, and the source is not failing
+// in the same way.
 func (k *situation) hungAlone(m *Member) bool {
 	return k.unresponsive(m) && k.in.Now.Sub(later(m.HealthSince, m.PhaseSince)) >= hungFor && (k.source == nil || !k.failsAlike(m))
 }
 
-// unresponsive reports whether a listed standby runs but does not respond. One that lost its
-// readiness first is never marked as failed. After a restart that timed out, it may still be starting.
+// unresponsive reports whether a standby listed in the spec is running but does not respond.
+// That includes an unready standby, which is never marked as failed, unless it may still be
+// starting after a restart that timed out.
 func (k *situation) unresponsive(m *Member) bool {
 	unready := m.Phase == forestall.Provisioning && k.running(m) && !m.Seen.Ready
 	starting := k.failedRejoins(m) > 0 && k.in.Now.Sub(k.attempt(forestall.PreProvision).EndedAt) < hangDelayMax
 	return k.hungStandby(m) || unready && !starting && !k.in.Spec.Capabilities().HoldsData
 }
 
-// placeAdoptee selects the node that watches a. Without a named node, it spreads the
-// group's members over the home environment.
+// placeAdoptee selects the node that will monitor the adopted member a. If the spec names no
+// node, it spreads the group's members over the home environment.
 func (k *situation) placeAdoptee(a Adoptee) *placement {
 	p := &placement{id: a.ID, env: a.Environment, tier: k.tierFor(a.Standby, a.Tier)}
 	var fit []NodeInfo
@@ -198,8 +200,9 @@ func (k *situation) placeAdoptee(a Adoptee) *placement {
 	return p
 }
 
-// onlyMonitors reports whether p adopts a member without changing it, which autonomy
-// observe allows. A single writer with a standby would be put under a lease.
+// onlyMonitors reports whether p adopts a member without changing it, which is allowed under
+// autonomy observe. That excludes a single writer with a standby, because adoption would put
+// the writer under a lease.
 func (k *situation) onlyMonitors(p proposal) bool {
 	s := k.in.Spec
 	return k.fixedMembers() && p.consented && (p.place != nil || p.kind == forestall.Deprovision && !s.Capabilities().RoleCommands) &&

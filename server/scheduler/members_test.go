@@ -8,7 +8,7 @@ import (
 	"github.com/forestall/forestall"
 )
 
-func TestPlansForListedMembers(t *testing.T) {
+func TestPlannerDecisionsForGroupWithFixedMembers(t *testing.T) {
 	pending := func(in *Snapshot) {
 		in.Members = in.Members[:1]
 		in.Adoptees = []Adoptee{{ID: "shop-2", Environment: "west", Standby: true}, {ID: "shop-3", Environment: "west", Standby: true}}
@@ -57,7 +57,7 @@ func TestPlansForListedMembers(t *testing.T) {
 	}
 }
 
-func TestUnitWithStorageNeedsItsAgentOrAFenceDevice(t *testing.T) {
+func TestFencingSystemdWriterRequiresAgentOrFenceDevice(t *testing.T) {
 	in := base()
 	in.Spec.Driver, in.Spec.Standbys, in.Spec.WriterPolicy = "systemd", nil, forestall.Single
 	in.Members[0] = activeMember("shop-1", "east", 20)
@@ -87,7 +87,7 @@ func TestStaleStandbyIsNotReadyInAGroupWithoutAPrimary(t *testing.T) {
 	}
 }
 
-func TestSlowStandbyUnitGetsTimeToStartAfterItsRestart(t *testing.T) {
+func TestSlowSystemdStandbyGetsTimeToStartAfterRestart(t *testing.T) {
 	for ago, want := range map[time.Duration]forestall.OperationKind{0: forestall.PreProvision, 2 * time.Minute: "", hangDelayMax: forestall.PreProvision} {
 		in := base()
 		in.Spec.Driver, in.Spec.Standbys = "systemd", nil

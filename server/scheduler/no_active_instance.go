@@ -7,8 +7,9 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// recoverGroup recovers a group that has no active instance. It activates a standby, or provisions
-// one if a new instance is as good. Otherwise an operator must choose the data.
+// recoverGroup recovers a group that has no active instance. It activates a standby, or
+// provisions one if the group can start without existing data. Otherwise an operator must
+// choose which data to restore.
 func (k *situation) recoverGroup() proposal {
 	const why = "the group has no active instance"
 	rules := k.standbyRules()

@@ -17,8 +17,9 @@ func (k *situation) pauseOf(m *Member) forestall.PauseCause {
 	return m.Seen.Paused
 }
 
-// pauseRule handles a failed VM that is paused, and never discards its memory. If a resume has
-// failed, interchangeable VMs also fail over, which leaves the source as it is.
+// pauseRule returns the policy rule for a failed VM that is paused. The rule never discards
+// the VM's memory. If resuming has failed, a group of interchangeable VMs also fails over, and
+// leaves the paused VM untouched.
 func (k *situation) pauseRule() rule {
 	cause := k.pauseOf(k.source)
 	resumes := cause == forestall.PausedByIOError && k.autonomy(proposal{kind: forestall.Restart}) == forestall.Auto

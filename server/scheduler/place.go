@@ -26,9 +26,9 @@ type placement struct {
 }
 
 // placeBy returns the placement of the first standby rule that fits. If none fits, it returns
-// that of the first rule, with its failing guards. A rule for the source's own failure domain
-// uses the home environment instead or, if that does not fit, another rule's environment.
-// rules must not be empty.
+// that of the first rule, with its failing guards. If a rule names the source's own failure
+// domain, the home environment is tried instead, and then the other rules' environments. rules
+// must not be empty.
 func (k *situation) placeBy(rules []forestall.StandbyRule, forecast bool) *placement {
 	type option struct {
 		rule forestall.StandbyRule
@@ -124,7 +124,7 @@ func (k *situation) placeIn(env forestall.EnvironmentID, tier forestall.Tier) *p
 			fit = append(fit, n)
 		}
 	}
-	if len(fit) == 0 && k.in.Asked != nil { // a hold restricts automation, not operators
+	if len(fit) == 0 && k.in.Asked != nil { // a pause or maintenance restricts automation, not operators
 		fit = held
 	}
 	if len(fit) == 0 && len(sizes) > 0 && only == "" {
@@ -332,7 +332,8 @@ func (k *situation) destinationScore(m *Member) (permille int, known bool) {
 	return 0, false
 }
 
-// holdOn returns the first hold that covers the group, its home environment or any of ms.
+// holdOn returns the first pause, maintenance or kill switch that applies to the group, its
+// home environment or any of ms.
 func (k *situation) holdOn(ms ...*Member) *forestall.Hold {
 	for i, h := range k.in.Holds {
 		for _, m := range ms {
@@ -347,7 +348,8 @@ func (k *situation) holdOn(ms ...*Member) *forestall.Hold {
 	return nil
 }
 
-// holdOnNode returns the first hold that covers a node or its environment.
+// holdOnNode returns the first pause, maintenance or kill switch that applies to a node or its
+// environment.
 func (k *situation) holdOnNode(env forestall.EnvironmentID, node forestall.NodeID) *forestall.Hold {
 	for i, h := range k.in.Holds {
 		if holdCovers(h, env, node) {

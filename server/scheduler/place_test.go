@@ -6,7 +6,8 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// Validation adds up the rules' counts, so the planner must provide that many standbys.
+// Spec validation adds up the counts of all standby rules to satisfy postgres.sync, so the
+// planner must provision that many standbys.
 func TestEverySynchronousStandbyIsProvisionedAndKept(t *testing.T) {
 	in := synchronous("")
 	in.Spec.Postgres.Sync = 2

@@ -63,9 +63,9 @@ func policy() []rule {
 	}
 }
 
-// blockedByOperation reports whether the planner must wait for the group's running operation,
-// which escalates on its own if its source fails. Only an operation that yieldsTo a repair is
-// ended by a failure. A drill yields to any failure, risk or repair.
+// blockedByOperation reports whether the planner must wait for the group's running operation.
+// An operation normally handles a failure of its source itself, unless a repair may preempt it
+// (see yieldsTo). A drill is preempted by any failure, risk or repair.
 func (k *situation) blockedByOperation() bool {
 	op := k.in.Status.Operation
 	switch {
@@ -122,8 +122,8 @@ func (k *situation) missingInstances() int {
 }
 
 // placeFirst provisions an instance in the home environment, which the operation activates
-// immediately. Applying the spec was the consent. Idle resources at home count as earlier
-// attempts, and must be activated or removed first.
+// immediately. No approval is needed, because the operator applied the spec. Idle resources in
+// that environment count as earlier attempts, and must be activated or removed first.
 func (k *situation) placeFirst() proposal {
 	why := "the group is new and has no active instance yet"
 	if k.adoptionNode() != "" && k.isVM() {
@@ -293,8 +293,9 @@ func (k *situation) keepFloor() proposal {
 }
 
 // predictiveProposal proposes a switchover if the score has reached policy.activate and a
-// standby exists, and otherwise a new standby if a rule calls for one. Rules that only wait
-// use it too, so that their decisions show the guards of the pending operation.
+// standby exists, and otherwise a new standby if a standby rule requires one. Policy rules
+// that only wait also call it, so that their decisions show the guards of the pending
+// operation.
 func (k *situation) predictiveProposal() proposal {
 	p := proposal{act: k.atRisk() || k.moveDue(), source: k.source, predictive: true}
 	if rules := k.triggeredRules(); rules != nil && !k.moveDue() {
@@ -342,8 +343,8 @@ func (k *situation) unusableStandby() *Member {
 		return nil
 	}
 	for _, m := range slices.Concat(k.failedStandbys, k.unready) {
-		// A database's standby keeps its data while it can be repaired or receives every commit,
-		// until it is replaced.
+		// Keep a database's standby until it has a replacement, if it can be repaired or still
+		// receives every commit.
 		useful := k.repairable(m) || k.observed(m) && m.Seen.Flushing
 		if k.in.Spec.Capabilities().HoldsData && m.Role == forestall.RoleStandby && useful && !k.superseded(m) {
 			continue
@@ -369,8 +370,9 @@ func (k *situation) retireFailed() proposal {
 	}
 }
 
-// surplus returns a standby to remove: one above the floor that is no longer needed and has
-// been kept for policy.min_keep. The standby that has been ready longest is removed last.
+// surplus returns a standby to remove: one beyond the required minimum that is no longer
+// needed and has been kept for policy.min_keep. The standby that has been ready longest is
+// removed last.
 func (k *situation) surplus() *Member {
 	if !k.stablyHealthy() || len(k.standby) <= k.floor() || k.unitMovesElsewhere() || k.relatedAtRisk() != nil || !k.mayDiscardData() {
 		return nil
@@ -389,7 +391,7 @@ func (k *situation) surplus() *Member {
 }
 
 // requiredByTopology reports whether m is the last standby in another failure domain, the last
-// hot one, or needed for its datacenter's floor.
+// hot standby, or needed for its datacenter's minimum number of standbys.
 func (k *situation) requiredByTopology(m *Member) bool {
 	return k.lastRemote(m) || k.lastHot(m) || k.countsPerSite() && k.siteSurplus(k.datacenter(m)) <= 0
 }

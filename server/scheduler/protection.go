@@ -40,7 +40,8 @@ func (s Survey) Protection(g forestall.Group) forestall.Protection {
 }
 
 // awaitsConfirmation reports whether the writer of g may not know about any of its standbys
-// yet. Under failsafe it would then keep writing without servers or peers.
+// yet. With the failsafe policy it would then keep writing even if it lost contact with the
+// servers and all peers.
 func (s Survey) awaitsConfirmation(g forestall.Group) bool {
 	state := s.c.state
 	return g.Spec.Leased() && slices.ContainsFunc(state.ResourcesOf(g.Spec.ID), func(r forestall.Resource) bool {
@@ -151,8 +152,9 @@ func afterLoss(in Snapshot, node forestall.NodeID) forestall.Protection {
 	return p
 }
 
-// prevention returns the remedy for a guard that would block a failover. The data-loss
-// guard's own remedy is a manual failover, which is wrong while the primary works.
+// prevention returns advice for unblocking a guard that would block a future failover. It
+// replaces the data-loss guard's own advice, a manual failover, which is wrong while the
+// primary works.
 func (k *situation) prevention(veto *forestall.Guard) string {
 	const accept = "accept the loss of recent writes with policy.autonomy_for.failover: auto"
 	switch can := k.in.Spec.Capabilities(); {
@@ -215,9 +217,9 @@ func (k *situation) undetected(m *Member) (forestall.Protection, bool) {
 		fmt.Sprintf("set policy.on_failure.observers: %d, or add an agent", have)), true
 }
 
-// incomplete describes a group that lacks its active instance or its standby. It also
-// reports what would leave the group exposed once they exist, so that the first apply of
-// a spec reveals it.
+// incomplete returns the protection status of a group that lacks its active instance or its
+// standby. It also reports problems that would leave the group unprotected once both exist, so
+// that the operator sees them when first applying the spec.
 func (k *situation) incomplete(reason string) forestall.Protection {
 	if k.fixedMembers() {
 		return k.missingStandby(reason)

@@ -45,7 +45,8 @@ func OnlyLate(s fsm.State, v View, g forestall.Group, now time.Time) (late bool)
 	return late
 }
 
-// lowestThreshold returns the lowest score, in permille, that matters to a group's policy.
+// lowestThreshold returns the lowest of policy.clear and the standby rules' score thresholds,
+// in permille.
 func lowestThreshold(g forestall.Group) int {
 	threshold := g.Spec.WithDefaults().Policy.Clear
 	for _, rule := range g.Spec.Standbys {

@@ -23,8 +23,9 @@ const (
 	databaseHungFor = 30 * time.Second
 	// outageDelayMax is the longest delay between two attempts to recover a group.
 	outageDelayMax = 30 * time.Second
-	// Delays between restarts of an instance that keeps hanging. They grow further, so that a
-	// slow start is not mistaken for a hang forever.
+	// Back-off between restarts of an instance that keeps hanging. It grows beyond
+	// outageDelayMax, so that an instance that is only slow to start eventually gets enough
+	// time.
 	hangDelayFirst = 30 * time.Second
 	hangDelayMax   = 10 * time.Minute
 )
@@ -40,21 +41,23 @@ func (k *situation) usable(m *Member) bool {
 	return destinationReady(k, p).OK && destinationCapacity(k, p).OK && (k.holdOn(m) == nil || k.holdOn(k.source) != nil) && !k.failedToActivate(m)
 }
 
-// failedToActivate reports whether a recent failover to m did not succeed. Nothing else shows
-// that a stopped standby cannot start. A database's standby is chosen by its data instead.
+// failedToActivate reports whether a recent failover to m failed. That is the only sign that a
+// stopped standby cannot start. It is false for databases, whose standby is chosen by its
+// data.
 func (k *situation) failedToActivate(m *Member) bool {
 	a := k.attempt(forestall.Failover)
 	return k.failed() && !k.in.Spec.Capabilities().HoldsData && slices.Contains(a.Destinations, m.Resource.ID) &&
 		a.EndedAt.After(k.source.HealthSince) && k.in.Now.Sub(a.EndedAt) < retryWithin
 }
 
-// rebuildable reports whether a new instance could have all the data of a standby.
+// rebuildable reports whether a newly provisioned instance could replace a standby without
+// losing data.
 func (k *situation) rebuildable() bool {
 	return k.in.Status.FreshStart || k.in.Spec.WriterPolicy == forestall.Multi && !k.fixedMembers() && k.copySource().Health != forestall.HealthFailed
 }
 
-// standbysUnusable reports whether none of the standbys can take over, and a new instance
-// could. A standby whose node reports gets a moment to pass its checks.
+// standbysUnusable reports whether no standby can take over, but a newly provisioned instance
+// could. A standby on a reporting node first gets evidenceTTL to pass its checks.
 func (k *situation) standbysUnusable() bool {
 	return k.rebuildable() && !slices.ContainsFunc(k.standby, func(m *Member) bool {
 		settling := k.reporting(m) && k.in.Now.Sub(later(m.PhaseSince, k.source.HealthSince)) < evidenceTTL
@@ -107,7 +110,7 @@ func (k *situation) replace() proposal {
 	if p.source.Health != forestall.HealthFailed {
 		p.why += ", and another instance has the data"
 	}
-	// Replacements that do not work either must not use up the slots.
+	// Remove unusable replacements, so that they do not use up all slots.
 	useless := slices.DeleteFunc(slices.Concat(k.standby, k.unready, k.failedStandbys), k.unremovable)
 	if p.place.node == "" && k.stateless() {
 		useless = append(useless, slices.DeleteFunc(slices.Clone(k.quarantined), func(m *Member) bool { return !k.reporting(m) || m.Node == k.source.Node })...)
@@ -121,7 +124,7 @@ func (k *situation) replace() proposal {
 }
 
 // unremovable reports whether m cannot be removed now, because its agent is not reporting, an
-// operation uses it, or a hold covers it.
+// operation uses it, or it is under a pause, maintenance or kill switch.
 func (k *situation) unremovable(m *Member) bool {
 	return !k.reporting(m) || m.Claim != "" || k.holdOn(m) != nil
 }

@@ -90,7 +90,7 @@ func TestRecoveryActionForFailedGroup(t *testing.T) {
 	}
 }
 
-func TestUselessReplacementsDoNotAccumulate(t *testing.T) {
+func TestFailedReplacementInstancesDoNotAccumulate(t *testing.T) {
 	in := base()
 	killed(&in)
 	in.Status.FreshStart, in.Places[0].Nodes[0].Connected = true, false
@@ -118,7 +118,7 @@ func TestStoppedStandbyOnALostHostIsReplaced(t *testing.T) {
 	}
 }
 
-func TestColdStandbyTakesAPredictiveMove(t *testing.T) {
+func TestPredictiveSwitchoverCanUseColdStandby(t *testing.T) {
 	in := base()
 	in.Members[1].Tier, in.Members[1].Score, in.Members[1].Seen.Running = forestall.Cold, nil, "no"
 	if d := Decide(in); d.Operation != forestall.Switchover {
@@ -140,7 +140,7 @@ func TestHoldDownIsMeasuredFromTheLastElevatedScore(t *testing.T) {
 	}
 }
 
-func TestReportingGapKeepsTheHysteresis(t *testing.T) {
+func TestDegradedResourceStaysDegradedAfterReportingGap(t *testing.T) {
 	for degraded, want := range map[bool]forestall.Health{false: forestall.Healthy, true: forestall.HealthDegraded} {
 		p := healthyAssessment()
 		p.Health, p.score = forestall.Unknown, activeMember("shop-1", "east", 300).Score

@@ -6,11 +6,12 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// rejoinOrder sorts the members that await a rejoin. Running standbys come first, including
-// those that still count as ready but replicated from the former primary. Rejoins run one
-// at a time, and synchronous commits are blocked until the first one ends. A running standby
-// only needs a new source, whereas a failed copy may need a base backup or have a hung disk.
-// The others take turns, so that one that cannot start does not delay the rest.
+// rejoinOrder sorts the members that must rejoin as standbys. Running standbys come first,
+// including those that still count as ready but replicated from the former primary. Rejoins
+// run one at a time, and synchronous commits are blocked until the first one ends. A running
+// standby only needs a new upstream, whereas a failed copy may need a base backup or have a
+// hung disk. The other members are sorted by failed attempts, so that one that cannot start
+// does not delay the rest.
 func (k *situation) rejoinOrder(waiting []*Member) []*Member {
 	if !k.in.Spec.Capabilities().HoldsData {
 		return waiting
@@ -29,9 +30,10 @@ func (k *situation) rejoinOrder(waiting []*Member) []*Member {
 	return append(first, rest...)
 }
 
-// awaitsRejoin reports whether an existing copy is about to replicate from a new primary. A base
-// backup started now would delay that rejoin, and the commits that wait for it. A standby that does
-// not rejoin soon loses its readiness, and a former primary waits only until the new one serves.
+// awaitsRejoin reports whether an existing database copy is about to replicate from a new
+// primary. A base backup started now would delay that rejoin, and the commits that wait for
+// it. The wait is bounded: a standby that does not rejoin soon is marked unready, and a former
+// primary counts only until the new primary serves.
 func (k *situation) awaitsRejoin() bool {
 	stale := func(m *Member) bool { return !m.StaleSince.IsZero() && m.Tier == forestall.Hot && k.running(m) }
 	return k.in.Spec.Capabilities().HoldsData && (slices.ContainsFunc(k.standby, stale) || len(k.quarantined) > 0 && !k.mayDiscardData())

@@ -36,7 +36,7 @@ func TestRunningStandbyRejoinsBeforeFailedCopy(t *testing.T) {
 	}
 }
 
-func TestNewCopyIsNotPlacedBesideAnother(t *testing.T) {
+func TestNewStandbyAvoidsNodeWithExistingCopy(t *testing.T) {
 	in := synchronous(forestall.StrictSync)
 	in.Spec.Standbys = []forestall.StandbyRule{{When: forestall.StandbyWhen{Always: true}, Environment: "west", Tier: forestall.Hot, Count: 2}}
 	standby := standbyMember("shop-2", "west")
@@ -51,7 +51,7 @@ func TestNewCopyIsNotPlacedBesideAnother(t *testing.T) {
 	}
 }
 
-func TestSurvivingStandbyRejoinsBeforeNewCopy(t *testing.T) {
+func TestSurvivingStandbyRejoinsBeforeNewOneIsProvisioned(t *testing.T) {
 	for reported, want := range map[bool]string{true: "rejoin", false: "steady"} {
 		in := synchronous(forestall.StrictSync)
 		in.Spec.Standbys = []forestall.StandbyRule{{When: forestall.StandbyWhen{Always: true}, Environment: "west", Tier: forestall.Hot, Count: 2}}
@@ -64,7 +64,7 @@ func TestSurvivingStandbyRejoinsBeforeNewCopy(t *testing.T) {
 	}
 }
 
-func TestReplacedCopyDoesNotRejoinBesideItsReplacement(t *testing.T) {
+func TestQuarantinedCopyDoesNotRejoinOnPrimaryHost(t *testing.T) {
 	in := synchronous(forestall.StrictSync)
 	in.Spec.Standbys[0].When.Always = true
 	replaced := standbyMember("shop-2", "east")

@@ -31,7 +31,8 @@ func (r Risk) matches(signal string) bool {
 	return remedy.Matches(r.Series) || remedy.Matches(r.Alias)
 }
 
-// isLeak reports whether the risk lies in something that a process holds until it exits.
+// isLeak reports whether the risk is in memory, open files or threads, which are released when
+// the process exits.
 func (r Risk) isLeak() bool {
 	first, _, _ := strings.Cut(r.Series, ".")
 	return first == "memory" || first == "files" || first == "threads"
@@ -44,7 +45,8 @@ type Disk struct {
 	Growing bool  `json:"growing,omitempty"` // it is forecast to become full
 }
 
-// clearlyLess reports whether d has so much less room than free that a move would gain time.
+// clearlyLess reports whether disk d has so much less space than free bytes that moving to the
+// other disk would delay the failure.
 func (d Disk) clearlyLess(free int64) bool { return free/3 >= d.Free && free-d.Free >= d.Size/20 }
 
 // hostRisks returns the source's risks that a move might remove, largest first.
@@ -55,9 +57,9 @@ func (k *situation) hostRisks() []Risk {
 	return slices.DeleteFunc(slices.Clone(k.source.Score.Risks), func(r Risk) bool { return r.Cause != forestall.CauseHost })
 }
 
-// remedyGuard checks that a move to node would remove the source's largest risk, or another that calls
-// for action on its own. dest is the standby there, if there is one yet. The series is empty if the
-// score names no risk.
+// remedyGuard checks that a move to node would remove the source's largest risk, or another
+// risk that alone reaches the preprovision threshold. dest is the standby on that node, or
+// nil. It also returns the name of that risk's series, or "" if the score names no risk.
 func (k *situation) remedyGuard(node forestall.NodeID, dest *Member) (g forestall.Guard, series string) {
 	for i, r := range k.hostRisks() {
 		if i > 0 && r.Permille < 10*k.pol.PreProvision {
@@ -103,7 +105,7 @@ func (k *situation) roomOn(node forestall.NodeID, dest *Member) (bool, string) {
 	if own.Size > 0 && dest != nil && dest.Score != nil && dest.Score.Disk.Size > 0 {
 		theirs := dest.Score.Disk
 		both := compared(string(dest.ID)+" has", theirs.Free)
-		// A replica's trend needs about as long to show as the forecast reaches.
+		// A new replica needs about one forecast horizon before its own disk growth is detected.
 		tooNew := k.replicates() && k.in.Now.Sub(dest.PhaseSince) < min(k.horizon(), 24*time.Hour)
 		switch {
 		case own.clearlyLess(theirs.Free):
@@ -124,7 +126,8 @@ func (k *situation) roomOn(node forestall.NodeID, dest *Member) (bool, string) {
 	return true, "a standby has its own disk, whose room is checked before a move"
 }
 
-// lacksRoom is 1 if the source's disk is filling and a copy on n would be no better off.
+// lacksRoom returns a sort key for placement: 1 if the source's disk is filling and a copy on
+// n would not last longer, otherwise 0.
 func (k *situation) lacksRoom(n NodeInfo) int {
 	if s := k.source; s != nil && s.Score != nil && slices.ContainsFunc(s.Score.Risks, func(r Risk) bool { return r.Series == DiskSeries }) {
 		if ok, _ := k.roomOn(n.ID, nil); !ok {
@@ -169,8 +172,8 @@ func size(bytes int64) string {
 	return fmt.Sprint(bytes>>10, " KiB")
 }
 
-// remedyGuardFor is like remedyGuard for a proposal. The series is empty unless p is a standby
-// or a move because of the source's own risk.
+// remedyGuardFor applies remedyGuard to a proposal. The returned series is empty unless p
+// provisions a standby or moves because of the source's own risk.
 func (k *situation) remedyGuardFor(p proposal) (forestall.Guard, string) {
 	switch {
 	case !p.predictive || p.forGroup != "" || p.failback || p.kind == forestall.Failback:

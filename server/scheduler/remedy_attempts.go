@@ -11,8 +11,8 @@ import (
 )
 
 const (
-	// A remedy that was ineffective suspendAfter times in a row is suspended for suspendFor. Each
-	// further failure doubles that.
+	// A remedy that was ineffective suspendAfter times in a row is suspended for suspendFor.
+	// Each further failure doubles the suspension.
 	suspendAfter = 2
 	suspendFor   = 24 * time.Hour
 )
@@ -22,8 +22,9 @@ func settleTime(p forestall.Policy) time.Duration {
 	return min(max(p.HoldDown.D(), 15*time.Second), 5*time.Minute)
 }
 
-// relapseTime is how long a risk must stay away after a move. If it returns sooner, the cool-down
-// blocks the next move, so moving does not keep the group running.
+// relapseTime returns how long a risk must stay away for a move to count as effective. If the
+// risk returns sooner, the cool-down blocks the next move, so moving cannot keep the group
+// running.
 func relapseTime(p forestall.Policy) time.Duration {
 	return max(settleTime(p), min(p.CoolDown.D(), time.Hour))
 }
@@ -56,8 +57,8 @@ func (k *situation) notSuspended(signal string, kind forestall.RemedyKind) fores
 		"fix the cause, change the group spec, or wait until "+until.Format(time.RFC3339))
 }
 
-// riskOf returns the score, in permille, that the series matching signal would give alone. A risk
-// that passes between the resource's and the host's series is the same risk.
+// riskOf returns the score, in permille, that the series matching signal would give alone. The
+// resource's and the host's series of the same name count as one risk.
 func riskOf(s *Score, signal string) (permille int) {
 	for _, r := range s.Risks {
 		if r.matches(signal) || r.matches("host."+signal) || r.matches(strings.TrimPrefix(signal, "host.")) {
@@ -71,7 +72,8 @@ func hasPendingRemedy(g forestall.Group) bool {
 	return slices.ContainsFunc(g.Remedies, func(a forestall.RemedyAttempt) bool { return a.Result == forestall.RemedyPending })
 }
 
-// evaluateRemedies returns the results of the group's pending attempts that are known now.
+// evaluateRemedies returns the commands that record the result of each pending remedy attempt
+// whose outcome is now known.
 func evaluateRemedies(s fsm.State, v View, g forestall.Group, now time.Time) (all []fsm.Command) {
 	for _, a := range g.Remedies {
 		if a.Result != forestall.RemedyPending {

@@ -11,8 +11,8 @@ import (
 // ClassRemedyWait is the class of a decision to wait for the effect of a remedy command.
 const ClassRemedyWait = "remedy-wait"
 
-// commandMargin is the time that a remedy command leaves before a fast failure, in addition to
-// that for the standby and the move.
+// commandMargin is the safety margin before a predicted failure when waiting for a remedy
+// command. It is added to the time needed to provision a standby and move.
 const commandMargin = time.Minute
 
 // withCommands inserts the rules for remedy commands before the first predictive rule.
@@ -31,20 +31,23 @@ func (k *situation) runsCommand() bool {
 	return k.in.Status.Operation != nil && k.in.Status.Operation.Kind == forestall.Remedy
 }
 
-// awaitsCommand reports whether the group's command keeps other predictive and routine operations waiting.
+// awaitsCommand reports whether the group's other predictive and routine operations must wait
+// for a running remedy command.
 func (k *situation) awaitsCommand() bool {
 	op := k.in.Status.Operation
 	return k.runsCommand() && !k.failed() && (!k.atRisk() || k.treats(op.Source, op.Signal) && !k.outOfTime(op.CreatedAt))
 }
 
-// treats reports whether a command for signal on a resource is aimed at the source's largest risk.
+// treats reports whether a remedy command for signal on resource id addresses the source's
+// largest risk.
 func (k *situation) treats(id forestall.ResourceID, signal string) bool {
 	s := k.source.Score
 	return id == k.source.ID && s != nil && len(s.Risks) > 0 && s.Risks[0].matches(signal)
 }
 
-// outOfTime reports whether the standby and the move can no longer wait for a command, or for its
-// effect, that began at since. A twentieth of the time left, up to a minute, is always granted.
+// outOfTime reports whether the predicted failure is too close to keep waiting for a remedy
+// command that started at since. The command always gets a twentieth of the remaining time, up
+// to a minute.
 func (k *situation) outOfTime(since time.Time) bool {
 	s, took := k.source.Score, k.in.Took
 	left := time.Duration(s.LowerMS)*time.Millisecond - k.in.Now.Sub(s.At)
@@ -62,7 +65,8 @@ func (k *situation) outOfTime(since time.Time) bool {
 	return left <= need && k.in.Now.Sub(since) >= min(left/20, time.Minute)
 }
 
-// awaitedEffect returns the command that has just succeeded and may yet remove the source's risk.
+// awaitedEffect returns the remedy command that has just succeeded and may still remove the
+// source's risk, or nil.
 func (k *situation) awaitedEffect() *forestall.RemedyAttempt {
 	for i, a := range k.in.Remedies {
 		settling := a.Remedy == forestall.RemedyCommand && a.Result == forestall.RemedyPending && k.in.Now.Sub(a.At) <= settleTime(k.pol)+evidenceTTL
@@ -78,8 +82,9 @@ func (k *situation) awaitEffect() proposal {
 	return proposal{why: fmt.Sprintf("%s; waiting until %s for the effect of %s", k.describeScore("preprovision", k.pol.PreProvision), a.At.Add(settleTime(k.pol)).Format(time.RFC3339), a.Operation)}
 }
 
-// commands returns a proposal for each command that a current risk calls for, those of the source
-// first. Standbys count too, because a replica's disk fills with that of its primary.
+// commands returns a proposal for each remedy command that matches a current risk, the
+// source's first. Standbys are included, because a replica's disk fills along with its
+// primary's.
 func (k *situation) commands() (all []proposal) {
 	if len(k.in.Spec.Remedies) == 0 || k.source == nil || k.failed() {
 		return nil
@@ -106,7 +111,8 @@ func (k *situation) mayRunCommandOn(m *Member) bool {
 	return k.scored(m) && m.Health != forestall.HealthFailed && m.Phase == forestall.Steady && !k.node(m).shuttingDown()
 }
 
-// command returns the first command that only the autonomy could block, if any.
+// command returns the first proposed remedy command that passes all guards, except possibly
+// the autonomy guard.
 func (k *situation) command() proposal {
 	for _, p := range k.commands() {
 		if veto := k.evaluate("", p).Vetoed(); veto == nil || veto.Name == guardAutonomy {
@@ -116,8 +122,9 @@ func (k *situation) command() proposal {
 	return proposal{}
 }
 
-// triesCommand reports whether a command comes before the standby and the move. One that is merely
-// recommended, or that does not address the largest risk, does not keep them from starting.
+// triesCommand reports whether to try a remedy command before provisioning a standby or
+// moving. A command that is only recommended, or that does not address the largest risk, does
+// not delay those operations.
 func (k *situation) triesCommand() bool {
 	p := k.command()
 	if !p.act || k.runsCommand() {
@@ -135,7 +142,8 @@ func (k *situation) triesCommand() bool {
 	return d.Operation == "" && (starts || !k.moveDue() || d.Class == "")
 }
 
-// commandStatus explains why the first command that a risk calls for is not running.
+// commandStatus explains why the first remedy command that matches a current risk is not
+// running.
 func (k *situation) commandStatus() string {
 	all := k.commands()
 	if len(all) == 0 || k.runsCommand() {
@@ -168,7 +176,7 @@ func commandMayHelp(k *situation, p proposal) forestall.Guard {
 	return guard(guardRemedy, true, "the command is not known to be ineffective", limit, "")
 }
 
-// requestedCommand completes an operator's request to run a command.
+// requestedCommand fills in the proposal for an operator's request to run a remedy command.
 func (k *situation) requestedCommand(p proposal, source *Member) proposal {
 	if p.source, p.signal = source, k.in.Asked.Signal; p.signal == "" && len(k.in.Spec.Remedies) == 1 {
 		p.signal = k.in.Spec.Remedies[0].Signal
@@ -181,7 +189,7 @@ func (k *situation) requestedCommand(p proposal, source *Member) proposal {
 	return p
 }
 
-// commandValid checks an operator's request to run a command.
+// commandValid checks an operator's request to run a remedy command.
 func commandValid(k *situation, p proposal) forestall.Guard {
 	const limit = "a command in the group spec, and a resource that has not failed"
 	var signals []string

@@ -11,7 +11,7 @@ import (
 
 const gib = 1 << 30
 
-// atRisk is base with a risk that leads to a failure in ten minutes.
+// atRisk returns the base snapshot with a risk that predicts a failure in ten minutes.
 func atRisk(series string, changes ...func(*Snapshot)) Snapshot {
 	in := base()
 	in.Status.Remedies = true
@@ -175,7 +175,7 @@ func TestRemedyCommandRunsBeforeMoveWhileTimeRemains(t *testing.T) {
 	})
 }
 
-func TestRemedyResultFollowsRisk(t *testing.T) {
+func TestRemedyResultDependsOnRemainingRisk(t *testing.T) {
 	for name, c := range map[string]struct {
 		kind   forestall.RemedyKind
 		age    time.Duration

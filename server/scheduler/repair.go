@@ -55,8 +55,9 @@ func (k *situation) hungStandby(m *Member) bool {
 }
 
 // partitioned reports whether a rejoin of m should wait because its node cannot reach the
-// primary. A running standby reconnects by itself. Any other member gets one attempt, in
-// case only the probe is at fault; more would use up its tries and discard good data.
+// primary. A running standby reconnects automatically. Any other member gets one attempt, in
+// case only the probe is faulty; further attempts would exhaust rejoinTries and discard good
+// data.
 func (k *situation) partitioned(m *Member) bool {
 	reconnects := m.Role == forestall.RoleStandby && m.Health != forestall.HealthFailed && m.StaleSince.IsZero() && k.running(m)
 	return k.in.Spec.Capabilities().HoldsData && k.source != nil && k.observed(k.source) && slices.Contains(k.source.Seen.FailingFrom, m.Node) &&
@@ -80,7 +81,8 @@ func (k *situation) recovering(m *Member) bool {
 	case m.Phase == forestall.Provisioning:
 		return lately && (k.repairable(m) || !k.commitsBlocked())
 	}
-	// It runs but fails its probes. A replacement would probably fail them too.
+	// If the standby is running but fails its probes, a replacement would probably fail them
+	// too.
 	shared := k.source != nil && k.running(k.source) && (k.failed() || k.in.Now.Sub(k.source.HealthSince) < evidenceTTL)
 	return k.running(m) && !m.Seen.Silent && (lately || shared)
 }
@@ -125,8 +127,9 @@ func (k *situation) trimQuarantine() proposal {
 	}
 }
 
-// slotBlocker returns a failed instance of a multi-writer group that is quarantined in a full
-// environment. The standby of any group may need its slot, which matters more than an investigation.
+// slotBlocker returns a failed, quarantined instance of a multi-writer group that occupies a
+// slot in a full environment. Freeing the slot for any group's standby matters more than
+// keeping the instance for investigation.
 func (k *situation) slotBlocker() *Member {
 	if k.in.Spec.WriterPolicy != forestall.Multi || k.source == nil || k.source.Health != forestall.Healthy {
 		return nil
@@ -139,7 +142,7 @@ func (k *situation) slotBlocker() *Member {
 	return nil
 }
 
-// full reports whether no further resource can be placed in p now.
+// full reports whether the environment has no room for another resource.
 func (p *EnvironmentInfo) full() bool {
 	return p.Capacity > 0 && p.Used >= p.Capacity || !slices.ContainsFunc(p.Nodes, func(n NodeInfo) bool { return n.Connected && n.Used < n.Slots })
 }

@@ -12,8 +12,8 @@ import (
 	"github.com/forestall/forestall/server/fsm"
 )
 
-// withRequest returns the snapshot that leads to the operation situation, with an operator's
-// request for kind added.
+// withRequest returns the fixture situations[situation], with an operator's request for an
+// operation of the given kind.
 func withRequest(situation, kind forestall.OperationKind) Snapshot {
 	in := situations[situation]()
 	in.Asked = &Request{By: "ann", Reason: "new kernel", Kind: kind}

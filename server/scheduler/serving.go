@@ -36,8 +36,8 @@ func (k *situation) mayDiscardData() bool {
 	return m.Seen.Commits || len(m.Seen.PassingFrom) > 0 || len(m.Seen.FailingFrom) == 0
 }
 
-// stuckStarting reports whether a restart of the failed primary m ended before m served,
-// and m still does not.
+// stuckStarting reports whether the failed primary m is running but still accepts no writes
+// after a failed restart.
 func (k *situation) stuckStarting(m *Member) bool {
 	a := k.attempt(forestall.Restart)
 	return k.in.Spec.Capabilities().HoldsData && k.running(m) && !m.Seen.writes() && a.Failures > 0 && !a.EndedAt.Before(m.HealthSince)

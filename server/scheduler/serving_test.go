@@ -24,7 +24,7 @@ func redisPair() Snapshot {
 	return in
 }
 
-func TestCopyIsKeptUnlessThePrimaryServes(t *testing.T) {
+func TestDatabaseCopyIsKeptUnlessPrimaryIsServing(t *testing.T) {
 	unready := func(in *Snapshot) { in.Members[1].Phase, in.Members[1].Seen.Ready = forestall.Provisioning, false }
 	quarantined := func(ids ...forestall.ResourceID) func(*Snapshot) {
 		return func(in *Snapshot) {
@@ -61,7 +61,7 @@ func TestCopyIsKeptUnlessThePrimaryServes(t *testing.T) {
 	}
 }
 
-func TestFlushingStandbyIsKeptUntilItIsReplaced(t *testing.T) {
+func TestUnreadyStandbyReceivingCommitsIsKeptUntilReplaced(t *testing.T) {
 	in := synchronous(forestall.StrictSync)
 	in.Spec.Standbys[0].When.Always = true
 	paused := &in.Members[1]
@@ -130,7 +130,7 @@ func TestLostPrimaryReasonNamesDisconnectedSyncStandby(t *testing.T) {
 	}
 }
 
-func TestRejoinThatThePrimaryPreventedDoesNotCount(t *testing.T) {
+func TestRejoinFailureCausedByPrimaryDoesNotUseUpRetries(t *testing.T) {
 	for prefix, want := range map[string]bool{"": false, fsm.PrimaryNotServing: true} {
 		in := redisPair()
 		for range rejoinTries {
@@ -142,7 +142,7 @@ func TestRejoinThatThePrimaryPreventedDoesNotCount(t *testing.T) {
 	}
 }
 
-func TestLoadingPrimaryIsReplacedOnlyByAnAutomaticFailover(t *testing.T) {
+func TestPrimaryLoadingDataIsReplacedOnlyByAutomaticFailover(t *testing.T) {
 	commitsWait := func(in *Snapshot) {
 		in.Spec.Driver, in.Spec.Redis, in.Spec.Postgres, in.Spec.Policy.AutonomyFor = "postgres", nil, &forestall.PostgresSpec{Sync: 1}, nil
 	}

@@ -15,13 +15,14 @@ func (k *situation) shutdownRules() []rule {
 	case k.failed() && k.returned() && k.mayStart(k.resume()):
 		return []rule{{"host-returned", true, func(*situation) bool { return true }, (*situation).resume}}
 	case m != nil && !k.failed() && k.node(m).HandsOver && k.mayStart(k.handOver(m)):
-		// A blocked hand-over yields only to the repair of a standby, which may unblock it.
+		// If the move off the host is blocked, later rules run only when a standby needs a repair,
+		// which may unblock the move.
 		return []rule{{fsm.ClassShutdown, k.rejoinCandidate() != nil, func(*situation) bool { return true }, func(k *situation) proposal { return k.handOver(m) }}}
 	}
 	return nil
 }
 
-// mayStart reports whether the group's running operation, if any, would give way to p.
+// mayStart reports whether the group has no running operation, or p may preempt it.
 func (k *situation) mayStart(p proposal) bool { return operation(k, p).OK }
 
 func (n NodeInfo) shuttingDown() bool { return !n.ShutdownSince.IsZero() }
@@ -70,14 +71,15 @@ func (k *situation) handOver(m *Member) proposal {
 	return p
 }
 
-// failedDuringShutdown reports whether the last attempt in a failed after the host of m began
-// to shut down.
+// failedDuringShutdown reports whether the last attempt recorded in a failed after the host of
+// m began to shut down.
 func (k *situation) failedDuringShutdown(a Attempt, m *Member) bool {
 	return a.Failures != 0 && !a.EndedAt.Before(k.node(m).ShutdownSince)
 }
 
-// handOverGuards returns the guards of a hand-over. The source is about to stop in any case, so
-// the guards that weigh a move against staying, or that limit concurrent moves, do not apply.
+// handOverGuards returns the guards for moving a resource off a host that is shutting down.
+// The source will stop in any case, so the guards that weigh a move against staying, or that
+// limit concurrent moves, do not apply.
 func (k *situation) handOverGuards(p proposal) []check {
 	all := []check{operation, retryHandOver, hold}
 	switch p.kind {
@@ -107,8 +109,9 @@ func retryHandOver(k *situation, p proposal) forestall.Guard {
 	return guard("retry", ago >= wait, fmt.Sprintf("the last attempt failed %s ago", ago), wait.String()+" since the last attempt", "wait for the next retry, or fix the last error"+because(a.Why))
 }
 
-// startsOn returns the node on which p would start an existing resource, if it is shutting down.
-// Placement and guard destination-capacity cover the other operations.
+// startsOn returns the node on which p would start an existing resource if that node is
+// shutting down, and otherwise "". For other operations, placement and the
+// destination-capacity guard avoid such nodes.
 func (k *situation) startsOn(p proposal) forestall.NodeID {
 	m := p.dest
 	switch p.kind {
@@ -178,7 +181,8 @@ func (op *RunningOperation) movesResource() bool {
 	return op.State != forestall.AwaitingApproval && (moves(op.Kind) || op.Kind == forestall.Migrate)
 }
 
-// mayPassSoon reports whether a failing guard of a hand-over is worth waiting for.
+// mayPassSoon reports whether a guard that blocks a move during a host's shutdown is worth
+// waiting for.
 func (k *situation) mayPassSoon(veto forestall.Guard, p proposal) bool {
 	switch veto.Name {
 	case "operation":

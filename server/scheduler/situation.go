@@ -11,7 +11,7 @@ import (
 	"github.com/forestall/forestall/scoring/cost"
 )
 
-// Limits on evidence.
+// Limits on the age of usable evidence.
 const (
 	evidenceTTL = 5 * time.Second
 	futureSkew  = 2 * time.Second // evidence dated further in the future is ignored
@@ -76,8 +76,9 @@ func (k *situation) severity(m *Member) int {
 	return max(m.Score.Permille, k.weightReduction(m))
 }
 
-// restartChance orders failed instances, so that one that cannot recover does not hide one
-// that a restart would fix. Those that have crashed on a working host take turns.
+// restartChance ranks failed instances, so that an unrecoverable one does not hide one that a
+// restart would fix. Among those that crashed on a working host, the least recently restarted
+// ranks highest.
 func (k *situation) restartChance(m *Member) int {
 	if m.Health != forestall.HealthFailed || !k.exited(m) || !k.reporting(m) || k.in.Spec.Capabilities().Unmanaged {
 		return math.MinInt
@@ -161,8 +162,8 @@ func (k *situation) healthyThroughout() bool {
 	})
 }
 
-// belowClear reports whether the score has been below clear for the hold-down. That needs scores
-// for at least m seconds, and for as much of the hold-down as Recent can hold.
+// belowClear reports whether the score has been below policy.clear for the hold-down. It
+// requires at least m seconds of scores, and as much of the hold-down as fits in Score.Recent.
 func belowClear(s *Score, pol forestall.Policy) bool {
 	n := min(max(pol.Suspicion.M, int(pol.HoldDown.D()/time.Second)), 32)
 	return len(s.Recent) >= n && countAtOrAbove(s, pol.Clear, n) == 0 && s.At.Sub(s.ElevatedAt) >= pol.HoldDown.D()

@@ -221,8 +221,8 @@ func (c *fleetTotals) chargeBudgets(op forestall.Operation) {
 	}
 }
 
-// account adds a decision that will become an operation to the totals, so that later decisions
-// include its effect.
+// account charges a decision that will start an operation to the fleet's budgets and slot
+// counts, so that later decisions in this plan see its effect.
 func (c *fleetTotals) account(d forestall.Decision) {
 	if d.Operation == "" || d.Autonomy == forestall.Approve {
 		return
@@ -262,7 +262,7 @@ func (c *fleetTotals) snapshot(g forestall.Group, more ...forestall.EnvironmentI
 }
 
 // groupSnapshot returns the planner's input for g without its dependent groups. It includes
-// the environments of the spec, of the resources, and in more.
+// the environments that the spec and the resources use, and those listed in more.
 func (c *fleetTotals) groupSnapshot(g forestall.Group, more ...forestall.EnvironmentID) Snapshot {
 	spec := g.Spec.WithDefaults()
 	spec.Process, spec.Probes, spec.Listen, spec.Metrics = nil, nil, nil, forestall.MetricsSpec{}
@@ -419,7 +419,8 @@ func (c *fleetTotals) addHistory(g forestall.Group, in *Snapshot) {
 	})
 }
 
-// addAttempt adds an ended operation to all. Operations must be added oldest first.
+// addAttempt updates the per-kind summary of past attempts with an ended operation. Operations
+// must be added oldest first.
 func addAttempt(all []Attempt, op forestall.Operation) []Attempt {
 	i := slices.IndexFunc(all, func(a Attempt) bool { return a.Kind == op.Kind })
 	if i < 0 {
@@ -456,8 +457,8 @@ func unusedID(g forestall.GroupID, first int, taken func(forestall.ResourceID) b
 	}
 }
 
-// concerns reports whether h covers the group, or any resource, node or environment that its
-// decision may use.
+// concerns reports whether the pause, maintenance or kill switch h applies to the group, or to
+// any resource, node or environment that its decision may use.
 func (in *Snapshot) concerns(h forestall.Hold) bool {
 	switch h.Scope {
 	case forestall.ScopeFleet:

@@ -20,13 +20,15 @@ const (
 	stormWindow  = 2 * time.Minute
 )
 
-// nearsLimit begins the reason of a resource that is degraded by a forecast for which
-// nearsOwnLimit holds. The reason is replicated, whereas a pass has only the scores of its groups.
+// nearsLimit is the prefix of Resource.Reason when a resource is degraded by a forecast for
+// which nearsOwnLimit is true. Storm detection reads it there because the reason is
+// replicated, whereas a reconcile pass has only the scores of its own groups.
 const nearsLimit = "approaching a limit, "
 
-// nearsOwnLimit reports whether the score rests on a forecast that is unrelated to the
-// environment: growth of hours or days, or a limit of the workload. Such forecasts can last
-// and can begin together, as after seeding, so they would otherwise block every move.
+// nearsOwnLimit reports whether the score is based on a forecast that is unrelated to the
+// environment: growth over hours or days, or a limit of the workload. Storm mode ignores
+// these. They can be long-lived and begin together, as after seeding, and would then block
+// every move.
 func (s *Score) nearsOwnLimit() bool {
 	return s.LongHorizon > 0 || s.Cause == forestall.CauseWorkload && (s.WorkloadLimit || s.MedianMS > 0)
 }
@@ -37,11 +39,12 @@ type stormTally struct {
 	hosts                              map[forestall.NodeID]bool // with a counted resource
 }
 
-// add counts a resource. storm is the current storm, or the zero value.
+// add counts a resource toward storm mode. storm is the environment's current storm, or the
+// zero value.
 //
-// Only recent changes of health start storm mode. It then lasts while the resources that
-// it concerns are degraded, and until they have been healthy for stormWindow. A failed
-// resource may never return, so it counts only while its failure is recent.
+// Only recent changes of health start storm mode. It then lasts while the affected resources
+// are degraded, and until they have been healthy for stormWindow. A failed resource may never
+// return, so it counts only while its failure is recent.
 func (t *stormTally) add(r *forestall.Resource, storm forestall.Storm, now time.Time) {
 	t.total++
 	recent, active := now.Sub(r.HealthSince) < stormWindow, !storm.Since.IsZero()
@@ -65,8 +68,9 @@ func (t *stormTally) reachesThreshold() bool {
 	return n >= stormAtLeast && n*100 >= t.total*stormPercent && len(t.hosts) >= 2
 }
 
-// stormCommands returns the commands that start and end storm mode, given the transitions
-// of this pass. Only a new fault starts it, so an operator's storm clear lasts.
+// stormCommands returns the commands that start and end storm mode, given the transitions of
+// this reconcile pass. Only a new fault starts storm mode, so it stays off after an operator
+// has cleared it.
 func stormCommands(s fsm.State, changes []fsm.Transition, holds []forestall.Hold, now time.Time) (out []fsm.Command) {
 	storms := map[forestall.EnvironmentID]forestall.Storm{}
 	tallies := map[forestall.EnvironmentID]*stormTally{}
@@ -137,8 +141,9 @@ func primaryUnhealthy(s fsm.State, g forestall.GroupID, next map[forestall.Resou
 	})
 }
 
-// clearBlockingStorms returns the commands that let the state machine accept the failures among
-// changes. Below cluster feature version fsm.ConcurrentRecovery, it rejects them in storm mode.
+// clearBlockingStorms returns the commands that end storm mode where it would block a failure
+// transition in changes. Below cluster feature version fsm.ConcurrentRecovery, the state
+// machine rejects such transitions in storm mode.
 func clearBlockingStorms(s fsm.State, changes []fsm.Transition) (out []fsm.Command) {
 	if s.Has(fsm.ConcurrentRecovery) {
 		return nil

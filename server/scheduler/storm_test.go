@@ -75,7 +75,7 @@ func TestStormModeThresholds(t *testing.T) {
 	}
 }
 
-func TestStormModeIgnoresForecastsOfIndependentLimits(t *testing.T) {
+func TestStormModeIgnoresWorkloadAndLongTermForecasts(t *testing.T) {
 	for forecast, want := range map[string]bool{
 		"cause=workload limit=workload": false,
 		"cause=workload median=10m":     false,
@@ -92,7 +92,7 @@ func TestStormModeIgnoresForecastsOfIndependentLimits(t *testing.T) {
 	}
 }
 
-func TestStormModeIgnoresGapsAndOldFailures(t *testing.T) {
+func TestStormModeIgnoresReportingGapsAndOldFailures(t *testing.T) {
 	w := fleet(t, 10, "")
 	w.each(0, 10, "silent g%d-1")
 	w.play("tick 20\n")
@@ -117,7 +117,7 @@ func TestStormModeEndsAfterAHealthyPeriod(t *testing.T) {
 	w.wantStorm(false, "after the healthy period")
 }
 
-func TestStormModeYieldsToFailuresBeforeTheFeatureVersionIsRaised(t *testing.T) {
+func TestStormModeDoesNotBlockFailureDetectionAtOldFeatureVersion(t *testing.T) {
 	w := newWorld(t)
 	w.s = fsm.New()
 	w.must(fsm.InitCluster{ID: "test", LeaseTTL: 4 * time.Second, Rules: fsm.Availability})

@@ -7,7 +7,7 @@ import (
 )
 
 // A database's warm standby is stopped, so an automatic failover cannot use it. A group that
-// fell back on a warm rule gets a hot standby again as soon as one has room.
+// had to fall back to a warm standby gets a hot one again as soon as there is capacity.
 
 // hotRules returns the rules that give a database a permanent hot standby.
 func (k *situation) hotRules() []forestall.StandbyRule {
@@ -19,14 +19,16 @@ func (k *situation) hotRules() []forestall.StandbyRule {
 
 func isHot(m *Member) bool { return m.Tier == forestall.Hot }
 
-// lacksHotStandby reports whether a group with such a rule has only warm standbys, and expects no hot one.
+// lacksHotStandby reports whether a group that should have a permanent hot standby has only
+// warm ones, and no hot one is being provisioned or recovering.
 func (k *situation) lacksHotStandby() bool {
 	returning := func(m *Member) bool { return isHot(m) && k.recovering(m) }
 	return len(k.standby) > 0 && !slices.ContainsFunc(k.standby, isHot) && !slices.ContainsFunc(k.provisioning, isHot) &&
 		!slices.ContainsFunc(slices.Concat(k.unready, k.failedStandbys), returning) && len(k.hotRules()) > 0
 }
 
-// lastHot reports whether removing m would leave such a group without a hot standby.
+// lastHot reports whether m is the only hot standby of a group that should have a permanent
+// one.
 func (k *situation) lastHot(m *Member) bool {
 	return isHot(m) && len(k.hotRules()) > 0 && !slices.ContainsFunc(k.standby, func(other *Member) bool { return other != m && isHot(other) })
 }

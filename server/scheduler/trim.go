@@ -11,7 +11,7 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// maxStoredNodes is the size above which an environment's node list is trimmed in a
+// maxStoredNodes is the number of nodes above which an environment's node list is trimmed in a
 // stored decision.
 const maxStoredNodes = 8
 
@@ -21,9 +21,9 @@ type Omitted struct {
 	Slots int `json:"slots"`
 }
 
-// trimmed returns the draft's snapshot without the nodes that played no part, so that
-// the size of a decision does not grow with the fleet. It returns the whole snapshot
-// unless the smaller one leads to the same decision.
+// trimmed returns the draft's snapshot without the nodes that did not affect the decision, so
+// that stored decisions do not grow with the fleet. It returns the whole snapshot if the
+// trimmed one would lead to a different decision.
 func (d Draft) trimmed() Snapshot {
 	if !slices.ContainsFunc(d.in.Places, func(p EnvironmentInfo) bool { return len(p.Nodes) > maxStoredNodes && p.Omitted.Nodes == 0 }) {
 		return d.in
@@ -35,7 +35,7 @@ func (d Draft) trimmed() Snapshot {
 		return d.in
 	}
 	named := map[forestall.NodeID]bool{d.Node: true, d.BaselineNode: true}
-	for word := range bytes.SplitSeq(text, []byte{'"'}) { // members, probing nodes, holds and the spec
+	for word := range bytes.SplitSeq(text, []byte{'"'}) { // members, probing nodes, pauses, maintenance and the spec
 		named[forestall.NodeID(word)] = true
 	}
 	for word := range strings.FieldsSeq(d.Reason) { // a node that placement avoided
@@ -67,8 +67,8 @@ func (p EnvironmentInfo) only(keep map[forestall.NodeID]bool) EnvironmentInfo {
 	return p
 }
 
-// eligible describes how many of the nodes can take a resource. The number is exact only
-// for an environment that is never trimmed.
+// eligible formats the number of nodes that can host a resource, such as "2 of 5". The number
+// is exact only for an environment with at most maxStoredNodes nodes.
 func (p EnvironmentInfo) eligible(n int) string {
 	total := len(p.Nodes) + p.Omitted.Nodes
 	if n > 0 && total > maxStoredNodes {

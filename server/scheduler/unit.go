@@ -60,7 +60,8 @@ func (c *fleetTotals) unit(g forestall.Group) *Unit {
 	return u
 }
 
-// relatedGroup returns the summary of a group, which is cached for all groups of its unit.
+// relatedGroup returns the summary of a group, which is cached for all groups that move
+// together with it.
 func (c *fleetTotals) relatedGroup(id forestall.GroupID) *RelatedGroup {
 	if c.related[id] != nil {
 		return c.related[id]
@@ -98,9 +99,9 @@ func moves(k forestall.OperationKind) bool {
 	return k == forestall.Switchover || k == forestall.Failover || k == forestall.Failback
 }
 
-// moveBlocker describes the guard that keeps the group from following its unit to env, or
-// returns "". For a manual request it skips the guards that only keep the planner from
-// starting a move.
+// moveBlocker describes the guard that keeps the group from following its dependent groups to
+// env, or returns "". For a manual request it skips the guards that restrict only automatic
+// moves.
 func (k *situation) moveBlocker(env forestall.EnvironmentID, manual bool) string {
 	checks := append([]check{operation}, followerGuards()...)
 	if !manual {
@@ -121,8 +122,8 @@ func followerGuards() []check {
 	return []check{retry, hold, storm, budgetDomain, budgetFleet, writerPolicy, destinationReady, destinationCapacity, destinationHoldDown, destinationQuiet, destinationMinimum}
 }
 
-// unitMovesElsewhere reports whether the unit is moving to an environment in which this group
-// is not active.
+// unitMovesElsewhere reports whether the group's dependent groups are moving to an environment
+// other than its current one.
 func (k *situation) unitMovesElsewhere() bool {
 	u := k.in.Unit
 	return u != nil && u.Move != nil && k.source.Environment != u.Move.To
@@ -211,8 +212,8 @@ func (k *situation) findRelated(is func(RelatedGroup) bool) *RelatedGroup {
 	return nil
 }
 
-// startsUnitMove reports whether p would be the first move of a unit to its target
-// environment.
+// startsUnitMove reports whether p would be the first move of a set of dependent groups to
+// their target environment.
 func (k *situation) startsUnitMove(p proposal) bool {
 	u := k.in.Unit
 	return k.movesUnit(p) && (u.Move == nil || u.Move.To != target(p))
@@ -225,9 +226,9 @@ func (k *situation) movesUnit(p proposal) bool {
 	return k.in.Unit != nil && !p.handOver && planned && !alone
 }
 
-// unitOrder checks that the groups of a unit move one at a time and in dependency order, and
-// that the first starts only if all of them can move. A rollback runs in reverse order, and
-// not to an environment in which a related group is at risk.
+// unitOrder checks that dependent groups move one at a time and in dependency order, and that
+// the first starts only if all of them can move. A rollback runs in reverse order, and not to
+// an environment in which a related group is at risk.
 func unitOrder(k *situation, p proposal) forestall.Guard {
 	const limit = "all dependent groups can move, one at a time and dependencies first"
 	u, to := k.in.Unit, target(p)
@@ -273,9 +274,9 @@ func unitOrder(k *situation, p proposal) forestall.Guard {
 	return guard("unit", true, "all dependent groups can move to "+string(to), limit, "")
 }
 
-// unitAutonomy returns the autonomy for a move of the unit. The first move gets the lowest
-// autonomy of all its groups. If an operator has requested or approved that move, the others
-// follow automatically, except under autonomy observe.
+// unitAutonomy returns the autonomy for a joint move of dependent groups. The first move gets
+// the lowest autonomy of all those groups. If an operator has requested or approved that move,
+// the others follow automatically, except under autonomy observe.
 func (k *situation) unitAutonomy(p proposal, own forestall.Autonomy) forestall.Autonomy {
 	u := k.in.Unit
 	switch {
@@ -294,8 +295,8 @@ func (k *situation) unitAutonomy(p proposal, own forestall.Autonomy) forestall.A
 	return own
 }
 
-// describeFollowers lists the groups that follow the first move of a unit, as a suffix for its
-// reason.
+// describeFollowers lists the dependent groups that will move after the first one, as a suffix
+// for the decision's reason.
 func (k *situation) describeFollowers(p proposal) string {
 	var all []forestall.GroupID
 	if p.act && k.startsUnitMove(p) {

@@ -9,8 +9,8 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// After any faults in a unit's groups, the state machine accepts every planned operation (tick
-// checks that). Once the groups are healthy, they end up in one environment.
+// After any faults in a set of dependent groups, the state machine accepts every planned
+// operation (tick checks that). Once the groups are healthy, they end up in one environment.
 func TestDependentGroupsConvergeAfterRandomFaults(t *testing.T) {
 	apart := 0
 	rapid.Check(t, func(rt *rapid.T) {

@@ -8,8 +8,9 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// vmPolicy returns the rules that precede the general policy in a group of VMs. They move
-// the VM itself. A guest at risk is left to the general policy, which activates a standby.
+// vmPolicy returns the policy rules that take precedence for a group of VMs. They move the VM
+// itself to another node. A risk inside the guest is left to the general policy, which
+// activates a standby.
 func (k *situation) vmPolicy() []rule {
 	if !k.isVM() || k.source == nil || k.blockedByOperation() {
 		return nil
@@ -43,7 +44,8 @@ func (k *situation) needsRelocation() bool {
 		return false
 	}
 	if !k.node(m).Connected || m.Seen != nil && (m.Seen.Silent || m.Seen.Isolated) {
-		// A new instance of an interchangeable VM does not depend on a power-off.
+		// Prefer a new instance for interchangeable VMs, because that does not require powering
+		// off the host.
 		return !k.stateless() || k.placeReplacement(k.standbyRules()).node == ""
 	}
 	return k.exited(m) && (f.Action == "move" || m.Restarts >= f.Restarts || k.attempt(forestall.Restart).Failures > 0 ||
@@ -54,7 +56,8 @@ func (k *situation) restartElsewhere() proposal {
 	return proposal{act: true, kind: forestall.Failover, source: k.source, place: k.placeVM(forestall.Failover, k.source, "", ""), why: k.failure()}
 }
 
-// awaitGuest leaves a running guest alone, because a reboot looks the same as a hang.
+// awaitGuest takes no action on a failed guest whose VM still runs, because a reboot looks the
+// same as a hang.
 func (k *situation) awaitGuest() proposal {
 	why := k.failure()
 	if s := k.source.Seen; s != nil {
@@ -67,8 +70,8 @@ func (k *situation) hypervisorAtRisk(percent int) bool {
 	return !k.failed() && k.suspect(k.source, percent) && k.source.Score.Hypervisor
 }
 
-// evacuating reports whether the risk calls for a migration. A group with standby rules
-// uses those if a migration has failed or has no destination.
+// evacuating reports whether the hypervisor's risk calls for migrating the VM. A group with
+// standby rules uses a standby instead if a migration has failed or has no destination.
 func (k *situation) evacuating() bool {
 	if len(k.in.Spec.Standbys) == 0 {
 		return k.hypervisorAtRisk(k.pol.PreProvision)
@@ -97,8 +100,8 @@ func (k *situation) migrateHome() proposal {
 	return p
 }
 
-// requestedVMMove turns an operator's request into a move of the VM itself, unless a standby can
-// carry it out.
+// requestedVMMove turns an operator's request into a move of the VM itself, unless the request
+// can be met by activating a standby.
 func (k *situation) requestedVMMove(p proposal) proposal {
 	a := k.in.Asked
 	if a.Kind != forestall.Migrate && a.Node == "" && !(k.isVM() && moves(a.Kind) && p.dest == nil && a.Destination == "") {
@@ -246,7 +249,8 @@ func describeMove(p proposal) string {
 	return fmt.Sprintf("live-migrate %s from %s to %s", p.source.Resource.ID, p.source.Node, to)
 }
 
-// plannerLibvirt returns the part of l that decisions depend on. They are stored with their input.
+// plannerLibvirt returns only the libvirt settings that the planner uses, because each
+// decision is stored with its input.
 func plannerLibvirt(l *forestall.LibvirtSpec) *forestall.LibvirtSpec {
 	if l == nil {
 		return nil

@@ -17,7 +17,7 @@ func crashedRedis(appendOnly string) Snapshot {
 	return in
 }
 
-func TestCrashedMemoryOnlyPrimaryIsNotRestartedBesideItsStandby(t *testing.T) {
+func TestRestartOfMemoryOnlyPrimaryCannotEraseStandbyData(t *testing.T) {
 	autonomy := func(all forestall.Autonomy, kind forestall.OperationKind) func(*Snapshot) {
 		return func(in *Snapshot) {
 			in.Spec.Policy.Autonomy, in.Spec.Policy.AutonomyFor = all, map[forestall.OperationKind]forestall.Autonomy{kind: forestall.Auto}
