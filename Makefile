@@ -320,7 +320,7 @@ demo-rollout: build ## Demonstrate a successful rollout and an automatic rollbac
 
 .PHONY: bench-canary
 bench-canary: ## Compare canary analysis with Kayenta's and Flagger's methods over ROLLOUTS (10000) simulations
-	@go test ./scoring/canary -count=1 -timeout 0 -v -run '^TestTable$$' -rollouts $(or $(ROLLOUTS),10000) | grep -v '^=== '
+	@go test ./scoring/canary -count=1 -timeout 0 -v -run '^TestCompareCanaryAnalysisMethods$$' -rollouts $(or $(ROLLOUTS),10000) | grep -v '^=== '
 
 # The agent also runs detectors, whereas Debian's Netdata and node_exporter only
 # collect.

@@ -30,7 +30,7 @@ func join(parts ...[]forestall.Alarm) (all []forestall.Alarm) {
 	return all
 }
 
-func TestJudgeWeightsOutcomesForCensoredPredictions(t *testing.T) {
+func TestPrecisionIsWeightedForCensoredPredictions(t *testing.T) {
 	// Both models made 10 predictions that led to action. Only 2 have a known outcome, both
 	// true. The new model alone made 10 more, all false.
 	alarms := join(
@@ -64,7 +64,7 @@ func TestWilsonIntervalMatchesPublishedValues(t *testing.T) {
 	}
 }
 
-func TestMeritExplainsUnmetPromotionCriteria(t *testing.T) {
+func TestModelPromotionCheckExplainsUnmetCriteria(t *testing.T) {
 	for name, c := range map[string]struct {
 		alarms []forestall.Alarm
 		lacks  string
@@ -96,7 +96,7 @@ func TestMeritExplainsUnmetPromotionCriteria(t *testing.T) {
 	}
 }
 
-func TestDemotionUsesMostRecentPredictions(t *testing.T) {
+func TestModelDemotionUsesMostRecentPredictions(t *testing.T) {
 	over := forestall.Promotion{Bar: 800}
 	for name, c := range map[string]struct {
 		alarms []forestall.Alarm

@@ -19,7 +19,7 @@ func skewed(n int, seed uint64) []Pair {
 	return out
 }
 
-func TestFittedMapCalibratesUnseenData(t *testing.T) {
+func TestFittedCalibrationGeneralizesToUnseenData(t *testing.T) {
 	m, err := Fit(skewed(5000, 1), "test")
 	if err != nil {
 		t.Fatal(err)
@@ -40,7 +40,7 @@ func TestFittedMapCalibratesUnseenData(t *testing.T) {
 	}
 }
 
-func TestMapIsMonotoneAndPreservesEndpoints(t *testing.T) {
+func TestCalibrationIsMonotoneAndPreservesEndpoints(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		var pairs []Pair
 		for range rapid.IntRange(2, 60).Draw(t, "n") {

@@ -50,12 +50,12 @@ const Margin = 0.05
 // less sensitive to brief slowdowns, but detect large regressions later.
 const Block = 3
 
-// inconclusiveEValue is the e-value from which a relevant difference makes the result
-// inconclusive instead of a pass.
+// inconclusiveEValue is the strength of evidence (e-value) at which a relevant regression of
+// the canary makes the verdict inconclusive instead of a pass.
 const inconclusiveEValue = 3
 
-// Limits on the data carried into a new rollout step, because hours of good results are weak
-// evidence about a step that has just begun.
+// Limits on how many earlier samples still count in a new rollout step, because hours of good
+// results are weak evidence about a step that has just begun.
 const (
 	maxCarriedPairs    = 60 * Block * Block
 	maxCarriedRequests = 10000
@@ -107,8 +107,9 @@ func (p *Points) Add(base, canary []float64) {
 	}
 }
 
-// block updates the e-values with one block. Each grows by its stake times the share of pairs
-// in which the canary is worse beyond the tolerance, minus the share of the other pairs.
+// block updates the sequential test with one block of baseline and canary samples. Each
+// e-value is multiplied by 1 + stake*(w - (1-w)), where w is the share of sample pairs in
+// which the canary is worse beyond the tolerance.
 func (p *Points) block(base, canary []float64) {
 	n, m := float64(len(base)), float64(len(canary))
 	u := p.worse(base, canary, cmp.Or(p.Times, 1+Margin), p.Slack)
@@ -122,8 +123,8 @@ func (p *Points) block(base, canary []float64) {
 	}
 }
 
-// worse counts the pairs in which the canary is worse by more than a factor and a slack. Ties
-// count half.
+// worse counts the (baseline, canary) sample pairs in which the canary is worse by more than
+// the given factor plus slack. Ties count half.
 func (p *Points) worse(base, canary []float64, factor, slack float64) (u float64) {
 	for _, b := range base {
 		for _, c := range canary {
@@ -157,8 +158,8 @@ var stakes = [...]float64{0.1, 0.3, 0.6, 0.95}
 // e returns the e-value against the hypothesis that the canary is no worse.
 func (p *Points) e() float64 { return mixtureEValue(p.log[:]) }
 
-// mixtureEValue returns half the mean of the e-values whose logarithms are in log. The other
-// half of the weight is reserved for later rollout steps.
+// mixtureEValue combines e-values, given as logarithms, into half their mean. The other half
+// of the statistical weight is reserved for later rollout steps.
 func mixtureEValue(log []float64) float64 {
 	sum := 0.0
 	for _, l := range log {
@@ -167,8 +168,8 @@ func mixtureEValue(log []float64) float64 {
 	return sum / float64(len(log)) / 2
 }
 
-// addStepWeight adds the weight reserved for step n to each e-value. The weights 1/(n(n+1))
-// sum to 1.
+// addStepWeight adds the statistical weight reserved for rollout step n to each e-value in
+// log. The weights 1/(n(n+1)) sum to 1 over all steps.
 func addStepWeight(log []float64, n float64) {
 	more := -math.Log(n * (n + 1))
 	for i, l := range log {
@@ -274,10 +275,10 @@ func (c *Errors) Add(base, canary Count) {
 	}
 }
 
-// e returns the e-value against the hypothesis that the canary fails no more often, averaged
-// over odds. Under that hypothesis, the failed requests are a sample without replacement. Its
-// expected e-value is at most that of a sample with replacement, which is 1 (Hoeffding, J.
-// Amer. Statist. Assoc. 58, 1963, theorem 4).
+// e returns the e-value against the hypothesis that the canary's error rate is no higher than
+// the baseline's, averaged over odds. Under that hypothesis, the failed requests are a sample
+// without replacement. Its expected e-value is at most that of a sample with replacement,
+// which is 1 (Hoeffding, J. Amer. Statist. Assoc. 58, 1963, theorem 4).
 func (c *Errors) e() float64 { return mixtureEValue(c.log[:]) }
 
 func (c *Errors) result(l Limits, alarm float64) forestall.Judgement {
@@ -321,7 +322,7 @@ func (t *Trial) More() {
 	}
 }
 
-// metric is one comparison of a Trial.
+// metric is one canary-versus-baseline comparison in a Trial.
 type metric interface {
 	result(l Limits, alarm float64) forestall.Judgement
 	why(l Limits, alarm float64) string // empty for an optional metric without data

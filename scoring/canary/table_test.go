@@ -15,8 +15,8 @@ import (
 
 var rollouts = flag.Int("rollouts", 100, "number of simulated rollouts per scenario")
 
-// The simulated rollout: three steps of 100 s, a probe of each side and 200 requests a
-// second, of which the new release gets its share.
+// The simulated rollout has three steps of 100 s. Each second has one probe per release and
+// 200 requests, split between the releases by the step's traffic share.
 const (
 	stepLasts = 100
 	probes    = 1
@@ -25,7 +25,7 @@ const (
 
 var steps = []float64{0.05, 0.25, 0.5}
 
-// second holds the measurements of one side in one second.
+// second holds one second of measurements of the baseline or the canary.
 type second struct {
 	took  []float64 // seconds
 	count Count
@@ -48,7 +48,8 @@ type scenario struct {
 
 func usual(r *rand.Rand) float64 { return 0.05 * math.Exp(0.5*r.NormFloat64()) }
 
-// heavy draws one latency in twenty from a tail with infinite variance.
+// heavy returns a random latency. One in twenty comes from a heavy tail with infinite
+// variance.
 func heavy(r *rand.Rand) float64 {
 	if r.Float64() < 0.05 {
 		return 0.05 * math.Pow(1-r.Float64(), -1/1.2)
@@ -56,7 +57,8 @@ func heavy(r *rand.Rand) float64 {
 	return usual(r)
 }
 
-// sharp draws nearly constant latencies, which expose the smallest difference.
+// sharp returns a nearly constant latency, so that even a tiny difference between releases is
+// detectable.
 func sharp(r *rand.Rand) float64 { return 0.05 * math.Exp(0.02*r.NormFloat64()) }
 
 func steady(*rand.Rand, int, float64) float64 { return 1 }
@@ -94,7 +96,8 @@ func failing(r *rand.Rand, n int, rate float64) (k uint64) {
 	}
 }
 
-// simulatedRollout generates the data of one rollout for as long as a method requests it.
+// simulatedRollout generates the measurements of one rollout on demand, for the canary
+// analysis under test.
 type simulatedRollout struct {
 	scenario
 	r    *rand.Rand
@@ -114,7 +117,8 @@ func (p *simulatedRollout) burst(side int) float64 {
 	return 1
 }
 
-// second returns the next second of both sides. share is the canary's share of the requests.
+// second simulates the next second for the baseline and the canary. share is the canary's
+// share of the requests.
 func (p *simulatedRollout) second(share float64) (base, canary second) {
 	side := func(n int, slower, errors float64) second {
 		s := second{count: Count{uint64(n), failing(p.r, n, 0.001+errors)}}
@@ -154,8 +158,8 @@ type method struct {
 
 var methods = []method{{"Forestall", ours}, {"Kayenta", kayenta}, {"Flagger", flagger}}
 
-// ours mirrors server/operation: a step continues until it passes, and is inconclusive after
-// twice its duration plus a minute.
+// ours is Forestall's canary analysis, as server/operation runs it: a step continues until it
+// passes, and an inconclusive step is rolled back after twice its duration plus a minute.
 func ours(p *simulatedRollout) bool {
 	t := Trial{Points: []*Points{{Metric: Metric{Name: "an answer takes", Least: 30}}}, Errors: []*Errors{{Name: "requests", Least: 30}}}
 	for _, share := range steps {
@@ -176,11 +180,11 @@ func ours(p *simulatedRollout) bool {
 	return false
 }
 
-// kayenta is the default judge as Spinnaker's documentation has it: at the end of each
-// run, here a step, each metric's series of at least 50 points is compared by a
-// nonparametric test, here Mann-Whitney's at 98 %; the run fails where less than 75 %
-// of the metrics pass, and the last run where less than 95 % do.
-// spinnaker.io/docs/guides/user/canary/judge and .../canary/best-practices
+// kayenta implements the default canary judge in Spinnaker's documentation. At the end of each
+// run (here a rollout step), it compares each metric's series of at least 50 points with a
+// nonparametric test (here Mann-Whitney at 98 %). A run fails if less than 75 % of the metrics
+// pass, or less than 95 % in the last run. See spinnaker.io/docs/guides/user/canary/judge and
+// .../canary/best-practices.
 func kayenta(p *simulatedRollout) bool {
 	const each = 2 // seconds: 50 points a run
 	series := func(side []second, of func([]second) float64) (out []float64) {
@@ -221,7 +225,8 @@ func failed(s []second) float64 {
 	return c.rate()
 }
 
-// mannWhitney is the normal score of how much higher b is than a, with ties.
+// mannWhitney returns the z-score of the Mann-Whitney U test, corrected for ties. It is
+// positive if b tends to be higher than a.
 func mannWhitney(a, b []float64) float64 {
 	type point struct {
 		v   float64
@@ -287,9 +292,9 @@ func flagger(p *simulatedRollout) bool {
 	return false
 }
 
-// TestTable prints the share of rollbacks and the median time to a rollback, for each scenario
+// TestCompareCanaryAnalysisMethods prints the share of rollbacks and the median time to a rollback, for each scenario
 // and method. `make bench-canary` runs 10 000 rollouts of each.
-func TestTable(t *testing.T) {
+func TestCompareCanaryAnalysisMethods(t *testing.T) {
 	rows := make([]string, len(scenarios))
 	t.Run("scenarios", func(t *testing.T) {
 		for i, w := range scenarios {

@@ -211,8 +211,8 @@ func Consolidate(in Input) Report {
 	return r
 }
 
-// candidates runs the scoring models in shadow mode. The newest trained one is shown,
-// unless an anomaly model is promoted.
+// candidates runs the candidate scoring models in shadow mode. Score.Shadow reports the newest
+// trained one, unless an anomaly model is promoted.
 func (r *Report) candidates(in *Input, inputs []part) {
 	for _, c := range in.Candidates {
 		if r.Learned == nil {
@@ -230,7 +230,8 @@ func (r *Report) candidates(in *Input, inputs []part) {
 	}
 }
 
-// learned runs each learned model. The promoted one is shown, or else the newest.
+// learned runs each learned anomaly model. Score.Shadow reports the promoted model, or else
+// the newest.
 func (r *Report) learned(in Input, evidence []forestall.Evidence) {
 	for _, l := range in.Learned {
 		x, signals := l.score(evidence, in.Now)
@@ -314,7 +315,8 @@ func followsLoad(e forestall.Evidence, class string) bool {
 	return class != forecasts || e.Unit == "seconds" || e.Unit == "per_second"
 }
 
-// shared reports whether elevated load explains e, or most peers show the same signal.
+// shared reports whether elevated load explains evidence e, or most peer instances show the
+// same signal.
 func (in Input) shared(e forestall.Evidence) bool {
 	if in.Load >= detect.Elevated {
 		return true
@@ -339,12 +341,13 @@ func nearest(parts []part) *forestall.Forecast {
 	return f
 }
 
-// maxLevels is how many series count merely for being above their baseline. A healthy
-// database outgrows many baselines permanently. Together they must stay below the default
-// policy.clear, or a Degraded resource would never become healthy again.
+// maxLevels is the number of series that may add to a score merely for being above their
+// baseline. A healthy database outgrows many baselines permanently. Their total must stay
+// below the default policy.clear, or a Degraded resource would never become healthy again.
 const maxLevels = 3
 
-// strongest keeps the likeliest part of each family, and at most maxLevels level signals.
+// strongest keeps the largest contribution from each family of related signals, and at most
+// maxLevels that are only deviations from a baseline.
 func strongest(parts []part) []part {
 	slices.SortStableFunc(parts, func(a, b part) int {
 		return cmp.Or(cmp.Compare(b.p, a.p), cmp.Compare(a.e.Signal, b.e.Signal))

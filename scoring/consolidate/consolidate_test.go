@@ -44,7 +44,7 @@ func loaded(ratio float64) forestall.Evidence {
 	return ev(detect.SignalLoad, 0, func(e *forestall.Evidence) { e.Measure = ratio; e.Cause = forestall.CauseWorkload })
 }
 
-func TestScores(t *testing.T) {
+func TestFailureScoreForTypicalEvidence(t *testing.T) {
 	seconds := func(e *forestall.Evidence) { e.Unit = "seconds" }
 	for _, c := range []struct {
 		name     string

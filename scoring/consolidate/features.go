@@ -10,7 +10,8 @@ import (
 	"github.com/forestall/forestall/scoring/detect"
 )
 
-// The classes of Term. The first four approach a limit and have a course.
+// Values of Term.Class. Signals of the first four classes approach a limit, and carry a
+// history of moving averages (see course).
 const (
 	classUsage    = "usage"
 	classLatency  = "latency"
@@ -34,12 +35,14 @@ type Term struct {
 // width is the length of Term.X.
 const width = 22
 
-// leastPrior keeps the log odds finite for a course in which the forecaster sees no trend.
+// leastPrior is the minimum prior probability. It keeps the log odds finite for a series in
+// which the forecaster finds no trend.
 const leastPrior = 0.02
 
 func logit(p float64) float64 { return math.Log(p / (1 - p)) }
 
-// course is a valid forestall.Evidence.History.
+// course is a validated forestall.Evidence.History: moving averages of the used share of a
+// limit, fastest first, followed by the recent peak.
 type course []float32
 
 func courseOf(e *forestall.Evidence) course {
@@ -49,7 +52,8 @@ func courseOf(e *forestall.Evidence) course {
 	return e.History
 }
 
-// consumed is the share of the long-term headroom that entry k has used up.
+// consumed returns the share of the headroom above the slowest average that entry k has used
+// up.
 func (c course) consumed(k int) float64 {
 	base := c[detect.CourseScales-1]
 	if c[k] >= 1 {
@@ -58,15 +62,17 @@ func (c course) consumed(k int) float64 {
 	return float64(max(0, c[k]-base) / max(1-base, 1e-6))
 }
 
-// slope is the growth per second at time scale k.
+// slope returns the growth per second, estimated from moving averages k and k+1.
 func (c course) slope(k int) float64 {
 	return max(1e-12, float64(c[k]-c[k+1])/(detect.CourseLag(k+1)-detect.CourseLag(k)))
 }
 
-// left is the number of seconds until the limit at the growth of time scale k.
+// left returns the seconds until the series reaches its limit, if it keeps growing at
+// slope(k).
 func (c course) left(k int) float64 { return float64(max(0, 1-c[min(k, 1)])) / c.slope(k) }
 
-// features do not depend on the unit or size of the limit, so they apply to any series.
+// features returns the model's inputs for a series. They do not depend on the unit or size of
+// the limit, so they apply to any series.
 func (c course) features(prior float64, horizon time.Duration) []float32 {
 	due := func(k int) float64 { // near 1 if the limit is well within the horizon
 		ratio := c.left(k) / max(horizon.Seconds(), 1)
@@ -75,8 +81,8 @@ func (c course) features(prior float64, horizon time.Duration) []float32 {
 	sustained := func(k int) float64 { // 1 unless the growth is slowing down
 		return min(1, c.slope(k)/c.slope(k+1))
 	}
-	// growing is near 1 while growth continues: at the time scale of the rise if that is
-	// short, or else over half a minute, which averages out noise.
+	// growing is near 1 while the series keeps growing. It is measured over seconds for a sudden
+	// rise, and otherwise over half a minute to average out noise.
 	age := min(1, c.consumed(2)/max(c.consumed(1), 0.01)) // near 0 for a jump, near 1 after minutes
 	growing := sustained(1) * (age + (1-age)*sustained(0))
 	level := age*c.consumed(1) + (1-age)*c.consumed(0)
@@ -91,7 +97,7 @@ func (c course) features(prior float64, horizon time.Duration) []float32 {
 		due(1), due(2), sustained(2), sustained(0),
 		age, 4 * max(0, 0.45-age),
 		3 * max(0, prior-0.6), level * prior,
-		-min(1, 4*(c.consumed(detect.CourseScales)-c.consumed(0))), // it was higher before, and survived
+		-min(1, 4*(c.consumed(detect.CourseScales)-c.consumed(0))), // the series was higher before without a failure
 		bend(0), bend(1), bend(2),
 		2 * imminent, 4 * imminent * min(age, 0.5), 4 * max(0, c.consumed(0)-0.7),
 	}
@@ -111,9 +117,10 @@ func Rise(e *forestall.Evidence) (key string, share float64) {
 	return "", 0
 }
 
-// floor returns the least probability for a signal with a course, because the lab cannot
-// cover every series. A standby starts no later than with the baseline, and a nearly
-// certain forecast always counts. Short horizons are for faster faults than the lab has.
+// floor returns the minimum probability for a signal that approaches a limit, because the
+// fault lab's training data cannot cover every series. It ensures that a standby starts no
+// later than with the baseline model. The prior counts in full if it is nearly certain, or if
+// the horizon is shorter than the lab's faults.
 func floor(prior float64, horizon time.Duration) float64 {
 	if prior >= 0.95 || horizon <= time.Minute {
 		return prior

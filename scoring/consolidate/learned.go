@@ -66,8 +66,9 @@ func (s *Voice) check() error {
 
 func finite(v float64) bool { return v-v == 0 }
 
-// margin returns the log odds for x. It interpolates linearly between the learned points.
-// Beyond the last one it adds 1 per unit of x, which is a doubling of the underlying value.
+// margin maps the signal value x to log odds, by linear interpolation between the learned
+// points. Beyond the last point it adds 1 per unit of x; one unit is a doubling of the
+// underlying value.
 func (s *Voice) margin(x float32) float64 {
 	i, _ := slices.BinarySearch(s.At, x)
 	switch {

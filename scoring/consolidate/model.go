@@ -30,8 +30,9 @@ type Model struct {
 	Map              calibrate.Map
 }
 
-// recency is the exponentially decayed weight of evidence of that age. Evidence
-// within two report intervals is new: calibration must not depend on phase.
+// recency returns the weight of evidence of the given age, which decays exponentially. The
+// decay starts after two report intervals, so that calibration does not depend on when in the
+// reporting cycle a score is computed.
 func (m Model) recency(age time.Duration) float64 {
 	return math.Exp2(-float64(max(0, age-2*m.Report)) / float64(m.HalfLife))
 }

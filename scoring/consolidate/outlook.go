@@ -20,8 +20,8 @@ type Deadlines struct {
 	Degraded bool
 }
 
-// keepFor is how long before its deadline a standby is still kept. Irregular growth would otherwise
-// copy a database again after each pause.
+// keepFor is how long before it is due an existing standby is still kept. Otherwise irregular
+// growth would release the standby, and copy the database again, after each pause.
 const keepFor = 24 * time.Hour
 
 // IsOutlook reports whether e is a long-term forecast.
@@ -29,13 +29,15 @@ func IsOutlook(e *forestall.Evidence) bool {
 	return e.ToLimit != nil && strings.HasSuffix(e.Signal, detect.OutlookSuffix)
 }
 
-// probability returns what a long-term forecast contributes to the score. It rises to d.Prepare when
-// the earliest failure reaches the standby's deadline, and to the forecast's confidence at the move's.
+// probability returns the contribution of a long-term forecast to the score. It rises to
+// d.Prepare when the earliest predicted failure is d.Standby away, and to the forecast's
+// confidence when it is d.Move away.
 func (d Deadlines) probability(f *forestall.Forecast, horizon time.Duration) float64 {
 	if d.Move == 0 {
 		return f.Probability * within(f, horizon)
 	}
-	// A gradual rise keeps a forecast that wavers from releasing the standby again.
+	// Raise the probability gradually, so that a fluctuating forecast does not release the
+	// standby again.
 	due := func(lead time.Duration) float64 {
 		ramp := max(lead, (f.Median-f.Lower).D()) / 2
 		return max(0, min(1, 1-float64(f.Lower.D()-lead)/float64(ramp)))

@@ -12,8 +12,8 @@ import (
 // fixedRule is the class of signals whose value no model changes.
 const fixedRule = "rule"
 
-// maxUnmovable is the most that a symptom counts if a move would not help. It stays visible, but
-// cannot outweigh a fault of the host in the choice of the cause.
+// maxUnmovable caps the probability of a symptom that a move would not fix. The symptom stays
+// visible, but cannot outweigh a host fault when the score's cause is chosen.
 const maxUnmovable = 0.1
 
 // Symptom is a sustained rise that the resource's own evidence attributes to it or to its host.
@@ -47,7 +47,8 @@ func ruleFamily(signal string) string {
 	return classLatency
 }
 
-// applyRule completes the part of a fixed rule, and notes its symptom in r.
+// applyRule sets the cause and probability of p, a signal from a fixed rule rather than a
+// model. It records a host-caused symptom in r.Symptoms.
 func (r *Report) applyRule(in *Input, p *part, evidence []forestall.Evidence) {
 	p.fixed = true
 	if strings.HasSuffix(p.e.Signal, detect.FaultSuffix) {
@@ -79,9 +80,10 @@ func (r *Report) applyRule(in *Input, p *part, evidence []forestall.Evidence) {
 	}
 }
 
-// locate sets the cause of a slow probe from the nodes that run it. The resource is slow if none
-// of them is fast. Its host's network is slow if only one is, which is the host itself, and at least
-// two others agree. wantFast selects the case that p stands for.
+// locate sets the cause of a slow probe by comparing the nodes that run it. If the probe is
+// fast from no node, the resource is slow. If it is fast only from one (the resource's own
+// host) and slow from at least two others, the host's network is slow. wantFast is the number
+// of fast nodes that p's signal expects: 0 or 1.
 func (in *Input) locate(p *part, probe string, wantFast int, evidence []forestall.Evidence) {
 	fast, agree := 0, 0
 	for _, e := range evidence {
@@ -97,7 +99,8 @@ func (in *Input) locate(p *part, probe string, wantFast int, evidence []forestal
 			}
 		}
 	}
-	// A new standby's node replaces an observer, and learns the delay as its normal level.
+	// A symptom that is already known needs no second probing node. A new standby's node
+	// replaces one of the probing nodes, and learns the delay as its baseline.
 	_, confirmed := in.Shared[p.family]
 	switch {
 	case fast == 0 && wantFast > 0:

@@ -127,7 +127,8 @@ func (s *Scorer) margin(kind forestall.Kind, workload string, t Term) float64 {
 	return max(z, logit(float64(t.Floor))) + dot(s.Workloads[workload][t.Signal], nil)
 }
 
-// weigh returns the parts that count, strongest first, with the model's probabilities.
+// weigh applies the model to each signal's contribution, and returns those that count toward
+// the score, strongest first.
 func (s *Scorer) weigh(in *Input, parts []part) []part {
 	out := make([]part, 0, len(parts))
 	for _, p := range parts {
@@ -137,7 +138,8 @@ func (s *Scorer) weigh(in *Input, parts []part) []part {
 		case s == nil || p.e.Hard || p.fixed:
 		default:
 			p.family = p.input.Family
-			// Training must not make one signal certain, but a wear or anomaly model may be.
+			// Cap the trained probability at maxSoft, so that training cannot make one signal
+			// certain. A higher probability from a wear or anomaly model raises the cap.
 			p.p = min(max(maxSoft, p.p), hazard.Probability(s.margin(in.Kind, in.Workload, p.input)))
 			if key, share := Rise(&p.e); key != "" && p.input.Class != classUsage && p.cause == forestall.CauseHost && in.shared(forestall.Evidence{Signal: key, Value: share}) {
 				p.cause = forestall.CauseWorkload
@@ -159,7 +161,8 @@ func anyOf(parts []part, keep func(*part) bool) float64 {
 	return p
 }
 
-// specific reports whether p names a problem, rather than only a difference from a baseline.
+// specific reports whether p indicates a specific problem, rather than only an anomaly or a
+// deviation from a baseline.
 func specific(p *part) bool { return p.input.Class != classAnomaly && p.input.Class != classLevel }
 
 // anomalyOnly reports whether specific problems of the host give less than half of the score.
@@ -167,8 +170,9 @@ func anomalyOnly(parts []part) bool {
 	return 2*anyOf(parts, func(p *part) bool { return specific(p) && p.cause == forestall.CauseHost }) < anyOf(parts, nil)
 }
 
-// anomalyPart returns the anomaly model's prediction. An anomaly has no cause of its own:
-// it takes that of the load or of a strong specific signal.
+// anomalyPart returns the anomaly model's contribution to the score. An anomaly has no cause
+// of its own, so it inherits the cause of a strong specific signal, or is attributed to the
+// workload under elevated load.
 func anomalyPart(in *Input, evidence []forestall.Evidence, others []part) (part, bool) {
 	e := in.Anomaly.newest(evidence, in.Now)
 	if e == nil || len(e.Signals) != detect.Width {
@@ -200,10 +204,12 @@ func (in *Input) asFailure(anomaly part) part {
 	return anomaly
 }
 
-// rising reports whether p is a rise toward a limit, which an anomaly would only repeat.
+// rising reports whether p describes a series that is rising toward a limit. The anomaly model
+// would count the same rise a second time.
 func rising(p part) bool { return p.e.History != nil || p.e.ToLimit != nil && p.p > 0.05 }
 
-// onePath reports whether another node runs the probe behind e without intermittent failures.
+// onePath reports whether the intermittent probe failures in e are limited to a network path,
+// because the same probe passes reliably from another node.
 func onePath(e *forestall.Evidence, evidence []forestall.Evidence, now time.Time) bool {
 	probe := strings.TrimSuffix(e.Signal, ".failures.forecast")
 	return slices.ContainsFunc(evidence, func(verdict forestall.Evidence) bool {
@@ -213,8 +219,8 @@ func onePath(e *forestall.Evidence, evidence []forestall.Evidence, now time.Time
 	})
 }
 
-// roughDeadline estimates the time to failure from the strongest part's course, for
-// growth that is too irregular for the forecaster. It may return nil.
+// roughDeadline estimates the time to failure from the moving averages of the strongest
+// signal, for growth that is too irregular for the forecaster. It may return nil.
 func roughDeadline(parts []part, horizon time.Duration) *forestall.Forecast {
 	if len(parts) == 0 || parts[0].p < 0.5 || parts[0].cause != forestall.CauseHost || parts[0].input.X == nil {
 		return nil

@@ -27,7 +27,8 @@ func trainedInput(t *testing.T, evidence ...forestall.Evidence) consolidate.Inpu
 	return consolidate.Input{Kind: forestall.Service, Workload: "unseen", Horizon: 10 * time.Minute, Evidence: evidence, Now: now, Scorer: s}
 }
 
-// history returns the course of a series that rises to level and then stays there.
+// history returns the moving averages (Evidence.History) of a series that rises to level and
+// then stays there.
 func history(level, rising, flat float64) []float32 {
 	var c detect.Course
 	for t := 0.0; t <= rising+flat; t++ {
@@ -66,7 +67,7 @@ func TestShippedScorerHandlesUnseenSignalsAndKinds(t *testing.T) {
 	}
 }
 
-func TestScorerOfFormat1StillRuns(t *testing.T) {
+func TestScoringModelInOldFormatStillRuns(t *testing.T) {
 	in := trainedInput(t, forestall.Evidence{Signal: "x.forecast", Value: 0.9, History: history(0.78, 120, 0)})
 	file, err := os.ReadFile("testdata/scorer-format1.json")
 	if err == nil {
@@ -117,7 +118,7 @@ func TestAnomalyAloneStartsNoStandbyUnlessItsModelIsPromoted(t *testing.T) {
 	}
 }
 
-func TestIntermittentFailuresFromOneNodeBlameThePath(t *testing.T) {
+func TestFlakyProbeFromOneNodeIsAttributedToNetworkPath(t *testing.T) {
 	in := trainedInput(t, forestall.Evidence{Signal: "probe.p.failures.forecast", Vantage: "a", History: history(0.8, 100, 0)},
 		forestall.Evidence{Signal: "probe.p", Vantage: "a"}, forestall.Evidence{Signal: "probe.p", Vantage: "b"})
 	if s := consolidate.Score(in); s.Cause != forestall.CausePath {

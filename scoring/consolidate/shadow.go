@@ -35,7 +35,8 @@ func (p *Expert) Shadow(fold int) *Shadow {
 // the training data, not evidence about a resource, so the Failure Score excludes it.
 func (s *Shadow) Background() float64 { return s.background }
 
-// excess returns the part of the prediction that is above the background.
+// excess returns the predicted probability above the model's background rate, rescaled so that
+// certainty is still 1.
 func (s *Shadow) excess(signals []float32) float64 {
 	p := s.probability(signals)
 	return max(p*1e-6, (p-s.background)/(1-s.background)) // keeps the order of low values
@@ -119,7 +120,7 @@ func Readable(signals []float32) bool {
 		!slices.ContainsFunc(signals, func(x float32) bool { return !(math.Abs(float64(x)) <= most) })
 }
 
-// newest returns the latest fresh input of s, or nil.
+// newest returns the latest fresh anomaly evidence, which is the model's input, or nil.
 func (s *Shadow) newest(evidence []forestall.Evidence, now time.Time) *forestall.Evidence {
 	if s == nil || s.expert == nil {
 		return nil
@@ -134,7 +135,8 @@ func (s *Shadow) newest(evidence []forestall.Evidence, now time.Time) *forestall
 	return newest
 }
 
-// score returns the prediction and its input, or nil if there is no fresh input.
+// score returns the model's prediction and the signals it used, or nil if there is no fresh
+// anomaly evidence.
 func (s *Shadow) score(evidence []forestall.Evidence, now time.Time) (*forestall.ShadowScore, []float32) {
 	newest := s.newest(evidence, now)
 	if newest == nil {

@@ -145,7 +145,7 @@ func FuzzModelParametersNeverCrashScoring(f *testing.F) {
 	})
 }
 
-func TestOfferedValidatesModelFile(t *testing.T) {
+func TestSubmittedModelFileIsValidated(t *testing.T) {
 	file := func(change func(*Learned), after func(*Learned)) []byte {
 		l, err := Shipped()
 		if err != nil {

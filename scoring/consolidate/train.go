@@ -21,8 +21,8 @@ type Example struct {
 	Weight float64 `json:"-"`
 }
 
-// Ridge penalties, as the precision of a normal prior on each correction. The more
-// specific a correction is, the more incidents it takes to move it.
+// Ridge (L2) penalties for the learned weights, as the precision of a normal prior. The more
+// specific a weight is, the more training incidents it takes to change it.
 const (
 	sharedPenalty   = 0.01
 	classPenalty    = 1
@@ -43,8 +43,9 @@ func Train(examples []Example, description string) (*Scorer, error) {
 				{kind: e.Kind, key: anyCourse, size: 1 + width, penalty: kindPenalty},
 				{workload: e.Workload, key: anyCourse, size: 1 + width, penalty: workloadPenalty},
 			}
-			// Usage has the most data and the least noise. It is the reference for the other
-			// classes, and stands in for one that was not in the training data.
+			// The usage class gets no weights of its own. It has the most data and the least noise,
+			// so it is the reference for the other classes, and the fallback for a class that was
+			// not in the training data.
 			if t.Class != classUsage {
 				blocks = append(blocks, block{key: t.Class, size: 1 + width, penalty: classPenalty})
 			}
@@ -157,8 +158,8 @@ func (w Weights) plus(key string, delta []float64) Weights {
 
 // loss returns the penalized negative log likelihood, and stores its gradient.
 func (p *problem) loss(theta, gradient []float64) (loss float64) {
-	// Some failures have no sign. Without a background hazard, unrelated signals would
-	// be credited with them.
+	// Some failures give no warning. Without a background failure rate, training would attribute
+	// them to unrelated signals.
 	const background = 0.01
 	for i, v := range theta {
 		loss += p.penalty[i] * v * v / 2

@@ -39,7 +39,7 @@ func Worth(benefit, cost forestall.Money) bool { return benefit > cost }
 
 func clamp(permille int) int { return min(max(permille, 0), 1000) }
 
-// share is m x num / den, rounded down, at most the largest Money.
+// share returns m * num / den, rounded down and capped at the largest Money value.
 func share(m forestall.Money, num, den uint64) forestall.Money {
 	hi, lo := bits.Mul64(uint64(m), num)
 	if hi >= den {

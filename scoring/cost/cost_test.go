@@ -11,7 +11,7 @@ import (
 	"github.com/forestall/forestall"
 )
 
-func TestExpectedIsProbabilityTimesLossTimesEfficacy(t *testing.T) {
+func TestExpectedSavingIsProbabilityTimesLossTimesEfficacy(t *testing.T) {
 	for _, c := range []struct {
 		p        int
 		loss     forestall.Money
@@ -33,7 +33,7 @@ func TestExpectedIsProbabilityTimesLossTimesEfficacy(t *testing.T) {
 	}
 }
 
-func TestKeepIsPricePerHourTimesTimeRoundedUp(t *testing.T) {
+func TestStandbyCostIsHourlyPriceTimesDurationRoundedUp(t *testing.T) {
 	for _, c := range []struct {
 		hourly forestall.Money
 		d      time.Duration
@@ -52,7 +52,7 @@ func TestKeepIsPricePerHourTimesTimeRoundedUp(t *testing.T) {
 	}
 }
 
-func TestExpectedAndKeepDoNotOverflow(t *testing.T) {
+func TestSavingAndCostDoNotOverflow(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		p, eff := rapid.IntRange(0, 1000).Draw(t, "p"), rapid.IntRange(0, 1000).Draw(t, "efficacy")
 		loss := rapid.Int64Range(0, math.MaxInt64).Draw(t, "loss")
@@ -74,7 +74,7 @@ func TestExpectedAndKeepDoNotOverflow(t *testing.T) {
 	})
 }
 
-func TestBreakingEvenIsNotWorthIt(t *testing.T) {
+func TestSavingMustExceedCost(t *testing.T) {
 	if Worth(10, 10) || !Worth(11, 10) {
 		t.Error("acting must save more than it costs")
 	}

@@ -7,7 +7,7 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// Limits of the search.
+// Limits on the optimiser's local and exhaustive searches.
 const (
 	maxPasses      = 8
 	maxExactGroups = 8
@@ -23,7 +23,8 @@ const (
 func Optimize(p Problem) Plan {
 	options := p.options(true)
 	var best *search
-	// A spare slot is worth a fraction of its price, because other domains share it.
+	// A spare slot costs a group only a fraction of its price, because failure domains share it.
+	// Try several fractions and keep the best plan.
 	for _, share := range []float64{0.1, 0.5, 1000} {
 		if s := greedy(&p, options, share); best == nil || s.less(best.objective) {
 			best = s
@@ -41,7 +42,7 @@ func Optimize(p Problem) Plan {
 	return best.plan()
 }
 
-// search is a complete plan that is being improved.
+// search is the optimiser's working state: one chosen standby option for every group.
 type search struct {
 	*tally
 	options [][]option
@@ -54,7 +55,8 @@ func (s *search) choose(group int, o *option) {
 	s.chosen[group] = o
 }
 
-// chooseIfAffordable reports whether o fitted the budgets and was chosen.
+// chooseIfAffordable assigns option o to a group unless that would exceed the budgets further,
+// and reports whether it did.
 func (s *search) chooseIfAffordable(group int, o *option) bool {
 	was, excess := s.chosen[group], s.excess
 	if s.choose(group, o); s.excess > excess {
@@ -64,7 +66,8 @@ func (s *search) chooseIfAffordable(group int, o *option) bool {
 	return true
 }
 
-// price estimates the cost of o if spare slots are charged at share of their price.
+// price estimates the hourly cost of option o, charging each spare slot at the given share of
+// its price.
 func (p *Problem) price(o *option, share float64) float64 {
 	offer := &p.Offers[o.Offer]
 	if !offer.elastic() {
@@ -78,8 +81,9 @@ func (p *Problem) price(o *option, share float64) float64 {
 	return (float64(o.Count)*float64(offer.Size.HourlyCost) + share*slots*float64(spare)) / float64(offer.Size.SlotCount())
 }
 
-// greedy starts every group at its cheapest option, then moves it to its best one while
-// the budgets last. Groups that gain the most for their money go first.
+// greedy builds an initial plan. It gives every group its cheapest standby option, then
+// upgrades groups to their best option while the budgets allow. Groups with the highest gain
+// per cost go first.
 func greedy(p *Problem, options [][]option, share float64) *search {
 	type upgrade struct {
 		group int
@@ -114,7 +118,8 @@ func greedy(p *Problem, options [][]option, share float64) *search {
 	return s
 }
 
-// improve gives each group in turn its best option, and reports whether any changed.
+// improve runs one pass of local search: it gives each group in turn its best option, and
+// reports whether any changed.
 func (s *search) improve() (changed bool) {
 	for g, all := range s.options {
 		best, value := s.chosen[g], s.objective
@@ -166,7 +171,8 @@ func (s *search) branchAndBound() {
 	visit(0)
 }
 
-// keep restores each Group.Keep that is still allowed, affordable and no less available.
+// keep restores each group's earlier choice (Group.Keep) if it is still allowed, fits the
+// budgets and misses the availability target by no more than the new choice.
 func (s *search) keep() {
 	for g, all := range s.options {
 		kept := s.problem.Groups[g].Keep
@@ -183,7 +189,8 @@ func (s *search) plan() Plan {
 	plan := Plan{Hourly: forestall.Money(s.hourly), Groups: make([]Outcome, len(s.chosen))}
 	for g, o := range s.chosen {
 		plan.Groups[g] = o.Outcome
-		// A MinCount can exceed a budget. The planner will not provision all of it.
+		// Group.MinCount can force a plan over budget. The planner will not provision all those
+		// standbys, so the availability target is not met.
 		if b := s.problem.Offers[o.Offer].Budget; o.Count > 0 && s.budgets[b].excess(s.problem.Budgets[b]) > 0 {
 			plan.Groups[g].Met = false
 		}

@@ -150,7 +150,7 @@ func TestOptimizeStaysWithinBudgets(t *testing.T) {
 	}
 }
 
-func TestHysteresisIgnoresSquareWave(t *testing.T) {
+func TestOptimizerHysteresisIgnoresOscillatingInput(t *testing.T) {
 	p, now := fleet(1, 1, 99.994), time.Unix(1e9, 0)
 	var h Hysteresis
 	var current Choice

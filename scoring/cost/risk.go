@@ -17,8 +17,8 @@ const (
 	deliversInOutage = 0.9   // the same while a failure domain is lost
 	hostRepair       = time.Hour
 	domainRepair     = 4 * time.Hour
-	// scoreWindows is the number of error budget periods per year. The current score counts
-	// as a share of one more failure in the current period.
+	// scoreWindows is the number of error budget periods per year. The current Failure Score
+	// counts as the probability of one extra failure in the current period.
 	scoreWindows = 12
 )
 
@@ -34,7 +34,8 @@ var enough = func() (table [forestall.MaxInstances + 1][forestall.MaxInstances +
 	return table
 }()
 
-// option is an Outcome with its demands on shared capacity.
+// option is one possible standby configuration for a group: its Outcome and the shared spare
+// capacity that it needs.
 type option struct {
 	Outcome
 	domain    int
@@ -43,7 +44,8 @@ type option struct {
 	draws     int64 // mean number of spare slots in use after host failures, in billionths
 }
 
-// exposure is the risk of one group at one placement.
+// exposure holds the inputs for estimating one group's downtime with its standbys at one
+// placement.
 type exposure struct {
 	group   *Group
 	offer   *Offer
@@ -82,8 +84,8 @@ func (p *Problem) expose(g *Group, at Placement, rivals float64) exposure {
 
 func mix(p, a, b float64) float64 { return p*a + (1-p)*b }
 
-// replacement returns the expected seconds of downtime without a working standby, if the
-// failure is known lead in advance.
+// replacement returns the expected seconds of downtime without a working standby. lead is how
+// far in advance the failure is predicted.
 func (e *exposure) replacement(spare Spare, delivers float64, lead, repair time.Duration) float64 {
 	if !e.replaceable {
 		return repair.Seconds()
@@ -99,7 +101,8 @@ func (e *exposure) replacement(spare Spare, delivers float64, lead, repair time.
 	return mix(poolEmpty, onDemand, after(0))
 }
 
-// option evaluates count standbys of a tier, backed by spare.
+// option returns the cost and expected downtime of keeping count standbys of a tier, with
+// spare as the fallback capacity.
 func (e *exposure) option(tier TierOffer, count int, spare Spare) option {
 	g := e.group
 	o := option{domain: g.Domain, Outcome: Outcome{
@@ -136,8 +139,9 @@ func (e *exposure) option(tier TierOffer, count int, spare Spare) option {
 	return o
 }
 
-// appendOptions appends the group's options at a tier. With prune, it omits those that add
-// capacity to one that already meets the target, except for Group.Keep.
+// appendOptions appends the group's possible standby configurations for one tier. If prune is
+// set, it omits those larger than one that already meets the availability target, except for
+// Group.Keep.
 func (e *exposure) appendOptions(all []option, tier TierOffer, prune bool) []option {
 	g, met := e.group, false
 	for count := g.MinCount; count <= min(max(g.MinCount, g.MaxCount), forestall.MaxInstances); count++ {
@@ -157,7 +161,7 @@ func (e *exposure) appendOptions(all []option, tier TierOffer, prune bool) []opt
 	return all
 }
 
-// options lists the options of every group.
+// options returns the possible standby configurations of every group.
 func (p *Problem) options(prune bool) [][]option {
 	rivals := map[[2]int]float64{} // by domain and budget
 	for i := range p.Groups {

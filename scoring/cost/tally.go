@@ -9,7 +9,8 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// objective ranks plans by its fields, in order. Adding a group never lowers any of them.
+// objective is the value that the optimiser minimizes. Plans are compared field by field, in
+// order. Adding a group to a plan never lowers any field.
 type objective struct {
 	excess    int64 // by how much budgets are exceeded
 	shortfall int64
@@ -30,7 +31,7 @@ var poolLoads = func() (loads [64]int64) {
 	return loads
 }()
 
-// pool is the demand on the running or the stopped spares of one offer.
+// pool is the demand for the running or the stopped spare hosts of one Offer.
 type pool struct {
 	reserved []int64 // by domain
 	draws    int64
@@ -45,7 +46,7 @@ func (p *pool) add(o *option, sign int64) {
 	p.slots = max(p.draws/poolLoads[last]*last+int64(rest), slices.Max(p.reserved))
 }
 
-// use is an amount of each thing that a Budget limits.
+// use is the hourly cost, hosts and slots that count against a Budget.
 type use struct{ hourly, hosts, slots int64 }
 
 func (u use) excess(b Budget) int64 {
@@ -57,7 +58,7 @@ type offerTally struct {
 	running, stopped pool
 }
 
-// tally is the objective of a set of options, updated as they are added and removed.
+// tally maintains a plan's objective incrementally, as options are added and removed.
 type tally struct {
 	objective
 	problem *Problem
@@ -83,7 +84,7 @@ func hostsFor(slots int64, size forestall.HostSize) int64 {
 	return (slots + n - 1) / n
 }
 
-// add includes o if sign is 1, and removes it if sign is -1.
+// add adds option o to the totals if sign is 1, and subtracts it if sign is -1.
 func (t *tally) add(o *option, sign int64) {
 	offer, at := &t.problem.Offers[o.Offer], &t.offers[o.Offer]
 	was := at.use

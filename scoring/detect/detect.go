@@ -49,8 +49,8 @@ func (l *Level) Observe(v float64) {
 	}
 }
 
-// floor returns the scale, but at least 2 % of the location, so that a constant series has one
-// too.
+// floor returns the deviation dev, but at least 2 % of the baseline loc, so that a constant
+// series has a non-zero scale.
 func (l *Level) floor(loc, dev float64) float64 {
 	return math.Max(dev, math.Max(0.02*math.Abs(loc), 1e-9))
 }

@@ -22,7 +22,7 @@ func TestSlowDriftDoesNotMoveBaseline(t *testing.T) {
 	}
 }
 
-func TestLevelReturnsZeroDuringWarmUp(t *testing.T) {
+func TestLevelDetectorReturnsZeroDuringWarmUp(t *testing.T) {
 	var l Level
 	for i := range warm - 1 {
 		l.Observe(float64(i))
@@ -36,7 +36,7 @@ func TestLevelReturnsZeroDuringWarmUp(t *testing.T) {
 	}
 }
 
-func TestLevelIsRobustToOutlier(t *testing.T) {
+func TestLevelDetectorIsRobustToOutlier(t *testing.T) {
 	var l Level
 	for i := range 100 {
 		l.Observe(10 + 0.2*float64(i%5))
@@ -48,7 +48,7 @@ func TestLevelIsRobustToOutlier(t *testing.T) {
 	}
 }
 
-func TestShiftReportsChangePoint(t *testing.T) {
+func TestLevelShiftDetectorReportsChangePoint(t *testing.T) {
 	r := rand.New(rand.NewPCG(2, 1))
 	for range 50 {
 		var s Shift
@@ -70,7 +70,7 @@ func TestShiftReportsChangePoint(t *testing.T) {
 	}
 }
 
-func TestShiftRarelyFiresOnNoise(t *testing.T) {
+func TestLevelShiftDetectorRarelyFiresOnNoise(t *testing.T) {
 	r := rand.New(rand.NewPCG(3, 1))
 	var s Shift
 	alarms, was := 0, false
@@ -87,7 +87,7 @@ func TestShiftRarelyFiresOnNoise(t *testing.T) {
 	}
 }
 
-func TestMoreEvidenceMakesTheLowerBoundHigher(t *testing.T) {
+func TestErrorRateLowerBoundRisesWithSampleCount(t *testing.T) {
 	share := func(bad, all float64) (float64, float64) {
 		var r Rate
 		r.Observe(0, bad, all)
@@ -175,7 +175,7 @@ func TestSteadyLoadIsNeverElevated(t *testing.T) {
 	}
 }
 
-func TestLastingLoadBecomesBaseline(t *testing.T) {
+func TestSustainedLoadBecomesBaseline(t *testing.T) {
 	r := rand.New(rand.NewPCG(6, 1))
 	var l Load
 	drive(&l, 0, 30, 200, r)

@@ -52,7 +52,7 @@ func TestWearIsDetectedAcrossOperatingConditions(t *testing.T) {
 	}
 }
 
-func TestStoppedFeatureRequiresEarlierChanges(t *testing.T) {
+func TestStallIsFlaggedOnlyForMetricThatUsedToChange(t *testing.T) {
 	s := LearnScale([]string{"reads", "errors"}, [][]float64{{1, 0}, {2, 0}, {3, 1}})
 	h := follow(t, &s, "reads stopped", "errors stopped")
 	var x []float32

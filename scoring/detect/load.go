@@ -65,7 +65,8 @@ func (l *Load) Observe(t, rate float64) (moved bool) {
 	return false
 }
 
-// now is the mean of the newest samples without their extremes.
+// now returns the current request rate: the mean of the newest samples, without the highest
+// and the lowest.
 func (l *Load) now() float64 {
 	lo, hi, sum := math.Inf(1), math.Inf(-1), 0.0
 	for _, v := range l.recent[:l.n] {

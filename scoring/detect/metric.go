@@ -29,10 +29,10 @@ type metric struct {
 	spike        spike
 }
 
-// anomalyScores is the evaluation of one value. onset compares it with recent values, and
-// level with the baseline for the time of day; both come from tail.anomalyScore. usual is that
-// baseline, distance the signed number of typical deviations from it, and spike the spike
-// detector's result.
+// anomalyScores holds the results for one sample of a metric. onset is its anomaly score
+// against recent values, and level against the baseline for the time of day (see
+// tail.anomalyScore). usual is that baseline, distance the signed number of typical deviations
+// from it, and spike the spike detector's result.
 type anomalyScores struct{ onset, level, usual, distance, spike float64 }
 
 // observe adds a finite value at t Unix seconds.

@@ -5,8 +5,8 @@ import (
 	"testing"
 )
 
-// TestRecurringShapeIsNotNovel interrupts a daily wave with two identical anomalous days.
-func TestRecurringShapeIsNotNovel(t *testing.T) {
+// TestRecurringShapeIsNotAnomalous interrupts a daily wave with two identical anomalous days.
+func TestRecurringShapeIsNotAnomalous(t *testing.T) {
 	const day = 288
 	wave := func(i int) float64 { return 50 - 40*math.Sin(2*math.Pi*float64(i)/day) }
 	for _, unit := range []float64{1e-3, 1, 1e9} {
@@ -35,7 +35,7 @@ func TestRecurringShapeIsNotNovel(t *testing.T) {
 	}
 }
 
-func TestTinyChangeOfConstantIsNotNovel(t *testing.T) {
+func TestTinyChangeInConstantMetricIsNotAnomalous(t *testing.T) {
 	var f shapeNovelty
 	for range 200_000 { // long enough for the range to decay
 		f.observe(100, 0)
@@ -48,7 +48,7 @@ func TestTinyChangeOfConstantIsNotNovel(t *testing.T) {
 	}
 }
 
-func TestCounterNoveltyMatchesThatOfItsRate(t *testing.T) {
+func TestCounterAndItsRateGetSameNoveltyScore(t *testing.T) {
 	const day = 288
 	gauge, counter, sum := NewVector(1), NewVector(1), 1e9
 	var novel, counted float32
@@ -69,7 +69,7 @@ func TestCounterNoveltyMatchesThatOfItsRate(t *testing.T) {
 	}
 }
 
-func TestTinyChangeOfIdleRatioIsNotNovel(t *testing.T) {
+func TestTinyChangeInNearZeroRatioMetricIsNotAnomalous(t *testing.T) {
 	v := NewVector(1)
 	for row := range 2000 {
 		v.Observe(int64(row)*60, []float64{0})

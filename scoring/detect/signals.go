@@ -1,6 +1,7 @@
 package detect
 
-// The names of evidence from fixed rules. Its Value is a probability of failure in every model.
+// Signal names of the evidence that fixed rules produce. Every model takes the Value of such
+// evidence as a probability of failure.
 const (
 	// FaultSuffix marks a known precursor of a failure, such as I/O errors.
 	FaultSuffix = ".fault"

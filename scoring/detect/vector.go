@@ -8,11 +8,13 @@ import (
 const (
 	// memory is the longest averaging window in samples: 3.5 days at one per minute.
 	memory = 5000
-	// lags is the number of recent values that form the vector of a univariate series.
+	// lags is the number of recent values that are analysed together when there is only one
+	// metric.
 	lags = 16
-	// block is the number of samples per extreme value that the peak signal learns from.
+	// block is the number of samples per block. The peak signal learns from the maximum of each
+	// block.
 	block = 40
-	// far caps one metric's distance, in typical deviations.
+	// far caps one metric's distance from its baseline, in typical deviations.
 	far = 20
 	// Ahead is the prediction horizon in rows. It matches the training data: 30 minutes at
 	// one row per minute.

@@ -113,7 +113,7 @@ func TestRepeatedSpikeScoresLower(t *testing.T) {
 	}
 }
 
-func TestTinyChangeOfRatioScoresLower(t *testing.T) {
+func TestTinyChangeInRatioMetricScoresLower(t *testing.T) {
 	level := func(whole float64) float64 {
 		v := NewVector(2)
 		for i := range int64(3000) {
@@ -126,7 +126,7 @@ func TestTinyChangeOfRatioScoresLower(t *testing.T) {
 	}
 }
 
-func TestWorstNamesTheMetric(t *testing.T) {
+func TestWorstReturnsMostAnomalousMetric(t *testing.T) {
 	v := NewVector(3)
 	stream(v, 3, func(_ int64, x []float64) { x[1] = 20 })
 	if w := v.Worst(); w.Metric != 1 || w.Value != 20 || w.Usual < 49 || w.Usual > 51 || w.Distance > -5 {

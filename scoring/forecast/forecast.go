@@ -33,19 +33,21 @@ const (
 	ratio   = 8
 	buckets = 16
 
-	// persistence is the Pareto shape alpha. With 0.37, a leak has a probability of 0.80 after
-	// 55 % of its time to failure. Before that, it is indistinguishable from growth that stops
-	// at 60 %. Source: agent/evidence/scenarios_test.go.
+	// persistence is the shape (alpha) of the Pareto distribution that models how long growth
+	// continues. With 0.37, a leak has a probability of 0.80 after 55 % of its time to failure.
+	// Before that, it is indistinguishable from growth that stops at 60 %. Source:
+	// agent/evidence/scenarios_test.go.
 	persistence = 0.37
-	// farthest is how far growth is extrapolated without a further discount, as a multiple of
-	// its duration so far.
+	// farthest is how far ahead growth is extrapolated before its probability is reduced
+	// further, as a multiple of the growth's duration so far.
 	farthest = 3
 	// priorOdds are the prior odds against a trend in any one window.
 	priorOdds = 50.0
 	// noiseFloor is the minimum noise, as a share of the limit. A quantized series has periods
 	// without any.
 	noiseFloor = 0.002
-	// Close to the limit, the floor shrinks with the headroom, down to leastHeadroom.
+	// Close to the limit, the noise floor shrinks with the remaining headroom. leastHeadroom is
+	// the smallest headroom used for that, as a share of the limit.
 	leastHeadroom = 0.0001
 	never         = 10 * 365 * 24 * time.Hour
 
@@ -69,7 +71,8 @@ type Series struct {
 	coarse     [scales]ring
 }
 
-// ring keeps the lower and upper envelope of equal spans of time.
+// ring is a downsampled history of a series: the minimum and maximum of each fixed-width time
+// bucket.
 type ring struct {
 	n         int32
 	index     int64 // of the open bucket, counted in widths from the origin
@@ -246,12 +249,12 @@ func (s *Series) isSawtooth(limit float64) bool {
 	return s.falls >= 2 && s.peak < 0.9*limit && s.v[s.n-1] <= s.peak+2*s.noise && s.last-s.fellAt <= 2*s.between
 }
 
-// ahead is the number of horizons beyond which a limit is not forecast, at the steepest slope
-// in the window.
+// ahead limits forecasts: none is made if, even at the window's steepest slope, the series
+// needs more than this many horizons to reach its limit.
 const ahead = 4
 
-// within is a cheap test of whether the steepest slope covers distance within ahead horizons
-// of h seconds.
+// within is a cheap pre-check that reports whether the series, at its steepest slope, would
+// rise by distance within ahead*h seconds.
 func within(t, v []float64, distance, h float64) bool {
 	const span = 3
 	for i := span; i < len(v); i++ {
@@ -266,8 +269,9 @@ func within(t, v []float64, distance, h float64) bool {
 // distinguished from a line.
 const established = 6
 
-// mix averages the probabilities with a change point (weight w) and without one. It also
-// returns the passage that contributes more.
+// mix returns the weighted probability of reaching the limit within h seconds under two fits:
+// with a change point (weight w) and without one. It also returns the fit that contributes
+// more.
 func mix(cut, uncut passage, w, h float64) (passage, float64) {
 	a, b := w*cut.probability(h), 0.0
 	if w < 1 {
@@ -279,10 +283,11 @@ func mix(cut, uncut passage, w, h float64) (passage, float64) {
 	return cut, a + b
 }
 
-// passage returns the first passage of a ring's envelope, and its probability within h, which
-// is negative if there is none. The slope comes from the lower envelope, which garbage
-// collection cannot reduce. The level comes from the upper envelope, and is at least roof. A
-// line is rejected if the newest value is well below it.
+// passage extrapolates the ring's buckets to the limit. It returns the fit and the probability
+// of reaching the limit within h seconds, which is negative if there is no forecast. The slope
+// comes from the bucket minima, which garbage collection cannot reduce. The level comes from
+// the bucket maxima, and is at least roof. A fit is rejected if the newest value is well below
+// it.
 func (r *ring) passage(now, newest, roof, limit, floor, h float64) (passage, float64) {
 	n := int(r.n)
 	if n < established || float64(r.curHi) <= float64(r.lo[0])+2*floor {

@@ -20,13 +20,13 @@ type scenario struct {
 	step    time.Duration
 	horizon time.Duration
 	value   func(t float64, r *rand.Rand) float64
-	// The median of five consecutive probabilities must stay below never, once the time after
-	// has passed. 0 disables the check.
+	// never is an upper bound on the median of any five consecutive probabilities. It is checked
+	// from the time in the field after. 0 disables the check.
 	never float64
 	after time.Duration
-	// From the time by before the failure, nine in ten samples must have a probability of at
-	// least 0.8 and a median within a third of the true time, or within slack. 0 disables the
-	// check.
+	// by is the period before the failure in which the forecast must be accurate: nine in ten
+	// samples need a probability of at least 0.8, and a median within a third of the true time
+	// or within slack. 0 disables the check.
 	by, slack time.Duration
 }
 

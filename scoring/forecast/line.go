@@ -23,13 +23,15 @@ type line struct {
 
 func (l line) at(t float64) float64 { return l.mean + l.slope*(t-l.mid) }
 
-// sums are weighted prefix sums of a window, so that any piece's fit costs O(1).
+// sums holds weighted prefix sums of a window's samples, so that fitting a line to any range
+// of them costs O(1).
 type sums struct{ w, t, v, tt, tv, vv [fine + 1]float64 }
 
-// fit is the weighted least squares line through a piece.
+// fit is the weighted least squares line through a range of samples.
 type fit struct{ sse, slope, sxx, t, v, w float64 }
 
-// piece fits points [i, j). Its sse has unit variance per point.
+// piece fits a line to points [i, j). The sum of squared errors (sse) is scaled to unit
+// variance per point.
 func (s *sums) piece(i, j int) fit {
 	f := fit{w: s.w[j] - s.w[i]}
 	f.t, f.v = (s.t[j]-s.t[i])/f.w, (s.v[j]-s.v[i])/f.w
@@ -104,7 +106,7 @@ func segment(t, v []float64, floor float64) (newest, uncut line, weight float64)
 	return newest, s.line(t, v, cuts[:last], noise), 1 / (1 + math.Exp(-excess/2))
 }
 
-// line fits the piece that begins at the last of cuts.
+// line fits a line to the newest segment, which begins at the last index in cuts.
 func (s *sums) line(t, v []float64, cuts []int, noise float64) line {
 	n := len(t)
 	from := cuts[len(cuts)-1]
@@ -118,8 +120,9 @@ func (s *sums) line(t, v []float64, cuts []int, noise float64) line {
 	if rho := autocorrelation(t[from:], v[from:], l); rho > 0 {
 		l.inflate *= (1 + rho) / (1 - rho)
 	}
-	// Deceleration: along the line itself, or against the one before it. A line
-	// before that rises as well is part of the same growth.
+	// Detect slowing growth by comparing the two halves of this segment or, if it is short, this
+	// segment with the previous one. Earlier segments that also rise count as part of the same
+	// growth.
 	earlier, slope, gap, err := f.slope, f.slope, 1.0, 0.0
 	for i := len(cuts) - 1; i > 0; i-- {
 		b := s.piece(cuts[i-1], cuts[i])
@@ -164,7 +167,7 @@ func autocorrelation(t, v []float64, l line) float64 {
 	return math.Min(0.8, math.Max(0, num/den))
 }
 
-// passage is the first passage of a line through a limit at distance a.
+// passage models when a fitted line first reaches a limit that is a above its current value.
 type passage struct {
 	a, b   float64 // distance; slope per second
 	kappa  float64 // decay of the slope
@@ -185,7 +188,7 @@ func (l line) passage(now, level, limit float64) passage {
 	return p
 }
 
-// grown returns the growth in the next t seconds.
+// grown returns the predicted growth of the series in the next t seconds.
 func (p passage) grown(t float64) float64 {
 	if p.kappa > 0 {
 		return p.b * (1 - math.Exp(-p.kappa*t)) / p.kappa
@@ -195,7 +198,7 @@ func (p passage) grown(t float64) float64 {
 
 func (p passage) sd(t float64) float64 { return math.Sqrt(p.v0 + p.v2*(t+p.lag)*(t+p.lag)) }
 
-// probability that the limit is reached within h seconds.
+// probability returns the probability that the series reaches the limit within h seconds.
 func (p passage) probability(h float64) float64 {
 	if p.b <= 0 || p.d <= 0 {
 		return 0
@@ -210,7 +213,8 @@ func (p passage) probability(h float64) float64 {
 	return within * trend * math.Pow(p.d/(p.d+missing), persistence) * math.Min(1, farthest*p.d/missing)
 }
 
-// quantile is the time at which (grown - a) / sd passes z, or never.
+// quantile returns the time until the predicted value exceeds the limit by z standard
+// deviations, or the constant never if it does not.
 func (p passage) quantile(z float64) forestall.Duration {
 	over := func(t float64) bool { return p.grown(t)-p.a >= z*p.sd(t) }
 	lo, hi := 0.0, never.Seconds()

@@ -147,7 +147,7 @@ func Fit(t Table, o Options) (Forest, error) {
 	return forest, nil
 }
 
-// bin sorts each column's values into at most 255 bins of about equal rows.
+// bin sorts each column's values into at most 255 bins with about equally many rows.
 func (f *fitter) bin() {
 	const most = 255
 	f.start = make([]int, len(f.X)+1)
@@ -181,7 +181,7 @@ func (f *fitter) bin() {
 	}
 }
 
-// between is the shortest number s with a <= s < b.
+// between returns the number s with the fewest decimal digits such that a <= s < b.
 func between(a, b float32) float32 {
 	mid := float64(a)/2 + float64(b)/2
 	for digits := 1; digits < 9; digits++ {
@@ -197,7 +197,8 @@ func short(v float64, digits int) float32 {
 	return float32(s)
 }
 
-// base is the best constant margin.
+// base returns the constant prediction that minimizes the loss: the weighted mean, or its log
+// odds for the logistic loss.
 func (f *fitter) base() float64 {
 	sum, weight := 0.0, 0.0
 	for i, y := range f.Y {
@@ -210,7 +211,7 @@ func (f *fitter) base() float64 {
 	return sum / weight
 }
 
-// derive sets the derivatives of the loss at the present margins.
+// derive computes each row's gradient and Hessian of the loss at its current prediction.
 func (f *fitter) derive() {
 	for i, m := range f.margin {
 		w, y := f.w(i), float64(f.Y[i])
@@ -223,7 +224,7 @@ func (f *fitter) derive() {
 	}
 }
 
-// draw picks the rows and columns of the next tree.
+// draw samples the rows and columns on which the next tree is trained.
 func (f *fitter) draw(r *rand.Rand) {
 	f.rows = f.rows[:0]
 	for i := range f.Y {
@@ -238,7 +239,7 @@ func (f *fitter) draw(r *rand.Rand) {
 	slices.Sort(f.used)
 }
 
-// grow makes a tree: the leaf whose split gains most is split, until there are
+// grow builds one tree. It repeatedly splits the leaf with the highest gain, until there are
 // enough leaves.
 func (f *fitter) grow() {
 	root := node{to: len(f.rows), hist: f.tally(0, f.rows)}
@@ -261,7 +262,7 @@ func (f *fitter) grow() {
 	}
 }
 
-// tally fills histogram k with rows.
+// tally builds histogram k: the gradient sums and row counts of the given rows, per bin.
 func (f *fitter) tally(k int, rows []int32) []cell {
 	if f.hists[k] == nil {
 		f.hists[k] = make([]cell, f.start[len(f.X)])
@@ -324,7 +325,7 @@ func (n *node) goesLeft(code uint8) bool {
 	return code == 0 && n.missingLeft || code != 0 && code <= n.bin
 }
 
-// step returns the Newton step for the rows in c.
+// step returns the leaf value for the rows in c: one Newton step with L2 regularization.
 func (f *fitter) step(c cell) float64 {
 	if c.h+f.L2 <= 0 {
 		return 0
@@ -332,12 +333,13 @@ func (f *fitter) step(c cell) float64 {
 	return -c.g / (c.h + f.L2)
 }
 
-// saved returns the reduction of c's loss by step.
+// saved returns how much the loss of the rows in c falls if step is added to their
+// predictions.
 func (f *fitter) saved(c cell, step float64) float64 {
 	return -(c.g*step + (c.h+f.L2)*step*step/2)
 }
 
-// search finds the split of n that gains most.
+// search finds the split of node n with the highest gain.
 func (f *fitter) search(n *node) {
 	least := float64(max(1, f.MinRows))
 	without := f.saved(n.sum, f.step(n.sum))
@@ -370,7 +372,8 @@ func (f *fitter) search(n *node) {
 	}
 }
 
-// settle gives each leaf its value and each node above the mean of its leaves.
+// settle sets the value of each leaf, and sets each inner node to the weighted mean of its
+// children.
 func (f *fitter) settle() {
 	for i := len(f.nodes) - 1; i >= 0; i-- {
 		n := &f.nodes[i]
@@ -385,7 +388,7 @@ func (f *fitter) settle() {
 	}
 }
 
-// leaf is the node in which row i ends.
+// leaf returns the leaf of the current tree that row i falls into.
 func (f *fitter) leaf(i int) int {
 	at := 0
 	for f.nodes[at].left != 0 {
@@ -398,7 +401,7 @@ func (f *fitter) leaf(i int) int {
 	return at
 }
 
-// emit appends node at and all below it to the forest.
+// emit appends the subtree rooted at index at to the forest.
 func (f *fitter) emit(to *Forest, at int) {
 	n, i := &f.nodes[at], len(to.Value)
 	to.Value = append(to.Value, short(n.value-f.nodes[0].value, 5))

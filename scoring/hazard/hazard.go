@@ -58,7 +58,7 @@ func (f *Forest) Check() error {
 
 func finite(v float64) bool { return !math.IsNaN(v) && !math.IsInf(v, 0) }
 
-// next is the child of node i that x belongs to.
+// next returns the child of tree node i that the feature vector x leads to.
 func (f *Forest) next(i int32, x []float32) int32 {
 	v := x[f.Test[i]>>1]
 	if v <= f.Split[i] || v != v && f.Test[i]&1 == 1 {
