@@ -6,7 +6,7 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// This file keeps released names that have been replaced.
+// This file keeps deprecated exported names for backward compatibility.
 
 // Deprecated: Use SetRepeats.
 func (s *Store) Looked(g forestall.GroupID, d forestall.DecisionID, times int) {

@@ -19,8 +19,9 @@ const (
 	leastExampleScore  = 0.02
 )
 
-// trail holds recent inputs of the scoring model for one resource. It outlasts a restart
-// of the resource, which often follows the failure that is to be learned from.
+// trail holds one resource's recent inputs to the scoring model, as training examples. It
+// survives a restart of the resource, because a restart often follows the failure to learn
+// from.
 type trail struct {
 	horizon  time.Duration
 	at       []time.Time

@@ -11,11 +11,12 @@ import (
 // standby making progress before it counts as stalled.
 const stalledAfter = 2 * time.Second
 
-// recentWrites is how much of a primary's latest writes an unready standby may lack, and still
-// count as caught up.
+// recentWrites is how far an unready standby may lag behind the primary's last report and
+// still count as caught up.
 const recentWrites = 10 * time.Second
 
-// primaryReport is a position that a primary has reported.
+// primaryReport is a replication position that a primary has reported, and the time of the
+// report.
 type primaryReport struct {
 	position forestall.Position
 	at       time.Time
@@ -29,8 +30,8 @@ type Flush struct {
 	At       time.Time // of the last progress, or of the first report under this primary
 }
 
-// progress tracks the Flush of one standby. It outlasts the standby's restarts, so a
-// standby that crashes repeatedly stays stalled.
+// progress tracks whether one standby keeps flushing the primary's writes. It survives the
+// standby's restarts, so a standby that crashes repeatedly stays marked as stalled.
 type progress struct {
 	Flush
 	highest forestall.Position // that the standby has reported
@@ -66,7 +67,8 @@ func (g *group) noteFlush(o forestall.Observed) {
 	}
 	streams := d != nil && d.Role == forestall.RoleStandby && d.Source != "" && g.former[d.Source] == ""
 	switch {
-	// A ready standby is within the lag limit, so any advance counts.
+	// A ready standby is within the lag limit, so any advance of its replication position counts
+	// as progress.
 	case streams && (!d.Received.Less(p.target) || known && o.Ready && p.highest.Less(d.Received)):
 		p.Flush, p.target = Flush{Flushing: true, At: o.At}, g.written
 	case d == nil && o.Running != "no": // it may still flush while it cannot be queried
@@ -83,8 +85,9 @@ func (g *group) noteFlush(o forestall.Observed) {
 	g.progress[o.Resource] = p
 }
 
-// caughtUp reports whether a standby lacks at most the recentWrites before the primary's last report.
-// That also holds after a gap in the standby's reports, during which the primary has failed.
+// caughtUp reports whether a standby has reached a position that the primary reported within
+// recentWrites of its last report. This works even if the primary failed during a gap in the
+// standby's reports.
 func (g *group) caughtUp(standby forestall.Observed) bool {
 	has := standby.Data.Received
 	return slices.ContainsFunc(g.recent, func(r primaryReport) bool {

@@ -13,7 +13,8 @@ func TestFlushProgress(t *testing.T) {
 	standby := func(ready bool, source string, offset int) forestall.Observed {
 		return forestall.Observed{Running: "yes", Ready: ready, Data: &forestall.DataState{Role: forestall.RoleStandby, Source: source, Received: position(offset)}}
 	}
-	// The primary is at 100 * (second + 1). The standby keeps up until second 3.
+	// The primary's replication offset is 100 * (second + 1). The standby keeps up until second
+	// 3.
 	for name, c := range map[string]struct {
 		report      func(second int) forestall.Observed
 		primaryDown bool

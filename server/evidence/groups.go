@@ -11,7 +11,8 @@ import (
 	"github.com/forestall/forestall/server/scheduler"
 )
 
-// group records what the store holds for one group, so that it can be removed.
+// group is the store's state for one group. It records which entries to drop when the group is
+// removed.
 type group struct {
 	members []forestall.ResourceID
 	primary forestall.ResourceID            // empty if the group has no writer

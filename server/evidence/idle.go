@@ -21,7 +21,8 @@ type idleScore struct {
 	values  map[string]float64
 }
 
-// idleness describes the current evidence of r, and returns the time of the newest item.
+// idleness returns the cache key for the score of r, and the time of its newest evidence. The
+// key is the zero value if the evidence shows any risk.
 func (r *resource) idleness(in consolidate.Input, active bool) (idle idleScore, newest time.Time) {
 	idle = idleScore{in: in, active: active, items: len(r.evidence)}
 	for _, e := range r.evidence {
@@ -45,7 +46,7 @@ func indicatesNothing(e *forestall.Evidence) bool {
 	return e.Value == 0 && !e.Hard && e.History == nil && !consolidate.IsOutlook(e)
 }
 
-// covers reports whether scoring next would give the same result as a.
+// covers reports whether the cached score a can be reused, because next has the same inputs.
 func (a *idleScore) covers(next *idleScore) bool {
 	x, y := &a.in, &next.in
 	return a.items > 0 && a.items == next.items && a.active == next.active && slices.Equal(a.anomaly, next.anomaly) && slices.Equal(a.expired, next.expired) &&

@@ -43,7 +43,7 @@ func TestLostNodes(t *testing.T) {
 	}
 }
 
-func TestFirewalledSubstituteDoesNotFailResourceThatTheLeaderReaches(t *testing.T) {
+func TestFirewalledProbingNodeCannotFailResourceThatLeaderReaches(t *testing.T) {
 	service := state{resources: []forestall.Resource{{ID: "shop-1", Group: "shop", Node: "east-1", Role: forestall.RoleServing, Address: "shop:80"}}}
 	for _, works := range []bool{true, false} {
 		s := newStore(t)
@@ -65,7 +65,7 @@ func TestFirewalledSubstituteDoesNotFailResourceThatTheLeaderReaches(t *testing.
 	}
 }
 
-// listed is a group with one external endpoint, which east-1 watches.
+// listed is a state whose group has one external endpoint, monitored by east-1.
 type listed struct{ state }
 
 func (listed) Groups() iter.Seq[forestall.Group] {

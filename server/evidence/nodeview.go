@@ -49,7 +49,7 @@ func (s *Store) ViewNodes(now time.Time) map[forestall.NodeID]scheduler.NodeObse
 	return v.nodes
 }
 
-// changeNode returns a node that the caller is about to change in a way that a View shows.
+// changeNode invalidates the cached node view, and returns the node for the caller to modify.
 func (s *Store) changeNode(id forestall.NodeID) *node {
 	s.nodeView.nodes = nil
 	return s.node(id)

@@ -12,7 +12,7 @@ import (
 	"github.com/forestall/forestall"
 )
 
-func TestCachedNodeViewEqualsANewOne(t *testing.T) {
+func TestCachedNodeViewMatchesRecomputedView(t *testing.T) {
 	cached, err1 := NewStore(prometheus.NewRegistry())
 	fresh, err2 := NewStore(prometheus.NewRegistry())
 	if err := errors.Join(err1, err2); err != nil {
@@ -43,7 +43,7 @@ func TestCachedNodeViewEqualsANewOne(t *testing.T) {
 	}
 }
 
-func TestGossipDoesNotReviveASilentNode(t *testing.T) {
+func TestGossipDoesNotReviveNodeThatStoppedReporting(t *testing.T) {
 	s, err := NewStore(prometheus.NewRegistry())
 	if err != nil {
 		t.Fatal(err)

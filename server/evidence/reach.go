@@ -8,7 +8,8 @@ import (
 	"github.com/forestall/forestall/server/scheduler"
 )
 
-// Observers that are not probing nodes. Their names are not valid node IDs.
+// Names for observers of a failure other than probing nodes. They are not valid node IDs, so
+// they cannot collide with one.
 const (
 	leaderObserver  forestall.NodeID = "the leader"
 	agentObserver   forestall.NodeID = "its agent"
@@ -19,8 +20,8 @@ const (
 	// dialEvery is the interval of the leader's TCP check while a resource looks healthy.
 	// That check only establishes that no firewall blocks the leader.
 	dialEvery = 30 * time.Second
-	// aloneFor is how long beyond the grace period other nodes get to confirm the failure of a
-	// running resource, before its own agent's probes suffice.
+	// aloneFor is the extra time, after the grace period, for other nodes to confirm that a
+	// running resource has failed. After that, failing probes from its own agent are enough.
 	aloneFor = 10 * time.Second
 	// clientMemory is how long a client connection counts as evidence.
 	clientMemory = 15 * time.Second
@@ -30,7 +31,7 @@ const (
 // observer is known to have a network path, because firewalls commonly keep servers and
 // unrelated nodes away from a database port.
 type reach struct {
-	// Copied from the cluster state by Tick.
+	// Tick copies the following fields from the cluster state.
 	virtual  bool             // the resource is a VM
 	guest    forestall.NodeID // the node whose agent runs inside it
 	address  string           // empty unless the resource is active
@@ -50,8 +51,8 @@ type reach struct {
 	advancedAt       time.Time // the replication position last changed
 	unreachableSince time.Time
 
-	// watched is true if the resource runs independently of its agent. selfSufficient is true
-	// if it can also take traffic without that agent.
+	// watched is true if the resource keeps running without its agent. selfSufficient is true if
+	// it can also serve traffic without that agent.
 	watched, selfSufficient bool
 
 	holdsData bool      // a TCP connect does not show that it works
@@ -59,7 +60,7 @@ type reach struct {
 	busyAt    time.Time // it last ran without responding to its agent
 }
 
-// describe copies what reachability depends on from the cluster state.
+// describe copies the parts of the cluster state that the reachability checks need.
 func (r *reach) describe(m forestall.Resource, spec forestall.GroupSpec, members []forestall.Resource) {
 	r.address, r.policy, r.replicas = "", spec.Policy.OnFailure, r.replicas[:0]
 	r.virtual, r.guest = m.VM.Domain != "", spec.GuestNode(m)
@@ -106,8 +107,8 @@ func (r *resource) blocked(e, previous forestall.Evidence) bool {
 			r.setPath(e.Vantage, false)
 		}
 	}
-	// A substitute may begin to probe after the resource's agent has stopped reporting. The
-	// leader's TCP check then stands in for that agent's probe.
+	// A substitute probing node may start after the resource's agent has stopped reporting. The
+	// leader's TCP check then replaces that agent's probe as proof that the resource works.
 	if previous.Value >= 0.5 && r.connectedAt.After(previous.At) && e.At.Sub(r.observed.At) > reportTimeout && !r.holdsData {
 		r.setPath(e.Vantage, false)
 	}
@@ -165,8 +166,8 @@ func (s *Store) Dialed(id forestall.ResourceID, connected bool, at time.Time) {
 
 func (r *reach) leaderHasPath() bool { return !r.connectedAt.IsZero() && !r.firewalled }
 
-// observe adds the leader's and the clients' observations to seen, which holds the probe
-// results, and derives whether the resource is unreachable or isolated.
+// observe adds the leader's TCP checks and the clients' connection results to seen, which
+// holds the probe results. It then derives whether the resource is unreachable or isolated.
 func (s *Store) observe(r *resource, seen *scheduler.Observation, now time.Time) {
 	g := s.groups[s.groupOf[r.observed.Resource]]
 	for _, n := range seen.PassingFrom {
@@ -185,7 +186,8 @@ func (s *Store) observe(r *resource, seen *scheduler.Observation, now time.Time)
 	if seen.Running == "yes" && r.observed.Data == nil {
 		r.busyAt = r.observed.At
 	}
-	// Busy outlasts the command, because the agent may get a response before the probes do.
+	// Busy stays set for a TTL after the blocking command ends, because the agent may get a
+	// response before the probes do.
 	seen.Busy = r.serial && seen.Running == "yes" && now.Sub(r.busyAt) <= TTL && !s.node(r.owner).notReporting(now)
 	if g != nil && !seen.Ready {
 		flush := g.progress[r.observed.Resource]
@@ -200,7 +202,8 @@ func (s *Store) observe(r *resource, seen *scheduler.Observation, now time.Time)
 		}
 	}
 	clients := witnesses > 0 && now.Sub(r.clientFailedAt) <= clientMemory && !r.clientServedAt.After(r.failingSince.Add(time.Second))
-	// A probe that never passed does not become evidence because the agent restarts.
+	// A probe that has never passed must not count as a failure just because the resource's
+	// agent restarts.
 	chronic := witnesses == 0 && s.node(r.owner).reported.Sub(r.failingSince) > grace
 	remote := slices.ContainsFunc(seen.PassingFrom, func(n forestall.NodeID) bool { return n != r.owner })
 	if r.watched && s.node(r.owner).notReporting(now) {
@@ -235,9 +238,9 @@ func (s *Store) observe(r *resource, seen *scheduler.Observation, now time.Time)
 	seen.Isolated = works && !replicating && now.Sub(r.unreachableSince) >= grace
 }
 
-// withoutAgent corrects the observations of a listed member whose agent is not reporting.
-// reached is true if probes pass on another node. chronic is true if the failing probes never
-// passed, and already failed while that agent was reporting.
+// withoutAgent corrects the observations of a resource that keeps running while its agent is
+// not reporting. reached is true if probes pass on another node. chronic is true if the
+// failing probes never passed, and already failed while that agent was reporting.
 func (r *resource) withoutAgent(seen *scheduler.Observation, reached, chronic bool) {
 	switch {
 	case reached && r.selfSufficient:
@@ -248,8 +251,8 @@ func (r *resource) withoutAgent(seen *scheduler.Observation, reached, chronic bo
 	}
 }
 
-// replication reports whether a running standby of r has received nothing within the
-// given time, and whether one has received something.
+// replication reports whether any running standby of r has made no replication progress within
+// the given time (stalled), and whether any has (replicating).
 func (s *Store) replication(r *resource, within time.Duration, now time.Time) (stalled, replicating bool) {
 	for _, m := range r.replicas {
 		switch standby := s.resources[m.ID]; {

@@ -17,12 +17,13 @@ func (pair) Groups() iter.Seq[forestall.Group] {
 	return slices.Values([]forestall.Group{{Spec: forestall.GroupSpec{ID: "shop", Kind: forestall.Database, Driver: "postgres", Listen: &forestall.ListenSpec{Protocol: forestall.ProtocolPostgres}}}})
 }
 
-func TestObservers(t *testing.T) {
+func TestPrimaryReachabilityFromMultipleObservers(t *testing.T) {
 	db := pair{state{resources: []forestall.Resource{
 		{ID: "shop-1", Group: "shop", Node: "east-1", Role: forestall.RoleWriter, Address: "primary:5432"},
 		{ID: "shop-2", Group: "shop", Node: "west-1", Role: forestall.RoleStandby},
 	}}}
-	// Each case has two periods. +x reaches the primary, -x fails to, and others are silent.
+	// Each case lists the observers before and after a change: +x reaches the primary, -x fails
+	// to reach it, and those not listed do not report.
 	const two, three = "+east-1 +west-1 +leader +wal", "+east-1 +west-1 +east-2 +leader +wal"
 	for name, c := range map[string]struct{ before, after, want string }{
 		"host lost":                    {two, "-west-1", "[west-1] [the leader] unreachable"},

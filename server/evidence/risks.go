@@ -21,8 +21,8 @@ func (r *resource) own(signal string) forestall.Evidence {
 	return e
 }
 
-// risks returns the largest contributions to the score. Contributions are shares of the total
-// hazard, from which the score that each would give alone follows.
+// risks returns the largest contributions to the resource's score. Each is converted from its
+// share of the total hazard to the score that it would give alone.
 func (r *resource) risks() (all []scheduler.Risk) {
 	score := &r.report.Score
 	for _, c := range score.Why[:min(len(score.Why), maxRisks)] {
@@ -57,8 +57,9 @@ func (r *resource) longHorizon() forestall.Duration {
 	return 0
 }
 
-// workloadLimit reports whether the score rests on the workload using up something. Latency and
-// errors have limits too, but may come from a dependency that many resources share.
+// workloadLimit reports whether the score is mainly due to the workload approaching a limit in
+// bytes or a count. Latency and errors have limits too, but may come from a dependency that
+// many resources share.
 func (r *resource) workloadLimit() bool {
 	why := r.report.Score.Why
 	if len(why) == 0 || why[0].Cause != forestall.CauseWorkload {

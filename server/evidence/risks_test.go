@@ -9,7 +9,7 @@ import (
 	"github.com/forestall/forestall/server/scheduler"
 )
 
-func TestRisksNameSeriesAndMergeOneFileSystem(t *testing.T) {
+func TestRisksMergeHostAndResourceSeriesOfSameFileSystem(t *testing.T) {
 	for hostSize, want := range map[float64]scheduler.Risk{
 		1000: {Series: "disk.used", Alias: "host.disk.used", Permille: 500},
 		5000: {Series: "host.disk.used", Permille: 500},
@@ -30,7 +30,7 @@ func TestRisksNameSeriesAndMergeOneFileSystem(t *testing.T) {
 	}
 }
 
-func TestScoreMarksLimitsOfTheWorkload(t *testing.T) {
+func TestScoreFlagsWorkloadApproachingItsLimit(t *testing.T) {
 	for _, c := range []struct {
 		signal, unit string
 		cause        forestall.CauseClass

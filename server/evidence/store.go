@@ -273,8 +273,8 @@ func (s *Store) Score(id forestall.ResourceID, now time.Time) (forestall.Failure
 		return forestall.FailureScore{}, false
 	}
 	sc := r.shown
-	// Count the age from the last report of its own agent. Remote probes keep At fresh, but have
-	// no data about the host.
+	// Measure the score's age from the last report of the resource's own agent. Remote probes
+	// keep At fresh, but have no data about the host.
 	sc.Age = forestall.Duration(max(0, now.Sub(r.reportedAt)))
 	sc.Stale = sc.Age.D() > TTL
 	return sc, true

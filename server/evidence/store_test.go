@@ -222,7 +222,7 @@ func TestPassingProbeOfLostHostExpires(t *testing.T) {
 	}
 }
 
-func TestCommitsFollowsAgentTestCommits(t *testing.T) {
+func TestViewReflectsAgentTestCommits(t *testing.T) {
 	s := newStore(t)
 	s.Connected("east-1", true, noon)
 	observe := func(after int, running string, commits bool) bool {

@@ -11,14 +11,16 @@ import (
 )
 
 const (
-	// commonOnset is the longest time between two onsets that suggests a common origin.
+	// commonOnset is how close together a symptom must start on two resources to suggest a
+	// common cause.
 	commonOnset = 2 * time.Minute
-	// sharedFor is how long a symptom must be shared to stay so until it ends. Otherwise the
-	// release of a standby that shares it would start the next one.
+	// sharedFor is how long two resources must share a symptom before it counts as shared until
+	// it ends. Otherwise, removing a standby that has the symptom too would trigger provisioning
+	// another.
 	sharedFor = 15 * time.Second
 )
 
-// episode is the course of one symptom of one resource.
+// episode is one continuous occurrence of a symptom on one resource.
 type episode struct {
 	consolidate.Symptom
 	onset, seen time.Time
@@ -47,7 +49,8 @@ func (s *Store) noteSymptoms(id forestall.ResourceID, symptoms []consolidate.Sym
 	}
 }
 
-// sharedSymptoms returns consolidate.Input.Shared for a resource.
+// sharedSymptoms maps each kind of symptom that a resource has to another resource that has it
+// too, or to "". The result is consolidate.Input.Shared.
 func (s *Store) sharedSymptoms(id forestall.ResourceID, now time.Time) (shared map[string]forestall.ResourceID) {
 	for _, e := range s.episodes[id] {
 		if e.sharedWith == "" || now.Sub(e.sharedSince) < sharedFor {
@@ -64,9 +67,9 @@ func (s *Store) sharedSymptoms(id forestall.ResourceID, now time.Time) (shared m
 	return shared
 }
 
-// sharer returns a resource on another node that has the symptom of e too, or "". Members of the
-// group are compared by their measurements, because one that started during the episode has
-// learned it as its normal level.
+// sharer returns a resource on another node that has the same symptom as e, or "". Members of
+// the same group are compared by their raw measurements, because one that started during the
+// episode has learned the symptom as its baseline.
 func (s *Store) sharer(id forestall.ResourceID, e *episode, now time.Time) forestall.ResourceID {
 	elsewhere := func(other forestall.ResourceID) bool {
 		return s.resources[other] != nil && s.resources[other].owner != s.resources[id].owner

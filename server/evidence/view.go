@@ -19,7 +19,8 @@ import (
 // confidence, because an update was expected.
 const dropAfter = time.Minute
 
-// tick scores the existing groups, and drops those of the known ones that are not among them.
+// tick scores the groups in existing, and drops the stored data of groups in known that no
+// longer exist.
 func (s *Store) tick(state State, existing iter.Seq[forestall.Group], known []forestall.GroupID, now time.Time) {
 	type job struct {
 		in        consolidate.Input

@@ -20,7 +20,7 @@ func (p *Port) extended(protocol string) bool {
 	return p.cfg.Extension != nil && slices.Contains(p.cfg.Extension.Protocols(), protocol)
 }
 
-// extend adds the protocols of the extension to srv.
+// extend registers the extension's additional protocols with srv.
 func (p *Port) extend(srv *http.Server) {
 	e, standard := p.cfg.Extension, srv.TLSConfig.GetConfigForClient
 	if e == nil {

@@ -239,7 +239,7 @@ func (p *Port) acceptRaft(c *tls.Conn) {
 	<-conn.closed
 }
 
-// streamLayer is Raft's side of the port.
+// streamLayer is the transport through which Raft uses the shared port.
 type streamLayer struct {
 	addr  net.Addr
 	cfg   Config

@@ -22,9 +22,9 @@ type modelKey struct {
 	model    string
 }
 
-// evaluateModels records each model's alarms and their outcomes, using the same criteria for
-// all models. It demotes a promoted model whose precision has fallen below the bar of its
-// promotion.
+// evaluateModels records each model's alarms (positive predictions) and their outcomes, using
+// the same criteria for all models. It demotes a promoted model whose precision has fallen
+// below the level required for promotion.
 func (l *Loop) evaluateModels(ctx context.Context, now time.Time) {
 	s := l.cfg.State()
 	if !s.Has(fsm.Models) {
@@ -81,8 +81,8 @@ func (l *Loop) notablePredictions() (notable []scheduler.ModelPredictions) {
 	return notable
 }
 
-// maxOpenAlarms limits the alarms that are tracked at once. The state keeps at least as many
-// ended ones.
+// maxOpenAlarms limits the positive predictions that await an outcome at any one time. The
+// replicated state keeps at least as many ended ones.
 const maxOpenAlarms = 512
 
 // demotionReason explains why a promoted model must be demoted, or returns "".

@@ -40,7 +40,7 @@ type cachedResource struct {
 	probingNodes []forestall.NodeID // result of ProbingNodes; nil until it is needed
 }
 
-// share is one node's work for one group.
+// share is the part of a node's assignment that concerns one group.
 type share struct {
 	resources []*AssignedResource
 	group     *AssignedGroup
@@ -128,7 +128,8 @@ func (a *Assigner) Update(s fsm.State) (nodes []forestall.NodeID, all bool) {
 	return slices.Compact(nodes), all || !known
 }
 
-// kept returns the groups for which nodes keep their previous assignment.
+// kept returns the groups whose node assignments must stay unchanged, because they are
+// recovering or unconfirmed after a restore.
 func kept(s fsm.State) []forestall.GroupID {
 	return append(s.Recovering(), s.Federation().Unconfirmed...)
 }
@@ -198,7 +199,8 @@ func (a *Assigner) updateRunning() (groups []forestall.GroupID) {
 	return groups
 }
 
-// substitutes returns the nodes that would probe r if the lost nodes did not exist.
+// substitutes returns the nodes that should probe r when lost nodes are excluded from the
+// selection.
 func (a *Assigner) substitutes(spec forestall.GroupSpec, r forestall.Resource, group []forestall.Resource) []forestall.NodeID {
 	group = slices.DeleteFunc(slices.Clone(group), func(m forestall.Resource) bool { return m.ID != r.ID && a.isLost(m.Node) })
 	return probers(r, group, ProbingNodes(r, eligibleNodes(spec, a.running)))

@@ -6,8 +6,9 @@ import (
 	"github.com/forestall/forestall/server/fsm"
 )
 
-// missingModels returns the commands that register this release's models. The trained
-// model acts only in a new cluster: an upgrade never changes which model acts.
+// missingModels returns the commands that register this release's built-in scoring models. The
+// trained model becomes active only in a new cluster; an upgrade never changes the active
+// model.
 func missingModels(s fsm.State, builtin []forestall.Model) (commands []fsm.Command) {
 	first := len(s.Models()) == 0
 	for _, m := range builtin {

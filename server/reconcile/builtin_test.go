@@ -9,7 +9,7 @@ import (
 	"github.com/forestall/forestall/server/fsm"
 )
 
-func TestTrainedModelActsInNewClustersOrWhenSelected(t *testing.T) {
+func TestTrainedModelIsActiveInNewClusterOrWhenSelected(t *testing.T) {
 	baseline, trained := forestall.Model{Version: "baseline/1", Standing: forestall.ModelActive}, forestall.Model{Version: "trained/a", Standing: forestall.ModelActive}
 	for name, c := range map[string]struct {
 		rules         fsm.FeatureVersion

@@ -60,8 +60,9 @@ func (c *clientErrors) observe(routers map[forestall.NodeID]forestall.RouterStat
 	}
 }
 
-// excess describes the destination's errors in this step if their rate is more than
-// maxPercent above that of the other instances, by three standard deviations.
+// excess returns a failure reason if the destination's error rate in this step exceeds that of
+// the other instances by more than maxPercent plus three standard deviations. Otherwise it
+// returns "".
 func (c *clientErrors) excess(maxPercent float64) string {
 	reference := c.reference
 	if reference.Total < minReference {
@@ -82,7 +83,7 @@ func highestRate(c canary.Count) float64 {
 	return (failed + 2*math.Sqrt(failed)) / float64(max(c.Total, 1))
 }
 
-// apply adds the clients' results to the verdict of the canary analysis.
+// apply adds the client error check to the verdict of the canary analysis.
 func (c *clientErrors) apply(v forestall.Verdict, maxPercent float64) forestall.Verdict {
 	switch why := c.excess(maxPercent); {
 	case v.Judgement == forestall.Fail:

@@ -12,7 +12,7 @@ import (
 	"github.com/forestall/forestall/server/fsm"
 )
 
-func TestClientErrorsFailDestinationWithAllTraffic(t *testing.T) {
+func TestClientErrorsAreDetectedWhenDestinationHasAllTraffic(t *testing.T) {
 	var commands []fsm.Command
 	for _, c := range serving() {
 		if g, ok := c.(fsm.PutGroup); ok {

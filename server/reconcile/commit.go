@@ -31,7 +31,8 @@ type batch struct {
 	then     []func(error)
 }
 
-// add queues commands as one request. flush passes its result to then.
+// add queues commands as one request. flush later calls the callback then with the request's
+// result.
 func (b *batch) add(then func(error), commands ...fsm.Command) {
 	if len(commands) > 0 {
 		b.requests, b.then = append(b.requests, request(commands)), append(b.then, then)

@@ -9,8 +9,9 @@ import (
 	"github.com/forestall/forestall/server/fsm"
 )
 
-// delegate lets the datacenter of a cross-site group fail over alone, while the federation log has
-// nothing to change there (docs/adr/0311).
+// delegate commits or recalls the delegation of each cross-site group. A delegation lets the
+// group's datacenter fail over locally, and lasts while the federation log has no change to
+// make there (docs/adr/0311).
 func (l *Loop) delegate(ctx context.Context, groups []forestall.GroupID, now time.Time) {
 	s := l.cfg.State()
 	if !s.Federation().Log {
@@ -41,8 +42,9 @@ func (l *Loop) suspended(s fsm.State, id forestall.GroupID) string {
 	return ""
 }
 
-// leaseIdle returns the time since the last renewal of a writer that is being fenced. A lease from
-// the federation log may be longer than this log's, so the difference does not count.
+// leaseIdle returns the time since a writer that is being fenced last renewed its lease. If
+// the federation log grants longer leases than the local log, the difference is subtracted, so
+// that the lease does not appear to expire early.
 func (l *Loop) leaseIdle(s fsm.State, g forestall.Group) time.Duration {
 	idle := l.cfg.Leases.Idle(g.Spec.ID, g.Epoch, l.clock)
 	if d, assumed := s.Assumed(g.Spec.ID); assumed {

@@ -39,7 +39,7 @@ func delegatedState(t *testing.T) fsm.State {
 		fsm.DelegateGroup{Group: "db"})
 }
 
-func TestDelegatedWriterGetsNoUnconfirmedPolicyChange(t *testing.T) {
+func TestRenewalOfDelegatedGroupIsNotGrantedAfterPolicyChange(t *testing.T) {
 	s := delegatedState(t)
 	g, _ := s.Group("db")
 	g.Spec.Policy.OnControlLoss = forestall.KeepWriting
@@ -49,7 +49,7 @@ func TestDelegatedWriterGetsNoUnconfirmedPolicyChange(t *testing.T) {
 	}
 }
 
-func TestAssumedGroupRespectsLeaseOfFederationLog(t *testing.T) {
+func TestLocallyManagedCrossSiteGroupRespectsFederationLeaseTTL(t *testing.T) {
 	log := delegatedState(t)
 	d, _ := log.Delegated("db")
 	for _, ttl := range []time.Duration{2 * time.Second, 10 * time.Second} {

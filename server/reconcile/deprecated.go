@@ -6,7 +6,7 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// This file keeps released names that have been replaced.
+// This file keeps deprecated exported names for backward compatibility.
 
 // Deprecated: Use IdleFor.
 func (l *Loop) Rests(now time.Time, most time.Duration) time.Duration {

@@ -9,10 +9,12 @@ import (
 	"github.com/forestall/forestall/server/fsm"
 )
 
-// failsafeChange returns the command that suspends or resumes failsafe for the writer of g, or nil.
+// failsafeChange returns the command that suspends or resumes the failsafe policy for the
+// writer of g, or nil.
 //
-// With a member down, failsafe cannot keep the writer running. With no member left to prove
-// that it has stopped, failsafe only prevents its failover (docs/adr/0090).
+// Failsafe lets a writer run without the servers, but not while a member of its group is down.
+// If no other member is left to prove that the writer has stopped, failsafe would only block a
+// failover (docs/adr/0090).
 func (l *Loop) failsafeChange(s fsm.State, g forestall.Group) fsm.Command {
 	suspended := fsm.FailsafeSuspended(g)
 	if !suspended && (g.ControlLoss.Epoch != g.Epoch || g.ControlLoss.Policy != forestall.Failsafe) {
@@ -37,8 +39,9 @@ func (l *Loop) failsafeChange(s fsm.State, g forestall.Group) fsm.Command {
 // lossConfirmedWithin is how long gossip may take to declare a lost node dead.
 const lossConfirmedWithin = 30 * time.Second
 
-// failsafeDeferred reports whether a new writer must still run without failsafe, because all other
-// members are lost or may be. If it failed too, none of them could prove that it has stopped.
+// failsafeDeferred reports whether a new writer must still run without the failsafe policy,
+// because all other members of its group are or may be lost. If the writer failed too, none of
+// them could prove that it has stopped.
 func (l *Loop) failsafeDeferred(s fsm.State, g forestall.Group, writer forestall.Resource) bool {
 	if g.ControlLoss.Epoch == g.Epoch || !failsafeSuspendable(s, g) {
 		return false

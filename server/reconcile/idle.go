@@ -21,8 +21,8 @@ func (l *Loop) IdleFor(now time.Time, most time.Duration) time.Duration {
 		return 0
 	}
 	v := l.cfg.Seen.View(s, now)
-	// Work stays due until it is done, so a binary search finds the first second in which any is
-	// due.
+	// Search for the first second in which a reconcile pass would change something. Work stays
+	// due until it is done, so a binary search is valid.
 	still, due := time.Duration(0), time.Second
 	for ; !l.changesAfter(s, v, now, due); due *= 4 {
 		if still = due; due >= most {

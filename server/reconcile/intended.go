@@ -9,7 +9,8 @@ import (
 	"github.com/forestall/forestall/server/scheduler"
 )
 
-// stopRememberedFor lets the operation that was running during an intended stop end first.
+// stopRememberedFor is how long an intended stop of a resource is remembered. It allows an
+// operation that was running during the stop to end first.
 const stopRememberedFor = time.Hour
 
 // intendedStop records that a resource was stopped on purpose. Such a stop neither verifies a
@@ -57,8 +58,8 @@ func (l *Loop) noteFailure(s fsm.State, r forestall.Resource, view scheduler.Vie
 	}
 }
 
-// censorIntended returns the outcome of a prediction made at from, if its resource has since been
-// stopped on purpose.
+// censorIntended returns a censored (unknown) outcome for a prediction made at time from, if
+// its resource has since been stopped on purpose.
 func (l *Loop) censorIntended(id forestall.ResourceID, from time.Time) (forestall.Outcome, bool) {
 	stop, ok := l.stopped[id]
 	if !ok || stop.at.Before(from) {

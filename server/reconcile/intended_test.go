@@ -13,7 +13,8 @@ import (
 	"github.com/forestall/forestall/server/fsm"
 )
 
-// labelling is a leader of the group shop, whose instance shop-1 was predicted at noon to fail.
+// labelling is a fixture with a reconcile loop for the group shop. At noon, its instance
+// shop-1 was predicted to fail.
 type labelling struct {
 	*Loop
 	t   *testing.T
@@ -61,7 +62,7 @@ func (l *labelling) labelAfter(d time.Duration) forestall.OutcomeLabel {
 	}
 }
 
-func TestIntendedStopIsNoTrainingLabel(t *testing.T) {
+func TestIntentionalStopIsNotLabelledAsFailure(t *testing.T) {
 	for name, c := range map[string]struct {
 		before func(*labelling)
 		want   forestall.OutcomeLabel
@@ -90,7 +91,7 @@ func TestIntendedStopIsNoTrainingLabel(t *testing.T) {
 	}
 }
 
-func TestStopDuringOperationIsIntended(t *testing.T) {
+func TestStopDuringOperationCountsAsIntentional(t *testing.T) {
 	l := newLabelling(t, 0)
 	r, _ := l.s.Resource("shop-1")
 	for phase, want := range map[forestall.Phase]bool{forestall.Steady: false, forestall.Draining: true, forestall.Fencing: true, forestall.Retiring: true} {
@@ -100,7 +101,7 @@ func TestStopDuringOperationIsIntended(t *testing.T) {
 	}
 }
 
-func TestSlowPredictionIsJudgedByItsOwnHorizon(t *testing.T) {
+func TestLongTermPredictionIsEvaluatedOverItsOwnHorizon(t *testing.T) {
 	l := newLabelling(t, 3*time.Hour)
 	if early, late := l.labelAfter(5*time.Hour), l.labelAfter(7*time.Hour); early != "" || late != forestall.Refuted {
 		t.Errorf("got %q after 5 h and %q after 7 h", early, late)

@@ -7,12 +7,13 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// scopeLeases lets the writer of a cross-site group continue without the other datacenters
-// exactly while none of them may take over (docs/adr/0309).
+// scopeLeases narrows the lease scope of a cross-site writer to its own datacenter while no
+// other datacenter may take over, and widens it otherwise. With the narrow scope, the writer
+// keeps running without the other datacenters (docs/adr/0309).
 //
 // The loss of the writer's datacenter can itself make a takeover look impossible for a moment.
-// Narrowing the scope then would prevent the failover, so it waits until the writer has
-// acknowledged a revision that includes the reason.
+// Narrowing the scope then would prevent the failover. So narrowing waits until the writer has
+// acknowledged a revision in which the takeover was already impossible.
 func (l *Loop) scopeLeases(ctx context.Context, groups []forestall.GroupID, now time.Time) {
 	s := l.cfg.State()
 	if !s.Federation().Log {

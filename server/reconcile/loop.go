@@ -155,7 +155,8 @@ func (l *Loop) reconcile(ctx context.Context, groups []forestall.GroupID, now ti
 	}
 }
 
-// score rescores groups and returns their observations, and which of them are quiet.
+// score rescores the groups. It returns their observations, and which groups need no action
+// (see scheduler.Quiet).
 func (l *Loop) score(groups []forestall.GroupID, now time.Time) (scheduler.View, map[forestall.GroupID]bool) {
 	s := l.cfg.State()
 	l.cfg.Seen.TickGroups(s, groups, now)
@@ -186,7 +187,7 @@ func (l *Loop) Decision(g forestall.GroupID) (forestall.Decision, bool) {
 	return d, ok
 }
 
-// assess commits changes of health.
+// assess commits the resources' health transitions.
 func (l *Loop) assess(ctx context.Context, view scheduler.View, groups []forestall.GroupID, now time.Time) {
 	s := l.cfg.State()
 	var b batch

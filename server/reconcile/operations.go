@@ -11,8 +11,8 @@ import (
 	"github.com/forestall/forestall/server/scheduler"
 )
 
-// advance takes the operations of groups as far as the observations allow. A step that
-// waits for nothing leads to the next one at once, up to a limit that keeps the pass short.
+// advance runs the steps of the groups' operations until each has to wait. The number of
+// consecutive steps is limited, to keep the reconcile pass short.
 func (l *Loop) advance(ctx context.Context, groups []forestall.GroupID, now time.Time) {
 	var ids []forestall.OperationID
 	for g := range l.cfg.State().GroupsIn(groups) {
@@ -25,7 +25,7 @@ func (l *Loop) advance(ctx context.Context, groups []forestall.GroupID, now time
 	}
 }
 
-// advanceOnce runs one step of each operation, and returns those that moved on.
+// advanceOnce runs one step of each operation, and returns the operations that made progress.
 func (l *Loop) advanceOnce(ctx context.Context, ids []forestall.OperationID, now time.Time) (advanced []forestall.OperationID) {
 	s := l.cfg.State()
 	var b batch

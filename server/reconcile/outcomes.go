@@ -92,7 +92,8 @@ func unlabelledRecommendation(d forestall.Decision) bool {
 	return d.Predictive && d.ForGroup == "" && d.Source != "" && d.Outcome == nil && strings.HasPrefix(d.Class, "recommend-")
 }
 
-// prediction states that source will fail within the horizon, counted from the time from.
+// prediction is a forecast that resource source will fail within the horizon, which starts at
+// the time in from.
 type prediction struct {
 	group   forestall.GroupID
 	source  forestall.ResourceID
@@ -119,7 +120,8 @@ func (p prediction) treated(s fsm.State, g forestall.Group) (by forestall.Operat
 			by = op.ID
 		}
 	}
-	// A command may end just before the prediction is recorded, or be overtaken by its operation.
+	// Include remedy commands from shortly before the prediction. A command may end just before
+	// the prediction is recorded, or be overtaken by the predictive operation.
 	since := p.made.Add(-time.Minute)
 	for _, a := range g.Remedies {
 		if a.Remedy == forestall.RemedyCommand && a.Resource == p.source && a.At.After(since) && a.Result != forestall.RemedyIneffective {
@@ -165,7 +167,8 @@ func (p prediction) outcome(s fsm.State, now time.Time) (forestall.Outcome, bool
 		return result(forestall.Censored, op.CreatedAt, "%s by %s intervened, so it is unknown whether %s would have failed", op.ID, op.RequestedBy, p.source)
 	}
 	r, there := s.Resource(p.source)
-	// A long-term forecast's upper bound is exceeded one time in ten, so it gets twice as long.
+	// One failure in ten comes after the upper bound of a long-term forecast, so wait twice its
+	// horizon before refuting it.
 	due := max(horizonsUntilRefuted*g.Spec.WithDefaults().Policy.Horizon.D(), 2*p.horizon.D())
 	switch age := now.Sub(p.from); {
 	case !there || g.Deleting:

@@ -58,12 +58,13 @@ func (l *Loop) next(s fsm.State, op forestall.Operation, seen operation.View, no
 	return operation.Next(s, op.ID, seen, now)
 }
 
-// stillServing returns another guest, or an active resource of another group, that works
-// on the node of res. Powering off that node would cause an outage.
+// stillServing returns another VM, or an active resource of another group, that still works on
+// the node of res. Powering off that node would cause an outage.
 func (l *Loop) stillServing(s fsm.State, res forestall.Resource, now time.Time) forestall.ResourceID {
 	for _, r := range s.ResourcesOn(res.Node) {
-		// Without its agent, a guest stays failed after a reboot. A failed VM is not worth
-		// any guest that works, not even a standby or one of its own group.
+		// While the node's agent is disconnected, a VM stays marked as failed after a reboot, so
+		// check its probes. Recovering a failed VM never justifies powering off a working one,
+		// even a standby or one of the same group.
 		guest := r.ID != res.ID && r.VM.Domain != "" && (r.IsActive() || res.VM.Domain != "")
 		if guest && !l.cfg.Agents.Connected(res.Node) && l.cfg.Seen.Passing(r.ID, now) {
 			return r.ID
@@ -84,9 +85,10 @@ func activeInOtherGroup(r forestall.Resource, group forestall.GroupID) bool {
 	return r.Group != group && r.IsActive() && r.Health != forestall.HealthFailed && r.Phase != forestall.Fencing
 }
 
-// unobserved returns an active resource of another group on the node of res about which nothing
-// is known, perhaps only because the servers have lost contact. It stops counting once the
-// successor has reported for long enough that running nodes would have probed it.
+// unobserved returns an active resource of another group on the node of res whose state is
+// unknown, perhaps only because the servers have lost contact. Such a resource is ignored once
+// the successor node has been reporting for long enough that running nodes would have probed
+// it.
 func (l *Loop) unobserved(s fsm.State, successor forestall.NodeID, res forestall.Resource, now time.Time) forestall.ResourceID {
 	destination, _ := l.cfg.Seen.Node(successor, now)
 	for _, r := range s.ResourcesOn(res.Node) {

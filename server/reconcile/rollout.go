@@ -119,11 +119,11 @@ func (l *Loop) verdict(s fsm.State, op forestall.Operation, now time.Time) fores
 	return t.clients.apply(v, g.Spec.WithDefaults().Policy.Ramp.MaxErrors)
 }
 
-// comparisonSet returns the instances that the destination of op is compared with. all, used
-// for errors, has those with at least as much traffic, limited to other releases if there are
-// any. alike, used for latency, is only the baseline while that is among them. Errors are
-// always compared with the old instances too, because they harm clients even if any new
-// instance would cause them.
+// comparisonSet returns the instances that the destination of op is compared with. all is used
+// for errors: the instances with at least as much traffic, limited to other releases if there
+// are any. alike is used for latency: only the baseline instance if it is in all, and
+// otherwise all. Errors are always compared with the old instances too, because they harm
+// clients even if any new instance would cause them.
 func comparisonSet(route forestall.Route, op forestall.Operation, find func(forestall.ResourceID) (forestall.Resource, bool)) (all, alike []forestall.Resource) {
 	dst, _ := find(op.Destination)
 	for _, id := range routing.Peers(route, dst.ID) {

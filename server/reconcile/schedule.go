@@ -22,17 +22,18 @@ const (
 	// maxWatched is how many groups can be planned at every tick. If more need attention,
 	// as after the loss of a site, each is planned once a second and when it changes.
 	maxWatched = 4 * passSize
-	// replanQuiet is the interval at which a quiet group of a larger fleet is planned, so
-	// that timers such as drills take effect.
+	// replanQuiet is how often a group that needs no action is planned in a fleet larger than
+	// passSize, so that timers such as drills take effect.
 	replanQuiet = 10 * time.Second
-	// halfPaceAbove is the number of groups above which quiet ones are scored and planned half
-	// as often. Any slower, and their scores would appear stale in between.
+	// halfPaceAbove is the number of groups above which those that need no action are scored and
+	// planned half as often. At a lower rate, their scores would become stale in between.
 	halfPaceAbove = 1000
-	// awaitLate is how long a larger fleet waits for the evidence of a group that shows no fault.
+	// awaitLate is how long planning waits for the late evidence of a group that shows no fault,
+	// in a fleet larger than passSize.
 	awaitLate = 2 * evidence.TTL
 )
 
-// schedule decides which groups a pass covers.
+// schedule decides which groups each reconcile pass covers.
 type schedule struct {
 	mark      fsm.Mark                        // state at the start of the last pass
 	due       []forestall.GroupID             // waiting for a pass
@@ -95,7 +96,8 @@ func (l *Loop) Pass(ctx context.Context, now time.Time) (more bool) {
 	return len(q.due) > 0
 }
 
-// paced returns the interval of some periodic work for quiet groups, given the fleet's size.
+// paced returns the interval for periodic work on groups that need no action. It is doubled in
+// a fleet larger than halfPaceAbove.
 func (q *schedule) paced(interval time.Duration) time.Duration {
 	if q.fleetSize > halfPaceAbove {
 		return 2 * interval
@@ -116,7 +118,8 @@ func (q *schedule) planned(id forestall.GroupID, quiet bool, now time.Time) {
 	}
 }
 
-// canSkip reports whether a group that is still quiet need not be planned at now.
+// canSkip reports whether planning can be skipped at now for a group that still needs no
+// action.
 func (q *schedule) canSkip(id forestall.GroupID, now time.Time) bool {
 	wait := q.replanAt[id].Sub(now)
 	return wait > 0 && wait <= q.paced(replanQuiet) // the clock may have been set back

@@ -9,7 +9,7 @@ import (
 	"github.com/forestall/forestall/server/fsm"
 )
 
-func TestQuietGroupIntervalsScaleWithFleetSize(t *testing.T) {
+func TestHealthyGroupsArePlannedLessOftenInLargeFleet(t *testing.T) {
 	for size, pace := range map[int]time.Duration{halfPaceAbove: time.Second, halfPaceAbove + 1: 2 * time.Second} {
 		commands := []fsm.Command{
 			fsm.InitCluster{ID: "test", LeaseTTL: 4 * time.Second},

@@ -13,9 +13,10 @@ import (
 )
 
 const (
-	// searchWithin limits the task that looks for a VM on one node.
+	// searchWithin is the timeout of the task that looks for a VM on one node.
 	searchWithin = 4 * time.Second
-	// searchWidth is the number of nodes up to which a search extends beyond the group's environments.
+	// searchWidth limits the search for a VM: nodes outside the group's environments are added
+	// only up to this total.
 	searchWidth = 32
 )
 
@@ -28,8 +29,8 @@ type copies struct {
 	unknown  forestall.NodeID // is in one of the VM's environments, and cannot be asked
 }
 
-// findCopies asks the nodes that could run vm, except the given ones, whether they have it.
-// Calls with the same name share their results.
+// findCopies queries the nodes that could run vm, other than those in except, for a copy of
+// it. Calls with the same name reuse the same query results.
 func (l *Loop) findCopies(s fsm.State, g forestall.Group, vm forestall.Resource, name string, now time.Time, except ...forestall.NodeID) (found copies) {
 	near, far := hypervisors(s, g, vm)
 	for i, node := range slices.Concat(near, far) {
@@ -50,7 +51,7 @@ func (l *Loop) findCopies(s fsm.State, g forestall.Group, vm forestall.Resource,
 	return found
 }
 
-// search asks one node for vm. The result is not OK if the node cannot be asked.
+// search queries one node for vm. The result is not OK if the node cannot be queried.
 func (l *Loop) search(s fsm.State, g forestall.Group, vm forestall.Resource, name string, node forestall.NodeID, now time.Time) (res forestall.TaskResult, pending bool) {
 	t := forestall.Task{
 		ID: forestall.TaskID(name + "-on-" + string(node)), Node: node, Verb: forestall.VerbSettle, Group: vm.Group, Resource: vm.ID,
@@ -89,16 +90,17 @@ func startsVM(op forestall.Operation, t forestall.Task) bool {
 	switch t.Verb {
 	case forestall.VerbActivate:
 		arrived := op.Kind == forestall.Migrate && op.NoReturn
-		return !arrived && op.Kind != forestall.PreProvision // which has just adopted or created the VM
+		return !arrived && op.Kind != forestall.PreProvision // PreProvision has just adopted or created the VM
 	case forestall.VerbReceive:
 		return op.Kind == forestall.Failover
 	}
 	return t.Verb == forestall.VerbRestart || t.Verb == forestall.VerbReconfigure || t.Verb == forestall.VerbDrill
 }
 
-// nextWithoutSecondCopy returns the next step of op. It holds back a task that starts a VM
-// until the other nodes have reported that they do not run it (safety rule 1). If one does,
-// or cannot be asked and may have received the VM, the operation continues as if the task had failed.
+// nextWithoutSecondCopy returns the next step of op. It delays a task that starts a VM until
+// the other nodes have reported that they do not run the VM (safety rule 1). If a node runs
+// it, or cannot be queried and may have received it, the operation continues as if the task
+// had failed.
 func (l *Loop) nextWithoutSecondCopy(s fsm.State, op forestall.Operation, seen operation.View, now time.Time) operation.Step {
 	step := operation.Next(s, op.ID, seen, now)
 	g, _ := s.Group(op.Group)
@@ -116,7 +118,7 @@ func (l *Loop) nextWithoutSecondCopy(s fsm.State, op forestall.Operation, seen o
 	switch {
 	case leftItsNode(vm):
 		return refuse("domain %s left %s outside Forestall; move it back or start it there with virsh, or release the group and adopt it again", vm.VM.Domain, vm.Node)
-	case vm.VM.Definition == "": // it is new
+	case vm.VM.Definition == "": // the VM is new
 		return step
 	}
 	found := l.findCopies(s, g, vm, string(t.ID), now, vm.Node, op.SourceNode)

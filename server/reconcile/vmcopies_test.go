@@ -186,7 +186,7 @@ func TestVMWithUnknownShutOffReasonWaitsForEveryNode(t *testing.T) {
 	}
 }
 
-func TestLostHostWaitsForEveryNodeOnlyIfItsVMRanUnobserved(t *testing.T) {
+func TestVMFailoverWaitsForAllNodesOnlyIfVMRanUnmonitored(t *testing.T) {
 	for unobserved, want := range map[int][]string{0: {"h2"}, 60: nil} {
 		r := newRack(t, forestall.StorageShared)
 		r.passing = []forestall.ResourceID{"wiki-1"}
@@ -201,7 +201,7 @@ func TestLostHostWaitsForEveryNodeOnlyIfItsVMRanUnobserved(t *testing.T) {
 	}
 }
 
-func TestRebootedHostWaitsForEveryNodeOnlyIfItsVMRanUnobserved(t *testing.T) {
+func TestVMStartAfterRebootWaitsForAllNodesOnlyIfVMRanUnmonitored(t *testing.T) {
 	for unobserved, want := range map[int][]string{0: {"h1"}, 60: nil} {
 		r := newRack(t, forestall.StorageLocal)
 		r.passing = []forestall.ResourceID{"wiki-1"}
@@ -218,7 +218,7 @@ func TestRebootedHostWaitsForEveryNodeOnlyIfItsVMRanUnobserved(t *testing.T) {
 	}
 }
 
-func TestHostIsNotPoweredOffWhileAFailedGuestServesAgain(t *testing.T) {
+func TestHostWithRecoveredGuestIsNotPoweredOff(t *testing.T) {
 	r := newRack(t, forestall.StorageShared)
 	g, _ := r.s.Group("wiki")
 	blog := g.Spec
@@ -254,7 +254,7 @@ func TestStoppedVMStartsOnlyIfNoOtherNodeRunsIt(t *testing.T) {
 	}
 }
 
-func TestVMThatLeftIsNotStartedAfterLibvirtForgetsTheMigration(t *testing.T) {
+func TestExternallyMigratedVMIsNotRestartedAfterLibvirtLosesState(t *testing.T) {
 	r := newRack(t, forestall.StorageLocal)
 	delete(r.domains, "h2") // the VM runs there without an agent
 	r.domains["h1"], r.missing = forestall.VMHalted, true
@@ -289,7 +289,7 @@ func TestGroupFollowsVMThatOperatorMoved(t *testing.T) {
 	}
 }
 
-func TestPausedCopyIsNeitherFollowedNorDuplicated(t *testing.T) {
+func TestPausedVMOnAnotherNodeIsNeitherAdoptedNorDuplicated(t *testing.T) {
 	r := newRack(t, forestall.StorageShared)
 	r.domains["h1"], r.domains["h3"], r.paused = forestall.VMHalted, forestall.VMRunning, true
 	if r.run(200); r.vm().Node != "h1" || len(r.boots) > 0 {

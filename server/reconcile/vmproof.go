@@ -12,12 +12,13 @@ import (
 // blindSpot is a period in which a VM's node has not reported it as running.
 type blindSpot struct {
 	since time.Time
-	// served is true if the guest passed probes well into the period. An operator may
-	// then have moved it unnoticed.
+	// served is true if the guest still passed probes long after its node stopped reporting it
+	// as running. An operator may then have moved the VM unnoticed.
 	served bool
 }
 
-// trackBlindSpot updates the blind spot of vm from its node's latest report.
+// trackBlindSpot updates the period in which vm has not been reported as running, from its
+// node's latest report.
 func (l *Loop) trackBlindSpot(vm forestall.Resource, o forestall.Observed) {
 	if o.Running == "yes" && l.cfg.Agents.Connected(vm.Node) {
 		delete(l.blindSpots, vm.ID)
@@ -27,7 +28,8 @@ func (l *Loop) trackBlindSpot(vm forestall.Resource, o forestall.Observed) {
 	if !known {
 		spot.since = l.clock
 	}
-	// Results from before a host's loss stay fresh for one TTL.
+	// Ignore early probe results, because those from before a host's loss stay fresh for one
+	// TTL.
 	spot.served = spot.served || l.clock.Sub(spot.since) > 2*evidence.TTL && l.cfg.Seen.Passing(vm.ID, l.clock)
 	l.blindSpots[vm.ID] = spot
 }

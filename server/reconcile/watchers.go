@@ -17,13 +17,15 @@ import (
 )
 
 const (
-	// watchWithin limits the task in which a node checks that it can watch an endpoint.
+	// watchWithin is the timeout of the task in which a node checks that it can monitor an
+	// external endpoint.
 	watchWithin = 5 * time.Second
-	// watchersPerRound is the number of nodes that are asked, one after the other, in each
-	// watchRound.
+	// watchersPerRound is the number of candidate nodes that are asked in turn, per watchRound,
+	// to monitor an external endpoint.
 	watchersPerRound = 4
 	watchRound       = 30 * time.Second
-	// returnAfter is how long a preferred node must be connected before it gets an endpoint back.
+	// returnAfter is how long a preferred node must be connected before it resumes monitoring an
+	// external endpoint.
 	returnAfter = 30 * time.Second
 )
 
@@ -95,14 +97,15 @@ func (l *Loop) mayWatch(s fsm.State, spec forestall.GroupSpec, n forestall.Node,
 	return l.reports(n.ID, settled, now) && spec.Reaches(n.Environment) && s.UsedSlots(n.ID) < n.Slots && !slices.ContainsFunc(s.HoldsAt(now), inMaintenance)
 }
 
-// nextWatcher asks the candidates to take r over, and returns the first that is ready to. It
-// returns "" while there is none. A node must reach r, or its failing probes would mark a
+// nextWatcher asks the candidate nodes to take over monitoring r, and returns the first that
+// is ready, or "". The node must be able to reach r; otherwise its failing probes would mark a
 // working endpoint as failed.
 func (l *Loop) nextWatcher(s fsm.State, g forestall.Group, r forestall.Resource, candidates []forestall.Node, now time.Time) forestall.NodeID {
 	if len(candidates) == 0 {
 		return ""
 	}
-	// Every change of r, including a takeover, makes earlier results invalid.
+	// Include the index of r in the task ID, so that any change of r, including a new monitoring
+	// node, invalidates earlier task results.
 	round := fmt.Sprintf("%s-watch-%d-%d", r.ID, r.Index, now.Truncate(watchRound).Unix())
 	rank := func(n forestall.Node) (rank uint64) {
 		if !slices.Contains(l.probed[r.ID].PassingFrom, n.ID) {
@@ -136,8 +139,9 @@ func (l *Loop) nextWatcher(s fsm.State, g forestall.Group, r forestall.Resource,
 	return ""
 }
 
-// nextWithoutAgent completes the tasks of step that only confirm that an unattended member is
-// running, and returns the step that follows. See scheduler.Observation.Unattended.
+// nextWithoutAgent returns the next step of op for a member whose agent is not reporting but
+// whose probes pass elsewhere (scheduler.Observation.Unattended). It treats a task that would
+// only confirm that the member is running as successful.
 func (l *Loop) nextWithoutAgent(s fsm.State, op forestall.Operation, step operation.Step, seen operation.View, now time.Time) operation.Step {
 	i := slices.IndexFunc(step.Tasks, func(t forestall.Task) bool {
 		return l.probed[t.Resource].Unattended && op.Kind != forestall.Restart &&
