@@ -54,7 +54,7 @@ func TestResolvedAlertIsRetainedThenDeleted(t *testing.T) {
 	}
 }
 
-func TestTakeLeadOnlyEmitsEvent(t *testing.T) {
+func TestLeaderChangeCommandOnlyEmitsEvent(t *testing.T) {
 	r := newReplica(t)
 	r.world()
 	before := r.s.Alerts()

@@ -37,7 +37,7 @@ func (a storedResult) result() Result {
 	return Result{Index: a.index, Err: a.err}
 }
 
-// tx is a State that is being changed by one entry.
+// tx is a mutable copy of the State, used while one log entry is applied.
 type tx struct {
 	State
 	events []forestall.Event
@@ -143,7 +143,7 @@ func (t *tx) nextSeq() uint64 {
 	return t.seq
 }
 
-// sweepHolds deletes expired holds.
+// sweepHolds deletes expired pause, maintenance and kill-switch settings.
 func (t *tx) sweepHolds() {
 	for _, h := range t.holds.list("") {
 		if !h.Until.IsZero() && !h.Until.After(t.now) {

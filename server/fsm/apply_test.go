@@ -488,7 +488,7 @@ func TestRevokedUserTokenIsRetained(t *testing.T) {
 	}
 }
 
-func TestMaintenanceWindowInSpecActsAsHold(t *testing.T) {
+func TestMaintenanceWindowInSpecEnablesMaintenanceMode(t *testing.T) {
 	r := newReplica(t)
 	r.world()
 	s := spec("shop", forestall.Multi)
@@ -520,7 +520,7 @@ func TestMaintenanceWindowInSpecActsAsHold(t *testing.T) {
 	r.must(fails)
 }
 
-func TestHoldCoversItsScope(t *testing.T) {
+func TestPauseOrMaintenanceAppliesOnlyWithinItsScope(t *testing.T) {
 	r := newReplica(t)
 	r.world()
 	r.setSpec(spec("shop", forestall.Multi)) // its home is east
@@ -575,7 +575,7 @@ func BenchmarkApply64Commands(b *testing.B) {
 	}
 }
 
-func TestNoteRefusalOnlyEmitsAuditEvent(t *testing.T) {
+func TestRecordingRejectedRequestOnlyEmitsAuditEvent(t *testing.T) {
 	before := New()
 	after, results, events := before.Apply(1, Entry{At: noon, Requests: []Request{{Actor: "ann", Commands: []Command{NoteRefusal{"switchover of shop: guard source: shop-1 is Failed"}}}}})
 	if !errors.Is(results[0].Err, forestall.ErrRefused) || len(events) != 1 || events[0].Type != EventRequestRefused || events[0].Actor != "ann" ||

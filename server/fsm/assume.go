@@ -7,11 +7,12 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// An isolated datacenter assumes the groups that are delegated to it. Its own log then manages their
-// local resources like those of any other group, until it has returned them (docs/adr/0311).
+// A datacenter that is cut off from the federation takes over ("assumes") the cross-site
+// groups that are delegated to it. Its own Raft log then manages their local resources like
+// those of any other group, until it returns the groups to the federation log (docs/adr/0311).
 
-// copyLag bounds the number of revisions by which a server's copy of the federation log is behind
-// the revision that a writer has seen.
+// copyLag is the maximum number of revisions by which a server's copy of the federation log
+// can lag behind the revision that a writer has seen.
 const copyLag = 1 << 20
 
 // GroupState is the part of a delegated group that is in its datacenter, as of a revision of the log
@@ -54,7 +55,7 @@ func (s State) StateOf(d Delegation) GroupState {
 	out := GroupState{Delegation: d, Revision: s.index, Resources: s.ResourcesOf(d.Group)}
 	out.Group, _ = s.Group(d.Group)
 	out.Group.LastDecision = ""
-	if s.Federation().Log { // its operation has not begun in that datacenter
+	if s.Federation().Log { // the group's operation has not begun in that datacenter
 		out.Group.Operation = ""
 		out.Resources = slices.DeleteFunc(out.Resources, func(r forestall.Resource) bool { return s.DatacenterOf(r.Environment) != d.Datacenter })
 		for i := range out.Resources {
@@ -130,7 +131,8 @@ func (t *tx) dropAssumed(d Delegation) {
 	t.forgetGroup(d.Group)
 }
 
-// noteAssumedChanges updates Delegation.Changed.
+// noteAssumedChanges sets Delegation.Changed to the current index for each listed group that
+// this datacenter has taken over during its isolation.
 func (t *tx) noteAssumedChanges(groups []forestall.GroupID) {
 	for _, id := range groups {
 		if d, ok := t.Assumed(id); ok {
@@ -140,8 +142,8 @@ func (t *tx) noteAssumedChanges(groups []forestall.GroupID) {
 	}
 }
 
-// checkNotAssumed returns an error if one of the groups is assumed, because the federation log
-// owns their specs.
+// checkNotAssumed returns an error if this datacenter manages one of the groups only during
+// its isolation. The spec of such a group belongs to the federation log.
 func (t *tx) checkNotAssumed(ids ...forestall.GroupID) error {
 	for _, id := range ids {
 		if _, ok := t.Assumed(id); ok {
@@ -151,7 +153,9 @@ func (t *tx) checkNotAssumed(ids ...forestall.GroupID) error {
 	return nil
 }
 
-// mayPlaceAssumed returns an error if the federation log could not take r back.
+// mayPlaceAssumed rejects placing a resource of a cross-site group in an environment that is
+// not shared with the federation. The resource could not be returned to the federation log
+// after the isolation.
 func (t *tx) mayPlaceAssumed(r forestall.Resource) error {
 	if _, ok := t.Assumed(r.Group); ok && !slices.Contains(t.Federation().Environments, r.Environment) {
 		return refusef("guard environment: %s is a cross-site group, and environment %s is not shared", r.Group, r.Environment)

@@ -56,7 +56,7 @@ func (s State) Saved() State {
 	t.copyEvacuations(s)
 	if f := s.Federation(); f.ID != "" {
 		f.Outgoing = nil                    // a repeated transfer would import an outdated state of its groups
-		for _, d := range s.Delegations() { // it must never be restored as a local group
+		for _, d := range s.Delegations() { // a delegated group must never be restored as a local group
 			t.dropAssumed(d)
 			f.Shared = union(f.Shared, []forestall.GroupID{d.Group})
 		}

@@ -127,7 +127,7 @@ func (t *tx) putLedger(l Ledger) {
 type Spending struct {
 	Environment forestall.Environment
 	Hosts       int
-	Hourly      forestall.Money // of the provider's hosts, and of standbys on other nodes
+	Hourly      forestall.Money // hourly cost of the provider's hosts, and of standbys on other nodes
 }
 
 // Spending returns e's current use of its limits.
@@ -167,8 +167,8 @@ func (s Spending) Blocks(more forestall.Money, newHost bool) string {
 	return ""
 }
 
-// withinEnvironmentLimit checks the spend limit for a new standby. A provider's host was
-// checked when it was requested.
+// withinEnvironmentLimit checks the environment's spend limit for a new standby. It skips
+// hosts created by a provider, whose cost was checked when they were requested.
 func (t *tx) withinEnvironmentLimit(g forestall.Group, r forestall.Resource, e forestall.Environment) error {
 	if _, managed := t.Host(r.Node); managed || e.SpendLimit <= 0 || g.Spec.Members() != nil || t.activeCount(g.Spec.ID) < max(1, g.Spec.Instances) {
 		return nil
@@ -236,8 +236,8 @@ func addMissing[T any](to *table[T], from table[T]) {
 	}
 }
 
-// markHostsUnverified runs on recovery: a host that is empty in the recovered state may have
-// received resources since.
+// markHostsUnverified marks provider hosts as unverified after a recovery. A host that is
+// empty in the recovered state may have received resources since then.
 func (t *tx) markHostsUnverified() {
 	for _, h := range t.Hosts() {
 		h.Unverified, h.Index = !h.Released(), t.index

@@ -20,7 +20,7 @@ type journal struct {
 	length   int
 }
 
-// maxJournal is the length at which the journal starts over.
+// maxJournal is the length at which the journal of recent changes is discarded and restarted.
 const maxJournal = 1 << 14
 
 // Mark identifies a state for ChangedSince, without keeping its records in memory.
@@ -50,8 +50,8 @@ func (s State) ChangedSince(m Mark) (c Changes, known bool) {
 	return Changes{slices.Compact(c.Groups), slices.Compact(c.Nodes)}, true
 }
 
-// accept ends a request. It derives the changes from the tables' undo logs, so that no
-// command can forget to report one.
+// accept finishes a successful request and records which groups and nodes it changed. It reads
+// them from the tables' undo logs, so that no command can forget to report a change.
 func (t *tx) accept() {
 	var c Changes
 	for _, u := range t.groups.undo {

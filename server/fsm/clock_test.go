@@ -111,7 +111,7 @@ func TestOperationOrderSurvivesClockStepBack(t *testing.T) {
 	}
 }
 
-func TestHoldsAndTokensKeepDurationAfterClockStepBack(t *testing.T) {
+func TestPausesAndTokensKeepDurationAfterClockStepBack(t *testing.T) {
 	r := newReplica(t)
 	r.world()
 	hold := func(mode forestall.Mode, until time.Time) SetHold {

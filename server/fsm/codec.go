@@ -405,7 +405,8 @@ func encodeCommand(c Command) (*wire.Command, error) {
 	return &w, err
 }
 
-// encodePosition omits an unknown position, which matches the first format version.
+// encodePosition returns nil for an unknown replication position, as the first version of the
+// log format does.
 func encodePosition(p forestall.Position) *wire.Position {
 	if !p.Known() {
 		return nil

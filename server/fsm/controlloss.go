@@ -22,8 +22,9 @@ func loosestPolicy(g forestall.Group) string {
 	return g.ControlLoss.Policy
 }
 
-// confirmMembers records that the writer has received the member list and policy as of
-// c.Index. The first call in an epoch instead allows the policy to be sent.
+// confirmMembers records that the writer has received the group's member list and control-loss
+// policy as of c.Index. The first call in an epoch only records the index from which the
+// policy may be sent to the writer.
 func (t *tx) confirmMembers(c ConfirmMembers) error {
 	g, ok := t.Group(c.Group)
 	switch {
@@ -52,8 +53,9 @@ func (t *tx) confirmMembers(c ConfirmMembers) error {
 	return nil
 }
 
-// relaxedControlLoss returns the ControlLoss of g for a new spec. A more permissive policy
-// counts immediately, because the writer may receive it with any renewal.
+// relaxedControlLoss returns the ControlLoss of g after a spec change. A more permissive
+// control-loss policy is recorded immediately, because the writer may receive it with any
+// lease renewal.
 func relaxedControlLoss(g forestall.Group, spec forestall.GroupSpec) forestall.ControlLoss {
 	l := g.ControlLoss
 	if next := spec.WithDefaults().Policy.OnControlLoss; l.Epoch == g.Epoch && permissiveness[next] > permissiveness[l.Policy] {
@@ -91,7 +93,8 @@ func (s State) Unconfirmed(r forestall.Resource, held uint64) Command {
 	g, _ := s.Group(r.Group)
 	l := g.ControlLoss
 	want, since := wantedOnControlLoss(g)
-	// After a return, the writer's revisions are those of its datacenter until the delegation ends.
+	// After a datacenter has returned a delegated group, the writer still reports revisions of
+	// that datacenter's log until the delegation ends. They cannot confirm anything here.
 	if d, _ := s.Delegated(r.Group); r.Role != forestall.RoleWriter || writerPolicy(g) != forestall.Single || d.Returned > 0 {
 		return nil
 	}

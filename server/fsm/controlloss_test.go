@@ -27,7 +27,7 @@ func (r *replica) leaseExpired(withheld forestall.ResourceID) Transition {
 	return quarantine
 }
 
-func TestLeaseExpiryIsNoProofWhilePeersMayGrant(t *testing.T) {
+func TestLeaseExpiryDoesNotProveFencingWhilePeersMayGrantLeases(t *testing.T) {
 	begin := func(t *testing.T) *replica {
 		t.Helper()
 		r := fencingWriter(t, forestall.Failover)
@@ -76,7 +76,7 @@ func TestLeaseExpiryIsNoProofWhilePeersMayGrant(t *testing.T) {
 	})
 }
 
-func TestStricterPolicyCountsOnlyAfterWriterConfirms(t *testing.T) {
+func TestStricterControlLossPolicyAppliesOnlyAfterWriterConfirms(t *testing.T) {
 	r := fencingWriter(t, forestall.Failover)
 	wantPolicy := func(want, may string) {
 		t.Helper()

@@ -10,10 +10,10 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// While no other datacenter may take over, the federation log delegates a group to the datacenter
-// in which it is active. That datacenter may then assume the group when it is isolated, and manage
-// it in its own log. The federation log changes neither the writer nor the synchronous standby set
-// until the delegation has ended (docs/adr/0311).
+// While no other datacenter may take over a cross-site group, the federation log delegates the
+// group to the datacenter in which it is active. If that datacenter becomes isolated, it may
+// manage ("assume") the group in its own Raft log. The federation log changes neither the
+// writer nor the synchronous standby set until the delegation has ended (docs/adr/0311).
 
 // Delegations enables the delegation of cross-site groups.
 const Delegations FeatureVersion = 6
@@ -97,8 +97,9 @@ func (s State) ConfirmsOff(off, node forestall.NodeID) bool {
 	return off == node || all && datacenter != "" && datacenter == s.DatacenterOfNode(node)
 }
 
-// delegationTarget returns the datacenter to which g may be delegated, or "". A datacenter without another
-// copy could not fail over, and neither could one whose commits need another datacenter.
+// delegationTarget returns the datacenter to which g may be delegated, or "". The datacenter
+// must be able to fail over alone: it needs a second copy of the data, and commits must not
+// wait for a standby elsewhere.
 func (s State) delegationTarget(g forestall.Group) string {
 	active, _ := s.bySite(g)
 	if len(active) == 0 || g.Recovery != nil || g.Deleting || g.UnitMove != nil || g.Spec.Members() != nil ||
@@ -163,8 +164,9 @@ func (s State) WantedDelegation(g forestall.Group, now time.Time) Command {
 			serves, responds = serves || r.IsActive(), true
 		}
 	}
-	// If all members there are down but the servers are not, the recall spares the operator from
-	// confirming that the whole datacenter is off.
+	// Recall the delegation if all of the group's members in the datacenter are down but its
+	// servers are up. The operator then need not confirm that the whole datacenter is powered
+	// off.
 	wanted := site != "" && responds && !s.needsDatacenter(g, site) && s.NoTakeover(g, now) != "" && !s.Confined(g.Spec.ID, site)
 	o, _ := s.Operation(g.Operation)
 	switch {
@@ -187,7 +189,8 @@ func (s State) PolicyChanged(g forestall.Group) bool {
 	return ok && d.Policy != policy(g).OnControlLoss
 }
 
-// checkNotDelegated returns an error while a datacenter may have assumed a group.
+// checkNotDelegated returns an error while a group is delegated to a datacenter, which may be
+// managing it in isolation.
 func (t *tx) checkNotDelegated(id forestall.GroupID) error {
 	if d, ok := t.Delegated(id); ok {
 		return refusef("guard delegation: %s may be managing %s; wait until that datacenter is reachable", d.Datacenter, id)
@@ -195,7 +198,8 @@ func (t *tx) checkNotDelegated(id forestall.GroupID) error {
 	return nil
 }
 
-// checkNotDelegatedIn is like undelegated, for a change in one environment.
+// checkNotDelegatedIn is like checkNotDelegated, but applies only if environment e is in the
+// datacenter that holds the delegation.
 func (t *tx) checkNotDelegatedIn(id forestall.GroupID, e forestall.EnvironmentID) error {
 	if d, _ := t.Delegated(id); d.Datacenter != t.DatacenterOf(e) {
 		return nil
@@ -203,7 +207,8 @@ func (t *tx) checkNotDelegatedIn(id forestall.GroupID, e forestall.EnvironmentID
 	return t.checkNotDelegated(id)
 }
 
-// mayIssue returns an error if an epoch of a group belongs to the other log.
+// mayIssue returns an error if this Raft log may not issue the epoch: either the group is
+// delegated to a datacenter, or this datacenter has used up its range of delegated epochs.
 func (t *tx) mayIssue(id forestall.GroupID, epoch uint64) error {
 	if d, assumed := t.Assumed(id); assumed && epoch > d.Epoch+DelegatedEpochs {
 		return refusef("guard delegation: the delegated epochs are used up; restore the connection to the federation")
@@ -245,8 +250,9 @@ func (t *tx) recallGroup(c RecallGroup) error {
 	return nil
 }
 
-// acceptPoweredOff ends the delegation of g if o confirms that the datacenter is powered off. It
-// then names the node in that datacenter that must be fenced.
+// acceptPoweredOff handles a manual failover o in which the operator confirms that a whole
+// datacenter is powered off. It revokes the delegation of g to that datacenter, and replaces
+// the datacenter in o with the node that must be fenced.
 func (t *tx) acceptPoweredOff(g *forestall.Group, o *forestall.Operation) {
 	if o.Manual == nil || !strings.HasPrefix(string(o.Manual.PoweredOff), PoweredOffDatacenter) {
 		return
@@ -263,7 +269,8 @@ func (t *tx) acceptPoweredOff(g *forestall.Group, o *forestall.Operation) {
 	o.Manual = &manual
 }
 
-// revoke ends d unilaterally, although its datacenter may have assumed the group.
+// revoke ends delegation d without the datacenter's consent, although that datacenter may be
+// managing the group in isolation.
 func (t *tx) revoke(g *forestall.Group, d Delegation) {
 	t.delegations.del(string(d.Group))
 	g.Taken, g.Sync.Held, g.Sync.Settled = max(g.Taken, d.Epoch+DelegatedEpochs), forestall.SyncSet{}, false
@@ -291,8 +298,9 @@ func (t *tx) endDelegation(c EndDelegation) {
 	t.putGroupRecord(g) // the leader continues a waiting operation at once
 }
 
-// raiseRevisionAbove raises the revision above that of another log, because writers compare revisions. A
-// new offset also restarts the leader, which then waits one full lease (safety rule 2).
+// raiseRevisionAbove raises this log's revision above a revision of another Raft log, because
+// writers compare revisions across logs. Changing the revision offset also restarts the
+// leadership, and the leader then waits one full lease (safety rule 2).
 func (t *tx) raiseRevisionAbove(revision uint64) {
 	next := max(revision, t.index) + 1
 	t.cluster.Lift, t.index = t.cluster.Lift+next-t.index, next
@@ -340,8 +348,9 @@ func (t *tx) returnGroup(c ReturnGroup) error {
 	return nil
 }
 
-// returnResources replaces the resources in the datacenter of d. After a promotion there, the
-// others have not replicated from the writer.
+// returnResources replaces the group's resources in the delegated datacenter with those that
+// it returns. If it has promoted a standby, the resources elsewhere are marked stale, because
+// they have not replicated from the new writer.
 func (t *tx) returnResources(d Delegation, returned []forestall.Resource, promoted bool) error {
 	for _, r := range t.ResourcesOf(d.Group) {
 		switch {
@@ -364,7 +373,8 @@ func (t *tx) returnResources(d Delegation, returned []forestall.Resource, promot
 	return nil
 }
 
-// returnHolds repeats the changes that a datacenter has made to a group's holds.
+// returnHolds copies to the federation log the changes that an isolated datacenter made to a
+// group's pause, maintenance and kill-switch settings.
 func (t *tx) returnHolds(before, after []forestall.Hold) {
 	for _, h := range before {
 		key := holdKey(h.Mode, h.Scope, h.Name)

@@ -21,7 +21,8 @@ func delegated(t *testing.T) (*replica, Delegation) {
 	return r, d
 }
 
-// datacenter returns the log of east, which has reserved the name db.
+// datacenter returns the local Raft log of datacenter east, in which the name db is reserved
+// for a cross-site group.
 func datacenter(t *testing.T) *replica {
 	r := newReplica(t)
 	r.must(InitCluster{ID: "east", LeaseTTL: 4 * time.Second, Rules: Newest}, PutEnvironment{Environment: forestall.Environment{ID: "east"}})
@@ -50,7 +51,7 @@ func TestDelegationBlocksChangesOfWriterAndSynchronousSet(t *testing.T) {
 	r.refused(t, blocked, r.scope(false))
 	r.refused(t, blocked, RecallGroup{Group: "db", Revoke: true})
 	r.refused(t, blocked, ExportGroups{Group: "db", To: "east"})
-	r.must(EndDelegation{Group: "db", Index: d.Index}) // not recalled
+	r.must(EndDelegation{Group: "db", Index: d.Index}) // has no effect, because the delegation was not recalled
 
 	order := OrderSync{Group: "db", Epoch: d.Epoch, Next: forestall.SyncSet{K: 1, Members: []forestall.ResourceID{"db-2"}}}
 	r.must(order)
@@ -63,13 +64,13 @@ func TestDelegationBlocksChangesOfWriterAndSynchronousSet(t *testing.T) {
 	r.must(StartOperation{operation("restart", forestall.Restart, "db", "db-1", "")})
 	r.refused(t, blocked, CommitEpoch{Operation: "restart", Epoch: d.Epoch + 1})
 	r.must(EndOperation{ID: "restart", State: forestall.Cancelled}, StartOperation{operation("op", forestall.Failover, "db", "db-1", "db-2")})
-	r.must(EndDelegation{Group: "db", Index: d.Index - 1}) // of an earlier delegation
+	r.must(EndDelegation{Group: "db", Index: d.Index - 1}) // names an earlier delegation
 	r.refused(t, blocked, r.transition("db-1", TriggerFenceFailed))
 	r.must(EndDelegation{Group: "db", Index: d.Index})
 	r.must(r.transition("db-1", TriggerFenceFailed))
 }
 
-func TestOnlyPoweredOffDatacenterRevokesDelegation(t *testing.T) {
+func TestDelegationIsRevokedOnlyIfItsDatacenterIsPoweredOff(t *testing.T) {
 	for off, revokes := range map[forestall.NodeID]bool{"e1": false, "datacenter:west": false, "datacenter:east": true} {
 		r, d := delegated(t)
 		o := operation("op", forestall.Failover, "db", "db-1", "db-2")
@@ -82,7 +83,7 @@ func TestOnlyPoweredOffDatacenterRevokesDelegation(t *testing.T) {
 	}
 }
 
-func TestOutdatedCopyCannotAssumeGroup(t *testing.T) {
+func TestDatacenterCannotTakeOverGroupUnderRecalledDelegation(t *testing.T) {
 	log, d := delegated(t)
 	east, outdated := datacenter(t), log.s.StateOf(d)
 	log.must(RecallGroup{Group: "db"})
@@ -92,7 +93,7 @@ func TestOutdatedCopyCannotAssumeGroup(t *testing.T) {
 	east.refused(t, "may have ended", AssumeGroup{outdated})
 }
 
-func TestAssumedGroupIsForgottenOnlyAsReturned(t *testing.T) {
+func TestDatacenterKeepsDelegatedGroupUntilItIsReturned(t *testing.T) {
 	log, d := delegated(t)
 	east := datacenter(t)
 	east.mustRaiseRevision(AssumeGroup{log.s.StateOf(d)})

@@ -176,8 +176,9 @@ func (t *tx) followsUnitMove(g forestall.Group, o forestall.Operation) bool {
 	return g.UnitMove != nil && !g.UnitMove.Failover && g.UnitMove.To == d.Environment
 }
 
-// updateUnitMove updates the shared target of dependent groups after o has ended. If o moved
-// its group, the others follow. If it failed to follow, those that have moved return.
+// updateUnitMove updates the common target environment of dependent groups after operation o
+// has ended. If o moved its group, the other groups must move there too. If o failed to move
+// its group to the target, the groups that have already moved must move back.
 func (t *tx) updateUnitMove(id forestall.GroupID, o forestall.Operation, moved bool) {
 	if !slices.Contains(moveKinds, o.Kind) {
 		return
@@ -202,9 +203,9 @@ func (t *tx) updateUnitMove(id forestall.GroupID, o forestall.Operation, moved b
 	t.setUnitMove(unit, next)
 }
 
-// newUnitMove returns the shared target after o moved g to environment at. That is at, unless
-// a dependency of g is elsewhere: a service that failed over alone returns to its database,
-// not the reverse.
+// newUnitMove returns the common target of dependent groups after o moved g to environment at.
+// The target is at, unless a dependency of g runs elsewhere: a service that failed over alone
+// moves back to its database, not the reverse.
 func (t *tx) newUnitMove(g forestall.Group, o forestall.Operation, at forestall.EnvironmentID) *forestall.UnitMove {
 	s, _ := t.Resource(o.Source)
 	m := &forestall.UnitMove{
@@ -223,8 +224,8 @@ func (t *tx) newUnitMove(g forestall.Group, o forestall.Operation, at forestall.
 	return m
 }
 
-// setUnitMove gives all groups of a unit the target m. If all have arrived, it clears the
-// target instead and starts each group's cool-down.
+// setUnitMove sets the target environment m on a set of dependent groups. If all of them
+// already run there, it clears the target instead and starts each group's cool-down.
 func (t *tx) setUnitMove(unit []forestall.GroupID, m *forestall.UnitMove) {
 	arrived := m != nil && !slices.ContainsFunc(unit, func(id forestall.GroupID) bool { return t.ActiveOutside(id, m.To) })
 	for _, id := range unit {
@@ -241,8 +242,9 @@ func (t *tx) setUnitMove(unit []forestall.GroupID, m *forestall.UnitMove) {
 	}
 }
 
-// refreshUnitMoves updates targets after dependencies have changed. A group that joins a
-// moving unit takes its target, and a group that is now independent has none.
+// refreshUnitMoves updates the target environments of groups whose dependencies have changed.
+// A group that is now linked to moving groups takes their target, and a group that is now
+// independent has none.
 func (t *tx) refreshUnitMoves(ids []forestall.GroupID) {
 	joined := t.Units()
 	for _, id := range ids {

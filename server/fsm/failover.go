@@ -57,12 +57,12 @@ func (t *tx) preempt(g *forestall.Group, o forestall.Operation) forestall.Operat
 func (t *tx) abandon(g *forestall.Group, old forestall.Operation, why string) {
 	rejoin := slices.ContainsFunc(old.Steps, func(st forestall.StepRecord) bool { return st.Name == "rejoin" })
 	switch d, _ := t.Resource(old.Destination); {
-	case d.Phase == forestall.Activating && writerPolicy(*g) == forestall.Single: // it may have accepted writes
+	case d.Phase == forestall.Activating && writerPolicy(*g) == forestall.Single: // the destination may have accepted writes
 		t.force(d, TriggerAbort, forestall.HealthFailed, forestall.Fencing, why)
 	case d.Phase == forestall.Activating:
 		t.force(d, TriggerRollBack, d.Health, forestall.Steady, why)
 	case d.Phase != forestall.Provisioning || d.Role != forestall.RoleNone:
-	case rejoin: // it holds data from before the operation
+	case rejoin: // the destination holds data from before the operation
 		t.force(d, TriggerAbort, forestall.HealthFailed, forestall.Quarantine, why)
 	default:
 		t.force(d, TriggerRetire, d.Health, forestall.Retiring, why)
@@ -79,8 +79,8 @@ func (t *tx) force(r forestall.Resource, trigger Trigger, health forestall.Healt
 	t.applyTransition(&rule{trigger: trigger}, m)
 }
 
-// claimManual claims the resources of a manual failover and marks its source as failed.
-// If the operation that it replaced had already fenced the primary, o continues from there.
+// claimManual claims the resources of the manual failover o and marks its source as failed. If
+// o replaces an operation that had already fenced the primary, o continues from that point.
 func (t *tx) claimManual(g forestall.Group, o *forestall.Operation, replaced forestall.Operation) error {
 	if o.Kind != forestall.Failover || o.RequestedBy == ActorPlanner || o.State != forestall.Running {
 		return badField("manual", "set", "use it only in a failover that an operator starts")
@@ -122,8 +122,9 @@ func Promotable(r forestall.Resource) bool {
 // AcceptsLoss reports whether an operator allowed o to lose acknowledged writes.
 func AcceptsLoss(o forestall.Operation) bool { return o.Manual != nil && o.Manual.AcceptDataLoss }
 
-// mayLoseWrites is AcceptsLoss, extended to the manual failovers of earlier cluster
-// feature versions, which did not record the operator's consent.
+// mayLoseWrites reports whether an operator has accepted data loss for o. Unlike AcceptsLoss,
+// it is also true for manual failovers from earlier cluster feature versions, which did not
+// record the operator's consent.
 func mayLoseWrites(o forestall.Operation) bool {
 	return AcceptsLoss(o) || o.Manual == nil && o.RequestedBy != ActorPlanner && !o.Escalated
 }
@@ -143,8 +144,8 @@ func checkLastResort(t *tx, m *pendingTransition) error {
 	return nil
 }
 
-// urgent reports whether o restores service, or its primary has stopped or is about to. A
-// degraded or recently recovered standby is then better than no primary.
+// urgent reports whether the primary of o's group has failed, has stopped or is about to stop.
+// Promoting a degraded or recently recovered standby is then better than having no primary.
 func (s State) urgent(o forestall.Operation) bool {
 	return s.Has(Availability) && (o.Kind == forestall.Failover || o.NoReturn || s.HandsOver(o))
 }
@@ -173,7 +174,8 @@ func (s State) checkHoldDown(o forestall.Operation, r forestall.Resource, now ti
 	return nil
 }
 
-// stalledAfter is how long a failover counts against the reactive budget.
+// stalledAfter is how long a running failover counts against the limit on concurrent failovers
+// (the reactive budget).
 const stalledAfter = 2 * time.Minute
 
 // Stalled reports whether o is a failover that has run for so long that it no longer

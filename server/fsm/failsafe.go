@@ -24,8 +24,8 @@ func FailsafeSuspended(g forestall.Group) bool {
 	return g.ControlLoss.Epoch == g.Epoch && g.ControlLoss.SuspendedAt != 0
 }
 
-// wantedOnControlLoss returns the policy for the current writer of g, and the index of the
-// state from which every renewal has carried it.
+// wantedOnControlLoss returns the control-loss policy that the current writer of g should use,
+// and the log index since which every lease renewal has included that policy.
 func wantedOnControlLoss(g forestall.Group) (want string, since uint64) {
 	want = policy(g).OnControlLoss
 	if want == forestall.Failsafe && FailsafeSuspended(g) {
@@ -34,8 +34,9 @@ func wantedOnControlLoss(g forestall.Group) (want string, since uint64) {
 	return want, g.Index
 }
 
-// grantedWriter returns a group and its steady writer of the given epoch, which must use peer
-// lease grants. An error begins with setting, the subject of the command.
+// grantedWriter returns a group and its writer. It fails unless the epoch is current, and the
+// writer is in phase steady and uses peer lease grants. setting is the prefix of the error
+// message.
 func (t *tx) grantedWriter(setting string, id forestall.GroupID, epoch uint64) (g forestall.Group, writer forestall.Resource, err error) {
 	g, ok := t.Group(id)
 	if !ok {

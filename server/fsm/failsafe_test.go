@@ -31,7 +31,7 @@ func (r *replica) controlLossPolicy() string {
 	return r.s.ControlLossPolicy(r.resource("db-1"), r.group("db").Epoch)
 }
 
-func TestSuspendedFailsafeIsProofOnlyAfterWriterConfirms(t *testing.T) {
+func TestLeaseExpiryProvesFencingOnlyAfterWriterConfirmsFailsafeIsOff(t *testing.T) {
 	r := failsafePair(t)
 	r.health("db-2", TriggerFail)
 	before := r.index
@@ -50,7 +50,7 @@ func TestSuspendedFailsafeIsProofOnlyAfterWriterConfirms(t *testing.T) {
 	}
 }
 
-func TestResumedFailsafeNeedsAMemberAtOnce(t *testing.T) {
+func TestFencingRequiresPeerConfirmationOnceFailsafeIsResumed(t *testing.T) {
 	r := failsafePair(t)
 	r.must(r.suspend(true))
 	suspended := r.index

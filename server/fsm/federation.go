@@ -145,7 +145,8 @@ func (t *tx) putFederation(c PutFederation) error {
 		}
 	}
 	if f.Automatic && !old.Automatic {
-		// Remote members count only after the writer has confirmed a list that has them.
+		// A member in another datacenter can prove the writer's lease expiry only after the writer
+		// has confirmed a member list that includes it.
 		for _, r := range t.resources.list("") {
 			r.Joined = t.index
 			t.putResource(r)
@@ -165,7 +166,8 @@ func (t *tx) storeFederation(f Federation) {
 	t.federation.put(federationKey, f)
 }
 
-// checkNameFree rejects a new group whose name belongs to a group of the other log.
+// checkNameFree rejects a new group if its name is, or may be, used by a cross-site group or
+// by a group that is being transferred.
 func (t *tx) checkNameFree(id forestall.GroupID) error {
 	if t.Federation().Rebuilding {
 		return refusef("group %s: the federation log is being rebuilt and is waiting for %s; see forestall federation status", id, strings.Join(t.Unreported(), ", "))
@@ -179,8 +181,8 @@ func (t *tx) checkNameFree(id forestall.GroupID) error {
 	return nil
 }
 
-// overlayFederation restores the membership from a snapshot, unless the cluster has a
-// newer record. A group that became a cross-site group since must not come back.
+// overlayFederation restores the federation membership from a snapshot, unless the cluster has
+// a newer record. It rejects a snapshot with a group that has since become cross-site.
 func (t *tx) overlayFederation(old State) error {
 	switch f, now := old.Federation(), t.Federation(); {
 	case f.ID == "" || now.ID != "" || now.Index > 0 && len(now.Unconfirmed) == 0:

@@ -20,7 +20,8 @@ func union(lists ...[]forestall.GroupID) []forestall.GroupID {
 	return slices.Compact(slices.Sorted(slices.Values(slices.Concat(lists...))))
 }
 
-// restoreMembership stores the federation record of a snapshot, whose reservations may be outdated.
+// restoreMembership stores a snapshot's federation record. Its cross-site group names may be
+// outdated, so they are marked as unconfirmed.
 func (t *tx) restoreMembership(f Federation) {
 	now := t.Federation()
 	f.Unconfirmed, f.Shared = union(f.Unconfirmed, f.Shared, now.Unconfirmed), nil

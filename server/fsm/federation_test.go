@@ -17,7 +17,7 @@ func (r *replica) changeFederation(change func(*Federation)) {
 	r.must(PutFederation{Federation: f})
 }
 
-func TestRemoteMemberProvesLeaseExpiryOnlyWithWitness(t *testing.T) {
+func TestRemoteStandbyCanProveLeaseExpiryOnlyIfFederationHasWitness(t *testing.T) {
 	r := fencingWriter(t, forestall.Failover)
 	for e := range r.s.Environments() {
 		e.FailureDomain = []string{string(e.ID)}
@@ -43,7 +43,7 @@ func TestGroupCannotBeExportedDuringOperation(t *testing.T) {
 	}
 }
 
-func TestTransferredGroupIsInOneLogAtATime(t *testing.T) {
+func TestTransferredGroupIsManagedByOneRaftLogAtATime(t *testing.T) {
 	from, to := newReplica(t), newReplica(t)
 	for _, r := range []*replica{from, to} {
 		r.world()
@@ -74,7 +74,7 @@ func TestTransferredGroupIsInOneLogAtATime(t *testing.T) {
 		r.must(ImportGroups{tr})
 		r.index = r.s.Index()
 	}
-	receive(from) // as after a refusal
+	receive(from) // as if the receiving log had rejected the transfer
 	if receive(from); from.s.Shares("db") || from.s.MayRenew("db-1", epoch) != nil {
 		t.Error("the source did not take the group back")
 	}

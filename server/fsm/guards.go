@@ -67,7 +67,8 @@ func (s State) HoldAt(now time.Time, mode forestall.Mode, g forestall.GroupID, r
 	return s.holdOf(now, mode, at)
 }
 
-// holdTarget lists the scopes whose holds apply to a group or resource.
+// holdTarget lists the scopes in which a pause, maintenance or kill switch applies to a group
+// or resource.
 type holdTarget struct {
 	environments []forestall.EnvironmentID
 	node         forestall.NodeID
@@ -106,8 +107,8 @@ func (s State) holdOf(now time.Time, mode forestall.Mode, at holdTarget) (forest
 // spec.
 const ActorFile = "the group's file"
 
-// maintenanceWindowHold returns a hold for the spec's maintenance window that is open at now,
-// if any.
+// maintenanceWindowHold returns the spec's maintenance window that is open at now, if any, as
+// a Hold.
 func maintenanceWindowHold(spec forestall.GroupSpec, now time.Time) (forestall.Hold, bool) {
 	for i, w := range spec.Policy.Maintenance {
 		if from, until, open := w.Open(now); open {
@@ -120,8 +121,8 @@ func maintenanceWindowHold(spec forestall.GroupSpec, now time.Time) (forestall.H
 	return forestall.Hold{}, false
 }
 
-// checkHolds returns an error for the first hold with the given effect that covers the group
-// or one of the resources.
+// checkHolds returns an error if a pause, maintenance or kill switch with the given effect
+// covers the group or one of the resources.
 func (s State) checkHolds(effect func(ModeEffect) bool, g forestall.GroupID, rs ...forestall.ResourceID) error {
 	for _, m := range Modes() {
 		if !effect(m) {

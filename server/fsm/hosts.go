@@ -214,8 +214,9 @@ func (t *tx) keepHost(r forestall.Resource) {
 	}
 }
 
-// checkHostToken binds a host's token to its name. Under another name the host would seem
-// not to have joined, and would be destroyed while in use.
+// checkHostToken accepts a provider host's join token only for that host's name. If the host
+// joined under another name, it would seem not to have joined, and would be destroyed while in
+// use.
 func (t *tx) checkHostToken(c UseToken) error {
 	name, prefixed := strings.CutPrefix(c.ID, hostTokenPrefix)
 	if _, ok := t.hosts.get(name); ok && prefixed && !strings.HasPrefix(c.By, name+" ") {
@@ -224,8 +225,8 @@ func (t *tx) checkHostToken(c UseToken) error {
 	return nil
 }
 
-// checkProviderChange rejects a change of e that would leave hosts out of reach or remove
-// a size that a group names.
+// checkProviderChange rejects a change to the provider of e if existing hosts could no longer
+// be managed, or if it removes a host size that a group uses.
 func (t *tx) checkProviderChange(e forestall.Environment) error {
 	old, _ := t.Environment(e.ID)
 	if old.Provider == nil {

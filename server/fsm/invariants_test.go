@@ -378,12 +378,13 @@ func invariants(before, after State) error {
 			}
 		}
 	}
-	// With so few resources each budget is one operation.
+	// The test fleet is so small that each budget allows only one concurrent operation.
 	for _, b := range []Budget{PredictiveBudget, ReactiveBudget} {
 		if b == ReactiveBudget && after.Has(ConcurrentRecovery) {
 			continue
 		}
-		// A stalled failover counts again when the clock is set back. None may start then.
+		// A stalled failover counts against the budget again when the clock is set back, so the
+		// budget may be exceeded. No new failover may start in that case.
 		started := slices.ContainsFunc(after.RunningOperations(), func(o forestall.Operation) bool {
 			was, _ := before.Operation(o.ID)
 			return BudgetFor(o) == b && o.State != forestall.AwaitingApproval && (BudgetFor(was) != b || was.State == forestall.AwaitingApproval)
@@ -426,7 +427,7 @@ func checkCoolDown(before, after State, g forestall.Group) error {
 	return nil
 }
 
-func TestStalledFailoverReleasesOnlyTheReactiveBudget(t *testing.T) {
+func TestStalledFailoverFreesOnlyTheFailoverBudget(t *testing.T) {
 	s := State{cluster: Cluster{Rules: Newest}}
 	for _, predictive := range []bool{false, true} {
 		o := forestall.Operation{Kind: forestall.Failover, Predictive: predictive, Steps: []forestall.StepRecord{{Began: noon}}}

@@ -54,7 +54,8 @@ func (t *tx) setLeaseScope(c SetLeaseScope) error {
 		t.emit(EventGroupChanged, info, about, g, "%s will keep running if %s is isolated, because no other datacenter can take over automatically", writer.ID, site)
 		return nil
 	}
-	// Remote members count as proof only after the writer has confirmed a list that has them.
+	// A member in another datacenter can prove the writer's lease expiry only after the writer
+	// has confirmed a member list that includes it.
 	for _, m := range t.ResourcesOf(c.Group) {
 		if !t.sameSite(writer, m) {
 			m.Joined = t.index

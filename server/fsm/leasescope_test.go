@@ -29,7 +29,7 @@ func (r *replica) startFencing() {
 	r.must(r.transition("db-1", TriggerFenceFailed))
 }
 
-func TestRemoteMemberIsNoProofUnderSiteScope(t *testing.T) {
+func TestRemoteStandbyCannotProveExpiryOfSiteLocalLease(t *testing.T) {
 	r := crossSitePair(t)
 	r.must(r.scope(true))
 	if members := r.s.Members(r.resource("db-1")); len(members) > 0 {
@@ -39,7 +39,7 @@ func TestRemoteMemberIsNoProofUnderSiteScope(t *testing.T) {
 	r.refused(t, "is not among the members", r.leaseExpired("db-2"))
 }
 
-func TestWidenedScopeCountsAfterWriterConfirms(t *testing.T) {
+func TestRemoteStandbyProvesLeaseExpiryOnlyAfterWriterConfirmsIt(t *testing.T) {
 	r := crossSitePair(t)
 	r.must(r.scope(true))
 	narrow := r.index
@@ -52,7 +52,7 @@ func TestWidenedScopeCountsAfterWriterConfirms(t *testing.T) {
 	r.must(r.leaseExpired("db-2"))
 }
 
-func TestLeaseScopeBelongsToSteadyWriter(t *testing.T) {
+func TestLeaseScopeChangeIsRejectedForOldEpochOrDuringFencing(t *testing.T) {
 	r := crossSitePair(t)
 	old := r.scope(true)
 	old.Epoch--

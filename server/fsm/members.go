@@ -13,8 +13,8 @@ func (t *tx) checkMembers(spec forestall.GroupSpec) error {
 	for _, m := range members {
 		n, joined := t.Node(m.Node)
 		r, adopted := t.Resource(m.ID)
-		// A driver checks at adoption that powering off the node would fence the member, but
-		// only if the group has a standby.
+		// When a driver adopts a member, it checks that powering off the node would fence that
+		// member. It skips this check if the group has no standby.
 		unchecked := adopted && len(old.Spec.Members()) == 1 && len(members) > 1 && writerPolicy(old) == forestall.Single && spec.Capabilities().Unmanaged
 		switch {
 		case m.Node != "" && !joined:

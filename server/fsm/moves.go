@@ -16,8 +16,8 @@ const EnvironmentMoves FeatureVersion = 6
 // EventMove is the type of the events of an environment's failover or failback.
 const EventMove = "environment.move"
 
-// keptMoves is the number of ended moves that are stored, besides those that keep an
-// environment evacuated.
+// keptMoves is the number of finished environment moves that are stored, in addition to those
+// that mark an environment as evacuated.
 const keptMoves = 20
 
 // MoveState is the lifecycle state of a Move.
@@ -59,7 +59,7 @@ type Move struct {
 	// operations and other moves.
 	Sequence  uint64      `json:"sequence"`
 	StartedAt time.Time   `json:"started_at"`
-	ChangedAt time.Time   `json:"changed_at"` // of the last request or progress
+	ChangedAt time.Time   `json:"changed_at"` // time of the last request or progress
 	EndedAt   time.Time   `json:"ended_at,omitzero"`
 	Groups    []GroupMove `json:"groups,omitempty"`
 }
@@ -76,11 +76,11 @@ type GroupMove struct {
 	From       forestall.EnvironmentID `json:"from,omitempty"`
 	To         forestall.EnvironmentID `json:"to,omitempty"`
 	Detail     string                  `json:"detail,omitempty"`
-	Operations []forestall.OperationID `json:"operations,omitempty"` // that have ended
+	Operations []forestall.OperationID `json:"operations,omitempty"` // operations that have ended
 	// Counted is the sequence number of the group's last operation that is in the totals below,
 	// or that preceded the move.
 	Counted    uint64             `json:"counted,omitempty"`
-	Downtime   forestall.Duration `json:"downtime,omitempty"`   // of the outages that have ended
+	Downtime   forestall.Duration `json:"downtime,omitempty"`   // total of the outages that have ended
 	DownSince  time.Time          `json:"down_since,omitzero"`  // start of the current outage
 	Unmeasured bool               `json:"unmeasured,omitempty"` // Downtime omits an interruption
 	DataLoss   string             `json:"data_loss,omitempty"`
@@ -109,7 +109,7 @@ type (
 		// that they are powered off no longer holds.
 		PoweredOn []forestall.NodeID `json:"powered_on,omitempty"`
 		End       MoveState          `json:"end,omitempty"`
-		Summary   string             `json:"summary,omitempty"` // for the event of the end
+		Summary   string             `json:"summary,omitempty"` // message of the event that reports the move's end
 	}
 	// CancelMove stops an environment's running move, and ends its evacuation.
 	CancelMove struct {
@@ -279,8 +279,9 @@ func (t *tx) dropMoves(e forestall.EnvironmentID) {
 	}
 }
 
-// copyEvacuations copies the evacuations in from, except for environments that already have a
-// move in t. A move that was running does not resume.
+// copyEvacuations copies from another state the moves that mark an environment as evacuated.
+// It skips environments that already have a move. A move that was running is marked incomplete
+// and does not resume.
 func (t *tx) copyEvacuations(from State) {
 	for _, m := range from.Moves() {
 		if _, known := t.LatestMove(m.Environment); known || !m.Evacuated {

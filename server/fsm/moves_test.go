@@ -66,7 +66,7 @@ func TestMoveUpdateIsRejectedAfterCancelOrNewRequest(t *testing.T) {
 	}
 }
 
-func TestOldMovesAreDroppedUnlessTheyEvacuate(t *testing.T) {
+func TestOldEnvironmentMovesAreEvictedButEvacuationIsKept(t *testing.T) {
 	r := newReplica(t)
 	r.world()
 	r.must(moveOf("first", forestall.Failover, "west"))

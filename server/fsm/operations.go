@@ -133,7 +133,8 @@ func (t *tx) initOperation(o forestall.Operation, g forestall.Group) forestall.O
 	return o
 }
 
-// claimAll checks that source and destination fit the kind, and claims them.
+// claimAll checks that the source and destination of o are valid for its kind, and reserves
+// them for o.
 func (t *tx) claimAll(g forestall.Group, o forestall.Operation) error {
 	if o.Source != "" && o.Source == o.Destination {
 		return badField("destination", string(o.Destination), "use a resource other than the source")
@@ -221,9 +222,9 @@ func inPhase(p forestall.Phase) func(forestall.Resource) bool {
 	return func(r forestall.Resource) bool { return r.Phase == p }
 }
 
-// activeInstance returns a predicate for an active resource that has failed, or for one that
-// has not and is steady. A failed one may be in any phase, because an earlier operation may
-// have got stuck.
+// activeInstance returns a predicate that matches active resources: those that have failed if
+// failed is true, and otherwise those that have not failed and are in phase steady. A failed
+// resource may be in any phase, because an earlier operation may have got stuck.
 func activeInstance(failed bool) func(forestall.Resource) bool {
 	return func(r forestall.Resource) bool {
 		if failed {
@@ -489,8 +490,8 @@ func (t *tx) mayGrant(g forestall.Group, o forestall.Operation, p Proof) error {
 		}
 		return nil
 	}
-	// A rollback or restart grants the epoch to the current holder, which therefore need not be
-	// fenced. The same applies when a move retries the new writer's activation.
+	// A rollback or restart grants the new epoch to the current writer, which therefore need not
+	// be fenced. The same applies when a move retries the new writer's activation.
 	holder := forestall.ResourceID("")
 	switch d, _ := t.Resource(o.Destination); {
 	case o.State == forestall.Undoing || o.Kind == forestall.Restart:
@@ -614,8 +615,8 @@ func (t *tx) checkWeightsRestored(g forestall.Group, before forestall.Route) err
 
 func (t *tx) automatic() bool { return t.actor == ActorPlanner || t.actor == ActorLeader }
 
-// setRelease makes artifact the release of new resources. Resources without a recorded release
-// keep the group's previous one.
+// setRelease makes artifact the release that the group's new resources run. Existing resources
+// without a recorded release keep the group's previous one.
 func (t *tx) setRelease(g *forestall.Group, artifact string) {
 	p := *g.Spec.Process
 	for _, r := range t.ResourcesOf(g.Spec.ID) {

@@ -106,7 +106,7 @@ func TestResourceClaimedByAnotherOperationIsRejected(t *testing.T) {
 }
 
 // A destination whose activation failed stays claimed until it is fenced.
-func TestNewDestinationReleasesPreviousClaim(t *testing.T) {
+func TestChangingDestinationReleasesPreviousDestination(t *testing.T) {
 	r := newReplica(t)
 	r.world()
 	r.setSpec(spec("shop", forestall.Multi))
@@ -250,7 +250,7 @@ func TestStepRetriesShareOneRecord(t *testing.T) {
 	}
 }
 
-func TestEscalatedMoveUsesReactiveBudget(t *testing.T) {
+func TestMoveEscalatedToFailoverCountsAgainstFailoverBudget(t *testing.T) {
 	r := newReplica(t)
 	r.worldAt(Availability)
 	for _, g := range []string{"a", "b"} {

@@ -19,8 +19,8 @@ func checkID(field, id string) error {
 	return nil
 }
 
-// recordDecision stores a decision. It replaces one with the same ID, which is how Waited is
-// updated.
+// recordDecision stores a planner decision. It overwrites a decision with the same ID, so that
+// the leader can update its Waited field.
 func (t *tx) recordDecision(c RecordDecision) error {
 	d := c.Decision
 	if err := checkID("id", string(d.ID)); err != nil {
@@ -92,8 +92,8 @@ func modeEffect(m forestall.Mode) (ModeEffect, bool) {
 	return ModeEffect{}, false
 }
 
-// checkScope rejects a hold whose target does not exist. A misspelt name would otherwise have
-// no effect.
+// checkScope rejects a pause, maintenance or kill switch whose target does not exist. A
+// misspelt name would otherwise be accepted and have no effect.
 func (t *tx) checkScope(scope forestall.ScopeKind, name string) error {
 	ok := false
 	switch scope {
@@ -157,7 +157,8 @@ func (t *tx) liftHold(c LiftHold) error {
 	return nil
 }
 
-// dropHolds deletes all holds on the given target, which is being removed.
+// dropHolds deletes every pause, maintenance and kill switch on a target that is being
+// removed.
 func (t *tx) dropHolds(scope forestall.ScopeKind, name string) {
 	for _, m := range Modes() {
 		t.holds.del(holdKey(m.Mode, scope, name))
@@ -282,8 +283,8 @@ func (t *tx) deleteToken(c DeleteToken) error {
 	return nil
 }
 
-// revokedToken marks a user's token as revoked. UsedBy is the user who logged in with it or,
-// if it is unused, with the previous token of that name.
+// revokedToken marks a user's token as revoked. UsedBy then names the user who logged in with
+// the token or, if it is unused, with the previous token of the same name.
 func revokedToken(tok forestall.JoinToken) forestall.JoinToken {
 	if tok.Role = forestall.Revoked; tok.UsedBy == "" {
 		tok.UsedBy, tok.Former = tok.Former, ""

@@ -93,8 +93,9 @@ func (t *tx) recoveryError(g forestall.Group, format string, args ...any) error 
 
 // startRecovery ends all operations and puts every group and node into recovery.
 func (t *tx) startRecovery(cause string) {
-	// Agents may have seen revisions that were lost, so continue above all of them. Revisions
-	// grow by less than one per millisecond.
+	// Agents may have seen revisions that the recovered state has lost. Use the time in
+	// milliseconds as the next revision: it is higher than all of those, because revisions grow
+	// by less than one per millisecond.
 	next := max(uint64(max(t.now.UnixMilli(), 0)), t.index+1)
 	t.cluster.Lift, t.index = t.cluster.Lift+next-t.index, next
 	for _, o := range t.RunningOperations() {
@@ -313,7 +314,7 @@ func (t *tx) mayReport(n forestall.Node, r forestall.Resource) bool {
 // ensureEnvironment creates an environment that nodes have reported, if it is missing.
 func (t *tx) ensureEnvironment(id forestall.EnvironmentID) {
 	if _, ok := t.Environment(id); !ok && forestall.CheckName("id", string(id)) == nil {
-		if f := t.Federation(); f.Log { // its datacenter publishes the details
+		if f := t.Federation(); f.Log { // the environment's datacenter publishes its details
 			t.environments.put(string(id), forestall.Environment{ID: id, FailureDomain: []string{f.datacenterIn(id), string(id)}, Index: t.index})
 			return
 		}

@@ -15,7 +15,8 @@ const Remedies FeatureVersion = 6
 // EventRemedyJudged reports whether a remedy removed the risk.
 const EventRemedyJudged = "group.remedy"
 
-// A group keeps its newest remedy attempts, and fewer of those for one signal and remedy.
+// Limits on a group's stored remedy attempts: in total, per signal and remedy, and on the
+// length of the reason.
 const (
 	keptAttempts     = 24
 	keptSameAttempts = 4
@@ -136,7 +137,8 @@ func (t *tx) judgeRemedy(c JudgeRemedy) error {
 	return nil
 }
 
-// outdateAttempts lets g try its remedies again, because its spec has changed.
+// outdateAttempts marks the past remedy attempts of g as outdated after a spec change, so that
+// the remedies can be tried again.
 func outdateAttempts(g *forestall.Group) {
 	g.Remedies = slices.Clone(g.Remedies)
 	for i := range g.Remedies {

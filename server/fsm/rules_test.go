@@ -11,7 +11,8 @@ import (
 	"github.com/forestall/forestall/server/fsm/wire"
 )
 
-// Otherwise old and new servers would derive different states from one log (docs/adr/0176).
+// Without the feature version check, old and new servers would derive different states from
+// one log (docs/adr/0176).
 func TestEpochRetryRequiresFeatureVersion(t *testing.T) {
 	r := fencingWriter(t, forestall.Failover)
 	r.s.cluster.Rules = 0 // as set by the previous release
@@ -28,7 +29,8 @@ func TestEpochRetryRequiresFeatureVersion(t *testing.T) {
 	}
 }
 
-// Otherwise one mistyped operator command would stop all servers that are not upgraded yet.
+// Without the feature version check, one mistyped operator command would stop all servers that
+// are not upgraded yet.
 func TestNewCommandsRequireFeatureVersion(t *testing.T) {
 	const first = 52 // highest field number of a command in the first feature version
 	old, now := New(), New()
@@ -78,7 +80,7 @@ func TestUnknownFeatureVersionIsRejected(t *testing.T) {
 	}
 }
 
-// An older server stops at an unknown field.
+// A server of an earlier release would stop when it reads the unknown field from the log.
 func TestBalanceSettingRequiresFeatureVersion(t *testing.T) {
 	put := func(balance string) PutGroup {
 		return PutGroup{Spec: forestall.GroupSpec{Listen: &forestall.ListenSpec{Balance: balance}}}

@@ -70,7 +70,7 @@ func TestActivationRequiresFinalPosition(t *testing.T) {
 	r.refused(t, "guard final-position", c) // db-2 holds data, but the source's final position is unknown
 }
 
-func TestLeaseProofRequiresExpiryAndFenceableWriter(t *testing.T) {
+func TestFencingByLeaseRequiresExpiryAndFenceableWriter(t *testing.T) {
 	for _, c := range []struct {
 		name   string
 		lease  LeaseOver
@@ -101,7 +101,7 @@ func TestLeaseProofRequiresExpiryAndFenceableWriter(t *testing.T) {
 	}
 }
 
-func TestMayRenew(t *testing.T) {
+func TestLeaseRenewalConditions(t *testing.T) {
 	may := func(r *replica, id forestall.ResourceID, epoch uint64, want bool) {
 		t.Helper()
 		if err := r.s.MayRenew(id, epoch); (err == nil) != want {

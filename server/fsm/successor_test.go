@@ -6,7 +6,7 @@ import (
 	"github.com/forestall/forestall"
 )
 
-func TestUnreadyAsyncStandbyIsSuccessorWhileFlushing(t *testing.T) {
+func TestUnreadyAsyncStandbyIsPromotableWhileItFlushesWAL(t *testing.T) {
 	for _, consent := range []bool{true, false} {
 		r := newReplica(t)
 		r.world()

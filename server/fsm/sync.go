@@ -14,8 +14,9 @@ type FlushedPosition struct {
 	Position forestall.Position
 }
 
-// orderSync records a new synchronous standby set before it is sent to the writer. Held
-// becomes the guarantee that is valid under both the old and the new set.
+// orderSync records a new synchronous standby set before it is sent to the writer. It reduces
+// Sync.Held, the standbys known to have every commit, to what both the old and the new set
+// guarantee.
 func (t *tx) orderSync(c OrderSync) error {
 	g, ok := t.Group(c.Group)
 	if !ok {
@@ -62,8 +63,8 @@ func invalidSyncSet(n forestall.SyncSet) bool {
 	return badCount || !slices.IsSorted(n.Members) || len(slices.Compact(slices.Clone(n.Members))) != len(n.Members)
 }
 
-// settleSync records that the writer uses the ordered set, and that enough of its members have
-// all earlier commits.
+// settleSync records that the writer has applied the requested synchronous standby set, and
+// that enough of its members have all earlier commits.
 func (t *tx) settleSync(c SettleSync) error {
 	g, ok := t.Group(c.Group)
 	if !ok {

@@ -29,7 +29,7 @@ func synchronous(t *testing.T) *replica {
 
 func at(offset uint64) forestall.Position { return forestall.Position{Timeline: 1, Offset: offset} }
 
-func TestSyncGuaranteeWeakensOnOrderAndStrengthensOnSettle(t *testing.T) {
+func TestNewSyncStandbyCountsOnlyAfterItHasCaughtUp(t *testing.T) {
 	r := synchronous(t)
 	held := func(want string) {
 		t.Helper()

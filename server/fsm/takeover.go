@@ -77,7 +77,8 @@ func (s State) WantedLeaseScope(g forestall.Group, now time.Time) *SetLeaseScope
 		return nil
 	}
 	siteOnly := s.NoTakeover(g, now) != ""
-	// A writer that is about to wait for a remote standby gains nothing from a shorter list.
+	// Do not limit the lease to the local datacenter if the writer's commits are about to wait
+	// for a remote standby. The writer would gain nothing from it.
 	settling := !g.Sync.Settled && s.NeedsRemoteStandby(g, g.Sync.Ordered)
 	if _, steady := s.SteadyWriter(g.Spec.ID); !steady || siteOnly == SiteOnly(g) || siteOnly && settling {
 		return nil

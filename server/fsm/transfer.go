@@ -105,7 +105,8 @@ func (t *tx) takeHolds(scope forestall.ScopeKind, name string) []forestall.Hold 
 
 func (t *tx) importGroups(c ImportGroups) error {
 	tr, f := c.Transfer, t.Federation().Clone()
-	// A log takes its own export back if the other log has refused it.
+	// A Raft log imports the groups that it has exported itself if the receiving log has
+	// rejected them.
 	own := tr.From == t.cluster.ID
 	f.Outgoing = slices.DeleteFunc(f.Outgoing, func(o Transfer) bool { return own && o.Index == tr.Index && o.To == tr.To })
 	switch {

@@ -332,7 +332,7 @@ func checkObserved(t *tx, m *pendingTransition) error {
 		return refusef("guard observers: %s is healthy; only its own agent can mark it failed immediately", m.Resource)
 	}
 	if t.Has(Availability) && m.before.Phase == forestall.Fencing && m.before.Health == forestall.Unknown {
-		return nil // it is already out of service, and no node probes it
+		return nil // the resource is already out of service, and no node probes it
 	}
 	if storm, ok := t.storms.get(string(m.before.Environment)); ok && !t.Has(ConcurrentRecovery) && m.Proof != ProofPower && m.Proof != ProofGone {
 		return refusef("guard storm: %s is in storm mode (%s); out-of-band confirmation of the failure is required", m.before.Environment, storm.Reason)
@@ -416,7 +416,8 @@ func describeAllowed(trigger Trigger) string {
 	return "this trigger only allows " + strings.Join(rows, ", or ")
 }
 
-// permit checks the row's operation and then its guards, in order.
+// permit checks that the running operation may request the transition, and then evaluates the
+// guards of its table row in order.
 func (t *tx) permit(row *rule, m *pendingTransition) error {
 	m.operation = forestall.Operation{}
 	if row.kinds != nil {
@@ -460,8 +461,8 @@ func (t *tx) checkOperationMayRequest(row *rule, m *pendingTransition) error {
 	return nil
 }
 
-// mayStep returns an error if a hold blocks the next step of an automatic operation. Holds
-// apply only before the point of no return.
+// mayStep returns an error if a pause, maintenance or kill switch blocks the next step of an
+// automatic operation. These apply only before the point of no return.
 func (t *tx) mayStep(o forestall.Operation) error {
 	if o.RequestedBy != ActorPlanner || o.NoReturn || o.State == forestall.Undoing || Migrating(o) {
 		return nil
@@ -557,7 +558,8 @@ func (row *rule) matches(r forestall.Resource) bool {
 	return matchesPattern(role, string(r.Role)) && matchesPattern(health, string(r.Health)) && matchesPattern(phase, string(r.Phase))
 }
 
-// result returns r with the changes of c, and whether row.to allows them.
+// result returns resource r as changed by transition c, and whether the table row allows the
+// new role, health and phase.
 func (row *rule) result(c Transition, r forestall.Resource) (forestall.Resource, bool) {
 	role, health, phase := split(row.to)
 	newRole, ok1 := nextValue(role, string(r.Role), string(c.Role))
@@ -579,9 +581,9 @@ func (row *rule) result(c Transition, r forestall.Resource) (forestall.Resource,
 	return r, ok1 && ok2 && ok3
 }
 
-// nextValue returns a field's value after a transition, and whether it is allowed. That is the
-// requested value. Without one, it is the old value if that is allowed, and otherwise the
-// first alternative.
+// nextValue returns a resource's role, health or phase after a transition, and whether
+// alternatives allows it. If no value was requested, it keeps the old value if that is
+// allowed, and otherwise takes the first alternative.
 func nextValue(alternatives, was, asked string) (string, bool) {
 	unchanged := matchesPattern(alternatives, "=") || matchesPattern(alternatives, was)
 	switch {

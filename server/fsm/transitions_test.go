@@ -76,7 +76,8 @@ func (sc fixture) build() *tx {
 	return t
 }
 
-// allows tries one transition in the fixture, with every field that a guard may require.
+// allows applies one transition to the fixture and returns its error. It sets every field that
+// a guard may require.
 func (sc fixture) allows(trigger Trigger, to forestall.Resource) error {
 	t := sc.build()
 	proof := ProofSelfFence
@@ -190,7 +191,8 @@ func TestUnlistedTransitionsAreRejected(t *testing.T) {
 	}
 }
 
-// The stored values are part of the log format. The names appear only in messages.
+// The triggers' stored values are part of the Raft log format. Their names appear only in
+// messages.
 func TestTriggersKeepStoredValuesAndHaveUniqueNames(t *testing.T) {
 	seen := map[string]bool{}
 	for i, trigger := range allTriggers {
