@@ -197,14 +197,15 @@ func (c *cluster) start(s *server) {
 	s.stop = sync.OnceValue(func() error { cancel(); return <-done })
 }
 
-// led returns the terms in which lead was called, and its last context.
+// led returns the terms in which this server ran its leader callback, and the context of the
+// latest call.
 func (s *server) led() ([]uint64, context.Context) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return append([]uint64(nil), s.terms...), s.now
 }
 
-// leader waits for a leader that is not in not, and returns it.
+// leader waits until a server other than the listed ones is the leader, and returns it.
 func (c *cluster) leader(not ...*server) *server {
 	c.t.Helper()
 	for range 6000 {

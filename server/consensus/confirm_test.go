@@ -45,7 +45,7 @@ func countStaleConfirmations(t *testing.T, ask func(context.Context, *Node) erro
 	return yes
 }
 
-func TestBareLibraryCountsEarlierHeartbeatResponses(t *testing.T) {
+func TestUnwrappedRaftConfirmsLeaderFromStaleHeartbeats(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		if countStaleConfirmations(t, func(ctx context.Context, n *Node) error {
 			return n.await(ctx, func() error { return n.raft.VerifyLeader().Error() })
@@ -55,7 +55,7 @@ func TestBareLibraryCountsEarlierHeartbeatResponses(t *testing.T) {
 	})
 }
 
-func TestConfirmIgnoresEarlierHeartbeatResponses(t *testing.T) {
+func TestLeadershipCheckIgnoresStaleHeartbeatResponses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		if yes := countStaleConfirmations(t, func(ctx context.Context, n *Node) error { return n.Confirm(ctx) }); yes > 0 {
 			t.Errorf("%d of 8 confirmations used responses to earlier heartbeats", yes)
@@ -63,7 +63,7 @@ func TestConfirmIgnoresEarlierHeartbeatResponses(t *testing.T) {
 	})
 }
 
-func TestCloseDuringConfirm(t *testing.T) {
+func TestCloseDuringLeadershipCheck(t *testing.T) {
 	for range 20 { // the library loses the request in half of the runs
 		synctest.Test(t, func(t *testing.T) {
 			leader := newCluster(t, 1, nil).leader()

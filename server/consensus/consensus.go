@@ -37,9 +37,9 @@ const (
 // equal values, two servers acted as leader at the same time 58 times as often.
 type timing struct {
 	heartbeat, election, lease time.Duration
-	// stall is how long a log write may take before replication is suspended. The leader keeps
-	// its role if the write ends within stall + lease. Otherwise commits resume under a new
-	// leader after 1.05 s (LAN), or 1.9 s if the takeover request is lost.
+	// stall is how long a log write may take before the leader suspends replication. The leader
+	// keeps its role if the write ends within stall + lease. Otherwise commits resume under a
+	// new leader after 1.05 s (LAN profile), or 1.9 s if the request to take over is lost.
 	stall time.Duration
 }
 
@@ -48,9 +48,9 @@ func (p Profile) timing() (timing, error) {
 	case LAN, "":
 		return timing{time.Second, time.Second, 500 * time.Millisecond, 500 * time.Millisecond}, nil
 	case Fast:
-		// The stall limit is longer than LAN's, because tests and the demo run whole clusters on
-		// one busy disk, where a write can take half a second. Commits resume after 1.3 s, or 1.7
-		// s if the takeover request is lost.
+		// This profile's stall limit is longer than the LAN profile's, because tests and the demo
+		// run whole clusters on one busy disk, where a write can take half a second. After a
+		// stall, commits resume in 1.3 s, or 1.7 s if the request to take over is lost.
 		return timing{500 * time.Millisecond, 500 * time.Millisecond, 250 * time.Millisecond, time.Second}, nil
 	}
 	return timing{}, fmt.Errorf("raft profile %q: use lan or fast", p)
@@ -211,8 +211,8 @@ func (n *Node) start() error {
 	return nil
 }
 
-// readDisk opens and verifies the stores that cfg names, and attaches the log to logs. It also
-// returns the stores with an error, so that the caller can close them.
+// readDisk opens and verifies the Raft stores that cfg names, and makes logs wrap the opened
+// log store. It returns the stores even on an error, so that the caller can close them.
 func readDisk(cfg Config, logs *logStore) (stores *Stores, votes *voteStore, err error) {
 	stores = new(Stores)
 	err = recoverAsCorrupt(cfg.file(), func() error {

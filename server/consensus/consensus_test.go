@@ -130,7 +130,7 @@ func TestClusterSurvivesLeaderLoss(t *testing.T) {
 	})
 }
 
-func TestLeadRunsAtMostOncePerTerm(t *testing.T) {
+func TestLeaderCallbackRunsAtMostOncePerTerm(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
 		for i := range 5 {
@@ -284,7 +284,7 @@ func TestServerRestartsFromSnapshotAndLog(t *testing.T) {
 		if err := down.stop(); err != nil {
 			t.Fatal(err)
 		}
-		for i := 50; i < 100; i++ { // more entries than the others retain, so it needs a snapshot
+		for i := 50; i < 100; i++ { // more entries than the others retain, so the stopped server needs a snapshot
 			c.commit(put(fmt.Sprintf("e%02d", i)), down)
 			time.Sleep(100 * time.Millisecond)
 		}
@@ -343,7 +343,7 @@ func TestNewerCommandStopsServerWithUpgradeHint(t *testing.T) {
 			return protowire.AppendBytes(protowire.AppendTag(nil, field, protowire.BytesType), body)
 		}
 		s.raft.Apply(message(2, message(3, message(9999, nil))), time.Second) // Entry.requests, Request.commands, an unknown body
-		for range 2 {                                                         // it stops again after a restart
+		for range 2 {                                                         // the server must stop again after a restart
 			<-s.failed
 			if err := s.stop(); !errors.Is(err, fsm.ErrTooNew) || !strings.Contains(err.Error(), "upgrade this server") {
 				t.Errorf("Run ended with %v", err)
@@ -365,7 +365,7 @@ func encode(t *testing.T, r fsm.Request) []byte {
 	return b
 }
 
-func TestRunReturnsLeadError(t *testing.T) {
+func TestRunReturnsErrorOfLeaderCallback(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 1, nil)
 		s := c.leader()
@@ -438,7 +438,8 @@ func TestDeadServerIsRemovedOnlyAfterReplacement(t *testing.T) {
 		if _, ok := leader.server(dead.id); !ok {
 			t.Fatal("a responding server was removed because gossip does not see it")
 		}
-		// Once it stops responding too, it is removed, because three voters remain.
+		// Once the server also stops responding to Raft, it is removed, because three voters
+		// remain.
 		if err := dead.stop(); err != nil {
 			t.Fatal(err)
 		}
@@ -446,7 +447,7 @@ func TestDeadServerIsRemovedOnlyAfterReplacement(t *testing.T) {
 		if _, ok := leader.server(dead.id); ok {
 			t.Error("a dead server with a replacement is still a member")
 		}
-		// The next dead server has no replacement, so it stays.
+		// The second dead server has no replacement, so it stays in the member list.
 		var next *server
 		for _, s := range c.servers {
 			if s != leader && s != dead {

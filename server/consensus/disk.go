@@ -36,7 +36,7 @@ type diskWriter struct {
 	abandoned atomic.Bool
 
 	mu      sync.Mutex    // guards all below
-	err     error         // of the write that is being retried
+	err     error         // error of the write that is being retried
 	failing chan struct{} // closed while err is set
 }
 
@@ -110,7 +110,8 @@ func (n *Node) writeError(id raft.ServerID) string {
 	return ""
 }
 
-// rejectionLasts exceeds the library's longest pause between two appends, plus their timeout.
+// rejectionLasts is how long the leader remembers a follower's write error. It exceeds the
+// Raft library's longest pause between two appends, plus their timeout.
 const rejectionLasts = 30 * time.Second
 
 // rejection is the write error with which a peer rejected the latest append.
@@ -137,7 +138,7 @@ func (t *transport) noteWrite(id raft.ServerID, accepted bool, err error) {
 	}
 }
 
-// sender is the origin of an append or a heartbeat.
+// sender is the leader that sent an append or a heartbeat.
 type sender struct {
 	id      raft.ServerID
 	address raft.ServerAddress

@@ -83,7 +83,7 @@ func (noopFSM) Restore(io.ReadCloser) error          { return nil }
 func (noopFSM) Persist(sink raft.SnapshotSink) error { return sink.Close() }
 func (noopFSM) Release()                             {}
 
-func TestBareLibraryKeepsLeaderWithHungDisk(t *testing.T) {
+func TestUnwrappedRaftKeepsLeaderWithHungDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		all := newBare(t, memnet.New(1))
 		leader := all[0]
@@ -134,7 +134,7 @@ func TestStalledLeaderIsReplacedWithoutDataLoss(t *testing.T) {
 					t.Errorf("reading at the stalled leader: %v", err)
 				}
 
-				old.disk.release() // it steps down and truncates its unreplicated entry
+				old.disk.release() // the old leader steps down and truncates its unreplicated entry
 				c.commit(put("healed"))
 				s := c.converge()
 				if _, ok := s.Environment("hung"); ok {
@@ -239,7 +239,7 @@ func (c *cluster) slow(d time.Duration) {
 	}
 }
 
-func TestWatchdogLimitGrowsAndDecays(t *testing.T) {
+func TestDiskStallLimitGrowsAndDecays(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var shut []time.Duration
 		w := newWatchdog(time.Second, func(limit time.Duration) bool { shut = append(shut, limit); return true }, func() {})
@@ -307,7 +307,7 @@ func countWrongTermEntries(t *testing.T, net *memnet.Network, tries int, leader 
 	return bad
 }
 
-func TestBareLibraryStoresEntriesWithWrongTerm(t *testing.T) {
+func TestUnwrappedRaftStoresEntriesWithWrongTerm(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := memnet.New(1)
 		all := newBare(t, net)

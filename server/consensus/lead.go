@@ -34,8 +34,8 @@ func (n *Node) watch() {
 	}
 }
 
-// stalled is called by the watchdog before replication is suspended, so that the leader's work
-// is cancelled first.
+// stalled handles a log write that has exceeded the stall limit. The watchdog calls it before
+// replication is suspended, so that the leader's work is cancelled first.
 func (n *Node) stalled(limit time.Duration) (wasLeading bool) {
 	wasLeading = n.Leading()
 	n.updateTenure(func() { n.suspended = true })
@@ -127,7 +127,7 @@ func (n *Node) handOver(stallEnded <-chan struct{}) {
 	n.cfg.Log.Info("asked a peer to take over", "peer", id)
 }
 
-// leadLoop calls lead once per tenure.
+// leadLoop calls lead once for each period of leadership.
 func (n *Node) leadLoop(ctx context.Context, lead func(context.Context, uint64) error) error {
 	for {
 		t := n.tenure.Load()
@@ -145,8 +145,8 @@ func (n *Node) leadLoop(ctx context.Context, lead func(context.Context, uint64) 
 	}
 }
 
-// lead waits until all earlier commits are applied, calls lead, and returns when the tenure
-// has ended.
+// lead waits until all earlier commits are applied, runs the leader callback, and returns when
+// this period of leadership has ended.
 func (n *Node) lead(t *tenure, lead func(context.Context, uint64) error) error {
 	if err := n.catchUp(t); err != nil {
 		n.cfg.Log.Info("failed to establish leadership", "term", t.term, "err", err)
@@ -177,7 +177,8 @@ func (n *Node) catchUp(t *tenure) error {
 		if t.ctx.Err() != nil {
 			return context.Cause(t.ctx)
 		}
-		// Raft was busy, or the notification of lost leadership has not arrived yet.
+		// Retry shortly. Either raft was busy, or the notification of lost leadership has not
+		// arrived yet.
 		wait := time.NewTimer(n.timing.heartbeat / 10)
 		select {
 		case <-t.ctx.Done():

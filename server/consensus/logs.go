@@ -117,8 +117,9 @@ func (s *logStore) DeleteRange(lo, hi uint64) error {
 	if lo <= first && hi < last {
 		return s.compact(first, hi)
 	}
-	// A log that begins after the snapshot is being truncated for an ordinary conflict.
-	// The transport does not pass on a snapshot that this server already has.
+	// If the log begins after the snapshot, this truncation is for an ordinary entry conflict
+	// and not for a snapshot installation. The transport never passes raft a snapshot that this
+	// server already has.
 	ahead := replaced && first <= covered && last >= covered
 	if ahead && s.has(covered, term) {
 		return nil // entries after the snapshot may have been acknowledged (Raft, figure 13, rule 6)
@@ -127,8 +128,8 @@ func (s *logStore) DeleteRange(lo, hi uint64) error {
 		return fmt.Errorf("delete entries %d to %d: %w", lo, hi, err)
 	}
 	if ahead {
-		// Raft caches the old last index. It would reject the entries after the snapshot, and the
-		// leader would resend the snapshot forever (raft#697).
+		// Reopen the node, because raft has cached the old last index. It would reject the entries
+		// after the snapshot, and the leader would resend the snapshot forever (raft#697).
 		s.fail(ErrReopen)
 	}
 	return nil

@@ -57,7 +57,7 @@ func TestUndecodableEntryIsReportedAsDamage(t *testing.T) {
 	}
 }
 
-func TestConflictAtTheFirstEntryAfterASnapshotDoesNotReopen(t *testing.T) {
+func TestEntryConflictJustAfterSnapshotDoesNotRestartRaft(t *testing.T) {
 	s, failure := storeOver(t, raft.NewInmemStore())
 	if _, err := s.snaps.Create(1, 10, 1, raft.Configuration{}, 1, nil); err != nil {
 		t.Fatal(err)

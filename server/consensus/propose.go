@@ -226,7 +226,8 @@ func (n *Node) apply(batch []*proposal) ([]fsm.Result, error) {
 	}
 	start := time.Now()
 	var future raft.ApplyFuture
-	// The future does not complete while the disk hangs, but the tenure then ends.
+	// Raft's future never completes while the disk hangs. The stall then ends the leadership,
+	// which cancels this wait.
 	err = n.await(t.ctx, func() error {
 		f := n.raft.Apply(data, enqueueTimeout)
 		err := f.Error()

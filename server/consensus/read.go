@@ -28,7 +28,8 @@ const (
 // never returns while the disk hangs.
 const readTimeout = 5 * time.Second
 
-// verifyQueue bounds linearizable reads that wait for the next round.
+// verifyQueue is the maximum number of linearizable reads that wait for the next heartbeat
+// round.
 const verifyQueue = 4096
 
 // maxVerifyRounds is the sustained number of heartbeat rounds per second. Above it, more
@@ -124,7 +125,7 @@ func (n *Node) verify(ctx context.Context) {
 	}
 }
 
-// waiting appends all queued requests to round.
+// waiting appends all queued leadership checks to round, without blocking.
 func (n *Node) waiting(round []*verification) []*verification {
 	for {
 		select {
@@ -151,7 +152,8 @@ func (n *Node) verifyRound() error {
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		}
-		// Repeat if necessary, because the library also counts responses to earlier heartbeats.
+		// Repeat until a quorum has really confirmed the leadership. VerifyLeader alone also
+		// counts responses to earlier heartbeats.
 		for {
 			if err := n.raft.VerifyLeader().Error(); err != nil || n.quorumConfirmed(asked) || ctx.Err() != nil {
 				return err

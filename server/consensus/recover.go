@@ -36,7 +36,8 @@ func Recover(cfg Config, address string, take func(fsm.State) fsm.State) error {
 	})
 }
 
-// transformedMachine is a machine that applies take to the state in its snapshots.
+// transformedMachine is a raft.FSM that passes the state through the function take before it
+// writes a snapshot.
 type transformedMachine struct {
 	*machine
 	take func(fsm.State) fsm.State

@@ -169,7 +169,8 @@ func TestFlippedBitInWALIsDetected(t *testing.T) {
 	checkFlippedBits(t, WAL)
 }
 
-// The library panics after it has opened the log, which must then be closed.
+// With a missing vote store, the Raft library panics after it has opened the log. The log must
+// still be closed.
 func TestLogWithoutVoteIsRejectedAndClosed(t *testing.T) {
 	dir, _ := filled(t, WAL, 10)
 	path := filepath.Join(dir, "wal", metadb.FileName)
@@ -443,7 +444,7 @@ func BenchmarkCommit(b *testing.B) {
 	}
 }
 
-// Acknowledged entries are missing, and a vote may be too.
+// A log that ends before its snapshot has lost acknowledged entries, and possibly a vote.
 func TestLogEndingBeforeItsSnapshotIsRejected(t *testing.T) {
 	dir, _ := filled(t, Bolt, 100)
 	file := Config{Dir: dir}.file()

@@ -68,8 +68,8 @@ func newTransport(cfg Config, wd *watchdog, disk *diskWriter, logger hclogger) *
 // through the main queue.
 func (t *transport) attach(r *raft.Raft) { t.raft.Store(r) }
 
-// forward moves requests to the queue that the heartbeat filter also feeds. It
-// ends with Close.
+// forward moves incoming RPCs to raft's request queue, which also receives the filtered
+// heartbeats. It returns when the transport is closed.
 func (t *transport) forward() {
 	for {
 		select {
