@@ -104,14 +104,15 @@ func IsLeftover(res forestall.Resource) bool {
 	return res.Phase == forestall.Retiring && res.Claim == ""
 }
 
-// removalAttempts is the number of removals per minute. The failover that left a resource
-// behind may raise the epoch more than once, and the agent rejects a task of an earlier one.
+// removalAttempts is how often per minute the leader tries to remove a leftover resource.
+// Several attempts may be needed: the failover that left it behind may raise the epoch more
+// than once, and the agent rejects a task from an earlier epoch.
 const removalAttempts = 4
 
-// removalSteps returns the pseudo-operations that drain and remove the leftover res at now.
-// The removal steps get new names every minute until one succeeds. The IDs include a
-// timestamp, because an agent's journal may hold results for an earlier resource of the same
-// name.
+// removalSteps returns placeholder operations from which the task IDs for draining and
+// removing the leftover resource res are derived. The removal steps get new names every minute
+// until one succeeds. The IDs include a timestamp, because an agent's journal may hold results
+// for an earlier resource of the same name.
 func removalSteps(res forestall.Resource, now time.Time) []forestall.Operation {
 	id := forestall.OperationID(fmt.Sprintf("%s-%d", res.ID, res.PhaseSince.Unix()))
 	drain := forestall.Operation{ID: id, Group: res.Group, Step: string(forestall.VerbDrain), StepSince: res.PhaseSince}
@@ -141,7 +142,7 @@ func RemoveLeftover(s fsm.State, res forestall.Resource, v View, now time.Time) 
 	g, _ := s.Group(res.Group)
 	steps := removalSteps(res, now)
 	r := run{s: s, op: steps[0], g: g, spec: g.Spec.WithDefaults(), dst: res, v: v, now: now}
-	if res.Address != "" { // it may have served traffic
+	if res.Address != "" { // the baseline may have served traffic
 		if waiting, msg := r.drainResource(res); msg == "" {
 			return waiting
 		}

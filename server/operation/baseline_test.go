@@ -124,7 +124,7 @@ func TestBaselineRemovalIgnoresOldTaskResults(t *testing.T) {
 
 // An agent rejects a task whose epoch a failover has just replaced, and returns that result
 // for each repeat of the task.
-func TestRejectedRemovalIsRetriedAtOnce(t *testing.T) {
+func TestRejectedBaselineRemovalIsRetriedImmediately(t *testing.T) {
 	w := serviceWorld(t, false)
 	left := forestall.Resource{ID: "shop-2", Group: shop, Node: "w2", Phase: forestall.Retiring, PhaseSince: w.now}
 	v := View{Tasks: map[forestall.TaskID]forestall.TaskResult{}}

@@ -70,7 +70,7 @@ func (w *world) wantPrimary(id forestall.ResourceID, within time.Duration) {
 	}
 }
 
-func TestSwitchoverToDegradedStandbyNeverStrandsTheGroup(t *testing.T) {
+func TestSwitchoverToDegradedStandbyAlwaysLeavesPrimary(t *testing.T) {
 	for _, by := range []string{"alice", fsm.ActorPlanner} {
 		for _, step := range []string{"check", "hold", "drain", "stop"} {
 			t.Run(by+"/"+step, func(t *testing.T) {
@@ -128,7 +128,7 @@ func TestManualFailoverLosesWritesOnlyWithConsent(t *testing.T) {
 	w.failOver(forestall.ManualFailover{Target: "shop-2", AcceptDataLoss: true})
 	w.wantPrimary("shop-2", 10*time.Second)
 
-	// Only the quarantined former primary is left.
+	// Lose the new primary too, so that only the quarantined former primary can be promoted.
 	w.step()
 	w.powerOff("shop-2")
 	w.failOver(forestall.ManualFailover{Target: "shop-1", AcceptDataLoss: true})
@@ -168,9 +168,9 @@ func TestDestinationLostDuringPromotion(t *testing.T) {
 	}
 }
 
-func TestPoweredOffStillWaitsForTheLease(t *testing.T) {
+func TestFailoverWithPoweredOffFlagStillWaitsForLeaseExpiry(t *testing.T) {
 	w := synchronous(t)
-	w.agents["e1"].silent = true // the operator is mistaken: it still writes
+	w.agents["e1"].silent = true // the operator is mistaken: the primary still writes
 	w.failOver(forestall.ManualFailover{Target: "shop-2", PoweredOff: "e1"})
 	w.wantPrimary("shop-2", 10*time.Second)
 }

@@ -36,7 +36,8 @@ func (r run) avoidPowerOff() *Step {
 	case !res.OK:
 		return new(wait("%s could not check whether %s responds: %s", t.Node, host.ID, res.Message))
 	case res.Address == "" && res.Presence == forestall.VMHalted && r.since() < bootWithin:
-		// A firewall can also refuse connections on behalf of a lost host, so this wait is limited.
+		// Limit this wait: a refused connection may come from a firewall, and does not prove that
+		// the host is up.
 		return new(wait("not powering off %s for up to %s, because %s and the guest may be rebooting; start its agent, or run forestall group failover %s to power it off with all its guests",
 			host.ID, forestall.Duration(bootWithin).Short(), res.Message, r.op.Group))
 	case res.Address == "":

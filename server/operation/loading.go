@@ -7,12 +7,12 @@ import (
 	"github.com/forestall/forestall/server/fsm"
 )
 
-// The time that a database needs to start grows with its data. Its restart is therefore a
-// series of attempts, each of which waits for the same process. No task is running between
-// two attempts, so a restart that ends there cannot activate the primary later.
+// The time that a database needs to start grows with its data. A restart therefore consists of
+// several time-limited tasks that wait for the same process. No task runs between two of them,
+// so a restart that is ended at that point cannot activate the primary later.
 
-// firstStartWithin is how long a crashed database may take to start before a standby
-// replaces it, if one may.
+// firstStartWithin is how long a crashed database may take to start before a failover to a
+// standby, if that is allowed.
 const firstStartWithin = 15 * time.Second
 
 // restartLimit returns the time limit of the current attempt to restart the source.
@@ -25,8 +25,9 @@ func (r run) restartLimit() time.Duration {
 
 func (r run) firstStart() bool { return r.op.RequestedBy == fsm.ActorPlanner && r.attempts() <= 1 }
 
-// slowStart handles an attempt that timed out while the source's server was running. It
-// makes way for a failover, or continues while the server makes progress.
+// slowStart handles a restart task that timed out while the database was still starting. It
+// fails the restart if a standby can take over, and otherwise keeps waiting while the database
+// makes progress.
 func (r run) slowStart(t forestall.Task, res forestall.TaskResult) (s Step, handled bool) {
 	seen := r.v.Seen[r.src.ID]
 	if !r.spec.Capabilities().HoldsData || !res.Done || res.OK || res.Took < t.Timeout || seen.Running == "no" {

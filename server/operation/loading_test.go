@@ -20,7 +20,7 @@ func loadingPrimary(t *testing.T) *world {
 	return w
 }
 
-// timeOut lets the current attempt run for its whole time limit, and reports res for it.
+// timeOut lets the current restart task run until its timeout, and reports res as its result.
 func (w *world) timeOut(res forestall.TaskResult) {
 	w.t.Helper()
 	w.now = w.now.Add(settleWithin)
@@ -45,7 +45,7 @@ func TestRestartWaitsWhileThePrimaryLoads(t *testing.T) {
 	}
 }
 
-func TestRestartFailsWhenLoadingStalls(t *testing.T) {
+func TestRestartFailsWhenDatabaseStartupStalls(t *testing.T) {
 	w := loadingPrimary(t)
 	for range 2 {
 		w.timeOut(forestall.TaskResult{Message: "no response"})
@@ -55,7 +55,7 @@ func TestRestartFailsWhenLoadingStalls(t *testing.T) {
 	}
 }
 
-func TestSlowRestartMakesWayForFailover(t *testing.T) {
+func TestSlowRestartIsAbandonedForFailover(t *testing.T) {
 	w := loadingPrimary(t)
 	w.v.Replaceable = true
 	w.timeOut(forestall.TaskResult{Progress: 90})

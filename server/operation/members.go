@@ -13,7 +13,7 @@ const (
 	// stepSwitch gives a network device all traffic at once. No router is in its path that
 	// could split the traffic.
 	stepSwitch = "switch"
-	// stepDeactivate follows the point of no return of a move.
+	// stepDeactivate deactivates the source of a move, after the point of no return.
 	stepDeactivate = "deactivate"
 )
 
@@ -59,9 +59,9 @@ func deactivationTaskOf(op forestall.Operation) forestall.TaskID {
 	return TaskOf(op) + "-" + stepDeactivate
 }
 
-// revertCommands undoes the effects that the destination's activation had outside the
-// route: it activates the source, and then deactivates the destination. It returns false
-// when nothing is left to do, and adds any failure to undone.
+// revertCommands reverts the external effects of activating the destination: it activates the
+// source again, and then deactivates the destination. It returns false when nothing is left to
+// do, and records any failure in undone.
 func (r run) revertCommands(undone *fsm.EndOperation) (Step, bool) {
 	if !r.spec.Capabilities().RoleCommands || r.dst.Phase != forestall.Activating && !r.dst.IsActive() {
 		return Step{}, false

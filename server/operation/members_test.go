@@ -48,7 +48,7 @@ func TestMoveDeactivatesTheEndpointWithoutTraffic(t *testing.T) {
 	}
 }
 
-func TestOnlyTheLastActiveEndpointCannotBeUnlisted(t *testing.T) {
+func TestLastActiveEndpointCannotBeRemovedFromSpec(t *testing.T) {
 	for _, last := range []bool{false, true} {
 		w := withEndpoints(t, last)
 		spec := w.group().Spec

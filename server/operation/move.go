@@ -138,9 +138,10 @@ func (r run) cpuShortage(percent int) string {
 	return fmt.Sprintf("%s uses %.1f CPUs and would need %.1f for %d %% of traffic, but is limited to %.1f", r.dst.ID, dst.CPU, need, percent, dst.CPUs)
 }
 
-// checkSoak reports whether a soak has passed. Otherwise it returns the wait or rollback.
-// behind describes a router with an old route, and missing describes evidence that is still
-// needed. If that is still missing after most, the move is rolled back.
+// checkSoak reports whether the soak period at the current traffic weight has passed. If not,
+// it returns a step that waits or rolls back. behind describes a router that still has an old
+// route, and missing describes evidence that is still needed. The move is rolled back if that
+// evidence has not arrived within most.
 func (r run) checkSoak(soak, most time.Duration, behind, missing string) (step Step, over bool) {
 	if failure := r.destinationProblem(); failure != "" {
 		return r.abort("at %d %%: %s", r.op.Weight, failure), false
@@ -168,7 +169,8 @@ func (r run) drainSource() Step {
 	)
 }
 
-// noTrafficNote returns a note if the destination has passed on its probes alone.
+// noTrafficNote returns a message suffix if no client request has reached the destination, so
+// that only its probes have tested it.
 func (r run) noTrafficNote() string {
 	for _, st := range r.v.Routers {
 		if slices.ContainsFunc(st.Endpoints, func(e forestall.EndpointStatus) bool { return e.Resource == r.dst.ID && e.Total > 0 }) {

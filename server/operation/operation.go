@@ -134,12 +134,13 @@ const (
 	settleWithin    = time.Second      // a session that is not held by then cannot be migrated
 	retryAfter      = 10 * time.Second // doubles with each attempt past the point of no return
 	retryAtMost     = 10 * time.Minute
-	// attemptsBeforeFence is the number of attempts to activate an adopted server, or the last
-	// candidate, before it is fenced. Its epoch may have been revoked.
+	// attemptsBeforeFence is how often an operation tries to activate an adopted database, or
+	// the last promotable standby, before it fences that resource. An attempt can fail because
+	// its epoch was revoked.
 	attemptsBeforeFence = 3
 )
 
-// run is one evaluation of Next.
+// run holds the inputs from which Next computes one step of an operation.
 type run struct {
 	s        fsm.State
 	op       forestall.Operation
@@ -173,9 +174,9 @@ func Next(s fsm.State, id forestall.OperationID, v View, now time.Time) Step {
 	}
 }
 
-// running returns the next step of a running operation, subject to holds. Before the point of
-// no return, a kill switch rolls back automatic operations. Under the other modes, the current
-// step's tasks continue and a rollback may start, but no other step does.
+// running returns the next step of a running operation. Before the point of no return, a kill
+// switch rolls back automatic operations. Under a pause or maintenance, the current step's
+// tasks continue and a rollback may start, but no other step does.
 func (r run) running() Step {
 	for _, m := range r.s.ResourcesOf(r.op.Group) {
 		if at := r.v.Seen[m.ID].Glass; !at.IsZero() && !RequestedAfter(r.op, at) {
@@ -206,7 +207,8 @@ func describeHold(h forestall.Hold) string {
 	return strings.TrimSpace(fmt.Sprintf("%s of %s %s", h.Mode, h.Scope, h.Name)) + " by " + h.Actor + ": " + h.Reason
 }
 
-// hold returns the hold that blocks the next step, preferring one that forces a rollback.
+// hold returns the pause, maintenance or kill switch that blocks the next step, preferring one
+// that forces a rollback.
 func (r run) hold() (h forestall.Hold, effect fsm.ModeEffect, held bool) {
 	if r.op.RequestedBy != fsm.ActorPlanner || r.op.NoReturn {
 		return h, effect, false
@@ -428,8 +430,8 @@ func (r run) awaitReady(why string) Step {
 	return wait("waiting for %s to become ready: %s", r.dst.ID, why)
 }
 
-// activate makes the destination active with one task. after receives its address, and returns
-// the commands to commit together with the role change.
+// activate makes the destination active with one task. The callback after receives the
+// destination's address, and returns the commands to commit together with the role change.
 func (r run) activate(after func(address string) []fsm.Command) Step {
 	if r.dst.Phase != forestall.Activating {
 		switch ready, why := r.ready(r.dst); {
@@ -456,7 +458,7 @@ func (r run) activate(after func(address string) []fsm.Command) Step {
 		return r.retryWithBackoff("activate", failure) // after a break-glass promotion it is the only working instance
 	case failure != "" && r.op.NoReturn && r.adopts() && !r.adoptionNeedsRestart():
 		return r.retryWithBackoff("activate", failure) // an adopted server keeps running as before
-	case failure != "" && r.op.NoReturn: // it may have begun to write, so it must be fenced
+	case failure != "" && r.op.NoReturn: // the destination may have begun to write, so it must be fenced
 		return do(r.transition(r.dst.ID, fsm.TriggerAbort, "activation failed: %s", failure), r.newStepFor(forestall.VerbFence, r.dst, "activation of %s failed: %s", r.dst.ID, failure))
 	case failure != "":
 		return r.abort("activation of %s failed: %s", r.dst.ID, failure)

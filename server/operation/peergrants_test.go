@@ -38,8 +38,8 @@ func (w *world) hasAllGrants(p *proc) bool {
 	return true
 }
 
-// stoppingGrants reports whether j stops peer lease grants and is still waiting for the last
-// one to expire.
+// stoppingGrants reports whether j is a task to stop peer lease grants that is still waiting
+// for the agent's last grant to expire.
 func (w *world) stoppingGrants(a *agent, j job) bool {
 	if j.Verb != forestall.VerbWithhold {
 		return false

@@ -151,9 +151,10 @@ func (r run) replicatingCount() int {
 	return len(slices.DeleteFunc(slices.Clone(r.s.ResourcesOf(r.op.Group)), func(m forestall.Resource) bool { return !isReplicating(m) }))
 }
 
-// sourceGone reports whether the source of a copy has failed, and its processes have exited or
-// its agent is disconnected. A nearly complete copy gets freshFor to start. A source that had
-// already failed when the operation began does not count, because it may be the only one.
+// sourceGone reports whether the resource from which data is being copied has failed, and its
+// processes have exited or its agent is disconnected. It waits freshFor after the failure, so
+// that a nearly complete copy can still start. A source that had already failed when the
+// operation began is not treated as gone, because it may have the only data.
 func (r run) sourceGone() bool {
 	if r.src.Health != forestall.HealthFailed || !r.src.HealthSince.After(r.op.CreatedAt) || r.now.Sub(r.src.HealthSince) < freshFor {
 		return false

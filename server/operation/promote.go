@@ -44,8 +44,9 @@ func (r run) reachable(res forestall.Resource) bool {
 	return r.v.Connected[res.Node] && (!ok || r.now.Sub(seen.At) <= freshFor)
 }
 
-// acknowledgedFence reports whether the source's agent is alive and serves the fenced
-// primary's log. A host that was fenced by lease expiry has been silent for a whole lease.
+// acknowledgedFence reports whether the fenced primary's agent is still reporting, and can
+// therefore serve the primary's log. That is never so after fencing by lease expiry, because
+// the host has not reported for a whole lease.
 func (r run) acknowledgedFence() bool {
 	return r.reachable(r.src) && r.now.Sub(r.v.Seen[r.src.ID].At) < max(r.s.Cluster().LeaseTTL, 2*time.Second)
 }
@@ -90,9 +91,9 @@ func (r run) lastResort(p fsm.Proof, why string) []fsm.Command {
 	}
 }
 
-// neverLeased reports whether res was to be promoted but never obtained a lease: the last
-// one that this leader granted was the former primary's. An agent promotes only while it
-// holds a lease, so res is still a standby.
+// neverLeased reports whether res was chosen for promotion but never obtained a lease, because
+// the last lease that this leader granted was the former primary's. An agent promotes only
+// while it holds a lease, so res is still a standby.
 func (r run) neverLeased(res forestall.Resource) bool {
 	return r.s.Has(fsm.Availability) && res.Role == forestall.RoleStandby && r.src.Phase == forestall.Quarantine &&
 		r.v.LeaseEpoch != 0 && r.v.LeaseEpoch <= r.src.Epoch
@@ -115,9 +116,10 @@ func (r run) fenceHint(res forestall.Resource) string {
 	return fmt.Sprintf("restart its agent, or power off %s and run forestall group failover %s --powered-off %s", res.Node, r.op.Group, res.Node)
 }
 
-// startSuccessors returns the tasks that start the stopped or hung standbys of a group whose primary
-// is down, so that a failover can promote one. A standby understates its position while it
-// recovers. If positions must be compared, it is started only if its agent reports that state.
+// startSuccessors returns the tasks that start the stopped or hung standbys of a group whose
+// primary is down, so that a failover can promote one. A recovering standby reports too low a
+// replication position. If the failover must compare positions, a standby is therefore started
+// only if its agent can report that it is still recovering.
 func startSuccessors(s fsm.State, g forestall.Group, v View, now time.Time) []forestall.Task {
 	if g.Deleting || g.Spec.Policy.Autonomy == forestall.Observe {
 		return nil

@@ -72,7 +72,8 @@ func TestActivateTaskIncludesFinalPosition(t *testing.T) {
 	}
 }
 
-// Any standby may have received more log after an earlier report.
+// A position that a standby reported before the primary was fenced may be outdated, because it
+// may have received more log since.
 func TestOnlyPositionsReportedAfterFencingAreCompared(t *testing.T) {
 	for seen, want := range map[time.Duration]int{-time.Second: 0, ClockSlack - 1: 0, ClockSlack: 2} {
 		s := Observation{At: noon.Add(seen), Received: forestall.Position{Timeline: 1, Offset: 5}}
@@ -92,7 +93,7 @@ func TestOnlyPositionsReportedAfterFencingAreCompared(t *testing.T) {
 
 // The standby with the most log has failed. The other may be promoted only if commits waited
 // for both.
-func TestCandidateIsMostAdvancedOfQuorum(t *testing.T) {
+func TestFailoverPromotesMostAdvancedStandbyOfQuorum(t *testing.T) {
 	w := worldWithPolicy(t, forestall.Single, true)
 	w.place("shop-3", "w2", "west", "shop-1")
 	w.must(fsm.Transition{Resource: "shop-3", Trigger: fsm.TriggerFail, Hard: true})

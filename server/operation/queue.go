@@ -14,9 +14,10 @@ import (
 // listen.hold_for. The functions in this file minimize that period.
 
 const (
-	// drainAttempts is how often clients are queued for one planned stop of a writer.
+	// drainAttempts is how many times a planned stop of a writer may queue clients and try to
+	// drain the writer.
 	drainAttempts = 5
-	// releaseFor is how long clients are served between two attempts.
+	// releaseFor is how long clients are served between two attempts to drain the writer.
 	releaseFor = time.Second
 )
 
@@ -30,8 +31,8 @@ func serving(route forestall.Route, writer forestall.ResourceID) forestall.Route
 	return routing.WithWeights(route, map[forestall.ResourceID]int{writer: 100})
 }
 
-// drainTask returns the task that waits for the open work of res. The last attempt tells
-// the driver that no other follows.
+// drainTask returns the task that waits for the open work of res to finish. On the last
+// attempt to drain a writer, the task tells the driver that there will be no retry.
 func (r run) drainTask(res forestall.Resource) forestall.Task {
 	t := r.task(forestall.VerbDrain, res, r.spec.Policy.DrainTimeout.D())
 	if t.ID = attemptOf(r.op); r.single() && r.steps("drain") >= drainAttempts {
@@ -72,8 +73,9 @@ func (r run) awaitRelease(writer forestall.Resource) (s Step, pending bool) {
 	return Step{}, false
 }
 
-// queueForRestart appends the route that queues clients to c, which grants the next epoch.
-// A database accepts connections before its promotion, and would reject their writes.
+// queueForRestart returns a step with the commands c, which grant the next epoch, and with a
+// route that queues clients. Without queuing, the restarted database would accept connections
+// before its promotion, and reject their writes.
 func (r run) queueForRestart(c ...fsm.Command) Step {
 	if r.s.Has(fsm.QueuedRestarts) && r.spec.Capabilities().HoldsData && r.src.Health == forestall.HealthFailed && len(r.g.Route.Endpoints) > 0 {
 		c = append(c, r.route(routing.WithWeights(r.g.Route, nil), r.g.NextEpoch()))

@@ -17,7 +17,7 @@ func TestClientsAreQueuedUntilRestartedPrimaryIsPromoted(t *testing.T) {
 			if agent.slow[forestall.VerbActivate] = time.Second; want == forestall.FailedOperation {
 				agent.bad[forestall.VerbActivate] = "it does not start"
 			}
-			w.procs["shop-1"].running, w.procs["shop-1"].writes = by == "alice", false // an operator restarts a hung one
+			w.procs["shop-1"].running, w.procs["shop-1"].writes = by == "alice", false // an operator restarts a hung primary
 			w.step()
 			if by == "alice" {
 				w.must(fsm.Transition{Resource: "shop-1", Trigger: fsm.TriggerFail, Hard: true})
@@ -110,7 +110,7 @@ func TestSwitchoverUnblocksReplayAfterPrimaryHasStopped(t *testing.T) {
 	}
 }
 
-func TestBlockingFollowsFlushProgress(t *testing.T) {
+func TestCommitsCountAsBlockedWhileSyncStandbyDoesNotFlush(t *testing.T) {
 	w := database(t)
 	g := w.group()
 	g.Spec.Postgres = &forestall.PostgresSpec{Sync: 1}

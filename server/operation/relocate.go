@@ -16,8 +16,8 @@ import (
 
 const (
 	bootWithin   = 5 * time.Minute  // also limits a shutdown
-	settleLimit  = 30 * time.Second // of the other tasks, which may wait for libvirtd to restart
-	returnWithin = 2 * freshFor     // an agent that restarts is connected again
+	settleLimit  = 30 * time.Second // timeout of the other VM tasks, which may wait for libvirtd to restart
+	returnWithin = 2 * freshFor     // time in which a restarting agent reconnects
 )
 
 // withVM adds the parameters and timeouts that tasks for a VM need.
@@ -32,7 +32,7 @@ func (r run) withVM(t forestall.Task, res forestall.Resource) forestall.Task {
 	case forestall.VerbActivate, forestall.VerbRestart, forestall.VerbFence, forestall.VerbDeprovision:
 		t.Timeout = max(t.Timeout, forestall.Duration(bootWithin))
 	case forestall.VerbReconfigure:
-		t.Timeout = max(t.Timeout, forestall.Duration(4*bootWithin)) // it may stop and boot twice
+		t.Timeout = max(t.Timeout, forestall.Duration(4*bootWithin)) // the VM may stop and boot twice
 	}
 	t.VM.Definition = res.VM.Definition
 	if r.op.Relocates() {
@@ -130,8 +130,9 @@ func (r run) checkDestination() Step {
 	return do(r.advance("migrate", "%s: %s", r.op.Node, res.Message))
 }
 
-// busiest returns the node of this migration that most others involve. Counting those that
-// are queued ahead keeps the order.
+// busiest returns whichever of this migration's two nodes is involved in more other
+// migrations, and their number. Migrations that are queued ahead count too, so that migrations
+// start in order.
 func (r run) busiest() (node forestall.NodeID, most int) {
 	for _, n := range []forestall.NodeID{r.op.SourceNode, r.op.Node} {
 		count := 0
@@ -185,7 +186,8 @@ func (r run) fenceVM() Step {
 func (r run) followsManualMove() bool { return r.op.Steps[0].Name == fsm.StepFollow }
 
 // settleSource queries the source node for the VM's state after a migration that did not
-// succeed. In step recheck, the destination has already confirmed that it does not run the VM.
+// succeed. In step recheck, the destination node has already confirmed that it does not run
+// the VM.
 func (r run) settleSource() Step {
 	from := r.op.SourceNode
 	res, pending, failure := r.runOn(from, forestall.VerbSettle, settleLimit)
@@ -206,7 +208,8 @@ func (r run) settleSource() Step {
 	return r.retryOn(from, failure)
 }
 
-// locate asks the destination after the source confirmed that it does not run the VM.
+// locate queries the destination node for the VM's state, after the source node has confirmed
+// that it does not run the VM.
 func (r run) locate() Step {
 	res, pending, failure := r.runOn(r.op.Node, forestall.VerbSettle, settleLimit)
 	switch {
@@ -219,13 +222,15 @@ func (r run) locate() Step {
 	case failure == "":
 		return r.moved(fsm.ProofSelfFence, fmt.Sprintf("%s: %s", r.op.Node, res.Message))
 	case r.spec.Capabilities().SharedStorage && r.waited() > settleLimit:
-		// The source's memory may be outdated. If the VM is down, a failover fences the destination.
+		// The VM may have run on the destination, so its memory on the source may be outdated.
+		// Record it as moved. If it is down, a failover then fences the destination.
 		return r.moved(fsm.ProofSelfFence, fmt.Sprintf("the VM may have run on %s: %s", r.op.Node, failure))
 	}
 	return r.retryOn(r.op.Node, failure)
 }
 
-// search asks the destination while the state of the source is unknown.
+// search queries the destination node for the VM's state while its state on the source node is
+// unknown.
 func (r run) search() Step {
 	res, pending, failure := r.runOn(r.op.Node, forestall.VerbSettle, settleLimit)
 	switch {
@@ -275,7 +280,8 @@ func (r run) cleanUp() Step {
 	return do(end)
 }
 
-// moved commits the VM's new node. The former node is cleared first if it can be reached.
+// moved commits the VM's new node. Unless the former node was powered off, the next step
+// removes the VM from it.
 func (r run) moved(proof fsm.Proof, why string) Step {
 	next := "vacate"
 	if proof == fsm.ProofPower {
@@ -296,7 +302,8 @@ func (r run) startVM() Step {
 		return wait("waiting for the first report from %s", r.op.Node)
 	}
 	var c []fsm.Command
-	// Fresh evidence decides the health. The guest may have a new DHCP lease.
+	// Reset the VM's health to unknown, so that only new evidence decides it. Also store its
+	// address, because the guest may have a new DHCP lease.
 	if r.src.Health == forestall.HealthFailed || res.Address != r.src.Address && r.src.Health != forestall.Unknown {
 		back := r.transition(r.src.ID, fsm.TriggerExpire, "started on %s", r.op.Node)
 		back.Health, back.Address = forestall.Unknown, res.Address

@@ -193,7 +193,7 @@ func TestReturningAgentDoesNotStopRebootingGuest(t *testing.T) {
 	}
 }
 
-func TestThirdMigrationOfNodeWaits(t *testing.T) {
+func TestThirdConcurrentMigrationOnNodeIsQueued(t *testing.T) {
 	h := newHypervisors(t, "a", "b", "c")
 	h.presence["w1"] = forestall.VMAbsent
 	first, _, third := h.move("a", forestall.Migrate), h.move("b", forestall.Migrate), h.move("c", forestall.Migrate)

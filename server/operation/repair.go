@@ -29,7 +29,8 @@ func (r run) restart() Step {
 		return r.stopForRestart()
 	}
 	t := r.task(forestall.VerbRestart, r.src, r.restartLimit())
-	// A driver restarts a fenced resource as a standby, so it must be activated.
+	// Use an activate task where the source has been fenced, because a driver would restart it
+	// as a standby.
 	if r.verb() == string(forestall.VerbActivate) || r.forced() || r.single() && r.spec.Capabilities().HoldsData {
 		t.Verb = forestall.VerbActivate
 	}
@@ -158,7 +159,8 @@ func (r run) restartWriter() Step {
 	case res.Done:
 		return r.fail("%s is read-only: %s", r.src.ID, res.Message)
 	case fresh && !r.forced() && activatableInPlace(s) && r.waited() <= restartWithin+taskSlack:
-		// If it writes already, a new leader asks again and gets the result from the agent's journal.
+		// The writer may already accept writes. A new leader then sends the task again, and gets
+		// the result from the agent's journal.
 		return r.inFlight(t, res)
 	case fresh && s.Running == "no":
 		return r.queueForRestart(r.nextEpoch(fsm.ProofGone, forestall.Position{}), r.newStep(string(forestall.VerbRestart), "all its processes have exited; epoch %d granted to %s for the restart", r.g.NextEpoch(), r.src.ID))

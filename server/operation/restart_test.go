@@ -32,7 +32,7 @@ func TestManualRestartStartsNewProcess(t *testing.T) {
 	}
 }
 
-func TestManualRestartFailsWithoutEffect(t *testing.T) {
+func TestManualRestartFailsIfItHasNoEffect(t *testing.T) {
 	for want, prepare := range map[string]func(*world){
 		"it still hangs": func(w *world) { w.unready["shop-1"] = "it still hangs" },
 		"cannot kill":    func(w *world) { w.agents["e1"].bad[forestall.VerbFence] = "cannot kill" },

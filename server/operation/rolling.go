@@ -122,7 +122,8 @@ func (r run) checkMembers() Step {
 	return r.nextMember("the primary restarts first because of " + field)
 }
 
-// nextMember commits before, and starts on the next member or ends the operation.
+// nextMember returns a step that commits the commands in before, and then starts to restart
+// the next member or ends the operation.
 func (r run) nextMember(message string, before ...fsm.Command) Step {
 	members := r.remaining()
 	if len(members) == 0 {
@@ -167,7 +168,8 @@ func withoutEndpoint(route forestall.Route, id forestall.ResourceID) forestall.R
 	return route
 }
 
-// prepareMember lets the writer's driver veto the restart, or shorten it.
+// prepareMember runs the driver's checks before the writer is restarted. The driver may reject
+// the restart, or prepare the writer so that it is shorter.
 func (r run) prepareMember(m forestall.Resource) Step {
 	if step, pending := r.awaitRelease(m); pending {
 		return step
@@ -268,7 +270,8 @@ func (r run) restartMember(m forestall.Resource) Step {
 	return do(append(c, r.advance(memberStep("verify", m), "%s", res.Message))...)
 }
 
-// returnAs makes m steady in the given role, at m.Address.
+// returnAs returns the transition that puts member m back into phase steady with the given
+// role and its current address.
 func (r run) returnAs(m forestall.Resource, role forestall.Role) fsm.Transition {
 	t := r.transition(m.ID, fsm.TriggerRollBack, "rolling restart")
 	t.Role, t.Phase, t.Address = role, forestall.Steady, m.Address

@@ -14,9 +14,9 @@ import (
 	"github.com/forestall/forestall/server/fsm"
 )
 
-// soakAtMost returns how long a rollout step waits for a verdict before it is rolled back as
-// inconclusive. A service with infrequent probes needs longer. A pass takes 30 probes, and 10
-// more allow for the first seconds, which are not counted.
+// soakAtMost returns how long a rollout step waits for the canary analysis before it is rolled
+// back as inconclusive. A service with infrequent probes needs longer: the analysis needs 30
+// probes to pass, and 10 more allow for the first seconds, which it ignores.
 func soakAtMost(soak time.Duration, probes []forestall.ProbeSpec) time.Duration {
 	most := proveWithin
 	for _, p := range probes {
@@ -149,7 +149,8 @@ func (r run) ramp() routing.Ramp {
 	return routing.Ramp{Steps: r.op.Rollout.Steps, Soak: r.op.Rollout.Soak.D()}
 }
 
-// firstShare returns the percentage of the first step, which needs no approval.
+// firstShare returns the traffic percentage of the rollout's first step, which needs no
+// approval.
 func (r run) firstShare() int {
 	percent, _ := r.ramp().Next(0)
 	return percent
@@ -161,8 +162,8 @@ func (r run) percent() (n int) {
 	return n
 }
 
-// shiftToRelease shifts percent of the source's traffic to the new release. seen is the
-// message for the step that ends.
+// shiftToRelease shifts percent of the source's traffic to the new release. seen is recorded
+// as the result message of the current step.
 func (r run) shiftToRelease(percent int, address, seen string) []fsm.Command {
 	c := r.advance(fmt.Sprintf("ramp-%d", percent), "%s", seen)
 	c.Weight = percent
@@ -264,7 +265,7 @@ func (r run) missingVerdict() (why, behind string) {
 	case missing != "":
 	case r.dst.Health != forestall.Healthy: // an unhealthy instance cannot take more traffic
 		missing = fmt.Sprintf("%s is %s: %s", r.dst.ID, r.dst.Health, r.dst.Reason)
-	case r.v.Verdict.Judgement != forestall.Pass && len(routing.Peers(r.g.Route, r.dst.ID)) > 0: // above half of the traffic it has no peer to compare with, and has already passed
+	case r.v.Verdict.Judgement != forestall.Pass && len(routing.Peers(r.g.Route, r.dst.ID)) > 0: // above half of the traffic, the new release has no peer to compare with, and has already passed
 		if missing = r.v.Verdict.Why; r.verb() == "mirror" {
 			missing += "; only GET and HEAD requests through the group's routers are mirrored; omit --mirror if there are none"
 		}

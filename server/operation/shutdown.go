@@ -38,7 +38,8 @@ func (r run) obstructsShutdown() string {
 	if arrives && r.shuttingDown(destination) {
 		return "the destination " + string(destination) + " is shutting down"
 	}
-	// Copying a new standby could delay the hand-over to an existing one for hours.
+	// Provisioning a new standby could take hours, and would delay the switchover from the
+	// shutting-down host to an existing standby.
 	ready := func(m forestall.Resource) bool {
 		available := m.Role == forestall.RoleStandby && m.Phase == forestall.Steady && m.Claim == "" && m.Health != forestall.HealthFailed
 		return available && r.v.Connected[m.Node] && !r.shuttingDown(m.Node)
@@ -50,7 +51,8 @@ func (r run) obstructsShutdown() string {
 	return ""
 }
 
-// awaitApproval withdraws a proposed hand-over once its host is no longer shutting down.
+// awaitApproval withdraws a move that was proposed because of a host's shutdown, once that
+// host is no longer shutting down.
 func (r run) awaitApproval() Step {
 	if r.s.HandsOver(r.op) && !(r.shuttingDown(r.src.Node) && r.v.Connected[r.src.Node]) {
 		return do(fsm.EndOperation{ID: r.op.ID, State: forestall.Cancelled, Error: "withdrawn: the shutdown of " + string(r.src.Node) + " has ended"})

@@ -62,7 +62,8 @@ func (r run) singleSwitchover() Step {
 		}
 		return r.queueClients(message)
 	case "connect":
-		// Routers log in at the destination for the sessions that they can migrate.
+		// Wait for the routers to open connections to the destination for the client sessions that
+		// they can migrate.
 		_, behind := r.routeConfirmations()
 		of := r.openConnections(r.src.ID)
 		_, loggedIn := r.connections(r.dst.ID)
@@ -216,10 +217,10 @@ func (r run) outlivedFence() bool {
 }
 
 // awaitFenceProof waits for proof that res, which is in phase fencing, has stopped (safety
-// rule 1), and then calls with. Proof is the agent's confirmation that all processes have
-// exited and the epoch is revoked, a confirmed power-off, or the expiry of a lease that stops
-// res. A timeout is never proof. Until there is one, the step reports what the agent or an
-// operator must do.
+// rule 1), and then calls the function with. Proof is the agent's confirmation that all
+// processes have exited and the epoch is revoked, a confirmed power-off, or the expiry of a
+// lease that stops res. A timeout is never proof. Until there is proof, the step reports what
+// the agent or an operator must do.
 func (r run) awaitFenceProof(res forestall.Resource, with func(fsm.Transition) Step) Step {
 	t := r.task(forestall.VerbFence, res, retireWithin)
 	t.How = forestall.FenceImmediate
@@ -279,7 +280,8 @@ func Fenceable(s fsm.State, g forestall.GroupID, seen map[forestall.ResourceID]O
 	var c []fsm.Command
 	for _, res := range s.ResourcesOf(g) {
 		at := seen[res.ID]
-		// A standby obtains its lease before it starts.
+		// The report of a stopped standby counts too, because a standby obtains its lease before
+		// it starts.
 		known := at.Running == "yes" || at.Running == "no" && res.Role != forestall.RoleWriter
 		if !s.HoldsLease(res) || now.Sub(at.At) > freshFor || !known {
 			continue
@@ -333,9 +335,9 @@ func (r run) awaitCandidate(why string) Step {
 	return wait("no standby can be promoted: %s; %s", why, r.forceHint())
 }
 
-// awaitReplacement is like awaitCandidate, for a group in which nothing can write once the commands
-// in fenced are committed. Only the planner can provision or repair a standby, so the operation
-// ends if that would help.
+// awaitReplacement waits for a promotable standby, like awaitCandidate, when the commands in
+// fenced leave the group without a writer. Only the planner can provision or repair a standby,
+// so the operation ends if the planner could replace the writer.
 func (r run) awaitReplacement(fenced []fsm.Command, why string) Step {
 	if r.s.Replaceable(r.g) && r.waited() > freshFor {
 		return do(append(fenced, fsm.EndOperation{ID: r.op.ID, State: forestall.FailedOperation, Error: "no standby can be activated: " + why})...)
@@ -473,8 +475,9 @@ func (r run) awaitPromotion() Step {
 	return do(serving, r.route(routing.Only(r.g.Route, r.dst.ID, cmp.Or(res.Address, r.dst.Address)), r.g.Epoch), end)
 }
 
-// mayRetryPromotion reports whether the failed promotion res may be retried immediately on the
-// same host. A refused one needs a new epoch, which requires EpochRetry.
+// mayRetryPromotion reports whether the promotion that failed with result res may be retried
+// immediately on the same host. A promotion that the agent refused needs a new epoch, and thus
+// the EpochRetry feature version.
 func (r run) mayRetryPromotion(res forestall.TaskResult) bool {
 	return r.reachable(r.dst) && r.v.Seen[r.dst.ID].Glass.IsZero() &&
 		r.attempts() < attemptsBeforeFence && r.now.Sub(StepStart(r.op)) < activateWithin &&
@@ -504,7 +507,7 @@ func (r run) isLastCandidate() bool {
 // choose selects the next candidate. If no standby can be promoted, it falls back to the
 // stopped former primary, which has all of its own data.
 func (r run) choose() Step {
-	// Each member gets one attempt without a delay.
+	// Try one promotion per member without a delay, and back off after that.
 	n := r.steps("choose") - len(r.s.ResourcesOf(r.op.Group))
 	if n > 0 && r.s.Replaceable(r.g) {
 		return r.fail("no member could be activated")
@@ -517,7 +520,8 @@ func (r run) choose() Step {
 	named := func(id forestall.ResourceID) bool {
 		return r.op.Manual != nil && r.op.Manual.Target == id && !r.tried()
 	}
-	// A standby that was chosen twice and is still a standby was refused both times.
+	// If a resource is still a standby after two attempts to promote it, both attempts were
+	// refused.
 	refused := best.ID == r.dst.ID && r.steps("activate") > 1
 	retry := r.s.Has(fsm.Availability) && fsm.Promoted(r.src, r.dst) && r.reachable(r.dst)
 	if retry && (named(r.dst.ID) || best.ID == "" && !back) {

@@ -45,7 +45,7 @@ const (
 	notBinding     mutant = "a peer lease grant is not waited for"
 )
 
-func TestBrokenRulesOfSingleWriterAreDetected(t *testing.T) {
+func TestSingleWriterMutantsAreDetected(t *testing.T) {
 	caught := func(m mutant, n int) (int, string) {
 		gen := rapid.Custom(func(rt *rapid.T) (found string) {
 			w := &world{}

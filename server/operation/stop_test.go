@@ -202,7 +202,7 @@ func TestGroupReleaseSurvivesLeaderChange(t *testing.T) {
 	}
 }
 
-func TestWriterIsReleasedLastAndRetriedOnFailure(t *testing.T) {
+func TestGroupReleaseHandlesWriterLastAndRetriesOnFailure(t *testing.T) {
 	w := worldWithPolicy(t, forestall.Single, true)
 	w.agents["e1"].bad[forestall.VerbRelease] = "its disk is full"
 	w.must(fsm.DeleteGroup{ID: shop, Disposition: forestall.HandBack, Operation: "delete-1"})

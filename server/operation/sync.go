@@ -55,8 +55,9 @@ func Synchronize(s fsm.State, id forestall.GroupID, v View, now time.Time) Step 
 		}
 		can.Sync = forestall.SyncPolicy{}
 	}
-	// The standbys of an isolated primary must stay eligible for the failover. Isolation is
-	// established only after the grace period.
+	// Do not shrink the synchronous standby set of a primary that is or may be isolated, because
+	// its standbys must stay eligible for the failover. Isolation is confirmed only after the
+	// grace period.
 	if seen.Isolated || mayBeIsolated(g, seen, now) {
 		can.Sync.Degrades = false
 	}
@@ -111,8 +112,9 @@ func mayBeIsolated(g forestall.Group, seen Observation, now time.Time) bool {
 	return !seen.UnreachedSince.IsZero() && now.Sub(seen.UnreachedSince) < g.Spec.WithDefaults().Policy.OnFailure.Grace.D()+freshFor
 }
 
-// proposeSyncSet proposes order if the state machine accepts it. A set that names a removed
-// standby is rejected, so the step waits until there is a replacement.
+// proposeSyncSet proposes a new synchronous standby set if the state machine would accept it.
+// A set that names a removed standby is rejected, so the step waits until there is a
+// replacement.
 func proposeSyncSet(s fsm.State, now time.Time, order fsm.OrderSync) Step {
 	if err := try(s, now, []fsm.Command{order}); err != nil {
 		return wait("%v", err)
@@ -120,8 +122,9 @@ func proposeSyncSet(s fsm.State, now time.Time, order fsm.OrderSync) Step {
 	return do(order)
 }
 
-// usesSyncSet reports whether the writer's report is consistent with ordered. A writer that
-// responds but reports no set has one that Forestall did not configure.
+// usesSyncSet reports whether the writer's observed synchronous standby set matches the
+// requested one. If the writer responds but reports no set, its set was not configured by
+// Forestall.
 func usesSyncSet(seen Observation, ordered forestall.SyncSet) bool {
 	if seen.Waits == nil {
 		return !seen.Replayed.Known() || ordered.K == 0
@@ -223,9 +226,10 @@ func (r run) positionIsFinal(s Observation) bool {
 	return !s.Unreplayed && s.At.Sub(r.src.PhaseSince) >= ClockSlack
 }
 
-// notAheadOf returns the members of compared that are not ahead of id, including id. The most
-// advanced member of a quorum has every acknowledged commit, so anything beyond its position
-// was never acknowledged. short is set if they are fewer than a quorum.
+// notAheadOf returns the standbys in compared whose replication position is not ahead of id's,
+// including id. The most advanced member of a quorum has every acknowledged commit, so
+// anything beyond its position was never acknowledged. short is the reason for not promoting
+// id if the standbys are fewer than a quorum.
 func (r run) notAheadOf(id forestall.ResourceID, compared []fsm.FlushedPosition) (list []fsm.FlushedPosition, short string) {
 	if i := slices.IndexFunc(compared, func(c fsm.FlushedPosition) bool { return c.Resource == id }); i >= 0 {
 		own := compared[i].Position

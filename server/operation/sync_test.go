@@ -36,7 +36,7 @@ func TestSyncSetHasAllAcknowledgedCommits(t *testing.T) {
 	}
 }
 
-func TestBrokenRulesOfSyncReplicationAreDetected(t *testing.T) {
+func TestSyncReplicationMutantsAreDetected(t *testing.T) {
 	for _, m := range []mutant{afterTheFact, notCaughtUp} {
 		t.Run(string(m), func(t *testing.T) {
 			gen := rapid.Custom(func(rt *rapid.T) string { found, _ := commits(rt, m); return found })
@@ -285,7 +285,7 @@ func failoverWithSilentStandby(t *testing.T) *world {
 	return w
 }
 
-func TestStandbyThatIsStillReplayingIsNotCompared(t *testing.T) {
+func TestFailoverIgnoresPositionOfRecoveringStandby(t *testing.T) {
 	w := failoverWithSilentStandby(t)
 	for range 300 {
 		w.step()
@@ -304,7 +304,7 @@ func TestStandbyThatIsStillReplayingIsNotCompared(t *testing.T) {
 	}
 }
 
-func TestStandbyIsStartedForAComparisonOnlyIfItsAgentReportsItsReplay(t *testing.T) {
+func TestFailoverStartsStoppedStandbyOnlyIfAgentReportsRecovery(t *testing.T) {
 	w := failoverWithSilentStandby(t)
 	for reports, want := range map[bool]int{true: 1, false: 0} {
 		v := View{Seen: map[forestall.ResourceID]Observation{"shop-3": {Running: "no", At: w.now, Unreplayed: reports}}}

@@ -12,11 +12,12 @@ import (
 type Flush struct {
 	Flushing bool
 	Stalled  bool
-	At       time.Time // of the last progress
+	At       time.Time // time of the last progress
 }
 
-// probesFailWithin is how long a healthy member must be stalled before it is dropped. If
-// the cause is that the primary is cut off, probes of the primary have failed by then.
+// probesFailWithin is how long a healthy standby's replication must be stalled before it is
+// dropped from the synchronous standby set. If the real cause is an isolated primary, probes
+// of the primary will have failed by then.
 const probesFailWithin = 4 * time.Second
 
 // desiredSyncSet returns the synchronous standby set that the primary should use, or false if
@@ -31,7 +32,7 @@ func desiredSyncSet(p forestall.SyncPolicy, writer forestall.Resource, all []for
 		return forestall.SyncSet{}, true
 	}
 	primary := seen[writer.ID]
-	if primary.Role != forestall.RoleWriter && primary.Waits == nil { // only its agent responds
+	if primary.Role != forestall.RoleWriter && primary.Waits == nil { // the primary's agent responds, but not its database
 		return forestall.SyncSet{}, false
 	}
 	current := committed.Ordered
@@ -41,7 +42,7 @@ func desiredSyncSet(p forestall.SyncPolicy, writer forestall.Resource, all []for
 			current = *primary.Waits
 		}
 	}
-	var fit, unfit []forestall.ResourceID // the unfit flush, but are unhealthy or not ready
+	var fit, unfit []forestall.ResourceID // unfit standbys flush, but are unhealthy or not ready
 	var left []time.Time                  // when each missing member stopped confirming commits
 	for _, m := range all {
 		s := seen[m.ID]
@@ -75,7 +76,8 @@ func desiredSyncSet(p forestall.SyncPolicy, writer forestall.Resource, all []for
 	if missing <= 0 {
 		return next, true
 	}
-	// Commits have been blocked since one member too many left.
+	// Find when commits became blocked: that is when the number of flushing standbys fell below
+	// the required number.
 	since := latest(writer.PhaseSince, committed.Since)
 	slices.SortFunc(left, func(a, b time.Time) int { return b.Compare(a) })
 	if missing <= len(left) {

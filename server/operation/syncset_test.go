@@ -8,7 +8,7 @@ import (
 	"github.com/forestall/forestall/server/fsm"
 )
 
-func TestUnreachedPrimaryDegradesOnlyAfterIsolationIsRuledOut(t *testing.T) {
+func TestSyncSetShrinksOnlyAfterPrimaryIsolationIsRuledOut(t *testing.T) {
 	w := synchronous(t)
 	w.must(fsm.Transition{Resource: "shop-2", Trigger: fsm.TriggerUnready})
 	now, waits := w.now.Add(time.Minute), w.group().Sync.Ordered
@@ -20,7 +20,7 @@ func TestUnreachedPrimaryDegradesOnlyAfterIsolationIsRuledOut(t *testing.T) {
 	}
 }
 
-func TestSynchronousSetFollowsFlushProgress(t *testing.T) {
+func TestSyncSetContainsStandbysThatFlushWAL(t *testing.T) {
 	ago := func(seconds time.Duration) time.Time { return noon.Add(-seconds * time.Second) }
 	type standby struct {
 		health  forestall.Health

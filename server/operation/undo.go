@@ -31,7 +31,7 @@ func (r run) undo() Step {
 	case r.isRejoin(), r.op.Kind == forestall.PreProvision && r.steps("provision") == 0: // the resource existed before the operation
 		return r.endRejoin(undone)
 	case (r.adopts() || r.adoptsReplica()) && r.dst.Claim == r.op.ID && r.dst.Phase != forestall.Quarantine:
-		return r.retire(undone.Error, undone) // the driver releases it and leaves it running
+		return r.retire(undone.Error, undone) // the driver releases the adopted resource and leaves it running
 	case r.op.Kind == forestall.PreProvision && r.dst.Claim == r.op.ID && r.dst.Phase != forestall.Quarantine:
 		return r.withFenceFirst(r.retire(undone.Error, undone))
 	case r.op.Kind == forestall.Deprovision && r.dst.Phase == forestall.Retiring:
@@ -81,7 +81,7 @@ func (r run) undoMove(undone fsm.EndOperation) Step {
 		return step
 	}
 	if r.src.Phase == forestall.Draining {
-		if r.src.Health != forestall.HealthFailed { // the drain made it reject new work
+		if r.src.Health != forestall.HealthFailed { // the drain made the source reject new work
 			t := r.task(forestall.VerbActivate, r.src, undoWithin)
 			res, done, failure := r.outcome(t)
 			switch {

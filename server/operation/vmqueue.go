@@ -19,8 +19,9 @@ const (
 	maxBooting = 4
 	// bootCountsFor is how long a guest that is still booting counts against maxBooting.
 	bootCountsFor = time.Minute
-	// reserveFor is how long a VM leaves room for one with a higher priority that has not
-	// been fenced yet. The failovers of one host's VMs are a few seconds apart.
+	// reserveFor is how long a failed-over VM leaves a boot slot free for a VM with a higher
+	// priority that has not been fenced yet. The failovers of one host's VMs start a few seconds
+	// apart.
 	reserveFor = 15 * time.Second
 )
 
@@ -62,7 +63,8 @@ func (r run) queuedUntil() time.Time {
 	return r.op.StepSince.Add(reserveFor + time.Duration(1+r.s.UsedSlots(r.op.Node)/maxBooting)*bootCountsFor)
 }
 
-// bootStep returns the step in which the VM continues on its new node.
+// bootStep returns the name of the first step on the VM's new node. A failover queues for a
+// boot slot first.
 func (r run) bootStep() string {
 	if r.op.Kind == forestall.Failover {
 		return stepQueue

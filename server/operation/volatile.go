@@ -7,8 +7,9 @@ import (
 	"github.com/forestall/forestall/server/fsm"
 )
 
-// minPosition returns the position that res must have if the task starts it as the primary
-// again. With less, it would erase the data of the standbys that replicate from it.
+// minPosition returns the replication position that res must have if the task starts it as the
+// primary again. A primary that is behind its standbys would erase their newer data when they
+// resynchronize.
 func (r run) minPosition(verb forestall.TaskVerb, res forestall.Resource) (least forestall.Position) {
 	if !r.spec.Capabilities().StandbysResync {
 		return least

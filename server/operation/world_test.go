@@ -504,7 +504,8 @@ func (w *world) assess() {
 	}
 }
 
-// observe proposes a change of health; under maintenance it may be refused.
+// observe proposes a change of a resource's health. It ignores a rejection, which is expected
+// during maintenance.
 func (w *world) observe(c fsm.Transition) {
 	if err := w.apply(fsm.ActorLeader, c); err != nil && !errors.Is(err, forestall.ErrRefused) {
 		w.t.Fatalf("observed: %v", err)
@@ -689,8 +690,8 @@ func (w *world) invariants() {
 			w.t.Fatalf("nothing runs, and %s was left in phase %s", r.ID, r.Phase)
 		}
 	}
-	// A failed operation may leave an active instance without traffic. One that lost a race
-	// continues in the next round.
+	// A failed operation may leave an active instance without traffic. So may an operation whose
+	// proposal lost a race, until the next round.
 	held := g.Spec.WriterPolicy == forestall.Single && g.Operation != "" // routers queue clients while a writer moves
 	if !w.raced && !g.Deleting && !held && exists && !reaches && w.newest().State != forestall.FailedOperation {
 		w.t.Fatalf("the route %s sends no traffic to a working instance, although one exists\n%s", shares(g.Route), w.out.String())
