@@ -9,7 +9,8 @@ import (
 // A witness is a cluster of one server that has no users or agents. It creates its own CA, and
 // joins a federation like any datacenter.
 
-// asWitness fills in the settings that a witness does not need in its file.
+// asWitness fills in defaults for the settings that a witness server's configuration file may
+// omit.
 func (c Config) asWitness() Config {
 	if c.Witness {
 		c.Gossip, c.BootstrapExpect = cmp.Or(c.Gossip, "127.0.0.1:0"), cmp.Or(c.BootstrapExpect, 1)

@@ -17,7 +17,8 @@ import (
 	"github.com/forestall/forestall/server/internal/replica"
 )
 
-// lead is one leadership of the datacenter's own log. ctx ends when the leadership does.
+// lead runs the leader's work for one period of leadership of the local Raft log. ctx ends
+// when the leadership does.
 func (s *Server) lead(ctx context.Context, term uint64) error {
 	return s.replica.Lead(ctx, term, replica.Duties{
 		Cluster: s.keys.Cluster(), LeaseTTL: s.cfg.LeaseTTL.D(), FenceDevices: s.cfg.fenceDevices(),
@@ -55,7 +56,8 @@ func (s *Server) recordLeader(ctx context.Context, term uint64) {
 	}
 }
 
-// onGossip records an agent's liveness in gossip, which is only a hint.
+// onGossip records whether gossip lists an agent as alive. That is only a hint, not proof of a
+// failure.
 func (s *Server) onGossip(e gossip.Event) {
 	if e.Member.Tags[gossip.TagRole] == tlsx.RoleAgent {
 		s.replica.Evidence.Alive(forestall.NodeID(e.Member.Tags[gossip.TagID]), e.Member.Status == gossip.Alive && !e.Gone, time.Now().UTC())

@@ -98,8 +98,8 @@ func open(cfg Config, log *slog.Logger, parts Parts) (_ *Server, err error) {
 	return s, nil
 }
 
-// assemble connects the components. The log and gossip are not open yet, so a component
-// must not use them before it runs.
+// assemble creates and connects the server's components. The Raft log and gossip are not open
+// yet, so a component must not use them before it runs.
 func (s *Server) assemble() (err error) {
 	cfg, log := s.cfg, s.log
 	s.replica, err = replica.New(replica.Config{

@@ -32,7 +32,8 @@ import (
 // configuration file (docs/adr/0145). The successor of s1 is s1.2, which keeps its files in
 // DATA_DIR/s1.2. The next one is s1.3.
 
-// current returns the configuration of the newest successor, or c if there is none.
+// current returns the configuration under the newest ID with which this server has rejoined
+// the cluster, or c if it never has.
 func (c Config) current() Config {
 	if n := c.generation(); n > 1 {
 		return c.successor(n)
@@ -40,8 +41,8 @@ func (c Config) current() Config {
 	return c
 }
 
-// generation returns the number of the newest successor, or 1. A successor exists once it has
-// a certificate, which Join writes last.
+// generation returns the numeric suffix of the newest ID with which this server has rejoined,
+// or 1. An ID counts once it has a certificate, which Join writes last.
 func (c Config) generation() int {
 	newest := 1
 	entries, _ := os.ReadDir(c.DataDir) // the directory is missing before the first start
@@ -64,15 +65,17 @@ func (c Config) successor(n int) Config {
 // rejoinRetry is the back-off between attempts to rejoin.
 var rejoinRetry = backoff.Policy{Min: time.Second, Max: 30 * time.Second}
 
-// rejoiner is a server that runs only gossip, to find the others.
+// rejoiner is a server that runs only gossip while it rejoins under a new ID, to find the
+// other servers.
 type rejoiner struct {
 	id     forestall.ServerID
 	keys   *trust.Keys
 	gossip *gossip.Gossip
 }
 
-// rejoin creates the successor of now, which is the stopped server of cfg. It retries until
-// the other servers have a leader and admit the successor. It also returns nil when ctx ends.
+// rejoin joins the cluster under a new server ID. cfg is the configuration as written, and now
+// is that of the stopped server to replace. It retries until the other servers have a leader
+// and admit the new ID. It also returns nil when ctx ends.
 func rejoin(ctx context.Context, cfg, now Config, log *slog.Logger, parts Parts, damage error) error {
 	keys, err := trust.Load(now.tlsDir(), now.ID, log)
 	if err != nil {

@@ -38,12 +38,12 @@ type Server struct {
 	log      *slog.Logger
 	registry *prometheus.Registry
 
-	lock    io.Closer // of the data directory
+	lock    io.Closer // lock on the data directory
 	port    *port.Port
 	gossip  *gossip.Gossip
 	peers   *peers.Pool
-	replica *replica.Replica // of the datacenter's own log
-	node    *raftlog.Log     // of replica
+	replica *replica.Replica // replica of the datacenter's own Raft log
+	node    *raftlog.Log     // same as replica.Raft
 
 	keys       *trust.Keys
 	enrollment *trust.Enrollment

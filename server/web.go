@@ -41,8 +41,9 @@ func (s *Server) serveWeb(ctx context.Context, handler http.Handler) error {
 	return nil
 }
 
-// tlsConfig returns nil for plain HTTP. The files are read at each handshake. While
-// they are unreadable or only half renewed, the last valid pair stays in use.
+// tlsConfig returns the web listener's TLS configuration, or nil for plain HTTP. The
+// certificate and key files are read at each handshake. While they are unreadable or only half
+// renewed, the last valid pair stays in use.
 func (w WebConfig) tlsConfig(log *slog.Logger) (*tls.Config, error) {
 	if w.CertFile == "" {
 		return nil, nil

@@ -106,7 +106,7 @@ func (a *Authenticator) certificateCaller(cs tls.ConnectionState) (rpc.Caller, b
 // same name. This server may not yet have applied the creation of a newer token, or its use by
 // c.
 func (a *Authenticator) IsRevoked(c rpc.Caller) bool {
-	if c.Datacenter != "" { // its own datacenter checks the credentials
+	if c.Datacenter != "" { // the caller's own datacenter checks its credentials
 		return !slices.Contains(forestall.UserRoles, a.Raft.State().Federation().Access[c.Datacenter])
 	}
 	if _, removed := a.Removed(c); removed || a.grantEnded(c) {
@@ -125,7 +125,8 @@ func (a *Authenticator) IsRevoked(c rpc.Caller) bool {
 	return c.Issued.Before(t.CreatedAt.Truncate(time.Second)) // certificates have one-second precision
 }
 
-// peerCaller identifies a server of another datacenter, with the access that its users have.
+// peerCaller identifies a server of another datacenter. It gets the access level that was
+// granted to that datacenter's users.
 func (a *Authenticator) peerCaller(datacenter string) (rpc.Caller, bool) {
 	r := a.Raft.State().Federation()
 	return rpc.Caller{Name: datacenter, Role: rpc.RoleDatacenter, Access: rpc.Access(r.Access[datacenter])}, r.Datacenter(datacenter) != nil

@@ -23,7 +23,8 @@ type Role struct {
 // contain its colon.
 const OIDCPrefix = "oidc:"
 
-// oidcCaller maps a user's groups to roles. Access is the highest of them, or empty.
+// oidcCaller maps an OIDC user's groups to roles. The caller's Access is the highest of these
+// roles, or empty if there is none.
 func (a *Authenticator) oidcCaller(user sso.User) rpc.Caller {
 	// Escaping keeps the name printable, and valid in gRPC metadata.
 	c := rpc.Caller{Name: OIDCPrefix + url.PathEscape(user.Name), Role: rpc.RoleOperator, Scope: &forestall.AccessScope{}}

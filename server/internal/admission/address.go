@@ -23,7 +23,7 @@ func (g *Gate) updateNode(ctx context.Context, id forestall.NodeID, h *forestall
 	}
 	state := g.Raft.State()
 	old, known := state.Node(id)
-	if !known || h.GetAddress() == "" { // the earliest releases do not send it
+	if !known || h.GetAddress() == "" { // agents of the earliest releases do not send their address
 		return
 	}
 	n := old

@@ -64,8 +64,9 @@ func (hub *Hub) Assign(s fsm.State) {
 	}
 }
 
-// outdated returns the sessions of the changed nodes, or all sessions. If an agent has
-// just connected, it adds those that have no assignment yet.
+// outdated returns the agent sessions that need a new assignment: all of them, or those of the
+// changed nodes. If an agent has just connected, it adds the sessions that have no assignment
+// yet.
 func (hub *Hub) outdated(changed []forestall.NodeID, all, connected bool) (sessions []*session) {
 	hub.mu.Lock()
 	defer hub.mu.Unlock()
@@ -84,8 +85,8 @@ func (hub *Hub) outdated(changed []forestall.NodeID, all, connected bool) (sessi
 	return sessions
 }
 
-// assignmentEncoder converts the assignments of one pass to messages. It converts
-// their common part, and the spec of each resource, only once.
+// assignmentEncoder converts the node assignments of one reconcile pass to protobuf messages.
+// It encodes the part that all nodes share, and each resource's spec, only once.
 type assignmentEncoder struct {
 	common *forestallpb.Assignment
 	specs  map[forestall.ResourceID][]byte

@@ -149,7 +149,8 @@ func TestAssignSendsOnlyChangedAssignments(t *testing.T) {
 				member := func(id forestall.NodeID) bool {
 					return slices.ContainsFunc(f.state.ResourcesOf(r.Group), func(m forestall.Resource) bool { return m.Node == id })
 				}
-				// The group's other node probes r, and so does the first unrelated node.
+				// Resource r is probed by its group's nodes, and by the first probing node outside the
+				// group.
 				if g, _ := f.state.Group(r.Group); member(n.ID) || slices.DeleteFunc(reconcile.ProbingNodes(r, nodes), member)[0] == n.ID {
 					want = append(want, fmt.Sprintln(r.ID, r.Node == n.ID, string(SpecJSON(g.Spec))))
 				}

@@ -10,7 +10,8 @@ import (
 	"github.com/forestall/forestall/server/reconcile"
 )
 
-// confirmEpochsEvery limits the confirmations for an agent that sends extra reports.
+// confirmEpochsEvery is the minimum interval between epoch checks for one agent, which may
+// send several reports per second.
 const confirmEpochsEvery = 250 * time.Millisecond
 
 // confirmEpochs treats report seq as an epoch check for each single-writer group that the

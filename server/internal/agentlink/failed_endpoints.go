@@ -13,12 +13,14 @@ import (
 type endpointWatch struct {
 	// reporting reports whether a node's agent is reporting to the leader.
 	reporting func(forestall.NodeID) bool
-	// unrouted holds when each endpoint was first seen with connections outside its route.
+	// unrouted records when each endpoint was first seen to have connections although it is no
+	// longer in its group's route.
 	unrouted map[forestall.ResourceID]time.Time
 }
 
-// failed returns those of the routers' endpoints that have failed, and those that left their
-// route more than drain_timeout ago, such as the destination of a move that was rolled back.
+// failed returns the endpoints whose connections the routers must close. These have failed, or
+// left their route more than drain_timeout ago, like the destination of a move that was rolled
+// back.
 func (w *endpointWatch) failed(s fsm.State, routers []forestall.RouterStatus, now time.Time) (out []string) {
 	before := w.unrouted
 	w.unrouted = nil
@@ -56,7 +58,7 @@ func (w *endpointWatch) shouldClose(s fsm.State, g forestall.Group, r forestall.
 		return true
 	}
 	if op, _ := s.Operation(g.Operation); operation.Planned(op.Kind) && op.Source == r.ID && r.Phase != forestall.Steady {
-		return false // a switchover has stopped it, and migrates its sessions
+		return false // a switchover has stopped the resource, and migrates its sessions
 	}
 	alternative := slices.ContainsFunc(g.Route.Endpoints, func(e forestall.Endpoint) bool {
 		other, _ := s.Resource(e.Resource)

@@ -46,7 +46,7 @@ type Hub struct {
 	ingesting chan struct{}
 
 	mu          sync.Mutex // guards all below
-	term        uint64     // of the current leadership; 0 on a follower
+	term        uint64     // current leader term; 0 on a follower
 	sessions    map[forestall.NodeID]*session
 	assigned    uint64                      // state index of the newest assignment
 	sentServers []string                    // server addresses in that assignment
@@ -74,10 +74,11 @@ type session struct {
 	skew         atomic.Int64 // nanoseconds added to the agent's timestamps
 	// deltas is true if the agent accepts assignment deltas.
 	deltas bool
-	// keys and rootWorkloads are from the latest report.
+	// keys is the keyring generation in the agent's latest report, and rootWorkloads is from the
+	// same report.
 	keys          atomic.Uint64
 	rootWorkloads atomic.Bool
-	// epochsAt and confirming belong to confirmEpochs.
+	// epochsAt and confirming are used only by confirmEpochs, to limit its rate.
 	epochsAt   time.Time
 	confirming atomic.Bool
 }

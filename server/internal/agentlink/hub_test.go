@@ -20,7 +20,7 @@ import (
 	"github.com/forestall/forestall/server/reconcile"
 )
 
-func TestRejectionIsRecordedOncePerReason(t *testing.T) {
+func TestAgentRejectionIsRecordedOncePerReason(t *testing.T) {
 	hub := NewHub(nil, func() {}, func() []string { return nil }, slog.New(slog.DiscardHandler))
 	removed, other := errors.New("removed"), errors.New("another key")
 	if hub.NoteRejection("n1", removed) {
@@ -108,7 +108,7 @@ func TestReportWakesLeaderOnlyIfOperationCanAdvance(t *testing.T) {
 	}
 }
 
-func TestAdmitChecksKeyAndInstanceWithoutRevealingThem(t *testing.T) {
+func TestAgentAdmissionChecksKeyAndInstanceIDWithoutRevealingThem(t *testing.T) {
 	commands := statetest.Base()[:3]
 	put := commands[2].(fsm.PutNode)
 	put.Node.Key = "key-of-i1"

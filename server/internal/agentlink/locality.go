@@ -14,8 +14,9 @@ import (
 const (
 	// trafficDecay is the time constant with which request counts decay to 1/e.
 	trafficDecay = 20 * time.Second
-	// minRequests is the number of requests within trafficDecay that gives full confidence in
-	// their origin. With fewer, part of the traffic follows the route's weights.
+	// minRequests is how many requests within trafficDecay are needed to trust the measured
+	// distribution of clients over environments. With fewer, part of the traffic follows the
+	// route's weights.
 	minRequests = 100
 )
 
@@ -24,7 +25,7 @@ type groupTraffic struct {
 	routers    map[forestall.NodeID]*routerTraffic // by the router's node
 	at         time.Time                           // when rates and confidence were computed
 	rates      map[forestall.EnvironmentID]float64
-	confidence float64 // the argument known of routing.Near
+	confidence float64 // confidence in rates; passed to routing.Near as known
 }
 
 // routerTraffic is the client traffic of one router.

@@ -116,7 +116,7 @@ func (f *localityFixture) wantLocal(east, west float64) {
 	}
 }
 
-func TestLocalitySharesSurviveLoadShiftsRestartsAndElections(t *testing.T) {
+func TestLocalityWeightsSurviveLoadShiftsRestartsAndElections(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newLocalityFixture(t)
 		even := map[forestall.NodeID]uint64{"e": 100, "w": 100}
@@ -170,7 +170,7 @@ func TestLocalitySharesSurviveLoadShiftsRestartsAndElections(t *testing.T) {
 	})
 }
 
-func TestTrafficOfSilentRouterCountsUntilItsSharesExpire(t *testing.T) {
+func TestLocalityRoutingCountsUnresponsiveRouterUntilItsWeightsExpire(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newLocalityFixture(t)
 		f.run(60, map[forestall.NodeID]uint64{"e": 300, "w": 100})
@@ -187,7 +187,7 @@ func TestTrafficOfSilentRouterCountsUntilItsSharesExpire(t *testing.T) {
 	})
 }
 
-func TestTrafficOfDeletedGroupIsDropped(t *testing.T) {
+func TestTrafficStatisticsOfDeletedGroupAreDropped(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newLocalityFixture(t)
 		f.leader.traffic["gone"] = &groupTraffic{}

@@ -97,7 +97,7 @@ func TestNewLeaderOfALargeFleetWaitsForReportsBeforePlanning(t *testing.T) {
 	}
 }
 
-func TestOccupancyFollowsNodesAndResources(t *testing.T) {
+func TestSlotUsageTracksNodeAndResourceChanges(t *testing.T) {
 	f := newAssignedFleet(t, 4)
 	before := f.state
 	larger := fleetNode(2)

@@ -48,7 +48,7 @@ func (hub *Hub) receive(sess *session, s func() fsm.State, stream forestallpb.Ag
 			if r.GetForecasts() != nil {
 				hub.Forecasts.Put(sess.node, r.GetForecasts(), r.GetAt().AsTime(), now)
 			}
-			handOvers := hub.handOvers(s(), sess.node, r, now) // first, so that no pass sees a stopped resource without its cause
+			handOvers := hub.handOvers(s(), sess.node, r, now) // record the shutdown first, so that no reconcile pass sees a stopped resource without its cause
 			hub.evidence.Report(sess.node, now, evs, obs, routers)
 			if routine {
 				<-hub.ingesting

@@ -18,7 +18,8 @@ import (
 )
 
 const (
-	// Alertmanager forgets its alerts when it restarts, and resolves one at its end time.
+	// Firing alerts are sent repeatedly, because Alertmanager forgets its alerts when it
+	// restarts, and resolves each at its end time.
 	alertRepeat   = 30 * time.Second
 	alertValidity = 5 * time.Minute
 	alertBatch    = 256

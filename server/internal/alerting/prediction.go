@@ -44,7 +44,8 @@ func (in ruleInput) predictionAlerts() (out []forestall.Alert) {
 			if w.State != forestall.WatchMissing {
 				continue
 			}
-			// A standby may be frozen, or may not have created its counters yet.
+			// Alert only on active instances. A standby may lack a series because it is frozen, or
+			// has not created its counters yet.
 			if r, ok := in.state.Resource(w.Resource); ok && r.Node == n.ID && r.IsActive() && r.Health != forestall.HealthFailed && !warned[r.Group] {
 				warned[r.Group] = true
 				out = append(out, forestall.Alert{
@@ -57,8 +58,8 @@ func (in ruleInput) predictionAlerts() (out []forestall.Alert) {
 	return out
 }
 
-// notAverted describes a predicted failure in d's group against which nothing is running
-// or recommended. It returns "" if there is none.
+// notAverted describes a predicted failure in the group of decision d for which no operation
+// is running or recommended. It returns "" if there is none.
 func (in ruleInput) notAverted(d forestall.Decision) string {
 	helps := func(k forestall.OperationKind) bool { return needsAttention(k) || isMove(k) }
 	if d.Class == "steady" || d.Class == scheduler.ClassRemedyWait || helps(d.Operation) || helps(forestall.OperationKind(strings.TrimPrefix(d.Class, "recommend-"))) {

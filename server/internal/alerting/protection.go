@@ -23,11 +23,12 @@ const (
 	surveyEvery = 5 * time.Second
 	// unprotectedAfter gives a new or just moved group time to get its standby.
 	unprotectedAfter = 2 * time.Minute
-	// maxSurveyAlerts limits each of these alerts, so that they cannot crowd out GroupDown.
+	// maxSurveyAlerts is the maximum number of protection alerts of each name, so that they
+	// cannot displace GroupDown alerts.
 	maxSurveyAlerts = fsm.MaxAlerts / 16
 )
 
-// surveyResult holds the alerts of the last survey.
+// surveyResult holds the alerts from the latest check of all groups' protection status.
 type surveyResult struct {
 	latest atomic.Pointer[[]forestall.Alert]
 }
@@ -58,12 +59,13 @@ func (m *Monitor) survey(ctx context.Context) error {
 
 type surveyor struct {
 	*Monitor
-	// exposedSince has an entry for each group of the last pass. It is zero unless the
-	// group was unprotected.
+	// exposedSince records since when each group has been unprotected, as of the last check. It
+	// is the zero time for a protected group.
 	exposedSince map[forestall.GroupID]time.Time
 }
 
-// pass updates the metrics of every group and returns the alerts.
+// pass checks the protection status of every group once, updates the metrics and returns the
+// alerts.
 func (s *surveyor) pass(now time.Time) (alerts []forestall.Alert) {
 	state := s.cfg.State()
 	survey := scheduler.NewSurvey(state, s.cfg.Evidence.View(state, now), now)

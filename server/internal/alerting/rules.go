@@ -16,7 +16,7 @@ import (
 
 // Alert thresholds. See docs/troubleshooting.md.
 const (
-	stuckAfter  = 2 * time.Minute // and beyond the step's own soak time or deadline
+	stuckAfter  = 2 * time.Minute // in addition to the step's own soak time or deadline
 	silentAfter = 15 * time.Second
 	maxSkew     = 2 * time.Second // matches consolidate.Skew, by which evidence may be ahead
 )
@@ -132,7 +132,7 @@ func (in ruleInput) alerts() []forestall.Alert {
 	return out
 }
 
-// Alerts whose condition one operation can cause and the next one can clear.
+// Names of the alerts whose conditions can hold briefly between two operations of a group.
 const (
 	GroupDown      = "GroupDown"
 	noStandbyReady = "NoStandbyReady"
@@ -183,7 +183,7 @@ func (in ruleInput) downReason(g forestall.Group) string {
 	case bad != nil:
 	case len(g.Route.Endpoints) > 0:
 		return "it has no active instance"
-	case g.Spec.WithDefaults().Policy.Autonomy == forestall.Observe: // Forestall is not meant to start it
+	case g.Spec.WithDefaults().Policy.Autonomy == forestall.Observe: // in observe mode, Forestall is not meant to start the group
 		return ""
 	default:
 		return "no instance has started yet"
@@ -212,8 +212,9 @@ func isMove(k forestall.OperationKind) bool {
 	return k == forestall.Switchover || k == forestall.Failover || k == forestall.Failback || k == forestall.Migrate
 }
 
-// missingStandbys returns the number of permanent standbys that g requires if none is ready,
-// and otherwise 0. It also returns 0 while an operation is adding or using the standby.
+// missingStandbys returns the number of permanent standbys that g requires if it has no ready
+// standby, and otherwise 0. It also returns 0 while an operation is adding a standby or moving
+// to one.
 func (in ruleInput) missingStandbys(g forestall.Group) int {
 	floor := 0
 	for _, r := range g.Spec.Standbys {

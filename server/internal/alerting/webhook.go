@@ -166,8 +166,8 @@ func (h *hook) next() (a Alert, ok bool) {
 	return a, ok
 }
 
-// attemptsPerTurn is the number of attempts after which other alerts get their turn, in
-// case the receiver fails only on one message.
+// attemptsPerTurn is how often a webhook delivery is tried before the alert goes to the end of
+// the queue, in case the receiver fails only on that message.
 const attemptsPerTurn = 10
 
 func (h *hook) run(ctx context.Context) error {

@@ -27,7 +27,7 @@ const (
 	eventApprovalReviewed  = "approval.reviewed"
 
 	requestTTL      = 24 * time.Hour // lifetime of a request, and again of its approval
-	retryWindow     = time.Minute    // during which a used approval covers retries of the same call
+	retryWindow     = time.Minute    // how long a used approval covers retries of the same call
 	maxOpenRequests = 32             // open requests of one user
 )
 
@@ -43,7 +43,7 @@ type approval struct {
 	rpc.Approval
 	Owner     string `json:"owner,omitempty"` // the creator, if the requester is an API token
 	Used      bool   `json:"used,omitempty"`
-	RequestID string `json:"request_id,omitempty"` // of the call that used it
+	RequestID string `json:"request_id,omitempty"` // request ID of the call that used the approval
 }
 
 func readApproval(record fsm.SecurityRecord) (a approval, ok bool) {
@@ -143,8 +143,9 @@ func (s *Store) RestoreApproval(ctx context.Context, c rpc.Caller, used rpc.Appr
 	return s.Raft.PutSecurity(ctx, rpc.Write{Caller: c}, record, a, "", "")
 }
 
-// personOf reduces an actor's name to the part that a user's certificate, single sign-on
-// account and name in another datacenter usually share.
+// personOf normalizes a user name by removing the OIDC prefix and anything after "@". One
+// person's certificate, single sign-on account and name in another datacenter then usually
+// compare equal.
 func personOf(name string) string {
 	name, _, _ = strings.Cut(strings.TrimPrefix(name, access.OIDCPrefix), "@")
 	return strings.ToLower(name)

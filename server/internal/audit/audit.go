@@ -48,7 +48,7 @@ type Record struct {
 // Key orders records by time. It starts with the record's date.
 func (r Record) Key() string { return r.At.UTC().Format("2006-01-02T15:04:05.000000000Z_") + r.ID }
 
-// identity is a hash of a record's time and ID, with which its line starts.
+// identity is a hash of the time and ID at the start of an audit record's line.
 type identity [16]byte
 
 func identify(line []byte) identity {
@@ -69,7 +69,7 @@ type Log struct {
 	mu    sync.Mutex // guards queue
 	queue []Record
 
-	disk   chan struct{}                // a lock for writes and for stored
+	disk   chan struct{}                // lock for disk writes and for the field stored
 	stored map[string]map[identity]bool // by file
 }
 
@@ -117,7 +117,7 @@ func (l *Log) Merge(lines []byte) error {
 	l.disk <- struct{}{}
 	defer func() { <-l.disk }()
 	var records []Record
-	for line := range bytes.Lines(lines) { // most are stored already, and need no decoding
+	for line := range bytes.Lines(lines) { // most records are stored already, and need no decoding
 		id, known := identify(line), false
 		for _, stored := range l.stored {
 			known = known || stored[id]
@@ -191,7 +191,8 @@ func (l *Log) appendNew(name string, records []Record) error {
 	return errors.Join(err, f.Sync(), f.Close())
 }
 
-// parse skips damaged lines. Their records are copied again from other servers.
+// parse decodes the audit records in data. It skips damaged lines, whose records are copied
+// again from other servers.
 func parse(data []byte) (records []Record) {
 	for line := range bytes.Lines(data) {
 		var r Record

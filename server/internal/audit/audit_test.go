@@ -47,7 +47,7 @@ func wantIDs(t *testing.T, l *Log, q Query, want string) {
 	}
 }
 
-func TestPagingReplayAndRetention(t *testing.T) {
+func TestAuditLogPagingReplayAndRetention(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := filled(t, filled(t, t.TempDir()).dir)
 		must(t, l.ExpireOne())
@@ -79,7 +79,7 @@ func TestFlippedBitAndTornWriteAreRepairedFromPeer(t *testing.T) {
 	})
 }
 
-func TestRecordsWaitForFailedDisk(t *testing.T) {
+func TestAuditRecordsAreBufferedWhileDiskFails(t *testing.T) {
 	l := New(filepath.Join(t.TempDir(), "audit"), day)
 	must(t, os.WriteFile(l.dir, nil, 0o600))
 	if l.Add(Record{ID: "1", At: time.Now()}); l.Flush() == nil {

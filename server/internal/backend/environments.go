@@ -31,8 +31,9 @@ func (b *Backend) DeleteEnvironment(ctx context.Context, w rpc.Write, id foresta
 	return err
 }
 
-// checkProvider lets only an admin change a provider, which runs on the servers. It returns
-// the etag that keeps another user from reverting a concurrent change.
+// checkProvider allows only an admin to change an environment's provider, because providers
+// run on the servers. It returns the etag for the write, which keeps a non-admin from
+// reverting a concurrent provider change.
 func (b *Backend) checkProvider(ctx context.Context, w rpc.Write, e forestall.Environment) (uint64, error) {
 	old, _ := b.raft.State().Environment(e.ID)
 	switch {

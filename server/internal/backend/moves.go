@@ -66,7 +66,8 @@ func (a moveAPI) Start(ctx context.Context, w rpc.Write, r *forestallpb.StartEnv
 	return out, nil
 }
 
-// unfinished returns the ID of the move that r continues, if any.
+// unfinished returns the ID of a running or incomplete environment move that request r
+// resumes, or "".
 func (a moveAPI) unfinished(s fsm.State, r fsm.MoveRequest) string {
 	local, _ := s.LatestMove(r.Environment)
 	for _, m := range []fsm.Move{local, a.cfg.CrossSite.LatestMove(r.Environment)} {
@@ -77,7 +78,8 @@ func (a moveAPI) unfinished(s fsm.State, r fsm.MoveRequest) string {
 	return ""
 }
 
-// newMoveID is the same for the same request ID, so that a retry finds its move.
+// newMoveID derives an environment move's ID from the request ID, so that a retried request
+// finds the same move.
 func newMoveID(w rpc.Write, kind forestall.OperationKind) string {
 	return fmt.Sprintf("%s-%.4x", kind, sha256.Sum256([]byte(cmp.Or(w.RequestID, raftlog.RandomID(16)))))
 }

@@ -16,7 +16,8 @@ func checkSpecChange(s fsm.State, spec forestall.GroupSpec) error {
 	if len(g.Route.Endpoints) == 0 || len(s.ResourcesOf(spec.ID)) == 0 { // the group has never served, or has no resources left
 		return nil
 	}
-	// The remaining members would restart with a spec that no standby has tested.
+	// Reject a spec change during a rolling restart. The remaining members would restart with a
+	// spec that no standby has tested.
 	if op, _ := s.Operation(g.Operation); op.Kind == forestall.RollingRestart && spec.Digest() != g.Spec.Digest() {
 		return fmt.Errorf("group %s: %w: the spec cannot change during rolling restart %s", spec.ID, forestall.ErrBusy, op.ID)
 	}

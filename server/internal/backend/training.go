@@ -16,7 +16,7 @@ import (
 
 var _ rpc.ScoringBackend = (*Backend)(nil)
 
-// minOutcomes is the number of labelled alarms that training requires.
+// minOutcomes is the number of labelled predictions that training a model requires.
 const minOutcomes = 5
 
 func scoringEnabled(s fsm.State) error {

@@ -15,7 +15,8 @@ import (
 )
 
 const (
-	// A move whose remaining groups are all blocked ends after this long without progress.
+	// An environment move whose remaining groups are all blocked ends after this long without
+	// progress.
 	blockedWait   = 10 * time.Second
 	transientWait = time.Minute
 
@@ -95,7 +96,7 @@ func Survey(in Input, m fsm.Move) (records []fsm.GroupMove, steps []Step) {
 		rec.State, rec.From, rec.To, rec.Detail = step.State, cmp.Or(rec.From, step.From), step.To, truncate(step.Detail)
 		switch {
 		case step.State == Moved:
-			rec.DataLoss = cmp.Or(rec.DataLoss, LossUnknown) // no operation on record moved it
+			rec.DataLoss = cmp.Or(rec.DataLoss, LossUnknown) // no recorded operation moved the group
 		case rec.DataLoss == "":
 			rec.Method = step.Method
 		}
@@ -155,8 +156,8 @@ func Advance(in Input, m fsm.Move) []fsm.Request {
 	return requests
 }
 
-// differs reports whether a record has changed enough to be stored again. It ignores the
-// progress of an operation, and the ages and counts in a reason.
+// differs reports whether a group's move record has changed enough to be stored again. It
+// ignores an operation's current step, and the durations and counts in the detail text.
 func differs(stored, current fsm.GroupMove) bool {
 	for _, rec := range []*fsm.GroupMove{&stored, &current} {
 		if rec.State == Moving || rec.State == Pending {

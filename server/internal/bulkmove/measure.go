@@ -20,7 +20,8 @@ const (
 
 var losses = []string{"", LossNone, LossUnknown, LossLost}
 
-// newRecord returns the record of a group that joins a move. Its running operation counts.
+// newRecord returns the initial record of a group that joins an environment move. Operations
+// that have already ended are excluded from its measurements, but a running one is included.
 func (in Input) newRecord(id forestall.GroupID) fsm.GroupMove {
 	rec := fsm.GroupMove{Group: id}
 	for op := range in.State.History(id) {
@@ -31,7 +32,8 @@ func (in Input) newRecord(id forestall.GroupID) fsm.GroupMove {
 	return rec
 }
 
-// measure adds the operations that have ended, and the group's current outage, to rec.
+// measure updates a group's move record with the operations that have ended and with the
+// group's current outage.
 func (in Input) measure(rec fsm.GroupMove) fsm.GroupMove {
 	g, _ := in.State.Group(rec.Group)
 	for op := range in.State.History(rec.Group) {
@@ -62,12 +64,12 @@ func (in Input) measure(rec fsm.GroupMove) fsm.GroupMove {
 		}
 		rec.Downtime += forestall.Duration(resumed.Sub(rec.DownSince))
 		rec.DownSince = time.Time{}
-	case isMove(running.Kind) && running.Kind != forestall.Failover: // its steps show the interruption
+	case isMove(running.Kind) && running.Kind != forestall.Failover: // a planned move's downtime is measured from its steps
 	case len(working) == 0 && rec.DownSince.IsZero():
 		for _, r := range failed {
 			rec.DownSince = later(rec.DownSince, in.failedAt(r))
 		}
-	case len(working) > 0 && !rec.DownSince.IsZero() && running.Kind != forestall.Failover: // it recovered in place
+	case len(working) > 0 && !rec.DownSince.IsZero() && running.Kind != forestall.Failover: // the group recovered without a move
 		rec.Downtime += forestall.Duration(max(0, working[0].HealthSince.Sub(rec.DownSince)))
 		rec.DownSince = time.Time{}
 	}
@@ -77,8 +79,8 @@ func (in Input) measure(rec fsm.GroupMove) fsm.GroupMove {
 	return rec
 }
 
-// awaitCommits returns the step of a group that has moved, but whose new primary has waited for
-// a synchronous standby since the given time.
+// awaitCommits updates the status of a group that has moved, but whose new primary has been
+// waiting for a synchronous standby since the given time.
 func (in Input) awaitCommits(step Step, since time.Time) Step {
 	g, _ := in.State.Group(step.Group)
 	step.State, step.Detail = Moving, step.Detail+"; commits are waiting for a synchronous standby"
@@ -96,8 +98,9 @@ func (in Input) failedAt(r forestall.Resource) time.Time {
 	return r.HealthSince
 }
 
-// behind compares the last reported position of a lost primary with the later reports of the
-// other copies. The primary may have written more, so the differences are lower bounds.
+// behind returns how many bytes each standby lags behind the last reported position of a lost
+// primary. The primary may have written more after that report, so the results are lower
+// bounds.
 func (in Input) behind(primary forestall.Resource) (bytes map[forestall.ResourceID]uint64) {
 	last, _ := in.Observed(primary.ID)
 	if last.Data == nil || in.View.Nodes[primary.Node].Connected { // a connected agent may still serve the log
@@ -116,7 +119,7 @@ func (in Input) behind(primary forestall.Resource) (bytes map[forestall.Resource
 	return bytes
 }
 
-// count adds an operation that has ended.
+// count adds the downtime and result of a finished operation to the group's move record.
 func (in Input) count(rec fsm.GroupMove, g forestall.Group, op forestall.Operation) fsm.GroupMove {
 	rec.Counted = op.Sequence
 	if !isMove(op.Kind) {
@@ -165,8 +168,8 @@ func (in Input) othersServe(op forestall.Operation) bool {
 }
 
 // queued returns how long routers queued requests during a single writer's switchover, and
-// when they last began to. Queuing starts with the step hold, which only such a move has, and
-// ends when a check step follows.
+// when they last began to queue. Queuing starts with the step named "hold", which only such a
+// switchover has, and ends at the next "check" step.
 func queued(op forestall.Operation) (total time.Duration, since time.Time) {
 	for _, step := range op.Steps {
 		switch {
@@ -201,7 +204,7 @@ func dataLoss(spec forestall.GroupSpec, op forestall.Operation) string {
 	switch can := spec.Capabilities(); {
 	case op.Kind != forestall.Failover:
 		return LossNone
-	case !can.HoldsData && spec.Kind == forestall.Database: // it is replicated outside Forestall
+	case !can.HoldsData && spec.Kind == forestall.Database: // the data is replicated outside Forestall
 		return LossUnknown
 	case !can.HoldsData, !fsm.AcceptsLoss(op) && (op.Final.Known() || can.Sync.Standbys > 0):
 		return LossNone

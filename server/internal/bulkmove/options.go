@@ -12,7 +12,8 @@ import (
 	"github.com/forestall/forestall/server/scheduler"
 )
 
-// provisionTries is how many standbys a job tries to add to a group, besides one per instance.
+// provisionTries is how many extra attempts to provision a standby a bulk move makes for a
+// group, beyond one per instance.
 const provisionTries = 2
 
 // mover finds the least harmful next operation of one group.
@@ -67,8 +68,9 @@ func (m mover) next() (option, *refusal) {
 	return option{}, why
 }
 
-// environments returns the valid destinations in tiers, best first. A group follows its
-// dependencies, and prefers the environments that its whole unit can use.
+// environments returns the group's valid destination environments in tiers, best first. A
+// group goes where its dependencies go, and prefers environments that all groups linked to it
+// can use.
 func (m mover) environments() (tiers [][]forestall.EnvironmentID, _ *refusal) {
 	all := slices.DeleteFunc(m.usable(m.g), func(e forestall.EnvironmentID) bool { return !m.job.Admits(e, "") })
 	if len(all) == 0 {
@@ -133,8 +135,8 @@ func (m mover) pendingDependency() forestall.GroupID {
 	return ""
 }
 
-// copies returns the group's inactive resources in the given environments that pass a test.
-// Standbys come first, and among them those with the most data.
+// copies returns the group's inactive resources in the given environments for which test is
+// true. Standbys come first, ordered by replication position if the group is down.
 func (m mover) copies(environments []forestall.EnvironmentID, test func(forestall.Resource) bool) []forestall.Resource {
 	all := slices.DeleteFunc(m.State.ResourcesOf(m.g.Spec.ID), func(r forestall.Resource) bool {
 		return r.IsActive() || !slices.Contains(environments, r.Environment) || !m.job.Admits(r.Environment, r.Node) || !test(r)
@@ -170,7 +172,8 @@ func (m mover) move(environments []forestall.EnvironmentID) (best option, why *r
 		for _, a := range asks {
 			next, refused := m.check(a)
 			first = cmp.Or(first, refused)
-			// The order of a failover's candidates is by data, which matters more than their condition.
+			// Prefer the option that overrides the fewest guards. Options that may lose data keep
+			// their order by replication position, which matters more.
 			if refused == nil && (best.op.ID == "" || !a.AcceptDataLoss && next.overridden < best.overridden) {
 				best = next
 			}
@@ -183,7 +186,8 @@ func (m mover) move(environments []forestall.EnvironmentID) (best option, why *r
 	return best, why
 }
 
-// moves returns the requests that would move the source, in rounds of increasing harm.
+// moves returns the candidate requests for moving the group's source, in tiers from least to
+// most harmful.
 func (m mover) moves(environments []forestall.EnvironmentID) [][]scheduler.Request {
 	can := m.g.Spec.Capabilities()
 	base := scheduler.Request{Kind: m.job.Planned, Alone: true}
@@ -206,7 +210,8 @@ func (m mover) moves(environments []forestall.EnvironmentID) [][]scheduler.Reque
 		usable := r.Role == forestall.RoleStandby && r.Phase == forestall.Steady && r.Health != forestall.HealthFailed
 		if lastResort := m.down && can.HoldsData && fsm.Promotable(r); usable || lastResort {
 			toStandby = append(toStandby, a)
-			// The spec's consent covers only a standby that an automatic failover could promote.
+			// A spec that allows automatic failover accepts data loss only for a standby that such a
+			// failover could promote.
 			accepted := usable && r.StaleSince.IsZero() && can.Sync.Standbys == 0 && m.g.Spec.Policy.AutonomyFor[forestall.Failover] == forestall.Auto
 			if a.AcceptDataLoss = true; m.down && (m.job.AcceptDataLoss || accepted) {
 				lossy = append(lossy, a)
@@ -314,7 +319,7 @@ func (m mover) check(a scheduler.Request) (option, *refusal) {
 	op.Step, op.StepSince, op.Restore = operation.FirstStep(a.Kind), m.Now, operation.RouteBeforeRestart(m.State, m.g)
 	next := option{op: op, commands: []fsm.Command{fsm.RecordDecision{Decision: d}, fsm.StartOperation{Operation: op}}}
 	trial := next.commands
-	if _, exists := m.State.Resource(op.Destination); !exists && op.Kind == forestall.PreProvision { // its first step takes the slot
+	if _, exists := m.State.Resource(op.Destination); !exists && op.Kind == forestall.PreProvision { // the operation's first step will take the slot
 		slot := forestall.Resource{ID: op.Destination, Group: op.Group, Node: op.Node, Environment: op.Environment, Tier: op.Tier}
 		trial = append(slices.Clone(trial), fsm.AddResource{Resource: slot, Claim: op.ID})
 	}
@@ -330,13 +335,14 @@ func (m mover) check(a scheduler.Request) (option, *refusal) {
 	return next, nil
 }
 
-// try returns the state after commands.
+// try returns the state that would result from the commands, without committing them.
 func (in Input) try(actor string, commands ...fsm.Command) (fsm.State, error) {
 	after, results, _ := in.State.Apply(in.State.Index()+1, fsm.Entry{At: in.Now, Requests: []fsm.Request{{Actor: actor, Commands: commands}}})
 	return after, results[0].Err
 }
 
-// checkNotTried refuses a move that this job has already tried. Clients would be interrupted again.
+// checkNotTried rejects a move that has already failed in this job, because another attempt
+// would interrupt clients again.
 func (m mover) checkNotTried(a scheduler.Request) *refusal {
 	for op := range m.State.History(m.g.Spec.ID) {
 		same := op.Kind == a.Kind && isMove(a.Kind) && (a.Destination != "" && op.Destination == a.Destination || a.Destination == "" && op.Environment == a.Environment)

@@ -18,7 +18,7 @@ import (
 	"github.com/forestall/forestall/server/scheduler"
 )
 
-// The states of a group.
+// The states of a group within a bulk move.
 const (
 	Pending = "pending"
 	Moving  = "moving"
@@ -56,7 +56,7 @@ type Scope struct {
 // Job is an operator's request to empty a Scope.
 type Job struct {
 	Scope
-	By, Reason string // of each operation
+	By, Reason string // requester and reason recorded in each operation
 	// Tried reports whether this request started op. A move that failed is not repeated.
 	Tried func(op forestall.Operation) bool
 	// Failover allows a failover from a source that does not work. AcceptDataLoss and
@@ -125,7 +125,7 @@ func Plan(in Input, job Job, also []forestall.GroupID) []Step {
 type planner struct {
 	Input     // State includes the operations of the steps so far
 	job       Job
-	index     uint64 // of the committed state
+	index     uint64 // index of the committed state
 	units     map[forestall.GroupID][]forestall.GroupID
 	steps     map[forestall.GroupID]Step
 	transfers map[forestall.NodeID]int
@@ -139,8 +139,9 @@ func (p *planner) ordered(groups []forestall.Group) []forestall.Group {
 	return groups
 }
 
-// source returns the resource that g must leave next, failed ones first. It is inactive if g
-// has no active resource, and zero if g has nothing to leave.
+// source returns the next resource from which g must be moved, preferring failed ones. It may
+// return an inactive resource if g has no active one, and returns the zero value if nothing
+// needs to move.
 func (p *planner) source(g forestall.Group) (source forestall.Resource) {
 	all := p.State.ResourcesOf(g.Spec.ID)
 	op, _ := p.State.Operation(g.Operation)
@@ -250,14 +251,16 @@ func (p *planner) stuck(op forestall.Operation) bool {
 		p.Now.Sub(later(op.Steps[len(op.Steps)-1].Began, p.View.Since)) > stuckAfter+p.State.Cluster().LeaseTTL
 }
 
-// unblocks reports whether the job has a decision that the stuck failover op lacks.
+// unblocks reports whether the job has an operator's consent to data loss, or confirmation of
+// a power-off, that the stuck failover op lacks.
 func (p *planner) unblocks(op forestall.Operation, source forestall.Resource) bool {
 	had := cmp.Or(op.Manual, &forestall.ManualFailover{})
 	return source.ID != "" && p.job.Failover && !p.job.Tried(op) &&
 		(p.job.AcceptDataLoss && !had.AcceptDataLoss || slices.Contains(p.job.PoweredOff, source.Node) && had.PoweredOff == "")
 }
 
-// reserve completes a step with its next operation, and reserves what that operation needs.
+// reserve fills in a group's plan step with its next operation, and reserves the capacity and
+// transfer slot that the operation needs.
 func (p *planner) reserve(step Step, m mover, next option) Step {
 	p.State = next.after
 	step.State, step.Operation, step.To, step.Detail = Pending, next.op, p.destination(next.op), m.describe(next)

@@ -24,7 +24,8 @@ const Planned = "planned"
 const (
 	tickEvery = 100 * time.Millisecond
 	idleEvery = 250 * time.Millisecond
-	// firstGroups bounds the records in a StartMove, which must fit in one log entry.
+	// firstGroups is the maximum number of group records in a StartMove command, which must fit
+	// in one log entry.
 	firstGroups = 1000
 	// parallelChecks bounds the groups whose drivers a dry run queries at a time.
 	parallelChecks = 64

@@ -18,12 +18,13 @@ const (
 	listQuiet   = 30 * time.Second
 	listTimeout = time.Minute
 	callTimeout = 10 * time.Minute
-	// repeatAfter is the pause before a successful action that had no effect is repeated.
+	// repeatAfter is the delay before repeating a provider call that succeeded but did not
+	// change the host's state.
 	repeatAfter = 30 * time.Second
 	maxMessage  = 400 // characters of a provider's error
 )
 
-// retry spaces out attempts, from 1 to 32 seconds.
+// retry is the back-off state of a provider call. The delay grows from 1 to 32 seconds.
 type retry struct {
 	failures int
 	until    time.Time
@@ -36,7 +37,7 @@ func (r *retry) failed(now time.Time) {
 
 // providerState is the leader's in-memory state of one environment's provider.
 type providerState struct {
-	revision uint64 // of the environment
+	revision uint64 // revision of the environment
 	machines []provider.Machine
 	listedAt time.Time // start of the last complete listing
 	listing  bool

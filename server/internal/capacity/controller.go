@@ -56,7 +56,7 @@ type Controller struct {
 	Config
 	published atomic.Pointer[[]forestall.Alert]
 	calls     sync.WaitGroup
-	results   chan func() // of provider calls, to run on the controller's goroutine
+	results   chan func() // results of provider calls, to run on the controller's goroutine
 
 	now       time.Time
 	view      func() scheduler.View
@@ -123,7 +123,8 @@ func (c *Controller) warn(name, subject, format string, args ...any) {
 	}
 }
 
-// commit reports whether the commands were applied. After a failure, a later pass decides again.
+// commit proposes the commands and reports whether they were applied. It only logs a failure,
+// because the controller's next pass decides again.
 func (c *Controller) commit(ctx context.Context, commands ...fsm.Command) bool {
 	err := c.Commit(ctx, commands...)
 	if err != nil && ctx.Err() == nil {

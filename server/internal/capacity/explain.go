@@ -12,7 +12,7 @@ import (
 	"github.com/forestall/forestall/scoring/cost"
 )
 
-// solution is a model with its plan, and describes it.
+// solution combines the cost model with the optimiser's plan, in order to explain that plan.
 type solution struct {
 	*model
 	plan      cost.Plan
@@ -23,12 +23,13 @@ func (m *model) solve() solution {
 	return solution{m, cost.Optimize(m.Problem), sync.OnceValue(func() cost.Plan { return cost.Optimize(m.WithoutLimits()) })}
 }
 
-// availability rounds down, so that a missed target never looks met.
+// availability converts a downtime to an availability. It rounds down, so that a missed target
+// never looks met.
 func availability(downtime time.Duration) float64 {
 	return math.Floor(cost.Availability(downtime)*1e5) / 1e5
 }
 
-// describe returns the i-th group's choice in words.
+// describe formats the standbys and spare capacity that o chooses for the i-th group.
 func (m *model) describe(i int, o cost.Outcome) string {
 	key := m.keys[o.Offer]
 	where := " in " + string(key.environment)
@@ -60,7 +61,7 @@ func (m *model) describe(i int, o cost.Outcome) string {
 	return "on demand" + where
 }
 
-// reason returns the i-th group's choice and why it was made.
+// reason describes the standby capacity planned for the i-th group, and why it was chosen.
 func (s solution) reason(i int) string {
 	o, g, spec := s.plan.Groups[i], s.Groups[i], s.members[i].Spec
 	what := s.describe(i, o)
@@ -105,7 +106,8 @@ func (s solution) problem(i int) string {
 	return what + "; " + remedy
 }
 
-// priceOfMeeting names the limits that the i-th group's outcome in free needs.
+// priceOfMeeting describes what it would cost to meet the i-th group's availability target,
+// and which spend limits must be raised. free is the plan without spend limits.
 func (s solution) priceOfMeeting(i int, free cost.Plan) string {
 	o := free.Groups[i]
 	offer := s.Offers[o.Offer]
@@ -115,7 +117,7 @@ func (s solution) priceOfMeeting(i int, free cost.Plan) string {
 	if limit := s.Groups[i].SpendLimit; limit > 0 && limit < own {
 		text += fmt.Sprintf("; raise policy.spend_limit from %s to %s", limit, own)
 	}
-	if o.Count < o.Needed && o.Spare != cost.RunningForDomain { // it must also be able to add hosts during an outage
+	if o.Count < o.Needed && o.Spare != cost.RunningForDomain { // the limit must also allow adding hosts during an outage
 		total = max(total, s.outageSpend(i, o))
 	}
 	if e.SpendLimit > 0 && e.SpendLimit < total {
@@ -124,7 +126,8 @@ func (s solution) priceOfMeeting(i int, free cost.Plan) string {
 	return text
 }
 
-// outageSpend returns the hourly cost at o's offer after the loss of the i-th group's domain.
+// outageSpend returns the hourly cost of the capacity that o's environment must provide if the
+// i-th group's failure domain is lost.
 func (s solution) outageSpend(i int, o cost.Outcome) forestall.Money {
 	offer := s.Offers[o.Offer]
 	slots := offer.Taken

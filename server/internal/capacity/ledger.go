@@ -12,10 +12,12 @@ import (
 	"github.com/forestall/forestall/server/scheduler"
 )
 
-// rate is the hourly cost of an environment's standby capacity, and that of always-on standbys.
+// rate holds the actual hourly cost of an environment's standby capacity, and what always-on
+// standbys would cost instead.
 type rate struct{ actual, alwaysOn forestall.Money }
 
-// currentRates counts a provider's hosts in full, except for the slots of active instances.
+// currentRates returns the hourly standby cost of each environment. It includes the full price
+// of provider hosts, minus the slots that active instances use.
 func currentRates(s fsm.State) map[forestall.EnvironmentID]*rate {
 	rates := map[forestall.EnvironmentID]*rate{}
 	for _, h := range s.Hosts() {
@@ -45,8 +47,9 @@ func standbyPrice(s fsm.State, spec forestall.GroupSpec, r forestall.Resource) f
 	return spec.StandbyPrice(e, r.Tier, h.Size.Name)
 }
 
-// alwaysOn returns the price of one hot standby per instance under the group's first rule,
-// on the cheapest size that meets the minimum.
+// alwaysOn returns what the group would pay for one permanent hot standby per instance, and in
+// which environment. It uses the group's first standby rule, and the cheapest host size that
+// meets the rule's minimum.
 func alwaysOn(s fsm.State, spec forestall.GroupSpec) (forestall.EnvironmentID, forestall.Money) {
 	if len(spec.Standbys) == 0 {
 		return spec.Home, 0
@@ -67,7 +70,8 @@ func alwaysOn(s fsm.State, spec forestall.GroupSpec) (forestall.EnvironmentID, f
 	return e.ID, spec.StandbyPrice(e, forestall.Hot, size) * forestall.Money(max(instances, r.Count))
 }
 
-// accrued returns l with the time until now charged at its stored rates.
+// accrued returns the cost ledger l with the spending up to now added, at its stored hourly
+// rates.
 func accrued(l fsm.Ledger, now time.Time) fsm.Ledger {
 	now = now.Truncate(time.Second)
 	seconds := int64(max(0, now.Sub(cmp.Or(l.Until, now))) / time.Second)
@@ -86,7 +90,8 @@ func (c *Controller) ledger(e forestall.EnvironmentID) fsm.Ledger {
 	return l
 }
 
-// account records changes of the rates and new outages. An idle cluster writes nothing.
+// account updates each environment's cost ledger when its hourly rates change or an outage
+// begins. An idle cluster commits nothing.
 func (c *Controller) account(ctx context.Context) {
 	s := c.State()
 	if s.Index() == c.accounted {

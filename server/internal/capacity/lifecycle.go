@@ -20,7 +20,8 @@ const (
 	visibleWithin = 5 * time.Minute
 	// createWithin limits the wait for a throttled provider before the next rule is tried.
 	createWithin = 2 * time.Minute
-	// keepDestroyed is how long a host that appears late is still recognised and destroyed.
+	// keepDestroyed is how long a destroyed host's record is kept. If the provider lists its
+	// machine in that time, the machine is recognised and destroyed.
 	keepDestroyed = 24 * time.Hour
 	// warnBlocked is how long an alert about a failed creation lasts without another attempt.
 	warnBlocked = 30 * time.Minute
@@ -85,7 +86,8 @@ type observation struct {
 	site    *providerState
 	memory  *hostState
 	machine provider.Machine
-	// listed and absent are both false until there is a listing from the host's current state.
+	// listed and absent tell whether the provider lists the host. Both are false until a listing
+	// has been fetched since the host's last state change.
 	listed, absent bool
 }
 
@@ -132,8 +134,9 @@ func (c *Controller) advance(ctx context.Context, e forestall.Environment, h fsm
 	}
 }
 
-// launch commits the intent and the join token, then calls the provider. It requires a
-// working list, without which the host could not be found again.
+// launch creates a host: it commits the intent and a join token, and then calls the provider.
+// It waits until listing the provider's machines works, because the new host could not be
+// found otherwise.
 func (c *Controller) launch(ctx context.Context, o observation) {
 	switch late := c.now.Sub(o.memory.since) > createWithin; {
 	case o.site.listErr != nil && (late || o.site.list.failures >= 3 && !provider.IsThrottled(o.site.listErr)):
@@ -259,7 +262,8 @@ func (c *Controller) advanceReleased(ctx context.Context, o observation) {
 
 const missedRecovery = "it did not report its resources when the cluster state was recovered"
 
-// verify resumes the management of a host after a recovery.
+// verify resumes managing a provider host after a cluster recovery, once the host's agent has
+// reconnected.
 func (c *Controller) verify(ctx context.Context, o observation) {
 	h := o.Host
 	node, joined := c.State().Node(h.ID)

@@ -36,7 +36,7 @@ type rig struct {
 	machines []provider.Machine
 	creates  int
 	hidden   bool                         // the list omits every machine
-	fail     func(provider.Request) error // before the action
+	fail     func(provider.Request) error // called before each action, to inject an error
 	lose     bool                         // a create call takes effect but returns an error
 }
 
@@ -201,7 +201,7 @@ func TestThrottledCallsBackOff(t *testing.T) {
 	})
 }
 
-func TestExhaustedSizeFallsBackToNextSize(t *testing.T) {
+func TestSoldOutHostSizeFallsBackToNextSize(t *testing.T) {
 	withRig(t, func(r *rig) {
 		r.locked(func() {
 			r.fail = func(q provider.Request) error {
@@ -232,7 +232,7 @@ func TestHostThatAppearsLateIsDestroyed(t *testing.T) {
 	})
 }
 
-func TestConnectedHostSurvivesIncompleteList(t *testing.T) {
+func TestConnectedHostIsKeptIfProviderListOmitsIt(t *testing.T) {
 	withRig(t, func(r *rig) {
 		r.locked(func() { r.hidden = true })
 		r.after(9*time.Minute, r.join(r.request("a")), fsm.HostRunning, 1)
@@ -263,7 +263,7 @@ func TestRecoveredStateDestroysNoHost(t *testing.T) {
 	})
 }
 
-func TestPauseKeepsIdleHostAndLimitsApply(t *testing.T) {
+func TestIdleHostIsKeptAndSpendLimitAppliesDuringPause(t *testing.T) {
 	withRig(t, func(r *rig) {
 		id := r.join(r.request("a"))
 		r.must(fsm.SetHold{Hold: forestall.Hold{Mode: forestall.Pause, Scope: forestall.ScopeFleet, Reason: "test", Actor: "test", Until: time.Now().Add(time.Hour)}})

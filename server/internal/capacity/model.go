@@ -28,7 +28,8 @@ type offerKey struct {
 	size        string
 }
 
-// member is a group in a model. Its spec has defaults and only the rules that apply.
+// member is a group in the cost model. Its spec has defaults applied, and only the standby
+// rules that apply to it.
 type member struct {
 	forestall.Group
 	usage fsm.Usage
@@ -89,7 +90,8 @@ func (m *model) addEnvironment(e forestall.Environment) {
 	m.Budgets = append(m.Budgets, b)
 }
 
-// domain numbers the largest environment that contains e.
+// domain returns a numeric ID for the widest failure domain of any environment that contains
+// environment id.
 func (m *model) domain(id forestall.EnvironmentID) int {
 	e, _ := m.state.Environment(id)
 	path := e.FailureDomain
@@ -113,8 +115,8 @@ func automatic(p forestall.Policy, kind forestall.OperationKind) bool {
 	return cmp.Or(p.AutonomyFor[kind], p.Autonomy) == forestall.Auto
 }
 
-// add includes g if it has a standby rule. With keep, its current target is kept as long as
-// it is sufficient.
+// add adds g to the cost model if it has a standby rule. If keep is true, the group keeps its
+// current standby target as long as that is sufficient.
 func (m *model) add(g forestall.Group, u fsm.Usage, keep bool) {
 	g.Spec = g.Spec.WithDefaults()
 	spec := &g.Spec
@@ -159,7 +161,8 @@ func (m *model) drillDue(g forestall.Group) bool {
 		automatic(p, forestall.Switchover) && automatic(p, forestall.Drill) && m.now.Sub(g.DrilledAt) > p.DrillAge.D()/2
 }
 
-// risk returns the group's estimates and the environment in which it is active.
+// risk returns the optimiser's estimates for a group, such as its failure rate and replacement
+// time, and the environment in which it is active.
 func (m *model) risk(g forestall.Group, u fsm.Usage) (cost.Group, forestall.EnvironmentID) {
 	spec, p, active := g.Spec, g.Spec.Policy, g.Spec.Home
 	years := func(d time.Duration) float64 { return d.Seconds() / cost.Year.Seconds() }
@@ -185,8 +188,9 @@ func (m *model) risk(g forestall.Group, u fsm.Usage) (cost.Group, forestall.Envi
 	return in, active
 }
 
-// sustained returns the probability that k of the last m scores have reached. It ignores
-// scores below the clear threshold and causes against which a standby does not help.
+// sustained returns the highest failure probability that k of the last m Failure Scores have
+// reached. It returns 0 below the clear threshold, and for causes against which a standby does
+// not help.
 func sustained(s scheduler.Score, p forestall.Policy) float64 {
 	recent := slices.Sorted(slices.Values(s.Recent[:min(len(s.Recent), p.Suspicion.M)]))
 	i := len(recent) - p.Suspicion.K
@@ -256,7 +260,8 @@ func (m *model) placements(spec forestall.GroupSpec, u fsm.Usage, active foresta
 	return usable
 }
 
-// target returns the standby target that the planner needs for the i-th group's outcome.
+// target converts the optimiser's result for the i-th group to a standby target for the
+// planner.
 func (m *model) target(i int, o cost.Outcome) fsm.StandbyTarget {
 	if !m.members[i].Spec.Optimized() {
 		if m.members[i].drill {

@@ -71,7 +71,8 @@ func (c *Controller) optimize(ctx context.Context) {
 	c.save(ctx, s, usages)
 }
 
-// measure returns the group's current statistics. memory is that of the last pass, or nil.
+// measure returns the group's current usage statistics. memory is its in-memory state from the
+// previous pass, or nil.
 func (c *Controller) measure(s fsm.State, g forestall.Group, memory *groupState) fsm.Usage {
 	u := usageOf(s, g, c.now)
 	if memory == nil || !memory.created.Equal(g.CreatedAt) {

@@ -115,8 +115,9 @@ func (s solution) group(i int) *forestallpb.GroupCost {
 	}
 }
 
-// addStandbys lists the standbys that exist, and replaces the planned cost by theirs. The
-// oldest ones count as the planned ones.
+// addStandbys adds the group's existing standbys to its cost report, and replaces the planned
+// cost with their actual cost. The oldest standbys are labelled as planned, and the rest as
+// temporary.
 func addStandbys(row *forestallpb.GroupCost, s fsm.State, g forestall.Group, planned int) {
 	standbys := slices.DeleteFunc(s.ResourcesOf(g.Spec.ID), func(r forestall.Resource) bool { return r.Role != forestall.RoleStandby })
 	slices.SortStableFunc(standbys, func(a, b forestall.Resource) int { return a.ReadyAt.Compare(b.ReadyAt) })

@@ -16,9 +16,11 @@ import (
 const (
 	// stopAfter gives the planner time to use a new host before it is stopped as a spare.
 	stopAfter = 30 * time.Second
-	// reconnectWithin is how long a new leader waits for a host before it replaces its slots.
+	// reconnectWithin is how long a new leader waits for a host's agent to reconnect before it
+	// requests replacement capacity.
 	reconnectWithin = 30 * time.Second
-	// maxStopped is less than the validity that an agent's certificate always has left.
+	// maxStopped is the longest time that a spare host stays stopped. Its agent's certificate
+	// always has more validity left than this.
 	maxStopped  = 7 * 24 * time.Hour
 	spareReason = "shared spare capacity"
 )
@@ -41,7 +43,7 @@ func (c *Controller) held(scope forestall.ScopeKind, name string) bool {
 	})
 }
 
-// stock is the supply of one host size.
+// stock counts the available slots and the empty hosts of one host size.
 type stock struct {
 	size          forestall.HostSize
 	free, pending int // slots
@@ -69,7 +71,7 @@ func (c *Controller) scale(ctx context.Context, environments []forestall.Environ
 			continue
 		}
 		stocks := c.takeStock(s, e, users)
-		for _, size := range e.Provider.Sizes { // before any spare, because they compete for the limits
+		for _, size := range e.Provider.Sizes { // serve the demand before any spare pool, because both compete for the limits
 			have, reasons := stocks[size.Name], demand[offerKey{e.ID, size.Name}]
 			for have.pending < len(reasons) {
 				if !c.add(ctx, e, have, reasons[have.pending], true) {
@@ -138,7 +140,8 @@ func (c *Controller) add(ctx context.Context, e forestall.Environment, have *sto
 	return true
 }
 
-// balance fills the spare pools of one size and releases what is left over.
+// balance adds or stops hosts of one size until the spare pools have their target sizes, and
+// releases surplus hosts.
 func (c *Controller) balance(ctx context.Context, e forestall.Environment, key offerKey, have *stock) {
 	want := c.pools[key]
 	surplus := func() int { return have.free + have.pending - want.RunningSlots }

@@ -10,7 +10,8 @@ import (
 )
 
 const (
-	// loadWindow is how long a request rate must last to be recorded.
+	// loadWindow is the interval over which a group's request rate is averaged before it is
+	// recorded.
 	loadWindow = 15 * time.Second
 	// outcomeWithin limits the wait for the outcome of a predictive move.
 	outcomeWithin = 24 * time.Hour
@@ -72,7 +73,7 @@ type meter struct {
 // increase returns the growth of a counter, or 0 if it was reset.
 func increase(is, was uint64) float64 { return float64(max(is, was) - was) }
 
-// read takes a sample. routers has the status of each connected router.
+// read updates the request rates from the current counters of each connected router.
 func (m *meter) read(s fsm.State, routers map[forestall.NodeID]forestall.RouterStatus, now time.Time) {
 	before, seconds := m.routers, now.Sub(m.at).Seconds()
 	m.routers, m.at = routers, now

@@ -9,7 +9,7 @@ import (
 	"github.com/forestall/forestall/server/fsm"
 )
 
-func TestMeterIgnoresNewAndRestartedRouters(t *testing.T) {
+func TestRequestRateIgnoresNewAndRestartedRouters(t *testing.T) {
 	var m meter
 	for i, routers := range []map[forestall.NodeID]forestall.RouterStatus{
 		{"a": {Asked: 9000}},

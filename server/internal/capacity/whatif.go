@@ -69,8 +69,9 @@ func checkWhatIf(s fsm.State, only forestall.GroupID, r *forestallpb.PlanCostReq
 	return checkGroup(s, only)
 }
 
-// override applies a what-if. A target replaces fixed counts by the optimiser, except for
-// the standbys that synchronous replication requires.
+// override applies the settings of a what-if cost request to spec. With an availability
+// target, the optimiser chooses the number of standbys instead of the spec, except for those
+// that synchronous replication requires.
 func override(spec *forestall.GroupSpec, r *forestallpb.PlanCostRequest, target float64) {
 	if r.SpendLimit != nil {
 		spec.Policy.SpendLimit = forestall.Money(math.Round(r.GetSpendLimit() * 1000))
@@ -90,7 +91,8 @@ func override(spec *forestall.GroupSpec, r *forestallpb.PlanCostRequest, target 
 	}
 }
 
-// selected returns the index of the group named only, or of all groups.
+// selected returns the index of the group whose ID is only, or the indexes of all groups if
+// only is empty.
 func (m *model) selected(only forestall.GroupID) (indexes []int) {
 	for i := range m.members {
 		if only == "" || only == m.members[i].Spec.ID {
@@ -100,7 +102,8 @@ func (m *model) selected(only forestall.GroupID) (indexes []int) {
 	return indexes
 }
 
-// point summarises the plan for the selected groups.
+// point summarises the plan's cost and availability for the selected groups, as one point of
+// the cost curve.
 func (s solution) point(only forestall.GroupID) *forestallpb.CostPoint {
 	hourly := s.plan.Hourly
 	for _, o := range s.Offers {

@@ -102,7 +102,7 @@ func (b *Broker) waitFor(ctx context.Context, revision uint64) bool {
 		select {
 		case <-more:
 		case <-ctx.Done():
-			return b.Revision() >= revision // entries without events do not close more
+			return b.Revision() >= revision // check again, because entries without events do not wake this wait
 		}
 	}
 }

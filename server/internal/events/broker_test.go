@@ -55,7 +55,7 @@ func TestWatchGetsEveryEventOnceAndInOrder(t *testing.T) {
 	})
 }
 
-func TestTrimmingDropsWholeEntriesAndReportsGap(t *testing.T) {
+func TestEventBufferEvictsWholeLogEntriesAndReportsGap(t *testing.T) {
 	b := NewBroker()
 	for index := uint64(1); index <= 2*keptEvents; index++ {
 		b.Publish(index, entryEvents(index, 3))

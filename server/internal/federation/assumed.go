@@ -10,8 +10,9 @@ import (
 	"github.com/forestall/forestall/server/fsm"
 )
 
-// omitAssumed removes the groups that local has assumed from a response of the federation log,
-// whose records of them are outdated. The datacenter's own response lists them.
+// omitAssumed removes from a federation log response the groups that this datacenter has taken
+// over during its isolation, because those records are outdated. The datacenter's own response
+// lists these groups.
 func omitAssumed(local fsm.State, response proto.Message) {
 	if len(local.Delegations()) == 0 {
 		return
@@ -43,7 +44,8 @@ func omitAssumed(local fsm.State, response proto.Message) {
 	}
 }
 
-// uncount removes a group from the state that names it, or else from one that has unnamed groups.
+// uncount removes a group from the per-state group counts. It decrements the state that lists
+// the group by name, or else one whose list of names is truncated.
 func uncount(counts *[]*forestallpb.GroupsInState, group string) {
 	i := slices.IndexFunc(*counts, func(in *forestallpb.GroupsInState) bool { return slices.Contains(in.GetGroups(), group) })
 	if i < 0 {

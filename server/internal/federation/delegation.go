@@ -18,14 +18,17 @@ import (
 	"github.com/forestall/forestall/server/internal/federation/sites"
 )
 
-// An isolated datacenter assumes the cross-site groups that are delegated to it, and returns them
-// when the federation log is reachable again (docs/adr/0311).
+// An isolated datacenter takes over ("assumes") the cross-site groups that are delegated to
+// it, and returns them when the federation log is reachable again (docs/adr/0311).
 
 const (
-	// assumeAfter is how long the relay must be silent. It exceeds an election in the federation log.
+	// assumeAfter is how long the link to the federation leader must be down before this
+	// datacenter takes over its delegated groups. It is longer than an election in the
+	// federation log.
 	assumeAfter = 5 * time.Second
-	// returnAfter is how long the relay must work again, and returnBusyAfter the same for a group
-	// with a running operation. The operation may need another datacenter to finish.
+	// returnAfter is how long the link to the federation leader must work again before a group
+	// is returned. returnBusyAfter applies to a group with a running operation, which may need
+	// another datacenter to finish.
 	returnAfter, returnBusyAfter = 10 * time.Second, 30 * time.Second
 )
 
@@ -34,7 +37,8 @@ const (
 type continuity struct {
 	// current is true once this process has had an up-to-date copy of the federation log.
 	current atomic.Bool
-	// renewed holds the Delegation.Index, by group, under which a running writer has renewed here.
+	// renewed records, for each group, the Delegation.Index under which a running writer has
+	// renewed its lease on this server.
 	renewed sync.Map
 }
 
@@ -48,7 +52,8 @@ func (p *Participant) StillDelegated(d fsm.Delegation) bool {
 	return current && ok && known.Index == d.Index
 }
 
-// confirmCopy sets continuity.current as soon as this datacenter has a delegation.
+// confirmCopy checks that this server's copy of the federation log is up to date as soon as a
+// group is delegated to this datacenter, and then sets continuity.current.
 func (p *Participant) confirmCopy(ctx context.Context) {
 	defer p.continuity.current.Store(false)
 	for backoff.Sleep(ctx, 500*time.Millisecond) {
@@ -97,7 +102,8 @@ func (p *Participant) assumeGroups(ctx context.Context) error {
 			requests = append(requests, fsm.Request{Actor: fsm.ActorLeader, Commands: []fsm.Command{c}})
 		}
 	}
-	// The first commit restarts the leader, which ends ctx.
+	// Ignore the cancellation of ctx: the first commit restarts the leadership, which cancels
+	// it.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), linkTimeout)
 	defer cancel()
 	return errors.Join(p.local.Raft.ProposeAll(ctx, requests)...)
@@ -171,7 +177,8 @@ func (p *Participant) endDelegations(ctx context.Context) error {
 	if len(recalled) == 0 {
 		return nil
 	}
-	// From this commit on, no copy from before the recall can be used to assume a group.
+	// Record the index of the recall. After this commit, an older copy of the federation log can
+	// no longer be used to take over a group.
 	err := p.changeLocal(ctx, fsm.ActorLeader, "", func(r *fsm.Federation) error { r.Synced = max(r.Synced, log.Index()); return nil })
 	if err != nil {
 		return err

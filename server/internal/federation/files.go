@@ -21,7 +21,7 @@ import (
 type membership struct {
 	Generation string `json:"generation"` // see generationOf
 	ID         string `json:"id"`         // Raft ID
-	Index      uint64 `json:"index"`      // of the federation record for which it was written
+	Index      uint64 `json:"index"`      // index of the federation record for which the file was written
 }
 
 func (p *Participant) path(name string) string {
@@ -68,8 +68,8 @@ func (p *Participant) member(id string) wan.Member {
 	return wan.ParseMember(id + "/" + p.cfg.Address)
 }
 
-// prepare updates the data directory to match record. It returns false if there is no log to
-// open.
+// prepare makes the federation log's files in the data directory match the federation record.
+// open is false if there is no log to open.
 func (p *Participant) prepare(record fsm.Federation) (self wan.Member, open bool, err error) {
 	m, err := p.readMembership()
 	switch {

@@ -125,8 +125,9 @@ func (p *Participant) ApplyGroup(ctx context.Context, w rpc.Write, spec forestal
 	return out, err
 }
 
-// planExports returns the commands that export the local groups that spec involves, and the
-// federation log as it would be with them.
+// planExports returns the commands that move the spec's group and its dependencies from the
+// local log to the federation log. It also returns the federation log's state as it would be
+// with them.
 func (p *Participant) planExports(log fsm.State, spec forestall.GroupSpec) (exports []fsm.Command, _ fsm.State, _ error) {
 	local := p.local.Raft.State()
 	var covered []forestall.GroupID
@@ -175,8 +176,9 @@ func (p *Participant) checkRelayed(local fsm.State, tr fsm.Transfer) error {
 	return nil
 }
 
-// importRequest has the same ID at each attempt, so a rejection is final. Only then may the
-// source take the groups back.
+// importRequest returns the request that imports transferred groups. Its ID is the same on
+// each attempt, so a rejection is final, and the exporting log can then safely take the groups
+// back.
 func importRequest(tr fsm.Transfer) fsm.Request {
 	return fsm.Request{ID: fmt.Sprintf("import-%s-%d", bundleDigest(tr.From), tr.Index), Actor: fsm.ActorLeader, Commands: []fsm.Command{fsm.ImportGroups{Transfer: tr}}}
 }

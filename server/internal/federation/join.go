@@ -59,7 +59,8 @@ func checkDatacenterName(name string, taken ...fsm.Datacenter) error {
 func (svc service) CreateFederationToken(ctx context.Context, r *forestallpb.CreateFederationTokenRequest) (*forestallpb.CreateFederationTokenResponse, error) {
 	name, ttl, w := r.GetDatacenter(), cmp.Or(r.GetTtl().AsDuration(), time.Hour), rpc.Write{Caller: rpc.CallerOf(ctx)}
 	self, err := svc.describeSelf()
-	// A member that was restored without its membership needs a token too. Its CA must match.
+	// Allow a token for an existing member's name: a datacenter that was restored without its
+	// federation record must join again. Its CA must then match.
 	others := slices.DeleteFunc(slices.Clone(svc.record().Datacenters), func(d fsm.Datacenter) bool { return d.Name == name })
 	if err := cmp.Or(err, svc.checkGrant(r.GetAccess(), r.GetShare()), checkDatacenterName(name, self), checkDatacenterName(name, others...)); err != nil {
 		return nil, err
@@ -94,7 +95,7 @@ func (svc service) CreateFederationToken(ctx context.Context, r *forestallpb.Cre
 // invitee returns the datacenter that a token was created for.
 func invitee(t tlsx.JoinToken) string { return t.ID[:max(0, strings.LastIndexByte(t.ID, '-'))] }
 
-// await reports whether done became true in time.
+// await polls done for up to 15 s, and reports whether it became true.
 func (*Participant) await(ctx context.Context, done func() bool) bool {
 	ctx, cancel := context.WithTimeout(ctx, 15*time.Second)
 	defer cancel()
@@ -183,7 +184,8 @@ func (svc service) AdmitDatacenter(ctx context.Context, r *forestallpb.AdmitData
 		return nil, fmt.Errorf("%w: the token is mistyped, revoked or not a federation token; create one in %s: forestall federation token NAME", forestall.ErrPermissionDenied, svc.cfg.Name)
 	}
 	add := func(record *fsm.Federation) error {
-		// Raising the log's version changes the record, so this check is then repeated.
+		// Raising the federation log's feature version also changes the federation record, so a
+		// concurrent raise causes a conflict and this check runs again.
 		if need := max(svc.State().Cluster().Rules, fsm.Federated); fsm.FeatureVersion(r.GetRules()) < need {
 			return fmt.Errorf("%w: incompatible version: the federation requires cluster feature version %d, but %s has %d; upgrade its servers", forestall.ErrRefused, need, d.Name, r.GetRules())
 		}
@@ -191,7 +193,8 @@ func (svc service) AdmitDatacenter(ctx context.Context, r *forestallpb.AdmitData
 			old.Servers = d.Servers
 			return nil
 		}
-		// Another federation's log would free the names of the groups that the cluster still runs.
+		// A restored cluster may rejoin only its own federation. Another federation's log would
+		// free the names of cross-site groups that the cluster still runs.
 		if r.GetRejoin() && !svc.State().Federation().Rebuilding {
 			return fmt.Errorf("%w: %s was restored and has cross-site groups, but is not a member of this federation; use a token of its own federation, or give up these groups in %[2]s: forestall federation leave --force", forestall.ErrRefused, d.Name)
 		}
@@ -223,7 +226,8 @@ func (svc service) AdmitDatacenter(ctx context.Context, r *forestallpb.AdmitData
 	return &forestallpb.AdmitDatacenterResponse{Federation: b}, err
 }
 
-// errNoAdmission means that a join may succeed later.
+// errNoAdmission means that no server of the federation admitted this cluster. A later attempt
+// may succeed.
 var errNoAdmission = fmt.Errorf("%w: no server admitted this cluster", forestall.ErrRefused)
 
 // admissionError rewords the other cluster's error, which a client would otherwise attribute to

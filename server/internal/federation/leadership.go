@@ -13,8 +13,9 @@ import (
 	"github.com/forestall/forestall/server/internal/federation/wan"
 )
 
-// If only the link between two datacenters fails, the one without the leader of the federation
-// log looks lost. The leadership then moves to where most groups are active (docs/adr/0309).
+// If only the link between two datacenters fails, the federation leader sees the other
+// datacenter as lost. The leadership is then transferred to the site from which the most
+// active groups can be served (docs/adr/0309).
 
 // outOfReachAfter is the silence after which a voter counts as unreachable. It spans several
 // heartbeats, and leaves time for two transfers before a lease of the default length expires.
@@ -33,7 +34,8 @@ func (l *logReplica) voterView(within time.Duration) (ids []string, voters []sit
 	return ids, voters
 }
 
-// followDemand transfers the leadership whenever another site would serve more instances.
+// followDemand transfers the leadership of the federation log whenever a leader at another
+// site could reach more active instances.
 func (l *logReplica) followDemand(ctx context.Context) {
 	for wait := outOfReachAfter; backoff.Sleep(ctx, wait); {
 		wait = 100 * time.Millisecond
@@ -51,7 +53,8 @@ func (l *logReplica) followDemand(ctx context.Context) {
 	}
 }
 
-// betterLeader returns the ID of a voter through which more demand would be served, or "".
+// betterLeader returns the ID of a voter that could reach more active instances than this
+// leader, or "".
 func (l *logReplica) betterLeader(ctx context.Context, ids []string, voters []sites.Server) string {
 	demand := sites.DemandOf(l.Raft.State())
 	if demand.Served(voters) == demand.Served(reaching(voters, ids, ids)) {
@@ -72,7 +75,8 @@ func (l *logReplica) betterLeader(ctx context.Context, ids []string, voters []si
 	return ""
 }
 
-// reaching returns a copy of voters, whose IDs are ids, in which the reached ones are healthy.
+// reaching returns a copy of voters in which exactly those listed in reached are healthy. ids
+// holds the voters' IDs, in the same order.
 func reaching(voters []sites.Server, ids, reached []string) []sites.Server {
 	voters = slices.Clone(voters)
 	for i, id := range ids {

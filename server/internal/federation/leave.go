@@ -33,7 +33,8 @@ func (svc service) LeaveFederation(ctx context.Context, r *forestallpb.LeaveFede
 				return err
 			}
 		}
-		// With force, the state machine decides which resources of a lost datacenter it can forget.
+		// Skip this check when an unreachable datacenter is removed by force. The state machine
+		// then decides which of its resources can be dropped.
 		if lost := r.GetForce() && !svc.reachable(name); !lost {
 			if err := svc.checkUnused(func(e forestall.EnvironmentID) bool { return svc.State().DatacenterOf(e) == name }); err != nil {
 				return err

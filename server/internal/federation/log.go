@@ -75,7 +75,8 @@ func (l *logReplica) lead(ctx context.Context, term uint64) error {
 	local := l.participant.local
 
 	for l.Raft.State().ClusterID() == "" {
-		// Only the first generation and a rebuilt one begin with an empty log.
+		// Initialize the federation log. It is empty only when the federation is founded, or when
+		// the log is rebuilt.
 		r, founder := l.participant.record(), local.Raft.State().Cluster()
 		err := l.Raft.Commit(ctx, fsm.ActorLeader,
 			fsm.InitCluster{ID: sites.LogName, LeaseTTL: founder.LeaseTTL, Rules: founder.Rules},

@@ -56,7 +56,8 @@ func (p *Participant) AddCrossSite(ctx context.Context, method string, req, resp
 	}
 }
 
-// unmirrored omits the copies of this datacenter's own holds.
+// unmirrored removes from holds the federation log's copies of this datacenter's own pause,
+// maintenance and kill-switch settings.
 func (p *Participant) unmirrored(holds []*forestallpb.Hold) []*forestallpb.Hold {
 	return slices.DeleteFunc(holds, func(h *forestallpb.Hold) bool { return strings.HasSuffix(h.GetActor(), " in "+p.cfg.Name) })
 }

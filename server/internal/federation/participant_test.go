@@ -16,7 +16,8 @@ import (
 	"github.com/forestall/forestall/server/internal/replica"
 )
 
-// distantLeader grants four seconds, and takes 100 ms to respond.
+// distantLeader is a fake federation leader that grants leases of four seconds, and takes 100
+// ms to respond.
 type distantLeader struct {
 	grpc.ClientConnInterface
 	calls int

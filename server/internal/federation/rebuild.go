@@ -48,7 +48,8 @@ func (p *Participant) rebuildLog(ctx context.Context, actor, reason string) erro
 	})
 }
 
-// seedsRebuild reports whether rebuildLog chose this server to start the generation of record.
+// seedsRebuild reports whether rebuildLog chose this server to bootstrap the rebuilt
+// federation log that record describes.
 func (p *Participant) seedsRebuild(record fsm.Federation) bool {
 	seed := wan.ParseMember(record.Seed)
 	return record.Generation > 1 && record.Synced == 0 && seed.Datacenter == p.cfg.Name && seed.Server == string(p.local.ID)
@@ -64,7 +65,8 @@ func (p *Participant) markReported(ctx context.Context, actor, datacenter, messa
 	})
 }
 
-// inventories holds what agents reported about cross-site groups while the log needed it.
+// inventories holds the cross-site resources that each agent reported for a rebuild or
+// recovery of the federation log.
 type inventories struct {
 	mu     sync.Mutex
 	byNode map[forestall.NodeID]*inventory
@@ -89,7 +91,8 @@ func (p *Participant) noteInventory(node forestall.NodeID, h *forestallpb.Hello)
 	}
 	h = proto.CloneOf(h)
 	for _, x := range h.GetHoldings() {
-		// A group that was assumed has this datacenter's names.
+		// A group that this datacenter took over during its isolation has unqualified environment
+		// names. Add the datacenter prefix.
 		var spec forestall.GroupSpec
 		if r := x.GetResource(); local.Shares(forestall.GroupID(r.GetGroup())) && r.GetEnvironment() == h.GetEnvironment() && json.Unmarshal(x.GetSpec(), &spec) == nil {
 			r.Environment, x.Spec = string(p.qualified(forestall.EnvironmentID(r.GetEnvironment()))), agentlink.SpecJSON(sites.Rename(p.qualified).Spec(spec))

@@ -45,12 +45,13 @@ type epochCheck struct {
 	response *forestallpb.RenewResponse
 }
 
-// left returns how long the epoch is certain to remain valid.
+// left returns how much longer the cached epoch check is certain to remain valid.
 func (c epochCheck) left() time.Duration {
 	return c.response.GetTtl().AsDuration() - forestall.LeaseExpiryWait(time.Since(c.sent))
 }
 
-// renewals forwards lease requests to the federation log. A writer's own are never cached.
+// renewals forwards lease requests to the federation log. It caches routers' epoch checks, but
+// never a writer's lease renewal.
 type renewals struct {
 	grpc.ClientConnInterface
 	cache     *epochCache

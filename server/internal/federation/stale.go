@@ -32,7 +32,8 @@ func markStale(response any) {
 	}
 }
 
-// staleState replaces the state of cross-site groups in the status of an isolated datacenter.
+// staleState is shown instead of the state of cross-site groups in the status of an isolated
+// datacenter.
 const staleState = "stale"
 
 // lastKnown reads a group from this server's copy of the federation log.

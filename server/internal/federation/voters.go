@@ -48,7 +48,8 @@ func (l *logReplica) adjustMembers(ctx context.Context) error {
 		// A server that has moved is listed at its previous address until its datacenter publishes the new one.
 		listed := staying(m) || member.Previous != "" && staying(wan.ParseMember(member.Previous))
 		if replaced := !healthy && current[m.Address] != "" && current[m.Address] != m.ID(); replaced || !listed {
-			// Other removals and promotions can provide the quorum that this one lacks.
+			// If this removal is rejected for lack of a quorum, continue with the other members.
+			// Removing or promoting them may provide that quorum.
 			if err := l.Raft.RemoveServer(ctx, member.ID); !errors.Is(err, forestall.ErrRefused) {
 				return err
 			}

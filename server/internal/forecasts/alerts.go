@@ -21,18 +21,21 @@ const (
 const (
 	// AlertAfter is how long the condition of an alert must hold.
 	AlertAfter = outlook.AlertAfter
-	// urgentAfter replaces it for the warning about a workload's limit that is less than urgent away.
-	// No move averts that failure, and the full wait would use up the operator's time.
+	// urgentAfter replaces AlertAfter if a workload is forecast to reach its own limit in less
+	// than urgent. No move averts that failure, and the full delay would use up the operator's
+	// time to react.
 	urgentAfter = time.Minute
 	urgent      = 3 * AlertAfter
-	// endAfter is how long the condition must be absent. It covers the first reports after a restart
-	// of an agent or resource, which can lack a series.
+	// endAfter is how long a forecast alert's condition must be absent before the alert
+	// resolves. The first reports after a restart of an agent or resource can lack a series.
 	endAfter = 2 * time.Minute
 	// updateEvery is half of the interval at which an agent's forecasts can change.
 	updateEvery = 5 * time.Second
-	// imminent is the time left from which an operator must act, unless a move is automatic.
+	// imminent is how close a forecast failure must be to require an operator's action, unless
+	// the group will be moved automatically.
 	imminent = 6 * time.Hour
-	// maxAlerts keeps these alerts from crowding out those about outages.
+	// maxAlerts limits the number of forecast alerts, so that they cannot displace alerts about
+	// outages.
 	maxAlerts = fsm.MaxAlerts / 8
 )
 
@@ -44,7 +47,7 @@ type Monitor struct {
 
 	started, updated time.Time
 	alerts           []forestall.Alert
-	absentSince      map[string]time.Time // of the conditions of firing alerts, by key
+	absentSince      map[string]time.Time // since when each firing alert's condition has been absent, by key
 	urgent           map[string]bool      // by key
 }
 
@@ -75,8 +78,8 @@ func (m *Monitor) Update(now time.Time) []forestall.Alert {
 	return m.alerts
 }
 
-// prolong adds the firing alerts whose condition has not been absent for long enough. A new leader
-// waits for the report of an alert's node.
+// prolong keeps forecast alerts firing until their condition has been absent for endAfter. A
+// new leader starts that delay only once the alert's node has reported.
 func (m *Monitor) prolong(s fsm.State, alerts []forestall.Alert, now time.Time) []forestall.Alert {
 	holds, absentSince := map[string]bool{}, map[string]time.Time{}
 	for _, a := range alerts {

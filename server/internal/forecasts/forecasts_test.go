@@ -86,7 +86,8 @@ func (l *leaderFixture) report(node forestall.NodeID, all ...*pb.SeriesForecast)
 	l.Store.Put(node, &pb.ForecastReport{Forecasts: all}, l.now, l.now)
 }
 
-// disk returns a host's disk. With a confidence, it is full after the given time.
+// disk returns a forecast for a host's disk usage. If confidence is positive, the disk is
+// forecast to be full after left.
 func (l *leaderFixture) disk(value float64, left time.Duration, confidence float64) *pb.SeriesForecast {
 	at := func(d time.Duration) *timestamppb.Timestamp { return timestamppb.New(l.now.Add(d)) }
 	f := &pb.SeriesForecast{
@@ -104,7 +105,8 @@ func (l *leaderFixture) disk(value float64, left time.Duration, confidence float
 	return f
 }
 
-// want lets time pass, commits the alerts, and compares their names at the end.
+// want advances the clock while it commits alerts, and then checks the names of the firing
+// alerts.
 func (l *leaderFixture) want(after time.Duration, want ...string) {
 	l.tb.Helper()
 	var names []string
@@ -161,7 +163,7 @@ func TestAlertConditions(t *testing.T) {
 	}
 }
 
-func TestWarningWaitsLessIfWorkloadIsMinutesFromItsLimit(t *testing.T) {
+func TestForecastAlertFiresSoonerIfLimitIsMinutesAway(t *testing.T) {
 	for _, c := range []struct {
 		cause         string
 		left, warning time.Duration
@@ -213,7 +215,7 @@ func TestUnlikelyForecastKeepsWarningButDoesNotPage(t *testing.T) {
 	l.want(10*time.Minute, AlertForecast)
 }
 
-func TestAlertSurvivesIncompleteReportAndEndsAfterCleanUp(t *testing.T) {
+func TestForecastAlertSurvivesIncompleteReportAndResolvesAfterCleanUp(t *testing.T) {
 	l := newLeader(t, 1)
 	l.report("n0", l.disk(50, 48*time.Hour, 0.9))
 	l.want(30*time.Minute, AlertForecast)
@@ -232,7 +234,7 @@ func TestAlertSurvivesIncompleteReportAndEndsAfterCleanUp(t *testing.T) {
 	}
 }
 
-func TestNewLeaderWaitsForReportOfAlertsNode(t *testing.T) {
+func TestNewLeaderKeepsForecastAlertUntilNodeReports(t *testing.T) {
 	l := newLeader(t, 1)
 	l.report("n0", l.disk(96, 0, 0))
 	l.want(updateEvery, AlertFull)

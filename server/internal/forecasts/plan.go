@@ -25,14 +25,15 @@ type action struct {
 	automatic     bool
 }
 
-// viewer is Fleet.View.
+// viewer is the signature of Fleet.View, which returns the planner's view of a group.
 type viewer = func(fsm.State, forestall.GroupID, time.Time) scheduler.View
 
 const alertOnlyPrefix = "alert only: "
 
 func alertOnly(why string) action { return action{summary: alertOnlyPrefix + why} }
 
-// plan combines the actions for the affected resources that are active.
+// plan describes what Forestall will do about a forecast, combined over the active resources
+// that it affects.
 func plan(s fsm.State, view viewer, f *forestallpb.SeriesForecast, affected []forestall.Resource, now time.Time) *forestallpb.ForecastPlan {
 	groups, all := map[string]int{}, action{automatic: true}
 	for _, r := range affected {
@@ -64,7 +65,8 @@ func earlier(a, b time.Time) time.Time {
 	return a
 }
 
-// actionFor returns the command that the group tries first, if any, and its standby and move.
+// actionFor describes what the policy of r's group does about forecast f: the remedy command
+// that it runs first, if any, and then the standby and the move.
 func actionFor(s fsm.State, view viewer, f *forestallpb.SeriesForecast, r forestall.Resource, now time.Time) action {
 	g, _ := s.Group(r.Group)
 	policy := g.Spec.WithDefaults().Policy
@@ -93,7 +95,7 @@ func actionFor(s fsm.State, view viewer, f *forestallpb.SeriesForecast, r forest
 	}
 	command := permitted(policy, forestall.Remedy, "run the command for "+signal)
 	if why, none := strings.CutPrefix(move.summary, alertOnlyPrefix); none {
-		// The command is the only remedy, so an operator is still needed if it fails.
+		// No move follows the remedy command, so an operator is still needed if the command fails.
 		move.summary = command.summary + "; no move follows: " + why
 	} else {
 		move.summary = command.summary + "; if the risk remains, " + move.summary
@@ -146,7 +148,8 @@ func moveFor(s fsm.State, v scheduler.View, f *forestallpb.SeriesForecast, serie
 	return a
 }
 
-// permitted describes an operation as far as the group's autonomy allows it.
+// permitted describes an operation according to the group's autonomy: it is run, proposed for
+// approval, recommended or only observed.
 func permitted(policy forestall.Policy, kind forestall.OperationKind, verb string) (a action) {
 	switch cmp.Or(policy.AutonomyFor[kind], policy.Autonomy) {
 	case forestall.Auto:

@@ -10,7 +10,7 @@ import (
 	"github.com/forestall/forestall/server/scheduler"
 )
 
-func TestPlanNamesCommandAndOmitsUselessMove(t *testing.T) {
+func TestForecastPlanListsRemedyAndOmitsMoveToFullDisk(t *testing.T) {
 	const gib = 1 << 30
 	for want, c := range map[string]struct {
 		command bool

@@ -21,14 +21,16 @@ import (
 )
 
 const (
-	// keptFor is how long a report outlives its agent, so that a restart does not end an alert.
+	// keptFor is how long an agent's forecasts are kept after its last report, so that an agent
+	// restart does not resolve an alert.
 	keptFor = time.Hour
-	// Limits for one report, and for one of its forecasts in bytes.
+	// The maximum number of forecasts in one agent report, and the maximum size of one forecast
+	// in bytes.
 	maxForecasts = 128
 	maxSize      = 4 << 10
 )
 
-// statuses are in the order of the list.
+// statuses lists the forecast statuses in the order in which forecasts are sorted.
 var statuses = []string{outlook.RunningOut, outlook.NearlyFull, outlook.Steady}
 
 // Store holds the latest report of each node. The zero value is empty.

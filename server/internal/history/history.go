@@ -25,7 +25,8 @@ const (
 	maxSeries = 16384
 	// idleAfter is how long a series must be without data before it may be evicted.
 	idleAfter = 15 * time.Minute
-	// keptReplaced is the number of former resources per group that stay beyond idleAfter.
+	// keptReplaced is the number of replaced resources per group whose history is kept for
+	// longer than idleAfter.
 	keptReplaced = 4
 )
 
@@ -235,7 +236,7 @@ func (e *entry) appendTo(out []Series, resolution int, from time.Time) []Series 
 	return append(out, s)
 }
 
-// missing marks an interval without data. It is below every value.
+// missing is the stored value of an interval without samples. It is lower than any real value.
 const missing = -math.MaxFloat32
 
 // ring holds the newest intervals of one resolution.

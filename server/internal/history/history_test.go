@@ -67,7 +67,7 @@ func TestOnlyLatestReplacedResourcesKeepTheirHistory(t *testing.T) {
 	}
 }
 
-func TestCopyEqualsOriginalAfterGapsAndRepeats(t *testing.T) {
+func TestFollowerHistoryMatchesLeaderAfterGapsAndOverlaps(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	var leader, follower Store
 	now, pages := start, 0
@@ -98,7 +98,7 @@ func TestCopyEqualsOriginalAfterGapsAndRepeats(t *testing.T) {
 	}
 }
 
-func TestStoreIsBoundedAndPrefersScores(t *testing.T) {
+func TestHistoryIsBoundedAndPrefersFailureScores(t *testing.T) {
 	var s Store
 	for i := range maxSeries + 1 {
 		s.Record(Meta{Group: "noise", Signal: fmt.Sprint(i)}, start, 1, true)

@@ -16,7 +16,7 @@ import (
 	"github.com/forestall/forestall"
 )
 
-// Limits of the inbox.
+// Limits on the alerts received from external monitoring systems.
 const (
 	maxAlerts     = 16384 // counted once for each resource that an alert applies to
 	maxLabelBytes = 4096
@@ -108,7 +108,8 @@ func (in *Inbox) Receive(state State, a Alert) error {
 	return reason
 }
 
-// score returns the highest score among the rules under which a counts at now, or 0.
+// score returns the highest score of the monitoring rules that match alert a and have not
+// expired at now, or 0.
 func (a Alert) score(m *forestall.MonitoringSpec, now time.Time) (score int) {
 	for _, rule := range m.Alerts {
 		if rule.Name != a.Labels["alertname"] || now.Sub(a.Received) > rule.Lifetime() {
@@ -162,7 +163,7 @@ func (in *Inbox) Evidence(state State, now time.Time) map[forestall.ResourceID][
 	maps.DeleteFunc(in.alerts, func(k key, a entry) bool {
 		g, _ := state.Group(a.group)
 		name, best := a.Labels["alertname"], out[k.resource]
-		// The suffix makes the model treat the value as a probability.
+		// The ".forecast" suffix makes the scoring model treat the value as a probability.
 		e := forestall.Evidence{Signal: "alert." + name + ".forecast", Cause: forestall.CauseHost, Reason: strings.TrimSuffix("alert "+name+" is firing: "+a.Summary, `: ""`)}
 		if m := g.Spec.Monitoring; m != nil && m.Sender() == a.Sender && a.Firing && (a.Ends.IsZero() || a.Ends.After(now)) {
 			e.Value = float64(a.score(m, now)) / 100

@@ -43,7 +43,7 @@ func firing(labels ...string) Alert {
 	return a
 }
 
-func TestLabelsIdentifyInstances(t *testing.T) {
+func TestAlertLabelsIdentifyInstances(t *testing.T) {
 	for _, c := range [][]string{
 		{"[b]", ResourceLabel, "b", "node", "e1"},
 		{"[]", ResourceLabel, "other-1", "node", "e1"},
@@ -63,7 +63,7 @@ func TestLabelsIdentifyInstances(t *testing.T) {
 	}
 }
 
-func TestAlertStopsCounting(t *testing.T) {
+func TestResolvedOrExpiredAlertIsNoLongerEvidence(t *testing.T) {
 	for name, change := range map[string]func(*Alert){
 		"resolved":     func(a *Alert) { a.Firing = false },
 		"ended":        func(a *Alert) { a.Ends = noon },
@@ -82,7 +82,7 @@ func TestAlertStopsCounting(t *testing.T) {
 	}
 }
 
-func TestOtherSenderIsDenied(t *testing.T) {
+func TestAlertFromUnauthorizedSenderIsRejected(t *testing.T) {
 	var in Inbox
 	a := firing("node", "w1")
 	a.Sender = "api.grafana"

@@ -19,7 +19,8 @@ import (
 	"github.com/forestall/forestall/internal/net/tlsx"
 )
 
-// The steps of a rotation. Members that are one step apart can communicate.
+// The steps of a key rotation. Servers and agents that are one step apart can still
+// communicate.
 const (
 	Distribute = "distribute" // the new keys are accepted
 	Switch     = "switch"     // the new keys are used

@@ -29,7 +29,7 @@ func accepts(r, peer Ring) bool {
 	return bytes.Contains(r.Bundle(), peer.Signer().CertificatePEM()) && slices.ContainsFunc(r.Gossip, func(k []byte) bool { return bytes.Equal(k, peer.Gossip[0]) })
 }
 
-func TestAdjacentStepsInteroperateAndOldKeysEnd(t *testing.T) {
+func TestKeyRotationStepsInteroperateAndRetireOldKeys(t *testing.T) {
 	first, r := begun(t)
 	now, offline := time.Now(), []forestall.NodeID{"n1"}
 	for last := first; r.Step != ""; last, r = r, r.Advance(nil, offline, now) {
@@ -49,7 +49,7 @@ func TestAdjacentStepsInteroperateAndOldKeysEnd(t *testing.T) {
 	}
 }
 
-func TestFlippedBitIsDetected(t *testing.T) {
+func TestFlippedBitInKeyringIsDetected(t *testing.T) {
 	_, r := begun(t)
 	dir := t.TempDir()
 	if err := r.Save(dir); err != nil {

@@ -59,7 +59,8 @@ func (s *skews) of(id forestall.ServerID) time.Duration {
 	return s.found[id].offset
 }
 
-// certain returns the minimum offset of each server's clock.
+// certain returns each server's clock offset, reduced by the part that network delay could
+// explain.
 func (s *skews) certain() map[forestall.ServerID]time.Duration {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -18,14 +18,15 @@ import (
 )
 
 const (
-	// ownerSilence is how long the owner must be silent before another agent replaces it. It is
-	// shorter than a reboot.
+	// ownerSilence is how long the agent that owns a node must not have reported before another
+	// agent may take over the node. It is shorter than a reboot.
 	ownerSilence = 3 * time.Second
 	// ownerReturn is how long a new leader waits for the agent at a node's recorded address,
 	// before it admits one at another address.
 	ownerReturn = 5 * time.Second
-	// duplicateAfter is the number of attempts between which the owner must have been active.
-	// They must also span ownerReturn, which delayed reports from before a reboot do not.
+	// duplicateAfter is the number of connection attempts after which a second agent counts as a
+	// duplicate, if the node's owner was active between them. The attempts must also span
+	// ownerReturn, which rules out delayed reports from before a reboot.
 	duplicateAfter = 4
 	// rivalExpiry is how long after its last attempt a rejected agent is forgotten.
 	rivalExpiry = 15 * time.Second
@@ -49,7 +50,8 @@ func (c Claimant) String() string {
 	return fmt.Sprintf("%s (connecting from %s)", c.Address, c.Source)
 }
 
-// restartOf reports whether c can only be a restart or a reconnection of other.
+// restartOf reports whether agent c is certainly the same agent as other, after a restart or a
+// reconnection.
 func (c Claimant) restartOf(other Claimant) bool {
 	if c.Boot == "" || other.Boot == "" {
 		return c.Source == other.Source && (c.Address == other.Address || c.Address == "" || other.Address == "")
@@ -124,7 +126,7 @@ func (o *Owners) Claim(id NodeKey, c Claimant, recorded string, copied bool, now
 	switch {
 	case copied:
 		r.duplicate = true
-	case r.duplicate && c.Boot == "": // an earlier release does not store that it is a copy
+	case r.duplicate && c.Boot == "": // an agent of an earlier release does not remember that it is a duplicate
 	case r.duplicate && c.Boot != n.owner.Boot && !ownerSilent:
 	case noOwner && otherAddress && newLeader: // wait for the agent at the recorded address
 	case noOwner, c.restartOf(n.owner), ownerSilent:

@@ -8,7 +8,7 @@ import (
 	"github.com/forestall/forestall"
 )
 
-func TestOwnersAdmitRestartsAndRejectDuplicates(t *testing.T) {
+func TestRestartedAgentIsAdmittedAndDuplicateAgentIsRejected(t *testing.T) {
 	const s = time.Second
 	var (
 		id       = NodeKey{"n1", "key"}

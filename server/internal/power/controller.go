@@ -15,14 +15,15 @@ import (
 
 const (
 	checkEvery = 5 * time.Minute
-	// recheckEvery applies to a device whose last use failed. Until it works again, it cannot
-	// be used for a failover.
+	// recheckEvery is the check interval for a fence device whose last use failed. Until the
+	// device works again, it cannot be used for a failover.
 	recheckEvery = 15 * time.Second
 	retryAfter   = 5 * time.Second
-	// validFor limits the age of a confirmation, because the host can be powered on again.
+	// validFor is how long a power-off confirmation stays valid, because the host can be powered
+	// on again.
 	validFor = 30 * time.Second
-	// inFlight is how long a report may still arrive from a host that is off, and
-	// reportWithin is the time in which a running agent sends at least one.
+	// inFlight is how long after a power-off a delayed report from the host may still arrive.
+	// reportWithin is the time in which a running agent sends at least one report.
 	inFlight     = 500 * time.Millisecond
 	reportWithin = 1500 * time.Millisecond
 	maxChecks    = 4 // concurrent status checks
@@ -62,7 +63,7 @@ type attempt struct {
 
 // confirmation is the latest proof that a host is off.
 type confirmation struct {
-	at     time.Time // when the devices reported it
+	at     time.Time // when the fence devices reported the host as off
 	silent time.Time // a report after this time means that the host is back
 }
 
@@ -102,8 +103,8 @@ func (c *Controller) Off(node forestall.NodeID, after time.Time) (off bool, stat
 	return false, fmt.Sprintf("powering off %s with %s", node, devices[0].Agent)
 }
 
-// lastConfirmation returns false if there is none, or if the node's agent has reported
-// since. c.mu must be held.
+// lastConfirmation returns the latest confirmation that node is powered off. It returns false
+// if there is none, or if the node's agent has reported since. The caller must hold c.mu.
 func (c *Controller) lastConfirmation(node forestall.NodeID) (confirmation, bool) {
 	proof, ok := c.confirmed[node]
 	return proof, ok && !c.cfg.LastReport(node).After(proof.silent)
@@ -232,8 +233,8 @@ func (c *Controller) allOff(ctx context.Context, node forestall.NodeID) (bool, e
 	return all, nil
 }
 
-// record publishes a result. A device that controls the wrong host stays unusable,
-// because the configuration changes only when the server restarts.
+// record publishes the result of using a node's fence device. A device that controls the wrong
+// host stays unusable, because the configuration changes only when the server restarts.
 func (c *Controller) record(ctx context.Context, node forestall.NodeID, err error) {
 	if ctx.Err() != nil {
 		return

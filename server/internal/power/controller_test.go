@@ -13,7 +13,7 @@ import (
 	"github.com/forestall/forestall"
 )
 
-func TestConfirmationEndsWhenTheAgentReportsAgain(t *testing.T) {
+func TestPowerOffConfirmationExpiresWhenAgentReportsAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		began := time.Now()
 		back := began.Add(10 * time.Second)

@@ -31,7 +31,7 @@ func TestPowerOffIsConfirmedByStatus(t *testing.T) {
 	}
 }
 
-func TestFailuresAreNoConfirmation(t *testing.T) {
+func TestFenceAgentFailureDoesNotConfirmPowerOff(t *testing.T) {
 	for want, d := range map[string]Device{
 		"install the fence-agents package": {Agent: "fence_missing"},
 		"does not support":                 {Agent: "fence_dummy", Options: map[string]string{"status_file": write(t, "off")}, OptionFiles: map[string]string{"pasword": write(t, "s3cret")}},

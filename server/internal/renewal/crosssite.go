@@ -12,7 +12,8 @@ import (
 	"github.com/forestall/forestall/server/lease"
 )
 
-// errElsewhere neither grants nor refuses a lease, so the writer follows on_control_loss.
+// errElsewhere is the response to a lease request for a group that another Raft log manages.
+// It neither grants nor refuses the lease, so the writer follows its on_control_loss policy.
 var errElsewhere = fmt.Errorf("%w: the group is managed by another log", forestall.ErrUnavailable)
 
 // renewedElsewhere reports whether this log must not answer a lease request.

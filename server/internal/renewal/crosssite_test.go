@@ -13,8 +13,9 @@ import (
 	"github.com/forestall/forestall/server/lease"
 )
 
-// A follower may forward a renewal without knowing that its leader has assumed the group.
-func TestFederationLogNeedsDatacenterLeadersCheckOfDelegatedLease(t *testing.T) {
+// A follower may forward a lease renewal to the federation log without knowing that its own
+// leader has taken over the group.
+func TestDelegatedGroupRenewsLeaseOnlyThroughDatacenterLeader(t *testing.T) {
 	member := func(id forestall.ResourceID, role forestall.Role) forestall.Resource {
 		return forestall.Resource{ID: id, Group: "db", Node: "e1", Environment: "main", Role: role, Phase: forestall.Steady}
 	}
@@ -49,7 +50,7 @@ func TestFederationLogNeedsDatacenterLeadersCheckOfDelegatedLease(t *testing.T) 
 	}
 }
 
-func TestFederationNeverReleasesWriterInTransit(t *testing.T) {
+func TestFederationNeverReleasesWriterDuringGroupTransfer(t *testing.T) {
 	for _, record := range []fsm.Federation{{ID: "f", Log: true}, {ID: "f", Shared: []forestall.GroupID{"db"}}, {Unconfirmed: []forestall.GroupID{"db"}}} {
 		s, err := sites.Try(fsm.New(), fsm.PutFederation{Federation: record})
 		if err != nil || !renewedElsewhere(s, &forestallpb.RenewRequest{Group: "db"}) {
@@ -58,7 +59,7 @@ func TestFederationNeverReleasesWriterInTransit(t *testing.T) {
 	}
 }
 
-func TestRebuildingLogGrantsNoLease(t *testing.T) {
+func TestFederationLogGrantsNoLeaseDuringRebuild(t *testing.T) {
 	s, err := sites.Try(fsm.New(),
 		fsm.PutEnvironment{Environment: forestall.Environment{ID: "east.main", FailureDomain: []string{"east", "main"}}},
 		fsm.PutGroup{Spec: forestall.GroupSpec{ID: "db", Home: "east.main"}},

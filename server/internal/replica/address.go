@@ -25,7 +25,8 @@ func (rep *Replica) trackAddresses(ctx context.Context) {
 			if r.Address == "" || peers.Host(r.Address) == n.Address {
 				continue
 			}
-			// Earlier releases report the new address even if nothing listens there.
+			// Trust only agents that report a boot ID. Agents of earlier releases report the new
+			// address even if nothing listens there.
 			o, ok := rep.Evidence.Observed(r.ID)
 			if !ok || o.Running != "yes" || peers.Host(o.Address) != n.Address || time.Since(o.At) > evidence.TTL || !rep.Owners.HasBootID(ownership.NodeKey{Node: n.ID, Key: n.Key}) {
 				continue

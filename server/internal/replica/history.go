@@ -15,7 +15,8 @@ import (
 	"github.com/forestall/forestall/server/internal/history"
 )
 
-// copyHistoryEvery bounds how much history is lost with the leader.
+// copyHistoryEvery is how often followers copy the score history. It limits how much history
+// is lost when the leader fails.
 const copyHistoryEvery = 5 * time.Second
 
 // recordHistory samples the scores and their metrics until ctx ends. It runs on the

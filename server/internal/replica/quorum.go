@@ -10,7 +10,7 @@ import (
 // Quorum counts the voters, and records whether there is a leader.
 type Quorum struct {
 	voters     int
-	alive      int // according to gossip, and able to write
+	alive      int // voters that are alive in gossip and able to write
 	unwritable int
 	hasLeader  bool
 }
@@ -57,7 +57,7 @@ func (rep *Replica) FiringAlerts() []forestall.Alert {
 			out = append(out, a)
 		}
 	}
-	for _, a := range rep.WriteAlerts() { // it cannot be committed if a majority is affected
+	for _, a := range rep.WriteAlerts() { // such an alert cannot be committed if a majority is affected
 		if !slices.ContainsFunc(out, func(known forestall.Alert) bool { return known.Key() == a.Key() }) {
 			out = append(out, a)
 		}

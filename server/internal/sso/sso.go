@@ -122,7 +122,7 @@ func (c *Client) Finish(ctx context.Context, redirect, code, verifier string) (U
 	}
 	ctx = oidc.ClientContext(ctx, d.http)
 	tokens, err := config.Exchange(ctx, code, oauth2.VerifierOption(verifier))
-	if rejected, ok := errors.AsType[*oauth2.RetrieveError](err); ok { // its body may repeat the client secret
+	if rejected, ok := errors.AsType[*oauth2.RetrieveError](err); ok { // the response body may repeat the client secret
 		return denied(fmt.Errorf("the issuer rejected the code (%s %s)", rejected.Response.Status, rejected.ErrorCode))
 	} else if err != nil {
 		return denied(err)

@@ -87,7 +87,8 @@ func (k *Keys) resumeInstall() error {
 	return k.install(context.Background(), r, nil)
 }
 
-// install updates the files, the listener and gossip. The ring must be on disk.
+// install applies keyring r to the key files, the TLS listener and gossip. The caller must
+// have saved r to disk.
 func (k *Keys) install(ctx context.Context, r keyring.Ring, pool *gossip.Gossip) error {
 	history, dir := r.History(), k.dir
 	history.Registered = func(c *x509.Certificate) bool { return k.registered(r, CallerOf(c)) }
@@ -120,7 +121,7 @@ func (k *Keys) Follow(ctx context.Context, pool *gossip.Gossip) error {
 			continue
 		}
 		r, err := keyring.Parse(record.Value)
-		if err == nil && r.Revision > k.Current().Revision { // a replayed log has older ones
+		if err == nil && r.Revision > k.Current().Revision { // a replayed log contains older keyrings
 			if err = r.Save(k.dir); err == nil {
 				err = k.install(ctx, r, pool)
 			}

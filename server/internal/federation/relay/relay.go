@@ -52,8 +52,8 @@ type Relay struct {
 	mu   sync.Mutex // guards all below, and the fields of each tap
 	taps map[forestall.NodeID]*tap
 	send func(*forestallpb.RelayRequest) // nil while there is no link
-	// received is the time of the leader's last message, and since that of its first message
-	// after a gap.
+	// received is the time of the federation leader's latest message. since is the time of its
+	// first message after the latest gap.
 	since, received time.Time
 }
 

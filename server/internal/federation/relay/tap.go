@@ -13,7 +13,8 @@ import (
 	"github.com/forestall/forestall/server/internal/federation/sites"
 )
 
-// tap is an agent's stream, without the parts that concern cross-site groups.
+// tap wraps an agent's stream, and diverts the messages about cross-site groups to the
+// federation relay.
 type tap struct {
 	forestallpb.AgentLink_ConnectServer
 	relay *Relay
@@ -101,7 +102,7 @@ func (t *tap) report(s fsm.State, r *forestallpb.Report) {
 	}
 	out.ShuttingDown, out.StoppedByShutdown = r.GetShuttingDown(), r.GetStoppedByShutdown()
 	t.relay.Observer.Observed(t.node, out.GetObserved())
-	if !t.cleared && !t.open && len(s.Delegations()) > 0 { // it would replace an assumed group after its return
+	if !t.cleared && !t.open && len(s.Delegations()) > 0 { // an old assignment would replace that of a delegated group after its return
 		t.cleared = true
 		t.assign(&forestallpb.Assignment{FederationCa: []byte(bundlesOf(s.Federation()))})
 	}
@@ -115,7 +116,8 @@ func (t *tap) report(s fsm.State, r *forestallpb.Report) {
 	}
 }
 
-// connect opens or closes the node's session, depending on whether it is shared.
+// connect opens the node's relayed session if its environment is shared with the federation,
+// and closes it otherwise.
 func (t *tap) connect(s fsm.State) {
 	relay := t.relay
 	if relay.taps == nil {
@@ -157,7 +159,8 @@ func (t *tap) Send(m *forestallpb.ConnectResponse) error {
 	return t.AgentLink_ConnectServer.Send(m)
 }
 
-// idleReport returns r without its time if it has no observations, and otherwise nil.
+// idleReport returns only the router status of agent report r, without a timestamp. It returns
+// nil if r has evidence or observations, or announces a shutdown.
 func idleReport(r *forestallpb.Report) *forestallpb.ConnectRequest {
 	if len(r.GetEvidence())+len(r.GetObserved()) > 0 || r.GetShuttingDown() {
 		return nil

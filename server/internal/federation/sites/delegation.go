@@ -30,8 +30,8 @@ func Assumption(local, log fsm.State, d fsm.Delegation, unqualified Rename) fsm.
 		spec.Listen = &listen
 	}
 	spec.DependsOn, spec.Confined = nil, true
-	// The copy may be outdated, but the writer has never received a more permissive policy than
-	// d.Policy.
+	// Use the control-loss policy in the delegation. This copy of the federation log may be
+	// outdated, but the writer has never received a more permissive policy than d.Policy.
 	spec.Policy.OnControlLoss, state.Group.ControlLoss.Policy, state.Group.ControlLoss.SuspendedAt = d.Policy, d.Policy, 0
 	state.Holds = append(widerHolds(log, state), state.Holds...)
 	state.Group.Spec = spec

@@ -23,7 +23,8 @@ func Warning(log fsm.State, g forestall.Group, now time.Time) string {
 	if placed {
 		site = log.DatacenterOf(writer.Environment)
 	}
-	// Until the standbys exist, the spec is the better explanation.
+	// Until the group has its standbys, explain the risk by the spec instead of by the current
+	// synchronous standby set.
 	if sync := g.Spec.Capabilities().Sync.Standbys; sync > 0 && sync <= localStandbys(log, g.Spec, site) && len(g.Sync.Held.Members) <= sync && log.Federation().Automatic {
 		why = fmt.Sprintf("the standbys in %s can satisfy sync: %d; set sync above the number of local standbys", site, sync)
 	}

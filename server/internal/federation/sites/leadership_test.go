@@ -6,9 +6,9 @@ import (
 	"unicode"
 )
 
-// TestDemandServedAfterTransfer writes one letter per voter, which names its site. w is a witness,
+// TestReachableInstancesAfterLeadershipTransfer writes one letter per voter, which names its site. w is a witness,
 // and capitals are the voters that the new leader reaches.
-func TestDemandServedAfterTransfer(t *testing.T) {
+func TestReachableInstancesAfterLeadershipTransfer(t *testing.T) {
 	demand := Demand{"a": 3, "b": 1}
 	for _, c := range []struct {
 		to, voters string

@@ -63,8 +63,8 @@ type publisher struct {
 	warnings        []string
 }
 
-// room returns how much of a limit local groups have left. The state machine requires at
-// least 1.
+// room returns the part of a limit that local groups leave for cross-site groups. It is at
+// least 1, as the state machine requires.
 func (p *publisher) room(key string, limit int) int {
 	return max(limit-p.used[key], p.crossSite[key], 1)
 }
@@ -121,8 +121,8 @@ func (p *publisher) nodes() {
 	}
 }
 
-// holds mirrors the holds on nodes and environments. A hold on the fleet becomes one on each
-// shared environment.
+// holds copies the pause, maintenance and kill-switch settings on nodes and environments to
+// the federation log. A fleet-wide setting is copied to each shared environment.
 func (p *publisher) holds() {
 	suffix := " in " + p.self
 	var want []forestall.Hold

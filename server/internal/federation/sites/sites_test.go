@@ -11,9 +11,9 @@ import (
 	"github.com/forestall/forestall/server/fsm"
 )
 
-// TestVotePlacement writes one word per site and one letter per server: h is healthy, f has
+// TestFederationVoterPlacement writes one word per site and one letter per server: h is healthy, f has
 // failed, w is a witness, and capitals vote. The first server leads.
-func TestVotePlacement(t *testing.T) {
+func TestFederationVoterPlacement(t *testing.T) {
 	for _, c := range []struct {
 		before, after string
 		automatic     bool
@@ -72,7 +72,7 @@ func member(t *testing.T, name string, f fsm.Federation) fsm.State {
 	return apply(t, fsm.New(), fsm.InitCluster{ID: name, LeaseTTL: time.Second, Rules: fsm.Newest}, fsm.PutFederation{Federation: f})
 }
 
-func TestStaleLogDoesNotEndReservation(t *testing.T) {
+func TestStaleFederationLogDoesNotFreeReservedGroupName(t *testing.T) {
 	local, log := member(t, "east", fsm.Federation{Shared: []forestall.GroupID{"db"}, Synced: 2}), member(t, "federation", fsm.Federation{Log: true})
 	if len(Follow(local, log).Shared) != 1 {
 		t.Error("a stale copy ended the reservation")

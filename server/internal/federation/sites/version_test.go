@@ -9,7 +9,7 @@ import (
 	"github.com/forestall/forestall/server/fsm"
 )
 
-func TestLogVersionFollowsLowestMember(t *testing.T) {
+func TestFederationUsesLowestFeatureVersionOfItsMembers(t *testing.T) {
 	const old, newest = fsm.Newest - 1, fsm.Newest
 	apply := func(s fsm.State, commands ...fsm.Command) (fsm.State, error) {
 		next, results, _ := s.Apply(s.Index()+1, fsm.Entry{At: time.Unix(1767225600, 0), Requests: []fsm.Request{{Actor: fsm.ActorLeader, Commands: commands}}})

@@ -29,7 +29,7 @@ func NextVote(servers []Server) int {
 		}
 		return n
 	}
-	each := 3 // for a single site
+	each := 3 // voters per site if there is only one site
 	if slices.ContainsFunc(servers, func(s Server) bool { return s.Site != servers[0].Site }) {
 		each = 2
 	}
@@ -83,7 +83,7 @@ func SurvivesSiteLoss(servers []Server) bool {
 // Copy describes one server's copy of the federation log.
 type Copy struct {
 	ID          string
-	Term, Index uint64 // of the last entry
+	Term, Index uint64 // term and index of the last log entry
 	Voters      []string
 }
 

@@ -51,7 +51,7 @@ type address string
 func (address) Network() string  { return "tcp" }
 func (a address) String() string { return string(a) }
 
-// conn is a connection that ends with its Listener.
+// conn is a WAN connection that is closed when its Listener is closed.
 type conn struct {
 	net.Conn
 	datacenter string
@@ -78,7 +78,7 @@ func (l *Listener) own(inner *tls.Conn, datacenter string) *conn {
 	return c
 }
 
-// connect dials a connection that ends with l.
+// connect dials a WAN connection that is closed when l is closed.
 func (l *Listener) connect(n *Network, to target) (net.Conn, error) {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
