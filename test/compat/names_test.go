@@ -154,18 +154,27 @@ func keys(t *testing.T, root string) (names []string) {
 		for n := range ast.Preorder(spec.Type) {
 			if f, ok := n.(*ast.Field); ok && f.Tag != nil && len(f.Names) > 0 {
 				key, _, _ := strings.Cut(reflect.StructTag(literal(f.Tag)).Get("json"), ",")
-				names = append(names, filepath.Dir(file)+" "+spec.Name.Name+"."+f.Names[0].Name+" "+key)
+				names = append(names, packageName(filepath.Dir(file))+" "+spec.Name.Name+"."+f.Names[0].Name+" "+key)
 			}
 		}
 	})
 	for _, a := range exportedAliases(t, root) { // an alias has the keys of its target
 		for _, name := range names {
-			if field, ok := strings.CutPrefix(name, a.targetDir+" "+a.targetName+"."); ok {
+			if field, ok := strings.CutPrefix(name, packageName(a.targetDir)+" "+a.targetName+"."); ok {
 				names = append(names, a.dir+" "+a.name+"."+field)
 			}
 		}
 	}
 	return names
+}
+
+// packageName identifies a package across releases. An internal package may move within its
+// internal directory.
+func packageName(dir string) string {
+	if parent, _, ok := strings.Cut(dir, "internal/"); ok {
+		return parent + "internal/" + filepath.Base(dir)
+	}
+	return dir
 }
 
 var identifier = regexp.MustCompile(`^\w+$`)
