@@ -39,8 +39,8 @@ func (a Approval) String() string { return strings.TrimSpace(path.Base(a.Method)
 var errApprovalPending = fmt.Errorf("%w: this change needs a second person's approval", forestall.ErrRefused)
 
 // needsApproval reports whether the second-person approval policy applies to a write request.
-// Only the request types listed in the switch are exempt. See onlyStops and unchanged for
-// further exemptions.
+// It applies to a user's request that needs at least the operator role, except for the types
+// in the switch. See onlyStops and unchanged for further exemptions.
 func needsApproval(c Caller, r rule, req proto.Message) bool {
 	switch req.(type) {
 	case *forestallpb.CancelOperationRequest, *forestallpb.PauseOperationRequest, *forestallpb.RevokeTokenRequest, *forestallpb.CancelEnvironmentMoveRequest, // these only stop something

@@ -153,8 +153,7 @@ const Withdrawn = "withdrawn: "
 func predictiveLimit(fleet int) int { return max(1, fleet*2/100) }
 func reactiveLimit(fleet int) int   { return max(1, fleet*10/100) }
 
-// domainLimit is how many predictive operations may leave one failure domain at
-// a time.
+// domainLimit is how many predictive operations may leave one environment at a time.
 const domainLimit = 1
 
 // fleetTotals holds the inputs that the snapshots of all groups share, so that they are
