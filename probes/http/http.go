@@ -87,7 +87,7 @@ func Ask(ctx context.Context, address string) (string, error) {
 	}
 	_, summary, err := request(ctx, t.Address, "", forestall.HTTPCheck{Path: u.RequestURI(), Status: success, Timeout: forestall.Duration(10 * time.Second)}, secure)
 	withoutPath := strings.NewReplacer(http.MethodGet+" "+u.RequestURI(), http.MethodGet) // it may hold a secret
-	if err != nil && withoutPath.Replace(err.Error()) != err.Error() { // other errors keep their type
+	if err != nil && withoutPath.Replace(err.Error()) != err.Error() {                    // other errors keep their type
 		err = errors.New(withoutPath.Replace(err.Error()))
 	}
 	return withoutPath.Replace(summary), err
