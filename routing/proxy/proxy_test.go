@@ -294,13 +294,15 @@ func TestShutdownLetsActiveRequestFinish(t *testing.T) {
 	io.WriteString(c, "work")
 	<-asked
 	stop()
-	for { // until the listener is closed
-		late, err := net.Dial("tcp", address)
-		if err != nil {
-			break
+	until(t, func() bool {
+		// The kernel can drop a SYN that arrives while the listener closes. Its retransmission
+		// after a second would outlast shutdownGrace, so each attempt has a short timeout.
+		late, err := net.DialTimeout("tcp", address, 20*time.Millisecond)
+		if err == nil {
+			late.Close()
 		}
-		late.Close()
-	}
+		return errors.Is(err, syscall.ECONNREFUSED)
+	})
 	close(answer)
 	if got, err := io.ReadAll(c); string(got) != "done" || err != nil {
 		t.Errorf("got %q, %v", got, err)
