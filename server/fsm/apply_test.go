@@ -255,7 +255,7 @@ func TestInvalidCommandsAreRejected(t *testing.T) {
 		"fewer slots than are used":                 {PutNode{forestall.Node{ID: "w1", Environment: "west", Slots: 1, InstanceID: "i-w1"}}, forestall.ErrRefused, "slots"},
 		"removing a node with an active instance":   {DeleteNode{ID: "e1"}, forestall.ErrRefused, "forestall group switchover shop"},
 		"deleting an environment that a group uses": {DeleteEnvironment{"south"}, forestall.ErrRefused, "group far"},
-		"a node that has a standby":                 {DeleteNode{ID: "w1"}, forestall.ErrRefused, "forestall group standby remove shop --from shop-2"},
+		"a node that has a standby":                 {DeleteNode{ID: "w1"}, forestall.ErrRefused, "forestall group standby remove shop shop-2"},
 		"a node whose resource is in use":           {DeleteNode{"w2", true}, forestall.ErrRefused, "operation retire"},
 		"a group that has resources":                {DeleteGroup{ID: "shop", Disposition: forestall.Refuse}, forestall.ErrRefused, "shop-1 on e1 (Active), shop-2 on w1"},
 		"a deletion without an operation ID":        {DeleteGroup{ID: "shop", Disposition: forestall.Stop}, forestall.ErrInvalid, "operation"},

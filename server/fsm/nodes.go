@@ -94,7 +94,7 @@ func (t *tx) checkRemovable(r forestall.Resource, gone bool) error {
 	case !gone && r.IsActive():
 		return refusef("guard resources: %s on this node is active for group %s, and the agent is running; switch over first: forestall group switchover %s", r.ID, r.Group, r.Group)
 	case !gone:
-		return refusef("guard resources: %s of group %s (%s) is on this node, and the agent is running; remove the resource first: forestall group standby remove %s --from %s", r.ID, r.Group, r.State(), r.Group, r.ID)
+		return refusef("guard resources: %s of group %s (%s) is on this node, and the agent is running; remove the resource first: forestall group standby remove %s %s", r.ID, r.Group, r.State(), r.Group, r.ID)
 	case g.Deleting:
 		return nil
 	case r.Claim != "":

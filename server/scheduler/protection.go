@@ -207,7 +207,7 @@ func (k *situation) undetected(m *Member) (forestall.Protection, bool) {
 	case t.Health == forestall.HealthFailed || m.Seen == nil:
 		return forestall.Protection{}, false
 	case p.inMaintenance:
-		return unprotected("hold", fmt.Sprintf("%s is in maintenance, so failures are ignored", m.ID), "end the maintenance; see forestall maintenance list"), true
+		return unprotected("hold", fmt.Sprintf("%s is in maintenance, so failures are ignored", m.ID), "end the maintenance; see forestall automation status"), true
 	case len(m.Seen.FailingFrom) == 0:
 		return unprotected("observers", fmt.Sprintf("no other node reports probe results for %s, so the loss of %s would not be detected", m.ID, m.Node),
 			fmt.Sprintf("check that another agent is connected, can reach %s and has the files that the probes need", m.Address)), true
