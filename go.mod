@@ -47,7 +47,10 @@ require (
 	pgregory.net/rapid v1.3.0
 )
 
-require github.com/kdomanski/iso9660 v0.4.0
+require (
+	github.com/kdomanski/iso9660 v0.4.0
+	github.com/xdg-go/stringprep v1.0.4
+)
 
 require (
 	cel.dev/expr v0.25.3 // indirect

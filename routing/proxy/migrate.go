@@ -357,7 +357,9 @@ func (s *session) login(ctx context.Context, l *link) (params map[string]string,
 	// Use only the client's parameters, and none from the agent's environment.
 	cfg.RuntimeParams, cfg.Fallbacks, cfg.ValidateConnect, cfg.AfterConnect = p, nil, nil, nil
 	cfg.LookupFunc = func(context.Context, string) ([]string, error) { return []string{host}, nil }
-	cfg.DialFunc = func(context.Context, string, string) (net.Conn, error) { return l.Conn, nil }
+	cfg.DialFunc = func(context.Context, string, string) (net.Conn, error) {
+		return &scramDetector{Conn: l.Conn, cfg: cfg}, nil
+	}
 	c, err := pgconn.ConnectConfig(ctx, cfg)
 	if err != nil {
 		return nil, nil, err

@@ -117,7 +117,7 @@ func finishLogin(ctx context.Context, backend net.Conn, password string) ([]byte
 		return nil, err
 	}
 	conn := &loginConn{Conn: &stepwise{Conn: backend}}
-	cfg.Password, cfg.Fallbacks, cfg.ValidateConnect = password, nil, nil
+	cfg.Password, cfg.Fallbacks, cfg.ValidateConnect = scramPassword(password), nil, nil
 	cfg.DialFunc = func(context.Context, string, string) (net.Conn, error) { return conn, nil }
 	c, err := pgconn.ConnectConfig(ctx, cfg)
 	if rejected, ok := errors.AsType[*pgconn.PgError](err); ok {
