@@ -39,7 +39,6 @@ func (d *Driver) settings(ref drivers.Ref, p resourceDir, r record, m mode) (str
 	set("recovery_init_sync_method", "syncfs") // sync with one call instead of one per file before crash recovery
 	set("track_wal_io_timing", "on")           // the agent monitors how long commits wait for the disk
 	set("wal_receiver_timeout", "10s")
-	set("wal_sender_timeout", "10s")
 	if r.SlotSync {
 		set("sync_replication_slots", "on")
 		set("hot_standby_feedback", "on")
@@ -97,7 +96,7 @@ func (d *Driver) settings(ref drivers.Ref, p resourceDir, r record, m mode) (str
 		}
 		set("primary_slot_name", slotName(ref.Resource))
 		set("primary_conninfo", conninfo("host", host, "port", strconv.Itoa(int(port)), "user", spec.User, "dbname", database, "application_name", string(ref.Resource),
-			"passfile", filepath.Join(p.Run(), passFile))+" "+sslOptions(ref)+" "+conninfo("connect_timeout", "2"))
+			"passfile", filepath.Join(p.Run(), passFile))+" "+sslOptions(ref)+" "+conninfo("connect_timeout", "2", "options", senderOptions(spec)))
 	}
 	if m.blockStart {
 		// An invalid data_directory makes any new start fail. The running server is not affected,
@@ -105,6 +104,16 @@ func (d *Driver) settings(ref drivers.Ref, p resourceDir, r record, m mode) (str
 		set("data_directory", filepath.Join(p.String(), "a-promotion-was-cut-short-so-only-the-agent-may-start-this"))
 	}
 	return b.String(), nil
+}
+
+// senderOptions returns the settings of a standby's WAL sender. The short timeout applies only to
+// that connection, because other replication clients may need longer. A value in the spec applies
+// to all of them.
+func senderOptions(spec *forestall.PostgresSpec) string {
+	if _, set := effective(spec.Settings)["wal_sender_timeout"]; set {
+		return ""
+	}
+	return "-c wal_sender_timeout=10s"
 }
 
 // configure writes Forestall's settings and access rules. It is idempotent.

@@ -66,7 +66,7 @@ func (d *Driver) Describe() drivers.Description {
 }
 
 // tools are the programs that the driver runs.
-var tools = []string{"initdb", "postgres", "pg_basebackup", "pg_controldata", "pg_rewind"}
+var tools = []string{"initdb", "postgres", "pg_basebackup", "pg_controldata", "pg_resetwal", "pg_rewind"}
 
 // Check implements drivers.Driver.
 func (d *Driver) Check(spec forestall.GroupSpec) error {

@@ -386,6 +386,9 @@ func (d *Driver) initCluster(ctx context.Context, ref drivers.Ref, p resourceDir
 	if _, err := run(d.command(ctx, ref, p, a, "initdb", "-D", p.copy(), "-U", "postgres", "-E", "UTF8", "--locale", "C.UTF-8", "-A", "reject", "-k")); err != nil {
 		return err
 	}
+	if err := d.skipSystemOIDs(ctx, ref, p, a); err != nil {
+		return err
+	}
 	secret, err := password(ctx, ref.Spec.Postgres)
 	if err != nil {
 		return err

@@ -124,7 +124,11 @@ func (d *Driver) applySpec(ctx context.Context, ref drivers.Ref, p resourceDir, 
 		}
 		last = reloaded{inputs: inputs, err: err, at: time.Now()}
 	}
-	return errors.Join(last.err, checkAlterSystem(p, *r), d.applyPassword(ctx, ref, p, *r, a, &last), d.shareConfig(ctx, r.usable(ref), p, r))
+	err = errors.Join(last.err, checkAlterSystem(p, *r), d.applyPassword(ctx, ref, p, *r, a, &last), d.shareConfig(ctx, r.usable(ref), p, r))
+	if r.Writer {
+		err = errors.Join(err, renumberEpochTable(ctx, c))
+	}
+	return err
 }
 
 // reloadInputs returns a string that changes when the server must be reloaded.

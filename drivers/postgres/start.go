@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -119,12 +120,25 @@ func (d *Driver) prepareStart(ctx context.Context, ref drivers.Ref, p resourceDi
 	if err := d.configure(ref, p, *r, s.account, m); err != nil {
 		return s, err
 	}
+	if err := r.files(p).edit(s.account, dropRecoveryTargets); err != nil { // there are usually none, so try the start
+		d.cfg.Log.Warn("cannot remove recovery targets from the configuration", "group", ref.Group, "resource", ref.Resource, "err", err)
+	}
 	if s.configured, err = d.configuredLimits(ctx, ref, p, *r); err != nil {
 		return s, err
 	}
 	c, err := d.control(ctx, ref, p)
 	s.required = c.Limits
 	return s, err
+}
+
+// dropRecoveryTargets deletes the recovery_target settings. A primary ignores them, so they often
+// remain after a restore, but a managed server always starts in recovery.
+func dropRecoveryTargets(settings, system map[string]string) {
+	for _, values := range []map[string]string{settings, system} {
+		maps.DeleteFunc(values, func(name, _ string) bool {
+			return strings.HasPrefix(name, "recovery_target") && name != "recovery_target_timeline"
+		})
+	}
 }
 
 // checkAlterSystem refuses a start if postgresql.auto.conf overrides a setting that
