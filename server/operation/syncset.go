@@ -83,10 +83,30 @@ func desiredSyncSet(p forestall.SyncPolicy, writer forestall.Resource, all []for
 	if missing <= len(left) {
 		since = latest(writer.PhaseSince, left[missing-1])
 	}
+	if at, lost := allLostAt(all, writer, seen); lost && committed.Index == 0 {
+		since = at
+	}
 	if p.Degrades && primary.At.Sub(since) >= p.DegradeAfter {
 		return next, true
 	}
 	return forestall.SyncSet{}, false
+}
+
+// allLostAt returns when the last of a new primary's fellow members was lost. lost is false unless
+// all are fenced and their agents have been silent since. Otherwise one may be about to rejoin.
+func allLostAt(all []forestall.Resource, writer forestall.Resource, seen map[forestall.ResourceID]Observation) (at time.Time, lost bool) {
+	for _, m := range all {
+		switch report := seen[m.ID].At; {
+		case m.ID == writer.ID:
+		case m.Phase != forestall.Quarantine || report.After(m.PhaseSince):
+			return at, false
+		case report.IsZero(): // it has not reported to this leader
+			at = latest(at, m.PhaseSince)
+		default:
+			at = latest(at, report)
+		}
+	}
+	return at, !at.IsZero()
 }
 
 // isHotStandby reports whether m is a hot standby, ready or not.

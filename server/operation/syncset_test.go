@@ -83,3 +83,30 @@ func TestSyncSetContainsStandbysThatFlushWAL(t *testing.T) {
 		})
 	}
 }
+
+func TestDegradeDelayCountsFromLossOfFormerPrimary(t *testing.T) {
+	ago := func(seconds int) time.Time { return noon.Add(-time.Duration(seconds) * time.Second) }
+	policy := forestall.SyncPolicy{Standbys: 1, Degrades: true, DegradeAfter: 5 * time.Second}
+	primary := forestall.Resource{ID: "new", Role: forestall.RoleWriter, Phase: forestall.Steady, PhaseSince: ago(1)}
+	former := forestall.Resource{ID: "old", Role: forestall.RoleNone, Health: forestall.HealthFailed, Phase: forestall.Quarantine, PhaseSince: ago(2)}
+	standby := forestall.Resource{ID: "other", Role: forestall.RoleStandby, Health: forestall.Healthy, Phase: forestall.Steady, Tier: forestall.Hot, PhaseSince: ago(500)}
+	for name, c := range map[string]struct {
+		lastReport time.Time
+		others     []forestall.Resource
+		degrades   bool
+	}{
+		"host lost 6 s ago":             {ago(6), nil, true},
+		"host lost 4 s ago":             {ago(4), nil, false},
+		"its agent reports":             {noon, nil, false},
+		"no report under this leader":   {time.Time{}, nil, false},
+		"another standby can take over": {ago(6), []forestall.Resource{standby}, false},
+	} {
+		seen := map[forestall.ResourceID]Observation{
+			"new": {Role: forestall.RoleWriter, At: noon, Waits: &forestall.SyncSet{K: 1, Members: []forestall.ResourceID{"old"}}},
+			"old": {At: c.lastReport},
+		}
+		if next, change := desiredSyncSet(policy, primary, append(c.others, primary, former), forestall.SyncState{}, seen, noon); change != c.degrades || next.K != 0 {
+			t.Errorf("%s: got %s, change %t; want change %t", name, next, change, c.degrades)
+		}
+	}
+}
