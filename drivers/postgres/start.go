@@ -120,7 +120,7 @@ func (d *Driver) prepareStart(ctx context.Context, ref drivers.Ref, p resourceDi
 	if err := d.configure(ref, p, *r, s.account, m); err != nil {
 		return s, err
 	}
-	if err := r.files(p).edit(s.account, dropRecoveryTargets); err != nil { // there are usually none, so try the start
+	if err := r.files(p).edit(s.account, dropRecoveryTargets); err != nil { // not fatal: most servers have no target
 		d.cfg.Log.Warn("cannot remove recovery targets from the configuration", "group", ref.Group, "resource", ref.Resource, "err", err)
 	}
 	if s.configured, err = d.configuredLimits(ctx, ref, p, *r); err != nil {

@@ -92,8 +92,8 @@ func desiredSyncSet(p forestall.SyncPolicy, writer forestall.Resource, all []for
 	return forestall.SyncSet{}, false
 }
 
-// allLostAt returns when the last of a new primary's fellow members was lost. lost is false unless
-// all are fenced and their agents have been silent since. Otherwise one may be about to rejoin.
+// allLostAt reports whether every resource other than writer is fenced and has not reported since,
+// so that none is about to rejoin. at is when the last of them was lost.
 func allLostAt(all []forestall.Resource, writer forestall.Resource, seen map[forestall.ResourceID]Observation) (at time.Time, lost bool) {
 	for _, m := range all {
 		switch report := seen[m.ID].At; {
