@@ -238,12 +238,12 @@ func (s GroupSpec) validateSync(f *fieldChecker, p *PostgresSpec) {
 	}
 	permanent := 0
 	for _, r := range s.Standbys {
-		if r.When.Always && r.Tier != Warm { // a warm standby is stopped, so it cannot acknowledge commits
+		if r.When.Always && r.Tier != Warm && !r.Options().NoSync { // a warm standby is stopped, so it cannot acknowledge commits
 			permanent += max(r.Count, 1)
 		}
 	}
 	if permanent < p.Sync {
-		f.add("postgres.sync", p.Sync, fmt.Sprintf("exceeds the number of permanent hot standbys (%d); lower it, or add standbys with when.always", permanent))
+		f.add("postgres.sync", p.Sync, fmt.Sprintf("exceeds the number of permanent hot standbys that may be synchronous (%d); lower it, or add standbys with when.always", permanent))
 	}
 	for name, value := range p.Settings { // setting names are case-insensitive
 		if strings.EqualFold(name, "synchronous_commit") && !slices.Contains([]string{"on", "remote_apply"}, value) {

@@ -38,7 +38,7 @@ func (s GroupSpec) validateAdoption(f *fieldChecker) {
 	permanent := 0
 	for _, r := range s.Standbys {
 		if r.When.Always && r.Tier != Warm {
-			permanent = max(permanent, r.Count, 1)
+			permanent += max(r.Count, 1)
 		}
 	}
 	if n := len(p.AdoptReplicas); n > permanent {

@@ -145,14 +145,14 @@ func (p ProcessSpec) NamesArtifact() bool {
 	return slices.ContainsFunc(p.Command, named) || slices.ContainsFunc(slices.Collect(maps.Values(p.Env)), named)
 }
 
-// For returns s with the artifact that r was created with.
+// For returns s with the artifact that r was created with, and with its replay delay.
 func (s GroupSpec) For(r Resource) GroupSpec {
 	if s.Process != nil && r.Artifact != "" {
 		p := *s.Process
 		p.Artifact = r.Artifact
 		s.Process = &p
 	}
-	return s
+	return s.withDelay(r.Standby.Delay)
 }
 
 func (s GroupSpec) processAccess(self string, a *NodeAccess) {

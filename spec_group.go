@@ -46,6 +46,8 @@ type GroupSpec struct {
 	WriterPolicy WriterPolicy `json:"writer_policy,omitempty"`
 	// Home is the environment in which the group normally runs. Required.
 	Home EnvironmentID `json:"home"`
+	// Hosts restricts the nodes on which the group runs. A standby rule can select its own.
+	Hosts *HostSelector `json:"hosts,omitempty"`
 	// Confined keeps routers and probes in the environments that the spec names: home,
 	// standbys and libvirt.migration.environments. It is set automatically when a role that
 	// is limited to environments applies the spec. Default: false.
@@ -83,8 +85,8 @@ type GroupSpec struct {
 	Probes []ProbeSpec `json:"probes,omitempty"`
 	// Listen configures the address at which the agents' routers serve the group.
 	Listen *ListenSpec `json:"listen,omitempty"`
-	// Standbys lists the rules for when and where to provision standbys. The first
-	// suitable rule is used.
+	// Standbys lists the rules for when and where to provision standbys. A database keeps
+	// the standbys of every rule with when.always. Otherwise, the first suitable rule is used.
 	Standbys []StandbyRule `json:"standbys,omitempty"`
 	// Remedies lists commands to try before a standby or a move, such as growing a volume.
 	Remedies []RemedySpec `json:"remedies,omitempty"`

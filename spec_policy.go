@@ -115,6 +115,9 @@ type OnFailure struct {
 	// Grace is how long probes must fail before the resource counts as failed. Default:
 	// 3s.
 	Grace Duration `json:"grace,omitempty"`
+	// MaxLag limits automatic failover under asynchronous replication to the standbys that
+	// lack at most this much of the primary's log, as of its last report. Default: no limit.
+	MaxLag Bytes `json:"max_lag,omitempty"`
 }
 
 // Canary configures the first traffic step of a multi-writer switchover.

@@ -9,7 +9,8 @@ import (
 type StandbyRule struct {
 	// When is the condition under which the rule provisions standbys.
 	When StandbyWhen `json:"when,omitzero"`
-	// Environment is where to place the standbys. It must differ from home. Required.
+	// Environment is where to place the standbys. It must differ from home, except for a
+	// database that also has a permanent standby elsewhere. Required.
 	Environment EnvironmentID `json:"environment"`
 	// Tier is one of hot (running), warm (stopped or frozen, with data) and cold (capacity
 	// reserved). Default: hot.
@@ -35,6 +36,20 @@ type StandbyRule struct {
 	// RequestsPerSecond is the request rate that one of this rule's standbys can serve.
 	// Default: that of the host size, or else the highest rate measured.
 	RequestsPerSecond int `json:"requests_per_second,omitempty"`
+	// Hosts restricts the nodes for these standbys, instead of the group's hosts. Use {} for
+	// any node.
+	Hosts *HostSelector `json:"hosts,omitempty"`
+	// Priority ranks the standbys that could take over equally well. The highest is
+	// promoted. From -1000 to 1000. Default: 0.
+	Priority int `json:"priority,omitempty"`
+	// NoPromotion keeps these standbys of a database from becoming the primary. It implies
+	// no_sync. Default: false.
+	NoPromotion bool `json:"no_promotion,omitempty"`
+	// NoSync keeps these standbys out of the synchronous standby set. Default: false.
+	NoSync bool `json:"no_sync,omitempty"`
+	// Delay is how long these PostgreSQL standbys wait before they replay a commit. It
+	// implies no_promotion. Default: no delay.
+	Delay Duration `json:"delay,omitempty"`
 }
 
 // StandbyWhen is the condition that triggers a StandbyRule.

@@ -116,9 +116,6 @@ func (s GroupSpec) Validate() error {
 		if r.Environment == "" {
 			f.missing(at("environment"), "name the environment in which to place the standby")
 		}
-		if r.Environment == s.Home && s.Home != "" {
-			f.add(at("environment"), r.Environment, "use an environment other than home; a standby must be in a different failure domain")
-		}
 		oneOf(f, at("tier"), r.Tier, Cold, Warm, Hot)
 		f.inRange(at("count"), r.Count, 1, MaxInstances)
 		f.inRange(at("when.score"), r.When.Score, 0, 100)
@@ -136,6 +133,7 @@ func (s GroupSpec) Validate() error {
 			f.add(at("hourly_cost"), r.HourlyCost, "use 0 or more")
 		}
 	}
+	s.validateTopology(f)
 	s.Policy.validate(f)
 	return f.err()
 }
@@ -146,6 +144,7 @@ func (s GroupSpec) Validate() error {
 func (s GroupSpec) ValidateNew() error {
 	f := &fieldChecker{}
 	f.list, _ = s.Validate().(FieldErrors)
+	s.validateDelaySetting(f)
 	about := func(field string) func(*FieldError) bool {
 		return func(e *FieldError) bool { return e.Field == field }
 	}

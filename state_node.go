@@ -18,6 +18,7 @@ type Node struct {
 	Peer     string       `json:"peer,omitempty"`
 	Recovery NodeRecovery `json:"recovery,omitempty"`
 	Index    uint64       `json:"index"`
+	Labels   Labels       `json:"labels,omitempty"` // from the agent's configuration
 }
 
 // WatchState records whether a series contributes to predictions.

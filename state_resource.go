@@ -137,6 +137,12 @@ type Resource struct {
 	Index      uint64    `json:"index"` // Raft index of the last change, used as the etag
 	// VM is set if the resource is a virtual machine.
 	VM VMInfo `json:"vm,omitzero"`
+	// Standby holds the options of the standby rule for its node.
+	Standby StandbyOptions `json:"standby,omitzero"`
+	// Misplaced is true if the spec's host selectors exclude its node.
+	Misplaced bool `json:"misplaced,omitempty"`
+	// Lagging is true if it is a standby whose lag exceeds policy.on_failure.max_lag.
+	Lagging bool `json:"lagging,omitempty"`
 }
 
 // State returns the display state of r.

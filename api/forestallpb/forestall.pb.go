@@ -6165,11 +6165,12 @@ type Hello struct {
 	Deltas      bool       `protobuf:"varint,60,opt,name=deltas,proto3" json:"deltas,omitempty"`     // true if the agent accepts assignment deltas
 	// Identifies the data directory and the current boot of its host. It stays the same when
 	// the agent restarts, and differs between an agent and a copy of it.
-	BootId        string   `protobuf:"bytes,70,opt,name=boot_id,json=bootId,proto3" json:"boot_id,omitempty"`
-	Copy          bool     `protobuf:"varint,71,opt,name=copy,proto3" json:"copy,omitempty"`                            // the data directory is a copy; the agent only reports that and runs nothing
-	Gossip        string   `protobuf:"bytes,72,opt,name=gossip,proto3" json:"gossip,omitempty"`                         // host:port of the agent's gossip; empty if it has none
-	Federates     bool     `protobuf:"varint,230,opt,name=federates,proto3" json:"federates,omitempty"`                 // the agent accepts ConnectResponse.cross_site
-	CrossSite     []string `protobuf:"bytes,231,rep,name=cross_site,json=crossSite,proto3" json:"cross_site,omitempty"` // groups that the federation log managed at the last assignment
+	BootId        string            `protobuf:"bytes,70,opt,name=boot_id,json=bootId,proto3" json:"boot_id,omitempty"`
+	Copy          bool              `protobuf:"varint,71,opt,name=copy,proto3" json:"copy,omitempty"`    // the data directory is a copy; the agent only reports that and runs nothing
+	Gossip        string            `protobuf:"bytes,72,opt,name=gossip,proto3" json:"gossip,omitempty"` // host:port of the agent's gossip; empty if it has none
+	Labels        map[string]string `protobuf:"bytes,73,rep,name=labels,proto3" json:"labels,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	Federates     bool              `protobuf:"varint,230,opt,name=federates,proto3" json:"federates,omitempty"`                 // the agent accepts ConnectResponse.cross_site
+	CrossSite     []string          `protobuf:"bytes,231,rep,name=cross_site,json=crossSite,proto3" json:"cross_site,omitempty"` // groups that the federation log managed at the last assignment
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6307,6 +6308,13 @@ func (x *Hello) GetGossip() string {
 		return x.Gossip
 	}
 	return ""
+}
+
+func (x *Hello) GetLabels() map[string]string {
+	if x != nil {
+		return x.Labels
+	}
+	return nil
 }
 
 func (x *Hello) GetFederates() bool {
@@ -8802,7 +8810,7 @@ const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"\x05hello\x18\x01 \x01(\v2\x13.forestall.v1.HelloH\x00R\x05hello\x12.\n" +
 	"\x06report\x18\x02 \x01(\v2\x14.forestall.v1.ReportH\x00R\x06report\x12.\n" +
 	"\x04task\x18\x03 \x01(\v2\x18.forestall.v1.TaskUpdateH\x00R\x04taskB\x06\n" +
-	"\x04item\"\xb5\x04\n" +
+	"\x04item\"\xa9\x05\n" +
 	"\x05Hello\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x18\n" +
 	"\acluster\x18\x02 \x01(\tR\acluster\x12\x1f\n" +
@@ -8820,13 +8828,17 @@ const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"\x06deltas\x18< \x01(\bR\x06deltas\x12\x17\n" +
 	"\aboot_id\x18F \x01(\tR\x06bootId\x12\x12\n" +
 	"\x04copy\x18G \x01(\bR\x04copy\x12\x16\n" +
-	"\x06gossip\x18H \x01(\tR\x06gossip\x12\x1d\n" +
+	"\x06gossip\x18H \x01(\tR\x06gossip\x127\n" +
+	"\x06labels\x18I \x03(\v2\x1f.forestall.v1.Hello.LabelsEntryR\x06labels\x12\x1d\n" +
 	"\tfederates\x18\xe6\x01 \x01(\bR\tfederates\x12\x1e\n" +
 	"\n" +
 	"cross_site\x18\xe7\x01 \x03(\tR\tcrossSite\x1a9\n" +
 	"\vEpochsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"i\n" +
+	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\x1a9\n" +
+	"\vLabelsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"i\n" +
 	"\aHolding\x122\n" +
 	"\bresource\x18\x01 \x01(\v2\x16.forestall.v1.ResourceR\bresource\x12\x12\n" +
 	"\x04spec\x18\x02 \x01(\fR\x04spec\x12\x16\n" +
@@ -9095,7 +9107,7 @@ func file_forestall_v1_forestall_proto_rawDescGZIP() []byte {
 }
 
 var file_forestall_v1_forestall_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_forestall_v1_forestall_proto_msgTypes = make([]protoimpl.MessageInfo, 126)
+var file_forestall_v1_forestall_proto_msgTypes = make([]protoimpl.MessageInfo, 127)
 var file_forestall_v1_forestall_proto_goTypes = []any{
 	(Disposition)(0),                   // 0: forestall.v1.Disposition
 	(*GetStatusRequest)(nil),           // 1: forestall.v1.GetStatusRequest
@@ -9223,268 +9235,270 @@ var file_forestall_v1_forestall_proto_goTypes = []any{
 	(*StandsResponse)(nil),             // 123: forestall.v1.StandsResponse
 	nil,                                // 124: forestall.v1.StartOperationRequest.WeightsEntry
 	nil,                                // 125: forestall.v1.Hello.EpochsEntry
-	nil,                                // 126: forestall.v1.NearShares.SharesEntry
-	(*Hold)(nil),                       // 127: forestall.v1.Hold
-	(*Storm)(nil),                      // 128: forestall.v1.Storm
-	(*Server)(nil),                     // 129: forestall.v1.Server
-	(*timestamppb.Timestamp)(nil),      // 130: google.protobuf.Timestamp
-	(*Alert)(nil),                      // 131: forestall.v1.Alert
-	(*Environment)(nil),                // 132: forestall.v1.Environment
-	(*Group)(nil),                      // 133: forestall.v1.Group
-	(*Decision)(nil),                   // 134: forestall.v1.Decision
-	(*Operation)(nil),                  // 135: forestall.v1.Operation
-	(*NeedlessMoves)(nil),              // 136: forestall.v1.NeedlessMoves
-	(*GroupSpec)(nil),                  // 137: forestall.v1.GroupSpec
-	(*SpecChange)(nil),                 // 138: forestall.v1.SpecChange
-	(*Resource)(nil),                   // 139: forestall.v1.Resource
-	(*RolloutSpec)(nil),                // 140: forestall.v1.RolloutSpec
-	(*Outcome)(nil),                    // 141: forestall.v1.Outcome
-	(*Model)(nil),                      // 142: forestall.v1.Model
-	(*Alarm)(nil),                      // 143: forestall.v1.Alarm
-	(*FailureScore)(nil),               // 144: forestall.v1.FailureScore
-	(*Evidence)(nil),                   // 145: forestall.v1.Evidence
-	(*Observed)(nil),                   // 146: forestall.v1.Observed
-	(*WatchedSeries)(nil),              // 147: forestall.v1.WatchedSeries
-	(*Node)(nil),                       // 148: forestall.v1.Node
-	(*LostWeight)(nil),                 // 149: forestall.v1.LostWeight
-	(*NearWork)(nil),                   // 150: forestall.v1.NearWork
-	(*Protection)(nil),                 // 151: forestall.v1.Protection
-	(*durationpb.Duration)(nil),        // 152: google.protobuf.Duration
-	(*JoinToken)(nil),                  // 153: forestall.v1.JoinToken
-	(*Event)(nil),                      // 154: forestall.v1.Event
-	(*RouterStatus)(nil),               // 155: forestall.v1.RouterStatus
-	(*HostReport)(nil),                 // 156: forestall.v1.HostReport
-	(*ForecastReport)(nil),             // 157: forestall.v1.ForecastReport
-	(*Position)(nil),                   // 158: forestall.v1.Position
-	(*Route)(nil),                      // 159: forestall.v1.Route
-	(*Synchrony)(nil),                  // 160: forestall.v1.Synchrony
-	(*VMTask)(nil),                     // 161: forestall.v1.VMTask
+	nil,                                // 126: forestall.v1.Hello.LabelsEntry
+	nil,                                // 127: forestall.v1.NearShares.SharesEntry
+	(*Hold)(nil),                       // 128: forestall.v1.Hold
+	(*Storm)(nil),                      // 129: forestall.v1.Storm
+	(*Server)(nil),                     // 130: forestall.v1.Server
+	(*timestamppb.Timestamp)(nil),      // 131: google.protobuf.Timestamp
+	(*Alert)(nil),                      // 132: forestall.v1.Alert
+	(*Environment)(nil),                // 133: forestall.v1.Environment
+	(*Group)(nil),                      // 134: forestall.v1.Group
+	(*Decision)(nil),                   // 135: forestall.v1.Decision
+	(*Operation)(nil),                  // 136: forestall.v1.Operation
+	(*NeedlessMoves)(nil),              // 137: forestall.v1.NeedlessMoves
+	(*GroupSpec)(nil),                  // 138: forestall.v1.GroupSpec
+	(*SpecChange)(nil),                 // 139: forestall.v1.SpecChange
+	(*Resource)(nil),                   // 140: forestall.v1.Resource
+	(*RolloutSpec)(nil),                // 141: forestall.v1.RolloutSpec
+	(*Outcome)(nil),                    // 142: forestall.v1.Outcome
+	(*Model)(nil),                      // 143: forestall.v1.Model
+	(*Alarm)(nil),                      // 144: forestall.v1.Alarm
+	(*FailureScore)(nil),               // 145: forestall.v1.FailureScore
+	(*Evidence)(nil),                   // 146: forestall.v1.Evidence
+	(*Observed)(nil),                   // 147: forestall.v1.Observed
+	(*WatchedSeries)(nil),              // 148: forestall.v1.WatchedSeries
+	(*Node)(nil),                       // 149: forestall.v1.Node
+	(*LostWeight)(nil),                 // 150: forestall.v1.LostWeight
+	(*NearWork)(nil),                   // 151: forestall.v1.NearWork
+	(*Protection)(nil),                 // 152: forestall.v1.Protection
+	(*durationpb.Duration)(nil),        // 153: google.protobuf.Duration
+	(*JoinToken)(nil),                  // 154: forestall.v1.JoinToken
+	(*Event)(nil),                      // 155: forestall.v1.Event
+	(*RouterStatus)(nil),               // 156: forestall.v1.RouterStatus
+	(*HostReport)(nil),                 // 157: forestall.v1.HostReport
+	(*ForecastReport)(nil),             // 158: forestall.v1.ForecastReport
+	(*Position)(nil),                   // 159: forestall.v1.Position
+	(*Route)(nil),                      // 160: forestall.v1.Route
+	(*Synchrony)(nil),                  // 161: forestall.v1.Synchrony
+	(*VMTask)(nil),                     // 162: forestall.v1.VMTask
 }
 var file_forestall_v1_forestall_proto_depIdxs = []int32{
-	127, // 0: forestall.v1.GetStatusResponse.holds:type_name -> forestall.v1.Hold
-	128, // 1: forestall.v1.GetStatusResponse.storms:type_name -> forestall.v1.Storm
-	129, // 2: forestall.v1.GetStatusResponse.servers:type_name -> forestall.v1.Server
-	130, // 3: forestall.v1.GetStatusResponse.at:type_name -> google.protobuf.Timestamp
-	131, // 4: forestall.v1.GetStatusResponse.alert_list:type_name -> forestall.v1.Alert
+	128, // 0: forestall.v1.GetStatusResponse.holds:type_name -> forestall.v1.Hold
+	129, // 1: forestall.v1.GetStatusResponse.storms:type_name -> forestall.v1.Storm
+	130, // 2: forestall.v1.GetStatusResponse.servers:type_name -> forestall.v1.Server
+	131, // 3: forestall.v1.GetStatusResponse.at:type_name -> google.protobuf.Timestamp
+	132, // 4: forestall.v1.GetStatusResponse.alert_list:type_name -> forestall.v1.Alert
 	3,   // 5: forestall.v1.GetStatusResponse.group_states:type_name -> forestall.v1.GroupsInState
 	3,   // 6: forestall.v1.GetStatusResponse.protection_states:type_name -> forestall.v1.GroupsInState
 	3,   // 7: forestall.v1.GetStatusResponse.config_states:type_name -> forestall.v1.GroupsInState
-	132, // 8: forestall.v1.ListEnvironmentsResponse.environments:type_name -> forestall.v1.Environment
-	132, // 9: forestall.v1.ApplyEnvironmentRequest.environment:type_name -> forestall.v1.Environment
-	132, // 10: forestall.v1.ApplyEnvironmentResponse.environment:type_name -> forestall.v1.Environment
-	133, // 11: forestall.v1.ListGroupsResponse.groups:type_name -> forestall.v1.Group
-	133, // 12: forestall.v1.GetGroupResponse.group:type_name -> forestall.v1.Group
-	134, // 13: forestall.v1.GetGroupResponse.decision:type_name -> forestall.v1.Decision
-	135, // 14: forestall.v1.GetGroupResponse.operations:type_name -> forestall.v1.Operation
-	136, // 15: forestall.v1.GetGroupResponse.needless:type_name -> forestall.v1.NeedlessMoves
-	137, // 16: forestall.v1.ApplyGroupRequest.spec:type_name -> forestall.v1.GroupSpec
-	133, // 17: forestall.v1.ApplyGroupResponse.group:type_name -> forestall.v1.Group
-	134, // 18: forestall.v1.ApplyGroupResponse.plan:type_name -> forestall.v1.Decision
-	138, // 19: forestall.v1.ApplyGroupResponse.changes:type_name -> forestall.v1.SpecChange
+	133, // 8: forestall.v1.ListEnvironmentsResponse.environments:type_name -> forestall.v1.Environment
+	133, // 9: forestall.v1.ApplyEnvironmentRequest.environment:type_name -> forestall.v1.Environment
+	133, // 10: forestall.v1.ApplyEnvironmentResponse.environment:type_name -> forestall.v1.Environment
+	134, // 11: forestall.v1.ListGroupsResponse.groups:type_name -> forestall.v1.Group
+	134, // 12: forestall.v1.GetGroupResponse.group:type_name -> forestall.v1.Group
+	135, // 13: forestall.v1.GetGroupResponse.decision:type_name -> forestall.v1.Decision
+	136, // 14: forestall.v1.GetGroupResponse.operations:type_name -> forestall.v1.Operation
+	137, // 15: forestall.v1.GetGroupResponse.needless:type_name -> forestall.v1.NeedlessMoves
+	138, // 16: forestall.v1.ApplyGroupRequest.spec:type_name -> forestall.v1.GroupSpec
+	134, // 17: forestall.v1.ApplyGroupResponse.group:type_name -> forestall.v1.Group
+	135, // 18: forestall.v1.ApplyGroupResponse.plan:type_name -> forestall.v1.Decision
+	139, // 19: forestall.v1.ApplyGroupResponse.changes:type_name -> forestall.v1.SpecChange
 	0,   // 20: forestall.v1.DeleteGroupRequest.disposition:type_name -> forestall.v1.Disposition
-	139, // 21: forestall.v1.DeleteGroupResponse.resources:type_name -> forestall.v1.Resource
-	135, // 22: forestall.v1.DeleteGroupResponse.operation:type_name -> forestall.v1.Operation
+	140, // 21: forestall.v1.DeleteGroupResponse.resources:type_name -> forestall.v1.Resource
+	136, // 22: forestall.v1.DeleteGroupResponse.operation:type_name -> forestall.v1.Operation
 	124, // 23: forestall.v1.StartOperationRequest.weights:type_name -> forestall.v1.StartOperationRequest.WeightsEntry
-	140, // 24: forestall.v1.StartOperationRequest.rollout:type_name -> forestall.v1.RolloutSpec
-	135, // 25: forestall.v1.StartOperationResponse.operation:type_name -> forestall.v1.Operation
-	134, // 26: forestall.v1.StartOperationResponse.decision:type_name -> forestall.v1.Decision
-	135, // 27: forestall.v1.ListOperationsResponse.operations:type_name -> forestall.v1.Operation
-	135, // 28: forestall.v1.GetOperationResponse.operation:type_name -> forestall.v1.Operation
-	134, // 29: forestall.v1.GetOperationResponse.decision:type_name -> forestall.v1.Decision
-	135, // 30: forestall.v1.ApproveOperationResponse.operation:type_name -> forestall.v1.Operation
-	135, // 31: forestall.v1.PauseOperationResponse.operation:type_name -> forestall.v1.Operation
-	135, // 32: forestall.v1.CancelOperationResponse.operation:type_name -> forestall.v1.Operation
-	141, // 33: forestall.v1.MarkOutcomeResponse.outcome:type_name -> forestall.v1.Outcome
-	142, // 34: forestall.v1.ListModelsResponse.models:type_name -> forestall.v1.Model
-	142, // 35: forestall.v1.GetModelResponse.model:type_name -> forestall.v1.Model
-	143, // 36: forestall.v1.GetModelResponse.alarms:type_name -> forestall.v1.Alarm
-	142, // 37: forestall.v1.AddModelResponse.model:type_name -> forestall.v1.Model
-	142, // 38: forestall.v1.PromoteModelResponse.model:type_name -> forestall.v1.Model
-	142, // 39: forestall.v1.DemoteModelResponse.model:type_name -> forestall.v1.Model
-	139, // 40: forestall.v1.ListResourcesResponse.resources:type_name -> forestall.v1.Resource
-	139, // 41: forestall.v1.GetResourceResponse.resource:type_name -> forestall.v1.Resource
-	144, // 42: forestall.v1.GetResourceResponse.score:type_name -> forestall.v1.FailureScore
-	145, // 43: forestall.v1.GetResourceResponse.evidence:type_name -> forestall.v1.Evidence
-	146, // 44: forestall.v1.GetResourceResponse.observed:type_name -> forestall.v1.Observed
-	147, // 45: forestall.v1.GetResourceResponse.watched:type_name -> forestall.v1.WatchedSeries
-	148, // 46: forestall.v1.ListNodesResponse.nodes:type_name -> forestall.v1.Node
-	148, // 47: forestall.v1.GetNodeResponse.node:type_name -> forestall.v1.Node
-	139, // 48: forestall.v1.GetNodeResponse.resources:type_name -> forestall.v1.Resource
-	127, // 49: forestall.v1.GetNodeResponse.holds:type_name -> forestall.v1.Hold
-	147, // 50: forestall.v1.GetNodeResponse.watched:type_name -> forestall.v1.WatchedSeries
-	129, // 51: forestall.v1.ListServersResponse.servers:type_name -> forestall.v1.Server
-	137, // 52: forestall.v1.PlanRequest.spec:type_name -> forestall.v1.GroupSpec
-	134, // 53: forestall.v1.PlanResponse.decisions:type_name -> forestall.v1.Decision
-	134, // 54: forestall.v1.ExplainResponse.decision:type_name -> forestall.v1.Decision
-	144, // 55: forestall.v1.ExplainResponse.scores:type_name -> forestall.v1.FailureScore
-	135, // 56: forestall.v1.ExplainResponse.operation:type_name -> forestall.v1.Operation
-	149, // 57: forestall.v1.ExplainResponse.lost_weights:type_name -> forestall.v1.LostWeight
-	150, // 58: forestall.v1.ExplainResponse.near:type_name -> forestall.v1.NearWork
-	136, // 59: forestall.v1.ExplainResponse.needless:type_name -> forestall.v1.NeedlessMoves
-	151, // 60: forestall.v1.ExplainResponse.protection:type_name -> forestall.v1.Protection
-	134, // 61: forestall.v1.ListDecisionsResponse.decisions:type_name -> forestall.v1.Decision
-	127, // 62: forestall.v1.ListHoldsResponse.holds:type_name -> forestall.v1.Hold
-	128, // 63: forestall.v1.ListHoldsResponse.storms:type_name -> forestall.v1.Storm
-	152, // 64: forestall.v1.SetHoldRequest.lasts:type_name -> google.protobuf.Duration
-	127, // 65: forestall.v1.SetHoldResponse.hold:type_name -> forestall.v1.Hold
-	152, // 66: forestall.v1.CreateTokenRequest.ttl:type_name -> google.protobuf.Duration
-	153, // 67: forestall.v1.CreateTokenResponse.token:type_name -> forestall.v1.JoinToken
-	153, // 68: forestall.v1.ListTokensResponse.tokens:type_name -> forestall.v1.JoinToken
+	141, // 24: forestall.v1.StartOperationRequest.rollout:type_name -> forestall.v1.RolloutSpec
+	136, // 25: forestall.v1.StartOperationResponse.operation:type_name -> forestall.v1.Operation
+	135, // 26: forestall.v1.StartOperationResponse.decision:type_name -> forestall.v1.Decision
+	136, // 27: forestall.v1.ListOperationsResponse.operations:type_name -> forestall.v1.Operation
+	136, // 28: forestall.v1.GetOperationResponse.operation:type_name -> forestall.v1.Operation
+	135, // 29: forestall.v1.GetOperationResponse.decision:type_name -> forestall.v1.Decision
+	136, // 30: forestall.v1.ApproveOperationResponse.operation:type_name -> forestall.v1.Operation
+	136, // 31: forestall.v1.PauseOperationResponse.operation:type_name -> forestall.v1.Operation
+	136, // 32: forestall.v1.CancelOperationResponse.operation:type_name -> forestall.v1.Operation
+	142, // 33: forestall.v1.MarkOutcomeResponse.outcome:type_name -> forestall.v1.Outcome
+	143, // 34: forestall.v1.ListModelsResponse.models:type_name -> forestall.v1.Model
+	143, // 35: forestall.v1.GetModelResponse.model:type_name -> forestall.v1.Model
+	144, // 36: forestall.v1.GetModelResponse.alarms:type_name -> forestall.v1.Alarm
+	143, // 37: forestall.v1.AddModelResponse.model:type_name -> forestall.v1.Model
+	143, // 38: forestall.v1.PromoteModelResponse.model:type_name -> forestall.v1.Model
+	143, // 39: forestall.v1.DemoteModelResponse.model:type_name -> forestall.v1.Model
+	140, // 40: forestall.v1.ListResourcesResponse.resources:type_name -> forestall.v1.Resource
+	140, // 41: forestall.v1.GetResourceResponse.resource:type_name -> forestall.v1.Resource
+	145, // 42: forestall.v1.GetResourceResponse.score:type_name -> forestall.v1.FailureScore
+	146, // 43: forestall.v1.GetResourceResponse.evidence:type_name -> forestall.v1.Evidence
+	147, // 44: forestall.v1.GetResourceResponse.observed:type_name -> forestall.v1.Observed
+	148, // 45: forestall.v1.GetResourceResponse.watched:type_name -> forestall.v1.WatchedSeries
+	149, // 46: forestall.v1.ListNodesResponse.nodes:type_name -> forestall.v1.Node
+	149, // 47: forestall.v1.GetNodeResponse.node:type_name -> forestall.v1.Node
+	140, // 48: forestall.v1.GetNodeResponse.resources:type_name -> forestall.v1.Resource
+	128, // 49: forestall.v1.GetNodeResponse.holds:type_name -> forestall.v1.Hold
+	148, // 50: forestall.v1.GetNodeResponse.watched:type_name -> forestall.v1.WatchedSeries
+	130, // 51: forestall.v1.ListServersResponse.servers:type_name -> forestall.v1.Server
+	138, // 52: forestall.v1.PlanRequest.spec:type_name -> forestall.v1.GroupSpec
+	135, // 53: forestall.v1.PlanResponse.decisions:type_name -> forestall.v1.Decision
+	135, // 54: forestall.v1.ExplainResponse.decision:type_name -> forestall.v1.Decision
+	145, // 55: forestall.v1.ExplainResponse.scores:type_name -> forestall.v1.FailureScore
+	136, // 56: forestall.v1.ExplainResponse.operation:type_name -> forestall.v1.Operation
+	150, // 57: forestall.v1.ExplainResponse.lost_weights:type_name -> forestall.v1.LostWeight
+	151, // 58: forestall.v1.ExplainResponse.near:type_name -> forestall.v1.NearWork
+	137, // 59: forestall.v1.ExplainResponse.needless:type_name -> forestall.v1.NeedlessMoves
+	152, // 60: forestall.v1.ExplainResponse.protection:type_name -> forestall.v1.Protection
+	135, // 61: forestall.v1.ListDecisionsResponse.decisions:type_name -> forestall.v1.Decision
+	128, // 62: forestall.v1.ListHoldsResponse.holds:type_name -> forestall.v1.Hold
+	129, // 63: forestall.v1.ListHoldsResponse.storms:type_name -> forestall.v1.Storm
+	153, // 64: forestall.v1.SetHoldRequest.lasts:type_name -> google.protobuf.Duration
+	128, // 65: forestall.v1.SetHoldResponse.hold:type_name -> forestall.v1.Hold
+	153, // 66: forestall.v1.CreateTokenRequest.ttl:type_name -> google.protobuf.Duration
+	154, // 67: forestall.v1.CreateTokenResponse.token:type_name -> forestall.v1.JoinToken
+	154, // 68: forestall.v1.ListTokensResponse.tokens:type_name -> forestall.v1.JoinToken
 	84,  // 69: forestall.v1.RestoreSnapshotResponse.snapshot:type_name -> forestall.v1.Snapshot
-	130, // 70: forestall.v1.Snapshot.at:type_name -> google.protobuf.Timestamp
+	131, // 70: forestall.v1.Snapshot.at:type_name -> google.protobuf.Timestamp
 	85,  // 71: forestall.v1.Snapshot.groups:type_name -> forestall.v1.SnapshotGroup
 	88,  // 72: forestall.v1.AcceptGroupResponse.findings:type_name -> forestall.v1.Finding
-	154, // 73: forestall.v1.ListEventsResponse.events:type_name -> forestall.v1.Event
-	154, // 74: forestall.v1.WatchResponse.event:type_name -> forestall.v1.Event
-	144, // 75: forestall.v1.WatchResponse.score:type_name -> forestall.v1.FailureScore
+	155, // 73: forestall.v1.ListEventsResponse.events:type_name -> forestall.v1.Event
+	155, // 74: forestall.v1.WatchResponse.event:type_name -> forestall.v1.Event
+	145, // 75: forestall.v1.WatchResponse.score:type_name -> forestall.v1.FailureScore
 	98,  // 76: forestall.v1.ConnectRequest.hello:type_name -> forestall.v1.Hello
 	100, // 77: forestall.v1.ConnectRequest.report:type_name -> forestall.v1.Report
 	101, // 78: forestall.v1.ConnectRequest.task:type_name -> forestall.v1.TaskUpdate
 	125, // 79: forestall.v1.Hello.epochs:type_name -> forestall.v1.Hello.EpochsEntry
 	99,  // 80: forestall.v1.Hello.holdings:type_name -> forestall.v1.Holding
-	139, // 81: forestall.v1.Holding.resource:type_name -> forestall.v1.Resource
-	130, // 82: forestall.v1.Report.at:type_name -> google.protobuf.Timestamp
-	145, // 83: forestall.v1.Report.evidence:type_name -> forestall.v1.Evidence
-	146, // 84: forestall.v1.Report.observed:type_name -> forestall.v1.Observed
-	155, // 85: forestall.v1.Report.routers:type_name -> forestall.v1.RouterStatus
-	156, // 86: forestall.v1.Report.host:type_name -> forestall.v1.HostReport
-	157, // 87: forestall.v1.Report.forecasts:type_name -> forestall.v1.ForecastReport
-	152, // 88: forestall.v1.TaskUpdate.took:type_name -> google.protobuf.Duration
-	158, // 89: forestall.v1.TaskUpdate.position:type_name -> forestall.v1.Position
-	103, // 90: forestall.v1.ConnectResponse.assignment:type_name -> forestall.v1.Assignment
-	106, // 91: forestall.v1.ConnectResponse.task:type_name -> forestall.v1.Task
-	107, // 92: forestall.v1.ConnectResponse.ack:type_name -> forestall.v1.ReportAck
-	113, // 93: forestall.v1.ConnectResponse.redirect:type_name -> forestall.v1.Redirect
-	103, // 94: forestall.v1.ConnectResponse.cross_site:type_name -> forestall.v1.Assignment
-	109, // 95: forestall.v1.ConnectResponse.valid_epochs:type_name -> forestall.v1.ValidEpochs
-	105, // 96: forestall.v1.Assignment.resources:type_name -> forestall.v1.AssignedResource
-	159, // 97: forestall.v1.Assignment.routes:type_name -> forestall.v1.Route
-	152, // 98: forestall.v1.Assignment.evidence_ttl:type_name -> google.protobuf.Duration
-	104, // 99: forestall.v1.Assignment.members:type_name -> forestall.v1.Member
-	139, // 100: forestall.v1.AssignedResource.resource:type_name -> forestall.v1.Resource
-	152, // 101: forestall.v1.Task.timeout:type_name -> google.protobuf.Duration
-	158, // 102: forestall.v1.Task.min_position:type_name -> forestall.v1.Position
-	160, // 103: forestall.v1.Task.sync:type_name -> forestall.v1.Synchrony
-	161, // 104: forestall.v1.Task.vm:type_name -> forestall.v1.VMTask
-	112, // 105: forestall.v1.ReportAck.scores:type_name -> forestall.v1.EndpointScore
-	111, // 106: forestall.v1.ReportAck.near:type_name -> forestall.v1.NearShares
-	108, // 107: forestall.v1.ReportAck.hand_overs:type_name -> forestall.v1.HandOver
-	110, // 108: forestall.v1.ValidEpochs.epochs:type_name -> forestall.v1.ValidEpoch
-	152, // 109: forestall.v1.ValidEpoch.ttl:type_name -> google.protobuf.Duration
-	126, // 110: forestall.v1.NearShares.shares:type_name -> forestall.v1.NearShares.SharesEntry
-	152, // 111: forestall.v1.RenewResponse.ttl:type_name -> google.protobuf.Duration
-	104, // 112: forestall.v1.RenewResponse.members:type_name -> forestall.v1.Member
-	152, // 113: forestall.v1.PromiseRequest.ttl:type_name -> google.protobuf.Duration
-	152, // 114: forestall.v1.StandsResponse.left:type_name -> google.protobuf.Duration
-	1,   // 115: forestall.v1.ControlPlane.GetStatus:input_type -> forestall.v1.GetStatusRequest
-	4,   // 116: forestall.v1.ControlPlane.ListEnvironments:input_type -> forestall.v1.ListEnvironmentsRequest
-	6,   // 117: forestall.v1.ControlPlane.ApplyEnvironment:input_type -> forestall.v1.ApplyEnvironmentRequest
-	8,   // 118: forestall.v1.ControlPlane.DeleteEnvironment:input_type -> forestall.v1.DeleteEnvironmentRequest
-	10,  // 119: forestall.v1.ControlPlane.ListGroups:input_type -> forestall.v1.ListGroupsRequest
-	12,  // 120: forestall.v1.ControlPlane.GetGroup:input_type -> forestall.v1.GetGroupRequest
-	14,  // 121: forestall.v1.ControlPlane.ApplyGroup:input_type -> forestall.v1.ApplyGroupRequest
-	16,  // 122: forestall.v1.ControlPlane.DeleteGroup:input_type -> forestall.v1.DeleteGroupRequest
-	18,  // 123: forestall.v1.ControlPlane.StartOperation:input_type -> forestall.v1.StartOperationRequest
-	20,  // 124: forestall.v1.ControlPlane.ListOperations:input_type -> forestall.v1.ListOperationsRequest
-	22,  // 125: forestall.v1.ControlPlane.GetOperation:input_type -> forestall.v1.GetOperationRequest
-	24,  // 126: forestall.v1.ControlPlane.ApproveOperation:input_type -> forestall.v1.ApproveOperationRequest
-	26,  // 127: forestall.v1.ControlPlane.PauseOperation:input_type -> forestall.v1.PauseOperationRequest
-	28,  // 128: forestall.v1.ControlPlane.CancelOperation:input_type -> forestall.v1.CancelOperationRequest
-	30,  // 129: forestall.v1.ControlPlane.MarkOutcome:input_type -> forestall.v1.MarkOutcomeRequest
-	32,  // 130: forestall.v1.ControlPlane.ListModels:input_type -> forestall.v1.ListModelsRequest
-	34,  // 131: forestall.v1.ControlPlane.GetModel:input_type -> forestall.v1.GetModelRequest
-	36,  // 132: forestall.v1.ControlPlane.AddModel:input_type -> forestall.v1.AddModelRequest
-	38,  // 133: forestall.v1.ControlPlane.PromoteModel:input_type -> forestall.v1.PromoteModelRequest
-	40,  // 134: forestall.v1.ControlPlane.DemoteModel:input_type -> forestall.v1.DemoteModelRequest
-	42,  // 135: forestall.v1.ControlPlane.ListResources:input_type -> forestall.v1.ListResourcesRequest
-	44,  // 136: forestall.v1.ControlPlane.GetResource:input_type -> forestall.v1.GetResourceRequest
-	46,  // 137: forestall.v1.ControlPlane.ListNodes:input_type -> forestall.v1.ListNodesRequest
-	48,  // 138: forestall.v1.ControlPlane.GetNode:input_type -> forestall.v1.GetNodeRequest
-	50,  // 139: forestall.v1.ControlPlane.RemoveNode:input_type -> forestall.v1.RemoveNodeRequest
-	52,  // 140: forestall.v1.ControlPlane.ListServers:input_type -> forestall.v1.ListServersRequest
-	54,  // 141: forestall.v1.ControlPlane.RemoveServer:input_type -> forestall.v1.RemoveServerRequest
-	56,  // 142: forestall.v1.ControlPlane.TransferLeadership:input_type -> forestall.v1.TransferLeadershipRequest
-	58,  // 143: forestall.v1.ControlPlane.Plan:input_type -> forestall.v1.PlanRequest
-	60,  // 144: forestall.v1.ControlPlane.Explain:input_type -> forestall.v1.ExplainRequest
-	62,  // 145: forestall.v1.ControlPlane.ListDecisions:input_type -> forestall.v1.ListDecisionsRequest
-	64,  // 146: forestall.v1.ControlPlane.ListHolds:input_type -> forestall.v1.ListHoldsRequest
-	66,  // 147: forestall.v1.ControlPlane.SetHold:input_type -> forestall.v1.SetHoldRequest
-	68,  // 148: forestall.v1.ControlPlane.LiftHold:input_type -> forestall.v1.LiftHoldRequest
-	70,  // 149: forestall.v1.ControlPlane.ClearStorm:input_type -> forestall.v1.ClearStormRequest
-	72,  // 150: forestall.v1.ControlPlane.CreateToken:input_type -> forestall.v1.CreateTokenRequest
-	74,  // 151: forestall.v1.ControlPlane.ListTokens:input_type -> forestall.v1.ListTokensRequest
-	76,  // 152: forestall.v1.ControlPlane.RevokeToken:input_type -> forestall.v1.RevokeTokenRequest
-	91,  // 153: forestall.v1.ControlPlane.ListEvents:input_type -> forestall.v1.ListEventsRequest
-	78,  // 154: forestall.v1.ControlPlane.SaveSnapshot:input_type -> forestall.v1.SaveSnapshotRequest
-	80,  // 155: forestall.v1.ControlPlane.StageSnapshot:input_type -> forestall.v1.StageSnapshotRequest
-	82,  // 156: forestall.v1.ControlPlane.RestoreSnapshot:input_type -> forestall.v1.RestoreSnapshotRequest
-	86,  // 157: forestall.v1.ControlPlane.AcceptGroup:input_type -> forestall.v1.AcceptGroupRequest
-	89,  // 158: forestall.v1.ControlPlane.WaiveNode:input_type -> forestall.v1.WaiveNodeRequest
-	93,  // 159: forestall.v1.ControlPlane.Watch:input_type -> forestall.v1.WatchRequest
-	95,  // 160: forestall.v1.Enrollment.Enroll:input_type -> forestall.v1.EnrollRequest
-	97,  // 161: forestall.v1.AgentLink.Connect:input_type -> forestall.v1.ConnectRequest
-	114, // 162: forestall.v1.AgentLink.Renew:input_type -> forestall.v1.RenewRequest
-	116, // 163: forestall.v1.AgentPeer.Promise:input_type -> forestall.v1.PromiseRequest
-	118, // 164: forestall.v1.AgentPeer.Acquit:input_type -> forestall.v1.AcquitRequest
-	122, // 165: forestall.v1.AgentPeer.Stands:input_type -> forestall.v1.StandsRequest
-	120, // 166: forestall.v1.AgentPeer.BreakGlass:input_type -> forestall.v1.BreakGlassRequest
-	2,   // 167: forestall.v1.ControlPlane.GetStatus:output_type -> forestall.v1.GetStatusResponse
-	5,   // 168: forestall.v1.ControlPlane.ListEnvironments:output_type -> forestall.v1.ListEnvironmentsResponse
-	7,   // 169: forestall.v1.ControlPlane.ApplyEnvironment:output_type -> forestall.v1.ApplyEnvironmentResponse
-	9,   // 170: forestall.v1.ControlPlane.DeleteEnvironment:output_type -> forestall.v1.DeleteEnvironmentResponse
-	11,  // 171: forestall.v1.ControlPlane.ListGroups:output_type -> forestall.v1.ListGroupsResponse
-	13,  // 172: forestall.v1.ControlPlane.GetGroup:output_type -> forestall.v1.GetGroupResponse
-	15,  // 173: forestall.v1.ControlPlane.ApplyGroup:output_type -> forestall.v1.ApplyGroupResponse
-	17,  // 174: forestall.v1.ControlPlane.DeleteGroup:output_type -> forestall.v1.DeleteGroupResponse
-	19,  // 175: forestall.v1.ControlPlane.StartOperation:output_type -> forestall.v1.StartOperationResponse
-	21,  // 176: forestall.v1.ControlPlane.ListOperations:output_type -> forestall.v1.ListOperationsResponse
-	23,  // 177: forestall.v1.ControlPlane.GetOperation:output_type -> forestall.v1.GetOperationResponse
-	25,  // 178: forestall.v1.ControlPlane.ApproveOperation:output_type -> forestall.v1.ApproveOperationResponse
-	27,  // 179: forestall.v1.ControlPlane.PauseOperation:output_type -> forestall.v1.PauseOperationResponse
-	29,  // 180: forestall.v1.ControlPlane.CancelOperation:output_type -> forestall.v1.CancelOperationResponse
-	31,  // 181: forestall.v1.ControlPlane.MarkOutcome:output_type -> forestall.v1.MarkOutcomeResponse
-	33,  // 182: forestall.v1.ControlPlane.ListModels:output_type -> forestall.v1.ListModelsResponse
-	35,  // 183: forestall.v1.ControlPlane.GetModel:output_type -> forestall.v1.GetModelResponse
-	37,  // 184: forestall.v1.ControlPlane.AddModel:output_type -> forestall.v1.AddModelResponse
-	39,  // 185: forestall.v1.ControlPlane.PromoteModel:output_type -> forestall.v1.PromoteModelResponse
-	41,  // 186: forestall.v1.ControlPlane.DemoteModel:output_type -> forestall.v1.DemoteModelResponse
-	43,  // 187: forestall.v1.ControlPlane.ListResources:output_type -> forestall.v1.ListResourcesResponse
-	45,  // 188: forestall.v1.ControlPlane.GetResource:output_type -> forestall.v1.GetResourceResponse
-	47,  // 189: forestall.v1.ControlPlane.ListNodes:output_type -> forestall.v1.ListNodesResponse
-	49,  // 190: forestall.v1.ControlPlane.GetNode:output_type -> forestall.v1.GetNodeResponse
-	51,  // 191: forestall.v1.ControlPlane.RemoveNode:output_type -> forestall.v1.RemoveNodeResponse
-	53,  // 192: forestall.v1.ControlPlane.ListServers:output_type -> forestall.v1.ListServersResponse
-	55,  // 193: forestall.v1.ControlPlane.RemoveServer:output_type -> forestall.v1.RemoveServerResponse
-	57,  // 194: forestall.v1.ControlPlane.TransferLeadership:output_type -> forestall.v1.TransferLeadershipResponse
-	59,  // 195: forestall.v1.ControlPlane.Plan:output_type -> forestall.v1.PlanResponse
-	61,  // 196: forestall.v1.ControlPlane.Explain:output_type -> forestall.v1.ExplainResponse
-	63,  // 197: forestall.v1.ControlPlane.ListDecisions:output_type -> forestall.v1.ListDecisionsResponse
-	65,  // 198: forestall.v1.ControlPlane.ListHolds:output_type -> forestall.v1.ListHoldsResponse
-	67,  // 199: forestall.v1.ControlPlane.SetHold:output_type -> forestall.v1.SetHoldResponse
-	69,  // 200: forestall.v1.ControlPlane.LiftHold:output_type -> forestall.v1.LiftHoldResponse
-	71,  // 201: forestall.v1.ControlPlane.ClearStorm:output_type -> forestall.v1.ClearStormResponse
-	73,  // 202: forestall.v1.ControlPlane.CreateToken:output_type -> forestall.v1.CreateTokenResponse
-	75,  // 203: forestall.v1.ControlPlane.ListTokens:output_type -> forestall.v1.ListTokensResponse
-	77,  // 204: forestall.v1.ControlPlane.RevokeToken:output_type -> forestall.v1.RevokeTokenResponse
-	92,  // 205: forestall.v1.ControlPlane.ListEvents:output_type -> forestall.v1.ListEventsResponse
-	79,  // 206: forestall.v1.ControlPlane.SaveSnapshot:output_type -> forestall.v1.SaveSnapshotResponse
-	81,  // 207: forestall.v1.ControlPlane.StageSnapshot:output_type -> forestall.v1.StageSnapshotResponse
-	83,  // 208: forestall.v1.ControlPlane.RestoreSnapshot:output_type -> forestall.v1.RestoreSnapshotResponse
-	87,  // 209: forestall.v1.ControlPlane.AcceptGroup:output_type -> forestall.v1.AcceptGroupResponse
-	90,  // 210: forestall.v1.ControlPlane.WaiveNode:output_type -> forestall.v1.WaiveNodeResponse
-	94,  // 211: forestall.v1.ControlPlane.Watch:output_type -> forestall.v1.WatchResponse
-	96,  // 212: forestall.v1.Enrollment.Enroll:output_type -> forestall.v1.EnrollResponse
-	102, // 213: forestall.v1.AgentLink.Connect:output_type -> forestall.v1.ConnectResponse
-	115, // 214: forestall.v1.AgentLink.Renew:output_type -> forestall.v1.RenewResponse
-	117, // 215: forestall.v1.AgentPeer.Promise:output_type -> forestall.v1.PromiseResponse
-	119, // 216: forestall.v1.AgentPeer.Acquit:output_type -> forestall.v1.AcquitResponse
-	123, // 217: forestall.v1.AgentPeer.Stands:output_type -> forestall.v1.StandsResponse
-	121, // 218: forestall.v1.AgentPeer.BreakGlass:output_type -> forestall.v1.BreakGlassResponse
-	167, // [167:219] is the sub-list for method output_type
-	115, // [115:167] is the sub-list for method input_type
-	115, // [115:115] is the sub-list for extension type_name
-	115, // [115:115] is the sub-list for extension extendee
-	0,   // [0:115] is the sub-list for field type_name
+	126, // 81: forestall.v1.Hello.labels:type_name -> forestall.v1.Hello.LabelsEntry
+	140, // 82: forestall.v1.Holding.resource:type_name -> forestall.v1.Resource
+	131, // 83: forestall.v1.Report.at:type_name -> google.protobuf.Timestamp
+	146, // 84: forestall.v1.Report.evidence:type_name -> forestall.v1.Evidence
+	147, // 85: forestall.v1.Report.observed:type_name -> forestall.v1.Observed
+	156, // 86: forestall.v1.Report.routers:type_name -> forestall.v1.RouterStatus
+	157, // 87: forestall.v1.Report.host:type_name -> forestall.v1.HostReport
+	158, // 88: forestall.v1.Report.forecasts:type_name -> forestall.v1.ForecastReport
+	153, // 89: forestall.v1.TaskUpdate.took:type_name -> google.protobuf.Duration
+	159, // 90: forestall.v1.TaskUpdate.position:type_name -> forestall.v1.Position
+	103, // 91: forestall.v1.ConnectResponse.assignment:type_name -> forestall.v1.Assignment
+	106, // 92: forestall.v1.ConnectResponse.task:type_name -> forestall.v1.Task
+	107, // 93: forestall.v1.ConnectResponse.ack:type_name -> forestall.v1.ReportAck
+	113, // 94: forestall.v1.ConnectResponse.redirect:type_name -> forestall.v1.Redirect
+	103, // 95: forestall.v1.ConnectResponse.cross_site:type_name -> forestall.v1.Assignment
+	109, // 96: forestall.v1.ConnectResponse.valid_epochs:type_name -> forestall.v1.ValidEpochs
+	105, // 97: forestall.v1.Assignment.resources:type_name -> forestall.v1.AssignedResource
+	160, // 98: forestall.v1.Assignment.routes:type_name -> forestall.v1.Route
+	153, // 99: forestall.v1.Assignment.evidence_ttl:type_name -> google.protobuf.Duration
+	104, // 100: forestall.v1.Assignment.members:type_name -> forestall.v1.Member
+	140, // 101: forestall.v1.AssignedResource.resource:type_name -> forestall.v1.Resource
+	153, // 102: forestall.v1.Task.timeout:type_name -> google.protobuf.Duration
+	159, // 103: forestall.v1.Task.min_position:type_name -> forestall.v1.Position
+	161, // 104: forestall.v1.Task.sync:type_name -> forestall.v1.Synchrony
+	162, // 105: forestall.v1.Task.vm:type_name -> forestall.v1.VMTask
+	112, // 106: forestall.v1.ReportAck.scores:type_name -> forestall.v1.EndpointScore
+	111, // 107: forestall.v1.ReportAck.near:type_name -> forestall.v1.NearShares
+	108, // 108: forestall.v1.ReportAck.hand_overs:type_name -> forestall.v1.HandOver
+	110, // 109: forestall.v1.ValidEpochs.epochs:type_name -> forestall.v1.ValidEpoch
+	153, // 110: forestall.v1.ValidEpoch.ttl:type_name -> google.protobuf.Duration
+	127, // 111: forestall.v1.NearShares.shares:type_name -> forestall.v1.NearShares.SharesEntry
+	153, // 112: forestall.v1.RenewResponse.ttl:type_name -> google.protobuf.Duration
+	104, // 113: forestall.v1.RenewResponse.members:type_name -> forestall.v1.Member
+	153, // 114: forestall.v1.PromiseRequest.ttl:type_name -> google.protobuf.Duration
+	153, // 115: forestall.v1.StandsResponse.left:type_name -> google.protobuf.Duration
+	1,   // 116: forestall.v1.ControlPlane.GetStatus:input_type -> forestall.v1.GetStatusRequest
+	4,   // 117: forestall.v1.ControlPlane.ListEnvironments:input_type -> forestall.v1.ListEnvironmentsRequest
+	6,   // 118: forestall.v1.ControlPlane.ApplyEnvironment:input_type -> forestall.v1.ApplyEnvironmentRequest
+	8,   // 119: forestall.v1.ControlPlane.DeleteEnvironment:input_type -> forestall.v1.DeleteEnvironmentRequest
+	10,  // 120: forestall.v1.ControlPlane.ListGroups:input_type -> forestall.v1.ListGroupsRequest
+	12,  // 121: forestall.v1.ControlPlane.GetGroup:input_type -> forestall.v1.GetGroupRequest
+	14,  // 122: forestall.v1.ControlPlane.ApplyGroup:input_type -> forestall.v1.ApplyGroupRequest
+	16,  // 123: forestall.v1.ControlPlane.DeleteGroup:input_type -> forestall.v1.DeleteGroupRequest
+	18,  // 124: forestall.v1.ControlPlane.StartOperation:input_type -> forestall.v1.StartOperationRequest
+	20,  // 125: forestall.v1.ControlPlane.ListOperations:input_type -> forestall.v1.ListOperationsRequest
+	22,  // 126: forestall.v1.ControlPlane.GetOperation:input_type -> forestall.v1.GetOperationRequest
+	24,  // 127: forestall.v1.ControlPlane.ApproveOperation:input_type -> forestall.v1.ApproveOperationRequest
+	26,  // 128: forestall.v1.ControlPlane.PauseOperation:input_type -> forestall.v1.PauseOperationRequest
+	28,  // 129: forestall.v1.ControlPlane.CancelOperation:input_type -> forestall.v1.CancelOperationRequest
+	30,  // 130: forestall.v1.ControlPlane.MarkOutcome:input_type -> forestall.v1.MarkOutcomeRequest
+	32,  // 131: forestall.v1.ControlPlane.ListModels:input_type -> forestall.v1.ListModelsRequest
+	34,  // 132: forestall.v1.ControlPlane.GetModel:input_type -> forestall.v1.GetModelRequest
+	36,  // 133: forestall.v1.ControlPlane.AddModel:input_type -> forestall.v1.AddModelRequest
+	38,  // 134: forestall.v1.ControlPlane.PromoteModel:input_type -> forestall.v1.PromoteModelRequest
+	40,  // 135: forestall.v1.ControlPlane.DemoteModel:input_type -> forestall.v1.DemoteModelRequest
+	42,  // 136: forestall.v1.ControlPlane.ListResources:input_type -> forestall.v1.ListResourcesRequest
+	44,  // 137: forestall.v1.ControlPlane.GetResource:input_type -> forestall.v1.GetResourceRequest
+	46,  // 138: forestall.v1.ControlPlane.ListNodes:input_type -> forestall.v1.ListNodesRequest
+	48,  // 139: forestall.v1.ControlPlane.GetNode:input_type -> forestall.v1.GetNodeRequest
+	50,  // 140: forestall.v1.ControlPlane.RemoveNode:input_type -> forestall.v1.RemoveNodeRequest
+	52,  // 141: forestall.v1.ControlPlane.ListServers:input_type -> forestall.v1.ListServersRequest
+	54,  // 142: forestall.v1.ControlPlane.RemoveServer:input_type -> forestall.v1.RemoveServerRequest
+	56,  // 143: forestall.v1.ControlPlane.TransferLeadership:input_type -> forestall.v1.TransferLeadershipRequest
+	58,  // 144: forestall.v1.ControlPlane.Plan:input_type -> forestall.v1.PlanRequest
+	60,  // 145: forestall.v1.ControlPlane.Explain:input_type -> forestall.v1.ExplainRequest
+	62,  // 146: forestall.v1.ControlPlane.ListDecisions:input_type -> forestall.v1.ListDecisionsRequest
+	64,  // 147: forestall.v1.ControlPlane.ListHolds:input_type -> forestall.v1.ListHoldsRequest
+	66,  // 148: forestall.v1.ControlPlane.SetHold:input_type -> forestall.v1.SetHoldRequest
+	68,  // 149: forestall.v1.ControlPlane.LiftHold:input_type -> forestall.v1.LiftHoldRequest
+	70,  // 150: forestall.v1.ControlPlane.ClearStorm:input_type -> forestall.v1.ClearStormRequest
+	72,  // 151: forestall.v1.ControlPlane.CreateToken:input_type -> forestall.v1.CreateTokenRequest
+	74,  // 152: forestall.v1.ControlPlane.ListTokens:input_type -> forestall.v1.ListTokensRequest
+	76,  // 153: forestall.v1.ControlPlane.RevokeToken:input_type -> forestall.v1.RevokeTokenRequest
+	91,  // 154: forestall.v1.ControlPlane.ListEvents:input_type -> forestall.v1.ListEventsRequest
+	78,  // 155: forestall.v1.ControlPlane.SaveSnapshot:input_type -> forestall.v1.SaveSnapshotRequest
+	80,  // 156: forestall.v1.ControlPlane.StageSnapshot:input_type -> forestall.v1.StageSnapshotRequest
+	82,  // 157: forestall.v1.ControlPlane.RestoreSnapshot:input_type -> forestall.v1.RestoreSnapshotRequest
+	86,  // 158: forestall.v1.ControlPlane.AcceptGroup:input_type -> forestall.v1.AcceptGroupRequest
+	89,  // 159: forestall.v1.ControlPlane.WaiveNode:input_type -> forestall.v1.WaiveNodeRequest
+	93,  // 160: forestall.v1.ControlPlane.Watch:input_type -> forestall.v1.WatchRequest
+	95,  // 161: forestall.v1.Enrollment.Enroll:input_type -> forestall.v1.EnrollRequest
+	97,  // 162: forestall.v1.AgentLink.Connect:input_type -> forestall.v1.ConnectRequest
+	114, // 163: forestall.v1.AgentLink.Renew:input_type -> forestall.v1.RenewRequest
+	116, // 164: forestall.v1.AgentPeer.Promise:input_type -> forestall.v1.PromiseRequest
+	118, // 165: forestall.v1.AgentPeer.Acquit:input_type -> forestall.v1.AcquitRequest
+	122, // 166: forestall.v1.AgentPeer.Stands:input_type -> forestall.v1.StandsRequest
+	120, // 167: forestall.v1.AgentPeer.BreakGlass:input_type -> forestall.v1.BreakGlassRequest
+	2,   // 168: forestall.v1.ControlPlane.GetStatus:output_type -> forestall.v1.GetStatusResponse
+	5,   // 169: forestall.v1.ControlPlane.ListEnvironments:output_type -> forestall.v1.ListEnvironmentsResponse
+	7,   // 170: forestall.v1.ControlPlane.ApplyEnvironment:output_type -> forestall.v1.ApplyEnvironmentResponse
+	9,   // 171: forestall.v1.ControlPlane.DeleteEnvironment:output_type -> forestall.v1.DeleteEnvironmentResponse
+	11,  // 172: forestall.v1.ControlPlane.ListGroups:output_type -> forestall.v1.ListGroupsResponse
+	13,  // 173: forestall.v1.ControlPlane.GetGroup:output_type -> forestall.v1.GetGroupResponse
+	15,  // 174: forestall.v1.ControlPlane.ApplyGroup:output_type -> forestall.v1.ApplyGroupResponse
+	17,  // 175: forestall.v1.ControlPlane.DeleteGroup:output_type -> forestall.v1.DeleteGroupResponse
+	19,  // 176: forestall.v1.ControlPlane.StartOperation:output_type -> forestall.v1.StartOperationResponse
+	21,  // 177: forestall.v1.ControlPlane.ListOperations:output_type -> forestall.v1.ListOperationsResponse
+	23,  // 178: forestall.v1.ControlPlane.GetOperation:output_type -> forestall.v1.GetOperationResponse
+	25,  // 179: forestall.v1.ControlPlane.ApproveOperation:output_type -> forestall.v1.ApproveOperationResponse
+	27,  // 180: forestall.v1.ControlPlane.PauseOperation:output_type -> forestall.v1.PauseOperationResponse
+	29,  // 181: forestall.v1.ControlPlane.CancelOperation:output_type -> forestall.v1.CancelOperationResponse
+	31,  // 182: forestall.v1.ControlPlane.MarkOutcome:output_type -> forestall.v1.MarkOutcomeResponse
+	33,  // 183: forestall.v1.ControlPlane.ListModels:output_type -> forestall.v1.ListModelsResponse
+	35,  // 184: forestall.v1.ControlPlane.GetModel:output_type -> forestall.v1.GetModelResponse
+	37,  // 185: forestall.v1.ControlPlane.AddModel:output_type -> forestall.v1.AddModelResponse
+	39,  // 186: forestall.v1.ControlPlane.PromoteModel:output_type -> forestall.v1.PromoteModelResponse
+	41,  // 187: forestall.v1.ControlPlane.DemoteModel:output_type -> forestall.v1.DemoteModelResponse
+	43,  // 188: forestall.v1.ControlPlane.ListResources:output_type -> forestall.v1.ListResourcesResponse
+	45,  // 189: forestall.v1.ControlPlane.GetResource:output_type -> forestall.v1.GetResourceResponse
+	47,  // 190: forestall.v1.ControlPlane.ListNodes:output_type -> forestall.v1.ListNodesResponse
+	49,  // 191: forestall.v1.ControlPlane.GetNode:output_type -> forestall.v1.GetNodeResponse
+	51,  // 192: forestall.v1.ControlPlane.RemoveNode:output_type -> forestall.v1.RemoveNodeResponse
+	53,  // 193: forestall.v1.ControlPlane.ListServers:output_type -> forestall.v1.ListServersResponse
+	55,  // 194: forestall.v1.ControlPlane.RemoveServer:output_type -> forestall.v1.RemoveServerResponse
+	57,  // 195: forestall.v1.ControlPlane.TransferLeadership:output_type -> forestall.v1.TransferLeadershipResponse
+	59,  // 196: forestall.v1.ControlPlane.Plan:output_type -> forestall.v1.PlanResponse
+	61,  // 197: forestall.v1.ControlPlane.Explain:output_type -> forestall.v1.ExplainResponse
+	63,  // 198: forestall.v1.ControlPlane.ListDecisions:output_type -> forestall.v1.ListDecisionsResponse
+	65,  // 199: forestall.v1.ControlPlane.ListHolds:output_type -> forestall.v1.ListHoldsResponse
+	67,  // 200: forestall.v1.ControlPlane.SetHold:output_type -> forestall.v1.SetHoldResponse
+	69,  // 201: forestall.v1.ControlPlane.LiftHold:output_type -> forestall.v1.LiftHoldResponse
+	71,  // 202: forestall.v1.ControlPlane.ClearStorm:output_type -> forestall.v1.ClearStormResponse
+	73,  // 203: forestall.v1.ControlPlane.CreateToken:output_type -> forestall.v1.CreateTokenResponse
+	75,  // 204: forestall.v1.ControlPlane.ListTokens:output_type -> forestall.v1.ListTokensResponse
+	77,  // 205: forestall.v1.ControlPlane.RevokeToken:output_type -> forestall.v1.RevokeTokenResponse
+	92,  // 206: forestall.v1.ControlPlane.ListEvents:output_type -> forestall.v1.ListEventsResponse
+	79,  // 207: forestall.v1.ControlPlane.SaveSnapshot:output_type -> forestall.v1.SaveSnapshotResponse
+	81,  // 208: forestall.v1.ControlPlane.StageSnapshot:output_type -> forestall.v1.StageSnapshotResponse
+	83,  // 209: forestall.v1.ControlPlane.RestoreSnapshot:output_type -> forestall.v1.RestoreSnapshotResponse
+	87,  // 210: forestall.v1.ControlPlane.AcceptGroup:output_type -> forestall.v1.AcceptGroupResponse
+	90,  // 211: forestall.v1.ControlPlane.WaiveNode:output_type -> forestall.v1.WaiveNodeResponse
+	94,  // 212: forestall.v1.ControlPlane.Watch:output_type -> forestall.v1.WatchResponse
+	96,  // 213: forestall.v1.Enrollment.Enroll:output_type -> forestall.v1.EnrollResponse
+	102, // 214: forestall.v1.AgentLink.Connect:output_type -> forestall.v1.ConnectResponse
+	115, // 215: forestall.v1.AgentLink.Renew:output_type -> forestall.v1.RenewResponse
+	117, // 216: forestall.v1.AgentPeer.Promise:output_type -> forestall.v1.PromiseResponse
+	119, // 217: forestall.v1.AgentPeer.Acquit:output_type -> forestall.v1.AcquitResponse
+	123, // 218: forestall.v1.AgentPeer.Stands:output_type -> forestall.v1.StandsResponse
+	121, // 219: forestall.v1.AgentPeer.BreakGlass:output_type -> forestall.v1.BreakGlassResponse
+	168, // [168:220] is the sub-list for method output_type
+	116, // [116:168] is the sub-list for method input_type
+	116, // [116:116] is the sub-list for extension type_name
+	116, // [116:116] is the sub-list for extension extendee
+	0,   // [0:116] is the sub-list for field type_name
 }
 
 func init() { file_forestall_v1_forestall_proto_init() }
@@ -9519,7 +9533,7 @@ func file_forestall_v1_forestall_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_forestall_v1_forestall_proto_rawDesc), len(file_forestall_v1_forestall_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   126,
+			NumMessages:   127,
 			NumExtensions: 0,
 			NumServices:   4,
 		},

@@ -526,9 +526,10 @@ type Node struct {
 	FenceError  string                 `protobuf:"bytes,61,opt,name=fence_error,json=fenceError,proto3" json:"fence_error,omitempty"`    // why the fence device failed its last use
 	// Status during recovery: awaited (inventory not yet reported), waived (excluded by an
 	// operator) or empty.
-	Recovery      string    `protobuf:"bytes,30,opt,name=recovery,proto3" json:"recovery,omitempty"`
-	Risk          *NodeRisk `protobuf:"bytes,120,opt,name=risk,proto3" json:"risk,omitempty"`                                      // the node score; absent if the agent is not reporting
-	ShuttingDown  bool      `protobuf:"varint,320,opt,name=shutting_down,json=shuttingDown,proto3" json:"shutting_down,omitempty"` // the host is shutting down and handing over its work; only the leader sets this
+	Recovery      string            `protobuf:"bytes,30,opt,name=recovery,proto3" json:"recovery,omitempty"`
+	Risk          *NodeRisk         `protobuf:"bytes,120,opt,name=risk,proto3" json:"risk,omitempty"` // the node score; absent if the agent is not reporting
+	Labels        map[string]string `protobuf:"bytes,340,rep,name=labels,proto3" json:"labels,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	ShuttingDown  bool              `protobuf:"varint,320,opt,name=shutting_down,json=shuttingDown,proto3" json:"shutting_down,omitempty"` // the host is shutting down and handing over its work; only the leader sets this
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -696,6 +697,13 @@ func (x *Node) GetRisk() *NodeRisk {
 	return nil
 }
 
+func (x *Node) GetLabels() map[string]string {
+	if x != nil {
+		return x.Labels
+	}
+	return nil
+}
+
 func (x *Node) GetShuttingDown() bool {
 	if x != nil {
 		return x.ShuttingDown
@@ -730,6 +738,7 @@ type GroupSpec struct {
 	Confined      bool                   `protobuf:"varint,32,opt,name=confined,proto3" json:"confined,omitempty"` // route and probe only in the environments that the spec names
 	Priority      int32                  `protobuf:"varint,33,opt,name=priority,proto3" json:"priority,omitempty"` // among groups that fail over at the same time, a higher value goes first
 	Remedies      []*RemedySpec          `protobuf:"bytes,250,rep,name=remedies,proto3" json:"remedies,omitempty"`
+	Hosts         *HostSelector          `protobuf:"bytes,340,opt,name=hosts,proto3" json:"hosts,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -935,6 +944,13 @@ func (x *GroupSpec) GetPriority() int32 {
 func (x *GroupSpec) GetRemedies() []*RemedySpec {
 	if x != nil {
 		return x.Remedies
+	}
+	return nil
+}
+
+func (x *GroupSpec) GetHosts() *HostSelector {
+	if x != nil {
+		return x.Hosts
 	}
 	return nil
 }
@@ -2865,6 +2881,11 @@ type StandbyRule struct {
 	Optimize          bool                   `protobuf:"varint,20,opt,name=optimize,proto3" json:"optimize,omitempty"`
 	MaxCount          int32                  `protobuf:"varint,21,opt,name=max_count,json=maxCount,proto3" json:"max_count,omitempty"`
 	RequestsPerSecond int32                  `protobuf:"varint,22,opt,name=requests_per_second,json=requestsPerSecond,proto3" json:"requests_per_second,omitempty"`
+	Hosts             *HostSelector          `protobuf:"bytes,340,opt,name=hosts,proto3" json:"hosts,omitempty"`
+	Priority          int32                  `protobuf:"varint,341,opt,name=priority,proto3" json:"priority,omitempty"`
+	NoPromotion       bool                   `protobuf:"varint,342,opt,name=no_promotion,json=noPromotion,proto3" json:"no_promotion,omitempty"`
+	NoSync            bool                   `protobuf:"varint,343,opt,name=no_sync,json=noSync,proto3" json:"no_sync,omitempty"`
+	Delay             *durationpb.Duration   `protobuf:"bytes,344,opt,name=delay,proto3" json:"delay,omitempty"`
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -2969,6 +2990,163 @@ func (x *StandbyRule) GetRequestsPerSecond() int32 {
 	return 0
 }
 
+func (x *StandbyRule) GetHosts() *HostSelector {
+	if x != nil {
+		return x.Hosts
+	}
+	return nil
+}
+
+func (x *StandbyRule) GetPriority() int32 {
+	if x != nil {
+		return x.Priority
+	}
+	return 0
+}
+
+func (x *StandbyRule) GetNoPromotion() bool {
+	if x != nil {
+		return x.NoPromotion
+	}
+	return false
+}
+
+func (x *StandbyRule) GetNoSync() bool {
+	if x != nil {
+		return x.NoSync
+	}
+	return false
+}
+
+func (x *StandbyRule) GetDelay() *durationpb.Duration {
+	if x != nil {
+		return x.Delay
+	}
+	return nil
+}
+
+// Restricts placement to the nodes that satisfy both fields.
+type HostSelector struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Names         []string               `protobuf:"bytes,1,rep,name=names,proto3" json:"names,omitempty"`
+	Labels        map[string]string      `protobuf:"bytes,2,rep,name=labels,proto3" json:"labels,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *HostSelector) Reset() {
+	*x = HostSelector{}
+	mi := &file_forestall_v1_types_proto_msgTypes[28]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HostSelector) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HostSelector) ProtoMessage() {}
+
+func (x *HostSelector) ProtoReflect() protoreflect.Message {
+	mi := &file_forestall_v1_types_proto_msgTypes[28]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HostSelector.ProtoReflect.Descriptor instead.
+func (*HostSelector) Descriptor() ([]byte, []int) {
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{28}
+}
+
+func (x *HostSelector) GetNames() []string {
+	if x != nil {
+		return x.Names
+	}
+	return nil
+}
+
+func (x *HostSelector) GetLabels() map[string]string {
+	if x != nil {
+		return x.Labels
+	}
+	return nil
+}
+
+// The options that a resource takes from the standby rule for its node.
+type StandbyOptions struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Priority      int32                  `protobuf:"varint,1,opt,name=priority,proto3" json:"priority,omitempty"`
+	NoPromotion   bool                   `protobuf:"varint,2,opt,name=no_promotion,json=noPromotion,proto3" json:"no_promotion,omitempty"`
+	NoSync        bool                   `protobuf:"varint,3,opt,name=no_sync,json=noSync,proto3" json:"no_sync,omitempty"`
+	Delay         *durationpb.Duration   `protobuf:"bytes,4,opt,name=delay,proto3" json:"delay,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StandbyOptions) Reset() {
+	*x = StandbyOptions{}
+	mi := &file_forestall_v1_types_proto_msgTypes[29]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StandbyOptions) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StandbyOptions) ProtoMessage() {}
+
+func (x *StandbyOptions) ProtoReflect() protoreflect.Message {
+	mi := &file_forestall_v1_types_proto_msgTypes[29]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StandbyOptions.ProtoReflect.Descriptor instead.
+func (*StandbyOptions) Descriptor() ([]byte, []int) {
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{29}
+}
+
+func (x *StandbyOptions) GetPriority() int32 {
+	if x != nil {
+		return x.Priority
+	}
+	return 0
+}
+
+func (x *StandbyOptions) GetNoPromotion() bool {
+	if x != nil {
+		return x.NoPromotion
+	}
+	return false
+}
+
+func (x *StandbyOptions) GetNoSync() bool {
+	if x != nil {
+		return x.NoSync
+	}
+	return false
+}
+
+func (x *StandbyOptions) GetDelay() *durationpb.Duration {
+	if x != nil {
+		return x.Delay
+	}
+	return nil
+}
+
 type StandbyWhen struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Score         int32                  `protobuf:"varint,1,opt,name=score,proto3" json:"score,omitempty"`
@@ -2980,7 +3158,7 @@ type StandbyWhen struct {
 
 func (x *StandbyWhen) Reset() {
 	*x = StandbyWhen{}
-	mi := &file_forestall_v1_types_proto_msgTypes[28]
+	mi := &file_forestall_v1_types_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2992,7 +3170,7 @@ func (x *StandbyWhen) String() string {
 func (*StandbyWhen) ProtoMessage() {}
 
 func (x *StandbyWhen) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[28]
+	mi := &file_forestall_v1_types_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3005,7 +3183,7 @@ func (x *StandbyWhen) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyWhen.ProtoReflect.Descriptor instead.
 func (*StandbyWhen) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{28}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *StandbyWhen) GetScore() int32 {
@@ -3039,7 +3217,7 @@ type StandbyMinimum struct {
 
 func (x *StandbyMinimum) Reset() {
 	*x = StandbyMinimum{}
-	mi := &file_forestall_v1_types_proto_msgTypes[29]
+	mi := &file_forestall_v1_types_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3051,7 +3229,7 @@ func (x *StandbyMinimum) String() string {
 func (*StandbyMinimum) ProtoMessage() {}
 
 func (x *StandbyMinimum) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[29]
+	mi := &file_forestall_v1_types_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3064,7 +3242,7 @@ func (x *StandbyMinimum) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyMinimum.ProtoReflect.Descriptor instead.
 func (*StandbyMinimum) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{29}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *StandbyMinimum) GetRequestsPerSecond() int32 {
@@ -3112,7 +3290,7 @@ type Policy struct {
 
 func (x *Policy) Reset() {
 	*x = Policy{}
-	mi := &file_forestall_v1_types_proto_msgTypes[30]
+	mi := &file_forestall_v1_types_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3124,7 +3302,7 @@ func (x *Policy) String() string {
 func (*Policy) ProtoMessage() {}
 
 func (x *Policy) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[30]
+	mi := &file_forestall_v1_types_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3137,7 +3315,7 @@ func (x *Policy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Policy.ProtoReflect.Descriptor instead.
 func (*Policy) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{30}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Policy) GetPrediction() string {
@@ -3311,7 +3489,7 @@ type Suspicion struct {
 
 func (x *Suspicion) Reset() {
 	*x = Suspicion{}
-	mi := &file_forestall_v1_types_proto_msgTypes[31]
+	mi := &file_forestall_v1_types_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3323,7 +3501,7 @@ func (x *Suspicion) String() string {
 func (*Suspicion) ProtoMessage() {}
 
 func (x *Suspicion) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[31]
+	mi := &file_forestall_v1_types_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3336,7 +3514,7 @@ func (x *Suspicion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Suspicion.ProtoReflect.Descriptor instead.
 func (*Suspicion) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{31}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *Suspicion) GetK() int32 {
@@ -3359,13 +3537,14 @@ type OnFailure struct {
 	Restarts      int32                  `protobuf:"varint,2,opt,name=restarts,proto3" json:"restarts,omitempty"`
 	Observers     int32                  `protobuf:"varint,3,opt,name=observers,proto3" json:"observers,omitempty"`
 	Grace         *durationpb.Duration   `protobuf:"bytes,4,opt,name=grace,proto3" json:"grace,omitempty"`
+	MaxLag        int64                  `protobuf:"varint,5,opt,name=max_lag,json=maxLag,proto3" json:"max_lag,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *OnFailure) Reset() {
 	*x = OnFailure{}
-	mi := &file_forestall_v1_types_proto_msgTypes[32]
+	mi := &file_forestall_v1_types_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3377,7 +3556,7 @@ func (x *OnFailure) String() string {
 func (*OnFailure) ProtoMessage() {}
 
 func (x *OnFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[32]
+	mi := &file_forestall_v1_types_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3390,7 +3569,7 @@ func (x *OnFailure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OnFailure.ProtoReflect.Descriptor instead.
 func (*OnFailure) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{32}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *OnFailure) GetAction() string {
@@ -3421,6 +3600,13 @@ func (x *OnFailure) GetGrace() *durationpb.Duration {
 	return nil
 }
 
+func (x *OnFailure) GetMaxLag() int64 {
+	if x != nil {
+		return x.MaxLag
+	}
+	return 0
+}
+
 type Canary struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Weight        int32                  `protobuf:"varint,1,opt,name=weight,proto3" json:"weight,omitempty"`
@@ -3432,7 +3618,7 @@ type Canary struct {
 
 func (x *Canary) Reset() {
 	*x = Canary{}
-	mi := &file_forestall_v1_types_proto_msgTypes[33]
+	mi := &file_forestall_v1_types_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3444,7 +3630,7 @@ func (x *Canary) String() string {
 func (*Canary) ProtoMessage() {}
 
 func (x *Canary) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[33]
+	mi := &file_forestall_v1_types_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3457,7 +3643,7 @@ func (x *Canary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Canary.ProtoReflect.Descriptor instead.
 func (*Canary) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{33}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *Canary) GetWeight() int32 {
@@ -3493,7 +3679,7 @@ type Ramp struct {
 
 func (x *Ramp) Reset() {
 	*x = Ramp{}
-	mi := &file_forestall_v1_types_proto_msgTypes[34]
+	mi := &file_forestall_v1_types_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3505,7 +3691,7 @@ func (x *Ramp) String() string {
 func (*Ramp) ProtoMessage() {}
 
 func (x *Ramp) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[34]
+	mi := &file_forestall_v1_types_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3518,7 +3704,7 @@ func (x *Ramp) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ramp.ProtoReflect.Descriptor instead.
 func (*Ramp) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{34}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *Ramp) GetSteps() []int32 {
@@ -3559,7 +3745,7 @@ type FailbackPolicy struct {
 
 func (x *FailbackPolicy) Reset() {
 	*x = FailbackPolicy{}
-	mi := &file_forestall_v1_types_proto_msgTypes[35]
+	mi := &file_forestall_v1_types_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3571,7 +3757,7 @@ func (x *FailbackPolicy) String() string {
 func (*FailbackPolicy) ProtoMessage() {}
 
 func (x *FailbackPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[35]
+	mi := &file_forestall_v1_types_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3584,7 +3770,7 @@ func (x *FailbackPolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FailbackPolicy.ProtoReflect.Descriptor instead.
 func (*FailbackPolicy) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{35}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *FailbackPolicy) GetMode() string {
@@ -3612,7 +3798,7 @@ type Benefit struct {
 
 func (x *Benefit) Reset() {
 	*x = Benefit{}
-	mi := &file_forestall_v1_types_proto_msgTypes[36]
+	mi := &file_forestall_v1_types_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3624,7 +3810,7 @@ func (x *Benefit) String() string {
 func (*Benefit) ProtoMessage() {}
 
 func (x *Benefit) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[36]
+	mi := &file_forestall_v1_types_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3637,7 +3823,7 @@ func (x *Benefit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Benefit.ProtoReflect.Descriptor instead.
 func (*Benefit) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{36}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *Benefit) GetOutageCost() float64 {
@@ -3672,7 +3858,7 @@ type Window struct {
 
 func (x *Window) Reset() {
 	*x = Window{}
-	mi := &file_forestall_v1_types_proto_msgTypes[37]
+	mi := &file_forestall_v1_types_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3684,7 +3870,7 @@ func (x *Window) String() string {
 func (*Window) ProtoMessage() {}
 
 func (x *Window) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[37]
+	mi := &file_forestall_v1_types_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3697,7 +3883,7 @@ func (x *Window) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Window.ProtoReflect.Descriptor instead.
 func (*Window) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{37}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *Window) GetDays() []string {
@@ -3764,7 +3950,7 @@ type Group struct {
 
 func (x *Group) Reset() {
 	*x = Group{}
-	mi := &file_forestall_v1_types_proto_msgTypes[38]
+	mi := &file_forestall_v1_types_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3776,7 +3962,7 @@ func (x *Group) String() string {
 func (*Group) ProtoMessage() {}
 
 func (x *Group) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[38]
+	mi := &file_forestall_v1_types_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3789,7 +3975,7 @@ func (x *Group) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Group.ProtoReflect.Descriptor instead.
 func (*Group) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{38}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *Group) GetSpec() *GroupSpec {
@@ -4007,7 +4193,7 @@ type Recovery struct {
 
 func (x *Recovery) Reset() {
 	*x = Recovery{}
-	mi := &file_forestall_v1_types_proto_msgTypes[39]
+	mi := &file_forestall_v1_types_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4019,7 +4205,7 @@ func (x *Recovery) String() string {
 func (*Recovery) ProtoMessage() {}
 
 func (x *Recovery) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[39]
+	mi := &file_forestall_v1_types_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4032,7 +4218,7 @@ func (x *Recovery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Recovery.ProtoReflect.Descriptor instead.
 func (*Recovery) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{39}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *Recovery) GetCause() string {
@@ -4068,7 +4254,7 @@ type Found struct {
 
 func (x *Found) Reset() {
 	*x = Found{}
-	mi := &file_forestall_v1_types_proto_msgTypes[40]
+	mi := &file_forestall_v1_types_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4080,7 +4266,7 @@ func (x *Found) String() string {
 func (*Found) ProtoMessage() {}
 
 func (x *Found) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[40]
+	mi := &file_forestall_v1_types_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4093,7 +4279,7 @@ func (x *Found) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Found.ProtoReflect.Descriptor instead.
 func (*Found) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{40}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *Found) GetResource() *Resource {
@@ -4132,7 +4318,7 @@ type SyncState struct {
 
 func (x *SyncState) Reset() {
 	*x = SyncState{}
-	mi := &file_forestall_v1_types_proto_msgTypes[41]
+	mi := &file_forestall_v1_types_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4144,7 +4330,7 @@ func (x *SyncState) String() string {
 func (*SyncState) ProtoMessage() {}
 
 func (x *SyncState) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[41]
+	mi := &file_forestall_v1_types_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4157,7 +4343,7 @@ func (x *SyncState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SyncState.ProtoReflect.Descriptor instead.
 func (*SyncState) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{41}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *SyncState) GetWriter() string {
@@ -4217,7 +4403,7 @@ type ControlLoss struct {
 
 func (x *ControlLoss) Reset() {
 	*x = ControlLoss{}
-	mi := &file_forestall_v1_types_proto_msgTypes[42]
+	mi := &file_forestall_v1_types_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4229,7 +4415,7 @@ func (x *ControlLoss) String() string {
 func (*ControlLoss) ProtoMessage() {}
 
 func (x *ControlLoss) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[42]
+	mi := &file_forestall_v1_types_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4242,7 +4428,7 @@ func (x *ControlLoss) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ControlLoss.ProtoReflect.Descriptor instead.
 func (*ControlLoss) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{42}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *ControlLoss) GetEpoch() uint64 {
@@ -4313,15 +4499,18 @@ type Resource struct {
 	// that is not running. Only the leader reports it.
 	ConfigStatus string `protobuf:"bytes,91,opt,name=config_status,json=configStatus,proto3" json:"config_status,omitempty"`
 	// The changes that are pending a restart, or the reload error.
-	Config        *ConfigState `protobuf:"bytes,92,opt,name=config,proto3" json:"config,omitempty"`
-	Vm            *VMInfo      `protobuf:"bytes,180,opt,name=vm,proto3" json:"vm,omitempty"` // set for a virtual machine
+	Config        *ConfigState    `protobuf:"bytes,92,opt,name=config,proto3" json:"config,omitempty"`
+	Vm            *VMInfo         `protobuf:"bytes,180,opt,name=vm,proto3" json:"vm,omitempty"` // set for a virtual machine
+	Standby       *StandbyOptions `protobuf:"bytes,340,opt,name=standby,proto3" json:"standby,omitempty"`
+	Misplaced     bool            `protobuf:"varint,341,opt,name=misplaced,proto3" json:"misplaced,omitempty"` // the spec's host selectors exclude its node
+	Lagging       bool            `protobuf:"varint,342,opt,name=lagging,proto3" json:"lagging,omitempty"`     // a standby whose lag exceeds policy.on_failure.max_lag
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Resource) Reset() {
 	*x = Resource{}
-	mi := &file_forestall_v1_types_proto_msgTypes[43]
+	mi := &file_forestall_v1_types_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4333,7 +4522,7 @@ func (x *Resource) String() string {
 func (*Resource) ProtoMessage() {}
 
 func (x *Resource) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[43]
+	mi := &file_forestall_v1_types_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4346,7 +4535,7 @@ func (x *Resource) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Resource.ProtoReflect.Descriptor instead.
 func (*Resource) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{43}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *Resource) GetId() string {
@@ -4545,6 +4734,27 @@ func (x *Resource) GetVm() *VMInfo {
 	return nil
 }
 
+func (x *Resource) GetStandby() *StandbyOptions {
+	if x != nil {
+		return x.Standby
+	}
+	return nil
+}
+
+func (x *Resource) GetMisplaced() bool {
+	if x != nil {
+		return x.Misplaced
+	}
+	return false
+}
+
+func (x *Resource) GetLagging() bool {
+	if x != nil {
+		return x.Lagging
+	}
+	return false
+}
+
 type Evidence struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Resource      string                 `protobuf:"bytes,1,opt,name=resource,proto3" json:"resource,omitempty"`
@@ -4568,7 +4778,7 @@ type Evidence struct {
 
 func (x *Evidence) Reset() {
 	*x = Evidence{}
-	mi := &file_forestall_v1_types_proto_msgTypes[44]
+	mi := &file_forestall_v1_types_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4580,7 +4790,7 @@ func (x *Evidence) String() string {
 func (*Evidence) ProtoMessage() {}
 
 func (x *Evidence) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[44]
+	mi := &file_forestall_v1_types_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4593,7 +4803,7 @@ func (x *Evidence) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Evidence.ProtoReflect.Descriptor instead.
 func (*Evidence) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{44}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *Evidence) GetResource() string {
@@ -4714,7 +4924,7 @@ type Forecast struct {
 
 func (x *Forecast) Reset() {
 	*x = Forecast{}
-	mi := &file_forestall_v1_types_proto_msgTypes[45]
+	mi := &file_forestall_v1_types_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4726,7 +4936,7 @@ func (x *Forecast) String() string {
 func (*Forecast) ProtoMessage() {}
 
 func (x *Forecast) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[45]
+	mi := &file_forestall_v1_types_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4739,7 +4949,7 @@ func (x *Forecast) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Forecast.ProtoReflect.Descriptor instead.
 func (*Forecast) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{45}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *Forecast) GetMedian() *durationpb.Duration {
@@ -4798,7 +5008,7 @@ type FailureScore struct {
 
 func (x *FailureScore) Reset() {
 	*x = FailureScore{}
-	mi := &file_forestall_v1_types_proto_msgTypes[46]
+	mi := &file_forestall_v1_types_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4810,7 +5020,7 @@ func (x *FailureScore) String() string {
 func (*FailureScore) ProtoMessage() {}
 
 func (x *FailureScore) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[46]
+	mi := &file_forestall_v1_types_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4823,7 +5033,7 @@ func (x *FailureScore) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FailureScore.ProtoReflect.Descriptor instead.
 func (*FailureScore) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{46}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *FailureScore) GetResource() string {
@@ -4922,7 +5132,7 @@ type NodeRisk struct {
 
 func (x *NodeRisk) Reset() {
 	*x = NodeRisk{}
-	mi := &file_forestall_v1_types_proto_msgTypes[47]
+	mi := &file_forestall_v1_types_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4934,7 +5144,7 @@ func (x *NodeRisk) String() string {
 func (*NodeRisk) ProtoMessage() {}
 
 func (x *NodeRisk) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[47]
+	mi := &file_forestall_v1_types_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4947,7 +5157,7 @@ func (x *NodeRisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeRisk.ProtoReflect.Descriptor instead.
 func (*NodeRisk) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{47}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *NodeRisk) GetPercent() float64 {
@@ -4977,7 +5187,7 @@ type WatchedSeries struct {
 
 func (x *WatchedSeries) Reset() {
 	*x = WatchedSeries{}
-	mi := &file_forestall_v1_types_proto_msgTypes[48]
+	mi := &file_forestall_v1_types_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4989,7 +5199,7 @@ func (x *WatchedSeries) String() string {
 func (*WatchedSeries) ProtoMessage() {}
 
 func (x *WatchedSeries) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[48]
+	mi := &file_forestall_v1_types_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5002,7 +5212,7 @@ func (x *WatchedSeries) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchedSeries.ProtoReflect.Descriptor instead.
 func (*WatchedSeries) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{48}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *WatchedSeries) GetResource() string {
@@ -5045,7 +5255,7 @@ type HostReport struct {
 
 func (x *HostReport) Reset() {
 	*x = HostReport{}
-	mi := &file_forestall_v1_types_proto_msgTypes[49]
+	mi := &file_forestall_v1_types_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5057,7 +5267,7 @@ func (x *HostReport) String() string {
 func (*HostReport) ProtoMessage() {}
 
 func (x *HostReport) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[49]
+	mi := &file_forestall_v1_types_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5070,7 +5280,7 @@ func (x *HostReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HostReport.ProtoReflect.Descriptor instead.
 func (*HostReport) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{49}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *HostReport) GetRisk() *NodeRisk {
@@ -5107,7 +5317,7 @@ type ShadowScore struct {
 
 func (x *ShadowScore) Reset() {
 	*x = ShadowScore{}
-	mi := &file_forestall_v1_types_proto_msgTypes[50]
+	mi := &file_forestall_v1_types_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5119,7 +5329,7 @@ func (x *ShadowScore) String() string {
 func (*ShadowScore) ProtoMessage() {}
 
 func (x *ShadowScore) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[50]
+	mi := &file_forestall_v1_types_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5132,7 +5342,7 @@ func (x *ShadowScore) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShadowScore.ProtoReflect.Descriptor instead.
 func (*ShadowScore) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{50}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *ShadowScore) GetModel() string {
@@ -5182,7 +5392,7 @@ type Contribution struct {
 
 func (x *Contribution) Reset() {
 	*x = Contribution{}
-	mi := &file_forestall_v1_types_proto_msgTypes[51]
+	mi := &file_forestall_v1_types_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5194,7 +5404,7 @@ func (x *Contribution) String() string {
 func (*Contribution) ProtoMessage() {}
 
 func (x *Contribution) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[51]
+	mi := &file_forestall_v1_types_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5207,7 +5417,7 @@ func (x *Contribution) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Contribution.ProtoReflect.Descriptor instead.
 func (*Contribution) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{51}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *Contribution) GetSignal() string {
@@ -5265,7 +5475,7 @@ type Observed struct {
 
 func (x *Observed) Reset() {
 	*x = Observed{}
-	mi := &file_forestall_v1_types_proto_msgTypes[52]
+	mi := &file_forestall_v1_types_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5277,7 +5487,7 @@ func (x *Observed) String() string {
 func (*Observed) ProtoMessage() {}
 
 func (x *Observed) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[52]
+	mi := &file_forestall_v1_types_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5290,7 +5500,7 @@ func (x *Observed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Observed.ProtoReflect.Descriptor instead.
 func (*Observed) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{52}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *Observed) GetResource() string {
@@ -5441,7 +5651,7 @@ type BrokenGlass struct {
 
 func (x *BrokenGlass) Reset() {
 	*x = BrokenGlass{}
-	mi := &file_forestall_v1_types_proto_msgTypes[53]
+	mi := &file_forestall_v1_types_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5453,7 +5663,7 @@ func (x *BrokenGlass) String() string {
 func (*BrokenGlass) ProtoMessage() {}
 
 func (x *BrokenGlass) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[53]
+	mi := &file_forestall_v1_types_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5466,7 +5676,7 @@ func (x *BrokenGlass) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BrokenGlass.ProtoReflect.Descriptor instead.
 func (*BrokenGlass) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{53}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *BrokenGlass) GetId() string {
@@ -5530,7 +5740,7 @@ type DataState struct {
 
 func (x *DataState) Reset() {
 	*x = DataState{}
-	mi := &file_forestall_v1_types_proto_msgTypes[54]
+	mi := &file_forestall_v1_types_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5542,7 +5752,7 @@ func (x *DataState) String() string {
 func (*DataState) ProtoMessage() {}
 
 func (x *DataState) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[54]
+	mi := &file_forestall_v1_types_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5555,7 +5765,7 @@ func (x *DataState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DataState.ProtoReflect.Descriptor instead.
 func (*DataState) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{54}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *DataState) GetRole() string {
@@ -5639,7 +5849,7 @@ type Synchrony struct {
 
 func (x *Synchrony) Reset() {
 	*x = Synchrony{}
-	mi := &file_forestall_v1_types_proto_msgTypes[55]
+	mi := &file_forestall_v1_types_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5651,7 +5861,7 @@ func (x *Synchrony) String() string {
 func (*Synchrony) ProtoMessage() {}
 
 func (x *Synchrony) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[55]
+	mi := &file_forestall_v1_types_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5664,7 +5874,7 @@ func (x *Synchrony) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Synchrony.ProtoReflect.Descriptor instead.
 func (*Synchrony) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{55}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *Synchrony) GetK() int32 {
@@ -5692,7 +5902,7 @@ type Position struct {
 
 func (x *Position) Reset() {
 	*x = Position{}
-	mi := &file_forestall_v1_types_proto_msgTypes[56]
+	mi := &file_forestall_v1_types_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5704,7 +5914,7 @@ func (x *Position) String() string {
 func (*Position) ProtoMessage() {}
 
 func (x *Position) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[56]
+	mi := &file_forestall_v1_types_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5717,7 +5927,7 @@ func (x *Position) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Position.ProtoReflect.Descriptor instead.
 func (*Position) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{56}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *Position) GetTimeline() uint32 {
@@ -5785,7 +5995,7 @@ type Operation struct {
 
 func (x *Operation) Reset() {
 	*x = Operation{}
-	mi := &file_forestall_v1_types_proto_msgTypes[57]
+	mi := &file_forestall_v1_types_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5797,7 +6007,7 @@ func (x *Operation) String() string {
 func (*Operation) ProtoMessage() {}
 
 func (x *Operation) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[57]
+	mi := &file_forestall_v1_types_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5810,7 +6020,7 @@ func (x *Operation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Operation.ProtoReflect.Descriptor instead.
 func (*Operation) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{57}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *Operation) GetId() string {
@@ -6115,7 +6325,7 @@ type ManualFailover struct {
 
 func (x *ManualFailover) Reset() {
 	*x = ManualFailover{}
-	mi := &file_forestall_v1_types_proto_msgTypes[58]
+	mi := &file_forestall_v1_types_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6127,7 +6337,7 @@ func (x *ManualFailover) String() string {
 func (*ManualFailover) ProtoMessage() {}
 
 func (x *ManualFailover) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[58]
+	mi := &file_forestall_v1_types_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6140,7 +6350,7 @@ func (x *ManualFailover) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ManualFailover.ProtoReflect.Descriptor instead.
 func (*ManualFailover) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{58}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *ManualFailover) GetAcceptDataLoss() bool {
@@ -6181,7 +6391,7 @@ type RolloutSpec struct {
 
 func (x *RolloutSpec) Reset() {
 	*x = RolloutSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[59]
+	mi := &file_forestall_v1_types_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6193,7 +6403,7 @@ func (x *RolloutSpec) String() string {
 func (*RolloutSpec) ProtoMessage() {}
 
 func (x *RolloutSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[59]
+	mi := &file_forestall_v1_types_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6206,7 +6416,7 @@ func (x *RolloutSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RolloutSpec.ProtoReflect.Descriptor instead.
 func (*RolloutSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{59}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *RolloutSpec) GetArtifact() string {
@@ -6278,7 +6488,7 @@ type StepRecord struct {
 
 func (x *StepRecord) Reset() {
 	*x = StepRecord{}
-	mi := &file_forestall_v1_types_proto_msgTypes[60]
+	mi := &file_forestall_v1_types_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6290,7 +6500,7 @@ func (x *StepRecord) String() string {
 func (*StepRecord) ProtoMessage() {}
 
 func (x *StepRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[60]
+	mi := &file_forestall_v1_types_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6303,7 +6513,7 @@ func (x *StepRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepRecord.ProtoReflect.Descriptor instead.
 func (*StepRecord) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{60}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *StepRecord) GetName() string {
@@ -6353,7 +6563,7 @@ type Outcome struct {
 
 func (x *Outcome) Reset() {
 	*x = Outcome{}
-	mi := &file_forestall_v1_types_proto_msgTypes[61]
+	mi := &file_forestall_v1_types_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6365,7 +6575,7 @@ func (x *Outcome) String() string {
 func (*Outcome) ProtoMessage() {}
 
 func (x *Outcome) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[61]
+	mi := &file_forestall_v1_types_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6378,7 +6588,7 @@ func (x *Outcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Outcome.ProtoReflect.Descriptor instead.
 func (*Outcome) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{61}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *Outcome) GetLabel() string {
@@ -6441,7 +6651,7 @@ type Decision struct {
 
 func (x *Decision) Reset() {
 	*x = Decision{}
-	mi := &file_forestall_v1_types_proto_msgTypes[62]
+	mi := &file_forestall_v1_types_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6453,7 +6663,7 @@ func (x *Decision) String() string {
 func (*Decision) ProtoMessage() {}
 
 func (x *Decision) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[62]
+	mi := &file_forestall_v1_types_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6466,7 +6676,7 @@ func (x *Decision) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Decision.ProtoReflect.Descriptor instead.
 func (*Decision) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{62}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *Decision) GetId() string {
@@ -6650,7 +6860,7 @@ type Guard struct {
 
 func (x *Guard) Reset() {
 	*x = Guard{}
-	mi := &file_forestall_v1_types_proto_msgTypes[63]
+	mi := &file_forestall_v1_types_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6662,7 +6872,7 @@ func (x *Guard) String() string {
 func (*Guard) ProtoMessage() {}
 
 func (x *Guard) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[63]
+	mi := &file_forestall_v1_types_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6675,7 +6885,7 @@ func (x *Guard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Guard.ProtoReflect.Descriptor instead.
 func (*Guard) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{63}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *Guard) GetName() string {
@@ -6729,7 +6939,7 @@ type Hold struct {
 
 func (x *Hold) Reset() {
 	*x = Hold{}
-	mi := &file_forestall_v1_types_proto_msgTypes[64]
+	mi := &file_forestall_v1_types_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6741,7 +6951,7 @@ func (x *Hold) String() string {
 func (*Hold) ProtoMessage() {}
 
 func (x *Hold) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[64]
+	mi := &file_forestall_v1_types_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6754,7 +6964,7 @@ func (x *Hold) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Hold.ProtoReflect.Descriptor instead.
 func (*Hold) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{64}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *Hold) GetMode() string {
@@ -6825,7 +7035,7 @@ type Storm struct {
 
 func (x *Storm) Reset() {
 	*x = Storm{}
-	mi := &file_forestall_v1_types_proto_msgTypes[65]
+	mi := &file_forestall_v1_types_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6837,7 +7047,7 @@ func (x *Storm) String() string {
 func (*Storm) ProtoMessage() {}
 
 func (x *Storm) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[65]
+	mi := &file_forestall_v1_types_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6850,7 +7060,7 @@ func (x *Storm) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Storm.ProtoReflect.Descriptor instead.
 func (*Storm) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{65}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *Storm) GetEnvironment() string {
@@ -6904,7 +7114,7 @@ type Model struct {
 
 func (x *Model) Reset() {
 	*x = Model{}
-	mi := &file_forestall_v1_types_proto_msgTypes[66]
+	mi := &file_forestall_v1_types_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6916,7 +7126,7 @@ func (x *Model) String() string {
 func (*Model) ProtoMessage() {}
 
 func (x *Model) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[66]
+	mi := &file_forestall_v1_types_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6929,7 +7139,7 @@ func (x *Model) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Model.ProtoReflect.Descriptor instead.
 func (*Model) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{66}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *Model) GetVersion() string {
@@ -7044,7 +7254,7 @@ type Promotion struct {
 
 func (x *Promotion) Reset() {
 	*x = Promotion{}
-	mi := &file_forestall_v1_types_proto_msgTypes[67]
+	mi := &file_forestall_v1_types_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7056,7 +7266,7 @@ func (x *Promotion) String() string {
 func (*Promotion) ProtoMessage() {}
 
 func (x *Promotion) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[67]
+	mi := &file_forestall_v1_types_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7069,7 +7279,7 @@ func (x *Promotion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Promotion.ProtoReflect.Descriptor instead.
 func (*Promotion) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{67}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *Promotion) GetKnown() int32 {
@@ -7112,7 +7322,7 @@ type Tally struct {
 
 func (x *Tally) Reset() {
 	*x = Tally{}
-	mi := &file_forestall_v1_types_proto_msgTypes[68]
+	mi := &file_forestall_v1_types_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7124,7 +7334,7 @@ func (x *Tally) String() string {
 func (*Tally) ProtoMessage() {}
 
 func (x *Tally) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[68]
+	mi := &file_forestall_v1_types_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7137,7 +7347,7 @@ func (x *Tally) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Tally.ProtoReflect.Descriptor instead.
 func (*Tally) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{68}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *Tally) GetAlarms() int32 {
@@ -7223,7 +7433,7 @@ type Alarm struct {
 
 func (x *Alarm) Reset() {
 	*x = Alarm{}
-	mi := &file_forestall_v1_types_proto_msgTypes[69]
+	mi := &file_forestall_v1_types_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7235,7 +7445,7 @@ func (x *Alarm) String() string {
 func (*Alarm) ProtoMessage() {}
 
 func (x *Alarm) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[69]
+	mi := &file_forestall_v1_types_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7248,7 +7458,7 @@ func (x *Alarm) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Alarm.ProtoReflect.Descriptor instead.
 func (*Alarm) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{69}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *Alarm) GetId() string {
@@ -7339,7 +7549,7 @@ type Alert struct {
 
 func (x *Alert) Reset() {
 	*x = Alert{}
-	mi := &file_forestall_v1_types_proto_msgTypes[70]
+	mi := &file_forestall_v1_types_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7351,7 +7561,7 @@ func (x *Alert) String() string {
 func (*Alert) ProtoMessage() {}
 
 func (x *Alert) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[70]
+	mi := &file_forestall_v1_types_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7364,7 +7574,7 @@ func (x *Alert) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Alert.ProtoReflect.Descriptor instead.
 func (*Alert) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{70}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *Alert) GetName() string {
@@ -7443,7 +7653,7 @@ type Route struct {
 
 func (x *Route) Reset() {
 	*x = Route{}
-	mi := &file_forestall_v1_types_proto_msgTypes[71]
+	mi := &file_forestall_v1_types_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7455,7 +7665,7 @@ func (x *Route) String() string {
 func (*Route) ProtoMessage() {}
 
 func (x *Route) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[71]
+	mi := &file_forestall_v1_types_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7468,7 +7678,7 @@ func (x *Route) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Route.ProtoReflect.Descriptor instead.
 func (*Route) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{71}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *Route) GetGroup() string {
@@ -7520,7 +7730,7 @@ type Endpoint struct {
 
 func (x *Endpoint) Reset() {
 	*x = Endpoint{}
-	mi := &file_forestall_v1_types_proto_msgTypes[72]
+	mi := &file_forestall_v1_types_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7532,7 +7742,7 @@ func (x *Endpoint) String() string {
 func (*Endpoint) ProtoMessage() {}
 
 func (x *Endpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[72]
+	mi := &file_forestall_v1_types_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7545,7 +7755,7 @@ func (x *Endpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Endpoint.ProtoReflect.Descriptor instead.
 func (*Endpoint) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{72}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *Endpoint) GetResource() string {
@@ -7605,7 +7815,7 @@ type RouterStatus struct {
 
 func (x *RouterStatus) Reset() {
 	*x = RouterStatus{}
-	mi := &file_forestall_v1_types_proto_msgTypes[73]
+	mi := &file_forestall_v1_types_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7617,7 +7827,7 @@ func (x *RouterStatus) String() string {
 func (*RouterStatus) ProtoMessage() {}
 
 func (x *RouterStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[73]
+	mi := &file_forestall_v1_types_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7630,7 +7840,7 @@ func (x *RouterStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouterStatus.ProtoReflect.Descriptor instead.
 func (*RouterStatus) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{73}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *RouterStatus) GetGroup() string {
@@ -7694,7 +7904,7 @@ type RouteFault struct {
 
 func (x *RouteFault) Reset() {
 	*x = RouteFault{}
-	mi := &file_forestall_v1_types_proto_msgTypes[74]
+	mi := &file_forestall_v1_types_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7706,7 +7916,7 @@ func (x *RouteFault) String() string {
 func (*RouteFault) ProtoMessage() {}
 
 func (x *RouteFault) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[74]
+	mi := &file_forestall_v1_types_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7719,7 +7929,7 @@ func (x *RouteFault) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouteFault.ProtoReflect.Descriptor instead.
 func (*RouteFault) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{74}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *RouteFault) GetGroup() string {
@@ -7761,7 +7971,7 @@ type EndpointStatus struct {
 
 func (x *EndpointStatus) Reset() {
 	*x = EndpointStatus{}
-	mi := &file_forestall_v1_types_proto_msgTypes[75]
+	mi := &file_forestall_v1_types_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7773,7 +7983,7 @@ func (x *EndpointStatus) String() string {
 func (*EndpointStatus) ProtoMessage() {}
 
 func (x *EndpointStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[75]
+	mi := &file_forestall_v1_types_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7786,7 +7996,7 @@ func (x *EndpointStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndpointStatus.ProtoReflect.Descriptor instead.
 func (*EndpointStatus) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{75}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *EndpointStatus) GetResource() string {
@@ -7873,7 +8083,7 @@ type Copies struct {
 
 func (x *Copies) Reset() {
 	*x = Copies{}
-	mi := &file_forestall_v1_types_proto_msgTypes[76]
+	mi := &file_forestall_v1_types_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7885,7 +8095,7 @@ func (x *Copies) String() string {
 func (*Copies) ProtoMessage() {}
 
 func (x *Copies) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[76]
+	mi := &file_forestall_v1_types_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7898,7 +8108,7 @@ func (x *Copies) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Copies.ProtoReflect.Descriptor instead.
 func (*Copies) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{76}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *Copies) GetTotal() uint64 {
@@ -7949,7 +8159,7 @@ type NeedlessMoves struct {
 
 func (x *NeedlessMoves) Reset() {
 	*x = NeedlessMoves{}
-	mi := &file_forestall_v1_types_proto_msgTypes[77]
+	mi := &file_forestall_v1_types_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7961,7 +8171,7 @@ func (x *NeedlessMoves) String() string {
 func (*NeedlessMoves) ProtoMessage() {}
 
 func (x *NeedlessMoves) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[77]
+	mi := &file_forestall_v1_types_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7974,7 +8184,7 @@ func (x *NeedlessMoves) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NeedlessMoves.ProtoReflect.Descriptor instead.
 func (*NeedlessMoves) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{77}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *NeedlessMoves) GetWatched() *durationpb.Duration {
@@ -8008,7 +8218,7 @@ type ThresholdMoves struct {
 
 func (x *ThresholdMoves) Reset() {
 	*x = ThresholdMoves{}
-	mi := &file_forestall_v1_types_proto_msgTypes[78]
+	mi := &file_forestall_v1_types_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8020,7 +8230,7 @@ func (x *ThresholdMoves) String() string {
 func (*ThresholdMoves) ProtoMessage() {}
 
 func (x *ThresholdMoves) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[78]
+	mi := &file_forestall_v1_types_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8033,7 +8243,7 @@ func (x *ThresholdMoves) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ThresholdMoves.ProtoReflect.Descriptor instead.
 func (*ThresholdMoves) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{78}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *ThresholdMoves) GetPercent() int32 {
@@ -8062,7 +8272,7 @@ type NearWork struct {
 
 func (x *NearWork) Reset() {
 	*x = NearWork{}
-	mi := &file_forestall_v1_types_proto_msgTypes[79]
+	mi := &file_forestall_v1_types_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8074,7 +8284,7 @@ func (x *NearWork) String() string {
 func (*NearWork) ProtoMessage() {}
 
 func (x *NearWork) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[79]
+	mi := &file_forestall_v1_types_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8087,7 +8297,7 @@ func (x *NearWork) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NearWork.ProtoReflect.Descriptor instead.
 func (*NearWork) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{79}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *NearWork) GetEnvironment() string {
@@ -8117,7 +8327,7 @@ type LostWeight struct {
 
 func (x *LostWeight) Reset() {
 	*x = LostWeight{}
-	mi := &file_forestall_v1_types_proto_msgTypes[80]
+	mi := &file_forestall_v1_types_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8129,7 +8339,7 @@ func (x *LostWeight) String() string {
 func (*LostWeight) ProtoMessage() {}
 
 func (x *LostWeight) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[80]
+	mi := &file_forestall_v1_types_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8142,7 +8352,7 @@ func (x *LostWeight) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LostWeight.ProtoReflect.Descriptor instead.
 func (*LostWeight) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{80}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *LostWeight) GetNode() string {
@@ -8193,7 +8403,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_forestall_v1_types_proto_msgTypes[81]
+	mi := &file_forestall_v1_types_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8205,7 +8415,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[81]
+	mi := &file_forestall_v1_types_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8218,7 +8428,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{81}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *Event) GetIndex() uint64 {
@@ -8324,7 +8534,7 @@ type Server struct {
 
 func (x *Server) Reset() {
 	*x = Server{}
-	mi := &file_forestall_v1_types_proto_msgTypes[82]
+	mi := &file_forestall_v1_types_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8336,7 +8546,7 @@ func (x *Server) String() string {
 func (*Server) ProtoMessage() {}
 
 func (x *Server) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[82]
+	mi := &file_forestall_v1_types_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8349,7 +8559,7 @@ func (x *Server) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Server.ProtoReflect.Descriptor instead.
 func (*Server) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{82}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *Server) GetId() string {
@@ -8441,7 +8651,7 @@ type JoinToken struct {
 
 func (x *JoinToken) Reset() {
 	*x = JoinToken{}
-	mi := &file_forestall_v1_types_proto_msgTypes[83]
+	mi := &file_forestall_v1_types_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8453,7 +8663,7 @@ func (x *JoinToken) String() string {
 func (*JoinToken) ProtoMessage() {}
 
 func (x *JoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[83]
+	mi := &file_forestall_v1_types_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8466,7 +8676,7 @@ func (x *JoinToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinToken.ProtoReflect.Descriptor instead.
 func (*JoinToken) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{83}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *JoinToken) GetId() string {
@@ -8559,7 +8769,7 @@ type Grant struct {
 
 func (x *Grant) Reset() {
 	*x = Grant{}
-	mi := &file_forestall_v1_types_proto_msgTypes[84]
+	mi := &file_forestall_v1_types_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8571,7 +8781,7 @@ func (x *Grant) String() string {
 func (*Grant) ProtoMessage() {}
 
 func (x *Grant) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[84]
+	mi := &file_forestall_v1_types_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8584,7 +8794,7 @@ func (x *Grant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grant.ProtoReflect.Descriptor instead.
 func (*Grant) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{84}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *Grant) GetName() string {
@@ -8630,7 +8840,7 @@ type Protection struct {
 
 func (x *Protection) Reset() {
 	*x = Protection{}
-	mi := &file_forestall_v1_types_proto_msgTypes[85]
+	mi := &file_forestall_v1_types_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8642,7 +8852,7 @@ func (x *Protection) String() string {
 func (*Protection) ProtoMessage() {}
 
 func (x *Protection) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[85]
+	mi := &file_forestall_v1_types_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8655,7 +8865,7 @@ func (x *Protection) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Protection.ProtoReflect.Descriptor instead.
 func (*Protection) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{85}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *Protection) GetState() string {
@@ -8708,7 +8918,7 @@ type Replication struct {
 
 func (x *Replication) Reset() {
 	*x = Replication{}
-	mi := &file_forestall_v1_types_proto_msgTypes[86]
+	mi := &file_forestall_v1_types_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8720,7 +8930,7 @@ func (x *Replication) String() string {
 func (*Replication) ProtoMessage() {}
 
 func (x *Replication) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[86]
+	mi := &file_forestall_v1_types_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8733,7 +8943,7 @@ func (x *Replication) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replication.ProtoReflect.Descriptor instead.
 func (*Replication) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{86}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *Replication) GetRole() string {
@@ -8790,7 +9000,7 @@ type ConfigState struct {
 
 func (x *ConfigState) Reset() {
 	*x = ConfigState{}
-	mi := &file_forestall_v1_types_proto_msgTypes[87]
+	mi := &file_forestall_v1_types_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8802,7 +9012,7 @@ func (x *ConfigState) String() string {
 func (*ConfigState) ProtoMessage() {}
 
 func (x *ConfigState) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[87]
+	mi := &file_forestall_v1_types_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8815,7 +9025,7 @@ func (x *ConfigState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConfigState.ProtoReflect.Descriptor instead.
 func (*ConfigState) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{87}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *ConfigState) GetSpec() string {
@@ -8851,7 +9061,7 @@ type PendingChange struct {
 
 func (x *PendingChange) Reset() {
 	*x = PendingChange{}
-	mi := &file_forestall_v1_types_proto_msgTypes[88]
+	mi := &file_forestall_v1_types_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8863,7 +9073,7 @@ func (x *PendingChange) String() string {
 func (*PendingChange) ProtoMessage() {}
 
 func (x *PendingChange) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[88]
+	mi := &file_forestall_v1_types_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8876,7 +9086,7 @@ func (x *PendingChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PendingChange.ProtoReflect.Descriptor instead.
 func (*PendingChange) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{88}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *PendingChange) GetField() string {
@@ -8915,7 +9125,7 @@ type SpecChange struct {
 
 func (x *SpecChange) Reset() {
 	*x = SpecChange{}
-	mi := &file_forestall_v1_types_proto_msgTypes[89]
+	mi := &file_forestall_v1_types_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8927,7 +9137,7 @@ func (x *SpecChange) String() string {
 func (*SpecChange) ProtoMessage() {}
 
 func (x *SpecChange) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[89]
+	mi := &file_forestall_v1_types_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8940,7 +9150,7 @@ func (x *SpecChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SpecChange.ProtoReflect.Descriptor instead.
 func (*SpecChange) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{89}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *SpecChange) GetField() string {
@@ -8981,7 +9191,7 @@ type AccessScope struct {
 
 func (x *AccessScope) Reset() {
 	*x = AccessScope{}
-	mi := &file_forestall_v1_types_proto_msgTypes[90]
+	mi := &file_forestall_v1_types_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8993,7 +9203,7 @@ func (x *AccessScope) String() string {
 func (*AccessScope) ProtoMessage() {}
 
 func (x *AccessScope) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[90]
+	mi := &file_forestall_v1_types_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9006,7 +9216,7 @@ func (x *AccessScope) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessScope.ProtoReflect.Descriptor instead.
 func (*AccessScope) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{90}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *AccessScope) GetRoles() []*RoleBinding {
@@ -9028,7 +9238,7 @@ type RoleBinding struct {
 
 func (x *RoleBinding) Reset() {
 	*x = RoleBinding{}
-	mi := &file_forestall_v1_types_proto_msgTypes[91]
+	mi := &file_forestall_v1_types_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9040,7 +9250,7 @@ func (x *RoleBinding) String() string {
 func (*RoleBinding) ProtoMessage() {}
 
 func (x *RoleBinding) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[91]
+	mi := &file_forestall_v1_types_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9053,7 +9263,7 @@ func (x *RoleBinding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RoleBinding.ProtoReflect.Descriptor instead.
 func (*RoleBinding) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{91}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *RoleBinding) GetRole() string {
@@ -9104,7 +9314,7 @@ type LibvirtSpec struct {
 
 func (x *LibvirtSpec) Reset() {
 	*x = LibvirtSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[92]
+	mi := &file_forestall_v1_types_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9116,7 +9326,7 @@ func (x *LibvirtSpec) String() string {
 func (*LibvirtSpec) ProtoMessage() {}
 
 func (x *LibvirtSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[92]
+	mi := &file_forestall_v1_types_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9129,7 +9339,7 @@ func (x *LibvirtSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LibvirtSpec.ProtoReflect.Descriptor instead.
 func (*LibvirtSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{92}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *LibvirtSpec) GetUri() string {
@@ -9270,7 +9480,7 @@ type LibvirtAdopt struct {
 
 func (x *LibvirtAdopt) Reset() {
 	*x = LibvirtAdopt{}
-	mi := &file_forestall_v1_types_proto_msgTypes[93]
+	mi := &file_forestall_v1_types_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9282,7 +9492,7 @@ func (x *LibvirtAdopt) String() string {
 func (*LibvirtAdopt) ProtoMessage() {}
 
 func (x *LibvirtAdopt) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[93]
+	mi := &file_forestall_v1_types_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9295,7 +9505,7 @@ func (x *LibvirtAdopt) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LibvirtAdopt.ProtoReflect.Descriptor instead.
 func (*LibvirtAdopt) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{93}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *LibvirtAdopt) GetNode() string {
@@ -9330,7 +9540,7 @@ type VMSize struct {
 
 func (x *VMSize) Reset() {
 	*x = VMSize{}
-	mi := &file_forestall_v1_types_proto_msgTypes[94]
+	mi := &file_forestall_v1_types_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9342,7 +9552,7 @@ func (x *VMSize) String() string {
 func (*VMSize) ProtoMessage() {}
 
 func (x *VMSize) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[94]
+	mi := &file_forestall_v1_types_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9355,7 +9565,7 @@ func (x *VMSize) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VMSize.ProtoReflect.Descriptor instead.
 func (*VMSize) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{94}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *VMSize) GetCpus() int32 {
@@ -9390,7 +9600,7 @@ type MigrationSpec struct {
 
 func (x *MigrationSpec) Reset() {
 	*x = MigrationSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[95]
+	mi := &file_forestall_v1_types_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9402,7 +9612,7 @@ func (x *MigrationSpec) String() string {
 func (*MigrationSpec) ProtoMessage() {}
 
 func (x *MigrationSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[95]
+	mi := &file_forestall_v1_types_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9415,7 +9625,7 @@ func (x *MigrationSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MigrationSpec.ProtoReflect.Descriptor instead.
 func (*MigrationSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{95}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *MigrationSpec) GetUri() string {
@@ -9494,7 +9704,7 @@ type VMInfo struct {
 
 func (x *VMInfo) Reset() {
 	*x = VMInfo{}
-	mi := &file_forestall_v1_types_proto_msgTypes[96]
+	mi := &file_forestall_v1_types_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9506,7 +9716,7 @@ func (x *VMInfo) String() string {
 func (*VMInfo) ProtoMessage() {}
 
 func (x *VMInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[96]
+	mi := &file_forestall_v1_types_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9519,7 +9729,7 @@ func (x *VMInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VMInfo.ProtoReflect.Descriptor instead.
 func (*VMInfo) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{96}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *VMInfo) GetDomain() string {
@@ -9565,7 +9775,7 @@ type VMTask struct {
 
 func (x *VMTask) Reset() {
 	*x = VMTask{}
-	mi := &file_forestall_v1_types_proto_msgTypes[97]
+	mi := &file_forestall_v1_types_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9577,7 +9787,7 @@ func (x *VMTask) String() string {
 func (*VMTask) ProtoMessage() {}
 
 func (x *VMTask) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[97]
+	mi := &file_forestall_v1_types_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9590,7 +9800,7 @@ func (x *VMTask) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VMTask.ProtoReflect.Descriptor instead.
 func (*VMTask) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{97}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *VMTask) GetDefinition() string {
@@ -9648,7 +9858,7 @@ type RemedySpec struct {
 
 func (x *RemedySpec) Reset() {
 	*x = RemedySpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[98]
+	mi := &file_forestall_v1_types_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9660,7 +9870,7 @@ func (x *RemedySpec) String() string {
 func (*RemedySpec) ProtoMessage() {}
 
 func (x *RemedySpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[98]
+	mi := &file_forestall_v1_types_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9673,7 +9883,7 @@ func (x *RemedySpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemedySpec.ProtoReflect.Descriptor instead.
 func (*RemedySpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{98}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *RemedySpec) GetSignal() string {
@@ -9721,7 +9931,7 @@ type RemedyAttempt struct {
 
 func (x *RemedyAttempt) Reset() {
 	*x = RemedyAttempt{}
-	mi := &file_forestall_v1_types_proto_msgTypes[99]
+	mi := &file_forestall_v1_types_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9733,7 +9943,7 @@ func (x *RemedyAttempt) String() string {
 func (*RemedyAttempt) ProtoMessage() {}
 
 func (x *RemedyAttempt) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[99]
+	mi := &file_forestall_v1_types_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9746,7 +9956,7 @@ func (x *RemedyAttempt) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemedyAttempt.ProtoReflect.Descriptor instead.
 func (*RemedyAttempt) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{99}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *RemedyAttempt) GetSignal() string {
@@ -9855,7 +10065,7 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\x0fsecurity_groups\x18\x04 \x03(\tR\x0esecurityGroups\x12)\n" +
 	"\x10instance_profile\x18\x05 \x01(\tR\x0finstanceProfile\x12\x19\n" +
 	"\bkey_name\x18\x06 \x01(\tR\akeyName\x12\x1a\n" +
-	"\bendpoint\x18\a \x01(\tR\bendpoint\"\xa1\x05\n" +
+	"\bendpoint\x18\a \x01(\tR\bendpoint\"\x95\x06\n" +
 	"\x04Node\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12 \n" +
 	"\venvironment\x18\x02 \x01(\tR\venvironment\x12\x18\n" +
@@ -9880,10 +10090,14 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\vfence_error\x18= \x01(\tR\n" +
 	"fenceError\x12\x1a\n" +
 	"\brecovery\x18\x1e \x01(\tR\brecovery\x12*\n" +
-	"\x04risk\x18x \x01(\v2\x16.forestall.v1.NodeRiskR\x04risk\x12$\n" +
-	"\rshutting_down\x18\xc0\x02 \x01(\bR\fshuttingDownB\f\n" +
+	"\x04risk\x18x \x01(\v2\x16.forestall.v1.NodeRiskR\x04risk\x127\n" +
+	"\x06labels\x18\xd4\x02 \x03(\v2\x1e.forestall.v1.Node.LabelsEntryR\x06labels\x12$\n" +
+	"\rshutting_down\x18\xc0\x02 \x01(\bR\fshuttingDown\x1a9\n" +
+	"\vLabelsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\f\n" +
 	"\n" +
-	"_connected\"\x9c\b\n" +
+	"_connected\"\xcf\b\n" +
 	"\tGroupSpec\x12\x16\n" +
 	"\x06schema\x18\x01 \x01(\tR\x06schema\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\tR\x02id\x12\x12\n" +
@@ -9913,7 +10127,8 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\alibvirt\x18\xb4\x01 \x01(\v2\x19.forestall.v1.LibvirtSpecR\alibvirt\x12\x1a\n" +
 	"\bconfined\x18  \x01(\bR\bconfined\x12\x1a\n" +
 	"\bpriority\x18! \x01(\x05R\bpriority\x125\n" +
-	"\bremedies\x18\xfa\x01 \x03(\v2\x18.forestall.v1.RemedySpecR\bremedies\"\xc4\x01\n" +
+	"\bremedies\x18\xfa\x01 \x03(\v2\x18.forestall.v1.RemedySpecR\bremedies\x121\n" +
+	"\x05hosts\x18\xd4\x02 \x01(\v2\x1a.forestall.v1.HostSelectorR\x05hosts\"\xc4\x01\n" +
 	"\x0eMonitoringSpec\x12\x1e\n" +
 	"\n" +
 	"prometheus\x18\x01 \x01(\tR\n" +
@@ -10125,7 +10340,7 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\bkey_file\x18\xdd\x01 \x01(\tR\akeyFile\x12 \n" +
 	"\vbackend_tls\x18\xde\x01 \x01(\tR\n" +
 	"backendTls\x12'\n" +
-	"\x0fbackend_ca_file\x18\xdf\x01 \x01(\tR\rbackendCaFile\"\xde\x02\n" +
+	"\x0fbackend_ca_file\x18\xdf\x01 \x01(\tR\rbackendCaFile\"\x9e\x04\n" +
 	"\vStandbyRule\x12-\n" +
 	"\x04when\x18\x01 \x01(\v2\x19.forestall.v1.StandbyWhenR\x04when\x12 \n" +
 	"\venvironment\x18\x02 \x01(\tR\venvironment\x12\x12\n" +
@@ -10137,7 +10352,23 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"hourlyCost\x12\x1a\n" +
 	"\boptimize\x18\x14 \x01(\bR\boptimize\x12\x1b\n" +
 	"\tmax_count\x18\x15 \x01(\x05R\bmaxCount\x12.\n" +
-	"\x13requests_per_second\x18\x16 \x01(\x05R\x11requestsPerSecond\"O\n" +
+	"\x13requests_per_second\x18\x16 \x01(\x05R\x11requestsPerSecond\x121\n" +
+	"\x05hosts\x18\xd4\x02 \x01(\v2\x1a.forestall.v1.HostSelectorR\x05hosts\x12\x1b\n" +
+	"\bpriority\x18\xd5\x02 \x01(\x05R\bpriority\x12\"\n" +
+	"\fno_promotion\x18\xd6\x02 \x01(\bR\vnoPromotion\x12\x18\n" +
+	"\ano_sync\x18\xd7\x02 \x01(\bR\x06noSync\x120\n" +
+	"\x05delay\x18\xd8\x02 \x01(\v2\x19.google.protobuf.DurationR\x05delay\"\x9f\x01\n" +
+	"\fHostSelector\x12\x14\n" +
+	"\x05names\x18\x01 \x03(\tR\x05names\x12>\n" +
+	"\x06labels\x18\x02 \x03(\v2&.forestall.v1.HostSelector.LabelsEntryR\x06labels\x1a9\n" +
+	"\vLabelsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x99\x01\n" +
+	"\x0eStandbyOptions\x12\x1a\n" +
+	"\bpriority\x18\x01 \x01(\x05R\bpriority\x12!\n" +
+	"\fno_promotion\x18\x02 \x01(\bR\vnoPromotion\x12\x17\n" +
+	"\ano_sync\x18\x03 \x01(\bR\x06noSync\x12/\n" +
+	"\x05delay\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\x05delay\"O\n" +
 	"\vStandbyWhen\x12\x14\n" +
 	"\x05score\x18\x01 \x01(\x05R\x05score\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x16\n" +
@@ -10179,12 +10410,13 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"'\n" +
 	"\tSuspicion\x12\f\n" +
 	"\x01k\x18\x01 \x01(\x05R\x01k\x12\f\n" +
-	"\x01m\x18\x02 \x01(\x05R\x01m\"\x8e\x01\n" +
+	"\x01m\x18\x02 \x01(\x05R\x01m\"\xa7\x01\n" +
 	"\tOnFailure\x12\x16\n" +
 	"\x06action\x18\x01 \x01(\tR\x06action\x12\x1a\n" +
 	"\brestarts\x18\x02 \x01(\x05R\brestarts\x12\x1c\n" +
 	"\tobservers\x18\x03 \x01(\x05R\tobservers\x12/\n" +
-	"\x05grace\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\x05grace\"\x83\x01\n" +
+	"\x05grace\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\x05grace\x12\x17\n" +
+	"\amax_lag\x18\x05 \x01(\x03R\x06maxLag\"\x83\x01\n" +
 	"\x06Canary\x12\x16\n" +
 	"\x06weight\x18\x01 \x01(\x05R\x06weight\x12-\n" +
 	"\x04soak\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x04soak\x122\n" +
@@ -10264,7 +10496,7 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\x06policy\x18\x02 \x01(\tR\x06policy\x12\x1c\n" +
 	"\tconfirmed\x18\x03 \x01(\x04R\tconfirmed\x12\x1b\n" +
 	"\tsite_only\x18\x04 \x01(\bR\bsiteOnly\x12!\n" +
-	"\fsuspended_at\x18\x05 \x01(\x04R\vsuspendedAt\"\xba\a\n" +
+	"\fsuspended_at\x18\x05 \x01(\x04R\vsuspendedAt\"\xad\b\n" +
 	"\bResource\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x14\n" +
 	"\x05group\x18\x02 \x01(\tR\x05group\x12\x12\n" +
@@ -10296,7 +10528,10 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\vreplication\x18Z \x01(\v2\x19.forestall.v1.ReplicationR\vreplication\x12#\n" +
 	"\rconfig_status\x18[ \x01(\tR\fconfigStatus\x121\n" +
 	"\x06config\x18\\ \x01(\v2\x19.forestall.v1.ConfigStateR\x06config\x12%\n" +
-	"\x02vm\x18\xb4\x01 \x01(\v2\x14.forestall.v1.VMInfoR\x02vm\"\xb4\x03\n" +
+	"\x02vm\x18\xb4\x01 \x01(\v2\x14.forestall.v1.VMInfoR\x02vm\x127\n" +
+	"\astandby\x18\xd4\x02 \x01(\v2\x1c.forestall.v1.StandbyOptionsR\astandby\x12\x1d\n" +
+	"\tmisplaced\x18\xd5\x02 \x01(\bR\tmisplaced\x12\x19\n" +
+	"\alagging\x18\xd6\x02 \x01(\bR\alagging\"\xb4\x03\n" +
 	"\bEvidence\x12\x1a\n" +
 	"\bresource\x18\x01 \x01(\tR\bresource\x12\x16\n" +
 	"\x06signal\x18\x02 \x01(\tR\x06signal\x12\x18\n" +
@@ -10821,7 +11056,7 @@ func file_forestall_v1_types_proto_rawDescGZIP() []byte {
 	return file_forestall_v1_types_proto_rawDescData
 }
 
-var file_forestall_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 109)
+var file_forestall_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 113)
 var file_forestall_v1_types_proto_goTypes = []any{
 	(*Environment)(nil),           // 0: forestall.v1.Environment
 	(*HostProvider)(nil),          // 1: forestall.v1.HostProvider
@@ -10851,297 +11086,308 @@ var file_forestall_v1_types_proto_goTypes = []any{
 	(*ProbeSpec)(nil),             // 25: forestall.v1.ProbeSpec
 	(*ListenSpec)(nil),            // 26: forestall.v1.ListenSpec
 	(*StandbyRule)(nil),           // 27: forestall.v1.StandbyRule
-	(*StandbyWhen)(nil),           // 28: forestall.v1.StandbyWhen
-	(*StandbyMinimum)(nil),        // 29: forestall.v1.StandbyMinimum
-	(*Policy)(nil),                // 30: forestall.v1.Policy
-	(*Suspicion)(nil),             // 31: forestall.v1.Suspicion
-	(*OnFailure)(nil),             // 32: forestall.v1.OnFailure
-	(*Canary)(nil),                // 33: forestall.v1.Canary
-	(*Ramp)(nil),                  // 34: forestall.v1.Ramp
-	(*FailbackPolicy)(nil),        // 35: forestall.v1.FailbackPolicy
-	(*Benefit)(nil),               // 36: forestall.v1.Benefit
-	(*Window)(nil),                // 37: forestall.v1.Window
-	(*Group)(nil),                 // 38: forestall.v1.Group
-	(*Recovery)(nil),              // 39: forestall.v1.Recovery
-	(*Found)(nil),                 // 40: forestall.v1.Found
-	(*SyncState)(nil),             // 41: forestall.v1.SyncState
-	(*ControlLoss)(nil),           // 42: forestall.v1.ControlLoss
-	(*Resource)(nil),              // 43: forestall.v1.Resource
-	(*Evidence)(nil),              // 44: forestall.v1.Evidence
-	(*Forecast)(nil),              // 45: forestall.v1.Forecast
-	(*FailureScore)(nil),          // 46: forestall.v1.FailureScore
-	(*NodeRisk)(nil),              // 47: forestall.v1.NodeRisk
-	(*WatchedSeries)(nil),         // 48: forestall.v1.WatchedSeries
-	(*HostReport)(nil),            // 49: forestall.v1.HostReport
-	(*ShadowScore)(nil),           // 50: forestall.v1.ShadowScore
-	(*Contribution)(nil),          // 51: forestall.v1.Contribution
-	(*Observed)(nil),              // 52: forestall.v1.Observed
-	(*BrokenGlass)(nil),           // 53: forestall.v1.BrokenGlass
-	(*DataState)(nil),             // 54: forestall.v1.DataState
-	(*Synchrony)(nil),             // 55: forestall.v1.Synchrony
-	(*Position)(nil),              // 56: forestall.v1.Position
-	(*Operation)(nil),             // 57: forestall.v1.Operation
-	(*ManualFailover)(nil),        // 58: forestall.v1.ManualFailover
-	(*RolloutSpec)(nil),           // 59: forestall.v1.RolloutSpec
-	(*StepRecord)(nil),            // 60: forestall.v1.StepRecord
-	(*Outcome)(nil),               // 61: forestall.v1.Outcome
-	(*Decision)(nil),              // 62: forestall.v1.Decision
-	(*Guard)(nil),                 // 63: forestall.v1.Guard
-	(*Hold)(nil),                  // 64: forestall.v1.Hold
-	(*Storm)(nil),                 // 65: forestall.v1.Storm
-	(*Model)(nil),                 // 66: forestall.v1.Model
-	(*Promotion)(nil),             // 67: forestall.v1.Promotion
-	(*Tally)(nil),                 // 68: forestall.v1.Tally
-	(*Alarm)(nil),                 // 69: forestall.v1.Alarm
-	(*Alert)(nil),                 // 70: forestall.v1.Alert
-	(*Route)(nil),                 // 71: forestall.v1.Route
-	(*Endpoint)(nil),              // 72: forestall.v1.Endpoint
-	(*RouterStatus)(nil),          // 73: forestall.v1.RouterStatus
-	(*RouteFault)(nil),            // 74: forestall.v1.RouteFault
-	(*EndpointStatus)(nil),        // 75: forestall.v1.EndpointStatus
-	(*Copies)(nil),                // 76: forestall.v1.Copies
-	(*NeedlessMoves)(nil),         // 77: forestall.v1.NeedlessMoves
-	(*ThresholdMoves)(nil),        // 78: forestall.v1.ThresholdMoves
-	(*NearWork)(nil),              // 79: forestall.v1.NearWork
-	(*LostWeight)(nil),            // 80: forestall.v1.LostWeight
-	(*Event)(nil),                 // 81: forestall.v1.Event
-	(*Server)(nil),                // 82: forestall.v1.Server
-	(*JoinToken)(nil),             // 83: forestall.v1.JoinToken
-	(*Grant)(nil),                 // 84: forestall.v1.Grant
-	(*Protection)(nil),            // 85: forestall.v1.Protection
-	(*Replication)(nil),           // 86: forestall.v1.Replication
-	(*ConfigState)(nil),           // 87: forestall.v1.ConfigState
-	(*PendingChange)(nil),         // 88: forestall.v1.PendingChange
-	(*SpecChange)(nil),            // 89: forestall.v1.SpecChange
-	(*AccessScope)(nil),           // 90: forestall.v1.AccessScope
-	(*RoleBinding)(nil),           // 91: forestall.v1.RoleBinding
-	(*LibvirtSpec)(nil),           // 92: forestall.v1.LibvirtSpec
-	(*LibvirtAdopt)(nil),          // 93: forestall.v1.LibvirtAdopt
-	(*VMSize)(nil),                // 94: forestall.v1.VMSize
-	(*MigrationSpec)(nil),         // 95: forestall.v1.MigrationSpec
-	(*VMInfo)(nil),                // 96: forestall.v1.VMInfo
-	(*VMTask)(nil),                // 97: forestall.v1.VMTask
-	(*RemedySpec)(nil),            // 98: forestall.v1.RemedySpec
-	(*RemedyAttempt)(nil),         // 99: forestall.v1.RemedyAttempt
-	nil,                           // 100: forestall.v1.MonitoringSignal.AttributesEntry
-	nil,                           // 101: forestall.v1.MonitoringAlert.LabelsEntry
-	nil,                           // 102: forestall.v1.ProcessSpec.EnvEntry
-	nil,                           // 103: forestall.v1.PostgresSpec.SettingsEntry
-	nil,                           // 104: forestall.v1.RedisSpec.SettingsEntry
-	nil,                           // 105: forestall.v1.ProbeSpec.OptionsEntry
-	nil,                           // 106: forestall.v1.Policy.AutonomyForEntry
-	nil,                           // 107: forestall.v1.Operation.WeightsEntry
-	nil,                           // 108: forestall.v1.LibvirtSpec.SizesEntry
-	(*durationpb.Duration)(nil),   // 109: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil), // 110: google.protobuf.Timestamp
-	(*structpb.Struct)(nil),       // 111: google.protobuf.Struct
+	(*HostSelector)(nil),          // 28: forestall.v1.HostSelector
+	(*StandbyOptions)(nil),        // 29: forestall.v1.StandbyOptions
+	(*StandbyWhen)(nil),           // 30: forestall.v1.StandbyWhen
+	(*StandbyMinimum)(nil),        // 31: forestall.v1.StandbyMinimum
+	(*Policy)(nil),                // 32: forestall.v1.Policy
+	(*Suspicion)(nil),             // 33: forestall.v1.Suspicion
+	(*OnFailure)(nil),             // 34: forestall.v1.OnFailure
+	(*Canary)(nil),                // 35: forestall.v1.Canary
+	(*Ramp)(nil),                  // 36: forestall.v1.Ramp
+	(*FailbackPolicy)(nil),        // 37: forestall.v1.FailbackPolicy
+	(*Benefit)(nil),               // 38: forestall.v1.Benefit
+	(*Window)(nil),                // 39: forestall.v1.Window
+	(*Group)(nil),                 // 40: forestall.v1.Group
+	(*Recovery)(nil),              // 41: forestall.v1.Recovery
+	(*Found)(nil),                 // 42: forestall.v1.Found
+	(*SyncState)(nil),             // 43: forestall.v1.SyncState
+	(*ControlLoss)(nil),           // 44: forestall.v1.ControlLoss
+	(*Resource)(nil),              // 45: forestall.v1.Resource
+	(*Evidence)(nil),              // 46: forestall.v1.Evidence
+	(*Forecast)(nil),              // 47: forestall.v1.Forecast
+	(*FailureScore)(nil),          // 48: forestall.v1.FailureScore
+	(*NodeRisk)(nil),              // 49: forestall.v1.NodeRisk
+	(*WatchedSeries)(nil),         // 50: forestall.v1.WatchedSeries
+	(*HostReport)(nil),            // 51: forestall.v1.HostReport
+	(*ShadowScore)(nil),           // 52: forestall.v1.ShadowScore
+	(*Contribution)(nil),          // 53: forestall.v1.Contribution
+	(*Observed)(nil),              // 54: forestall.v1.Observed
+	(*BrokenGlass)(nil),           // 55: forestall.v1.BrokenGlass
+	(*DataState)(nil),             // 56: forestall.v1.DataState
+	(*Synchrony)(nil),             // 57: forestall.v1.Synchrony
+	(*Position)(nil),              // 58: forestall.v1.Position
+	(*Operation)(nil),             // 59: forestall.v1.Operation
+	(*ManualFailover)(nil),        // 60: forestall.v1.ManualFailover
+	(*RolloutSpec)(nil),           // 61: forestall.v1.RolloutSpec
+	(*StepRecord)(nil),            // 62: forestall.v1.StepRecord
+	(*Outcome)(nil),               // 63: forestall.v1.Outcome
+	(*Decision)(nil),              // 64: forestall.v1.Decision
+	(*Guard)(nil),                 // 65: forestall.v1.Guard
+	(*Hold)(nil),                  // 66: forestall.v1.Hold
+	(*Storm)(nil),                 // 67: forestall.v1.Storm
+	(*Model)(nil),                 // 68: forestall.v1.Model
+	(*Promotion)(nil),             // 69: forestall.v1.Promotion
+	(*Tally)(nil),                 // 70: forestall.v1.Tally
+	(*Alarm)(nil),                 // 71: forestall.v1.Alarm
+	(*Alert)(nil),                 // 72: forestall.v1.Alert
+	(*Route)(nil),                 // 73: forestall.v1.Route
+	(*Endpoint)(nil),              // 74: forestall.v1.Endpoint
+	(*RouterStatus)(nil),          // 75: forestall.v1.RouterStatus
+	(*RouteFault)(nil),            // 76: forestall.v1.RouteFault
+	(*EndpointStatus)(nil),        // 77: forestall.v1.EndpointStatus
+	(*Copies)(nil),                // 78: forestall.v1.Copies
+	(*NeedlessMoves)(nil),         // 79: forestall.v1.NeedlessMoves
+	(*ThresholdMoves)(nil),        // 80: forestall.v1.ThresholdMoves
+	(*NearWork)(nil),              // 81: forestall.v1.NearWork
+	(*LostWeight)(nil),            // 82: forestall.v1.LostWeight
+	(*Event)(nil),                 // 83: forestall.v1.Event
+	(*Server)(nil),                // 84: forestall.v1.Server
+	(*JoinToken)(nil),             // 85: forestall.v1.JoinToken
+	(*Grant)(nil),                 // 86: forestall.v1.Grant
+	(*Protection)(nil),            // 87: forestall.v1.Protection
+	(*Replication)(nil),           // 88: forestall.v1.Replication
+	(*ConfigState)(nil),           // 89: forestall.v1.ConfigState
+	(*PendingChange)(nil),         // 90: forestall.v1.PendingChange
+	(*SpecChange)(nil),            // 91: forestall.v1.SpecChange
+	(*AccessScope)(nil),           // 92: forestall.v1.AccessScope
+	(*RoleBinding)(nil),           // 93: forestall.v1.RoleBinding
+	(*LibvirtSpec)(nil),           // 94: forestall.v1.LibvirtSpec
+	(*LibvirtAdopt)(nil),          // 95: forestall.v1.LibvirtAdopt
+	(*VMSize)(nil),                // 96: forestall.v1.VMSize
+	(*MigrationSpec)(nil),         // 97: forestall.v1.MigrationSpec
+	(*VMInfo)(nil),                // 98: forestall.v1.VMInfo
+	(*VMTask)(nil),                // 99: forestall.v1.VMTask
+	(*RemedySpec)(nil),            // 100: forestall.v1.RemedySpec
+	(*RemedyAttempt)(nil),         // 101: forestall.v1.RemedyAttempt
+	nil,                           // 102: forestall.v1.Node.LabelsEntry
+	nil,                           // 103: forestall.v1.MonitoringSignal.AttributesEntry
+	nil,                           // 104: forestall.v1.MonitoringAlert.LabelsEntry
+	nil,                           // 105: forestall.v1.ProcessSpec.EnvEntry
+	nil,                           // 106: forestall.v1.PostgresSpec.SettingsEntry
+	nil,                           // 107: forestall.v1.RedisSpec.SettingsEntry
+	nil,                           // 108: forestall.v1.ProbeSpec.OptionsEntry
+	nil,                           // 109: forestall.v1.HostSelector.LabelsEntry
+	nil,                           // 110: forestall.v1.Policy.AutonomyForEntry
+	nil,                           // 111: forestall.v1.Operation.WeightsEntry
+	nil,                           // 112: forestall.v1.LibvirtSpec.SizesEntry
+	(*durationpb.Duration)(nil),   // 113: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil), // 114: google.protobuf.Timestamp
+	(*structpb.Struct)(nil),       // 115: google.protobuf.Struct
 }
 var file_forestall_v1_types_proto_depIdxs = []int32{
 	1,   // 0: forestall.v1.Environment.provider:type_name -> forestall.v1.HostProvider
 	2,   // 1: forestall.v1.HostProvider.sizes:type_name -> forestall.v1.HostSize
-	109, // 2: forestall.v1.HostProvider.join_timeout:type_name -> google.protobuf.Duration
-	109, // 3: forestall.v1.HostProvider.idle_timeout:type_name -> google.protobuf.Duration
+	113, // 2: forestall.v1.HostProvider.join_timeout:type_name -> google.protobuf.Duration
+	113, // 3: forestall.v1.HostProvider.idle_timeout:type_name -> google.protobuf.Duration
 	3,   // 4: forestall.v1.HostProvider.libvirt:type_name -> forestall.v1.LibvirtProvider
 	4,   // 5: forestall.v1.HostProvider.ec2:type_name -> forestall.v1.EC2Provider
-	110, // 6: forestall.v1.Node.joined_at:type_name -> google.protobuf.Timestamp
-	110, // 7: forestall.v1.Node.last_report:type_name -> google.protobuf.Timestamp
-	74,  // 8: forestall.v1.Node.route_faults:type_name -> forestall.v1.RouteFault
-	47,  // 9: forestall.v1.Node.risk:type_name -> forestall.v1.NodeRisk
-	109, // 10: forestall.v1.GroupSpec.caller_timeout:type_name -> google.protobuf.Duration
-	11,  // 11: forestall.v1.GroupSpec.process:type_name -> forestall.v1.ProcessSpec
-	23,  // 12: forestall.v1.GroupSpec.metrics:type_name -> forestall.v1.MetricsSpec
-	7,   // 13: forestall.v1.GroupSpec.monitoring:type_name -> forestall.v1.MonitoringSpec
-	25,  // 14: forestall.v1.GroupSpec.probes:type_name -> forestall.v1.ProbeSpec
-	26,  // 15: forestall.v1.GroupSpec.listen:type_name -> forestall.v1.ListenSpec
-	27,  // 16: forestall.v1.GroupSpec.standbys:type_name -> forestall.v1.StandbyRule
-	30,  // 17: forestall.v1.GroupSpec.policy:type_name -> forestall.v1.Policy
-	12,  // 18: forestall.v1.GroupSpec.postgres:type_name -> forestall.v1.PostgresSpec
-	14,  // 19: forestall.v1.GroupSpec.redis:type_name -> forestall.v1.RedisSpec
-	15,  // 20: forestall.v1.GroupSpec.external:type_name -> forestall.v1.ExternalSpec
-	18,  // 21: forestall.v1.GroupSpec.systemd:type_name -> forestall.v1.SystemdSpec
-	92,  // 22: forestall.v1.GroupSpec.libvirt:type_name -> forestall.v1.LibvirtSpec
-	98,  // 23: forestall.v1.GroupSpec.remedies:type_name -> forestall.v1.RemedySpec
-	8,   // 24: forestall.v1.MonitoringSpec.signals:type_name -> forestall.v1.MonitoringSignal
-	9,   // 25: forestall.v1.MonitoringSpec.alerts:type_name -> forestall.v1.MonitoringAlert
-	100, // 26: forestall.v1.MonitoringSignal.attributes:type_name -> forestall.v1.MonitoringSignal.AttributesEntry
-	109, // 27: forestall.v1.MonitoringSignal.interval:type_name -> google.protobuf.Duration
-	109, // 28: forestall.v1.MonitoringSignal.max_age:type_name -> google.protobuf.Duration
-	101, // 29: forestall.v1.MonitoringAlert.labels:type_name -> forestall.v1.MonitoringAlert.LabelsEntry
-	109, // 30: forestall.v1.MonitoringAlert.max_age:type_name -> google.protobuf.Duration
-	102, // 31: forestall.v1.ProcessSpec.env:type_name -> forestall.v1.ProcessSpec.EnvEntry
-	21,  // 32: forestall.v1.ProcessSpec.limits:type_name -> forestall.v1.Limits
-	109, // 33: forestall.v1.ProcessSpec.stop_grace:type_name -> google.protobuf.Duration
-	22,  // 34: forestall.v1.ProcessSpec.ready:type_name -> forestall.v1.HTTPCheck
-	22,  // 35: forestall.v1.ProcessSpec.drain:type_name -> forestall.v1.HTTPCheck
-	22,  // 36: forestall.v1.ProcessSpec.serve:type_name -> forestall.v1.HTTPCheck
-	103, // 37: forestall.v1.PostgresSpec.settings:type_name -> forestall.v1.PostgresSpec.SettingsEntry
-	109, // 38: forestall.v1.PostgresSpec.drain_for:type_name -> google.protobuf.Duration
-	109, // 39: forestall.v1.PostgresSpec.stop_grace:type_name -> google.protobuf.Duration
-	13,  // 40: forestall.v1.PostgresSpec.adopt:type_name -> forestall.v1.AdoptSpec
-	13,  // 41: forestall.v1.PostgresSpec.adopt_replicas:type_name -> forestall.v1.AdoptSpec
-	104, // 42: forestall.v1.RedisSpec.settings:type_name -> forestall.v1.RedisSpec.SettingsEntry
-	109, // 43: forestall.v1.RedisSpec.stop_grace:type_name -> google.protobuf.Duration
-	20,  // 44: forestall.v1.RedisSpec.users:type_name -> forestall.v1.RedisUser
-	16,  // 45: forestall.v1.ExternalSpec.endpoints:type_name -> forestall.v1.ExternalEndpoint
-	17,  // 46: forestall.v1.ExternalSpec.snmp:type_name -> forestall.v1.SNMPSpec
-	109, // 47: forestall.v1.SNMPSpec.interval:type_name -> google.protobuf.Duration
-	19,  // 48: forestall.v1.SystemdSpec.units:type_name -> forestall.v1.SystemdUnit
-	109, // 49: forestall.v1.HTTPCheck.timeout:type_name -> google.protobuf.Duration
-	24,  // 50: forestall.v1.MetricsSpec.limits:type_name -> forestall.v1.MetricLimit
-	22,  // 51: forestall.v1.ProbeSpec.http:type_name -> forestall.v1.HTTPCheck
-	109, // 52: forestall.v1.ProbeSpec.interval:type_name -> google.protobuf.Duration
-	109, // 53: forestall.v1.ProbeSpec.timeout:type_name -> google.protobuf.Duration
-	105, // 54: forestall.v1.ProbeSpec.options:type_name -> forestall.v1.ProbeSpec.OptionsEntry
-	109, // 55: forestall.v1.ListenSpec.hold_for:type_name -> google.protobuf.Duration
-	109, // 56: forestall.v1.ListenSpec.answer_within:type_name -> google.protobuf.Duration
-	109, // 57: forestall.v1.ListenSpec.hedge_after:type_name -> google.protobuf.Duration
-	28,  // 58: forestall.v1.StandbyRule.when:type_name -> forestall.v1.StandbyWhen
-	29,  // 59: forestall.v1.StandbyRule.minimum:type_name -> forestall.v1.StandbyMinimum
-	106, // 60: forestall.v1.Policy.autonomy_for:type_name -> forestall.v1.Policy.AutonomyForEntry
-	109, // 61: forestall.v1.Policy.horizon:type_name -> google.protobuf.Duration
-	31,  // 62: forestall.v1.Policy.suspicion:type_name -> forestall.v1.Suspicion
-	109, // 63: forestall.v1.Policy.hold_down:type_name -> google.protobuf.Duration
-	109, // 64: forestall.v1.Policy.cool_down:type_name -> google.protobuf.Duration
-	32,  // 65: forestall.v1.Policy.on_failure:type_name -> forestall.v1.OnFailure
-	33,  // 66: forestall.v1.Policy.canary:type_name -> forestall.v1.Canary
-	34,  // 67: forestall.v1.Policy.ramp:type_name -> forestall.v1.Ramp
-	109, // 68: forestall.v1.Policy.drain_timeout:type_name -> google.protobuf.Duration
-	109, // 69: forestall.v1.Policy.min_keep:type_name -> google.protobuf.Duration
-	35,  // 70: forestall.v1.Policy.failback:type_name -> forestall.v1.FailbackPolicy
-	109, // 71: forestall.v1.Policy.drill_age:type_name -> google.protobuf.Duration
-	36,  // 72: forestall.v1.Policy.benefit:type_name -> forestall.v1.Benefit
-	37,  // 73: forestall.v1.Policy.windows:type_name -> forestall.v1.Window
-	37,  // 74: forestall.v1.Policy.maintenance:type_name -> forestall.v1.Window
-	109, // 75: forestall.v1.OnFailure.grace:type_name -> google.protobuf.Duration
-	109, // 76: forestall.v1.Canary.soak:type_name -> google.protobuf.Duration
-	109, // 77: forestall.v1.Canary.warm_up:type_name -> google.protobuf.Duration
-	109, // 78: forestall.v1.Ramp.soak:type_name -> google.protobuf.Duration
-	109, // 79: forestall.v1.FailbackPolicy.soak:type_name -> google.protobuf.Duration
-	6,   // 80: forestall.v1.Group.spec:type_name -> forestall.v1.GroupSpec
-	110, // 81: forestall.v1.Group.moved_at:type_name -> google.protobuf.Timestamp
-	110, // 82: forestall.v1.Group.cool_down_until:type_name -> google.protobuf.Timestamp
-	110, // 83: forestall.v1.Group.drilled_at:type_name -> google.protobuf.Timestamp
-	71,  // 84: forestall.v1.Group.route:type_name -> forestall.v1.Route
-	110, // 85: forestall.v1.Group.created_at:type_name -> google.protobuf.Timestamp
-	43,  // 86: forestall.v1.Group.resources:type_name -> forestall.v1.Resource
-	46,  // 87: forestall.v1.Group.scores:type_name -> forestall.v1.FailureScore
-	74,  // 88: forestall.v1.Group.route_faults:type_name -> forestall.v1.RouteFault
-	41,  // 89: forestall.v1.Group.sync:type_name -> forestall.v1.SyncState
-	42,  // 90: forestall.v1.Group.control_loss:type_name -> forestall.v1.ControlLoss
-	10,  // 91: forestall.v1.Group.unit_move:type_name -> forestall.v1.UnitMove
-	80,  // 92: forestall.v1.Group.lost_weights:type_name -> forestall.v1.LostWeight
-	79,  // 93: forestall.v1.Group.near:type_name -> forestall.v1.NearWork
-	39,  // 94: forestall.v1.Group.recovery:type_name -> forestall.v1.Recovery
-	85,  // 95: forestall.v1.Group.protection:type_name -> forestall.v1.Protection
-	99,  // 96: forestall.v1.Group.remedies:type_name -> forestall.v1.RemedyAttempt
-	110, // 97: forestall.v1.Recovery.since:type_name -> google.protobuf.Timestamp
-	40,  // 98: forestall.v1.Recovery.found:type_name -> forestall.v1.Found
-	43,  // 99: forestall.v1.Found.resource:type_name -> forestall.v1.Resource
-	55,  // 100: forestall.v1.SyncState.held:type_name -> forestall.v1.Synchrony
-	55,  // 101: forestall.v1.SyncState.ordered:type_name -> forestall.v1.Synchrony
-	110, // 102: forestall.v1.SyncState.since:type_name -> google.protobuf.Timestamp
-	110, // 103: forestall.v1.Resource.ready_at:type_name -> google.protobuf.Timestamp
-	110, // 104: forestall.v1.Resource.health_since:type_name -> google.protobuf.Timestamp
-	110, // 105: forestall.v1.Resource.phase_since:type_name -> google.protobuf.Timestamp
-	110, // 106: forestall.v1.Resource.hold_down_until:type_name -> google.protobuf.Timestamp
-	110, // 107: forestall.v1.Resource.stale_since:type_name -> google.protobuf.Timestamp
-	86,  // 108: forestall.v1.Resource.replication:type_name -> forestall.v1.Replication
-	87,  // 109: forestall.v1.Resource.config:type_name -> forestall.v1.ConfigState
-	96,  // 110: forestall.v1.Resource.vm:type_name -> forestall.v1.VMInfo
-	45,  // 111: forestall.v1.Evidence.to_limit:type_name -> forestall.v1.Forecast
-	110, // 112: forestall.v1.Evidence.at:type_name -> google.protobuf.Timestamp
-	109, // 113: forestall.v1.Evidence.ttl:type_name -> google.protobuf.Duration
-	109, // 114: forestall.v1.Forecast.median:type_name -> google.protobuf.Duration
-	109, // 115: forestall.v1.Forecast.lower:type_name -> google.protobuf.Duration
-	109, // 116: forestall.v1.Forecast.upper:type_name -> google.protobuf.Duration
-	109, // 117: forestall.v1.Forecast.horizon:type_name -> google.protobuf.Duration
-	109, // 118: forestall.v1.FailureScore.horizon:type_name -> google.protobuf.Duration
-	110, // 119: forestall.v1.FailureScore.at:type_name -> google.protobuf.Timestamp
-	51,  // 120: forestall.v1.FailureScore.why:type_name -> forestall.v1.Contribution
-	45,  // 121: forestall.v1.FailureScore.to_failure:type_name -> forestall.v1.Forecast
-	109, // 122: forestall.v1.FailureScore.age:type_name -> google.protobuf.Duration
-	50,  // 123: forestall.v1.FailureScore.shadow:type_name -> forestall.v1.ShadowScore
-	51,  // 124: forestall.v1.NodeRisk.why:type_name -> forestall.v1.Contribution
-	47,  // 125: forestall.v1.HostReport.risk:type_name -> forestall.v1.NodeRisk
-	48,  // 126: forestall.v1.HostReport.watched:type_name -> forestall.v1.WatchedSeries
-	110, // 127: forestall.v1.Observed.at:type_name -> google.protobuf.Timestamp
-	54,  // 128: forestall.v1.Observed.data:type_name -> forestall.v1.DataState
-	53,  // 129: forestall.v1.Observed.glass:type_name -> forestall.v1.BrokenGlass
-	87,  // 130: forestall.v1.Observed.config:type_name -> forestall.v1.ConfigState
-	96,  // 131: forestall.v1.Observed.vm:type_name -> forestall.v1.VMInfo
-	110, // 132: forestall.v1.BrokenGlass.at:type_name -> google.protobuf.Timestamp
-	56,  // 133: forestall.v1.DataState.received:type_name -> forestall.v1.Position
-	56,  // 134: forestall.v1.DataState.replayed:type_name -> forestall.v1.Position
-	109, // 135: forestall.v1.DataState.lag:type_name -> google.protobuf.Duration
-	55,  // 136: forestall.v1.DataState.waits:type_name -> forestall.v1.Synchrony
-	110, // 137: forestall.v1.Operation.step_since:type_name -> google.protobuf.Timestamp
-	60,  // 138: forestall.v1.Operation.steps:type_name -> forestall.v1.StepRecord
-	71,  // 139: forestall.v1.Operation.restore:type_name -> forestall.v1.Route
-	110, // 140: forestall.v1.Operation.created_at:type_name -> google.protobuf.Timestamp
-	110, // 141: forestall.v1.Operation.ended_at:type_name -> google.protobuf.Timestamp
-	61,  // 142: forestall.v1.Operation.outcome:type_name -> forestall.v1.Outcome
-	107, // 143: forestall.v1.Operation.weights:type_name -> forestall.v1.Operation.WeightsEntry
-	56,  // 144: forestall.v1.Operation.final:type_name -> forestall.v1.Position
-	58,  // 145: forestall.v1.Operation.manual:type_name -> forestall.v1.ManualFailover
-	59,  // 146: forestall.v1.Operation.rollout:type_name -> forestall.v1.RolloutSpec
-	109, // 147: forestall.v1.Operation.horizon:type_name -> google.protobuf.Duration
-	109, // 148: forestall.v1.RolloutSpec.soak:type_name -> google.protobuf.Duration
-	109, // 149: forestall.v1.RolloutSpec.mirror:type_name -> google.protobuf.Duration
-	37,  // 150: forestall.v1.RolloutSpec.windows:type_name -> forestall.v1.Window
-	110, // 151: forestall.v1.StepRecord.began:type_name -> google.protobuf.Timestamp
-	110, // 152: forestall.v1.StepRecord.ended:type_name -> google.protobuf.Timestamp
-	109, // 153: forestall.v1.Outcome.lead_time:type_name -> google.protobuf.Duration
-	110, // 154: forestall.v1.Outcome.at:type_name -> google.protobuf.Timestamp
-	110, // 155: forestall.v1.Decision.at:type_name -> google.protobuf.Timestamp
-	63,  // 156: forestall.v1.Decision.guards:type_name -> forestall.v1.Guard
-	111, // 157: forestall.v1.Decision.snapshot:type_name -> google.protobuf.Struct
-	61,  // 158: forestall.v1.Decision.outcome:type_name -> forestall.v1.Outcome
-	109, // 159: forestall.v1.Decision.horizon:type_name -> google.protobuf.Duration
-	110, // 160: forestall.v1.Hold.since:type_name -> google.protobuf.Timestamp
-	110, // 161: forestall.v1.Hold.until:type_name -> google.protobuf.Timestamp
-	110, // 162: forestall.v1.Storm.since:type_name -> google.protobuf.Timestamp
-	110, // 163: forestall.v1.Model.since:type_name -> google.protobuf.Timestamp
-	110, // 164: forestall.v1.Model.changed:type_name -> google.protobuf.Timestamp
-	67,  // 165: forestall.v1.Model.merit:type_name -> forestall.v1.Promotion
-	68,  // 166: forestall.v1.Model.tally:type_name -> forestall.v1.Tally
-	68,  // 167: forestall.v1.Model.acting:type_name -> forestall.v1.Tally
-	110, // 168: forestall.v1.Alarm.at:type_name -> google.protobuf.Timestamp
-	61,  // 169: forestall.v1.Alarm.outcome:type_name -> forestall.v1.Outcome
-	109, // 170: forestall.v1.Alarm.horizon:type_name -> google.protobuf.Duration
-	110, // 171: forestall.v1.Alert.since:type_name -> google.protobuf.Timestamp
-	110, // 172: forestall.v1.Alert.ended:type_name -> google.protobuf.Timestamp
-	26,  // 173: forestall.v1.Route.listen:type_name -> forestall.v1.ListenSpec
-	72,  // 174: forestall.v1.Route.endpoints:type_name -> forestall.v1.Endpoint
-	110, // 175: forestall.v1.Endpoint.drain_by:type_name -> google.protobuf.Timestamp
-	75,  // 176: forestall.v1.RouterStatus.endpoints:type_name -> forestall.v1.EndpointStatus
-	76,  // 177: forestall.v1.EndpointStatus.copies:type_name -> forestall.v1.Copies
-	109, // 178: forestall.v1.NeedlessMoves.watched:type_name -> google.protobuf.Duration
-	78,  // 179: forestall.v1.NeedlessMoves.at:type_name -> forestall.v1.ThresholdMoves
-	110, // 180: forestall.v1.Event.at:type_name -> google.protobuf.Timestamp
-	111, // 181: forestall.v1.Event.object:type_name -> google.protobuf.Struct
-	109, // 182: forestall.v1.Server.clock_offset:type_name -> google.protobuf.Duration
-	110, // 183: forestall.v1.JoinToken.created_at:type_name -> google.protobuf.Timestamp
-	110, // 184: forestall.v1.JoinToken.expires_at:type_name -> google.protobuf.Timestamp
-	84,  // 185: forestall.v1.JoinToken.grant:type_name -> forestall.v1.Grant
-	90,  // 186: forestall.v1.JoinToken.scope:type_name -> forestall.v1.AccessScope
-	110, // 187: forestall.v1.Grant.issued:type_name -> google.protobuf.Timestamp
-	109, // 188: forestall.v1.Replication.lag:type_name -> google.protobuf.Duration
-	88,  // 189: forestall.v1.ConfigState.pending:type_name -> forestall.v1.PendingChange
-	91,  // 190: forestall.v1.AccessScope.roles:type_name -> forestall.v1.RoleBinding
-	93,  // 191: forestall.v1.LibvirtSpec.adopt:type_name -> forestall.v1.LibvirtAdopt
-	108, // 192: forestall.v1.LibvirtSpec.sizes:type_name -> forestall.v1.LibvirtSpec.SizesEntry
-	109, // 193: forestall.v1.LibvirtSpec.stop_grace:type_name -> google.protobuf.Duration
-	95,  // 194: forestall.v1.LibvirtSpec.migration:type_name -> forestall.v1.MigrationSpec
-	109, // 195: forestall.v1.MigrationSpec.timeout:type_name -> google.protobuf.Duration
-	109, // 196: forestall.v1.MigrationSpec.max_downtime:type_name -> google.protobuf.Duration
-	109, // 197: forestall.v1.RemedySpec.timeout:type_name -> google.protobuf.Duration
-	110, // 198: forestall.v1.RemedyAttempt.at:type_name -> google.protobuf.Timestamp
-	94,  // 199: forestall.v1.LibvirtSpec.SizesEntry.value:type_name -> forestall.v1.VMSize
-	200, // [200:200] is the sub-list for method output_type
-	200, // [200:200] is the sub-list for method input_type
-	200, // [200:200] is the sub-list for extension type_name
-	200, // [200:200] is the sub-list for extension extendee
-	0,   // [0:200] is the sub-list for field type_name
+	114, // 6: forestall.v1.Node.joined_at:type_name -> google.protobuf.Timestamp
+	114, // 7: forestall.v1.Node.last_report:type_name -> google.protobuf.Timestamp
+	76,  // 8: forestall.v1.Node.route_faults:type_name -> forestall.v1.RouteFault
+	49,  // 9: forestall.v1.Node.risk:type_name -> forestall.v1.NodeRisk
+	102, // 10: forestall.v1.Node.labels:type_name -> forestall.v1.Node.LabelsEntry
+	113, // 11: forestall.v1.GroupSpec.caller_timeout:type_name -> google.protobuf.Duration
+	11,  // 12: forestall.v1.GroupSpec.process:type_name -> forestall.v1.ProcessSpec
+	23,  // 13: forestall.v1.GroupSpec.metrics:type_name -> forestall.v1.MetricsSpec
+	7,   // 14: forestall.v1.GroupSpec.monitoring:type_name -> forestall.v1.MonitoringSpec
+	25,  // 15: forestall.v1.GroupSpec.probes:type_name -> forestall.v1.ProbeSpec
+	26,  // 16: forestall.v1.GroupSpec.listen:type_name -> forestall.v1.ListenSpec
+	27,  // 17: forestall.v1.GroupSpec.standbys:type_name -> forestall.v1.StandbyRule
+	32,  // 18: forestall.v1.GroupSpec.policy:type_name -> forestall.v1.Policy
+	12,  // 19: forestall.v1.GroupSpec.postgres:type_name -> forestall.v1.PostgresSpec
+	14,  // 20: forestall.v1.GroupSpec.redis:type_name -> forestall.v1.RedisSpec
+	15,  // 21: forestall.v1.GroupSpec.external:type_name -> forestall.v1.ExternalSpec
+	18,  // 22: forestall.v1.GroupSpec.systemd:type_name -> forestall.v1.SystemdSpec
+	94,  // 23: forestall.v1.GroupSpec.libvirt:type_name -> forestall.v1.LibvirtSpec
+	100, // 24: forestall.v1.GroupSpec.remedies:type_name -> forestall.v1.RemedySpec
+	28,  // 25: forestall.v1.GroupSpec.hosts:type_name -> forestall.v1.HostSelector
+	8,   // 26: forestall.v1.MonitoringSpec.signals:type_name -> forestall.v1.MonitoringSignal
+	9,   // 27: forestall.v1.MonitoringSpec.alerts:type_name -> forestall.v1.MonitoringAlert
+	103, // 28: forestall.v1.MonitoringSignal.attributes:type_name -> forestall.v1.MonitoringSignal.AttributesEntry
+	113, // 29: forestall.v1.MonitoringSignal.interval:type_name -> google.protobuf.Duration
+	113, // 30: forestall.v1.MonitoringSignal.max_age:type_name -> google.protobuf.Duration
+	104, // 31: forestall.v1.MonitoringAlert.labels:type_name -> forestall.v1.MonitoringAlert.LabelsEntry
+	113, // 32: forestall.v1.MonitoringAlert.max_age:type_name -> google.protobuf.Duration
+	105, // 33: forestall.v1.ProcessSpec.env:type_name -> forestall.v1.ProcessSpec.EnvEntry
+	21,  // 34: forestall.v1.ProcessSpec.limits:type_name -> forestall.v1.Limits
+	113, // 35: forestall.v1.ProcessSpec.stop_grace:type_name -> google.protobuf.Duration
+	22,  // 36: forestall.v1.ProcessSpec.ready:type_name -> forestall.v1.HTTPCheck
+	22,  // 37: forestall.v1.ProcessSpec.drain:type_name -> forestall.v1.HTTPCheck
+	22,  // 38: forestall.v1.ProcessSpec.serve:type_name -> forestall.v1.HTTPCheck
+	106, // 39: forestall.v1.PostgresSpec.settings:type_name -> forestall.v1.PostgresSpec.SettingsEntry
+	113, // 40: forestall.v1.PostgresSpec.drain_for:type_name -> google.protobuf.Duration
+	113, // 41: forestall.v1.PostgresSpec.stop_grace:type_name -> google.protobuf.Duration
+	13,  // 42: forestall.v1.PostgresSpec.adopt:type_name -> forestall.v1.AdoptSpec
+	13,  // 43: forestall.v1.PostgresSpec.adopt_replicas:type_name -> forestall.v1.AdoptSpec
+	107, // 44: forestall.v1.RedisSpec.settings:type_name -> forestall.v1.RedisSpec.SettingsEntry
+	113, // 45: forestall.v1.RedisSpec.stop_grace:type_name -> google.protobuf.Duration
+	20,  // 46: forestall.v1.RedisSpec.users:type_name -> forestall.v1.RedisUser
+	16,  // 47: forestall.v1.ExternalSpec.endpoints:type_name -> forestall.v1.ExternalEndpoint
+	17,  // 48: forestall.v1.ExternalSpec.snmp:type_name -> forestall.v1.SNMPSpec
+	113, // 49: forestall.v1.SNMPSpec.interval:type_name -> google.protobuf.Duration
+	19,  // 50: forestall.v1.SystemdSpec.units:type_name -> forestall.v1.SystemdUnit
+	113, // 51: forestall.v1.HTTPCheck.timeout:type_name -> google.protobuf.Duration
+	24,  // 52: forestall.v1.MetricsSpec.limits:type_name -> forestall.v1.MetricLimit
+	22,  // 53: forestall.v1.ProbeSpec.http:type_name -> forestall.v1.HTTPCheck
+	113, // 54: forestall.v1.ProbeSpec.interval:type_name -> google.protobuf.Duration
+	113, // 55: forestall.v1.ProbeSpec.timeout:type_name -> google.protobuf.Duration
+	108, // 56: forestall.v1.ProbeSpec.options:type_name -> forestall.v1.ProbeSpec.OptionsEntry
+	113, // 57: forestall.v1.ListenSpec.hold_for:type_name -> google.protobuf.Duration
+	113, // 58: forestall.v1.ListenSpec.answer_within:type_name -> google.protobuf.Duration
+	113, // 59: forestall.v1.ListenSpec.hedge_after:type_name -> google.protobuf.Duration
+	30,  // 60: forestall.v1.StandbyRule.when:type_name -> forestall.v1.StandbyWhen
+	31,  // 61: forestall.v1.StandbyRule.minimum:type_name -> forestall.v1.StandbyMinimum
+	28,  // 62: forestall.v1.StandbyRule.hosts:type_name -> forestall.v1.HostSelector
+	113, // 63: forestall.v1.StandbyRule.delay:type_name -> google.protobuf.Duration
+	109, // 64: forestall.v1.HostSelector.labels:type_name -> forestall.v1.HostSelector.LabelsEntry
+	113, // 65: forestall.v1.StandbyOptions.delay:type_name -> google.protobuf.Duration
+	110, // 66: forestall.v1.Policy.autonomy_for:type_name -> forestall.v1.Policy.AutonomyForEntry
+	113, // 67: forestall.v1.Policy.horizon:type_name -> google.protobuf.Duration
+	33,  // 68: forestall.v1.Policy.suspicion:type_name -> forestall.v1.Suspicion
+	113, // 69: forestall.v1.Policy.hold_down:type_name -> google.protobuf.Duration
+	113, // 70: forestall.v1.Policy.cool_down:type_name -> google.protobuf.Duration
+	34,  // 71: forestall.v1.Policy.on_failure:type_name -> forestall.v1.OnFailure
+	35,  // 72: forestall.v1.Policy.canary:type_name -> forestall.v1.Canary
+	36,  // 73: forestall.v1.Policy.ramp:type_name -> forestall.v1.Ramp
+	113, // 74: forestall.v1.Policy.drain_timeout:type_name -> google.protobuf.Duration
+	113, // 75: forestall.v1.Policy.min_keep:type_name -> google.protobuf.Duration
+	37,  // 76: forestall.v1.Policy.failback:type_name -> forestall.v1.FailbackPolicy
+	113, // 77: forestall.v1.Policy.drill_age:type_name -> google.protobuf.Duration
+	38,  // 78: forestall.v1.Policy.benefit:type_name -> forestall.v1.Benefit
+	39,  // 79: forestall.v1.Policy.windows:type_name -> forestall.v1.Window
+	39,  // 80: forestall.v1.Policy.maintenance:type_name -> forestall.v1.Window
+	113, // 81: forestall.v1.OnFailure.grace:type_name -> google.protobuf.Duration
+	113, // 82: forestall.v1.Canary.soak:type_name -> google.protobuf.Duration
+	113, // 83: forestall.v1.Canary.warm_up:type_name -> google.protobuf.Duration
+	113, // 84: forestall.v1.Ramp.soak:type_name -> google.protobuf.Duration
+	113, // 85: forestall.v1.FailbackPolicy.soak:type_name -> google.protobuf.Duration
+	6,   // 86: forestall.v1.Group.spec:type_name -> forestall.v1.GroupSpec
+	114, // 87: forestall.v1.Group.moved_at:type_name -> google.protobuf.Timestamp
+	114, // 88: forestall.v1.Group.cool_down_until:type_name -> google.protobuf.Timestamp
+	114, // 89: forestall.v1.Group.drilled_at:type_name -> google.protobuf.Timestamp
+	73,  // 90: forestall.v1.Group.route:type_name -> forestall.v1.Route
+	114, // 91: forestall.v1.Group.created_at:type_name -> google.protobuf.Timestamp
+	45,  // 92: forestall.v1.Group.resources:type_name -> forestall.v1.Resource
+	48,  // 93: forestall.v1.Group.scores:type_name -> forestall.v1.FailureScore
+	76,  // 94: forestall.v1.Group.route_faults:type_name -> forestall.v1.RouteFault
+	43,  // 95: forestall.v1.Group.sync:type_name -> forestall.v1.SyncState
+	44,  // 96: forestall.v1.Group.control_loss:type_name -> forestall.v1.ControlLoss
+	10,  // 97: forestall.v1.Group.unit_move:type_name -> forestall.v1.UnitMove
+	82,  // 98: forestall.v1.Group.lost_weights:type_name -> forestall.v1.LostWeight
+	81,  // 99: forestall.v1.Group.near:type_name -> forestall.v1.NearWork
+	41,  // 100: forestall.v1.Group.recovery:type_name -> forestall.v1.Recovery
+	87,  // 101: forestall.v1.Group.protection:type_name -> forestall.v1.Protection
+	101, // 102: forestall.v1.Group.remedies:type_name -> forestall.v1.RemedyAttempt
+	114, // 103: forestall.v1.Recovery.since:type_name -> google.protobuf.Timestamp
+	42,  // 104: forestall.v1.Recovery.found:type_name -> forestall.v1.Found
+	45,  // 105: forestall.v1.Found.resource:type_name -> forestall.v1.Resource
+	57,  // 106: forestall.v1.SyncState.held:type_name -> forestall.v1.Synchrony
+	57,  // 107: forestall.v1.SyncState.ordered:type_name -> forestall.v1.Synchrony
+	114, // 108: forestall.v1.SyncState.since:type_name -> google.protobuf.Timestamp
+	114, // 109: forestall.v1.Resource.ready_at:type_name -> google.protobuf.Timestamp
+	114, // 110: forestall.v1.Resource.health_since:type_name -> google.protobuf.Timestamp
+	114, // 111: forestall.v1.Resource.phase_since:type_name -> google.protobuf.Timestamp
+	114, // 112: forestall.v1.Resource.hold_down_until:type_name -> google.protobuf.Timestamp
+	114, // 113: forestall.v1.Resource.stale_since:type_name -> google.protobuf.Timestamp
+	88,  // 114: forestall.v1.Resource.replication:type_name -> forestall.v1.Replication
+	89,  // 115: forestall.v1.Resource.config:type_name -> forestall.v1.ConfigState
+	98,  // 116: forestall.v1.Resource.vm:type_name -> forestall.v1.VMInfo
+	29,  // 117: forestall.v1.Resource.standby:type_name -> forestall.v1.StandbyOptions
+	47,  // 118: forestall.v1.Evidence.to_limit:type_name -> forestall.v1.Forecast
+	114, // 119: forestall.v1.Evidence.at:type_name -> google.protobuf.Timestamp
+	113, // 120: forestall.v1.Evidence.ttl:type_name -> google.protobuf.Duration
+	113, // 121: forestall.v1.Forecast.median:type_name -> google.protobuf.Duration
+	113, // 122: forestall.v1.Forecast.lower:type_name -> google.protobuf.Duration
+	113, // 123: forestall.v1.Forecast.upper:type_name -> google.protobuf.Duration
+	113, // 124: forestall.v1.Forecast.horizon:type_name -> google.protobuf.Duration
+	113, // 125: forestall.v1.FailureScore.horizon:type_name -> google.protobuf.Duration
+	114, // 126: forestall.v1.FailureScore.at:type_name -> google.protobuf.Timestamp
+	53,  // 127: forestall.v1.FailureScore.why:type_name -> forestall.v1.Contribution
+	47,  // 128: forestall.v1.FailureScore.to_failure:type_name -> forestall.v1.Forecast
+	113, // 129: forestall.v1.FailureScore.age:type_name -> google.protobuf.Duration
+	52,  // 130: forestall.v1.FailureScore.shadow:type_name -> forestall.v1.ShadowScore
+	53,  // 131: forestall.v1.NodeRisk.why:type_name -> forestall.v1.Contribution
+	49,  // 132: forestall.v1.HostReport.risk:type_name -> forestall.v1.NodeRisk
+	50,  // 133: forestall.v1.HostReport.watched:type_name -> forestall.v1.WatchedSeries
+	114, // 134: forestall.v1.Observed.at:type_name -> google.protobuf.Timestamp
+	56,  // 135: forestall.v1.Observed.data:type_name -> forestall.v1.DataState
+	55,  // 136: forestall.v1.Observed.glass:type_name -> forestall.v1.BrokenGlass
+	89,  // 137: forestall.v1.Observed.config:type_name -> forestall.v1.ConfigState
+	98,  // 138: forestall.v1.Observed.vm:type_name -> forestall.v1.VMInfo
+	114, // 139: forestall.v1.BrokenGlass.at:type_name -> google.protobuf.Timestamp
+	58,  // 140: forestall.v1.DataState.received:type_name -> forestall.v1.Position
+	58,  // 141: forestall.v1.DataState.replayed:type_name -> forestall.v1.Position
+	113, // 142: forestall.v1.DataState.lag:type_name -> google.protobuf.Duration
+	57,  // 143: forestall.v1.DataState.waits:type_name -> forestall.v1.Synchrony
+	114, // 144: forestall.v1.Operation.step_since:type_name -> google.protobuf.Timestamp
+	62,  // 145: forestall.v1.Operation.steps:type_name -> forestall.v1.StepRecord
+	73,  // 146: forestall.v1.Operation.restore:type_name -> forestall.v1.Route
+	114, // 147: forestall.v1.Operation.created_at:type_name -> google.protobuf.Timestamp
+	114, // 148: forestall.v1.Operation.ended_at:type_name -> google.protobuf.Timestamp
+	63,  // 149: forestall.v1.Operation.outcome:type_name -> forestall.v1.Outcome
+	111, // 150: forestall.v1.Operation.weights:type_name -> forestall.v1.Operation.WeightsEntry
+	58,  // 151: forestall.v1.Operation.final:type_name -> forestall.v1.Position
+	60,  // 152: forestall.v1.Operation.manual:type_name -> forestall.v1.ManualFailover
+	61,  // 153: forestall.v1.Operation.rollout:type_name -> forestall.v1.RolloutSpec
+	113, // 154: forestall.v1.Operation.horizon:type_name -> google.protobuf.Duration
+	113, // 155: forestall.v1.RolloutSpec.soak:type_name -> google.protobuf.Duration
+	113, // 156: forestall.v1.RolloutSpec.mirror:type_name -> google.protobuf.Duration
+	39,  // 157: forestall.v1.RolloutSpec.windows:type_name -> forestall.v1.Window
+	114, // 158: forestall.v1.StepRecord.began:type_name -> google.protobuf.Timestamp
+	114, // 159: forestall.v1.StepRecord.ended:type_name -> google.protobuf.Timestamp
+	113, // 160: forestall.v1.Outcome.lead_time:type_name -> google.protobuf.Duration
+	114, // 161: forestall.v1.Outcome.at:type_name -> google.protobuf.Timestamp
+	114, // 162: forestall.v1.Decision.at:type_name -> google.protobuf.Timestamp
+	65,  // 163: forestall.v1.Decision.guards:type_name -> forestall.v1.Guard
+	115, // 164: forestall.v1.Decision.snapshot:type_name -> google.protobuf.Struct
+	63,  // 165: forestall.v1.Decision.outcome:type_name -> forestall.v1.Outcome
+	113, // 166: forestall.v1.Decision.horizon:type_name -> google.protobuf.Duration
+	114, // 167: forestall.v1.Hold.since:type_name -> google.protobuf.Timestamp
+	114, // 168: forestall.v1.Hold.until:type_name -> google.protobuf.Timestamp
+	114, // 169: forestall.v1.Storm.since:type_name -> google.protobuf.Timestamp
+	114, // 170: forestall.v1.Model.since:type_name -> google.protobuf.Timestamp
+	114, // 171: forestall.v1.Model.changed:type_name -> google.protobuf.Timestamp
+	69,  // 172: forestall.v1.Model.merit:type_name -> forestall.v1.Promotion
+	70,  // 173: forestall.v1.Model.tally:type_name -> forestall.v1.Tally
+	70,  // 174: forestall.v1.Model.acting:type_name -> forestall.v1.Tally
+	114, // 175: forestall.v1.Alarm.at:type_name -> google.protobuf.Timestamp
+	63,  // 176: forestall.v1.Alarm.outcome:type_name -> forestall.v1.Outcome
+	113, // 177: forestall.v1.Alarm.horizon:type_name -> google.protobuf.Duration
+	114, // 178: forestall.v1.Alert.since:type_name -> google.protobuf.Timestamp
+	114, // 179: forestall.v1.Alert.ended:type_name -> google.protobuf.Timestamp
+	26,  // 180: forestall.v1.Route.listen:type_name -> forestall.v1.ListenSpec
+	74,  // 181: forestall.v1.Route.endpoints:type_name -> forestall.v1.Endpoint
+	114, // 182: forestall.v1.Endpoint.drain_by:type_name -> google.protobuf.Timestamp
+	77,  // 183: forestall.v1.RouterStatus.endpoints:type_name -> forestall.v1.EndpointStatus
+	78,  // 184: forestall.v1.EndpointStatus.copies:type_name -> forestall.v1.Copies
+	113, // 185: forestall.v1.NeedlessMoves.watched:type_name -> google.protobuf.Duration
+	80,  // 186: forestall.v1.NeedlessMoves.at:type_name -> forestall.v1.ThresholdMoves
+	114, // 187: forestall.v1.Event.at:type_name -> google.protobuf.Timestamp
+	115, // 188: forestall.v1.Event.object:type_name -> google.protobuf.Struct
+	113, // 189: forestall.v1.Server.clock_offset:type_name -> google.protobuf.Duration
+	114, // 190: forestall.v1.JoinToken.created_at:type_name -> google.protobuf.Timestamp
+	114, // 191: forestall.v1.JoinToken.expires_at:type_name -> google.protobuf.Timestamp
+	86,  // 192: forestall.v1.JoinToken.grant:type_name -> forestall.v1.Grant
+	92,  // 193: forestall.v1.JoinToken.scope:type_name -> forestall.v1.AccessScope
+	114, // 194: forestall.v1.Grant.issued:type_name -> google.protobuf.Timestamp
+	113, // 195: forestall.v1.Replication.lag:type_name -> google.protobuf.Duration
+	90,  // 196: forestall.v1.ConfigState.pending:type_name -> forestall.v1.PendingChange
+	93,  // 197: forestall.v1.AccessScope.roles:type_name -> forestall.v1.RoleBinding
+	95,  // 198: forestall.v1.LibvirtSpec.adopt:type_name -> forestall.v1.LibvirtAdopt
+	112, // 199: forestall.v1.LibvirtSpec.sizes:type_name -> forestall.v1.LibvirtSpec.SizesEntry
+	113, // 200: forestall.v1.LibvirtSpec.stop_grace:type_name -> google.protobuf.Duration
+	97,  // 201: forestall.v1.LibvirtSpec.migration:type_name -> forestall.v1.MigrationSpec
+	113, // 202: forestall.v1.MigrationSpec.timeout:type_name -> google.protobuf.Duration
+	113, // 203: forestall.v1.MigrationSpec.max_downtime:type_name -> google.protobuf.Duration
+	113, // 204: forestall.v1.RemedySpec.timeout:type_name -> google.protobuf.Duration
+	114, // 205: forestall.v1.RemedyAttempt.at:type_name -> google.protobuf.Timestamp
+	96,  // 206: forestall.v1.LibvirtSpec.SizesEntry.value:type_name -> forestall.v1.VMSize
+	207, // [207:207] is the sub-list for method output_type
+	207, // [207:207] is the sub-list for method input_type
+	207, // [207:207] is the sub-list for extension type_name
+	207, // [207:207] is the sub-list for extension extendee
+	0,   // [0:207] is the sub-list for field type_name
 }
 
 func init() { file_forestall_v1_types_proto_init() }
@@ -11150,14 +11396,14 @@ func file_forestall_v1_types_proto_init() {
 		return
 	}
 	file_forestall_v1_types_proto_msgTypes[5].OneofWrappers = []any{}
-	file_forestall_v1_types_proto_msgTypes[82].OneofWrappers = []any{}
+	file_forestall_v1_types_proto_msgTypes[84].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_forestall_v1_types_proto_rawDesc), len(file_forestall_v1_types_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   109,
+			NumMessages:   113,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

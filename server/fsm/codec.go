@@ -328,6 +328,8 @@ func encodeCommand(c Command) (*wire.Command, error) {
 		w.Body = &wire.Command_RecordAlarm{RecordAlarm: &wire.RecordAlarm{Alarm: text(c.Alarm)}}
 	case SetAddress:
 		w.Body = &wire.Command_SetAddress{SetAddress: &wire.SetAddress{Resource: string(c.Resource), Address: c.Address}}
+	case SetLagging:
+		w.Body = &wire.Command_SetLagging{SetLagging: &wire.SetLagging{Resource: string(c.Resource), Lagging: c.Lagging}}
 	case NoteFollower:
 		w.Body = &wire.Command_NoteFollower{NoteFollower: &wire.NoteFollower{Resource: string(c.Resource)}}
 	case SetWatcher:
@@ -593,6 +595,8 @@ func decodeCommand(w *wire.Command) (Command, error) {
 		return decoded(RecordAlarm{a}, err, checkOutcome(a.Outcome))
 	case *wire.Command_SetAddress:
 		return SetAddress{forestall.ResourceID(b.SetAddress.Resource), b.SetAddress.Address}, nil
+	case *wire.Command_SetLagging:
+		return SetLagging{forestall.ResourceID(b.SetLagging.Resource), b.SetLagging.Lagging}, nil
 	case *wire.Command_NoteFollower:
 		return NoteFollower{forestall.ResourceID(b.NoteFollower.Resource)}, nil
 	case *wire.Command_SetVm:

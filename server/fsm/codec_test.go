@@ -60,6 +60,7 @@ func everyCommand() []Command {
 		NoteEpoch{},
 		SetPeer{},
 		SetAddress{},
+		SetLagging{},
 		ConfirmMembers{},
 		NoteSnapshot{},
 		StageSnapshot{},

@@ -67,6 +67,7 @@ func (t *tx) putGroup(c PutGroup) error {
 	}
 	t.emit(EventGroupChanged, info, forestall.Event{Group: spec.ID}, g, "group %s %s", spec.ID, verb)
 	t.applyListen(spec.ID)
+	t.applyTopology(t.ResourcesOf(spec.ID))
 	return t.withdrawUnlisted(spec)
 }
 

@@ -46,6 +46,7 @@ func (t *tx) putNode(c PutNode) error {
 		n.JoinedAt = t.now
 	}
 	t.putNodeRecord(n)
+	t.applyTopology(t.ResourcesOn(n.ID))
 	kind, detail := EventNodeJoined, "joined"
 	if known {
 		kind, detail = EventNodeChanged, "changed"

@@ -11,6 +11,7 @@ import (
 type NodeSlots struct {
 	Node        forestall.NodeID
 	Slots, Used int
+	Labels      forestall.Labels
 }
 
 // Occupancy lists the nodes of an environment by ID. The caller must not modify the list.
@@ -38,7 +39,7 @@ func (s *State) putNodeRecord(n forestall.Node) {
 // indexNode updates the occupancy after a change to a node or its resources.
 func (s *State) indexNode(id forestall.NodeID) {
 	if n, known := s.Node(id); known {
-		s.replaceSlots(n, NodeSlots{id, n.Slots, s.UsedSlots(id)})
+		s.replaceSlots(n, NodeSlots{id, n.Slots, s.UsedSlots(id), n.Labels})
 	}
 }
 

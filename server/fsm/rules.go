@@ -84,6 +84,9 @@ func requiredVersion(c Command) FeatureVersion {
 	if usesRemedies(c) {
 		return Remedies
 	}
+	if usesTopology(c) {
+		return Topologies
+	}
 	if usesMoves(c) {
 		return EnvironmentMoves
 	}

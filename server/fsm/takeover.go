@@ -18,7 +18,7 @@ func (s State) NoTakeover(g forestall.Group, now time.Time) string {
 	// A synchronous standby can be promoted although it is not ready; see IsOrphanedSyncStandby.
 	remote = slices.DeleteFunc(remote, func(r forestall.Resource) bool {
 		follows := r.StaleSince.IsZero() || r.Tier == forestall.Cold
-		return !synchronous && !(follows && r.Phase == forestall.Steady && (r.Health == forestall.Healthy || r.Health == forestall.HealthDegraded))
+		return r.Standby.NoPromotion || r.Lagging || !synchronous && !(follows && r.Phase == forestall.Steady && (r.Health == forestall.Healthy || r.Health == forestall.HealthDegraded))
 	})
 	onHold := func(r forestall.Resource) bool {
 		return slices.ContainsFunc(Modes(), func(m ModeEffect) bool { _, ok := s.HoldAt(now, m.Mode, r.Group, r.ID); return ok })

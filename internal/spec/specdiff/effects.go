@@ -35,7 +35,7 @@ const (
 // Each driver classifies its own section in the root package.
 var fields = withDriverFields(map[Effect]string{
 	Immutable: "schema id driver writer_policy",
-	Replace:   "home standbys.environment standbys.tier",
+	Replace:   "home hosts standbys.hosts standbys.environment standbys.tier",
 	Restart:   "instances", // raising it is live
 	Live: `
 		kind workload confined depends_on priority caller_timeout
@@ -55,6 +55,7 @@ var fields = withDriverFields(map[Effect]string{
 		standbys.when.score standbys.when.kind standbys.when.always standbys.size
 		standbys.count standbys.minimum.requests_per_second standbys.minimum.availability
 		standbys.hourly_cost standbys.optimize standbys.max_count standbys.requests_per_second
+		standbys.priority standbys.no_promotion standbys.no_sync standbys.delay
 
 		remedies.signal remedies.command remedies.timeout remedies.os_user
 

@@ -193,6 +193,7 @@ type Command struct {
 	//	*Command_ConfirmMembers
 	//	*Command_NoteEpoch
 	//	*Command_SetAddress
+	//	*Command_SetLagging
 	//	*Command_NoteSnapshot
 	//	*Command_StageSnapshot
 	//	*Command_RestoreSnapshot
@@ -600,6 +601,15 @@ func (x *Command) GetSetAddress() *SetAddress {
 	if x != nil {
 		if x, ok := x.Body.(*Command_SetAddress); ok {
 			return x.SetAddress
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetSetLagging() *SetLagging {
+	if x != nil {
+		if x, ok := x.Body.(*Command_SetLagging); ok {
+			return x.SetLagging
 		}
 	}
 	return nil
@@ -1027,6 +1037,10 @@ type Command_SetAddress struct {
 	SetAddress *SetAddress `protobuf:"bytes,55,opt,name=set_address,json=setAddress,proto3,oneof"`
 }
 
+type Command_SetLagging struct {
+	SetLagging *SetLagging `protobuf:"bytes,56,opt,name=set_lagging,json=setLagging,proto3,oneof"`
+}
+
 type Command_NoteSnapshot struct {
 	NoteSnapshot *NoteSnapshot `protobuf:"bytes,60,opt,name=note_snapshot,json=noteSnapshot,proto3,oneof"`
 }
@@ -1220,6 +1234,8 @@ func (*Command_ConfirmMembers) isCommand_Body() {}
 func (*Command_NoteEpoch) isCommand_Body() {}
 
 func (*Command_SetAddress) isCommand_Body() {}
+
+func (*Command_SetLagging) isCommand_Body() {}
 
 func (*Command_NoteSnapshot) isCommand_Body() {}
 
@@ -5121,6 +5137,58 @@ func (x *Relocate) GetProof() string {
 	return ""
 }
 
+type SetLagging struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Resource      string                 `protobuf:"bytes,1,opt,name=resource,proto3" json:"resource,omitempty"`
+	Lagging       bool                   `protobuf:"varint,2,opt,name=lagging,proto3" json:"lagging,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetLagging) Reset() {
+	*x = SetLagging{}
+	mi := &file_wire_wire_proto_msgTypes[64]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetLagging) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetLagging) ProtoMessage() {}
+
+func (x *SetLagging) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_wire_proto_msgTypes[64]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetLagging.ProtoReflect.Descriptor instead.
+func (*SetLagging) Descriptor() ([]byte, []int) {
+	return file_wire_wire_proto_rawDescGZIP(), []int{64}
+}
+
+func (x *SetLagging) GetResource() string {
+	if x != nil {
+		return x.Resource
+	}
+	return ""
+}
+
+func (x *SetLagging) GetLagging() bool {
+	if x != nil {
+		return x.Lagging
+	}
+	return false
+}
+
 var File_wire_wire_proto protoreflect.FileDescriptor
 
 const file_wire_wire_proto_rawDesc = "" +
@@ -5132,7 +5200,7 @@ const file_wire_wire_proto_rawDesc = "" +
 	"\aRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x14\n" +
 	"\x05actor\x18\x02 \x01(\tR\x05actor\x126\n" +
-	"\bcommands\x18\x03 \x03(\v2\x1a.forestall.wire.v1.CommandR\bcommands\"\xc9 \n" +
+	"\bcommands\x18\x03 \x03(\v2\x1a.forestall.wire.v1.CommandR\bcommands\"\x8b!\n" +
 	"\aCommand\x12\x19\n" +
 	"\bmay_skip\x18\x01 \x01(\bR\amaySkip\x12C\n" +
 	"\finit_cluster\x18\n" +
@@ -5182,7 +5250,9 @@ const file_wire_wire_proto_rawDesc = "" +
 	"\n" +
 	"note_epoch\x184 \x01(\v2\x1c.forestall.wire.v1.NoteEpochH\x00R\tnoteEpoch\x12@\n" +
 	"\vset_address\x187 \x01(\v2\x1d.forestall.wire.v1.SetAddressH\x00R\n" +
-	"setAddress\x12F\n" +
+	"setAddress\x12@\n" +
+	"\vset_lagging\x188 \x01(\v2\x1d.forestall.wire.v1.SetLaggingH\x00R\n" +
+	"setLagging\x12F\n" +
 	"\rnote_snapshot\x18< \x01(\v2\x1f.forestall.wire.v1.NoteSnapshotH\x00R\fnoteSnapshot\x12I\n" +
 	"\x0estage_snapshot\x18= \x01(\v2 .forestall.wire.v1.StageSnapshotH\x00R\rstageSnapshot\x12O\n" +
 	"\x10restore_snapshot\x18> \x01(\v2\".forestall.wire.v1.RestoreSnapshotH\x00R\x0frestoreSnapshot\x12F\n" +
@@ -5486,7 +5556,11 @@ const file_wire_wire_proto_rawDesc = "" +
 	"\x04node\x18\x02 \x01(\tR\x04node\">\n" +
 	"\bRelocate\x12\x1c\n" +
 	"\toperation\x18\x01 \x01(\tR\toperation\x12\x14\n" +
-	"\x05proof\x18\x02 \x01(\tR\x05proofB0Z.github.com/forestall/forestall/server/fsm/wireb\x06proto3"
+	"\x05proof\x18\x02 \x01(\tR\x05proof\"B\n" +
+	"\n" +
+	"SetLagging\x12\x1a\n" +
+	"\bresource\x18\x01 \x01(\tR\bresource\x12\x18\n" +
+	"\alagging\x18\x02 \x01(\bR\alaggingB0Z.github.com/forestall/forestall/server/fsm/wireb\x06proto3"
 
 var (
 	file_wire_wire_proto_rawDescOnce sync.Once
@@ -5500,7 +5574,7 @@ func file_wire_wire_proto_rawDescGZIP() []byte {
 	return file_wire_wire_proto_rawDescData
 }
 
-var file_wire_wire_proto_msgTypes = make([]protoimpl.MessageInfo, 64)
+var file_wire_wire_proto_msgTypes = make([]protoimpl.MessageInfo, 65)
 var file_wire_wire_proto_goTypes = []any{
 	(*Entry)(nil),                 // 0: forestall.wire.v1.Entry
 	(*Request)(nil),               // 1: forestall.wire.v1.Request
@@ -5566,10 +5640,11 @@ var file_wire_wire_proto_goTypes = []any{
 	(*SetVM)(nil),                 // 61: forestall.wire.v1.SetVM
 	(*SetWatcher)(nil),            // 62: forestall.wire.v1.SetWatcher
 	(*Relocate)(nil),              // 63: forestall.wire.v1.Relocate
-	(*timestamppb.Timestamp)(nil), // 64: google.protobuf.Timestamp
+	(*SetLagging)(nil),            // 64: forestall.wire.v1.SetLagging
+	(*timestamppb.Timestamp)(nil), // 65: google.protobuf.Timestamp
 }
 var file_wire_wire_proto_depIdxs = []int32{
-	64, // 0: forestall.wire.v1.Entry.at:type_name -> google.protobuf.Timestamp
+	65, // 0: forestall.wire.v1.Entry.at:type_name -> google.protobuf.Timestamp
 	1,  // 1: forestall.wire.v1.Entry.requests:type_name -> forestall.wire.v1.Request
 	2,  // 2: forestall.wire.v1.Request.commands:type_name -> forestall.wire.v1.Command
 	3,  // 3: forestall.wire.v1.Command.init_cluster:type_name -> forestall.wire.v1.InitCluster
@@ -5609,43 +5684,44 @@ var file_wire_wire_proto_depIdxs = []int32{
 	42, // 37: forestall.wire.v1.Command.confirm_members:type_name -> forestall.wire.v1.ConfirmMembers
 	39, // 38: forestall.wire.v1.Command.note_epoch:type_name -> forestall.wire.v1.NoteEpoch
 	40, // 39: forestall.wire.v1.Command.set_address:type_name -> forestall.wire.v1.SetAddress
-	44, // 40: forestall.wire.v1.Command.note_snapshot:type_name -> forestall.wire.v1.NoteSnapshot
-	45, // 41: forestall.wire.v1.Command.stage_snapshot:type_name -> forestall.wire.v1.StageSnapshot
-	46, // 42: forestall.wire.v1.Command.restore_snapshot:type_name -> forestall.wire.v1.RestoreSnapshot
-	47, // 43: forestall.wire.v1.Command.note_holdings:type_name -> forestall.wire.v1.NoteHoldings
-	48, // 44: forestall.wire.v1.Command.waive_node:type_name -> forestall.wire.v1.WaiveNode
-	49, // 45: forestall.wire.v1.Command.accept_group:type_name -> forestall.wire.v1.AcceptGroup
-	34, // 46: forestall.wire.v1.Command.note_follower:type_name -> forestall.wire.v1.NoteFollower
-	50, // 47: forestall.wire.v1.Command.put_model:type_name -> forestall.wire.v1.PutModel
-	51, // 48: forestall.wire.v1.Command.record_alarm:type_name -> forestall.wire.v1.RecordAlarm
-	61, // 49: forestall.wire.v1.Command.set_vm:type_name -> forestall.wire.v1.SetVM
-	63, // 50: forestall.wire.v1.Command.relocate:type_name -> forestall.wire.v1.Relocate
-	62, // 51: forestall.wire.v1.Command.set_watcher:type_name -> forestall.wire.v1.SetWatcher
-	53, // 52: forestall.wire.v1.Command.put_host:type_name -> forestall.wire.v1.PutHost
-	54, // 53: forestall.wire.v1.Command.put_usage:type_name -> forestall.wire.v1.PutUsage
-	55, // 54: forestall.wire.v1.Command.put_ledger:type_name -> forestall.wire.v1.PutLedger
-	64, // 55: forestall.wire.v1.Transition.ready_at:type_name -> google.protobuf.Timestamp
-	64, // 56: forestall.wire.v1.Transition.hold_down:type_name -> google.protobuf.Timestamp
-	14, // 57: forestall.wire.v1.Transition.position:type_name -> forestall.wire.v1.Position
-	15, // 58: forestall.wire.v1.Transition.lease:type_name -> forestall.wire.v1.Lease
-	12, // 59: forestall.wire.v1.Transition.compared:type_name -> forestall.wire.v1.Reached
-	14, // 60: forestall.wire.v1.Reached.position:type_name -> forestall.wire.v1.Position
-	14, // 61: forestall.wire.v1.CommitEpoch.position:type_name -> forestall.wire.v1.Position
-	13, // 62: forestall.wire.v1.OrderSync.next:type_name -> forestall.wire.v1.Synchrony
-	14, // 63: forestall.wire.v1.SettleSync.from:type_name -> forestall.wire.v1.Position
-	12, // 64: forestall.wire.v1.SettleSync.have:type_name -> forestall.wire.v1.Reached
-	64, // 65: forestall.wire.v1.SnapshotHeader.now:type_name -> google.protobuf.Timestamp
-	64, // 66: forestall.wire.v1.SnapshotHeader.known:type_name -> google.protobuf.Timestamp
-	56, // 67: forestall.wire.v1.SnapshotRecord.header:type_name -> forestall.wire.v1.SnapshotHeader
-	58, // 68: forestall.wire.v1.SnapshotRecord.decision:type_name -> forestall.wire.v1.NumberedDecision
-	59, // 69: forestall.wire.v1.SnapshotRecord.answer:type_name -> forestall.wire.v1.Answer
-	45, // 70: forestall.wire.v1.SnapshotRecord.part:type_name -> forestall.wire.v1.StageSnapshot
-	60, // 71: forestall.wire.v1.Answer.fields:type_name -> forestall.wire.v1.Field
-	72, // [72:72] is the sub-list for method output_type
-	72, // [72:72] is the sub-list for method input_type
-	72, // [72:72] is the sub-list for extension type_name
-	72, // [72:72] is the sub-list for extension extendee
-	0,  // [0:72] is the sub-list for field type_name
+	64, // 40: forestall.wire.v1.Command.set_lagging:type_name -> forestall.wire.v1.SetLagging
+	44, // 41: forestall.wire.v1.Command.note_snapshot:type_name -> forestall.wire.v1.NoteSnapshot
+	45, // 42: forestall.wire.v1.Command.stage_snapshot:type_name -> forestall.wire.v1.StageSnapshot
+	46, // 43: forestall.wire.v1.Command.restore_snapshot:type_name -> forestall.wire.v1.RestoreSnapshot
+	47, // 44: forestall.wire.v1.Command.note_holdings:type_name -> forestall.wire.v1.NoteHoldings
+	48, // 45: forestall.wire.v1.Command.waive_node:type_name -> forestall.wire.v1.WaiveNode
+	49, // 46: forestall.wire.v1.Command.accept_group:type_name -> forestall.wire.v1.AcceptGroup
+	34, // 47: forestall.wire.v1.Command.note_follower:type_name -> forestall.wire.v1.NoteFollower
+	50, // 48: forestall.wire.v1.Command.put_model:type_name -> forestall.wire.v1.PutModel
+	51, // 49: forestall.wire.v1.Command.record_alarm:type_name -> forestall.wire.v1.RecordAlarm
+	61, // 50: forestall.wire.v1.Command.set_vm:type_name -> forestall.wire.v1.SetVM
+	63, // 51: forestall.wire.v1.Command.relocate:type_name -> forestall.wire.v1.Relocate
+	62, // 52: forestall.wire.v1.Command.set_watcher:type_name -> forestall.wire.v1.SetWatcher
+	53, // 53: forestall.wire.v1.Command.put_host:type_name -> forestall.wire.v1.PutHost
+	54, // 54: forestall.wire.v1.Command.put_usage:type_name -> forestall.wire.v1.PutUsage
+	55, // 55: forestall.wire.v1.Command.put_ledger:type_name -> forestall.wire.v1.PutLedger
+	65, // 56: forestall.wire.v1.Transition.ready_at:type_name -> google.protobuf.Timestamp
+	65, // 57: forestall.wire.v1.Transition.hold_down:type_name -> google.protobuf.Timestamp
+	14, // 58: forestall.wire.v1.Transition.position:type_name -> forestall.wire.v1.Position
+	15, // 59: forestall.wire.v1.Transition.lease:type_name -> forestall.wire.v1.Lease
+	12, // 60: forestall.wire.v1.Transition.compared:type_name -> forestall.wire.v1.Reached
+	14, // 61: forestall.wire.v1.Reached.position:type_name -> forestall.wire.v1.Position
+	14, // 62: forestall.wire.v1.CommitEpoch.position:type_name -> forestall.wire.v1.Position
+	13, // 63: forestall.wire.v1.OrderSync.next:type_name -> forestall.wire.v1.Synchrony
+	14, // 64: forestall.wire.v1.SettleSync.from:type_name -> forestall.wire.v1.Position
+	12, // 65: forestall.wire.v1.SettleSync.have:type_name -> forestall.wire.v1.Reached
+	65, // 66: forestall.wire.v1.SnapshotHeader.now:type_name -> google.protobuf.Timestamp
+	65, // 67: forestall.wire.v1.SnapshotHeader.known:type_name -> google.protobuf.Timestamp
+	56, // 68: forestall.wire.v1.SnapshotRecord.header:type_name -> forestall.wire.v1.SnapshotHeader
+	58, // 69: forestall.wire.v1.SnapshotRecord.decision:type_name -> forestall.wire.v1.NumberedDecision
+	59, // 70: forestall.wire.v1.SnapshotRecord.answer:type_name -> forestall.wire.v1.Answer
+	45, // 71: forestall.wire.v1.SnapshotRecord.part:type_name -> forestall.wire.v1.StageSnapshot
+	60, // 72: forestall.wire.v1.Answer.fields:type_name -> forestall.wire.v1.Field
+	73, // [73:73] is the sub-list for method output_type
+	73, // [73:73] is the sub-list for method input_type
+	73, // [73:73] is the sub-list for extension type_name
+	73, // [73:73] is the sub-list for extension extendee
+	0,  // [0:73] is the sub-list for field type_name
 }
 
 func init() { file_wire_wire_proto_init() }
@@ -5691,6 +5767,7 @@ func file_wire_wire_proto_init() {
 		(*Command_ConfirmMembers)(nil),
 		(*Command_NoteEpoch)(nil),
 		(*Command_SetAddress)(nil),
+		(*Command_SetLagging)(nil),
 		(*Command_NoteSnapshot)(nil),
 		(*Command_StageSnapshot)(nil),
 		(*Command_RestoreSnapshot)(nil),
@@ -5748,7 +5825,7 @@ func file_wire_wire_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_wire_proto_rawDesc), len(file_wire_wire_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   64,
+			NumMessages:   65,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -1,0 +1,71 @@
+package fsm
+
+import "github.com/forestall/forestall"
+
+// Topologies enables node labels, host selectors, standby options and the failover lag limit.
+// From this version on, a database keeps the standbys of all its permanent rules.
+const Topologies FeatureVersion = 6
+
+// SetLagging records whether a standby exceeds policy.on_failure.max_lag. A leader that is
+// elected after the primary was lost cannot measure that.
+type SetLagging struct {
+	Resource forestall.ResourceID
+	Lagging  bool
+}
+
+func (SetLagging) command() {}
+
+func usesTopology(c Command) bool {
+	switch c := c.(type) {
+	case PutGroup:
+		return c.Spec.UsesTopologyOptions()
+	case PutNode:
+		return c.Node.Labels != ""
+	case SetLagging:
+		return true
+	}
+	return false
+}
+
+func (t *tx) setLagging(c SetLagging) error {
+	r, ok := t.Resource(c.Resource)
+	if !ok {
+		return unknown("resource", c.Resource)
+	}
+	r.Lagging, r.Index = c.Lagging, t.index
+	t.putResource(r)
+	return nil
+}
+
+// putResource stores r with the fields that follow from its spec and its node.
+func (t *tx) putResource(r forestall.Resource) { t.State.putResource(t.withTopology(r)) }
+
+func (s State) withTopology(r forestall.Resource) forestall.Resource {
+	g, hasGroup := s.Group(r.Group)
+	if n, hasNode := s.Node(r.Node); hasGroup && hasNode {
+		r.Standby, r.Misplaced = g.Spec.RuleFor(n).Options(), !g.Spec.Selects(n)
+		r.Lagging = r.Lagging && g.Spec.Policy.OnFailure.MaxLag > 0 && !r.IsActive()
+	}
+	return r
+}
+
+// applyTopology updates resources after a change of their spec or their node's labels.
+func (t *tx) applyTopology(resources []forestall.Resource) {
+	for _, r := range resources {
+		if t.withTopology(r) != r {
+			r.Index = t.index
+			t.putResource(r)
+		}
+	}
+}
+
+// CheckEligible returns an error if the spec excludes standby r as the new primary of o.
+func CheckEligible(o forestall.Operation, r forestall.Resource) error {
+	switch {
+	case r.Standby.NoPromotion:
+		return refusef("the standby rule of %s excludes it from promotion", r.ID)
+	case r.Lagging && o.Kind == forestall.Failover && !o.Final.Known() && !mayLoseWrites(o):
+		return refusef("the lag of %s exceeds policy.on_failure.max_lag", r.ID)
+	}
+	return nil
+}
