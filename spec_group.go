@@ -85,6 +85,9 @@ type GroupSpec struct {
 	Probes []ProbeSpec `json:"probes,omitempty"`
 	// Listen configures the address at which the agents' routers serve the group.
 	Listen *ListenSpec `json:"listen,omitempty"`
+	// RoleChecks makes agents respond to HTTP checks such as /primary and /replica, as Patroni
+	// does, for an external load balancer.
+	RoleChecks *RoleChecksSpec `json:"role_checks,omitempty"`
 	// Standbys lists the rules for when and where to provision standbys. A database keeps
 	// the standbys of every rule with when.always. Otherwise, the first suitable rule is used.
 	Standbys []StandbyRule `json:"standbys,omitempty"`

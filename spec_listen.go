@@ -66,6 +66,9 @@ type ListenSpec struct {
 	// BackendCAFile is the path, on each node, of the CA certificates for backend_tls.
 	// Default: the cluster's CA.
 	BackendCAFile string `json:"backend_ca_file,omitempty" names:"file"`
+	// ReadOnly adds a second address, which balances connections over a database's standbys.
+	// It shares the other settings of this section.
+	ReadOnly *ReadOnlySpec `json:"read_only,omitempty"`
 }
 
 // Values of the Protocol, TLS, Balance and Prefer fields of ListenSpec.

@@ -105,6 +105,7 @@ func (s GroupSpec) Validate() error {
 			f.onlyPostgres("listen.pass_file", s.Listen.PassFile)
 		}
 	}
+	s.validateReads(f)
 	if s.Policy.Canary.WarmUp != 0 && (s.Listen == nil || s.Listen.Protocol != ProtocolHTTP) {
 		f.add("policy.canary.warm_up", s.Policy.Canary.WarmUp, "remove this field or set listen.protocol: http; only HTTP requests can be mirrored")
 	}

@@ -39,6 +39,10 @@ type RouterStatus struct {
 	// Asked counts client connections (requests for protocol http) since the router
 	// started. It excludes traffic through integrations.
 	Asked uint64 `json:"asked,omitempty"`
+	// Reads lists the resources behind the read-only address.
+	Reads []ReadStatus `json:"reads,omitempty"`
+	// ReadError explains why the node cannot serve the read-only address or the role checks.
+	ReadError string `json:"read_error,omitempty"`
 }
 
 // RouteFault reports that a node's router cannot serve a route.

@@ -182,6 +182,7 @@ func fromPosition(p *forestallpb.Position) forestall.Position {
 func RouterStatus(s forestall.RouterStatus) *forestallpb.RouterStatus {
 	return &forestallpb.RouterStatus{
 		Group: string(s.Group), Version: s.Version, Waiting: int32(s.Waiting), Error: s.Error, Unchecked: s.Unchecked, Asked: s.Asked,
+		Reads: all(s.Reads, readStatus), ReadError: s.ReadError,
 		Endpoints: all(s.Endpoints, func(e forestall.EndpointStatus) *forestallpb.EndpointStatus {
 			return &forestallpb.EndpointStatus{Resource: string(e.Resource), Open: int32(e.Open), Held: int32(e.Held), Total: e.Total, Failed: e.Failed, Errors: e.Errors, Bytes: e.Bytes, Lost: e.Lost, Why: e.Why, Copies: copies(e.Copies)}
 		}),
@@ -192,6 +193,7 @@ func RouterStatus(s forestall.RouterStatus) *forestallpb.RouterStatus {
 func FromRouterStatus(s *forestallpb.RouterStatus) forestall.RouterStatus {
 	return forestall.RouterStatus{
 		Group: forestall.GroupID(s.GetGroup()), Version: s.GetVersion(), Waiting: int(s.GetWaiting()), Error: s.GetError(), Unchecked: s.GetUnchecked(), Asked: s.GetAsked(),
+		Reads: all(s.GetReads(), fromReadStatus), ReadError: s.GetReadError(),
 		Endpoints: all(s.GetEndpoints(), func(e *forestallpb.EndpointStatus) forestall.EndpointStatus {
 			return forestall.EndpointStatus{
 				Resource: forestall.ResourceID(e.GetResource()), Open: int(e.GetOpen()), Held: int(e.GetHeld()), Total: e.GetTotal(), Failed: e.GetFailed(), Bytes: e.GetBytes(),
@@ -275,6 +277,7 @@ func FromRoute(r *forestallpb.Route) forestall.Route {
 			Protocol: l.GetProtocol(), TLS: l.GetTls(), PassFile: l.GetPassFile(), Balance: l.GetBalance(), AnswerWithin: FromDuration(l.GetAnswerWithin()), Prefer: l.GetPrefer(),
 			HedgeAfter: FromDuration(l.GetHedgeAfter()), StartRate: int(l.GetStartRate()), TrustedProxies: l.GetTrustedProxies(),
 			CertFile: l.GetCertFile(), KeyFile: l.GetKeyFile(), BackendTLS: l.GetBackendTls(), BackendCAFile: l.GetBackendCaFile(),
+			ReadOnly: fromReadOnly(l.GetReadOnly()),
 		},
 		Endpoints: all(r.GetEndpoints(), func(e *forestallpb.Endpoint) forestall.Endpoint {
 			return forestall.Endpoint{
@@ -295,6 +298,7 @@ func listen(l forestall.ListenSpec) *forestallpb.ListenSpec {
 		Protocol: l.Protocol, Tls: l.TLS, PassFile: l.PassFile, Balance: l.Balance, AnswerWithin: Duration(l.AnswerWithin), Prefer: l.Prefer,
 		HedgeAfter: Duration(l.HedgeAfter), StartRate: int32(l.StartRate), TrustedProxies: l.TrustedProxies,
 		CertFile: l.CertFile, KeyFile: l.KeyFile, BackendTls: l.BackendTLS, BackendCaFile: l.BackendCAFile,
+		ReadOnly: readOnly(l.ReadOnly),
 	}
 }
 

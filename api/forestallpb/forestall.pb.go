@@ -80,6 +80,102 @@ func (Disposition) EnumDescriptor() ([]byte, []int) {
 	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{0}
 }
 
+type GetReplicationRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Resource      string                 `protobuf:"bytes,1,opt,name=resource,proto3" json:"resource,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetReplicationRequest) Reset() {
+	*x = GetReplicationRequest{}
+	mi := &file_forestall_v1_forestall_proto_msgTypes[0]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetReplicationRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetReplicationRequest) ProtoMessage() {}
+
+func (x *GetReplicationRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_forestall_v1_forestall_proto_msgTypes[0]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetReplicationRequest.ProtoReflect.Descriptor instead.
+func (*GetReplicationRequest) Descriptor() ([]byte, []int) {
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{0}
+}
+
+func (x *GetReplicationRequest) GetResource() string {
+	if x != nil {
+		return x.Resource
+	}
+	return ""
+}
+
+type GetReplicationResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Observed      *Observed              `protobuf:"bytes,1,opt,name=observed,proto3" json:"observed,omitempty"` // only running, at and data are set
+	Age           *durationpb.Duration   `protobuf:"bytes,2,opt,name=age,proto3" json:"age,omitempty"`           // time since the status check began
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetReplicationResponse) Reset() {
+	*x = GetReplicationResponse{}
+	mi := &file_forestall_v1_forestall_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetReplicationResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetReplicationResponse) ProtoMessage() {}
+
+func (x *GetReplicationResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_forestall_v1_forestall_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetReplicationResponse.ProtoReflect.Descriptor instead.
+func (*GetReplicationResponse) Descriptor() ([]byte, []int) {
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *GetReplicationResponse) GetObserved() *Observed {
+	if x != nil {
+		return x.Observed
+	}
+	return nil
+}
+
+func (x *GetReplicationResponse) GetAge() *durationpb.Duration {
+	if x != nil {
+		return x.Age
+	}
+	return nil
+}
+
 type GetStatusRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Consistency   string                 `protobuf:"bytes,1,opt,name=consistency,proto3" json:"consistency,omitempty"`
@@ -89,7 +185,7 @@ type GetStatusRequest struct {
 
 func (x *GetStatusRequest) Reset() {
 	*x = GetStatusRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[0]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -101,7 +197,7 @@ func (x *GetStatusRequest) String() string {
 func (*GetStatusRequest) ProtoMessage() {}
 
 func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[0]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -114,7 +210,7 @@ func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusRequest.ProtoReflect.Descriptor instead.
 func (*GetStatusRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{0}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *GetStatusRequest) GetConsistency() string {
@@ -162,7 +258,7 @@ type GetStatusResponse struct {
 
 func (x *GetStatusResponse) Reset() {
 	*x = GetStatusResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[1]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -174,7 +270,7 @@ func (x *GetStatusResponse) String() string {
 func (*GetStatusResponse) ProtoMessage() {}
 
 func (x *GetStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[1]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -187,7 +283,7 @@ func (x *GetStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{1}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *GetStatusResponse) GetCluster() string {
@@ -377,7 +473,7 @@ type GroupsInState struct {
 
 func (x *GroupsInState) Reset() {
 	*x = GroupsInState{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[2]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -389,7 +485,7 @@ func (x *GroupsInState) String() string {
 func (*GroupsInState) ProtoMessage() {}
 
 func (x *GroupsInState) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[2]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -402,7 +498,7 @@ func (x *GroupsInState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GroupsInState.ProtoReflect.Descriptor instead.
 func (*GroupsInState) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{2}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *GroupsInState) GetState() string {
@@ -435,7 +531,7 @@ type ListEnvironmentsRequest struct {
 
 func (x *ListEnvironmentsRequest) Reset() {
 	*x = ListEnvironmentsRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[3]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -447,7 +543,7 @@ func (x *ListEnvironmentsRequest) String() string {
 func (*ListEnvironmentsRequest) ProtoMessage() {}
 
 func (x *ListEnvironmentsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[3]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -460,7 +556,7 @@ func (x *ListEnvironmentsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListEnvironmentsRequest.ProtoReflect.Descriptor instead.
 func (*ListEnvironmentsRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{3}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *ListEnvironmentsRequest) GetConsistency() string {
@@ -480,7 +576,7 @@ type ListEnvironmentsResponse struct {
 
 func (x *ListEnvironmentsResponse) Reset() {
 	*x = ListEnvironmentsResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[4]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -492,7 +588,7 @@ func (x *ListEnvironmentsResponse) String() string {
 func (*ListEnvironmentsResponse) ProtoMessage() {}
 
 func (x *ListEnvironmentsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[4]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -505,7 +601,7 @@ func (x *ListEnvironmentsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListEnvironmentsResponse.ProtoReflect.Descriptor instead.
 func (*ListEnvironmentsResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{4}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *ListEnvironmentsResponse) GetEnvironments() []*Environment {
@@ -534,7 +630,7 @@ type ApplyEnvironmentRequest struct {
 
 func (x *ApplyEnvironmentRequest) Reset() {
 	*x = ApplyEnvironmentRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[5]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -546,7 +642,7 @@ func (x *ApplyEnvironmentRequest) String() string {
 func (*ApplyEnvironmentRequest) ProtoMessage() {}
 
 func (x *ApplyEnvironmentRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[5]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -559,7 +655,7 @@ func (x *ApplyEnvironmentRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ApplyEnvironmentRequest.ProtoReflect.Descriptor instead.
 func (*ApplyEnvironmentRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{5}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *ApplyEnvironmentRequest) GetEnvironment() *Environment {
@@ -599,7 +695,7 @@ type ApplyEnvironmentResponse struct {
 
 func (x *ApplyEnvironmentResponse) Reset() {
 	*x = ApplyEnvironmentResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[6]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -611,7 +707,7 @@ func (x *ApplyEnvironmentResponse) String() string {
 func (*ApplyEnvironmentResponse) ProtoMessage() {}
 
 func (x *ApplyEnvironmentResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[6]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -624,7 +720,7 @@ func (x *ApplyEnvironmentResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ApplyEnvironmentResponse.ProtoReflect.Descriptor instead.
 func (*ApplyEnvironmentResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{6}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *ApplyEnvironmentResponse) GetEnvironment() *Environment {
@@ -644,7 +740,7 @@ type DeleteEnvironmentRequest struct {
 
 func (x *DeleteEnvironmentRequest) Reset() {
 	*x = DeleteEnvironmentRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[7]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -656,7 +752,7 @@ func (x *DeleteEnvironmentRequest) String() string {
 func (*DeleteEnvironmentRequest) ProtoMessage() {}
 
 func (x *DeleteEnvironmentRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[7]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -669,7 +765,7 @@ func (x *DeleteEnvironmentRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteEnvironmentRequest.ProtoReflect.Descriptor instead.
 func (*DeleteEnvironmentRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{7}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *DeleteEnvironmentRequest) GetId() string {
@@ -694,7 +790,7 @@ type DeleteEnvironmentResponse struct {
 
 func (x *DeleteEnvironmentResponse) Reset() {
 	*x = DeleteEnvironmentResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[8]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -706,7 +802,7 @@ func (x *DeleteEnvironmentResponse) String() string {
 func (*DeleteEnvironmentResponse) ProtoMessage() {}
 
 func (x *DeleteEnvironmentResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[8]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -719,7 +815,7 @@ func (x *DeleteEnvironmentResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteEnvironmentResponse.ProtoReflect.Descriptor instead.
 func (*DeleteEnvironmentResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{8}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{10}
 }
 
 type ListGroupsRequest struct {
@@ -733,7 +829,7 @@ type ListGroupsRequest struct {
 
 func (x *ListGroupsRequest) Reset() {
 	*x = ListGroupsRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[9]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -745,7 +841,7 @@ func (x *ListGroupsRequest) String() string {
 func (*ListGroupsRequest) ProtoMessage() {}
 
 func (x *ListGroupsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[9]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -758,7 +854,7 @@ func (x *ListGroupsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListGroupsRequest.ProtoReflect.Descriptor instead.
 func (*ListGroupsRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{9}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ListGroupsRequest) GetConsistency() string {
@@ -793,7 +889,7 @@ type ListGroupsResponse struct {
 
 func (x *ListGroupsResponse) Reset() {
 	*x = ListGroupsResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[10]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -805,7 +901,7 @@ func (x *ListGroupsResponse) String() string {
 func (*ListGroupsResponse) ProtoMessage() {}
 
 func (x *ListGroupsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[10]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -818,7 +914,7 @@ func (x *ListGroupsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListGroupsResponse.ProtoReflect.Descriptor instead.
 func (*ListGroupsResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{10}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *ListGroupsResponse) GetGroups() []*Group {
@@ -852,7 +948,7 @@ type GetGroupRequest struct {
 
 func (x *GetGroupRequest) Reset() {
 	*x = GetGroupRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[11]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -864,7 +960,7 @@ func (x *GetGroupRequest) String() string {
 func (*GetGroupRequest) ProtoMessage() {}
 
 func (x *GetGroupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[11]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -877,7 +973,7 @@ func (x *GetGroupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetGroupRequest.ProtoReflect.Descriptor instead.
 func (*GetGroupRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{11}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *GetGroupRequest) GetId() string {
@@ -907,7 +1003,7 @@ type GetGroupResponse struct {
 
 func (x *GetGroupResponse) Reset() {
 	*x = GetGroupResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[12]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -919,7 +1015,7 @@ func (x *GetGroupResponse) String() string {
 func (*GetGroupResponse) ProtoMessage() {}
 
 func (x *GetGroupResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[12]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -932,7 +1028,7 @@ func (x *GetGroupResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetGroupResponse.ProtoReflect.Descriptor instead.
 func (*GetGroupResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{12}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *GetGroupResponse) GetGroup() *Group {
@@ -982,7 +1078,7 @@ type ApplyGroupRequest struct {
 
 func (x *ApplyGroupRequest) Reset() {
 	*x = ApplyGroupRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[13]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -994,7 +1090,7 @@ func (x *ApplyGroupRequest) String() string {
 func (*ApplyGroupRequest) ProtoMessage() {}
 
 func (x *ApplyGroupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[13]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1007,7 +1103,7 @@ func (x *ApplyGroupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ApplyGroupRequest.ProtoReflect.Descriptor instead.
 func (*ApplyGroupRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{13}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *ApplyGroupRequest) GetSpec() *GroupSpec {
@@ -1053,7 +1149,7 @@ type ApplyGroupResponse struct {
 
 func (x *ApplyGroupResponse) Reset() {
 	*x = ApplyGroupResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[14]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1065,7 +1161,7 @@ func (x *ApplyGroupResponse) String() string {
 func (*ApplyGroupResponse) ProtoMessage() {}
 
 func (x *ApplyGroupResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[14]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1078,7 +1174,7 @@ func (x *ApplyGroupResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ApplyGroupResponse.ProtoReflect.Descriptor instead.
 func (*ApplyGroupResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{14}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ApplyGroupResponse) GetGroup() *Group {
@@ -1122,7 +1218,7 @@ type DeleteGroupRequest struct {
 
 func (x *DeleteGroupRequest) Reset() {
 	*x = DeleteGroupRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[15]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1134,7 +1230,7 @@ func (x *DeleteGroupRequest) String() string {
 func (*DeleteGroupRequest) ProtoMessage() {}
 
 func (x *DeleteGroupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[15]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1147,7 +1243,7 @@ func (x *DeleteGroupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteGroupRequest.ProtoReflect.Descriptor instead.
 func (*DeleteGroupRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{15}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *DeleteGroupRequest) GetId() string {
@@ -1198,7 +1294,7 @@ type DeleteGroupResponse struct {
 
 func (x *DeleteGroupResponse) Reset() {
 	*x = DeleteGroupResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[16]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1210,7 +1306,7 @@ func (x *DeleteGroupResponse) String() string {
 func (*DeleteGroupResponse) ProtoMessage() {}
 
 func (x *DeleteGroupResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[16]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1223,7 +1319,7 @@ func (x *DeleteGroupResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteGroupResponse.ProtoReflect.Descriptor instead.
 func (*DeleteGroupResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{16}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *DeleteGroupResponse) GetResources() []*Resource {
@@ -1269,7 +1365,7 @@ type StartOperationRequest struct {
 
 func (x *StartOperationRequest) Reset() {
 	*x = StartOperationRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[17]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1281,7 +1377,7 @@ func (x *StartOperationRequest) String() string {
 func (*StartOperationRequest) ProtoMessage() {}
 
 func (x *StartOperationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[17]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1294,7 +1390,7 @@ func (x *StartOperationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartOperationRequest.ProtoReflect.Descriptor instead.
 func (*StartOperationRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{17}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *StartOperationRequest) GetGroup() string {
@@ -1422,7 +1518,7 @@ type StartOperationResponse struct {
 
 func (x *StartOperationResponse) Reset() {
 	*x = StartOperationResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[18]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1434,7 +1530,7 @@ func (x *StartOperationResponse) String() string {
 func (*StartOperationResponse) ProtoMessage() {}
 
 func (x *StartOperationResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[18]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1447,7 +1543,7 @@ func (x *StartOperationResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartOperationResponse.ProtoReflect.Descriptor instead.
 func (*StartOperationResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{18}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *StartOperationResponse) GetOperation() *Operation {
@@ -1484,7 +1580,7 @@ type ListOperationsRequest struct {
 
 func (x *ListOperationsRequest) Reset() {
 	*x = ListOperationsRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[19]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1496,7 +1592,7 @@ func (x *ListOperationsRequest) String() string {
 func (*ListOperationsRequest) ProtoMessage() {}
 
 func (x *ListOperationsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[19]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1509,7 +1605,7 @@ func (x *ListOperationsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListOperationsRequest.ProtoReflect.Descriptor instead.
 func (*ListOperationsRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{19}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ListOperationsRequest) GetGroup() string {
@@ -1558,7 +1654,7 @@ type ListOperationsResponse struct {
 
 func (x *ListOperationsResponse) Reset() {
 	*x = ListOperationsResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[20]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1570,7 +1666,7 @@ func (x *ListOperationsResponse) String() string {
 func (*ListOperationsResponse) ProtoMessage() {}
 
 func (x *ListOperationsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[20]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1583,7 +1679,7 @@ func (x *ListOperationsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListOperationsResponse.ProtoReflect.Descriptor instead.
 func (*ListOperationsResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{20}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ListOperationsResponse) GetOperations() []*Operation {
@@ -1617,7 +1713,7 @@ type GetOperationRequest struct {
 
 func (x *GetOperationRequest) Reset() {
 	*x = GetOperationRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[21]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1629,7 +1725,7 @@ func (x *GetOperationRequest) String() string {
 func (*GetOperationRequest) ProtoMessage() {}
 
 func (x *GetOperationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[21]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1642,7 +1738,7 @@ func (x *GetOperationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetOperationRequest.ProtoReflect.Descriptor instead.
 func (*GetOperationRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{21}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *GetOperationRequest) GetId() string {
@@ -1670,7 +1766,7 @@ type GetOperationResponse struct {
 
 func (x *GetOperationResponse) Reset() {
 	*x = GetOperationResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[22]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1682,7 +1778,7 @@ func (x *GetOperationResponse) String() string {
 func (*GetOperationResponse) ProtoMessage() {}
 
 func (x *GetOperationResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[22]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1695,7 +1791,7 @@ func (x *GetOperationResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetOperationResponse.ProtoReflect.Descriptor instead.
 func (*GetOperationResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{22}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *GetOperationResponse) GetOperation() *Operation {
@@ -1731,7 +1827,7 @@ type ApproveOperationRequest struct {
 
 func (x *ApproveOperationRequest) Reset() {
 	*x = ApproveOperationRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[23]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1743,7 +1839,7 @@ func (x *ApproveOperationRequest) String() string {
 func (*ApproveOperationRequest) ProtoMessage() {}
 
 func (x *ApproveOperationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[23]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1756,7 +1852,7 @@ func (x *ApproveOperationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ApproveOperationRequest.ProtoReflect.Descriptor instead.
 func (*ApproveOperationRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{23}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ApproveOperationRequest) GetId() string {
@@ -1796,7 +1892,7 @@ type ApproveOperationResponse struct {
 
 func (x *ApproveOperationResponse) Reset() {
 	*x = ApproveOperationResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[24]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1808,7 +1904,7 @@ func (x *ApproveOperationResponse) String() string {
 func (*ApproveOperationResponse) ProtoMessage() {}
 
 func (x *ApproveOperationResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[24]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1821,7 +1917,7 @@ func (x *ApproveOperationResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ApproveOperationResponse.ProtoReflect.Descriptor instead.
 func (*ApproveOperationResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{24}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *ApproveOperationResponse) GetOperation() *Operation {
@@ -1843,7 +1939,7 @@ type PauseOperationRequest struct {
 
 func (x *PauseOperationRequest) Reset() {
 	*x = PauseOperationRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[25]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1855,7 +1951,7 @@ func (x *PauseOperationRequest) String() string {
 func (*PauseOperationRequest) ProtoMessage() {}
 
 func (x *PauseOperationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[25]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1868,7 +1964,7 @@ func (x *PauseOperationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseOperationRequest.ProtoReflect.Descriptor instead.
 func (*PauseOperationRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{25}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *PauseOperationRequest) GetId() string {
@@ -1908,7 +2004,7 @@ type PauseOperationResponse struct {
 
 func (x *PauseOperationResponse) Reset() {
 	*x = PauseOperationResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[26]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1920,7 +2016,7 @@ func (x *PauseOperationResponse) String() string {
 func (*PauseOperationResponse) ProtoMessage() {}
 
 func (x *PauseOperationResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[26]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1933,7 +2029,7 @@ func (x *PauseOperationResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseOperationResponse.ProtoReflect.Descriptor instead.
 func (*PauseOperationResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{26}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *PauseOperationResponse) GetOperation() *Operation {
@@ -1955,7 +2051,7 @@ type CancelOperationRequest struct {
 
 func (x *CancelOperationRequest) Reset() {
 	*x = CancelOperationRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[27]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1967,7 +2063,7 @@ func (x *CancelOperationRequest) String() string {
 func (*CancelOperationRequest) ProtoMessage() {}
 
 func (x *CancelOperationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[27]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1980,7 +2076,7 @@ func (x *CancelOperationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelOperationRequest.ProtoReflect.Descriptor instead.
 func (*CancelOperationRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{27}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *CancelOperationRequest) GetId() string {
@@ -2020,7 +2116,7 @@ type CancelOperationResponse struct {
 
 func (x *CancelOperationResponse) Reset() {
 	*x = CancelOperationResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[28]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2032,7 +2128,7 @@ func (x *CancelOperationResponse) String() string {
 func (*CancelOperationResponse) ProtoMessage() {}
 
 func (x *CancelOperationResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[28]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2045,7 +2141,7 @@ func (x *CancelOperationResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelOperationResponse.ProtoReflect.Descriptor instead.
 func (*CancelOperationResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{28}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *CancelOperationResponse) GetOperation() *Operation {
@@ -2068,7 +2164,7 @@ type MarkOutcomeRequest struct {
 
 func (x *MarkOutcomeRequest) Reset() {
 	*x = MarkOutcomeRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[29]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2080,7 +2176,7 @@ func (x *MarkOutcomeRequest) String() string {
 func (*MarkOutcomeRequest) ProtoMessage() {}
 
 func (x *MarkOutcomeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[29]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2093,7 +2189,7 @@ func (x *MarkOutcomeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MarkOutcomeRequest.ProtoReflect.Descriptor instead.
 func (*MarkOutcomeRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{29}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *MarkOutcomeRequest) GetSubject() string {
@@ -2141,7 +2237,7 @@ type MarkOutcomeResponse struct {
 
 func (x *MarkOutcomeResponse) Reset() {
 	*x = MarkOutcomeResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[30]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2153,7 +2249,7 @@ func (x *MarkOutcomeResponse) String() string {
 func (*MarkOutcomeResponse) ProtoMessage() {}
 
 func (x *MarkOutcomeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[30]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2166,7 +2262,7 @@ func (x *MarkOutcomeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MarkOutcomeResponse.ProtoReflect.Descriptor instead.
 func (*MarkOutcomeResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{30}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *MarkOutcomeResponse) GetSubject() string {
@@ -2192,7 +2288,7 @@ type ListModelsRequest struct {
 
 func (x *ListModelsRequest) Reset() {
 	*x = ListModelsRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[31]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2204,7 +2300,7 @@ func (x *ListModelsRequest) String() string {
 func (*ListModelsRequest) ProtoMessage() {}
 
 func (x *ListModelsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[31]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2217,7 +2313,7 @@ func (x *ListModelsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListModelsRequest.ProtoReflect.Descriptor instead.
 func (*ListModelsRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{31}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *ListModelsRequest) GetConsistency() string {
@@ -2237,7 +2333,7 @@ type ListModelsResponse struct {
 
 func (x *ListModelsResponse) Reset() {
 	*x = ListModelsResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[32]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2249,7 +2345,7 @@ func (x *ListModelsResponse) String() string {
 func (*ListModelsResponse) ProtoMessage() {}
 
 func (x *ListModelsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[32]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2262,7 +2358,7 @@ func (x *ListModelsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListModelsResponse.ProtoReflect.Descriptor instead.
 func (*ListModelsResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{32}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *ListModelsResponse) GetModels() []*Model {
@@ -2289,7 +2385,7 @@ type GetModelRequest struct {
 
 func (x *GetModelRequest) Reset() {
 	*x = GetModelRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[33]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2301,7 +2397,7 @@ func (x *GetModelRequest) String() string {
 func (*GetModelRequest) ProtoMessage() {}
 
 func (x *GetModelRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[33]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2314,7 +2410,7 @@ func (x *GetModelRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetModelRequest.ProtoReflect.Descriptor instead.
 func (*GetModelRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{33}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *GetModelRequest) GetVersion() string {
@@ -2342,7 +2438,7 @@ type GetModelResponse struct {
 
 func (x *GetModelResponse) Reset() {
 	*x = GetModelResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[34]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2354,7 +2450,7 @@ func (x *GetModelResponse) String() string {
 func (*GetModelResponse) ProtoMessage() {}
 
 func (x *GetModelResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[34]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2367,7 +2463,7 @@ func (x *GetModelResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetModelResponse.ProtoReflect.Descriptor instead.
 func (*GetModelResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{34}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *GetModelResponse) GetModel() *Model {
@@ -2403,7 +2499,7 @@ type AddModelRequest struct {
 
 func (x *AddModelRequest) Reset() {
 	*x = AddModelRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[35]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2415,7 +2511,7 @@ func (x *AddModelRequest) String() string {
 func (*AddModelRequest) ProtoMessage() {}
 
 func (x *AddModelRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[35]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2428,7 +2524,7 @@ func (x *AddModelRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddModelRequest.ProtoReflect.Descriptor instead.
 func (*AddModelRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{35}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *AddModelRequest) GetFile() []byte {
@@ -2468,7 +2564,7 @@ type AddModelResponse struct {
 
 func (x *AddModelResponse) Reset() {
 	*x = AddModelResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[36]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2480,7 +2576,7 @@ func (x *AddModelResponse) String() string {
 func (*AddModelResponse) ProtoMessage() {}
 
 func (x *AddModelResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[36]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2493,7 +2589,7 @@ func (x *AddModelResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddModelResponse.ProtoReflect.Descriptor instead.
 func (*AddModelResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{36}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *AddModelResponse) GetModel() *Model {
@@ -2515,7 +2611,7 @@ type PromoteModelRequest struct {
 
 func (x *PromoteModelRequest) Reset() {
 	*x = PromoteModelRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[37]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2527,7 +2623,7 @@ func (x *PromoteModelRequest) String() string {
 func (*PromoteModelRequest) ProtoMessage() {}
 
 func (x *PromoteModelRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[37]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2540,7 +2636,7 @@ func (x *PromoteModelRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromoteModelRequest.ProtoReflect.Descriptor instead.
 func (*PromoteModelRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{37}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *PromoteModelRequest) GetVersion() string {
@@ -2580,7 +2676,7 @@ type PromoteModelResponse struct {
 
 func (x *PromoteModelResponse) Reset() {
 	*x = PromoteModelResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[38]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2592,7 +2688,7 @@ func (x *PromoteModelResponse) String() string {
 func (*PromoteModelResponse) ProtoMessage() {}
 
 func (x *PromoteModelResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[38]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2605,7 +2701,7 @@ func (x *PromoteModelResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromoteModelResponse.ProtoReflect.Descriptor instead.
 func (*PromoteModelResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{38}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *PromoteModelResponse) GetModel() *Model {
@@ -2627,7 +2723,7 @@ type DemoteModelRequest struct {
 
 func (x *DemoteModelRequest) Reset() {
 	*x = DemoteModelRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[39]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2639,7 +2735,7 @@ func (x *DemoteModelRequest) String() string {
 func (*DemoteModelRequest) ProtoMessage() {}
 
 func (x *DemoteModelRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[39]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2652,7 +2748,7 @@ func (x *DemoteModelRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DemoteModelRequest.ProtoReflect.Descriptor instead.
 func (*DemoteModelRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{39}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *DemoteModelRequest) GetVersion() string {
@@ -2692,7 +2788,7 @@ type DemoteModelResponse struct {
 
 func (x *DemoteModelResponse) Reset() {
 	*x = DemoteModelResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[40]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2704,7 +2800,7 @@ func (x *DemoteModelResponse) String() string {
 func (*DemoteModelResponse) ProtoMessage() {}
 
 func (x *DemoteModelResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[40]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2717,7 +2813,7 @@ func (x *DemoteModelResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DemoteModelResponse.ProtoReflect.Descriptor instead.
 func (*DemoteModelResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{40}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *DemoteModelResponse) GetModel() *Model {
@@ -2740,7 +2836,7 @@ type ListResourcesRequest struct {
 
 func (x *ListResourcesRequest) Reset() {
 	*x = ListResourcesRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[41]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2752,7 +2848,7 @@ func (x *ListResourcesRequest) String() string {
 func (*ListResourcesRequest) ProtoMessage() {}
 
 func (x *ListResourcesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[41]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2765,7 +2861,7 @@ func (x *ListResourcesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListResourcesRequest.ProtoReflect.Descriptor instead.
 func (*ListResourcesRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{41}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *ListResourcesRequest) GetGroup() string {
@@ -2814,7 +2910,7 @@ type ListResourcesResponse struct {
 
 func (x *ListResourcesResponse) Reset() {
 	*x = ListResourcesResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[42]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2826,7 +2922,7 @@ func (x *ListResourcesResponse) String() string {
 func (*ListResourcesResponse) ProtoMessage() {}
 
 func (x *ListResourcesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[42]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2839,7 +2935,7 @@ func (x *ListResourcesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListResourcesResponse.ProtoReflect.Descriptor instead.
 func (*ListResourcesResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{42}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *ListResourcesResponse) GetResources() []*Resource {
@@ -2873,7 +2969,7 @@ type GetResourceRequest struct {
 
 func (x *GetResourceRequest) Reset() {
 	*x = GetResourceRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[43]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2885,7 +2981,7 @@ func (x *GetResourceRequest) String() string {
 func (*GetResourceRequest) ProtoMessage() {}
 
 func (x *GetResourceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[43]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2898,7 +2994,7 @@ func (x *GetResourceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetResourceRequest.ProtoReflect.Descriptor instead.
 func (*GetResourceRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{43}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *GetResourceRequest) GetId() string {
@@ -2928,7 +3024,7 @@ type GetResourceResponse struct {
 
 func (x *GetResourceResponse) Reset() {
 	*x = GetResourceResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[44]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2940,7 +3036,7 @@ func (x *GetResourceResponse) String() string {
 func (*GetResourceResponse) ProtoMessage() {}
 
 func (x *GetResourceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[44]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2953,7 +3049,7 @@ func (x *GetResourceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetResourceResponse.ProtoReflect.Descriptor instead.
 func (*GetResourceResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{44}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *GetResourceResponse) GetResource() *Resource {
@@ -3000,7 +3096,7 @@ type ListNodesRequest struct {
 
 func (x *ListNodesRequest) Reset() {
 	*x = ListNodesRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[45]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3012,7 +3108,7 @@ func (x *ListNodesRequest) String() string {
 func (*ListNodesRequest) ProtoMessage() {}
 
 func (x *ListNodesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[45]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3025,7 +3121,7 @@ func (x *ListNodesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListNodesRequest.ProtoReflect.Descriptor instead.
 func (*ListNodesRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{45}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *ListNodesRequest) GetConsistency() string {
@@ -3045,7 +3141,7 @@ type ListNodesResponse struct {
 
 func (x *ListNodesResponse) Reset() {
 	*x = ListNodesResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[46]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3057,7 +3153,7 @@ func (x *ListNodesResponse) String() string {
 func (*ListNodesResponse) ProtoMessage() {}
 
 func (x *ListNodesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[46]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3070,7 +3166,7 @@ func (x *ListNodesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListNodesResponse.ProtoReflect.Descriptor instead.
 func (*ListNodesResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{46}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *ListNodesResponse) GetNodes() []*Node {
@@ -3097,7 +3193,7 @@ type GetNodeRequest struct {
 
 func (x *GetNodeRequest) Reset() {
 	*x = GetNodeRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[47]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3109,7 +3205,7 @@ func (x *GetNodeRequest) String() string {
 func (*GetNodeRequest) ProtoMessage() {}
 
 func (x *GetNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[47]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3122,7 +3218,7 @@ func (x *GetNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetNodeRequest.ProtoReflect.Descriptor instead.
 func (*GetNodeRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{47}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *GetNodeRequest) GetId() string {
@@ -3153,7 +3249,7 @@ type GetNodeResponse struct {
 
 func (x *GetNodeResponse) Reset() {
 	*x = GetNodeResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[48]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3165,7 +3261,7 @@ func (x *GetNodeResponse) String() string {
 func (*GetNodeResponse) ProtoMessage() {}
 
 func (x *GetNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[48]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3178,7 +3274,7 @@ func (x *GetNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetNodeResponse.ProtoReflect.Descriptor instead.
 func (*GetNodeResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{48}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *GetNodeResponse) GetNode() *Node {
@@ -3237,7 +3333,7 @@ type RemoveNodeRequest struct {
 
 func (x *RemoveNodeRequest) Reset() {
 	*x = RemoveNodeRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[49]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3249,7 +3345,7 @@ func (x *RemoveNodeRequest) String() string {
 func (*RemoveNodeRequest) ProtoMessage() {}
 
 func (x *RemoveNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[49]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3262,7 +3358,7 @@ func (x *RemoveNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveNodeRequest.ProtoReflect.Descriptor instead.
 func (*RemoveNodeRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{49}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *RemoveNodeRequest) GetId() string {
@@ -3301,7 +3397,7 @@ type RemoveNodeResponse struct {
 
 func (x *RemoveNodeResponse) Reset() {
 	*x = RemoveNodeResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[50]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3313,7 +3409,7 @@ func (x *RemoveNodeResponse) String() string {
 func (*RemoveNodeResponse) ProtoMessage() {}
 
 func (x *RemoveNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[50]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3326,7 +3422,7 @@ func (x *RemoveNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveNodeResponse.ProtoReflect.Descriptor instead.
 func (*RemoveNodeResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{50}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{52}
 }
 
 type ListServersRequest struct {
@@ -3337,7 +3433,7 @@ type ListServersRequest struct {
 
 func (x *ListServersRequest) Reset() {
 	*x = ListServersRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[51]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3349,7 +3445,7 @@ func (x *ListServersRequest) String() string {
 func (*ListServersRequest) ProtoMessage() {}
 
 func (x *ListServersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[51]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3362,7 +3458,7 @@ func (x *ListServersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServersRequest.ProtoReflect.Descriptor instead.
 func (*ListServersRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{51}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{53}
 }
 
 type ListServersResponse struct {
@@ -3374,7 +3470,7 @@ type ListServersResponse struct {
 
 func (x *ListServersResponse) Reset() {
 	*x = ListServersResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[52]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3386,7 +3482,7 @@ func (x *ListServersResponse) String() string {
 func (*ListServersResponse) ProtoMessage() {}
 
 func (x *ListServersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[52]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3399,7 +3495,7 @@ func (x *ListServersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServersResponse.ProtoReflect.Descriptor instead.
 func (*ListServersResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{52}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *ListServersResponse) GetServers() []*Server {
@@ -3419,7 +3515,7 @@ type RemoveServerRequest struct {
 
 func (x *RemoveServerRequest) Reset() {
 	*x = RemoveServerRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[53]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3431,7 +3527,7 @@ func (x *RemoveServerRequest) String() string {
 func (*RemoveServerRequest) ProtoMessage() {}
 
 func (x *RemoveServerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[53]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3444,7 +3540,7 @@ func (x *RemoveServerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveServerRequest.ProtoReflect.Descriptor instead.
 func (*RemoveServerRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{53}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *RemoveServerRequest) GetId() string {
@@ -3469,7 +3565,7 @@ type RemoveServerResponse struct {
 
 func (x *RemoveServerResponse) Reset() {
 	*x = RemoveServerResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[54]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3481,7 +3577,7 @@ func (x *RemoveServerResponse) String() string {
 func (*RemoveServerResponse) ProtoMessage() {}
 
 func (x *RemoveServerResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[54]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3494,7 +3590,7 @@ func (x *RemoveServerResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveServerResponse.ProtoReflect.Descriptor instead.
 func (*RemoveServerResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{54}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{56}
 }
 
 type TransferLeadershipRequest struct {
@@ -3507,7 +3603,7 @@ type TransferLeadershipRequest struct {
 
 func (x *TransferLeadershipRequest) Reset() {
 	*x = TransferLeadershipRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[55]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3519,7 +3615,7 @@ func (x *TransferLeadershipRequest) String() string {
 func (*TransferLeadershipRequest) ProtoMessage() {}
 
 func (x *TransferLeadershipRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[55]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3532,7 +3628,7 @@ func (x *TransferLeadershipRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeadershipRequest.ProtoReflect.Descriptor instead.
 func (*TransferLeadershipRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{55}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *TransferLeadershipRequest) GetTo() string {
@@ -3558,7 +3654,7 @@ type TransferLeadershipResponse struct {
 
 func (x *TransferLeadershipResponse) Reset() {
 	*x = TransferLeadershipResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[56]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3570,7 +3666,7 @@ func (x *TransferLeadershipResponse) String() string {
 func (*TransferLeadershipResponse) ProtoMessage() {}
 
 func (x *TransferLeadershipResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[56]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3583,7 +3679,7 @@ func (x *TransferLeadershipResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeadershipResponse.ProtoReflect.Descriptor instead.
 func (*TransferLeadershipResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{56}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *TransferLeadershipResponse) GetLeader() string {
@@ -3603,7 +3699,7 @@ type PlanRequest struct {
 
 func (x *PlanRequest) Reset() {
 	*x = PlanRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[57]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3615,7 +3711,7 @@ func (x *PlanRequest) String() string {
 func (*PlanRequest) ProtoMessage() {}
 
 func (x *PlanRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[57]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3628,7 +3724,7 @@ func (x *PlanRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlanRequest.ProtoReflect.Descriptor instead.
 func (*PlanRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{57}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *PlanRequest) GetGroup() string {
@@ -3655,7 +3751,7 @@ type PlanResponse struct {
 
 func (x *PlanResponse) Reset() {
 	*x = PlanResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[58]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3667,7 +3763,7 @@ func (x *PlanResponse) String() string {
 func (*PlanResponse) ProtoMessage() {}
 
 func (x *PlanResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[58]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3680,7 +3776,7 @@ func (x *PlanResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlanResponse.ProtoReflect.Descriptor instead.
 func (*PlanResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{58}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *PlanResponse) GetDecisions() []*Decision {
@@ -3706,7 +3802,7 @@ type ExplainRequest struct {
 
 func (x *ExplainRequest) Reset() {
 	*x = ExplainRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[59]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3718,7 +3814,7 @@ func (x *ExplainRequest) String() string {
 func (*ExplainRequest) ProtoMessage() {}
 
 func (x *ExplainRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[59]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3731,7 +3827,7 @@ func (x *ExplainRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainRequest.ProtoReflect.Descriptor instead.
 func (*ExplainRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{59}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *ExplainRequest) GetSubject() string {
@@ -3758,7 +3854,7 @@ type ExplainResponse struct {
 
 func (x *ExplainResponse) Reset() {
 	*x = ExplainResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[60]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3770,7 +3866,7 @@ func (x *ExplainResponse) String() string {
 func (*ExplainResponse) ProtoMessage() {}
 
 func (x *ExplainResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[60]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3783,7 +3879,7 @@ func (x *ExplainResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainResponse.ProtoReflect.Descriptor instead.
 func (*ExplainResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{60}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *ExplainResponse) GetDecision() *Decision {
@@ -3861,7 +3957,7 @@ type ListDecisionsRequest struct {
 
 func (x *ListDecisionsRequest) Reset() {
 	*x = ListDecisionsRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[61]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3873,7 +3969,7 @@ func (x *ListDecisionsRequest) String() string {
 func (*ListDecisionsRequest) ProtoMessage() {}
 
 func (x *ListDecisionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[61]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3886,7 +3982,7 @@ func (x *ListDecisionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDecisionsRequest.ProtoReflect.Descriptor instead.
 func (*ListDecisionsRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{61}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *ListDecisionsRequest) GetGroup() string {
@@ -3928,7 +4024,7 @@ type ListDecisionsResponse struct {
 
 func (x *ListDecisionsResponse) Reset() {
 	*x = ListDecisionsResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[62]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3940,7 +4036,7 @@ func (x *ListDecisionsResponse) String() string {
 func (*ListDecisionsResponse) ProtoMessage() {}
 
 func (x *ListDecisionsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[62]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3953,7 +4049,7 @@ func (x *ListDecisionsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDecisionsResponse.ProtoReflect.Descriptor instead.
 func (*ListDecisionsResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{62}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *ListDecisionsResponse) GetDecisions() []*Decision {
@@ -3986,7 +4082,7 @@ type ListHoldsRequest struct {
 
 func (x *ListHoldsRequest) Reset() {
 	*x = ListHoldsRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[63]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3998,7 +4094,7 @@ func (x *ListHoldsRequest) String() string {
 func (*ListHoldsRequest) ProtoMessage() {}
 
 func (x *ListHoldsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[63]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4011,7 +4107,7 @@ func (x *ListHoldsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListHoldsRequest.ProtoReflect.Descriptor instead.
 func (*ListHoldsRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{63}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *ListHoldsRequest) GetConsistency() string {
@@ -4032,7 +4128,7 @@ type ListHoldsResponse struct {
 
 func (x *ListHoldsResponse) Reset() {
 	*x = ListHoldsResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[64]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4044,7 +4140,7 @@ func (x *ListHoldsResponse) String() string {
 func (*ListHoldsResponse) ProtoMessage() {}
 
 func (x *ListHoldsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[64]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4057,7 +4153,7 @@ func (x *ListHoldsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListHoldsResponse.ProtoReflect.Descriptor instead.
 func (*ListHoldsResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{64}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *ListHoldsResponse) GetHolds() []*Hold {
@@ -4096,7 +4192,7 @@ type SetHoldRequest struct {
 
 func (x *SetHoldRequest) Reset() {
 	*x = SetHoldRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[65]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4108,7 +4204,7 @@ func (x *SetHoldRequest) String() string {
 func (*SetHoldRequest) ProtoMessage() {}
 
 func (x *SetHoldRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[65]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4121,7 +4217,7 @@ func (x *SetHoldRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetHoldRequest.ProtoReflect.Descriptor instead.
 func (*SetHoldRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{65}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *SetHoldRequest) GetMode() string {
@@ -4182,7 +4278,7 @@ type SetHoldResponse struct {
 
 func (x *SetHoldResponse) Reset() {
 	*x = SetHoldResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[66]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4194,7 +4290,7 @@ func (x *SetHoldResponse) String() string {
 func (*SetHoldResponse) ProtoMessage() {}
 
 func (x *SetHoldResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[66]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4207,7 +4303,7 @@ func (x *SetHoldResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetHoldResponse.ProtoReflect.Descriptor instead.
 func (*SetHoldResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{66}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *SetHoldResponse) GetHold() *Hold {
@@ -4230,7 +4326,7 @@ type LiftHoldRequest struct {
 
 func (x *LiftHoldRequest) Reset() {
 	*x = LiftHoldRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[67]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4242,7 +4338,7 @@ func (x *LiftHoldRequest) String() string {
 func (*LiftHoldRequest) ProtoMessage() {}
 
 func (x *LiftHoldRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[67]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4255,7 +4351,7 @@ func (x *LiftHoldRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LiftHoldRequest.ProtoReflect.Descriptor instead.
 func (*LiftHoldRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{67}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *LiftHoldRequest) GetMode() string {
@@ -4301,7 +4397,7 @@ type LiftHoldResponse struct {
 
 func (x *LiftHoldResponse) Reset() {
 	*x = LiftHoldResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[68]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4313,7 +4409,7 @@ func (x *LiftHoldResponse) String() string {
 func (*LiftHoldResponse) ProtoMessage() {}
 
 func (x *LiftHoldResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[68]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4326,7 +4422,7 @@ func (x *LiftHoldResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LiftHoldResponse.ProtoReflect.Descriptor instead.
 func (*LiftHoldResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{68}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{70}
 }
 
 type ClearStormRequest struct {
@@ -4340,7 +4436,7 @@ type ClearStormRequest struct {
 
 func (x *ClearStormRequest) Reset() {
 	*x = ClearStormRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[69]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4352,7 +4448,7 @@ func (x *ClearStormRequest) String() string {
 func (*ClearStormRequest) ProtoMessage() {}
 
 func (x *ClearStormRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[69]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4365,7 +4461,7 @@ func (x *ClearStormRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClearStormRequest.ProtoReflect.Descriptor instead.
 func (*ClearStormRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{69}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *ClearStormRequest) GetEnvironment() string {
@@ -4397,7 +4493,7 @@ type ClearStormResponse struct {
 
 func (x *ClearStormResponse) Reset() {
 	*x = ClearStormResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[70]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4409,7 +4505,7 @@ func (x *ClearStormResponse) String() string {
 func (*ClearStormResponse) ProtoMessage() {}
 
 func (x *ClearStormResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[70]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4422,7 +4518,7 @@ func (x *ClearStormResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClearStormResponse.ProtoReflect.Descriptor instead.
 func (*ClearStormResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{70}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{72}
 }
 
 type CreateTokenRequest struct {
@@ -4440,7 +4536,7 @@ type CreateTokenRequest struct {
 
 func (x *CreateTokenRequest) Reset() {
 	*x = CreateTokenRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[71]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4452,7 +4548,7 @@ func (x *CreateTokenRequest) String() string {
 func (*CreateTokenRequest) ProtoMessage() {}
 
 func (x *CreateTokenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[71]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4465,7 +4561,7 @@ func (x *CreateTokenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTokenRequest.ProtoReflect.Descriptor instead.
 func (*CreateTokenRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{71}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *CreateTokenRequest) GetRole() string {
@@ -4527,7 +4623,7 @@ type CreateTokenResponse struct {
 
 func (x *CreateTokenResponse) Reset() {
 	*x = CreateTokenResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[72]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4539,7 +4635,7 @@ func (x *CreateTokenResponse) String() string {
 func (*CreateTokenResponse) ProtoMessage() {}
 
 func (x *CreateTokenResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[72]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4552,7 +4648,7 @@ func (x *CreateTokenResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTokenResponse.ProtoReflect.Descriptor instead.
 func (*CreateTokenResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{72}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *CreateTokenResponse) GetToken() *JoinToken {
@@ -4578,7 +4674,7 @@ type ListTokensRequest struct {
 
 func (x *ListTokensRequest) Reset() {
 	*x = ListTokensRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[73]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4590,7 +4686,7 @@ func (x *ListTokensRequest) String() string {
 func (*ListTokensRequest) ProtoMessage() {}
 
 func (x *ListTokensRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[73]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4603,7 +4699,7 @@ func (x *ListTokensRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTokensRequest.ProtoReflect.Descriptor instead.
 func (*ListTokensRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{73}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *ListTokensRequest) GetConsistency() string {
@@ -4622,7 +4718,7 @@ type ListTokensResponse struct {
 
 func (x *ListTokensResponse) Reset() {
 	*x = ListTokensResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[74]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4634,7 +4730,7 @@ func (x *ListTokensResponse) String() string {
 func (*ListTokensResponse) ProtoMessage() {}
 
 func (x *ListTokensResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[74]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4647,7 +4743,7 @@ func (x *ListTokensResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTokensResponse.ProtoReflect.Descriptor instead.
 func (*ListTokensResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{74}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *ListTokensResponse) GetTokens() []*JoinToken {
@@ -4667,7 +4763,7 @@ type RevokeTokenRequest struct {
 
 func (x *RevokeTokenRequest) Reset() {
 	*x = RevokeTokenRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[75]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4679,7 +4775,7 @@ func (x *RevokeTokenRequest) String() string {
 func (*RevokeTokenRequest) ProtoMessage() {}
 
 func (x *RevokeTokenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[75]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4692,7 +4788,7 @@ func (x *RevokeTokenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeTokenRequest.ProtoReflect.Descriptor instead.
 func (*RevokeTokenRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{75}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *RevokeTokenRequest) GetId() string {
@@ -4717,7 +4813,7 @@ type RevokeTokenResponse struct {
 
 func (x *RevokeTokenResponse) Reset() {
 	*x = RevokeTokenResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[76]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4729,7 +4825,7 @@ func (x *RevokeTokenResponse) String() string {
 func (*RevokeTokenResponse) ProtoMessage() {}
 
 func (x *RevokeTokenResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[76]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4742,7 +4838,7 @@ func (x *RevokeTokenResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeTokenResponse.ProtoReflect.Descriptor instead.
 func (*RevokeTokenResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{76}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{78}
 }
 
 type SaveSnapshotRequest struct {
@@ -4753,7 +4849,7 @@ type SaveSnapshotRequest struct {
 
 func (x *SaveSnapshotRequest) Reset() {
 	*x = SaveSnapshotRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[77]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4765,7 +4861,7 @@ func (x *SaveSnapshotRequest) String() string {
 func (*SaveSnapshotRequest) ProtoMessage() {}
 
 func (x *SaveSnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[77]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4778,7 +4874,7 @@ func (x *SaveSnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SaveSnapshotRequest.ProtoReflect.Descriptor instead.
 func (*SaveSnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{77}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{79}
 }
 
 type SaveSnapshotResponse struct {
@@ -4790,7 +4886,7 @@ type SaveSnapshotResponse struct {
 
 func (x *SaveSnapshotResponse) Reset() {
 	*x = SaveSnapshotResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[78]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4802,7 +4898,7 @@ func (x *SaveSnapshotResponse) String() string {
 func (*SaveSnapshotResponse) ProtoMessage() {}
 
 func (x *SaveSnapshotResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[78]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4815,7 +4911,7 @@ func (x *SaveSnapshotResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SaveSnapshotResponse.ProtoReflect.Descriptor instead.
 func (*SaveSnapshotResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{78}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *SaveSnapshotResponse) GetData() []byte {
@@ -4837,7 +4933,7 @@ type StageSnapshotRequest struct {
 
 func (x *StageSnapshotRequest) Reset() {
 	*x = StageSnapshotRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[79]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4849,7 +4945,7 @@ func (x *StageSnapshotRequest) String() string {
 func (*StageSnapshotRequest) ProtoMessage() {}
 
 func (x *StageSnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[79]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4862,7 +4958,7 @@ func (x *StageSnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StageSnapshotRequest.ProtoReflect.Descriptor instead.
 func (*StageSnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{79}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *StageSnapshotRequest) GetId() string {
@@ -4901,7 +4997,7 @@ type StageSnapshotResponse struct {
 
 func (x *StageSnapshotResponse) Reset() {
 	*x = StageSnapshotResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[80]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4913,7 +5009,7 @@ func (x *StageSnapshotResponse) String() string {
 func (*StageSnapshotResponse) ProtoMessage() {}
 
 func (x *StageSnapshotResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[80]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4926,7 +5022,7 @@ func (x *StageSnapshotResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StageSnapshotResponse.ProtoReflect.Descriptor instead.
 func (*StageSnapshotResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{80}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{82}
 }
 
 type RestoreSnapshotRequest struct {
@@ -4943,7 +5039,7 @@ type RestoreSnapshotRequest struct {
 
 func (x *RestoreSnapshotRequest) Reset() {
 	*x = RestoreSnapshotRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[81]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4955,7 +5051,7 @@ func (x *RestoreSnapshotRequest) String() string {
 func (*RestoreSnapshotRequest) ProtoMessage() {}
 
 func (x *RestoreSnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[81]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4968,7 +5064,7 @@ func (x *RestoreSnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreSnapshotRequest.ProtoReflect.Descriptor instead.
 func (*RestoreSnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{81}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *RestoreSnapshotRequest) GetId() string {
@@ -5023,7 +5119,7 @@ type RestoreSnapshotResponse struct {
 
 func (x *RestoreSnapshotResponse) Reset() {
 	*x = RestoreSnapshotResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[82]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5035,7 +5131,7 @@ func (x *RestoreSnapshotResponse) String() string {
 func (*RestoreSnapshotResponse) ProtoMessage() {}
 
 func (x *RestoreSnapshotResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[82]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5048,7 +5144,7 @@ func (x *RestoreSnapshotResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreSnapshotResponse.ProtoReflect.Descriptor instead.
 func (*RestoreSnapshotResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{82}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *RestoreSnapshotResponse) GetSnapshot() *Snapshot {
@@ -5085,7 +5181,7 @@ type Snapshot struct {
 
 func (x *Snapshot) Reset() {
 	*x = Snapshot{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[83]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5097,7 +5193,7 @@ func (x *Snapshot) String() string {
 func (*Snapshot) ProtoMessage() {}
 
 func (x *Snapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[83]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5110,7 +5206,7 @@ func (x *Snapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Snapshot.ProtoReflect.Descriptor instead.
 func (*Snapshot) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{83}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *Snapshot) GetCluster() string {
@@ -5202,7 +5298,7 @@ type SnapshotGroup struct {
 
 func (x *SnapshotGroup) Reset() {
 	*x = SnapshotGroup{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[84]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5214,7 +5310,7 @@ func (x *SnapshotGroup) String() string {
 func (*SnapshotGroup) ProtoMessage() {}
 
 func (x *SnapshotGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[84]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5227,7 +5323,7 @@ func (x *SnapshotGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotGroup.ProtoReflect.Descriptor instead.
 func (*SnapshotGroup) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{84}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *SnapshotGroup) GetId() string {
@@ -5270,7 +5366,7 @@ type AcceptGroupRequest struct {
 
 func (x *AcceptGroupRequest) Reset() {
 	*x = AcceptGroupRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[85]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5282,7 +5378,7 @@ func (x *AcceptGroupRequest) String() string {
 func (*AcceptGroupRequest) ProtoMessage() {}
 
 func (x *AcceptGroupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[85]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5295,7 +5391,7 @@ func (x *AcceptGroupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcceptGroupRequest.ProtoReflect.Descriptor instead.
 func (*AcceptGroupRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{85}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *AcceptGroupRequest) GetId() string {
@@ -5340,7 +5436,7 @@ type AcceptGroupResponse struct {
 
 func (x *AcceptGroupResponse) Reset() {
 	*x = AcceptGroupResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[86]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5352,7 +5448,7 @@ func (x *AcceptGroupResponse) String() string {
 func (*AcceptGroupResponse) ProtoMessage() {}
 
 func (x *AcceptGroupResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[86]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5365,7 +5461,7 @@ func (x *AcceptGroupResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcceptGroupResponse.ProtoReflect.Descriptor instead.
 func (*AcceptGroupResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{86}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *AcceptGroupResponse) GetCause() string {
@@ -5410,7 +5506,7 @@ type Finding struct {
 
 func (x *Finding) Reset() {
 	*x = Finding{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[87]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5422,7 +5518,7 @@ func (x *Finding) String() string {
 func (*Finding) ProtoMessage() {}
 
 func (x *Finding) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[87]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5435,7 +5531,7 @@ func (x *Finding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Finding.ProtoReflect.Descriptor instead.
 func (*Finding) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{87}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *Finding) GetResource() string {
@@ -5484,7 +5580,7 @@ type WaiveNodeRequest struct {
 
 func (x *WaiveNodeRequest) Reset() {
 	*x = WaiveNodeRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[88]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5496,7 +5592,7 @@ func (x *WaiveNodeRequest) String() string {
 func (*WaiveNodeRequest) ProtoMessage() {}
 
 func (x *WaiveNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[88]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5509,7 +5605,7 @@ func (x *WaiveNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WaiveNodeRequest.ProtoReflect.Descriptor instead.
 func (*WaiveNodeRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{88}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *WaiveNodeRequest) GetId() string {
@@ -5541,7 +5637,7 @@ type WaiveNodeResponse struct {
 
 func (x *WaiveNodeResponse) Reset() {
 	*x = WaiveNodeResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[89]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5553,7 +5649,7 @@ func (x *WaiveNodeResponse) String() string {
 func (*WaiveNodeResponse) ProtoMessage() {}
 
 func (x *WaiveNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[89]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5566,7 +5662,7 @@ func (x *WaiveNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WaiveNodeResponse.ProtoReflect.Descriptor instead.
 func (*WaiveNodeResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{89}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{91}
 }
 
 type ListEventsRequest struct {
@@ -5581,7 +5677,7 @@ type ListEventsRequest struct {
 
 func (x *ListEventsRequest) Reset() {
 	*x = ListEventsRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[90]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5593,7 +5689,7 @@ func (x *ListEventsRequest) String() string {
 func (*ListEventsRequest) ProtoMessage() {}
 
 func (x *ListEventsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[90]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5606,7 +5702,7 @@ func (x *ListEventsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListEventsRequest.ProtoReflect.Descriptor instead.
 func (*ListEventsRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{90}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *ListEventsRequest) GetAfter() uint64 {
@@ -5647,7 +5743,7 @@ type ListEventsResponse struct {
 
 func (x *ListEventsResponse) Reset() {
 	*x = ListEventsResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[91]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5659,7 +5755,7 @@ func (x *ListEventsResponse) String() string {
 func (*ListEventsResponse) ProtoMessage() {}
 
 func (x *ListEventsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[91]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5672,7 +5768,7 @@ func (x *ListEventsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListEventsResponse.ProtoReflect.Descriptor instead.
 func (*ListEventsResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{91}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *ListEventsResponse) GetEvents() []*Event {
@@ -5700,7 +5796,7 @@ type WatchRequest struct {
 
 func (x *WatchRequest) Reset() {
 	*x = WatchRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[92]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5712,7 +5808,7 @@ func (x *WatchRequest) String() string {
 func (*WatchRequest) ProtoMessage() {}
 
 func (x *WatchRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[92]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5725,7 +5821,7 @@ func (x *WatchRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchRequest.ProtoReflect.Descriptor instead.
 func (*WatchRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{92}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *WatchRequest) GetAfter() uint64 {
@@ -5763,7 +5859,7 @@ type WatchResponse struct {
 
 func (x *WatchResponse) Reset() {
 	*x = WatchResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[93]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5775,7 +5871,7 @@ func (x *WatchResponse) String() string {
 func (*WatchResponse) ProtoMessage() {}
 
 func (x *WatchResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[93]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5788,7 +5884,7 @@ func (x *WatchResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchResponse.ProtoReflect.Descriptor instead.
 func (*WatchResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{93}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *WatchResponse) GetItem() isWatchResponse_Item {
@@ -5864,7 +5960,7 @@ type EnrollRequest struct {
 
 func (x *EnrollRequest) Reset() {
 	*x = EnrollRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[94]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5876,7 +5972,7 @@ func (x *EnrollRequest) String() string {
 func (*EnrollRequest) ProtoMessage() {}
 
 func (x *EnrollRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[94]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5889,7 +5985,7 @@ func (x *EnrollRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EnrollRequest.ProtoReflect.Descriptor instead.
 func (*EnrollRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{94}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *EnrollRequest) GetToken() string {
@@ -5958,7 +6054,7 @@ type EnrollResponse struct {
 
 func (x *EnrollResponse) Reset() {
 	*x = EnrollResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[95]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5970,7 +6066,7 @@ func (x *EnrollResponse) String() string {
 func (*EnrollResponse) ProtoMessage() {}
 
 func (x *EnrollResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[95]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5983,7 +6079,7 @@ func (x *EnrollResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EnrollResponse.ProtoReflect.Descriptor instead.
 func (*EnrollResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{95}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *EnrollResponse) GetCertificate() []byte {
@@ -6063,7 +6159,7 @@ type ConnectRequest struct {
 
 func (x *ConnectRequest) Reset() {
 	*x = ConnectRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[96]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6075,7 +6171,7 @@ func (x *ConnectRequest) String() string {
 func (*ConnectRequest) ProtoMessage() {}
 
 func (x *ConnectRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[96]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6088,7 +6184,7 @@ func (x *ConnectRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConnectRequest.ProtoReflect.Descriptor instead.
 func (*ConnectRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{96}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *ConnectRequest) GetItem() isConnectRequest_Item {
@@ -6177,7 +6273,7 @@ type Hello struct {
 
 func (x *Hello) Reset() {
 	*x = Hello{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[97]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6189,7 +6285,7 @@ func (x *Hello) String() string {
 func (*Hello) ProtoMessage() {}
 
 func (x *Hello) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[97]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6202,7 +6298,7 @@ func (x *Hello) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Hello.ProtoReflect.Descriptor instead.
 func (*Hello) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{97}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *Hello) GetNode() string {
@@ -6343,7 +6439,7 @@ type Holding struct {
 
 func (x *Holding) Reset() {
 	*x = Holding{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[98]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6355,7 +6451,7 @@ func (x *Holding) String() string {
 func (*Holding) ProtoMessage() {}
 
 func (x *Holding) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[98]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6368,7 +6464,7 @@ func (x *Holding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Holding.ProtoReflect.Descriptor instead.
 func (*Holding) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{98}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *Holding) GetResource() *Resource {
@@ -6413,7 +6509,7 @@ type Report struct {
 
 func (x *Report) Reset() {
 	*x = Report{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[99]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6425,7 +6521,7 @@ func (x *Report) String() string {
 func (*Report) ProtoMessage() {}
 
 func (x *Report) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[99]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6438,7 +6534,7 @@ func (x *Report) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Report.ProtoReflect.Descriptor instead.
 func (*Report) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{99}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *Report) GetSeq() uint64 {
@@ -6551,7 +6647,7 @@ type TaskUpdate struct {
 
 func (x *TaskUpdate) Reset() {
 	*x = TaskUpdate{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[100]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6563,7 +6659,7 @@ func (x *TaskUpdate) String() string {
 func (*TaskUpdate) ProtoMessage() {}
 
 func (x *TaskUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[100]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6576,7 +6672,7 @@ func (x *TaskUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TaskUpdate.ProtoReflect.Descriptor instead.
 func (*TaskUpdate) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{100}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *TaskUpdate) GetId() string {
@@ -6673,7 +6769,7 @@ type ConnectResponse struct {
 
 func (x *ConnectResponse) Reset() {
 	*x = ConnectResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[101]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6685,7 +6781,7 @@ func (x *ConnectResponse) String() string {
 func (*ConnectResponse) ProtoMessage() {}
 
 func (x *ConnectResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[101]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6698,7 +6794,7 @@ func (x *ConnectResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConnectResponse.ProtoReflect.Descriptor instead.
 func (*ConnectResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{101}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *ConnectResponse) GetItem() isConnectResponse_Item {
@@ -6827,7 +6923,7 @@ type Assignment struct {
 
 func (x *Assignment) Reset() {
 	*x = Assignment{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[102]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6839,7 +6935,7 @@ func (x *Assignment) String() string {
 func (*Assignment) ProtoMessage() {}
 
 func (x *Assignment) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[102]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6852,7 +6948,7 @@ func (x *Assignment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Assignment.ProtoReflect.Descriptor instead.
 func (*Assignment) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{102}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *Assignment) GetRevision() uint64 {
@@ -6951,15 +7047,16 @@ type Member struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Group         string                 `protobuf:"bytes,1,opt,name=group,proto3" json:"group,omitempty"`
 	Node          string                 `protobuf:"bytes,2,opt,name=node,proto3" json:"node,omitempty"`
-	Peer          string                 `protobuf:"bytes,3,opt,name=peer,proto3" json:"peer,omitempty"` // host:port of the agent's peer service; empty if unavailable
-	Key           string                 `protobuf:"bytes,4,opt,name=key,proto3" json:"key,omitempty"`   // SHA-256, hexadecimal, of its public key; empty: not known
+	Peer          string                 `protobuf:"bytes,3,opt,name=peer,proto3" json:"peer,omitempty"`     // host:port of the agent's peer service; empty if unavailable
+	Key           string                 `protobuf:"bytes,4,opt,name=key,proto3" json:"key,omitempty"`       // SHA-256, hexadecimal, of its public key; empty: not known
+	Copies        []*DatabaseCopy        `protobuf:"bytes,5,rep,name=copies,proto3" json:"copies,omitempty"` // the node's resources, if the group directs readers to standbys
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Member) Reset() {
 	*x = Member{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[103]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6971,7 +7068,7 @@ func (x *Member) String() string {
 func (*Member) ProtoMessage() {}
 
 func (x *Member) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[103]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6984,7 +7081,7 @@ func (x *Member) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Member.ProtoReflect.Descriptor instead.
 func (*Member) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{103}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *Member) GetGroup() string {
@@ -7015,6 +7112,98 @@ func (x *Member) GetKey() string {
 	return ""
 }
 
+func (x *Member) GetCopies() []*DatabaseCopy {
+	if x != nil {
+		return x.Copies
+	}
+	return nil
+}
+
+// DatabaseCopy is the leader's description of one resource of a database.
+type DatabaseCopy struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Resource      string                 `protobuf:"bytes,1,opt,name=resource,proto3" json:"resource,omitempty"`
+	Address       string                 `protobuf:"bytes,2,opt,name=address,proto3" json:"address,omitempty"`
+	Role          string                 `protobuf:"bytes,3,opt,name=role,proto3" json:"role,omitempty"`
+	Phase         string                 `protobuf:"bytes,4,opt,name=phase,proto3" json:"phase,omitempty"`
+	Failed        bool                   `protobuf:"varint,5,opt,name=failed,proto3" json:"failed,omitempty"`
+	Delayed       bool                   `protobuf:"varint,6,opt,name=delayed,proto3" json:"delayed,omitempty"` // its standby rule delays replay
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DatabaseCopy) Reset() {
+	*x = DatabaseCopy{}
+	mi := &file_forestall_v1_forestall_proto_msgTypes[106]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DatabaseCopy) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DatabaseCopy) ProtoMessage() {}
+
+func (x *DatabaseCopy) ProtoReflect() protoreflect.Message {
+	mi := &file_forestall_v1_forestall_proto_msgTypes[106]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DatabaseCopy.ProtoReflect.Descriptor instead.
+func (*DatabaseCopy) Descriptor() ([]byte, []int) {
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{106}
+}
+
+func (x *DatabaseCopy) GetResource() string {
+	if x != nil {
+		return x.Resource
+	}
+	return ""
+}
+
+func (x *DatabaseCopy) GetAddress() string {
+	if x != nil {
+		return x.Address
+	}
+	return ""
+}
+
+func (x *DatabaseCopy) GetRole() string {
+	if x != nil {
+		return x.Role
+	}
+	return ""
+}
+
+func (x *DatabaseCopy) GetPhase() string {
+	if x != nil {
+		return x.Phase
+	}
+	return ""
+}
+
+func (x *DatabaseCopy) GetFailed() bool {
+	if x != nil {
+		return x.Failed
+	}
+	return false
+}
+
+func (x *DatabaseCopy) GetDelayed() bool {
+	if x != nil {
+		return x.Delayed
+	}
+	return false
+}
+
 type AssignedResource struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Resource      *Resource              `protobuf:"bytes,1,opt,name=resource,proto3" json:"resource,omitempty"`
@@ -7026,7 +7215,7 @@ type AssignedResource struct {
 
 func (x *AssignedResource) Reset() {
 	*x = AssignedResource{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[104]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7038,7 +7227,7 @@ func (x *AssignedResource) String() string {
 func (*AssignedResource) ProtoMessage() {}
 
 func (x *AssignedResource) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[104]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7051,7 +7240,7 @@ func (x *AssignedResource) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AssignedResource.ProtoReflect.Descriptor instead.
 func (*AssignedResource) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{104}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *AssignedResource) GetResource() *Resource {
@@ -7102,7 +7291,7 @@ type Task struct {
 
 func (x *Task) Reset() {
 	*x = Task{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[105]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7114,7 +7303,7 @@ func (x *Task) String() string {
 func (*Task) ProtoMessage() {}
 
 func (x *Task) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[105]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7127,7 +7316,7 @@ func (x *Task) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Task.ProtoReflect.Descriptor instead.
 func (*Task) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{105}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *Task) GetId() string {
@@ -7279,7 +7468,7 @@ type ReportAck struct {
 
 func (x *ReportAck) Reset() {
 	*x = ReportAck{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[106]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7291,7 +7480,7 @@ func (x *ReportAck) String() string {
 func (*ReportAck) ProtoMessage() {}
 
 func (x *ReportAck) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[106]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7304,7 +7493,7 @@ func (x *ReportAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportAck.ProtoReflect.Descriptor instead.
 func (*ReportAck) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{106}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *ReportAck) GetSeq() uint64 {
@@ -7375,7 +7564,7 @@ type HandOver struct {
 
 func (x *HandOver) Reset() {
 	*x = HandOver{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[107]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7387,7 +7576,7 @@ func (x *HandOver) String() string {
 func (*HandOver) ProtoMessage() {}
 
 func (x *HandOver) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[107]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7400,7 +7589,7 @@ func (x *HandOver) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HandOver.ProtoReflect.Descriptor instead.
 func (*HandOver) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{107}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *HandOver) GetGroup() string {
@@ -7436,7 +7625,7 @@ type ValidEpochs struct {
 
 func (x *ValidEpochs) Reset() {
 	*x = ValidEpochs{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[108]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7448,7 +7637,7 @@ func (x *ValidEpochs) String() string {
 func (*ValidEpochs) ProtoMessage() {}
 
 func (x *ValidEpochs) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[108]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7461,7 +7650,7 @@ func (x *ValidEpochs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ValidEpochs.ProtoReflect.Descriptor instead.
 func (*ValidEpochs) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{108}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *ValidEpochs) GetSeq() uint64 {
@@ -7490,7 +7679,7 @@ type ValidEpoch struct {
 
 func (x *ValidEpoch) Reset() {
 	*x = ValidEpoch{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[109]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7502,7 +7691,7 @@ func (x *ValidEpoch) String() string {
 func (*ValidEpoch) ProtoMessage() {}
 
 func (x *ValidEpoch) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[109]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7515,7 +7704,7 @@ func (x *ValidEpoch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ValidEpoch.ProtoReflect.Descriptor instead.
 func (*ValidEpoch) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{109}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *ValidEpoch) GetGroup() string {
@@ -7552,7 +7741,7 @@ type NearShares struct {
 
 func (x *NearShares) Reset() {
 	*x = NearShares{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[110]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7564,7 +7753,7 @@ func (x *NearShares) String() string {
 func (*NearShares) ProtoMessage() {}
 
 func (x *NearShares) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[110]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7577,7 +7766,7 @@ func (x *NearShares) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NearShares.ProtoReflect.Descriptor instead.
 func (*NearShares) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{110}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *NearShares) GetGroup() string {
@@ -7618,7 +7807,7 @@ type EndpointScore struct {
 
 func (x *EndpointScore) Reset() {
 	*x = EndpointScore{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[111]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7630,7 +7819,7 @@ func (x *EndpointScore) String() string {
 func (*EndpointScore) ProtoMessage() {}
 
 func (x *EndpointScore) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[111]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7643,7 +7832,7 @@ func (x *EndpointScore) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndpointScore.ProtoReflect.Descriptor instead.
 func (*EndpointScore) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{111}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *EndpointScore) GetResource() string {
@@ -7669,7 +7858,7 @@ type Redirect struct {
 
 func (x *Redirect) Reset() {
 	*x = Redirect{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[112]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7681,7 +7870,7 @@ func (x *Redirect) String() string {
 func (*Redirect) ProtoMessage() {}
 
 func (x *Redirect) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[112]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7694,7 +7883,7 @@ func (x *Redirect) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Redirect.ProtoReflect.Descriptor instead.
 func (*Redirect) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{112}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *Redirect) GetAddress() string {
@@ -7721,7 +7910,7 @@ type RenewRequest struct {
 
 func (x *RenewRequest) Reset() {
 	*x = RenewRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[113]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7733,7 +7922,7 @@ func (x *RenewRequest) String() string {
 func (*RenewRequest) ProtoMessage() {}
 
 func (x *RenewRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[113]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7746,7 +7935,7 @@ func (x *RenewRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewRequest.ProtoReflect.Descriptor instead.
 func (*RenewRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{113}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *RenewRequest) GetGroup() string {
@@ -7816,7 +8005,7 @@ type RenewResponse struct {
 
 func (x *RenewResponse) Reset() {
 	*x = RenewResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[114]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7828,7 +8017,7 @@ func (x *RenewResponse) String() string {
 func (*RenewResponse) ProtoMessage() {}
 
 func (x *RenewResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[114]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7841,7 +8030,7 @@ func (x *RenewResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewResponse.ProtoReflect.Descriptor instead.
 func (*RenewResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{114}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *RenewResponse) GetGranted() bool {
@@ -7905,7 +8094,7 @@ type PromiseRequest struct {
 
 func (x *PromiseRequest) Reset() {
 	*x = PromiseRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[115]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7917,7 +8106,7 @@ func (x *PromiseRequest) String() string {
 func (*PromiseRequest) ProtoMessage() {}
 
 func (x *PromiseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[115]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7930,7 +8119,7 @@ func (x *PromiseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromiseRequest.ProtoReflect.Descriptor instead.
 func (*PromiseRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{115}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *PromiseRequest) GetGroup() string {
@@ -7969,7 +8158,7 @@ type PromiseResponse struct {
 
 func (x *PromiseResponse) Reset() {
 	*x = PromiseResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[116]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7981,7 +8170,7 @@ func (x *PromiseResponse) String() string {
 func (*PromiseResponse) ProtoMessage() {}
 
 func (x *PromiseResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[116]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7994,7 +8183,7 @@ func (x *PromiseResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromiseResponse.ProtoReflect.Descriptor instead.
 func (*PromiseResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{116}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{119}
 }
 
 type AcquitRequest struct {
@@ -8007,7 +8196,7 @@ type AcquitRequest struct {
 
 func (x *AcquitRequest) Reset() {
 	*x = AcquitRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[117]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8019,7 +8208,7 @@ func (x *AcquitRequest) String() string {
 func (*AcquitRequest) ProtoMessage() {}
 
 func (x *AcquitRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[117]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8032,7 +8221,7 @@ func (x *AcquitRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcquitRequest.ProtoReflect.Descriptor instead.
 func (*AcquitRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{117}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *AcquitRequest) GetGroup() string {
@@ -8057,7 +8246,7 @@ type AcquitResponse struct {
 
 func (x *AcquitResponse) Reset() {
 	*x = AcquitResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[118]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8069,7 +8258,7 @@ func (x *AcquitResponse) String() string {
 func (*AcquitResponse) ProtoMessage() {}
 
 func (x *AcquitResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[118]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8082,7 +8271,7 @@ func (x *AcquitResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcquitResponse.ProtoReflect.Descriptor instead.
 func (*AcquitResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{118}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{121}
 }
 
 type BreakGlassRequest struct {
@@ -8098,7 +8287,7 @@ type BreakGlassRequest struct {
 
 func (x *BreakGlassRequest) Reset() {
 	*x = BreakGlassRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[119]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8110,7 +8299,7 @@ func (x *BreakGlassRequest) String() string {
 func (*BreakGlassRequest) ProtoMessage() {}
 
 func (x *BreakGlassRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[119]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8123,7 +8312,7 @@ func (x *BreakGlassRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BreakGlassRequest.ProtoReflect.Descriptor instead.
 func (*BreakGlassRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{119}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *BreakGlassRequest) GetGroup() string {
@@ -8174,7 +8363,7 @@ type BreakGlassResponse struct {
 
 func (x *BreakGlassResponse) Reset() {
 	*x = BreakGlassResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[120]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8186,7 +8375,7 @@ func (x *BreakGlassResponse) String() string {
 func (*BreakGlassResponse) ProtoMessage() {}
 
 func (x *BreakGlassResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[120]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8199,7 +8388,7 @@ func (x *BreakGlassResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BreakGlassResponse.ProtoReflect.Descriptor instead.
 func (*BreakGlassResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{120}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *BreakGlassResponse) GetResource() string {
@@ -8248,7 +8437,7 @@ type StandsRequest struct {
 
 func (x *StandsRequest) Reset() {
 	*x = StandsRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[121]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8260,7 +8449,7 @@ func (x *StandsRequest) String() string {
 func (*StandsRequest) ProtoMessage() {}
 
 func (x *StandsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[121]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8273,7 +8462,7 @@ func (x *StandsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandsRequest.ProtoReflect.Descriptor instead.
 func (*StandsRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{121}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *StandsRequest) GetGroup() string {
@@ -8307,7 +8496,7 @@ type StandsResponse struct {
 
 func (x *StandsResponse) Reset() {
 	*x = StandsResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[122]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8319,7 +8508,7 @@ func (x *StandsResponse) String() string {
 func (*StandsResponse) ProtoMessage() {}
 
 func (x *StandsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[122]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8332,7 +8521,7 @@ func (x *StandsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandsResponse.ProtoReflect.Descriptor instead.
 func (*StandsResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{122}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *StandsResponse) GetLeft() *durationpb.Duration {
@@ -8353,7 +8542,12 @@ var File_forestall_v1_forestall_proto protoreflect.FileDescriptor
 
 const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"\n" +
-	"\x1cforestall/v1/forestall.proto\x12\fforestall.v1\x1a\x1bforestall/v1/forecast.proto\x1a\x18forestall/v1/types.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"4\n" +
+	"\x1cforestall/v1/forestall.proto\x12\fforestall.v1\x1a\x1bforestall/v1/forecast.proto\x1a\x18forestall/v1/types.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"3\n" +
+	"\x15GetReplicationRequest\x12\x1a\n" +
+	"\bresource\x18\x01 \x01(\tR\bresource\"y\n" +
+	"\x16GetReplicationResponse\x122\n" +
+	"\bobserved\x18\x01 \x01(\v2\x16.forestall.v1.ObservedR\bobserved\x12+\n" +
+	"\x03age\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x03age\"4\n" +
 	"\x10GetStatusRequest\x12 \n" +
 	"\vconsistency\x18\x01 \x01(\tR\vconsistency\"\xd1\a\n" +
 	"\x11GetStatusResponse\x12\x18\n" +
@@ -8900,12 +9094,20 @@ const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"\n" +
 	"cross_site\x18\xe6\x01 \x03(\tR\tcrossSite\x12$\n" +
 	"\rfederation_ca\x18\xe7\x01 \x01(\fR\ffederationCa\x120\n" +
-	"\x13federation_revision\x18\xe8\x01 \x01(\x04R\x12federationRevision\"X\n" +
+	"\x13federation_revision\x18\xe8\x01 \x01(\x04R\x12federationRevision\"\x8c\x01\n" +
 	"\x06Member\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\tR\x05group\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\tR\x04node\x12\x12\n" +
 	"\x04peer\x18\x03 \x01(\tR\x04peer\x12\x10\n" +
-	"\x03key\x18\x04 \x01(\tR\x03key\"l\n" +
+	"\x03key\x18\x04 \x01(\tR\x03key\x122\n" +
+	"\x06copies\x18\x05 \x03(\v2\x1a.forestall.v1.DatabaseCopyR\x06copies\"\xa0\x01\n" +
+	"\fDatabaseCopy\x12\x1a\n" +
+	"\bresource\x18\x01 \x01(\tR\bresource\x12\x18\n" +
+	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x12\n" +
+	"\x04role\x18\x03 \x01(\tR\x04role\x12\x14\n" +
+	"\x05phase\x18\x04 \x01(\tR\x05phase\x12\x16\n" +
+	"\x06failed\x18\x05 \x01(\bR\x06failed\x12\x18\n" +
+	"\adelayed\x18\x06 \x01(\bR\adelayed\"l\n" +
 	"\x10AssignedResource\x122\n" +
 	"\bresource\x18\x01 \x01(\v2\x16.forestall.v1.ResourceR\bresource\x12\x12\n" +
 	"\x04spec\x18\x02 \x01(\fR\x04spec\x12\x10\n" +
@@ -9086,13 +9288,14 @@ const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"\x06Enroll\x12\x1b.forestall.v1.EnrollRequest\x1a\x1c.forestall.v1.EnrollResponse2\x99\x01\n" +
 	"\tAgentLink\x12J\n" +
 	"\aConnect\x12\x1c.forestall.v1.ConnectRequest\x1a\x1d.forestall.v1.ConnectResponse(\x010\x01\x12@\n" +
-	"\x05Renew\x12\x1a.forestall.v1.RenewRequest\x1a\x1b.forestall.v1.RenewResponse2\xae\x02\n" +
+	"\x05Renew\x12\x1a.forestall.v1.RenewRequest\x1a\x1b.forestall.v1.RenewResponse2\x8b\x03\n" +
 	"\tAgentPeer\x12F\n" +
 	"\aPromise\x12\x1c.forestall.v1.PromiseRequest\x1a\x1d.forestall.v1.PromiseResponse\x12C\n" +
 	"\x06Acquit\x12\x1b.forestall.v1.AcquitRequest\x1a\x1c.forestall.v1.AcquitResponse\x12C\n" +
 	"\x06Stands\x12\x1b.forestall.v1.StandsRequest\x1a\x1c.forestall.v1.StandsResponse\x12O\n" +
 	"\n" +
-	"BreakGlass\x12\x1f.forestall.v1.BreakGlassRequest\x1a .forestall.v1.BreakGlassResponseB0Z.github.com/forestall/forestall/api/forestallpbb\x06proto3"
+	"BreakGlass\x12\x1f.forestall.v1.BreakGlassRequest\x1a .forestall.v1.BreakGlassResponse\x12[\n" +
+	"\x0eGetReplication\x12#.forestall.v1.GetReplicationRequest\x1a$.forestall.v1.GetReplicationResponseB0Z.github.com/forestall/forestall/api/forestallpbb\x06proto3"
 
 var (
 	file_forestall_v1_forestall_proto_rawDescOnce sync.Once
@@ -9107,398 +9310,406 @@ func file_forestall_v1_forestall_proto_rawDescGZIP() []byte {
 }
 
 var file_forestall_v1_forestall_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_forestall_v1_forestall_proto_msgTypes = make([]protoimpl.MessageInfo, 127)
+var file_forestall_v1_forestall_proto_msgTypes = make([]protoimpl.MessageInfo, 130)
 var file_forestall_v1_forestall_proto_goTypes = []any{
 	(Disposition)(0),                   // 0: forestall.v1.Disposition
-	(*GetStatusRequest)(nil),           // 1: forestall.v1.GetStatusRequest
-	(*GetStatusResponse)(nil),          // 2: forestall.v1.GetStatusResponse
-	(*GroupsInState)(nil),              // 3: forestall.v1.GroupsInState
-	(*ListEnvironmentsRequest)(nil),    // 4: forestall.v1.ListEnvironmentsRequest
-	(*ListEnvironmentsResponse)(nil),   // 5: forestall.v1.ListEnvironmentsResponse
-	(*ApplyEnvironmentRequest)(nil),    // 6: forestall.v1.ApplyEnvironmentRequest
-	(*ApplyEnvironmentResponse)(nil),   // 7: forestall.v1.ApplyEnvironmentResponse
-	(*DeleteEnvironmentRequest)(nil),   // 8: forestall.v1.DeleteEnvironmentRequest
-	(*DeleteEnvironmentResponse)(nil),  // 9: forestall.v1.DeleteEnvironmentResponse
-	(*ListGroupsRequest)(nil),          // 10: forestall.v1.ListGroupsRequest
-	(*ListGroupsResponse)(nil),         // 11: forestall.v1.ListGroupsResponse
-	(*GetGroupRequest)(nil),            // 12: forestall.v1.GetGroupRequest
-	(*GetGroupResponse)(nil),           // 13: forestall.v1.GetGroupResponse
-	(*ApplyGroupRequest)(nil),          // 14: forestall.v1.ApplyGroupRequest
-	(*ApplyGroupResponse)(nil),         // 15: forestall.v1.ApplyGroupResponse
-	(*DeleteGroupRequest)(nil),         // 16: forestall.v1.DeleteGroupRequest
-	(*DeleteGroupResponse)(nil),        // 17: forestall.v1.DeleteGroupResponse
-	(*StartOperationRequest)(nil),      // 18: forestall.v1.StartOperationRequest
-	(*StartOperationResponse)(nil),     // 19: forestall.v1.StartOperationResponse
-	(*ListOperationsRequest)(nil),      // 20: forestall.v1.ListOperationsRequest
-	(*ListOperationsResponse)(nil),     // 21: forestall.v1.ListOperationsResponse
-	(*GetOperationRequest)(nil),        // 22: forestall.v1.GetOperationRequest
-	(*GetOperationResponse)(nil),       // 23: forestall.v1.GetOperationResponse
-	(*ApproveOperationRequest)(nil),    // 24: forestall.v1.ApproveOperationRequest
-	(*ApproveOperationResponse)(nil),   // 25: forestall.v1.ApproveOperationResponse
-	(*PauseOperationRequest)(nil),      // 26: forestall.v1.PauseOperationRequest
-	(*PauseOperationResponse)(nil),     // 27: forestall.v1.PauseOperationResponse
-	(*CancelOperationRequest)(nil),     // 28: forestall.v1.CancelOperationRequest
-	(*CancelOperationResponse)(nil),    // 29: forestall.v1.CancelOperationResponse
-	(*MarkOutcomeRequest)(nil),         // 30: forestall.v1.MarkOutcomeRequest
-	(*MarkOutcomeResponse)(nil),        // 31: forestall.v1.MarkOutcomeResponse
-	(*ListModelsRequest)(nil),          // 32: forestall.v1.ListModelsRequest
-	(*ListModelsResponse)(nil),         // 33: forestall.v1.ListModelsResponse
-	(*GetModelRequest)(nil),            // 34: forestall.v1.GetModelRequest
-	(*GetModelResponse)(nil),           // 35: forestall.v1.GetModelResponse
-	(*AddModelRequest)(nil),            // 36: forestall.v1.AddModelRequest
-	(*AddModelResponse)(nil),           // 37: forestall.v1.AddModelResponse
-	(*PromoteModelRequest)(nil),        // 38: forestall.v1.PromoteModelRequest
-	(*PromoteModelResponse)(nil),       // 39: forestall.v1.PromoteModelResponse
-	(*DemoteModelRequest)(nil),         // 40: forestall.v1.DemoteModelRequest
-	(*DemoteModelResponse)(nil),        // 41: forestall.v1.DemoteModelResponse
-	(*ListResourcesRequest)(nil),       // 42: forestall.v1.ListResourcesRequest
-	(*ListResourcesResponse)(nil),      // 43: forestall.v1.ListResourcesResponse
-	(*GetResourceRequest)(nil),         // 44: forestall.v1.GetResourceRequest
-	(*GetResourceResponse)(nil),        // 45: forestall.v1.GetResourceResponse
-	(*ListNodesRequest)(nil),           // 46: forestall.v1.ListNodesRequest
-	(*ListNodesResponse)(nil),          // 47: forestall.v1.ListNodesResponse
-	(*GetNodeRequest)(nil),             // 48: forestall.v1.GetNodeRequest
-	(*GetNodeResponse)(nil),            // 49: forestall.v1.GetNodeResponse
-	(*RemoveNodeRequest)(nil),          // 50: forestall.v1.RemoveNodeRequest
-	(*RemoveNodeResponse)(nil),         // 51: forestall.v1.RemoveNodeResponse
-	(*ListServersRequest)(nil),         // 52: forestall.v1.ListServersRequest
-	(*ListServersResponse)(nil),        // 53: forestall.v1.ListServersResponse
-	(*RemoveServerRequest)(nil),        // 54: forestall.v1.RemoveServerRequest
-	(*RemoveServerResponse)(nil),       // 55: forestall.v1.RemoveServerResponse
-	(*TransferLeadershipRequest)(nil),  // 56: forestall.v1.TransferLeadershipRequest
-	(*TransferLeadershipResponse)(nil), // 57: forestall.v1.TransferLeadershipResponse
-	(*PlanRequest)(nil),                // 58: forestall.v1.PlanRequest
-	(*PlanResponse)(nil),               // 59: forestall.v1.PlanResponse
-	(*ExplainRequest)(nil),             // 60: forestall.v1.ExplainRequest
-	(*ExplainResponse)(nil),            // 61: forestall.v1.ExplainResponse
-	(*ListDecisionsRequest)(nil),       // 62: forestall.v1.ListDecisionsRequest
-	(*ListDecisionsResponse)(nil),      // 63: forestall.v1.ListDecisionsResponse
-	(*ListHoldsRequest)(nil),           // 64: forestall.v1.ListHoldsRequest
-	(*ListHoldsResponse)(nil),          // 65: forestall.v1.ListHoldsResponse
-	(*SetHoldRequest)(nil),             // 66: forestall.v1.SetHoldRequest
-	(*SetHoldResponse)(nil),            // 67: forestall.v1.SetHoldResponse
-	(*LiftHoldRequest)(nil),            // 68: forestall.v1.LiftHoldRequest
-	(*LiftHoldResponse)(nil),           // 69: forestall.v1.LiftHoldResponse
-	(*ClearStormRequest)(nil),          // 70: forestall.v1.ClearStormRequest
-	(*ClearStormResponse)(nil),         // 71: forestall.v1.ClearStormResponse
-	(*CreateTokenRequest)(nil),         // 72: forestall.v1.CreateTokenRequest
-	(*CreateTokenResponse)(nil),        // 73: forestall.v1.CreateTokenResponse
-	(*ListTokensRequest)(nil),          // 74: forestall.v1.ListTokensRequest
-	(*ListTokensResponse)(nil),         // 75: forestall.v1.ListTokensResponse
-	(*RevokeTokenRequest)(nil),         // 76: forestall.v1.RevokeTokenRequest
-	(*RevokeTokenResponse)(nil),        // 77: forestall.v1.RevokeTokenResponse
-	(*SaveSnapshotRequest)(nil),        // 78: forestall.v1.SaveSnapshotRequest
-	(*SaveSnapshotResponse)(nil),       // 79: forestall.v1.SaveSnapshotResponse
-	(*StageSnapshotRequest)(nil),       // 80: forestall.v1.StageSnapshotRequest
-	(*StageSnapshotResponse)(nil),      // 81: forestall.v1.StageSnapshotResponse
-	(*RestoreSnapshotRequest)(nil),     // 82: forestall.v1.RestoreSnapshotRequest
-	(*RestoreSnapshotResponse)(nil),    // 83: forestall.v1.RestoreSnapshotResponse
-	(*Snapshot)(nil),                   // 84: forestall.v1.Snapshot
-	(*SnapshotGroup)(nil),              // 85: forestall.v1.SnapshotGroup
-	(*AcceptGroupRequest)(nil),         // 86: forestall.v1.AcceptGroupRequest
-	(*AcceptGroupResponse)(nil),        // 87: forestall.v1.AcceptGroupResponse
-	(*Finding)(nil),                    // 88: forestall.v1.Finding
-	(*WaiveNodeRequest)(nil),           // 89: forestall.v1.WaiveNodeRequest
-	(*WaiveNodeResponse)(nil),          // 90: forestall.v1.WaiveNodeResponse
-	(*ListEventsRequest)(nil),          // 91: forestall.v1.ListEventsRequest
-	(*ListEventsResponse)(nil),         // 92: forestall.v1.ListEventsResponse
-	(*WatchRequest)(nil),               // 93: forestall.v1.WatchRequest
-	(*WatchResponse)(nil),              // 94: forestall.v1.WatchResponse
-	(*EnrollRequest)(nil),              // 95: forestall.v1.EnrollRequest
-	(*EnrollResponse)(nil),             // 96: forestall.v1.EnrollResponse
-	(*ConnectRequest)(nil),             // 97: forestall.v1.ConnectRequest
-	(*Hello)(nil),                      // 98: forestall.v1.Hello
-	(*Holding)(nil),                    // 99: forestall.v1.Holding
-	(*Report)(nil),                     // 100: forestall.v1.Report
-	(*TaskUpdate)(nil),                 // 101: forestall.v1.TaskUpdate
-	(*ConnectResponse)(nil),            // 102: forestall.v1.ConnectResponse
-	(*Assignment)(nil),                 // 103: forestall.v1.Assignment
-	(*Member)(nil),                     // 104: forestall.v1.Member
-	(*AssignedResource)(nil),           // 105: forestall.v1.AssignedResource
-	(*Task)(nil),                       // 106: forestall.v1.Task
-	(*ReportAck)(nil),                  // 107: forestall.v1.ReportAck
-	(*HandOver)(nil),                   // 108: forestall.v1.HandOver
-	(*ValidEpochs)(nil),                // 109: forestall.v1.ValidEpochs
-	(*ValidEpoch)(nil),                 // 110: forestall.v1.ValidEpoch
-	(*NearShares)(nil),                 // 111: forestall.v1.NearShares
-	(*EndpointScore)(nil),              // 112: forestall.v1.EndpointScore
-	(*Redirect)(nil),                   // 113: forestall.v1.Redirect
-	(*RenewRequest)(nil),               // 114: forestall.v1.RenewRequest
-	(*RenewResponse)(nil),              // 115: forestall.v1.RenewResponse
-	(*PromiseRequest)(nil),             // 116: forestall.v1.PromiseRequest
-	(*PromiseResponse)(nil),            // 117: forestall.v1.PromiseResponse
-	(*AcquitRequest)(nil),              // 118: forestall.v1.AcquitRequest
-	(*AcquitResponse)(nil),             // 119: forestall.v1.AcquitResponse
-	(*BreakGlassRequest)(nil),          // 120: forestall.v1.BreakGlassRequest
-	(*BreakGlassResponse)(nil),         // 121: forestall.v1.BreakGlassResponse
-	(*StandsRequest)(nil),              // 122: forestall.v1.StandsRequest
-	(*StandsResponse)(nil),             // 123: forestall.v1.StandsResponse
-	nil,                                // 124: forestall.v1.StartOperationRequest.WeightsEntry
-	nil,                                // 125: forestall.v1.Hello.EpochsEntry
-	nil,                                // 126: forestall.v1.Hello.LabelsEntry
-	nil,                                // 127: forestall.v1.NearShares.SharesEntry
-	(*Hold)(nil),                       // 128: forestall.v1.Hold
-	(*Storm)(nil),                      // 129: forestall.v1.Storm
-	(*Server)(nil),                     // 130: forestall.v1.Server
-	(*timestamppb.Timestamp)(nil),      // 131: google.protobuf.Timestamp
-	(*Alert)(nil),                      // 132: forestall.v1.Alert
-	(*Environment)(nil),                // 133: forestall.v1.Environment
-	(*Group)(nil),                      // 134: forestall.v1.Group
-	(*Decision)(nil),                   // 135: forestall.v1.Decision
-	(*Operation)(nil),                  // 136: forestall.v1.Operation
-	(*NeedlessMoves)(nil),              // 137: forestall.v1.NeedlessMoves
-	(*GroupSpec)(nil),                  // 138: forestall.v1.GroupSpec
-	(*SpecChange)(nil),                 // 139: forestall.v1.SpecChange
-	(*Resource)(nil),                   // 140: forestall.v1.Resource
-	(*RolloutSpec)(nil),                // 141: forestall.v1.RolloutSpec
-	(*Outcome)(nil),                    // 142: forestall.v1.Outcome
-	(*Model)(nil),                      // 143: forestall.v1.Model
-	(*Alarm)(nil),                      // 144: forestall.v1.Alarm
-	(*FailureScore)(nil),               // 145: forestall.v1.FailureScore
-	(*Evidence)(nil),                   // 146: forestall.v1.Evidence
-	(*Observed)(nil),                   // 147: forestall.v1.Observed
-	(*WatchedSeries)(nil),              // 148: forestall.v1.WatchedSeries
-	(*Node)(nil),                       // 149: forestall.v1.Node
-	(*LostWeight)(nil),                 // 150: forestall.v1.LostWeight
-	(*NearWork)(nil),                   // 151: forestall.v1.NearWork
-	(*Protection)(nil),                 // 152: forestall.v1.Protection
-	(*durationpb.Duration)(nil),        // 153: google.protobuf.Duration
-	(*JoinToken)(nil),                  // 154: forestall.v1.JoinToken
-	(*Event)(nil),                      // 155: forestall.v1.Event
-	(*RouterStatus)(nil),               // 156: forestall.v1.RouterStatus
-	(*HostReport)(nil),                 // 157: forestall.v1.HostReport
-	(*ForecastReport)(nil),             // 158: forestall.v1.ForecastReport
-	(*Position)(nil),                   // 159: forestall.v1.Position
-	(*Route)(nil),                      // 160: forestall.v1.Route
-	(*Synchrony)(nil),                  // 161: forestall.v1.Synchrony
-	(*VMTask)(nil),                     // 162: forestall.v1.VMTask
+	(*GetReplicationRequest)(nil),      // 1: forestall.v1.GetReplicationRequest
+	(*GetReplicationResponse)(nil),     // 2: forestall.v1.GetReplicationResponse
+	(*GetStatusRequest)(nil),           // 3: forestall.v1.GetStatusRequest
+	(*GetStatusResponse)(nil),          // 4: forestall.v1.GetStatusResponse
+	(*GroupsInState)(nil),              // 5: forestall.v1.GroupsInState
+	(*ListEnvironmentsRequest)(nil),    // 6: forestall.v1.ListEnvironmentsRequest
+	(*ListEnvironmentsResponse)(nil),   // 7: forestall.v1.ListEnvironmentsResponse
+	(*ApplyEnvironmentRequest)(nil),    // 8: forestall.v1.ApplyEnvironmentRequest
+	(*ApplyEnvironmentResponse)(nil),   // 9: forestall.v1.ApplyEnvironmentResponse
+	(*DeleteEnvironmentRequest)(nil),   // 10: forestall.v1.DeleteEnvironmentRequest
+	(*DeleteEnvironmentResponse)(nil),  // 11: forestall.v1.DeleteEnvironmentResponse
+	(*ListGroupsRequest)(nil),          // 12: forestall.v1.ListGroupsRequest
+	(*ListGroupsResponse)(nil),         // 13: forestall.v1.ListGroupsResponse
+	(*GetGroupRequest)(nil),            // 14: forestall.v1.GetGroupRequest
+	(*GetGroupResponse)(nil),           // 15: forestall.v1.GetGroupResponse
+	(*ApplyGroupRequest)(nil),          // 16: forestall.v1.ApplyGroupRequest
+	(*ApplyGroupResponse)(nil),         // 17: forestall.v1.ApplyGroupResponse
+	(*DeleteGroupRequest)(nil),         // 18: forestall.v1.DeleteGroupRequest
+	(*DeleteGroupResponse)(nil),        // 19: forestall.v1.DeleteGroupResponse
+	(*StartOperationRequest)(nil),      // 20: forestall.v1.StartOperationRequest
+	(*StartOperationResponse)(nil),     // 21: forestall.v1.StartOperationResponse
+	(*ListOperationsRequest)(nil),      // 22: forestall.v1.ListOperationsRequest
+	(*ListOperationsResponse)(nil),     // 23: forestall.v1.ListOperationsResponse
+	(*GetOperationRequest)(nil),        // 24: forestall.v1.GetOperationRequest
+	(*GetOperationResponse)(nil),       // 25: forestall.v1.GetOperationResponse
+	(*ApproveOperationRequest)(nil),    // 26: forestall.v1.ApproveOperationRequest
+	(*ApproveOperationResponse)(nil),   // 27: forestall.v1.ApproveOperationResponse
+	(*PauseOperationRequest)(nil),      // 28: forestall.v1.PauseOperationRequest
+	(*PauseOperationResponse)(nil),     // 29: forestall.v1.PauseOperationResponse
+	(*CancelOperationRequest)(nil),     // 30: forestall.v1.CancelOperationRequest
+	(*CancelOperationResponse)(nil),    // 31: forestall.v1.CancelOperationResponse
+	(*MarkOutcomeRequest)(nil),         // 32: forestall.v1.MarkOutcomeRequest
+	(*MarkOutcomeResponse)(nil),        // 33: forestall.v1.MarkOutcomeResponse
+	(*ListModelsRequest)(nil),          // 34: forestall.v1.ListModelsRequest
+	(*ListModelsResponse)(nil),         // 35: forestall.v1.ListModelsResponse
+	(*GetModelRequest)(nil),            // 36: forestall.v1.GetModelRequest
+	(*GetModelResponse)(nil),           // 37: forestall.v1.GetModelResponse
+	(*AddModelRequest)(nil),            // 38: forestall.v1.AddModelRequest
+	(*AddModelResponse)(nil),           // 39: forestall.v1.AddModelResponse
+	(*PromoteModelRequest)(nil),        // 40: forestall.v1.PromoteModelRequest
+	(*PromoteModelResponse)(nil),       // 41: forestall.v1.PromoteModelResponse
+	(*DemoteModelRequest)(nil),         // 42: forestall.v1.DemoteModelRequest
+	(*DemoteModelResponse)(nil),        // 43: forestall.v1.DemoteModelResponse
+	(*ListResourcesRequest)(nil),       // 44: forestall.v1.ListResourcesRequest
+	(*ListResourcesResponse)(nil),      // 45: forestall.v1.ListResourcesResponse
+	(*GetResourceRequest)(nil),         // 46: forestall.v1.GetResourceRequest
+	(*GetResourceResponse)(nil),        // 47: forestall.v1.GetResourceResponse
+	(*ListNodesRequest)(nil),           // 48: forestall.v1.ListNodesRequest
+	(*ListNodesResponse)(nil),          // 49: forestall.v1.ListNodesResponse
+	(*GetNodeRequest)(nil),             // 50: forestall.v1.GetNodeRequest
+	(*GetNodeResponse)(nil),            // 51: forestall.v1.GetNodeResponse
+	(*RemoveNodeRequest)(nil),          // 52: forestall.v1.RemoveNodeRequest
+	(*RemoveNodeResponse)(nil),         // 53: forestall.v1.RemoveNodeResponse
+	(*ListServersRequest)(nil),         // 54: forestall.v1.ListServersRequest
+	(*ListServersResponse)(nil),        // 55: forestall.v1.ListServersResponse
+	(*RemoveServerRequest)(nil),        // 56: forestall.v1.RemoveServerRequest
+	(*RemoveServerResponse)(nil),       // 57: forestall.v1.RemoveServerResponse
+	(*TransferLeadershipRequest)(nil),  // 58: forestall.v1.TransferLeadershipRequest
+	(*TransferLeadershipResponse)(nil), // 59: forestall.v1.TransferLeadershipResponse
+	(*PlanRequest)(nil),                // 60: forestall.v1.PlanRequest
+	(*PlanResponse)(nil),               // 61: forestall.v1.PlanResponse
+	(*ExplainRequest)(nil),             // 62: forestall.v1.ExplainRequest
+	(*ExplainResponse)(nil),            // 63: forestall.v1.ExplainResponse
+	(*ListDecisionsRequest)(nil),       // 64: forestall.v1.ListDecisionsRequest
+	(*ListDecisionsResponse)(nil),      // 65: forestall.v1.ListDecisionsResponse
+	(*ListHoldsRequest)(nil),           // 66: forestall.v1.ListHoldsRequest
+	(*ListHoldsResponse)(nil),          // 67: forestall.v1.ListHoldsResponse
+	(*SetHoldRequest)(nil),             // 68: forestall.v1.SetHoldRequest
+	(*SetHoldResponse)(nil),            // 69: forestall.v1.SetHoldResponse
+	(*LiftHoldRequest)(nil),            // 70: forestall.v1.LiftHoldRequest
+	(*LiftHoldResponse)(nil),           // 71: forestall.v1.LiftHoldResponse
+	(*ClearStormRequest)(nil),          // 72: forestall.v1.ClearStormRequest
+	(*ClearStormResponse)(nil),         // 73: forestall.v1.ClearStormResponse
+	(*CreateTokenRequest)(nil),         // 74: forestall.v1.CreateTokenRequest
+	(*CreateTokenResponse)(nil),        // 75: forestall.v1.CreateTokenResponse
+	(*ListTokensRequest)(nil),          // 76: forestall.v1.ListTokensRequest
+	(*ListTokensResponse)(nil),         // 77: forestall.v1.ListTokensResponse
+	(*RevokeTokenRequest)(nil),         // 78: forestall.v1.RevokeTokenRequest
+	(*RevokeTokenResponse)(nil),        // 79: forestall.v1.RevokeTokenResponse
+	(*SaveSnapshotRequest)(nil),        // 80: forestall.v1.SaveSnapshotRequest
+	(*SaveSnapshotResponse)(nil),       // 81: forestall.v1.SaveSnapshotResponse
+	(*StageSnapshotRequest)(nil),       // 82: forestall.v1.StageSnapshotRequest
+	(*StageSnapshotResponse)(nil),      // 83: forestall.v1.StageSnapshotResponse
+	(*RestoreSnapshotRequest)(nil),     // 84: forestall.v1.RestoreSnapshotRequest
+	(*RestoreSnapshotResponse)(nil),    // 85: forestall.v1.RestoreSnapshotResponse
+	(*Snapshot)(nil),                   // 86: forestall.v1.Snapshot
+	(*SnapshotGroup)(nil),              // 87: forestall.v1.SnapshotGroup
+	(*AcceptGroupRequest)(nil),         // 88: forestall.v1.AcceptGroupRequest
+	(*AcceptGroupResponse)(nil),        // 89: forestall.v1.AcceptGroupResponse
+	(*Finding)(nil),                    // 90: forestall.v1.Finding
+	(*WaiveNodeRequest)(nil),           // 91: forestall.v1.WaiveNodeRequest
+	(*WaiveNodeResponse)(nil),          // 92: forestall.v1.WaiveNodeResponse
+	(*ListEventsRequest)(nil),          // 93: forestall.v1.ListEventsRequest
+	(*ListEventsResponse)(nil),         // 94: forestall.v1.ListEventsResponse
+	(*WatchRequest)(nil),               // 95: forestall.v1.WatchRequest
+	(*WatchResponse)(nil),              // 96: forestall.v1.WatchResponse
+	(*EnrollRequest)(nil),              // 97: forestall.v1.EnrollRequest
+	(*EnrollResponse)(nil),             // 98: forestall.v1.EnrollResponse
+	(*ConnectRequest)(nil),             // 99: forestall.v1.ConnectRequest
+	(*Hello)(nil),                      // 100: forestall.v1.Hello
+	(*Holding)(nil),                    // 101: forestall.v1.Holding
+	(*Report)(nil),                     // 102: forestall.v1.Report
+	(*TaskUpdate)(nil),                 // 103: forestall.v1.TaskUpdate
+	(*ConnectResponse)(nil),            // 104: forestall.v1.ConnectResponse
+	(*Assignment)(nil),                 // 105: forestall.v1.Assignment
+	(*Member)(nil),                     // 106: forestall.v1.Member
+	(*DatabaseCopy)(nil),               // 107: forestall.v1.DatabaseCopy
+	(*AssignedResource)(nil),           // 108: forestall.v1.AssignedResource
+	(*Task)(nil),                       // 109: forestall.v1.Task
+	(*ReportAck)(nil),                  // 110: forestall.v1.ReportAck
+	(*HandOver)(nil),                   // 111: forestall.v1.HandOver
+	(*ValidEpochs)(nil),                // 112: forestall.v1.ValidEpochs
+	(*ValidEpoch)(nil),                 // 113: forestall.v1.ValidEpoch
+	(*NearShares)(nil),                 // 114: forestall.v1.NearShares
+	(*EndpointScore)(nil),              // 115: forestall.v1.EndpointScore
+	(*Redirect)(nil),                   // 116: forestall.v1.Redirect
+	(*RenewRequest)(nil),               // 117: forestall.v1.RenewRequest
+	(*RenewResponse)(nil),              // 118: forestall.v1.RenewResponse
+	(*PromiseRequest)(nil),             // 119: forestall.v1.PromiseRequest
+	(*PromiseResponse)(nil),            // 120: forestall.v1.PromiseResponse
+	(*AcquitRequest)(nil),              // 121: forestall.v1.AcquitRequest
+	(*AcquitResponse)(nil),             // 122: forestall.v1.AcquitResponse
+	(*BreakGlassRequest)(nil),          // 123: forestall.v1.BreakGlassRequest
+	(*BreakGlassResponse)(nil),         // 124: forestall.v1.BreakGlassResponse
+	(*StandsRequest)(nil),              // 125: forestall.v1.StandsRequest
+	(*StandsResponse)(nil),             // 126: forestall.v1.StandsResponse
+	nil,                                // 127: forestall.v1.StartOperationRequest.WeightsEntry
+	nil,                                // 128: forestall.v1.Hello.EpochsEntry
+	nil,                                // 129: forestall.v1.Hello.LabelsEntry
+	nil,                                // 130: forestall.v1.NearShares.SharesEntry
+	(*Observed)(nil),                   // 131: forestall.v1.Observed
+	(*durationpb.Duration)(nil),        // 132: google.protobuf.Duration
+	(*Hold)(nil),                       // 133: forestall.v1.Hold
+	(*Storm)(nil),                      // 134: forestall.v1.Storm
+	(*Server)(nil),                     // 135: forestall.v1.Server
+	(*timestamppb.Timestamp)(nil),      // 136: google.protobuf.Timestamp
+	(*Alert)(nil),                      // 137: forestall.v1.Alert
+	(*Environment)(nil),                // 138: forestall.v1.Environment
+	(*Group)(nil),                      // 139: forestall.v1.Group
+	(*Decision)(nil),                   // 140: forestall.v1.Decision
+	(*Operation)(nil),                  // 141: forestall.v1.Operation
+	(*NeedlessMoves)(nil),              // 142: forestall.v1.NeedlessMoves
+	(*GroupSpec)(nil),                  // 143: forestall.v1.GroupSpec
+	(*SpecChange)(nil),                 // 144: forestall.v1.SpecChange
+	(*Resource)(nil),                   // 145: forestall.v1.Resource
+	(*RolloutSpec)(nil),                // 146: forestall.v1.RolloutSpec
+	(*Outcome)(nil),                    // 147: forestall.v1.Outcome
+	(*Model)(nil),                      // 148: forestall.v1.Model
+	(*Alarm)(nil),                      // 149: forestall.v1.Alarm
+	(*FailureScore)(nil),               // 150: forestall.v1.FailureScore
+	(*Evidence)(nil),                   // 151: forestall.v1.Evidence
+	(*WatchedSeries)(nil),              // 152: forestall.v1.WatchedSeries
+	(*Node)(nil),                       // 153: forestall.v1.Node
+	(*LostWeight)(nil),                 // 154: forestall.v1.LostWeight
+	(*NearWork)(nil),                   // 155: forestall.v1.NearWork
+	(*Protection)(nil),                 // 156: forestall.v1.Protection
+	(*JoinToken)(nil),                  // 157: forestall.v1.JoinToken
+	(*Event)(nil),                      // 158: forestall.v1.Event
+	(*RouterStatus)(nil),               // 159: forestall.v1.RouterStatus
+	(*HostReport)(nil),                 // 160: forestall.v1.HostReport
+	(*ForecastReport)(nil),             // 161: forestall.v1.ForecastReport
+	(*Position)(nil),                   // 162: forestall.v1.Position
+	(*Route)(nil),                      // 163: forestall.v1.Route
+	(*Synchrony)(nil),                  // 164: forestall.v1.Synchrony
+	(*VMTask)(nil),                     // 165: forestall.v1.VMTask
 }
 var file_forestall_v1_forestall_proto_depIdxs = []int32{
-	128, // 0: forestall.v1.GetStatusResponse.holds:type_name -> forestall.v1.Hold
-	129, // 1: forestall.v1.GetStatusResponse.storms:type_name -> forestall.v1.Storm
-	130, // 2: forestall.v1.GetStatusResponse.servers:type_name -> forestall.v1.Server
-	131, // 3: forestall.v1.GetStatusResponse.at:type_name -> google.protobuf.Timestamp
-	132, // 4: forestall.v1.GetStatusResponse.alert_list:type_name -> forestall.v1.Alert
-	3,   // 5: forestall.v1.GetStatusResponse.group_states:type_name -> forestall.v1.GroupsInState
-	3,   // 6: forestall.v1.GetStatusResponse.protection_states:type_name -> forestall.v1.GroupsInState
-	3,   // 7: forestall.v1.GetStatusResponse.config_states:type_name -> forestall.v1.GroupsInState
-	133, // 8: forestall.v1.ListEnvironmentsResponse.environments:type_name -> forestall.v1.Environment
-	133, // 9: forestall.v1.ApplyEnvironmentRequest.environment:type_name -> forestall.v1.Environment
-	133, // 10: forestall.v1.ApplyEnvironmentResponse.environment:type_name -> forestall.v1.Environment
-	134, // 11: forestall.v1.ListGroupsResponse.groups:type_name -> forestall.v1.Group
-	134, // 12: forestall.v1.GetGroupResponse.group:type_name -> forestall.v1.Group
-	135, // 13: forestall.v1.GetGroupResponse.decision:type_name -> forestall.v1.Decision
-	136, // 14: forestall.v1.GetGroupResponse.operations:type_name -> forestall.v1.Operation
-	137, // 15: forestall.v1.GetGroupResponse.needless:type_name -> forestall.v1.NeedlessMoves
-	138, // 16: forestall.v1.ApplyGroupRequest.spec:type_name -> forestall.v1.GroupSpec
-	134, // 17: forestall.v1.ApplyGroupResponse.group:type_name -> forestall.v1.Group
-	135, // 18: forestall.v1.ApplyGroupResponse.plan:type_name -> forestall.v1.Decision
-	139, // 19: forestall.v1.ApplyGroupResponse.changes:type_name -> forestall.v1.SpecChange
-	0,   // 20: forestall.v1.DeleteGroupRequest.disposition:type_name -> forestall.v1.Disposition
-	140, // 21: forestall.v1.DeleteGroupResponse.resources:type_name -> forestall.v1.Resource
-	136, // 22: forestall.v1.DeleteGroupResponse.operation:type_name -> forestall.v1.Operation
-	124, // 23: forestall.v1.StartOperationRequest.weights:type_name -> forestall.v1.StartOperationRequest.WeightsEntry
-	141, // 24: forestall.v1.StartOperationRequest.rollout:type_name -> forestall.v1.RolloutSpec
-	136, // 25: forestall.v1.StartOperationResponse.operation:type_name -> forestall.v1.Operation
-	135, // 26: forestall.v1.StartOperationResponse.decision:type_name -> forestall.v1.Decision
-	136, // 27: forestall.v1.ListOperationsResponse.operations:type_name -> forestall.v1.Operation
-	136, // 28: forestall.v1.GetOperationResponse.operation:type_name -> forestall.v1.Operation
-	135, // 29: forestall.v1.GetOperationResponse.decision:type_name -> forestall.v1.Decision
-	136, // 30: forestall.v1.ApproveOperationResponse.operation:type_name -> forestall.v1.Operation
-	136, // 31: forestall.v1.PauseOperationResponse.operation:type_name -> forestall.v1.Operation
-	136, // 32: forestall.v1.CancelOperationResponse.operation:type_name -> forestall.v1.Operation
-	142, // 33: forestall.v1.MarkOutcomeResponse.outcome:type_name -> forestall.v1.Outcome
-	143, // 34: forestall.v1.ListModelsResponse.models:type_name -> forestall.v1.Model
-	143, // 35: forestall.v1.GetModelResponse.model:type_name -> forestall.v1.Model
-	144, // 36: forestall.v1.GetModelResponse.alarms:type_name -> forestall.v1.Alarm
-	143, // 37: forestall.v1.AddModelResponse.model:type_name -> forestall.v1.Model
-	143, // 38: forestall.v1.PromoteModelResponse.model:type_name -> forestall.v1.Model
-	143, // 39: forestall.v1.DemoteModelResponse.model:type_name -> forestall.v1.Model
-	140, // 40: forestall.v1.ListResourcesResponse.resources:type_name -> forestall.v1.Resource
-	140, // 41: forestall.v1.GetResourceResponse.resource:type_name -> forestall.v1.Resource
-	145, // 42: forestall.v1.GetResourceResponse.score:type_name -> forestall.v1.FailureScore
-	146, // 43: forestall.v1.GetResourceResponse.evidence:type_name -> forestall.v1.Evidence
-	147, // 44: forestall.v1.GetResourceResponse.observed:type_name -> forestall.v1.Observed
-	148, // 45: forestall.v1.GetResourceResponse.watched:type_name -> forestall.v1.WatchedSeries
-	149, // 46: forestall.v1.ListNodesResponse.nodes:type_name -> forestall.v1.Node
-	149, // 47: forestall.v1.GetNodeResponse.node:type_name -> forestall.v1.Node
-	140, // 48: forestall.v1.GetNodeResponse.resources:type_name -> forestall.v1.Resource
-	128, // 49: forestall.v1.GetNodeResponse.holds:type_name -> forestall.v1.Hold
-	148, // 50: forestall.v1.GetNodeResponse.watched:type_name -> forestall.v1.WatchedSeries
-	130, // 51: forestall.v1.ListServersResponse.servers:type_name -> forestall.v1.Server
-	138, // 52: forestall.v1.PlanRequest.spec:type_name -> forestall.v1.GroupSpec
-	135, // 53: forestall.v1.PlanResponse.decisions:type_name -> forestall.v1.Decision
-	135, // 54: forestall.v1.ExplainResponse.decision:type_name -> forestall.v1.Decision
-	145, // 55: forestall.v1.ExplainResponse.scores:type_name -> forestall.v1.FailureScore
-	136, // 56: forestall.v1.ExplainResponse.operation:type_name -> forestall.v1.Operation
-	150, // 57: forestall.v1.ExplainResponse.lost_weights:type_name -> forestall.v1.LostWeight
-	151, // 58: forestall.v1.ExplainResponse.near:type_name -> forestall.v1.NearWork
-	137, // 59: forestall.v1.ExplainResponse.needless:type_name -> forestall.v1.NeedlessMoves
-	152, // 60: forestall.v1.ExplainResponse.protection:type_name -> forestall.v1.Protection
-	135, // 61: forestall.v1.ListDecisionsResponse.decisions:type_name -> forestall.v1.Decision
-	128, // 62: forestall.v1.ListHoldsResponse.holds:type_name -> forestall.v1.Hold
-	129, // 63: forestall.v1.ListHoldsResponse.storms:type_name -> forestall.v1.Storm
-	153, // 64: forestall.v1.SetHoldRequest.lasts:type_name -> google.protobuf.Duration
-	128, // 65: forestall.v1.SetHoldResponse.hold:type_name -> forestall.v1.Hold
-	153, // 66: forestall.v1.CreateTokenRequest.ttl:type_name -> google.protobuf.Duration
-	154, // 67: forestall.v1.CreateTokenResponse.token:type_name -> forestall.v1.JoinToken
-	154, // 68: forestall.v1.ListTokensResponse.tokens:type_name -> forestall.v1.JoinToken
-	84,  // 69: forestall.v1.RestoreSnapshotResponse.snapshot:type_name -> forestall.v1.Snapshot
-	131, // 70: forestall.v1.Snapshot.at:type_name -> google.protobuf.Timestamp
-	85,  // 71: forestall.v1.Snapshot.groups:type_name -> forestall.v1.SnapshotGroup
-	88,  // 72: forestall.v1.AcceptGroupResponse.findings:type_name -> forestall.v1.Finding
-	155, // 73: forestall.v1.ListEventsResponse.events:type_name -> forestall.v1.Event
-	155, // 74: forestall.v1.WatchResponse.event:type_name -> forestall.v1.Event
-	145, // 75: forestall.v1.WatchResponse.score:type_name -> forestall.v1.FailureScore
-	98,  // 76: forestall.v1.ConnectRequest.hello:type_name -> forestall.v1.Hello
-	100, // 77: forestall.v1.ConnectRequest.report:type_name -> forestall.v1.Report
-	101, // 78: forestall.v1.ConnectRequest.task:type_name -> forestall.v1.TaskUpdate
-	125, // 79: forestall.v1.Hello.epochs:type_name -> forestall.v1.Hello.EpochsEntry
-	99,  // 80: forestall.v1.Hello.holdings:type_name -> forestall.v1.Holding
-	126, // 81: forestall.v1.Hello.labels:type_name -> forestall.v1.Hello.LabelsEntry
-	140, // 82: forestall.v1.Holding.resource:type_name -> forestall.v1.Resource
-	131, // 83: forestall.v1.Report.at:type_name -> google.protobuf.Timestamp
-	146, // 84: forestall.v1.Report.evidence:type_name -> forestall.v1.Evidence
-	147, // 85: forestall.v1.Report.observed:type_name -> forestall.v1.Observed
-	156, // 86: forestall.v1.Report.routers:type_name -> forestall.v1.RouterStatus
-	157, // 87: forestall.v1.Report.host:type_name -> forestall.v1.HostReport
-	158, // 88: forestall.v1.Report.forecasts:type_name -> forestall.v1.ForecastReport
-	153, // 89: forestall.v1.TaskUpdate.took:type_name -> google.protobuf.Duration
-	159, // 90: forestall.v1.TaskUpdate.position:type_name -> forestall.v1.Position
-	103, // 91: forestall.v1.ConnectResponse.assignment:type_name -> forestall.v1.Assignment
-	106, // 92: forestall.v1.ConnectResponse.task:type_name -> forestall.v1.Task
-	107, // 93: forestall.v1.ConnectResponse.ack:type_name -> forestall.v1.ReportAck
-	113, // 94: forestall.v1.ConnectResponse.redirect:type_name -> forestall.v1.Redirect
-	103, // 95: forestall.v1.ConnectResponse.cross_site:type_name -> forestall.v1.Assignment
-	109, // 96: forestall.v1.ConnectResponse.valid_epochs:type_name -> forestall.v1.ValidEpochs
-	105, // 97: forestall.v1.Assignment.resources:type_name -> forestall.v1.AssignedResource
-	160, // 98: forestall.v1.Assignment.routes:type_name -> forestall.v1.Route
-	153, // 99: forestall.v1.Assignment.evidence_ttl:type_name -> google.protobuf.Duration
-	104, // 100: forestall.v1.Assignment.members:type_name -> forestall.v1.Member
-	140, // 101: forestall.v1.AssignedResource.resource:type_name -> forestall.v1.Resource
-	153, // 102: forestall.v1.Task.timeout:type_name -> google.protobuf.Duration
-	159, // 103: forestall.v1.Task.min_position:type_name -> forestall.v1.Position
-	161, // 104: forestall.v1.Task.sync:type_name -> forestall.v1.Synchrony
-	162, // 105: forestall.v1.Task.vm:type_name -> forestall.v1.VMTask
-	112, // 106: forestall.v1.ReportAck.scores:type_name -> forestall.v1.EndpointScore
-	111, // 107: forestall.v1.ReportAck.near:type_name -> forestall.v1.NearShares
-	108, // 108: forestall.v1.ReportAck.hand_overs:type_name -> forestall.v1.HandOver
-	110, // 109: forestall.v1.ValidEpochs.epochs:type_name -> forestall.v1.ValidEpoch
-	153, // 110: forestall.v1.ValidEpoch.ttl:type_name -> google.protobuf.Duration
-	127, // 111: forestall.v1.NearShares.shares:type_name -> forestall.v1.NearShares.SharesEntry
-	153, // 112: forestall.v1.RenewResponse.ttl:type_name -> google.protobuf.Duration
-	104, // 113: forestall.v1.RenewResponse.members:type_name -> forestall.v1.Member
-	153, // 114: forestall.v1.PromiseRequest.ttl:type_name -> google.protobuf.Duration
-	153, // 115: forestall.v1.StandsResponse.left:type_name -> google.protobuf.Duration
-	1,   // 116: forestall.v1.ControlPlane.GetStatus:input_type -> forestall.v1.GetStatusRequest
-	4,   // 117: forestall.v1.ControlPlane.ListEnvironments:input_type -> forestall.v1.ListEnvironmentsRequest
-	6,   // 118: forestall.v1.ControlPlane.ApplyEnvironment:input_type -> forestall.v1.ApplyEnvironmentRequest
-	8,   // 119: forestall.v1.ControlPlane.DeleteEnvironment:input_type -> forestall.v1.DeleteEnvironmentRequest
-	10,  // 120: forestall.v1.ControlPlane.ListGroups:input_type -> forestall.v1.ListGroupsRequest
-	12,  // 121: forestall.v1.ControlPlane.GetGroup:input_type -> forestall.v1.GetGroupRequest
-	14,  // 122: forestall.v1.ControlPlane.ApplyGroup:input_type -> forestall.v1.ApplyGroupRequest
-	16,  // 123: forestall.v1.ControlPlane.DeleteGroup:input_type -> forestall.v1.DeleteGroupRequest
-	18,  // 124: forestall.v1.ControlPlane.StartOperation:input_type -> forestall.v1.StartOperationRequest
-	20,  // 125: forestall.v1.ControlPlane.ListOperations:input_type -> forestall.v1.ListOperationsRequest
-	22,  // 126: forestall.v1.ControlPlane.GetOperation:input_type -> forestall.v1.GetOperationRequest
-	24,  // 127: forestall.v1.ControlPlane.ApproveOperation:input_type -> forestall.v1.ApproveOperationRequest
-	26,  // 128: forestall.v1.ControlPlane.PauseOperation:input_type -> forestall.v1.PauseOperationRequest
-	28,  // 129: forestall.v1.ControlPlane.CancelOperation:input_type -> forestall.v1.CancelOperationRequest
-	30,  // 130: forestall.v1.ControlPlane.MarkOutcome:input_type -> forestall.v1.MarkOutcomeRequest
-	32,  // 131: forestall.v1.ControlPlane.ListModels:input_type -> forestall.v1.ListModelsRequest
-	34,  // 132: forestall.v1.ControlPlane.GetModel:input_type -> forestall.v1.GetModelRequest
-	36,  // 133: forestall.v1.ControlPlane.AddModel:input_type -> forestall.v1.AddModelRequest
-	38,  // 134: forestall.v1.ControlPlane.PromoteModel:input_type -> forestall.v1.PromoteModelRequest
-	40,  // 135: forestall.v1.ControlPlane.DemoteModel:input_type -> forestall.v1.DemoteModelRequest
-	42,  // 136: forestall.v1.ControlPlane.ListResources:input_type -> forestall.v1.ListResourcesRequest
-	44,  // 137: forestall.v1.ControlPlane.GetResource:input_type -> forestall.v1.GetResourceRequest
-	46,  // 138: forestall.v1.ControlPlane.ListNodes:input_type -> forestall.v1.ListNodesRequest
-	48,  // 139: forestall.v1.ControlPlane.GetNode:input_type -> forestall.v1.GetNodeRequest
-	50,  // 140: forestall.v1.ControlPlane.RemoveNode:input_type -> forestall.v1.RemoveNodeRequest
-	52,  // 141: forestall.v1.ControlPlane.ListServers:input_type -> forestall.v1.ListServersRequest
-	54,  // 142: forestall.v1.ControlPlane.RemoveServer:input_type -> forestall.v1.RemoveServerRequest
-	56,  // 143: forestall.v1.ControlPlane.TransferLeadership:input_type -> forestall.v1.TransferLeadershipRequest
-	58,  // 144: forestall.v1.ControlPlane.Plan:input_type -> forestall.v1.PlanRequest
-	60,  // 145: forestall.v1.ControlPlane.Explain:input_type -> forestall.v1.ExplainRequest
-	62,  // 146: forestall.v1.ControlPlane.ListDecisions:input_type -> forestall.v1.ListDecisionsRequest
-	64,  // 147: forestall.v1.ControlPlane.ListHolds:input_type -> forestall.v1.ListHoldsRequest
-	66,  // 148: forestall.v1.ControlPlane.SetHold:input_type -> forestall.v1.SetHoldRequest
-	68,  // 149: forestall.v1.ControlPlane.LiftHold:input_type -> forestall.v1.LiftHoldRequest
-	70,  // 150: forestall.v1.ControlPlane.ClearStorm:input_type -> forestall.v1.ClearStormRequest
-	72,  // 151: forestall.v1.ControlPlane.CreateToken:input_type -> forestall.v1.CreateTokenRequest
-	74,  // 152: forestall.v1.ControlPlane.ListTokens:input_type -> forestall.v1.ListTokensRequest
-	76,  // 153: forestall.v1.ControlPlane.RevokeToken:input_type -> forestall.v1.RevokeTokenRequest
-	91,  // 154: forestall.v1.ControlPlane.ListEvents:input_type -> forestall.v1.ListEventsRequest
-	78,  // 155: forestall.v1.ControlPlane.SaveSnapshot:input_type -> forestall.v1.SaveSnapshotRequest
-	80,  // 156: forestall.v1.ControlPlane.StageSnapshot:input_type -> forestall.v1.StageSnapshotRequest
-	82,  // 157: forestall.v1.ControlPlane.RestoreSnapshot:input_type -> forestall.v1.RestoreSnapshotRequest
-	86,  // 158: forestall.v1.ControlPlane.AcceptGroup:input_type -> forestall.v1.AcceptGroupRequest
-	89,  // 159: forestall.v1.ControlPlane.WaiveNode:input_type -> forestall.v1.WaiveNodeRequest
-	93,  // 160: forestall.v1.ControlPlane.Watch:input_type -> forestall.v1.WatchRequest
-	95,  // 161: forestall.v1.Enrollment.Enroll:input_type -> forestall.v1.EnrollRequest
-	97,  // 162: forestall.v1.AgentLink.Connect:input_type -> forestall.v1.ConnectRequest
-	114, // 163: forestall.v1.AgentLink.Renew:input_type -> forestall.v1.RenewRequest
-	116, // 164: forestall.v1.AgentPeer.Promise:input_type -> forestall.v1.PromiseRequest
-	118, // 165: forestall.v1.AgentPeer.Acquit:input_type -> forestall.v1.AcquitRequest
-	122, // 166: forestall.v1.AgentPeer.Stands:input_type -> forestall.v1.StandsRequest
-	120, // 167: forestall.v1.AgentPeer.BreakGlass:input_type -> forestall.v1.BreakGlassRequest
-	2,   // 168: forestall.v1.ControlPlane.GetStatus:output_type -> forestall.v1.GetStatusResponse
-	5,   // 169: forestall.v1.ControlPlane.ListEnvironments:output_type -> forestall.v1.ListEnvironmentsResponse
-	7,   // 170: forestall.v1.ControlPlane.ApplyEnvironment:output_type -> forestall.v1.ApplyEnvironmentResponse
-	9,   // 171: forestall.v1.ControlPlane.DeleteEnvironment:output_type -> forestall.v1.DeleteEnvironmentResponse
-	11,  // 172: forestall.v1.ControlPlane.ListGroups:output_type -> forestall.v1.ListGroupsResponse
-	13,  // 173: forestall.v1.ControlPlane.GetGroup:output_type -> forestall.v1.GetGroupResponse
-	15,  // 174: forestall.v1.ControlPlane.ApplyGroup:output_type -> forestall.v1.ApplyGroupResponse
-	17,  // 175: forestall.v1.ControlPlane.DeleteGroup:output_type -> forestall.v1.DeleteGroupResponse
-	19,  // 176: forestall.v1.ControlPlane.StartOperation:output_type -> forestall.v1.StartOperationResponse
-	21,  // 177: forestall.v1.ControlPlane.ListOperations:output_type -> forestall.v1.ListOperationsResponse
-	23,  // 178: forestall.v1.ControlPlane.GetOperation:output_type -> forestall.v1.GetOperationResponse
-	25,  // 179: forestall.v1.ControlPlane.ApproveOperation:output_type -> forestall.v1.ApproveOperationResponse
-	27,  // 180: forestall.v1.ControlPlane.PauseOperation:output_type -> forestall.v1.PauseOperationResponse
-	29,  // 181: forestall.v1.ControlPlane.CancelOperation:output_type -> forestall.v1.CancelOperationResponse
-	31,  // 182: forestall.v1.ControlPlane.MarkOutcome:output_type -> forestall.v1.MarkOutcomeResponse
-	33,  // 183: forestall.v1.ControlPlane.ListModels:output_type -> forestall.v1.ListModelsResponse
-	35,  // 184: forestall.v1.ControlPlane.GetModel:output_type -> forestall.v1.GetModelResponse
-	37,  // 185: forestall.v1.ControlPlane.AddModel:output_type -> forestall.v1.AddModelResponse
-	39,  // 186: forestall.v1.ControlPlane.PromoteModel:output_type -> forestall.v1.PromoteModelResponse
-	41,  // 187: forestall.v1.ControlPlane.DemoteModel:output_type -> forestall.v1.DemoteModelResponse
-	43,  // 188: forestall.v1.ControlPlane.ListResources:output_type -> forestall.v1.ListResourcesResponse
-	45,  // 189: forestall.v1.ControlPlane.GetResource:output_type -> forestall.v1.GetResourceResponse
-	47,  // 190: forestall.v1.ControlPlane.ListNodes:output_type -> forestall.v1.ListNodesResponse
-	49,  // 191: forestall.v1.ControlPlane.GetNode:output_type -> forestall.v1.GetNodeResponse
-	51,  // 192: forestall.v1.ControlPlane.RemoveNode:output_type -> forestall.v1.RemoveNodeResponse
-	53,  // 193: forestall.v1.ControlPlane.ListServers:output_type -> forestall.v1.ListServersResponse
-	55,  // 194: forestall.v1.ControlPlane.RemoveServer:output_type -> forestall.v1.RemoveServerResponse
-	57,  // 195: forestall.v1.ControlPlane.TransferLeadership:output_type -> forestall.v1.TransferLeadershipResponse
-	59,  // 196: forestall.v1.ControlPlane.Plan:output_type -> forestall.v1.PlanResponse
-	61,  // 197: forestall.v1.ControlPlane.Explain:output_type -> forestall.v1.ExplainResponse
-	63,  // 198: forestall.v1.ControlPlane.ListDecisions:output_type -> forestall.v1.ListDecisionsResponse
-	65,  // 199: forestall.v1.ControlPlane.ListHolds:output_type -> forestall.v1.ListHoldsResponse
-	67,  // 200: forestall.v1.ControlPlane.SetHold:output_type -> forestall.v1.SetHoldResponse
-	69,  // 201: forestall.v1.ControlPlane.LiftHold:output_type -> forestall.v1.LiftHoldResponse
-	71,  // 202: forestall.v1.ControlPlane.ClearStorm:output_type -> forestall.v1.ClearStormResponse
-	73,  // 203: forestall.v1.ControlPlane.CreateToken:output_type -> forestall.v1.CreateTokenResponse
-	75,  // 204: forestall.v1.ControlPlane.ListTokens:output_type -> forestall.v1.ListTokensResponse
-	77,  // 205: forestall.v1.ControlPlane.RevokeToken:output_type -> forestall.v1.RevokeTokenResponse
-	92,  // 206: forestall.v1.ControlPlane.ListEvents:output_type -> forestall.v1.ListEventsResponse
-	79,  // 207: forestall.v1.ControlPlane.SaveSnapshot:output_type -> forestall.v1.SaveSnapshotResponse
-	81,  // 208: forestall.v1.ControlPlane.StageSnapshot:output_type -> forestall.v1.StageSnapshotResponse
-	83,  // 209: forestall.v1.ControlPlane.RestoreSnapshot:output_type -> forestall.v1.RestoreSnapshotResponse
-	87,  // 210: forestall.v1.ControlPlane.AcceptGroup:output_type -> forestall.v1.AcceptGroupResponse
-	90,  // 211: forestall.v1.ControlPlane.WaiveNode:output_type -> forestall.v1.WaiveNodeResponse
-	94,  // 212: forestall.v1.ControlPlane.Watch:output_type -> forestall.v1.WatchResponse
-	96,  // 213: forestall.v1.Enrollment.Enroll:output_type -> forestall.v1.EnrollResponse
-	102, // 214: forestall.v1.AgentLink.Connect:output_type -> forestall.v1.ConnectResponse
-	115, // 215: forestall.v1.AgentLink.Renew:output_type -> forestall.v1.RenewResponse
-	117, // 216: forestall.v1.AgentPeer.Promise:output_type -> forestall.v1.PromiseResponse
-	119, // 217: forestall.v1.AgentPeer.Acquit:output_type -> forestall.v1.AcquitResponse
-	123, // 218: forestall.v1.AgentPeer.Stands:output_type -> forestall.v1.StandsResponse
-	121, // 219: forestall.v1.AgentPeer.BreakGlass:output_type -> forestall.v1.BreakGlassResponse
-	168, // [168:220] is the sub-list for method output_type
-	116, // [116:168] is the sub-list for method input_type
-	116, // [116:116] is the sub-list for extension type_name
-	116, // [116:116] is the sub-list for extension extendee
-	0,   // [0:116] is the sub-list for field type_name
+	131, // 0: forestall.v1.GetReplicationResponse.observed:type_name -> forestall.v1.Observed
+	132, // 1: forestall.v1.GetReplicationResponse.age:type_name -> google.protobuf.Duration
+	133, // 2: forestall.v1.GetStatusResponse.holds:type_name -> forestall.v1.Hold
+	134, // 3: forestall.v1.GetStatusResponse.storms:type_name -> forestall.v1.Storm
+	135, // 4: forestall.v1.GetStatusResponse.servers:type_name -> forestall.v1.Server
+	136, // 5: forestall.v1.GetStatusResponse.at:type_name -> google.protobuf.Timestamp
+	137, // 6: forestall.v1.GetStatusResponse.alert_list:type_name -> forestall.v1.Alert
+	5,   // 7: forestall.v1.GetStatusResponse.group_states:type_name -> forestall.v1.GroupsInState
+	5,   // 8: forestall.v1.GetStatusResponse.protection_states:type_name -> forestall.v1.GroupsInState
+	5,   // 9: forestall.v1.GetStatusResponse.config_states:type_name -> forestall.v1.GroupsInState
+	138, // 10: forestall.v1.ListEnvironmentsResponse.environments:type_name -> forestall.v1.Environment
+	138, // 11: forestall.v1.ApplyEnvironmentRequest.environment:type_name -> forestall.v1.Environment
+	138, // 12: forestall.v1.ApplyEnvironmentResponse.environment:type_name -> forestall.v1.Environment
+	139, // 13: forestall.v1.ListGroupsResponse.groups:type_name -> forestall.v1.Group
+	139, // 14: forestall.v1.GetGroupResponse.group:type_name -> forestall.v1.Group
+	140, // 15: forestall.v1.GetGroupResponse.decision:type_name -> forestall.v1.Decision
+	141, // 16: forestall.v1.GetGroupResponse.operations:type_name -> forestall.v1.Operation
+	142, // 17: forestall.v1.GetGroupResponse.needless:type_name -> forestall.v1.NeedlessMoves
+	143, // 18: forestall.v1.ApplyGroupRequest.spec:type_name -> forestall.v1.GroupSpec
+	139, // 19: forestall.v1.ApplyGroupResponse.group:type_name -> forestall.v1.Group
+	140, // 20: forestall.v1.ApplyGroupResponse.plan:type_name -> forestall.v1.Decision
+	144, // 21: forestall.v1.ApplyGroupResponse.changes:type_name -> forestall.v1.SpecChange
+	0,   // 22: forestall.v1.DeleteGroupRequest.disposition:type_name -> forestall.v1.Disposition
+	145, // 23: forestall.v1.DeleteGroupResponse.resources:type_name -> forestall.v1.Resource
+	141, // 24: forestall.v1.DeleteGroupResponse.operation:type_name -> forestall.v1.Operation
+	127, // 25: forestall.v1.StartOperationRequest.weights:type_name -> forestall.v1.StartOperationRequest.WeightsEntry
+	146, // 26: forestall.v1.StartOperationRequest.rollout:type_name -> forestall.v1.RolloutSpec
+	141, // 27: forestall.v1.StartOperationResponse.operation:type_name -> forestall.v1.Operation
+	140, // 28: forestall.v1.StartOperationResponse.decision:type_name -> forestall.v1.Decision
+	141, // 29: forestall.v1.ListOperationsResponse.operations:type_name -> forestall.v1.Operation
+	141, // 30: forestall.v1.GetOperationResponse.operation:type_name -> forestall.v1.Operation
+	140, // 31: forestall.v1.GetOperationResponse.decision:type_name -> forestall.v1.Decision
+	141, // 32: forestall.v1.ApproveOperationResponse.operation:type_name -> forestall.v1.Operation
+	141, // 33: forestall.v1.PauseOperationResponse.operation:type_name -> forestall.v1.Operation
+	141, // 34: forestall.v1.CancelOperationResponse.operation:type_name -> forestall.v1.Operation
+	147, // 35: forestall.v1.MarkOutcomeResponse.outcome:type_name -> forestall.v1.Outcome
+	148, // 36: forestall.v1.ListModelsResponse.models:type_name -> forestall.v1.Model
+	148, // 37: forestall.v1.GetModelResponse.model:type_name -> forestall.v1.Model
+	149, // 38: forestall.v1.GetModelResponse.alarms:type_name -> forestall.v1.Alarm
+	148, // 39: forestall.v1.AddModelResponse.model:type_name -> forestall.v1.Model
+	148, // 40: forestall.v1.PromoteModelResponse.model:type_name -> forestall.v1.Model
+	148, // 41: forestall.v1.DemoteModelResponse.model:type_name -> forestall.v1.Model
+	145, // 42: forestall.v1.ListResourcesResponse.resources:type_name -> forestall.v1.Resource
+	145, // 43: forestall.v1.GetResourceResponse.resource:type_name -> forestall.v1.Resource
+	150, // 44: forestall.v1.GetResourceResponse.score:type_name -> forestall.v1.FailureScore
+	151, // 45: forestall.v1.GetResourceResponse.evidence:type_name -> forestall.v1.Evidence
+	131, // 46: forestall.v1.GetResourceResponse.observed:type_name -> forestall.v1.Observed
+	152, // 47: forestall.v1.GetResourceResponse.watched:type_name -> forestall.v1.WatchedSeries
+	153, // 48: forestall.v1.ListNodesResponse.nodes:type_name -> forestall.v1.Node
+	153, // 49: forestall.v1.GetNodeResponse.node:type_name -> forestall.v1.Node
+	145, // 50: forestall.v1.GetNodeResponse.resources:type_name -> forestall.v1.Resource
+	133, // 51: forestall.v1.GetNodeResponse.holds:type_name -> forestall.v1.Hold
+	152, // 52: forestall.v1.GetNodeResponse.watched:type_name -> forestall.v1.WatchedSeries
+	135, // 53: forestall.v1.ListServersResponse.servers:type_name -> forestall.v1.Server
+	143, // 54: forestall.v1.PlanRequest.spec:type_name -> forestall.v1.GroupSpec
+	140, // 55: forestall.v1.PlanResponse.decisions:type_name -> forestall.v1.Decision
+	140, // 56: forestall.v1.ExplainResponse.decision:type_name -> forestall.v1.Decision
+	150, // 57: forestall.v1.ExplainResponse.scores:type_name -> forestall.v1.FailureScore
+	141, // 58: forestall.v1.ExplainResponse.operation:type_name -> forestall.v1.Operation
+	154, // 59: forestall.v1.ExplainResponse.lost_weights:type_name -> forestall.v1.LostWeight
+	155, // 60: forestall.v1.ExplainResponse.near:type_name -> forestall.v1.NearWork
+	142, // 61: forestall.v1.ExplainResponse.needless:type_name -> forestall.v1.NeedlessMoves
+	156, // 62: forestall.v1.ExplainResponse.protection:type_name -> forestall.v1.Protection
+	140, // 63: forestall.v1.ListDecisionsResponse.decisions:type_name -> forestall.v1.Decision
+	133, // 64: forestall.v1.ListHoldsResponse.holds:type_name -> forestall.v1.Hold
+	134, // 65: forestall.v1.ListHoldsResponse.storms:type_name -> forestall.v1.Storm
+	132, // 66: forestall.v1.SetHoldRequest.lasts:type_name -> google.protobuf.Duration
+	133, // 67: forestall.v1.SetHoldResponse.hold:type_name -> forestall.v1.Hold
+	132, // 68: forestall.v1.CreateTokenRequest.ttl:type_name -> google.protobuf.Duration
+	157, // 69: forestall.v1.CreateTokenResponse.token:type_name -> forestall.v1.JoinToken
+	157, // 70: forestall.v1.ListTokensResponse.tokens:type_name -> forestall.v1.JoinToken
+	86,  // 71: forestall.v1.RestoreSnapshotResponse.snapshot:type_name -> forestall.v1.Snapshot
+	136, // 72: forestall.v1.Snapshot.at:type_name -> google.protobuf.Timestamp
+	87,  // 73: forestall.v1.Snapshot.groups:type_name -> forestall.v1.SnapshotGroup
+	90,  // 74: forestall.v1.AcceptGroupResponse.findings:type_name -> forestall.v1.Finding
+	158, // 75: forestall.v1.ListEventsResponse.events:type_name -> forestall.v1.Event
+	158, // 76: forestall.v1.WatchResponse.event:type_name -> forestall.v1.Event
+	150, // 77: forestall.v1.WatchResponse.score:type_name -> forestall.v1.FailureScore
+	100, // 78: forestall.v1.ConnectRequest.hello:type_name -> forestall.v1.Hello
+	102, // 79: forestall.v1.ConnectRequest.report:type_name -> forestall.v1.Report
+	103, // 80: forestall.v1.ConnectRequest.task:type_name -> forestall.v1.TaskUpdate
+	128, // 81: forestall.v1.Hello.epochs:type_name -> forestall.v1.Hello.EpochsEntry
+	101, // 82: forestall.v1.Hello.holdings:type_name -> forestall.v1.Holding
+	129, // 83: forestall.v1.Hello.labels:type_name -> forestall.v1.Hello.LabelsEntry
+	145, // 84: forestall.v1.Holding.resource:type_name -> forestall.v1.Resource
+	136, // 85: forestall.v1.Report.at:type_name -> google.protobuf.Timestamp
+	151, // 86: forestall.v1.Report.evidence:type_name -> forestall.v1.Evidence
+	131, // 87: forestall.v1.Report.observed:type_name -> forestall.v1.Observed
+	159, // 88: forestall.v1.Report.routers:type_name -> forestall.v1.RouterStatus
+	160, // 89: forestall.v1.Report.host:type_name -> forestall.v1.HostReport
+	161, // 90: forestall.v1.Report.forecasts:type_name -> forestall.v1.ForecastReport
+	132, // 91: forestall.v1.TaskUpdate.took:type_name -> google.protobuf.Duration
+	162, // 92: forestall.v1.TaskUpdate.position:type_name -> forestall.v1.Position
+	105, // 93: forestall.v1.ConnectResponse.assignment:type_name -> forestall.v1.Assignment
+	109, // 94: forestall.v1.ConnectResponse.task:type_name -> forestall.v1.Task
+	110, // 95: forestall.v1.ConnectResponse.ack:type_name -> forestall.v1.ReportAck
+	116, // 96: forestall.v1.ConnectResponse.redirect:type_name -> forestall.v1.Redirect
+	105, // 97: forestall.v1.ConnectResponse.cross_site:type_name -> forestall.v1.Assignment
+	112, // 98: forestall.v1.ConnectResponse.valid_epochs:type_name -> forestall.v1.ValidEpochs
+	108, // 99: forestall.v1.Assignment.resources:type_name -> forestall.v1.AssignedResource
+	163, // 100: forestall.v1.Assignment.routes:type_name -> forestall.v1.Route
+	132, // 101: forestall.v1.Assignment.evidence_ttl:type_name -> google.protobuf.Duration
+	106, // 102: forestall.v1.Assignment.members:type_name -> forestall.v1.Member
+	107, // 103: forestall.v1.Member.copies:type_name -> forestall.v1.DatabaseCopy
+	145, // 104: forestall.v1.AssignedResource.resource:type_name -> forestall.v1.Resource
+	132, // 105: forestall.v1.Task.timeout:type_name -> google.protobuf.Duration
+	162, // 106: forestall.v1.Task.min_position:type_name -> forestall.v1.Position
+	164, // 107: forestall.v1.Task.sync:type_name -> forestall.v1.Synchrony
+	165, // 108: forestall.v1.Task.vm:type_name -> forestall.v1.VMTask
+	115, // 109: forestall.v1.ReportAck.scores:type_name -> forestall.v1.EndpointScore
+	114, // 110: forestall.v1.ReportAck.near:type_name -> forestall.v1.NearShares
+	111, // 111: forestall.v1.ReportAck.hand_overs:type_name -> forestall.v1.HandOver
+	113, // 112: forestall.v1.ValidEpochs.epochs:type_name -> forestall.v1.ValidEpoch
+	132, // 113: forestall.v1.ValidEpoch.ttl:type_name -> google.protobuf.Duration
+	130, // 114: forestall.v1.NearShares.shares:type_name -> forestall.v1.NearShares.SharesEntry
+	132, // 115: forestall.v1.RenewResponse.ttl:type_name -> google.protobuf.Duration
+	106, // 116: forestall.v1.RenewResponse.members:type_name -> forestall.v1.Member
+	132, // 117: forestall.v1.PromiseRequest.ttl:type_name -> google.protobuf.Duration
+	132, // 118: forestall.v1.StandsResponse.left:type_name -> google.protobuf.Duration
+	3,   // 119: forestall.v1.ControlPlane.GetStatus:input_type -> forestall.v1.GetStatusRequest
+	6,   // 120: forestall.v1.ControlPlane.ListEnvironments:input_type -> forestall.v1.ListEnvironmentsRequest
+	8,   // 121: forestall.v1.ControlPlane.ApplyEnvironment:input_type -> forestall.v1.ApplyEnvironmentRequest
+	10,  // 122: forestall.v1.ControlPlane.DeleteEnvironment:input_type -> forestall.v1.DeleteEnvironmentRequest
+	12,  // 123: forestall.v1.ControlPlane.ListGroups:input_type -> forestall.v1.ListGroupsRequest
+	14,  // 124: forestall.v1.ControlPlane.GetGroup:input_type -> forestall.v1.GetGroupRequest
+	16,  // 125: forestall.v1.ControlPlane.ApplyGroup:input_type -> forestall.v1.ApplyGroupRequest
+	18,  // 126: forestall.v1.ControlPlane.DeleteGroup:input_type -> forestall.v1.DeleteGroupRequest
+	20,  // 127: forestall.v1.ControlPlane.StartOperation:input_type -> forestall.v1.StartOperationRequest
+	22,  // 128: forestall.v1.ControlPlane.ListOperations:input_type -> forestall.v1.ListOperationsRequest
+	24,  // 129: forestall.v1.ControlPlane.GetOperation:input_type -> forestall.v1.GetOperationRequest
+	26,  // 130: forestall.v1.ControlPlane.ApproveOperation:input_type -> forestall.v1.ApproveOperationRequest
+	28,  // 131: forestall.v1.ControlPlane.PauseOperation:input_type -> forestall.v1.PauseOperationRequest
+	30,  // 132: forestall.v1.ControlPlane.CancelOperation:input_type -> forestall.v1.CancelOperationRequest
+	32,  // 133: forestall.v1.ControlPlane.MarkOutcome:input_type -> forestall.v1.MarkOutcomeRequest
+	34,  // 134: forestall.v1.ControlPlane.ListModels:input_type -> forestall.v1.ListModelsRequest
+	36,  // 135: forestall.v1.ControlPlane.GetModel:input_type -> forestall.v1.GetModelRequest
+	38,  // 136: forestall.v1.ControlPlane.AddModel:input_type -> forestall.v1.AddModelRequest
+	40,  // 137: forestall.v1.ControlPlane.PromoteModel:input_type -> forestall.v1.PromoteModelRequest
+	42,  // 138: forestall.v1.ControlPlane.DemoteModel:input_type -> forestall.v1.DemoteModelRequest
+	44,  // 139: forestall.v1.ControlPlane.ListResources:input_type -> forestall.v1.ListResourcesRequest
+	46,  // 140: forestall.v1.ControlPlane.GetResource:input_type -> forestall.v1.GetResourceRequest
+	48,  // 141: forestall.v1.ControlPlane.ListNodes:input_type -> forestall.v1.ListNodesRequest
+	50,  // 142: forestall.v1.ControlPlane.GetNode:input_type -> forestall.v1.GetNodeRequest
+	52,  // 143: forestall.v1.ControlPlane.RemoveNode:input_type -> forestall.v1.RemoveNodeRequest
+	54,  // 144: forestall.v1.ControlPlane.ListServers:input_type -> forestall.v1.ListServersRequest
+	56,  // 145: forestall.v1.ControlPlane.RemoveServer:input_type -> forestall.v1.RemoveServerRequest
+	58,  // 146: forestall.v1.ControlPlane.TransferLeadership:input_type -> forestall.v1.TransferLeadershipRequest
+	60,  // 147: forestall.v1.ControlPlane.Plan:input_type -> forestall.v1.PlanRequest
+	62,  // 148: forestall.v1.ControlPlane.Explain:input_type -> forestall.v1.ExplainRequest
+	64,  // 149: forestall.v1.ControlPlane.ListDecisions:input_type -> forestall.v1.ListDecisionsRequest
+	66,  // 150: forestall.v1.ControlPlane.ListHolds:input_type -> forestall.v1.ListHoldsRequest
+	68,  // 151: forestall.v1.ControlPlane.SetHold:input_type -> forestall.v1.SetHoldRequest
+	70,  // 152: forestall.v1.ControlPlane.LiftHold:input_type -> forestall.v1.LiftHoldRequest
+	72,  // 153: forestall.v1.ControlPlane.ClearStorm:input_type -> forestall.v1.ClearStormRequest
+	74,  // 154: forestall.v1.ControlPlane.CreateToken:input_type -> forestall.v1.CreateTokenRequest
+	76,  // 155: forestall.v1.ControlPlane.ListTokens:input_type -> forestall.v1.ListTokensRequest
+	78,  // 156: forestall.v1.ControlPlane.RevokeToken:input_type -> forestall.v1.RevokeTokenRequest
+	93,  // 157: forestall.v1.ControlPlane.ListEvents:input_type -> forestall.v1.ListEventsRequest
+	80,  // 158: forestall.v1.ControlPlane.SaveSnapshot:input_type -> forestall.v1.SaveSnapshotRequest
+	82,  // 159: forestall.v1.ControlPlane.StageSnapshot:input_type -> forestall.v1.StageSnapshotRequest
+	84,  // 160: forestall.v1.ControlPlane.RestoreSnapshot:input_type -> forestall.v1.RestoreSnapshotRequest
+	88,  // 161: forestall.v1.ControlPlane.AcceptGroup:input_type -> forestall.v1.AcceptGroupRequest
+	91,  // 162: forestall.v1.ControlPlane.WaiveNode:input_type -> forestall.v1.WaiveNodeRequest
+	95,  // 163: forestall.v1.ControlPlane.Watch:input_type -> forestall.v1.WatchRequest
+	97,  // 164: forestall.v1.Enrollment.Enroll:input_type -> forestall.v1.EnrollRequest
+	99,  // 165: forestall.v1.AgentLink.Connect:input_type -> forestall.v1.ConnectRequest
+	117, // 166: forestall.v1.AgentLink.Renew:input_type -> forestall.v1.RenewRequest
+	119, // 167: forestall.v1.AgentPeer.Promise:input_type -> forestall.v1.PromiseRequest
+	121, // 168: forestall.v1.AgentPeer.Acquit:input_type -> forestall.v1.AcquitRequest
+	125, // 169: forestall.v1.AgentPeer.Stands:input_type -> forestall.v1.StandsRequest
+	123, // 170: forestall.v1.AgentPeer.BreakGlass:input_type -> forestall.v1.BreakGlassRequest
+	1,   // 171: forestall.v1.AgentPeer.GetReplication:input_type -> forestall.v1.GetReplicationRequest
+	4,   // 172: forestall.v1.ControlPlane.GetStatus:output_type -> forestall.v1.GetStatusResponse
+	7,   // 173: forestall.v1.ControlPlane.ListEnvironments:output_type -> forestall.v1.ListEnvironmentsResponse
+	9,   // 174: forestall.v1.ControlPlane.ApplyEnvironment:output_type -> forestall.v1.ApplyEnvironmentResponse
+	11,  // 175: forestall.v1.ControlPlane.DeleteEnvironment:output_type -> forestall.v1.DeleteEnvironmentResponse
+	13,  // 176: forestall.v1.ControlPlane.ListGroups:output_type -> forestall.v1.ListGroupsResponse
+	15,  // 177: forestall.v1.ControlPlane.GetGroup:output_type -> forestall.v1.GetGroupResponse
+	17,  // 178: forestall.v1.ControlPlane.ApplyGroup:output_type -> forestall.v1.ApplyGroupResponse
+	19,  // 179: forestall.v1.ControlPlane.DeleteGroup:output_type -> forestall.v1.DeleteGroupResponse
+	21,  // 180: forestall.v1.ControlPlane.StartOperation:output_type -> forestall.v1.StartOperationResponse
+	23,  // 181: forestall.v1.ControlPlane.ListOperations:output_type -> forestall.v1.ListOperationsResponse
+	25,  // 182: forestall.v1.ControlPlane.GetOperation:output_type -> forestall.v1.GetOperationResponse
+	27,  // 183: forestall.v1.ControlPlane.ApproveOperation:output_type -> forestall.v1.ApproveOperationResponse
+	29,  // 184: forestall.v1.ControlPlane.PauseOperation:output_type -> forestall.v1.PauseOperationResponse
+	31,  // 185: forestall.v1.ControlPlane.CancelOperation:output_type -> forestall.v1.CancelOperationResponse
+	33,  // 186: forestall.v1.ControlPlane.MarkOutcome:output_type -> forestall.v1.MarkOutcomeResponse
+	35,  // 187: forestall.v1.ControlPlane.ListModels:output_type -> forestall.v1.ListModelsResponse
+	37,  // 188: forestall.v1.ControlPlane.GetModel:output_type -> forestall.v1.GetModelResponse
+	39,  // 189: forestall.v1.ControlPlane.AddModel:output_type -> forestall.v1.AddModelResponse
+	41,  // 190: forestall.v1.ControlPlane.PromoteModel:output_type -> forestall.v1.PromoteModelResponse
+	43,  // 191: forestall.v1.ControlPlane.DemoteModel:output_type -> forestall.v1.DemoteModelResponse
+	45,  // 192: forestall.v1.ControlPlane.ListResources:output_type -> forestall.v1.ListResourcesResponse
+	47,  // 193: forestall.v1.ControlPlane.GetResource:output_type -> forestall.v1.GetResourceResponse
+	49,  // 194: forestall.v1.ControlPlane.ListNodes:output_type -> forestall.v1.ListNodesResponse
+	51,  // 195: forestall.v1.ControlPlane.GetNode:output_type -> forestall.v1.GetNodeResponse
+	53,  // 196: forestall.v1.ControlPlane.RemoveNode:output_type -> forestall.v1.RemoveNodeResponse
+	55,  // 197: forestall.v1.ControlPlane.ListServers:output_type -> forestall.v1.ListServersResponse
+	57,  // 198: forestall.v1.ControlPlane.RemoveServer:output_type -> forestall.v1.RemoveServerResponse
+	59,  // 199: forestall.v1.ControlPlane.TransferLeadership:output_type -> forestall.v1.TransferLeadershipResponse
+	61,  // 200: forestall.v1.ControlPlane.Plan:output_type -> forestall.v1.PlanResponse
+	63,  // 201: forestall.v1.ControlPlane.Explain:output_type -> forestall.v1.ExplainResponse
+	65,  // 202: forestall.v1.ControlPlane.ListDecisions:output_type -> forestall.v1.ListDecisionsResponse
+	67,  // 203: forestall.v1.ControlPlane.ListHolds:output_type -> forestall.v1.ListHoldsResponse
+	69,  // 204: forestall.v1.ControlPlane.SetHold:output_type -> forestall.v1.SetHoldResponse
+	71,  // 205: forestall.v1.ControlPlane.LiftHold:output_type -> forestall.v1.LiftHoldResponse
+	73,  // 206: forestall.v1.ControlPlane.ClearStorm:output_type -> forestall.v1.ClearStormResponse
+	75,  // 207: forestall.v1.ControlPlane.CreateToken:output_type -> forestall.v1.CreateTokenResponse
+	77,  // 208: forestall.v1.ControlPlane.ListTokens:output_type -> forestall.v1.ListTokensResponse
+	79,  // 209: forestall.v1.ControlPlane.RevokeToken:output_type -> forestall.v1.RevokeTokenResponse
+	94,  // 210: forestall.v1.ControlPlane.ListEvents:output_type -> forestall.v1.ListEventsResponse
+	81,  // 211: forestall.v1.ControlPlane.SaveSnapshot:output_type -> forestall.v1.SaveSnapshotResponse
+	83,  // 212: forestall.v1.ControlPlane.StageSnapshot:output_type -> forestall.v1.StageSnapshotResponse
+	85,  // 213: forestall.v1.ControlPlane.RestoreSnapshot:output_type -> forestall.v1.RestoreSnapshotResponse
+	89,  // 214: forestall.v1.ControlPlane.AcceptGroup:output_type -> forestall.v1.AcceptGroupResponse
+	92,  // 215: forestall.v1.ControlPlane.WaiveNode:output_type -> forestall.v1.WaiveNodeResponse
+	96,  // 216: forestall.v1.ControlPlane.Watch:output_type -> forestall.v1.WatchResponse
+	98,  // 217: forestall.v1.Enrollment.Enroll:output_type -> forestall.v1.EnrollResponse
+	104, // 218: forestall.v1.AgentLink.Connect:output_type -> forestall.v1.ConnectResponse
+	118, // 219: forestall.v1.AgentLink.Renew:output_type -> forestall.v1.RenewResponse
+	120, // 220: forestall.v1.AgentPeer.Promise:output_type -> forestall.v1.PromiseResponse
+	122, // 221: forestall.v1.AgentPeer.Acquit:output_type -> forestall.v1.AcquitResponse
+	126, // 222: forestall.v1.AgentPeer.Stands:output_type -> forestall.v1.StandsResponse
+	124, // 223: forestall.v1.AgentPeer.BreakGlass:output_type -> forestall.v1.BreakGlassResponse
+	2,   // 224: forestall.v1.AgentPeer.GetReplication:output_type -> forestall.v1.GetReplicationResponse
+	172, // [172:225] is the sub-list for method output_type
+	119, // [119:172] is the sub-list for method input_type
+	119, // [119:119] is the sub-list for extension type_name
+	119, // [119:119] is the sub-list for extension extendee
+	0,   // [0:119] is the sub-list for field type_name
 }
 
 func init() { file_forestall_v1_forestall_proto_init() }
@@ -9508,18 +9719,18 @@ func file_forestall_v1_forestall_proto_init() {
 	}
 	file_forestall_v1_forecast_proto_init()
 	file_forestall_v1_types_proto_init()
-	file_forestall_v1_forestall_proto_msgTypes[1].OneofWrappers = []any{}
-	file_forestall_v1_forestall_proto_msgTypes[93].OneofWrappers = []any{
+	file_forestall_v1_forestall_proto_msgTypes[3].OneofWrappers = []any{}
+	file_forestall_v1_forestall_proto_msgTypes[95].OneofWrappers = []any{
 		(*WatchResponse_Event)(nil),
 		(*WatchResponse_Score)(nil),
 		(*WatchResponse_Resync)(nil),
 	}
-	file_forestall_v1_forestall_proto_msgTypes[96].OneofWrappers = []any{
+	file_forestall_v1_forestall_proto_msgTypes[98].OneofWrappers = []any{
 		(*ConnectRequest_Hello)(nil),
 		(*ConnectRequest_Report)(nil),
 		(*ConnectRequest_Task)(nil),
 	}
-	file_forestall_v1_forestall_proto_msgTypes[101].OneofWrappers = []any{
+	file_forestall_v1_forestall_proto_msgTypes[103].OneofWrappers = []any{
 		(*ConnectResponse_Assignment)(nil),
 		(*ConnectResponse_Task)(nil),
 		(*ConnectResponse_Ack)(nil),
@@ -9533,7 +9744,7 @@ func file_forestall_v1_forestall_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_forestall_v1_forestall_proto_rawDesc), len(file_forestall_v1_forestall_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   127,
+			NumMessages:   130,
 			NumExtensions: 0,
 			NumServices:   4,
 		},

@@ -2181,10 +2181,11 @@ var AgentLink_ServiceDesc = grpc.ServiceDesc{
 }
 
 const (
-	AgentPeer_Promise_FullMethodName    = "/forestall.v1.AgentPeer/Promise"
-	AgentPeer_Acquit_FullMethodName     = "/forestall.v1.AgentPeer/Acquit"
-	AgentPeer_Stands_FullMethodName     = "/forestall.v1.AgentPeer/Stands"
-	AgentPeer_BreakGlass_FullMethodName = "/forestall.v1.AgentPeer/BreakGlass"
+	AgentPeer_Promise_FullMethodName        = "/forestall.v1.AgentPeer/Promise"
+	AgentPeer_Acquit_FullMethodName         = "/forestall.v1.AgentPeer/Acquit"
+	AgentPeer_Stands_FullMethodName         = "/forestall.v1.AgentPeer/Stands"
+	AgentPeer_BreakGlass_FullMethodName     = "/forestall.v1.AgentPeer/BreakGlass"
+	AgentPeer_GetReplication_FullMethodName = "/forestall.v1.AgentPeer/GetReplication"
 )
 
 // AgentPeerClient is the client API for AgentPeer service.
@@ -2204,6 +2205,8 @@ type AgentPeerClient interface {
 	// BreakGlass promotes this node's resource without servers. Only an operator on the same
 	// node may call it.
 	BreakGlass(ctx context.Context, in *BreakGlassRequest, opts ...grpc.CallOption) (*BreakGlassResponse, error)
+	// GetReplication returns the result of the latest status check of a local database.
+	GetReplication(ctx context.Context, in *GetReplicationRequest, opts ...grpc.CallOption) (*GetReplicationResponse, error)
 }
 
 type agentPeerClient struct {
@@ -2254,6 +2257,16 @@ func (c *agentPeerClient) BreakGlass(ctx context.Context, in *BreakGlassRequest,
 	return out, nil
 }
 
+func (c *agentPeerClient) GetReplication(ctx context.Context, in *GetReplicationRequest, opts ...grpc.CallOption) (*GetReplicationResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(GetReplicationResponse)
+	err := c.cc.Invoke(ctx, AgentPeer_GetReplication_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // AgentPeerServer is the server API for AgentPeer service.
 // All implementations must embed UnimplementedAgentPeerServer
 // for forward compatibility.
@@ -2271,6 +2284,8 @@ type AgentPeerServer interface {
 	// BreakGlass promotes this node's resource without servers. Only an operator on the same
 	// node may call it.
 	BreakGlass(context.Context, *BreakGlassRequest) (*BreakGlassResponse, error)
+	// GetReplication returns the result of the latest status check of a local database.
+	GetReplication(context.Context, *GetReplicationRequest) (*GetReplicationResponse, error)
 	mustEmbedUnimplementedAgentPeerServer()
 }
 
@@ -2292,6 +2307,9 @@ func (UnimplementedAgentPeerServer) Stands(context.Context, *StandsRequest) (*St
 }
 func (UnimplementedAgentPeerServer) BreakGlass(context.Context, *BreakGlassRequest) (*BreakGlassResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method BreakGlass not implemented")
+}
+func (UnimplementedAgentPeerServer) GetReplication(context.Context, *GetReplicationRequest) (*GetReplicationResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method GetReplication not implemented")
 }
 func (UnimplementedAgentPeerServer) mustEmbedUnimplementedAgentPeerServer() {}
 func (UnimplementedAgentPeerServer) testEmbeddedByValue()                   {}
@@ -2386,6 +2404,24 @@ func _AgentPeer_BreakGlass_Handler(srv interface{}, ctx context.Context, dec fun
 	return interceptor(ctx, in, info, handler)
 }
 
+func _AgentPeer_GetReplication_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(GetReplicationRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AgentPeerServer).GetReplication(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: AgentPeer_GetReplication_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AgentPeerServer).GetReplication(ctx, req.(*GetReplicationRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // AgentPeer_ServiceDesc is the grpc.ServiceDesc for AgentPeer service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -2408,6 +2444,10 @@ var AgentPeer_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "BreakGlass",
 			Handler:    _AgentPeer_BreakGlass_Handler,
+		},
+		{
+			MethodName: "GetReplication",
+			Handler:    _AgentPeer_GetReplication_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

@@ -739,6 +739,7 @@ type GroupSpec struct {
 	Priority      int32                  `protobuf:"varint,33,opt,name=priority,proto3" json:"priority,omitempty"` // among groups that fail over at the same time, a higher value goes first
 	Remedies      []*RemedySpec          `protobuf:"bytes,250,rep,name=remedies,proto3" json:"remedies,omitempty"`
 	Hosts         *HostSelector          `protobuf:"bytes,340,opt,name=hosts,proto3" json:"hosts,omitempty"`
+	RoleChecks    *RoleChecksSpec        `protobuf:"bytes,360,opt,name=role_checks,json=roleChecks,proto3" json:"role_checks,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -951,6 +952,13 @@ func (x *GroupSpec) GetRemedies() []*RemedySpec {
 func (x *GroupSpec) GetHosts() *HostSelector {
 	if x != nil {
 		return x.Hosts
+	}
+	return nil
+}
+
+func (x *GroupSpec) GetRoleChecks() *RoleChecksSpec {
+	if x != nil {
+		return x.RoleChecks
 	}
 	return nil
 }
@@ -2711,11 +2719,12 @@ type ListenSpec struct {
 	HedgeAfter   *durationpb.Duration   `protobuf:"bytes,43,opt,name=hedge_after,json=hedgeAfter,proto3" json:"hedge_after,omitempty"`       // for http: delay before a read is also sent to a second endpoint; 0 disables it
 	StartRate    int32                  `protobuf:"varint,44,opt,name=start_rate,json=startRate,proto3" json:"start_rate,omitempty"`         // slow start: new connections per second in an endpoint's first minute; 0 means unlimited
 	// IP addresses or CIDR ranges of proxies whose forwarding headers are kept. Protocol http only.
-	TrustedProxies []string `protobuf:"bytes,45,rep,name=trusted_proxies,json=trustedProxies,proto3" json:"trusted_proxies,omitempty"`
-	CertFile       string   `protobuf:"bytes,220,opt,name=cert_file,json=certFile,proto3" json:"cert_file,omitempty"` // For tls: terminate.
-	KeyFile        string   `protobuf:"bytes,221,opt,name=key_file,json=keyFile,proto3" json:"key_file,omitempty"`
-	BackendTls     string   `protobuf:"bytes,222,opt,name=backend_tls,json=backendTls,proto3" json:"backend_tls,omitempty"` // disable, require, verify-ca, verify-full
-	BackendCaFile  string   `protobuf:"bytes,223,opt,name=backend_ca_file,json=backendCaFile,proto3" json:"backend_ca_file,omitempty"`
+	TrustedProxies []string      `protobuf:"bytes,45,rep,name=trusted_proxies,json=trustedProxies,proto3" json:"trusted_proxies,omitempty"`
+	CertFile       string        `protobuf:"bytes,220,opt,name=cert_file,json=certFile,proto3" json:"cert_file,omitempty"` // For tls: terminate.
+	KeyFile        string        `protobuf:"bytes,221,opt,name=key_file,json=keyFile,proto3" json:"key_file,omitempty"`
+	BackendTls     string        `protobuf:"bytes,222,opt,name=backend_tls,json=backendTls,proto3" json:"backend_tls,omitempty"` // disable, require, verify-ca, verify-full
+	BackendCaFile  string        `protobuf:"bytes,223,opt,name=backend_ca_file,json=backendCaFile,proto3" json:"backend_ca_file,omitempty"`
+	ReadOnly       *ReadOnlySpec `protobuf:"bytes,360,opt,name=read_only,json=readOnly,proto3" json:"read_only,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -2869,6 +2878,119 @@ func (x *ListenSpec) GetBackendCaFile() string {
 	return ""
 }
 
+func (x *ListenSpec) GetReadOnly() *ReadOnlySpec {
+	if x != nil {
+		return x.ReadOnly
+	}
+	return nil
+}
+
+// ReadOnlySpec configures an address that balances over a database's standbys.
+type ReadOnlySpec struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Address       string                 `protobuf:"bytes,1,opt,name=address,proto3" json:"address,omitempty"`
+	MaxLag        *durationpb.Duration   `protobuf:"bytes,2,opt,name=max_lag,json=maxLag,proto3" json:"max_lag,omitempty"` // limit on a standby's replay lag; 0 means 10 s
+	Fallback      string                 `protobuf:"bytes,3,opt,name=fallback,proto3" json:"fallback,omitempty"`           // none, primary
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReadOnlySpec) Reset() {
+	*x = ReadOnlySpec{}
+	mi := &file_forestall_v1_types_proto_msgTypes[27]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReadOnlySpec) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReadOnlySpec) ProtoMessage() {}
+
+func (x *ReadOnlySpec) ProtoReflect() protoreflect.Message {
+	mi := &file_forestall_v1_types_proto_msgTypes[27]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReadOnlySpec.ProtoReflect.Descriptor instead.
+func (*ReadOnlySpec) Descriptor() ([]byte, []int) {
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{27}
+}
+
+func (x *ReadOnlySpec) GetAddress() string {
+	if x != nil {
+		return x.Address
+	}
+	return ""
+}
+
+func (x *ReadOnlySpec) GetMaxLag() *durationpb.Duration {
+	if x != nil {
+		return x.MaxLag
+	}
+	return nil
+}
+
+func (x *ReadOnlySpec) GetFallback() string {
+	if x != nil {
+		return x.Fallback
+	}
+	return ""
+}
+
+// RoleChecksSpec configures the HTTP role checks for an external load balancer.
+type RoleChecksSpec struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Address       string                 `protobuf:"bytes,1,opt,name=address,proto3" json:"address,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RoleChecksSpec) Reset() {
+	*x = RoleChecksSpec{}
+	mi := &file_forestall_v1_types_proto_msgTypes[28]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RoleChecksSpec) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RoleChecksSpec) ProtoMessage() {}
+
+func (x *RoleChecksSpec) ProtoReflect() protoreflect.Message {
+	mi := &file_forestall_v1_types_proto_msgTypes[28]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RoleChecksSpec.ProtoReflect.Descriptor instead.
+func (*RoleChecksSpec) Descriptor() ([]byte, []int) {
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{28}
+}
+
+func (x *RoleChecksSpec) GetAddress() string {
+	if x != nil {
+		return x.Address
+	}
+	return ""
+}
+
 type StandbyRule struct {
 	state             protoimpl.MessageState `protogen:"open.v1"`
 	When              *StandbyWhen           `protobuf:"bytes,1,opt,name=when,proto3" json:"when,omitempty"`
@@ -2892,7 +3014,7 @@ type StandbyRule struct {
 
 func (x *StandbyRule) Reset() {
 	*x = StandbyRule{}
-	mi := &file_forestall_v1_types_proto_msgTypes[27]
+	mi := &file_forestall_v1_types_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2904,7 +3026,7 @@ func (x *StandbyRule) String() string {
 func (*StandbyRule) ProtoMessage() {}
 
 func (x *StandbyRule) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[27]
+	mi := &file_forestall_v1_types_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2917,7 +3039,7 @@ func (x *StandbyRule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyRule.ProtoReflect.Descriptor instead.
 func (*StandbyRule) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{27}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *StandbyRule) GetWhen() *StandbyWhen {
@@ -3036,7 +3158,7 @@ type HostSelector struct {
 
 func (x *HostSelector) Reset() {
 	*x = HostSelector{}
-	mi := &file_forestall_v1_types_proto_msgTypes[28]
+	mi := &file_forestall_v1_types_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3048,7 +3170,7 @@ func (x *HostSelector) String() string {
 func (*HostSelector) ProtoMessage() {}
 
 func (x *HostSelector) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[28]
+	mi := &file_forestall_v1_types_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3061,7 +3183,7 @@ func (x *HostSelector) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HostSelector.ProtoReflect.Descriptor instead.
 func (*HostSelector) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{28}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *HostSelector) GetNames() []string {
@@ -3091,7 +3213,7 @@ type StandbyOptions struct {
 
 func (x *StandbyOptions) Reset() {
 	*x = StandbyOptions{}
-	mi := &file_forestall_v1_types_proto_msgTypes[29]
+	mi := &file_forestall_v1_types_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3103,7 +3225,7 @@ func (x *StandbyOptions) String() string {
 func (*StandbyOptions) ProtoMessage() {}
 
 func (x *StandbyOptions) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[29]
+	mi := &file_forestall_v1_types_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3116,7 +3238,7 @@ func (x *StandbyOptions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyOptions.ProtoReflect.Descriptor instead.
 func (*StandbyOptions) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{29}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *StandbyOptions) GetPriority() int32 {
@@ -3158,7 +3280,7 @@ type StandbyWhen struct {
 
 func (x *StandbyWhen) Reset() {
 	*x = StandbyWhen{}
-	mi := &file_forestall_v1_types_proto_msgTypes[30]
+	mi := &file_forestall_v1_types_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3170,7 +3292,7 @@ func (x *StandbyWhen) String() string {
 func (*StandbyWhen) ProtoMessage() {}
 
 func (x *StandbyWhen) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[30]
+	mi := &file_forestall_v1_types_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3183,7 +3305,7 @@ func (x *StandbyWhen) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyWhen.ProtoReflect.Descriptor instead.
 func (*StandbyWhen) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{30}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *StandbyWhen) GetScore() int32 {
@@ -3217,7 +3339,7 @@ type StandbyMinimum struct {
 
 func (x *StandbyMinimum) Reset() {
 	*x = StandbyMinimum{}
-	mi := &file_forestall_v1_types_proto_msgTypes[31]
+	mi := &file_forestall_v1_types_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3229,7 +3351,7 @@ func (x *StandbyMinimum) String() string {
 func (*StandbyMinimum) ProtoMessage() {}
 
 func (x *StandbyMinimum) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[31]
+	mi := &file_forestall_v1_types_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3242,7 +3364,7 @@ func (x *StandbyMinimum) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyMinimum.ProtoReflect.Descriptor instead.
 func (*StandbyMinimum) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{31}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *StandbyMinimum) GetRequestsPerSecond() int32 {
@@ -3290,7 +3412,7 @@ type Policy struct {
 
 func (x *Policy) Reset() {
 	*x = Policy{}
-	mi := &file_forestall_v1_types_proto_msgTypes[32]
+	mi := &file_forestall_v1_types_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3302,7 +3424,7 @@ func (x *Policy) String() string {
 func (*Policy) ProtoMessage() {}
 
 func (x *Policy) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[32]
+	mi := &file_forestall_v1_types_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3315,7 +3437,7 @@ func (x *Policy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Policy.ProtoReflect.Descriptor instead.
 func (*Policy) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{32}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Policy) GetPrediction() string {
@@ -3489,7 +3611,7 @@ type Suspicion struct {
 
 func (x *Suspicion) Reset() {
 	*x = Suspicion{}
-	mi := &file_forestall_v1_types_proto_msgTypes[33]
+	mi := &file_forestall_v1_types_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3501,7 +3623,7 @@ func (x *Suspicion) String() string {
 func (*Suspicion) ProtoMessage() {}
 
 func (x *Suspicion) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[33]
+	mi := &file_forestall_v1_types_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3514,7 +3636,7 @@ func (x *Suspicion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Suspicion.ProtoReflect.Descriptor instead.
 func (*Suspicion) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{33}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *Suspicion) GetK() int32 {
@@ -3544,7 +3666,7 @@ type OnFailure struct {
 
 func (x *OnFailure) Reset() {
 	*x = OnFailure{}
-	mi := &file_forestall_v1_types_proto_msgTypes[34]
+	mi := &file_forestall_v1_types_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3556,7 +3678,7 @@ func (x *OnFailure) String() string {
 func (*OnFailure) ProtoMessage() {}
 
 func (x *OnFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[34]
+	mi := &file_forestall_v1_types_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3569,7 +3691,7 @@ func (x *OnFailure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OnFailure.ProtoReflect.Descriptor instead.
 func (*OnFailure) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{34}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *OnFailure) GetAction() string {
@@ -3618,7 +3740,7 @@ type Canary struct {
 
 func (x *Canary) Reset() {
 	*x = Canary{}
-	mi := &file_forestall_v1_types_proto_msgTypes[35]
+	mi := &file_forestall_v1_types_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3630,7 +3752,7 @@ func (x *Canary) String() string {
 func (*Canary) ProtoMessage() {}
 
 func (x *Canary) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[35]
+	mi := &file_forestall_v1_types_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3643,7 +3765,7 @@ func (x *Canary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Canary.ProtoReflect.Descriptor instead.
 func (*Canary) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{35}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *Canary) GetWeight() int32 {
@@ -3679,7 +3801,7 @@ type Ramp struct {
 
 func (x *Ramp) Reset() {
 	*x = Ramp{}
-	mi := &file_forestall_v1_types_proto_msgTypes[36]
+	mi := &file_forestall_v1_types_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3691,7 +3813,7 @@ func (x *Ramp) String() string {
 func (*Ramp) ProtoMessage() {}
 
 func (x *Ramp) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[36]
+	mi := &file_forestall_v1_types_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3704,7 +3826,7 @@ func (x *Ramp) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ramp.ProtoReflect.Descriptor instead.
 func (*Ramp) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{36}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *Ramp) GetSteps() []int32 {
@@ -3745,7 +3867,7 @@ type FailbackPolicy struct {
 
 func (x *FailbackPolicy) Reset() {
 	*x = FailbackPolicy{}
-	mi := &file_forestall_v1_types_proto_msgTypes[37]
+	mi := &file_forestall_v1_types_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3757,7 +3879,7 @@ func (x *FailbackPolicy) String() string {
 func (*FailbackPolicy) ProtoMessage() {}
 
 func (x *FailbackPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[37]
+	mi := &file_forestall_v1_types_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3770,7 +3892,7 @@ func (x *FailbackPolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FailbackPolicy.ProtoReflect.Descriptor instead.
 func (*FailbackPolicy) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{37}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *FailbackPolicy) GetMode() string {
@@ -3798,7 +3920,7 @@ type Benefit struct {
 
 func (x *Benefit) Reset() {
 	*x = Benefit{}
-	mi := &file_forestall_v1_types_proto_msgTypes[38]
+	mi := &file_forestall_v1_types_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3810,7 +3932,7 @@ func (x *Benefit) String() string {
 func (*Benefit) ProtoMessage() {}
 
 func (x *Benefit) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[38]
+	mi := &file_forestall_v1_types_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3823,7 +3945,7 @@ func (x *Benefit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Benefit.ProtoReflect.Descriptor instead.
 func (*Benefit) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{38}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *Benefit) GetOutageCost() float64 {
@@ -3858,7 +3980,7 @@ type Window struct {
 
 func (x *Window) Reset() {
 	*x = Window{}
-	mi := &file_forestall_v1_types_proto_msgTypes[39]
+	mi := &file_forestall_v1_types_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3870,7 +3992,7 @@ func (x *Window) String() string {
 func (*Window) ProtoMessage() {}
 
 func (x *Window) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[39]
+	mi := &file_forestall_v1_types_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3883,7 +4005,7 @@ func (x *Window) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Window.ProtoReflect.Descriptor instead.
 func (*Window) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{39}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *Window) GetDays() []string {
@@ -3944,13 +4066,14 @@ type Group struct {
 	// The group is cross-site and the leader of the federation log is unreachable, so this is its last known state.
 	Stale         bool             `protobuf:"varint,230,opt,name=stale,proto3" json:"stale,omitempty"`
 	Remedies      []*RemedyAttempt `protobuf:"bytes,250,rep,name=remedies,proto3" json:"remedies,omitempty"` // recent attempts to remove a risk, oldest first
+	Reads         []*ReadEndpoint  `protobuf:"bytes,360,rep,name=reads,proto3" json:"reads,omitempty"`       // the resources behind the read-only address
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Group) Reset() {
 	*x = Group{}
-	mi := &file_forestall_v1_types_proto_msgTypes[40]
+	mi := &file_forestall_v1_types_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3962,7 +4085,7 @@ func (x *Group) String() string {
 func (*Group) ProtoMessage() {}
 
 func (x *Group) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[40]
+	mi := &file_forestall_v1_types_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3975,7 +4098,7 @@ func (x *Group) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Group.ProtoReflect.Descriptor instead.
 func (*Group) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{40}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *Group) GetSpec() *GroupSpec {
@@ -4181,6 +4304,90 @@ func (x *Group) GetRemedies() []*RemedyAttempt {
 	return nil
 }
 
+func (x *Group) GetReads() []*ReadEndpoint {
+	if x != nil {
+		return x.Reads
+	}
+	return nil
+}
+
+// ReadEndpoint combines the routers' reports on one resource behind a read-only address.
+type ReadEndpoint struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Resource      string                 `protobuf:"bytes,1,opt,name=resource,proto3" json:"resource,omitempty"`
+	ServedBy      []string               `protobuf:"bytes,2,rep,name=served_by,json=servedBy,proto3" json:"served_by,omitempty"`       // nodes whose router sends it new readers
+	ExcludedBy    []string               `protobuf:"bytes,3,rep,name=excluded_by,json=excludedBy,proto3" json:"excluded_by,omitempty"` // nodes whose router does not
+	Reason        string                 `protobuf:"bytes,4,opt,name=reason,proto3" json:"reason,omitempty"`                           // why it is excluded, or why a primary gets readers
+	Open          int32                  `protobuf:"varint,5,opt,name=open,proto3" json:"open,omitempty"`                              // open connections of all routers
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReadEndpoint) Reset() {
+	*x = ReadEndpoint{}
+	mi := &file_forestall_v1_types_proto_msgTypes[43]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReadEndpoint) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReadEndpoint) ProtoMessage() {}
+
+func (x *ReadEndpoint) ProtoReflect() protoreflect.Message {
+	mi := &file_forestall_v1_types_proto_msgTypes[43]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReadEndpoint.ProtoReflect.Descriptor instead.
+func (*ReadEndpoint) Descriptor() ([]byte, []int) {
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{43}
+}
+
+func (x *ReadEndpoint) GetResource() string {
+	if x != nil {
+		return x.Resource
+	}
+	return ""
+}
+
+func (x *ReadEndpoint) GetServedBy() []string {
+	if x != nil {
+		return x.ServedBy
+	}
+	return nil
+}
+
+func (x *ReadEndpoint) GetExcludedBy() []string {
+	if x != nil {
+		return x.ExcludedBy
+	}
+	return nil
+}
+
+func (x *ReadEndpoint) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+func (x *ReadEndpoint) GetOpen() int32 {
+	if x != nil {
+		return x.Open
+	}
+	return 0
+}
+
 // Recovery describes a restore and the resources that nodes have reported for the group.
 type Recovery struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -4193,7 +4400,7 @@ type Recovery struct {
 
 func (x *Recovery) Reset() {
 	*x = Recovery{}
-	mi := &file_forestall_v1_types_proto_msgTypes[41]
+	mi := &file_forestall_v1_types_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4205,7 +4412,7 @@ func (x *Recovery) String() string {
 func (*Recovery) ProtoMessage() {}
 
 func (x *Recovery) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[41]
+	mi := &file_forestall_v1_types_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4218,7 +4425,7 @@ func (x *Recovery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Recovery.ProtoReflect.Descriptor instead.
 func (*Recovery) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{41}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *Recovery) GetCause() string {
@@ -4254,7 +4461,7 @@ type Found struct {
 
 func (x *Found) Reset() {
 	*x = Found{}
-	mi := &file_forestall_v1_types_proto_msgTypes[42]
+	mi := &file_forestall_v1_types_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4266,7 +4473,7 @@ func (x *Found) String() string {
 func (*Found) ProtoMessage() {}
 
 func (x *Found) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[42]
+	mi := &file_forestall_v1_types_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4279,7 +4486,7 @@ func (x *Found) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Found.ProtoReflect.Descriptor instead.
 func (*Found) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{42}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *Found) GetResource() *Resource {
@@ -4318,7 +4525,7 @@ type SyncState struct {
 
 func (x *SyncState) Reset() {
 	*x = SyncState{}
-	mi := &file_forestall_v1_types_proto_msgTypes[43]
+	mi := &file_forestall_v1_types_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4330,7 +4537,7 @@ func (x *SyncState) String() string {
 func (*SyncState) ProtoMessage() {}
 
 func (x *SyncState) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[43]
+	mi := &file_forestall_v1_types_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4343,7 +4550,7 @@ func (x *SyncState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SyncState.ProtoReflect.Descriptor instead.
 func (*SyncState) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{43}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *SyncState) GetWriter() string {
@@ -4403,7 +4610,7 @@ type ControlLoss struct {
 
 func (x *ControlLoss) Reset() {
 	*x = ControlLoss{}
-	mi := &file_forestall_v1_types_proto_msgTypes[44]
+	mi := &file_forestall_v1_types_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4415,7 +4622,7 @@ func (x *ControlLoss) String() string {
 func (*ControlLoss) ProtoMessage() {}
 
 func (x *ControlLoss) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[44]
+	mi := &file_forestall_v1_types_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4428,7 +4635,7 @@ func (x *ControlLoss) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ControlLoss.ProtoReflect.Descriptor instead.
 func (*ControlLoss) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{44}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *ControlLoss) GetEpoch() uint64 {
@@ -4510,7 +4717,7 @@ type Resource struct {
 
 func (x *Resource) Reset() {
 	*x = Resource{}
-	mi := &file_forestall_v1_types_proto_msgTypes[45]
+	mi := &file_forestall_v1_types_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4522,7 +4729,7 @@ func (x *Resource) String() string {
 func (*Resource) ProtoMessage() {}
 
 func (x *Resource) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[45]
+	mi := &file_forestall_v1_types_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4535,7 +4742,7 @@ func (x *Resource) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Resource.ProtoReflect.Descriptor instead.
 func (*Resource) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{45}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *Resource) GetId() string {
@@ -4778,7 +4985,7 @@ type Evidence struct {
 
 func (x *Evidence) Reset() {
 	*x = Evidence{}
-	mi := &file_forestall_v1_types_proto_msgTypes[46]
+	mi := &file_forestall_v1_types_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4790,7 +4997,7 @@ func (x *Evidence) String() string {
 func (*Evidence) ProtoMessage() {}
 
 func (x *Evidence) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[46]
+	mi := &file_forestall_v1_types_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4803,7 +5010,7 @@ func (x *Evidence) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Evidence.ProtoReflect.Descriptor instead.
 func (*Evidence) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{46}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *Evidence) GetResource() string {
@@ -4924,7 +5131,7 @@ type Forecast struct {
 
 func (x *Forecast) Reset() {
 	*x = Forecast{}
-	mi := &file_forestall_v1_types_proto_msgTypes[47]
+	mi := &file_forestall_v1_types_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4936,7 +5143,7 @@ func (x *Forecast) String() string {
 func (*Forecast) ProtoMessage() {}
 
 func (x *Forecast) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[47]
+	mi := &file_forestall_v1_types_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4949,7 +5156,7 @@ func (x *Forecast) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Forecast.ProtoReflect.Descriptor instead.
 func (*Forecast) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{47}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *Forecast) GetMedian() *durationpb.Duration {
@@ -5008,7 +5215,7 @@ type FailureScore struct {
 
 func (x *FailureScore) Reset() {
 	*x = FailureScore{}
-	mi := &file_forestall_v1_types_proto_msgTypes[48]
+	mi := &file_forestall_v1_types_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5020,7 +5227,7 @@ func (x *FailureScore) String() string {
 func (*FailureScore) ProtoMessage() {}
 
 func (x *FailureScore) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[48]
+	mi := &file_forestall_v1_types_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5033,7 +5240,7 @@ func (x *FailureScore) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FailureScore.ProtoReflect.Descriptor instead.
 func (*FailureScore) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{48}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *FailureScore) GetResource() string {
@@ -5132,7 +5339,7 @@ type NodeRisk struct {
 
 func (x *NodeRisk) Reset() {
 	*x = NodeRisk{}
-	mi := &file_forestall_v1_types_proto_msgTypes[49]
+	mi := &file_forestall_v1_types_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5144,7 +5351,7 @@ func (x *NodeRisk) String() string {
 func (*NodeRisk) ProtoMessage() {}
 
 func (x *NodeRisk) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[49]
+	mi := &file_forestall_v1_types_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5157,7 +5364,7 @@ func (x *NodeRisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeRisk.ProtoReflect.Descriptor instead.
 func (*NodeRisk) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{49}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *NodeRisk) GetPercent() float64 {
@@ -5187,7 +5394,7 @@ type WatchedSeries struct {
 
 func (x *WatchedSeries) Reset() {
 	*x = WatchedSeries{}
-	mi := &file_forestall_v1_types_proto_msgTypes[50]
+	mi := &file_forestall_v1_types_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5199,7 +5406,7 @@ func (x *WatchedSeries) String() string {
 func (*WatchedSeries) ProtoMessage() {}
 
 func (x *WatchedSeries) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[50]
+	mi := &file_forestall_v1_types_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5212,7 +5419,7 @@ func (x *WatchedSeries) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchedSeries.ProtoReflect.Descriptor instead.
 func (*WatchedSeries) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{50}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *WatchedSeries) GetResource() string {
@@ -5255,7 +5462,7 @@ type HostReport struct {
 
 func (x *HostReport) Reset() {
 	*x = HostReport{}
-	mi := &file_forestall_v1_types_proto_msgTypes[51]
+	mi := &file_forestall_v1_types_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5267,7 +5474,7 @@ func (x *HostReport) String() string {
 func (*HostReport) ProtoMessage() {}
 
 func (x *HostReport) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[51]
+	mi := &file_forestall_v1_types_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5280,7 +5487,7 @@ func (x *HostReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HostReport.ProtoReflect.Descriptor instead.
 func (*HostReport) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{51}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *HostReport) GetRisk() *NodeRisk {
@@ -5317,7 +5524,7 @@ type ShadowScore struct {
 
 func (x *ShadowScore) Reset() {
 	*x = ShadowScore{}
-	mi := &file_forestall_v1_types_proto_msgTypes[52]
+	mi := &file_forestall_v1_types_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5329,7 +5536,7 @@ func (x *ShadowScore) String() string {
 func (*ShadowScore) ProtoMessage() {}
 
 func (x *ShadowScore) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[52]
+	mi := &file_forestall_v1_types_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5342,7 +5549,7 @@ func (x *ShadowScore) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShadowScore.ProtoReflect.Descriptor instead.
 func (*ShadowScore) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{52}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *ShadowScore) GetModel() string {
@@ -5392,7 +5599,7 @@ type Contribution struct {
 
 func (x *Contribution) Reset() {
 	*x = Contribution{}
-	mi := &file_forestall_v1_types_proto_msgTypes[53]
+	mi := &file_forestall_v1_types_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5404,7 +5611,7 @@ func (x *Contribution) String() string {
 func (*Contribution) ProtoMessage() {}
 
 func (x *Contribution) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[53]
+	mi := &file_forestall_v1_types_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5417,7 +5624,7 @@ func (x *Contribution) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Contribution.ProtoReflect.Descriptor instead.
 func (*Contribution) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{53}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *Contribution) GetSignal() string {
@@ -5475,7 +5682,7 @@ type Observed struct {
 
 func (x *Observed) Reset() {
 	*x = Observed{}
-	mi := &file_forestall_v1_types_proto_msgTypes[54]
+	mi := &file_forestall_v1_types_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5487,7 +5694,7 @@ func (x *Observed) String() string {
 func (*Observed) ProtoMessage() {}
 
 func (x *Observed) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[54]
+	mi := &file_forestall_v1_types_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5500,7 +5707,7 @@ func (x *Observed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Observed.ProtoReflect.Descriptor instead.
 func (*Observed) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{54}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *Observed) GetResource() string {
@@ -5651,7 +5858,7 @@ type BrokenGlass struct {
 
 func (x *BrokenGlass) Reset() {
 	*x = BrokenGlass{}
-	mi := &file_forestall_v1_types_proto_msgTypes[55]
+	mi := &file_forestall_v1_types_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5663,7 +5870,7 @@ func (x *BrokenGlass) String() string {
 func (*BrokenGlass) ProtoMessage() {}
 
 func (x *BrokenGlass) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[55]
+	mi := &file_forestall_v1_types_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5676,7 +5883,7 @@ func (x *BrokenGlass) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BrokenGlass.ProtoReflect.Descriptor instead.
 func (*BrokenGlass) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{55}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *BrokenGlass) GetId() string {
@@ -5740,7 +5947,7 @@ type DataState struct {
 
 func (x *DataState) Reset() {
 	*x = DataState{}
-	mi := &file_forestall_v1_types_proto_msgTypes[56]
+	mi := &file_forestall_v1_types_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5752,7 +5959,7 @@ func (x *DataState) String() string {
 func (*DataState) ProtoMessage() {}
 
 func (x *DataState) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[56]
+	mi := &file_forestall_v1_types_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5765,7 +5972,7 @@ func (x *DataState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DataState.ProtoReflect.Descriptor instead.
 func (*DataState) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{56}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *DataState) GetRole() string {
@@ -5849,7 +6056,7 @@ type Synchrony struct {
 
 func (x *Synchrony) Reset() {
 	*x = Synchrony{}
-	mi := &file_forestall_v1_types_proto_msgTypes[57]
+	mi := &file_forestall_v1_types_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5861,7 +6068,7 @@ func (x *Synchrony) String() string {
 func (*Synchrony) ProtoMessage() {}
 
 func (x *Synchrony) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[57]
+	mi := &file_forestall_v1_types_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5874,7 +6081,7 @@ func (x *Synchrony) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Synchrony.ProtoReflect.Descriptor instead.
 func (*Synchrony) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{57}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *Synchrony) GetK() int32 {
@@ -5902,7 +6109,7 @@ type Position struct {
 
 func (x *Position) Reset() {
 	*x = Position{}
-	mi := &file_forestall_v1_types_proto_msgTypes[58]
+	mi := &file_forestall_v1_types_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5914,7 +6121,7 @@ func (x *Position) String() string {
 func (*Position) ProtoMessage() {}
 
 func (x *Position) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[58]
+	mi := &file_forestall_v1_types_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5927,7 +6134,7 @@ func (x *Position) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Position.ProtoReflect.Descriptor instead.
 func (*Position) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{58}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *Position) GetTimeline() uint32 {
@@ -5995,7 +6202,7 @@ type Operation struct {
 
 func (x *Operation) Reset() {
 	*x = Operation{}
-	mi := &file_forestall_v1_types_proto_msgTypes[59]
+	mi := &file_forestall_v1_types_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6007,7 +6214,7 @@ func (x *Operation) String() string {
 func (*Operation) ProtoMessage() {}
 
 func (x *Operation) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[59]
+	mi := &file_forestall_v1_types_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6020,7 +6227,7 @@ func (x *Operation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Operation.ProtoReflect.Descriptor instead.
 func (*Operation) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{59}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *Operation) GetId() string {
@@ -6325,7 +6532,7 @@ type ManualFailover struct {
 
 func (x *ManualFailover) Reset() {
 	*x = ManualFailover{}
-	mi := &file_forestall_v1_types_proto_msgTypes[60]
+	mi := &file_forestall_v1_types_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6337,7 +6544,7 @@ func (x *ManualFailover) String() string {
 func (*ManualFailover) ProtoMessage() {}
 
 func (x *ManualFailover) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[60]
+	mi := &file_forestall_v1_types_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6350,7 +6557,7 @@ func (x *ManualFailover) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ManualFailover.ProtoReflect.Descriptor instead.
 func (*ManualFailover) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{60}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *ManualFailover) GetAcceptDataLoss() bool {
@@ -6391,7 +6598,7 @@ type RolloutSpec struct {
 
 func (x *RolloutSpec) Reset() {
 	*x = RolloutSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[61]
+	mi := &file_forestall_v1_types_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6403,7 +6610,7 @@ func (x *RolloutSpec) String() string {
 func (*RolloutSpec) ProtoMessage() {}
 
 func (x *RolloutSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[61]
+	mi := &file_forestall_v1_types_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6416,7 +6623,7 @@ func (x *RolloutSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RolloutSpec.ProtoReflect.Descriptor instead.
 func (*RolloutSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{61}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *RolloutSpec) GetArtifact() string {
@@ -6488,7 +6695,7 @@ type StepRecord struct {
 
 func (x *StepRecord) Reset() {
 	*x = StepRecord{}
-	mi := &file_forestall_v1_types_proto_msgTypes[62]
+	mi := &file_forestall_v1_types_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6500,7 +6707,7 @@ func (x *StepRecord) String() string {
 func (*StepRecord) ProtoMessage() {}
 
 func (x *StepRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[62]
+	mi := &file_forestall_v1_types_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6513,7 +6720,7 @@ func (x *StepRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepRecord.ProtoReflect.Descriptor instead.
 func (*StepRecord) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{62}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *StepRecord) GetName() string {
@@ -6563,7 +6770,7 @@ type Outcome struct {
 
 func (x *Outcome) Reset() {
 	*x = Outcome{}
-	mi := &file_forestall_v1_types_proto_msgTypes[63]
+	mi := &file_forestall_v1_types_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6575,7 +6782,7 @@ func (x *Outcome) String() string {
 func (*Outcome) ProtoMessage() {}
 
 func (x *Outcome) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[63]
+	mi := &file_forestall_v1_types_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6588,7 +6795,7 @@ func (x *Outcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Outcome.ProtoReflect.Descriptor instead.
 func (*Outcome) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{63}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *Outcome) GetLabel() string {
@@ -6651,7 +6858,7 @@ type Decision struct {
 
 func (x *Decision) Reset() {
 	*x = Decision{}
-	mi := &file_forestall_v1_types_proto_msgTypes[64]
+	mi := &file_forestall_v1_types_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6663,7 +6870,7 @@ func (x *Decision) String() string {
 func (*Decision) ProtoMessage() {}
 
 func (x *Decision) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[64]
+	mi := &file_forestall_v1_types_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6676,7 +6883,7 @@ func (x *Decision) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Decision.ProtoReflect.Descriptor instead.
 func (*Decision) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{64}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *Decision) GetId() string {
@@ -6860,7 +7067,7 @@ type Guard struct {
 
 func (x *Guard) Reset() {
 	*x = Guard{}
-	mi := &file_forestall_v1_types_proto_msgTypes[65]
+	mi := &file_forestall_v1_types_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6872,7 +7079,7 @@ func (x *Guard) String() string {
 func (*Guard) ProtoMessage() {}
 
 func (x *Guard) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[65]
+	mi := &file_forestall_v1_types_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6885,7 +7092,7 @@ func (x *Guard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Guard.ProtoReflect.Descriptor instead.
 func (*Guard) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{65}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *Guard) GetName() string {
@@ -6939,7 +7146,7 @@ type Hold struct {
 
 func (x *Hold) Reset() {
 	*x = Hold{}
-	mi := &file_forestall_v1_types_proto_msgTypes[66]
+	mi := &file_forestall_v1_types_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6951,7 +7158,7 @@ func (x *Hold) String() string {
 func (*Hold) ProtoMessage() {}
 
 func (x *Hold) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[66]
+	mi := &file_forestall_v1_types_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6964,7 +7171,7 @@ func (x *Hold) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Hold.ProtoReflect.Descriptor instead.
 func (*Hold) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{66}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *Hold) GetMode() string {
@@ -7035,7 +7242,7 @@ type Storm struct {
 
 func (x *Storm) Reset() {
 	*x = Storm{}
-	mi := &file_forestall_v1_types_proto_msgTypes[67]
+	mi := &file_forestall_v1_types_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7047,7 +7254,7 @@ func (x *Storm) String() string {
 func (*Storm) ProtoMessage() {}
 
 func (x *Storm) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[67]
+	mi := &file_forestall_v1_types_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7060,7 +7267,7 @@ func (x *Storm) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Storm.ProtoReflect.Descriptor instead.
 func (*Storm) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{67}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *Storm) GetEnvironment() string {
@@ -7114,7 +7321,7 @@ type Model struct {
 
 func (x *Model) Reset() {
 	*x = Model{}
-	mi := &file_forestall_v1_types_proto_msgTypes[68]
+	mi := &file_forestall_v1_types_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7126,7 +7333,7 @@ func (x *Model) String() string {
 func (*Model) ProtoMessage() {}
 
 func (x *Model) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[68]
+	mi := &file_forestall_v1_types_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7139,7 +7346,7 @@ func (x *Model) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Model.ProtoReflect.Descriptor instead.
 func (*Model) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{68}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *Model) GetVersion() string {
@@ -7254,7 +7461,7 @@ type Promotion struct {
 
 func (x *Promotion) Reset() {
 	*x = Promotion{}
-	mi := &file_forestall_v1_types_proto_msgTypes[69]
+	mi := &file_forestall_v1_types_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7266,7 +7473,7 @@ func (x *Promotion) String() string {
 func (*Promotion) ProtoMessage() {}
 
 func (x *Promotion) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[69]
+	mi := &file_forestall_v1_types_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7279,7 +7486,7 @@ func (x *Promotion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Promotion.ProtoReflect.Descriptor instead.
 func (*Promotion) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{69}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *Promotion) GetKnown() int32 {
@@ -7322,7 +7529,7 @@ type Tally struct {
 
 func (x *Tally) Reset() {
 	*x = Tally{}
-	mi := &file_forestall_v1_types_proto_msgTypes[70]
+	mi := &file_forestall_v1_types_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7334,7 +7541,7 @@ func (x *Tally) String() string {
 func (*Tally) ProtoMessage() {}
 
 func (x *Tally) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[70]
+	mi := &file_forestall_v1_types_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7347,7 +7554,7 @@ func (x *Tally) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Tally.ProtoReflect.Descriptor instead.
 func (*Tally) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{70}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *Tally) GetAlarms() int32 {
@@ -7433,7 +7640,7 @@ type Alarm struct {
 
 func (x *Alarm) Reset() {
 	*x = Alarm{}
-	mi := &file_forestall_v1_types_proto_msgTypes[71]
+	mi := &file_forestall_v1_types_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7445,7 +7652,7 @@ func (x *Alarm) String() string {
 func (*Alarm) ProtoMessage() {}
 
 func (x *Alarm) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[71]
+	mi := &file_forestall_v1_types_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7458,7 +7665,7 @@ func (x *Alarm) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Alarm.ProtoReflect.Descriptor instead.
 func (*Alarm) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{71}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *Alarm) GetId() string {
@@ -7549,7 +7756,7 @@ type Alert struct {
 
 func (x *Alert) Reset() {
 	*x = Alert{}
-	mi := &file_forestall_v1_types_proto_msgTypes[72]
+	mi := &file_forestall_v1_types_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7561,7 +7768,7 @@ func (x *Alert) String() string {
 func (*Alert) ProtoMessage() {}
 
 func (x *Alert) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[72]
+	mi := &file_forestall_v1_types_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7574,7 +7781,7 @@ func (x *Alert) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Alert.ProtoReflect.Descriptor instead.
 func (*Alert) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{72}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *Alert) GetName() string {
@@ -7653,7 +7860,7 @@ type Route struct {
 
 func (x *Route) Reset() {
 	*x = Route{}
-	mi := &file_forestall_v1_types_proto_msgTypes[73]
+	mi := &file_forestall_v1_types_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7665,7 +7872,7 @@ func (x *Route) String() string {
 func (*Route) ProtoMessage() {}
 
 func (x *Route) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[73]
+	mi := &file_forestall_v1_types_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7678,7 +7885,7 @@ func (x *Route) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Route.ProtoReflect.Descriptor instead.
 func (*Route) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{73}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *Route) GetGroup() string {
@@ -7730,7 +7937,7 @@ type Endpoint struct {
 
 func (x *Endpoint) Reset() {
 	*x = Endpoint{}
-	mi := &file_forestall_v1_types_proto_msgTypes[74]
+	mi := &file_forestall_v1_types_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7742,7 +7949,7 @@ func (x *Endpoint) String() string {
 func (*Endpoint) ProtoMessage() {}
 
 func (x *Endpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[74]
+	mi := &file_forestall_v1_types_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7755,7 +7962,7 @@ func (x *Endpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Endpoint.ProtoReflect.Descriptor instead.
 func (*Endpoint) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{74}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *Endpoint) GetResource() string {
@@ -7809,13 +8016,15 @@ type RouterStatus struct {
 	Error         string                 `protobuf:"bytes,5,opt,name=error,proto3" json:"error,omitempty"`         // why the router cannot serve the route; empty on success
 	Unchecked     []string               `protobuf:"bytes,6,rep,name=unchecked,proto3" json:"unchecked,omitempty"` // integrations that apply the route without checking epochs
 	Asked         uint64                 `protobuf:"varint,7,opt,name=asked,proto3" json:"asked,omitempty"`        // client connections (requests for protocol http) handled by this router
+	Reads         []*ReadStatus          `protobuf:"bytes,360,rep,name=reads,proto3" json:"reads,omitempty"`
+	ReadError     string                 `protobuf:"bytes,361,opt,name=read_error,json=readError,proto3" json:"read_error,omitempty"` // why the read-only address or the role checks are not served
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *RouterStatus) Reset() {
 	*x = RouterStatus{}
-	mi := &file_forestall_v1_types_proto_msgTypes[75]
+	mi := &file_forestall_v1_types_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7827,7 +8036,7 @@ func (x *RouterStatus) String() string {
 func (*RouterStatus) ProtoMessage() {}
 
 func (x *RouterStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[75]
+	mi := &file_forestall_v1_types_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7840,7 +8049,7 @@ func (x *RouterStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouterStatus.ProtoReflect.Descriptor instead.
 func (*RouterStatus) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{75}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *RouterStatus) GetGroup() string {
@@ -7892,6 +8101,89 @@ func (x *RouterStatus) GetAsked() uint64 {
 	return 0
 }
 
+func (x *RouterStatus) GetReads() []*ReadStatus {
+	if x != nil {
+		return x.Reads
+	}
+	return nil
+}
+
+func (x *RouterStatus) GetReadError() string {
+	if x != nil {
+		return x.ReadError
+	}
+	return ""
+}
+
+// ReadStatus is the state of one resource behind one router's read-only address.
+type ReadStatus struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Resource      string                 `protobuf:"bytes,1,opt,name=resource,proto3" json:"resource,omitempty"`
+	Serving       bool                   `protobuf:"varint,2,opt,name=serving,proto3" json:"serving,omitempty"` // the resource gets new readers
+	Reason        string                 `protobuf:"bytes,3,opt,name=reason,proto3" json:"reason,omitempty"`
+	Open          int32                  `protobuf:"varint,4,opt,name=open,proto3" json:"open,omitempty"` // open connections
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReadStatus) Reset() {
+	*x = ReadStatus{}
+	mi := &file_forestall_v1_types_proto_msgTypes[79]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReadStatus) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReadStatus) ProtoMessage() {}
+
+func (x *ReadStatus) ProtoReflect() protoreflect.Message {
+	mi := &file_forestall_v1_types_proto_msgTypes[79]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReadStatus.ProtoReflect.Descriptor instead.
+func (*ReadStatus) Descriptor() ([]byte, []int) {
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{79}
+}
+
+func (x *ReadStatus) GetResource() string {
+	if x != nil {
+		return x.Resource
+	}
+	return ""
+}
+
+func (x *ReadStatus) GetServing() bool {
+	if x != nil {
+		return x.Serving
+	}
+	return false
+}
+
+func (x *ReadStatus) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+func (x *ReadStatus) GetOpen() int32 {
+	if x != nil {
+		return x.Open
+	}
+	return 0
+}
+
 // RouteFault reports that a node's router cannot serve a route.
 type RouteFault struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -7904,7 +8196,7 @@ type RouteFault struct {
 
 func (x *RouteFault) Reset() {
 	*x = RouteFault{}
-	mi := &file_forestall_v1_types_proto_msgTypes[76]
+	mi := &file_forestall_v1_types_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7916,7 +8208,7 @@ func (x *RouteFault) String() string {
 func (*RouteFault) ProtoMessage() {}
 
 func (x *RouteFault) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[76]
+	mi := &file_forestall_v1_types_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7929,7 +8221,7 @@ func (x *RouteFault) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouteFault.ProtoReflect.Descriptor instead.
 func (*RouteFault) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{76}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *RouteFault) GetGroup() string {
@@ -7971,7 +8263,7 @@ type EndpointStatus struct {
 
 func (x *EndpointStatus) Reset() {
 	*x = EndpointStatus{}
-	mi := &file_forestall_v1_types_proto_msgTypes[77]
+	mi := &file_forestall_v1_types_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7983,7 +8275,7 @@ func (x *EndpointStatus) String() string {
 func (*EndpointStatus) ProtoMessage() {}
 
 func (x *EndpointStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[77]
+	mi := &file_forestall_v1_types_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7996,7 +8288,7 @@ func (x *EndpointStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndpointStatus.ProtoReflect.Descriptor instead.
 func (*EndpointStatus) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{77}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *EndpointStatus) GetResource() string {
@@ -8083,7 +8375,7 @@ type Copies struct {
 
 func (x *Copies) Reset() {
 	*x = Copies{}
-	mi := &file_forestall_v1_types_proto_msgTypes[78]
+	mi := &file_forestall_v1_types_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8095,7 +8387,7 @@ func (x *Copies) String() string {
 func (*Copies) ProtoMessage() {}
 
 func (x *Copies) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[78]
+	mi := &file_forestall_v1_types_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8108,7 +8400,7 @@ func (x *Copies) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Copies.ProtoReflect.Descriptor instead.
 func (*Copies) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{78}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *Copies) GetTotal() uint64 {
@@ -8159,7 +8451,7 @@ type NeedlessMoves struct {
 
 func (x *NeedlessMoves) Reset() {
 	*x = NeedlessMoves{}
-	mi := &file_forestall_v1_types_proto_msgTypes[79]
+	mi := &file_forestall_v1_types_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8171,7 +8463,7 @@ func (x *NeedlessMoves) String() string {
 func (*NeedlessMoves) ProtoMessage() {}
 
 func (x *NeedlessMoves) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[79]
+	mi := &file_forestall_v1_types_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8184,7 +8476,7 @@ func (x *NeedlessMoves) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NeedlessMoves.ProtoReflect.Descriptor instead.
 func (*NeedlessMoves) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{79}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *NeedlessMoves) GetWatched() *durationpb.Duration {
@@ -8218,7 +8510,7 @@ type ThresholdMoves struct {
 
 func (x *ThresholdMoves) Reset() {
 	*x = ThresholdMoves{}
-	mi := &file_forestall_v1_types_proto_msgTypes[80]
+	mi := &file_forestall_v1_types_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8230,7 +8522,7 @@ func (x *ThresholdMoves) String() string {
 func (*ThresholdMoves) ProtoMessage() {}
 
 func (x *ThresholdMoves) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[80]
+	mi := &file_forestall_v1_types_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8243,7 +8535,7 @@ func (x *ThresholdMoves) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ThresholdMoves.ProtoReflect.Descriptor instead.
 func (*ThresholdMoves) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{80}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *ThresholdMoves) GetPercent() int32 {
@@ -8272,7 +8564,7 @@ type NearWork struct {
 
 func (x *NearWork) Reset() {
 	*x = NearWork{}
-	mi := &file_forestall_v1_types_proto_msgTypes[81]
+	mi := &file_forestall_v1_types_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8284,7 +8576,7 @@ func (x *NearWork) String() string {
 func (*NearWork) ProtoMessage() {}
 
 func (x *NearWork) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[81]
+	mi := &file_forestall_v1_types_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8297,7 +8589,7 @@ func (x *NearWork) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NearWork.ProtoReflect.Descriptor instead.
 func (*NearWork) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{81}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *NearWork) GetEnvironment() string {
@@ -8327,7 +8619,7 @@ type LostWeight struct {
 
 func (x *LostWeight) Reset() {
 	*x = LostWeight{}
-	mi := &file_forestall_v1_types_proto_msgTypes[82]
+	mi := &file_forestall_v1_types_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8339,7 +8631,7 @@ func (x *LostWeight) String() string {
 func (*LostWeight) ProtoMessage() {}
 
 func (x *LostWeight) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[82]
+	mi := &file_forestall_v1_types_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8352,7 +8644,7 @@ func (x *LostWeight) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LostWeight.ProtoReflect.Descriptor instead.
 func (*LostWeight) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{82}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *LostWeight) GetNode() string {
@@ -8403,7 +8695,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_forestall_v1_types_proto_msgTypes[83]
+	mi := &file_forestall_v1_types_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8415,7 +8707,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[83]
+	mi := &file_forestall_v1_types_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8428,7 +8720,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{83}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *Event) GetIndex() uint64 {
@@ -8534,7 +8826,7 @@ type Server struct {
 
 func (x *Server) Reset() {
 	*x = Server{}
-	mi := &file_forestall_v1_types_proto_msgTypes[84]
+	mi := &file_forestall_v1_types_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8546,7 +8838,7 @@ func (x *Server) String() string {
 func (*Server) ProtoMessage() {}
 
 func (x *Server) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[84]
+	mi := &file_forestall_v1_types_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8559,7 +8851,7 @@ func (x *Server) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Server.ProtoReflect.Descriptor instead.
 func (*Server) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{84}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *Server) GetId() string {
@@ -8651,7 +8943,7 @@ type JoinToken struct {
 
 func (x *JoinToken) Reset() {
 	*x = JoinToken{}
-	mi := &file_forestall_v1_types_proto_msgTypes[85]
+	mi := &file_forestall_v1_types_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8663,7 +8955,7 @@ func (x *JoinToken) String() string {
 func (*JoinToken) ProtoMessage() {}
 
 func (x *JoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[85]
+	mi := &file_forestall_v1_types_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8676,7 +8968,7 @@ func (x *JoinToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinToken.ProtoReflect.Descriptor instead.
 func (*JoinToken) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{85}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *JoinToken) GetId() string {
@@ -8769,7 +9061,7 @@ type Grant struct {
 
 func (x *Grant) Reset() {
 	*x = Grant{}
-	mi := &file_forestall_v1_types_proto_msgTypes[86]
+	mi := &file_forestall_v1_types_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8781,7 +9073,7 @@ func (x *Grant) String() string {
 func (*Grant) ProtoMessage() {}
 
 func (x *Grant) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[86]
+	mi := &file_forestall_v1_types_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8794,7 +9086,7 @@ func (x *Grant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grant.ProtoReflect.Descriptor instead.
 func (*Grant) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{86}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *Grant) GetName() string {
@@ -8840,7 +9132,7 @@ type Protection struct {
 
 func (x *Protection) Reset() {
 	*x = Protection{}
-	mi := &file_forestall_v1_types_proto_msgTypes[87]
+	mi := &file_forestall_v1_types_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8852,7 +9144,7 @@ func (x *Protection) String() string {
 func (*Protection) ProtoMessage() {}
 
 func (x *Protection) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[87]
+	mi := &file_forestall_v1_types_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8865,7 +9157,7 @@ func (x *Protection) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Protection.ProtoReflect.Descriptor instead.
 func (*Protection) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{87}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *Protection) GetState() string {
@@ -8918,7 +9210,7 @@ type Replication struct {
 
 func (x *Replication) Reset() {
 	*x = Replication{}
-	mi := &file_forestall_v1_types_proto_msgTypes[88]
+	mi := &file_forestall_v1_types_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8930,7 +9222,7 @@ func (x *Replication) String() string {
 func (*Replication) ProtoMessage() {}
 
 func (x *Replication) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[88]
+	mi := &file_forestall_v1_types_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8943,7 +9235,7 @@ func (x *Replication) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replication.ProtoReflect.Descriptor instead.
 func (*Replication) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{88}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *Replication) GetRole() string {
@@ -9000,7 +9292,7 @@ type ConfigState struct {
 
 func (x *ConfigState) Reset() {
 	*x = ConfigState{}
-	mi := &file_forestall_v1_types_proto_msgTypes[89]
+	mi := &file_forestall_v1_types_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9012,7 +9304,7 @@ func (x *ConfigState) String() string {
 func (*ConfigState) ProtoMessage() {}
 
 func (x *ConfigState) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[89]
+	mi := &file_forestall_v1_types_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9025,7 +9317,7 @@ func (x *ConfigState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConfigState.ProtoReflect.Descriptor instead.
 func (*ConfigState) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{89}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *ConfigState) GetSpec() string {
@@ -9061,7 +9353,7 @@ type PendingChange struct {
 
 func (x *PendingChange) Reset() {
 	*x = PendingChange{}
-	mi := &file_forestall_v1_types_proto_msgTypes[90]
+	mi := &file_forestall_v1_types_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9073,7 +9365,7 @@ func (x *PendingChange) String() string {
 func (*PendingChange) ProtoMessage() {}
 
 func (x *PendingChange) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[90]
+	mi := &file_forestall_v1_types_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9086,7 +9378,7 @@ func (x *PendingChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PendingChange.ProtoReflect.Descriptor instead.
 func (*PendingChange) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{90}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *PendingChange) GetField() string {
@@ -9125,7 +9417,7 @@ type SpecChange struct {
 
 func (x *SpecChange) Reset() {
 	*x = SpecChange{}
-	mi := &file_forestall_v1_types_proto_msgTypes[91]
+	mi := &file_forestall_v1_types_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9137,7 +9429,7 @@ func (x *SpecChange) String() string {
 func (*SpecChange) ProtoMessage() {}
 
 func (x *SpecChange) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[91]
+	mi := &file_forestall_v1_types_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9150,7 +9442,7 @@ func (x *SpecChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SpecChange.ProtoReflect.Descriptor instead.
 func (*SpecChange) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{91}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *SpecChange) GetField() string {
@@ -9191,7 +9483,7 @@ type AccessScope struct {
 
 func (x *AccessScope) Reset() {
 	*x = AccessScope{}
-	mi := &file_forestall_v1_types_proto_msgTypes[92]
+	mi := &file_forestall_v1_types_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9203,7 +9495,7 @@ func (x *AccessScope) String() string {
 func (*AccessScope) ProtoMessage() {}
 
 func (x *AccessScope) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[92]
+	mi := &file_forestall_v1_types_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9216,7 +9508,7 @@ func (x *AccessScope) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessScope.ProtoReflect.Descriptor instead.
 func (*AccessScope) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{92}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *AccessScope) GetRoles() []*RoleBinding {
@@ -9238,7 +9530,7 @@ type RoleBinding struct {
 
 func (x *RoleBinding) Reset() {
 	*x = RoleBinding{}
-	mi := &file_forestall_v1_types_proto_msgTypes[93]
+	mi := &file_forestall_v1_types_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9250,7 +9542,7 @@ func (x *RoleBinding) String() string {
 func (*RoleBinding) ProtoMessage() {}
 
 func (x *RoleBinding) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[93]
+	mi := &file_forestall_v1_types_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9263,7 +9555,7 @@ func (x *RoleBinding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RoleBinding.ProtoReflect.Descriptor instead.
 func (*RoleBinding) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{93}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *RoleBinding) GetRole() string {
@@ -9314,7 +9606,7 @@ type LibvirtSpec struct {
 
 func (x *LibvirtSpec) Reset() {
 	*x = LibvirtSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[94]
+	mi := &file_forestall_v1_types_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9326,7 +9618,7 @@ func (x *LibvirtSpec) String() string {
 func (*LibvirtSpec) ProtoMessage() {}
 
 func (x *LibvirtSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[94]
+	mi := &file_forestall_v1_types_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9339,7 +9631,7 @@ func (x *LibvirtSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LibvirtSpec.ProtoReflect.Descriptor instead.
 func (*LibvirtSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{94}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *LibvirtSpec) GetUri() string {
@@ -9480,7 +9772,7 @@ type LibvirtAdopt struct {
 
 func (x *LibvirtAdopt) Reset() {
 	*x = LibvirtAdopt{}
-	mi := &file_forestall_v1_types_proto_msgTypes[95]
+	mi := &file_forestall_v1_types_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9492,7 +9784,7 @@ func (x *LibvirtAdopt) String() string {
 func (*LibvirtAdopt) ProtoMessage() {}
 
 func (x *LibvirtAdopt) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[95]
+	mi := &file_forestall_v1_types_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9505,7 +9797,7 @@ func (x *LibvirtAdopt) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LibvirtAdopt.ProtoReflect.Descriptor instead.
 func (*LibvirtAdopt) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{95}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *LibvirtAdopt) GetNode() string {
@@ -9540,7 +9832,7 @@ type VMSize struct {
 
 func (x *VMSize) Reset() {
 	*x = VMSize{}
-	mi := &file_forestall_v1_types_proto_msgTypes[96]
+	mi := &file_forestall_v1_types_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9552,7 +9844,7 @@ func (x *VMSize) String() string {
 func (*VMSize) ProtoMessage() {}
 
 func (x *VMSize) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[96]
+	mi := &file_forestall_v1_types_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9565,7 +9857,7 @@ func (x *VMSize) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VMSize.ProtoReflect.Descriptor instead.
 func (*VMSize) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{96}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *VMSize) GetCpus() int32 {
@@ -9600,7 +9892,7 @@ type MigrationSpec struct {
 
 func (x *MigrationSpec) Reset() {
 	*x = MigrationSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[97]
+	mi := &file_forestall_v1_types_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9612,7 +9904,7 @@ func (x *MigrationSpec) String() string {
 func (*MigrationSpec) ProtoMessage() {}
 
 func (x *MigrationSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[97]
+	mi := &file_forestall_v1_types_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9625,7 +9917,7 @@ func (x *MigrationSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MigrationSpec.ProtoReflect.Descriptor instead.
 func (*MigrationSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{97}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *MigrationSpec) GetUri() string {
@@ -9704,7 +9996,7 @@ type VMInfo struct {
 
 func (x *VMInfo) Reset() {
 	*x = VMInfo{}
-	mi := &file_forestall_v1_types_proto_msgTypes[98]
+	mi := &file_forestall_v1_types_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9716,7 +10008,7 @@ func (x *VMInfo) String() string {
 func (*VMInfo) ProtoMessage() {}
 
 func (x *VMInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[98]
+	mi := &file_forestall_v1_types_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9729,7 +10021,7 @@ func (x *VMInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VMInfo.ProtoReflect.Descriptor instead.
 func (*VMInfo) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{98}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *VMInfo) GetDomain() string {
@@ -9775,7 +10067,7 @@ type VMTask struct {
 
 func (x *VMTask) Reset() {
 	*x = VMTask{}
-	mi := &file_forestall_v1_types_proto_msgTypes[99]
+	mi := &file_forestall_v1_types_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9787,7 +10079,7 @@ func (x *VMTask) String() string {
 func (*VMTask) ProtoMessage() {}
 
 func (x *VMTask) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[99]
+	mi := &file_forestall_v1_types_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9800,7 +10092,7 @@ func (x *VMTask) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VMTask.ProtoReflect.Descriptor instead.
 func (*VMTask) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{99}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *VMTask) GetDefinition() string {
@@ -9858,7 +10150,7 @@ type RemedySpec struct {
 
 func (x *RemedySpec) Reset() {
 	*x = RemedySpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[100]
+	mi := &file_forestall_v1_types_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9870,7 +10162,7 @@ func (x *RemedySpec) String() string {
 func (*RemedySpec) ProtoMessage() {}
 
 func (x *RemedySpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[100]
+	mi := &file_forestall_v1_types_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9883,7 +10175,7 @@ func (x *RemedySpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemedySpec.ProtoReflect.Descriptor instead.
 func (*RemedySpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{100}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *RemedySpec) GetSignal() string {
@@ -9931,7 +10223,7 @@ type RemedyAttempt struct {
 
 func (x *RemedyAttempt) Reset() {
 	*x = RemedyAttempt{}
-	mi := &file_forestall_v1_types_proto_msgTypes[101]
+	mi := &file_forestall_v1_types_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9943,7 +10235,7 @@ func (x *RemedyAttempt) String() string {
 func (*RemedyAttempt) ProtoMessage() {}
 
 func (x *RemedyAttempt) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[101]
+	mi := &file_forestall_v1_types_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9956,7 +10248,7 @@ func (x *RemedyAttempt) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemedyAttempt.ProtoReflect.Descriptor instead.
 func (*RemedyAttempt) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{101}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *RemedyAttempt) GetSignal() string {
@@ -10097,7 +10389,7 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\f\n" +
 	"\n" +
-	"_connected\"\xcf\b\n" +
+	"_connected\"\x8f\t\n" +
 	"\tGroupSpec\x12\x16\n" +
 	"\x06schema\x18\x01 \x01(\tR\x06schema\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\tR\x02id\x12\x12\n" +
@@ -10128,7 +10420,9 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\bconfined\x18  \x01(\bR\bconfined\x12\x1a\n" +
 	"\bpriority\x18! \x01(\x05R\bpriority\x125\n" +
 	"\bremedies\x18\xfa\x01 \x03(\v2\x18.forestall.v1.RemedySpecR\bremedies\x121\n" +
-	"\x05hosts\x18\xd4\x02 \x01(\v2\x1a.forestall.v1.HostSelectorR\x05hosts\"\xc4\x01\n" +
+	"\x05hosts\x18\xd4\x02 \x01(\v2\x1a.forestall.v1.HostSelectorR\x05hosts\x12>\n" +
+	"\vrole_checks\x18\xe8\x02 \x01(\v2\x1c.forestall.v1.RoleChecksSpecR\n" +
+	"roleChecks\"\xc4\x01\n" +
 	"\x0eMonitoringSpec\x12\x1e\n" +
 	"\n" +
 	"prometheus\x18\x01 \x01(\tR\n" +
@@ -10318,7 +10612,7 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\x06expect\x18Q \x03(\tR\x06expect\x1a:\n" +
 	"\fOptionsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xd3\x04\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x8d\x05\n" +
 	"\n" +
 	"ListenSpec\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12\x14\n" +
@@ -10340,7 +10634,14 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\bkey_file\x18\xdd\x01 \x01(\tR\akeyFile\x12 \n" +
 	"\vbackend_tls\x18\xde\x01 \x01(\tR\n" +
 	"backendTls\x12'\n" +
-	"\x0fbackend_ca_file\x18\xdf\x01 \x01(\tR\rbackendCaFile\"\x9e\x04\n" +
+	"\x0fbackend_ca_file\x18\xdf\x01 \x01(\tR\rbackendCaFile\x128\n" +
+	"\tread_only\x18\xe8\x02 \x01(\v2\x1a.forestall.v1.ReadOnlySpecR\breadOnly\"x\n" +
+	"\fReadOnlySpec\x12\x18\n" +
+	"\aaddress\x18\x01 \x01(\tR\aaddress\x122\n" +
+	"\amax_lag\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x06maxLag\x12\x1a\n" +
+	"\bfallback\x18\x03 \x01(\tR\bfallback\"*\n" +
+	"\x0eRoleChecksSpec\x12\x18\n" +
+	"\aaddress\x18\x01 \x01(\tR\aaddress\"\x9e\x04\n" +
 	"\vStandbyRule\x12-\n" +
 	"\x04when\x18\x01 \x01(\v2\x19.forestall.v1.StandbyWhenR\x04when\x12 \n" +
 	"\venvironment\x18\x02 \x01(\tR\venvironment\x12\x12\n" +
@@ -10439,7 +10740,8 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\x06Window\x12\x12\n" +
 	"\x04days\x18\x01 \x03(\tR\x04days\x12\x14\n" +
 	"\x05start\x18\x02 \x01(\tR\x05start\x12\x10\n" +
-	"\x03end\x18\x03 \x01(\tR\x03end\"\xec\t\n" +
+	"\x03end\x18\x03 \x01(\tR\x03end\"\x9f\n" +
+	"\n" +
 	"\x05Group\x12+\n" +
 	"\x04spec\x18\x01 \x01(\v2\x17.forestall.v1.GroupSpecR\x04spec\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12\x1c\n" +
@@ -10475,7 +10777,15 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"protection\x12#\n" +
 	"\rconfig_status\x18[ \x01(\tR\fconfigStatus\x12\x15\n" +
 	"\x05stale\x18\xe6\x01 \x01(\bR\x05stale\x128\n" +
-	"\bremedies\x18\xfa\x01 \x03(\v2\x1b.forestall.v1.RemedyAttemptR\bremedies\"}\n" +
+	"\bremedies\x18\xfa\x01 \x03(\v2\x1b.forestall.v1.RemedyAttemptR\bremedies\x121\n" +
+	"\x05reads\x18\xe8\x02 \x03(\v2\x1a.forestall.v1.ReadEndpointR\x05reads\"\x94\x01\n" +
+	"\fReadEndpoint\x12\x1a\n" +
+	"\bresource\x18\x01 \x01(\tR\bresource\x12\x1b\n" +
+	"\tserved_by\x18\x02 \x03(\tR\bservedBy\x12\x1f\n" +
+	"\vexcluded_by\x18\x03 \x03(\tR\n" +
+	"excludedBy\x12\x16\n" +
+	"\x06reason\x18\x04 \x01(\tR\x06reason\x12\x12\n" +
+	"\x04open\x18\x05 \x01(\x05R\x04open\"}\n" +
 	"\bRecovery\x12\x14\n" +
 	"\x05cause\x18\x01 \x01(\tR\x05cause\x120\n" +
 	"\x05since\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x12)\n" +
@@ -10835,7 +11145,7 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\x06weight\x18\x03 \x01(\x05R\x06weight\x12\x1a\n" +
 	"\bdraining\x18\x04 \x01(\bR\bdraining\x125\n" +
 	"\bdrain_by\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\adrainBy\x12\x16\n" +
-	"\x06mirror\x18\x06 \x01(\bR\x06mirror\"\xde\x01\n" +
+	"\x06mirror\x18\x06 \x01(\bR\x06mirror\"\xaf\x02\n" +
 	"\fRouterStatus\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\tR\x05group\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x18\n" +
@@ -10843,7 +11153,16 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\tendpoints\x18\x04 \x03(\v2\x1c.forestall.v1.EndpointStatusR\tendpoints\x12\x14\n" +
 	"\x05error\x18\x05 \x01(\tR\x05error\x12\x1c\n" +
 	"\tunchecked\x18\x06 \x03(\tR\tunchecked\x12\x14\n" +
-	"\x05asked\x18\a \x01(\x04R\x05asked\"L\n" +
+	"\x05asked\x18\a \x01(\x04R\x05asked\x12/\n" +
+	"\x05reads\x18\xe8\x02 \x03(\v2\x18.forestall.v1.ReadStatusR\x05reads\x12\x1e\n" +
+	"\n" +
+	"read_error\x18\xe9\x02 \x01(\tR\treadError\"n\n" +
+	"\n" +
+	"ReadStatus\x12\x1a\n" +
+	"\bresource\x18\x01 \x01(\tR\bresource\x12\x18\n" +
+	"\aserving\x18\x02 \x01(\bR\aserving\x12\x16\n" +
+	"\x06reason\x18\x03 \x01(\tR\x06reason\x12\x12\n" +
+	"\x04open\x18\x04 \x01(\x05R\x04open\"L\n" +
 	"\n" +
 	"RouteFault\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\tR\x05group\x12\x12\n" +
@@ -11056,7 +11375,7 @@ func file_forestall_v1_types_proto_rawDescGZIP() []byte {
 	return file_forestall_v1_types_proto_rawDescData
 }
 
-var file_forestall_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 113)
+var file_forestall_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 117)
 var file_forestall_v1_types_proto_goTypes = []any{
 	(*Environment)(nil),           // 0: forestall.v1.Environment
 	(*HostProvider)(nil),          // 1: forestall.v1.HostProvider
@@ -11085,309 +11404,318 @@ var file_forestall_v1_types_proto_goTypes = []any{
 	(*MetricLimit)(nil),           // 24: forestall.v1.MetricLimit
 	(*ProbeSpec)(nil),             // 25: forestall.v1.ProbeSpec
 	(*ListenSpec)(nil),            // 26: forestall.v1.ListenSpec
-	(*StandbyRule)(nil),           // 27: forestall.v1.StandbyRule
-	(*HostSelector)(nil),          // 28: forestall.v1.HostSelector
-	(*StandbyOptions)(nil),        // 29: forestall.v1.StandbyOptions
-	(*StandbyWhen)(nil),           // 30: forestall.v1.StandbyWhen
-	(*StandbyMinimum)(nil),        // 31: forestall.v1.StandbyMinimum
-	(*Policy)(nil),                // 32: forestall.v1.Policy
-	(*Suspicion)(nil),             // 33: forestall.v1.Suspicion
-	(*OnFailure)(nil),             // 34: forestall.v1.OnFailure
-	(*Canary)(nil),                // 35: forestall.v1.Canary
-	(*Ramp)(nil),                  // 36: forestall.v1.Ramp
-	(*FailbackPolicy)(nil),        // 37: forestall.v1.FailbackPolicy
-	(*Benefit)(nil),               // 38: forestall.v1.Benefit
-	(*Window)(nil),                // 39: forestall.v1.Window
-	(*Group)(nil),                 // 40: forestall.v1.Group
-	(*Recovery)(nil),              // 41: forestall.v1.Recovery
-	(*Found)(nil),                 // 42: forestall.v1.Found
-	(*SyncState)(nil),             // 43: forestall.v1.SyncState
-	(*ControlLoss)(nil),           // 44: forestall.v1.ControlLoss
-	(*Resource)(nil),              // 45: forestall.v1.Resource
-	(*Evidence)(nil),              // 46: forestall.v1.Evidence
-	(*Forecast)(nil),              // 47: forestall.v1.Forecast
-	(*FailureScore)(nil),          // 48: forestall.v1.FailureScore
-	(*NodeRisk)(nil),              // 49: forestall.v1.NodeRisk
-	(*WatchedSeries)(nil),         // 50: forestall.v1.WatchedSeries
-	(*HostReport)(nil),            // 51: forestall.v1.HostReport
-	(*ShadowScore)(nil),           // 52: forestall.v1.ShadowScore
-	(*Contribution)(nil),          // 53: forestall.v1.Contribution
-	(*Observed)(nil),              // 54: forestall.v1.Observed
-	(*BrokenGlass)(nil),           // 55: forestall.v1.BrokenGlass
-	(*DataState)(nil),             // 56: forestall.v1.DataState
-	(*Synchrony)(nil),             // 57: forestall.v1.Synchrony
-	(*Position)(nil),              // 58: forestall.v1.Position
-	(*Operation)(nil),             // 59: forestall.v1.Operation
-	(*ManualFailover)(nil),        // 60: forestall.v1.ManualFailover
-	(*RolloutSpec)(nil),           // 61: forestall.v1.RolloutSpec
-	(*StepRecord)(nil),            // 62: forestall.v1.StepRecord
-	(*Outcome)(nil),               // 63: forestall.v1.Outcome
-	(*Decision)(nil),              // 64: forestall.v1.Decision
-	(*Guard)(nil),                 // 65: forestall.v1.Guard
-	(*Hold)(nil),                  // 66: forestall.v1.Hold
-	(*Storm)(nil),                 // 67: forestall.v1.Storm
-	(*Model)(nil),                 // 68: forestall.v1.Model
-	(*Promotion)(nil),             // 69: forestall.v1.Promotion
-	(*Tally)(nil),                 // 70: forestall.v1.Tally
-	(*Alarm)(nil),                 // 71: forestall.v1.Alarm
-	(*Alert)(nil),                 // 72: forestall.v1.Alert
-	(*Route)(nil),                 // 73: forestall.v1.Route
-	(*Endpoint)(nil),              // 74: forestall.v1.Endpoint
-	(*RouterStatus)(nil),          // 75: forestall.v1.RouterStatus
-	(*RouteFault)(nil),            // 76: forestall.v1.RouteFault
-	(*EndpointStatus)(nil),        // 77: forestall.v1.EndpointStatus
-	(*Copies)(nil),                // 78: forestall.v1.Copies
-	(*NeedlessMoves)(nil),         // 79: forestall.v1.NeedlessMoves
-	(*ThresholdMoves)(nil),        // 80: forestall.v1.ThresholdMoves
-	(*NearWork)(nil),              // 81: forestall.v1.NearWork
-	(*LostWeight)(nil),            // 82: forestall.v1.LostWeight
-	(*Event)(nil),                 // 83: forestall.v1.Event
-	(*Server)(nil),                // 84: forestall.v1.Server
-	(*JoinToken)(nil),             // 85: forestall.v1.JoinToken
-	(*Grant)(nil),                 // 86: forestall.v1.Grant
-	(*Protection)(nil),            // 87: forestall.v1.Protection
-	(*Replication)(nil),           // 88: forestall.v1.Replication
-	(*ConfigState)(nil),           // 89: forestall.v1.ConfigState
-	(*PendingChange)(nil),         // 90: forestall.v1.PendingChange
-	(*SpecChange)(nil),            // 91: forestall.v1.SpecChange
-	(*AccessScope)(nil),           // 92: forestall.v1.AccessScope
-	(*RoleBinding)(nil),           // 93: forestall.v1.RoleBinding
-	(*LibvirtSpec)(nil),           // 94: forestall.v1.LibvirtSpec
-	(*LibvirtAdopt)(nil),          // 95: forestall.v1.LibvirtAdopt
-	(*VMSize)(nil),                // 96: forestall.v1.VMSize
-	(*MigrationSpec)(nil),         // 97: forestall.v1.MigrationSpec
-	(*VMInfo)(nil),                // 98: forestall.v1.VMInfo
-	(*VMTask)(nil),                // 99: forestall.v1.VMTask
-	(*RemedySpec)(nil),            // 100: forestall.v1.RemedySpec
-	(*RemedyAttempt)(nil),         // 101: forestall.v1.RemedyAttempt
-	nil,                           // 102: forestall.v1.Node.LabelsEntry
-	nil,                           // 103: forestall.v1.MonitoringSignal.AttributesEntry
-	nil,                           // 104: forestall.v1.MonitoringAlert.LabelsEntry
-	nil,                           // 105: forestall.v1.ProcessSpec.EnvEntry
-	nil,                           // 106: forestall.v1.PostgresSpec.SettingsEntry
-	nil,                           // 107: forestall.v1.RedisSpec.SettingsEntry
-	nil,                           // 108: forestall.v1.ProbeSpec.OptionsEntry
-	nil,                           // 109: forestall.v1.HostSelector.LabelsEntry
-	nil,                           // 110: forestall.v1.Policy.AutonomyForEntry
-	nil,                           // 111: forestall.v1.Operation.WeightsEntry
-	nil,                           // 112: forestall.v1.LibvirtSpec.SizesEntry
-	(*durationpb.Duration)(nil),   // 113: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil), // 114: google.protobuf.Timestamp
-	(*structpb.Struct)(nil),       // 115: google.protobuf.Struct
+	(*ReadOnlySpec)(nil),          // 27: forestall.v1.ReadOnlySpec
+	(*RoleChecksSpec)(nil),        // 28: forestall.v1.RoleChecksSpec
+	(*StandbyRule)(nil),           // 29: forestall.v1.StandbyRule
+	(*HostSelector)(nil),          // 30: forestall.v1.HostSelector
+	(*StandbyOptions)(nil),        // 31: forestall.v1.StandbyOptions
+	(*StandbyWhen)(nil),           // 32: forestall.v1.StandbyWhen
+	(*StandbyMinimum)(nil),        // 33: forestall.v1.StandbyMinimum
+	(*Policy)(nil),                // 34: forestall.v1.Policy
+	(*Suspicion)(nil),             // 35: forestall.v1.Suspicion
+	(*OnFailure)(nil),             // 36: forestall.v1.OnFailure
+	(*Canary)(nil),                // 37: forestall.v1.Canary
+	(*Ramp)(nil),                  // 38: forestall.v1.Ramp
+	(*FailbackPolicy)(nil),        // 39: forestall.v1.FailbackPolicy
+	(*Benefit)(nil),               // 40: forestall.v1.Benefit
+	(*Window)(nil),                // 41: forestall.v1.Window
+	(*Group)(nil),                 // 42: forestall.v1.Group
+	(*ReadEndpoint)(nil),          // 43: forestall.v1.ReadEndpoint
+	(*Recovery)(nil),              // 44: forestall.v1.Recovery
+	(*Found)(nil),                 // 45: forestall.v1.Found
+	(*SyncState)(nil),             // 46: forestall.v1.SyncState
+	(*ControlLoss)(nil),           // 47: forestall.v1.ControlLoss
+	(*Resource)(nil),              // 48: forestall.v1.Resource
+	(*Evidence)(nil),              // 49: forestall.v1.Evidence
+	(*Forecast)(nil),              // 50: forestall.v1.Forecast
+	(*FailureScore)(nil),          // 51: forestall.v1.FailureScore
+	(*NodeRisk)(nil),              // 52: forestall.v1.NodeRisk
+	(*WatchedSeries)(nil),         // 53: forestall.v1.WatchedSeries
+	(*HostReport)(nil),            // 54: forestall.v1.HostReport
+	(*ShadowScore)(nil),           // 55: forestall.v1.ShadowScore
+	(*Contribution)(nil),          // 56: forestall.v1.Contribution
+	(*Observed)(nil),              // 57: forestall.v1.Observed
+	(*BrokenGlass)(nil),           // 58: forestall.v1.BrokenGlass
+	(*DataState)(nil),             // 59: forestall.v1.DataState
+	(*Synchrony)(nil),             // 60: forestall.v1.Synchrony
+	(*Position)(nil),              // 61: forestall.v1.Position
+	(*Operation)(nil),             // 62: forestall.v1.Operation
+	(*ManualFailover)(nil),        // 63: forestall.v1.ManualFailover
+	(*RolloutSpec)(nil),           // 64: forestall.v1.RolloutSpec
+	(*StepRecord)(nil),            // 65: forestall.v1.StepRecord
+	(*Outcome)(nil),               // 66: forestall.v1.Outcome
+	(*Decision)(nil),              // 67: forestall.v1.Decision
+	(*Guard)(nil),                 // 68: forestall.v1.Guard
+	(*Hold)(nil),                  // 69: forestall.v1.Hold
+	(*Storm)(nil),                 // 70: forestall.v1.Storm
+	(*Model)(nil),                 // 71: forestall.v1.Model
+	(*Promotion)(nil),             // 72: forestall.v1.Promotion
+	(*Tally)(nil),                 // 73: forestall.v1.Tally
+	(*Alarm)(nil),                 // 74: forestall.v1.Alarm
+	(*Alert)(nil),                 // 75: forestall.v1.Alert
+	(*Route)(nil),                 // 76: forestall.v1.Route
+	(*Endpoint)(nil),              // 77: forestall.v1.Endpoint
+	(*RouterStatus)(nil),          // 78: forestall.v1.RouterStatus
+	(*ReadStatus)(nil),            // 79: forestall.v1.ReadStatus
+	(*RouteFault)(nil),            // 80: forestall.v1.RouteFault
+	(*EndpointStatus)(nil),        // 81: forestall.v1.EndpointStatus
+	(*Copies)(nil),                // 82: forestall.v1.Copies
+	(*NeedlessMoves)(nil),         // 83: forestall.v1.NeedlessMoves
+	(*ThresholdMoves)(nil),        // 84: forestall.v1.ThresholdMoves
+	(*NearWork)(nil),              // 85: forestall.v1.NearWork
+	(*LostWeight)(nil),            // 86: forestall.v1.LostWeight
+	(*Event)(nil),                 // 87: forestall.v1.Event
+	(*Server)(nil),                // 88: forestall.v1.Server
+	(*JoinToken)(nil),             // 89: forestall.v1.JoinToken
+	(*Grant)(nil),                 // 90: forestall.v1.Grant
+	(*Protection)(nil),            // 91: forestall.v1.Protection
+	(*Replication)(nil),           // 92: forestall.v1.Replication
+	(*ConfigState)(nil),           // 93: forestall.v1.ConfigState
+	(*PendingChange)(nil),         // 94: forestall.v1.PendingChange
+	(*SpecChange)(nil),            // 95: forestall.v1.SpecChange
+	(*AccessScope)(nil),           // 96: forestall.v1.AccessScope
+	(*RoleBinding)(nil),           // 97: forestall.v1.RoleBinding
+	(*LibvirtSpec)(nil),           // 98: forestall.v1.LibvirtSpec
+	(*LibvirtAdopt)(nil),          // 99: forestall.v1.LibvirtAdopt
+	(*VMSize)(nil),                // 100: forestall.v1.VMSize
+	(*MigrationSpec)(nil),         // 101: forestall.v1.MigrationSpec
+	(*VMInfo)(nil),                // 102: forestall.v1.VMInfo
+	(*VMTask)(nil),                // 103: forestall.v1.VMTask
+	(*RemedySpec)(nil),            // 104: forestall.v1.RemedySpec
+	(*RemedyAttempt)(nil),         // 105: forestall.v1.RemedyAttempt
+	nil,                           // 106: forestall.v1.Node.LabelsEntry
+	nil,                           // 107: forestall.v1.MonitoringSignal.AttributesEntry
+	nil,                           // 108: forestall.v1.MonitoringAlert.LabelsEntry
+	nil,                           // 109: forestall.v1.ProcessSpec.EnvEntry
+	nil,                           // 110: forestall.v1.PostgresSpec.SettingsEntry
+	nil,                           // 111: forestall.v1.RedisSpec.SettingsEntry
+	nil,                           // 112: forestall.v1.ProbeSpec.OptionsEntry
+	nil,                           // 113: forestall.v1.HostSelector.LabelsEntry
+	nil,                           // 114: forestall.v1.Policy.AutonomyForEntry
+	nil,                           // 115: forestall.v1.Operation.WeightsEntry
+	nil,                           // 116: forestall.v1.LibvirtSpec.SizesEntry
+	(*durationpb.Duration)(nil),   // 117: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil), // 118: google.protobuf.Timestamp
+	(*structpb.Struct)(nil),       // 119: google.protobuf.Struct
 }
 var file_forestall_v1_types_proto_depIdxs = []int32{
 	1,   // 0: forestall.v1.Environment.provider:type_name -> forestall.v1.HostProvider
 	2,   // 1: forestall.v1.HostProvider.sizes:type_name -> forestall.v1.HostSize
-	113, // 2: forestall.v1.HostProvider.join_timeout:type_name -> google.protobuf.Duration
-	113, // 3: forestall.v1.HostProvider.idle_timeout:type_name -> google.protobuf.Duration
+	117, // 2: forestall.v1.HostProvider.join_timeout:type_name -> google.protobuf.Duration
+	117, // 3: forestall.v1.HostProvider.idle_timeout:type_name -> google.protobuf.Duration
 	3,   // 4: forestall.v1.HostProvider.libvirt:type_name -> forestall.v1.LibvirtProvider
 	4,   // 5: forestall.v1.HostProvider.ec2:type_name -> forestall.v1.EC2Provider
-	114, // 6: forestall.v1.Node.joined_at:type_name -> google.protobuf.Timestamp
-	114, // 7: forestall.v1.Node.last_report:type_name -> google.protobuf.Timestamp
-	76,  // 8: forestall.v1.Node.route_faults:type_name -> forestall.v1.RouteFault
-	49,  // 9: forestall.v1.Node.risk:type_name -> forestall.v1.NodeRisk
-	102, // 10: forestall.v1.Node.labels:type_name -> forestall.v1.Node.LabelsEntry
-	113, // 11: forestall.v1.GroupSpec.caller_timeout:type_name -> google.protobuf.Duration
+	118, // 6: forestall.v1.Node.joined_at:type_name -> google.protobuf.Timestamp
+	118, // 7: forestall.v1.Node.last_report:type_name -> google.protobuf.Timestamp
+	80,  // 8: forestall.v1.Node.route_faults:type_name -> forestall.v1.RouteFault
+	52,  // 9: forestall.v1.Node.risk:type_name -> forestall.v1.NodeRisk
+	106, // 10: forestall.v1.Node.labels:type_name -> forestall.v1.Node.LabelsEntry
+	117, // 11: forestall.v1.GroupSpec.caller_timeout:type_name -> google.protobuf.Duration
 	11,  // 12: forestall.v1.GroupSpec.process:type_name -> forestall.v1.ProcessSpec
 	23,  // 13: forestall.v1.GroupSpec.metrics:type_name -> forestall.v1.MetricsSpec
 	7,   // 14: forestall.v1.GroupSpec.monitoring:type_name -> forestall.v1.MonitoringSpec
 	25,  // 15: forestall.v1.GroupSpec.probes:type_name -> forestall.v1.ProbeSpec
 	26,  // 16: forestall.v1.GroupSpec.listen:type_name -> forestall.v1.ListenSpec
-	27,  // 17: forestall.v1.GroupSpec.standbys:type_name -> forestall.v1.StandbyRule
-	32,  // 18: forestall.v1.GroupSpec.policy:type_name -> forestall.v1.Policy
+	29,  // 17: forestall.v1.GroupSpec.standbys:type_name -> forestall.v1.StandbyRule
+	34,  // 18: forestall.v1.GroupSpec.policy:type_name -> forestall.v1.Policy
 	12,  // 19: forestall.v1.GroupSpec.postgres:type_name -> forestall.v1.PostgresSpec
 	14,  // 20: forestall.v1.GroupSpec.redis:type_name -> forestall.v1.RedisSpec
 	15,  // 21: forestall.v1.GroupSpec.external:type_name -> forestall.v1.ExternalSpec
 	18,  // 22: forestall.v1.GroupSpec.systemd:type_name -> forestall.v1.SystemdSpec
-	94,  // 23: forestall.v1.GroupSpec.libvirt:type_name -> forestall.v1.LibvirtSpec
-	100, // 24: forestall.v1.GroupSpec.remedies:type_name -> forestall.v1.RemedySpec
-	28,  // 25: forestall.v1.GroupSpec.hosts:type_name -> forestall.v1.HostSelector
-	8,   // 26: forestall.v1.MonitoringSpec.signals:type_name -> forestall.v1.MonitoringSignal
-	9,   // 27: forestall.v1.MonitoringSpec.alerts:type_name -> forestall.v1.MonitoringAlert
-	103, // 28: forestall.v1.MonitoringSignal.attributes:type_name -> forestall.v1.MonitoringSignal.AttributesEntry
-	113, // 29: forestall.v1.MonitoringSignal.interval:type_name -> google.protobuf.Duration
-	113, // 30: forestall.v1.MonitoringSignal.max_age:type_name -> google.protobuf.Duration
-	104, // 31: forestall.v1.MonitoringAlert.labels:type_name -> forestall.v1.MonitoringAlert.LabelsEntry
-	113, // 32: forestall.v1.MonitoringAlert.max_age:type_name -> google.protobuf.Duration
-	105, // 33: forestall.v1.ProcessSpec.env:type_name -> forestall.v1.ProcessSpec.EnvEntry
-	21,  // 34: forestall.v1.ProcessSpec.limits:type_name -> forestall.v1.Limits
-	113, // 35: forestall.v1.ProcessSpec.stop_grace:type_name -> google.protobuf.Duration
-	22,  // 36: forestall.v1.ProcessSpec.ready:type_name -> forestall.v1.HTTPCheck
-	22,  // 37: forestall.v1.ProcessSpec.drain:type_name -> forestall.v1.HTTPCheck
-	22,  // 38: forestall.v1.ProcessSpec.serve:type_name -> forestall.v1.HTTPCheck
-	106, // 39: forestall.v1.PostgresSpec.settings:type_name -> forestall.v1.PostgresSpec.SettingsEntry
-	113, // 40: forestall.v1.PostgresSpec.drain_for:type_name -> google.protobuf.Duration
-	113, // 41: forestall.v1.PostgresSpec.stop_grace:type_name -> google.protobuf.Duration
-	13,  // 42: forestall.v1.PostgresSpec.adopt:type_name -> forestall.v1.AdoptSpec
-	13,  // 43: forestall.v1.PostgresSpec.adopt_replicas:type_name -> forestall.v1.AdoptSpec
-	107, // 44: forestall.v1.RedisSpec.settings:type_name -> forestall.v1.RedisSpec.SettingsEntry
-	113, // 45: forestall.v1.RedisSpec.stop_grace:type_name -> google.protobuf.Duration
-	20,  // 46: forestall.v1.RedisSpec.users:type_name -> forestall.v1.RedisUser
-	16,  // 47: forestall.v1.ExternalSpec.endpoints:type_name -> forestall.v1.ExternalEndpoint
-	17,  // 48: forestall.v1.ExternalSpec.snmp:type_name -> forestall.v1.SNMPSpec
-	113, // 49: forestall.v1.SNMPSpec.interval:type_name -> google.protobuf.Duration
-	19,  // 50: forestall.v1.SystemdSpec.units:type_name -> forestall.v1.SystemdUnit
-	113, // 51: forestall.v1.HTTPCheck.timeout:type_name -> google.protobuf.Duration
-	24,  // 52: forestall.v1.MetricsSpec.limits:type_name -> forestall.v1.MetricLimit
-	22,  // 53: forestall.v1.ProbeSpec.http:type_name -> forestall.v1.HTTPCheck
-	113, // 54: forestall.v1.ProbeSpec.interval:type_name -> google.protobuf.Duration
-	113, // 55: forestall.v1.ProbeSpec.timeout:type_name -> google.protobuf.Duration
-	108, // 56: forestall.v1.ProbeSpec.options:type_name -> forestall.v1.ProbeSpec.OptionsEntry
-	113, // 57: forestall.v1.ListenSpec.hold_for:type_name -> google.protobuf.Duration
-	113, // 58: forestall.v1.ListenSpec.answer_within:type_name -> google.protobuf.Duration
-	113, // 59: forestall.v1.ListenSpec.hedge_after:type_name -> google.protobuf.Duration
-	30,  // 60: forestall.v1.StandbyRule.when:type_name -> forestall.v1.StandbyWhen
-	31,  // 61: forestall.v1.StandbyRule.minimum:type_name -> forestall.v1.StandbyMinimum
-	28,  // 62: forestall.v1.StandbyRule.hosts:type_name -> forestall.v1.HostSelector
-	113, // 63: forestall.v1.StandbyRule.delay:type_name -> google.protobuf.Duration
-	109, // 64: forestall.v1.HostSelector.labels:type_name -> forestall.v1.HostSelector.LabelsEntry
-	113, // 65: forestall.v1.StandbyOptions.delay:type_name -> google.protobuf.Duration
-	110, // 66: forestall.v1.Policy.autonomy_for:type_name -> forestall.v1.Policy.AutonomyForEntry
-	113, // 67: forestall.v1.Policy.horizon:type_name -> google.protobuf.Duration
-	33,  // 68: forestall.v1.Policy.suspicion:type_name -> forestall.v1.Suspicion
-	113, // 69: forestall.v1.Policy.hold_down:type_name -> google.protobuf.Duration
-	113, // 70: forestall.v1.Policy.cool_down:type_name -> google.protobuf.Duration
-	34,  // 71: forestall.v1.Policy.on_failure:type_name -> forestall.v1.OnFailure
-	35,  // 72: forestall.v1.Policy.canary:type_name -> forestall.v1.Canary
-	36,  // 73: forestall.v1.Policy.ramp:type_name -> forestall.v1.Ramp
-	113, // 74: forestall.v1.Policy.drain_timeout:type_name -> google.protobuf.Duration
-	113, // 75: forestall.v1.Policy.min_keep:type_name -> google.protobuf.Duration
-	37,  // 76: forestall.v1.Policy.failback:type_name -> forestall.v1.FailbackPolicy
-	113, // 77: forestall.v1.Policy.drill_age:type_name -> google.protobuf.Duration
-	38,  // 78: forestall.v1.Policy.benefit:type_name -> forestall.v1.Benefit
-	39,  // 79: forestall.v1.Policy.windows:type_name -> forestall.v1.Window
-	39,  // 80: forestall.v1.Policy.maintenance:type_name -> forestall.v1.Window
-	113, // 81: forestall.v1.OnFailure.grace:type_name -> google.protobuf.Duration
-	113, // 82: forestall.v1.Canary.soak:type_name -> google.protobuf.Duration
-	113, // 83: forestall.v1.Canary.warm_up:type_name -> google.protobuf.Duration
-	113, // 84: forestall.v1.Ramp.soak:type_name -> google.protobuf.Duration
-	113, // 85: forestall.v1.FailbackPolicy.soak:type_name -> google.protobuf.Duration
-	6,   // 86: forestall.v1.Group.spec:type_name -> forestall.v1.GroupSpec
-	114, // 87: forestall.v1.Group.moved_at:type_name -> google.protobuf.Timestamp
-	114, // 88: forestall.v1.Group.cool_down_until:type_name -> google.protobuf.Timestamp
-	114, // 89: forestall.v1.Group.drilled_at:type_name -> google.protobuf.Timestamp
-	73,  // 90: forestall.v1.Group.route:type_name -> forestall.v1.Route
-	114, // 91: forestall.v1.Group.created_at:type_name -> google.protobuf.Timestamp
-	45,  // 92: forestall.v1.Group.resources:type_name -> forestall.v1.Resource
-	48,  // 93: forestall.v1.Group.scores:type_name -> forestall.v1.FailureScore
-	76,  // 94: forestall.v1.Group.route_faults:type_name -> forestall.v1.RouteFault
-	43,  // 95: forestall.v1.Group.sync:type_name -> forestall.v1.SyncState
-	44,  // 96: forestall.v1.Group.control_loss:type_name -> forestall.v1.ControlLoss
-	10,  // 97: forestall.v1.Group.unit_move:type_name -> forestall.v1.UnitMove
-	82,  // 98: forestall.v1.Group.lost_weights:type_name -> forestall.v1.LostWeight
-	81,  // 99: forestall.v1.Group.near:type_name -> forestall.v1.NearWork
-	41,  // 100: forestall.v1.Group.recovery:type_name -> forestall.v1.Recovery
-	87,  // 101: forestall.v1.Group.protection:type_name -> forestall.v1.Protection
-	101, // 102: forestall.v1.Group.remedies:type_name -> forestall.v1.RemedyAttempt
-	114, // 103: forestall.v1.Recovery.since:type_name -> google.protobuf.Timestamp
-	42,  // 104: forestall.v1.Recovery.found:type_name -> forestall.v1.Found
-	45,  // 105: forestall.v1.Found.resource:type_name -> forestall.v1.Resource
-	57,  // 106: forestall.v1.SyncState.held:type_name -> forestall.v1.Synchrony
-	57,  // 107: forestall.v1.SyncState.ordered:type_name -> forestall.v1.Synchrony
-	114, // 108: forestall.v1.SyncState.since:type_name -> google.protobuf.Timestamp
-	114, // 109: forestall.v1.Resource.ready_at:type_name -> google.protobuf.Timestamp
-	114, // 110: forestall.v1.Resource.health_since:type_name -> google.protobuf.Timestamp
-	114, // 111: forestall.v1.Resource.phase_since:type_name -> google.protobuf.Timestamp
-	114, // 112: forestall.v1.Resource.hold_down_until:type_name -> google.protobuf.Timestamp
-	114, // 113: forestall.v1.Resource.stale_since:type_name -> google.protobuf.Timestamp
-	88,  // 114: forestall.v1.Resource.replication:type_name -> forestall.v1.Replication
-	89,  // 115: forestall.v1.Resource.config:type_name -> forestall.v1.ConfigState
-	98,  // 116: forestall.v1.Resource.vm:type_name -> forestall.v1.VMInfo
-	29,  // 117: forestall.v1.Resource.standby:type_name -> forestall.v1.StandbyOptions
-	47,  // 118: forestall.v1.Evidence.to_limit:type_name -> forestall.v1.Forecast
-	114, // 119: forestall.v1.Evidence.at:type_name -> google.protobuf.Timestamp
-	113, // 120: forestall.v1.Evidence.ttl:type_name -> google.protobuf.Duration
-	113, // 121: forestall.v1.Forecast.median:type_name -> google.protobuf.Duration
-	113, // 122: forestall.v1.Forecast.lower:type_name -> google.protobuf.Duration
-	113, // 123: forestall.v1.Forecast.upper:type_name -> google.protobuf.Duration
-	113, // 124: forestall.v1.Forecast.horizon:type_name -> google.protobuf.Duration
-	113, // 125: forestall.v1.FailureScore.horizon:type_name -> google.protobuf.Duration
-	114, // 126: forestall.v1.FailureScore.at:type_name -> google.protobuf.Timestamp
-	53,  // 127: forestall.v1.FailureScore.why:type_name -> forestall.v1.Contribution
-	47,  // 128: forestall.v1.FailureScore.to_failure:type_name -> forestall.v1.Forecast
-	113, // 129: forestall.v1.FailureScore.age:type_name -> google.protobuf.Duration
-	52,  // 130: forestall.v1.FailureScore.shadow:type_name -> forestall.v1.ShadowScore
-	53,  // 131: forestall.v1.NodeRisk.why:type_name -> forestall.v1.Contribution
-	49,  // 132: forestall.v1.HostReport.risk:type_name -> forestall.v1.NodeRisk
-	50,  // 133: forestall.v1.HostReport.watched:type_name -> forestall.v1.WatchedSeries
-	114, // 134: forestall.v1.Observed.at:type_name -> google.protobuf.Timestamp
-	56,  // 135: forestall.v1.Observed.data:type_name -> forestall.v1.DataState
-	55,  // 136: forestall.v1.Observed.glass:type_name -> forestall.v1.BrokenGlass
-	89,  // 137: forestall.v1.Observed.config:type_name -> forestall.v1.ConfigState
-	98,  // 138: forestall.v1.Observed.vm:type_name -> forestall.v1.VMInfo
-	114, // 139: forestall.v1.BrokenGlass.at:type_name -> google.protobuf.Timestamp
-	58,  // 140: forestall.v1.DataState.received:type_name -> forestall.v1.Position
-	58,  // 141: forestall.v1.DataState.replayed:type_name -> forestall.v1.Position
-	113, // 142: forestall.v1.DataState.lag:type_name -> google.protobuf.Duration
-	57,  // 143: forestall.v1.DataState.waits:type_name -> forestall.v1.Synchrony
-	114, // 144: forestall.v1.Operation.step_since:type_name -> google.protobuf.Timestamp
-	62,  // 145: forestall.v1.Operation.steps:type_name -> forestall.v1.StepRecord
-	73,  // 146: forestall.v1.Operation.restore:type_name -> forestall.v1.Route
-	114, // 147: forestall.v1.Operation.created_at:type_name -> google.protobuf.Timestamp
-	114, // 148: forestall.v1.Operation.ended_at:type_name -> google.protobuf.Timestamp
-	63,  // 149: forestall.v1.Operation.outcome:type_name -> forestall.v1.Outcome
-	111, // 150: forestall.v1.Operation.weights:type_name -> forestall.v1.Operation.WeightsEntry
-	58,  // 151: forestall.v1.Operation.final:type_name -> forestall.v1.Position
-	60,  // 152: forestall.v1.Operation.manual:type_name -> forestall.v1.ManualFailover
-	61,  // 153: forestall.v1.Operation.rollout:type_name -> forestall.v1.RolloutSpec
-	113, // 154: forestall.v1.Operation.horizon:type_name -> google.protobuf.Duration
-	113, // 155: forestall.v1.RolloutSpec.soak:type_name -> google.protobuf.Duration
-	113, // 156: forestall.v1.RolloutSpec.mirror:type_name -> google.protobuf.Duration
-	39,  // 157: forestall.v1.RolloutSpec.windows:type_name -> forestall.v1.Window
-	114, // 158: forestall.v1.StepRecord.began:type_name -> google.protobuf.Timestamp
-	114, // 159: forestall.v1.StepRecord.ended:type_name -> google.protobuf.Timestamp
-	113, // 160: forestall.v1.Outcome.lead_time:type_name -> google.protobuf.Duration
-	114, // 161: forestall.v1.Outcome.at:type_name -> google.protobuf.Timestamp
-	114, // 162: forestall.v1.Decision.at:type_name -> google.protobuf.Timestamp
-	65,  // 163: forestall.v1.Decision.guards:type_name -> forestall.v1.Guard
-	115, // 164: forestall.v1.Decision.snapshot:type_name -> google.protobuf.Struct
-	63,  // 165: forestall.v1.Decision.outcome:type_name -> forestall.v1.Outcome
-	113, // 166: forestall.v1.Decision.horizon:type_name -> google.protobuf.Duration
-	114, // 167: forestall.v1.Hold.since:type_name -> google.protobuf.Timestamp
-	114, // 168: forestall.v1.Hold.until:type_name -> google.protobuf.Timestamp
-	114, // 169: forestall.v1.Storm.since:type_name -> google.protobuf.Timestamp
-	114, // 170: forestall.v1.Model.since:type_name -> google.protobuf.Timestamp
-	114, // 171: forestall.v1.Model.changed:type_name -> google.protobuf.Timestamp
-	69,  // 172: forestall.v1.Model.merit:type_name -> forestall.v1.Promotion
-	70,  // 173: forestall.v1.Model.tally:type_name -> forestall.v1.Tally
-	70,  // 174: forestall.v1.Model.acting:type_name -> forestall.v1.Tally
-	114, // 175: forestall.v1.Alarm.at:type_name -> google.protobuf.Timestamp
-	63,  // 176: forestall.v1.Alarm.outcome:type_name -> forestall.v1.Outcome
-	113, // 177: forestall.v1.Alarm.horizon:type_name -> google.protobuf.Duration
-	114, // 178: forestall.v1.Alert.since:type_name -> google.protobuf.Timestamp
-	114, // 179: forestall.v1.Alert.ended:type_name -> google.protobuf.Timestamp
-	26,  // 180: forestall.v1.Route.listen:type_name -> forestall.v1.ListenSpec
-	74,  // 181: forestall.v1.Route.endpoints:type_name -> forestall.v1.Endpoint
-	114, // 182: forestall.v1.Endpoint.drain_by:type_name -> google.protobuf.Timestamp
-	77,  // 183: forestall.v1.RouterStatus.endpoints:type_name -> forestall.v1.EndpointStatus
-	78,  // 184: forestall.v1.EndpointStatus.copies:type_name -> forestall.v1.Copies
-	113, // 185: forestall.v1.NeedlessMoves.watched:type_name -> google.protobuf.Duration
-	80,  // 186: forestall.v1.NeedlessMoves.at:type_name -> forestall.v1.ThresholdMoves
-	114, // 187: forestall.v1.Event.at:type_name -> google.protobuf.Timestamp
-	115, // 188: forestall.v1.Event.object:type_name -> google.protobuf.Struct
-	113, // 189: forestall.v1.Server.clock_offset:type_name -> google.protobuf.Duration
-	114, // 190: forestall.v1.JoinToken.created_at:type_name -> google.protobuf.Timestamp
-	114, // 191: forestall.v1.JoinToken.expires_at:type_name -> google.protobuf.Timestamp
-	86,  // 192: forestall.v1.JoinToken.grant:type_name -> forestall.v1.Grant
-	92,  // 193: forestall.v1.JoinToken.scope:type_name -> forestall.v1.AccessScope
-	114, // 194: forestall.v1.Grant.issued:type_name -> google.protobuf.Timestamp
-	113, // 195: forestall.v1.Replication.lag:type_name -> google.protobuf.Duration
-	90,  // 196: forestall.v1.ConfigState.pending:type_name -> forestall.v1.PendingChange
-	93,  // 197: forestall.v1.AccessScope.roles:type_name -> forestall.v1.RoleBinding
-	95,  // 198: forestall.v1.LibvirtSpec.adopt:type_name -> forestall.v1.LibvirtAdopt
-	112, // 199: forestall.v1.LibvirtSpec.sizes:type_name -> forestall.v1.LibvirtSpec.SizesEntry
-	113, // 200: forestall.v1.LibvirtSpec.stop_grace:type_name -> google.protobuf.Duration
-	97,  // 201: forestall.v1.LibvirtSpec.migration:type_name -> forestall.v1.MigrationSpec
-	113, // 202: forestall.v1.MigrationSpec.timeout:type_name -> google.protobuf.Duration
-	113, // 203: forestall.v1.MigrationSpec.max_downtime:type_name -> google.protobuf.Duration
-	113, // 204: forestall.v1.RemedySpec.timeout:type_name -> google.protobuf.Duration
-	114, // 205: forestall.v1.RemedyAttempt.at:type_name -> google.protobuf.Timestamp
-	96,  // 206: forestall.v1.LibvirtSpec.SizesEntry.value:type_name -> forestall.v1.VMSize
-	207, // [207:207] is the sub-list for method output_type
-	207, // [207:207] is the sub-list for method input_type
-	207, // [207:207] is the sub-list for extension type_name
-	207, // [207:207] is the sub-list for extension extendee
-	0,   // [0:207] is the sub-list for field type_name
+	98,  // 23: forestall.v1.GroupSpec.libvirt:type_name -> forestall.v1.LibvirtSpec
+	104, // 24: forestall.v1.GroupSpec.remedies:type_name -> forestall.v1.RemedySpec
+	30,  // 25: forestall.v1.GroupSpec.hosts:type_name -> forestall.v1.HostSelector
+	28,  // 26: forestall.v1.GroupSpec.role_checks:type_name -> forestall.v1.RoleChecksSpec
+	8,   // 27: forestall.v1.MonitoringSpec.signals:type_name -> forestall.v1.MonitoringSignal
+	9,   // 28: forestall.v1.MonitoringSpec.alerts:type_name -> forestall.v1.MonitoringAlert
+	107, // 29: forestall.v1.MonitoringSignal.attributes:type_name -> forestall.v1.MonitoringSignal.AttributesEntry
+	117, // 30: forestall.v1.MonitoringSignal.interval:type_name -> google.protobuf.Duration
+	117, // 31: forestall.v1.MonitoringSignal.max_age:type_name -> google.protobuf.Duration
+	108, // 32: forestall.v1.MonitoringAlert.labels:type_name -> forestall.v1.MonitoringAlert.LabelsEntry
+	117, // 33: forestall.v1.MonitoringAlert.max_age:type_name -> google.protobuf.Duration
+	109, // 34: forestall.v1.ProcessSpec.env:type_name -> forestall.v1.ProcessSpec.EnvEntry
+	21,  // 35: forestall.v1.ProcessSpec.limits:type_name -> forestall.v1.Limits
+	117, // 36: forestall.v1.ProcessSpec.stop_grace:type_name -> google.protobuf.Duration
+	22,  // 37: forestall.v1.ProcessSpec.ready:type_name -> forestall.v1.HTTPCheck
+	22,  // 38: forestall.v1.ProcessSpec.drain:type_name -> forestall.v1.HTTPCheck
+	22,  // 39: forestall.v1.ProcessSpec.serve:type_name -> forestall.v1.HTTPCheck
+	110, // 40: forestall.v1.PostgresSpec.settings:type_name -> forestall.v1.PostgresSpec.SettingsEntry
+	117, // 41: forestall.v1.PostgresSpec.drain_for:type_name -> google.protobuf.Duration
+	117, // 42: forestall.v1.PostgresSpec.stop_grace:type_name -> google.protobuf.Duration
+	13,  // 43: forestall.v1.PostgresSpec.adopt:type_name -> forestall.v1.AdoptSpec
+	13,  // 44: forestall.v1.PostgresSpec.adopt_replicas:type_name -> forestall.v1.AdoptSpec
+	111, // 45: forestall.v1.RedisSpec.settings:type_name -> forestall.v1.RedisSpec.SettingsEntry
+	117, // 46: forestall.v1.RedisSpec.stop_grace:type_name -> google.protobuf.Duration
+	20,  // 47: forestall.v1.RedisSpec.users:type_name -> forestall.v1.RedisUser
+	16,  // 48: forestall.v1.ExternalSpec.endpoints:type_name -> forestall.v1.ExternalEndpoint
+	17,  // 49: forestall.v1.ExternalSpec.snmp:type_name -> forestall.v1.SNMPSpec
+	117, // 50: forestall.v1.SNMPSpec.interval:type_name -> google.protobuf.Duration
+	19,  // 51: forestall.v1.SystemdSpec.units:type_name -> forestall.v1.SystemdUnit
+	117, // 52: forestall.v1.HTTPCheck.timeout:type_name -> google.protobuf.Duration
+	24,  // 53: forestall.v1.MetricsSpec.limits:type_name -> forestall.v1.MetricLimit
+	22,  // 54: forestall.v1.ProbeSpec.http:type_name -> forestall.v1.HTTPCheck
+	117, // 55: forestall.v1.ProbeSpec.interval:type_name -> google.protobuf.Duration
+	117, // 56: forestall.v1.ProbeSpec.timeout:type_name -> google.protobuf.Duration
+	112, // 57: forestall.v1.ProbeSpec.options:type_name -> forestall.v1.ProbeSpec.OptionsEntry
+	117, // 58: forestall.v1.ListenSpec.hold_for:type_name -> google.protobuf.Duration
+	117, // 59: forestall.v1.ListenSpec.answer_within:type_name -> google.protobuf.Duration
+	117, // 60: forestall.v1.ListenSpec.hedge_after:type_name -> google.protobuf.Duration
+	27,  // 61: forestall.v1.ListenSpec.read_only:type_name -> forestall.v1.ReadOnlySpec
+	117, // 62: forestall.v1.ReadOnlySpec.max_lag:type_name -> google.protobuf.Duration
+	32,  // 63: forestall.v1.StandbyRule.when:type_name -> forestall.v1.StandbyWhen
+	33,  // 64: forestall.v1.StandbyRule.minimum:type_name -> forestall.v1.StandbyMinimum
+	30,  // 65: forestall.v1.StandbyRule.hosts:type_name -> forestall.v1.HostSelector
+	117, // 66: forestall.v1.StandbyRule.delay:type_name -> google.protobuf.Duration
+	113, // 67: forestall.v1.HostSelector.labels:type_name -> forestall.v1.HostSelector.LabelsEntry
+	117, // 68: forestall.v1.StandbyOptions.delay:type_name -> google.protobuf.Duration
+	114, // 69: forestall.v1.Policy.autonomy_for:type_name -> forestall.v1.Policy.AutonomyForEntry
+	117, // 70: forestall.v1.Policy.horizon:type_name -> google.protobuf.Duration
+	35,  // 71: forestall.v1.Policy.suspicion:type_name -> forestall.v1.Suspicion
+	117, // 72: forestall.v1.Policy.hold_down:type_name -> google.protobuf.Duration
+	117, // 73: forestall.v1.Policy.cool_down:type_name -> google.protobuf.Duration
+	36,  // 74: forestall.v1.Policy.on_failure:type_name -> forestall.v1.OnFailure
+	37,  // 75: forestall.v1.Policy.canary:type_name -> forestall.v1.Canary
+	38,  // 76: forestall.v1.Policy.ramp:type_name -> forestall.v1.Ramp
+	117, // 77: forestall.v1.Policy.drain_timeout:type_name -> google.protobuf.Duration
+	117, // 78: forestall.v1.Policy.min_keep:type_name -> google.protobuf.Duration
+	39,  // 79: forestall.v1.Policy.failback:type_name -> forestall.v1.FailbackPolicy
+	117, // 80: forestall.v1.Policy.drill_age:type_name -> google.protobuf.Duration
+	40,  // 81: forestall.v1.Policy.benefit:type_name -> forestall.v1.Benefit
+	41,  // 82: forestall.v1.Policy.windows:type_name -> forestall.v1.Window
+	41,  // 83: forestall.v1.Policy.maintenance:type_name -> forestall.v1.Window
+	117, // 84: forestall.v1.OnFailure.grace:type_name -> google.protobuf.Duration
+	117, // 85: forestall.v1.Canary.soak:type_name -> google.protobuf.Duration
+	117, // 86: forestall.v1.Canary.warm_up:type_name -> google.protobuf.Duration
+	117, // 87: forestall.v1.Ramp.soak:type_name -> google.protobuf.Duration
+	117, // 88: forestall.v1.FailbackPolicy.soak:type_name -> google.protobuf.Duration
+	6,   // 89: forestall.v1.Group.spec:type_name -> forestall.v1.GroupSpec
+	118, // 90: forestall.v1.Group.moved_at:type_name -> google.protobuf.Timestamp
+	118, // 91: forestall.v1.Group.cool_down_until:type_name -> google.protobuf.Timestamp
+	118, // 92: forestall.v1.Group.drilled_at:type_name -> google.protobuf.Timestamp
+	76,  // 93: forestall.v1.Group.route:type_name -> forestall.v1.Route
+	118, // 94: forestall.v1.Group.created_at:type_name -> google.protobuf.Timestamp
+	48,  // 95: forestall.v1.Group.resources:type_name -> forestall.v1.Resource
+	51,  // 96: forestall.v1.Group.scores:type_name -> forestall.v1.FailureScore
+	80,  // 97: forestall.v1.Group.route_faults:type_name -> forestall.v1.RouteFault
+	46,  // 98: forestall.v1.Group.sync:type_name -> forestall.v1.SyncState
+	47,  // 99: forestall.v1.Group.control_loss:type_name -> forestall.v1.ControlLoss
+	10,  // 100: forestall.v1.Group.unit_move:type_name -> forestall.v1.UnitMove
+	86,  // 101: forestall.v1.Group.lost_weights:type_name -> forestall.v1.LostWeight
+	85,  // 102: forestall.v1.Group.near:type_name -> forestall.v1.NearWork
+	44,  // 103: forestall.v1.Group.recovery:type_name -> forestall.v1.Recovery
+	91,  // 104: forestall.v1.Group.protection:type_name -> forestall.v1.Protection
+	105, // 105: forestall.v1.Group.remedies:type_name -> forestall.v1.RemedyAttempt
+	43,  // 106: forestall.v1.Group.reads:type_name -> forestall.v1.ReadEndpoint
+	118, // 107: forestall.v1.Recovery.since:type_name -> google.protobuf.Timestamp
+	45,  // 108: forestall.v1.Recovery.found:type_name -> forestall.v1.Found
+	48,  // 109: forestall.v1.Found.resource:type_name -> forestall.v1.Resource
+	60,  // 110: forestall.v1.SyncState.held:type_name -> forestall.v1.Synchrony
+	60,  // 111: forestall.v1.SyncState.ordered:type_name -> forestall.v1.Synchrony
+	118, // 112: forestall.v1.SyncState.since:type_name -> google.protobuf.Timestamp
+	118, // 113: forestall.v1.Resource.ready_at:type_name -> google.protobuf.Timestamp
+	118, // 114: forestall.v1.Resource.health_since:type_name -> google.protobuf.Timestamp
+	118, // 115: forestall.v1.Resource.phase_since:type_name -> google.protobuf.Timestamp
+	118, // 116: forestall.v1.Resource.hold_down_until:type_name -> google.protobuf.Timestamp
+	118, // 117: forestall.v1.Resource.stale_since:type_name -> google.protobuf.Timestamp
+	92,  // 118: forestall.v1.Resource.replication:type_name -> forestall.v1.Replication
+	93,  // 119: forestall.v1.Resource.config:type_name -> forestall.v1.ConfigState
+	102, // 120: forestall.v1.Resource.vm:type_name -> forestall.v1.VMInfo
+	31,  // 121: forestall.v1.Resource.standby:type_name -> forestall.v1.StandbyOptions
+	50,  // 122: forestall.v1.Evidence.to_limit:type_name -> forestall.v1.Forecast
+	118, // 123: forestall.v1.Evidence.at:type_name -> google.protobuf.Timestamp
+	117, // 124: forestall.v1.Evidence.ttl:type_name -> google.protobuf.Duration
+	117, // 125: forestall.v1.Forecast.median:type_name -> google.protobuf.Duration
+	117, // 126: forestall.v1.Forecast.lower:type_name -> google.protobuf.Duration
+	117, // 127: forestall.v1.Forecast.upper:type_name -> google.protobuf.Duration
+	117, // 128: forestall.v1.Forecast.horizon:type_name -> google.protobuf.Duration
+	117, // 129: forestall.v1.FailureScore.horizon:type_name -> google.protobuf.Duration
+	118, // 130: forestall.v1.FailureScore.at:type_name -> google.protobuf.Timestamp
+	56,  // 131: forestall.v1.FailureScore.why:type_name -> forestall.v1.Contribution
+	50,  // 132: forestall.v1.FailureScore.to_failure:type_name -> forestall.v1.Forecast
+	117, // 133: forestall.v1.FailureScore.age:type_name -> google.protobuf.Duration
+	55,  // 134: forestall.v1.FailureScore.shadow:type_name -> forestall.v1.ShadowScore
+	56,  // 135: forestall.v1.NodeRisk.why:type_name -> forestall.v1.Contribution
+	52,  // 136: forestall.v1.HostReport.risk:type_name -> forestall.v1.NodeRisk
+	53,  // 137: forestall.v1.HostReport.watched:type_name -> forestall.v1.WatchedSeries
+	118, // 138: forestall.v1.Observed.at:type_name -> google.protobuf.Timestamp
+	59,  // 139: forestall.v1.Observed.data:type_name -> forestall.v1.DataState
+	58,  // 140: forestall.v1.Observed.glass:type_name -> forestall.v1.BrokenGlass
+	93,  // 141: forestall.v1.Observed.config:type_name -> forestall.v1.ConfigState
+	102, // 142: forestall.v1.Observed.vm:type_name -> forestall.v1.VMInfo
+	118, // 143: forestall.v1.BrokenGlass.at:type_name -> google.protobuf.Timestamp
+	61,  // 144: forestall.v1.DataState.received:type_name -> forestall.v1.Position
+	61,  // 145: forestall.v1.DataState.replayed:type_name -> forestall.v1.Position
+	117, // 146: forestall.v1.DataState.lag:type_name -> google.protobuf.Duration
+	60,  // 147: forestall.v1.DataState.waits:type_name -> forestall.v1.Synchrony
+	118, // 148: forestall.v1.Operation.step_since:type_name -> google.protobuf.Timestamp
+	65,  // 149: forestall.v1.Operation.steps:type_name -> forestall.v1.StepRecord
+	76,  // 150: forestall.v1.Operation.restore:type_name -> forestall.v1.Route
+	118, // 151: forestall.v1.Operation.created_at:type_name -> google.protobuf.Timestamp
+	118, // 152: forestall.v1.Operation.ended_at:type_name -> google.protobuf.Timestamp
+	66,  // 153: forestall.v1.Operation.outcome:type_name -> forestall.v1.Outcome
+	115, // 154: forestall.v1.Operation.weights:type_name -> forestall.v1.Operation.WeightsEntry
+	61,  // 155: forestall.v1.Operation.final:type_name -> forestall.v1.Position
+	63,  // 156: forestall.v1.Operation.manual:type_name -> forestall.v1.ManualFailover
+	64,  // 157: forestall.v1.Operation.rollout:type_name -> forestall.v1.RolloutSpec
+	117, // 158: forestall.v1.Operation.horizon:type_name -> google.protobuf.Duration
+	117, // 159: forestall.v1.RolloutSpec.soak:type_name -> google.protobuf.Duration
+	117, // 160: forestall.v1.RolloutSpec.mirror:type_name -> google.protobuf.Duration
+	41,  // 161: forestall.v1.RolloutSpec.windows:type_name -> forestall.v1.Window
+	118, // 162: forestall.v1.StepRecord.began:type_name -> google.protobuf.Timestamp
+	118, // 163: forestall.v1.StepRecord.ended:type_name -> google.protobuf.Timestamp
+	117, // 164: forestall.v1.Outcome.lead_time:type_name -> google.protobuf.Duration
+	118, // 165: forestall.v1.Outcome.at:type_name -> google.protobuf.Timestamp
+	118, // 166: forestall.v1.Decision.at:type_name -> google.protobuf.Timestamp
+	68,  // 167: forestall.v1.Decision.guards:type_name -> forestall.v1.Guard
+	119, // 168: forestall.v1.Decision.snapshot:type_name -> google.protobuf.Struct
+	66,  // 169: forestall.v1.Decision.outcome:type_name -> forestall.v1.Outcome
+	117, // 170: forestall.v1.Decision.horizon:type_name -> google.protobuf.Duration
+	118, // 171: forestall.v1.Hold.since:type_name -> google.protobuf.Timestamp
+	118, // 172: forestall.v1.Hold.until:type_name -> google.protobuf.Timestamp
+	118, // 173: forestall.v1.Storm.since:type_name -> google.protobuf.Timestamp
+	118, // 174: forestall.v1.Model.since:type_name -> google.protobuf.Timestamp
+	118, // 175: forestall.v1.Model.changed:type_name -> google.protobuf.Timestamp
+	72,  // 176: forestall.v1.Model.merit:type_name -> forestall.v1.Promotion
+	73,  // 177: forestall.v1.Model.tally:type_name -> forestall.v1.Tally
+	73,  // 178: forestall.v1.Model.acting:type_name -> forestall.v1.Tally
+	118, // 179: forestall.v1.Alarm.at:type_name -> google.protobuf.Timestamp
+	66,  // 180: forestall.v1.Alarm.outcome:type_name -> forestall.v1.Outcome
+	117, // 181: forestall.v1.Alarm.horizon:type_name -> google.protobuf.Duration
+	118, // 182: forestall.v1.Alert.since:type_name -> google.protobuf.Timestamp
+	118, // 183: forestall.v1.Alert.ended:type_name -> google.protobuf.Timestamp
+	26,  // 184: forestall.v1.Route.listen:type_name -> forestall.v1.ListenSpec
+	77,  // 185: forestall.v1.Route.endpoints:type_name -> forestall.v1.Endpoint
+	118, // 186: forestall.v1.Endpoint.drain_by:type_name -> google.protobuf.Timestamp
+	81,  // 187: forestall.v1.RouterStatus.endpoints:type_name -> forestall.v1.EndpointStatus
+	79,  // 188: forestall.v1.RouterStatus.reads:type_name -> forestall.v1.ReadStatus
+	82,  // 189: forestall.v1.EndpointStatus.copies:type_name -> forestall.v1.Copies
+	117, // 190: forestall.v1.NeedlessMoves.watched:type_name -> google.protobuf.Duration
+	84,  // 191: forestall.v1.NeedlessMoves.at:type_name -> forestall.v1.ThresholdMoves
+	118, // 192: forestall.v1.Event.at:type_name -> google.protobuf.Timestamp
+	119, // 193: forestall.v1.Event.object:type_name -> google.protobuf.Struct
+	117, // 194: forestall.v1.Server.clock_offset:type_name -> google.protobuf.Duration
+	118, // 195: forestall.v1.JoinToken.created_at:type_name -> google.protobuf.Timestamp
+	118, // 196: forestall.v1.JoinToken.expires_at:type_name -> google.protobuf.Timestamp
+	90,  // 197: forestall.v1.JoinToken.grant:type_name -> forestall.v1.Grant
+	96,  // 198: forestall.v1.JoinToken.scope:type_name -> forestall.v1.AccessScope
+	118, // 199: forestall.v1.Grant.issued:type_name -> google.protobuf.Timestamp
+	117, // 200: forestall.v1.Replication.lag:type_name -> google.protobuf.Duration
+	94,  // 201: forestall.v1.ConfigState.pending:type_name -> forestall.v1.PendingChange
+	97,  // 202: forestall.v1.AccessScope.roles:type_name -> forestall.v1.RoleBinding
+	99,  // 203: forestall.v1.LibvirtSpec.adopt:type_name -> forestall.v1.LibvirtAdopt
+	116, // 204: forestall.v1.LibvirtSpec.sizes:type_name -> forestall.v1.LibvirtSpec.SizesEntry
+	117, // 205: forestall.v1.LibvirtSpec.stop_grace:type_name -> google.protobuf.Duration
+	101, // 206: forestall.v1.LibvirtSpec.migration:type_name -> forestall.v1.MigrationSpec
+	117, // 207: forestall.v1.MigrationSpec.timeout:type_name -> google.protobuf.Duration
+	117, // 208: forestall.v1.MigrationSpec.max_downtime:type_name -> google.protobuf.Duration
+	117, // 209: forestall.v1.RemedySpec.timeout:type_name -> google.protobuf.Duration
+	118, // 210: forestall.v1.RemedyAttempt.at:type_name -> google.protobuf.Timestamp
+	100, // 211: forestall.v1.LibvirtSpec.SizesEntry.value:type_name -> forestall.v1.VMSize
+	212, // [212:212] is the sub-list for method output_type
+	212, // [212:212] is the sub-list for method input_type
+	212, // [212:212] is the sub-list for extension type_name
+	212, // [212:212] is the sub-list for extension extendee
+	0,   // [0:212] is the sub-list for field type_name
 }
 
 func init() { file_forestall_v1_types_proto_init() }
@@ -11396,14 +11724,14 @@ func file_forestall_v1_types_proto_init() {
 		return
 	}
 	file_forestall_v1_types_proto_msgTypes[5].OneofWrappers = []any{}
-	file_forestall_v1_types_proto_msgTypes[84].OneofWrappers = []any{}
+	file_forestall_v1_types_proto_msgTypes[88].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_forestall_v1_types_proto_rawDesc), len(file_forestall_v1_types_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   113,
+			NumMessages:   117,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

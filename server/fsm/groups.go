@@ -117,18 +117,7 @@ func (t *tx) checkSpec(spec forestall.GroupSpec) forestall.FieldErrors {
 	if r, conflict := t.conflictingRelease(spec); conflict {
 		bad("process.artifact", spec.Process.Artifact, fmt.Sprintf("use %s, which %s is running; to change the release, run: forestall rollout start %s --artifact", r.Artifact, r.ID, spec.ID))
 	}
-	if spec.Listen == nil {
-		return errs
-	}
-	for other := range t.groupsHaving(listensOn(spec.Listen.Address)) {
-		l := other.Spec.Listen
-		if other.Spec.ID == spec.ID || l == nil || !sameListener(spec.Listen.Address, l.Address) {
-			continue
-		}
-		if node, both := overlap(spec.Listen.Nodes, l.Nodes); both {
-			bad("listen.address", spec.Listen.Address, fmt.Sprintf("use another address: group %s listens on %s on %s", other.Spec.ID, l.Address, node))
-		}
-	}
+	t.checkListeners(spec, bad)
 	return errs
 }
 

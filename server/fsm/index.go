@@ -39,8 +39,8 @@ func traits(g forestall.Group) (all []string) {
 	if g.Recovery != nil {
 		all = append(all, inRecovery)
 	}
-	if g.Spec.Listen != nil {
-		all = append(all, listensOn(g.Spec.Listen.Address))
+	for _, l := range g.Spec.Listeners() {
+		all = append(all, listensOn(l.Address))
 	}
 	return all
 }

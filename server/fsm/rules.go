@@ -96,6 +96,9 @@ func requiredVersion(c Command) FeatureVersion {
 	if put, ok := c.(PutGroup); ok && put.Spec.Priority != 0 {
 		return ConcurrentRecovery
 	}
+	if put, ok := c.(PutGroup); ok && put.Spec.PublishesCopies() {
+		return ReadTraffic
+	}
 	if onlySeedsHistory(c) {
 		return HistorySeeding
 	}

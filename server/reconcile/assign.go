@@ -53,6 +53,8 @@ type AssignedGroup struct {
 	Leased bool
 	// Members lists the nodes of a single-writer group.
 	Members []Member
+	// Copies lists the resources of a group that directs readers to its standbys.
+	Copies []Copy
 }
 
 // Member is a node that hosts a resource of a group.

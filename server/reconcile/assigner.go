@@ -287,6 +287,9 @@ func (c cachedGroup) update(s fsm.State, g forestall.Group, resources []forestal
 	if g.Spec.Leased() {
 		hosted.Members = Members(s, resources)
 	}
+	if g.Spec.PublishesCopies() {
+		hosted.Copies = databaseCopies(resources)
+	}
 	next := cachedGroup{spec: reuse(c.spec, new(g.Spec)), hosted: reuse(c.hosted, &hosted)}
 	if g.Spec.Listen != nil && len(g.Route.Endpoints) > 0 {
 		routed := hosted

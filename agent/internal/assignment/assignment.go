@@ -72,6 +72,8 @@ type Assignment struct {
 	// Members lists the nodes of each single-writer group, for use while the servers are
 	// unreachable.
 	Members map[forestall.GroupID][]lease.Member
+	// Copies lists the resources of each database that directs readers to its standbys.
+	Copies map[forestall.GroupID][]Copy
 	// Servers lists the addresses of all servers at the time of the assignment.
 	Servers []string
 
@@ -147,6 +149,7 @@ func decode(m *forestallpb.Assignment, decoded map[string]*forestall.GroupSpec) 
 	a := &Assignment{
 		message: m, Revision: m.GetRevision(), EvidenceTTL: m.GetEvidenceTtl().AsDuration(), Servers: m.GetServers(),
 		Leased: map[forestall.GroupID]bool{}, Adaptive: map[forestall.GroupID]bool{}, Members: map[forestall.GroupID][]lease.Member{},
+		Copies: decodeCopies(m.GetMembers()),
 	}
 	for _, m := range m.GetMembers() {
 		g := forestall.GroupID(m.GetGroup())

@@ -135,7 +135,7 @@ func (e *assignmentEncoder) addResources(m *forestallpb.Assignment, resources []
 
 func addGroups(m *forestallpb.Assignment, groups []*reconcile.AssignedGroup) {
 	for _, g := range groups {
-		m.Members = append(m.Members, memberMessages(g.Members)...)
+		m.Members = append(m.Members, withCopies(memberMessages(g.Members), g.Copies)...)
 		if g.Route == nil {
 			continue
 		}
@@ -155,6 +155,20 @@ func memberMessages(members []reconcile.Member) []*forestallpb.Member {
 		all = append(all, &forestallpb.Member{Group: string(m.Group), Node: string(m.Node), Peer: m.Peer, Key: m.Key})
 	}
 	return all
+}
+
+// withCopies adds each copy to the member that hosts it.
+func withCopies(members []*forestallpb.Member, copies []reconcile.Copy) []*forestallpb.Member {
+	for _, m := range members {
+		for _, c := range copies {
+			if string(c.Node) == m.GetNode() {
+				m.Copies = append(m.Copies, &forestallpb.DatabaseCopy{
+					Resource: string(c.Resource), Address: c.Address, Role: string(c.Role), Phase: string(c.Phase), Failed: c.Failed, Delayed: c.Delayed,
+				})
+			}
+		}
+	}
+	return members
 }
 
 // Members lists the nodes that host the given resources, without duplicates.
