@@ -26,12 +26,18 @@ func (s GroupSpec) validateAdoption(f *fieldChecker) {
 		return
 	}
 	p.Adopt.validate(f, "postgres.adopt")
-	used := map[NodeID]bool{p.Adopt.Node: true}
 	for i, r := range p.AdoptReplicas {
-		field := fmt.Sprintf("postgres.adopt_replicas[%d]", i)
-		r.validate(f, field)
+		r.validate(f, fmt.Sprintf("postgres.adopt_replicas[%d]", i))
+	}
+	s.validateAdoptedReplicas(f, "postgres.adopt_replicas", *p.Adopt, p.AdoptReplicas)
+}
+
+// validateAdoptedReplicas checks that each replica in field has its own node and a standby rule.
+func (s GroupSpec) validateAdoptedReplicas(f *fieldChecker, field string, primary AdoptSpec, replicas []AdoptSpec) {
+	used := map[NodeID]bool{primary.Node: true}
+	for i, r := range replicas {
 		if used[r.Node] && r.Node != "" {
-			f.add(field+".node", r.Node, "adopt at most one server per node")
+			f.add(fmt.Sprintf("%s[%d].node", field, i), r.Node, "adopt at most one server per node")
 		}
 		used[r.Node] = true
 	}
@@ -41,8 +47,8 @@ func (s GroupSpec) validateAdoption(f *fieldChecker) {
 			permanent += max(r.Count, 1)
 		}
 	}
-	if n := len(p.AdoptReplicas); n > permanent {
-		f.add("postgres.adopt_replicas", n, fmt.Sprintf("add a rule for hot standbys with when: {always: true} and count: %d, so that the group keeps every replica", n))
+	if n := len(replicas); n > permanent {
+		f.add(field, n, fmt.Sprintf("add a rule for hot standbys with when: {always: true} and count: %d, so that the group keeps every replica", n))
 	}
 }
 

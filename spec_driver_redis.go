@@ -10,7 +10,7 @@ import (
 )
 
 var redisDriver = driverEntry{
-	Capabilities:      Capabilities{Driver: "redis", Kinds: []Kind{Database}, HoldsData: true, Fenceable: true, SingleThreaded: true, StandbysResync: true},
+	Capabilities:      Capabilities{Driver: "redis", Kinds: []Kind{Database}, HoldsData: true, Fenceable: true, SingleThreaded: true, StandbysResync: true, Adoption: true},
 	present:           func(s GroupSpec) bool { return s.Redis != nil },
 	sectionHint:       "with at least redis.password_file",
 	wrongDriverRemedy: "use redis, or remove the redis section",
@@ -19,13 +19,14 @@ var redisDriver = driverEntry{
 	configure:         GroupSpec.redisCapabilities,
 	defaultProbe:      writeProbe("redis"),
 	probeType:         "redis",
-	probeFields:       []string{"password_file"},
+	probeFields:       []string{"password_file", "tls"},
 	access:            GroupSpec.redisAccess,
 	changes: FieldChanges{
-		Live:      []string{"max_lag", "stop_grace", "require_sync"},
-		Reload:    []string{"password_file", "client_password_file", "settings", "users.name", "users.password_file", "users.rules"},
-		Restart:   []string{"server", "port"},
-		Immutable: []string{"os_user"},
+		Live:       []string{"max_lag", "stop_grace", "require_sync", "adopt_replicas"},
+		Reload:     []string{"password_file", "client_password_file", "settings", "users.name", "users.password_file", "users.rules"},
+		Restart:    []string{"server", "port", "modules"},
+		Immutable:  []string{"os_user", "tls"},
+		RemoveOnly: []string{"adopt"},
 	},
 }
 
@@ -60,6 +61,16 @@ type RedisSpec struct {
 	// Users are ACL users for applications. They are created on every server of the
 	// group, so they survive a move. Default: none.
 	Users []RedisUser `json:"users,omitempty"`
+	// Modules lists the modules to load, in order. Each entry is an absolute path and any
+	// arguments, as in a loadmodule directive. Default: none.
+	Modules []string `json:"modules,omitempty" redact:"true"`
+	// TLS makes the servers accept only TLS connections. Default: no encryption.
+	TLS *RedisTLS `json:"tls,omitempty"`
+	// Adopt names a running primary to take over instead of creating an empty one.
+	Adopt *RedisAdoptSpec `json:"adopt,omitempty"`
+	// AdoptReplicas lists running replicas of the adopted primary that become standbys
+	// without a new copy. Default: none.
+	AdoptReplicas []RedisAdoptSpec `json:"adopt_replicas,omitempty"`
 }
 
 // RedisNoSync is the validation message for RedisSpec.RequireSync.
@@ -73,6 +84,13 @@ func (r *RedisSpec) withDefaults() *RedisSpec {
 	setDefault(&d.Server, "/usr/bin/redis-server")
 	setDefault(&d.MaxLag, 1<<20)
 	setDefault(&d.StopGrace, Duration(10*time.Second))
+	if d.Adopt != nil {
+		d.Adopt = new(d.Adopt.withDefaults())
+	}
+	d.AdoptReplicas = slices.Clone(d.AdoptReplicas)
+	for i, replica := range d.AdoptReplicas {
+		d.AdoptReplicas[i] = replica.withDefaults()
+	}
 	return &d
 }
 
@@ -103,6 +121,9 @@ func (s GroupSpec) validateRedis(f *fieldChecker) {
 		f.add("redis.client_password_file", r.ClientPasswordFile, "use the absolute path of a file other than redis.password_file")
 	}
 	r.validateUsers(f)
+	r.validateModules(f)
+	r.validateTLS(f)
+	s.validateRedisAdoption(f)
 	f.settings("redis.settings.", r.Settings, redisManagedSettings, func(name string) string {
 		if PlainRole(strings.ReplaceAll(strings.ToLower(name), "-", "_")) {
 			return ""
@@ -118,9 +139,26 @@ func (s GroupSpec) validateRedis(f *fieldChecker) {
 	f.durationInRange("redis.stop_grace", r.StopGrace, time.Millisecond, time.Hour)
 }
 
+func (r *RedisSpec) validateModules(f *fieldChecker) {
+	for i, module := range r.Modules { // the errors omit the entry, whose arguments may be secret
+		switch field := fmt.Sprintf("redis.modules[%d]", i); {
+		case !strings.HasPrefix(strings.TrimLeft(module, `"'`), "/") || strings.ContainsAny(module, "\n\r\x00"):
+			f.add(field, "...", "give the module's absolute path and any arguments on one line")
+		case slices.Contains(r.Modules[:i], module):
+			f.add(field, "...", "list each module only once")
+		}
+	}
+}
+
 func (s GroupSpec) redisCapabilities(c Capabilities) Capabilities {
 	if s.Redis == nil {
 		return c
+	}
+	if s.Redis.Adopt != nil {
+		c.Adopt = new(s.Redis.Adopt.location())
+	}
+	for _, replica := range s.Redis.AdoptReplicas {
+		c.AdoptReplicas = append(c.AdoptReplicas, replica.location())
 	}
 	for _, name := range slices.Sorted(maps.Keys(s.Redis.Settings)) { // if names differ only in case, the last one applies
 		if strings.EqualFold(name, "appendonly") {
@@ -133,4 +171,11 @@ func (s GroupSpec) redisCapabilities(c Capabilities) Capabilities {
 func (s GroupSpec) redisAccess(self string, a *NodeAccess) {
 	a.add(RestrictedValue{Field: "redis.settings", Syntax: "redis.conf", Settings: s.Redis.Settings})
 	a.listen("redis.port", self, s.Redis.Port)
+	a.add(RestrictedValue{Field: "redis.modules", Syntax: "redis-modules", Lines: s.Redis.Modules})
+	if s.Redis.Adopt != nil {
+		a.connect("redis.adopt.port", self, s.Redis.Adopt.Port)
+	}
+	for i, replica := range s.Redis.AdoptReplicas {
+		a.connect(fmt.Sprintf("redis.adopt_replicas[%d].port", i), self, replica.Port)
+	}
 }

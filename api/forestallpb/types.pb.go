@@ -1746,7 +1746,11 @@ type RedisSpec struct {
 	StopGrace          *durationpb.Duration   `protobuf:"bytes,8,opt,name=stop_grace,json=stopGrace,proto3" json:"stop_grace,omitempty"`
 	RequireSync        bool                   `protobuf:"varint,9,opt,name=require_sync,json=requireSync,proto3" json:"require_sync,omitempty"` // not supported; setting it is an error
 	// ACL users for applications, created on every server of the group.
-	Users         []*RedisUser `protobuf:"bytes,10,rep,name=users,proto3" json:"users,omitempty"`
+	Users         []*RedisUser      `protobuf:"bytes,10,rep,name=users,proto3" json:"users,omitempty"`
+	Modules       []string          `protobuf:"bytes,11,rep,name=modules,proto3" json:"modules,omitempty"` // each is a path and its arguments
+	Tls           *RedisTLS         `protobuf:"bytes,12,opt,name=tls,proto3" json:"tls,omitempty"`
+	Adopt         *RedisAdoptSpec   `protobuf:"bytes,13,opt,name=adopt,proto3" json:"adopt,omitempty"`
+	AdoptReplicas []*RedisAdoptSpec `protobuf:"bytes,14,rep,name=adopt_replicas,json=adoptReplicas,proto3" json:"adopt_replicas,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1851,6 +1855,164 @@ func (x *RedisSpec) GetUsers() []*RedisUser {
 	return nil
 }
 
+func (x *RedisSpec) GetModules() []string {
+	if x != nil {
+		return x.Modules
+	}
+	return nil
+}
+
+func (x *RedisSpec) GetTls() *RedisTLS {
+	if x != nil {
+		return x.Tls
+	}
+	return nil
+}
+
+func (x *RedisSpec) GetAdopt() *RedisAdoptSpec {
+	if x != nil {
+		return x.Adopt
+	}
+	return nil
+}
+
+func (x *RedisSpec) GetAdoptReplicas() []*RedisAdoptSpec {
+	if x != nil {
+		return x.AdoptReplicas
+	}
+	return nil
+}
+
+// RedisTLS names the PEM files with which a Redis group encrypts its connections.
+type RedisTLS struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	CertFile      string                 `protobuf:"bytes,1,opt,name=cert_file,json=certFile,proto3" json:"cert_file,omitempty"`
+	KeyFile       string                 `protobuf:"bytes,2,opt,name=key_file,json=keyFile,proto3" json:"key_file,omitempty"`
+	CaFile        string                 `protobuf:"bytes,3,opt,name=ca_file,json=caFile,proto3" json:"ca_file,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RedisTLS) Reset() {
+	*x = RedisTLS{}
+	mi := &file_forestall_v1_types_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RedisTLS) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RedisTLS) ProtoMessage() {}
+
+func (x *RedisTLS) ProtoReflect() protoreflect.Message {
+	mi := &file_forestall_v1_types_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RedisTLS.ProtoReflect.Descriptor instead.
+func (*RedisTLS) Descriptor() ([]byte, []int) {
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{15}
+}
+
+func (x *RedisTLS) GetCertFile() string {
+	if x != nil {
+		return x.CertFile
+	}
+	return ""
+}
+
+func (x *RedisTLS) GetKeyFile() string {
+	if x != nil {
+		return x.KeyFile
+	}
+	return ""
+}
+
+func (x *RedisTLS) GetCaFile() string {
+	if x != nil {
+		return x.CaFile
+	}
+	return ""
+}
+
+// RedisAdoptSpec identifies a running Redis server to adopt.
+type RedisAdoptSpec struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Node          string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
+	Port          int32                  `protobuf:"varint,2,opt,name=port,proto3" json:"port,omitempty"`
+	DataDir       string                 `protobuf:"bytes,3,opt,name=data_dir,json=dataDir,proto3" json:"data_dir,omitempty"`
+	ConfigFile    string                 `protobuf:"bytes,4,opt,name=config_file,json=configFile,proto3" json:"config_file,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RedisAdoptSpec) Reset() {
+	*x = RedisAdoptSpec{}
+	mi := &file_forestall_v1_types_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RedisAdoptSpec) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RedisAdoptSpec) ProtoMessage() {}
+
+func (x *RedisAdoptSpec) ProtoReflect() protoreflect.Message {
+	mi := &file_forestall_v1_types_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RedisAdoptSpec.ProtoReflect.Descriptor instead.
+func (*RedisAdoptSpec) Descriptor() ([]byte, []int) {
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{16}
+}
+
+func (x *RedisAdoptSpec) GetNode() string {
+	if x != nil {
+		return x.Node
+	}
+	return ""
+}
+
+func (x *RedisAdoptSpec) GetPort() int32 {
+	if x != nil {
+		return x.Port
+	}
+	return 0
+}
+
+func (x *RedisAdoptSpec) GetDataDir() string {
+	if x != nil {
+		return x.DataDir
+	}
+	return ""
+}
+
+func (x *RedisAdoptSpec) GetConfigFile() string {
+	if x != nil {
+		return x.ConfigFile
+	}
+	return ""
+}
+
 // ExternalSpec lists existing endpoints, which Forestall never starts or stops.
 type ExternalSpec struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1865,7 +2027,7 @@ type ExternalSpec struct {
 
 func (x *ExternalSpec) Reset() {
 	*x = ExternalSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[15]
+	mi := &file_forestall_v1_types_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1877,7 +2039,7 @@ func (x *ExternalSpec) String() string {
 func (*ExternalSpec) ProtoMessage() {}
 
 func (x *ExternalSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[15]
+	mi := &file_forestall_v1_types_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1890,7 +2052,7 @@ func (x *ExternalSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExternalSpec.ProtoReflect.Descriptor instead.
 func (*ExternalSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{15}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ExternalSpec) GetEndpoints() []*ExternalEndpoint {
@@ -1945,7 +2107,7 @@ type ExternalEndpoint struct {
 
 func (x *ExternalEndpoint) Reset() {
 	*x = ExternalEndpoint{}
-	mi := &file_forestall_v1_types_proto_msgTypes[16]
+	mi := &file_forestall_v1_types_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1957,7 +2119,7 @@ func (x *ExternalEndpoint) String() string {
 func (*ExternalEndpoint) ProtoMessage() {}
 
 func (x *ExternalEndpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[16]
+	mi := &file_forestall_v1_types_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1970,7 +2132,7 @@ func (x *ExternalEndpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExternalEndpoint.ProtoReflect.Descriptor instead.
 func (*ExternalEndpoint) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{16}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *ExternalEndpoint) GetAddress() string {
@@ -2048,7 +2210,7 @@ type SNMPSpec struct {
 
 func (x *SNMPSpec) Reset() {
 	*x = SNMPSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[17]
+	mi := &file_forestall_v1_types_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2060,7 +2222,7 @@ func (x *SNMPSpec) String() string {
 func (*SNMPSpec) ProtoMessage() {}
 
 func (x *SNMPSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[17]
+	mi := &file_forestall_v1_types_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2073,7 +2235,7 @@ func (x *SNMPSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SNMPSpec.ProtoReflect.Descriptor instead.
 func (*SNMPSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{17}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *SNMPSpec) GetCommunityFile() string {
@@ -2157,7 +2319,7 @@ type SystemdSpec struct {
 
 func (x *SystemdSpec) Reset() {
 	*x = SystemdSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[18]
+	mi := &file_forestall_v1_types_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2169,7 +2331,7 @@ func (x *SystemdSpec) String() string {
 func (*SystemdSpec) ProtoMessage() {}
 
 func (x *SystemdSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[18]
+	mi := &file_forestall_v1_types_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2182,7 +2344,7 @@ func (x *SystemdSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SystemdSpec.ProtoReflect.Descriptor instead.
 func (*SystemdSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{18}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *SystemdSpec) GetUnits() []*SystemdUnit {
@@ -2212,7 +2374,7 @@ type SystemdUnit struct {
 
 func (x *SystemdUnit) Reset() {
 	*x = SystemdUnit{}
-	mi := &file_forestall_v1_types_proto_msgTypes[19]
+	mi := &file_forestall_v1_types_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2224,7 +2386,7 @@ func (x *SystemdUnit) String() string {
 func (*SystemdUnit) ProtoMessage() {}
 
 func (x *SystemdUnit) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[19]
+	mi := &file_forestall_v1_types_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2237,7 +2399,7 @@ func (x *SystemdUnit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SystemdUnit.ProtoReflect.Descriptor instead.
 func (*SystemdUnit) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{19}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *SystemdUnit) GetName() string {
@@ -2283,7 +2445,7 @@ type RedisUser struct {
 
 func (x *RedisUser) Reset() {
 	*x = RedisUser{}
-	mi := &file_forestall_v1_types_proto_msgTypes[20]
+	mi := &file_forestall_v1_types_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2295,7 +2457,7 @@ func (x *RedisUser) String() string {
 func (*RedisUser) ProtoMessage() {}
 
 func (x *RedisUser) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[20]
+	mi := &file_forestall_v1_types_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2308,7 +2470,7 @@ func (x *RedisUser) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RedisUser.ProtoReflect.Descriptor instead.
 func (*RedisUser) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{20}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *RedisUser) GetName() string {
@@ -2343,7 +2505,7 @@ type Limits struct {
 
 func (x *Limits) Reset() {
 	*x = Limits{}
-	mi := &file_forestall_v1_types_proto_msgTypes[21]
+	mi := &file_forestall_v1_types_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2355,7 +2517,7 @@ func (x *Limits) String() string {
 func (*Limits) ProtoMessage() {}
 
 func (x *Limits) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[21]
+	mi := &file_forestall_v1_types_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2368,7 +2530,7 @@ func (x *Limits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Limits.ProtoReflect.Descriptor instead.
 func (*Limits) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{21}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Limits) GetMemory() int64 {
@@ -2405,7 +2567,7 @@ type HTTPCheck struct {
 
 func (x *HTTPCheck) Reset() {
 	*x = HTTPCheck{}
-	mi := &file_forestall_v1_types_proto_msgTypes[22]
+	mi := &file_forestall_v1_types_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2417,7 +2579,7 @@ func (x *HTTPCheck) String() string {
 func (*HTTPCheck) ProtoMessage() {}
 
 func (x *HTTPCheck) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[22]
+	mi := &file_forestall_v1_types_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2430,7 +2592,7 @@ func (x *HTTPCheck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HTTPCheck.ProtoReflect.Descriptor instead.
 func (*HTTPCheck) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{22}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *HTTPCheck) GetMethod() string {
@@ -2481,7 +2643,7 @@ type MetricsSpec struct {
 
 func (x *MetricsSpec) Reset() {
 	*x = MetricsSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[23]
+	mi := &file_forestall_v1_types_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2493,7 +2655,7 @@ func (x *MetricsSpec) String() string {
 func (*MetricsSpec) ProtoMessage() {}
 
 func (x *MetricsSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[23]
+	mi := &file_forestall_v1_types_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2506,7 +2668,7 @@ func (x *MetricsSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MetricsSpec.ProtoReflect.Descriptor instead.
 func (*MetricsSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{23}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *MetricsSpec) GetPath() string {
@@ -2554,7 +2716,7 @@ type MetricLimit struct {
 
 func (x *MetricLimit) Reset() {
 	*x = MetricLimit{}
-	mi := &file_forestall_v1_types_proto_msgTypes[24]
+	mi := &file_forestall_v1_types_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2566,7 +2728,7 @@ func (x *MetricLimit) String() string {
 func (*MetricLimit) ProtoMessage() {}
 
 func (x *MetricLimit) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[24]
+	mi := &file_forestall_v1_types_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2579,7 +2741,7 @@ func (x *MetricLimit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MetricLimit.ProtoReflect.Descriptor instead.
 func (*MetricLimit) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{24}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *MetricLimit) GetMetric() string {
@@ -2613,7 +2775,7 @@ type ProbeSpec struct {
 
 func (x *ProbeSpec) Reset() {
 	*x = ProbeSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[25]
+	mi := &file_forestall_v1_types_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2625,7 +2787,7 @@ func (x *ProbeSpec) String() string {
 func (*ProbeSpec) ProtoMessage() {}
 
 func (x *ProbeSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[25]
+	mi := &file_forestall_v1_types_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2638,7 +2800,7 @@ func (x *ProbeSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProbeSpec.ProtoReflect.Descriptor instead.
 func (*ProbeSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{25}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *ProbeSpec) GetName() string {
@@ -2731,7 +2893,7 @@ type ListenSpec struct {
 
 func (x *ListenSpec) Reset() {
 	*x = ListenSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[26]
+	mi := &file_forestall_v1_types_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2743,7 +2905,7 @@ func (x *ListenSpec) String() string {
 func (*ListenSpec) ProtoMessage() {}
 
 func (x *ListenSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[26]
+	mi := &file_forestall_v1_types_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2756,7 +2918,7 @@ func (x *ListenSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListenSpec.ProtoReflect.Descriptor instead.
 func (*ListenSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{26}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *ListenSpec) GetAddress() string {
@@ -2897,7 +3059,7 @@ type ReadOnlySpec struct {
 
 func (x *ReadOnlySpec) Reset() {
 	*x = ReadOnlySpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[27]
+	mi := &file_forestall_v1_types_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2909,7 +3071,7 @@ func (x *ReadOnlySpec) String() string {
 func (*ReadOnlySpec) ProtoMessage() {}
 
 func (x *ReadOnlySpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[27]
+	mi := &file_forestall_v1_types_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2922,7 +3084,7 @@ func (x *ReadOnlySpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadOnlySpec.ProtoReflect.Descriptor instead.
 func (*ReadOnlySpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{27}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *ReadOnlySpec) GetAddress() string {
@@ -2956,7 +3118,7 @@ type RoleChecksSpec struct {
 
 func (x *RoleChecksSpec) Reset() {
 	*x = RoleChecksSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[28]
+	mi := &file_forestall_v1_types_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2968,7 +3130,7 @@ func (x *RoleChecksSpec) String() string {
 func (*RoleChecksSpec) ProtoMessage() {}
 
 func (x *RoleChecksSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[28]
+	mi := &file_forestall_v1_types_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2981,7 +3143,7 @@ func (x *RoleChecksSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RoleChecksSpec.ProtoReflect.Descriptor instead.
 func (*RoleChecksSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{28}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *RoleChecksSpec) GetAddress() string {
@@ -3014,7 +3176,7 @@ type StandbyRule struct {
 
 func (x *StandbyRule) Reset() {
 	*x = StandbyRule{}
-	mi := &file_forestall_v1_types_proto_msgTypes[29]
+	mi := &file_forestall_v1_types_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3026,7 +3188,7 @@ func (x *StandbyRule) String() string {
 func (*StandbyRule) ProtoMessage() {}
 
 func (x *StandbyRule) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[29]
+	mi := &file_forestall_v1_types_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3039,7 +3201,7 @@ func (x *StandbyRule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyRule.ProtoReflect.Descriptor instead.
 func (*StandbyRule) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{29}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *StandbyRule) GetWhen() *StandbyWhen {
@@ -3158,7 +3320,7 @@ type HostSelector struct {
 
 func (x *HostSelector) Reset() {
 	*x = HostSelector{}
-	mi := &file_forestall_v1_types_proto_msgTypes[30]
+	mi := &file_forestall_v1_types_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3170,7 +3332,7 @@ func (x *HostSelector) String() string {
 func (*HostSelector) ProtoMessage() {}
 
 func (x *HostSelector) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[30]
+	mi := &file_forestall_v1_types_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3183,7 +3345,7 @@ func (x *HostSelector) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HostSelector.ProtoReflect.Descriptor instead.
 func (*HostSelector) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{30}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *HostSelector) GetNames() []string {
@@ -3213,7 +3375,7 @@ type StandbyOptions struct {
 
 func (x *StandbyOptions) Reset() {
 	*x = StandbyOptions{}
-	mi := &file_forestall_v1_types_proto_msgTypes[31]
+	mi := &file_forestall_v1_types_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3225,7 +3387,7 @@ func (x *StandbyOptions) String() string {
 func (*StandbyOptions) ProtoMessage() {}
 
 func (x *StandbyOptions) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[31]
+	mi := &file_forestall_v1_types_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3238,7 +3400,7 @@ func (x *StandbyOptions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyOptions.ProtoReflect.Descriptor instead.
 func (*StandbyOptions) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{31}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *StandbyOptions) GetPriority() int32 {
@@ -3280,7 +3442,7 @@ type StandbyWhen struct {
 
 func (x *StandbyWhen) Reset() {
 	*x = StandbyWhen{}
-	mi := &file_forestall_v1_types_proto_msgTypes[32]
+	mi := &file_forestall_v1_types_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3292,7 +3454,7 @@ func (x *StandbyWhen) String() string {
 func (*StandbyWhen) ProtoMessage() {}
 
 func (x *StandbyWhen) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[32]
+	mi := &file_forestall_v1_types_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3305,7 +3467,7 @@ func (x *StandbyWhen) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyWhen.ProtoReflect.Descriptor instead.
 func (*StandbyWhen) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{32}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *StandbyWhen) GetScore() int32 {
@@ -3339,7 +3501,7 @@ type StandbyMinimum struct {
 
 func (x *StandbyMinimum) Reset() {
 	*x = StandbyMinimum{}
-	mi := &file_forestall_v1_types_proto_msgTypes[33]
+	mi := &file_forestall_v1_types_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3351,7 +3513,7 @@ func (x *StandbyMinimum) String() string {
 func (*StandbyMinimum) ProtoMessage() {}
 
 func (x *StandbyMinimum) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[33]
+	mi := &file_forestall_v1_types_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3364,7 +3526,7 @@ func (x *StandbyMinimum) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyMinimum.ProtoReflect.Descriptor instead.
 func (*StandbyMinimum) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{33}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *StandbyMinimum) GetRequestsPerSecond() int32 {
@@ -3412,7 +3574,7 @@ type Policy struct {
 
 func (x *Policy) Reset() {
 	*x = Policy{}
-	mi := &file_forestall_v1_types_proto_msgTypes[34]
+	mi := &file_forestall_v1_types_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3424,7 +3586,7 @@ func (x *Policy) String() string {
 func (*Policy) ProtoMessage() {}
 
 func (x *Policy) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[34]
+	mi := &file_forestall_v1_types_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3437,7 +3599,7 @@ func (x *Policy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Policy.ProtoReflect.Descriptor instead.
 func (*Policy) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{34}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *Policy) GetPrediction() string {
@@ -3611,7 +3773,7 @@ type Suspicion struct {
 
 func (x *Suspicion) Reset() {
 	*x = Suspicion{}
-	mi := &file_forestall_v1_types_proto_msgTypes[35]
+	mi := &file_forestall_v1_types_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3623,7 +3785,7 @@ func (x *Suspicion) String() string {
 func (*Suspicion) ProtoMessage() {}
 
 func (x *Suspicion) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[35]
+	mi := &file_forestall_v1_types_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3636,7 +3798,7 @@ func (x *Suspicion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Suspicion.ProtoReflect.Descriptor instead.
 func (*Suspicion) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{35}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *Suspicion) GetK() int32 {
@@ -3666,7 +3828,7 @@ type OnFailure struct {
 
 func (x *OnFailure) Reset() {
 	*x = OnFailure{}
-	mi := &file_forestall_v1_types_proto_msgTypes[36]
+	mi := &file_forestall_v1_types_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3678,7 +3840,7 @@ func (x *OnFailure) String() string {
 func (*OnFailure) ProtoMessage() {}
 
 func (x *OnFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[36]
+	mi := &file_forestall_v1_types_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3691,7 +3853,7 @@ func (x *OnFailure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OnFailure.ProtoReflect.Descriptor instead.
 func (*OnFailure) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{36}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *OnFailure) GetAction() string {
@@ -3740,7 +3902,7 @@ type Canary struct {
 
 func (x *Canary) Reset() {
 	*x = Canary{}
-	mi := &file_forestall_v1_types_proto_msgTypes[37]
+	mi := &file_forestall_v1_types_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3752,7 +3914,7 @@ func (x *Canary) String() string {
 func (*Canary) ProtoMessage() {}
 
 func (x *Canary) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[37]
+	mi := &file_forestall_v1_types_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3765,7 +3927,7 @@ func (x *Canary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Canary.ProtoReflect.Descriptor instead.
 func (*Canary) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{37}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *Canary) GetWeight() int32 {
@@ -3801,7 +3963,7 @@ type Ramp struct {
 
 func (x *Ramp) Reset() {
 	*x = Ramp{}
-	mi := &file_forestall_v1_types_proto_msgTypes[38]
+	mi := &file_forestall_v1_types_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3813,7 +3975,7 @@ func (x *Ramp) String() string {
 func (*Ramp) ProtoMessage() {}
 
 func (x *Ramp) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[38]
+	mi := &file_forestall_v1_types_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3826,7 +3988,7 @@ func (x *Ramp) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ramp.ProtoReflect.Descriptor instead.
 func (*Ramp) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{38}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *Ramp) GetSteps() []int32 {
@@ -3867,7 +4029,7 @@ type FailbackPolicy struct {
 
 func (x *FailbackPolicy) Reset() {
 	*x = FailbackPolicy{}
-	mi := &file_forestall_v1_types_proto_msgTypes[39]
+	mi := &file_forestall_v1_types_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3879,7 +4041,7 @@ func (x *FailbackPolicy) String() string {
 func (*FailbackPolicy) ProtoMessage() {}
 
 func (x *FailbackPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[39]
+	mi := &file_forestall_v1_types_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3892,7 +4054,7 @@ func (x *FailbackPolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FailbackPolicy.ProtoReflect.Descriptor instead.
 func (*FailbackPolicy) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{39}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *FailbackPolicy) GetMode() string {
@@ -3920,7 +4082,7 @@ type Benefit struct {
 
 func (x *Benefit) Reset() {
 	*x = Benefit{}
-	mi := &file_forestall_v1_types_proto_msgTypes[40]
+	mi := &file_forestall_v1_types_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3932,7 +4094,7 @@ func (x *Benefit) String() string {
 func (*Benefit) ProtoMessage() {}
 
 func (x *Benefit) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[40]
+	mi := &file_forestall_v1_types_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3945,7 +4107,7 @@ func (x *Benefit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Benefit.ProtoReflect.Descriptor instead.
 func (*Benefit) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{40}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *Benefit) GetOutageCost() float64 {
@@ -3980,7 +4142,7 @@ type Window struct {
 
 func (x *Window) Reset() {
 	*x = Window{}
-	mi := &file_forestall_v1_types_proto_msgTypes[41]
+	mi := &file_forestall_v1_types_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3992,7 +4154,7 @@ func (x *Window) String() string {
 func (*Window) ProtoMessage() {}
 
 func (x *Window) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[41]
+	mi := &file_forestall_v1_types_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4005,7 +4167,7 @@ func (x *Window) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Window.ProtoReflect.Descriptor instead.
 func (*Window) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{41}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *Window) GetDays() []string {
@@ -4073,7 +4235,7 @@ type Group struct {
 
 func (x *Group) Reset() {
 	*x = Group{}
-	mi := &file_forestall_v1_types_proto_msgTypes[42]
+	mi := &file_forestall_v1_types_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4085,7 +4247,7 @@ func (x *Group) String() string {
 func (*Group) ProtoMessage() {}
 
 func (x *Group) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[42]
+	mi := &file_forestall_v1_types_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4098,7 +4260,7 @@ func (x *Group) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Group.ProtoReflect.Descriptor instead.
 func (*Group) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{42}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *Group) GetSpec() *GroupSpec {
@@ -4325,7 +4487,7 @@ type ReadEndpoint struct {
 
 func (x *ReadEndpoint) Reset() {
 	*x = ReadEndpoint{}
-	mi := &file_forestall_v1_types_proto_msgTypes[43]
+	mi := &file_forestall_v1_types_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4337,7 +4499,7 @@ func (x *ReadEndpoint) String() string {
 func (*ReadEndpoint) ProtoMessage() {}
 
 func (x *ReadEndpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[43]
+	mi := &file_forestall_v1_types_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4350,7 +4512,7 @@ func (x *ReadEndpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadEndpoint.ProtoReflect.Descriptor instead.
 func (*ReadEndpoint) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{43}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *ReadEndpoint) GetResource() string {
@@ -4400,7 +4562,7 @@ type Recovery struct {
 
 func (x *Recovery) Reset() {
 	*x = Recovery{}
-	mi := &file_forestall_v1_types_proto_msgTypes[44]
+	mi := &file_forestall_v1_types_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4412,7 +4574,7 @@ func (x *Recovery) String() string {
 func (*Recovery) ProtoMessage() {}
 
 func (x *Recovery) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[44]
+	mi := &file_forestall_v1_types_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4425,7 +4587,7 @@ func (x *Recovery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Recovery.ProtoReflect.Descriptor instead.
 func (*Recovery) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{44}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *Recovery) GetCause() string {
@@ -4461,7 +4623,7 @@ type Found struct {
 
 func (x *Found) Reset() {
 	*x = Found{}
-	mi := &file_forestall_v1_types_proto_msgTypes[45]
+	mi := &file_forestall_v1_types_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4473,7 +4635,7 @@ func (x *Found) String() string {
 func (*Found) ProtoMessage() {}
 
 func (x *Found) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[45]
+	mi := &file_forestall_v1_types_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4486,7 +4648,7 @@ func (x *Found) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Found.ProtoReflect.Descriptor instead.
 func (*Found) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{45}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *Found) GetResource() *Resource {
@@ -4525,7 +4687,7 @@ type SyncState struct {
 
 func (x *SyncState) Reset() {
 	*x = SyncState{}
-	mi := &file_forestall_v1_types_proto_msgTypes[46]
+	mi := &file_forestall_v1_types_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4537,7 +4699,7 @@ func (x *SyncState) String() string {
 func (*SyncState) ProtoMessage() {}
 
 func (x *SyncState) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[46]
+	mi := &file_forestall_v1_types_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4550,7 +4712,7 @@ func (x *SyncState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SyncState.ProtoReflect.Descriptor instead.
 func (*SyncState) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{46}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *SyncState) GetWriter() string {
@@ -4610,7 +4772,7 @@ type ControlLoss struct {
 
 func (x *ControlLoss) Reset() {
 	*x = ControlLoss{}
-	mi := &file_forestall_v1_types_proto_msgTypes[47]
+	mi := &file_forestall_v1_types_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4622,7 +4784,7 @@ func (x *ControlLoss) String() string {
 func (*ControlLoss) ProtoMessage() {}
 
 func (x *ControlLoss) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[47]
+	mi := &file_forestall_v1_types_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4635,7 +4797,7 @@ func (x *ControlLoss) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ControlLoss.ProtoReflect.Descriptor instead.
 func (*ControlLoss) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{47}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *ControlLoss) GetEpoch() uint64 {
@@ -4717,7 +4879,7 @@ type Resource struct {
 
 func (x *Resource) Reset() {
 	*x = Resource{}
-	mi := &file_forestall_v1_types_proto_msgTypes[48]
+	mi := &file_forestall_v1_types_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4729,7 +4891,7 @@ func (x *Resource) String() string {
 func (*Resource) ProtoMessage() {}
 
 func (x *Resource) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[48]
+	mi := &file_forestall_v1_types_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4742,7 +4904,7 @@ func (x *Resource) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Resource.ProtoReflect.Descriptor instead.
 func (*Resource) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{48}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *Resource) GetId() string {
@@ -4985,7 +5147,7 @@ type Evidence struct {
 
 func (x *Evidence) Reset() {
 	*x = Evidence{}
-	mi := &file_forestall_v1_types_proto_msgTypes[49]
+	mi := &file_forestall_v1_types_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4997,7 +5159,7 @@ func (x *Evidence) String() string {
 func (*Evidence) ProtoMessage() {}
 
 func (x *Evidence) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[49]
+	mi := &file_forestall_v1_types_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5010,7 +5172,7 @@ func (x *Evidence) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Evidence.ProtoReflect.Descriptor instead.
 func (*Evidence) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{49}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *Evidence) GetResource() string {
@@ -5131,7 +5293,7 @@ type Forecast struct {
 
 func (x *Forecast) Reset() {
 	*x = Forecast{}
-	mi := &file_forestall_v1_types_proto_msgTypes[50]
+	mi := &file_forestall_v1_types_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5143,7 +5305,7 @@ func (x *Forecast) String() string {
 func (*Forecast) ProtoMessage() {}
 
 func (x *Forecast) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[50]
+	mi := &file_forestall_v1_types_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5156,7 +5318,7 @@ func (x *Forecast) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Forecast.ProtoReflect.Descriptor instead.
 func (*Forecast) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{50}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *Forecast) GetMedian() *durationpb.Duration {
@@ -5215,7 +5377,7 @@ type FailureScore struct {
 
 func (x *FailureScore) Reset() {
 	*x = FailureScore{}
-	mi := &file_forestall_v1_types_proto_msgTypes[51]
+	mi := &file_forestall_v1_types_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5227,7 +5389,7 @@ func (x *FailureScore) String() string {
 func (*FailureScore) ProtoMessage() {}
 
 func (x *FailureScore) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[51]
+	mi := &file_forestall_v1_types_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5240,7 +5402,7 @@ func (x *FailureScore) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FailureScore.ProtoReflect.Descriptor instead.
 func (*FailureScore) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{51}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *FailureScore) GetResource() string {
@@ -5339,7 +5501,7 @@ type NodeRisk struct {
 
 func (x *NodeRisk) Reset() {
 	*x = NodeRisk{}
-	mi := &file_forestall_v1_types_proto_msgTypes[52]
+	mi := &file_forestall_v1_types_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5351,7 +5513,7 @@ func (x *NodeRisk) String() string {
 func (*NodeRisk) ProtoMessage() {}
 
 func (x *NodeRisk) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[52]
+	mi := &file_forestall_v1_types_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5364,7 +5526,7 @@ func (x *NodeRisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeRisk.ProtoReflect.Descriptor instead.
 func (*NodeRisk) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{52}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *NodeRisk) GetPercent() float64 {
@@ -5394,7 +5556,7 @@ type WatchedSeries struct {
 
 func (x *WatchedSeries) Reset() {
 	*x = WatchedSeries{}
-	mi := &file_forestall_v1_types_proto_msgTypes[53]
+	mi := &file_forestall_v1_types_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5406,7 +5568,7 @@ func (x *WatchedSeries) String() string {
 func (*WatchedSeries) ProtoMessage() {}
 
 func (x *WatchedSeries) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[53]
+	mi := &file_forestall_v1_types_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5419,7 +5581,7 @@ func (x *WatchedSeries) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchedSeries.ProtoReflect.Descriptor instead.
 func (*WatchedSeries) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{53}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *WatchedSeries) GetResource() string {
@@ -5462,7 +5624,7 @@ type HostReport struct {
 
 func (x *HostReport) Reset() {
 	*x = HostReport{}
-	mi := &file_forestall_v1_types_proto_msgTypes[54]
+	mi := &file_forestall_v1_types_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5474,7 +5636,7 @@ func (x *HostReport) String() string {
 func (*HostReport) ProtoMessage() {}
 
 func (x *HostReport) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[54]
+	mi := &file_forestall_v1_types_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5487,7 +5649,7 @@ func (x *HostReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HostReport.ProtoReflect.Descriptor instead.
 func (*HostReport) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{54}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *HostReport) GetRisk() *NodeRisk {
@@ -5524,7 +5686,7 @@ type ShadowScore struct {
 
 func (x *ShadowScore) Reset() {
 	*x = ShadowScore{}
-	mi := &file_forestall_v1_types_proto_msgTypes[55]
+	mi := &file_forestall_v1_types_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5536,7 +5698,7 @@ func (x *ShadowScore) String() string {
 func (*ShadowScore) ProtoMessage() {}
 
 func (x *ShadowScore) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[55]
+	mi := &file_forestall_v1_types_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5549,7 +5711,7 @@ func (x *ShadowScore) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShadowScore.ProtoReflect.Descriptor instead.
 func (*ShadowScore) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{55}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *ShadowScore) GetModel() string {
@@ -5599,7 +5761,7 @@ type Contribution struct {
 
 func (x *Contribution) Reset() {
 	*x = Contribution{}
-	mi := &file_forestall_v1_types_proto_msgTypes[56]
+	mi := &file_forestall_v1_types_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5611,7 +5773,7 @@ func (x *Contribution) String() string {
 func (*Contribution) ProtoMessage() {}
 
 func (x *Contribution) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[56]
+	mi := &file_forestall_v1_types_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5624,7 +5786,7 @@ func (x *Contribution) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Contribution.ProtoReflect.Descriptor instead.
 func (*Contribution) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{56}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *Contribution) GetSignal() string {
@@ -5682,7 +5844,7 @@ type Observed struct {
 
 func (x *Observed) Reset() {
 	*x = Observed{}
-	mi := &file_forestall_v1_types_proto_msgTypes[57]
+	mi := &file_forestall_v1_types_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5694,7 +5856,7 @@ func (x *Observed) String() string {
 func (*Observed) ProtoMessage() {}
 
 func (x *Observed) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[57]
+	mi := &file_forestall_v1_types_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5707,7 +5869,7 @@ func (x *Observed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Observed.ProtoReflect.Descriptor instead.
 func (*Observed) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{57}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *Observed) GetResource() string {
@@ -5858,7 +6020,7 @@ type BrokenGlass struct {
 
 func (x *BrokenGlass) Reset() {
 	*x = BrokenGlass{}
-	mi := &file_forestall_v1_types_proto_msgTypes[58]
+	mi := &file_forestall_v1_types_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5870,7 +6032,7 @@ func (x *BrokenGlass) String() string {
 func (*BrokenGlass) ProtoMessage() {}
 
 func (x *BrokenGlass) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[58]
+	mi := &file_forestall_v1_types_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5883,7 +6045,7 @@ func (x *BrokenGlass) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BrokenGlass.ProtoReflect.Descriptor instead.
 func (*BrokenGlass) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{58}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *BrokenGlass) GetId() string {
@@ -5947,7 +6109,7 @@ type DataState struct {
 
 func (x *DataState) Reset() {
 	*x = DataState{}
-	mi := &file_forestall_v1_types_proto_msgTypes[59]
+	mi := &file_forestall_v1_types_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5959,7 +6121,7 @@ func (x *DataState) String() string {
 func (*DataState) ProtoMessage() {}
 
 func (x *DataState) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[59]
+	mi := &file_forestall_v1_types_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5972,7 +6134,7 @@ func (x *DataState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DataState.ProtoReflect.Descriptor instead.
 func (*DataState) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{59}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *DataState) GetRole() string {
@@ -6056,7 +6218,7 @@ type Synchrony struct {
 
 func (x *Synchrony) Reset() {
 	*x = Synchrony{}
-	mi := &file_forestall_v1_types_proto_msgTypes[60]
+	mi := &file_forestall_v1_types_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6068,7 +6230,7 @@ func (x *Synchrony) String() string {
 func (*Synchrony) ProtoMessage() {}
 
 func (x *Synchrony) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[60]
+	mi := &file_forestall_v1_types_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6081,7 +6243,7 @@ func (x *Synchrony) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Synchrony.ProtoReflect.Descriptor instead.
 func (*Synchrony) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{60}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *Synchrony) GetK() int32 {
@@ -6109,7 +6271,7 @@ type Position struct {
 
 func (x *Position) Reset() {
 	*x = Position{}
-	mi := &file_forestall_v1_types_proto_msgTypes[61]
+	mi := &file_forestall_v1_types_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6121,7 +6283,7 @@ func (x *Position) String() string {
 func (*Position) ProtoMessage() {}
 
 func (x *Position) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[61]
+	mi := &file_forestall_v1_types_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6134,7 +6296,7 @@ func (x *Position) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Position.ProtoReflect.Descriptor instead.
 func (*Position) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{61}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *Position) GetTimeline() uint32 {
@@ -6202,7 +6364,7 @@ type Operation struct {
 
 func (x *Operation) Reset() {
 	*x = Operation{}
-	mi := &file_forestall_v1_types_proto_msgTypes[62]
+	mi := &file_forestall_v1_types_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6214,7 +6376,7 @@ func (x *Operation) String() string {
 func (*Operation) ProtoMessage() {}
 
 func (x *Operation) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[62]
+	mi := &file_forestall_v1_types_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6227,7 +6389,7 @@ func (x *Operation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Operation.ProtoReflect.Descriptor instead.
 func (*Operation) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{62}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *Operation) GetId() string {
@@ -6532,7 +6694,7 @@ type ManualFailover struct {
 
 func (x *ManualFailover) Reset() {
 	*x = ManualFailover{}
-	mi := &file_forestall_v1_types_proto_msgTypes[63]
+	mi := &file_forestall_v1_types_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6544,7 +6706,7 @@ func (x *ManualFailover) String() string {
 func (*ManualFailover) ProtoMessage() {}
 
 func (x *ManualFailover) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[63]
+	mi := &file_forestall_v1_types_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6557,7 +6719,7 @@ func (x *ManualFailover) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ManualFailover.ProtoReflect.Descriptor instead.
 func (*ManualFailover) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{63}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *ManualFailover) GetAcceptDataLoss() bool {
@@ -6598,7 +6760,7 @@ type RolloutSpec struct {
 
 func (x *RolloutSpec) Reset() {
 	*x = RolloutSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[64]
+	mi := &file_forestall_v1_types_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6610,7 +6772,7 @@ func (x *RolloutSpec) String() string {
 func (*RolloutSpec) ProtoMessage() {}
 
 func (x *RolloutSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[64]
+	mi := &file_forestall_v1_types_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6623,7 +6785,7 @@ func (x *RolloutSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RolloutSpec.ProtoReflect.Descriptor instead.
 func (*RolloutSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{64}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *RolloutSpec) GetArtifact() string {
@@ -6695,7 +6857,7 @@ type StepRecord struct {
 
 func (x *StepRecord) Reset() {
 	*x = StepRecord{}
-	mi := &file_forestall_v1_types_proto_msgTypes[65]
+	mi := &file_forestall_v1_types_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6707,7 +6869,7 @@ func (x *StepRecord) String() string {
 func (*StepRecord) ProtoMessage() {}
 
 func (x *StepRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[65]
+	mi := &file_forestall_v1_types_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6720,7 +6882,7 @@ func (x *StepRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepRecord.ProtoReflect.Descriptor instead.
 func (*StepRecord) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{65}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *StepRecord) GetName() string {
@@ -6770,7 +6932,7 @@ type Outcome struct {
 
 func (x *Outcome) Reset() {
 	*x = Outcome{}
-	mi := &file_forestall_v1_types_proto_msgTypes[66]
+	mi := &file_forestall_v1_types_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6782,7 +6944,7 @@ func (x *Outcome) String() string {
 func (*Outcome) ProtoMessage() {}
 
 func (x *Outcome) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[66]
+	mi := &file_forestall_v1_types_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6795,7 +6957,7 @@ func (x *Outcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Outcome.ProtoReflect.Descriptor instead.
 func (*Outcome) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{66}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *Outcome) GetLabel() string {
@@ -6858,7 +7020,7 @@ type Decision struct {
 
 func (x *Decision) Reset() {
 	*x = Decision{}
-	mi := &file_forestall_v1_types_proto_msgTypes[67]
+	mi := &file_forestall_v1_types_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6870,7 +7032,7 @@ func (x *Decision) String() string {
 func (*Decision) ProtoMessage() {}
 
 func (x *Decision) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[67]
+	mi := &file_forestall_v1_types_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6883,7 +7045,7 @@ func (x *Decision) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Decision.ProtoReflect.Descriptor instead.
 func (*Decision) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{67}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *Decision) GetId() string {
@@ -7067,7 +7229,7 @@ type Guard struct {
 
 func (x *Guard) Reset() {
 	*x = Guard{}
-	mi := &file_forestall_v1_types_proto_msgTypes[68]
+	mi := &file_forestall_v1_types_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7079,7 +7241,7 @@ func (x *Guard) String() string {
 func (*Guard) ProtoMessage() {}
 
 func (x *Guard) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[68]
+	mi := &file_forestall_v1_types_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7092,7 +7254,7 @@ func (x *Guard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Guard.ProtoReflect.Descriptor instead.
 func (*Guard) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{68}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *Guard) GetName() string {
@@ -7146,7 +7308,7 @@ type Hold struct {
 
 func (x *Hold) Reset() {
 	*x = Hold{}
-	mi := &file_forestall_v1_types_proto_msgTypes[69]
+	mi := &file_forestall_v1_types_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7158,7 +7320,7 @@ func (x *Hold) String() string {
 func (*Hold) ProtoMessage() {}
 
 func (x *Hold) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[69]
+	mi := &file_forestall_v1_types_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7171,7 +7333,7 @@ func (x *Hold) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Hold.ProtoReflect.Descriptor instead.
 func (*Hold) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{69}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *Hold) GetMode() string {
@@ -7242,7 +7404,7 @@ type Storm struct {
 
 func (x *Storm) Reset() {
 	*x = Storm{}
-	mi := &file_forestall_v1_types_proto_msgTypes[70]
+	mi := &file_forestall_v1_types_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7254,7 +7416,7 @@ func (x *Storm) String() string {
 func (*Storm) ProtoMessage() {}
 
 func (x *Storm) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[70]
+	mi := &file_forestall_v1_types_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7267,7 +7429,7 @@ func (x *Storm) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Storm.ProtoReflect.Descriptor instead.
 func (*Storm) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{70}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *Storm) GetEnvironment() string {
@@ -7321,7 +7483,7 @@ type Model struct {
 
 func (x *Model) Reset() {
 	*x = Model{}
-	mi := &file_forestall_v1_types_proto_msgTypes[71]
+	mi := &file_forestall_v1_types_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7333,7 +7495,7 @@ func (x *Model) String() string {
 func (*Model) ProtoMessage() {}
 
 func (x *Model) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[71]
+	mi := &file_forestall_v1_types_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7346,7 +7508,7 @@ func (x *Model) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Model.ProtoReflect.Descriptor instead.
 func (*Model) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{71}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *Model) GetVersion() string {
@@ -7461,7 +7623,7 @@ type Promotion struct {
 
 func (x *Promotion) Reset() {
 	*x = Promotion{}
-	mi := &file_forestall_v1_types_proto_msgTypes[72]
+	mi := &file_forestall_v1_types_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7473,7 +7635,7 @@ func (x *Promotion) String() string {
 func (*Promotion) ProtoMessage() {}
 
 func (x *Promotion) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[72]
+	mi := &file_forestall_v1_types_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7486,7 +7648,7 @@ func (x *Promotion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Promotion.ProtoReflect.Descriptor instead.
 func (*Promotion) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{72}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *Promotion) GetKnown() int32 {
@@ -7529,7 +7691,7 @@ type Tally struct {
 
 func (x *Tally) Reset() {
 	*x = Tally{}
-	mi := &file_forestall_v1_types_proto_msgTypes[73]
+	mi := &file_forestall_v1_types_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7541,7 +7703,7 @@ func (x *Tally) String() string {
 func (*Tally) ProtoMessage() {}
 
 func (x *Tally) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[73]
+	mi := &file_forestall_v1_types_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7554,7 +7716,7 @@ func (x *Tally) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Tally.ProtoReflect.Descriptor instead.
 func (*Tally) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{73}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *Tally) GetAlarms() int32 {
@@ -7640,7 +7802,7 @@ type Alarm struct {
 
 func (x *Alarm) Reset() {
 	*x = Alarm{}
-	mi := &file_forestall_v1_types_proto_msgTypes[74]
+	mi := &file_forestall_v1_types_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7652,7 +7814,7 @@ func (x *Alarm) String() string {
 func (*Alarm) ProtoMessage() {}
 
 func (x *Alarm) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[74]
+	mi := &file_forestall_v1_types_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7665,7 +7827,7 @@ func (x *Alarm) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Alarm.ProtoReflect.Descriptor instead.
 func (*Alarm) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{74}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *Alarm) GetId() string {
@@ -7756,7 +7918,7 @@ type Alert struct {
 
 func (x *Alert) Reset() {
 	*x = Alert{}
-	mi := &file_forestall_v1_types_proto_msgTypes[75]
+	mi := &file_forestall_v1_types_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7768,7 +7930,7 @@ func (x *Alert) String() string {
 func (*Alert) ProtoMessage() {}
 
 func (x *Alert) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[75]
+	mi := &file_forestall_v1_types_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7781,7 +7943,7 @@ func (x *Alert) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Alert.ProtoReflect.Descriptor instead.
 func (*Alert) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{75}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *Alert) GetName() string {
@@ -7860,7 +8022,7 @@ type Route struct {
 
 func (x *Route) Reset() {
 	*x = Route{}
-	mi := &file_forestall_v1_types_proto_msgTypes[76]
+	mi := &file_forestall_v1_types_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7872,7 +8034,7 @@ func (x *Route) String() string {
 func (*Route) ProtoMessage() {}
 
 func (x *Route) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[76]
+	mi := &file_forestall_v1_types_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7885,7 +8047,7 @@ func (x *Route) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Route.ProtoReflect.Descriptor instead.
 func (*Route) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{76}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *Route) GetGroup() string {
@@ -7937,7 +8099,7 @@ type Endpoint struct {
 
 func (x *Endpoint) Reset() {
 	*x = Endpoint{}
-	mi := &file_forestall_v1_types_proto_msgTypes[77]
+	mi := &file_forestall_v1_types_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7949,7 +8111,7 @@ func (x *Endpoint) String() string {
 func (*Endpoint) ProtoMessage() {}
 
 func (x *Endpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[77]
+	mi := &file_forestall_v1_types_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7962,7 +8124,7 @@ func (x *Endpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Endpoint.ProtoReflect.Descriptor instead.
 func (*Endpoint) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{77}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *Endpoint) GetResource() string {
@@ -8024,7 +8186,7 @@ type RouterStatus struct {
 
 func (x *RouterStatus) Reset() {
 	*x = RouterStatus{}
-	mi := &file_forestall_v1_types_proto_msgTypes[78]
+	mi := &file_forestall_v1_types_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8036,7 +8198,7 @@ func (x *RouterStatus) String() string {
 func (*RouterStatus) ProtoMessage() {}
 
 func (x *RouterStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[78]
+	mi := &file_forestall_v1_types_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8049,7 +8211,7 @@ func (x *RouterStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouterStatus.ProtoReflect.Descriptor instead.
 func (*RouterStatus) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{78}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *RouterStatus) GetGroup() string {
@@ -8128,7 +8290,7 @@ type ReadStatus struct {
 
 func (x *ReadStatus) Reset() {
 	*x = ReadStatus{}
-	mi := &file_forestall_v1_types_proto_msgTypes[79]
+	mi := &file_forestall_v1_types_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8140,7 +8302,7 @@ func (x *ReadStatus) String() string {
 func (*ReadStatus) ProtoMessage() {}
 
 func (x *ReadStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[79]
+	mi := &file_forestall_v1_types_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8153,7 +8315,7 @@ func (x *ReadStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadStatus.ProtoReflect.Descriptor instead.
 func (*ReadStatus) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{79}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *ReadStatus) GetResource() string {
@@ -8196,7 +8358,7 @@ type RouteFault struct {
 
 func (x *RouteFault) Reset() {
 	*x = RouteFault{}
-	mi := &file_forestall_v1_types_proto_msgTypes[80]
+	mi := &file_forestall_v1_types_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8208,7 +8370,7 @@ func (x *RouteFault) String() string {
 func (*RouteFault) ProtoMessage() {}
 
 func (x *RouteFault) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[80]
+	mi := &file_forestall_v1_types_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8221,7 +8383,7 @@ func (x *RouteFault) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouteFault.ProtoReflect.Descriptor instead.
 func (*RouteFault) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{80}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *RouteFault) GetGroup() string {
@@ -8263,7 +8425,7 @@ type EndpointStatus struct {
 
 func (x *EndpointStatus) Reset() {
 	*x = EndpointStatus{}
-	mi := &file_forestall_v1_types_proto_msgTypes[81]
+	mi := &file_forestall_v1_types_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8275,7 +8437,7 @@ func (x *EndpointStatus) String() string {
 func (*EndpointStatus) ProtoMessage() {}
 
 func (x *EndpointStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[81]
+	mi := &file_forestall_v1_types_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8288,7 +8450,7 @@ func (x *EndpointStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndpointStatus.ProtoReflect.Descriptor instead.
 func (*EndpointStatus) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{81}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *EndpointStatus) GetResource() string {
@@ -8375,7 +8537,7 @@ type Copies struct {
 
 func (x *Copies) Reset() {
 	*x = Copies{}
-	mi := &file_forestall_v1_types_proto_msgTypes[82]
+	mi := &file_forestall_v1_types_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8387,7 +8549,7 @@ func (x *Copies) String() string {
 func (*Copies) ProtoMessage() {}
 
 func (x *Copies) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[82]
+	mi := &file_forestall_v1_types_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8400,7 +8562,7 @@ func (x *Copies) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Copies.ProtoReflect.Descriptor instead.
 func (*Copies) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{82}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *Copies) GetTotal() uint64 {
@@ -8451,7 +8613,7 @@ type NeedlessMoves struct {
 
 func (x *NeedlessMoves) Reset() {
 	*x = NeedlessMoves{}
-	mi := &file_forestall_v1_types_proto_msgTypes[83]
+	mi := &file_forestall_v1_types_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8463,7 +8625,7 @@ func (x *NeedlessMoves) String() string {
 func (*NeedlessMoves) ProtoMessage() {}
 
 func (x *NeedlessMoves) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[83]
+	mi := &file_forestall_v1_types_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8476,7 +8638,7 @@ func (x *NeedlessMoves) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NeedlessMoves.ProtoReflect.Descriptor instead.
 func (*NeedlessMoves) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{83}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *NeedlessMoves) GetWatched() *durationpb.Duration {
@@ -8510,7 +8672,7 @@ type ThresholdMoves struct {
 
 func (x *ThresholdMoves) Reset() {
 	*x = ThresholdMoves{}
-	mi := &file_forestall_v1_types_proto_msgTypes[84]
+	mi := &file_forestall_v1_types_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8522,7 +8684,7 @@ func (x *ThresholdMoves) String() string {
 func (*ThresholdMoves) ProtoMessage() {}
 
 func (x *ThresholdMoves) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[84]
+	mi := &file_forestall_v1_types_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8535,7 +8697,7 @@ func (x *ThresholdMoves) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ThresholdMoves.ProtoReflect.Descriptor instead.
 func (*ThresholdMoves) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{84}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *ThresholdMoves) GetPercent() int32 {
@@ -8564,7 +8726,7 @@ type NearWork struct {
 
 func (x *NearWork) Reset() {
 	*x = NearWork{}
-	mi := &file_forestall_v1_types_proto_msgTypes[85]
+	mi := &file_forestall_v1_types_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8576,7 +8738,7 @@ func (x *NearWork) String() string {
 func (*NearWork) ProtoMessage() {}
 
 func (x *NearWork) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[85]
+	mi := &file_forestall_v1_types_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8589,7 +8751,7 @@ func (x *NearWork) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NearWork.ProtoReflect.Descriptor instead.
 func (*NearWork) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{85}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *NearWork) GetEnvironment() string {
@@ -8619,7 +8781,7 @@ type LostWeight struct {
 
 func (x *LostWeight) Reset() {
 	*x = LostWeight{}
-	mi := &file_forestall_v1_types_proto_msgTypes[86]
+	mi := &file_forestall_v1_types_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8631,7 +8793,7 @@ func (x *LostWeight) String() string {
 func (*LostWeight) ProtoMessage() {}
 
 func (x *LostWeight) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[86]
+	mi := &file_forestall_v1_types_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8644,7 +8806,7 @@ func (x *LostWeight) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LostWeight.ProtoReflect.Descriptor instead.
 func (*LostWeight) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{86}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *LostWeight) GetNode() string {
@@ -8695,7 +8857,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_forestall_v1_types_proto_msgTypes[87]
+	mi := &file_forestall_v1_types_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8707,7 +8869,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[87]
+	mi := &file_forestall_v1_types_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8720,7 +8882,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{87}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *Event) GetIndex() uint64 {
@@ -8826,7 +8988,7 @@ type Server struct {
 
 func (x *Server) Reset() {
 	*x = Server{}
-	mi := &file_forestall_v1_types_proto_msgTypes[88]
+	mi := &file_forestall_v1_types_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8838,7 +9000,7 @@ func (x *Server) String() string {
 func (*Server) ProtoMessage() {}
 
 func (x *Server) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[88]
+	mi := &file_forestall_v1_types_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8851,7 +9013,7 @@ func (x *Server) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Server.ProtoReflect.Descriptor instead.
 func (*Server) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{88}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *Server) GetId() string {
@@ -8943,7 +9105,7 @@ type JoinToken struct {
 
 func (x *JoinToken) Reset() {
 	*x = JoinToken{}
-	mi := &file_forestall_v1_types_proto_msgTypes[89]
+	mi := &file_forestall_v1_types_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8955,7 +9117,7 @@ func (x *JoinToken) String() string {
 func (*JoinToken) ProtoMessage() {}
 
 func (x *JoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[89]
+	mi := &file_forestall_v1_types_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8968,7 +9130,7 @@ func (x *JoinToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinToken.ProtoReflect.Descriptor instead.
 func (*JoinToken) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{89}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *JoinToken) GetId() string {
@@ -9061,7 +9223,7 @@ type Grant struct {
 
 func (x *Grant) Reset() {
 	*x = Grant{}
-	mi := &file_forestall_v1_types_proto_msgTypes[90]
+	mi := &file_forestall_v1_types_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9073,7 +9235,7 @@ func (x *Grant) String() string {
 func (*Grant) ProtoMessage() {}
 
 func (x *Grant) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[90]
+	mi := &file_forestall_v1_types_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9086,7 +9248,7 @@ func (x *Grant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grant.ProtoReflect.Descriptor instead.
 func (*Grant) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{90}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *Grant) GetName() string {
@@ -9132,7 +9294,7 @@ type Protection struct {
 
 func (x *Protection) Reset() {
 	*x = Protection{}
-	mi := &file_forestall_v1_types_proto_msgTypes[91]
+	mi := &file_forestall_v1_types_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9144,7 +9306,7 @@ func (x *Protection) String() string {
 func (*Protection) ProtoMessage() {}
 
 func (x *Protection) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[91]
+	mi := &file_forestall_v1_types_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9157,7 +9319,7 @@ func (x *Protection) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Protection.ProtoReflect.Descriptor instead.
 func (*Protection) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{91}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *Protection) GetState() string {
@@ -9210,7 +9372,7 @@ type Replication struct {
 
 func (x *Replication) Reset() {
 	*x = Replication{}
-	mi := &file_forestall_v1_types_proto_msgTypes[92]
+	mi := &file_forestall_v1_types_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9222,7 +9384,7 @@ func (x *Replication) String() string {
 func (*Replication) ProtoMessage() {}
 
 func (x *Replication) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[92]
+	mi := &file_forestall_v1_types_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9235,7 +9397,7 @@ func (x *Replication) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replication.ProtoReflect.Descriptor instead.
 func (*Replication) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{92}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *Replication) GetRole() string {
@@ -9292,7 +9454,7 @@ type ConfigState struct {
 
 func (x *ConfigState) Reset() {
 	*x = ConfigState{}
-	mi := &file_forestall_v1_types_proto_msgTypes[93]
+	mi := &file_forestall_v1_types_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9304,7 +9466,7 @@ func (x *ConfigState) String() string {
 func (*ConfigState) ProtoMessage() {}
 
 func (x *ConfigState) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[93]
+	mi := &file_forestall_v1_types_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9317,7 +9479,7 @@ func (x *ConfigState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConfigState.ProtoReflect.Descriptor instead.
 func (*ConfigState) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{93}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *ConfigState) GetSpec() string {
@@ -9353,7 +9515,7 @@ type PendingChange struct {
 
 func (x *PendingChange) Reset() {
 	*x = PendingChange{}
-	mi := &file_forestall_v1_types_proto_msgTypes[94]
+	mi := &file_forestall_v1_types_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9365,7 +9527,7 @@ func (x *PendingChange) String() string {
 func (*PendingChange) ProtoMessage() {}
 
 func (x *PendingChange) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[94]
+	mi := &file_forestall_v1_types_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9378,7 +9540,7 @@ func (x *PendingChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PendingChange.ProtoReflect.Descriptor instead.
 func (*PendingChange) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{94}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *PendingChange) GetField() string {
@@ -9417,7 +9579,7 @@ type SpecChange struct {
 
 func (x *SpecChange) Reset() {
 	*x = SpecChange{}
-	mi := &file_forestall_v1_types_proto_msgTypes[95]
+	mi := &file_forestall_v1_types_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9429,7 +9591,7 @@ func (x *SpecChange) String() string {
 func (*SpecChange) ProtoMessage() {}
 
 func (x *SpecChange) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[95]
+	mi := &file_forestall_v1_types_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9442,7 +9604,7 @@ func (x *SpecChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SpecChange.ProtoReflect.Descriptor instead.
 func (*SpecChange) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{95}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *SpecChange) GetField() string {
@@ -9483,7 +9645,7 @@ type AccessScope struct {
 
 func (x *AccessScope) Reset() {
 	*x = AccessScope{}
-	mi := &file_forestall_v1_types_proto_msgTypes[96]
+	mi := &file_forestall_v1_types_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9495,7 +9657,7 @@ func (x *AccessScope) String() string {
 func (*AccessScope) ProtoMessage() {}
 
 func (x *AccessScope) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[96]
+	mi := &file_forestall_v1_types_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9508,7 +9670,7 @@ func (x *AccessScope) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessScope.ProtoReflect.Descriptor instead.
 func (*AccessScope) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{96}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *AccessScope) GetRoles() []*RoleBinding {
@@ -9530,7 +9692,7 @@ type RoleBinding struct {
 
 func (x *RoleBinding) Reset() {
 	*x = RoleBinding{}
-	mi := &file_forestall_v1_types_proto_msgTypes[97]
+	mi := &file_forestall_v1_types_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9542,7 +9704,7 @@ func (x *RoleBinding) String() string {
 func (*RoleBinding) ProtoMessage() {}
 
 func (x *RoleBinding) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[97]
+	mi := &file_forestall_v1_types_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9555,7 +9717,7 @@ func (x *RoleBinding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RoleBinding.ProtoReflect.Descriptor instead.
 func (*RoleBinding) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{97}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *RoleBinding) GetRole() string {
@@ -9606,7 +9768,7 @@ type LibvirtSpec struct {
 
 func (x *LibvirtSpec) Reset() {
 	*x = LibvirtSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[98]
+	mi := &file_forestall_v1_types_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9618,7 +9780,7 @@ func (x *LibvirtSpec) String() string {
 func (*LibvirtSpec) ProtoMessage() {}
 
 func (x *LibvirtSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[98]
+	mi := &file_forestall_v1_types_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9631,7 +9793,7 @@ func (x *LibvirtSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LibvirtSpec.ProtoReflect.Descriptor instead.
 func (*LibvirtSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{98}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *LibvirtSpec) GetUri() string {
@@ -9772,7 +9934,7 @@ type LibvirtAdopt struct {
 
 func (x *LibvirtAdopt) Reset() {
 	*x = LibvirtAdopt{}
-	mi := &file_forestall_v1_types_proto_msgTypes[99]
+	mi := &file_forestall_v1_types_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9784,7 +9946,7 @@ func (x *LibvirtAdopt) String() string {
 func (*LibvirtAdopt) ProtoMessage() {}
 
 func (x *LibvirtAdopt) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[99]
+	mi := &file_forestall_v1_types_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9797,7 +9959,7 @@ func (x *LibvirtAdopt) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LibvirtAdopt.ProtoReflect.Descriptor instead.
 func (*LibvirtAdopt) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{99}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *LibvirtAdopt) GetNode() string {
@@ -9832,7 +9994,7 @@ type VMSize struct {
 
 func (x *VMSize) Reset() {
 	*x = VMSize{}
-	mi := &file_forestall_v1_types_proto_msgTypes[100]
+	mi := &file_forestall_v1_types_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9844,7 +10006,7 @@ func (x *VMSize) String() string {
 func (*VMSize) ProtoMessage() {}
 
 func (x *VMSize) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[100]
+	mi := &file_forestall_v1_types_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9857,7 +10019,7 @@ func (x *VMSize) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VMSize.ProtoReflect.Descriptor instead.
 func (*VMSize) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{100}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *VMSize) GetCpus() int32 {
@@ -9892,7 +10054,7 @@ type MigrationSpec struct {
 
 func (x *MigrationSpec) Reset() {
 	*x = MigrationSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[101]
+	mi := &file_forestall_v1_types_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9904,7 +10066,7 @@ func (x *MigrationSpec) String() string {
 func (*MigrationSpec) ProtoMessage() {}
 
 func (x *MigrationSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[101]
+	mi := &file_forestall_v1_types_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9917,7 +10079,7 @@ func (x *MigrationSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MigrationSpec.ProtoReflect.Descriptor instead.
 func (*MigrationSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{101}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *MigrationSpec) GetUri() string {
@@ -9996,7 +10158,7 @@ type VMInfo struct {
 
 func (x *VMInfo) Reset() {
 	*x = VMInfo{}
-	mi := &file_forestall_v1_types_proto_msgTypes[102]
+	mi := &file_forestall_v1_types_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10008,7 +10170,7 @@ func (x *VMInfo) String() string {
 func (*VMInfo) ProtoMessage() {}
 
 func (x *VMInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[102]
+	mi := &file_forestall_v1_types_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10021,7 +10183,7 @@ func (x *VMInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VMInfo.ProtoReflect.Descriptor instead.
 func (*VMInfo) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{102}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *VMInfo) GetDomain() string {
@@ -10067,7 +10229,7 @@ type VMTask struct {
 
 func (x *VMTask) Reset() {
 	*x = VMTask{}
-	mi := &file_forestall_v1_types_proto_msgTypes[103]
+	mi := &file_forestall_v1_types_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10079,7 +10241,7 @@ func (x *VMTask) String() string {
 func (*VMTask) ProtoMessage() {}
 
 func (x *VMTask) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[103]
+	mi := &file_forestall_v1_types_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10092,7 +10254,7 @@ func (x *VMTask) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VMTask.ProtoReflect.Descriptor instead.
 func (*VMTask) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{103}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *VMTask) GetDefinition() string {
@@ -10150,7 +10312,7 @@ type RemedySpec struct {
 
 func (x *RemedySpec) Reset() {
 	*x = RemedySpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[104]
+	mi := &file_forestall_v1_types_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10162,7 +10324,7 @@ func (x *RemedySpec) String() string {
 func (*RemedySpec) ProtoMessage() {}
 
 func (x *RemedySpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[104]
+	mi := &file_forestall_v1_types_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10175,7 +10337,7 @@ func (x *RemedySpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemedySpec.ProtoReflect.Descriptor instead.
 func (*RemedySpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{104}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *RemedySpec) GetSignal() string {
@@ -10223,7 +10385,7 @@ type RemedyAttempt struct {
 
 func (x *RemedyAttempt) Reset() {
 	*x = RemedyAttempt{}
-	mi := &file_forestall_v1_types_proto_msgTypes[105]
+	mi := &file_forestall_v1_types_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10235,7 +10397,7 @@ func (x *RemedyAttempt) String() string {
 func (*RemedyAttempt) ProtoMessage() {}
 
 func (x *RemedyAttempt) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[105]
+	mi := &file_forestall_v1_types_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10248,7 +10410,7 @@ func (x *RemedyAttempt) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemedyAttempt.ProtoReflect.Descriptor instead.
 func (*RemedyAttempt) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{105}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *RemedyAttempt) GetSignal() string {
@@ -10520,7 +10682,7 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\tAdoptSpec\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x19\n" +
 	"\bdata_dir\x18\x02 \x01(\tR\adataDir\x12\x12\n" +
-	"\x04port\x18\x03 \x01(\x05R\x04port\"\xcc\x03\n" +
+	"\x04port\x18\x03 \x01(\x05R\x04port\"\x89\x05\n" +
 	"\tRedisSpec\x12\x16\n" +
 	"\x06server\x18\x01 \x01(\tR\x06server\x12\x17\n" +
 	"\aos_user\x18\x02 \x01(\tR\x06osUser\x12\x12\n" +
@@ -10533,10 +10695,24 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"stop_grace\x18\b \x01(\v2\x19.google.protobuf.DurationR\tstopGrace\x12!\n" +
 	"\frequire_sync\x18\t \x01(\bR\vrequireSync\x12-\n" +
 	"\x05users\x18\n" +
-	" \x03(\v2\x17.forestall.v1.RedisUserR\x05users\x1a;\n" +
+	" \x03(\v2\x17.forestall.v1.RedisUserR\x05users\x12\x18\n" +
+	"\amodules\x18\v \x03(\tR\amodules\x12(\n" +
+	"\x03tls\x18\f \x01(\v2\x16.forestall.v1.RedisTLSR\x03tls\x122\n" +
+	"\x05adopt\x18\r \x01(\v2\x1c.forestall.v1.RedisAdoptSpecR\x05adopt\x12C\n" +
+	"\x0eadopt_replicas\x18\x0e \x03(\v2\x1c.forestall.v1.RedisAdoptSpecR\radoptReplicas\x1a;\n" +
 	"\rSettingsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xcd\x01\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"[\n" +
+	"\bRedisTLS\x12\x1b\n" +
+	"\tcert_file\x18\x01 \x01(\tR\bcertFile\x12\x19\n" +
+	"\bkey_file\x18\x02 \x01(\tR\akeyFile\x12\x17\n" +
+	"\aca_file\x18\x03 \x01(\tR\x06caFile\"t\n" +
+	"\x0eRedisAdoptSpec\x12\x12\n" +
+	"\x04node\x18\x01 \x01(\tR\x04node\x12\x12\n" +
+	"\x04port\x18\x02 \x01(\x05R\x04port\x12\x19\n" +
+	"\bdata_dir\x18\x03 \x01(\tR\adataDir\x12\x1f\n" +
+	"\vconfig_file\x18\x04 \x01(\tR\n" +
+	"configFile\"\xcd\x01\n" +
 	"\fExternalSpec\x12<\n" +
 	"\tendpoints\x18\x01 \x03(\v2\x1e.forestall.v1.ExternalEndpointR\tendpoints\x12\x1a\n" +
 	"\bactivate\x18\x02 \x03(\tR\bactivate\x12\x1e\n" +
@@ -11375,7 +11551,7 @@ func file_forestall_v1_types_proto_rawDescGZIP() []byte {
 	return file_forestall_v1_types_proto_rawDescData
 }
 
-var file_forestall_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 117)
+var file_forestall_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 119)
 var file_forestall_v1_types_proto_goTypes = []any{
 	(*Environment)(nil),           // 0: forestall.v1.Environment
 	(*HostProvider)(nil),          // 1: forestall.v1.HostProvider
@@ -11392,330 +11568,335 @@ var file_forestall_v1_types_proto_goTypes = []any{
 	(*PostgresSpec)(nil),          // 12: forestall.v1.PostgresSpec
 	(*AdoptSpec)(nil),             // 13: forestall.v1.AdoptSpec
 	(*RedisSpec)(nil),             // 14: forestall.v1.RedisSpec
-	(*ExternalSpec)(nil),          // 15: forestall.v1.ExternalSpec
-	(*ExternalEndpoint)(nil),      // 16: forestall.v1.ExternalEndpoint
-	(*SNMPSpec)(nil),              // 17: forestall.v1.SNMPSpec
-	(*SystemdSpec)(nil),           // 18: forestall.v1.SystemdSpec
-	(*SystemdUnit)(nil),           // 19: forestall.v1.SystemdUnit
-	(*RedisUser)(nil),             // 20: forestall.v1.RedisUser
-	(*Limits)(nil),                // 21: forestall.v1.Limits
-	(*HTTPCheck)(nil),             // 22: forestall.v1.HTTPCheck
-	(*MetricsSpec)(nil),           // 23: forestall.v1.MetricsSpec
-	(*MetricLimit)(nil),           // 24: forestall.v1.MetricLimit
-	(*ProbeSpec)(nil),             // 25: forestall.v1.ProbeSpec
-	(*ListenSpec)(nil),            // 26: forestall.v1.ListenSpec
-	(*ReadOnlySpec)(nil),          // 27: forestall.v1.ReadOnlySpec
-	(*RoleChecksSpec)(nil),        // 28: forestall.v1.RoleChecksSpec
-	(*StandbyRule)(nil),           // 29: forestall.v1.StandbyRule
-	(*HostSelector)(nil),          // 30: forestall.v1.HostSelector
-	(*StandbyOptions)(nil),        // 31: forestall.v1.StandbyOptions
-	(*StandbyWhen)(nil),           // 32: forestall.v1.StandbyWhen
-	(*StandbyMinimum)(nil),        // 33: forestall.v1.StandbyMinimum
-	(*Policy)(nil),                // 34: forestall.v1.Policy
-	(*Suspicion)(nil),             // 35: forestall.v1.Suspicion
-	(*OnFailure)(nil),             // 36: forestall.v1.OnFailure
-	(*Canary)(nil),                // 37: forestall.v1.Canary
-	(*Ramp)(nil),                  // 38: forestall.v1.Ramp
-	(*FailbackPolicy)(nil),        // 39: forestall.v1.FailbackPolicy
-	(*Benefit)(nil),               // 40: forestall.v1.Benefit
-	(*Window)(nil),                // 41: forestall.v1.Window
-	(*Group)(nil),                 // 42: forestall.v1.Group
-	(*ReadEndpoint)(nil),          // 43: forestall.v1.ReadEndpoint
-	(*Recovery)(nil),              // 44: forestall.v1.Recovery
-	(*Found)(nil),                 // 45: forestall.v1.Found
-	(*SyncState)(nil),             // 46: forestall.v1.SyncState
-	(*ControlLoss)(nil),           // 47: forestall.v1.ControlLoss
-	(*Resource)(nil),              // 48: forestall.v1.Resource
-	(*Evidence)(nil),              // 49: forestall.v1.Evidence
-	(*Forecast)(nil),              // 50: forestall.v1.Forecast
-	(*FailureScore)(nil),          // 51: forestall.v1.FailureScore
-	(*NodeRisk)(nil),              // 52: forestall.v1.NodeRisk
-	(*WatchedSeries)(nil),         // 53: forestall.v1.WatchedSeries
-	(*HostReport)(nil),            // 54: forestall.v1.HostReport
-	(*ShadowScore)(nil),           // 55: forestall.v1.ShadowScore
-	(*Contribution)(nil),          // 56: forestall.v1.Contribution
-	(*Observed)(nil),              // 57: forestall.v1.Observed
-	(*BrokenGlass)(nil),           // 58: forestall.v1.BrokenGlass
-	(*DataState)(nil),             // 59: forestall.v1.DataState
-	(*Synchrony)(nil),             // 60: forestall.v1.Synchrony
-	(*Position)(nil),              // 61: forestall.v1.Position
-	(*Operation)(nil),             // 62: forestall.v1.Operation
-	(*ManualFailover)(nil),        // 63: forestall.v1.ManualFailover
-	(*RolloutSpec)(nil),           // 64: forestall.v1.RolloutSpec
-	(*StepRecord)(nil),            // 65: forestall.v1.StepRecord
-	(*Outcome)(nil),               // 66: forestall.v1.Outcome
-	(*Decision)(nil),              // 67: forestall.v1.Decision
-	(*Guard)(nil),                 // 68: forestall.v1.Guard
-	(*Hold)(nil),                  // 69: forestall.v1.Hold
-	(*Storm)(nil),                 // 70: forestall.v1.Storm
-	(*Model)(nil),                 // 71: forestall.v1.Model
-	(*Promotion)(nil),             // 72: forestall.v1.Promotion
-	(*Tally)(nil),                 // 73: forestall.v1.Tally
-	(*Alarm)(nil),                 // 74: forestall.v1.Alarm
-	(*Alert)(nil),                 // 75: forestall.v1.Alert
-	(*Route)(nil),                 // 76: forestall.v1.Route
-	(*Endpoint)(nil),              // 77: forestall.v1.Endpoint
-	(*RouterStatus)(nil),          // 78: forestall.v1.RouterStatus
-	(*ReadStatus)(nil),            // 79: forestall.v1.ReadStatus
-	(*RouteFault)(nil),            // 80: forestall.v1.RouteFault
-	(*EndpointStatus)(nil),        // 81: forestall.v1.EndpointStatus
-	(*Copies)(nil),                // 82: forestall.v1.Copies
-	(*NeedlessMoves)(nil),         // 83: forestall.v1.NeedlessMoves
-	(*ThresholdMoves)(nil),        // 84: forestall.v1.ThresholdMoves
-	(*NearWork)(nil),              // 85: forestall.v1.NearWork
-	(*LostWeight)(nil),            // 86: forestall.v1.LostWeight
-	(*Event)(nil),                 // 87: forestall.v1.Event
-	(*Server)(nil),                // 88: forestall.v1.Server
-	(*JoinToken)(nil),             // 89: forestall.v1.JoinToken
-	(*Grant)(nil),                 // 90: forestall.v1.Grant
-	(*Protection)(nil),            // 91: forestall.v1.Protection
-	(*Replication)(nil),           // 92: forestall.v1.Replication
-	(*ConfigState)(nil),           // 93: forestall.v1.ConfigState
-	(*PendingChange)(nil),         // 94: forestall.v1.PendingChange
-	(*SpecChange)(nil),            // 95: forestall.v1.SpecChange
-	(*AccessScope)(nil),           // 96: forestall.v1.AccessScope
-	(*RoleBinding)(nil),           // 97: forestall.v1.RoleBinding
-	(*LibvirtSpec)(nil),           // 98: forestall.v1.LibvirtSpec
-	(*LibvirtAdopt)(nil),          // 99: forestall.v1.LibvirtAdopt
-	(*VMSize)(nil),                // 100: forestall.v1.VMSize
-	(*MigrationSpec)(nil),         // 101: forestall.v1.MigrationSpec
-	(*VMInfo)(nil),                // 102: forestall.v1.VMInfo
-	(*VMTask)(nil),                // 103: forestall.v1.VMTask
-	(*RemedySpec)(nil),            // 104: forestall.v1.RemedySpec
-	(*RemedyAttempt)(nil),         // 105: forestall.v1.RemedyAttempt
-	nil,                           // 106: forestall.v1.Node.LabelsEntry
-	nil,                           // 107: forestall.v1.MonitoringSignal.AttributesEntry
-	nil,                           // 108: forestall.v1.MonitoringAlert.LabelsEntry
-	nil,                           // 109: forestall.v1.ProcessSpec.EnvEntry
-	nil,                           // 110: forestall.v1.PostgresSpec.SettingsEntry
-	nil,                           // 111: forestall.v1.RedisSpec.SettingsEntry
-	nil,                           // 112: forestall.v1.ProbeSpec.OptionsEntry
-	nil,                           // 113: forestall.v1.HostSelector.LabelsEntry
-	nil,                           // 114: forestall.v1.Policy.AutonomyForEntry
-	nil,                           // 115: forestall.v1.Operation.WeightsEntry
-	nil,                           // 116: forestall.v1.LibvirtSpec.SizesEntry
-	(*durationpb.Duration)(nil),   // 117: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil), // 118: google.protobuf.Timestamp
-	(*structpb.Struct)(nil),       // 119: google.protobuf.Struct
+	(*RedisTLS)(nil),              // 15: forestall.v1.RedisTLS
+	(*RedisAdoptSpec)(nil),        // 16: forestall.v1.RedisAdoptSpec
+	(*ExternalSpec)(nil),          // 17: forestall.v1.ExternalSpec
+	(*ExternalEndpoint)(nil),      // 18: forestall.v1.ExternalEndpoint
+	(*SNMPSpec)(nil),              // 19: forestall.v1.SNMPSpec
+	(*SystemdSpec)(nil),           // 20: forestall.v1.SystemdSpec
+	(*SystemdUnit)(nil),           // 21: forestall.v1.SystemdUnit
+	(*RedisUser)(nil),             // 22: forestall.v1.RedisUser
+	(*Limits)(nil),                // 23: forestall.v1.Limits
+	(*HTTPCheck)(nil),             // 24: forestall.v1.HTTPCheck
+	(*MetricsSpec)(nil),           // 25: forestall.v1.MetricsSpec
+	(*MetricLimit)(nil),           // 26: forestall.v1.MetricLimit
+	(*ProbeSpec)(nil),             // 27: forestall.v1.ProbeSpec
+	(*ListenSpec)(nil),            // 28: forestall.v1.ListenSpec
+	(*ReadOnlySpec)(nil),          // 29: forestall.v1.ReadOnlySpec
+	(*RoleChecksSpec)(nil),        // 30: forestall.v1.RoleChecksSpec
+	(*StandbyRule)(nil),           // 31: forestall.v1.StandbyRule
+	(*HostSelector)(nil),          // 32: forestall.v1.HostSelector
+	(*StandbyOptions)(nil),        // 33: forestall.v1.StandbyOptions
+	(*StandbyWhen)(nil),           // 34: forestall.v1.StandbyWhen
+	(*StandbyMinimum)(nil),        // 35: forestall.v1.StandbyMinimum
+	(*Policy)(nil),                // 36: forestall.v1.Policy
+	(*Suspicion)(nil),             // 37: forestall.v1.Suspicion
+	(*OnFailure)(nil),             // 38: forestall.v1.OnFailure
+	(*Canary)(nil),                // 39: forestall.v1.Canary
+	(*Ramp)(nil),                  // 40: forestall.v1.Ramp
+	(*FailbackPolicy)(nil),        // 41: forestall.v1.FailbackPolicy
+	(*Benefit)(nil),               // 42: forestall.v1.Benefit
+	(*Window)(nil),                // 43: forestall.v1.Window
+	(*Group)(nil),                 // 44: forestall.v1.Group
+	(*ReadEndpoint)(nil),          // 45: forestall.v1.ReadEndpoint
+	(*Recovery)(nil),              // 46: forestall.v1.Recovery
+	(*Found)(nil),                 // 47: forestall.v1.Found
+	(*SyncState)(nil),             // 48: forestall.v1.SyncState
+	(*ControlLoss)(nil),           // 49: forestall.v1.ControlLoss
+	(*Resource)(nil),              // 50: forestall.v1.Resource
+	(*Evidence)(nil),              // 51: forestall.v1.Evidence
+	(*Forecast)(nil),              // 52: forestall.v1.Forecast
+	(*FailureScore)(nil),          // 53: forestall.v1.FailureScore
+	(*NodeRisk)(nil),              // 54: forestall.v1.NodeRisk
+	(*WatchedSeries)(nil),         // 55: forestall.v1.WatchedSeries
+	(*HostReport)(nil),            // 56: forestall.v1.HostReport
+	(*ShadowScore)(nil),           // 57: forestall.v1.ShadowScore
+	(*Contribution)(nil),          // 58: forestall.v1.Contribution
+	(*Observed)(nil),              // 59: forestall.v1.Observed
+	(*BrokenGlass)(nil),           // 60: forestall.v1.BrokenGlass
+	(*DataState)(nil),             // 61: forestall.v1.DataState
+	(*Synchrony)(nil),             // 62: forestall.v1.Synchrony
+	(*Position)(nil),              // 63: forestall.v1.Position
+	(*Operation)(nil),             // 64: forestall.v1.Operation
+	(*ManualFailover)(nil),        // 65: forestall.v1.ManualFailover
+	(*RolloutSpec)(nil),           // 66: forestall.v1.RolloutSpec
+	(*StepRecord)(nil),            // 67: forestall.v1.StepRecord
+	(*Outcome)(nil),               // 68: forestall.v1.Outcome
+	(*Decision)(nil),              // 69: forestall.v1.Decision
+	(*Guard)(nil),                 // 70: forestall.v1.Guard
+	(*Hold)(nil),                  // 71: forestall.v1.Hold
+	(*Storm)(nil),                 // 72: forestall.v1.Storm
+	(*Model)(nil),                 // 73: forestall.v1.Model
+	(*Promotion)(nil),             // 74: forestall.v1.Promotion
+	(*Tally)(nil),                 // 75: forestall.v1.Tally
+	(*Alarm)(nil),                 // 76: forestall.v1.Alarm
+	(*Alert)(nil),                 // 77: forestall.v1.Alert
+	(*Route)(nil),                 // 78: forestall.v1.Route
+	(*Endpoint)(nil),              // 79: forestall.v1.Endpoint
+	(*RouterStatus)(nil),          // 80: forestall.v1.RouterStatus
+	(*ReadStatus)(nil),            // 81: forestall.v1.ReadStatus
+	(*RouteFault)(nil),            // 82: forestall.v1.RouteFault
+	(*EndpointStatus)(nil),        // 83: forestall.v1.EndpointStatus
+	(*Copies)(nil),                // 84: forestall.v1.Copies
+	(*NeedlessMoves)(nil),         // 85: forestall.v1.NeedlessMoves
+	(*ThresholdMoves)(nil),        // 86: forestall.v1.ThresholdMoves
+	(*NearWork)(nil),              // 87: forestall.v1.NearWork
+	(*LostWeight)(nil),            // 88: forestall.v1.LostWeight
+	(*Event)(nil),                 // 89: forestall.v1.Event
+	(*Server)(nil),                // 90: forestall.v1.Server
+	(*JoinToken)(nil),             // 91: forestall.v1.JoinToken
+	(*Grant)(nil),                 // 92: forestall.v1.Grant
+	(*Protection)(nil),            // 93: forestall.v1.Protection
+	(*Replication)(nil),           // 94: forestall.v1.Replication
+	(*ConfigState)(nil),           // 95: forestall.v1.ConfigState
+	(*PendingChange)(nil),         // 96: forestall.v1.PendingChange
+	(*SpecChange)(nil),            // 97: forestall.v1.SpecChange
+	(*AccessScope)(nil),           // 98: forestall.v1.AccessScope
+	(*RoleBinding)(nil),           // 99: forestall.v1.RoleBinding
+	(*LibvirtSpec)(nil),           // 100: forestall.v1.LibvirtSpec
+	(*LibvirtAdopt)(nil),          // 101: forestall.v1.LibvirtAdopt
+	(*VMSize)(nil),                // 102: forestall.v1.VMSize
+	(*MigrationSpec)(nil),         // 103: forestall.v1.MigrationSpec
+	(*VMInfo)(nil),                // 104: forestall.v1.VMInfo
+	(*VMTask)(nil),                // 105: forestall.v1.VMTask
+	(*RemedySpec)(nil),            // 106: forestall.v1.RemedySpec
+	(*RemedyAttempt)(nil),         // 107: forestall.v1.RemedyAttempt
+	nil,                           // 108: forestall.v1.Node.LabelsEntry
+	nil,                           // 109: forestall.v1.MonitoringSignal.AttributesEntry
+	nil,                           // 110: forestall.v1.MonitoringAlert.LabelsEntry
+	nil,                           // 111: forestall.v1.ProcessSpec.EnvEntry
+	nil,                           // 112: forestall.v1.PostgresSpec.SettingsEntry
+	nil,                           // 113: forestall.v1.RedisSpec.SettingsEntry
+	nil,                           // 114: forestall.v1.ProbeSpec.OptionsEntry
+	nil,                           // 115: forestall.v1.HostSelector.LabelsEntry
+	nil,                           // 116: forestall.v1.Policy.AutonomyForEntry
+	nil,                           // 117: forestall.v1.Operation.WeightsEntry
+	nil,                           // 118: forestall.v1.LibvirtSpec.SizesEntry
+	(*durationpb.Duration)(nil),   // 119: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil), // 120: google.protobuf.Timestamp
+	(*structpb.Struct)(nil),       // 121: google.protobuf.Struct
 }
 var file_forestall_v1_types_proto_depIdxs = []int32{
 	1,   // 0: forestall.v1.Environment.provider:type_name -> forestall.v1.HostProvider
 	2,   // 1: forestall.v1.HostProvider.sizes:type_name -> forestall.v1.HostSize
-	117, // 2: forestall.v1.HostProvider.join_timeout:type_name -> google.protobuf.Duration
-	117, // 3: forestall.v1.HostProvider.idle_timeout:type_name -> google.protobuf.Duration
+	119, // 2: forestall.v1.HostProvider.join_timeout:type_name -> google.protobuf.Duration
+	119, // 3: forestall.v1.HostProvider.idle_timeout:type_name -> google.protobuf.Duration
 	3,   // 4: forestall.v1.HostProvider.libvirt:type_name -> forestall.v1.LibvirtProvider
 	4,   // 5: forestall.v1.HostProvider.ec2:type_name -> forestall.v1.EC2Provider
-	118, // 6: forestall.v1.Node.joined_at:type_name -> google.protobuf.Timestamp
-	118, // 7: forestall.v1.Node.last_report:type_name -> google.protobuf.Timestamp
-	80,  // 8: forestall.v1.Node.route_faults:type_name -> forestall.v1.RouteFault
-	52,  // 9: forestall.v1.Node.risk:type_name -> forestall.v1.NodeRisk
-	106, // 10: forestall.v1.Node.labels:type_name -> forestall.v1.Node.LabelsEntry
-	117, // 11: forestall.v1.GroupSpec.caller_timeout:type_name -> google.protobuf.Duration
+	120, // 6: forestall.v1.Node.joined_at:type_name -> google.protobuf.Timestamp
+	120, // 7: forestall.v1.Node.last_report:type_name -> google.protobuf.Timestamp
+	82,  // 8: forestall.v1.Node.route_faults:type_name -> forestall.v1.RouteFault
+	54,  // 9: forestall.v1.Node.risk:type_name -> forestall.v1.NodeRisk
+	108, // 10: forestall.v1.Node.labels:type_name -> forestall.v1.Node.LabelsEntry
+	119, // 11: forestall.v1.GroupSpec.caller_timeout:type_name -> google.protobuf.Duration
 	11,  // 12: forestall.v1.GroupSpec.process:type_name -> forestall.v1.ProcessSpec
-	23,  // 13: forestall.v1.GroupSpec.metrics:type_name -> forestall.v1.MetricsSpec
+	25,  // 13: forestall.v1.GroupSpec.metrics:type_name -> forestall.v1.MetricsSpec
 	7,   // 14: forestall.v1.GroupSpec.monitoring:type_name -> forestall.v1.MonitoringSpec
-	25,  // 15: forestall.v1.GroupSpec.probes:type_name -> forestall.v1.ProbeSpec
-	26,  // 16: forestall.v1.GroupSpec.listen:type_name -> forestall.v1.ListenSpec
-	29,  // 17: forestall.v1.GroupSpec.standbys:type_name -> forestall.v1.StandbyRule
-	34,  // 18: forestall.v1.GroupSpec.policy:type_name -> forestall.v1.Policy
+	27,  // 15: forestall.v1.GroupSpec.probes:type_name -> forestall.v1.ProbeSpec
+	28,  // 16: forestall.v1.GroupSpec.listen:type_name -> forestall.v1.ListenSpec
+	31,  // 17: forestall.v1.GroupSpec.standbys:type_name -> forestall.v1.StandbyRule
+	36,  // 18: forestall.v1.GroupSpec.policy:type_name -> forestall.v1.Policy
 	12,  // 19: forestall.v1.GroupSpec.postgres:type_name -> forestall.v1.PostgresSpec
 	14,  // 20: forestall.v1.GroupSpec.redis:type_name -> forestall.v1.RedisSpec
-	15,  // 21: forestall.v1.GroupSpec.external:type_name -> forestall.v1.ExternalSpec
-	18,  // 22: forestall.v1.GroupSpec.systemd:type_name -> forestall.v1.SystemdSpec
-	98,  // 23: forestall.v1.GroupSpec.libvirt:type_name -> forestall.v1.LibvirtSpec
-	104, // 24: forestall.v1.GroupSpec.remedies:type_name -> forestall.v1.RemedySpec
-	30,  // 25: forestall.v1.GroupSpec.hosts:type_name -> forestall.v1.HostSelector
-	28,  // 26: forestall.v1.GroupSpec.role_checks:type_name -> forestall.v1.RoleChecksSpec
+	17,  // 21: forestall.v1.GroupSpec.external:type_name -> forestall.v1.ExternalSpec
+	20,  // 22: forestall.v1.GroupSpec.systemd:type_name -> forestall.v1.SystemdSpec
+	100, // 23: forestall.v1.GroupSpec.libvirt:type_name -> forestall.v1.LibvirtSpec
+	106, // 24: forestall.v1.GroupSpec.remedies:type_name -> forestall.v1.RemedySpec
+	32,  // 25: forestall.v1.GroupSpec.hosts:type_name -> forestall.v1.HostSelector
+	30,  // 26: forestall.v1.GroupSpec.role_checks:type_name -> forestall.v1.RoleChecksSpec
 	8,   // 27: forestall.v1.MonitoringSpec.signals:type_name -> forestall.v1.MonitoringSignal
 	9,   // 28: forestall.v1.MonitoringSpec.alerts:type_name -> forestall.v1.MonitoringAlert
-	107, // 29: forestall.v1.MonitoringSignal.attributes:type_name -> forestall.v1.MonitoringSignal.AttributesEntry
-	117, // 30: forestall.v1.MonitoringSignal.interval:type_name -> google.protobuf.Duration
-	117, // 31: forestall.v1.MonitoringSignal.max_age:type_name -> google.protobuf.Duration
-	108, // 32: forestall.v1.MonitoringAlert.labels:type_name -> forestall.v1.MonitoringAlert.LabelsEntry
-	117, // 33: forestall.v1.MonitoringAlert.max_age:type_name -> google.protobuf.Duration
-	109, // 34: forestall.v1.ProcessSpec.env:type_name -> forestall.v1.ProcessSpec.EnvEntry
-	21,  // 35: forestall.v1.ProcessSpec.limits:type_name -> forestall.v1.Limits
-	117, // 36: forestall.v1.ProcessSpec.stop_grace:type_name -> google.protobuf.Duration
-	22,  // 37: forestall.v1.ProcessSpec.ready:type_name -> forestall.v1.HTTPCheck
-	22,  // 38: forestall.v1.ProcessSpec.drain:type_name -> forestall.v1.HTTPCheck
-	22,  // 39: forestall.v1.ProcessSpec.serve:type_name -> forestall.v1.HTTPCheck
-	110, // 40: forestall.v1.PostgresSpec.settings:type_name -> forestall.v1.PostgresSpec.SettingsEntry
-	117, // 41: forestall.v1.PostgresSpec.drain_for:type_name -> google.protobuf.Duration
-	117, // 42: forestall.v1.PostgresSpec.stop_grace:type_name -> google.protobuf.Duration
+	109, // 29: forestall.v1.MonitoringSignal.attributes:type_name -> forestall.v1.MonitoringSignal.AttributesEntry
+	119, // 30: forestall.v1.MonitoringSignal.interval:type_name -> google.protobuf.Duration
+	119, // 31: forestall.v1.MonitoringSignal.max_age:type_name -> google.protobuf.Duration
+	110, // 32: forestall.v1.MonitoringAlert.labels:type_name -> forestall.v1.MonitoringAlert.LabelsEntry
+	119, // 33: forestall.v1.MonitoringAlert.max_age:type_name -> google.protobuf.Duration
+	111, // 34: forestall.v1.ProcessSpec.env:type_name -> forestall.v1.ProcessSpec.EnvEntry
+	23,  // 35: forestall.v1.ProcessSpec.limits:type_name -> forestall.v1.Limits
+	119, // 36: forestall.v1.ProcessSpec.stop_grace:type_name -> google.protobuf.Duration
+	24,  // 37: forestall.v1.ProcessSpec.ready:type_name -> forestall.v1.HTTPCheck
+	24,  // 38: forestall.v1.ProcessSpec.drain:type_name -> forestall.v1.HTTPCheck
+	24,  // 39: forestall.v1.ProcessSpec.serve:type_name -> forestall.v1.HTTPCheck
+	112, // 40: forestall.v1.PostgresSpec.settings:type_name -> forestall.v1.PostgresSpec.SettingsEntry
+	119, // 41: forestall.v1.PostgresSpec.drain_for:type_name -> google.protobuf.Duration
+	119, // 42: forestall.v1.PostgresSpec.stop_grace:type_name -> google.protobuf.Duration
 	13,  // 43: forestall.v1.PostgresSpec.adopt:type_name -> forestall.v1.AdoptSpec
 	13,  // 44: forestall.v1.PostgresSpec.adopt_replicas:type_name -> forestall.v1.AdoptSpec
-	111, // 45: forestall.v1.RedisSpec.settings:type_name -> forestall.v1.RedisSpec.SettingsEntry
-	117, // 46: forestall.v1.RedisSpec.stop_grace:type_name -> google.protobuf.Duration
-	20,  // 47: forestall.v1.RedisSpec.users:type_name -> forestall.v1.RedisUser
-	16,  // 48: forestall.v1.ExternalSpec.endpoints:type_name -> forestall.v1.ExternalEndpoint
-	17,  // 49: forestall.v1.ExternalSpec.snmp:type_name -> forestall.v1.SNMPSpec
-	117, // 50: forestall.v1.SNMPSpec.interval:type_name -> google.protobuf.Duration
-	19,  // 51: forestall.v1.SystemdSpec.units:type_name -> forestall.v1.SystemdUnit
-	117, // 52: forestall.v1.HTTPCheck.timeout:type_name -> google.protobuf.Duration
-	24,  // 53: forestall.v1.MetricsSpec.limits:type_name -> forestall.v1.MetricLimit
-	22,  // 54: forestall.v1.ProbeSpec.http:type_name -> forestall.v1.HTTPCheck
-	117, // 55: forestall.v1.ProbeSpec.interval:type_name -> google.protobuf.Duration
-	117, // 56: forestall.v1.ProbeSpec.timeout:type_name -> google.protobuf.Duration
-	112, // 57: forestall.v1.ProbeSpec.options:type_name -> forestall.v1.ProbeSpec.OptionsEntry
-	117, // 58: forestall.v1.ListenSpec.hold_for:type_name -> google.protobuf.Duration
-	117, // 59: forestall.v1.ListenSpec.answer_within:type_name -> google.protobuf.Duration
-	117, // 60: forestall.v1.ListenSpec.hedge_after:type_name -> google.protobuf.Duration
-	27,  // 61: forestall.v1.ListenSpec.read_only:type_name -> forestall.v1.ReadOnlySpec
-	117, // 62: forestall.v1.ReadOnlySpec.max_lag:type_name -> google.protobuf.Duration
-	32,  // 63: forestall.v1.StandbyRule.when:type_name -> forestall.v1.StandbyWhen
-	33,  // 64: forestall.v1.StandbyRule.minimum:type_name -> forestall.v1.StandbyMinimum
-	30,  // 65: forestall.v1.StandbyRule.hosts:type_name -> forestall.v1.HostSelector
-	117, // 66: forestall.v1.StandbyRule.delay:type_name -> google.protobuf.Duration
-	113, // 67: forestall.v1.HostSelector.labels:type_name -> forestall.v1.HostSelector.LabelsEntry
-	117, // 68: forestall.v1.StandbyOptions.delay:type_name -> google.protobuf.Duration
-	114, // 69: forestall.v1.Policy.autonomy_for:type_name -> forestall.v1.Policy.AutonomyForEntry
-	117, // 70: forestall.v1.Policy.horizon:type_name -> google.protobuf.Duration
-	35,  // 71: forestall.v1.Policy.suspicion:type_name -> forestall.v1.Suspicion
-	117, // 72: forestall.v1.Policy.hold_down:type_name -> google.protobuf.Duration
-	117, // 73: forestall.v1.Policy.cool_down:type_name -> google.protobuf.Duration
-	36,  // 74: forestall.v1.Policy.on_failure:type_name -> forestall.v1.OnFailure
-	37,  // 75: forestall.v1.Policy.canary:type_name -> forestall.v1.Canary
-	38,  // 76: forestall.v1.Policy.ramp:type_name -> forestall.v1.Ramp
-	117, // 77: forestall.v1.Policy.drain_timeout:type_name -> google.protobuf.Duration
-	117, // 78: forestall.v1.Policy.min_keep:type_name -> google.protobuf.Duration
-	39,  // 79: forestall.v1.Policy.failback:type_name -> forestall.v1.FailbackPolicy
-	117, // 80: forestall.v1.Policy.drill_age:type_name -> google.protobuf.Duration
-	40,  // 81: forestall.v1.Policy.benefit:type_name -> forestall.v1.Benefit
-	41,  // 82: forestall.v1.Policy.windows:type_name -> forestall.v1.Window
-	41,  // 83: forestall.v1.Policy.maintenance:type_name -> forestall.v1.Window
-	117, // 84: forestall.v1.OnFailure.grace:type_name -> google.protobuf.Duration
-	117, // 85: forestall.v1.Canary.soak:type_name -> google.protobuf.Duration
-	117, // 86: forestall.v1.Canary.warm_up:type_name -> google.protobuf.Duration
-	117, // 87: forestall.v1.Ramp.soak:type_name -> google.protobuf.Duration
-	117, // 88: forestall.v1.FailbackPolicy.soak:type_name -> google.protobuf.Duration
-	6,   // 89: forestall.v1.Group.spec:type_name -> forestall.v1.GroupSpec
-	118, // 90: forestall.v1.Group.moved_at:type_name -> google.protobuf.Timestamp
-	118, // 91: forestall.v1.Group.cool_down_until:type_name -> google.protobuf.Timestamp
-	118, // 92: forestall.v1.Group.drilled_at:type_name -> google.protobuf.Timestamp
-	76,  // 93: forestall.v1.Group.route:type_name -> forestall.v1.Route
-	118, // 94: forestall.v1.Group.created_at:type_name -> google.protobuf.Timestamp
-	48,  // 95: forestall.v1.Group.resources:type_name -> forestall.v1.Resource
-	51,  // 96: forestall.v1.Group.scores:type_name -> forestall.v1.FailureScore
-	80,  // 97: forestall.v1.Group.route_faults:type_name -> forestall.v1.RouteFault
-	46,  // 98: forestall.v1.Group.sync:type_name -> forestall.v1.SyncState
-	47,  // 99: forestall.v1.Group.control_loss:type_name -> forestall.v1.ControlLoss
-	10,  // 100: forestall.v1.Group.unit_move:type_name -> forestall.v1.UnitMove
-	86,  // 101: forestall.v1.Group.lost_weights:type_name -> forestall.v1.LostWeight
-	85,  // 102: forestall.v1.Group.near:type_name -> forestall.v1.NearWork
-	44,  // 103: forestall.v1.Group.recovery:type_name -> forestall.v1.Recovery
-	91,  // 104: forestall.v1.Group.protection:type_name -> forestall.v1.Protection
-	105, // 105: forestall.v1.Group.remedies:type_name -> forestall.v1.RemedyAttempt
-	43,  // 106: forestall.v1.Group.reads:type_name -> forestall.v1.ReadEndpoint
-	118, // 107: forestall.v1.Recovery.since:type_name -> google.protobuf.Timestamp
-	45,  // 108: forestall.v1.Recovery.found:type_name -> forestall.v1.Found
-	48,  // 109: forestall.v1.Found.resource:type_name -> forestall.v1.Resource
-	60,  // 110: forestall.v1.SyncState.held:type_name -> forestall.v1.Synchrony
-	60,  // 111: forestall.v1.SyncState.ordered:type_name -> forestall.v1.Synchrony
-	118, // 112: forestall.v1.SyncState.since:type_name -> google.protobuf.Timestamp
-	118, // 113: forestall.v1.Resource.ready_at:type_name -> google.protobuf.Timestamp
-	118, // 114: forestall.v1.Resource.health_since:type_name -> google.protobuf.Timestamp
-	118, // 115: forestall.v1.Resource.phase_since:type_name -> google.protobuf.Timestamp
-	118, // 116: forestall.v1.Resource.hold_down_until:type_name -> google.protobuf.Timestamp
-	118, // 117: forestall.v1.Resource.stale_since:type_name -> google.protobuf.Timestamp
-	92,  // 118: forestall.v1.Resource.replication:type_name -> forestall.v1.Replication
-	93,  // 119: forestall.v1.Resource.config:type_name -> forestall.v1.ConfigState
-	102, // 120: forestall.v1.Resource.vm:type_name -> forestall.v1.VMInfo
-	31,  // 121: forestall.v1.Resource.standby:type_name -> forestall.v1.StandbyOptions
-	50,  // 122: forestall.v1.Evidence.to_limit:type_name -> forestall.v1.Forecast
-	118, // 123: forestall.v1.Evidence.at:type_name -> google.protobuf.Timestamp
-	117, // 124: forestall.v1.Evidence.ttl:type_name -> google.protobuf.Duration
-	117, // 125: forestall.v1.Forecast.median:type_name -> google.protobuf.Duration
-	117, // 126: forestall.v1.Forecast.lower:type_name -> google.protobuf.Duration
-	117, // 127: forestall.v1.Forecast.upper:type_name -> google.protobuf.Duration
-	117, // 128: forestall.v1.Forecast.horizon:type_name -> google.protobuf.Duration
-	117, // 129: forestall.v1.FailureScore.horizon:type_name -> google.protobuf.Duration
-	118, // 130: forestall.v1.FailureScore.at:type_name -> google.protobuf.Timestamp
-	56,  // 131: forestall.v1.FailureScore.why:type_name -> forestall.v1.Contribution
-	50,  // 132: forestall.v1.FailureScore.to_failure:type_name -> forestall.v1.Forecast
-	117, // 133: forestall.v1.FailureScore.age:type_name -> google.protobuf.Duration
-	55,  // 134: forestall.v1.FailureScore.shadow:type_name -> forestall.v1.ShadowScore
-	56,  // 135: forestall.v1.NodeRisk.why:type_name -> forestall.v1.Contribution
-	52,  // 136: forestall.v1.HostReport.risk:type_name -> forestall.v1.NodeRisk
-	53,  // 137: forestall.v1.HostReport.watched:type_name -> forestall.v1.WatchedSeries
-	118, // 138: forestall.v1.Observed.at:type_name -> google.protobuf.Timestamp
-	59,  // 139: forestall.v1.Observed.data:type_name -> forestall.v1.DataState
-	58,  // 140: forestall.v1.Observed.glass:type_name -> forestall.v1.BrokenGlass
-	93,  // 141: forestall.v1.Observed.config:type_name -> forestall.v1.ConfigState
-	102, // 142: forestall.v1.Observed.vm:type_name -> forestall.v1.VMInfo
-	118, // 143: forestall.v1.BrokenGlass.at:type_name -> google.protobuf.Timestamp
-	61,  // 144: forestall.v1.DataState.received:type_name -> forestall.v1.Position
-	61,  // 145: forestall.v1.DataState.replayed:type_name -> forestall.v1.Position
-	117, // 146: forestall.v1.DataState.lag:type_name -> google.protobuf.Duration
-	60,  // 147: forestall.v1.DataState.waits:type_name -> forestall.v1.Synchrony
-	118, // 148: forestall.v1.Operation.step_since:type_name -> google.protobuf.Timestamp
-	65,  // 149: forestall.v1.Operation.steps:type_name -> forestall.v1.StepRecord
-	76,  // 150: forestall.v1.Operation.restore:type_name -> forestall.v1.Route
-	118, // 151: forestall.v1.Operation.created_at:type_name -> google.protobuf.Timestamp
-	118, // 152: forestall.v1.Operation.ended_at:type_name -> google.protobuf.Timestamp
-	66,  // 153: forestall.v1.Operation.outcome:type_name -> forestall.v1.Outcome
-	115, // 154: forestall.v1.Operation.weights:type_name -> forestall.v1.Operation.WeightsEntry
-	61,  // 155: forestall.v1.Operation.final:type_name -> forestall.v1.Position
-	63,  // 156: forestall.v1.Operation.manual:type_name -> forestall.v1.ManualFailover
-	64,  // 157: forestall.v1.Operation.rollout:type_name -> forestall.v1.RolloutSpec
-	117, // 158: forestall.v1.Operation.horizon:type_name -> google.protobuf.Duration
-	117, // 159: forestall.v1.RolloutSpec.soak:type_name -> google.protobuf.Duration
-	117, // 160: forestall.v1.RolloutSpec.mirror:type_name -> google.protobuf.Duration
-	41,  // 161: forestall.v1.RolloutSpec.windows:type_name -> forestall.v1.Window
-	118, // 162: forestall.v1.StepRecord.began:type_name -> google.protobuf.Timestamp
-	118, // 163: forestall.v1.StepRecord.ended:type_name -> google.protobuf.Timestamp
-	117, // 164: forestall.v1.Outcome.lead_time:type_name -> google.protobuf.Duration
-	118, // 165: forestall.v1.Outcome.at:type_name -> google.protobuf.Timestamp
-	118, // 166: forestall.v1.Decision.at:type_name -> google.protobuf.Timestamp
-	68,  // 167: forestall.v1.Decision.guards:type_name -> forestall.v1.Guard
-	119, // 168: forestall.v1.Decision.snapshot:type_name -> google.protobuf.Struct
-	66,  // 169: forestall.v1.Decision.outcome:type_name -> forestall.v1.Outcome
-	117, // 170: forestall.v1.Decision.horizon:type_name -> google.protobuf.Duration
-	118, // 171: forestall.v1.Hold.since:type_name -> google.protobuf.Timestamp
-	118, // 172: forestall.v1.Hold.until:type_name -> google.protobuf.Timestamp
-	118, // 173: forestall.v1.Storm.since:type_name -> google.protobuf.Timestamp
-	118, // 174: forestall.v1.Model.since:type_name -> google.protobuf.Timestamp
-	118, // 175: forestall.v1.Model.changed:type_name -> google.protobuf.Timestamp
-	72,  // 176: forestall.v1.Model.merit:type_name -> forestall.v1.Promotion
-	73,  // 177: forestall.v1.Model.tally:type_name -> forestall.v1.Tally
-	73,  // 178: forestall.v1.Model.acting:type_name -> forestall.v1.Tally
-	118, // 179: forestall.v1.Alarm.at:type_name -> google.protobuf.Timestamp
-	66,  // 180: forestall.v1.Alarm.outcome:type_name -> forestall.v1.Outcome
-	117, // 181: forestall.v1.Alarm.horizon:type_name -> google.protobuf.Duration
-	118, // 182: forestall.v1.Alert.since:type_name -> google.protobuf.Timestamp
-	118, // 183: forestall.v1.Alert.ended:type_name -> google.protobuf.Timestamp
-	26,  // 184: forestall.v1.Route.listen:type_name -> forestall.v1.ListenSpec
-	77,  // 185: forestall.v1.Route.endpoints:type_name -> forestall.v1.Endpoint
-	118, // 186: forestall.v1.Endpoint.drain_by:type_name -> google.protobuf.Timestamp
-	81,  // 187: forestall.v1.RouterStatus.endpoints:type_name -> forestall.v1.EndpointStatus
-	79,  // 188: forestall.v1.RouterStatus.reads:type_name -> forestall.v1.ReadStatus
-	82,  // 189: forestall.v1.EndpointStatus.copies:type_name -> forestall.v1.Copies
-	117, // 190: forestall.v1.NeedlessMoves.watched:type_name -> google.protobuf.Duration
-	84,  // 191: forestall.v1.NeedlessMoves.at:type_name -> forestall.v1.ThresholdMoves
-	118, // 192: forestall.v1.Event.at:type_name -> google.protobuf.Timestamp
-	119, // 193: forestall.v1.Event.object:type_name -> google.protobuf.Struct
-	117, // 194: forestall.v1.Server.clock_offset:type_name -> google.protobuf.Duration
-	118, // 195: forestall.v1.JoinToken.created_at:type_name -> google.protobuf.Timestamp
-	118, // 196: forestall.v1.JoinToken.expires_at:type_name -> google.protobuf.Timestamp
-	90,  // 197: forestall.v1.JoinToken.grant:type_name -> forestall.v1.Grant
-	96,  // 198: forestall.v1.JoinToken.scope:type_name -> forestall.v1.AccessScope
-	118, // 199: forestall.v1.Grant.issued:type_name -> google.protobuf.Timestamp
-	117, // 200: forestall.v1.Replication.lag:type_name -> google.protobuf.Duration
-	94,  // 201: forestall.v1.ConfigState.pending:type_name -> forestall.v1.PendingChange
-	97,  // 202: forestall.v1.AccessScope.roles:type_name -> forestall.v1.RoleBinding
-	99,  // 203: forestall.v1.LibvirtSpec.adopt:type_name -> forestall.v1.LibvirtAdopt
-	116, // 204: forestall.v1.LibvirtSpec.sizes:type_name -> forestall.v1.LibvirtSpec.SizesEntry
-	117, // 205: forestall.v1.LibvirtSpec.stop_grace:type_name -> google.protobuf.Duration
-	101, // 206: forestall.v1.LibvirtSpec.migration:type_name -> forestall.v1.MigrationSpec
-	117, // 207: forestall.v1.MigrationSpec.timeout:type_name -> google.protobuf.Duration
-	117, // 208: forestall.v1.MigrationSpec.max_downtime:type_name -> google.protobuf.Duration
-	117, // 209: forestall.v1.RemedySpec.timeout:type_name -> google.protobuf.Duration
-	118, // 210: forestall.v1.RemedyAttempt.at:type_name -> google.protobuf.Timestamp
-	100, // 211: forestall.v1.LibvirtSpec.SizesEntry.value:type_name -> forestall.v1.VMSize
-	212, // [212:212] is the sub-list for method output_type
-	212, // [212:212] is the sub-list for method input_type
-	212, // [212:212] is the sub-list for extension type_name
-	212, // [212:212] is the sub-list for extension extendee
-	0,   // [0:212] is the sub-list for field type_name
+	113, // 45: forestall.v1.RedisSpec.settings:type_name -> forestall.v1.RedisSpec.SettingsEntry
+	119, // 46: forestall.v1.RedisSpec.stop_grace:type_name -> google.protobuf.Duration
+	22,  // 47: forestall.v1.RedisSpec.users:type_name -> forestall.v1.RedisUser
+	15,  // 48: forestall.v1.RedisSpec.tls:type_name -> forestall.v1.RedisTLS
+	16,  // 49: forestall.v1.RedisSpec.adopt:type_name -> forestall.v1.RedisAdoptSpec
+	16,  // 50: forestall.v1.RedisSpec.adopt_replicas:type_name -> forestall.v1.RedisAdoptSpec
+	18,  // 51: forestall.v1.ExternalSpec.endpoints:type_name -> forestall.v1.ExternalEndpoint
+	19,  // 52: forestall.v1.ExternalSpec.snmp:type_name -> forestall.v1.SNMPSpec
+	119, // 53: forestall.v1.SNMPSpec.interval:type_name -> google.protobuf.Duration
+	21,  // 54: forestall.v1.SystemdSpec.units:type_name -> forestall.v1.SystemdUnit
+	119, // 55: forestall.v1.HTTPCheck.timeout:type_name -> google.protobuf.Duration
+	26,  // 56: forestall.v1.MetricsSpec.limits:type_name -> forestall.v1.MetricLimit
+	24,  // 57: forestall.v1.ProbeSpec.http:type_name -> forestall.v1.HTTPCheck
+	119, // 58: forestall.v1.ProbeSpec.interval:type_name -> google.protobuf.Duration
+	119, // 59: forestall.v1.ProbeSpec.timeout:type_name -> google.protobuf.Duration
+	114, // 60: forestall.v1.ProbeSpec.options:type_name -> forestall.v1.ProbeSpec.OptionsEntry
+	119, // 61: forestall.v1.ListenSpec.hold_for:type_name -> google.protobuf.Duration
+	119, // 62: forestall.v1.ListenSpec.answer_within:type_name -> google.protobuf.Duration
+	119, // 63: forestall.v1.ListenSpec.hedge_after:type_name -> google.protobuf.Duration
+	29,  // 64: forestall.v1.ListenSpec.read_only:type_name -> forestall.v1.ReadOnlySpec
+	119, // 65: forestall.v1.ReadOnlySpec.max_lag:type_name -> google.protobuf.Duration
+	34,  // 66: forestall.v1.StandbyRule.when:type_name -> forestall.v1.StandbyWhen
+	35,  // 67: forestall.v1.StandbyRule.minimum:type_name -> forestall.v1.StandbyMinimum
+	32,  // 68: forestall.v1.StandbyRule.hosts:type_name -> forestall.v1.HostSelector
+	119, // 69: forestall.v1.StandbyRule.delay:type_name -> google.protobuf.Duration
+	115, // 70: forestall.v1.HostSelector.labels:type_name -> forestall.v1.HostSelector.LabelsEntry
+	119, // 71: forestall.v1.StandbyOptions.delay:type_name -> google.protobuf.Duration
+	116, // 72: forestall.v1.Policy.autonomy_for:type_name -> forestall.v1.Policy.AutonomyForEntry
+	119, // 73: forestall.v1.Policy.horizon:type_name -> google.protobuf.Duration
+	37,  // 74: forestall.v1.Policy.suspicion:type_name -> forestall.v1.Suspicion
+	119, // 75: forestall.v1.Policy.hold_down:type_name -> google.protobuf.Duration
+	119, // 76: forestall.v1.Policy.cool_down:type_name -> google.protobuf.Duration
+	38,  // 77: forestall.v1.Policy.on_failure:type_name -> forestall.v1.OnFailure
+	39,  // 78: forestall.v1.Policy.canary:type_name -> forestall.v1.Canary
+	40,  // 79: forestall.v1.Policy.ramp:type_name -> forestall.v1.Ramp
+	119, // 80: forestall.v1.Policy.drain_timeout:type_name -> google.protobuf.Duration
+	119, // 81: forestall.v1.Policy.min_keep:type_name -> google.protobuf.Duration
+	41,  // 82: forestall.v1.Policy.failback:type_name -> forestall.v1.FailbackPolicy
+	119, // 83: forestall.v1.Policy.drill_age:type_name -> google.protobuf.Duration
+	42,  // 84: forestall.v1.Policy.benefit:type_name -> forestall.v1.Benefit
+	43,  // 85: forestall.v1.Policy.windows:type_name -> forestall.v1.Window
+	43,  // 86: forestall.v1.Policy.maintenance:type_name -> forestall.v1.Window
+	119, // 87: forestall.v1.OnFailure.grace:type_name -> google.protobuf.Duration
+	119, // 88: forestall.v1.Canary.soak:type_name -> google.protobuf.Duration
+	119, // 89: forestall.v1.Canary.warm_up:type_name -> google.protobuf.Duration
+	119, // 90: forestall.v1.Ramp.soak:type_name -> google.protobuf.Duration
+	119, // 91: forestall.v1.FailbackPolicy.soak:type_name -> google.protobuf.Duration
+	6,   // 92: forestall.v1.Group.spec:type_name -> forestall.v1.GroupSpec
+	120, // 93: forestall.v1.Group.moved_at:type_name -> google.protobuf.Timestamp
+	120, // 94: forestall.v1.Group.cool_down_until:type_name -> google.protobuf.Timestamp
+	120, // 95: forestall.v1.Group.drilled_at:type_name -> google.protobuf.Timestamp
+	78,  // 96: forestall.v1.Group.route:type_name -> forestall.v1.Route
+	120, // 97: forestall.v1.Group.created_at:type_name -> google.protobuf.Timestamp
+	50,  // 98: forestall.v1.Group.resources:type_name -> forestall.v1.Resource
+	53,  // 99: forestall.v1.Group.scores:type_name -> forestall.v1.FailureScore
+	82,  // 100: forestall.v1.Group.route_faults:type_name -> forestall.v1.RouteFault
+	48,  // 101: forestall.v1.Group.sync:type_name -> forestall.v1.SyncState
+	49,  // 102: forestall.v1.Group.control_loss:type_name -> forestall.v1.ControlLoss
+	10,  // 103: forestall.v1.Group.unit_move:type_name -> forestall.v1.UnitMove
+	88,  // 104: forestall.v1.Group.lost_weights:type_name -> forestall.v1.LostWeight
+	87,  // 105: forestall.v1.Group.near:type_name -> forestall.v1.NearWork
+	46,  // 106: forestall.v1.Group.recovery:type_name -> forestall.v1.Recovery
+	93,  // 107: forestall.v1.Group.protection:type_name -> forestall.v1.Protection
+	107, // 108: forestall.v1.Group.remedies:type_name -> forestall.v1.RemedyAttempt
+	45,  // 109: forestall.v1.Group.reads:type_name -> forestall.v1.ReadEndpoint
+	120, // 110: forestall.v1.Recovery.since:type_name -> google.protobuf.Timestamp
+	47,  // 111: forestall.v1.Recovery.found:type_name -> forestall.v1.Found
+	50,  // 112: forestall.v1.Found.resource:type_name -> forestall.v1.Resource
+	62,  // 113: forestall.v1.SyncState.held:type_name -> forestall.v1.Synchrony
+	62,  // 114: forestall.v1.SyncState.ordered:type_name -> forestall.v1.Synchrony
+	120, // 115: forestall.v1.SyncState.since:type_name -> google.protobuf.Timestamp
+	120, // 116: forestall.v1.Resource.ready_at:type_name -> google.protobuf.Timestamp
+	120, // 117: forestall.v1.Resource.health_since:type_name -> google.protobuf.Timestamp
+	120, // 118: forestall.v1.Resource.phase_since:type_name -> google.protobuf.Timestamp
+	120, // 119: forestall.v1.Resource.hold_down_until:type_name -> google.protobuf.Timestamp
+	120, // 120: forestall.v1.Resource.stale_since:type_name -> google.protobuf.Timestamp
+	94,  // 121: forestall.v1.Resource.replication:type_name -> forestall.v1.Replication
+	95,  // 122: forestall.v1.Resource.config:type_name -> forestall.v1.ConfigState
+	104, // 123: forestall.v1.Resource.vm:type_name -> forestall.v1.VMInfo
+	33,  // 124: forestall.v1.Resource.standby:type_name -> forestall.v1.StandbyOptions
+	52,  // 125: forestall.v1.Evidence.to_limit:type_name -> forestall.v1.Forecast
+	120, // 126: forestall.v1.Evidence.at:type_name -> google.protobuf.Timestamp
+	119, // 127: forestall.v1.Evidence.ttl:type_name -> google.protobuf.Duration
+	119, // 128: forestall.v1.Forecast.median:type_name -> google.protobuf.Duration
+	119, // 129: forestall.v1.Forecast.lower:type_name -> google.protobuf.Duration
+	119, // 130: forestall.v1.Forecast.upper:type_name -> google.protobuf.Duration
+	119, // 131: forestall.v1.Forecast.horizon:type_name -> google.protobuf.Duration
+	119, // 132: forestall.v1.FailureScore.horizon:type_name -> google.protobuf.Duration
+	120, // 133: forestall.v1.FailureScore.at:type_name -> google.protobuf.Timestamp
+	58,  // 134: forestall.v1.FailureScore.why:type_name -> forestall.v1.Contribution
+	52,  // 135: forestall.v1.FailureScore.to_failure:type_name -> forestall.v1.Forecast
+	119, // 136: forestall.v1.FailureScore.age:type_name -> google.protobuf.Duration
+	57,  // 137: forestall.v1.FailureScore.shadow:type_name -> forestall.v1.ShadowScore
+	58,  // 138: forestall.v1.NodeRisk.why:type_name -> forestall.v1.Contribution
+	54,  // 139: forestall.v1.HostReport.risk:type_name -> forestall.v1.NodeRisk
+	55,  // 140: forestall.v1.HostReport.watched:type_name -> forestall.v1.WatchedSeries
+	120, // 141: forestall.v1.Observed.at:type_name -> google.protobuf.Timestamp
+	61,  // 142: forestall.v1.Observed.data:type_name -> forestall.v1.DataState
+	60,  // 143: forestall.v1.Observed.glass:type_name -> forestall.v1.BrokenGlass
+	95,  // 144: forestall.v1.Observed.config:type_name -> forestall.v1.ConfigState
+	104, // 145: forestall.v1.Observed.vm:type_name -> forestall.v1.VMInfo
+	120, // 146: forestall.v1.BrokenGlass.at:type_name -> google.protobuf.Timestamp
+	63,  // 147: forestall.v1.DataState.received:type_name -> forestall.v1.Position
+	63,  // 148: forestall.v1.DataState.replayed:type_name -> forestall.v1.Position
+	119, // 149: forestall.v1.DataState.lag:type_name -> google.protobuf.Duration
+	62,  // 150: forestall.v1.DataState.waits:type_name -> forestall.v1.Synchrony
+	120, // 151: forestall.v1.Operation.step_since:type_name -> google.protobuf.Timestamp
+	67,  // 152: forestall.v1.Operation.steps:type_name -> forestall.v1.StepRecord
+	78,  // 153: forestall.v1.Operation.restore:type_name -> forestall.v1.Route
+	120, // 154: forestall.v1.Operation.created_at:type_name -> google.protobuf.Timestamp
+	120, // 155: forestall.v1.Operation.ended_at:type_name -> google.protobuf.Timestamp
+	68,  // 156: forestall.v1.Operation.outcome:type_name -> forestall.v1.Outcome
+	117, // 157: forestall.v1.Operation.weights:type_name -> forestall.v1.Operation.WeightsEntry
+	63,  // 158: forestall.v1.Operation.final:type_name -> forestall.v1.Position
+	65,  // 159: forestall.v1.Operation.manual:type_name -> forestall.v1.ManualFailover
+	66,  // 160: forestall.v1.Operation.rollout:type_name -> forestall.v1.RolloutSpec
+	119, // 161: forestall.v1.Operation.horizon:type_name -> google.protobuf.Duration
+	119, // 162: forestall.v1.RolloutSpec.soak:type_name -> google.protobuf.Duration
+	119, // 163: forestall.v1.RolloutSpec.mirror:type_name -> google.protobuf.Duration
+	43,  // 164: forestall.v1.RolloutSpec.windows:type_name -> forestall.v1.Window
+	120, // 165: forestall.v1.StepRecord.began:type_name -> google.protobuf.Timestamp
+	120, // 166: forestall.v1.StepRecord.ended:type_name -> google.protobuf.Timestamp
+	119, // 167: forestall.v1.Outcome.lead_time:type_name -> google.protobuf.Duration
+	120, // 168: forestall.v1.Outcome.at:type_name -> google.protobuf.Timestamp
+	120, // 169: forestall.v1.Decision.at:type_name -> google.protobuf.Timestamp
+	70,  // 170: forestall.v1.Decision.guards:type_name -> forestall.v1.Guard
+	121, // 171: forestall.v1.Decision.snapshot:type_name -> google.protobuf.Struct
+	68,  // 172: forestall.v1.Decision.outcome:type_name -> forestall.v1.Outcome
+	119, // 173: forestall.v1.Decision.horizon:type_name -> google.protobuf.Duration
+	120, // 174: forestall.v1.Hold.since:type_name -> google.protobuf.Timestamp
+	120, // 175: forestall.v1.Hold.until:type_name -> google.protobuf.Timestamp
+	120, // 176: forestall.v1.Storm.since:type_name -> google.protobuf.Timestamp
+	120, // 177: forestall.v1.Model.since:type_name -> google.protobuf.Timestamp
+	120, // 178: forestall.v1.Model.changed:type_name -> google.protobuf.Timestamp
+	74,  // 179: forestall.v1.Model.merit:type_name -> forestall.v1.Promotion
+	75,  // 180: forestall.v1.Model.tally:type_name -> forestall.v1.Tally
+	75,  // 181: forestall.v1.Model.acting:type_name -> forestall.v1.Tally
+	120, // 182: forestall.v1.Alarm.at:type_name -> google.protobuf.Timestamp
+	68,  // 183: forestall.v1.Alarm.outcome:type_name -> forestall.v1.Outcome
+	119, // 184: forestall.v1.Alarm.horizon:type_name -> google.protobuf.Duration
+	120, // 185: forestall.v1.Alert.since:type_name -> google.protobuf.Timestamp
+	120, // 186: forestall.v1.Alert.ended:type_name -> google.protobuf.Timestamp
+	28,  // 187: forestall.v1.Route.listen:type_name -> forestall.v1.ListenSpec
+	79,  // 188: forestall.v1.Route.endpoints:type_name -> forestall.v1.Endpoint
+	120, // 189: forestall.v1.Endpoint.drain_by:type_name -> google.protobuf.Timestamp
+	83,  // 190: forestall.v1.RouterStatus.endpoints:type_name -> forestall.v1.EndpointStatus
+	81,  // 191: forestall.v1.RouterStatus.reads:type_name -> forestall.v1.ReadStatus
+	84,  // 192: forestall.v1.EndpointStatus.copies:type_name -> forestall.v1.Copies
+	119, // 193: forestall.v1.NeedlessMoves.watched:type_name -> google.protobuf.Duration
+	86,  // 194: forestall.v1.NeedlessMoves.at:type_name -> forestall.v1.ThresholdMoves
+	120, // 195: forestall.v1.Event.at:type_name -> google.protobuf.Timestamp
+	121, // 196: forestall.v1.Event.object:type_name -> google.protobuf.Struct
+	119, // 197: forestall.v1.Server.clock_offset:type_name -> google.protobuf.Duration
+	120, // 198: forestall.v1.JoinToken.created_at:type_name -> google.protobuf.Timestamp
+	120, // 199: forestall.v1.JoinToken.expires_at:type_name -> google.protobuf.Timestamp
+	92,  // 200: forestall.v1.JoinToken.grant:type_name -> forestall.v1.Grant
+	98,  // 201: forestall.v1.JoinToken.scope:type_name -> forestall.v1.AccessScope
+	120, // 202: forestall.v1.Grant.issued:type_name -> google.protobuf.Timestamp
+	119, // 203: forestall.v1.Replication.lag:type_name -> google.protobuf.Duration
+	96,  // 204: forestall.v1.ConfigState.pending:type_name -> forestall.v1.PendingChange
+	99,  // 205: forestall.v1.AccessScope.roles:type_name -> forestall.v1.RoleBinding
+	101, // 206: forestall.v1.LibvirtSpec.adopt:type_name -> forestall.v1.LibvirtAdopt
+	118, // 207: forestall.v1.LibvirtSpec.sizes:type_name -> forestall.v1.LibvirtSpec.SizesEntry
+	119, // 208: forestall.v1.LibvirtSpec.stop_grace:type_name -> google.protobuf.Duration
+	103, // 209: forestall.v1.LibvirtSpec.migration:type_name -> forestall.v1.MigrationSpec
+	119, // 210: forestall.v1.MigrationSpec.timeout:type_name -> google.protobuf.Duration
+	119, // 211: forestall.v1.MigrationSpec.max_downtime:type_name -> google.protobuf.Duration
+	119, // 212: forestall.v1.RemedySpec.timeout:type_name -> google.protobuf.Duration
+	120, // 213: forestall.v1.RemedyAttempt.at:type_name -> google.protobuf.Timestamp
+	102, // 214: forestall.v1.LibvirtSpec.SizesEntry.value:type_name -> forestall.v1.VMSize
+	215, // [215:215] is the sub-list for method output_type
+	215, // [215:215] is the sub-list for method input_type
+	215, // [215:215] is the sub-list for extension type_name
+	215, // [215:215] is the sub-list for extension extendee
+	0,   // [0:215] is the sub-list for field type_name
 }
 
 func init() { file_forestall_v1_types_proto_init() }
@@ -11724,14 +11905,14 @@ func file_forestall_v1_types_proto_init() {
 		return
 	}
 	file_forestall_v1_types_proto_msgTypes[5].OneofWrappers = []any{}
-	file_forestall_v1_types_proto_msgTypes[88].OneofWrappers = []any{}
+	file_forestall_v1_types_proto_msgTypes[90].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_forestall_v1_types_proto_rawDesc), len(file_forestall_v1_types_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   117,
+			NumMessages:   119,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -99,6 +99,9 @@ func requiredVersion(c Command) FeatureVersion {
 	if put, ok := c.(PutGroup); ok && put.Spec.PublishesCopies() {
 		return ReadTraffic
 	}
+	if usesRedisOptions(c) {
+		return RedisOptions
+	}
 	if onlySeedsHistory(c) {
 		return HistorySeeding
 	}
