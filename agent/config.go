@@ -33,6 +33,9 @@ type Config struct {
 	Address string `json:"address"`
 	// Slots is the maximum number of resources on the node. Default: 8.
 	Slots int `json:"slots,omitempty"`
+	// Labels describes the node to the host selectors of groups, such as {role: database}.
+	// Default: none.
+	Labels map[string]string `json:"labels,omitempty"`
 	// DataDir is the directory for the node's identity, its state and the data of its
 	// resources. Required.
 	DataDir string `json:"data_dir"`
@@ -144,6 +147,9 @@ func (c Config) Check() error {
 	}
 	if _, _, err := net.SplitHostPort(c.Address); c.Address == "" || err == nil {
 		fault("address", c.Address, "give the host name or IP address, without a port, at which this node is reached")
+	}
+	for _, e := range forestall.CheckLabels("labels", c.Labels) {
+		fault(e.Field, e.Value, e.Remedy)
 	}
 	if c.Slots < 1 || c.Slots > 10_000 {
 		fault("slots", fmt.Sprint(c.Slots), "use 1 to 10000: how many resources the node may hold")

@@ -41,7 +41,7 @@ func (a *Agent) hello(ctx context.Context) *forestallpb.Hello {
 	h := &forestallpb.Hello{
 		Node: string(a.cfg.Node), Cluster: a.node.Cluster, InstanceId: a.node.InstanceID,
 		Version: version.String(), Epochs: map[string]uint64{}, Peer: a.peerAddress, Federates: true, Deltas: true,
-		Environment: string(a.node.Environment), Address: a.cfg.Address, Slots: int32(a.cfg.Slots),
+		Environment: string(a.node.Environment), Address: a.cfg.Address, Slots: int32(a.cfg.Slots), Labels: a.cfg.Labels,
 	}
 	h.BootId, h.Gossip = duplicate.BootID(a.dir.Root()), a.gossipAddress()
 	h.Holdings, h.Complete = a.inventory(ctx)

@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"os"
 	"os/user"
+	"strings"
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/agent"
@@ -20,6 +21,12 @@ func joinCluster(ctx context.Context, args []string) (err error) {
 	fs.IntVar(&cfg.Slots, "slots", cfg.Slots, "maximum number of resources on this node")
 	fs.StringVar(&cfg.WorkloadUser, "workload-user", "", "user that runs workloads whose spec names none (default "+setup.WorkloadUser+")")
 	fs.StringVar(&cfg.OTLP, "otlp", "", "loopback host:port that accepts OTLP metrics, such as localhost:4317")
+	cfg.Labels = map[string]string{}
+	fs.Func("label", "`KEY=VALUE` by which groups can select this node (repeatable)", func(pair string) error {
+		key, value, _ := strings.Cut(pair, "=")
+		cfg.Labels[key] = value
+		return nil
+	})
 	peerPort := fs.Int("peer-port", setup.PeerPort, "port for requests from other agents")
 	if err := h.Parse(ctx, fs, args); err != nil {
 		return usageError{err}
@@ -44,7 +51,7 @@ func joinCluster(ctx context.Context, args []string) (err error) {
 	}
 	fmt.Printf("node %s (%s) is a member of environment %s\n", cfg.Node, cfg.Address, environment)
 	if !h.Configured() {
-		if err := h.WriteConfig(cfg, "schema", "node", "address", "slots", "data_dir", "servers", "gossip", "peer", "workload_user", "otlp"); err != nil {
+		if err := h.WriteConfig(cfg, "schema", "node", "address", "slots", "labels", "data_dir", "servers", "gossip", "peer", "workload_user", "otlp"); err != nil {
 			return err
 		}
 	}

@@ -247,13 +247,15 @@ func checkReadiness(ctx context.Context, c *pgx.Conn, ref drivers.Ref, p resourc
 	case s.paused:
 		why = "WAL replay is paused, by pg_wal_replay_pause() or because the primary has a higher max_connections or similar limit; resume the replay or restart the standby"
 	case r.Source == "":
+	case awaitsDelay(ref, s):
+		s.data.Source = r.Source // lets the leader notice a change of primary
 	case s.data.Source == "":
 		why = fmt.Sprintf("not receiving WAL from %s (%s); server log: %s", r.Source, orNone(s.status), p.logSummary())
-	case s.refetching || s.partialSegment != "":
+	case (s.refetching || s.partialSegment != "") && !ref.Spec.Delayed():
 		why = fmt.Sprintf("cannot be promoted until it has received the WAL segment of %s on the new timeline", s.data.Replayed)
 	case s.data.Source != r.Source:
 		why = fmt.Sprintf("replicating from %s instead of %s", s.data.Source, r.Source)
-	case s.data.LagBytes > spec.MaxLag:
+	case exceedsMaxLag(ref, s):
 		why = fmt.Sprintf("replication lag of %s (%v) exceeds postgres.max_lag (%s)", s.data.LagBytes, s.data.Lag.D().Round(time.Millisecond), spec.MaxLag)
 	}
 	if why == "" {

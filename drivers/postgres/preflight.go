@@ -40,6 +40,7 @@ type Wanted struct {
 	MaxSlotWAL forestall.Bytes // postgres.max_slot_wal
 	Async      bool            // postgres.adopt_async
 	Replica    bool            // the server is to be adopted as a standby
+	Delayed    bool            // its standby rule has a delay
 	PassesTLS  bool            // clients can use TLS at the group's address
 }
 

@@ -15,7 +15,7 @@ func wantedBy(ref drivers.Ref) Wanted {
 	spec, listen := ref.Spec.Postgres, ref.Spec.Listen
 	return Wanted{
 		Role: spec.User, Sync: spec.Sync, MaxSlotWAL: spec.MaxSlotWAL, Async: spec.AdoptAsync,
-		Replica: ref.Source != "", PassesTLS: !listen.HoldsSessions() || listen.TLS == forestall.TLSPass || ref.Spec.BackendTLS() != "" && ref.Spec.BackendTLS() != forestall.BackendTLSDisable,
+		Replica: ref.Source != "", Delayed: ref.Spec.Delayed(), PassesTLS: !listen.HoldsSessions() || listen.TLS == forestall.TLSPass || ref.Spec.BackendTLS() != "" && ref.Spec.BackendTLS() != forestall.BackendTLSDisable,
 	}
 }
 
@@ -39,8 +39,8 @@ func syncFindings(f Facts, w Wanted) []Finding {
 }
 
 func replicaFindings(f Facts, w Wanted) (out []Finding) {
-	if delay := f.Settings["recovery_min_apply_delay"]; w.Replica && delay != "" && delay != "0" {
-		out = append(out, Finding{"settings.recovery_min_apply_delay", delay + " ms", NeedsReload, "a delayed replica cannot take over promptly; remove the delay, or do not adopt this replica", true})
+	if delay := f.Settings["recovery_min_apply_delay"]; w.Replica && !w.Delayed && delay != "" && delay != "0" {
+		out = append(out, Finding{"settings.recovery_min_apply_delay", delay + " ms", NeedsReload, "a delayed replica cannot take over promptly; remove the delay, or set delay in its standby rule", true})
 	}
 	for _, r := range f.Replicas {
 		out = append(out, Finding{Check: "replica", Found: r, Remedy: "list it in postgres.adopt_replicas to make it a standby without a new copy; otherwise it stays unmanaged and keeps replicating from this host after a move"})

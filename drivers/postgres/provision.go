@@ -153,6 +153,13 @@ func (d *Driver) join(ctx context.Context, ref drivers.Ref, p resourceDir, r *re
 	}
 	l.promoted = r.Writer || r.Fenced && r.Source == ""
 	how, why := chooseRejoinMethod(l, o)
+	if diverged, known := o.endOf(l.at.Timeline); how == rejoinByRewind && known && ref.Spec.Delayed() && !l.promoted {
+		if dropped, err := d.dropDivergedWAL(ctx, ref, p, l.at.Timeline, diverged); err != nil {
+			return fmt.Errorf("discard the WAL that %s lacks: %w", ref.Source, err)
+		} else if dropped {
+			how, why, l.at.Offset = rejoinByStreaming, "the diverged WAL had not been replayed, and was discarded", diverged
+		}
+	}
 	if how == rejoinByStreaming {
 		if has, err := sourceHasWAL(ctx, ref, l.at.Offset); err != nil {
 			return fmt.Errorf("query the replication source %s: %w", ref.Source, err)
@@ -221,7 +228,7 @@ func (d *Driver) inspectLocalData(ctx context.Context, ref drivers.Ref, p resour
 			l.at = s.data.Received
 			return l, nil
 		}
-		if s.paused || s.idle { // the WAL may end in an incomplete record
+		if s.paused || s.idle || ref.Spec.Delayed() { // the WAL may end in an incomplete record
 			l.at, err = d.endOfWAL(ctx, ref, p, 0)
 			return l, err
 		}
@@ -588,7 +595,7 @@ func (d *Driver) awaitCatchUp(ctx context.Context, ref drivers.Ref, p resourceDi
 		} else if restarted {
 			continue
 		}
-		if r.Source == "" || s.data.Role == forestall.RoleWriter || s.data.Source == r.Source && s.data.LagBytes <= ref.Spec.Postgres.MaxLag && !s.refetching && s.partialSegment == "" {
+		if r.Source == "" || s.data.Role == forestall.RoleWriter || awaitsDelay(ref, s) || s.data.Source == r.Source && !exceedsMaxLag(ref, s) && !s.refetching && s.partialSegment == "" {
 			if s.data.Role == forestall.RoleStandby {
 				if walRemoved(ctx, ref, s) { // the receiver appears to stream until its request is rejected
 					return s, errWALRemoved

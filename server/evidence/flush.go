@@ -36,6 +36,7 @@ type progress struct {
 	Flush
 	highest forestall.Position // that the standby has reported
 	target  forestall.Position // the primary's position at Flush.At
+	lag     []lagSample
 }
 
 // Flush returns the flush progress of a standby.
@@ -78,6 +79,9 @@ func (g *group) noteFlush(o forestall.Observed) {
 	}
 	if d != nil && p.highest.Less(d.Received) {
 		p.highest = d.Received
+	}
+	if d != nil {
+		p.lag = withLag(p.lag, g.written, d.Received, o.At)
 	}
 	if g.progress == nil {
 		g.progress = map[forestall.ResourceID]progress{}

@@ -59,13 +59,7 @@ func (t *tx) applyTopology(resources []forestall.Resource) {
 	}
 }
 
-// CheckEligible returns an error if the spec excludes standby r as the new primary of o.
-func CheckEligible(o forestall.Operation, r forestall.Resource) error {
-	switch {
-	case r.Standby.NoPromotion:
-		return refusef("the standby rule of %s excludes it from promotion", r.ID)
-	case r.Lagging && o.Kind == forestall.Failover && !o.Final.Known() && !mayLoseWrites(o):
-		return refusef("the lag of %s exceeds policy.on_failure.max_lag", r.ID)
-	}
-	return nil
+// ExceedsLagLimit reports whether policy.on_failure.max_lag excludes r as the new primary of o.
+func ExceedsLagLimit(o forestall.Operation, r forestall.Resource) bool {
+	return r.Lagging && !o.Final.Known() && !mayLoseWrites(o)
 }

@@ -84,7 +84,7 @@ func (r run) copySource() string {
 	for _, m := range r.s.ResourcesOf(r.op.Group) {
 		fit, _ := r.ready(m)
 		// A standby that has not yet replicated from the current primary may have diverged.
-		if m.ID == r.dst.ID || !isReplicating(m) || m.Health != forestall.Healthy || !fit || !m.StaleSince.IsZero() {
+		if m.ID == r.dst.ID || !isReplicating(m) || m.Health != forestall.Healthy || !fit || !m.StaleSince.IsZero() || m.Standby.Delay > 0 {
 			continue
 		}
 		if best == "" || m.Environment == r.dst.Environment {

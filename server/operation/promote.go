@@ -27,6 +27,8 @@ func (r run) blocker() string {
 	switch {
 	case !r.v.Connected[r.dst.Node]:
 		return fmt.Sprintf("the agent on %s is not connected", r.dst.Node)
+	case r.dst.Standby.NoPromotion:
+		return "its standby rule excludes it from promotion"
 	case r.dst.Phase != forestall.Steady:
 		return fmt.Sprintf("it is in phase %s", r.dst.Phase)
 	case dst.Replayed.Known() && dst.Running == "no":

@@ -42,7 +42,7 @@ func (r run) obstructsShutdown() string {
 	// shutting-down host to an existing standby.
 	ready := func(m forestall.Resource) bool {
 		available := m.Role == forestall.RoleStandby && m.Phase == forestall.Steady && m.Claim == "" && m.Health != forestall.HealthFailed
-		return available && r.v.Connected[m.Node] && !r.shuttingDown(m.Node)
+		return available && !m.Standby.NoPromotion && r.v.Connected[m.Node] && !r.shuttingDown(m.Node)
 	}
 	automaticCopy := r.op.Kind == forestall.PreProvision && r.op.RequestedBy == fsm.ActorPlanner
 	if automaticCopy && r.op.CreatedAt.Before(r.v.ShuttingDown[r.src.Node]) && slices.ContainsFunc(r.s.ResourcesOf(r.op.Group), ready) {

@@ -371,11 +371,22 @@ func (r run) candidate() (best forestall.Resource, why string) {
 			return m, why
 		}
 		most, its := r.v.Seen[best.ID].Received, r.v.Seen[m.ID].Received
-		if best.ID == "" || most.Less(its) || its == most && m.ID == r.op.Destination {
+		if best.ID == "" || most.Less(its) || its == most && r.prefers(m, best) {
 			best = m
 		}
 	}
 	return best, why
+}
+
+// prefers reports whether a should be promoted instead of b, which has the same data.
+func (r run) prefers(a, b forestall.Resource) bool {
+	return a.ID == r.op.Destination || b.ID != r.op.Destination && a.Standby.Priority > b.Standby.Priority
+}
+
+// primaryLostItsData reports whether the source held its data only in a process that has exited.
+func (r run) primaryLostItsData() bool {
+	seen := r.v.Seen[r.src.ID]
+	return r.spec.Capabilities().Volatile && (seen.Running == "no" || seen.Role == forestall.RoleStandby)
 }
 
 // canPromote reports whether m works and has all required data, and otherwise why not.
@@ -384,6 +395,10 @@ func (r run) canPromote(m forestall.Resource) (bool, string) {
 	switch final := r.op.Final; {
 	case m.Health == forestall.HealthFailed:
 		return false, "it failed: " + m.Reason
+	case m.Standby.NoPromotion:
+		return false, "its standby rule excludes it from promotion"
+	case fsm.ExceedsLagLimit(r.op, m) && !r.primaryLostItsData():
+		return false, "its lag exceeds policy.on_failure.max_lag"
 	case !ok || r.now.Sub(s.At) > freshFor:
 		return false, "no recent report from its agent"
 	case final.Known() && (s.Replayed.Timeline != final.Timeline || s.Replayed.Offset < final.Offset):

@@ -159,7 +159,7 @@ func Blocking(s fsm.State, g forestall.Group, flush func(forestall.ResourceID) F
 	for _, m := range s.ResourcesOf(g.Spec.ID) {
 		f := flush(m.ID)
 		confirms := f.Flushing && m.Role == forestall.RoleStandby || isReplicating(m) && !f.Stalled
-		if confirms && (g.Sync.Index == 0 || slices.Contains(g.Sync.Ordered.Members, m.ID)) {
+		if confirms && (g.Sync.Index == 0 && !m.Standby.NoSync || slices.Contains(g.Sync.Ordered.Members, m.ID)) {
 			k--
 		}
 	}
@@ -187,7 +187,7 @@ func (r run) initialSyncSet() *forestall.SyncSet {
 	}
 	var s forestall.SyncSet
 	for _, m := range r.s.ResourcesOf(r.op.Group) {
-		if m.ID != r.dst.ID && can.Sync.Standbys > 0 {
+		if m.ID != r.dst.ID && can.Sync.Standbys > 0 && (!m.Standby.NoSync || m.IsActive()) {
 			s.Members = append(s.Members, m.ID)
 		}
 	}

@@ -50,7 +50,9 @@ func desiredSyncSet(p forestall.SyncPolicy, writer forestall.Resource, all []for
 		member, ordered := slices.Contains(current.Members, m.ID), slices.Contains(committed.Ordered.Members, m.ID)
 		changed := latest(m.PhaseSince, m.HealthSince)
 		switch {
-		case m.ID == writer.ID:
+		case m.ID == writer.ID, m.Standby.NoSync && !member:
+		case m.Standby.NoSync && flushing: // its rule has changed, and it stays until it is replaced
+			unfit = append(unfit, m.ID)
 		case isReplicating(m) && (flushing || ordered && !s.Flush.Stalled):
 			if !ordered && changed.After(primary.At) {
 				continue
@@ -97,7 +99,7 @@ func desiredSyncSet(p forestall.SyncPolicy, writer forestall.Resource, all []for
 func allLostAt(all []forestall.Resource, writer forestall.Resource, seen map[forestall.ResourceID]Observation) (at time.Time, lost bool) {
 	for _, m := range all {
 		switch report := seen[m.ID].At; {
-		case m.ID == writer.ID:
+		case m.ID == writer.ID, m.Standby.NoSync:
 		case m.Phase != forestall.Quarantine || report.After(m.PhaseSince):
 			return at, false
 		case report.IsZero(): // it has not reported to this leader

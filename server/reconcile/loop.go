@@ -130,6 +130,7 @@ func (l *Loop) reconcile(ctx context.Context, groups []forestall.GroupID, now ti
 	l.cfg.Agents.Assign(l.cfg.State())
 	view, quiet := l.score(groups, now)
 	l.probed = view.Seen
+	l.recordLag(ctx, groups, now)
 	active := slices.DeleteFunc(slices.Clone(groups), func(id forestall.GroupID) bool { return quiet[id] && l.schedule.canSkip(id, now) })
 	if len(active) > 0 || len(l.cfg.State().Storms()) > 0 {
 		view.Nodes = l.cfg.Seen.ViewNodes(now)

@@ -2,6 +2,7 @@ package scheduler
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/forestall/forestall"
 )
@@ -21,9 +22,11 @@ func (k *situation) adoptReplica(p proposal) proposal {
 				if n.ID != replica.Node || k.resourcesOn(n.ID) > 0 || !n.canHost() || k.holdOnNode(env, n.ID) != nil {
 					continue
 				}
-				p.place, p.consented = k.placeIn(env, forestall.Hot), true
+				p.place, p.consented = k.placeAmong(env, forestall.Hot, k.in.Spec.Selects), true
 				p.place.node = n.ID
-				p.place.checks = append(p.place.checks, k.otherDomain(env))
+				if !slices.ContainsFunc(k.missingCopies(), func(c declaredCopy) bool { return c.Environment == env }) {
+					p.place.checks = append(p.place.checks, k.otherDomain(env))
+				}
 				p.why += fmt.Sprintf("; adopting the replica in %s on %s", replica.DataDir, n.ID)
 				return p
 			}

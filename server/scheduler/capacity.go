@@ -101,6 +101,9 @@ func (c *fleetTotals) applySizing(in *Snapshot) {
 		return
 	}
 	in.Sizing = &Sizing{Target: u.Target, Reason: u.Reason, Served: u.Served}
+	if declaredCopies(in.Spec) != nil {
+		return
+	}
 	var first, rest []forestall.StandbyRule
 	for _, r := range in.Spec.Standbys {
 		if r.Environment == u.Target.Environment {
@@ -141,6 +144,9 @@ func (k *situation) misfits() (out []*Member) {
 // removable returns the candidates for removal when the group has too many standbys. Standbys
 // of the wrong tier or size go first.
 func (k *situation) removable() []*Member {
+	if k.copies != nil {
+		return k.extraCopies()
+	}
 	if misfits := k.misfits(); len(misfits) > 0 {
 		return misfits
 	}

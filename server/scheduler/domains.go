@@ -18,7 +18,7 @@ func (k *situation) commitsBlocked() bool {
 	if needed == 0 && !status.MovedAt.IsZero() {
 		needed = sync.Standbys
 	}
-	return !sync.Degrades && k.source != nil && !k.failed() && len(k.standby) < min(needed, sync.Standbys)
+	return !sync.Degrades && k.source != nil && !k.failed() && k.syncCandidates() < min(needed, sync.Standbys)
 }
 
 // remote returns the active instances and standbys outside the source's failure domain,

@@ -55,7 +55,7 @@ func (k *situation) failoverTarget(p proposal) *Member {
 		all = slices.Concat(former, promoting, all)
 	}
 	for _, m := range all {
-		if fsm.Promotable(m.Resource) && k.node(m).Connected {
+		if fsm.Promotable(m.Resource) && !m.Standby.NoPromotion && k.node(m).Connected {
 			return m
 		}
 	}
@@ -66,7 +66,7 @@ func (k *situation) failoverTarget(p proposal) *Member {
 // to any copy of its data; lossless decides whether that needs the operator's consent.
 func promotable(k *situation, p proposal) forestall.Guard {
 	m := p.dest
-	if m == nil || !k.manual(p) || k.in.Spec.WriterPolicy == forestall.Multi {
+	if m == nil || m.Standby.NoPromotion || !k.manual(p) || k.in.Spec.WriterPolicy == forestall.Multi {
 		return standbyValid(k, p)
 	}
 	return guard("destination", fsm.Promotable(m.Resource), fmt.Sprintf("%s is %s", m.Resource.ID, m.State()),
@@ -168,7 +168,7 @@ func (k *situation) powerFence(m *Member) string {
 func (k *situation) blockedCommits(p proposal) string {
 	sync := k.in.Spec.Capabilities().Sync
 	switch {
-	case p.kind != forestall.Failover || p.dest == nil || sync.Standbys == 0 || len(k.standby) > sync.Standbys:
+	case p.kind != forestall.Failover || p.dest == nil || sync.Standbys == 0 || k.syncCandidates() > sync.Standbys:
 		return ""
 	case sync.Degrades:
 		return fmt.Sprintf("; commits on the new primary wait up to %s for a synchronous standby (sync_policy)", sync.DegradeAfter)

@@ -52,10 +52,12 @@ func (k *situation) distance(from, to *Member) int {
 	return 0
 }
 
-// countsPerSite reports whether standbys are counted per datacenter. The standby rules of a
-// local group are alternatives, but a cross-site group keeps the permanent standbys of each
-// datacenter, because a local standby cannot replace a remote one.
-func (k *situation) countsPerSite() bool { return k.in.Federation != nil && !k.in.Spec.Optimized() }
+// countsPerSite reports whether standbys are counted per datacenter. Even if its rules are
+// alternatives, a cross-site group keeps the permanent standbys of each datacenter, because a
+// local standby cannot replace a remote one.
+func (k *situation) countsPerSite() bool {
+	return k.in.Federation != nil && !k.in.Spec.Optimized() && k.copies == nil
+}
 
 // ruleSite returns the datacenter in which a rule currently places its standbys.
 func (k *situation) ruleSite(r forestall.StandbyRule) string {
@@ -88,16 +90,17 @@ func (k *situation) allSiteFloors() (n int) {
 }
 
 // wantsBack reports whether m is needed as a standby again, because the group or m's
-// datacenter has too few.
+// datacenter has too few, or because m is a declared copy.
 func (k *situation) wantsBack(m *Member) bool {
-	return k.standbyCount() < max(1, k.floor()) || k.countsPerSite() && k.siteSurplus(k.datacenter(m)) < 0
+	return k.standbyCount() < max(1, k.floor()) || k.countsPerSite() && k.siteSurplus(k.datacenter(m)) < 0 ||
+		k.completes(k.expectedCopies(), m)
 }
 
 // superseded reports whether the group and the datacenter of m have enough ready standbys without m.
 func (k *situation) superseded(m *Member) bool {
 	site := k.datacenter(m)
 	ready := slices.DeleteFunc(slices.Clone(k.standby), func(other *Member) bool { return k.datacenter(other) != site })
-	return len(k.standby) >= max(1, k.floor()) && (!k.countsPerSite() || len(ready) >= k.siteFloor(site))
+	return len(k.standby) >= max(1, k.floor()) && (!k.countsPerSite() || len(ready) >= k.siteFloor(site)) && !k.completes(k.readyCopies(), m)
 }
 
 // siteSurplus returns how many more standbys a datacenter has than its required minimum.

@@ -469,6 +469,9 @@ func keepsAcknowledgedWrites(k *situation, p proposal) forestall.Guard {
 		return guard(name, true, "the driver does not manage replicated data", limit, "")
 	case k.lostItsData():
 		return guard(name, true, "the primary held its data only in memory, so the standbys have all that is left", limit, "")
+	case len(k.standby) > 0 && !slices.ContainsFunc(k.standby, func(m *Member) bool { return !m.Lagging }):
+		return guard(name, false, "the lag of every standby exceeds policy.on_failure.max_lag", "a lag of at most "+k.pol.OnFailure.MaxLag.String(),
+			"bring the primary back, or run forestall group failover with --accept-data-loss")
 	case can.Sync.Standbys == 0:
 		lossAccepted := k.pol.AutonomyFor[forestall.Failover] != "" || k.autonomy(p) != forestall.Auto
 		return guard(name, lossAccepted, "replication is asynchronous, so writes that no standby has received would be lost", limit, "run forestall group failover with --accept-data-loss; for automatic failover, set postgres.sync, or accept the loss with policy.autonomy_for.failover: auto")
@@ -499,7 +502,7 @@ func syncStandbysRemain(k *situation, p proposal) forestall.Guard {
 	}
 	n := 0
 	for _, m := range append(slices.Clone(k.standby), p.source) {
-		if m != nil && m != p.dest && k.holdOn(m) == nil {
+		if m != nil && m != p.dest && !m.Standby.NoSync && k.holdOn(m) == nil {
 			n++
 		}
 	}

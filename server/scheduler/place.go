@@ -66,7 +66,7 @@ func (k *situation) placeBy(rules []forestall.StandbyRule, forecast bool) *place
 			p.why = fmt.Sprintf("the standby rule for %s uses %s instead while the group is active in %s", o.rule.Environment, o.env, k.source.Environment)
 		}
 		e := k.environment(o.env)
-		if !slices.ContainsFunc(p.checks, func(g forestall.Guard) bool { return !g.OK && g.Name != guardHostReady }) {
+		if p.feasible() {
 			switch {
 			case k.bootsTooSlowly(p, forecast):
 				slow = cmp.Or(slow, p)
@@ -86,18 +86,36 @@ func (k *situation) placeBy(rules []forestall.StandbyRule, forecast bool) *place
 // hasCopy reports whether a node already hosts a standby with the group's data. A second
 // copy would fail with the first, and cannot use the same port.
 func (k *situation) hasCopy(n forestall.NodeID) bool {
-	return k.in.Spec.Capabilities().HoldsData && slices.ContainsFunc(slices.Concat(k.standby, k.provisioning), func(m *Member) bool { return m.Node == n })
+	return k.in.Spec.Capabilities().HoldsData && slices.ContainsFunc(slices.Concat(k.standby, k.unpromotable, k.provisioning), func(m *Member) bool { return m.Node == n })
 }
 
 // placeHome returns a placement in the group's home environment. Standby rules do not apply to
 // active instances.
 func (k *situation) placeHome() *placement { return k.placeIn(k.in.Spec.Home, forestall.Hot) }
 
-// placeIn selects a node in env. In order of priority, it prefers a node without two recent
+// feasible reports whether the placement has a node, or only waits for a provider to create one.
+func (p *placement) feasible() bool {
+	return !slices.ContainsFunc(p.checks, func(g forestall.Guard) bool { return !g.OK && g.Name != guardHostReady })
+}
+
+// placeIn selects a node in env on which the group may become active. While commits wait for a
+// standby, the node must also be eligible for a synchronous one.
+func (k *situation) placeIn(env forestall.EnvironmentID, tier forestall.Tier) *placement {
+	if !k.in.Spec.UsesTopologyOptions() {
+		return k.placeAmong(env, tier, func(forestall.Node) bool { return true })
+	}
+	blocked := k.commitsBlocked()
+	return k.placeAmong(env, tier, func(n forestall.Node) bool {
+		options := k.in.Spec.RuleFor(n).Options()
+		return k.in.Spec.Selects(n) && !options.NoPromotion && !(blocked && options.NoSync)
+	})
+}
+
+// placeAmong chooses one of the selected nodes in env. In order of priority, it prefers a node without two recent
 // failed attempts (its disk may be full), more disk space if the source's disk is filling, a
 // lower node score, fewer of the group's resources, fewer failed attempts, tighter packing of
 // a provider's hosts, less load, and a lower ID.
-func (k *situation) placeIn(env forestall.EnvironmentID, tier forestall.Tier) *placement {
+func (k *situation) placeAmong(env forestall.EnvironmentID, tier forestall.Tier, selected func(forestall.Node) bool) *placement {
 	p := &placement{env: env, tier: tier}
 	e := k.environment(env)
 	if e == nil {
@@ -113,7 +131,7 @@ func (k *situation) placeIn(env forestall.EnvironmentID, tier forestall.Tier) *p
 		slots += n.Slots
 		there = there || n.ID == only
 		switch {
-		case only != "" && n.ID != only:
+		case only != "" && n.ID != only, !selected(n.in(env)):
 		case !n.Alive || !n.Connected || n.shuttingDown() || n.Late || n.Used >= n.Slots:
 		case k.excludedAsSourceNode(n.ID):
 		case !suits(n, sizes):
@@ -127,7 +145,8 @@ func (k *situation) placeIn(env forestall.EnvironmentID, tier forestall.Tier) *p
 	if len(fit) == 0 && k.in.Asked != nil { // a pause or maintenance restricts automation, not operators
 		fit = held
 	}
-	if len(fit) == 0 && len(sizes) > 0 && only == "" {
+	anyHost := selected(forestall.Node{Environment: env}) // a provider's new host has no labels
+	if len(fit) == 0 && len(sizes) > 0 && only == "" && anyHost {
 		return k.awaitHost(p, e, sizes)
 	}
 	if limit == 0 {
@@ -148,9 +167,13 @@ func (k *situation) placeIn(env forestall.EnvironmentID, tier forestall.Tier) *p
 	if only != "" {
 		p.checks = append(p.checks, guard("adoption", there, fmt.Sprintf("the server to adopt runs on %s", only), "a node in "+string(env), "join that node's agent to "+string(env)+", or set home to the node's environment"))
 	}
+	criteria := "connected"
+	if !anyHost {
+		criteria = "selected by the spec, connected"
+	}
 	p.checks = append(p.checks,
 		slotLimit(e, limit),
-		guard("destination-capacity", len(fit) > 0, fmt.Sprintf("%s nodes in %s are eligible (connected, not paused, with a free slot, and hosting no other copy of the data)", e.eligible(len(fit)), env), "at least 1", "add a node or a slot in "+string(env)),
+		guard("destination-capacity", len(fit) > 0, fmt.Sprintf("%s nodes in %s are eligible (%s, not paused, with a free slot, and hosting no other copy of the data)", e.eligible(len(fit)), env, criteria), "at least 1", "add a node or a slot in "+string(env)),
 	)
 	return p
 }
@@ -222,7 +245,7 @@ func failureDomain(p EnvironmentInfo) []string {
 // policy.spend_limit.
 func (k *situation) spend(hourly forestall.Money) forestall.Guard {
 	total := hourly
-	for _, m := range slices.Concat(k.standby, k.provisioning, k.unready, k.failedStandbys) {
+	for _, m := range slices.Concat(k.standby, k.unpromotable, k.provisioning, k.unready, k.failedStandbys) {
 		total += k.hourly(m.Environment, m.Tier, k.node(m).Size)
 	}
 	limit := k.pol.SpendLimit
@@ -269,8 +292,8 @@ func (k *situation) inTime(p *placement) forestall.Guard {
 }
 
 // bestStandby selects the destination of an operation, from env if that is given. It prefers
-// fewer vetoes, the same datacenter, the current release, a lower node score, a lower score,
-// and a lower ID. It returns nil if there is no standby.
+// fewer vetoes, a selected host, a higher priority, the same datacenter, the current release, a
+// lower node score, a lower score, and a lower ID. It returns nil if there is no standby.
 func (k *situation) bestStandby(kind forestall.OperationKind, source *Member, env ...forestall.EnvironmentID) *Member {
 	all, checks := k.standby, destinationGuards()
 	if len(env) > 0 {
@@ -294,7 +317,7 @@ func (k *situation) bestStandby(kind forestall.OperationKind, source *Member, en
 		if kind == forestall.Failover && !k.usable(m) {
 			n += 2 * len(checks) // the other checks are only preferences
 		}
-		if kind == forestall.Failover && k.in.Status.Held.K > 0 && !slices.Contains(k.in.Status.Held.Members, m.Resource.ID) {
+		if kind == forestall.Failover && (m.Lagging || k.in.Status.Held.K > 0 && !slices.Contains(k.in.Status.Held.Members, m.Resource.ID)) {
 			n += len(checks)
 		}
 		return n
@@ -309,7 +332,8 @@ func (k *situation) bestStandby(kind forestall.OperationKind, source *Member, en
 		return nil
 	}
 	return slices.MinFunc(all, func(a, b *Member) int {
-		return cmp.Or(cmp.Compare(vetoes(a), vetoes(b)), k.distance(source, a)-k.distance(source, b), release(a)-release(b), k.node(a).Risk-k.node(b).Risk, cmp.Compare(k.scoreOf(a), k.scoreOf(b)), cmp.Compare(a.Resource.ID, b.Resource.ID))
+		return cmp.Or(cmp.Compare(vetoes(a), vetoes(b)), trueLast(a.Misplaced, b.Misplaced), b.Standby.Priority-a.Standby.Priority,
+			k.distance(source, a)-k.distance(source, b), release(a)-release(b), k.node(a).Risk-k.node(b).Risk, cmp.Compare(k.scoreOf(a), k.scoreOf(b)), cmp.Compare(a.Resource.ID, b.Resource.ID))
 	})
 }
 

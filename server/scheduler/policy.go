@@ -38,7 +38,7 @@ func policy() []rule {
 		{"rejoin", true, func(k *situation) bool { return k.rejoinCandidate() != nil && !k.moveDue() }, (*situation).rejoin},
 		{"quarantine-in-the-way", true, func(k *situation) bool { return k.slotBlocker() != nil && !k.moveDue() }, (*situation).makeRoom},
 		{"floor", true, func(k *situation) bool {
-			return k.floorGap() != nil && !k.moveDue() && !k.riskNotFromHost() && !k.awaitsRejoin()
+			return k.lacksPermanentStandby() && !k.moveDue() && !k.riskNotFromHost() && !k.awaitsRejoin()
 		}, (*situation).keepFloor},
 		{"prediction-off", false, func(k *situation) bool { return k.pol.Prediction == "off" && k.atRisk() }, (*situation).predictiveProposal},
 		{"stale", false, func(k *situation) bool { return !k.scored(k.source) }, (*situation).predictiveProposal},
@@ -269,6 +269,13 @@ func (k *situation) riskNotFromHost() bool {
 	return k.suspect(k.source, k.pol.PreProvision) && k.cause() != forestall.CauseHost
 }
 
+func (k *situation) lacksPermanentStandby() bool {
+	if k.copies != nil {
+		return k.missingCopies() != nil
+	}
+	return k.floorGap() != nil
+}
+
 // floorGap returns the permanent standby rules that are not satisfied.
 func (k *situation) floorGap() []forestall.StandbyRule {
 	if k.inOneDomain() {
@@ -281,6 +288,9 @@ func (k *situation) floorGap() []forestall.StandbyRule {
 }
 
 func (k *situation) keepFloor() proposal {
+	if k.copies != nil {
+		return k.completeTopology()
+	}
 	rules := k.floorGap()
 	p := proposal{act: true, kind: forestall.PreProvision, source: k.copySource(), place: k.placeBy(rules, false), why: k.floorStatus(rules[0]) + k.targetReason()}
 	switch {
@@ -374,7 +384,7 @@ func (k *situation) retireFailed() proposal {
 // needed and has been kept for policy.min_keep. The standby that has been ready longest is
 // removed last.
 func (k *situation) surplus() *Member {
-	if !k.stablyHealthy() || len(k.standby) <= k.floor() || k.unitMovesElsewhere() || k.relatedAtRisk() != nil || !k.mayDiscardData() {
+	if !k.stablyHealthy() || len(k.standby) <= k.floor() && len(k.unpromotable) == 0 || k.unitMovesElsewhere() || k.relatedAtRisk() != nil || !k.mayDiscardData() {
 		return nil
 	}
 	var pick *Member

@@ -133,7 +133,7 @@ func afterLoss(in Snapshot, node forestall.NodeID) forestall.Protection {
 		return unprotected(veto.Name, fmt.Sprintf("failover would be blocked by guard %s: %s", veto.Name, veto.Value), k.prevention(veto))
 	case veto == nil && d.Operation != forestall.Failover:
 		return unprotected("", "the planner would not fail over: "+d.Reason, "see forestall explain "+string(in.Spec.ID))
-	case sync.Standbys > 0 && !syncStandbysRemain(k, proposal{dest: k.standby[0]}).OK:
+	case sync.Standbys > 0 && !syncStandbysRemain(k, proposal{dest: k.bestStandby(forestall.Failover, k.source)}).OK:
 		return unprotected("synchrony",
 			fmt.Sprintf("after a failover to %s, commits would block until a standby is back (sync: %d, sync_policy: strict)", d.Destination, sync.Standbys),
 			"add a standby, or set postgres.sync_policy: degrade_after 5s")
@@ -160,6 +160,8 @@ func (k *situation) prevention(veto *forestall.Guard) string {
 	switch can := k.in.Spec.Capabilities(); {
 	case veto.Name != "acknowledged-writes":
 		return veto.Lifts
+	case k.pol.OnFailure.MaxLag > 0 && k.pol.AutonomyFor[forestall.Failover] != "":
+		return "wait for a standby to catch up, or raise policy.on_failure.max_lag"
 	case can.Sync.Standbys > 0:
 		return "wait for a synchronous standby to catch up, or repair it"
 	case can.Synchronous:
@@ -232,6 +234,9 @@ func (k *situation) incomplete(reason string) forestall.Protection {
 	if unready := slices.Concat(k.unready, k.failedStandbys); len(unready) > 0 {
 		m := unready[0]
 		return unprotected(guard, fmt.Sprintf("%s; %s is %s%s", reason, m.ID, m.State(), because(m.Reason)), "repair the standby; see forestall resource describe "+string(m.ID))
+	}
+	if k.floor() == 0 && k.copies != nil {
+		return unprotected(guard, "every permanent standby is excluded from promotion", "add a standby rule without no_promotion and delay")
 	}
 	if k.floor() == 0 && len(k.provisioning) == 0 {
 		return unprotected(guard, reason+", and the spec keeps no permanent standby", "add a rule with when: {always: true} to standbys")

@@ -165,6 +165,9 @@ func (k *situation) databaseRemedy() string {
 	if len(k.unready)+len(k.failedStandbys)+len(k.quarantined) > 0 {
 		why += ", or promote another copy with forestall group failover " + string(k.in.Spec.ID) + " --accept-data-loss"
 	}
+	if len(k.unpromotable) > 0 {
+		why += "; to use " + names(ids(k.unpromotable)) + ", first remove no_promotion and delay from the standby rule"
+	}
 	return why
 }
 
@@ -185,10 +188,15 @@ func (k *situation) placeReplacement(rules []forestall.StandbyRule) *placement {
 		p.checks = append(append(p.checks, k.spend(p.hourly)), k.environmentSpend(p)...)
 		options = append(options, p)
 	}
+	return k.mostPromising(options)
+}
+
+// mostPromising returns the first of the placements that are likely to succeed soonest.
+func (k *situation) mostPromising(options []*placement) *placement {
 	failed := k.attempt(forestall.PreProvision).Nodes
 	rank := func(p *placement) int {
 		switch {
-		case slices.ContainsFunc(p.checks, func(g forestall.Guard) bool { return !g.OK && g.Name != guardHostReady }):
+		case !p.feasible():
 			return 3
 		case p.node == "": // a provider must create a host
 			return 2

@@ -16,7 +16,7 @@ func (k *situation) rejoinOrder(waiting []*Member) []*Member {
 	if !k.in.Spec.Capabilities().HoldsData {
 		return waiting
 	}
-	stale := slices.DeleteFunc(slices.Clone(k.standby), func(m *Member) bool { return m.StaleSince.IsZero() || m.Seen == nil || m.Seen.Ready })
+	stale := slices.DeleteFunc(slices.Concat(k.standby, k.unpromotable), func(m *Member) bool { return m.StaleSince.IsZero() || m.Seen == nil || m.Seen.Ready })
 	var first, rest []*Member
 	for _, m := range slices.Concat(stale, waiting) {
 		switch {
@@ -27,7 +27,8 @@ func (k *situation) rejoinOrder(waiting []*Member) []*Member {
 		}
 	}
 	slices.SortStableFunc(rest, func(a, b *Member) int { return k.failedRejoins(a) - k.failedRejoins(b) })
-	return append(first, rest...)
+	// Commits never wait for a standby that cannot be synchronous.
+	return slices.SortedStableFunc(slices.Values(append(first, rest...)), func(a, b *Member) int { return trueLast(a.Standby.NoSync, b.Standby.NoSync) })
 }
 
 // awaitsRejoin reports whether an existing database copy is about to replicate from a new

@@ -71,7 +71,7 @@ func (k *situation) recovering(m *Member) bool {
 	connected, lately := k.node(m).Connected, k.in.Now.Sub(later(m.HealthSince, m.PhaseSince)) < k.pol.HoldDown.D()
 	switch {
 	case can.HoldsData && !connected: // the host may be rebooting, but blocked commits cannot wait for it
-		return lately && (can.Sync.Degrades || len(k.standby) >= can.Sync.Standbys)
+		return lately && (can.Sync.Degrades || k.syncCandidates() >= can.Sync.Standbys)
 	case !connected:
 		return false
 	case m.Role == forestall.RoleStandby && k.repairable(m) && !k.partitioned(m) && !k.failed():
@@ -90,8 +90,8 @@ func (k *situation) recovering(m *Member) bool {
 // occupied reports whether a node holds a copy of the group's data that is out of service
 // and must be repaired or removed before another copy is placed there.
 func (k *situation) occupied(n forestall.NodeID) bool {
-	return k.in.Asked == nil && k.in.Spec.Capabilities().HoldsData && slices.ContainsFunc(slices.Concat(k.unready, k.failedStandbys, k.quarantined), func(m *Member) bool {
-		return m.Node == n && (m.Phase != forestall.Quarantine || k.repairable(m))
+	return k.in.Spec.Capabilities().HoldsData && slices.ContainsFunc(slices.Concat(k.unready, k.failedStandbys, k.quarantined), func(m *Member) bool {
+		return m.Node == n && (m.Phase != forestall.Quarantine || k.in.Asked == nil && k.repairable(m))
 	})
 }
 

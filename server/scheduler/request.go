@@ -213,15 +213,18 @@ func (k *situation) placeRequested(env forestall.EnvironmentID) *placement {
 			tier = r.Tier
 		}
 	}
+	missing := slices.DeleteFunc(k.missingCopies(), func(c declaredCopy) bool { return env != "" && c.Environment != env })
 	switch {
 	case env == "" && k.source == nil:
 		return k.placeHome()
+	case len(missing) > 0 && k.source != nil:
+		return k.placeMissing(missing)
 	case env == "" && rules == nil:
 		return nil
 	case env == "":
 		return k.placeBy(rules, false)
 	}
-	p := k.placeIn(env, tier)
+	p := k.placeAmong(env, tier, k.in.Spec.Selects)
 	p.checks = append(p.checks, k.otherDomain(env), k.spend(p.hourly))
 	return p
 }
@@ -346,8 +349,12 @@ func standbyValid(k *situation, p proposal) forestall.Guard {
 	switch {
 	case m == nil && k.in.Asked.Destination != "":
 		return guard("destination", false, string(k.in.Asked.Destination)+" is not a resource of this group", limit, "specify one of the group's resources")
+	case m == nil && len(k.unpromotable) > 0 && len(k.standby) == 0:
+		return excludedFromPromotion(k.unpromotable[0])
 	case m == nil:
 		return guard("destination", false, "there is no standby", limit, lifts)
+	case m.Standby.NoPromotion:
+		return excludedFromPromotion(m)
 	case m.Claim != "" && !k.claimYields(m, p):
 		return guard("destination", false, fmt.Sprintf("%s is in use by operation %s", m.Resource.ID, m.Claim), limit, "wait for the end of "+string(m.Claim))
 	}

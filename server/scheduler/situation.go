@@ -22,17 +22,23 @@ type situation struct {
 	in             Snapshot
 	pol            forestall.Policy
 	active         []*Member // active instances
-	standby        []*Member // standbys that became ready and have not failed
+	standby        []*Member // standbys that became ready, have not failed and may be promoted
+	unpromotable   []*Member // the same, but excluded from promotion
 	failedStandbys []*Member // standbys that failed
 	unready        []*Member // unclaimed in phase provisioning: lost readiness, or left by an aborted operation
 	provisioning   []*Member // being provisioned by an operation
 	quarantined    []*Member // kept after a move
 	source         *Member   // the active instance with the highest severity; nil if there is none
 	demand         Demand    // set by choose
+
+	copies []declaredCopy // nil unless the spec declares a topology
 }
 
 func newSituation(in Snapshot) *situation {
 	k := &situation{in: in, pol: in.Spec.Policy}
+	if !in.Status.LegacyRecovery {
+		k.copies = declaredCopies(in.Spec)
+	}
 	for i := range in.Members {
 		m := &in.Members[i]
 		switch {
@@ -46,6 +52,8 @@ func newSituation(in Snapshot) *situation {
 			k.provisioning = append(k.provisioning, m)
 		case m.Role == forestall.RoleStandby && m.Phase == forestall.Steady && (m.Health == forestall.HealthFailed || k.absent(m)):
 			k.failedStandbys = append(k.failedStandbys, m)
+		case m.Role == forestall.RoleStandby && m.Phase == forestall.Steady && m.Standby.NoPromotion:
+			k.unpromotable = append(k.unpromotable, m)
 		case m.Role == forestall.RoleStandby && m.Phase == forestall.Steady:
 			k.standby = append(k.standby, m)
 		}
@@ -229,20 +237,21 @@ func (k *situation) attempt(kind forestall.OperationKind) Attempt {
 	return Attempt{Kind: kind}
 }
 
-// standbyCount counts the standbys that are ready, being provisioned or expected to recover.
+// standbyCount counts the promotable standbys that are ready, being provisioned or expected to
+// recover.
 func (k *situation) standbyCount() int {
-	n := len(k.standby) + len(k.provisioning)
-	for _, m := range slices.Concat(k.unready, k.failedStandbys) {
-		if k.recovering(m) {
+	n := len(k.standby)
+	for _, m := range slices.Concat(k.provisioning, k.unready, k.failedStandbys) {
+		if !m.Standby.NoPromotion && (slices.Contains(k.provisioning, m) || k.recovering(m)) {
 			n++
 		}
 	}
 	return n
 }
 
-// floor returns the number of standbys to keep regardless of the score. It is the largest of
-// the permanent rules' counts, the standbys at home that await a failback, and the number of
-// synchronous standbys.
+// floor returns the number of promotable standbys to keep regardless of the score. It is the
+// largest of what the permanent rules ask for, the standbys at home that await a failback, and
+// the number of synchronous standbys.
 func (k *situation) floor() int {
 	n := 0
 	for _, r := range k.in.Spec.Standbys {
@@ -252,6 +261,9 @@ func (k *situation) floor() int {
 	}
 	if k.countsPerSite() {
 		n = k.allSiteFloors()
+	}
+	if k.copies != nil { // one of them is the primary
+		n = len(slices.DeleteFunc(slices.Clone(k.copies), func(c declaredCopy) bool { return c.Options().NoPromotion })) - 1
 	}
 	if k.awayFromHome() && k.autoFailback() {
 		n = max(n, len(k.standbysIn(k.in.Spec.Home)))

@@ -12,7 +12,7 @@ import (
 
 // Version identifies this planner. A stored decision can be re-run only by the version
 // that made it, so raise it with every change that can alter a decision or its text.
-const Version = "plan/17"
+const Version = "plan/18"
 
 // Snapshot is the planner's complete input for one group. It contains only integers,
 // strings, UTC times and the decimals of the spec as written, so its JSON encoding is
@@ -114,6 +114,8 @@ type NodeInfo struct {
 	Risk      int              `json:"risk,omitempty"`     // node score in percent; 0 below forestall.RiskyNodePercent
 	Size      string           `json:"size,omitempty"`     // set if a provider created the host
 	Fence     string           `json:"fence,omitempty"`    // see NodeObservation
+
+	Labels forestall.Labels `json:"labels,omitempty"`
 
 	DiskFree      int64     `json:"disk_free,omitempty"`     // see NodeObservation
 	ShutdownSince time.Time `json:"shutdown_since,omitzero"` // see NodeObservation; zero unless Connected
@@ -357,7 +359,7 @@ func (c *fleetTotals) environment(e forestall.Environment) EnvironmentInfo {
 	p.Nodes = slices.Grow(p.Nodes, len(nodes))
 	for _, n := range nodes {
 		seen := c.view.Nodes[n.Node]
-		p.Nodes = append(p.Nodes, NodeInfo{ID: n.Node, Slots: n.Slots, Used: n.Used + c.onNode[n.Node], Alive: seen.Alive, Connected: seen.Connected, Late: seen.Late, Starting: c.starts[n.Node], Fence: seen.Fence, Risk: placementRisk(seen.Risk), DiskFree: seen.DiskFree})
+		p.Nodes = append(p.Nodes, NodeInfo{ID: n.Node, Labels: n.Labels, Slots: n.Slots, Used: n.Used + c.onNode[n.Node], Alive: seen.Alive, Connected: seen.Connected, Late: seen.Late, Starting: c.starts[n.Node], Fence: seen.Fence, Risk: placementRisk(seen.Risk), DiskFree: seen.DiskFree})
 		if site := &p.Nodes[len(p.Nodes)-1]; seen.Connected && !seen.ShutdownSince.IsZero() {
 			site.ShutdownSince, site.HandsOver = encodable(seen.ShutdownSince), c.state.Has(fsm.ShutdownHandOver)
 		}

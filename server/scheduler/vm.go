@@ -138,7 +138,7 @@ func (k *situation) placeVM(kind forestall.OperationKind, m *Member, env foresta
 		for _, n := range e.Nodes {
 			avoided := k.holdOnNode(e.ID, n.ID) != nil || k.insideVM(n.ID)
 			unavailable := !n.Connected || n.shuttingDown() || n.Late || n.Used >= n.Slots
-			excluded := n.ID != only && (only != "" || avoided)
+			excluded := n.ID != only && (only != "" || avoided) || !k.in.Spec.Selects(n.in(e.ID))
 			if n.ID == m.Node || full || unavailable || excluded {
 				continue
 			}

@@ -311,8 +311,12 @@ func (g groupTruth) lacking() string {
 		return fmt.Sprintf("%d of %d instances serve", len(serving), g.spec.Instances)
 	}
 	wanted := max(len(g.spec.Members())-g.spec.Instances, g.spec.Capabilities().Sync.Standbys)
-	for _, rule := range g.spec.Standbys { // the rules are alternatives
-		wanted = max(wanted, rule.Count)
+	declared := 0
+	for _, rule := range g.spec.Standbys {
+		if g.replicated() { // the rules of other groups are alternatives
+			declared += rule.Count
+		}
+		wanted = max(wanted, rule.Count, declared)
 	}
 	environments := map[string]bool{}
 	for _, i := range serving {

@@ -118,7 +118,7 @@ func newDatabase(spec forestall.GroupSpec, address string) *database {
 // Report implements Source.
 func (d *database) Report(spec forestall.GroupSpec, dir string) Report {
 	var s sink
-	d.report(spec.Postgres, dir, &s)
+	d.report(spec, dir, &s)
 	reportWALDisk(dir, &s)
 	return Report{s.samples, s.watched}
 }
@@ -182,7 +182,7 @@ func (d *database) queryState(ctx context.Context) (*state, error) {
 
 // report adds the series of the latest query. data is the data directory, or empty if it is
 // unknown.
-func (d *database) report(spec *forestall.PostgresSpec, data string, s *sink) {
+func (d *database) report(spec forestall.GroupSpec, data string, s *sink) {
 	n := d.now
 	if n == nil {
 		return
@@ -196,8 +196,11 @@ func (d *database) report(spec *forestall.PostgresSpec, data string, s *sink) {
 		s.note(seriesClients, forestall.NotWatched, "other sessions are not visible; run GRANT pg_monitor TO "+d.login.User)
 	}
 	if n.Standby {
+		if spec.Delayed() { // its lag is intended
+			return
+		}
 		if n.Behind != nil {
-			s.add("lag.bytes", *n.Behind, float64(spec.MaxLag), "bytes", roleUsage)
+			s.add("lag.bytes", *n.Behind, float64(spec.Postgres.MaxLag), "bytes", roleUsage)
 		}
 		if n.BehindFor != nil { // it has replayed a transaction since it started
 			s.add("lag.time", *n.BehindFor, 0, "seconds", "")

@@ -90,6 +90,10 @@ func misplaced(spec forestall.GroupSpec, r forestall.Resource) (pending []forest
 	}
 	const replace = "run forestall group standby add %s, then forestall group standby remove %s %s"
 	switch unlisted := tiers == nil && r.Environment != spec.Home; {
+	case r.IsActive() && (r.Misplaced || r.Standby.NoPromotion):
+		add("hosts", "the spec does not permit an active instance on %s; run forestall group switchover %s", r.Node, spec.ID)
+	case r.Misplaced:
+		add("hosts", "the spec does not select %s; "+replace, r.Node, spec.ID, spec.ID, r.ID)
 	case r.IsActive() && spec.Libvirt != nil && slices.Contains(spec.Libvirt.Migration.Environments, r.Environment):
 	case unlisted && r.IsActive():
 		add("home", "%s -> %s; run forestall group failback %s", r.Environment, spec.Home, spec.ID)

@@ -31,6 +31,12 @@ func (g *Gate) updateNode(ctx context.Context, id forestall.NodeID, h *forestall
 	if _, provided := state.Host(id); !provided && h.GetSlots() > 0 {
 		n.Slots = max(int(h.GetSlots()), state.UsedSlots(id))
 	}
+	if forestall.CheckLabels("labels", h.GetLabels()) == nil {
+		labels := forestall.LabelsOf(h.GetLabels())
+		if g.labels.Store(id, labels); state.Has(fsm.Topologies) {
+			n.Labels = labels
+		}
+	}
 	if n == old {
 		return
 	}

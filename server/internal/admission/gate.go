@@ -36,6 +36,7 @@ type Gate struct {
 	Log *slog.Logger
 
 	gossipAt sync.Map // gossip address by node ID, as its agent reported it
+	labels   sync.Map // reported labels by node ID, until they are stored
 }
 
 // AgentStream admits a node's agent, and serves its stream until it ends. A server that is not

@@ -216,17 +216,16 @@ func isMove(k forestall.OperationKind) bool {
 // standby, and otherwise 0. It also returns 0 while an operation is adding a standby or moving
 // to one.
 func (in ruleInput) missingStandbys(g forestall.Group) int {
-	floor := 0
-	for _, r := range g.Spec.Standbys {
-		if r.When.Always {
-			floor = max(floor, 1, r.Count) // the rules are alternatives
-		}
-	}
+	floor := g.Spec.PermanentStandbys()
+	promotes := slices.ContainsFunc(g.Spec.Standbys, func(r forestall.StandbyRule) bool { return r.When.Always && !r.Options().NoPromotion })
 	// A new leader has no readiness reports yet.
 	if g.Deleting || in.now.Sub(in.view.Since) < evidence.TTL {
 		return 0
 	}
 	for _, r := range in.state.ResourcesOf(g.Spec.ID) {
+		if promotes && r.Standby.NoPromotion {
+			continue
+		}
 		if seen := in.view.Seen[r.ID]; r.Role == forestall.RoleStandby && (seen.Ready || seen.Running == "yes" && in.state.Successor(r, seen.Flushing)) {
 			return 0
 		}

@@ -139,7 +139,7 @@ func (m mover) pendingDependency() forestall.GroupID {
 // true. Standbys come first, ordered by replication position if the group is down.
 func (m mover) copies(environments []forestall.EnvironmentID, test func(forestall.Resource) bool) []forestall.Resource {
 	all := slices.DeleteFunc(m.State.ResourcesOf(m.g.Spec.ID), func(r forestall.Resource) bool {
-		return r.IsActive() || !slices.Contains(environments, r.Environment) || !m.job.Admits(r.Environment, r.Node) || !test(r)
+		return r.IsActive() || r.Standby.NoPromotion || !slices.Contains(environments, r.Environment) || !m.job.Admits(r.Environment, r.Node) || !test(r)
 	})
 	rank := func(r forestall.Resource) []int64 {
 		position, standby := m.received(r.ID), int64(0)
@@ -149,7 +149,7 @@ func (m mover) copies(environments []forestall.EnvironmentID, test func(forestal
 		if !m.down { // a switchover waits for the standby to catch up
 			position = forestall.Position{}
 		}
-		return []int64{-standby, -int64(position.Timeline), -int64(position.Offset), int64(slices.Index(environments, r.Environment))}
+		return []int64{-standby, -int64(position.Timeline), -int64(position.Offset), -int64(r.Standby.Priority), int64(slices.Index(environments, r.Environment))}
 	}
 	slices.SortStableFunc(all, func(a, b forestall.Resource) int { return slices.Compare(rank(a), rank(b)) })
 	return all
@@ -212,7 +212,7 @@ func (m mover) moves(environments []forestall.EnvironmentID) [][]scheduler.Reque
 			toStandby = append(toStandby, a)
 			// A spec that allows automatic failover accepts data loss only for a standby that such a
 			// failover could promote.
-			accepted := usable && r.StaleSince.IsZero() && can.Sync.Standbys == 0 && m.g.Spec.Policy.AutonomyFor[forestall.Failover] == forestall.Auto
+			accepted := usable && !r.Lagging && r.StaleSince.IsZero() && can.Sync.Standbys == 0 && m.g.Spec.Policy.AutonomyFor[forestall.Failover] == forestall.Auto
 			if a.AcceptDataLoss = true; m.down && (m.job.AcceptDataLoss || accepted) {
 				lossy = append(lossy, a)
 			}

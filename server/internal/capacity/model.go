@@ -128,7 +128,7 @@ func (m *model) add(g forestall.Group, u fsm.Usage, keep bool) {
 	var tier forestall.Tier // set if the spec fixes it
 	for _, r := range spec.Standbys {
 		if r.When.Always {
-			in.MinCount, tier = max(in.MinCount, r.Count), cmp.Or(tier, r.Tier)
+			in.MinCount, tier = max(in.MinCount, spec.PermanentStandbys()), cmp.Or(tier, r.Tier)
 		}
 		if in.Minimum = max(in.Minimum, float64(r.Minimum.RequestsPerSecond)); r.Optimize {
 			in.Target, in.MaxCount = max(in.Target, r.Minimum.Availability), max(in.MaxCount, cmp.Or(r.MaxCount, spec.Instances+1))

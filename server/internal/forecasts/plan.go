@@ -116,7 +116,7 @@ func seriesNames(f *forestallpb.SeriesForecast, disk scheduler.Disk) []string {
 func moveFor(s fsm.State, v scheduler.View, f *forestallpb.SeriesForecast, series string, r forestall.Resource, now time.Time) action {
 	g, _ := s.Group(r.Group)
 	policy, can := g.Spec.WithDefaults().Policy, g.Spec.Capabilities()
-	hasStandby := slices.ContainsFunc(s.ResourcesOf(r.Group), func(m forestall.Resource) bool { return m.Role == forestall.RoleStandby })
+	hasStandby := slices.ContainsFunc(s.ResourcesOf(r.Group), func(m forestall.Resource) bool { return m.Role == forestall.RoleStandby && !m.Standby.NoPromotion })
 	kind, verb := forestall.Switchover, "switch over"
 	switch {
 	case f.GetCause() != string(forestall.CauseHost):

@@ -85,9 +85,10 @@ func (e *Enrollment) Enroll(ctx context.Context, from string, req *forestallpb.E
 	w := rpc.Write{Caller: rpc.Caller{Name: id.Role + " " + id.Name, From: from}}
 	commands := []fsm.Command{fsm.UseToken{ID: t.ID, Hash: t.Hash(), Role: j.Role, By: Holder(id.Name, key)}}
 	if j.Role == tlsx.RoleAgent {
+		known, _ := s.Node(forestall.NodeID(req.GetName())) // the agent reports its labels when it connects
 		commands = append(commands, fsm.PutNode{Node: forestall.Node{
 			ID: forestall.NodeID(req.GetName()), Environment: j.Environment, Address: req.GetAddress(), Slots: int(req.GetSlots()),
-			InstanceID: req.GetInstanceId(), Version: req.GetVersion(), JoinedAt: time.Now().UTC(), Key: key,
+			InstanceID: req.GetInstanceId(), Version: req.GetVersion(), JoinedAt: time.Now().UTC(), Key: key, Labels: known.Labels,
 		}})
 	}
 	if _, err := e.Raft.Change(ctx, w, commands...); err != nil {

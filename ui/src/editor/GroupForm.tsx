@@ -5,6 +5,7 @@ import { Hint, Panel } from "../components/basics";
 import { CheckField, DraftContext, LinesField, ListField, read, SelectField, TextField, write } from "./fields";
 import { ExternalFields, SystemdFields } from "./MemberFields";
 import { LibvirtFields } from "./LibvirtFields";
+import { HostFields, StandbyOptionFields } from "./TopologyFields";
 
 const Row = ({ children }: { children: ReactNode }) => <div className="tiles fields">{children}</div>;
 
@@ -83,6 +84,7 @@ export function GroupForm({ exists }: { exists: boolean }) {
   const environments = useEnvironments().data?.environments?.map((e) => e.id ?? "") ?? [];
   const away = environments.filter((id) => id !== read(document, "home"));
   const driver = read(document, "driver");
+  const holdsData = !!drivers.find((d) => d.driver === driver)?.holds_data;
   const changeDriver = (name: string) =>
     edit((next) => {
       const chosen = drivers.find((d) => d.driver === name);
@@ -121,6 +123,7 @@ export function GroupForm({ exists }: { exists: boolean }) {
             options={environments}
             help={environments.length === 0 ? "Create one first: forestall environment apply -f FILE" : undefined}
           />
+          {!memberLists[driver] && <HostFields field="hosts" />}
           <TextField
             field="listen.address"
             label="Client address"
@@ -183,7 +186,7 @@ export function GroupForm({ exists }: { exists: boolean }) {
                 <CheckField field={`${rule}.when.always`} label="Keep these standbys at all times" />
                 <CheckField field={`${rule}.optimize`} label="Keep the cheapest standbys that meet the minimum" />
                 <Row>
-                  <SelectField field={`${rule}.environment`} label="Environment" options={away} />
+                  <SelectField field={`${rule}.environment`} label="Environment" options={holdsData ? environments : away} />
                   {read(document, `${rule}.when.always`) !== "true" && (
                     <TextField
                       field={`${rule}.when.score`}
@@ -213,6 +216,7 @@ export function GroupForm({ exists }: { exists: boolean }) {
                     help="Default: the environment's."
                   />
                 </Row>
+<StandbyOptionFields rule={rule} holdsData={holdsData} />
               </Stack>
             )}
           </ListField>
@@ -268,6 +272,7 @@ export function GroupForm({ exists }: { exists: boolean }) {
             options={["never", "manual", "scheduled", "auto"]}
             placeholder={defaults.failback?.mode}
           />
+{holdsData && <TextField field="policy.on_failure.max_lag" label="Failover lag limit" placeholder="none" help="For asynchronous replication, such as 1MiB." />}
           <TextField
             field="policy.spend_limit"
             label="Hourly spend limit"

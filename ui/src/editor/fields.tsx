@@ -23,7 +23,7 @@ interface Draft {
 export const DraftContext = createContext<Draft>(null!);
 
 /** Splits a field name such as "standbys[0].tier". */
-const pathOf = (field: string) =>
+export const pathOf = (field: string) =>
   field
     .split(/[.[\]]+/)
     .filter(Boolean)
@@ -71,7 +71,7 @@ interface FieldProps {
   disabled?: boolean;
 }
 
-const inputProps = ({ label, help, placeholder, disabled }: FieldProps) => ({
+export const inputProps = ({ label, help, placeholder, disabled }: FieldProps) => ({
   label,
   disabled,
   description: help,

@@ -30,6 +30,8 @@ export function Topology({ group, thresholds }: { group: Message<"Group">; thres
                       Role {r.role}
                       {r.role === "standby" && ` (${r.tier})`} · {r.node} · {r.address}
                     </Hint>
+{r.standby && <StandbyOptions {...r.standby} />}
+{r.lagging && <Text>Its lag exceeds the failover limit.</Text>}
                     {r.vm?.cpus && (
                       <Text>
                         Domain {r.vm.domain} · {r.vm.cpus} vCPU · {quantity(Number(r.vm.memory), "bytes")}
@@ -69,6 +71,15 @@ function Replication({ role, timeline, lsn, lag, lag_bytes, sync_state }: Messag
     lsn && `LSN ${lsn}`,
   ];
   return <Text>{parts.filter(Boolean).join(" · ")}</Text>;
+}
+
+function StandbyOptions({ priority, no_promotion, no_sync, delay }: Message<"StandbyOptions">) {
+  const parts = [
+    priority && `Priority ${priority}`,
+    delay && `Delayed by ${duration(seconds(delay))}`,
+    no_promotion ? "Never promoted" : no_sync && "Not synchronous",
+  ];
+  return <Hint>{parts.filter(Boolean).join(" · ")}</Hint>;
 }
 
 function PendingChanges({ resource: { config, config_status } }: { resource: Message<"Resource"> }) {

@@ -82,7 +82,7 @@ func drawNode(w io.Writer, style format.Style, r *forestallpb.GetNodeResponse) {
 	format.Facts(w, "node", n.GetId(), "environment", n.GetEnvironment(), "address", n.GetAddress(), "slots", fmt.Sprintf("%d, of which %d used", n.GetSlots(), len(r.GetResources())),
 		"alive", format.YesNo(n.GetAlive()), "connected", format.OrUnknown(n.Connected, format.YesNo), "reported", format.Ago(n.GetLastReport()), "joined", format.Timestamp(n.GetJoinedAt()), "version", n.GetVersion(),
 		"shutdown", format.If(n.GetShuttingDown(), "in progress; the node takes no work until its agent restarts"),
-		"fence agent", n.GetFenceAgent(), "fence error", n.GetFenceError(),
+		"labels", string(forestall.LabelsOf(n.GetLabels())), "fence agent", n.GetFenceAgent(), "fence error", n.GetFenceError(),
 		"warning", format.If(n.Connected != nil && !n.GetConnected(), "the agent is not reporting; this is its last known state"), "routes", strings.Join(r.GetOffers(), ", "))
 	for _, f := range n.GetRouteFaults() {
 		fmt.Fprintf(w, "%s cannot serve the route of %s: %s\n", style.Mark(false), f.GetGroup(), f.GetError())
@@ -116,6 +116,9 @@ func removedResources(ctx context.Context, c *client.Client, id string) (string,
 // nodeNotes returns the NOTES cell of n.
 func nodeNotes(n *forestallpb.Node, holds []*forestallpb.Hold) string {
 	var notes []string
+	if len(n.GetLabels()) > 0 {
+		notes = append(notes, string(forestall.LabelsOf(n.GetLabels())))
+	}
 	for _, h := range query.FilterHolds(holds, func(scope, name string) bool {
 		return scope == string(forestall.ScopeNode) && name == n.GetId() || scope == string(forestall.ScopeEnvironment) && name == n.GetEnvironment()
 	}) {

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/forestall/forestall/api/convert"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/cmd/forestall/internal/format"
 	"github.com/forestall/forestall/internal/spec/specdiff"
@@ -23,6 +24,9 @@ func Resources(w io.Writer, all []*forestallpb.Resource) {
 		role := r.GetRole()
 		if r.GetTier() != "" {
 			role += "/" + r.GetTier()
+		}
+		if options := convert.FromResource(r).Standby.String(); options != "" {
+			role += " (" + options + ")"
 		}
 		row := []string{r.GetId(), r.GetState(), role, r.GetHealth(), r.GetPhase(), r.GetEnvironment(), r.GetNode(), r.GetAddress()}
 		if hasReleases {
@@ -66,6 +70,7 @@ func Replication(w io.Writer, resources ...*forestallpb.Resource) {
 		x, lag := r.GetReplication(), ""
 		if x.GetRole() == "replica" {
 			lag = byteSize(x.GetLagBytes()) + format.If(x.GetLag() != nil, ", "+format.ProtoDuration(x.GetLag()))
+			lag += format.If(r.GetLagging(), " (above the failover limit)")
 		}
 		pending := format.If(r.GetConfig() != nil, format.YesNo(r.GetConfigStatus() == string(specdiff.PendingRestart)))
 		rows = append(rows, []string{r.GetId(), r.GetNode(), cmp.Or(x.GetRole(), "unknown"), format.If(x.GetLsn() != "", fmt.Sprint(x.GetTimeline())), x.GetLsn(), lag, x.GetSyncState(), pending})

@@ -108,6 +108,9 @@ func (p *publisher) nodes() {
 		n := old
 		n.ID, n.Environment, n.Address, n.InstanceID, n.Key = own.ID, Qualified(p.self, own.Environment), own.Address, own.InstanceID, own.Key
 		n.Slots, n.Version = p.room("node "+string(n.ID), own.Slots), own.Version
+		if p.log.Has(fsm.Topologies) {
+			n.Labels = own.Labels
+		}
 		if !known {
 			n.Peer = own.Peer
 		}
