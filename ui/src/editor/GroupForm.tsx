@@ -186,7 +186,11 @@ export function GroupForm({ exists }: { exists: boolean }) {
                 <CheckField field={`${rule}.when.always`} label="Keep these standbys at all times" />
                 <CheckField field={`${rule}.optimize`} label="Keep the cheapest standbys that meet the minimum" />
                 <Row>
-                  <SelectField field={`${rule}.environment`} label="Environment" options={holdsData ? environments : away} />
+                  <SelectField
+                    field={`${rule}.environment`}
+                    label="Environment"
+                    options={holdsData ? environments : away}
+                  />
                   {read(document, `${rule}.when.always`) !== "true" && (
                     <TextField
                       field={`${rule}.when.score`}
@@ -216,7 +220,7 @@ export function GroupForm({ exists }: { exists: boolean }) {
                     help="Default: the environment's."
                   />
                 </Row>
-<StandbyOptionFields rule={rule} holdsData={holdsData} />
+                <StandbyOptionFields rule={rule} holdsData={holdsData} />
               </Stack>
             )}
           </ListField>
@@ -272,7 +276,14 @@ export function GroupForm({ exists }: { exists: boolean }) {
             options={["never", "manual", "scheduled", "auto"]}
             placeholder={defaults.failback?.mode}
           />
-{holdsData && <TextField field="policy.on_failure.max_lag" label="Failover lag limit" placeholder="none" help="For asynchronous replication, such as 1MiB." />}
+          {holdsData && (
+            <TextField
+              field="policy.on_failure.max_lag"
+              label="Failover lag limit"
+              placeholder="none"
+              help="For asynchronous replication, such as 1MiB."
+            />
+          )}
           <TextField
             field="policy.spend_limit"
             label="Hourly spend limit"

@@ -45,7 +45,13 @@ export function StandbyOptionFields({ rule, holdsData }: { rule: string; holdsDa
     <>
       <div className="tiles fields">
         <HostFields field={`${rule}.hosts`} />
-        <TextField field={`${rule}.priority`} label="Priority" numeric placeholder={0} help="The highest is preferred." />
+        <TextField
+          field={`${rule}.priority`}
+          label="Priority"
+          numeric
+          placeholder={0}
+          help="The highest is preferred."
+        />
         {postgres && <TextField field={`${rule}.delay`} label="Replay delay" placeholder="none" help="Such as 1h." />}
       </div>
       {holdsData && <CheckField field={`${rule}.no_promotion`} label="Never promote these standbys" />}

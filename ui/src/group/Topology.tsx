@@ -30,8 +30,8 @@ export function Topology({ group, thresholds }: { group: Message<"Group">; thres
                       Role {r.role}
                       {r.role === "standby" && ` (${r.tier})`} · {r.node} · {r.address}
                     </Hint>
-{r.standby && <StandbyOptions {...r.standby} />}
-{r.lagging && <Text>Its lag exceeds the failover limit.</Text>}
+                    {r.standby && <StandbyOptions {...r.standby} />}
+                    {r.lagging && <Text>Its lag exceeds the failover limit.</Text>}
                     {r.vm?.cpus && (
                       <Text>
                         Domain {r.vm.domain} · {r.vm.cpus} vCPU · {quantity(Number(r.vm.memory), "bytes")}

@@ -9,7 +9,11 @@ import { Checks } from "../components/Checks";
 import { DataTable } from "../components/DataTable";
 import { NodeWatched, riskyNode } from "../components/Watched";
 
-const labelsOf = (labels: Record<string, string> = {}) => Object.entries(labels).map((pair) => pair.join("=")).toSorted().join(", ");
+const labelsOf = (labels: Record<string, string> = {}) =>
+  Object.entries(labels)
+    .map((pair) => pair.join("="))
+    .toSorted()
+    .join(", ");
 
 export function Nodes() {
   const [search, setSearch] = useParam("search");
@@ -42,7 +46,11 @@ export function Nodes() {
               name="Node list"
               rowKey={(n) => n.id}
               rows={nodes
-                ?.filter((n) => `${n.id} ${n.environment} ${n.address} ${labelsOf(n.labels)}`.toLowerCase().includes(search.toLowerCase()))
+                ?.filter((n) =>
+                  `${n.id} ${n.environment} ${n.address} ${labelsOf(n.labels)}`
+                    .toLowerCase()
+                    .includes(search.toLowerCase()),
+                )
                 .toSorted((a, b) => Number(!!a.connected) - Number(!!b.connected))}
               empty={
                 search
@@ -62,7 +70,7 @@ export function Nodes() {
                   ),
                 Environment: (n) => n.environment,
                 Address: (n) => n.address,
-Labels: (n) => labelsOf(n.labels),
+                Labels: (n) => labelsOf(n.labels),
                 Resources: (n) => <NodeResources id={n.id ?? ""} />,
                 Fencing: (n) => (n.fence_error ? `Failing: ${n.fence_error}` : (n.fence_agent ?? "Lease")),
                 Version: (n) => n.version?.split(" ")[0],
