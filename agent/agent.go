@@ -39,6 +39,8 @@ import (
 	"github.com/forestall/forestall/agent/internal/outbox"
 	"github.com/forestall/forestall/agent/internal/peers"
 	"github.com/forestall/forestall/agent/internal/prober"
+	"github.com/forestall/forestall/agent/internal/reads"
+	"github.com/forestall/forestall/agent/internal/rolecheck"
 	"github.com/forestall/forestall/agent/internal/sampler"
 	"github.com/forestall/forestall/agent/internal/shutdown"
 	"github.com/forestall/forestall/agent/internal/uplink"
@@ -63,6 +65,8 @@ type Parts struct {
 	// whether a group's epoch is still valid. advise returns load-balancing hints for a
 	// route.
 	Router func(file string, epochValid func(forestall.GroupID, uint64) bool, advise func(forestall.Route) routing.Advice) (Router, error)
+	// ReadRouter creates the router for read-only addresses. Without it, they are not served.
+	ReadRouter func(epochValid func(forestall.GroupID, uint64) bool) (ReadRouter, error)
 	// Guardian returns the guardian whose state is in dir, and a function that keeps it
 	// running.
 	Guardian func(dir string) (Guardian, func(ctx context.Context) error, error)
@@ -123,6 +127,9 @@ type Agent struct {
 	validEpochs *lease.ValidEpochs
 	router      Router         // nil without Parts.Router
 	gossip      *gossip.Gossip // nil without Config.Gossip
+	readRouter  ReadRouter     // nil without Parts.ReadRouter
+	reads       *reads.Service
+	roleChecks  *rolecheck.Server
 	keys        *identity.Keys
 	peerAddress string // advertised address of the peer API; empty if it is not served
 
@@ -221,6 +228,9 @@ func (a *Agent) run(ctx context.Context) error {
 			return err
 		}
 	}
+	if err := a.openReads(peerClient); err != nil {
+		return err
+	}
 	if a.gossip, err = a.openGossip(); err != nil {
 		return err
 	}
@@ -238,6 +248,9 @@ func (a *Agent) run(ctx context.Context) error {
 	if a.router != nil {
 		group.Go(func() error { return a.router.Run(ctx) })
 	}
+	if a.readRouter != nil {
+		group.Go(func() error { return a.readRouter.Run(ctx) })
+	}
 	if a.gossip != nil {
 		group.Go(func() error { return a.gossip.Run(ctx) })
 	}
@@ -246,6 +259,7 @@ func (a *Agent) run(ctx context.Context) error {
 	}
 	group.Go(func() error { peerClient.Preconnect(ctx); return nil })
 	group.Go(func() error { return a.validEpochs.Run(ctx) })
+	group.Go(func() error { a.reads.Run(ctx); return nil })
 	group.Go(func() error { return a.runner.Run(ctx) })
 	group.Go(func() error { return a.applyAssignments(ctx) })
 	group.Go(func() error { return a.sampler.Run(ctx) })

@@ -15,6 +15,7 @@ import (
 func (a *Agent) applyAssignments(ctx context.Context) error {
 	defer a.prober.Stop()
 	defer a.watchers.Stop()
+	defer a.roleChecks.Stop()
 	a.apply(ctx, a.assignments.Current())
 	// Poll the router's sessions during a switchover, because the leader waits for them to
 	// become idle.
@@ -66,7 +67,7 @@ func (a *Agent) routerStatus() []forestall.RouterStatus {
 	}
 	st := a.router.Status()
 	a.reportedSessions.Store(openSessions(st))
-	return st
+	return a.withReadStatus(st)
 }
 
 // openSessions returns the number of active sessions in all routes.
@@ -107,6 +108,8 @@ func (a *Agent) apply(ctx context.Context, next *assignment.Assignment) {
 	}
 	removed := a.watchers.Apply(ctx, next)
 	a.prober.Apply(ctx, next)
+	a.reads.Apply(next)
+	a.roleChecks.Apply(ctx, next)
 	// Drop the state of removed resources last, because a running watcher or probe would
 	// recreate it.
 	for _, id := range removed {

@@ -77,6 +77,7 @@ func (a *Agent) onAck(ack *forestallpb.ReportAck) {
 	a.shutdown.Update(ack.GetHandOvers())
 	a.setFailedEndpoints(ack.GetFailedEndpoints())
 	a.advice.Update(ack)
+	a.reads.NoteLeaderContact()
 }
 
 // setFailedEndpoints passes the leader's list of failed endpoints to the router.

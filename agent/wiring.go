@@ -60,7 +60,7 @@ func (a *Agent) monitor(ctx context.Context, as assignment.Assigned) (forestall.
 func (a *Agent) peerConfig() peers.Config {
 	return peers.Config{
 		Node: a.cfg.Node, Cluster: a.node.Cluster, Keeper: a.keeper, Assignment: a.assignments.Current, Guardian: a.guardian,
-		Dial: a.parts.Dial, Log: a.log,
+		Dial: a.parts.Dial, Log: a.log, Latest: a.latestCheck,
 	}
 }
 

@@ -218,6 +218,7 @@ func (v statusView) group(g forestall.Group) (*forestallpb.Group, error) {
 	out.OfferedBy = offeredBy(live, g)
 	out.Unchecked = unchecked(live, g.Spec.ID)
 	out.LostWeights = lostWeights(live, g.Spec.ID)
+	out.Reads = readEndpoints(live, g.Spec)
 	out.Near = localTrafficShares(live, g.Spec.ID)
 	out.RouteFaults, err = routeFaults(live, func(f forestall.RouteFault) bool { return f.Group == g.Spec.ID })
 	return out, err

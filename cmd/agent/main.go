@@ -238,6 +238,12 @@ func serve(ctx context.Context, cfg agent.Config, o options, level *slog.LevelVa
 			}
 			return append(agent.Routers{own}, integrations(cfg, own.Routes(), log, metrics)...), nil
 		},
+		ReadRouter: func(epochValid func(forestall.GroupID, uint64) bool) (agent.ReadRouter, error) {
+			return proxy.New(proxy.Config{
+				ReadOnly: true, Node: cfg.Node, Authority: epochValid, CertFile: issued.PairFile(), CAFile: issued.CAFile(),
+				Addresses: cfg.Addresses(), PermitFile: cfg.PermitFile, Log: log.With("listener", "read_only"),
+			})
+		},
 		Guardian:    guardianProcess(self, cfg, log),
 		LeaseHolder: []string{"/proc/self/exe", "lease-holder", filepath.Join(cfg.DataDir, "guardian")}, // this release, even after an upgrade
 		Layout:      drivers.Layout, Log: log, Level: level, Metrics: metrics, Reload: reload,

@@ -279,7 +279,7 @@ func (s *session) migrate(ctx context.Context, a *earlyLogin) (why string, again
 	if err == nil {
 		err = restore(ctx, l, messages, parsed, params)
 	}
-	if err == nil && params["in_hot_standby"] == "on" {
+	if err == nil && params["in_hot_standby"] == "on" && !s.rt.p.cfg.ReadOnly {
 		err = errReadOnly
 	}
 	if err != nil {

@@ -67,6 +67,8 @@ type Config struct {
 	// set, returns an error for a file that routes must not use. Status reports refusals.
 	Addresses  netallow.Policy
 	PermitFile func(field, path string) error
+	// ReadOnly makes PostgreSQL sessions read-only by default, and lets them migrate to standbys.
+	ReadOnly bool
 }
 
 // suspectFor is how long an endpoint is tried last after a failed connection attempt.

@@ -105,6 +105,9 @@ func (rt *route) servePostgres(ctx context.Context, raw net.Conn) {
 		client.Close()
 		return
 	}
+	if rt.p.cfg.ReadOnly {
+		h.makeReadOnly()
+	}
 	s := &session{rt: rt, client: client, hello: h, wakeup: make(chan struct{}, 1), tracker: newProtocolTracker(), clientParams: map[string]string{}}
 	for name, value := range h.params {
 		if name == "replication" && value != "false" || strings.HasPrefix(name, "_pq_.") {

@@ -16,8 +16,8 @@ func (s *Store) RouteFaults(now time.Time) []forestall.RouteFault {
 	var out []forestall.RouteFault
 	for g, of := range s.routers {
 		for n, st := range of {
-			if connected, _ := s.node(n).reporting(now); connected && st.Error != "" {
-				out = append(out, forestall.RouteFault{Group: g, Node: n, Error: st.Error})
+			if connected, _ := s.node(n).reporting(now); connected && st.Error+st.ReadError != "" {
+				out = append(out, forestall.RouteFault{Group: g, Node: n, Error: cmp.Or(st.Error, st.ReadError)})
 			}
 		}
 	}

@@ -268,6 +268,8 @@ func TestInvalidCommandsAreRejected(t *testing.T) {
 		"outdated group index":                      {PutGroup{Spec: spec("shop", forestall.Multi), IfIndex: 1}, forestall.ErrConflict, "index 1"},
 		"another writer policy":                     {PutGroup{Spec: spec("shop", forestall.Single)}, forestall.ErrRefused, "writer policy"},
 		"one port for two groups":                   {PutGroup{Spec: listen("b", "0.0.0.0:80")}, forestall.ErrInvalid, "group lb listens on 10.0.0.1:80 on node e1"},
+		"a read port of another group":              {PutGroup{Spec: readingAt(listen("b", "0.0.0.0:81"), "0.0.0.0:80")}, forestall.ErrInvalid, "group lb listens on"},
+		"one port for reads and writes":             {PutGroup{Spec: readingAt(listen("b", "0.0.0.0:81"), "localhost:81")}, forestall.ErrInvalid, "than listen.address"},
 		"deleting an unknown group":                 {DeleteGroup{ID: "x", Disposition: forestall.Refuse}, forestall.ErrUnknown, "x"},
 		"a group deleted after a change":            {DeleteGroup{ID: "shop", IfIndex: 1, Disposition: forestall.Refuse}, forestall.ErrConflict, "index 1"},
 		"adding a resource without an operation":    {AddResource{forestall.Resource{ID: "r", Group: "shop", Node: "w1"}, ""}, forestall.ErrRefused, "guard operation"},
@@ -585,4 +587,9 @@ func TestRecordingRejectedRequestOnlyEmitsAuditEvent(t *testing.T) {
 	if len(after.OperationsOf("shop")) > 0 {
 		t.Error("it changed something")
 	}
+}
+
+func readingAt(s forestall.GroupSpec, address string) forestall.GroupSpec {
+	s.Listen.ReadOnly = &forestall.ReadOnlySpec{Address: address}
+	return s
 }

@@ -1,6 +1,7 @@
 // Package peers implements both ends of the API between agents, which they use when no server
 // responds (docs/adr/0090). Agents grant each other leases and report whether a writer is
-// running. The guardian stores and enforces the grants.
+// running. The guardian stores and enforces the grants. Routers also use the API to poll the
+// replication positions of databases (docs/adr/0317).
 package peers
 
 import (
@@ -31,6 +32,8 @@ type Config struct {
 	Guardian   Guardian
 	Dial       conns.Dialer
 	Log        *slog.Logger
+	// Latest returns the latest status check of a local database, and its age.
+	Latest func(forestall.ResourceID) (forestall.Observed, time.Duration, error)
 }
 
 // leaseLeft returns the remaining lease of this node's writer, or 0 if it has none in that epoch.

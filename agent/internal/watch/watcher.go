@@ -43,6 +43,7 @@ type Watcher struct {
 	checkNow chan struct{} // capacity 1; requests an immediate check
 
 	dataSize atomic.Int64 // see measureData
+	latest   atomic.Pointer[conclusiveCheck]
 
 	mu      sync.Mutex // guards all below
 	as      assignment.Assigned
@@ -133,12 +134,12 @@ func (w *Watcher) run(ctx context.Context) {
 func (w *Watcher) check(ctx context.Context) {
 	as, before := w.assigned(), w.cfg.Runner.Effect(w.id)
 	ref := as.Ref(w.cfg.Dir, w.cfg.Address)
-	at := time.Now().UTC() // taken first, because parts of the observation may be this old
+	at := time.Now() // taken first, because parts of the observation may be this old
 	seen, err := w.observe(ctx, ref)
 	if err != nil {
 		seen = forestall.Observed{Running: "unknown", ReadyWhy: err.Error()}
 	}
-	seen.Resource, seen.At, seen.DataSize = w.id, at, w.dataSize.Load()
+	seen.Resource, seen.At, seen.DataSize = w.id, at.UTC(), w.dataSize.Load()
 	seen.Epoch, seen.Glass = w.cfg.Epochs.Highest(as.Resource.Group), w.cfg.Epochs.BreakGlass(ctx, as.Resource.Group, w.id)
 	seen.CPU, seen.CPUs = w.cfg.CPUs(w.id)
 	if seen.Address == "" || w.staysAtOldAddress(ctx, as.Resource, seen) {
@@ -152,6 +153,7 @@ func (w *Watcher) check(ctx context.Context) {
 		w.cfg.OnRunning(w.id)
 	}
 	w.trackProcesses(ref, seen)
+	w.keepIfConclusive(seen, at)
 	w.cfg.Outbox.AddObserved(seen)
 	after := w.cfg.Runner.Effect(w.id)
 	untouchedByTasks := before == after && !after.Busy && !after.Down

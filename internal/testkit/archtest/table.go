@@ -325,6 +325,20 @@ var table = []row{
 		why:  "a cache between the uplink and the router",
 	},
 	{
+		from:  "agent/internal/reads",
+		may:   []string{".", "agent/internal/assignment", "agent/internal/workers", "agent/lease", "routing"},
+		third: []string{"github.com/prometheus/client_golang"},
+		why:   "selects standbys for readers; it is given the router and the calls to peers",
+	},
+	{
+		from: "agent/internal/rolecheck",
+		may: []string{
+			".", "agent/guardian", "agent/internal/assignment", "agent/internal/reads", "agent/internal/workers", "internal/net/netallow",
+			"internal/net/netlimit",
+		},
+		why: "reports the role of local databases over HTTP; it changes nothing",
+	},
+	{
 		from: "agent/internal/remedy",
 		may:  []string{"internal/host/command"},
 		why:  "runs one command",

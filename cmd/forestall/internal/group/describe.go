@@ -90,6 +90,7 @@ func drawGroup(w io.Writer, style format.Style, r *forestallpb.GetGroupResponse,
 			fmt.Fprintf(w, "  %s node %s cannot serve the route: %s\n", style.Mark(false), f.GetNode(), f.GetError())
 		}
 	}
+	describeReads(w, g)
 	if d := r.GetDecision(); d != nil {
 		fmt.Fprintln(w, "\nlast decision")
 		if query.IsRoutine(d) { // omit the hypothetical guards; explain --verbose shows them
