@@ -5,6 +5,7 @@ import { Hint, Panel } from "../components/basics";
 import { CheckField, DraftContext, LinesField, ListField, read, SelectField, TextField, write } from "./fields";
 import { ExternalFields, SystemdFields } from "./MemberFields";
 import { LibvirtFields } from "./LibvirtFields";
+import { ReadFields } from "./ReadFields";
 import { HostFields, StandbyOptionFields } from "./TopologyFields";
 
 const Row = ({ children }: { children: ReactNode }) => <div className="tiles fields">{children}</div>;
@@ -149,6 +150,7 @@ export function GroupForm({ exists }: { exists: boolean }) {
             options={["disable", "require", "verify-ca", "verify-full"]}
             placeholder="automatic"
           />
+          {(driver === "postgres" || driver === "redis") && <ReadFields />}
         </Row>
         {driverFields[driver]}
       </Panel>

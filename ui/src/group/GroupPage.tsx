@@ -9,6 +9,7 @@ import { Hint, Loaded, Notice, Page, Panel, Status, Time, To } from "../componen
 import { OperationTimeline } from "../components/OperationTimeline";
 import { Plan, ProtectionNotice } from "../components/Plan";
 import { OperationLink, OperationTable } from "../pages/Operations";
+import { Reads } from "./Reads";
 import { Remedies } from "./Remedies";
 import { Risk } from "./Risk";
 import { Topology, Traffic } from "./Topology";
@@ -75,6 +76,7 @@ export default function GroupPage({ id }: { id: string }) {
             </Stack>
             <Stack>
               <Traffic group={group} />
+              <Reads group={group} />
               {latest && <LatestOperation id={latest} />}
               <Panel
                 title="Explanation"
