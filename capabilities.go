@@ -39,6 +39,8 @@ type Capabilities struct {
 
 	// Sync is the group's synchronous replication policy.
 	Sync SyncPolicy `json:"-"`
+	// Discoverable is true if clients can ask agents for the addresses of the group's standbys.
+	Discoverable bool `json:"-"`
 	// Adopt is the running server that the group takes over, or nil.
 	Adopt *AdoptSpec `json:"-"`
 	// AdoptReplicas lists the running replicas that the group takes over.

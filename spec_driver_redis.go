@@ -10,7 +10,7 @@ import (
 )
 
 var redisDriver = driverEntry{
-	Capabilities:      Capabilities{Driver: "redis", Kinds: []Kind{Database}, HoldsData: true, Fenceable: true, SingleThreaded: true, StandbysResync: true, Adoption: true},
+	Capabilities:      Capabilities{Driver: "redis", Kinds: []Kind{Database}, HoldsData: true, Fenceable: true, SingleThreaded: true, StandbysResync: true, Adoption: true, Discoverable: true},
 	present:           func(s GroupSpec) bool { return s.Redis != nil },
 	sectionHint:       "with at least redis.password_file",
 	wrongDriverRemedy: "use redis, or remove the redis section",

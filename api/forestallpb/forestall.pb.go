@@ -6261,14 +6261,15 @@ type Hello struct {
 	Deltas      bool       `protobuf:"varint,60,opt,name=deltas,proto3" json:"deltas,omitempty"`     // true if the agent accepts assignment deltas
 	// Identifies the data directory and the current boot of its host. It stays the same when
 	// the agent restarts, and differs between an agent and a copy of it.
-	BootId        string            `protobuf:"bytes,70,opt,name=boot_id,json=bootId,proto3" json:"boot_id,omitempty"`
-	Copy          bool              `protobuf:"varint,71,opt,name=copy,proto3" json:"copy,omitempty"`    // the data directory is a copy; the agent only reports that and runs nothing
-	Gossip        string            `protobuf:"bytes,72,opt,name=gossip,proto3" json:"gossip,omitempty"` // host:port of the agent's gossip; empty if it has none
-	Labels        map[string]string `protobuf:"bytes,73,rep,name=labels,proto3" json:"labels,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	Federates     bool              `protobuf:"varint,230,opt,name=federates,proto3" json:"federates,omitempty"`                 // the agent accepts ConnectResponse.cross_site
-	CrossSite     []string          `protobuf:"bytes,231,rep,name=cross_site,json=crossSite,proto3" json:"cross_site,omitempty"` // groups that the federation log managed at the last assignment
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	BootId         string            `protobuf:"bytes,70,opt,name=boot_id,json=bootId,proto3" json:"boot_id,omitempty"`
+	Copy           bool              `protobuf:"varint,71,opt,name=copy,proto3" json:"copy,omitempty"`    // the data directory is a copy; the agent only reports that and runs nothing
+	Gossip         string            `protobuf:"bytes,72,opt,name=gossip,proto3" json:"gossip,omitempty"` // host:port of the agent's gossip; empty if it has none
+	Labels         map[string]string `protobuf:"bytes,73,rep,name=labels,proto3" json:"labels,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	FeatureVersion uint32            `protobuf:"varint,74,opt,name=feature_version,json=featureVersion,proto3" json:"feature_version,omitempty"` // the agent implements the spec fields up to this cluster feature version
+	Federates      bool              `protobuf:"varint,230,opt,name=federates,proto3" json:"federates,omitempty"`                                // the agent accepts ConnectResponse.cross_site
+	CrossSite      []string          `protobuf:"bytes,231,rep,name=cross_site,json=crossSite,proto3" json:"cross_site,omitempty"`                // groups that the federation log managed at the last assignment
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Hello) Reset() {
@@ -6411,6 +6412,13 @@ func (x *Hello) GetLabels() map[string]string {
 		return x.Labels
 	}
 	return nil
+}
+
+func (x *Hello) GetFeatureVersion() uint32 {
+	if x != nil {
+		return x.FeatureVersion
+	}
+	return 0
 }
 
 func (x *Hello) GetFederates() bool {
@@ -9004,7 +9012,7 @@ const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"\x05hello\x18\x01 \x01(\v2\x13.forestall.v1.HelloH\x00R\x05hello\x12.\n" +
 	"\x06report\x18\x02 \x01(\v2\x14.forestall.v1.ReportH\x00R\x06report\x12.\n" +
 	"\x04task\x18\x03 \x01(\v2\x18.forestall.v1.TaskUpdateH\x00R\x04taskB\x06\n" +
-	"\x04item\"\xa9\x05\n" +
+	"\x04item\"\xd2\x05\n" +
 	"\x05Hello\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x18\n" +
 	"\acluster\x18\x02 \x01(\tR\acluster\x12\x1f\n" +
@@ -9023,7 +9031,8 @@ const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"\aboot_id\x18F \x01(\tR\x06bootId\x12\x12\n" +
 	"\x04copy\x18G \x01(\bR\x04copy\x12\x16\n" +
 	"\x06gossip\x18H \x01(\tR\x06gossip\x127\n" +
-	"\x06labels\x18I \x03(\v2\x1f.forestall.v1.Hello.LabelsEntryR\x06labels\x12\x1d\n" +
+	"\x06labels\x18I \x03(\v2\x1f.forestall.v1.Hello.LabelsEntryR\x06labels\x12'\n" +
+	"\x0ffeature_version\x18J \x01(\rR\x0efeatureVersion\x12\x1d\n" +
 	"\tfederates\x18\xe6\x01 \x01(\bR\tfederates\x12\x1e\n" +
 	"\n" +
 	"cross_site\x18\xe7\x01 \x03(\tR\tcrossSite\x1a9\n" +

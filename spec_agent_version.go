@@ -1,0 +1,30 @@
+package forestall
+
+// AgentFeatureVersion is the cluster feature version whose spec fields this release's agents
+// implement. Agents before version 6 report 0.
+const AgentFeatureVersion = 6
+
+// UnsupportedField returns a field of s that an agent with the given feature version would
+// ignore, and thereby create the wrong resource. It returns "" if there is none.
+func (s GroupSpec) UnsupportedField(agentVersion uint32) string {
+	if agentVersion >= 6 {
+		return ""
+	}
+	switch r := s.Redis; {
+	case s.Delayed():
+		return "standbys.delay"
+	case r != nil && r.Adopt != nil:
+		return "redis.adopt"
+	case r != nil && r.TLS != nil:
+		return "redis.tls"
+	case r != nil && len(r.Modules) > 0:
+		return "redis.modules"
+	}
+	return ""
+}
+
+// CanBeProbedBy reports whether an agent with the given feature version can connect to the
+// group's resources.
+func (s GroupSpec) CanBeProbedBy(agentVersion uint32) bool {
+	return agentVersion >= 6 || s.Redis == nil || s.Redis.TLS == nil
+}
