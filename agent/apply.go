@@ -100,6 +100,7 @@ func (a *Agent) removeRoutes(ctx context.Context, next *assignment.Assignment) {
 func (a *Agent) apply(ctx context.Context, next *assignment.Assignment) {
 	if a.router != nil {
 		a.validEpochs.Watch(ctx, next.LeasedEpochs())
+		publishStandbys(a.router, next)
 		for _, r := range next.Routes {
 			if err := a.router.Apply(ctx, r); err != nil {
 				a.log.Warn("route not applied", "group", r.Group, "err", err)

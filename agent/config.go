@@ -92,6 +92,8 @@ type Config struct {
 	DNS DNS `json:"dns,omitzero"`
 	// XDS serves routes to gRPC clients on this host.
 	XDS XDS `json:"xds,omitzero"`
+	// Sentinel serves the routes of Redis groups to Sentinel-aware clients.
+	Sentinel Sentinel `json:"sentinel,omitzero"`
 	// DNSUpdates lists names to keep current on an external name server.
 	DNSUpdates []DNSUpdate `json:"dns_updates,omitempty"`
 	// VirtualIPs lists addresses that this host takes while it runs a group's active
@@ -197,6 +199,7 @@ func (c Config) Check() error {
 	c.HAProxy.check(fault)
 	c.DNS.check(fault)
 	c.XDS.check(fault)
+	c.Sentinel.check(fault)
 	checkVirtualIPs(c.VirtualIPs, fault)
 	checkDNSUpdates(c.DNSUpdates, fault)
 	checkHooks(c.Hooks, fault)

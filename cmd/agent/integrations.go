@@ -10,6 +10,7 @@ import (
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/agent"
+	"github.com/forestall/forestall/internal/net/sentinel"
 	"github.com/forestall/forestall/routing/dns"
 	"github.com/forestall/forestall/routing/haproxy"
 	"github.com/forestall/forestall/routing/hook"
@@ -20,7 +21,7 @@ import (
 
 // integrations returns the configured routing integrations, which receive routes in addition
 // to the built-in router. last holds the routes from before a restart.
-func integrations(cfg agent.Config, last []forestall.Route, log *slog.Logger, metrics *prometheus.Registry) (all agent.Routers) {
+func integrations(cfg agent.Config, last []forestall.Route, epochValid func(forestall.GroupID, uint64) bool, log *slog.Logger, metrics *prometheus.Registry) (all agent.Routers) {
 	if h := cfg.HAProxy; len(h.Backends) > 0 {
 		c := haproxy.Config{Socket: h.Socket, Last: last, Log: log, Metrics: metrics}
 		for _, b := range h.Backends {
@@ -37,6 +38,16 @@ func integrations(cfg agent.Config, last []forestall.Route, log *slog.Logger, me
 	}
 	if x := cfg.XDS; len(x.Groups) > 0 {
 		all = append(all, xds.New(xds.Config{Listen: x.Listen, Groups: x.Groups, Last: last, Log: log, Metrics: metrics}))
+	}
+	if s := cfg.Sentinel; len(s.Masters) > 0 {
+		c := sentinel.Config{
+			Listen: s.Listen, Masters: map[string]forestall.GroupID{}, Peers: s.Peers,
+			PasswordFile: s.PasswordFile, CertFile: s.CertFile, KeyFile: s.KeyFile, EpochValid: epochValid, Last: last, Log: log,
+		}
+		for _, m := range s.Masters {
+			c.Masters[m.MasterName()] = m.Group
+		}
+		all = append(all, sentinel.New(c))
 	}
 	if len(cfg.VirtualIPs) > 0 {
 		c := vip.Config{Last: last, Log: log}

@@ -236,7 +236,7 @@ func serve(ctx context.Context, cfg agent.Config, o options, level *slog.LevelVa
 			if err != nil {
 				return nil, err
 			}
-			return append(agent.Routers{own}, integrations(cfg, own.Routes(), log, metrics)...), nil
+			return append(agent.Routers{own}, integrations(cfg, own.Routes(), epochValid, log, metrics)...), nil
 		},
 		ReadRouter: func(epochValid func(forestall.GroupID, uint64) bool) (agent.ReadRouter, error) {
 			return proxy.New(proxy.Config{

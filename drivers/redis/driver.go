@@ -19,12 +19,14 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strings"
 	"sync"
 	"time"
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/drivers"
 	"github.com/forestall/forestall/drivers/owned"
+	"github.com/forestall/forestall/internal/db/redislogin"
 	"github.com/forestall/forestall/internal/db/resp"
 	"github.com/forestall/forestall/internal/file/durable"
 )
@@ -91,8 +93,8 @@ func (d *Driver) Check(spec forestall.GroupSpec) error {
 }
 
 // Provision implements drivers.Driver. It makes the server a replica of ref.Source.
-// Without a source, it starts the group's first server, empty or with its existing
-// data.
+// Without a source, it adopts the group's first server, or starts it empty or with its
+// existing data.
 func (d *Driver) Provision(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
 	r, err := stateFile.Admit(ref)
 	if err != nil {
@@ -109,15 +111,34 @@ func (d *Driver) Provision(ctx context.Context, ref drivers.Ref) (drivers.Result
 	}, ref.Wrap("provision", err)
 }
 
-func (d *Driver) provision(ctx context.Context, ref drivers.Ref, r *record) (state, error) {
-	p := dirOf(ref.Dir)
+// acquireData adopts a running server or creates the data directory, unless that is already done.
+func (d *Driver) acquireData(ctx context.Context, ref drivers.Ref, p resourceDir, r *record) error {
+	if r.Port == 0 {
+		if err := checkCertificates(ref.Spec.Redis); err != nil {
+			return err
+		}
+	}
+	if target := adoptionTarget(ref, *r); target != nil {
+		return d.adopt(ctx, ref, r, *target)
+	}
+	if r.Adopted != nil {
+		return nil
+	}
 	if _, err := os.Stat(p.Data()); err == nil && !r.OwnData {
-		return state{}, fmt.Errorf("%s was not created by Forestall; move it away and retry: %w", p.Data(), forestall.ErrRefused)
+		return fmt.Errorf("%s was not created by Forestall; move it away and retry: %w", p.Data(), forestall.ErrRefused)
 	}
 	if err := r.change(p, func(r *record) { r.OwnData = true }); err != nil {
-		return state{}, err
+		return err
 	}
 	if err := os.Mkdir(p.Data(), 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
+		return err
+	}
+	return nil
+}
+
+func (d *Driver) provision(ctx context.Context, ref drivers.Ref, r *record) (state, error) {
+	p := dirOf(ref.Dir)
+	if err := d.acquireData(ctx, ref, p, r); err != nil {
 		return state{}, err
 	}
 	if err := d.start(ctx, ref, p, r, false); err != nil {
@@ -193,7 +214,7 @@ func dialMember(ctx context.Context, ref drivers.Ref, address string) (*resp.Con
 	if err != nil {
 		return nil, err
 	}
-	return resp.Dial(ctx, address, adminUser, secret)
+	return redislogin.Dial(ctx, ref.Spec.Redis.TLS, address, adminUser, secret)
 }
 
 // streaming reports whether a connected replica has received a command from its source. After
@@ -477,6 +498,12 @@ func (d *Driver) Release(ctx context.Context, ref drivers.Ref) (drivers.Result, 
 }
 
 func (d *Driver) release(ctx context.Context, ref drivers.Ref, p resourceDir, r record) (string, error) {
+	if r.Adopted != nil {
+		return d.releaseAdopted(ctx, ref, p, r)
+	}
+	if adoptionRefused(ref, r) {
+		return "the server was not changed", errors.Join(removeScratch(ctx, resourceDir{p.Drill()}), stateFile.Remove(p.Place))
+	}
 	message := "the replica keeps running and will be read-only when restarted with"
 	if r.Writer {
 		a, err := owned.AccountOf(ref.Spec.Redis.OSUser, defaultOSUser)
@@ -573,7 +600,7 @@ func (d *Driver) drill(ctx context.Context, ref drivers.Ref, scratch resourceDir
 	return fmt.Sprintf("a copy of timeline %d loaded, accepted a write and has %v keys, after %v", s.timeline, n, time.Since(began).Round(time.Millisecond)), nil
 }
 
-// save runs BGSAVE on the server in p and moves the snapshot to scratch. The copy cannot be made
+// save runs BGSAVE on the server in p and gives the snapshot to scratch. The copy cannot be made
 // by replication, because a replica whose link is down does not serve other replicas.
 func save(ctx context.Context, ref drivers.Ref, p, scratch resourceDir) (state, error) {
 	c, err := connectLocal(ctx, ref, p)
@@ -604,7 +631,7 @@ func save(ctx context.Context, ref drivers.Ref, p, scratch resourceDir) (state, 
 		case status != "ok":
 			return s, fmt.Errorf("BGSAVE finished with status %q; server log: %s", status, p.logSummary())
 		case done != had:
-			return s, os.Rename(filepath.Join(p.Data(), dumpFile), filepath.Join(scratch.Data(), dumpFile))
+			return s, takeSnapshot(ref, p, scratch)
 		}
 		ref.Report(30, "saving")
 		if err := owned.Sleep(ctx, 5*time.Millisecond); err != nil {
@@ -613,9 +640,27 @@ func save(ctx context.Context, ref drivers.Ref, p, scratch resourceDir) (state, 
 	}
 }
 
+// takeSnapshot moves the snapshot in p to scratch. It leaves one in place that the server needs at
+// its next start, or that the operator's backups may read.
+func takeSnapshot(ref drivers.Ref, p, scratch resourceDir) error {
+	r, err := stateFile.Read(p.Place)
+	if err != nil {
+		return err
+	}
+	from, to := filepath.Join(p.Data(), filepath.Base(r.fileName("dbfilename", dumpFile))), filepath.Join(scratch.Data(), dumpFile)
+	if r.Adopted != nil || cmp.Or(settings(ref)["save"], `""`) != `""` {
+		return linkOrCopy(from, to)
+	}
+	return os.Rename(from, to)
+}
+
 // Deprovision implements drivers.Driver. It does not touch a directory that has no
-// state file or belongs to another resource.
+// state file or belongs to another resource. An adopted server keeps its data and its
+// write block.
 func (d *Driver) Deprovision(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
+	if revertsAdoption(ref) {
+		return d.Release(ctx, ref)
+	}
 	if err := d.remove(ctx, ref); err != nil {
 		return drivers.Result{}, ref.Wrap("deprovision", err)
 	}
@@ -639,7 +684,7 @@ func (d *Driver) remove(ctx context.Context, ref drivers.Ref) error {
 	d.reloads.Delete(ref.Dir)
 	d.stalls.Delete(p.String())
 	paths := []string{p.Drill().String(), p.Run(), p.Conf(), p.Log()}
-	if r.OwnData {
+	if r.OwnData || r.Adopted != nil { // for an adopted server, this removes only the link
 		paths = append([]string{p.Data()}, paths...)
 	}
 	return stateFile.Remove(p.Place, paths...)
@@ -692,13 +737,13 @@ func (d *Driver) checkReadiness(ctx context.Context, ref drivers.Ref, p resource
 	o.Data = &forestall.DataState{Role: forestall.RoleStandby, Received: at, Replayed: at}
 	if s.writer && !s.stray {
 		o.Data.Role = forestall.RoleWriter
-		o.Data.Unfenceable = missingWriteBlock(p)
+		o.Data.Unfenceable = missingWriteBlock(p, r)
 	} else if s.linked {
 		o.Data.Source = s.source
 	}
 	var why string
 	switch {
-	case o.Data.Role == forestall.RoleWriter && !r.Writer:
+	case o.Data.Role == forestall.RoleWriter && !r.Writer && !r.adoptionPending():
 		why = "the server accepts writes, but Forestall did not promote it"
 	case o.Data.Role == forestall.RoleWriter:
 	case s.loading:
@@ -730,7 +775,12 @@ func (d *Driver) checkReadiness(ctx context.Context, ref drivers.Ref, p resource
 
 // missingWriteBlock describes which of the directives that block writes at startup are missing
 // from redis.conf. It returns "" if none is.
-func missingWriteBlock(p resourceDir) string {
+func missingWriteBlock(p resourceDir, r record) string {
+	if r.Adopted != nil {
+		if content, _, err := readOperatorFile(r.Adopted.Config); err == nil && !strings.Contains(content, writeBlock) {
+			return r.Adopted.Config + " lacks Forestall's write block, so a start outside Forestall could create a second primary"
+		}
+	}
 	b, err := os.ReadFile(filepath.Join(p.Conf(), "redis.conf"))
 	if err != nil {
 		return err.Error()

@@ -160,7 +160,7 @@ func TestReloadAppliesSettingsOrReportsThemPending(t *testing.T) {
 		wantSetting(t, writer, name, want)
 	}
 	wantSetting(t, standby, minReplicas, blockingMinReplicas)
-	if why := missingWriteBlock(dirOf(writer.Dir)); why != "" {
+	if why := missingWriteBlock(dirOf(writer.Dir), record{}); why != "" {
 		t.Error(why)
 	}
 

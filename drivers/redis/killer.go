@@ -32,5 +32,8 @@ func killServerIn(data, program string) owned.Killer {
 
 func hasServerName(program string) bool {
 	name := filepath.Base(program)
+	if strings.HasSuffix(name, "-cli") || strings.HasSuffix(name, "-benchmark") { // an operator may run these in the data directory
+		return false
+	}
 	return strings.HasPrefix(name, "redis-") || strings.HasPrefix(name, "valkey-")
 }

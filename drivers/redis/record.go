@@ -40,6 +40,18 @@ type record struct {
 	AgentPassword string `json:"agent_password,omitempty"`
 	// MaxMemory is the value to restore while a promotion has lifted maxmemory.
 	MaxMemory string `json:"max_memory,omitempty"`
+	// Adopted is set for a server that Forestall did not create. Adopting is true until all
+	// changes of its adoption have been made.
+	Adopted  *adopted `json:"adopted,omitempty"`
+	Adopting bool     `json:"adopting,omitempty"`
+}
+
+// fileName returns the value of a setting that names a data file. An adopted server keeps its own.
+func (r *record) fileName(setting, standard string) string {
+	if r.Adopted != nil {
+		return r.Adopted.Settings[setting]
+	}
+	return standard
 }
 
 func (r *record) change(p resourceDir, edit func(*record)) error {

@@ -26,6 +26,9 @@ const (
 	maxLag      = "min-replicas-max-lag"
 )
 
+// loadModule is the only directive of a spec that Redis needs on several lines.
+const loadModule = "loadmodule"
+
 // settings returns redis.settings under their canonical names. It omits values
 // that checkSetting rejects, so that they cannot break a promotion or the write block.
 func settings(ref drivers.Ref) map[string]string {
@@ -36,6 +39,11 @@ func settings(ref drivers.Ref) map[string]string {
 		}
 	}
 	return all
+}
+
+// appendOnly returns the spec's value of appendonly: yes or no.
+func appendOnly(ref drivers.Ref) string {
+	return strings.ToLower(strings.Trim(cmp.Or(settings(ref)["appendonly"], "yes"), `"' `))
 }
 
 func canonical(name string) string {
@@ -55,9 +63,12 @@ func directives(conf string) map[string]string {
 	all := map[string]string{}
 	for line := range strings.Lines(conf) {
 		name, value, _ := strings.Cut(strings.TrimSpace(line), " ")
+		if name == loadModule && all[name] != "" {
+			value = all[name] + ", " + value
+		}
 		all[canonical(name)] = value
 	}
-	for _, name := range []string{"", "#", "user", "replicaof", minReplicas, "bind", "port", "replica-announce-ip", "replica-announce-port", "dir", "unixsocket"} {
+	for _, name := range []string{"", "#", "user", "replicaof", minReplicas, "bind", "port", "tls-port", "replica-announce-ip", "replica-announce-port", "dir", "unixsocket"} {
 		delete(all, name)
 	}
 	return all
@@ -67,6 +78,7 @@ func directives(conf string) map[string]string {
 type reloaded struct {
 	pid                   int
 	conf, server, version string
+	certificates          string
 	pending               []forestall.PendingChange
 }
 
@@ -76,8 +88,13 @@ type reloaded struct {
 func (d *Driver) Reload(ctx context.Context, ref drivers.Ref) ([]forestall.PendingChange, error) {
 	p, spec := dirOf(ref.Dir), ref.Spec.Redis
 	r, _, err := stateFile.Observe(ref)
-	if err != nil || r.Resource == "" {
+	if err != nil || r.Resource == "" || r.Adopting || adoptionRefused(ref, r) {
 		return nil, err
+	}
+	if r.Adopted != nil { // a package upgrade or configuration management may have replaced the file
+		if err := addWriteBlock(r.Adopted.Config); err != nil {
+			return nil, err
+		}
 	}
 	pids, err := d.pids(ref, p)
 	if err != nil || len(pids) == 0 {
@@ -92,7 +109,7 @@ func (d *Driver) Reload(ctx context.Context, ref drivers.Ref) ([]forestall.Pendi
 	if err := r.change(p, func(r *record) { r.AgentPassword = cmp.Or(r.AgentPassword, rand.Text()) }); err != nil {
 		return nil, err
 	}
-	now := reloaded{pid: pids[0], server: spec.Server}
+	now := reloaded{pid: pids[0], server: spec.Server, certificates: certificateDigest(spec.TLS)}
 	if now.conf, err = configuration(ref, p, r, false); err != nil {
 		return nil, err
 	}
@@ -101,6 +118,11 @@ func (d *Driver) Reload(ctx context.Context, ref drivers.Ref) ([]forestall.Pendi
 	}
 	cached, _ := d.reloads.LoadAndDelete(ref.Dir)
 	last, _ := cached.(reloaded)
+	if spec.TLS != nil && now.certificates != last.certificates {
+		if err := reloadCertificates(ctx, ref); err != nil {
+			return nil, err
+		}
+	}
 	if now.pending = last.pending; !reflect.DeepEqual(now, last) {
 		if now.pending, err = d.reload(ctx, ref, r, now); err != nil {
 			return nil, err
@@ -149,7 +171,11 @@ func (d *Driver) reload(ctx context.Context, ref drivers.Ref, r record, want rel
 		return nil, err
 	}
 	for _, name := range names { // directives such as loadmodule have no value to query
-		if _, ok := values[name]; !ok && next[name] != r.Started[name] {
+		switch _, ok := values[name]; {
+		case ok || next[name] == r.Started[name]:
+		case name == loadModule && settings(ref)[name] == "":
+			pending = append(pending, forestall.PendingChange{Field: "redis.modules", Detail: "the list has changed"})
+		default:
 			pending = append(pending, change("redis.settings."+name, cmp.Or(r.Started[name], "unset"), cmp.Or(next[name], "unset")))
 		}
 	}
@@ -174,10 +200,8 @@ func differing(a, b, c map[string]string) []string {
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(all)), func(name string) bool { return a[name] == b[name] && a[name] == c[name] })
 }
 
-// evaluate starts an empty server with the spec's configuration and no TCP port,
-// and returns its values of the named settings. Redis thereby validates the whole
-// configuration, parses the values, and supplies the defaults of removed settings.
-func (d *Driver) evaluate(ctx context.Context, ref drivers.Ref, names []string) (values map[string]string, err error) {
+// withTestServer calls use with an empty server that has the spec's configuration and no TCP port.
+func (d *Driver) withTestServer(ctx context.Context, ref drivers.Ref, use func(*resp.Conn) error) (err error) {
 	scratch := resourceDir{dirOf(ref.Dir).Drill()}
 	ref.Dir = scratch.String()
 	defer func() {
@@ -186,29 +210,37 @@ func (d *Driver) evaluate(ctx context.Context, ref drivers.Ref, names []string) 
 		err = errors.Join(err, removeScratch(after, scratch))
 	}()
 	if err := errors.Join(removeScratch(ctx, scratch), os.MkdirAll(scratch.Data(), 0o711)); err != nil {
-		return nil, err
+		return err
 	}
 	if err := d.start(ctx, ref, scratch, &record{}, true); err != nil {
-		return nil, fmt.Errorf("a test server did not start with the new redis.settings and redis.users: %w", err)
+		return fmt.Errorf("a test server did not start with the new redis.settings, users and modules: %w", err)
 	}
 	c, err := connectLocal(ctx, ref, scratch)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	defer c.Close()
-	values = map[string]string{}
-	for _, name := range names {
-		value, ok, err := configGet(ctx, c, name)
-		switch {
-		case err != nil:
-			return nil, err
-		case name == "appendonly": // always off on the test server
-			values[name] = strings.Trim(cmp.Or(settings(ref)[name], "yes"), `"' `)
-		case ok:
-			values[name] = value
+	return use(c)
+}
+
+// evaluate returns a test server's values of the named settings. Redis thereby validates the
+// whole configuration, parses the values, and supplies the defaults of removed settings.
+func (d *Driver) evaluate(ctx context.Context, ref drivers.Ref, names []string) (map[string]string, error) {
+	values := map[string]string{}
+	return values, d.withTestServer(ctx, ref, func(c *resp.Conn) error {
+		for _, name := range names {
+			value, ok, err := configGet(ctx, c, name)
+			switch {
+			case err != nil:
+				return err
+			case name == "appendonly": // always off on the test server
+				values[name] = appendOnly(ref)
+			case ok:
+				values[name] = value
+			}
 		}
-	}
-	return values, nil
+		return nil
+	})
 }
 
 // applySettings applies the changed settings in one atomic CONFIG SET. It returns the changes

@@ -23,6 +23,7 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/drivers"
 	"github.com/forestall/forestall/drivers/owned"
+	"github.com/forestall/forestall/internal/db/redislogin"
 	"github.com/forestall/forestall/internal/db/resp"
 	"github.com/forestall/forestall/internal/file/durable"
 	"github.com/forestall/forestall/internal/host/procset"
@@ -181,17 +182,33 @@ func configuration(ref drivers.Ref, p resourceDir, r record, drill bool) (string
 	set("repl-diskless-load", "on-empty-db")
 	set("shutdown-timeout", "10")
 	set(maxLag, "10")
+	spec := ref.Spec.Redis
+	if spec.TLS != nil {
+		set("tls-cert-file", strconv.Quote(spec.TLS.CertFile))
+		set("tls-key-file", strconv.Quote(spec.TLS.KeyFile))
+		set("tls-ca-cert-file", strconv.Quote(spec.TLS.CAFile))
+		set("tls-replication", "yes")
+		set("tls-auth-clients", "no")
+		set("port", "0")
+	}
 	declared := settings(ref)
 	for _, name := range slices.Sorted(maps.Keys(declared)) {
 		set(name, declared[name]) // writeBlock overrides min-replicas-to-write until a promotion
+	}
+	for _, module := range spec.Modules {
+		set(loadModule, module)
 	}
 	set("daemonize", "no")
 	set("supervised", "no")
 	set("set-proc-title", "no")
 	set("dir", strconv.Quote(p.Data()))
-	set("dbfilename", dumpFile)
-	set("appenddirname", "forestall-aof")
-	set("appendfilename", "forestall.aof")
+	for _, file := range [][2]string{{"dbfilename", dumpFile}, {"appenddirname", "forestall-aof"}, {"appendfilename", "forestall.aof"}} {
+		name := r.fileName(file[0], file[1])
+		if name != file[1] {
+			name = strconv.Quote(name)
+		}
+		set(file[0], name)
+	}
 	set("unixsocket", strconv.Quote(p.socket()))
 	set("unixsocketperm", "700")
 	set("protected-mode", "no") // every user needs a password
@@ -199,8 +216,8 @@ func configuration(ref drivers.Ref, p resourceDir, r record, drill bool) (string
 		set("port", "0")
 		set("appendonly", "no")
 	} else {
-		set("port", strconv.Itoa(r.Port))
-		set("bind", ref.Host)
+		set(portSetting(spec), strconv.Itoa(r.Port))
+		set("bind", bindAddresses(ref, r))
 		set("replica-announce-ip", ref.Host)
 		set("replica-announce-port", strconv.Itoa(r.Port))
 	}
@@ -210,6 +227,15 @@ func configuration(ref drivers.Ref, p resourceDir, r record, drill bool) (string
 		set("user", userLine(name, accounts[name]))
 	}
 	return b.String(), nil
+}
+
+// bindAddresses returns the node's address. An adopted server keeps its own addresses, unless the
+// node's has changed.
+func bindAddresses(ref drivers.Ref, r record) string {
+	if r.Adopted == nil || r.Adopted.Host != ref.Host {
+		return ref.Host
+	}
+	return strings.Join(strings.Fields(r.Adopted.Settings["bind"]), " ")
 }
 
 func hash(secret string) string {
@@ -223,7 +249,7 @@ func (d *Driver) start(ctx context.Context, ref drivers.Ref, p resourceDir, r *r
 	if _, err := os.Stat(p.Data()); errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("there is no data in %s: provision it first: %w", p.Data(), forestall.ErrRefused)
 	}
-	if q, runs := p.server(); runs && q.State != 'T' {
+	if q, runs := p.server(); runs && q.State != 'T' && !r.startedByOperator(p, q) {
 		if c, err := d.awaitLoaded(ctx, ref, p); err == nil {
 			c.Close()
 			return nil
@@ -271,7 +297,7 @@ func (d *Driver) start(ctx context.Context, ref drivers.Ref, p resourceDir, r *r
 func lastWorking(ref drivers.Ref, p resourceDir, r record) string {
 	file, err := os.ReadFile(p.conf())
 	conf, ran := string(file), r.Writer || r.Fenced || r.Source != ""
-	port := fmt.Sprintf("\nport %d\n", cmp.Or(ref.Spec.Redis.Port, r.Port))
+	port := fmt.Sprintf("\n%s %d\n", portSetting(ref.Spec.Redis), cmp.Or(ref.Spec.Redis.Port, r.Port))
 	if _, userErr := owned.AccountOf(ref.Spec.Redis.OSUser, defaultOSUser); userErr != nil || err != nil {
 		return ""
 	}
@@ -310,9 +336,9 @@ func (p resourceDir) logSummary() string {
 	return passwordHash.ReplaceAllString(strings.Join(lines[max(0, len(lines)-3):], "; "), "#...")
 }
 
-// connectLocal connects to the local server through its socket. If the password file has
-// changed or is unreadable, it logs in as agentUser.
-func connectLocal(ctx context.Context, ref drivers.Ref, p resourceDir) (*resp.Conn, error) {
+// dialLocal connects to the local server through its socket. An adopted server has
+// no such socket until its first restart, and is reached over TCP.
+func dialLocal(ctx context.Context, ref drivers.Ref, p resourceDir, user, secret string) (*resp.Conn, error) {
 	dir, err := os.Open(p.Run())
 	if err != nil {
 		return nil, err
@@ -320,11 +346,22 @@ func connectLocal(ctx context.Context, ref drivers.Ref, p resourceDir) (*resp.Co
 	defer dir.Close()
 	// A Unix socket path is limited to 107 bytes, so use the short /proc/self/fd path of the
 	// socket's directory.
-	socket := fmt.Sprintf("/proc/self/fd/%d/s", dir.Fd())
+	c, err := resp.Dial(ctx, fmt.Sprintf("/proc/self/fd/%d/s", dir.Fd()), user, secret)
+	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, unix.ECONNREFUSED) {
+		if r, readErr := stateFile.Read(p.Place); readErr == nil && r.Adopted.runs() {
+			return redislogin.DialLocal(ctx, ref.Spec.Redis.TLS, r.Address(r.Adopted.Host), user, secret)
+		}
+	}
+	return c, err
+}
+
+// connectLocal connects to the local server. If the password file has changed or is unreadable,
+// it logs in as agentUser.
+func connectLocal(ctx context.Context, ref drivers.Ref, p resourceDir) (*resp.Conn, error) {
 	secret, err := password(ref.Spec.Redis.PasswordFile)
 	if err == nil {
 		var c *resp.Conn
-		if c, err = resp.Dial(ctx, socket, adminUser, secret); resp.Kind(err) != "WRONGPASS" {
+		if c, err = dialLocal(ctx, ref, p, adminUser, secret); resp.Kind(err) != "WRONGPASS" {
 			return c, err
 		}
 	}
@@ -332,7 +369,7 @@ func connectLocal(ctx context.Context, ref drivers.Ref, p resourceDir) (*resp.Co
 	if readErr != nil || r.AgentPassword == "" {
 		return nil, err
 	}
-	return resp.Dial(ctx, socket, agentUser, r.AgentPassword)
+	return dialLocal(ctx, ref, p, agentUser, r.AgentPassword)
 }
 
 // run sends the commands in order and stops at the first error.

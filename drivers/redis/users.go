@@ -33,11 +33,7 @@ func users(spec *forestall.RedisSpec, r record) (map[string][]string, error) {
 	if r.AgentPassword != "" {
 		all[agentUser] = admin(r.AgentPassword)
 	}
-	declared := slices.Clone(spec.Users)
-	if spec.ClientPasswordFile != "" {
-		declared = append(declared, forestall.RedisUser{Name: "default", PasswordFile: spec.ClientPasswordFile, Rules: "~* &* +@all +function|load"})
-	}
-	for _, u := range declared {
+	for _, u := range declaredUsers(spec) {
 		secret, err := password(u.PasswordFile)
 		if err != nil {
 			return nil, fmt.Errorf("redis user %s: %w", u.Name, err)
@@ -49,9 +45,21 @@ func users(spec *forestall.RedisSpec, r record) (map[string][]string, error) {
 		for _, command := range forestall.RedisReservedCommands() {
 			rules = append(rules, "-"+command)
 		}
+		if r.Adopted != nil && r.Adopted.Users[u.Name].Replicates {
+			rules = append(rules, "+psync", "+sync", "+replconf")
+		}
 		all[u.Name] = rules
 	}
 	return all, nil
+}
+
+// declaredUsers returns the users for applications.
+func declaredUsers(spec *forestall.RedisSpec) []forestall.RedisUser {
+	declared := slices.Clone(spec.Users)
+	if spec.ClientPasswordFile != "" {
+		declared = append(declared, forestall.RedisUser{Name: "default", PasswordFile: spec.ClientPasswordFile, Rules: "~* &* +@all +function|load"})
+	}
+	return declared
 }
 
 // userLine returns the arguments of a user directive in redis.conf.
@@ -74,7 +82,7 @@ func applyUsers(ctx context.Context, ref drivers.Ref, r record, c *resp.Conn, pr
 	if err != nil {
 		return err
 	}
-	commands := [][]string{{"CONFIG", "SET", "masterauth", secret}}
+	commands := [][]string{{"CONFIG", "SET", "masteruser", adminUser, "masterauth", secret}}
 	for name, rules := range all {
 		commands = append(commands, append([]string{"ACL", "SETUSER", name, "reset"}, rules...))
 	}

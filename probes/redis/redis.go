@@ -19,6 +19,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/internal/db/redislogin"
 	"github.com/forestall/forestall/internal/db/resp"
 	"github.com/forestall/forestall/internal/net/netallow"
 	"github.com/forestall/forestall/probes"
@@ -51,7 +53,7 @@ func probe(ctx context.Context, t probes.Target, key string) probes.Result {
 			return a, probes.Unclear(err)
 		}
 		a.Reason, cause = work(ctx, t, key)
-		if errors.Is(cause, errUnclear) || slices.Contains([]string{"NOAUTH", "WRONGPASS", "NOPERM"}, resp.Kind(cause)) {
+		if errors.Is(cause, errUnclear) || errors.Is(cause, redislogin.ErrCertificate) || slices.Contains([]string{"NOAUTH", "WRONGPASS", "NOPERM"}, resp.Kind(cause)) {
 			return a, probes.Unclear(cause)
 		}
 		return a, cause
@@ -71,7 +73,7 @@ func work(ctx context.Context, t probes.Target, key string) (string, error) {
 		return "", fmt.Errorf("cannot read redis.password_file, so %w: %w", errUnclear, err)
 	}
 	password := strings.TrimRight(string(b), "\r\n")
-	c, err := resp.Dial(ctx, t.Address, user, password)
+	c, err := redislogin.Dial(ctx, t.Group.Redis.TLS, t.Address, user, password)
 	if err != nil {
 		return "", err
 	}
@@ -83,7 +85,7 @@ func work(ctx context.Context, t probes.Target, key string) (string, error) {
 	if info["role"] == "master" {
 		return write(ctx, c, key)
 	}
-	return checkReplication(ctx, c, info, password)
+	return checkReplication(ctx, c, info, t.Group.Redis.TLS, password)
 }
 
 func replication(ctx context.Context, c *resp.Conn) (map[string]string, error) {
@@ -114,12 +116,12 @@ func write(ctx context.Context, c *resp.Conn, key string) (string, error) {
 
 // checkReplication checks that a replica reaches the offset that its primary had at the start
 // of the probe, or makes progress during the probe.
-func checkReplication(ctx context.Context, c *resp.Conn, info map[string]string, password string) (string, error) {
+func checkReplication(ctx context.Context, c *resp.Conn, info map[string]string, tls *forestall.RedisTLS, password string) (string, error) {
 	if info["master_link_status"] != "up" {
 		return "", fmt.Errorf("the replication link is down (check the primary and the network): %w", errUnclear)
 	}
 	writer := net.JoinHostPort(info["master_host"], info["master_port"])
-	goal, err := primaryOffset(ctx, writer, password)
+	goal, err := primaryOffset(ctx, tls, writer, password)
 	if err != nil {
 		return "", fmt.Errorf("cannot read the offset of primary %s, so %w: %w", writer, errUnclear, err)
 	}
@@ -148,11 +150,11 @@ func checkReplication(ctx context.Context, c *resp.Conn, info map[string]string,
 }
 
 // primaryOffset returns the replication offset of the primary at writer.
-func primaryOffset(ctx context.Context, writer, password string) (int64, error) {
+func primaryOffset(ctx context.Context, tls *forestall.RedisTLS, writer, password string) (int64, error) {
 	if err := netallow.Check(ctx, writer); err != nil {
 		return 0, err
 	}
-	c, err := resp.Dial(ctx, writer, user, password)
+	c, err := redislogin.Dial(ctx, tls, writer, user, password)
 	if err != nil {
 		return 0, err
 	}

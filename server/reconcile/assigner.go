@@ -287,7 +287,7 @@ func (c cachedGroup) update(s fsm.State, g forestall.Group, resources []forestal
 	if g.Spec.Leased() {
 		hosted.Members = Members(s, resources)
 	}
-	if g.Spec.PublishesCopies() {
+	if g.Spec.PublishesCopies() || g.Spec.Capabilities().Discoverable {
 		hosted.Copies = databaseCopies(resources)
 	}
 	next := cachedGroup{spec: reuse(c.spec, new(g.Spec)), hosted: reuse(c.hosted, &hosted)}

@@ -32,7 +32,7 @@ func New(spec forestall.GroupSpec, address string) Source {
 	case spec.Postgres != nil:
 		return newDatabase(spec, address)
 	case spec.Redis != nil:
-		return &redis{address: address, passwordFile: spec.Redis.PasswordFile}
+		return &redis{address: address, passwordFile: spec.Redis.PasswordFile, tls: spec.Redis.TLS}
 	}
 	return nil
 }

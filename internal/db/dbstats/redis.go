@@ -6,11 +6,13 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"reflect"
 	"strconv"
 	"strings"
 	"time"
 
 	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/internal/db/redislogin"
 	"github.com/forestall/forestall/internal/db/resp"
 )
 
@@ -33,6 +35,7 @@ const (
 // redis reads INFO once a second. It keeps its connection, so that it still works at maxclients.
 type redis struct {
 	address, passwordFile string
+	tls                   *forestall.RedisTLS
 
 	conn  *resp.Conn
 	retry retry
@@ -45,7 +48,7 @@ type redis struct {
 
 // Matches implements Source.
 func (r *redis) Matches(spec forestall.GroupSpec, address string) bool {
-	return spec.Redis != nil && r.address == address && r.passwordFile == spec.Redis.PasswordFile
+	return spec.Redis != nil && r.address == address && r.passwordFile == spec.Redis.PasswordFile && reflect.DeepEqual(r.tls, spec.Redis.TLS)
 }
 
 // Close implements Source.
@@ -89,7 +92,7 @@ func (r *redis) read(ctx context.Context) (map[string]string, error) {
 		if password == "" {
 			return nil, errors.New("redis.password_file is empty")
 		}
-		if r.conn, err = resp.Dial(ctx, r.address, redisUser, password); err != nil {
+		if r.conn, err = redislogin.Dial(ctx, r.tls, r.address, redisUser, password); err != nil {
 			return nil, err
 		}
 	}

@@ -65,6 +65,11 @@ func Dial(ctx context.Context, address, user, password string) (*Conn, error) {
 	if err != nil {
 		return nil, err
 	}
+	return Login(ctx, nc, user, password)
+}
+
+// Login is like Dial for an established connection, which it closes on an error.
+func Login(ctx context.Context, nc net.Conn, user, password string) (*Conn, error) {
 	c := &Conn{c: nc, r: bufio.NewReader(nc)}
 	if password != "" {
 		if _, err := c.Do(ctx, "AUTH", user, password); err != nil {

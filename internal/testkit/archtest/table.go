@@ -428,7 +428,7 @@ var table = []row{
 		why: "runs the detectors and the planner locally, through the backtest",
 	},
 	{
-		from: "cmd/forestall/internal/preflight", may: cliImports("drivers", "drivers/postgres"), third: []string{anyone},
+		from: "cmd/forestall/internal/preflight", may: cliImports("drivers", "drivers/postgres", "drivers/redis"), third: []string{anyone},
 		why: "checks a local server with its driver, before an agent manages it",
 	},
 	{
@@ -526,6 +526,17 @@ var table = []row{
 		from: "internal/host/hardware",
 		may:  []string{".", "scoring/consolidate", "internal/..."},
 		why:  "runs the disk model on the host, because SMART history stays there",
+	},
+	{
+		from: "internal/db/redislogin",
+		may:  []string{".", "internal/db/resp"},
+		why:  "the driver, the probe and telemetry connect to Redis in the same way",
+	},
+	{
+		from:  "internal/net/sentinel",
+		may:   []string{".", "routing/follow", "internal/..."},
+		third: []string{"golang.org/x/sync", "golang.org/x/time"},
+		why:   "a routing integration; it only publishes the routes that it is given",
 	},
 	{
 		from:  "internal/db/dbstats",

@@ -74,6 +74,8 @@ type session struct {
 	skew         atomic.Int64 // nanoseconds added to the agent's timestamps
 	// deltas is true if the agent accepts assignment deltas.
 	deltas bool
+	// features is the feature version that the agent reported.
+	features uint32
 	// keys is the keyring generation in the agent's latest report, and rootWorkloads is from the
 	// same report.
 	keys          atomic.Uint64
@@ -139,7 +141,7 @@ func (hub *Hub) Serve(node forestall.NodeID, key string, s func() fsm.State, adm
 	if err := admit(hello); err != nil {
 		return err
 	}
-	sess := &session{node: node, key: key, peer: hello.GetPeer(), version: fmt.Sprintf("%.128s", hello.GetVersion()), supportsKeep: hello.GetEnvironment() != "", deltas: hello.GetDeltas(), out: make(chan *forestallpb.ConnectResponse, 256), closed: make(chan struct{}), sent: map[forestall.TaskID]*sentTask{}}
+	sess := &session{node: node, key: key, peer: hello.GetPeer(), version: fmt.Sprintf("%.128s", hello.GetVersion()), supportsKeep: hello.GetEnvironment() != "", deltas: hello.GetDeltas(), features: hello.GetFeatureVersion(), out: make(chan *forestallpb.ConnectResponse, 256), closed: make(chan struct{}), sent: map[forestall.TaskID]*sentTask{}}
 	hub.mu.Lock()
 	if hub.term == 0 {
 		hub.mu.Unlock()

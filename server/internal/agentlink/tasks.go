@@ -35,7 +35,11 @@ func (hub *Hub) Order(s fsm.State, t forestall.Task, now time.Time) {
 	hub.mu.Unlock()
 	if g, ok := s.Group(t.Group); ok {
 		r, _ := s.Resource(t.Resource)
-		t.Spec = SpecJSON(g.Spec.For(r))
+		spec := g.Spec.For(r)
+		if hub.refuseUnsupported(sess, t, spec) {
+			return
+		}
+		t.Spec = SpecJSON(spec)
 	}
 	hub.send(sess, &forestallpb.ConnectResponse{Item: &forestallpb.ConnectResponse_Task{Task: convert.Task(t)}})
 }

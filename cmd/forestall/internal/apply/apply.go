@@ -133,6 +133,9 @@ func applyGroup(ctx context.Context, env *cli.Env, c *client.Client, spec forest
 		if p := spec.Postgres; p != nil && p.Adopt != nil && len(r.GetGroup().GetRoute().GetEndpoints()) == 0 {
 			fmt.Fprintf(w, "to see what adoption changes and what blocks it, run this on %s: sudo forestall preflight postgres -f %s\n", p.Adopt.Node, file)
 		}
+		if redis := spec.Redis; redis != nil && redis.Adopt != nil && len(r.GetGroup().GetRoute().GetEndpoints()) == 0 {
+			fmt.Fprintf(w, "to see what blocks adoption, run this on %s: sudo forestall preflight redis -f %s\n", redis.Adopt.Node, file)
+		}
 	})
 }
 

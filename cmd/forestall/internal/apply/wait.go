@@ -80,7 +80,9 @@ func unadopted(g *forestallpb.Group) int {
 // adoptionError returns why the adoption of a server or member failed, or "" if it has not failed.
 // An operator must remove the cause.
 func adoptionError(r *forestallpb.GetGroupResponse) string {
-	if g := r.GetGroup(); unadopted(g) == 0 && (g.GetSpec().GetPostgres().GetAdopt() == nil || len(g.GetRoute().GetEndpoints()) > 0) {
+	g := r.GetGroup()
+	adopts := g.GetSpec().GetPostgres().GetAdopt() != nil || g.GetSpec().GetRedis().GetAdopt() != nil
+	if unadopted(g) == 0 && (!adopts || len(g.GetRoute().GetEndpoints()) > 0) {
 		return ""
 	}
 	for _, o := range r.GetOperations() { // newest first; the next attempt may already be running

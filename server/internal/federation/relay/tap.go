@@ -142,6 +142,7 @@ func (t *tap) connect(s fsm.State) {
 		t.open, t.idle, t.withdrawn = true, nil, ""
 		t.forward(&forestallpb.ConnectRequest{Item: &forestallpb.ConnectRequest_Hello{Hello: &forestallpb.Hello{
 			Node: string(t.node), Cluster: sites.LogName, InstanceId: n.InstanceID, Peer: t.hello.GetPeer(), BootId: t.hello.GetBootId(), Environment: string(published.Environment),
+			FeatureVersion: t.hello.GetFeatureVersion(),
 		}}})
 	}
 }
