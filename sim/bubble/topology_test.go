@@ -180,6 +180,7 @@ func TestAsynchronousFailoverRespectsLagLimit(t *testing.T) {
 					z.t.Fatalf("the last primary is on %s, want %s", z.db().Writer.Location, tt.want)
 				}
 				if tt.want == "east-1" {
+					z.must(z.API.Close())
 					z.Dial()
 					q := operationRequest(forestall.Failover)
 					q.AcceptDataLoss = true
