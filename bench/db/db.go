@@ -93,20 +93,32 @@ func DefaultConfig() Config {
 	}
 }
 
+// syncSuffix marks the synchronous pair from the manual, and Patroni's synchronous mode.
+const syncSuffix = "-sync"
+
 // contenders returns the constructor of each contender, by name.
 func contenders(cfg Config) map[string]func() Contender {
 	all := map[string]func() Contender{}
 	for _, s := range patroniSettings {
 		all["patroni-"+s.name] = func() Contender { return newPatroni(s, cfg.Sync) }
+		all["patroni-"+s.name+syncSuffix] = func() Contender { return newPatroni(s, true) }
 	}
 	for _, profile := range []string{"fast", "lan"} {
 		all["forestall-"+profile] = func() Contender { return newForestall(cfg.Bin, profile, cfg.Sync) }
+		all["forestall-"+profile+syncSuffix] = func() Contender {
+			o := newForestall(cfg.Bin, profile, true)
+			o.recommended = true
+			return o
+		}
 	}
 	return all
 }
 
 func names() []string {
-	return []string{"forestall-fast", "forestall-lan", "patroni-forced", "patroni-minimum", "patroni-default"}
+	return []string{
+		"forestall-fast-sync", "forestall-lan-sync", "patroni-forced-sync",
+		"forestall-fast", "forestall-lan", "patroni-forced", "patroni-minimum", "patroni-default",
+	}
 }
 
 func (c Config) validate() error {

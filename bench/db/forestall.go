@@ -29,6 +29,7 @@ type forestallContender struct {
 	grace        time.Duration // on_failure.grace
 	lease        string        // lease_ttl; empty: the default, 4 s
 	sync         bool
+	recommended  bool // use the spec from docs/databases.md
 	dir, front   string
 	c            *localcluster.Cluster
 }
@@ -97,8 +98,29 @@ func (o *forestallContender) Start(ctx context.Context, dir string) error {
 	return o.Healthy(ctx)
 }
 
+// recommendedPair is the manual's spec, with the clients' login and the profile's grace period.
+const recommendedPair = `schema: forestall.group/v1
+id: %s
+kind: database
+driver: postgres
+home: east
+postgres:
+  password_file: %s
+  settings: {max_connections: "200", shared_buffers: 64MB}
+  hba: ["host all postgres,%s 127.0.0.1/32 trust"]
+  sync: 1
+  sync_policy: degrade_after 5s
+listen: {address: %q, nodes: [c1], protocol: postgres, pass_file: %s}
+standbys:
+  - {environment: west, when: {always: true}}
+policy: {autonomy: auto, on_failure: {grace: %s}}
+`
+
 // document returns the group spec.
 func (o *forestallContender) document(secret, passes string) string {
+	if o.recommended {
+		return fmt.Sprintf(recommendedPair, group, secret, history.Role, o.front, passes, o.grace)
+	}
 	waits := "sync: 0"
 	if o.sync { // non-strict, like the Patroni contenders
 		waits = "sync: 1\n  sync_policy: degrade_after 1s"
@@ -209,6 +231,9 @@ func (o *forestallContender) Bound(f Fault) string {
 	case Switchover:
 		return "stop of the old writer, two Raft commits, promotion (ADR 0040)"
 	case Kill:
+		if o.recommended {
+			return "the agent detects the exit; crash recovery and promotion in place; the standby reconnects"
+		}
 		return "the agent detects the exit and confirms the fence, two Raft commits, promotion"
 	case StopPostmaster, Stop:
 		return fmt.Sprintf("probes (1 s interval and timeout) fail for on_failure.grace (%s); the agent sends SIGKILL; then as for kill", o.grace)
@@ -216,7 +241,7 @@ func (o *forestallContender) Bound(f Fault) string {
 	return fmt.Sprintf("probes from two other nodes (1 s interval and timeout) fail for on_failure.grace (%s); the primary's lease expires; promotion", o.grace)
 }
 
-// Trace returns the steps of the latest move.
+// Trace returns the steps of the latest move or restart.
 func (o *forestallContender) Trace(ctx context.Context) (string, error) {
 	g, err := o.c.GetGroup(ctx, &forestallpb.GetGroupRequest{Id: group})
 	if err != nil {
@@ -224,7 +249,7 @@ func (o *forestallContender) Trace(ctx context.Context) (string, error) {
 	}
 	var newest *forestallpb.Operation
 	for _, op := range g.GetOperations() {
-		if moves := op.GetKind() == string(forestall.Switchover) || op.GetKind() == string(forestall.Failover); moves &&
+		if moves := op.GetKind() == string(forestall.Switchover) || op.GetKind() == string(forestall.Failover) || op.GetKind() == string(forestall.Restart); moves &&
 			(newest == nil || op.GetCreatedAt().AsTime().After(newest.GetCreatedAt().AsTime())) {
 			newest = op
 		}

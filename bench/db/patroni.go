@@ -271,6 +271,9 @@ func (p *patroni) Healthy(ctx context.Context) error {
 			if m.Role == "leader" {
 				leaders++
 			}
+			if p.sync && m.Role == "replica" {
+				return false, errors.New("the standby is not synchronous yet")
+			}
 			if m.State != "running" && m.State != "streaming" {
 				return false, fmt.Errorf("a member is %s", m.State)
 			}
