@@ -101,7 +101,11 @@ func contenders(cfg Config) map[string]func() Contender {
 	all := map[string]func() Contender{}
 	for _, s := range patroniSettings {
 		all["patroni-"+s.name] = func() Contender { return newPatroni(s, cfg.Sync) }
-		all["patroni-"+s.name+syncSuffix] = func() Contender { return newPatroni(s, true) }
+		all["patroni-"+s.name+syncSuffix] = func() Contender {
+			p := newPatroni(s, true)
+			p.set.name += syncSuffix
+			return p
+		}
 	}
 	for _, profile := range []string{"fast", "lan"} {
 		all["forestall-"+profile] = func() Contender { return newForestall(cfg.Bin, profile, cfg.Sync) }

@@ -44,7 +44,12 @@ func newForestall(bin, profile string, sync bool) *forestallContender {
 	return o
 }
 
-func (o *forestallContender) Name() string { return "forestall-" + o.profile }
+func (o *forestallContender) Name() string {
+	if o.recommended {
+		return "forestall-" + o.profile + syncSuffix
+	}
+	return "forestall-" + o.profile
+}
 
 // Period returns the interval at which scores are computed.
 func (o *forestallContender) Period() time.Duration { return time.Second }
