@@ -45,6 +45,17 @@ type Answer struct {
 	OnControlLoss string
 	Members       []Member
 	Revision      uint64
+	// CrossSite is true if the lease comes from the federation log.
+	CrossSite bool
+}
+
+// renewAt returns when to renew a lease that was requested at sent. A cross-site lease is renewed
+// twice as often, because it must outlast two leadership transfers across the WAN.
+func (a Answer) renewAt(sent time.Time) time.Time {
+	if a.CrossSite {
+		return nextRenewal(sent, a.TTL/2)
+	}
+	return nextRenewal(sent, a.TTL)
 }
 
 // Renew requests a lease from the leader. revision is that of the last Answer that the
@@ -119,7 +130,7 @@ func (k *Keeper) Hold(ctx context.Context, group forestall.GroupID, resource for
 		a, err := k.request(ctx, group, wanted, false)
 		if err == nil {
 			held, lost := context.WithCancelCause(ctx)
-			k.put(&lease{State: wanted, group: group, due: nextRenewal(sent, a.TTL), lost: lost}, a)
+			k.put(&lease{State: wanted, group: group, due: a.renewAt(sent), lost: lost}, a)
 			return held, nil
 		}
 		if Permanent(err) {
@@ -355,7 +366,7 @@ func (k *Keeper) renewOnce(ctx context.Context, l *lease) {
 	k.queueRelease(l.group, release)
 	switch do {
 	case RenewLater:
-		l.due = nextRenewal(sent, s.TTL)
+		l.due = a.renewAt(sent)
 	case RenewNow:
 		l.due = time.Now()
 	case Extend, Retry:

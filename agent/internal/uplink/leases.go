@@ -91,6 +91,7 @@ func (c *LeaseClient) askHedged(ctx context.Context, req *forestallpb.RenewReque
 			inFlight--
 			if a.err == nil {
 				c.servers.prefer(a.server)
+				a.CrossSite = req.GetCrossSite()
 				return a.Answer, nil
 			}
 			errs = append(errs, a.err)

@@ -37,6 +37,9 @@ func (l *logReplica) voterView(within time.Duration) (ids []string, voters []sit
 // followDemand transfers the leadership of the federation log whenever a leader at another
 // site could reach more active instances.
 func (l *logReplica) followDemand(ctx context.Context) {
+	var warming sync.WaitGroup
+	defer warming.Wait()
+	warming.Go(func() { l.keepProbesConnected(ctx) })
 	for wait := outOfReachAfter; backoff.Sleep(ctx, wait); {
 		wait = 100 * time.Millisecond
 		ids, voters := l.voterView(outOfReachAfter)
@@ -50,6 +53,28 @@ func (l *logReplica) followDemand(ctx context.Context) {
 			}
 		}
 		wait = outOfReachAfter / 2
+	}
+}
+
+// keepProbesConnected has the other sites probe the voters while all is well. Opening those
+// connections after a link has failed would take so many round trips that leases could expire.
+func (l *logReplica) keepProbesConnected(ctx context.Context) {
+	var probed []string
+	for at := time.Now(); backoff.Sleep(ctx, outOfReachAfter); {
+		ids, voters := l.voterView(outOfReachAfter)
+		if slices.Equal(ids, probed) && time.Since(at) < 20*time.Second {
+			continue
+		}
+		var probes sync.WaitGroup
+		for i, v := range voters {
+			if v.Site != l.participant.cfg.Name {
+				probes.Go(func() {
+					_, _ = l.participant.describe(ctx, l.member(ids[i]), &forestallpb.DescribeLogRequest{Probe: ids})
+				})
+			}
+		}
+		probes.Wait()
+		probed, at = ids, time.Now()
 	}
 }
 
