@@ -35,7 +35,7 @@ func (s *site) sql(name, statements string) string {
 // createPair sets up a primary on e1 and a synchronous replica on w1 with Debian's
 // tools. Only the primary gets the site's settings and access rules.
 func (s *site) createPair() {
-	for _, h := range agents {
+	for _, h := range pairHosts {
 		s.run(h, `openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=%s -keyout /etc/ssl/private/ssl-cert-snakeoil.key -out /etc/ssl/certs/ssl-cert-snakeoil.pem
 			chgrp ssl-cert /etc/ssl/private/ssl-cert-snakeoil.key; chmod 640 /etc/ssl/private/ssl-cert-snakeoil.key
 			pg_createcluster 15 main --start-conf manual -o 'listen_addresses=*'

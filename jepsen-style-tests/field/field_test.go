@@ -41,7 +41,7 @@ policy: {autonomy: auto}
 `
 
 func TestAdoptedPostgresSurvivesChangesAndFailures(t *testing.T) {
-	s := newSite(t)
+	s := newSite(t, pairHosts...)
 	s.createPair()
 	s.install()
 	s.adopt()
@@ -172,9 +172,11 @@ func (s *site) move(kind, to string) {
 	s.awaitProtected(to)
 }
 
-func (s *site) group() *forestallpb.Group {
+func (s *site) group() *forestallpb.Group { return s.describe("db") }
+
+func (s *site) describe(id string) *forestallpb.Group {
 	var r forestallpb.GetGroupResponse
-	s.check(protojson.Unmarshal([]byte(s.run(workstation, "forestall group describe db -o json")), &r))
+	s.check(protojson.Unmarshal([]byte(s.run(workstation, "forestall group describe %s -o json", id)), &r))
 	return r.GetGroup()
 }
 
@@ -198,7 +200,7 @@ func (s *site) awaitProtected(primary string) {
 		}
 		return primaryOn(g, primary)
 	})
-	for _, h := range agents {
+	for _, h := range pairHosts {
 		if got := s.run(h, "find /var/lib -name pg_control -not -path '*/drill/*' 2>/dev/null || true"); got != dataDir+"/global/pg_control" {
 			s.t.Errorf("%s has a second copy of the data:\n%s", h, got)
 		}

@@ -10,6 +10,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -24,30 +25,36 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// The hosts of the install guide, and the operator's workstation.
-const workstation = "workstation"
+const (
+	workstation = "workstation" // the operator's
+	appHost     = "a1"          // has an agent, but no database
+)
 
 var (
 	servers      = []string{"s1", "s2", "s3"}
-	agents       = []string{"e1", "w1"}
-	environments = map[string]string{"e1": "east", "w1": "west"}
-	addresses    = map[string]string{"s1": "10.0.0.1", "s2": "10.0.0.2", "s3": "10.0.0.3", "e1": "10.0.1.1", "w1": "10.0.1.2", workstation: "10.0.2.1"}
+	pairHosts    = []string{"e1", "w1"}
+	environments = map[string]string{"e1": "east", "w1": "west", "n1": "north", appHost: "apps"}
+	addresses    = map[string]string{
+		"s1": "10.0.0.1", "s2": "10.0.0.2", "s3": "10.0.0.3", "e1": "10.0.1.1", "w1": "10.0.1.2", "n1": "10.0.1.3",
+		appHost: "10.0.1.9", workstation: "10.0.2.1",
+	}
 )
 
 // site is the set of hosts. Each has its own disk, /etc, /run, /var/lib and /var/log.
 type site struct {
 	t        *testing.T
 	dir, bin string // dir is shared by all hosts, and is the workstation's working directory
+	agents   []string
 	hosts    map[string]*host.Host
 	daemons  map[string]*local.Process
 	exports  string // the workstation's environment variables
 }
 
-func newSite(t *testing.T) *site {
+func newSite(t *testing.T, agents ...string) *site {
 	if os.Getuid() != 0 {
 		t.Fatal("the field test creates namespaces; run it as root")
 	}
-	s := &site{t: t, hosts: map[string]*host.Host{}, daemons: map[string]*local.Process{}}
+	s := &site{t: t, agents: agents, hosts: map[string]*host.Host{}, daemons: map[string]*local.Process{}}
 	dir, remove, err := host.Workplace()
 	s.check(err)
 	s.dir = dir
@@ -65,7 +72,7 @@ func newSite(t *testing.T) *site {
 		network.Close()
 		s.check(errors.Join(err, remove()))
 	})
-	for name := range addresses {
+	for _, name := range slices.Concat(servers, agents, []string{workstation}) {
 		s.hosts[name] = &host.Host{Name: name, Port: len(s.hosts) + 1, LAN: network, Home: filepath.Join(dir, name), Size: 2 << 30}
 		s.boot(name)
 	}
@@ -165,18 +172,21 @@ func (s *site) install() {
 		case strings.HasPrefix(block, "schema: forestall.server"):
 			write(servers, "server.yaml", block)
 		case strings.HasPrefix(block, "schema: forestall.agent"):
-			write(agents, "agent.yaml", block)
+			write(s.agents, "agent.yaml", block)
 		case strings.HasPrefix(block, "forestall-server -config"):
 			start(servers, block)
 		case strings.HasPrefix(block, "forestall-agent -config"):
-			start(agents, block)
+			start(s.agents, block)
 		case strings.HasPrefix(block, "forestall-server init"):
 			s.run(workstation, "%s", block)
 			for _, h := range servers {
 				s.run(h, "cp -a trust/%s /etc/forestall/tls", h)
 			}
 		case strings.HasPrefix(block, "forestall token create"):
-			for _, h := range agents {
+			for _, h := range s.agents {
+				if !slices.Contains(pairHosts, h) { // the guide has only two environments
+					s.run(workstation, "echo '{schema: forestall.environment/v1, id: %[1]s, failure_domain: [eu, %[1]s]}' > %[1]s.yaml; forestall environment apply -f %[1]s.yaml", environments[h])
+				}
 				s.run(workstation, "%s", strings.ReplaceAll(block, "east", environments[h]))
 				s.run(h, "install -m 600 join-token /etc/forestall/join-token")
 			}
@@ -187,8 +197,8 @@ func (s *site) install() {
 			s.run(workstation, "%s", block)
 		}
 	}
-	s.until(time.Minute, "both agents", func() error {
-		_, err := s.try(workstation, `test "$(forestall node list -o json | grep -c '"connected": *true')" = 2`)
+	s.until(time.Minute, "all agents", func() error {
+		_, err := s.try(workstation, `test "$(forestall node list -o json | grep -c '"connected": *true')" = %d`, len(s.agents))
 		return err
 	})
 }

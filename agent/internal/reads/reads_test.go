@@ -181,6 +181,13 @@ var scenarios = map[string]func(w *world){
 		w.a.Delayed, w.b.Phase = true, forestall.Provisioning
 		w.during(5, "")
 	},
+	"a standby that is copied again gets no readers until it is ready": func(w *world) {
+		w.after(2, "a b")
+		w.a.Phase, w.a.stuck, w.a.position = forestall.Provisioning, true, forestall.Position{}
+		w.after(1, "b")
+		w.a.stuck = false
+		w.during(20, "b")
+	},
 	"a disconnected standby is excluded before it lags": func(w *world) {
 		w.after(2, "a b")
 		w.p.idle, w.a.disconnected = true, true
@@ -211,6 +218,9 @@ var scenarios = map[string]func(w *world){
 		if w.during(6, "b"); !slices.Contains(w.closing, "a") {
 			w.t.Error("readers stay on the promoted standby")
 		}
+		w.b.Role, w.b.Phase = forestall.RoleNone, forestall.Provisioning
+		w.during(2, "b")
+		w.b.Role, w.b.Phase = forestall.RoleStandby, forestall.Steady
 		w.b.stuck, w.b.disconnected = false, false
 		w.during(60, "b")
 	},

@@ -56,6 +56,10 @@ type copyState struct {
 	disconnectedAt time.Time // zero while it replicates
 	replicated     bool      // it has been seen replicating
 
+	// ready is true for a standby in phase steady. It stays true while the standby is connected to
+	// a new primary in phase provisioning, unless that stops it or replaces its data.
+	ready bool
+
 	serving   bool
 	lostAt    time.Time // when it last lost its readers
 	holdDown  time.Duration
@@ -74,9 +78,7 @@ func (s *selection) assign(copies []assignment.Copy, maxLag time.Duration) {
 	before := s.states
 	s.copies, s.maxLag, s.states = copies, maxLag, map[forestall.ResourceID]*copyState{}
 	for _, c := range copies {
-		if s.states[c.Resource] = before[c.Resource]; before[c.Resource] == nil {
-			s.states[c.Resource] = &copyState{}
-		}
+		s.states[c.Resource] = cmp.Or(before[c.Resource], &copyState{})
 	}
 }
 
@@ -128,6 +130,7 @@ func (s *selection) decide(now time.Time, leaderCurrent, fallback bool) []verdic
 	}
 	verdicts, alternative := make([]verdict, len(s.copies)), fallback
 	for i, c := range s.copies {
+		s.states[c.Resource].updateReady(c)
 		reason, down := s.exclusion(c, now)
 		verdicts[i] = verdict{c, reason, down}
 		alternative = alternative || reason == "" && !now.Before(s.states[c.Resource].heldUntil)
@@ -143,6 +146,14 @@ func (s *selection) decide(now time.Time, leaderCurrent, fallback bool) []verdic
 		}
 	}
 	return verdicts
+}
+
+func (st *copyState) updateReady(c assignment.Copy) {
+	if c.Phase == forestall.Provisioning {
+		st.ready = st.ready && !st.stopped && st.data.Replayed.Known()
+	} else {
+		st.ready = c.Role == forestall.RoleStandby && c.Phase == forestall.Steady
+	}
 }
 
 func (st *copyState) exclude(now time.Time) {
@@ -180,7 +191,7 @@ func (s *selection) exclusion(c assignment.Copy, now time.Time) (reason string, 
 		reason = "not running"
 	case c.Role == forestall.RoleWriter, c.Phase == forestall.Activating, st.data.Role == forestall.RoleWriter && !silent:
 		reason = "primary"
-	case c.Role != forestall.RoleStandby, c.Phase != forestall.Steady:
+	case !st.ready:
 		reason = fmt.Sprintf("not a ready standby (%s)", c.Phase)
 	case c.Delayed:
 		reason = "delayed standby"

@@ -51,6 +51,7 @@ func (g *group) status(v verdict, endpoints []forestall.EndpointStatus) forestal
 
 // Standing compares a standby with its primary.
 type Standing struct {
+	Ready       bool // it is a hot standby that is not being built, rebuilt, promoted or removed
 	Lag         forestall.Bytes
 	LagKnown    bool
 	Synchronous bool // the primary last reported it as a synchronous standby
@@ -66,6 +67,7 @@ func (s *Service) Standing(r forestall.Resource) Standing {
 	}
 	st, now := g.states[r.ID], time.Now()
 	return Standing{
+		Ready:       st.ready,
 		Lag:         max(st.data.LagBytes, g.log.lagBytes(st.data.Replayed, st.dataAt)),
 		LagKnown:    st.data.Replayed.Known() && (now.Sub(g.primaryAt) < freshFor || !g.missesWrites(st, now)),
 		Synchronous: slices.Contains(g.primary.Synchronous, r.ID) && now.Sub(g.primaryAt) < maxSilence,

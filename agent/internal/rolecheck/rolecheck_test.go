@@ -34,7 +34,7 @@ func newStandby() *node {
 	return &node{
 		Assigned: assignment.Assigned{Own: true, Resource: forestall.Resource{ID: "db-1", Group: "db", Role: forestall.RoleStandby, Phase: forestall.Steady, Tier: forestall.Hot}},
 		seen:     forestall.Observed{Running: "yes", Data: &forestall.DataState{Role: forestall.RoleStandby, Source: "p:1", Replayed: forestall.Position{Timeline: 1}}},
-		standing: reads.Standing{Lag: 1024, LagKnown: true},
+		standing: reads.Standing{Ready: true, Lag: 1024, LagKnown: true},
 	}
 }
 
@@ -85,7 +85,7 @@ func TestStatusCodes(t *testing.T) {
 		"isolated standby":       {func(n *node) { n.seen.Data.Source, n.standing.LagKnown = "", false }, replica + async},
 		"hung standby":           {func(n *node) { n.age = time.Minute }, ""},
 		"delayed standby":        {func(n *node) { n.Resource.Standby.Delay = forestall.Duration(time.Hour) }, "/health"},
-		"standby during rebuild": {func(n *node) { n.Resource.Phase = forestall.Provisioning }, "/health"},
+		"standby during rebuild": {func(n *node) { n.standing.Ready = false }, "/health"},
 	} {
 		n := newStandby()
 		c.change(n)

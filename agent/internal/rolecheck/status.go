@@ -43,12 +43,12 @@ func (s *Server) statusOf(ctx context.Context, r forestall.Resource) status {
 		if seen.Glass != nil || s.holdsLease(ctx, r) {
 			st.Role = rolePrimary
 		}
-	case r.Role == forestall.RoleStandby:
+	case r.Role != forestall.RoleWriter:
 		standing := s.cfg.Standing(r)
 		if st.Role, st.Synchronous = roleReplica, standing.Synchronous; standing.LagKnown {
 			st.Lag = new(int64(standing.Lag))
 		}
-		st.readable = st.State == stateRunning && r.Phase == forestall.Steady && r.Tier == forestall.Hot && r.Standby.Delay == 0 && seen.Data.Replayed.Known()
+		st.readable = st.State == stateRunning && standing.Ready && r.Standby.Delay == 0 && seen.Data.Replayed.Known()
 	}
 	return st
 }
