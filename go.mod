@@ -49,6 +49,7 @@ require (
 
 require (
 	github.com/kdomanski/iso9660 v0.4.0
+	github.com/redis/go-redis/v9 v9.24.0
 	github.com/xdg-go/stringprep v1.0.4
 )
 
@@ -124,6 +125,7 @@ require (
 	go.opentelemetry.io/otel/trace v1.48.0 // indirect
 	go.opentelemetry.io/proto/otlp v1.12.0
 	go.opentelemetry.io/proto/slim/otlp v1.11.1 // indirect
+	go.uber.org/atomic v1.12.0 // indirect
 	go.yaml.in/yaml/v3 v3.0.6 // indirect
 	golang.org/x/crypto v0.60.0 // indirect
 	golang.org/x/exp v0.0.0-20261113113407-e3970619a1a4 // indirect

@@ -150,6 +150,12 @@ func (r *RedisSpec) validateModules(f *fieldChecker) {
 	}
 }
 
+// UsesRedisOptions reports whether s sets a Redis field that requires cluster feature version 6.
+func (s GroupSpec) UsesRedisOptions() bool {
+	r := s.Redis
+	return r != nil && (r.Adopt != nil || r.TLS != nil || len(r.AdoptReplicas)+len(r.Modules) > 0)
+}
+
 func (s GroupSpec) redisCapabilities(c Capabilities) Capabilities {
 	if s.Redis == nil {
 		return c

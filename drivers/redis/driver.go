@@ -427,6 +427,9 @@ func (d *Driver) Fence(ctx context.Context, ref drivers.Ref) (drivers.Result, er
 		saved = d.saveForRollback(ctx, ref, p, stopGrace)
 		stopGrace = grace(ctx, ref)
 	}
+	if stopGrace > 0 && r.Writer {
+		skipFinalSnapshot(ctx, ref, p, saved.Known())
+	}
 	final, err := d.stop(ctx, ref, p, stopGrace)
 	if err != nil {
 		return drivers.Result{}, ref.Wrap("fence", err)
@@ -648,7 +651,7 @@ func takeSnapshot(ref drivers.Ref, p, scratch resourceDir) error {
 		return err
 	}
 	from, to := filepath.Join(p.Data(), filepath.Base(r.fileName("dbfilename", dumpFile))), filepath.Join(scratch.Data(), dumpFile)
-	if r.Adopted != nil || cmp.Or(settings(ref)["save"], `""`) != `""` {
+	if r.Adopted != nil || hasSavePoints(ref) {
 		return linkOrCopy(from, to)
 	}
 	return os.Rename(from, to)

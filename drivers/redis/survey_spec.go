@@ -39,7 +39,7 @@ func (in *inspection) checkSettings(ctx context.Context, model *resp.Conn) {
 		switch value := asText(actual[name]); {
 		case actual[name] == nil, value == asText(want[name]), ignoredSetting.MatchString(name):
 		case name == "replica-priority" && value == "0":
-			in.block("Forestall ignores replica-priority 0: exclude the server from promotion in its standby rule, then run CONFIG SET replica-priority 100")
+			in.block("Forestall ignores replica-priority 0: set no_promotion in the server's standby rule, then run CONFIG SET replica-priority 100")
 		case optionalSetting.MatchString(name) && declared[name] == "":
 		case fixedSetting.MatchString(name):
 			in.block("%s is %q, but this spec needs %q: change it with CONFIG SET", name, value, want[name])

@@ -37,6 +37,27 @@ func (d *Driver) saveForRollback(ctx context.Context, ref drivers.Ref, p resourc
 	return last
 }
 
+// skipFinalSnapshot keeps a primary with save points from saving at its shutdown, if the data is
+// already on disk or saveForRollback relies on a replica. Clients would wait for that snapshot, and
+// one that outlasts redis.stop_grace would fail the switchover.
+func skipFinalSnapshot(ctx context.Context, ref drivers.Ref, p resourceDir, saved bool) {
+	if !hasSavePoints(ref) {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
+	defer cancel()
+	c, err := connectLocal(ctx, ref, p)
+	if err != nil {
+		return
+	}
+	defer c.Close()
+	if s, err := queryState(ctx, c); err == nil && (saved || s.logged || largeAndReplicated(ctx, ref, p)) {
+		_, _ = c.Do(ctx, "CONFIG", "SET", "save", "") // after an error, the shutdown only takes longer
+	}
+}
+
+func hasSavePoints(ref drivers.Ref) bool { return strings.Trim(settings(ref)["save"], `"' `) != "" }
+
 func largeAndReplicated(ctx context.Context, ref drivers.Ref, p resourceDir) bool {
 	c, err := connectLocal(ctx, ref, p)
 	if err != nil {

@@ -63,3 +63,15 @@ func TestMemoryOnlyPrimaryKeepsItsDataWhenSwitchoverIsRolledBack(t *testing.T) {
 		t.Errorf("the key is %v", v)
 	}
 }
+
+func TestSlowSnapshotDoesNotPreventCleanStop(t *testing.T) {
+	b := newBench(t)
+	b.Spec.Redis.Settings = map[string]string{"save": "3600 1"}
+	ref, _ := b.Server(t, "r-1", "", 1)
+	must(t, b.Do(t, (*Driver).Activate, ref).Address, "SET", "k", "v")
+	_, err := admin(t, ref, "CONFIG", "SET", "rdb-key-save-delay", "60000000")
+	noError(t, err)
+	if final := b.Do(t, (*Driver).Fence, ref); !final.Position.Known() {
+		t.Errorf("the primary was killed: %s", final.Message)
+	}
+}

@@ -5,6 +5,5 @@ const RedisOptions FeatureVersion = 6
 
 func usesRedisOptions(c Command) bool {
 	put, ok := c.(PutGroup)
-	r := put.Spec.Redis
-	return ok && r != nil && (r.Adopt != nil || r.TLS != nil || len(r.AdoptReplicas)+len(r.Modules) > 0)
+	return ok && put.Spec.UsesRedisOptions()
 }

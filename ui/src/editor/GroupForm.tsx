@@ -5,6 +5,7 @@ import { Hint, Panel } from "../components/basics";
 import { CheckField, DraftContext, LinesField, ListField, read, SelectField, TextField, write } from "./fields";
 import { ExternalFields, SystemdFields } from "./MemberFields";
 import { LibvirtFields } from "./LibvirtFields";
+import { RedisFields } from "./RedisFields";
 import { ReadFields } from "./ReadFields";
 import { HostFields, StandbyOptionFields } from "./TopologyFields";
 
@@ -66,17 +67,7 @@ const driverFields: Record<string, ReactNode> = {
       />
     </Row>
   ),
-  redis: (
-    <Row>
-      <TextField
-        field="redis.password_file"
-        label="Password file"
-        help="Path on each node to the password of Forestall's user."
-      />
-      <TextField field="redis.client_password_file" label="Client password file" />
-      <TextField field="redis.port" label="Port" numeric help="Default: a free port." />
-    </Row>
-  ),
+  redis: <RedisFields />,
 };
 
 export function GroupForm({ exists }: { exists: boolean }) {
