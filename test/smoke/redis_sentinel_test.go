@@ -8,6 +8,7 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"fmt"
+	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -277,4 +278,8 @@ func moveFromSentinel(t *testing.T, encrypted bool) {
 	if n, err := session.Wait(t.Context(), 1, 30*time.Second).Result(); n != 1 {
 		t.Errorf("%d replicas after the release: %v", n, err)
 	}
+	s.until("a free port for Sentinel", func() bool {
+		l, err := net.Listen("tcp", s.sentinels[0].Address)
+		return err == nil && l.Close() == nil
+	})
 }

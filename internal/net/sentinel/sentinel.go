@@ -43,7 +43,8 @@ type Server struct {
 	*follow.Sink
 	cfg     Config
 	service follow.Service
-	lastID  atomic.Int64 // of a client
+	lastID  atomic.Int64  // of a client
+	changed chan struct{} // receives after primaries may have changed
 
 	mu          sync.Mutex // guards the fields below, and the subscriptions of all clients
 	primaries   map[string]primary
@@ -59,7 +60,7 @@ type primary struct {
 
 // New returns a server that serves cfg.Last once Run is called.
 func New(cfg Config) *Server {
-	s := &Server{cfg: cfg, primaries: map[string]primary{}, subscribers: map[*client]bool{}}
+	s := &Server{cfg: cfg, changed: make(chan struct{}, 1), primaries: map[string]primary{}, subscribers: map[*client]bool{}}
 	places := map[forestall.GroupID]follow.Place{}
 	for name, group := range cfg.Masters {
 		places[group] = master{s, name}
@@ -76,12 +77,39 @@ func (s *Server) SetStandbys(all map[forestall.GroupID][]string) {
 	s.standbys = all
 }
 
-// Run serves until ctx ends. While the address is in use, it retries every second.
+// Run serves until ctx ends. It listens only while it has a group to publish, so that a real
+// Sentinel can use the address before an adoption and after a release. While the address is in
+// use, it retries every second.
 func (s *Server) Run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return s.Sink.Run(ctx) })
-	g.Go(func() error { return s.service.Run(ctx) })
+	for s.awaitGroups(ctx, true) {
+		listening, stop := context.WithCancel(ctx)
+		g.Go(func() error { s.awaitGroups(listening, false); stop(); return nil })
+		_ = s.service.Run(listening) // its errors appear in the routes' status
+	}
 	return g.Wait()
+}
+
+// awaitGroups waits until there are groups to publish, or none. It returns false if ctx ends.
+func (s *Server) awaitGroups(ctx context.Context, some bool) bool {
+	for ctx.Err() == nil {
+		if (len(s.views()) > 0) == some {
+			return true
+		}
+		select {
+		case <-s.changed:
+		case <-ctx.Done():
+		}
+	}
+	return false
+}
+
+func (s *Server) noteChange() {
+	select {
+	case s.changed <- struct{}{}:
+	default:
+	}
 }
 
 func (s *Server) serve(ctx context.Context, up func()) error {
@@ -154,6 +182,7 @@ func (m master) String() string { return "Sentinel master " + m.name }
 // previous one stays, so that the notification can name both.
 func (m master) Fit(_ context.Context, r forestall.Route) ([]forestall.EndpointStatus, error) {
 	s := m.server
+	defer s.noteChange()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, e := range r.Endpoints {
@@ -176,6 +205,7 @@ func (m master) Fit(_ context.Context, r forestall.Route) ([]forestall.EndpointS
 
 // Forget implements follow.Place.
 func (m master) Forget(context.Context) error {
+	defer m.server.noteChange()
 	m.server.mu.Lock()
 	defer m.server.mu.Unlock()
 	delete(m.server.primaries, m.name)
