@@ -33,6 +33,8 @@ import (
 	"github.com/forestall/forestall/agent/internal/assignment"
 	"github.com/forestall/forestall/agent/internal/datadir"
 	"github.com/forestall/forestall/agent/internal/fakeserver"
+	"github.com/forestall/forestall/agent/internal/reads"
+	"github.com/forestall/forestall/agent/internal/rolecheck"
 	"github.com/forestall/forestall/agent/internal/watch"
 	"github.com/forestall/forestall/api/convert"
 	"github.com/forestall/forestall/api/forestallpb"
@@ -741,6 +743,7 @@ func TestDetectorsOfARemovedResourceAreReleased(t *testing.T) {
 	a := &Agent{evidence: evidence.New(evidence.Config{}), parts: Parts{Metrics: prometheus.NewRegistry()}}
 	a.sampler = a.newSampler(nil, "")
 	a.prober, a.watchers = a.newProber(), a.newWatchers()
+	a.reads, a.roleChecks = reads.New(reads.Config{}), rolecheck.New(rolecheck.Config{})
 	a.evidence.Observe(collect.Batch{Resource: "shop-1", At: time.Now(), Samples: []collect.Sample{{Series: "cpu", Value: 1, Limit: 2}}}, forestall.GroupSpec{})
 	retiring := &assignment.Assignment{Resources: []assignment.Assigned{{Resource: forestall.Resource{ID: "shop-1", Phase: forestall.Retiring}}}}
 	a.assignments = storeOf(retiring)
