@@ -34,7 +34,7 @@ func TestValidateNewRejectsUnknownDriverAndUnsupportedKind(t *testing.T) {
 func driverFields() map[string]reflect.StructField {
 	fields := map[string]reflect.StructField{}
 	for f := range reflect.TypeFor[GroupSpec]().Fields() {
-		if key := yamlKey(f); f.Type.Kind() == reflect.Pointer && key != "hosts" && key != "listen" && key != "monitoring" {
+		if key := yamlKey(f); f.Type.Kind() == reflect.Pointer && key != "hosts" && key != "listen" && key != "role_checks" && key != "monitoring" {
 			fields[key] = f
 		}
 	}

@@ -20,10 +20,6 @@ import (
 const (
 	dataDir = "/var/lib/postgresql/15/main"
 	confDir = "/etc/postgresql/15/main"
-	// Clients run on w1, which is never lost, and connect through its router.
-	clientHost = "w1"
-	appDSN     = "postgres://app:app@127.0.0.1:6432/app?sslmode=require"
-	historyDSN = "postgres://history:history@127.0.0.1:6432/postgres?sslmode=require"
 )
 
 // sql runs statements on a host's own server, as a DBA would.
@@ -76,21 +72,31 @@ func (s *site) configuration(name string) []string {
 // load is pgbench, plus a client that records the outcome of each of its writes.
 type load struct {
 	*site
-	writes       *history.Recorder
-	transactions atomic.Int64 // that pgbench saw committed
-	stop         func()
+	name               string // distinguishes its recorded writes from those of other loads
+	host               string // the clients run here, and connect through its router
+	appDSN, historyDSN string
+	writes             *history.Recorder
+	transactions       atomic.Int64 // that existed at the start, or that pgbench saw committed
+	stop               func()
 }
 
 var processed = regexp.MustCompile(`actually processed: (\d+)`)
 
-func (s *site) startLoad() *load {
-	l := &load{site: s, writes: history.NewRecorder(io.Discard, "field")}
+func (s *site) startLoad(name, host, sslMode string) *load {
+	l := &load{
+		site: s, name: name, host: host, writes: history.NewRecorder(io.Discard, name),
+		appDSN:     "postgres://app:app@127.0.0.1:6432/app?sslmode=" + sslMode,
+		historyDSN: "postgres://history:history@127.0.0.1:6432/postgres?sslmode=" + sslMode,
+	}
+	existing, err := strconv.ParseInt(s.run(host, "psql -XAt '%s' -c 'SELECT count(*) FROM pgbench_history'", l.appDSN), 10, 64)
+	s.check(err)
+	l.transactions.Store(existing)
 	ctx, cancel := context.WithCancel(s.t.Context())
 	var clients sync.WaitGroup
 	l.stop = func() { cancel(); clients.Wait() }
 	s.t.Cleanup(l.stop)
 	clients.Go(func() {
-		c := history.Client{Run: "field", DSN: historyDSN, Rate: 10, Timeout: 5 * time.Second, Connections: 2, Dial: s.hosts[clientHost].Dial, To: l.writes}
+		c := history.Client{Run: name, DSN: l.historyDSN, Rate: 10, Timeout: 5 * time.Second, Connections: 2, Dial: s.hosts[host].Dial, To: l.writes}
 		if err := c.Write(ctx); err != nil {
 			s.t.Error(err)
 		}
@@ -98,7 +104,7 @@ func (s *site) startLoad() *load {
 	clients.Go(func() {
 		for ; ctx.Err() == nil; time.Sleep(100 * time.Millisecond) {
 			// pgbench exits with an error when a move closes its connections.
-			out, _ := s.try(clientHost, "pgbench -n -c 2 -R 20 -T 3 '%s'", appDSN)
+			out, _ := s.try(host, "pgbench -n -c 2 -R 20 -T 3 '%s'", l.appDSN)
 			if m := processed.FindStringSubmatch(out); m != nil {
 				n, _ := strconv.ParseInt(m[1], 10, 64)
 				l.transactions.Add(n)
@@ -127,7 +133,7 @@ func (l *load) awaitProgress() {
 // verify stops the load and checks that the primary has every acknowledged write.
 func (l *load) verify() {
 	l.stop()
-	final, err := history.ReadBack(l.t.Context(), historyDSN, l.hosts[clientHost].Dial, "field")
+	final, err := history.ReadBack(l.t.Context(), l.historyDSN, l.hosts[l.host].Dial, l.name)
 	l.check(err)
 	h, err := l.writes.Finish(final)
 	l.check(err)
@@ -135,9 +141,14 @@ func (l *load) verify() {
 	for _, v := range report.Violations {
 		l.t.Errorf("%s (%d times): %s", v.Rule, v.Times, v.Detail)
 	}
-	got := l.run(clientHost, "psql -XAt '%s' -c 'SELECT count(*) >= %d, sum(delta) = (SELECT sum(abalance) FROM pgbench_accounts) FROM pgbench_history'", appDSN, l.transactions.Load())
+	l.checkPgbench(l.transactions.Load())
+	l.t.Logf("%d pgbench transactions; %d recorded writes acknowledged, %d lost", l.transactions.Load(), report.Acknowledged, len(report.Lost))
+}
+
+// checkPgbench checks that pgbench's tables are consistent, and hold enough transactions.
+func (l *load) checkPgbench(atLeast int64) {
+	got := l.run(l.host, "psql -XAt '%s' -c 'SELECT count(*) >= %d, sum(delta) = (SELECT sum(abalance) FROM pgbench_accounts) FROM pgbench_history'", l.appDSN, atLeast)
 	if got != "t|t" {
 		l.t.Errorf("pgbench: all transactions present|balances match = %s", got)
 	}
-	l.t.Logf("%d pgbench transactions; %d recorded writes acknowledged, %d lost", l.transactions.Load(), report.Acknowledged, len(report.Lost))
 }

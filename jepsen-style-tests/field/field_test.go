@@ -46,7 +46,7 @@ func TestAdoptedPostgresSurvivesChangesAndFailures(t *testing.T) {
 	s.install()
 	s.adopt()
 	t.Log("installed; primary and replica adopted")
-	l := s.startLoad()
+	l := s.startLoad("field", "w1", "require") // w1 is never lost
 	l.awaitProgress()
 
 	var want []string
