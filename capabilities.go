@@ -19,6 +19,10 @@ type Capabilities struct {
 	Synchronous bool `json:"synchronous,omitempty"`
 	// Adoption is true if the driver can take over a server that is already running.
 	Adoption bool `json:"adoption,omitempty"`
+	// Backups is true if the group can be restored from its own backups.
+	Backups bool `json:"backups,omitempty"`
+	// FromBackup is true if the group's first resource is created from a backup.
+	FromBackup bool `json:"from_backup,omitempty"`
 	// Rollouts is true if two releases can serve side by side.
 	Rollouts bool `json:"rollouts,omitempty"`
 	// FixedMembers is true if the spec lists the group's resources, which already exist.

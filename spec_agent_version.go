@@ -11,6 +11,8 @@ func (s GroupSpec) UnsupportedField(agentVersion uint32) string {
 		return ""
 	}
 	switch r := s.Redis; {
+	case s.UsesBackups():
+		return "postgres.pgbackrest and postgres.restore"
 	case s.Delayed():
 		return "standbys.delay"
 	case r != nil && r.Adopt != nil:

@@ -27,9 +27,9 @@ var postgresDriver = driverEntry{
 	changes: FieldChanges{
 		Live: []string{
 			"copy_rate", "backup_hook", "max_lag", "ready_query", "long_transactions", "drain_for", "stop_grace",
-			"sync", "sync_policy", "veto", "adopt_replicas", "adopt_async",
+			"sync", "sync_policy", "veto", "restore", "adopt_replicas", "adopt_async",
 		},
-		Reload:     []string{"password_file", "password_command", "sslmode", "tls", "settings", "hba", "max_slot_wal"},
+		Reload:     []string{"password_file", "password_command", "sslmode", "tls", "settings", "hba", "max_slot_wal", "pgbackrest"},
 		Restart:    []string{"bin_dir", "port"},
 		Immutable:  []string{"os_user", "user"},
 		RemoveOnly: []string{"adopt"}, // a running group cannot adopt another primary
@@ -108,6 +108,12 @@ type PostgresSpec struct {
 	// TLS can be issued, which gives each server a certificate from the cluster's CA and
 	// renews it. Replication then uses sslmode verify-full. Default: none.
 	TLS string `json:"tls,omitempty"`
+	// PgBackRest is the group's stanza. Forestall archives WAL to it, creates standbys from its
+	// backups and uses it for point-in-time recovery. Default: none.
+	PgBackRest *PgBackRestSpec `json:"pgbackrest,omitempty"`
+	// Restore creates the group from a backup instead of an empty database. It has no effect once
+	// the group has a primary. Default: none.
+	Restore *RestoreSpec `json:"restore,omitempty"`
 }
 
 // Values of PostgresSpec.LongTransactions.
@@ -155,6 +161,7 @@ func (p *PostgresSpec) withDefaults() *PostgresSpec {
 		setDefault(&a.Port, 5432)
 		d.Adopt = &a
 	}
+	d.setBackupDefaults()
 	return &d
 }
 
@@ -221,6 +228,7 @@ func (s GroupSpec) validatePostgres(f *fieldChecker) {
 		}
 	}
 	s.validateAdoption(f)
+	p.validateBackups(f)
 }
 
 // validateSync rejects synchronous replication settings that the group cannot satisfy.
@@ -273,6 +281,7 @@ const TLSIssued = "issued"
 func (s GroupSpec) postgresCapabilities(c Capabilities) Capabilities {
 	if p := s.Postgres; p != nil {
 		c.Adopt, c.AdoptReplicas, c.Sync.Standbys = p.Adopt, p.AdoptReplicas, p.Sync
+		c.Backups, c.FromBackup = p.PgBackRest != nil, p.Restore != nil
 		if p.SyncPolicy != "" && p.SyncPolicy != StrictSync {
 			c.Sync.DegradeAfter, c.Sync.Degrades = p.DegradeAfter()
 		}

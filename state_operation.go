@@ -102,6 +102,8 @@ type Operation struct {
 	Horizon Duration `json:"horizon,omitempty"`
 	// DataSize is the number of bytes that a pre-provision copies, if it is known.
 	DataSize int64 `json:"data_size,omitempty"`
+	// Target is the recovery target of a restore. It is nil for other kinds.
+	Target *RestoreTarget `json:"target,omitempty"`
 }
 
 // Judgement is the result of canary analysis.

@@ -143,6 +143,9 @@ type Resource struct {
 	Misplaced bool `json:"misplaced,omitempty"`
 	// Lagging is true if it is a standby whose lag exceeds policy.on_failure.max_lag.
 	Lagging bool `json:"lagging,omitempty"`
+	// Diverged is true if its data is from before a restore. It cannot be promoted until it has
+	// rejoined as a standby.
+	Diverged bool `json:"diverged,omitempty"`
 }
 
 // State returns the display state of r.

@@ -69,6 +69,8 @@ type Task struct {
 	Timeout Duration `json:"timeout"`       // on timeout, the agent reports the resource's observed state
 	VM      VMTask   `json:"vm,omitzero"`
 	Signal  string   `json:"signal,omitempty"` // selects the command of VerbRemedy
+	// Target is the recovery target of VerbCheckRestore and VerbStageRestore.
+	Target *RestoreTarget `json:"target,omitempty"`
 }
 
 // TaskResult is the result of a task, or its progress while Done is false.

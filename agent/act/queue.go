@@ -60,6 +60,8 @@ func YieldsTo(running, next forestall.TaskVerb) bool {
 	switch {
 	case running == forestall.VerbRemedy:
 		return next == forestall.VerbStopRemedy
+	case running == forestall.VerbStageRestore:
+		return next != forestall.VerbCheckRestore
 	case next == forestall.VerbFence:
 		return running != forestall.VerbFence
 	case running == forestall.VerbMigrate:
@@ -73,7 +75,7 @@ func YieldsTo(running, next forestall.TaskVerb) bool {
 
 // changesResource reports whether t may start or stop its resource.
 func changesResource(t forestall.Task) bool {
-	return t.Verb != forestall.VerbAsk && t.Verb != verbReload && !isRemedy(t)
+	return t.Verb != forestall.VerbAsk && t.Verb != verbReload && !isRemedy(t) && !preparesRestore(t)
 }
 
 // TaskEffect summarizes the effect of tasks on a resource since the agent started.

@@ -17,6 +17,9 @@ func lane(t forestall.Task) forestall.ResourceID {
 	if isRemedy(t) {
 		return t.Resource + "/remedy"
 	}
+	if preparesRestore(t) {
+		return t.Resource + "/restore"
+	}
 	return t.Resource
 }
 

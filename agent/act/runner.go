@@ -413,6 +413,8 @@ func (r *Runner) verbOf(d drivers.Driver, t forestall.Task) (Verb, error) {
 		}, nil
 	case forestall.VerbReceive, forestall.VerbMigrate, forestall.VerbSettle, forestall.VerbVacate:
 		return migrationVerb(d, t.Verb)
+	case forestall.VerbCheckRestore, forestall.VerbStageRestore, forestall.VerbDiscardRestore, forestall.VerbInstallRestore:
+		return restoreVerb(d, t)
 	case forestall.VerbResume:
 		if r, can := d.(drivers.Resumer); can {
 			return r.Resume, nil

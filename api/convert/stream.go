@@ -223,6 +223,7 @@ func Task(t forestall.Task) *forestallpb.Task {
 		Id: string(t.ID), Node: string(t.Node), Verb: string(t.Verb), Group: string(t.Group), Resource: string(t.Resource), Epoch: t.Epoch,
 		Spec: t.Spec, Tier: string(t.Tier), Source: t.Source, Role: string(t.Role), Timeout: Duration(t.Timeout),
 		How: string(t.How), MinPosition: position(t.MinPosition), Sync: synchrony(t.Sync), Glass: t.Glass, From: t.From, Ask: t.Ask, Vm: vmTask(t.VM), Signal: t.Signal,
+		Target: RestoreTarget(t.Target),
 	}
 }
 
@@ -234,6 +235,7 @@ func FromTask(t *forestallpb.Task) forestall.Task {
 		Spec: json.RawMessage(t.GetSpec()), Tier: forestall.Tier(t.GetTier()), Source: t.GetSource(), Role: forestall.Role(t.GetRole()),
 		Timeout: FromDuration(t.GetTimeout()), How: forestall.FenceMethod(t.GetHow()), MinPosition: fromPosition(t.GetMinPosition()),
 		Sync: fromSynchrony(t.GetSync()), Glass: t.GetGlass(), From: t.GetFrom(), Ask: t.GetAsk(), VM: fromVMTask(t.GetVm()), Signal: t.GetSignal(),
+		Target: FromRestoreTarget(t.GetTarget()),
 	}
 }
 
@@ -310,7 +312,7 @@ func Resource(r forestall.Resource) *forestallpb.Resource {
 		ReadyAt: Time(r.ReadyAt), HealthSince: Time(r.HealthSince), PhaseSince: Time(r.PhaseSince), HoldDownUntil: Time(r.HoldDownUntil),
 		Flaps: int32(r.Flaps), Restarts: int32(r.Restarts), Reason: r.Reason, Index: r.Index, State: string(r.State()),
 		Fenceable: r.Fenceable, Joined: r.Joined, StaleSince: Time(r.StaleSince), Artifact: r.Artifact, Vm: vmInfo(r.VM),
-		Standby: standbyOptions(r.Standby), Misplaced: r.Misplaced, Lagging: r.Lagging,
+		Standby: standbyOptions(r.Standby), Misplaced: r.Misplaced, Lagging: r.Lagging, Diverged: r.Diverged,
 	}
 }
 
@@ -324,6 +326,6 @@ func FromResource(r *forestallpb.Resource) forestall.Resource {
 		PhaseSince: FromTime(r.GetPhaseSince()), HoldDownUntil: FromTime(r.GetHoldDownUntil()), Flaps: int(r.GetFlaps()),
 		Restarts: int(r.GetRestarts()), Reason: r.GetReason(), Index: r.GetIndex(), Fenceable: r.GetFenceable(), Joined: r.GetJoined(),
 		StaleSince: FromTime(r.GetStaleSince()), Artifact: r.GetArtifact(), VM: fromVMInfo(r.GetVm()),
-		Standby: fromStandbyOptions(r.GetStandby()), Misplaced: r.GetMisplaced(), Lagging: r.GetLagging(),
+		Standby: fromStandbyOptions(r.GetStandby()), Misplaced: r.GetMisplaced(), Lagging: r.GetLagging(), Diverged: r.GetDiverged(),
 	}
 }

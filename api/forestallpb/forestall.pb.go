@@ -1354,11 +1354,12 @@ type StartOperationRequest struct {
 	AcceptDataLoss bool `protobuf:"varint,20,opt,name=accept_data_loss,json=acceptDataLoss,proto3" json:"accept_data_loss,omitempty"`
 	// Failover only: a node that the caller confirms to be powered off. It is needed when
 	// the node is unreachable and lease expiry does not prove that its primary has stopped.
-	PoweredOff    string       `protobuf:"bytes,21,opt,name=powered_off,json=poweredOff,proto3" json:"powered_off,omitempty"`
-	Rollout       *RolloutSpec `protobuf:"bytes,70,opt,name=rollout,proto3" json:"rollout,omitempty"` // parameters of a rollout
-	Undo          bool         `protobuf:"varint,71,opt,name=undo,proto3" json:"undo,omitempty"`      // for a rollout: return to the retained previous instance, or to destination
-	Node          string       `protobuf:"bytes,180,opt,name=node,proto3" json:"node,omitempty"`      // destination of a VM in a migration or failover; defaults to the best node
-	Signal        string       `protobuf:"bytes,250,opt,name=signal,proto3" json:"signal,omitempty"`  // selects the command of a remedy; needed if the group has several
+	PoweredOff    string         `protobuf:"bytes,21,opt,name=powered_off,json=poweredOff,proto3" json:"powered_off,omitempty"`
+	Rollout       *RolloutSpec   `protobuf:"bytes,70,opt,name=rollout,proto3" json:"rollout,omitempty"` // parameters of a rollout
+	Undo          bool           `protobuf:"varint,71,opt,name=undo,proto3" json:"undo,omitempty"`      // for a rollout: return to the retained previous instance, or to destination
+	Node          string         `protobuf:"bytes,180,opt,name=node,proto3" json:"node,omitempty"`      // destination of a VM in a migration or failover; defaults to the best node
+	Signal        string         `protobuf:"bytes,250,opt,name=signal,proto3" json:"signal,omitempty"`  // selects the command of a remedy; needed if the group has several
+	Target        *RestoreTarget `protobuf:"bytes,360,opt,name=target,proto3" json:"target,omitempty"`  // required for a restore
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1503,6 +1504,13 @@ func (x *StartOperationRequest) GetSignal() string {
 		return x.Signal
 	}
 	return ""
+}
+
+func (x *StartOperationRequest) GetTarget() *RestoreTarget {
+	if x != nil {
+		return x.Target
+	}
+	return nil
 }
 
 type StartOperationResponse struct {
@@ -7293,6 +7301,7 @@ type Task struct {
 	Ask           string                 `protobuf:"bytes,17,opt,name=ask,proto3" json:"ask,omitempty"`     // URL
 	Vm            *VMTask                `protobuf:"bytes,180,opt,name=vm,proto3" json:"vm,omitempty"`
 	Signal        string                 `protobuf:"bytes,250,opt,name=signal,proto3" json:"signal,omitempty"` // selects a remedy command
+	Target        *RestoreTarget         `protobuf:"bytes,360,opt,name=target,proto3" json:"target,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7458,6 +7467,13 @@ func (x *Task) GetSignal() string {
 		return x.Signal
 	}
 	return ""
+}
+
+func (x *Task) GetTarget() *RestoreTarget {
+	if x != nil {
+		return x.Target
+	}
+	return nil
 }
 
 type ReportAck struct {
@@ -8655,7 +8671,7 @@ const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"\vdisposition\x18\x05 \x01(\x0e2\x19.forestall.v1.DispositionR\vdisposition\"\x82\x01\n" +
 	"\x13DeleteGroupResponse\x124\n" +
 	"\tresources\x18\x01 \x03(\v2\x16.forestall.v1.ResourceR\tresources\x125\n" +
-	"\toperation\x18\x02 \x01(\v2\x17.forestall.v1.OperationR\toperation\"\xd9\x04\n" +
+	"\toperation\x18\x02 \x01(\v2\x17.forestall.v1.OperationR\toperation\"\x8f\x05\n" +
 	"\x15StartOperationRequest\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\tR\x05group\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x16\n" +
@@ -8675,7 +8691,8 @@ const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"\arollout\x18F \x01(\v2\x19.forestall.v1.RolloutSpecR\arollout\x12\x12\n" +
 	"\x04undo\x18G \x01(\bR\x04undo\x12\x13\n" +
 	"\x04node\x18\xb4\x01 \x01(\tR\x04node\x12\x17\n" +
-	"\x06signal\x18\xfa\x01 \x01(\tR\x06signal\x1a:\n" +
+	"\x06signal\x18\xfa\x01 \x01(\tR\x06signal\x124\n" +
+	"\x06target\x18\xe8\x02 \x01(\v2\x1b.forestall.v1.RestoreTargetR\x06target\x1a:\n" +
 	"\fWeightsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x05R\x05value:\x028\x01\"\x9d\x01\n" +
@@ -9120,7 +9137,7 @@ const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"\x10AssignedResource\x122\n" +
 	"\bresource\x18\x01 \x01(\v2\x16.forestall.v1.ResourceR\bresource\x12\x12\n" +
 	"\x04spec\x18\x02 \x01(\fR\x04spec\x12\x10\n" +
-	"\x03own\x18\x03 \x01(\bR\x03own\"\x85\x04\n" +
+	"\x03own\x18\x03 \x01(\bR\x03own\"\xbb\x04\n" +
 	"\x04Task\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\tR\x04node\x12\x12\n" +
@@ -9141,7 +9158,8 @@ const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"\x04from\x18\x10 \x01(\tR\x04from\x12\x10\n" +
 	"\x03ask\x18\x11 \x01(\tR\x03ask\x12%\n" +
 	"\x02vm\x18\xb4\x01 \x01(\v2\x14.forestall.v1.VMTaskR\x02vm\x12\x17\n" +
-	"\x06signal\x18\xfa\x01 \x01(\tR\x06signal\"\xb3\x02\n" +
+	"\x06signal\x18\xfa\x01 \x01(\tR\x06signal\x124\n" +
+	"\x06target\x18\xe8\x02 \x01(\v2\x1b.forestall.v1.RestoreTargetR\x06target\"\xb3\x02\n" +
 	"\tReportAck\x12\x10\n" +
 	"\x03seq\x18\x01 \x01(\x04R\x03seq\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x123\n" +
@@ -9468,25 +9486,26 @@ var file_forestall_v1_forestall_proto_goTypes = []any{
 	(*SpecChange)(nil),                 // 144: forestall.v1.SpecChange
 	(*Resource)(nil),                   // 145: forestall.v1.Resource
 	(*RolloutSpec)(nil),                // 146: forestall.v1.RolloutSpec
-	(*Outcome)(nil),                    // 147: forestall.v1.Outcome
-	(*Model)(nil),                      // 148: forestall.v1.Model
-	(*Alarm)(nil),                      // 149: forestall.v1.Alarm
-	(*FailureScore)(nil),               // 150: forestall.v1.FailureScore
-	(*Evidence)(nil),                   // 151: forestall.v1.Evidence
-	(*WatchedSeries)(nil),              // 152: forestall.v1.WatchedSeries
-	(*Node)(nil),                       // 153: forestall.v1.Node
-	(*LostWeight)(nil),                 // 154: forestall.v1.LostWeight
-	(*NearWork)(nil),                   // 155: forestall.v1.NearWork
-	(*Protection)(nil),                 // 156: forestall.v1.Protection
-	(*JoinToken)(nil),                  // 157: forestall.v1.JoinToken
-	(*Event)(nil),                      // 158: forestall.v1.Event
-	(*RouterStatus)(nil),               // 159: forestall.v1.RouterStatus
-	(*HostReport)(nil),                 // 160: forestall.v1.HostReport
-	(*ForecastReport)(nil),             // 161: forestall.v1.ForecastReport
-	(*Position)(nil),                   // 162: forestall.v1.Position
-	(*Route)(nil),                      // 163: forestall.v1.Route
-	(*Synchrony)(nil),                  // 164: forestall.v1.Synchrony
-	(*VMTask)(nil),                     // 165: forestall.v1.VMTask
+	(*RestoreTarget)(nil),              // 147: forestall.v1.RestoreTarget
+	(*Outcome)(nil),                    // 148: forestall.v1.Outcome
+	(*Model)(nil),                      // 149: forestall.v1.Model
+	(*Alarm)(nil),                      // 150: forestall.v1.Alarm
+	(*FailureScore)(nil),               // 151: forestall.v1.FailureScore
+	(*Evidence)(nil),                   // 152: forestall.v1.Evidence
+	(*WatchedSeries)(nil),              // 153: forestall.v1.WatchedSeries
+	(*Node)(nil),                       // 154: forestall.v1.Node
+	(*LostWeight)(nil),                 // 155: forestall.v1.LostWeight
+	(*NearWork)(nil),                   // 156: forestall.v1.NearWork
+	(*Protection)(nil),                 // 157: forestall.v1.Protection
+	(*JoinToken)(nil),                  // 158: forestall.v1.JoinToken
+	(*Event)(nil),                      // 159: forestall.v1.Event
+	(*RouterStatus)(nil),               // 160: forestall.v1.RouterStatus
+	(*HostReport)(nil),                 // 161: forestall.v1.HostReport
+	(*ForecastReport)(nil),             // 162: forestall.v1.ForecastReport
+	(*Position)(nil),                   // 163: forestall.v1.Position
+	(*Route)(nil),                      // 164: forestall.v1.Route
+	(*Synchrony)(nil),                  // 165: forestall.v1.Synchrony
+	(*VMTask)(nil),                     // 166: forestall.v1.VMTask
 }
 var file_forestall_v1_forestall_proto_depIdxs = []int32{
 	131, // 0: forestall.v1.GetReplicationResponse.observed:type_name -> forestall.v1.Observed
@@ -9516,209 +9535,211 @@ var file_forestall_v1_forestall_proto_depIdxs = []int32{
 	141, // 24: forestall.v1.DeleteGroupResponse.operation:type_name -> forestall.v1.Operation
 	127, // 25: forestall.v1.StartOperationRequest.weights:type_name -> forestall.v1.StartOperationRequest.WeightsEntry
 	146, // 26: forestall.v1.StartOperationRequest.rollout:type_name -> forestall.v1.RolloutSpec
-	141, // 27: forestall.v1.StartOperationResponse.operation:type_name -> forestall.v1.Operation
-	140, // 28: forestall.v1.StartOperationResponse.decision:type_name -> forestall.v1.Decision
-	141, // 29: forestall.v1.ListOperationsResponse.operations:type_name -> forestall.v1.Operation
-	141, // 30: forestall.v1.GetOperationResponse.operation:type_name -> forestall.v1.Operation
-	140, // 31: forestall.v1.GetOperationResponse.decision:type_name -> forestall.v1.Decision
-	141, // 32: forestall.v1.ApproveOperationResponse.operation:type_name -> forestall.v1.Operation
-	141, // 33: forestall.v1.PauseOperationResponse.operation:type_name -> forestall.v1.Operation
-	141, // 34: forestall.v1.CancelOperationResponse.operation:type_name -> forestall.v1.Operation
-	147, // 35: forestall.v1.MarkOutcomeResponse.outcome:type_name -> forestall.v1.Outcome
-	148, // 36: forestall.v1.ListModelsResponse.models:type_name -> forestall.v1.Model
-	148, // 37: forestall.v1.GetModelResponse.model:type_name -> forestall.v1.Model
-	149, // 38: forestall.v1.GetModelResponse.alarms:type_name -> forestall.v1.Alarm
-	148, // 39: forestall.v1.AddModelResponse.model:type_name -> forestall.v1.Model
-	148, // 40: forestall.v1.PromoteModelResponse.model:type_name -> forestall.v1.Model
-	148, // 41: forestall.v1.DemoteModelResponse.model:type_name -> forestall.v1.Model
-	145, // 42: forestall.v1.ListResourcesResponse.resources:type_name -> forestall.v1.Resource
-	145, // 43: forestall.v1.GetResourceResponse.resource:type_name -> forestall.v1.Resource
-	150, // 44: forestall.v1.GetResourceResponse.score:type_name -> forestall.v1.FailureScore
-	151, // 45: forestall.v1.GetResourceResponse.evidence:type_name -> forestall.v1.Evidence
-	131, // 46: forestall.v1.GetResourceResponse.observed:type_name -> forestall.v1.Observed
-	152, // 47: forestall.v1.GetResourceResponse.watched:type_name -> forestall.v1.WatchedSeries
-	153, // 48: forestall.v1.ListNodesResponse.nodes:type_name -> forestall.v1.Node
-	153, // 49: forestall.v1.GetNodeResponse.node:type_name -> forestall.v1.Node
-	145, // 50: forestall.v1.GetNodeResponse.resources:type_name -> forestall.v1.Resource
-	133, // 51: forestall.v1.GetNodeResponse.holds:type_name -> forestall.v1.Hold
-	152, // 52: forestall.v1.GetNodeResponse.watched:type_name -> forestall.v1.WatchedSeries
-	135, // 53: forestall.v1.ListServersResponse.servers:type_name -> forestall.v1.Server
-	143, // 54: forestall.v1.PlanRequest.spec:type_name -> forestall.v1.GroupSpec
-	140, // 55: forestall.v1.PlanResponse.decisions:type_name -> forestall.v1.Decision
-	140, // 56: forestall.v1.ExplainResponse.decision:type_name -> forestall.v1.Decision
-	150, // 57: forestall.v1.ExplainResponse.scores:type_name -> forestall.v1.FailureScore
-	141, // 58: forestall.v1.ExplainResponse.operation:type_name -> forestall.v1.Operation
-	154, // 59: forestall.v1.ExplainResponse.lost_weights:type_name -> forestall.v1.LostWeight
-	155, // 60: forestall.v1.ExplainResponse.near:type_name -> forestall.v1.NearWork
-	142, // 61: forestall.v1.ExplainResponse.needless:type_name -> forestall.v1.NeedlessMoves
-	156, // 62: forestall.v1.ExplainResponse.protection:type_name -> forestall.v1.Protection
-	140, // 63: forestall.v1.ListDecisionsResponse.decisions:type_name -> forestall.v1.Decision
-	133, // 64: forestall.v1.ListHoldsResponse.holds:type_name -> forestall.v1.Hold
-	134, // 65: forestall.v1.ListHoldsResponse.storms:type_name -> forestall.v1.Storm
-	132, // 66: forestall.v1.SetHoldRequest.lasts:type_name -> google.protobuf.Duration
-	133, // 67: forestall.v1.SetHoldResponse.hold:type_name -> forestall.v1.Hold
-	132, // 68: forestall.v1.CreateTokenRequest.ttl:type_name -> google.protobuf.Duration
-	157, // 69: forestall.v1.CreateTokenResponse.token:type_name -> forestall.v1.JoinToken
-	157, // 70: forestall.v1.ListTokensResponse.tokens:type_name -> forestall.v1.JoinToken
-	86,  // 71: forestall.v1.RestoreSnapshotResponse.snapshot:type_name -> forestall.v1.Snapshot
-	136, // 72: forestall.v1.Snapshot.at:type_name -> google.protobuf.Timestamp
-	87,  // 73: forestall.v1.Snapshot.groups:type_name -> forestall.v1.SnapshotGroup
-	90,  // 74: forestall.v1.AcceptGroupResponse.findings:type_name -> forestall.v1.Finding
-	158, // 75: forestall.v1.ListEventsResponse.events:type_name -> forestall.v1.Event
-	158, // 76: forestall.v1.WatchResponse.event:type_name -> forestall.v1.Event
-	150, // 77: forestall.v1.WatchResponse.score:type_name -> forestall.v1.FailureScore
-	100, // 78: forestall.v1.ConnectRequest.hello:type_name -> forestall.v1.Hello
-	102, // 79: forestall.v1.ConnectRequest.report:type_name -> forestall.v1.Report
-	103, // 80: forestall.v1.ConnectRequest.task:type_name -> forestall.v1.TaskUpdate
-	128, // 81: forestall.v1.Hello.epochs:type_name -> forestall.v1.Hello.EpochsEntry
-	101, // 82: forestall.v1.Hello.holdings:type_name -> forestall.v1.Holding
-	129, // 83: forestall.v1.Hello.labels:type_name -> forestall.v1.Hello.LabelsEntry
-	145, // 84: forestall.v1.Holding.resource:type_name -> forestall.v1.Resource
-	136, // 85: forestall.v1.Report.at:type_name -> google.protobuf.Timestamp
-	151, // 86: forestall.v1.Report.evidence:type_name -> forestall.v1.Evidence
-	131, // 87: forestall.v1.Report.observed:type_name -> forestall.v1.Observed
-	159, // 88: forestall.v1.Report.routers:type_name -> forestall.v1.RouterStatus
-	160, // 89: forestall.v1.Report.host:type_name -> forestall.v1.HostReport
-	161, // 90: forestall.v1.Report.forecasts:type_name -> forestall.v1.ForecastReport
-	132, // 91: forestall.v1.TaskUpdate.took:type_name -> google.protobuf.Duration
-	162, // 92: forestall.v1.TaskUpdate.position:type_name -> forestall.v1.Position
-	105, // 93: forestall.v1.ConnectResponse.assignment:type_name -> forestall.v1.Assignment
-	109, // 94: forestall.v1.ConnectResponse.task:type_name -> forestall.v1.Task
-	110, // 95: forestall.v1.ConnectResponse.ack:type_name -> forestall.v1.ReportAck
-	116, // 96: forestall.v1.ConnectResponse.redirect:type_name -> forestall.v1.Redirect
-	105, // 97: forestall.v1.ConnectResponse.cross_site:type_name -> forestall.v1.Assignment
-	112, // 98: forestall.v1.ConnectResponse.valid_epochs:type_name -> forestall.v1.ValidEpochs
-	108, // 99: forestall.v1.Assignment.resources:type_name -> forestall.v1.AssignedResource
-	163, // 100: forestall.v1.Assignment.routes:type_name -> forestall.v1.Route
-	132, // 101: forestall.v1.Assignment.evidence_ttl:type_name -> google.protobuf.Duration
-	106, // 102: forestall.v1.Assignment.members:type_name -> forestall.v1.Member
-	107, // 103: forestall.v1.Member.copies:type_name -> forestall.v1.DatabaseCopy
-	145, // 104: forestall.v1.AssignedResource.resource:type_name -> forestall.v1.Resource
-	132, // 105: forestall.v1.Task.timeout:type_name -> google.protobuf.Duration
-	162, // 106: forestall.v1.Task.min_position:type_name -> forestall.v1.Position
-	164, // 107: forestall.v1.Task.sync:type_name -> forestall.v1.Synchrony
-	165, // 108: forestall.v1.Task.vm:type_name -> forestall.v1.VMTask
-	115, // 109: forestall.v1.ReportAck.scores:type_name -> forestall.v1.EndpointScore
-	114, // 110: forestall.v1.ReportAck.near:type_name -> forestall.v1.NearShares
-	111, // 111: forestall.v1.ReportAck.hand_overs:type_name -> forestall.v1.HandOver
-	113, // 112: forestall.v1.ValidEpochs.epochs:type_name -> forestall.v1.ValidEpoch
-	132, // 113: forestall.v1.ValidEpoch.ttl:type_name -> google.protobuf.Duration
-	130, // 114: forestall.v1.NearShares.shares:type_name -> forestall.v1.NearShares.SharesEntry
-	132, // 115: forestall.v1.RenewResponse.ttl:type_name -> google.protobuf.Duration
-	106, // 116: forestall.v1.RenewResponse.members:type_name -> forestall.v1.Member
-	132, // 117: forestall.v1.PromiseRequest.ttl:type_name -> google.protobuf.Duration
-	132, // 118: forestall.v1.StandsResponse.left:type_name -> google.protobuf.Duration
-	3,   // 119: forestall.v1.ControlPlane.GetStatus:input_type -> forestall.v1.GetStatusRequest
-	6,   // 120: forestall.v1.ControlPlane.ListEnvironments:input_type -> forestall.v1.ListEnvironmentsRequest
-	8,   // 121: forestall.v1.ControlPlane.ApplyEnvironment:input_type -> forestall.v1.ApplyEnvironmentRequest
-	10,  // 122: forestall.v1.ControlPlane.DeleteEnvironment:input_type -> forestall.v1.DeleteEnvironmentRequest
-	12,  // 123: forestall.v1.ControlPlane.ListGroups:input_type -> forestall.v1.ListGroupsRequest
-	14,  // 124: forestall.v1.ControlPlane.GetGroup:input_type -> forestall.v1.GetGroupRequest
-	16,  // 125: forestall.v1.ControlPlane.ApplyGroup:input_type -> forestall.v1.ApplyGroupRequest
-	18,  // 126: forestall.v1.ControlPlane.DeleteGroup:input_type -> forestall.v1.DeleteGroupRequest
-	20,  // 127: forestall.v1.ControlPlane.StartOperation:input_type -> forestall.v1.StartOperationRequest
-	22,  // 128: forestall.v1.ControlPlane.ListOperations:input_type -> forestall.v1.ListOperationsRequest
-	24,  // 129: forestall.v1.ControlPlane.GetOperation:input_type -> forestall.v1.GetOperationRequest
-	26,  // 130: forestall.v1.ControlPlane.ApproveOperation:input_type -> forestall.v1.ApproveOperationRequest
-	28,  // 131: forestall.v1.ControlPlane.PauseOperation:input_type -> forestall.v1.PauseOperationRequest
-	30,  // 132: forestall.v1.ControlPlane.CancelOperation:input_type -> forestall.v1.CancelOperationRequest
-	32,  // 133: forestall.v1.ControlPlane.MarkOutcome:input_type -> forestall.v1.MarkOutcomeRequest
-	34,  // 134: forestall.v1.ControlPlane.ListModels:input_type -> forestall.v1.ListModelsRequest
-	36,  // 135: forestall.v1.ControlPlane.GetModel:input_type -> forestall.v1.GetModelRequest
-	38,  // 136: forestall.v1.ControlPlane.AddModel:input_type -> forestall.v1.AddModelRequest
-	40,  // 137: forestall.v1.ControlPlane.PromoteModel:input_type -> forestall.v1.PromoteModelRequest
-	42,  // 138: forestall.v1.ControlPlane.DemoteModel:input_type -> forestall.v1.DemoteModelRequest
-	44,  // 139: forestall.v1.ControlPlane.ListResources:input_type -> forestall.v1.ListResourcesRequest
-	46,  // 140: forestall.v1.ControlPlane.GetResource:input_type -> forestall.v1.GetResourceRequest
-	48,  // 141: forestall.v1.ControlPlane.ListNodes:input_type -> forestall.v1.ListNodesRequest
-	50,  // 142: forestall.v1.ControlPlane.GetNode:input_type -> forestall.v1.GetNodeRequest
-	52,  // 143: forestall.v1.ControlPlane.RemoveNode:input_type -> forestall.v1.RemoveNodeRequest
-	54,  // 144: forestall.v1.ControlPlane.ListServers:input_type -> forestall.v1.ListServersRequest
-	56,  // 145: forestall.v1.ControlPlane.RemoveServer:input_type -> forestall.v1.RemoveServerRequest
-	58,  // 146: forestall.v1.ControlPlane.TransferLeadership:input_type -> forestall.v1.TransferLeadershipRequest
-	60,  // 147: forestall.v1.ControlPlane.Plan:input_type -> forestall.v1.PlanRequest
-	62,  // 148: forestall.v1.ControlPlane.Explain:input_type -> forestall.v1.ExplainRequest
-	64,  // 149: forestall.v1.ControlPlane.ListDecisions:input_type -> forestall.v1.ListDecisionsRequest
-	66,  // 150: forestall.v1.ControlPlane.ListHolds:input_type -> forestall.v1.ListHoldsRequest
-	68,  // 151: forestall.v1.ControlPlane.SetHold:input_type -> forestall.v1.SetHoldRequest
-	70,  // 152: forestall.v1.ControlPlane.LiftHold:input_type -> forestall.v1.LiftHoldRequest
-	72,  // 153: forestall.v1.ControlPlane.ClearStorm:input_type -> forestall.v1.ClearStormRequest
-	74,  // 154: forestall.v1.ControlPlane.CreateToken:input_type -> forestall.v1.CreateTokenRequest
-	76,  // 155: forestall.v1.ControlPlane.ListTokens:input_type -> forestall.v1.ListTokensRequest
-	78,  // 156: forestall.v1.ControlPlane.RevokeToken:input_type -> forestall.v1.RevokeTokenRequest
-	93,  // 157: forestall.v1.ControlPlane.ListEvents:input_type -> forestall.v1.ListEventsRequest
-	80,  // 158: forestall.v1.ControlPlane.SaveSnapshot:input_type -> forestall.v1.SaveSnapshotRequest
-	82,  // 159: forestall.v1.ControlPlane.StageSnapshot:input_type -> forestall.v1.StageSnapshotRequest
-	84,  // 160: forestall.v1.ControlPlane.RestoreSnapshot:input_type -> forestall.v1.RestoreSnapshotRequest
-	88,  // 161: forestall.v1.ControlPlane.AcceptGroup:input_type -> forestall.v1.AcceptGroupRequest
-	91,  // 162: forestall.v1.ControlPlane.WaiveNode:input_type -> forestall.v1.WaiveNodeRequest
-	95,  // 163: forestall.v1.ControlPlane.Watch:input_type -> forestall.v1.WatchRequest
-	97,  // 164: forestall.v1.Enrollment.Enroll:input_type -> forestall.v1.EnrollRequest
-	99,  // 165: forestall.v1.AgentLink.Connect:input_type -> forestall.v1.ConnectRequest
-	117, // 166: forestall.v1.AgentLink.Renew:input_type -> forestall.v1.RenewRequest
-	119, // 167: forestall.v1.AgentPeer.Promise:input_type -> forestall.v1.PromiseRequest
-	121, // 168: forestall.v1.AgentPeer.Acquit:input_type -> forestall.v1.AcquitRequest
-	125, // 169: forestall.v1.AgentPeer.Stands:input_type -> forestall.v1.StandsRequest
-	123, // 170: forestall.v1.AgentPeer.BreakGlass:input_type -> forestall.v1.BreakGlassRequest
-	1,   // 171: forestall.v1.AgentPeer.GetReplication:input_type -> forestall.v1.GetReplicationRequest
-	4,   // 172: forestall.v1.ControlPlane.GetStatus:output_type -> forestall.v1.GetStatusResponse
-	7,   // 173: forestall.v1.ControlPlane.ListEnvironments:output_type -> forestall.v1.ListEnvironmentsResponse
-	9,   // 174: forestall.v1.ControlPlane.ApplyEnvironment:output_type -> forestall.v1.ApplyEnvironmentResponse
-	11,  // 175: forestall.v1.ControlPlane.DeleteEnvironment:output_type -> forestall.v1.DeleteEnvironmentResponse
-	13,  // 176: forestall.v1.ControlPlane.ListGroups:output_type -> forestall.v1.ListGroupsResponse
-	15,  // 177: forestall.v1.ControlPlane.GetGroup:output_type -> forestall.v1.GetGroupResponse
-	17,  // 178: forestall.v1.ControlPlane.ApplyGroup:output_type -> forestall.v1.ApplyGroupResponse
-	19,  // 179: forestall.v1.ControlPlane.DeleteGroup:output_type -> forestall.v1.DeleteGroupResponse
-	21,  // 180: forestall.v1.ControlPlane.StartOperation:output_type -> forestall.v1.StartOperationResponse
-	23,  // 181: forestall.v1.ControlPlane.ListOperations:output_type -> forestall.v1.ListOperationsResponse
-	25,  // 182: forestall.v1.ControlPlane.GetOperation:output_type -> forestall.v1.GetOperationResponse
-	27,  // 183: forestall.v1.ControlPlane.ApproveOperation:output_type -> forestall.v1.ApproveOperationResponse
-	29,  // 184: forestall.v1.ControlPlane.PauseOperation:output_type -> forestall.v1.PauseOperationResponse
-	31,  // 185: forestall.v1.ControlPlane.CancelOperation:output_type -> forestall.v1.CancelOperationResponse
-	33,  // 186: forestall.v1.ControlPlane.MarkOutcome:output_type -> forestall.v1.MarkOutcomeResponse
-	35,  // 187: forestall.v1.ControlPlane.ListModels:output_type -> forestall.v1.ListModelsResponse
-	37,  // 188: forestall.v1.ControlPlane.GetModel:output_type -> forestall.v1.GetModelResponse
-	39,  // 189: forestall.v1.ControlPlane.AddModel:output_type -> forestall.v1.AddModelResponse
-	41,  // 190: forestall.v1.ControlPlane.PromoteModel:output_type -> forestall.v1.PromoteModelResponse
-	43,  // 191: forestall.v1.ControlPlane.DemoteModel:output_type -> forestall.v1.DemoteModelResponse
-	45,  // 192: forestall.v1.ControlPlane.ListResources:output_type -> forestall.v1.ListResourcesResponse
-	47,  // 193: forestall.v1.ControlPlane.GetResource:output_type -> forestall.v1.GetResourceResponse
-	49,  // 194: forestall.v1.ControlPlane.ListNodes:output_type -> forestall.v1.ListNodesResponse
-	51,  // 195: forestall.v1.ControlPlane.GetNode:output_type -> forestall.v1.GetNodeResponse
-	53,  // 196: forestall.v1.ControlPlane.RemoveNode:output_type -> forestall.v1.RemoveNodeResponse
-	55,  // 197: forestall.v1.ControlPlane.ListServers:output_type -> forestall.v1.ListServersResponse
-	57,  // 198: forestall.v1.ControlPlane.RemoveServer:output_type -> forestall.v1.RemoveServerResponse
-	59,  // 199: forestall.v1.ControlPlane.TransferLeadership:output_type -> forestall.v1.TransferLeadershipResponse
-	61,  // 200: forestall.v1.ControlPlane.Plan:output_type -> forestall.v1.PlanResponse
-	63,  // 201: forestall.v1.ControlPlane.Explain:output_type -> forestall.v1.ExplainResponse
-	65,  // 202: forestall.v1.ControlPlane.ListDecisions:output_type -> forestall.v1.ListDecisionsResponse
-	67,  // 203: forestall.v1.ControlPlane.ListHolds:output_type -> forestall.v1.ListHoldsResponse
-	69,  // 204: forestall.v1.ControlPlane.SetHold:output_type -> forestall.v1.SetHoldResponse
-	71,  // 205: forestall.v1.ControlPlane.LiftHold:output_type -> forestall.v1.LiftHoldResponse
-	73,  // 206: forestall.v1.ControlPlane.ClearStorm:output_type -> forestall.v1.ClearStormResponse
-	75,  // 207: forestall.v1.ControlPlane.CreateToken:output_type -> forestall.v1.CreateTokenResponse
-	77,  // 208: forestall.v1.ControlPlane.ListTokens:output_type -> forestall.v1.ListTokensResponse
-	79,  // 209: forestall.v1.ControlPlane.RevokeToken:output_type -> forestall.v1.RevokeTokenResponse
-	94,  // 210: forestall.v1.ControlPlane.ListEvents:output_type -> forestall.v1.ListEventsResponse
-	81,  // 211: forestall.v1.ControlPlane.SaveSnapshot:output_type -> forestall.v1.SaveSnapshotResponse
-	83,  // 212: forestall.v1.ControlPlane.StageSnapshot:output_type -> forestall.v1.StageSnapshotResponse
-	85,  // 213: forestall.v1.ControlPlane.RestoreSnapshot:output_type -> forestall.v1.RestoreSnapshotResponse
-	89,  // 214: forestall.v1.ControlPlane.AcceptGroup:output_type -> forestall.v1.AcceptGroupResponse
-	92,  // 215: forestall.v1.ControlPlane.WaiveNode:output_type -> forestall.v1.WaiveNodeResponse
-	96,  // 216: forestall.v1.ControlPlane.Watch:output_type -> forestall.v1.WatchResponse
-	98,  // 217: forestall.v1.Enrollment.Enroll:output_type -> forestall.v1.EnrollResponse
-	104, // 218: forestall.v1.AgentLink.Connect:output_type -> forestall.v1.ConnectResponse
-	118, // 219: forestall.v1.AgentLink.Renew:output_type -> forestall.v1.RenewResponse
-	120, // 220: forestall.v1.AgentPeer.Promise:output_type -> forestall.v1.PromiseResponse
-	122, // 221: forestall.v1.AgentPeer.Acquit:output_type -> forestall.v1.AcquitResponse
-	126, // 222: forestall.v1.AgentPeer.Stands:output_type -> forestall.v1.StandsResponse
-	124, // 223: forestall.v1.AgentPeer.BreakGlass:output_type -> forestall.v1.BreakGlassResponse
-	2,   // 224: forestall.v1.AgentPeer.GetReplication:output_type -> forestall.v1.GetReplicationResponse
-	172, // [172:225] is the sub-list for method output_type
-	119, // [119:172] is the sub-list for method input_type
-	119, // [119:119] is the sub-list for extension type_name
-	119, // [119:119] is the sub-list for extension extendee
-	0,   // [0:119] is the sub-list for field type_name
+	147, // 27: forestall.v1.StartOperationRequest.target:type_name -> forestall.v1.RestoreTarget
+	141, // 28: forestall.v1.StartOperationResponse.operation:type_name -> forestall.v1.Operation
+	140, // 29: forestall.v1.StartOperationResponse.decision:type_name -> forestall.v1.Decision
+	141, // 30: forestall.v1.ListOperationsResponse.operations:type_name -> forestall.v1.Operation
+	141, // 31: forestall.v1.GetOperationResponse.operation:type_name -> forestall.v1.Operation
+	140, // 32: forestall.v1.GetOperationResponse.decision:type_name -> forestall.v1.Decision
+	141, // 33: forestall.v1.ApproveOperationResponse.operation:type_name -> forestall.v1.Operation
+	141, // 34: forestall.v1.PauseOperationResponse.operation:type_name -> forestall.v1.Operation
+	141, // 35: forestall.v1.CancelOperationResponse.operation:type_name -> forestall.v1.Operation
+	148, // 36: forestall.v1.MarkOutcomeResponse.outcome:type_name -> forestall.v1.Outcome
+	149, // 37: forestall.v1.ListModelsResponse.models:type_name -> forestall.v1.Model
+	149, // 38: forestall.v1.GetModelResponse.model:type_name -> forestall.v1.Model
+	150, // 39: forestall.v1.GetModelResponse.alarms:type_name -> forestall.v1.Alarm
+	149, // 40: forestall.v1.AddModelResponse.model:type_name -> forestall.v1.Model
+	149, // 41: forestall.v1.PromoteModelResponse.model:type_name -> forestall.v1.Model
+	149, // 42: forestall.v1.DemoteModelResponse.model:type_name -> forestall.v1.Model
+	145, // 43: forestall.v1.ListResourcesResponse.resources:type_name -> forestall.v1.Resource
+	145, // 44: forestall.v1.GetResourceResponse.resource:type_name -> forestall.v1.Resource
+	151, // 45: forestall.v1.GetResourceResponse.score:type_name -> forestall.v1.FailureScore
+	152, // 46: forestall.v1.GetResourceResponse.evidence:type_name -> forestall.v1.Evidence
+	131, // 47: forestall.v1.GetResourceResponse.observed:type_name -> forestall.v1.Observed
+	153, // 48: forestall.v1.GetResourceResponse.watched:type_name -> forestall.v1.WatchedSeries
+	154, // 49: forestall.v1.ListNodesResponse.nodes:type_name -> forestall.v1.Node
+	154, // 50: forestall.v1.GetNodeResponse.node:type_name -> forestall.v1.Node
+	145, // 51: forestall.v1.GetNodeResponse.resources:type_name -> forestall.v1.Resource
+	133, // 52: forestall.v1.GetNodeResponse.holds:type_name -> forestall.v1.Hold
+	153, // 53: forestall.v1.GetNodeResponse.watched:type_name -> forestall.v1.WatchedSeries
+	135, // 54: forestall.v1.ListServersResponse.servers:type_name -> forestall.v1.Server
+	143, // 55: forestall.v1.PlanRequest.spec:type_name -> forestall.v1.GroupSpec
+	140, // 56: forestall.v1.PlanResponse.decisions:type_name -> forestall.v1.Decision
+	140, // 57: forestall.v1.ExplainResponse.decision:type_name -> forestall.v1.Decision
+	151, // 58: forestall.v1.ExplainResponse.scores:type_name -> forestall.v1.FailureScore
+	141, // 59: forestall.v1.ExplainResponse.operation:type_name -> forestall.v1.Operation
+	155, // 60: forestall.v1.ExplainResponse.lost_weights:type_name -> forestall.v1.LostWeight
+	156, // 61: forestall.v1.ExplainResponse.near:type_name -> forestall.v1.NearWork
+	142, // 62: forestall.v1.ExplainResponse.needless:type_name -> forestall.v1.NeedlessMoves
+	157, // 63: forestall.v1.ExplainResponse.protection:type_name -> forestall.v1.Protection
+	140, // 64: forestall.v1.ListDecisionsResponse.decisions:type_name -> forestall.v1.Decision
+	133, // 65: forestall.v1.ListHoldsResponse.holds:type_name -> forestall.v1.Hold
+	134, // 66: forestall.v1.ListHoldsResponse.storms:type_name -> forestall.v1.Storm
+	132, // 67: forestall.v1.SetHoldRequest.lasts:type_name -> google.protobuf.Duration
+	133, // 68: forestall.v1.SetHoldResponse.hold:type_name -> forestall.v1.Hold
+	132, // 69: forestall.v1.CreateTokenRequest.ttl:type_name -> google.protobuf.Duration
+	158, // 70: forestall.v1.CreateTokenResponse.token:type_name -> forestall.v1.JoinToken
+	158, // 71: forestall.v1.ListTokensResponse.tokens:type_name -> forestall.v1.JoinToken
+	86,  // 72: forestall.v1.RestoreSnapshotResponse.snapshot:type_name -> forestall.v1.Snapshot
+	136, // 73: forestall.v1.Snapshot.at:type_name -> google.protobuf.Timestamp
+	87,  // 74: forestall.v1.Snapshot.groups:type_name -> forestall.v1.SnapshotGroup
+	90,  // 75: forestall.v1.AcceptGroupResponse.findings:type_name -> forestall.v1.Finding
+	159, // 76: forestall.v1.ListEventsResponse.events:type_name -> forestall.v1.Event
+	159, // 77: forestall.v1.WatchResponse.event:type_name -> forestall.v1.Event
+	151, // 78: forestall.v1.WatchResponse.score:type_name -> forestall.v1.FailureScore
+	100, // 79: forestall.v1.ConnectRequest.hello:type_name -> forestall.v1.Hello
+	102, // 80: forestall.v1.ConnectRequest.report:type_name -> forestall.v1.Report
+	103, // 81: forestall.v1.ConnectRequest.task:type_name -> forestall.v1.TaskUpdate
+	128, // 82: forestall.v1.Hello.epochs:type_name -> forestall.v1.Hello.EpochsEntry
+	101, // 83: forestall.v1.Hello.holdings:type_name -> forestall.v1.Holding
+	129, // 84: forestall.v1.Hello.labels:type_name -> forestall.v1.Hello.LabelsEntry
+	145, // 85: forestall.v1.Holding.resource:type_name -> forestall.v1.Resource
+	136, // 86: forestall.v1.Report.at:type_name -> google.protobuf.Timestamp
+	152, // 87: forestall.v1.Report.evidence:type_name -> forestall.v1.Evidence
+	131, // 88: forestall.v1.Report.observed:type_name -> forestall.v1.Observed
+	160, // 89: forestall.v1.Report.routers:type_name -> forestall.v1.RouterStatus
+	161, // 90: forestall.v1.Report.host:type_name -> forestall.v1.HostReport
+	162, // 91: forestall.v1.Report.forecasts:type_name -> forestall.v1.ForecastReport
+	132, // 92: forestall.v1.TaskUpdate.took:type_name -> google.protobuf.Duration
+	163, // 93: forestall.v1.TaskUpdate.position:type_name -> forestall.v1.Position
+	105, // 94: forestall.v1.ConnectResponse.assignment:type_name -> forestall.v1.Assignment
+	109, // 95: forestall.v1.ConnectResponse.task:type_name -> forestall.v1.Task
+	110, // 96: forestall.v1.ConnectResponse.ack:type_name -> forestall.v1.ReportAck
+	116, // 97: forestall.v1.ConnectResponse.redirect:type_name -> forestall.v1.Redirect
+	105, // 98: forestall.v1.ConnectResponse.cross_site:type_name -> forestall.v1.Assignment
+	112, // 99: forestall.v1.ConnectResponse.valid_epochs:type_name -> forestall.v1.ValidEpochs
+	108, // 100: forestall.v1.Assignment.resources:type_name -> forestall.v1.AssignedResource
+	164, // 101: forestall.v1.Assignment.routes:type_name -> forestall.v1.Route
+	132, // 102: forestall.v1.Assignment.evidence_ttl:type_name -> google.protobuf.Duration
+	106, // 103: forestall.v1.Assignment.members:type_name -> forestall.v1.Member
+	107, // 104: forestall.v1.Member.copies:type_name -> forestall.v1.DatabaseCopy
+	145, // 105: forestall.v1.AssignedResource.resource:type_name -> forestall.v1.Resource
+	132, // 106: forestall.v1.Task.timeout:type_name -> google.protobuf.Duration
+	163, // 107: forestall.v1.Task.min_position:type_name -> forestall.v1.Position
+	165, // 108: forestall.v1.Task.sync:type_name -> forestall.v1.Synchrony
+	166, // 109: forestall.v1.Task.vm:type_name -> forestall.v1.VMTask
+	147, // 110: forestall.v1.Task.target:type_name -> forestall.v1.RestoreTarget
+	115, // 111: forestall.v1.ReportAck.scores:type_name -> forestall.v1.EndpointScore
+	114, // 112: forestall.v1.ReportAck.near:type_name -> forestall.v1.NearShares
+	111, // 113: forestall.v1.ReportAck.hand_overs:type_name -> forestall.v1.HandOver
+	113, // 114: forestall.v1.ValidEpochs.epochs:type_name -> forestall.v1.ValidEpoch
+	132, // 115: forestall.v1.ValidEpoch.ttl:type_name -> google.protobuf.Duration
+	130, // 116: forestall.v1.NearShares.shares:type_name -> forestall.v1.NearShares.SharesEntry
+	132, // 117: forestall.v1.RenewResponse.ttl:type_name -> google.protobuf.Duration
+	106, // 118: forestall.v1.RenewResponse.members:type_name -> forestall.v1.Member
+	132, // 119: forestall.v1.PromiseRequest.ttl:type_name -> google.protobuf.Duration
+	132, // 120: forestall.v1.StandsResponse.left:type_name -> google.protobuf.Duration
+	3,   // 121: forestall.v1.ControlPlane.GetStatus:input_type -> forestall.v1.GetStatusRequest
+	6,   // 122: forestall.v1.ControlPlane.ListEnvironments:input_type -> forestall.v1.ListEnvironmentsRequest
+	8,   // 123: forestall.v1.ControlPlane.ApplyEnvironment:input_type -> forestall.v1.ApplyEnvironmentRequest
+	10,  // 124: forestall.v1.ControlPlane.DeleteEnvironment:input_type -> forestall.v1.DeleteEnvironmentRequest
+	12,  // 125: forestall.v1.ControlPlane.ListGroups:input_type -> forestall.v1.ListGroupsRequest
+	14,  // 126: forestall.v1.ControlPlane.GetGroup:input_type -> forestall.v1.GetGroupRequest
+	16,  // 127: forestall.v1.ControlPlane.ApplyGroup:input_type -> forestall.v1.ApplyGroupRequest
+	18,  // 128: forestall.v1.ControlPlane.DeleteGroup:input_type -> forestall.v1.DeleteGroupRequest
+	20,  // 129: forestall.v1.ControlPlane.StartOperation:input_type -> forestall.v1.StartOperationRequest
+	22,  // 130: forestall.v1.ControlPlane.ListOperations:input_type -> forestall.v1.ListOperationsRequest
+	24,  // 131: forestall.v1.ControlPlane.GetOperation:input_type -> forestall.v1.GetOperationRequest
+	26,  // 132: forestall.v1.ControlPlane.ApproveOperation:input_type -> forestall.v1.ApproveOperationRequest
+	28,  // 133: forestall.v1.ControlPlane.PauseOperation:input_type -> forestall.v1.PauseOperationRequest
+	30,  // 134: forestall.v1.ControlPlane.CancelOperation:input_type -> forestall.v1.CancelOperationRequest
+	32,  // 135: forestall.v1.ControlPlane.MarkOutcome:input_type -> forestall.v1.MarkOutcomeRequest
+	34,  // 136: forestall.v1.ControlPlane.ListModels:input_type -> forestall.v1.ListModelsRequest
+	36,  // 137: forestall.v1.ControlPlane.GetModel:input_type -> forestall.v1.GetModelRequest
+	38,  // 138: forestall.v1.ControlPlane.AddModel:input_type -> forestall.v1.AddModelRequest
+	40,  // 139: forestall.v1.ControlPlane.PromoteModel:input_type -> forestall.v1.PromoteModelRequest
+	42,  // 140: forestall.v1.ControlPlane.DemoteModel:input_type -> forestall.v1.DemoteModelRequest
+	44,  // 141: forestall.v1.ControlPlane.ListResources:input_type -> forestall.v1.ListResourcesRequest
+	46,  // 142: forestall.v1.ControlPlane.GetResource:input_type -> forestall.v1.GetResourceRequest
+	48,  // 143: forestall.v1.ControlPlane.ListNodes:input_type -> forestall.v1.ListNodesRequest
+	50,  // 144: forestall.v1.ControlPlane.GetNode:input_type -> forestall.v1.GetNodeRequest
+	52,  // 145: forestall.v1.ControlPlane.RemoveNode:input_type -> forestall.v1.RemoveNodeRequest
+	54,  // 146: forestall.v1.ControlPlane.ListServers:input_type -> forestall.v1.ListServersRequest
+	56,  // 147: forestall.v1.ControlPlane.RemoveServer:input_type -> forestall.v1.RemoveServerRequest
+	58,  // 148: forestall.v1.ControlPlane.TransferLeadership:input_type -> forestall.v1.TransferLeadershipRequest
+	60,  // 149: forestall.v1.ControlPlane.Plan:input_type -> forestall.v1.PlanRequest
+	62,  // 150: forestall.v1.ControlPlane.Explain:input_type -> forestall.v1.ExplainRequest
+	64,  // 151: forestall.v1.ControlPlane.ListDecisions:input_type -> forestall.v1.ListDecisionsRequest
+	66,  // 152: forestall.v1.ControlPlane.ListHolds:input_type -> forestall.v1.ListHoldsRequest
+	68,  // 153: forestall.v1.ControlPlane.SetHold:input_type -> forestall.v1.SetHoldRequest
+	70,  // 154: forestall.v1.ControlPlane.LiftHold:input_type -> forestall.v1.LiftHoldRequest
+	72,  // 155: forestall.v1.ControlPlane.ClearStorm:input_type -> forestall.v1.ClearStormRequest
+	74,  // 156: forestall.v1.ControlPlane.CreateToken:input_type -> forestall.v1.CreateTokenRequest
+	76,  // 157: forestall.v1.ControlPlane.ListTokens:input_type -> forestall.v1.ListTokensRequest
+	78,  // 158: forestall.v1.ControlPlane.RevokeToken:input_type -> forestall.v1.RevokeTokenRequest
+	93,  // 159: forestall.v1.ControlPlane.ListEvents:input_type -> forestall.v1.ListEventsRequest
+	80,  // 160: forestall.v1.ControlPlane.SaveSnapshot:input_type -> forestall.v1.SaveSnapshotRequest
+	82,  // 161: forestall.v1.ControlPlane.StageSnapshot:input_type -> forestall.v1.StageSnapshotRequest
+	84,  // 162: forestall.v1.ControlPlane.RestoreSnapshot:input_type -> forestall.v1.RestoreSnapshotRequest
+	88,  // 163: forestall.v1.ControlPlane.AcceptGroup:input_type -> forestall.v1.AcceptGroupRequest
+	91,  // 164: forestall.v1.ControlPlane.WaiveNode:input_type -> forestall.v1.WaiveNodeRequest
+	95,  // 165: forestall.v1.ControlPlane.Watch:input_type -> forestall.v1.WatchRequest
+	97,  // 166: forestall.v1.Enrollment.Enroll:input_type -> forestall.v1.EnrollRequest
+	99,  // 167: forestall.v1.AgentLink.Connect:input_type -> forestall.v1.ConnectRequest
+	117, // 168: forestall.v1.AgentLink.Renew:input_type -> forestall.v1.RenewRequest
+	119, // 169: forestall.v1.AgentPeer.Promise:input_type -> forestall.v1.PromiseRequest
+	121, // 170: forestall.v1.AgentPeer.Acquit:input_type -> forestall.v1.AcquitRequest
+	125, // 171: forestall.v1.AgentPeer.Stands:input_type -> forestall.v1.StandsRequest
+	123, // 172: forestall.v1.AgentPeer.BreakGlass:input_type -> forestall.v1.BreakGlassRequest
+	1,   // 173: forestall.v1.AgentPeer.GetReplication:input_type -> forestall.v1.GetReplicationRequest
+	4,   // 174: forestall.v1.ControlPlane.GetStatus:output_type -> forestall.v1.GetStatusResponse
+	7,   // 175: forestall.v1.ControlPlane.ListEnvironments:output_type -> forestall.v1.ListEnvironmentsResponse
+	9,   // 176: forestall.v1.ControlPlane.ApplyEnvironment:output_type -> forestall.v1.ApplyEnvironmentResponse
+	11,  // 177: forestall.v1.ControlPlane.DeleteEnvironment:output_type -> forestall.v1.DeleteEnvironmentResponse
+	13,  // 178: forestall.v1.ControlPlane.ListGroups:output_type -> forestall.v1.ListGroupsResponse
+	15,  // 179: forestall.v1.ControlPlane.GetGroup:output_type -> forestall.v1.GetGroupResponse
+	17,  // 180: forestall.v1.ControlPlane.ApplyGroup:output_type -> forestall.v1.ApplyGroupResponse
+	19,  // 181: forestall.v1.ControlPlane.DeleteGroup:output_type -> forestall.v1.DeleteGroupResponse
+	21,  // 182: forestall.v1.ControlPlane.StartOperation:output_type -> forestall.v1.StartOperationResponse
+	23,  // 183: forestall.v1.ControlPlane.ListOperations:output_type -> forestall.v1.ListOperationsResponse
+	25,  // 184: forestall.v1.ControlPlane.GetOperation:output_type -> forestall.v1.GetOperationResponse
+	27,  // 185: forestall.v1.ControlPlane.ApproveOperation:output_type -> forestall.v1.ApproveOperationResponse
+	29,  // 186: forestall.v1.ControlPlane.PauseOperation:output_type -> forestall.v1.PauseOperationResponse
+	31,  // 187: forestall.v1.ControlPlane.CancelOperation:output_type -> forestall.v1.CancelOperationResponse
+	33,  // 188: forestall.v1.ControlPlane.MarkOutcome:output_type -> forestall.v1.MarkOutcomeResponse
+	35,  // 189: forestall.v1.ControlPlane.ListModels:output_type -> forestall.v1.ListModelsResponse
+	37,  // 190: forestall.v1.ControlPlane.GetModel:output_type -> forestall.v1.GetModelResponse
+	39,  // 191: forestall.v1.ControlPlane.AddModel:output_type -> forestall.v1.AddModelResponse
+	41,  // 192: forestall.v1.ControlPlane.PromoteModel:output_type -> forestall.v1.PromoteModelResponse
+	43,  // 193: forestall.v1.ControlPlane.DemoteModel:output_type -> forestall.v1.DemoteModelResponse
+	45,  // 194: forestall.v1.ControlPlane.ListResources:output_type -> forestall.v1.ListResourcesResponse
+	47,  // 195: forestall.v1.ControlPlane.GetResource:output_type -> forestall.v1.GetResourceResponse
+	49,  // 196: forestall.v1.ControlPlane.ListNodes:output_type -> forestall.v1.ListNodesResponse
+	51,  // 197: forestall.v1.ControlPlane.GetNode:output_type -> forestall.v1.GetNodeResponse
+	53,  // 198: forestall.v1.ControlPlane.RemoveNode:output_type -> forestall.v1.RemoveNodeResponse
+	55,  // 199: forestall.v1.ControlPlane.ListServers:output_type -> forestall.v1.ListServersResponse
+	57,  // 200: forestall.v1.ControlPlane.RemoveServer:output_type -> forestall.v1.RemoveServerResponse
+	59,  // 201: forestall.v1.ControlPlane.TransferLeadership:output_type -> forestall.v1.TransferLeadershipResponse
+	61,  // 202: forestall.v1.ControlPlane.Plan:output_type -> forestall.v1.PlanResponse
+	63,  // 203: forestall.v1.ControlPlane.Explain:output_type -> forestall.v1.ExplainResponse
+	65,  // 204: forestall.v1.ControlPlane.ListDecisions:output_type -> forestall.v1.ListDecisionsResponse
+	67,  // 205: forestall.v1.ControlPlane.ListHolds:output_type -> forestall.v1.ListHoldsResponse
+	69,  // 206: forestall.v1.ControlPlane.SetHold:output_type -> forestall.v1.SetHoldResponse
+	71,  // 207: forestall.v1.ControlPlane.LiftHold:output_type -> forestall.v1.LiftHoldResponse
+	73,  // 208: forestall.v1.ControlPlane.ClearStorm:output_type -> forestall.v1.ClearStormResponse
+	75,  // 209: forestall.v1.ControlPlane.CreateToken:output_type -> forestall.v1.CreateTokenResponse
+	77,  // 210: forestall.v1.ControlPlane.ListTokens:output_type -> forestall.v1.ListTokensResponse
+	79,  // 211: forestall.v1.ControlPlane.RevokeToken:output_type -> forestall.v1.RevokeTokenResponse
+	94,  // 212: forestall.v1.ControlPlane.ListEvents:output_type -> forestall.v1.ListEventsResponse
+	81,  // 213: forestall.v1.ControlPlane.SaveSnapshot:output_type -> forestall.v1.SaveSnapshotResponse
+	83,  // 214: forestall.v1.ControlPlane.StageSnapshot:output_type -> forestall.v1.StageSnapshotResponse
+	85,  // 215: forestall.v1.ControlPlane.RestoreSnapshot:output_type -> forestall.v1.RestoreSnapshotResponse
+	89,  // 216: forestall.v1.ControlPlane.AcceptGroup:output_type -> forestall.v1.AcceptGroupResponse
+	92,  // 217: forestall.v1.ControlPlane.WaiveNode:output_type -> forestall.v1.WaiveNodeResponse
+	96,  // 218: forestall.v1.ControlPlane.Watch:output_type -> forestall.v1.WatchResponse
+	98,  // 219: forestall.v1.Enrollment.Enroll:output_type -> forestall.v1.EnrollResponse
+	104, // 220: forestall.v1.AgentLink.Connect:output_type -> forestall.v1.ConnectResponse
+	118, // 221: forestall.v1.AgentLink.Renew:output_type -> forestall.v1.RenewResponse
+	120, // 222: forestall.v1.AgentPeer.Promise:output_type -> forestall.v1.PromiseResponse
+	122, // 223: forestall.v1.AgentPeer.Acquit:output_type -> forestall.v1.AcquitResponse
+	126, // 224: forestall.v1.AgentPeer.Stands:output_type -> forestall.v1.StandsResponse
+	124, // 225: forestall.v1.AgentPeer.BreakGlass:output_type -> forestall.v1.BreakGlassResponse
+	2,   // 226: forestall.v1.AgentPeer.GetReplication:output_type -> forestall.v1.GetReplicationResponse
+	174, // [174:227] is the sub-list for method output_type
+	121, // [121:174] is the sub-list for method input_type
+	121, // [121:121] is the sub-list for extension type_name
+	121, // [121:121] is the sub-list for extension extendee
+	0,   // [0:121] is the sub-list for field type_name
 }
 
 func init() { file_forestall_v1_forestall_proto_init() }

@@ -96,7 +96,7 @@ type ControlPlaneClient interface {
 	// DeleteGroup deletes a group, and stops or releases its resources.
 	DeleteGroup(ctx context.Context, in *DeleteGroupRequest, opts ...grpc.CallOption) (*DeleteGroupResponse, error)
 	// StartOperation starts a manual operation: switchover, failover, failback, redirect,
-	// drill, deprovision, pre-provision, restart, rolling-restart, rollout or remedy.
+	// drill, deprovision, pre-provision, restart, rolling-restart, rollout, remedy or restore.
 	StartOperation(ctx context.Context, in *StartOperationRequest, opts ...grpc.CallOption) (*StartOperationResponse, error)
 	// ListOperations lists running and recently finished operations.
 	ListOperations(ctx context.Context, in *ListOperationsRequest, opts ...grpc.CallOption) (*ListOperationsResponse, error)
@@ -686,7 +686,7 @@ type ControlPlaneServer interface {
 	// DeleteGroup deletes a group, and stops or releases its resources.
 	DeleteGroup(context.Context, *DeleteGroupRequest) (*DeleteGroupResponse, error)
 	// StartOperation starts a manual operation: switchover, failover, failback, redirect,
-	// drill, deprovision, pre-provision, restart, rolling-restart, rollout or remedy.
+	// drill, deprovision, pre-provision, restart, rolling-restart, rollout, remedy or restore.
 	StartOperation(context.Context, *StartOperationRequest) (*StartOperationResponse, error)
 	// ListOperations lists running and recently finished operations.
 	ListOperations(context.Context, *ListOperationsRequest) (*ListOperationsResponse, error)

@@ -1469,8 +1469,10 @@ type PostgresSpec struct {
 	// Running replicas of the adopted primary that become standbys without a new copy.
 	AdoptReplicas []*AdoptSpec `protobuf:"bytes,60,rep,name=adopt_replicas,json=adoptReplicas,proto3" json:"adopt_replicas,omitempty"`
 	// Permits adoption to make commits wait for fewer standbys than they do now.
-	AdoptAsync    bool   `protobuf:"varint,61,opt,name=adopt_async,json=adoptAsync,proto3" json:"adopt_async,omitempty"`
-	Tls           string `protobuf:"bytes,220,opt,name=tls,proto3" json:"tls,omitempty"` // issued: use certificates from the cluster's CA.
+	AdoptAsync    bool            `protobuf:"varint,61,opt,name=adopt_async,json=adoptAsync,proto3" json:"adopt_async,omitempty"`
+	Pgbackrest    *PgBackRestSpec `protobuf:"bytes,360,opt,name=pgbackrest,proto3" json:"pgbackrest,omitempty"`
+	Restore       *RestoreSpec    `protobuf:"bytes,361,opt,name=restore,proto3" json:"restore,omitempty"`
+	Tls           string          `protobuf:"bytes,220,opt,name=tls,proto3" json:"tls,omitempty"` // issued: use certificates from the cluster's CA.
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1664,6 +1666,20 @@ func (x *PostgresSpec) GetAdoptAsync() bool {
 		return x.AdoptAsync
 	}
 	return false
+}
+
+func (x *PostgresSpec) GetPgbackrest() *PgBackRestSpec {
+	if x != nil {
+		return x.Pgbackrest
+	}
+	return nil
+}
+
+func (x *PostgresSpec) GetRestore() *RestoreSpec {
+	if x != nil {
+		return x.Restore
+	}
+	return nil
 }
 
 func (x *PostgresSpec) GetTls() string {
@@ -4873,6 +4889,7 @@ type Resource struct {
 	Standby       *StandbyOptions `protobuf:"bytes,340,opt,name=standby,proto3" json:"standby,omitempty"`
 	Misplaced     bool            `protobuf:"varint,341,opt,name=misplaced,proto3" json:"misplaced,omitempty"` // the spec's host selectors exclude its node
 	Lagging       bool            `protobuf:"varint,342,opt,name=lagging,proto3" json:"lagging,omitempty"`     // a standby whose lag exceeds policy.on_failure.max_lag
+	Diverged      bool            `protobuf:"varint,360,opt,name=diverged,proto3" json:"diverged,omitempty"`   // its data is from before a restore, so it cannot be promoted
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5120,6 +5137,13 @@ func (x *Resource) GetMisplaced() bool {
 func (x *Resource) GetLagging() bool {
 	if x != nil {
 		return x.Lagging
+	}
+	return false
+}
+
+func (x *Resource) GetDiverged() bool {
+	if x != nil {
+		return x.Diverged
 	}
 	return false
 }
@@ -6358,6 +6382,7 @@ type Operation struct {
 	Signal        string               `protobuf:"bytes,250,opt,name=signal,proto3" json:"signal,omitempty"`                                // series whose risk a remedy command or a predictive move should remove
 	Horizon       *durationpb.Duration `protobuf:"bytes,251,opt,name=horizon,proto3" json:"horizon,omitempty"`                              // set if the operation rests on a long-term forecast
 	DataSize      int64                `protobuf:"varint,252,opt,name=data_size,json=dataSize,proto3" json:"data_size,omitempty"`           // bytes that a pre-provision copies, if known
+	Target        *RestoreTarget       `protobuf:"bytes,360,opt,name=target,proto3" json:"target,omitempty"`                                // set for a restore
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6677,6 +6702,13 @@ func (x *Operation) GetDataSize() int64 {
 		return x.DataSize
 	}
 	return 0
+}
+
+func (x *Operation) GetTarget() *RestoreTarget {
+	if x != nil {
+		return x.Target
+	}
+	return nil
 }
 
 // ManualFailover holds the options of a failover that an operator requested.
@@ -10469,6 +10501,197 @@ func (x *RemedyAttempt) GetOutdated() bool {
 	return false
 }
 
+// PgBackRestSpec identifies a stanza in a pgBackRest repository.
+type PgBackRestSpec struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Stanza        string                 `protobuf:"bytes,1,opt,name=stanza,proto3" json:"stanza,omitempty"`
+	Config        string                 `protobuf:"bytes,2,opt,name=config,proto3" json:"config,omitempty"`
+	Program       string                 `protobuf:"bytes,3,opt,name=program,proto3" json:"program,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PgBackRestSpec) Reset() {
+	*x = PgBackRestSpec{}
+	mi := &file_forestall_v1_types_proto_msgTypes[108]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PgBackRestSpec) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PgBackRestSpec) ProtoMessage() {}
+
+func (x *PgBackRestSpec) ProtoReflect() protoreflect.Message {
+	mi := &file_forestall_v1_types_proto_msgTypes[108]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PgBackRestSpec.ProtoReflect.Descriptor instead.
+func (*PgBackRestSpec) Descriptor() ([]byte, []int) {
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{108}
+}
+
+func (x *PgBackRestSpec) GetStanza() string {
+	if x != nil {
+		return x.Stanza
+	}
+	return ""
+}
+
+func (x *PgBackRestSpec) GetConfig() string {
+	if x != nil {
+		return x.Config
+	}
+	return ""
+}
+
+func (x *PgBackRestSpec) GetProgram() string {
+	if x != nil {
+		return x.Program
+	}
+	return ""
+}
+
+// RestoreSpec selects the backup from which a new group is created.
+type RestoreSpec struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	From          *PgBackRestSpec        `protobuf:"bytes,1,opt,name=from,proto3" json:"from,omitempty"`
+	Target        *RestoreTarget         `protobuf:"bytes,2,opt,name=target,proto3" json:"target,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RestoreSpec) Reset() {
+	*x = RestoreSpec{}
+	mi := &file_forestall_v1_types_proto_msgTypes[109]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RestoreSpec) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RestoreSpec) ProtoMessage() {}
+
+func (x *RestoreSpec) ProtoReflect() protoreflect.Message {
+	mi := &file_forestall_v1_types_proto_msgTypes[109]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RestoreSpec.ProtoReflect.Descriptor instead.
+func (*RestoreSpec) Descriptor() ([]byte, []int) {
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{109}
+}
+
+func (x *RestoreSpec) GetFrom() *PgBackRestSpec {
+	if x != nil {
+		return x.From
+	}
+	return nil
+}
+
+func (x *RestoreSpec) GetTarget() *RestoreTarget {
+	if x != nil {
+		return x.Target
+	}
+	return nil
+}
+
+// RestoreTarget is where the recovery of a backup stops. Without time, lsn and name, all WAL is replayed.
+type RestoreTarget struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Time          string                 `protobuf:"bytes,1,opt,name=time,proto3" json:"time,omitempty"` // with a time zone
+	Lsn           string                 `protobuf:"bytes,2,opt,name=lsn,proto3" json:"lsn,omitempty"`
+	Name          string                 `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`     // of a restore point
+	Backup        string                 `protobuf:"bytes,4,opt,name=backup,proto3" json:"backup,omitempty"` // label; defaults to the newest backup before the target
+	Timeline      int32                  `protobuf:"varint,5,opt,name=timeline,proto3" json:"timeline,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RestoreTarget) Reset() {
+	*x = RestoreTarget{}
+	mi := &file_forestall_v1_types_proto_msgTypes[110]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RestoreTarget) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RestoreTarget) ProtoMessage() {}
+
+func (x *RestoreTarget) ProtoReflect() protoreflect.Message {
+	mi := &file_forestall_v1_types_proto_msgTypes[110]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RestoreTarget.ProtoReflect.Descriptor instead.
+func (*RestoreTarget) Descriptor() ([]byte, []int) {
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{110}
+}
+
+func (x *RestoreTarget) GetTime() string {
+	if x != nil {
+		return x.Time
+	}
+	return ""
+}
+
+func (x *RestoreTarget) GetLsn() string {
+	if x != nil {
+		return x.Lsn
+	}
+	return ""
+}
+
+func (x *RestoreTarget) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *RestoreTarget) GetBackup() string {
+	if x != nil {
+		return x.Backup
+	}
+	return ""
+}
+
+func (x *RestoreTarget) GetTimeline() int32 {
+	if x != nil {
+		return x.Timeline
+	}
+	return 0
+}
+
 var File_forestall_v1_types_proto protoreflect.FileDescriptor
 
 const file_forestall_v1_types_proto_rawDesc = "" +
@@ -10643,7 +10866,7 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\benv_file\x18\xdc\x01 \x01(\tR\aenvFile\x1a6\n" +
 	"\bEnvEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x8c\a\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x81\b\n" +
 	"\fPostgresSpec\x12\x17\n" +
 	"\abin_dir\x18\x01 \x01(\tR\x06binDir\x12\x17\n" +
 	"\aos_user\x18\x02 \x01(\tR\x06osUser\x12\x12\n" +
@@ -10674,7 +10897,11 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\x05adopt\x18\x15 \x01(\v2\x17.forestall.v1.AdoptSpecR\x05adopt\x12>\n" +
 	"\x0eadopt_replicas\x18< \x03(\v2\x17.forestall.v1.AdoptSpecR\radoptReplicas\x12\x1f\n" +
 	"\vadopt_async\x18= \x01(\bR\n" +
-	"adoptAsync\x12\x11\n" +
+	"adoptAsync\x12=\n" +
+	"\n" +
+	"pgbackrest\x18\xe8\x02 \x01(\v2\x1c.forestall.v1.PgBackRestSpecR\n" +
+	"pgbackrest\x124\n" +
+	"\arestore\x18\xe9\x02 \x01(\v2\x19.forestall.v1.RestoreSpecR\arestore\x12\x11\n" +
 	"\x03tls\x18\xdc\x01 \x01(\tR\x03tls\x1a;\n" +
 	"\rSettingsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
@@ -10982,7 +11209,7 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\x06policy\x18\x02 \x01(\tR\x06policy\x12\x1c\n" +
 	"\tconfirmed\x18\x03 \x01(\x04R\tconfirmed\x12\x1b\n" +
 	"\tsite_only\x18\x04 \x01(\bR\bsiteOnly\x12!\n" +
-	"\fsuspended_at\x18\x05 \x01(\x04R\vsuspendedAt\"\xad\b\n" +
+	"\fsuspended_at\x18\x05 \x01(\x04R\vsuspendedAt\"\xca\b\n" +
 	"\bResource\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x14\n" +
 	"\x05group\x18\x02 \x01(\tR\x05group\x12\x12\n" +
@@ -11017,7 +11244,8 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\x02vm\x18\xb4\x01 \x01(\v2\x14.forestall.v1.VMInfoR\x02vm\x127\n" +
 	"\astandby\x18\xd4\x02 \x01(\v2\x1c.forestall.v1.StandbyOptionsR\astandby\x12\x1d\n" +
 	"\tmisplaced\x18\xd5\x02 \x01(\bR\tmisplaced\x12\x19\n" +
-	"\alagging\x18\xd6\x02 \x01(\bR\alagging\"\xb4\x03\n" +
+	"\alagging\x18\xd6\x02 \x01(\bR\alagging\x12\x1b\n" +
+	"\bdiverged\x18\xe8\x02 \x01(\bR\bdiverged\"\xb4\x03\n" +
 	"\bEvidence\x12\x1a\n" +
 	"\bresource\x18\x01 \x01(\tR\bresource\x12\x16\n" +
 	"\x06signal\x18\x02 \x01(\tR\x06signal\x12\x18\n" +
@@ -11129,7 +11357,7 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\amembers\x18\x02 \x03(\tR\amembers\">\n" +
 	"\bPosition\x12\x1a\n" +
 	"\btimeline\x18\x01 \x01(\rR\btimeline\x12\x16\n" +
-	"\x06offset\x18\x02 \x01(\x04R\x06offset\"\xb1\v\n" +
+	"\x06offset\x18\x02 \x01(\x04R\x06offset\"\xe7\v\n" +
 	"\tOperation\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x14\n" +
@@ -11178,7 +11406,8 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"sourceNode\x12\x17\n" +
 	"\x06signal\x18\xfa\x01 \x01(\tR\x06signal\x124\n" +
 	"\ahorizon\x18\xfb\x01 \x01(\v2\x19.google.protobuf.DurationR\ahorizon\x12\x1c\n" +
-	"\tdata_size\x18\xfc\x01 \x01(\x03R\bdataSize\x1a:\n" +
+	"\tdata_size\x18\xfc\x01 \x01(\x03R\bdataSize\x124\n" +
+	"\x06target\x18\xe8\x02 \x01(\v2\x1b.forestall.v1.RestoreTargetR\x06target\x1a:\n" +
 	"\fWeightsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x05R\x05value:\x028\x01\"s\n" +
@@ -11537,7 +11766,20 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\x02at\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\x12\x16\n" +
 	"\x06result\x18\x06 \x01(\tR\x06result\x12\x16\n" +
 	"\x06reason\x18\a \x01(\tR\x06reason\x12\x1a\n" +
-	"\boutdated\x18\b \x01(\bR\boutdatedB0Z.github.com/forestall/forestall/api/forestallpbb\x06proto3"
+	"\boutdated\x18\b \x01(\bR\boutdated\"Z\n" +
+	"\x0ePgBackRestSpec\x12\x16\n" +
+	"\x06stanza\x18\x01 \x01(\tR\x06stanza\x12\x16\n" +
+	"\x06config\x18\x02 \x01(\tR\x06config\x12\x18\n" +
+	"\aprogram\x18\x03 \x01(\tR\aprogram\"t\n" +
+	"\vRestoreSpec\x120\n" +
+	"\x04from\x18\x01 \x01(\v2\x1c.forestall.v1.PgBackRestSpecR\x04from\x123\n" +
+	"\x06target\x18\x02 \x01(\v2\x1b.forestall.v1.RestoreTargetR\x06target\"}\n" +
+	"\rRestoreTarget\x12\x12\n" +
+	"\x04time\x18\x01 \x01(\tR\x04time\x12\x10\n" +
+	"\x03lsn\x18\x02 \x01(\tR\x03lsn\x12\x12\n" +
+	"\x04name\x18\x03 \x01(\tR\x04name\x12\x16\n" +
+	"\x06backup\x18\x04 \x01(\tR\x06backup\x12\x1a\n" +
+	"\btimeline\x18\x05 \x01(\x05R\btimelineB0Z.github.com/forestall/forestall/api/forestallpbb\x06proto3"
 
 var (
 	file_forestall_v1_types_proto_rawDescOnce sync.Once
@@ -11551,7 +11793,7 @@ func file_forestall_v1_types_proto_rawDescGZIP() []byte {
 	return file_forestall_v1_types_proto_rawDescData
 }
 
-var file_forestall_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 119)
+var file_forestall_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 122)
 var file_forestall_v1_types_proto_goTypes = []any{
 	(*Environment)(nil),           // 0: forestall.v1.Environment
 	(*HostProvider)(nil),          // 1: forestall.v1.HostProvider
@@ -11661,34 +11903,37 @@ var file_forestall_v1_types_proto_goTypes = []any{
 	(*VMTask)(nil),                // 105: forestall.v1.VMTask
 	(*RemedySpec)(nil),            // 106: forestall.v1.RemedySpec
 	(*RemedyAttempt)(nil),         // 107: forestall.v1.RemedyAttempt
-	nil,                           // 108: forestall.v1.Node.LabelsEntry
-	nil,                           // 109: forestall.v1.MonitoringSignal.AttributesEntry
-	nil,                           // 110: forestall.v1.MonitoringAlert.LabelsEntry
-	nil,                           // 111: forestall.v1.ProcessSpec.EnvEntry
-	nil,                           // 112: forestall.v1.PostgresSpec.SettingsEntry
-	nil,                           // 113: forestall.v1.RedisSpec.SettingsEntry
-	nil,                           // 114: forestall.v1.ProbeSpec.OptionsEntry
-	nil,                           // 115: forestall.v1.HostSelector.LabelsEntry
-	nil,                           // 116: forestall.v1.Policy.AutonomyForEntry
-	nil,                           // 117: forestall.v1.Operation.WeightsEntry
-	nil,                           // 118: forestall.v1.LibvirtSpec.SizesEntry
-	(*durationpb.Duration)(nil),   // 119: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil), // 120: google.protobuf.Timestamp
-	(*structpb.Struct)(nil),       // 121: google.protobuf.Struct
+	(*PgBackRestSpec)(nil),        // 108: forestall.v1.PgBackRestSpec
+	(*RestoreSpec)(nil),           // 109: forestall.v1.RestoreSpec
+	(*RestoreTarget)(nil),         // 110: forestall.v1.RestoreTarget
+	nil,                           // 111: forestall.v1.Node.LabelsEntry
+	nil,                           // 112: forestall.v1.MonitoringSignal.AttributesEntry
+	nil,                           // 113: forestall.v1.MonitoringAlert.LabelsEntry
+	nil,                           // 114: forestall.v1.ProcessSpec.EnvEntry
+	nil,                           // 115: forestall.v1.PostgresSpec.SettingsEntry
+	nil,                           // 116: forestall.v1.RedisSpec.SettingsEntry
+	nil,                           // 117: forestall.v1.ProbeSpec.OptionsEntry
+	nil,                           // 118: forestall.v1.HostSelector.LabelsEntry
+	nil,                           // 119: forestall.v1.Policy.AutonomyForEntry
+	nil,                           // 120: forestall.v1.Operation.WeightsEntry
+	nil,                           // 121: forestall.v1.LibvirtSpec.SizesEntry
+	(*durationpb.Duration)(nil),   // 122: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil), // 123: google.protobuf.Timestamp
+	(*structpb.Struct)(nil),       // 124: google.protobuf.Struct
 }
 var file_forestall_v1_types_proto_depIdxs = []int32{
 	1,   // 0: forestall.v1.Environment.provider:type_name -> forestall.v1.HostProvider
 	2,   // 1: forestall.v1.HostProvider.sizes:type_name -> forestall.v1.HostSize
-	119, // 2: forestall.v1.HostProvider.join_timeout:type_name -> google.protobuf.Duration
-	119, // 3: forestall.v1.HostProvider.idle_timeout:type_name -> google.protobuf.Duration
+	122, // 2: forestall.v1.HostProvider.join_timeout:type_name -> google.protobuf.Duration
+	122, // 3: forestall.v1.HostProvider.idle_timeout:type_name -> google.protobuf.Duration
 	3,   // 4: forestall.v1.HostProvider.libvirt:type_name -> forestall.v1.LibvirtProvider
 	4,   // 5: forestall.v1.HostProvider.ec2:type_name -> forestall.v1.EC2Provider
-	120, // 6: forestall.v1.Node.joined_at:type_name -> google.protobuf.Timestamp
-	120, // 7: forestall.v1.Node.last_report:type_name -> google.protobuf.Timestamp
+	123, // 6: forestall.v1.Node.joined_at:type_name -> google.protobuf.Timestamp
+	123, // 7: forestall.v1.Node.last_report:type_name -> google.protobuf.Timestamp
 	82,  // 8: forestall.v1.Node.route_faults:type_name -> forestall.v1.RouteFault
 	54,  // 9: forestall.v1.Node.risk:type_name -> forestall.v1.NodeRisk
-	108, // 10: forestall.v1.Node.labels:type_name -> forestall.v1.Node.LabelsEntry
-	119, // 11: forestall.v1.GroupSpec.caller_timeout:type_name -> google.protobuf.Duration
+	111, // 10: forestall.v1.Node.labels:type_name -> forestall.v1.Node.LabelsEntry
+	122, // 11: forestall.v1.GroupSpec.caller_timeout:type_name -> google.protobuf.Duration
 	11,  // 12: forestall.v1.GroupSpec.process:type_name -> forestall.v1.ProcessSpec
 	25,  // 13: forestall.v1.GroupSpec.metrics:type_name -> forestall.v1.MetricsSpec
 	7,   // 14: forestall.v1.GroupSpec.monitoring:type_name -> forestall.v1.MonitoringSpec
@@ -11706,197 +11951,202 @@ var file_forestall_v1_types_proto_depIdxs = []int32{
 	30,  // 26: forestall.v1.GroupSpec.role_checks:type_name -> forestall.v1.RoleChecksSpec
 	8,   // 27: forestall.v1.MonitoringSpec.signals:type_name -> forestall.v1.MonitoringSignal
 	9,   // 28: forestall.v1.MonitoringSpec.alerts:type_name -> forestall.v1.MonitoringAlert
-	109, // 29: forestall.v1.MonitoringSignal.attributes:type_name -> forestall.v1.MonitoringSignal.AttributesEntry
-	119, // 30: forestall.v1.MonitoringSignal.interval:type_name -> google.protobuf.Duration
-	119, // 31: forestall.v1.MonitoringSignal.max_age:type_name -> google.protobuf.Duration
-	110, // 32: forestall.v1.MonitoringAlert.labels:type_name -> forestall.v1.MonitoringAlert.LabelsEntry
-	119, // 33: forestall.v1.MonitoringAlert.max_age:type_name -> google.protobuf.Duration
-	111, // 34: forestall.v1.ProcessSpec.env:type_name -> forestall.v1.ProcessSpec.EnvEntry
+	112, // 29: forestall.v1.MonitoringSignal.attributes:type_name -> forestall.v1.MonitoringSignal.AttributesEntry
+	122, // 30: forestall.v1.MonitoringSignal.interval:type_name -> google.protobuf.Duration
+	122, // 31: forestall.v1.MonitoringSignal.max_age:type_name -> google.protobuf.Duration
+	113, // 32: forestall.v1.MonitoringAlert.labels:type_name -> forestall.v1.MonitoringAlert.LabelsEntry
+	122, // 33: forestall.v1.MonitoringAlert.max_age:type_name -> google.protobuf.Duration
+	114, // 34: forestall.v1.ProcessSpec.env:type_name -> forestall.v1.ProcessSpec.EnvEntry
 	23,  // 35: forestall.v1.ProcessSpec.limits:type_name -> forestall.v1.Limits
-	119, // 36: forestall.v1.ProcessSpec.stop_grace:type_name -> google.protobuf.Duration
+	122, // 36: forestall.v1.ProcessSpec.stop_grace:type_name -> google.protobuf.Duration
 	24,  // 37: forestall.v1.ProcessSpec.ready:type_name -> forestall.v1.HTTPCheck
 	24,  // 38: forestall.v1.ProcessSpec.drain:type_name -> forestall.v1.HTTPCheck
 	24,  // 39: forestall.v1.ProcessSpec.serve:type_name -> forestall.v1.HTTPCheck
-	112, // 40: forestall.v1.PostgresSpec.settings:type_name -> forestall.v1.PostgresSpec.SettingsEntry
-	119, // 41: forestall.v1.PostgresSpec.drain_for:type_name -> google.protobuf.Duration
-	119, // 42: forestall.v1.PostgresSpec.stop_grace:type_name -> google.protobuf.Duration
+	115, // 40: forestall.v1.PostgresSpec.settings:type_name -> forestall.v1.PostgresSpec.SettingsEntry
+	122, // 41: forestall.v1.PostgresSpec.drain_for:type_name -> google.protobuf.Duration
+	122, // 42: forestall.v1.PostgresSpec.stop_grace:type_name -> google.protobuf.Duration
 	13,  // 43: forestall.v1.PostgresSpec.adopt:type_name -> forestall.v1.AdoptSpec
 	13,  // 44: forestall.v1.PostgresSpec.adopt_replicas:type_name -> forestall.v1.AdoptSpec
-	113, // 45: forestall.v1.RedisSpec.settings:type_name -> forestall.v1.RedisSpec.SettingsEntry
-	119, // 46: forestall.v1.RedisSpec.stop_grace:type_name -> google.protobuf.Duration
-	22,  // 47: forestall.v1.RedisSpec.users:type_name -> forestall.v1.RedisUser
-	15,  // 48: forestall.v1.RedisSpec.tls:type_name -> forestall.v1.RedisTLS
-	16,  // 49: forestall.v1.RedisSpec.adopt:type_name -> forestall.v1.RedisAdoptSpec
-	16,  // 50: forestall.v1.RedisSpec.adopt_replicas:type_name -> forestall.v1.RedisAdoptSpec
-	18,  // 51: forestall.v1.ExternalSpec.endpoints:type_name -> forestall.v1.ExternalEndpoint
-	19,  // 52: forestall.v1.ExternalSpec.snmp:type_name -> forestall.v1.SNMPSpec
-	119, // 53: forestall.v1.SNMPSpec.interval:type_name -> google.protobuf.Duration
-	21,  // 54: forestall.v1.SystemdSpec.units:type_name -> forestall.v1.SystemdUnit
-	119, // 55: forestall.v1.HTTPCheck.timeout:type_name -> google.protobuf.Duration
-	26,  // 56: forestall.v1.MetricsSpec.limits:type_name -> forestall.v1.MetricLimit
-	24,  // 57: forestall.v1.ProbeSpec.http:type_name -> forestall.v1.HTTPCheck
-	119, // 58: forestall.v1.ProbeSpec.interval:type_name -> google.protobuf.Duration
-	119, // 59: forestall.v1.ProbeSpec.timeout:type_name -> google.protobuf.Duration
-	114, // 60: forestall.v1.ProbeSpec.options:type_name -> forestall.v1.ProbeSpec.OptionsEntry
-	119, // 61: forestall.v1.ListenSpec.hold_for:type_name -> google.protobuf.Duration
-	119, // 62: forestall.v1.ListenSpec.answer_within:type_name -> google.protobuf.Duration
-	119, // 63: forestall.v1.ListenSpec.hedge_after:type_name -> google.protobuf.Duration
-	29,  // 64: forestall.v1.ListenSpec.read_only:type_name -> forestall.v1.ReadOnlySpec
-	119, // 65: forestall.v1.ReadOnlySpec.max_lag:type_name -> google.protobuf.Duration
-	34,  // 66: forestall.v1.StandbyRule.when:type_name -> forestall.v1.StandbyWhen
-	35,  // 67: forestall.v1.StandbyRule.minimum:type_name -> forestall.v1.StandbyMinimum
-	32,  // 68: forestall.v1.StandbyRule.hosts:type_name -> forestall.v1.HostSelector
-	119, // 69: forestall.v1.StandbyRule.delay:type_name -> google.protobuf.Duration
-	115, // 70: forestall.v1.HostSelector.labels:type_name -> forestall.v1.HostSelector.LabelsEntry
-	119, // 71: forestall.v1.StandbyOptions.delay:type_name -> google.protobuf.Duration
-	116, // 72: forestall.v1.Policy.autonomy_for:type_name -> forestall.v1.Policy.AutonomyForEntry
-	119, // 73: forestall.v1.Policy.horizon:type_name -> google.protobuf.Duration
-	37,  // 74: forestall.v1.Policy.suspicion:type_name -> forestall.v1.Suspicion
-	119, // 75: forestall.v1.Policy.hold_down:type_name -> google.protobuf.Duration
-	119, // 76: forestall.v1.Policy.cool_down:type_name -> google.protobuf.Duration
-	38,  // 77: forestall.v1.Policy.on_failure:type_name -> forestall.v1.OnFailure
-	39,  // 78: forestall.v1.Policy.canary:type_name -> forestall.v1.Canary
-	40,  // 79: forestall.v1.Policy.ramp:type_name -> forestall.v1.Ramp
-	119, // 80: forestall.v1.Policy.drain_timeout:type_name -> google.protobuf.Duration
-	119, // 81: forestall.v1.Policy.min_keep:type_name -> google.protobuf.Duration
-	41,  // 82: forestall.v1.Policy.failback:type_name -> forestall.v1.FailbackPolicy
-	119, // 83: forestall.v1.Policy.drill_age:type_name -> google.protobuf.Duration
-	42,  // 84: forestall.v1.Policy.benefit:type_name -> forestall.v1.Benefit
-	43,  // 85: forestall.v1.Policy.windows:type_name -> forestall.v1.Window
-	43,  // 86: forestall.v1.Policy.maintenance:type_name -> forestall.v1.Window
-	119, // 87: forestall.v1.OnFailure.grace:type_name -> google.protobuf.Duration
-	119, // 88: forestall.v1.Canary.soak:type_name -> google.protobuf.Duration
-	119, // 89: forestall.v1.Canary.warm_up:type_name -> google.protobuf.Duration
-	119, // 90: forestall.v1.Ramp.soak:type_name -> google.protobuf.Duration
-	119, // 91: forestall.v1.FailbackPolicy.soak:type_name -> google.protobuf.Duration
-	6,   // 92: forestall.v1.Group.spec:type_name -> forestall.v1.GroupSpec
-	120, // 93: forestall.v1.Group.moved_at:type_name -> google.protobuf.Timestamp
-	120, // 94: forestall.v1.Group.cool_down_until:type_name -> google.protobuf.Timestamp
-	120, // 95: forestall.v1.Group.drilled_at:type_name -> google.protobuf.Timestamp
-	78,  // 96: forestall.v1.Group.route:type_name -> forestall.v1.Route
-	120, // 97: forestall.v1.Group.created_at:type_name -> google.protobuf.Timestamp
-	50,  // 98: forestall.v1.Group.resources:type_name -> forestall.v1.Resource
-	53,  // 99: forestall.v1.Group.scores:type_name -> forestall.v1.FailureScore
-	82,  // 100: forestall.v1.Group.route_faults:type_name -> forestall.v1.RouteFault
-	48,  // 101: forestall.v1.Group.sync:type_name -> forestall.v1.SyncState
-	49,  // 102: forestall.v1.Group.control_loss:type_name -> forestall.v1.ControlLoss
-	10,  // 103: forestall.v1.Group.unit_move:type_name -> forestall.v1.UnitMove
-	88,  // 104: forestall.v1.Group.lost_weights:type_name -> forestall.v1.LostWeight
-	87,  // 105: forestall.v1.Group.near:type_name -> forestall.v1.NearWork
-	46,  // 106: forestall.v1.Group.recovery:type_name -> forestall.v1.Recovery
-	93,  // 107: forestall.v1.Group.protection:type_name -> forestall.v1.Protection
-	107, // 108: forestall.v1.Group.remedies:type_name -> forestall.v1.RemedyAttempt
-	45,  // 109: forestall.v1.Group.reads:type_name -> forestall.v1.ReadEndpoint
-	120, // 110: forestall.v1.Recovery.since:type_name -> google.protobuf.Timestamp
-	47,  // 111: forestall.v1.Recovery.found:type_name -> forestall.v1.Found
-	50,  // 112: forestall.v1.Found.resource:type_name -> forestall.v1.Resource
-	62,  // 113: forestall.v1.SyncState.held:type_name -> forestall.v1.Synchrony
-	62,  // 114: forestall.v1.SyncState.ordered:type_name -> forestall.v1.Synchrony
-	120, // 115: forestall.v1.SyncState.since:type_name -> google.protobuf.Timestamp
-	120, // 116: forestall.v1.Resource.ready_at:type_name -> google.protobuf.Timestamp
-	120, // 117: forestall.v1.Resource.health_since:type_name -> google.protobuf.Timestamp
-	120, // 118: forestall.v1.Resource.phase_since:type_name -> google.protobuf.Timestamp
-	120, // 119: forestall.v1.Resource.hold_down_until:type_name -> google.protobuf.Timestamp
-	120, // 120: forestall.v1.Resource.stale_since:type_name -> google.protobuf.Timestamp
-	94,  // 121: forestall.v1.Resource.replication:type_name -> forestall.v1.Replication
-	95,  // 122: forestall.v1.Resource.config:type_name -> forestall.v1.ConfigState
-	104, // 123: forestall.v1.Resource.vm:type_name -> forestall.v1.VMInfo
-	33,  // 124: forestall.v1.Resource.standby:type_name -> forestall.v1.StandbyOptions
-	52,  // 125: forestall.v1.Evidence.to_limit:type_name -> forestall.v1.Forecast
-	120, // 126: forestall.v1.Evidence.at:type_name -> google.protobuf.Timestamp
-	119, // 127: forestall.v1.Evidence.ttl:type_name -> google.protobuf.Duration
-	119, // 128: forestall.v1.Forecast.median:type_name -> google.protobuf.Duration
-	119, // 129: forestall.v1.Forecast.lower:type_name -> google.protobuf.Duration
-	119, // 130: forestall.v1.Forecast.upper:type_name -> google.protobuf.Duration
-	119, // 131: forestall.v1.Forecast.horizon:type_name -> google.protobuf.Duration
-	119, // 132: forestall.v1.FailureScore.horizon:type_name -> google.protobuf.Duration
-	120, // 133: forestall.v1.FailureScore.at:type_name -> google.protobuf.Timestamp
-	58,  // 134: forestall.v1.FailureScore.why:type_name -> forestall.v1.Contribution
-	52,  // 135: forestall.v1.FailureScore.to_failure:type_name -> forestall.v1.Forecast
-	119, // 136: forestall.v1.FailureScore.age:type_name -> google.protobuf.Duration
-	57,  // 137: forestall.v1.FailureScore.shadow:type_name -> forestall.v1.ShadowScore
-	58,  // 138: forestall.v1.NodeRisk.why:type_name -> forestall.v1.Contribution
-	54,  // 139: forestall.v1.HostReport.risk:type_name -> forestall.v1.NodeRisk
-	55,  // 140: forestall.v1.HostReport.watched:type_name -> forestall.v1.WatchedSeries
-	120, // 141: forestall.v1.Observed.at:type_name -> google.protobuf.Timestamp
-	61,  // 142: forestall.v1.Observed.data:type_name -> forestall.v1.DataState
-	60,  // 143: forestall.v1.Observed.glass:type_name -> forestall.v1.BrokenGlass
-	95,  // 144: forestall.v1.Observed.config:type_name -> forestall.v1.ConfigState
-	104, // 145: forestall.v1.Observed.vm:type_name -> forestall.v1.VMInfo
-	120, // 146: forestall.v1.BrokenGlass.at:type_name -> google.protobuf.Timestamp
-	63,  // 147: forestall.v1.DataState.received:type_name -> forestall.v1.Position
-	63,  // 148: forestall.v1.DataState.replayed:type_name -> forestall.v1.Position
-	119, // 149: forestall.v1.DataState.lag:type_name -> google.protobuf.Duration
-	62,  // 150: forestall.v1.DataState.waits:type_name -> forestall.v1.Synchrony
-	120, // 151: forestall.v1.Operation.step_since:type_name -> google.protobuf.Timestamp
-	67,  // 152: forestall.v1.Operation.steps:type_name -> forestall.v1.StepRecord
-	78,  // 153: forestall.v1.Operation.restore:type_name -> forestall.v1.Route
-	120, // 154: forestall.v1.Operation.created_at:type_name -> google.protobuf.Timestamp
-	120, // 155: forestall.v1.Operation.ended_at:type_name -> google.protobuf.Timestamp
-	68,  // 156: forestall.v1.Operation.outcome:type_name -> forestall.v1.Outcome
-	117, // 157: forestall.v1.Operation.weights:type_name -> forestall.v1.Operation.WeightsEntry
-	63,  // 158: forestall.v1.Operation.final:type_name -> forestall.v1.Position
-	65,  // 159: forestall.v1.Operation.manual:type_name -> forestall.v1.ManualFailover
-	66,  // 160: forestall.v1.Operation.rollout:type_name -> forestall.v1.RolloutSpec
-	119, // 161: forestall.v1.Operation.horizon:type_name -> google.protobuf.Duration
-	119, // 162: forestall.v1.RolloutSpec.soak:type_name -> google.protobuf.Duration
-	119, // 163: forestall.v1.RolloutSpec.mirror:type_name -> google.protobuf.Duration
-	43,  // 164: forestall.v1.RolloutSpec.windows:type_name -> forestall.v1.Window
-	120, // 165: forestall.v1.StepRecord.began:type_name -> google.protobuf.Timestamp
-	120, // 166: forestall.v1.StepRecord.ended:type_name -> google.protobuf.Timestamp
-	119, // 167: forestall.v1.Outcome.lead_time:type_name -> google.protobuf.Duration
-	120, // 168: forestall.v1.Outcome.at:type_name -> google.protobuf.Timestamp
-	120, // 169: forestall.v1.Decision.at:type_name -> google.protobuf.Timestamp
-	70,  // 170: forestall.v1.Decision.guards:type_name -> forestall.v1.Guard
-	121, // 171: forestall.v1.Decision.snapshot:type_name -> google.protobuf.Struct
-	68,  // 172: forestall.v1.Decision.outcome:type_name -> forestall.v1.Outcome
-	119, // 173: forestall.v1.Decision.horizon:type_name -> google.protobuf.Duration
-	120, // 174: forestall.v1.Hold.since:type_name -> google.protobuf.Timestamp
-	120, // 175: forestall.v1.Hold.until:type_name -> google.protobuf.Timestamp
-	120, // 176: forestall.v1.Storm.since:type_name -> google.protobuf.Timestamp
-	120, // 177: forestall.v1.Model.since:type_name -> google.protobuf.Timestamp
-	120, // 178: forestall.v1.Model.changed:type_name -> google.protobuf.Timestamp
-	74,  // 179: forestall.v1.Model.merit:type_name -> forestall.v1.Promotion
-	75,  // 180: forestall.v1.Model.tally:type_name -> forestall.v1.Tally
-	75,  // 181: forestall.v1.Model.acting:type_name -> forestall.v1.Tally
-	120, // 182: forestall.v1.Alarm.at:type_name -> google.protobuf.Timestamp
-	68,  // 183: forestall.v1.Alarm.outcome:type_name -> forestall.v1.Outcome
-	119, // 184: forestall.v1.Alarm.horizon:type_name -> google.protobuf.Duration
-	120, // 185: forestall.v1.Alert.since:type_name -> google.protobuf.Timestamp
-	120, // 186: forestall.v1.Alert.ended:type_name -> google.protobuf.Timestamp
-	28,  // 187: forestall.v1.Route.listen:type_name -> forestall.v1.ListenSpec
-	79,  // 188: forestall.v1.Route.endpoints:type_name -> forestall.v1.Endpoint
-	120, // 189: forestall.v1.Endpoint.drain_by:type_name -> google.protobuf.Timestamp
-	83,  // 190: forestall.v1.RouterStatus.endpoints:type_name -> forestall.v1.EndpointStatus
-	81,  // 191: forestall.v1.RouterStatus.reads:type_name -> forestall.v1.ReadStatus
-	84,  // 192: forestall.v1.EndpointStatus.copies:type_name -> forestall.v1.Copies
-	119, // 193: forestall.v1.NeedlessMoves.watched:type_name -> google.protobuf.Duration
-	86,  // 194: forestall.v1.NeedlessMoves.at:type_name -> forestall.v1.ThresholdMoves
-	120, // 195: forestall.v1.Event.at:type_name -> google.protobuf.Timestamp
-	121, // 196: forestall.v1.Event.object:type_name -> google.protobuf.Struct
-	119, // 197: forestall.v1.Server.clock_offset:type_name -> google.protobuf.Duration
-	120, // 198: forestall.v1.JoinToken.created_at:type_name -> google.protobuf.Timestamp
-	120, // 199: forestall.v1.JoinToken.expires_at:type_name -> google.protobuf.Timestamp
-	92,  // 200: forestall.v1.JoinToken.grant:type_name -> forestall.v1.Grant
-	98,  // 201: forestall.v1.JoinToken.scope:type_name -> forestall.v1.AccessScope
-	120, // 202: forestall.v1.Grant.issued:type_name -> google.protobuf.Timestamp
-	119, // 203: forestall.v1.Replication.lag:type_name -> google.protobuf.Duration
-	96,  // 204: forestall.v1.ConfigState.pending:type_name -> forestall.v1.PendingChange
-	99,  // 205: forestall.v1.AccessScope.roles:type_name -> forestall.v1.RoleBinding
-	101, // 206: forestall.v1.LibvirtSpec.adopt:type_name -> forestall.v1.LibvirtAdopt
-	118, // 207: forestall.v1.LibvirtSpec.sizes:type_name -> forestall.v1.LibvirtSpec.SizesEntry
-	119, // 208: forestall.v1.LibvirtSpec.stop_grace:type_name -> google.protobuf.Duration
-	103, // 209: forestall.v1.LibvirtSpec.migration:type_name -> forestall.v1.MigrationSpec
-	119, // 210: forestall.v1.MigrationSpec.timeout:type_name -> google.protobuf.Duration
-	119, // 211: forestall.v1.MigrationSpec.max_downtime:type_name -> google.protobuf.Duration
-	119, // 212: forestall.v1.RemedySpec.timeout:type_name -> google.protobuf.Duration
-	120, // 213: forestall.v1.RemedyAttempt.at:type_name -> google.protobuf.Timestamp
-	102, // 214: forestall.v1.LibvirtSpec.SizesEntry.value:type_name -> forestall.v1.VMSize
-	215, // [215:215] is the sub-list for method output_type
-	215, // [215:215] is the sub-list for method input_type
-	215, // [215:215] is the sub-list for extension type_name
-	215, // [215:215] is the sub-list for extension extendee
-	0,   // [0:215] is the sub-list for field type_name
+	108, // 45: forestall.v1.PostgresSpec.pgbackrest:type_name -> forestall.v1.PgBackRestSpec
+	109, // 46: forestall.v1.PostgresSpec.restore:type_name -> forestall.v1.RestoreSpec
+	116, // 47: forestall.v1.RedisSpec.settings:type_name -> forestall.v1.RedisSpec.SettingsEntry
+	122, // 48: forestall.v1.RedisSpec.stop_grace:type_name -> google.protobuf.Duration
+	22,  // 49: forestall.v1.RedisSpec.users:type_name -> forestall.v1.RedisUser
+	15,  // 50: forestall.v1.RedisSpec.tls:type_name -> forestall.v1.RedisTLS
+	16,  // 51: forestall.v1.RedisSpec.adopt:type_name -> forestall.v1.RedisAdoptSpec
+	16,  // 52: forestall.v1.RedisSpec.adopt_replicas:type_name -> forestall.v1.RedisAdoptSpec
+	18,  // 53: forestall.v1.ExternalSpec.endpoints:type_name -> forestall.v1.ExternalEndpoint
+	19,  // 54: forestall.v1.ExternalSpec.snmp:type_name -> forestall.v1.SNMPSpec
+	122, // 55: forestall.v1.SNMPSpec.interval:type_name -> google.protobuf.Duration
+	21,  // 56: forestall.v1.SystemdSpec.units:type_name -> forestall.v1.SystemdUnit
+	122, // 57: forestall.v1.HTTPCheck.timeout:type_name -> google.protobuf.Duration
+	26,  // 58: forestall.v1.MetricsSpec.limits:type_name -> forestall.v1.MetricLimit
+	24,  // 59: forestall.v1.ProbeSpec.http:type_name -> forestall.v1.HTTPCheck
+	122, // 60: forestall.v1.ProbeSpec.interval:type_name -> google.protobuf.Duration
+	122, // 61: forestall.v1.ProbeSpec.timeout:type_name -> google.protobuf.Duration
+	117, // 62: forestall.v1.ProbeSpec.options:type_name -> forestall.v1.ProbeSpec.OptionsEntry
+	122, // 63: forestall.v1.ListenSpec.hold_for:type_name -> google.protobuf.Duration
+	122, // 64: forestall.v1.ListenSpec.answer_within:type_name -> google.protobuf.Duration
+	122, // 65: forestall.v1.ListenSpec.hedge_after:type_name -> google.protobuf.Duration
+	29,  // 66: forestall.v1.ListenSpec.read_only:type_name -> forestall.v1.ReadOnlySpec
+	122, // 67: forestall.v1.ReadOnlySpec.max_lag:type_name -> google.protobuf.Duration
+	34,  // 68: forestall.v1.StandbyRule.when:type_name -> forestall.v1.StandbyWhen
+	35,  // 69: forestall.v1.StandbyRule.minimum:type_name -> forestall.v1.StandbyMinimum
+	32,  // 70: forestall.v1.StandbyRule.hosts:type_name -> forestall.v1.HostSelector
+	122, // 71: forestall.v1.StandbyRule.delay:type_name -> google.protobuf.Duration
+	118, // 72: forestall.v1.HostSelector.labels:type_name -> forestall.v1.HostSelector.LabelsEntry
+	122, // 73: forestall.v1.StandbyOptions.delay:type_name -> google.protobuf.Duration
+	119, // 74: forestall.v1.Policy.autonomy_for:type_name -> forestall.v1.Policy.AutonomyForEntry
+	122, // 75: forestall.v1.Policy.horizon:type_name -> google.protobuf.Duration
+	37,  // 76: forestall.v1.Policy.suspicion:type_name -> forestall.v1.Suspicion
+	122, // 77: forestall.v1.Policy.hold_down:type_name -> google.protobuf.Duration
+	122, // 78: forestall.v1.Policy.cool_down:type_name -> google.protobuf.Duration
+	38,  // 79: forestall.v1.Policy.on_failure:type_name -> forestall.v1.OnFailure
+	39,  // 80: forestall.v1.Policy.canary:type_name -> forestall.v1.Canary
+	40,  // 81: forestall.v1.Policy.ramp:type_name -> forestall.v1.Ramp
+	122, // 82: forestall.v1.Policy.drain_timeout:type_name -> google.protobuf.Duration
+	122, // 83: forestall.v1.Policy.min_keep:type_name -> google.protobuf.Duration
+	41,  // 84: forestall.v1.Policy.failback:type_name -> forestall.v1.FailbackPolicy
+	122, // 85: forestall.v1.Policy.drill_age:type_name -> google.protobuf.Duration
+	42,  // 86: forestall.v1.Policy.benefit:type_name -> forestall.v1.Benefit
+	43,  // 87: forestall.v1.Policy.windows:type_name -> forestall.v1.Window
+	43,  // 88: forestall.v1.Policy.maintenance:type_name -> forestall.v1.Window
+	122, // 89: forestall.v1.OnFailure.grace:type_name -> google.protobuf.Duration
+	122, // 90: forestall.v1.Canary.soak:type_name -> google.protobuf.Duration
+	122, // 91: forestall.v1.Canary.warm_up:type_name -> google.protobuf.Duration
+	122, // 92: forestall.v1.Ramp.soak:type_name -> google.protobuf.Duration
+	122, // 93: forestall.v1.FailbackPolicy.soak:type_name -> google.protobuf.Duration
+	6,   // 94: forestall.v1.Group.spec:type_name -> forestall.v1.GroupSpec
+	123, // 95: forestall.v1.Group.moved_at:type_name -> google.protobuf.Timestamp
+	123, // 96: forestall.v1.Group.cool_down_until:type_name -> google.protobuf.Timestamp
+	123, // 97: forestall.v1.Group.drilled_at:type_name -> google.protobuf.Timestamp
+	78,  // 98: forestall.v1.Group.route:type_name -> forestall.v1.Route
+	123, // 99: forestall.v1.Group.created_at:type_name -> google.protobuf.Timestamp
+	50,  // 100: forestall.v1.Group.resources:type_name -> forestall.v1.Resource
+	53,  // 101: forestall.v1.Group.scores:type_name -> forestall.v1.FailureScore
+	82,  // 102: forestall.v1.Group.route_faults:type_name -> forestall.v1.RouteFault
+	48,  // 103: forestall.v1.Group.sync:type_name -> forestall.v1.SyncState
+	49,  // 104: forestall.v1.Group.control_loss:type_name -> forestall.v1.ControlLoss
+	10,  // 105: forestall.v1.Group.unit_move:type_name -> forestall.v1.UnitMove
+	88,  // 106: forestall.v1.Group.lost_weights:type_name -> forestall.v1.LostWeight
+	87,  // 107: forestall.v1.Group.near:type_name -> forestall.v1.NearWork
+	46,  // 108: forestall.v1.Group.recovery:type_name -> forestall.v1.Recovery
+	93,  // 109: forestall.v1.Group.protection:type_name -> forestall.v1.Protection
+	107, // 110: forestall.v1.Group.remedies:type_name -> forestall.v1.RemedyAttempt
+	45,  // 111: forestall.v1.Group.reads:type_name -> forestall.v1.ReadEndpoint
+	123, // 112: forestall.v1.Recovery.since:type_name -> google.protobuf.Timestamp
+	47,  // 113: forestall.v1.Recovery.found:type_name -> forestall.v1.Found
+	50,  // 114: forestall.v1.Found.resource:type_name -> forestall.v1.Resource
+	62,  // 115: forestall.v1.SyncState.held:type_name -> forestall.v1.Synchrony
+	62,  // 116: forestall.v1.SyncState.ordered:type_name -> forestall.v1.Synchrony
+	123, // 117: forestall.v1.SyncState.since:type_name -> google.protobuf.Timestamp
+	123, // 118: forestall.v1.Resource.ready_at:type_name -> google.protobuf.Timestamp
+	123, // 119: forestall.v1.Resource.health_since:type_name -> google.protobuf.Timestamp
+	123, // 120: forestall.v1.Resource.phase_since:type_name -> google.protobuf.Timestamp
+	123, // 121: forestall.v1.Resource.hold_down_until:type_name -> google.protobuf.Timestamp
+	123, // 122: forestall.v1.Resource.stale_since:type_name -> google.protobuf.Timestamp
+	94,  // 123: forestall.v1.Resource.replication:type_name -> forestall.v1.Replication
+	95,  // 124: forestall.v1.Resource.config:type_name -> forestall.v1.ConfigState
+	104, // 125: forestall.v1.Resource.vm:type_name -> forestall.v1.VMInfo
+	33,  // 126: forestall.v1.Resource.standby:type_name -> forestall.v1.StandbyOptions
+	52,  // 127: forestall.v1.Evidence.to_limit:type_name -> forestall.v1.Forecast
+	123, // 128: forestall.v1.Evidence.at:type_name -> google.protobuf.Timestamp
+	122, // 129: forestall.v1.Evidence.ttl:type_name -> google.protobuf.Duration
+	122, // 130: forestall.v1.Forecast.median:type_name -> google.protobuf.Duration
+	122, // 131: forestall.v1.Forecast.lower:type_name -> google.protobuf.Duration
+	122, // 132: forestall.v1.Forecast.upper:type_name -> google.protobuf.Duration
+	122, // 133: forestall.v1.Forecast.horizon:type_name -> google.protobuf.Duration
+	122, // 134: forestall.v1.FailureScore.horizon:type_name -> google.protobuf.Duration
+	123, // 135: forestall.v1.FailureScore.at:type_name -> google.protobuf.Timestamp
+	58,  // 136: forestall.v1.FailureScore.why:type_name -> forestall.v1.Contribution
+	52,  // 137: forestall.v1.FailureScore.to_failure:type_name -> forestall.v1.Forecast
+	122, // 138: forestall.v1.FailureScore.age:type_name -> google.protobuf.Duration
+	57,  // 139: forestall.v1.FailureScore.shadow:type_name -> forestall.v1.ShadowScore
+	58,  // 140: forestall.v1.NodeRisk.why:type_name -> forestall.v1.Contribution
+	54,  // 141: forestall.v1.HostReport.risk:type_name -> forestall.v1.NodeRisk
+	55,  // 142: forestall.v1.HostReport.watched:type_name -> forestall.v1.WatchedSeries
+	123, // 143: forestall.v1.Observed.at:type_name -> google.protobuf.Timestamp
+	61,  // 144: forestall.v1.Observed.data:type_name -> forestall.v1.DataState
+	60,  // 145: forestall.v1.Observed.glass:type_name -> forestall.v1.BrokenGlass
+	95,  // 146: forestall.v1.Observed.config:type_name -> forestall.v1.ConfigState
+	104, // 147: forestall.v1.Observed.vm:type_name -> forestall.v1.VMInfo
+	123, // 148: forestall.v1.BrokenGlass.at:type_name -> google.protobuf.Timestamp
+	63,  // 149: forestall.v1.DataState.received:type_name -> forestall.v1.Position
+	63,  // 150: forestall.v1.DataState.replayed:type_name -> forestall.v1.Position
+	122, // 151: forestall.v1.DataState.lag:type_name -> google.protobuf.Duration
+	62,  // 152: forestall.v1.DataState.waits:type_name -> forestall.v1.Synchrony
+	123, // 153: forestall.v1.Operation.step_since:type_name -> google.protobuf.Timestamp
+	67,  // 154: forestall.v1.Operation.steps:type_name -> forestall.v1.StepRecord
+	78,  // 155: forestall.v1.Operation.restore:type_name -> forestall.v1.Route
+	123, // 156: forestall.v1.Operation.created_at:type_name -> google.protobuf.Timestamp
+	123, // 157: forestall.v1.Operation.ended_at:type_name -> google.protobuf.Timestamp
+	68,  // 158: forestall.v1.Operation.outcome:type_name -> forestall.v1.Outcome
+	120, // 159: forestall.v1.Operation.weights:type_name -> forestall.v1.Operation.WeightsEntry
+	63,  // 160: forestall.v1.Operation.final:type_name -> forestall.v1.Position
+	65,  // 161: forestall.v1.Operation.manual:type_name -> forestall.v1.ManualFailover
+	66,  // 162: forestall.v1.Operation.rollout:type_name -> forestall.v1.RolloutSpec
+	122, // 163: forestall.v1.Operation.horizon:type_name -> google.protobuf.Duration
+	110, // 164: forestall.v1.Operation.target:type_name -> forestall.v1.RestoreTarget
+	122, // 165: forestall.v1.RolloutSpec.soak:type_name -> google.protobuf.Duration
+	122, // 166: forestall.v1.RolloutSpec.mirror:type_name -> google.protobuf.Duration
+	43,  // 167: forestall.v1.RolloutSpec.windows:type_name -> forestall.v1.Window
+	123, // 168: forestall.v1.StepRecord.began:type_name -> google.protobuf.Timestamp
+	123, // 169: forestall.v1.StepRecord.ended:type_name -> google.protobuf.Timestamp
+	122, // 170: forestall.v1.Outcome.lead_time:type_name -> google.protobuf.Duration
+	123, // 171: forestall.v1.Outcome.at:type_name -> google.protobuf.Timestamp
+	123, // 172: forestall.v1.Decision.at:type_name -> google.protobuf.Timestamp
+	70,  // 173: forestall.v1.Decision.guards:type_name -> forestall.v1.Guard
+	124, // 174: forestall.v1.Decision.snapshot:type_name -> google.protobuf.Struct
+	68,  // 175: forestall.v1.Decision.outcome:type_name -> forestall.v1.Outcome
+	122, // 176: forestall.v1.Decision.horizon:type_name -> google.protobuf.Duration
+	123, // 177: forestall.v1.Hold.since:type_name -> google.protobuf.Timestamp
+	123, // 178: forestall.v1.Hold.until:type_name -> google.protobuf.Timestamp
+	123, // 179: forestall.v1.Storm.since:type_name -> google.protobuf.Timestamp
+	123, // 180: forestall.v1.Model.since:type_name -> google.protobuf.Timestamp
+	123, // 181: forestall.v1.Model.changed:type_name -> google.protobuf.Timestamp
+	74,  // 182: forestall.v1.Model.merit:type_name -> forestall.v1.Promotion
+	75,  // 183: forestall.v1.Model.tally:type_name -> forestall.v1.Tally
+	75,  // 184: forestall.v1.Model.acting:type_name -> forestall.v1.Tally
+	123, // 185: forestall.v1.Alarm.at:type_name -> google.protobuf.Timestamp
+	68,  // 186: forestall.v1.Alarm.outcome:type_name -> forestall.v1.Outcome
+	122, // 187: forestall.v1.Alarm.horizon:type_name -> google.protobuf.Duration
+	123, // 188: forestall.v1.Alert.since:type_name -> google.protobuf.Timestamp
+	123, // 189: forestall.v1.Alert.ended:type_name -> google.protobuf.Timestamp
+	28,  // 190: forestall.v1.Route.listen:type_name -> forestall.v1.ListenSpec
+	79,  // 191: forestall.v1.Route.endpoints:type_name -> forestall.v1.Endpoint
+	123, // 192: forestall.v1.Endpoint.drain_by:type_name -> google.protobuf.Timestamp
+	83,  // 193: forestall.v1.RouterStatus.endpoints:type_name -> forestall.v1.EndpointStatus
+	81,  // 194: forestall.v1.RouterStatus.reads:type_name -> forestall.v1.ReadStatus
+	84,  // 195: forestall.v1.EndpointStatus.copies:type_name -> forestall.v1.Copies
+	122, // 196: forestall.v1.NeedlessMoves.watched:type_name -> google.protobuf.Duration
+	86,  // 197: forestall.v1.NeedlessMoves.at:type_name -> forestall.v1.ThresholdMoves
+	123, // 198: forestall.v1.Event.at:type_name -> google.protobuf.Timestamp
+	124, // 199: forestall.v1.Event.object:type_name -> google.protobuf.Struct
+	122, // 200: forestall.v1.Server.clock_offset:type_name -> google.protobuf.Duration
+	123, // 201: forestall.v1.JoinToken.created_at:type_name -> google.protobuf.Timestamp
+	123, // 202: forestall.v1.JoinToken.expires_at:type_name -> google.protobuf.Timestamp
+	92,  // 203: forestall.v1.JoinToken.grant:type_name -> forestall.v1.Grant
+	98,  // 204: forestall.v1.JoinToken.scope:type_name -> forestall.v1.AccessScope
+	123, // 205: forestall.v1.Grant.issued:type_name -> google.protobuf.Timestamp
+	122, // 206: forestall.v1.Replication.lag:type_name -> google.protobuf.Duration
+	96,  // 207: forestall.v1.ConfigState.pending:type_name -> forestall.v1.PendingChange
+	99,  // 208: forestall.v1.AccessScope.roles:type_name -> forestall.v1.RoleBinding
+	101, // 209: forestall.v1.LibvirtSpec.adopt:type_name -> forestall.v1.LibvirtAdopt
+	121, // 210: forestall.v1.LibvirtSpec.sizes:type_name -> forestall.v1.LibvirtSpec.SizesEntry
+	122, // 211: forestall.v1.LibvirtSpec.stop_grace:type_name -> google.protobuf.Duration
+	103, // 212: forestall.v1.LibvirtSpec.migration:type_name -> forestall.v1.MigrationSpec
+	122, // 213: forestall.v1.MigrationSpec.timeout:type_name -> google.protobuf.Duration
+	122, // 214: forestall.v1.MigrationSpec.max_downtime:type_name -> google.protobuf.Duration
+	122, // 215: forestall.v1.RemedySpec.timeout:type_name -> google.protobuf.Duration
+	123, // 216: forestall.v1.RemedyAttempt.at:type_name -> google.protobuf.Timestamp
+	108, // 217: forestall.v1.RestoreSpec.from:type_name -> forestall.v1.PgBackRestSpec
+	110, // 218: forestall.v1.RestoreSpec.target:type_name -> forestall.v1.RestoreTarget
+	102, // 219: forestall.v1.LibvirtSpec.SizesEntry.value:type_name -> forestall.v1.VMSize
+	220, // [220:220] is the sub-list for method output_type
+	220, // [220:220] is the sub-list for method input_type
+	220, // [220:220] is the sub-list for extension type_name
+	220, // [220:220] is the sub-list for extension extendee
+	0,   // [0:220] is the sub-list for field type_name
 }
 
 func init() { file_forestall_v1_types_proto_init() }
@@ -11912,7 +12162,7 @@ func file_forestall_v1_types_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_forestall_v1_types_proto_rawDesc), len(file_forestall_v1_types_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   119,
+			NumMessages:   122,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -193,6 +193,8 @@ type Ask struct {
 	PoweredOff     forestall.NodeID
 	Node           forestall.NodeID // destination of a VM
 	Signal         string           // selects a remedy command
+	// Target is the recovery target of a restore.
+	Target *forestall.RestoreTarget
 }
 
 // Explanation is a decision with its supporting data.

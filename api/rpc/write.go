@@ -255,18 +255,22 @@ func (p *controlPlane) StartOperation(ctx context.Context, r *forestallpb.StartO
 		Group: forestall.GroupID(r.GetGroup()), Kind: forestall.OperationKind(r.GetKind()), Source: forestall.ResourceID(r.GetSource()),
 		Destination: forestall.ResourceID(r.GetDestination()), Environment: forestall.EnvironmentID(r.GetEnvironment()), Alone: r.GetAlone(), Undo: r.GetUndo(),
 		AcceptDataLoss: r.GetAcceptDataLoss(), PoweredOff: forestall.NodeID(r.GetPoweredOff()), Node: forestall.NodeID(r.GetNode()), Signal: r.GetSignal(),
+		Target: convert.FromRestoreTarget(r.GetTarget()),
 	}
 	if err := check(
 		requireField("group", r.GetGroup(), "specify the group"),
 		requireField("reason", r.GetReason(), "give a reason for the audit log"),
 		oneOf("kind", ask.Kind, forestall.PreProvision, forestall.Switchover, forestall.Failover, forestall.Failback,
-			forestall.Deprovision, forestall.Redirect, forestall.Drill, forestall.Restart, forestall.RollingRestart, forestall.Rollout, forestall.Migrate, forestall.Remedy),
+			forestall.Deprovision, forestall.Redirect, forestall.Drill, forestall.Restart, forestall.RollingRestart, forestall.Rollout, forestall.Migrate, forestall.Remedy, forestall.RestoreBackup),
 		remedyOptions(ask),
 		weights(&ask, r.GetWeights()),
 		checkAlone(ask),
 		failoverOptions(ask),
 		vmDestination(ask),
 	); err != nil {
+		return nil, err
+	}
+	if err := restoreOptions(ask); err != nil {
 		return nil, err
 	}
 	if err := rollout(&ask, r.GetRollout()); err != nil {

@@ -62,7 +62,7 @@ func (t *tx) abandon(g *forestall.Group, old forestall.Operation, why string) {
 	case d.Phase == forestall.Activating:
 		t.force(d, TriggerRollBack, d.Health, forestall.Steady, why)
 	case d.Phase != forestall.Provisioning || d.Role != forestall.RoleNone:
-	case rejoin: // the destination holds data from before the operation
+	case rejoin, d.Diverged: // the destination holds data from before the operation
 		t.force(d, TriggerAbort, forestall.HealthFailed, forestall.Quarantine, why)
 	default:
 		t.force(d, TriggerRetire, d.Health, forestall.Retiring, why)
@@ -116,7 +116,7 @@ func (t *tx) claimManual(g forestall.Group, o *forestall.Operation, replaced for
 // Promotable reports whether r has held a complete copy of the group's data and is not
 // active, so that an operator may choose it as the target of a failover.
 func Promotable(r forestall.Resource) bool {
-	return r.Role == forestall.RoleStandby || r.Phase == forestall.Quarantine
+	return r.Role == forestall.RoleStandby || r.Phase == forestall.Quarantine && !r.Diverged
 }
 
 // AcceptsLoss reports whether an operator allowed o to lose acknowledged writes.

@@ -214,6 +214,8 @@ var requirements = map[forestall.OperationKind]*struct{ source, destination requ
 	forestall.Deprovision:  {requirement{description: "an inactive resource", matches: inactive}, requirement{description: "an inactive resource", matches: inactive}},
 	forestall.Drill:        {requirement{description: "an active instance that has not failed", matches: activeInstance(false)}, requirement{true, "a standby", usableStandby}},
 	forestall.Redirect:     {requirement{matches: anyResource}, requirement{matches: anyResource}},
+
+	forestall.RestoreBackup: {requirement{true, "a primary", steadyWriter}, requirement{}},
 }
 
 func anyResource(forestall.Resource) bool { return true }
@@ -351,6 +353,11 @@ func (t *tx) advanceOperation(c AdvanceOperation) error {
 	if c.Undo {
 		o.State = forestall.Undoing
 		kind, severity, detail = EventOperationUndoing, warning, ", rolling back"
+	}
+	if o.Kind == forestall.RestoreBackup && o.State == forestall.Running && c.To == StepStopForRestore {
+		if err := t.commitRestore(g, &o); err != nil {
+			return fmt.Errorf("advance %s: %w", o.ID, err)
+		}
 	}
 	if c.Destination != "" && c.Destination != o.Destination {
 		if err := t.chooseDestination(&o, c.Destination); err != nil {
@@ -495,6 +502,8 @@ func (t *tx) mayGrant(g forestall.Group, o forestall.Operation, p Proof) error {
 	holder := forestall.ResourceID("")
 	switch d, _ := t.Resource(o.Destination); {
 	case o.State == forestall.Undoing || o.Kind == forestall.Restart:
+		holder = o.Source
+	case o.Kind == forestall.RestoreBackup && o.NoReturn:
 		holder = o.Source
 	case o.NoReturn && p == "" && d.Phase == forestall.Activating && t.Has(EpochRetry):
 		holder = d.ID

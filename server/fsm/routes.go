@@ -57,7 +57,7 @@ func describeWeights(r forestall.Route) string {
 }
 
 // movesTraffic are the kinds that own their group's route while they run.
-var movesTraffic = []forestall.OperationKind{forestall.Switchover, forestall.Failover, forestall.Failback, forestall.Redirect, forestall.Rollout, forestall.RollingRestart}
+var movesTraffic = []forestall.OperationKind{forestall.Switchover, forestall.Failover, forestall.Failback, forestall.Redirect, forestall.Rollout, forestall.RollingRestart, forestall.RestoreBackup}
 
 func (t *tx) checkRoute(g forestall.Group, route forestall.Route, op forestall.OperationID) error {
 	if op != "" {

@@ -87,6 +87,9 @@ func requiredVersion(c Command) FeatureVersion {
 	if usesTopology(c) {
 		return Topologies
 	}
+	if usesBackups(c) {
+		return Backups
+	}
 	if usesMoves(c) {
 		return EnvironmentMoves
 	}

@@ -11,7 +11,7 @@ import (
 
 // The kinds of operation that may request each transition.
 var (
-	provisionKinds   = []forestall.OperationKind{forestall.PreProvision, forestall.Failover, forestall.Rollout}
+	provisionKinds   = []forestall.OperationKind{forestall.PreProvision, forestall.Failover, forestall.Rollout, forestall.RestoreBackup}
 	plannedMoveKinds = []forestall.OperationKind{forestall.Switchover, forestall.Failback, forestall.Rollout}
 	fenceKinds       = []forestall.OperationKind{forestall.Switchover, forestall.Failback, forestall.Rollout, forestall.Failover}
 	activateKinds    = []forestall.OperationKind{forestall.Switchover, forestall.Failback, forestall.Rollout, forestall.Failover, forestall.PreProvision}
@@ -109,6 +109,7 @@ var transitionRules = []rule{
 	{TriggerRollBack, "back in service after a rolling restart", "serving|writer/*/steady|draining", "=/=/steady", rollingKinds, false, nil},
 	{TriggerRollBack, "still a standby after a rolling restart", "standby/*/steady|activating", "=/=/steady", rollingKinds, false, nil},
 	{TriggerRollBack, "becomes a standby after a rolling restart", "serving/*/steady", "standby/=/steady", rollingKinds, false, []guard{guardMultiWriter, guardNotLastActive, guardNotRouted}},
+	{TriggerRecover, "back in service after a restore", "writer/*/draining", "=/=|unknown/steady", restoreKinds, false, nil},
 }
 
 var (
@@ -430,7 +431,7 @@ func (t *tx) permit(row *rule, m *pendingTransition) error {
 			return err
 		}
 	}
-	return nil
+	return checkDiverged(m)
 }
 
 // checkOperationMayRequest checks that the group's running operation may request the

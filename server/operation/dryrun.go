@@ -14,6 +14,12 @@ import (
 func NodeChecks(s fsm.State, op forestall.Operation, prefix forestall.TaskID, within time.Duration) (tasks []forestall.Task) {
 	g, _ := s.Group(op.Group)
 	r := run{s: s, op: op, g: g, spec: g.Spec.WithDefaults()}
+	if op.Kind == forestall.RestoreBackup {
+		r.src, _ = s.Resource(op.Source)
+		t := r.restoreTask(forestall.VerbCheckRestore, within)
+		t.ID = prefix
+		return []forestall.Task{t}
+	}
 	planned := slices.Contains([]forestall.OperationKind{forestall.Switchover, forestall.Failback, forestall.RollingRestart}, op.Kind)
 	if !planned || !r.single() || !r.spec.Capabilities().HoldsData || g.Operation != "" || g.Sync.Index > 0 && !g.Sync.Settled {
 		return nil

@@ -245,6 +245,8 @@ func (r run) byKind() Step {
 		return r.deprovision()
 	case forestall.Redirect:
 		return r.redirect()
+	case forestall.RestoreBackup:
+		return r.restoreBackup()
 	case forestall.Remedy:
 		return r.remedy()
 	case forestall.Drill:

@@ -49,6 +49,9 @@ func (r run) preProvision() Step {
 		case !done:
 			return r.inFlight(t, res)
 		}
+		if can := r.spec.Capabilities(); can.Backups || can.FromBackup { // the message names the origin of the data
+			return do(r.advance("prove", "listening on %s: %s", res.Address, res.Message))
+		}
 		return do(r.advance("prove", "listening on %s after %s", res.Address, res.Took.D().Round(time.Millisecond)))
 	case r.op.Step == "prove":
 		return r.prove()
@@ -120,6 +123,9 @@ func (r run) stepMessage(step string) string {
 
 // provisionLimit returns the timeout of the task that creates the destination of op.
 func provisionLimit(spec forestall.GroupSpec, op forestall.Operation) time.Duration {
+	if spec.Capabilities().FromBackup {
+		return copyWithin
+	}
 	if spec.Capabilities().HoldsData && op.Source != "" {
 		return copyWithin
 	}

@@ -38,7 +38,7 @@ func StepDeadline(s fsm.State, op forestall.Operation) time.Time {
 	} else if m != nil && (op.Step == stepStart || op.Kind == forestall.Restart) {
 		return StepStart(op).Add(bootWithin + taskSlack)
 	}
-	if op.Step == string(forestall.VerbProvision) {
+	if op.Step == string(forestall.VerbProvision) || copiesData(op) {
 		return StepStart(op).Add(provisionLimit(g.Spec, op) + taskSlack)
 	}
 	if op.Rollout != nil {

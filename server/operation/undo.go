@@ -20,6 +20,8 @@ func (r run) undo() Step {
 	switch {
 	case r.op.Relocates():
 		return r.relocate()
+	case r.op.Kind == forestall.RestoreBackup:
+		return r.discardRestore(undone)
 	case r.op.Kind == forestall.Remedy:
 		return r.stopRemedy(undone)
 	case r.op.Kind == forestall.RollingRestart:

@@ -78,6 +78,9 @@ func (l *Loop) stepped(op forestall.Operation, now time.Time) {
 	if action, id := fsm.RestartStep(op); action == "restart" && after.Step != op.Step {
 		l.cfg.Seen.Restarted(id, now) // discard the probe failures of the planned downtime
 	}
+	if op.Kind == forestall.RestoreBackup && op.Destination == "" && op.NoReturn {
+		l.cfg.Seen.Restarted(op.Source, now)
+	}
 	if ok && after.State.Final() {
 		l.finished(after)
 	}

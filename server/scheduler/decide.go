@@ -194,6 +194,8 @@ func (k *situation) describe(p proposal, d forestall.Decision) string {
 		return "restart " + cmp.Or(string(d.Source), "every resource, one at a time")
 	case forestall.Deprovision:
 		return "remove " + dest
+	case forestall.RestoreBackup:
+		return "restore a backup on " + cmp.Or(string(d.Source), "the primary")
 	case forestall.Remedy:
 		return fmt.Sprintf("run the command for %s on %s", cmp.Or(p.signal, "a signal"), cmp.Or(string(d.Source), "a resource"))
 	case forestall.Drill:

@@ -69,6 +69,9 @@ func promotable(k *situation, p proposal) forestall.Guard {
 	if m == nil || m.Standby.NoPromotion || !k.manual(p) || k.in.Spec.WriterPolicy == forestall.Multi {
 		return standbyValid(k, p)
 	}
+	if m.Diverged {
+		return guard("destination", false, string(m.ID)+" has data from before a restore", "a copy of the restored data", "wait until it has rejoined as a standby")
+	}
 	return guard("destination", fsm.Promotable(m.Resource), fmt.Sprintf("%s is %s", m.Resource.ID, m.State()),
 		"a standby or a former primary", "choose another resource with --to")
 }

@@ -111,6 +111,8 @@ func (k *situation) requestGuards(p proposal) []check {
 		return []check{operation, sourceValid, keepsStandbyData, stillFailing, hold}
 	case forestall.RollingRestart:
 		return []check{operation, allRunning, hold}
+	case forestall.RestoreBackup:
+		return []check{operation, restorable, hold}
 	case forestall.Remedy:
 		return []check{operation, commandValid, hold}
 	case forestall.Drill:
@@ -171,6 +173,8 @@ func (k *situation) requestedProposal() proposal {
 		p.source = find(a.Source, k.worstActive(true))
 	case forestall.RollingRestart:
 		p.source, p.dest = find(a.Source, nil), find(a.Destination, nil)
+	case forestall.RestoreBackup:
+		p.source = k.source
 	case forestall.Remedy:
 		p = k.requestedCommand(p, find(a.Source, k.worstActive(false)))
 	case forestall.Drill:

@@ -81,7 +81,7 @@ func (b *Backend) startOperation(ctx context.Context, w rpc.Write, ask rpc.Ask) 
 	}
 	op = scheduler.StartRequested(d, asked, id, s)
 	op.Step, op.StepSince, op.Weights, op.Rollout = operation.FirstStep(ask.Kind), now, ask.Weights, ask.Rollout
-	op.Restore = operation.RouteBeforeRestart(s, g)
+	op.Restore, op.Target = operation.RouteBeforeRestart(s, g), ask.Target
 	after, err := b.raft.Change(ctx, w, fsm.RecordDecision{Decision: d}, fsm.StartOperation{Operation: op})
 	if err != nil {
 		return forestall.Operation{}, d, err

@@ -41,6 +41,8 @@ func (rep *Replica) CheckOnNodes(ctx context.Context, state fsm.State, op forest
 			}
 		case !res.OK:
 			g.Value = fmt.Sprintf("%s was not checked: %s", t.Resource, res.Message)
+		case t.Verb == forestall.VerbCheckRestore:
+			g.OK, g.Value, g.Lifts = true, res.Message, ""
 		case warns:
 			g.Value = fmt.Sprintf("%s: %s", t.Resource, warning)
 		default:

@@ -20,6 +20,7 @@ func Command(env *cli.Env) *cobra.Command {
 		restartCommand(env),
 		migrateCommand(env),
 		remedyCommand(env),
+		restoreCommand(env),
 		redirectCommand(env),
 		cli.Parent("standby", "Add or remove standbys manually", "  forestall group standby add shop --environment west",
 			startCommand(env, "add", "Provision an additional standby", "--environment west", false),

@@ -149,6 +149,8 @@ func previewOverrides(ctx context.Context, env *cli.Env, c *client.Client, o Opt
 func (o Options) dryRunCommand(r *forestallpb.StartOperationRequest) string {
 	line := render.StartCommand(r.GetKind(), r.GetGroup())
 	switch s := r.GetRollout(); {
+	case r.GetTarget() != nil:
+		return "the same command with --dry-run"
 	case r.GetUndo():
 		line = "forestall rollout undo " + r.GetGroup()
 	case s != nil:
