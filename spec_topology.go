@@ -114,9 +114,6 @@ func (s GroupSpec) validateTopology(f *fieldChecker) {
 		if r.Hosts != nil && len(r.Hosts.Names) > 0 && len(r.Hosts.Names) < r.Count && can.HoldsData {
 			f.add(at("count"), r.Count, "lower it, or name more hosts; two copies of a database never share a host")
 		}
-		if r.Environment == s.Home && s.Home != "" {
-			s.validateHomeRule(f, r, at)
-		}
 		s.validateOptions(f, r, at)
 		for j, other := range s.Standbys[:i] {
 			if other.Environment == r.Environment && other.Hosts == nil && r.Hosts == nil && other.Options() != r.Options() {

@@ -117,6 +117,9 @@ func (s GroupSpec) Validate() error {
 		if r.Environment == "" {
 			f.missing(at("environment"), "name the environment in which to place the standby")
 		}
+		if r.Environment == s.Home && s.Home != "" {
+			s.validateHomeRule(f, r, at)
+		}
 		oneOf(f, at("tier"), r.Tier, Cold, Warm, Hot)
 		f.inRange(at("count"), r.Count, 1, MaxInstances)
 		f.inRange(at("when.score"), r.When.Score, 0, 100)

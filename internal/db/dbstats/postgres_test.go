@@ -29,7 +29,7 @@ func querySeries(t *testing.T, d *database, data string, now time.Time) map[stri
 		t.Fatal(err)
 	}
 	var s sink
-	d.report(&forestall.PostgresSpec{MaxLag: 1 << 20}, data, &s)
+	d.report(forestall.GroupSpec{Postgres: &forestall.PostgresSpec{MaxLag: 1 << 20}}, data, &s)
 	return values(s.samples)
 }
 
@@ -79,7 +79,7 @@ func TestPostgresReportsOnlySeriesVisibleToRole(t *testing.T) {
 		t.Fatal(err)
 	}
 	var bounded sink
-	d.report(&forestall.PostgresSpec{}, s.Dir, &bounded)
+	d.report(forestall.GroupSpec{Postgres: &forestall.PostgresSpec{}}, s.Dir, &bounded)
 	if held := find(t, bounded.samples, "disk.held_by_slots"); held.Limit != 0 {
 		t.Errorf("got a limit although max_slot_wal_keep_size fits on the disk: %+v", held)
 	}
@@ -137,7 +137,7 @@ func TestQueriesBackOffWhileServerHangs(t *testing.T) {
 		t.Errorf("queried %d times in 100 s", asked)
 	}
 	var silent sink
-	d.report(&forestall.PostgresSpec{}, s.Dir, &silent)
+	d.report(forestall.GroupSpec{Postgres: &forestall.PostgresSpec{}}, s.Dir, &silent)
 	if len(silent.samples) != 0 {
 		t.Errorf("got samples without a response: %v", silent.samples)
 	}
@@ -195,7 +195,7 @@ func BenchmarkDatabase(b *testing.B) {
 			b.Fatal(err)
 		}
 		var out sink
-		d.report(&forestall.PostgresSpec{MaxLag: 1 << 20}, s.Dir, &out)
+		d.report(forestall.GroupSpec{Postgres: &forestall.PostgresSpec{MaxLag: 1 << 20}}, s.Dir, &out)
 	}
 	look()
 	backend := fmt.Sprintf("/proc/%d/schedstat", d.conn.PgConn().PID())

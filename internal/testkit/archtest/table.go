@@ -416,7 +416,7 @@ var table = []row{
 		why: "every command imports it, so it must import none of them",
 	},
 	{
-		from: "cmd/forestall/internal/render", may: []string{".", "cmd/forestall/internal/format", "cmd/forestall/internal/query", "api/forestallpb", "internal/spec/specdiff"},
+		from: "cmd/forestall/internal/render", may: []string{".", "cmd/forestall/internal/format", "cmd/forestall/internal/query", "api/convert", "api/forestallpb", "internal/spec/specdiff"},
 		why: "draws API objects and makes no API calls",
 	},
 	{

@@ -101,7 +101,7 @@ func TestSlotUsageTracksNodeAndResourceChanges(t *testing.T) {
 	f := newAssignedFleet(t, 4)
 	before := f.state
 	larger := fleetNode(2)
-	larger.Slots = 9
+	larger.Slots, larger.Labels = 9, "role=db"
 	f.join(6)
 	f.join(10)
 	f.commit(fsm.PutNode{Node: larger}, fsm.DeleteNode{ID: "n6"})
@@ -111,7 +111,7 @@ func TestSlotUsageTracksNodeAndResourceChanges(t *testing.T) {
 	}
 	restored, err := fsm.Restore(&snapshot)
 	got := fmt.Sprint(before.Occupancy("east"), f.state.Occupancy("east"), restored.Occupancy("east"))
-	if want := "[{n0 4 2} {n2 4 2}] [{n0 4 2} {n10 4 0} {n2 9 2}] [{n0 4 2} {n10 4 0} {n2 9 2}]"; err != nil || got != want {
+	if want := "[{n0 4 2 } {n2 4 2 }] [{n0 4 2 } {n10 4 0 } {n2 9 2 role=db}] [{n0 4 2 } {n10 4 0 } {n2 9 2 role=db}]"; err != nil || got != want {
 		t.Errorf("got %s (%v), want %s", got, err, want)
 	}
 }
