@@ -263,12 +263,13 @@ bin/ahead:
 	go build -overlay $@/overlay.json -o $@/forestall-agent ./cmd/agent
 
 .PHONY: test-field test-field-short
-test-field: ## Follow the install guide, adopt a Debian PostgreSQL pair, then move it and lose a host under load (root)
-test-field-short: ## Run test-field with a manual switchover instead of the predicted move
+test-field: ## Follow the install guide, move and fail an adopted PostgreSQL pair, then operate a three-zone group (root; RUN selects tests)
+test-field-short: ## Run only the pair of test-field, with a manual switchover instead of the predicted move
 test-field test-field-short: build
 	@tools/postgres.sh
-	@tools/apt-get.sh ip:iproute2 mkfs.ext4:e2fsprogs
-	go test -tags grpcnotrace,smoke -count=1 -v -timeout 30m $(if $(filter %-short,$@),-short) ./jepsen-style-tests/field
+	@tools/apt-get.sh ip:iproute2 mkfs.ext4:e2fsprogs pgbackrest:pgbackrest
+	@tools/unstarted.sh /usr/bin/redis-server:redis-server:redis-server /usr/sbin/haproxy:haproxy:haproxy
+	go test -tags grpcnotrace,smoke -count=1 -v -timeout 45m $(if $(filter %-short,$@),-short) -run '$(RUN)' ./jepsen-style-tests/field
 
 clients: build ## Count client errors during PostgreSQL switchovers (pgbench, pgx, psql, PgBouncer, HAProxy)
 	@tools/unstarted.sh /usr/sbin/pgbouncer:pgbouncer:pgbouncer

@@ -30,6 +30,9 @@ const (
 // newZones installs a cluster with one database host in each of three zones, and an
 // application host.
 func newZones(t *testing.T) *site {
+	if testing.Short() {
+		t.Skip("the short form covers only the adopted pair")
+	}
 	s := newSite(t, append([]string{appHost}, zoneHosts...)...)
 	for _, h := range s.agents {
 		s.run(h, "umask 077; cd /etc/forestall; echo field > db.password; echo app > app.password; echo '*:*:*:app:app' > app.pgpass")
