@@ -46,6 +46,10 @@ func (d *Driver) settings(ref drivers.Ref, p resourceDir, r record, m mode) (str
 	if r.StandbySlots != "" && r.Writer && !m.released {
 		set("synchronized_standby_slots", r.StandbySlots)
 	}
+	if spec.PgBackRest != nil {
+		set("archive_mode", "on")
+		set("archive_command", archiveCommand(*spec.PgBackRest))
+	}
 	for _, name := range slices.Sorted(maps.Keys(spec.Settings)) {
 		set(name, spec.Settings[name])
 	}

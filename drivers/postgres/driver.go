@@ -316,7 +316,7 @@ func (d *Driver) remove(ctx context.Context, ref drivers.Ref) (note string, err 
 			note = fmt.Sprintf("; its replication slot may remain on %s and retain up to %s of WAL (%v)", r.Source, ref.Spec.Postgres.MaxSlotWAL, err)
 		}
 	}
-	if err := Stop(ctx, p.Drill().String()); err != nil {
+	if err := errors.Join(Stop(ctx, p.Drill().String()), clearStage(ctx, ref), removeWrapper(ref)); err != nil {
 		return "", err
 	}
 	if r.Adopted != nil {

@@ -64,7 +64,7 @@ func (d *Driver) Provision(ctx context.Context, ref drivers.Ref) (drivers.Result
 	}
 	return drivers.Result{
 		Address: r.Address(ref.Host), Position: s.data.Replayed,
-		Message: fmt.Sprintf("%s at %s after %v", s.data.Role, s.data.Replayed, time.Since(began).Round(time.Millisecond)),
+		Message: fmt.Sprintf("%s at %s after %v", s.data.Role, s.data.Replayed, time.Since(began).Round(time.Millisecond)) + r.origin,
 	}, ref.Wrap("provision", err)
 }
 
@@ -119,7 +119,7 @@ func (d *Driver) provision(ctx context.Context, ref drivers.Ref, r *record) erro
 	if ref.Source == "" {
 		share()
 	}
-	return dropLogicalSlots(ctx, ref, p, r)
+	return errors.Join(dropLogicalSlots(ctx, ref, p, r), writeWrapper(ref, p, *r))
 }
 
 // join turns existing data into a standby of ref.Source.
@@ -134,7 +134,11 @@ func (d *Driver) join(ctx context.Context, ref drivers.Ref, p resourceDir, r *re
 		case s.data.Role == forestall.RoleWriter:
 			return fmt.Errorf("the server is a primary and must be fenced before it can replicate from %s: %w", ref.Source, forestall.ErrRefused)
 		case s.data.Source == ref.Source && r.Source == ref.Source:
-			return nil
+			// After a restore, the same address serves another history, and the WAL receiver appears
+			// to stream until its request is rejected.
+			if o, err := querySource(ctx, ref); err == nil && o.timeline == s.data.Received.Timeline {
+				return nil
+			}
 		}
 	}
 	o, err := querySource(ctx, ref)
@@ -363,10 +367,13 @@ func (d *Driver) create(ctx context.Context, ref drivers.Ref, p resourceDir, r *
 			return err
 		}
 	}
-	if ref.Source == "" {
-		err = d.initCluster(ctx, ref, p, a)
-	} else {
+	switch {
+	case ref.Source != "":
 		err = d.copyWithConfig(ctx, ref, p, r, a)
+	case ref.Spec.Postgres.Restore != nil:
+		err = d.createFromBackup(ctx, ref, p, r, a)
+	default:
+		err = d.initCluster(ctx, ref, p, a)
 	}
 	if err != nil {
 		return err
@@ -437,6 +444,9 @@ func (d *Driver) copyFrom(ctx context.Context, ref drivers.Ref, p resourceDir, r
 	}()
 	if hook := ref.Spec.Postgres.BackupHook; len(hook) > 0 {
 		return d.hook(ctx, ref, p, a, hook)
+	}
+	if done, err := d.copyFromRepository(ctx, ref, p, r, a, walDir); done || err != nil {
+		return err
 	}
 	if ref.From != "" { // copy from a standby; the slot on the source retains the later WAL
 		err := d.baseBackup(ctx, ref, p, r, a, ref.From, walDir)

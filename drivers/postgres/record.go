@@ -69,6 +69,10 @@ type record struct {
 	StandbySlots string `json:"standby_slots,omitempty"`
 	// StaleSlots is true if the server may have logical slots from its time as primary.
 	StaleSlots bool `json:"stale_slots,omitempty"`
+	// RestoredIn is the epoch in which the data was last replaced with a backup.
+	RestoredIn uint64 `json:"restored_in,omitempty"`
+
+	origin string // for the result of the current task: where new data came from
 }
 
 // adoptionPending reports whether the server was adopted but has not been activated, fenced or

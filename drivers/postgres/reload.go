@@ -125,6 +125,7 @@ func (d *Driver) applySpec(ctx context.Context, ref drivers.Ref, p resourceDir, 
 		last = reloaded{inputs: inputs, err: err, at: time.Now()}
 	}
 	err = errors.Join(last.err, checkAlterSystem(p, *r), d.applyPassword(ctx, ref, p, *r, a, &last), d.shareConfig(ctx, r.usable(ref), p, r))
+	err = errors.Join(err, writeWrapper(ref, p, *r), clearAbandonedStage(ctx, ref, *r))
 	if r.Writer {
 		err = errors.Join(err, renumberEpochTable(ctx, c))
 	}
@@ -148,6 +149,9 @@ func reloadInputs(spec *forestall.PostgresSpec, p resourceDir, server procset.Pr
 		files = append(files, p.workload().PairFile())
 	}
 	var stamps []string
+	if spec.PgBackRest != nil {
+		stamps = backRestArgs(*spec.PgBackRest)
+	}
 	for _, file := range files {
 		if file != "" {
 			stamps = append(stamps, fileStamp(p.inData(file)))

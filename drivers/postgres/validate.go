@@ -61,7 +61,12 @@ func (d *Driver) checkStart(ctx context.Context, ref drivers.Ref, p resourceDir,
 // PostgreSQL has no command for this, and only a superuser may read the views that
 // show such errors. So a postmaster runs on a stub data directory. It loads settings,
 // preloaded libraries, TLS files and access rules, and then exits for lack of WAL.
-func (d *Driver) validateConfig(ctx context.Context, ref drivers.Ref, p resourceDir, r record, a owned.Account) (err error) {
+func (d *Driver) validateConfig(ctx context.Context, ref drivers.Ref, p resourceDir, r record, a owned.Account) error {
+	return d.validateConfigIn(ctx, ref, p, p, r, a) // no drill runs during a reload
+}
+
+// validateConfigIn is validateConfig with the stub in the drill directory of scratch.
+func (d *Driver) validateConfigIn(ctx context.Context, ref drivers.Ref, p, scratch resourceDir, r record, a owned.Account) (err error) {
 	invalid := func(cause error) error {
 		if ctx.Err() != nil {
 			return ctx.Err()
@@ -75,9 +80,9 @@ func (d *Driver) validateConfig(ctx context.Context, ref drivers.Ref, p resource
 	if err != nil {
 		return invalid(err)
 	}
-	stub := resourceDir{p.Drill()} // no drill runs during a reload
-	defer func() { err = errors.Join(err, p.clearDrill(ctx)) }()
-	if err := p.clearDrill(ctx); err != nil {
+	stub := resourceDir{scratch.Drill()}
+	defer func() { err = errors.Join(err, scratch.clearDrill(ctx)) }()
+	if err := scratch.clearDrill(ctx); err != nil {
 		return err
 	}
 	if err := makeStub(p, stub, a); err != nil {

@@ -170,7 +170,7 @@ func (r run) rebuildStandby() Step {
 		return r.rebuildNext(string(r.dst.ID)+notRebuilt+failure, back)
 	case !done:
 		return r.inFlight(t, res)
-	case !ready || r.v.Seen[r.dst.ID].Replayed.Timeline != res.Position.Timeline:
+	case !ready || r.v.Seen[r.dst.ID].Replayed.Timeline < res.Position.Timeline:
 		return r.awaitReady(cmp.Or(why, "its last report is from before the rebuild"))
 	}
 	return r.rebuildNext(fmt.Sprintf("%s: %s", r.dst.ID, res.Message), r.readyTransition())

@@ -1,0 +1,268 @@
+package postgres
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/drivers"
+	"github.com/forestall/forestall/drivers/owned"
+	"github.com/forestall/forestall/internal/host/procset"
+)
+
+// This file implements drivers.Restorer (docs/adr/0314).
+
+// stage returns the directory in which a backup is recovered beside the server. It has its own
+// state file and processes, and its data directory exists only after a complete recovery.
+func (p resourceDir) stage() resourceDir { return resourceDir{owned.Place(p.At("restore"))} }
+
+// recovered is where the data of p.stage really is, because a rename cannot cross file systems.
+func (ad adopted) recovered() string { return ad.Data + ".forestall-restore" }
+
+// CheckRestore implements drivers.Restorer.
+func (d *Driver) CheckRestore(ctx context.Context, ref drivers.Ref, target forestall.RestoreTarget) (drivers.Result, error) {
+	plan, _, err := d.planRestore(ctx, &ref, target)
+	if err != nil {
+		return drivers.Result{}, fmt.Errorf("%w: %w", err, forestall.ErrRefused)
+	}
+	return drivers.Result{Message: fmt.Sprintf("would recover backup %s (%d MiB) along timeline %d to %s", plan.backup.Label, plan.backup.Info.Size>>20, plan.timeline, target)}, nil
+}
+
+// planRestore makes the checks that need no copy. Like admit, it replaces a rejected configuration
+// in ref.
+func (d *Driver) planRestore(ctx context.Context, ref *drivers.Ref, target forestall.RestoreTarget) (plan recoveryPlan, r record, err error) {
+	if r, _, err = stateFile.Observe(*ref); err != nil {
+		return plan, r, err
+	}
+	*ref = r.usable(*ref)
+	p, stanza := dirOf(*ref), ref.Spec.Postgres.PgBackRest
+	data := r.files(p).data
+	switch {
+	case stanza == nil:
+		return plan, r, errors.New("the group has no backup repository; set postgres.pgbackrest")
+	case r.Adopted != nil && !onParentFileSystem(data):
+		return plan, r, fmt.Errorf("%s is missing or is a mount point, so it cannot be renamed; switch over to another member first", data)
+	}
+	if err := checkRunningPrimary(ctx, *ref, p, r, target); err != nil {
+		return plan, r, err
+	}
+	repo, err := d.openRepository(ctx, *ref, *stanza, systemOf(data))
+	if err != nil {
+		return plan, r, err
+	}
+	if plan, err = repo.planRecovery(ctx, target, filepath.Join(data, "pg_wal")); err != nil {
+		return plan, r, err
+	}
+	return plan, r, plan.checkHost(filepath.Dir(data))
+}
+
+// checkRunningPrimary rejects a target that a running primary has not passed, and a configuration
+// with which it could not start again.
+func checkRunningPrimary(ctx context.Context, ref drivers.Ref, p resourceDir, r record, target forestall.RestoreTarget) error {
+	if s, err := queryStatus(ctx, ref, p, r.Port); err == nil && s.data.Role == forestall.RoleWriter {
+		current := target.Timeline == 0 || uint32(target.Timeline) == s.data.Replayed.Timeline
+		if lsn, err := parseLSN(target.LSN); current && err == nil && lsn > s.data.Replayed.Offset {
+			return fmt.Errorf("the primary is at %s and has not reached %s; choose an earlier target", s.data.Replayed, target)
+		}
+		if current && target.Time+target.LSN+target.Name == "" {
+			return errors.New("the primary accepts writes, so its WAL has no end; specify a time, an LSN or a restore point")
+		}
+	}
+	return checkAlterSystem(p, r)
+}
+
+// StageRestore implements drivers.Restorer. An interrupted call starts over.
+func (d *Driver) StageRestore(ctx context.Context, ref drivers.Ref, target forestall.RestoreTarget) (drivers.Result, error) {
+	outcome, err := d.stageRestore(ctx, ref, target)
+	if err != nil {
+		after, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
+		defer cancel()
+		err = errors.Join(err, clearStage(after, ref))
+	}
+	return drivers.Result{Message: outcome}, err
+}
+
+func (d *Driver) stageRestore(ctx context.Context, ref drivers.Ref, target forestall.RestoreTarget) (string, error) {
+	if err := clearStage(ctx, ref); err != nil {
+		return "", err
+	}
+	plan, r, err := d.planRestore(ctx, &ref, target)
+	if err != nil {
+		return "", err
+	}
+	p := dirOf(ref)
+	stage := p.stage()
+	ref.Dir = stage.String()
+	staged, err := stateFile.Admit(ref)
+	if err != nil {
+		return "", err
+	}
+	a, err := d.layOut(ctx, ref, stage)
+	if err != nil {
+		return "", err
+	}
+	if _, runs := p.server(); runs {
+		if err := d.validateConfigIn(ctx, ref, p, stage, r, a); errors.Is(err, errInvalidConfig) {
+			return "", fmt.Errorf("the primary could not start again: %w", err)
+		}
+	}
+	if ad := r.Adopted; ad == nil {
+		err = errors.Join(os.Mkdir(stage.copy(), 0o700), a.Own(stage.copy()))
+	} else if err = os.Symlink(ad.recovered(), stage.copy()); err == nil {
+		err = asAccount(a, func() error { return os.Mkdir(ad.recovered(), 0o700) })
+	}
+	if err != nil {
+		return "", err
+	}
+	walDir := ""
+	if _, err := os.Readlink(plan.liveWAL); err == nil {
+		walDir = procset.Resolved(plan.liveWAL)
+	}
+	j := backupRecovery{plan, d, ref, stage, &staged, a}
+	if err := j.restoreFiles(ctx, walDir); err != nil {
+		return "", err
+	}
+	outcome, err := j.recoverToTarget(ctx, "")
+	if err != nil {
+		return "", err
+	}
+	if timeline := newestTimeline(filepath.Join(j.data(), "pg_wal")); timeline <= newestTimeline(plan.liveWAL) {
+		return "", fmt.Errorf("the archive lacks %s, so the recovery would reuse that timeline; create a new group from the backup instead", historyName(timeline))
+	}
+	return outcome, errors.Join(os.Rename(stage.copy(), stage.Data()), syncDir(stage.String()), syncDir(filepath.Dir(stage.String())))
+}
+
+// DiscardRestore implements drivers.Restorer.
+func (d *Driver) DiscardRestore(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
+	return drivers.Result{Message: "the recovered copy was removed"}, clearStage(ctx, ref)
+}
+
+// clearStage stops and removes a recovered copy that was not installed.
+func clearStage(ctx context.Context, ref drivers.Ref) error {
+	stage := dirOf(ref).stage()
+	if !stateFile.In(stage.Place) {
+		return os.RemoveAll(stage.String())
+	}
+	a, err := accountOf(ref.Spec.Postgres)
+	if err != nil {
+		return err
+	}
+	if err := stage.kill(ctx); err != nil {
+		return err
+	}
+	if staged, corrupt := stateFile.Read(stage.Place); corrupt == nil {
+		err = clearVolumes(stage, &staged, a)
+	}
+	for _, link := range []string{stage.copy(), stage.Data()} {
+		if dir, notLink := os.Readlink(link); notLink == nil {
+			err = errors.Join(err, asAccount(a, func() error { return os.RemoveAll(dir) }))
+		}
+	}
+	return errors.Join(err, os.RemoveAll(stage.String()))
+}
+
+// clearAbandonedStage removes the copy of a restore that a failover or a restart has interrupted.
+func clearAbandonedStage(ctx context.Context, ref drivers.Ref, r record) error {
+	if staged, err := stateFile.Read(dirOf(ref).stage().Place); err == nil && staged.Resource != "" && staged.Epoch < r.Epoch {
+		return clearStage(ctx, ref)
+	}
+	return nil
+}
+
+// InstallRestore implements drivers.Restorer.
+func (d *Driver) InstallRestore(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
+	r, err := admit(&ref)
+	if err != nil {
+		return drivers.Result{}, ref.Wrap("restore", err)
+	}
+	p := dirOf(ref)
+	kept := fmt.Sprintf("%s.before-restore-%d", r.files(p).data, ref.Epoch)
+	switch {
+	case r.Writer:
+		err = fmt.Errorf("the server is the primary and must be fenced first: %w", forestall.ErrRefused)
+	case p.stage().exists():
+		err = d.swapData(ctx, ref, p, &r, kept)
+	case r.RestoredIn != ref.Epoch:
+		err = fmt.Errorf("the recovered copy is missing; repeat the restore: %w", forestall.ErrRefused)
+	}
+	if err == nil {
+		err = clearStage(ctx, ref)
+	}
+	message := fmt.Sprintf("the former data is in %s on %s; delete it when you no longer need it", kept, ref.Node)
+	if _, missing := os.Stat(kept); missing != nil {
+		message = "there was no former data to keep"
+	}
+	return drivers.Result{Message: message}, ref.Wrap("restore", err)
+}
+
+// swapData renames the data directory to kept, and the recovered copy to the data directory. It
+// can be repeated after an interruption at any point.
+func (d *Driver) swapData(ctx context.Context, ref drivers.Ref, p resourceDir, r *record, kept string) error {
+	a, err := accountOf(ref.Spec.Postgres)
+	if err != nil {
+		return err
+	}
+	if err := d.stop(ctx, p, 0); err != nil {
+		return err
+	}
+	data, recovered := r.files(p).data, procset.Resolved(p.stage().Data())
+	if r.RestoredIn != ref.Epoch {
+		if err := prepareSwap(p, *r, a, recovered); err != nil {
+			return err
+		}
+		// The recorded volumes belong to the kept data. The new ones are found through their links.
+		if err := r.change(p, func(r *record) { r.RestoredIn, r.Volumes = ref.Epoch, nil }); err != nil {
+			return err
+		}
+	}
+	if err := os.Rename(data, kept); err == nil {
+		if err := isolateKept(kept, a); err != nil {
+			d.cfg.Log.Warn("cannot turn off archiving in the former data directory", "resource", ref.Resource, "file", kept, "err", err)
+		}
+	} else if !errors.Is(err, os.ErrNotExist) {
+		return err
+	}
+	return errors.Join(os.Rename(recovered, data), syncDir(filepath.Dir(data)))
+}
+
+// prepareSwap gives the recovered copy the server's current configuration and its start-up block.
+func prepareSwap(p resourceDir, r record, a owned.Account, recovered string) error {
+	if err := saveHostFiles(p, r.files(p), a); err != nil {
+		return err
+	}
+	if err := errors.Join(restoreHostFiles(p, recovered, a), a.Write(recovered, standbySignal, nil)); err != nil {
+		return err
+	}
+	if p.exists() {
+		note := fmt.Sprintf(replacedNote, max(1, newestTimeline(filepath.Join(p.Data(), "pg_wal"))), time.Now().UTC().Format(time.RFC3339Nano))
+		if err := editHistory(recovered, a, func(history string) (string, error) { return history + note, nil }); err != nil {
+			return err
+		}
+	}
+	staged, err := stateFile.Read(p.stage().Place)
+	if err != nil {
+		return err
+	}
+	return staged.change(p.stage(), func(r *record) { r.Volumes = nil }) // clearStage must not remove them
+}
+
+// isolateKept lets an operator start the former data read-only beside the group's server.
+func isolateKept(kept string, a owned.Account) error {
+	auto, err := readInside(kept, autoConf)
+	if err != nil {
+		return err
+	}
+	for _, s := range [][2]string{{"archive_mode", "off"}, {"restore_command", ""}, {"primary_conninfo", ""}, {"listen_addresses", ""}} {
+		auto = append(auto, "\n"+assignment(s[0], s[1])...)
+	}
+	if conf, outside := readInside(kept, mainConf); outside == nil { // the kept data may outlive the resource
+		optional := strings.Replace(includeLine, "include", "include_if_exists", 1)
+		err = a.Write(kept, mainConf, []byte(strings.Replace(string(conf), includeLine, optional, 1)))
+	}
+	return errors.Join(err, a.Write(kept, autoConf, auto))
+}
