@@ -5,7 +5,9 @@ import (
 	"fmt"
 	"maps"
 	"math"
+	"net"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 )
@@ -27,9 +29,9 @@ var postgresDriver = driverEntry{
 	changes: FieldChanges{
 		Live: []string{
 			"copy_rate", "backup_hook", "max_lag", "ready_query", "long_transactions", "drain_for", "stop_grace",
-			"sync", "sync_policy", "veto", "restore", "adopt_replicas", "adopt_async",
+			"sync", "sync_policy", "veto", "standby_of", "restore", "adopt_replicas", "adopt_async",
 		},
-		Reload:     []string{"password_file", "password_command", "sslmode", "tls", "settings", "hba", "max_slot_wal", "pgbackrest"},
+		Reload:     []string{"password_file", "password_command", "sslmode", "tls", "settings", "hba", "max_slot_wal", "slots", "pgbackrest"},
 		Restart:    []string{"bin_dir", "port"},
 		Immutable:  []string{"os_user", "user"},
 		RemoveOnly: []string{"adopt"}, // a running group cannot adopt another primary
@@ -105,6 +107,12 @@ type PostgresSpec struct {
 	// whose sync is lower, so that commits wait for fewer standbys or for none.
 	// Default: false, which refuses such an adoption.
 	AdoptAsync bool `json:"adopt_async,omitempty"`
+	// StandbyOf is the host:port of an external primary. A new group's copies replicate from it
+	// until forestall group failover promotes one. It has no effect afterwards. Default: none.
+	StandbyOf string `json:"standby_of,omitempty"`
+	// Slots lists physical replication slots that follow the primary, for clients such as
+	// Barman and pg_receivewal. Default: none.
+	Slots []string `json:"slots,omitempty"`
 	// TLS can be issued, which gives each server a certificate from the cluster's CA and
 	// renews it. Replication then uses sslmode verify-full. Default: none.
 	TLS string `json:"tls,omitempty"`
@@ -228,6 +236,7 @@ func (s GroupSpec) validatePostgres(f *fieldChecker) {
 		}
 	}
 	s.validateAdoption(f)
+	p.validateExternalReplication(f)
 	p.validateBackups(f)
 }
 
@@ -294,6 +303,10 @@ func (s GroupSpec) postgresAccess(self string, a *NodeAccess) {
 	a.add(RestrictedValue{Field: "postgres.settings", Syntax: "postgresql.conf", Settings: p.Settings})
 	a.add(RestrictedValue{Field: "postgres.hba", Syntax: "pg_hba.conf", Lines: p.HBA})
 	a.listen("postgres.port", self, p.Port)
+	if host, port, err := net.SplitHostPort(p.StandbyOf); err == nil {
+		n, _ := strconv.Atoi(port) // validated with the spec
+		a.connect("postgres.standby_of", host, n)
+	}
 	if p.Adopt != nil {
 		a.connect("postgres.adopt.port", self, cmp.Or(p.Adopt.Port, 5432))
 	}

@@ -53,4 +53,7 @@ type DataState struct {
 	// Unfenceable explains why this writer could be restarted as a writer outside
 	// Forestall (safety rule 1). It is empty if that is prevented.
 	Unfenceable string `json:"unfenceable,omitempty"`
+	// Mismatch describes an extension or collation that a standby's host does not provide as the
+	// primary's does. It is empty if none is known.
+	Mismatch string `json:"mismatch,omitempty"`
 }

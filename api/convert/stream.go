@@ -130,7 +130,7 @@ func data(d *forestall.DataState) *forestallpb.DataState {
 	}
 	return &forestallpb.DataState{
 		Role: string(d.Role), Received: position(d.Received), Replayed: position(d.Replayed), LagBytes: int64(d.LagBytes), Lag: Duration(d.Lag),
-		Source: d.Source, Unfenceable: d.Unfenceable, Synchronous: texts(d.Synchronous), Waits: synchrony(d.Waits), Unsynchronous: d.Unsynchronous,
+		Source: d.Source, Unfenceable: d.Unfenceable, Synchronous: texts(d.Synchronous), Waits: synchrony(d.Waits), Unsynchronous: d.Unsynchronous, Mismatch: d.Mismatch,
 	}
 }
 
@@ -163,7 +163,7 @@ func fromData(d *forestallpb.DataState) *forestall.DataState {
 	return &forestall.DataState{
 		Role: forestall.Role(d.GetRole()), Received: fromPosition(d.GetReceived()), Replayed: fromPosition(d.GetReplayed()),
 		LagBytes: forestall.Bytes(d.GetLagBytes()), Lag: FromDuration(d.GetLag()), Source: d.GetSource(), Unfenceable: d.GetUnfenceable(),
-		Synchronous: ids(d.GetSynchronous()), Waits: fromSynchrony(d.GetWaits()), Unsynchronous: d.GetUnsynchronous(),
+		Synchronous: ids(d.GetSynchronous()), Waits: fromSynchrony(d.GetWaits()), Unsynchronous: d.GetUnsynchronous(), Mismatch: d.GetMismatch(),
 	}
 }
 

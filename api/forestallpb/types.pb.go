@@ -1470,6 +1470,8 @@ type PostgresSpec struct {
 	AdoptReplicas []*AdoptSpec `protobuf:"bytes,60,rep,name=adopt_replicas,json=adoptReplicas,proto3" json:"adopt_replicas,omitempty"`
 	// Permits adoption to make commits wait for fewer standbys than they do now.
 	AdoptAsync    bool            `protobuf:"varint,61,opt,name=adopt_async,json=adoptAsync,proto3" json:"adopt_async,omitempty"`
+	StandbyOf     string          `protobuf:"bytes,340,opt,name=standby_of,json=standbyOf,proto3" json:"standby_of,omitempty"` // host:port of an external primary to replicate from until the cutover
+	Slots         []string        `protobuf:"bytes,341,rep,name=slots,proto3" json:"slots,omitempty"`                          // physical replication slots that follow the primary
 	Pgbackrest    *PgBackRestSpec `protobuf:"bytes,360,opt,name=pgbackrest,proto3" json:"pgbackrest,omitempty"`
 	Restore       *RestoreSpec    `protobuf:"bytes,361,opt,name=restore,proto3" json:"restore,omitempty"`
 	Tls           string          `protobuf:"bytes,220,opt,name=tls,proto3" json:"tls,omitempty"` // issued: use certificates from the cluster's CA.
@@ -1666,6 +1668,20 @@ func (x *PostgresSpec) GetAdoptAsync() bool {
 		return x.AdoptAsync
 	}
 	return false
+}
+
+func (x *PostgresSpec) GetStandbyOf() string {
+	if x != nil {
+		return x.StandbyOf
+	}
+	return ""
+}
+
+func (x *PostgresSpec) GetSlots() []string {
+	if x != nil {
+		return x.Slots
+	}
+	return nil
 }
 
 func (x *PostgresSpec) GetPgbackrest() *PgBackRestSpec {
@@ -6127,6 +6143,7 @@ type DataState struct {
 	Unfenceable   string                 `protobuf:"bytes,8,opt,name=unfenceable,proto3" json:"unfenceable,omitempty"`      // why the writer cannot be fenced; empty if it can
 	Waits         *Synchrony             `protobuf:"bytes,9,opt,name=waits,proto3" json:"waits,omitempty"`                  // synchronous standby set in effect on a writer
 	Unsynchronous []string               `protobuf:"bytes,10,rep,name=unsynchronous,proto3" json:"unsynchronous,omitempty"` // roles, databases or settings that weaken synchronous_commit
+	Mismatch      string                 `protobuf:"bytes,340,opt,name=mismatch,proto3" json:"mismatch,omitempty"`          // an extension or collation that differs from the primary's
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6229,6 +6246,13 @@ func (x *DataState) GetUnsynchronous() []string {
 		return x.Unsynchronous
 	}
 	return nil
+}
+
+func (x *DataState) GetMismatch() string {
+	if x != nil {
+		return x.Mismatch
+	}
+	return ""
 }
 
 // Synchrony is a synchronous standby set: any k members must flush each commit.
@@ -9398,6 +9422,7 @@ type Replication struct {
 	LagBytes      int64                  `protobuf:"varint,4,opt,name=lag_bytes,json=lagBytes,proto3" json:"lag_bytes,omitempty"`   // How far a replica is behind the primary.
 	Lag           *durationpb.Duration   `protobuf:"bytes,5,opt,name=lag,proto3" json:"lag,omitempty"`                              // The same, as time.
 	SyncState     string                 `protobuf:"bytes,6,opt,name=sync_state,json=syncState,proto3" json:"sync_state,omitempty"` // For a replica: sync, async or disconnected.
+	Mismatch      string                 `protobuf:"bytes,7,opt,name=mismatch,proto3" json:"mismatch,omitempty"`                    // For a replica: an extension or collation that differs from the primary's.
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -9470,6 +9495,13 @@ func (x *Replication) GetLag() *durationpb.Duration {
 func (x *Replication) GetSyncState() string {
 	if x != nil {
 		return x.SyncState
+	}
+	return ""
+}
+
+func (x *Replication) GetMismatch() string {
+	if x != nil {
+		return x.Mismatch
 	}
 	return ""
 }
@@ -10866,7 +10898,7 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\benv_file\x18\xdc\x01 \x01(\tR\aenvFile\x1a6\n" +
 	"\bEnvEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x81\b\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xb8\b\n" +
 	"\fPostgresSpec\x12\x17\n" +
 	"\abin_dir\x18\x01 \x01(\tR\x06binDir\x12\x17\n" +
 	"\aos_user\x18\x02 \x01(\tR\x06osUser\x12\x12\n" +
@@ -10897,7 +10929,10 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\x05adopt\x18\x15 \x01(\v2\x17.forestall.v1.AdoptSpecR\x05adopt\x12>\n" +
 	"\x0eadopt_replicas\x18< \x03(\v2\x17.forestall.v1.AdoptSpecR\radoptReplicas\x12\x1f\n" +
 	"\vadopt_async\x18= \x01(\bR\n" +
-	"adoptAsync\x12=\n" +
+	"adoptAsync\x12\x1e\n" +
+	"\n" +
+	"standby_of\x18\xd4\x02 \x01(\tR\tstandbyOf\x12\x15\n" +
+	"\x05slots\x18\xd5\x02 \x03(\tR\x05slots\x12=\n" +
 	"\n" +
 	"pgbackrest\x18\xe8\x02 \x01(\v2\x1c.forestall.v1.PgBackRestSpecR\n" +
 	"pgbackrest\x124\n" +
@@ -11339,7 +11374,7 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\x05epoch\x18\x03 \x01(\x04R\x05epoch\x12\x0e\n" +
 	"\x02by\x18\x04 \x01(\tR\x02by\x12\x16\n" +
 	"\x06reason\x18\x05 \x01(\tR\x06reason\x12*\n" +
-	"\x02at\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\"\x82\x03\n" +
+	"\x02at\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\"\x9f\x03\n" +
 	"\tDataState\x12\x12\n" +
 	"\x04role\x18\x01 \x01(\tR\x04role\x122\n" +
 	"\breceived\x18\x02 \x01(\v2\x16.forestall.v1.PositionR\breceived\x122\n" +
@@ -11351,7 +11386,8 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\vunfenceable\x18\b \x01(\tR\vunfenceable\x12-\n" +
 	"\x05waits\x18\t \x01(\v2\x17.forestall.v1.SynchronyR\x05waits\x12$\n" +
 	"\runsynchronous\x18\n" +
-	" \x03(\tR\runsynchronous\"3\n" +
+	" \x03(\tR\runsynchronous\x12\x1b\n" +
+	"\bmismatch\x18\xd4\x02 \x01(\tR\bmismatch\"3\n" +
 	"\tSynchrony\x12\f\n" +
 	"\x01k\x18\x01 \x01(\x05R\x01k\x12\x18\n" +
 	"\amembers\x18\x02 \x03(\tR\amembers\">\n" +
@@ -11664,7 +11700,7 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\x05guard\x18\x02 \x01(\tR\x05guard\x12\x16\n" +
 	"\x06reason\x18\x03 \x01(\tR\x06reason\x12\x16\n" +
 	"\x06remedy\x18\x04 \x01(\tR\x06remedy\x12\x1b\n" +
-	"\bexposure\x18\xe6\x01 \x01(\tR\bexposure\"\xb8\x01\n" +
+	"\bexposure\x18\xe6\x01 \x01(\tR\bexposure\"\xd4\x01\n" +
 	"\vReplication\x12\x12\n" +
 	"\x04role\x18\x01 \x01(\tR\x04role\x12\x1a\n" +
 	"\btimeline\x18\x02 \x01(\rR\btimeline\x12\x10\n" +
@@ -11672,7 +11708,8 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\tlag_bytes\x18\x04 \x01(\x03R\blagBytes\x12+\n" +
 	"\x03lag\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\x03lag\x12\x1d\n" +
 	"\n" +
-	"sync_state\x18\x06 \x01(\tR\tsyncState\"n\n" +
+	"sync_state\x18\x06 \x01(\tR\tsyncState\x12\x1a\n" +
+	"\bmismatch\x18\a \x01(\tR\bmismatch\"n\n" +
 	"\vConfigState\x12\x12\n" +
 	"\x04spec\x18\x01 \x01(\tR\x04spec\x125\n" +
 	"\apending\x18\x02 \x03(\v2\x1b.forestall.v1.PendingChangeR\apending\x12\x14\n" +

@@ -65,6 +65,7 @@ func (v statusView) replication(members []forestall.Resource, id forestall.Resou
 		return out
 	}
 	out.Role, out.LagBytes, out.Lag, out.SyncState = "replica", int64(d.LagBytes), convert.Duration(d.Lag), "async"
+	out.Mismatch = d.Mismatch
 	var primary forestall.DataState
 	for _, m := range members {
 		if seen, _ := v.live.Observed(m.ID); m.Role == forestall.RoleWriter && seen.Data != nil {

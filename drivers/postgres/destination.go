@@ -21,7 +21,7 @@ import (
 // configuration change. The standby's agent fetches changes every five seconds.
 const destinationWait = 8 * time.Second
 
-// checkDestination compares the configuration and logical slots of the primary and the standby
+// checkDestination compares the configuration, slots and libraries of the primary and the standby
 // at ref.Source before a switchover. It rejects the switchover if they differ in a way that
 // the operator can fix. note describes what the switchover will lose, or why the check could
 // not run.
@@ -33,14 +33,24 @@ func (d *Driver) checkDestination(ctx context.Context, ref drivers.Ref, p resour
 	defer cancel()
 	shared, err := d.publish(ctx, ref, p, r)
 	var problem string
+	var lasting bool // waiting does not resolve the problem
 	for began := time.Now(); err == nil; {
 		err = d.withPeer(ctx, ref, p, r.Port, func(primary, standby *pgx.Conn) (err error) {
 			if problem, err = configProblem(ctx, ref, shared, primary, standby); err == nil && problem == "" {
 				problem, note, err = slotProblem(ctx, p, primary, standby)
 			}
+			if err == nil && problem == "" {
+				var warnings string
+				problem, warnings, err = physicalSlotProblem(ctx, ref, primary, standby)
+				note += warnings
+			}
+			if err == nil && problem == "" {
+				problem, err = libraryMismatch(ctx, primary, standby)
+				lasting = problem != ""
+			}
 			return err
 		})
-		if err != nil || problem == "" || time.Since(began) > destinationWait {
+		if err != nil || problem == "" || lasting || time.Since(began) > destinationWait {
 			break
 		}
 		ref.Report(30, "waiting for the standby: "+problem)

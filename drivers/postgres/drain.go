@@ -102,6 +102,10 @@ func (d *Driver) Prepare(ctx context.Context, ref drivers.Ref) (drivers.Result, 
 		return drivers.Result{}, ref.Wrap("prepare", err)
 	}
 	p := dirOf(ref)
+	if ref.Role == forestall.RoleStandby && ref.Source != "" && ref.Source == ref.Spec.Postgres.StandbyOf {
+		res, err := d.checkCutover(ctx, ref, p, &r)
+		return res, ref.Wrap("prepare", err)
+	}
 	if ref.Role == forestall.RoleStandby {
 		message, err := d.prepareStandby(ctx, ref, p, &r)
 		return drivers.Result{Message: message}, ref.Wrap("prepare", err)

@@ -43,6 +43,7 @@ type Driver struct {
 	launched        memo[resourceDir, procset.Proc]
 	backlogs        memo[resourceDir, backlog]
 	reloads         memo[resourceDir, reloaded]
+	comparisons     memo[resourceDir, comparison]
 }
 
 // New returns a PostgreSQL driver.
@@ -333,6 +334,7 @@ func (d *Driver) remove(ctx context.Context, ref drivers.Ref) (note string, err 
 	d.launched.delete(p)
 	d.backlogs.delete(p)
 	d.reloads.delete(p)
+	d.comparisons.delete(p)
 	return note, stateFile.Remove(p.Place, paths...)
 }
 

@@ -214,10 +214,20 @@ func (d *Driver) checkLibraries(ctx context.Context, ref drivers.Ref, p resource
 // copyWithConfig fills p.copy with the data and the configuration of ref.Source. It
 // checks that this host can run that configuration before it copies anything.
 func (d *Driver) copyWithConfig(ctx context.Context, ref drivers.Ref, p resourceDir, r *record, a owned.Account) error {
+	if ref.Source == ref.Spec.Postgres.StandbyOf {
+		if err := checkExternalEpoch(ctx, ref); err != nil {
+			return err
+		}
+	}
 	shared, err := fetchShared(ctx, ref, ref.Source)
 	switch {
 	case err != nil:
 		return fmt.Errorf("read the configuration of %s: %w", ref.Source, err)
+	case shared == nil && ref.Source == ref.Spec.Postgres.StandbyOf:
+		if err := d.copyFrom(ctx, ref, p, r, a, ""); err != nil {
+			return err
+		}
+		return dropSourceSettings(p.copy(), a)
 	case shared == nil:
 		return d.copyFrom(ctx, ref, p, r, a, "")
 	case r.Adopted != nil: // an adopted server keeps its own files

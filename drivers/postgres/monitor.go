@@ -207,6 +207,8 @@ func (d *Driver) Monitor(ctx context.Context, ref drivers.Ref) (forestall.Observ
 				err = errNotAccepting
 			}
 			o.Data, o.Ready, o.ReadyWhy = nil, false, "the server does not respond: "+err.Error()
+		} else if last, _ := d.comparisons.get(p); !r.Writer {
+			o.Data.Mismatch = last.mismatch
 		}
 	}
 	return o, nil

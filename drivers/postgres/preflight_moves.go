@@ -46,7 +46,7 @@ func replicaFindings(f Facts, w Wanted) (out []Finding) {
 		out = append(out, Finding{Check: "replica", Found: r, Remedy: "list it in postgres.adopt_replicas to make it a standby without a new copy; otherwise it stays unmanaged and keeps replicating from this host after a move"})
 	}
 	for _, s := range f.IdleSlots {
-		out = append(out, Finding{Check: "slots.physical", Found: s + " is not in use", Remedy: "start its replica or drop it; it does not move with the primary, and it is invalidated once it retains more than postgres.max_slot_wal"})
+		out = append(out, Finding{Check: "slots.physical", Found: s + " is not in use", Remedy: "start its replica or drop it; it moves with the primary only if postgres.slots lists it, and it is invalidated once it retains more than postgres.max_slot_wal"})
 	}
 	for _, s := range f.LogicalSlots {
 		switch {

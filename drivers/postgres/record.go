@@ -67,6 +67,8 @@ type record struct {
 	// lists the physical slots that their consumers wait for.
 	SlotSync     bool   `json:"slot_sync,omitempty"`
 	StandbySlots string `json:"standby_slots,omitempty"`
+	// Slots is the value of postgres.slots that was last applied.
+	Slots []string `json:"slots,omitempty"`
 	// StaleSlots is true if the server may have logical slots from its time as primary.
 	StaleSlots bool `json:"stale_slots,omitempty"`
 	// RestoredIn is the epoch in which the data was last replaced with a backup.

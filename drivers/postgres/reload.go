@@ -126,6 +126,9 @@ func (d *Driver) applySpec(ctx context.Context, ref drivers.Ref, p resourceDir, 
 	}
 	err = errors.Join(last.err, checkAlterSystem(p, *r), d.applyPassword(ctx, ref, p, *r, a, &last), d.shareConfig(ctx, r.usable(ref), p, r))
 	err = errors.Join(err, writeWrapper(ref, p, *r), clearAbandonedStage(ctx, ref, *r))
+	if err = errors.Join(err, keepSlots(ctx, ref, p, r, c, standby)); standby {
+		d.compareLibraries(ctx, ref, p, r.Source, c)
+	}
 	if r.Writer {
 		err = errors.Join(err, renumberEpochTable(ctx, c))
 	}

@@ -181,7 +181,7 @@ func (s *Store) observe(r *resource, seen *scheduler.Observation, now time.Time)
 	silent := now.Sub(s.node(r.owner).reported) >= grace && now.Sub(s.since) >= grace
 	seen.Silent, seen.StoppedByShutdown = silent, s.stoppedByShutdown(r)
 	if r.observed.Data != nil {
-		seen.Unfenceable = r.observed.Data.Unfenceable
+		seen.Unfenceable, seen.Mismatch = r.observed.Data.Unfenceable, r.observed.Data.Mismatch
 	}
 	if seen.Running == "yes" && r.observed.Data == nil {
 		r.busyAt = r.observed.At

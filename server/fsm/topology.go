@@ -2,7 +2,8 @@ package fsm
 
 import "github.com/forestall/forestall"
 
-// Topologies enables node labels, host selectors, standby options and the failover lag limit.
+// Topologies enables node labels, host selectors, standby options, the failover lag limit,
+// declared slots and external primaries.
 // From this version on, a database keeps the standbys of all its permanent rules.
 const Topologies FeatureVersion = 6
 
@@ -18,7 +19,7 @@ func (SetLagging) command() {}
 func usesTopology(c Command) bool {
 	switch c := c.(type) {
 	case PutGroup:
-		return c.Spec.UsesTopologyOptions()
+		return c.Spec.UsesTopologyOptions() || c.Spec.UsesExternalReplication()
 	case PutNode:
 		return c.Node.Labels != ""
 	case SetLagging:

@@ -20,6 +20,11 @@ func NodeChecks(s fsm.State, op forestall.Operation, prefix forestall.TaskID, wi
 		t.ID = prefix
 		return []forestall.Task{t}
 	}
+	if dst, ok := s.Resource(op.Destination); ok && op.Kind == forestall.Failover && g.ExternalPrimary() != "" && g.Operation == "" {
+		t := r.cutoverCheck(dst, within)
+		t.ID, t.How = prefix, forestall.FenceImmediate
+		return []forestall.Task{t}
+	}
 	planned := slices.Contains([]forestall.OperationKind{forestall.Switchover, forestall.Failback, forestall.RollingRestart}, op.Kind)
 	if !planned || !r.single() || !r.spec.Capabilities().HoldsData || g.Operation != "" || g.Sync.Index > 0 && !g.Sync.Settled {
 		return nil

@@ -30,7 +30,7 @@ func (r run) preProvision() Step {
 		return r.runRejoin()
 	case verb == "provision":
 		t := r.task(forestall.VerbProvision, r.dst, provisionLimit(r.spec, r.op))
-		t.Source, t.From, t.Sync = r.src.Address, r.copySource(), r.initialSyncSet()
+		t.Source, t.From, t.Sync = r.sourceAddress(), r.copySource(), r.initialSyncSet()
 		if r.listedActive() {
 			t.Role = r.activeRole()
 		}
@@ -123,7 +123,7 @@ func (r run) stepMessage(step string) string {
 
 // provisionLimit returns the timeout of the task that creates the destination of op.
 func provisionLimit(spec forestall.GroupSpec, op forestall.Operation) time.Duration {
-	if spec.Capabilities().FromBackup {
+	if spec.Capabilities().FromBackup || (forestall.Group{Spec: spec}).ExternalPrimary() != "" {
 		return copyWithin
 	}
 	if spec.Capabilities().HoldsData && op.Source != "" {
@@ -181,7 +181,7 @@ func (r run) prove() Step {
 	}
 	proven := r.readyTransition()
 	others := r.activeResources()
-	first := len(others) == 0 && len(r.g.Route.Endpoints) == 0 && r.op.Source == ""
+	first := len(others) == 0 && len(r.g.Route.Endpoints) == 0 && r.op.Source == "" && r.g.ExternalPrimary() == ""
 	switch {
 	case first && r.single():
 		return do(proven, r.advance("commit", "ready; the group has no active instance yet"))

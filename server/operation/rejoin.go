@@ -19,6 +19,8 @@ import (
 func (r run) beginRejoin() Step {
 	switch {
 	case r.hasFixedMembers(): // a listed member does not replicate through Forestall
+	case r.rejoinsExternal():
+		return do(r.advance("rejoin", "%s reconnects to %s", r.dst.ID, r.upstream()))
 	case !r.single():
 		return r.fail("%s already exists (%s) and cannot rejoin a multi-writer group; specify a new resource", r.dst.ID, r.dst.State())
 	case !r.src.IsActive() || r.src.Address == "":
@@ -42,7 +44,9 @@ func (r run) beginRejoin() Step {
 }
 
 // upstream returns the name of the source, or of the group if there is none.
-func (r run) upstream() string { return cmp.Or(string(r.src.ID), string(r.op.Group)) }
+func (r run) upstream() string {
+	return cmp.Or(string(r.src.ID), r.g.ExternalPrimary(), string(r.op.Group))
+}
 
 // isRejoin reports whether the operation rejoins an existing resource.
 func (r run) isRejoin() bool {
@@ -52,7 +56,7 @@ func (r run) isRejoin() bool {
 // runRejoin runs the provision task of a rejoin.
 func (r run) runRejoin() Step {
 	t := r.task(forestall.VerbProvision, r.dst, provisionWithin)
-	t.Source, t.From, t.Sync = r.src.Address, r.copySource(), r.initialSyncSet()
+	t.Source, t.From, t.Sync = r.sourceAddress(), r.copySource(), r.initialSyncSet()
 	if r.hasFixedMembers() && (r.dst.Health == forestall.HealthFailed || r.dst.Tier == forestall.Hot) {
 		t.How = forestall.FenceImmediate // kill it if it does not respond
 	}
@@ -63,8 +67,10 @@ func (r run) runRejoin() Step {
 	case r.hasFixedMembers() && done:
 		return do(r.advance("prove", "%s", res.Message))
 	case failure != "":
-		return r.failRejoin("could not start replication from %s: %s", r.src.ID, failure)
-	case !done && !r.hasFixedMembers() && (r.src.Health == forestall.HealthFailed || !r.src.IsActive()):
+		return r.failRejoin("could not start replication from %s: %s", r.upstream(), failure)
+	case done && r.rejoinsExternal():
+		return do(r.end())
+	case !done && !r.hasFixedMembers() && !r.rejoinsExternal() && (r.src.Health == forestall.HealthFailed || !r.src.IsActive()):
 		return r.failRejoin("the primary %s failed during the rejoin: %s", r.src.ID, r.src.Reason)
 	case !done && r.destinationAgentGone():
 		return r.failRejoin("the agent on %s stopped reporting", r.dst.Node)

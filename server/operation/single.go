@@ -182,6 +182,8 @@ func (r run) singleFailover() Step {
 		return r.completePromotion(verb)
 	}
 	switch {
+	case r.src.ID == "" && r.g.ExternalPrimary() != "":
+		return r.cutOver()
 	case r.src.ID == "":
 		if other := r.otherActive(); other != "" {
 			return r.abort("%s is active; specify it as the source", other)

@@ -40,6 +40,9 @@ func (k *situation) interrupted() *RunningOperation {
 // node is connected, or else the connected resource that is likely to have the most data.
 func (k *situation) failoverTarget(p proposal) *Member {
 	best := k.bestStandby(forestall.Failover, p.source)
+	if home := k.bestStandby(forestall.Failover, nil, k.in.Spec.Home); k.followsExternal() && home != nil && k.running(home) {
+		best = home
+	}
 	if !k.manual(p) || k.in.Spec.WriterPolicy == forestall.Multi || best != nil && k.node(best).Connected {
 		return best
 	}
@@ -93,6 +96,8 @@ func lossless(k *situation, p proposal) forestall.Guard {
 	switch {
 	case m == nil, k.in.Spec.WriterPolicy == forestall.Multi:
 		return result(true, "not applicable")
+	case k.followsExternal() && op == nil:
+		return result(true, "its agent first checks that it has all writes of the external primary")
 	case op != nil && m.Resource.ID == op.Source:
 		return result(true, "%s is the former primary and has all acknowledged writes", op.Source)
 	case op != nil && m.Resource.ID == op.Destination && m.Phase != forestall.Steady:

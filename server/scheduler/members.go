@@ -46,6 +46,9 @@ func (k *situation) fixedMembers() bool { return k.in.Spec.Capabilities().FixedM
 // rules returns the policy for the group. With fixed members, the rules that create and
 // remove resources are replaced by adoption.
 func (k *situation) rules() []rule {
+	if k.followsExternal() {
+		return append([]rule{{"external-primary", false, (*situation).followsExternal, (*situation).followExternal}}, policy()...)
+	}
 	if first := k.vmPolicy(); first != nil {
 		return append(first, policy()...)
 	}

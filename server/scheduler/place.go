@@ -309,6 +309,9 @@ func (k *situation) bestStandby(kind forestall.OperationKind, source *Member, en
 		if g, series := k.remedyGuard(m.Node, m); kind == forestall.Switchover && series != "" && !g.OK {
 			n++
 		}
+		if m.Seen != nil && m.Seen.Mismatch != "" {
+			n++
+		}
 		for _, evaluate := range checks {
 			if !evaluate(k, proposal{kind: kind, source: source, dest: m}).OK {
 				n++

@@ -90,6 +90,10 @@ func protection(in Snapshot) forestall.Protection {
 	switch {
 	case len(hosts) > 1:
 		return forestall.Protection{State: forestall.Protected, Reason: fmt.Sprintf("instances are active on %d hosts", len(hosts))}
+	case k.followsExternal() && !slices.ContainsFunc(k.standby, func(m *Member) bool { return k.observed(m) && m.Seen.Ready }):
+		return unprotected("destination-ready", "no copy is replicating from the external primary "+in.externalPrimary(), "see forestall explain "+string(in.Spec.ID))
+	case k.followsExternal():
+		return forestall.Protection{State: forestall.ProtectedManually, Reason: "the group is a standby of the external primary " + in.externalPrimary(), Remedy: k.cutoverAdvice()}
 	case k.source == nil && in.Status.Routed:
 		return unprotected("", "the group has no active instance", "see forestall explain "+string(in.Spec.ID))
 	case k.source == nil && k.singleVM():

@@ -36,7 +36,9 @@ type situation struct {
 
 func newSituation(in Snapshot) *situation {
 	k := &situation{in: in, pol: in.Spec.Policy}
-	if !in.Status.LegacyRecovery {
+	if in.externalPrimary() != "" {
+		k.copies = allCopies(in.Spec)
+	} else if !in.Status.LegacyRecovery {
 		k.copies = declaredCopies(in.Spec)
 	}
 	for i := range in.Members {

@@ -26,16 +26,26 @@ func declaredCopies(spec forestall.GroupSpec) []declaredCopy {
 	if len(spec.Standbys) < 2 && !spec.UsesTopologyOptions() || !spec.Capabilities().HoldsData || spec.Optimized() {
 		return nil
 	}
+	all := allCopies(spec)
+	rules, restricted := map[int]bool{}, false
+	for _, c := range all {
+		if c.index != homeCopy {
+			rules[c.index], restricted = true, restricted || cmp.Or(c.Hosts, spec.Hosts).Restricts() || c.Options().NoPromotion
+		}
+	}
+	if len(rules) < 2 && !restricted {
+		return nil
+	}
+	return all
+}
+
+// allCopies returns the home copy and those of the permanent rules.
+func allCopies(spec forestall.GroupSpec) []declaredCopy {
 	all := []declaredCopy{{forestall.StandbyRule{Environment: spec.Home, Tier: forestall.Hot}, homeCopy}}
-	rules, restricted := 0, false
 	for i, r := range spec.Standbys {
 		if r.When.Always && cmp.Or(r.When.Kind, spec.Kind) == spec.Kind {
 			all = append(all, slices.Repeat([]declaredCopy{{r, i}}, r.Count)...)
-			rules, restricted = rules+1, restricted || cmp.Or(r.Hosts, spec.Hosts).Restricts() || r.Options().NoPromotion
 		}
-	}
-	if rules < 2 && !restricted {
-		return nil
 	}
 	// Synchronous standbys come first, because commits may wait for them. Next come the copies
 	// with their own hosts, so that a copy with more choice does not take one of those.

@@ -143,6 +143,8 @@ type Observation struct {
 	DataSize int64 `json:"data_size,omitempty"`
 	// Unfenceable is the last reason that its agent gave why lease expiry would not stop it.
 	Unfenceable string `json:"unfenceable,omitempty"`
+	// Mismatch is forestall.DataState.Mismatch.
+	Mismatch string `json:"mismatch,omitempty"`
 	// Glass describes who promoted the resource with break-glass and why. It is empty
 	// otherwise.
 	Glass string    `json:"glass,omitempty"`

@@ -28,7 +28,7 @@ func (s *Server) GetReplication(ctx context.Context, r *forestallpb.GetReplicati
 	shared := forestall.Observed{Running: seen.Running, At: seen.At}
 	if seen.Data != nil {
 		shared.Data = new(*seen.Data)
-		shared.Data.Unsynchronous, shared.Data.Unfenceable = nil, "" // these name roles, databases and files
+		shared.Data.Unsynchronous, shared.Data.Unfenceable, shared.Data.Mismatch = nil, "", "" // these name roles, databases and files
 	}
 	return &forestallpb.GetReplicationResponse{Observed: convert.Observed(shared), Age: durationpb.New(age)}, nil
 }

@@ -13,12 +13,11 @@ import (
 
 // Roles and states, under the names that Patroni reports.
 const (
-	rolePrimary       = "primary"
-	roleReplica       = "replica"
-	roleStandbyLeader = "standby_leader"
-	roleUnknown       = "unknown"
-	stateRunning      = "running"
-	stateStreaming    = "streaming"
+	rolePrimary    = "primary"
+	roleReplica    = "replica"
+	roleUnknown    = "unknown"
+	stateRunning   = "running"
+	stateStreaming = "streaming"
 )
 
 // status describes the local copy of a database. It is the body of a response to GET.
@@ -60,17 +59,13 @@ func handler(current func(context.Context) status) http.Handler {
 
 // passes reports whether the named check succeeds. It may set st.Warning.
 func (st *status) passes(check string, query url.Values) bool {
-	leader := st.Role == rolePrimary || st.Role == roleStandbyLeader
+	leader := st.Role == rolePrimary
 	wanted := query.Get("replication_state")
 	replica := st.withinLag(query.Get("lag")) && st.readable && (wanted == "" || wanted == st.ReplicationState)
 	var ok bool
 	switch check {
-	case "", "primary", "master", "read-write":
-		return st.Role == rolePrimary
-	case "leader":
+	case "", "primary", "master", "read-write", "leader":
 		return leader
-	case "standby-leader", "standby_leader":
-		return st.Role == roleStandbyLeader
 	case "liveness", "patroni":
 		return true
 	case "readiness":

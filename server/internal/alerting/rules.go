@@ -183,6 +183,8 @@ func (in ruleInput) downReason(g forestall.Group) string {
 	case bad != nil:
 	case len(g.Route.Endpoints) > 0:
 		return "it has no active instance"
+	case g.ExternalPrimary() != "":
+		return ""
 	case g.Spec.WithDefaults().Policy.Autonomy == forestall.Observe: // in observe mode, Forestall is not meant to start the group
 		return ""
 	default:

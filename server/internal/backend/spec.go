@@ -17,6 +17,13 @@ func checkSpecChange(s fsm.State, spec forestall.GroupSpec) error {
 		return err
 	}
 	g, _ := s.Group(spec.ID)
+	next := forestall.Group{Spec: spec, Route: g.Route}
+	if (g.ExternalPrimary() == "") != (next.ExternalPrimary() == "") && len(s.ResourcesOf(spec.ID)) > 0 {
+		return fmt.Errorf("group %s: %w: %w", spec.ID, forestall.ErrInvalid, forestall.FieldErrors{{
+			Field: "postgres.standby_of", Value: next.ExternalPrimary(),
+			Remedy: "set it when you create the group, and remove it only after forestall group failover has promoted a copy",
+		}})
+	}
 	if len(g.Route.Endpoints) == 0 || len(s.ResourcesOf(spec.ID)) == 0 { // the group has never served, or has no resources left
 		return nil
 	}

@@ -65,6 +65,17 @@ const driverFields: Record<string, ReactNode> = {
         placeholder="strict"
         help="strict blocks commits. For two hosts, use degrade_after 5s."
       />
+      <LinesField
+        field="postgres.slots"
+        label="Physical slots"
+        rows={1}
+        help="One per line. They follow the primary."
+      />
+      <TextField
+        field="postgres.standby_of"
+        label="External primary"
+        help="The host:port to replicate from. Failover then cuts over."
+      />
     </Row>
   ),
   redis: <RedisFields />,

@@ -38,6 +38,11 @@ export function Topology({ group, thresholds }: { group: Message<"Group">; thres
                       </Text>
                     )}
                     {r.replication && <Replication {...r.replication} />}
+                    {r.replication?.mismatch && (
+                      <Notice tone="warn" title="This host differs from the primary's">
+                        {r.replication.mismatch}
+                      </Notice>
+                    )}
                     <Score score={scores?.find((s) => s.resource === r.id)} thresholds={thresholds} />
                     <PendingChanges resource={r} />
                   </Stack>

@@ -97,6 +97,10 @@ func adoptionError(r *forestallpb.GetGroupResponse) string {
 // It returns "" if they do.
 func unmetConditions(r *forestallpb.GetGroupResponse, nodes []string) string {
 	g := r.GetGroup()
+	if from := g.GetSpec().GetPostgres().GetStandbyOf(); from != "" && len(g.GetRoute().GetEndpoints()) == 0 {
+		copied := slices.ContainsFunc(g.GetResources(), func(x *forestallpb.Resource) bool { return x.GetState() == string(forestall.Standby) })
+		return format.If(!copied, "no copy replicates from "+from+" yet; "+currentActivity(r))
+	}
 	var unmet, others []string
 	active, routed := 0, false
 	for _, x := range g.GetResources() {

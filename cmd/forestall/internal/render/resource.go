@@ -77,6 +77,11 @@ func Replication(w io.Writer, resources ...*forestallpb.Resource) {
 	}
 	fmt.Fprintln(w, "\nreplication")
 	format.Table(w, "RESOURCE NODE ROLE TIMELINE LSN LAG SYNC PENDING-RESTART", rows)
+	for _, r := range resources {
+		if mismatch := r.GetReplication().GetMismatch(); mismatch != "" {
+			fmt.Fprintf(w, "warning: %s: %s\n", r.GetId(), mismatch)
+		}
+	}
 }
 
 func byteSize(bytes int64) string {

@@ -1,0 +1,88 @@
+package postgres
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"syscall"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/drivers"
+	"github.com/forestall/forestall/internal/db/pglogin"
+)
+
+var shutdownCheckpoint = recordType{0, 0x00}
+
+// checkCutover implements Prepare for a standby of the external primary at ref.Source. It refuses
+// while that server responds. The result has the primary's final position if its port is closed
+// and the standby has received its shutdown checkpoint.
+func (d *Driver) checkCutover(ctx context.Context, ref drivers.Ref, p resourceDir, r *record) (drivers.Result, error) {
+	c, dialErr := connectRemote(ctx, ref, ref.Source, false)
+	if dialErr == nil {
+		pglogin.Close(c)
+	}
+	s, _ := queryStatus(ctx, ref, p, r.Port) // a stopped standby is started below
+	if dialErr == nil || pglogin.Code(dialErr) != "" || s.data.Source != "" {
+		return drivers.Result{}, fmt.Errorf("the external primary %s is still running; shut it down and keep it from starting again: %w", ref.Source, forestall.ErrRefused)
+	}
+	if _, runs := p.server(); !runs && !checksOnly(ref) {
+		if err := d.recoverData(ctx, ref, p, r); err != nil {
+			return drivers.Result{}, err
+		}
+	}
+	if _, err := d.prepareStandby(ctx, ref, p, r); err != nil {
+		return drivers.Result{}, err
+	}
+	const remedy = "; start it and shut it down cleanly, or make sure that it stays off and use --accept-data-loss"
+	switch final, err := d.shutdownPosition(ctx, ref, p); {
+	case err != nil:
+		return drivers.Result{}, fmt.Errorf("read the standby's WAL: %w", err)
+	case !final.Known():
+		return drivers.Result{Message: "the standby may lack writes; warning: it has not received the shutdown checkpoint of " + ref.Source + remedy}, nil
+	case !errors.Is(dialErr, syscall.ECONNREFUSED):
+		return drivers.Result{Message: "the standby may lack writes; warning: " + ref.Source + " is unreachable and may have been restarted" + remedy}, nil
+	default:
+		return drivers.Result{Position: final, Message: fmt.Sprintf("%s shut down at %s, and the standby has all its WAL", ref.Source, final)}, nil
+	}
+}
+
+// shutdownPosition returns the end of a standby's WAL if its last record is a shutdown checkpoint.
+func (d *Driver) shutdownPosition(ctx context.Context, ref drivers.Ref, p resourceDir) (final forestall.Position, err error) {
+	a, err := accountOf(ref.Spec.Postgres)
+	if err != nil {
+		return final, err
+	}
+	c, err := d.control(ctx, ref, p)
+	if err != nil {
+		return final, err
+	}
+	wal, err := openWAL(p, a, c.SegmentSize)
+	if err != nil {
+		return final, err
+	}
+	clean := false
+	end, err := wal.scan(ctx, c.Checkpoint.Offset, func(kind recordType, _ uint64) bool {
+		clean = kind == shutdownCheckpoint
+		return true
+	})
+	if clean {
+		final = forestall.Position{Timeline: wal.timeline(end), Offset: end}
+	}
+	return final, errors.Join(err, wal.close())
+}
+
+// checkExternalEpoch checks, before it is copied, that an external primary's data could be promoted.
+func checkExternalEpoch(ctx context.Context, ref drivers.Ref) error {
+	c, err := connectRemote(ctx, ref, ref.Source, false)
+	if err == nil {
+		defer pglogin.Close(c)
+		err = checkDataEpoch(ctx, c, ref)
+	}
+	switch {
+	case errors.Is(err, forestall.ErrStaleEpoch):
+		return fmt.Errorf("postgres.standby_of: %s has the epoch of another group; run DELETE FROM forestall.writer there: %w", ref.Source, forestall.ErrRefused)
+	case err != nil:
+		return fmt.Errorf("postgres.standby_of: %w; create the role there with forestall preflight postgres --sql, and admit it in pg_hba.conf", err)
+	}
+	return nil
+}

@@ -1,0 +1,108 @@
+package postgres
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/forestall/forestall/drivers"
+	"github.com/forestall/forestall/internal/db/pglogin"
+)
+
+// A standby has the primary's catalogs, but its own host's libraries. Another version of a
+// collation can corrupt indexes, and a missing extension fails only when it is used.
+
+// installedQuery summarizes a host's libraries. If two servers agree on it, their databases need
+// not be compared one by one.
+const installedQuery = `SELECT name::text, coalesce(default_version, '') FROM pg_available_extensions
+	UNION ALL SELECT 'database ' || datname, coalesce(pg_database_collation_actual_version(oid), '') FROM pg_database
+	UNION ALL SELECT 'provider ' || collprovider::text, coalesce(pg_collation_actual_version(min(oid)), '') FROM pg_collation WHERE collversion IS NOT NULL GROUP BY collprovider`
+
+// usedQuery returns the state, on this host, of the extensions and collations that one database uses.
+const usedQuery = `SELECT format('extension %s %s', extname, extversion), CASE
+		WHEN NOT EXISTS (SELECT FROM pg_available_extensions WHERE name = extname) THEN 'missing'
+		WHEN EXISTS (SELECT FROM pg_available_extensions WHERE name = extname AND (default_version = extversion OR
+			EXISTS (SELECT FROM pg_extension_update_paths(name) WHERE source = extversion))) THEN 'available'
+		ELSE 'outdated' END FROM pg_extension
+	UNION ALL SELECT 'the default collation', 'version ' || coalesce(pg_database_collation_actual_version(oid), 'unknown') FROM pg_database WHERE datname = current_database()
+	UNION ALL SELECT 'collation ' || collname, 'version ' || coalesce(pg_collation_actual_version(oid), 'unknown') FROM pg_collation
+		WHERE collversion IS NOT NULL AND oid IN (SELECT unnest(indcollation) FROM pg_index UNION SELECT unnest(partcollation) FROM pg_partitioned_table)`
+
+// libraryMismatch describes an extension or collation that the standby's host does not provide as
+// the primary's does, or returns "".
+func libraryMismatch(ctx context.Context, primary, standby *pgx.Conn) (string, error) {
+	want, wantErr := queryMap(ctx, primary, installedQuery)
+	got, gotErr := queryMap(ctx, standby, installedQuery)
+	if wantErr == nil && gotErr == nil && maps.Equal(want, got) { // a missing locale causes an error
+		return "", nil
+	}
+	databases, err := texts(ctx, primary, "SELECT datname FROM pg_database WHERE datallowconn AND NOT datistemplate AND has_database_privilege(oid, 'CONNECT') ORDER BY 1")
+	if err != nil {
+		return "", err
+	}
+	for _, name := range databases {
+		if want, err = librariesUsed(ctx, primary, name); err != nil {
+			return "", err
+		}
+		const unknownDatabase, invalidParameter, internalError = "3D000", "22023", "XX000"
+		got, err = librariesUsed(ctx, standby, name)
+		switch code := pglogin.Code(err); {
+		case code == invalidParameter, code == internalError: // PostgreSQL's codes for a missing locale
+			return fmt.Sprintf("database %s is not usable on the standby: %v; install the primary's locales there", name, err), nil
+		case err != nil && code != unknownDatabase:
+			return "", err
+		}
+		for _, what := range slices.Sorted(maps.Keys(want)) {
+			if state, replayed := got[what]; replayed && state != want[what] && state != "available" {
+				return fmt.Sprintf("%s of database %s is %s on the standby, but %s on the primary; install the same packages on both hosts", what, name, state, want[what]), nil
+			}
+		}
+	}
+	return "", nil
+}
+
+func librariesUsed(ctx context.Context, server *pgx.Conn, database string) (map[string]string, error) {
+	cfg := server.Config()
+	cfg.Database = database
+	c, err := pgx.ConnectConfig(ctx, cfg)
+	if err != nil {
+		return nil, err
+	}
+	defer pglogin.Close(c)
+	return queryMap(ctx, c, usedQuery)
+}
+
+// comparison is the latest result of libraryMismatch for a standby and its source.
+type comparison struct {
+	source, mismatch string
+	at               time.Time
+}
+
+const compareEvery = time.Minute
+
+// compareLibraries updates the mismatch that Monitor reports for a standby. The last result
+// remains while the primary is down, so that a failover can prefer another standby.
+func (d *Driver) compareLibraries(ctx context.Context, ref drivers.Ref, p resourceDir, source string, standby *pgx.Conn) {
+	last, _ := d.comparisons.get(p)
+	if source == "" || last.source == source && time.Since(last.at) < compareEvery {
+		return
+	}
+	last.source, last.at = source, time.Now()
+	defer func() { d.comparisons.set(p, last) }()
+	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
+	defer cancel()
+	primary, err := connectRemote(ctx, ref, source, false)
+	if err != nil {
+		return
+	}
+	defer pglogin.Close(primary)
+	if mismatch, err := libraryMismatch(ctx, primary, standby); err != nil {
+		d.cfg.Log.Warn("cannot compare extensions and collations with the primary's", "resource", ref.Resource, "err", err)
+	} else {
+		last.mismatch = mismatch
+	}
+}
