@@ -236,6 +236,7 @@ func (t *tx) deleteGroup(c DeleteGroup) error {
 	default:
 		t.end(&g, running, EndOperation{ID: running.ID, State: forestall.Cancelled, Error: "the remaining resources were released instead"})
 	}
+	t.reserveIDs(left)
 	for _, r := range left {
 		t.dropResource(r, "its group was deleted; the resource keeps running")
 	}
@@ -313,6 +314,9 @@ func (t *tx) startDeletion(g forestall.Group, left []forestall.Resource, c Delet
 		RequestedBy: t.actor, Reason: reason,
 	}, g)
 	o.NoReturn = true
+	if c.Disposition != forestall.Stop {
+		t.reserveIDs(left)
+	}
 	for _, r := range left {
 		t.claim(r, id)
 	}

@@ -241,6 +241,7 @@ func (t *tx) overlay(old State) error {
 	}
 	t.copySecurity(old)
 	t.copyEvacuations(old)
+	t.copyReleased(old)
 	for _, h := range old.Holds() {
 		if _, ok := t.holds.get(holdKey(h.Mode, h.Scope, h.Name)); !ok && (h.Until.IsZero() || h.Until.After(t.now)) {
 			t.putHold(h)

@@ -83,7 +83,9 @@ func (s State) records() iter.Seq2[*wire.SnapshotRecord, error] {
 			EpochFloor: s.cluster.EpochFloor, Sequence: s.seq, Rules: uint32(s.cluster.Rules), Lift: s.cluster.Lift, Known: encodeTime(s.cluster.Known),
 		}
 		var err error
-		header.Federation, err = s.encodeFederation()
+		if header.Federation, err = s.encodeFederation(); err == nil {
+			header.Released, err = s.encodeReleased()
+		}
 		more := yield(&wire.SnapshotRecord{Record: &wire.SnapshotRecord_Header{Header: header}}, err)
 		put := func(v any, wrap func([]byte) *wire.SnapshotRecord) bool {
 			b, err := json.Marshal(v)
@@ -337,7 +339,7 @@ func (s *State) restore(w *wire.SnapshotRecord) (string, error) {
 		known, err1 := decodeTime(h.Known)
 		s.cluster = Cluster{ID: h.ClusterId, LeaseTTL: time.Duration(h.LeaseTtlNs), EpochFloor: h.EpochFloor, Rules: FeatureVersion(h.Rules), Lift: h.Lift, Known: known}
 		s.now, err = decodeTime(h.Now)
-		return "\x01", errors.Join(err, err1, s.cluster.Rules.checkSupported(), s.restoreFederation(h.Federation))
+		return "\x01", errors.Join(err, err1, s.cluster.Rules.checkSupported(), s.restoreFederation(h.Federation), s.restoreReleased(h.Released))
 	case *wire.SnapshotRecord_Environment:
 		v, err := decodeRecord[forestall.Environment](b.Environment)
 		s.environments.put(string(v.ID), v)

@@ -45,6 +45,7 @@ type State struct {
 	security     table[SecurityRecord]
 	moves        table[Move]
 	delegations  table[Delegation]
+	released     table[int] // see LastReleased
 
 	// Secondary indexes. They are not stored in snapshots; Restore rebuilds them.
 	resourcesOf  table[forestall.ResourceID]  // group, id
@@ -90,7 +91,7 @@ type anyTable interface {
 func (s *State) tables() []anyTable {
 	return []anyTable{
 		&s.environments, &s.nodes, &s.groups, &s.resources, &s.operations, &s.decisions, &s.holds, &s.storms, &s.tokens, &s.security, &s.seen, &s.alerts, &s.parts, &s.models, &s.alarms,
-		&s.hosts, &s.ledgers, &s.usages, &s.moves,
+		&s.hosts, &s.ledgers, &s.usages, &s.moves, &s.released,
 		&s.resourcesOn, &s.resourceCount, &s.occupancy, &s.awaited, &s.groupsWith, &s.unlabelled,
 		&s.resourcesOf, &s.operationsOf, &s.decisionsOf, &s.unfinished, &s.seenOrder, &s.federation, &s.delegations,
 	}

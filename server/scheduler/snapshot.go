@@ -414,7 +414,8 @@ func (c *fleetTotals) addHistory(g forestall.Group, in *Snapshot) {
 	if _, assumed := c.state.Assumed(g.Spec.ID); assumed { // lower numbers may be in use in other datacenters
 		first = 1001
 	}
-	in.Status.NextID = unusedID(g.Spec.ID, first, func(id forestall.ResourceID) bool {
+	prefix := string(g.Spec.ID[:min(len(g.Spec.ID), 52)])
+	in.Status.NextID = unusedID(prefix, max(first, c.state.LastReleased(prefix)+1), func(id forestall.ResourceID) bool {
 		_, exists := c.state.Resource(id)
 		return exists || slices.Contains(used, id)
 	})
@@ -447,12 +448,11 @@ func addAttempt(all []Attempt, op forestall.Operation) []Attempt {
 	return all
 }
 
-// unusedID returns the first ID of the form GROUP-N that has never been used. Evidence about a
+// unusedID returns the first ID of the form PREFIX-N that has never been used. Evidence about a
 // removed resource must never be attributed to a new one.
-func unusedID(g forestall.GroupID, first int, taken func(forestall.ResourceID) bool) forestall.ResourceID {
-	base := string(g[:min(len(g), 52)])
+func unusedID(prefix string, first int, taken func(forestall.ResourceID) bool) forestall.ResourceID {
 	for n := first; ; n++ {
-		if id := forestall.ResourceID(base + "-" + strconv.Itoa(n)); !taken(id) {
+		if id := forestall.ResourceID(prefix + "-" + strconv.Itoa(n)); !taken(id) {
 			return id
 		}
 	}

@@ -4303,6 +4303,7 @@ type SnapshotHeader struct {
 	Lift          uint64                 `protobuf:"varint,7,opt,name=lift,proto3" json:"lift,omitempty"`              // offset of revisions from Raft log indexes
 	Known         *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=known,proto3" json:"known,omitempty"`             // time of the state that was restored; absent if there was no restore
 	Federation    []byte                 `protobuf:"bytes,230,opt,name=federation,proto3" json:"federation,omitempty"` // JSON; absent if the cluster was never federated
+	Released      []byte                 `protobuf:"bytes,231,opt,name=released,proto3" json:"released,omitempty"`     // JSON; the highest released resource number by ID prefix
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4403,6 +4404,13 @@ func (x *SnapshotHeader) GetKnown() *timestamppb.Timestamp {
 func (x *SnapshotHeader) GetFederation() []byte {
 	if x != nil {
 		return x.Federation
+	}
+	return nil
+}
+
+func (x *SnapshotHeader) GetReleased() []byte {
+	if x != nil {
+		return x.Released
 	}
 	return nil
 }
@@ -5488,7 +5496,7 @@ const file_wire_wire_proto_rawDesc = "" +
 	"\bPutUsage\x12\x14\n" +
 	"\x05usage\x18\x01 \x01(\fR\x05usage\"#\n" +
 	"\tPutLedger\x12\x16\n" +
-	"\x06ledger\x18\x01 \x01(\fR\x06ledger\"\xcf\x02\n" +
+	"\x06ledger\x18\x01 \x01(\fR\x06ledger\"\xec\x02\n" +
 	"\x0eSnapshotHeader\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12,\n" +
 	"\x03now\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x03now\x12\x1d\n" +
@@ -5505,7 +5513,8 @@ const file_wire_wire_proto_rawDesc = "" +
 	"\x05known\x18\b \x01(\v2\x1a.google.protobuf.TimestampR\x05known\x12\x1f\n" +
 	"\n" +
 	"federation\x18\xe6\x01 \x01(\fR\n" +
-	"federation\"\xf9\x04\n" +
+	"federation\x12\x1b\n" +
+	"\breleased\x18\xe7\x01 \x01(\fR\breleased\"\xf9\x04\n" +
 	"\x0eSnapshotRecord\x12;\n" +
 	"\x06header\x18\x01 \x01(\v2!.forestall.wire.v1.SnapshotHeaderH\x00R\x06header\x12\"\n" +
 	"\venvironment\x18\x02 \x01(\fH\x00R\venvironment\x12\x14\n" +
