@@ -125,6 +125,9 @@ func (d *Driver) applySpec(ctx context.Context, ref drivers.Ref, p resourceDir, 
 		last = reloaded{inputs: inputs, err: err, at: time.Now()}
 	}
 	err = errors.Join(last.err, checkAlterSystem(p, *r), d.applyPassword(ctx, ref, p, *r, a, &last), d.shareConfig(ctx, r.usable(ref), p, r))
+	if !standby {
+		err = errors.Join(err, exposePartialSegments(p, a))
+	}
 	err = errors.Join(err, writeWrapper(ref, p, *r), clearAbandonedStage(ctx, ref, *r))
 	if err = errors.Join(err, keepSlots(ctx, ref, p, r, c, standby)); standby {
 		d.compareLibraries(ctx, ref, p, r.Source, c)

@@ -21,8 +21,8 @@ import (
 // backupCluster runs the strictly synchronous group db, which archives to a local repository.
 type backupCluster struct {
 	*localcluster.Cluster
-	t                 *testing.T
-	dir, spec, listen string
+	t           *testing.T
+	dir, listen string
 }
 
 func newBackupCluster(t *testing.T) backupCluster {
@@ -35,19 +35,20 @@ func newBackupCluster(t *testing.T) backupCluster {
 	must(t, exec.Command("install", "-d", "-o", "postgres", b.dir))
 	b.write("conf", fmt.Sprintf("[global]\nrepo1-path=%[1]s/repo\nlog-path=%[1]s\nlock-path=%[1]s/locks\nstart-fast=y\ncompress-type=lz4\nrepo1-bundle=y\nrepo1-retention-full=9\n", b.dir))
 	// While the file "hold" exists, a restore waits, so that a test can inject faults during it.
-	b.write("program", `#!/bin/sh
+	b.write("pgbackrest", `#!/bin/sh
 case " $* " in *" restore "*) while [ -e "${0%/*}/hold" ]; do touch "${0%/*}/held"; sleep 0.1; done; esac
 exec /usr/bin/pgbackrest "$@"
 `)
-	b.spec = strings.Replace(database(secret, b.listen, passes), "sync_policy: degrade_after 1s", "pgbackrest: "+b.stanza("db"), 1)
-	b.pgbackrest(b.apply(b.spec), "stanza-create")
+	spec := strings.Replace(database(secret, b.listen, passes), "sync_policy: degrade_after 1s", "pgbackrest: "+b.stanza("db"), 1)
+	spec = strings.Replace(spec, "autonomy: auto", `autonomy: auto, prediction: "off"`, 1)
+	b.pgbackrest(b.apply(spec), "stanza-create")
 	untilSynchronous(t, c, 1)
 	execute(t, b.listen, "CREATE TABLE orders AS SELECT 1 n")
 	return b
 }
 
 func (b backupCluster) stanza(name string) string {
-	return fmt.Sprintf("{stanza: %s, config: %q, program: %q}", name, b.dir+"/conf", b.dir+"/program")
+	return fmt.Sprintf("{stanza: %s, config: %q, program: %q}", name, b.dir+"/conf", b.dir+"/pgbackrest")
 }
 
 func (b backupCluster) check(err error) {
@@ -92,6 +93,14 @@ func (b backupCluster) cli(succeeds bool, want string, args ...string) string {
 		b.t.Fatalf("exit code %d; want success: %t, and %q in the output", r.code, succeeds, want)
 	}
 	return out
+}
+
+// addStandby adds a node with a standby, and checks where its data came from.
+func (b backupCluster) addStandby(node, origin string) {
+	b.t.Helper()
+	b.check(b.StartAgent(b.t.Context(), node, "west"))
+	b.check(b.UntilConnected(b.t.Context(), time.Minute, len(b.Agents)))
+	b.cli(true, origin, "group", "standby", "add", "db", "--environment", "west")
 }
 
 // order commits a row, and returns a time between that commit and the next.
@@ -182,17 +191,15 @@ func TestBackupRecoversDroppedTable(t *testing.T) {
 	}
 	b.asPostgres(postgresBin+"/pg_ctl", "stop", "-D", kept)
 
-	// The newest backup is now on an abandoned timeline, so a standby needs the older one.
-	b.check(b.StartAgent(t.Context(), "w2", "west"))
-	b.cli(true, "F\n", "group", "standby", "add", "db", "--environment", "west")
-
 	// A second attempt reaches a time on the abandoned timeline.
 	b.cli(true, "", "group", "restore", "db", "--time", four)
 	b.wantOrders(b.listen, 4)
+	b.wantOrders(first.GetAddress(), 4)
 	b.order()
 	b.cli(true, "", "group", "switchover", "db")
-	b.pgbackrest(untilSynchronous(t, b.Cluster, 2), "backup")
+	b.pgbackrest(untilSynchronous(t, b.Cluster, 1), "backup")
 	b.wantOrders(b.listen, 5)
+	b.addStandby("w2", "created from backup")
 }
 
 func TestBackupCreatesStandbysAndGroups(t *testing.T) {
@@ -205,8 +212,7 @@ func TestBackupCreatesStandbysAndGroups(t *testing.T) {
 		b.pgbackrest(primary, "check")
 		execute(t, b.listen, "CHECKPOINT")
 	}
-	b.check(b.StartAgent(t.Context(), "w2", "west"))
-	b.cli(true, "created from backup", "group", "standby", "add", "db", "--environment", "west")
+	b.addStandby("w2", "created from backup")
 
 	histories := len(b.glob("*/repo/archive/db/*/*.history"))
 	b.write("secret", "another password\n")
@@ -225,8 +231,7 @@ func TestBackupCreatesStandbysAndGroups(t *testing.T) {
 	for _, path := range segments[len(segments)-4 : len(segments)-1] {
 		b.check(os.Remove(path))
 	}
-	b.check(b.StartAgent(t.Context(), "w3", "west"))
-	b.cli(true, "neither the archive nor the primary", "group", "standby", "add", "db", "--environment", "west")
+	b.addStandby("w3", "neither the archive nor the primary")
 	g, err := b.GetGroup(t.Context(), &forestallpb.GetGroupRequest{Id: "db"})
 	b.check(err)
 	for _, r := range g.GetGroup().GetResources() {

@@ -1,4 +1,5 @@
 import { Checkbox, NativeSelect, Text, TextInput, Title } from "@mantine/core";
+import { useDebouncedValue } from "@mantine/hooks";
 import { useQuery } from "@tanstack/react-query";
 import { useState, type ReactNode } from "react";
 import { api, call, type Message } from "../api/client";
@@ -22,6 +23,7 @@ interface Request {
   accept_data_loss?: boolean;
   powered_off?: string;
   rollout?: Message<"RolloutSpec">;
+  target?: Message<"RestoreTarget">;
 }
 
 export function GroupActions({ group }: Props) {
@@ -88,6 +90,11 @@ export function GroupActions({ group }: Props) {
               {group.spec?.postgres && " Restarting the primary empties unlogged tables."}
             </Text>
           </Start>
+        </Action>
+      )}
+      {group.spec?.postgres?.pgbackrest && (
+        <Action name="Restore" subject={id}>
+          <Restore group={group} />
         </Action>
       )}
       {driver?.rollouts && (
@@ -160,6 +167,57 @@ function Remedy({ group }: Props) {
     <Start group={group} request={{ kind: "remedy", signal }}>
       <Text>Runs one of the group's remedy commands on the node of the active instance.</Text>
       <NativeSelect label="Signal" data={signals} value={signal} onChange={(e) => setSignal(e.currentTarget.value)} />
+    </Start>
+  );
+}
+
+const restoreTargets = [
+  { value: "time", label: "Time", example: "2026-03-01T14:05:00Z" },
+  { value: "lsn", label: "LSN", example: "0/16B3748" },
+  { value: "name", label: "Restore point", example: "before-migration" },
+  { value: "latest", label: "End of the WAL" },
+];
+
+function Restore({ group }: Props) {
+  const [kind, setKind] = useState("time");
+  const [value, setValue] = useState("");
+  const [backup, setBackup] = useState("");
+  const { label, example } = restoreTargets.find((t) => t.value === kind) ?? {};
+  const target = example ? { [kind]: value, backup } : { backup };
+  // Each dry run reads the backup repository, so it waits for a pause in the typing.
+  const [settled] = useDebouncedValue(JSON.stringify(target), 500);
+  const incomplete = (example && !value) || settled !== JSON.stringify(target);
+  return (
+    <Start
+      group={group}
+      request={{ kind: "restore", target }}
+      missing={incomplete ? "Enter the target to see the plan." : undefined}
+    >
+      <Text>
+        Recovers a backup, restarts the primary on it and rebuilds the standbys. The group loses every write after the
+        target. The former data stays on the primary's host until you delete it.
+      </Text>
+      <NativeSelect
+        label="Recover to"
+        data={restoreTargets.map(({ value, label }) => ({ value, label }))}
+        value={kind}
+        onChange={(event) => setKind(event.target.value)}
+      />
+      {example && (
+        <TextInput
+          label={label}
+          description={`For example, ${example}`}
+          required
+          value={value}
+          onChange={(event) => setValue(event.target.value)}
+        />
+      )}
+      <TextInput
+        label="Backup label"
+        description="Default: the newest backup before the target."
+        value={backup}
+        onChange={(event) => setBackup(event.target.value)}
+      />
     </Start>
   );
 }

@@ -65,6 +65,17 @@ const driverFields: Record<string, ReactNode> = {
         placeholder="strict"
         help="strict blocks commits. For two hosts, use degrade_after 5s."
       />
+      <TextField
+        field="postgres.pgbackrest.stanza"
+        label="pgBackRest stanza"
+        help="For this group's WAL and backups."
+      />
+      <TextField field="postgres.restore.from.stanza" label="Create from stanza" help="Default: an empty database." />
+      <TextField
+        field="postgres.restore.target.time"
+        label="Recover that stanza to"
+        help="A time with a time zone. Default: the end of its archive."
+      />
       <LinesField
         field="postgres.slots"
         label="Physical slots"

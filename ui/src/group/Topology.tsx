@@ -31,6 +31,7 @@ export function Topology({ group, thresholds }: { group: Message<"Group">; thres
                       {r.role === "standby" && ` (${r.tier})`} · {r.node} · {r.address}
                     </Hint>
                     {r.standby && <StandbyOptions {...r.standby} />}
+                    {r.diverged && <Text>Its data is from before a restore, so it cannot be promoted.</Text>}
                     {r.lagging && <Text>Its lag exceeds the failover limit.</Text>}
                     {r.vm?.cpus && (
                       <Text>

@@ -72,6 +72,9 @@ func Replication(w io.Writer, resources ...*forestallpb.Resource) {
 			lag = byteSize(x.GetLagBytes()) + format.If(x.GetLag() != nil, ", "+format.ProtoDuration(x.GetLag()))
 			lag += format.If(r.GetLagging(), " (above the failover limit)")
 		}
+		if r.GetDiverged() {
+			lag = "diverged by a restore"
+		}
 		pending := format.If(r.GetConfig() != nil, format.YesNo(r.GetConfigStatus() == string(specdiff.PendingRestart)))
 		rows = append(rows, []string{r.GetId(), r.GetNode(), cmp.Or(x.GetRole(), "unknown"), format.If(x.GetLsn() != "", fmt.Sprint(x.GetTimeline())), x.GetLsn(), lag, x.GetSyncState(), pending})
 	}
