@@ -47,7 +47,7 @@ func (s *site) apply(spec string) {
 	s.run(workstation, "forestall group apply -f db.yaml --wait")
 }
 
-// awaitZones waits until the group has a healthy, replicating copy in each zone, and returns
+// awaitZones waits until the group has a working, replicating copy in each zone, and returns
 // their hosts.
 func (s *site) awaitZones(group string) (primary string, standbys []string) {
 	s.t.Helper()
@@ -55,9 +55,12 @@ func (s *site) awaitZones(group string) (primary string, standbys []string) {
 		g := s.describe(group)
 		primary, standbys = "", nil
 		for _, r := range g.GetResources() {
-			if r.GetState() == string(forestall.Active) {
+			if r.GetPhase() != string(forestall.Steady) || r.GetHealth() == string(forestall.HealthFailed) {
+				continue
+			}
+			if r.GetRole() == string(forestall.RoleWriter) {
 				primary = r.GetNode()
-			} else if state := r.GetReplication().GetSyncState(); r.GetState() == string(forestall.Standby) && (state == "sync" || state == "async") {
+			} else if state := r.GetReplication().GetSyncState(); state == "sync" || state == "async" {
 				standbys = append(standbys, r.GetNode())
 			}
 		}

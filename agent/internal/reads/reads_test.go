@@ -173,6 +173,13 @@ var scenarios = map[string]func(w *world){
 		w.a.stuck = false
 		w.after(1, "a")
 	},
+	"a failed standby that still replays is the last resort": func(w *world) {
+		w.after(2, "a b")
+		w.a.Failed = true
+		w.after(1, "b")
+		w.b.Failed, w.b.lost = true, true
+		w.after(4, "a")
+	},
 	"a new router never admits a stale standby": func(w *world) {
 		w.a.stuck = true
 		w.during(30, "b")

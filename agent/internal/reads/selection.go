@@ -133,11 +133,14 @@ func (s *selection) decide(now time.Time, leaderCurrent, fallback bool) []verdic
 		s.states[c.Resource].updateReady(c)
 		reason, down := s.exclusion(c, now)
 		verdicts[i] = verdict{c, reason, down}
-		alternative = alternative || reason == "" && !now.Before(s.states[c.Resource].heldUntil)
+		alternative = alternative || reason == "" && !c.Failed && !now.Before(s.states[c.Resource].heldUntil)
 	}
 	for i, v := range verdicts {
 		switch st := s.states[v.Resource]; {
 		case v.reason != "":
+			st.exclude(now)
+		case alternative && v.Failed: // it may only be overloaded, so it remains the last resort
+			verdicts[i].reason = "failed"
 			st.exclude(now)
 		case alternative && now.Before(st.heldUntil):
 			verdicts[i].reason = fmt.Sprintf("recovered; must stay within the lag limit for %s", st.holdDown)
@@ -185,7 +188,7 @@ func (s *selection) exclusion(c assignment.Copy, now time.Time) (reason string, 
 	silent := now.Sub(st.dataAt) > min(s.maxLag+freshFor, maxSilence)
 	down = st.stopped || c.Failed && now.Sub(st.dataAt) > freshFor
 	switch {
-	case c.Failed:
+	case c.Failed && down:
 		reason = "failed"
 	case st.stopped:
 		reason = "not running"
