@@ -75,6 +75,16 @@ func (b Book[R, P]) Read(p Place) (R, error) {
 	return r, nil
 }
 
+// CheckUnused rejects a directory that has data but no state file, such as that of a released
+// server. Call it before Admit: once there is a state file, the rollback of the failed task would
+// stop that server and delete its configuration.
+func (b Book[R, P]) CheckUnused(p Place) error {
+	if _, err := os.Lstat(p.Data()); err == nil && !b.In(p) {
+		return fmt.Errorf("%s belongs to a server that Forestall does not manage, and was left unchanged; the next attempt uses another directory: %w", p.Data(), forestall.ErrRefused)
+	}
+	return nil
+}
+
 // Admit accepts a task and durably stores its epoch. It fails without changing
 // anything if the epoch is stale or the directory belongs to another resource.
 func (b Book[R, P]) Admit(ref drivers.Ref) (R, error) {

@@ -269,6 +269,9 @@ func TestReleaseKeepsSessionsAndPrimaryRestartsWritable(t *testing.T) {
 	if _, err := b.Try(t, (*Driver).Provision, one); !errors.Is(err, forestall.ErrRefused) {
 		t.Errorf("a released server was provisioned again: %v", err)
 	}
+	if res, _ := b.Try(t, (*Driver).Deprovision, one); res.Empty {
+		t.Error("the rollback of that attempt stopped the released server")
+	}
 	if _, err := c.Exec(t.Context(), "INSERT INTO t DEFAULT VALUES"); err != nil {
 		t.Errorf("a session ended, or cannot write: %v", err)
 	}

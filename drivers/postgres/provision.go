@@ -30,6 +30,9 @@ import (
 // takes a base backup. Without a source, Provision creates or adopts the group's first
 // server.
 func (d *Driver) Provision(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
+	if err := stateFile.CheckUnused(dirOf(ref).Place); err != nil {
+		return drivers.Result{}, ref.Wrap("provision", err)
+	}
 	r, err := admit(&ref)
 	if err != nil {
 		return drivers.Result{}, ref.Wrap("provision", err)

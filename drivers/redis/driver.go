@@ -96,6 +96,9 @@ func (d *Driver) Check(spec forestall.GroupSpec) error {
 // Without a source, it adopts the group's first server, or starts it empty or with its
 // existing data.
 func (d *Driver) Provision(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
+	if err := stateFile.CheckUnused(dirOf(ref.Dir).Place); err != nil {
+		return drivers.Result{}, ref.Wrap("provision", err)
+	}
 	r, err := stateFile.Admit(ref)
 	if err != nil {
 		return drivers.Result{}, ref.Wrap("provision", err)

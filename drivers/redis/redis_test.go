@@ -202,6 +202,12 @@ func TestReleaseLeavesPrimaryRunningAndWritable(t *testing.T) {
 	if Owns(writer.Dir) {
 		t.Error("the server is still managed")
 	}
+	if _, err := b.Try(t, (*Driver).Provision, writer); !errors.Is(err, forestall.ErrRefused) {
+		t.Errorf("a released server was provisioned again: %v", err)
+	}
+	if res, _ := b.Try(t, (*Driver).Deprovision, writer); res.Empty {
+		t.Error("the rollback of that attempt stopped the released server")
+	}
 	must(t, at.Address, "SET", "k", "w")
 	crash(t, writer)
 	cmd := exec.Command(program, dirOf(writer.Dir).conf())
