@@ -146,7 +146,8 @@ release-data: build ## Record the files that release FROM stores, as test data
 		tools/with-release.sh $(FROM) go test -tags grpcnotrace,smoke -count=1 -run '^TestRecordReleaseData$$' ./test/smoke
 
 upgrade-test: build ## Test a rolling upgrade from release FROM (the latest), and a rollback, under load
-	tools/with-release.sh $(FROM) go test -tags grpcnotrace,smoke -count=1 -v -run 'UpgradeAndDowngrade|AgentUpgradeKeeps' ./test/smoke
+	@tools/versions.sh --install-only postgresql=17
+	tools/with-release.sh $(FROM) go test -tags grpcnotrace,smoke -count=1 -v -run 'UpgradeAndDowngrade|AgentUpgradeKeeps|PgUpgrade' ./test/smoke
 
 .PHONY: test-versions
 test-versions: deps ## Test PostgreSQL 16 to 18, Redis 8 and Valkey from conda-forge (needs micromamba)
@@ -269,6 +270,7 @@ test-field test-field-short: build
 	@tools/postgres.sh
 	@tools/apt-get.sh ip:iproute2 mkfs.ext4:e2fsprogs pgbackrest:pgbackrest
 	@tools/unstarted.sh /usr/bin/redis-server:redis-server:redis-server /usr/sbin/haproxy:haproxy:haproxy
+	@$(if $(filter %-short,$@),,tools/versions.sh --install-only postgresql=17)
 	go test -tags grpcnotrace,smoke -count=1 -v -timeout 45m $(if $(filter %-short,$@),-short) -run '$(RUN)' ./jepsen-style-tests/field
 
 clients: build ## Count client errors during PostgreSQL switchovers (pgbench, pgx, psql, PgBouncer, HAProxy)

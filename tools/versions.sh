@@ -3,6 +3,7 @@
 # runs the driver, probe and telemetry tests against each.
 #
 # Usage: tools/versions.sh [--install-only] [PACKAGE=VERSION...]
+#        tools/versions.sh --prefix PACKAGE=VERSION    prints where it is installed
 #
 # FORESTALL_VERSIONS_DIR is the cache directory. The default is not under $HOME
 # because tests that run as root start the servers as another user.
@@ -17,6 +18,10 @@ fi
 [ $# -gt 0 ] || set -- postgresql=16 postgresql=17 postgresql=18 redis-server=8 valkey-server=9
 
 cache=${FORESTALL_VERSIONS_DIR:-/var/tmp/forestall-versions-$(id -u)}
+if [ "$1" = --prefix ]; then
+	echo "$cache/${2/=/-}"
+	exit
+fi
 umask 022
 mkdir -p "$cache"
 if [ ! -O "$cache" ]; then

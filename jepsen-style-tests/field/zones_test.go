@@ -49,6 +49,8 @@ func TestThreeZonesFromBackupToUpgrade(t *testing.T) {
 	step("reads from standbys", func(*load) {}).verify()
 	step("standby from a backup", (*load).rebuildFromBackup).verify()
 	step("dropped table", (*load).recoverDroppedTable).stop() // the recovery discards the writes after its target
+	step("upgrade with a stanza", (*load).upgradeStanza).verify()
+	step("upgrade to 17", (*load).upgradeTo17).verify()
 }
 
 func (s *site) createZonesGroup() {

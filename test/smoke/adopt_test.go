@@ -30,7 +30,8 @@ type unmanagedPostgres struct {
 	as         *syscall.SysProcAttr
 }
 
-func newUnmanagedPostgres(t *testing.T, dir string) unmanagedPostgres {
+// newPostgresHome chooses a port and creates the parent of the data directory.
+func newPostgresHome(t *testing.T, dir string) unmanagedPostgres {
 	t.Helper()
 	top := filepath.Join(dir, "theirs")
 	_, number, _ := strings.Cut(port(t), ":")
@@ -50,8 +51,14 @@ func newUnmanagedPostgres(t *testing.T, dir string) unmanagedPostgres {
 		}
 		s.as = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: uint32(uid), Gid: uint32(gid)}}
 	}
+	return s
+}
+
+func newUnmanagedPostgres(t *testing.T, dir string) unmanagedPostgres {
+	t.Helper()
+	s := newPostgresHome(t, dir)
 	s.run(t, "", "initdb", "--no-sync", "-D", s.data, "-U", "postgres", "--locale", "C.UTF-8", "-A", "trust")
-	s.run(t, fmt.Sprintf("port = %s\nlisten_addresses = '127.0.0.1, ::1'\nunix_socket_directories = '%s'\nshared_buffers = 16MB\nwal_log_hints = on\n", s.port, top), "tee", "-a", filepath.Join(s.data, "postgresql.conf"))
+	s.run(t, fmt.Sprintf("port = %s\nlisten_addresses = '127.0.0.1, ::1'\nunix_socket_directories = '%s'\nshared_buffers = 16MB\nwal_log_hints = on\n", s.port, filepath.Dir(s.data)), "tee", "-a", filepath.Join(s.data, "postgresql.conf"))
 	s.control(t, "start")
 	t.Cleanup(func() { _ = s.command("pg_ctl", "-D", s.data, "-m", "immediate", "stop").Run() }) // it may have stopped already
 	return s
