@@ -271,7 +271,7 @@ test-field test-field-short: build
 	@tools/apt-get.sh ip:iproute2 mkfs.ext4:e2fsprogs pgbackrest:pgbackrest
 	@tools/unstarted.sh /usr/bin/redis-server:redis-server:redis-server /usr/sbin/haproxy:haproxy:haproxy
 	@$(if $(filter %-short,$@),,tools/versions.sh --install-only postgresql=17)
-	go test -tags grpcnotrace,smoke -count=1 -v -timeout 45m $(if $(filter %-short,$@),-short) -run '$(RUN)' ./jepsen-style-tests/field
+	go test -tags grpcnotrace,smoke -count=1 -v -timeout 45m $(if $(filter %-short,$@),-short) -run='$(RUN)' ./jepsen-style-tests/field
 
 clients: build ## Count client errors during PostgreSQL switchovers (pgbench, pgx, psql, PgBouncer, HAProxy)
 	@tools/unstarted.sh /usr/sbin/pgbouncer:pgbouncer:pgbouncer

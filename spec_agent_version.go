@@ -13,8 +13,8 @@ func (s GroupSpec) UnsupportedField(agentVersion uint32) string {
 	switch r := s.Redis; {
 	case s.UsesBackups():
 		return "postgres.pgbackrest and postgres.restore"
-	case s.UsesExternalReplication():
-		return "postgres.slots and postgres.standby_of"
+	case s.Postgres != nil && s.Postgres.StandbyOf != "":
+		return "postgres.standby_of"
 	case s.Delayed():
 		return "standbys.delay"
 	case r != nil && r.Adopt != nil:

@@ -5,9 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"math"
-	"net"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 )
@@ -26,6 +24,7 @@ var postgresDriver = driverEntry{
 	probeFields:       []string{"password_file", "password_command"},
 	keywordFields:     []string{"sslmode", "tls", "long_transactions"},
 	access:            GroupSpec.postgresAccess,
+	unrestricted:      []string{"slots"},
 	changes: FieldChanges{
 		Live: []string{
 			"copy_rate", "backup_hook", "max_lag", "ready_query", "long_transactions", "drain_for", "stop_grace",
@@ -303,9 +302,8 @@ func (s GroupSpec) postgresAccess(self string, a *NodeAccess) {
 	a.add(RestrictedValue{Field: "postgres.settings", Syntax: "postgresql.conf", Settings: p.Settings})
 	a.add(RestrictedValue{Field: "postgres.hba", Syntax: "pg_hba.conf", Lines: p.HBA})
 	a.listen("postgres.port", self, p.Port)
-	if host, port, err := net.SplitHostPort(p.StandbyOf); err == nil {
-		n, _ := strconv.Atoi(port) // validated with the spec
-		a.connect("postgres.standby_of", host, n)
+	if p.StandbyOf != "" {
+		a.add(RestrictedValue{Field: "postgres.standby_of", Syntax: "connect", Text: p.StandbyOf})
 	}
 	if p.Adopt != nil {
 		a.connect("postgres.adopt.port", self, cmp.Or(p.Adopt.Port, 5432))

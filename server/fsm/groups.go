@@ -76,7 +76,7 @@ func (t *tx) putGroup(c PutGroup) error {
 func (t *tx) applyListen(id forestall.GroupID) {
 	g, _ := t.Group(id)
 	want := listenOf(g.Spec)
-	if !t.Has(Availability) || len(g.Route.Endpoints) == 0 || reflect.DeepEqual(want, g.Route.Listen) {
+	if !t.Has(Availability) || len(g.Route.Endpoints) == 0 && g.ExternalPrimary() == "" || reflect.DeepEqual(want, g.Route.Listen) {
 		return
 	}
 	g.Route.Listen = want

@@ -2,6 +2,8 @@ package fsm
 
 import (
 	"encoding/json"
+	"maps"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -59,8 +61,8 @@ func (s *State) restoreReleased(b []byte) error {
 		return nil
 	}
 	all, err := decodeRecord[map[string]int](b)
-	for prefix, n := range all {
-		s.released.put(prefix, n)
+	for _, prefix := range slices.Sorted(maps.Keys(all)) {
+		s.released.put(prefix, all[prefix])
 	}
 	return err
 }

@@ -42,7 +42,7 @@ func TestCutoverFromExternalPrimary(t *testing.T) {
 		return strings.TrimSpace(must(t, s.command("psql", "-XAtq", "-c", query, "postgres://postgres@"+address+"/postgres")))
 	}
 
-	password, external, front := rand.Text(), "127.0.0.1:"+s.port, port(t)
+	password, external, front, readers := rand.Text(), "127.0.0.1:"+s.port, port(t), port(t)
 	s.run(t, must(t, forestall("preflight", "postgres", "--sql"))+fmt.Sprintf("ALTER ROLE forestall PASSWORD '%s'; CREATE TABLE t (n serial); ALTER SYSTEM SET port = %s;", password, s.port),
 		"psql", "-X", "-v", "ON_ERROR_STOP=1", "postgres://postgres@"+external+"/postgres")
 	spec := fmt.Sprintf(`schema: forestall.group/v1
@@ -50,14 +50,14 @@ id: db
 kind: database
 driver: postgres
 home: east
-listen: {address: %q, nodes: [w1], protocol: postgres}
+listen: {address: %q, nodes: [w1], protocol: postgres, hold_for: 20s, read_only: {address: %q}}
 standbys: [{environment: west, when: {always: true}}]
 policy: {autonomy: auto, autonomy_for: {failover: auto}}
 postgres:
   password_file: %s
   hba: [host all postgres 127.0.0.0/8 trust]
   sync: 1
-`, front, write("secret", password))
+`, front, readers, write("secret", password))
 	end := s.session(t)
 	must(t, forestall("group", "apply", "--wait", "-f", write("db.yaml", spec+"  standby_of: "+external)))
 	awaitCopies := func(what string) {
@@ -71,6 +71,9 @@ postgres:
 		}
 	}
 	awaitCopies("two copies")
+	if got := psql(readers, "SELECT pg_is_in_recovery() FROM t LIMIT 1"); got != "t" {
+		t.Errorf("a read before the cutover returned %q", got)
+	}
 	must(t, s.command("pg_ctl", "stop", "-m", "immediate", "-D", filepath.Join(dir, "w1/resources/db-2/data")))
 	awaitCopies("the restart of a crashed copy")
 
