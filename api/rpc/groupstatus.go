@@ -53,12 +53,12 @@ func (v statusView) member(g forestall.Group, members []forestall.Resource, r fo
 	status, config := specdiff.StatusOf(g.Spec, members, r, seen)
 	out.ConfigStatus, out.Config = string(status), convert.ConfigState(config)
 	if seen.Data != nil && seen.Data.Role != "" && v.live.Node(r.Node).Connected {
-		out.Replication = v.replication(members, r.ID, seen.Data)
+		out.Replication = v.replication(members, r, seen.Data)
 	}
 	return out
 }
 
-func (v statusView) replication(members []forestall.Resource, id forestall.ResourceID, d *forestall.DataState) *forestallpb.Replication {
+func (v statusView) replication(members []forestall.Resource, r forestall.Resource, d *forestall.DataState) *forestallpb.Replication {
 	_, lsn, _ := strings.Cut(d.Replayed.String(), "/")
 	out := &forestallpb.Replication{Role: "primary", Timeline: d.Replayed.Timeline, Lsn: lsn}
 	if d.Role == forestall.RoleWriter {
@@ -72,11 +72,15 @@ func (v statusView) replication(members []forestall.Resource, id forestall.Resou
 			primary = *seen.Data
 		}
 	}
-	switch {
-	case d.Source == "": // the standby cannot know its own lag
-		out.SyncState = "disconnected"
+	// A disconnected standby cannot know its own lag. A delayed one reports its source before it
+	// has reconnected.
+	if d.Source == "" || r.Standby.Delay > 0 {
 		out.LagBytes = max(out.LagBytes, int64(primary.Replayed.Offset-min(d.Replayed.Offset, primary.Replayed.Offset)))
-	case slices.Contains(primary.Synchronous, id):
+	}
+	switch {
+	case d.Source == "":
+		out.SyncState = "disconnected"
+	case slices.Contains(primary.Synchronous, r.ID):
 		out.SyncState = "sync"
 	}
 	return out
