@@ -38,6 +38,10 @@ func TestFlushProgress(t *testing.T) {
 			},
 			want: Flush{Stalled: true, At: at(3)},
 		},
+		"link drops packets": {
+			report: func(int) forestall.Observed { return standby(true, primary, 400) },
+			want:   Flush{Stalled: true, At: at(4)},
+		},
 		"cascades": {
 			report: func(n int) forestall.Observed { return standby(true, other, 100*(n+1)) },
 			want:   Flush{Stalled: true, At: at(3)},
@@ -77,7 +81,7 @@ func TestFlushProgress(t *testing.T) {
 			if got := s.Flush("shop-2"); got != c.want {
 				t.Errorf("got %+v, want %+v", got, c.want)
 			}
-			if seen := s.View(fleet, at(20)).Seen["shop-2"]; seen.Flushing != (name == "replay is blocked") {
+			if seen := s.View(fleet, at(20)).Seen["shop-2"]; seen.Flushing != (name == "replay is blocked") || seen.Stalled != (name == "link drops packets") {
 				t.Errorf("the planner sees %+v", seen)
 			}
 		})

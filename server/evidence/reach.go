@@ -189,6 +189,7 @@ func (s *Store) observe(r *resource, seen *scheduler.Observation, now time.Time)
 	// Busy stays set for a TTL after the blocking command ends, because the agent may get a
 	// response before the probes do.
 	seen.Busy = r.serial && seen.Running == "yes" && now.Sub(r.busyAt) <= TTL && !s.node(r.owner).notReporting(now)
+	seen.Stalled = g != nil && seen.Ready && g.progress[r.observed.Resource].Stalled
 	if g != nil && !seen.Ready {
 		flush := g.progress[r.observed.Resource]
 		seen.Flushing = flush.Flushing && now.Sub(flush.At) <= TTL

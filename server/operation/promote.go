@@ -35,6 +35,8 @@ func (r run) blocker() string {
 		return "it is stopped, so it cannot receive the primary's last writes; switch over to a hot standby"
 	case dst.Replayed.Known() && dst.Replayed.Timeline < src.Replayed.Timeline:
 		return fmt.Sprintf("it is on timeline %d and the primary is on timeline %d", dst.Replayed.Timeline, src.Replayed.Timeline)
+	case dst.Flush.Stalled && dst.Received.Known() && dst.Received.Less(src.Received):
+		return fmt.Sprintf("it has stopped receiving the primary's log at %s; check its disk and the network", dst.Received)
 	}
 	return ""
 }

@@ -88,6 +88,7 @@ type proc struct {
 	epoch     uint64    // epoch in which it writes
 	until     time.Time // lease expiry, at which the guardian stops it
 	stuck     bool      // the standby has stopped replaying
+	stalled   bool      // the leader has noticed that it receives nothing
 	unmanaged bool      // released, so no guardian stops it
 	grantList leaseTerms
 
@@ -476,7 +477,7 @@ func (w *world) observation(res forestall.Resource) Observation {
 		if final := w.newest().Final; w.broken == notReplayed && final.Known() && !p.writes {
 			s.Replayed = final
 		}
-		s.Received = s.Replayed
+		s.Received, s.Flush.Stalled = s.Replayed, p.stalled
 		for _, e := range w.group().Route.Endpoints {
 			if e.Resource == res.ID {
 				s.CPU, s.CPUs = min(p.cpus, 0.1+p.needs*float64(e.Weight)/100), p.cpus

@@ -312,6 +312,9 @@ func (k *situation) bestStandby(kind forestall.OperationKind, source *Member, en
 		if m.Seen != nil && m.Seen.Mismatch != "" {
 			n++
 		}
+		if m.Seen != nil && m.Seen.Stalled && kind != forestall.Drill {
+			n++
+		}
 		for _, evaluate := range checks {
 			if !evaluate(k, proposal{kind: kind, source: source, dest: m}).OK {
 				n++

@@ -124,6 +124,9 @@ type Observation struct {
 	// Flushing is true if the resource is a standby that is not ready but keeps flushing the
 	// primary's log, as when its replay is paused or waits for a query.
 	Flushing bool `json:"flushing,omitempty"`
+	// Stalled is true if it is a standby that reports being ready but has stopped receiving the
+	// primary's log. A standby notices a link that drops packets only after a timeout.
+	Stalled bool `json:"stalled,omitempty"`
 	// CaughtUp is true if it is a standby that is not ready but lacks at most the primary's last 10 s of writes.
 	CaughtUp bool `json:"caught_up,omitempty"`
 	// ReadOnly is true if the resource's agent reports that it is running as a standby.
