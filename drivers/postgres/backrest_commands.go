@@ -75,7 +75,8 @@ func writeWrapper(ref drivers.Ref, p resourceDir, r record) error {
 	path, mark := wrapperOf(ref)
 	script := fmt.Sprintf(wrapperScript, mark, shellWords(data), shellWords(sockets), r.Port,
 		shellWords(filepath.Join(spec.BinDir, "psql")), shellWords(backRestArgs(*spec.PgBackRest)...))
-	if was, err := os.ReadFile(path); err == nil && (string(was) == script || !r.Writer && !strings.Contains(string(was), mark)) {
+	primary := r.Writer || r.Source == "" && !r.Fenced // including a first server before its activation
+	if was, err := os.ReadFile(path); err == nil && (string(was) == script || !primary && !strings.Contains(string(was), mark)) {
 		return nil
 	}
 	return durable.WriteFile(path, []byte(script), 0o755)

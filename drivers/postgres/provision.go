@@ -89,7 +89,10 @@ func (d *Driver) provision(ctx context.Context, ref drivers.Ref, r *record) erro
 		return fmt.Errorf("%s exists and was not created by Forestall; move it away or adopt it: %w", p.Data(), forestall.ErrRefused)
 	}
 	if target := adoptionTarget(ref, *r); target != nil {
-		return d.adopt(ctx, ref, p, r, *target) // never fall back to creating an empty database cluster
+		if err := d.adopt(ctx, ref, p, r, *target); err != nil {
+			return err // never fall back to creating an empty database cluster
+		}
+		return writeWrapper(ref, p, *r)
 	}
 	if !p.exists() {
 		if _, err := os.Lstat(p.Data()); err == nil && ref.Source != "" { // the remains of a destroyed data directory

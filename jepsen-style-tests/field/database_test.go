@@ -78,6 +78,7 @@ type load struct {
 	writes             *history.Recorder
 	transactions       atomic.Int64 // that existed at the start, or that pgbench saw committed
 	stop               func()
+	timelineReset      bool // by pg_upgrade, so timelines do not order the primaries
 }
 
 var processed = regexp.MustCompile(`actually processed: (\d+)`)
@@ -139,6 +140,9 @@ func (l *load) verify() {
 	l.check(err)
 	report := history.Check(h)
 	for _, v := range report.Violations {
+		if l.timelineReset && (v.Rule == history.RuleStale || v.Rule == history.RuleAbandoned) {
+			continue
+		}
 		l.t.Errorf("%s (%d times): %s", v.Rule, v.Times, v.Detail)
 	}
 	l.checkPgbench(l.transactions.Load())

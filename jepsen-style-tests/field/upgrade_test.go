@@ -64,6 +64,7 @@ func (l *load) majorUpgrade(version, bin string, backups bool) string {
 	l.awaitProgress()
 	l.run(workstation, "%s", release)
 	asPostgres(". ~/shell\n" + upgrade)
+	l.timelineReset = true
 	l.check(os.WriteFile(filepath.Join(l.dir, "db.yaml"), []byte(spec), 0o644))
 	l.run(workstation, "%s", apply)
 	if backups {

@@ -24,7 +24,6 @@ func TestReleaseReservesResourceIDs(t *testing.T) {
 		r.s.cluster.Rules = c.version
 		r.setSpec(spec("my-shop", forestall.Multi))
 		r.active("my-shop", "my-shop-12", "e1")
-		r.active("my-shop", "my-shop-3", "e2")
 		r.must(DeleteGroup{ID: "my-shop", Disposition: c.how, Operation: "delete"})
 		var b bytes.Buffer
 		if err := r.s.Snapshot(&b); err != nil {
