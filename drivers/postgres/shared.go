@@ -96,7 +96,8 @@ func (d *Driver) shareConfig(ctx context.Context, ref drivers.Ref, p resourceDir
 		return nil
 	}
 	err = d.inherit(ctx, ref, p, r, r.files(p), *shared)
-	return errors.Join(err, d.receiveSlots(ctx, ref, p, r, shared.FailoverSlots))
+	// Slot synchronization needs hot_standby_feedback, with which a delayed standby would hold back vacuum.
+	return errors.Join(err, d.receiveSlots(ctx, ref, p, r, shared.FailoverSlots && !ref.Spec.Delayed()))
 }
 
 // publish stores the primary's configuration in its sharedFile.

@@ -58,6 +58,7 @@ postgres:
   hba: [host all postgres 127.0.0.0/8 trust]
   sync: 1
 `, front, readers, write("secret", password))
+	refused("could not be copied", "group", "apply", "--wait", "-f", write("db.yaml", spec+"  standby_of: "+port(t)))
 	end := s.session(t)
 	must(t, forestall("group", "apply", "--wait", "-f", write("db.yaml", spec+"  standby_of: "+external)))
 	awaitCopies := func(what string) {
@@ -74,7 +75,8 @@ postgres:
 	if got := psql(readers, "SELECT pg_is_in_recovery() FROM t LIMIT 1"); got != "t" {
 		t.Errorf("a read before the cutover returned %q", got)
 	}
-	must(t, s.command("pg_ctl", "stop", "-m", "immediate", "-D", filepath.Join(dir, "w1/resources/db-2/data")))
+	copies, _ := filepath.Glob(filepath.Join(dir, "w1/resources/*/data"))
+	must(t, s.command("pg_ctl", "stop", "-m", "immediate", "-D", copies[0]))
 	awaitCopies("the restart of a crashed copy")
 
 	cutOver := []string{"group", "failover", "db", "--yes"}

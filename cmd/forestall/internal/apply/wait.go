@@ -47,6 +47,9 @@ func waitUntilServed(ctx context.Context, env *cli.Env, c *client.Client, change
 		if why := adoptionError(r); missing != "" && why != "" {
 			return "", cli.WithHint(cli.Refusal("group "+id+": adoption failed and the server was left unchanged: "+why), "fix the reported problem; adoption is retried automatically")
 		}
+		if why := firstCopyError(r); missing != "" && why != "" {
+			return "", cli.WithHint(cli.Refusal("group "+id+": its data could not be copied: "+why), "fix the reported problem; the copy is retried automatically")
+		}
 		g := r.GetGroup()
 		if why := render.RejectedConfig(g); why != "" {
 			return "", cli.WithHint(fmt.Errorf("group %s: %s", id, why), "correct the spec and apply it again; the previous configuration stays in effect")
@@ -85,6 +88,21 @@ func adoptionError(r *forestallpb.GetGroupResponse) string {
 	if unadopted(g) == 0 && (!adopts || len(g.GetRoute().GetEndpoints()) > 0) {
 		return ""
 	}
+	return lastRollback(r)
+}
+
+// firstCopyError returns why a new group could not be created from its backup or its external
+// primary, or "".
+func firstCopyError(r *forestallpb.GetGroupResponse) string {
+	p := r.GetGroup().GetSpec().GetPostgres()
+	if p.GetRestore() == nil && p.GetStandbyOf() == "" || len(r.GetGroup().GetRoute().GetEndpoints()) > 0 {
+		return ""
+	}
+	return lastRollback(r)
+}
+
+// lastRollback returns the error of the latest operation that was rolled back, or "".
+func lastRollback(r *forestallpb.GetGroupResponse) string {
 	for _, o := range r.GetOperations() { // newest first; the next attempt may already be running
 		if o.GetState() == string(forestall.Undone) && o.GetIndex() >= r.GetGroup().GetIndex() { // ignore failures under an earlier spec
 			return o.GetError()
