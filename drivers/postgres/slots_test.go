@@ -46,9 +46,11 @@ func TestDeclaredSlotSurvivesFailover(t *testing.T) {
 		if err != nil {
 			t.Fatalf("pg_receivewal: %v: %s", err, out)
 		}
+		awaitSQL(t, from, "SELECT active FROM pg_replication_slots WHERE slot_name = 'archiver'", "f")
 	}
 	receive(primary)
-	for range 3 { // without the slot, the standby would remove this WAL
+	receive(primary) // pg_receivewal can exit without reporting its last position
+	for range 3 {    // without the slot, the standby would remove this WAL
 		must(t, primary, nextSegment)
 	}
 	written := b.Observe(t, primary).Data.Received
