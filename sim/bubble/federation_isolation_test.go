@@ -198,7 +198,9 @@ func TestFormerPrimaryRejoinsAsStandbyInItsDatacenter(t *testing.T) {
 			withSites(t, 1, func(_ *testing.T, s *sites) {
 				s.agent(s.west, "west-2", "spare", s.data)
 				s.federate(true)
-				s.east.Apply(crossSite(1, "west.main", "west.spare"))
+				spec := crossSite(1, "west.main", "west.spare")
+				spec.Standbys[1].When.Always = false
+				s.east.Apply(spec)
 				s.untilProtected(1)
 				// While the primary is in west, these standbys satisfy both standby rules, but east
 				// still has no standby.
