@@ -311,7 +311,7 @@ demo-faults: build ## Inject gradual faults that last SPEEDS (30s,90s) and recor
 	bin/forestall dev --kit $(KIT) --scenario $(FAULTS) --over $(SPEEDS) --record bin/faultlab --seed $(SEED)
 
 # Prints a table, and writes histories and JSON results to bin/bench-failover. A round
-# takes 15 minutes, mostly for Patroni's timers; BENCH='-contenders forestall-fast'
+# takes over 15 minutes, mostly for Patroni's timers; BENCH='-contenders forestall-fast'
 # takes three.
 bench-failover: build bench-deps ## Compare PostgreSQL failover with Patroni over ROUNDS rounds (1; use 20 for stable figures)
 	@mkdir -p bin/bench-failover
