@@ -84,9 +84,9 @@ func reserve(dir string, port int) bool {
 }
 
 func free(host string, port int) error {
-	l, err := net.Listen("tcp", Address(host, port))
+	address, err := net.ResolveTCPAddr("tcp", Address(host, port)) // a slow lookup must not delay forks
 	if err != nil {
 		return err
 	}
-	return l.Close()
+	return portlock.Probe("tcp", address.String())
 }

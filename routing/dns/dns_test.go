@@ -177,8 +177,9 @@ func TestStoredRouteIsServedWithoutServers(t *testing.T) {
 	}
 }
 
+// The test is not parallel, because the other tests fork dig, and a child process keeps a closed
+// socket bound until it calls exec.
 func TestPortInUseIsReported(t *testing.T) {
-	t.Parallel()
 	addresses, err := local.Ports(1)
 	if err != nil {
 		t.Fatal(err)

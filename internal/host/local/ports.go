@@ -3,7 +3,6 @@ package local
 import (
 	"fmt"
 	"math/rand/v2"
-	"net"
 	"sync"
 
 	"github.com/forestall/forestall/internal/host/portlock"
@@ -37,7 +36,7 @@ func Ports(n int) ([]string, error) {
 			continue
 		}
 		address := fmt.Sprintf("127.0.0.1:%d", port)
-		if !bindable(address) {
+		if portlock.Probe("tcp", address) != nil || portlock.Probe("udp", address) != nil {
 			release()
 			continue
 		}
@@ -45,18 +44,4 @@ func Ports(n int) ([]string, error) {
 		out = append(out, address)
 	}
 	return out, nil
-}
-
-func bindable(address string) bool {
-	l, err := net.Listen("tcp", address)
-	if err != nil {
-		return false
-	}
-	_ = l.Close()
-	u, err := net.ListenPacket("udp", address)
-	if err != nil {
-		return false
-	}
-	_ = u.Close()
-	return true
 }

@@ -10,6 +10,7 @@ package portlock
 
 import (
 	"errors"
+	"io"
 	"net"
 	"strconv"
 	"syscall"
@@ -31,4 +32,24 @@ func Reserve(port int) (release func(), ok bool) {
 		return func() {}, !errors.Is(err, syscall.EADDRINUSE)
 	}
 	return func() { _ = l.Close() }, true
+}
+
+// Probe binds a TCP or UDP address and closes it again. It returns the error of the bind.
+//
+// A child process holds its parent's sockets between fork and exec, which would keep the
+// address in use after Probe has returned. Probe therefore delays forks.
+func Probe(network, address string) error {
+	syscall.ForkLock.RLock()
+	defer syscall.ForkLock.RUnlock()
+	var socket io.Closer
+	var err error
+	if network == "udp" {
+		socket, err = net.ListenPacket(network, address)
+	} else {
+		socket, err = net.Listen(network, address)
+	}
+	if err != nil {
+		return err
+	}
+	return socket.Close()
 }
