@@ -27,6 +27,7 @@ const group = "bench"
 type forestallContender struct {
 	bin, profile string
 	grace        time.Duration // on_failure.grace
+	degrade      time.Duration // degrade_after of the recommended pair
 	lease        string        // lease_ttl; empty: the default, 4 s
 	sync         bool
 	recommended  bool // use the spec from docs/databases.md
@@ -37,9 +38,9 @@ type forestallContender struct {
 // newForestall uses the defaults with the profile lan. With the profile fast, the Raft
 // timeouts, the grace period and the lease are as short as a single site allows.
 func newForestall(bin, profile string, sync bool) *forestallContender {
-	o := &forestallContender{bin: bin, profile: profile, grace: 3 * time.Second, sync: sync}
+	o := &forestallContender{bin: bin, profile: profile, grace: 3 * time.Second, degrade: 5 * time.Second, sync: sync}
 	if profile == "fast" {
-		o.grace, o.lease = time.Second, "2s"
+		o.grace, o.degrade, o.lease = time.Second, 2*time.Second, "2s"
 	}
 	return o
 }
@@ -103,7 +104,7 @@ func (o *forestallContender) Start(ctx context.Context, dir string) error {
 	return o.Healthy(ctx)
 }
 
-// recommendedPair is the manual's spec, with the clients' login and the profile's grace period.
+// recommendedPair is the manual's spec, with the clients' login and the profile's timers.
 const recommendedPair = `schema: forestall.group/v1
 id: %s
 kind: database
@@ -114,7 +115,7 @@ postgres:
   settings: {max_connections: "200", shared_buffers: 64MB}
   hba: ["host all postgres,%s 127.0.0.1/32 trust"]
   sync: 1
-  sync_policy: degrade_after 5s
+  sync_policy: degrade_after %s
 listen: {address: %q, nodes: [c1], protocol: postgres, pass_file: %s}
 standbys:
   - {environment: west, when: {always: true}}
@@ -124,7 +125,7 @@ policy: {autonomy: auto, on_failure: {grace: %s}}
 // document returns the group spec.
 func (o *forestallContender) document(secret, passes string) string {
 	if o.recommended {
-		return fmt.Sprintf(recommendedPair, group, secret, history.Role, o.front, passes, o.grace)
+		return fmt.Sprintf(recommendedPair, group, secret, history.Role, o.degrade, o.front, passes, o.grace)
 	}
 	waits := "sync: 0"
 	if o.sync { // non-strict, like the Patroni contenders

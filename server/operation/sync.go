@@ -63,7 +63,7 @@ func Synchronize(s fsm.State, id forestall.GroupID, v View, now time.Time) Step 
 	}
 	order := fsm.OrderSync{Group: id, Epoch: g.Epoch}
 	var change bool
-	if order.Next, change = desiredSyncSet(can.Sync, writer, all, committed, v.Seen, now); !change {
+	if order.Next, change = desiredSyncSet(can.Sync, writer, all, committed, v, now); !change {
 		order.Next = committed.Ordered
 	}
 	waits := seen.Waits != nil && seen.Waits.K > 0

@@ -194,7 +194,7 @@ func TestSyncSetShrinksOnlyAsPolicyAllows(t *testing.T) {
 					seen[m.ID] = flushes
 				}
 			}
-			got, change := desiredSyncSet(forestall.GroupSpec{Driver: "postgres", Postgres: &forestall.PostgresSpec{Sync: x.sync, SyncPolicy: x.policy}}.Capabilities().Sync, writer, append(x.others, writer), forestall.SyncState{}, seen, noon)
+			got, change := desiredSyncSet(forestall.GroupSpec{Driver: "postgres", Postgres: &forestall.PostgresSpec{Sync: x.sync, SyncPolicy: x.policy}}.Capabilities().Sync, writer, append(x.others, writer), forestall.SyncState{}, View{Seen: seen}, noon)
 			if got.String() != x.want || change != x.change {
 				t.Errorf("got %s %t, want %s %t", got, change, x.want, x.change)
 			}

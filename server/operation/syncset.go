@@ -27,11 +27,11 @@ const probesFailWithin = 4 * time.Second
 // for as long as it is needed, whatever its health. If too few are left, commits block
 // until the policy allows a smaller set. Delays are measured up to the primary's last
 // report, because standbys also stall when the primary has failed.
-func desiredSyncSet(p forestall.SyncPolicy, writer forestall.Resource, all []forestall.Resource, committed forestall.SyncState, seen map[forestall.ResourceID]Observation, now time.Time) (forestall.SyncSet, bool) {
+func desiredSyncSet(p forestall.SyncPolicy, writer forestall.Resource, all []forestall.Resource, committed forestall.SyncState, v View, now time.Time) (forestall.SyncSet, bool) {
 	if p.Standbys == 0 {
 		return forestall.SyncSet{}, true
 	}
-	primary := seen[writer.ID]
+	primary := v.Seen[writer.ID]
 	if primary.Role != forestall.RoleWriter && primary.Waits == nil { // the primary's agent responds, but not its database
 		return forestall.SyncSet{}, false
 	}
@@ -45,7 +45,7 @@ func desiredSyncSet(p forestall.SyncPolicy, writer forestall.Resource, all []for
 	var fit, unfit []forestall.ResourceID // unfit standbys flush, but are unhealthy or not ready
 	var left []time.Time                  // when each missing member stopped confirming commits
 	for _, m := range all {
-		s := seen[m.ID]
+		s := v.Seen[m.ID]
 		flushing := s.Flush.Flushing && now.Sub(s.At) <= freshFor
 		member, ordered := slices.Contains(current.Members, m.ID), slices.Contains(committed.Ordered.Members, m.ID)
 		changed := latest(m.PhaseSince, m.HealthSince)
@@ -85,7 +85,7 @@ func desiredSyncSet(p forestall.SyncPolicy, writer forestall.Resource, all []for
 	if missing <= len(left) {
 		since = latest(writer.PhaseSince, left[missing-1])
 	}
-	if at, lost := allLostAt(all, writer, seen); lost && committed.Index == 0 {
+	if at, lost := allLostAt(all, writer, v); lost && committed.Index == 0 {
 		since = at
 	}
 	if p.Degrades && primary.At.Sub(since) >= p.DegradeAfter {
@@ -96,14 +96,14 @@ func desiredSyncSet(p forestall.SyncPolicy, writer forestall.Resource, all []for
 
 // allLostAt reports whether every resource other than writer is fenced and has not reported since,
 // so that none is about to rejoin. at is when the last of them was lost.
-func allLostAt(all []forestall.Resource, writer forestall.Resource, seen map[forestall.ResourceID]Observation) (at time.Time, lost bool) {
+func allLostAt(all []forestall.Resource, writer forestall.Resource, v View) (at time.Time, lost bool) {
 	for _, m := range all {
-		switch report := seen[m.ID].At; {
+		switch report := v.Seen[m.ID].At; {
 		case m.ID == writer.ID, m.Standby.NoSync:
 		case m.Phase != forestall.Quarantine || report.After(m.PhaseSince):
 			return at, false
 		case report.IsZero(): // it has not reported to this leader
-			at = latest(at, m.PhaseSince)
+			at = latest(at, v.Since)
 		default:
 			at = latest(at, report)
 		}

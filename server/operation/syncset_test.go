@@ -73,7 +73,7 @@ func TestSyncSetContainsStandbysThatFlushWAL(t *testing.T) {
 				all = append(all, forestall.Resource{ID: id, Role: forestall.RoleStandby, Phase: forestall.Steady, Tier: forestall.Hot, Health: s.health, HealthSince: s.changed})
 				seen[id] = Observation{At: noon, Flush: s.flush}
 			}
-			got, change := desiredSyncSet(c.policy, primary, all, forestall.SyncState{Ordered: c.ordered, Index: 1, Since: ago(500)}, seen, noon)
+			got, change := desiredSyncSet(c.policy, primary, all, forestall.SyncState{Ordered: c.ordered, Index: 1, Since: ago(500)}, View{Seen: seen}, noon)
 			if !change {
 				got = c.ordered
 			}
@@ -92,20 +92,22 @@ func TestDegradeDelayCountsFromLossOfFormerPrimary(t *testing.T) {
 	standby := forestall.Resource{ID: "other", Role: forestall.RoleStandby, Health: forestall.Healthy, Phase: forestall.Steady, Tier: forestall.Hot, PhaseSince: ago(500)}
 	for name, c := range map[string]struct {
 		lastReport time.Time
+		leaderAge  int
 		others     []forestall.Resource
 		degrades   bool
 	}{
-		"host lost 6 s ago":             {ago(6), nil, true},
-		"host lost 4 s ago":             {ago(4), nil, false},
-		"its agent reports":             {noon, nil, false},
-		"no report under this leader":   {time.Time{}, nil, false},
-		"another standby can take over": {ago(6), []forestall.Resource{standby}, false},
+		"host lost 6 s ago":             {ago(6), 99, nil, true},
+		"host lost 4 s ago":             {ago(4), 99, nil, false},
+		"its agent reports":             {noon, 99, nil, false},
+		"lost with the leader 4 s ago":  {time.Time{}, 4, nil, false},
+		"lost with the leader 6 s ago":  {time.Time{}, 6, nil, true},
+		"another standby can take over": {ago(6), 99, []forestall.Resource{standby}, false},
 	} {
 		seen := map[forestall.ResourceID]Observation{
 			"new": {Role: forestall.RoleWriter, At: noon, Waits: &forestall.SyncSet{K: 1, Members: []forestall.ResourceID{"old"}}},
 			"old": {At: c.lastReport},
 		}
-		if next, change := desiredSyncSet(policy, primary, append(c.others, primary, former), forestall.SyncState{}, seen, noon); change != c.degrades || next.K != 0 {
+		if next, change := desiredSyncSet(policy, primary, append(c.others, primary, former), forestall.SyncState{}, View{Seen: seen, Since: ago(c.leaderAge)}, noon); change != c.degrades || next.K != 0 {
 			t.Errorf("%s: got %s, change %t; want change %t", name, next, change, c.degrades)
 		}
 	}
