@@ -22,7 +22,7 @@ var libvirtDriver = driverEntry{
 	access:        GroupSpec.libvirtAccess,
 	unrestricted:  []string{"user_data"}, // runs in the guest
 	changes: FieldChanges{
-		Live:      []string{"adopt", "guest_node", "stop_grace", "migration"},
+		Live:      []string{"adopt", "guest_node", "stop_grace", "migration", "state", "reset_after", "start_after", "anti_affinity"},
 		Restart:   []string{"cpus", "memory"},
 		Replace:   []string{"image", "template", "pool", "disk", "sizes", "warm", "user_data", "network_config", "addresses"},
 		Immutable: []string{"uri", "storage", "port"},
@@ -80,6 +80,17 @@ type LibvirtSpec struct {
 	StopGrace Duration `json:"stop_grace,omitempty"`
 	// Migration configures moves between hypervisors.
 	Migration MigrationSpec `json:"migration,omitzero"`
+	// State is running or stopped. A stopped VM is shut down, and is not restarted or reported
+	// as failed. Default: running.
+	State string `json:"state,omitempty"`
+	// ResetAfter is how long a running guest must fail its probes before it is reset. A guest
+	// that has panicked is then reset at once. Default: never.
+	ResetAfter Duration `json:"reset_after,omitempty"`
+	// StartAfter lists the groups that should be serving before this VM boots.
+	StartAfter []GroupID `json:"start_after,omitempty"`
+	// AntiAffinity is a name. VMs with the same name are kept on different hosts, unless one
+	// would otherwise stay down.
+	AntiAffinity string `json:"anti_affinity,omitempty"`
 }
 
 // LibvirtAdopt identifies a running, persistent domain.
@@ -125,6 +136,9 @@ type MigrationSpec struct {
 	// Unsafe skips libvirt's check that the disks are shared and cache-coherent. If they
 	// are not, a migration loses data.
 	Unsafe bool `json:"unsafe,omitempty"`
+	// TLSDestination is the name in the destination's QEMU certificate, such as
+	// ${node}.example.com. Default: the node's address.
+	TLSDestination string `json:"tls_destination,omitempty"`
 }
 
 // Values of the Storage and Warm fields of LibvirtSpec.

@@ -60,6 +60,8 @@ type HostSize struct {
 	// Memory is the amount of memory, for types libvirt and exec. Default: that of the
 	// template.
 	Memory Bytes `json:"memory,omitempty"`
+	// WarmPool is the minimum number of empty hosts of this size that are kept ready. Default: 0.
+	WarmPool int `json:"warm_pool,omitempty"`
 }
 
 // LibvirtProvider creates hosts as copies of a libvirt domain.
@@ -90,6 +92,12 @@ type EC2Provider struct {
 	KeyName string `json:"key_name,omitempty"`
 	// Endpoint is the URL of the EC2 API. Default: the region's endpoint.
 	Endpoint string `json:"endpoint,omitempty"`
+	// LaunchTemplate is the ID or name of a launch template, optionally followed by a colon and
+	// its version. The other fields override it.
+	LaunchTemplate string `json:"launch_template,omitempty"`
+	// Subnets lists subnets, usually in different zones, instead of Subnet. If a launch fails
+	// in one, the next is used.
+	Subnets []string `json:"subnets,omitempty"`
 }
 
 // Size returns the size with the given name. p may be nil.

@@ -56,4 +56,6 @@ type HostReport struct {
 	Watched []WatchedSeries `json:"watched,omitempty"`
 	// DiskFree is the approximate free space for new resources, in bytes. It is 0 if unknown.
 	DiskFree int64 `json:"disk_free,omitempty"`
+	// MemoryFree is the approximate free memory for new VMs, in bytes. It is 0 if unknown.
+	MemoryFree int64 `json:"memory_free,omitempty"`
 }

@@ -1,5 +1,7 @@
 package forestall
 
+import "time"
+
 // ProtectionState describes what would happen if a group lost its active host now.
 type ProtectionState string
 
@@ -20,4 +22,32 @@ type Protection struct {
 	// Exposure describes what the loss or isolation of a cross-site group's active
 	// datacenter would leave to an operator.
 	Exposure string `json:"exposure,omitempty"`
+	// CheckedAt is when the destination last ran its takeover check, or zero if none has.
+	CheckedAt time.Time `json:"checked_at,omitzero"`
+	// Warning is a finding of the takeover checks that does not prevent a failover.
+	Warning string `json:"warning,omitempty"`
+	// Environment is the result for the loss of the active environment, including its servers.
+	Environment ProtectionLevel `json:"environment,omitzero"`
+}
+
+// ProtectionLevel reports whether a group would survive one kind of loss. See Protection for
+// its fields.
+type ProtectionLevel struct {
+	State     ProtectionState `json:"state"`
+	Guard     string          `json:"guard,omitempty"`
+	Reason    string          `json:"reason"`
+	Remedy    string          `json:"remedy,omitempty"`
+	CheckedAt time.Time       `json:"checked_at,omitzero"`
+}
+
+// VerbCheckTakeover asks a node whether it could take over a group now. The task changes
+// nothing, so it needs no epoch and its result is not stored on the node.
+const VerbCheckTakeover TaskVerb = "check-takeover"
+
+// TakeoverFindings is the result of a takeover check. Each text names the object, the problem
+// and the remedy. The zero value means that the check passed.
+type TakeoverFindings struct {
+	Blocker     string `json:"blocker,omitempty"`      // why the node could not take over
+	MoveBlocker string `json:"move_blocker,omitempty"` // why only a planned move, such as a live migration, would fail
+	Warning     string `json:"warning,omitempty"`      // what would be missing after a takeover
 }

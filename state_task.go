@@ -88,4 +88,6 @@ type TaskResult struct {
 	Took     Duration `json:"took,omitempty"`
 	Progress int      `json:"progress,omitempty"` // percent
 	Presence Presence `json:"presence,omitempty"` // result of VerbSettle
+	// Takeover is the result of VerbCheckTakeover.
+	Takeover TakeoverFindings `json:"takeover,omitzero"`
 }

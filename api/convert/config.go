@@ -29,11 +29,3 @@ func fromConfigState(c *forestallpb.ConfigState) *forestall.ConfigState {
 		}),
 	}
 }
-
-// Protection converts p to its API message. It returns nil for the zero value.
-func Protection(p forestall.Protection) *forestallpb.Protection {
-	if p.State == "" {
-		return nil
-	}
-	return &forestallpb.Protection{State: string(p.State), Guard: p.Guard, Reason: p.Reason, Remedy: p.Remedy, Exposure: p.Exposure}
-}

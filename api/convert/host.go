@@ -17,7 +17,7 @@ func Watched(w forestall.WatchedSeries) *forestallpb.WatchedSeries {
 
 // HostReport converts r to its API message.
 func HostReport(r forestall.HostReport) *forestallpb.HostReport {
-	return &forestallpb.HostReport{Risk: NodeRisk(r.Risk), Watched: all(r.Watched, Watched), DiskFree: r.DiskFree}
+	return &forestallpb.HostReport{Risk: NodeRisk(r.Risk), Watched: all(r.Watched, Watched), DiskFree: r.DiskFree, MemoryFree: r.MemoryFree}
 }
 
 // FromHostReport is the reverse of HostReport.
@@ -27,7 +27,7 @@ func FromHostReport(r *forestallpb.HostReport) forestall.HostReport {
 		Watched: all(r.GetWatched(), func(w *forestallpb.WatchedSeries) forestall.WatchedSeries {
 			return forestall.WatchedSeries{Resource: forestall.ResourceID(w.GetResource()), Series: w.GetSeries(), State: forestall.WatchState(w.GetState()), Detail: w.GetDetail()}
 		}),
-		DiskFree: r.GetDiskFree(),
+		DiskFree: r.GetDiskFree(), MemoryFree: r.GetMemoryFree(),
 	}
 }
 

@@ -243,7 +243,7 @@ func FromTask(t *forestallpb.Task) forestall.Task {
 func TaskUpdate(r forestall.TaskResult) *forestallpb.TaskUpdate {
 	return &forestallpb.TaskUpdate{
 		Id: string(r.ID), Done: r.Done, Ok: r.OK, Message: r.Message, Address: r.Address, Empty: r.Empty, Took: Duration(r.Took), Progress: int32(r.Progress),
-		Position: position(r.Position), Refused: r.Refused, Presence: string(r.Presence),
+		Position: position(r.Position), Refused: r.Refused, Presence: string(r.Presence), Takeover: takeoverFindings(r.Takeover),
 	}
 }
 
@@ -252,7 +252,7 @@ func FromTaskUpdate(r *forestallpb.TaskUpdate) forestall.TaskResult {
 	return forestall.TaskResult{
 		ID: forestall.TaskID(r.GetId()), Done: r.GetDone(), OK: r.GetOk(), Message: r.GetMessage(), Address: r.GetAddress(),
 		Empty: r.GetEmpty(), Took: FromDuration(r.GetTook()), Progress: int(r.GetProgress()), Position: fromPosition(r.GetPosition()),
-		Refused: r.GetRefused(), Presence: forestall.Presence(r.GetPresence()),
+		Refused: r.GetRefused(), Presence: forestall.Presence(r.GetPresence()), Takeover: fromTakeoverFindings(r.GetTakeover()),
 	}
 }
 

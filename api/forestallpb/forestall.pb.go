@@ -6657,6 +6657,7 @@ type TaskUpdate struct {
 	Position      *Position              `protobuf:"bytes,9,opt,name=position,proto3" json:"position,omitempty"`
 	Refused       bool                   `protobuf:"varint,10,opt,name=refused,proto3" json:"refused,omitempty"`
 	Presence      string                 `protobuf:"bytes,180,opt,name=presence,proto3" json:"presence,omitempty"` // state of a VM after a migration: running, halted or absent
+	Takeover      *TakeoverFindings      `protobuf:"bytes,380,opt,name=takeover,proto3" json:"takeover,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6768,6 +6769,74 @@ func (x *TaskUpdate) GetPresence() string {
 	return ""
 }
 
+func (x *TaskUpdate) GetTakeover() *TakeoverFindings {
+	if x != nil {
+		return x.Takeover
+	}
+	return nil
+}
+
+// TakeoverFindings is the result of a takeover check. Each text includes its remedy.
+type TakeoverFindings struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Blocker       string                 `protobuf:"bytes,1,opt,name=blocker,proto3" json:"blocker,omitempty"`                            // why the node could not take over
+	MoveBlocker   string                 `protobuf:"bytes,2,opt,name=move_blocker,json=moveBlocker,proto3" json:"move_blocker,omitempty"` // why only a planned move would fail
+	Warning       string                 `protobuf:"bytes,3,opt,name=warning,proto3" json:"warning,omitempty"`                            // what would be missing afterwards
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TakeoverFindings) Reset() {
+	*x = TakeoverFindings{}
+	mi := &file_forestall_v1_forestall_proto_msgTypes[103]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TakeoverFindings) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TakeoverFindings) ProtoMessage() {}
+
+func (x *TakeoverFindings) ProtoReflect() protoreflect.Message {
+	mi := &file_forestall_v1_forestall_proto_msgTypes[103]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TakeoverFindings.ProtoReflect.Descriptor instead.
+func (*TakeoverFindings) Descriptor() ([]byte, []int) {
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{103}
+}
+
+func (x *TakeoverFindings) GetBlocker() string {
+	if x != nil {
+		return x.Blocker
+	}
+	return ""
+}
+
+func (x *TakeoverFindings) GetMoveBlocker() string {
+	if x != nil {
+		return x.MoveBlocker
+	}
+	return ""
+}
+
+func (x *TakeoverFindings) GetWarning() string {
+	if x != nil {
+		return x.Warning
+	}
+	return ""
+}
+
 type ConnectResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Types that are valid to be assigned to Item:
@@ -6785,7 +6854,7 @@ type ConnectResponse struct {
 
 func (x *ConnectResponse) Reset() {
 	*x = ConnectResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[103]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6797,7 +6866,7 @@ func (x *ConnectResponse) String() string {
 func (*ConnectResponse) ProtoMessage() {}
 
 func (x *ConnectResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[103]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6810,7 +6879,7 @@ func (x *ConnectResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConnectResponse.ProtoReflect.Descriptor instead.
 func (*ConnectResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{103}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *ConnectResponse) GetItem() isConnectResponse_Item {
@@ -6939,7 +7008,7 @@ type Assignment struct {
 
 func (x *Assignment) Reset() {
 	*x = Assignment{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[104]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6951,7 +7020,7 @@ func (x *Assignment) String() string {
 func (*Assignment) ProtoMessage() {}
 
 func (x *Assignment) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[104]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6964,7 +7033,7 @@ func (x *Assignment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Assignment.ProtoReflect.Descriptor instead.
 func (*Assignment) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{104}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *Assignment) GetRevision() uint64 {
@@ -7072,7 +7141,7 @@ type Member struct {
 
 func (x *Member) Reset() {
 	*x = Member{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[105]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7084,7 +7153,7 @@ func (x *Member) String() string {
 func (*Member) ProtoMessage() {}
 
 func (x *Member) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[105]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7097,7 +7166,7 @@ func (x *Member) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Member.ProtoReflect.Descriptor instead.
 func (*Member) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{105}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *Member) GetGroup() string {
@@ -7150,7 +7219,7 @@ type DatabaseCopy struct {
 
 func (x *DatabaseCopy) Reset() {
 	*x = DatabaseCopy{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[106]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7162,7 +7231,7 @@ func (x *DatabaseCopy) String() string {
 func (*DatabaseCopy) ProtoMessage() {}
 
 func (x *DatabaseCopy) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[106]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7175,7 +7244,7 @@ func (x *DatabaseCopy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DatabaseCopy.ProtoReflect.Descriptor instead.
 func (*DatabaseCopy) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{106}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *DatabaseCopy) GetResource() string {
@@ -7231,7 +7300,7 @@ type AssignedResource struct {
 
 func (x *AssignedResource) Reset() {
 	*x = AssignedResource{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[107]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7243,7 +7312,7 @@ func (x *AssignedResource) String() string {
 func (*AssignedResource) ProtoMessage() {}
 
 func (x *AssignedResource) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[107]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7256,7 +7325,7 @@ func (x *AssignedResource) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AssignedResource.ProtoReflect.Descriptor instead.
 func (*AssignedResource) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{107}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *AssignedResource) GetResource() *Resource {
@@ -7308,7 +7377,7 @@ type Task struct {
 
 func (x *Task) Reset() {
 	*x = Task{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[108]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7320,7 +7389,7 @@ func (x *Task) String() string {
 func (*Task) ProtoMessage() {}
 
 func (x *Task) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[108]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7333,7 +7402,7 @@ func (x *Task) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Task.ProtoReflect.Descriptor instead.
 func (*Task) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{108}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *Task) GetId() string {
@@ -7492,7 +7561,7 @@ type ReportAck struct {
 
 func (x *ReportAck) Reset() {
 	*x = ReportAck{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[109]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7504,7 +7573,7 @@ func (x *ReportAck) String() string {
 func (*ReportAck) ProtoMessage() {}
 
 func (x *ReportAck) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[109]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7517,7 +7586,7 @@ func (x *ReportAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportAck.ProtoReflect.Descriptor instead.
 func (*ReportAck) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{109}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *ReportAck) GetSeq() uint64 {
@@ -7588,7 +7657,7 @@ type HandOver struct {
 
 func (x *HandOver) Reset() {
 	*x = HandOver{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[110]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7600,7 +7669,7 @@ func (x *HandOver) String() string {
 func (*HandOver) ProtoMessage() {}
 
 func (x *HandOver) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[110]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7613,7 +7682,7 @@ func (x *HandOver) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HandOver.ProtoReflect.Descriptor instead.
 func (*HandOver) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{110}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *HandOver) GetGroup() string {
@@ -7649,7 +7718,7 @@ type ValidEpochs struct {
 
 func (x *ValidEpochs) Reset() {
 	*x = ValidEpochs{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[111]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7661,7 +7730,7 @@ func (x *ValidEpochs) String() string {
 func (*ValidEpochs) ProtoMessage() {}
 
 func (x *ValidEpochs) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[111]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7674,7 +7743,7 @@ func (x *ValidEpochs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ValidEpochs.ProtoReflect.Descriptor instead.
 func (*ValidEpochs) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{111}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *ValidEpochs) GetSeq() uint64 {
@@ -7703,7 +7772,7 @@ type ValidEpoch struct {
 
 func (x *ValidEpoch) Reset() {
 	*x = ValidEpoch{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[112]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7715,7 +7784,7 @@ func (x *ValidEpoch) String() string {
 func (*ValidEpoch) ProtoMessage() {}
 
 func (x *ValidEpoch) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[112]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7728,7 +7797,7 @@ func (x *ValidEpoch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ValidEpoch.ProtoReflect.Descriptor instead.
 func (*ValidEpoch) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{112}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *ValidEpoch) GetGroup() string {
@@ -7765,7 +7834,7 @@ type NearShares struct {
 
 func (x *NearShares) Reset() {
 	*x = NearShares{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[113]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7777,7 +7846,7 @@ func (x *NearShares) String() string {
 func (*NearShares) ProtoMessage() {}
 
 func (x *NearShares) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[113]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7790,7 +7859,7 @@ func (x *NearShares) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NearShares.ProtoReflect.Descriptor instead.
 func (*NearShares) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{113}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *NearShares) GetGroup() string {
@@ -7831,7 +7900,7 @@ type EndpointScore struct {
 
 func (x *EndpointScore) Reset() {
 	*x = EndpointScore{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[114]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7843,7 +7912,7 @@ func (x *EndpointScore) String() string {
 func (*EndpointScore) ProtoMessage() {}
 
 func (x *EndpointScore) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[114]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7856,7 +7925,7 @@ func (x *EndpointScore) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndpointScore.ProtoReflect.Descriptor instead.
 func (*EndpointScore) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{114}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *EndpointScore) GetResource() string {
@@ -7882,7 +7951,7 @@ type Redirect struct {
 
 func (x *Redirect) Reset() {
 	*x = Redirect{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[115]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7894,7 +7963,7 @@ func (x *Redirect) String() string {
 func (*Redirect) ProtoMessage() {}
 
 func (x *Redirect) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[115]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7907,7 +7976,7 @@ func (x *Redirect) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Redirect.ProtoReflect.Descriptor instead.
 func (*Redirect) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{115}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *Redirect) GetAddress() string {
@@ -7934,7 +8003,7 @@ type RenewRequest struct {
 
 func (x *RenewRequest) Reset() {
 	*x = RenewRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[116]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7946,7 +8015,7 @@ func (x *RenewRequest) String() string {
 func (*RenewRequest) ProtoMessage() {}
 
 func (x *RenewRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[116]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7959,7 +8028,7 @@ func (x *RenewRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewRequest.ProtoReflect.Descriptor instead.
 func (*RenewRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{116}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *RenewRequest) GetGroup() string {
@@ -8029,7 +8098,7 @@ type RenewResponse struct {
 
 func (x *RenewResponse) Reset() {
 	*x = RenewResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[117]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8041,7 +8110,7 @@ func (x *RenewResponse) String() string {
 func (*RenewResponse) ProtoMessage() {}
 
 func (x *RenewResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[117]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8054,7 +8123,7 @@ func (x *RenewResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewResponse.ProtoReflect.Descriptor instead.
 func (*RenewResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{117}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *RenewResponse) GetGranted() bool {
@@ -8118,7 +8187,7 @@ type PromiseRequest struct {
 
 func (x *PromiseRequest) Reset() {
 	*x = PromiseRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[118]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8130,7 +8199,7 @@ func (x *PromiseRequest) String() string {
 func (*PromiseRequest) ProtoMessage() {}
 
 func (x *PromiseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[118]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8143,7 +8212,7 @@ func (x *PromiseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromiseRequest.ProtoReflect.Descriptor instead.
 func (*PromiseRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{118}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *PromiseRequest) GetGroup() string {
@@ -8182,7 +8251,7 @@ type PromiseResponse struct {
 
 func (x *PromiseResponse) Reset() {
 	*x = PromiseResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[119]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8194,7 +8263,7 @@ func (x *PromiseResponse) String() string {
 func (*PromiseResponse) ProtoMessage() {}
 
 func (x *PromiseResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[119]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8207,7 +8276,7 @@ func (x *PromiseResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromiseResponse.ProtoReflect.Descriptor instead.
 func (*PromiseResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{119}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{120}
 }
 
 type AcquitRequest struct {
@@ -8220,7 +8289,7 @@ type AcquitRequest struct {
 
 func (x *AcquitRequest) Reset() {
 	*x = AcquitRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[120]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8232,7 +8301,7 @@ func (x *AcquitRequest) String() string {
 func (*AcquitRequest) ProtoMessage() {}
 
 func (x *AcquitRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[120]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8245,7 +8314,7 @@ func (x *AcquitRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcquitRequest.ProtoReflect.Descriptor instead.
 func (*AcquitRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{120}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *AcquitRequest) GetGroup() string {
@@ -8270,7 +8339,7 @@ type AcquitResponse struct {
 
 func (x *AcquitResponse) Reset() {
 	*x = AcquitResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[121]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8282,7 +8351,7 @@ func (x *AcquitResponse) String() string {
 func (*AcquitResponse) ProtoMessage() {}
 
 func (x *AcquitResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[121]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8295,7 +8364,7 @@ func (x *AcquitResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcquitResponse.ProtoReflect.Descriptor instead.
 func (*AcquitResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{121}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{122}
 }
 
 type BreakGlassRequest struct {
@@ -8311,7 +8380,7 @@ type BreakGlassRequest struct {
 
 func (x *BreakGlassRequest) Reset() {
 	*x = BreakGlassRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[122]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8323,7 +8392,7 @@ func (x *BreakGlassRequest) String() string {
 func (*BreakGlassRequest) ProtoMessage() {}
 
 func (x *BreakGlassRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[122]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8336,7 +8405,7 @@ func (x *BreakGlassRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BreakGlassRequest.ProtoReflect.Descriptor instead.
 func (*BreakGlassRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{122}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *BreakGlassRequest) GetGroup() string {
@@ -8387,7 +8456,7 @@ type BreakGlassResponse struct {
 
 func (x *BreakGlassResponse) Reset() {
 	*x = BreakGlassResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[123]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8399,7 +8468,7 @@ func (x *BreakGlassResponse) String() string {
 func (*BreakGlassResponse) ProtoMessage() {}
 
 func (x *BreakGlassResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[123]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8412,7 +8481,7 @@ func (x *BreakGlassResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BreakGlassResponse.ProtoReflect.Descriptor instead.
 func (*BreakGlassResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{123}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *BreakGlassResponse) GetResource() string {
@@ -8461,7 +8530,7 @@ type StandsRequest struct {
 
 func (x *StandsRequest) Reset() {
 	*x = StandsRequest{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[124]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8473,7 +8542,7 @@ func (x *StandsRequest) String() string {
 func (*StandsRequest) ProtoMessage() {}
 
 func (x *StandsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[124]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8486,7 +8555,7 @@ func (x *StandsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandsRequest.ProtoReflect.Descriptor instead.
 func (*StandsRequest) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{124}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *StandsRequest) GetGroup() string {
@@ -8520,7 +8589,7 @@ type StandsResponse struct {
 
 func (x *StandsResponse) Reset() {
 	*x = StandsResponse{}
-	mi := &file_forestall_v1_forestall_proto_msgTypes[125]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8532,7 +8601,7 @@ func (x *StandsResponse) String() string {
 func (*StandsResponse) ProtoMessage() {}
 
 func (x *StandsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_forestall_proto_msgTypes[125]
+	mi := &file_forestall_v1_forestall_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8545,7 +8614,7 @@ func (x *StandsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandsResponse.ProtoReflect.Descriptor instead.
 func (*StandsResponse) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{125}
+	return file_forestall_v1_forestall_proto_rawDescGZIP(), []int{126}
 }
 
 func (x *StandsResponse) GetLeft() *durationpb.Duration {
@@ -9078,7 +9147,7 @@ const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"\x0eroot_workloads\x18\xdd\x01 \x01(\bR\rrootWorkloads\x12$\n" +
 	"\rshutting_down\x18\xc0\x02 \x01(\bR\fshuttingDown\x12/\n" +
 	"\x13stopped_by_shutdown\x18\xc1\x02 \x03(\tR\x11stoppedByShutdown\x12;\n" +
-	"\tforecasts\x18\xca\x02 \x01(\v2\x1c.forestall.v1.ForecastReportR\tforecasts\"\xc0\x02\n" +
+	"\tforecasts\x18\xca\x02 \x01(\v2\x1c.forestall.v1.ForecastReportR\tforecasts\"\xfd\x02\n" +
 	"\n" +
 	"TaskUpdate\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
@@ -9092,7 +9161,12 @@ const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"\bposition\x18\t \x01(\v2\x16.forestall.v1.PositionR\bposition\x12\x18\n" +
 	"\arefused\x18\n" +
 	" \x01(\bR\arefused\x12\x1b\n" +
-	"\bpresence\x18\xb4\x01 \x01(\tR\bpresence\"\xdf\x02\n" +
+	"\bpresence\x18\xb4\x01 \x01(\tR\bpresence\x12;\n" +
+	"\btakeover\x18\xfc\x02 \x01(\v2\x1e.forestall.v1.TakeoverFindingsR\btakeover\"i\n" +
+	"\x10TakeoverFindings\x12\x18\n" +
+	"\ablocker\x18\x01 \x01(\tR\ablocker\x12!\n" +
+	"\fmove_blocker\x18\x02 \x01(\tR\vmoveBlocker\x12\x18\n" +
+	"\awarning\x18\x03 \x01(\tR\awarning\"\xdf\x02\n" +
 	"\x0fConnectResponse\x12:\n" +
 	"\n" +
 	"assignment\x18\x01 \x01(\v2\x18.forestall.v1.AssignmentH\x00R\n" +
@@ -9337,7 +9411,7 @@ func file_forestall_v1_forestall_proto_rawDescGZIP() []byte {
 }
 
 var file_forestall_v1_forestall_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_forestall_v1_forestall_proto_msgTypes = make([]protoimpl.MessageInfo, 130)
+var file_forestall_v1_forestall_proto_msgTypes = make([]protoimpl.MessageInfo, 131)
 var file_forestall_v1_forestall_proto_goTypes = []any{
 	(Disposition)(0),                   // 0: forestall.v1.Disposition
 	(*GetReplicationRequest)(nil),      // 1: forestall.v1.GetReplicationRequest
@@ -9443,303 +9517,305 @@ var file_forestall_v1_forestall_proto_goTypes = []any{
 	(*Holding)(nil),                    // 101: forestall.v1.Holding
 	(*Report)(nil),                     // 102: forestall.v1.Report
 	(*TaskUpdate)(nil),                 // 103: forestall.v1.TaskUpdate
-	(*ConnectResponse)(nil),            // 104: forestall.v1.ConnectResponse
-	(*Assignment)(nil),                 // 105: forestall.v1.Assignment
-	(*Member)(nil),                     // 106: forestall.v1.Member
-	(*DatabaseCopy)(nil),               // 107: forestall.v1.DatabaseCopy
-	(*AssignedResource)(nil),           // 108: forestall.v1.AssignedResource
-	(*Task)(nil),                       // 109: forestall.v1.Task
-	(*ReportAck)(nil),                  // 110: forestall.v1.ReportAck
-	(*HandOver)(nil),                   // 111: forestall.v1.HandOver
-	(*ValidEpochs)(nil),                // 112: forestall.v1.ValidEpochs
-	(*ValidEpoch)(nil),                 // 113: forestall.v1.ValidEpoch
-	(*NearShares)(nil),                 // 114: forestall.v1.NearShares
-	(*EndpointScore)(nil),              // 115: forestall.v1.EndpointScore
-	(*Redirect)(nil),                   // 116: forestall.v1.Redirect
-	(*RenewRequest)(nil),               // 117: forestall.v1.RenewRequest
-	(*RenewResponse)(nil),              // 118: forestall.v1.RenewResponse
-	(*PromiseRequest)(nil),             // 119: forestall.v1.PromiseRequest
-	(*PromiseResponse)(nil),            // 120: forestall.v1.PromiseResponse
-	(*AcquitRequest)(nil),              // 121: forestall.v1.AcquitRequest
-	(*AcquitResponse)(nil),             // 122: forestall.v1.AcquitResponse
-	(*BreakGlassRequest)(nil),          // 123: forestall.v1.BreakGlassRequest
-	(*BreakGlassResponse)(nil),         // 124: forestall.v1.BreakGlassResponse
-	(*StandsRequest)(nil),              // 125: forestall.v1.StandsRequest
-	(*StandsResponse)(nil),             // 126: forestall.v1.StandsResponse
-	nil,                                // 127: forestall.v1.StartOperationRequest.WeightsEntry
-	nil,                                // 128: forestall.v1.Hello.EpochsEntry
-	nil,                                // 129: forestall.v1.Hello.LabelsEntry
-	nil,                                // 130: forestall.v1.NearShares.SharesEntry
-	(*Observed)(nil),                   // 131: forestall.v1.Observed
-	(*durationpb.Duration)(nil),        // 132: google.protobuf.Duration
-	(*Hold)(nil),                       // 133: forestall.v1.Hold
-	(*Storm)(nil),                      // 134: forestall.v1.Storm
-	(*Server)(nil),                     // 135: forestall.v1.Server
-	(*timestamppb.Timestamp)(nil),      // 136: google.protobuf.Timestamp
-	(*Alert)(nil),                      // 137: forestall.v1.Alert
-	(*Environment)(nil),                // 138: forestall.v1.Environment
-	(*Group)(nil),                      // 139: forestall.v1.Group
-	(*Decision)(nil),                   // 140: forestall.v1.Decision
-	(*Operation)(nil),                  // 141: forestall.v1.Operation
-	(*NeedlessMoves)(nil),              // 142: forestall.v1.NeedlessMoves
-	(*GroupSpec)(nil),                  // 143: forestall.v1.GroupSpec
-	(*SpecChange)(nil),                 // 144: forestall.v1.SpecChange
-	(*Resource)(nil),                   // 145: forestall.v1.Resource
-	(*RolloutSpec)(nil),                // 146: forestall.v1.RolloutSpec
-	(*RestoreTarget)(nil),              // 147: forestall.v1.RestoreTarget
-	(*Outcome)(nil),                    // 148: forestall.v1.Outcome
-	(*Model)(nil),                      // 149: forestall.v1.Model
-	(*Alarm)(nil),                      // 150: forestall.v1.Alarm
-	(*FailureScore)(nil),               // 151: forestall.v1.FailureScore
-	(*Evidence)(nil),                   // 152: forestall.v1.Evidence
-	(*WatchedSeries)(nil),              // 153: forestall.v1.WatchedSeries
-	(*Node)(nil),                       // 154: forestall.v1.Node
-	(*LostWeight)(nil),                 // 155: forestall.v1.LostWeight
-	(*NearWork)(nil),                   // 156: forestall.v1.NearWork
-	(*Protection)(nil),                 // 157: forestall.v1.Protection
-	(*JoinToken)(nil),                  // 158: forestall.v1.JoinToken
-	(*Event)(nil),                      // 159: forestall.v1.Event
-	(*RouterStatus)(nil),               // 160: forestall.v1.RouterStatus
-	(*HostReport)(nil),                 // 161: forestall.v1.HostReport
-	(*ForecastReport)(nil),             // 162: forestall.v1.ForecastReport
-	(*Position)(nil),                   // 163: forestall.v1.Position
-	(*Route)(nil),                      // 164: forestall.v1.Route
-	(*Synchrony)(nil),                  // 165: forestall.v1.Synchrony
-	(*VMTask)(nil),                     // 166: forestall.v1.VMTask
+	(*TakeoverFindings)(nil),           // 104: forestall.v1.TakeoverFindings
+	(*ConnectResponse)(nil),            // 105: forestall.v1.ConnectResponse
+	(*Assignment)(nil),                 // 106: forestall.v1.Assignment
+	(*Member)(nil),                     // 107: forestall.v1.Member
+	(*DatabaseCopy)(nil),               // 108: forestall.v1.DatabaseCopy
+	(*AssignedResource)(nil),           // 109: forestall.v1.AssignedResource
+	(*Task)(nil),                       // 110: forestall.v1.Task
+	(*ReportAck)(nil),                  // 111: forestall.v1.ReportAck
+	(*HandOver)(nil),                   // 112: forestall.v1.HandOver
+	(*ValidEpochs)(nil),                // 113: forestall.v1.ValidEpochs
+	(*ValidEpoch)(nil),                 // 114: forestall.v1.ValidEpoch
+	(*NearShares)(nil),                 // 115: forestall.v1.NearShares
+	(*EndpointScore)(nil),              // 116: forestall.v1.EndpointScore
+	(*Redirect)(nil),                   // 117: forestall.v1.Redirect
+	(*RenewRequest)(nil),               // 118: forestall.v1.RenewRequest
+	(*RenewResponse)(nil),              // 119: forestall.v1.RenewResponse
+	(*PromiseRequest)(nil),             // 120: forestall.v1.PromiseRequest
+	(*PromiseResponse)(nil),            // 121: forestall.v1.PromiseResponse
+	(*AcquitRequest)(nil),              // 122: forestall.v1.AcquitRequest
+	(*AcquitResponse)(nil),             // 123: forestall.v1.AcquitResponse
+	(*BreakGlassRequest)(nil),          // 124: forestall.v1.BreakGlassRequest
+	(*BreakGlassResponse)(nil),         // 125: forestall.v1.BreakGlassResponse
+	(*StandsRequest)(nil),              // 126: forestall.v1.StandsRequest
+	(*StandsResponse)(nil),             // 127: forestall.v1.StandsResponse
+	nil,                                // 128: forestall.v1.StartOperationRequest.WeightsEntry
+	nil,                                // 129: forestall.v1.Hello.EpochsEntry
+	nil,                                // 130: forestall.v1.Hello.LabelsEntry
+	nil,                                // 131: forestall.v1.NearShares.SharesEntry
+	(*Observed)(nil),                   // 132: forestall.v1.Observed
+	(*durationpb.Duration)(nil),        // 133: google.protobuf.Duration
+	(*Hold)(nil),                       // 134: forestall.v1.Hold
+	(*Storm)(nil),                      // 135: forestall.v1.Storm
+	(*Server)(nil),                     // 136: forestall.v1.Server
+	(*timestamppb.Timestamp)(nil),      // 137: google.protobuf.Timestamp
+	(*Alert)(nil),                      // 138: forestall.v1.Alert
+	(*Environment)(nil),                // 139: forestall.v1.Environment
+	(*Group)(nil),                      // 140: forestall.v1.Group
+	(*Decision)(nil),                   // 141: forestall.v1.Decision
+	(*Operation)(nil),                  // 142: forestall.v1.Operation
+	(*NeedlessMoves)(nil),              // 143: forestall.v1.NeedlessMoves
+	(*GroupSpec)(nil),                  // 144: forestall.v1.GroupSpec
+	(*SpecChange)(nil),                 // 145: forestall.v1.SpecChange
+	(*Resource)(nil),                   // 146: forestall.v1.Resource
+	(*RolloutSpec)(nil),                // 147: forestall.v1.RolloutSpec
+	(*RestoreTarget)(nil),              // 148: forestall.v1.RestoreTarget
+	(*Outcome)(nil),                    // 149: forestall.v1.Outcome
+	(*Model)(nil),                      // 150: forestall.v1.Model
+	(*Alarm)(nil),                      // 151: forestall.v1.Alarm
+	(*FailureScore)(nil),               // 152: forestall.v1.FailureScore
+	(*Evidence)(nil),                   // 153: forestall.v1.Evidence
+	(*WatchedSeries)(nil),              // 154: forestall.v1.WatchedSeries
+	(*Node)(nil),                       // 155: forestall.v1.Node
+	(*LostWeight)(nil),                 // 156: forestall.v1.LostWeight
+	(*NearWork)(nil),                   // 157: forestall.v1.NearWork
+	(*Protection)(nil),                 // 158: forestall.v1.Protection
+	(*JoinToken)(nil),                  // 159: forestall.v1.JoinToken
+	(*Event)(nil),                      // 160: forestall.v1.Event
+	(*RouterStatus)(nil),               // 161: forestall.v1.RouterStatus
+	(*HostReport)(nil),                 // 162: forestall.v1.HostReport
+	(*ForecastReport)(nil),             // 163: forestall.v1.ForecastReport
+	(*Position)(nil),                   // 164: forestall.v1.Position
+	(*Route)(nil),                      // 165: forestall.v1.Route
+	(*Synchrony)(nil),                  // 166: forestall.v1.Synchrony
+	(*VMTask)(nil),                     // 167: forestall.v1.VMTask
 }
 var file_forestall_v1_forestall_proto_depIdxs = []int32{
-	131, // 0: forestall.v1.GetReplicationResponse.observed:type_name -> forestall.v1.Observed
-	132, // 1: forestall.v1.GetReplicationResponse.age:type_name -> google.protobuf.Duration
-	133, // 2: forestall.v1.GetStatusResponse.holds:type_name -> forestall.v1.Hold
-	134, // 3: forestall.v1.GetStatusResponse.storms:type_name -> forestall.v1.Storm
-	135, // 4: forestall.v1.GetStatusResponse.servers:type_name -> forestall.v1.Server
-	136, // 5: forestall.v1.GetStatusResponse.at:type_name -> google.protobuf.Timestamp
-	137, // 6: forestall.v1.GetStatusResponse.alert_list:type_name -> forestall.v1.Alert
+	132, // 0: forestall.v1.GetReplicationResponse.observed:type_name -> forestall.v1.Observed
+	133, // 1: forestall.v1.GetReplicationResponse.age:type_name -> google.protobuf.Duration
+	134, // 2: forestall.v1.GetStatusResponse.holds:type_name -> forestall.v1.Hold
+	135, // 3: forestall.v1.GetStatusResponse.storms:type_name -> forestall.v1.Storm
+	136, // 4: forestall.v1.GetStatusResponse.servers:type_name -> forestall.v1.Server
+	137, // 5: forestall.v1.GetStatusResponse.at:type_name -> google.protobuf.Timestamp
+	138, // 6: forestall.v1.GetStatusResponse.alert_list:type_name -> forestall.v1.Alert
 	5,   // 7: forestall.v1.GetStatusResponse.group_states:type_name -> forestall.v1.GroupsInState
 	5,   // 8: forestall.v1.GetStatusResponse.protection_states:type_name -> forestall.v1.GroupsInState
 	5,   // 9: forestall.v1.GetStatusResponse.config_states:type_name -> forestall.v1.GroupsInState
-	138, // 10: forestall.v1.ListEnvironmentsResponse.environments:type_name -> forestall.v1.Environment
-	138, // 11: forestall.v1.ApplyEnvironmentRequest.environment:type_name -> forestall.v1.Environment
-	138, // 12: forestall.v1.ApplyEnvironmentResponse.environment:type_name -> forestall.v1.Environment
-	139, // 13: forestall.v1.ListGroupsResponse.groups:type_name -> forestall.v1.Group
-	139, // 14: forestall.v1.GetGroupResponse.group:type_name -> forestall.v1.Group
-	140, // 15: forestall.v1.GetGroupResponse.decision:type_name -> forestall.v1.Decision
-	141, // 16: forestall.v1.GetGroupResponse.operations:type_name -> forestall.v1.Operation
-	142, // 17: forestall.v1.GetGroupResponse.needless:type_name -> forestall.v1.NeedlessMoves
-	143, // 18: forestall.v1.ApplyGroupRequest.spec:type_name -> forestall.v1.GroupSpec
-	139, // 19: forestall.v1.ApplyGroupResponse.group:type_name -> forestall.v1.Group
-	140, // 20: forestall.v1.ApplyGroupResponse.plan:type_name -> forestall.v1.Decision
-	144, // 21: forestall.v1.ApplyGroupResponse.changes:type_name -> forestall.v1.SpecChange
+	139, // 10: forestall.v1.ListEnvironmentsResponse.environments:type_name -> forestall.v1.Environment
+	139, // 11: forestall.v1.ApplyEnvironmentRequest.environment:type_name -> forestall.v1.Environment
+	139, // 12: forestall.v1.ApplyEnvironmentResponse.environment:type_name -> forestall.v1.Environment
+	140, // 13: forestall.v1.ListGroupsResponse.groups:type_name -> forestall.v1.Group
+	140, // 14: forestall.v1.GetGroupResponse.group:type_name -> forestall.v1.Group
+	141, // 15: forestall.v1.GetGroupResponse.decision:type_name -> forestall.v1.Decision
+	142, // 16: forestall.v1.GetGroupResponse.operations:type_name -> forestall.v1.Operation
+	143, // 17: forestall.v1.GetGroupResponse.needless:type_name -> forestall.v1.NeedlessMoves
+	144, // 18: forestall.v1.ApplyGroupRequest.spec:type_name -> forestall.v1.GroupSpec
+	140, // 19: forestall.v1.ApplyGroupResponse.group:type_name -> forestall.v1.Group
+	141, // 20: forestall.v1.ApplyGroupResponse.plan:type_name -> forestall.v1.Decision
+	145, // 21: forestall.v1.ApplyGroupResponse.changes:type_name -> forestall.v1.SpecChange
 	0,   // 22: forestall.v1.DeleteGroupRequest.disposition:type_name -> forestall.v1.Disposition
-	145, // 23: forestall.v1.DeleteGroupResponse.resources:type_name -> forestall.v1.Resource
-	141, // 24: forestall.v1.DeleteGroupResponse.operation:type_name -> forestall.v1.Operation
-	127, // 25: forestall.v1.StartOperationRequest.weights:type_name -> forestall.v1.StartOperationRequest.WeightsEntry
-	146, // 26: forestall.v1.StartOperationRequest.rollout:type_name -> forestall.v1.RolloutSpec
-	147, // 27: forestall.v1.StartOperationRequest.target:type_name -> forestall.v1.RestoreTarget
-	141, // 28: forestall.v1.StartOperationResponse.operation:type_name -> forestall.v1.Operation
-	140, // 29: forestall.v1.StartOperationResponse.decision:type_name -> forestall.v1.Decision
-	141, // 30: forestall.v1.ListOperationsResponse.operations:type_name -> forestall.v1.Operation
-	141, // 31: forestall.v1.GetOperationResponse.operation:type_name -> forestall.v1.Operation
-	140, // 32: forestall.v1.GetOperationResponse.decision:type_name -> forestall.v1.Decision
-	141, // 33: forestall.v1.ApproveOperationResponse.operation:type_name -> forestall.v1.Operation
-	141, // 34: forestall.v1.PauseOperationResponse.operation:type_name -> forestall.v1.Operation
-	141, // 35: forestall.v1.CancelOperationResponse.operation:type_name -> forestall.v1.Operation
-	148, // 36: forestall.v1.MarkOutcomeResponse.outcome:type_name -> forestall.v1.Outcome
-	149, // 37: forestall.v1.ListModelsResponse.models:type_name -> forestall.v1.Model
-	149, // 38: forestall.v1.GetModelResponse.model:type_name -> forestall.v1.Model
-	150, // 39: forestall.v1.GetModelResponse.alarms:type_name -> forestall.v1.Alarm
-	149, // 40: forestall.v1.AddModelResponse.model:type_name -> forestall.v1.Model
-	149, // 41: forestall.v1.PromoteModelResponse.model:type_name -> forestall.v1.Model
-	149, // 42: forestall.v1.DemoteModelResponse.model:type_name -> forestall.v1.Model
-	145, // 43: forestall.v1.ListResourcesResponse.resources:type_name -> forestall.v1.Resource
-	145, // 44: forestall.v1.GetResourceResponse.resource:type_name -> forestall.v1.Resource
-	151, // 45: forestall.v1.GetResourceResponse.score:type_name -> forestall.v1.FailureScore
-	152, // 46: forestall.v1.GetResourceResponse.evidence:type_name -> forestall.v1.Evidence
-	131, // 47: forestall.v1.GetResourceResponse.observed:type_name -> forestall.v1.Observed
-	153, // 48: forestall.v1.GetResourceResponse.watched:type_name -> forestall.v1.WatchedSeries
-	154, // 49: forestall.v1.ListNodesResponse.nodes:type_name -> forestall.v1.Node
-	154, // 50: forestall.v1.GetNodeResponse.node:type_name -> forestall.v1.Node
-	145, // 51: forestall.v1.GetNodeResponse.resources:type_name -> forestall.v1.Resource
-	133, // 52: forestall.v1.GetNodeResponse.holds:type_name -> forestall.v1.Hold
-	153, // 53: forestall.v1.GetNodeResponse.watched:type_name -> forestall.v1.WatchedSeries
-	135, // 54: forestall.v1.ListServersResponse.servers:type_name -> forestall.v1.Server
-	143, // 55: forestall.v1.PlanRequest.spec:type_name -> forestall.v1.GroupSpec
-	140, // 56: forestall.v1.PlanResponse.decisions:type_name -> forestall.v1.Decision
-	140, // 57: forestall.v1.ExplainResponse.decision:type_name -> forestall.v1.Decision
-	151, // 58: forestall.v1.ExplainResponse.scores:type_name -> forestall.v1.FailureScore
-	141, // 59: forestall.v1.ExplainResponse.operation:type_name -> forestall.v1.Operation
-	155, // 60: forestall.v1.ExplainResponse.lost_weights:type_name -> forestall.v1.LostWeight
-	156, // 61: forestall.v1.ExplainResponse.near:type_name -> forestall.v1.NearWork
-	142, // 62: forestall.v1.ExplainResponse.needless:type_name -> forestall.v1.NeedlessMoves
-	157, // 63: forestall.v1.ExplainResponse.protection:type_name -> forestall.v1.Protection
-	140, // 64: forestall.v1.ListDecisionsResponse.decisions:type_name -> forestall.v1.Decision
-	133, // 65: forestall.v1.ListHoldsResponse.holds:type_name -> forestall.v1.Hold
-	134, // 66: forestall.v1.ListHoldsResponse.storms:type_name -> forestall.v1.Storm
-	132, // 67: forestall.v1.SetHoldRequest.lasts:type_name -> google.protobuf.Duration
-	133, // 68: forestall.v1.SetHoldResponse.hold:type_name -> forestall.v1.Hold
-	132, // 69: forestall.v1.CreateTokenRequest.ttl:type_name -> google.protobuf.Duration
-	158, // 70: forestall.v1.CreateTokenResponse.token:type_name -> forestall.v1.JoinToken
-	158, // 71: forestall.v1.ListTokensResponse.tokens:type_name -> forestall.v1.JoinToken
+	146, // 23: forestall.v1.DeleteGroupResponse.resources:type_name -> forestall.v1.Resource
+	142, // 24: forestall.v1.DeleteGroupResponse.operation:type_name -> forestall.v1.Operation
+	128, // 25: forestall.v1.StartOperationRequest.weights:type_name -> forestall.v1.StartOperationRequest.WeightsEntry
+	147, // 26: forestall.v1.StartOperationRequest.rollout:type_name -> forestall.v1.RolloutSpec
+	148, // 27: forestall.v1.StartOperationRequest.target:type_name -> forestall.v1.RestoreTarget
+	142, // 28: forestall.v1.StartOperationResponse.operation:type_name -> forestall.v1.Operation
+	141, // 29: forestall.v1.StartOperationResponse.decision:type_name -> forestall.v1.Decision
+	142, // 30: forestall.v1.ListOperationsResponse.operations:type_name -> forestall.v1.Operation
+	142, // 31: forestall.v1.GetOperationResponse.operation:type_name -> forestall.v1.Operation
+	141, // 32: forestall.v1.GetOperationResponse.decision:type_name -> forestall.v1.Decision
+	142, // 33: forestall.v1.ApproveOperationResponse.operation:type_name -> forestall.v1.Operation
+	142, // 34: forestall.v1.PauseOperationResponse.operation:type_name -> forestall.v1.Operation
+	142, // 35: forestall.v1.CancelOperationResponse.operation:type_name -> forestall.v1.Operation
+	149, // 36: forestall.v1.MarkOutcomeResponse.outcome:type_name -> forestall.v1.Outcome
+	150, // 37: forestall.v1.ListModelsResponse.models:type_name -> forestall.v1.Model
+	150, // 38: forestall.v1.GetModelResponse.model:type_name -> forestall.v1.Model
+	151, // 39: forestall.v1.GetModelResponse.alarms:type_name -> forestall.v1.Alarm
+	150, // 40: forestall.v1.AddModelResponse.model:type_name -> forestall.v1.Model
+	150, // 41: forestall.v1.PromoteModelResponse.model:type_name -> forestall.v1.Model
+	150, // 42: forestall.v1.DemoteModelResponse.model:type_name -> forestall.v1.Model
+	146, // 43: forestall.v1.ListResourcesResponse.resources:type_name -> forestall.v1.Resource
+	146, // 44: forestall.v1.GetResourceResponse.resource:type_name -> forestall.v1.Resource
+	152, // 45: forestall.v1.GetResourceResponse.score:type_name -> forestall.v1.FailureScore
+	153, // 46: forestall.v1.GetResourceResponse.evidence:type_name -> forestall.v1.Evidence
+	132, // 47: forestall.v1.GetResourceResponse.observed:type_name -> forestall.v1.Observed
+	154, // 48: forestall.v1.GetResourceResponse.watched:type_name -> forestall.v1.WatchedSeries
+	155, // 49: forestall.v1.ListNodesResponse.nodes:type_name -> forestall.v1.Node
+	155, // 50: forestall.v1.GetNodeResponse.node:type_name -> forestall.v1.Node
+	146, // 51: forestall.v1.GetNodeResponse.resources:type_name -> forestall.v1.Resource
+	134, // 52: forestall.v1.GetNodeResponse.holds:type_name -> forestall.v1.Hold
+	154, // 53: forestall.v1.GetNodeResponse.watched:type_name -> forestall.v1.WatchedSeries
+	136, // 54: forestall.v1.ListServersResponse.servers:type_name -> forestall.v1.Server
+	144, // 55: forestall.v1.PlanRequest.spec:type_name -> forestall.v1.GroupSpec
+	141, // 56: forestall.v1.PlanResponse.decisions:type_name -> forestall.v1.Decision
+	141, // 57: forestall.v1.ExplainResponse.decision:type_name -> forestall.v1.Decision
+	152, // 58: forestall.v1.ExplainResponse.scores:type_name -> forestall.v1.FailureScore
+	142, // 59: forestall.v1.ExplainResponse.operation:type_name -> forestall.v1.Operation
+	156, // 60: forestall.v1.ExplainResponse.lost_weights:type_name -> forestall.v1.LostWeight
+	157, // 61: forestall.v1.ExplainResponse.near:type_name -> forestall.v1.NearWork
+	143, // 62: forestall.v1.ExplainResponse.needless:type_name -> forestall.v1.NeedlessMoves
+	158, // 63: forestall.v1.ExplainResponse.protection:type_name -> forestall.v1.Protection
+	141, // 64: forestall.v1.ListDecisionsResponse.decisions:type_name -> forestall.v1.Decision
+	134, // 65: forestall.v1.ListHoldsResponse.holds:type_name -> forestall.v1.Hold
+	135, // 66: forestall.v1.ListHoldsResponse.storms:type_name -> forestall.v1.Storm
+	133, // 67: forestall.v1.SetHoldRequest.lasts:type_name -> google.protobuf.Duration
+	134, // 68: forestall.v1.SetHoldResponse.hold:type_name -> forestall.v1.Hold
+	133, // 69: forestall.v1.CreateTokenRequest.ttl:type_name -> google.protobuf.Duration
+	159, // 70: forestall.v1.CreateTokenResponse.token:type_name -> forestall.v1.JoinToken
+	159, // 71: forestall.v1.ListTokensResponse.tokens:type_name -> forestall.v1.JoinToken
 	86,  // 72: forestall.v1.RestoreSnapshotResponse.snapshot:type_name -> forestall.v1.Snapshot
-	136, // 73: forestall.v1.Snapshot.at:type_name -> google.protobuf.Timestamp
+	137, // 73: forestall.v1.Snapshot.at:type_name -> google.protobuf.Timestamp
 	87,  // 74: forestall.v1.Snapshot.groups:type_name -> forestall.v1.SnapshotGroup
 	90,  // 75: forestall.v1.AcceptGroupResponse.findings:type_name -> forestall.v1.Finding
-	159, // 76: forestall.v1.ListEventsResponse.events:type_name -> forestall.v1.Event
-	159, // 77: forestall.v1.WatchResponse.event:type_name -> forestall.v1.Event
-	151, // 78: forestall.v1.WatchResponse.score:type_name -> forestall.v1.FailureScore
+	160, // 76: forestall.v1.ListEventsResponse.events:type_name -> forestall.v1.Event
+	160, // 77: forestall.v1.WatchResponse.event:type_name -> forestall.v1.Event
+	152, // 78: forestall.v1.WatchResponse.score:type_name -> forestall.v1.FailureScore
 	100, // 79: forestall.v1.ConnectRequest.hello:type_name -> forestall.v1.Hello
 	102, // 80: forestall.v1.ConnectRequest.report:type_name -> forestall.v1.Report
 	103, // 81: forestall.v1.ConnectRequest.task:type_name -> forestall.v1.TaskUpdate
-	128, // 82: forestall.v1.Hello.epochs:type_name -> forestall.v1.Hello.EpochsEntry
+	129, // 82: forestall.v1.Hello.epochs:type_name -> forestall.v1.Hello.EpochsEntry
 	101, // 83: forestall.v1.Hello.holdings:type_name -> forestall.v1.Holding
-	129, // 84: forestall.v1.Hello.labels:type_name -> forestall.v1.Hello.LabelsEntry
-	145, // 85: forestall.v1.Holding.resource:type_name -> forestall.v1.Resource
-	136, // 86: forestall.v1.Report.at:type_name -> google.protobuf.Timestamp
-	152, // 87: forestall.v1.Report.evidence:type_name -> forestall.v1.Evidence
-	131, // 88: forestall.v1.Report.observed:type_name -> forestall.v1.Observed
-	160, // 89: forestall.v1.Report.routers:type_name -> forestall.v1.RouterStatus
-	161, // 90: forestall.v1.Report.host:type_name -> forestall.v1.HostReport
-	162, // 91: forestall.v1.Report.forecasts:type_name -> forestall.v1.ForecastReport
-	132, // 92: forestall.v1.TaskUpdate.took:type_name -> google.protobuf.Duration
-	163, // 93: forestall.v1.TaskUpdate.position:type_name -> forestall.v1.Position
-	105, // 94: forestall.v1.ConnectResponse.assignment:type_name -> forestall.v1.Assignment
-	109, // 95: forestall.v1.ConnectResponse.task:type_name -> forestall.v1.Task
-	110, // 96: forestall.v1.ConnectResponse.ack:type_name -> forestall.v1.ReportAck
-	116, // 97: forestall.v1.ConnectResponse.redirect:type_name -> forestall.v1.Redirect
-	105, // 98: forestall.v1.ConnectResponse.cross_site:type_name -> forestall.v1.Assignment
-	112, // 99: forestall.v1.ConnectResponse.valid_epochs:type_name -> forestall.v1.ValidEpochs
-	108, // 100: forestall.v1.Assignment.resources:type_name -> forestall.v1.AssignedResource
-	164, // 101: forestall.v1.Assignment.routes:type_name -> forestall.v1.Route
-	132, // 102: forestall.v1.Assignment.evidence_ttl:type_name -> google.protobuf.Duration
-	106, // 103: forestall.v1.Assignment.members:type_name -> forestall.v1.Member
-	107, // 104: forestall.v1.Member.copies:type_name -> forestall.v1.DatabaseCopy
-	145, // 105: forestall.v1.AssignedResource.resource:type_name -> forestall.v1.Resource
-	132, // 106: forestall.v1.Task.timeout:type_name -> google.protobuf.Duration
-	163, // 107: forestall.v1.Task.min_position:type_name -> forestall.v1.Position
-	165, // 108: forestall.v1.Task.sync:type_name -> forestall.v1.Synchrony
-	166, // 109: forestall.v1.Task.vm:type_name -> forestall.v1.VMTask
-	147, // 110: forestall.v1.Task.target:type_name -> forestall.v1.RestoreTarget
-	115, // 111: forestall.v1.ReportAck.scores:type_name -> forestall.v1.EndpointScore
-	114, // 112: forestall.v1.ReportAck.near:type_name -> forestall.v1.NearShares
-	111, // 113: forestall.v1.ReportAck.hand_overs:type_name -> forestall.v1.HandOver
-	113, // 114: forestall.v1.ValidEpochs.epochs:type_name -> forestall.v1.ValidEpoch
-	132, // 115: forestall.v1.ValidEpoch.ttl:type_name -> google.protobuf.Duration
-	130, // 116: forestall.v1.NearShares.shares:type_name -> forestall.v1.NearShares.SharesEntry
-	132, // 117: forestall.v1.RenewResponse.ttl:type_name -> google.protobuf.Duration
-	106, // 118: forestall.v1.RenewResponse.members:type_name -> forestall.v1.Member
-	132, // 119: forestall.v1.PromiseRequest.ttl:type_name -> google.protobuf.Duration
-	132, // 120: forestall.v1.StandsResponse.left:type_name -> google.protobuf.Duration
-	3,   // 121: forestall.v1.ControlPlane.GetStatus:input_type -> forestall.v1.GetStatusRequest
-	6,   // 122: forestall.v1.ControlPlane.ListEnvironments:input_type -> forestall.v1.ListEnvironmentsRequest
-	8,   // 123: forestall.v1.ControlPlane.ApplyEnvironment:input_type -> forestall.v1.ApplyEnvironmentRequest
-	10,  // 124: forestall.v1.ControlPlane.DeleteEnvironment:input_type -> forestall.v1.DeleteEnvironmentRequest
-	12,  // 125: forestall.v1.ControlPlane.ListGroups:input_type -> forestall.v1.ListGroupsRequest
-	14,  // 126: forestall.v1.ControlPlane.GetGroup:input_type -> forestall.v1.GetGroupRequest
-	16,  // 127: forestall.v1.ControlPlane.ApplyGroup:input_type -> forestall.v1.ApplyGroupRequest
-	18,  // 128: forestall.v1.ControlPlane.DeleteGroup:input_type -> forestall.v1.DeleteGroupRequest
-	20,  // 129: forestall.v1.ControlPlane.StartOperation:input_type -> forestall.v1.StartOperationRequest
-	22,  // 130: forestall.v1.ControlPlane.ListOperations:input_type -> forestall.v1.ListOperationsRequest
-	24,  // 131: forestall.v1.ControlPlane.GetOperation:input_type -> forestall.v1.GetOperationRequest
-	26,  // 132: forestall.v1.ControlPlane.ApproveOperation:input_type -> forestall.v1.ApproveOperationRequest
-	28,  // 133: forestall.v1.ControlPlane.PauseOperation:input_type -> forestall.v1.PauseOperationRequest
-	30,  // 134: forestall.v1.ControlPlane.CancelOperation:input_type -> forestall.v1.CancelOperationRequest
-	32,  // 135: forestall.v1.ControlPlane.MarkOutcome:input_type -> forestall.v1.MarkOutcomeRequest
-	34,  // 136: forestall.v1.ControlPlane.ListModels:input_type -> forestall.v1.ListModelsRequest
-	36,  // 137: forestall.v1.ControlPlane.GetModel:input_type -> forestall.v1.GetModelRequest
-	38,  // 138: forestall.v1.ControlPlane.AddModel:input_type -> forestall.v1.AddModelRequest
-	40,  // 139: forestall.v1.ControlPlane.PromoteModel:input_type -> forestall.v1.PromoteModelRequest
-	42,  // 140: forestall.v1.ControlPlane.DemoteModel:input_type -> forestall.v1.DemoteModelRequest
-	44,  // 141: forestall.v1.ControlPlane.ListResources:input_type -> forestall.v1.ListResourcesRequest
-	46,  // 142: forestall.v1.ControlPlane.GetResource:input_type -> forestall.v1.GetResourceRequest
-	48,  // 143: forestall.v1.ControlPlane.ListNodes:input_type -> forestall.v1.ListNodesRequest
-	50,  // 144: forestall.v1.ControlPlane.GetNode:input_type -> forestall.v1.GetNodeRequest
-	52,  // 145: forestall.v1.ControlPlane.RemoveNode:input_type -> forestall.v1.RemoveNodeRequest
-	54,  // 146: forestall.v1.ControlPlane.ListServers:input_type -> forestall.v1.ListServersRequest
-	56,  // 147: forestall.v1.ControlPlane.RemoveServer:input_type -> forestall.v1.RemoveServerRequest
-	58,  // 148: forestall.v1.ControlPlane.TransferLeadership:input_type -> forestall.v1.TransferLeadershipRequest
-	60,  // 149: forestall.v1.ControlPlane.Plan:input_type -> forestall.v1.PlanRequest
-	62,  // 150: forestall.v1.ControlPlane.Explain:input_type -> forestall.v1.ExplainRequest
-	64,  // 151: forestall.v1.ControlPlane.ListDecisions:input_type -> forestall.v1.ListDecisionsRequest
-	66,  // 152: forestall.v1.ControlPlane.ListHolds:input_type -> forestall.v1.ListHoldsRequest
-	68,  // 153: forestall.v1.ControlPlane.SetHold:input_type -> forestall.v1.SetHoldRequest
-	70,  // 154: forestall.v1.ControlPlane.LiftHold:input_type -> forestall.v1.LiftHoldRequest
-	72,  // 155: forestall.v1.ControlPlane.ClearStorm:input_type -> forestall.v1.ClearStormRequest
-	74,  // 156: forestall.v1.ControlPlane.CreateToken:input_type -> forestall.v1.CreateTokenRequest
-	76,  // 157: forestall.v1.ControlPlane.ListTokens:input_type -> forestall.v1.ListTokensRequest
-	78,  // 158: forestall.v1.ControlPlane.RevokeToken:input_type -> forestall.v1.RevokeTokenRequest
-	93,  // 159: forestall.v1.ControlPlane.ListEvents:input_type -> forestall.v1.ListEventsRequest
-	80,  // 160: forestall.v1.ControlPlane.SaveSnapshot:input_type -> forestall.v1.SaveSnapshotRequest
-	82,  // 161: forestall.v1.ControlPlane.StageSnapshot:input_type -> forestall.v1.StageSnapshotRequest
-	84,  // 162: forestall.v1.ControlPlane.RestoreSnapshot:input_type -> forestall.v1.RestoreSnapshotRequest
-	88,  // 163: forestall.v1.ControlPlane.AcceptGroup:input_type -> forestall.v1.AcceptGroupRequest
-	91,  // 164: forestall.v1.ControlPlane.WaiveNode:input_type -> forestall.v1.WaiveNodeRequest
-	95,  // 165: forestall.v1.ControlPlane.Watch:input_type -> forestall.v1.WatchRequest
-	97,  // 166: forestall.v1.Enrollment.Enroll:input_type -> forestall.v1.EnrollRequest
-	99,  // 167: forestall.v1.AgentLink.Connect:input_type -> forestall.v1.ConnectRequest
-	117, // 168: forestall.v1.AgentLink.Renew:input_type -> forestall.v1.RenewRequest
-	119, // 169: forestall.v1.AgentPeer.Promise:input_type -> forestall.v1.PromiseRequest
-	121, // 170: forestall.v1.AgentPeer.Acquit:input_type -> forestall.v1.AcquitRequest
-	125, // 171: forestall.v1.AgentPeer.Stands:input_type -> forestall.v1.StandsRequest
-	123, // 172: forestall.v1.AgentPeer.BreakGlass:input_type -> forestall.v1.BreakGlassRequest
-	1,   // 173: forestall.v1.AgentPeer.GetReplication:input_type -> forestall.v1.GetReplicationRequest
-	4,   // 174: forestall.v1.ControlPlane.GetStatus:output_type -> forestall.v1.GetStatusResponse
-	7,   // 175: forestall.v1.ControlPlane.ListEnvironments:output_type -> forestall.v1.ListEnvironmentsResponse
-	9,   // 176: forestall.v1.ControlPlane.ApplyEnvironment:output_type -> forestall.v1.ApplyEnvironmentResponse
-	11,  // 177: forestall.v1.ControlPlane.DeleteEnvironment:output_type -> forestall.v1.DeleteEnvironmentResponse
-	13,  // 178: forestall.v1.ControlPlane.ListGroups:output_type -> forestall.v1.ListGroupsResponse
-	15,  // 179: forestall.v1.ControlPlane.GetGroup:output_type -> forestall.v1.GetGroupResponse
-	17,  // 180: forestall.v1.ControlPlane.ApplyGroup:output_type -> forestall.v1.ApplyGroupResponse
-	19,  // 181: forestall.v1.ControlPlane.DeleteGroup:output_type -> forestall.v1.DeleteGroupResponse
-	21,  // 182: forestall.v1.ControlPlane.StartOperation:output_type -> forestall.v1.StartOperationResponse
-	23,  // 183: forestall.v1.ControlPlane.ListOperations:output_type -> forestall.v1.ListOperationsResponse
-	25,  // 184: forestall.v1.ControlPlane.GetOperation:output_type -> forestall.v1.GetOperationResponse
-	27,  // 185: forestall.v1.ControlPlane.ApproveOperation:output_type -> forestall.v1.ApproveOperationResponse
-	29,  // 186: forestall.v1.ControlPlane.PauseOperation:output_type -> forestall.v1.PauseOperationResponse
-	31,  // 187: forestall.v1.ControlPlane.CancelOperation:output_type -> forestall.v1.CancelOperationResponse
-	33,  // 188: forestall.v1.ControlPlane.MarkOutcome:output_type -> forestall.v1.MarkOutcomeResponse
-	35,  // 189: forestall.v1.ControlPlane.ListModels:output_type -> forestall.v1.ListModelsResponse
-	37,  // 190: forestall.v1.ControlPlane.GetModel:output_type -> forestall.v1.GetModelResponse
-	39,  // 191: forestall.v1.ControlPlane.AddModel:output_type -> forestall.v1.AddModelResponse
-	41,  // 192: forestall.v1.ControlPlane.PromoteModel:output_type -> forestall.v1.PromoteModelResponse
-	43,  // 193: forestall.v1.ControlPlane.DemoteModel:output_type -> forestall.v1.DemoteModelResponse
-	45,  // 194: forestall.v1.ControlPlane.ListResources:output_type -> forestall.v1.ListResourcesResponse
-	47,  // 195: forestall.v1.ControlPlane.GetResource:output_type -> forestall.v1.GetResourceResponse
-	49,  // 196: forestall.v1.ControlPlane.ListNodes:output_type -> forestall.v1.ListNodesResponse
-	51,  // 197: forestall.v1.ControlPlane.GetNode:output_type -> forestall.v1.GetNodeResponse
-	53,  // 198: forestall.v1.ControlPlane.RemoveNode:output_type -> forestall.v1.RemoveNodeResponse
-	55,  // 199: forestall.v1.ControlPlane.ListServers:output_type -> forestall.v1.ListServersResponse
-	57,  // 200: forestall.v1.ControlPlane.RemoveServer:output_type -> forestall.v1.RemoveServerResponse
-	59,  // 201: forestall.v1.ControlPlane.TransferLeadership:output_type -> forestall.v1.TransferLeadershipResponse
-	61,  // 202: forestall.v1.ControlPlane.Plan:output_type -> forestall.v1.PlanResponse
-	63,  // 203: forestall.v1.ControlPlane.Explain:output_type -> forestall.v1.ExplainResponse
-	65,  // 204: forestall.v1.ControlPlane.ListDecisions:output_type -> forestall.v1.ListDecisionsResponse
-	67,  // 205: forestall.v1.ControlPlane.ListHolds:output_type -> forestall.v1.ListHoldsResponse
-	69,  // 206: forestall.v1.ControlPlane.SetHold:output_type -> forestall.v1.SetHoldResponse
-	71,  // 207: forestall.v1.ControlPlane.LiftHold:output_type -> forestall.v1.LiftHoldResponse
-	73,  // 208: forestall.v1.ControlPlane.ClearStorm:output_type -> forestall.v1.ClearStormResponse
-	75,  // 209: forestall.v1.ControlPlane.CreateToken:output_type -> forestall.v1.CreateTokenResponse
-	77,  // 210: forestall.v1.ControlPlane.ListTokens:output_type -> forestall.v1.ListTokensResponse
-	79,  // 211: forestall.v1.ControlPlane.RevokeToken:output_type -> forestall.v1.RevokeTokenResponse
-	94,  // 212: forestall.v1.ControlPlane.ListEvents:output_type -> forestall.v1.ListEventsResponse
-	81,  // 213: forestall.v1.ControlPlane.SaveSnapshot:output_type -> forestall.v1.SaveSnapshotResponse
-	83,  // 214: forestall.v1.ControlPlane.StageSnapshot:output_type -> forestall.v1.StageSnapshotResponse
-	85,  // 215: forestall.v1.ControlPlane.RestoreSnapshot:output_type -> forestall.v1.RestoreSnapshotResponse
-	89,  // 216: forestall.v1.ControlPlane.AcceptGroup:output_type -> forestall.v1.AcceptGroupResponse
-	92,  // 217: forestall.v1.ControlPlane.WaiveNode:output_type -> forestall.v1.WaiveNodeResponse
-	96,  // 218: forestall.v1.ControlPlane.Watch:output_type -> forestall.v1.WatchResponse
-	98,  // 219: forestall.v1.Enrollment.Enroll:output_type -> forestall.v1.EnrollResponse
-	104, // 220: forestall.v1.AgentLink.Connect:output_type -> forestall.v1.ConnectResponse
-	118, // 221: forestall.v1.AgentLink.Renew:output_type -> forestall.v1.RenewResponse
-	120, // 222: forestall.v1.AgentPeer.Promise:output_type -> forestall.v1.PromiseResponse
-	122, // 223: forestall.v1.AgentPeer.Acquit:output_type -> forestall.v1.AcquitResponse
-	126, // 224: forestall.v1.AgentPeer.Stands:output_type -> forestall.v1.StandsResponse
-	124, // 225: forestall.v1.AgentPeer.BreakGlass:output_type -> forestall.v1.BreakGlassResponse
-	2,   // 226: forestall.v1.AgentPeer.GetReplication:output_type -> forestall.v1.GetReplicationResponse
-	174, // [174:227] is the sub-list for method output_type
-	121, // [121:174] is the sub-list for method input_type
-	121, // [121:121] is the sub-list for extension type_name
-	121, // [121:121] is the sub-list for extension extendee
-	0,   // [0:121] is the sub-list for field type_name
+	130, // 84: forestall.v1.Hello.labels:type_name -> forestall.v1.Hello.LabelsEntry
+	146, // 85: forestall.v1.Holding.resource:type_name -> forestall.v1.Resource
+	137, // 86: forestall.v1.Report.at:type_name -> google.protobuf.Timestamp
+	153, // 87: forestall.v1.Report.evidence:type_name -> forestall.v1.Evidence
+	132, // 88: forestall.v1.Report.observed:type_name -> forestall.v1.Observed
+	161, // 89: forestall.v1.Report.routers:type_name -> forestall.v1.RouterStatus
+	162, // 90: forestall.v1.Report.host:type_name -> forestall.v1.HostReport
+	163, // 91: forestall.v1.Report.forecasts:type_name -> forestall.v1.ForecastReport
+	133, // 92: forestall.v1.TaskUpdate.took:type_name -> google.protobuf.Duration
+	164, // 93: forestall.v1.TaskUpdate.position:type_name -> forestall.v1.Position
+	104, // 94: forestall.v1.TaskUpdate.takeover:type_name -> forestall.v1.TakeoverFindings
+	106, // 95: forestall.v1.ConnectResponse.assignment:type_name -> forestall.v1.Assignment
+	110, // 96: forestall.v1.ConnectResponse.task:type_name -> forestall.v1.Task
+	111, // 97: forestall.v1.ConnectResponse.ack:type_name -> forestall.v1.ReportAck
+	117, // 98: forestall.v1.ConnectResponse.redirect:type_name -> forestall.v1.Redirect
+	106, // 99: forestall.v1.ConnectResponse.cross_site:type_name -> forestall.v1.Assignment
+	113, // 100: forestall.v1.ConnectResponse.valid_epochs:type_name -> forestall.v1.ValidEpochs
+	109, // 101: forestall.v1.Assignment.resources:type_name -> forestall.v1.AssignedResource
+	165, // 102: forestall.v1.Assignment.routes:type_name -> forestall.v1.Route
+	133, // 103: forestall.v1.Assignment.evidence_ttl:type_name -> google.protobuf.Duration
+	107, // 104: forestall.v1.Assignment.members:type_name -> forestall.v1.Member
+	108, // 105: forestall.v1.Member.copies:type_name -> forestall.v1.DatabaseCopy
+	146, // 106: forestall.v1.AssignedResource.resource:type_name -> forestall.v1.Resource
+	133, // 107: forestall.v1.Task.timeout:type_name -> google.protobuf.Duration
+	164, // 108: forestall.v1.Task.min_position:type_name -> forestall.v1.Position
+	166, // 109: forestall.v1.Task.sync:type_name -> forestall.v1.Synchrony
+	167, // 110: forestall.v1.Task.vm:type_name -> forestall.v1.VMTask
+	148, // 111: forestall.v1.Task.target:type_name -> forestall.v1.RestoreTarget
+	116, // 112: forestall.v1.ReportAck.scores:type_name -> forestall.v1.EndpointScore
+	115, // 113: forestall.v1.ReportAck.near:type_name -> forestall.v1.NearShares
+	112, // 114: forestall.v1.ReportAck.hand_overs:type_name -> forestall.v1.HandOver
+	114, // 115: forestall.v1.ValidEpochs.epochs:type_name -> forestall.v1.ValidEpoch
+	133, // 116: forestall.v1.ValidEpoch.ttl:type_name -> google.protobuf.Duration
+	131, // 117: forestall.v1.NearShares.shares:type_name -> forestall.v1.NearShares.SharesEntry
+	133, // 118: forestall.v1.RenewResponse.ttl:type_name -> google.protobuf.Duration
+	107, // 119: forestall.v1.RenewResponse.members:type_name -> forestall.v1.Member
+	133, // 120: forestall.v1.PromiseRequest.ttl:type_name -> google.protobuf.Duration
+	133, // 121: forestall.v1.StandsResponse.left:type_name -> google.protobuf.Duration
+	3,   // 122: forestall.v1.ControlPlane.GetStatus:input_type -> forestall.v1.GetStatusRequest
+	6,   // 123: forestall.v1.ControlPlane.ListEnvironments:input_type -> forestall.v1.ListEnvironmentsRequest
+	8,   // 124: forestall.v1.ControlPlane.ApplyEnvironment:input_type -> forestall.v1.ApplyEnvironmentRequest
+	10,  // 125: forestall.v1.ControlPlane.DeleteEnvironment:input_type -> forestall.v1.DeleteEnvironmentRequest
+	12,  // 126: forestall.v1.ControlPlane.ListGroups:input_type -> forestall.v1.ListGroupsRequest
+	14,  // 127: forestall.v1.ControlPlane.GetGroup:input_type -> forestall.v1.GetGroupRequest
+	16,  // 128: forestall.v1.ControlPlane.ApplyGroup:input_type -> forestall.v1.ApplyGroupRequest
+	18,  // 129: forestall.v1.ControlPlane.DeleteGroup:input_type -> forestall.v1.DeleteGroupRequest
+	20,  // 130: forestall.v1.ControlPlane.StartOperation:input_type -> forestall.v1.StartOperationRequest
+	22,  // 131: forestall.v1.ControlPlane.ListOperations:input_type -> forestall.v1.ListOperationsRequest
+	24,  // 132: forestall.v1.ControlPlane.GetOperation:input_type -> forestall.v1.GetOperationRequest
+	26,  // 133: forestall.v1.ControlPlane.ApproveOperation:input_type -> forestall.v1.ApproveOperationRequest
+	28,  // 134: forestall.v1.ControlPlane.PauseOperation:input_type -> forestall.v1.PauseOperationRequest
+	30,  // 135: forestall.v1.ControlPlane.CancelOperation:input_type -> forestall.v1.CancelOperationRequest
+	32,  // 136: forestall.v1.ControlPlane.MarkOutcome:input_type -> forestall.v1.MarkOutcomeRequest
+	34,  // 137: forestall.v1.ControlPlane.ListModels:input_type -> forestall.v1.ListModelsRequest
+	36,  // 138: forestall.v1.ControlPlane.GetModel:input_type -> forestall.v1.GetModelRequest
+	38,  // 139: forestall.v1.ControlPlane.AddModel:input_type -> forestall.v1.AddModelRequest
+	40,  // 140: forestall.v1.ControlPlane.PromoteModel:input_type -> forestall.v1.PromoteModelRequest
+	42,  // 141: forestall.v1.ControlPlane.DemoteModel:input_type -> forestall.v1.DemoteModelRequest
+	44,  // 142: forestall.v1.ControlPlane.ListResources:input_type -> forestall.v1.ListResourcesRequest
+	46,  // 143: forestall.v1.ControlPlane.GetResource:input_type -> forestall.v1.GetResourceRequest
+	48,  // 144: forestall.v1.ControlPlane.ListNodes:input_type -> forestall.v1.ListNodesRequest
+	50,  // 145: forestall.v1.ControlPlane.GetNode:input_type -> forestall.v1.GetNodeRequest
+	52,  // 146: forestall.v1.ControlPlane.RemoveNode:input_type -> forestall.v1.RemoveNodeRequest
+	54,  // 147: forestall.v1.ControlPlane.ListServers:input_type -> forestall.v1.ListServersRequest
+	56,  // 148: forestall.v1.ControlPlane.RemoveServer:input_type -> forestall.v1.RemoveServerRequest
+	58,  // 149: forestall.v1.ControlPlane.TransferLeadership:input_type -> forestall.v1.TransferLeadershipRequest
+	60,  // 150: forestall.v1.ControlPlane.Plan:input_type -> forestall.v1.PlanRequest
+	62,  // 151: forestall.v1.ControlPlane.Explain:input_type -> forestall.v1.ExplainRequest
+	64,  // 152: forestall.v1.ControlPlane.ListDecisions:input_type -> forestall.v1.ListDecisionsRequest
+	66,  // 153: forestall.v1.ControlPlane.ListHolds:input_type -> forestall.v1.ListHoldsRequest
+	68,  // 154: forestall.v1.ControlPlane.SetHold:input_type -> forestall.v1.SetHoldRequest
+	70,  // 155: forestall.v1.ControlPlane.LiftHold:input_type -> forestall.v1.LiftHoldRequest
+	72,  // 156: forestall.v1.ControlPlane.ClearStorm:input_type -> forestall.v1.ClearStormRequest
+	74,  // 157: forestall.v1.ControlPlane.CreateToken:input_type -> forestall.v1.CreateTokenRequest
+	76,  // 158: forestall.v1.ControlPlane.ListTokens:input_type -> forestall.v1.ListTokensRequest
+	78,  // 159: forestall.v1.ControlPlane.RevokeToken:input_type -> forestall.v1.RevokeTokenRequest
+	93,  // 160: forestall.v1.ControlPlane.ListEvents:input_type -> forestall.v1.ListEventsRequest
+	80,  // 161: forestall.v1.ControlPlane.SaveSnapshot:input_type -> forestall.v1.SaveSnapshotRequest
+	82,  // 162: forestall.v1.ControlPlane.StageSnapshot:input_type -> forestall.v1.StageSnapshotRequest
+	84,  // 163: forestall.v1.ControlPlane.RestoreSnapshot:input_type -> forestall.v1.RestoreSnapshotRequest
+	88,  // 164: forestall.v1.ControlPlane.AcceptGroup:input_type -> forestall.v1.AcceptGroupRequest
+	91,  // 165: forestall.v1.ControlPlane.WaiveNode:input_type -> forestall.v1.WaiveNodeRequest
+	95,  // 166: forestall.v1.ControlPlane.Watch:input_type -> forestall.v1.WatchRequest
+	97,  // 167: forestall.v1.Enrollment.Enroll:input_type -> forestall.v1.EnrollRequest
+	99,  // 168: forestall.v1.AgentLink.Connect:input_type -> forestall.v1.ConnectRequest
+	118, // 169: forestall.v1.AgentLink.Renew:input_type -> forestall.v1.RenewRequest
+	120, // 170: forestall.v1.AgentPeer.Promise:input_type -> forestall.v1.PromiseRequest
+	122, // 171: forestall.v1.AgentPeer.Acquit:input_type -> forestall.v1.AcquitRequest
+	126, // 172: forestall.v1.AgentPeer.Stands:input_type -> forestall.v1.StandsRequest
+	124, // 173: forestall.v1.AgentPeer.BreakGlass:input_type -> forestall.v1.BreakGlassRequest
+	1,   // 174: forestall.v1.AgentPeer.GetReplication:input_type -> forestall.v1.GetReplicationRequest
+	4,   // 175: forestall.v1.ControlPlane.GetStatus:output_type -> forestall.v1.GetStatusResponse
+	7,   // 176: forestall.v1.ControlPlane.ListEnvironments:output_type -> forestall.v1.ListEnvironmentsResponse
+	9,   // 177: forestall.v1.ControlPlane.ApplyEnvironment:output_type -> forestall.v1.ApplyEnvironmentResponse
+	11,  // 178: forestall.v1.ControlPlane.DeleteEnvironment:output_type -> forestall.v1.DeleteEnvironmentResponse
+	13,  // 179: forestall.v1.ControlPlane.ListGroups:output_type -> forestall.v1.ListGroupsResponse
+	15,  // 180: forestall.v1.ControlPlane.GetGroup:output_type -> forestall.v1.GetGroupResponse
+	17,  // 181: forestall.v1.ControlPlane.ApplyGroup:output_type -> forestall.v1.ApplyGroupResponse
+	19,  // 182: forestall.v1.ControlPlane.DeleteGroup:output_type -> forestall.v1.DeleteGroupResponse
+	21,  // 183: forestall.v1.ControlPlane.StartOperation:output_type -> forestall.v1.StartOperationResponse
+	23,  // 184: forestall.v1.ControlPlane.ListOperations:output_type -> forestall.v1.ListOperationsResponse
+	25,  // 185: forestall.v1.ControlPlane.GetOperation:output_type -> forestall.v1.GetOperationResponse
+	27,  // 186: forestall.v1.ControlPlane.ApproveOperation:output_type -> forestall.v1.ApproveOperationResponse
+	29,  // 187: forestall.v1.ControlPlane.PauseOperation:output_type -> forestall.v1.PauseOperationResponse
+	31,  // 188: forestall.v1.ControlPlane.CancelOperation:output_type -> forestall.v1.CancelOperationResponse
+	33,  // 189: forestall.v1.ControlPlane.MarkOutcome:output_type -> forestall.v1.MarkOutcomeResponse
+	35,  // 190: forestall.v1.ControlPlane.ListModels:output_type -> forestall.v1.ListModelsResponse
+	37,  // 191: forestall.v1.ControlPlane.GetModel:output_type -> forestall.v1.GetModelResponse
+	39,  // 192: forestall.v1.ControlPlane.AddModel:output_type -> forestall.v1.AddModelResponse
+	41,  // 193: forestall.v1.ControlPlane.PromoteModel:output_type -> forestall.v1.PromoteModelResponse
+	43,  // 194: forestall.v1.ControlPlane.DemoteModel:output_type -> forestall.v1.DemoteModelResponse
+	45,  // 195: forestall.v1.ControlPlane.ListResources:output_type -> forestall.v1.ListResourcesResponse
+	47,  // 196: forestall.v1.ControlPlane.GetResource:output_type -> forestall.v1.GetResourceResponse
+	49,  // 197: forestall.v1.ControlPlane.ListNodes:output_type -> forestall.v1.ListNodesResponse
+	51,  // 198: forestall.v1.ControlPlane.GetNode:output_type -> forestall.v1.GetNodeResponse
+	53,  // 199: forestall.v1.ControlPlane.RemoveNode:output_type -> forestall.v1.RemoveNodeResponse
+	55,  // 200: forestall.v1.ControlPlane.ListServers:output_type -> forestall.v1.ListServersResponse
+	57,  // 201: forestall.v1.ControlPlane.RemoveServer:output_type -> forestall.v1.RemoveServerResponse
+	59,  // 202: forestall.v1.ControlPlane.TransferLeadership:output_type -> forestall.v1.TransferLeadershipResponse
+	61,  // 203: forestall.v1.ControlPlane.Plan:output_type -> forestall.v1.PlanResponse
+	63,  // 204: forestall.v1.ControlPlane.Explain:output_type -> forestall.v1.ExplainResponse
+	65,  // 205: forestall.v1.ControlPlane.ListDecisions:output_type -> forestall.v1.ListDecisionsResponse
+	67,  // 206: forestall.v1.ControlPlane.ListHolds:output_type -> forestall.v1.ListHoldsResponse
+	69,  // 207: forestall.v1.ControlPlane.SetHold:output_type -> forestall.v1.SetHoldResponse
+	71,  // 208: forestall.v1.ControlPlane.LiftHold:output_type -> forestall.v1.LiftHoldResponse
+	73,  // 209: forestall.v1.ControlPlane.ClearStorm:output_type -> forestall.v1.ClearStormResponse
+	75,  // 210: forestall.v1.ControlPlane.CreateToken:output_type -> forestall.v1.CreateTokenResponse
+	77,  // 211: forestall.v1.ControlPlane.ListTokens:output_type -> forestall.v1.ListTokensResponse
+	79,  // 212: forestall.v1.ControlPlane.RevokeToken:output_type -> forestall.v1.RevokeTokenResponse
+	94,  // 213: forestall.v1.ControlPlane.ListEvents:output_type -> forestall.v1.ListEventsResponse
+	81,  // 214: forestall.v1.ControlPlane.SaveSnapshot:output_type -> forestall.v1.SaveSnapshotResponse
+	83,  // 215: forestall.v1.ControlPlane.StageSnapshot:output_type -> forestall.v1.StageSnapshotResponse
+	85,  // 216: forestall.v1.ControlPlane.RestoreSnapshot:output_type -> forestall.v1.RestoreSnapshotResponse
+	89,  // 217: forestall.v1.ControlPlane.AcceptGroup:output_type -> forestall.v1.AcceptGroupResponse
+	92,  // 218: forestall.v1.ControlPlane.WaiveNode:output_type -> forestall.v1.WaiveNodeResponse
+	96,  // 219: forestall.v1.ControlPlane.Watch:output_type -> forestall.v1.WatchResponse
+	98,  // 220: forestall.v1.Enrollment.Enroll:output_type -> forestall.v1.EnrollResponse
+	105, // 221: forestall.v1.AgentLink.Connect:output_type -> forestall.v1.ConnectResponse
+	119, // 222: forestall.v1.AgentLink.Renew:output_type -> forestall.v1.RenewResponse
+	121, // 223: forestall.v1.AgentPeer.Promise:output_type -> forestall.v1.PromiseResponse
+	123, // 224: forestall.v1.AgentPeer.Acquit:output_type -> forestall.v1.AcquitResponse
+	127, // 225: forestall.v1.AgentPeer.Stands:output_type -> forestall.v1.StandsResponse
+	125, // 226: forestall.v1.AgentPeer.BreakGlass:output_type -> forestall.v1.BreakGlassResponse
+	2,   // 227: forestall.v1.AgentPeer.GetReplication:output_type -> forestall.v1.GetReplicationResponse
+	175, // [175:228] is the sub-list for method output_type
+	122, // [122:175] is the sub-list for method input_type
+	122, // [122:122] is the sub-list for extension type_name
+	122, // [122:122] is the sub-list for extension extendee
+	0,   // [0:122] is the sub-list for field type_name
 }
 
 func init() { file_forestall_v1_forestall_proto_init() }
@@ -9760,7 +9836,7 @@ func file_forestall_v1_forestall_proto_init() {
 		(*ConnectRequest_Report)(nil),
 		(*ConnectRequest_Task)(nil),
 	}
-	file_forestall_v1_forestall_proto_msgTypes[103].OneofWrappers = []any{
+	file_forestall_v1_forestall_proto_msgTypes[104].OneofWrappers = []any{
 		(*ConnectResponse_Assignment)(nil),
 		(*ConnectResponse_Task)(nil),
 		(*ConnectResponse_Ack)(nil),
@@ -9774,7 +9850,7 @@ func file_forestall_v1_forestall_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_forestall_v1_forestall_proto_rawDesc), len(file_forestall_v1_forestall_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   130,
+			NumMessages:   131,
 			NumExtensions: 0,
 			NumServices:   4,
 		},

@@ -267,6 +267,7 @@ type HostSize struct {
 	RequestsPerSecond int32                  `protobuf:"varint,5,opt,name=requests_per_second,json=requestsPerSecond,proto3" json:"requests_per_second,omitempty"`
 	Cpus              int32                  `protobuf:"varint,6,opt,name=cpus,proto3" json:"cpus,omitempty"`
 	Memory            int64                  `protobuf:"varint,7,opt,name=memory,proto3" json:"memory,omitempty"`
+	WarmPool          int32                  `protobuf:"varint,8,opt,name=warm_pool,json=warmPool,proto3" json:"warm_pool,omitempty"`
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -350,6 +351,13 @@ func (x *HostSize) GetMemory() int64 {
 	return 0
 }
 
+func (x *HostSize) GetWarmPool() int32 {
+	if x != nil {
+		return x.WarmPool
+	}
+	return 0
+}
+
 // LibvirtProvider creates hosts as copies of a libvirt domain.
 type LibvirtProvider struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -421,6 +429,8 @@ type EC2Provider struct {
 	InstanceProfile string                 `protobuf:"bytes,5,opt,name=instance_profile,json=instanceProfile,proto3" json:"instance_profile,omitempty"`
 	KeyName         string                 `protobuf:"bytes,6,opt,name=key_name,json=keyName,proto3" json:"key_name,omitempty"`
 	Endpoint        string                 `protobuf:"bytes,7,opt,name=endpoint,proto3" json:"endpoint,omitempty"`
+	LaunchTemplate  string                 `protobuf:"bytes,8,opt,name=launch_template,json=launchTemplate,proto3" json:"launch_template,omitempty"`
+	Subnets         []string               `protobuf:"bytes,9,rep,name=subnets,proto3" json:"subnets,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -502,6 +512,20 @@ func (x *EC2Provider) GetEndpoint() string {
 		return x.Endpoint
 	}
 	return ""
+}
+
+func (x *EC2Provider) GetLaunchTemplate() string {
+	if x != nil {
+		return x.LaunchTemplate
+	}
+	return ""
+}
+
+func (x *EC2Provider) GetSubnets() []string {
+	if x != nil {
+		return x.Subnets
+	}
+	return nil
 }
 
 type Node struct {
@@ -5657,7 +5681,8 @@ type HostReport struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Risk          *NodeRisk              `protobuf:"bytes,1,opt,name=risk,proto3" json:"risk,omitempty"`
 	Watched       []*WatchedSeries       `protobuf:"bytes,2,rep,name=watched,proto3" json:"watched,omitempty"`
-	DiskFree      int64                  `protobuf:"varint,250,opt,name=disk_free,json=diskFree,proto3" json:"disk_free,omitempty"` // approximate free bytes for new resources; 0 if unknown
+	DiskFree      int64                  `protobuf:"varint,250,opt,name=disk_free,json=diskFree,proto3" json:"disk_free,omitempty"`       // approximate free bytes for new resources; 0 if unknown
+	MemoryFree    int64                  `protobuf:"varint,380,opt,name=memory_free,json=memoryFree,proto3" json:"memory_free,omitempty"` // approximate free memory for new VMs, in bytes; 0 if unknown
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5709,6 +5734,13 @@ func (x *HostReport) GetWatched() []*WatchedSeries {
 func (x *HostReport) GetDiskFree() int64 {
 	if x != nil {
 		return x.DiskFree
+	}
+	return 0
+}
+
+func (x *HostReport) GetMemoryFree() int64 {
+	if x != nil {
+		return x.MemoryFree
 	}
 	return 0
 }
@@ -9343,7 +9375,10 @@ type Protection struct {
 	Reason string                 `protobuf:"bytes,3,opt,name=reason,proto3" json:"reason,omitempty"` // What would happen, or what prevents a failover.
 	Remedy string                 `protobuf:"bytes,4,opt,name=remedy,proto3" json:"remedy,omitempty"` // What to do about it. Empty when protected.
 	// Cross-site groups only: what the loss or isolation of the active datacenter would leave to an operator.
-	Exposure      string `protobuf:"bytes,230,opt,name=exposure,proto3" json:"exposure,omitempty"`
+	Exposure      string                 `protobuf:"bytes,230,opt,name=exposure,proto3" json:"exposure,omitempty"`
+	CheckedAt     *timestamppb.Timestamp `protobuf:"bytes,380,opt,name=checked_at,json=checkedAt,proto3" json:"checked_at,omitempty"` // When the destination last ran its takeover check. Absent if none has.
+	Warning       string                 `protobuf:"bytes,381,opt,name=warning,proto3" json:"warning,omitempty"`                      // A finding that does not prevent a failover.
+	Environment   *ProtectionLevel       `protobuf:"bytes,382,opt,name=environment,proto3" json:"environment,omitempty"`              // The same for the loss of the active environment.
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -9413,6 +9448,104 @@ func (x *Protection) GetExposure() string {
 	return ""
 }
 
+func (x *Protection) GetCheckedAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.CheckedAt
+	}
+	return nil
+}
+
+func (x *Protection) GetWarning() string {
+	if x != nil {
+		return x.Warning
+	}
+	return ""
+}
+
+func (x *Protection) GetEnvironment() *ProtectionLevel {
+	if x != nil {
+		return x.Environment
+	}
+	return nil
+}
+
+// ProtectionLevel reports whether a group would survive the loss of its active environment.
+type ProtectionLevel struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	State         string                 `protobuf:"bytes,1,opt,name=state,proto3" json:"state,omitempty"`                          // protected, manual or unprotected.
+	Guard         string                 `protobuf:"bytes,2,opt,name=guard,proto3" json:"guard,omitempty"`                          // The guard that would block the failover, if any.
+	Reason        string                 `protobuf:"bytes,3,opt,name=reason,proto3" json:"reason,omitempty"`                        // What would happen, or what prevents a failover.
+	Remedy        string                 `protobuf:"bytes,4,opt,name=remedy,proto3" json:"remedy,omitempty"`                        // What to do about it. Empty when protected.
+	CheckedAt     *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=checked_at,json=checkedAt,proto3" json:"checked_at,omitempty"` // When the destination last ran its takeover check. Absent if none has.
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ProtectionLevel) Reset() {
+	*x = ProtectionLevel{}
+	mi := &file_forestall_v1_types_proto_msgTypes[94]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ProtectionLevel) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ProtectionLevel) ProtoMessage() {}
+
+func (x *ProtectionLevel) ProtoReflect() protoreflect.Message {
+	mi := &file_forestall_v1_types_proto_msgTypes[94]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ProtectionLevel.ProtoReflect.Descriptor instead.
+func (*ProtectionLevel) Descriptor() ([]byte, []int) {
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{94}
+}
+
+func (x *ProtectionLevel) GetState() string {
+	if x != nil {
+		return x.State
+	}
+	return ""
+}
+
+func (x *ProtectionLevel) GetGuard() string {
+	if x != nil {
+		return x.Guard
+	}
+	return ""
+}
+
+func (x *ProtectionLevel) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+func (x *ProtectionLevel) GetRemedy() string {
+	if x != nil {
+		return x.Remedy
+	}
+	return ""
+}
+
+func (x *ProtectionLevel) GetCheckedAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.CheckedAt
+	}
+	return nil
+}
+
 // Replication is the replication status of one database resource.
 type Replication struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -9429,7 +9562,7 @@ type Replication struct {
 
 func (x *Replication) Reset() {
 	*x = Replication{}
-	mi := &file_forestall_v1_types_proto_msgTypes[94]
+	mi := &file_forestall_v1_types_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9441,7 +9574,7 @@ func (x *Replication) String() string {
 func (*Replication) ProtoMessage() {}
 
 func (x *Replication) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[94]
+	mi := &file_forestall_v1_types_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9454,7 +9587,7 @@ func (x *Replication) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replication.ProtoReflect.Descriptor instead.
 func (*Replication) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{94}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *Replication) GetRole() string {
@@ -9518,7 +9651,7 @@ type ConfigState struct {
 
 func (x *ConfigState) Reset() {
 	*x = ConfigState{}
-	mi := &file_forestall_v1_types_proto_msgTypes[95]
+	mi := &file_forestall_v1_types_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9530,7 +9663,7 @@ func (x *ConfigState) String() string {
 func (*ConfigState) ProtoMessage() {}
 
 func (x *ConfigState) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[95]
+	mi := &file_forestall_v1_types_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9543,7 +9676,7 @@ func (x *ConfigState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConfigState.ProtoReflect.Descriptor instead.
 func (*ConfigState) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{95}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *ConfigState) GetSpec() string {
@@ -9579,7 +9712,7 @@ type PendingChange struct {
 
 func (x *PendingChange) Reset() {
 	*x = PendingChange{}
-	mi := &file_forestall_v1_types_proto_msgTypes[96]
+	mi := &file_forestall_v1_types_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9591,7 +9724,7 @@ func (x *PendingChange) String() string {
 func (*PendingChange) ProtoMessage() {}
 
 func (x *PendingChange) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[96]
+	mi := &file_forestall_v1_types_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9604,7 +9737,7 @@ func (x *PendingChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PendingChange.ProtoReflect.Descriptor instead.
 func (*PendingChange) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{96}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *PendingChange) GetField() string {
@@ -9643,7 +9776,7 @@ type SpecChange struct {
 
 func (x *SpecChange) Reset() {
 	*x = SpecChange{}
-	mi := &file_forestall_v1_types_proto_msgTypes[97]
+	mi := &file_forestall_v1_types_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9655,7 +9788,7 @@ func (x *SpecChange) String() string {
 func (*SpecChange) ProtoMessage() {}
 
 func (x *SpecChange) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[97]
+	mi := &file_forestall_v1_types_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9668,7 +9801,7 @@ func (x *SpecChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SpecChange.ProtoReflect.Descriptor instead.
 func (*SpecChange) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{97}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *SpecChange) GetField() string {
@@ -9709,7 +9842,7 @@ type AccessScope struct {
 
 func (x *AccessScope) Reset() {
 	*x = AccessScope{}
-	mi := &file_forestall_v1_types_proto_msgTypes[98]
+	mi := &file_forestall_v1_types_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9721,7 +9854,7 @@ func (x *AccessScope) String() string {
 func (*AccessScope) ProtoMessage() {}
 
 func (x *AccessScope) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[98]
+	mi := &file_forestall_v1_types_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9734,7 +9867,7 @@ func (x *AccessScope) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessScope.ProtoReflect.Descriptor instead.
 func (*AccessScope) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{98}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *AccessScope) GetRoles() []*RoleBinding {
@@ -9756,7 +9889,7 @@ type RoleBinding struct {
 
 func (x *RoleBinding) Reset() {
 	*x = RoleBinding{}
-	mi := &file_forestall_v1_types_proto_msgTypes[99]
+	mi := &file_forestall_v1_types_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9768,7 +9901,7 @@ func (x *RoleBinding) String() string {
 func (*RoleBinding) ProtoMessage() {}
 
 func (x *RoleBinding) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[99]
+	mi := &file_forestall_v1_types_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9781,7 +9914,7 @@ func (x *RoleBinding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RoleBinding.ProtoReflect.Descriptor instead.
 func (*RoleBinding) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{99}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *RoleBinding) GetRole() string {
@@ -9826,13 +9959,17 @@ type LibvirtSpec struct {
 	GuestNode     string                 `protobuf:"bytes,16,opt,name=guest_node,json=guestNode,proto3" json:"guest_node,omitempty"`
 	StopGrace     *durationpb.Duration   `protobuf:"bytes,17,opt,name=stop_grace,json=stopGrace,proto3" json:"stop_grace,omitempty"`
 	Migration     *MigrationSpec         `protobuf:"bytes,18,opt,name=migration,proto3" json:"migration,omitempty"`
+	State         string                 `protobuf:"bytes,19,opt,name=state,proto3" json:"state,omitempty"`
+	ResetAfter    *durationpb.Duration   `protobuf:"bytes,20,opt,name=reset_after,json=resetAfter,proto3" json:"reset_after,omitempty"`
+	StartAfter    []string               `protobuf:"bytes,21,rep,name=start_after,json=startAfter,proto3" json:"start_after,omitempty"`
+	AntiAffinity  string                 `protobuf:"bytes,22,opt,name=anti_affinity,json=antiAffinity,proto3" json:"anti_affinity,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *LibvirtSpec) Reset() {
 	*x = LibvirtSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[100]
+	mi := &file_forestall_v1_types_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9844,7 +9981,7 @@ func (x *LibvirtSpec) String() string {
 func (*LibvirtSpec) ProtoMessage() {}
 
 func (x *LibvirtSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[100]
+	mi := &file_forestall_v1_types_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9857,7 +9994,7 @@ func (x *LibvirtSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LibvirtSpec.ProtoReflect.Descriptor instead.
 func (*LibvirtSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{100}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *LibvirtSpec) GetUri() string {
@@ -9986,6 +10123,34 @@ func (x *LibvirtSpec) GetMigration() *MigrationSpec {
 	return nil
 }
 
+func (x *LibvirtSpec) GetState() string {
+	if x != nil {
+		return x.State
+	}
+	return ""
+}
+
+func (x *LibvirtSpec) GetResetAfter() *durationpb.Duration {
+	if x != nil {
+		return x.ResetAfter
+	}
+	return nil
+}
+
+func (x *LibvirtSpec) GetStartAfter() []string {
+	if x != nil {
+		return x.StartAfter
+	}
+	return nil
+}
+
+func (x *LibvirtSpec) GetAntiAffinity() string {
+	if x != nil {
+		return x.AntiAffinity
+	}
+	return ""
+}
+
 // LibvirtAdopt identifies a running domain.
 type LibvirtAdopt struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -9998,7 +10163,7 @@ type LibvirtAdopt struct {
 
 func (x *LibvirtAdopt) Reset() {
 	*x = LibvirtAdopt{}
-	mi := &file_forestall_v1_types_proto_msgTypes[101]
+	mi := &file_forestall_v1_types_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10010,7 +10175,7 @@ func (x *LibvirtAdopt) String() string {
 func (*LibvirtAdopt) ProtoMessage() {}
 
 func (x *LibvirtAdopt) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[101]
+	mi := &file_forestall_v1_types_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10023,7 +10188,7 @@ func (x *LibvirtAdopt) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LibvirtAdopt.ProtoReflect.Descriptor instead.
 func (*LibvirtAdopt) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{101}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *LibvirtAdopt) GetNode() string {
@@ -10058,7 +10223,7 @@ type VMSize struct {
 
 func (x *VMSize) Reset() {
 	*x = VMSize{}
-	mi := &file_forestall_v1_types_proto_msgTypes[102]
+	mi := &file_forestall_v1_types_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10070,7 +10235,7 @@ func (x *VMSize) String() string {
 func (*VMSize) ProtoMessage() {}
 
 func (x *VMSize) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[102]
+	mi := &file_forestall_v1_types_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10083,7 +10248,7 @@ func (x *VMSize) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VMSize.ProtoReflect.Descriptor instead.
 func (*VMSize) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{102}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *VMSize) GetCpus() int32 {
@@ -10102,23 +10267,24 @@ func (x *VMSize) GetMemory() int64 {
 
 // MigrationSpec configures how VMs move between hypervisors.
 type MigrationSpec struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Uri           string                 `protobuf:"bytes,1,opt,name=uri,proto3" json:"uri,omitempty"`
-	Environments  []string               `protobuf:"bytes,2,rep,name=environments,proto3" json:"environments,omitempty"`
-	Concurrency   int32                  `protobuf:"varint,3,opt,name=concurrency,proto3" json:"concurrency,omitempty"`
-	Timeout       *durationpb.Duration   `protobuf:"bytes,4,opt,name=timeout,proto3" json:"timeout,omitempty"`
-	MaxDowntime   *durationpb.Duration   `protobuf:"bytes,5,opt,name=max_downtime,json=maxDowntime,proto3" json:"max_downtime,omitempty"`
-	Bandwidth     int64                  `protobuf:"varint,6,opt,name=bandwidth,proto3" json:"bandwidth,omitempty"`
-	AutoConverge  bool                   `protobuf:"varint,7,opt,name=auto_converge,json=autoConverge,proto3" json:"auto_converge,omitempty"`
-	Tls           bool                   `protobuf:"varint,8,opt,name=tls,proto3" json:"tls,omitempty"`
-	Unsafe        bool                   `protobuf:"varint,9,opt,name=unsafe,proto3" json:"unsafe,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	Uri            string                 `protobuf:"bytes,1,opt,name=uri,proto3" json:"uri,omitempty"`
+	Environments   []string               `protobuf:"bytes,2,rep,name=environments,proto3" json:"environments,omitempty"`
+	Concurrency    int32                  `protobuf:"varint,3,opt,name=concurrency,proto3" json:"concurrency,omitempty"`
+	Timeout        *durationpb.Duration   `protobuf:"bytes,4,opt,name=timeout,proto3" json:"timeout,omitempty"`
+	MaxDowntime    *durationpb.Duration   `protobuf:"bytes,5,opt,name=max_downtime,json=maxDowntime,proto3" json:"max_downtime,omitempty"`
+	Bandwidth      int64                  `protobuf:"varint,6,opt,name=bandwidth,proto3" json:"bandwidth,omitempty"`
+	AutoConverge   bool                   `protobuf:"varint,7,opt,name=auto_converge,json=autoConverge,proto3" json:"auto_converge,omitempty"`
+	Tls            bool                   `protobuf:"varint,8,opt,name=tls,proto3" json:"tls,omitempty"`
+	Unsafe         bool                   `protobuf:"varint,9,opt,name=unsafe,proto3" json:"unsafe,omitempty"`
+	TlsDestination string                 `protobuf:"bytes,10,opt,name=tls_destination,json=tlsDestination,proto3" json:"tls_destination,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *MigrationSpec) Reset() {
 	*x = MigrationSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[103]
+	mi := &file_forestall_v1_types_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10130,7 +10296,7 @@ func (x *MigrationSpec) String() string {
 func (*MigrationSpec) ProtoMessage() {}
 
 func (x *MigrationSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[103]
+	mi := &file_forestall_v1_types_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10143,7 +10309,7 @@ func (x *MigrationSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MigrationSpec.ProtoReflect.Descriptor instead.
 func (*MigrationSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{103}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *MigrationSpec) GetUri() string {
@@ -10209,6 +10375,13 @@ func (x *MigrationSpec) GetUnsafe() bool {
 	return false
 }
 
+func (x *MigrationSpec) GetTlsDestination() string {
+	if x != nil {
+		return x.TlsDestination
+	}
+	return ""
+}
+
 // VMInfo describes a resource that is a virtual machine.
 type VMInfo struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -10222,7 +10395,7 @@ type VMInfo struct {
 
 func (x *VMInfo) Reset() {
 	*x = VMInfo{}
-	mi := &file_forestall_v1_types_proto_msgTypes[104]
+	mi := &file_forestall_v1_types_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10234,7 +10407,7 @@ func (x *VMInfo) String() string {
 func (*VMInfo) ProtoMessage() {}
 
 func (x *VMInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[104]
+	mi := &file_forestall_v1_types_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10247,7 +10420,7 @@ func (x *VMInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VMInfo.ProtoReflect.Descriptor instead.
 func (*VMInfo) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{104}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *VMInfo) GetDomain() string {
@@ -10293,7 +10466,7 @@ type VMTask struct {
 
 func (x *VMTask) Reset() {
 	*x = VMTask{}
-	mi := &file_forestall_v1_types_proto_msgTypes[105]
+	mi := &file_forestall_v1_types_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10305,7 +10478,7 @@ func (x *VMTask) String() string {
 func (*VMTask) ProtoMessage() {}
 
 func (x *VMTask) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[105]
+	mi := &file_forestall_v1_types_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10318,7 +10491,7 @@ func (x *VMTask) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VMTask.ProtoReflect.Descriptor instead.
 func (*VMTask) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{105}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *VMTask) GetDefinition() string {
@@ -10376,7 +10549,7 @@ type RemedySpec struct {
 
 func (x *RemedySpec) Reset() {
 	*x = RemedySpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[106]
+	mi := &file_forestall_v1_types_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10388,7 +10561,7 @@ func (x *RemedySpec) String() string {
 func (*RemedySpec) ProtoMessage() {}
 
 func (x *RemedySpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[106]
+	mi := &file_forestall_v1_types_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10401,7 +10574,7 @@ func (x *RemedySpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemedySpec.ProtoReflect.Descriptor instead.
 func (*RemedySpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{106}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *RemedySpec) GetSignal() string {
@@ -10449,7 +10622,7 @@ type RemedyAttempt struct {
 
 func (x *RemedyAttempt) Reset() {
 	*x = RemedyAttempt{}
-	mi := &file_forestall_v1_types_proto_msgTypes[107]
+	mi := &file_forestall_v1_types_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10461,7 +10634,7 @@ func (x *RemedyAttempt) String() string {
 func (*RemedyAttempt) ProtoMessage() {}
 
 func (x *RemedyAttempt) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[107]
+	mi := &file_forestall_v1_types_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10474,7 +10647,7 @@ func (x *RemedyAttempt) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemedyAttempt.ProtoReflect.Descriptor instead.
 func (*RemedyAttempt) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{107}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *RemedyAttempt) GetSignal() string {
@@ -10545,7 +10718,7 @@ type PgBackRestSpec struct {
 
 func (x *PgBackRestSpec) Reset() {
 	*x = PgBackRestSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[108]
+	mi := &file_forestall_v1_types_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10557,7 +10730,7 @@ func (x *PgBackRestSpec) String() string {
 func (*PgBackRestSpec) ProtoMessage() {}
 
 func (x *PgBackRestSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[108]
+	mi := &file_forestall_v1_types_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10570,7 +10743,7 @@ func (x *PgBackRestSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PgBackRestSpec.ProtoReflect.Descriptor instead.
 func (*PgBackRestSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{108}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *PgBackRestSpec) GetStanza() string {
@@ -10605,7 +10778,7 @@ type RestoreSpec struct {
 
 func (x *RestoreSpec) Reset() {
 	*x = RestoreSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[109]
+	mi := &file_forestall_v1_types_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10617,7 +10790,7 @@ func (x *RestoreSpec) String() string {
 func (*RestoreSpec) ProtoMessage() {}
 
 func (x *RestoreSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[109]
+	mi := &file_forestall_v1_types_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10630,7 +10803,7 @@ func (x *RestoreSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreSpec.ProtoReflect.Descriptor instead.
 func (*RestoreSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{109}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *RestoreSpec) GetFrom() *PgBackRestSpec {
@@ -10661,7 +10834,7 @@ type RestoreTarget struct {
 
 func (x *RestoreTarget) Reset() {
 	*x = RestoreTarget{}
-	mi := &file_forestall_v1_types_proto_msgTypes[110]
+	mi := &file_forestall_v1_types_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10673,7 +10846,7 @@ func (x *RestoreTarget) String() string {
 func (*RestoreTarget) ProtoMessage() {}
 
 func (x *RestoreTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[110]
+	mi := &file_forestall_v1_types_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10686,7 +10859,7 @@ func (x *RestoreTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreTarget.ProtoReflect.Descriptor instead.
 func (*RestoreTarget) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{110}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *RestoreTarget) GetTime() string {
@@ -10753,7 +10926,7 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\acommand\x18\b \x03(\tR\acommand\x127\n" +
 	"\alibvirt\x18\t \x01(\v2\x1d.forestall.v1.LibvirtProviderR\alibvirt\x12+\n" +
 	"\x03ec2\x18\n" +
-	" \x01(\v2\x19.forestall.v1.EC2ProviderR\x03ec2\"\xe1\x01\n" +
+	" \x01(\v2\x19.forestall.v1.EC2ProviderR\x03ec2\"\xfe\x01\n" +
 	"\bHostSize\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1f\n" +
 	"\vhourly_cost\x18\x02 \x01(\x01R\n" +
@@ -10762,11 +10935,12 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\x05slots\x18\x04 \x01(\x05R\x05slots\x12.\n" +
 	"\x13requests_per_second\x18\x05 \x01(\x05R\x11requestsPerSecond\x12\x12\n" +
 	"\x04cpus\x18\x06 \x01(\x05R\x04cpus\x12\x16\n" +
-	"\x06memory\x18\a \x01(\x03R\x06memory\"S\n" +
+	"\x06memory\x18\a \x01(\x03R\x06memory\x12\x1b\n" +
+	"\twarm_pool\x18\b \x01(\x05R\bwarmPool\"S\n" +
 	"\x0fLibvirtProvider\x12\x10\n" +
 	"\x03uri\x18\x01 \x01(\tR\x03uri\x12\x1a\n" +
 	"\btemplate\x18\x02 \x01(\tR\btemplate\x12\x12\n" +
-	"\x04pool\x18\x03 \x01(\tR\x04pool\"\xde\x01\n" +
+	"\x04pool\x18\x03 \x01(\tR\x04pool\"\xa1\x02\n" +
 	"\vEC2Provider\x12\x16\n" +
 	"\x06region\x18\x01 \x01(\tR\x06region\x12\x14\n" +
 	"\x05image\x18\x02 \x01(\tR\x05image\x12\x16\n" +
@@ -10774,7 +10948,9 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\x0fsecurity_groups\x18\x04 \x03(\tR\x0esecurityGroups\x12)\n" +
 	"\x10instance_profile\x18\x05 \x01(\tR\x0finstanceProfile\x12\x19\n" +
 	"\bkey_name\x18\x06 \x01(\tR\akeyName\x12\x1a\n" +
-	"\bendpoint\x18\a \x01(\tR\bendpoint\"\x95\x06\n" +
+	"\bendpoint\x18\a \x01(\tR\bendpoint\x12'\n" +
+	"\x0flaunch_template\x18\b \x01(\tR\x0elaunchTemplate\x12\x18\n" +
+	"\asubnets\x18\t \x03(\tR\asubnets\"\x95\x06\n" +
 	"\x04Node\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12 \n" +
 	"\venvironment\x18\x02 \x01(\tR\venvironment\x12\x18\n" +
@@ -11328,12 +11504,14 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\bresource\x18\x01 \x01(\tR\bresource\x12\x16\n" +
 	"\x06series\x18\x02 \x01(\tR\x06series\x12\x14\n" +
 	"\x05state\x18\x03 \x01(\tR\x05state\x12\x16\n" +
-	"\x06detail\x18\x04 \x01(\tR\x06detail\"\x8d\x01\n" +
+	"\x06detail\x18\x04 \x01(\tR\x06detail\"\xaf\x01\n" +
 	"\n" +
 	"HostReport\x12*\n" +
 	"\x04risk\x18\x01 \x01(\v2\x16.forestall.v1.NodeRiskR\x04risk\x125\n" +
 	"\awatched\x18\x02 \x03(\v2\x1b.forestall.v1.WatchedSeriesR\awatched\x12\x1c\n" +
-	"\tdisk_free\x18\xfa\x01 \x01(\x03R\bdiskFree\"\x87\x01\n" +
+	"\tdisk_free\x18\xfa\x01 \x01(\x03R\bdiskFree\x12 \n" +
+	"\vmemory_free\x18\xfc\x02 \x01(\x03R\n" +
+	"memoryFree\"\x87\x01\n" +
 	"\vShadowScore\x12\x14\n" +
 	"\x05model\x18\x01 \x01(\tR\x05model\x12\x14\n" +
 	"\x05known\x18\x02 \x01(\bR\x05known\x12\x18\n" +
@@ -11693,14 +11871,25 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
 	"\x06access\x18\x02 \x01(\tR\x06access\x12\x10\n" +
 	"\x03key\x18\x03 \x01(\tR\x03key\x122\n" +
-	"\x06issued\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\x06issued\"\x85\x01\n" +
+	"\x06issued\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\x06issued\"\x9e\x02\n" +
 	"\n" +
 	"Protection\x12\x14\n" +
 	"\x05state\x18\x01 \x01(\tR\x05state\x12\x14\n" +
 	"\x05guard\x18\x02 \x01(\tR\x05guard\x12\x16\n" +
 	"\x06reason\x18\x03 \x01(\tR\x06reason\x12\x16\n" +
 	"\x06remedy\x18\x04 \x01(\tR\x06remedy\x12\x1b\n" +
-	"\bexposure\x18\xe6\x01 \x01(\tR\bexposure\"\xd4\x01\n" +
+	"\bexposure\x18\xe6\x01 \x01(\tR\bexposure\x12:\n" +
+	"\n" +
+	"checked_at\x18\xfc\x02 \x01(\v2\x1a.google.protobuf.TimestampR\tcheckedAt\x12\x19\n" +
+	"\awarning\x18\xfd\x02 \x01(\tR\awarning\x12@\n" +
+	"\venvironment\x18\xfe\x02 \x01(\v2\x1d.forestall.v1.ProtectionLevelR\venvironment\"\xa8\x01\n" +
+	"\x0fProtectionLevel\x12\x14\n" +
+	"\x05state\x18\x01 \x01(\tR\x05state\x12\x14\n" +
+	"\x05guard\x18\x02 \x01(\tR\x05guard\x12\x16\n" +
+	"\x06reason\x18\x03 \x01(\tR\x06reason\x12\x16\n" +
+	"\x06remedy\x18\x04 \x01(\tR\x06remedy\x129\n" +
+	"\n" +
+	"checked_at\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\tcheckedAt\"\xd4\x01\n" +
 	"\vReplication\x12\x12\n" +
 	"\x04role\x18\x01 \x01(\tR\x04role\x12\x1a\n" +
 	"\btimeline\x18\x02 \x01(\rR\btimeline\x12\x10\n" +
@@ -11729,7 +11918,7 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\vRoleBinding\x12\x12\n" +
 	"\x04role\x18\x01 \x01(\tR\x04role\x12\x16\n" +
 	"\x06groups\x18\x02 \x03(\tR\x06groups\x12\"\n" +
-	"\fenvironments\x18\x03 \x03(\tR\fenvironments\"\x9b\x05\n" +
+	"\fenvironments\x18\x03 \x03(\tR\fenvironments\"\xb3\x06\n" +
 	"\vLibvirtSpec\x12\x10\n" +
 	"\x03uri\x18\x01 \x01(\tR\x03uri\x12\x18\n" +
 	"\astorage\x18\x02 \x01(\tR\astorage\x12\x12\n" +
@@ -11751,7 +11940,13 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"guest_node\x18\x10 \x01(\tR\tguestNode\x128\n" +
 	"\n" +
 	"stop_grace\x18\x11 \x01(\v2\x19.google.protobuf.DurationR\tstopGrace\x129\n" +
-	"\tmigration\x18\x12 \x01(\v2\x1b.forestall.v1.MigrationSpecR\tmigration\x1aN\n" +
+	"\tmigration\x18\x12 \x01(\v2\x1b.forestall.v1.MigrationSpecR\tmigration\x12\x14\n" +
+	"\x05state\x18\x13 \x01(\tR\x05state\x12:\n" +
+	"\vreset_after\x18\x14 \x01(\v2\x19.google.protobuf.DurationR\n" +
+	"resetAfter\x12\x1f\n" +
+	"\vstart_after\x18\x15 \x03(\tR\n" +
+	"startAfter\x12#\n" +
+	"\ranti_affinity\x18\x16 \x01(\tR\fantiAffinity\x1aN\n" +
 	"\n" +
 	"SizesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12*\n" +
@@ -11762,7 +11957,7 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\aaddress\x18\x03 \x01(\tR\aaddress\"4\n" +
 	"\x06VMSize\x12\x12\n" +
 	"\x04cpus\x18\x01 \x01(\x05R\x04cpus\x12\x16\n" +
-	"\x06memory\x18\x02 \x01(\x03R\x06memory\"\xc7\x02\n" +
+	"\x06memory\x18\x02 \x01(\x03R\x06memory\"\xf0\x02\n" +
 	"\rMigrationSpec\x12\x10\n" +
 	"\x03uri\x18\x01 \x01(\tR\x03uri\x12\"\n" +
 	"\fenvironments\x18\x02 \x03(\tR\fenvironments\x12 \n" +
@@ -11772,7 +11967,9 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\tbandwidth\x18\x06 \x01(\x03R\tbandwidth\x12#\n" +
 	"\rauto_converge\x18\a \x01(\bR\fautoConverge\x12\x10\n" +
 	"\x03tls\x18\b \x01(\bR\x03tls\x12\x16\n" +
-	"\x06unsafe\x18\t \x01(\bR\x06unsafe\"l\n" +
+	"\x06unsafe\x18\t \x01(\bR\x06unsafe\x12'\n" +
+	"\x0ftls_destination\x18\n" +
+	" \x01(\tR\x0etlsDestination\"l\n" +
 	"\x06VMInfo\x12\x16\n" +
 	"\x06domain\x18\x01 \x01(\tR\x06domain\x12\x12\n" +
 	"\x04cpus\x18\x02 \x01(\x05R\x04cpus\x12\x16\n" +
@@ -11830,7 +12027,7 @@ func file_forestall_v1_types_proto_rawDescGZIP() []byte {
 	return file_forestall_v1_types_proto_rawDescData
 }
 
-var file_forestall_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 122)
+var file_forestall_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 123)
 var file_forestall_v1_types_proto_goTypes = []any{
 	(*Environment)(nil),           // 0: forestall.v1.Environment
 	(*HostProvider)(nil),          // 1: forestall.v1.HostProvider
@@ -11926,51 +12123,52 @@ var file_forestall_v1_types_proto_goTypes = []any{
 	(*JoinToken)(nil),             // 91: forestall.v1.JoinToken
 	(*Grant)(nil),                 // 92: forestall.v1.Grant
 	(*Protection)(nil),            // 93: forestall.v1.Protection
-	(*Replication)(nil),           // 94: forestall.v1.Replication
-	(*ConfigState)(nil),           // 95: forestall.v1.ConfigState
-	(*PendingChange)(nil),         // 96: forestall.v1.PendingChange
-	(*SpecChange)(nil),            // 97: forestall.v1.SpecChange
-	(*AccessScope)(nil),           // 98: forestall.v1.AccessScope
-	(*RoleBinding)(nil),           // 99: forestall.v1.RoleBinding
-	(*LibvirtSpec)(nil),           // 100: forestall.v1.LibvirtSpec
-	(*LibvirtAdopt)(nil),          // 101: forestall.v1.LibvirtAdopt
-	(*VMSize)(nil),                // 102: forestall.v1.VMSize
-	(*MigrationSpec)(nil),         // 103: forestall.v1.MigrationSpec
-	(*VMInfo)(nil),                // 104: forestall.v1.VMInfo
-	(*VMTask)(nil),                // 105: forestall.v1.VMTask
-	(*RemedySpec)(nil),            // 106: forestall.v1.RemedySpec
-	(*RemedyAttempt)(nil),         // 107: forestall.v1.RemedyAttempt
-	(*PgBackRestSpec)(nil),        // 108: forestall.v1.PgBackRestSpec
-	(*RestoreSpec)(nil),           // 109: forestall.v1.RestoreSpec
-	(*RestoreTarget)(nil),         // 110: forestall.v1.RestoreTarget
-	nil,                           // 111: forestall.v1.Node.LabelsEntry
-	nil,                           // 112: forestall.v1.MonitoringSignal.AttributesEntry
-	nil,                           // 113: forestall.v1.MonitoringAlert.LabelsEntry
-	nil,                           // 114: forestall.v1.ProcessSpec.EnvEntry
-	nil,                           // 115: forestall.v1.PostgresSpec.SettingsEntry
-	nil,                           // 116: forestall.v1.RedisSpec.SettingsEntry
-	nil,                           // 117: forestall.v1.ProbeSpec.OptionsEntry
-	nil,                           // 118: forestall.v1.HostSelector.LabelsEntry
-	nil,                           // 119: forestall.v1.Policy.AutonomyForEntry
-	nil,                           // 120: forestall.v1.Operation.WeightsEntry
-	nil,                           // 121: forestall.v1.LibvirtSpec.SizesEntry
-	(*durationpb.Duration)(nil),   // 122: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil), // 123: google.protobuf.Timestamp
-	(*structpb.Struct)(nil),       // 124: google.protobuf.Struct
+	(*ProtectionLevel)(nil),       // 94: forestall.v1.ProtectionLevel
+	(*Replication)(nil),           // 95: forestall.v1.Replication
+	(*ConfigState)(nil),           // 96: forestall.v1.ConfigState
+	(*PendingChange)(nil),         // 97: forestall.v1.PendingChange
+	(*SpecChange)(nil),            // 98: forestall.v1.SpecChange
+	(*AccessScope)(nil),           // 99: forestall.v1.AccessScope
+	(*RoleBinding)(nil),           // 100: forestall.v1.RoleBinding
+	(*LibvirtSpec)(nil),           // 101: forestall.v1.LibvirtSpec
+	(*LibvirtAdopt)(nil),          // 102: forestall.v1.LibvirtAdopt
+	(*VMSize)(nil),                // 103: forestall.v1.VMSize
+	(*MigrationSpec)(nil),         // 104: forestall.v1.MigrationSpec
+	(*VMInfo)(nil),                // 105: forestall.v1.VMInfo
+	(*VMTask)(nil),                // 106: forestall.v1.VMTask
+	(*RemedySpec)(nil),            // 107: forestall.v1.RemedySpec
+	(*RemedyAttempt)(nil),         // 108: forestall.v1.RemedyAttempt
+	(*PgBackRestSpec)(nil),        // 109: forestall.v1.PgBackRestSpec
+	(*RestoreSpec)(nil),           // 110: forestall.v1.RestoreSpec
+	(*RestoreTarget)(nil),         // 111: forestall.v1.RestoreTarget
+	nil,                           // 112: forestall.v1.Node.LabelsEntry
+	nil,                           // 113: forestall.v1.MonitoringSignal.AttributesEntry
+	nil,                           // 114: forestall.v1.MonitoringAlert.LabelsEntry
+	nil,                           // 115: forestall.v1.ProcessSpec.EnvEntry
+	nil,                           // 116: forestall.v1.PostgresSpec.SettingsEntry
+	nil,                           // 117: forestall.v1.RedisSpec.SettingsEntry
+	nil,                           // 118: forestall.v1.ProbeSpec.OptionsEntry
+	nil,                           // 119: forestall.v1.HostSelector.LabelsEntry
+	nil,                           // 120: forestall.v1.Policy.AutonomyForEntry
+	nil,                           // 121: forestall.v1.Operation.WeightsEntry
+	nil,                           // 122: forestall.v1.LibvirtSpec.SizesEntry
+	(*durationpb.Duration)(nil),   // 123: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil), // 124: google.protobuf.Timestamp
+	(*structpb.Struct)(nil),       // 125: google.protobuf.Struct
 }
 var file_forestall_v1_types_proto_depIdxs = []int32{
 	1,   // 0: forestall.v1.Environment.provider:type_name -> forestall.v1.HostProvider
 	2,   // 1: forestall.v1.HostProvider.sizes:type_name -> forestall.v1.HostSize
-	122, // 2: forestall.v1.HostProvider.join_timeout:type_name -> google.protobuf.Duration
-	122, // 3: forestall.v1.HostProvider.idle_timeout:type_name -> google.protobuf.Duration
+	123, // 2: forestall.v1.HostProvider.join_timeout:type_name -> google.protobuf.Duration
+	123, // 3: forestall.v1.HostProvider.idle_timeout:type_name -> google.protobuf.Duration
 	3,   // 4: forestall.v1.HostProvider.libvirt:type_name -> forestall.v1.LibvirtProvider
 	4,   // 5: forestall.v1.HostProvider.ec2:type_name -> forestall.v1.EC2Provider
-	123, // 6: forestall.v1.Node.joined_at:type_name -> google.protobuf.Timestamp
-	123, // 7: forestall.v1.Node.last_report:type_name -> google.protobuf.Timestamp
+	124, // 6: forestall.v1.Node.joined_at:type_name -> google.protobuf.Timestamp
+	124, // 7: forestall.v1.Node.last_report:type_name -> google.protobuf.Timestamp
 	82,  // 8: forestall.v1.Node.route_faults:type_name -> forestall.v1.RouteFault
 	54,  // 9: forestall.v1.Node.risk:type_name -> forestall.v1.NodeRisk
-	111, // 10: forestall.v1.Node.labels:type_name -> forestall.v1.Node.LabelsEntry
-	122, // 11: forestall.v1.GroupSpec.caller_timeout:type_name -> google.protobuf.Duration
+	112, // 10: forestall.v1.Node.labels:type_name -> forestall.v1.Node.LabelsEntry
+	123, // 11: forestall.v1.GroupSpec.caller_timeout:type_name -> google.protobuf.Duration
 	11,  // 12: forestall.v1.GroupSpec.process:type_name -> forestall.v1.ProcessSpec
 	25,  // 13: forestall.v1.GroupSpec.metrics:type_name -> forestall.v1.MetricsSpec
 	7,   // 14: forestall.v1.GroupSpec.monitoring:type_name -> forestall.v1.MonitoringSpec
@@ -11982,83 +12180,83 @@ var file_forestall_v1_types_proto_depIdxs = []int32{
 	14,  // 20: forestall.v1.GroupSpec.redis:type_name -> forestall.v1.RedisSpec
 	17,  // 21: forestall.v1.GroupSpec.external:type_name -> forestall.v1.ExternalSpec
 	20,  // 22: forestall.v1.GroupSpec.systemd:type_name -> forestall.v1.SystemdSpec
-	100, // 23: forestall.v1.GroupSpec.libvirt:type_name -> forestall.v1.LibvirtSpec
-	106, // 24: forestall.v1.GroupSpec.remedies:type_name -> forestall.v1.RemedySpec
+	101, // 23: forestall.v1.GroupSpec.libvirt:type_name -> forestall.v1.LibvirtSpec
+	107, // 24: forestall.v1.GroupSpec.remedies:type_name -> forestall.v1.RemedySpec
 	32,  // 25: forestall.v1.GroupSpec.hosts:type_name -> forestall.v1.HostSelector
 	30,  // 26: forestall.v1.GroupSpec.role_checks:type_name -> forestall.v1.RoleChecksSpec
 	8,   // 27: forestall.v1.MonitoringSpec.signals:type_name -> forestall.v1.MonitoringSignal
 	9,   // 28: forestall.v1.MonitoringSpec.alerts:type_name -> forestall.v1.MonitoringAlert
-	112, // 29: forestall.v1.MonitoringSignal.attributes:type_name -> forestall.v1.MonitoringSignal.AttributesEntry
-	122, // 30: forestall.v1.MonitoringSignal.interval:type_name -> google.protobuf.Duration
-	122, // 31: forestall.v1.MonitoringSignal.max_age:type_name -> google.protobuf.Duration
-	113, // 32: forestall.v1.MonitoringAlert.labels:type_name -> forestall.v1.MonitoringAlert.LabelsEntry
-	122, // 33: forestall.v1.MonitoringAlert.max_age:type_name -> google.protobuf.Duration
-	114, // 34: forestall.v1.ProcessSpec.env:type_name -> forestall.v1.ProcessSpec.EnvEntry
+	113, // 29: forestall.v1.MonitoringSignal.attributes:type_name -> forestall.v1.MonitoringSignal.AttributesEntry
+	123, // 30: forestall.v1.MonitoringSignal.interval:type_name -> google.protobuf.Duration
+	123, // 31: forestall.v1.MonitoringSignal.max_age:type_name -> google.protobuf.Duration
+	114, // 32: forestall.v1.MonitoringAlert.labels:type_name -> forestall.v1.MonitoringAlert.LabelsEntry
+	123, // 33: forestall.v1.MonitoringAlert.max_age:type_name -> google.protobuf.Duration
+	115, // 34: forestall.v1.ProcessSpec.env:type_name -> forestall.v1.ProcessSpec.EnvEntry
 	23,  // 35: forestall.v1.ProcessSpec.limits:type_name -> forestall.v1.Limits
-	122, // 36: forestall.v1.ProcessSpec.stop_grace:type_name -> google.protobuf.Duration
+	123, // 36: forestall.v1.ProcessSpec.stop_grace:type_name -> google.protobuf.Duration
 	24,  // 37: forestall.v1.ProcessSpec.ready:type_name -> forestall.v1.HTTPCheck
 	24,  // 38: forestall.v1.ProcessSpec.drain:type_name -> forestall.v1.HTTPCheck
 	24,  // 39: forestall.v1.ProcessSpec.serve:type_name -> forestall.v1.HTTPCheck
-	115, // 40: forestall.v1.PostgresSpec.settings:type_name -> forestall.v1.PostgresSpec.SettingsEntry
-	122, // 41: forestall.v1.PostgresSpec.drain_for:type_name -> google.protobuf.Duration
-	122, // 42: forestall.v1.PostgresSpec.stop_grace:type_name -> google.protobuf.Duration
+	116, // 40: forestall.v1.PostgresSpec.settings:type_name -> forestall.v1.PostgresSpec.SettingsEntry
+	123, // 41: forestall.v1.PostgresSpec.drain_for:type_name -> google.protobuf.Duration
+	123, // 42: forestall.v1.PostgresSpec.stop_grace:type_name -> google.protobuf.Duration
 	13,  // 43: forestall.v1.PostgresSpec.adopt:type_name -> forestall.v1.AdoptSpec
 	13,  // 44: forestall.v1.PostgresSpec.adopt_replicas:type_name -> forestall.v1.AdoptSpec
-	108, // 45: forestall.v1.PostgresSpec.pgbackrest:type_name -> forestall.v1.PgBackRestSpec
-	109, // 46: forestall.v1.PostgresSpec.restore:type_name -> forestall.v1.RestoreSpec
-	116, // 47: forestall.v1.RedisSpec.settings:type_name -> forestall.v1.RedisSpec.SettingsEntry
-	122, // 48: forestall.v1.RedisSpec.stop_grace:type_name -> google.protobuf.Duration
+	109, // 45: forestall.v1.PostgresSpec.pgbackrest:type_name -> forestall.v1.PgBackRestSpec
+	110, // 46: forestall.v1.PostgresSpec.restore:type_name -> forestall.v1.RestoreSpec
+	117, // 47: forestall.v1.RedisSpec.settings:type_name -> forestall.v1.RedisSpec.SettingsEntry
+	123, // 48: forestall.v1.RedisSpec.stop_grace:type_name -> google.protobuf.Duration
 	22,  // 49: forestall.v1.RedisSpec.users:type_name -> forestall.v1.RedisUser
 	15,  // 50: forestall.v1.RedisSpec.tls:type_name -> forestall.v1.RedisTLS
 	16,  // 51: forestall.v1.RedisSpec.adopt:type_name -> forestall.v1.RedisAdoptSpec
 	16,  // 52: forestall.v1.RedisSpec.adopt_replicas:type_name -> forestall.v1.RedisAdoptSpec
 	18,  // 53: forestall.v1.ExternalSpec.endpoints:type_name -> forestall.v1.ExternalEndpoint
 	19,  // 54: forestall.v1.ExternalSpec.snmp:type_name -> forestall.v1.SNMPSpec
-	122, // 55: forestall.v1.SNMPSpec.interval:type_name -> google.protobuf.Duration
+	123, // 55: forestall.v1.SNMPSpec.interval:type_name -> google.protobuf.Duration
 	21,  // 56: forestall.v1.SystemdSpec.units:type_name -> forestall.v1.SystemdUnit
-	122, // 57: forestall.v1.HTTPCheck.timeout:type_name -> google.protobuf.Duration
+	123, // 57: forestall.v1.HTTPCheck.timeout:type_name -> google.protobuf.Duration
 	26,  // 58: forestall.v1.MetricsSpec.limits:type_name -> forestall.v1.MetricLimit
 	24,  // 59: forestall.v1.ProbeSpec.http:type_name -> forestall.v1.HTTPCheck
-	122, // 60: forestall.v1.ProbeSpec.interval:type_name -> google.protobuf.Duration
-	122, // 61: forestall.v1.ProbeSpec.timeout:type_name -> google.protobuf.Duration
-	117, // 62: forestall.v1.ProbeSpec.options:type_name -> forestall.v1.ProbeSpec.OptionsEntry
-	122, // 63: forestall.v1.ListenSpec.hold_for:type_name -> google.protobuf.Duration
-	122, // 64: forestall.v1.ListenSpec.answer_within:type_name -> google.protobuf.Duration
-	122, // 65: forestall.v1.ListenSpec.hedge_after:type_name -> google.protobuf.Duration
+	123, // 60: forestall.v1.ProbeSpec.interval:type_name -> google.protobuf.Duration
+	123, // 61: forestall.v1.ProbeSpec.timeout:type_name -> google.protobuf.Duration
+	118, // 62: forestall.v1.ProbeSpec.options:type_name -> forestall.v1.ProbeSpec.OptionsEntry
+	123, // 63: forestall.v1.ListenSpec.hold_for:type_name -> google.protobuf.Duration
+	123, // 64: forestall.v1.ListenSpec.answer_within:type_name -> google.protobuf.Duration
+	123, // 65: forestall.v1.ListenSpec.hedge_after:type_name -> google.protobuf.Duration
 	29,  // 66: forestall.v1.ListenSpec.read_only:type_name -> forestall.v1.ReadOnlySpec
-	122, // 67: forestall.v1.ReadOnlySpec.max_lag:type_name -> google.protobuf.Duration
+	123, // 67: forestall.v1.ReadOnlySpec.max_lag:type_name -> google.protobuf.Duration
 	34,  // 68: forestall.v1.StandbyRule.when:type_name -> forestall.v1.StandbyWhen
 	35,  // 69: forestall.v1.StandbyRule.minimum:type_name -> forestall.v1.StandbyMinimum
 	32,  // 70: forestall.v1.StandbyRule.hosts:type_name -> forestall.v1.HostSelector
-	122, // 71: forestall.v1.StandbyRule.delay:type_name -> google.protobuf.Duration
-	118, // 72: forestall.v1.HostSelector.labels:type_name -> forestall.v1.HostSelector.LabelsEntry
-	122, // 73: forestall.v1.StandbyOptions.delay:type_name -> google.protobuf.Duration
-	119, // 74: forestall.v1.Policy.autonomy_for:type_name -> forestall.v1.Policy.AutonomyForEntry
-	122, // 75: forestall.v1.Policy.horizon:type_name -> google.protobuf.Duration
+	123, // 71: forestall.v1.StandbyRule.delay:type_name -> google.protobuf.Duration
+	119, // 72: forestall.v1.HostSelector.labels:type_name -> forestall.v1.HostSelector.LabelsEntry
+	123, // 73: forestall.v1.StandbyOptions.delay:type_name -> google.protobuf.Duration
+	120, // 74: forestall.v1.Policy.autonomy_for:type_name -> forestall.v1.Policy.AutonomyForEntry
+	123, // 75: forestall.v1.Policy.horizon:type_name -> google.protobuf.Duration
 	37,  // 76: forestall.v1.Policy.suspicion:type_name -> forestall.v1.Suspicion
-	122, // 77: forestall.v1.Policy.hold_down:type_name -> google.protobuf.Duration
-	122, // 78: forestall.v1.Policy.cool_down:type_name -> google.protobuf.Duration
+	123, // 77: forestall.v1.Policy.hold_down:type_name -> google.protobuf.Duration
+	123, // 78: forestall.v1.Policy.cool_down:type_name -> google.protobuf.Duration
 	38,  // 79: forestall.v1.Policy.on_failure:type_name -> forestall.v1.OnFailure
 	39,  // 80: forestall.v1.Policy.canary:type_name -> forestall.v1.Canary
 	40,  // 81: forestall.v1.Policy.ramp:type_name -> forestall.v1.Ramp
-	122, // 82: forestall.v1.Policy.drain_timeout:type_name -> google.protobuf.Duration
-	122, // 83: forestall.v1.Policy.min_keep:type_name -> google.protobuf.Duration
+	123, // 82: forestall.v1.Policy.drain_timeout:type_name -> google.protobuf.Duration
+	123, // 83: forestall.v1.Policy.min_keep:type_name -> google.protobuf.Duration
 	41,  // 84: forestall.v1.Policy.failback:type_name -> forestall.v1.FailbackPolicy
-	122, // 85: forestall.v1.Policy.drill_age:type_name -> google.protobuf.Duration
+	123, // 85: forestall.v1.Policy.drill_age:type_name -> google.protobuf.Duration
 	42,  // 86: forestall.v1.Policy.benefit:type_name -> forestall.v1.Benefit
 	43,  // 87: forestall.v1.Policy.windows:type_name -> forestall.v1.Window
 	43,  // 88: forestall.v1.Policy.maintenance:type_name -> forestall.v1.Window
-	122, // 89: forestall.v1.OnFailure.grace:type_name -> google.protobuf.Duration
-	122, // 90: forestall.v1.Canary.soak:type_name -> google.protobuf.Duration
-	122, // 91: forestall.v1.Canary.warm_up:type_name -> google.protobuf.Duration
-	122, // 92: forestall.v1.Ramp.soak:type_name -> google.protobuf.Duration
-	122, // 93: forestall.v1.FailbackPolicy.soak:type_name -> google.protobuf.Duration
+	123, // 89: forestall.v1.OnFailure.grace:type_name -> google.protobuf.Duration
+	123, // 90: forestall.v1.Canary.soak:type_name -> google.protobuf.Duration
+	123, // 91: forestall.v1.Canary.warm_up:type_name -> google.protobuf.Duration
+	123, // 92: forestall.v1.Ramp.soak:type_name -> google.protobuf.Duration
+	123, // 93: forestall.v1.FailbackPolicy.soak:type_name -> google.protobuf.Duration
 	6,   // 94: forestall.v1.Group.spec:type_name -> forestall.v1.GroupSpec
-	123, // 95: forestall.v1.Group.moved_at:type_name -> google.protobuf.Timestamp
-	123, // 96: forestall.v1.Group.cool_down_until:type_name -> google.protobuf.Timestamp
-	123, // 97: forestall.v1.Group.drilled_at:type_name -> google.protobuf.Timestamp
+	124, // 95: forestall.v1.Group.moved_at:type_name -> google.protobuf.Timestamp
+	124, // 96: forestall.v1.Group.cool_down_until:type_name -> google.protobuf.Timestamp
+	124, // 97: forestall.v1.Group.drilled_at:type_name -> google.protobuf.Timestamp
 	78,  // 98: forestall.v1.Group.route:type_name -> forestall.v1.Route
-	123, // 99: forestall.v1.Group.created_at:type_name -> google.protobuf.Timestamp
+	124, // 99: forestall.v1.Group.created_at:type_name -> google.protobuf.Timestamp
 	50,  // 100: forestall.v1.Group.resources:type_name -> forestall.v1.Resource
 	53,  // 101: forestall.v1.Group.scores:type_name -> forestall.v1.FailureScore
 	82,  // 102: forestall.v1.Group.route_faults:type_name -> forestall.v1.RouteFault
@@ -12069,121 +12267,125 @@ var file_forestall_v1_types_proto_depIdxs = []int32{
 	87,  // 107: forestall.v1.Group.near:type_name -> forestall.v1.NearWork
 	46,  // 108: forestall.v1.Group.recovery:type_name -> forestall.v1.Recovery
 	93,  // 109: forestall.v1.Group.protection:type_name -> forestall.v1.Protection
-	107, // 110: forestall.v1.Group.remedies:type_name -> forestall.v1.RemedyAttempt
+	108, // 110: forestall.v1.Group.remedies:type_name -> forestall.v1.RemedyAttempt
 	45,  // 111: forestall.v1.Group.reads:type_name -> forestall.v1.ReadEndpoint
-	123, // 112: forestall.v1.Recovery.since:type_name -> google.protobuf.Timestamp
+	124, // 112: forestall.v1.Recovery.since:type_name -> google.protobuf.Timestamp
 	47,  // 113: forestall.v1.Recovery.found:type_name -> forestall.v1.Found
 	50,  // 114: forestall.v1.Found.resource:type_name -> forestall.v1.Resource
 	62,  // 115: forestall.v1.SyncState.held:type_name -> forestall.v1.Synchrony
 	62,  // 116: forestall.v1.SyncState.ordered:type_name -> forestall.v1.Synchrony
-	123, // 117: forestall.v1.SyncState.since:type_name -> google.protobuf.Timestamp
-	123, // 118: forestall.v1.Resource.ready_at:type_name -> google.protobuf.Timestamp
-	123, // 119: forestall.v1.Resource.health_since:type_name -> google.protobuf.Timestamp
-	123, // 120: forestall.v1.Resource.phase_since:type_name -> google.protobuf.Timestamp
-	123, // 121: forestall.v1.Resource.hold_down_until:type_name -> google.protobuf.Timestamp
-	123, // 122: forestall.v1.Resource.stale_since:type_name -> google.protobuf.Timestamp
-	94,  // 123: forestall.v1.Resource.replication:type_name -> forestall.v1.Replication
-	95,  // 124: forestall.v1.Resource.config:type_name -> forestall.v1.ConfigState
-	104, // 125: forestall.v1.Resource.vm:type_name -> forestall.v1.VMInfo
+	124, // 117: forestall.v1.SyncState.since:type_name -> google.protobuf.Timestamp
+	124, // 118: forestall.v1.Resource.ready_at:type_name -> google.protobuf.Timestamp
+	124, // 119: forestall.v1.Resource.health_since:type_name -> google.protobuf.Timestamp
+	124, // 120: forestall.v1.Resource.phase_since:type_name -> google.protobuf.Timestamp
+	124, // 121: forestall.v1.Resource.hold_down_until:type_name -> google.protobuf.Timestamp
+	124, // 122: forestall.v1.Resource.stale_since:type_name -> google.protobuf.Timestamp
+	95,  // 123: forestall.v1.Resource.replication:type_name -> forestall.v1.Replication
+	96,  // 124: forestall.v1.Resource.config:type_name -> forestall.v1.ConfigState
+	105, // 125: forestall.v1.Resource.vm:type_name -> forestall.v1.VMInfo
 	33,  // 126: forestall.v1.Resource.standby:type_name -> forestall.v1.StandbyOptions
 	52,  // 127: forestall.v1.Evidence.to_limit:type_name -> forestall.v1.Forecast
-	123, // 128: forestall.v1.Evidence.at:type_name -> google.protobuf.Timestamp
-	122, // 129: forestall.v1.Evidence.ttl:type_name -> google.protobuf.Duration
-	122, // 130: forestall.v1.Forecast.median:type_name -> google.protobuf.Duration
-	122, // 131: forestall.v1.Forecast.lower:type_name -> google.protobuf.Duration
-	122, // 132: forestall.v1.Forecast.upper:type_name -> google.protobuf.Duration
-	122, // 133: forestall.v1.Forecast.horizon:type_name -> google.protobuf.Duration
-	122, // 134: forestall.v1.FailureScore.horizon:type_name -> google.protobuf.Duration
-	123, // 135: forestall.v1.FailureScore.at:type_name -> google.protobuf.Timestamp
+	124, // 128: forestall.v1.Evidence.at:type_name -> google.protobuf.Timestamp
+	123, // 129: forestall.v1.Evidence.ttl:type_name -> google.protobuf.Duration
+	123, // 130: forestall.v1.Forecast.median:type_name -> google.protobuf.Duration
+	123, // 131: forestall.v1.Forecast.lower:type_name -> google.protobuf.Duration
+	123, // 132: forestall.v1.Forecast.upper:type_name -> google.protobuf.Duration
+	123, // 133: forestall.v1.Forecast.horizon:type_name -> google.protobuf.Duration
+	123, // 134: forestall.v1.FailureScore.horizon:type_name -> google.protobuf.Duration
+	124, // 135: forestall.v1.FailureScore.at:type_name -> google.protobuf.Timestamp
 	58,  // 136: forestall.v1.FailureScore.why:type_name -> forestall.v1.Contribution
 	52,  // 137: forestall.v1.FailureScore.to_failure:type_name -> forestall.v1.Forecast
-	122, // 138: forestall.v1.FailureScore.age:type_name -> google.protobuf.Duration
+	123, // 138: forestall.v1.FailureScore.age:type_name -> google.protobuf.Duration
 	57,  // 139: forestall.v1.FailureScore.shadow:type_name -> forestall.v1.ShadowScore
 	58,  // 140: forestall.v1.NodeRisk.why:type_name -> forestall.v1.Contribution
 	54,  // 141: forestall.v1.HostReport.risk:type_name -> forestall.v1.NodeRisk
 	55,  // 142: forestall.v1.HostReport.watched:type_name -> forestall.v1.WatchedSeries
-	123, // 143: forestall.v1.Observed.at:type_name -> google.protobuf.Timestamp
+	124, // 143: forestall.v1.Observed.at:type_name -> google.protobuf.Timestamp
 	61,  // 144: forestall.v1.Observed.data:type_name -> forestall.v1.DataState
 	60,  // 145: forestall.v1.Observed.glass:type_name -> forestall.v1.BrokenGlass
-	95,  // 146: forestall.v1.Observed.config:type_name -> forestall.v1.ConfigState
-	104, // 147: forestall.v1.Observed.vm:type_name -> forestall.v1.VMInfo
-	123, // 148: forestall.v1.BrokenGlass.at:type_name -> google.protobuf.Timestamp
+	96,  // 146: forestall.v1.Observed.config:type_name -> forestall.v1.ConfigState
+	105, // 147: forestall.v1.Observed.vm:type_name -> forestall.v1.VMInfo
+	124, // 148: forestall.v1.BrokenGlass.at:type_name -> google.protobuf.Timestamp
 	63,  // 149: forestall.v1.DataState.received:type_name -> forestall.v1.Position
 	63,  // 150: forestall.v1.DataState.replayed:type_name -> forestall.v1.Position
-	122, // 151: forestall.v1.DataState.lag:type_name -> google.protobuf.Duration
+	123, // 151: forestall.v1.DataState.lag:type_name -> google.protobuf.Duration
 	62,  // 152: forestall.v1.DataState.waits:type_name -> forestall.v1.Synchrony
-	123, // 153: forestall.v1.Operation.step_since:type_name -> google.protobuf.Timestamp
+	124, // 153: forestall.v1.Operation.step_since:type_name -> google.protobuf.Timestamp
 	67,  // 154: forestall.v1.Operation.steps:type_name -> forestall.v1.StepRecord
 	78,  // 155: forestall.v1.Operation.restore:type_name -> forestall.v1.Route
-	123, // 156: forestall.v1.Operation.created_at:type_name -> google.protobuf.Timestamp
-	123, // 157: forestall.v1.Operation.ended_at:type_name -> google.protobuf.Timestamp
+	124, // 156: forestall.v1.Operation.created_at:type_name -> google.protobuf.Timestamp
+	124, // 157: forestall.v1.Operation.ended_at:type_name -> google.protobuf.Timestamp
 	68,  // 158: forestall.v1.Operation.outcome:type_name -> forestall.v1.Outcome
-	120, // 159: forestall.v1.Operation.weights:type_name -> forestall.v1.Operation.WeightsEntry
+	121, // 159: forestall.v1.Operation.weights:type_name -> forestall.v1.Operation.WeightsEntry
 	63,  // 160: forestall.v1.Operation.final:type_name -> forestall.v1.Position
 	65,  // 161: forestall.v1.Operation.manual:type_name -> forestall.v1.ManualFailover
 	66,  // 162: forestall.v1.Operation.rollout:type_name -> forestall.v1.RolloutSpec
-	122, // 163: forestall.v1.Operation.horizon:type_name -> google.protobuf.Duration
-	110, // 164: forestall.v1.Operation.target:type_name -> forestall.v1.RestoreTarget
-	122, // 165: forestall.v1.RolloutSpec.soak:type_name -> google.protobuf.Duration
-	122, // 166: forestall.v1.RolloutSpec.mirror:type_name -> google.protobuf.Duration
+	123, // 163: forestall.v1.Operation.horizon:type_name -> google.protobuf.Duration
+	111, // 164: forestall.v1.Operation.target:type_name -> forestall.v1.RestoreTarget
+	123, // 165: forestall.v1.RolloutSpec.soak:type_name -> google.protobuf.Duration
+	123, // 166: forestall.v1.RolloutSpec.mirror:type_name -> google.protobuf.Duration
 	43,  // 167: forestall.v1.RolloutSpec.windows:type_name -> forestall.v1.Window
-	123, // 168: forestall.v1.StepRecord.began:type_name -> google.protobuf.Timestamp
-	123, // 169: forestall.v1.StepRecord.ended:type_name -> google.protobuf.Timestamp
-	122, // 170: forestall.v1.Outcome.lead_time:type_name -> google.protobuf.Duration
-	123, // 171: forestall.v1.Outcome.at:type_name -> google.protobuf.Timestamp
-	123, // 172: forestall.v1.Decision.at:type_name -> google.protobuf.Timestamp
+	124, // 168: forestall.v1.StepRecord.began:type_name -> google.protobuf.Timestamp
+	124, // 169: forestall.v1.StepRecord.ended:type_name -> google.protobuf.Timestamp
+	123, // 170: forestall.v1.Outcome.lead_time:type_name -> google.protobuf.Duration
+	124, // 171: forestall.v1.Outcome.at:type_name -> google.protobuf.Timestamp
+	124, // 172: forestall.v1.Decision.at:type_name -> google.protobuf.Timestamp
 	70,  // 173: forestall.v1.Decision.guards:type_name -> forestall.v1.Guard
-	124, // 174: forestall.v1.Decision.snapshot:type_name -> google.protobuf.Struct
+	125, // 174: forestall.v1.Decision.snapshot:type_name -> google.protobuf.Struct
 	68,  // 175: forestall.v1.Decision.outcome:type_name -> forestall.v1.Outcome
-	122, // 176: forestall.v1.Decision.horizon:type_name -> google.protobuf.Duration
-	123, // 177: forestall.v1.Hold.since:type_name -> google.protobuf.Timestamp
-	123, // 178: forestall.v1.Hold.until:type_name -> google.protobuf.Timestamp
-	123, // 179: forestall.v1.Storm.since:type_name -> google.protobuf.Timestamp
-	123, // 180: forestall.v1.Model.since:type_name -> google.protobuf.Timestamp
-	123, // 181: forestall.v1.Model.changed:type_name -> google.protobuf.Timestamp
+	123, // 176: forestall.v1.Decision.horizon:type_name -> google.protobuf.Duration
+	124, // 177: forestall.v1.Hold.since:type_name -> google.protobuf.Timestamp
+	124, // 178: forestall.v1.Hold.until:type_name -> google.protobuf.Timestamp
+	124, // 179: forestall.v1.Storm.since:type_name -> google.protobuf.Timestamp
+	124, // 180: forestall.v1.Model.since:type_name -> google.protobuf.Timestamp
+	124, // 181: forestall.v1.Model.changed:type_name -> google.protobuf.Timestamp
 	74,  // 182: forestall.v1.Model.merit:type_name -> forestall.v1.Promotion
 	75,  // 183: forestall.v1.Model.tally:type_name -> forestall.v1.Tally
 	75,  // 184: forestall.v1.Model.acting:type_name -> forestall.v1.Tally
-	123, // 185: forestall.v1.Alarm.at:type_name -> google.protobuf.Timestamp
+	124, // 185: forestall.v1.Alarm.at:type_name -> google.protobuf.Timestamp
 	68,  // 186: forestall.v1.Alarm.outcome:type_name -> forestall.v1.Outcome
-	122, // 187: forestall.v1.Alarm.horizon:type_name -> google.protobuf.Duration
-	123, // 188: forestall.v1.Alert.since:type_name -> google.protobuf.Timestamp
-	123, // 189: forestall.v1.Alert.ended:type_name -> google.protobuf.Timestamp
+	123, // 187: forestall.v1.Alarm.horizon:type_name -> google.protobuf.Duration
+	124, // 188: forestall.v1.Alert.since:type_name -> google.protobuf.Timestamp
+	124, // 189: forestall.v1.Alert.ended:type_name -> google.protobuf.Timestamp
 	28,  // 190: forestall.v1.Route.listen:type_name -> forestall.v1.ListenSpec
 	79,  // 191: forestall.v1.Route.endpoints:type_name -> forestall.v1.Endpoint
-	123, // 192: forestall.v1.Endpoint.drain_by:type_name -> google.protobuf.Timestamp
+	124, // 192: forestall.v1.Endpoint.drain_by:type_name -> google.protobuf.Timestamp
 	83,  // 193: forestall.v1.RouterStatus.endpoints:type_name -> forestall.v1.EndpointStatus
 	81,  // 194: forestall.v1.RouterStatus.reads:type_name -> forestall.v1.ReadStatus
 	84,  // 195: forestall.v1.EndpointStatus.copies:type_name -> forestall.v1.Copies
-	122, // 196: forestall.v1.NeedlessMoves.watched:type_name -> google.protobuf.Duration
+	123, // 196: forestall.v1.NeedlessMoves.watched:type_name -> google.protobuf.Duration
 	86,  // 197: forestall.v1.NeedlessMoves.at:type_name -> forestall.v1.ThresholdMoves
-	123, // 198: forestall.v1.Event.at:type_name -> google.protobuf.Timestamp
-	124, // 199: forestall.v1.Event.object:type_name -> google.protobuf.Struct
-	122, // 200: forestall.v1.Server.clock_offset:type_name -> google.protobuf.Duration
-	123, // 201: forestall.v1.JoinToken.created_at:type_name -> google.protobuf.Timestamp
-	123, // 202: forestall.v1.JoinToken.expires_at:type_name -> google.protobuf.Timestamp
+	124, // 198: forestall.v1.Event.at:type_name -> google.protobuf.Timestamp
+	125, // 199: forestall.v1.Event.object:type_name -> google.protobuf.Struct
+	123, // 200: forestall.v1.Server.clock_offset:type_name -> google.protobuf.Duration
+	124, // 201: forestall.v1.JoinToken.created_at:type_name -> google.protobuf.Timestamp
+	124, // 202: forestall.v1.JoinToken.expires_at:type_name -> google.protobuf.Timestamp
 	92,  // 203: forestall.v1.JoinToken.grant:type_name -> forestall.v1.Grant
-	98,  // 204: forestall.v1.JoinToken.scope:type_name -> forestall.v1.AccessScope
-	123, // 205: forestall.v1.Grant.issued:type_name -> google.protobuf.Timestamp
-	122, // 206: forestall.v1.Replication.lag:type_name -> google.protobuf.Duration
-	96,  // 207: forestall.v1.ConfigState.pending:type_name -> forestall.v1.PendingChange
-	99,  // 208: forestall.v1.AccessScope.roles:type_name -> forestall.v1.RoleBinding
-	101, // 209: forestall.v1.LibvirtSpec.adopt:type_name -> forestall.v1.LibvirtAdopt
-	121, // 210: forestall.v1.LibvirtSpec.sizes:type_name -> forestall.v1.LibvirtSpec.SizesEntry
-	122, // 211: forestall.v1.LibvirtSpec.stop_grace:type_name -> google.protobuf.Duration
-	103, // 212: forestall.v1.LibvirtSpec.migration:type_name -> forestall.v1.MigrationSpec
-	122, // 213: forestall.v1.MigrationSpec.timeout:type_name -> google.protobuf.Duration
-	122, // 214: forestall.v1.MigrationSpec.max_downtime:type_name -> google.protobuf.Duration
-	122, // 215: forestall.v1.RemedySpec.timeout:type_name -> google.protobuf.Duration
-	123, // 216: forestall.v1.RemedyAttempt.at:type_name -> google.protobuf.Timestamp
-	108, // 217: forestall.v1.RestoreSpec.from:type_name -> forestall.v1.PgBackRestSpec
-	110, // 218: forestall.v1.RestoreSpec.target:type_name -> forestall.v1.RestoreTarget
-	102, // 219: forestall.v1.LibvirtSpec.SizesEntry.value:type_name -> forestall.v1.VMSize
-	220, // [220:220] is the sub-list for method output_type
-	220, // [220:220] is the sub-list for method input_type
-	220, // [220:220] is the sub-list for extension type_name
-	220, // [220:220] is the sub-list for extension extendee
-	0,   // [0:220] is the sub-list for field type_name
+	99,  // 204: forestall.v1.JoinToken.scope:type_name -> forestall.v1.AccessScope
+	124, // 205: forestall.v1.Grant.issued:type_name -> google.protobuf.Timestamp
+	124, // 206: forestall.v1.Protection.checked_at:type_name -> google.protobuf.Timestamp
+	94,  // 207: forestall.v1.Protection.environment:type_name -> forestall.v1.ProtectionLevel
+	124, // 208: forestall.v1.ProtectionLevel.checked_at:type_name -> google.protobuf.Timestamp
+	123, // 209: forestall.v1.Replication.lag:type_name -> google.protobuf.Duration
+	97,  // 210: forestall.v1.ConfigState.pending:type_name -> forestall.v1.PendingChange
+	100, // 211: forestall.v1.AccessScope.roles:type_name -> forestall.v1.RoleBinding
+	102, // 212: forestall.v1.LibvirtSpec.adopt:type_name -> forestall.v1.LibvirtAdopt
+	122, // 213: forestall.v1.LibvirtSpec.sizes:type_name -> forestall.v1.LibvirtSpec.SizesEntry
+	123, // 214: forestall.v1.LibvirtSpec.stop_grace:type_name -> google.protobuf.Duration
+	104, // 215: forestall.v1.LibvirtSpec.migration:type_name -> forestall.v1.MigrationSpec
+	123, // 216: forestall.v1.LibvirtSpec.reset_after:type_name -> google.protobuf.Duration
+	123, // 217: forestall.v1.MigrationSpec.timeout:type_name -> google.protobuf.Duration
+	123, // 218: forestall.v1.MigrationSpec.max_downtime:type_name -> google.protobuf.Duration
+	123, // 219: forestall.v1.RemedySpec.timeout:type_name -> google.protobuf.Duration
+	124, // 220: forestall.v1.RemedyAttempt.at:type_name -> google.protobuf.Timestamp
+	109, // 221: forestall.v1.RestoreSpec.from:type_name -> forestall.v1.PgBackRestSpec
+	111, // 222: forestall.v1.RestoreSpec.target:type_name -> forestall.v1.RestoreTarget
+	103, // 223: forestall.v1.LibvirtSpec.SizesEntry.value:type_name -> forestall.v1.VMSize
+	224, // [224:224] is the sub-list for method output_type
+	224, // [224:224] is the sub-list for method input_type
+	224, // [224:224] is the sub-list for extension type_name
+	224, // [224:224] is the sub-list for extension extendee
+	0,   // [0:224] is the sub-list for field type_name
 }
 
 func init() { file_forestall_v1_types_proto_init() }
@@ -12199,7 +12401,7 @@ func file_forestall_v1_types_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_forestall_v1_types_proto_rawDesc), len(file_forestall_v1_types_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   122,
+			NumMessages:   123,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -26,6 +26,10 @@ type Supply struct {
 	Hourly  forestall.Money    `json:"hourly"`            // current spend
 	Boot    forestall.Duration `json:"boot,omitempty"`    // measured time until a new host connects
 	Blocked map[string]string  `json:"blocked,omitempty"` // by size: why no further host is available
+	// Unproven is why the provider cannot be relied on to create a host, with the remedy. CheckedAt is
+	// when it last responded. They affect only the protection status.
+	Unproven  string    `json:"-"`
+	CheckedAt time.Time `json:"-"`
 }
 
 // Demand is a placement that is blocked only by a missing host.
