@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"net/url"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -27,8 +28,8 @@ type HostProvider struct {
 	// Servers lists the API addresses (host:port) at which new hosts reach the servers.
 	// Default: the servers' advertised addresses.
 	Servers []string `json:"servers,omitempty"`
-	// Setup is a shell script that a new host runs as root before it joins, for example to
-	// install the agent and the workload.
+	// Setup is a script that a new host runs as root before it joins, for example to install
+	// the agent and the workload. Without a #! line, it is run by sh -e.
 	Setup string `json:"setup,omitempty" redact:"true"`
 	// Command is the absolute path and arguments of the program of type exec. It must exist
 	// on every server.
@@ -60,7 +61,8 @@ type HostSize struct {
 	// Memory is the amount of memory, for types libvirt and exec. Default: that of the
 	// template.
 	Memory Bytes `json:"memory,omitempty"`
-	// WarmPool is the minimum number of empty hosts of this size that are kept ready. Default: 0.
+	// WarmPool is the minimum number of empty hosts of this size that are kept ready. They are
+	// kept stopped if the size has a stopped_hourly_cost, and running otherwise. Default: 0.
 	WarmPool int `json:"warm_pool,omitempty"`
 }
 
@@ -80,9 +82,10 @@ type LibvirtProvider struct {
 type EC2Provider struct {
 	// Region is the AWS region, such as eu-west-1. Required.
 	Region string `json:"region"`
-	// Image is the ID of an AMI with cloud-init. Required.
+	// Image is the ID of an AMI with cloud-init. It is required without a launch template.
+	// Default: that of the launch template.
 	Image string `json:"image"`
-	// Subnet is the ID of the subnet. Default: a subnet of the default VPC.
+	// Subnet is the ID of the subnet. Default: that of the launch template, or one of the default VPC.
 	Subnet string `json:"subnet,omitempty"`
 	// SecurityGroups lists security group IDs. Default: the VPC's default group.
 	SecurityGroups []string `json:"security_groups,omitempty"`
@@ -95,8 +98,8 @@ type EC2Provider struct {
 	// LaunchTemplate is the ID or name of a launch template, optionally followed by a colon and
 	// its version. The other fields override it.
 	LaunchTemplate string `json:"launch_template,omitempty"`
-	// Subnets lists subnets, usually in different zones, instead of Subnet. If a launch fails
-	// in one, the next is used.
+	// Subnets lists subnets in order of preference, usually in different zones. If a launch
+	// fails in one, the next is used. Set either subnet or subnets.
 	Subnets []string `json:"subnets,omitempty"`
 }
 
@@ -134,6 +137,7 @@ func (p *HostProvider) validateSizes(f *fieldChecker) {
 	if n := len(p.Sizes); n == 0 || n > 16 {
 		f.missing("provider.sizes", "list 1 to 16 sizes, each with a name and an hourly_cost")
 	}
+	pooled := 0
 	for i, s := range p.Sizes {
 		at := fmt.Sprintf("provider.sizes[%d].", i)
 		if s.Name == "" || len(s.Name) > 63 || slices.ContainsFunc(p.Sizes[:i], func(o HostSize) bool { return o.Name == s.Name }) {
@@ -147,6 +151,10 @@ func (p *HostProvider) validateSizes(f *fieldChecker) {
 		}
 		f.inRange(at+"slots", s.Slots, 0, 10_000)
 		f.inRange(at+"requests_per_second", s.RequestsPerSecond, 0, maxRequestRate)
+		f.inRange(at+"warm_pool", s.WarmPool, 0, 10_000)
+		if pooled += s.WarmPool; s.WarmPool > 0 && pooled > p.HostLimit() {
+			f.add(at+"warm_pool", s.WarmPool, fmt.Sprintf("the warm pools exceed provider.max_hosts (%d); reduce them or raise the limit", p.HostLimit()))
+		}
 		f.inRange(at+"cpus", s.CPUs, 0, 1024)
 		if s.Memory != 0 {
 			f.sizeInRange(at+"memory", s.Memory, 64<<20, 64<<40)
@@ -177,11 +185,32 @@ func (p *HostProvider) validateSections(f *fieldChecker) {
 		}
 		f.required("provider.libvirt.template", l.Template, "name the shut-off domain to copy")
 	}
-	if c := p.EC2; c != nil {
-		f.required("provider.ec2.region", c.Region, "name the AWS region, such as eu-west-1")
-		f.required("provider.ec2.image", c.Image, "give the ID of an AMI")
-		if u, ok := parseHTTPURL(c.Endpoint); c.Endpoint != "" && (!ok || u.User != nil) {
-			f.missing("provider.ec2.endpoint", "use an http:// or https:// URL without a user name or password")
+	if p.EC2 != nil {
+		p.EC2.validate(f)
+	}
+}
+
+var launchTemplatePattern = regexp.MustCompile(`^[\w().\-/]{3,}(:([1-9]\d*|\$Latest|\$Default))?$`)
+
+func (c *EC2Provider) validate(f *fieldChecker) {
+	f.required("provider.ec2.region", c.Region, "name the AWS region, such as eu-west-1")
+	if c.LaunchTemplate == "" {
+		f.required("provider.ec2.image", c.Image, "give the ID of an AMI, or set launch_template")
+	} else if !launchTemplatePattern.MatchString(c.LaunchTemplate) {
+		f.add("provider.ec2.launch_template", c.LaunchTemplate, "use an ID or a name, optionally with a version, such as lt-0abc, web:3 or web:$Latest")
+	}
+	if c.Subnet != "" && len(c.Subnets) > 0 {
+		f.add("provider.ec2.subnet", c.Subnet, "move it into provider.ec2.subnets")
+	}
+	if len(c.Subnets) > 16 {
+		f.add("provider.ec2.subnets", len(c.Subnets), "list at most 16 subnets")
+	}
+	for i, id := range c.Subnets {
+		if !strings.HasPrefix(id, "subnet-") || slices.Contains(c.Subnets[:i], id) {
+			f.add(fmt.Sprintf("provider.ec2.subnets[%d]", i), id, "use a subnet ID such as subnet-0abc, without duplicates")
 		}
+	}
+	if u, ok := parseHTTPURL(c.Endpoint); c.Endpoint != "" && (!ok || u.User != nil) {
+		f.missing("provider.ec2.endpoint", "use an http:// or https:// URL without a user name or password")
 	}
 }

@@ -137,6 +137,7 @@ func (x *GetCostResponse) GetHosts() []*ManagedHost {
 }
 
 // Spend compares the cost of standby capacity with one permanent hot standby per instance.
+// The cost includes the provider hosts of instances that have moved away from their home.
 type Spend struct {
 	state              protoimpl.MessageState `protogen:"open.v1"`
 	HourlyCost         float64                `protobuf:"fixed64,1,opt,name=hourly_cost,json=hourlyCost,proto3" json:"hourly_cost,omitempty"`
@@ -224,6 +225,8 @@ type EnvironmentCost struct {
 	Hosts            int32                  `protobuf:"varint,6,opt,name=hosts,proto3" json:"hosts,omitempty"`
 	SpareHosts       int32                  `protobuf:"varint,7,opt,name=spare_hosts,json=spareHosts,proto3" json:"spare_hosts,omitempty"` // planned number, running or stopped
 	Problem          string                 `protobuf:"bytes,8,opt,name=problem,proto3" json:"problem,omitempty"`
+	Billed           float64                `protobuf:"fixed64,9,opt,name=billed,proto3" json:"billed,omitempty"` // accumulated cost of the provider's hosts, for comparison with its bill
+	BilledSince      *timestamppb.Timestamp `protobuf:"bytes,10,opt,name=billed_since,json=billedSince,proto3" json:"billed_since,omitempty"`
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -314,12 +317,26 @@ func (x *EnvironmentCost) GetProblem() string {
 	return ""
 }
 
+func (x *EnvironmentCost) GetBilled() float64 {
+	if x != nil {
+		return x.Billed
+	}
+	return 0
+}
+
+func (x *EnvironmentCost) GetBilledSince() *timestamppb.Timestamp {
+	if x != nil {
+		return x.BilledSince
+	}
+	return nil
+}
+
 // GroupCost is the standby plan of one group.
 type GroupCost struct {
 	state                protoimpl.MessageState `protogen:"open.v1"`
 	Group                string                 `protobuf:"bytes,1,opt,name=group,proto3" json:"group,omitempty"`
 	Optimized            bool                   `protobuf:"varint,2,opt,name=optimized,proto3" json:"optimized,omitempty"`
-	HourlyCost           float64                `protobuf:"fixed64,3,opt,name=hourly_cost,json=hourlyCost,proto3" json:"hourly_cost,omitempty"` // of its own standbys, without shared spare hosts
+	HourlyCost           float64                `protobuf:"fixed64,3,opt,name=hourly_cost,json=hourlyCost,proto3" json:"hourly_cost,omitempty"` // of its own standbys and moved instances, without shared spare hosts
 	AlwaysOnHourlyCost   float64                `protobuf:"fixed64,4,opt,name=always_on_hourly_cost,json=alwaysOnHourlyCost,proto3" json:"always_on_hourly_cost,omitempty"`
 	SpendLimit           float64                `protobuf:"fixed64,5,opt,name=spend_limit,json=spendLimit,proto3" json:"spend_limit,omitempty"`
 	TargetAvailability   float64                `protobuf:"fixed64,6,opt,name=target_availability,json=targetAvailability,proto3" json:"target_availability,omitempty"`
@@ -328,6 +345,7 @@ type GroupCost struct {
 	Inputs               []string               `protobuf:"bytes,9,rep,name=inputs,proto3" json:"inputs,omitempty"`    // the estimates behind the plan
 	Problem              string                 `protobuf:"bytes,10,opt,name=problem,proto3" json:"problem,omitempty"` // why a service level is not met, and the cost of meeting it
 	Standbys             []*StandbyCost         `protobuf:"bytes,11,rep,name=standbys,proto3" json:"standbys,omitempty"`
+	Recommendation       string                 `protobuf:"bytes,12,opt,name=recommendation,proto3" json:"recommendation,omitempty"` // a failback that would reduce the cost
 	unknownFields        protoimpl.UnknownFields
 	sizeCache            protoimpl.SizeCache
 }
@@ -439,6 +457,13 @@ func (x *GroupCost) GetStandbys() []*StandbyCost {
 	return nil
 }
 
+func (x *GroupCost) GetRecommendation() string {
+	if x != nil {
+		return x.Recommendation
+	}
+	return ""
+}
+
 // StandbyCost is the price and purpose of one standby.
 type StandbyCost struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -529,6 +554,7 @@ type ManagedHost struct {
 	Used          int32                  `protobuf:"varint,8,opt,name=used,proto3" json:"used,omitempty"`
 	Reason        string                 `protobuf:"bytes,9,opt,name=reason,proto3" json:"reason,omitempty"`
 	Since         *timestamppb.Timestamp `protobuf:"bytes,10,opt,name=since,proto3" json:"since,omitempty"`
+	Subnet        string                 `protobuf:"bytes,11,opt,name=subnet,proto3" json:"subnet,omitempty"` // set if the provider has several
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -631,6 +657,13 @@ func (x *ManagedHost) GetSince() *timestamppb.Timestamp {
 		return x.Since
 	}
 	return nil
+}
+
+func (x *ManagedHost) GetSubnet() string {
+	if x != nil {
+		return x.Subnet
+	}
+	return ""
 }
 
 type PlanCostRequest struct {
@@ -1120,7 +1153,7 @@ const file_forestall_v1_cost_proto_rawDesc = "" +
 	"\x15always_on_hourly_cost\x18\x02 \x01(\x01R\x12alwaysOnHourlyCost\x12\x14\n" +
 	"\x05spent\x18\x03 \x01(\x01R\x05spent\x12&\n" +
 	"\x0falways_on_spent\x18\x04 \x01(\x01R\ralwaysOnSpent\x120\n" +
-	"\x05since\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\"\x9a\x02\n" +
+	"\x05since\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\"\xf1\x02\n" +
 	"\x0fEnvironmentCost\x12 \n" +
 	"\venvironment\x18\x01 \x01(\tR\venvironment\x12)\n" +
 	"\x05spend\x18\x02 \x01(\v2\x13.forestall.v1.SpendR\x05spend\x12\x1f\n" +
@@ -1131,7 +1164,10 @@ const file_forestall_v1_cost_proto_rawDesc = "" +
 	"\x05hosts\x18\x06 \x01(\x05R\x05hosts\x12\x1f\n" +
 	"\vspare_hosts\x18\a \x01(\x05R\n" +
 	"spareHosts\x12\x18\n" +
-	"\aproblem\x18\b \x01(\tR\aproblem\"\x97\x03\n" +
+	"\aproblem\x18\b \x01(\tR\aproblem\x12\x16\n" +
+	"\x06billed\x18\t \x01(\x01R\x06billed\x12=\n" +
+	"\fbilled_since\x18\n" +
+	" \x01(\v2\x1a.google.protobuf.TimestampR\vbilledSince\"\xbf\x03\n" +
 	"\tGroupCost\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\tR\x05group\x12\x1c\n" +
 	"\toptimized\x18\x02 \x01(\bR\toptimized\x12\x1f\n" +
@@ -1146,14 +1182,15 @@ const file_forestall_v1_cost_proto_rawDesc = "" +
 	"\x06inputs\x18\t \x03(\tR\x06inputs\x12\x18\n" +
 	"\aproblem\x18\n" +
 	" \x01(\tR\aproblem\x125\n" +
-	"\bstandbys\x18\v \x03(\v2\x19.forestall.v1.StandbyCostR\bstandbys\"\x8a\x01\n" +
+	"\bstandbys\x18\v \x03(\v2\x19.forestall.v1.StandbyCostR\bstandbys\x12&\n" +
+	"\x0erecommendation\x18\f \x01(\tR\x0erecommendation\"\x8a\x01\n" +
 	"\vStandbyCost\x12\x1a\n" +
 	"\bresource\x18\x01 \x01(\tR\bresource\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\tR\x04node\x12\x12\n" +
 	"\x04tier\x18\x03 \x01(\tR\x04tier\x12\x1f\n" +
 	"\vhourly_cost\x18\x04 \x01(\x01R\n" +
 	"hourlyCost\x12\x16\n" +
-	"\x06reason\x18\x05 \x01(\tR\x06reason\"\x9a\x02\n" +
+	"\x06reason\x18\x05 \x01(\tR\x06reason\"\xb2\x02\n" +
 	"\vManagedHost\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12 \n" +
 	"\venvironment\x18\x02 \x01(\tR\venvironment\x12\x12\n" +
@@ -1166,7 +1203,8 @@ const file_forestall_v1_cost_proto_rawDesc = "" +
 	"\x04used\x18\b \x01(\x05R\x04used\x12\x16\n" +
 	"\x06reason\x18\t \x01(\tR\x06reason\x120\n" +
 	"\x05since\x18\n" +
-	" \x01(\v2\x1a.google.protobuf.TimestampR\x05since\"\xfb\x01\n" +
+	" \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x12\x16\n" +
+	"\x06subnet\x18\v \x01(\tR\x06subnet\"\xfb\x01\n" +
 	"\x0fPlanCostRequest\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\tR\x05group\x12+\n" +
 	"\x04spec\x18\x02 \x01(\v2\x17.forestall.v1.GroupSpecR\x04spec\x12\"\n" +
@@ -1254,29 +1292,30 @@ var file_forestall_v1_cost_proto_depIdxs = []int32{
 	6,  // 3: forestall.v1.GetCostResponse.hosts:type_name -> forestall.v1.ManagedHost
 	14, // 4: forestall.v1.Spend.since:type_name -> google.protobuf.Timestamp
 	2,  // 5: forestall.v1.EnvironmentCost.spend:type_name -> forestall.v1.Spend
-	5,  // 6: forestall.v1.GroupCost.standbys:type_name -> forestall.v1.StandbyCost
-	14, // 7: forestall.v1.ManagedHost.since:type_name -> google.protobuf.Timestamp
-	15, // 8: forestall.v1.PlanCostRequest.spec:type_name -> forestall.v1.GroupSpec
-	9,  // 9: forestall.v1.PlanCostResponse.current:type_name -> forestall.v1.CostPoint
-	9,  // 10: forestall.v1.PlanCostResponse.proposed:type_name -> forestall.v1.CostPoint
-	4,  // 11: forestall.v1.PlanCostResponse.groups:type_name -> forestall.v1.GroupCost
-	9,  // 12: forestall.v1.PlanCostResponse.curve:type_name -> forestall.v1.CostPoint
-	16, // 13: forestall.v1.CostPoint.downtime_per_year:type_name -> google.protobuf.Duration
-	6,  // 14: forestall.v1.CreateHostResponse.host:type_name -> forestall.v1.ManagedHost
-	6,  // 15: forestall.v1.DestroyHostResponse.host:type_name -> forestall.v1.ManagedHost
-	0,  // 16: forestall.v1.Cost.GetCost:input_type -> forestall.v1.GetCostRequest
-	7,  // 17: forestall.v1.Cost.PlanCost:input_type -> forestall.v1.PlanCostRequest
-	10, // 18: forestall.v1.Cost.CreateHost:input_type -> forestall.v1.CreateHostRequest
-	12, // 19: forestall.v1.Cost.DestroyHost:input_type -> forestall.v1.DestroyHostRequest
-	1,  // 20: forestall.v1.Cost.GetCost:output_type -> forestall.v1.GetCostResponse
-	8,  // 21: forestall.v1.Cost.PlanCost:output_type -> forestall.v1.PlanCostResponse
-	11, // 22: forestall.v1.Cost.CreateHost:output_type -> forestall.v1.CreateHostResponse
-	13, // 23: forestall.v1.Cost.DestroyHost:output_type -> forestall.v1.DestroyHostResponse
-	20, // [20:24] is the sub-list for method output_type
-	16, // [16:20] is the sub-list for method input_type
-	16, // [16:16] is the sub-list for extension type_name
-	16, // [16:16] is the sub-list for extension extendee
-	0,  // [0:16] is the sub-list for field type_name
+	14, // 6: forestall.v1.EnvironmentCost.billed_since:type_name -> google.protobuf.Timestamp
+	5,  // 7: forestall.v1.GroupCost.standbys:type_name -> forestall.v1.StandbyCost
+	14, // 8: forestall.v1.ManagedHost.since:type_name -> google.protobuf.Timestamp
+	15, // 9: forestall.v1.PlanCostRequest.spec:type_name -> forestall.v1.GroupSpec
+	9,  // 10: forestall.v1.PlanCostResponse.current:type_name -> forestall.v1.CostPoint
+	9,  // 11: forestall.v1.PlanCostResponse.proposed:type_name -> forestall.v1.CostPoint
+	4,  // 12: forestall.v1.PlanCostResponse.groups:type_name -> forestall.v1.GroupCost
+	9,  // 13: forestall.v1.PlanCostResponse.curve:type_name -> forestall.v1.CostPoint
+	16, // 14: forestall.v1.CostPoint.downtime_per_year:type_name -> google.protobuf.Duration
+	6,  // 15: forestall.v1.CreateHostResponse.host:type_name -> forestall.v1.ManagedHost
+	6,  // 16: forestall.v1.DestroyHostResponse.host:type_name -> forestall.v1.ManagedHost
+	0,  // 17: forestall.v1.Cost.GetCost:input_type -> forestall.v1.GetCostRequest
+	7,  // 18: forestall.v1.Cost.PlanCost:input_type -> forestall.v1.PlanCostRequest
+	10, // 19: forestall.v1.Cost.CreateHost:input_type -> forestall.v1.CreateHostRequest
+	12, // 20: forestall.v1.Cost.DestroyHost:input_type -> forestall.v1.DestroyHostRequest
+	1,  // 21: forestall.v1.Cost.GetCost:output_type -> forestall.v1.GetCostResponse
+	8,  // 22: forestall.v1.Cost.PlanCost:output_type -> forestall.v1.PlanCostResponse
+	11, // 23: forestall.v1.Cost.CreateHost:output_type -> forestall.v1.CreateHostResponse
+	13, // 24: forestall.v1.Cost.DestroyHost:output_type -> forestall.v1.DestroyHostResponse
+	21, // [21:25] is the sub-list for method output_type
+	17, // [17:21] is the sub-list for method input_type
+	17, // [17:17] is the sub-list for extension type_name
+	17, // [17:17] is the sub-list for extension extendee
+	0,  // [0:17] is the sub-list for field type_name
 }
 
 func init() { file_forestall_v1_cost_proto_init() }
