@@ -92,7 +92,10 @@ type Description struct {
 }
 
 // Faults collects the validation errors of Check.
-type Faults struct{ list forestall.FieldErrors }
+type Faults struct {
+	list    forestall.FieldErrors
+	missing int // the number of faults from AddMissing
+}
 
 // Add records an error for a field. format describes the remedy.
 func (f *Faults) Add(field, value, format string, args ...any) {
@@ -106,6 +109,9 @@ func (f *Faults) Err() error {
 		return nil
 	}
 	slices.SortStableFunc(f.list, func(a, b *forestall.FieldError) int { return cmp.Compare(a.Field, b.Field) })
+	if f.missing == len(f.list) {
+		return missingError{f.list}
+	}
 	return f.list
 }
 
