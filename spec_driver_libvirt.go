@@ -83,13 +83,14 @@ type LibvirtSpec struct {
 	// State is running or stopped. A stopped VM is shut down, and is not restarted or reported
 	// as failed. Default: running.
 	State string `json:"state,omitempty"`
-	// ResetAfter is how long a running guest must fail its probes before it is reset. A guest
-	// that has panicked is then reset at once. Default: never.
+	// ResetAfter is how long a running guest must accept no connection, even from its own host,
+	// before it is reset. It must exceed the guest's longest reboot. Default: never.
 	ResetAfter Duration `json:"reset_after,omitempty"`
-	// StartAfter lists the groups that should be serving before this VM boots.
+	// StartAfter lists the groups that should be serving before this VM boots again.
+	// Default: none.
 	StartAfter []GroupID `json:"start_after,omitempty"`
 	// AntiAffinity is a name. VMs with the same name are kept on different hosts, unless one
-	// would otherwise stay down.
+	// would otherwise stay down or on a host that it must leave. Default: none.
 	AntiAffinity string `json:"anti_affinity,omitempty"`
 }
 
@@ -141,12 +142,14 @@ type MigrationSpec struct {
 	TLSDestination string `json:"tls_destination,omitempty"`
 }
 
-// Values of the Storage and Warm fields of LibvirtSpec.
+// Values of the Storage, Warm and State fields of LibvirtSpec.
 const (
-	StorageShared = "shared"
-	StorageLocal  = "local"
-	WarmPaused    = "paused"
-	WarmSaved     = "saved"
+	StorageShared  = "shared"
+	StorageLocal   = "local"
+	WarmPaused     = "paused"
+	WarmSaved      = "saved"
+	DesiredRunning = "running"
+	DesiredStopped = "stopped"
 )
 
 // Resolved returns m with its defaults.
@@ -231,8 +234,41 @@ func (s GroupSpec) validateLibvirt(f *fieldChecker) {
 		f.add("policy.on_control_loss", Fence, "remove this field: a VM holds no lease and keeps running without the servers")
 	}
 	s.validateNewVMs(f, l)
+	s.validateVMPolicy(f, l)
 	l.Migration.validate(f)
 }
+
+// validateVMPolicy checks the fields that determine when and where a VM runs.
+func (s GroupSpec) validateVMPolicy(f *fieldChecker, l LibvirtSpec) {
+	oneOf(f, "libvirt.state", cmp.Or(l.State, DesiredRunning), DesiredRunning, DesiredStopped)
+	if l.ResetAfter != 0 {
+		f.durationInRange("libvirt.reset_after", l.ResetAfter, 10*time.Second, 6*time.Hour)
+	}
+	for i, id := range l.StartAfter {
+		if CheckName("id", string(id)) != nil || id == s.ID || slices.Index(l.StartAfter, id) < i {
+			f.add(fmt.Sprintf("libvirt.start_after[%d]", i), id, "list the IDs of other groups, each once")
+		}
+	}
+	if l.AntiAffinity != "" && CheckName("name", l.AntiAffinity) != nil {
+		f.add("libvirt.anti_affinity", l.AntiAffinity, "use a name of up to 63 characters from a-z, 0-9, '-' and '.', such as dns")
+	}
+	if s.WriterPolicy != Multi {
+		return
+	}
+	const singleOnly = "remove this field: it applies to a single VM, and writer_policy multi replaces a VM that is down"
+	if s.Stopped() {
+		f.add("libvirt.state", l.State, singleOnly)
+	}
+	if l.ResetAfter != 0 {
+		f.add("libvirt.reset_after", l.ResetAfter, singleOnly)
+	}
+	if len(l.StartAfter) > 0 {
+		f.add("libvirt.start_after", l.StartAfter[0], singleOnly)
+	}
+}
+
+// Stopped reports whether the spec asks for the group's VM to be shut down.
+func (s GroupSpec) Stopped() bool { return s.Libvirt != nil && s.Libvirt.State == DesiredStopped }
 
 // validateNewVMs checks the fields that describe VMs created from the image.
 func (s GroupSpec) validateNewVMs(f *fieldChecker, l LibvirtSpec) {
@@ -291,6 +327,13 @@ func (m MigrationSpec) validate(f *fieldChecker) {
 	u, bad := url.Parse(text)
 	if err != nil || bad != nil || text == m.URI || !slices.Contains([]string{"qemu", "qemu+ssh", "qemu+tls", "qemu+tcp", "qemu+unix"}, u.Scheme) {
 		f.add("libvirt.migration.uri", m.URI, "use a qemu+ssh, qemu+tls or qemu+tcp URI with ${host} or ${node}, such as qemu+tls://${host}/system")
+	}
+	switch name, err := (Variables{"host": "host", "node": "node"}).Expand(m.TLSDestination); {
+	case m.TLSDestination == "":
+	case err != nil || slices.ContainsFunc(strings.Split(strings.ToLower(name), "."), func(label string) bool { return CheckName("label", label) != nil }):
+		f.add("libvirt.migration.tls_destination", m.TLSDestination, "use a host name, which may contain ${host} or ${node}, such as ${node}.example.com")
+	case !m.TLS:
+		f.add("libvirt.migration.tls_destination", m.TLSDestination, "set libvirt.migration.tls: true, or remove this field")
 	}
 	f.inRange("libvirt.migration.concurrency", m.Concurrency, 1, 64)
 	f.durationInRange("libvirt.migration.timeout", m.Timeout, time.Second, 24*time.Hour)

@@ -76,7 +76,8 @@ const (
 	Standby  State = "Standby"
 	Degraded State = "Degraded"
 	Failed   State = "Failed"
-	Idle     State = "Idle" // steady, with no role
+	Idle     State = "Idle"    // steady, with no role
+	Stopped  State = "Stopped" // see Resource.Stopped
 )
 
 // Project returns the State for a role, health and phase. Failure takes precedence,
@@ -146,10 +147,17 @@ type Resource struct {
 	// Diverged is true if its data is from before a restore. It cannot be promoted until it has
 	// rejoined as a standby.
 	Diverged bool `json:"diverged,omitempty"`
+	// Stopped is true if it is a VM that was shut down because of libvirt.state. It keeps its role.
+	Stopped bool `json:"stopped,omitempty"`
 }
 
 // State returns the display state of r.
-func (r Resource) State() State { return Project(r.Role, r.Health, r.Phase) }
+func (r Resource) State() State {
+	if r.Stopped && r.Phase == Steady {
+		return Stopped
+	}
+	return Project(r.Role, r.Health, r.Phase)
+}
 
 // IsActive reports whether r is active: serving or the writer.
 func (r Resource) IsActive() bool { return r.Role == RoleServing || r.Role == RoleWriter }
@@ -161,7 +169,7 @@ func (r Resource) ShouldRun() bool {
 	case Provisioning, Activating, Fencing, Retiring:
 		return false
 	}
-	return r.IsActive() || r.Role == RoleStandby && r.Tier == Hot || r.Phase == Baseline
+	return r.IsActive() && !r.Stopped || r.Role == RoleStandby && r.Tier == Hot || r.Phase == Baseline
 }
 
 func (r Resource) host() string {

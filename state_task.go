@@ -90,4 +90,6 @@ type TaskResult struct {
 	Presence Presence `json:"presence,omitempty"` // result of VerbSettle
 	// Takeover is the result of VerbCheckTakeover.
 	Takeover TakeoverFindings `json:"takeover,omitzero"`
+	// Workloads is the result of VerbDiscover: a JSON list of Workload.
+	Workloads string `json:"workloads,omitempty"`
 }

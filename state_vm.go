@@ -3,6 +3,15 @@ package forestall
 // Migrate moves a running VM to another node. The resource keeps its ID and address.
 const Migrate OperationKind = "migrate"
 
+// Operations that bring a VM into the state that libvirt.state asks for. Only the planner starts them.
+const (
+	StopVM  OperationKind = "stop"
+	StartVM OperationKind = "start"
+)
+
+// VerbReset resets a VM whose guest hangs. It never boots or resumes one.
+const VerbReset TaskVerb = "reset"
+
 // Task actions that move a VM. They correspond to the methods of drivers.Migrator.
 const (
 	VerbReceive TaskVerb = "receive"

@@ -243,7 +243,7 @@ func FromTask(t *forestallpb.Task) forestall.Task {
 func TaskUpdate(r forestall.TaskResult) *forestallpb.TaskUpdate {
 	return &forestallpb.TaskUpdate{
 		Id: string(r.ID), Done: r.Done, Ok: r.OK, Message: r.Message, Address: r.Address, Empty: r.Empty, Took: Duration(r.Took), Progress: int32(r.Progress),
-		Position: position(r.Position), Refused: r.Refused, Presence: string(r.Presence), Takeover: takeoverFindings(r.Takeover),
+		Position: position(r.Position), Refused: r.Refused, Presence: string(r.Presence), Takeover: takeoverFindings(r.Takeover), Workloads: r.Workloads,
 	}
 }
 
@@ -252,7 +252,7 @@ func FromTaskUpdate(r *forestallpb.TaskUpdate) forestall.TaskResult {
 	return forestall.TaskResult{
 		ID: forestall.TaskID(r.GetId()), Done: r.GetDone(), OK: r.GetOk(), Message: r.GetMessage(), Address: r.GetAddress(),
 		Empty: r.GetEmpty(), Took: FromDuration(r.GetTook()), Progress: int(r.GetProgress()), Position: fromPosition(r.GetPosition()),
-		Refused: r.GetRefused(), Presence: forestall.Presence(r.GetPresence()), Takeover: fromTakeoverFindings(r.GetTakeover()),
+		Refused: r.GetRefused(), Presence: forestall.Presence(r.GetPresence()), Takeover: fromTakeoverFindings(r.GetTakeover()), Workloads: r.GetWorkloads(),
 	}
 }
 
@@ -312,7 +312,7 @@ func Resource(r forestall.Resource) *forestallpb.Resource {
 		ReadyAt: Time(r.ReadyAt), HealthSince: Time(r.HealthSince), PhaseSince: Time(r.PhaseSince), HoldDownUntil: Time(r.HoldDownUntil),
 		Flaps: int32(r.Flaps), Restarts: int32(r.Restarts), Reason: r.Reason, Index: r.Index, State: string(r.State()),
 		Fenceable: r.Fenceable, Joined: r.Joined, StaleSince: Time(r.StaleSince), Artifact: r.Artifact, Vm: vmInfo(r.VM),
-		Standby: standbyOptions(r.Standby), Misplaced: r.Misplaced, Lagging: r.Lagging, Diverged: r.Diverged,
+		Standby: standbyOptions(r.Standby), Misplaced: r.Misplaced, Lagging: r.Lagging, Diverged: r.Diverged, Stopped: r.Stopped,
 	}
 }
 
@@ -326,6 +326,6 @@ func FromResource(r *forestallpb.Resource) forestall.Resource {
 		PhaseSince: FromTime(r.GetPhaseSince()), HoldDownUntil: FromTime(r.GetHoldDownUntil()), Flaps: int(r.GetFlaps()),
 		Restarts: int(r.GetRestarts()), Reason: r.GetReason(), Index: r.GetIndex(), Fenceable: r.GetFenceable(), Joined: r.GetJoined(),
 		StaleSince: FromTime(r.GetStaleSince()), Artifact: r.GetArtifact(), VM: fromVMInfo(r.GetVm()),
-		Standby: fromStandbyOptions(r.GetStandby()), Misplaced: r.GetMisplaced(), Lagging: r.GetLagging(), Diverged: r.GetDiverged(),
+		Standby: fromStandbyOptions(r.GetStandby()), Misplaced: r.GetMisplaced(), Lagging: r.GetLagging(), Diverged: r.GetDiverged(), Stopped: r.GetStopped(),
 	}
 }

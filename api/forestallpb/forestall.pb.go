@@ -6658,6 +6658,7 @@ type TaskUpdate struct {
 	Refused       bool                   `protobuf:"varint,10,opt,name=refused,proto3" json:"refused,omitempty"`
 	Presence      string                 `protobuf:"bytes,180,opt,name=presence,proto3" json:"presence,omitempty"` // state of a VM after a migration: running, halted or absent
 	Takeover      *TakeoverFindings      `protobuf:"bytes,380,opt,name=takeover,proto3" json:"takeover,omitempty"`
+	Workloads     string                 `protobuf:"bytes,390,opt,name=workloads,proto3" json:"workloads,omitempty"` // result of a discovery, JSON
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6774,6 +6775,13 @@ func (x *TaskUpdate) GetTakeover() *TakeoverFindings {
 		return x.Takeover
 	}
 	return nil
+}
+
+func (x *TaskUpdate) GetWorkloads() string {
+	if x != nil {
+		return x.Workloads
+	}
+	return ""
 }
 
 // TakeoverFindings is the result of a takeover check. Each text includes its remedy.
@@ -9147,7 +9155,7 @@ const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"\x0eroot_workloads\x18\xdd\x01 \x01(\bR\rrootWorkloads\x12$\n" +
 	"\rshutting_down\x18\xc0\x02 \x01(\bR\fshuttingDown\x12/\n" +
 	"\x13stopped_by_shutdown\x18\xc1\x02 \x03(\tR\x11stoppedByShutdown\x12;\n" +
-	"\tforecasts\x18\xca\x02 \x01(\v2\x1c.forestall.v1.ForecastReportR\tforecasts\"\xfd\x02\n" +
+	"\tforecasts\x18\xca\x02 \x01(\v2\x1c.forestall.v1.ForecastReportR\tforecasts\"\x9c\x03\n" +
 	"\n" +
 	"TaskUpdate\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
@@ -9162,7 +9170,8 @@ const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"\arefused\x18\n" +
 	" \x01(\bR\arefused\x12\x1b\n" +
 	"\bpresence\x18\xb4\x01 \x01(\tR\bpresence\x12;\n" +
-	"\btakeover\x18\xfc\x02 \x01(\v2\x1e.forestall.v1.TakeoverFindingsR\btakeover\"i\n" +
+	"\btakeover\x18\xfc\x02 \x01(\v2\x1e.forestall.v1.TakeoverFindingsR\btakeover\x12\x1d\n" +
+	"\tworkloads\x18\x86\x03 \x01(\tR\tworkloads\"i\n" +
 	"\x10TakeoverFindings\x12\x18\n" +
 	"\ablocker\x18\x01 \x01(\tR\ablocker\x12!\n" +
 	"\fmove_blocker\x18\x02 \x01(\tR\vmoveBlocker\x12\x18\n" +

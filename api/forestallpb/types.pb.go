@@ -4930,6 +4930,7 @@ type Resource struct {
 	Misplaced     bool            `protobuf:"varint,341,opt,name=misplaced,proto3" json:"misplaced,omitempty"` // the spec's host selectors exclude its node
 	Lagging       bool            `protobuf:"varint,342,opt,name=lagging,proto3" json:"lagging,omitempty"`     // a standby whose lag exceeds policy.on_failure.max_lag
 	Diverged      bool            `protobuf:"varint,360,opt,name=diverged,proto3" json:"diverged,omitempty"`   // its data is from before a restore, so it cannot be promoted
+	Stopped       bool            `protobuf:"varint,390,opt,name=stopped,proto3" json:"stopped,omitempty"`     // a VM that was shut down because of libvirt.state
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5184,6 +5185,13 @@ func (x *Resource) GetLagging() bool {
 func (x *Resource) GetDiverged() bool {
 	if x != nil {
 		return x.Diverged
+	}
+	return false
+}
+
+func (x *Resource) GetStopped() bool {
+	if x != nil {
+		return x.Stopped
 	}
 	return false
 }
@@ -11420,7 +11428,7 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\x06policy\x18\x02 \x01(\tR\x06policy\x12\x1c\n" +
 	"\tconfirmed\x18\x03 \x01(\x04R\tconfirmed\x12\x1b\n" +
 	"\tsite_only\x18\x04 \x01(\bR\bsiteOnly\x12!\n" +
-	"\fsuspended_at\x18\x05 \x01(\x04R\vsuspendedAt\"\xca\b\n" +
+	"\fsuspended_at\x18\x05 \x01(\x04R\vsuspendedAt\"\xe5\b\n" +
 	"\bResource\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x14\n" +
 	"\x05group\x18\x02 \x01(\tR\x05group\x12\x12\n" +
@@ -11456,7 +11464,8 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\astandby\x18\xd4\x02 \x01(\v2\x1c.forestall.v1.StandbyOptionsR\astandby\x12\x1d\n" +
 	"\tmisplaced\x18\xd5\x02 \x01(\bR\tmisplaced\x12\x19\n" +
 	"\alagging\x18\xd6\x02 \x01(\bR\alagging\x12\x1b\n" +
-	"\bdiverged\x18\xe8\x02 \x01(\bR\bdiverged\"\xb4\x03\n" +
+	"\bdiverged\x18\xe8\x02 \x01(\bR\bdiverged\x12\x19\n" +
+	"\astopped\x18\x86\x03 \x01(\bR\astopped\"\xb4\x03\n" +
 	"\bEvidence\x12\x1a\n" +
 	"\bresource\x18\x01 \x01(\tR\bresource\x12\x16\n" +
 	"\x06signal\x18\x02 \x01(\tR\x06signal\x12\x18\n" +
