@@ -6269,15 +6269,16 @@ type Hello struct {
 	Deltas      bool       `protobuf:"varint,60,opt,name=deltas,proto3" json:"deltas,omitempty"`     // true if the agent accepts assignment deltas
 	// Identifies the data directory and the current boot of its host. It stays the same when
 	// the agent restarts, and differs between an agent and a copy of it.
-	BootId         string            `protobuf:"bytes,70,opt,name=boot_id,json=bootId,proto3" json:"boot_id,omitempty"`
-	Copy           bool              `protobuf:"varint,71,opt,name=copy,proto3" json:"copy,omitempty"`    // the data directory is a copy; the agent only reports that and runs nothing
-	Gossip         string            `protobuf:"bytes,72,opt,name=gossip,proto3" json:"gossip,omitempty"` // host:port of the agent's gossip; empty if it has none
-	Labels         map[string]string `protobuf:"bytes,73,rep,name=labels,proto3" json:"labels,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	FeatureVersion uint32            `protobuf:"varint,74,opt,name=feature_version,json=featureVersion,proto3" json:"feature_version,omitempty"` // the agent implements the spec fields up to this cluster feature version
-	Federates      bool              `protobuf:"varint,230,opt,name=federates,proto3" json:"federates,omitempty"`                                // the agent accepts ConnectResponse.cross_site
-	CrossSite      []string          `protobuf:"bytes,231,rep,name=cross_site,json=crossSite,proto3" json:"cross_site,omitempty"`                // groups that the federation log managed at the last assignment
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	BootId          string            `protobuf:"bytes,70,opt,name=boot_id,json=bootId,proto3" json:"boot_id,omitempty"`
+	Copy            bool              `protobuf:"varint,71,opt,name=copy,proto3" json:"copy,omitempty"`    // the data directory is a copy; the agent only reports that and runs nothing
+	Gossip          string            `protobuf:"bytes,72,opt,name=gossip,proto3" json:"gossip,omitempty"` // host:port of the agent's gossip; empty if it has none
+	Labels          map[string]string `protobuf:"bytes,73,rep,name=labels,proto3" json:"labels,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	FeatureVersion  uint32            `protobuf:"varint,74,opt,name=feature_version,json=featureVersion,proto3" json:"feature_version,omitempty"`     // the agent implements the spec fields up to this cluster feature version
+	WatchdogSession uint64            `protobuf:"varint,350,opt,name=watchdog_session,json=watchdogSession,proto3" json:"watchdog_session,omitempty"` // the session for which this process has armed the watchdog, or 0
+	Federates       bool              `protobuf:"varint,230,opt,name=federates,proto3" json:"federates,omitempty"`                                    // the agent accepts ConnectResponse.cross_site
+	CrossSite       []string          `protobuf:"bytes,231,rep,name=cross_site,json=crossSite,proto3" json:"cross_site,omitempty"`                    // groups that the federation log managed at the last assignment
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *Hello) Reset() {
@@ -6425,6 +6426,13 @@ func (x *Hello) GetLabels() map[string]string {
 func (x *Hello) GetFeatureVersion() uint32 {
 	if x != nil {
 		return x.FeatureVersion
+	}
+	return 0
+}
+
+func (x *Hello) GetWatchdogSession() uint64 {
+	if x != nil {
+		return x.WatchdogSession
 	}
 	return 0
 }
@@ -8005,6 +8013,7 @@ type RenewRequest struct {
 	Holds         bool                   `protobuf:"varint,10,opt,name=holds,proto3" json:"holds,omitempty"`                           // the resource already holds a lease for this epoch
 	BootId        string                 `protobuf:"bytes,70,opt,name=boot_id,json=bootId,proto3" json:"boot_id,omitempty"`            // see Hello.boot_id
 	CrossSite     bool                   `protobuf:"varint,230,opt,name=cross_site,json=crossSite,proto3" json:"cross_site,omitempty"` // the agent knows the group as a cross-site group
+	Watchdog      *WatchdogRequest       `protobuf:"bytes,350,opt,name=watchdog,proto3" json:"watchdog,omitempty"`                     // if set, the request is for the node's watchdog instead of a group
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -8088,6 +8097,13 @@ func (x *RenewRequest) GetCrossSite() bool {
 	return false
 }
 
+func (x *RenewRequest) GetWatchdog() *WatchdogRequest {
+	if x != nil {
+		return x.Watchdog
+	}
+	return nil
+}
+
 type RenewResponse struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Granted  bool                   `protobuf:"varint,1,opt,name=granted,proto3" json:"granted,omitempty"`
@@ -8097,9 +8113,10 @@ type RenewResponse struct {
 	// The writer's policy without servers: failsafe, fence or keep_writing. members lists
 	// the nodes that must then grant its lease, and revision identifies the state that both
 	// came from.
-	OnControlLoss string    `protobuf:"bytes,6,opt,name=on_control_loss,json=onControlLoss,proto3" json:"on_control_loss,omitempty"`
-	Members       []*Member `protobuf:"bytes,7,rep,name=members,proto3" json:"members,omitempty"`
-	Revision      uint64    `protobuf:"varint,8,opt,name=revision,proto3" json:"revision,omitempty"`
+	OnControlLoss string            `protobuf:"bytes,6,opt,name=on_control_loss,json=onControlLoss,proto3" json:"on_control_loss,omitempty"`
+	Members       []*Member         `protobuf:"bytes,7,rep,name=members,proto3" json:"members,omitempty"`
+	Revision      uint64            `protobuf:"varint,8,opt,name=revision,proto3" json:"revision,omitempty"`
+	Watchdog      *WatchdogResponse `protobuf:"bytes,350,opt,name=watchdog,proto3" json:"watchdog,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -8181,6 +8198,13 @@ func (x *RenewResponse) GetRevision() uint64 {
 		return x.Revision
 	}
 	return 0
+}
+
+func (x *RenewResponse) GetWatchdog() *WatchdogResponse {
+	if x != nil {
+		return x.Watchdog
+	}
+	return nil
 }
 
 type PromiseRequest struct {
@@ -8643,7 +8667,7 @@ var File_forestall_v1_forestall_proto protoreflect.FileDescriptor
 
 const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"\n" +
-	"\x1cforestall/v1/forestall.proto\x12\fforestall.v1\x1a\x1bforestall/v1/forecast.proto\x1a\x18forestall/v1/types.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"3\n" +
+	"\x1cforestall/v1/forestall.proto\x12\fforestall.v1\x1a\x1bforestall/v1/forecast.proto\x1a\x18forestall/v1/types.proto\x1a\x1bforestall/v1/watchdog.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"3\n" +
 	"\x15GetReplicationRequest\x12\x1a\n" +
 	"\bresource\x18\x01 \x01(\tR\bresource\"y\n" +
 	"\x16GetReplicationResponse\x122\n" +
@@ -9106,7 +9130,7 @@ const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"\x05hello\x18\x01 \x01(\v2\x13.forestall.v1.HelloH\x00R\x05hello\x12.\n" +
 	"\x06report\x18\x02 \x01(\v2\x14.forestall.v1.ReportH\x00R\x06report\x12.\n" +
 	"\x04task\x18\x03 \x01(\v2\x18.forestall.v1.TaskUpdateH\x00R\x04taskB\x06\n" +
-	"\x04item\"\xd2\x05\n" +
+	"\x04item\"\xfe\x05\n" +
 	"\x05Hello\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x18\n" +
 	"\acluster\x18\x02 \x01(\tR\acluster\x12\x1f\n" +
@@ -9126,7 +9150,8 @@ const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"\x04copy\x18G \x01(\bR\x04copy\x12\x16\n" +
 	"\x06gossip\x18H \x01(\tR\x06gossip\x127\n" +
 	"\x06labels\x18I \x03(\v2\x1f.forestall.v1.Hello.LabelsEntryR\x06labels\x12'\n" +
-	"\x0ffeature_version\x18J \x01(\rR\x0efeatureVersion\x12\x1d\n" +
+	"\x0ffeature_version\x18J \x01(\rR\x0efeatureVersion\x12*\n" +
+	"\x10watchdog_session\x18\xde\x02 \x01(\x04R\x0fwatchdogSession\x12\x1d\n" +
 	"\tfederates\x18\xe6\x01 \x01(\bR\tfederates\x12\x1e\n" +
 	"\n" +
 	"cross_site\x18\xe7\x01 \x03(\tR\tcrossSite\x1a9\n" +
@@ -9278,7 +9303,7 @@ const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"\bresource\x18\x01 \x01(\tR\bresource\x12\x18\n" +
 	"\apercent\x18\x02 \x01(\x01R\apercent\"$\n" +
 	"\bRedirect\x12\x18\n" +
-	"\aaddress\x18\x01 \x01(\tR\aaddress\"\xc1\x01\n" +
+	"\aaddress\x18\x01 \x01(\tR\aaddress\"\xfd\x01\n" +
 	"\fRenewRequest\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\tR\x05group\x12\x1a\n" +
 	"\bresource\x18\x02 \x01(\tR\bresource\x12\x14\n" +
@@ -9288,7 +9313,8 @@ const file_forestall_v1_forestall_proto_rawDesc = "" +
 	" \x01(\bR\x05holds\x12\x17\n" +
 	"\aboot_id\x18F \x01(\tR\x06bootId\x12\x1e\n" +
 	"\n" +
-	"cross_site\x18\xe6\x01 \x01(\bR\tcrossSite\"\x84\x02\n" +
+	"cross_site\x18\xe6\x01 \x01(\bR\tcrossSite\x12:\n" +
+	"\bwatchdog\x18\xde\x02 \x01(\v2\x1d.forestall.v1.WatchdogRequestR\bwatchdog\"\xc1\x02\n" +
 	"\rRenewResponse\x12\x18\n" +
 	"\agranted\x18\x01 \x01(\bR\agranted\x12+\n" +
 	"\x03ttl\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x03ttl\x12\x16\n" +
@@ -9296,7 +9322,8 @@ const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"\breleased\x18\x05 \x01(\bR\breleased\x12&\n" +
 	"\x0fon_control_loss\x18\x06 \x01(\tR\ronControlLoss\x12.\n" +
 	"\amembers\x18\a \x03(\v2\x14.forestall.v1.MemberR\amembers\x12\x1a\n" +
-	"\brevision\x18\b \x01(\x04R\brevisionJ\x04\b\x04\x10\x05\"\x7f\n" +
+	"\brevision\x18\b \x01(\x04R\brevision\x12;\n" +
+	"\bwatchdog\x18\xde\x02 \x01(\v2\x1e.forestall.v1.WatchdogResponseR\bwatchdogJ\x04\b\x04\x10\x05\"\x7f\n" +
 	"\x0ePromiseRequest\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\tR\x05group\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12+\n" +
@@ -9398,14 +9425,15 @@ const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"\x06Enroll\x12\x1b.forestall.v1.EnrollRequest\x1a\x1c.forestall.v1.EnrollResponse2\x99\x01\n" +
 	"\tAgentLink\x12J\n" +
 	"\aConnect\x12\x1c.forestall.v1.ConnectRequest\x1a\x1d.forestall.v1.ConnectResponse(\x010\x01\x12@\n" +
-	"\x05Renew\x12\x1a.forestall.v1.RenewRequest\x1a\x1b.forestall.v1.RenewResponse2\x8b\x03\n" +
+	"\x05Renew\x12\x1a.forestall.v1.RenewRequest\x1a\x1b.forestall.v1.RenewResponse2\xeb\x03\n" +
 	"\tAgentPeer\x12F\n" +
 	"\aPromise\x12\x1c.forestall.v1.PromiseRequest\x1a\x1d.forestall.v1.PromiseResponse\x12C\n" +
 	"\x06Acquit\x12\x1b.forestall.v1.AcquitRequest\x1a\x1c.forestall.v1.AcquitResponse\x12C\n" +
 	"\x06Stands\x12\x1b.forestall.v1.StandsRequest\x1a\x1c.forestall.v1.StandsResponse\x12O\n" +
 	"\n" +
 	"BreakGlass\x12\x1f.forestall.v1.BreakGlassRequest\x1a .forestall.v1.BreakGlassResponse\x12[\n" +
-	"\x0eGetReplication\x12#.forestall.v1.GetReplicationRequest\x1a$.forestall.v1.GetReplicationResponseB0Z.github.com/forestall/forestall/api/forestallpbb\x06proto3"
+	"\x0eGetReplication\x12#.forestall.v1.GetReplicationRequest\x1a$.forestall.v1.GetReplicationResponse\x12^\n" +
+	"\x0fReleaseWatchdog\x12$.forestall.v1.ReleaseWatchdogRequest\x1a%.forestall.v1.ReleaseWatchdogResponseB0Z.github.com/forestall/forestall/api/forestallpbb\x06proto3"
 
 var (
 	file_forestall_v1_forestall_proto_rawDescOnce sync.Once
@@ -9590,6 +9618,10 @@ var file_forestall_v1_forestall_proto_goTypes = []any{
 	(*Route)(nil),                      // 165: forestall.v1.Route
 	(*Synchrony)(nil),                  // 166: forestall.v1.Synchrony
 	(*VMTask)(nil),                     // 167: forestall.v1.VMTask
+	(*WatchdogRequest)(nil),            // 168: forestall.v1.WatchdogRequest
+	(*WatchdogResponse)(nil),           // 169: forestall.v1.WatchdogResponse
+	(*ReleaseWatchdogRequest)(nil),     // 170: forestall.v1.ReleaseWatchdogRequest
+	(*ReleaseWatchdogResponse)(nil),    // 171: forestall.v1.ReleaseWatchdogResponse
 }
 var file_forestall_v1_forestall_proto_depIdxs = []int32{
 	132, // 0: forestall.v1.GetReplicationResponse.observed:type_name -> forestall.v1.Observed
@@ -9710,121 +9742,125 @@ var file_forestall_v1_forestall_proto_depIdxs = []int32{
 	114, // 115: forestall.v1.ValidEpochs.epochs:type_name -> forestall.v1.ValidEpoch
 	133, // 116: forestall.v1.ValidEpoch.ttl:type_name -> google.protobuf.Duration
 	131, // 117: forestall.v1.NearShares.shares:type_name -> forestall.v1.NearShares.SharesEntry
-	133, // 118: forestall.v1.RenewResponse.ttl:type_name -> google.protobuf.Duration
-	107, // 119: forestall.v1.RenewResponse.members:type_name -> forestall.v1.Member
-	133, // 120: forestall.v1.PromiseRequest.ttl:type_name -> google.protobuf.Duration
-	133, // 121: forestall.v1.StandsResponse.left:type_name -> google.protobuf.Duration
-	3,   // 122: forestall.v1.ControlPlane.GetStatus:input_type -> forestall.v1.GetStatusRequest
-	6,   // 123: forestall.v1.ControlPlane.ListEnvironments:input_type -> forestall.v1.ListEnvironmentsRequest
-	8,   // 124: forestall.v1.ControlPlane.ApplyEnvironment:input_type -> forestall.v1.ApplyEnvironmentRequest
-	10,  // 125: forestall.v1.ControlPlane.DeleteEnvironment:input_type -> forestall.v1.DeleteEnvironmentRequest
-	12,  // 126: forestall.v1.ControlPlane.ListGroups:input_type -> forestall.v1.ListGroupsRequest
-	14,  // 127: forestall.v1.ControlPlane.GetGroup:input_type -> forestall.v1.GetGroupRequest
-	16,  // 128: forestall.v1.ControlPlane.ApplyGroup:input_type -> forestall.v1.ApplyGroupRequest
-	18,  // 129: forestall.v1.ControlPlane.DeleteGroup:input_type -> forestall.v1.DeleteGroupRequest
-	20,  // 130: forestall.v1.ControlPlane.StartOperation:input_type -> forestall.v1.StartOperationRequest
-	22,  // 131: forestall.v1.ControlPlane.ListOperations:input_type -> forestall.v1.ListOperationsRequest
-	24,  // 132: forestall.v1.ControlPlane.GetOperation:input_type -> forestall.v1.GetOperationRequest
-	26,  // 133: forestall.v1.ControlPlane.ApproveOperation:input_type -> forestall.v1.ApproveOperationRequest
-	28,  // 134: forestall.v1.ControlPlane.PauseOperation:input_type -> forestall.v1.PauseOperationRequest
-	30,  // 135: forestall.v1.ControlPlane.CancelOperation:input_type -> forestall.v1.CancelOperationRequest
-	32,  // 136: forestall.v1.ControlPlane.MarkOutcome:input_type -> forestall.v1.MarkOutcomeRequest
-	34,  // 137: forestall.v1.ControlPlane.ListModels:input_type -> forestall.v1.ListModelsRequest
-	36,  // 138: forestall.v1.ControlPlane.GetModel:input_type -> forestall.v1.GetModelRequest
-	38,  // 139: forestall.v1.ControlPlane.AddModel:input_type -> forestall.v1.AddModelRequest
-	40,  // 140: forestall.v1.ControlPlane.PromoteModel:input_type -> forestall.v1.PromoteModelRequest
-	42,  // 141: forestall.v1.ControlPlane.DemoteModel:input_type -> forestall.v1.DemoteModelRequest
-	44,  // 142: forestall.v1.ControlPlane.ListResources:input_type -> forestall.v1.ListResourcesRequest
-	46,  // 143: forestall.v1.ControlPlane.GetResource:input_type -> forestall.v1.GetResourceRequest
-	48,  // 144: forestall.v1.ControlPlane.ListNodes:input_type -> forestall.v1.ListNodesRequest
-	50,  // 145: forestall.v1.ControlPlane.GetNode:input_type -> forestall.v1.GetNodeRequest
-	52,  // 146: forestall.v1.ControlPlane.RemoveNode:input_type -> forestall.v1.RemoveNodeRequest
-	54,  // 147: forestall.v1.ControlPlane.ListServers:input_type -> forestall.v1.ListServersRequest
-	56,  // 148: forestall.v1.ControlPlane.RemoveServer:input_type -> forestall.v1.RemoveServerRequest
-	58,  // 149: forestall.v1.ControlPlane.TransferLeadership:input_type -> forestall.v1.TransferLeadershipRequest
-	60,  // 150: forestall.v1.ControlPlane.Plan:input_type -> forestall.v1.PlanRequest
-	62,  // 151: forestall.v1.ControlPlane.Explain:input_type -> forestall.v1.ExplainRequest
-	64,  // 152: forestall.v1.ControlPlane.ListDecisions:input_type -> forestall.v1.ListDecisionsRequest
-	66,  // 153: forestall.v1.ControlPlane.ListHolds:input_type -> forestall.v1.ListHoldsRequest
-	68,  // 154: forestall.v1.ControlPlane.SetHold:input_type -> forestall.v1.SetHoldRequest
-	70,  // 155: forestall.v1.ControlPlane.LiftHold:input_type -> forestall.v1.LiftHoldRequest
-	72,  // 156: forestall.v1.ControlPlane.ClearStorm:input_type -> forestall.v1.ClearStormRequest
-	74,  // 157: forestall.v1.ControlPlane.CreateToken:input_type -> forestall.v1.CreateTokenRequest
-	76,  // 158: forestall.v1.ControlPlane.ListTokens:input_type -> forestall.v1.ListTokensRequest
-	78,  // 159: forestall.v1.ControlPlane.RevokeToken:input_type -> forestall.v1.RevokeTokenRequest
-	93,  // 160: forestall.v1.ControlPlane.ListEvents:input_type -> forestall.v1.ListEventsRequest
-	80,  // 161: forestall.v1.ControlPlane.SaveSnapshot:input_type -> forestall.v1.SaveSnapshotRequest
-	82,  // 162: forestall.v1.ControlPlane.StageSnapshot:input_type -> forestall.v1.StageSnapshotRequest
-	84,  // 163: forestall.v1.ControlPlane.RestoreSnapshot:input_type -> forestall.v1.RestoreSnapshotRequest
-	88,  // 164: forestall.v1.ControlPlane.AcceptGroup:input_type -> forestall.v1.AcceptGroupRequest
-	91,  // 165: forestall.v1.ControlPlane.WaiveNode:input_type -> forestall.v1.WaiveNodeRequest
-	95,  // 166: forestall.v1.ControlPlane.Watch:input_type -> forestall.v1.WatchRequest
-	97,  // 167: forestall.v1.Enrollment.Enroll:input_type -> forestall.v1.EnrollRequest
-	99,  // 168: forestall.v1.AgentLink.Connect:input_type -> forestall.v1.ConnectRequest
-	118, // 169: forestall.v1.AgentLink.Renew:input_type -> forestall.v1.RenewRequest
-	120, // 170: forestall.v1.AgentPeer.Promise:input_type -> forestall.v1.PromiseRequest
-	122, // 171: forestall.v1.AgentPeer.Acquit:input_type -> forestall.v1.AcquitRequest
-	126, // 172: forestall.v1.AgentPeer.Stands:input_type -> forestall.v1.StandsRequest
-	124, // 173: forestall.v1.AgentPeer.BreakGlass:input_type -> forestall.v1.BreakGlassRequest
-	1,   // 174: forestall.v1.AgentPeer.GetReplication:input_type -> forestall.v1.GetReplicationRequest
-	4,   // 175: forestall.v1.ControlPlane.GetStatus:output_type -> forestall.v1.GetStatusResponse
-	7,   // 176: forestall.v1.ControlPlane.ListEnvironments:output_type -> forestall.v1.ListEnvironmentsResponse
-	9,   // 177: forestall.v1.ControlPlane.ApplyEnvironment:output_type -> forestall.v1.ApplyEnvironmentResponse
-	11,  // 178: forestall.v1.ControlPlane.DeleteEnvironment:output_type -> forestall.v1.DeleteEnvironmentResponse
-	13,  // 179: forestall.v1.ControlPlane.ListGroups:output_type -> forestall.v1.ListGroupsResponse
-	15,  // 180: forestall.v1.ControlPlane.GetGroup:output_type -> forestall.v1.GetGroupResponse
-	17,  // 181: forestall.v1.ControlPlane.ApplyGroup:output_type -> forestall.v1.ApplyGroupResponse
-	19,  // 182: forestall.v1.ControlPlane.DeleteGroup:output_type -> forestall.v1.DeleteGroupResponse
-	21,  // 183: forestall.v1.ControlPlane.StartOperation:output_type -> forestall.v1.StartOperationResponse
-	23,  // 184: forestall.v1.ControlPlane.ListOperations:output_type -> forestall.v1.ListOperationsResponse
-	25,  // 185: forestall.v1.ControlPlane.GetOperation:output_type -> forestall.v1.GetOperationResponse
-	27,  // 186: forestall.v1.ControlPlane.ApproveOperation:output_type -> forestall.v1.ApproveOperationResponse
-	29,  // 187: forestall.v1.ControlPlane.PauseOperation:output_type -> forestall.v1.PauseOperationResponse
-	31,  // 188: forestall.v1.ControlPlane.CancelOperation:output_type -> forestall.v1.CancelOperationResponse
-	33,  // 189: forestall.v1.ControlPlane.MarkOutcome:output_type -> forestall.v1.MarkOutcomeResponse
-	35,  // 190: forestall.v1.ControlPlane.ListModels:output_type -> forestall.v1.ListModelsResponse
-	37,  // 191: forestall.v1.ControlPlane.GetModel:output_type -> forestall.v1.GetModelResponse
-	39,  // 192: forestall.v1.ControlPlane.AddModel:output_type -> forestall.v1.AddModelResponse
-	41,  // 193: forestall.v1.ControlPlane.PromoteModel:output_type -> forestall.v1.PromoteModelResponse
-	43,  // 194: forestall.v1.ControlPlane.DemoteModel:output_type -> forestall.v1.DemoteModelResponse
-	45,  // 195: forestall.v1.ControlPlane.ListResources:output_type -> forestall.v1.ListResourcesResponse
-	47,  // 196: forestall.v1.ControlPlane.GetResource:output_type -> forestall.v1.GetResourceResponse
-	49,  // 197: forestall.v1.ControlPlane.ListNodes:output_type -> forestall.v1.ListNodesResponse
-	51,  // 198: forestall.v1.ControlPlane.GetNode:output_type -> forestall.v1.GetNodeResponse
-	53,  // 199: forestall.v1.ControlPlane.RemoveNode:output_type -> forestall.v1.RemoveNodeResponse
-	55,  // 200: forestall.v1.ControlPlane.ListServers:output_type -> forestall.v1.ListServersResponse
-	57,  // 201: forestall.v1.ControlPlane.RemoveServer:output_type -> forestall.v1.RemoveServerResponse
-	59,  // 202: forestall.v1.ControlPlane.TransferLeadership:output_type -> forestall.v1.TransferLeadershipResponse
-	61,  // 203: forestall.v1.ControlPlane.Plan:output_type -> forestall.v1.PlanResponse
-	63,  // 204: forestall.v1.ControlPlane.Explain:output_type -> forestall.v1.ExplainResponse
-	65,  // 205: forestall.v1.ControlPlane.ListDecisions:output_type -> forestall.v1.ListDecisionsResponse
-	67,  // 206: forestall.v1.ControlPlane.ListHolds:output_type -> forestall.v1.ListHoldsResponse
-	69,  // 207: forestall.v1.ControlPlane.SetHold:output_type -> forestall.v1.SetHoldResponse
-	71,  // 208: forestall.v1.ControlPlane.LiftHold:output_type -> forestall.v1.LiftHoldResponse
-	73,  // 209: forestall.v1.ControlPlane.ClearStorm:output_type -> forestall.v1.ClearStormResponse
-	75,  // 210: forestall.v1.ControlPlane.CreateToken:output_type -> forestall.v1.CreateTokenResponse
-	77,  // 211: forestall.v1.ControlPlane.ListTokens:output_type -> forestall.v1.ListTokensResponse
-	79,  // 212: forestall.v1.ControlPlane.RevokeToken:output_type -> forestall.v1.RevokeTokenResponse
-	94,  // 213: forestall.v1.ControlPlane.ListEvents:output_type -> forestall.v1.ListEventsResponse
-	81,  // 214: forestall.v1.ControlPlane.SaveSnapshot:output_type -> forestall.v1.SaveSnapshotResponse
-	83,  // 215: forestall.v1.ControlPlane.StageSnapshot:output_type -> forestall.v1.StageSnapshotResponse
-	85,  // 216: forestall.v1.ControlPlane.RestoreSnapshot:output_type -> forestall.v1.RestoreSnapshotResponse
-	89,  // 217: forestall.v1.ControlPlane.AcceptGroup:output_type -> forestall.v1.AcceptGroupResponse
-	92,  // 218: forestall.v1.ControlPlane.WaiveNode:output_type -> forestall.v1.WaiveNodeResponse
-	96,  // 219: forestall.v1.ControlPlane.Watch:output_type -> forestall.v1.WatchResponse
-	98,  // 220: forestall.v1.Enrollment.Enroll:output_type -> forestall.v1.EnrollResponse
-	105, // 221: forestall.v1.AgentLink.Connect:output_type -> forestall.v1.ConnectResponse
-	119, // 222: forestall.v1.AgentLink.Renew:output_type -> forestall.v1.RenewResponse
-	121, // 223: forestall.v1.AgentPeer.Promise:output_type -> forestall.v1.PromiseResponse
-	123, // 224: forestall.v1.AgentPeer.Acquit:output_type -> forestall.v1.AcquitResponse
-	127, // 225: forestall.v1.AgentPeer.Stands:output_type -> forestall.v1.StandsResponse
-	125, // 226: forestall.v1.AgentPeer.BreakGlass:output_type -> forestall.v1.BreakGlassResponse
-	2,   // 227: forestall.v1.AgentPeer.GetReplication:output_type -> forestall.v1.GetReplicationResponse
-	175, // [175:228] is the sub-list for method output_type
-	122, // [122:175] is the sub-list for method input_type
-	122, // [122:122] is the sub-list for extension type_name
-	122, // [122:122] is the sub-list for extension extendee
-	0,   // [0:122] is the sub-list for field type_name
+	168, // 118: forestall.v1.RenewRequest.watchdog:type_name -> forestall.v1.WatchdogRequest
+	133, // 119: forestall.v1.RenewResponse.ttl:type_name -> google.protobuf.Duration
+	107, // 120: forestall.v1.RenewResponse.members:type_name -> forestall.v1.Member
+	169, // 121: forestall.v1.RenewResponse.watchdog:type_name -> forestall.v1.WatchdogResponse
+	133, // 122: forestall.v1.PromiseRequest.ttl:type_name -> google.protobuf.Duration
+	133, // 123: forestall.v1.StandsResponse.left:type_name -> google.protobuf.Duration
+	3,   // 124: forestall.v1.ControlPlane.GetStatus:input_type -> forestall.v1.GetStatusRequest
+	6,   // 125: forestall.v1.ControlPlane.ListEnvironments:input_type -> forestall.v1.ListEnvironmentsRequest
+	8,   // 126: forestall.v1.ControlPlane.ApplyEnvironment:input_type -> forestall.v1.ApplyEnvironmentRequest
+	10,  // 127: forestall.v1.ControlPlane.DeleteEnvironment:input_type -> forestall.v1.DeleteEnvironmentRequest
+	12,  // 128: forestall.v1.ControlPlane.ListGroups:input_type -> forestall.v1.ListGroupsRequest
+	14,  // 129: forestall.v1.ControlPlane.GetGroup:input_type -> forestall.v1.GetGroupRequest
+	16,  // 130: forestall.v1.ControlPlane.ApplyGroup:input_type -> forestall.v1.ApplyGroupRequest
+	18,  // 131: forestall.v1.ControlPlane.DeleteGroup:input_type -> forestall.v1.DeleteGroupRequest
+	20,  // 132: forestall.v1.ControlPlane.StartOperation:input_type -> forestall.v1.StartOperationRequest
+	22,  // 133: forestall.v1.ControlPlane.ListOperations:input_type -> forestall.v1.ListOperationsRequest
+	24,  // 134: forestall.v1.ControlPlane.GetOperation:input_type -> forestall.v1.GetOperationRequest
+	26,  // 135: forestall.v1.ControlPlane.ApproveOperation:input_type -> forestall.v1.ApproveOperationRequest
+	28,  // 136: forestall.v1.ControlPlane.PauseOperation:input_type -> forestall.v1.PauseOperationRequest
+	30,  // 137: forestall.v1.ControlPlane.CancelOperation:input_type -> forestall.v1.CancelOperationRequest
+	32,  // 138: forestall.v1.ControlPlane.MarkOutcome:input_type -> forestall.v1.MarkOutcomeRequest
+	34,  // 139: forestall.v1.ControlPlane.ListModels:input_type -> forestall.v1.ListModelsRequest
+	36,  // 140: forestall.v1.ControlPlane.GetModel:input_type -> forestall.v1.GetModelRequest
+	38,  // 141: forestall.v1.ControlPlane.AddModel:input_type -> forestall.v1.AddModelRequest
+	40,  // 142: forestall.v1.ControlPlane.PromoteModel:input_type -> forestall.v1.PromoteModelRequest
+	42,  // 143: forestall.v1.ControlPlane.DemoteModel:input_type -> forestall.v1.DemoteModelRequest
+	44,  // 144: forestall.v1.ControlPlane.ListResources:input_type -> forestall.v1.ListResourcesRequest
+	46,  // 145: forestall.v1.ControlPlane.GetResource:input_type -> forestall.v1.GetResourceRequest
+	48,  // 146: forestall.v1.ControlPlane.ListNodes:input_type -> forestall.v1.ListNodesRequest
+	50,  // 147: forestall.v1.ControlPlane.GetNode:input_type -> forestall.v1.GetNodeRequest
+	52,  // 148: forestall.v1.ControlPlane.RemoveNode:input_type -> forestall.v1.RemoveNodeRequest
+	54,  // 149: forestall.v1.ControlPlane.ListServers:input_type -> forestall.v1.ListServersRequest
+	56,  // 150: forestall.v1.ControlPlane.RemoveServer:input_type -> forestall.v1.RemoveServerRequest
+	58,  // 151: forestall.v1.ControlPlane.TransferLeadership:input_type -> forestall.v1.TransferLeadershipRequest
+	60,  // 152: forestall.v1.ControlPlane.Plan:input_type -> forestall.v1.PlanRequest
+	62,  // 153: forestall.v1.ControlPlane.Explain:input_type -> forestall.v1.ExplainRequest
+	64,  // 154: forestall.v1.ControlPlane.ListDecisions:input_type -> forestall.v1.ListDecisionsRequest
+	66,  // 155: forestall.v1.ControlPlane.ListHolds:input_type -> forestall.v1.ListHoldsRequest
+	68,  // 156: forestall.v1.ControlPlane.SetHold:input_type -> forestall.v1.SetHoldRequest
+	70,  // 157: forestall.v1.ControlPlane.LiftHold:input_type -> forestall.v1.LiftHoldRequest
+	72,  // 158: forestall.v1.ControlPlane.ClearStorm:input_type -> forestall.v1.ClearStormRequest
+	74,  // 159: forestall.v1.ControlPlane.CreateToken:input_type -> forestall.v1.CreateTokenRequest
+	76,  // 160: forestall.v1.ControlPlane.ListTokens:input_type -> forestall.v1.ListTokensRequest
+	78,  // 161: forestall.v1.ControlPlane.RevokeToken:input_type -> forestall.v1.RevokeTokenRequest
+	93,  // 162: forestall.v1.ControlPlane.ListEvents:input_type -> forestall.v1.ListEventsRequest
+	80,  // 163: forestall.v1.ControlPlane.SaveSnapshot:input_type -> forestall.v1.SaveSnapshotRequest
+	82,  // 164: forestall.v1.ControlPlane.StageSnapshot:input_type -> forestall.v1.StageSnapshotRequest
+	84,  // 165: forestall.v1.ControlPlane.RestoreSnapshot:input_type -> forestall.v1.RestoreSnapshotRequest
+	88,  // 166: forestall.v1.ControlPlane.AcceptGroup:input_type -> forestall.v1.AcceptGroupRequest
+	91,  // 167: forestall.v1.ControlPlane.WaiveNode:input_type -> forestall.v1.WaiveNodeRequest
+	95,  // 168: forestall.v1.ControlPlane.Watch:input_type -> forestall.v1.WatchRequest
+	97,  // 169: forestall.v1.Enrollment.Enroll:input_type -> forestall.v1.EnrollRequest
+	99,  // 170: forestall.v1.AgentLink.Connect:input_type -> forestall.v1.ConnectRequest
+	118, // 171: forestall.v1.AgentLink.Renew:input_type -> forestall.v1.RenewRequest
+	120, // 172: forestall.v1.AgentPeer.Promise:input_type -> forestall.v1.PromiseRequest
+	122, // 173: forestall.v1.AgentPeer.Acquit:input_type -> forestall.v1.AcquitRequest
+	126, // 174: forestall.v1.AgentPeer.Stands:input_type -> forestall.v1.StandsRequest
+	124, // 175: forestall.v1.AgentPeer.BreakGlass:input_type -> forestall.v1.BreakGlassRequest
+	1,   // 176: forestall.v1.AgentPeer.GetReplication:input_type -> forestall.v1.GetReplicationRequest
+	170, // 177: forestall.v1.AgentPeer.ReleaseWatchdog:input_type -> forestall.v1.ReleaseWatchdogRequest
+	4,   // 178: forestall.v1.ControlPlane.GetStatus:output_type -> forestall.v1.GetStatusResponse
+	7,   // 179: forestall.v1.ControlPlane.ListEnvironments:output_type -> forestall.v1.ListEnvironmentsResponse
+	9,   // 180: forestall.v1.ControlPlane.ApplyEnvironment:output_type -> forestall.v1.ApplyEnvironmentResponse
+	11,  // 181: forestall.v1.ControlPlane.DeleteEnvironment:output_type -> forestall.v1.DeleteEnvironmentResponse
+	13,  // 182: forestall.v1.ControlPlane.ListGroups:output_type -> forestall.v1.ListGroupsResponse
+	15,  // 183: forestall.v1.ControlPlane.GetGroup:output_type -> forestall.v1.GetGroupResponse
+	17,  // 184: forestall.v1.ControlPlane.ApplyGroup:output_type -> forestall.v1.ApplyGroupResponse
+	19,  // 185: forestall.v1.ControlPlane.DeleteGroup:output_type -> forestall.v1.DeleteGroupResponse
+	21,  // 186: forestall.v1.ControlPlane.StartOperation:output_type -> forestall.v1.StartOperationResponse
+	23,  // 187: forestall.v1.ControlPlane.ListOperations:output_type -> forestall.v1.ListOperationsResponse
+	25,  // 188: forestall.v1.ControlPlane.GetOperation:output_type -> forestall.v1.GetOperationResponse
+	27,  // 189: forestall.v1.ControlPlane.ApproveOperation:output_type -> forestall.v1.ApproveOperationResponse
+	29,  // 190: forestall.v1.ControlPlane.PauseOperation:output_type -> forestall.v1.PauseOperationResponse
+	31,  // 191: forestall.v1.ControlPlane.CancelOperation:output_type -> forestall.v1.CancelOperationResponse
+	33,  // 192: forestall.v1.ControlPlane.MarkOutcome:output_type -> forestall.v1.MarkOutcomeResponse
+	35,  // 193: forestall.v1.ControlPlane.ListModels:output_type -> forestall.v1.ListModelsResponse
+	37,  // 194: forestall.v1.ControlPlane.GetModel:output_type -> forestall.v1.GetModelResponse
+	39,  // 195: forestall.v1.ControlPlane.AddModel:output_type -> forestall.v1.AddModelResponse
+	41,  // 196: forestall.v1.ControlPlane.PromoteModel:output_type -> forestall.v1.PromoteModelResponse
+	43,  // 197: forestall.v1.ControlPlane.DemoteModel:output_type -> forestall.v1.DemoteModelResponse
+	45,  // 198: forestall.v1.ControlPlane.ListResources:output_type -> forestall.v1.ListResourcesResponse
+	47,  // 199: forestall.v1.ControlPlane.GetResource:output_type -> forestall.v1.GetResourceResponse
+	49,  // 200: forestall.v1.ControlPlane.ListNodes:output_type -> forestall.v1.ListNodesResponse
+	51,  // 201: forestall.v1.ControlPlane.GetNode:output_type -> forestall.v1.GetNodeResponse
+	53,  // 202: forestall.v1.ControlPlane.RemoveNode:output_type -> forestall.v1.RemoveNodeResponse
+	55,  // 203: forestall.v1.ControlPlane.ListServers:output_type -> forestall.v1.ListServersResponse
+	57,  // 204: forestall.v1.ControlPlane.RemoveServer:output_type -> forestall.v1.RemoveServerResponse
+	59,  // 205: forestall.v1.ControlPlane.TransferLeadership:output_type -> forestall.v1.TransferLeadershipResponse
+	61,  // 206: forestall.v1.ControlPlane.Plan:output_type -> forestall.v1.PlanResponse
+	63,  // 207: forestall.v1.ControlPlane.Explain:output_type -> forestall.v1.ExplainResponse
+	65,  // 208: forestall.v1.ControlPlane.ListDecisions:output_type -> forestall.v1.ListDecisionsResponse
+	67,  // 209: forestall.v1.ControlPlane.ListHolds:output_type -> forestall.v1.ListHoldsResponse
+	69,  // 210: forestall.v1.ControlPlane.SetHold:output_type -> forestall.v1.SetHoldResponse
+	71,  // 211: forestall.v1.ControlPlane.LiftHold:output_type -> forestall.v1.LiftHoldResponse
+	73,  // 212: forestall.v1.ControlPlane.ClearStorm:output_type -> forestall.v1.ClearStormResponse
+	75,  // 213: forestall.v1.ControlPlane.CreateToken:output_type -> forestall.v1.CreateTokenResponse
+	77,  // 214: forestall.v1.ControlPlane.ListTokens:output_type -> forestall.v1.ListTokensResponse
+	79,  // 215: forestall.v1.ControlPlane.RevokeToken:output_type -> forestall.v1.RevokeTokenResponse
+	94,  // 216: forestall.v1.ControlPlane.ListEvents:output_type -> forestall.v1.ListEventsResponse
+	81,  // 217: forestall.v1.ControlPlane.SaveSnapshot:output_type -> forestall.v1.SaveSnapshotResponse
+	83,  // 218: forestall.v1.ControlPlane.StageSnapshot:output_type -> forestall.v1.StageSnapshotResponse
+	85,  // 219: forestall.v1.ControlPlane.RestoreSnapshot:output_type -> forestall.v1.RestoreSnapshotResponse
+	89,  // 220: forestall.v1.ControlPlane.AcceptGroup:output_type -> forestall.v1.AcceptGroupResponse
+	92,  // 221: forestall.v1.ControlPlane.WaiveNode:output_type -> forestall.v1.WaiveNodeResponse
+	96,  // 222: forestall.v1.ControlPlane.Watch:output_type -> forestall.v1.WatchResponse
+	98,  // 223: forestall.v1.Enrollment.Enroll:output_type -> forestall.v1.EnrollResponse
+	105, // 224: forestall.v1.AgentLink.Connect:output_type -> forestall.v1.ConnectResponse
+	119, // 225: forestall.v1.AgentLink.Renew:output_type -> forestall.v1.RenewResponse
+	121, // 226: forestall.v1.AgentPeer.Promise:output_type -> forestall.v1.PromiseResponse
+	123, // 227: forestall.v1.AgentPeer.Acquit:output_type -> forestall.v1.AcquitResponse
+	127, // 228: forestall.v1.AgentPeer.Stands:output_type -> forestall.v1.StandsResponse
+	125, // 229: forestall.v1.AgentPeer.BreakGlass:output_type -> forestall.v1.BreakGlassResponse
+	2,   // 230: forestall.v1.AgentPeer.GetReplication:output_type -> forestall.v1.GetReplicationResponse
+	171, // 231: forestall.v1.AgentPeer.ReleaseWatchdog:output_type -> forestall.v1.ReleaseWatchdogResponse
+	178, // [178:232] is the sub-list for method output_type
+	124, // [124:178] is the sub-list for method input_type
+	124, // [124:124] is the sub-list for extension type_name
+	124, // [124:124] is the sub-list for extension extendee
+	0,   // [0:124] is the sub-list for field type_name
 }
 
 func init() { file_forestall_v1_forestall_proto_init() }
@@ -9834,6 +9870,7 @@ func file_forestall_v1_forestall_proto_init() {
 	}
 	file_forestall_v1_forecast_proto_init()
 	file_forestall_v1_types_proto_init()
+	file_forestall_v1_watchdog_proto_init()
 	file_forestall_v1_forestall_proto_msgTypes[3].OneofWrappers = []any{}
 	file_forestall_v1_forestall_proto_msgTypes[95].OneofWrappers = []any{
 		(*WatchResponse_Event)(nil),

@@ -2181,11 +2181,12 @@ var AgentLink_ServiceDesc = grpc.ServiceDesc{
 }
 
 const (
-	AgentPeer_Promise_FullMethodName        = "/forestall.v1.AgentPeer/Promise"
-	AgentPeer_Acquit_FullMethodName         = "/forestall.v1.AgentPeer/Acquit"
-	AgentPeer_Stands_FullMethodName         = "/forestall.v1.AgentPeer/Stands"
-	AgentPeer_BreakGlass_FullMethodName     = "/forestall.v1.AgentPeer/BreakGlass"
-	AgentPeer_GetReplication_FullMethodName = "/forestall.v1.AgentPeer/GetReplication"
+	AgentPeer_Promise_FullMethodName         = "/forestall.v1.AgentPeer/Promise"
+	AgentPeer_Acquit_FullMethodName          = "/forestall.v1.AgentPeer/Acquit"
+	AgentPeer_Stands_FullMethodName          = "/forestall.v1.AgentPeer/Stands"
+	AgentPeer_BreakGlass_FullMethodName      = "/forestall.v1.AgentPeer/BreakGlass"
+	AgentPeer_GetReplication_FullMethodName  = "/forestall.v1.AgentPeer/GetReplication"
+	AgentPeer_ReleaseWatchdog_FullMethodName = "/forestall.v1.AgentPeer/ReleaseWatchdog"
 )
 
 // AgentPeerClient is the client API for AgentPeer service.
@@ -2207,6 +2208,8 @@ type AgentPeerClient interface {
 	BreakGlass(ctx context.Context, in *BreakGlassRequest, opts ...grpc.CallOption) (*BreakGlassResponse, error)
 	// GetReplication returns the result of the latest status check of a local database.
 	GetReplication(ctx context.Context, in *GetReplicationRequest, opts ...grpc.CallOption) (*GetReplicationResponse, error)
+	// ReleaseWatchdog records that the servers must no longer rely on the caller's watchdog.
+	ReleaseWatchdog(ctx context.Context, in *ReleaseWatchdogRequest, opts ...grpc.CallOption) (*ReleaseWatchdogResponse, error)
 }
 
 type agentPeerClient struct {
@@ -2267,6 +2270,16 @@ func (c *agentPeerClient) GetReplication(ctx context.Context, in *GetReplication
 	return out, nil
 }
 
+func (c *agentPeerClient) ReleaseWatchdog(ctx context.Context, in *ReleaseWatchdogRequest, opts ...grpc.CallOption) (*ReleaseWatchdogResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ReleaseWatchdogResponse)
+	err := c.cc.Invoke(ctx, AgentPeer_ReleaseWatchdog_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // AgentPeerServer is the server API for AgentPeer service.
 // All implementations must embed UnimplementedAgentPeerServer
 // for forward compatibility.
@@ -2286,6 +2299,8 @@ type AgentPeerServer interface {
 	BreakGlass(context.Context, *BreakGlassRequest) (*BreakGlassResponse, error)
 	// GetReplication returns the result of the latest status check of a local database.
 	GetReplication(context.Context, *GetReplicationRequest) (*GetReplicationResponse, error)
+	// ReleaseWatchdog records that the servers must no longer rely on the caller's watchdog.
+	ReleaseWatchdog(context.Context, *ReleaseWatchdogRequest) (*ReleaseWatchdogResponse, error)
 	mustEmbedUnimplementedAgentPeerServer()
 }
 
@@ -2310,6 +2325,9 @@ func (UnimplementedAgentPeerServer) BreakGlass(context.Context, *BreakGlassReque
 }
 func (UnimplementedAgentPeerServer) GetReplication(context.Context, *GetReplicationRequest) (*GetReplicationResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method GetReplication not implemented")
+}
+func (UnimplementedAgentPeerServer) ReleaseWatchdog(context.Context, *ReleaseWatchdogRequest) (*ReleaseWatchdogResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ReleaseWatchdog not implemented")
 }
 func (UnimplementedAgentPeerServer) mustEmbedUnimplementedAgentPeerServer() {}
 func (UnimplementedAgentPeerServer) testEmbeddedByValue()                   {}
@@ -2422,6 +2440,24 @@ func _AgentPeer_GetReplication_Handler(srv interface{}, ctx context.Context, dec
 	return interceptor(ctx, in, info, handler)
 }
 
+func _AgentPeer_ReleaseWatchdog_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ReleaseWatchdogRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AgentPeerServer).ReleaseWatchdog(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: AgentPeer_ReleaseWatchdog_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AgentPeerServer).ReleaseWatchdog(ctx, req.(*ReleaseWatchdogRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // AgentPeer_ServiceDesc is the grpc.ServiceDesc for AgentPeer service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -2448,6 +2484,10 @@ var AgentPeer_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "GetReplication",
 			Handler:    _AgentPeer_GetReplication_Handler,
+		},
+		{
+			MethodName: "ReleaseWatchdog",
+			Handler:    _AgentPeer_ReleaseWatchdog_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

@@ -548,6 +548,9 @@ type Node struct {
 	Peer        string                 `protobuf:"bytes,15,opt,name=peer,proto3" json:"peer,omitempty"`                                  // host:port for requests from other agents
 	FenceAgent  string                 `protobuf:"bytes,60,opt,name=fence_agent,json=fenceAgent,proto3" json:"fence_agent,omitempty"`    // fence agent that can power off the node; only the leader sets this
 	FenceError  string                 `protobuf:"bytes,61,opt,name=fence_error,json=fenceError,proto3" json:"fence_error,omitempty"`    // why the fence device failed its last use
+	// State of self-fencing: armed, idle or failing. Empty without self_fence. Only the leader sets this.
+	Watchdog       string `protobuf:"bytes,350,opt,name=watchdog,proto3" json:"watchdog,omitempty"`
+	WatchdogDetail string `protobuf:"bytes,351,opt,name=watchdog_detail,json=watchdogDetail,proto3" json:"watchdog_detail,omitempty"` // the timeout and witnesses, or why the watchdog is not in use
 	// Status during recovery: awaited (inventory not yet reported), waived (excluded by an
 	// operator) or empty.
 	Recovery      string            `protobuf:"bytes,30,opt,name=recovery,proto3" json:"recovery,omitempty"`
@@ -703,6 +706,20 @@ func (x *Node) GetFenceAgent() string {
 func (x *Node) GetFenceError() string {
 	if x != nil {
 		return x.FenceError
+	}
+	return ""
+}
+
+func (x *Node) GetWatchdog() string {
+	if x != nil {
+		return x.Watchdog
+	}
+	return ""
+}
+
+func (x *Node) GetWatchdogDetail() string {
+	if x != nil {
+		return x.WatchdogDetail
 	}
 	return ""
 }
@@ -10958,7 +10975,7 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\bkey_name\x18\x06 \x01(\tR\akeyName\x12\x1a\n" +
 	"\bendpoint\x18\a \x01(\tR\bendpoint\x12'\n" +
 	"\x0flaunch_template\x18\b \x01(\tR\x0elaunchTemplate\x12\x18\n" +
-	"\asubnets\x18\t \x03(\tR\asubnets\"\x95\x06\n" +
+	"\asubnets\x18\t \x03(\tR\asubnets\"\xdc\x06\n" +
 	"\x04Node\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12 \n" +
 	"\venvironment\x18\x02 \x01(\tR\venvironment\x12\x18\n" +
@@ -10981,7 +10998,9 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\vfence_agent\x18< \x01(\tR\n" +
 	"fenceAgent\x12\x1f\n" +
 	"\vfence_error\x18= \x01(\tR\n" +
-	"fenceError\x12\x1a\n" +
+	"fenceError\x12\x1b\n" +
+	"\bwatchdog\x18\xde\x02 \x01(\tR\bwatchdog\x12(\n" +
+	"\x0fwatchdog_detail\x18\xdf\x02 \x01(\tR\x0ewatchdogDetail\x12\x1a\n" +
 	"\brecovery\x18\x1e \x01(\tR\brecovery\x12*\n" +
 	"\x04risk\x18x \x01(\v2\x16.forestall.v1.NodeRiskR\x04risk\x127\n" +
 	"\x06labels\x18\xd4\x02 \x03(\v2\x1e.forestall.v1.Node.LabelsEntryR\x06labels\x12$\n" +

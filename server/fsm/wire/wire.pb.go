@@ -224,6 +224,7 @@ type Command struct {
 	//	*Command_UpdateMove
 	//	*Command_CancelMove
 	//	*Command_JudgeRemedy
+	//	*Command_SetWatchdog
 	Body          isCommand_Body `protobuf_oneof:"body"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -885,6 +886,15 @@ func (x *Command) GetJudgeRemedy() []byte {
 	return nil
 }
 
+func (x *Command) GetSetWatchdog() []byte {
+	if x != nil {
+		if x, ok := x.Body.(*Command_SetWatchdog); ok {
+			return x.SetWatchdog
+		}
+	}
+	return nil
+}
+
 type isCommand_Body interface {
 	isCommand_Body()
 }
@@ -1161,6 +1171,10 @@ type Command_JudgeRemedy struct {
 	JudgeRemedy []byte `protobuf:"bytes,250,opt,name=judge_remedy,json=judgeRemedy,proto3,oneof"` // JSON
 }
 
+type Command_SetWatchdog struct {
+	SetWatchdog []byte `protobuf:"bytes,350,opt,name=set_watchdog,json=setWatchdog,proto3,oneof"` // JSON
+}
+
 func (*Command_InitCluster) isCommand_Body() {}
 
 func (*Command_PutEnvironment) isCommand_Body() {}
@@ -1296,6 +1310,8 @@ func (*Command_UpdateMove) isCommand_Body() {}
 func (*Command_CancelMove) isCommand_Body() {}
 
 func (*Command_JudgeRemedy) isCommand_Body() {}
+
+func (*Command_SetWatchdog) isCommand_Body() {}
 
 type InitCluster struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -4439,6 +4455,7 @@ type SnapshotRecord struct {
 	//	*SnapshotRecord_Capacity
 	//	*SnapshotRecord_Security
 	//	*SnapshotRecord_Move
+	//	*SnapshotRecord_Watchdog
 	Record        isSnapshotRecord_Record `protobuf_oneof:"record"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4643,6 +4660,15 @@ func (x *SnapshotRecord) GetMove() []byte {
 	return nil
 }
 
+func (x *SnapshotRecord) GetWatchdog() []byte {
+	if x != nil {
+		if x, ok := x.Record.(*SnapshotRecord_Watchdog); ok {
+			return x.Watchdog
+		}
+	}
+	return nil
+}
+
 type isSnapshotRecord_Record interface {
 	isSnapshotRecord_Record()
 }
@@ -4719,6 +4745,10 @@ type SnapshotRecord_Move struct {
 	Move []byte `protobuf:"bytes,240,opt,name=move,proto3,oneof"` // the failover or failback of an environment
 }
 
+type SnapshotRecord_Watchdog struct {
+	Watchdog []byte `protobuf:"bytes,350,opt,name=watchdog,proto3,oneof"` // a node's watchdog session
+}
+
 func (*SnapshotRecord_Header) isSnapshotRecord_Record() {}
 
 func (*SnapshotRecord_Environment) isSnapshotRecord_Record() {}
@@ -4754,6 +4784,8 @@ func (*SnapshotRecord_Capacity) isSnapshotRecord_Record() {}
 func (*SnapshotRecord_Security) isSnapshotRecord_Record() {}
 
 func (*SnapshotRecord_Move) isSnapshotRecord_Record() {}
+
+func (*SnapshotRecord_Watchdog) isSnapshotRecord_Record() {}
 
 // NumberedDecision is a decision with its sequence number.
 type NumberedDecision struct {
@@ -5208,7 +5240,7 @@ const file_wire_wire_proto_rawDesc = "" +
 	"\aRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x14\n" +
 	"\x05actor\x18\x02 \x01(\tR\x05actor\x126\n" +
-	"\bcommands\x18\x03 \x03(\v2\x1a.forestall.wire.v1.CommandR\bcommands\"\x8b!\n" +
+	"\bcommands\x18\x03 \x03(\v2\x1a.forestall.wire.v1.CommandR\bcommands\"\xb1!\n" +
 	"\aCommand\x12\x19\n" +
 	"\bmay_skip\x18\x01 \x01(\bR\amaySkip\x12C\n" +
 	"\finit_cluster\x18\n" +
@@ -5296,7 +5328,8 @@ const file_wire_wire_proto_rawDesc = "" +
 	"updateMove\x12\"\n" +
 	"\vcancel_move\x18\xf2\x01 \x01(\fH\x00R\n" +
 	"cancelMove\x12$\n" +
-	"\fjudge_remedy\x18\xfa\x01 \x01(\fH\x00R\vjudgeRemedyB\x06\n" +
+	"\fjudge_remedy\x18\xfa\x01 \x01(\fH\x00R\vjudgeRemedy\x12$\n" +
+	"\fset_watchdog\x18\xde\x02 \x01(\fH\x00R\vsetWatchdogB\x06\n" +
 	"\x04bodyJ\x04\b\x02\x10\n" +
 	"\"U\n" +
 	"\vInitCluster\x12\x0e\n" +
@@ -5514,7 +5547,7 @@ const file_wire_wire_proto_rawDesc = "" +
 	"\n" +
 	"federation\x18\xe6\x01 \x01(\fR\n" +
 	"federation\x12\x1b\n" +
-	"\breleased\x18\xe7\x01 \x01(\fR\breleased\"\xf9\x04\n" +
+	"\breleased\x18\xe7\x01 \x01(\fR\breleased\"\x98\x05\n" +
 	"\x0eSnapshotRecord\x12;\n" +
 	"\x06header\x18\x01 \x01(\v2!.forestall.wire.v1.SnapshotHeaderH\x00R\x06header\x12\"\n" +
 	"\venvironment\x18\x02 \x01(\fH\x00R\venvironment\x12\x14\n" +
@@ -5534,7 +5567,8 @@ const file_wire_wire_proto_rawDesc = "" +
 	"\x05alarm\x18\x0f \x01(\fH\x00R\x05alarm\x12\x1c\n" +
 	"\bcapacity\x18\x1e \x01(\fH\x00R\bcapacity\x12\x1d\n" +
 	"\bsecurity\x18\xdc\x01 \x01(\fH\x00R\bsecurity\x12\x15\n" +
-	"\x04move\x18\xf0\x01 \x01(\fH\x00R\x04moveB\b\n" +
+	"\x04move\x18\xf0\x01 \x01(\fH\x00R\x04move\x12\x1d\n" +
+	"\bwatchdog\x18\xde\x02 \x01(\fH\x00R\bwatchdogB\b\n" +
 	"\x06record\"J\n" +
 	"\x10NumberedDecision\x12\x1a\n" +
 	"\bsequence\x18\x01 \x01(\x04R\bsequence\x12\x1a\n" +
@@ -5807,6 +5841,7 @@ func file_wire_wire_proto_init() {
 		(*Command_UpdateMove)(nil),
 		(*Command_CancelMove)(nil),
 		(*Command_JudgeRemedy)(nil),
+		(*Command_SetWatchdog)(nil),
 	}
 	file_wire_wire_proto_msgTypes[57].OneofWrappers = []any{
 		(*SnapshotRecord_Header)(nil),
@@ -5827,6 +5862,7 @@ func file_wire_wire_proto_init() {
 		(*SnapshotRecord_Capacity)(nil),
 		(*SnapshotRecord_Security)(nil),
 		(*SnapshotRecord_Move)(nil),
+		(*SnapshotRecord_Watchdog)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
