@@ -367,9 +367,11 @@ func (s Subject) testTiers(t *testing.T) {
 		t.Run(string(tier), func(t *testing.T) {
 			ref := s.newResource(t, "tier-"+string(tier))
 			ref.Tier, ref.Task = tier, "tier"
+			s.passesTakeoverCheck(t, ref, forestall.RoleNone)
 			for range 2 {
 				s.do(t, drivers.Driver.Provision, ref)
 			}
+			s.passesTakeoverCheck(t, ref, forestall.RoleStandby)
 			first := s.do(t, drivers.Driver.Activate, ref)
 			if o := s.observe(t, ref); o.Running != "yes" || !o.Ready || first.Address == "" {
 				t.Errorf("seen %+v", o)

@@ -29,7 +29,7 @@ func checkCommands(f *drivers.Faults, x *forestall.ExternalSpec) {
 			continue
 		}
 		if _, err := exec.LookPath(args[0]); err != nil {
-			f.Add(field, args[0], "install the program on this node, or correct its path (%v)", err)
+			f.AddMissing(field, args[0], "install the program on this node, or correct its path (%v)", err)
 		}
 	}
 	if _, err := account(x.OSUser); err != nil {
@@ -37,13 +37,19 @@ func checkCommands(f *drivers.Faults, x *forestall.ExternalSpec) {
 	}
 }
 
+// variables returns the values of ${...} in the activate and deactivate commands.
+func (r record) variables(ref drivers.Ref) forestall.Variables {
+	variables := ready.Variables(ref, r.Endpoint)
+	variables["epoch"], variables["name"] = strconv.FormatUint(ref.Epoch, 10), cmp.Or(r.Name, r.Endpoint)
+	return variables
+}
+
 // runCommand runs the activate or deactivate command and describes the result.
 func runCommand(ctx context.Context, ref drivers.Ref, r record, action string, args []string) (string, error) {
 	if len(args) == 0 {
 		return "the group has no " + action + " command", nil
 	}
-	variables := ready.Variables(ref, r.Endpoint)
-	variables["epoch"], variables["name"] = strconv.FormatUint(ref.Epoch, 10), cmp.Or(r.Name, r.Endpoint)
+	variables := r.variables(ref)
 	args, err := variables.ExpandAll(args)
 	user, userErr := account(ref.Spec.External.OSUser)
 	if err = cmp.Or(err, userErr); err != nil {

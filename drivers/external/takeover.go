@@ -1,46 +1,41 @@
 package external
 
 import (
+	"cmp"
 	"context"
-	"fmt"
+	"os"
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/drivers"
-	"github.com/forestall/forestall/drivers/owned"
+	"github.com/forestall/forestall/drivers/internal/prereq"
+	"github.com/forestall/forestall/internal/net/snmp"
 )
 
-var _ drivers.Watcher = (*Driver)(nil)
-
-// Watch implements drivers.Watcher. It runs no command.
-func (d *Driver) Watch(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
+// CheckTakeover implements drivers.TakeoverChecker. The endpoint itself is covered by its probes.
+func (*Driver) CheckTakeover(ctx context.Context, ref drivers.Ref) forestall.TakeoverFindings {
 	e, listed := ref.Spec.Endpoint(ref.Resource)
-	if !listed {
-		return drivers.Result{}, fmt.Errorf("external.endpoints does not list %s: %w", ref.Resource, forestall.ErrInvalid)
+	r, spec := record{Name: e.Name, Endpoint: e.Address}, ref.Spec.External
+	var stateErr, secretErr error
+	if ref.Role == forestall.RoleStandby {
+		_, _, stateErr = stateFile.Observe(ref)
 	}
-	local, err := localAddress(ctx, e.Address, ref.Host)
-	if err != nil {
-		return drivers.Result{}, fmt.Errorf("resolve %s: %w", e.Address, err)
+	if p := newPoller(ref.Spec, e); p != nil && listed {
+		_, secretErr = snmp.NewClient(ctx, p.Address, p.Options)
 	}
-	next := record{Name: e.Name, Endpoint: e.Address, Local: local, Active: ref.Role != forestall.RoleStandby}
-	if ref.How != forestall.FenceImmediate {
-		if err := d.verify(ctx, ref, e, next); err != nil {
-			return drivers.Result{}, err
-		}
-	}
-	_, err = stateFile.AdmitAnd(ref, func(r *record) error {
-		next.Entry = r.Entry
-		*r = next
-		return nil
-	})
-	return drivers.Result{Address: e.Address, Message: "ready to watch it"}, err
+	return prereq.Result{
+		Blocker: cmp.Or(stateErr, prereq.Writable(ref.Dir), prereq.Field("external.activate", r.checkCommand(ref, spec.Activate))),
+		Warning: cmp.Or(prereq.Field("external.deactivate", r.checkCommand(ref, spec.Deactivate)), secretErr),
+	}.Findings()
 }
 
-// Unwatch implements drivers.Watcher.
-func (d *Driver) Unwatch(ref drivers.Ref) error {
-	d.ready.Forget(ref)
-	d.mains.Delete(ref.Resource)
-	if !Owns(ref.Dir) {
-		return nil
+// checkCommand returns an error if runCommand could not start args.
+func (r record) checkCommand(ref drivers.Ref, args []string) (err error) {
+	if r.Endpoint != "" { // otherwise the variables are unknown, and a script that uses one is skipped
+		args, err = r.variables(ref).ExpandAll(args)
 	}
-	return stateFile.Remove(owned.PlaceOf(ref.Dir))
+	user, userErr := account(ref.Spec.External.OSUser)
+	if err = cmp.Or(err, userErr); err != nil || len(args) == 0 {
+		return err
+	}
+	return prereq.Command(user, args, os.Getenv("PATH"))
 }

@@ -1,49 +1,30 @@
 package external
 
 import (
-	"net"
 	"os"
 	"path/filepath"
 	"testing"
 
-	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/drivers/conformance"
 )
 
-func TestFenceAfterTakeoverDeactivatesOnlyActiveEndpoint(t *testing.T) {
+func TestTakeoverCheckPredictsActivation(t *testing.T) {
 	ref, _ := serve(t)
-	d, mark := newDriver(), filepath.Join(t.TempDir(), "deactivated")
-	ref.Spec.External.Deactivate = []string{"touch", mark}
-	ref.Spec.External.Activate = []string{"false"}
-	for _, role := range []forestall.Role{forestall.RoleStandby, forestall.RoleServing} { // the second iteration finds an outdated state file
-		ref.Role = role
-		_, err := d.Watch(t.Context(), ref)
-		check(t, err)
-		if o, err := d.Monitor(t.Context(), ref); err != nil || !o.Ready {
-			t.Errorf("%s: observed %+v: %v", role, o, err)
-		}
-		_, err = d.Fence(t.Context(), ref)
-		check(t, err)
-		if _, err := os.Stat(mark); (err == nil) != (role == forestall.RoleServing) {
-			t.Errorf("%s: the mark of the deactivate command: %v", role, err)
-		}
+	d, dir := newDriver(), t.TempDir()
+	up, down := filepath.Join(dir, "a.sh"), filepath.Join(dir, "down")
+	for _, path := range []string{up, down} {
+		check(t, os.WriteFile(path, []byte("#!/bin/sh\necho >>"+dir+"/runs\n"), 0o755))
 	}
-	if check(t, d.Unwatch(ref)); Owns(ref.Dir) {
-		t.Error("the state file remains")
-	}
-}
-
-func TestTakeoverAcceptsUnreachableEndpointOnlyAfterFailure(t *testing.T) {
-	ref, _ := serve(t)
-	l, err := net.Listen("tcp", "127.0.0.1:0")
+	ref.Spec.External.Activate, ref.Spec.External.Deactivate = []string{up}, []string{down}
+	_, err := d.Provision(t.Context(), ref)
 	check(t, err)
-	check(t, l.Close())
-	ref.Spec.External.Endpoints[0].Address = l.Addr().String()
-	d := newDriver()
-	if _, err := d.Watch(t.Context(), ref); err == nil || Owns(ref.Dir) {
-		t.Errorf("error %v, state file: %v", err, Owns(ref.Dir))
-	}
-	ref.How = forestall.FenceImmediate
-	if _, err := d.Watch(t.Context(), ref); err != nil || !Owns(ref.Dir) {
-		t.Errorf("failed endpoint: error %v, state file: %v", err, Owns(ref.Dir))
+	conformance.Blocks(t, d, ref, "external.activate", conformance.Missing(up))
+	conformance.Blocks(t, d, ref, "interpreter", conformance.Content(up, "#!/no/expect\n"))
+	conformance.Blocks(t, d, ref, "external.json", conformance.Content(filepath.Join(ref.Dir, "external.json"), "{"))
+	ref.Spec.External.Activate = []string{"sh", dir + "/${name}.sh"}
+	conformance.Blocks(t, d, ref, "a.sh", conformance.Missing(up))
+	conformance.Warns(t, d, ref, "external.deactivate", conformance.Missing(down))
+	if runs, err := os.ReadFile(dir + "/runs"); len(runs) != 1 {
+		t.Errorf("%d commands ran, want only the last activation (%v)", len(runs), err)
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/drivers/internal/prereq"
 	"github.com/forestall/forestall/drivers/owned"
 )
 
@@ -37,7 +38,7 @@ func agentRules(spec *forestall.PostgresSpec, a owned.Account, operator string) 
 // operator's pg_hba.conf and pg_ident.conf, or remove it.
 func (f serverFiles) accessBlocks(spec *forestall.PostgresSpec, a owned.Account, remove bool) ([]change, error) {
 	var hba, ident accessFile
-	err := asAccount(a, func() error { return errors.Join(hba.read(f.hba), ident.read(f.ident)) })
+	err := prereq.AsAccount(a, func() error { return errors.Join(hba.read(f.hba), ident.read(f.ident)) })
 	if err != nil {
 		return nil, err
 	}

@@ -80,7 +80,7 @@ func (d *Driver) Check(spec forestall.GroupSpec) error {
 	for _, name := range tools {
 		path := filepath.Join(p.BinDir, name)
 		if _, err := exec.LookPath(path); err != nil {
-			faults.Add("postgres.bin_dir", p.BinDir, "install PostgreSQL %d to %d on this node and set this to the directory that contains %s", oldestVersion, newestVersion, name)
+			faults.AddMissing("postgres.bin_dir", p.BinDir, "install PostgreSQL %d to %d on this node and set this to the directory that contains %s", oldestVersion, newestVersion, name)
 			break
 		}
 	}
@@ -91,17 +91,17 @@ func (d *Driver) Check(spec forestall.GroupSpec) error {
 		ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 		defer cancel()
 		if _, err := d.binaryVersion(ctx, spec); err != nil {
-			faults.Add("postgres.bin_dir", p.BinDir, "%v", err)
+			faults.AddMissing("postgres.bin_dir", p.BinDir, "%v", err)
 		}
 	}
 	if p.PasswordFile != "" {
 		if _, err := os.Stat(p.PasswordFile); err != nil {
-			faults.Add("postgres.password_file", p.PasswordFile, "create the file on this node: %v", err)
+			faults.AddMissing("postgres.password_file", p.PasswordFile, "create the file on this node: %v", err)
 		}
 	} else if len(p.PasswordCommand) == 0 {
 		faults.Add("postgres.password_file", "", "set this field or postgres.password_command")
 	} else if _, err := exec.LookPath(p.PasswordCommand[0]); err != nil {
-		faults.Add("postgres.password_command[0]", p.PasswordCommand[0], "install the program on this node (%v)", err)
+		faults.AddMissing("postgres.password_command[0]", p.PasswordCommand[0], "install the program on this node (%v)", err)
 	}
 	vars := hookVariables(drivers.Ref{}, "")
 	for i, a := range p.BackupHook {
@@ -116,7 +116,7 @@ func (d *Driver) Check(spec forestall.GroupSpec) error {
 	}
 	if len(p.Veto) > 0 {
 		if _, err := exec.LookPath(p.Veto[0]); err != nil {
-			faults.Add("postgres.veto[0]", p.Veto[0], "install the program on this node (%v)", err)
+			faults.AddMissing("postgres.veto[0]", p.Veto[0], "install the program on this node (%v)", err)
 		}
 	}
 	return faults.Err()

@@ -8,14 +8,12 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
-	"runtime"
 	"slices"
 	"strings"
 	"syscall"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/drivers/internal/prereq"
 	"github.com/forestall/forestall/drivers/owned"
 	"github.com/forestall/forestall/internal/file/durable"
 	"github.com/forestall/forestall/internal/host/procset"
@@ -56,7 +54,7 @@ type localConfig struct {
 // read reads the server's configuration files with the permissions of the server's user.
 func (f serverFiles) read(a owned.Account) (localConfig, error) {
 	c := localConfig{serverFiles: f}
-	err := asAccount(a, func() (err error) {
+	err := prereq.AsAccount(a, func() (err error) {
 		if c.settings, err = readConf(f.main); err != nil {
 			return err
 		}
@@ -64,47 +62,6 @@ func (f serverFiles) read(a owned.Account) (localConfig, error) {
 		return errors.Join(err, c.hbaRules.read(f.hba), c.identRules.read(f.ident))
 	})
 	return c, err
-}
-
-// asAccount runs f with the file permissions of a. The server's user controls the
-// paths in its configuration, so an agent that is root must not follow them as root.
-// f must not start goroutines that use files.
-func asAccount(a owned.Account, f func() error) error {
-	if !a.SwitchTo {
-		return f()
-	}
-	ours, err := unix.Getgroups()
-	if err != nil {
-		return err
-	}
-	var theirs []int
-	for _, g := range a.Attributes().Credential.Groups {
-		theirs = append(theirs, int(g))
-	}
-	become := func(uid, gid int, groups []int) error { // for the calling thread only
-		return errors.Join(unix.Setgroups(groups), unix.Setfsgid(gid), unix.Setfsuid(uid))
-	}
-	done := make(chan error, 1)
-	go func() {
-		runtime.LockOSThread()
-		if unix.Gettid() == unix.Getpid() {
-			// Changing the main thread's credentials would clear the process's parent-death signal.
-			// Keep the main thread locked and call asAccount again, which then runs on another
-			// thread.
-			defer runtime.UnlockOSThread()
-			done <- asAccount(a, f)
-			return
-		}
-		err := become(a.UID, a.GID, theirs)
-		if err == nil {
-			err = f()
-		}
-		if become(os.Geteuid(), os.Getegid(), ours) == nil { // otherwise the thread exits
-			runtime.UnlockOSThread()
-		}
-		done <- err
-	}()
-	return <-done
 }
 
 // change is an edit of one of the operator's files.
@@ -202,7 +159,7 @@ func saveHostFiles(p resourceDir, f serverFiles, a owned.Account) error {
 		paths = append(paths, values[name])
 	}
 	saved := map[string][]byte{}
-	err = asAccount(a, func() error {
+	err = prereq.AsAccount(a, func() error {
 		for _, path := range paths {
 			for _, path := range []string{inDir(f.data, path), inDir(f.data, path) + originalSuffix} {
 				name, inside := strings.CutPrefix(path, f.data+"/")
@@ -236,7 +193,7 @@ func restoreHostFiles(p resourceDir, data string, a owned.Account) error {
 	if err := json.Unmarshal(b, &saved); err != nil {
 		return fmt.Errorf("%s: %w", p.savedFiles(), err)
 	}
-	err = asAccount(a, func() error {
+	err = prereq.AsAccount(a, func() error {
 		for name, content := range saved {
 			path := filepath.Join(data, name)
 			if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o700), durable.WriteFile(path, content, 0o600)); err != nil {

@@ -14,6 +14,7 @@ import (
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/drivers"
+	"github.com/forestall/forestall/drivers/internal/prereq"
 	"github.com/forestall/forestall/drivers/owned"
 )
 
@@ -153,7 +154,7 @@ func (d *Driver) checkHost(ctx context.Context, ref drivers.Ref, p resourceDir, 
 		needed["log_directory"] = dir
 	}
 	_, noData := os.Stat(filepath.Join(data, "PG_VERSION"))
-	err := asAccount(a, func() (problems error) {
+	err := prereq.AsAccount(a, func() (problems error) {
 		for _, name := range slices.Sorted(maps.Keys(needed)) {
 			if path := needed[name]; filepath.IsAbs(path) || path != "" && noData == nil {
 				f, err := os.Open(inDir(data, path))
@@ -251,7 +252,7 @@ func (d *Driver) copyWithConfig(ctx context.Context, ref drivers.Ref, p resource
 func dropSourceSettings(data string, a owned.Account) error {
 	f := filesIn(data)
 	main := change{path: f.main}
-	err := asAccount(a, func() (err error) {
+	err := prereq.AsAccount(a, func() (err error) {
 		main.before, err = readNested(f.main, 0)
 		return err
 	})

@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"strings"
 
+	"github.com/forestall/forestall/drivers/internal/prereq"
 	"github.com/forestall/forestall/drivers/owned"
 )
 
@@ -15,7 +16,7 @@ import (
 // segment to NAME.partial, but the WAL sender still opens NAME, and fails forever.
 func exposePartialSegments(p resourceDir, a owned.Account) error {
 	wal := filepath.Join(p.Data(), "pg_wal")
-	return asAccount(a, func() error {
+	return prereq.AsAccount(a, func() error {
 		entries, err := os.ReadDir(wal)
 		for _, e := range entries {
 			if name, partial := strings.CutSuffix(e.Name(), ".partial"); partial && len(name) == 24 {

@@ -5,6 +5,7 @@ import (
 	"io/fs"
 	"os"
 
+	"github.com/forestall/forestall/drivers/internal/prereq"
 	"github.com/forestall/forestall/drivers/owned"
 )
 
@@ -22,7 +23,7 @@ func (ad adopted) stageCopy(p resourceDir, a owned.Account) error {
 	if err := saveHostFiles(p, ad.files(), a); err != nil {
 		return err
 	}
-	if err := asAccount(a, func() error { return errors.Join(os.RemoveAll(ad.staging()), os.Mkdir(ad.staging(), 0o700)) }); err != nil {
+	if err := prereq.AsAccount(a, func() error { return errors.Join(os.RemoveAll(ad.staging()), os.Mkdir(ad.staging(), 0o700)) }); err != nil {
 		return err
 	}
 	return os.Symlink(ad.staging(), p.copy())
@@ -35,7 +36,7 @@ func installCopy(p resourceDir, r *record, a owned.Account) error {
 	if err := restoreHostFiles(p, ad.staging(), a); err != nil {
 		return err
 	}
-	err := asAccount(a, func() (err error) {
+	err := prereq.AsAccount(a, func() (err error) {
 		if ad.Copied {
 			err = os.RemoveAll(ad.Data)
 		} else {

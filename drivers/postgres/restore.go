@@ -11,6 +11,7 @@ import (
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/drivers"
+	"github.com/forestall/forestall/drivers/internal/prereq"
 	"github.com/forestall/forestall/drivers/owned"
 	"github.com/forestall/forestall/internal/host/procset"
 )
@@ -114,7 +115,7 @@ func (d *Driver) stageRestore(ctx context.Context, ref drivers.Ref, target fores
 	if ad := r.Adopted; ad == nil {
 		err = errors.Join(os.Mkdir(stage.copy(), 0o700), a.Own(stage.copy()))
 	} else if err = os.Symlink(ad.recovered(), stage.copy()); err == nil {
-		err = asAccount(a, func() error { return os.Mkdir(ad.recovered(), 0o700) })
+		err = prereq.AsAccount(a, func() error { return os.Mkdir(ad.recovered(), 0o700) })
 	}
 	if err != nil {
 		return "", err
@@ -160,7 +161,7 @@ func clearStage(ctx context.Context, ref drivers.Ref) error {
 	}
 	for _, link := range []string{stage.copy(), stage.Data()} {
 		if dir, notLink := os.Readlink(link); notLink == nil {
-			err = errors.Join(err, asAccount(a, func() error { return os.RemoveAll(dir) }))
+			err = errors.Join(err, prereq.AsAccount(a, func() error { return os.RemoveAll(dir) }))
 		}
 	}
 	return errors.Join(err, os.RemoveAll(stage.String()))

@@ -10,6 +10,7 @@ import (
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/drivers"
+	"github.com/forestall/forestall/drivers/internal/prereq"
 	"github.com/forestall/forestall/drivers/owned"
 )
 
@@ -50,7 +51,7 @@ func (d *Driver) copyFromRepository(ctx context.Context, ref drivers.Ref, p reso
 	if err := p.kill(ctx); err != nil {
 		return false, err
 	}
-	return false, asAccount(a, func() error {
+	return false, prereq.AsAccount(a, func() error {
 		entries, err := os.ReadDir(p.copy())
 		for _, e := range entries {
 			err = errors.Join(err, os.RemoveAll(filepath.Join(p.copy(), e.Name())))

@@ -22,6 +22,7 @@ import (
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/drivers"
+	"github.com/forestall/forestall/drivers/internal/prereq"
 	"github.com/forestall/forestall/drivers/owned"
 	"github.com/forestall/forestall/internal/file/durable"
 	"github.com/forestall/forestall/internal/host/procset"
@@ -64,7 +65,7 @@ func (j backupRecovery) restoreFiles(ctx context.Context, walDir string) error {
 			return err
 		}
 		wal := filepath.Join(j.data(), "pg_wal")
-		if err := asAccount(j.a, func() error { return errors.Join(os.RemoveAll(wal), os.Symlink(dir, wal)) }); err != nil {
+		if err := prereq.AsAccount(j.a, func() error { return errors.Join(os.RemoveAll(wal), os.Symlink(dir, wal)) }); err != nil {
 			return err
 		}
 	}
@@ -286,7 +287,7 @@ func (j backupRecovery) checkReachedEnd(ctx context.Context, log string) error {
 func editHistory(data string, a owned.Account, edit func(string) (string, error)) error {
 	wal := filepath.Join(data, "pg_wal")
 	path := filepath.Join(wal, historyName(newestTimeline(wal)))
-	return asAccount(a, func() error {
+	return prereq.AsAccount(a, func() error {
 		before, err := os.ReadFile(path)
 		if err != nil {
 			return err

@@ -18,6 +18,7 @@ import (
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/drivers"
+	"github.com/forestall/forestall/drivers/internal/prereq"
 	"github.com/forestall/forestall/drivers/owned"
 	"github.com/forestall/forestall/internal/db/pglogin"
 	"github.com/forestall/forestall/internal/host/procset"
@@ -174,7 +175,7 @@ func commandPaths(command string) (paths []string) {
 // readShared returns the sharedConfig in a data directory. The result is empty if the file is
 // missing or corrupt; the next configuration sync rewrites the file.
 func readShared(data string, a owned.Account) (s sharedConfig) {
-	err := asAccount(a, func() error {
+	err := prereq.AsAccount(a, func() error {
 		b, err := os.ReadFile(filepath.Join(data, sharedFile))
 		return cmp.Or(err, json.Unmarshal(b, &s))
 	})

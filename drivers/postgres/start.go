@@ -39,11 +39,8 @@ func (d *Driver) start(ctx context.Context, ref drivers.Ref, p resourceDir, r *r
 // recoverData is like start, but returns errNoHotStandby instead of waiting for more
 // WAL. The server keeps running in that case.
 func (d *Driver) recoverData(ctx context.Context, ref drivers.Ref, p resourceDir, r *record) error {
-	if r.Rewinding {
-		return fmt.Errorf("pg_rewind was interrupted; provision the standby again: %w", forestall.ErrRefused)
-	}
-	if !p.exists() {
-		return fmt.Errorf("%s has no data directory; provision the resource first: %w", p, forestall.ErrRefused)
+	if err := r.checkProvisioned(p); err != nil {
+		return err
 	}
 	if q, ok := p.server(); ok && !lowering(q) {
 		if err := d.awaitConnection(ctx, ref, p, r.Port); !errors.Is(err, errExited) {
@@ -72,6 +69,17 @@ func (d *Driver) recoverData(ctx context.Context, ref drivers.Ref, p resourceDir
 			return err
 		}
 	}
+}
+
+// checkProvisioned returns an error unless the resource has a complete data directory.
+func (r *record) checkProvisioned(p resourceDir) error {
+	if r.Rewinding {
+		return fmt.Errorf("pg_rewind was interrupted; provision the standby again: %w", forestall.ErrRefused)
+	}
+	if !p.exists() {
+		return fmt.Errorf("%s has no data directory; provision the resource first: %w", p, forestall.ErrRefused)
+	}
+	return nil
 }
 
 // startup holds the account and the limits, such as max_connections, with which a server is

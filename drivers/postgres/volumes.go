@@ -15,6 +15,7 @@ import (
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/drivers"
+	"github.com/forestall/forestall/drivers/internal/prereq"
 	"github.com/forestall/forestall/drivers/owned"
 	"github.com/forestall/forestall/internal/db/pglogin"
 	"github.com/forestall/forestall/internal/host/procset"
@@ -63,7 +64,7 @@ func claimVolumes(ctx context.Context, ref drivers.Ref, p resourceDir, r *record
 // claimVolume returns path if it is an empty directory or can be created. If it is in
 // use, claimVolume returns a directory for this resource on the same file system.
 func claimVolume(path, suffix string, a owned.Account) (dir string, err error) {
-	err = asAccount(a, func() error {
+	err = prereq.AsAccount(a, func() error {
 		if err := os.MkdirAll(path, 0o700); err != nil {
 			return err
 		}
@@ -150,7 +151,7 @@ func clearVolumes(p resourceDir, r *record, a owned.Account) error {
 	for _, q := range servers {
 		inUse = append(inUse, linkedVolumes(q.Directory())...)
 	}
-	err = asAccount(a, func() (err error) {
+	err = prereq.AsAccount(a, func() (err error) {
 		for _, dir := range r.Volumes {
 			if !slices.Contains(inUse, procset.Resolved(dir)) {
 				err = errors.Join(err, clearVolume(dir))

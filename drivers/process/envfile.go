@@ -23,7 +23,7 @@ func readEnvFile(path string) (env []string, err error) {
 	}
 	data, err := os.ReadFile(path)
 	if err != nil {
-		return nil, fmt.Errorf("process.env_file: %w", err)
+		return nil, fmt.Errorf("process.env_file: %w; create the file on this node and make it readable by the agent", err)
 	}
 	for i, line := range strings.Split(strings.TrimPrefix(string(data), "\ufeff"), "\n") {
 		if line = strings.TrimSpace(line); line == "" || line[0] == '#' {

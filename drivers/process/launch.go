@@ -76,19 +76,26 @@ func (d *Driver) start(ctx context.Context, ref drivers.Ref) (record, error) {
 	return r, err
 }
 
+// invocation returns the arguments, environment and user of the resource's process.
+func invocation(ref drivers.Ref, port int) (args, env []string, account owned.Account, err error) {
+	if account, err = accountOf(ref.Spec.Process.OSUser); err != nil {
+		return nil, nil, account, fmt.Errorf("process.os_user: %w; use a user that exists on this node", err)
+	}
+	vars := variables(ref, port)
+	if args, err = vars.ExpandAll(ref.Spec.Process.Command); err == nil {
+		env, err = environment(ref, vars)
+	}
+	return args, env, account, err
+}
+
 // launch starts the launcher and returns once it has executed the command.
 func (d *Driver) launch(ctx context.Context, ref drivers.Ref, r record, cg string) error {
 	spec, p := ref.Spec.Process, owned.PlaceOf(ref.Dir)
-	vars := variables(ref, r.Port)
-	args, err := vars.ExpandAll(spec.Command)
+	args, env, account, err := invocation(ref, r.Port)
 	if err != nil {
 		return err
 	}
 	if args[0], err = exec.LookPath(args[0]); err != nil {
-		return err
-	}
-	env, err := environment(ref, vars)
-	if err != nil {
 		return err
 	}
 	for _, dir := range []string{p.Data(), p.Log()} {
@@ -96,11 +103,7 @@ func (d *Driver) launch(ctx context.Context, ref drivers.Ref, r record, cg strin
 			return err
 		}
 	}
-	account, err := accountOf(spec.OSUser)
-	if err == nil {
-		err = grantData(account, p)
-	}
-	if err != nil {
+	if err := grantData(account, p); err != nil {
 		return fmt.Errorf("process.os_user: %w", err)
 	}
 	limits := spec.Limits
@@ -143,6 +146,7 @@ func (d *Driver) launch(ctx context.Context, ref drivers.Ref, r record, cg strin
 	if err != nil {
 		return fmt.Errorf("start the launcher: %w", err)
 	}
+	pid := cmd.Process.Pid
 	if err := cmd.Process.Release(); err != nil {
 		return err
 	}
@@ -154,6 +158,9 @@ func (d *Driver) launch(ctx context.Context, ref drivers.Ref, r record, cg strin
 	case err != nil:
 		return err
 	case len(failure) > 0:
+		if launcher, found := procset.Look(pid); found { // until it has exited, a retry would take it for the instance
+			_ = launcher.Ended(ctx)
+		}
 		return fmt.Errorf("start %s: %s", args[0], failure)
 	}
 	return nil

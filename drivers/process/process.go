@@ -91,7 +91,7 @@ func (d *Driver) Check(spec forestall.GroupSpec) error {
 	} else if c := p.Command[0]; strings.Contains(c, "/") && !filepath.IsAbs(c) && !strings.HasPrefix(c, "${") {
 		faults.Add("process.command[0]", c, "use an absolute path, or a name that is found in PATH")
 	} else if _, err := exec.LookPath(c); err != nil && !strings.Contains(c, "${") {
-		faults.Add("process.command[0]", c, "install it on this node, or correct the path (%v)", err)
+		faults.AddMissing("process.command[0]", c, "install it on this node, or correct the path (%v)", err)
 	}
 	for i, a := range p.Command {
 		if _, err := vars.Expand(a); err != nil {
@@ -107,7 +107,7 @@ func (d *Driver) Check(spec forestall.GroupSpec) error {
 		}
 	}
 	if _, err := accountOf(p.OSUser); err != nil {
-		faults.Add("process.os_user", p.OSUser, "use a user that exists on this node, and run the agent as root or as that user (%v)", err)
+		faults.AddMissing("process.os_user", p.OSUser, "use a user that exists on this node, and run the agent as root or as that user (%v)", err)
 	}
 	if p.Port < 0 || p.Port > 65535 {
 		faults.Add("process.port", fmt.Sprint(p.Port), "use a port in [1, 65535], or 0 to have one chosen")

@@ -71,19 +71,19 @@ func (d *Driver) Check(spec forestall.GroupSpec) error {
 		return faults.Err()
 	}
 	if _, err := exec.LookPath(r.Server); err != nil {
-		faults.Add("redis.server", r.Server, "install Redis or Valkey on this node, or correct the path (%v)", err)
+		faults.AddMissing("redis.server", r.Server, "install Redis or Valkey on this node, or correct the path (%v)", err)
 	} else if _, err := d.version(r); errors.Is(err, errUnsupported) {
-		faults.Add("redis.server", r.Server, "%v", err)
+		faults.AddMissing("redis.server", r.Server, "%v", err)
 	}
 	if _, err := owned.AccountOf(r.OSUser, defaultOSUser); err != nil {
-		faults.Add("redis.os_user", r.OSUser, "use an existing user other than root: %v", err)
+		faults.AddMissing("redis.os_user", r.OSUser, "use an existing user other than root: %v", err)
 	}
 	if _, err := password(r.PasswordFile); err != nil {
-		faults.Add("redis.password_file", r.PasswordFile, "create the file on this node and make it readable by the agent: %v", err)
+		faults.AddMissing("redis.password_file", r.PasswordFile, "create the file on this node and make it readable by the agent: %v", err)
 	}
 	if r.ClientPasswordFile != "" {
 		if _, err := password(r.ClientPasswordFile); err != nil {
-			faults.Add("redis.client_password_file", r.ClientPasswordFile, "create the file on this node and make it readable by the agent: %v", err)
+			faults.AddMissing("redis.client_password_file", r.ClientPasswordFile, "create the file on this node and make it readable by the agent: %v", err)
 		}
 	}
 	if r.RequireSync {

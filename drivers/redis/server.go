@@ -246,10 +246,10 @@ func hash(secret string) string {
 // start starts the server as a read-only replica without a source, unless it is running. It
 // returns once the server has loaded its data and responds.
 func (d *Driver) start(ctx context.Context, ref drivers.Ref, p resourceDir, r *record, drill bool) error {
-	if _, err := os.Stat(p.Data()); errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("there is no data in %s: provision it first: %w", p.Data(), forestall.ErrRefused)
+	if err := p.checkProvisioned(); err != nil {
+		return err
 	}
-	if q, runs := p.server(); runs && q.State != 'T' && !r.startedByOperator(p, q) {
+	if r.running(p) {
 		if c, err := d.awaitLoaded(ctx, ref, p); err == nil {
 			c.Close()
 			return nil
@@ -290,6 +290,19 @@ func (d *Driver) start(ctx context.Context, ref drivers.Ref, p resourceDir, r *r
 		r.change(p, func(r *record) { r.Port = 0 }) // best effort: the next attempt picks another port
 	}
 	return err
+}
+
+func (p resourceDir) checkProvisioned() error {
+	if _, err := os.Stat(p.Data()); errors.Is(err, fs.ErrNotExist) {
+		return fmt.Errorf("there is no data in %s: provision it first: %w", p.Data(), forestall.ErrRefused)
+	}
+	return nil
+}
+
+// running reports whether a server runs in p that the driver can use without a restart.
+func (r *record) running(p resourceDir) bool {
+	q, runs := p.server()
+	return runs && q.State != 'T' && !r.startedByOperator(p, q)
 }
 
 // lastWorking returns the redis.conf with which the server last ran, or "" if start must not

@@ -78,16 +78,19 @@ func (*Driver) Check(spec forestall.GroupSpec) error {
 
 // admit checks and stores the task's epoch. The first task of a resource binds it to its unit.
 func admit(ref drivers.Ref) (record, error) {
-	return stateFile.AdmitAnd(ref, func(r *record) error {
-		switch i := ref.Spec.MemberIndex(ref.Resource); {
-		case r.Unit != "":
-		case i < 0:
-			return fmt.Errorf("systemd.units does not list %s: %w", ref.Resource, forestall.ErrInvalid)
-		default:
-			r.Unit, r.Port = ref.Spec.Systemd.Units[i].Service(), ref.Spec.Systemd.Units[i].Port
-		}
-		return nil
-	})
+	return stateFile.AdmitAnd(ref, func(r *record) error { return r.bind(ref) })
+}
+
+// bind takes the unit and port from the spec, unless the record has them.
+func (r *record) bind(ref drivers.Ref) error {
+	switch i := ref.Spec.MemberIndex(ref.Resource); {
+	case r.Unit != "":
+	case i < 0:
+		return fmt.Errorf("systemd.units does not list %s: %w", ref.Resource, forestall.ErrInvalid)
+	default:
+		r.Unit, r.Port = ref.Spec.Systemd.Units[i].Service(), ref.Spec.Systemd.Units[i].Port
+	}
+	return nil
 }
 
 // open is like admit, and also checks that the unit can be started and, if necessary, gated.
@@ -96,8 +99,14 @@ func (d *Driver) open(ctx context.Context, ref drivers.Ref) (r record, u unit, e
 		u, err = d.status(ctx, r)
 	}
 	if err == nil {
-		err = u.startable()
+		err = d.checkUsable(ctx, ref, r, u)
 	}
+	return r, u, err
+}
+
+// checkUsable returns an error if the unit cannot be started or gated. It changes nothing.
+func (d *Driver) checkUsable(ctx context.Context, ref drivers.Ref, r record, u unit) error {
+	err := u.startable()
 	if err == nil && needsGate(ref.Spec) {
 		err = r.checkGateable(u)
 	}
@@ -106,7 +115,7 @@ func (d *Driver) open(ctx context.Context, ref drivers.Ref) (r record, u unit, e
 		c, err = d.systemd.findCompanions(ctx, r, u)
 		err = cmp.Or(err, c.checkAdoptable(ref.Dir))
 	}
-	return r, u, err
+	return err
 }
 
 // Provision adopts the unit, or returns it to its standby tier.

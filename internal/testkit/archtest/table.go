@@ -106,15 +106,15 @@ var table = []row{
 	},
 	{
 		from:  "drivers/process",
-		may:   []string{".", "drivers", "drivers/owned", "probes", "internal/..."},
+		may:   []string{".", "drivers", "drivers/owned", "drivers/internal/*", "probes", "internal/..."},
 		third: []string{anyone},
 		why:   "runs the group's probes for readiness and drills; cmd/agent supplies the implementations",
 	},
 	{
 		from:  "drivers/internal/*",
-		may:   []string{".", "drivers", "probes", "internal/..."},
+		may:   []string{".", "drivers", "drivers/owned", "probes", "internal/..."},
 		third: []string{anyone},
-		why:   "code shared by the drivers that adopt existing services and devices",
+		why:   "code shared by the built-in drivers: readiness and takeover checks",
 	},
 	{
 		from: "drivers/external",
@@ -129,7 +129,7 @@ var table = []row{
 	},
 	{
 		from:  "drivers/*",
-		may:   []string{".", "drivers", "drivers/owned", "internal/..."},
+		may:   []string{".", "drivers", "drivers/owned", "drivers/internal/*", "internal/..."},
 		third: []string{anyone},
 		why:   "one package per technology, independent of other drivers and of callers; shared code is in drivers/owned",
 	},
