@@ -43,6 +43,7 @@ import (
 	"github.com/forestall/forestall/agent/internal/rolecheck"
 	"github.com/forestall/forestall/agent/internal/sampler"
 	"github.com/forestall/forestall/agent/internal/shutdown"
+	"github.com/forestall/forestall/agent/internal/takeover"
 	"github.com/forestall/forestall/agent/internal/uplink"
 	"github.com/forestall/forestall/agent/internal/watch"
 	"github.com/forestall/forestall/agent/lease"
@@ -123,6 +124,7 @@ type Agent struct {
 	guardian    Guardian
 	epochs      *epochs.Cache
 	runner      *act.Runner
+	takeovers   *takeover.Checker
 	watchers    *watch.Set
 	validEpochs *lease.ValidEpochs
 	router      Router         // nil without Parts.Router
@@ -216,6 +218,7 @@ func (a *Agent) run(ctx context.Context) error {
 	if a.runner, err = a.newRunner(leases); err != nil {
 		return err
 	}
+	a.takeovers = a.newTakeoverChecker()
 	a.watchers = a.newWatchers()
 	clock := a.parts.Clock
 	if clock == nil {
@@ -261,6 +264,7 @@ func (a *Agent) run(ctx context.Context) error {
 	group.Go(func() error { return a.validEpochs.Run(ctx) })
 	group.Go(func() error { a.reads.Run(ctx); return nil })
 	group.Go(func() error { return a.runner.Run(ctx) })
+	group.Go(func() error { a.takeovers.Run(ctx); return nil })
 	group.Go(func() error { return a.applyAssignments(ctx) })
 	group.Go(func() error { return a.sampler.Run(ctx) })
 	group.Go(func() error { return a.sampler.WatchHardware(ctx) })

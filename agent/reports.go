@@ -30,7 +30,7 @@ func (a *Agent) newUplink(servers *uplink.Servers) *uplink.Uplink {
 
 		OnAssignment:   a.assignments.Receive,
 		OnCrossSite:    a.assignments.ReceiveCrossSite,
-		OnTask:         func(t forestall.Task) error { return a.shutdown.Submit(a.cfg.Node, t, a.runner.Submit) },
+		OnTask:         a.onTask,
 		OnAck:          a.onAck,
 		OnResultsAcked: a.runner.Ack,
 	})
@@ -89,6 +89,13 @@ func (a *Agent) setFailedEndpoints(ids []string) {
 		}
 		r.SetFailed(failed)
 	}
+}
+
+func (a *Agent) onTask(t forestall.Task) error {
+	if t.Verb == forestall.VerbCheckTakeover {
+		return a.takeovers.Submit(t)
+	}
+	return a.shutdown.Submit(a.cfg.Node, t, a.runner.Submit)
 }
 
 // onTaskUpdate queues a task's progress or result. After a result, all resources are checked

@@ -23,6 +23,7 @@ import (
 	"github.com/forestall/forestall/agent/internal/prober"
 	"github.com/forestall/forestall/agent/internal/remedy"
 	"github.com/forestall/forestall/agent/internal/sampler"
+	"github.com/forestall/forestall/agent/internal/takeover"
 	"github.com/forestall/forestall/agent/internal/uplink"
 	"github.com/forestall/forestall/agent/internal/watch"
 	"github.com/forestall/forestall/agent/lease"
@@ -134,6 +135,12 @@ func (a *Agent) newRunner(leases *lease.Keeper) (*act.Runner, error) {
 		Remedy: a.runRemedy,
 		// a.watchers is not set yet, because the watchers need the runner.
 		DataDir: func(id forestall.ResourceID) string { return a.watchers.DataDir(id) },
+	})
+}
+
+func (a *Agent) newTakeoverChecker() *takeover.Checker {
+	return takeover.New(takeover.Config{
+		Node: a.cfg.Node, Host: a.cfg.Address, Drivers: a.parts.Drivers, Dir: a.dir.Resource, Usable: a.runner.Usable, Report: a.outbox.AddTask,
 	})
 }
 

@@ -68,7 +68,7 @@ type Config struct {
 	// repeated until they are resolved.
 	Alertmanagers []Webhook `json:"alertmanagers,omitempty"`
 	// FailureDomain is the server's location, from largest to smallest. `forestall doctor`
-	// uses it to check the placement of the voters. Default: that of an agent on the same
+	// and the protection status use it to check the placement of the voters. Default: that of an agent on the same
 	// host.
 	FailureDomain []string `json:"failure_domain,omitempty"`
 	// Metrics is a loopback address that serves /metrics without a client certificate, for

@@ -104,8 +104,9 @@ func (s *Server) assemble() (err error) {
 	cfg, log := s.cfg, s.log
 	s.replica, err = replica.New(replica.Config{
 		ID: cfg.ID, Alive: s.Alive, Peers: s.peers, Registry: s.registry, Log: log,
-		Servers:   func() []string { return s.replica.Addresses() },
-		CrossSite: func() fsm.State { return s.federation.State() },
+		Servers:       func() []string { return s.replica.Addresses() },
+		FailureDomain: func(id forestall.ServerID) []string { return s.members.FailureDomain(id) },
+		CrossSite:     func() fsm.State { return s.federation.State() },
 		Applied: func(events []forestall.Event) {
 			s.audit.RecordEvents(events)
 			s.federation.LocalChanged()

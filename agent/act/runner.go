@@ -330,7 +330,7 @@ func (r *Runner) do(ctx context.Context, t forestall.Task) forestall.TaskResult 
 		ref.Spec, err = r.specFor(t, ref.Spec)
 	}
 	if err == nil && !slices.Contains([]forestall.TaskVerb{forestall.VerbFence, forestall.VerbDeprovision, forestall.VerbRelease}, t.Verb) {
-		err = d.Check(ref.Spec)
+		err = drivers.CheckFor(d, t.Verb, ref.Spec)
 	}
 	if err != nil {
 		return no(err)

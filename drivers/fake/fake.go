@@ -29,6 +29,7 @@ type Driver struct {
 	calls     []Call
 	unready   map[forestall.ResourceID]string
 	pid       int
+	takeover  forestall.TakeoverFindings
 }
 
 // Outcome scripts one call of a driver method.

@@ -78,6 +78,8 @@ type Store struct {
 	trails         map[forestall.ResourceID]trail
 	episodes       map[forestall.ResourceID][]*episode
 	parsed         map[string]*consolidate.Shadow // decoded learned models by version; nil if one is unreadable
+
+	prerequisites scheduler.Prerequisites
 }
 
 type node struct {
@@ -199,7 +201,7 @@ func (s *Store) clear() {
 	s.scorers = map[string]*consolidate.Scorer{}
 	s.trails = map[forestall.ResourceID]trail{}
 	s.parsed = map[string]*consolidate.Shadow{}
-	s.since = time.Time{}
+	s.since, s.prerequisites = time.Time{}, nil
 }
 
 // Reset clears the store after a leadership change. Call Tick before the next Report,

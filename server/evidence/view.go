@@ -273,7 +273,7 @@ func (s *Store) emptyView(resources int) scheduler.View {
 	v := scheduler.View{Scores: make(map[forestall.ResourceID]scheduler.Score, resources), Seen: make(map[forestall.ResourceID]scheduler.Observation, resources)}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	v.Activation, v.Since = maps.Clone(s.activated), s.since
+	v.Activation, v.Since, v.Prerequisites = maps.Clone(s.activated), s.since, s.prerequisites
 	return v
 }
 

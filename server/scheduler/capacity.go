@@ -305,25 +305,3 @@ func (k *situation) tooSlow(m *Member) (forestall.Guard, bool) {
 	return guard("destination-minimum", have >= need, fmt.Sprintf("%s is known to serve %d requests per second", m.ID, have), fmt.Sprint("at least ", need),
 		"use a larger size, or declare requests_per_second on the size or the standby rule"), have < need
 }
-
-// onDemand returns the protection status of a service for which the cost optimiser keeps no
-// standby, so that a replacement starts only after a failure.
-func (k *situation) onDemand() (forestall.Protection, bool) {
-	if !k.in.Spec.Optimized() || k.in.Spec.WriterPolicy != forestall.Multi || k.floor() > 0 || k.standbyCount() > 0 ||
-		k.autonomy(proposal{kind: forestall.Failover}) != forestall.Auto {
-		return forestall.Protection{}, false
-	}
-	lost := newSituation(withoutHost(k.in, k.source.Node))
-	for _, m := range lost.active {
-		if p, blocked := lost.undetected(m); blocked {
-			return p, true
-		}
-		m.Health = forestall.HealthFailed
-	}
-	d := lost.choose()
-	if veto := d.Vetoed(); veto != nil && lost.demand.Slots == 0 {
-		return unprotected(veto.Name, fmt.Sprintf("a replacement would be blocked by guard %s: %s", veto.Name, veto.Value), veto.Lifts), true
-	}
-	reason := fmt.Sprintf("if %s is lost, the group is down until a replacement has started in %s; see forestall cost %s", k.source.Node, d.Environment, k.in.Spec.ID)
-	return forestall.Protection{State: forestall.Protected, Reason: reason}, d.Autonomy == forestall.Auto && d.Environment != ""
-}

@@ -83,24 +83,27 @@ func (c *fleetTotals) noteEnvironment(p *EnvironmentInfo) {
 	}
 }
 
-// needsApprovalWithout returns the node's environment if the node is its last connected host
-// and failing over that environment needs an operator's approval. Otherwise it returns "".
-func needsApprovalWithout(in Snapshot, node forestall.NodeID) forestall.EnvironmentID {
+// needsApprovalAfter returns the environment that l leaves without a connected host, if failing it
+// over needs an operator's approval. Otherwise it returns "".
+func needsApprovalAfter(in Snapshot, l loss) forestall.EnvironmentID {
 	for _, e := range in.Places {
-		has := slices.ContainsFunc(e.Nodes, func(n NodeInfo) bool { return n.ID == node })
-		others := slices.ContainsFunc(e.Nodes, func(n NodeInfo) bool { return n.ID != node && n.Connected })
-		if has && !others && e.Failover == forestall.Approve && !e.Evacuated {
+		lost := func(n NodeInfo) bool { return l.covers(e.ID, n.ID) }
+		if e.Failover == forestall.Approve && !e.Evacuated && slices.ContainsFunc(e.Nodes, lost) &&
+			!slices.ContainsFunc(e.Nodes, func(n NodeInfo) bool { return n.Connected && !lost(n) }) {
 			return e.ID
 		}
 	}
 	return ""
 }
 
-// awaitsApproval returns the protection status of a group that runs on the last host of an
-// environment with failover: approve.
-func awaitsApproval(d forestall.Decision, e forestall.EnvironmentID) forestall.Protection {
+// awaitsApproval returns the protection status for an environment that needsApprovalAfter returned.
+func awaitsApproval(successor forestall.ResourceID, e forestall.EnvironmentID, l loss) forestall.Protection {
+	cause, remedy := "has no other host and has", fmt.Sprintf("add a host to %s, or set its failover to auto", e)
+	if l.env != "" {
+		cause, remedy = "has", fmt.Sprintf("set the failover of %s to auto", e)
+	}
 	return forestall.Protection{
-		State: forestall.ProtectedManually, Guard: GuardEnvironmentApproval, Remedy: fmt.Sprintf("add a host to %s, or set its failover to auto", e),
-		Reason: fmt.Sprintf("a failover to %s needs an operator, because %s has no other host and has failover: approve", d.Destination, e),
+		State: forestall.ProtectedManually, Guard: GuardEnvironmentApproval, Remedy: remedy,
+		Reason: fmt.Sprintf("a failover to %s needs an operator, because %s %s failover: approve", successor, e, cause),
 	}
 }

@@ -68,11 +68,11 @@ func TestFencingSystemdWriterRequiresAgentOrFenceDevice(t *testing.T) {
 	if g := writerPolicy(newSituation(in), proposal{kind: forestall.Switchover}); !g.OK {
 		t.Errorf("with its agent: %+v", g)
 	}
-	if p := protection(in); p.State != forestall.Unprotected || !strings.Contains(p.Remedy, "configure fencing") {
+	if p := planLoss(in, hostOf); p.State != forestall.Unprotected || !strings.Contains(p.Remedy, "configure fencing") {
 		t.Errorf("without a fence device: %+v", p)
 	}
 	in.Places[0].Nodes[0].Fence = "fence_ipmilan"
-	if p := protection(in); p.State != forestall.Protected {
+	if p := planLoss(in, hostOf); p.State != forestall.Protected {
 		t.Errorf("with a fence device: %+v", p)
 	}
 }

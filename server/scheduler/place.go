@@ -112,7 +112,7 @@ func (k *situation) placeIn(env forestall.EnvironmentID, tier forestall.Tier) *p
 }
 
 // placeAmong chooses one of the selected nodes in env. In order of priority, it prefers a node without two recent
-// failed attempts (its disk may be full), more disk space if the source's disk is filling, a
+// failed attempts (its disk may be full), a passed takeover check, more disk space if the source's disk is filling, a
 // lower node score, fewer of the group's resources, fewer failed attempts, tighter packing of
 // a provider's hosts, less load, and a lower ID.
 func (k *situation) placeAmong(env forestall.EnvironmentID, tier forestall.Tier, selected func(forestall.Node) bool) *placement {
@@ -158,7 +158,9 @@ func (k *situation) placeAmong(env forestall.EnvironmentID, tier forestall.Tier,
 			failed[n]++
 		}
 		best := slices.MinFunc(fit, func(a, b NodeInfo) int {
-			return cmp.Or(cmp.Compare(max(1, failed[a.ID]), max(1, failed[b.ID])), k.lacksRoom(a)-k.lacksRoom(b), cmp.Compare(a.Risk, b.Risk), cmp.Compare(k.resourcesOn(a.ID), k.resourcesOn(b.ID)), cmp.Compare(failed[a.ID], failed[b.ID]), cmp.Compare(packing(a), packing(b)), cmp.Compare(a.Used*b.Slots, b.Used*a.Slots), strings.Compare(string(a.ID), string(b.ID)))
+			return cmp.Or(cmp.Compare(max(1, failed[a.ID]), max(1, failed[b.ID])),
+				k.takeoverRank(forestall.PreProvision, a.ID, "")-k.takeoverRank(forestall.PreProvision, b.ID, ""),
+				k.lacksRoom(a)-k.lacksRoom(b), cmp.Compare(a.Risk, b.Risk), cmp.Compare(k.resourcesOn(a.ID), k.resourcesOn(b.ID)), cmp.Compare(failed[a.ID], failed[b.ID]), cmp.Compare(packing(a), packing(b)), cmp.Compare(a.Used*b.Slots, b.Used*a.Slots), strings.Compare(string(a.ID), string(b.ID)))
 		})
 		p.node, p.size = best.ID, best.Size
 		p.noteRisk(fit)
@@ -311,6 +313,9 @@ func (k *situation) bestStandby(kind forestall.OperationKind, source *Member, en
 		}
 		if m.Seen != nil && m.Seen.Mismatch != "" {
 			n++
+		}
+		if kind != forestall.Drill && k.takeoverRank(kind, m.Node, m.ID) == checkFailed {
+			n += 2
 		}
 		if m.Seen != nil && m.Seen.Stalled && kind != forestall.Drill {
 			n++

@@ -13,28 +13,67 @@ import (
 // Survey evaluates how groups would respond to a failure, against one state and view.
 // It computes the fleet totals once, so each group costs about as much as one planner
 // decision. A Survey is not safe for concurrent use.
-type Survey struct{ c *fleetTotals }
+type Survey struct {
+	c      *fleetTotals
+	placed map[loss]map[forestall.GroupID]*placement // see displaced
+	voters func() []locatedVoter
+}
 
 // NewSurvey returns a Survey of s and v at now.
-func NewSurvey(s fsm.State, v View, now time.Time) Survey { return Survey{newFleetTotals(s, v, now)} }
+func NewSurvey(s fsm.State, v View, now time.Time) Survey {
+	c := newFleetTotals(s, v, now)
+	var voters []locatedVoter
+	return Survey{c: c, placed: map[loss]map[forestall.GroupID]*placement{}, voters: func() []locatedVoter {
+		if voters == nil {
+			voters = c.locateVoters()
+		}
+		return voters
+	}}
+}
 
-// Protection reports whether g would survive the loss of its active host now. It marks
-// that host as lost in the planner's input, then runs the real failure detector and the
-// real planner. The result is the zero value for a group that is being deleted.
+// Protection reports whether g would survive the loss of its active host now, and that of its
+// active environment. It marks them as lost in the planner's input, runs the real failure detector
+// and the real planner, and verifies what the decision needs. The result is the zero value for a
+// group that is stopped or being deleted.
 func (s Survey) Protection(g forestall.Group) forestall.Protection {
-	if g.Deleting {
+	in := s.c.snapshot(g)
+	p := s.protectionFrom(hostOf, g, in)
+	e := p
+	if p.State != forestall.Unprotected {
+		e = s.protectionFrom(environmentOf, g, in)
+	}
+	p.Environment = forestall.ProtectionLevel{State: e.State, Guard: e.Guard, Reason: e.Reason, Remedy: e.Remedy, CheckedAt: e.CheckedAt}
+	return p
+}
+
+// HostProtection is like Protection without the environment level, at half the cost.
+func (s Survey) HostProtection(g forestall.Group) forestall.Protection {
+	return s.protectionFrom(hostOf, g, s.c.snapshot(g))
+}
+
+func stoppedVM(g forestall.Group) bool {
+	return g.Spec.Libvirt != nil && g.Spec.Libvirt.State == "stopped"
+}
+
+func (s Survey) protectionFrom(lossOf func(*Member) loss, g forestall.Group, in Snapshot) forestall.Protection {
+	if g.Deleting || stoppedVM(g) {
 		return forestall.Protection{}
 	}
-	p := protection(s.c.snapshot(g))
+	if l := g.Spec.Listen; l != nil && len(l.Nodes) > 0 { // a misspelled node is reported by the first apply
+		if p, missing := s.withoutRouter(&g.Spec, loss{}); missing {
+			return p
+		}
+	}
+	p := s.verify(&in, planLoss(in, lossOf))
 	if p.State == forestall.Protected && s.awaitsConfirmation(g) {
 		return unprotected("", "the primary has not confirmed its new standby yet, so its lease could not be revoked", "wait for the next lease renewals")
 	}
-	if p.State == forestall.Unprotected || g.Spec.Listen == nil || len(g.Spec.Listen.Nodes) != 1 {
-		return p
-	}
-	router := g.Spec.Listen.Nodes[0]
-	if slices.ContainsFunc(s.c.state.ResourcesOf(g.Spec.ID), func(r forestall.Resource) bool { return r.IsActive() && r.Node == router }) {
-		return unprotected("", fmt.Sprintf("the group's only router is on its active host, %s", router), "add another node to listen.nodes")
+	for i := 0; p.State != forestall.Unprotected && i < len(in.Members); i++ {
+		if m := &in.Members[i]; m.IsActive() {
+			if without, missing := s.withoutRouter(&g.Spec, lossOf(m)); missing {
+				return without
+			}
+		}
 	}
 	return p
 }
@@ -45,9 +84,14 @@ func (s Survey) Protection(g forestall.Group) forestall.Protection {
 func (s Survey) awaitsConfirmation(g forestall.Group) bool {
 	state := s.c.state
 	return g.Spec.Leased() && slices.ContainsFunc(state.ResourcesOf(g.Spec.ID), func(r forestall.Resource) bool {
-		return r.Role == forestall.RoleWriter && s.c.view.Nodes[r.Node].Fence == "" && state.CheckStopsWithoutGrants(r, "") != nil &&
+		return r.Role == forestall.RoleWriter && !s.hasFenceDevice(r.Node) && state.CheckStopsWithoutGrants(r, "") != nil &&
 			!slices.ContainsFunc(state.ResourcesOf(g.Spec.ID), func(m forestall.Resource) bool { return m.Node != r.Node && m.Joined <= g.ControlLoss.Confirmed })
 	})
+}
+
+func (s Survey) hasFenceDevice(n forestall.NodeID) bool {
+	fence := s.c.view.Nodes[n].Fence
+	return fence != "" && fence != "watchdog"
 }
 
 // drillGrace is how long a new standby may wait for its first drill.
@@ -79,55 +123,99 @@ func unprotected(guard, reason, remedy string) forestall.Protection {
 	return forestall.Protection{State: forestall.Unprotected, Guard: guard, Reason: reason, Remedy: remedy}
 }
 
-func protection(in Snapshot) forestall.Protection {
+// planLoss returns what the planner would do after the loss of an active instance's host or environment.
+func planLoss(in Snapshot, lossOf func(*Member) loss) outcome {
 	k := newSituation(in)
-	var hosts []forestall.NodeID
+	var losses []loss
 	for _, m := range k.active {
-		if m.Health != forestall.HealthFailed && k.node(m).Connected && !slices.Contains(hosts, m.Node) {
-			hosts = append(hosts, m.Node)
+		if m.Health != forestall.HealthFailed && k.node(m).Connected && !slices.Contains(losses, lossOf(m)) {
+			losses = append(losses, lossOf(m))
 		}
 	}
+	var p forestall.Protection
 	switch {
-	case len(hosts) > 1:
-		return forestall.Protection{State: forestall.Protected, Reason: fmt.Sprintf("instances are active on %d hosts", len(hosts))}
+	case len(losses) > 1 && losses[0].env != "":
+		p = forestall.Protection{State: forestall.Protected, Reason: fmt.Sprintf("instances are active in %d environments", len(losses))}
+	case len(losses) > 1:
+		p = forestall.Protection{State: forestall.Protected, Reason: fmt.Sprintf("instances are active on %d hosts", len(losses))}
 	case k.followsExternal() && !slices.ContainsFunc(k.standby, func(m *Member) bool { return k.observed(m) && m.Seen.Ready }):
-		return unprotected("destination-ready", "no copy is replicating from the external primary "+in.externalPrimary(), "see forestall explain "+string(in.Spec.ID))
+		p = unprotected("destination-ready", "no copy is replicating from the external primary "+in.externalPrimary(), "see forestall explain "+string(in.Spec.ID))
 	case k.followsExternal():
-		return forestall.Protection{State: forestall.ProtectedManually, Reason: "the group is a standby of the external primary " + in.externalPrimary(), Remedy: k.cutoverAdvice()}
+		p = forestall.Protection{State: forestall.ProtectedManually, Reason: "the group is a standby of the external primary " + in.externalPrimary(), Remedy: k.cutoverAdvice()}
 	case k.source == nil && in.Status.Routed:
-		return unprotected("", "the group has no active instance", "see forestall explain "+string(in.Spec.ID))
+		p = unprotected("", "the group has no active instance", "see forestall explain "+string(in.Spec.ID))
 	case k.source == nil && k.singleVM():
-		return unprotected("", "the VM is not active yet", "see forestall explain "+string(in.Spec.ID))
+		p = unprotected("", "the VM is not active yet", "see forestall explain "+string(in.Spec.ID))
 	case k.source == nil:
-		return k.incomplete("no instance is active yet")
+		p = k.incomplete("no instance is active yet")
 	case len(k.standby) == 0 && !k.singleVM() && !in.Spec.Capabilities().SharedStorage:
-		if p, ok := k.onDemand(); ok {
-			return p
+		if o, ok := k.onDemand(append(losses, lossOf(k.source))[0]); ok {
+			return o
 		}
-		return k.incomplete("no standby is ready")
+		p = k.incomplete("no standby is ready")
+	default:
+		return afterLoss(in, append(losses, lossOf(k.source))[0])
 	}
-	return afterLoss(in, append(hosts, k.source.Node)[0])
+	return outcome{Protection: p}
 }
 
-// afterLoss returns what would happen if node, which hosts an active instance, were lost.
-func afterLoss(in Snapshot, node forestall.NodeID) forestall.Protection {
-	alone := needsApprovalWithout(in, node)
-	in = withoutHost(in, node)
-	k := newSituation(in)
-	for _, m := range k.active {
-		if p, blocked := k.undetected(m); blocked && m.Node == node {
-			return p
-		}
-		m.Health = forestall.HealthFailed
+// onDemand returns the outcome for a service for which the cost optimiser keeps no standby, so that
+// a replacement starts only after a failure.
+func (k *situation) onDemand(l loss) (outcome, bool) {
+	if !replacedOnDemand(k.in.Spec) || k.floor() > 0 || k.standbyCount() > 0 || k.autonomy(proposal{kind: forestall.Failover}) != forestall.Auto {
+		return outcome{}, false
 	}
-	if k = newSituation(in); len(k.standby) == 0 && !k.isVM() {
-		if k.fixedMembers() {
-			return unprotected("destination-ready", fmt.Sprintf("the active member and every standby depend on node %s", node), "give a standby another node in the group spec")
-		}
-		return unprotected("destination-ready", fmt.Sprintf("every standby is on the active host, %s", node), "add a standby on another host: forestall group standby add "+string(in.Spec.ID)+" --environment ENVIRONMENT")
+	lost, missed := l.detect(k.in)
+	if missed.State != "" {
+		return outcome{Protection: missed}, true
 	}
-	d := k.choose()
-	d.Destination = cmp.Or(d.Destination, "the restarted VM")
+	d := lost.choose()
+	o := outcome{Protection: forestall.Protection{State: forestall.Protected}, lost: l, target: TakeoverTarget{Node: d.Node}, env: d.Environment, placed: true}
+	if veto := d.Vetoed(); veto != nil && lost.demand.Slots == 0 {
+		o.Protection = unprotected(veto.Name, fmt.Sprintf("a replacement would be blocked by guard %s: %s", veto.Name, veto.Value), veto.Lifts)
+		return o, true
+	}
+	if e := needsApprovalAfter(k.in, l); e != "" {
+		o.Protection = awaitsApproval("a replacement", e, l)
+	}
+	return o, d.Autonomy == forestall.Auto && d.Environment != ""
+}
+
+const restartedVM = "the restarted VM"
+
+func takesOver(l loss, successor forestall.ResourceID, node forestall.NodeID) string {
+	return fmt.Sprintf("if %s is lost, %s on %s takes over automatically", l, successor, node)
+}
+
+// afterLoss returns what would happen after l, which includes every working active instance.
+func afterLoss(in Snapshot, l loss) outcome {
+	k, p := l.detect(in)
+	const guard = "destination-ready"
+	add := "forestall group standby add " + string(in.Spec.ID) + " --environment ENVIRONMENT"
+	switch {
+	case l.env != "" && k.singleVM() && len(in.Places) == 1:
+		p = unprotected("destination-capacity", fmt.Sprintf("the VM may run only in %s", l), "list another environment in libvirt.migration.environments")
+	case p.State != "":
+	case len(k.standby) > 0 || k.isVM():
+		d := k.choose()
+		o := outcome{lost: l, target: TakeoverTarget{Node: d.Node, Resource: cmp.Or(d.Destination, d.Source)}, env: d.Environment, placed: d.Destination == ""}
+		d.Destination = cmp.Or(d.Destination, restartedVM)
+		o.Protection = k.protectionBy(d, l, needsApprovalAfter(in, l))
+		return o
+	case k.fixedMembers():
+		p = unprotected(guard, fmt.Sprintf("the active member and every standby depend on %s", l), "give a standby another node in the group spec")
+	case l.env != "":
+		p = unprotected(guard, fmt.Sprintf("every standby is in the active environment, %s", l), "add a standby elsewhere: "+add)
+	default:
+		p = unprotected(guard, fmt.Sprintf("every standby is on the active host, %s", l), "add a standby on another host: "+add)
+	}
+	return outcome{Protection: p}
+}
+
+// protectionBy returns the status for d, the planner's decision after l. approve is the environment
+// whose failover would need approval, if any.
+func (k *situation) protectionBy(d forestall.Decision, l loss, approve forestall.EnvironmentID) forestall.Protection {
+	in := &k.in
 	veto := d.Vetoed()
 	const automate = "set policy.autonomy: auto for automatic failover"
 	switch sync := in.Spec.Capabilities().Sync; {
@@ -141,10 +229,10 @@ func afterLoss(in Snapshot, node forestall.NodeID) forestall.Protection {
 		return unprotected("synchrony",
 			fmt.Sprintf("after a failover to %s, commits would block until a standby is back (sync: %d, sync_policy: strict)", d.Destination, sync.Standbys),
 			"add a standby, or set postgres.sync_policy: degrade_after 5s")
-	case d.Autonomy == forestall.Auto && alone != "":
-		return awaitsApproval(d, alone)
+	case d.Autonomy == forestall.Auto && approve != "":
+		return awaitsApproval(d.Destination, approve, l)
 	case d.Autonomy == forestall.Auto:
-		return forestall.Protection{State: forestall.Protected, Reason: fmt.Sprintf("if %s is lost, %s on %s takes over automatically", node, d.Destination, d.Node)}
+		return forestall.Protection{State: forestall.Protected, Reason: takesOver(l, d.Destination, d.Node)}
 	}
 	p := forestall.Protection{
 		State: forestall.ProtectedManually, Guard: guardAutonomy, Remedy: automate,
@@ -174,37 +262,6 @@ func (k *situation) prevention(veto *forestall.Guard) string {
 	return accept
 }
 
-// withoutHost returns a copy of in as it would be shortly after the loss of node: the
-// probes of other nodes fail, and the running operation has ended.
-func withoutHost(in Snapshot, node forestall.NodeID) Snapshot {
-	in.Status.Operation, in.Budgets.Reactive, in.Unit = nil, 0, nil
-	in.Places = slices.Clone(in.Places)
-	for i := range in.Places {
-		p := &in.Places[i]
-		if at := slices.IndexFunc(p.Nodes, func(n NodeInfo) bool { return n.ID == node }); at >= 0 {
-			p.Nodes = slices.Clone(p.Nodes)
-			p.Nodes[at].Alive, p.Nodes[at].Connected = false, false
-			p.Failover = "" // see needsApprovalWithout
-		}
-	}
-	in.Members = slices.DeleteFunc(slices.Clone(in.Members), func(m Member) bool { return m.Node == node && !m.IsActive() })
-	for i := range in.Members {
-		m := &in.Members[i]
-		if m.Claim = ""; m.Node != node {
-			continue
-		}
-		was := cmp.Or(m.Seen, &Observation{})
-		observers := slices.DeleteFunc(slices.Concat(was.PassingFrom, was.FailingFrom), func(n forestall.NodeID) bool { return n == node })
-		m.Health, m.HealthSince, m.Phase, m.PhaseSince, m.Score = forestall.Unknown, in.Now, forestall.Steady, time.Time{}, nil
-		m.Seen = &Observation{
-			Running: "unknown", Silent: true, Glass: was.Glass, Unfenceable: was.Unfenceable, At: in.Now,
-			FailingFrom: observers, FailingSince: in.Now.Add(-in.Spec.Policy.OnFailure.Grace.D()),
-			Confirmed: []forestall.NodeID{"the leader"}, // it confirms a failure when the agent stops reporting
-		}
-	}
-	return in
-}
-
 // undetected reports whether the failure detector would miss the loss of m's host, and why.
 func (k *situation) undetected(m *Member) (forestall.Protection, bool) {
 	p := newAssessment(m.Resource, k.pol, View{}, k.in.Holds, k.in.Now)
@@ -221,84 +278,4 @@ func (k *situation) undetected(m *Member) (forestall.Protection, bool) {
 	have := len(m.Seen.FailingFrom) + len(m.Seen.Confirmed)
 	return unprotected("observers", fmt.Sprintf("only %d observers could confirm the loss of %s, and %d are required", have, m.Node, k.pol.OnFailure.Observers),
 		fmt.Sprintf("set policy.on_failure.observers: %d, or add an agent", have)), true
-}
-
-// incomplete returns the protection status of a group that lacks its active instance or its
-// standby. It also reports problems that would leave the group unprotected once both exist, so
-// that the operator sees them when first applying the spec.
-func (k *situation) incomplete(reason string) forestall.Protection {
-	if k.fixedMembers() {
-		return k.missingStandby(reason)
-	}
-	const guard = "destination-ready"
-	id := string(k.in.Spec.ID)
-	if k.source == nil && k.in.Spec.Instances > 1 {
-		return unprotected("", reason, "wait for the instances to start")
-	}
-	if unready := slices.Concat(k.unready, k.failedStandbys); len(unready) > 0 {
-		m := unready[0]
-		return unprotected(guard, fmt.Sprintf("%s; %s is %s%s", reason, m.ID, m.State(), because(m.Reason)), "repair the standby; see forestall resource describe "+string(m.ID))
-	}
-	if k.floor() == 0 && k.copies != nil {
-		return unprotected(guard, "every permanent standby is excluded from promotion", "add a standby rule without no_promotion and delay")
-	}
-	if k.floor() == 0 && len(k.provisioning) == 0 {
-		return unprotected(guard, reason+", and the spec keeps no permanent standby", "add a rule with when: {always: true} to standbys")
-	}
-	remedy := "wait for provisioning; forestall explain " + id + " shows its progress"
-	if a := k.autonomy(proposal{kind: forestall.PreProvision}); a != forestall.Auto && (k.source == nil || len(k.provisioning) == 0) {
-		return unprotected(guard, fmt.Sprintf("%s, and autonomy %s does not add standbys automatically", reason, a),
-			"set policy.autonomy: auto, or run forestall group standby add "+id)
-	}
-	complete, node := k.provisioned()
-	switch {
-	case node == "" || k.floor() == 0:
-	case len(complete.Members) < 2:
-		return unprotected(guard, reason+", and no other host is connected in the group's environments", "start an agent in a standby environment")
-	default:
-		if then := afterLoss(complete, node); then.State != forestall.Protected {
-			return unprotected(then.Guard, reason+"; even with a standby, "+then.Reason, then.Remedy)
-		}
-	}
-	return unprotected(guard, reason, remedy)
-}
-
-// provisioned returns a snapshot in which the group has a healthy active instance on
-// node, and as many of its permanent standbys as there are other connected hosts.
-func (k *situation) provisioned() (in Snapshot, node forestall.NodeID) {
-	in, can := k.in, k.in.Spec.Capabilities()
-	in.Members, in.Attempts, in.Status.Held = nil, nil, forestall.SyncSet{K: can.Sync.Standbys}
-	if k.source != nil {
-		node = k.source.Node
-	}
-	for _, p := range in.Places {
-		for _, n := range p.Nodes {
-			if node == "" && n.Connected && p.ID == in.Spec.Home {
-				node = n.ID
-			}
-			if n.ID != node && (!n.Connected || len(in.Status.Held.Members) >= k.floor()) {
-				continue
-			}
-			m := Member{
-				Resource: forestall.Resource{
-					ID: "the standby", Group: in.Spec.ID, Node: n.ID, Environment: p.ID,
-					Role: forestall.RoleStandby, Health: forestall.Healthy, Phase: forestall.Steady, Tier: forestall.Hot,
-				},
-				Seen: &Observation{Running: "yes", Ready: true, ReadyAt: in.Now, At: in.Now, Probed: 1, Passed: 1, PassingFrom: []forestall.NodeID{"peer 1", "peer 2"}},
-			}
-			if n.ID == node {
-				m.ID, m.Role = "the active instance", forestall.RoleWriter
-				if can.HoldsData || can.Fenceable && k.source == nil || k.source != nil && k.source.Fenceable != "" { // only a running writer's agent reports a problem
-					m.Fenceable = "its guardian"
-				}
-				if k.source != nil && k.source.Seen != nil {
-					m.Seen.Unfenceable = k.source.Seen.Unfenceable
-				}
-			} else {
-				in.Status.Held.Members = append(in.Status.Held.Members, m.ID)
-			}
-			in.Members = append(in.Members, m)
-		}
-	}
-	return in, node
 }

@@ -28,7 +28,7 @@ func TestProtectionNamesTheReasonAndTheRemedy(t *testing.T) {
 		in := base()
 		change(&in)
 		before := Decide(in).ID
-		if p := protection(in); !strings.Contains(fmt.Sprint(p.State)+" "+p.Reason+" / "+p.Remedy, want) {
+		if p := planLoss(in, hostOf); !strings.Contains(fmt.Sprint(p.State)+" "+p.Reason+" / "+p.Remedy, want) {
 			t.Errorf("%+v, want %q", p, want)
 		}
 		if Decide(in).ID != before {

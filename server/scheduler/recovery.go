@@ -200,7 +200,7 @@ func (k *situation) mostPromising(options []*placement) *placement {
 			return 3
 		case p.node == "": // a provider must create a host
 			return 2
-		case slices.Contains(failed, p.node):
+		case slices.Contains(failed, p.node), k.takeoverRank(forestall.PreProvision, p.node, "") == checkFailed:
 			return 1
 		}
 		return 0

@@ -60,7 +60,7 @@ func TestProtectionNamesTheFencingProblem(t *testing.T) {
 	in := base()
 	in.Spec.WriterPolicy, in.Members[0].Role = forestall.Single, forestall.RoleWriter
 	in.Members[0].Seen = &Observation{Running: "yes", At: noon, PassingFrom: []forestall.NodeID{"west-1"}, Unfenceable: problem}
-	if p := protection(in); p.State != forestall.Unprotected || !strings.Contains(p.Reason, problem) {
+	if p := planLoss(in, hostOf); p.State != forestall.Unprotected || !strings.Contains(p.Reason, problem) {
 		t.Errorf("got %+v, want the reason %q", p, problem)
 	}
 }

@@ -36,6 +36,7 @@ type Snapshot struct {
 	Sizing     *Sizing                               `json:"sizing,omitempty"`     // nil unless the group uses capacity management
 	Remedies   []forestall.RemedyAttempt             `json:"remedies,omitempty"`   // oldest first
 	Took       Durations                             `json:"took,omitzero"`        // measured only while a score is elevated
+	Checks     []TakeoverCheck                       `json:"checks,omitempty"`     // they only rank destinations
 }
 
 // Status is the part of a group's replicated state that the planner uses.
@@ -324,6 +325,9 @@ func (c *fleetTotals) groupSnapshot(g forestall.Group, more ...forestall.Environ
 			}
 			in.Activation[t] = forestall.Duration(d)
 		}
+	}
+	if c.view.Prerequisites != nil {
+		in.Checks = c.view.Prerequisites.Checks(spec.ID)
 	}
 	c.measure(g, &in)
 	c.addHistory(g, &in)

@@ -31,6 +31,8 @@ type View struct {
 	// counts as silent only from then on, so that a leader change does not change its
 	// health. If Since is zero, such a resource is never considered silent.
 	Since time.Time
+	// Prerequisites is nil if no takeover checks run, as in a simulation.
+	Prerequisites Prerequisites
 }
 
 // Score is a forestall.FailureScore expressed in integers.

@@ -119,7 +119,7 @@ func (k *situation) requestedVMMove(p proposal) proposal {
 }
 
 // placeVM selects another node for m, in env and equal to only if those are given. It
-// prefers fewer failed attempts, a lower node score, fewer VMs of the group, the same
+// prefers fewer failed attempts, a passed takeover check, a lower node score, fewer VMs of the group, the same
 // environment, fewer VMs that are about to boot, and less load.
 func (k *situation) placeVM(kind forestall.OperationKind, m *Member, env forestall.EnvironmentID, only forestall.NodeID) *placement {
 	p := &placement{}
@@ -142,14 +142,14 @@ func (k *situation) placeVM(kind forestall.OperationKind, m *Member, env foresta
 			if n.ID == m.Node || full || unavailable || excluded {
 				continue
 			}
-			rank := []int{0, n.Risk, k.resourcesOn(n.ID), 0, n.Starting, 1000 * n.Used / n.Slots}
+			rank := []int{0, k.takeoverRank(kind, n.ID, m.ID), n.Risk, k.resourcesOn(n.ID), 0, n.Starting, 1000 * n.Used / n.Slots}
 			for _, failed := range k.attempt(kind).Nodes {
 				if failed == n.ID {
 					rank[0]++
 				}
 			}
 			if e.ID != m.Environment {
-				rank[3] = 1
+				rank[4] = 1
 			}
 			if eligible++; best == nil || slices.Compare(rank, best) < 0 {
 				best, p.env, p.node = rank, e.ID, n.ID

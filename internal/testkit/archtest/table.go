@@ -339,6 +339,11 @@ var table = []row{
 		why: "reports the role of local databases over HTTP; it changes nothing",
 	},
 	{
+		from: "agent/internal/takeover",
+		may:  []string{".", "drivers"},
+		why:  "changes nothing, so it needs no lease, epoch or journal",
+	},
+	{
 		from: "agent/internal/remedy",
 		may:  []string{"internal/host/command"},
 		why:  "runs one command",
@@ -621,6 +626,11 @@ var table = []row{
 		why:   "carries reports and assignments, and does not write to the log",
 	},
 	{
+		from: "server/internal/takeover",
+		may:  []string{".", "server/evidence", "server/fsm", "server/internal/agentlink", "server/scheduler"},
+		why:  "asks agents and keeps the results in memory; it commits nothing",
+	},
+	{
 		from: "server/internal/renewal",
 		may: []string{
 			".", "server/consensus", "server/fsm", "server/internal/agentlink", "server/internal/ownership",
@@ -653,7 +663,7 @@ var table = []row{
 			".", "server/consensus", "server/evidence", "server/fsm", "server/internal/agentlink", "server/internal/alerting",
 			"server/internal/bulkmove", "server/internal/capacity", "server/internal/events", "server/internal/forecasts",
 			"server/internal/history", "server/internal/inbox", "server/internal/ownership", "server/internal/peers",
-			"server/internal/power", "server/internal/raftlog", "server/internal/renewal", "server/lease", "server/operation",
+			"server/internal/power", "server/internal/raftlog", "server/internal/renewal", "server/internal/takeover", "server/lease", "server/operation",
 			"server/reconcile", "server/scheduler", "api/...", "internal/...",
 		},
 		third: []string{anyone},

@@ -76,6 +76,8 @@ type session struct {
 	deltas bool
 	// features is the feature version that the agent reported.
 	features uint32
+	// calls holds the result channel of each running Call, by task ID.
+	calls sync.Map
 	// keys is the keyring generation in the agent's latest report, and rootWorkloads is from the
 	// same report.
 	keys          atomic.Uint64

@@ -64,6 +64,9 @@ func (hub *Hub) receive(sess *session, s func() fsm.State, stream forestallpb.Ag
 			}
 		case *forestallpb.ConnectRequest_Task:
 			res := convert.FromTaskUpdate(m.Task)
+			if sess.answerCall(res) {
+				continue
+			}
 			group := hub.acknowledgeTask(sess, res.ID)
 			hub.evidence.TaskResult(sess.node, res)
 			if res.Done {

@@ -87,7 +87,7 @@ func (s *surveyor) pass(now time.Time) (alerts []forestall.Alert) {
 	previous := s.exposedSince
 	s.exposedSince = map[forestall.GroupID]time.Time{}
 	for g := range state.Groups() {
-		id, p := g.Spec.ID, survey.Protection(g)
+		id, p := g.Spec.ID, survey.HostProtection(g)
 		since := previous[id]
 		delete(previous, id)
 		switch {

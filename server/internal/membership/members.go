@@ -7,6 +7,7 @@ import (
 	"context"
 	"log/slog"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -52,6 +53,17 @@ func (ms *Members) CertainClockOffsets() map[forestall.ServerID]time.Duration {
 
 // AgentAlive reports whether gossip considers an agent alive.
 func (ms *Members) AgentAlive(id forestall.NodeID) bool { return ms.Gossip.Alive(peers.AgentName(id)) }
+
+// FailureDomain returns the failure_domain in a server's configuration, or nil.
+func (ms *Members) FailureDomain(id forestall.ServerID) []string {
+	name := peers.ServerName(id)
+	for _, m := range ms.Gossip.Members() {
+		if m.Name == name && m.Tags[peers.TagDomain] != "" {
+			return strings.Split(m.Tags[peers.TagDomain], "/")
+		}
+	}
+	return nil
+}
 
 // Alive reports to autopilot whether gossip considers a server alive.
 func (ms *Members) Alive(id forestall.ServerID) bool {

@@ -9,7 +9,9 @@ import (
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/server/fsm"
 	"github.com/forestall/forestall/server/internal/raftlog"
+	"github.com/forestall/forestall/server/internal/takeover"
 	"github.com/forestall/forestall/server/operation"
+	"github.com/forestall/forestall/server/scheduler"
 )
 
 // nodeCheckWithin limits a dry run's checks on the nodes. It is below the CLI's timeout.
@@ -29,8 +31,9 @@ func (rep *Replica) CheckOnNodes(ctx context.Context, state fsm.State, op forest
 		rep.Evidence.Expect(t.ID, t.Node)
 		rep.Agents.Order(state, t, time.Now())
 	}
+	guards, refusal = takeover.Call(rep.Agents.Call).DryRun(ctx, state, op, within)
 	for _, t := range tasks {
-		g := forestall.Guard{Name: "node-check", Limit: "no objection from the driver", Lifts: "resolve this on " + string(t.Node)}
+		g := forestall.Guard{Name: scheduler.GuardNodeCheck, Limit: "no objection from the driver", Lifts: "resolve this on " + string(t.Node)}
 		res := rep.awaitTask(ctx, t)
 		_, warning, warns := strings.Cut(res.Message, "warning: ")
 		switch {

@@ -15,6 +15,7 @@ import (
 	"github.com/forestall/forestall/server/internal/alerting"
 	"github.com/forestall/forestall/server/internal/forecasts"
 	"github.com/forestall/forestall/server/internal/power"
+	"github.com/forestall/forestall/server/internal/takeover"
 	"github.com/forestall/forestall/server/lease"
 	"github.com/forestall/forestall/server/reconcile"
 )
@@ -71,6 +72,8 @@ func (rep *Replica) leadOnce(ctx context.Context, term uint64, d Duties) error {
 	rep.Owners.Reset(since)
 	rep.Leases.Lead(leases)
 	rep.Evidence.Reset()
+	takeovers := takeover.NewMonitor(takeover.Config{State: rep.Raft.State, Evidence: rep.Evidence, Call: rep.Agents.Call, Voters: rep.voters})
+	rep.Evidence.SetPrerequisites(takeovers)
 	if d.Begin != nil {
 		d.Begin()
 	}
@@ -110,6 +113,7 @@ func (rep *Replica) leadOnce(ctx context.Context, term uint64, d Duties) error {
 	g.Go(func() error { return alerts.Run(ctx) })
 	g.Go(func() error { return rep.reconcileLoop(ctx, passes, lift) })
 	g.Go(func() error { power.Run(ctx); return nil })
+	g.Go(func() error { takeovers.Run(ctx); return nil })
 	g.Go(func() error { rep.recordHistory(ctx); return nil })
 	g.Go(func() error { rep.applyAlerts(ctx); return nil })
 	g.Go(func() error { return rep.dialResources(ctx) })

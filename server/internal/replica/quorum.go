@@ -5,6 +5,8 @@ import (
 	"slices"
 
 	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/server/internal/peers"
+	"github.com/forestall/forestall/server/scheduler"
 )
 
 // Quorum counts the voters, and records whether there is a leader.
@@ -31,6 +33,17 @@ func (rep *Replica) Quorum() Quorum {
 		}
 	}
 	return q
+}
+
+// voters returns the voters with their locations. The federation log has none, because
+// Protection.Exposure describes the loss of a datacenter.
+func (rep *Replica) voters() (all []scheduler.Voter) {
+	for _, m := range rep.Raft.Servers() {
+		if m.Voter && rep.FailureDomain != nil {
+			all = append(all, scheduler.Voter{ID: m.ID, Host: peers.Host(m.Address), Domain: rep.FailureDomain(m.ID), Alive: m.WriteError == "" && rep.Alive(m.ID)})
+		}
+	}
+	return all
 }
 
 // AtRisk reports whether the loss of one more server would lose the quorum. This includes two

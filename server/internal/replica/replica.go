@@ -28,6 +28,8 @@ type Config struct {
 	ID forestall.ServerID // Raft ID
 	// Alive reports whether gossip considers a member alive.
 	Alive func(forestall.ServerID) bool
+	// FailureDomain returns the configured location of a member. It is nil for the federation log.
+	FailureDomain func(forestall.ServerID) []string
 	// Servers returns the addresses that assignments give to agents.
 	Servers func() []string
 	// CrossSite returns this server's copy of the federation log.

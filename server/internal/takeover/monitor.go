@@ -1,0 +1,178 @@
+package takeover
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/server/evidence"
+	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/scheduler"
+)
+
+const (
+	checkEvery  = 30 * time.Second
+	retryEvery  = 10 * time.Second // while a check has a blocker
+	checkWithin = 20 * time.Second
+	// perNode limits the checks that run on one node at a time.
+	perNode = 8
+	// A round of the fleet takes at most roundTicks seconds, with at least minPerTick groups in each.
+	roundTicks, minPerTick = 5, 100
+)
+
+// Config configures a Monitor.
+type Config struct {
+	State    func() fsm.State
+	Evidence *evidence.Store
+	Call     Call
+	Voters   func() []scheduler.Voter
+}
+
+// Monitor repeats the takeover checks of all groups during one leadership. It implements
+// scheduler.Prerequisites.
+type Monitor struct {
+	cfg     Config
+	running sync.WaitGroup
+	slots   map[forestall.NodeID]chan struct{} // semaphores; only Run uses the map
+
+	mu     sync.Mutex // guards groups and their entries
+	groups map[forestall.GroupID][]*entry
+}
+
+// entry is the state of one target's checks.
+type entry struct {
+	scheduler.TakeoverCheck
+	answered, running bool
+	due               time.Time
+	inputs            inputs // of the last check
+}
+
+// inputs holds the replicated state on which a check depends. A change repeats the check at once.
+type inputs struct {
+	spec       uint64
+	node       forestall.NodeID
+	tier       forestall.Tier
+	definition string
+}
+
+// NewMonitor returns a Monitor without results.
+func NewMonitor(cfg Config) *Monitor {
+	return &Monitor{cfg: cfg, slots: map[forestall.NodeID]chan struct{}{}, groups: map[forestall.GroupID][]*entry{}}
+}
+
+// Checks implements scheduler.Prerequisites.
+func (m *Monitor) Checks(g forestall.GroupID) (all []scheduler.TakeoverCheck) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, e := range m.groups[g] {
+		if e.answered {
+			all = append(all, e.TakeoverCheck)
+		}
+	}
+	return all
+}
+
+// RouterError implements scheduler.Prerequisites.
+func (m *Monitor) RouterError(g forestall.GroupID, n forestall.NodeID) string {
+	return m.cfg.Evidence.RouterError(g, n)
+}
+
+// Voters implements scheduler.Prerequisites.
+func (m *Monitor) Voters() []scheduler.Voter { return m.cfg.Voters() }
+
+// Run starts the checks that are due, until ctx ends.
+func (m *Monitor) Run(ctx context.Context) {
+	defer m.running.Wait()
+	var round []forestall.GroupID
+	perTick := 0
+	for ticks := time.Tick(time.Second); ; {
+		select {
+		case <-ctx.Done():
+			return
+		case <-ticks:
+		}
+		s, now := m.cfg.State(), time.Now()
+		if len(round) == 0 {
+			round = s.GroupIDs()
+			perTick = max(minPerTick, len(round)/roundTicks+1)
+			m.forgetRemoved(s)
+		}
+		n := min(perTick, len(round))
+		survey := scheduler.NewSurvey(s, scheduler.View{Nodes: m.cfg.Evidence.ViewNodes(now), Prerequisites: m}, now)
+		for g := range s.GroupsIn(round[:n]) {
+			// The destination of a moving VM would report its own copy as a conflict.
+			if op, _ := s.Operation(g.Operation); !op.Relocates() || op.State == forestall.AwaitingApproval {
+				m.update(ctx, s, g, survey.TakeoverTargets(g), now)
+			}
+		}
+		round = round[n:]
+	}
+}
+
+func (m *Monitor) forgetRemoved(s fsm.State) {
+	for id := range m.slots {
+		if _, exists := s.Node(id); !exists {
+			delete(m.slots, id)
+		}
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for id := range m.groups {
+		if _, exists := s.Group(id); !exists {
+			delete(m.groups, id)
+		}
+	}
+}
+
+// update replaces the targets of g, and starts the checks that are due.
+func (m *Monitor) update(ctx context.Context, s fsm.State, g forestall.Group, targets []scheduler.TakeoverTarget, now time.Time) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	former, entries := m.groups[g.Spec.ID], make([]*entry, len(targets))
+	for i, target := range targets {
+		r, _ := s.Resource(target.Resource)
+		e, current := &entry{}, inputs{g.Index, r.Node, r.Tier, r.VM.Definition}
+		if at := slices.IndexFunc(former, func(e *entry) bool { return e.Node == target.Node && e.Resource == r.ID && e.inputs.node == r.Node }); at >= 0 {
+			e = former[at]
+		}
+		entries[i] = e
+		if e.running || now.Before(e.due) && e.inputs == current && (e.To == "") == (target.To == "") {
+			continue
+		}
+		e.TakeoverTarget, e.inputs, e.running = target, current, true
+		slots := m.slots[target.Node]
+		if slots == nil {
+			slots = make(chan struct{}, perNode)
+			m.slots[target.Node] = slots
+		}
+		m.running.Go(func() {
+			slots <- struct{}{}
+			f, err := m.cfg.Call.check(ctx, s, g, target, checkWithin)
+			<-slots
+			m.record(e, f, err)
+		})
+	}
+	m.groups[g.Spec.ID] = entries
+}
+
+func (m *Monitor) record(e *entry, f forestall.TakeoverFindings, err error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	now := time.Now()
+	e.running, e.due = false, now.Add(checkEvery)
+	switch {
+	case errors.Is(err, errors.ErrUnsupported):
+		e.answered, e.At = true, time.Time{}
+		e.TakeoverFindings = forestall.TakeoverFindings{Warning: "the agent is too old to run takeover checks; upgrade it"}
+	case err != nil: // the former result is too old to rely on
+		e.answered, e.due = false, now
+	default:
+		e.answered, e.At, e.TakeoverFindings = true, now.UTC(), f
+	}
+	if f.Blocker != "" {
+		e.due = now.Add(retryEvery)
+	}
+}

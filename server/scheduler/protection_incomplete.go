@@ -1,0 +1,93 @@
+package scheduler
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/forestall/forestall"
+)
+
+// incomplete returns the protection status of a group that lacks its active instance or its
+// standby. It also reports problems that would leave the group unprotected once both exist, so
+// that the operator sees them when first applying the spec.
+func (k *situation) incomplete(reason string) forestall.Protection {
+	if k.fixedMembers() {
+		return k.missingStandby(reason)
+	}
+	const guard = "destination-ready"
+	id := string(k.in.Spec.ID)
+	if k.source == nil && k.in.Spec.Instances > 1 {
+		return unprotected("", reason, "wait for the instances to start")
+	}
+	if unready := slices.Concat(k.unready, k.failedStandbys); len(unready) > 0 {
+		m := unready[0]
+		return unprotected(guard, fmt.Sprintf("%s; %s is %s%s", reason, m.ID, m.State(), because(m.Reason)), "repair the standby; see forestall resource describe "+string(m.ID))
+	}
+	if k.floor() == 0 && k.copies != nil {
+		return unprotected(guard, "every permanent standby is excluded from promotion", "add a standby rule without no_promotion and delay")
+	}
+	if k.floor() == 0 && len(k.provisioning) == 0 {
+		return unprotected(guard, reason+", and the spec keeps no permanent standby", "add a rule with when: {always: true} to standbys")
+	}
+	remedy := "wait for provisioning; forestall explain " + id + " shows its progress"
+	if a := k.autonomy(proposal{kind: forestall.PreProvision}); a != forestall.Auto && (k.source == nil || len(k.provisioning) == 0) {
+		return unprotected(guard, fmt.Sprintf("%s, and autonomy %s does not add standbys automatically", reason, a),
+			"set policy.autonomy: auto, or run forestall group standby add "+id)
+	}
+	complete, node := k.provisioned()
+	switch {
+	case node == "" || k.floor() == 0:
+	case len(complete.Members) < 2 && slices.ContainsFunc(k.in.Places, func(e EnvironmentInfo) bool { return e.Provider != nil }):
+		if d := k.choose(); d.Vetoed() != nil {
+			return unprotected(d.Vetoed().Name, reason+": "+d.Vetoed().Value, d.Vetoed().Lifts)
+		}
+		return unprotected(guard, reason, "wait for the provider to create a host; see forestall host list")
+	case len(complete.Members) < 2:
+		return unprotected(guard, reason+", and no other host is connected in the group's environments", "start an agent in a standby environment")
+	default:
+		if then := afterLoss(complete, loss{node: node}); then.State != forestall.Protected {
+			return unprotected(then.Guard, reason+"; even with a standby, "+then.Reason, then.Remedy)
+		}
+	}
+	return unprotected(guard, reason, remedy)
+}
+
+// provisioned returns a snapshot in which the group has a healthy active instance on
+// node, and as many of its permanent standbys as there are other connected hosts.
+func (k *situation) provisioned() (in Snapshot, node forestall.NodeID) {
+	in, can := k.in, k.in.Spec.Capabilities()
+	in.Members, in.Attempts, in.Status.Held = nil, nil, forestall.SyncSet{K: can.Sync.Standbys}
+	if k.source != nil {
+		node = k.source.Node
+	}
+	for _, p := range in.Places {
+		for _, n := range p.Nodes {
+			if node == "" && n.Connected && p.ID == in.Spec.Home {
+				node = n.ID
+			}
+			if n.ID != node && (!n.Connected || len(in.Status.Held.Members) >= k.floor()) {
+				continue
+			}
+			m := Member{
+				Resource: forestall.Resource{
+					ID: "the standby", Group: in.Spec.ID, Node: n.ID, Environment: p.ID,
+					Role: forestall.RoleStandby, Health: forestall.Healthy, Phase: forestall.Steady, Tier: forestall.Hot,
+				},
+				Seen: &Observation{Running: "yes", Ready: true, ReadyAt: in.Now, At: in.Now, Probed: 1, Passed: 1, PassingFrom: []forestall.NodeID{"peer 1", "peer 2"}},
+			}
+			if n.ID == node {
+				m.ID, m.Role = "the active instance", forestall.RoleWriter
+				if can.HoldsData || can.Fenceable && k.source == nil || k.source != nil && k.source.Fenceable != "" { // only a running writer's agent reports a problem
+					m.Fenceable = "its guardian"
+				}
+				if k.source != nil && k.source.Seen != nil {
+					m.Seen.Unfenceable = k.source.Seen.Unfenceable
+				}
+			} else {
+				in.Status.Held.Members = append(in.Status.Held.Members, m.ID)
+			}
+			in.Members = append(in.Members, m)
+		}
+	}
+	return in, node
+}

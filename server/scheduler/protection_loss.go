@@ -1,0 +1,99 @@
+package scheduler
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/forestall/forestall"
+)
+
+// loss is a hypothetical failure of either one node or a whole environment.
+type loss struct {
+	node forestall.NodeID
+	env  forestall.EnvironmentID
+}
+
+func hostOf(m *Member) loss        { return loss{node: m.Node} }
+func environmentOf(m *Member) loss { return loss{env: m.Environment} }
+
+func (l loss) String() string { return cmp.Or(string(l.node), string(l.env)) }
+
+func (l loss) covers(env forestall.EnvironmentID, node forestall.NodeID) bool {
+	return l.node == node || l.env != "" && l.env == env
+}
+
+// applyTo returns a copy of in as it would be shortly after the loss: the probes of other nodes
+// fail, and the running operation has ended.
+func (l loss) applyTo(in Snapshot) Snapshot {
+	in.Status.Operation, in.Budgets.Reactive, in.Unit = nil, 0, nil
+	in.Places = slices.Clone(in.Places)
+	var lostNodes []NodeInfo
+	for i := range in.Places {
+		p := &in.Places[i]
+		if p.ID == l.env {
+			// Only the members' nodes matter, which spares a copy of a large environment.
+			lostNodes, p.Nodes, p.Provider, p.Failover = p.Nodes, nil, nil, ""
+			for j := range lostNodes {
+				if !in.hasMemberOn(lostNodes[j].ID) {
+					continue
+				}
+				n := disconnected(lostNodes[j])
+				if n.Fence == "watchdog" { // its proof needs a surviving node of the environment
+					n.Fence = ""
+				}
+				p.Nodes = append(p.Nodes, n)
+			}
+		} else if at := slices.IndexFunc(p.Nodes, func(n NodeInfo) bool { return n.ID == l.node }); at >= 0 {
+			p.Nodes, p.Failover = slices.Clone(p.Nodes), "" // see needsApprovalAfter
+			p.Nodes[at] = disconnected(p.Nodes[at])
+		}
+	}
+	lost := func(id forestall.NodeID) bool {
+		return id == l.node || slices.ContainsFunc(lostNodes, func(n NodeInfo) bool { return n.ID == id })
+	}
+	in.Members = slices.DeleteFunc(slices.Clone(in.Members), func(m Member) bool { return l.covers(m.Environment, m.Node) && !m.IsActive() })
+	for i := range in.Members {
+		m := &in.Members[i]
+		if m.Claim = ""; !l.covers(m.Environment, m.Node) {
+			continue
+		}
+		was := cmp.Or(m.Seen, &Observation{})
+		m.Health, m.HealthSince, m.Phase, m.PhaseSince, m.Score = forestall.Unknown, in.Now, forestall.Steady, time.Time{}, nil
+		m.Seen = &Observation{
+			Running: "unknown", Silent: true, Glass: was.Glass, Unfenceable: was.Unfenceable, At: in.Now,
+			FailingFrom:  slices.DeleteFunc(slices.Concat(was.PassingFrom, was.FailingFrom), lost),
+			FailingSince: in.Now.Add(-in.Spec.Policy.OnFailure.Grace.D()),
+			Confirmed:    []forestall.NodeID{"the leader"}, // it confirms a failure when the agent stops reporting
+		}
+	}
+	return in
+}
+
+func disconnected(n NodeInfo) NodeInfo {
+	n.Alive, n.Connected = false, false
+	return n
+}
+
+func (in *Snapshot) hasMemberOn(node forestall.NodeID) bool {
+	for i := range in.Members {
+		if in.Members[i].Node == node {
+			return true
+		}
+	}
+	return false
+}
+
+// detect returns the situation once the lost instances count as failed. If the failure detector would
+// miss the loss, missed explains why.
+func (l loss) detect(in Snapshot) (k *situation, missed forestall.Protection) {
+	in = l.applyTo(in)
+	k = newSituation(in)
+	for _, m := range k.active {
+		if p, blocked := k.undetected(m); blocked && l.covers(m.Environment, m.Node) {
+			missed = p
+		}
+		m.Health = forestall.HealthFailed
+	}
+	return newSituation(in), missed
+}

@@ -1,0 +1,208 @@
+package scheduler
+
+import (
+	"cmp"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/forestall/forestall"
+)
+
+// outcome is the planner's response to a loss, before its prerequisites are verified.
+type outcome struct {
+	forestall.Protection
+	lost   loss           // zero unless a takeover would follow
+	target TakeoverTarget // the node is empty if a provider must create it
+	env    forestall.EnvironmentID
+	placed bool // there is no standby, so the takeover competes for capacity
+}
+
+// verify returns the protection status of o, or withdraws it if a prerequisite is missing.
+func (s Survey) verify(in *Snapshot, o outcome) forestall.Protection {
+	if o.State == forestall.Unprotected || o.lost == (loss{}) {
+		o.Warning = migrationWarning(in)
+		return o.Protection
+	}
+	if o.placed {
+		if p := s.displaced(o.lost)[in.Spec.ID]; p != nil && !p.feasible() {
+			veto := p.checks[slices.IndexFunc(p.checks, func(g forestall.Guard) bool { return !g.OK && g.Name != guardHostReady })]
+			return unprotected(veto.Name, fmt.Sprintf("the other groups of %s would use up the capacity first: %s", o.lost, veto.Value), veto.Lifts+"; or raise this group's priority")
+		} else if p != nil {
+			o.target.Node, o.env = p.node, p.env
+		}
+	}
+	p := s.verifyDestination(in, o)
+	if p.State == forestall.Unprotected {
+		return p
+	}
+	switch lost, unlocated := s.quorumAfter(o.lost); {
+	case lost != "":
+		p.State, p.Guard, p.Reason, p.Remedy = forestall.Unprotected, "", lost, "run a majority of the servers elsewhere; see forestall doctor"
+	case unlocated && o.lost.env != "":
+		p.Reason += ", if the servers keep their quorum (their failure_domain is not set)"
+	}
+	return p
+}
+
+// verifyDestination applies the result of the destination's takeover check, or its provider's status.
+func (s Survey) verifyDestination(in *Snapshot, o outcome) forestall.Protection {
+	k, p, node := newSituation(*in), o.Protection, o.target.Node
+	switch {
+	case p.State != forestall.Protected:
+	case o.target.Resource == "":
+		p.Reason = fmt.Sprintf("if %s is lost, the group is down until a replacement has started in %s; see forestall cost %s", o.lost, o.env, in.Spec.ID)
+	case o.placed:
+		p.Reason = takesOver(o.lost, restartedVM, node)
+	}
+	if node == "" {
+		supply := k.environment(o.env).Supply
+		if supply.Unproven != "" {
+			p = finding("host-capacity", fmt.Sprintf("a replacement would need a new host in %s", o.env), supply.Unproven)
+		}
+		p.CheckedAt = supply.CheckedAt
+		return p
+	}
+	c, checked := in.takeoverCheck(node, o.target.Resource)
+	source, _ := in.takeoverCheck(k.source.Node, o.target.Resource)
+	switch {
+	case c.Blocker != "":
+		p = finding(GuardNodeCheck, fmt.Sprintf("%s could not take over", node), c.Blocker)
+	case source.Blocker != "":
+		p, c.At = finding(GuardNodeCheck, fmt.Sprintf("%s could not leave %s", source.Resource, source.Node), source.Blocker), source.At
+	case !checked && s.c.view.Prerequisites != nil && s.c.view.Nodes[node].Connected: // see Observation.Unattended
+		p = unprotected(GuardNodeCheck, fmt.Sprintf("%s has not completed a takeover check yet", node), "wait a few seconds")
+	default:
+		warnings := []string{migrationWarning(in), onNode(source.Node, source.Warning), onNode(node, c.Warning)}
+		if c.MoveBlocker != "" && !o.placed {
+			warnings = append(warnings, "a switchover would fail: "+onNode(node, c.MoveBlocker))
+		}
+		p.Warning = strings.Join(slices.DeleteFunc(warnings, func(w string) bool { return w == "" }), "; ")
+	}
+	p.CheckedAt = c.At
+	return p
+}
+
+// finding returns the status for a text of the form "problem; remedy". Several such lines stay together.
+func finding(guard, subject, text string) forestall.Protection {
+	problem, remedy, found := strings.Cut(text, "; ")
+	if !found || strings.Contains(text, "\n") {
+		problem, remedy = strings.ReplaceAll(text, "\n", "; "), "correct this; the check is repeated automatically"
+	}
+	return unprotected(guard, subject+": "+problem, remedy)
+}
+
+func onNode(node forestall.NodeID, text string) string {
+	if text == "" {
+		return ""
+	}
+	return fmt.Sprintf("on %s, %s", node, strings.ReplaceAll(text, "\n", "; "))
+}
+
+// migrationWarning returns why a VM of the group could not be migrated to its best destination, or "".
+func migrationWarning(in *Snapshot) string {
+	for _, source := range in.Checks {
+		if source.To == "" {
+			continue
+		}
+		to, _ := in.takeoverCheck(source.To, source.Resource)
+		if why := cmp.Or(onNode(source.Node, cmp.Or(source.Blocker, source.MoveBlocker)), onNode(to.Node, cmp.Or(to.Blocker, to.MoveBlocker))); why != "" {
+			return "a live migration would fail: " + why
+		}
+	}
+	return ""
+}
+
+// withoutRouter returns the status of a group whose address no router would serve after l, and
+// otherwise false.
+func (s Survey) withoutRouter(spec *forestall.GroupSpec, l loss) (forestall.Protection, bool) {
+	if spec.Listen == nil {
+		return forestall.Protection{}, false
+	}
+	p := unprotected("", fmt.Sprintf("all routers of the group would be lost with %s", l), "add another node to listen.nodes")
+	serves := func(n forestall.Node) bool {
+		switch view := s.c.view; {
+		case l.covers(n.Environment, n.ID):
+		case !view.Nodes[n.ID].Connected:
+			p = unprotected("", fmt.Sprintf("no router would serve %s: the agent on %s is not connected", spec.Listen.Address, n.ID), "start that agent, or add another node to listen.nodes")
+		case view.Prerequisites != nil && view.Prerequisites.RouterError(spec.ID, n.ID) != "":
+			p = unprotected("", fmt.Sprintf("no router would serve %s: %s", spec.Listen.Address, onNode(n.ID, view.Prerequisites.RouterError(spec.ID, n.ID))),
+				"correct this on that node, or change listen.address")
+		default:
+			return true
+		}
+		return false
+	}
+	for _, id := range spec.Listen.Nodes {
+		if n, exists := s.c.state.Node(id); !exists {
+			p = unprotected("", fmt.Sprintf("no router would serve %s: listen.nodes names %s, which does not exist", spec.Listen.Address, id), "correct listen.nodes; see forestall node list")
+		} else if serves(n) {
+			return p, false
+		}
+	}
+	if len(spec.Listen.Nodes) == 0 {
+		for n := range s.c.state.Nodes() {
+			if spec.Reaches(n.Environment) && serves(n) {
+				return p, false
+			}
+		}
+	}
+	return p, true
+}
+
+// Voter is a server with a vote.
+type Voter struct {
+	ID     forestall.ServerID
+	Host   string
+	Domain []string // its failure_domain, if that is set
+	Alive  bool
+}
+
+// locatedVoter is a voter and the node on the same host, if there is one.
+type locatedVoter struct {
+	Voter
+	node forestall.Node
+}
+
+func (c *fleetTotals) locateVoters() (all []locatedVoter) {
+	if c.view.Prerequisites == nil {
+		return nil
+	}
+	for _, v := range c.view.Prerequisites.Voters() {
+		located := locatedVoter{Voter: v}
+		if ip, _ := netip.ParseAddr(v.Host); !ip.IsLoopback() { // a demonstration's nodes share that address
+			for n := range c.state.Nodes() {
+				if n.Address == v.Host {
+					located.node = n
+				}
+			}
+		}
+		all = append(all, located)
+	}
+	return all
+}
+
+// quorumAfter returns why the servers would lose their quorum with l, or "". unlocated is true if
+// the quorum depends on servers whose location is unknown.
+func (s Survey) quorumAfter(l loss) (lost string, unlocated bool) {
+	e, _ := s.c.state.Environment(l.env)
+	domain, voters := failureDomain(EnvironmentInfo{Environment: e}), s.voters()
+	var inside []forestall.ServerID
+	left, unknown := 0, 0
+	for _, v := range voters {
+		switch {
+		case !v.Alive:
+		case v.node.ID != "" && l.covers(v.node.Environment, v.node.ID), len(v.Domain) >= len(domain) && slices.Equal(v.Domain[:len(domain)], domain):
+			inside = append(inside, v.ID)
+		case v.node.ID == "" && v.Domain == nil:
+			unknown++
+		default:
+			left++
+		}
+	}
+	if len(inside) > 0 && left+unknown <= len(voters)/2 {
+		return fmt.Sprintf("the loss of %s includes %s and leaves %d of %d servers, which is no quorum", l, names(inside), left+unknown, len(voters)), false
+	}
+	return "", unknown > 0 && left <= len(voters)/2
+}
