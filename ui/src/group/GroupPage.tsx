@@ -9,6 +9,7 @@ import { Hint, Loaded, Notice, Page, Panel, Status, Time, To } from "../componen
 import { OperationTimeline } from "../components/OperationTimeline";
 import { Plan, ProtectionNotice } from "../components/Plan";
 import { OperationLink, OperationTable } from "../pages/Operations";
+import { Protection } from "./Protection";
 import { Reads } from "./Reads";
 import { Remedies } from "./Remedies";
 import { Risk } from "./Risk";
@@ -77,6 +78,7 @@ export default function GroupPage({ id }: { id: string }) {
             <Stack>
               <Traffic group={group} />
               <Reads group={group} />
+              <Protection protection={group.protection} />
               {latest && <LatestOperation id={latest} />}
               <Panel
                 title="Explanation"

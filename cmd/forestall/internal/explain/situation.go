@@ -121,6 +121,8 @@ func headline(g *forestallpb.Group, d *forestallpb.Decision, running *forestallp
 		return state + "; configuration changes are pending a restart", "forestall group restart " + id
 	case !active:
 		return state + "; no move is planned: " + d.GetReason(), ""
+	case p.GetWarning() != "":
+		return state + " and protected, but " + p.GetWarning(), ""
 	}
 	return state + format.If(p != nil, " and protected") + "; no action is needed", ""
 }

@@ -46,8 +46,8 @@ func describeCommand(env *cli.Env) *cobra.Command {
 func drawGroup(w io.Writer, style format.Style, r *forestallpb.GetGroupResponse, holds []*forestallpb.Hold) {
 	g := r.GetGroup()
 	s := g.GetSpec()
-	format.Facts(w,
-		"group", s.GetId(), "state", groupState(g), "protection", render.ProtectionText(g.GetProtection()), "to fix", g.GetProtection().GetRemedy(), "warning", g.GetProtection().GetExposure(),
+	facts := append([]string{"group", s.GetId(), "state", groupState(g)}, render.ProtectionFacts(g.GetProtection())...)
+	format.Facts(w, append(facts,
 		"config", cmp.Or(render.UnloadedSpec(g), format.Words(g.GetConfigStatus())), "kind", s.GetKind()+", driver "+s.GetDriver(), "home", s.GetHome(),
 		"writers", s.GetWriterPolicy(), "epoch", format.Number(g.GetEpoch()), "autonomy", cmp.Or(s.GetPolicy().GetAutonomy(), "recommend"),
 		"move order", strings.Join(g.GetUnit(), ", then "), "moving", format.If(g.GetUnitMove() != nil, "to "+g.GetUnitMove().GetTo()+": "+g.GetUnitMove().GetReason()),
@@ -55,7 +55,7 @@ func drawGroup(w io.Writer, style format.Style, r *forestallpb.GetGroupResponse,
 		"last drill", format.Ago(g.GetDrilledAt()), "etag", format.Number(g.GetIndex()),
 		"commits", syncStatus(g),
 		"deleting", format.If(g.GetDeleting(), "in progress; its resources are being stopped or released"),
-	)
+	)...)
 	if len(holds) > 0 {
 		fmt.Fprintln(w, "\nautomation suspended")
 		render.Holds(w, holds)

@@ -94,6 +94,12 @@ func groupNotes(g *forestallpb.Group, holds []*forestallpb.Hold) string {
 	if g.GetProtection().GetExposure() != "" {
 		notes = append(notes, "cross-site failover is manual")
 	}
+	if p := g.GetProtection(); p.GetEnvironment() != nil && p.GetEnvironment().GetState() != p.GetState() {
+		notes = append(notes, "environment loss: "+p.GetEnvironment().GetState())
+	}
+	if g.GetProtection().GetWarning() != "" {
+		notes = append(notes, "takeover warning")
+	}
 	if g.GetDeleting() {
 		notes = append(notes, "being deleted")
 	}

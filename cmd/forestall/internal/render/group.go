@@ -1,28 +1,15 @@
 package render
 
 import (
-	"cmp"
 	"fmt"
 	"io"
 	"slices"
 	"strings"
 
-	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/cmd/forestall/internal/format"
 	"github.com/forestall/forestall/internal/spec/specdiff"
 )
-
-// ProtectionText returns a group's protection state and its reason on one line.
-func ProtectionText(p *forestallpb.Protection) string {
-	label := map[forestall.ProtectionState]string{forestall.ProtectedManually: "manual failover only", forestall.Unprotected: "UNPROTECTED"}
-	return format.If(p.GetState() != "", cmp.Or(label[forestall.ProtectionState(p.GetState())], p.GetState())+": "+p.GetReason())
-}
-
-// Protection draws a group's protection state, remedy and warning.
-func Protection(w io.Writer, p *forestallpb.Protection) {
-	format.Facts(w, "protection", ProtectionText(p), "to fix", p.GetRemedy(), "warning", p.GetExposure())
-}
 
 // UnloadedSpec names the resources whose agents have not loaded the group's current spec.
 func UnloadedSpec(g *forestallpb.Group) string {
