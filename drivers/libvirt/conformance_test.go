@@ -128,10 +128,22 @@ func TestProvisionWithMissingPrerequisiteCreatesNothing(t *testing.T) {
 		"not valid domain XML":                device("<"),
 		"bridge br9 does not exist":           device("<interface type='bridge'><source bridge='br9'/></interface>"),
 		"libvirt network lan":                 device("<interface type='network'><source network='lan'/></interface>"),
+		"interface eth9":                      device("<interface type='direct'><source dev='eth9'/></interface>"),
+		"network filter strict":               device("<interface type='ethernet'><filterref filter='strict'/></interface>"),
+		"shared directory /missing":           device("<filesystem type='mount'><source dir='/missing'/><target dir='a'/></filesystem>"),
+		"USB device 0xfff1:0xfff2":            device("<hostdev mode='subsystem' type='usb'><source><vendor id='0xfff1'/><product id='0xfff2'/></source></hostdev>"),
+		"libvirt secret client.vm":            device("<disk type='network'><auth username='vm'><secret type='ceph' usage='client.vm'/></auth><readonly/></disk>"),
 		"every VM would write to":             device("<disk type='file'><source file='/data.img'/><target dev='vdc'/></disk>"),
 	} {
 		ref := f.ref(t, "app-1")
+		ref.Role = forestall.RoleNone
+		if got := new(Driver).CheckTakeover(t.Context(), ref); got != (forestall.TakeoverFindings{}) {
+			t.Errorf("before the fault, the takeover check found %+v", got)
+		}
 		edit(ref.Spec.Libvirt)
+		if got := new(Driver).CheckTakeover(t.Context(), ref); !strings.Contains(got.Blocker, want) {
+			t.Errorf("the takeover check found %+v, want %q", got, want)
+		}
 		if _, err := new(Driver).Provision(t.Context(), ref); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want %q", err, want)
 		}
@@ -312,6 +324,66 @@ func TestSettleFindsDomainAndRestartRejectsOutdatedDisks(t *testing.T) {
 		ref.Spec.Libvirt.URI = "qemu+unix:///system?socket=" + dir + "/sock"
 		if res, err := d.Settle(t.Context(), ref); (err != nil) != hypervisor || (res.Presence == forestall.VMAbsent) == hypervisor {
 			t.Errorf("without a daemon in %s: %+v, %v", dir, res, err)
+		}
+	}
+}
+
+func TestColdStandbyNeedsItsDiskAndImage(t *testing.T) {
+	f, d := newFixture(t), &Driver{}
+	ref := f.ref(t, "app-1")
+	ref.Role, ref.Tier = forestall.RoleStandby, forestall.Cold
+	_, err := d.Provision(t.Context(), ref)
+	check(t, err)
+	disks, err := filepath.Glob(f.Shared + "/app-1*.qcow2")
+	check(t, err)
+	for _, file := range []string{disks[0], f.Image} {
+		check(t, os.Rename(file, file+".moved"))
+		broken := d.CheckTakeover(t.Context(), ref)
+		check(t, os.Rename(file+".moved", file))
+		if repaired := d.CheckTakeover(t.Context(), ref); !strings.Contains(broken.Blocker, file) || repaired != (forestall.TakeoverFindings{}) {
+			t.Errorf("without %s: %+v; with it: %+v", file, broken, repaired)
+		}
+	}
+}
+
+func TestSourceReportsWhatBlocksLiveMigration(t *testing.T) {
+	f, d := newFixture(t), &Driver{}
+	ref := f.ref(t, "app-1")
+	_, err := d.Activate(t.Context(), ref)
+	check(t, err)
+	l := ref.Spec.Libvirt
+	ref.Role, ref.VM.Node, ref.VM.Host, l.Migration.URI = forestall.RoleWriter, "h1", f.host.IP, "qemu+tcp://${host}/system"
+	expect := func(storage string, unsafe bool, want string) {
+		t.Helper()
+		l.Storage, l.Migration.Unsafe = storage, unsafe
+		if got := d.CheckTakeover(t.Context(), ref); got.Blocker+got.Warning != "" || !strings.Contains(got.MoveBlocker, want) || want == "" && got.MoveBlocker != "" {
+			t.Errorf("got %+v, want the move blocker %q", got, want)
+		}
+	}
+	expect("shared", true, "")
+	expect("local", false, "")
+	expect("shared", false, "libvirt.migration.unsafe")
+	f.virsh(t, "snapshot-create-as", "app-1", "first", "--disk-only")
+	expect("shared", true, "")
+	expect("local", false, "has snapshots")
+	expect("shared", false, "libvirt.migration.unsafe")
+	l.Migration.URI = "qemu+tcp://${host}:9/system"
+	expect("shared", true, "libvirt.migration.uri")
+}
+
+func TestCPUModelIsCheckedAsLibvirtChecksIt(t *testing.T) {
+	f, d := newFixture(t), &Driver{}
+	for i, cpu := range []string{
+		"check='full'><model>Icelake-Server</model>", "check='partial'><model>Icelake-Server</model>", "check='none'><model>Icelake-Server</model>",
+		"><model>Icelake-Server</model>", "check='partial'><model>qemu64</model>", "mode='host-model'>", "mode='maximum'>",
+	} {
+		ref := f.ref(t, fmt.Sprint("cpu-", i))
+		xml := strings.NewReplacer("<os>", "<name>plain</name><cpu "+cpu+"</cpu><os>", "${ip}", f.host.IP).Replace(fmt.Sprintf(template, "", f.port))
+		check(t, os.WriteFile(ref.Spec.Libvirt.Template, []byte(xml), 0o600))
+		ref.Role = forestall.RoleNone
+		got := d.CheckTakeover(t.Context(), ref)
+		if _, err := f.host.Run(t.Context(), "sh", "-ec", `virsh create --paused "$0"; virsh destroy plain`, ref.Spec.Libvirt.Template); (err == nil) != (got.Blocker == "") {
+			t.Errorf("%s: the check found %q, and the start returned %v", cpu, got.Blocker, err)
 		}
 	}
 }

@@ -5,10 +5,8 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io/fs"
-	"net"
-	"os"
 	"regexp"
+	"slices"
 
 	lv "github.com/digitalocean/go-libvirt"
 	"libvirt.org/go/libvirtxml"
@@ -21,6 +19,9 @@ import (
 type definition struct {
 	identity
 	XML string `json:"xml"`
+	// Open lists the firmware and media of the running domain, which may differ from those in
+	// XML. A live migration needs them on the destination.
+	Open []string `json:"open,omitempty"`
 }
 
 func parseDefinition(text string) (definition, *libvirtxml.Domain, error) {
@@ -64,96 +65,35 @@ func withoutSecrets(xml string) string {
 	return consolePassword.ReplaceAllString(httpCookies.ReplaceAllString(xml, ""), ` passwd='expired' passwdValidTo='1970-01-02T00:00:00'`)
 }
 
-func (v *vm) info() (forestall.VMInfo, error) {
+func (v *vm) info(s state) (forestall.VMInfo, error) {
 	d, text, err := v.describe(lv.DomainXMLInactive | lv.DomainXMLSecure)
 	if err != nil {
 		return forestall.VMInfo{}, err
 	}
-	data, err := json.Marshal(definition{v.identity, withoutSecrets(text)})
+	def := definition{identity: v.identity, XML: withoutSecrets(text)}
+	if s != shutOff {
+		live, _, err := v.describe(0)
+		if err != nil {
+			return forestall.VMInfo{}, err
+		}
+		def.Open = openFiles(live)
+	}
+	data, err := json.Marshal(def)
 	return forestall.VMInfo{
 		Domain: v.Name, CPUs: int(cmp.Or(d.VCPU.Current, d.VCPU.Value)), Memory: forestall.Bytes(d.CurrentMemory.Value) << 10, Definition: string(data),
 	}, err
 }
 
-// disk is a drive whose source is a path on the hypervisor.
-type disk struct {
-	target, path string
-	writable     bool
-}
-
-// disks returns the drives of d, except empty ones and those that QEMU reaches over the
-// network, which every node shares.
-func (v *vm) disks(d *libvirtxml.Domain) ([]disk, error) {
-	var all []disk
-	for _, drive := range d.Devices.Disks {
-		path := ""
-		switch s := drive.Source; {
-		case s == nil || drive.Target == nil || s.Network != nil:
+func openFiles(live *libvirtxml.Domain) []string {
+	paths := []string{firmware(live)}
+	for _, d := range live.Devices.Disks {
+		switch s := d.Source; {
+		case s == nil || virt.Writable(d) || droppedIfMissing(d):
 		case s.File != nil:
-			path = s.File.File
+			paths = append(paths, s.File.File)
 		case s.Block != nil:
-			path = s.Block.Dev
-		case s.Volume != nil:
-			var pool libvirtxml.StoragePool
-			p, err := v.StoragePoolLookupByName(s.Volume.Pool)
-			text, textErr := v.StoragePoolGetXMLDesc(p, 0)
-			if err := cmp.Or(err, textErr, pool.Unmarshal(text)); err != nil {
-				return nil, fmt.Errorf("disk %s: %w; define storage pool %s on this node", drive.Target.Dev, err, s.Volume.Pool)
-			}
-			_ = v.StoragePoolRefresh(p, 0) // another host may have created the volume
-			if vol, err := v.StorageVolLookupByName(p, s.Volume.Volume); err == nil {
-				path, _ = v.StorageVolGetPath(vol)
-			}
-			if path == "" && pool.Target != nil {
-				path = pool.Target.Path + "/" + s.Volume.Volume
-			}
-		default:
-			return nil, fmt.Errorf("disk %s is tied to its host; use a file, block, volume or network disk", drive.Target.Dev)
-		}
-		if path != "" {
-			all = append(all, disk{drive.Target.Dev, path, virt.Writable(drive)})
+			paths = append(paths, s.Block.Dev)
 		}
 	}
-	return all, nil
-}
-
-// exists reports whether path exists on the hypervisor. It queries libvirt if the agent lacks
-// the permission to check.
-func (v *vm) exists(path string) (bool, error) {
-	_, err := os.Stat(path)
-	if errors.Is(err, fs.ErrPermission) {
-		_, err = v.Volume(path)
-	}
-	if errors.Is(err, fs.ErrNotExist) || virt.Is(err, lv.ErrNoStorageVol) {
-		return false, nil
-	}
-	return err == nil, err
-}
-
-// checkDevices checks that this node has the bridges, boot files and read-only disks of d.
-func (v *vm) checkDevices(d *libvirtxml.Domain) error {
-	for _, nic := range d.Devices.Interfaces {
-		if nic.Source == nil || nic.Source.Bridge == nil {
-			continue
-		}
-		if _, err := net.InterfaceByName(nic.Source.Bridge.Bridge); err != nil {
-			return fmt.Errorf("bridge %s does not exist on this node; create it, or change the domain's interface", nic.Source.Bridge.Bridge)
-		}
-	}
-	files, err := v.disks(d)
-	if err != nil {
-		return err
-	}
-	if d.OS != nil {
-		files = append(files, disk{path: d.OS.Kernel}, disk{path: d.OS.Initrd})
-	}
-	for _, f := range files {
-		if f.writable || f.path == "" {
-			continue
-		}
-		if ok, err := v.exists(f.path); !ok {
-			return cmp.Or(err, fmt.Errorf("%s does not exist on this node; copy it here, or remove it from the domain", f.path))
-		}
-	}
-	return nil
+	return slices.DeleteFunc(paths, func(path string) bool { return path == "" })
 }

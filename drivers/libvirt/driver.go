@@ -8,6 +8,9 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"slices"
+	"strings"
+	"sync"
 	"time"
 
 	lv "github.com/digitalocean/go-libvirt"
@@ -29,7 +32,8 @@ type Driver struct {
 	// Allow, if set, restricts what new VMs may use on this node.
 	Allow Allow
 
-	watch owned.Watch
+	watch   owned.Watch
+	unsaved sync.Map // by resource: the error with which keepStateSaved is failing
 }
 
 // Allow checks files and domain XML against the node's allow lists.
@@ -67,6 +71,8 @@ type record struct {
 	Copies []string `json:"copies,omitempty"`
 	// Sent is true if a migration by this driver may have copied the disks to another node.
 	Sent bool `json:"sent,omitempty"`
+	// Leaving is true once a release or deletion has removed the copy of the VM's state.
+	Leaving bool `json:"leaving,omitempty"`
 }
 
 const stateFile = owned.Book[record, *record]("libvirt.json")
@@ -94,8 +100,17 @@ type vm struct {
 	ref  drivers.Ref
 	spec forestall.LibvirtSpec
 
-	allow Allow // may be nil
+	allow Allow    // may be nil
+	notes []string // appended to the task's message
 }
+
+func (v *vm) note(format string, args ...any) {
+	if text := fmt.Sprintf(format, args...); !slices.Contains(v.notes, text) {
+		v.notes = append(v.notes, text)
+	}
+}
+
+func (v *vm) shared() bool { return v.spec.Storage == forestall.StorageShared }
 
 // connect connects to libvirt for the VM of ref. The connection is closed when ctx ends.
 func connect(ctx context.Context, ref drivers.Ref, rec record) (*vm, error) {
@@ -120,6 +135,7 @@ func (d *Driver) task(ctx context.Context, ref drivers.Ref, verb string, do func
 	v.allow = d.Allow
 	defer d.watch.Announce(ref.Resource)
 	message, err := do(v, ctx)
+	message = strings.Join(append([]string{message}, v.notes...), "; ")
 	return drivers.Result{Address: v.address(), Message: message}, ref.Wrap(verb, err)
 }
 

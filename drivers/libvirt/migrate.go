@@ -6,10 +6,12 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
 	lv "github.com/digitalocean/go-libvirt"
+	"libvirt.org/go/libvirtxml"
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/drivers"
@@ -49,17 +51,23 @@ func (d *Driver) Migrate(ctx context.Context, ref drivers.Ref) (drivers.Result, 
 			abort(fmt.Errorf("nothing was transferred for %s; check the network and libvirtd on both nodes", stallAfter))
 		})
 		defer m.stalled.Stop()
-		if m.peer, err = virt.Dial(calls, m.uri); err != nil {
-			return "", fmt.Errorf("libvirt.migration.uri: %w", err)
+		if err := m.connectPeer(calls); err != nil {
+			return "", err
 		}
 		defer m.peer.Close()
 		if err := v.save(func(r *record) { r.Sent = true }); err != nil {
 			return "", err
 		}
+		v.saveStateNow(ctx)
+		if err := v.detachSnapshots(ctx); err != nil { // after a failure, Settle attaches them again
+			return "", err
+		}
 		if err := m.run(ctx, abort); err != nil {
 			return "", cmp.Or(context.Cause(ctx), err)
 		}
-		return m.summary(), nil
+		summary := m.summary()
+		v.attachSnapshots(calls, m.peer)
+		return summary, nil
 	})
 }
 
@@ -71,6 +79,10 @@ type migration struct {
 	flags   lv.DomainMigrateFlags
 	params  []lv.TypedParam
 	stalled *time.Timer
+
+	live      *libvirtxml.Domain
+	copied    []disk
+	snapshots int32
 }
 
 func (m *migration) set(name, value string) {
@@ -93,13 +105,21 @@ func (v *vm) planMigration() (*migration, error) {
 	}
 	spec := v.spec.Migration
 	copying := v.spec.Storage == forestall.StorageLocal && len(disks) > 0
-	m := &migration{vm: v, flags: lv.MigrateLive | lv.MigratePersistDest | lv.MigrateUndefineSource | lv.MigrateAbortOnError}
+	m := &migration{vm: v, live: live, flags: lv.MigrateLive | lv.MigratePersistDest | lv.MigrateUndefineSource | lv.MigrateAbortOnError}
 	for flag, on := range map[lv.DomainMigrateFlags]bool{lv.MigrateNonSharedDisk: copying, lv.MigrateUnsafe: spec.Unsafe, lv.MigrateAutoConverge: spec.AutoConverge, lv.MigrateTLS: spec.TLS} {
 		if on {
 			m.flags |= flag
 		}
 	}
+	var err error
+	if m.snapshots, err = v.DomainSnapshotNum(v.domain(), 0); err != nil {
+		return nil, err
+	}
+	if copying && m.snapshots > 0 {
+		return nil, fmt.Errorf("domain %s has snapshots, which a copy of its local disks would lose; delete them with virsh snapshot-delete, or use shared storage", v.Name)
+	}
 	if copying {
+		m.copied = disks
 		for _, disk := range disks {
 			m.set("migrate_disks", disk.target)
 		}
@@ -108,9 +128,41 @@ func (v *vm) planMigration() (*migration, error) {
 		m.params = append(m.params, lv.TypedParam{Field: "bandwidth", Value: *lv.NewTypedParamValueUllong(uint64(spec.Bandwidth >> 20))})
 	}
 	m.set("migrate_uri", "tcp://"+uriHost(v.ref.VM.Host))
-	var err error
+	if spec.TLS && spec.TLSDestination != "" {
+		name, err := forestall.Variables{"host": v.ref.VM.Host, "node": string(v.ref.VM.Node)}.Expand(spec.TLSDestination)
+		if err != nil {
+			return nil, fmt.Errorf("libvirt.migration.tls_destination: %w", err)
+		}
+		m.set("tls.destination", name)
+	}
 	m.uri, err = peerURI(spec, v.ref.VM.Node, v.ref.VM.Host)
 	return m, err
+}
+
+// connectPeer connects to the destination's libvirtd, and checks that it can provide the guest's CPU.
+func (m *migration) connectPeer(ctx context.Context) (err error) {
+	if m.peer, err = virt.Dial(ctx, m.uri); err != nil {
+		return fmt.Errorf("libvirt.migration.uri: %w", err)
+	}
+	if !virt.PassesCPUThrough(m.live) {
+		if err = m.CheckLiveCPU(m.live, m.peer); err != nil {
+			m.peer.Close()
+		}
+	}
+	return err
+}
+
+const unsafeRemedy = "use cache='none' on storage that libvirt recognizes as shared, or see libvirt.migration.unsafe"
+
+func (m *migration) begin(flags lv.DomainMigrateFlags) (cookie []byte, xml string, err error) {
+	cookie, xml, err = m.DomainMigrateBegin3Params(m.domain(), m.params, uint32(flags))
+	switch {
+	case virt.Is(err, lv.ErrMigrateUnsafe):
+		err = fmt.Errorf("%w; %s", err, unsafeRemedy)
+	case virt.Is(err, lv.ErrOperationInvalid), virt.Is(err, lv.ErrOperationUnsupported):
+		err = fmt.Errorf("%w; remove the cause from domain %s", err, m.Name)
+	}
+	return cookie, xml, err
 }
 
 func (m *migration) run(ctx context.Context, abort context.CancelCauseFunc) error {
@@ -118,10 +170,7 @@ func (m *migration) run(ctx context.Context, abort context.CancelCauseFunc) erro
 	if err := m.DomainMigrateSetMaxDowntime(dom, uint64(m.spec.Migration.MaxDowntime.D().Milliseconds()), 0); err != nil {
 		return err
 	}
-	cookie, xml, err := m.DomainMigrateBegin3Params(dom, m.params, uint32(source))
-	if virt.Is(err, lv.ErrMigrateUnsafe) {
-		return fmt.Errorf("%w; use cache='none' on storage that libvirt recognizes as shared, or see libvirt.migration.unsafe", err)
-	}
+	cookie, xml, err := m.begin(source)
 	if err != nil {
 		return err
 	}
@@ -148,6 +197,9 @@ func (m *migration) run(ctx context.Context, abort context.CancelCauseFunc) erro
 	close(copied)
 	if errors.Is(err, lv.ErrInterrupted) {
 		return errors.New("the connection to the source's libvirtd was lost")
+	}
+	if err != nil && strings.Contains(err.Error(), "does not match the hostname") {
+		return fmt.Errorf("%w; set libvirt.migration.tls_destination to the name in the destination's certificate", err)
 	}
 	if err != nil {
 		return err // libvirt has resumed the source; the destination discards its copy when we disconnect

@@ -2,10 +2,12 @@ package libvirt
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"fmt"
 	"os"
 	"slices"
+	"sync"
 	"syscall"
 	"time"
 
@@ -66,7 +68,7 @@ func (v *vm) observe(ctx context.Context, o *forestall.Observed) error {
 		o.Running = "no"
 	}
 	o.Paused = v.pauseCause(s)
-	if o.VM, err = v.info(); err != nil {
+	if o.VM, err = v.info(s); err != nil {
 		return err
 	}
 	switch tier := v.ref.Tier; {
@@ -109,25 +111,32 @@ func findQEMU(ref drivers.Ref) owned.ProcessLister {
 
 // read runs do with a deadline if the resource's domain is running.
 func read(ctx context.Context, ref drivers.Ref, do func(*vm) error) error {
+	return withDomain(ctx, ref, readWithin, func(v *vm) error {
+		if s, err := v.state(); s != running {
+			return err
+		}
+		return do(v)
+	})
+}
+
+// withDomain runs do outside a task, if the resource has a domain.
+func withDomain(ctx context.Context, ref drivers.Ref, timeout time.Duration, do func(*vm) error) error {
 	rec, err := stateFile.Read(owned.PlaceOf(ref.Dir))
 	if err != nil || rec.UUID == uuid.Nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, readWithin)
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	v, err := connect(ctx, ref, rec)
 	if err != nil {
 		return err
 	}
 	defer v.Close()
-	if s, err := v.state(); s != running {
-		return err
-	}
 	return do(v)
 }
 
 // Reload turns autostart off if it was enabled again, and reports a size that differs
-// from the spec. The next boot applies that size.
+// from the spec. The next boot applies that size. It also completes an interrupted move.
 func (d *Driver) Reload(ctx context.Context, ref drivers.Ref) (pending []forestall.PendingChange, err error) {
 	err = read(ctx, ref, func(v *vm) error {
 		if on, _ := v.DomainGetAutostart(v.domain()); on != 0 && v.Activated {
@@ -139,13 +148,21 @@ func (d *Driver) Reload(ctx context.Context, ref drivers.Ref) (pending []foresta
 		if err == nil {
 			pending = v.resize(def)
 		}
+		if v.Incoming != "" {
+			err = cmp.Or(err, v.arrive(ctx, running))
+		}
+		v.attachSnapshots(ctx, v.Conn)
 		return err
 	})
 	return pending, err
 }
 
-// Sample reports the telemetry of the guest and its hypervisor every second.
+// Sample reports the telemetry of the guest and its hypervisor every second. Meanwhile, it
+// keeps the copy of the VM's state current.
 func (d *Driver) Sample(ctx context.Context, ref drivers.Ref, report func(drivers.Telemetry)) {
+	var saving sync.WaitGroup
+	defer saving.Wait()
+	saving.Go(func() { d.keepStateSaved(ctx, ref) })
 	var s sampler
 	for {
 		var t drivers.Telemetry

@@ -44,6 +44,9 @@ func (v *vm) activate(ctx context.Context) (string, error) {
 		}
 		message += ", scaled up to " + size
 	}
+	if !v.Activated {
+		defer v.saveStateNow(ctx)
+	}
 	return message, v.save(func(r *record) { r.Activated, r.Reduced = true, false })
 }
 
@@ -76,14 +79,15 @@ func (d *Driver) Fence(ctx context.Context, ref drivers.Ref) (drivers.Result, er
 // start makes the domain run and waits until its guest accepts connections.
 func (v *vm) start(ctx context.Context) error {
 	s, err := v.state()
-	if s == undefined && v.Incoming != "" {
-		s = shutOff
-		_, err = v.DomainDefineXML(v.Incoming)
+	if err == nil && v.Incoming != "" {
+		if err = v.arrive(ctx, s); s == undefined {
+			s = shutOff
+		}
 	}
 	if err != nil {
 		return err
 	}
-	if err := v.save(func(r *record) { r.Incoming, r.Sent = "", false }); err != nil {
+	if err := v.save(func(r *record) { r.Sent, r.Leaving = false, false }); err != nil {
 		return err
 	}
 	switch s {
@@ -98,6 +102,8 @@ func (v *vm) start(ctx context.Context) error {
 	if now, _ := v.state(); err != nil && now != running { // an interrupted call may have just finished
 		return err
 	}
+	v.attachSnapshots(ctx, v.Conn)
+	v.saveStateNow(ctx)
 	ip, err := v.awaitGuest(ctx)
 	if err != nil {
 		return err
@@ -124,7 +130,7 @@ func (v *vm) boot(ctx context.Context, s state) error {
 	if err != nil {
 		return err
 	}
-	if v.resize(def) != nil {
+	if skipped := v.skipMissingMedia(def); v.resize(def) != nil || skipped {
 		text, err := def.Marshal()
 		if err != nil {
 			return err

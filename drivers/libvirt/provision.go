@@ -77,18 +77,30 @@ func (v *vm) create() error {
 	if s, err := v.state(); err != nil || s != undefined {
 		return err
 	}
+	plan, id, err := v.planVM()
+	if err != nil {
+		return err
+	}
+	if err := v.save(func(r *record) { r.identity, r.Reduced = id, v.spec.Sizes[v.ref.VM.Size] != forestall.VMSize{} }); err != nil {
+		return err
+	}
+	_, err = v.Apply(plan)
+	return err
+}
+
+// planVM checks that this node can create the VM. It changes nothing.
+func (v *vm) planVM() (plan *virt.Plan, id identity, err error) {
 	l, ip := v.spec, cmp.Or(v.IP, v.ref.VM.IP)
 	switch {
 	case l.Image == "":
-		return errors.New("libvirt.image is not set, so no VM can be created")
+		return nil, id, errors.New("libvirt.image is not set, so no VM can be created")
 	case ip == "" && len(l.Addresses) > 0:
-		return errors.New("every address in libvirt.addresses is in use; add one, or remove a standby or a quarantined VM")
+		return nil, id, errors.New("every address in libvirt.addresses is in use; add one, or remove a standby or a quarantined VM")
 	}
 	var template []byte
 	if l.Template != "" {
-		var err error
 		if template, err = os.ReadFile(l.Template); err != nil {
-			return fmt.Errorf("libvirt.template: %w; put the file on every hypervisor", err)
+			return nil, id, fmt.Errorf("libvirt.template: %w; put the file on every hypervisor", err)
 		}
 	}
 	expand := func(text string) string { return v.ref.Spec.ExpandVM(text, v.ref.Resource, ip) }
@@ -97,24 +109,15 @@ func (v *vm) create() error {
 		Image: l.Image, Pool: l.Pool, Disk: uint64(l.Disk), CPUs: uint(l.CPUs), Memory: uint64(l.Memory),
 		UserData: expand(l.UserData), NetworkConfig: expand(l.NetworkConfig),
 	}
-	plan, err := v.Plan(m)
+	plan, err = v.Plan(m)
 	if err == nil {
 		err = v.permit(m.Template, plan.Volumes)
 	}
 	if err != nil {
-		return err
+		return nil, id, err
 	}
-	size := l.Sizes[v.ref.VM.Size]
-	if err := errors.Join(v.checkDevices(&plan.Domain), reduce(&plan.Domain, size)); err != nil {
-		return err
-	}
-	if err := v.save(func(r *record) {
-		r.identity, r.Reduced = identity{Name: m.Name, UUID: m.UUID, IP: ip, Volumes: plan.Volumes}, size != forestall.VMSize{}
-	}); err != nil {
-		return err
-	}
-	_, err = v.Apply(plan)
-	return err
+	id = identity{Name: m.Name, UUID: m.UUID, IP: ip, Volumes: plan.Volumes}
+	return plan, id, errors.Join(v.checkDevices(&plan.Domain), reduce(&plan.Domain, l.Sizes[v.ref.VM.Size]))
 }
 
 // permit checks a new VM's expanded template and volume paths against the node's allow list.
@@ -175,6 +178,7 @@ func (d *Driver) Drill(ctx context.Context, ref drivers.Ref) (drivers.Result, er
 func (d *Driver) Deprovision(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
 	res := drivers.Result{Empty: true}
 	err := leave(ctx, ref, func(v *vm) error {
+		v.removeCopy(ctx)
 		switch {
 		case !v.Adopted:
 			return v.Delete(v.domain(), v.Volumes...)
@@ -192,6 +196,7 @@ func (d *Driver) Deprovision(ctx context.Context, ref drivers.Ref) (drivers.Resu
 // Release leaves the domain as it is and restores its autostart flag.
 func (d *Driver) Release(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
 	err := leave(ctx, ref, func(v *vm) error {
+		v.removeCopy(ctx)
 		if s, err := v.state(); err != nil || !v.Autostart || s == undefined || s == migrated {
 			return err
 		}
@@ -216,5 +221,5 @@ func leave(ctx context.Context, ref drivers.Ref, cleanUp func(*vm) error) error 
 			return err
 		}
 	}
-	return stateFile.Remove(owned.PlaceOf(ref.Dir), lastSeenFile(ref))
+	return stateFile.Remove(owned.PlaceOf(ref.Dir), lastSeenFile(ref), snapshotFile(ref))
 }

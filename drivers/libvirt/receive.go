@@ -22,50 +22,44 @@ import (
 
 // Receive implements drivers.Migrator.
 func (d *Driver) Receive(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
-	return d.task(ctx, ref, "receive", func(v *vm, _ context.Context) (string, error) {
+	return d.task(ctx, ref, "receive", func(v *vm, ctx context.Context) (string, error) {
 		def, dom, err := parseDefinition(ref.VM.Definition)
 		if err != nil {
 			return "", err
 		}
-		next := *v
-		next.record = record{Entry: v.Entry, identity: def.identity, Activated: true, Incoming: def.XML}
-		if other, err := v.DomainLookupByName(def.Name); err == nil && other.UUID != lv.UUID(def.UUID) {
-			return "", fmt.Errorf("another domain on this node is named %s; rename or undefine it", def.Name)
-		}
-		if s, err := next.state(); err != nil || s != undefined && s != shutOff && s != migrated {
-			return "", cmp.Or(err, fmt.Errorf("domain %s is already %s on this node; check with virsh which copy is in use", def.Name, s))
-		}
-		if err := errors.Join(v.CheckHost(dom), v.checkDevices(dom), v.checkMemory(dom)); err != nil {
+		next, err := v.planArrival(def, dom)
+		if err != nil {
 			return "", err
 		}
-		if next.Copies, err = v.checkStorage(def, dom); err != nil {
-			return "", err
+		for _, path := range next.Copies {
+			_, _ = v.Volume(path) // refreshes the pool: libvirt does not create a volume that is still listed
 		}
 		// Remove any old definition, so that a persistent domain on this node proves that the
 		// migration finished.
-		if err := v.Undefine(next.domain()); err != nil {
+		if err := next.discardDefinition(ctx, true); err != nil {
 			return "", err
 		}
+		v.notes = next.notes
 		return "its networks, disks and memory are available", v.save(func(r *record) { *r = next.record })
 	})
 }
 
-func (v *vm) checkMemory(d *libvirtxml.Domain) error {
-	if d.MemoryBacking != nil && d.MemoryBacking.MemoryHugePages != nil {
-		return nil // QEMU reserves huge pages when it starts
+// planArrival checks that this node can run the VM, and returns it with its new record. It
+// changes nothing.
+func (v *vm) planArrival(def definition, dom *libvirtxml.Domain) (*vm, error) {
+	next := *v
+	next.record = record{Entry: v.Entry, identity: def.identity, Activated: true, Incoming: def.XML}
+	if other, err := v.DomainLookupByName(dom.Name); err == nil && other.UUID != lv.UUID(def.UUID) {
+		return nil, fmt.Errorf("another domain on this node is named %s; rename or undefine it", dom.Name)
 	}
-	const fields, allCells = 4, -1
-	stats, _, err := v.NodeGetMemoryStats(fields, allCells, 0)
-	var kib uint64
-	for _, s := range stats {
-		if s.Field != "total" { // free, buffers and cached
-			kib += s.Value
-		}
+	s, err := next.state()
+	if err != nil || s != undefined && s != shutOff && s != migrated {
+		return nil, cmp.Or(err, fmt.Errorf("domain %s is already %s on this node; check with virsh which copy is in use", def.Name, s))
 	}
-	if need := uint64(d.CurrentMemory.Value); err == nil && kib < need {
-		return fmt.Errorf("the VM needs %d MiB of memory, and this node has %d MiB available; free some or choose another node", need>>10, kib>>10)
+	if next.Copies, err = v.checkStorage(def, dom); err == nil {
+		_, _, err = next.planRestore(dom)
 	}
-	return err
+	return &next, errors.Join(v.CheckHost(dom), err, v.checkDevices(dom), v.checkMemory(dom))
 }
 
 // checkStorage checks, before a migration, that shared disks exist on this node and that
@@ -88,19 +82,12 @@ func (v *vm) checkStorage(def definition, d *libvirtxml.Domain) (copies []string
 		case there && !partial:
 			return nil, fmt.Errorf("disk %s already exists on this node and is not overwritten; move it away, or use libvirt.storage: shared if it is the same disk", disk.path)
 		}
-		pool, err := v.StoragePoolLookupByTargetPath(filepath.Dir(disk.path))
-		if err != nil {
+		if _, err := v.StoragePoolLookupByTargetPath(filepath.Dir(disk.path)); err != nil {
 			return nil, fmt.Errorf("cannot copy disk %s: %w; create a storage pool for that directory on this node", disk.path, err)
 		}
-		_ = v.StoragePoolRefresh(pool, 0) // libvirt does not create a volume that its pool still lists
 		copies = append(copies, disk.path)
 	}
 	return copies, nil
-}
-
-func (v *vm) writableDisks(d *libvirtxml.Domain) ([]disk, error) {
-	all, err := v.disks(d)
-	return slices.DeleteFunc(all, func(d disk) bool { return !d.writable }), err
 }
 
 // Settle implements drivers.Migrator. It waits for a libvirt daemon that is restarting.
@@ -131,6 +118,7 @@ func (d *Driver) Settle(ctx context.Context, ref drivers.Ref) (drivers.Result, e
 		case destination && s != undefined:
 			return v.takeOver()
 		case !destination && s == running:
+			v.attachSnapshots(ctx, v.Conn)
 			return v.clearSent()
 		}
 		return nil
@@ -180,7 +168,10 @@ func (d *Driver) Vacate(ctx context.Context, ref drivers.Ref) (drivers.Result, e
 		if err := v.Destroy(v.domain()); err != nil {
 			return err
 		}
-		if err := v.Undefine(v.domain()); err != nil || v.spec.Storage == forestall.StorageShared {
+		v.saveStateNow(ctx)
+		v.forwardSnapshots(ctx)
+		err := v.discardDefinition(ctx, false)
+		if notes = append(notes, v.notes...); err != nil || v.shared() {
 			return err
 		}
 		disks, err := v.writableDisks(dom)

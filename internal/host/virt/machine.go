@@ -162,27 +162,6 @@ func fileDisk(file, format, target string) libvirtxml.DomainDisk {
 	}
 }
 
-// CheckHost checks that the host supports the domain's type and has its networks.
-func (c *Conn) CheckHost(d *libvirtxml.Domain) error {
-	if _, err := c.ConnectGetDomainCapabilities(nil, nil, nil, libvirt.OptString{d.Type}, 0); err != nil {
-		return fmt.Errorf("this host cannot run domains of type %q: %w; enable KVM or use a template of type qemu", d.Type, err)
-	}
-	for _, nic := range cmp.Or(d.Devices, &libvirtxml.DomainDeviceList{}).Interfaces {
-		if nic.Source == nil || nic.Source.Network == nil {
-			continue
-		}
-		name := nic.Source.Network.Network
-		network, err := c.NetworkLookupByName(name)
-		if err != nil {
-			return fmt.Errorf("libvirt network %s: %w; define it on this host", name, err)
-		}
-		if active, err := c.NetworkIsActive(network); err != nil || active == 0 {
-			return cmp.Or(err, fmt.Errorf("libvirt network %s is not active; run virsh net-start %[1]s", name))
-		}
-	}
-	return nil
-}
-
 // Apply carries out p. An existing root disk is kept.
 func (c *Conn) Apply(p *Plan) (libvirt.Domain, error) {
 	m := p.machine
@@ -280,7 +259,7 @@ func (c *Conn) Delete(d libvirt.Domain, volumes ...string) error {
 	if err := c.DeleteVolumes(volumes...); err != nil {
 		return err
 	}
-	err := c.DomainUndefineFlags(d, libvirt.DomainUndefineManagedSave|libvirt.DomainUndefineNvram|libvirt.DomainUndefineSnapshotsMetadata)
+	err := c.DomainUndefineFlags(d, withMetadata|libvirt.DomainUndefineNvram)
 	if Is(err, libvirt.ErrNoDomain) {
 		return nil
 	}

@@ -15,12 +15,15 @@ type definitions interface {
 	DomainUndefineFlags(libvirt.Domain, libvirt.DomainUndefineFlagsValues) error
 }
 
-// Undefine removes a domain's definition and saved memory, if it exists. It keeps the UEFI
-// variables and the TPM state, of which this host may have the only copy.
+// withMetadata also removes the objects that would make libvirt refuse to undefine a domain.
+const withMetadata = libvirt.DomainUndefineManagedSave | libvirt.DomainUndefineSnapshotsMetadata | libvirt.DomainUndefineCheckpointsMetadata
+
+// Undefine removes a domain's definition, saved memory and snapshot metadata, if it exists. It keeps
+// the UEFI variables and the TPM state, of which this host may have the only copy.
 func (c *Conn) Undefine(d libvirt.Domain) error { return undefine(c, d) }
 
 func undefine(c definitions, d libvirt.Domain) error {
-	const flags = libvirt.DomainUndefineManagedSave | libvirt.DomainUndefineKeepNvram
+	const flags = withMetadata | libvirt.DomainUndefineKeepNvram
 	err := c.DomainUndefineFlags(d, flags|libvirt.DomainUndefineKeepTpm)
 	if Is(err, libvirt.ErrInvalidArg) { // the flag requires libvirt 8.9
 		if err = persistTPM(c, d); err == nil {

@@ -1,0 +1,185 @@
+// Package statecopy stores a copy of the VM state that libvirt keeps on one host: UEFI variables,
+// TPM state and snapshot metadata. docs/adr/0319-vm-host-state.md describes the format and how
+// copies are ordered.
+package statecopy
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"syscall"
+
+	"github.com/forestall/forestall/internal/file/durable"
+	"github.com/forestall/forestall/internal/host/virt"
+)
+
+// keep is the number of generations that are retained.
+const keep = 3
+
+// Owner identifies one stay of the VM on one host.
+type Owner struct {
+	Generation int    `json:"generation"`
+	Host       string `json:"host"`
+}
+
+// Copy is the state that one owner saved last.
+type Copy struct {
+	Owner
+	Firmware  string            `json:"firmware,omitempty"` // path of the firmware that wrote the UEFI variables
+	Files     map[string][]byte `json:"files,omitempty"`    // by File.Kind
+	Snapshots []virt.Snapshot   `json:"snapshots,omitempty"`
+}
+
+// File is a state file on this host. Its path never comes from a Copy.
+type File struct{ Kind, Path string }
+
+// Marker returns the path of the file that records which owner used f last.
+func (f File) Marker() string { return f.Path + ".forestall" }
+
+func (f File) owner() (o Owner) {
+	if data, err := os.ReadFile(f.Marker()); err != nil || json.Unmarshal(data, &o) != nil {
+		return Owner{}
+	}
+	return o
+}
+
+// read returns a content that f had at one time, although QEMU writes it in place.
+func (f File) read() ([]byte, error) {
+	var last []byte
+	for range 10 {
+		data, err := os.ReadFile(f.Path)
+		if err != nil || len(data) > 0 && bytes.Equal(data, last) {
+			return data, err
+		}
+		last = data
+	}
+	return nil, fmt.Errorf("%s is empty or keeps changing", f.Path)
+}
+
+// Dir is the directory of one VM's copies on shared storage, with one file per generation.
+type Dir string
+
+func (d Dir) file(generation int) string { return filepath.Join(string(d), strconv.Itoa(generation)) }
+
+// generations lists the stored generations, newest first.
+func (d Dir) generations() (all []int, err error) {
+	entries, err := os.ReadDir(string(d))
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
+	for _, e := range entries {
+		if n, err := strconv.Atoi(e.Name()); err == nil && e.Type().IsRegular() {
+			all = append(all, n)
+		}
+	}
+	slices.Sort(all)
+	slices.Reverse(all)
+	return all, err
+}
+
+// Latest returns the newest undamaged copy, or the zero Copy if there is none.
+func (d Dir) Latest() (Copy, error) {
+	all, err := d.generations()
+	for _, n := range all {
+		data, err := os.ReadFile(d.file(n))
+		if errors.Is(err, syscall.ESTALE) { // the owner has just replaced it
+			data, err = os.ReadFile(d.file(n))
+		}
+		if err != nil {
+			return Copy{}, err
+		}
+		var c Copy
+		if data, err = durable.Unseal(data); err == nil && json.Unmarshal(data, &c) == nil {
+			return c, nil
+		}
+	}
+	return Copy{}, err
+}
+
+// Save stores next with the content of files. It starts a new generation unless next.Host also
+// saved last, which must have been read before the VM was seen on that host. If a file is
+// unreadable, Save stores the rest and returns the error.
+func (d Dir) Save(last, next Copy, files []File) error {
+	next.Generation, next.Files = 0, map[string][]byte{}
+	owners := []Owner{last.Owner}
+	for _, f := range files {
+		owners = append(owners, f.owner())
+	}
+	for _, o := range owners {
+		if o.Host != next.Host || o.Generation == 0 {
+			o.Generation++
+		}
+		next.Generation = max(next.Generation, o.Generation)
+	}
+	var unreadable error
+	for _, f := range files {
+		data, err := f.read()
+		if err == nil && f.owner() != next.Owner {
+			err = write(f.Marker(), next.Owner)
+		}
+		if err == nil {
+			next.Files[f.Kind] = data
+		} else if last.Owner == next.Owner {
+			next.Files[f.Kind] = last.Files[f.Kind]
+		}
+		unreadable = cmp.Or(unreadable, err)
+	}
+	if err := os.Mkdir(string(d), 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
+		return err
+	}
+	if err := write(d.file(next.Generation), next); err != nil || unreadable != nil {
+		return cmp.Or(err, unreadable)
+	}
+	all, err := d.generations()
+	for _, n := range all[min(keep, len(all)):] {
+		err = cmp.Or(err, durable.Remove(d.file(n)))
+	}
+	return err
+}
+
+// write stores value unless the file already has it.
+func write(path string, value any) error {
+	data, err := json.Marshal(value)
+	if err != nil {
+		return err
+	}
+	data = durable.Seal(data)
+	if stored, _ := os.ReadFile(path); bytes.Equal(stored, data) {
+		return nil
+	}
+	return durable.WriteFile(path, data, 0o600)
+}
+
+// Supersedes reports whether c has newer content for f. It does not if f was used by the owner
+// of c or by a later one, as when the VM returns to its last host or f is itself shared.
+func (c Copy) Supersedes(f File) bool {
+	local, _ := os.ReadFile(f.Path)
+	if saved := c.Files[f.Kind]; len(saved) == 0 || bytes.Equal(local, saved) {
+		return false
+	}
+	o := f.owner()
+	return len(local) == 0 || o != c.Owner && o.Generation <= c.Generation
+}
+
+// Restore replaces f with its content in c.
+func (c Copy) Restore(f File) error {
+	dir := filepath.Dir(f.Path)
+	if err := os.MkdirAll(dir, 0o711); err != nil {
+		return err
+	}
+	if err := durable.WriteFile(f.Path, c.Files[f.Kind], 0o600); err != nil {
+		return err
+	}
+	var parent syscall.Stat_t
+	if syscall.Stat(dir, &parent) == nil {
+		_ = os.Lchown(f.Path, int(parent.Uid), int(parent.Gid)) // needed only if libvirt's dynamic_ownership is off
+	}
+	return nil
+}

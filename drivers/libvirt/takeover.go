@@ -1,0 +1,136 @@
+package libvirt
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	lv "github.com/digitalocean/go-libvirt"
+	"libvirt.org/go/libvirtxml"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/drivers"
+	"github.com/forestall/forestall/drivers/owned"
+)
+
+var _ drivers.TakeoverChecker = (*Driver)(nil)
+
+// findings has the fields of forestall.TakeoverFindings.
+type findings struct{ blocker, moveBlocker, warning error }
+
+// CheckTakeover implements drivers.TakeoverChecker.
+func (d *Driver) CheckTakeover(ctx context.Context, ref drivers.Ref) forestall.TakeoverFindings {
+	source := ref.Role != forestall.RoleNone && ref.Role != forestall.RoleStandby
+	f, err := exclusively(ctx, "check "+ref.Dir+" "+string(ref.VM.Node), func() (findings, error) {
+		rec, err := stateFile.Read(owned.PlaceOf(ref.Dir))
+		if err != nil {
+			return findings{}, err
+		}
+		v, err := connect(ctx, ref, rec)
+		if err != nil {
+			return findings{}, err
+		}
+		defer v.Close()
+		switch v.allow = d.Allow; {
+		case source:
+			f := v.checkDeparture(ctx)
+			f.warning = errors.Join(d.stateCopyError(ref), f.warning)
+			return f, nil
+		case ref.Role == forestall.RoleStandby:
+			return v.checkStandby(), nil
+		case ref.VM.Definition == "":
+			return v.checkNewVM(), nil
+		}
+		return v.checkArrival(), nil
+	})
+	if source { // a failover does not need the source's libvirtd
+		f.moveBlocker = cmp.Or(err, f.moveBlocker)
+	} else {
+		f.blocker = cmp.Or(err, f.blocker)
+	}
+	return forestall.TakeoverFindings{Blocker: lines(f.blocker), MoveBlocker: lines(f.moveBlocker), Warning: lines(f.warning)}
+}
+
+// lines returns one line for each of the joined errors.
+func lines(err error) string {
+	if err == nil {
+		return ""
+	}
+	return strings.Join(slices.Compact(strings.Split(err.Error(), "\n")), "\n")
+}
+
+// checkNewVM runs the checks of create. A lack of memory does not prevent the start of a new VM.
+func (v *vm) checkNewVM() findings {
+	v.record, v.ref.Resource = record{}, forestall.ResourceID(v.ref.Group+"-next") // the leader assigns the name and address later
+	if len(v.spec.Addresses) > 0 {
+		v.IP = v.spec.Addresses[0]
+	}
+	plan, _, err := v.planVM()
+	if err != nil {
+		return findings{blocker: err}
+	}
+	return findings{warning: errors.Join(v.checkMemory(&plan.Domain), v.checkMedia(&plan.Domain))}
+}
+
+// checkStandby checks that activate could start the standby.
+func (v *vm) checkStandby() findings {
+	switch s, err := v.state(); {
+	case err != nil, s == running, s == paused:
+		return findings{blocker: err}
+	case s == undefined && v.ref.VM.Definition == "":
+		return v.checkNewVM()
+	case s == undefined, s == migrated:
+		return findings{blocker: v.missing(s)}
+	case s == blocked:
+		return findings{blocker: fmt.Errorf("domain %s is %s; free space on its storage or repair it", v.Name, s)}
+	}
+	dom, _, err := v.describe(lv.DomainXMLInactive)
+	if err != nil {
+		return findings{blocker: err}
+	}
+	disks, err := v.writableDisks(dom)
+	for _, disk := range disks {
+		if v.absent(disk.path) {
+			err = fmt.Errorf("disk %s does not exist on this node; mount its storage, or replace the standby", disk.path)
+		}
+	}
+	return findings{blocker: errors.Join(v.CheckHost(dom), v.checkDevices(dom), err), warning: errors.Join(v.checkMemory(dom), v.checkMedia(dom))}
+}
+
+// checkArrival runs the checks of Receive, and looks for what only a live migration needs.
+func (v *vm) checkArrival() (f findings) {
+	def, dom, err := parseDefinition(v.ref.VM.Definition)
+	if err != nil {
+		return findings{blocker: err}
+	}
+	if s, _ := v.state(); v.UUID == def.UUID && v.Incoming != "" && (s == running || s == paused) {
+		return f // the VM is arriving now
+	}
+	next, err := v.planArrival(def, dom)
+	if err != nil {
+		return findings{blocker: err}
+	}
+	for _, path := range def.Open {
+		if v.absent(path) {
+			f.moveBlocker = errors.Join(f.moveBlocker, fmt.Errorf("the running VM uses %s, which does not exist on this node; copy it here, or eject a medium with virsh change-media", path))
+		}
+	}
+	f.warning = v.checkMedia(dom)
+	if v.shared() {
+		_, lost, _ := next.planRestore(dom) // planArrival has returned any error
+		f.warning = errors.Join(lost, f.warning)
+	}
+	return f
+}
+
+func (v *vm) checkMedia(d *libvirtxml.Domain) (err error) {
+	for _, drive := range d.Devices.Disks {
+		if name := v.missingMedium(drive); name != "" {
+			err = errors.Join(err, fmt.Errorf("the VM would start without the medium %s; copy it to this node, or eject it with virsh change-media --config", name))
+		}
+	}
+	return err
+}
