@@ -133,7 +133,7 @@ func (t *tx) storeResult(id string, a storedResult) {
 		if !ok {
 			panic("fsm: request results are missing from their index")
 		}
-		t.seen.del(oldest)
+		t.seen.del(stored[string](oldest))
 		t.seenOrder.del(string(key))
 	}
 }

@@ -59,11 +59,11 @@ func (t *tx) accept() {
 	}
 	for _, u := range t.resources.undo {
 		r, _ := t.resources.get(string(u.key))
-		c.Groups = append(c.Groups, u.old.Group, r.Group)
+		c.Groups = append(c.Groups, stored[forestall.Resource](u.old).Group, r.Group)
 	}
 	for _, u := range t.operations.undo {
 		o, _ := t.operations.get(string(u.key))
-		c.Groups = append(c.Groups, u.old.Group, o.Group)
+		c.Groups = append(c.Groups, stored[forestall.Operation](u.old).Group, o.Group)
 	}
 	for _, u := range t.nodes.undo {
 		c.Nodes = append(c.Nodes, forestall.NodeID(u.key))

@@ -10,62 +10,64 @@ import (
 // table is one ordered map of the State. A frozen table is an immutable tree. While an entry
 // is applied, the first write opens a transaction on that tree, and an undo log allows a
 // rejected request to be rolled back. The zero table is empty.
-type table[T any] struct {
-	tree *iradix.Tree[T]
-	txn  *iradix.Txn[T]
+type table[T any] struct{ untypedTable }
+
+// untypedTable stores the values of a table[T] as *T. It is not generic, because the compiler would
+// instantiate the whole radix tree for each table in every package that uses a State.
+type untypedTable struct {
+	tree *iradix.Tree[any]
+	txn  *iradix.Txn[any]
 	n    int
-	undo []change[T]
+	undo []change
 }
 
 // change is an undo log record: the value of a key before a write.
-type change[T any] struct {
+type change struct {
 	key []byte
-	old T
+	old any
 	had bool
 }
 
-func (t *table[T]) root() *iradix.Node[T] {
+func (t *untypedTable) root() *iradix.Node[any] {
 	switch {
 	case t.txn != nil:
 		return t.txn.Root()
 	case t.tree != nil:
 		return t.tree.Root()
 	default:
-		return &iradix.Node[T]{}
+		return &iradix.Node[any]{}
 	}
 }
 
-func (t *table[T]) get(key string) (T, bool) { return t.root().Get([]byte(key)) }
-
-func (t *table[T]) open() *iradix.Txn[T] {
+func (t *untypedTable) open() *iradix.Txn[any] {
 	if t.txn == nil {
 		if t.tree == nil {
-			t.tree = iradix.New[T]()
+			t.tree = iradix.New[any]()
 		}
 		t.txn = t.tree.Txn()
 	}
 	return t.txn
 }
 
-func (t *table[T]) put(key string, v T) {
+func (t *untypedTable) insert(key string, v any) {
 	k := []byte(key)
 	old, had := t.open().Insert(k, v)
 	if !had {
 		t.n++
 	}
-	t.undo = append(t.undo, change[T]{k, old, had})
+	t.undo = append(t.undo, change{k, old, had})
 }
 
-func (t *table[T]) del(key string) {
+func (t *untypedTable) del(key string) {
 	k := []byte(key)
 	if old, had := t.open().Delete(k); had {
 		t.n--
-		t.undo = append(t.undo, change[T]{k, old, true})
+		t.undo = append(t.undo, change{k, old, true})
 	}
 }
 
 // rollback undoes every write since the last accept.
-func (t *table[T]) rollback() {
+func (t *untypedTable) rollback() {
 	for i := len(t.undo) - 1; i >= 0; i-- {
 		switch c := t.undo[i]; {
 		case c.had:
@@ -80,27 +82,42 @@ func (t *table[T]) rollback() {
 	t.undo = t.undo[:0]
 }
 
-func (t *table[T]) accept() { t.undo = t.undo[:0] }
+func (t *untypedTable) accept() { t.undo = t.undo[:0] }
 
 // freeze commits the transaction. Readers of the old tree are unaffected.
-func (t *table[T]) freeze() {
+func (t *untypedTable) freeze() {
 	if t.txn != nil {
 		t.tree = t.txn.Commit()
 	}
 	t.txn, t.undo = nil, nil
 }
 
+func (t *table[T]) put(key string, v T) { t.insert(key, &v) }
+
+func (t *table[T]) get(key string) (T, bool) {
+	v, ok := t.root().Get([]byte(key))
+	return stored[T](v), ok
+}
+
+// stored returns a value of an untypedTable as a T, or the zero T if v is nil.
+func stored[T any](v any) (zero T) {
+	if v == nil {
+		return zero
+	}
+	return *v.(*T)
+}
+
 // all yields the entries whose keys start with prefix, in key order. The caller must not
 // modify the table or a key while iterating; use list for that.
 func (t table[T]) all(prefix string) iter.Seq2[[]byte, T] {
 	return func(yield func([]byte, T) bool) {
-		t.root().WalkPrefix([]byte(prefix), func(k []byte, v T) bool { return !yield(k, v) })
+		t.root().WalkPrefix([]byte(prefix), func(k []byte, v any) bool { return !yield(k, *v.(*T)) })
 	}
 }
 
 func (t table[T]) values() iter.Seq[T] {
 	return func(yield func(T) bool) {
-		t.root().Walk(func(_ []byte, v T) bool { return !yield(v) })
+		t.root().Walk(func(_ []byte, v any) bool { return !yield(*v.(*T)) })
 	}
 }
 
