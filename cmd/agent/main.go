@@ -31,6 +31,7 @@ import (
 	"github.com/forestall/forestall/agent/guardian"
 	"github.com/forestall/forestall/drivers"
 	"github.com/forestall/forestall/drivers/process"
+	"github.com/forestall/forestall/internal/net/snmp"
 	"github.com/forestall/forestall/internal/net/tlsx"
 	"github.com/forestall/forestall/internal/spec/conf"
 	"github.com/forestall/forestall/internal/version"
@@ -223,6 +224,7 @@ func serve(ctx context.Context, cfg agent.Config, o options, level *slog.LevelVa
 	if err := useWorkloadUser(cfg.WorkloadUser); err != nil {
 		return err
 	}
+	snmp.Shared.StoreIn(filepath.Join(cfg.DataDir, "interfaces"), log)
 	issued := tlsx.WorkloadIn(cfg.DataDir)
 	return agent.Run(ctx, cfg, agent.Parts{
 		Drivers: newDrivers(cfg, log),

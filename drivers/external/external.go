@@ -104,13 +104,23 @@ func (d *Driver) verify(ctx context.Context, ref drivers.Ref, e forestall.Extern
 	if err := cmp.Or(checkFenceTarget(ref, r), checkFiles(e)); err != nil {
 		return err
 	}
-	if p := newPoller(ref.Spec, e); p != nil {
-		if samples, err := p.Poll(ctx); len(samples) == 0 {
-			return fmt.Errorf("poll %s by SNMP: %w", e.Address, err)
-		}
+	if err := verifyDevice(ctx, ref); err != nil {
+		return err
 	}
 	if err := d.ready.Check(ctx, ref, r.Endpoint); err != nil {
 		return fmt.Errorf("%w; check that the endpoint is running and that the spec describes it", err)
+	}
+	return nil
+}
+
+// verifyDevice checks the SNMP settings of a network device. It also finds its interfaces, which
+// can take longer than one probe may.
+func verifyDevice(ctx context.Context, ref drivers.Ref) error {
+	e, listed := ref.Spec.Endpoint(ref.Resource)
+	if p := newPoller(ref, e); p != nil && listed {
+		if err := p.Verify(ctx); err != nil {
+			return fmt.Errorf("poll %s by SNMP: %w", e.Address, err)
+		}
 	}
 	return nil
 }
@@ -196,6 +206,9 @@ func (*Driver) Restart(_ context.Context, ref drivers.Ref) (drivers.Result, erro
 // Drill probes the endpoint. It does not run the commands, which would move traffic.
 func (d *Driver) Drill(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
 	r, err := admit(ref)
+	if err == nil {
+		err = verifyDevice(ctx, ref)
+	}
 	if err == nil {
 		err = d.ready.Check(ctx, ref, r.Endpoint)
 	}

@@ -19,8 +19,8 @@ func (*Driver) CheckTakeover(ctx context.Context, ref drivers.Ref) forestall.Tak
 	if ref.Role == forestall.RoleStandby {
 		_, _, stateErr = stateFile.Observe(ref)
 	}
-	if p := newPoller(ref.Spec, e); p != nil && listed {
-		_, secretErr = snmp.NewClient(ctx, p.Address, p.Options)
+	if p, polled := ref.Spec.Polling(); polled && listed {
+		_, secretErr = snmp.NewClient(ctx, e.Address, p.Options())
 	}
 	return prereq.Result{
 		Blocker: cmp.Or(stateErr, prereq.Writable(ref.Dir), prereq.Field("external.activate", r.checkCommand(ref, spec.Activate))),

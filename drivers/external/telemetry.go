@@ -15,12 +15,15 @@ import (
 )
 
 // newPoller returns the poller of a network device, or nil for another kind of endpoint.
-func newPoller(spec forestall.GroupSpec, e forestall.ExternalEndpoint) *snmp.Poller {
-	p, polled := spec.Polling()
+func newPoller(ref drivers.Ref, e forestall.ExternalEndpoint) *snmp.Poller {
+	p, polled := ref.Spec.Polling()
 	if !polled {
 		return nil
 	}
-	return &snmp.Poller{Address: e.Address, Options: p.Options(), Interfaces: e.Interfaces, MaxLoss: p.MaxLoss / 100, MaxTemperature: float64(p.MaxTemperature)}
+	return &snmp.Poller{
+		Address: e.Address, Options: p.Options(), Interfaces: e.Interfaces, MaxLoss: p.MaxLoss / 100, MaxTemperature: float64(p.MaxTemperature),
+		Checker: snmp.Shared.Checker(string(ref.Resource), e.Address),
+	}
 }
 
 // Sample implements drivers.Sampler. It polls a network device, and locates the log and
@@ -28,7 +31,7 @@ func newPoller(spec forestall.GroupSpec, e forestall.ExternalEndpoint) *snmp.Pol
 func (d *Driver) Sample(ctx context.Context, ref drivers.Ref, report func(drivers.Telemetry)) {
 	e, listed := ref.Spec.Endpoint(ref.Resource)
 	settings, polled := ref.Spec.Polling()
-	poller, interval := newPoller(ref.Spec, e), cmp.Or(settings.Interval.D(), time.Second)
+	poller, interval := newPoller(ref, e), cmp.Or(settings.Interval.D(), time.Second)
 	report(d.localTelemetry(ref, e))
 	if !listed || owned.Sleep(ctx, rand.N(interval)) != nil { // spreads the polls of many devices
 		return
@@ -53,7 +56,11 @@ func (d *Driver) Sample(ctx context.Context, ref drivers.Ref, report func(driver
 }
 
 func poll(ctx context.Context, p *snmp.Poller, t *drivers.Telemetry) {
+	began := time.Now()
 	samples, err := p.Poll(ctx)
+	if len(samples) > 0 { // they must stay valid until a slow device has been read again
+		t.Interval = max(t.Interval, forestall.Duration(time.Since(began)))
+	}
 	if err != nil {
 		t.Missing["snmp"] = fmt.Sprintf("poll %s: %v", p.Address, err)
 	}

@@ -26,6 +26,9 @@ func (d *Driver) Watch(ctx context.Context, ref drivers.Ref) (drivers.Result, er
 		if err := d.verify(ctx, ref, e, next); err != nil {
 			return drivers.Result{}, err
 		}
+	} else if p := newPoller(ref, e); p != nil {
+		// The endpoint has failed, perhaps because an interface that this node never saw was removed.
+		p.Checker.AssumeExisted(e.Interfaces)
 	}
 	_, err = stateFile.AdmitAnd(ref, func(r *record) error {
 		next.Entry = r.Entry

@@ -115,9 +115,11 @@ func TestProbeOfSlowDeviceFailsOnlyOnDownInterfaceOrNoResponse(t *testing.T) {
 		{"the search begins", 390, up, 15, probes.Inconclusive},
 		{"the search continues", 390, up, 15, probes.Pass},
 		{"one request is enough", 390, up, 1, probes.Pass},
-		{"the interface is down", 390, down, 1, probes.Fail},
+		{"the interface is down", 390, down, 100, probes.Fail},
 		{"the device renumbered it", 7, down, 100, probes.Fail},
 		{"the interface is up again", 7, up, 1, probes.Pass},
+		{"the device removed it", 0, up, 200, probes.Fail},
+		{"it is back", 7, up, 1, probes.Pass},
 		{"the device does not respond", 7, up, 0, probes.Fail},
 	} {
 		r.mu.Lock()

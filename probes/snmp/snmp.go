@@ -36,7 +36,7 @@ func work(ctx context.Context, t probes.Target) (a probes.Answer, err error) {
 		if t.Spec.Name == forestall.DefaultProbeName {
 			endpoint, _ := t.Group.Endpoint(t.Resource)
 			a.Reason = "the device responds"
-			return withChecker(device{t.Resource, address}, func(k *snmp.Checker) error { return k.Check(c, endpoint.Interfaces) })
+			return snmp.Shared.Checker(string(t.Resource), t.Address).Check(c, endpoint.Interfaces)
 		}
 		a, err = read(c, "."+strings.TrimPrefix(t.Spec.Options["oid"], "."))
 		return err

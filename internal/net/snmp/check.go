@@ -2,10 +2,14 @@ package snmp
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
+	"sync"
+	"time"
 
 	"github.com/gosnmp/gosnmp"
 )
@@ -14,18 +18,41 @@ import (
 // not be read. That is no sign of a forwarding failure.
 var ErrIncomplete = errors.New("the device responds, but the state of its interfaces is not known yet")
 
-// errDown marks an interface that the device reports as down.
-var errDown = errors.New("down")
+var (
+	// errDown marks an interface that is down or has been removed.
+	errDown      = errors.New("down")
+	errSearching = errors.New("the search for the interfaces is in progress")
+)
 
-// Checker checks the interfaces of one device. It remembers their rows, so that a check
-// normally takes one request, however many interfaces the device has. The zero value is
-// ready to use. It is not safe for concurrent use.
+// Checker checks the interfaces of one device. It identifies them by name and remembers their
+// rows, so that a check normally takes one request, however many interfaces the device has. The
+// zero value is ready to use, and safe for concurrent use.
 type Checker struct {
-	rows map[string]string // by interface name
-	// On a large or slow device, the search for the interfaces' table rows may span several
-	// checks.
-	search *cursor
-	found  table
+	mu    sync.Mutex      // guards links; never held during a request
+	links map[string]link // by the name in the spec
+
+	searching sync.Mutex // guards the fields below
+	search    *search
+	notBefore time.Time // the earliest time to repeat a search that would only confirm a problem
+
+	file *linkFile // nil if nothing is stored
+}
+
+// link is what a Checker knows about one interface.
+type link struct {
+	location
+	problem   error     // the conclusion of the last search, until the interface is up
+	misses    int       // consecutive searches that did not find the name
+	downSince time.Time // when its row was first seen down
+	moved     bool      // it was down, and has left its row since
+}
+
+// location is where an interface was last seen.
+type location struct {
+	// Column is ifName or ifDescr. It is empty if the device never had the interface, which
+	// distinguishes a misspelled name from a removed interface.
+	Column string `json:"column"`
+	Row    string `json:"row,omitempty"`
 }
 
 // Check returns nil if the device responds and the named interfaces are up.
@@ -33,74 +60,138 @@ func (k *Checker) Check(c *gosnmp.GoSNMP, interfaces []string) error {
 	responded := false
 	c.OnRecv = func(*gosnmp.GoSNMP) { responded = true }
 	err := k.check(c, interfaces)
+	k.save()
 	if err != nil && responded && !errors.Is(err, errDown) && !errors.Is(err, ErrConfig) {
 		return fmt.Errorf("%w: %w", ErrIncomplete, err)
 	}
 	return err
 }
 
-func (k *Checker) check(c *gosnmp.GoSNMP, interfaces []string) error {
-	if !slices.ContainsFunc(interfaces, k.known) {
-		if _, err := Get(c, sysUpTime+".0"); err != nil {
+// await is like Check, but waits for a search that another caller is running.
+func (k *Checker) await(c *gosnmp.GoSNMP, interfaces []string) error {
+	for {
+		err := k.Check(c, interfaces)
+		if !errors.Is(err, errSearching) {
 			return err
 		}
-	}
-	if err := k.readKnown(c, interfaces); err != nil {
-		return err
-	}
-	if missing := slices.DeleteFunc(slices.Clone(interfaces), k.known); len(missing) > 0 {
-		return k.locate(c, missing)
-	}
-	k.search, k.found = nil, nil
-	return nil
-}
-
-func (k *Checker) known(name string) bool { return k.rows[name] != "" }
-
-// readKnown checks the interfaces whose rows are known. It forgets a row that now
-// describes another interface, as after a reboot.
-func (k *Checker) readKnown(c *gosnmp.GoSNMP, interfaces []string) error {
-	known := slices.DeleteFunc(slices.Clone(interfaces), func(name string) bool { return !k.known(name) })
-	var rows []string
-	for _, name := range known {
-		rows = append(rows, k.rows[name])
-	}
-	t := table{}
-	if err := t.get(c, rows, ifName, ifDescr, ifOperStatus); err != nil {
-		return err
-	}
-	for i, name := range known {
-		switch row := rows[i]; {
-		case !strings.EqualFold(t.text(ifName, row), name) && !strings.EqualFold(t.text(ifDescr, row), name):
-			delete(k.rows, name)
-		case !t.up(row):
-			return fmt.Errorf("interface %s is %w", name, errDown)
+		select {
+		case <-c.Context.Done():
+			return fmt.Errorf("%w: %w", err, context.Cause(c.Context))
+		case <-time.After(200 * time.Millisecond):
 		}
 	}
-	return nil
 }
 
-// locate finds the SNMP table row of each named interface, and checks the interfaces' status.
-func (k *Checker) locate(c *gosnmp.GoSNMP, interfaces []string) error {
-	if k.search == nil {
-		k.found = table{}
-		k.search = k.found.begin(ifName, ifDescr, ifOperStatus)
-	}
-	err := k.found.resume(c, k.search)
-	if err != nil && !errors.Is(err, errBadTable) {
+func (k *Checker) check(c *gosnmp.GoSNMP, interfaces []string) error {
+	k.mu.Lock()
+	maps.DeleteFunc(k.links, func(name string, _ link) bool { return !slices.Contains(interfaces, name) })
+	k.mu.Unlock()
+	notUp, err := k.readKnown(c, interfaces)
+	if err != nil {
 		return err
 	}
-	t := k.found
-	if k.search, k.found = nil, nil; err != nil {
-		return err
+	// A row that is down proves nothing yet: a recreated interface has a new row, and the device
+	// may keep the old one.
+	if err = errSearching; k.searching.TryLock() {
+		defer k.searching.Unlock()
+		notUp, err = k.locate(c, notUp)
 	}
-	if k.rows == nil {
-		k.rows = map[string]string{}
+	if len(notUp) == 0 {
+		return nil
 	}
-	var unknown error
+	return cmp.Or(k.problem(notUp), err, errSearching)
+}
+
+// readKnown reads the last known rows, and returns the interfaces that are not up in them. It
+// sends at least one request.
+func (k *Checker) readKnown(c *gosnmp.GoSNMP, interfaces []string) (notUp []string, err error) {
+	rows, columns := k.rows(interfaces)
+	t := table{}
+	if len(rows) == 0 {
+		_, err = Get(c, sysUpTime+".0")
+	} else {
+		err = t.get(c, rows, append(columns, ifOperStatus)...)
+	}
+	if err != nil {
+		return nil, err
+	}
 	for _, name := range interfaces {
-		k.rows[name], err = t.find(name)
-		unknown = cmp.Or(unknown, err)
+		if !k.note(name, t) {
+			notUp = append(notUp, name)
+		}
 	}
-	return cmp.Or(k.readKnown(c, interfaces), unknown) // the states in t may be outdated
+	return notUp, nil
+}
+
+// note updates an interface from its last known row in t, and reports whether it is up there.
+func (k *Checker) note(name string, t table) (up bool) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	l, known := k.links[name]
+	switch {
+	case !known:
+		return false
+	case !strings.EqualFold(t.text(l.Column, l.Row), name):
+		l.moved = l.misses == 0 && errors.Is(l.problem, errDown)
+	case t[ifOperStatus][l.Row] == nil:
+	case t.up(l.Row):
+		l, up = link{location: l.location}, true
+	case l.downSince.IsZero():
+		l.downSince = time.Now()
+	case time.Since(l.downSince) > confirmDownWithin:
+		l.problem = downError(name)
+	}
+	k.links[name] = l
+	return up
+}
+
+func downError(name string) error { return fmt.Errorf("interface %s is %w", name, errDown) }
+
+// rows returns the last known rows of the interfaces, and the columns that hold their names.
+func (k *Checker) rows(interfaces []string) (rows, columns []string) {
+	for _, name := range interfaces {
+		if l := k.link(name); l.Row != "" {
+			rows, columns = append(rows, l.Row), append(columns, l.Column)
+		}
+	}
+	slices.Sort(columns)
+	return rows, slices.Compact(columns)
+}
+
+// problem returns what the searches have concluded. A failure outranks an error in the settings.
+func (k *Checker) problem(interfaces []string) (first error) {
+	for _, name := range interfaces {
+		problem := k.link(name).problem
+		if errors.Is(problem, errDown) {
+			return problem
+		}
+		first = cmp.Or(first, problem)
+	}
+	return first
+}
+
+// AssumeExisted makes the interfaces count as removed, and not as misspelled, if the device
+// lacks them.
+func (k *Checker) AssumeExisted(interfaces []string) {
+	for _, name := range interfaces {
+		if k.link(name).Column == "" {
+			k.set(name, link{location: location{Column: ifDescr}})
+		}
+	}
+	k.save()
+}
+
+func (k *Checker) link(name string) link {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.links[name]
+}
+
+func (k *Checker) set(name string, l link) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if k.links == nil {
+		k.links = map[string]link{}
+	}
+	k.links[name] = l
 }

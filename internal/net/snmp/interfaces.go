@@ -13,6 +13,7 @@ import (
 // Columns of IF-MIB (RFC 2863).
 const (
 	ifEntry       = ".1.3.6.1.2.1.2.2.1"
+	ifIndex       = ifEntry + ".1"
 	ifDescr       = ifEntry + ".2"
 	ifType        = ifEntry + ".3"
 	ifSpeed       = ifEntry + ".5"
@@ -49,17 +50,33 @@ var (
 	}
 )
 
-func (t table) readInterfaces(c *gosnmp.GoSNMP) error {
-	err := t.walk(c, slices.Concat(counters64[0], counters64[1], []string{
+// The columns that a poll reads, and those that it adds for ports without 64-bit counters.
+var (
+	portColumns = slices.Concat(counters64[0], counters64[1], []string{
 		ifName, ifType, ifOperStatus, ifLastChange, ifHighSpeed, ifCounterDiscontinuityTime, ifInDiscards, ifInErrors, ifOutDiscards, ifOutErrors,
-	})...)
+	})
+	legacyColumns = slices.Concat(counters32[0], counters32[1], []string{ifSpeed})
+)
+
+// readPorts reads the given rows of the interface table.
+func (t table) readPorts(c *gosnmp.GoSNMP, rows []string) error {
+	if err := t.get(c, rows, append([]string{ifDescr}, portColumns...)...); err != nil {
+		return err
+	}
+	has64 := func(row string) bool { return t[counters64[0][1]][row] != nil }
+	return t.get(c, slices.DeleteFunc(slices.Clone(rows), has64), legacyColumns...)
+}
+
+// readAllPorts reads the whole interface table.
+func (t table) readAllPorts(c *gosnmp.GoSNMP) error {
+	err := t.walk(c, portColumns...)
 	switch ports := len(t[ifOperStatus]); {
 	case err != nil:
 		return err
 	case ports == 0:
 		return errNoInterfaces
 	case len(t[counters64[0][1]]) < ports:
-		return t.walk(c, slices.Concat(counters32[0], counters32[1], []string{ifSpeed, ifDescr})...)
+		return t.walk(c, append([]string{ifDescr}, legacyColumns...)...)
 	}
 	return t.walk(c, ifDescr)
 }
@@ -75,28 +92,59 @@ func (t table) up(row string) bool {
 	return status == statusUp || status == statusUnknown
 }
 
-// find returns the row of the interface with that ifName, or else that ifDescr.
-func (t table) find(name string) (string, error) {
-	for _, column := range []string{ifName, ifDescr} {
-		var rows []string
+// named returns the rows with that ifName, or else that ifDescr, from the highest index down.
+func (t table) named(name string) (column string, rows []string) {
+	for _, column = range []string{ifName, ifDescr} {
 		for row := range t[column] {
 			if strings.EqualFold(t.text(column, row), name) {
 				rows = append(rows, row)
 			}
 		}
 		if len(rows) > 0 {
-			return slices.Min(rows), nil
+			break
 		}
 	}
+	slices.SortFunc(rows, func(a, b string) int { return cmp.Or(len(b)-len(a), strings.Compare(b, a)) })
+	return column, rows
+}
+
+// find returns the location of an interface. Among rows of one name, it prefers one that is up,
+// and then the newest.
+func (t table) find(name string) (at location, found bool) {
+	column, rows := t.named(name)
+	if len(rows) == 0 {
+		return at, false
+	}
+	return location{column, rows[max(0, slices.IndexFunc(rows, t.up))]}, true
+}
+
+// only returns a table whose only row is the named interface, with that name as its index. Two
+// such tables can be compared even if the interface was renumbered or removed in between.
+func (t table) only(name string) table {
+	at, _ := t.find(name)
+	port := table{}
+	for column, rows := range t {
+		port[column] = map[string]any{name: rows[at.Row]}
+	}
+	port[ifName], port[ifIndex] = map[string]any{name: name}, map[string]any{name: at.Row}
+	return port
+}
+
+// unknownInterface returns the error for a name that the device does not have.
+func (t table) unknownInterface(name string) error {
+	rows := t[ifDescr]
+	if len(rows) == 0 {
+		rows = t[ifName]
+	}
 	var names []string
-	for row := range t[ifOperStatus] {
+	for row := range rows {
 		names = append(names, t.name(row))
 	}
 	if len(names) == 0 {
-		return "", errNoInterfaces
+		return errNoInterfaces
 	}
 	slices.Sort(names)
-	return "", fmt.Errorf("%w: the device has no interface %q; its %d interfaces include %.40q", ErrConfig, name, len(names), names[:min(len(names), 12)])
+	return fmt.Errorf("%w: the device has no interface %q; its %d interfaces include %.40q", ErrConfig, name, len(names), names[:min(len(names), 12)])
 }
 
 // traffic is what passed through one or more interfaces between two polls. Arrays hold
@@ -133,14 +181,17 @@ func (a *traffic) loss(seconds float64) (worst float64) {
 func (t table) trafficSince(old table, row string, seconds float64) (a traffic, valid bool) {
 	valid = t.name(row) == old.name(row) && t.counter(ifCounterDiscontinuityTime, row) == old.counter(ifCounterDiscontinuityTime, row)
 	valid = valid && (t[ifInErrors][row] != nil || t[ifOutErrors][row] != nil || t[ifOutDiscards][row] != nil)
+	valid = valid && t.text(ifIndex, row) == old.text(ifIndex, row)
+	steady := t.counter(ifLastChange, row) == old.counter(ifLastChange, row)
 	delta := func(column string) float64 {
 		before, now := old.counter(column, row), t.counter(column, row)
 		d := now - before
 		if _, wide := t[column][row].(uint64); !wide {
 			d &= math.MaxUint32
 		}
-		// A counter that fell has wrapped only if it was close to its maximum.
-		valid = valid && (now >= before || d < 1<<31) && (t[column][row] == nil) == (old[column][row] == nil)
+		// A counter that fell has wrapped only if it was close to its maximum, and the interface
+		// cannot have been recreated.
+		valid = valid && (now >= before || d < 1<<31 && steady) && (t[column][row] == nil) == (old[column][row] == nil)
 		return float64(d)
 	}
 	counters := counters64

@@ -1,8 +1,8 @@
 package snmp
 
 import (
-	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -29,6 +29,8 @@ type Poller struct {
 	Interfaces     []string
 	MaxLoss        float64 // ratio
 	MaxTemperature float64 // degrees Celsius
+	// Checker finds the rows of Interfaces. Default: one that only this Poller uses.
+	Checker *Checker
 
 	last  table
 	at    time.Time
@@ -42,34 +44,82 @@ const (
 	// congested is the utilization from which discards are attributed to the load.
 	congested = 0.8
 	// pollTimeout bounds a poll, and requestTimeout each attempt at a request.
-	pollTimeout    = time.Minute
+	pollTimeout    = 5 * time.Minute
 	requestTimeout = 2 * time.Second
 )
 
 // Poll reads the device. Rates are omitted on the first call and after a reboot. If
 // only part of the device can be read, Poll returns both samples and an error.
 func (p *Poller) Poll(ctx context.Context) (samples []Sample, err error) {
-	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
-	defer cancel()
-	err = Session(ctx, p.Address, p.Options, func(c *gosnmp.GoSNMP) error {
-		c.Timeout = requestTimeout
-		uptime, err := Get(c, sysUpTime+".0")
-		if err != nil {
-			return fmt.Errorf("read the uptime: %w; check that SNMP is enabled for this node, with these credentials", err)
+	err = p.session(ctx, func(c *gosnmp.GoSNMP) error {
+		unlocated := p.locate(c)
+		if unlocated != nil && !errors.Is(unlocated, ErrConfig) {
+			return unlocated
 		}
-		t, now := table{sysUpTime: {"0": uptime.Value}}, time.Now()
-		if err := t.readInterfaces(c); err != nil {
+		t, now := table{}, time.Now()
+		if err := p.read(c, t); err != nil {
 			return err
 		}
-		samples, err = p.observe(t, now)
+		samples = p.observe(t, now)
 		health := table{}
 		if err := health.walk(c, healthColumns...); err != nil {
 			return fmt.Errorf("read CPU, memory and sensors: %w", err)
 		}
 		samples = append(samples, p.health(health)...)
-		return err
+		return unlocated
 	})
 	return samples, err
+}
+
+// Verify checks that the device can be polled, and finds its listed interfaces. On a large
+// device, it is much faster than a poll.
+func (p *Poller) Verify(ctx context.Context) error {
+	return p.session(ctx, func(c *gosnmp.GoSNMP) error {
+		if err := p.locate(c); err != nil || len(p.Interfaces) > 0 {
+			return err
+		}
+		reply, err := c.GetBulk([]string{ifOperStatus}, 0, 1)
+		if err = requestError(reply, err); err == nil && (len(reply.Variables) == 0 || !strings.HasPrefix(reply.Variables[0].Name, ifOperStatus+".")) {
+			return errNoInterfaces
+		}
+		return err
+	})
+}
+
+func (p *Poller) session(ctx context.Context, use func(*gosnmp.GoSNMP) error) error {
+	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
+	defer cancel()
+	return Session(ctx, p.Address, p.Options, func(c *gosnmp.GoSNMP) error {
+		c.Timeout = requestTimeout
+		return use(c)
+	})
+}
+
+// locate updates the rows of the listed interfaces. One that is down is left to the probe.
+func (p *Poller) locate(c *gosnmp.GoSNMP) error {
+	if p.Checker == nil {
+		p.Checker = new(Checker)
+	}
+	switch err := p.Checker.await(c, p.Interfaces); {
+	case err == nil, errors.Is(err, errDown):
+		return nil
+	case errors.Is(err, ErrConfig), errors.Is(err, ErrIncomplete):
+		return err
+	default:
+		return fmt.Errorf("%w; check that SNMP is enabled for this node, with these credentials", err)
+	}
+}
+
+// read adds the uptime and the polled interfaces to t.
+func (p *Poller) read(c *gosnmp.GoSNMP, t table) error {
+	if err := t.get(c, []string{"0"}, sysUpTime); err != nil {
+		return fmt.Errorf("read the uptime: %w", err)
+	}
+	if len(p.Interfaces) == 0 {
+		return t.readAllPorts(c)
+	}
+	rows, _ := p.Checker.rows(p.Interfaces)
+	return t.readPorts(c, rows)
 }
 
 func (p *Poller) health(t table) (samples []Sample) {
@@ -90,7 +140,7 @@ func (p *Poller) health(t table) (samples []Sample) {
 }
 
 // observe compares the interfaces in t with the previous poll.
-func (p *Poller) observe(t table, now time.Time) (samples []Sample, err error) {
+func (p *Poller) observe(t table, now time.Time) (samples []Sample) {
 	old, seconds := p.last, now.Sub(p.at).Seconds()
 	p.last, p.at = t, now
 	samples = []Sample{{Series: "device.reboots", Unit: "count", Role: "event"}}
@@ -98,19 +148,19 @@ func (p *Poller) observe(t table, now time.Time) (samples []Sample, err error) {
 		samples[0].Value, old = 1, nil
 	}
 	if old != nil && len(p.Interfaces) == 0 {
-		return append(samples, p.allPorts(t, old, seconds)...), nil
+		return append(samples, p.allPorts(t, old, seconds)...)
 	}
 	for _, name := range p.Interfaces {
-		row, unknown := t.find(name)
-		if err = cmp.Or(err, unknown); unknown != nil || old == nil {
+		before, after := old.only(name), t.only(name)
+		if _, known := p.flaps[name]; old == nil || !known && before.text(ifIndex, name)+after.text(ifIndex, name) == "" {
 			continue
 		}
-		samples = append(samples, Sample{series(name, "flaps"), p.recentFlaps(name, t.flapped(old, row)), maxFlaps, "count", "usage", "host"})
-		if a, valid := t.trafficSince(old, row, seconds); valid {
+		samples = append(samples, Sample{series(name, "flaps"), p.recentFlaps(name, after.flapped(before, name)), maxFlaps, "count", "usage", "host"})
+		if a, valid := after.trafficSince(before, name, seconds); valid {
 			samples = append(samples, p.link(name, a, seconds)...)
 		}
 	}
-	return samples, err
+	return samples
 }
 
 // rebootedSince reports whether the device restarted after an earlier poll. The uptime

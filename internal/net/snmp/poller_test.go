@@ -46,27 +46,28 @@ func TestRatesSurviveWrapsResetsAndReboots(t *testing.T) {
 		series        string
 		want          float64
 	}{
-		"errors":           {port(0, nil), port(1000, lossy), "loss", 0.02},
-		"idle port":        {port(0, nil), port(1000, values{ifInErrors: uint(5)}), "loss", 0.005},
-		"unknown protocol": {port(0, nil), port(1000, values{ifInDiscards: uint(80)}), "loss", 0},
-		"inbound discards": {port(0, nil), port(1000, values{ifInDiscards: uint(80)}), "discards", 8},
-		"output drops":     {port(0, values{ifOutDiscards: uint(0)}), port(1000, values{ifOutDiscards: uint(80)}), "loss", 0.08},
-		"32-bit wrap":      {port(0, values{packets: uint(top - 99), ifInErrors: uint(top - 99)}), port(1000, values{packets: uint(9700), ifInErrors: uint(100)}), "loss", 0.02},
-		"64-bit wrap":      {port(0, values{packets64: uint64(math.MaxUint64 - 99)}), port(1000, values{packets64: uint64(9700), ifInErrors: uint(200)}), "loss", 0.02},
-		"cleared counters": {port(0, lossy), port(1000, nil), "loss", omitted},
-		"discontinuity":    {port(0, nil), port(1000, values{ifInErrors: uint(9000), ifCounterDiscontinuityTime: uint32(500)}), "loss", omitted},
-		"renumbered":       {port(0, values{ifName: []byte("Gi0/2")}), port(1000, lossy), "loss", omitted},
-		"reboot":           {port(900_000, nil), port(300, lossy), "loss", omitted},
-		"uptime wrap":      {port(top-499, nil), port(500, lossy), "loss", 0.02},
-		"utilization":      {port(0, nil), port(1000, values{octets: uint(62_500_000)}), "utilization", 0.5},
-		"down and up":      {port(0, nil), port(1000, values{ifLastChange: uint32(700)}), "flaps", 1},
-		"recovery":         {port(0, values{ifOperStatus: 2}), port(1000, values{ifLastChange: uint32(700)}), "flaps", 0},
+		"errors":               {port(0, nil), port(1000, lossy), "loss", 0.02},
+		"idle port":            {port(0, nil), port(1000, values{ifInErrors: uint(5)}), "loss", 0.005},
+		"unknown protocol":     {port(0, nil), port(1000, values{ifInDiscards: uint(80)}), "loss", 0},
+		"inbound discards":     {port(0, nil), port(1000, values{ifInDiscards: uint(80)}), "discards", 8},
+		"output drops":         {port(0, values{ifOutDiscards: uint(0)}), port(1000, values{ifOutDiscards: uint(80)}), "loss", 0.08},
+		"32-bit wrap":          {port(0, values{packets: uint(top - 99), ifInErrors: uint(top - 99)}), port(1000, values{packets: uint(9700), ifInErrors: uint(100)}), "loss", 0.02},
+		"64-bit wrap":          {port(0, values{packets64: uint64(math.MaxUint64 - 99)}), port(1000, values{packets64: uint64(9700), ifInErrors: uint(200)}), "loss", 0.02},
+		"cleared counters":     {port(0, lossy), port(1000, nil), "loss", omitted},
+		"discontinuity":        {port(0, nil), port(1000, values{ifInErrors: uint(9000), ifCounterDiscontinuityTime: uint32(500)}), "loss", omitted},
+		"renumbered":           {port(0, values{ifName: []byte("Gi0/2")}), port(1000, lossy), "loss", omitted},
+		"recreated in its row": {port(0, values{ifInErrors: uint(top - 99)}), port(1000, values{ifLastChange: uint32(700)}), "loss", omitted},
+		"reboot":               {port(900_000, nil), port(300, lossy), "loss", omitted},
+		"uptime wrap":          {port(top-499, nil), port(500, lossy), "loss", 0.02},
+		"utilization":          {port(0, nil), port(1000, values{octets: uint(62_500_000)}), "utilization", 0.5},
+		"down and up":          {port(0, nil), port(1000, values{ifLastChange: uint32(700)}), "flaps", 1},
+		"recovery":             {port(0, values{ifOperStatus: 2}), port(1000, values{ifLastChange: uint32(700)}), "flaps", 0},
 	} {
 		for link, interfaces := range map[string][]string{"gi0-1": {"Gi0/1"}, "all": nil} {
 			p := Poller{Interfaces: interfaces, last: c.before, at: time.Unix(0, 0)}
-			all, err := p.observe(c.after, time.Unix(10, 0))
-			if got := sample(all, "link."+link+"."+c.series).Value; err != nil || math.Abs(got-c.want) > 1e-9 {
-				t.Errorf("%s, %s: %s is %v (%v), want %v", name, link, c.series, got, err, c.want)
+			all := p.observe(c.after, time.Unix(10, 0))
+			if got := sample(all, "link."+link+"."+c.series).Value; math.Abs(got-c.want) > 1e-9 {
+				t.Errorf("%s, %s: %s is %v, want %v", name, link, c.series, got, c.want)
 			}
 			if rebooted := sample(all, "device.reboots").Value == 1; rebooted != (name == "reboot") {
 				t.Errorf("%s: rebooted is %v", name, rebooted)
@@ -91,8 +92,8 @@ func TestMeasuresWithoutDataAreOmitted(t *testing.T) {
 	delete(before, ifInErrors)
 	delete(after, ifInErrors)
 	p := Poller{Interfaces: []string{"Gi0/1"}, last: before, at: time.Unix(0, 0)}
-	if all, err := p.observe(after, time.Unix(10, 0)); err != nil || sample(all, "link.gi0-1.loss").Value != -1 {
-		t.Errorf("without error counters: %v, %v", all, err)
+	if all := p.observe(after, time.Unix(10, 0)); sample(all, "link.gi0-1.loss").Value != -1 {
+		t.Errorf("without error counters: %v", all)
 	}
 	for _, device := range []table{
 		{ciscoMemoryUsed: {"1": 500}},
@@ -167,7 +168,7 @@ func TestPollerReadsRealSNMPAgent(t *testing.T) {
 		p.Address = addresses[0]
 		_, pollErr := p.Poll(t.Context())
 		checkErr := Session(t.Context(), p.Address, p.Options, func(c *gosnmp.GoSNMP) error { return new(Checker).Check(c, append(p.Interfaces, "lo")) })
-		if !errors.Is(pollErr, ErrConfig) || !errors.Is(checkErr, ErrConfig) {
+		if !errors.Is(pollErr, ErrConfig) || !errors.Is(checkErr, ErrConfig) || !errors.Is(p.Verify(t.Context()), ErrConfig) {
 			t.Errorf("%s: got %v and %v, want errors in the settings", name, pollErr, checkErr)
 		}
 	}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/gosnmp/gosnmp"
 )
@@ -24,7 +25,7 @@ type table map[string]map[string]any
 // walk adds whole columns to t. It reads them side by side, so that the counters of one
 // row come from the same moment. A column that the device lacks stays empty.
 func (t table) walk(c *gosnmp.GoSNMP, columns ...string) error {
-	return t.resume(c, t.begin(columns...))
+	return t.resume(c, t.begin(columns...), time.Time{})
 }
 
 // cursor is the position of a walk.
@@ -44,8 +45,9 @@ func (t table) begin(columns ...string) *cursor {
 	return &cursor{slices.Clone(columns), slices.Clone(columns), valuesPerResponse}
 }
 
-// resume continues a walk. It can be called again after a failed request.
-func (t table) resume(c *gosnmp.GoSNMP, at *cursor) error {
+// resume continues a walk. It can be called again after a failed request. Unless pauseAt is zero,
+// it returns errSearching at the first response after that time.
+func (t table) resume(c *gosnmp.GoSNMP, at *cursor, pauseAt time.Time) error {
 	for len(at.columns) > 0 {
 		columns, next, width := at.columns, at.next, min(len(at.columns), at.budget)
 		reply, err := c.GetBulk(next[:width], 0, uint32(at.budget/width))
@@ -74,6 +76,9 @@ func (t table) resume(c *gosnmp.GoSNMP, at *cursor) error {
 		}
 		finished := func(oid string) bool { return oid == "" }
 		at.columns, at.next = slices.DeleteFunc(columns, finished), slices.DeleteFunc(next, finished)
+		if !pauseAt.IsZero() && time.Now().After(pauseAt) {
+			return errSearching
+		}
 	}
 	return nil
 }
