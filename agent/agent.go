@@ -42,6 +42,7 @@ import (
 	"github.com/forestall/forestall/agent/internal/reads"
 	"github.com/forestall/forestall/agent/internal/rolecheck"
 	"github.com/forestall/forestall/agent/internal/sampler"
+	"github.com/forestall/forestall/agent/internal/selffence"
 	"github.com/forestall/forestall/agent/internal/shutdown"
 	"github.com/forestall/forestall/agent/internal/takeover"
 	"github.com/forestall/forestall/agent/internal/uplink"
@@ -95,6 +96,8 @@ type Parts struct {
 	Clock   func() guardian.Clock // nil means the host's clocks
 	Gossip  func(*gossip.Config)
 	Collect func(*collect.Config)
+	// SelfFenceDevice replaces the watchdog device in tests.
+	SelfFenceDevice func(path string) SelfFenceDevice
 	// ReportEvery lets tests slow down sampling and periodic reports. 0 means every second.
 	ReportEvery time.Duration
 }
@@ -133,6 +136,7 @@ type Agent struct {
 	reads       *reads.Service
 	roleChecks  *rolecheck.Server
 	keys        *identity.Keys
+	selfFence   *selffence.Keeper
 	peerAddress string // advertised address of the peer API; empty if it is not served
 
 	gossiped         uplink.GossipedServers
@@ -238,6 +242,9 @@ func (a *Agent) run(ctx context.Context) error {
 		return err
 	}
 	a.keys = a.newKeys()
+	a.selfFence = a.newSelfFence(leaseClient, peerClient)
+	ctx, stopSelfFence := a.selfFence.Start(ctx)
+	defer stopSelfFence()
 	sender := handover.Sender{Config: a.handoverConfig(guard), Command: a.parts.LeaseHolder, AgentConfig: a.cfg}
 	stopRenewing := sender.RenewLeases(ctx, leases)
 	defer stopRenewing()

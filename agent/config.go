@@ -66,6 +66,9 @@ type Config struct {
 	// Watchdog is a device, such as /dev/watchdog, that resets the host if the guardian
 	// fails to stop a writer in time. It is armed only while the node has a writer.
 	Watchdog string `json:"watchdog,omitempty"`
+	// SelfFence lets the VMs of this hypervisor fail over without a fence device. A watchdog
+	// then resets the host if it loses contact with the servers and the other hypervisors.
+	SelfFence *SelfFence `json:"self_fence,omitempty"`
 	// Smartctl is the absolute path of the program that reads disk health, or off.
 	// Default: smartctl from PATH.
 	Smartctl string `json:"smartctl,omitempty"`
@@ -185,6 +188,7 @@ func (c Config) Check() error {
 	if c.Watchdog != "" && !filepath.IsAbs(c.Watchdog) {
 		fault("watchdog", c.Watchdog, "use the absolute path of a watchdog device, such as /dev/watchdog")
 	}
+	c.checkSelfFence(fault)
 	if c.Record < 0 || c.Record.D() > 30*24*time.Hour {
 		fault("record", c.Record.String(), "use up to 720h, or omit it to record nothing")
 	}

@@ -49,6 +49,7 @@ func (a *Agent) hello(ctx context.Context) *forestallpb.Hello {
 	for g, e := range a.epochs.ReadAll(ctx) {
 		h.Epochs[string(g)] = e
 	}
+	h.WatchdogSession = a.selfFence.Session()
 	return h
 }
 

@@ -53,7 +53,7 @@ func (s *Server) api() api {
 		Gate:    s.gate, Enrollment: s.enrollment, Rotation: s.rotation, Authenticator: s.access, Store: s.approvals, Auditor: s.audit,
 		FederationBackend: s.federation, members: s.members, webURL: s.cfg.webURL(),
 		monitoring: &monitoring.Service{
-			ID: s.cfg.ID, Raft: s.node, Agents: s.replica.Agents, Gossip: s.gossip, Inbox: &s.replica.Inbox, Identity: s.keys.Identity, Peers: s.peers, Log: s.log,
+			ID: s.cfg.ID, Raft: s.node, Agents: s.replica.Agents, Evidence: s.replica.Evidence, Gossip: s.gossip, Inbox: &s.replica.Inbox, Identity: s.keys.Identity, Peers: s.peers, Log: s.log,
 		},
 	}
 }

@@ -5,8 +5,8 @@ import (
 	"maps"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
-	"time"
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/server/internal/power"
@@ -15,9 +15,11 @@ import (
 // FenceDevice is a device that can power off one node, such as a BMC, a power
 // distribution unit or a hypervisor.
 type FenceDevice struct {
-	// Node is the node that the device powers off. If several devices name one node, as
-	// for redundant power supplies, all of them must succeed. Required.
+	// Node is the node that the device powers off. Required.
 	Node forestall.NodeID `json:"node"`
+	// Level orders the devices of a node, from 1 to 9. All devices of one level must succeed,
+	// as for redundant power supplies. If one fails, the next level is used. Default: 1.
+	Level int `json:"level,omitempty"`
 	// Agent is the name or path of the fence agent, such as fence_ipmilan. Required.
 	Agent string `json:"agent"`
 	// Options holds the agent's parameters, such as ip, username and plug.
@@ -25,7 +27,7 @@ type FenceDevice struct {
 	// OptionFiles maps secret parameters, such as password, to the files that contain
 	// their values. The files are read at each use.
 	OptionFiles map[string]string `json:"option_files,omitempty"`
-	// Timeout limits each run of the agent. Default: 1m.
+	// Timeout limits each run of the agent. A status query gets at most 30s. Default: 5m.
 	Timeout forestall.Duration `json:"timeout,omitempty"`
 }
 
@@ -37,6 +39,9 @@ func (d FenceDevice) check(path string, fault func(field, value, remedy string))
 	}
 	if d.Agent == "" {
 		fault(path+".agent", "", "name a fence agent, such as fence_ipmilan")
+	}
+	if d.Level < 0 || d.Level > 9 {
+		fault(path+".level", strconv.Itoa(d.Level), "use a number from 1 to 9")
 	}
 	if d.Timeout < 0 {
 		fault(path+".timeout", d.Timeout.String(), "use a positive duration")
@@ -64,7 +69,8 @@ func (c Config) fenceDevices() map[forestall.NodeID][]power.Device {
 	devices := map[forestall.NodeID][]power.Device{}
 	for _, d := range c.Fencing {
 		devices[d.Node] = append(devices[d.Node], power.Device{
-			Agent: d.Agent, Options: d.Options, OptionFiles: d.OptionFiles, Timeout: cmp.Or(d.Timeout.D(), time.Minute),
+			Agent: d.Agent, Options: d.Options, OptionFiles: d.OptionFiles,
+			Level: cmp.Or(d.Level, 1), Timeout: cmp.Or(d.Timeout.D(), power.DefaultTimeout),
 		})
 	}
 	return devices

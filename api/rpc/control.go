@@ -499,6 +499,7 @@ func node(live Live, n forestall.Node) (*forestallpb.Node, error) {
 		m.Version = seen.Version
 	}
 	m.FenceAgent, m.FenceError = seen.FenceAgent, seen.FenceError
+	m.Watchdog, m.WatchdogDetail = seen.Watchdog, seen.WatchdogDetail
 	m.ShuttingDown = seen.ShuttingDown
 	if live.Status().Leads() {
 		m.Connected = &seen.Connected

@@ -85,6 +85,9 @@ type NodeLive struct {
 	FenceAgent string                // fence agent that can power off the node
 	FenceError string                // why the fence device failed its last use
 
+	Watchdog       string // state of self-fencing
+	WatchdogDetail string
+
 	ShuttingDown bool // the host is handing over its work
 }
 

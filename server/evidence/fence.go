@@ -4,26 +4,63 @@ import (
 	"time"
 
 	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/server/scheduler"
 )
 
 // SetFenceDevice records that a fence agent can power off a node, and the result of its
 // last use.
 func (s *Store) SetFenceDevice(id forestall.NodeID, agent string, failure error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	n := s.changeNode(id)
-	n.fenceAgent, n.fenceError = agent, ""
 	if failure != nil {
-		n.fenceError = failure.Error()
+		s.SetFenceLevels(id, agent, false, failure.Error())
+	} else {
+		s.SetFenceLevels(id, agent, true, "")
 	}
 }
 
-// usableFence returns the node's fence agent unless its device is failing.
-func (n *node) usableFence() string {
-	if n.fenceError != "" {
-		return ""
+// SetFenceLevels is like SetFenceDevice for a node that may have fallback levels. Such a node
+// can have a usable level and a failure at the same time.
+func (s *Store) SetFenceLevels(id forestall.NodeID, agent string, usable bool, failure string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	n := s.changeNode(id)
+	n.fenceAgent, n.fenceUsable, n.fenceError = agent, usable, failure
+}
+
+// WatchdogState is the state of a node's self-fencing. It is empty if that is not configured.
+type WatchdogState string
+
+// Values of WatchdogState.
+const (
+	WatchdogArmed       WatchdogState = "armed"       // a failover can rely on the watchdog
+	WatchdogIdle        WatchdogState = "idle"        // the device works, but is not needed
+	WatchdogUnavailable WatchdogState = "unavailable" // the device works, but cannot provide proof
+	WatchdogFailing     WatchdogState = "failing"     // the agent cannot use the device
+)
+
+// Watchdog is the status of a node's self-fencing.
+type Watchdog struct {
+	State  WatchdogState
+	Detail string
+}
+
+// SetWatchdog records the status of a node's self-fencing.
+func (s *Store) SetWatchdog(id forestall.NodeID, w Watchdog) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.node(id).watchdog != w {
+		s.changeNode(id).watchdog = w
 	}
-	return n.fenceAgent
+}
+
+// usableFence returns the first working way to fence the node, or "".
+func (n *node) usableFence() string {
+	switch {
+	case n.fenceUsable:
+		return n.fenceAgent
+	case n.watchdog.State == WatchdogArmed:
+		return scheduler.FenceWatchdog
+	}
+	return ""
 }
 
 // Passing reports whether any node's probes of a resource currently pass.

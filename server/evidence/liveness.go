@@ -50,6 +50,7 @@ type NodeInfo struct {
 	LastReport time.Time
 	FenceAgent string // fence agent that can power off the node
 	FenceError string // why the fence device failed its last use
+	Watchdog   Watchdog
 }
 
 // Node returns a node's liveness at now, or false if the node has never been seen.
@@ -61,7 +62,7 @@ func (s *Store) Node(id forestall.NodeID, now time.Time) (NodeInfo, bool) {
 		return NodeInfo{}, false
 	}
 	connected, since := n.reporting(now)
-	return NodeInfo{Alive: n.alive, Connected: connected, Since: since, LastReport: n.reported, FenceAgent: n.fenceAgent, FenceError: n.fenceError}, true
+	return NodeInfo{Alive: n.alive, Connected: connected, Since: since, LastReport: n.reported, FenceAgent: n.fenceAgent, FenceError: n.fenceError, Watchdog: n.watchdog}, true
 }
 
 // reporting reports whether the node's stream is open and delivering reports, and since when

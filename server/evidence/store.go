@@ -91,6 +91,8 @@ type node struct {
 	refusal                Refusal
 	shutdown               shutdown
 	fenceAgent, fenceError string
+	fenceUsable            bool
+	watchdog               Watchdog
 	routes                 []forestall.GroupID // in its last report
 }
 

@@ -84,6 +84,7 @@ func everyCommand() []Command {
 		ReturnGroup{},
 		ForgetAssumed{},
 		SuspendFailsafe{},
+		SetWatchdog{},
 		NoteRefusal{},
 		TakeLead{},
 		PutSecurity{},

@@ -113,6 +113,7 @@ func (t *tx) startRecovery(cause string) {
 	for _, n := range t.nodes.list("") {
 		n.Recovery, n.Index = forestall.NodeAwaited, t.index
 		t.putNodeRecord(n)
+		t.watchdogs.del(string(n.ID)) // the lost entries may have ended the session
 	}
 	t.markHostsUnverified()
 	t.emit(EventClusterRecovered, critical, forestall.Event{}, nil, "%s; workloads keep running, but each group's operations are blocked until you accept its running state: forestall group accept", cause)

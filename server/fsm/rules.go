@@ -132,6 +132,8 @@ func requiredVersion(c Command) FeatureVersion {
 		return Federated
 	case ExportGroups, ImportGroups:
 		return Federated
+	case SetWatchdog:
+		return SelfFencing
 	case SuspendFailsafe:
 		return FailsafeSuspension
 	case DelegateGroup, RecallGroup, EndDelegation, AssumeGroup, ReturnGroup, ForgetAssumed:

@@ -172,6 +172,11 @@ func (s State) records() iter.Seq2[*wire.SnapshotRecord, error] {
 				return &wire.SnapshotRecord{Record: &wire.SnapshotRecord_Move{Move: b}}
 			})
 		}
+		for v := range s.watchdogs.values() {
+			more = more && put(v, func(b []byte) *wire.SnapshotRecord {
+				return &wire.SnapshotRecord{Record: &wire.SnapshotRecord_Watchdog{Watchdog: b}}
+			})
+		}
 	}
 }
 
@@ -407,6 +412,10 @@ func (s *State) restore(w *wire.SnapshotRecord) (string, error) {
 		v, err := decodeRecord[Move](b.Move)
 		s.moves.put(v.ID, v)
 		return "\x10" + v.ID, errors.Join(err, checkMoveKind(v.Kind), checkMoveState(v.State))
+	case *wire.SnapshotRecord_Watchdog:
+		v, err := decodeRecord[Watchdog](b.Watchdog)
+		s.watchdogs.put(string(v.Node), v)
+		return "\x11" + string(v.Node), err
 	default:
 		return "", fmt.Errorf("%w: unknown record type", ErrTooNew)
 	}

@@ -45,16 +45,19 @@ type Listener interface {
 // Config configures a Loop for one leadership. Since and all times passed to the Loop
 // must come from the same clock, with monotonic readings if it has them.
 type Config struct {
-	Term     uint64
-	Since    time.Time // start of the leadership
-	Propose  func(context.Context, fsm.Request) (fsm.Result, error)
-	State    func() fsm.State
-	Seen     *evidence.Store
-	Leases   *lease.Clock
-	Agents   Agents
-	Power    Power // nil if hosts cannot be powered off
-	Listener Listener
-	Log      *slog.Logger
+	Term    uint64
+	Since   time.Time // start of the leadership
+	Propose func(context.Context, fsm.Request) (fsm.Result, error)
+	State   func() fsm.State
+	Seen    *evidence.Store
+	Leases  *lease.Clock
+	Agents  Agents
+	Power   Power // nil if hosts cannot be powered off
+	// SelfFenced reports whether a watchdog has reset the host of a resource. status is empty if
+	// no watchdog covers the resource. SelfFenced may be nil.
+	SelfFenced func(forestall.Resource) (reset bool, status string)
+	Listener   Listener
+	Log        *slog.Logger
 	// ProposeAll commits independent requests in order and returns the error or rejection of
 	// each. If it is nil, they are passed to Propose one at a time.
 	ProposeAll func(context.Context, []fsm.Request) []error

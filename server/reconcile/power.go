@@ -25,7 +25,12 @@ func (l *Loop) next(s fsm.State, op forestall.Operation, seen operation.View, no
 		return step
 	}
 	res, _ := s.Resource(step.PowerOff)
-	if n, _ := l.cfg.Seen.Node(res.Node, now); n.FenceAgent == "" {
+	node, _ := l.cfg.Seen.Node(res.Node, now)
+	off, status := l.selfFenced(res, now)
+	if status != "" && !off {
+		step.Waiting = status + "; " + step.Waiting
+	}
+	if node.FenceAgent == "" && !off {
 		return step
 	}
 	successor := step.Successor
@@ -49,13 +54,24 @@ func (l *Loop) next(s fsm.State, op forestall.Operation, seen operation.View, no
 	if op.Relocates() { // a VM keeps its phase
 		since = op.CreatedAt
 	}
-	off, status := l.cfg.Power.Off(res.Node, since)
+	if !off {
+		off, status = l.cfg.Power.Off(res.Node, since)
+	}
 	if !off {
 		step.Waiting = status + "; " + step.Waiting
 		return step
 	}
 	seen.PoweredOff = map[forestall.NodeID]string{res.Node: status}
 	return operation.Next(s, op.ID, seen, now)
+}
+
+// selfFenced reports whether a watchdog has reset the host of res. A sign of life overrules that
+// proof, because the device may be defective.
+func (l *Loop) selfFenced(res forestall.Resource, now time.Time) (reset bool, status string) {
+	if node, _ := l.cfg.Seen.Node(res.Node, now); l.cfg.SelfFenced == nil || node.Connected || l.cfg.Seen.Passing(res.ID, now) {
+		return false, ""
+	}
+	return l.cfg.SelfFenced(res)
 }
 
 // stillServing returns another VM, or an active resource of another group, that still works on

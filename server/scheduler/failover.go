@@ -164,9 +164,16 @@ func fenceable(k *situation, p proposal) forestall.Guard {
 		fmt.Sprintf("power off %s, then repeat the command with --powered-off %s", m.Node, m.Node))
 }
 
+// FenceWatchdog is the Fence of a node that has an armed watchdog and no working fence device.
+// It fences only VMs, because other workloads may start again after a reset.
+const FenceWatchdog = "watchdog"
+
 // powerFence describes the working fence device of the node of m, or returns "".
 func (k *situation) powerFence(m *Member) string {
-	if agent := k.node(m).Fence; agent != "" {
+	switch agent := k.node(m).Fence; {
+	case agent == FenceWatchdog && k.isVM():
+		return "its watchdog resets " + string(m.Node)
+	case agent != FenceWatchdog && agent != "":
 		return agent + " powers off " + string(m.Node)
 	}
 	return ""

@@ -7,14 +7,16 @@ import (
 	"time"
 
 	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/agent"
 )
 
 // layout describes the hosts and groups of a fleet.
 type layout struct {
 	environments []string
-	hostsEach    int             // hosts per environment
-	threeServers bool            // in east, west and a third site; otherwise one server at that site
-	fenced       map[string]bool // hosts that have a fence device
+	hostsEach    int                        // hosts per environment
+	threeServers bool                       // in east, west and a third site; otherwise one server at that site
+	fenced       map[string]bool            // hosts that have a fence device
+	agentParts   func(*Agent, *agent.Parts) // see Config.AgentParts
 	groups       []groupPlan
 }
 

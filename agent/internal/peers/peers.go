@@ -34,6 +34,8 @@ type Config struct {
 	Log        *slog.Logger
 	// Latest returns the latest status check of a local database, and its age.
 	Latest func(forestall.ResourceID) (forestall.Observed, time.Duration, error)
+	// RecordRelease durably records the release of another node's watchdog session.
+	RecordRelease func(node forestall.NodeID, session uint64) error
 }
 
 // leaseLeft returns the remaining lease of this node's writer, or 0 if it has none in that epoch.

@@ -37,6 +37,15 @@ func (c *LeaseClient) Renew(ctx context.Context, group forestall.GroupID, resour
 	return c.askHedged(ctx, &forestallpb.RenewRequest{Group: string(group), Resource: string(resource), Epoch: epoch, Revision: revision, Holds: holds, BootId: c.bootID})
 }
 
+// RenewWatchdog sends a self-fencing request to the leader.
+func (c *LeaseClient) RenewWatchdog(ctx context.Context, req *forestallpb.WatchdogRequest) (*forestallpb.WatchdogResponse, error) {
+	r := c.firstResponse(ctx, &forestallpb.RenewRequest{Watchdog: req, BootId: c.bootID})
+	if r.err == nil && r.watchdog == nil {
+		return nil, errors.New("the leader does not support self-fencing; upgrade the servers")
+	}
+	return r.watchdog, r.err
+}
+
 // Ask implements lease.Ask.
 func (c *LeaseClient) Ask(ctx context.Context, group forestall.GroupID, epoch uint64) (lease.Answer, error) {
 	return c.askHedged(ctx, &forestallpb.RenewRequest{Group: string(group), Epoch: epoch})
@@ -58,6 +67,11 @@ func (c *LeaseClient) AskOne(ctx context.Context, group forestall.GroupID, epoch
 }
 
 func (c *LeaseClient) askHedged(ctx context.Context, req *forestallpb.RenewRequest) (lease.Answer, error) {
+	r := c.firstResponse(ctx, req)
+	return r.Answer, r.err
+}
+
+func (c *LeaseClient) firstResponse(ctx context.Context, req *forestallpb.RenewRequest) response {
 	req.CrossSite = c.crossSite(forestall.GroupID(req.GetGroup()))
 	ctx, cancel := context.WithCancel(ctx)
 	servers := c.servers.list()
@@ -92,14 +106,14 @@ func (c *LeaseClient) askHedged(ctx context.Context, req *forestallpb.RenewReque
 			if a.err == nil {
 				c.servers.prefer(a.server)
 				a.CrossSite = req.GetCrossSite()
-				return a.Answer, nil
+				return a
 			}
 			errs = append(errs, a.err)
 			if othersUnasked {
 				askOthers()
 			}
 			if inFlight == 0 {
-				return lease.Answer{}, errors.Join(errs...)
+				return response{err: errors.Join(errs...)}
 			}
 		case <-timer.C:
 			if othersUnasked {
@@ -111,8 +125,9 @@ func (c *LeaseClient) askHedged(ctx context.Context, req *forestallpb.RenewReque
 
 type response struct {
 	lease.Answer
-	server string
-	err    error
+	watchdog *forestallpb.WatchdogResponse
+	server   string
+	err      error
 }
 
 func (c *LeaseClient) ask(ctx context.Context, server string, req *forestallpb.RenewRequest) response {
@@ -131,5 +146,5 @@ func (c *LeaseClient) ask(ctx context.Context, server string, req *forestallpb.R
 	for _, m := range m.GetMembers() {
 		a.Members = append(a.Members, assignment.DecodeMember(m))
 	}
-	return response{Answer: a, server: server}
+	return response{Answer: a, watchdog: m.GetWatchdog(), server: server}
 }

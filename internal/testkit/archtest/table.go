@@ -275,6 +275,10 @@ var table = []row{
 		why:   "passes leases between an agent and its lease holder process",
 	},
 	{
+		from: "agent/internal/selffence", may: []string{".", "agent/internal/datadir", "api/forestallpb"}, third: []string{anyone},
+		why: "feeds the watchdog independently of drivers and tasks",
+	},
+	{
 		from: "agent/internal/shutdown",
 		may: []string{
 			".", "agent/act", "agent/internal/assignment", "agent/internal/datadir", "agent/internal/epochs", "api/forestallpb", "drivers",
@@ -631,10 +635,14 @@ var table = []row{
 		why:  "asks agents and keeps the results in memory; it commits nothing",
 	},
 	{
+		from: "server/internal/watchdogs", may: []string{".", "server/evidence", "server/fsm", "api/forestallpb"}, third: []string{anyone},
+		why: "proves a reset from the state and the agents' requests alone",
+	},
+	{
 		from: "server/internal/renewal",
 		may: []string{
 			".", "server/consensus", "server/fsm", "server/internal/agentlink", "server/internal/ownership",
-			"server/internal/peers", "server/lease", "server/reconcile", "api/...",
+			"server/internal/peers", "server/internal/watchdogs", "server/lease", "server/reconcile", "api/...",
 		},
 		third: []string{anyone},
 		why:   "grants leases from the state and the lease clock alone",
@@ -663,7 +671,7 @@ var table = []row{
 			".", "server/consensus", "server/evidence", "server/fsm", "server/internal/agentlink", "server/internal/alerting",
 			"server/internal/bulkmove", "server/internal/capacity", "server/internal/events", "server/internal/forecasts",
 			"server/internal/history", "server/internal/inbox", "server/internal/ownership", "server/internal/peers",
-			"server/internal/power", "server/internal/raftlog", "server/internal/renewal", "server/internal/takeover", "server/lease", "server/operation",
+			"server/internal/power", "server/internal/raftlog", "server/internal/renewal", "server/internal/watchdogs", "server/internal/takeover", "server/lease", "server/operation",
 			"server/reconcile", "server/scheduler", "api/...", "internal/...",
 		},
 		third: []string{anyone},
@@ -723,7 +731,7 @@ var table = []row{
 	{
 		from: "server/internal/monitoring",
 		may: []string{
-			".", "server/consensus", "server/fsm", "server/internal/alerting", "server/internal/inbox",
+			".", "server/consensus", "server/evidence", "server/fsm", "server/internal/alerting", "server/internal/inbox",
 			"server/internal/membership", "server/internal/peers", "server/internal/replica", "api/...", "internal/...",
 		},
 		third: []string{anyone},

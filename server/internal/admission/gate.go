@@ -3,6 +3,7 @@
 package admission
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -17,6 +18,7 @@ import (
 	"github.com/forestall/forestall/api/convert"
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/api/rpc"
+	"github.com/forestall/forestall/server/fsm"
 	"github.com/forestall/forestall/server/internal/agentlink"
 	"github.com/forestall/forestall/server/internal/ownership"
 	"github.com/forestall/forestall/server/internal/peers"
@@ -53,13 +55,22 @@ func (g *Gate) AgentStream(node forestall.NodeID, stream forestallpb.AgentLink_C
 			return err
 		}
 		g.updateNode(stream.Context(), node, h)
-		return nil
+		return g.endStaleWatchdog(stream.Context(), node, h)
 	}, stream)
 	denied := errors.Is(err, forestall.ErrPermissionDenied) || status.Code(err) == codes.PermissionDenied
 	if denied && g.Agents.NoteRejection(node, err) {
 		g.Raft.NoteRefusal(stream.Context(), "agent "+string(node), err.Error())
 	}
 	return err
+}
+
+// endStaleWatchdog ends a watchdog session that the agent does not hold, before the agent can
+// start a VM. The host may have rebooted, or the agent may be of an earlier release.
+func (g *Gate) endStaleWatchdog(ctx context.Context, node forestall.NodeID, h *forestallpb.Hello) error {
+	if w, ok := g.Raft.State().Watchdog(node); !ok || w.Session == h.GetWatchdogSession() {
+		return nil
+	}
+	return g.Raft.Commit(ctx, "leader", fsm.SetWatchdog{Node: node})
 }
 
 // ownedStream is an agent's stream that fails at the hello message unless the agent owns its

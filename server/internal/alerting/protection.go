@@ -8,6 +8,7 @@ import (
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/internal/spec/specdiff"
+	"github.com/forestall/forestall/server/evidence"
 	"github.com/forestall/forestall/server/fsm"
 	"github.com/forestall/forestall/server/scheduler"
 )
@@ -132,13 +133,14 @@ func (s *surveyor) configuration(state fsm.State, g forestall.Group) (pending in
 	return pending, rejected
 }
 
-// fenceAlerts returns an alert for each node whose fence device failed its last use.
+// fenceAlerts returns an alert for each node with a fence device or watchdog that failed its last use.
 func (m *Monitor) fenceAlerts(s fsm.State, now time.Time) (alerts []forestall.Alert) {
 	for n := range s.Nodes() {
-		if seen, _ := m.cfg.Evidence.Node(n.ID, now); seen.FenceError != "" && len(alerts) < maxSurveyAlerts {
+		seen, _ := m.cfg.Evidence.Node(n.ID, now)
+		if failing := seen.FenceError != "" || seen.Watchdog.State == evidence.WatchdogFailing; failing && len(alerts) < maxSurveyAlerts {
 			alerts = append(alerts, forestall.Alert{
 				Name: "FenceDeviceFailing", Severity: "warning", Node: n.ID, Subject: string(n.ID),
-				Summary: fmt.Sprintf("the fence device of %s is not working; run forestall node describe %[1]s", n.ID),
+				Summary: fmt.Sprintf("a fence device of %s is not working; run forestall node describe %[1]s", n.ID),
 			})
 		}
 	}

@@ -49,7 +49,11 @@ func (l live) Waiting(id forestall.OperationID) string { return l.evidence.Waiti
 
 func (l live) Node(id forestall.NodeID) rpc.NodeLive {
 	n, _ := l.evidence.Node(id, time.Now())
-	return rpc.NodeLive{Alive: l.cfg.Members.AgentAlive(id), Connected: n.Connected, ShuttingDown: n.Connected && !l.evidence.ShuttingDown(id).IsZero(), Version: l.replica.Agents.Version(id), LastReport: n.LastReport, Host: l.evidence.Host(id, time.Now()), FenceAgent: n.FenceAgent, FenceError: n.FenceError}
+	return rpc.NodeLive{
+		Alive: l.cfg.Members.AgentAlive(id), Connected: n.Connected, ShuttingDown: n.Connected && !l.evidence.ShuttingDown(id).IsZero(),
+		Version: l.replica.Agents.Version(id), LastReport: n.LastReport, Host: l.evidence.Host(id, time.Now()),
+		FenceAgent: n.FenceAgent, FenceError: n.FenceError, Watchdog: string(n.Watchdog.State), WatchdogDetail: n.Watchdog.Detail,
+	}
 }
 
 func (l live) Servers() []rpc.Server {

@@ -144,6 +144,7 @@ func (c *clusterCheck) checkNodes(ctx context.Context) {
 	began, skipped := time.Now(), 0
 	for n := range c.Raft.State().Nodes() {
 		subject := "node " + string(n.ID)
+		c.checkFencing(subject, n.ID)
 		offset, connected := c.Agents.ClockOffset(n.ID)
 		if !connected {
 			c.report.Problem(diagnose.Failed, "service", subject, "the agent is not connected", "run forestall doctor on that host, or remove the node")

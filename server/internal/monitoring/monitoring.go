@@ -21,6 +21,7 @@ import (
 	"github.com/forestall/forestall/internal/net/gossip"
 	"github.com/forestall/forestall/internal/net/tlsx"
 	"github.com/forestall/forestall/server/consensus"
+	"github.com/forestall/forestall/server/evidence"
 	"github.com/forestall/forestall/server/fsm"
 	"github.com/forestall/forestall/server/internal/alerting"
 	"github.com/forestall/forestall/server/internal/inbox"
@@ -45,6 +46,7 @@ type Service struct {
 		ClockOffset(forestall.NodeID) (_ time.Duration, connected bool)
 	}
 	Gossip   interface{ Members() []gossip.Member }
+	Evidence *evidence.Store
 	Inbox    *inbox.Inbox
 	Identity *tlsx.Keeper
 	Peers    *peers.Pool

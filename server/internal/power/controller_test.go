@@ -19,7 +19,7 @@ func TestPowerOffConfirmationExpiresWhenAgentReportsAgain(t *testing.T) {
 		back := began.Add(10 * time.Second)
 		c := New(Config{
 			Devices: map[forestall.NodeID][]Device{"n1": {{Agent: "fence_dummy", Options: map[string]string{"status_file": write(t, "on")}, Timeout: time.Minute}}},
-			Confirm: func(context.Context) error { return nil }, Checked: func(forestall.NodeID, error) {}, Log: slog.New(slog.DiscardHandler),
+			Confirm: func(context.Context) error { return nil }, Changed: func(forestall.NodeID, Status) {}, Log: slog.New(slog.DiscardHandler),
 			LastReport: func(forestall.NodeID) time.Time {
 				if time.Now().Before(back) {
 					return began
@@ -44,7 +44,7 @@ func TestDeviceIsCheckedAgainSoonAfterAFailedPowerOff(t *testing.T) {
 		c := New(Config{
 			Devices: map[forestall.NodeID][]Device{"n1": {{Agent: write(t, loggingAgent), Options: map[string]string{"plug": write(t, "")}, Timeout: time.Minute}}},
 			Confirm: func(context.Context) error { return errors.New("no quorum") }, Log: slog.New(slog.DiscardHandler),
-			Checked:    func(_ forestall.NodeID, err error) { failing.Store(err != nil) },
+			Changed:    func(_ forestall.NodeID, s Status) { failing.Store(!s.Usable) },
 			LastReport: func(forestall.NodeID) time.Time { return time.Time{} },
 		})
 		go c.Run(t.Context())
@@ -53,7 +53,7 @@ func TestDeviceIsCheckedAgainSoonAfterAFailedPowerOff(t *testing.T) {
 		if time.Sleep(time.Second); !failing.Load() {
 			t.Fatal("the failure was not published")
 		}
-		if time.Sleep(recheckEvery); failing.Load() {
+		if time.Sleep(checkEvery); failing.Load() {
 			t.Error("the device still counts as failing")
 		}
 	})
@@ -81,7 +81,7 @@ func TestHostIsPoweredOffOnceForAllOperations(t *testing.T) {
 			devices[node] = []Device{{Agent: agent, Options: map[string]string{"plug": log}, Timeout: time.Minute}}
 		}
 		c := New(Config{
-			Devices: devices, Checked: func(forestall.NodeID, error) {}, Log: slog.New(slog.DiscardHandler),
+			Devices: devices, Changed: func(forestall.NodeID, Status) {}, Log: slog.New(slog.DiscardHandler),
 			Confirm:    func(context.Context) error { time.Sleep(time.Second); return nil },
 			LastReport: func(forestall.NodeID) time.Time { return lost },
 		})

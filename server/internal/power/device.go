@@ -23,16 +23,45 @@ type Device struct {
 	Options     map[string]string
 	OptionFiles map[string]string // files that hold the values of secret options
 	Timeout     time.Duration
+	Level       int
+
+	execute func(ctx context.Context, input string) (output string, err error) // replaces the agent in tests
+}
+
+const (
+	// DefaultTimeout suits cloud agents, which wait minutes for an instance to stop.
+	DefaultTimeout = 5 * time.Minute
+	statusTimeout  = 30 * time.Second
+	// queryAgainAfter is the pause before the second and last try of a status query.
+	queryAgainAfter = 2 * time.Second
+)
+
+// exitError is implemented by *exec.ExitError.
+type exitError interface {
+	error
+	ExitCode() int
 }
 
 // exitOff is the exit code of the status action for a host that is powered off.
 const exitOff = 2
 
-// isOff returns the power state of the host.
+// isOff returns the power state of the host. It tries twice, because a busy device may refuse a
+// login.
 func (d Device) isOff(ctx context.Context) (bool, error) {
+	d.Timeout = min(d.Timeout, statusTimeout)
+	ctx, cancel := context.WithTimeout(ctx, d.Timeout)
+	defer cancel()
+	off, err := d.query(ctx)
+	if err != nil && sleep(ctx, queryAgainAfter) == nil {
+		return d.query(ctx)
+	}
+	return off, err
+}
+
+func (d Device) query(ctx context.Context) (bool, error) {
 	output, err := d.run(ctx, "status")
 	// Python and the shell also exit with 2 when they cannot run the agent at all.
-	if exit, ok := errors.AsType[*exec.ExitError](err); ok && exit.ExitCode() == exitOff && strings.Contains(strings.ToUpper(output), "STATUS: OFF") {
+	if exit, ok := errors.AsType[exitError](err); ok && exit.ExitCode() == exitOff && strings.Contains(strings.ToUpper(output), "STATUS: OFF") {
 		return true, nil
 	}
 	return false, err
@@ -73,17 +102,17 @@ func (d Device) run(ctx context.Context, action string) (string, error) {
 	for _, name := range slices.Sorted(maps.Keys(options)) {
 		fmt.Fprintf(&input, "%s=%s\n", name, options[name])
 	}
-	program, err := d.program()
-	if err != nil {
-		return "", err
+	if d.execute == nil {
+		program, err := d.program()
+		if err != nil {
+			return "", err
+		}
+		d.execute = func(ctx context.Context, input string) (string, error) { return execute(ctx, program, input) }
 	}
 	ctx, cancel := context.WithTimeout(ctx, d.Timeout)
 	defer cancel()
-	out := &command.Output{Most: 2048}
-	cmd := command.New(ctx, []string{program})
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = strings.NewReader(input.String()), out, out
-	err = cmd.Run()
-	output := strings.Join(strings.Fields(strings.NewReplacer(redact...).Replace(out.String())), " ")
+	output, err := d.execute(ctx, input.String())
+	output = strings.Join(strings.Fields(strings.NewReplacer(redact...).Replace(output)), " ")
 	switch {
 	case ctx.Err() != nil:
 		return "", fmt.Errorf("%s %s did not finish within %s", d.Agent, action, d.Timeout)
@@ -93,6 +122,14 @@ func (d Device) run(ctx context.Context, action string) (string, error) {
 		return output, fmt.Errorf("%s %s: %w: %s", d.Agent, action, err, output)
 	}
 	return output, nil
+}
+
+func execute(ctx context.Context, program, input string) (string, error) {
+	out := &command.Output{Most: 2048}
+	cmd := command.New(ctx, []string{program})
+	cmd.Stdin, cmd.Stdout, cmd.Stderr = strings.NewReader(input), out, out
+	err := cmd.Run()
+	return out.String(), err
 }
 
 // program also searches /usr/sbin, which is not in an unprivileged user's PATH.

@@ -5,6 +5,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 )
 
@@ -40,8 +41,10 @@ func TestFenceAgentFailureDoesNotConfirmPowerOff(t *testing.T) {
 		"exit status 2":                    {Agent: write(t, "#!/bin/sh\nif then\n")},
 	} {
 		d.Timeout = time.Minute
-		if err := d.powerOff(t.Context()); err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "s3cret") {
-			t.Errorf("got %v, want %q", err, want)
-		}
+		synctest.Test(t, func(t *testing.T) {
+			if err := d.powerOff(t.Context()); err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "s3cret") {
+				t.Errorf("got %v, want %q", err, want)
+			}
+		})
 	}
 }

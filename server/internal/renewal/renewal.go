@@ -17,6 +17,7 @@ import (
 	"github.com/forestall/forestall/server/internal/agentlink"
 	"github.com/forestall/forestall/server/internal/ownership"
 	"github.com/forestall/forestall/server/internal/peers"
+	"github.com/forestall/forestall/server/internal/watchdogs"
 	"github.com/forestall/forestall/server/lease"
 	"github.com/forestall/forestall/server/reconcile"
 )
@@ -33,6 +34,8 @@ type Service struct {
 	// AssumedRenewed is called when the running writer of an assumed cross-site group has
 	// renewed its lease. It may be nil.
 	AssumedRenewed func(fsm.Delegation)
+	// Watchdogs is nil unless this server leads.
+	Watchdogs atomic.Pointer[watchdogs.Controller]
 
 	leases atomic.Pointer[lease.Clock]
 }
@@ -60,10 +63,13 @@ func (svc *Service) Renew(ctx context.Context, node forestall.NodeID, req *fores
 	if _, err := agentlink.RegisteredNode(s, node, c.Key); err != nil {
 		return nil, fmt.Errorf("renew for %q: %w", req.GetResource(), err)
 	}
-	if req.GetResource() != "" {
+	if req.GetResource() != "" || req.GetWatchdog() != nil {
 		if err := svc.Owners.Renew(ownership.NodeKey{Node: node, Key: c.Key}, req.GetBootId(), peers.Host(c.From), time.Now()); err != nil {
 			return nil, fmt.Errorf("renew for %q: %w", req.GetResource(), err)
 		}
+	}
+	if req.GetWatchdog() != nil {
+		return svc.renewWatchdog(ctx, node, req.GetWatchdog())
 	}
 	clock := svc.leases.Load()
 	ask := reconcile.Renewal{
@@ -102,6 +108,15 @@ func (svc *Service) Renew(ctx context.Context, node forestall.NodeID, req *fores
 	m := Response(grant.TTL > 0, grant.TTL, grant.Reason)
 	m.OnControlLoss, m.Revision, m.Members = grant.OnControlLoss, grant.Revision, agentlink.Members(s, grant.Members)
 	return m, nil
+}
+
+func (svc *Service) renewWatchdog(ctx context.Context, node forestall.NodeID, req *forestallpb.WatchdogRequest) (*forestallpb.RenewResponse, error) {
+	controller := svc.Watchdogs.Load()
+	if controller == nil {
+		return nil, forestall.ErrNotLeader
+	}
+	res, err := controller.Renew(ctx, node, req)
+	return &forestallpb.RenewResponse{Watchdog: res}, err
 }
 
 // ValidEpochs returns the leases that are running, after a quorum has confirmed the leader.

@@ -10,21 +10,30 @@ import (
 	"github.com/forestall/forestall/server/fsm"
 	"github.com/forestall/forestall/server/internal/capacity"
 	"github.com/forestall/forestall/server/internal/power"
+	"github.com/forestall/forestall/server/internal/watchdogs"
 	"github.com/forestall/forestall/server/scheduler"
 )
 
 // newPowerController returns the controller for a new leadership, and registers the
 // devices with the evidence store.
 func (rep *Replica) newPowerController(devices map[forestall.NodeID][]power.Device) *power.Controller {
-	checked := func(node forestall.NodeID, err error) { rep.Evidence.SetFenceDevice(node, devices[node][0].Agent, err) }
-	for node := range devices {
-		checked(node, nil)
-	}
 	return power.New(power.Config{
-		Devices: devices, Confirm: rep.Raft.Confirm, Checked: checked, Log: rep.Log,
+		Devices: devices, Confirm: rep.Raft.Confirm, Log: rep.Log,
+		Changed: func(node forestall.NodeID, s power.Status) {
+			rep.Evidence.SetFenceLevels(node, s.Agent, s.Usable, s.Failure)
+		},
 		LastReport: func(node forestall.NodeID) time.Time {
 			n, _ := rep.Evidence.Node(node, time.Now())
 			return n.LastReport
+		},
+	})
+}
+
+func (rep *Replica) newWatchdogs() *watchdogs.Controller {
+	return watchdogs.New(watchdogs.Config{
+		State: rep.Raft.State, Servers: rep.Addresses, Publish: rep.Evidence.SetWatchdog,
+		Commit: func(ctx context.Context, commands ...fsm.Command) error {
+			return rep.Raft.Commit(ctx, "leader", commands...)
 		},
 	})
 }

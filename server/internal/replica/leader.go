@@ -87,9 +87,12 @@ func (rep *Replica) leadOnce(ctx context.Context, term uint64, d Duties) error {
 		rep.Log.Info("no longer the leader", "term", term)
 	}()
 	power := rep.newPowerController(d.FenceDevices)
+	watchdogs := rep.newWatchdogs()
+	rep.Leases.Watchdogs.Store(watchdogs)
+	defer rep.Leases.Watchdogs.Store(nil)
 	passes := reconcile.New(reconcile.Config{
 		Term: lift + term, Since: since, Propose: rep.Raft.Propose, ProposeAll: rep.Raft.ProposeAll, State: rep.Raft.State, Seen: rep.Evidence, Leases: leases, Agents: rep.Agents, Power: power, Listener: rep.metrics, Log: rep.Log,
-		Lift: lift, StillDelegated: d.StillDelegated,
+		Lift: lift, StillDelegated: d.StillDelegated, SelfFenced: watchdogs.Reset,
 	})
 	hosts := rep.newCapacityController(d, passes.Commit)
 	alerts := alerting.NewMonitor(alerting.Config{
@@ -113,6 +116,7 @@ func (rep *Replica) leadOnce(ctx context.Context, term uint64, d Duties) error {
 	g.Go(func() error { return alerts.Run(ctx) })
 	g.Go(func() error { return rep.reconcileLoop(ctx, passes, lift) })
 	g.Go(func() error { power.Run(ctx); return nil })
+	g.Go(func() error { watchdogs.Run(ctx); return nil })
 	g.Go(func() error { takeovers.Run(ctx); return nil })
 	g.Go(func() error { rep.recordHistory(ctx); return nil })
 	g.Go(func() error { rep.applyAlerts(ctx); return nil })

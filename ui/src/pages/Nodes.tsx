@@ -72,7 +72,14 @@ export function Nodes() {
                 Address: (n) => n.address,
                 Labels: (n) => labelsOf(n.labels),
                 Resources: (n) => <NodeResources id={n.id ?? ""} />,
-                Fencing: (n) => (n.fence_error ? `Failing: ${n.fence_error}` : (n.fence_agent ?? "Lease")),
+                Fencing: (n) =>
+                  [
+                    n.fence_agent,
+                    n.fence_error && `Failing: ${n.fence_error}`,
+                    n.watchdog && `Watchdog ${n.watchdog}: ${n.watchdog_detail ?? ""}`,
+                  ]
+                    .filter(Boolean)
+                    .join(". ") || "Lease",
                 Version: (n) => n.version?.split(" ")[0],
                 "Last report": (n) => <Time at={n.last_report} />,
                 Actions: (n) => <SetHold mode="maintenance" scope="node" name={n.id} />,

@@ -83,6 +83,7 @@ func drawNode(w io.Writer, style format.Style, r *forestallpb.GetNodeResponse) {
 		"alive", format.YesNo(n.GetAlive()), "connected", format.OrUnknown(n.Connected, format.YesNo), "reported", format.Ago(n.GetLastReport()), "joined", format.Timestamp(n.GetJoinedAt()), "version", n.GetVersion(),
 		"shutdown", format.If(n.GetShuttingDown(), "in progress; the node takes no work until its agent restarts"),
 		"labels", string(forestall.LabelsOf(n.GetLabels())), "fence agent", n.GetFenceAgent(), "fence error", n.GetFenceError(),
+		"watchdog", format.If(n.GetWatchdog() != "", n.GetWatchdog()+": "+n.GetWatchdogDetail()),
 		"warning", format.If(n.Connected != nil && !n.GetConnected(), "the agent is not reporting; this is its last known state"), "routes", strings.Join(r.GetOffers(), ", "))
 	for _, f := range n.GetRouteFaults() {
 		fmt.Fprintf(w, "%s cannot serve the route of %s: %s\n", style.Mark(false), f.GetGroup(), f.GetError())
@@ -132,6 +133,9 @@ func nodeNotes(n *forestallpb.Node, holds []*forestallpb.Hold) string {
 	}
 	if n.GetFenceError() != "" {
 		notes = append(notes, "fence device failing")
+	}
+	if n.GetWatchdog() != "" {
+		notes = append(notes, "watchdog "+n.GetWatchdog())
 	}
 	for _, f := range n.GetRouteFaults() {
 		notes = append(notes, fmt.Sprintf("cannot serve %s: %s", f.GetGroup(), f.GetError()))

@@ -1,0 +1,26 @@
+package monitoring
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/internal/install/diagnose"
+	"github.com/forestall/forestall/server/evidence"
+)
+
+// checkFencing reports the latest results for the fence devices and the watchdog of a node.
+func (c *clusterCheck) checkFencing(subject string, node forestall.NodeID) {
+	n, _ := c.Evidence.Node(node, time.Now())
+	if n.FenceError != "" {
+		c.report.Problem(diagnose.Warning, "fencing", subject, n.FenceError, "repair the device, or correct fencing in the servers' configuration")
+	} else if n.FenceAgent != "" {
+		c.report.Pass("fencing")
+	}
+	switch w := n.Watchdog; w.State {
+	case evidence.WatchdogFailing, evidence.WatchdogUnavailable:
+		c.report.Problem(diagnose.Warning, "watchdog", subject, fmt.Sprintf("the watchdog is %s: %s", w.State, w.Detail), "see Self-fencing in docs/fencing.md")
+	case evidence.WatchdogArmed, evidence.WatchdogIdle:
+		c.report.Pass("watchdog")
+	}
+}
