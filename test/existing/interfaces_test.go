@@ -8,8 +8,11 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"syscall"
 	"testing"
 	"time"
+
+	"github.com/prometheus/procfs"
 
 	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/internal/localcluster"
@@ -101,6 +104,14 @@ func (s *slowSwitch) recreate(index int) {
 	s.shell("kill -STOP $(cat /run/switch.pid)\n" + removeWAN + addWAN(index) + "kill -CONT $(cat /run/switch.pid)")
 }
 
+// killAgent kills a node's agent, which is a child of nsenter.
+func (o *operator) killAgent(node string) {
+	wrapper := o.cluster.Agents[node]
+	agent := processStat(o.t, func(s procfs.ProcStat) bool { return s.PPID == wrapper.PID() })
+	check(o.t, syscall.Kill(agent.PID, syscall.SIGKILL))
+	o.until(node+" has exited", func() bool { return !wrapper.Running() })
+}
+
 func TestSlowRouterHasNoFalseRates(t *testing.T) {
 	t.Parallel()
 	s := startSlowSwitch(t)
@@ -183,14 +194,14 @@ func TestSlowRouterFailsOnlyWhenItsInterfaceIsRemoved(t *testing.T) {
 	o.run(o.applying(spec)...)
 
 	first := a().GetNode()
-	o.cluster.Agents[first].Kill()
+	o.killAgent(first)
 	o.until("another node polls the switch", func() bool { r := a(); return r.GetNode() != first && r.GetHealth() == "healthy" })
 	staysHealthy("the polling node was lost")
 
-	second := o.cluster.Agents[a().GetNode()]
-	second.Kill()
+	second := a().GetNode()
+	o.killAgent(second)
 	s.shell(stopSNMP + removeWAN + startSNMP)
-	check(t, second.Start())
+	check(t, o.cluster.Agents[second].Start())
 	began := time.Now()
 	o.untilRole("b", "serving")
 	t.Logf("the traffic moved %v after the removal", time.Since(began).Round(time.Second))

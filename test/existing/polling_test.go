@@ -86,7 +86,7 @@ func measureAgent(b *testing.B, at network.Namespace, dir string, options map[st
 	b.ReportMetric(float64(after.ResidentMemory())/(1<<20), "MiB")
 }
 
-func processStat(b *testing.B, matches func(procfs.ProcStat) bool) procfs.ProcStat {
+func processStat(b testing.TB, matches func(procfs.ProcStat) bool) procfs.ProcStat {
 	b.Helper()
 	all, err := procfs.AllProcs()
 	check(b, err)
