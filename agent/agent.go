@@ -127,6 +127,7 @@ type Agent struct {
 	guardian    Guardian
 	epochs      *epochs.Cache
 	runner      *act.Runner
+	discoveries atomic.Int32 // running now
 	takeovers   *takeover.Checker
 	watchers    *watch.Set
 	validEpochs *lease.ValidEpochs

@@ -96,6 +96,10 @@ func (a *Agent) onTask(t forestall.Task) error {
 	if t.Verb == forestall.VerbCheckTakeover {
 		return a.takeovers.Submit(t)
 	}
+	if t.Verb == forestall.VerbDiscover {
+		go a.discover(t)
+		return nil
+	}
 	return a.shutdown.Submit(a.cfg.Node, t, a.runner.Submit)
 }
 

@@ -126,7 +126,7 @@ func (a *Agent) newSampler(unusual *evidence.Unusual, sys string) *sampler.Sampl
 	return sampler.New(sampler.Config{
 		Node: a.cfg.Node, Dir: a.dir, Every: a.parts.ReportEvery, Log: a.log, Assignment: a.assignments.Current, Resources: resources,
 		Collector: a.collect, Monitoring: a.monitoring, Pipeline: a.evidence, Unusual: unusual, Report: a.outbox.AddEvidence, Recorder: a.recorder,
-		Sys: sys, Smartctl: a.cfg.Smartctl, IgnoreHardware: a.cfg.IgnoreHardware, ReportDiskFree: a.parts.Layout != nil,
+		Sys: sys, Smartctl: a.cfg.Smartctl, IgnoreHardware: a.cfg.IgnoreHardware, ReportDiskFree: a.parts.Layout != nil, Drivers: a.parts.Drivers,
 	})
 }
 

@@ -419,6 +419,10 @@ func (r *Runner) verbOf(d drivers.Driver, t forestall.Task) (Verb, error) {
 		if r, can := d.(drivers.Resumer); can {
 			return r.Resume, nil
 		}
+	case forestall.VerbReset:
+		if r, can := d.(drivers.Resetter); can {
+			return r.Reset, nil
+		}
 	case forestall.VerbWatch:
 		if w, can := d.(drivers.Watcher); can {
 			return w.Watch, nil

@@ -52,6 +52,8 @@ type Client struct {
 	Scoring forestallpb.ScoringClient
 	// Forecasts lists what will run out.
 	Forecasts forestallpb.ForecastsClient
+	// Discovery finds workloads that Forestall could manage.
+	Discovery forestallpb.DiscoveryClient
 	// Cost has the calls for spend, what-if plans and hosts.
 	Cost forestallpb.CostClient
 	// Monitoring has the calls for external alerts, scrape targets and installation checks.
@@ -107,6 +109,7 @@ func Dial(cfg Config) (*Client, error) {
 		Console:            forestallpb.NewConsoleClient(conn),
 		Scoring:            forestallpb.NewScoringClient(conn),
 		Forecasts:          forestallpb.NewForecastsClient(conn),
+		Discovery:          forestallpb.NewDiscoveryClient(conn),
 		Cost:               forestallpb.NewCostClient(conn),
 		Monitoring:         forestallpb.NewMonitoringClient(conn),
 		Security:           forestallpb.NewSecurityClient(conn),

@@ -174,6 +174,7 @@ var rules = map[string]rule{
 	forestallpb.Security_GetServerKeys_FullMethodName:     {need: serverOnly},
 	forestallpb.Security_CopyAuditLog_FullMethodName:      {need: serverOnly},
 
+	forestallpb.Discovery_ListWorkloads_FullMethodName: {need: Operator, where: leader},
 	forestallpb.Forecasts_ListForecasts_FullMethodName: {need: Viewer, where: leader},
 
 	forestallpb.Cost_GetCost_FullMethodName:     {need: Viewer, where: leader},

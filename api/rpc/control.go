@@ -135,7 +135,7 @@ func newOf[T any]() *T { return new(T) }
 
 // statesWorstFirst orders the states of active resources. The empty entry stands for all
 // transitional states.
-var statesWorstFirst = [...]forestall.State{forestall.Failed, noneActive, forestall.Degraded, "", forestall.Active}
+var statesWorstFirst = [...]forestall.State{forestall.Failed, noneActive, forestall.Degraded, "", forestall.Active, forestall.Stopped}
 
 // noneActive is the state of a group without an active resource.
 const noneActive forestall.State = "none active"

@@ -17,6 +17,7 @@ import (
 // A location is a node's name, or any other name that reaches knows.
 type World struct {
 	reaches func(from, to string) bool
+	memory  sync.Map // forestall.Bytes, by location
 
 	mu        sync.Mutex // guards the fields below, and those of every instance and workload
 	off       map[string]bool
@@ -63,6 +64,7 @@ type instance struct {
 	// stoppedHere is set if the hypervisor has a record that the VM stopped on it, and
 	// interrupted if the VM stopped before a reboot of the host.
 	incoming, stoppedHere, interrupted bool
+	booting                            bool // the VM has its memory, but does not respond yet
 }
 
 // Workload is a snapshot of one group.

@@ -116,6 +116,8 @@ func (t *task) up(ctx context.Context, active bool) error {
 	switch {
 	case t.PID == 0 && t.ref.Spec.Libvirt != nil:
 		took, t.addresses[t.Address] = BootTime, t.instance
+		t.booting = true
+		defer func() { t.booting = false }()
 		if active && t.ref.Spec.WriterPolicy != forestall.Multi {
 			t.promote(t.instance) // a guest writes to its disk while it boots
 		}

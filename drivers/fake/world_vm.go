@@ -19,7 +19,7 @@ func (t *task) observeVM(o *forestall.Observed) {
 	if t.incoming {
 		return
 	}
-	o.VM = forestall.VMInfo{Domain: string(t.ID), Definition: t.Address}
+	o.VM = forestall.VMInfo{Domain: string(t.ID), Memory: t.ref.Spec.Libvirt.Memory, Definition: t.Address}
 	if !t.Responds() && !t.Hung && (t.ref.Tier == forestall.Cold || t.ref.Tier == forestall.Warm) {
 		o.ReadyWhy = ""
 	}

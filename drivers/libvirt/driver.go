@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	lv "github.com/digitalocean/go-libvirt"
@@ -33,7 +34,8 @@ type Driver struct {
 	Allow Allow
 
 	watch   owned.Watch
-	unsaved sync.Map // by resource: the error with which keepStateSaved is failing
+	unsaved sync.Map     // by resource: the error with which keepStateSaved is failing
+	uri     atomic.Value // libvirt.uri of the latest permitted spec, for FreeMemory
 }
 
 // Allow checks files and domain XML against the node's allow lists.
@@ -90,7 +92,13 @@ func (*Driver) Describe() drivers.Description {
 }
 
 // Check implements drivers.Driver. Provision and Receive check the hypervisor.
-func (*Driver) Check(spec forestall.GroupSpec) error { return spec.Validate() }
+func (d *Driver) Check(spec forestall.GroupSpec) error {
+	err := spec.Validate()
+	if err == nil && spec.Libvirt != nil {
+		d.uri.Store(spec.Libvirt.URI)
+	}
+	return err
+}
 
 // vm holds a resource's libvirt connection, state file and spec for the duration of one driver
 // call.

@@ -41,6 +41,7 @@ func (d *Driver) Monitor(ctx context.Context, ref drivers.Ref) (forestall.Observ
 	o.Address, o.PIDs = v.address(), len(d.Processes(ref))
 	if err == nil {
 		defer v.Close()
+		d.uri.Store(v.spec.URI)
 		err = v.observe(ctx, &o)
 	}
 	if o.Ready = err == nil; err != nil {

@@ -52,7 +52,7 @@ func (r *resource) deadlines(state State, spec forestall.GroupSpec, now time.Tim
 }
 
 // Durations returns how long a group's standby and move take, given the size of its data in bytes.
-// The time for a standby includes that for a new host.
+// The time for a standby includes that for a new host, and a VM's move those of the other VMs on its host.
 func Durations(s fsm.State, spec forestall.GroupSpec, data float64) scheduler.Durations {
 	took := scheduler.Measure(s.History(spec.ID))
 	if spec.Capabilities().HoldsData {
@@ -65,5 +65,6 @@ func Durations(s fsm.State, spec forestall.GroupSpec, data float64) scheduler.Du
 		boot = max(boot, ledger.Boot.D())
 	}
 	took.Provision += boot
+	took.Move = max(took.Move, scheduler.EvacuationTime(s, spec))
 	return took
 }

@@ -14,7 +14,7 @@ func (s *Store) ReportHost(id forestall.NodeID, r forestall.HostReport) {
 		s.metrics.refused.WithLabelValues("absurd").Inc()
 		return
 	}
-	if n := s.node(id); n.risk() != int(r.Risk.Percent) || n.diskFree() != r.DiskFree {
+	if n := s.node(id); n.risk() != int(r.Risk.Percent) || n.diskFree() != r.DiskFree || n.memoryFree() != r.MemoryFree {
 		s.changeNode(id)
 	}
 	s.node(id).host = &r
@@ -46,4 +46,11 @@ func (n *node) diskFree() int64 {
 		return 0
 	}
 	return n.host.DiskFree
+}
+
+func (n *node) memoryFree() int64 {
+	if n.host == nil {
+		return 0
+	}
+	return n.host.MemoryFree
 }

@@ -28,7 +28,7 @@ func (s *Store) ViewNodes(now time.Time) map[forestall.NodeID]scheduler.NodeObse
 		// A node that reports is alive, because its agent may run without gossip.
 		lateAt, expiry := n.lastContact().Add(reportTimeout), n.lastContact().Add(TTL)
 		late := connected && now.After(lateAt)
-		v.nodes[id] = scheduler.NodeObservation{Alive: n.alive || connected, Connected: connected, Late: late, Since: since, Fence: n.usableFence(), Risk: n.risk(), DiskFree: n.diskFree(), ShutdownSince: n.shutdown.since}
+		v.nodes[id] = scheduler.NodeObservation{Alive: n.alive || connected, Connected: connected, Late: late, Since: since, Fence: n.usableFence(), Risk: n.risk(), DiskFree: n.diskFree(), MemoryFree: n.memoryFree(), ShutdownSince: n.shutdown.since}
 		n.silentInView = late || n.connected && !connected
 		from, until := time.Time{}, v.until // the period in which this node's entry is valid
 		switch {

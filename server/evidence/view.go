@@ -64,7 +64,7 @@ func (s *Store) tick(state State, existing iter.Seq[forestall.Group], known []fo
 			if m.Health != forestall.Unknown {
 				r.wasDegraded = m.Health == forestall.HealthDegraded
 			}
-			r.evidence.remove(func(e forestall.Evidence) bool { return now.Sub(e.At) > dropAfter })
+			r.evidence.remove(func(e forestall.Evidence) bool { return now.Sub(e.At) > dropAfter || spec.Stopped() })
 			r.discardStopped(m)
 			if !r.failingSince.IsZero() || r.evidence.indicatesFailure() {
 				s.trackFailing(r, now)

@@ -189,10 +189,16 @@ func (s State) BudgetOf(b Budget, env forestall.EnvironmentID) (fleet, domain Bu
 	if b == PredictiveBudget {
 		fleet.Limit, domain.Limit = max(1, s.resources.n*2/100), 1
 	}
+	evacuated := map[forestall.NodeID]bool{}
 	for _, id := range s.unfinished.all("") {
 		o, _ := s.Operation(id)
 		if o.State == forestall.AwaitingApproval || BudgetFor(o) != b || s.Stalled(o, s.now) {
 			continue
+		}
+		if node := s.EvacuatedBy(o); evacuated[node] {
+			continue
+		} else if node != "" {
+			evacuated[node] = true
 		}
 		fleet.Used++
 		if b == PredictiveBudget && s.Domain(o) == env {
@@ -205,6 +211,9 @@ func (s State) BudgetOf(b Budget, env forestall.EnvironmentID) (fleet, domain Bu
 // Domain returns the failure domain that o counts against: the environment of its
 // source, or the group's home if it has no source.
 func (s State) Domain(o forestall.Operation) forestall.EnvironmentID {
+	if n, ok := s.Node(s.EvacuatedBy(o)); ok { // the VM may have left already
+		return n.Environment
+	}
 	if r, ok := s.Resource(o.Source); ok {
 		return r.Environment
 	}

@@ -39,6 +39,9 @@ func traits(g forestall.Group) (all []string) {
 	if g.Recovery != nil {
 		all = append(all, inRecovery)
 	}
+	if l := g.Spec.Libvirt; l != nil && l.AntiAffinity != "" {
+		all = append(all, antiAffinityTrait(l.AntiAffinity))
+	}
 	for _, l := range g.Spec.Listeners() {
 		all = append(all, listensOn(l.Address))
 	}

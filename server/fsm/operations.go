@@ -216,6 +216,8 @@ var requirements = map[forestall.OperationKind]*struct{ source, destination requ
 	forestall.Redirect:     {requirement{matches: anyResource}, requirement{matches: anyResource}},
 
 	forestall.RestoreBackup: {requirement{true, "a primary", steadyWriter}, requirement{}},
+	forestall.StopVM:        {requirement{true, "an active VM", steadyWriter}, requirement{}},
+	forestall.StartVM:       {requirement{true, "a stopped VM", func(r forestall.Resource) bool { return r.Stopped }}, requirement{}},
 }
 
 func anyResource(forestall.Resource) bool { return true }
@@ -277,7 +279,7 @@ func (t *tx) mayRun(g forestall.Group, o forestall.Operation) error {
 
 // countRestart counts an in-place restart when it starts, regardless of its result.
 func (t *tx) countRestart(o forestall.Operation) {
-	if r, ok := t.Resource(o.Source); ok && o.Kind == forestall.Restart && (o.Step != StepResume || !t.Has(ResumeVMs)) {
+	if r, ok := t.Resource(o.Source); ok && o.Kind == forestall.Restart && (o.Step != StepResume && o.Step != StepReset || !t.Has(ResumeVMs)) {
 		r.Restarts++
 		r.Index = t.index
 		t.putResource(r)
@@ -668,6 +670,7 @@ func (t *tx) end(g *forestall.Group, o forestall.Operation, c EndOperation) {
 	was := o.State
 	o.State, o.Error, o.Outcome, o.EndedAt, o.Index = c.State, c.Error, c.Outcome, t.now, t.index
 	t.noteAttempt(g, o, was)
+	t.recordPowerState(o)
 	t.putOperation(o)
 	g.Operation = ""
 	if c.Moved {

@@ -102,6 +102,9 @@ func requiredVersion(c Command) FeatureVersion {
 	if put, ok := c.(PutGroup); ok && put.Spec.PublishesCopies() {
 		return ReadTraffic
 	}
+	if usesVMPolicies(c) {
+		return VMPolicies
+	}
 	if usesRedisOptions(c) {
 		return RedisOptions
 	}

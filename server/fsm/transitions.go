@@ -505,7 +505,7 @@ func (t *tx) applyTransition(row *rule, m *pendingTransition) {
 		if row.trigger == TriggerClear || m.before.Health == forestall.HealthFailed && row.trigger == TriggerRecover {
 			r.Flaps++
 		}
-		r.HealthSince = t.now
+		r.HealthSince, r.Stopped = t.now, false
 	}
 	if r.Phase != m.before.Phase {
 		r.PhaseSince = t.now

@@ -161,6 +161,7 @@ func (t *tx) checkVMSpec(spec forestall.GroupSpec, bad func(field, value, remedy
 			bad(fmt.Sprintf("libvirt.migration.environments[%d]", i), string(env), "use an existing environment"+t.suggestEnvironments())
 		}
 	}
+	t.checkVMPolicy(spec, bad)
 	if l.Adopt == nil {
 		return
 	}

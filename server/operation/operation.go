@@ -53,6 +53,8 @@ type View struct {
 	// SourceFails is the lower bound of the time at which the source is predicted to fail,
 	// or zero.
 	SourceFails time.Time
+	// Serving holds which groups in libvirt.start_after are serving. It is set in StepOrder.
+	Serving map[forestall.GroupID]bool
 	// ShuttingDown holds when each of the group's nodes announced its shutdown, if it has.
 	ShuttingDown map[forestall.NodeID]time.Time
 }
@@ -224,6 +226,9 @@ func (r run) hold() (h forestall.Hold, effect fsm.ModeEffect, held bool) {
 }
 
 func (r run) byKind() Step {
+	if r.op.Step == StepOrder {
+		return r.awaitStartOrder()
+	}
 	if r.op.Relocates() {
 		return r.relocate()
 	}
@@ -239,6 +244,10 @@ func (r run) byKind() Step {
 		return r.failover()
 	case forestall.Restart:
 		return r.restart()
+	case forestall.StopVM:
+		return r.stopVM()
+	case forestall.StartVM:
+		return r.startStopped()
 	case forestall.RollingRestart:
 		return r.rollingRestart()
 	case forestall.Deprovision:

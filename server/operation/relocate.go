@@ -70,6 +70,9 @@ func (r run) relocate() Step {
 		if len(r.op.Steps) == 1 { // the first step of every failover
 			return do(r.advance("check", "postponed until %s is known to be able to run the VM", r.op.Node))
 		}
+		if r.spec.Stopped() {
+			return r.abort("libvirt.state is now stopped")
+		}
 		return r.fenceVM()
 	case "migrate":
 		res, pending, failure := r.runOn(r.op.SourceNode, forestall.VerbMigrate, r.migration().Timeout.D()+time.Minute)

@@ -23,6 +23,8 @@ func (r run) restart() Step {
 		return r.verifyRestart()
 	case r.op.Step == fsm.StepResume:
 		return r.resumePaused()
+	case r.op.Step == fsm.StepReset:
+		return r.resetGuest()
 	case first && r.single():
 		return r.restartWriter()
 	case first && r.forced():

@@ -35,7 +35,9 @@ func StepDeadline(s fsm.State, op forestall.Operation) time.Time {
 		return op.StepSince.Add(m.Resolved().Timeout.D() + time.Minute + taskSlack)
 	} else if m != nil && op.Step == stepQueue {
 		return run{s: s, op: op}.queuedUntil()
-	} else if m != nil && (op.Step == stepStart || op.Kind == forestall.Restart) {
+	} else if op.Step == StepOrder {
+		return op.StepSince.Add(orderLimit + taskSlack)
+	} else if m != nil && (op.Step == stepStart || op.Kind == forestall.StopVM || op.Kind == forestall.Restart) {
 		return StepStart(op).Add(bootWithin + taskSlack)
 	}
 	if op.Step == string(forestall.VerbProvision) || copiesData(op) {

@@ -46,6 +46,7 @@ func (r run) vmsAhead() (n int) {
 		switch o.Step {
 		case stepStart:
 			ahead = r.now.Sub(o.StepSince).Abs() < bootCountsFor
+		case StepOrder: // it may be waiting for this VM
 		case stepQueue:
 			ahead = cmp.Or(cmp.Compare(own, priority(g)), cmp.Compare(o.Sequence, r.op.Sequence)) < 0
 		default:
@@ -63,9 +64,12 @@ func (r run) queuedUntil() time.Time {
 	return r.op.StepSince.Add(reserveFor + time.Duration(1+r.s.UsedSlots(r.op.Node)/maxBooting)*bootCountsFor)
 }
 
-// bootStep returns the name of the first step on the VM's new node. A failover queues for a
-// boot slot first.
+// bootStep returns the name of the first step on the VM's new node. A failover first waits
+// for its start order and for a boot slot.
 func (r run) bootStep() string {
+	if r.op.Kind == forestall.Failover && len(r.spec.Libvirt.StartAfter) > 0 {
+		return StepOrder
+	}
 	if r.op.Kind == forestall.Failover {
 		return stepQueue
 	}

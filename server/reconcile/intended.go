@@ -29,6 +29,8 @@ func stopCause(s fsm.State, r forestall.Resource, view scheduler.View) string {
 		return "the deletion of its group"
 	case seen.StoppedByShutdown || !view.Nodes[r.Node].ShutdownSince.IsZero():
 		return "a shutdown of " + string(r.Node)
+	case r.Stopped:
+		return "libvirt.state"
 	case seen.Paused == forestall.PausedOnRequest:
 		return "a request to pause it"
 	case stoppedByOperation(r, op):

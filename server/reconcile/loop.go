@@ -246,6 +246,12 @@ func (l *Loop) plan(ctx context.Context, view scheduler.View, groups []forestall
 				op.Step = operation.StepKill
 			case scheduler.ClassPaused:
 				op.Step = fsm.StepResume
+			case scheduler.ClassReset:
+				op.Step = fsm.StepReset
+			default:
+				if g, _ := s.Group(d.Group); operation.WaitsForOthers(g.Spec, op.Kind) {
+					op.Step = operation.StepOrder
+				}
 			}
 			commands = append(commands, fsm.StartOperation{Operation: op})
 		}

@@ -47,6 +47,7 @@ func (l *Loop) advanceOnce(ctx context.Context, ids []forestall.OperationID, now
 			g, _ := s.Group(op.Group)
 			seen.Replaceable = g.Spec.Capabilities().HoldsData && scheduler.Replaceable(s, l.cfg.Seen.View(s, now), g, now)
 		}
+		seen.Serving = l.servingDependencies(s, op, now)
 		step := l.next(s, op, seen, now)
 		for i, t := range step.Tasks {
 			if b := l.breakGlassFor(op, t.Resource); b != nil {
@@ -98,11 +99,14 @@ func (l *Loop) breakGlassFor(op forestall.Operation, r forestall.ResourceID) *fo
 
 func (l *Loop) finished(op forestall.Operation) {
 	l.cfg.Listener.Ended(op)
+	if op.Kind == forestall.StopVM && op.State == forestall.Succeeded {
+		l.stopped[op.Source] = intendedStop{op.EndedAt, "libvirt.state"}
+	}
 	l.cfg.Log.Info("operation ended", "operation", op.ID, "group", op.Group, "reason", string(op.State)+" "+op.Error, "took", op.EndedAt.Sub(op.CreatedAt))
 	if dst, _ := l.cfg.State().Resource(op.Destination); op.NoReturn && dst.Role == forestall.RoleWriter && dst.Health == forestall.Unknown {
 		l.cfg.Seen.Restarted(dst.ID, op.EndedAt) // its promotion started it, so earlier reports show it as stopped
 	}
-	if (op.Kind == forestall.Restart || op.Kind == forestall.Failover && op.Relocates()) && op.State == forestall.Succeeded {
+	if (op.Kind == forestall.Restart || op.Kind == forestall.StartVM || op.Kind == forestall.Failover && op.Relocates()) && op.State == forestall.Succeeded {
 		l.cfg.Seen.Restarted(op.Source, op.EndedAt)
 	}
 	if dst, ok := l.cfg.State().Resource(op.Destination); ok && op.State == forestall.Succeeded && op.Kind == forestall.PreProvision {

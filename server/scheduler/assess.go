@@ -29,6 +29,7 @@ func AssessGroups(s fsm.State, v View, groups []forestall.GroupID, now time.Time
 	writing := map[forestall.GroupID]bool{}
 	// Groups that are not assessed. A group that is being released stops reporting, which is not
 	// a failure. After a state recovery, the stored resources may differ from the real ones.
+	// A stopped VM is down on purpose.
 	released := map[forestall.GroupID]bool{}
 	holdsData := map[forestall.GroupID]bool{}
 	restarting := map[forestall.ResourceID]bool{} // planned downtime is not a failure
@@ -42,7 +43,7 @@ func AssessGroups(s fsm.State, v View, groups []forestall.GroupID, now time.Time
 		if !ok {
 			g, _ := s.Group(r.Group)
 			op, _ := s.Operation(g.Operation)
-			p, released[r.Group] = g.Spec.WithDefaults().Policy, fsm.HandBackMode(op) != "" || g.Recovery != nil
+			p, released[r.Group] = g.Spec.WithDefaults().Policy, fsm.HandBackMode(op) != "" || g.Recovery != nil || g.Spec.Stopped() || op.Kind == forestall.StopVM
 			policies[r.Group], restarting[fsm.Restarting(op)] = p, true
 			holdsData[r.Group] = g.Spec.Capabilities().HoldsData
 			if op.Relocates() && op.NoReturn { // its new node has not reported yet
@@ -52,7 +53,7 @@ func AssessGroups(s fsm.State, v View, groups []forestall.GroupID, now time.Time
 				writing[r.Group] = true
 			}
 		}
-		if released[r.Group] || restarting[r.ID] {
+		if released[r.Group] || restarting[r.ID] || awaitsStart(&r, v) {
 			continue
 		}
 		a := newAssessment(r, p, v, holds, now)

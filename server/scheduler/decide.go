@@ -55,6 +55,9 @@ func (k *situation) choose() forestall.Decision {
 	if k.in.Asked != nil {
 		return k.evaluate(forestall.ClassManual, k.requestedVMMove(k.requestedProposal()))
 	}
+	if k.stoppedVM() {
+		return k.evaluate("stopped", k.applyDesiredState())
+	}
 	var vetoed *forestall.Decision
 	for _, c := range slices.Insert(k.withCommands(k.rules()), 0, k.shutdownRules()...) {
 		if !c.when(k) {
@@ -84,7 +87,8 @@ type proposal struct {
 	place      *placement // placement of a new resource
 	baseline   *placement // placement of a rollout's baseline instance
 	predictive bool
-	failback   bool              // a migration to the home environment
+	elective   bool              // a migration off a healthy host, such as a failback
+	reset      bool              // a restart that only resets a hung guest
 	resume     bool              // a restart that only resumes a paused VM
 	handOver   bool              // the source's host is shutting down
 	consented  bool              // needs no approval, because the operator applied the spec
@@ -185,7 +189,12 @@ func (k *situation) describe(p proposal, d forestall.Decision) string {
 			where = fmt.Sprintf("on %s %s", d.Node, where)
 		}
 		return fmt.Sprintf("provision %s (%s) %s", d.Destination, d.Tier, where)
+	case forestall.StopVM, forestall.StartVM:
+		return fmt.Sprintf("%s %s", p.kind, d.Source)
 	case forestall.Restart:
+		if p.reset {
+			return "reset " + string(d.Source)
+		}
 		if p.resume {
 			return "resume " + string(d.Source)
 		}

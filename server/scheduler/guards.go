@@ -63,6 +63,9 @@ func (k *situation) guardsFor(p proposal) []check {
 }
 
 func (k *situation) guardsOf(p proposal) []check {
+	if k.in.Asked != nil && k.in.Spec.Stopped() {
+		return []check{notStopped}
+	}
 	if p.handOver {
 		return k.handOverGuards(p)
 	}
@@ -109,6 +112,11 @@ func (k *situation) guardsOf(p proposal) []check {
 		}
 	case forestall.Restart:
 		all = []check{operation, stillFailing, retry, hold} // a restart moves nothing, so it uses no budget
+		if p.reset {                                        // many guests hang together when their storage does
+			all = append(all, storm)
+		}
+	case forestall.StopVM, forestall.StartVM:
+		all = []check{operation, retry, hold}
 	case forestall.PreProvision:
 		all = []check{operation, retry, hold}
 		if p.predictive {

@@ -114,7 +114,7 @@ func (k *situation) placeIn(env forestall.EnvironmentID, tier forestall.Tier) *p
 // placeAmong chooses one of the selected nodes in env. In order of priority, it prefers a node without two recent
 // failed attempts (its disk may be full), a passed takeover check, more disk space if the source's disk is filling, a
 // lower node score, fewer of the group's resources, fewer failed attempts, tighter packing of
-// a provider's hosts, less load, and a lower ID.
+// a provider's hosts, more free memory for a VM, less load, and a lower ID.
 func (k *situation) placeAmong(env forestall.EnvironmentID, tier forestall.Tier, selected func(forestall.Node) bool) *placement {
 	p := &placement{env: env, tier: tier}
 	e := k.environment(env)
@@ -127,6 +127,7 @@ func (k *situation) placeAmong(env forestall.EnvironmentID, tier forestall.Tier,
 	var held []NodeInfo
 	fit := make([]NodeInfo, 0, len(e.Nodes))
 	only, there := k.adoptionNode(), false
+	memory := memoryFilter{need: k.newVMMemory()}
 	for _, n := range e.Nodes {
 		slots += n.Slots
 		there = there || n.ID == only
@@ -135,7 +136,7 @@ func (k *situation) placeAmong(env forestall.EnvironmentID, tier forestall.Tier,
 		case !n.Alive || !n.Connected || n.shuttingDown() || n.Late || n.Used >= n.Slots:
 		case k.excludedAsSourceNode(n.ID):
 		case !suits(n, sizes):
-		case k.occupied(n.ID), k.hasCopy(n.ID):
+		case k.occupied(n.ID), k.hasCopy(n.ID), !memory.admits(n):
 		case k.holdOnNode(e.Environment.ID, n.ID) != nil:
 			held = append(held, n)
 		default:
@@ -160,7 +161,7 @@ func (k *situation) placeAmong(env forestall.EnvironmentID, tier forestall.Tier,
 		best := slices.MinFunc(fit, func(a, b NodeInfo) int {
 			return cmp.Or(cmp.Compare(max(1, failed[a.ID]), max(1, failed[b.ID])),
 				k.takeoverRank(forestall.PreProvision, a.ID, "")-k.takeoverRank(forestall.PreProvision, b.ID, ""),
-				k.lacksRoom(a)-k.lacksRoom(b), cmp.Compare(a.Risk, b.Risk), cmp.Compare(k.resourcesOn(a.ID), k.resourcesOn(b.ID)), cmp.Compare(failed[a.ID], failed[b.ID]), cmp.Compare(packing(a), packing(b)), cmp.Compare(a.Used*b.Slots, b.Used*a.Slots), strings.Compare(string(a.ID), string(b.ID)))
+				k.lacksRoom(a)-k.lacksRoom(b), cmp.Compare(a.Risk, b.Risk), cmp.Compare(k.resourcesOn(a.ID)+k.conflictsOn(a.ID), k.resourcesOn(b.ID)+k.conflictsOn(b.ID)), cmp.Compare(failed[a.ID], failed[b.ID]), cmp.Compare(packing(a), packing(b)), k.memoryRank(a)-k.memoryRank(b), cmp.Compare(a.Used*b.Slots, b.Used*a.Slots), strings.Compare(string(a.ID), string(b.ID)))
 		})
 		p.node, p.size = best.ID, best.Size
 		p.noteRisk(fit)
@@ -175,7 +176,7 @@ func (k *situation) placeAmong(env forestall.EnvironmentID, tier forestall.Tier,
 	}
 	p.checks = append(p.checks,
 		slotLimit(e, limit),
-		guard("destination-capacity", len(fit) > 0, fmt.Sprintf("%s nodes in %s are eligible (%s, not paused, with a free slot, and hosting no other copy of the data)", e.eligible(len(fit)), env, criteria), "at least 1", "add a node or a slot in "+string(env)),
+		memory.explain(guard("destination-capacity", len(fit) > 0, fmt.Sprintf("%s nodes in %s are eligible (%s, not paused, with a free slot, and hosting no other copy of the data)", e.eligible(len(fit)), env, criteria), "at least 1", "add a node or a slot in "+string(env)), ""),
 	)
 	return p
 }

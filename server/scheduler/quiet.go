@@ -20,6 +20,8 @@ func Quiet(s fsm.State, v View, g forestall.Group, now time.Time) bool {
 		score, seen := v.Scores[r.ID], v.Seen[r.ID]
 		runs := r.IsActive() || r.Tier == forestall.Hot
 		switch {
+		case g.Spec.Stopped():
+			return r.Stopped && seen.Running != "yes"
 		case r.Health != forestall.Healthy, r.Phase != forestall.Steady, !recent(seen.At, now):
 			return false
 		case seen.Silent, showsFault(r, score, seen, threshold):

@@ -176,7 +176,7 @@ func size(bytes int64) string {
 // provisions a standby or moves because of the source's own risk.
 func (k *situation) remedyGuardFor(p proposal) (forestall.Guard, string) {
 	switch {
-	case !p.predictive || p.forGroup != "" || p.failback || p.kind == forestall.Failback:
+	case !p.predictive || p.forGroup != "" || p.elective || p.kind == forestall.Failback:
 	case p.place != nil:
 		return k.remedyGuard(p.place.node, nil)
 	case p.dest != nil:
@@ -227,7 +227,7 @@ func (k *situation) explainRemedy(p *proposal, d *forestall.Decision) {
 	if p.kind == forestall.Remedy {
 		d.Signal = p.signal
 	}
-	if !p.act || !p.predictive || p.forGroup != "" || p.failback || p.kind == forestall.Failback {
+	if !p.act || !p.predictive || p.forGroup != "" || p.elective || p.kind == forestall.Failback {
 		return
 	}
 	g, series := k.remedyGuardFor(*p)

@@ -31,7 +31,7 @@ func (n NodeInfo) shuttingDown() bool { return !n.ShutdownSince.IsZero() }
 // empty, only that host counts.
 func (k *situation) leaving(node forestall.NodeID) *Member {
 	for _, m := range k.active {
-		if m.Health != forestall.HealthFailed && (node == "" || m.Node == node) && k.node(m).shuttingDown() && !m.stoppedByShutdown() {
+		if m.Health != forestall.HealthFailed && (node == "" || m.Node == node) && k.node(m).shuttingDown() && !m.Stopped && !m.stoppedByShutdown() {
 			return m
 		}
 	}

@@ -36,7 +36,8 @@ type Snapshot struct {
 	Sizing     *Sizing                               `json:"sizing,omitempty"`     // nil unless the group uses capacity management
 	Remedies   []forestall.RemedyAttempt             `json:"remedies,omitempty"`   // oldest first
 	Took       Durations                             `json:"took,omitzero"`        // measured only while a score is elevated
-	Checks     []TakeoverCheck                       `json:"checks,omitempty"`     // they only rank destinations
+	VM         VMContext                             `json:"vm,omitzero"`
+	Checks     []TakeoverCheck                       `json:"checks,omitempty"` // they only rank destinations
 }
 
 // Status is the part of a group's replicated state that the planner uses.
@@ -119,6 +120,7 @@ type NodeInfo struct {
 	Labels forestall.Labels `json:"labels,omitempty"`
 
 	DiskFree      int64     `json:"disk_free,omitempty"`     // see NodeObservation
+	MemoryFree    int64     `json:"memory_free,omitempty"`   // see NodeObservation; less the VMs that are arriving
 	ShutdownSince time.Time `json:"shutdown_since,omitzero"` // see NodeObservation; zero unless Connected
 	HandsOver     bool      `json:"hands_over,omitempty"`    // it is shutting down, and the cluster has fsm.ShutdownHandOver
 }
@@ -171,6 +173,7 @@ type fleetTotals struct {
 	starts       map[forestall.NodeID]int        // see NodeInfo.Starting
 	storms       map[forestall.EnvironmentID]bool
 	holds        []forestall.Hold
+	vms          vmTotals
 	units        map[forestall.GroupID][]forestall.GroupID
 	related      map[forestall.GroupID]*RelatedGroup
 	environments map[forestall.EnvironmentID]EnvironmentInfo // cache, filled on demand
@@ -179,7 +182,7 @@ type fleetTotals struct {
 
 func newFleetTotals(s fsm.State, v View, now time.Time) *fleetTotals {
 	c := &fleetTotals{
-		state: s, view: v, now: now.UTC().Round(0),
+		state: s, view: v, now: now.UTC().Round(0), vms: newVMTotals(),
 		budgets: Budgets{PredictiveIn: map[forestall.EnvironmentID]int{}, DrillsIn: map[forestall.EnvironmentID]int{}},
 		inEnv:   map[forestall.EnvironmentID]int{}, onNode: map[forestall.NodeID]int{}, starts: map[forestall.NodeID]int{},
 		storms: map[forestall.EnvironmentID]bool{}, units: s.Units(), related: map[forestall.GroupID]*RelatedGroup{}, environments: map[forestall.EnvironmentID]EnvironmentInfo{},
@@ -213,6 +216,10 @@ func (c *fleetTotals) chargeBudgets(op forestall.Operation) {
 	if r, ok := c.state.Resource(op.Destination); ok && op.Kind == forestall.Drill {
 		c.budgets.DrillsIn[r.Environment]++
 	}
+	c.reserveMemory(op)
+	if c.joinsEvacuation(op) {
+		return
+	}
 	switch fsm.BudgetFor(op) {
 	case fsm.PredictiveBudget:
 		c.budgets.Predictive++
@@ -226,6 +233,9 @@ func (c *fleetTotals) chargeBudgets(op forestall.Operation) {
 // account charges a decision that will start an operation to the fleet's budgets and slot
 // counts, so that later decisions in this plan see its effect.
 func (c *fleetTotals) account(d forestall.Decision) {
+	if d.Operation != "" && d.Node != "" { // also a proposal, so that only one of two VMs is moved apart
+		c.vms.planned[d.Group] = Start(d, "", c.state)
+	}
 	if d.Operation == "" || d.Autonomy == forestall.Approve {
 		return
 	}
@@ -329,6 +339,7 @@ func (c *fleetTotals) groupSnapshot(g forestall.Group, more ...forestall.Environ
 	if c.view.Prerequisites != nil {
 		in.Checks = c.view.Prerequisites.Checks(spec.ID)
 	}
+	in.VM = c.vmContext(g, in.Members)
 	c.measure(g, &in)
 	c.addHistory(g, &in)
 	c.applySizing(&in)
@@ -363,7 +374,7 @@ func (c *fleetTotals) environment(e forestall.Environment) EnvironmentInfo {
 	p.Nodes = slices.Grow(p.Nodes, len(nodes))
 	for _, n := range nodes {
 		seen := c.view.Nodes[n.Node]
-		p.Nodes = append(p.Nodes, NodeInfo{ID: n.Node, Labels: n.Labels, Slots: n.Slots, Used: n.Used + c.onNode[n.Node], Alive: seen.Alive, Connected: seen.Connected, Late: seen.Late, Starting: c.starts[n.Node], Fence: seen.Fence, Risk: placementRisk(seen.Risk), DiskFree: seen.DiskFree})
+		p.Nodes = append(p.Nodes, NodeInfo{ID: n.Node, Labels: n.Labels, Slots: n.Slots, Used: n.Used + c.onNode[n.Node], Alive: seen.Alive, Connected: seen.Connected, Late: seen.Late, Starting: c.starts[n.Node], Fence: seen.Fence, Risk: placementRisk(seen.Risk), DiskFree: seen.DiskFree, MemoryFree: c.memoryFree(n.Node, seen)})
 		if site := &p.Nodes[len(p.Nodes)-1]; seen.Connected && !seen.ShutdownSince.IsZero() {
 			site.ShutdownSince, site.HandsOver = encodable(seen.ShutdownSince), c.state.Has(fsm.ShutdownHandOver)
 		}

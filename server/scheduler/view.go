@@ -167,6 +167,8 @@ type NodeObservation struct {
 
 	// DiskFree is the approximate number of free bytes for new resources, or 0 if unknown.
 	DiskFree int64 `json:"disk_free,omitempty"`
+	// MemoryFree is the approximate number of bytes of memory for new VMs, or 0 if unknown.
+	MemoryFree int64 `json:"memory_free,omitempty"`
 	// ShutdownSince is when the node announced its shutdown, or zero.
 	ShutdownSince time.Time `json:"shutdown_since,omitzero"`
 }

@@ -18,10 +18,12 @@ func (k *situation) vmPolicy() []rule {
 	return []rule{
 		k.pauseRule(),
 		{"failed-relocate", true, (*situation).needsRelocation, (*situation).restartElsewhere},
+		{ClassReset, false, (*situation).resettable, (*situation).resetGuest},
 		{"failed-guest", false, func(k *situation) bool { return k.singleVM() && k.failed() && !k.exited(k.source) }, (*situation).awaitGuest},
 		{"risk-migrate", false, (*situation).evacuating, (*situation).evacuate},
 		{"risk-guest", false, func(k *situation) bool { return k.singleVM() && !k.failed() && k.atRisk() && k.scored(k.source) }, (*situation).keepGuest},
 		{"failback", true, func(k *situation) bool { return k.failbackDue() && len(k.standbysIn(k.in.Spec.Home)) == 0 }, (*situation).migrateHome},
+		{"anti-affinity", true, func(k *situation) bool { return k.conflicting() != nil }, (*situation).separate},
 		{"steady", false, func(k *situation) bool { return k.singleVM() && !k.failed() && k.scored(k.source) }, (*situation).evacuate},
 	}
 }
@@ -84,6 +86,9 @@ func (k *situation) evacuate() proposal {
 		act: k.hypervisorAtRisk(k.pol.Activate), kind: forestall.Migrate, predictive: true,
 		source: k.source, place: k.placeVM(forestall.Migrate, k.source, "", ""), why: k.describeScore("activate", k.pol.Activate),
 	}
+	if !p.act && k.evacuationDue() {
+		p.act, p.why = true, k.describeScore("preprovision", k.pol.PreProvision)+"; "+k.describeDeadline()
+	}
 	if k.hypervisorAtRisk(k.pol.PreProvision) {
 		p.why = fmt.Sprintf("hypervisor %s is at risk: %s", k.source.Node, p.why)
 	}
@@ -96,7 +101,7 @@ func (k *situation) keepGuest() proposal {
 
 func (k *situation) migrateHome() proposal {
 	p := k.failback()
-	p.kind, p.dest, p.failback, p.place = forestall.Migrate, nil, true, k.placeVM(forestall.Migrate, p.source, k.in.Spec.Home, "")
+	p.kind, p.dest, p.elective, p.place = forestall.Migrate, nil, true, k.placeVM(forestall.Migrate, p.source, k.in.Spec.Home, "")
 	return p
 }
 
@@ -119,8 +124,9 @@ func (k *situation) requestedVMMove(p proposal) proposal {
 }
 
 // placeVM selects another node for m, in env and equal to only if those are given. It
-// prefers fewer failed attempts, a passed takeover check, a lower node score, fewer VMs of the group, the same
-// environment, fewer VMs that are about to boot, and less load.
+// prefers fewer failed attempts, a passed takeover check, a lower node score, fewer VMs of the group or its anti-affinity,
+// the same environment, fewer VMs that are about to boot, more free memory, and less load. An
+// operator who names the node may overcommit its memory.
 func (k *situation) placeVM(kind forestall.OperationKind, m *Member, env forestall.EnvironmentID, only forestall.NodeID) *placement {
 	p := &placement{}
 	if m == nil {
@@ -128,7 +134,7 @@ func (k *situation) placeVM(kind forestall.OperationKind, m *Member, env foresta
 	}
 	var best []int
 	var searched []forestall.EnvironmentID
-	eligible := 0
+	eligible, memory := 0, memoryFilter{need: m.VM.Memory}
 	for _, e := range k.in.Places {
 		if env != "" && e.ID != env {
 			continue
@@ -139,10 +145,10 @@ func (k *situation) placeVM(kind forestall.OperationKind, m *Member, env foresta
 			avoided := k.holdOnNode(e.ID, n.ID) != nil || k.insideVM(n.ID)
 			unavailable := !n.Connected || n.shuttingDown() || n.Late || n.Used >= n.Slots
 			excluded := n.ID != only && (only != "" || avoided) || !k.in.Spec.Selects(n.in(e.ID))
-			if n.ID == m.Node || full || unavailable || excluded {
+			if n.ID == m.Node || full || unavailable || excluded || only == "" && !memory.admits(n) {
 				continue
 			}
-			rank := []int{0, k.takeoverRank(kind, n.ID, m.ID), n.Risk, k.resourcesOn(n.ID), 0, n.Starting, 1000 * n.Used / n.Slots}
+			rank := []int{0, k.takeoverRank(kind, n.ID, m.ID), n.Risk, k.resourcesOn(n.ID) + k.conflictsOn(n.ID), 0, n.Starting, k.memoryRank(n), 1000 * n.Used / n.Slots}
 			for _, failed := range k.attempt(kind).Nodes {
 				if failed == n.ID {
 					rank[0]++
@@ -162,6 +168,10 @@ func (k *situation) placeVM(kind forestall.OperationKind, m *Member, env foresta
 	}
 	p.checks = []forestall.Guard{guard("destination-capacity", eligible > 0, value,
 		fmt.Sprintf("a connected node other than %s, with a free slot and not in maintenance", m.Node), "add a hypervisor, or list its environment in libvirt.migration.environments")}
+	p.checks[0] = memory.explain(p.checks[0], fmt.Sprintf("; to overcommit a node, run forestall group %s %s --to NODE", kind, k.in.Spec.ID))
+	if k.conflictsOn(p.node) > 0 {
+		p.why = fmt.Sprintf("%s already has a VM of anti-affinity %s", p.node, k.in.Spec.Libvirt.AntiAffinity)
+	}
 	return p
 }
 
@@ -182,10 +192,12 @@ func (k *situation) vmGuards(p proposal) []check {
 		return append([]check{sourceValid}, append(all, coolDown, hold, storm)...)
 	case failover:
 		return slices.Concat(all, []check{stoppable, stillFailing, retry, hold}, k.failoverOrderGuards(), []check{autonomous})
-	case !p.failback:
-		all = append([]check{prediction, suspicion, freshness, cause, moveRemovesRisk, benefit}, all...)
+	case p.elective:
+		all = append(all, keepsApart)
+	default:
+		all = append([]check{prediction, evacuationSuspicion, freshness, cause, moveRemovesRisk, benefit}, all...)
 	}
-	return append(all, saferNode, coolDown, retry, hold, window, storm, budgetDomain, budgetFleet, autonomous)
+	return slices.Concat(all, []check{saferNode, coolDown, retry, hold, window, storm}, k.migrationBudgets(p), []check{autonomous})
 }
 
 // saferNode checks that the destination is not at risk too.
@@ -255,5 +267,8 @@ func plannerLibvirt(l *forestall.LibvirtSpec) *forestall.LibvirtSpec {
 	if l == nil {
 		return nil
 	}
-	return &forestall.LibvirtSpec{Storage: l.Storage, Adopt: l.Adopt, GuestNode: l.GuestNode, Migration: forestall.MigrationSpec{Environments: l.Migration.Environments}}
+	return &forestall.LibvirtSpec{
+		Storage: l.Storage, Adopt: l.Adopt, GuestNode: l.GuestNode, Migration: forestall.MigrationSpec{Environments: l.Migration.Environments},
+		Memory: l.Memory, State: l.State, ResetAfter: l.ResetAfter, AntiAffinity: l.AntiAffinity,
+	}
 }

@@ -32,21 +32,45 @@ func TestVMDecisions(t *testing.T) {
 		}
 	}
 	fence := func(in *Snapshot) { in.Places[0].Nodes[0].Fence = "fence_ipmilan" }
+	reset := func(in *Snapshot) {
+		m := &in.Members[0]
+		in.Spec.Libvirt.ResetAfter, m.HealthSince, m.Seen.FailingSince = forestall.Duration(time.Minute), noon.Add(-90*time.Second), noon.Add(-90*time.Second)
+	}
+	maintenance := func(in *Snapshot) {
+		in.Holds = []forestall.Hold{{Mode: forestall.Maintenance, Scope: forestall.ScopeFleet}}
+	}
+	stopped := func(in *Snapshot) { in.Spec.Libvirt.State = forestall.DesiredStopped }
+	noMemory := func(in *Snapshot) { in.Members[0].VM.Memory, in.Places[1].Nodes[0].MemoryFree = 2<<30, 1<<30 }
 	ask := func(a Request) edit { return func(in *Snapshot) { in.Asked = &a } }
 	for name, c := range map[string]struct {
 		edits []edit
 		want  forestall.OperationKind
 		veto  string
 	}{
-		"hypervisor at risk":            {[]edit{single, hypervisor}, forestall.Migrate, ""},
-		"hypervisor at risk, standby":   {[]edit{hypervisor}, forestall.Migrate, ""},
-		"guest at risk":                 {[]edit{single}, "", ""},
-		"guest at risk, standby":        {nil, forestall.Switchover, ""},
-		"destination at risk":           {[]edit{single, hypervisor, func(in *Snapshot) { in.Places[1].Nodes[0].Risk = 80 }}, "", "destination-healthier"},
-		"destination full":              {[]edit{single, hypervisor, func(in *Snapshot) { in.Places[1].Nodes[0].Used = 4 }}, "", "destination-capacity"},
-		"failed migration, standby":     {[]edit{hypervisor, func(in *Snapshot) { in.Attempts = []Attempt{{Kind: forestall.Migrate, Failures: 1, EndedAt: noon}} }}, forestall.Switchover, ""},
-		"crashed":                       {[]edit{single, killed}, forestall.Restart, ""},
-		"rebooting guest":               {[]edit{single, hung, fence}, "", ""},
+		"hypervisor at risk":          {[]edit{single, hypervisor}, forestall.Migrate, ""},
+		"hypervisor at risk, standby": {[]edit{hypervisor}, forestall.Migrate, ""},
+		"guest at risk":               {[]edit{single}, "", ""},
+		"guest at risk, standby":      {nil, forestall.Switchover, ""},
+		"destination at risk":         {[]edit{single, hypervisor, func(in *Snapshot) { in.Places[1].Nodes[0].Risk = 80 }}, "", "destination-healthier"},
+		"destination full":            {[]edit{single, hypervisor, func(in *Snapshot) { in.Places[1].Nodes[0].Used = 4 }}, "", "destination-capacity"},
+		"failed migration, standby":   {[]edit{hypervisor, func(in *Snapshot) { in.Attempts = []Attempt{{Kind: forestall.Migrate, Failures: 1, EndedAt: noon}} }}, forestall.Switchover, ""},
+		"crashed":                     {[]edit{single, killed}, forestall.Restart, ""},
+		"rebooting guest":             {[]edit{single, hung, fence}, "", ""},
+		"hung guest":                  {[]edit{single, hung, reset}, forestall.Restart, ""},
+		"hung guest, second reset":    {[]edit{single, hung, reset, func(in *Snapshot) { in.VM.Resets = 1 }}, "", ""},
+		"hung guest, maintenance":     {[]edit{single, hung, reset, maintenance}, "", "hold"},
+		"hung guest, storm":           {[]edit{single, hung, reset, func(in *Snapshot) { in.Places[0].Storm = true }}, "", "storm"},
+		"hung guest, migrating": {[]edit{single, hung, reset, func(in *Snapshot) {
+			in.Status.Operation = &RunningOperation{Kind: forestall.Migrate, State: forestall.Running}
+		}}, "", "operation"},
+		"no reset while paused":         {[]edit{single, paused(forestall.PausedOnRequest), reset}, "", ""},
+		"no reset if only cut off":      {[]edit{single, hung, reset, func(in *Snapshot) { in.Members[0].Seen.Ready = true }}, "", ""},
+		"stopped":                       {[]edit{single, hypervisor, stopped}, forestall.StopVM, ""},
+		"stopped, paused":               {[]edit{single, full, stopped}, "", ""},
+		"stopped, lost host":            {[]edit{single, lost, fence, stopped}, "", ""},
+		"no memory":                     {[]edit{single, lost, fence, noMemory}, "", "destination-capacity"},
+		"no memory, named node":         {[]edit{single, lost, fence, noMemory, ask(Request{Kind: forestall.Failover, Node: "west-1"})}, forestall.Failover, ""},
+		"lost host, anti-affinity":      {[]edit{single, lost, fence, func(in *Snapshot) { in.VM.Avoid = []forestall.NodeID{"west-1"} }}, forestall.Failover, ""},
 		"full disk":                     {[]edit{single, full}, forestall.Restart, ""},
 		"full disk, back-off":           {[]edit{single, full, failed(forestall.Restart, 0)}, "", "retry"},
 		"full disk, many restarts":      {[]edit{single, full, failed(forestall.Restart, time.Minute), func(in *Snapshot) { in.Members[0].Restarts = 9 }}, forestall.Restart, ""},

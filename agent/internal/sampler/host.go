@@ -47,13 +47,13 @@ func (s *Sampler) reportHost(now time.Time, targets []collect.Target) {
 		}
 	}
 	faults := s.cfg.Pipeline.HostFaults()
-	if s.samples++; s.samples%hostReportEvery != 1 && len(faults) == 0 {
+	if s.samples++; s.samples%hostReportEvery != 1 && len(faults) == 0 && !s.memoryChanged() {
 		return
 	}
 	risks := append(s.cfg.Pipeline.HostForecasts(nodeHorizon), forestall.Evidence{Signal: "hardware." + worst.Component, Value: worst.Probability, Reason: worst.Reason})
 	r := &forestall.HostReport{Risk: nodeRisk(append(risks, faults...)), Watched: boundWatched(slices.Concat(s.hardware.Watched(), s.cfg.Collector.Watched(), s.cfg.Monitoring.Watched()))}
-	r.DiskFree = s.diskFree()
-	if old := s.report.Load(); old == nil || old.DiskFree != r.DiskFree || !slices.Equal(old.Risk.Why, r.Risk.Why) || !slices.Equal(old.Watched, r.Watched) {
+	r.DiskFree, r.MemoryFree = s.diskFree(), s.memory.Load()
+	if old := s.report.Load(); old == nil || old.DiskFree != r.DiskFree || old.MemoryFree != r.MemoryFree || !slices.Equal(old.Risk.Why, r.Risk.Why) || !slices.Equal(old.Watched, r.Watched) {
 		s.report.Store(r)
 	}
 }

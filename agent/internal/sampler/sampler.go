@@ -18,6 +18,7 @@ import (
 	"github.com/forestall/forestall/agent/internal/datadir"
 	"github.com/forestall/forestall/agent/internal/monitoring"
 	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/drivers"
 	"github.com/forestall/forestall/internal/host/hardware"
 	"github.com/forestall/forestall/internal/series/recording"
 )
@@ -55,6 +56,8 @@ type Config struct {
 	IgnoreHardware []string
 	// ReportDiskFree adds the free space of Dir to the host report.
 	ReportDiskFree bool
+	// Drivers supplies the free memory for the host report, if one is a drivers.MemoryReporter.
+	Drivers map[string]drivers.Driver
 }
 
 // Sampler samples the host and its resources. Its methods may be called while Run is running.
@@ -64,6 +67,7 @@ type Sampler struct {
 	samples   int                                  // used only by Run
 	sampled   atomic.Int64                         // time of the last sample in Unix nanoseconds, or 0
 	report    atomic.Pointer[forestall.HostReport] // replaced only when it changes
+	memory    atomic.Int64                         // see watchMemory
 	forecasts forecastReport
 }
 
@@ -99,6 +103,7 @@ func (s *Sampler) Run(ctx context.Context) error {
 	defer cancel()
 	background.Go(func() { s.cfg.Recorder.Run(ctx.Done(), s.cfg.Log) })
 	background.Go(func() { histories.run(ctx) })
+	background.Go(func() { s.watchMemory(ctx) })
 	background.Go(func() { s.cfg.Monitoring.Seed(ctx, s.cfg.Pipeline) })
 	saved := time.Now()
 	var resources []Resource

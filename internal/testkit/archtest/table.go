@@ -317,7 +317,7 @@ var table = []row{
 		from: "agent/internal/sampler",
 		may: []string{
 			".", "agent/collect", "agent/evidence", "agent/internal/assignment", "agent/internal/datadir", "agent/internal/monitoring",
-			"api/convert", "api/forestallpb", "internal/file/durable", "internal/host/hardware", "internal/series/outlook",
+			"api/convert", "api/forestallpb", "drivers", "internal/file/durable", "internal/host/hardware", "internal/series/outlook",
 			"internal/series/recording",
 		},
 		third: []string{"golang.org/x/sys"},

@@ -151,7 +151,7 @@ func needsAttention(k forestall.OperationKind) bool {
 // the group. An instance without observations is unknown, which raises another alert (safety
 // rule 7).
 func (in ruleInput) downReason(g forestall.Group) string {
-	if g.Deleting {
+	if g.Deleting || g.Spec.Stopped() {
 		return ""
 	}
 	var bad []string
@@ -203,6 +203,8 @@ func (in ruleInput) beingRestored(g forestall.Group) bool {
 	switch {
 	case !ok:
 		return false
+	case op.Kind == forestall.StartVM, op.Kind == forestall.StopVM:
+		return true
 	case op.Kind == forestall.PreProvision:
 		return len(g.Route.Endpoints) == 0
 	}

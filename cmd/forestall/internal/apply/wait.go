@@ -39,6 +39,11 @@ func waitUntilServed(ctx context.Context, env *cli.Env, c *client.Client, change
 				}
 			}
 		}
+		if g := r.GetGroup(); g.GetSpec().GetLibvirt().GetState() == forestall.DesiredStopped {
+			stopped := g.GetState() == string(forestall.Stopped)
+			fmt.Fprint(env.Out, format.If(stopped && env.Output == "table", "group "+id+" is stopped\n"))
+			return format.If(!stopped, currentActivity(r)), nil
+		}
 		missing := unmetConditions(r, nodes)
 		watches := listedMembers(r.GetGroup()) > 0 && !strings.Contains(r.GetDecision().GetReason(), "guard autonomy")
 		if missing != "" && !watches && r.GetGroup().GetSpec().GetPolicy().GetAutonomy() == string(forestall.Observe) {

@@ -41,7 +41,7 @@ func planDrain(ctx context.Context, env *cli.Env, c *client.Client, scope, name,
 	var blocked []string
 	for _, g := range groups {
 		for _, r := range g.GetResources() {
-			if !query.IsActive(r) || !inScope(r) {
+			if !query.IsActive(r) || !inScope(r) || r.GetStopped() {
 				continue
 			}
 			move, why, err := findMove(ctx, env, c, g, r, inScope, reason)

@@ -1,0 +1,76 @@
+package rpc
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/api/convert"
+	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/internal/spec/conf"
+)
+
+// DiscoveryBackend is an optional part of a Backend. If it is implemented, the server also offers
+// the Discovery service.
+type DiscoveryBackend interface {
+	// Discover returns the workloads of base.Driver on a node, by name. Their specs start from base.
+	Discover(ctx context.Context, node forestall.Node, base forestall.GroupSpec) ([]forestall.Workload, error)
+}
+
+type discoveryService struct {
+	forestallpb.UnimplementedDiscoveryServer
+	plane   *controlPlane
+	backend DiscoveryBackend
+}
+
+func (s discoveryService) ListWorkloads(ctx context.Context, r *forestallpb.ListWorkloadsRequest) (*forestallpb.ListWorkloadsResponse, error) {
+	state, err := s.plane.read(ctx, "")
+	if err != nil {
+		return nil, err
+	}
+	node, known := state.Node(forestall.NodeID(r.GetNode()))
+	if !known {
+		return nil, unknown("node", r.GetNode())
+	}
+	base, err := discoveryBase(r, node)
+	if err != nil {
+		return nil, err
+	}
+	found, err := s.backend.Discover(ctx, node, base)
+	if err != nil {
+		return nil, err
+	}
+	out := &forestallpb.ListWorkloadsResponse{}
+	for _, w := range found {
+		m := &forestallpb.Workload{Driver: base.Driver, Name: w.Name, Skipped: w.Skipped}
+		if w.Spec != nil {
+			if m.Spec, err = convert.Message(*w.Spec, &forestallpb.GroupSpec{}); err != nil {
+				return nil, err
+			}
+			m.Document = conf.EncodeGroup(*w.Spec)
+		}
+		out.Workloads = append(out.Workloads, m)
+	}
+	return out, nil
+}
+
+// discoveryBase validates a request, and returns the settings that it gives to every spec.
+func discoveryBase(r *forestallpb.ListWorkloadsRequest, node forestall.Node) (forestall.GroupSpec, error) {
+	l := r.GetLibvirt()
+	base := forestall.GroupSpec{
+		Schema: forestall.SchemaGroup, Kind: forestall.VM, Driver: "libvirt", Home: node.Environment,
+		Libvirt: &forestall.LibvirtSpec{URI: l.GetUri(), Storage: l.GetStorage(), Port: int(l.GetPort())},
+		Policy:  forestall.Policy{Autonomy: forestall.Autonomy(r.GetAutonomy())},
+	}
+	if cmp.Or(r.GetDriver(), base.Driver) != base.Driver {
+		return base, &forestall.FieldError{Field: "driver", Value: r.GetDriver(), Remedy: "use libvirt; the other drivers do not support discovery"}
+	}
+	example, section := base, *base.Libvirt
+	section.Storage, section.Adopt = cmp.Or(section.Storage, forestall.StorageLocal), &forestall.LibvirtAdopt{Node: node.ID, Domain: "example"}
+	example.ID, example.Libvirt = "example", &section
+	if err := example.WithDefaults().Validate(); err != nil {
+		return base, fmt.Errorf("%w: %w", forestall.ErrInvalid, err)
+	}
+	return base, nil
+}

@@ -1,0 +1,39 @@
+package fake
+
+import (
+	"context"
+	"errors"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/drivers"
+)
+
+// SetMemory sets the memory that a host has for VMs. By default it is unknown.
+func (w *World) SetMemory(location string, total forestall.Bytes) { w.memory.Store(location, total) }
+
+func (d nodeDriver) FreeMemory(context.Context) (int64, error) {
+	total, known := d.memory.Load(d.node)
+	if !known {
+		return 0, nil
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	free := total.(forestall.Bytes)
+	for at, i := range d.placed {
+		if l := i.workload.spec.Libvirt; at.location == d.node && l != nil && (i.PID != 0 || i.booting) {
+			free -= l.Memory
+		}
+	}
+	return max(1, int64(free)), nil
+}
+
+// Reset ends a hang.
+func (d nodeDriver) Reset(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
+	return d.run(ctx, ref, func(t *task) error {
+		if t.PID == 0 || !t.Hung {
+			return errors.New("the guest does not hang")
+		}
+		t.Hung = false
+		return nil
+	})
+}

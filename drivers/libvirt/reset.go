@@ -1,0 +1,56 @@
+package libvirt
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	lv "github.com/digitalocean/go-libvirt"
+
+	"github.com/forestall/forestall/drivers"
+	"github.com/forestall/forestall/drivers/owned"
+)
+
+// confirmHangFor is how long a guest is watched before its reset. It may have just been resumed,
+// or have recovered while the reset awaited approval.
+const confirmHangFor = 3 * time.Second
+
+var _ drivers.Resetter = (*Driver)(nil)
+
+// Reset implements drivers.Resetter. QEMU keeps running, and keeps its locks on the disks.
+func (d *Driver) Reset(ctx context.Context, ref drivers.Ref) (drivers.Result, error) {
+	return d.task(ctx, ref, "reset", func(v *vm, ctx context.Context) (string, error) {
+		for began := time.Now(); time.Since(began) < confirmHangFor; {
+			if err := owned.Sleep(ctx, pollEvery); err != nil {
+				return "", err
+			}
+			if err := v.checkHung(ctx); err != nil {
+				return "", fmt.Errorf("domain %s was not reset: %w", v.Name, err)
+			}
+		}
+		return "domain " + v.Name + " was reset", v.DomainReset(v.domain(), 0)
+	})
+}
+
+// checkHung returns an error if the guest responds, or has a reason not to.
+func (v *vm) checkHung(ctx context.Context) error {
+	if v.dial(ctx) == nil {
+		return fmt.Errorf("%s accepts connections", v.address())
+	}
+	guest := *v
+	if guest.IP = v.discoverIP(); guest.IP != v.IP && guest.dial(ctx) == nil {
+		return fmt.Errorf("its guest responds at the new address %s; give it a fixed address", guest.IP)
+	}
+	code, _, err := v.DomainGetState(v.domain(), 0)
+	if err != nil {
+		return err
+	}
+	if lv.DomainState(code) != lv.DomainRunning {
+		return fmt.Errorf("it is paused, suspended or shut off; see virsh domstate --reason %s", v.Name)
+	}
+	job, _, err := v.DomainGetJobStats(v.domain(), 0)
+	if err == nil && lv.DomainJobType(job) != lv.DomainJobNone {
+		return fmt.Errorf("a migration, backup or dump is in progress; see virsh domjobinfo %s", v.Name)
+	}
+	return err
+}

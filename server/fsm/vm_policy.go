@@ -1,0 +1,99 @@
+package fsm
+
+import (
+	"fmt"
+	"iter"
+	"slices"
+	"strings"
+
+	"github.com/forestall/forestall"
+)
+
+// VMPolicies enables the desired state, resets, start order and anti-affinity of VMs, and the
+// parallel evacuation of a hypervisor.
+const VMPolicies FeatureVersion = 6
+
+// StepReset is the only step of a restart that resets a hung guest.
+const StepReset = "reset"
+
+// EventResourceStopped reports that a VM was shut down because of libvirt.state.
+const EventResourceStopped = "resource.stopped"
+
+func usesVMPolicies(c Command) bool {
+	switch c := c.(type) {
+	case StartOperation:
+		return c.Operation.Kind == forestall.StopVM || c.Operation.Kind == forestall.StartVM
+	case PutGroup:
+		l := c.Spec.Libvirt
+		return l != nil && (l.State+l.AntiAffinity+l.Migration.TLSDestination != "" || l.ResetAfter != 0 || len(l.StartAfter) > 0)
+	}
+	return false
+}
+
+func antiAffinityTrait(name string) string { return "anti-affinity " + name }
+
+// AntiAffinity yields the groups whose libvirt.anti_affinity is name, and none for "".
+func (s State) AntiAffinity(name string) iter.Seq[forestall.Group] {
+	return s.groupsHaving(antiAffinityTrait(name))
+}
+
+// EvacuatedBy returns the node that o leaves if it is a predictive migration, and otherwise "".
+// The migrations off one node follow from one prediction, so the budgets count them once.
+func (s State) EvacuatedBy(o forestall.Operation) forestall.NodeID {
+	if o.Kind != forestall.Migrate || BudgetFor(o) != PredictiveBudget || !s.Has(VMPolicies) {
+		return ""
+	}
+	return o.SourceNode
+}
+
+// recordPowerState updates Resource.Stopped when o has ended. A VM that failed to start is no
+// longer stopped on purpose, so the failure policy takes over.
+func (t *tx) recordPowerState(o forestall.Operation) {
+	stopped := o.Kind == forestall.StopVM && o.State == forestall.Succeeded
+	starts := o.Kind == forestall.StartVM || o.Kind == forestall.Failover
+	r, ok := t.Resource(o.Source)
+	switch {
+	case ok && stopped:
+		r.Reason, r.Restarts = "libvirt.state is stopped", 0
+	case r.Stopped && starts && (o.State == forestall.Succeeded || o.State == forestall.FailedOperation):
+		r.Reason = "libvirt.state is running"
+	default:
+		return
+	}
+	r.Stopped, r.Health, r.HealthSince, r.PhaseSince, r.Index = stopped, forestall.Unknown, t.now, t.now, t.index
+	t.putResource(r)
+	if stopped {
+		t.emitResource(EventResourceStopped, info, r, "%s is shut down on %s", r.ID, r.Node)
+	}
+}
+
+// checkVMPolicy reports a stopped group that has no VM yet, and a cycle in the start order.
+func (t *tx) checkVMPolicy(spec forestall.GroupSpec, bad func(field, value, remedy string)) {
+	if g, _ := t.Group(spec.ID); spec.Stopped() && !g.Spec.Stopped() && t.activeCount(spec.ID) == 0 {
+		bad("libvirt.state", spec.Libvirt.State, "the group has no VM yet; apply it with state running first")
+	}
+	visited := map[forestall.GroupID]bool{}
+	for i, first := range spec.Libvirt.StartAfter {
+		if path := t.startPath(first, spec.ID, visited); path != nil {
+			bad(fmt.Sprintf("libvirt.start_after[%d]", i), string(first), fmt.Sprintf("remove the cycle %s -> %s", spec.ID, strings.Join(path, " -> ")))
+		}
+	}
+}
+
+// startPath returns the groups along libvirt.start_after that lead from one group to another, or nil.
+func (t *tx) startPath(from, to forestall.GroupID, visited map[forestall.GroupID]bool) []string {
+	if from == to {
+		return []string{string(to)}
+	}
+	g, _ := t.Group(from)
+	if visited[from] || g.Spec.Libvirt == nil {
+		return nil
+	}
+	visited[from] = true
+	for _, next := range g.Spec.Libvirt.StartAfter {
+		if path := t.startPath(next, to, visited); path != nil {
+			return slices.Insert(path, 0, string(from))
+		}
+	}
+	return nil
+}
