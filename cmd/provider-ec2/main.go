@@ -9,7 +9,10 @@ import (
 	"fmt"
 	"os"
 
+	"github.com/aws/aws-sdk-go-v2/config"
+
 	"github.com/forestall/forestall/internal/provider"
+	"github.com/forestall/forestall/internal/provider/ec2"
 	"github.com/forestall/forestall/internal/version"
 )
 
@@ -24,7 +27,7 @@ func main() {
 	}
 	response, err := run(context.Background())
 	if err != nil {
-		response = provider.Response{Error: classify(err)}
+		response = provider.Response{Error: ec2.Classify(err)}
 	}
 	if errors.Join(err, json.NewEncoder(os.Stdout).Encode(response)) != nil {
 		os.Exit(1)
@@ -36,8 +39,12 @@ func run(ctx context.Context) (provider.Response, error) {
 	if err := json.NewDecoder(os.Stdin).Decode(&r); err != nil {
 		return provider.Response{}, fmt.Errorf("read the request: %w", err)
 	}
-	if r.EC2 == nil || r.Cluster == "" || r.Environment == "" || r.Host == "" && r.Action != provider.List {
-		return provider.Response{}, errors.New("the request requires ec2, cluster, environment and, except for list, host")
+	if r.EC2 == nil || r.Cluster == "" || r.Environment == "" || r.Host == "" && r.Action != provider.List && r.Action != provider.Check {
+		return provider.Response{}, errors.New("the request requires ec2, cluster, environment and, except for list and check, host")
 	}
-	return perform(ctx, r)
+	cfg, err := config.LoadDefaultConfig(ctx, config.WithRegion(r.EC2.Region))
+	if err != nil {
+		return provider.Response{}, err
+	}
+	return ec2.Call(ctx, cfg, r)
 }

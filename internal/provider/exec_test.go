@@ -21,7 +21,7 @@ func TestExecListsAllPagesOrFails(t *testing.T) {
 		`true`:          `no "hosts"`,
 	} {
 		all, err := Func(Exec).ListAll(t.Context(), &forestall.HostProvider{Command: []string{"/bin/sh", "-c", script}}, Request{})
-		if got := fmt.Sprint(len(all), " ", err); !strings.Contains(got, want) {
+		if got := fmt.Sprint(len(all.Hosts), " ", err); !strings.Contains(got, want) {
 			t.Errorf("%s: got %q, want %q", script, got, want)
 		}
 	}
@@ -36,5 +36,22 @@ func TestUserDataQuotesSetupAndStopsIfItFails(t *testing.T) {
 	cmd.Env = []string{"PATH=" + dir}
 	if out, _ := cmd.CombinedOutput(); string(out) != "it's h1 $HOME\n" || cmd.ProcessState.ExitCode() != 7 {
 		t.Errorf("printed %q and exited with %d", out, cmd.ProcessState.ExitCode())
+	}
+}
+
+func TestSetupRunsUnderItsInterpreter(t *testing.T) {
+	for _, setup := range []string{
+		"#!/bin/bash\nwords=(\"it's\" ok); echo \"${words[@]}\"; exit 7",
+		"\n#! /usr/bin/env bash\r\n[[ -f $0 ]] && echo \"it's ok\"\r\nexit 7\r\n",
+		"#!/usr/bin/awk -f\nBEGIN { print \"it's ok\"; exit 7 }",
+		"#!/bin/sh\necho \"it's ok\"; (exit 7); echo continued; exit 8",
+	} {
+		dir := t.TempDir()
+		cmd := exec.Command("/bin/sh", "-ec", setupCommand(setup)+"\necho joined")
+		cmd.Env = append(os.Environ(), "TMPDIR="+dir)
+		out, _ := cmd.CombinedOutput()
+		if left, _ := os.ReadDir(dir); string(out) != "it's ok\n" || cmd.ProcessState.ExitCode() != 7 || len(left) > 0 {
+			t.Errorf("%q printed %q, exited with %d and left %v", setup, out, cmd.ProcessState.ExitCode(), left)
+		}
 	}
 }

@@ -4,6 +4,7 @@
 package provider
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -22,6 +23,7 @@ const (
 	Stop    = "stop"
 	Start   = "start"
 	Destroy = "destroy" // succeeds if the host does not exist
+	Check   = "check"   // fails if Create would; see Response.CanCheck
 )
 
 // Request asks for an action. Cluster, Environment and Host are the tags of a host, and a
@@ -36,6 +38,7 @@ type Request struct {
 	UserData    string                  `json:"user_data,omitempty"` // contains the join token
 	PageToken   string                  `json:"page_token,omitempty"`
 	EC2         *forestall.EC2Provider  `json:"ec2,omitempty"`
+	Instances   []string                `json:"instances,omitempty"` // the known IDs, for List of type ec2
 }
 
 // Response is the result of an action.
@@ -44,19 +47,26 @@ type Response struct {
 	Hosts         []Machine `json:"hosts,omitzero"` // not nil in response to List
 	NextPageToken string    `json:"next_page_token,omitempty"`
 	Error         *Error    `json:"error,omitempty"`
+	// Incomplete is why a list may lack some machines.
+	Incomplete string `json:"incomplete,omitempty"`
+	// CanCheck is true in the response to List if the provider supports Check.
+	CanCheck bool `json:"can_check,omitempty"`
 }
 
-// Machine is a tagged host that exists at the provider.
+// Machine is a tagged host that exists at the provider, or was terminated recently.
 type Machine struct {
-	Host     forestall.NodeID `json:"host"`
-	Instance string           `json:"instance,omitempty"`
-	Size     string           `json:"size,omitempty"`
-	Stopped  bool             `json:"stopped,omitempty"`
+	Host       forestall.NodeID `json:"host"`
+	Instance   string           `json:"instance,omitempty"`
+	Size       string           `json:"size,omitempty"`
+	Stopped    bool             `json:"stopped,omitempty"`
+	Terminated bool             `json:"terminated,omitempty"`
+	Reason     string           `json:"state_reason,omitempty"` // why it is stopped or terminated
 }
 
 // Error codes.
 const (
 	Throttled = "throttled" // nothing was done; the call is repeated later
+	Temporary = "temporary" // the result is unknown, and repeating the same call is safe
 	Exhausted = "exhausted" // the size is not available
 	Failed    = "failed"
 )
@@ -75,26 +85,33 @@ func IsThrottled(err error) bool {
 	return ok && e.Code == Throttled
 }
 
+// IsRetryable reports whether the call that returned err may be repeated, even if it is Create.
+func IsRetryable(err error) bool {
+	e, ok := errors.AsType[*Error](err)
+	return ok && (e.Code == Throttled || e.Code == Temporary)
+}
+
 const maxPages = 10_000
 
-// ListAll returns all pages of r's environment, or an error. A partial list would make
+// ListAll merges all pages of r's environment, or returns an error. A missing page would make
 // hosts look lost.
-func (f Func) ListAll(ctx context.Context, p *forestall.HostProvider, r Request) ([]Machine, error) {
-	var all []Machine
+func (f Func) ListAll(ctx context.Context, p *forestall.HostProvider, r Request) (Response, error) {
+	var all Response
 	r.Action = List
 	for range maxPages {
 		page, err := f(ctx, p, r)
+		all.Hosts, all.Incomplete, all.CanCheck = append(all.Hosts, page.Hosts...), cmp.Or(all.Incomplete, page.Incomplete), all.CanCheck || page.CanCheck
 		switch {
 		case err != nil:
-			return nil, err
+			return Response{}, err
 		case page.Hosts == nil:
-			return nil, errors.New(`the response has no "hosts"; return an empty list if there are none`)
+			return Response{}, errors.New(`the response has no "hosts"; return an empty list if there are none`)
 		case page.NextPageToken == "":
-			return append(all, page.Hosts...), nil
+			return all, nil
 		case page.NextPageToken == r.PageToken:
-			return nil, errors.New("next_page_token did not change; omit it on the last page")
+			return Response{}, errors.New("next_page_token did not change; omit it on the last page")
 		}
-		all, r.PageToken = append(all, page.Hosts...), page.NextPageToken
+		r.PageToken = page.NextPageToken
 	}
-	return nil, fmt.Errorf("more than %d pages", maxPages)
+	return Response{}, fmt.Errorf("more than %d pages", maxPages)
 }

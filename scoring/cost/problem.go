@@ -61,7 +61,9 @@ type Group struct {
 	// Irreplaceable is true if no standby can be added after a failure, for example because
 	// it would have to be copied from the failed primary.
 	Irreplaceable bool
-	Placements    []Placement // in order of preference; not empty
+	// Elsewhere is the number of further standbys that can take over, and are paid for separately.
+	Elsewhere  int
+	Placements []Placement // in order of preference; not empty
 	// Keep is a choice that must not be replaced merely by a cheaper one. See Hysteresis.
 	Keep *Choice
 }
@@ -123,6 +125,14 @@ type Outcome struct {
 
 // Pool is the shared spare capacity of one Offer.
 type Pool struct{ RunningSlots, StoppedHosts int }
+
+// WarmPool returns the spare capacity that a size keeps whatever the groups need.
+func WarmPool(size forestall.HostSize) Pool {
+	if size.StoppedHourlyCost > 0 {
+		return Pool{StoppedHosts: size.WarmPool}
+	}
+	return Pool{RunningSlots: size.WarmPool * size.SlotCount()}
+}
 
 // Plan is the result of Optimize. Its slices correspond to those of the Problem.
 type Plan struct {

@@ -2,6 +2,7 @@ package cost
 
 import (
 	"math"
+	"slices"
 	"time"
 
 	"gonum.org/v1/gonum/stat/distuv"
@@ -121,10 +122,11 @@ func (e *exposure) option(tier TierOffer, count int, spare Spare) option {
 		o.draws = 1 + int64(1e9*failures*(e.offer.Boot+g.Replace).Seconds()/Year.Seconds())
 	}
 
-	seconds := g.OutageRate * mix(enough[count][e.needed], tier.Activate.Seconds(), e.replacement(inOutage, e.burst, 0, domainRepair))
+	standbys := min(count+g.Elsewhere, forestall.MaxInstances)
+	seconds := g.OutageRate * mix(enough[standbys][e.needed], tier.Activate.Seconds(), e.replacement(inOutage, e.burst, 0, domainRepair))
 	if e.needed == g.Instances { // otherwise the other instances absorb a host failure
 		loss := func(lead time.Duration) float64 {
-			return mix(enough[count][1], max(0, tier.Activate-lead).Seconds(), e.replacement(spare, e.single, lead, hostRepair))
+			return mix(enough[standbys][1], max(0, tier.Activate-lead).Seconds(), e.replacement(spare, e.single, lead, hostRepair))
 		}
 		sudden := loss(0)
 		seconds += failures*mix(g.Predicted, loss(g.Lead), sudden) + g.Score*scoreWindows*sudden
@@ -137,6 +139,17 @@ func (e *exposure) option(tier TierOffer, count int, spare Spare) option {
 	}
 	o.Met = o.shortfall == 0
 	return o
+}
+
+// DowntimeWithoutNewHosts returns a group's expected downtime per Year if no host can be created or
+// started. The choice must refer to one of the group's placements.
+func (p Problem) DowntimeWithoutNewHosts(group int, c Choice) time.Duration {
+	g := &p.Groups[group]
+	at := g.Placements[slices.IndexFunc(g.Placements, func(at Placement) bool { return at.Offer == c.Offer })]
+	tier := at.Tiers[max(0, slices.IndexFunc(at.Tiers, func(t TierOffer) bool { return t.Tier == c.Tier }))]
+	e := p.expose(g, at, 1)
+	e.single, e.burst = 0, 0
+	return e.option(tier, c.Count, c.Spare).Downtime
 }
 
 // appendOptions appends the group's possible standby configurations for one tier. If prune is

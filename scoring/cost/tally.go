@@ -36,6 +36,11 @@ type pool struct {
 	reserved []int64 // by domain
 	draws    int64
 	slots    int64
+	minimum  int64 // slots of the warm pool
+}
+
+func newPool(domains, minimum int) pool {
+	return pool{reserved: make([]int64, domains), slots: int64(minimum), minimum: int64(minimum)}
 }
 
 func (p *pool) add(o *option, sign int64) {
@@ -43,7 +48,7 @@ func (p *pool) add(o *option, sign int64) {
 	p.draws += sign * o.draws
 	last := int64(len(poolLoads) - 1)
 	rest, _ := slices.BinarySearch(poolLoads[:], p.draws%poolLoads[last])
-	p.slots = max(p.draws/poolLoads[last]*last+int64(rest), slices.Max(p.reserved))
+	p.slots = max(p.draws/poolLoads[last]*last+int64(rest), slices.Max(p.reserved), p.minimum)
 }
 
 // use is the hourly cost, hosts and slots that count against a Budget.
@@ -73,7 +78,8 @@ func newTally(p *Problem) *tally {
 	}
 	t := &tally{problem: p, offers: make([]offerTally, len(p.Offers)), budgets: make([]use, len(p.Budgets))}
 	for i := range t.offers {
-		t.offers[i].running.reserved, t.offers[i].stopped.reserved = make([]int64, domains), make([]int64, domains)
+		warm := WarmPool(p.Offers[i].Size)
+		t.offers[i].running, t.offers[i].stopped = newPool(domains, warm.RunningSlots), newPool(domains, warm.StoppedHosts*p.Offers[i].Size.SlotCount())
 		t.add(&option{Outcome: Outcome{Choice: Choice{Offer: i, Count: p.Offers[i].Taken}}}, 1)
 	}
 	return t

@@ -68,6 +68,7 @@ type Store struct {
 	tasks          map[forestall.TaskID]task
 	taskOrder      []forestall.TaskID // oldest first
 	expected       map[forestall.TaskID]forestall.NodeID
+	providers      map[forestall.EnvironmentID]scheduler.ProviderObservation
 	activated      map[forestall.Tier]time.Duration
 	waiting        map[forestall.OperationID]string
 	repeats        map[forestall.GroupID]repeatCount

@@ -274,6 +274,7 @@ func (s *Store) emptyView(resources int) scheduler.View {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	v.Activation, v.Since, v.Prerequisites = maps.Clone(s.activated), s.since, s.prerequisites
+	v.Providers = s.providers
 	return v
 }
 

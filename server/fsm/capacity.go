@@ -78,6 +78,10 @@ type Ledger struct {
 	Start forestall.Duration `json:"start,omitempty"`
 	// Blocked lists the sizes whose last host could not be created.
 	Blocked map[string]SizeBlock `json:"blocked,omitempty"`
+	// SubnetFailed holds when a launch last failed in each subnet.
+	SubnetFailed map[string]time.Time `json:"subnet_failed,omitempty"`
+	Launches     Launches             `json:"launches,omitzero"`
+	Bill         Bill                 `json:"bill,omitzero"`
 }
 
 // SizeBlock delays further hosts of one size after a failure.
@@ -250,6 +254,11 @@ func (t *tx) setHostClocksBack(to time.Time) {
 	for _, h := range t.Hosts() {
 		if clampTimes(to, &h.CreatedAt, &h.Since) {
 			t.hosts.put(string(h.ID), h)
+		}
+	}
+	for _, l := range t.ledgers.list("") {
+		if clampTimes(to, &l.Launches.TrialAfter) {
+			t.putLedger(l)
 		}
 	}
 }

@@ -23,7 +23,7 @@ const (
 	HostStopping   HostState = "stopping"
 	HostStopped    HostState = "stopped"
 	HostStarting   HostState = "starting"
-	HostLost       HostState = "lost" // the provider no longer lists the host, but resources are recorded on it
+	HostLost       HostState = "lost" // the host has disappeared or was stopped outside Forestall
 	HostDestroying HostState = "destroying"
 	HostDestroyed  HostState = "destroyed" // remembered in case the provider lists the host late
 )
@@ -61,6 +61,11 @@ type Host struct {
 	// Unverified is true from a recovery until the host's agent has reported its resources.
 	Unverified bool   `json:"unverified,omitempty"`
 	Index      uint64 `json:"index"`
+	Launch     Launch `json:"launch,omitzero"`
+	// Halted is true for a lost host that was stopped outside Forestall, and still has its disks.
+	Halted bool `json:"halted,omitempty"`
+	// Unreachable makes the change to HostDestroying remove the host's resources. See HostNeeded.
+	Unreachable bool `json:"unreachable,omitempty"`
 }
 
 // Released reports whether the host is being destroyed or has been.
@@ -72,14 +77,16 @@ func (h Host) Pending() bool {
 }
 
 // Billed reports whether the host counts against its environment's limits.
-func (h Host) Billed() bool { return h.State != "" && h.State != HostDestroyed && h.State != HostLost }
+func (h Host) Billed() bool {
+	return h.State != "" && h.State != HostDestroyed && (h.State != HostLost || h.Halted)
+}
 
 // HourlyCost returns the host's current price.
 func (h Host) HourlyCost() forestall.Money {
 	switch {
 	case !h.Billed():
 		return 0
-	case h.State == HostStopped:
+	case h.State == HostStopped, h.Halted:
 		return h.Size.StoppedHourlyCost
 	}
 	return h.Size.HourlyCost
@@ -113,6 +120,15 @@ func (s State) Parked(node forestall.NodeID) bool {
 
 // HostUsers maps each node that must not be stopped or destroyed to the reason.
 func (s State) HostUsers() map[forestall.NodeID]string {
+	users := s.otherHostUsers()
+	for r := range s.Resources() {
+		users[r.Node] = "resource " + string(r.ID)
+	}
+	return users
+}
+
+// otherHostUsers is like HostUsers, but ignores resources.
+func (s State) otherHostUsers() map[forestall.NodeID]string {
 	users := map[forestall.NodeID]string{}
 	for g := range s.Groups() {
 		if g.Spec.Listen != nil {
@@ -123,9 +139,6 @@ func (s State) HostUsers() map[forestall.NodeID]string {
 	}
 	for _, o := range s.RunningOperations() {
 		users[o.Node], users[o.BaselineNode] = "operation "+string(o.ID), "operation "+string(o.ID)
-	}
-	for r := range s.Resources() {
-		users[r.Node] = "resource " + string(r.ID)
 	}
 	return users
 }
@@ -175,6 +188,11 @@ func (t *tx) enterHostState(old, h Host) error {
 		return refusef("environment %s has no provider", h.Environment)
 	case !slices.Contains(hostTransitions[old.State], h.State):
 		return refusef("host %s cannot change from %q to %q", h.ID, old.State, h.State)
+	}
+	if h.State == HostDestroying && h.Unreachable {
+		if err := t.discardResources(h); err != nil {
+			return err
+		}
 	}
 	_, joined := t.Node(h.ID)
 	switch h.State {

@@ -114,6 +114,9 @@ func requiredVersion(c Command) FeatureVersion {
 	if usesVMs(c) {
 		return VirtualMachines
 	}
+	if usesProviderRecovery(c) {
+		return ProviderRecovery
+	}
 	if needsCapacity(c) {
 		return Capacity
 	}

@@ -13,7 +13,7 @@ import (
 )
 
 // stopAll deletes a group at an operator's request. It drains, fences and removes one resource
-// at a time, inactive ones first, and deletes the group with the last one. The operation's
+// at a time, in the order of nextToStop, and deletes the group with the last one. The operation's
 // destination is the current resource. Failed steps are retried indefinitely, so that the
 // group is not left half stopped. Each wait names the command with which the operator can give
 // up.
@@ -35,6 +35,8 @@ func (r run) stopAll() Step {
 			return waiting
 		}
 		return do(r.releaseNext(res.Message)...)
+	case r.outOfReach(r.dst) && verb != string(forestall.VerbDrain) && !r.outOfReach(r.nextToStop(r.s.ResourcesOf(r.op.Group))):
+		return do(r.stopNext("")...)
 	case verb == string(forestall.VerbDrain) && r.dst.Health == forestall.HealthFailed:
 		return do(r.beginStop(r.dst, "the resource failed while draining")...)
 	case verb == string(forestall.VerbDrain):
@@ -93,12 +95,27 @@ func (r run) stopNext(removed forestall.ResourceID) []fsm.Command {
 	if idle := slices.ContainsFunc(left, func(res forestall.Resource) bool { return !res.IsActive() }); how == forestall.HandBack || how != "" && !idle {
 		return []fsm.Command{r.newStepFor(forestall.VerbRelease, inactiveFirst(left)[0], "resources to release: %d", len(left))}
 	}
-	next := slices.IndexFunc(left, func(res forestall.Resource) bool { return !res.IsActive() })
 	why := fmt.Sprintf("resources remaining: %d", len(left))
 	if removed != "" {
 		why = fmt.Sprintf("%s was removed, %s", removed, why)
 	}
-	return r.beginStop(left[max(next, 0)], why)
+	return r.beginStop(r.nextToStop(left), why)
+}
+
+// reconnectWithin is how long a new leader waits for an agent before it stops other resources first.
+const reconnectWithin = 10 * time.Second
+
+func (r run) outOfReach(res forestall.Resource) bool {
+	return !r.v.Connected[res.Node] && r.now.Sub(r.v.Since) >= reconnectWithin
+}
+
+// nextToStop prefers inactive resources, but leaves unreachable ones to the end, so that they do
+// not delay the others. The active resources of a group that is released are never stopped.
+func (r run) nextToStop(left []forestall.Resource) forestall.Resource {
+	left = inactiveFirst(left)
+	return left[max(0, slices.IndexFunc(left, func(res forestall.Resource) bool {
+		return !r.outOfReach(res) && (!res.IsActive() || fsm.HandBackMode(r.op) == "")
+	}))]
 }
 
 // inactiveFirst sorts inactive resources before active ones, in place.

@@ -30,6 +30,8 @@ type Supply struct {
 	// when it last responded. They affect only the protection status.
 	Unproven  string    `json:"-"`
 	CheckedAt time.Time `json:"-"`
+
+	unprovenSizes map[string]string // like Unproven, for each size
 }
 
 // Demand is a placement that is blocked only by a missing host.
@@ -66,6 +68,13 @@ func (c *fleetTotals) addSupply(p *EnvironmentInfo) {
 	p.Supply = &Supply{Hourly: spending.Hourly, Boot: ledger.Boot, Blocked: map[string]string{}}
 	if p.Provider == nil {
 		return
+	}
+	p.Supply.Unproven, p.Supply.CheckedAt = UnprovenProvider(c.state, c.view, p.Environment, ""), c.view.Providers[p.ID].CheckedAt
+	p.Supply.unprovenSizes = map[string]string{}
+	for _, size := range p.Provider.Sizes {
+		if ledger.Blocked[size.Name].Failures > 0 {
+			p.Supply.unprovenSizes[size.Name] = UnprovenProvider(c.state, c.view, p.Environment, size.Name)
+		}
 	}
 	p.Provider = &forestall.HostProvider{Type: p.Provider.Type, Sizes: p.Provider.Sizes} // viewers can read decisions
 	for i := range p.Nodes {

@@ -58,8 +58,8 @@ func (s Survey) verifyDestination(in *Snapshot, o outcome) forestall.Protection 
 	}
 	if node == "" {
 		supply := k.environment(o.env).Supply
-		if supply.Unproven != "" {
-			p = finding("host-capacity", fmt.Sprintf("a replacement would need a new host in %s", o.env), supply.Unproven)
+		if why := k.unprovenSupply(o.env); why != "" {
+			p = finding("host-capacity", fmt.Sprintf("a replacement would need a new host in %s", o.env), why)
 		}
 		p.CheckedAt = supply.CheckedAt
 		return p

@@ -24,6 +24,8 @@ type View struct {
 	Seen map[forestall.ResourceID]Observation
 	// Nodes holds the liveness of each node.
 	Nodes map[forestall.NodeID]NodeObservation
+	// Providers holds the results of the periodic calls to each host provider.
+	Providers map[forestall.EnvironmentID]ProviderObservation
 	// Activation is the average measured time to provision a standby, by tier. It is zero
 	// if unknown.
 	Activation map[forestall.Tier]time.Duration

@@ -2,6 +2,7 @@ package bubble
 
 import (
 	"context"
+	"errors"
 	"regexp"
 	"strings"
 	"sync"
@@ -26,16 +27,20 @@ type cloud struct {
 	reached atomic.Bool
 	killed  bool
 	unused  []*Agent
+	broken  atomic.Value // the action that fails
+	hung    map[forestall.NodeID]bool
 	booted  map[forestall.NodeID]*Agent
 
 	mu       sync.Mutex
 	machines map[forestall.NodeID]*cloudMachine
 	created  int
+	bill     float64 // of the destroyed machines
 }
 
 type cloudMachine struct {
 	token   string
 	stopped bool
+	since   time.Time
 }
 
 var joinToken = regexp.MustCompile(`FORESTALL_JOIN_TOKEN='(.*?)'`)
@@ -49,7 +54,7 @@ func cloudEnvironment() *pb.Environment {
 
 func upWithCloud(t *testing.T, killAt string) *cloud {
 	t.Helper()
-	p := &cloud{killAt: killAt, machines: map[forestall.NodeID]*cloudMachine{}, booted: map[forestall.NodeID]*Agent{}}
+	p := &cloud{killAt: killAt, machines: map[forestall.NodeID]*cloudMachine{}, booted: map[forestall.NodeID]*Agent{}, hung: map[forestall.NodeID]bool{}}
 	p.Cluster = Up(t, Config{Parts: func(parts *server.Parts) { parts.Provider = p.call }})
 	p.unused = []*Agent{p.Agent("m1", ""), p.Agent("m2", ""), p.Agent("m3", "")}
 	p.OnEvent(func(s *Server, e forestall.Event) {
@@ -69,6 +74,9 @@ func (p *cloud) call(ctx context.Context, _ *forestall.HostProvider, r provider.
 		return ctx.Err() != nil
 	}
 	out := provider.Response{Hosts: []provider.Machine{}}
+	if p.broken.Load() == r.Action {
+		return out, errors.New("quota exceeded")
+	}
 	if dies("before ") {
 		return out, ctx.Err()
 	}
@@ -76,8 +84,11 @@ func (p *cloud) call(ctx context.Context, _ *forestall.HostProvider, r provider.
 	switch r.Action {
 	case provider.Create:
 		p.created++
-		p.machines[r.Host] = &cloudMachine{token: joinToken.FindStringSubmatch(r.UserData)[1]}
+		p.machines[r.Host] = &cloudMachine{token: joinToken.FindStringSubmatch(r.UserData)[1], since: time.Now()}
 	case provider.Destroy:
+		if m := p.machines[r.Host]; m != nil {
+			p.bill += time.Since(m.since).Hours() * float64(r.Size.HourlyCost) / 1000
+		}
 		delete(p.machines, r.Host)
 	case provider.List:
 		for id, m := range p.machines {
@@ -109,7 +120,7 @@ func (p *cloud) until(what string, ok func() bool) {
 		}
 		on := map[*Agent]bool{}
 		for id, a := range p.booted {
-			on[a] = p.machines[id] != nil && !p.machines[id].stopped
+			on[a] = p.machines[id] != nil && !p.machines[id].stopped && !p.hung[id]
 		}
 		p.mu.Unlock()
 		for a, on := range on {

@@ -16,6 +16,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -57,7 +58,7 @@ func (s subject) untilListed(cluster, want string) {
 		all, err := s.call.ListAll(context.WithoutCancel(ctx), &s.spec, s.request("", cluster, ""))
 		check(s.t, err)
 		var got []string
-		for _, m := range all {
+		for _, m := range slices.DeleteFunc(all.Hosts, func(m provider.Machine) bool { return m.Terminated }) {
 			if got = append(got, string(m.Host)+map[bool]string{true: "(stopped)"}[m.Stopped]); m.Size != "m5.large" {
 				s.t.Fatalf("listed %+v without its size", m)
 			}
@@ -69,6 +70,9 @@ func (s subject) untilListed(cluster, want string) {
 // checkContract creates, stops, starts and destroys a host. It calls verify with each expected
 // host list.
 func (s subject) checkContract(verify func(want string)) {
+	if all, _ := s.call.ListAll(s.t.Context(), &s.spec, s.request("", "ours", "")); all.CanCheck {
+		s.do(provider.Check, "ours", "")
+	}
 	s.untilListed("ours", "")
 	for _, step := range [][3]string{
 		{provider.Create, "ours", "a"},
@@ -110,10 +114,13 @@ func TestLibvirtContract(t *testing.T) {
 	_, err := s.call(t.Context(), &s.spec, huge)
 	wantCode(t, err, provider.Exhausted)
 	h.wantGuests(t, 0)
+	s.spec.Libvirt.Pool = "missing"
+	if _, err := s.call(t.Context(), &s.spec, s.request(provider.Check, "ours", "")); err == nil {
+		t.Error("the check passed without the storage pool")
+	}
 }
 
-// startMoto starts moto on loopback. It replaces the AWS settings in the environment with
-// that endpoint and dummy keys, and disables shared files and the metadata service.
+// startMoto starts moto on loopback.
 func startMoto(t *testing.T) subject {
 	t.Helper()
 	tools := os.Getenv("FORESTALL_PROVIDER_TOOLS")
@@ -121,18 +128,8 @@ func startMoto(t *testing.T) subject {
 		t.Fatal("FORESTALL_PROVIDER_TOOLS is not set; run make test-cost")
 	}
 	const address = "127.0.0.1:5000"
-	for _, variable := range os.Environ() {
-		if name, _, _ := strings.Cut(variable, "="); strings.HasPrefix(name, "AWS_") {
-			t.Setenv(name, "")
-			check(t, os.Unsetenv(name))
-		}
-	}
-	for name, value := range map[string]string{
-		"AWS_ENDPOINT_URL": "http://" + address, "AWS_ACCESS_KEY_ID": "dummy", "AWS_SECRET_ACCESS_KEY": "dummy", "AWS_EC2_METADATA_DISABLED": "true",
-		"AWS_CONFIG_FILE": os.DevNull, "AWS_SHARED_CREDENTIALS_FILE": os.DevNull, "HOME": t.TempDir(), "PATH": os.Getenv("PATH") + ":" + tools + "/bin",
-	} {
-		t.Setenv(name, value)
-	}
+	s := ec2Subject(t, "http://"+address)
+	t.Setenv("PATH", os.Getenv("PATH")+":"+tools+"/bin")
 	moto := &local.Process{Name: "moto", Log: filepath.Join(t.TempDir(), "moto.log"), Args: []string{tools + "/bin/moto_server", "-H", "127.0.0.1", "-p", "5000"}}
 	check(t, moto.Start())
 	t.Cleanup(moto.Kill)
@@ -140,8 +137,26 @@ func startMoto(t *testing.T) subject {
 		conn, err := new(net.Dialer).DialContext(ctx, "tcp", address)
 		return err == nil && conn.Close() == nil, err
 	})
+	return s
+}
+
+// ec2Subject returns the EC2 provider. It replaces the AWS settings in the environment with the
+// endpoint and dummy keys, and disables shared files and the metadata service.
+func ec2Subject(t *testing.T, endpoint string) subject {
+	for _, variable := range os.Environ() {
+		if name, _, _ := strings.Cut(variable, "="); strings.HasPrefix(name, "AWS_") {
+			t.Setenv(name, "")
+			check(t, os.Unsetenv(name))
+		}
+	}
+	for name, value := range map[string]string{
+		"AWS_ENDPOINT_URL": endpoint, "AWS_ACCESS_KEY_ID": "dummy", "AWS_SECRET_ACCESS_KEY": "dummy", "AWS_EC2_METADATA_DISABLED": "true",
+		"AWS_CONFIG_FILE": os.DevNull, "AWS_SHARED_CREDENTIALS_FILE": os.DevNull, "HOME": t.TempDir(),
+	} {
+		t.Setenv(name, value)
+	}
 	return subject{t, provider.Exec, forestall.HostProvider{
-		Command: []string{repo(t, "bin/forestall-provider-ec2")}, EC2: &forestall.EC2Provider{Region: "us-east-1", Image: motoImage, Endpoint: "http://" + address},
+		Command: []string{repo(t, "bin/forestall-provider-ec2")}, EC2: &forestall.EC2Provider{Region: "us-east-1", Image: motoImage, Endpoint: endpoint},
 	}}
 }
 
@@ -166,7 +181,7 @@ func TestEC2Contract(t *testing.T) {
 	s.spec.EC2.Endpoint = proxy.URL
 	s.checkContract(func(string) {})
 
-	for code, want := range map[string]string{"RequestLimitExceeded": provider.Throttled, "InsufficientInstanceCapacity": provider.Exhausted, "Unavailable": provider.Failed} {
+	for code, want := range map[string]string{"RequestLimitExceeded": provider.Throttled, "InsufficientInstanceCapacity": provider.Exhausted, "Unavailable": provider.Temporary} {
 		refusal.Store(&code)
 		_, err := s.call(t.Context(), &s.spec, s.request(provider.Create, "ours", "refused"))
 		wantCode(t, err, want)

@@ -46,6 +46,8 @@ func Call(ctx context.Context, p *forestall.HostProvider, r provider.Request) (p
 	switch r.Action {
 	case provider.List:
 		return list(c, r)
+	case provider.Check:
+		return provider.Response{}, check(c, m, p.Libvirt.Template, r)
 	case provider.Create:
 		if err = define(c, m, p.Libvirt.Template, r); err == nil {
 			err = setPower(c, domain, 1, c.DomainCreate)
@@ -84,7 +86,7 @@ func remove(c *virt.Conn, m virt.Machine) error {
 }
 
 func list(c *virt.Conn, r provider.Request) (provider.Response, error) {
-	out := provider.Response{Hosts: []provider.Machine{}}
+	out := provider.Response{Hosts: []provider.Machine{}, CanCheck: true}
 	domains, _, err := c.ConnectListAllDomains(1, 0)
 	for _, d := range domains {
 		id := identity(r, d.Name)
@@ -100,7 +102,36 @@ func list(c *virt.Conn, r provider.Request) (provider.Response, error) {
 	return out, err
 }
 
-func define(c *virt.Conn, m virt.Machine, template string, r provider.Request) (err error) {
+// check verifies what define needs: the template, its disk, the pool and enough memory.
+func check(c *virt.Conn, m virt.Machine, template string, r provider.Request) error {
+	if err := prepare(c, &m, template, r); err != nil {
+		return err
+	}
+	name := cmp.Or(m.Pool, "default")
+	pool, err := c.StoragePoolLookupByName(name)
+	if err != nil {
+		return err
+	}
+	if active, err := c.StoragePoolIsActive(pool); err != nil || active == 0 {
+		return cmp.Or(err, fmt.Errorf("storage pool %s is inactive; run virsh pool-start %[1]s", name))
+	}
+	d, err := c.DomainLookupByName(template)
+	if err == nil {
+		_, _, _, err = c.DomainGetBlockInfo(d, m.Image, 0)
+	}
+	return err
+}
+
+func define(c *virt.Conn, m virt.Machine, template string, r provider.Request) error {
+	if err := prepare(c, &m, template, r); err != nil {
+		return err
+	}
+	_, err := c.Define(m)
+	return err
+}
+
+// prepare completes m from the template and the request.
+func prepare(c *virt.Conn, m *virt.Machine, template string, r provider.Request) (err error) {
 	if m.Template, m.Image, err = readTemplate(c, template); err != nil {
 		return fmt.Errorf("template domain %s: %w", template, err)
 	}
@@ -109,11 +140,7 @@ func define(c *virt.Conn, m virt.Machine, template string, r provider.Request) (
 		return err
 	}
 	m.CPUs, m.Memory, m.UserData, m.Metadata = uint(max(0, r.Size.CPUs)), uint64(max(0, r.Size.Memory)), r.UserData, string(metadata)
-	if err := checkMemory(c, m); err != nil {
-		return err
-	}
-	_, err = c.Define(m)
-	return err
+	return checkMemory(c, *m)
 }
 
 // checkMemory refuses a host that does not fit into the hypervisor's available memory.

@@ -571,6 +571,12 @@ var table = []row{
 		why:   "lists the agents' forecasts and derives their alerts; it starts no operation",
 	},
 	{
+		from:  "internal/provider/ec2",
+		may:   []string{".", "internal/provider"},
+		third: []string{"github.com/aws"},
+		why:   "the EC2 calls of cmd/provider-ec2",
+	},
+	{
 		from:  "internal/provider/...",
 		may:   []string{".", "internal/..."},
 		third: []string{"github.com/digitalocean/go-libvirt", "github.com/google/uuid", "libvirt.org/go/libvirtxml"},
@@ -578,7 +584,7 @@ var table = []row{
 	},
 	{
 		from:  "cmd/provider-ec2",
-		may:   []string{".", "internal/provider", "internal/version"},
+		may:   []string{".", "internal/provider", "internal/provider/ec2", "internal/version"},
 		third: []string{"github.com/aws"},
 		why:   "keeps the AWS SDK out of the server and the agent",
 	},

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/forestall/forestall"
@@ -60,7 +59,7 @@ func (b *Backend) CreateHost(ctx context.Context, w rpc.Write, environment, name
 	case e.Provider == nil:
 		return nil, &forestall.FieldError{Field: "environment", Value: environment, Remedy: "add a provider to the environment first"}
 	}
-	cheapest := slices.MinFunc(e.Provider.Sizes, func(a, b forestall.HostSize) int { return cmp.Compare(a.HourlyCost, b.HourlyCost) })
+	cheapest := capacity.CheapestSize(e.Provider)
 	size, ok := e.Provider.Size(cmp.Or(name, cheapest.Name))
 	if !ok {
 		return nil, &forestall.FieldError{Field: "size", Value: name, Remedy: "use a name from provider.sizes, such as " + cheapest.Name}
@@ -80,7 +79,14 @@ func (b *Backend) DestroyHost(ctx context.Context, w rpc.Write, id string, accep
 	case acceptDataLoss:
 		h.Kept, h.Unverified = "", false
 	}
-	h.State = fsm.HostDestroying
+	now := time.Now().UTC()
+	if v := b.evidence.View(s, now); !v.Nodes[h.ID].Connected && len(s.ResourcesOn(h.ID)) > 0 {
+		if why := capacity.Indispensable(s, v, now, h); why != "" {
+			return nil, b.raft.Refuse(ctx, w, fmt.Errorf("%w: guard resources: host %s is unreachable, but %s; bring it back, or first run forestall node remove %[2]s --lost", forestall.ErrRefused, h.ID, why))
+		}
+		h.Unreachable = true
+	}
+	h.State, h.Halted = fsm.HostDestroying, false
 	return b.putHost(ctx, w, h)
 }
 

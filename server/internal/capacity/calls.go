@@ -3,7 +3,6 @@ package capacity
 import (
 	"context"
 	"maps"
-	"slices"
 	"strings"
 	"time"
 
@@ -14,9 +13,6 @@ import (
 
 const (
 	maxCalls    = 8 // concurrent host actions per environment
-	listBusy    = 3 * time.Second
-	listQuiet   = 30 * time.Second
-	listTimeout = time.Minute
 	callTimeout = 10 * time.Minute
 	// repeatAfter is the delay before repeating a provider call that succeeded but did not
 	// change the host's state.
@@ -37,14 +33,12 @@ func (r *retry) failed(now time.Time) {
 
 // providerState is the leader's in-memory state of one environment's provider.
 type providerState struct {
-	revision uint64 // revision of the environment
-	machines []provider.Machine
-	listedAt time.Time // start of the last complete listing
-	listing  bool
-	listErr  error
-	list     retry
-	throttle retry
-	calls    int
+	revision    uint64            // revision of the environment
+	listing     provider.Response // the last successful one
+	list, check poll
+	failing     bool // one of the periodic calls fails
+	throttle    retry
+	calls       int
 }
 
 // hostState is the leader's in-memory state of one host. It is reset when the host's
@@ -56,7 +50,11 @@ type hostState struct {
 	retry        retry
 	failure      string
 	done         time.Time // when the state's action first succeeded
-	token        string    // set while it is certain that the host has not been created
+	throttled    bool      // failure is a throttling error
+	creation     *creation // set while the create call may be repeated
+	seenRunning  bool
+	silentSince  time.Time // since when a running host has been disconnected
+	avoidUntil   time.Time // see shelve
 	missingSince time.Time
 	idleSince    time.Time
 }
@@ -74,11 +72,14 @@ func isMachineOf(h fsm.Host, m provider.Machine) bool {
 	return m.Host == h.ID && (h.Instance == "" || m.Instance == "" || m.Instance == h.Instance)
 }
 
-func (s *providerState) find(h fsm.Host) (provider.Machine, bool) {
-	if i := slices.IndexFunc(s.machines, func(m provider.Machine) bool { return isMachineOf(h, m) }); i >= 0 {
-		return s.machines[i], true
+// find returns the machine of h, preferring one that is not terminated.
+func (s *providerState) find(h fsm.Host) (found provider.Machine) {
+	for _, m := range s.listing.Hosts {
+		if isMachineOf(h, m) && (found.Host == "" || found.Terminated) {
+			found = m
+		}
 	}
-	return provider.Machine{}, false
+	return found
 }
 
 // background runs call in a new goroutine. The function that call returns then runs on the
@@ -90,42 +91,6 @@ func (c *Controller) background(ctx context.Context, timeout time.Duration, call
 		select {
 		case c.results <- call(limited):
 		case <-ctx.Done():
-		}
-	})
-}
-
-// refresh lists the environment's machines when that is due.
-func (c *Controller) refresh(ctx context.Context, e forestall.Environment, hosts []fsm.Host) {
-	site, every := entry(c.sites, e.ID), listQuiet
-	if site.revision != e.Index { // the provider's settings may have changed
-		if l := c.ledger(e.ID); site.revision != 0 && len(l.Blocked) > 0 {
-			l.Blocked = nil
-			c.commit(ctx, fsm.PutLedger{Ledger: l})
-		}
-		site = &providerState{revision: e.Index}
-		c.sites[e.ID] = site
-	}
-	if slices.ContainsFunc(hosts, func(h fsm.Host) bool {
-		return h.Pending() || h.State == fsm.HostStopping || h.State == fsm.HostDestroying
-	}) {
-		every = listBusy
-	}
-	if site.list.failures >= 3 {
-		c.warn(providerFailing, string(e.ID), "cannot list the hosts of %s: %s", e.ID, message(site.listErr, ""))
-	}
-	if site.listing || c.now.Sub(site.listedAt).Abs() < every || c.now.Before(site.list.until) {
-		return
-	}
-	site.listing = true
-	began, request := c.now, provider.Request{Cluster: c.State().ClusterID(), Environment: e.ID}
-	c.background(ctx, listTimeout, func(ctx context.Context) func() {
-		machines, err := c.Provider.ListAll(ctx, e.Provider, request)
-		return func() {
-			if site.listing, site.listErr = false, err; err != nil {
-				site.list.failed(c.now)
-				return
-			}
-			site.machines, site.listedAt, site.list = machines, began, retry{}
 		}
 	})
 }
@@ -142,18 +107,15 @@ func (c *Controller) startAction(ctx context.Context, e forestall.Environment, h
 	}
 	site, m, timeout := c.sites[e.ID], c.memory(h), callTimeout
 	r := provider.Request{Action: action, Cluster: c.State().ClusterID(), Environment: e.ID, Host: h.ID, Instance: h.Instance, Size: h.Size}
-	token := m.token
+	settings, token := e.Provider, ""
 	if action == provider.Create {
-		servers := e.Provider.Servers
-		if len(servers) == 0 {
-			servers = c.Servers()
-		}
-		r.UserData, timeout = provider.UserData(h.ID, h.Size, servers, token, e.Provider.Setup), e.Provider.JoinWithin()
+		settings, token, timeout = &m.creation.settings, m.creation.token, e.Provider.JoinWithin()
+		r.UserData, r.Instance = m.creation.userData, ""
 	}
-	m.busy, m.token = true, ""
+	m.busy = true
 	site.calls++
 	c.background(ctx, timeout, func(limited context.Context) func() {
-		response, err := c.Provider(limited, e.Provider, r)
+		response, err := c.Provider(limited, settings, r)
 		return func() {
 			m.busy = false
 			site.calls--
@@ -176,7 +138,7 @@ func (c *Controller) handleResult(ctx context.Context, h fsm.Host, action, token
 			m.done = c.now
 		}
 		if action == provider.Create {
-			h.Instance = response.Instance
+			h.Instance, m.creation = response.Instance, nil
 			c.move(ctx, h, fsm.HostBooting, h.Reason)
 		}
 		return
@@ -184,10 +146,8 @@ func (c *Controller) handleResult(ctx context.Context, h fsm.Host, action, token
 	m.failure = "cannot " + action + " host " + string(h.ID) + ": " + message(err, token)
 	m.retry.failed(c.now)
 	c.Log.Warn("provider call failed", "node", h.ID, "reason", m.failure)
-	switch {
-	case provider.IsThrottled(err):
-		m.token = token
-	case action == provider.Create, action == provider.Start:
+	if m.throttled = provider.IsThrottled(err); !provider.IsRetryable(err) && (action == provider.Create || action == provider.Start) {
+		m.creation = nil
 		c.abandon(ctx, h, m.failure)
 	}
 }

@@ -23,10 +23,11 @@ import (
 
 // Alert names. See docs/troubleshooting.md.
 const (
-	serviceLevelUnmet = "ServiceLevelUnmet"
-	providerFailing   = "ProviderFailing"
-	hostOrphaned      = "HostOrphaned"
-	hostLost          = "HostLost"
+	serviceLevelUnmet   = "ServiceLevelUnmet"
+	providerFailing     = "ProviderFailing"
+	hostOrphaned        = "HostOrphaned"
+	hostLost            = "HostLost"
+	failbackRecommended = "FailbackRecommended"
 )
 
 const (
@@ -46,9 +47,11 @@ type Config struct {
 	Commit  func(context.Context, ...fsm.Command) error
 	// Provider performs the actions of all provider types.
 	Provider provider.Func
-	CA       func() []byte // the current certificates in PEM form, for join tokens
-	Servers  func() []string
-	Log      *slog.Logger
+	// Checked receives the results of the periodic provider calls, for the View.
+	Checked func(map[forestall.EnvironmentID]scheduler.ProviderObservation)
+	CA      func() []byte // the current certificates in PEM form, for join tokens
+	Servers func() []string
+	Log     *slog.Logger
 }
 
 // Controller manages capacity for one leadership. Only Alerts is safe for concurrent use.
@@ -58,15 +61,17 @@ type Controller struct {
 	calls     sync.WaitGroup
 	results   chan func() // results of provider calls, to run on the controller's goroutine
 
-	now       time.Time
-	view      func() scheduler.View
-	groups    map[forestall.GroupID]*groupState
-	sites     map[forestall.EnvironmentID]*providerState
-	hosts     map[forestall.NodeID]*hostState
-	accounted uint64 // the last revision that the ledgers reflect
-	pools     map[offerKey]cost.Pool
-	unmet     []forestall.Alert
-	warnings  []forestall.Alert // about hosts and providers
+	now          time.Time
+	view         func() scheduler.View
+	groups       map[forestall.GroupID]*groupState
+	sites        map[forestall.EnvironmentID]*providerState
+	hosts        map[forestall.NodeID]*hostState
+	accounted    uint64     // the last revision that the ledgers reflect
+	hostsChanged bool       // since the ledgers were updated
+	relied       []offerKey // see solution.reliedOn
+	pools        map[offerKey]cost.Pool
+	unmet        []forestall.Alert // about groups
+	warnings     []forestall.Alert // about hosts and providers
 }
 
 // New returns a Controller.
@@ -80,6 +85,7 @@ func New(cfg Config) *Controller {
 // Run works until ctx ends, and then waits for its provider calls to return.
 func (c *Controller) Run(ctx context.Context) {
 	defer c.calls.Wait()
+	defer c.Checked(nil)
 	tick := time.NewTicker(tickEvery)
 	defer tick.Stop()
 	const ticksPerPlan = int(planEvery / tickEvery)
@@ -91,21 +97,27 @@ func (c *Controller) Run(ctx context.Context) {
 			c.now = time.Now().UTC()
 			handle()
 		case <-tick.C:
-			if n++; n >= ticksPerPlan && c.State().Has(fsm.Capacity) {
-				c.pass(ctx, n%ticksPerPlan == 0)
+			if n++; c.State().Has(fsm.Capacity) {
+				c.pass(ctx, n >= ticksPerPlan, n%ticksPerPlan == 0)
 			}
 		}
 	}
 }
 
-func (c *Controller) pass(ctx context.Context, plan bool) {
+func (c *Controller) pass(ctx context.Context, act, plan bool) {
 	c.now, c.warnings = time.Now().UTC(), nil
 	c.view = sync.OnceValue(func() scheduler.View { return c.View(c.State(), c.now) })
+	c.forget()
+	elastic := slices.DeleteFunc(slices.Collect(c.State().Environments()), func(e forestall.Environment) bool { return e.Provider == nil })
+	if c.pollProviders(ctx, elastic); !act {
+		return
+	}
 	if plan {
-		c.account(ctx)
 		c.optimize(ctx)
 	}
-	c.manageHosts(ctx)
+	if c.manageHosts(ctx, elastic); plan || c.hostsChanged {
+		c.account(ctx)
+	}
 	c.published.Store(new(slices.Concat(c.warnings[:min(len(c.warnings), maxAlerts)], c.unmet[:min(len(c.unmet), maxAlerts)])))
 }
 

@@ -61,10 +61,19 @@ func (m *model) describe(i int, o cost.Outcome) string {
 	return "on demand" + where
 }
 
+// describeAll formats the plan of the i-th group, with all its parts.
+func (s solution) describeAll(i int) string {
+	var all []string
+	for _, j := range s.parts(i) {
+		all = append(all, s.describe(j, s.plan.Groups[j]))
+	}
+	return strings.Join(all, " and ")
+}
+
 // reason describes the standby capacity planned for the i-th group, and why it was chosen.
 func (s solution) reason(i int) string {
 	o, g, spec := s.plan.Groups[i], s.Groups[i], s.members[i].Spec
-	what := s.describe(i, o)
+	what := s.describeAll(i)
 	switch {
 	case s.members[i].drill && o.Count == 1:
 		return what + ", at least until a drill has passed (policy.drill_age)"
@@ -85,10 +94,23 @@ func (s solution) placement(i int, o cost.Outcome) cost.Placement {
 
 // problem explains why the i-th group misses its service level, or returns "".
 func (s solution) problem(i int) string {
-	o, g := s.plan.Groups[i], s.Groups[i]
-	if o.Met || !s.members[i].Spec.Optimized() && !o.TooSlow && len(s.members[i].Spec.Standbys) > 1 { // another rule may have room
+	parts, spec := s.parts(i), s.members[i].Spec
+	if len(parts) == 1 && !spec.Optimized() && !s.plan.Groups[i].TooSlow && len(spec.Standbys) > 1 { // another rule may have room
 		return ""
 	}
+	if total, limit := s.outcome(i).Hourly, spec.Policy.SpendLimit; len(parts) > 1 && limit > 0 && total > limit {
+		return fmt.Sprintf("the limits do not allow %s; raise policy.spend_limit from %s to %s", s.describeAll(i), limit, total)
+	}
+	for _, j := range parts {
+		if !s.plan.Groups[j].Met {
+			return s.shortfall(j)
+		}
+	}
+	return ""
+}
+
+func (s solution) shortfall(i int) string {
+	o, g := s.plan.Groups[i], s.Groups[i]
 	var what, remedy string
 	switch at := s.placement(i, o); {
 	case o.TooSlow:

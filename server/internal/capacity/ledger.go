@@ -13,25 +13,30 @@ import (
 )
 
 // rate holds the actual hourly cost of an environment's standby capacity, and what always-on
-// standbys would cost instead.
-type rate struct{ actual, alwaysOn forestall.Money }
+// standbys would cost instead. billed is the cost of all hosts of its provider.
+type rate struct{ actual, alwaysOn, billed forestall.Money }
 
 // currentRates returns the hourly standby cost of each environment. It includes the full price
-// of provider hosts, minus the slots that active instances use.
+// of provider hosts, minus the slots that active instances would also need at home.
 func currentRates(s fsm.State) map[forestall.EnvironmentID]*rate {
 	rates := map[forestall.EnvironmentID]*rate{}
 	for _, h := range s.Hosts() {
+		if h.State == fsm.HostRequested || h.State == fsm.HostCreating { // the provider has not confirmed it
+			continue
+		}
 		price := h.HourlyCost()
+		entry(rates, h.Environment).billed += price
 		for _, r := range s.ResourcesOn(h.ID) {
 			if r.IsActive() {
-				price -= h.Size.SlotCost()
+				price -= h.Size.SlotCost() - movedCost(s, r)
 			}
 		}
 		entry(rates, h.Environment).actual += max(0, price)
 	}
 	for g := range s.Groups() {
-		e, price := alwaysOn(s, g.Spec)
-		entry(rates, e).alwaysOn += price
+		for e, price := range alwaysOn(s, g.Spec) {
+			entry(rates, e).alwaysOn += price
+		}
 		for _, r := range s.ResourcesOf(g.Spec.ID) {
 			if _, managed := s.Host(r.Node); !managed && r.Role == forestall.RoleStandby {
 				entry(rates, r.Environment).actual += standbyPrice(s, g.Spec, r)
@@ -47,14 +52,25 @@ func standbyPrice(s fsm.State, spec forestall.GroupSpec, r forestall.Resource) f
 	return spec.StandbyPrice(e, r.Tier, h.Size.Name)
 }
 
-// alwaysOn returns what the group would pay for one permanent hot standby per instance, and in
-// which environment. It uses the group's first standby rule, and the cheapest host size that
-// meets the rule's minimum.
-func alwaysOn(s fsm.State, spec forestall.GroupSpec) (forestall.EnvironmentID, forestall.Money) {
-	if len(spec.Standbys) == 0 {
-		return spec.Home, 0
+// alwaysOn returns what the group would pay for permanent hot standbys, by environment: those that
+// a database declares, or else one per instance under the first rule.
+func alwaysOn(s fsm.State, spec forestall.GroupSpec) map[forestall.EnvironmentID]forestall.Money {
+	prices := map[forestall.EnvironmentID]forestall.Money{}
+	if len(spec.Standbys) > 1 {
+		for _, r := range scheduler.DeclaredStandbys(spec.WithDefaults(), spec.Home) {
+			prices[r.Environment] += hotPrice(s, spec, r)
+		}
 	}
-	r, instances := spec.Standbys[0], max(1, spec.Instances)
+	if len(prices) == 0 && len(spec.Standbys) > 0 {
+		r := spec.Standbys[0]
+		prices[r.Environment] = hotPrice(s, spec, r) * forestall.Money(max(1, spec.Instances, r.Count))
+	}
+	return prices
+}
+
+// hotPrice returns the price of one hot standby, on the cheapest host size that meets r's minimum.
+func hotPrice(s fsm.State, spec forestall.GroupSpec, r forestall.StandbyRule) forestall.Money {
+	instances := max(1, spec.Instances)
 	e, _ := s.Environment(r.Environment)
 	size := spec.HostSize(r)
 	if size == "" && e.Provider != nil {
@@ -67,7 +83,7 @@ func alwaysOn(s fsm.State, spec forestall.GroupSpec) (forestall.EnvironmentID, f
 			return cmp.Or(cmp.Compare(lacks(a), lacks(b)), cmp.Compare(a.SlotCost(), b.SlotCost()))
 		}).Name
 	}
-	return e.ID, spec.StandbyPrice(e, forestall.Hot, size) * forestall.Money(max(instances, r.Count))
+	return spec.StandbyPrice(e, forestall.Hot, size)
 }
 
 // accrued returns the cost ledger l with the spending up to now added, at its stored hourly
@@ -77,6 +93,7 @@ func accrued(l fsm.Ledger, now time.Time) fsm.Ledger {
 	seconds := int64(max(0, now.Sub(cmp.Or(l.Until, now))) / time.Second)
 	l.Spent += int64(l.Hourly) * seconds
 	l.AlwaysOn += int64(l.AlwaysOnHourly) * seconds
+	l.Bill.Total += int64(l.Bill.Hourly) * seconds
 	l.Since, l.Until = cmp.Or(l.Since, now), now
 	return l
 }
@@ -85,9 +102,18 @@ func accrued(l fsm.Ledger, now time.Time) fsm.Ledger {
 func (c *Controller) ledger(e forestall.EnvironmentID) fsm.Ledger {
 	stored, _ := c.State().Ledger(e)
 	l := accrued(stored, c.now)
-	l.Environment, l.Blocked = e, map[string]fsm.SizeBlock{}
+	l.Environment, l.Blocked, l.SubnetFailed = e, map[string]fsm.SizeBlock{}, map[string]time.Time{}
 	maps.Copy(l.Blocked, stored.Blocked)
+	maps.Copy(l.SubnetFailed, stored.SubnetFailed)
 	return l
+}
+
+// putLedger returns the command that stores l, without the fields that older servers would reject.
+func (c *Controller) putLedger(l fsm.Ledger) fsm.Command {
+	if !c.State().Has(fsm.ProviderRecovery) {
+		l.Launches = fsm.Launches{}
+	}
+	return fsm.PutLedger{Ledger: l}
 }
 
 // account updates each environment's cost ledger when its hourly rates change or an outage
@@ -97,18 +123,24 @@ func (c *Controller) account(ctx context.Context) {
 	if s.Index() == c.accounted {
 		return
 	}
-	c.accounted = s.Index()
+	c.accounted, c.hostsChanged = s.Index(), false
 	rates := currentRates(s)
 	for e := range s.Environments() {
 		l, r := c.ledger(e.ID), *entry(rates, e.ID)
-		changed := r != rate{l.Hourly, l.AlwaysOnHourly}
+		changed := r.actual != l.Hourly || r.alwaysOn != l.AlwaysOnHourly
+		if s.Has(fsm.ProviderRecovery) && r.billed != l.Bill.Hourly {
+			l.Bill.Hourly, l.Bill.Since, changed = r.billed, cmp.Or(l.Bill.Since, l.Until), true
+		}
+		if s.Has(fsm.ProviderRecovery) && e.Provider != nil && l.Boot > 0 && l.Launches.Proven == "" { // a host joined under an earlier release
+			l.Launches.Proven, changed = fsm.LaunchSettings(e.Provider), true
+		}
 		l.Hourly, l.AlwaysOnHourly = r.actual, r.alwaysOn
 		for _, storm := range s.Storms() {
 			if storm.Environment == e.ID && storm.Since.Sub(l.OutageAt) > 24*time.Hour {
 				l.Outages, l.OutageAt, changed = l.Outages+1, storm.Since, true
 			}
 		}
-		if changed && !c.commit(ctx, fsm.PutLedger{Ledger: l}) {
+		if changed && !c.commit(ctx, c.putLedger(l)) {
 			c.accounted = 0
 		}
 	}

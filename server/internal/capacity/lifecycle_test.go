@@ -30,11 +30,15 @@ type rig struct {
 	t          *testing.T
 	controller *Controller
 	stop       func()
+	provider   provider.Func
 
 	mu       sync.Mutex
 	state    fsm.State
 	machines []provider.Machine
 	creates  int
+	checked  map[forestall.EnvironmentID]scheduler.ProviderObservation
+	agents   func() []forestall.NodeID // the hosts whose agents run
+	autoJoin bool
 	hidden   bool                         // the list omits every machine
 	fail     func(provider.Request) error // called before each action, to inject an error
 	lose     bool                         // a create call takes effect but returns an error
@@ -44,6 +48,12 @@ func withRig(t *testing.T, test func(*rig)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		r := &rig{t: t, stop: func() {}, fail: func(provider.Request) error { return nil }}
+		r.provider, r.agents = r.call, func() (hosts []forestall.NodeID) {
+			for _, m := range r.existing() {
+				hosts = append(hosts, m.Host)
+			}
+			return hosts
+		}
 		r.must(fsm.InitCluster{ID: "test", LeaseTTL: 4 * time.Second, Rules: fsm.Newest}, fsm.PutEnvironment{Environment: forestall.Environment{
 			ID: "cloud", SpendLimit: 700, Provider: &forestall.HostProvider{Type: "exec", Sizes: []forestall.HostSize{small, large}},
 		}})
@@ -66,21 +76,32 @@ func (r *rig) newLeader() {
 		r.t.Fatal(err)
 	}
 	c := New(Config{
-		State: r.read, Commit: r.commit, Provider: r.call, CA: ca.CertificatePEM, Log: slog.New(slog.DiscardHandler),
-		Servers: func() []string { return []string{"server:7500"} },
-		View: func(s fsm.State, _ time.Time) scheduler.View {
-			v := scheduler.View{Nodes: map[forestall.NodeID]scheduler.NodeObservation{}}
-			for _, m := range r.existing() {
-				_, joined := s.Node(m.Host)
-				v.Nodes[m.Host] = scheduler.NodeObservation{Alive: joined, Connected: joined}
-			}
-			return v
+		State: r.read, Commit: r.commit, Provider: r.provider, CA: ca.CertificatePEM, Log: slog.New(slog.DiscardHandler),
+		Servers: func() []string { return []string{time.Now().Format("server:0405")} }, // the addresses keep changing
+		View:    r.view,
+		Checked: func(all map[forestall.EnvironmentID]scheduler.ProviderObservation) {
+			r.locked(func() { r.checked = all })
 		},
 	})
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
 	running.Go(func() { c.Run(ctx) })
 	r.controller, r.stop = c, func() { cancel(); running.Wait() }
+}
+
+func (r *rig) view(s fsm.State, _ time.Time) scheduler.View {
+	r.mu.Lock()
+	v := scheduler.View{Nodes: map[forestall.NodeID]scheduler.NodeObservation{}, Providers: r.checked}
+	agents, autoJoin := r.agents, r.autoJoin
+	r.mu.Unlock()
+	for _, id := range agents() {
+		_, joined := s.Node(id)
+		if h, _ := s.Host(id); autoJoin && !joined && h.Pending() {
+			r.join(id)
+		}
+		v.Nodes[id] = scheduler.NodeObservation{Alive: joined, Connected: joined}
+	}
+	return v
 }
 
 func (r *rig) locked(f func()) {
@@ -97,6 +118,9 @@ func (r *rig) existing() (all []provider.Machine) {
 }
 
 func (r *rig) commit(_ context.Context, commands ...fsm.Command) error {
+	if err := r.read().MayWrite(commands...); err != nil && r.read().ClusterID() != "" {
+		r.t.Error(err)
+	}
 	var results []fsm.Result
 	r.locked(func() {
 		r.state, results, _ = r.state.Apply(r.state.Index()+1, fsm.Entry{At: time.Now(), Requests: []fsm.Request{{Actor: fsm.ActorLeader, Commands: commands}}})
@@ -223,12 +247,12 @@ func TestHostThatAppearsLateIsDestroyed(t *testing.T) {
 	withRig(t, func(r *rig) {
 		r.locked(func() { r.hidden, r.lose = true, true })
 		id := r.request("a")
-		if h := r.after(time.Hour, id, fsm.HostDestroyed, 1); !strings.Contains(h.Reason, "[token]") {
+		if h := r.after(time.Hour, id, fsm.HostDestroyed, 1, providerFailing); !strings.Contains(h.Reason, "[token]") {
 			r.t.Errorf("the token was not removed from %q", h.Reason)
 		}
 		r.newLeader()
 		r.locked(func() { r.hidden = false })
-		r.after(time.Minute, id, fsm.HostDestroyed, 0)
+		r.after(time.Minute, id, fsm.HostDestroyed, 0, providerFailing)
 	})
 }
 

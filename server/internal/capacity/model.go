@@ -32,8 +32,10 @@ type offerKey struct {
 // rules that apply to it.
 type member struct {
 	forestall.Group
-	usage fsm.Usage
-	drill bool // a standby is needed only for a drill
+	usage     fsm.Usage
+	drill     bool       // a standby is needed only for a drill
+	continues bool       // a further rule of the previous member; see addTopology
+	avoided   []offerKey // sizes that are left out because their provider has failed
 }
 
 // model translates the cluster state into the optimiser's input. Groups with fixed counts
@@ -48,6 +50,7 @@ type model struct {
 	environments []forestall.Environment
 	domains      map[string]int
 	observed     time.Duration // the age of the oldest group
+	atHome       bool          // plan as if every group had failed back
 }
 
 func newModel(s fsm.State, v scheduler.View, now time.Time) *model {
@@ -125,6 +128,10 @@ func (m *model) add(g forestall.Group, u fsm.Usage, keep bool) {
 		return
 	}
 	in, active := m.risk(g, u)
+	if standbys := scheduler.DeclaredStandbys(*spec, active); len(standbys) > 0 {
+		m.addTopology(member{Group: g, usage: u}, in, standbys)
+		return
+	}
 	var tier forestall.Tier // set if the spec fixes it
 	for _, r := range spec.Standbys {
 		if r.When.Always {
@@ -144,13 +151,14 @@ func (m *model) add(g forestall.Group, u fsm.Usage, keep bool) {
 	if drill {
 		in.MinCount, tier = 1, cmp.Or(tier, spec.Standbys[0].Tier)
 	}
-	if in.Placements = m.placements(*spec, u, active, tier); len(in.Placements) == 0 {
+	var avoided []offerKey
+	if in.Placements, avoided = m.placements(*spec, u, active, tier); len(in.Placements) == 0 {
 		return
 	}
 	if i := slices.Index(m.keys, offerKey{u.Target.Environment, u.Target.Size}); keep && i >= 0 {
 		in.Keep = &cost.Choice{Offer: i, Count: u.Target.Count, Tier: u.Target.Tier, Spare: cost.Spare(u.Target.Spare)}
 	}
-	m.Groups, m.members = append(m.Groups, in), append(m.members, member{g, u, drill})
+	m.Groups, m.members = append(m.Groups, in), append(m.members, member{Group: g, usage: u, drill: drill, avoided: avoided})
 }
 
 // drillDue reports whether automatic predictive moves need a drill, for which a group
@@ -173,7 +181,7 @@ func (m *model) risk(g forestall.Group, u fsm.Usage) (cost.Group, forestall.Envi
 		Irreplaceable: spec.WriterPolicy != forestall.Multi || spec.Capabilities().HoldsData || !automatic(p, forestall.PreProvision),
 	}
 	for _, r := range m.state.ResourcesOf(spec.ID) {
-		if r.IsActive() {
+		if r.IsActive() && !m.atHome {
 			active, in.Score = r.Environment, max(in.Score, sustained(m.view.Scores[r.ID], p))
 		}
 	}
@@ -213,15 +221,15 @@ func activation(spec forestall.GroupSpec, u fsm.Usage, tier forestall.Tier) time
 	return spec.Policy.OnFailure.Grace.D() + reportDelay + cmp.Or(u.Activate[tier].D(), assumed)
 }
 
-// placements lists where the group's standbys may go. Sizes that cannot be created at the
-// moment are left out if there is an alternative.
-func (m *model) placements(spec forestall.GroupSpec, u fsm.Usage, active forestall.EnvironmentID, only forestall.Tier) []cost.Placement {
+// placements lists where the group's standbys may go. Sizes whose provider has failed are
+// avoided if there is an alternative.
+func (m *model) placements(spec forestall.GroupSpec, u fsm.Usage, active forestall.EnvironmentID, only forestall.Tier) (usable []cost.Placement, avoided []offerKey) {
 	tiers := []forestall.Tier{forestall.Hot, forestall.Warm, forestall.Cold}
 	if only != "" {
 		tiers = []forestall.Tier{only}
 	}
 	source, _ := m.state.Environment(active)
-	var usable, blocked []cost.Placement
+	var blocked []cost.Placement
 	for _, r := range spec.Standbys {
 		if spec.Optimized() && !r.Optimize {
 			continue
@@ -244,8 +252,9 @@ func (m *model) placements(spec forestall.GroupSpec, u fsm.Usage, active foresta
 					at.Tiers = append(at.Tiers, offer)
 				}
 			}
-			if l.Blocked[key.size].Active(m.now) {
-				blocked = append(blocked, at)
+			failing := l.Blocked[key.size].Failures > 0 || key.size != "" && m.view.Providers[e.ID].Error != ""
+			if failing && !m.targetExists(u, key) {
+				blocked, avoided = append(blocked, at), append(avoided, key)
 			} else {
 				usable = append(usable, at)
 			}
@@ -255,9 +264,33 @@ func (m *model) placements(spec forestall.GroupSpec, u fsm.Usage, active foresta
 		}
 	}
 	if len(usable) == 0 {
-		return blocked
+		return m.retryable(blocked), avoided
 	}
-	return usable
+	return usable, avoided
+}
+
+// targetExists reports whether all of a group's planned standbys run on hosts of the given size. A
+// failing provider is then no reason to replace them.
+func (m *model) targetExists(u fsm.Usage, key offerKey) bool {
+	n := 0
+	for _, r := range m.state.ResourcesOf(u.Group) {
+		if h, _ := m.state.Host(r.Node); fsm.Reserve(r) && (offerKey{h.Environment, h.Size.Name}) == key && m.view.Nodes[r.Node].Connected {
+			n++
+		}
+	}
+	return n >= max(1, u.Target.Count)
+}
+
+// retryable returns the placements whose delay after a failure has ended, or all if there is none.
+func (m *model) retryable(all []cost.Placement) []cost.Placement {
+	due := slices.DeleteFunc(slices.Clone(all), func(p cost.Placement) bool {
+		l, _ := m.state.Ledger(m.keys[p.Offer].environment)
+		return l.Blocked[m.keys[p.Offer].size].Active(m.now)
+	})
+	if len(due) == 0 {
+		return all
+	}
+	return due
 }
 
 // target converts the optimiser's result for the i-th group to a standby target for the

@@ -32,7 +32,7 @@ func managed(s fsm.State, spec forestall.GroupSpec) bool {
 // optimize updates the groups' statistics and targets, and the sizes of the spare pools.
 func (c *Controller) optimize(ctx context.Context) {
 	s, before := c.State(), c.groups
-	c.groups, c.pools, c.unmet = map[forestall.GroupID]*groupState{}, map[offerKey]cost.Pool{}, nil
+	c.groups, c.pools, c.unmet, c.relied = map[forestall.GroupID]*groupState{}, map[offerKey]cost.Pool{}, nil, nil
 	usages := map[forestall.GroupID]fsm.Usage{}
 	for g := range s.Groups() {
 		if managed(s, g.Spec) {
@@ -52,13 +52,14 @@ func (c *Controller) optimize(ctx context.Context) {
 		}
 	}
 	solution := m.solve()
+	c.relied = solution.reliedOn()
 	for i, key := range m.keys {
 		c.pools[key] = solution.plan.Pools[i]
 	}
 	for i, o := range solution.plan.Groups {
 		id := m.members[i].Spec.ID
 		u, ok := usages[id]
-		if !ok {
+		if !ok || m.members[i].continues {
 			continue
 		}
 		c.groups[id].hysteresis = c.groups[id].hysteresis.After(o, c.now)
@@ -66,6 +67,12 @@ func (c *Controller) optimize(ctx context.Context) {
 		usages[id] = u
 		if problem := solution.problem(i); problem != "" {
 			c.unmet = append(c.unmet, forestall.Alert{Name: serviceLevelUnmet, Severity: "warning", Group: id, Summary: string(id) + ": " + problem})
+		}
+	}
+	advice := failbacks(s, c.view(), c.now)
+	for _, id := range slices.Sorted(maps.Keys(advice)) {
+		if g, _ := s.Group(id); c.now.Sub(g.MovedAt) >= g.Spec.WithDefaults().Policy.Failback.Soak.D() {
+			c.unmet = append(c.unmet, forestall.Alert{Name: failbackRecommended, Severity: "warning", Group: id, Summary: string(id) + ": " + advice[id]})
 		}
 	}
 	c.save(ctx, s, usages)

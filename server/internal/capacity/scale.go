@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/scoring/cost"
 	"github.com/forestall/forestall/server/fsm"
 	"github.com/forestall/forestall/server/scheduler"
 )
@@ -27,6 +28,7 @@ const (
 
 // NewHost returns the record that requests a host. The same key gives the same name.
 func NewHost(e forestall.EnvironmentID, size forestall.HostSize, key, reason string) fsm.Host {
+	size.WarmPool = 0 // not a property of one host
 	sum := sha256.Sum256([]byte(key))
 	return fsm.Host{ID: forestall.NodeID(fmt.Sprintf("%.40s-%x", e, sum[:5])), Environment: e, Size: size, State: fsm.HostRequested, Reason: reason}
 }
@@ -47,6 +49,7 @@ func (c *Controller) held(scope forestall.ScopeKind, name string) bool {
 type stock struct {
 	size          forestall.HostSize
 	free, pending int // slots
+	scattered     int // those of the free slots that are on hosts in use
 	stopping      int
 	empty         []fsm.Host // running
 	stopped       []fsm.Host
@@ -83,6 +86,7 @@ func (c *Controller) scale(ctx context.Context, environments []forestall.Environ
 		for name, have := range stocks {
 			c.balance(ctx, e, offerKey{e.ID, name}, have)
 		}
+		c.startTrial(ctx, e, stocks)
 	}
 }
 
@@ -105,9 +109,10 @@ func (c *Controller) takeStock(s fsm.State, e forestall.Environment, users map[f
 			have.pending += max(0, h.Size.SlotCount()-len(s.ResourcesOn(h.ID)))
 		case h.State == fsm.HostRunning:
 			have.free += c.freeSlots(s, h)
-			if users[h.ID] == "" && h.Kept == "" {
+			if users[h.ID] == "" && h.Kept == "" && (c.connected(h.ID) || !c.mayBeCutOff(s, h)) {
 				have.empty = append(have.empty, h)
 			} else {
+				have.scattered += c.freeSlots(s, h)
 				c.memory(h).idleSince = time.Time{}
 			}
 		}
@@ -127,15 +132,20 @@ func (c *Controller) add(ctx context.Context, e forestall.Environment, have *sto
 	if have.size.Name == "" || c.ledger(e.ID).Blocked[have.size.Name].Active(c.now) {
 		return false
 	}
+	mayCreate := c.State().Spending(e).Blocks(have.size.HourlyCost, true) == ""
+	spare := slices.IndexFunc(have.stopped, func(h fsm.Host) bool { return !c.now.Before(c.memory(h).avoidUntil) })
+	if spare < 0 && !mayCreate {
+		spare = len(have.stopped) - 1
+	}
 	h, to, paid := NewHost(e.ID, have.size, rand.Text(), reason), fsm.HostRequested, forestall.Money(0)
-	if useStopped && len(have.stopped) > 0 {
-		h, to, paid = have.stopped[0], fsm.HostStarting, have.stopped[0].HourlyCost()
+	if useStopped && spare >= 0 {
+		h, to, paid = have.stopped[spare], fsm.HostStarting, have.stopped[spare].HourlyCost()
 	}
 	if c.State().Spending(e).Blocks(h.Size.HourlyCost-paid, to == fsm.HostRequested) != "" || !c.move(ctx, h, to, reason) {
 		return false
 	}
 	if have.pending += h.Size.SlotCount(); to == fsm.HostStarting {
-		have.stopped = have.stopped[1:]
+		have.stopped = slices.Delete(have.stopped, spare, spare+1)
 	}
 	return true
 }
@@ -144,6 +154,11 @@ func (c *Controller) add(ctx context.Context, e forestall.Environment, have *sto
 // releases surplus hosts.
 func (c *Controller) balance(ctx context.Context, e forestall.Environment, key offerKey, have *stock) {
 	want := c.pools[key]
+	if warm := cost.WarmPool(have.size); warm.RunningSlots > 0 {
+		want.RunningSlots = max(want.RunningSlots, warm.RunningSlots+have.scattered)
+	} else {
+		want.StoppedHosts = max(want.StoppedHosts, warm.StoppedHosts)
+	}
 	surplus := func() int { return have.free + have.pending - want.RunningSlots }
 	toStop := func() int { return want.StoppedHosts - len(have.stopped) - have.stopping }
 	for have.pending >= 0 && surplus() < max(0, toStop())*have.size.SlotCount() {
@@ -169,6 +184,8 @@ func (c *Controller) balance(ctx context.Context, e forestall.Environment, key o
 		case slots > 0 && toStop() > 0 && d >= min(stopAfter, e.Provider.IdleFor()):
 			have.stopping++
 			c.move(ctx, h, fsm.HostStopping, spareReason)
+		case h.Reason == trialReason && d >= stopAfter && c.now.Sub(h.Since) < 2*stopAfter:
+			c.move(ctx, h, fsm.HostDestroying, "the trial has succeeded")
 		case d >= e.Provider.IdleFor():
 			c.move(ctx, h, fsm.HostDestroying, unused)
 		}

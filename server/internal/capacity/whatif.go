@@ -34,7 +34,7 @@ func WhatIf(before, after fsm.State, v scheduler.View, now time.Time, only fores
 		return m
 	}
 	proposed := build(after, func(spec *forestall.GroupSpec) { override(spec, r, r.GetAvailability()) }).solve()
-	out := &forestallpb.PlanCostResponse{Current: build(before, func(*forestall.GroupSpec) {}).solve().point(only), Proposed: proposed.point(only)}
+	out := &forestallpb.PlanCostResponse{Current: build(before, func(*forestall.GroupSpec) {}).solve().verified().point(only), Proposed: proposed.point(only)}
 	for _, i := range proposed.selected(only) {
 		out.Groups = append(out.Groups, proposed.group(i))
 	}
@@ -95,7 +95,7 @@ func override(spec *forestall.GroupSpec, r *forestallpb.PlanCostRequest, target 
 // only is empty.
 func (m *model) selected(only forestall.GroupID) (indexes []int) {
 	for i := range m.members {
-		if only == "" || only == m.members[i].Spec.ID {
+		if !m.members[i].continues && (only == "" || only == m.members[i].Spec.ID) {
 			indexes = append(indexes, i)
 		}
 	}
@@ -117,7 +117,7 @@ func (s solution) point(only forestall.GroupID) *forestallpb.CostPoint {
 	standbys, spares := 0, 0
 	out.TargetAvailability = s.Groups[selected[0]].Target
 	for _, i := range selected {
-		o := s.plan.Groups[i]
+		o := s.outcome(i)
 		downtime, standbys = downtime+o.Downtime/time.Duration(len(selected)), standbys+o.Count
 		if !o.Met {
 			out.UnmetGroups++
@@ -131,7 +131,7 @@ func (s solution) point(only forestall.GroupID) *forestallpb.CostPoint {
 	}
 	out.ExpectedAvailability, out.DowntimePerYear = availability(downtime), convert.Duration(forestall.Duration(downtime.Round(time.Second)))
 	if out.Plan = fmt.Sprintf("standbys: %d, shared spare slots: %d", standbys, spares); len(selected) == 1 {
-		out.Plan = s.describe(selected[0], s.plan.Groups[selected[0]])
+		out.Plan = s.describeAll(selected[0])
 	}
 	return out
 }

@@ -41,7 +41,7 @@ func (rep *Replica) newWatchdogs() *watchdogs.Controller {
 func (rep *Replica) newCapacityController(d Duties, commit func(context.Context, ...fsm.Command) error) *capacity.Controller {
 	cfg := capacity.Config{
 		State: rep.Raft.State, Routers: rep.Evidence.Routers, Commit: commit, Provider: d.Provider, Servers: rep.Addresses, Log: rep.Log,
-		CA:   d.CA,
+		CA: d.CA, Checked: rep.Evidence.SetProviders,
 		View: func(state fsm.State, now time.Time) scheduler.View { return rep.Evidence.View(state, now) },
 	}
 	if cfg.Provider == nil {

@@ -81,6 +81,7 @@ function Groups({ groups }: { groups: Message<"GroupCost">[] }) {
                   ))}
                 </details>
                 {g.problem && <Notice tone="warn">{g.problem}</Notice>}
+                {g.recommendation && <Notice tone="warn">{g.recommendation}</Notice>}
               </>
             ),
           }}

@@ -30,6 +30,12 @@ export function Environments({ environments }: { environments?: Message<"Environ
           "Planned spares": (e) => e.spare_hosts ?? 0,
           "Standbys per hour": (e) => money(e.spend?.hourly_cost),
           "Billed per hour": (e) => money(e.billed_hourly_cost),
+          "Billed in total": (e) =>
+            e.billed_since && (
+              <>
+                {money(e.billed)} since <Time at={e.billed_since} />
+              </>
+            ),
           Limit: (e) => (e.spend_limit ? money(e.spend_limit) : "None"),
           Actions: (e) =>
             e.provider && (
@@ -70,18 +76,20 @@ export function Hosts({ hosts }: { hosts?: Message<"ManagedHost">[] }) {
         empty="No provider has a host at the moment."
         columns={{
           Host: (h) => <span className="nowrap">{h.id}</span>,
-          Size: (h) => h.size,
+          Size: (h) => (h.subnet ? `${h.size} in ${h.subnet}` : h.size),
           State: (h) => <Status of={h.state} />,
           Since: (h) => <Time at={h.since} />,
           Slots: (h) => `${h.used ?? 0}/${h.slots}`,
           "Per hour": (h) => money(h.hourly_cost),
           Reason: (h) => h.reason,
           Actions: ({ id = "", used, state }) =>
-            !used &&
             state !== "destroying" && (
               <Action name="Destroy" subject={id} role="admin">
                 <Confirm run={(query) => call(api.DELETE("/v1/hosts/{id}", { params: { path: { id }, query } }))}>
                   <Text>This deletes the host and its disks. A spare that is still needed is replaced.</Text>
+                  {!!used && (
+                    <Text>The host has resources, so it must be unreachable and they must be replaceable.</Text>
+                  )}
                 </Confirm>
               </Action>
             ),

@@ -128,6 +128,11 @@ func drawCost(w io.Writer, r *forestallpb.GetCostResponse, detailed bool) {
 	section("ENVIRONMENT PROVIDER HOSTS SPARES STANDBY/H BILLED/H LIMIT PROBLEM", environments)
 	section("GROUP COST/H ALWAYS-ON LIMIT TARGET EXPECTED PLAN", groups)
 	section("STANDBY NODE TIER COST/H REASON", standbys)
+	for _, e := range r.GetEnvironments() {
+		if e.GetBilledSince() != nil {
+			fmt.Fprintf(w, "\nAll hosts in %s have cost %s since %s.\n", e.GetEnvironment(), format.Money(e.GetBilled()), format.Timestamp(e.GetBilledSince()))
+		}
+	}
 	drawCostNotes(w, r.GetGroups(), detailed)
 }
 
@@ -136,8 +141,10 @@ func drawCostNotes(w io.Writer, groups []*forestallpb.GroupCost, detailed bool) 
 		if detailed && len(g.GetInputs()) > 0 {
 			fmt.Fprintf(w, "\nEstimates:\n  %s\n", strings.Join(g.GetInputs(), "\n  "))
 		}
-		if g.GetProblem() != "" {
-			fmt.Fprintf(w, "\n%s: %s\n", g.GetGroup(), g.GetProblem())
+		for _, note := range []string{g.GetProblem(), g.GetRecommendation()} {
+			if note != "" {
+				fmt.Fprintf(w, "\n%s: %s\n", g.GetGroup(), note)
+			}
 		}
 	}
 }

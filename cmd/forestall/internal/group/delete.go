@@ -226,7 +226,7 @@ func remainingResources(r *forestallpb.GetGroupResponse) string {
 func absentAgent(ctx context.Context, c *client.Client, g *forestallpb.Group) string {
 	for _, r := range g.GetResources() {
 		if n, err := c.GetNode(ctx, &forestallpb.GetNodeRequest{Id: r.GetNode()}); err == nil && !n.GetNode().GetConnected() {
-			return fmt.Sprintf("; the agent on %s is not connected: start it, or run forestall group release %s --as-is", r.GetNode(), r.GetGroup())
+			return fmt.Sprintf("; the agent on %s is not connected: start it, or run forestall group release %s --as-is; if its host is gone, run forestall node remove %[1]s --lost", r.GetNode(), r.GetGroup())
 		}
 	}
 	return ""

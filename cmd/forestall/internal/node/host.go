@@ -44,7 +44,7 @@ func drawHosts(w io.Writer, hosts ...*forestallpb.ManagedHost) {
 	var rows [][]string
 	for _, h := range hosts {
 		rows = append(rows, []string{
-			h.GetId(), h.GetEnvironment(), h.GetSize(), h.GetState(), format.Age(h.GetSince()), fmt.Sprintf("%d/%d", h.GetUsed(), h.GetSlots()), format.Money(h.GetHourlyCost()), h.GetReason(),
+			h.GetId(), h.GetEnvironment(), h.GetSize() + format.If(h.GetSubnet() != "", "/"+h.GetSubnet()), h.GetState(), format.Age(h.GetSince()), fmt.Sprintf("%d/%d", h.GetUsed(), h.GetSlots()), format.Money(h.GetHourlyCost()), h.GetReason(),
 		})
 	}
 	format.Table(w, "HOST ENVIRONMENT SIZE STATE FOR SLOTS COST/H REASON", rows)
@@ -75,6 +75,7 @@ func hostDestroyCommand(env *cli.Env) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "destroy NAME", Short: "Destroy a host that has no resources, including its disks", Example: "  forestall host destroy west-3f9a1c07be", Args: cobra.ExactArgs(1),
 	}
+	cmd.Long = "Destroy a host, including its disks. It must have no resources, or be unreachable and have only resources that can be replaced."
 	q := &forestallpb.DestroyHostRequest{}
 	cmd.Flags().BoolVar(&q.AcceptDataLoss, "accept-data-loss", false, "destroy the host even if it may hold data that Forestall no longer tracks")
 	cmd.Flags().StringVar(&q.Reason, "reason", "manual request", "reason to record in the audit log")
