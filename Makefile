@@ -28,7 +28,7 @@ SUMS      := sha256sum api/proto/forestall/v1/*.proto server/fsm/wire/*.proto bu
 AS_ROOT = $(if $(filter 0,$(shell id -u)),$(1))
 STEPS := deps generate-check build docs-check lint lint-ui check-tests sim check-clusters
 LONG  := deps build race fuzz bitrot mutants sim sim-availability sim-fleets storm replay upgrade-test clients smoke test-field jepsen
-LONG  += test-existing test-vm test-signals test-remedies test-sentinel test-backup test-precursors test-prediction test-cost test-packages test-monitoring test-security sim-federation jepsen-federation
+LONG  += test-existing test-vm test-signals test-remedies test-sentinel test-backup test-takeover test-precursors test-prediction test-cost test-packages test-monitoring test-security sim-federation jepsen-federation
 
 .PHONY: check-long fuzz-short wire-corpus upgrade-test jepsen jepsen-short sim sim-tell help help-all deps bench-deps build test race check-tests fuzz lint generate generate-check smoke clients demo demo-db bench-failover check
 .DEFAULT_GOAL := help

@@ -51,12 +51,8 @@ func (s Survey) HostProtection(g forestall.Group) forestall.Protection {
 	return s.protectionFrom(hostOf, g, s.c.snapshot(g))
 }
 
-func stoppedVM(g forestall.Group) bool {
-	return g.Spec.Libvirt != nil && g.Spec.Libvirt.State == "stopped"
-}
-
 func (s Survey) protectionFrom(lossOf func(*Member) loss, g forestall.Group, in Snapshot) forestall.Protection {
-	if g.Deleting || stoppedVM(g) {
+	if g.Deleting || g.Spec.Stopped() {
 		return forestall.Protection{}
 	}
 	if l := g.Spec.Listen; l != nil && len(l.Nodes) > 0 { // a misspelled node is reported by the first apply

@@ -20,7 +20,7 @@ func (s Survey) displaced(l loss) map[forestall.GroupID]*placement {
 		for range lost[g.Spec.ID] {
 			k, _ := l.detect(c.groupSnapshot(g))
 			d, p := k.recovery()
-			if p == nil || stoppedVM(g) {
+			if p == nil || g.Spec.Stopped() {
 				break
 			}
 			if placed[g.Spec.ID] == nil {

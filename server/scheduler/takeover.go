@@ -46,7 +46,7 @@ const enoughTargets, maxTargets = 6, 24
 // TakeoverTargets returns the checks on which the protection of g rests. It needs no observations
 // of resources.
 func (s Survey) TakeoverTargets(g forestall.Group) (all []TakeoverTarget) {
-	if g.Deleting {
+	if g.Deleting || g.Spec.Stopped() {
 		return nil
 	}
 	for _, r := range s.c.state.ResourcesOf(g.Spec.ID) {

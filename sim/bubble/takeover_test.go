@@ -1,0 +1,138 @@
+package bubble
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/api/forestallpb"
+	"github.com/forestall/forestall/server"
+)
+
+func protectionOf(c *Cluster, id forestall.GroupID) *forestallpb.Protection {
+	return Call(c, c.API.GetGroup, &forestallpb.GetGroupRequest{Id: string(id)}).GetGroup().GetProtection()
+}
+
+// awaitLevels waits a minute for a status whose levels start with the given "state: reason / remedy".
+func awaitLevels(c *Cluster, id forestall.GroupID, host, environment string) *forestallpb.Protection {
+	c.t.Helper()
+	for began := time.Now(); ; time.Sleep(time.Second) {
+		p := protectionOf(c, id)
+		e := p.GetEnvironment()
+		if strings.HasPrefix(p.GetState()+": "+p.GetReason()+" / "+p.GetRemedy(), host) && strings.HasPrefix(e.GetState()+": "+e.GetReason(), environment) {
+			return p
+		}
+		if time.Since(began) > time.Minute {
+			c.t.Fatalf("%s: got %v, want %q and %q", id, p, host, environment)
+		}
+	}
+}
+
+var missingProgram = forestall.TakeoverFindings{Blocker: "the program is missing; install it"}
+
+func withStandbys(count int) forestall.GroupSpec {
+	s := spec("shop")
+	s.Standbys = []forestall.StandbyRule{{Environment: "west", Count: count, When: forestall.StandbyWhen{Always: true}}}
+	return s
+}
+
+func awaitServingOn(c *Cluster, node forestall.NodeID) {
+	c.t.Helper()
+	c.Until(30*time.Second, "an active instance on "+string(node), func() bool { return slices.ContainsFunc(c.State().ResourcesOn(node), forestall.Resource.IsActive) })
+}
+
+func TestTakeoverCheckDeterminesProtectionAndDestination(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := Up(t, Config{})
+		placed(c, withStandbys(2))
+		awaitLevels(c, "shop", "protected: if east-1 is lost, shop-2 on west-1", "protected: if east is lost")
+		time.Sleep(5 * time.Second)
+		c.On("west-1").Driver.SetTakeover(missingProgram)
+		c.On("west-2").Driver.SetTakeover(missingProgram)
+		_, err := Try(c, c.API.StartOperation, &forestallpb.StartOperationRequest{Group: "shop", Kind: "switchover", Reason: "test", ValidateOnly: true})
+		if err == nil || !strings.Contains(err.Error(), missingProgram.Blocker) {
+			t.Errorf("dry run: %v", err)
+		}
+		p := awaitLevels(c, "shop", "unprotected: west-1 could not take over: the program is missing / install it", "unprotected")
+		if age := time.Since(p.GetCheckedAt().AsTime()); age > 15*time.Second {
+			t.Errorf("the check is %s old", age)
+		}
+		c.On("west-2").Driver.SetTakeover(forestall.TakeoverFindings{Warning: "a file is missing"})
+		if p := awaitLevels(c, "shop", "protected: if east-1 is lost, shop-3 on west-2", "protected"); p.GetWarning() != "on west-2, a file is missing" {
+			t.Errorf("warning %q", p.GetWarning())
+		}
+		c.Leader().Crash(true)
+		c.Net.Isolate("east-1")
+		awaitServingOn(c, "west-2")
+	})
+}
+
+func TestFailedTakeoverCheckDoesNotBlockFailover(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := Up(t, Config{OneServer: true})
+		c.On("west-1").Driver.SetTakeover(missingProgram)
+		placed(c, withStandbys(1))
+		awaitLevels(c, "shop", "unprotected: west-1 could not take over", "unprotected")
+		c.Net.Isolate("east-1")
+		awaitServingOn(c, "west-1")
+	})
+}
+
+func TestEnvironmentProtectionNeedsRouterQuorumAndNoApproval(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		sites := map[forestall.ServerID]string{"s1": "east", "s2": "west", "s3": "north"}
+		c := Up(t, Config{Server: func(s *server.Config) { s.FailureDomain = []string{sites[s.ID], "rack"} }})
+		s := withStandbys(1)
+		placed(c, s)
+		for _, step := range [][3]string{
+			{"w-1", "unprotected: no router would serve", "unprotected"},
+			{"east-1", "unprotected: all routers of the group would be lost with east-1", "unprotected"},
+			{"east-2", "protected", "unprotected: all routers of the group would be lost with east"},
+			{"west-2", "protected", "protected"},
+		} {
+			s.Listen = &forestall.ListenSpec{Address: "0.0.0.0:80", Nodes: []forestall.NodeID{forestall.NodeID(step[0])}}
+			c.Apply(s)
+			awaitLevels(c, "shop", step[1], step[2])
+		}
+		Call(c, c.API.ApplyEnvironment, &forestallpb.ApplyEnvironmentRequest{Environment: &forestallpb.Environment{Id: "east", FailureDomain: []string{"east"}, Failover: "approve"}})
+		awaitLevels(c, "shop", "protected", "manual")
+		c.Servers[2].Crash(true)
+		awaitLevels(c, "shop", "protected", "unprotected: the loss of east includes s1 and leaves 1 of 3 servers")
+	})
+}
+
+func TestProtectionCountsCapacityForAllDisplacedVMs(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		f := startVMs(t, 4, func(i int, spec *forestall.GroupSpec) { spec.Priority = i })
+		for _, a := range []*Agent{f.On("west-1"), f.On("west-2")} {
+			f.must(a.Stop())
+			a.Config.Slots = 1
+			a.Start()
+		}
+		for i, g := range f.groups {
+			awaitLevels(f.Cluster, g.ID, "protected", []string{"unprotected: the other groups of east would use up the capacity", "protected"}[i/2])
+		}
+		f.alter(func() { f.named["east-1"].unpowered++; f.named["east-2"].unpowered++ })
+		running := func() (all []forestall.GroupID) {
+			f.powerOffRequests()
+			for _, g := range f.groups {
+				if f.guestOn(g.ID) != "" {
+					all = append(all, g.ID)
+				}
+			}
+			return all
+		}
+		f.Until(time.Minute, "two restarted VMs", func() bool { return len(running()) == 2 })
+		if got := fmt.Sprint(running()); got != "[vm02 vm03]" {
+			t.Errorf("%s survived instead of the protected VMs", got)
+		}
+	})
+}
