@@ -15,7 +15,7 @@ import (
 // decision. A Survey is not safe for concurrent use.
 type Survey struct {
 	c      *fleetTotals
-	placed map[loss]map[forestall.GroupID]*placement // see displaced
+	losses map[loss]displacement // cache
 	voters func() []locatedVoter
 }
 
@@ -23,7 +23,7 @@ type Survey struct {
 func NewSurvey(s fsm.State, v View, now time.Time) Survey {
 	c := newFleetTotals(s, v, now)
 	var voters []locatedVoter
-	return Survey{c: c, placed: map[loss]map[forestall.GroupID]*placement{}, voters: func() []locatedVoter {
+	return Survey{c: c, losses: map[loss]displacement{}, voters: func() []locatedVoter {
 		if voters == nil {
 			voters = c.locateVoters()
 		}

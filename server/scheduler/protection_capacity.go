@@ -1,40 +1,54 @@
 package scheduler
 
 import (
+	"cmp"
+	"fmt"
 	"slices"
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/server/fsm"
 )
 
-// displaced places every instance that l would leave without a standby, in the planner's order, so
-// that each uses up capacity for the next. It returns the first placement of each group.
-func (s Survey) displaced(l loss) map[forestall.GroupID]*placement {
-	if placed, ok := s.placed[l]; ok {
-		return placed
+// displacement is the result of placing all instances that one loss would leave without a standby.
+type displacement struct {
+	placed map[forestall.GroupID]*placement // the first of each group
+	// short holds the environments that cannot take all of them. No group can rely on such an
+	// environment, because the failures are not detected in a fixed order.
+	short map[forestall.EnvironmentID]forestall.Protection
+}
+
+// displaced places the instances in turn, so that each uses up capacity for the next.
+func (s Survey) displaced(l loss) displacement {
+	if all, ok := s.losses[l]; ok {
+		return all
 	}
+	all := displacement{map[forestall.GroupID]*placement{}, map[forestall.EnvironmentID]forestall.Protection{}}
 	lost, groups := s.lostInstances(l)
-	c, placed := newFleetTotals(s.c.state, s.c.view, s.c.now), map[forestall.GroupID]*placement{}
+	c := newFleetTotals(s.c.state, s.c.view, s.c.now)
 	rented := rentedHosts{state: c.state, spending: map[forestall.EnvironmentID]*fsm.Spending{}, slots: map[hostKind]int{}}
 	for _, g := range c.byPriority(groups) {
 		for range lost[g.Spec.ID] {
-			k, _ := l.detect(c.groupSnapshot(g))
-			d, p := k.recovery()
-			if p == nil || g.Spec.Stopped() {
+			d, p := c.recovery(g, l)
+			if p == nil {
 				break
-			}
-			if placed[g.Spec.ID] == nil {
-				placed[g.Spec.ID] = p
 			}
 			if d.Group, d.Environment, d.Node = g.Spec.ID, p.env, p.node; p.feasible() && p.node != "" {
 				c.account(d)
 			} else if p.feasible() {
 				p.checks = append(p.checks, rented.reserve(hostKind{p.env, p.size}))
 			}
+			if p.feasible() {
+				all.placed[d.Group] = cmp.Or(all.placed[d.Group], p)
+			} else if _, alone := s.c.recovery(g, l); alone.feasible() {
+				veto := p.checks[slices.IndexFunc(p.checks, func(g forestall.Guard) bool { return !g.OK && g.Name != guardHostReady })]
+				for _, e := range s.c.groupSnapshot(g).Places {
+					all.short[e.ID] = unprotected(veto.Name, fmt.Sprintf("the capacity does not suffice for all groups of %s; for %s, %s", l, d.Group, veto.Value), veto.Lifts)
+				}
+			}
 		}
 	}
-	s.placed[l] = placed
-	return placed
+	s.losses[l] = all
+	return all
 }
 
 // lostInstances counts, by group, the active instances that l covers beyond the surviving standbys.
@@ -62,10 +76,11 @@ func (s Survey) lostInstances(l loss) (lost map[forestall.GroupID]int, groups []
 	return lost, groups
 }
 
-// recovery returns where the failed source would start again without a standby, or nil if it would not.
-func (k *situation) recovery() (forestall.Decision, *placement) {
+// recovery returns where g would start again after l without a standby, or nil if it would not.
+func (c *fleetTotals) recovery(g forestall.Group, l loss) (forestall.Decision, *placement) {
+	k, _ := l.detect(c.groupSnapshot(g))
 	switch can := k.in.Spec.Capabilities(); {
-	case can.HoldsData, k.fixedMembers():
+	case can.HoldsData, k.fixedMembers(), g.Spec.Stopped(), k.pol.Autonomy == forestall.Observe:
 	case can.SharedStorage && !k.stateless():
 		return forestall.Decision{Operation: forestall.Failover, Source: k.source.ID}, k.restartElsewhere().place
 	case k.stateless(), len(k.standbyRules()) > 0:

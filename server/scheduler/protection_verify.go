@@ -26,11 +26,12 @@ func (s Survey) verify(in *Snapshot, o outcome) forestall.Protection {
 		return o.Protection
 	}
 	if o.placed {
-		if p := s.displaced(o.lost)[in.Spec.ID]; p != nil && !p.feasible() {
-			veto := p.checks[slices.IndexFunc(p.checks, func(g forestall.Guard) bool { return !g.OK && g.Name != guardHostReady })]
-			return unprotected(veto.Name, fmt.Sprintf("the other groups of %s would use up the capacity first: %s", o.lost, veto.Value), veto.Lifts+"; or raise this group's priority")
-		} else if p != nil {
+		all := s.displaced(o.lost)
+		if p := all.placed[in.Spec.ID]; p != nil {
 			o.target.Node, o.env = p.node, p.env
+		}
+		if p, short := all.short[o.env]; short {
+			return p
 		}
 	}
 	p := s.verifyDestination(in, o)

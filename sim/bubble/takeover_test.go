@@ -1,7 +1,6 @@
 package bubble
 
 import (
-	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -13,21 +12,18 @@ import (
 	"github.com/forestall/forestall/server"
 )
 
-func protectionOf(c *Cluster, id forestall.GroupID) *forestallpb.Protection {
-	return Call(c, c.API.GetGroup, &forestallpb.GetGroupRequest{Id: string(id)}).GetGroup().GetProtection()
-}
-
 // awaitLevels waits a minute for a status whose levels start with the given "state: reason / remedy".
 func awaitLevels(c *Cluster, id forestall.GroupID, host, environment string) *forestallpb.Protection {
 	c.t.Helper()
 	for began := time.Now(); ; time.Sleep(time.Second) {
-		p := protectionOf(c, id)
+		r, err := Try(c, c.API.GetGroup, &forestallpb.GetGroupRequest{Id: string(id)}) // fails during an election
+		p := r.GetGroup().GetProtection()
 		e := p.GetEnvironment()
 		if strings.HasPrefix(p.GetState()+": "+p.GetReason()+" / "+p.GetRemedy(), host) && strings.HasPrefix(e.GetState()+": "+e.GetReason(), environment) {
 			return p
 		}
 		if time.Since(began) > time.Minute {
-			c.t.Fatalf("%s: got %v, want %q and %q", id, p, host, environment)
+			c.t.Fatalf("%s: got %v (%v), want %q and %q", id, p, err, host, environment)
 		}
 	}
 }
@@ -54,9 +50,9 @@ func TestTakeoverCheckDeterminesProtectionAndDestination(t *testing.T) {
 		time.Sleep(5 * time.Second)
 		c.On("west-1").Driver.SetTakeover(missingProgram)
 		c.On("west-2").Driver.SetTakeover(missingProgram)
-		_, err := Try(c, c.API.StartOperation, &forestallpb.StartOperationRequest{Group: "shop", Kind: "switchover", Reason: "test", ValidateOnly: true})
-		if err == nil || !strings.Contains(err.Error(), missingProgram.Blocker) {
-			t.Errorf("dry run: %v", err)
+		dry := Call(c, c.API.StartOperation, &forestallpb.StartOperationRequest{Group: "shop", Kind: "switchover", Reason: "test", ValidateOnly: true})
+		if !strings.Contains(dry.GetRefusal(), missingProgram.Blocker) {
+			t.Errorf("the refusal of the dry run is %q", dry.GetRefusal())
 		}
 		p := awaitLevels(c, "shop", "unprotected: west-1 could not take over: the program is missing / install it", "unprotected")
 		if age := time.Since(p.GetCheckedAt().AsTime()); age > 15*time.Second {
@@ -67,7 +63,7 @@ func TestTakeoverCheckDeterminesProtectionAndDestination(t *testing.T) {
 			t.Errorf("warning %q", p.GetWarning())
 		}
 		c.Leader().Crash(true)
-		c.Net.Isolate("east-1")
+		c.On("east-1").Crash(false)
 		awaitServingOn(c, "west-2")
 	})
 }
@@ -79,7 +75,7 @@ func TestFailedTakeoverCheckDoesNotBlockFailover(t *testing.T) {
 		c.On("west-1").Driver.SetTakeover(missingProgram)
 		placed(c, withStandbys(1))
 		awaitLevels(c, "shop", "unprotected: west-1 could not take over", "unprotected")
-		c.Net.Isolate("east-1")
+		c.On("east-1").Crash(false)
 		awaitServingOn(c, "west-1")
 	})
 }
@@ -111,28 +107,21 @@ func TestEnvironmentProtectionNeedsRouterQuorumAndNoApproval(t *testing.T) {
 func TestProtectionCountsCapacityForAllDisplacedVMs(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		f := startVMs(t, 4, func(i int, spec *forestall.GroupSpec) { spec.Priority = i })
-		for _, a := range []*Agent{f.On("west-1"), f.On("west-2")} {
-			f.must(a.Stop())
-			a.Config.Slots = 1
-			a.Start()
-		}
-		for i, g := range f.groups {
-			awaitLevels(f.Cluster, g.ID, "protected", []string{"unprotected: the other groups of east would use up the capacity", "protected"}[i/2])
+		f := startVMs(t, 4, func(int, *forestall.GroupSpec) {})
+		for i, want := range []string{"unprotected: the capacity does not suffice for all groups of east", "protected"} {
+			for _, a := range []*Agent{f.On("west-1"), f.On("west-2")} {
+				f.must(a.Stop())
+				a.Config.Slots = i + 1
+				a.Start()
+			}
+			for _, g := range f.groups {
+				awaitLevels(f.Cluster, g.ID, "protected", want)
+			}
 		}
 		f.alter(func() { f.named["east-1"].unpowered++; f.named["east-2"].unpowered++ })
-		running := func() (all []forestall.GroupID) {
+		f.Until(time.Minute, "all VMs", func() bool {
 			f.powerOffRequests()
-			for _, g := range f.groups {
-				if f.guestOn(g.ID) != "" {
-					all = append(all, g.ID)
-				}
-			}
-			return all
-		}
-		f.Until(time.Minute, "two restarted VMs", func() bool { return len(running()) == 2 })
-		if got := fmt.Sprint(running()); got != "[vm02 vm03]" {
-			t.Errorf("%s survived instead of the protected VMs", got)
-		}
+			return !slices.ContainsFunc(f.groups, func(g groupPlan) bool { return f.guestOn(g.ID) == "" })
+		})
 	})
 }
