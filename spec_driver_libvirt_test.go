@@ -25,8 +25,14 @@ func TestLibvirtValidationNamesField(t *testing.T) {
 		"libvirt.guest_node":       func(s *GroupSpec) { s.Libvirt.GuestNode = "same" },
 		"libvirt.sizes.small.cpus": func(s *GroupSpec) { s.Libvirt.Sizes["small"] = VMSize{CPUs: 3} },
 		"libvirt.migration.uri":    func(s *GroupSpec) { s.Libvirt.Migration.URI = "qemu+tcp://fixed/system" },
+		"libvirt.state":            func(s *GroupSpec) { s.Libvirt.State = "off" },
+		"libvirt.reset_after":      func(s *GroupSpec) { s.WriterPolicy, s.Libvirt.ResetAfter = Single, 1 },
+		"libvirt.start_after[0]":   func(s *GroupSpec) { s.Libvirt.StartAfter = []GroupID{s.ID} },
+		"libvirt.anti_affinity":    func(s *GroupSpec) { s.Libvirt.AntiAffinity = "a/b" },
 		"standbys":                 func(s *GroupSpec) { s.WriterPolicy = Single },
 		"standbys[0].size":         func(s *GroupSpec) { s.Standbys[0].Size = "tiny" },
+
+		"libvirt.migration.tls_destination": func(s *GroupSpec) { s.Libvirt.Migration = MigrationSpec{TLS: true, TLSDestination: "${ip}"} },
 	} {
 		s := vmSpec()
 		edit(&s)

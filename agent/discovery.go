@@ -7,6 +7,7 @@ import (
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/drivers"
+	"github.com/forestall/forestall/internal/net/netallow"
 )
 
 const (
@@ -47,7 +48,7 @@ func (a *Agent) findWorkloads(t forestall.Task) ([]byte, error) {
 	if err := permit(base); err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), t.Timeout.D())
+	ctx, cancel := context.WithTimeout(netallow.With(context.Background(), a.cfg.Addresses()), t.Timeout.D())
 	defer cancel()
 	found, err := d.Discover(ctx, a.cfg.Node, base, permit)
 	if err != nil {

@@ -201,7 +201,7 @@ func (v *vm) discoverIP() string {
 			}
 		}
 	}
-	return ""
+	return neighborIP(def.Devices.Interfaces[0].MAC.Address)
 }
 
 // stop shuts the domain down, or powers it off after the grace period.

@@ -193,7 +193,7 @@ func checkProof(p Proof) error {
 func checkOperation(o forestall.Operation) error {
 	return errors.Join(
 		checkEnum("kind of operation", o.Kind, forestall.PreProvision, forestall.Switchover, forestall.Failover, forestall.Failback,
-			forestall.Deprovision, forestall.Redirect, forestall.Drill, forestall.Rollout, forestall.Restart, forestall.RollingRestart, forestall.Migrate, forestall.Remedy, forestall.RestoreBackup),
+			forestall.Deprovision, forestall.Redirect, forestall.Drill, forestall.Rollout, forestall.Restart, forestall.RollingRestart, forestall.Migrate, forestall.Remedy, forestall.RestoreBackup, forestall.StopVM, forestall.StartVM),
 		checkState(o.State), checkOutcome(o.Outcome))
 }
 

@@ -245,7 +245,7 @@ func stoppable(k *situation, p proposal) forestall.Guard {
 		return guard(name, true, fmt.Sprintf("the agent on %s stops %s", m.Node, m.Resource.ID), limit, "")
 	default:
 		return guard(name, false, fmt.Sprintf("%s has no working fence device, so nothing proves that %s has stopped", m.Node, m.Resource.ID), limit,
-			fmt.Sprintf("configure fencing for %[1]s in server.yaml; if it is lost, power it off and run forestall group failover %s --powered-off %[1]s", m.Node, k.in.Spec.ID))
+			fmt.Sprintf("configure fencing for %[1]s in server.yaml, or self_fence in its agent.yaml; if it is lost, power it off and run forestall group failover %s --powered-off %[1]s", m.Node, k.in.Spec.ID))
 	}
 }
 

@@ -109,7 +109,7 @@ func Plan(in Input, job Job, also []forestall.GroupID) []Step {
 	}
 	var groups []forestall.Group
 	for g := range in.State.Groups() {
-		if !g.Deleting && (included[g.Spec.ID] || p.source(g).ID != "") {
+		if !g.Deleting && (included[g.Spec.ID] || p.source(g).ID != "" && !g.Spec.Stopped()) {
 			groups = append(groups, g)
 		}
 	}

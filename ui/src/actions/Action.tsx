@@ -49,11 +49,13 @@ export function Action({ name, subject, role = "operator", primary, children }: 
 interface ConfirmProps {
   run: (audit: { reason: string; request_id: string }) => Promise<unknown>;
   disabled?: boolean;
+  /** For calls that record no reason. */
+  withoutReason?: boolean;
   children: ReactNode;
 }
 
 /** The form inside an Action's dialog. It asks for a reason and makes the call. */
-export function Confirm({ run, disabled, children }: ConfirmProps) {
+export function Confirm({ run, disabled, withoutReason, children }: ConfirmProps) {
   const { name, close } = use(Dialog);
   const [reason, setReason] = useState("");
   // A retry after a lost response reuses the request ID, so the action runs only once.
@@ -77,14 +79,16 @@ export function Confirm({ run, disabled, children }: ConfirmProps) {
     >
       <Stack>
         {children}
-        <TextInput
-          label="Reason"
-          description="Recorded in the event log with your name."
-          required
-          data-autofocus
-          value={reason}
-          onChange={(event) => setReason(event.target.value)}
-        />
+        {!withoutReason && (
+          <TextInput
+            label="Reason"
+            description="Recorded in the event log with your name."
+            required
+            data-autofocus
+            value={reason}
+            onChange={(event) => setReason(event.target.value)}
+          />
+        )}
         {mutation.error && <Notice tone="bad">{mutation.error.message}</Notice>}
         <Group justify="end">
           <Button variant="default" onClick={close}>

@@ -8,6 +8,7 @@ import { Hint, Loaded, Notice } from "../components/basics";
 import { Plan } from "../components/Plan";
 import { Action, Confirm } from "./Action";
 import { SetHold } from "./holds";
+import { PowerVM } from "./vms";
 
 interface Props {
   group: Message<"Group">;
@@ -33,6 +34,7 @@ export function GroupActions({ group }: Props) {
   const away = group.resources?.some((r) => r.state === "Active" && r.environment !== group.spec?.home);
   return (
     <>
+      {!standbys && <PowerVM group={group} />}
       {group.spec?.libvirt && (
         <Action name="Migrate" subject={id}>
           <Migrate group={group} />

@@ -23,6 +23,26 @@ export function LibvirtFields() {
           help="One per line."
         />
       </div>
+      <div className="tiles fields">
+        <SelectField
+          field="libvirt.state"
+          label="Desired state"
+          options={["running", "stopped"]}
+          placeholder="running"
+        />
+        <TextField
+          field="libvirt.reset_after"
+          label="Reset a hung guest after"
+          placeholder="never"
+          help="For example 5m."
+        />
+        <LinesField field="libvirt.start_after" label="Start after" rows={1} help="One group per line." />
+        <TextField
+          field="libvirt.anti_affinity"
+          label="Anti-affinity"
+          help="VMs with the same name run on different hosts."
+        />
+      </div>
       <Hint>Adopt a running domain, or give an image for new VMs.</Hint>
       <div className="tiles fields">
         <TextField field="libvirt.adopt.domain" label="Domain to adopt" />

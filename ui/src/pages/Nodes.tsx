@@ -2,6 +2,7 @@ import { Group, TextInput } from "@mantine/core";
 import { useQuery } from "@tanstack/react-query";
 import { EnvironmentNotices, MoveEnvironment, moveLink, useMoves } from "../actions/environments";
 import { Holds, SetHold } from "../actions/holds";
+import { AdoptVMs } from "../actions/vms";
 import { api, call } from "../api/client";
 import { useEnvironments, useStatus } from "../api/queries";
 import { Loaded, Page, Panel, Status, Time, To, useParam } from "../components/basics";
@@ -82,7 +83,12 @@ export function Nodes() {
                     .join(". ") || "Lease",
                 Version: (n) => n.version?.split(" ")[0],
                 "Last report": (n) => <Time at={n.last_report} />,
-                Actions: (n) => <SetHold mode="maintenance" scope="node" name={n.id} />,
+                Actions: (n) => (
+                  <Group gap="xs">
+                    <SetHold mode="maintenance" scope="node" name={n.id} />
+                    <AdoptVMs node={n.id ?? ""} />
+                  </Group>
+                ),
               }}
             />
           )}
