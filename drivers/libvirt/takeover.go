@@ -64,8 +64,7 @@ func lines(err error) string {
 
 // checkNewVM runs the checks of create. A lack of memory does not prevent the start of a new VM.
 func (v *vm) checkNewVM() findings {
-	v.record, v.ref.Resource = record{}, forestall.ResourceID(v.ref.Group+"-next") // the leader assigns the name and address later
-	if len(v.spec.Addresses) > 0 {
+	if len(v.spec.Addresses) > 0 { // the leader assigns the address later
 		v.IP = v.spec.Addresses[0]
 	}
 	plan, _, err := v.planVM()

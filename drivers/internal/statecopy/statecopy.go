@@ -52,6 +52,9 @@ func (f File) owner() (o Owner) {
 
 // read returns a content that f had at one time, although QEMU writes it in place.
 func (f File) read() ([]byte, error) {
+	if isLink(f.Path) {
+		return nil, fmt.Errorf("%s is a symbolic link; name its target in the domain instead", f.Path)
+	}
 	var last []byte
 	for range 10 {
 		data, err := os.ReadFile(f.Path)
@@ -131,6 +134,9 @@ func (d Dir) Save(last, next Copy, files []File) error {
 		}
 		unreadable = cmp.Or(unreadable, err)
 	}
+	if isLink(string(d)) {
+		return fmt.Errorf("%s is a symbolic link", d)
+	}
 	if err := os.Mkdir(string(d), 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
 		return err
 	}
@@ -139,7 +145,7 @@ func (d Dir) Save(last, next Copy, files []File) error {
 	}
 	all, err := d.generations()
 	for _, n := range all[min(keep, len(all)):] {
-		err = cmp.Or(err, durable.Remove(d.file(n)))
+		err = cmp.Or(err, os.Remove(d.file(n)))
 	}
 	return err
 }
@@ -154,14 +160,40 @@ func write(path string, value any) error {
 	if stored, _ := os.ReadFile(path); bytes.Equal(stored, data) {
 		return nil
 	}
-	return durable.WriteFile(path, data, 0o600)
+	return replace(path, data)
+}
+
+// replace atomically replaces a file. Unlike durable.WriteFile, it never follows a symbolic link
+// at its temporary name, because QEMU's user may write to these directories.
+func replace(path string, data []byte) error {
+	dir, err := os.Open(filepath.Dir(path))
+	if err != nil {
+		return err
+	}
+	defer dir.Close()
+	temp := path + ".new"
+	_ = os.Remove(temp) // left by a crash
+	f, err := os.OpenFile(temp, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o600)
+	if err != nil {
+		return err
+	}
+	_, err = f.Write(data)
+	if err := errors.Join(err, f.Sync(), f.Close()); err != nil {
+		return errors.Join(err, os.Remove(temp))
+	}
+	return cmp.Or(os.Rename(temp, path), dir.Sync())
+}
+
+func isLink(path string) bool {
+	_, err := os.Readlink(path)
+	return err == nil
 }
 
 // Supersedes reports whether c has newer content for f. It does not if f was used by the owner
 // of c or by a later one, as when the VM returns to its last host or f is itself shared.
 func (c Copy) Supersedes(f File) bool {
 	local, _ := os.ReadFile(f.Path)
-	if saved := c.Files[f.Kind]; len(saved) == 0 || bytes.Equal(local, saved) {
+	if saved := c.Files[f.Kind]; len(saved) == 0 || isLink(f.Path) || bytes.Equal(local, saved) {
 		return false
 	}
 	o := f.owner()
@@ -174,7 +206,7 @@ func (c Copy) Restore(f File) error {
 	if err := os.MkdirAll(dir, 0o711); err != nil {
 		return err
 	}
-	if err := durable.WriteFile(f.Path, c.Files[f.Kind], 0o600); err != nil {
+	if err := replace(f.Path, c.Files[f.Kind]); err != nil {
 		return err
 	}
 	var parent syscall.Stat_t

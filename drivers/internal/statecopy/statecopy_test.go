@@ -78,6 +78,11 @@ func TestFailoverUsesNewestState(t *testing.T) {
 			s.write("a", "new")
 			s.expectAfterFailover("b", "new")
 		},
+		"the file is a link to a shared one": func(s site) {
+			s.must(os.Symlink(s.files["a"].Path, s.files["b"].Path))
+			s.write("a", "new")
+			s.expectAfterFailover("b", "new")
+		},
 		"the last host could not write the copy": func(s site) {
 			s.write("b", "new")
 			if s.saveTo(s.dir+"/missing/copy", s.latest(), "b") == nil {

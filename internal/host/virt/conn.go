@@ -45,7 +45,7 @@ func Dial(ctx context.Context, uri string) (*Conn, error) {
 	}
 	fail := func(err error) (*Conn, error) {
 		remedy := "check that libvirtd is installed, running and listening there"
-		if errors.Is(err, fs.ErrPermission) {
+		if errors.Is(err, fs.ErrPermission) && u.Host == "" {
 			remedy = "run as root or as a member of the libvirt group"
 		}
 		if tunnel, ok := dialer.(*sshDialer); ok {
