@@ -57,6 +57,9 @@ func TestDemo(t *testing.T) {
 	s, h := startVMSite(t, "10s")
 	const rule, router = "optimize: true, minimum: {availability: 99.9}", "192.0.2.200:8080"
 	shop, reports := s.service("shop", router, rule), s.service("reports", "192.0.2.200:8081", rule)
+	say("Both groups rely on a provider that has never created a host, so a trial VM tests it.")
+	s.untilHost("running")
+	s.untilHost()
 	h.wantGuests(t, 0)
 	s.show("cost")
 
