@@ -29,9 +29,11 @@ func AssessGroups(s fsm.State, v View, groups []forestall.GroupID, now time.Time
 	writing := map[forestall.GroupID]bool{}
 	// Groups that are not assessed. A group that is being released stops reporting, which is not
 	// a failure. After a state recovery, the stored resources may differ from the real ones.
-	// A stopped VM is down on purpose.
 	released := map[forestall.GroupID]bool{}
 	holdsData := map[forestall.GroupID]bool{}
+	// The faults of a VM that should be stopped are ignored. Its health still expires, because a
+	// healthy resource keeps its lost host from being fenced.
+	stopping := map[forestall.GroupID]bool{}
 	restarting := map[forestall.ResourceID]bool{} // planned downtime is not a failure
 	for r := range s.ResourcesIn(groups) {
 		if at, ok := v.Seen[r.ID]; ok && steadyActive(&r) && at.justRunning(now) {
@@ -43,7 +45,8 @@ func AssessGroups(s fsm.State, v View, groups []forestall.GroupID, now time.Time
 		if !ok {
 			g, _ := s.Group(r.Group)
 			op, _ := s.Operation(g.Operation)
-			p, released[r.Group] = g.Spec.WithDefaults().Policy, fsm.HandBackMode(op) != "" || g.Recovery != nil || g.Spec.Stopped() || op.Kind == forestall.StopVM
+			p, released[r.Group] = g.Spec.WithDefaults().Policy, fsm.HandBackMode(op) != "" || g.Recovery != nil
+			stopping[r.Group] = g.Spec.Stopped() || op.Kind == forestall.StopVM
 			policies[r.Group], restarting[fsm.Restarting(op)] = p, true
 			holdsData[r.Group] = g.Spec.Capabilities().HoldsData
 			if op.Relocates() && op.NoReturn { // its new node has not reported yet
@@ -53,10 +56,11 @@ func AssessGroups(s fsm.State, v View, groups []forestall.GroupID, now time.Time
 				writing[r.Group] = true
 			}
 		}
-		if released[r.Group] || restarting[r.ID] || awaitsStart(&r, v) {
+		if released[r.Group] || restarting[r.ID] || r.Stopped && stopping[r.Group] || awaitsStart(&r, v) {
 			continue
 		}
 		a := newAssessment(r, p, v, holds, now)
+		a.inMaintenance = a.inMaintenance || stopping[r.Group]
 		a.writerUnconfirmed, a.legacy, a.holdsData = !writing[r.Group], !s.Has(fsm.Availability), holdsData[r.Group]
 		if a.writerUnconfirmed && r.Role == forestall.RoleStandby {
 			claim, _ := s.Operation(r.Claim)

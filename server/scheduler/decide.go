@@ -56,7 +56,7 @@ func (k *situation) choose() forestall.Decision {
 		return k.evaluate(forestall.ClassManual, k.requestedVMMove(k.requestedProposal()))
 	}
 	if k.stoppedVM() {
-		return k.evaluate("stopped", k.applyDesiredState())
+		return k.evaluate(ClassStopped, k.applyDesiredState())
 	}
 	var vetoed *forestall.Decision
 	for _, c := range slices.Insert(k.withCommands(k.rules()), 0, k.shutdownRules()...) {

@@ -6,6 +6,10 @@ import (
 	"github.com/forestall/forestall"
 )
 
+// ClassStopped is the class of a decision about a VM that is stopped on purpose, or is being
+// stopped or started.
+const ClassStopped = "stopped"
+
 // stoppedVM reports whether the group's VM is stopped on purpose or should be. No other policy
 // rule applies then.
 func (k *situation) stoppedVM() bool {

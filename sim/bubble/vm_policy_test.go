@@ -184,3 +184,14 @@ func TestAntiAffinitySeparatesVMs(t *testing.T) {
 		}
 	})
 }
+
+func TestUnconfirmedStopDoesNotBlockTheFailoverOfOtherVMs(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		f := startVMs(t, 3, func(int, *forestall.GroupSpec) {}) // vm00 and vm02 share a host
+		f.loseEast()
+		f.must(f.editVM("vm00", func(l *forestall.LibvirtSpec) { l.State = "stopped" }))
+		f.Until(time.Minute, "the other VM", func() bool { return f.guestOn("vm02") != "" })
+		f.setVMState("vm00", "running", forestall.Active)
+	})
+}

@@ -21,7 +21,7 @@ const (
 // move averts.
 func (in ruleInput) predictionAlerts() (out []forestall.Alert) {
 	for _, d := range in.decisions {
-		if summary := in.notAverted(d); summary != "" {
+		if summary := in.notAverted(d); summary != "" && d.Class != scheduler.ClassStopped {
 			out = append(out, forestall.Alert{Name: failureNotAverted, Severity: "critical", Group: d.Group, Summary: summary})
 		}
 	}
@@ -46,7 +46,7 @@ func (in ruleInput) predictionAlerts() (out []forestall.Alert) {
 			}
 			// Alert only on active instances. A standby may lack a series because it is frozen, or
 			// has not created its counters yet.
-			if r, ok := in.state.Resource(w.Resource); ok && r.Node == n.ID && r.IsActive() && r.Health != forestall.HealthFailed && !warned[r.Group] {
+			if r, ok := in.state.Resource(w.Resource); ok && r.Node == n.ID && r.IsActive() && !r.Stopped && r.Health != forestall.HealthFailed && !warned[r.Group] {
 				warned[r.Group] = true
 				out = append(out, forestall.Alert{
 					Name: seriesMissing, Severity: "warning", Group: r.Group,
