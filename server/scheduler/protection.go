@@ -87,7 +87,7 @@ func (s Survey) awaitsConfirmation(g forestall.Group) bool {
 
 func (s Survey) hasFenceDevice(n forestall.NodeID) bool {
 	fence := s.c.view.Nodes[n].Fence
-	return fence != "" && fence != "watchdog"
+	return fence != "" && fence != FenceWatchdog
 }
 
 // drillGrace is how long a new standby may wait for its first drill.

@@ -39,7 +39,7 @@ func (l loss) applyTo(in Snapshot) Snapshot {
 					continue
 				}
 				n := disconnected(lostNodes[j])
-				if n.Fence == "watchdog" { // its proof needs a surviving node of the environment
+				if n.Fence == FenceWatchdog { // its proof needs a surviving node of the environment
 					n.Fence = ""
 				}
 				p.Nodes = append(p.Nodes, n)
