@@ -297,6 +297,9 @@ func sourceValid(k *situation, p proposal) forestall.Guard {
 	if wantFailed {
 		limit, lifts = "an active instance that has failed", "use forestall group switchover to move a working instance"
 	}
+	if vm := cmp.Or(m, k.source); vm != nil && p.kind == forestall.Migrate && k.pauseOf(vm) != "" { // a failover would discard its memory
+		return guard("source", false, fmt.Sprintf("%s is paused", vm.ID), "a running VM", fmt.Sprintf("run virsh resume %s on %s", vm.VM.Domain, vm.Node))
+	}
 	switch {
 	case m != nil && k.manual(p):
 		return guard("source", m.IsActive() || k.interrupted() != nil, fmt.Sprintf("%s is %s", m.Resource.ID, m.State()), "an active instance", "omit --from")

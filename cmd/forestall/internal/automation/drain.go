@@ -56,7 +56,7 @@ func planDrain(ctx context.Context, env *cli.Env, c *client.Client, scope, name,
 		}
 	}
 	if len(blocked) > 0 {
-		return nil, cli.WithHint(cli.WouldBeRefused(strings.Join(blocked, "; ")), "add a standby with forestall group standby add GROUP --environment ENVIRONMENT, or omit --drain")
+		return nil, cli.WithHint(cli.WouldBeRefused(strings.Join(blocked, "; ")), "resolve this, or omit --drain; to add a standby, run forestall group standby add GROUP --environment ENVIRONMENT")
 	}
 	return moves, nil
 }
