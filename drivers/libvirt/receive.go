@@ -40,6 +40,9 @@ func (d *Driver) Receive(ctx context.Context, ref drivers.Ref) (drivers.Result, 
 			return "", err
 		}
 		v.notes = next.notes
+		if lost := next.lostInRestart(dom); lost != nil {
+			v.note("in a restart, %s", strings.ReplaceAll(lost.Error(), "\n", "; "))
+		}
 		return "its networks, disks and memory are available", v.save(func(r *record) { *r = next.record })
 	})
 }

@@ -9,7 +9,6 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"strings"
 
 	lv "github.com/digitalocean/go-libvirt"
 	"libvirt.org/go/libvirtxml"
@@ -55,10 +54,9 @@ func (v *vm) arrive(ctx context.Context, s state) error {
 	if err != nil {
 		return err
 	}
-	var lost error
 	own := *v // the read may outlive this call
 	c, err := exclusively(ctx, "save "+v.ref.Dir, func() (c statecopy.Copy, err error) {
-		c, lost, err = own.planRestore(dom)
+		c, _, err = own.planRestore(dom)
 		return c, err
 	})
 	if err != nil && s == undefined {
@@ -68,9 +66,6 @@ func (v *vm) arrive(ctx context.Context, s state) error {
 		v.note("the snapshot metadata was not restored: %v", err)
 	}
 	if s == undefined {
-		if lost != nil {
-			v.note("%s", strings.ReplaceAll(lost.Error(), "\n", "; "))
-		}
 		for _, f := range v.stateFiles(dom) {
 			if !c.Supersedes(f) {
 				continue

@@ -117,12 +117,16 @@ func (v *vm) checkArrival() (f findings) {
 			f.moveBlocker = errors.Join(f.moveBlocker, fmt.Errorf("the running VM uses %s, which does not exist on this node; copy it here, or eject a medium with virsh change-media", path))
 		}
 	}
-	f.warning = v.checkMedia(dom)
-	if v.shared() {
-		_, lost, _ := next.planRestore(dom) // planArrival has returned any error
-		f.warning = errors.Join(lost, f.warning)
-	}
+	f.warning = next.lostInRestart(dom)
 	return f
+}
+
+// lostInRestart returns what an arriving VM would lack if it booted on this node.
+func (v *vm) lostInRestart(d *libvirtxml.Domain) (lost error) {
+	if v.shared() {
+		_, lost, _ = v.planRestore(d) // planArrival has returned any error
+	}
+	return errors.Join(lost, v.checkMedia(d))
 }
 
 func (v *vm) checkMedia(d *libvirtxml.Domain) (err error) {
