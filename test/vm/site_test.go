@@ -45,11 +45,12 @@ func TestMain(m *testing.M) {
 
 // fenceAgent is a script that implements the fence_* agent protocol. Its plug parameter is the
 // PID of a simulated host's init process, which exits only after every other process of that
-// host has.
+// host has, or a file with that PID.
 const fenceAgent = `#!/bin/sh
 while IFS== read -r name value; do
 	case $name in action) action=$value ;; plug) plug=$value ;; esac
 done
+[ ! -f "$plug" ] || plug=$(cat "$plug")
 if [ "$action" = off ]; then
 	kill -KILL "$plug"
 	while [ -e "/proc/$plug" ]; do sleep 0.1; done
@@ -116,7 +117,7 @@ func newSite(t *testing.T) *site {
 	hosts := map[string]host{"edge": {ip: libvirt.Address}}
 	for _, h := range s.lab.Hosts {
 		hosts[h.Name] = host{ip: h.IP, hypervisor: h}
-		fencing += fmt.Sprintf("  - {node: %s, agent: %s, options: {plug: '%d'}}\n", h.Name, agent, h.Init())
+		fencing += fmt.Sprintf("  - {node: %s, agent: %s, options: {plug: '%s'}}\n", h.Name, agent, s.plug(h))
 	}
 	for _, n := range []string{"1", "2", "3"} {
 		hosts["s"+n] = host{ip: "192.0.2.25" + n, configure: func(file string) {
@@ -138,6 +139,12 @@ func newSite(t *testing.T) *site {
 	s.must(s.StartAgent(t.Context(), "edge", "other"))
 	s.must(s.UntilConnected(t.Context(), patience, 3))
 	return s
+}
+
+// plug connects the fence device to the host's current boot.
+func (s *site) plug(h *libvirt.Host) (file string) {
+	s.must(os.WriteFile(h.Dir+".pid", []byte(strconv.Itoa(h.Init())), 0o600))
+	return h.Dir + ".pid"
 }
 
 func (s *site) stop() {
@@ -202,6 +209,12 @@ func (s *site) virsh(h *libvirt.Host, args ...string) string {
 	return out
 }
 
+func (s *site) shell(h *libvirt.Host, script string) {
+	s.Helper()
+	_, err := h.Run(s.Context(), "sh", "-ec", script)
+	s.must(err)
+}
+
 // guest runs a script in the guest at ip. The script must be safe to repeat.
 func (s *site) guest(ip, script string) (out string) {
 	s.Helper()
@@ -228,17 +241,20 @@ func (s *site) expectDisk(want string) {
 // unalignedMemory works around a bug in the software emulation of QEMU 7.2, which can
 // miss a guest's writes during a migration. It does not affect memory whose size is not a
 // multiple of 64 pages.
-const unalignedMemory = `<commandline xmlns='http://libvirt.org/schemas/domain/qemu/1.0'>
-  <arg value='-object'/><arg value='memory-backend-ram,id=unaligned,size=196600k'/>
-  <arg value='-machine'/><arg value='memory-backend=unaligned'/><arg value='-m'/><arg value='size=196600k'/>
-</commandline></domain>`
+const unalignedMemory = "-object memory-backend-ram,id=unaligned,size=196600k -machine memory-backend=unaligned -m size=196600k"
 
-// startDomain starts a VM on h1 without Forestall, and returns its boot ID.
-func (s *site) startDomain(name, ip, pool string) string {
+// startDomain starts a VM on h1 with virt-install and the given options, and returns its boot
+// ID. A short run uses a minimal domain instead, which boots faster and needs fewer packages.
+func (s *site) startDomain(name, ip, pool string, options ...string) string {
+	if !testing.Short() || len(options) > 0 {
+		s.must(s.lab.Install(s.Context(), s.h1, name, ip, pool, append([]string{"--qemu-commandline=" + unalignedMemory}, options...)...))
+		return s.bootID(ip)
+	}
 	c, err := virt.Dial(s.Context(), s.h1.URI)
 	s.must(err)
 	defer c.Close()
-	template := strings.Replace(s.lab.Template(ip), "</domain>", unalignedMemory, 1)
+	args := "<arg value='" + strings.ReplaceAll(unalignedMemory, " ", "'/><arg value='") + "'/>"
+	template := strings.Replace(s.lab.Template(ip), "</domain>", "<commandline xmlns='http://libvirt.org/schemas/domain/qemu/1.0'>"+args+"</commandline></domain>", 1)
 	d, err := c.Define(virt.Machine{Name: name, UUID: uuid.New(), Template: template, Image: s.lab.Image, Pool: pool})
 	s.must(err)
 	s.must(c.DomainSetAutostart(d, 1))

@@ -59,10 +59,6 @@ func (l *Lab) AddPrograms(paths ...string) error {
 // the user-data of its cloud-init seed as a shell script. If ip is empty, that script
 // must add an address to eth0. Files in /leak use memory that cannot be reclaimed.
 func (l *Lab) Template(ip string) string {
-	cmdline := "console=ttyS0 quiet no_timer_check cryptomgr.notests mitigations=off init_on_alloc=0"
-	if ip != "" {
-		cmdline += " addr=" + ip + "/24"
-	}
 	return fmt.Sprintf(`<domain type='qemu'>
   <memory unit='MiB'>192</memory><vcpu>1</vcpu>
   <os>
@@ -75,7 +71,15 @@ func (l *Lab) Template(ip string) string {
     <serial type='file'><source path='/var/log/libvirt/qemu/console.log' append='on'/></serial>
     <controller type='usb' model='none'/>
   </devices>
-</domain>`, html.EscapeString(guestDir()), html.EscapeString(l.Initrd), html.EscapeString(cmdline))
+</domain>`, html.EscapeString(guestDir()), html.EscapeString(l.Initrd), html.EscapeString(kernelArguments(ip)))
+}
+
+func kernelArguments(ip string) string {
+	cmdline := "console=ttyS0 quiet no_timer_check cryptomgr.notests mitigations=off init_on_alloc=0"
+	if ip != "" {
+		cmdline += " addr=" + ip + "/24"
+	}
+	return cmdline
 }
 
 // BootID returns an identifier that changes whenever the guest at address boots.

@@ -12,7 +12,7 @@ cp unpacked/boot/vmlinuz-* vmlinuz
 cp "$(find unpacked -path '*bin/busybox')" root/bin/
 order=10
 for module in virtio_ring virtio virtio_pci_legacy_dev virtio_pci_modern_dev virtio_pci \
-	failover net_failover virtio_net virtio_blk virtio_balloon evdev button cdrom isofs; do
+	failover net_failover virtio_net virtio_blk virtio_balloon evdev button cdrom isofs efivarfs; do
 	find unpacked -name "$module.ko*" -exec cp {} "root/mod/$((order++))-$module.ko" \;
 done
 echo 'root:x:0:0::/:/bin/sh' >root/etc/passwd

@@ -4,7 +4,7 @@
 set -euo pipefail
 state=$1
 rm -rf "$state/run"
-mkdir -p "$state"/{run,etc/libvirt,var/{lib/libvirt/images,log/libvirt/qemu,cache},dev/{pts,net,shm}}
+mkdir -p "$state"/{run,etc/libvirt/pki,var/{lib/libvirt/images,log/libvirt/qemu,cache},dev/{pts,net,shm}}
 hostname "$2"
 # Debian's libvirt expects this account, but libvirt-daemon does not create it.
 printf 'root:x:0:0::/:\nlibvirt-qemu:x:64055:64055::/:\nsshd:x:100:100::/:\n' >"$state/etc/passwd"
@@ -28,7 +28,12 @@ remember_owner = 0
 cgroup_controllers = []
 namespaces = []
 stdio_handler = "file"
+swtpm_user = "root"
+swtpm_group = "root"
+migrate_tls_x509_cert_dir = "/etc/libvirt/pki"
 CONF
+# virt-install reads the USB device names from there.
+[ ! -d /var/lib/usbutils ] || cp -r /var/lib/usbutils "$state/var/lib"
 # Without /dev/kvm, libvirt does not probe it, which can take a minute in a sandbox.
 for node in null zero random urandom net/tun; do
 	touch "$state/dev/$node"
