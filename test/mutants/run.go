@@ -36,6 +36,8 @@ var suites = []suite{
 	{pkg: "internal/net/snmp"},
 	{pkg: "internal/net/netallow"},
 	{pkg: "server/internal/power"},
+	{pkg: "server/internal/watchdogs"},
+	{pkg: "agent/internal/selffence"},
 	{pkg: "server/internal/federation/sites"},
 	{pkg: "server/internal/federation/wan"},
 	{pkg: "server/internal/forecasts"},
