@@ -119,7 +119,11 @@ func TestProvisionWithMissingPrerequisiteCreatesNothing(t *testing.T) {
 	f := newFixture(t)
 	type spec = *forestall.LibvirtSpec
 	device := func(xml string) func(spec) { return func(l spec) { l.Template = f.template(t, xml) } }
+	newerQEMU := func(l spec) {
+		check(t, os.WriteFile(l.Template, []byte(strings.Replace(fmt.Sprintf(template, "", f.port), "'pc'", "'pc-q35-99.0'", 1)), 0o600))
+	}
 	for want, edit := range map[string]func(spec){
+		"machine type pc-q35-99.0":            newerQEMU,
 		"check that libvirtd is installed":    func(l spec) { l.URI += ".missing" },
 		"copy it into an active storage pool": func(l spec) { l.Image += ".missing" },
 		"put the file on every hypervisor":    func(l spec) { l.Template += ".missing" },

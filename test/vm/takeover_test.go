@@ -101,7 +101,6 @@ func TestProtectionFollowsTakeoverPrerequisites(t *testing.T) {
 		},
 		edited("bridge", "bridge br1 does not exist", "edit s/br0/br1/"),
 		edited("network", "libvirt network lan", `device "<interface type='network'><source network='lan'/></interface>"`),
-		fault{"machine type", "machine type pc-q35", s.h2, "hide " + emulator + "; cp " + emulator + "-microvm " + emulator, "show " + emulator},
 		edited("CPU model", "CPU model Icelake-Server", `edit "s/check='none'/check='full'/; s/qemu64/Icelake-Server/"`),
 		edited("memory", "needs 8388608 MiB of memory", "edit s/196608/8589934592/"),
 		edited("huge pages", "huge pages", `edit 's/196608/8589934592/; s|<vcpu|<memoryBacking><hugepages/></memoryBacking>&|'`),
