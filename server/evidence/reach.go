@@ -228,8 +228,8 @@ func (s *Store) observe(r *resource, seen *scheduler.Observation, now time.Time)
 	case !cutOff:
 		r.unreachableSince = time.Time{}
 		return
-	case r.unreachableSince.IsZero(), seen.Commits && !refused && slices.Contains(seen.FailingFrom, r.owner):
-		// When an overload ends, the local probe may pass a moment before the others do.
+	case r.unreachableSince.IsZero(), !seen.Commits && len(seen.PassingFrom) == 0, seen.Commits && !refused && slices.Contains(seen.FailingFrom, r.owner):
+		// When an overload, a hang or a guest's reboot ends, the local probe may pass a moment before the others do.
 		r.unreachableSince = now
 	}
 	// An overloaded primary also fails its probes, but it still replicates and accepts

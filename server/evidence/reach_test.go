@@ -85,7 +85,12 @@ func TestPrimaryReachabilityFromMultipleObservers(t *testing.T) {
 	}
 }
 
-func TestPrimaryThatHasFreeConnectionsAgainIsNotIsolated(t *testing.T) {
+func TestResourceThatRecoversIsNotIsolated(t *testing.T) {
+	t.Run("after an overload", func(t *testing.T) { checkRecoveryIsNoIsolation(t, true) })
+	t.Run("after a pause or a guest's reboot", func(t *testing.T) { checkRecoveryIsNoIsolation(t, false) })
+}
+
+func checkRecoveryIsNoIsolation(t *testing.T, commits bool) {
 	db := pair{state{resources: []forestall.Resource{
 		{ID: "shop-1", Group: "shop", Node: "east-1", Role: forestall.RoleWriter, Address: "primary:5432"},
 		{ID: "shop-2", Group: "shop", Node: "west-1", Role: forestall.RoleStandby},
@@ -100,7 +105,7 @@ func TestPrimaryThatHasFreeConnectionsAgainIsNotIsolated(t *testing.T) {
 				e = probe(now, 1)
 			}
 			e.Signal = "probe." + forestall.DefaultProbeName
-			observed := map[forestall.NodeID][]forestall.Observed{"east-1": {{Resource: "shop-1", Running: "yes", Commits: true, At: now}}}
+			observed := map[forestall.NodeID][]forestall.Observed{"east-1": {{Resource: "shop-1", Running: "yes", Commits: commits, At: now}}}
 			s.Report(node, now, []forestall.Evidence{e}, observed[node], nil)
 		}
 		for id := range s.Dials(now) {
