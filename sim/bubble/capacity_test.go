@@ -316,3 +316,20 @@ func TestCapacityProviderRequiresAdmin(t *testing.T) {
 		wantDenied(c, operator.ApplyEnvironment, q)
 	})
 }
+
+func TestCloudHostsOfNewGroupsHaveThePlannedSize(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		p, e, rule := upWithCloud(t, ""), cloudEnvironment(), optimizedRule(99.99)
+		e.Provider.Sizes[1].Slots, e.Provider.Sizes[1].HourlyCost, rule.When.Always = 2, 0.15, true
+		Call(p.Cluster, p.API.ApplyEnvironment, &pb.ApplyEnvironmentRequest{Environment: e})
+		time.Sleep(10 * time.Second) // until just after a run of the optimiser
+		for _, id := range []forestall.GroupID{"shop", "wiki"} {
+			s := cloudSpec(rule)
+			s.ID, s.Listen = id, nil
+			p.Apply(s)
+		}
+		p.until("a standby", p.has(forestall.RoleStandby, "cloud"))
+		p.wantMachines(1, 1)
+	})
+}

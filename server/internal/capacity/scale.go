@@ -61,7 +61,8 @@ func (c *Controller) scale(ctx context.Context, environments []forestall.Environ
 	survey, users := scheduler.NewSurvey(s, c.view(), c.now), s.HostUsers()
 	demand := map[offerKey][]string{} // the reason for each slot
 	for g := range s.Groups() {
-		if g.Deleting || !usesProvider(s, g.Spec) {
+		unplanned := g.Spec.Optimized() && c.groups[g.Spec.ID] == nil // its host size is not chosen yet
+		if g.Deleting || unplanned || !usesProvider(s, g.Spec) {
 			continue
 		}
 		if d, ok := survey.Demand(g); ok {
