@@ -548,7 +548,7 @@ type Node struct {
 	Peer        string                 `protobuf:"bytes,15,opt,name=peer,proto3" json:"peer,omitempty"`                                  // host:port for requests from other agents
 	FenceAgent  string                 `protobuf:"bytes,60,opt,name=fence_agent,json=fenceAgent,proto3" json:"fence_agent,omitempty"`    // fence agent that can power off the node; only the leader sets this
 	FenceError  string                 `protobuf:"bytes,61,opt,name=fence_error,json=fenceError,proto3" json:"fence_error,omitempty"`    // why the fence device failed its last use
-	// State of self-fencing: armed, idle or failing. Empty without self_fence. Only the leader sets this.
+	// State of self-fencing: armed, idle, unavailable or failing. Empty without self_fence. Only the leader sets this.
 	Watchdog       string `protobuf:"bytes,350,opt,name=watchdog,proto3" json:"watchdog,omitempty"`
 	WatchdogDetail string `protobuf:"bytes,351,opt,name=watchdog_detail,json=watchdogDetail,proto3" json:"watchdog_detail,omitempty"` // the timeout and witnesses, or why the watchdog is not in use
 	// Status during recovery: awaited (inventory not yet reported), waived (excluded by an

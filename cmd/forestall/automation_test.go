@@ -53,7 +53,7 @@ func TestMaintenanceDrainMovesActiveInstances(t *testing.T) {
 		runCLI(t.Context(), s, admin, "", false, "maintenance", "start", "node", "node-2", "--reason", "x", "--drain").expect(t, 0)
 		s.Put(forestall.Resource{ID: "shop-west-1", Group: "shop", Role: forestall.RoleNone, Phase: forestall.Steady})
 		n := len(realWrites(s))
-		runCLI(t.Context(), s, admin, "", false, "maintenance", "start", "node", "node-1", "--reason", "x", "--drain", "--yes").expect(t, 4, "shop-east-1 of group shop: it has no standby elsewhere", "try: add a standby with forestall group standby add")
+		runCLI(t.Context(), s, admin, "", false, "maintenance", "start", "node", "node-1", "--reason", "x", "--drain", "--yes").expect(t, 4, "shop-east-1 of group shop: it has no standby elsewhere", "to add a standby, run forestall group standby add")
 		if len(realWrites(s)) != n {
 			t.Error("maintenance was enabled although the drain was refused")
 		}

@@ -103,11 +103,13 @@ func onNode(node forestall.NodeID, text string) string {
 
 // migrationWarning returns why a VM of the group could not be migrated to its best destination, or "".
 func migrationWarning(in *Snapshot) string {
-	for _, source := range in.Checks {
-		if source.To == "" {
-			continue
-		}
-		to, _ := in.takeoverCheck(source.To, source.Resource)
+	if in.Spec.Libvirt == nil {
+		return ""
+	}
+	k := newSituation(*in)
+	for _, m := range k.active {
+		source, _ := in.takeoverCheck(m.Node, m.ID)
+		to, _ := in.takeoverCheck(k.placeVM(forestall.Migrate, m, "", "").node, m.ID)
 		if why := cmp.Or(onNode(source.Node, cmp.Or(source.Blocker, source.MoveBlocker)), onNode(to.Node, cmp.Or(to.Blocker, to.MoveBlocker))); why != "" {
 			return "a live migration would fail: " + why
 		}

@@ -426,7 +426,8 @@ var table = []row{
 	},
 	{
 		from: "cmd/forestall/internal/render", may: []string{".", "cmd/forestall/internal/format", "cmd/forestall/internal/query", "api/convert", "api/forestallpb", "internal/spec/specdiff"},
-		why: "draws API objects and makes no API calls",
+		third: []string{"google.golang.org/protobuf"},
+		why:   "draws API objects and makes no API calls",
 	},
 	{
 		from: "cmd/forestall/internal/simulation", may: cliImports("internal/analysis/simulator"), third: []string{anyone},
