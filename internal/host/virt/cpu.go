@@ -97,7 +97,7 @@ func (c *Conn) hostModel(d *libvirtxml.Domain) *libvirtxml.DomainCPU {
 	}
 	cpu := &libvirtxml.DomainCPU{Model: &libvirtxml.DomainCPUModel{Value: host.Models[0].Name}, Vendor: host.Vendor}
 	for _, f := range host.Features {
-		cpu.Features = append(cpu.Features, libvirtxml.DomainCPUFeature{Policy: f.Policy, Name: f.Name})
+		cpu.Features = append(cpu.Features, libvirtxml.DomainCPUFeature(f))
 	}
 	return cpu
 }
