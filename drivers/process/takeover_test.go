@@ -20,7 +20,7 @@ func TestTakeoverCheckPredictsActivation(t *testing.T) {
 		t.Fatal(err)
 	}
 	spec.Artifact, spec.Command[0], spec.EnvFile, ref.Tier = release, "${artifact}/run", b.Secret(t, "env", "A=b"), forestall.Cold
-	cleanup(t, d, ref)
+	defer cleanup(t, d, ref)
 	address := b.Do(t, (*Driver).Provision, ref).Address
 	edited := func(edit func(*testing.T)) conformance.Fault {
 		return func(t *testing.T) {
