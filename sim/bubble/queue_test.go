@@ -26,8 +26,8 @@ func TestSwitchoverRunsNodePreflightChecksAndRetriesRefusedDrain(t *testing.T) {
 				checked = append(checked, g.GetValue())
 			}
 		}
-		if len(checked) != 2 {
-			t.Errorf("the dry run reported %q, want a check of the primary and the standby", checked)
+		if len(checked) != 3 {
+			t.Errorf("the dry run reported %q, want the takeover check, and a check of the primary and the standby", checked)
 		}
 
 		open := fake.Outcome{Delay: time.Second, Err: fmt.Errorf("a transaction is open: %w", forestall.ErrRefused)}
