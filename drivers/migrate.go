@@ -17,7 +17,7 @@ type Migrator interface {
 	// If ref.Source is set, Settle changes nothing and checks node ref.VM.Node at that
 	// address instead. It sets Result.Address if that host responds, and reports
 	// forestall.VMRunning if the resource accepts connections. If the host only refuses
-	// connections to its agent at ref.From, Settle reports forestall.VMHalted without an address.
+	// connections to its agent at ref.From, or may still be booting, Settle reports forestall.VMHalted without an address.
 	//
 	// If ref.VM.Node is empty, Settle changes nothing and reports forestall.VMRunning for
 	// any copy with a process, even a paused one. It sets Result.Address if the copy runs,

@@ -17,9 +17,21 @@ import (
 // respondWithin is how long another hypervisor may take to respond before it counts as lost.
 const respondWithin = 4 * time.Second
 
+// bootSpread is how much longer than this host another may take to boot after both have lost power.
+const bootSpread = 5 * time.Minute
+
+// uptime returns the time since this host booted.
+func uptime() time.Duration {
+	var info syscall.Sysinfo_t
+	if syscall.Sysinfo(&info) != nil {
+		return bootSpread
+	}
+	return time.Duration(info.Uptime) * time.Second
+}
+
 // checkHost reports whether the hypervisor at ref.Source, or the VM on it, responds. A TCP
 // connection to the host would not show that, because the kernel of a hung host accepts one.
-func checkHost(ctx context.Context, ref drivers.Ref, id identity) (drivers.Result, error) {
+func checkHost(ctx context.Context, ref drivers.Ref, id identity, ownUptime time.Duration) (drivers.Result, error) {
 	guest := vm{record: record{identity: id}, spec: ref.Spec.Libvirt.Resolved()}
 	uri, err := peerURI(guest.spec.Migration, ref.VM.Node, ref.Source)
 	if err != nil {
@@ -39,6 +51,9 @@ func checkHost(ctx context.Context, ref drivers.Ref, id identity) (drivers.Resul
 	})
 	if err != nil && refuses(ctx, ref.From) {
 		return drivers.Result{Presence: forestall.VMHalted, Message: "only its agent is known to have stopped"}, nil
+	}
+	if err != nil && ownUptime < bootSpread {
+		return drivers.Result{Presence: forestall.VMHalted, Message: fmt.Sprintf("it may be starting after a power loss (%s has just booted)", ref.Node)}, nil
 	}
 	if err != nil {
 		return drivers.Result{Message: fmt.Sprintf("%s does not respond: %v", ref.VM.Node, err)}, ctx.Err()

@@ -101,7 +101,7 @@ func (d *Driver) Settle(ctx context.Context, ref drivers.Ref) (drivers.Result, e
 	}
 	switch {
 	case ref.Source != "":
-		res, err := checkHost(ctx, ref, def.identity)
+		res, err := checkHost(ctx, ref, def.identity, uptime())
 		return res, ref.Wrap("settle", err)
 	case ref.VM.Node == "":
 		res, err := findCopy(ctx, ref, def.identity)
