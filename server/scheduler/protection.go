@@ -14,21 +14,19 @@ import (
 // It computes the fleet totals once, so each group costs about as much as one planner
 // decision. A Survey is not safe for concurrent use.
 type Survey struct {
-	c      *fleetTotals
-	losses map[loss]displacement // cache
-	voters func() []locatedVoter
+	c     *fleetTotals
+	cache *surveyCache
+}
+
+// surveyCache holds the results that the groups of a Survey share.
+type surveyCache struct {
+	losses map[loss]displacement
+	voters []locatedVoter
 }
 
 // NewSurvey returns a Survey of s and v at now.
 func NewSurvey(s fsm.State, v View, now time.Time) Survey {
-	c := newFleetTotals(s, v, now)
-	var voters []locatedVoter
-	return Survey{c: c, losses: map[loss]displacement{}, voters: func() []locatedVoter {
-		if voters == nil {
-			voters = c.locateVoters()
-		}
-		return voters
-	}}
+	return Survey{newFleetTotals(s, v, now), &surveyCache{losses: map[loss]displacement{}}}
 }
 
 // Protection reports whether g would survive the loss of its active host now, and that of its

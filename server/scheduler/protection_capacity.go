@@ -19,7 +19,7 @@ type displacement struct {
 
 // displaced places the instances in turn, so that each uses up capacity for the next.
 func (s Survey) displaced(l loss) displacement {
-	if all, ok := s.losses[l]; ok {
+	if all, ok := s.cache.losses[l]; ok {
 		return all
 	}
 	all := displacement{map[forestall.GroupID]*placement{}, map[forestall.EnvironmentID]forestall.Protection{}}
@@ -47,7 +47,7 @@ func (s Survey) displaced(l loss) displacement {
 			}
 		}
 	}
-	s.losses[l] = all
+	s.cache.losses[l] = all
 	return all
 }
 

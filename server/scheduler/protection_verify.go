@@ -189,8 +189,11 @@ func (c *fleetTotals) locateVoters() (all []locatedVoter) {
 // quorumAfter returns why the servers would lose their quorum with l, or "". unlocated is true if
 // the quorum depends on servers whose location is unknown.
 func (s Survey) quorumAfter(l loss) (lost string, unlocated bool) {
+	if s.cache.voters == nil {
+		s.cache.voters = s.c.locateVoters()
+	}
 	e, _ := s.c.state.Environment(l.env)
-	domain, voters := failureDomain(EnvironmentInfo{Environment: e}), s.voters()
+	domain, voters := failureDomain(EnvironmentInfo{Environment: e}), s.cache.voters
 	var inside []forestall.ServerID
 	left, unknown := 0, 0
 	for _, v := range voters {
