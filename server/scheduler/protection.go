@@ -65,6 +65,7 @@ func (s Survey) protectionFrom(lossOf func(*Member) loss, g forestall.Group, in 
 	for i := 0; p.State != forestall.Unprotected && i < len(in.Members); i++ {
 		if m := &in.Members[i]; m.IsActive() {
 			if without, missing := s.withoutRouter(&g.Spec, lossOf(m)); missing {
+				without.CheckedAt, without.Warning = p.CheckedAt, p.Warning
 				return without
 			}
 		}

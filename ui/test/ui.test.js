@@ -263,6 +263,7 @@ test("web UI against a real cluster", async (t) => {
     await field("Environment").selectOption("east");
     await confirm("Add standby");
     await see("all routers of the group would be lost with west-1", panel("Protection"));
+    await see("Checked at", panel("Protection"));
     await see("Loss of the environment", panel("Protection"));
     await screenshot("protection");
     for (const name of ["Drill", "Failover"]) {
