@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/internal/backoff"
 )
 
 const (
@@ -129,7 +130,7 @@ func (c *Controller) attempt(ctx context.Context, l *level) {
 
 // monitor checks one level, so that a hanging device does not delay the checks of others.
 func (c *Controller) monitor(ctx context.Context, l *level, delay time.Duration) {
-	for sleep(ctx, delay) == nil {
+	for backoff.Sleep(ctx, delay) {
 		began := time.Now()
 		c.record(ctx, l, c.check(ctx, l))
 		delay = checkEvery - time.Since(began)
@@ -168,12 +169,4 @@ func (c *Controller) status(node forestall.NodeID) Status {
 	}
 	s.Failure = strings.Join(failures, "; ")
 	return s
-}
-
-func sleep(ctx context.Context, d time.Duration) error {
-	select {
-	case <-ctx.Done():
-	case <-time.After(d):
-	}
-	return ctx.Err()
 }

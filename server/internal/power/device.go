@@ -14,6 +14,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/forestall/forestall/internal/backoff"
 	"github.com/forestall/forestall/internal/host/command"
 )
 
@@ -52,7 +53,7 @@ func (d Device) isOff(ctx context.Context) (bool, error) {
 	ctx, cancel := context.WithTimeout(ctx, d.Timeout)
 	defer cancel()
 	off, err := d.query(ctx)
-	if err != nil && sleep(ctx, queryAgainAfter) == nil {
+	if err != nil && backoff.Sleep(ctx, queryAgainAfter) {
 		return d.query(ctx)
 	}
 	return off, err

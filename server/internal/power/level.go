@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/internal/backoff"
 )
 
 const (
@@ -111,8 +112,8 @@ func (c *Controller) check(ctx context.Context, l *level) error {
 // verifySilent returns an error if the agent of a supposedly powered-off node reports.
 func (c *Controller) verifySilent(ctx context.Context, node forestall.NodeID) error {
 	from := time.Now().Add(inFlight)
-	if err := sleep(ctx, inFlight+reportWithin); err != nil {
-		return err
+	if !backoff.Sleep(ctx, inFlight+reportWithin) {
+		return ctx.Err()
 	}
 	if c.cfg.LastReport(node).After(from) {
 		return errWrongHost

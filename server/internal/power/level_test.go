@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/internal/backoff"
 )
 
 // outlet simulates a fence agent. A process that hangs would stop the test's clock.
@@ -26,11 +27,13 @@ func (o *outlet) device(agent string, level int) Device {
 	return Device{Agent: agent, Level: level, Timeout: DefaultTimeout, execute: func(ctx context.Context, input string) (string, error) {
 		switch {
 		case o.hangs.Load():
-			return "", sleep(ctx, time.Hour)
+			backoff.Sleep(ctx, time.Hour)
+			return "", ctx.Err()
 		case o.busy.Add(-1) >= 0:
 			return "", errors.New("too many logins")
 		case strings.Contains(input, "action=off"):
-			err := sleep(ctx, o.switchTime)
+			backoff.Sleep(ctx, o.switchTime)
+			err := ctx.Err()
 			o.off.Store(err == nil && !o.stuck.Load())
 			return "", err
 		case o.off.Load():
