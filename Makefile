@@ -238,7 +238,7 @@ docs-check: build ## Fail if the generated references are out of date
 	go run ./internal/spec/docgen -check
 
 smoke: ## Run the built programs end to end (needs build)
-	go test -tags grpcnotrace,smoke -count=1 -timeout 20m ./test/smoke/...
+	go test -tags grpcnotrace,smoke -count=1 -timeout 20m $(SMOKE) ./test/smoke/...
 
 # Each run prints its SEED, which repeats the same faults. NEMESIS is a comma-separated
 # list of faults; see `bin/forestall-jepsen -h`.
@@ -351,9 +351,11 @@ check: ## Run everything CI runs
 # The smoke tests mostly wait for timers, so the other end-to-end suites run beside them,
 # one at a time. The smoke tests run one cluster until their last two minutes, when they
 # run two. The suites beside them should end by then, so the lightest is last.
+# The demo's test runs alone, because its requests time out while a browser uses both cores.
 .PHONY: check-clusters check-beside-smoke
 check-clusters: build
-	@$(MAKE) -j2 --output-sync=recurse smoke check-beside-smoke
+	@$(MAKE) smoke SMOKE=-run=DevRunsScenariosHeadless
+	@$(MAKE) -j2 --output-sync=recurse smoke check-beside-smoke SMOKE=-skip=DevRunsScenariosHeadless
 check-beside-smoke:
 	@$(call run,test-ui $(call AS_ROOT,test-field-short jepsen-short) compat $(call AS_ROOT,test-vm-short test-existing-short))
 
