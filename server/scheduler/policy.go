@@ -387,6 +387,9 @@ func (k *situation) surplus() *Member {
 	if !k.stablyHealthy() || len(k.standby) <= k.floor() && len(k.unpromotable) == 0 || k.unitMovesElsewhere() || k.relatedAtRisk() != nil || !k.mayDiscardData() {
 		return nil
 	}
+	if slices.ContainsFunc(k.standby, k.inMaintenance) { // its host may stop at any time
+		return nil
+	}
 	var pick *Member
 	for _, m := range k.removable() {
 		kept := k.awayFromHome() && k.autoFailback() && m.Environment == k.in.Spec.Home
@@ -398,6 +401,10 @@ func (k *situation) surplus() *Member {
 		}
 	}
 	return pick
+}
+
+func (k *situation) inMaintenance(m *Member) bool {
+	return inMaintenance(&m.Resource, k.in.Holds, k.in.Now)
 }
 
 // requiredByTopology reports whether m is the last standby in another failure domain, the last

@@ -123,3 +123,42 @@ func TestDrainCoversCrossSiteGroups(t *testing.T) {
 		s.until(time.Minute, "the end of the maintenance in the federation log", func() bool { return len(s.state().Holds()) == 0 })
 	})
 }
+
+func strictDatabase() forestall.GroupSpec {
+	s := movableDatabase("db", 1)
+	s.Postgres.SyncPolicy, s.Policy.MinKeep = "", forestall.Duration(5*time.Second)
+	return s
+}
+
+func (r *rehearsal) withRole(group forestall.GroupID, role forestall.Role) forestall.Resource {
+	all := r.State().ResourcesOf(group)
+	return all[slices.IndexFunc(all, func(m forestall.Resource) bool { return m.Role == role })]
+}
+
+func TestDrainedNodeStopsWithoutBlockingSynchronousCommits(t *testing.T) {
+	t.Parallel()
+	for _, role := range []forestall.Role{forestall.RoleWriter, forestall.RoleStandby} {
+		t.Run(string(role), func(t *testing.T) {
+			rehearse(t, false, []forestall.GroupSpec{strictDatabase()}, func(t *testing.T, r *rehearsal) {
+				drained := r.withRole("db", role)
+				m := awaitDrain(r.Cluster, startDrain(t, r.Cluster, string(drained.Environment), drained.Node), "succeeded", r.pass)
+				r.pass(20 * time.Second) // longer than min_keep
+				clear(r.down)
+				r.setPower(string(drained.Node), false)
+				if r.pass(15 * time.Second); len(r.down) > 0 {
+					t.Fatalf("downtime: %v%s", r.down, r.describe())
+				}
+				if loss := m.GetGroups()[0].GetDataLoss(); loss != "none" {
+					t.Errorf("data loss: %q", loss)
+				}
+			})
+		})
+	}
+}
+
+func TestDrainReportsIrreplaceableSynchronousStandby(t *testing.T) {
+	rehearse(t, false, []forestall.GroupSpec{strictDatabase()}, func(t *testing.T, r *rehearsal) {
+		Call(r.Cluster, r.API.SetHold, &pb.SetHoldRequest{Mode: "maintenance", Scope: "environment", Name: "east", Reason: "test"})
+		wantGroup(t, awaitDrain(r.Cluster, startDrain(t, r.Cluster, "west", ""), "incomplete", r.pass), "db", "blocked", "commits would block")
+	})
+}

@@ -99,6 +99,8 @@ func Survey(in Input, m fsm.Move) (records []fsm.GroupMove, steps []Step) {
 		}
 		rec.State, rec.From, rec.To, rec.Detail = step.State, cmp.Or(rec.From, step.From), step.To, truncate(step.Detail)
 		switch {
+		case step.State == Moved && rec.Method == forestall.PreProvision:
+			rec.DataLoss = cmp.Or(rec.DataLoss, LossNone)
 		case step.State == Moved:
 			rec.DataLoss = cmp.Or(rec.DataLoss, LossUnknown) // no recorded operation moved the group
 		case rec.DataLoss == "":

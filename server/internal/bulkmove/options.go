@@ -44,6 +44,9 @@ func refuse(format string, args ...any) *refusal {
 
 // next returns a move to an existing standby or node, or else the provisioning of a standby.
 func (m mover) next() (option, *refusal) {
+	if gap := m.syncGapOf(m.g); gap.missing > 0 {
+		return m.addSyncStandby(gap)
+	}
 	tiers, why := m.environments()
 	if why != nil {
 		return option{}, why
@@ -248,7 +251,7 @@ func (m mover) provision(environments []forestall.EnvironmentID) (option, *refus
 			attempts = append(attempts, op)
 		}
 	}
-	if n := len(attempts); n >= provisionTries+max(1, m.g.Spec.Instances) {
+	if n := len(attempts); n >= provisionTries+max(1, m.g.Spec.Instances, can.Sync.Standbys) {
 		return option{}, refuse("no usable standby after %d attempts: %s", n, failure(attempts[n-1]))
 	}
 	if why := m.checkMovable(); why != nil {
@@ -256,8 +259,9 @@ func (m mover) provision(environments []forestall.EnvironmentID) (option, *refus
 	}
 	var asks []scheduler.Request
 	for _, r := range m.copies(environments, m.connected) {
+		ready := r.Role == forestall.RoleStandby && r.Phase == forestall.Steady && r.Health != forestall.HealthFailed
 		retried := slices.ContainsFunc(attempts, func(op forestall.Operation) bool { return op.Destination == r.ID })
-		if m.g.Spec.WriterPolicy != forestall.Multi && !can.FixedMembers && !retried {
+		if m.g.Spec.WriterPolicy != forestall.Multi && !can.FixedMembers && !retried && !ready {
 			asks = append(asks, scheduler.Request{Kind: forestall.PreProvision, Destination: r.ID})
 		}
 	}
@@ -282,7 +286,7 @@ func (m mover) provision(environments []forestall.EnvironmentID) (option, *refus
 // checkMovable returns a refusal if the group could not move even with a new standby.
 func (m mover) checkMovable() *refusal {
 	a := scheduler.Request{Kind: m.job.Planned, Source: m.source.ID, Alone: true}
-	if m.down {
+	if m.down || !m.job.Leaves(m.g.Spec, m.source) {
 		return nil
 	}
 	for _, g := range m.decide(a).Guards {
@@ -401,6 +405,9 @@ func (m mover) describe(next option) string {
 			text += ", which may lose acknowledged writes"
 		}
 		return text
+	}
+	if !m.job.Leaves(m.g.Spec, m.source) {
+		return "add a synchronous standby in " + string(m.destination(op))
 	}
 	then := verb[forestall.Switchover]
 	if m.down {

@@ -112,7 +112,7 @@ func Plan(in Input, job Job, also []forestall.GroupID) []Step {
 	}
 	var groups []forestall.Group
 	for g := range in.State.Groups() {
-		if !g.Deleting && (included[g.Spec.ID] || p.source(g).ID != "" && !g.Spec.Stopped()) {
+		if !g.Deleting && (included[g.Spec.ID] || p.source(g).ID != "" && !g.Spec.Stopped() || p.syncGapOf(g).missing > 0) {
 			groups = append(groups, g)
 		}
 	}
@@ -172,12 +172,18 @@ func (p *planner) failed(r forestall.Resource) bool {
 
 func (p *planner) plan(g forestall.Group) Step {
 	source := p.source(g)
+	if source.ID == "" {
+		source = p.syncGapOf(g).primary
+	}
 	op, busy := p.State.Operation(g.Operation)
 	busy = busy && op.State != forestall.AwaitingApproval && op.Kind != forestall.Drill // a move preempts proposals and drills
 	warm := !p.View.Since.IsZero() && p.Now.Sub(p.View.Since) >= warmUp
 	step := Step{State: Pending, From: source.Environment, Method: p.job.Planned}
 	if p.failed(source) && p.job.failsOver(g) {
 		step.Method = forestall.Failover
+	}
+	if source.ID != "" && !p.job.Leaves(g.Spec, source) { // the group only needs another standby
+		step.Method = forestall.PreProvision
 	}
 	if step.Commands = p.rollBackSuspended(op); step.Commands != nil {
 		step.Detail = "rolling back " + string(op.ID) + ", which the maintenance has suspended"
