@@ -22,6 +22,10 @@ type Group struct {
 	Index         uint64      `json:"index"`              // Raft index of the last spec change, used as the etag
 	// Remedies lists the recent attempts to remove a risk, oldest first.
 	Remedies []RemedyAttempt `json:"remedies,omitempty"`
+	// Revisions tracks the process configurations of a service.
+	Revisions Revisions `json:"revisions,omitzero"`
+	// Suspended is a rollout that continues when Operation, a repair, has ended.
+	Suspended OperationID `json:"suspended,omitempty"`
 }
 
 // NextEpoch returns the next epoch to issue. It exceeds every known epoch, including

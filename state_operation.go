@@ -104,6 +104,8 @@ type Operation struct {
 	DataSize int64 `json:"data_size,omitempty"`
 	// Target is the recovery target of a restore. It is nil for other kinds.
 	Target *RestoreTarget `json:"target,omitempty"`
+	// Progress is set for a rollout that covers the whole group.
+	Progress *RolloutProgress `json:"progress,omitempty"`
 }
 
 // Judgement is the result of canary analysis.

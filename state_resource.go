@@ -149,6 +149,8 @@ type Resource struct {
 	Diverged bool `json:"diverged,omitempty"`
 	// Stopped is true if it is a VM that was shut down because of libvirt.state. It keeps its role.
 	Stopped bool `json:"stopped,omitempty"`
+	// Revision is the process configuration that it runs; see Revisions.
+	Revision int `json:"revision,omitempty"`
 }
 
 // State returns the display state of r.

@@ -311,7 +311,7 @@ func Resource(r forestall.Resource) *forestallpb.Resource {
 		Health: string(r.Health), Phase: string(r.Phase), Tier: string(r.Tier), Address: r.Address, Epoch: r.Epoch, Claim: string(r.Claim),
 		ReadyAt: Time(r.ReadyAt), HealthSince: Time(r.HealthSince), PhaseSince: Time(r.PhaseSince), HoldDownUntil: Time(r.HoldDownUntil),
 		Flaps: int32(r.Flaps), Restarts: int32(r.Restarts), Reason: r.Reason, Index: r.Index, State: string(r.State()),
-		Fenceable: r.Fenceable, Joined: r.Joined, StaleSince: Time(r.StaleSince), Artifact: r.Artifact, Vm: vmInfo(r.VM),
+		Fenceable: r.Fenceable, Joined: r.Joined, StaleSince: Time(r.StaleSince), Artifact: r.Artifact, Revision: int32(r.Revision), Vm: vmInfo(r.VM),
 		Standby: standbyOptions(r.Standby), Misplaced: r.Misplaced, Lagging: r.Lagging, Diverged: r.Diverged, Stopped: r.Stopped,
 	}
 }
@@ -325,7 +325,7 @@ func FromResource(r *forestallpb.Resource) forestall.Resource {
 		Claim: forestall.OperationID(r.GetClaim()), ReadyAt: FromTime(r.GetReadyAt()), HealthSince: FromTime(r.GetHealthSince()),
 		PhaseSince: FromTime(r.GetPhaseSince()), HoldDownUntil: FromTime(r.GetHoldDownUntil()), Flaps: int(r.GetFlaps()),
 		Restarts: int(r.GetRestarts()), Reason: r.GetReason(), Index: r.GetIndex(), Fenceable: r.GetFenceable(), Joined: r.GetJoined(),
-		StaleSince: FromTime(r.GetStaleSince()), Artifact: r.GetArtifact(), VM: fromVMInfo(r.GetVm()),
+		StaleSince: FromTime(r.GetStaleSince()), Artifact: r.GetArtifact(), Revision: int(r.GetRevision()), VM: fromVMInfo(r.GetVm()),
 		Standby: fromStandbyOptions(r.GetStandby()), Misplaced: r.GetMisplaced(), Lagging: r.GetLagging(), Diverged: r.GetDiverged(), Stopped: r.GetStopped(),
 	}
 }

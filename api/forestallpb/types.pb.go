@@ -4326,6 +4326,8 @@ type Group struct {
 	Stale         bool             `protobuf:"varint,230,opt,name=stale,proto3" json:"stale,omitempty"`
 	Remedies      []*RemedyAttempt `protobuf:"bytes,250,rep,name=remedies,proto3" json:"remedies,omitempty"` // recent attempts to remove a risk, oldest first
 	Reads         []*ReadEndpoint  `protobuf:"bytes,360,rep,name=reads,proto3" json:"reads,omitempty"`       // the resources behind the read-only address
+	Revisions     *Revisions       `protobuf:"bytes,410,opt,name=revisions,proto3" json:"revisions,omitempty"`
+	Suspended     string           `protobuf:"bytes,411,opt,name=suspended,proto3" json:"suspended,omitempty"` // rollout that continues when the current operation has ended
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4568,6 +4570,20 @@ func (x *Group) GetReads() []*ReadEndpoint {
 		return x.Reads
 	}
 	return nil
+}
+
+func (x *Group) GetRevisions() *Revisions {
+	if x != nil {
+		return x.Revisions
+	}
+	return nil
+}
+
+func (x *Group) GetSuspended() string {
+	if x != nil {
+		return x.Suspended
+	}
+	return ""
 }
 
 // ReadEndpoint combines the routers' reports on one resource behind a read-only address.
@@ -4972,6 +4988,7 @@ type Resource struct {
 	Lagging       bool            `protobuf:"varint,342,opt,name=lagging,proto3" json:"lagging,omitempty"`     // a standby whose lag exceeds policy.on_failure.max_lag
 	Diverged      bool            `protobuf:"varint,360,opt,name=diverged,proto3" json:"diverged,omitempty"`   // its data is from before a restore, so it cannot be promoted
 	Stopped       bool            `protobuf:"varint,390,opt,name=stopped,proto3" json:"stopped,omitempty"`     // a VM that was shut down because of libvirt.state
+	Revision      int32           `protobuf:"varint,410,opt,name=revision,proto3" json:"revision,omitempty"`   // process configuration that it runs
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5235,6 +5252,13 @@ func (x *Resource) GetStopped() bool {
 		return x.Stopped
 	}
 	return false
+}
+
+func (x *Resource) GetRevision() int32 {
+	if x != nil {
+		return x.Revision
+	}
+	return 0
 }
 
 type Evidence struct {
@@ -6488,6 +6512,7 @@ type Operation struct {
 	Horizon       *durationpb.Duration `protobuf:"bytes,251,opt,name=horizon,proto3" json:"horizon,omitempty"`                              // set if the operation rests on a long-term forecast
 	DataSize      int64                `protobuf:"varint,252,opt,name=data_size,json=dataSize,proto3" json:"data_size,omitempty"`           // bytes that a pre-provision copies, if known
 	Target        *RestoreTarget       `protobuf:"bytes,360,opt,name=target,proto3" json:"target,omitempty"`                                // set for a restore
+	Progress      *RolloutProgress     `protobuf:"bytes,410,opt,name=progress,proto3" json:"progress,omitempty"`                            // set for a rollout that covers the whole group
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6816,6 +6841,313 @@ func (x *Operation) GetTarget() *RestoreTarget {
 	return nil
 }
 
+func (x *Operation) GetProgress() *RolloutProgress {
+	if x != nil {
+		return x.Progress
+	}
+	return nil
+}
+
+// RolloutProgress is the state of a rollout across the instances of its group.
+type RolloutProgress struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	From          *Version               `protobuf:"bytes,1,opt,name=from,proto3" json:"from,omitempty"`
+	To            *Version               `protobuf:"bytes,2,opt,name=to,proto3" json:"to,omitempty"`
+	Updated       int32                  `protobuf:"varint,3,opt,name=updated,proto3" json:"updated,omitempty"`    // active instances that run the new version
+	Total         int32                  `protobuf:"varint,4,opt,name=total,proto3" json:"total,omitempty"`        // active instances
+	Round         int32                  `protobuf:"varint,5,opt,name=round,proto3" json:"round,omitempty"`        // replacements that have ended, with any result
+	Proven        bool                   `protobuf:"varint,6,opt,name=proven,proto3" json:"proven,omitempty"`      // the canary has passed
+	Paused        bool                   `protobuf:"varint,7,opt,name=paused,proto3" json:"paused,omitempty"`      // no further instance is replaced until an operator promotes
+	Undo          bool                   `protobuf:"varint,8,opt,name=undo,proto3" json:"undo,omitempty"`          // the rollout undoes an earlier one
+	Reverting     string                 `protobuf:"bytes,9,opt,name=reverting,proto3" json:"reverting,omitempty"` // why the updated instances are returning to the old version, if they are
+	Failures      int32                  `protobuf:"varint,10,opt,name=failures,proto3" json:"failures,omitempty"` // replacements that failed while reverting
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RolloutProgress) Reset() {
+	*x = RolloutProgress{}
+	mi := &file_forestall_v1_types_proto_msgTypes[65]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RolloutProgress) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RolloutProgress) ProtoMessage() {}
+
+func (x *RolloutProgress) ProtoReflect() protoreflect.Message {
+	mi := &file_forestall_v1_types_proto_msgTypes[65]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RolloutProgress.ProtoReflect.Descriptor instead.
+func (*RolloutProgress) Descriptor() ([]byte, []int) {
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{65}
+}
+
+func (x *RolloutProgress) GetFrom() *Version {
+	if x != nil {
+		return x.From
+	}
+	return nil
+}
+
+func (x *RolloutProgress) GetTo() *Version {
+	if x != nil {
+		return x.To
+	}
+	return nil
+}
+
+func (x *RolloutProgress) GetUpdated() int32 {
+	if x != nil {
+		return x.Updated
+	}
+	return 0
+}
+
+func (x *RolloutProgress) GetTotal() int32 {
+	if x != nil {
+		return x.Total
+	}
+	return 0
+}
+
+func (x *RolloutProgress) GetRound() int32 {
+	if x != nil {
+		return x.Round
+	}
+	return 0
+}
+
+func (x *RolloutProgress) GetProven() bool {
+	if x != nil {
+		return x.Proven
+	}
+	return false
+}
+
+func (x *RolloutProgress) GetPaused() bool {
+	if x != nil {
+		return x.Paused
+	}
+	return false
+}
+
+func (x *RolloutProgress) GetUndo() bool {
+	if x != nil {
+		return x.Undo
+	}
+	return false
+}
+
+func (x *RolloutProgress) GetReverting() string {
+	if x != nil {
+		return x.Reverting
+	}
+	return ""
+}
+
+func (x *RolloutProgress) GetFailures() int32 {
+	if x != nil {
+		return x.Failures
+	}
+	return 0
+}
+
+// Version identifies what an instance of a service runs.
+type Version struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Artifact      string                 `protobuf:"bytes,1,opt,name=artifact,proto3" json:"artifact,omitempty"`
+	Revision      int32                  `protobuf:"varint,2,opt,name=revision,proto3" json:"revision,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Version) Reset() {
+	*x = Version{}
+	mi := &file_forestall_v1_types_proto_msgTypes[66]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Version) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Version) ProtoMessage() {}
+
+func (x *Version) ProtoReflect() protoreflect.Message {
+	mi := &file_forestall_v1_types_proto_msgTypes[66]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Version.ProtoReflect.Descriptor instead.
+func (*Version) Descriptor() ([]byte, []int) {
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{66}
+}
+
+func (x *Version) GetArtifact() string {
+	if x != nil {
+		return x.Artifact
+	}
+	return ""
+}
+
+func (x *Version) GetRevision() int32 {
+	if x != nil {
+		return x.Revision
+	}
+	return 0
+}
+
+// Revisions tracks the process configurations of a service.
+type Revisions struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Latest        int32                  `protobuf:"varint,1,opt,name=latest,proto3" json:"latest,omitempty"`  // the revision that the group's spec describes
+	Stable        int32                  `protobuf:"varint,2,opt,name=stable,proto3" json:"stable,omitempty"`  // the last one rolled out completely; standbys and repairs use it
+	Issued        int32                  `protobuf:"varint,3,opt,name=issued,proto3" json:"issued,omitempty"`  // the highest number so far
+	Error         string                 `protobuf:"bytes,4,opt,name=error,proto3" json:"error,omitempty"`     // why the rollout of the latest revision was rolled back
+	Earlier       []*Revision            `protobuf:"bytes,5,rep,name=earlier,proto3" json:"earlier,omitempty"` // other revisions that may still be needed
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Revisions) Reset() {
+	*x = Revisions{}
+	mi := &file_forestall_v1_types_proto_msgTypes[67]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Revisions) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Revisions) ProtoMessage() {}
+
+func (x *Revisions) ProtoReflect() protoreflect.Message {
+	mi := &file_forestall_v1_types_proto_msgTypes[67]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Revisions.ProtoReflect.Descriptor instead.
+func (*Revisions) Descriptor() ([]byte, []int) {
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{67}
+}
+
+func (x *Revisions) GetLatest() int32 {
+	if x != nil {
+		return x.Latest
+	}
+	return 0
+}
+
+func (x *Revisions) GetStable() int32 {
+	if x != nil {
+		return x.Stable
+	}
+	return 0
+}
+
+func (x *Revisions) GetIssued() int32 {
+	if x != nil {
+		return x.Issued
+	}
+	return 0
+}
+
+func (x *Revisions) GetError() string {
+	if x != nil {
+		return x.Error
+	}
+	return ""
+}
+
+func (x *Revisions) GetEarlier() []*Revision {
+	if x != nil {
+		return x.Earlier
+	}
+	return nil
+}
+
+// Revision is an earlier process configuration of a service.
+type Revision struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Number        int32                  `protobuf:"varint,1,opt,name=number,proto3" json:"number,omitempty"`
+	Spec          *GroupSpec             `protobuf:"bytes,2,opt,name=spec,proto3" json:"spec,omitempty"` // only id and process are set
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Revision) Reset() {
+	*x = Revision{}
+	mi := &file_forestall_v1_types_proto_msgTypes[68]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Revision) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Revision) ProtoMessage() {}
+
+func (x *Revision) ProtoReflect() protoreflect.Message {
+	mi := &file_forestall_v1_types_proto_msgTypes[68]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Revision.ProtoReflect.Descriptor instead.
+func (*Revision) Descriptor() ([]byte, []int) {
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{68}
+}
+
+func (x *Revision) GetNumber() int32 {
+	if x != nil {
+		return x.Number
+	}
+	return 0
+}
+
+func (x *Revision) GetSpec() *GroupSpec {
+	if x != nil {
+		return x.Spec
+	}
+	return nil
+}
+
 // ManualFailover holds the options of a failover that an operator requested.
 type ManualFailover struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -6831,7 +7163,7 @@ type ManualFailover struct {
 
 func (x *ManualFailover) Reset() {
 	*x = ManualFailover{}
-	mi := &file_forestall_v1_types_proto_msgTypes[65]
+	mi := &file_forestall_v1_types_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6843,7 +7175,7 @@ func (x *ManualFailover) String() string {
 func (*ManualFailover) ProtoMessage() {}
 
 func (x *ManualFailover) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[65]
+	mi := &file_forestall_v1_types_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6856,7 +7188,7 @@ func (x *ManualFailover) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ManualFailover.ProtoReflect.Descriptor instead.
 func (*ManualFailover) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{65}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *ManualFailover) GetAcceptDataLoss() bool {
@@ -6897,7 +7229,7 @@ type RolloutSpec struct {
 
 func (x *RolloutSpec) Reset() {
 	*x = RolloutSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[66]
+	mi := &file_forestall_v1_types_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6909,7 +7241,7 @@ func (x *RolloutSpec) String() string {
 func (*RolloutSpec) ProtoMessage() {}
 
 func (x *RolloutSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[66]
+	mi := &file_forestall_v1_types_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6922,7 +7254,7 @@ func (x *RolloutSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RolloutSpec.ProtoReflect.Descriptor instead.
 func (*RolloutSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{66}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *RolloutSpec) GetArtifact() string {
@@ -6994,7 +7326,7 @@ type StepRecord struct {
 
 func (x *StepRecord) Reset() {
 	*x = StepRecord{}
-	mi := &file_forestall_v1_types_proto_msgTypes[67]
+	mi := &file_forestall_v1_types_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7006,7 +7338,7 @@ func (x *StepRecord) String() string {
 func (*StepRecord) ProtoMessage() {}
 
 func (x *StepRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[67]
+	mi := &file_forestall_v1_types_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7019,7 +7351,7 @@ func (x *StepRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepRecord.ProtoReflect.Descriptor instead.
 func (*StepRecord) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{67}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *StepRecord) GetName() string {
@@ -7069,7 +7401,7 @@ type Outcome struct {
 
 func (x *Outcome) Reset() {
 	*x = Outcome{}
-	mi := &file_forestall_v1_types_proto_msgTypes[68]
+	mi := &file_forestall_v1_types_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7081,7 +7413,7 @@ func (x *Outcome) String() string {
 func (*Outcome) ProtoMessage() {}
 
 func (x *Outcome) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[68]
+	mi := &file_forestall_v1_types_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7094,7 +7426,7 @@ func (x *Outcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Outcome.ProtoReflect.Descriptor instead.
 func (*Outcome) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{68}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *Outcome) GetLabel() string {
@@ -7157,7 +7489,7 @@ type Decision struct {
 
 func (x *Decision) Reset() {
 	*x = Decision{}
-	mi := &file_forestall_v1_types_proto_msgTypes[69]
+	mi := &file_forestall_v1_types_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7169,7 +7501,7 @@ func (x *Decision) String() string {
 func (*Decision) ProtoMessage() {}
 
 func (x *Decision) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[69]
+	mi := &file_forestall_v1_types_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7182,7 +7514,7 @@ func (x *Decision) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Decision.ProtoReflect.Descriptor instead.
 func (*Decision) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{69}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *Decision) GetId() string {
@@ -7366,7 +7698,7 @@ type Guard struct {
 
 func (x *Guard) Reset() {
 	*x = Guard{}
-	mi := &file_forestall_v1_types_proto_msgTypes[70]
+	mi := &file_forestall_v1_types_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7378,7 +7710,7 @@ func (x *Guard) String() string {
 func (*Guard) ProtoMessage() {}
 
 func (x *Guard) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[70]
+	mi := &file_forestall_v1_types_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7391,7 +7723,7 @@ func (x *Guard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Guard.ProtoReflect.Descriptor instead.
 func (*Guard) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{70}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *Guard) GetName() string {
@@ -7445,7 +7777,7 @@ type Hold struct {
 
 func (x *Hold) Reset() {
 	*x = Hold{}
-	mi := &file_forestall_v1_types_proto_msgTypes[71]
+	mi := &file_forestall_v1_types_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7457,7 +7789,7 @@ func (x *Hold) String() string {
 func (*Hold) ProtoMessage() {}
 
 func (x *Hold) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[71]
+	mi := &file_forestall_v1_types_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7470,7 +7802,7 @@ func (x *Hold) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Hold.ProtoReflect.Descriptor instead.
 func (*Hold) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{71}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *Hold) GetMode() string {
@@ -7541,7 +7873,7 @@ type Storm struct {
 
 func (x *Storm) Reset() {
 	*x = Storm{}
-	mi := &file_forestall_v1_types_proto_msgTypes[72]
+	mi := &file_forestall_v1_types_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7553,7 +7885,7 @@ func (x *Storm) String() string {
 func (*Storm) ProtoMessage() {}
 
 func (x *Storm) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[72]
+	mi := &file_forestall_v1_types_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7566,7 +7898,7 @@ func (x *Storm) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Storm.ProtoReflect.Descriptor instead.
 func (*Storm) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{72}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *Storm) GetEnvironment() string {
@@ -7620,7 +7952,7 @@ type Model struct {
 
 func (x *Model) Reset() {
 	*x = Model{}
-	mi := &file_forestall_v1_types_proto_msgTypes[73]
+	mi := &file_forestall_v1_types_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7632,7 +7964,7 @@ func (x *Model) String() string {
 func (*Model) ProtoMessage() {}
 
 func (x *Model) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[73]
+	mi := &file_forestall_v1_types_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7645,7 +7977,7 @@ func (x *Model) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Model.ProtoReflect.Descriptor instead.
 func (*Model) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{73}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *Model) GetVersion() string {
@@ -7760,7 +8092,7 @@ type Promotion struct {
 
 func (x *Promotion) Reset() {
 	*x = Promotion{}
-	mi := &file_forestall_v1_types_proto_msgTypes[74]
+	mi := &file_forestall_v1_types_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7772,7 +8104,7 @@ func (x *Promotion) String() string {
 func (*Promotion) ProtoMessage() {}
 
 func (x *Promotion) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[74]
+	mi := &file_forestall_v1_types_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7785,7 +8117,7 @@ func (x *Promotion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Promotion.ProtoReflect.Descriptor instead.
 func (*Promotion) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{74}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *Promotion) GetKnown() int32 {
@@ -7828,7 +8160,7 @@ type Tally struct {
 
 func (x *Tally) Reset() {
 	*x = Tally{}
-	mi := &file_forestall_v1_types_proto_msgTypes[75]
+	mi := &file_forestall_v1_types_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7840,7 +8172,7 @@ func (x *Tally) String() string {
 func (*Tally) ProtoMessage() {}
 
 func (x *Tally) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[75]
+	mi := &file_forestall_v1_types_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7853,7 +8185,7 @@ func (x *Tally) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Tally.ProtoReflect.Descriptor instead.
 func (*Tally) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{75}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *Tally) GetAlarms() int32 {
@@ -7939,7 +8271,7 @@ type Alarm struct {
 
 func (x *Alarm) Reset() {
 	*x = Alarm{}
-	mi := &file_forestall_v1_types_proto_msgTypes[76]
+	mi := &file_forestall_v1_types_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7951,7 +8283,7 @@ func (x *Alarm) String() string {
 func (*Alarm) ProtoMessage() {}
 
 func (x *Alarm) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[76]
+	mi := &file_forestall_v1_types_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7964,7 +8296,7 @@ func (x *Alarm) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Alarm.ProtoReflect.Descriptor instead.
 func (*Alarm) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{76}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *Alarm) GetId() string {
@@ -8055,7 +8387,7 @@ type Alert struct {
 
 func (x *Alert) Reset() {
 	*x = Alert{}
-	mi := &file_forestall_v1_types_proto_msgTypes[77]
+	mi := &file_forestall_v1_types_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8067,7 +8399,7 @@ func (x *Alert) String() string {
 func (*Alert) ProtoMessage() {}
 
 func (x *Alert) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[77]
+	mi := &file_forestall_v1_types_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8080,7 +8412,7 @@ func (x *Alert) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Alert.ProtoReflect.Descriptor instead.
 func (*Alert) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{77}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *Alert) GetName() string {
@@ -8159,7 +8491,7 @@ type Route struct {
 
 func (x *Route) Reset() {
 	*x = Route{}
-	mi := &file_forestall_v1_types_proto_msgTypes[78]
+	mi := &file_forestall_v1_types_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8171,7 +8503,7 @@ func (x *Route) String() string {
 func (*Route) ProtoMessage() {}
 
 func (x *Route) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[78]
+	mi := &file_forestall_v1_types_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8184,7 +8516,7 @@ func (x *Route) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Route.ProtoReflect.Descriptor instead.
 func (*Route) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{78}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *Route) GetGroup() string {
@@ -8236,7 +8568,7 @@ type Endpoint struct {
 
 func (x *Endpoint) Reset() {
 	*x = Endpoint{}
-	mi := &file_forestall_v1_types_proto_msgTypes[79]
+	mi := &file_forestall_v1_types_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8248,7 +8580,7 @@ func (x *Endpoint) String() string {
 func (*Endpoint) ProtoMessage() {}
 
 func (x *Endpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[79]
+	mi := &file_forestall_v1_types_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8261,7 +8593,7 @@ func (x *Endpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Endpoint.ProtoReflect.Descriptor instead.
 func (*Endpoint) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{79}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *Endpoint) GetResource() string {
@@ -8323,7 +8655,7 @@ type RouterStatus struct {
 
 func (x *RouterStatus) Reset() {
 	*x = RouterStatus{}
-	mi := &file_forestall_v1_types_proto_msgTypes[80]
+	mi := &file_forestall_v1_types_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8335,7 +8667,7 @@ func (x *RouterStatus) String() string {
 func (*RouterStatus) ProtoMessage() {}
 
 func (x *RouterStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[80]
+	mi := &file_forestall_v1_types_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8348,7 +8680,7 @@ func (x *RouterStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouterStatus.ProtoReflect.Descriptor instead.
 func (*RouterStatus) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{80}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *RouterStatus) GetGroup() string {
@@ -8427,7 +8759,7 @@ type ReadStatus struct {
 
 func (x *ReadStatus) Reset() {
 	*x = ReadStatus{}
-	mi := &file_forestall_v1_types_proto_msgTypes[81]
+	mi := &file_forestall_v1_types_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8439,7 +8771,7 @@ func (x *ReadStatus) String() string {
 func (*ReadStatus) ProtoMessage() {}
 
 func (x *ReadStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[81]
+	mi := &file_forestall_v1_types_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8452,7 +8784,7 @@ func (x *ReadStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadStatus.ProtoReflect.Descriptor instead.
 func (*ReadStatus) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{81}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *ReadStatus) GetResource() string {
@@ -8495,7 +8827,7 @@ type RouteFault struct {
 
 func (x *RouteFault) Reset() {
 	*x = RouteFault{}
-	mi := &file_forestall_v1_types_proto_msgTypes[82]
+	mi := &file_forestall_v1_types_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8507,7 +8839,7 @@ func (x *RouteFault) String() string {
 func (*RouteFault) ProtoMessage() {}
 
 func (x *RouteFault) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[82]
+	mi := &file_forestall_v1_types_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8520,7 +8852,7 @@ func (x *RouteFault) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouteFault.ProtoReflect.Descriptor instead.
 func (*RouteFault) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{82}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *RouteFault) GetGroup() string {
@@ -8563,7 +8895,7 @@ type EndpointStatus struct {
 
 func (x *EndpointStatus) Reset() {
 	*x = EndpointStatus{}
-	mi := &file_forestall_v1_types_proto_msgTypes[83]
+	mi := &file_forestall_v1_types_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8575,7 +8907,7 @@ func (x *EndpointStatus) String() string {
 func (*EndpointStatus) ProtoMessage() {}
 
 func (x *EndpointStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[83]
+	mi := &file_forestall_v1_types_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8588,7 +8920,7 @@ func (x *EndpointStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndpointStatus.ProtoReflect.Descriptor instead.
 func (*EndpointStatus) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{83}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *EndpointStatus) GetResource() string {
@@ -8682,7 +9014,7 @@ type Copies struct {
 
 func (x *Copies) Reset() {
 	*x = Copies{}
-	mi := &file_forestall_v1_types_proto_msgTypes[84]
+	mi := &file_forestall_v1_types_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8694,7 +9026,7 @@ func (x *Copies) String() string {
 func (*Copies) ProtoMessage() {}
 
 func (x *Copies) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[84]
+	mi := &file_forestall_v1_types_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8707,7 +9039,7 @@ func (x *Copies) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Copies.ProtoReflect.Descriptor instead.
 func (*Copies) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{84}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *Copies) GetTotal() uint64 {
@@ -8758,7 +9090,7 @@ type NeedlessMoves struct {
 
 func (x *NeedlessMoves) Reset() {
 	*x = NeedlessMoves{}
-	mi := &file_forestall_v1_types_proto_msgTypes[85]
+	mi := &file_forestall_v1_types_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8770,7 +9102,7 @@ func (x *NeedlessMoves) String() string {
 func (*NeedlessMoves) ProtoMessage() {}
 
 func (x *NeedlessMoves) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[85]
+	mi := &file_forestall_v1_types_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8783,7 +9115,7 @@ func (x *NeedlessMoves) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NeedlessMoves.ProtoReflect.Descriptor instead.
 func (*NeedlessMoves) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{85}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *NeedlessMoves) GetWatched() *durationpb.Duration {
@@ -8817,7 +9149,7 @@ type ThresholdMoves struct {
 
 func (x *ThresholdMoves) Reset() {
 	*x = ThresholdMoves{}
-	mi := &file_forestall_v1_types_proto_msgTypes[86]
+	mi := &file_forestall_v1_types_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8829,7 +9161,7 @@ func (x *ThresholdMoves) String() string {
 func (*ThresholdMoves) ProtoMessage() {}
 
 func (x *ThresholdMoves) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[86]
+	mi := &file_forestall_v1_types_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8842,7 +9174,7 @@ func (x *ThresholdMoves) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ThresholdMoves.ProtoReflect.Descriptor instead.
 func (*ThresholdMoves) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{86}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *ThresholdMoves) GetPercent() int32 {
@@ -8871,7 +9203,7 @@ type NearWork struct {
 
 func (x *NearWork) Reset() {
 	*x = NearWork{}
-	mi := &file_forestall_v1_types_proto_msgTypes[87]
+	mi := &file_forestall_v1_types_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8883,7 +9215,7 @@ func (x *NearWork) String() string {
 func (*NearWork) ProtoMessage() {}
 
 func (x *NearWork) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[87]
+	mi := &file_forestall_v1_types_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8896,7 +9228,7 @@ func (x *NearWork) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NearWork.ProtoReflect.Descriptor instead.
 func (*NearWork) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{87}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *NearWork) GetEnvironment() string {
@@ -8926,7 +9258,7 @@ type LostWeight struct {
 
 func (x *LostWeight) Reset() {
 	*x = LostWeight{}
-	mi := &file_forestall_v1_types_proto_msgTypes[88]
+	mi := &file_forestall_v1_types_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8938,7 +9270,7 @@ func (x *LostWeight) String() string {
 func (*LostWeight) ProtoMessage() {}
 
 func (x *LostWeight) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[88]
+	mi := &file_forestall_v1_types_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8951,7 +9283,7 @@ func (x *LostWeight) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LostWeight.ProtoReflect.Descriptor instead.
 func (*LostWeight) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{88}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *LostWeight) GetNode() string {
@@ -9002,7 +9334,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_forestall_v1_types_proto_msgTypes[89]
+	mi := &file_forestall_v1_types_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9014,7 +9346,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[89]
+	mi := &file_forestall_v1_types_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9027,7 +9359,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{89}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *Event) GetIndex() uint64 {
@@ -9133,7 +9465,7 @@ type Server struct {
 
 func (x *Server) Reset() {
 	*x = Server{}
-	mi := &file_forestall_v1_types_proto_msgTypes[90]
+	mi := &file_forestall_v1_types_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9145,7 +9477,7 @@ func (x *Server) String() string {
 func (*Server) ProtoMessage() {}
 
 func (x *Server) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[90]
+	mi := &file_forestall_v1_types_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9158,7 +9490,7 @@ func (x *Server) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Server.ProtoReflect.Descriptor instead.
 func (*Server) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{90}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *Server) GetId() string {
@@ -9250,7 +9582,7 @@ type JoinToken struct {
 
 func (x *JoinToken) Reset() {
 	*x = JoinToken{}
-	mi := &file_forestall_v1_types_proto_msgTypes[91]
+	mi := &file_forestall_v1_types_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9262,7 +9594,7 @@ func (x *JoinToken) String() string {
 func (*JoinToken) ProtoMessage() {}
 
 func (x *JoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[91]
+	mi := &file_forestall_v1_types_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9275,7 +9607,7 @@ func (x *JoinToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinToken.ProtoReflect.Descriptor instead.
 func (*JoinToken) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{91}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *JoinToken) GetId() string {
@@ -9368,7 +9700,7 @@ type Grant struct {
 
 func (x *Grant) Reset() {
 	*x = Grant{}
-	mi := &file_forestall_v1_types_proto_msgTypes[92]
+	mi := &file_forestall_v1_types_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9380,7 +9712,7 @@ func (x *Grant) String() string {
 func (*Grant) ProtoMessage() {}
 
 func (x *Grant) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[92]
+	mi := &file_forestall_v1_types_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9393,7 +9725,7 @@ func (x *Grant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grant.ProtoReflect.Descriptor instead.
 func (*Grant) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{92}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *Grant) GetName() string {
@@ -9442,7 +9774,7 @@ type Protection struct {
 
 func (x *Protection) Reset() {
 	*x = Protection{}
-	mi := &file_forestall_v1_types_proto_msgTypes[93]
+	mi := &file_forestall_v1_types_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9454,7 +9786,7 @@ func (x *Protection) String() string {
 func (*Protection) ProtoMessage() {}
 
 func (x *Protection) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[93]
+	mi := &file_forestall_v1_types_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9467,7 +9799,7 @@ func (x *Protection) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Protection.ProtoReflect.Descriptor instead.
 func (*Protection) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{93}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *Protection) GetState() string {
@@ -9540,7 +9872,7 @@ type ProtectionLevel struct {
 
 func (x *ProtectionLevel) Reset() {
 	*x = ProtectionLevel{}
-	mi := &file_forestall_v1_types_proto_msgTypes[94]
+	mi := &file_forestall_v1_types_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9552,7 +9884,7 @@ func (x *ProtectionLevel) String() string {
 func (*ProtectionLevel) ProtoMessage() {}
 
 func (x *ProtectionLevel) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[94]
+	mi := &file_forestall_v1_types_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9565,7 +9897,7 @@ func (x *ProtectionLevel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProtectionLevel.ProtoReflect.Descriptor instead.
 func (*ProtectionLevel) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{94}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *ProtectionLevel) GetState() string {
@@ -9619,7 +9951,7 @@ type Replication struct {
 
 func (x *Replication) Reset() {
 	*x = Replication{}
-	mi := &file_forestall_v1_types_proto_msgTypes[95]
+	mi := &file_forestall_v1_types_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9631,7 +9963,7 @@ func (x *Replication) String() string {
 func (*Replication) ProtoMessage() {}
 
 func (x *Replication) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[95]
+	mi := &file_forestall_v1_types_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9644,7 +9976,7 @@ func (x *Replication) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replication.ProtoReflect.Descriptor instead.
 func (*Replication) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{95}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *Replication) GetRole() string {
@@ -9708,7 +10040,7 @@ type ConfigState struct {
 
 func (x *ConfigState) Reset() {
 	*x = ConfigState{}
-	mi := &file_forestall_v1_types_proto_msgTypes[96]
+	mi := &file_forestall_v1_types_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9720,7 +10052,7 @@ func (x *ConfigState) String() string {
 func (*ConfigState) ProtoMessage() {}
 
 func (x *ConfigState) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[96]
+	mi := &file_forestall_v1_types_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9733,7 +10065,7 @@ func (x *ConfigState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConfigState.ProtoReflect.Descriptor instead.
 func (*ConfigState) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{96}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *ConfigState) GetSpec() string {
@@ -9769,7 +10101,7 @@ type PendingChange struct {
 
 func (x *PendingChange) Reset() {
 	*x = PendingChange{}
-	mi := &file_forestall_v1_types_proto_msgTypes[97]
+	mi := &file_forestall_v1_types_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9781,7 +10113,7 @@ func (x *PendingChange) String() string {
 func (*PendingChange) ProtoMessage() {}
 
 func (x *PendingChange) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[97]
+	mi := &file_forestall_v1_types_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9794,7 +10126,7 @@ func (x *PendingChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PendingChange.ProtoReflect.Descriptor instead.
 func (*PendingChange) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{97}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *PendingChange) GetField() string {
@@ -9833,7 +10165,7 @@ type SpecChange struct {
 
 func (x *SpecChange) Reset() {
 	*x = SpecChange{}
-	mi := &file_forestall_v1_types_proto_msgTypes[98]
+	mi := &file_forestall_v1_types_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9845,7 +10177,7 @@ func (x *SpecChange) String() string {
 func (*SpecChange) ProtoMessage() {}
 
 func (x *SpecChange) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[98]
+	mi := &file_forestall_v1_types_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9858,7 +10190,7 @@ func (x *SpecChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SpecChange.ProtoReflect.Descriptor instead.
 func (*SpecChange) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{98}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *SpecChange) GetField() string {
@@ -9899,7 +10231,7 @@ type AccessScope struct {
 
 func (x *AccessScope) Reset() {
 	*x = AccessScope{}
-	mi := &file_forestall_v1_types_proto_msgTypes[99]
+	mi := &file_forestall_v1_types_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9911,7 +10243,7 @@ func (x *AccessScope) String() string {
 func (*AccessScope) ProtoMessage() {}
 
 func (x *AccessScope) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[99]
+	mi := &file_forestall_v1_types_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9924,7 +10256,7 @@ func (x *AccessScope) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessScope.ProtoReflect.Descriptor instead.
 func (*AccessScope) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{99}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *AccessScope) GetRoles() []*RoleBinding {
@@ -9946,7 +10278,7 @@ type RoleBinding struct {
 
 func (x *RoleBinding) Reset() {
 	*x = RoleBinding{}
-	mi := &file_forestall_v1_types_proto_msgTypes[100]
+	mi := &file_forestall_v1_types_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9958,7 +10290,7 @@ func (x *RoleBinding) String() string {
 func (*RoleBinding) ProtoMessage() {}
 
 func (x *RoleBinding) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[100]
+	mi := &file_forestall_v1_types_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9971,7 +10303,7 @@ func (x *RoleBinding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RoleBinding.ProtoReflect.Descriptor instead.
 func (*RoleBinding) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{100}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *RoleBinding) GetRole() string {
@@ -10026,7 +10358,7 @@ type LibvirtSpec struct {
 
 func (x *LibvirtSpec) Reset() {
 	*x = LibvirtSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[101]
+	mi := &file_forestall_v1_types_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10038,7 +10370,7 @@ func (x *LibvirtSpec) String() string {
 func (*LibvirtSpec) ProtoMessage() {}
 
 func (x *LibvirtSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[101]
+	mi := &file_forestall_v1_types_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10051,7 +10383,7 @@ func (x *LibvirtSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LibvirtSpec.ProtoReflect.Descriptor instead.
 func (*LibvirtSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{101}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *LibvirtSpec) GetUri() string {
@@ -10220,7 +10552,7 @@ type LibvirtAdopt struct {
 
 func (x *LibvirtAdopt) Reset() {
 	*x = LibvirtAdopt{}
-	mi := &file_forestall_v1_types_proto_msgTypes[102]
+	mi := &file_forestall_v1_types_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10232,7 +10564,7 @@ func (x *LibvirtAdopt) String() string {
 func (*LibvirtAdopt) ProtoMessage() {}
 
 func (x *LibvirtAdopt) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[102]
+	mi := &file_forestall_v1_types_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10245,7 +10577,7 @@ func (x *LibvirtAdopt) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LibvirtAdopt.ProtoReflect.Descriptor instead.
 func (*LibvirtAdopt) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{102}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *LibvirtAdopt) GetNode() string {
@@ -10280,7 +10612,7 @@ type VMSize struct {
 
 func (x *VMSize) Reset() {
 	*x = VMSize{}
-	mi := &file_forestall_v1_types_proto_msgTypes[103]
+	mi := &file_forestall_v1_types_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10292,7 +10624,7 @@ func (x *VMSize) String() string {
 func (*VMSize) ProtoMessage() {}
 
 func (x *VMSize) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[103]
+	mi := &file_forestall_v1_types_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10305,7 +10637,7 @@ func (x *VMSize) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VMSize.ProtoReflect.Descriptor instead.
 func (*VMSize) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{103}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *VMSize) GetCpus() int32 {
@@ -10341,7 +10673,7 @@ type MigrationSpec struct {
 
 func (x *MigrationSpec) Reset() {
 	*x = MigrationSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[104]
+	mi := &file_forestall_v1_types_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10353,7 +10685,7 @@ func (x *MigrationSpec) String() string {
 func (*MigrationSpec) ProtoMessage() {}
 
 func (x *MigrationSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[104]
+	mi := &file_forestall_v1_types_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10366,7 +10698,7 @@ func (x *MigrationSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MigrationSpec.ProtoReflect.Descriptor instead.
 func (*MigrationSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{104}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *MigrationSpec) GetUri() string {
@@ -10452,7 +10784,7 @@ type VMInfo struct {
 
 func (x *VMInfo) Reset() {
 	*x = VMInfo{}
-	mi := &file_forestall_v1_types_proto_msgTypes[105]
+	mi := &file_forestall_v1_types_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10464,7 +10796,7 @@ func (x *VMInfo) String() string {
 func (*VMInfo) ProtoMessage() {}
 
 func (x *VMInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[105]
+	mi := &file_forestall_v1_types_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10477,7 +10809,7 @@ func (x *VMInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VMInfo.ProtoReflect.Descriptor instead.
 func (*VMInfo) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{105}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *VMInfo) GetDomain() string {
@@ -10523,7 +10855,7 @@ type VMTask struct {
 
 func (x *VMTask) Reset() {
 	*x = VMTask{}
-	mi := &file_forestall_v1_types_proto_msgTypes[106]
+	mi := &file_forestall_v1_types_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10535,7 +10867,7 @@ func (x *VMTask) String() string {
 func (*VMTask) ProtoMessage() {}
 
 func (x *VMTask) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[106]
+	mi := &file_forestall_v1_types_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10548,7 +10880,7 @@ func (x *VMTask) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VMTask.ProtoReflect.Descriptor instead.
 func (*VMTask) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{106}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *VMTask) GetDefinition() string {
@@ -10606,7 +10938,7 @@ type RemedySpec struct {
 
 func (x *RemedySpec) Reset() {
 	*x = RemedySpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[107]
+	mi := &file_forestall_v1_types_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10618,7 +10950,7 @@ func (x *RemedySpec) String() string {
 func (*RemedySpec) ProtoMessage() {}
 
 func (x *RemedySpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[107]
+	mi := &file_forestall_v1_types_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10631,7 +10963,7 @@ func (x *RemedySpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemedySpec.ProtoReflect.Descriptor instead.
 func (*RemedySpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{107}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *RemedySpec) GetSignal() string {
@@ -10679,7 +11011,7 @@ type RemedyAttempt struct {
 
 func (x *RemedyAttempt) Reset() {
 	*x = RemedyAttempt{}
-	mi := &file_forestall_v1_types_proto_msgTypes[108]
+	mi := &file_forestall_v1_types_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10691,7 +11023,7 @@ func (x *RemedyAttempt) String() string {
 func (*RemedyAttempt) ProtoMessage() {}
 
 func (x *RemedyAttempt) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[108]
+	mi := &file_forestall_v1_types_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10704,7 +11036,7 @@ func (x *RemedyAttempt) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemedyAttempt.ProtoReflect.Descriptor instead.
 func (*RemedyAttempt) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{108}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *RemedyAttempt) GetSignal() string {
@@ -10775,7 +11107,7 @@ type PgBackRestSpec struct {
 
 func (x *PgBackRestSpec) Reset() {
 	*x = PgBackRestSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[109]
+	mi := &file_forestall_v1_types_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10787,7 +11119,7 @@ func (x *PgBackRestSpec) String() string {
 func (*PgBackRestSpec) ProtoMessage() {}
 
 func (x *PgBackRestSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[109]
+	mi := &file_forestall_v1_types_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10800,7 +11132,7 @@ func (x *PgBackRestSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PgBackRestSpec.ProtoReflect.Descriptor instead.
 func (*PgBackRestSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{109}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *PgBackRestSpec) GetStanza() string {
@@ -10835,7 +11167,7 @@ type RestoreSpec struct {
 
 func (x *RestoreSpec) Reset() {
 	*x = RestoreSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[110]
+	mi := &file_forestall_v1_types_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10847,7 +11179,7 @@ func (x *RestoreSpec) String() string {
 func (*RestoreSpec) ProtoMessage() {}
 
 func (x *RestoreSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[110]
+	mi := &file_forestall_v1_types_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10860,7 +11192,7 @@ func (x *RestoreSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreSpec.ProtoReflect.Descriptor instead.
 func (*RestoreSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{110}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *RestoreSpec) GetFrom() *PgBackRestSpec {
@@ -10891,7 +11223,7 @@ type RestoreTarget struct {
 
 func (x *RestoreTarget) Reset() {
 	*x = RestoreTarget{}
-	mi := &file_forestall_v1_types_proto_msgTypes[111]
+	mi := &file_forestall_v1_types_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10903,7 +11235,7 @@ func (x *RestoreTarget) String() string {
 func (*RestoreTarget) ProtoMessage() {}
 
 func (x *RestoreTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[111]
+	mi := &file_forestall_v1_types_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10916,7 +11248,7 @@ func (x *RestoreTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreTarget.ProtoReflect.Descriptor instead.
 func (*RestoreTarget) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{111}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *RestoreTarget) GetTime() string {
@@ -11416,7 +11748,7 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\x06Window\x12\x12\n" +
 	"\x04days\x18\x01 \x03(\tR\x04days\x12\x14\n" +
 	"\x05start\x18\x02 \x01(\tR\x05start\x12\x10\n" +
-	"\x03end\x18\x03 \x01(\tR\x03end\"\x9f\n" +
+	"\x03end\x18\x03 \x01(\tR\x03end\"\xf6\n" +
 	"\n" +
 	"\x05Group\x12+\n" +
 	"\x04spec\x18\x01 \x01(\v2\x17.forestall.v1.GroupSpecR\x04spec\x12\x14\n" +
@@ -11454,7 +11786,9 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\rconfig_status\x18[ \x01(\tR\fconfigStatus\x12\x15\n" +
 	"\x05stale\x18\xe6\x01 \x01(\bR\x05stale\x128\n" +
 	"\bremedies\x18\xfa\x01 \x03(\v2\x1b.forestall.v1.RemedyAttemptR\bremedies\x121\n" +
-	"\x05reads\x18\xe8\x02 \x03(\v2\x1a.forestall.v1.ReadEndpointR\x05reads\"\x94\x01\n" +
+	"\x05reads\x18\xe8\x02 \x03(\v2\x1a.forestall.v1.ReadEndpointR\x05reads\x126\n" +
+	"\trevisions\x18\x9a\x03 \x01(\v2\x17.forestall.v1.RevisionsR\trevisions\x12\x1d\n" +
+	"\tsuspended\x18\x9b\x03 \x01(\tR\tsuspended\"\x94\x01\n" +
 	"\fReadEndpoint\x12\x1a\n" +
 	"\bresource\x18\x01 \x01(\tR\bresource\x12\x1b\n" +
 	"\tserved_by\x18\x02 \x03(\tR\bservedBy\x12\x1f\n" +
@@ -11482,7 +11816,7 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\x06policy\x18\x02 \x01(\tR\x06policy\x12\x1c\n" +
 	"\tconfirmed\x18\x03 \x01(\x04R\tconfirmed\x12\x1b\n" +
 	"\tsite_only\x18\x04 \x01(\bR\bsiteOnly\x12!\n" +
-	"\fsuspended_at\x18\x05 \x01(\x04R\vsuspendedAt\"\xe5\b\n" +
+	"\fsuspended_at\x18\x05 \x01(\x04R\vsuspendedAt\"\x82\t\n" +
 	"\bResource\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x14\n" +
 	"\x05group\x18\x02 \x01(\tR\x05group\x12\x12\n" +
@@ -11519,7 +11853,8 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\tmisplaced\x18\xd5\x02 \x01(\bR\tmisplaced\x12\x19\n" +
 	"\alagging\x18\xd6\x02 \x01(\bR\alagging\x12\x1b\n" +
 	"\bdiverged\x18\xe8\x02 \x01(\bR\bdiverged\x12\x19\n" +
-	"\astopped\x18\x86\x03 \x01(\bR\astopped\"\xb4\x03\n" +
+	"\astopped\x18\x86\x03 \x01(\bR\astopped\x12\x1b\n" +
+	"\brevision\x18\x9a\x03 \x01(\x05R\brevision\"\xb4\x03\n" +
 	"\bEvidence\x12\x1a\n" +
 	"\bresource\x18\x01 \x01(\tR\bresource\x12\x16\n" +
 	"\x06signal\x18\x02 \x01(\tR\x06signal\x12\x18\n" +
@@ -11634,7 +11969,7 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\amembers\x18\x02 \x03(\tR\amembers\">\n" +
 	"\bPosition\x12\x1a\n" +
 	"\btimeline\x18\x01 \x01(\rR\btimeline\x12\x16\n" +
-	"\x06offset\x18\x02 \x01(\x04R\x06offset\"\xe7\v\n" +
+	"\x06offset\x18\x02 \x01(\x04R\x06offset\"\xa3\f\n" +
 	"\tOperation\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x14\n" +
@@ -11684,10 +12019,35 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\x06signal\x18\xfa\x01 \x01(\tR\x06signal\x124\n" +
 	"\ahorizon\x18\xfb\x01 \x01(\v2\x19.google.protobuf.DurationR\ahorizon\x12\x1c\n" +
 	"\tdata_size\x18\xfc\x01 \x01(\x03R\bdataSize\x124\n" +
-	"\x06target\x18\xe8\x02 \x01(\v2\x1b.forestall.v1.RestoreTargetR\x06target\x1a:\n" +
+	"\x06target\x18\xe8\x02 \x01(\v2\x1b.forestall.v1.RestoreTargetR\x06target\x12:\n" +
+	"\bprogress\x18\x9a\x03 \x01(\v2\x1d.forestall.v1.RolloutProgressR\bprogress\x1a:\n" +
 	"\fWeightsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x05R\x05value:\x028\x01\"s\n" +
+	"\x05value\x18\x02 \x01(\x05R\x05value:\x028\x01\"\xa7\x02\n" +
+	"\x0fRolloutProgress\x12)\n" +
+	"\x04from\x18\x01 \x01(\v2\x15.forestall.v1.VersionR\x04from\x12%\n" +
+	"\x02to\x18\x02 \x01(\v2\x15.forestall.v1.VersionR\x02to\x12\x18\n" +
+	"\aupdated\x18\x03 \x01(\x05R\aupdated\x12\x14\n" +
+	"\x05total\x18\x04 \x01(\x05R\x05total\x12\x14\n" +
+	"\x05round\x18\x05 \x01(\x05R\x05round\x12\x16\n" +
+	"\x06proven\x18\x06 \x01(\bR\x06proven\x12\x16\n" +
+	"\x06paused\x18\a \x01(\bR\x06paused\x12\x12\n" +
+	"\x04undo\x18\b \x01(\bR\x04undo\x12\x1c\n" +
+	"\treverting\x18\t \x01(\tR\treverting\x12\x1a\n" +
+	"\bfailures\x18\n" +
+	" \x01(\x05R\bfailures\"A\n" +
+	"\aVersion\x12\x1a\n" +
+	"\bartifact\x18\x01 \x01(\tR\bartifact\x12\x1a\n" +
+	"\brevision\x18\x02 \x01(\x05R\brevision\"\x9b\x01\n" +
+	"\tRevisions\x12\x16\n" +
+	"\x06latest\x18\x01 \x01(\x05R\x06latest\x12\x16\n" +
+	"\x06stable\x18\x02 \x01(\x05R\x06stable\x12\x16\n" +
+	"\x06issued\x18\x03 \x01(\x05R\x06issued\x12\x14\n" +
+	"\x05error\x18\x04 \x01(\tR\x05error\x120\n" +
+	"\aearlier\x18\x05 \x03(\v2\x16.forestall.v1.RevisionR\aearlier\"O\n" +
+	"\bRevision\x12\x16\n" +
+	"\x06number\x18\x01 \x01(\x05R\x06number\x12+\n" +
+	"\x04spec\x18\x02 \x01(\v2\x17.forestall.v1.GroupSpecR\x04spec\"s\n" +
 	"\x0eManualFailover\x12(\n" +
 	"\x10accept_data_loss\x18\x01 \x01(\bR\x0eacceptDataLoss\x12\x16\n" +
 	"\x06target\x18\x02 \x01(\tR\x06target\x12\x1f\n" +
@@ -12091,7 +12451,7 @@ func file_forestall_v1_types_proto_rawDescGZIP() []byte {
 	return file_forestall_v1_types_proto_rawDescData
 }
 
-var file_forestall_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 123)
+var file_forestall_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 127)
 var file_forestall_v1_types_proto_goTypes = []any{
 	(*Environment)(nil),           // 0: forestall.v1.Environment
 	(*HostProvider)(nil),          // 1: forestall.v1.HostProvider
@@ -12158,81 +12518,85 @@ var file_forestall_v1_types_proto_goTypes = []any{
 	(*Synchrony)(nil),             // 62: forestall.v1.Synchrony
 	(*Position)(nil),              // 63: forestall.v1.Position
 	(*Operation)(nil),             // 64: forestall.v1.Operation
-	(*ManualFailover)(nil),        // 65: forestall.v1.ManualFailover
-	(*RolloutSpec)(nil),           // 66: forestall.v1.RolloutSpec
-	(*StepRecord)(nil),            // 67: forestall.v1.StepRecord
-	(*Outcome)(nil),               // 68: forestall.v1.Outcome
-	(*Decision)(nil),              // 69: forestall.v1.Decision
-	(*Guard)(nil),                 // 70: forestall.v1.Guard
-	(*Hold)(nil),                  // 71: forestall.v1.Hold
-	(*Storm)(nil),                 // 72: forestall.v1.Storm
-	(*Model)(nil),                 // 73: forestall.v1.Model
-	(*Promotion)(nil),             // 74: forestall.v1.Promotion
-	(*Tally)(nil),                 // 75: forestall.v1.Tally
-	(*Alarm)(nil),                 // 76: forestall.v1.Alarm
-	(*Alert)(nil),                 // 77: forestall.v1.Alert
-	(*Route)(nil),                 // 78: forestall.v1.Route
-	(*Endpoint)(nil),              // 79: forestall.v1.Endpoint
-	(*RouterStatus)(nil),          // 80: forestall.v1.RouterStatus
-	(*ReadStatus)(nil),            // 81: forestall.v1.ReadStatus
-	(*RouteFault)(nil),            // 82: forestall.v1.RouteFault
-	(*EndpointStatus)(nil),        // 83: forestall.v1.EndpointStatus
-	(*Copies)(nil),                // 84: forestall.v1.Copies
-	(*NeedlessMoves)(nil),         // 85: forestall.v1.NeedlessMoves
-	(*ThresholdMoves)(nil),        // 86: forestall.v1.ThresholdMoves
-	(*NearWork)(nil),              // 87: forestall.v1.NearWork
-	(*LostWeight)(nil),            // 88: forestall.v1.LostWeight
-	(*Event)(nil),                 // 89: forestall.v1.Event
-	(*Server)(nil),                // 90: forestall.v1.Server
-	(*JoinToken)(nil),             // 91: forestall.v1.JoinToken
-	(*Grant)(nil),                 // 92: forestall.v1.Grant
-	(*Protection)(nil),            // 93: forestall.v1.Protection
-	(*ProtectionLevel)(nil),       // 94: forestall.v1.ProtectionLevel
-	(*Replication)(nil),           // 95: forestall.v1.Replication
-	(*ConfigState)(nil),           // 96: forestall.v1.ConfigState
-	(*PendingChange)(nil),         // 97: forestall.v1.PendingChange
-	(*SpecChange)(nil),            // 98: forestall.v1.SpecChange
-	(*AccessScope)(nil),           // 99: forestall.v1.AccessScope
-	(*RoleBinding)(nil),           // 100: forestall.v1.RoleBinding
-	(*LibvirtSpec)(nil),           // 101: forestall.v1.LibvirtSpec
-	(*LibvirtAdopt)(nil),          // 102: forestall.v1.LibvirtAdopt
-	(*VMSize)(nil),                // 103: forestall.v1.VMSize
-	(*MigrationSpec)(nil),         // 104: forestall.v1.MigrationSpec
-	(*VMInfo)(nil),                // 105: forestall.v1.VMInfo
-	(*VMTask)(nil),                // 106: forestall.v1.VMTask
-	(*RemedySpec)(nil),            // 107: forestall.v1.RemedySpec
-	(*RemedyAttempt)(nil),         // 108: forestall.v1.RemedyAttempt
-	(*PgBackRestSpec)(nil),        // 109: forestall.v1.PgBackRestSpec
-	(*RestoreSpec)(nil),           // 110: forestall.v1.RestoreSpec
-	(*RestoreTarget)(nil),         // 111: forestall.v1.RestoreTarget
-	nil,                           // 112: forestall.v1.Node.LabelsEntry
-	nil,                           // 113: forestall.v1.MonitoringSignal.AttributesEntry
-	nil,                           // 114: forestall.v1.MonitoringAlert.LabelsEntry
-	nil,                           // 115: forestall.v1.ProcessSpec.EnvEntry
-	nil,                           // 116: forestall.v1.PostgresSpec.SettingsEntry
-	nil,                           // 117: forestall.v1.RedisSpec.SettingsEntry
-	nil,                           // 118: forestall.v1.ProbeSpec.OptionsEntry
-	nil,                           // 119: forestall.v1.HostSelector.LabelsEntry
-	nil,                           // 120: forestall.v1.Policy.AutonomyForEntry
-	nil,                           // 121: forestall.v1.Operation.WeightsEntry
-	nil,                           // 122: forestall.v1.LibvirtSpec.SizesEntry
-	(*durationpb.Duration)(nil),   // 123: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil), // 124: google.protobuf.Timestamp
-	(*structpb.Struct)(nil),       // 125: google.protobuf.Struct
+	(*RolloutProgress)(nil),       // 65: forestall.v1.RolloutProgress
+	(*Version)(nil),               // 66: forestall.v1.Version
+	(*Revisions)(nil),             // 67: forestall.v1.Revisions
+	(*Revision)(nil),              // 68: forestall.v1.Revision
+	(*ManualFailover)(nil),        // 69: forestall.v1.ManualFailover
+	(*RolloutSpec)(nil),           // 70: forestall.v1.RolloutSpec
+	(*StepRecord)(nil),            // 71: forestall.v1.StepRecord
+	(*Outcome)(nil),               // 72: forestall.v1.Outcome
+	(*Decision)(nil),              // 73: forestall.v1.Decision
+	(*Guard)(nil),                 // 74: forestall.v1.Guard
+	(*Hold)(nil),                  // 75: forestall.v1.Hold
+	(*Storm)(nil),                 // 76: forestall.v1.Storm
+	(*Model)(nil),                 // 77: forestall.v1.Model
+	(*Promotion)(nil),             // 78: forestall.v1.Promotion
+	(*Tally)(nil),                 // 79: forestall.v1.Tally
+	(*Alarm)(nil),                 // 80: forestall.v1.Alarm
+	(*Alert)(nil),                 // 81: forestall.v1.Alert
+	(*Route)(nil),                 // 82: forestall.v1.Route
+	(*Endpoint)(nil),              // 83: forestall.v1.Endpoint
+	(*RouterStatus)(nil),          // 84: forestall.v1.RouterStatus
+	(*ReadStatus)(nil),            // 85: forestall.v1.ReadStatus
+	(*RouteFault)(nil),            // 86: forestall.v1.RouteFault
+	(*EndpointStatus)(nil),        // 87: forestall.v1.EndpointStatus
+	(*Copies)(nil),                // 88: forestall.v1.Copies
+	(*NeedlessMoves)(nil),         // 89: forestall.v1.NeedlessMoves
+	(*ThresholdMoves)(nil),        // 90: forestall.v1.ThresholdMoves
+	(*NearWork)(nil),              // 91: forestall.v1.NearWork
+	(*LostWeight)(nil),            // 92: forestall.v1.LostWeight
+	(*Event)(nil),                 // 93: forestall.v1.Event
+	(*Server)(nil),                // 94: forestall.v1.Server
+	(*JoinToken)(nil),             // 95: forestall.v1.JoinToken
+	(*Grant)(nil),                 // 96: forestall.v1.Grant
+	(*Protection)(nil),            // 97: forestall.v1.Protection
+	(*ProtectionLevel)(nil),       // 98: forestall.v1.ProtectionLevel
+	(*Replication)(nil),           // 99: forestall.v1.Replication
+	(*ConfigState)(nil),           // 100: forestall.v1.ConfigState
+	(*PendingChange)(nil),         // 101: forestall.v1.PendingChange
+	(*SpecChange)(nil),            // 102: forestall.v1.SpecChange
+	(*AccessScope)(nil),           // 103: forestall.v1.AccessScope
+	(*RoleBinding)(nil),           // 104: forestall.v1.RoleBinding
+	(*LibvirtSpec)(nil),           // 105: forestall.v1.LibvirtSpec
+	(*LibvirtAdopt)(nil),          // 106: forestall.v1.LibvirtAdopt
+	(*VMSize)(nil),                // 107: forestall.v1.VMSize
+	(*MigrationSpec)(nil),         // 108: forestall.v1.MigrationSpec
+	(*VMInfo)(nil),                // 109: forestall.v1.VMInfo
+	(*VMTask)(nil),                // 110: forestall.v1.VMTask
+	(*RemedySpec)(nil),            // 111: forestall.v1.RemedySpec
+	(*RemedyAttempt)(nil),         // 112: forestall.v1.RemedyAttempt
+	(*PgBackRestSpec)(nil),        // 113: forestall.v1.PgBackRestSpec
+	(*RestoreSpec)(nil),           // 114: forestall.v1.RestoreSpec
+	(*RestoreTarget)(nil),         // 115: forestall.v1.RestoreTarget
+	nil,                           // 116: forestall.v1.Node.LabelsEntry
+	nil,                           // 117: forestall.v1.MonitoringSignal.AttributesEntry
+	nil,                           // 118: forestall.v1.MonitoringAlert.LabelsEntry
+	nil,                           // 119: forestall.v1.ProcessSpec.EnvEntry
+	nil,                           // 120: forestall.v1.PostgresSpec.SettingsEntry
+	nil,                           // 121: forestall.v1.RedisSpec.SettingsEntry
+	nil,                           // 122: forestall.v1.ProbeSpec.OptionsEntry
+	nil,                           // 123: forestall.v1.HostSelector.LabelsEntry
+	nil,                           // 124: forestall.v1.Policy.AutonomyForEntry
+	nil,                           // 125: forestall.v1.Operation.WeightsEntry
+	nil,                           // 126: forestall.v1.LibvirtSpec.SizesEntry
+	(*durationpb.Duration)(nil),   // 127: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil), // 128: google.protobuf.Timestamp
+	(*structpb.Struct)(nil),       // 129: google.protobuf.Struct
 }
 var file_forestall_v1_types_proto_depIdxs = []int32{
 	1,   // 0: forestall.v1.Environment.provider:type_name -> forestall.v1.HostProvider
 	2,   // 1: forestall.v1.HostProvider.sizes:type_name -> forestall.v1.HostSize
-	123, // 2: forestall.v1.HostProvider.join_timeout:type_name -> google.protobuf.Duration
-	123, // 3: forestall.v1.HostProvider.idle_timeout:type_name -> google.protobuf.Duration
+	127, // 2: forestall.v1.HostProvider.join_timeout:type_name -> google.protobuf.Duration
+	127, // 3: forestall.v1.HostProvider.idle_timeout:type_name -> google.protobuf.Duration
 	3,   // 4: forestall.v1.HostProvider.libvirt:type_name -> forestall.v1.LibvirtProvider
 	4,   // 5: forestall.v1.HostProvider.ec2:type_name -> forestall.v1.EC2Provider
-	124, // 6: forestall.v1.Node.joined_at:type_name -> google.protobuf.Timestamp
-	124, // 7: forestall.v1.Node.last_report:type_name -> google.protobuf.Timestamp
-	82,  // 8: forestall.v1.Node.route_faults:type_name -> forestall.v1.RouteFault
+	128, // 6: forestall.v1.Node.joined_at:type_name -> google.protobuf.Timestamp
+	128, // 7: forestall.v1.Node.last_report:type_name -> google.protobuf.Timestamp
+	86,  // 8: forestall.v1.Node.route_faults:type_name -> forestall.v1.RouteFault
 	54,  // 9: forestall.v1.Node.risk:type_name -> forestall.v1.NodeRisk
-	112, // 10: forestall.v1.Node.labels:type_name -> forestall.v1.Node.LabelsEntry
-	123, // 11: forestall.v1.GroupSpec.caller_timeout:type_name -> google.protobuf.Duration
+	116, // 10: forestall.v1.Node.labels:type_name -> forestall.v1.Node.LabelsEntry
+	127, // 11: forestall.v1.GroupSpec.caller_timeout:type_name -> google.protobuf.Duration
 	11,  // 12: forestall.v1.GroupSpec.process:type_name -> forestall.v1.ProcessSpec
 	25,  // 13: forestall.v1.GroupSpec.metrics:type_name -> forestall.v1.MetricsSpec
 	7,   // 14: forestall.v1.GroupSpec.monitoring:type_name -> forestall.v1.MonitoringSpec
@@ -12244,212 +12608,218 @@ var file_forestall_v1_types_proto_depIdxs = []int32{
 	14,  // 20: forestall.v1.GroupSpec.redis:type_name -> forestall.v1.RedisSpec
 	17,  // 21: forestall.v1.GroupSpec.external:type_name -> forestall.v1.ExternalSpec
 	20,  // 22: forestall.v1.GroupSpec.systemd:type_name -> forestall.v1.SystemdSpec
-	101, // 23: forestall.v1.GroupSpec.libvirt:type_name -> forestall.v1.LibvirtSpec
-	107, // 24: forestall.v1.GroupSpec.remedies:type_name -> forestall.v1.RemedySpec
+	105, // 23: forestall.v1.GroupSpec.libvirt:type_name -> forestall.v1.LibvirtSpec
+	111, // 24: forestall.v1.GroupSpec.remedies:type_name -> forestall.v1.RemedySpec
 	32,  // 25: forestall.v1.GroupSpec.hosts:type_name -> forestall.v1.HostSelector
 	30,  // 26: forestall.v1.GroupSpec.role_checks:type_name -> forestall.v1.RoleChecksSpec
 	8,   // 27: forestall.v1.MonitoringSpec.signals:type_name -> forestall.v1.MonitoringSignal
 	9,   // 28: forestall.v1.MonitoringSpec.alerts:type_name -> forestall.v1.MonitoringAlert
-	113, // 29: forestall.v1.MonitoringSignal.attributes:type_name -> forestall.v1.MonitoringSignal.AttributesEntry
-	123, // 30: forestall.v1.MonitoringSignal.interval:type_name -> google.protobuf.Duration
-	123, // 31: forestall.v1.MonitoringSignal.max_age:type_name -> google.protobuf.Duration
-	114, // 32: forestall.v1.MonitoringAlert.labels:type_name -> forestall.v1.MonitoringAlert.LabelsEntry
-	123, // 33: forestall.v1.MonitoringAlert.max_age:type_name -> google.protobuf.Duration
-	115, // 34: forestall.v1.ProcessSpec.env:type_name -> forestall.v1.ProcessSpec.EnvEntry
+	117, // 29: forestall.v1.MonitoringSignal.attributes:type_name -> forestall.v1.MonitoringSignal.AttributesEntry
+	127, // 30: forestall.v1.MonitoringSignal.interval:type_name -> google.protobuf.Duration
+	127, // 31: forestall.v1.MonitoringSignal.max_age:type_name -> google.protobuf.Duration
+	118, // 32: forestall.v1.MonitoringAlert.labels:type_name -> forestall.v1.MonitoringAlert.LabelsEntry
+	127, // 33: forestall.v1.MonitoringAlert.max_age:type_name -> google.protobuf.Duration
+	119, // 34: forestall.v1.ProcessSpec.env:type_name -> forestall.v1.ProcessSpec.EnvEntry
 	23,  // 35: forestall.v1.ProcessSpec.limits:type_name -> forestall.v1.Limits
-	123, // 36: forestall.v1.ProcessSpec.stop_grace:type_name -> google.protobuf.Duration
+	127, // 36: forestall.v1.ProcessSpec.stop_grace:type_name -> google.protobuf.Duration
 	24,  // 37: forestall.v1.ProcessSpec.ready:type_name -> forestall.v1.HTTPCheck
 	24,  // 38: forestall.v1.ProcessSpec.drain:type_name -> forestall.v1.HTTPCheck
 	24,  // 39: forestall.v1.ProcessSpec.serve:type_name -> forestall.v1.HTTPCheck
-	116, // 40: forestall.v1.PostgresSpec.settings:type_name -> forestall.v1.PostgresSpec.SettingsEntry
-	123, // 41: forestall.v1.PostgresSpec.drain_for:type_name -> google.protobuf.Duration
-	123, // 42: forestall.v1.PostgresSpec.stop_grace:type_name -> google.protobuf.Duration
+	120, // 40: forestall.v1.PostgresSpec.settings:type_name -> forestall.v1.PostgresSpec.SettingsEntry
+	127, // 41: forestall.v1.PostgresSpec.drain_for:type_name -> google.protobuf.Duration
+	127, // 42: forestall.v1.PostgresSpec.stop_grace:type_name -> google.protobuf.Duration
 	13,  // 43: forestall.v1.PostgresSpec.adopt:type_name -> forestall.v1.AdoptSpec
 	13,  // 44: forestall.v1.PostgresSpec.adopt_replicas:type_name -> forestall.v1.AdoptSpec
-	109, // 45: forestall.v1.PostgresSpec.pgbackrest:type_name -> forestall.v1.PgBackRestSpec
-	110, // 46: forestall.v1.PostgresSpec.restore:type_name -> forestall.v1.RestoreSpec
-	117, // 47: forestall.v1.RedisSpec.settings:type_name -> forestall.v1.RedisSpec.SettingsEntry
-	123, // 48: forestall.v1.RedisSpec.stop_grace:type_name -> google.protobuf.Duration
+	113, // 45: forestall.v1.PostgresSpec.pgbackrest:type_name -> forestall.v1.PgBackRestSpec
+	114, // 46: forestall.v1.PostgresSpec.restore:type_name -> forestall.v1.RestoreSpec
+	121, // 47: forestall.v1.RedisSpec.settings:type_name -> forestall.v1.RedisSpec.SettingsEntry
+	127, // 48: forestall.v1.RedisSpec.stop_grace:type_name -> google.protobuf.Duration
 	22,  // 49: forestall.v1.RedisSpec.users:type_name -> forestall.v1.RedisUser
 	15,  // 50: forestall.v1.RedisSpec.tls:type_name -> forestall.v1.RedisTLS
 	16,  // 51: forestall.v1.RedisSpec.adopt:type_name -> forestall.v1.RedisAdoptSpec
 	16,  // 52: forestall.v1.RedisSpec.adopt_replicas:type_name -> forestall.v1.RedisAdoptSpec
 	18,  // 53: forestall.v1.ExternalSpec.endpoints:type_name -> forestall.v1.ExternalEndpoint
 	19,  // 54: forestall.v1.ExternalSpec.snmp:type_name -> forestall.v1.SNMPSpec
-	123, // 55: forestall.v1.SNMPSpec.interval:type_name -> google.protobuf.Duration
+	127, // 55: forestall.v1.SNMPSpec.interval:type_name -> google.protobuf.Duration
 	21,  // 56: forestall.v1.SystemdSpec.units:type_name -> forestall.v1.SystemdUnit
-	123, // 57: forestall.v1.HTTPCheck.timeout:type_name -> google.protobuf.Duration
+	127, // 57: forestall.v1.HTTPCheck.timeout:type_name -> google.protobuf.Duration
 	26,  // 58: forestall.v1.MetricsSpec.limits:type_name -> forestall.v1.MetricLimit
 	24,  // 59: forestall.v1.ProbeSpec.http:type_name -> forestall.v1.HTTPCheck
-	123, // 60: forestall.v1.ProbeSpec.interval:type_name -> google.protobuf.Duration
-	123, // 61: forestall.v1.ProbeSpec.timeout:type_name -> google.protobuf.Duration
-	118, // 62: forestall.v1.ProbeSpec.options:type_name -> forestall.v1.ProbeSpec.OptionsEntry
-	123, // 63: forestall.v1.ListenSpec.hold_for:type_name -> google.protobuf.Duration
-	123, // 64: forestall.v1.ListenSpec.answer_within:type_name -> google.protobuf.Duration
-	123, // 65: forestall.v1.ListenSpec.hedge_after:type_name -> google.protobuf.Duration
+	127, // 60: forestall.v1.ProbeSpec.interval:type_name -> google.protobuf.Duration
+	127, // 61: forestall.v1.ProbeSpec.timeout:type_name -> google.protobuf.Duration
+	122, // 62: forestall.v1.ProbeSpec.options:type_name -> forestall.v1.ProbeSpec.OptionsEntry
+	127, // 63: forestall.v1.ListenSpec.hold_for:type_name -> google.protobuf.Duration
+	127, // 64: forestall.v1.ListenSpec.answer_within:type_name -> google.protobuf.Duration
+	127, // 65: forestall.v1.ListenSpec.hedge_after:type_name -> google.protobuf.Duration
 	29,  // 66: forestall.v1.ListenSpec.read_only:type_name -> forestall.v1.ReadOnlySpec
-	123, // 67: forestall.v1.ReadOnlySpec.max_lag:type_name -> google.protobuf.Duration
+	127, // 67: forestall.v1.ReadOnlySpec.max_lag:type_name -> google.protobuf.Duration
 	34,  // 68: forestall.v1.StandbyRule.when:type_name -> forestall.v1.StandbyWhen
 	35,  // 69: forestall.v1.StandbyRule.minimum:type_name -> forestall.v1.StandbyMinimum
 	32,  // 70: forestall.v1.StandbyRule.hosts:type_name -> forestall.v1.HostSelector
-	123, // 71: forestall.v1.StandbyRule.delay:type_name -> google.protobuf.Duration
-	119, // 72: forestall.v1.HostSelector.labels:type_name -> forestall.v1.HostSelector.LabelsEntry
-	123, // 73: forestall.v1.StandbyOptions.delay:type_name -> google.protobuf.Duration
-	120, // 74: forestall.v1.Policy.autonomy_for:type_name -> forestall.v1.Policy.AutonomyForEntry
-	123, // 75: forestall.v1.Policy.horizon:type_name -> google.protobuf.Duration
+	127, // 71: forestall.v1.StandbyRule.delay:type_name -> google.protobuf.Duration
+	123, // 72: forestall.v1.HostSelector.labels:type_name -> forestall.v1.HostSelector.LabelsEntry
+	127, // 73: forestall.v1.StandbyOptions.delay:type_name -> google.protobuf.Duration
+	124, // 74: forestall.v1.Policy.autonomy_for:type_name -> forestall.v1.Policy.AutonomyForEntry
+	127, // 75: forestall.v1.Policy.horizon:type_name -> google.protobuf.Duration
 	37,  // 76: forestall.v1.Policy.suspicion:type_name -> forestall.v1.Suspicion
-	123, // 77: forestall.v1.Policy.hold_down:type_name -> google.protobuf.Duration
-	123, // 78: forestall.v1.Policy.cool_down:type_name -> google.protobuf.Duration
+	127, // 77: forestall.v1.Policy.hold_down:type_name -> google.protobuf.Duration
+	127, // 78: forestall.v1.Policy.cool_down:type_name -> google.protobuf.Duration
 	38,  // 79: forestall.v1.Policy.on_failure:type_name -> forestall.v1.OnFailure
 	39,  // 80: forestall.v1.Policy.canary:type_name -> forestall.v1.Canary
 	40,  // 81: forestall.v1.Policy.ramp:type_name -> forestall.v1.Ramp
-	123, // 82: forestall.v1.Policy.drain_timeout:type_name -> google.protobuf.Duration
-	123, // 83: forestall.v1.Policy.min_keep:type_name -> google.protobuf.Duration
+	127, // 82: forestall.v1.Policy.drain_timeout:type_name -> google.protobuf.Duration
+	127, // 83: forestall.v1.Policy.min_keep:type_name -> google.protobuf.Duration
 	41,  // 84: forestall.v1.Policy.failback:type_name -> forestall.v1.FailbackPolicy
-	123, // 85: forestall.v1.Policy.drill_age:type_name -> google.protobuf.Duration
+	127, // 85: forestall.v1.Policy.drill_age:type_name -> google.protobuf.Duration
 	42,  // 86: forestall.v1.Policy.benefit:type_name -> forestall.v1.Benefit
 	43,  // 87: forestall.v1.Policy.windows:type_name -> forestall.v1.Window
 	43,  // 88: forestall.v1.Policy.maintenance:type_name -> forestall.v1.Window
-	123, // 89: forestall.v1.OnFailure.grace:type_name -> google.protobuf.Duration
-	123, // 90: forestall.v1.Canary.soak:type_name -> google.protobuf.Duration
-	123, // 91: forestall.v1.Canary.warm_up:type_name -> google.protobuf.Duration
-	123, // 92: forestall.v1.Ramp.soak:type_name -> google.protobuf.Duration
-	123, // 93: forestall.v1.FailbackPolicy.soak:type_name -> google.protobuf.Duration
+	127, // 89: forestall.v1.OnFailure.grace:type_name -> google.protobuf.Duration
+	127, // 90: forestall.v1.Canary.soak:type_name -> google.protobuf.Duration
+	127, // 91: forestall.v1.Canary.warm_up:type_name -> google.protobuf.Duration
+	127, // 92: forestall.v1.Ramp.soak:type_name -> google.protobuf.Duration
+	127, // 93: forestall.v1.FailbackPolicy.soak:type_name -> google.protobuf.Duration
 	6,   // 94: forestall.v1.Group.spec:type_name -> forestall.v1.GroupSpec
-	124, // 95: forestall.v1.Group.moved_at:type_name -> google.protobuf.Timestamp
-	124, // 96: forestall.v1.Group.cool_down_until:type_name -> google.protobuf.Timestamp
-	124, // 97: forestall.v1.Group.drilled_at:type_name -> google.protobuf.Timestamp
-	78,  // 98: forestall.v1.Group.route:type_name -> forestall.v1.Route
-	124, // 99: forestall.v1.Group.created_at:type_name -> google.protobuf.Timestamp
+	128, // 95: forestall.v1.Group.moved_at:type_name -> google.protobuf.Timestamp
+	128, // 96: forestall.v1.Group.cool_down_until:type_name -> google.protobuf.Timestamp
+	128, // 97: forestall.v1.Group.drilled_at:type_name -> google.protobuf.Timestamp
+	82,  // 98: forestall.v1.Group.route:type_name -> forestall.v1.Route
+	128, // 99: forestall.v1.Group.created_at:type_name -> google.protobuf.Timestamp
 	50,  // 100: forestall.v1.Group.resources:type_name -> forestall.v1.Resource
 	53,  // 101: forestall.v1.Group.scores:type_name -> forestall.v1.FailureScore
-	82,  // 102: forestall.v1.Group.route_faults:type_name -> forestall.v1.RouteFault
+	86,  // 102: forestall.v1.Group.route_faults:type_name -> forestall.v1.RouteFault
 	48,  // 103: forestall.v1.Group.sync:type_name -> forestall.v1.SyncState
 	49,  // 104: forestall.v1.Group.control_loss:type_name -> forestall.v1.ControlLoss
 	10,  // 105: forestall.v1.Group.unit_move:type_name -> forestall.v1.UnitMove
-	88,  // 106: forestall.v1.Group.lost_weights:type_name -> forestall.v1.LostWeight
-	87,  // 107: forestall.v1.Group.near:type_name -> forestall.v1.NearWork
+	92,  // 106: forestall.v1.Group.lost_weights:type_name -> forestall.v1.LostWeight
+	91,  // 107: forestall.v1.Group.near:type_name -> forestall.v1.NearWork
 	46,  // 108: forestall.v1.Group.recovery:type_name -> forestall.v1.Recovery
-	93,  // 109: forestall.v1.Group.protection:type_name -> forestall.v1.Protection
-	108, // 110: forestall.v1.Group.remedies:type_name -> forestall.v1.RemedyAttempt
+	97,  // 109: forestall.v1.Group.protection:type_name -> forestall.v1.Protection
+	112, // 110: forestall.v1.Group.remedies:type_name -> forestall.v1.RemedyAttempt
 	45,  // 111: forestall.v1.Group.reads:type_name -> forestall.v1.ReadEndpoint
-	124, // 112: forestall.v1.Recovery.since:type_name -> google.protobuf.Timestamp
-	47,  // 113: forestall.v1.Recovery.found:type_name -> forestall.v1.Found
-	50,  // 114: forestall.v1.Found.resource:type_name -> forestall.v1.Resource
-	62,  // 115: forestall.v1.SyncState.held:type_name -> forestall.v1.Synchrony
-	62,  // 116: forestall.v1.SyncState.ordered:type_name -> forestall.v1.Synchrony
-	124, // 117: forestall.v1.SyncState.since:type_name -> google.protobuf.Timestamp
-	124, // 118: forestall.v1.Resource.ready_at:type_name -> google.protobuf.Timestamp
-	124, // 119: forestall.v1.Resource.health_since:type_name -> google.protobuf.Timestamp
-	124, // 120: forestall.v1.Resource.phase_since:type_name -> google.protobuf.Timestamp
-	124, // 121: forestall.v1.Resource.hold_down_until:type_name -> google.protobuf.Timestamp
-	124, // 122: forestall.v1.Resource.stale_since:type_name -> google.protobuf.Timestamp
-	95,  // 123: forestall.v1.Resource.replication:type_name -> forestall.v1.Replication
-	96,  // 124: forestall.v1.Resource.config:type_name -> forestall.v1.ConfigState
-	105, // 125: forestall.v1.Resource.vm:type_name -> forestall.v1.VMInfo
-	33,  // 126: forestall.v1.Resource.standby:type_name -> forestall.v1.StandbyOptions
-	52,  // 127: forestall.v1.Evidence.to_limit:type_name -> forestall.v1.Forecast
-	124, // 128: forestall.v1.Evidence.at:type_name -> google.protobuf.Timestamp
-	123, // 129: forestall.v1.Evidence.ttl:type_name -> google.protobuf.Duration
-	123, // 130: forestall.v1.Forecast.median:type_name -> google.protobuf.Duration
-	123, // 131: forestall.v1.Forecast.lower:type_name -> google.protobuf.Duration
-	123, // 132: forestall.v1.Forecast.upper:type_name -> google.protobuf.Duration
-	123, // 133: forestall.v1.Forecast.horizon:type_name -> google.protobuf.Duration
-	123, // 134: forestall.v1.FailureScore.horizon:type_name -> google.protobuf.Duration
-	124, // 135: forestall.v1.FailureScore.at:type_name -> google.protobuf.Timestamp
-	58,  // 136: forestall.v1.FailureScore.why:type_name -> forestall.v1.Contribution
-	52,  // 137: forestall.v1.FailureScore.to_failure:type_name -> forestall.v1.Forecast
-	123, // 138: forestall.v1.FailureScore.age:type_name -> google.protobuf.Duration
-	57,  // 139: forestall.v1.FailureScore.shadow:type_name -> forestall.v1.ShadowScore
-	58,  // 140: forestall.v1.NodeRisk.why:type_name -> forestall.v1.Contribution
-	54,  // 141: forestall.v1.HostReport.risk:type_name -> forestall.v1.NodeRisk
-	55,  // 142: forestall.v1.HostReport.watched:type_name -> forestall.v1.WatchedSeries
-	124, // 143: forestall.v1.Observed.at:type_name -> google.protobuf.Timestamp
-	61,  // 144: forestall.v1.Observed.data:type_name -> forestall.v1.DataState
-	60,  // 145: forestall.v1.Observed.glass:type_name -> forestall.v1.BrokenGlass
-	96,  // 146: forestall.v1.Observed.config:type_name -> forestall.v1.ConfigState
-	105, // 147: forestall.v1.Observed.vm:type_name -> forestall.v1.VMInfo
-	124, // 148: forestall.v1.BrokenGlass.at:type_name -> google.protobuf.Timestamp
-	63,  // 149: forestall.v1.DataState.received:type_name -> forestall.v1.Position
-	63,  // 150: forestall.v1.DataState.replayed:type_name -> forestall.v1.Position
-	123, // 151: forestall.v1.DataState.lag:type_name -> google.protobuf.Duration
-	62,  // 152: forestall.v1.DataState.waits:type_name -> forestall.v1.Synchrony
-	124, // 153: forestall.v1.Operation.step_since:type_name -> google.protobuf.Timestamp
-	67,  // 154: forestall.v1.Operation.steps:type_name -> forestall.v1.StepRecord
-	78,  // 155: forestall.v1.Operation.restore:type_name -> forestall.v1.Route
-	124, // 156: forestall.v1.Operation.created_at:type_name -> google.protobuf.Timestamp
-	124, // 157: forestall.v1.Operation.ended_at:type_name -> google.protobuf.Timestamp
-	68,  // 158: forestall.v1.Operation.outcome:type_name -> forestall.v1.Outcome
-	121, // 159: forestall.v1.Operation.weights:type_name -> forestall.v1.Operation.WeightsEntry
-	63,  // 160: forestall.v1.Operation.final:type_name -> forestall.v1.Position
-	65,  // 161: forestall.v1.Operation.manual:type_name -> forestall.v1.ManualFailover
-	66,  // 162: forestall.v1.Operation.rollout:type_name -> forestall.v1.RolloutSpec
-	123, // 163: forestall.v1.Operation.horizon:type_name -> google.protobuf.Duration
-	111, // 164: forestall.v1.Operation.target:type_name -> forestall.v1.RestoreTarget
-	123, // 165: forestall.v1.RolloutSpec.soak:type_name -> google.protobuf.Duration
-	123, // 166: forestall.v1.RolloutSpec.mirror:type_name -> google.protobuf.Duration
-	43,  // 167: forestall.v1.RolloutSpec.windows:type_name -> forestall.v1.Window
-	124, // 168: forestall.v1.StepRecord.began:type_name -> google.protobuf.Timestamp
-	124, // 169: forestall.v1.StepRecord.ended:type_name -> google.protobuf.Timestamp
-	123, // 170: forestall.v1.Outcome.lead_time:type_name -> google.protobuf.Duration
-	124, // 171: forestall.v1.Outcome.at:type_name -> google.protobuf.Timestamp
-	124, // 172: forestall.v1.Decision.at:type_name -> google.protobuf.Timestamp
-	70,  // 173: forestall.v1.Decision.guards:type_name -> forestall.v1.Guard
-	125, // 174: forestall.v1.Decision.snapshot:type_name -> google.protobuf.Struct
-	68,  // 175: forestall.v1.Decision.outcome:type_name -> forestall.v1.Outcome
-	123, // 176: forestall.v1.Decision.horizon:type_name -> google.protobuf.Duration
-	124, // 177: forestall.v1.Hold.since:type_name -> google.protobuf.Timestamp
-	124, // 178: forestall.v1.Hold.until:type_name -> google.protobuf.Timestamp
-	124, // 179: forestall.v1.Storm.since:type_name -> google.protobuf.Timestamp
-	124, // 180: forestall.v1.Model.since:type_name -> google.protobuf.Timestamp
-	124, // 181: forestall.v1.Model.changed:type_name -> google.protobuf.Timestamp
-	74,  // 182: forestall.v1.Model.merit:type_name -> forestall.v1.Promotion
-	75,  // 183: forestall.v1.Model.tally:type_name -> forestall.v1.Tally
-	75,  // 184: forestall.v1.Model.acting:type_name -> forestall.v1.Tally
-	124, // 185: forestall.v1.Alarm.at:type_name -> google.protobuf.Timestamp
-	68,  // 186: forestall.v1.Alarm.outcome:type_name -> forestall.v1.Outcome
-	123, // 187: forestall.v1.Alarm.horizon:type_name -> google.protobuf.Duration
-	124, // 188: forestall.v1.Alert.since:type_name -> google.protobuf.Timestamp
-	124, // 189: forestall.v1.Alert.ended:type_name -> google.protobuf.Timestamp
-	28,  // 190: forestall.v1.Route.listen:type_name -> forestall.v1.ListenSpec
-	79,  // 191: forestall.v1.Route.endpoints:type_name -> forestall.v1.Endpoint
-	124, // 192: forestall.v1.Endpoint.drain_by:type_name -> google.protobuf.Timestamp
-	83,  // 193: forestall.v1.RouterStatus.endpoints:type_name -> forestall.v1.EndpointStatus
-	81,  // 194: forestall.v1.RouterStatus.reads:type_name -> forestall.v1.ReadStatus
-	84,  // 195: forestall.v1.EndpointStatus.copies:type_name -> forestall.v1.Copies
-	123, // 196: forestall.v1.NeedlessMoves.watched:type_name -> google.protobuf.Duration
-	86,  // 197: forestall.v1.NeedlessMoves.at:type_name -> forestall.v1.ThresholdMoves
-	124, // 198: forestall.v1.Event.at:type_name -> google.protobuf.Timestamp
-	125, // 199: forestall.v1.Event.object:type_name -> google.protobuf.Struct
-	123, // 200: forestall.v1.Server.clock_offset:type_name -> google.protobuf.Duration
-	124, // 201: forestall.v1.JoinToken.created_at:type_name -> google.protobuf.Timestamp
-	124, // 202: forestall.v1.JoinToken.expires_at:type_name -> google.protobuf.Timestamp
-	92,  // 203: forestall.v1.JoinToken.grant:type_name -> forestall.v1.Grant
-	99,  // 204: forestall.v1.JoinToken.scope:type_name -> forestall.v1.AccessScope
-	124, // 205: forestall.v1.Grant.issued:type_name -> google.protobuf.Timestamp
-	124, // 206: forestall.v1.Protection.checked_at:type_name -> google.protobuf.Timestamp
-	94,  // 207: forestall.v1.Protection.environment:type_name -> forestall.v1.ProtectionLevel
-	124, // 208: forestall.v1.ProtectionLevel.checked_at:type_name -> google.protobuf.Timestamp
-	123, // 209: forestall.v1.Replication.lag:type_name -> google.protobuf.Duration
-	97,  // 210: forestall.v1.ConfigState.pending:type_name -> forestall.v1.PendingChange
-	100, // 211: forestall.v1.AccessScope.roles:type_name -> forestall.v1.RoleBinding
-	102, // 212: forestall.v1.LibvirtSpec.adopt:type_name -> forestall.v1.LibvirtAdopt
-	122, // 213: forestall.v1.LibvirtSpec.sizes:type_name -> forestall.v1.LibvirtSpec.SizesEntry
-	123, // 214: forestall.v1.LibvirtSpec.stop_grace:type_name -> google.protobuf.Duration
-	104, // 215: forestall.v1.LibvirtSpec.migration:type_name -> forestall.v1.MigrationSpec
-	123, // 216: forestall.v1.LibvirtSpec.reset_after:type_name -> google.protobuf.Duration
-	123, // 217: forestall.v1.MigrationSpec.timeout:type_name -> google.protobuf.Duration
-	123, // 218: forestall.v1.MigrationSpec.max_downtime:type_name -> google.protobuf.Duration
-	123, // 219: forestall.v1.RemedySpec.timeout:type_name -> google.protobuf.Duration
-	124, // 220: forestall.v1.RemedyAttempt.at:type_name -> google.protobuf.Timestamp
-	109, // 221: forestall.v1.RestoreSpec.from:type_name -> forestall.v1.PgBackRestSpec
-	111, // 222: forestall.v1.RestoreSpec.target:type_name -> forestall.v1.RestoreTarget
-	103, // 223: forestall.v1.LibvirtSpec.SizesEntry.value:type_name -> forestall.v1.VMSize
-	224, // [224:224] is the sub-list for method output_type
-	224, // [224:224] is the sub-list for method input_type
-	224, // [224:224] is the sub-list for extension type_name
-	224, // [224:224] is the sub-list for extension extendee
-	0,   // [0:224] is the sub-list for field type_name
+	67,  // 112: forestall.v1.Group.revisions:type_name -> forestall.v1.Revisions
+	128, // 113: forestall.v1.Recovery.since:type_name -> google.protobuf.Timestamp
+	47,  // 114: forestall.v1.Recovery.found:type_name -> forestall.v1.Found
+	50,  // 115: forestall.v1.Found.resource:type_name -> forestall.v1.Resource
+	62,  // 116: forestall.v1.SyncState.held:type_name -> forestall.v1.Synchrony
+	62,  // 117: forestall.v1.SyncState.ordered:type_name -> forestall.v1.Synchrony
+	128, // 118: forestall.v1.SyncState.since:type_name -> google.protobuf.Timestamp
+	128, // 119: forestall.v1.Resource.ready_at:type_name -> google.protobuf.Timestamp
+	128, // 120: forestall.v1.Resource.health_since:type_name -> google.protobuf.Timestamp
+	128, // 121: forestall.v1.Resource.phase_since:type_name -> google.protobuf.Timestamp
+	128, // 122: forestall.v1.Resource.hold_down_until:type_name -> google.protobuf.Timestamp
+	128, // 123: forestall.v1.Resource.stale_since:type_name -> google.protobuf.Timestamp
+	99,  // 124: forestall.v1.Resource.replication:type_name -> forestall.v1.Replication
+	100, // 125: forestall.v1.Resource.config:type_name -> forestall.v1.ConfigState
+	109, // 126: forestall.v1.Resource.vm:type_name -> forestall.v1.VMInfo
+	33,  // 127: forestall.v1.Resource.standby:type_name -> forestall.v1.StandbyOptions
+	52,  // 128: forestall.v1.Evidence.to_limit:type_name -> forestall.v1.Forecast
+	128, // 129: forestall.v1.Evidence.at:type_name -> google.protobuf.Timestamp
+	127, // 130: forestall.v1.Evidence.ttl:type_name -> google.protobuf.Duration
+	127, // 131: forestall.v1.Forecast.median:type_name -> google.protobuf.Duration
+	127, // 132: forestall.v1.Forecast.lower:type_name -> google.protobuf.Duration
+	127, // 133: forestall.v1.Forecast.upper:type_name -> google.protobuf.Duration
+	127, // 134: forestall.v1.Forecast.horizon:type_name -> google.protobuf.Duration
+	127, // 135: forestall.v1.FailureScore.horizon:type_name -> google.protobuf.Duration
+	128, // 136: forestall.v1.FailureScore.at:type_name -> google.protobuf.Timestamp
+	58,  // 137: forestall.v1.FailureScore.why:type_name -> forestall.v1.Contribution
+	52,  // 138: forestall.v1.FailureScore.to_failure:type_name -> forestall.v1.Forecast
+	127, // 139: forestall.v1.FailureScore.age:type_name -> google.protobuf.Duration
+	57,  // 140: forestall.v1.FailureScore.shadow:type_name -> forestall.v1.ShadowScore
+	58,  // 141: forestall.v1.NodeRisk.why:type_name -> forestall.v1.Contribution
+	54,  // 142: forestall.v1.HostReport.risk:type_name -> forestall.v1.NodeRisk
+	55,  // 143: forestall.v1.HostReport.watched:type_name -> forestall.v1.WatchedSeries
+	128, // 144: forestall.v1.Observed.at:type_name -> google.protobuf.Timestamp
+	61,  // 145: forestall.v1.Observed.data:type_name -> forestall.v1.DataState
+	60,  // 146: forestall.v1.Observed.glass:type_name -> forestall.v1.BrokenGlass
+	100, // 147: forestall.v1.Observed.config:type_name -> forestall.v1.ConfigState
+	109, // 148: forestall.v1.Observed.vm:type_name -> forestall.v1.VMInfo
+	128, // 149: forestall.v1.BrokenGlass.at:type_name -> google.protobuf.Timestamp
+	63,  // 150: forestall.v1.DataState.received:type_name -> forestall.v1.Position
+	63,  // 151: forestall.v1.DataState.replayed:type_name -> forestall.v1.Position
+	127, // 152: forestall.v1.DataState.lag:type_name -> google.protobuf.Duration
+	62,  // 153: forestall.v1.DataState.waits:type_name -> forestall.v1.Synchrony
+	128, // 154: forestall.v1.Operation.step_since:type_name -> google.protobuf.Timestamp
+	71,  // 155: forestall.v1.Operation.steps:type_name -> forestall.v1.StepRecord
+	82,  // 156: forestall.v1.Operation.restore:type_name -> forestall.v1.Route
+	128, // 157: forestall.v1.Operation.created_at:type_name -> google.protobuf.Timestamp
+	128, // 158: forestall.v1.Operation.ended_at:type_name -> google.protobuf.Timestamp
+	72,  // 159: forestall.v1.Operation.outcome:type_name -> forestall.v1.Outcome
+	125, // 160: forestall.v1.Operation.weights:type_name -> forestall.v1.Operation.WeightsEntry
+	63,  // 161: forestall.v1.Operation.final:type_name -> forestall.v1.Position
+	69,  // 162: forestall.v1.Operation.manual:type_name -> forestall.v1.ManualFailover
+	70,  // 163: forestall.v1.Operation.rollout:type_name -> forestall.v1.RolloutSpec
+	127, // 164: forestall.v1.Operation.horizon:type_name -> google.protobuf.Duration
+	115, // 165: forestall.v1.Operation.target:type_name -> forestall.v1.RestoreTarget
+	65,  // 166: forestall.v1.Operation.progress:type_name -> forestall.v1.RolloutProgress
+	66,  // 167: forestall.v1.RolloutProgress.from:type_name -> forestall.v1.Version
+	66,  // 168: forestall.v1.RolloutProgress.to:type_name -> forestall.v1.Version
+	68,  // 169: forestall.v1.Revisions.earlier:type_name -> forestall.v1.Revision
+	6,   // 170: forestall.v1.Revision.spec:type_name -> forestall.v1.GroupSpec
+	127, // 171: forestall.v1.RolloutSpec.soak:type_name -> google.protobuf.Duration
+	127, // 172: forestall.v1.RolloutSpec.mirror:type_name -> google.protobuf.Duration
+	43,  // 173: forestall.v1.RolloutSpec.windows:type_name -> forestall.v1.Window
+	128, // 174: forestall.v1.StepRecord.began:type_name -> google.protobuf.Timestamp
+	128, // 175: forestall.v1.StepRecord.ended:type_name -> google.protobuf.Timestamp
+	127, // 176: forestall.v1.Outcome.lead_time:type_name -> google.protobuf.Duration
+	128, // 177: forestall.v1.Outcome.at:type_name -> google.protobuf.Timestamp
+	128, // 178: forestall.v1.Decision.at:type_name -> google.protobuf.Timestamp
+	74,  // 179: forestall.v1.Decision.guards:type_name -> forestall.v1.Guard
+	129, // 180: forestall.v1.Decision.snapshot:type_name -> google.protobuf.Struct
+	72,  // 181: forestall.v1.Decision.outcome:type_name -> forestall.v1.Outcome
+	127, // 182: forestall.v1.Decision.horizon:type_name -> google.protobuf.Duration
+	128, // 183: forestall.v1.Hold.since:type_name -> google.protobuf.Timestamp
+	128, // 184: forestall.v1.Hold.until:type_name -> google.protobuf.Timestamp
+	128, // 185: forestall.v1.Storm.since:type_name -> google.protobuf.Timestamp
+	128, // 186: forestall.v1.Model.since:type_name -> google.protobuf.Timestamp
+	128, // 187: forestall.v1.Model.changed:type_name -> google.protobuf.Timestamp
+	78,  // 188: forestall.v1.Model.merit:type_name -> forestall.v1.Promotion
+	79,  // 189: forestall.v1.Model.tally:type_name -> forestall.v1.Tally
+	79,  // 190: forestall.v1.Model.acting:type_name -> forestall.v1.Tally
+	128, // 191: forestall.v1.Alarm.at:type_name -> google.protobuf.Timestamp
+	72,  // 192: forestall.v1.Alarm.outcome:type_name -> forestall.v1.Outcome
+	127, // 193: forestall.v1.Alarm.horizon:type_name -> google.protobuf.Duration
+	128, // 194: forestall.v1.Alert.since:type_name -> google.protobuf.Timestamp
+	128, // 195: forestall.v1.Alert.ended:type_name -> google.protobuf.Timestamp
+	28,  // 196: forestall.v1.Route.listen:type_name -> forestall.v1.ListenSpec
+	83,  // 197: forestall.v1.Route.endpoints:type_name -> forestall.v1.Endpoint
+	128, // 198: forestall.v1.Endpoint.drain_by:type_name -> google.protobuf.Timestamp
+	87,  // 199: forestall.v1.RouterStatus.endpoints:type_name -> forestall.v1.EndpointStatus
+	85,  // 200: forestall.v1.RouterStatus.reads:type_name -> forestall.v1.ReadStatus
+	88,  // 201: forestall.v1.EndpointStatus.copies:type_name -> forestall.v1.Copies
+	127, // 202: forestall.v1.NeedlessMoves.watched:type_name -> google.protobuf.Duration
+	90,  // 203: forestall.v1.NeedlessMoves.at:type_name -> forestall.v1.ThresholdMoves
+	128, // 204: forestall.v1.Event.at:type_name -> google.protobuf.Timestamp
+	129, // 205: forestall.v1.Event.object:type_name -> google.protobuf.Struct
+	127, // 206: forestall.v1.Server.clock_offset:type_name -> google.protobuf.Duration
+	128, // 207: forestall.v1.JoinToken.created_at:type_name -> google.protobuf.Timestamp
+	128, // 208: forestall.v1.JoinToken.expires_at:type_name -> google.protobuf.Timestamp
+	96,  // 209: forestall.v1.JoinToken.grant:type_name -> forestall.v1.Grant
+	103, // 210: forestall.v1.JoinToken.scope:type_name -> forestall.v1.AccessScope
+	128, // 211: forestall.v1.Grant.issued:type_name -> google.protobuf.Timestamp
+	128, // 212: forestall.v1.Protection.checked_at:type_name -> google.protobuf.Timestamp
+	98,  // 213: forestall.v1.Protection.environment:type_name -> forestall.v1.ProtectionLevel
+	128, // 214: forestall.v1.ProtectionLevel.checked_at:type_name -> google.protobuf.Timestamp
+	127, // 215: forestall.v1.Replication.lag:type_name -> google.protobuf.Duration
+	101, // 216: forestall.v1.ConfigState.pending:type_name -> forestall.v1.PendingChange
+	104, // 217: forestall.v1.AccessScope.roles:type_name -> forestall.v1.RoleBinding
+	106, // 218: forestall.v1.LibvirtSpec.adopt:type_name -> forestall.v1.LibvirtAdopt
+	126, // 219: forestall.v1.LibvirtSpec.sizes:type_name -> forestall.v1.LibvirtSpec.SizesEntry
+	127, // 220: forestall.v1.LibvirtSpec.stop_grace:type_name -> google.protobuf.Duration
+	108, // 221: forestall.v1.LibvirtSpec.migration:type_name -> forestall.v1.MigrationSpec
+	127, // 222: forestall.v1.LibvirtSpec.reset_after:type_name -> google.protobuf.Duration
+	127, // 223: forestall.v1.MigrationSpec.timeout:type_name -> google.protobuf.Duration
+	127, // 224: forestall.v1.MigrationSpec.max_downtime:type_name -> google.protobuf.Duration
+	127, // 225: forestall.v1.RemedySpec.timeout:type_name -> google.protobuf.Duration
+	128, // 226: forestall.v1.RemedyAttempt.at:type_name -> google.protobuf.Timestamp
+	113, // 227: forestall.v1.RestoreSpec.from:type_name -> forestall.v1.PgBackRestSpec
+	115, // 228: forestall.v1.RestoreSpec.target:type_name -> forestall.v1.RestoreTarget
+	107, // 229: forestall.v1.LibvirtSpec.SizesEntry.value:type_name -> forestall.v1.VMSize
+	230, // [230:230] is the sub-list for method output_type
+	230, // [230:230] is the sub-list for method input_type
+	230, // [230:230] is the sub-list for extension type_name
+	230, // [230:230] is the sub-list for extension extendee
+	0,   // [0:230] is the sub-list for field type_name
 }
 
 func init() { file_forestall_v1_types_proto_init() }
@@ -12458,14 +12828,14 @@ func file_forestall_v1_types_proto_init() {
 		return
 	}
 	file_forestall_v1_types_proto_msgTypes[5].OneofWrappers = []any{}
-	file_forestall_v1_types_proto_msgTypes[90].OneofWrappers = []any{}
+	file_forestall_v1_types_proto_msgTypes[94].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_forestall_v1_types_proto_rawDesc), len(file_forestall_v1_types_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   123,
+			NumMessages:   127,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -225,6 +225,7 @@ type Command struct {
 	//	*Command_CancelMove
 	//	*Command_JudgeRemedy
 	//	*Command_SetWatchdog
+	//	*Command_SteerRollout
 	Body          isCommand_Body `protobuf_oneof:"body"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -895,6 +896,15 @@ func (x *Command) GetSetWatchdog() []byte {
 	return nil
 }
 
+func (x *Command) GetSteerRollout() []byte {
+	if x != nil {
+		if x, ok := x.Body.(*Command_SteerRollout); ok {
+			return x.SteerRollout
+		}
+	}
+	return nil
+}
+
 type isCommand_Body interface {
 	isCommand_Body()
 }
@@ -1175,6 +1185,10 @@ type Command_SetWatchdog struct {
 	SetWatchdog []byte `protobuf:"bytes,350,opt,name=set_watchdog,json=setWatchdog,proto3,oneof"` // JSON
 }
 
+type Command_SteerRollout struct {
+	SteerRollout []byte `protobuf:"bytes,410,opt,name=steer_rollout,json=steerRollout,proto3,oneof"` // JSON
+}
+
 func (*Command_InitCluster) isCommand_Body() {}
 
 func (*Command_PutEnvironment) isCommand_Body() {}
@@ -1312,6 +1326,8 @@ func (*Command_CancelMove) isCommand_Body() {}
 func (*Command_JudgeRemedy) isCommand_Body() {}
 
 func (*Command_SetWatchdog) isCommand_Body() {}
+
+func (*Command_SteerRollout) isCommand_Body() {}
 
 type InitCluster struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -5240,7 +5256,7 @@ const file_wire_wire_proto_rawDesc = "" +
 	"\aRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x14\n" +
 	"\x05actor\x18\x02 \x01(\tR\x05actor\x126\n" +
-	"\bcommands\x18\x03 \x03(\v2\x1a.forestall.wire.v1.CommandR\bcommands\"\xb1!\n" +
+	"\bcommands\x18\x03 \x03(\v2\x1a.forestall.wire.v1.CommandR\bcommands\"\xd9!\n" +
 	"\aCommand\x12\x19\n" +
 	"\bmay_skip\x18\x01 \x01(\bR\amaySkip\x12C\n" +
 	"\finit_cluster\x18\n" +
@@ -5329,7 +5345,8 @@ const file_wire_wire_proto_rawDesc = "" +
 	"\vcancel_move\x18\xf2\x01 \x01(\fH\x00R\n" +
 	"cancelMove\x12$\n" +
 	"\fjudge_remedy\x18\xfa\x01 \x01(\fH\x00R\vjudgeRemedy\x12$\n" +
-	"\fset_watchdog\x18\xde\x02 \x01(\fH\x00R\vsetWatchdogB\x06\n" +
+	"\fset_watchdog\x18\xde\x02 \x01(\fH\x00R\vsetWatchdog\x12&\n" +
+	"\rsteer_rollout\x18\x9a\x03 \x01(\fH\x00R\fsteerRolloutB\x06\n" +
 	"\x04bodyJ\x04\b\x02\x10\n" +
 	"\"U\n" +
 	"\vInitCluster\x12\x0e\n" +
@@ -5842,6 +5859,7 @@ func file_wire_wire_proto_init() {
 		(*Command_CancelMove)(nil),
 		(*Command_JudgeRemedy)(nil),
 		(*Command_SetWatchdog)(nil),
+		(*Command_SteerRollout)(nil),
 	}
 	file_wire_wire_proto_msgTypes[57].OneofWrappers = []any{
 		(*SnapshotRecord_Header)(nil),
