@@ -206,3 +206,16 @@ func TestThirdConcurrentMigrationOnNodeIsQueued(t *testing.T) {
 		t.Errorf("it did not start after another ended: %v", h.tasks)
 	}
 }
+
+func TestOnlyAnOperatorMigratesFailedVM(t *testing.T) {
+	h := newHypervisors(t, "vm")
+	h.must(fsm.Transition{Resource: "vm", Trigger: fsm.TriggerFail, Hard: true})
+	err := h.apply(fsm.ActorPlanner, fsm.StartOperation{Operation: forestall.Operation{
+		ID: "automatic", Group: "vm", Kind: forestall.Migrate, Source: "vm", SourceNode: "e1", Node: "w1",
+		State: forestall.Running, Step: FirstStep(forestall.Migrate), RequestedBy: fsm.ActorPlanner,
+	}})
+	if err == nil || !strings.Contains(err.Error(), "guard source") {
+		t.Fatalf("got %v, want a refusal by the guard source", err)
+	}
+	h.move("vm", forestall.Migrate)
+}
