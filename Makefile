@@ -26,7 +26,7 @@ GENERATED := api/forestallpb/*.pb.go api/forestallpb/*.pb.gw.go api/openapi/open
 SUMS      := sha256sum api/proto/forestall/v1/*.proto server/fsm/wire/*.proto buf*.yaml tools/go.sum tools/package-lock.json tools/protoc-gen-openapi/*.go $(GENERATED) | LC_ALL=C sort -k 2
 
 AS_ROOT = $(if $(filter 0,$(shell id -u)),$(1))
-STEPS := deps generate-check build docs-check lint lint-ui check-tests sim check-clusters
+STEPS := deps generate-check build docs-check lint lint-ui sim check-demo check-suites
 LONG  := deps build test-slow race fuzz bitrot mutants sim sim-availability sim-fleets storm replay upgrade-test clients smoke test-field jepsen
 LONG  += test-existing test-vm test-signals test-remedies test-sentinel test-backup test-takeover test-precursors test-prediction test-cost test-packages test-monitoring test-security sim-federation jepsen-federation
 
@@ -111,14 +111,16 @@ bitrot: ## Flip FLIPS (2000) bits in each kind of stored file and check that cor
 # concurrent packages. Run `make race` after changing locking and before a release.
 WATCHED := ./agent/act ./agent/guardian ./agent/lease ./internal/testkit/memnet ./routing/... ./server/evidence ./server/lease
 # The longest packages start first, so that none of them runs alone at the end.
-LONGEST := ./sim/bubble ./drivers/postgres
-SLOW     = GeneratedFleetRegressions|ControlLossPoliciesWithoutAnyServer|ForgedGossipSuspicionHasNoEffect|$(shell \
+LONGEST := ./drivers/postgres ./drivers/redis ./internal/analysis/simulator
+SLOW     = GeneratedFleetRegressions|ControlLossPoliciesWithoutAnyServer|ForgedGossipSuspicionHasNoEffect|OperationsSurviveLeaderLossAtEveryStep|$(shell \
 	grep -ohP '^func Test\K\w+' sim/bubble/federation_{delegation,rebuild,restore}_test.go | paste -sd '|')
-check-tests: ## Run every test but those of test-slow, some of them under the race detector
+check-tests: ## Run every test outside sim/bubble, some of them under the race detector
 	CGO_ENABLED=1 go test -race -vet=off $(WATCHED)
-	@go test -vet=off -p 3 -timeout 25m -skip='^Test($(SLOW))$$' $(LONGEST) $$(go list ./... | grep -vxFf <(go list $(WATCHED) $(LONGEST)))
+	@go test -vet=off -p 3 -timeout 25m $(LONGEST) $$(go list ./... | grep -vxFf <(go list $(WATCHED) $(LONGEST) ./sim/bubble))
 
-.PHONY: test-slow
+.PHONY: check-simulated test-slow
+check-simulated: ## Run the simulated-cluster tests, except those of test-slow
+	@go test -vet=off -timeout 60m -skip='^Test($(SLOW))$$' ./sim/bubble
 test-slow: ## Run the simulated-cluster tests that are too slow for CI
 	@go test -timeout 20m -run='^Test($(SLOW))$$' ./sim/bubble
 
@@ -356,16 +358,23 @@ check: export RAPID_SEED := 1
 check: ## Run everything CI runs
 	@$(call run,$(STEPS))
 
-# The smoke tests mostly wait for timers, so the other end-to-end suites run beside them,
-# one at a time. The smoke tests run one cluster until their last two minutes, when they
-# run two. The suites beside them should end by then, so the lightest is last.
-# The demo's test runs alone, because its requests time out while a browser uses both cores.
-.PHONY: check-clusters check-beside-smoke
-check-clusters: build
+# The demo's test runs alone, because its requests time out while other tests use both cores.
+.PHONY: check-demo check-suites check-clusters check-smoke check-beside-smoke
+check-demo: build
 	@$(MAKE) smoke SMOKE=-run=DevRunsScenariosHeadless
-	@$(MAKE) -j2 --output-sync=recurse smoke check-beside-smoke SMOKE=-skip=DevRunsScenariosHeadless
+
+# A lack of CPU cannot fail a test in simulated time, so those tests use what the others leave.
+# The pipe carries no data: it runs both sides at once, and fails if either does.
+check-suites:
+	@nice -n 19 $(MAKE) check-simulated >&2 | $(MAKE) check-tests check-clusters
+
+# The end-to-end suites mostly wait for timers, so they run in two sequences of similar length.
+check-clusters: build
+	@$(MAKE) -j2 --output-sync=recurse check-smoke check-beside-smoke SMOKE=-skip=DevRunsScenariosHeadless
+check-smoke:
+	@$(call run,smoke $(call AS_ROOT,test-existing-short))
 check-beside-smoke:
-	@$(call run,test-ui $(call AS_ROOT,test-field-short jepsen-short) compat $(call AS_ROOT,test-vm-short test-existing-short))
+	@$(call run,test-ui $(call AS_ROOT,test-field-short jepsen-short) compat $(call AS_ROOT,test-vm-short))
 
 check-long: export FUZZTIME := 1m
 check-long: export SEARCH := 100
