@@ -5759,6 +5759,7 @@ type ListEventsRequest struct {
 	Group         string                 `protobuf:"bytes,2,opt,name=group,proto3" json:"group,omitempty"`
 	PageSize      int32                  `protobuf:"varint,3,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
 	Consistency   string                 `protobuf:"bytes,4,opt,name=consistency,proto3" json:"consistency,omitempty"`
+	Node          string                 `protobuf:"bytes,5,opt,name=node,proto3" json:"node,omitempty"` // only the events of this node and of its resources
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5817,6 +5818,13 @@ func (x *ListEventsRequest) GetPageSize() int32 {
 func (x *ListEventsRequest) GetConsistency() string {
 	if x != nil {
 		return x.Consistency
+	}
+	return ""
+}
+
+func (x *ListEventsRequest) GetNode() string {
+	if x != nil {
+		return x.Node
 	}
 	return ""
 }
@@ -6607,6 +6615,7 @@ type Report struct {
 	ShuttingDown      bool                   `protobuf:"varint,320,opt,name=shutting_down,json=shuttingDown,proto3" json:"shutting_down,omitempty"`                 // the agent's own host is shutting down; repeated in every report
 	StoppedByShutdown []string               `protobuf:"bytes,321,rep,name=stopped_by_shutdown,json=stoppedByShutdown,proto3" json:"stopped_by_shutdown,omitempty"` // resources that have not run since the host's last shutdown
 	Forecasts         *ForecastReport        `protobuf:"bytes,330,opt,name=forecasts,proto3" json:"forecasts,omitempty"`                                            // sent at the start of a stream, after a change, and every 5 minutes
+	Usage             *NodeUsage             `protobuf:"bytes,400,opt,name=usage,proto3" json:"usage,omitempty"`                                                    // sent every 15 seconds
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -6728,6 +6737,13 @@ func (x *Report) GetStoppedByShutdown() []string {
 func (x *Report) GetForecasts() *ForecastReport {
 	if x != nil {
 		return x.Forecasts
+	}
+	return nil
+}
+
+func (x *Report) GetUsage() *NodeUsage {
+	if x != nil {
+		return x.Usage
 	}
 	return nil
 }
@@ -9187,12 +9203,13 @@ const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x03 \x01(\tR\trequestId\"\x13\n" +
-	"\x11WaiveNodeResponse\"~\n" +
+	"\x11WaiveNodeResponse\"\x92\x01\n" +
 	"\x11ListEventsRequest\x12\x14\n" +
 	"\x05after\x18\x01 \x01(\x04R\x05after\x12\x14\n" +
 	"\x05group\x18\x02 \x01(\tR\x05group\x12\x1b\n" +
 	"\tpage_size\x18\x03 \x01(\x05R\bpageSize\x12 \n" +
-	"\vconsistency\x18\x04 \x01(\tR\vconsistency\"W\n" +
+	"\vconsistency\x18\x04 \x01(\tR\vconsistency\x12\x12\n" +
+	"\x04node\x18\x05 \x01(\tR\x04node\"W\n" +
 	"\x12ListEventsResponse\x12+\n" +
 	"\x06events\x18\x01 \x03(\v2\x13.forestall.v1.EventR\x06events\x12\x14\n" +
 	"\x05index\x18\x02 \x01(\x04R\x05index\"R\n" +
@@ -9263,7 +9280,7 @@ const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"\aHolding\x122\n" +
 	"\bresource\x18\x01 \x01(\v2\x16.forestall.v1.ResourceR\bresource\x12\x12\n" +
 	"\x04spec\x18\x02 \x01(\fR\x04spec\x12\x16\n" +
-	"\x06writes\x18\x03 \x01(\x04R\x06writes\"\xac\x04\n" +
+	"\x06writes\x18\x03 \x01(\x04R\x06writes\"\xdc\x04\n" +
 	"\x06Report\x12\x10\n" +
 	"\x03seq\x18\x01 \x01(\x04R\x03seq\x12*\n" +
 	"\x02at\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\x122\n" +
@@ -9279,7 +9296,8 @@ const file_forestall_v1_forestall_proto_rawDesc = "" +
 	"\x0eroot_workloads\x18\xdd\x01 \x01(\bR\rrootWorkloads\x12$\n" +
 	"\rshutting_down\x18\xc0\x02 \x01(\bR\fshuttingDown\x12/\n" +
 	"\x13stopped_by_shutdown\x18\xc1\x02 \x03(\tR\x11stoppedByShutdown\x12;\n" +
-	"\tforecasts\x18\xca\x02 \x01(\v2\x1c.forestall.v1.ForecastReportR\tforecasts\"\xb1\x03\n" +
+	"\tforecasts\x18\xca\x02 \x01(\v2\x1c.forestall.v1.ForecastReportR\tforecasts\x12.\n" +
+	"\x05usage\x18\x90\x03 \x01(\v2\x17.forestall.v1.NodeUsageR\x05usage\"\xb1\x03\n" +
 	"\n" +
 	"TaskUpdate\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
@@ -9719,14 +9737,15 @@ var file_forestall_v1_forestall_proto_goTypes = []any{
 	(*RouterStatus)(nil),               // 163: forestall.v1.RouterStatus
 	(*HostReport)(nil),                 // 164: forestall.v1.HostReport
 	(*ForecastReport)(nil),             // 165: forestall.v1.ForecastReport
-	(*Position)(nil),                   // 166: forestall.v1.Position
-	(*Route)(nil),                      // 167: forestall.v1.Route
-	(*Synchrony)(nil),                  // 168: forestall.v1.Synchrony
-	(*VMTask)(nil),                     // 169: forestall.v1.VMTask
-	(*WatchdogRequest)(nil),            // 170: forestall.v1.WatchdogRequest
-	(*WatchdogResponse)(nil),           // 171: forestall.v1.WatchdogResponse
-	(*ReleaseWatchdogRequest)(nil),     // 172: forestall.v1.ReleaseWatchdogRequest
-	(*ReleaseWatchdogResponse)(nil),    // 173: forestall.v1.ReleaseWatchdogResponse
+	(*NodeUsage)(nil),                  // 166: forestall.v1.NodeUsage
+	(*Position)(nil),                   // 167: forestall.v1.Position
+	(*Route)(nil),                      // 168: forestall.v1.Route
+	(*Synchrony)(nil),                  // 169: forestall.v1.Synchrony
+	(*VMTask)(nil),                     // 170: forestall.v1.VMTask
+	(*WatchdogRequest)(nil),            // 171: forestall.v1.WatchdogRequest
+	(*WatchdogResponse)(nil),           // 172: forestall.v1.WatchdogResponse
+	(*ReleaseWatchdogRequest)(nil),     // 173: forestall.v1.ReleaseWatchdogRequest
+	(*ReleaseWatchdogResponse)(nil),    // 174: forestall.v1.ReleaseWatchdogResponse
 }
 var file_forestall_v1_forestall_proto_depIdxs = []int32{
 	134, // 0: forestall.v1.GetReplicationResponse.observed:type_name -> forestall.v1.Observed
@@ -9821,153 +9840,154 @@ var file_forestall_v1_forestall_proto_depIdxs = []int32{
 	163, // 89: forestall.v1.Report.routers:type_name -> forestall.v1.RouterStatus
 	164, // 90: forestall.v1.Report.host:type_name -> forestall.v1.HostReport
 	165, // 91: forestall.v1.Report.forecasts:type_name -> forestall.v1.ForecastReport
-	135, // 92: forestall.v1.TaskUpdate.took:type_name -> google.protobuf.Duration
-	166, // 93: forestall.v1.TaskUpdate.position:type_name -> forestall.v1.Position
-	106, // 94: forestall.v1.TaskUpdate.takeover:type_name -> forestall.v1.TakeoverFindings
-	108, // 95: forestall.v1.ConnectResponse.assignment:type_name -> forestall.v1.Assignment
-	112, // 96: forestall.v1.ConnectResponse.task:type_name -> forestall.v1.Task
-	113, // 97: forestall.v1.ConnectResponse.ack:type_name -> forestall.v1.ReportAck
-	119, // 98: forestall.v1.ConnectResponse.redirect:type_name -> forestall.v1.Redirect
-	108, // 99: forestall.v1.ConnectResponse.cross_site:type_name -> forestall.v1.Assignment
-	115, // 100: forestall.v1.ConnectResponse.valid_epochs:type_name -> forestall.v1.ValidEpochs
-	111, // 101: forestall.v1.Assignment.resources:type_name -> forestall.v1.AssignedResource
-	167, // 102: forestall.v1.Assignment.routes:type_name -> forestall.v1.Route
-	135, // 103: forestall.v1.Assignment.evidence_ttl:type_name -> google.protobuf.Duration
-	109, // 104: forestall.v1.Assignment.members:type_name -> forestall.v1.Member
-	110, // 105: forestall.v1.Member.copies:type_name -> forestall.v1.DatabaseCopy
-	148, // 106: forestall.v1.AssignedResource.resource:type_name -> forestall.v1.Resource
-	135, // 107: forestall.v1.Task.timeout:type_name -> google.protobuf.Duration
-	166, // 108: forestall.v1.Task.min_position:type_name -> forestall.v1.Position
-	168, // 109: forestall.v1.Task.sync:type_name -> forestall.v1.Synchrony
-	169, // 110: forestall.v1.Task.vm:type_name -> forestall.v1.VMTask
-	150, // 111: forestall.v1.Task.target:type_name -> forestall.v1.RestoreTarget
-	118, // 112: forestall.v1.ReportAck.scores:type_name -> forestall.v1.EndpointScore
-	117, // 113: forestall.v1.ReportAck.near:type_name -> forestall.v1.NearShares
-	114, // 114: forestall.v1.ReportAck.hand_overs:type_name -> forestall.v1.HandOver
-	116, // 115: forestall.v1.ValidEpochs.epochs:type_name -> forestall.v1.ValidEpoch
-	135, // 116: forestall.v1.ValidEpoch.ttl:type_name -> google.protobuf.Duration
-	133, // 117: forestall.v1.NearShares.shares:type_name -> forestall.v1.NearShares.SharesEntry
-	170, // 118: forestall.v1.RenewRequest.watchdog:type_name -> forestall.v1.WatchdogRequest
-	135, // 119: forestall.v1.RenewResponse.ttl:type_name -> google.protobuf.Duration
-	109, // 120: forestall.v1.RenewResponse.members:type_name -> forestall.v1.Member
-	171, // 121: forestall.v1.RenewResponse.watchdog:type_name -> forestall.v1.WatchdogResponse
-	135, // 122: forestall.v1.PromiseRequest.ttl:type_name -> google.protobuf.Duration
-	135, // 123: forestall.v1.StandsResponse.left:type_name -> google.protobuf.Duration
-	5,   // 124: forestall.v1.ControlPlane.GetStatus:input_type -> forestall.v1.GetStatusRequest
-	8,   // 125: forestall.v1.ControlPlane.ListEnvironments:input_type -> forestall.v1.ListEnvironmentsRequest
-	10,  // 126: forestall.v1.ControlPlane.ApplyEnvironment:input_type -> forestall.v1.ApplyEnvironmentRequest
-	12,  // 127: forestall.v1.ControlPlane.DeleteEnvironment:input_type -> forestall.v1.DeleteEnvironmentRequest
-	14,  // 128: forestall.v1.ControlPlane.ListGroups:input_type -> forestall.v1.ListGroupsRequest
-	16,  // 129: forestall.v1.ControlPlane.GetGroup:input_type -> forestall.v1.GetGroupRequest
-	18,  // 130: forestall.v1.ControlPlane.ApplyGroup:input_type -> forestall.v1.ApplyGroupRequest
-	20,  // 131: forestall.v1.ControlPlane.DeleteGroup:input_type -> forestall.v1.DeleteGroupRequest
-	22,  // 132: forestall.v1.ControlPlane.StartOperation:input_type -> forestall.v1.StartOperationRequest
-	24,  // 133: forestall.v1.ControlPlane.ListOperations:input_type -> forestall.v1.ListOperationsRequest
-	26,  // 134: forestall.v1.ControlPlane.GetOperation:input_type -> forestall.v1.GetOperationRequest
-	28,  // 135: forestall.v1.ControlPlane.ApproveOperation:input_type -> forestall.v1.ApproveOperationRequest
-	30,  // 136: forestall.v1.ControlPlane.PauseOperation:input_type -> forestall.v1.PauseOperationRequest
-	32,  // 137: forestall.v1.ControlPlane.CancelOperation:input_type -> forestall.v1.CancelOperationRequest
-	34,  // 138: forestall.v1.ControlPlane.MarkOutcome:input_type -> forestall.v1.MarkOutcomeRequest
-	36,  // 139: forestall.v1.ControlPlane.ListModels:input_type -> forestall.v1.ListModelsRequest
-	38,  // 140: forestall.v1.ControlPlane.GetModel:input_type -> forestall.v1.GetModelRequest
-	40,  // 141: forestall.v1.ControlPlane.AddModel:input_type -> forestall.v1.AddModelRequest
-	42,  // 142: forestall.v1.ControlPlane.PromoteModel:input_type -> forestall.v1.PromoteModelRequest
-	44,  // 143: forestall.v1.ControlPlane.DemoteModel:input_type -> forestall.v1.DemoteModelRequest
-	46,  // 144: forestall.v1.ControlPlane.ListResources:input_type -> forestall.v1.ListResourcesRequest
-	48,  // 145: forestall.v1.ControlPlane.GetResource:input_type -> forestall.v1.GetResourceRequest
-	50,  // 146: forestall.v1.ControlPlane.ListNodes:input_type -> forestall.v1.ListNodesRequest
-	52,  // 147: forestall.v1.ControlPlane.GetNode:input_type -> forestall.v1.GetNodeRequest
-	54,  // 148: forestall.v1.ControlPlane.RemoveNode:input_type -> forestall.v1.RemoveNodeRequest
-	56,  // 149: forestall.v1.ControlPlane.ListServers:input_type -> forestall.v1.ListServersRequest
-	58,  // 150: forestall.v1.ControlPlane.RemoveServer:input_type -> forestall.v1.RemoveServerRequest
-	60,  // 151: forestall.v1.ControlPlane.TransferLeadership:input_type -> forestall.v1.TransferLeadershipRequest
-	62,  // 152: forestall.v1.ControlPlane.Plan:input_type -> forestall.v1.PlanRequest
-	64,  // 153: forestall.v1.ControlPlane.Explain:input_type -> forestall.v1.ExplainRequest
-	66,  // 154: forestall.v1.ControlPlane.ListDecisions:input_type -> forestall.v1.ListDecisionsRequest
-	68,  // 155: forestall.v1.ControlPlane.ListHolds:input_type -> forestall.v1.ListHoldsRequest
-	70,  // 156: forestall.v1.ControlPlane.SetHold:input_type -> forestall.v1.SetHoldRequest
-	72,  // 157: forestall.v1.ControlPlane.LiftHold:input_type -> forestall.v1.LiftHoldRequest
-	74,  // 158: forestall.v1.ControlPlane.ClearStorm:input_type -> forestall.v1.ClearStormRequest
-	76,  // 159: forestall.v1.ControlPlane.CreateToken:input_type -> forestall.v1.CreateTokenRequest
-	78,  // 160: forestall.v1.ControlPlane.ListTokens:input_type -> forestall.v1.ListTokensRequest
-	80,  // 161: forestall.v1.ControlPlane.RevokeToken:input_type -> forestall.v1.RevokeTokenRequest
-	95,  // 162: forestall.v1.ControlPlane.ListEvents:input_type -> forestall.v1.ListEventsRequest
-	82,  // 163: forestall.v1.ControlPlane.SaveSnapshot:input_type -> forestall.v1.SaveSnapshotRequest
-	84,  // 164: forestall.v1.ControlPlane.StageSnapshot:input_type -> forestall.v1.StageSnapshotRequest
-	86,  // 165: forestall.v1.ControlPlane.RestoreSnapshot:input_type -> forestall.v1.RestoreSnapshotRequest
-	90,  // 166: forestall.v1.ControlPlane.AcceptGroup:input_type -> forestall.v1.AcceptGroupRequest
-	93,  // 167: forestall.v1.ControlPlane.WaiveNode:input_type -> forestall.v1.WaiveNodeRequest
-	97,  // 168: forestall.v1.ControlPlane.Watch:input_type -> forestall.v1.WatchRequest
-	99,  // 169: forestall.v1.Enrollment.Enroll:input_type -> forestall.v1.EnrollRequest
-	101, // 170: forestall.v1.AgentLink.Connect:input_type -> forestall.v1.ConnectRequest
-	120, // 171: forestall.v1.AgentLink.Renew:input_type -> forestall.v1.RenewRequest
-	122, // 172: forestall.v1.AgentPeer.Promise:input_type -> forestall.v1.PromiseRequest
-	124, // 173: forestall.v1.AgentPeer.Acquit:input_type -> forestall.v1.AcquitRequest
-	128, // 174: forestall.v1.AgentPeer.Stands:input_type -> forestall.v1.StandsRequest
-	126, // 175: forestall.v1.AgentPeer.BreakGlass:input_type -> forestall.v1.BreakGlassRequest
-	3,   // 176: forestall.v1.AgentPeer.GetReplication:input_type -> forestall.v1.GetReplicationRequest
-	172, // 177: forestall.v1.AgentPeer.ReleaseWatchdog:input_type -> forestall.v1.ReleaseWatchdogRequest
-	1,   // 178: forestall.v1.AgentPeer.GetMetrics:input_type -> forestall.v1.GetMetricsRequest
-	6,   // 179: forestall.v1.ControlPlane.GetStatus:output_type -> forestall.v1.GetStatusResponse
-	9,   // 180: forestall.v1.ControlPlane.ListEnvironments:output_type -> forestall.v1.ListEnvironmentsResponse
-	11,  // 181: forestall.v1.ControlPlane.ApplyEnvironment:output_type -> forestall.v1.ApplyEnvironmentResponse
-	13,  // 182: forestall.v1.ControlPlane.DeleteEnvironment:output_type -> forestall.v1.DeleteEnvironmentResponse
-	15,  // 183: forestall.v1.ControlPlane.ListGroups:output_type -> forestall.v1.ListGroupsResponse
-	17,  // 184: forestall.v1.ControlPlane.GetGroup:output_type -> forestall.v1.GetGroupResponse
-	19,  // 185: forestall.v1.ControlPlane.ApplyGroup:output_type -> forestall.v1.ApplyGroupResponse
-	21,  // 186: forestall.v1.ControlPlane.DeleteGroup:output_type -> forestall.v1.DeleteGroupResponse
-	23,  // 187: forestall.v1.ControlPlane.StartOperation:output_type -> forestall.v1.StartOperationResponse
-	25,  // 188: forestall.v1.ControlPlane.ListOperations:output_type -> forestall.v1.ListOperationsResponse
-	27,  // 189: forestall.v1.ControlPlane.GetOperation:output_type -> forestall.v1.GetOperationResponse
-	29,  // 190: forestall.v1.ControlPlane.ApproveOperation:output_type -> forestall.v1.ApproveOperationResponse
-	31,  // 191: forestall.v1.ControlPlane.PauseOperation:output_type -> forestall.v1.PauseOperationResponse
-	33,  // 192: forestall.v1.ControlPlane.CancelOperation:output_type -> forestall.v1.CancelOperationResponse
-	35,  // 193: forestall.v1.ControlPlane.MarkOutcome:output_type -> forestall.v1.MarkOutcomeResponse
-	37,  // 194: forestall.v1.ControlPlane.ListModels:output_type -> forestall.v1.ListModelsResponse
-	39,  // 195: forestall.v1.ControlPlane.GetModel:output_type -> forestall.v1.GetModelResponse
-	41,  // 196: forestall.v1.ControlPlane.AddModel:output_type -> forestall.v1.AddModelResponse
-	43,  // 197: forestall.v1.ControlPlane.PromoteModel:output_type -> forestall.v1.PromoteModelResponse
-	45,  // 198: forestall.v1.ControlPlane.DemoteModel:output_type -> forestall.v1.DemoteModelResponse
-	47,  // 199: forestall.v1.ControlPlane.ListResources:output_type -> forestall.v1.ListResourcesResponse
-	49,  // 200: forestall.v1.ControlPlane.GetResource:output_type -> forestall.v1.GetResourceResponse
-	51,  // 201: forestall.v1.ControlPlane.ListNodes:output_type -> forestall.v1.ListNodesResponse
-	53,  // 202: forestall.v1.ControlPlane.GetNode:output_type -> forestall.v1.GetNodeResponse
-	55,  // 203: forestall.v1.ControlPlane.RemoveNode:output_type -> forestall.v1.RemoveNodeResponse
-	57,  // 204: forestall.v1.ControlPlane.ListServers:output_type -> forestall.v1.ListServersResponse
-	59,  // 205: forestall.v1.ControlPlane.RemoveServer:output_type -> forestall.v1.RemoveServerResponse
-	61,  // 206: forestall.v1.ControlPlane.TransferLeadership:output_type -> forestall.v1.TransferLeadershipResponse
-	63,  // 207: forestall.v1.ControlPlane.Plan:output_type -> forestall.v1.PlanResponse
-	65,  // 208: forestall.v1.ControlPlane.Explain:output_type -> forestall.v1.ExplainResponse
-	67,  // 209: forestall.v1.ControlPlane.ListDecisions:output_type -> forestall.v1.ListDecisionsResponse
-	69,  // 210: forestall.v1.ControlPlane.ListHolds:output_type -> forestall.v1.ListHoldsResponse
-	71,  // 211: forestall.v1.ControlPlane.SetHold:output_type -> forestall.v1.SetHoldResponse
-	73,  // 212: forestall.v1.ControlPlane.LiftHold:output_type -> forestall.v1.LiftHoldResponse
-	75,  // 213: forestall.v1.ControlPlane.ClearStorm:output_type -> forestall.v1.ClearStormResponse
-	77,  // 214: forestall.v1.ControlPlane.CreateToken:output_type -> forestall.v1.CreateTokenResponse
-	79,  // 215: forestall.v1.ControlPlane.ListTokens:output_type -> forestall.v1.ListTokensResponse
-	81,  // 216: forestall.v1.ControlPlane.RevokeToken:output_type -> forestall.v1.RevokeTokenResponse
-	96,  // 217: forestall.v1.ControlPlane.ListEvents:output_type -> forestall.v1.ListEventsResponse
-	83,  // 218: forestall.v1.ControlPlane.SaveSnapshot:output_type -> forestall.v1.SaveSnapshotResponse
-	85,  // 219: forestall.v1.ControlPlane.StageSnapshot:output_type -> forestall.v1.StageSnapshotResponse
-	87,  // 220: forestall.v1.ControlPlane.RestoreSnapshot:output_type -> forestall.v1.RestoreSnapshotResponse
-	91,  // 221: forestall.v1.ControlPlane.AcceptGroup:output_type -> forestall.v1.AcceptGroupResponse
-	94,  // 222: forestall.v1.ControlPlane.WaiveNode:output_type -> forestall.v1.WaiveNodeResponse
-	98,  // 223: forestall.v1.ControlPlane.Watch:output_type -> forestall.v1.WatchResponse
-	100, // 224: forestall.v1.Enrollment.Enroll:output_type -> forestall.v1.EnrollResponse
-	107, // 225: forestall.v1.AgentLink.Connect:output_type -> forestall.v1.ConnectResponse
-	121, // 226: forestall.v1.AgentLink.Renew:output_type -> forestall.v1.RenewResponse
-	123, // 227: forestall.v1.AgentPeer.Promise:output_type -> forestall.v1.PromiseResponse
-	125, // 228: forestall.v1.AgentPeer.Acquit:output_type -> forestall.v1.AcquitResponse
-	129, // 229: forestall.v1.AgentPeer.Stands:output_type -> forestall.v1.StandsResponse
-	127, // 230: forestall.v1.AgentPeer.BreakGlass:output_type -> forestall.v1.BreakGlassResponse
-	4,   // 231: forestall.v1.AgentPeer.GetReplication:output_type -> forestall.v1.GetReplicationResponse
-	173, // 232: forestall.v1.AgentPeer.ReleaseWatchdog:output_type -> forestall.v1.ReleaseWatchdogResponse
-	2,   // 233: forestall.v1.AgentPeer.GetMetrics:output_type -> forestall.v1.GetMetricsResponse
-	179, // [179:234] is the sub-list for method output_type
-	124, // [124:179] is the sub-list for method input_type
-	124, // [124:124] is the sub-list for extension type_name
-	124, // [124:124] is the sub-list for extension extendee
-	0,   // [0:124] is the sub-list for field type_name
+	166, // 92: forestall.v1.Report.usage:type_name -> forestall.v1.NodeUsage
+	135, // 93: forestall.v1.TaskUpdate.took:type_name -> google.protobuf.Duration
+	167, // 94: forestall.v1.TaskUpdate.position:type_name -> forestall.v1.Position
+	106, // 95: forestall.v1.TaskUpdate.takeover:type_name -> forestall.v1.TakeoverFindings
+	108, // 96: forestall.v1.ConnectResponse.assignment:type_name -> forestall.v1.Assignment
+	112, // 97: forestall.v1.ConnectResponse.task:type_name -> forestall.v1.Task
+	113, // 98: forestall.v1.ConnectResponse.ack:type_name -> forestall.v1.ReportAck
+	119, // 99: forestall.v1.ConnectResponse.redirect:type_name -> forestall.v1.Redirect
+	108, // 100: forestall.v1.ConnectResponse.cross_site:type_name -> forestall.v1.Assignment
+	115, // 101: forestall.v1.ConnectResponse.valid_epochs:type_name -> forestall.v1.ValidEpochs
+	111, // 102: forestall.v1.Assignment.resources:type_name -> forestall.v1.AssignedResource
+	168, // 103: forestall.v1.Assignment.routes:type_name -> forestall.v1.Route
+	135, // 104: forestall.v1.Assignment.evidence_ttl:type_name -> google.protobuf.Duration
+	109, // 105: forestall.v1.Assignment.members:type_name -> forestall.v1.Member
+	110, // 106: forestall.v1.Member.copies:type_name -> forestall.v1.DatabaseCopy
+	148, // 107: forestall.v1.AssignedResource.resource:type_name -> forestall.v1.Resource
+	135, // 108: forestall.v1.Task.timeout:type_name -> google.protobuf.Duration
+	167, // 109: forestall.v1.Task.min_position:type_name -> forestall.v1.Position
+	169, // 110: forestall.v1.Task.sync:type_name -> forestall.v1.Synchrony
+	170, // 111: forestall.v1.Task.vm:type_name -> forestall.v1.VMTask
+	150, // 112: forestall.v1.Task.target:type_name -> forestall.v1.RestoreTarget
+	118, // 113: forestall.v1.ReportAck.scores:type_name -> forestall.v1.EndpointScore
+	117, // 114: forestall.v1.ReportAck.near:type_name -> forestall.v1.NearShares
+	114, // 115: forestall.v1.ReportAck.hand_overs:type_name -> forestall.v1.HandOver
+	116, // 116: forestall.v1.ValidEpochs.epochs:type_name -> forestall.v1.ValidEpoch
+	135, // 117: forestall.v1.ValidEpoch.ttl:type_name -> google.protobuf.Duration
+	133, // 118: forestall.v1.NearShares.shares:type_name -> forestall.v1.NearShares.SharesEntry
+	171, // 119: forestall.v1.RenewRequest.watchdog:type_name -> forestall.v1.WatchdogRequest
+	135, // 120: forestall.v1.RenewResponse.ttl:type_name -> google.protobuf.Duration
+	109, // 121: forestall.v1.RenewResponse.members:type_name -> forestall.v1.Member
+	172, // 122: forestall.v1.RenewResponse.watchdog:type_name -> forestall.v1.WatchdogResponse
+	135, // 123: forestall.v1.PromiseRequest.ttl:type_name -> google.protobuf.Duration
+	135, // 124: forestall.v1.StandsResponse.left:type_name -> google.protobuf.Duration
+	5,   // 125: forestall.v1.ControlPlane.GetStatus:input_type -> forestall.v1.GetStatusRequest
+	8,   // 126: forestall.v1.ControlPlane.ListEnvironments:input_type -> forestall.v1.ListEnvironmentsRequest
+	10,  // 127: forestall.v1.ControlPlane.ApplyEnvironment:input_type -> forestall.v1.ApplyEnvironmentRequest
+	12,  // 128: forestall.v1.ControlPlane.DeleteEnvironment:input_type -> forestall.v1.DeleteEnvironmentRequest
+	14,  // 129: forestall.v1.ControlPlane.ListGroups:input_type -> forestall.v1.ListGroupsRequest
+	16,  // 130: forestall.v1.ControlPlane.GetGroup:input_type -> forestall.v1.GetGroupRequest
+	18,  // 131: forestall.v1.ControlPlane.ApplyGroup:input_type -> forestall.v1.ApplyGroupRequest
+	20,  // 132: forestall.v1.ControlPlane.DeleteGroup:input_type -> forestall.v1.DeleteGroupRequest
+	22,  // 133: forestall.v1.ControlPlane.StartOperation:input_type -> forestall.v1.StartOperationRequest
+	24,  // 134: forestall.v1.ControlPlane.ListOperations:input_type -> forestall.v1.ListOperationsRequest
+	26,  // 135: forestall.v1.ControlPlane.GetOperation:input_type -> forestall.v1.GetOperationRequest
+	28,  // 136: forestall.v1.ControlPlane.ApproveOperation:input_type -> forestall.v1.ApproveOperationRequest
+	30,  // 137: forestall.v1.ControlPlane.PauseOperation:input_type -> forestall.v1.PauseOperationRequest
+	32,  // 138: forestall.v1.ControlPlane.CancelOperation:input_type -> forestall.v1.CancelOperationRequest
+	34,  // 139: forestall.v1.ControlPlane.MarkOutcome:input_type -> forestall.v1.MarkOutcomeRequest
+	36,  // 140: forestall.v1.ControlPlane.ListModels:input_type -> forestall.v1.ListModelsRequest
+	38,  // 141: forestall.v1.ControlPlane.GetModel:input_type -> forestall.v1.GetModelRequest
+	40,  // 142: forestall.v1.ControlPlane.AddModel:input_type -> forestall.v1.AddModelRequest
+	42,  // 143: forestall.v1.ControlPlane.PromoteModel:input_type -> forestall.v1.PromoteModelRequest
+	44,  // 144: forestall.v1.ControlPlane.DemoteModel:input_type -> forestall.v1.DemoteModelRequest
+	46,  // 145: forestall.v1.ControlPlane.ListResources:input_type -> forestall.v1.ListResourcesRequest
+	48,  // 146: forestall.v1.ControlPlane.GetResource:input_type -> forestall.v1.GetResourceRequest
+	50,  // 147: forestall.v1.ControlPlane.ListNodes:input_type -> forestall.v1.ListNodesRequest
+	52,  // 148: forestall.v1.ControlPlane.GetNode:input_type -> forestall.v1.GetNodeRequest
+	54,  // 149: forestall.v1.ControlPlane.RemoveNode:input_type -> forestall.v1.RemoveNodeRequest
+	56,  // 150: forestall.v1.ControlPlane.ListServers:input_type -> forestall.v1.ListServersRequest
+	58,  // 151: forestall.v1.ControlPlane.RemoveServer:input_type -> forestall.v1.RemoveServerRequest
+	60,  // 152: forestall.v1.ControlPlane.TransferLeadership:input_type -> forestall.v1.TransferLeadershipRequest
+	62,  // 153: forestall.v1.ControlPlane.Plan:input_type -> forestall.v1.PlanRequest
+	64,  // 154: forestall.v1.ControlPlane.Explain:input_type -> forestall.v1.ExplainRequest
+	66,  // 155: forestall.v1.ControlPlane.ListDecisions:input_type -> forestall.v1.ListDecisionsRequest
+	68,  // 156: forestall.v1.ControlPlane.ListHolds:input_type -> forestall.v1.ListHoldsRequest
+	70,  // 157: forestall.v1.ControlPlane.SetHold:input_type -> forestall.v1.SetHoldRequest
+	72,  // 158: forestall.v1.ControlPlane.LiftHold:input_type -> forestall.v1.LiftHoldRequest
+	74,  // 159: forestall.v1.ControlPlane.ClearStorm:input_type -> forestall.v1.ClearStormRequest
+	76,  // 160: forestall.v1.ControlPlane.CreateToken:input_type -> forestall.v1.CreateTokenRequest
+	78,  // 161: forestall.v1.ControlPlane.ListTokens:input_type -> forestall.v1.ListTokensRequest
+	80,  // 162: forestall.v1.ControlPlane.RevokeToken:input_type -> forestall.v1.RevokeTokenRequest
+	95,  // 163: forestall.v1.ControlPlane.ListEvents:input_type -> forestall.v1.ListEventsRequest
+	82,  // 164: forestall.v1.ControlPlane.SaveSnapshot:input_type -> forestall.v1.SaveSnapshotRequest
+	84,  // 165: forestall.v1.ControlPlane.StageSnapshot:input_type -> forestall.v1.StageSnapshotRequest
+	86,  // 166: forestall.v1.ControlPlane.RestoreSnapshot:input_type -> forestall.v1.RestoreSnapshotRequest
+	90,  // 167: forestall.v1.ControlPlane.AcceptGroup:input_type -> forestall.v1.AcceptGroupRequest
+	93,  // 168: forestall.v1.ControlPlane.WaiveNode:input_type -> forestall.v1.WaiveNodeRequest
+	97,  // 169: forestall.v1.ControlPlane.Watch:input_type -> forestall.v1.WatchRequest
+	99,  // 170: forestall.v1.Enrollment.Enroll:input_type -> forestall.v1.EnrollRequest
+	101, // 171: forestall.v1.AgentLink.Connect:input_type -> forestall.v1.ConnectRequest
+	120, // 172: forestall.v1.AgentLink.Renew:input_type -> forestall.v1.RenewRequest
+	122, // 173: forestall.v1.AgentPeer.Promise:input_type -> forestall.v1.PromiseRequest
+	124, // 174: forestall.v1.AgentPeer.Acquit:input_type -> forestall.v1.AcquitRequest
+	128, // 175: forestall.v1.AgentPeer.Stands:input_type -> forestall.v1.StandsRequest
+	126, // 176: forestall.v1.AgentPeer.BreakGlass:input_type -> forestall.v1.BreakGlassRequest
+	3,   // 177: forestall.v1.AgentPeer.GetReplication:input_type -> forestall.v1.GetReplicationRequest
+	173, // 178: forestall.v1.AgentPeer.ReleaseWatchdog:input_type -> forestall.v1.ReleaseWatchdogRequest
+	1,   // 179: forestall.v1.AgentPeer.GetMetrics:input_type -> forestall.v1.GetMetricsRequest
+	6,   // 180: forestall.v1.ControlPlane.GetStatus:output_type -> forestall.v1.GetStatusResponse
+	9,   // 181: forestall.v1.ControlPlane.ListEnvironments:output_type -> forestall.v1.ListEnvironmentsResponse
+	11,  // 182: forestall.v1.ControlPlane.ApplyEnvironment:output_type -> forestall.v1.ApplyEnvironmentResponse
+	13,  // 183: forestall.v1.ControlPlane.DeleteEnvironment:output_type -> forestall.v1.DeleteEnvironmentResponse
+	15,  // 184: forestall.v1.ControlPlane.ListGroups:output_type -> forestall.v1.ListGroupsResponse
+	17,  // 185: forestall.v1.ControlPlane.GetGroup:output_type -> forestall.v1.GetGroupResponse
+	19,  // 186: forestall.v1.ControlPlane.ApplyGroup:output_type -> forestall.v1.ApplyGroupResponse
+	21,  // 187: forestall.v1.ControlPlane.DeleteGroup:output_type -> forestall.v1.DeleteGroupResponse
+	23,  // 188: forestall.v1.ControlPlane.StartOperation:output_type -> forestall.v1.StartOperationResponse
+	25,  // 189: forestall.v1.ControlPlane.ListOperations:output_type -> forestall.v1.ListOperationsResponse
+	27,  // 190: forestall.v1.ControlPlane.GetOperation:output_type -> forestall.v1.GetOperationResponse
+	29,  // 191: forestall.v1.ControlPlane.ApproveOperation:output_type -> forestall.v1.ApproveOperationResponse
+	31,  // 192: forestall.v1.ControlPlane.PauseOperation:output_type -> forestall.v1.PauseOperationResponse
+	33,  // 193: forestall.v1.ControlPlane.CancelOperation:output_type -> forestall.v1.CancelOperationResponse
+	35,  // 194: forestall.v1.ControlPlane.MarkOutcome:output_type -> forestall.v1.MarkOutcomeResponse
+	37,  // 195: forestall.v1.ControlPlane.ListModels:output_type -> forestall.v1.ListModelsResponse
+	39,  // 196: forestall.v1.ControlPlane.GetModel:output_type -> forestall.v1.GetModelResponse
+	41,  // 197: forestall.v1.ControlPlane.AddModel:output_type -> forestall.v1.AddModelResponse
+	43,  // 198: forestall.v1.ControlPlane.PromoteModel:output_type -> forestall.v1.PromoteModelResponse
+	45,  // 199: forestall.v1.ControlPlane.DemoteModel:output_type -> forestall.v1.DemoteModelResponse
+	47,  // 200: forestall.v1.ControlPlane.ListResources:output_type -> forestall.v1.ListResourcesResponse
+	49,  // 201: forestall.v1.ControlPlane.GetResource:output_type -> forestall.v1.GetResourceResponse
+	51,  // 202: forestall.v1.ControlPlane.ListNodes:output_type -> forestall.v1.ListNodesResponse
+	53,  // 203: forestall.v1.ControlPlane.GetNode:output_type -> forestall.v1.GetNodeResponse
+	55,  // 204: forestall.v1.ControlPlane.RemoveNode:output_type -> forestall.v1.RemoveNodeResponse
+	57,  // 205: forestall.v1.ControlPlane.ListServers:output_type -> forestall.v1.ListServersResponse
+	59,  // 206: forestall.v1.ControlPlane.RemoveServer:output_type -> forestall.v1.RemoveServerResponse
+	61,  // 207: forestall.v1.ControlPlane.TransferLeadership:output_type -> forestall.v1.TransferLeadershipResponse
+	63,  // 208: forestall.v1.ControlPlane.Plan:output_type -> forestall.v1.PlanResponse
+	65,  // 209: forestall.v1.ControlPlane.Explain:output_type -> forestall.v1.ExplainResponse
+	67,  // 210: forestall.v1.ControlPlane.ListDecisions:output_type -> forestall.v1.ListDecisionsResponse
+	69,  // 211: forestall.v1.ControlPlane.ListHolds:output_type -> forestall.v1.ListHoldsResponse
+	71,  // 212: forestall.v1.ControlPlane.SetHold:output_type -> forestall.v1.SetHoldResponse
+	73,  // 213: forestall.v1.ControlPlane.LiftHold:output_type -> forestall.v1.LiftHoldResponse
+	75,  // 214: forestall.v1.ControlPlane.ClearStorm:output_type -> forestall.v1.ClearStormResponse
+	77,  // 215: forestall.v1.ControlPlane.CreateToken:output_type -> forestall.v1.CreateTokenResponse
+	79,  // 216: forestall.v1.ControlPlane.ListTokens:output_type -> forestall.v1.ListTokensResponse
+	81,  // 217: forestall.v1.ControlPlane.RevokeToken:output_type -> forestall.v1.RevokeTokenResponse
+	96,  // 218: forestall.v1.ControlPlane.ListEvents:output_type -> forestall.v1.ListEventsResponse
+	83,  // 219: forestall.v1.ControlPlane.SaveSnapshot:output_type -> forestall.v1.SaveSnapshotResponse
+	85,  // 220: forestall.v1.ControlPlane.StageSnapshot:output_type -> forestall.v1.StageSnapshotResponse
+	87,  // 221: forestall.v1.ControlPlane.RestoreSnapshot:output_type -> forestall.v1.RestoreSnapshotResponse
+	91,  // 222: forestall.v1.ControlPlane.AcceptGroup:output_type -> forestall.v1.AcceptGroupResponse
+	94,  // 223: forestall.v1.ControlPlane.WaiveNode:output_type -> forestall.v1.WaiveNodeResponse
+	98,  // 224: forestall.v1.ControlPlane.Watch:output_type -> forestall.v1.WatchResponse
+	100, // 225: forestall.v1.Enrollment.Enroll:output_type -> forestall.v1.EnrollResponse
+	107, // 226: forestall.v1.AgentLink.Connect:output_type -> forestall.v1.ConnectResponse
+	121, // 227: forestall.v1.AgentLink.Renew:output_type -> forestall.v1.RenewResponse
+	123, // 228: forestall.v1.AgentPeer.Promise:output_type -> forestall.v1.PromiseResponse
+	125, // 229: forestall.v1.AgentPeer.Acquit:output_type -> forestall.v1.AcquitResponse
+	129, // 230: forestall.v1.AgentPeer.Stands:output_type -> forestall.v1.StandsResponse
+	127, // 231: forestall.v1.AgentPeer.BreakGlass:output_type -> forestall.v1.BreakGlassResponse
+	4,   // 232: forestall.v1.AgentPeer.GetReplication:output_type -> forestall.v1.GetReplicationResponse
+	174, // 233: forestall.v1.AgentPeer.ReleaseWatchdog:output_type -> forestall.v1.ReleaseWatchdogResponse
+	2,   // 234: forestall.v1.AgentPeer.GetMetrics:output_type -> forestall.v1.GetMetricsResponse
+	180, // [180:235] is the sub-list for method output_type
+	125, // [125:180] is the sub-list for method input_type
+	125, // [125:125] is the sub-list for extension type_name
+	125, // [125:125] is the sub-list for extension extendee
+	0,   // [0:125] is the sub-list for field type_name
 }
 
 func init() { file_forestall_v1_forestall_proto_init() }

@@ -557,6 +557,8 @@ type Node struct {
 	Risk          *NodeRisk         `protobuf:"bytes,120,opt,name=risk,proto3" json:"risk,omitempty"` // the node score; absent if the agent is not reporting
 	Labels        map[string]string `protobuf:"bytes,340,rep,name=labels,proto3" json:"labels,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	ShuttingDown  bool              `protobuf:"varint,320,opt,name=shutting_down,json=shuttingDown,proto3" json:"shutting_down,omitempty"` // the host is shutting down and handing over its work; only the leader sets this
+	UsedSlots     int32             `protobuf:"varint,400,opt,name=used_slots,json=usedSlots,proto3" json:"used_slots,omitempty"`
+	Usage         *NodeUsage        `protobuf:"bytes,401,opt,name=usage,proto3" json:"usage,omitempty"` // absent if the agent is not reporting it; only the leader sets this
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -752,6 +754,97 @@ func (x *Node) GetShuttingDown() bool {
 	return false
 }
 
+func (x *Node) GetUsedSlots() int32 {
+	if x != nil {
+		return x.UsedSlots
+	}
+	return 0
+}
+
+func (x *Node) GetUsage() *NodeUsage {
+	if x != nil {
+		return x.Usage
+	}
+	return nil
+}
+
+// NodeUsage is the load of a host. A total is 0 if it is unknown.
+type NodeUsage struct {
+	state            protoimpl.MessageState `protogen:"open.v1"`
+	Cpu              *float64               `protobuf:"fixed64,1,opt,name=cpu,proto3,oneof" json:"cpu,omitempty"` // busy fraction of all CPUs, in [0, 1]
+	MemoryBytes      float64                `protobuf:"fixed64,2,opt,name=memory_bytes,json=memoryBytes,proto3" json:"memory_bytes,omitempty"`
+	MemoryTotalBytes float64                `protobuf:"fixed64,3,opt,name=memory_total_bytes,json=memoryTotalBytes,proto3" json:"memory_total_bytes,omitempty"`
+	DiskBytes        float64                `protobuf:"fixed64,4,opt,name=disk_bytes,json=diskBytes,proto3" json:"disk_bytes,omitempty"` // on the file system of the agent's data directory
+	DiskTotalBytes   float64                `protobuf:"fixed64,5,opt,name=disk_total_bytes,json=diskTotalBytes,proto3" json:"disk_total_bytes,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
+}
+
+func (x *NodeUsage) Reset() {
+	*x = NodeUsage{}
+	mi := &file_forestall_v1_types_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *NodeUsage) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*NodeUsage) ProtoMessage() {}
+
+func (x *NodeUsage) ProtoReflect() protoreflect.Message {
+	mi := &file_forestall_v1_types_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use NodeUsage.ProtoReflect.Descriptor instead.
+func (*NodeUsage) Descriptor() ([]byte, []int) {
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *NodeUsage) GetCpu() float64 {
+	if x != nil && x.Cpu != nil {
+		return *x.Cpu
+	}
+	return 0
+}
+
+func (x *NodeUsage) GetMemoryBytes() float64 {
+	if x != nil {
+		return x.MemoryBytes
+	}
+	return 0
+}
+
+func (x *NodeUsage) GetMemoryTotalBytes() float64 {
+	if x != nil {
+		return x.MemoryTotalBytes
+	}
+	return 0
+}
+
+func (x *NodeUsage) GetDiskBytes() float64 {
+	if x != nil {
+		return x.DiskBytes
+	}
+	return 0
+}
+
+func (x *NodeUsage) GetDiskTotalBytes() float64 {
+	if x != nil {
+		return x.DiskTotalBytes
+	}
+	return 0
+}
+
 type GroupSpec struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Schema        string                 `protobuf:"bytes,1,opt,name=schema,proto3" json:"schema,omitempty"`
@@ -787,7 +880,7 @@ type GroupSpec struct {
 
 func (x *GroupSpec) Reset() {
 	*x = GroupSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[6]
+	mi := &file_forestall_v1_types_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -799,7 +892,7 @@ func (x *GroupSpec) String() string {
 func (*GroupSpec) ProtoMessage() {}
 
 func (x *GroupSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[6]
+	mi := &file_forestall_v1_types_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -812,7 +905,7 @@ func (x *GroupSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GroupSpec.ProtoReflect.Descriptor instead.
 func (*GroupSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{6}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *GroupSpec) GetSchema() string {
@@ -1017,7 +1110,7 @@ type MonitoringSpec struct {
 
 func (x *MonitoringSpec) Reset() {
 	*x = MonitoringSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[7]
+	mi := &file_forestall_v1_types_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1029,7 +1122,7 @@ func (x *MonitoringSpec) String() string {
 func (*MonitoringSpec) ProtoMessage() {}
 
 func (x *MonitoringSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[7]
+	mi := &file_forestall_v1_types_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1042,7 +1135,7 @@ func (x *MonitoringSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MonitoringSpec.ProtoReflect.Descriptor instead.
 func (*MonitoringSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{7}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *MonitoringSpec) GetPrometheus() string {
@@ -1089,7 +1182,7 @@ type MonitoringSignal struct {
 
 func (x *MonitoringSignal) Reset() {
 	*x = MonitoringSignal{}
-	mi := &file_forestall_v1_types_proto_msgTypes[8]
+	mi := &file_forestall_v1_types_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1101,7 +1194,7 @@ func (x *MonitoringSignal) String() string {
 func (*MonitoringSignal) ProtoMessage() {}
 
 func (x *MonitoringSignal) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[8]
+	mi := &file_forestall_v1_types_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1114,7 +1207,7 @@ func (x *MonitoringSignal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MonitoringSignal.ProtoReflect.Descriptor instead.
 func (*MonitoringSignal) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{8}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *MonitoringSignal) GetName() string {
@@ -1185,7 +1278,7 @@ type MonitoringAlert struct {
 
 func (x *MonitoringAlert) Reset() {
 	*x = MonitoringAlert{}
-	mi := &file_forestall_v1_types_proto_msgTypes[9]
+	mi := &file_forestall_v1_types_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1197,7 +1290,7 @@ func (x *MonitoringAlert) String() string {
 func (*MonitoringAlert) ProtoMessage() {}
 
 func (x *MonitoringAlert) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[9]
+	mi := &file_forestall_v1_types_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1210,7 +1303,7 @@ func (x *MonitoringAlert) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MonitoringAlert.ProtoReflect.Descriptor instead.
 func (*MonitoringAlert) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{9}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *MonitoringAlert) GetName() string {
@@ -1257,7 +1350,7 @@ type UnitMove struct {
 
 func (x *UnitMove) Reset() {
 	*x = UnitMove{}
-	mi := &file_forestall_v1_types_proto_msgTypes[10]
+	mi := &file_forestall_v1_types_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1269,7 +1362,7 @@ func (x *UnitMove) String() string {
 func (*UnitMove) ProtoMessage() {}
 
 func (x *UnitMove) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[10]
+	mi := &file_forestall_v1_types_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1282,7 +1375,7 @@ func (x *UnitMove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnitMove.ProtoReflect.Descriptor instead.
 func (*UnitMove) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{10}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *UnitMove) GetTo() string {
@@ -1358,7 +1451,7 @@ type ProcessSpec struct {
 
 func (x *ProcessSpec) Reset() {
 	*x = ProcessSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[11]
+	mi := &file_forestall_v1_types_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1370,7 +1463,7 @@ func (x *ProcessSpec) String() string {
 func (*ProcessSpec) ProtoMessage() {}
 
 func (x *ProcessSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[11]
+	mi := &file_forestall_v1_types_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1383,7 +1476,7 @@ func (x *ProcessSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProcessSpec.ProtoReflect.Descriptor instead.
 func (*ProcessSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{11}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *ProcessSpec) GetCommand() []string {
@@ -1522,7 +1615,7 @@ type PostgresSpec struct {
 
 func (x *PostgresSpec) Reset() {
 	*x = PostgresSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[12]
+	mi := &file_forestall_v1_types_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1534,7 +1627,7 @@ func (x *PostgresSpec) String() string {
 func (*PostgresSpec) ProtoMessage() {}
 
 func (x *PostgresSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[12]
+	mi := &file_forestall_v1_types_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1547,7 +1640,7 @@ func (x *PostgresSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PostgresSpec.ProtoReflect.Descriptor instead.
 func (*PostgresSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{12}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *PostgresSpec) GetBinDir() string {
@@ -1758,7 +1851,7 @@ type AdoptSpec struct {
 
 func (x *AdoptSpec) Reset() {
 	*x = AdoptSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[13]
+	mi := &file_forestall_v1_types_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1770,7 +1863,7 @@ func (x *AdoptSpec) String() string {
 func (*AdoptSpec) ProtoMessage() {}
 
 func (x *AdoptSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[13]
+	mi := &file_forestall_v1_types_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1783,7 +1876,7 @@ func (x *AdoptSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdoptSpec.ProtoReflect.Descriptor instead.
 func (*AdoptSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{13}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *AdoptSpec) GetNode() string {
@@ -1830,7 +1923,7 @@ type RedisSpec struct {
 
 func (x *RedisSpec) Reset() {
 	*x = RedisSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[14]
+	mi := &file_forestall_v1_types_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1842,7 +1935,7 @@ func (x *RedisSpec) String() string {
 func (*RedisSpec) ProtoMessage() {}
 
 func (x *RedisSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[14]
+	mi := &file_forestall_v1_types_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1855,7 +1948,7 @@ func (x *RedisSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RedisSpec.ProtoReflect.Descriptor instead.
 func (*RedisSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{14}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *RedisSpec) GetServer() string {
@@ -1968,7 +2061,7 @@ type RedisTLS struct {
 
 func (x *RedisTLS) Reset() {
 	*x = RedisTLS{}
-	mi := &file_forestall_v1_types_proto_msgTypes[15]
+	mi := &file_forestall_v1_types_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1980,7 +2073,7 @@ func (x *RedisTLS) String() string {
 func (*RedisTLS) ProtoMessage() {}
 
 func (x *RedisTLS) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[15]
+	mi := &file_forestall_v1_types_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1993,7 +2086,7 @@ func (x *RedisTLS) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RedisTLS.ProtoReflect.Descriptor instead.
 func (*RedisTLS) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{15}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *RedisTLS) GetCertFile() string {
@@ -2030,7 +2123,7 @@ type RedisAdoptSpec struct {
 
 func (x *RedisAdoptSpec) Reset() {
 	*x = RedisAdoptSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[16]
+	mi := &file_forestall_v1_types_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2042,7 +2135,7 @@ func (x *RedisAdoptSpec) String() string {
 func (*RedisAdoptSpec) ProtoMessage() {}
 
 func (x *RedisAdoptSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[16]
+	mi := &file_forestall_v1_types_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2055,7 +2148,7 @@ func (x *RedisAdoptSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RedisAdoptSpec.ProtoReflect.Descriptor instead.
 func (*RedisAdoptSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{16}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *RedisAdoptSpec) GetNode() string {
@@ -2100,7 +2193,7 @@ type ExternalSpec struct {
 
 func (x *ExternalSpec) Reset() {
 	*x = ExternalSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[17]
+	mi := &file_forestall_v1_types_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2112,7 +2205,7 @@ func (x *ExternalSpec) String() string {
 func (*ExternalSpec) ProtoMessage() {}
 
 func (x *ExternalSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[17]
+	mi := &file_forestall_v1_types_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2125,7 +2218,7 @@ func (x *ExternalSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExternalSpec.ProtoReflect.Descriptor instead.
 func (*ExternalSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{17}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *ExternalSpec) GetEndpoints() []*ExternalEndpoint {
@@ -2180,7 +2273,7 @@ type ExternalEndpoint struct {
 
 func (x *ExternalEndpoint) Reset() {
 	*x = ExternalEndpoint{}
-	mi := &file_forestall_v1_types_proto_msgTypes[18]
+	mi := &file_forestall_v1_types_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2192,7 +2285,7 @@ func (x *ExternalEndpoint) String() string {
 func (*ExternalEndpoint) ProtoMessage() {}
 
 func (x *ExternalEndpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[18]
+	mi := &file_forestall_v1_types_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2205,7 +2298,7 @@ func (x *ExternalEndpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExternalEndpoint.ProtoReflect.Descriptor instead.
 func (*ExternalEndpoint) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{18}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *ExternalEndpoint) GetAddress() string {
@@ -2283,7 +2376,7 @@ type SNMPSpec struct {
 
 func (x *SNMPSpec) Reset() {
 	*x = SNMPSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[19]
+	mi := &file_forestall_v1_types_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2295,7 +2388,7 @@ func (x *SNMPSpec) String() string {
 func (*SNMPSpec) ProtoMessage() {}
 
 func (x *SNMPSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[19]
+	mi := &file_forestall_v1_types_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2308,7 +2401,7 @@ func (x *SNMPSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SNMPSpec.ProtoReflect.Descriptor instead.
 func (*SNMPSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{19}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *SNMPSpec) GetCommunityFile() string {
@@ -2392,7 +2485,7 @@ type SystemdSpec struct {
 
 func (x *SystemdSpec) Reset() {
 	*x = SystemdSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[20]
+	mi := &file_forestall_v1_types_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2404,7 +2497,7 @@ func (x *SystemdSpec) String() string {
 func (*SystemdSpec) ProtoMessage() {}
 
 func (x *SystemdSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[20]
+	mi := &file_forestall_v1_types_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2417,7 +2510,7 @@ func (x *SystemdSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SystemdSpec.ProtoReflect.Descriptor instead.
 func (*SystemdSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{20}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *SystemdSpec) GetUnits() []*SystemdUnit {
@@ -2447,7 +2540,7 @@ type SystemdUnit struct {
 
 func (x *SystemdUnit) Reset() {
 	*x = SystemdUnit{}
-	mi := &file_forestall_v1_types_proto_msgTypes[21]
+	mi := &file_forestall_v1_types_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2459,7 +2552,7 @@ func (x *SystemdUnit) String() string {
 func (*SystemdUnit) ProtoMessage() {}
 
 func (x *SystemdUnit) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[21]
+	mi := &file_forestall_v1_types_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2472,7 +2565,7 @@ func (x *SystemdUnit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SystemdUnit.ProtoReflect.Descriptor instead.
 func (*SystemdUnit) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{21}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *SystemdUnit) GetName() string {
@@ -2518,7 +2611,7 @@ type RedisUser struct {
 
 func (x *RedisUser) Reset() {
 	*x = RedisUser{}
-	mi := &file_forestall_v1_types_proto_msgTypes[22]
+	mi := &file_forestall_v1_types_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2530,7 +2623,7 @@ func (x *RedisUser) String() string {
 func (*RedisUser) ProtoMessage() {}
 
 func (x *RedisUser) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[22]
+	mi := &file_forestall_v1_types_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2543,7 +2636,7 @@ func (x *RedisUser) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RedisUser.ProtoReflect.Descriptor instead.
 func (*RedisUser) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{22}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *RedisUser) GetName() string {
@@ -2578,7 +2671,7 @@ type Limits struct {
 
 func (x *Limits) Reset() {
 	*x = Limits{}
-	mi := &file_forestall_v1_types_proto_msgTypes[23]
+	mi := &file_forestall_v1_types_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2590,7 +2683,7 @@ func (x *Limits) String() string {
 func (*Limits) ProtoMessage() {}
 
 func (x *Limits) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[23]
+	mi := &file_forestall_v1_types_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2603,7 +2696,7 @@ func (x *Limits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Limits.ProtoReflect.Descriptor instead.
 func (*Limits) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{23}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Limits) GetMemory() int64 {
@@ -2640,7 +2733,7 @@ type HTTPCheck struct {
 
 func (x *HTTPCheck) Reset() {
 	*x = HTTPCheck{}
-	mi := &file_forestall_v1_types_proto_msgTypes[24]
+	mi := &file_forestall_v1_types_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2652,7 +2745,7 @@ func (x *HTTPCheck) String() string {
 func (*HTTPCheck) ProtoMessage() {}
 
 func (x *HTTPCheck) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[24]
+	mi := &file_forestall_v1_types_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2665,7 +2758,7 @@ func (x *HTTPCheck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HTTPCheck.ProtoReflect.Descriptor instead.
 func (*HTTPCheck) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{24}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *HTTPCheck) GetMethod() string {
@@ -2716,7 +2809,7 @@ type MetricsSpec struct {
 
 func (x *MetricsSpec) Reset() {
 	*x = MetricsSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[25]
+	mi := &file_forestall_v1_types_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2728,7 +2821,7 @@ func (x *MetricsSpec) String() string {
 func (*MetricsSpec) ProtoMessage() {}
 
 func (x *MetricsSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[25]
+	mi := &file_forestall_v1_types_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2741,7 +2834,7 @@ func (x *MetricsSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MetricsSpec.ProtoReflect.Descriptor instead.
 func (*MetricsSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{25}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *MetricsSpec) GetPath() string {
@@ -2789,7 +2882,7 @@ type MetricLimit struct {
 
 func (x *MetricLimit) Reset() {
 	*x = MetricLimit{}
-	mi := &file_forestall_v1_types_proto_msgTypes[26]
+	mi := &file_forestall_v1_types_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2801,7 +2894,7 @@ func (x *MetricLimit) String() string {
 func (*MetricLimit) ProtoMessage() {}
 
 func (x *MetricLimit) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[26]
+	mi := &file_forestall_v1_types_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2814,7 +2907,7 @@ func (x *MetricLimit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MetricLimit.ProtoReflect.Descriptor instead.
 func (*MetricLimit) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{26}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *MetricLimit) GetMetric() string {
@@ -2848,7 +2941,7 @@ type ProbeSpec struct {
 
 func (x *ProbeSpec) Reset() {
 	*x = ProbeSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[27]
+	mi := &file_forestall_v1_types_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2860,7 +2953,7 @@ func (x *ProbeSpec) String() string {
 func (*ProbeSpec) ProtoMessage() {}
 
 func (x *ProbeSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[27]
+	mi := &file_forestall_v1_types_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2873,7 +2966,7 @@ func (x *ProbeSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProbeSpec.ProtoReflect.Descriptor instead.
 func (*ProbeSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{27}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *ProbeSpec) GetName() string {
@@ -2969,7 +3062,7 @@ type ListenSpec struct {
 
 func (x *ListenSpec) Reset() {
 	*x = ListenSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[28]
+	mi := &file_forestall_v1_types_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2981,7 +3074,7 @@ func (x *ListenSpec) String() string {
 func (*ListenSpec) ProtoMessage() {}
 
 func (x *ListenSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[28]
+	mi := &file_forestall_v1_types_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2994,7 +3087,7 @@ func (x *ListenSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListenSpec.ProtoReflect.Descriptor instead.
 func (*ListenSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{28}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *ListenSpec) GetAddress() string {
@@ -3156,7 +3249,7 @@ type ReadOnlySpec struct {
 
 func (x *ReadOnlySpec) Reset() {
 	*x = ReadOnlySpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[29]
+	mi := &file_forestall_v1_types_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3168,7 +3261,7 @@ func (x *ReadOnlySpec) String() string {
 func (*ReadOnlySpec) ProtoMessage() {}
 
 func (x *ReadOnlySpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[29]
+	mi := &file_forestall_v1_types_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3181,7 +3274,7 @@ func (x *ReadOnlySpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadOnlySpec.ProtoReflect.Descriptor instead.
 func (*ReadOnlySpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{29}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *ReadOnlySpec) GetAddress() string {
@@ -3215,7 +3308,7 @@ type RoleChecksSpec struct {
 
 func (x *RoleChecksSpec) Reset() {
 	*x = RoleChecksSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[30]
+	mi := &file_forestall_v1_types_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3227,7 +3320,7 @@ func (x *RoleChecksSpec) String() string {
 func (*RoleChecksSpec) ProtoMessage() {}
 
 func (x *RoleChecksSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[30]
+	mi := &file_forestall_v1_types_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3240,7 +3333,7 @@ func (x *RoleChecksSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RoleChecksSpec.ProtoReflect.Descriptor instead.
 func (*RoleChecksSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{30}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *RoleChecksSpec) GetAddress() string {
@@ -3273,7 +3366,7 @@ type StandbyRule struct {
 
 func (x *StandbyRule) Reset() {
 	*x = StandbyRule{}
-	mi := &file_forestall_v1_types_proto_msgTypes[31]
+	mi := &file_forestall_v1_types_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3285,7 +3378,7 @@ func (x *StandbyRule) String() string {
 func (*StandbyRule) ProtoMessage() {}
 
 func (x *StandbyRule) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[31]
+	mi := &file_forestall_v1_types_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3298,7 +3391,7 @@ func (x *StandbyRule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyRule.ProtoReflect.Descriptor instead.
 func (*StandbyRule) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{31}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *StandbyRule) GetWhen() *StandbyWhen {
@@ -3417,7 +3510,7 @@ type HostSelector struct {
 
 func (x *HostSelector) Reset() {
 	*x = HostSelector{}
-	mi := &file_forestall_v1_types_proto_msgTypes[32]
+	mi := &file_forestall_v1_types_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3429,7 +3522,7 @@ func (x *HostSelector) String() string {
 func (*HostSelector) ProtoMessage() {}
 
 func (x *HostSelector) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[32]
+	mi := &file_forestall_v1_types_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3442,7 +3535,7 @@ func (x *HostSelector) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HostSelector.ProtoReflect.Descriptor instead.
 func (*HostSelector) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{32}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *HostSelector) GetNames() []string {
@@ -3472,7 +3565,7 @@ type StandbyOptions struct {
 
 func (x *StandbyOptions) Reset() {
 	*x = StandbyOptions{}
-	mi := &file_forestall_v1_types_proto_msgTypes[33]
+	mi := &file_forestall_v1_types_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3484,7 +3577,7 @@ func (x *StandbyOptions) String() string {
 func (*StandbyOptions) ProtoMessage() {}
 
 func (x *StandbyOptions) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[33]
+	mi := &file_forestall_v1_types_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3497,7 +3590,7 @@ func (x *StandbyOptions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyOptions.ProtoReflect.Descriptor instead.
 func (*StandbyOptions) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{33}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *StandbyOptions) GetPriority() int32 {
@@ -3539,7 +3632,7 @@ type StandbyWhen struct {
 
 func (x *StandbyWhen) Reset() {
 	*x = StandbyWhen{}
-	mi := &file_forestall_v1_types_proto_msgTypes[34]
+	mi := &file_forestall_v1_types_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3551,7 +3644,7 @@ func (x *StandbyWhen) String() string {
 func (*StandbyWhen) ProtoMessage() {}
 
 func (x *StandbyWhen) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[34]
+	mi := &file_forestall_v1_types_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3564,7 +3657,7 @@ func (x *StandbyWhen) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyWhen.ProtoReflect.Descriptor instead.
 func (*StandbyWhen) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{34}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *StandbyWhen) GetScore() int32 {
@@ -3598,7 +3691,7 @@ type StandbyMinimum struct {
 
 func (x *StandbyMinimum) Reset() {
 	*x = StandbyMinimum{}
-	mi := &file_forestall_v1_types_proto_msgTypes[35]
+	mi := &file_forestall_v1_types_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3610,7 +3703,7 @@ func (x *StandbyMinimum) String() string {
 func (*StandbyMinimum) ProtoMessage() {}
 
 func (x *StandbyMinimum) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[35]
+	mi := &file_forestall_v1_types_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3623,7 +3716,7 @@ func (x *StandbyMinimum) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StandbyMinimum.ProtoReflect.Descriptor instead.
 func (*StandbyMinimum) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{35}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *StandbyMinimum) GetRequestsPerSecond() int32 {
@@ -3671,7 +3764,7 @@ type Policy struct {
 
 func (x *Policy) Reset() {
 	*x = Policy{}
-	mi := &file_forestall_v1_types_proto_msgTypes[36]
+	mi := &file_forestall_v1_types_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3683,7 +3776,7 @@ func (x *Policy) String() string {
 func (*Policy) ProtoMessage() {}
 
 func (x *Policy) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[36]
+	mi := &file_forestall_v1_types_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3696,7 +3789,7 @@ func (x *Policy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Policy.ProtoReflect.Descriptor instead.
 func (*Policy) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{36}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *Policy) GetPrediction() string {
@@ -3870,7 +3963,7 @@ type Suspicion struct {
 
 func (x *Suspicion) Reset() {
 	*x = Suspicion{}
-	mi := &file_forestall_v1_types_proto_msgTypes[37]
+	mi := &file_forestall_v1_types_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3882,7 +3975,7 @@ func (x *Suspicion) String() string {
 func (*Suspicion) ProtoMessage() {}
 
 func (x *Suspicion) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[37]
+	mi := &file_forestall_v1_types_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3895,7 +3988,7 @@ func (x *Suspicion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Suspicion.ProtoReflect.Descriptor instead.
 func (*Suspicion) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{37}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *Suspicion) GetK() int32 {
@@ -3925,7 +4018,7 @@ type OnFailure struct {
 
 func (x *OnFailure) Reset() {
 	*x = OnFailure{}
-	mi := &file_forestall_v1_types_proto_msgTypes[38]
+	mi := &file_forestall_v1_types_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3937,7 +4030,7 @@ func (x *OnFailure) String() string {
 func (*OnFailure) ProtoMessage() {}
 
 func (x *OnFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[38]
+	mi := &file_forestall_v1_types_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3950,7 +4043,7 @@ func (x *OnFailure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OnFailure.ProtoReflect.Descriptor instead.
 func (*OnFailure) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{38}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *OnFailure) GetAction() string {
@@ -3999,7 +4092,7 @@ type Canary struct {
 
 func (x *Canary) Reset() {
 	*x = Canary{}
-	mi := &file_forestall_v1_types_proto_msgTypes[39]
+	mi := &file_forestall_v1_types_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4011,7 +4104,7 @@ func (x *Canary) String() string {
 func (*Canary) ProtoMessage() {}
 
 func (x *Canary) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[39]
+	mi := &file_forestall_v1_types_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4024,7 +4117,7 @@ func (x *Canary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Canary.ProtoReflect.Descriptor instead.
 func (*Canary) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{39}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *Canary) GetWeight() int32 {
@@ -4060,7 +4153,7 @@ type Ramp struct {
 
 func (x *Ramp) Reset() {
 	*x = Ramp{}
-	mi := &file_forestall_v1_types_proto_msgTypes[40]
+	mi := &file_forestall_v1_types_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4072,7 +4165,7 @@ func (x *Ramp) String() string {
 func (*Ramp) ProtoMessage() {}
 
 func (x *Ramp) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[40]
+	mi := &file_forestall_v1_types_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4085,7 +4178,7 @@ func (x *Ramp) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ramp.ProtoReflect.Descriptor instead.
 func (*Ramp) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{40}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *Ramp) GetSteps() []int32 {
@@ -4126,7 +4219,7 @@ type FailbackPolicy struct {
 
 func (x *FailbackPolicy) Reset() {
 	*x = FailbackPolicy{}
-	mi := &file_forestall_v1_types_proto_msgTypes[41]
+	mi := &file_forestall_v1_types_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4138,7 +4231,7 @@ func (x *FailbackPolicy) String() string {
 func (*FailbackPolicy) ProtoMessage() {}
 
 func (x *FailbackPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[41]
+	mi := &file_forestall_v1_types_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4151,7 +4244,7 @@ func (x *FailbackPolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FailbackPolicy.ProtoReflect.Descriptor instead.
 func (*FailbackPolicy) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{41}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *FailbackPolicy) GetMode() string {
@@ -4179,7 +4272,7 @@ type Benefit struct {
 
 func (x *Benefit) Reset() {
 	*x = Benefit{}
-	mi := &file_forestall_v1_types_proto_msgTypes[42]
+	mi := &file_forestall_v1_types_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4191,7 +4284,7 @@ func (x *Benefit) String() string {
 func (*Benefit) ProtoMessage() {}
 
 func (x *Benefit) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[42]
+	mi := &file_forestall_v1_types_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4204,7 +4297,7 @@ func (x *Benefit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Benefit.ProtoReflect.Descriptor instead.
 func (*Benefit) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{42}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *Benefit) GetOutageCost() float64 {
@@ -4239,7 +4332,7 @@ type Window struct {
 
 func (x *Window) Reset() {
 	*x = Window{}
-	mi := &file_forestall_v1_types_proto_msgTypes[43]
+	mi := &file_forestall_v1_types_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4251,7 +4344,7 @@ func (x *Window) String() string {
 func (*Window) ProtoMessage() {}
 
 func (x *Window) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[43]
+	mi := &file_forestall_v1_types_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4264,7 +4357,7 @@ func (x *Window) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Window.ProtoReflect.Descriptor instead.
 func (*Window) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{43}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *Window) GetDays() []string {
@@ -4334,7 +4427,7 @@ type Group struct {
 
 func (x *Group) Reset() {
 	*x = Group{}
-	mi := &file_forestall_v1_types_proto_msgTypes[44]
+	mi := &file_forestall_v1_types_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4346,7 +4439,7 @@ func (x *Group) String() string {
 func (*Group) ProtoMessage() {}
 
 func (x *Group) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[44]
+	mi := &file_forestall_v1_types_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4359,7 +4452,7 @@ func (x *Group) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Group.ProtoReflect.Descriptor instead.
 func (*Group) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{44}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *Group) GetSpec() *GroupSpec {
@@ -4600,7 +4693,7 @@ type ReadEndpoint struct {
 
 func (x *ReadEndpoint) Reset() {
 	*x = ReadEndpoint{}
-	mi := &file_forestall_v1_types_proto_msgTypes[45]
+	mi := &file_forestall_v1_types_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4612,7 +4705,7 @@ func (x *ReadEndpoint) String() string {
 func (*ReadEndpoint) ProtoMessage() {}
 
 func (x *ReadEndpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[45]
+	mi := &file_forestall_v1_types_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4625,7 +4718,7 @@ func (x *ReadEndpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadEndpoint.ProtoReflect.Descriptor instead.
 func (*ReadEndpoint) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{45}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *ReadEndpoint) GetResource() string {
@@ -4675,7 +4768,7 @@ type Recovery struct {
 
 func (x *Recovery) Reset() {
 	*x = Recovery{}
-	mi := &file_forestall_v1_types_proto_msgTypes[46]
+	mi := &file_forestall_v1_types_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4687,7 +4780,7 @@ func (x *Recovery) String() string {
 func (*Recovery) ProtoMessage() {}
 
 func (x *Recovery) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[46]
+	mi := &file_forestall_v1_types_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4700,7 +4793,7 @@ func (x *Recovery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Recovery.ProtoReflect.Descriptor instead.
 func (*Recovery) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{46}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *Recovery) GetCause() string {
@@ -4736,7 +4829,7 @@ type Found struct {
 
 func (x *Found) Reset() {
 	*x = Found{}
-	mi := &file_forestall_v1_types_proto_msgTypes[47]
+	mi := &file_forestall_v1_types_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4748,7 +4841,7 @@ func (x *Found) String() string {
 func (*Found) ProtoMessage() {}
 
 func (x *Found) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[47]
+	mi := &file_forestall_v1_types_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4761,7 +4854,7 @@ func (x *Found) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Found.ProtoReflect.Descriptor instead.
 func (*Found) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{47}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *Found) GetResource() *Resource {
@@ -4800,7 +4893,7 @@ type SyncState struct {
 
 func (x *SyncState) Reset() {
 	*x = SyncState{}
-	mi := &file_forestall_v1_types_proto_msgTypes[48]
+	mi := &file_forestall_v1_types_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4812,7 +4905,7 @@ func (x *SyncState) String() string {
 func (*SyncState) ProtoMessage() {}
 
 func (x *SyncState) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[48]
+	mi := &file_forestall_v1_types_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4825,7 +4918,7 @@ func (x *SyncState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SyncState.ProtoReflect.Descriptor instead.
 func (*SyncState) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{48}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *SyncState) GetWriter() string {
@@ -4885,7 +4978,7 @@ type ControlLoss struct {
 
 func (x *ControlLoss) Reset() {
 	*x = ControlLoss{}
-	mi := &file_forestall_v1_types_proto_msgTypes[49]
+	mi := &file_forestall_v1_types_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4897,7 +4990,7 @@ func (x *ControlLoss) String() string {
 func (*ControlLoss) ProtoMessage() {}
 
 func (x *ControlLoss) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[49]
+	mi := &file_forestall_v1_types_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4910,7 +5003,7 @@ func (x *ControlLoss) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ControlLoss.ProtoReflect.Descriptor instead.
 func (*ControlLoss) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{49}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *ControlLoss) GetEpoch() uint64 {
@@ -4995,7 +5088,7 @@ type Resource struct {
 
 func (x *Resource) Reset() {
 	*x = Resource{}
-	mi := &file_forestall_v1_types_proto_msgTypes[50]
+	mi := &file_forestall_v1_types_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5007,7 +5100,7 @@ func (x *Resource) String() string {
 func (*Resource) ProtoMessage() {}
 
 func (x *Resource) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[50]
+	mi := &file_forestall_v1_types_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5020,7 +5113,7 @@ func (x *Resource) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Resource.ProtoReflect.Descriptor instead.
 func (*Resource) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{50}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *Resource) GetId() string {
@@ -5284,7 +5377,7 @@ type Evidence struct {
 
 func (x *Evidence) Reset() {
 	*x = Evidence{}
-	mi := &file_forestall_v1_types_proto_msgTypes[51]
+	mi := &file_forestall_v1_types_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5296,7 +5389,7 @@ func (x *Evidence) String() string {
 func (*Evidence) ProtoMessage() {}
 
 func (x *Evidence) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[51]
+	mi := &file_forestall_v1_types_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5309,7 +5402,7 @@ func (x *Evidence) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Evidence.ProtoReflect.Descriptor instead.
 func (*Evidence) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{51}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *Evidence) GetResource() string {
@@ -5430,7 +5523,7 @@ type Forecast struct {
 
 func (x *Forecast) Reset() {
 	*x = Forecast{}
-	mi := &file_forestall_v1_types_proto_msgTypes[52]
+	mi := &file_forestall_v1_types_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5442,7 +5535,7 @@ func (x *Forecast) String() string {
 func (*Forecast) ProtoMessage() {}
 
 func (x *Forecast) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[52]
+	mi := &file_forestall_v1_types_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5455,7 +5548,7 @@ func (x *Forecast) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Forecast.ProtoReflect.Descriptor instead.
 func (*Forecast) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{52}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *Forecast) GetMedian() *durationpb.Duration {
@@ -5514,7 +5607,7 @@ type FailureScore struct {
 
 func (x *FailureScore) Reset() {
 	*x = FailureScore{}
-	mi := &file_forestall_v1_types_proto_msgTypes[53]
+	mi := &file_forestall_v1_types_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5526,7 +5619,7 @@ func (x *FailureScore) String() string {
 func (*FailureScore) ProtoMessage() {}
 
 func (x *FailureScore) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[53]
+	mi := &file_forestall_v1_types_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5539,7 +5632,7 @@ func (x *FailureScore) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FailureScore.ProtoReflect.Descriptor instead.
 func (*FailureScore) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{53}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *FailureScore) GetResource() string {
@@ -5638,7 +5731,7 @@ type NodeRisk struct {
 
 func (x *NodeRisk) Reset() {
 	*x = NodeRisk{}
-	mi := &file_forestall_v1_types_proto_msgTypes[54]
+	mi := &file_forestall_v1_types_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5650,7 +5743,7 @@ func (x *NodeRisk) String() string {
 func (*NodeRisk) ProtoMessage() {}
 
 func (x *NodeRisk) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[54]
+	mi := &file_forestall_v1_types_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5663,7 +5756,7 @@ func (x *NodeRisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeRisk.ProtoReflect.Descriptor instead.
 func (*NodeRisk) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{54}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *NodeRisk) GetPercent() float64 {
@@ -5693,7 +5786,7 @@ type WatchedSeries struct {
 
 func (x *WatchedSeries) Reset() {
 	*x = WatchedSeries{}
-	mi := &file_forestall_v1_types_proto_msgTypes[55]
+	mi := &file_forestall_v1_types_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5705,7 +5798,7 @@ func (x *WatchedSeries) String() string {
 func (*WatchedSeries) ProtoMessage() {}
 
 func (x *WatchedSeries) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[55]
+	mi := &file_forestall_v1_types_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5718,7 +5811,7 @@ func (x *WatchedSeries) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchedSeries.ProtoReflect.Descriptor instead.
 func (*WatchedSeries) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{55}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *WatchedSeries) GetResource() string {
@@ -5762,7 +5855,7 @@ type HostReport struct {
 
 func (x *HostReport) Reset() {
 	*x = HostReport{}
-	mi := &file_forestall_v1_types_proto_msgTypes[56]
+	mi := &file_forestall_v1_types_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5774,7 +5867,7 @@ func (x *HostReport) String() string {
 func (*HostReport) ProtoMessage() {}
 
 func (x *HostReport) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[56]
+	mi := &file_forestall_v1_types_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5787,7 +5880,7 @@ func (x *HostReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HostReport.ProtoReflect.Descriptor instead.
 func (*HostReport) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{56}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *HostReport) GetRisk() *NodeRisk {
@@ -5831,7 +5924,7 @@ type ShadowScore struct {
 
 func (x *ShadowScore) Reset() {
 	*x = ShadowScore{}
-	mi := &file_forestall_v1_types_proto_msgTypes[57]
+	mi := &file_forestall_v1_types_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5843,7 +5936,7 @@ func (x *ShadowScore) String() string {
 func (*ShadowScore) ProtoMessage() {}
 
 func (x *ShadowScore) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[57]
+	mi := &file_forestall_v1_types_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5856,7 +5949,7 @@ func (x *ShadowScore) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShadowScore.ProtoReflect.Descriptor instead.
 func (*ShadowScore) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{57}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *ShadowScore) GetModel() string {
@@ -5906,7 +5999,7 @@ type Contribution struct {
 
 func (x *Contribution) Reset() {
 	*x = Contribution{}
-	mi := &file_forestall_v1_types_proto_msgTypes[58]
+	mi := &file_forestall_v1_types_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5918,7 +6011,7 @@ func (x *Contribution) String() string {
 func (*Contribution) ProtoMessage() {}
 
 func (x *Contribution) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[58]
+	mi := &file_forestall_v1_types_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5931,7 +6024,7 @@ func (x *Contribution) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Contribution.ProtoReflect.Descriptor instead.
 func (*Contribution) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{58}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *Contribution) GetSignal() string {
@@ -5989,7 +6082,7 @@ type Observed struct {
 
 func (x *Observed) Reset() {
 	*x = Observed{}
-	mi := &file_forestall_v1_types_proto_msgTypes[59]
+	mi := &file_forestall_v1_types_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6001,7 +6094,7 @@ func (x *Observed) String() string {
 func (*Observed) ProtoMessage() {}
 
 func (x *Observed) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[59]
+	mi := &file_forestall_v1_types_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6014,7 +6107,7 @@ func (x *Observed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Observed.ProtoReflect.Descriptor instead.
 func (*Observed) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{59}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *Observed) GetResource() string {
@@ -6165,7 +6258,7 @@ type BrokenGlass struct {
 
 func (x *BrokenGlass) Reset() {
 	*x = BrokenGlass{}
-	mi := &file_forestall_v1_types_proto_msgTypes[60]
+	mi := &file_forestall_v1_types_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6177,7 +6270,7 @@ func (x *BrokenGlass) String() string {
 func (*BrokenGlass) ProtoMessage() {}
 
 func (x *BrokenGlass) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[60]
+	mi := &file_forestall_v1_types_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6190,7 +6283,7 @@ func (x *BrokenGlass) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BrokenGlass.ProtoReflect.Descriptor instead.
 func (*BrokenGlass) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{60}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *BrokenGlass) GetId() string {
@@ -6255,7 +6348,7 @@ type DataState struct {
 
 func (x *DataState) Reset() {
 	*x = DataState{}
-	mi := &file_forestall_v1_types_proto_msgTypes[61]
+	mi := &file_forestall_v1_types_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6267,7 +6360,7 @@ func (x *DataState) String() string {
 func (*DataState) ProtoMessage() {}
 
 func (x *DataState) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[61]
+	mi := &file_forestall_v1_types_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6280,7 +6373,7 @@ func (x *DataState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DataState.ProtoReflect.Descriptor instead.
 func (*DataState) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{61}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *DataState) GetRole() string {
@@ -6371,7 +6464,7 @@ type Synchrony struct {
 
 func (x *Synchrony) Reset() {
 	*x = Synchrony{}
-	mi := &file_forestall_v1_types_proto_msgTypes[62]
+	mi := &file_forestall_v1_types_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6383,7 +6476,7 @@ func (x *Synchrony) String() string {
 func (*Synchrony) ProtoMessage() {}
 
 func (x *Synchrony) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[62]
+	mi := &file_forestall_v1_types_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6396,7 +6489,7 @@ func (x *Synchrony) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Synchrony.ProtoReflect.Descriptor instead.
 func (*Synchrony) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{62}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *Synchrony) GetK() int32 {
@@ -6424,7 +6517,7 @@ type Position struct {
 
 func (x *Position) Reset() {
 	*x = Position{}
-	mi := &file_forestall_v1_types_proto_msgTypes[63]
+	mi := &file_forestall_v1_types_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6436,7 +6529,7 @@ func (x *Position) String() string {
 func (*Position) ProtoMessage() {}
 
 func (x *Position) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[63]
+	mi := &file_forestall_v1_types_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6449,7 +6542,7 @@ func (x *Position) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Position.ProtoReflect.Descriptor instead.
 func (*Position) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{63}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *Position) GetTimeline() uint32 {
@@ -6519,7 +6612,7 @@ type Operation struct {
 
 func (x *Operation) Reset() {
 	*x = Operation{}
-	mi := &file_forestall_v1_types_proto_msgTypes[64]
+	mi := &file_forestall_v1_types_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6531,7 +6624,7 @@ func (x *Operation) String() string {
 func (*Operation) ProtoMessage() {}
 
 func (x *Operation) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[64]
+	mi := &file_forestall_v1_types_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6544,7 +6637,7 @@ func (x *Operation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Operation.ProtoReflect.Descriptor instead.
 func (*Operation) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{64}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *Operation) GetId() string {
@@ -6867,7 +6960,7 @@ type RolloutProgress struct {
 
 func (x *RolloutProgress) Reset() {
 	*x = RolloutProgress{}
-	mi := &file_forestall_v1_types_proto_msgTypes[65]
+	mi := &file_forestall_v1_types_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6879,7 +6972,7 @@ func (x *RolloutProgress) String() string {
 func (*RolloutProgress) ProtoMessage() {}
 
 func (x *RolloutProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[65]
+	mi := &file_forestall_v1_types_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6892,7 +6985,7 @@ func (x *RolloutProgress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RolloutProgress.ProtoReflect.Descriptor instead.
 func (*RolloutProgress) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{65}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *RolloutProgress) GetFrom() *Version {
@@ -6976,7 +7069,7 @@ type Version struct {
 
 func (x *Version) Reset() {
 	*x = Version{}
-	mi := &file_forestall_v1_types_proto_msgTypes[66]
+	mi := &file_forestall_v1_types_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6988,7 +7081,7 @@ func (x *Version) String() string {
 func (*Version) ProtoMessage() {}
 
 func (x *Version) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[66]
+	mi := &file_forestall_v1_types_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7001,7 +7094,7 @@ func (x *Version) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Version.ProtoReflect.Descriptor instead.
 func (*Version) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{66}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *Version) GetArtifact() string {
@@ -7032,7 +7125,7 @@ type Revisions struct {
 
 func (x *Revisions) Reset() {
 	*x = Revisions{}
-	mi := &file_forestall_v1_types_proto_msgTypes[67]
+	mi := &file_forestall_v1_types_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7044,7 +7137,7 @@ func (x *Revisions) String() string {
 func (*Revisions) ProtoMessage() {}
 
 func (x *Revisions) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[67]
+	mi := &file_forestall_v1_types_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7057,7 +7150,7 @@ func (x *Revisions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Revisions.ProtoReflect.Descriptor instead.
 func (*Revisions) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{67}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *Revisions) GetLatest() int32 {
@@ -7106,7 +7199,7 @@ type Revision struct {
 
 func (x *Revision) Reset() {
 	*x = Revision{}
-	mi := &file_forestall_v1_types_proto_msgTypes[68]
+	mi := &file_forestall_v1_types_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7118,7 +7211,7 @@ func (x *Revision) String() string {
 func (*Revision) ProtoMessage() {}
 
 func (x *Revision) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[68]
+	mi := &file_forestall_v1_types_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7131,7 +7224,7 @@ func (x *Revision) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Revision.ProtoReflect.Descriptor instead.
 func (*Revision) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{68}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *Revision) GetNumber() int32 {
@@ -7163,7 +7256,7 @@ type ManualFailover struct {
 
 func (x *ManualFailover) Reset() {
 	*x = ManualFailover{}
-	mi := &file_forestall_v1_types_proto_msgTypes[69]
+	mi := &file_forestall_v1_types_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7175,7 +7268,7 @@ func (x *ManualFailover) String() string {
 func (*ManualFailover) ProtoMessage() {}
 
 func (x *ManualFailover) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[69]
+	mi := &file_forestall_v1_types_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7188,7 +7281,7 @@ func (x *ManualFailover) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ManualFailover.ProtoReflect.Descriptor instead.
 func (*ManualFailover) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{69}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *ManualFailover) GetAcceptDataLoss() bool {
@@ -7229,7 +7322,7 @@ type RolloutSpec struct {
 
 func (x *RolloutSpec) Reset() {
 	*x = RolloutSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[70]
+	mi := &file_forestall_v1_types_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7241,7 +7334,7 @@ func (x *RolloutSpec) String() string {
 func (*RolloutSpec) ProtoMessage() {}
 
 func (x *RolloutSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[70]
+	mi := &file_forestall_v1_types_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7254,7 +7347,7 @@ func (x *RolloutSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RolloutSpec.ProtoReflect.Descriptor instead.
 func (*RolloutSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{70}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *RolloutSpec) GetArtifact() string {
@@ -7326,7 +7419,7 @@ type StepRecord struct {
 
 func (x *StepRecord) Reset() {
 	*x = StepRecord{}
-	mi := &file_forestall_v1_types_proto_msgTypes[71]
+	mi := &file_forestall_v1_types_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7338,7 +7431,7 @@ func (x *StepRecord) String() string {
 func (*StepRecord) ProtoMessage() {}
 
 func (x *StepRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[71]
+	mi := &file_forestall_v1_types_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7351,7 +7444,7 @@ func (x *StepRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepRecord.ProtoReflect.Descriptor instead.
 func (*StepRecord) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{71}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *StepRecord) GetName() string {
@@ -7401,7 +7494,7 @@ type Outcome struct {
 
 func (x *Outcome) Reset() {
 	*x = Outcome{}
-	mi := &file_forestall_v1_types_proto_msgTypes[72]
+	mi := &file_forestall_v1_types_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7413,7 +7506,7 @@ func (x *Outcome) String() string {
 func (*Outcome) ProtoMessage() {}
 
 func (x *Outcome) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[72]
+	mi := &file_forestall_v1_types_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7426,7 +7519,7 @@ func (x *Outcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Outcome.ProtoReflect.Descriptor instead.
 func (*Outcome) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{72}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *Outcome) GetLabel() string {
@@ -7489,7 +7582,7 @@ type Decision struct {
 
 func (x *Decision) Reset() {
 	*x = Decision{}
-	mi := &file_forestall_v1_types_proto_msgTypes[73]
+	mi := &file_forestall_v1_types_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7501,7 +7594,7 @@ func (x *Decision) String() string {
 func (*Decision) ProtoMessage() {}
 
 func (x *Decision) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[73]
+	mi := &file_forestall_v1_types_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7514,7 +7607,7 @@ func (x *Decision) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Decision.ProtoReflect.Descriptor instead.
 func (*Decision) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{73}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *Decision) GetId() string {
@@ -7698,7 +7791,7 @@ type Guard struct {
 
 func (x *Guard) Reset() {
 	*x = Guard{}
-	mi := &file_forestall_v1_types_proto_msgTypes[74]
+	mi := &file_forestall_v1_types_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7710,7 +7803,7 @@ func (x *Guard) String() string {
 func (*Guard) ProtoMessage() {}
 
 func (x *Guard) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[74]
+	mi := &file_forestall_v1_types_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7723,7 +7816,7 @@ func (x *Guard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Guard.ProtoReflect.Descriptor instead.
 func (*Guard) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{74}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *Guard) GetName() string {
@@ -7777,7 +7870,7 @@ type Hold struct {
 
 func (x *Hold) Reset() {
 	*x = Hold{}
-	mi := &file_forestall_v1_types_proto_msgTypes[75]
+	mi := &file_forestall_v1_types_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7789,7 +7882,7 @@ func (x *Hold) String() string {
 func (*Hold) ProtoMessage() {}
 
 func (x *Hold) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[75]
+	mi := &file_forestall_v1_types_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7802,7 +7895,7 @@ func (x *Hold) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Hold.ProtoReflect.Descriptor instead.
 func (*Hold) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{75}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *Hold) GetMode() string {
@@ -7873,7 +7966,7 @@ type Storm struct {
 
 func (x *Storm) Reset() {
 	*x = Storm{}
-	mi := &file_forestall_v1_types_proto_msgTypes[76]
+	mi := &file_forestall_v1_types_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7885,7 +7978,7 @@ func (x *Storm) String() string {
 func (*Storm) ProtoMessage() {}
 
 func (x *Storm) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[76]
+	mi := &file_forestall_v1_types_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7898,7 +7991,7 @@ func (x *Storm) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Storm.ProtoReflect.Descriptor instead.
 func (*Storm) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{76}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *Storm) GetEnvironment() string {
@@ -7952,7 +8045,7 @@ type Model struct {
 
 func (x *Model) Reset() {
 	*x = Model{}
-	mi := &file_forestall_v1_types_proto_msgTypes[77]
+	mi := &file_forestall_v1_types_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7964,7 +8057,7 @@ func (x *Model) String() string {
 func (*Model) ProtoMessage() {}
 
 func (x *Model) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[77]
+	mi := &file_forestall_v1_types_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7977,7 +8070,7 @@ func (x *Model) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Model.ProtoReflect.Descriptor instead.
 func (*Model) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{77}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *Model) GetVersion() string {
@@ -8092,7 +8185,7 @@ type Promotion struct {
 
 func (x *Promotion) Reset() {
 	*x = Promotion{}
-	mi := &file_forestall_v1_types_proto_msgTypes[78]
+	mi := &file_forestall_v1_types_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8104,7 +8197,7 @@ func (x *Promotion) String() string {
 func (*Promotion) ProtoMessage() {}
 
 func (x *Promotion) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[78]
+	mi := &file_forestall_v1_types_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8117,7 +8210,7 @@ func (x *Promotion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Promotion.ProtoReflect.Descriptor instead.
 func (*Promotion) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{78}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *Promotion) GetKnown() int32 {
@@ -8160,7 +8253,7 @@ type Tally struct {
 
 func (x *Tally) Reset() {
 	*x = Tally{}
-	mi := &file_forestall_v1_types_proto_msgTypes[79]
+	mi := &file_forestall_v1_types_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8172,7 +8265,7 @@ func (x *Tally) String() string {
 func (*Tally) ProtoMessage() {}
 
 func (x *Tally) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[79]
+	mi := &file_forestall_v1_types_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8185,7 +8278,7 @@ func (x *Tally) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Tally.ProtoReflect.Descriptor instead.
 func (*Tally) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{79}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *Tally) GetAlarms() int32 {
@@ -8271,7 +8364,7 @@ type Alarm struct {
 
 func (x *Alarm) Reset() {
 	*x = Alarm{}
-	mi := &file_forestall_v1_types_proto_msgTypes[80]
+	mi := &file_forestall_v1_types_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8283,7 +8376,7 @@ func (x *Alarm) String() string {
 func (*Alarm) ProtoMessage() {}
 
 func (x *Alarm) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[80]
+	mi := &file_forestall_v1_types_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8296,7 +8389,7 @@ func (x *Alarm) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Alarm.ProtoReflect.Descriptor instead.
 func (*Alarm) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{80}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *Alarm) GetId() string {
@@ -8387,7 +8480,7 @@ type Alert struct {
 
 func (x *Alert) Reset() {
 	*x = Alert{}
-	mi := &file_forestall_v1_types_proto_msgTypes[81]
+	mi := &file_forestall_v1_types_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8399,7 +8492,7 @@ func (x *Alert) String() string {
 func (*Alert) ProtoMessage() {}
 
 func (x *Alert) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[81]
+	mi := &file_forestall_v1_types_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8412,7 +8505,7 @@ func (x *Alert) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Alert.ProtoReflect.Descriptor instead.
 func (*Alert) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{81}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *Alert) GetName() string {
@@ -8491,7 +8584,7 @@ type Route struct {
 
 func (x *Route) Reset() {
 	*x = Route{}
-	mi := &file_forestall_v1_types_proto_msgTypes[82]
+	mi := &file_forestall_v1_types_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8503,7 +8596,7 @@ func (x *Route) String() string {
 func (*Route) ProtoMessage() {}
 
 func (x *Route) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[82]
+	mi := &file_forestall_v1_types_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8516,7 +8609,7 @@ func (x *Route) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Route.ProtoReflect.Descriptor instead.
 func (*Route) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{82}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *Route) GetGroup() string {
@@ -8568,7 +8661,7 @@ type Endpoint struct {
 
 func (x *Endpoint) Reset() {
 	*x = Endpoint{}
-	mi := &file_forestall_v1_types_proto_msgTypes[83]
+	mi := &file_forestall_v1_types_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8580,7 +8673,7 @@ func (x *Endpoint) String() string {
 func (*Endpoint) ProtoMessage() {}
 
 func (x *Endpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[83]
+	mi := &file_forestall_v1_types_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8593,7 +8686,7 @@ func (x *Endpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Endpoint.ProtoReflect.Descriptor instead.
 func (*Endpoint) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{83}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *Endpoint) GetResource() string {
@@ -8655,7 +8748,7 @@ type RouterStatus struct {
 
 func (x *RouterStatus) Reset() {
 	*x = RouterStatus{}
-	mi := &file_forestall_v1_types_proto_msgTypes[84]
+	mi := &file_forestall_v1_types_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8667,7 +8760,7 @@ func (x *RouterStatus) String() string {
 func (*RouterStatus) ProtoMessage() {}
 
 func (x *RouterStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[84]
+	mi := &file_forestall_v1_types_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8680,7 +8773,7 @@ func (x *RouterStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouterStatus.ProtoReflect.Descriptor instead.
 func (*RouterStatus) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{84}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *RouterStatus) GetGroup() string {
@@ -8759,7 +8852,7 @@ type ReadStatus struct {
 
 func (x *ReadStatus) Reset() {
 	*x = ReadStatus{}
-	mi := &file_forestall_v1_types_proto_msgTypes[85]
+	mi := &file_forestall_v1_types_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8771,7 +8864,7 @@ func (x *ReadStatus) String() string {
 func (*ReadStatus) ProtoMessage() {}
 
 func (x *ReadStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[85]
+	mi := &file_forestall_v1_types_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8784,7 +8877,7 @@ func (x *ReadStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadStatus.ProtoReflect.Descriptor instead.
 func (*ReadStatus) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{85}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *ReadStatus) GetResource() string {
@@ -8827,7 +8920,7 @@ type RouteFault struct {
 
 func (x *RouteFault) Reset() {
 	*x = RouteFault{}
-	mi := &file_forestall_v1_types_proto_msgTypes[86]
+	mi := &file_forestall_v1_types_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8839,7 +8932,7 @@ func (x *RouteFault) String() string {
 func (*RouteFault) ProtoMessage() {}
 
 func (x *RouteFault) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[86]
+	mi := &file_forestall_v1_types_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8852,7 +8945,7 @@ func (x *RouteFault) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouteFault.ProtoReflect.Descriptor instead.
 func (*RouteFault) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{86}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *RouteFault) GetGroup() string {
@@ -8895,7 +8988,7 @@ type EndpointStatus struct {
 
 func (x *EndpointStatus) Reset() {
 	*x = EndpointStatus{}
-	mi := &file_forestall_v1_types_proto_msgTypes[87]
+	mi := &file_forestall_v1_types_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8907,7 +9000,7 @@ func (x *EndpointStatus) String() string {
 func (*EndpointStatus) ProtoMessage() {}
 
 func (x *EndpointStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[87]
+	mi := &file_forestall_v1_types_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8920,7 +9013,7 @@ func (x *EndpointStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndpointStatus.ProtoReflect.Descriptor instead.
 func (*EndpointStatus) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{87}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *EndpointStatus) GetResource() string {
@@ -9014,7 +9107,7 @@ type Copies struct {
 
 func (x *Copies) Reset() {
 	*x = Copies{}
-	mi := &file_forestall_v1_types_proto_msgTypes[88]
+	mi := &file_forestall_v1_types_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9026,7 +9119,7 @@ func (x *Copies) String() string {
 func (*Copies) ProtoMessage() {}
 
 func (x *Copies) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[88]
+	mi := &file_forestall_v1_types_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9039,7 +9132,7 @@ func (x *Copies) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Copies.ProtoReflect.Descriptor instead.
 func (*Copies) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{88}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *Copies) GetTotal() uint64 {
@@ -9090,7 +9183,7 @@ type NeedlessMoves struct {
 
 func (x *NeedlessMoves) Reset() {
 	*x = NeedlessMoves{}
-	mi := &file_forestall_v1_types_proto_msgTypes[89]
+	mi := &file_forestall_v1_types_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9102,7 +9195,7 @@ func (x *NeedlessMoves) String() string {
 func (*NeedlessMoves) ProtoMessage() {}
 
 func (x *NeedlessMoves) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[89]
+	mi := &file_forestall_v1_types_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9115,7 +9208,7 @@ func (x *NeedlessMoves) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NeedlessMoves.ProtoReflect.Descriptor instead.
 func (*NeedlessMoves) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{89}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *NeedlessMoves) GetWatched() *durationpb.Duration {
@@ -9149,7 +9242,7 @@ type ThresholdMoves struct {
 
 func (x *ThresholdMoves) Reset() {
 	*x = ThresholdMoves{}
-	mi := &file_forestall_v1_types_proto_msgTypes[90]
+	mi := &file_forestall_v1_types_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9161,7 +9254,7 @@ func (x *ThresholdMoves) String() string {
 func (*ThresholdMoves) ProtoMessage() {}
 
 func (x *ThresholdMoves) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[90]
+	mi := &file_forestall_v1_types_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9174,7 +9267,7 @@ func (x *ThresholdMoves) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ThresholdMoves.ProtoReflect.Descriptor instead.
 func (*ThresholdMoves) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{90}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *ThresholdMoves) GetPercent() int32 {
@@ -9203,7 +9296,7 @@ type NearWork struct {
 
 func (x *NearWork) Reset() {
 	*x = NearWork{}
-	mi := &file_forestall_v1_types_proto_msgTypes[91]
+	mi := &file_forestall_v1_types_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9215,7 +9308,7 @@ func (x *NearWork) String() string {
 func (*NearWork) ProtoMessage() {}
 
 func (x *NearWork) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[91]
+	mi := &file_forestall_v1_types_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9228,7 +9321,7 @@ func (x *NearWork) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NearWork.ProtoReflect.Descriptor instead.
 func (*NearWork) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{91}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *NearWork) GetEnvironment() string {
@@ -9258,7 +9351,7 @@ type LostWeight struct {
 
 func (x *LostWeight) Reset() {
 	*x = LostWeight{}
-	mi := &file_forestall_v1_types_proto_msgTypes[92]
+	mi := &file_forestall_v1_types_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9270,7 +9363,7 @@ func (x *LostWeight) String() string {
 func (*LostWeight) ProtoMessage() {}
 
 func (x *LostWeight) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[92]
+	mi := &file_forestall_v1_types_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9283,7 +9376,7 @@ func (x *LostWeight) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LostWeight.ProtoReflect.Descriptor instead.
 func (*LostWeight) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{92}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *LostWeight) GetNode() string {
@@ -9334,7 +9427,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_forestall_v1_types_proto_msgTypes[93]
+	mi := &file_forestall_v1_types_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9346,7 +9439,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[93]
+	mi := &file_forestall_v1_types_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9359,7 +9452,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{93}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *Event) GetIndex() uint64 {
@@ -9465,7 +9558,7 @@ type Server struct {
 
 func (x *Server) Reset() {
 	*x = Server{}
-	mi := &file_forestall_v1_types_proto_msgTypes[94]
+	mi := &file_forestall_v1_types_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9477,7 +9570,7 @@ func (x *Server) String() string {
 func (*Server) ProtoMessage() {}
 
 func (x *Server) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[94]
+	mi := &file_forestall_v1_types_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9490,7 +9583,7 @@ func (x *Server) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Server.ProtoReflect.Descriptor instead.
 func (*Server) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{94}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *Server) GetId() string {
@@ -9582,7 +9675,7 @@ type JoinToken struct {
 
 func (x *JoinToken) Reset() {
 	*x = JoinToken{}
-	mi := &file_forestall_v1_types_proto_msgTypes[95]
+	mi := &file_forestall_v1_types_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9594,7 +9687,7 @@ func (x *JoinToken) String() string {
 func (*JoinToken) ProtoMessage() {}
 
 func (x *JoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[95]
+	mi := &file_forestall_v1_types_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9607,7 +9700,7 @@ func (x *JoinToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinToken.ProtoReflect.Descriptor instead.
 func (*JoinToken) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{95}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *JoinToken) GetId() string {
@@ -9700,7 +9793,7 @@ type Grant struct {
 
 func (x *Grant) Reset() {
 	*x = Grant{}
-	mi := &file_forestall_v1_types_proto_msgTypes[96]
+	mi := &file_forestall_v1_types_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9712,7 +9805,7 @@ func (x *Grant) String() string {
 func (*Grant) ProtoMessage() {}
 
 func (x *Grant) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[96]
+	mi := &file_forestall_v1_types_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9725,7 +9818,7 @@ func (x *Grant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grant.ProtoReflect.Descriptor instead.
 func (*Grant) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{96}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *Grant) GetName() string {
@@ -9774,7 +9867,7 @@ type Protection struct {
 
 func (x *Protection) Reset() {
 	*x = Protection{}
-	mi := &file_forestall_v1_types_proto_msgTypes[97]
+	mi := &file_forestall_v1_types_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9786,7 +9879,7 @@ func (x *Protection) String() string {
 func (*Protection) ProtoMessage() {}
 
 func (x *Protection) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[97]
+	mi := &file_forestall_v1_types_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9799,7 +9892,7 @@ func (x *Protection) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Protection.ProtoReflect.Descriptor instead.
 func (*Protection) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{97}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *Protection) GetState() string {
@@ -9872,7 +9965,7 @@ type ProtectionLevel struct {
 
 func (x *ProtectionLevel) Reset() {
 	*x = ProtectionLevel{}
-	mi := &file_forestall_v1_types_proto_msgTypes[98]
+	mi := &file_forestall_v1_types_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9884,7 +9977,7 @@ func (x *ProtectionLevel) String() string {
 func (*ProtectionLevel) ProtoMessage() {}
 
 func (x *ProtectionLevel) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[98]
+	mi := &file_forestall_v1_types_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9897,7 +9990,7 @@ func (x *ProtectionLevel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProtectionLevel.ProtoReflect.Descriptor instead.
 func (*ProtectionLevel) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{98}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *ProtectionLevel) GetState() string {
@@ -9951,7 +10044,7 @@ type Replication struct {
 
 func (x *Replication) Reset() {
 	*x = Replication{}
-	mi := &file_forestall_v1_types_proto_msgTypes[99]
+	mi := &file_forestall_v1_types_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9963,7 +10056,7 @@ func (x *Replication) String() string {
 func (*Replication) ProtoMessage() {}
 
 func (x *Replication) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[99]
+	mi := &file_forestall_v1_types_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9976,7 +10069,7 @@ func (x *Replication) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replication.ProtoReflect.Descriptor instead.
 func (*Replication) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{99}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *Replication) GetRole() string {
@@ -10040,7 +10133,7 @@ type ConfigState struct {
 
 func (x *ConfigState) Reset() {
 	*x = ConfigState{}
-	mi := &file_forestall_v1_types_proto_msgTypes[100]
+	mi := &file_forestall_v1_types_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10052,7 +10145,7 @@ func (x *ConfigState) String() string {
 func (*ConfigState) ProtoMessage() {}
 
 func (x *ConfigState) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[100]
+	mi := &file_forestall_v1_types_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10065,7 +10158,7 @@ func (x *ConfigState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConfigState.ProtoReflect.Descriptor instead.
 func (*ConfigState) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{100}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *ConfigState) GetSpec() string {
@@ -10101,7 +10194,7 @@ type PendingChange struct {
 
 func (x *PendingChange) Reset() {
 	*x = PendingChange{}
-	mi := &file_forestall_v1_types_proto_msgTypes[101]
+	mi := &file_forestall_v1_types_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10113,7 +10206,7 @@ func (x *PendingChange) String() string {
 func (*PendingChange) ProtoMessage() {}
 
 func (x *PendingChange) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[101]
+	mi := &file_forestall_v1_types_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10126,7 +10219,7 @@ func (x *PendingChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PendingChange.ProtoReflect.Descriptor instead.
 func (*PendingChange) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{101}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *PendingChange) GetField() string {
@@ -10165,7 +10258,7 @@ type SpecChange struct {
 
 func (x *SpecChange) Reset() {
 	*x = SpecChange{}
-	mi := &file_forestall_v1_types_proto_msgTypes[102]
+	mi := &file_forestall_v1_types_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10177,7 +10270,7 @@ func (x *SpecChange) String() string {
 func (*SpecChange) ProtoMessage() {}
 
 func (x *SpecChange) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[102]
+	mi := &file_forestall_v1_types_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10190,7 +10283,7 @@ func (x *SpecChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SpecChange.ProtoReflect.Descriptor instead.
 func (*SpecChange) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{102}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *SpecChange) GetField() string {
@@ -10231,7 +10324,7 @@ type AccessScope struct {
 
 func (x *AccessScope) Reset() {
 	*x = AccessScope{}
-	mi := &file_forestall_v1_types_proto_msgTypes[103]
+	mi := &file_forestall_v1_types_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10243,7 +10336,7 @@ func (x *AccessScope) String() string {
 func (*AccessScope) ProtoMessage() {}
 
 func (x *AccessScope) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[103]
+	mi := &file_forestall_v1_types_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10256,7 +10349,7 @@ func (x *AccessScope) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessScope.ProtoReflect.Descriptor instead.
 func (*AccessScope) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{103}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *AccessScope) GetRoles() []*RoleBinding {
@@ -10278,7 +10371,7 @@ type RoleBinding struct {
 
 func (x *RoleBinding) Reset() {
 	*x = RoleBinding{}
-	mi := &file_forestall_v1_types_proto_msgTypes[104]
+	mi := &file_forestall_v1_types_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10290,7 +10383,7 @@ func (x *RoleBinding) String() string {
 func (*RoleBinding) ProtoMessage() {}
 
 func (x *RoleBinding) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[104]
+	mi := &file_forestall_v1_types_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10303,7 +10396,7 @@ func (x *RoleBinding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RoleBinding.ProtoReflect.Descriptor instead.
 func (*RoleBinding) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{104}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *RoleBinding) GetRole() string {
@@ -10358,7 +10451,7 @@ type LibvirtSpec struct {
 
 func (x *LibvirtSpec) Reset() {
 	*x = LibvirtSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[105]
+	mi := &file_forestall_v1_types_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10370,7 +10463,7 @@ func (x *LibvirtSpec) String() string {
 func (*LibvirtSpec) ProtoMessage() {}
 
 func (x *LibvirtSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[105]
+	mi := &file_forestall_v1_types_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10383,7 +10476,7 @@ func (x *LibvirtSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LibvirtSpec.ProtoReflect.Descriptor instead.
 func (*LibvirtSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{105}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *LibvirtSpec) GetUri() string {
@@ -10552,7 +10645,7 @@ type LibvirtAdopt struct {
 
 func (x *LibvirtAdopt) Reset() {
 	*x = LibvirtAdopt{}
-	mi := &file_forestall_v1_types_proto_msgTypes[106]
+	mi := &file_forestall_v1_types_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10564,7 +10657,7 @@ func (x *LibvirtAdopt) String() string {
 func (*LibvirtAdopt) ProtoMessage() {}
 
 func (x *LibvirtAdopt) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[106]
+	mi := &file_forestall_v1_types_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10577,7 +10670,7 @@ func (x *LibvirtAdopt) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LibvirtAdopt.ProtoReflect.Descriptor instead.
 func (*LibvirtAdopt) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{106}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *LibvirtAdopt) GetNode() string {
@@ -10612,7 +10705,7 @@ type VMSize struct {
 
 func (x *VMSize) Reset() {
 	*x = VMSize{}
-	mi := &file_forestall_v1_types_proto_msgTypes[107]
+	mi := &file_forestall_v1_types_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10624,7 +10717,7 @@ func (x *VMSize) String() string {
 func (*VMSize) ProtoMessage() {}
 
 func (x *VMSize) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[107]
+	mi := &file_forestall_v1_types_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10637,7 +10730,7 @@ func (x *VMSize) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VMSize.ProtoReflect.Descriptor instead.
 func (*VMSize) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{107}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *VMSize) GetCpus() int32 {
@@ -10673,7 +10766,7 @@ type MigrationSpec struct {
 
 func (x *MigrationSpec) Reset() {
 	*x = MigrationSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[108]
+	mi := &file_forestall_v1_types_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10685,7 +10778,7 @@ func (x *MigrationSpec) String() string {
 func (*MigrationSpec) ProtoMessage() {}
 
 func (x *MigrationSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[108]
+	mi := &file_forestall_v1_types_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10698,7 +10791,7 @@ func (x *MigrationSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MigrationSpec.ProtoReflect.Descriptor instead.
 func (*MigrationSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{108}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *MigrationSpec) GetUri() string {
@@ -10784,7 +10877,7 @@ type VMInfo struct {
 
 func (x *VMInfo) Reset() {
 	*x = VMInfo{}
-	mi := &file_forestall_v1_types_proto_msgTypes[109]
+	mi := &file_forestall_v1_types_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10796,7 +10889,7 @@ func (x *VMInfo) String() string {
 func (*VMInfo) ProtoMessage() {}
 
 func (x *VMInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[109]
+	mi := &file_forestall_v1_types_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10809,7 +10902,7 @@ func (x *VMInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VMInfo.ProtoReflect.Descriptor instead.
 func (*VMInfo) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{109}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *VMInfo) GetDomain() string {
@@ -10855,7 +10948,7 @@ type VMTask struct {
 
 func (x *VMTask) Reset() {
 	*x = VMTask{}
-	mi := &file_forestall_v1_types_proto_msgTypes[110]
+	mi := &file_forestall_v1_types_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10867,7 +10960,7 @@ func (x *VMTask) String() string {
 func (*VMTask) ProtoMessage() {}
 
 func (x *VMTask) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[110]
+	mi := &file_forestall_v1_types_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10880,7 +10973,7 @@ func (x *VMTask) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VMTask.ProtoReflect.Descriptor instead.
 func (*VMTask) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{110}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *VMTask) GetDefinition() string {
@@ -10938,7 +11031,7 @@ type RemedySpec struct {
 
 func (x *RemedySpec) Reset() {
 	*x = RemedySpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[111]
+	mi := &file_forestall_v1_types_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10950,7 +11043,7 @@ func (x *RemedySpec) String() string {
 func (*RemedySpec) ProtoMessage() {}
 
 func (x *RemedySpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[111]
+	mi := &file_forestall_v1_types_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10963,7 +11056,7 @@ func (x *RemedySpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemedySpec.ProtoReflect.Descriptor instead.
 func (*RemedySpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{111}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *RemedySpec) GetSignal() string {
@@ -11011,7 +11104,7 @@ type RemedyAttempt struct {
 
 func (x *RemedyAttempt) Reset() {
 	*x = RemedyAttempt{}
-	mi := &file_forestall_v1_types_proto_msgTypes[112]
+	mi := &file_forestall_v1_types_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11023,7 +11116,7 @@ func (x *RemedyAttempt) String() string {
 func (*RemedyAttempt) ProtoMessage() {}
 
 func (x *RemedyAttempt) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[112]
+	mi := &file_forestall_v1_types_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11036,7 +11129,7 @@ func (x *RemedyAttempt) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemedyAttempt.ProtoReflect.Descriptor instead.
 func (*RemedyAttempt) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{112}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *RemedyAttempt) GetSignal() string {
@@ -11107,7 +11200,7 @@ type PgBackRestSpec struct {
 
 func (x *PgBackRestSpec) Reset() {
 	*x = PgBackRestSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[113]
+	mi := &file_forestall_v1_types_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11119,7 +11212,7 @@ func (x *PgBackRestSpec) String() string {
 func (*PgBackRestSpec) ProtoMessage() {}
 
 func (x *PgBackRestSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[113]
+	mi := &file_forestall_v1_types_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11132,7 +11225,7 @@ func (x *PgBackRestSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PgBackRestSpec.ProtoReflect.Descriptor instead.
 func (*PgBackRestSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{113}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *PgBackRestSpec) GetStanza() string {
@@ -11167,7 +11260,7 @@ type RestoreSpec struct {
 
 func (x *RestoreSpec) Reset() {
 	*x = RestoreSpec{}
-	mi := &file_forestall_v1_types_proto_msgTypes[114]
+	mi := &file_forestall_v1_types_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11179,7 +11272,7 @@ func (x *RestoreSpec) String() string {
 func (*RestoreSpec) ProtoMessage() {}
 
 func (x *RestoreSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[114]
+	mi := &file_forestall_v1_types_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11192,7 +11285,7 @@ func (x *RestoreSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreSpec.ProtoReflect.Descriptor instead.
 func (*RestoreSpec) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{114}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *RestoreSpec) GetFrom() *PgBackRestSpec {
@@ -11223,7 +11316,7 @@ type RestoreTarget struct {
 
 func (x *RestoreTarget) Reset() {
 	*x = RestoreTarget{}
-	mi := &file_forestall_v1_types_proto_msgTypes[115]
+	mi := &file_forestall_v1_types_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11235,7 +11328,7 @@ func (x *RestoreTarget) String() string {
 func (*RestoreTarget) ProtoMessage() {}
 
 func (x *RestoreTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_forestall_v1_types_proto_msgTypes[115]
+	mi := &file_forestall_v1_types_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11248,7 +11341,7 @@ func (x *RestoreTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreTarget.ProtoReflect.Descriptor instead.
 func (*RestoreTarget) Descriptor() ([]byte, []int) {
-	return file_forestall_v1_types_proto_rawDescGZIP(), []int{115}
+	return file_forestall_v1_types_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *RestoreTarget) GetTime() string {
@@ -11339,7 +11432,7 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\bkey_name\x18\x06 \x01(\tR\akeyName\x12\x1a\n" +
 	"\bendpoint\x18\a \x01(\tR\bendpoint\x12'\n" +
 	"\x0flaunch_template\x18\b \x01(\tR\x0elaunchTemplate\x12\x18\n" +
-	"\asubnets\x18\t \x03(\tR\asubnets\"\xdc\x06\n" +
+	"\asubnets\x18\t \x03(\tR\asubnets\"\xac\a\n" +
 	"\x04Node\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12 \n" +
 	"\venvironment\x18\x02 \x01(\tR\venvironment\x12\x18\n" +
@@ -11368,12 +11461,23 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\brecovery\x18\x1e \x01(\tR\brecovery\x12*\n" +
 	"\x04risk\x18x \x01(\v2\x16.forestall.v1.NodeRiskR\x04risk\x127\n" +
 	"\x06labels\x18\xd4\x02 \x03(\v2\x1e.forestall.v1.Node.LabelsEntryR\x06labels\x12$\n" +
-	"\rshutting_down\x18\xc0\x02 \x01(\bR\fshuttingDown\x1a9\n" +
+	"\rshutting_down\x18\xc0\x02 \x01(\bR\fshuttingDown\x12\x1e\n" +
+	"\n" +
+	"used_slots\x18\x90\x03 \x01(\x05R\tusedSlots\x12.\n" +
+	"\x05usage\x18\x91\x03 \x01(\v2\x17.forestall.v1.NodeUsageR\x05usage\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\f\n" +
 	"\n" +
-	"_connected\"\x8f\t\n" +
+	"_connected\"\xc4\x01\n" +
+	"\tNodeUsage\x12\x15\n" +
+	"\x03cpu\x18\x01 \x01(\x01H\x00R\x03cpu\x88\x01\x01\x12!\n" +
+	"\fmemory_bytes\x18\x02 \x01(\x01R\vmemoryBytes\x12,\n" +
+	"\x12memory_total_bytes\x18\x03 \x01(\x01R\x10memoryTotalBytes\x12\x1d\n" +
+	"\n" +
+	"disk_bytes\x18\x04 \x01(\x01R\tdiskBytes\x12(\n" +
+	"\x10disk_total_bytes\x18\x05 \x01(\x01R\x0ediskTotalBytesB\x06\n" +
+	"\x04_cpu\"\x8f\t\n" +
 	"\tGroupSpec\x12\x16\n" +
 	"\x06schema\x18\x01 \x01(\tR\x06schema\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\tR\x02id\x12\x12\n" +
@@ -12451,7 +12555,7 @@ func file_forestall_v1_types_proto_rawDescGZIP() []byte {
 	return file_forestall_v1_types_proto_rawDescData
 }
 
-var file_forestall_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 127)
+var file_forestall_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 128)
 var file_forestall_v1_types_proto_goTypes = []any{
 	(*Environment)(nil),           // 0: forestall.v1.Environment
 	(*HostProvider)(nil),          // 1: forestall.v1.HostProvider
@@ -12459,367 +12563,369 @@ var file_forestall_v1_types_proto_goTypes = []any{
 	(*LibvirtProvider)(nil),       // 3: forestall.v1.LibvirtProvider
 	(*EC2Provider)(nil),           // 4: forestall.v1.EC2Provider
 	(*Node)(nil),                  // 5: forestall.v1.Node
-	(*GroupSpec)(nil),             // 6: forestall.v1.GroupSpec
-	(*MonitoringSpec)(nil),        // 7: forestall.v1.MonitoringSpec
-	(*MonitoringSignal)(nil),      // 8: forestall.v1.MonitoringSignal
-	(*MonitoringAlert)(nil),       // 9: forestall.v1.MonitoringAlert
-	(*UnitMove)(nil),              // 10: forestall.v1.UnitMove
-	(*ProcessSpec)(nil),           // 11: forestall.v1.ProcessSpec
-	(*PostgresSpec)(nil),          // 12: forestall.v1.PostgresSpec
-	(*AdoptSpec)(nil),             // 13: forestall.v1.AdoptSpec
-	(*RedisSpec)(nil),             // 14: forestall.v1.RedisSpec
-	(*RedisTLS)(nil),              // 15: forestall.v1.RedisTLS
-	(*RedisAdoptSpec)(nil),        // 16: forestall.v1.RedisAdoptSpec
-	(*ExternalSpec)(nil),          // 17: forestall.v1.ExternalSpec
-	(*ExternalEndpoint)(nil),      // 18: forestall.v1.ExternalEndpoint
-	(*SNMPSpec)(nil),              // 19: forestall.v1.SNMPSpec
-	(*SystemdSpec)(nil),           // 20: forestall.v1.SystemdSpec
-	(*SystemdUnit)(nil),           // 21: forestall.v1.SystemdUnit
-	(*RedisUser)(nil),             // 22: forestall.v1.RedisUser
-	(*Limits)(nil),                // 23: forestall.v1.Limits
-	(*HTTPCheck)(nil),             // 24: forestall.v1.HTTPCheck
-	(*MetricsSpec)(nil),           // 25: forestall.v1.MetricsSpec
-	(*MetricLimit)(nil),           // 26: forestall.v1.MetricLimit
-	(*ProbeSpec)(nil),             // 27: forestall.v1.ProbeSpec
-	(*ListenSpec)(nil),            // 28: forestall.v1.ListenSpec
-	(*ReadOnlySpec)(nil),          // 29: forestall.v1.ReadOnlySpec
-	(*RoleChecksSpec)(nil),        // 30: forestall.v1.RoleChecksSpec
-	(*StandbyRule)(nil),           // 31: forestall.v1.StandbyRule
-	(*HostSelector)(nil),          // 32: forestall.v1.HostSelector
-	(*StandbyOptions)(nil),        // 33: forestall.v1.StandbyOptions
-	(*StandbyWhen)(nil),           // 34: forestall.v1.StandbyWhen
-	(*StandbyMinimum)(nil),        // 35: forestall.v1.StandbyMinimum
-	(*Policy)(nil),                // 36: forestall.v1.Policy
-	(*Suspicion)(nil),             // 37: forestall.v1.Suspicion
-	(*OnFailure)(nil),             // 38: forestall.v1.OnFailure
-	(*Canary)(nil),                // 39: forestall.v1.Canary
-	(*Ramp)(nil),                  // 40: forestall.v1.Ramp
-	(*FailbackPolicy)(nil),        // 41: forestall.v1.FailbackPolicy
-	(*Benefit)(nil),               // 42: forestall.v1.Benefit
-	(*Window)(nil),                // 43: forestall.v1.Window
-	(*Group)(nil),                 // 44: forestall.v1.Group
-	(*ReadEndpoint)(nil),          // 45: forestall.v1.ReadEndpoint
-	(*Recovery)(nil),              // 46: forestall.v1.Recovery
-	(*Found)(nil),                 // 47: forestall.v1.Found
-	(*SyncState)(nil),             // 48: forestall.v1.SyncState
-	(*ControlLoss)(nil),           // 49: forestall.v1.ControlLoss
-	(*Resource)(nil),              // 50: forestall.v1.Resource
-	(*Evidence)(nil),              // 51: forestall.v1.Evidence
-	(*Forecast)(nil),              // 52: forestall.v1.Forecast
-	(*FailureScore)(nil),          // 53: forestall.v1.FailureScore
-	(*NodeRisk)(nil),              // 54: forestall.v1.NodeRisk
-	(*WatchedSeries)(nil),         // 55: forestall.v1.WatchedSeries
-	(*HostReport)(nil),            // 56: forestall.v1.HostReport
-	(*ShadowScore)(nil),           // 57: forestall.v1.ShadowScore
-	(*Contribution)(nil),          // 58: forestall.v1.Contribution
-	(*Observed)(nil),              // 59: forestall.v1.Observed
-	(*BrokenGlass)(nil),           // 60: forestall.v1.BrokenGlass
-	(*DataState)(nil),             // 61: forestall.v1.DataState
-	(*Synchrony)(nil),             // 62: forestall.v1.Synchrony
-	(*Position)(nil),              // 63: forestall.v1.Position
-	(*Operation)(nil),             // 64: forestall.v1.Operation
-	(*RolloutProgress)(nil),       // 65: forestall.v1.RolloutProgress
-	(*Version)(nil),               // 66: forestall.v1.Version
-	(*Revisions)(nil),             // 67: forestall.v1.Revisions
-	(*Revision)(nil),              // 68: forestall.v1.Revision
-	(*ManualFailover)(nil),        // 69: forestall.v1.ManualFailover
-	(*RolloutSpec)(nil),           // 70: forestall.v1.RolloutSpec
-	(*StepRecord)(nil),            // 71: forestall.v1.StepRecord
-	(*Outcome)(nil),               // 72: forestall.v1.Outcome
-	(*Decision)(nil),              // 73: forestall.v1.Decision
-	(*Guard)(nil),                 // 74: forestall.v1.Guard
-	(*Hold)(nil),                  // 75: forestall.v1.Hold
-	(*Storm)(nil),                 // 76: forestall.v1.Storm
-	(*Model)(nil),                 // 77: forestall.v1.Model
-	(*Promotion)(nil),             // 78: forestall.v1.Promotion
-	(*Tally)(nil),                 // 79: forestall.v1.Tally
-	(*Alarm)(nil),                 // 80: forestall.v1.Alarm
-	(*Alert)(nil),                 // 81: forestall.v1.Alert
-	(*Route)(nil),                 // 82: forestall.v1.Route
-	(*Endpoint)(nil),              // 83: forestall.v1.Endpoint
-	(*RouterStatus)(nil),          // 84: forestall.v1.RouterStatus
-	(*ReadStatus)(nil),            // 85: forestall.v1.ReadStatus
-	(*RouteFault)(nil),            // 86: forestall.v1.RouteFault
-	(*EndpointStatus)(nil),        // 87: forestall.v1.EndpointStatus
-	(*Copies)(nil),                // 88: forestall.v1.Copies
-	(*NeedlessMoves)(nil),         // 89: forestall.v1.NeedlessMoves
-	(*ThresholdMoves)(nil),        // 90: forestall.v1.ThresholdMoves
-	(*NearWork)(nil),              // 91: forestall.v1.NearWork
-	(*LostWeight)(nil),            // 92: forestall.v1.LostWeight
-	(*Event)(nil),                 // 93: forestall.v1.Event
-	(*Server)(nil),                // 94: forestall.v1.Server
-	(*JoinToken)(nil),             // 95: forestall.v1.JoinToken
-	(*Grant)(nil),                 // 96: forestall.v1.Grant
-	(*Protection)(nil),            // 97: forestall.v1.Protection
-	(*ProtectionLevel)(nil),       // 98: forestall.v1.ProtectionLevel
-	(*Replication)(nil),           // 99: forestall.v1.Replication
-	(*ConfigState)(nil),           // 100: forestall.v1.ConfigState
-	(*PendingChange)(nil),         // 101: forestall.v1.PendingChange
-	(*SpecChange)(nil),            // 102: forestall.v1.SpecChange
-	(*AccessScope)(nil),           // 103: forestall.v1.AccessScope
-	(*RoleBinding)(nil),           // 104: forestall.v1.RoleBinding
-	(*LibvirtSpec)(nil),           // 105: forestall.v1.LibvirtSpec
-	(*LibvirtAdopt)(nil),          // 106: forestall.v1.LibvirtAdopt
-	(*VMSize)(nil),                // 107: forestall.v1.VMSize
-	(*MigrationSpec)(nil),         // 108: forestall.v1.MigrationSpec
-	(*VMInfo)(nil),                // 109: forestall.v1.VMInfo
-	(*VMTask)(nil),                // 110: forestall.v1.VMTask
-	(*RemedySpec)(nil),            // 111: forestall.v1.RemedySpec
-	(*RemedyAttempt)(nil),         // 112: forestall.v1.RemedyAttempt
-	(*PgBackRestSpec)(nil),        // 113: forestall.v1.PgBackRestSpec
-	(*RestoreSpec)(nil),           // 114: forestall.v1.RestoreSpec
-	(*RestoreTarget)(nil),         // 115: forestall.v1.RestoreTarget
-	nil,                           // 116: forestall.v1.Node.LabelsEntry
-	nil,                           // 117: forestall.v1.MonitoringSignal.AttributesEntry
-	nil,                           // 118: forestall.v1.MonitoringAlert.LabelsEntry
-	nil,                           // 119: forestall.v1.ProcessSpec.EnvEntry
-	nil,                           // 120: forestall.v1.PostgresSpec.SettingsEntry
-	nil,                           // 121: forestall.v1.RedisSpec.SettingsEntry
-	nil,                           // 122: forestall.v1.ProbeSpec.OptionsEntry
-	nil,                           // 123: forestall.v1.HostSelector.LabelsEntry
-	nil,                           // 124: forestall.v1.Policy.AutonomyForEntry
-	nil,                           // 125: forestall.v1.Operation.WeightsEntry
-	nil,                           // 126: forestall.v1.LibvirtSpec.SizesEntry
-	(*durationpb.Duration)(nil),   // 127: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil), // 128: google.protobuf.Timestamp
-	(*structpb.Struct)(nil),       // 129: google.protobuf.Struct
+	(*NodeUsage)(nil),             // 6: forestall.v1.NodeUsage
+	(*GroupSpec)(nil),             // 7: forestall.v1.GroupSpec
+	(*MonitoringSpec)(nil),        // 8: forestall.v1.MonitoringSpec
+	(*MonitoringSignal)(nil),      // 9: forestall.v1.MonitoringSignal
+	(*MonitoringAlert)(nil),       // 10: forestall.v1.MonitoringAlert
+	(*UnitMove)(nil),              // 11: forestall.v1.UnitMove
+	(*ProcessSpec)(nil),           // 12: forestall.v1.ProcessSpec
+	(*PostgresSpec)(nil),          // 13: forestall.v1.PostgresSpec
+	(*AdoptSpec)(nil),             // 14: forestall.v1.AdoptSpec
+	(*RedisSpec)(nil),             // 15: forestall.v1.RedisSpec
+	(*RedisTLS)(nil),              // 16: forestall.v1.RedisTLS
+	(*RedisAdoptSpec)(nil),        // 17: forestall.v1.RedisAdoptSpec
+	(*ExternalSpec)(nil),          // 18: forestall.v1.ExternalSpec
+	(*ExternalEndpoint)(nil),      // 19: forestall.v1.ExternalEndpoint
+	(*SNMPSpec)(nil),              // 20: forestall.v1.SNMPSpec
+	(*SystemdSpec)(nil),           // 21: forestall.v1.SystemdSpec
+	(*SystemdUnit)(nil),           // 22: forestall.v1.SystemdUnit
+	(*RedisUser)(nil),             // 23: forestall.v1.RedisUser
+	(*Limits)(nil),                // 24: forestall.v1.Limits
+	(*HTTPCheck)(nil),             // 25: forestall.v1.HTTPCheck
+	(*MetricsSpec)(nil),           // 26: forestall.v1.MetricsSpec
+	(*MetricLimit)(nil),           // 27: forestall.v1.MetricLimit
+	(*ProbeSpec)(nil),             // 28: forestall.v1.ProbeSpec
+	(*ListenSpec)(nil),            // 29: forestall.v1.ListenSpec
+	(*ReadOnlySpec)(nil),          // 30: forestall.v1.ReadOnlySpec
+	(*RoleChecksSpec)(nil),        // 31: forestall.v1.RoleChecksSpec
+	(*StandbyRule)(nil),           // 32: forestall.v1.StandbyRule
+	(*HostSelector)(nil),          // 33: forestall.v1.HostSelector
+	(*StandbyOptions)(nil),        // 34: forestall.v1.StandbyOptions
+	(*StandbyWhen)(nil),           // 35: forestall.v1.StandbyWhen
+	(*StandbyMinimum)(nil),        // 36: forestall.v1.StandbyMinimum
+	(*Policy)(nil),                // 37: forestall.v1.Policy
+	(*Suspicion)(nil),             // 38: forestall.v1.Suspicion
+	(*OnFailure)(nil),             // 39: forestall.v1.OnFailure
+	(*Canary)(nil),                // 40: forestall.v1.Canary
+	(*Ramp)(nil),                  // 41: forestall.v1.Ramp
+	(*FailbackPolicy)(nil),        // 42: forestall.v1.FailbackPolicy
+	(*Benefit)(nil),               // 43: forestall.v1.Benefit
+	(*Window)(nil),                // 44: forestall.v1.Window
+	(*Group)(nil),                 // 45: forestall.v1.Group
+	(*ReadEndpoint)(nil),          // 46: forestall.v1.ReadEndpoint
+	(*Recovery)(nil),              // 47: forestall.v1.Recovery
+	(*Found)(nil),                 // 48: forestall.v1.Found
+	(*SyncState)(nil),             // 49: forestall.v1.SyncState
+	(*ControlLoss)(nil),           // 50: forestall.v1.ControlLoss
+	(*Resource)(nil),              // 51: forestall.v1.Resource
+	(*Evidence)(nil),              // 52: forestall.v1.Evidence
+	(*Forecast)(nil),              // 53: forestall.v1.Forecast
+	(*FailureScore)(nil),          // 54: forestall.v1.FailureScore
+	(*NodeRisk)(nil),              // 55: forestall.v1.NodeRisk
+	(*WatchedSeries)(nil),         // 56: forestall.v1.WatchedSeries
+	(*HostReport)(nil),            // 57: forestall.v1.HostReport
+	(*ShadowScore)(nil),           // 58: forestall.v1.ShadowScore
+	(*Contribution)(nil),          // 59: forestall.v1.Contribution
+	(*Observed)(nil),              // 60: forestall.v1.Observed
+	(*BrokenGlass)(nil),           // 61: forestall.v1.BrokenGlass
+	(*DataState)(nil),             // 62: forestall.v1.DataState
+	(*Synchrony)(nil),             // 63: forestall.v1.Synchrony
+	(*Position)(nil),              // 64: forestall.v1.Position
+	(*Operation)(nil),             // 65: forestall.v1.Operation
+	(*RolloutProgress)(nil),       // 66: forestall.v1.RolloutProgress
+	(*Version)(nil),               // 67: forestall.v1.Version
+	(*Revisions)(nil),             // 68: forestall.v1.Revisions
+	(*Revision)(nil),              // 69: forestall.v1.Revision
+	(*ManualFailover)(nil),        // 70: forestall.v1.ManualFailover
+	(*RolloutSpec)(nil),           // 71: forestall.v1.RolloutSpec
+	(*StepRecord)(nil),            // 72: forestall.v1.StepRecord
+	(*Outcome)(nil),               // 73: forestall.v1.Outcome
+	(*Decision)(nil),              // 74: forestall.v1.Decision
+	(*Guard)(nil),                 // 75: forestall.v1.Guard
+	(*Hold)(nil),                  // 76: forestall.v1.Hold
+	(*Storm)(nil),                 // 77: forestall.v1.Storm
+	(*Model)(nil),                 // 78: forestall.v1.Model
+	(*Promotion)(nil),             // 79: forestall.v1.Promotion
+	(*Tally)(nil),                 // 80: forestall.v1.Tally
+	(*Alarm)(nil),                 // 81: forestall.v1.Alarm
+	(*Alert)(nil),                 // 82: forestall.v1.Alert
+	(*Route)(nil),                 // 83: forestall.v1.Route
+	(*Endpoint)(nil),              // 84: forestall.v1.Endpoint
+	(*RouterStatus)(nil),          // 85: forestall.v1.RouterStatus
+	(*ReadStatus)(nil),            // 86: forestall.v1.ReadStatus
+	(*RouteFault)(nil),            // 87: forestall.v1.RouteFault
+	(*EndpointStatus)(nil),        // 88: forestall.v1.EndpointStatus
+	(*Copies)(nil),                // 89: forestall.v1.Copies
+	(*NeedlessMoves)(nil),         // 90: forestall.v1.NeedlessMoves
+	(*ThresholdMoves)(nil),        // 91: forestall.v1.ThresholdMoves
+	(*NearWork)(nil),              // 92: forestall.v1.NearWork
+	(*LostWeight)(nil),            // 93: forestall.v1.LostWeight
+	(*Event)(nil),                 // 94: forestall.v1.Event
+	(*Server)(nil),                // 95: forestall.v1.Server
+	(*JoinToken)(nil),             // 96: forestall.v1.JoinToken
+	(*Grant)(nil),                 // 97: forestall.v1.Grant
+	(*Protection)(nil),            // 98: forestall.v1.Protection
+	(*ProtectionLevel)(nil),       // 99: forestall.v1.ProtectionLevel
+	(*Replication)(nil),           // 100: forestall.v1.Replication
+	(*ConfigState)(nil),           // 101: forestall.v1.ConfigState
+	(*PendingChange)(nil),         // 102: forestall.v1.PendingChange
+	(*SpecChange)(nil),            // 103: forestall.v1.SpecChange
+	(*AccessScope)(nil),           // 104: forestall.v1.AccessScope
+	(*RoleBinding)(nil),           // 105: forestall.v1.RoleBinding
+	(*LibvirtSpec)(nil),           // 106: forestall.v1.LibvirtSpec
+	(*LibvirtAdopt)(nil),          // 107: forestall.v1.LibvirtAdopt
+	(*VMSize)(nil),                // 108: forestall.v1.VMSize
+	(*MigrationSpec)(nil),         // 109: forestall.v1.MigrationSpec
+	(*VMInfo)(nil),                // 110: forestall.v1.VMInfo
+	(*VMTask)(nil),                // 111: forestall.v1.VMTask
+	(*RemedySpec)(nil),            // 112: forestall.v1.RemedySpec
+	(*RemedyAttempt)(nil),         // 113: forestall.v1.RemedyAttempt
+	(*PgBackRestSpec)(nil),        // 114: forestall.v1.PgBackRestSpec
+	(*RestoreSpec)(nil),           // 115: forestall.v1.RestoreSpec
+	(*RestoreTarget)(nil),         // 116: forestall.v1.RestoreTarget
+	nil,                           // 117: forestall.v1.Node.LabelsEntry
+	nil,                           // 118: forestall.v1.MonitoringSignal.AttributesEntry
+	nil,                           // 119: forestall.v1.MonitoringAlert.LabelsEntry
+	nil,                           // 120: forestall.v1.ProcessSpec.EnvEntry
+	nil,                           // 121: forestall.v1.PostgresSpec.SettingsEntry
+	nil,                           // 122: forestall.v1.RedisSpec.SettingsEntry
+	nil,                           // 123: forestall.v1.ProbeSpec.OptionsEntry
+	nil,                           // 124: forestall.v1.HostSelector.LabelsEntry
+	nil,                           // 125: forestall.v1.Policy.AutonomyForEntry
+	nil,                           // 126: forestall.v1.Operation.WeightsEntry
+	nil,                           // 127: forestall.v1.LibvirtSpec.SizesEntry
+	(*durationpb.Duration)(nil),   // 128: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil), // 129: google.protobuf.Timestamp
+	(*structpb.Struct)(nil),       // 130: google.protobuf.Struct
 }
 var file_forestall_v1_types_proto_depIdxs = []int32{
 	1,   // 0: forestall.v1.Environment.provider:type_name -> forestall.v1.HostProvider
 	2,   // 1: forestall.v1.HostProvider.sizes:type_name -> forestall.v1.HostSize
-	127, // 2: forestall.v1.HostProvider.join_timeout:type_name -> google.protobuf.Duration
-	127, // 3: forestall.v1.HostProvider.idle_timeout:type_name -> google.protobuf.Duration
+	128, // 2: forestall.v1.HostProvider.join_timeout:type_name -> google.protobuf.Duration
+	128, // 3: forestall.v1.HostProvider.idle_timeout:type_name -> google.protobuf.Duration
 	3,   // 4: forestall.v1.HostProvider.libvirt:type_name -> forestall.v1.LibvirtProvider
 	4,   // 5: forestall.v1.HostProvider.ec2:type_name -> forestall.v1.EC2Provider
-	128, // 6: forestall.v1.Node.joined_at:type_name -> google.protobuf.Timestamp
-	128, // 7: forestall.v1.Node.last_report:type_name -> google.protobuf.Timestamp
-	86,  // 8: forestall.v1.Node.route_faults:type_name -> forestall.v1.RouteFault
-	54,  // 9: forestall.v1.Node.risk:type_name -> forestall.v1.NodeRisk
-	116, // 10: forestall.v1.Node.labels:type_name -> forestall.v1.Node.LabelsEntry
-	127, // 11: forestall.v1.GroupSpec.caller_timeout:type_name -> google.protobuf.Duration
-	11,  // 12: forestall.v1.GroupSpec.process:type_name -> forestall.v1.ProcessSpec
-	25,  // 13: forestall.v1.GroupSpec.metrics:type_name -> forestall.v1.MetricsSpec
-	7,   // 14: forestall.v1.GroupSpec.monitoring:type_name -> forestall.v1.MonitoringSpec
-	27,  // 15: forestall.v1.GroupSpec.probes:type_name -> forestall.v1.ProbeSpec
-	28,  // 16: forestall.v1.GroupSpec.listen:type_name -> forestall.v1.ListenSpec
-	31,  // 17: forestall.v1.GroupSpec.standbys:type_name -> forestall.v1.StandbyRule
-	36,  // 18: forestall.v1.GroupSpec.policy:type_name -> forestall.v1.Policy
-	12,  // 19: forestall.v1.GroupSpec.postgres:type_name -> forestall.v1.PostgresSpec
-	14,  // 20: forestall.v1.GroupSpec.redis:type_name -> forestall.v1.RedisSpec
-	17,  // 21: forestall.v1.GroupSpec.external:type_name -> forestall.v1.ExternalSpec
-	20,  // 22: forestall.v1.GroupSpec.systemd:type_name -> forestall.v1.SystemdSpec
-	105, // 23: forestall.v1.GroupSpec.libvirt:type_name -> forestall.v1.LibvirtSpec
-	111, // 24: forestall.v1.GroupSpec.remedies:type_name -> forestall.v1.RemedySpec
-	32,  // 25: forestall.v1.GroupSpec.hosts:type_name -> forestall.v1.HostSelector
-	30,  // 26: forestall.v1.GroupSpec.role_checks:type_name -> forestall.v1.RoleChecksSpec
-	8,   // 27: forestall.v1.MonitoringSpec.signals:type_name -> forestall.v1.MonitoringSignal
-	9,   // 28: forestall.v1.MonitoringSpec.alerts:type_name -> forestall.v1.MonitoringAlert
-	117, // 29: forestall.v1.MonitoringSignal.attributes:type_name -> forestall.v1.MonitoringSignal.AttributesEntry
-	127, // 30: forestall.v1.MonitoringSignal.interval:type_name -> google.protobuf.Duration
-	127, // 31: forestall.v1.MonitoringSignal.max_age:type_name -> google.protobuf.Duration
-	118, // 32: forestall.v1.MonitoringAlert.labels:type_name -> forestall.v1.MonitoringAlert.LabelsEntry
-	127, // 33: forestall.v1.MonitoringAlert.max_age:type_name -> google.protobuf.Duration
-	119, // 34: forestall.v1.ProcessSpec.env:type_name -> forestall.v1.ProcessSpec.EnvEntry
-	23,  // 35: forestall.v1.ProcessSpec.limits:type_name -> forestall.v1.Limits
-	127, // 36: forestall.v1.ProcessSpec.stop_grace:type_name -> google.protobuf.Duration
-	24,  // 37: forestall.v1.ProcessSpec.ready:type_name -> forestall.v1.HTTPCheck
-	24,  // 38: forestall.v1.ProcessSpec.drain:type_name -> forestall.v1.HTTPCheck
-	24,  // 39: forestall.v1.ProcessSpec.serve:type_name -> forestall.v1.HTTPCheck
-	120, // 40: forestall.v1.PostgresSpec.settings:type_name -> forestall.v1.PostgresSpec.SettingsEntry
-	127, // 41: forestall.v1.PostgresSpec.drain_for:type_name -> google.protobuf.Duration
-	127, // 42: forestall.v1.PostgresSpec.stop_grace:type_name -> google.protobuf.Duration
-	13,  // 43: forestall.v1.PostgresSpec.adopt:type_name -> forestall.v1.AdoptSpec
-	13,  // 44: forestall.v1.PostgresSpec.adopt_replicas:type_name -> forestall.v1.AdoptSpec
-	113, // 45: forestall.v1.PostgresSpec.pgbackrest:type_name -> forestall.v1.PgBackRestSpec
-	114, // 46: forestall.v1.PostgresSpec.restore:type_name -> forestall.v1.RestoreSpec
-	121, // 47: forestall.v1.RedisSpec.settings:type_name -> forestall.v1.RedisSpec.SettingsEntry
-	127, // 48: forestall.v1.RedisSpec.stop_grace:type_name -> google.protobuf.Duration
-	22,  // 49: forestall.v1.RedisSpec.users:type_name -> forestall.v1.RedisUser
-	15,  // 50: forestall.v1.RedisSpec.tls:type_name -> forestall.v1.RedisTLS
-	16,  // 51: forestall.v1.RedisSpec.adopt:type_name -> forestall.v1.RedisAdoptSpec
-	16,  // 52: forestall.v1.RedisSpec.adopt_replicas:type_name -> forestall.v1.RedisAdoptSpec
-	18,  // 53: forestall.v1.ExternalSpec.endpoints:type_name -> forestall.v1.ExternalEndpoint
-	19,  // 54: forestall.v1.ExternalSpec.snmp:type_name -> forestall.v1.SNMPSpec
-	127, // 55: forestall.v1.SNMPSpec.interval:type_name -> google.protobuf.Duration
-	21,  // 56: forestall.v1.SystemdSpec.units:type_name -> forestall.v1.SystemdUnit
-	127, // 57: forestall.v1.HTTPCheck.timeout:type_name -> google.protobuf.Duration
-	26,  // 58: forestall.v1.MetricsSpec.limits:type_name -> forestall.v1.MetricLimit
-	24,  // 59: forestall.v1.ProbeSpec.http:type_name -> forestall.v1.HTTPCheck
-	127, // 60: forestall.v1.ProbeSpec.interval:type_name -> google.protobuf.Duration
-	127, // 61: forestall.v1.ProbeSpec.timeout:type_name -> google.protobuf.Duration
-	122, // 62: forestall.v1.ProbeSpec.options:type_name -> forestall.v1.ProbeSpec.OptionsEntry
-	127, // 63: forestall.v1.ListenSpec.hold_for:type_name -> google.protobuf.Duration
-	127, // 64: forestall.v1.ListenSpec.answer_within:type_name -> google.protobuf.Duration
-	127, // 65: forestall.v1.ListenSpec.hedge_after:type_name -> google.protobuf.Duration
-	29,  // 66: forestall.v1.ListenSpec.read_only:type_name -> forestall.v1.ReadOnlySpec
-	127, // 67: forestall.v1.ReadOnlySpec.max_lag:type_name -> google.protobuf.Duration
-	34,  // 68: forestall.v1.StandbyRule.when:type_name -> forestall.v1.StandbyWhen
-	35,  // 69: forestall.v1.StandbyRule.minimum:type_name -> forestall.v1.StandbyMinimum
-	32,  // 70: forestall.v1.StandbyRule.hosts:type_name -> forestall.v1.HostSelector
-	127, // 71: forestall.v1.StandbyRule.delay:type_name -> google.protobuf.Duration
-	123, // 72: forestall.v1.HostSelector.labels:type_name -> forestall.v1.HostSelector.LabelsEntry
-	127, // 73: forestall.v1.StandbyOptions.delay:type_name -> google.protobuf.Duration
-	124, // 74: forestall.v1.Policy.autonomy_for:type_name -> forestall.v1.Policy.AutonomyForEntry
-	127, // 75: forestall.v1.Policy.horizon:type_name -> google.protobuf.Duration
-	37,  // 76: forestall.v1.Policy.suspicion:type_name -> forestall.v1.Suspicion
-	127, // 77: forestall.v1.Policy.hold_down:type_name -> google.protobuf.Duration
-	127, // 78: forestall.v1.Policy.cool_down:type_name -> google.protobuf.Duration
-	38,  // 79: forestall.v1.Policy.on_failure:type_name -> forestall.v1.OnFailure
-	39,  // 80: forestall.v1.Policy.canary:type_name -> forestall.v1.Canary
-	40,  // 81: forestall.v1.Policy.ramp:type_name -> forestall.v1.Ramp
-	127, // 82: forestall.v1.Policy.drain_timeout:type_name -> google.protobuf.Duration
-	127, // 83: forestall.v1.Policy.min_keep:type_name -> google.protobuf.Duration
-	41,  // 84: forestall.v1.Policy.failback:type_name -> forestall.v1.FailbackPolicy
-	127, // 85: forestall.v1.Policy.drill_age:type_name -> google.protobuf.Duration
-	42,  // 86: forestall.v1.Policy.benefit:type_name -> forestall.v1.Benefit
-	43,  // 87: forestall.v1.Policy.windows:type_name -> forestall.v1.Window
-	43,  // 88: forestall.v1.Policy.maintenance:type_name -> forestall.v1.Window
-	127, // 89: forestall.v1.OnFailure.grace:type_name -> google.protobuf.Duration
-	127, // 90: forestall.v1.Canary.soak:type_name -> google.protobuf.Duration
-	127, // 91: forestall.v1.Canary.warm_up:type_name -> google.protobuf.Duration
-	127, // 92: forestall.v1.Ramp.soak:type_name -> google.protobuf.Duration
-	127, // 93: forestall.v1.FailbackPolicy.soak:type_name -> google.protobuf.Duration
-	6,   // 94: forestall.v1.Group.spec:type_name -> forestall.v1.GroupSpec
-	128, // 95: forestall.v1.Group.moved_at:type_name -> google.protobuf.Timestamp
-	128, // 96: forestall.v1.Group.cool_down_until:type_name -> google.protobuf.Timestamp
-	128, // 97: forestall.v1.Group.drilled_at:type_name -> google.protobuf.Timestamp
-	82,  // 98: forestall.v1.Group.route:type_name -> forestall.v1.Route
-	128, // 99: forestall.v1.Group.created_at:type_name -> google.protobuf.Timestamp
-	50,  // 100: forestall.v1.Group.resources:type_name -> forestall.v1.Resource
-	53,  // 101: forestall.v1.Group.scores:type_name -> forestall.v1.FailureScore
-	86,  // 102: forestall.v1.Group.route_faults:type_name -> forestall.v1.RouteFault
-	48,  // 103: forestall.v1.Group.sync:type_name -> forestall.v1.SyncState
-	49,  // 104: forestall.v1.Group.control_loss:type_name -> forestall.v1.ControlLoss
-	10,  // 105: forestall.v1.Group.unit_move:type_name -> forestall.v1.UnitMove
-	92,  // 106: forestall.v1.Group.lost_weights:type_name -> forestall.v1.LostWeight
-	91,  // 107: forestall.v1.Group.near:type_name -> forestall.v1.NearWork
-	46,  // 108: forestall.v1.Group.recovery:type_name -> forestall.v1.Recovery
-	97,  // 109: forestall.v1.Group.protection:type_name -> forestall.v1.Protection
-	112, // 110: forestall.v1.Group.remedies:type_name -> forestall.v1.RemedyAttempt
-	45,  // 111: forestall.v1.Group.reads:type_name -> forestall.v1.ReadEndpoint
-	67,  // 112: forestall.v1.Group.revisions:type_name -> forestall.v1.Revisions
-	128, // 113: forestall.v1.Recovery.since:type_name -> google.protobuf.Timestamp
-	47,  // 114: forestall.v1.Recovery.found:type_name -> forestall.v1.Found
-	50,  // 115: forestall.v1.Found.resource:type_name -> forestall.v1.Resource
-	62,  // 116: forestall.v1.SyncState.held:type_name -> forestall.v1.Synchrony
-	62,  // 117: forestall.v1.SyncState.ordered:type_name -> forestall.v1.Synchrony
-	128, // 118: forestall.v1.SyncState.since:type_name -> google.protobuf.Timestamp
-	128, // 119: forestall.v1.Resource.ready_at:type_name -> google.protobuf.Timestamp
-	128, // 120: forestall.v1.Resource.health_since:type_name -> google.protobuf.Timestamp
-	128, // 121: forestall.v1.Resource.phase_since:type_name -> google.protobuf.Timestamp
-	128, // 122: forestall.v1.Resource.hold_down_until:type_name -> google.protobuf.Timestamp
-	128, // 123: forestall.v1.Resource.stale_since:type_name -> google.protobuf.Timestamp
-	99,  // 124: forestall.v1.Resource.replication:type_name -> forestall.v1.Replication
-	100, // 125: forestall.v1.Resource.config:type_name -> forestall.v1.ConfigState
-	109, // 126: forestall.v1.Resource.vm:type_name -> forestall.v1.VMInfo
-	33,  // 127: forestall.v1.Resource.standby:type_name -> forestall.v1.StandbyOptions
-	52,  // 128: forestall.v1.Evidence.to_limit:type_name -> forestall.v1.Forecast
-	128, // 129: forestall.v1.Evidence.at:type_name -> google.protobuf.Timestamp
-	127, // 130: forestall.v1.Evidence.ttl:type_name -> google.protobuf.Duration
-	127, // 131: forestall.v1.Forecast.median:type_name -> google.protobuf.Duration
-	127, // 132: forestall.v1.Forecast.lower:type_name -> google.protobuf.Duration
-	127, // 133: forestall.v1.Forecast.upper:type_name -> google.protobuf.Duration
-	127, // 134: forestall.v1.Forecast.horizon:type_name -> google.protobuf.Duration
-	127, // 135: forestall.v1.FailureScore.horizon:type_name -> google.protobuf.Duration
-	128, // 136: forestall.v1.FailureScore.at:type_name -> google.protobuf.Timestamp
-	58,  // 137: forestall.v1.FailureScore.why:type_name -> forestall.v1.Contribution
-	52,  // 138: forestall.v1.FailureScore.to_failure:type_name -> forestall.v1.Forecast
-	127, // 139: forestall.v1.FailureScore.age:type_name -> google.protobuf.Duration
-	57,  // 140: forestall.v1.FailureScore.shadow:type_name -> forestall.v1.ShadowScore
-	58,  // 141: forestall.v1.NodeRisk.why:type_name -> forestall.v1.Contribution
-	54,  // 142: forestall.v1.HostReport.risk:type_name -> forestall.v1.NodeRisk
-	55,  // 143: forestall.v1.HostReport.watched:type_name -> forestall.v1.WatchedSeries
-	128, // 144: forestall.v1.Observed.at:type_name -> google.protobuf.Timestamp
-	61,  // 145: forestall.v1.Observed.data:type_name -> forestall.v1.DataState
-	60,  // 146: forestall.v1.Observed.glass:type_name -> forestall.v1.BrokenGlass
-	100, // 147: forestall.v1.Observed.config:type_name -> forestall.v1.ConfigState
-	109, // 148: forestall.v1.Observed.vm:type_name -> forestall.v1.VMInfo
-	128, // 149: forestall.v1.BrokenGlass.at:type_name -> google.protobuf.Timestamp
-	63,  // 150: forestall.v1.DataState.received:type_name -> forestall.v1.Position
-	63,  // 151: forestall.v1.DataState.replayed:type_name -> forestall.v1.Position
-	127, // 152: forestall.v1.DataState.lag:type_name -> google.protobuf.Duration
-	62,  // 153: forestall.v1.DataState.waits:type_name -> forestall.v1.Synchrony
-	128, // 154: forestall.v1.Operation.step_since:type_name -> google.protobuf.Timestamp
-	71,  // 155: forestall.v1.Operation.steps:type_name -> forestall.v1.StepRecord
-	82,  // 156: forestall.v1.Operation.restore:type_name -> forestall.v1.Route
-	128, // 157: forestall.v1.Operation.created_at:type_name -> google.protobuf.Timestamp
-	128, // 158: forestall.v1.Operation.ended_at:type_name -> google.protobuf.Timestamp
-	72,  // 159: forestall.v1.Operation.outcome:type_name -> forestall.v1.Outcome
-	125, // 160: forestall.v1.Operation.weights:type_name -> forestall.v1.Operation.WeightsEntry
-	63,  // 161: forestall.v1.Operation.final:type_name -> forestall.v1.Position
-	69,  // 162: forestall.v1.Operation.manual:type_name -> forestall.v1.ManualFailover
-	70,  // 163: forestall.v1.Operation.rollout:type_name -> forestall.v1.RolloutSpec
-	127, // 164: forestall.v1.Operation.horizon:type_name -> google.protobuf.Duration
-	115, // 165: forestall.v1.Operation.target:type_name -> forestall.v1.RestoreTarget
-	65,  // 166: forestall.v1.Operation.progress:type_name -> forestall.v1.RolloutProgress
-	66,  // 167: forestall.v1.RolloutProgress.from:type_name -> forestall.v1.Version
-	66,  // 168: forestall.v1.RolloutProgress.to:type_name -> forestall.v1.Version
-	68,  // 169: forestall.v1.Revisions.earlier:type_name -> forestall.v1.Revision
-	6,   // 170: forestall.v1.Revision.spec:type_name -> forestall.v1.GroupSpec
-	127, // 171: forestall.v1.RolloutSpec.soak:type_name -> google.protobuf.Duration
-	127, // 172: forestall.v1.RolloutSpec.mirror:type_name -> google.protobuf.Duration
-	43,  // 173: forestall.v1.RolloutSpec.windows:type_name -> forestall.v1.Window
-	128, // 174: forestall.v1.StepRecord.began:type_name -> google.protobuf.Timestamp
-	128, // 175: forestall.v1.StepRecord.ended:type_name -> google.protobuf.Timestamp
-	127, // 176: forestall.v1.Outcome.lead_time:type_name -> google.protobuf.Duration
-	128, // 177: forestall.v1.Outcome.at:type_name -> google.protobuf.Timestamp
-	128, // 178: forestall.v1.Decision.at:type_name -> google.protobuf.Timestamp
-	74,  // 179: forestall.v1.Decision.guards:type_name -> forestall.v1.Guard
-	129, // 180: forestall.v1.Decision.snapshot:type_name -> google.protobuf.Struct
-	72,  // 181: forestall.v1.Decision.outcome:type_name -> forestall.v1.Outcome
-	127, // 182: forestall.v1.Decision.horizon:type_name -> google.protobuf.Duration
-	128, // 183: forestall.v1.Hold.since:type_name -> google.protobuf.Timestamp
-	128, // 184: forestall.v1.Hold.until:type_name -> google.protobuf.Timestamp
-	128, // 185: forestall.v1.Storm.since:type_name -> google.protobuf.Timestamp
-	128, // 186: forestall.v1.Model.since:type_name -> google.protobuf.Timestamp
-	128, // 187: forestall.v1.Model.changed:type_name -> google.protobuf.Timestamp
-	78,  // 188: forestall.v1.Model.merit:type_name -> forestall.v1.Promotion
-	79,  // 189: forestall.v1.Model.tally:type_name -> forestall.v1.Tally
-	79,  // 190: forestall.v1.Model.acting:type_name -> forestall.v1.Tally
-	128, // 191: forestall.v1.Alarm.at:type_name -> google.protobuf.Timestamp
-	72,  // 192: forestall.v1.Alarm.outcome:type_name -> forestall.v1.Outcome
-	127, // 193: forestall.v1.Alarm.horizon:type_name -> google.protobuf.Duration
-	128, // 194: forestall.v1.Alert.since:type_name -> google.protobuf.Timestamp
-	128, // 195: forestall.v1.Alert.ended:type_name -> google.protobuf.Timestamp
-	28,  // 196: forestall.v1.Route.listen:type_name -> forestall.v1.ListenSpec
-	83,  // 197: forestall.v1.Route.endpoints:type_name -> forestall.v1.Endpoint
-	128, // 198: forestall.v1.Endpoint.drain_by:type_name -> google.protobuf.Timestamp
-	87,  // 199: forestall.v1.RouterStatus.endpoints:type_name -> forestall.v1.EndpointStatus
-	85,  // 200: forestall.v1.RouterStatus.reads:type_name -> forestall.v1.ReadStatus
-	88,  // 201: forestall.v1.EndpointStatus.copies:type_name -> forestall.v1.Copies
-	127, // 202: forestall.v1.NeedlessMoves.watched:type_name -> google.protobuf.Duration
-	90,  // 203: forestall.v1.NeedlessMoves.at:type_name -> forestall.v1.ThresholdMoves
-	128, // 204: forestall.v1.Event.at:type_name -> google.protobuf.Timestamp
-	129, // 205: forestall.v1.Event.object:type_name -> google.protobuf.Struct
-	127, // 206: forestall.v1.Server.clock_offset:type_name -> google.protobuf.Duration
-	128, // 207: forestall.v1.JoinToken.created_at:type_name -> google.protobuf.Timestamp
-	128, // 208: forestall.v1.JoinToken.expires_at:type_name -> google.protobuf.Timestamp
-	96,  // 209: forestall.v1.JoinToken.grant:type_name -> forestall.v1.Grant
-	103, // 210: forestall.v1.JoinToken.scope:type_name -> forestall.v1.AccessScope
-	128, // 211: forestall.v1.Grant.issued:type_name -> google.protobuf.Timestamp
-	128, // 212: forestall.v1.Protection.checked_at:type_name -> google.protobuf.Timestamp
-	98,  // 213: forestall.v1.Protection.environment:type_name -> forestall.v1.ProtectionLevel
-	128, // 214: forestall.v1.ProtectionLevel.checked_at:type_name -> google.protobuf.Timestamp
-	127, // 215: forestall.v1.Replication.lag:type_name -> google.protobuf.Duration
-	101, // 216: forestall.v1.ConfigState.pending:type_name -> forestall.v1.PendingChange
-	104, // 217: forestall.v1.AccessScope.roles:type_name -> forestall.v1.RoleBinding
-	106, // 218: forestall.v1.LibvirtSpec.adopt:type_name -> forestall.v1.LibvirtAdopt
-	126, // 219: forestall.v1.LibvirtSpec.sizes:type_name -> forestall.v1.LibvirtSpec.SizesEntry
-	127, // 220: forestall.v1.LibvirtSpec.stop_grace:type_name -> google.protobuf.Duration
-	108, // 221: forestall.v1.LibvirtSpec.migration:type_name -> forestall.v1.MigrationSpec
-	127, // 222: forestall.v1.LibvirtSpec.reset_after:type_name -> google.protobuf.Duration
-	127, // 223: forestall.v1.MigrationSpec.timeout:type_name -> google.protobuf.Duration
-	127, // 224: forestall.v1.MigrationSpec.max_downtime:type_name -> google.protobuf.Duration
-	127, // 225: forestall.v1.RemedySpec.timeout:type_name -> google.protobuf.Duration
-	128, // 226: forestall.v1.RemedyAttempt.at:type_name -> google.protobuf.Timestamp
-	113, // 227: forestall.v1.RestoreSpec.from:type_name -> forestall.v1.PgBackRestSpec
-	115, // 228: forestall.v1.RestoreSpec.target:type_name -> forestall.v1.RestoreTarget
-	107, // 229: forestall.v1.LibvirtSpec.SizesEntry.value:type_name -> forestall.v1.VMSize
-	230, // [230:230] is the sub-list for method output_type
-	230, // [230:230] is the sub-list for method input_type
-	230, // [230:230] is the sub-list for extension type_name
-	230, // [230:230] is the sub-list for extension extendee
-	0,   // [0:230] is the sub-list for field type_name
+	129, // 6: forestall.v1.Node.joined_at:type_name -> google.protobuf.Timestamp
+	129, // 7: forestall.v1.Node.last_report:type_name -> google.protobuf.Timestamp
+	87,  // 8: forestall.v1.Node.route_faults:type_name -> forestall.v1.RouteFault
+	55,  // 9: forestall.v1.Node.risk:type_name -> forestall.v1.NodeRisk
+	117, // 10: forestall.v1.Node.labels:type_name -> forestall.v1.Node.LabelsEntry
+	6,   // 11: forestall.v1.Node.usage:type_name -> forestall.v1.NodeUsage
+	128, // 12: forestall.v1.GroupSpec.caller_timeout:type_name -> google.protobuf.Duration
+	12,  // 13: forestall.v1.GroupSpec.process:type_name -> forestall.v1.ProcessSpec
+	26,  // 14: forestall.v1.GroupSpec.metrics:type_name -> forestall.v1.MetricsSpec
+	8,   // 15: forestall.v1.GroupSpec.monitoring:type_name -> forestall.v1.MonitoringSpec
+	28,  // 16: forestall.v1.GroupSpec.probes:type_name -> forestall.v1.ProbeSpec
+	29,  // 17: forestall.v1.GroupSpec.listen:type_name -> forestall.v1.ListenSpec
+	32,  // 18: forestall.v1.GroupSpec.standbys:type_name -> forestall.v1.StandbyRule
+	37,  // 19: forestall.v1.GroupSpec.policy:type_name -> forestall.v1.Policy
+	13,  // 20: forestall.v1.GroupSpec.postgres:type_name -> forestall.v1.PostgresSpec
+	15,  // 21: forestall.v1.GroupSpec.redis:type_name -> forestall.v1.RedisSpec
+	18,  // 22: forestall.v1.GroupSpec.external:type_name -> forestall.v1.ExternalSpec
+	21,  // 23: forestall.v1.GroupSpec.systemd:type_name -> forestall.v1.SystemdSpec
+	106, // 24: forestall.v1.GroupSpec.libvirt:type_name -> forestall.v1.LibvirtSpec
+	112, // 25: forestall.v1.GroupSpec.remedies:type_name -> forestall.v1.RemedySpec
+	33,  // 26: forestall.v1.GroupSpec.hosts:type_name -> forestall.v1.HostSelector
+	31,  // 27: forestall.v1.GroupSpec.role_checks:type_name -> forestall.v1.RoleChecksSpec
+	9,   // 28: forestall.v1.MonitoringSpec.signals:type_name -> forestall.v1.MonitoringSignal
+	10,  // 29: forestall.v1.MonitoringSpec.alerts:type_name -> forestall.v1.MonitoringAlert
+	118, // 30: forestall.v1.MonitoringSignal.attributes:type_name -> forestall.v1.MonitoringSignal.AttributesEntry
+	128, // 31: forestall.v1.MonitoringSignal.interval:type_name -> google.protobuf.Duration
+	128, // 32: forestall.v1.MonitoringSignal.max_age:type_name -> google.protobuf.Duration
+	119, // 33: forestall.v1.MonitoringAlert.labels:type_name -> forestall.v1.MonitoringAlert.LabelsEntry
+	128, // 34: forestall.v1.MonitoringAlert.max_age:type_name -> google.protobuf.Duration
+	120, // 35: forestall.v1.ProcessSpec.env:type_name -> forestall.v1.ProcessSpec.EnvEntry
+	24,  // 36: forestall.v1.ProcessSpec.limits:type_name -> forestall.v1.Limits
+	128, // 37: forestall.v1.ProcessSpec.stop_grace:type_name -> google.protobuf.Duration
+	25,  // 38: forestall.v1.ProcessSpec.ready:type_name -> forestall.v1.HTTPCheck
+	25,  // 39: forestall.v1.ProcessSpec.drain:type_name -> forestall.v1.HTTPCheck
+	25,  // 40: forestall.v1.ProcessSpec.serve:type_name -> forestall.v1.HTTPCheck
+	121, // 41: forestall.v1.PostgresSpec.settings:type_name -> forestall.v1.PostgresSpec.SettingsEntry
+	128, // 42: forestall.v1.PostgresSpec.drain_for:type_name -> google.protobuf.Duration
+	128, // 43: forestall.v1.PostgresSpec.stop_grace:type_name -> google.protobuf.Duration
+	14,  // 44: forestall.v1.PostgresSpec.adopt:type_name -> forestall.v1.AdoptSpec
+	14,  // 45: forestall.v1.PostgresSpec.adopt_replicas:type_name -> forestall.v1.AdoptSpec
+	114, // 46: forestall.v1.PostgresSpec.pgbackrest:type_name -> forestall.v1.PgBackRestSpec
+	115, // 47: forestall.v1.PostgresSpec.restore:type_name -> forestall.v1.RestoreSpec
+	122, // 48: forestall.v1.RedisSpec.settings:type_name -> forestall.v1.RedisSpec.SettingsEntry
+	128, // 49: forestall.v1.RedisSpec.stop_grace:type_name -> google.protobuf.Duration
+	23,  // 50: forestall.v1.RedisSpec.users:type_name -> forestall.v1.RedisUser
+	16,  // 51: forestall.v1.RedisSpec.tls:type_name -> forestall.v1.RedisTLS
+	17,  // 52: forestall.v1.RedisSpec.adopt:type_name -> forestall.v1.RedisAdoptSpec
+	17,  // 53: forestall.v1.RedisSpec.adopt_replicas:type_name -> forestall.v1.RedisAdoptSpec
+	19,  // 54: forestall.v1.ExternalSpec.endpoints:type_name -> forestall.v1.ExternalEndpoint
+	20,  // 55: forestall.v1.ExternalSpec.snmp:type_name -> forestall.v1.SNMPSpec
+	128, // 56: forestall.v1.SNMPSpec.interval:type_name -> google.protobuf.Duration
+	22,  // 57: forestall.v1.SystemdSpec.units:type_name -> forestall.v1.SystemdUnit
+	128, // 58: forestall.v1.HTTPCheck.timeout:type_name -> google.protobuf.Duration
+	27,  // 59: forestall.v1.MetricsSpec.limits:type_name -> forestall.v1.MetricLimit
+	25,  // 60: forestall.v1.ProbeSpec.http:type_name -> forestall.v1.HTTPCheck
+	128, // 61: forestall.v1.ProbeSpec.interval:type_name -> google.protobuf.Duration
+	128, // 62: forestall.v1.ProbeSpec.timeout:type_name -> google.protobuf.Duration
+	123, // 63: forestall.v1.ProbeSpec.options:type_name -> forestall.v1.ProbeSpec.OptionsEntry
+	128, // 64: forestall.v1.ListenSpec.hold_for:type_name -> google.protobuf.Duration
+	128, // 65: forestall.v1.ListenSpec.answer_within:type_name -> google.protobuf.Duration
+	128, // 66: forestall.v1.ListenSpec.hedge_after:type_name -> google.protobuf.Duration
+	30,  // 67: forestall.v1.ListenSpec.read_only:type_name -> forestall.v1.ReadOnlySpec
+	128, // 68: forestall.v1.ReadOnlySpec.max_lag:type_name -> google.protobuf.Duration
+	35,  // 69: forestall.v1.StandbyRule.when:type_name -> forestall.v1.StandbyWhen
+	36,  // 70: forestall.v1.StandbyRule.minimum:type_name -> forestall.v1.StandbyMinimum
+	33,  // 71: forestall.v1.StandbyRule.hosts:type_name -> forestall.v1.HostSelector
+	128, // 72: forestall.v1.StandbyRule.delay:type_name -> google.protobuf.Duration
+	124, // 73: forestall.v1.HostSelector.labels:type_name -> forestall.v1.HostSelector.LabelsEntry
+	128, // 74: forestall.v1.StandbyOptions.delay:type_name -> google.protobuf.Duration
+	125, // 75: forestall.v1.Policy.autonomy_for:type_name -> forestall.v1.Policy.AutonomyForEntry
+	128, // 76: forestall.v1.Policy.horizon:type_name -> google.protobuf.Duration
+	38,  // 77: forestall.v1.Policy.suspicion:type_name -> forestall.v1.Suspicion
+	128, // 78: forestall.v1.Policy.hold_down:type_name -> google.protobuf.Duration
+	128, // 79: forestall.v1.Policy.cool_down:type_name -> google.protobuf.Duration
+	39,  // 80: forestall.v1.Policy.on_failure:type_name -> forestall.v1.OnFailure
+	40,  // 81: forestall.v1.Policy.canary:type_name -> forestall.v1.Canary
+	41,  // 82: forestall.v1.Policy.ramp:type_name -> forestall.v1.Ramp
+	128, // 83: forestall.v1.Policy.drain_timeout:type_name -> google.protobuf.Duration
+	128, // 84: forestall.v1.Policy.min_keep:type_name -> google.protobuf.Duration
+	42,  // 85: forestall.v1.Policy.failback:type_name -> forestall.v1.FailbackPolicy
+	128, // 86: forestall.v1.Policy.drill_age:type_name -> google.protobuf.Duration
+	43,  // 87: forestall.v1.Policy.benefit:type_name -> forestall.v1.Benefit
+	44,  // 88: forestall.v1.Policy.windows:type_name -> forestall.v1.Window
+	44,  // 89: forestall.v1.Policy.maintenance:type_name -> forestall.v1.Window
+	128, // 90: forestall.v1.OnFailure.grace:type_name -> google.protobuf.Duration
+	128, // 91: forestall.v1.Canary.soak:type_name -> google.protobuf.Duration
+	128, // 92: forestall.v1.Canary.warm_up:type_name -> google.protobuf.Duration
+	128, // 93: forestall.v1.Ramp.soak:type_name -> google.protobuf.Duration
+	128, // 94: forestall.v1.FailbackPolicy.soak:type_name -> google.protobuf.Duration
+	7,   // 95: forestall.v1.Group.spec:type_name -> forestall.v1.GroupSpec
+	129, // 96: forestall.v1.Group.moved_at:type_name -> google.protobuf.Timestamp
+	129, // 97: forestall.v1.Group.cool_down_until:type_name -> google.protobuf.Timestamp
+	129, // 98: forestall.v1.Group.drilled_at:type_name -> google.protobuf.Timestamp
+	83,  // 99: forestall.v1.Group.route:type_name -> forestall.v1.Route
+	129, // 100: forestall.v1.Group.created_at:type_name -> google.protobuf.Timestamp
+	51,  // 101: forestall.v1.Group.resources:type_name -> forestall.v1.Resource
+	54,  // 102: forestall.v1.Group.scores:type_name -> forestall.v1.FailureScore
+	87,  // 103: forestall.v1.Group.route_faults:type_name -> forestall.v1.RouteFault
+	49,  // 104: forestall.v1.Group.sync:type_name -> forestall.v1.SyncState
+	50,  // 105: forestall.v1.Group.control_loss:type_name -> forestall.v1.ControlLoss
+	11,  // 106: forestall.v1.Group.unit_move:type_name -> forestall.v1.UnitMove
+	93,  // 107: forestall.v1.Group.lost_weights:type_name -> forestall.v1.LostWeight
+	92,  // 108: forestall.v1.Group.near:type_name -> forestall.v1.NearWork
+	47,  // 109: forestall.v1.Group.recovery:type_name -> forestall.v1.Recovery
+	98,  // 110: forestall.v1.Group.protection:type_name -> forestall.v1.Protection
+	113, // 111: forestall.v1.Group.remedies:type_name -> forestall.v1.RemedyAttempt
+	46,  // 112: forestall.v1.Group.reads:type_name -> forestall.v1.ReadEndpoint
+	68,  // 113: forestall.v1.Group.revisions:type_name -> forestall.v1.Revisions
+	129, // 114: forestall.v1.Recovery.since:type_name -> google.protobuf.Timestamp
+	48,  // 115: forestall.v1.Recovery.found:type_name -> forestall.v1.Found
+	51,  // 116: forestall.v1.Found.resource:type_name -> forestall.v1.Resource
+	63,  // 117: forestall.v1.SyncState.held:type_name -> forestall.v1.Synchrony
+	63,  // 118: forestall.v1.SyncState.ordered:type_name -> forestall.v1.Synchrony
+	129, // 119: forestall.v1.SyncState.since:type_name -> google.protobuf.Timestamp
+	129, // 120: forestall.v1.Resource.ready_at:type_name -> google.protobuf.Timestamp
+	129, // 121: forestall.v1.Resource.health_since:type_name -> google.protobuf.Timestamp
+	129, // 122: forestall.v1.Resource.phase_since:type_name -> google.protobuf.Timestamp
+	129, // 123: forestall.v1.Resource.hold_down_until:type_name -> google.protobuf.Timestamp
+	129, // 124: forestall.v1.Resource.stale_since:type_name -> google.protobuf.Timestamp
+	100, // 125: forestall.v1.Resource.replication:type_name -> forestall.v1.Replication
+	101, // 126: forestall.v1.Resource.config:type_name -> forestall.v1.ConfigState
+	110, // 127: forestall.v1.Resource.vm:type_name -> forestall.v1.VMInfo
+	34,  // 128: forestall.v1.Resource.standby:type_name -> forestall.v1.StandbyOptions
+	53,  // 129: forestall.v1.Evidence.to_limit:type_name -> forestall.v1.Forecast
+	129, // 130: forestall.v1.Evidence.at:type_name -> google.protobuf.Timestamp
+	128, // 131: forestall.v1.Evidence.ttl:type_name -> google.protobuf.Duration
+	128, // 132: forestall.v1.Forecast.median:type_name -> google.protobuf.Duration
+	128, // 133: forestall.v1.Forecast.lower:type_name -> google.protobuf.Duration
+	128, // 134: forestall.v1.Forecast.upper:type_name -> google.protobuf.Duration
+	128, // 135: forestall.v1.Forecast.horizon:type_name -> google.protobuf.Duration
+	128, // 136: forestall.v1.FailureScore.horizon:type_name -> google.protobuf.Duration
+	129, // 137: forestall.v1.FailureScore.at:type_name -> google.protobuf.Timestamp
+	59,  // 138: forestall.v1.FailureScore.why:type_name -> forestall.v1.Contribution
+	53,  // 139: forestall.v1.FailureScore.to_failure:type_name -> forestall.v1.Forecast
+	128, // 140: forestall.v1.FailureScore.age:type_name -> google.protobuf.Duration
+	58,  // 141: forestall.v1.FailureScore.shadow:type_name -> forestall.v1.ShadowScore
+	59,  // 142: forestall.v1.NodeRisk.why:type_name -> forestall.v1.Contribution
+	55,  // 143: forestall.v1.HostReport.risk:type_name -> forestall.v1.NodeRisk
+	56,  // 144: forestall.v1.HostReport.watched:type_name -> forestall.v1.WatchedSeries
+	129, // 145: forestall.v1.Observed.at:type_name -> google.protobuf.Timestamp
+	62,  // 146: forestall.v1.Observed.data:type_name -> forestall.v1.DataState
+	61,  // 147: forestall.v1.Observed.glass:type_name -> forestall.v1.BrokenGlass
+	101, // 148: forestall.v1.Observed.config:type_name -> forestall.v1.ConfigState
+	110, // 149: forestall.v1.Observed.vm:type_name -> forestall.v1.VMInfo
+	129, // 150: forestall.v1.BrokenGlass.at:type_name -> google.protobuf.Timestamp
+	64,  // 151: forestall.v1.DataState.received:type_name -> forestall.v1.Position
+	64,  // 152: forestall.v1.DataState.replayed:type_name -> forestall.v1.Position
+	128, // 153: forestall.v1.DataState.lag:type_name -> google.protobuf.Duration
+	63,  // 154: forestall.v1.DataState.waits:type_name -> forestall.v1.Synchrony
+	129, // 155: forestall.v1.Operation.step_since:type_name -> google.protobuf.Timestamp
+	72,  // 156: forestall.v1.Operation.steps:type_name -> forestall.v1.StepRecord
+	83,  // 157: forestall.v1.Operation.restore:type_name -> forestall.v1.Route
+	129, // 158: forestall.v1.Operation.created_at:type_name -> google.protobuf.Timestamp
+	129, // 159: forestall.v1.Operation.ended_at:type_name -> google.protobuf.Timestamp
+	73,  // 160: forestall.v1.Operation.outcome:type_name -> forestall.v1.Outcome
+	126, // 161: forestall.v1.Operation.weights:type_name -> forestall.v1.Operation.WeightsEntry
+	64,  // 162: forestall.v1.Operation.final:type_name -> forestall.v1.Position
+	70,  // 163: forestall.v1.Operation.manual:type_name -> forestall.v1.ManualFailover
+	71,  // 164: forestall.v1.Operation.rollout:type_name -> forestall.v1.RolloutSpec
+	128, // 165: forestall.v1.Operation.horizon:type_name -> google.protobuf.Duration
+	116, // 166: forestall.v1.Operation.target:type_name -> forestall.v1.RestoreTarget
+	66,  // 167: forestall.v1.Operation.progress:type_name -> forestall.v1.RolloutProgress
+	67,  // 168: forestall.v1.RolloutProgress.from:type_name -> forestall.v1.Version
+	67,  // 169: forestall.v1.RolloutProgress.to:type_name -> forestall.v1.Version
+	69,  // 170: forestall.v1.Revisions.earlier:type_name -> forestall.v1.Revision
+	7,   // 171: forestall.v1.Revision.spec:type_name -> forestall.v1.GroupSpec
+	128, // 172: forestall.v1.RolloutSpec.soak:type_name -> google.protobuf.Duration
+	128, // 173: forestall.v1.RolloutSpec.mirror:type_name -> google.protobuf.Duration
+	44,  // 174: forestall.v1.RolloutSpec.windows:type_name -> forestall.v1.Window
+	129, // 175: forestall.v1.StepRecord.began:type_name -> google.protobuf.Timestamp
+	129, // 176: forestall.v1.StepRecord.ended:type_name -> google.protobuf.Timestamp
+	128, // 177: forestall.v1.Outcome.lead_time:type_name -> google.protobuf.Duration
+	129, // 178: forestall.v1.Outcome.at:type_name -> google.protobuf.Timestamp
+	129, // 179: forestall.v1.Decision.at:type_name -> google.protobuf.Timestamp
+	75,  // 180: forestall.v1.Decision.guards:type_name -> forestall.v1.Guard
+	130, // 181: forestall.v1.Decision.snapshot:type_name -> google.protobuf.Struct
+	73,  // 182: forestall.v1.Decision.outcome:type_name -> forestall.v1.Outcome
+	128, // 183: forestall.v1.Decision.horizon:type_name -> google.protobuf.Duration
+	129, // 184: forestall.v1.Hold.since:type_name -> google.protobuf.Timestamp
+	129, // 185: forestall.v1.Hold.until:type_name -> google.protobuf.Timestamp
+	129, // 186: forestall.v1.Storm.since:type_name -> google.protobuf.Timestamp
+	129, // 187: forestall.v1.Model.since:type_name -> google.protobuf.Timestamp
+	129, // 188: forestall.v1.Model.changed:type_name -> google.protobuf.Timestamp
+	79,  // 189: forestall.v1.Model.merit:type_name -> forestall.v1.Promotion
+	80,  // 190: forestall.v1.Model.tally:type_name -> forestall.v1.Tally
+	80,  // 191: forestall.v1.Model.acting:type_name -> forestall.v1.Tally
+	129, // 192: forestall.v1.Alarm.at:type_name -> google.protobuf.Timestamp
+	73,  // 193: forestall.v1.Alarm.outcome:type_name -> forestall.v1.Outcome
+	128, // 194: forestall.v1.Alarm.horizon:type_name -> google.protobuf.Duration
+	129, // 195: forestall.v1.Alert.since:type_name -> google.protobuf.Timestamp
+	129, // 196: forestall.v1.Alert.ended:type_name -> google.protobuf.Timestamp
+	29,  // 197: forestall.v1.Route.listen:type_name -> forestall.v1.ListenSpec
+	84,  // 198: forestall.v1.Route.endpoints:type_name -> forestall.v1.Endpoint
+	129, // 199: forestall.v1.Endpoint.drain_by:type_name -> google.protobuf.Timestamp
+	88,  // 200: forestall.v1.RouterStatus.endpoints:type_name -> forestall.v1.EndpointStatus
+	86,  // 201: forestall.v1.RouterStatus.reads:type_name -> forestall.v1.ReadStatus
+	89,  // 202: forestall.v1.EndpointStatus.copies:type_name -> forestall.v1.Copies
+	128, // 203: forestall.v1.NeedlessMoves.watched:type_name -> google.protobuf.Duration
+	91,  // 204: forestall.v1.NeedlessMoves.at:type_name -> forestall.v1.ThresholdMoves
+	129, // 205: forestall.v1.Event.at:type_name -> google.protobuf.Timestamp
+	130, // 206: forestall.v1.Event.object:type_name -> google.protobuf.Struct
+	128, // 207: forestall.v1.Server.clock_offset:type_name -> google.protobuf.Duration
+	129, // 208: forestall.v1.JoinToken.created_at:type_name -> google.protobuf.Timestamp
+	129, // 209: forestall.v1.JoinToken.expires_at:type_name -> google.protobuf.Timestamp
+	97,  // 210: forestall.v1.JoinToken.grant:type_name -> forestall.v1.Grant
+	104, // 211: forestall.v1.JoinToken.scope:type_name -> forestall.v1.AccessScope
+	129, // 212: forestall.v1.Grant.issued:type_name -> google.protobuf.Timestamp
+	129, // 213: forestall.v1.Protection.checked_at:type_name -> google.protobuf.Timestamp
+	99,  // 214: forestall.v1.Protection.environment:type_name -> forestall.v1.ProtectionLevel
+	129, // 215: forestall.v1.ProtectionLevel.checked_at:type_name -> google.protobuf.Timestamp
+	128, // 216: forestall.v1.Replication.lag:type_name -> google.protobuf.Duration
+	102, // 217: forestall.v1.ConfigState.pending:type_name -> forestall.v1.PendingChange
+	105, // 218: forestall.v1.AccessScope.roles:type_name -> forestall.v1.RoleBinding
+	107, // 219: forestall.v1.LibvirtSpec.adopt:type_name -> forestall.v1.LibvirtAdopt
+	127, // 220: forestall.v1.LibvirtSpec.sizes:type_name -> forestall.v1.LibvirtSpec.SizesEntry
+	128, // 221: forestall.v1.LibvirtSpec.stop_grace:type_name -> google.protobuf.Duration
+	109, // 222: forestall.v1.LibvirtSpec.migration:type_name -> forestall.v1.MigrationSpec
+	128, // 223: forestall.v1.LibvirtSpec.reset_after:type_name -> google.protobuf.Duration
+	128, // 224: forestall.v1.MigrationSpec.timeout:type_name -> google.protobuf.Duration
+	128, // 225: forestall.v1.MigrationSpec.max_downtime:type_name -> google.protobuf.Duration
+	128, // 226: forestall.v1.RemedySpec.timeout:type_name -> google.protobuf.Duration
+	129, // 227: forestall.v1.RemedyAttempt.at:type_name -> google.protobuf.Timestamp
+	114, // 228: forestall.v1.RestoreSpec.from:type_name -> forestall.v1.PgBackRestSpec
+	116, // 229: forestall.v1.RestoreSpec.target:type_name -> forestall.v1.RestoreTarget
+	108, // 230: forestall.v1.LibvirtSpec.SizesEntry.value:type_name -> forestall.v1.VMSize
+	231, // [231:231] is the sub-list for method output_type
+	231, // [231:231] is the sub-list for method input_type
+	231, // [231:231] is the sub-list for extension type_name
+	231, // [231:231] is the sub-list for extension extendee
+	0,   // [0:231] is the sub-list for field type_name
 }
 
 func init() { file_forestall_v1_types_proto_init() }
@@ -12828,14 +12934,15 @@ func file_forestall_v1_types_proto_init() {
 		return
 	}
 	file_forestall_v1_types_proto_msgTypes[5].OneofWrappers = []any{}
-	file_forestall_v1_types_proto_msgTypes[94].OneofWrappers = []any{}
+	file_forestall_v1_types_proto_msgTypes[6].OneofWrappers = []any{}
+	file_forestall_v1_types_proto_msgTypes[95].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_forestall_v1_types_proto_rawDesc), len(file_forestall_v1_types_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   127,
+			NumMessages:   128,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
