@@ -514,12 +514,15 @@ func (x *CreateAPITokenResponse) GetSecret() string {
 }
 
 type ListGroupSummariesRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Search        string                 `protobuf:"bytes,1,opt,name=search,proto3" json:"search,omitempty"`                      // Only groups whose ID contains this text.
-	Unprotected   bool                   `protobuf:"varint,2,opt,name=unprotected,proto3" json:"unprotected,omitempty"`           // Only groups that would not fail over automatically.
-	PageSize      int32                  `protobuf:"varint,3,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"` // 1 to 1000. Default: 100.
-	Offset        int32                  `protobuf:"varint,4,opt,name=offset,proto3" json:"offset,omitempty"`                     // Number of groups to skip.
-	Consistency   string                 `protobuf:"bytes,5,opt,name=consistency,proto3" json:"consistency,omitempty"`
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	Search      string                 `protobuf:"bytes,1,opt,name=search,proto3" json:"search,omitempty"`                      // Only groups whose ID contains this text.
+	Unprotected bool                   `protobuf:"varint,2,opt,name=unprotected,proto3" json:"unprotected,omitempty"`           // Only groups that would not fail over automatically.
+	PageSize    int32                  `protobuf:"varint,3,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"` // 1 to 1000. Default: 100.
+	Offset      int32                  `protobuf:"varint,4,opt,name=offset,proto3" json:"offset,omitempty"`                     // Number of groups to skip.
+	Consistency string                 `protobuf:"bytes,5,opt,name=consistency,proto3" json:"consistency,omitempty"`
+	// id, score, state, protection or node, with a leading "-" for descending order. States
+	// ascend from worst to best. Default: highest risk first.
+	OrderBy       string `protobuf:"bytes,6,opt,name=order_by,json=orderBy,proto3" json:"order_by,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -585,6 +588,13 @@ func (x *ListGroupSummariesRequest) GetOffset() int32 {
 func (x *ListGroupSummariesRequest) GetConsistency() string {
 	if x != nil {
 		return x.Consistency
+	}
+	return ""
+}
+
+func (x *ListGroupSummariesRequest) GetOrderBy() string {
+	if x != nil {
+		return x.OrderBy
 	}
 	return ""
 }
@@ -1473,13 +1483,14 @@ const file_forestall_v1_console_proto_rawDesc = "" +
 	"\fenvironments\x18\xdd\x01 \x03(\tR\fenvironments\"_\n" +
 	"\x16CreateAPITokenResponse\x12-\n" +
 	"\x05token\x18\x01 \x01(\v2\x17.forestall.v1.JoinTokenR\x05token\x12\x16\n" +
-	"\x06secret\x18\x02 \x01(\tR\x06secret\"\xac\x01\n" +
+	"\x06secret\x18\x02 \x01(\tR\x06secret\"\xc7\x01\n" +
 	"\x19ListGroupSummariesRequest\x12\x16\n" +
 	"\x06search\x18\x01 \x01(\tR\x06search\x12 \n" +
 	"\vunprotected\x18\x02 \x01(\bR\vunprotected\x12\x1b\n" +
 	"\tpage_size\x18\x03 \x01(\x05R\bpageSize\x12\x16\n" +
 	"\x06offset\x18\x04 \x01(\x05R\x06offset\x12 \n" +
-	"\vconsistency\x18\x05 \x01(\tR\vconsistency\"f\n" +
+	"\vconsistency\x18\x05 \x01(\tR\vconsistency\x12\x19\n" +
+	"\border_by\x18\x06 \x01(\tR\aorderBy\"f\n" +
 	"\x1aListGroupSummariesResponse\x122\n" +
 	"\x06groups\x18\x01 \x03(\v2\x1a.forestall.v1.GroupSummaryR\x06groups\x12\x14\n" +
 	"\x05total\x18\x02 \x01(\x05R\x05total\"\xc1\x02\n" +
