@@ -1,5 +1,13 @@
 package forestall
 
+import (
+	"bytes"
+	"encoding/json"
+	"maps"
+	"slices"
+	"strings"
+)
+
 // Version identifies what an instance of a service runs.
 type Version struct {
 	Artifact string `json:"artifact,omitempty"`
@@ -73,7 +81,26 @@ func (g Group) SpecFor(r Resource) GroupSpec {
 }
 
 // RollsOutChanges reports whether restarts and changes of the process configuration replace the group's
-// instances. Other groups restart in place.
+// instances. Other groups restart in place, as does a service that has a data directory but no
+// ${source} to copy it from.
 func (s GroupSpec) RollsOutChanges() bool {
-	return s.Process != nil && s.Kind == Service && s.WithDefaults().WriterPolicy == Multi
+	if s.Process == nil || s.Kind != Service || s.WithDefaults().WriterPolicy != Multi {
+		return false
+	}
+	text := strings.Join(slices.AppendSeq(slices.Clone(s.Process.Command), maps.Values(s.Process.Env)), " ")
+	return !strings.Contains(text, "${data}") || strings.Contains(text, "${source}")
+}
+
+// StartsLike reports whether p and other agree in all fields whose change needs a new process.
+func (p ProcessSpec) StartsLike(other ProcessSpec) bool {
+	var fields [2]map[string]json.RawMessage
+	for i, spec := range []ProcessSpec{p, other} {
+		if data, err := json.Marshal(spec); err != nil || json.Unmarshal(data, &fields[i]) != nil {
+			return false
+		}
+	}
+	return !slices.ContainsFunc(processDriver.changes.Restart, func(path string) bool {
+		name, _, _ := strings.Cut(path, ".")
+		return !bytes.Equal(fields[0][name], fields[1][name])
+	})
 }
