@@ -33,6 +33,23 @@ export function quantity(value: number, unit?: string): string {
   }
 }
 
+const units: Record<string, number> = {
+  ms: 0.001,
+  min: 60,
+  h: 3600,
+  days: 86_400,
+  KiB: 2 ** 10,
+  MiB: 2 ** 20,
+  GiB: 2 ** 30,
+  TiB: 2 ** 40,
+};
+
+/** The reverse of `quantity`, for a text that starts with one. Addresses and versions are not quantities. */
+export function parseQuantity(text: string): number | undefined {
+  const [, digits, unit = ""] = /^(-?\d[\d,]*(?:\.\d+)?)(?:$|[%/]| (\w*))/.exec(text) ?? [];
+  return digits ? Number(digits.replaceAll(",", "")) * (Object.hasOwn(units, unit) ? units[unit]! : 1) : undefined;
+}
+
 /** Formats a time in UTC, as the CLI does. The date is omitted for today. */
 export function clock(value?: string | number): string {
   if (!value) return "";

@@ -25,9 +25,13 @@ const tones: [Tone, string[]][] = [
       "watched",
       "moved",
       "cured",
+      "unaffected",
     ],
   ],
-  ["info", ["standby", "running", "leader", "provisioning", "activating", "draining", "applying", "moving"]],
+  [
+    "info",
+    ["standby", "running", "leader", "provisioning", "activating", "draining", "applying", "moving", "fails_over"],
+  ],
   [
     "warn",
     [
@@ -48,6 +52,7 @@ const tones: [Tone, string[]][] = [
       "at risk",
       "running_out",
       "nearly_full",
+      "needs_operator",
     ],
   ],
   [
@@ -62,12 +67,14 @@ const tones: [Tone, string[]][] = [
       "disconnected",
       "blocked",
       "incomplete",
+      "down",
     ],
   ],
 ];
 
 const labels: Record<string, string> = {
   manual: "Manual failover",
+  needs_operator: "Needs an operator",
   undoing: "Rolling back",
   undone: "Rolled back",
   verified: "True prediction",
@@ -75,11 +82,17 @@ const labels: Record<string, string> = {
   censored: "Outcome unknown",
 };
 
+const toneOf = (state: string) => tones.find(([, names]) => names.includes(state.toLowerCase()))?.[0] ?? "plain";
+
+/** Orders states from worst to best. */
+export const statusRank = (state: string) => ["bad", "warn", "info", "plain", "good"].indexOf(toneOf(state));
+
+export const statusLabel = (state: string) => labels[state] ?? label(state);
+
 /** A state, in words and color. */
 export function Status({ of }: { of?: string }) {
   if (!of) return null;
-  const tone = tones.find(([, names]) => names.includes(of.toLowerCase()))?.[0] ?? "plain";
-  return <span className={`status tone-${tone}`}>{labels[of] ?? label(of)}</span>;
+  return <span className={`status tone-${toneOf(of)}`}>{statusLabel(of)}</span>;
 }
 
 export function Notice({ tone, title, children }: { tone: Tone; title?: string; children?: ReactNode }) {
@@ -134,6 +147,18 @@ export const To = ({ href, children }: { href: string; children: ReactNode }) =>
 );
 
 export const GroupLink = ({ id }: { id?: string }) => id && <To href={`/groups/${id}`}>{id}</To>;
+
+/** A node of another datacenter, named DATACENTER.NODE, has no page in this one. */
+export const NodeLink = ({ id }: { id?: string }) =>
+  id && (id.includes(".") ? <span className="nowrap">{id}</span> : <To href={`/nodes/${id}`}>{id}</To>);
+
+export const NodeLinks = ({ ids }: { ids?: string[] }) =>
+  ids?.map((id, i) => (
+    <span key={id}>
+      {i > 0 && ", "}
+      <NodeLink id={id} />
+    </span>
+  ));
 
 export const Time = ({ at }: { at?: string }) => (
   <time className="nowrap" dateTime={at} title={at && new Date(at).toString()}>
