@@ -17,6 +17,10 @@ func (s GroupSpec) UnsupportedField(agentVersion uint32) string {
 		return "postgres.standby_of"
 	case s.ProxyProtocol() != "":
 		return "listen.proxy_protocol"
+	case s.IsWorker():
+		return "workers without a port"
+	case s.Systemd != nil && s.StartLimit() > defaultStartTimeout:
+		return "start_timeout"
 	case s.Delayed():
 		return "standbys.delay"
 	case r != nil && r.Adopt != nil:
@@ -32,7 +36,7 @@ func (s GroupSpec) UnsupportedField(agentVersion uint32) string {
 // CanBeProbedBy reports whether an agent with the given feature version can connect to the
 // group's resources.
 func (s GroupSpec) CanBeProbedBy(agentVersion uint32) bool {
-	return agentVersion >= 6 || (s.Redis == nil || s.Redis.TLS == nil) && s.ProxyProtocol() == ""
+	return agentVersion >= 6 || (s.Redis == nil || s.Redis.TLS == nil) && s.ProxyProtocol() == "" && !s.IsWorker()
 }
 
 // UnsupportedField returns a field of l that a router with the given feature version would

@@ -38,7 +38,8 @@ type SystemdUnit struct {
 	Name string `json:"name" names:"unit"`
 	// Node is the node on which the unit is installed. Required.
 	Node NodeID `json:"node"`
-	// Port is the port on which the service listens at the node's address. Required.
+	// Port is the port on which the service listens at the node's address. Omit it from
+	// every unit of a worker. Default: none.
 	Port int `json:"port"`
 	// Standby marks a unit that receives traffic only after a move.
 	Standby bool `json:"standby,omitempty"`
@@ -72,7 +73,7 @@ func (s GroupSpec) validateSystemd(f *fieldChecker) {
 		if u.Node == "" {
 			f.missing(at+"node", "name the node on which the unit is installed")
 		}
-		if u.Port < 1 || u.Port > 65535 {
+		if (u.Port < 1 || u.Port > 65535) && !s.IsWorker() {
 			f.add(at+"port", u.Port, "give the port on which the service listens, from 1 to 65535")
 		}
 	}

@@ -64,6 +64,10 @@ type GroupSpec struct {
 	// CallerTimeout is the request timeout of the workload's clients. Latency is forecast
 	// against it. Default: 1s.
 	CallerTimeout Duration `json:"caller_timeout,omitempty"`
+	// StartTimeout is how long a process or systemd unit may take to become ready after it is
+	// started, from 5s to 1h. Default: 90s, or 5m for the first start of a process, which may
+	// copy data.
+	StartTimeout Duration `json:"start_timeout,omitempty"`
 	// Process configures the process driver.
 	Process *ProcessSpec `json:"process,omitempty"`
 	// Postgres configures the postgres driver.
@@ -128,7 +132,7 @@ func (s GroupSpec) WithDefaults() GroupSpec {
 	}
 	rules := make([]StandbyRule, len(s.Standbys))
 	for i, r := range s.Standbys {
-		setDefault(&r.Tier, Hot)
+		setDefault(&r.Tier, s.DefaultTier())
 		setDefault(&r.Count, 1)
 		rules[i] = r
 	}

@@ -250,7 +250,11 @@ func builtInProbe(probeType string) ProbeSpec {
 // write for a database and a TCP connect otherwise. Other nodes always probe a
 // resource, to detect the loss of its host. A database is also always probed from its
 // own node, and TCP and ICMP probes do not count for it, because it passes them when hung.
+// A worker has no default probe.
 func (s GroupSpec) EffectiveProbes() []ProbeSpec {
+	if s.IsWorker() {
+		return s.workerProbes()
+	}
 	p := tcpProbe(s)
 	if d := s.sectionDriver(); d != nil {
 		p = d.defaultProbe(s)

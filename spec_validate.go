@@ -46,6 +46,7 @@ func (s GroupSpec) Validate() error {
 	s.validateDependsOn(f)
 	f.inRange("priority", s.Priority, -maxPriority, maxPriority)
 	f.durationInRange("caller_timeout", s.CallerTimeout, time.Millisecond, time.Hour)
+	s.validateStartTimeout(f)
 	s.validateDriverSections(f)
 	switch m := s.Metrics; {
 	case m.Path != "" && !strings.HasPrefix(m.Path, "/"):

@@ -874,6 +874,7 @@ type GroupSpec struct {
 	Remedies      []*RemedySpec          `protobuf:"bytes,250,rep,name=remedies,proto3" json:"remedies,omitempty"`
 	Hosts         *HostSelector          `protobuf:"bytes,340,opt,name=hosts,proto3" json:"hosts,omitempty"`
 	RoleChecks    *RoleChecksSpec        `protobuf:"bytes,360,opt,name=role_checks,json=roleChecks,proto3" json:"role_checks,omitempty"`
+	StartTimeout  *durationpb.Duration   `protobuf:"bytes,34,opt,name=start_timeout,json=startTimeout,proto3" json:"start_timeout,omitempty"` // how long a process or unit may take to become ready
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1093,6 +1094,13 @@ func (x *GroupSpec) GetHosts() *HostSelector {
 func (x *GroupSpec) GetRoleChecks() *RoleChecksSpec {
 	if x != nil {
 		return x.RoleChecks
+	}
+	return nil
+}
+
+func (x *GroupSpec) GetStartTimeout() *durationpb.Duration {
+	if x != nil {
+		return x.StartTimeout
 	}
 	return nil
 }
@@ -11477,7 +11485,7 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\n" +
 	"disk_bytes\x18\x04 \x01(\x01R\tdiskBytes\x12(\n" +
 	"\x10disk_total_bytes\x18\x05 \x01(\x01R\x0ediskTotalBytesB\x06\n" +
-	"\x04_cpu\"\x8f\t\n" +
+	"\x04_cpu\"\xcf\t\n" +
 	"\tGroupSpec\x12\x16\n" +
 	"\x06schema\x18\x01 \x01(\tR\x06schema\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\tR\x02id\x12\x12\n" +
@@ -11510,7 +11518,8 @@ const file_forestall_v1_types_proto_rawDesc = "" +
 	"\bremedies\x18\xfa\x01 \x03(\v2\x18.forestall.v1.RemedySpecR\bremedies\x121\n" +
 	"\x05hosts\x18\xd4\x02 \x01(\v2\x1a.forestall.v1.HostSelectorR\x05hosts\x12>\n" +
 	"\vrole_checks\x18\xe8\x02 \x01(\v2\x1c.forestall.v1.RoleChecksSpecR\n" +
-	"roleChecks\"\xc4\x01\n" +
+	"roleChecks\x12>\n" +
+	"\rstart_timeout\x18\" \x01(\v2\x19.google.protobuf.DurationR\fstartTimeout\"\xc4\x01\n" +
 	"\x0eMonitoringSpec\x12\x1e\n" +
 	"\n" +
 	"prometheus\x18\x01 \x01(\tR\n" +
@@ -12718,214 +12727,215 @@ var file_forestall_v1_types_proto_depIdxs = []int32{
 	112, // 25: forestall.v1.GroupSpec.remedies:type_name -> forestall.v1.RemedySpec
 	33,  // 26: forestall.v1.GroupSpec.hosts:type_name -> forestall.v1.HostSelector
 	31,  // 27: forestall.v1.GroupSpec.role_checks:type_name -> forestall.v1.RoleChecksSpec
-	9,   // 28: forestall.v1.MonitoringSpec.signals:type_name -> forestall.v1.MonitoringSignal
-	10,  // 29: forestall.v1.MonitoringSpec.alerts:type_name -> forestall.v1.MonitoringAlert
-	118, // 30: forestall.v1.MonitoringSignal.attributes:type_name -> forestall.v1.MonitoringSignal.AttributesEntry
-	128, // 31: forestall.v1.MonitoringSignal.interval:type_name -> google.protobuf.Duration
-	128, // 32: forestall.v1.MonitoringSignal.max_age:type_name -> google.protobuf.Duration
-	119, // 33: forestall.v1.MonitoringAlert.labels:type_name -> forestall.v1.MonitoringAlert.LabelsEntry
-	128, // 34: forestall.v1.MonitoringAlert.max_age:type_name -> google.protobuf.Duration
-	120, // 35: forestall.v1.ProcessSpec.env:type_name -> forestall.v1.ProcessSpec.EnvEntry
-	24,  // 36: forestall.v1.ProcessSpec.limits:type_name -> forestall.v1.Limits
-	128, // 37: forestall.v1.ProcessSpec.stop_grace:type_name -> google.protobuf.Duration
-	25,  // 38: forestall.v1.ProcessSpec.ready:type_name -> forestall.v1.HTTPCheck
-	25,  // 39: forestall.v1.ProcessSpec.drain:type_name -> forestall.v1.HTTPCheck
-	25,  // 40: forestall.v1.ProcessSpec.serve:type_name -> forestall.v1.HTTPCheck
-	121, // 41: forestall.v1.PostgresSpec.settings:type_name -> forestall.v1.PostgresSpec.SettingsEntry
-	128, // 42: forestall.v1.PostgresSpec.drain_for:type_name -> google.protobuf.Duration
-	128, // 43: forestall.v1.PostgresSpec.stop_grace:type_name -> google.protobuf.Duration
-	14,  // 44: forestall.v1.PostgresSpec.adopt:type_name -> forestall.v1.AdoptSpec
-	14,  // 45: forestall.v1.PostgresSpec.adopt_replicas:type_name -> forestall.v1.AdoptSpec
-	114, // 46: forestall.v1.PostgresSpec.pgbackrest:type_name -> forestall.v1.PgBackRestSpec
-	115, // 47: forestall.v1.PostgresSpec.restore:type_name -> forestall.v1.RestoreSpec
-	122, // 48: forestall.v1.RedisSpec.settings:type_name -> forestall.v1.RedisSpec.SettingsEntry
-	128, // 49: forestall.v1.RedisSpec.stop_grace:type_name -> google.protobuf.Duration
-	23,  // 50: forestall.v1.RedisSpec.users:type_name -> forestall.v1.RedisUser
-	16,  // 51: forestall.v1.RedisSpec.tls:type_name -> forestall.v1.RedisTLS
-	17,  // 52: forestall.v1.RedisSpec.adopt:type_name -> forestall.v1.RedisAdoptSpec
-	17,  // 53: forestall.v1.RedisSpec.adopt_replicas:type_name -> forestall.v1.RedisAdoptSpec
-	19,  // 54: forestall.v1.ExternalSpec.endpoints:type_name -> forestall.v1.ExternalEndpoint
-	20,  // 55: forestall.v1.ExternalSpec.snmp:type_name -> forestall.v1.SNMPSpec
-	128, // 56: forestall.v1.SNMPSpec.interval:type_name -> google.protobuf.Duration
-	22,  // 57: forestall.v1.SystemdSpec.units:type_name -> forestall.v1.SystemdUnit
-	128, // 58: forestall.v1.HTTPCheck.timeout:type_name -> google.protobuf.Duration
-	27,  // 59: forestall.v1.MetricsSpec.limits:type_name -> forestall.v1.MetricLimit
-	25,  // 60: forestall.v1.ProbeSpec.http:type_name -> forestall.v1.HTTPCheck
-	128, // 61: forestall.v1.ProbeSpec.interval:type_name -> google.protobuf.Duration
-	128, // 62: forestall.v1.ProbeSpec.timeout:type_name -> google.protobuf.Duration
-	123, // 63: forestall.v1.ProbeSpec.options:type_name -> forestall.v1.ProbeSpec.OptionsEntry
-	128, // 64: forestall.v1.ListenSpec.hold_for:type_name -> google.protobuf.Duration
-	128, // 65: forestall.v1.ListenSpec.answer_within:type_name -> google.protobuf.Duration
-	128, // 66: forestall.v1.ListenSpec.hedge_after:type_name -> google.protobuf.Duration
-	30,  // 67: forestall.v1.ListenSpec.read_only:type_name -> forestall.v1.ReadOnlySpec
-	128, // 68: forestall.v1.ReadOnlySpec.max_lag:type_name -> google.protobuf.Duration
-	35,  // 69: forestall.v1.StandbyRule.when:type_name -> forestall.v1.StandbyWhen
-	36,  // 70: forestall.v1.StandbyRule.minimum:type_name -> forestall.v1.StandbyMinimum
-	33,  // 71: forestall.v1.StandbyRule.hosts:type_name -> forestall.v1.HostSelector
-	128, // 72: forestall.v1.StandbyRule.delay:type_name -> google.protobuf.Duration
-	124, // 73: forestall.v1.HostSelector.labels:type_name -> forestall.v1.HostSelector.LabelsEntry
-	128, // 74: forestall.v1.StandbyOptions.delay:type_name -> google.protobuf.Duration
-	125, // 75: forestall.v1.Policy.autonomy_for:type_name -> forestall.v1.Policy.AutonomyForEntry
-	128, // 76: forestall.v1.Policy.horizon:type_name -> google.protobuf.Duration
-	38,  // 77: forestall.v1.Policy.suspicion:type_name -> forestall.v1.Suspicion
-	128, // 78: forestall.v1.Policy.hold_down:type_name -> google.protobuf.Duration
-	128, // 79: forestall.v1.Policy.cool_down:type_name -> google.protobuf.Duration
-	39,  // 80: forestall.v1.Policy.on_failure:type_name -> forestall.v1.OnFailure
-	40,  // 81: forestall.v1.Policy.canary:type_name -> forestall.v1.Canary
-	41,  // 82: forestall.v1.Policy.ramp:type_name -> forestall.v1.Ramp
-	128, // 83: forestall.v1.Policy.drain_timeout:type_name -> google.protobuf.Duration
-	128, // 84: forestall.v1.Policy.min_keep:type_name -> google.protobuf.Duration
-	42,  // 85: forestall.v1.Policy.failback:type_name -> forestall.v1.FailbackPolicy
-	128, // 86: forestall.v1.Policy.drill_age:type_name -> google.protobuf.Duration
-	43,  // 87: forestall.v1.Policy.benefit:type_name -> forestall.v1.Benefit
-	44,  // 88: forestall.v1.Policy.windows:type_name -> forestall.v1.Window
-	44,  // 89: forestall.v1.Policy.maintenance:type_name -> forestall.v1.Window
-	128, // 90: forestall.v1.OnFailure.grace:type_name -> google.protobuf.Duration
-	128, // 91: forestall.v1.Canary.soak:type_name -> google.protobuf.Duration
-	128, // 92: forestall.v1.Canary.warm_up:type_name -> google.protobuf.Duration
-	128, // 93: forestall.v1.Ramp.soak:type_name -> google.protobuf.Duration
-	128, // 94: forestall.v1.FailbackPolicy.soak:type_name -> google.protobuf.Duration
-	7,   // 95: forestall.v1.Group.spec:type_name -> forestall.v1.GroupSpec
-	129, // 96: forestall.v1.Group.moved_at:type_name -> google.protobuf.Timestamp
-	129, // 97: forestall.v1.Group.cool_down_until:type_name -> google.protobuf.Timestamp
-	129, // 98: forestall.v1.Group.drilled_at:type_name -> google.protobuf.Timestamp
-	83,  // 99: forestall.v1.Group.route:type_name -> forestall.v1.Route
-	129, // 100: forestall.v1.Group.created_at:type_name -> google.protobuf.Timestamp
-	51,  // 101: forestall.v1.Group.resources:type_name -> forestall.v1.Resource
-	54,  // 102: forestall.v1.Group.scores:type_name -> forestall.v1.FailureScore
-	87,  // 103: forestall.v1.Group.route_faults:type_name -> forestall.v1.RouteFault
-	49,  // 104: forestall.v1.Group.sync:type_name -> forestall.v1.SyncState
-	50,  // 105: forestall.v1.Group.control_loss:type_name -> forestall.v1.ControlLoss
-	11,  // 106: forestall.v1.Group.unit_move:type_name -> forestall.v1.UnitMove
-	93,  // 107: forestall.v1.Group.lost_weights:type_name -> forestall.v1.LostWeight
-	92,  // 108: forestall.v1.Group.near:type_name -> forestall.v1.NearWork
-	47,  // 109: forestall.v1.Group.recovery:type_name -> forestall.v1.Recovery
-	98,  // 110: forestall.v1.Group.protection:type_name -> forestall.v1.Protection
-	113, // 111: forestall.v1.Group.remedies:type_name -> forestall.v1.RemedyAttempt
-	46,  // 112: forestall.v1.Group.reads:type_name -> forestall.v1.ReadEndpoint
-	68,  // 113: forestall.v1.Group.revisions:type_name -> forestall.v1.Revisions
-	129, // 114: forestall.v1.Recovery.since:type_name -> google.protobuf.Timestamp
-	48,  // 115: forestall.v1.Recovery.found:type_name -> forestall.v1.Found
-	51,  // 116: forestall.v1.Found.resource:type_name -> forestall.v1.Resource
-	63,  // 117: forestall.v1.SyncState.held:type_name -> forestall.v1.Synchrony
-	63,  // 118: forestall.v1.SyncState.ordered:type_name -> forestall.v1.Synchrony
-	129, // 119: forestall.v1.SyncState.since:type_name -> google.protobuf.Timestamp
-	129, // 120: forestall.v1.Resource.ready_at:type_name -> google.protobuf.Timestamp
-	129, // 121: forestall.v1.Resource.health_since:type_name -> google.protobuf.Timestamp
-	129, // 122: forestall.v1.Resource.phase_since:type_name -> google.protobuf.Timestamp
-	129, // 123: forestall.v1.Resource.hold_down_until:type_name -> google.protobuf.Timestamp
-	129, // 124: forestall.v1.Resource.stale_since:type_name -> google.protobuf.Timestamp
-	100, // 125: forestall.v1.Resource.replication:type_name -> forestall.v1.Replication
-	101, // 126: forestall.v1.Resource.config:type_name -> forestall.v1.ConfigState
-	110, // 127: forestall.v1.Resource.vm:type_name -> forestall.v1.VMInfo
-	34,  // 128: forestall.v1.Resource.standby:type_name -> forestall.v1.StandbyOptions
-	53,  // 129: forestall.v1.Evidence.to_limit:type_name -> forestall.v1.Forecast
-	129, // 130: forestall.v1.Evidence.at:type_name -> google.protobuf.Timestamp
-	128, // 131: forestall.v1.Evidence.ttl:type_name -> google.protobuf.Duration
-	128, // 132: forestall.v1.Forecast.median:type_name -> google.protobuf.Duration
-	128, // 133: forestall.v1.Forecast.lower:type_name -> google.protobuf.Duration
-	128, // 134: forestall.v1.Forecast.upper:type_name -> google.protobuf.Duration
-	128, // 135: forestall.v1.Forecast.horizon:type_name -> google.protobuf.Duration
-	128, // 136: forestall.v1.FailureScore.horizon:type_name -> google.protobuf.Duration
-	129, // 137: forestall.v1.FailureScore.at:type_name -> google.protobuf.Timestamp
-	59,  // 138: forestall.v1.FailureScore.why:type_name -> forestall.v1.Contribution
-	53,  // 139: forestall.v1.FailureScore.to_failure:type_name -> forestall.v1.Forecast
-	128, // 140: forestall.v1.FailureScore.age:type_name -> google.protobuf.Duration
-	58,  // 141: forestall.v1.FailureScore.shadow:type_name -> forestall.v1.ShadowScore
-	59,  // 142: forestall.v1.NodeRisk.why:type_name -> forestall.v1.Contribution
-	55,  // 143: forestall.v1.HostReport.risk:type_name -> forestall.v1.NodeRisk
-	56,  // 144: forestall.v1.HostReport.watched:type_name -> forestall.v1.WatchedSeries
-	129, // 145: forestall.v1.Observed.at:type_name -> google.protobuf.Timestamp
-	62,  // 146: forestall.v1.Observed.data:type_name -> forestall.v1.DataState
-	61,  // 147: forestall.v1.Observed.glass:type_name -> forestall.v1.BrokenGlass
-	101, // 148: forestall.v1.Observed.config:type_name -> forestall.v1.ConfigState
-	110, // 149: forestall.v1.Observed.vm:type_name -> forestall.v1.VMInfo
-	129, // 150: forestall.v1.BrokenGlass.at:type_name -> google.protobuf.Timestamp
-	64,  // 151: forestall.v1.DataState.received:type_name -> forestall.v1.Position
-	64,  // 152: forestall.v1.DataState.replayed:type_name -> forestall.v1.Position
-	128, // 153: forestall.v1.DataState.lag:type_name -> google.protobuf.Duration
-	63,  // 154: forestall.v1.DataState.waits:type_name -> forestall.v1.Synchrony
-	129, // 155: forestall.v1.Operation.step_since:type_name -> google.protobuf.Timestamp
-	72,  // 156: forestall.v1.Operation.steps:type_name -> forestall.v1.StepRecord
-	83,  // 157: forestall.v1.Operation.restore:type_name -> forestall.v1.Route
-	129, // 158: forestall.v1.Operation.created_at:type_name -> google.protobuf.Timestamp
-	129, // 159: forestall.v1.Operation.ended_at:type_name -> google.protobuf.Timestamp
-	73,  // 160: forestall.v1.Operation.outcome:type_name -> forestall.v1.Outcome
-	126, // 161: forestall.v1.Operation.weights:type_name -> forestall.v1.Operation.WeightsEntry
-	64,  // 162: forestall.v1.Operation.final:type_name -> forestall.v1.Position
-	70,  // 163: forestall.v1.Operation.manual:type_name -> forestall.v1.ManualFailover
-	71,  // 164: forestall.v1.Operation.rollout:type_name -> forestall.v1.RolloutSpec
-	128, // 165: forestall.v1.Operation.horizon:type_name -> google.protobuf.Duration
-	116, // 166: forestall.v1.Operation.target:type_name -> forestall.v1.RestoreTarget
-	66,  // 167: forestall.v1.Operation.progress:type_name -> forestall.v1.RolloutProgress
-	67,  // 168: forestall.v1.RolloutProgress.from:type_name -> forestall.v1.Version
-	67,  // 169: forestall.v1.RolloutProgress.to:type_name -> forestall.v1.Version
-	69,  // 170: forestall.v1.Revisions.earlier:type_name -> forestall.v1.Revision
-	7,   // 171: forestall.v1.Revision.spec:type_name -> forestall.v1.GroupSpec
-	128, // 172: forestall.v1.RolloutSpec.soak:type_name -> google.protobuf.Duration
-	128, // 173: forestall.v1.RolloutSpec.mirror:type_name -> google.protobuf.Duration
-	44,  // 174: forestall.v1.RolloutSpec.windows:type_name -> forestall.v1.Window
-	129, // 175: forestall.v1.StepRecord.began:type_name -> google.protobuf.Timestamp
-	129, // 176: forestall.v1.StepRecord.ended:type_name -> google.protobuf.Timestamp
-	128, // 177: forestall.v1.Outcome.lead_time:type_name -> google.protobuf.Duration
-	129, // 178: forestall.v1.Outcome.at:type_name -> google.protobuf.Timestamp
-	129, // 179: forestall.v1.Decision.at:type_name -> google.protobuf.Timestamp
-	75,  // 180: forestall.v1.Decision.guards:type_name -> forestall.v1.Guard
-	130, // 181: forestall.v1.Decision.snapshot:type_name -> google.protobuf.Struct
-	73,  // 182: forestall.v1.Decision.outcome:type_name -> forestall.v1.Outcome
-	128, // 183: forestall.v1.Decision.horizon:type_name -> google.protobuf.Duration
-	129, // 184: forestall.v1.Hold.since:type_name -> google.protobuf.Timestamp
-	129, // 185: forestall.v1.Hold.until:type_name -> google.protobuf.Timestamp
-	129, // 186: forestall.v1.Storm.since:type_name -> google.protobuf.Timestamp
-	129, // 187: forestall.v1.Model.since:type_name -> google.protobuf.Timestamp
-	129, // 188: forestall.v1.Model.changed:type_name -> google.protobuf.Timestamp
-	79,  // 189: forestall.v1.Model.merit:type_name -> forestall.v1.Promotion
-	80,  // 190: forestall.v1.Model.tally:type_name -> forestall.v1.Tally
-	80,  // 191: forestall.v1.Model.acting:type_name -> forestall.v1.Tally
-	129, // 192: forestall.v1.Alarm.at:type_name -> google.protobuf.Timestamp
-	73,  // 193: forestall.v1.Alarm.outcome:type_name -> forestall.v1.Outcome
-	128, // 194: forestall.v1.Alarm.horizon:type_name -> google.protobuf.Duration
-	129, // 195: forestall.v1.Alert.since:type_name -> google.protobuf.Timestamp
-	129, // 196: forestall.v1.Alert.ended:type_name -> google.protobuf.Timestamp
-	29,  // 197: forestall.v1.Route.listen:type_name -> forestall.v1.ListenSpec
-	84,  // 198: forestall.v1.Route.endpoints:type_name -> forestall.v1.Endpoint
-	129, // 199: forestall.v1.Endpoint.drain_by:type_name -> google.protobuf.Timestamp
-	88,  // 200: forestall.v1.RouterStatus.endpoints:type_name -> forestall.v1.EndpointStatus
-	86,  // 201: forestall.v1.RouterStatus.reads:type_name -> forestall.v1.ReadStatus
-	89,  // 202: forestall.v1.EndpointStatus.copies:type_name -> forestall.v1.Copies
-	128, // 203: forestall.v1.NeedlessMoves.watched:type_name -> google.protobuf.Duration
-	91,  // 204: forestall.v1.NeedlessMoves.at:type_name -> forestall.v1.ThresholdMoves
-	129, // 205: forestall.v1.Event.at:type_name -> google.protobuf.Timestamp
-	130, // 206: forestall.v1.Event.object:type_name -> google.protobuf.Struct
-	128, // 207: forestall.v1.Server.clock_offset:type_name -> google.protobuf.Duration
-	129, // 208: forestall.v1.JoinToken.created_at:type_name -> google.protobuf.Timestamp
-	129, // 209: forestall.v1.JoinToken.expires_at:type_name -> google.protobuf.Timestamp
-	97,  // 210: forestall.v1.JoinToken.grant:type_name -> forestall.v1.Grant
-	104, // 211: forestall.v1.JoinToken.scope:type_name -> forestall.v1.AccessScope
-	129, // 212: forestall.v1.Grant.issued:type_name -> google.protobuf.Timestamp
-	129, // 213: forestall.v1.Protection.checked_at:type_name -> google.protobuf.Timestamp
-	99,  // 214: forestall.v1.Protection.environment:type_name -> forestall.v1.ProtectionLevel
-	129, // 215: forestall.v1.ProtectionLevel.checked_at:type_name -> google.protobuf.Timestamp
-	128, // 216: forestall.v1.Replication.lag:type_name -> google.protobuf.Duration
-	102, // 217: forestall.v1.ConfigState.pending:type_name -> forestall.v1.PendingChange
-	105, // 218: forestall.v1.AccessScope.roles:type_name -> forestall.v1.RoleBinding
-	107, // 219: forestall.v1.LibvirtSpec.adopt:type_name -> forestall.v1.LibvirtAdopt
-	127, // 220: forestall.v1.LibvirtSpec.sizes:type_name -> forestall.v1.LibvirtSpec.SizesEntry
-	128, // 221: forestall.v1.LibvirtSpec.stop_grace:type_name -> google.protobuf.Duration
-	109, // 222: forestall.v1.LibvirtSpec.migration:type_name -> forestall.v1.MigrationSpec
-	128, // 223: forestall.v1.LibvirtSpec.reset_after:type_name -> google.protobuf.Duration
-	128, // 224: forestall.v1.MigrationSpec.timeout:type_name -> google.protobuf.Duration
-	128, // 225: forestall.v1.MigrationSpec.max_downtime:type_name -> google.protobuf.Duration
-	128, // 226: forestall.v1.RemedySpec.timeout:type_name -> google.protobuf.Duration
-	129, // 227: forestall.v1.RemedyAttempt.at:type_name -> google.protobuf.Timestamp
-	114, // 228: forestall.v1.RestoreSpec.from:type_name -> forestall.v1.PgBackRestSpec
-	116, // 229: forestall.v1.RestoreSpec.target:type_name -> forestall.v1.RestoreTarget
-	108, // 230: forestall.v1.LibvirtSpec.SizesEntry.value:type_name -> forestall.v1.VMSize
-	231, // [231:231] is the sub-list for method output_type
-	231, // [231:231] is the sub-list for method input_type
-	231, // [231:231] is the sub-list for extension type_name
-	231, // [231:231] is the sub-list for extension extendee
-	0,   // [0:231] is the sub-list for field type_name
+	128, // 28: forestall.v1.GroupSpec.start_timeout:type_name -> google.protobuf.Duration
+	9,   // 29: forestall.v1.MonitoringSpec.signals:type_name -> forestall.v1.MonitoringSignal
+	10,  // 30: forestall.v1.MonitoringSpec.alerts:type_name -> forestall.v1.MonitoringAlert
+	118, // 31: forestall.v1.MonitoringSignal.attributes:type_name -> forestall.v1.MonitoringSignal.AttributesEntry
+	128, // 32: forestall.v1.MonitoringSignal.interval:type_name -> google.protobuf.Duration
+	128, // 33: forestall.v1.MonitoringSignal.max_age:type_name -> google.protobuf.Duration
+	119, // 34: forestall.v1.MonitoringAlert.labels:type_name -> forestall.v1.MonitoringAlert.LabelsEntry
+	128, // 35: forestall.v1.MonitoringAlert.max_age:type_name -> google.protobuf.Duration
+	120, // 36: forestall.v1.ProcessSpec.env:type_name -> forestall.v1.ProcessSpec.EnvEntry
+	24,  // 37: forestall.v1.ProcessSpec.limits:type_name -> forestall.v1.Limits
+	128, // 38: forestall.v1.ProcessSpec.stop_grace:type_name -> google.protobuf.Duration
+	25,  // 39: forestall.v1.ProcessSpec.ready:type_name -> forestall.v1.HTTPCheck
+	25,  // 40: forestall.v1.ProcessSpec.drain:type_name -> forestall.v1.HTTPCheck
+	25,  // 41: forestall.v1.ProcessSpec.serve:type_name -> forestall.v1.HTTPCheck
+	121, // 42: forestall.v1.PostgresSpec.settings:type_name -> forestall.v1.PostgresSpec.SettingsEntry
+	128, // 43: forestall.v1.PostgresSpec.drain_for:type_name -> google.protobuf.Duration
+	128, // 44: forestall.v1.PostgresSpec.stop_grace:type_name -> google.protobuf.Duration
+	14,  // 45: forestall.v1.PostgresSpec.adopt:type_name -> forestall.v1.AdoptSpec
+	14,  // 46: forestall.v1.PostgresSpec.adopt_replicas:type_name -> forestall.v1.AdoptSpec
+	114, // 47: forestall.v1.PostgresSpec.pgbackrest:type_name -> forestall.v1.PgBackRestSpec
+	115, // 48: forestall.v1.PostgresSpec.restore:type_name -> forestall.v1.RestoreSpec
+	122, // 49: forestall.v1.RedisSpec.settings:type_name -> forestall.v1.RedisSpec.SettingsEntry
+	128, // 50: forestall.v1.RedisSpec.stop_grace:type_name -> google.protobuf.Duration
+	23,  // 51: forestall.v1.RedisSpec.users:type_name -> forestall.v1.RedisUser
+	16,  // 52: forestall.v1.RedisSpec.tls:type_name -> forestall.v1.RedisTLS
+	17,  // 53: forestall.v1.RedisSpec.adopt:type_name -> forestall.v1.RedisAdoptSpec
+	17,  // 54: forestall.v1.RedisSpec.adopt_replicas:type_name -> forestall.v1.RedisAdoptSpec
+	19,  // 55: forestall.v1.ExternalSpec.endpoints:type_name -> forestall.v1.ExternalEndpoint
+	20,  // 56: forestall.v1.ExternalSpec.snmp:type_name -> forestall.v1.SNMPSpec
+	128, // 57: forestall.v1.SNMPSpec.interval:type_name -> google.protobuf.Duration
+	22,  // 58: forestall.v1.SystemdSpec.units:type_name -> forestall.v1.SystemdUnit
+	128, // 59: forestall.v1.HTTPCheck.timeout:type_name -> google.protobuf.Duration
+	27,  // 60: forestall.v1.MetricsSpec.limits:type_name -> forestall.v1.MetricLimit
+	25,  // 61: forestall.v1.ProbeSpec.http:type_name -> forestall.v1.HTTPCheck
+	128, // 62: forestall.v1.ProbeSpec.interval:type_name -> google.protobuf.Duration
+	128, // 63: forestall.v1.ProbeSpec.timeout:type_name -> google.protobuf.Duration
+	123, // 64: forestall.v1.ProbeSpec.options:type_name -> forestall.v1.ProbeSpec.OptionsEntry
+	128, // 65: forestall.v1.ListenSpec.hold_for:type_name -> google.protobuf.Duration
+	128, // 66: forestall.v1.ListenSpec.answer_within:type_name -> google.protobuf.Duration
+	128, // 67: forestall.v1.ListenSpec.hedge_after:type_name -> google.protobuf.Duration
+	30,  // 68: forestall.v1.ListenSpec.read_only:type_name -> forestall.v1.ReadOnlySpec
+	128, // 69: forestall.v1.ReadOnlySpec.max_lag:type_name -> google.protobuf.Duration
+	35,  // 70: forestall.v1.StandbyRule.when:type_name -> forestall.v1.StandbyWhen
+	36,  // 71: forestall.v1.StandbyRule.minimum:type_name -> forestall.v1.StandbyMinimum
+	33,  // 72: forestall.v1.StandbyRule.hosts:type_name -> forestall.v1.HostSelector
+	128, // 73: forestall.v1.StandbyRule.delay:type_name -> google.protobuf.Duration
+	124, // 74: forestall.v1.HostSelector.labels:type_name -> forestall.v1.HostSelector.LabelsEntry
+	128, // 75: forestall.v1.StandbyOptions.delay:type_name -> google.protobuf.Duration
+	125, // 76: forestall.v1.Policy.autonomy_for:type_name -> forestall.v1.Policy.AutonomyForEntry
+	128, // 77: forestall.v1.Policy.horizon:type_name -> google.protobuf.Duration
+	38,  // 78: forestall.v1.Policy.suspicion:type_name -> forestall.v1.Suspicion
+	128, // 79: forestall.v1.Policy.hold_down:type_name -> google.protobuf.Duration
+	128, // 80: forestall.v1.Policy.cool_down:type_name -> google.protobuf.Duration
+	39,  // 81: forestall.v1.Policy.on_failure:type_name -> forestall.v1.OnFailure
+	40,  // 82: forestall.v1.Policy.canary:type_name -> forestall.v1.Canary
+	41,  // 83: forestall.v1.Policy.ramp:type_name -> forestall.v1.Ramp
+	128, // 84: forestall.v1.Policy.drain_timeout:type_name -> google.protobuf.Duration
+	128, // 85: forestall.v1.Policy.min_keep:type_name -> google.protobuf.Duration
+	42,  // 86: forestall.v1.Policy.failback:type_name -> forestall.v1.FailbackPolicy
+	128, // 87: forestall.v1.Policy.drill_age:type_name -> google.protobuf.Duration
+	43,  // 88: forestall.v1.Policy.benefit:type_name -> forestall.v1.Benefit
+	44,  // 89: forestall.v1.Policy.windows:type_name -> forestall.v1.Window
+	44,  // 90: forestall.v1.Policy.maintenance:type_name -> forestall.v1.Window
+	128, // 91: forestall.v1.OnFailure.grace:type_name -> google.protobuf.Duration
+	128, // 92: forestall.v1.Canary.soak:type_name -> google.protobuf.Duration
+	128, // 93: forestall.v1.Canary.warm_up:type_name -> google.protobuf.Duration
+	128, // 94: forestall.v1.Ramp.soak:type_name -> google.protobuf.Duration
+	128, // 95: forestall.v1.FailbackPolicy.soak:type_name -> google.protobuf.Duration
+	7,   // 96: forestall.v1.Group.spec:type_name -> forestall.v1.GroupSpec
+	129, // 97: forestall.v1.Group.moved_at:type_name -> google.protobuf.Timestamp
+	129, // 98: forestall.v1.Group.cool_down_until:type_name -> google.protobuf.Timestamp
+	129, // 99: forestall.v1.Group.drilled_at:type_name -> google.protobuf.Timestamp
+	83,  // 100: forestall.v1.Group.route:type_name -> forestall.v1.Route
+	129, // 101: forestall.v1.Group.created_at:type_name -> google.protobuf.Timestamp
+	51,  // 102: forestall.v1.Group.resources:type_name -> forestall.v1.Resource
+	54,  // 103: forestall.v1.Group.scores:type_name -> forestall.v1.FailureScore
+	87,  // 104: forestall.v1.Group.route_faults:type_name -> forestall.v1.RouteFault
+	49,  // 105: forestall.v1.Group.sync:type_name -> forestall.v1.SyncState
+	50,  // 106: forestall.v1.Group.control_loss:type_name -> forestall.v1.ControlLoss
+	11,  // 107: forestall.v1.Group.unit_move:type_name -> forestall.v1.UnitMove
+	93,  // 108: forestall.v1.Group.lost_weights:type_name -> forestall.v1.LostWeight
+	92,  // 109: forestall.v1.Group.near:type_name -> forestall.v1.NearWork
+	47,  // 110: forestall.v1.Group.recovery:type_name -> forestall.v1.Recovery
+	98,  // 111: forestall.v1.Group.protection:type_name -> forestall.v1.Protection
+	113, // 112: forestall.v1.Group.remedies:type_name -> forestall.v1.RemedyAttempt
+	46,  // 113: forestall.v1.Group.reads:type_name -> forestall.v1.ReadEndpoint
+	68,  // 114: forestall.v1.Group.revisions:type_name -> forestall.v1.Revisions
+	129, // 115: forestall.v1.Recovery.since:type_name -> google.protobuf.Timestamp
+	48,  // 116: forestall.v1.Recovery.found:type_name -> forestall.v1.Found
+	51,  // 117: forestall.v1.Found.resource:type_name -> forestall.v1.Resource
+	63,  // 118: forestall.v1.SyncState.held:type_name -> forestall.v1.Synchrony
+	63,  // 119: forestall.v1.SyncState.ordered:type_name -> forestall.v1.Synchrony
+	129, // 120: forestall.v1.SyncState.since:type_name -> google.protobuf.Timestamp
+	129, // 121: forestall.v1.Resource.ready_at:type_name -> google.protobuf.Timestamp
+	129, // 122: forestall.v1.Resource.health_since:type_name -> google.protobuf.Timestamp
+	129, // 123: forestall.v1.Resource.phase_since:type_name -> google.protobuf.Timestamp
+	129, // 124: forestall.v1.Resource.hold_down_until:type_name -> google.protobuf.Timestamp
+	129, // 125: forestall.v1.Resource.stale_since:type_name -> google.protobuf.Timestamp
+	100, // 126: forestall.v1.Resource.replication:type_name -> forestall.v1.Replication
+	101, // 127: forestall.v1.Resource.config:type_name -> forestall.v1.ConfigState
+	110, // 128: forestall.v1.Resource.vm:type_name -> forestall.v1.VMInfo
+	34,  // 129: forestall.v1.Resource.standby:type_name -> forestall.v1.StandbyOptions
+	53,  // 130: forestall.v1.Evidence.to_limit:type_name -> forestall.v1.Forecast
+	129, // 131: forestall.v1.Evidence.at:type_name -> google.protobuf.Timestamp
+	128, // 132: forestall.v1.Evidence.ttl:type_name -> google.protobuf.Duration
+	128, // 133: forestall.v1.Forecast.median:type_name -> google.protobuf.Duration
+	128, // 134: forestall.v1.Forecast.lower:type_name -> google.protobuf.Duration
+	128, // 135: forestall.v1.Forecast.upper:type_name -> google.protobuf.Duration
+	128, // 136: forestall.v1.Forecast.horizon:type_name -> google.protobuf.Duration
+	128, // 137: forestall.v1.FailureScore.horizon:type_name -> google.protobuf.Duration
+	129, // 138: forestall.v1.FailureScore.at:type_name -> google.protobuf.Timestamp
+	59,  // 139: forestall.v1.FailureScore.why:type_name -> forestall.v1.Contribution
+	53,  // 140: forestall.v1.FailureScore.to_failure:type_name -> forestall.v1.Forecast
+	128, // 141: forestall.v1.FailureScore.age:type_name -> google.protobuf.Duration
+	58,  // 142: forestall.v1.FailureScore.shadow:type_name -> forestall.v1.ShadowScore
+	59,  // 143: forestall.v1.NodeRisk.why:type_name -> forestall.v1.Contribution
+	55,  // 144: forestall.v1.HostReport.risk:type_name -> forestall.v1.NodeRisk
+	56,  // 145: forestall.v1.HostReport.watched:type_name -> forestall.v1.WatchedSeries
+	129, // 146: forestall.v1.Observed.at:type_name -> google.protobuf.Timestamp
+	62,  // 147: forestall.v1.Observed.data:type_name -> forestall.v1.DataState
+	61,  // 148: forestall.v1.Observed.glass:type_name -> forestall.v1.BrokenGlass
+	101, // 149: forestall.v1.Observed.config:type_name -> forestall.v1.ConfigState
+	110, // 150: forestall.v1.Observed.vm:type_name -> forestall.v1.VMInfo
+	129, // 151: forestall.v1.BrokenGlass.at:type_name -> google.protobuf.Timestamp
+	64,  // 152: forestall.v1.DataState.received:type_name -> forestall.v1.Position
+	64,  // 153: forestall.v1.DataState.replayed:type_name -> forestall.v1.Position
+	128, // 154: forestall.v1.DataState.lag:type_name -> google.protobuf.Duration
+	63,  // 155: forestall.v1.DataState.waits:type_name -> forestall.v1.Synchrony
+	129, // 156: forestall.v1.Operation.step_since:type_name -> google.protobuf.Timestamp
+	72,  // 157: forestall.v1.Operation.steps:type_name -> forestall.v1.StepRecord
+	83,  // 158: forestall.v1.Operation.restore:type_name -> forestall.v1.Route
+	129, // 159: forestall.v1.Operation.created_at:type_name -> google.protobuf.Timestamp
+	129, // 160: forestall.v1.Operation.ended_at:type_name -> google.protobuf.Timestamp
+	73,  // 161: forestall.v1.Operation.outcome:type_name -> forestall.v1.Outcome
+	126, // 162: forestall.v1.Operation.weights:type_name -> forestall.v1.Operation.WeightsEntry
+	64,  // 163: forestall.v1.Operation.final:type_name -> forestall.v1.Position
+	70,  // 164: forestall.v1.Operation.manual:type_name -> forestall.v1.ManualFailover
+	71,  // 165: forestall.v1.Operation.rollout:type_name -> forestall.v1.RolloutSpec
+	128, // 166: forestall.v1.Operation.horizon:type_name -> google.protobuf.Duration
+	116, // 167: forestall.v1.Operation.target:type_name -> forestall.v1.RestoreTarget
+	66,  // 168: forestall.v1.Operation.progress:type_name -> forestall.v1.RolloutProgress
+	67,  // 169: forestall.v1.RolloutProgress.from:type_name -> forestall.v1.Version
+	67,  // 170: forestall.v1.RolloutProgress.to:type_name -> forestall.v1.Version
+	69,  // 171: forestall.v1.Revisions.earlier:type_name -> forestall.v1.Revision
+	7,   // 172: forestall.v1.Revision.spec:type_name -> forestall.v1.GroupSpec
+	128, // 173: forestall.v1.RolloutSpec.soak:type_name -> google.protobuf.Duration
+	128, // 174: forestall.v1.RolloutSpec.mirror:type_name -> google.protobuf.Duration
+	44,  // 175: forestall.v1.RolloutSpec.windows:type_name -> forestall.v1.Window
+	129, // 176: forestall.v1.StepRecord.began:type_name -> google.protobuf.Timestamp
+	129, // 177: forestall.v1.StepRecord.ended:type_name -> google.protobuf.Timestamp
+	128, // 178: forestall.v1.Outcome.lead_time:type_name -> google.protobuf.Duration
+	129, // 179: forestall.v1.Outcome.at:type_name -> google.protobuf.Timestamp
+	129, // 180: forestall.v1.Decision.at:type_name -> google.protobuf.Timestamp
+	75,  // 181: forestall.v1.Decision.guards:type_name -> forestall.v1.Guard
+	130, // 182: forestall.v1.Decision.snapshot:type_name -> google.protobuf.Struct
+	73,  // 183: forestall.v1.Decision.outcome:type_name -> forestall.v1.Outcome
+	128, // 184: forestall.v1.Decision.horizon:type_name -> google.protobuf.Duration
+	129, // 185: forestall.v1.Hold.since:type_name -> google.protobuf.Timestamp
+	129, // 186: forestall.v1.Hold.until:type_name -> google.protobuf.Timestamp
+	129, // 187: forestall.v1.Storm.since:type_name -> google.protobuf.Timestamp
+	129, // 188: forestall.v1.Model.since:type_name -> google.protobuf.Timestamp
+	129, // 189: forestall.v1.Model.changed:type_name -> google.protobuf.Timestamp
+	79,  // 190: forestall.v1.Model.merit:type_name -> forestall.v1.Promotion
+	80,  // 191: forestall.v1.Model.tally:type_name -> forestall.v1.Tally
+	80,  // 192: forestall.v1.Model.acting:type_name -> forestall.v1.Tally
+	129, // 193: forestall.v1.Alarm.at:type_name -> google.protobuf.Timestamp
+	73,  // 194: forestall.v1.Alarm.outcome:type_name -> forestall.v1.Outcome
+	128, // 195: forestall.v1.Alarm.horizon:type_name -> google.protobuf.Duration
+	129, // 196: forestall.v1.Alert.since:type_name -> google.protobuf.Timestamp
+	129, // 197: forestall.v1.Alert.ended:type_name -> google.protobuf.Timestamp
+	29,  // 198: forestall.v1.Route.listen:type_name -> forestall.v1.ListenSpec
+	84,  // 199: forestall.v1.Route.endpoints:type_name -> forestall.v1.Endpoint
+	129, // 200: forestall.v1.Endpoint.drain_by:type_name -> google.protobuf.Timestamp
+	88,  // 201: forestall.v1.RouterStatus.endpoints:type_name -> forestall.v1.EndpointStatus
+	86,  // 202: forestall.v1.RouterStatus.reads:type_name -> forestall.v1.ReadStatus
+	89,  // 203: forestall.v1.EndpointStatus.copies:type_name -> forestall.v1.Copies
+	128, // 204: forestall.v1.NeedlessMoves.watched:type_name -> google.protobuf.Duration
+	91,  // 205: forestall.v1.NeedlessMoves.at:type_name -> forestall.v1.ThresholdMoves
+	129, // 206: forestall.v1.Event.at:type_name -> google.protobuf.Timestamp
+	130, // 207: forestall.v1.Event.object:type_name -> google.protobuf.Struct
+	128, // 208: forestall.v1.Server.clock_offset:type_name -> google.protobuf.Duration
+	129, // 209: forestall.v1.JoinToken.created_at:type_name -> google.protobuf.Timestamp
+	129, // 210: forestall.v1.JoinToken.expires_at:type_name -> google.protobuf.Timestamp
+	97,  // 211: forestall.v1.JoinToken.grant:type_name -> forestall.v1.Grant
+	104, // 212: forestall.v1.JoinToken.scope:type_name -> forestall.v1.AccessScope
+	129, // 213: forestall.v1.Grant.issued:type_name -> google.protobuf.Timestamp
+	129, // 214: forestall.v1.Protection.checked_at:type_name -> google.protobuf.Timestamp
+	99,  // 215: forestall.v1.Protection.environment:type_name -> forestall.v1.ProtectionLevel
+	129, // 216: forestall.v1.ProtectionLevel.checked_at:type_name -> google.protobuf.Timestamp
+	128, // 217: forestall.v1.Replication.lag:type_name -> google.protobuf.Duration
+	102, // 218: forestall.v1.ConfigState.pending:type_name -> forestall.v1.PendingChange
+	105, // 219: forestall.v1.AccessScope.roles:type_name -> forestall.v1.RoleBinding
+	107, // 220: forestall.v1.LibvirtSpec.adopt:type_name -> forestall.v1.LibvirtAdopt
+	127, // 221: forestall.v1.LibvirtSpec.sizes:type_name -> forestall.v1.LibvirtSpec.SizesEntry
+	128, // 222: forestall.v1.LibvirtSpec.stop_grace:type_name -> google.protobuf.Duration
+	109, // 223: forestall.v1.LibvirtSpec.migration:type_name -> forestall.v1.MigrationSpec
+	128, // 224: forestall.v1.LibvirtSpec.reset_after:type_name -> google.protobuf.Duration
+	128, // 225: forestall.v1.MigrationSpec.timeout:type_name -> google.protobuf.Duration
+	128, // 226: forestall.v1.MigrationSpec.max_downtime:type_name -> google.protobuf.Duration
+	128, // 227: forestall.v1.RemedySpec.timeout:type_name -> google.protobuf.Duration
+	129, // 228: forestall.v1.RemedyAttempt.at:type_name -> google.protobuf.Timestamp
+	114, // 229: forestall.v1.RestoreSpec.from:type_name -> forestall.v1.PgBackRestSpec
+	116, // 230: forestall.v1.RestoreSpec.target:type_name -> forestall.v1.RestoreTarget
+	108, // 231: forestall.v1.LibvirtSpec.SizesEntry.value:type_name -> forestall.v1.VMSize
+	232, // [232:232] is the sub-list for method output_type
+	232, // [232:232] is the sub-list for method input_type
+	232, // [232:232] is the sub-list for extension type_name
+	232, // [232:232] is the sub-list for extension extendee
+	0,   // [0:232] is the sub-list for field type_name
 }
 
 func init() { file_forestall_v1_types_proto_init() }

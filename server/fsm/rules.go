@@ -105,6 +105,9 @@ func requiredVersion(c Command) FeatureVersion {
 	if put, ok := c.(PutGroup); ok && put.Spec.Listen.UnsupportedField(0) != "" {
 		return SharedListeners
 	}
+	if put, ok := c.(PutGroup); ok && usesStartOptions(put.Spec) {
+		return StartOptions
+	}
 	if usesVMPolicies(c) {
 		return VMPolicies
 	}

@@ -196,7 +196,7 @@ func (w *world) number(s string) int {
 func (w *world) spec(id string, args []string) forestall.GroupSpec {
 	none := forestall.Duration(0)
 	s := forestall.GroupSpec{
-		Schema: forestall.SchemaGroup, ID: forestall.GroupID(id), Kind: forestall.Service, Driver: "process", Process: &forestall.ProcessSpec{Command: []string{"serve"}}, WriterPolicy: forestall.Multi, Home: "east",
+		Schema: forestall.SchemaGroup, ID: forestall.GroupID(id), Kind: forestall.Service, Driver: "process", Process: &forestall.ProcessSpec{Command: []string{"serve", "${address}"}}, WriterPolicy: forestall.Multi, Home: "east",
 		Policy: forestall.Policy{
 			Autonomy: forestall.Auto, HoldDown: forestall.Duration(10 * time.Second), CoolDown: forestall.Duration(5 * time.Minute),
 			MinKeep: forestall.Duration(time.Minute), DrillAge: &none,

@@ -4,6 +4,6 @@ kind: service
 driver: process
 writer_policy: multi
 home: east
-process: {command: [/usr/local/bin/orders]}
+process: {command: [/usr/local/bin/orders, "${address}"]}
 standbys: [{environment: west}]
 policy: {autonomy: auto}

@@ -1,0 +1,53 @@
+package forestall
+
+import (
+	"maps"
+	"slices"
+	"strings"
+)
+
+// IsWorker reports whether the group is a service without a port, such as a queue consumer:
+// nothing in the spec gives its instances a port or connects to that port. Routers cannot
+// keep work away from a worker, so it works whenever it runs.
+func (s GroupSpec) IsWorker() bool {
+	if s.Kind != Service || s.Listen != nil || s.Metrics.Path != "" || slices.ContainsFunc(s.Probes, ProbeSpec.usesResourcePort) {
+		return false
+	}
+	if p := s.Process; p != nil {
+		return p.Port == 0 && p.Ready == nil && p.Drain == nil && p.Serve == nil &&
+			!slices.ContainsFunc(p.Command, namesPort) && !slices.ContainsFunc(slices.Collect(maps.Values(p.Env)), namesPort)
+	}
+	return s.Systemd != nil && !slices.ContainsFunc(s.Systemd.Units, func(u SystemdUnit) bool { return u.Port != 0 })
+}
+
+func namesPort(text string) bool {
+	return strings.Contains(text, "${port}") || strings.Contains(text, "${address}")
+}
+
+func (p ProbeSpec) usesResourcePort() bool {
+	if p.Type == "exec" {
+		return slices.ContainsFunc(p.Command, namesPort)
+	}
+	return p.Type != "icmp" && p.Options["port"] == ""
+}
+
+// workerProbes returns the effective probes of a worker. An exec probe that is not given the
+// worker's host checks something local, so other nodes run it only with vantage peers.
+func (s GroupSpec) workerProbes() []ProbeSpec {
+	probes := slices.Clone(s.Probes)
+	for i, p := range probes {
+		remote := slices.ContainsFunc(p.Command, func(arg string) bool { return strings.Contains(arg, "${host}") })
+		if p.Type == "exec" && !remote && p.Vantage != "peers" {
+			probes[i].Vantage = "own"
+		}
+	}
+	return probes
+}
+
+// DefaultTier returns the tier of a standby for which no rule sets one.
+func (s GroupSpec) DefaultTier() Tier {
+	if s.Process != nil && s.IsWorker() {
+		return Cold
+	}
+	return Hot
+}
