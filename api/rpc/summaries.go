@@ -73,7 +73,7 @@ func (c console) ListGroupSummaries(ctx context.Context, r *forestallpb.ListGrou
 		policy := g.Spec.WithDefaults().Policy
 		m := &forestallpb.GroupSummary{
 			Id: string(g.Spec.ID), Driver: g.Spec.Driver, State: string(g.state), Nodes: g.nodes, Autonomy: string(policy.Autonomy),
-			Preprovision: int32(policy.PreProvision), Activate: int32(policy.Activate), Protection: convert.Protection(view.protection(*g.Group)),
+			Preprovision: int32(firstThreshold(g.Spec, policy)), Activate: int32(policy.Activate), Protection: convert.Protection(view.protection(*g.Group)),
 		}
 		if g.score.Resource != "" {
 			m.Score = convert.Score(g.score)
@@ -92,4 +92,19 @@ func offsetPage(pageSize, first int32) (size, offset int, err error) {
 		err = &forestall.FieldError{Field: "offset", Value: fmt.Sprint(offset), Remedy: "use 0 or more"}
 	}
 	return size, offset, err
+}
+
+// firstThreshold returns the lowest score at which a standby rule of spec is triggered. If no rule
+// depends on the score, it returns the policy's threshold.
+func firstThreshold(spec forestall.GroupSpec, policy forestall.Policy) int {
+	var scores []int
+	for _, r := range spec.Standbys {
+		if !r.When.Always && (r.When.Kind == "" || r.When.Kind == spec.Kind) {
+			scores = append(scores, cmp.Or(r.When.Score, policy.PreProvision))
+		}
+	}
+	if scores == nil {
+		return policy.PreProvision
+	}
+	return slices.Min(scores)
 }

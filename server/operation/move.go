@@ -91,7 +91,11 @@ func (r run) escalate() Step {
 
 // shift routes w percent of the source's traffic to the destination, and begins step name.
 func (r run) shift(w int, name, address string) []fsm.Command {
-	c := r.advance(name, "%d %% of traffic to %s%s", w, r.dst.ID, r.shortened())
+	result := "is ready for traffic" // the message belongs to the step that ends
+	if r.op.Weight > 0 {
+		result = fmt.Sprintf("passed at %d %% of traffic", r.op.Weight)
+	}
+	c := r.advance(name, "%s %s%s", r.dst.ID, result, r.shortened())
 	c.Weight = w
 	return []fsm.Command{r.route(routing.Shift(r.g.Route, r.op.Source, r.dst.ID, address, w), r.g.Epoch), c}
 }

@@ -147,7 +147,7 @@ func (k *situation) evaluate(class string, p proposal) forestall.Decision {
 	case !p.act:
 		d.Operation = ""
 	case len(vetoes) == 0 && d.Autonomy == forestall.Approve:
-		d.Reason = "approval needed to " + what + ": " + p.why
+		d.Reason = approvalNeeded + what + ": " + p.why
 	case len(vetoes) == 0:
 		d.Reason = what + ": " + p.why
 	case k.lacksOnlyHost(vetoes, d.Autonomy):
@@ -271,6 +271,10 @@ func firstVeto(d forestall.Decision) string {
 	return ""
 }
 
+// approvalNeeded starts the reason of a decision that an operator must approve. The operation's
+// reason omits it, because that is still shown after the approval.
+const approvalNeeded = "approval needed to "
+
 // Start returns the operation that executes d, with the given ID. The caller sets its
 // Step with operation.FirstStep, or to operation.StepKill for ClassHung and fsm.StepResume for
 // ClassPaused, and proposes it with fsm.StartOperation. d.Operation must not be empty.
@@ -287,7 +291,7 @@ func Start(d forestall.Decision, id forestall.OperationID, s fsm.State) forestal
 		op.SourceNode, op.Environment, op.Node = vm.Node, d.Environment, d.Node
 	}
 	if d.Autonomy == forestall.Approve {
-		op.State = forestall.AwaitingApproval
+		op.State, op.Reason = forestall.AwaitingApproval, strings.TrimPrefix(d.Reason, approvalNeeded)
 	}
 	if g, ok := s.Group(d.Group); ok {
 		op.Epoch = g.Epoch

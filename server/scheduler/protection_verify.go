@@ -117,20 +117,23 @@ func migrationWarning(in *Snapshot) string {
 	return ""
 }
 
+// guardRouter appears only in a protection status. It blocks no operation.
+const guardRouter = "router"
+
 // withoutRouter returns the status of a group whose address no router would serve after l, and
 // otherwise false.
 func (s Survey) withoutRouter(spec *forestall.GroupSpec, l loss) (forestall.Protection, bool) {
 	if spec.Listen == nil {
 		return forestall.Protection{}, false
 	}
-	p := unprotected("", fmt.Sprintf("all routers of the group would be lost with %s", l), "add another node to listen.nodes")
+	p := unprotected(guardRouter, fmt.Sprintf("all routers of the group would be lost with %s", l), "add another node to listen.nodes")
 	serves := func(n forestall.Node) bool {
 		switch view := s.c.view; {
 		case l.covers(n.Environment, n.ID):
 		case !view.Nodes[n.ID].Connected:
-			p = unprotected("", fmt.Sprintf("no router would serve %s: the agent on %s is not connected", spec.Listen.Address, n.ID), "start that agent, or add another node to listen.nodes")
+			p = unprotected(guardRouter, fmt.Sprintf("no router would serve %s: the agent on %s is not connected", spec.Listen.Address, n.ID), "start that agent, or add another node to listen.nodes")
 		case view.Prerequisites != nil && view.Prerequisites.RouterError(spec.ID, n.ID) != "":
-			p = unprotected("", fmt.Sprintf("no router would serve %s: %s", spec.Listen.Address, onNode(n.ID, view.Prerequisites.RouterError(spec.ID, n.ID))),
+			p = unprotected(guardRouter, fmt.Sprintf("no router would serve %s: %s", spec.Listen.Address, onNode(n.ID, view.Prerequisites.RouterError(spec.ID, n.ID))),
 				"correct this on that node, or change listen.address")
 		default:
 			return true
@@ -139,7 +142,7 @@ func (s Survey) withoutRouter(spec *forestall.GroupSpec, l loss) (forestall.Prot
 	}
 	for _, id := range spec.Listen.Nodes {
 		if n, exists := s.c.state.Node(id); !exists {
-			p = unprotected("", fmt.Sprintf("no router would serve %s: listen.nodes names %s, which does not exist", spec.Listen.Address, id), "correct listen.nodes; see forestall node list")
+			p = unprotected(guardRouter, fmt.Sprintf("no router would serve %s: listen.nodes names %s, which does not exist", spec.Listen.Address, id), "correct listen.nodes; see forestall node list")
 		} else if serves(n) {
 			return p, false
 		}

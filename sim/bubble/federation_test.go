@@ -325,6 +325,18 @@ func TestFederationEvacuatesInDependencyOrder(t *testing.T) {
 		if lastMove("app").CreatedAt.Before(lastMove("store").EndedAt) {
 			t.Error("app moved before the group that it depends on")
 		}
+		local := spec("local")
+		local.Home, local.Listen, local.Standbys = "apps", nil, nil
+		s.east.Apply(local)
+		states := map[string]string{}
+		for _, d := range Call(s.east, s.east.API.Federation().GetFederation, &forestallpb.GetFederationRequest{}).GetDatacenters() {
+			for _, step := range d.GetEvacuation() {
+				states[step.GetGroup()] += step.GetState()
+			}
+		}
+		if len(states) != 3 || states["local"] != "stays" || states["store"] != "moved" {
+			t.Errorf("the status of the evacuation is %v, want the local group to stay", states)
+		}
 	})
 }
 

@@ -59,12 +59,19 @@ func (svc service) EvacuateDatacenter(ctx context.Context, r *forestallpb.Evacua
 			out.Steps = d.GetEvacuation()
 		}
 	}
-	for g := range svc.local.Raft.State().Groups() {
-		if name == svc.cfg.Name {
-			out.Steps = append(out.Steps, &forestallpb.EvacuationStep{Group: string(g.Spec.ID), State: stepStays, Detail: "its spec names no other datacenter"})
-		}
-	}
+	out.Steps = append(out.Steps, svc.staying(name)...)
 	return out, err
+}
+
+// staying returns a step for each local group of a datacenter. Only that datacenter knows them.
+func (svc service) staying(datacenter string) (steps []*forestallpb.EvacuationStep) {
+	if datacenter != svc.cfg.Name {
+		return nil
+	}
+	for g := range svc.local.Raft.State().Groups() {
+		steps = append(steps, &forestallpb.EvacuationStep{Group: string(g.Spec.ID), State: stepStays, Detail: "its spec names no other datacenter"})
+	}
+	return steps
 }
 
 // evacuationOf is the prefix of the reason of each operation that evacuates a datacenter.

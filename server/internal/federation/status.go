@@ -70,6 +70,9 @@ func (svc service) GetFederation(ctx context.Context, _ *forestallpb.GetFederati
 	versions := svc.memberVersions(ctx)
 	for _, d := range out.Datacenters {
 		d.Reachable, d.Access, d.FeatureVersion = svc.reachable(d.GetName()), record.Access[d.GetName()], uint32(versions[d.GetName()])
+		if d.Evacuated {
+			d.Evacuation = append(d.Evacuation, svc.staying(d.GetName())...)
+		}
 	}
 	out.FeatureVersion = uint32(svc.State().Cluster().Rules)
 	out.Datacenter, out.Warnings = svc.cfg.Name, svc.problems()

@@ -173,6 +173,7 @@ func appliedText(dry bool) string {
 func drawApplied(w io.Writer, r *forestallpb.ApplyGroupResponse, dry bool) {
 	fmt.Fprintf(w, "group %s %s\n", r.GetGroup().GetSpec().GetId(), appliedText(dry))
 	drawChanges(w, r.GetGroup().GetSpec().GetId(), r.GetChanges())
+	warnOneLineCommand(w, r.GetGroup().GetSpec().GetProcess().GetCommand())
 	if len(r.GetDepartures()) > 0 {
 		fmt.Fprintln(w, "non-default settings:")
 		for _, d := range r.GetDepartures() {
@@ -185,6 +186,14 @@ func drawApplied(w io.Writer, r *forestallpb.ApplyGroupResponse, dry bool) {
 			next = "no action planned: "
 		}
 		fmt.Fprintln(w, next+p.GetReason())
+	}
+}
+
+// warnOneLineCommand warns about a program name that looks like a whole command line. That is not
+// an error, because a path may contain spaces.
+func warnOneLineCommand(w io.Writer, command []string) {
+	if len(command) == 1 && strings.ContainsAny(command[0], " \t") {
+		fmt.Fprintln(w, "warning: process.command is one program name that contains spaces; no shell splits it, so list each argument separately")
 	}
 }
 

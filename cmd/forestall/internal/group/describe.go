@@ -81,6 +81,10 @@ func drawGroup(w io.Writer, style format.Style, r *forestallpb.GetGroupResponse,
 		fmt.Fprintf(w, "\nroute version %d, %s\n", route.GetVersion(), served)
 		var rows [][]string
 		for _, e := range route.GetEndpoints() {
+			if why := notServing(g, e.GetResource()); why != "" {
+				rows = append(rows, []string{"  " + e.GetResource(), e.GetAddress(), format.Bar(0), "-", "not serving: " + why})
+				continue
+			}
 			rows = append(rows, []string{"  " + e.GetResource(), e.GetAddress(), format.Bar(float64(e.GetWeight())), format.Number(e.GetWeight()) + " %", format.If(e.GetDraining(), "draining")})
 		}
 		format.Table(w, "", rows)
@@ -159,4 +163,15 @@ func watchedSeries(ctx context.Context, env *cli.Env, c *client.Client, g *fores
 		}
 	}
 	return nil
+}
+
+// notServing returns the state of a resource that cannot serve, or "". Such a resource keeps its
+// weight in the route until another one takes over.
+func notServing(g *forestallpb.Group, id string) string {
+	for _, r := range g.GetResources() {
+		if state := forestall.State(r.GetState()); r.GetId() == id && (state == forestall.Failed || state == forestall.Stopped) {
+			return strings.ToLower(r.GetState())
+		}
+	}
+	return ""
 }
