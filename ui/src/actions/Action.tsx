@@ -3,9 +3,16 @@ import { useMutation } from "@tanstack/react-query";
 import { createContext, use, useState, type ReactNode } from "react";
 import { ApiError } from "../api/client";
 import { queryClient, useHasRole, type Role } from "../api/queries";
-import { Notice } from "../components/basics";
+import { Notice, useParam } from "../components/basics";
 
 const Dialog = createContext({ name: "", close: () => {} });
+
+const OpenAction = createContext<[string, (name: string) => void] | null>(null);
+
+/** Keeps the name of the open dialog in the URL, so that a link can open it. The names must be distinct. */
+export const LinkedActions = ({ children }: { children: ReactNode }) => (
+  <OpenAction value={useParam("action")}>{children}</OpenAction>
+);
 
 interface ActionProps {
   name: string;
@@ -17,9 +24,10 @@ interface ActionProps {
 
 /** A button that opens a dialog. It is disabled for users whose role the server would refuse. */
 export function Action({ name, subject, role = "operator", primary, children }: ActionProps) {
-  const [opened, setOpened] = useState(false);
+  const own = useState("");
+  const [open, setOpen] = use(OpenAction) ?? own;
   const allowed = useHasRole(role);
-  const close = () => setOpened(false);
+  const close = () => setOpen("");
   return (
     <>
       <Button
@@ -27,12 +35,12 @@ export function Action({ name, subject, role = "operator", primary, children }: 
         variant={primary ? "filled" : "default"}
         disabled={!allowed}
         title={allowed ? undefined : `Requires the ${role} role`}
-        onClick={() => setOpened(true)}
+        onClick={() => setOpen(name)}
       >
         {name}
       </Button>
       <Modal
-        opened={opened}
+        opened={allowed && open === name}
         onClose={close}
         title={
           <b>

@@ -6,7 +6,10 @@ import { api, call, type Message } from "../api/client";
 import { once, useDrivers, useEnvironments } from "../api/queries";
 import { Hint, Loaded, Notice } from "../components/basics";
 import { Plan } from "../components/Plan";
-import { Action, Confirm } from "./Action";
+import { Reason } from "../components/Reason";
+import { Action, Confirm, LinkedActions } from "./Action";
+import { DeleteGroup } from "./DeleteGroup";
+import { DecisionFix } from "./fixes";
 import { SetHold } from "./holds";
 import { PowerVM } from "./vms";
 
@@ -33,7 +36,7 @@ export function GroupActions({ group }: Props) {
   const standbys = !group.spec?.libvirt || group.spec.writer_policy === "multi";
   const away = group.resources?.some((r) => r.state === "Active" && r.environment !== group.spec?.home);
   return (
-    <>
+    <LinkedActions>
       {!standbys && <PowerVM group={group} />}
       {group.spec?.libvirt && (
         <Action name="Migrate" subject={id}>
@@ -106,7 +109,10 @@ export function GroupActions({ group }: Props) {
       )}
       <SetHold mode="pause" scope="group" name={id} />
       <SetHold mode="maintenance" scope="group" name={id} />
-    </>
+      <Action name="Delete" subject={id}>
+        <DeleteGroup id={id ?? ""} />
+      </Action>
+    </LinkedActions>
   );
 }
 
@@ -150,9 +156,11 @@ function Start({
             <>
               {refusal && (
                 <Notice tone="bad" title="This operation would be refused">
-                  {refusal}
+                  <Reason text={refusal} />
+                  <DecisionFix group={group} decision={decision} />
                 </Notice>
               )}
+              {!refusal && <Overrides guards={decision?.guards} />}
               <Plan decision={refusal ? { guards: decision?.guards } : decision} />
             </>
           )}
@@ -160,6 +168,19 @@ function Start({
       )}
     </Confirm>
   );
+}
+
+/** Warns about the guards that would block automation, but not an operator. */
+function Overrides({ guards = [] }: { guards?: Message<"Guard">[] }) {
+  return guards
+    .filter((guard) => !guard.ok)
+    .map(({ name, value, limit }, i) => (
+      <Notice key={i} tone="warn" title={`This overrides the guard ${name}`}>
+        {name === "failure-domain"
+          ? `The standby would share the failure domain ${value} with the active instance, so one outage could stop both.`
+          : `Observed: ${value}. Required: ${limit}.`}
+      </Notice>
+    ));
 }
 
 function Remedy({ group }: Props) {
@@ -297,17 +318,18 @@ function Move({
 }
 
 function AddStandby({ group }: Props) {
-  const [environment, setEnvironment] = useState(group.spec?.standbys?.[0]?.environment ?? "");
+  const [environment, setEnvironment] = useState("");
+  const hasRules = !!group.spec?.standbys?.length;
   const all = useEnvironments().data?.environments ?? [];
   return (
     <Start
       group={group}
       request={{ kind: "pre-provision", environment }}
-      missing={environment ? undefined : "Choose an environment to see the plan."}
+      missing={environment || hasRules ? undefined : "Choose an environment to see the plan."}
     >
       <NativeSelect
         label="Environment"
-        data={["", ...all.map((e) => e.id ?? "")]}
+        data={[{ value: "", label: hasRules ? "Best available" : "Choose…" }, ...all.map((e) => e.id ?? "")]}
         value={environment}
         onChange={(event) => setEnvironment(event.target.value)}
       />

@@ -6,6 +6,7 @@ import { api, call, type Message } from "../api/client";
 import { once, useEnvironments, useStatus } from "../api/queries";
 import { GroupLink, Loaded, Notice, Status, To } from "../components/basics";
 import { DataTable } from "../components/DataTable";
+import { Reason } from "../components/Reason";
 import { duration, label, quantity, seconds } from "../format";
 import { Action, Confirm } from "./Action";
 
@@ -133,7 +134,7 @@ export function GroupMoves({ move }: { move?: Move }) {
           Method: (g) => label(g.method),
           Destination: (g) => g.to,
           ...(move?.state !== "planned" && { Downtime: downtime, "Data loss": dataLoss }),
-          Detail: (g) => g.detail,
+          Detail: (g) => <Reason text={g.detail} />,
         }}
       />
     </>

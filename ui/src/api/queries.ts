@@ -32,7 +32,13 @@ export const useDrivers = () =>
 export const useEnvironments = () =>
   useQuery({ queryKey: ["environments"], queryFn: () => call(api.GET("/v1/environments")), refetchInterval: 10_000 });
 
-export const useSummaries = (query: { search?: string; unprotected?: boolean; page_size: number; offset?: number }) =>
+export const useSummaries = (query: {
+  search?: string;
+  unprotected?: boolean;
+  order_by?: string;
+  page_size: number;
+  offset?: number;
+}) =>
   useQuery({
     queryKey: ["summaries", query],
     queryFn: () => call(api.GET("/v1/group-summaries", { params: { query } })),

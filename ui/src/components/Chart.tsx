@@ -171,7 +171,13 @@ export function Chart(props: Props) {
   }, [width, dark, names]);
 
   return (
-    <div ref={ref} role="img" aria-label={props.name} style={{ minHeight: props.height, contain: "inline-size" }}>
+    <div
+      ref={ref}
+      role="img"
+      aria-label={props.name}
+      aria-description={props.levels?.map((level) => level.name).join(", ")}
+      style={{ minHeight: props.height, contain: "inline-size" }}
+    >
       <div ref={host} />
     </div>
   );

@@ -5,6 +5,13 @@ import { duration, label, unix } from "../format";
 import { Hint, Notice, Status, Time } from "./basics";
 import { Reason } from "./Reason";
 
+/** The state of a step, unless it has simply completed. */
+function stepState({ steps = [], state }: Message<"Operation">, i: number) {
+  if (!steps[i]?.ended) return steps[i]?.name?.startsWith("pause") ? "paused" : "running";
+  if (steps[i + 1]?.name === "undo" || steps[i + 1]?.name === "escalated") return "interrupted";
+  return state === "failed" && i === steps.length - 1 ? "failed" : undefined;
+}
+
 export function OperationTimeline({ operation = {}, waiting }: Message<"GetOperationResponse">) {
   const steps =
     operation.state === "awaiting_approval" || operation.state === "cancelled" ? [] : (operation.steps ?? []);
@@ -30,7 +37,7 @@ export function OperationTimeline({ operation = {}, waiting }: Message<"GetOpera
             <Group justify="space-between" gap="xs">
               <Text fw={600} lh={1}>
                 {label(step.name)}
-                {(step.attempts ?? 1) > 1 && ` (attempt ${step.attempts})`}
+                {(step.attempts ?? 1) > 1 && ` (attempt ${step.attempts})`} <Status of={stepState(operation, i)} />
               </Text>
               <Text c="dimmed" size="xs">
                 {step.ended ? (

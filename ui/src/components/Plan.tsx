@@ -1,4 +1,5 @@
 import { Stack, Text } from "@mantine/core";
+import type { ReactNode } from "react";
 import type { Message } from "../api/client";
 import { label } from "../format";
 import { Notice, Status } from "./basics";
@@ -33,9 +34,9 @@ export function Plan({ decision }: { decision?: Message<"Decision"> }) {
             columns={{
               Guard: (guard) => guard.name,
               Result: (guard) => <Status of={guard.ok ? "passed" : "not met"} />,
-              Observed: (guard) => guard.value,
+              Observed: (guard) => <Reason text={guard.value} />,
               Required: (guard) => guard.limit,
-              "To unblock": (guard) => !guard.ok && guard.lifts,
+              "To unblock": (guard) => !guard.ok && <Reason text={guard.lifts} />,
             }}
           />
         </details>
@@ -44,10 +45,16 @@ export function Plan({ decision }: { decision?: Message<"Decision"> }) {
   );
 }
 
-export function ProtectionNotice({ protection }: { protection?: Message<"Protection"> }) {
+interface ProtectionProps {
+  protection?: Message<"Protection">;
+  /** Buttons for the remedy. */
+  fix?: ReactNode;
+}
+
+export function ProtectionNotice({ protection, fix }: ProtectionProps) {
   return (
     <>
-      <HostLossNotice protection={protection} />
+      <HostLossNotice protection={protection} fix={fix} />
       {protection?.exposure && (
         <Notice tone="warn" title="A failover to another datacenter would need an operator">
           {protection.exposure}
@@ -57,7 +64,7 @@ export function ProtectionNotice({ protection }: { protection?: Message<"Protect
   );
 }
 
-function HostLossNotice({ protection }: { protection?: Message<"Protection"> }) {
+function HostLossNotice({ protection, fix }: ProtectionProps) {
   if (!protection?.state || protection.state === "protected") return null;
   return (
     <Notice
@@ -71,7 +78,12 @@ function HostLossNotice({ protection }: { protection?: Message<"Protection"> }) 
       <Text>
         Reason: <Reason text={protection.reason} />
       </Text>
-      {protection.remedy && <Text>Remedy: {protection.remedy}</Text>}
+      {protection.remedy && (
+        <Text>
+          Remedy: <Reason text={protection.remedy} />
+        </Text>
+      )}
+      {fix}
     </Notice>
   );
 }

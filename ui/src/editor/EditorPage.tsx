@@ -1,7 +1,7 @@
 import { Anchor, Button, Code, Group, Modal, SegmentedControl, Stack, Text, Textarea } from "@mantine/core";
 import { useWindowEvent } from "@mantine/hooks";
 import { useMutation, useQuery } from "@tanstack/react-query";
-import { useRef, useState } from "react";
+import { useEffect, useRef, useState } from "react";
 import { Link, useLocation } from "wouter";
 import { isMap, parseDocument, type Document } from "yaml";
 import { api, ApiError, call, hasStatus, type Message } from "../api/client";
@@ -9,6 +9,7 @@ import { once, useHasRole } from "../api/queries";
 import { Hint, Loaded, Notice, Page, Panel, useParam } from "../components/basics";
 import { DraftContext } from "./fields";
 import { GroupForm } from "./GroupForm";
+import { focusField, lineOf, selectLine } from "./locate";
 import { Diff, Review } from "./Review";
 
 type Stored = Message<"GetGroupDocumentResponse">;
@@ -102,6 +103,16 @@ function Editor({ id, initial }: { id?: string; initial: Stored }) {
     setText(document.toString({ lineWidth: 0 }));
   };
 
+  // A remedy links to a field. If the form lacks it, the YAML view opens there.
+  const [field] = useParam("field");
+  const located = useRef(!field);
+  useEffect(() => {
+    if (located.current) return;
+    if (!showForm) selectLine(textarea.current, lineOf(text, field));
+    else if (!focusField(field)) return setView("yaml");
+    located.current = true;
+  });
+
   return (
     <Page
       title={id ? `Edit ${id}` : "New group"}
@@ -163,7 +174,7 @@ function Editor({ id, initial }: { id?: string; initial: Stored }) {
         <Textarea
           ref={textarea}
           label="Group spec"
-          description="The same format as forestall group apply. Comments are not stored."
+          description={`${field && `Set ${field} here. `}The same format as forestall group apply. Comments are not stored.`}
           rows={28}
           spellCheck={false}
           classNames={{ input: "code" }}
@@ -204,15 +215,6 @@ function Editor({ id, initial }: { id?: string; initial: Stored }) {
       </Modal>
     </Page>
   );
-}
-
-function selectLine(textarea: HTMLTextAreaElement | null, line = 1) {
-  if (!textarea) return;
-  const lines = textarea.value.split("\n").slice(0, line);
-  const end = lines.join("\n").length;
-  textarea.setSelectionRange(end, end);
-  textarea.focus(); // scrolls to the caret
-  textarea.setSelectionRange(end - (lines.at(-1)?.length ?? 0), end);
 }
 
 async function exists(id: string): Promise<boolean> {

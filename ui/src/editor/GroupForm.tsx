@@ -2,15 +2,20 @@ import { Stack } from "@mantine/core";
 import { use, type ReactNode } from "react";
 import { useDrivers, useEnvironments } from "../api/queries";
 import { Hint, Panel } from "../components/basics";
+import { CommandField } from "./CommandField";
+import { EnvField } from "./EnvField";
 import { CheckField, DraftContext, LinesField, ListField, read, SelectField, TextField, write } from "./fields";
 import { ExternalFields, SystemdFields } from "./MemberFields";
 import { LibvirtFields } from "./LibvirtFields";
+import { MetricsFields } from "./MetricsFields";
 import { RedisFields } from "./RedisFields";
 import { ReadFields } from "./ReadFields";
 import { RoutingFields } from "./RoutingFields";
 import { HostFields, StandbyOptionFields } from "./TopologyFields";
 
 const Row = ({ children }: { children: ReactNode }) => <div className="tiles fields">{children}</div>;
+
+const autonomies = ["observe", "recommend", "approve", "auto"];
 
 /** The list of members, for the drivers that have one instead of standby rules. */
 const memberLists: Record<string, string> = { external: "external.endpoints", systemd: "systemd.units" };
@@ -20,11 +25,16 @@ const driverFields: Record<string, ReactNode> = {
   systemd: <SystemdFields />,
   process: (
     <>
-      <LinesField
+      <CommandField
         field="process.command"
         label="Command"
         help="The program and each argument on its own line. ${address}, ${host}, ${port}, ${data} and ${artifact} are replaced."
         placeholder={"/usr/local/bin/app\n--listen\n${address}"}
+      />
+      <EnvField
+        field="process.env"
+        label="Environment variables"
+        help="One NAME=VALUE per line, without quotes. Put secrets in the secrets file instead."
       />
       <Row>
         <SelectField
@@ -139,6 +149,20 @@ export function GroupForm({ exists }: { exists: boolean }) {
             help={environments.length === 0 ? "Create one first: forestall environment apply -f FILE" : undefined}
           />
           {!memberLists[driver] && <HostFields field="hosts" />}
+          {(driver === "process" || driver === "systemd") && (
+            <TextField
+              field="start_timeout"
+              label="Start timeout"
+              placeholder="90s"
+              help="The time to become ready, from 5s to 1h."
+            />
+          )}
+        </Row>
+        {driverFields[driver]}
+      </Panel>
+      <Panel title="Routing">
+        <Hint>A worker, or a service that clients reach directly, needs none of these.</Hint>
+        <Row>
           <TextField
             field="listen.address"
             label="Client address"
@@ -166,7 +190,6 @@ export function GroupForm({ exists }: { exists: boolean }) {
           />
           {driver === "postgres" || driver === "redis" ? <ReadFields /> : <RoutingFields />}
         </Row>
-        {driverFields[driver]}
       </Panel>
       <Panel title="Probes">
         <Hint>Without probes, the driver's default probe is used.</Hint>
@@ -182,7 +205,7 @@ export function GroupForm({ exists }: { exists: boolean }) {
               />
               {read(document, `${probe}.type`) === "http" && <TextField field={`${probe}.http.path`} label="Path" />}
               {read(document, `${probe}.type`) === "exec" && (
-                <LinesField field={`${probe}.command`} label="Probe command" help="One argument per line." />
+                <CommandField field={`${probe}.command`} label="Probe command" help="One argument per line." />
               )}
               <TextField field={`${probe}.interval`} label="Interval" placeholder="1s" />
               <TextField field={`${probe}.timeout`} label="Timeout" placeholder="1s" />
@@ -190,6 +213,7 @@ export function GroupForm({ exists }: { exists: boolean }) {
           )}
         </ListField>
       </Panel>
+      {!holdsData && <MetricsFields />}
       {!memberLists[driver] && (
         <Panel title="Pre-provisioning rules">
           <Hint>
@@ -244,6 +268,12 @@ export function GroupForm({ exists }: { exists: boolean }) {
       )}
       <Panel title="Thresholds and policy">
         <Row>
+          <SelectField
+            field="policy.prediction"
+            label="Prediction"
+            options={["on", "off"]}
+            placeholder={defaults.prediction}
+          />
           <TextField
             field="policy.preprovision"
             label="Pre-provision at"
@@ -276,9 +306,23 @@ export function GroupForm({ exists }: { exists: boolean }) {
           <SelectField
             field="policy.autonomy"
             label="Autonomy"
-            options={["observe", "recommend", "approve", "auto"]}
+            options={autonomies}
             placeholder={defaults.autonomy}
             help="Only auto acts without an operator."
+          />
+          <SelectField
+            field="policy.autonomy_for.failover"
+            label="Autonomy for failover"
+            options={autonomies}
+            placeholder="the same"
+            help={holdsData ? "With asynchronous replication, auto accepts the loss of recent writes." : undefined}
+          />
+          <TextField
+            field="policy.on_failure.observers"
+            label="Observers"
+            numeric
+            placeholder={defaults.on_failure?.observers}
+            help="How many must confirm a failure."
           />
           <TextField
             field="policy.cool_down"

@@ -3,6 +3,7 @@ import { diffLines } from "diff";
 import type { Message } from "../api/client";
 import { Hint } from "../components/basics";
 import { Plan, ProtectionNotice } from "../components/Plan";
+import { CommandWarning } from "./CommandField";
 
 export function Diff({ before, after }: { before: string; after: string }) {
   if (before === after) return <Hint>The spec is unchanged.</Hint>;
@@ -39,6 +40,7 @@ export function Review({
 }) {
   return (
     <Stack gap="xs">
+      <CommandWarning command={dryRun.group?.spec?.process?.command} />
       <Title order={3}>Changes</Title>
       <Diff before={before} after={after} />
       {dryRun.changes?.map(({ field, effect = "" }) => (

@@ -30,7 +30,7 @@ export const pathOf = (field: string) =>
     .map((key) => (/^\d+$/.test(key) ? Number(key) : key));
 
 /** Returns a scalar as it was typed: "010" and "1.0" are not turned into 10 and 1. */
-const textOf = (node: unknown) => (isScalar(node) && node.value !== null ? (node.source ?? "") : "");
+export const textOf = (node: unknown) => (isScalar(node) && node.value !== null ? (node.source ?? "") : "");
 
 export const read = (document: Document, field: string) => textOf(document.getIn(pathOf(field), true));
 
@@ -49,21 +49,21 @@ export function write(document: Document, field: string, value: unknown) {
   }
 }
 
-function useField(field: string) {
+export function useField(field: string) {
   const { document, errors, edit } = use(DraftContext);
   const node = document.getIn(pathOf(field), true);
   return {
     text: textOf(node),
     items: isSeq(node) ? node.items : [],
     error: errors
-      .filter((e) => e.field === field || e.field.startsWith(`${field}[`))
+      .filter((e) => e.field === field || e.field.startsWith(`${field}[`) || e.field.startsWith(`${field}.`))
       .map((e) => e.description)
       .join("; "),
     set: (value: unknown) => edit((next) => write(next, field, value)),
   };
 }
 
-interface FieldProps {
+export interface FieldProps {
   field: string;
   label: string;
   help?: string;
@@ -71,7 +71,8 @@ interface FieldProps {
   disabled?: boolean;
 }
 
-export const inputProps = ({ label, help, placeholder, disabled }: FieldProps) => ({
+export const inputProps = ({ field, label, help, placeholder, disabled }: FieldProps) => ({
+  name: field,
   label,
   disabled,
   description: help,
@@ -171,7 +172,7 @@ export function ListField({
         </Fieldset>
       ))}
       <Group>
-        <Button size="xs" variant="default" onClick={() => set(items.length, initial)}>
+        <Button name={field} size="xs" variant="default" onClick={() => set(items.length, initial)}>
           Add {label.toLowerCase()}
         </Button>
       </Group>

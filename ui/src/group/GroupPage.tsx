@@ -1,13 +1,15 @@
 import { Button, Stack } from "@mantine/core";
 import { Link } from "wouter";
+import { AlertFix, DecisionFix, ProtectionFix } from "../actions/fixes";
 import { GroupActions } from "../actions/GroupActions";
 import { Holds } from "../actions/holds";
 import { MarkPrediction } from "../actions/operations";
-import type { Message } from "../api/client";
+import { hasStatus, type Message } from "../api/client";
 import { useDrivers, useGroup, useHasRole, useOperation, useOperations, useStatus } from "../api/queries";
 import { Hint, Loaded, Notice, Page, Panel, Status, Time, To } from "../components/basics";
 import { OperationTimeline } from "../components/OperationTimeline";
 import { Plan, ProtectionNotice } from "../components/Plan";
+import { Reason } from "../components/Reason";
 import { OperationLink, OperationTable } from "../pages/Operations";
 import { Logs } from "./Logs";
 import { Probes } from "./Probes";
@@ -24,6 +26,14 @@ export default function GroupPage({ id }: { id: string }) {
   const policy = { ...useDrivers().data?.default_policy, ...query.data?.group?.spec?.policy };
   const mayEdit = useHasRole("operator");
   const latest = query.data?.group?.operation ?? operations[0]?.id;
+  if (query.data && hasStatus(query.error, 404))
+    return (
+      <Page title={id}>
+        <Notice tone="info">
+          This group was deleted. <To href={`/events?group=${id}`}>Show its events</To>
+        </Notice>
+      </Page>
+    );
   return (
     <Loaded query={query}>
       {({ group = {}, decision }) => (
@@ -58,7 +68,8 @@ export default function GroupPage({ id }: { id: string }) {
                 tone={a.severity === "critical" ? "bad" : "warn"}
                 title={a.name}
               >
-                {a.summary}
+                <Reason text={a.summary} />
+                <AlertFix alert={a} />
               </Notice>
             ))}
           <Holds holds={status?.holds?.filter((hold) => affects(hold, group))} />
@@ -67,10 +78,10 @@ export default function GroupPage({ id }: { id: string }) {
               The leader of the federation log is unreachable, so this page shows the last known state.
             </Notice>
           )}
-          <ProtectionNotice protection={group.protection} />
+          <ProtectionNotice protection={group.protection} fix={<ProtectionFix group={id} level={group.protection} />} />
           <div className="columns">
             <Stack>
-              <Topology group={group} thresholds={policy} />
+              <Topology group={group} policy={policy} />
               <Risk group={group} policy={policy} operations={operations} />
               <Probes group={id} />
               <Logs group={id} resources={group.resources} />
@@ -82,7 +93,7 @@ export default function GroupPage({ id }: { id: string }) {
             <Stack>
               <Traffic group={group} />
               <Reads group={group} />
-              <Protection protection={group.protection} />
+              <Protection group={group} />
               {latest && <LatestOperation id={latest} />}
               <Panel
                 title="Explanation"
@@ -93,6 +104,7 @@ export default function GroupPage({ id }: { id: string }) {
                 }
               >
                 {decision ? <Plan decision={decision} /> : <Hint>The planner has not evaluated this group yet.</Hint>}
+                <DecisionFix group={group} decision={decision} />
                 {decision?.predictive && decision.class?.startsWith("recommend-") && (
                   <MarkPrediction subject={decision.id ?? ""} />
                 )}

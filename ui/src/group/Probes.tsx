@@ -1,6 +1,6 @@
 import { useQuery } from "@tanstack/react-query";
 import { api, call } from "../api/client";
-import { Loaded, Panel, Status, Time } from "../components/basics";
+import { Loaded, NodeLink, Panel, Status, Time } from "../components/basics";
 import { DataTable } from "../components/DataTable";
 import { Reason } from "../components/Reason";
 
@@ -22,7 +22,7 @@ export function Probes({ group }: { group: string }) {
               Result: (r) => <Status of={r.result} />,
               Resource: (r) => <span className="nowrap">{r.resource}</span>,
               Probe: (r) => <span className="nowrap">{r.probe}</span>,
-              From: (r) => <span className="nowrap">{r.node}</span>,
+              From: (r) => <NodeLink id={r.node} />,
               Latency: (r) => <span className="nowrap">{(parseFloat(r.latency ?? "0") * 1000).toFixed(1)} ms</span>,
               Time: (r) => <Time at={r.at} />,
               Message: (r) => <Reason text={r.message} />,

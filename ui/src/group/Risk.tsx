@@ -7,6 +7,7 @@ import { Reason } from "../components/Reason";
 import { Chart, toLine } from "../components/Chart";
 import { ResourceWatched } from "../components/Watched";
 import { duration, quantity, seconds, unix } from "../format";
+import { standbyThresholds } from "./thresholds";
 
 const windows = new Map([
   ["5m", 300],
@@ -64,7 +65,10 @@ export function Risk({ group, policy, operations }: Props) {
                 range={range}
                 lines={series.filter((s) => s.signal === "score").map(toLine)}
                 levels={[
-                  { name: `Pre-provision at ${policy.preprovision}`, value: policy.preprovision ?? 0 },
+                  ...standbyThresholds(group.spec, policy).map((value) => ({
+                    name: `Pre-provision at ${value}`,
+                    value,
+                  })),
                   { name: `Move at ${policy.activate}`, value: policy.activate ?? 0 },
                 ]}
                 marks={operations.map((op) => ({ name: op.kind ?? "", time: unix(op.created_at) }))}

@@ -1,11 +1,13 @@
 import { Group, Paper, Progress, Stack, Text, Title } from "@mantine/core";
 import type { Message } from "../api/client";
-import { Hint, Notice, Panel, Status } from "../components/basics";
-import { Score, type Thresholds } from "../components/Score";
+import { Hint, NodeLink, Notice, Panel, Status } from "../components/basics";
+import { Score } from "../components/Score";
 import { duration, quantity, seconds } from "../format";
+import { standbyThresholds } from "./thresholds";
 
-export function Topology({ group, thresholds }: { group: Message<"Group">; thresholds: Thresholds }) {
+export function Topology({ group, policy }: { group: Message<"Group">; policy: Message<"Policy"> }) {
   const { spec = {}, resources = [], scores } = group;
+  const thresholds = { ...policy, preprovision: standbyThresholds(spec, policy)[0] ?? policy.preprovision };
   const environments = new Set([spec.home, ...[...(spec.standbys ?? []), ...resources].map((r) => r.environment)]);
   return (
     <Panel title="Topology" actions={<Hint>Epoch {group.epoch ?? 0}</Hint>}>
@@ -28,7 +30,8 @@ export function Topology({ group, thresholds }: { group: Message<"Group">; thres
                     </Group>
                     <Hint>
                       Role {r.role}
-                      {r.role === "standby" && ` (${r.tier})`} · {r.node} · {r.address}
+                      {r.role === "standby" && ` (${r.tier})`} · <NodeLink id={r.node} />
+                      {r.address && ` · ${r.address}`}
                     </Hint>
                     {r.standby && <StandbyOptions {...r.standby} />}
                     {r.diverged && <Text>Its data is from before a restore, so it cannot be promoted.</Text>}
@@ -55,7 +58,7 @@ export function Topology({ group, thresholds }: { group: Message<"Group">; thres
                     No resource here.
                     {rule &&
                       !rule.when?.always &&
-                      ` The rule asks for a standby at a score of ${rule.when?.score ?? thresholds.preprovision}.`}
+                      ` The rule asks for a standby at a score of ${rule.when?.score ?? policy.preprovision}.`}
                   </Hint>
                 </Paper>
               )}
@@ -109,6 +112,9 @@ function PendingChanges({ resource: { config, config_status } }: { resource: Mes
 }
 
 export function Traffic({ group }: { group: Message<"Group"> }) {
+  // Such a resource keeps its weight in the route until another one takes over.
+  const down = (id?: string) =>
+    group.resources?.find((r) => r.id === id && (r.state === "Failed" || r.state === "Stopped"))?.state;
   return (
     <Panel title="Traffic" actions={<Hint>{group.spec?.listen?.address}</Hint>}>
       {group.route?.endpoints?.map(({ resource, weight = 0, draining, mirror }) => (
@@ -119,9 +125,9 @@ export function Traffic({ group }: { group: Message<"Group"> }) {
               {draining && " (draining)"}
               {mirror && " (mirrored requests)"}
             </Text>
-            <Text fw={600}>{weight}%</Text>
+            <Text fw={600}>{down(resource) ? `${down(resource)}, not serving` : `${weight}%`}</Text>
           </Group>
-          <Progress aria-label={`Traffic to ${resource}`} value={weight} />
+          <Progress aria-label={`Traffic to ${resource}`} value={down(resource) ? 0 : weight} />
         </div>
       )) ?? <Hint>No resource is receiving traffic.</Hint>}
       {group.lost_weights?.map((lost) => (

@@ -44,7 +44,7 @@ export default function Datacenters() {
               ?.filter((d) => d.evacuated)
               .map((d) => (
                 <Panel key={d.name} title={`Evacuation of ${d.name}`}>
-                  <Steps steps={d.evacuation} />
+                  <Steps datacenter={d.name ?? ""} steps={d.evacuation} />
                 </Panel>
               ))}
             {datacenters && <CrossSiteGroups groups={groups} />}
@@ -88,14 +88,17 @@ function CrossSiteGroups({ groups }: { groups?: Message<"CrossSiteGroup">[] }) {
   );
 }
 
-function LocalGroups({ of: { name = "", reachable }, own }: { of: Message<"Datacenter">; own: boolean }) {
-  const open = (path: string) => openDatacenter(own ? "" : name, path);
-  const query = useQuery({
+const useLocalGroups = (name: string, enabled: boolean) =>
+  useQuery({
     queryKey: ["datacenter-groups", name],
     queryFn: () =>
       call(api.GET("/v1/group-summaries", { params: { query: { page_size: 20 } }, headers: inDatacenter(name) })),
-    enabled: !!reachable,
+    enabled,
   });
+
+function LocalGroups({ of: { name = "", reachable }, own }: { of: Message<"Datacenter">; own: boolean }) {
+  const open = (path: string) => openDatacenter(own ? "" : name, path);
+  const query = useLocalGroups(name, !!reachable);
   return (
     <Panel
       title={`Groups only in ${name}`}
@@ -124,6 +127,7 @@ function LocalGroups({ of: { name = "", reachable }, own }: { of: Message<"Datac
                   Driver: (g) => g.driver,
                   Nodes: (g) => g.nodes?.join(", "),
                 }}
+                filter={total === groups.length ? undefined : false}
               />
               {total > groups.length && <Hint>{`Open ${name} to see all ${total} groups.`}</Hint>}
             </>
@@ -159,17 +163,34 @@ function EvacuationPlan({ name }: { name: string }) {
     queryFn: () => evacuate(name, { validate_only: true }),
     ...once,
   });
-  return <Loaded query={plan}>{({ steps }) => <Steps steps={steps} />}</Loaded>;
+  return <Loaded query={plan}>{({ steps }) => <Steps datacenter={name} steps={steps} />}</Loaded>;
 }
 
-function Steps({ steps }: { steps?: Message<"EvacuationStep">[] }) {
+function Steps({ datacenter, steps = [] }: { datacenter: string; steps?: Message<"EvacuationStep">[] }) {
+  // A server lists only the groups that stay in its own datacenter.
+  const listed = steps.some((s) => s.state === "stays");
+  const local = useLocalGroups(datacenter, !listed);
+  const { groups = [], total = 0 } = local.data ?? {};
   return (
-    <DataTable
-      name="Evacuation steps"
-      rows={steps}
-      rowKey={(s) => s.group}
-      empty="No group uses this datacenter."
-      columns={{ Group: (s) => <b>{s.group}</b>, State: (s) => <Status of={s.state} />, Detail: (s) => s.detail }}
-    />
+    <>
+      <DataTable
+        name="Evacuation steps"
+        rows={steps}
+        rowKey={(s) => s.group}
+        empty="No cross-site group uses this datacenter."
+        columns={{ Group: (s) => <b>{s.group}</b>, State: (s) => <Status of={s.state} />, Detail: (s) => s.detail }}
+      />
+      {!listed && total > 0 && (
+        <Notice tone="warn" title={`These groups stay in ${datacenter}`}>
+          {groups.map((g) => g.id).join(", ")}
+          {total > groups.length && ` and ${total - groups.length} more`}. Their specs name no other datacenter.
+        </Notice>
+      )}
+      {!listed && local.error && (
+        <Notice tone="warn" title={`Groups that are only in ${datacenter} stay there, but cannot be listed`}>
+          {local.error.message}
+        </Notice>
+      )}
+    </>
   );
 }

@@ -21,7 +21,15 @@ export default function OperationPage({ id }: { id: string }) {
             <Stack>
               {operation.source && operation.destination && <Comparison operation={operation} waiting={waiting} />}
               <Panel title="Decision">
-                {decision ? <Plan decision={decision} /> : <Hint>No decision is stored for this operation.</Hint>}
+                {decision ? (
+                  <Plan
+                    decision={
+                      operation.requested_by === "planner" ? { ...decision, reason: operation.reason } : decision
+                    }
+                  />
+                ) : (
+                  <Hint>No decision is stored for this operation.</Hint>
+                )}
               </Panel>
             </Stack>
             <Panel title="Timeline">

@@ -1,12 +1,26 @@
 import { Button, Checkbox, Group, Paper, SimpleGrid, Stack, Text, TextInput } from "@mantine/core";
 import { useLocation } from "wouter";
 import { EnvironmentNotices } from "../actions/environments";
+import { AlertFix, ProtectionFix } from "../actions/fixes";
 import { Holds, SetHold } from "../actions/holds";
 import { OperationActions } from "../actions/operations";
 import type { Message } from "../api/client";
 import { useHasRole, useOperations, useStatus, useSummaries } from "../api/queries";
-import { GroupLink, Hint, Loaded, Notice, Page, Panel, Status, Time, To, useParam } from "../components/basics";
+import {
+  GroupLink,
+  Hint,
+  Loaded,
+  NodeLinks,
+  Notice,
+  Page,
+  Panel,
+  Status,
+  Time,
+  To,
+  useParam,
+} from "../components/basics";
 import { DataTable, Pager, pageSize } from "../components/DataTable";
+import { Reason } from "../components/Reason";
 import { Score } from "../components/Score";
 import { ForecastPanel } from "../forecast/ForecastPanel";
 import { DiscoverButton, GetStarted } from "./Discover";
@@ -70,8 +84,8 @@ export function Overview() {
             empty=""
             columns={{
               Group: (op) => <GroupLink id={op.group} />,
-              Operation: (op) => <OperationLink operation={op} />,
-              Reason: (op) => op.reason,
+              Operation: { cell: (op) => <OperationLink operation={op} />, value: (op) => op.kind },
+              Reason: (op) => <Reason text={op.reason} />,
               Actions: (op) => <OperationActions operation={op} />,
             }}
           />
@@ -130,8 +144,9 @@ function GroupsByRisk() {
   const [search, setSearch] = useParam("search");
   const [unprotected, setUnprotected] = useParam("unprotected");
   const [skip, setSkip] = useParam("offset");
+  const [order, setOrder] = useParam("order");
   const offset = Number(skip) || 0;
-  const query = useSummaries({ search, unprotected: !!unprotected, offset, page_size: pageSize });
+  const query = useSummaries({ search, unprotected: !!unprotected, order_by: order, offset, page_size: pageSize });
   const filters = (
     <Group>
       <Checkbox
@@ -163,6 +178,20 @@ function GroupsByRisk() {
           <>
             <DataTable
               name="Groups"
+              server={{
+                keys: {
+                  Group: "id",
+                  "Failure Score": "score",
+                  State: "state",
+                  Protection: "protection",
+                  "Active on": "node",
+                },
+                order,
+                onOrder: (next) => {
+                  setOrder(next);
+                  setSkip("");
+                },
+              }}
               rows={groups}
               rowKey={(g) => g.id}
               empty={
@@ -189,10 +218,14 @@ function GroupsByRisk() {
                 Protection: (g) => (
                   <>
                     <Status of={g.protection?.state} />
-                    {unprotected && <Hint>{g.protection?.reason}</Hint>}
+                    {unprotected && (
+                      <Hint>
+                        <Reason text={g.protection?.reason} />
+                      </Hint>
+                    )}
                   </>
                 ),
-                "Active on": (g) => g.nodes?.join(", "),
+                "Active on": (g) => <NodeLinks ids={g.nodes} />,
                 "Top signal": (g) =>
                   (g.score?.percent ?? 0) >= 1 ? (
                     <span title={g.score?.why?.[0]?.reason}>{g.score?.why?.[0]?.signal}</span>
@@ -222,8 +255,13 @@ function Unprotected({ groups = [], total = 0 }: Message<"ListGroupSummariesResp
             <GroupLink id={id} />
             <Status of={protection?.state} />
           </Group>
-          <Text>{protection?.reason}</Text>
-          <Hint>Remedy: {protection?.remedy}</Hint>
+          <Text>
+            <Reason text={protection?.reason} />
+          </Text>
+          <Hint>
+            Remedy: <Reason text={protection?.remedy} />
+          </Hint>
+          <ProtectionFix group={id} level={protection} />
         </Stack>
       ))}
       {total > groups.length && <To href="/?unprotected=1">Show all {total}</To>}
@@ -243,7 +281,15 @@ function Alerts({ alerts }: { alerts?: Message<"Alert">[] }) {
         Severity: (a) => <Status of={a.severity} />,
         Alert: (a) => a.name,
         Group: (a) => <GroupLink id={a.group} />,
-        Summary: (a) => a.summary,
+        Summary: {
+          cell: (a) => (
+            <>
+              <Reason text={a.summary} />
+              <AlertFix alert={a} />
+            </>
+          ),
+          value: (a) => a.summary,
+        },
         Since: (a) => <Time at={a.since} />,
       }}
     />

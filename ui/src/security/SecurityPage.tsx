@@ -89,6 +89,12 @@ function Rotate() {
         value={hours}
         onChange={(event) => setHours(event.target.value)}
       />
+      {ca && !(Number(hours) > 0) && (
+        <Notice tone="warn" title="Existing clients will stop trusting the servers">
+          Without a grace period, browsers, curl and Prometheus reject the servers' certificates until they have the new
+          CA.
+        </Notice>
+      )}
     </Confirm>
   );
 }

@@ -1,0 +1,38 @@
+import { Button, Group } from "@mantine/core";
+import { Link } from "wouter";
+import type { Message } from "../api/client";
+import { useGroup, useHasRole } from "../api/queries";
+import { alertFixes, guardFixes, startFixes, type Fix } from "./fixTable";
+
+function Fixes({ fixes }: { fixes: Fix[] }) {
+  const operator = useHasRole("operator");
+  const distinct = new Map(fixes.filter((fix) => operator || !fix.changes).map((fix) => [fix.href, fix.label]));
+  if (distinct.size === 0) return null;
+  return (
+    <Group gap="xs" mt={6}>
+      {[...distinct].map(([href, label]) => (
+        <Button key={href} size="xs" variant="default" component={Link} href={href}>
+          {label}
+        </Button>
+      ))}
+    </Group>
+  );
+}
+
+export const AlertFix = ({ alert }: { alert: Message<"Alert"> }) => <Fixes fixes={alertFixes(alert)} />;
+
+export const ProtectionFix = ({ group, level }: { group?: string; level?: Message<"ProtectionLevel"> }) =>
+  group && level?.guard && <FailoverFix id={group} guard={level.guard} />;
+
+function FailoverFix({ id, guard }: { id: string; guard: string }) {
+  const group = useGroup(id).data?.group;
+  return group && <Fixes fixes={guardFixes(guard, group, "failover")} />;
+}
+
+/** Offers the operation that a decision recommends, and the fixes for the first guard that blocks it. */
+export function DecisionFix({ group, decision }: { group: Message<"Group">; decision?: Message<"Decision"> }) {
+  if (!decision || decision.operation) return null;
+  const recommended = decision.class?.match(/^recommend-(.+)/)?.[1];
+  const guard = decision.guards?.find((g) => !g.ok)?.name;
+  return <Fixes fixes={[...startFixes(group.spec?.id, recommended), ...guardFixes(guard, group, recommended)]} />;
+}
