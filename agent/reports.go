@@ -22,6 +22,7 @@ func (a *Agent) newUplink(servers *uplink.Servers) *uplink.Uplink {
 		Routers:        a.routerStatus,
 		Host:           a.sampler.HostReport,
 		Forecasts:      a.sampler.Forecasts,
+		Usage:          a.sampler.Usage,
 		Annotate: func(r *forestallpb.Report) {
 			r.KeysVersion, r.RootWorkloads = a.keys.Version(), a.cfg.rootWorkloads()
 			a.shutdown.Annotate(r)

@@ -50,6 +50,8 @@ type Client struct {
 	Console forestallpb.ConsoleClient
 	// Scoring has the calls that train and select the scoring model.
 	Scoring forestallpb.ScoringClient
+	// Fleet plans the loss of an environment, and returns the usage history of nodes.
+	Fleet forestallpb.FleetClient
 	// Forecasts lists what will run out.
 	Forecasts forestallpb.ForecastsClient
 	// Discovery finds workloads that Forestall could manage.
@@ -110,6 +112,7 @@ func Dial(cfg Config) (*Client, error) {
 		Enrollment:         forestallpb.NewEnrollmentClient(conn),
 		Console:            forestallpb.NewConsoleClient(conn),
 		Scoring:            forestallpb.NewScoringClient(conn),
+		Fleet:              forestallpb.NewFleetClient(conn),
 		Forecasts:          forestallpb.NewForecastsClient(conn),
 		Discovery:          forestallpb.NewDiscoveryClient(conn),
 		Diagnostics:        forestallpb.NewDiagnosticsClient(conn),

@@ -181,6 +181,9 @@ var rules = map[string]rule{
 	forestallpb.Diagnostics_GetLogs_FullMethodName:          {need: Operator, where: leader}, // logs may contain secrets
 	forestallpb.Diagnostics_ListProbeResults_FullMethodName: {need: Viewer, where: leader},
 
+	forestallpb.Fleet_PlanEnvironmentLoss_FullMethodName: {need: Viewer, where: leader},
+	forestallpb.Fleet_GetNodeHistory_FullMethodName:      {need: Viewer, where: leaderIfKnown},
+
 	forestallpb.Cost_GetCost_FullMethodName:     {need: Viewer, where: leader},
 	forestallpb.Cost_PlanCost_FullMethodName:    {need: Viewer, where: leader},
 	forestallpb.Cost_CreateHost_FullMethodName:  {need: Operator, where: leader, write: true},

@@ -500,7 +500,7 @@ func node(live Live, n forestall.Node) (*forestallpb.Node, error) {
 	}
 	m.FenceAgent, m.FenceError = seen.FenceAgent, seen.FenceError
 	m.Watchdog, m.WatchdogDetail = seen.Watchdog, seen.WatchdogDetail
-	m.ShuttingDown = seen.ShuttingDown
+	m.ShuttingDown, m.UsedSlots, m.Usage = seen.ShuttingDown, int32(seen.UsedSlots), seen.Usage
 	if live.Status().Leads() {
 		m.Connected = &seen.Connected
 	}
@@ -695,7 +695,7 @@ func (p *controlPlane) ListEvents(ctx context.Context, r *forestallpb.ListEvents
 	if r.GetPageSize() < 0 || r.GetPageSize() > maxPage {
 		return nil, &forestall.FieldError{Field: "page_size", Value: fmt.Sprint(r.GetPageSize()), Remedy: fmt.Sprintf("use a number in [1, %d]", maxPage)}
 	}
-	list, index, err := p.backend.Events(ctx, r.GetAfter(), forestall.GroupID(r.GetGroup()), int(cmp.Or(r.GetPageSize(), defaultPage)))
+	list, index, err := p.events(ctx, r)
 	if err != nil {
 		return nil, err
 	}

@@ -42,7 +42,7 @@ func (a admission) unary(method string, r rule) *limit {
 	case method == forestallpb.ControlPlane_ListGroups_FullMethodName, method == forestallpb.ControlPlane_ListResources_FullMethodName,
 		method == forestallpb.ControlPlane_ListNodes_FullMethodName, method == forestallpb.ControlPlane_ListOperations_FullMethodName,
 		method == forestallpb.ControlPlane_ListDecisions_FullMethodName, method == forestallpb.Console_ListGroupSummaries_FullMethodName,
-		method == forestallpb.ControlPlane_Plan_FullMethodName:
+		method == forestallpb.ControlPlane_Plan_FullMethodName, method == forestallpb.Fleet_PlanEnvironmentLoss_FullMethodName:
 		return a.lists // their cost grows with the fleet
 	case method == forestallpb.ControlPlane_GetStatus_FullMethodName:
 		return a.status // likewise, but operators need it during a flood of lists

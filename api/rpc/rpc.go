@@ -89,6 +89,9 @@ type NodeLive struct {
 	WatchdogDetail string
 
 	ShuttingDown bool // the host is handing over its work
+
+	UsedSlots int                    // including those of cross-site groups
+	Usage     *forestallpb.NodeUsage // nil if the agent is not reporting it to this server
 }
 
 // Server is one member of the Raft cluster, as this server sees it.

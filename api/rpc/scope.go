@@ -98,6 +98,7 @@ func (l limitedRole) covers(req proto.Message) bool {
 		*forestallpb.ListModelsRequest, *forestallpb.GetModelRequest, *forestallpb.ListDriversRequest, *forestallpb.ParseGroupDocumentRequest,
 		*forestallpb.GetIdentityRequest, *forestallpb.CreateSignInCodeRequest, *forestallpb.SignOutRequest, *forestallpb.GetSecurityStatusRequest,
 		*forestallpb.GetFederationRequest, *forestallpb.GetEnvironmentMoveRequest, *forestallpb.ListEnvironmentMovesRequest,
+		*forestallpb.PlanEnvironmentLossRequest, *forestallpb.GetNodeHistoryRequest,
 		*forestallpb.ListApprovalsRequest, *forestallpb.ReviewApprovalRequest, // their handlers check the scope of each request
 		*forestallpb.ReceiveAlertsRequest: // each group's spec names who may send its alerts
 		return true

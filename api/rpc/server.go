@@ -79,6 +79,9 @@ func New(cfg Config) (*grpc.Server, *health.Server) {
 	if b, ok := cfg.Backend.(ForecastBackend); ok {
 		forestallpb.RegisterForecastsServer(s, forecastService{plane: plane, backend: b})
 	}
+	if b, ok := cfg.Backend.(FleetBackend); ok {
+		forestallpb.RegisterFleetServer(s, fleetService{plane: plane, backend: b})
+	}
 	if b, ok := cfg.Backend.(DiscoveryBackend); ok {
 		forestallpb.RegisterDiscoveryServer(s, discoveryService{plane: plane, backend: b})
 	}

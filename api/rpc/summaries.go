@@ -68,6 +68,9 @@ func (c console) ListGroupSummaries(ctx context.Context, r *forestallpb.ListGrou
 	slices.SortFunc(all, func(a, b *rankedGroup) int {
 		return cmp.Or(cmp.Compare(b.risk(), a.risk()), cmp.Compare(stateRank(a.state), stateRank(b.state)), cmp.Compare(a.Spec.ID, b.Spec.ID))
 	})
+	if err := orderGroups(all, r.GetOrderBy(), view); err != nil {
+		return nil, err
+	}
 	out := &forestallpb.ListGroupSummariesResponse{Total: int32(len(all))}
 	for _, g := range all[min(offset, len(all)):min(offset+size, len(all))] {
 		policy := g.Spec.WithDefaults().Policy

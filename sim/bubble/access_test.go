@@ -203,7 +203,7 @@ func readEverything(c *Cluster, api *client.Client, group string) string {
 		Call(c, api.ListDecisions, &pb.ListDecisionsRequest{}), Call(c, api.Plan, &pb.PlanRequest{}), Call(c, api.GetNode, &pb.GetNodeRequest{Id: "east-1"}),
 		Call(c, api.GetGroup, &pb.GetGroupRequest{Id: group}), Call(c, api.Explain, &pb.ExplainRequest{Subject: group}),
 		Call(c, api.Console.ListGroupSummaries, &pb.ListGroupSummariesRequest{}), Call(c, api.Console.GetGroupDocument, &pb.GetGroupDocumentRequest{Id: group}),
-		Call(c, api.Forecasts.ListForecasts, &pb.ListForecastsRequest{All: true}),
+		Call(c, api.Forecasts.ListForecasts, &pb.ListForecastsRequest{All: true}), Call(c, api.Fleet.PlanEnvironmentLoss, &pb.PlanEnvironmentLossRequest{Environment: "east"}),
 	}
 	ctx, cancel := context.WithTimeout(c.t.Context(), 1500*time.Millisecond)
 	defer cancel()

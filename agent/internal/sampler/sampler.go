@@ -69,6 +69,7 @@ type Sampler struct {
 	report    atomic.Pointer[forestall.HostReport] // replaced only when it changes
 	memory    atomic.Int64                         // see watchMemory
 	forecasts forecastReport
+	usage     usageReport
 }
 
 // New returns a Sampler.
@@ -138,6 +139,7 @@ func (s *Sampler) Run(ctx context.Context) error {
 			}
 		}
 		s.reportHost(now, targets)
+		s.usage.update(batches[0].Samples, now)
 		s.forecasts.update(s.cfg.Pipeline, s.cfg.Monitoring, now)
 		s.reportAsGuest(now)
 		if now.Sub(saved) >= saveBaselinesEvery {

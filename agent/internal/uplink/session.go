@@ -29,6 +29,7 @@ type session struct {
 	reported      bool                          // from send only
 	sentHost      *forestall.HostReport         // from send only
 	sentForecasts *forestallpb.ForecastReport   // from send only
+	sentUsage     *forestallpb.NodeUsage        // from send only
 	checks        [8]atomic.Pointer[epochCheck] // of the latest reports
 }
 
@@ -114,6 +115,10 @@ func (s *session) report(seq uint64, p outbox.Batch) error {
 	if s.cfg.Forecasts != nil && s.cfg.Forecasts() != s.sentForecasts {
 		s.sentForecasts = s.cfg.Forecasts()
 		r.Forecasts = s.sentForecasts
+	}
+	if s.cfg.Usage != nil && s.cfg.Usage() != s.sentUsage {
+		s.sentUsage = s.cfg.Usage()
+		r.Usage = s.sentUsage
 	}
 	if s.cfg.Annotate != nil {
 		s.cfg.Annotate(r)

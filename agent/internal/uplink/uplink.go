@@ -52,9 +52,10 @@ type Config struct {
 	Revision func() uint64
 	// Routers returns the status of each route.
 	Routers func() []forestall.RouterStatus
-	// Host and Forecasts are optional. Their result is sent when the pointer has changed.
+	// Host, Forecasts and Usage are optional. Their result is sent when the pointer has changed.
 	Host      func() *forestall.HostReport
 	Forecasts func() *forestallpb.ForecastReport
+	Usage     func() *forestallpb.NodeUsage
 	// Annotate is optional. It fills in further fields of each report.
 	Annotate func(*forestallpb.Report)
 	// BeginEpochCheck is called before each report. Its result receives the epochs that the

@@ -72,6 +72,7 @@ type session struct {
 	// cannot.
 	supportsKeep bool
 	skew         atomic.Int64 // nanoseconds added to the agent's timestamps
+	usage        atomic.Pointer[forestallpb.NodeUsage]
 	// deltas is true if the agent accepts assignment deltas.
 	deltas bool
 	// features is the feature version that the agent reported.

@@ -46,6 +46,7 @@ func (hub *Hub) receive(sess *session, s func() fsm.State, stream forestallpb.Ag
 			if h := r.GetHost(); h != nil {
 				hub.evidence.ReportHost(sess.node, convert.FromHostReport(h))
 			}
+			sess.noteUsage(r.GetUsage())
 			if r.GetForecasts() != nil {
 				hub.Forecasts.Put(sess.node, r.GetForecasts(), r.GetAt().AsTime(), now)
 			}

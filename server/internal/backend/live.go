@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/api/forestallpb"
 	"github.com/forestall/forestall/api/rpc"
 	"github.com/forestall/forestall/internal/version"
 	"github.com/forestall/forestall/server/fsm"
@@ -49,7 +50,13 @@ func (l live) Waiting(id forestall.OperationID) string { return l.evidence.Waiti
 
 func (l live) Node(id forestall.NodeID) rpc.NodeLive {
 	n, _ := l.evidence.Node(id, time.Now())
+	s := l.raft.State()
+	var usage *forestallpb.NodeUsage
+	if n.Connected {
+		usage = l.replica.Agents.Usage(id)
+	}
 	return rpc.NodeLive{
+		UsedSlots: s.UsedSlots(id) + l.crossSiteSlots(s, id), Usage: usage,
 		Alive: l.cfg.Members.AgentAlive(id), Connected: n.Connected, ShuttingDown: n.Connected && !l.evidence.ShuttingDown(id).IsZero(),
 		Version: l.replica.Agents.Version(id), LastReport: n.LastReport, Host: l.evidence.Host(id, time.Now()),
 		FenceAgent: n.FenceAgent, FenceError: n.FenceError, Watchdog: string(n.Watchdog.State), WatchdogDetail: n.Watchdog.Detail,

@@ -11,8 +11,13 @@ import (
 
 // Events returns about limit events after a revision, and the revision to continue from.
 func (b *Backend) Events(_ context.Context, after uint64, group forestall.GroupID, limit int) ([]forestall.Event, uint64, error) {
-	events, revision := b.replica.Events.List(after, group, limit)
+	events, revision := b.replica.Events.List(after, group, "", limit)
 	return events, revision, nil
+}
+
+// NodeEvents implements rpc.FleetBackend.
+func (b *Backend) NodeEvents(after uint64, group forestall.GroupID, node forestall.NodeID, limit int) ([]forestall.Event, uint64) {
+	return b.replica.Events.List(after, group, node, limit)
 }
 
 // Watch sends events in order, and scores as they change, from one goroutine.

@@ -140,8 +140,8 @@ func (b *Broker) Follow(ctx context.Context, after uint64, send func(forestall.E
 }
 
 // List returns about limit events after a revision, and the revision to continue from.
-// An empty group selects all groups.
-func (b *Broker) List(after uint64, group forestall.GroupID, limit int) ([]forestall.Event, uint64) {
+// An empty group or node selects all.
+func (b *Broker) List(after uint64, group forestall.GroupID, node forestall.NodeID, limit int) ([]forestall.Event, uint64) {
 	index := b.Revision() // read first, so that concurrent events are not skipped
 	events, complete, _ := b.since(after)
 	if !complete {
@@ -152,6 +152,9 @@ func (b *Broker) List(after uint64, group forestall.GroupID, limit int) ([]fores
 	}
 	if group != "" {
 		events = slices.DeleteFunc(slices.Clone(events), func(e forestall.Event) bool { return e.Group != group })
+	}
+	if node != "" {
+		events = slices.DeleteFunc(slices.Clone(events), func(e forestall.Event) bool { return e.Node != node })
 	}
 	if after == 0 && len(events) > limit { // without a revision, return the latest events
 		return events[len(events)-limit:], index

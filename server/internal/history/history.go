@@ -23,6 +23,8 @@ const (
 
 	// maxSeries bounds the store. A series takes about 5 kB.
 	maxSeries = 16384
+	// maxNodeSeries bounds the series of nodes, which do not count towards maxSeries.
+	maxNodeSeries = 6144
 	// idleAfter is how long a series must be without data before it may be evicted.
 	idleAfter = 15 * time.Minute
 	// keptReplaced is the number of replaced resources per group whose history is kept for
@@ -34,7 +36,7 @@ var resolutions = [...]struct{ step, window time.Duration }{
 	{Step, 15 * time.Minute}, {30 * time.Second, 3 * time.Hour}, {5 * time.Minute, Retention},
 }
 
-// Meta identifies and describes a series.
+// Meta identifies and describes a series. That of a node has no group, and the node as its resource.
 type Meta struct {
 	Group, Resource, Signal string
 	Unit                    string
@@ -60,8 +62,9 @@ type entry struct {
 
 // Store holds the history. The zero value is empty and safe for concurrent use.
 type Store struct {
-	mu     sync.Mutex
-	series map[string]*entry
+	mu      sync.Mutex
+	series  map[string]*entry
+	ofNodes int // number of series of nodes, including any that were dropped since the last Prune
 }
 
 // entry returns the series for m. It creates one only while the store has fewer than
@@ -72,7 +75,14 @@ func (s *Store) entry(m Meta, limit int) *entry {
 	if m.Signal == Score {
 		limit = maxSeries
 	}
-	if e == nil && len(s.series) < limit {
+	used := len(s.series) - s.ofNodes
+	if m.Group == "" {
+		used, limit = s.ofNodes, maxNodeSeries
+	}
+	if e == nil && used < limit {
+		if m.Group == "" {
+			s.ofNodes++
+		}
 		e = &entry{}
 		for i, r := range resolutions {
 			e.rings[i] = newRing(r.step, r.window)
@@ -132,8 +142,14 @@ func (s *Store) Prune(now time.Time) {
 	defer s.mu.Unlock()
 	maps.DeleteFunc(s.series, func(_ string, e *entry) bool {
 		idle := now.Sub(e.updated)
-		return idle > Retention || idle > idleAfter && len(s.series) >= maxSeries*2/3
+		return idle > Retention || idle > idleAfter && len(s.series)-s.ofNodes >= maxSeries*2/3
 	})
+	s.ofNodes = 0
+	for _, e := range s.series {
+		if e.Group == "" {
+			s.ofNodes++
+		}
+	}
 }
 
 // DropDeleted drops the series of groups that no longer exist. It spares recently updated
@@ -141,7 +157,9 @@ func (s *Store) Prune(now time.Time) {
 func (s *Store) DropDeleted(now time.Time, exists func(group string) bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	maps.DeleteFunc(s.series, func(_ string, e *entry) bool { return now.Sub(e.updated) > time.Minute && !exists(e.Group) })
+	maps.DeleteFunc(s.series, func(_ string, e *entry) bool {
+		return e.Group != "" && now.Sub(e.updated) > time.Minute && !exists(e.Group)
+	})
 }
 
 // DropReplaced drops the idle series of resources that no longer exist, except for each
@@ -183,6 +201,25 @@ func (s *Store) Query(group string, now time.Time, window time.Duration) []Serie
 	slices.SortFunc(out, func(a, b Series) int {
 		return cmp.Or(cmp.Compare(a.Resource, b.Resource), cmp.Compare(a.Signal, b.Signal))
 	})
+	return out
+}
+
+// Signals of a node.
+const (
+	NodeCPU    = "host.cpu.busy"
+	NodeMemory = "host.memory.used"
+	NodeDisk   = "host.disk.used"
+)
+
+// QueryNode returns a node's series. They are recorded too seldom for the finest resolution.
+func (s *Store) QueryNode(node string, now time.Time, window time.Duration) (out []Series) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, signal := range []string{NodeCPU, NodeMemory, NodeDisk} {
+		if e := s.series[Meta{Resource: node, Signal: signal}.key()]; e != nil {
+			out = e.appendTo(out, max(1, covering(window)), now.Add(-window))
+		}
+	}
 	return out
 }
 

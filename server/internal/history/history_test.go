@@ -107,7 +107,7 @@ func TestHistoryIsBoundedAndPrefersFailureScores(t *testing.T) {
 		t.Error("metrics displaced a score")
 	}
 	for i := range maxSeries {
-		s.Record(Meta{Resource: fmt.Sprint(i), Signal: Score}, start, 1, true)
+		s.Record(Meta{Group: "many", Resource: fmt.Sprint(i), Signal: Score}, start, 1, true)
 	}
 	if len(s.series) != maxSeries {
 		t.Errorf("%d series", len(s.series))

@@ -19,12 +19,20 @@ import (
 // is lost when the leader fails.
 const copyHistoryEvery = 5 * time.Second
 
+// recordUsageEvery is shorter than the interval at which agents report their usage.
+const recordUsageEvery = 10 * time.Second
+
 // recordHistory samples the scores and their metrics until ctx ends. It runs on the
 // leader, outside the reconcile loop.
 func (rep *Replica) recordHistory(ctx context.Context) {
 	var evidence []forestall.Evidence
+	var usageAt time.Time
 	for backoff.Sleep(ctx, history.Step-time.Duration(time.Now().UnixNano())%history.Step) {
 		now := time.Now()
+		if now.Sub(usageAt) >= recordUsageEvery {
+			usageAt = now
+			rep.recordUsage(now)
+		}
 		for r := range rep.Raft.State().Resources() {
 			score, ok := rep.Evidence.Score(r.ID, now)
 			if !ok || score.Stale {
@@ -47,6 +55,26 @@ func (rep *Replica) recordHistory(ctx context.Context) {
 	}
 }
 
+// recordUsage samples the usage of each node that is reporting.
+func (rep *Replica) recordUsage(now time.Time) {
+	for n := range rep.Raft.State().Nodes() {
+		u := rep.Agents.Usage(n.ID)
+		if seen, _ := rep.Evidence.Node(n.ID, now); u == nil || !seen.Connected {
+			continue
+		}
+		record := func(signal, unit string, value, limit float64) {
+			if limit > 0 {
+				rep.History.Record(history.Meta{Resource: string(n.ID), Signal: signal, Unit: unit, Limit: limit}, now, value, false)
+			}
+		}
+		if u.Cpu != nil {
+			record(history.NodeCPU, "ratio", u.GetCpu(), 1)
+		}
+		record(history.NodeMemory, "bytes", u.GetMemoryBytes(), u.GetMemoryTotalBytes())
+		record(history.NodeDisk, "bytes", u.GetDiskBytes(), u.GetDiskTotalBytes())
+	}
+}
+
 // ReplicateHistory copies new history from the leader until ctx ends. A server that
 // becomes the leader before it has any copy takes one from a follower.
 func (rep *Replica) ReplicateHistory(ctx context.Context) {
@@ -56,7 +84,11 @@ func (rep *Replica) ReplicateHistory(ctx context.Context) {
 		rep.History.Prune(now)
 		if state := rep.Raft.State(); rep.Raft.Stats().AppliedIndex > 0 {
 			rep.History.DropDeleted(now, func(group string) bool { _, ok := state.Group(forestall.GroupID(group)); return ok })
-			rep.History.DropReplaced(now, func(id string) bool { _, ok := state.Resource(forestall.ResourceID(id)); return ok })
+			rep.History.DropReplaced(now, func(id string) bool {
+				_, resource := state.Resource(forestall.ResourceID(id))
+				_, node := state.Node(forestall.NodeID(id))
+				return resource || node
+			})
 		}
 		leader, _ := rep.Raft.Leader()
 		leads := leader == rep.ID

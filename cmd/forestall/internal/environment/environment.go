@@ -21,7 +21,7 @@ import (
 // Command returns the "forestall environment" command.
 func Command(env *cli.Env) *cobra.Command {
 	return cli.Parent("environment", "Manage, fail over and fail back environments, such as datacenters or zones", "  forestall environment list\n  forestall environment failover east --dry-run",
-		append(moveCommands(env), listCommand(env), applyCommand(env), deleteCommand(env))...)
+		append(moveCommands(env), listCommand(env), planLossCommand(env), applyCommand(env), deleteCommand(env))...)
 }
 
 func listCommand(env *cli.Env) *cobra.Command {

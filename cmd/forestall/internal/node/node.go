@@ -79,7 +79,8 @@ func describeCommand(env *cli.Env) *cobra.Command {
 
 func drawNode(w io.Writer, style format.Style, r *forestallpb.GetNodeResponse) {
 	n := r.GetNode()
-	format.Facts(w, "node", n.GetId(), "environment", n.GetEnvironment(), "address", n.GetAddress(), "slots", fmt.Sprintf("%d, of which %d used", n.GetSlots(), len(r.GetResources())),
+	format.Facts(w, "node", n.GetId(), "environment", n.GetEnvironment(), "address", n.GetAddress(), "slots", fmt.Sprintf("%d, of which %d used", n.GetSlots(), max(int(n.GetUsedSlots()), len(r.GetResources()))),
+		"usage", usageText(n.GetUsage()),
 		"alive", format.YesNo(n.GetAlive()), "connected", format.OrUnknown(n.Connected, format.YesNo), "reported", format.Ago(n.GetLastReport()), "joined", format.Timestamp(n.GetJoinedAt()), "version", n.GetVersion(),
 		"shutdown", format.If(n.GetShuttingDown(), "in progress; the node takes no work until its agent restarts"),
 		"labels", string(forestall.LabelsOf(n.GetLabels())), "fence agent", n.GetFenceAgent(), "fence error", n.GetFenceError(),
@@ -98,6 +99,22 @@ func drawNode(w io.Writer, style format.Style, r *forestallpb.GetNodeResponse) {
 	}
 	drawNodeRisk(w, n)
 	render.WatchedSeries(w, r.GetWatched())
+}
+
+// usageText describes the known parts of a host's usage.
+func usageText(u *forestallpb.NodeUsage) string {
+	var parts []string
+	if u != nil && u.Cpu != nil {
+		parts = append(parts, fmt.Sprintf("CPU %.0f %%", 100*u.GetCpu()))
+	}
+	add := func(name string, used, total float64) {
+		if total > 0 {
+			parts = append(parts, fmt.Sprintf("%s %s of %s", name, forestall.Bytes(used), forestall.Bytes(total)))
+		}
+	}
+	add("memory", u.GetMemoryBytes(), u.GetMemoryTotalBytes())
+	add("disk", u.GetDiskBytes(), u.GetDiskTotalBytes())
+	return strings.Join(parts, ", ")
 }
 
 // removedResources lists the resources whose records are deleted with their node, for the
