@@ -50,7 +50,7 @@ func (v statusView) member(g forestall.Group, members []forestall.Resource, r fo
 		return out
 	}
 	seen, _ := v.live.Observed(r.ID)
-	status, config := specdiff.StatusOf(g.Spec, members, r, seen)
+	status, config := specdiff.StatusIn(g, members, r, seen)
 	out.ConfigStatus, out.Config = string(status), convert.ConfigState(config)
 	if seen.Data != nil && seen.Data.Role != "" && v.live.Node(r.Node).Connected {
 		out.Replication = v.replication(members, r, seen.Data)

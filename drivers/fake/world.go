@@ -45,6 +45,8 @@ type Instance struct {
 	Resting  bool // a warm or cold standby, which is frozen or stopped on purpose
 	Broken   bool // it cannot start
 	Active   bool // it was activated and not fenced since
+	// Command is the command line with which a process was last started. One that ends in --crash fails.
+	Command string
 
 	// The remaining fields apply to databases.
 	Position forestall.Position

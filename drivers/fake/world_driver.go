@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/forestall/forestall"
@@ -138,7 +139,10 @@ func (t *task) up(ctx context.Context, active bool) error {
 			return err
 		}
 	}
-	if t.Broken {
+	if p := t.ref.Spec.Process; p != nil && t.PID == 0 {
+		t.Command = strings.ReplaceAll(strings.Join(p.Command, " "), "${artifact}", p.Artifact)
+	}
+	if t.Broken || strings.HasSuffix(t.Command, "--crash") {
 		return errors.New("the process exited during startup")
 	}
 	t.start(t.instance)

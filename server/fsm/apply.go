@@ -265,6 +265,8 @@ func (t *tx) command(c Command) error {
 		return t.putFederation(c)
 	case ExportGroups:
 		return t.exportGroups(c)
+	case SteerRollout:
+		return t.steerRollout(c)
 	case SetWatchdog:
 		return t.setWatchdog(c)
 	case SuspendFailsafe:

@@ -39,7 +39,7 @@ func (s State) Saved() State {
 		t.putNodeRecord(n)
 	}
 	for g := range s.Groups() {
-		g.Operation, g.LastDecision = "", ""
+		g.Operation, g.Suspended, g.LastDecision = "", "", ""
 		t.putGroupRecord(g)
 	}
 	for r := range s.Resources() {

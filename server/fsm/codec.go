@@ -369,6 +369,8 @@ func encodeCommand(c Command) (*wire.Command, error) {
 		w.Body = &wire.Command_ExportGroups{ExportGroups: text(c)}
 	case JudgeRemedy:
 		w.Body = &wire.Command_JudgeRemedy{JudgeRemedy: text(c)}
+	case SteerRollout:
+		w.Body = &wire.Command_SteerRollout{SteerRollout: text(c)}
 	case SetWatchdog:
 		w.Body = &wire.Command_SetWatchdog{SetWatchdog: text(c)}
 	case SuspendFailsafe:
@@ -648,6 +650,9 @@ func decodeCommand(w *wire.Command) (Command, error) {
 		return decoded(c, err)
 	case *wire.Command_ExportGroups:
 		c, err := decodeRecord[ExportGroups](b.ExportGroups)
+		return decoded(c, err)
+	case *wire.Command_SteerRollout:
+		c, err := decodeRecord[SteerRollout](b.SteerRollout)
 		return decoded(c, err)
 	case *wire.Command_SetWatchdog:
 		c, err := decodeRecord[SetWatchdog](b.SetWatchdog)

@@ -95,6 +95,7 @@ func everyCommand() []Command {
 		Relocate{},
 		SetWatcher{},
 		JudgeRemedy{},
+		SteerRollout{},
 	}
 }
 

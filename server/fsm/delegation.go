@@ -320,8 +320,10 @@ func (t *tx) returnGroup(c ReturnGroup) error {
 
 	g, _ := t.Group(id)
 	local := from.Group
-	if o, running := t.Operation(g.Operation); running {
-		t.abandon(&g, o, d.Datacenter+" has managed the group meanwhile")
+	for _, open := range []forestall.OperationID{g.Operation, g.Suspended} {
+		if o, running := t.Operation(open); running {
+			t.abandon(&g, o, d.Datacenter+" has managed the group meanwhile")
+		}
 	}
 	if err := t.returnResources(d, from.Resources, local.Epoch != g.Epoch); err != nil {
 		return fmt.Errorf("return group %s: %w", id, err)
@@ -337,6 +339,7 @@ func (t *tx) returnGroup(c ReturnGroup) error {
 	t.returnHolds(from.Delegation.Holds, from.Holds)
 
 	g.Epoch, g.Taken, g.Operation, g.Sync = local.Epoch, max(g.Taken, local.Taken), local.Operation, local.Sync
+	g.Suspended = local.Suspended
 	g.MovedAt, g.CoolDownUntil, g.DrilledAt = local.MovedAt, local.CoolDownUntil, local.DrilledAt
 	g.ControlLoss = relaxedControlLoss(local, g.Spec)
 	g.ControlLoss.SiteOnly = true // the datacenter has listed only its own members

@@ -53,6 +53,7 @@ func (t *tx) putGroup(c PutGroup) error {
 	if len(g.Remedies) > 0 && g.Spec.Digest() != spec.Digest() {
 		outdateAttempts(&g)
 	}
+	t.revise(&g, spec)
 	g.Spec, g.Index = spec, t.index
 	t.putGroupRecord(g)
 	if err := t.checkDependencies(spec); err != nil {

@@ -42,11 +42,8 @@ func (t *tx) startOperation(c StartOperation) error {
 		return refusef("%s: guard writer-policy: rollouts require writer_policy multi and driver process", what)
 	}
 	if o.Rollout != nil {
-		if err := o.Rollout.Validate(); err != nil {
-			return fmt.Errorf("%s: %w", what, err)
-		}
-		if p := g.Spec.Process; p.Artifact == "" || !p.NamesArtifact() {
-			return refusef("%s: guard release: the group spec does not identify its release; use ${artifact} in process.command, set process.artifact, and apply the spec", what)
+		if err := checkRollout(what, g, o); err != nil {
+			return err
 		}
 	}
 	if r := o.Rollout; r != nil && (len(r.Steps) > 1 || r.Mirror > 0) && !hasLocalProbe(g.Spec) {
@@ -67,8 +64,9 @@ func (t *tx) startOperation(c StartOperation) error {
 		return fmt.Errorf("%s: %w", what, err)
 	}
 	o = t.initOperation(o, g)
-	var err error
+	err := t.beginRollout(&g, &o)
 	switch {
+	case err != nil:
 	case o.Relocates() && t.Has(VirtualMachines):
 		err = t.claimForRelocation(g, &o)
 	case o.Manual != nil:
@@ -110,6 +108,9 @@ func (t *tx) displaceRunning(g *forestall.Group, o forestall.Operation) error {
 		return nil
 	}
 	old, _ := t.Operation(g.Operation)
+	if t.suspend(g, old, o) {
+		return nil
+	}
 	drill := old.Kind == forestall.Drill && o.Kind != forestall.Drill
 	proposal := old.State == forestall.AwaitingApproval && old.RequestedBy == ActorPlanner && !o.Predictive
 	if !PreemptsRemedy(old.Kind, o.Kind) && (o.State != forestall.Running || !drill && !proposal) {
@@ -117,7 +118,7 @@ func (t *tx) displaceRunning(g *forestall.Group, o forestall.Operation) error {
 	}
 	old.GaveWayTo = o.ID
 	t.end(g, old, EndOperation{ID: old.ID, State: forestall.Cancelled, Error: fmt.Sprintf("gave way to %s %s", o.Kind, o.ID)})
-	return nil
+	return t.displaceRunning(g, o) // a suspended rollout may have resumed
 }
 
 // initOperation returns o with the fields that the state machine assigns.
@@ -166,6 +167,8 @@ func (t *tx) claimAll(g forestall.Group, o forestall.Operation) error {
 			continue // AddResource places it on that node
 		case !ok || r.Group != g.Spec.ID:
 			return unknown("resource of "+string(g.Spec.ID), part.id)
+		case r.Claim != "" && r.Claim == g.Suspended && o.Kind == forestall.PreProvision && part.name == "source":
+			continue
 		case r.Claim != "":
 			return refusef("guard claim: %s %s is claimed by operation %s", part.name, r.ID, r.Claim)
 		case part.need.matches == nil || !part.need.matches(r):
@@ -319,7 +322,7 @@ func (t *tx) advanceOperation(c AdvanceOperation) error {
 		return unknown("operation", c.ID)
 	}
 	g, _ := t.Group(o.Group)
-	if _, err := t.runningOperation(g, o.ID); err != nil {
+	if _, err := t.runningOperation(g, o.ID); err != nil && (g.Suspended != o.ID || t.automatic()) { // an operator may pause or abort a suspended rollout
 		return fmt.Errorf("advance %s: %w", o.ID, err)
 	}
 	switch {
@@ -355,7 +358,9 @@ func (t *tx) advanceOperation(c AdvanceOperation) error {
 	if c.Undo {
 		o.State = forestall.Undoing
 		kind, severity, detail = EventOperationUndoing, warning, ", rolling back"
+		noteRollback(&o, c.Message)
 	}
+	t.reviseInPlace(g, o)
 	if o.Kind == forestall.RestoreBackup && o.State == forestall.Running && c.To == StepStopForRestore {
 		if err := t.commitRestore(g, &o); err != nil {
 			return fmt.Errorf("advance %s: %w", o.ID, err)
@@ -543,6 +548,10 @@ func (t *tx) endOperation(c EndOperation) error {
 	if err := t.mayEnd(g, o, c); err != nil {
 		return fmt.Errorf("end %s as %s: %w", c.ID, c.State, err)
 	}
+	if o.Progress != nil && c.State != forestall.Cancelled {
+		t.endRound(&g, o, c)
+		return nil
+	}
 	t.end(&g, o, c)
 	return nil
 }
@@ -655,14 +664,19 @@ func (t *tx) retireBaseline(g *forestall.Group, o forestall.Operation) {
 	t.emitResource(EventResourcePhase, info, r, "%s is in phase %s: %s", r.ID, r.Phase, r.Reason)
 }
 
-// end finishes o, releases its claims and deletes the group's oldest finished operations.
-func (t *tx) end(g *forestall.Group, o forestall.Operation, c EndOperation) {
+// releaseResources retires the baseline instance of o and releases its claims.
+func (t *tx) releaseResources(g *forestall.Group, o forestall.Operation) {
 	t.retireBaseline(g, o)
 	for _, r := range t.ResourcesOf(o.Group) {
 		if r.Claim == o.ID {
 			t.claim(r, "")
 		}
 	}
+}
+
+// end finishes o, releases its claims and deletes the group's oldest finished operations.
+func (t *tx) end(g *forestall.Group, o forestall.Operation, c EndOperation) {
+	t.releaseResources(g, o)
 	o.Steps = slices.Clone(o.Steps)
 	if n := len(o.Steps); n > 0 && o.Steps[n-1].Ended.IsZero() {
 		o.Steps[n-1].Ended = t.now
@@ -672,7 +686,8 @@ func (t *tx) end(g *forestall.Group, o forestall.Operation, c EndOperation) {
 	t.noteAttempt(g, o, was)
 	t.recordPowerState(o)
 	t.putOperation(o)
-	g.Operation = ""
+	t.vacate(g, o)
+	t.settleRevisions(g, o)
 	if c.Moved {
 		g.CoolDownUntil = t.now.Add(policy(*g).CoolDown.D())
 		if o.RequestedBy == ActorPlanner {
@@ -682,7 +697,8 @@ func (t *tx) end(g *forestall.Group, o forestall.Operation, c EndOperation) {
 	if c.Drilled {
 		g.DrilledAt = t.now
 	}
-	if o.Kind == forestall.Rollout && o.Rollout != nil && o.State == forestall.Succeeded && g.Spec.Process != nil {
+	keepsRelease := o.Progress != nil && o.Progress.From.Artifact == o.Progress.To.Artifact
+	if o.Kind == forestall.Rollout && o.Rollout != nil && o.State == forestall.Succeeded && g.Spec.Process != nil && !keepsRelease {
 		t.setRelease(g, o.Rollout.Artifact)
 	}
 	t.putGroupRecord(*g)

@@ -43,7 +43,8 @@ func (t *tx) addResource(c AddResource) error {
 	if g.ControlLoss.Epoch == g.Epoch {
 		r.Joined = t.index
 	}
-	r.Artifact = t.releaseOf(r.ID, g, o)
+	version := t.versionOf(r.ID, g, o)
+	r.Artifact, r.Revision = version.Artifact, version.Revision
 	r.HealthSince, r.PhaseSince = t.now, t.now
 	if err := cmp.Or(t.checkNotDelegatedIn(r.Group, r.Environment), t.mayPlaceAssumed(r), t.mayPlace(g, o, r, n)); err != nil {
 		return fmt.Errorf("add resource %s: %w", r.ID, err)
@@ -53,18 +54,18 @@ func (t *tx) addResource(c AddResource) error {
 	return nil
 }
 
-// releaseOf returns the release of the new resource id. That is the new release for a
-// rollout's destination, the source's for its baseline, and otherwise the group's.
-func (t *tx) releaseOf(id forestall.ResourceID, g forestall.Group, o forestall.Operation) string {
+// versionOf returns the version of the new resource id. That is the rollout's for its
+// destination, the source's for its baseline, and otherwise the group's.
+func (t *tx) versionOf(id forestall.ResourceID, g forestall.Group, o forestall.Operation) forestall.Version {
 	switch source, _ := t.Resource(o.Source); {
+	case o.Progress != nil && id != o.Baseline:
+		return o.Progress.Target()
 	case o.Kind == forestall.Rollout && o.Rollout != nil && id != o.Baseline:
-		return o.Rollout.Artifact
+		return forestall.Version{Artifact: o.Rollout.Artifact, Revision: g.Revisions.Stable}
 	case id == o.Baseline && source.Artifact != "":
-		return source.Artifact
-	case g.Spec.Process != nil:
-		return g.Spec.Process.Artifact
+		return source.Version()
 	}
-	return ""
+	return StableVersion(g)
 }
 
 // mayPlace checks the limits and holds that apply to adding r.
@@ -92,6 +93,9 @@ func (t *tx) mayPlace(g forestall.Group, o forestall.Operation, r forestall.Reso
 	}
 	if err := t.withinEnvironmentLimit(g, r, env); err != nil {
 		return err
+	}
+	if o.Progress != nil { // it replaces an active instance, and is not a standby
+		return nil
 	}
 	return t.checkGroupSpendLimit(g, r)
 }

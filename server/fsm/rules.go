@@ -87,6 +87,9 @@ func requiredVersion(c Command) FeatureVersion {
 	if usesTopology(c) {
 		return Topologies
 	}
+	if usesGroupRollouts(c) {
+		return GroupRollouts
+	}
 	if usesBackups(c) {
 		return Backups
 	}

@@ -436,8 +436,11 @@ func (s *State) checkConsistency() error {
 		}
 	}
 	for o := range s.Operations() {
-		if g, ok := s.Group(o.Group); !ok || o.State.Final() == (g.Operation == o.ID) {
+		if g, ok := s.Group(o.Group); !ok || o.State.Final() == (g.Operation == o.ID || g.Suspended == o.ID) {
 			return bad("operation %q and group %q contradict each other", o.ID, o.Group)
+		}
+		if o.Progress != nil && o.Rollout == nil {
+			return bad("operation %q has progress but is not a rollout", o.ID)
 		}
 		if len(o.Steps) == 0 {
 			return bad("operation %q has no step", o.ID)

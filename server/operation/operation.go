@@ -61,6 +61,9 @@ type View struct {
 	Unused bool
 	// Contact holds the connection times of the group's nodes and of a VM's destination.
 	Contact map[forestall.NodeID]Contact
+	// Round begins the next round of a rollout, unless RoundBlocked gives a reason to wait.
+	Round        fsm.SteerRollout
+	RoundBlocked string
 }
 
 // Contact describes an agent's connection to the leader.
@@ -178,6 +181,7 @@ func Next(s fsm.State, id forestall.OperationID, v View, now time.Time) Step {
 	r.dst, _ = s.Resource(op.Destination)
 	r.base, _ = s.Resource(op.Baseline)
 	r.spec.Policy = r.effectivePolicy()
+	r.op.Rollout = roundSpec(op)
 	switch op.State {
 	case forestall.AwaitingApproval:
 		return r.awaitApproval()
@@ -198,7 +202,7 @@ func (r run) running() Step {
 		}
 	}
 	h, effect, held := r.hold()
-	if held && effect.RunningUndone && !r.onlyDestinationWorks() {
+	if held && effect.RunningUndone && !r.onlyDestinationWorks() && !Reverting(r.op) {
 		return r.abort("%s", describeHold(h))
 	}
 	if why := r.obstructsShutdown(); why != "" {
@@ -362,6 +366,9 @@ func (r run) transition(res forestall.ResourceID, trigger fsm.Trigger, format st
 // TaskOf returns the ID of the task of the current step of op. Each step has at most
 // one such task, which runs once.
 func TaskOf(op forestall.Operation) forestall.TaskID {
+	if p := op.Progress; p != nil && p.Round > 0 { // each round repeats the steps
+		return forestall.TaskID(fmt.Sprintf("%s.%d.%s", op.ID, p.Round, op.Step))
+	}
 	return forestall.TaskID(string(op.ID) + "." + op.Step)
 }
 
@@ -521,6 +528,8 @@ func (r run) route(next forestall.Route, epoch uint64) fsm.PutRoute {
 func (r run) handOver(address string) forestall.Route {
 	next := r.g.Route
 	switch {
+	case r.op.Kind == forestall.Rollout && r.steps("escalated") > 0: // an earlier canary still has only its share
+		next = withEqualWeights(next)
 	case r.op.Rollout == nil || !r.othersServe():
 		next = routing.Shift(next, r.op.Source, r.dst.ID, address, 100)
 	case r.op.Weight == 0:
@@ -528,7 +537,8 @@ func (r run) handOver(address string) forestall.Route {
 	}
 	next.Endpoints = slices.DeleteFunc(next.Endpoints, func(e forestall.Endpoint) bool {
 		other, _ := r.s.Resource(e.Resource)
-		return e.Resource == r.op.Source || e.Resource != r.dst.ID && !other.IsActive()
+		inRollout := other.Claim != "" && other.Claim == r.g.Suspended
+		return e.Resource == r.op.Source || e.Resource != r.dst.ID && !other.IsActive() && !inRollout
 	})
 	if len(next.Endpoints) == 1 {
 		return routing.Only(next, r.dst.ID, address)

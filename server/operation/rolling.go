@@ -103,7 +103,7 @@ func (r run) checkMembers() Step {
 	members := r.remaining()
 	for _, m := range members {
 		s := r.v.Seen[m.ID]
-		switch confirmed := r.now.Sub(s.At) <= freshFor && s.Config != nil && s.Config.Spec == r.g.Spec.For(m).Digest(); {
+		switch confirmed := r.now.Sub(s.At) <= freshFor && s.Config != nil && s.Config.Spec == r.g.SpecFor(m).Digest(); {
 		case !confirmed && r.waited() > confirmWithin:
 			return r.abort("nothing was restarted: the agent on %s has not confirmed the spec of %s; check that it is connected and upgraded", m.Node, m.ID)
 		case !confirmed:

@@ -31,6 +31,9 @@ func soakAtMost(soak time.Duration, probes []forestall.ProbeSpec) time.Duration 
 // the rollout can be rolled back. That happens immediately if the new instance fails or
 // performs worse, and after a time limit if the analysis is inconclusive.
 func (r run) rollout() Step {
+	if step, needed := r.superviseGroup(); needed {
+		return step
+	}
 	switch {
 	case r.op.Rollout == nil:
 		return r.fail("the rollout specifies no release")
@@ -38,7 +41,7 @@ func (r run) rollout() Step {
 		return r.abort("the new release failed: %s", r.dst.Reason)
 	case r.src.Health == forestall.HealthFailed && r.dst.IsActive():
 		return r.escalate()
-	case r.src.Health == forestall.HealthFailed:
+	case r.src.Health == forestall.HealthFailed && (r.op.Progress == nil || !r.othersServe()):
 		return r.abort("%s failed before it could be replaced: %s", r.src.ID, r.src.Reason)
 	}
 	baseline := r.manageBaseline()
@@ -55,7 +58,10 @@ func (r run) advanceRelease() Step {
 	switch verb, at := r.verb(), r.percent(); verb {
 	case "place":
 		if r.dst.ID != "" {
-			return do(r.advance("prove", "reusing the quarantined instance %s of release %s", r.dst.ID, r.dst.Artifact))
+			return do(r.advance("prove", "reusing the quarantined instance %s of %s", r.dst.ID, r.describeVersion()))
+		}
+		if step, needed := r.makeRoom(); needed {
+			return step
 		}
 		added := func(id forestall.ResourceID, on forestall.NodeID) fsm.Command {
 			return fsm.AddResource{Claim: r.op.ID, Resource: forestall.Resource{ID: id, Group: r.op.Group, Node: on, Environment: r.op.Environment, Tier: forestall.Hot}}
@@ -64,10 +70,10 @@ func (r run) advanceRelease() Step {
 		if r.op.Baseline != "" {
 			c, placed = append(c, added(r.op.Baseline, r.op.BaselineNode)), fmt.Sprintf(", with baseline %s on %s", r.op.Baseline, r.op.BaselineNode)
 		}
-		return do(append(c, r.advance("provision", "%s (release %s) placed on %s in %s%s", r.op.Destination, r.op.Rollout.Artifact, r.op.Node, r.op.Environment, placed))...)
+		return do(append(c, r.advance("provision", "%s (%s) placed on %s in %s%s", r.op.Destination, r.describeVersion(), r.op.Node, r.op.Environment, placed))...)
 	case string(forestall.VerbProvision):
 		t := r.task(forestall.VerbProvision, r.dst, provisionWithin)
-		t.Source = r.src.Address
+		t.Source = r.workingAddress()
 		switch res, done, failure := r.outcome(t); {
 		case failure != "":
 			return r.abort("provisioning failed: %s", failure)
@@ -94,6 +100,9 @@ func (r run) advanceRelease() Step {
 		}
 		return do(proven, r.advance("activate", "%s", message))
 	case "activate":
+		if r.awaitsProbes() {
+			return wait("checking that %s passes its probes", r.dst.ID)
+		}
 		return r.activate(func(address string) []fsm.Command {
 			seen := fmt.Sprintf("%s is serving alongside %s", r.dst.ID, r.src.ID)
 			if r.op.Rollout.Mirror > 0 {
@@ -250,7 +259,7 @@ func (r run) regression() string {
 	if failure := r.destinationProblem(); failure != "" {
 		return fmt.Sprintf("at %d %%: %s", r.op.Weight, failure)
 	}
-	if v := r.v.Verdict; v.Judgement == forestall.Fail {
+	if v := r.v.Verdict; v.Judgement == forestall.Fail && !Reverting(r.op) {
 		return fmt.Sprintf("at %d %%: fail: %s", r.op.Weight, v.Why)
 	}
 	return ""
@@ -265,6 +274,7 @@ func (r run) missingVerdict() (why, behind string) {
 	case missing != "":
 	case r.dst.Health != forestall.Healthy: // an unhealthy instance cannot take more traffic
 		missing = fmt.Sprintf("%s is %s: %s", r.dst.ID, r.dst.Health, r.dst.Reason)
+	case r.skipsAnalysis():
 	case r.v.Verdict.Judgement != forestall.Pass && len(routing.Peers(r.g.Route, r.dst.ID)) > 0: // above half of the traffic, the new release has no peer to compare with, and has already passed
 		if missing = r.v.Verdict.Why; r.verb() == "mirror" {
 			missing += "; only GET and HEAD requests through the group's routers are mirrored; omit --mirror if there are none"
@@ -295,7 +305,7 @@ func (r run) awaitVerdict() Step {
 		soak = r.op.Rollout.Mirror.D()
 	}
 	if step, over := r.checkSoak(soak, soakAtMost(soak, r.spec.Probes), behind, missing); !over {
-		if step.Waiting != "" && missing == "" {
+		if step.Waiting != "" && missing == "" && !r.skipsAnalysis() {
 			step.Waiting += "; so far " + verdict
 		}
 		return step
@@ -350,15 +360,25 @@ func (r run) undoRollout(undone fsm.EndOperation) Step {
 }
 
 // Pause returns the command that pauses the rollout op at its current step, recording
-// why as the reason. It returns nil if op is already paused.
+// why as the reason. A step that cannot wait is completed first. It returns nil if op is already paused.
 func Pause(op forestall.Operation, why string) (fsm.Command, error) {
-	return switchStep(op, "pause", why, "ramp", "window", "gate")
+	if op.Step == fsm.StepNext && op.State == forestall.Running {
+		return fsm.AdvanceOperation{ID: op.ID, From: op.Step, To: "pause-" + op.Step, Message: why}, nil
+	}
+	c, err := switchStep(op, "pause", why, "ramp", "window", "gate")
+	if err != nil && op.Progress != nil && op.State == forestall.Running {
+		return fsm.SteerRollout{ID: op.ID, Paused: new(true), Reason: why}, nil
+	}
+	return c, err
 }
 
 // Resume returns the command that continues a rollout that is paused or waiting for an
 // approval, a time window or an approval check. It returns nil if op is already
 // progressing.
 func Resume(op forestall.Operation, why string) (fsm.Command, error) {
+	if op.Progress != nil && op.Progress.Paused {
+		return fsm.SteerRollout{ID: op.ID, Paused: new(false), Reason: why}, nil
+	}
 	if verb, _, _ := strings.Cut(op.Step, "-"); verb == "ramp" {
 		return nil, nil
 	}

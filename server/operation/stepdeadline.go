@@ -52,6 +52,9 @@ func StepDeadline(s fsm.State, op forestall.Operation) time.Time {
 		if slices.Contains([]string{"pause", "window", "gate"}, verb) {
 			return time.Time{} // waiting for an operator, a time window or an approval check
 		}
+		if fsm.BetweenRounds(op) || op.Progress != nil && verb == "place" {
+			return op.StepSince.Add(roomWithin + taskSlack)
+		}
 		p.Ramp.Soak = forestall.Duration(soakAtMost(soak.D(), g.Spec.WithDefaults().Probes))
 	}
 	return StepStart(op).Add(stepLimit(p, dst.Tier, op.Step))

@@ -38,7 +38,7 @@ type CommonAssignment struct {
 type AssignedResource struct {
 	// Resource has a zero Index, because a new index alone is not new work.
 	Resource forestall.Resource
-	// Spec is the group's spec as stored, without defaults.
+	// Spec is the group's spec as stored, without defaults, and with the resource's revision.
 	Spec *forestall.GroupSpec
 }
 

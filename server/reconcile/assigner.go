@@ -238,7 +238,11 @@ func (a *Assigner) updateGroup(s fsm.State, id forestall.GroupID) {
 		}
 	}
 	for _, r := range resources {
-		cached, nodes := old.resource(r, c.spec), []forestall.NodeID{r.Node}
+		spec := c.spec
+		if r.Revision != g.Revisions.Latest {
+			spec = new(g.SpecFor(r))
+		}
+		cached, nodes := old.resource(r, spec), []forestall.NodeID{r.Node}
 		if r.Address != "" {
 			if cached.probingNodes == nil || g.Spec.Confined || old.spec.Confined {
 				cached.probingNodes = ProbingNodes(r, reached)
@@ -307,7 +311,7 @@ func (c cachedGroup) resource(r forestall.Resource, spec *forestall.GroupSpec) (
 			next = old
 		}
 	}
-	if next.AssignedResource == nil || next.Resource != r || next.Spec != spec {
+	if next.AssignedResource == nil || next.Resource != r || next.Spec != reuse(next.Spec, spec) {
 		next.AssignedResource = &AssignedResource{Resource: r, Spec: spec}
 	}
 	return next

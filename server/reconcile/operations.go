@@ -19,6 +19,9 @@ func (l *Loop) advance(ctx context.Context, groups []forestall.GroupID, now time
 		if g.Operation != "" {
 			ids = append(ids, g.Operation)
 		}
+		if g.Suspended != "" {
+			l.cfg.Seen.SetWaiting(g.Suspended, "suspended until the repair "+string(g.Operation)+" has ended")
+		}
 	}
 	for round := 0; round < 8 && len(ids) > 0; round++ {
 		ids = l.advanceOnce(ctx, ids, now)
@@ -39,7 +42,10 @@ func (l *Loop) advanceOnce(ctx context.Context, ids []forestall.OperationID, now
 			continue
 		}
 		seen := l.view(s, op.Group, operation.TasksOf(s, op, now)...)
-		if op.Rollout != nil || operation.Planned(op.Kind) {
+		if fsm.BetweenRounds(op) {
+			delete(l.analyses, op.ID) // each instance is judged on its own samples
+			seen.Round, seen.RoundBlocked = scheduler.NextRound(s, l.cfg.Seen.ViewOf(s, op.Group, now), op, now)
+		} else if op.Rollout != nil || operation.Planned(op.Kind) {
 			seen.Verdict = l.verdict(s, op, now)
 		}
 		seen.Progressed = l.cfg.Seen.Progressed(operation.TaskOf(op))

@@ -130,8 +130,8 @@ func comparisonSet(route forestall.Route, op forestall.Operation, find func(fore
 		r, _ := find(id)
 		all = append(all, r)
 	}
-	if slices.ContainsFunc(all, func(r forestall.Resource) bool { return r.Artifact != dst.Artifact }) { // skip instances that the rollout has already replaced
-		all = slices.DeleteFunc(all, func(r forestall.Resource) bool { return r.Artifact == dst.Artifact })
+	if slices.ContainsFunc(all, func(r forestall.Resource) bool { return r.Version() != dst.Version() }) { // skip instances that the rollout has already replaced
+		all = slices.DeleteFunc(all, func(r forestall.Resource) bool { return r.Version() == dst.Version() })
 	}
 	if i := slices.IndexFunc(all, func(r forestall.Resource) bool { return r.ID == op.Baseline }); i >= 0 {
 		return all, all[i : i+1]

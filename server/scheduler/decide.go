@@ -295,6 +295,9 @@ func Start(d forestall.Decision, id forestall.OperationID, s fsm.State) forestal
 	}
 	if g, ok := s.Group(d.Group); ok {
 		op.Epoch = g.Epoch
+		if to := pendingVersion(s, g); to != nil && d.Class == ClassSpecChanged {
+			op.Rollout, op.Progress = PlainRollout(to.Artifact), &forestall.RolloutProgress{To: *to}
+		}
 		if len(g.Route.Endpoints) > 0 {
 			op.Restore = &g.Route
 		}

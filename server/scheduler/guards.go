@@ -115,6 +115,11 @@ func (k *situation) guardsOf(p proposal) []check {
 		if p.reset {                                        // many guests hang together when their storage does
 			all = append(all, storm)
 		}
+	case forestall.Rollout:
+		all = []check{operation, freshness, retry, hold, storm}
+		for _, g := range p.place.checks {
+			all = append(all, func(*situation, proposal) forestall.Guard { return g })
+		}
 	case forestall.StopVM, forestall.StartVM:
 		all = []check{operation, retry, hold}
 	case forestall.PreProvision:
@@ -243,6 +248,8 @@ func operation(k *situation, p proposal) forestall.Guard {
 	switch {
 	case op == nil:
 		return guard("operation", true, "none", "one operation at a time", "")
+	case k.suspends(op, p):
+		return guard("operation", true, "rollout "+string(op.ID)+" will be suspended", "one operation at a time", "")
 	case p.act && k.yieldsTo(op, p) && (k.autonomy(p) == forestall.Auto || op.Kind == forestall.Remedy):
 		return guard("operation", true, string(op.Kind)+" "+string(op.ID)+" will be cancelled", "one operation at a time", "")
 	}

@@ -37,6 +37,7 @@ func policy() []rule {
 		{"go-along", true, func(k *situation) bool { return k.departingGroup() != nil }, (*situation).moveWithUnit},
 		{"rejoin", true, func(k *situation) bool { return k.rejoinCandidate() != nil && !k.moveDue() }, (*situation).rejoin},
 		{"quarantine-in-the-way", true, func(k *situation) bool { return k.slotBlocker() != nil && !k.moveDue() }, (*situation).makeRoom},
+		{ClassSpecChanged, true, (*situation).specChanged, (*situation).rollOutSpec},
 		{"floor", true, func(k *situation) bool {
 			return k.lacksPermanentStandby() && !k.moveDue() && !k.riskNotFromHost() && !k.awaitsRejoin()
 		}, (*situation).keepFloor},
@@ -70,6 +71,8 @@ func (k *situation) blockedByOperation() bool {
 	op := k.in.Status.Operation
 	switch {
 	case op == nil, op.Kind == forestall.Remedy: // see awaitsCommand
+		return false
+	case k.failedBesideRollout(op):
 		return false
 	case op.Kind == forestall.Drill:
 		return k.source != nil && !k.failed() && !k.atRisk() && k.rejoinCandidate() == nil && len(k.failedStandbys)+len(k.unready) == 0
@@ -419,12 +422,14 @@ func (k *situation) removeBefore(a, b *Member) bool {
 	return k.runsOldRelease(a) && !k.runsOldRelease(b) || k.runsOldRelease(a) == k.runsOldRelease(b) && a.ReadyAt.After(b.ReadyAt)
 }
 
-// runsOldRelease reports whether m runs another release than all active instances, so that a
+// runsOldRelease reports whether m runs another version than all active instances, so that a
 // move to it would bring that release back. It is false during a rollout, while the active
 // instances differ.
 func (k *situation) runsOldRelease(m *Member) bool {
-	other := func(m *Member) bool { return m.Artifact != k.in.Status.Artifact }
-	return k.in.Spec.WriterPolicy == forestall.Multi && k.in.Status.Artifact != "" && other(m) && !slices.ContainsFunc(k.active, other)
+	other := func(m *Member) bool {
+		return k.in.Status.Artifact != "" && m.Artifact != k.in.Status.Artifact || m.Revision != k.in.Status.Revision
+	}
+	return k.in.Spec.WriterPolicy == forestall.Multi && other(m) && !slices.ContainsFunc(k.active, other)
 }
 
 // outdatedStandby returns an unclaimed standby that runs an old release.
@@ -447,6 +452,9 @@ func (k *situation) replaceOutdated() proposal {
 		}
 	}
 	why := fmt.Sprintf("%s runs release %s, but the active release is %s", m.Resource.ID, cmp.Or(m.Artifact, "unknown"), k.in.Status.Artifact)
+	if m.Artifact == k.in.Status.Artifact {
+		why = fmt.Sprintf("%s runs revision %d, but the active revision is %d", m.ID, m.Revision, k.in.Status.Revision)
+	}
 	if len(k.standby) >= 2*outdated && len(k.standby) > k.floor() {
 		return proposal{act: true, kind: forestall.Deprovision, dest: m, consented: true, why: why}
 	}

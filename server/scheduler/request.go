@@ -28,6 +28,8 @@ type Request struct {
 	PoweredOff     forestall.NodeID `json:"powered_off,omitempty"`
 	Node           forestall.NodeID `json:"node,omitempty"`   // destination of a VM
 	Signal         string           `json:"signal,omitempty"` // selects a remedy command
+	// Progress holds the target of a rollout that covers the whole group.
+	Progress *forestall.RolloutProgress `json:"progress,omitempty"`
 }
 
 // StartRequested is like Start for the request a. The operation names the operator as its
@@ -35,6 +37,7 @@ type Request struct {
 func StartRequested(d forestall.Decision, a Request, id forestall.OperationID, s fsm.State) forestall.Operation {
 	op := Start(d, id, s)
 	op.RequestedBy, op.Reason, op.Alone = a.By, a.Reason, a.Alone && s.Units()[d.Group] != nil
+	op.Progress = a.Progress
 	if op.BaselineNode = d.BaselineNode; d.BaselineNode != "" {
 		op.Baseline = d.Destination + "-base" // unused, because the destination's ID is unused
 	}
@@ -196,6 +199,10 @@ func (k *situation) requestedProposal() proposal {
 		}
 		p.source, p.place = k.copySource(), k.placeRequested(a.Environment)
 	case forestall.Rollout:
+		if a.Progress != nil {
+			p.source, p.dest = find(a.Source, nil), find(a.Destination, nil)
+			return k.requestedRound(p)
+		}
 		p.source, p.dest = find(a.Source, k.rolloutSource(a.Artifact)), find(a.Destination, nil)
 		if p.source != nil && a.Destination == "" { // by default, in the environment of the instance that it is compared with
 			p.place = k.placeIn(cmp.Or(a.Environment, p.source.Environment), forestall.Hot)
@@ -331,7 +338,9 @@ func rolloutSupported(k *situation, _ proposal) forestall.Guard {
 func releaseDiffers(k *situation, p proposal) forestall.Guard {
 	m, asked := p.source, k.in.Asked.Artifact
 	limit := "a release other than " + cmp.Or(asked, "the current one")
-	switch {
+	switch target := k.in.Asked.Progress; {
+	case target != nil && m != nil && m.Revision != target.To.Revision && (target.Undo || asked == k.in.Status.Artifact):
+		return guard("release", true, fmt.Sprint("revision ", m.Revision), "another release or revision", "")
 	case k.in.Status.Artifact == "":
 		return guard("release", false, "the group spec has no process.artifact", limit, "use ${artifact} in process.command, set process.artifact, and apply the spec")
 	case m == nil || asked == "" || m.Artifact != asked: // a rollback names a quarantined instance instead of a release

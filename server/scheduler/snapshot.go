@@ -62,6 +62,9 @@ type Status struct {
 	Artifact      string               `json:"artifact,omitempty"` // release for new instances
 	Recovery      string               `json:"recovery,omitempty"` // cause of a state recovery that no operator has accepted yet
 	NextID        forestall.ResourceID `json:"next_id"`            // unused ID for a new resource
+
+	Revision int                `json:"revision,omitempty"` // process configuration for new instances
+	Pending  *forestall.Version `json:"pending,omitempty"`  // applied, but not rolled out yet
 }
 
 // RunningOperation describes the group's operation that has not ended yet.
@@ -73,9 +76,10 @@ type RunningOperation struct {
 	Source      forestall.ResourceID     `json:"source,omitempty"`
 	Destination forestall.ResourceID     `json:"destination,omitempty"`
 	CreatedAt   time.Time                `json:"created_at,omitzero"`
-	NoReturn    bool                     `json:"no_return,omitempty"`  // past the point of no return
-	CleanStop   bool                     `json:"clean_stop,omitempty"` // the primary stopped at a known final position
-	Deleting    bool                     `json:"deleting,omitempty"`   // the operation deletes or releases the group
+	NoReturn    bool                     `json:"no_return,omitempty"`   // past the point of no return
+	CleanStop   bool                     `json:"clean_stop,omitempty"`  // the primary stopped at a known final position
+	Deleting    bool                     `json:"deleting,omitempty"`    // the operation deletes or releases the group
+	Suspendable bool                     `json:"suspendable,omitempty"` // a rollout that a repair may suspend
 	Signal      string                   `json:"signal,omitempty"`
 }
 
@@ -243,7 +247,7 @@ func (c *fleetTotals) account(d forestall.Decision) {
 	if c.units[d.Group] != nil && moves(d.Operation) {
 		c.relatedGroup(d.Group).Moves = "the " + string(d.Operation) + " that is starting"
 	}
-	if _, there := c.state.Resource(d.Destination); d.Operation == forestall.PreProvision && !there {
+	if _, there := c.state.Resource(d.Destination); (d.Operation == forestall.PreProvision || d.Operation == forestall.Rollout) && !there {
 		c.budgets.Fleet++
 		c.inEnv[d.Environment]++
 		c.onNode[d.Node]++
@@ -289,7 +293,7 @@ func (c *fleetTotals) groupSnapshot(g forestall.Group, more ...forestall.Environ
 		Budgets: c.budgets, Remedies: g.Remedies,
 	}
 	if g.Spec.Process != nil {
-		in.Status.Artifact = g.Spec.Process.Artifact
+		in.Status.Artifact, in.Status.Revision, in.Status.Pending = g.Spec.Process.Artifact, g.Revisions.Stable, pendingVersion(c.state, g)
 	}
 	in.Status.FreshStart = fsm.FreshStart(g.Spec)
 	if g.Recovery != nil {
@@ -396,10 +400,14 @@ func (c *fleetTotals) addHistory(g forestall.Group, in *Snapshot) {
 				used = append(used, id)
 			}
 		}
+		if op.ID == g.Suspended {
+			continue
+		}
 		if !op.State.Final() {
 			in.Status.Operation = &RunningOperation{
 				ID: op.ID, Kind: op.Kind, State: op.State, RequestedBy: op.RequestedBy, CreatedAt: op.CreatedAt,
 				Source: op.Source, Destination: op.Destination, NoReturn: op.NoReturn, CleanStop: op.Final.Known(), Deleting: g.Deleting, Signal: op.Signal,
+				Suspendable: op.Progress != nil && op.State != forestall.AwaitingApproval,
 			}
 			continue
 		}
@@ -414,7 +422,7 @@ func (c *fleetTotals) addHistory(g forestall.Group, in *Snapshot) {
 		if op.Kind == forestall.Drill && (op.State == forestall.Succeeded || op.State == forestall.FailedOperation) {
 			drillFailed = op.State == forestall.FailedOperation
 		}
-		if op.Index < g.Index && (op.State == forestall.FailedOperation || op.State == forestall.Undone) {
+		if op.Index < g.Index && (op.State == forestall.FailedOperation || op.State == forestall.Undone || op.Progress != nil) {
 			continue // the spec was applied since, which resets the retry delay
 		}
 		if op.RequestedBy == fsm.ActorPlanner && op.GaveWayTo == "" && c.now.Sub(op.EndedAt) < max(maxRetryDelay(op.Kind, in.Spec.Policy), retryWithin) {

@@ -1,6 +1,7 @@
 package bubble
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -120,7 +121,7 @@ func (f *simulatedFleet) startAgents() {
 		Call(f.Cluster, f.API.ApplyEnvironment, &forestallpb.ApplyEnvironmentRequest{Environment: &forestallpb.Environment{Id: env, FailureDomain: []string{env}}})
 		for i := range f.hostsEach {
 			a := f.Agent(forestall.NodeID(hostName(env, i)), f.Token("agent", env))
-			a.Config.Slots, a.Config.Smartctl = f.slots, "off"
+			a.Config.Slots, a.Config.Smartctl = cmp.Or(f.slotsOf[string(a.Node)], f.slots), "off"
 			f.named[string(a.Node)].agent = a
 			a.Start()
 		}

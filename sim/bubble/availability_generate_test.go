@@ -18,6 +18,7 @@ type layout struct {
 	fenced       map[string]bool            // hosts that have a fence device
 	agentParts   func(*Agent, *agent.Parts) // see Config.AgentParts
 	groups       []groupPlan
+	slotsOf      map[string]int // by host; the others have plenty
 }
 
 // groupPlan is a generated group spec, and the locations of the members that the spec lists.

@@ -392,7 +392,7 @@ func (s *Server) applied(state fsm.State, events []forestall.Event) {
 		}
 		running := 0
 		for _, op := range state.OperationsOf(g.Spec.ID) {
-			if !op.State.Final() {
+			if !op.State.Final() && op.ID != g.Suspended {
 				running++
 			}
 		}

@@ -45,6 +45,7 @@ func eachPair(t *testing.T, test func(t *testing.T, c *Cluster, active, standby 
 		synctest.Test(t, func(t *testing.T) {
 			c, s := Up(t, Config{}), spec("db")
 			s.Standbys[0].When.Always = true
+			s.Process.Command = []string{"shop", "${data}"} // a replacement would lack the data, so it restarts in place
 			placed(c, s)
 			untilProtected(c)
 			members := c.State().ResourcesOf("db")

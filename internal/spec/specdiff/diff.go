@@ -26,11 +26,19 @@ func Changes(from, to forestall.GroupSpec) []Change {
 		switch {
 		case c.Field == "instances" && (to.Instances > from.Instances || to.Capabilities().FixedMembers):
 			changes[i].Effect = Live
+		case c.Effect == Restart && strings.HasPrefix(c.Field, "process.") && from.RollsOutChanges() && RollsOutAutomatically(to):
+			changes[i].Effect = Rollout
 		case c.Effect == Replace && c.From == "" && strings.HasPrefix(c.Field, "standbys["): // the standby rule is new, so no resource was created from it
 			changes[i].Effect = Live
 		}
 	}
 	return changes
+}
+
+// RollsOutAutomatically reports whether the planner starts or proposes the rollout of a change to spec.
+func RollsOutAutomatically(spec forestall.GroupSpec) bool {
+	autonomy := cmp.Or(spec.Policy.AutonomyFor[forestall.Rollout], spec.Policy.Autonomy)
+	return spec.RollsOutChanges() && (autonomy == forestall.Auto || autonomy == forestall.Approve)
 }
 
 // CheckMutable returns an error that wraps forestall.ErrRefused if an immutable field

@@ -24,6 +24,8 @@ const (
 	Reload Effect = "reload"
 	// Restart fields are pending on a running resource until it restarts.
 	Restart Effect = "restart"
+	// Rollout replaces Restart for a service whose instances are replaced without a further command.
+	Rollout Effect = "rollout"
 	// Replace fields apply to new resources. Existing ones that differ are reported.
 	Replace Effect = "replace"
 	// Immutable fields cannot change while the group has resources.

@@ -28,6 +28,28 @@ func Worse(a, b Status) Status {
 	return a
 }
 
+// StatusIn is like StatusOf, but also reports the changes that r lacks because it runs an earlier revision
+// of the process configuration of g.
+func StatusIn(g forestall.Group, members []forestall.Resource, r forestall.Resource, seen forestall.Observed) (Status, *forestall.ConfigState) {
+	if r.Revision == g.Revisions.Latest {
+		return StatusOf(g.Spec, members, r, seen)
+	}
+	status, state := StatusOf(g.SpecFor(r), members, r, seen)
+	if state == nil || status == Failed {
+		return status, state
+	}
+	for _, c := range Changes(g.SpecFor(r), g.Spec.For(r)) { // the values may be secret
+		state.Pending = append(state.Pending, forestall.PendingChange{Field: c.Field, Detail: "changed"})
+		if status = Worse(status, PendingReplace); r.IsActive() {
+			status = PendingRestart
+		}
+	}
+	if g.Revisions.Error != "" && r.IsActive() {
+		status, state.Error = Failed, "the change was rolled back: "+g.Revisions.Error
+	}
+	return status, state
+}
+
 // StatusOf reports whether spec is in effect on r, one of the group's members, given its
 // agent's last report. The status is empty for a resource that is out of service.
 func StatusOf(spec forestall.GroupSpec, members []forestall.Resource, r forestall.Resource, seen forestall.Observed) (Status, *forestall.ConfigState) {

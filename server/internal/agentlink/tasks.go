@@ -35,7 +35,7 @@ func (hub *Hub) Order(s fsm.State, t forestall.Task, now time.Time) {
 	hub.mu.Unlock()
 	if g, ok := s.Group(t.Group); ok {
 		r, _ := s.Resource(t.Resource)
-		spec := g.Spec.For(r)
+		spec := g.SpecFor(r)
 		if hub.refuseUnsupported(sess, t, spec) {
 			return
 		}

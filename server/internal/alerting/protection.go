@@ -122,7 +122,7 @@ func (s *surveyor) configuration(state fsm.State, g forestall.Group) (pending in
 	members := state.ResourcesOf(g.Spec.ID)
 	for _, r := range members {
 		seen, _ := s.cfg.Evidence.Observed(r.ID)
-		status, config := specdiff.StatusOf(g.Spec, members, r, seen)
+		status, config := specdiff.StatusIn(g, members, r, seen)
 		if specdiff.Worse(status, specdiff.Applied) != specdiff.Applied {
 			pending++
 		}

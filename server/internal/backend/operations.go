@@ -45,21 +45,16 @@ func (b *Backend) startOperation(ctx context.Context, w rpc.Write, ask rpc.Ask) 
 	}
 	now := time.Now().UTC()
 	id := operationID(w, ask)
-	ask.Kind = restartKind(s, ask)
 	op, retry := s.Operation(id) // exists if this request is a retry
-	switch {
-	case retry && ask.Undo:
-		ask.Destination, ask.Rollout = op.Destination, op.Rollout
-	case ask.Undo:
-		kept, err := operation.RollbackTarget(g.Spec.ID, ask.Destination, s.ResourcesOf(g.Spec.ID), s.OperationsOf(g.Spec.ID))
-		if err != nil {
-			return forestall.Operation{}, forestall.Decision{}, b.raft.Refuse(ctx, w, err)
-		}
-		ask.Destination, ask.Rollout = kept.ID, &forestall.RolloutSpec{Artifact: kept.Artifact, Steps: []int{100}, Soak: forestall.Duration(time.Second)}
+	target := op.Progress
+	if retry && op.Rollout != nil {
+		ask.Kind, ask.Rollout = forestall.Rollout, op.Rollout
+	} else if target, err = b.resolveRollout(s, g, &ask, now); err != nil {
+		return forestall.Operation{}, forestall.Decision{}, b.raft.Refuse(ctx, w, err)
 	}
 	asked := scheduler.Request{
 		By: w.Caller.Name, Reason: w.Reason, Kind: ask.Kind, Source: ask.Source, Destination: ask.Destination, Environment: ask.Environment, Alone: ask.Alone,
-		AcceptDataLoss: ask.AcceptDataLoss, PoweredOff: ask.PoweredOff, Node: ask.Node, Signal: ask.Signal,
+		AcceptDataLoss: ask.AcceptDataLoss, PoweredOff: ask.PoweredOff, Node: ask.Node, Signal: ask.Signal, Progress: target,
 	}
 	if ask.Rollout != nil {
 		asked.Artifact, asked.Baseline = ask.Rollout.Artifact, ask.Rollout.Baseline
@@ -204,6 +199,9 @@ func cancel(op forestall.Operation, why string) (fsm.Command, error) {
 		return nil, fmt.Errorf("cancel %s: %w: the operation has already ended (%s at %s)", op.ID, forestall.ErrRefused, op.State, op.EndedAt.UTC().Format(time.RFC3339))
 	case forestall.AwaitingApproval:
 		return fsm.EndOperation{ID: op.ID, State: forestall.Cancelled, Error: why}, nil
+	}
+	if operation.Reverting(op) {
+		return nil, nil
 	}
 	return fsm.AdvanceOperation{ID: op.ID, From: op.Step, To: "undo", Message: why, Undo: true}, nil
 }
