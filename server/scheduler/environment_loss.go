@@ -136,7 +136,7 @@ func (s Survey) lossBeside(k *situation, g forestall.Group, active *Member, l lo
 func blockedByStrictSync(k *situation, primary forestall.ResourceID) GroupLoss {
 	return GroupLoss{
 		Outcome: LossDown, Guard: "synchrony", Remedy: "add a standby, or set postgres.sync_policy: degrade_after 5s",
-		Reason: fmt.Sprintf("commits on %s would block until a standby is back (sync: %d, sync_policy: strict)", primary, k.in.Spec.Capabilities().Sync.Standbys),
+		Reason: fmt.Sprintf("commits on %s would block until a standby is back or a new one has copied the data (sync: %d, sync_policy: strict)", primary, k.in.Spec.Capabilities().Sync.Standbys),
 	}
 }
 
@@ -159,21 +159,18 @@ func (s Survey) lossOfActive(k *situation, g forestall.Group, l loss) GroupLoss 
 	p := s.verify(&k.in, o)
 	// Most services run takeover checks only on their standbys; see TakeoverTargets.
 	unchecked := o.target.Resource == "" && p.Guard == GuardNodeCheck && p.CheckedAt.IsZero()
-	if unchecked {
-		p = o.Protection
-	}
-	if p.State == forestall.Unprotected {
+	if p.State == forestall.Unprotected && !unchecked {
 		return lossFrom(LossDown, p)
 	}
 
-	r := lossFrom(LossNeedsOperator, p)
+	r := lossFrom(LossNeedsOperator, o.Protection)
 	r.Environment, r.Node = o.env, o.target.Node
 	if o.placed {
 		if at := s.displaced(l).placed[g.Spec.ID]; at != nil {
 			r.Environment, r.Node = at.env, at.node
 		}
 	}
-	if p.State == forestall.Protected {
+	if o.State == forestall.Protected {
 		r.Outcome, r.Reason = LossFailsOver, fmt.Sprintf("standby %s takes over automatically", o.target.Resource)
 		if o.placed {
 			r.Reason = "there is no standby, so the group is down until it has started again automatically"

@@ -37,7 +37,6 @@ func (r *rehearsal) planLoss(quorum string, want map[string]string) []*pb.GroupL
 		r.t.Fatalf("want quorum %s and %d groups: %v", quorum, len(want), plan)
 	}
 	for _, g := range plan.GetGroups() {
-		r.t.Log(g)
 		if strings.TrimSpace(g.GetOutcome()+" "+g.GetDataLoss()) != want[g.GetGroup()] || g.GetReason() == "" {
 			r.t.Errorf("want %s: %v", want[g.GetGroup()], g)
 		}
@@ -80,6 +79,10 @@ func (r *rehearsal) servingNodes(id forestall.GroupID) (nodes []string) {
 	return nodes
 }
 
+func (r *rehearsal) limitWest(capacity int32) {
+	Call(r.Cluster, r.API.ApplyEnvironment, &pb.ApplyEnvironmentRequest{Environment: &pb.Environment{Id: "west", FailureDomain: []string{"west"}, Capacity: capacity}})
+}
+
 func (r *rehearsal) failOverByOperator() {
 	q := moveRequest(forestall.Failover)
 	q.AcceptDataLoss, q.PoweredOff = true, []string{"east"}
@@ -90,21 +93,19 @@ func (r *rehearsal) failOverByOperator() {
 func TestLossPlanMatchesLossOfEnvironment(t *testing.T) {
 	homebound, elsewhere, advised := movableService("homebound", false), inWest(movableService("elsewhere", false)), movableService("advised", false)
 	homebound.Standbys, advised.Policy.Autonomy = nil, forestall.Recommend
-	strict := inWest(movableDatabase("strict", 1))
-	strict.Postgres.SyncPolicy = "strict"
 	specs := []forestall.GroupSpec{
 		movableDatabase("db", 1), movableDatabase("async", 0), movableService("hot", true), movableService("cold", false), movableVM("vm"),
-		homebound, elsewhere, advised, strict, inWest(movableDatabase("remote", 1)), movableService("app", true, "async"),
+		homebound, elsewhere, advised, inWest(movableDatabase("remote", 1)), movableService("app", true, "async"),
 	}
-	rehearse(t, true, specs, func(t *testing.T, r *rehearsal) {
+	rehearse(t, false, specs, func(t *testing.T, r *rehearsal) {
 		plan := r.planLoss("unknown", map[string]string{
 			"db": "fails_over none", "hot": "fails_over", "cold": "fails_over", "remote": "degraded", "elsewhere": "unaffected",
-			"async": "needs_operator possible", "app": "needs_operator", "vm": "needs_operator", "advised": "needs_operator", "homebound": "down", "strict": "down",
+			"async": "needs_operator possible", "app": "needs_operator", "vm": "needs_operator", "advised": "needs_operator", "homebound": "down",
 		})
 		if _, err := Try(r.Cluster, r.API.Fleet.PlanEnvironmentLoss, &pb.PlanEnvironmentLossRequest{Environment: "eats"}); !errors.Is(err, forestall.ErrUnknown) {
 			t.Errorf("an unknown environment: %v", err)
 		}
-		r.loseEast("s2")
+		r.loseEast()
 		r.pass(time.Minute)
 		r.wantServing(plan, "fails_over", "degraded", "unaffected")
 		if d := r.down["elsewhere"]; d > 0 {
@@ -144,7 +145,7 @@ func TestLossPlanCountsSharedCapacity(t *testing.T) {
 	for capacity, outcome := range map[int32]string{1: "down", 2: "fails_over"} {
 		t.Run(fmt.Sprint(capacity), func(t *testing.T) {
 			rehearse(t, false, []forestall.GroupSpec{movableService("a", false), movableService("b", false)}, func(t *testing.T, r *rehearsal) {
-				Call(r.Cluster, r.API.ApplyEnvironment, &pb.ApplyEnvironmentRequest{Environment: &pb.Environment{Id: "west", FailureDomain: []string{"west"}, Capacity: capacity}})
+				r.limitWest(capacity)
 				r.planLoss("unknown", map[string]string{"a": outcome, "b": outcome}) // with one slot, either may be left out
 				r.loseEast()
 				r.pass(time.Minute)
@@ -154,4 +155,17 @@ func TestLossPlanCountsSharedCapacity(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestLossPlanMatchesLossOfStrictSynchronousStandby(t *testing.T) {
+	strict := inWest(movableDatabase("strict", 1))
+	strict.Postgres.SyncPolicy = "strict"
+	rehearse(t, true, []forestall.GroupSpec{strict, movableService("hot", true)}, func(_ *testing.T, r *rehearsal) {
+		r.limitWest(2) // no room for a new standby
+		r.locateServers("control", "east", "west")
+		plan := r.planLoss("kept", map[string]string{"strict": "down", "hot": "fails_over"})
+		r.loseEast("s2")
+		time.Sleep(time.Minute)
+		r.wantServing(plan, "fails_over")
+	})
 }

@@ -25,20 +25,20 @@ func TestNodeUsageHistoryOutlivesNodeAndLeader(t *testing.T) {
 		if len(events) != 2 || slices.ContainsFunc(events, func(e *pb.Event) bool { return e.GetNode() != id }) {
 			t.Errorf("events of %s: %v", id, events)
 		}
+		for want, q := range map[error]*pb.GetNodeHistoryRequest{forestall.ErrUnknown: {Node: "none"}, forestall.ErrInvalid: {Node: id, Window: durationpb.New(25 * time.Hour)}} {
+			if _, err := Try(c, c.API.Fleet.GetNodeHistory, q); !errors.Is(err, want) {
+				t.Errorf("%v: %v, want %v", q, err, want)
+			}
+		}
 
 		lost := time.Now()
 		r.setPower(id, false)
-		r.setPower(string(c.Leader().ID), false)
+		r.must(c.Leader().Stop())
 		time.Sleep(90 * time.Second)
 		series := Call(c, c.API.Fleet.GetNodeHistory, &pb.GetNodeHistoryRequest{Node: id}).GetSeries()
 		if len(series) != 1 || series[0].GetLimit() != before.GetUsage().GetDiskTotalBytes() || len(series[0].GetTimes()) < 2 ||
 			int64(slices.Max(series[0].GetTimes())) > lost.Unix() || node().GetUsage() != nil {
 			t.Errorf("want the disk's history until %d, and no current usage: %v, %v", lost.Unix(), series, node())
-		}
-		for want, q := range map[error]*pb.GetNodeHistoryRequest{forestall.ErrUnknown: {Node: "none"}, forestall.ErrInvalid: {Node: id, Window: durationpb.New(25 * time.Hour)}} {
-			if _, err := Try(c, c.API.Fleet.GetNodeHistory, q); !errors.Is(err, want) {
-				t.Errorf("%v: %v, want %v", q, err, want)
-			}
 		}
 	})
 }
