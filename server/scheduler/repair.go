@@ -135,7 +135,7 @@ func (k *situation) slotBlocker() *Member {
 		return nil
 	}
 	for _, m := range k.quarantined {
-		if m.Health == forestall.HealthFailed && m.Claim == "" && k.reporting(m) && k.environment(m.Environment).full() {
+		if m.Health == forestall.HealthFailed && m.Claim == "" && k.reporting(m) && k.full(k.environment(m.Environment)) {
 			return m
 		}
 	}
@@ -143,8 +143,10 @@ func (k *situation) slotBlocker() *Member {
 }
 
 // full reports whether the environment has no room for another resource.
-func (p *EnvironmentInfo) full() bool {
-	return p.Capacity > 0 && p.Used >= p.Capacity || !slices.ContainsFunc(p.Nodes, func(n NodeInfo) bool { return n.Connected && n.Used < n.Slots })
+func (k *situation) full(p *EnvironmentInfo) bool {
+	return p.Capacity > 0 && p.Used >= p.Capacity || !slices.ContainsFunc(p.Nodes, func(n NodeInfo) bool {
+		return n.Connected && n.Used < n.Slots && k.holdOnNode(p.Environment.ID, n.ID) == nil
+	})
 }
 
 func (k *situation) makeRoom() proposal {

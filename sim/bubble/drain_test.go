@@ -50,6 +50,7 @@ func TestDrainMovesIdleGroupsInParallelAcrossLeaderChange(t *testing.T) {
 		s.Standbys, s.Policy, s.Instances = nil, forestall.Policy{Autonomy: forestall.Auto}, 2+i/3
 		specs = append(specs, s)
 	}
+	specs[0].Process.Command = []string{"shop", "${data}"}
 	rehearse(t, true, specs, func(t *testing.T, r *rehearsal) {
 		m := startDrain(t, r.Cluster, "east", "east-1")
 		r.until(20*time.Second, "concurrent moves", func() bool {
@@ -59,6 +60,12 @@ func TestDrainMovesIdleGroupsInParallelAcrossLeaderChange(t *testing.T) {
 		awaitDrain(r.Cluster, m, "succeeded", r.pass)
 		if left, moved := r.activeOn("east-1"), r.activeOn("east-2"); len(left) > 0 || len(moved) != 9 || len(r.down) > 0 {
 			t.Errorf("left: %v; on east-2: %v; downtime: %v", left, moved, r.down)
+		}
+		for _, s := range specs {
+			kept := slices.ContainsFunc(r.State().ResourcesOf(s.ID), func(m forestall.Resource) bool { return m.Node == "east-1" })
+			if hasData := s.ID == "web0"; kept != hasData {
+				t.Errorf("%s: replaced instance kept: %t", s.ID, kept)
+			}
 		}
 	})
 }
@@ -160,5 +167,28 @@ func TestDrainReportsIrreplaceableSynchronousStandby(t *testing.T) {
 	rehearse(t, false, []forestall.GroupSpec{strictDatabase()}, func(t *testing.T, r *rehearsal) {
 		Call(r.Cluster, r.API.SetHold, &pb.SetHoldRequest{Mode: "maintenance", Scope: "environment", Name: "east", Reason: "test"})
 		wantGroup(t, awaitDrain(r.Cluster, startDrain(t, r.Cluster, "west", ""), "incomplete", r.pass), "db", "blocked", "commits would block")
+	})
+}
+
+// Either host can run all instances only if the replaced ones have freed their slots.
+func TestFullHostsAreDrainedAndRebootedInTurn(t *testing.T) {
+	var specs []forestall.GroupSpec
+	for _, id := range []forestall.GroupID{"blog", "shop"} {
+		s := spec(id)
+		s.Standbys, s.Instances, s.Process.Command = nil, 4, []string{"shop", "${data}"}
+		specs = append(specs, s)
+	}
+	rehearse(t, false, specs, func(t *testing.T, r *rehearsal) {
+		for _, node := range []string{"east-1", "east-2"} {
+			awaitDrain(r.Cluster, startDrain(t, r.Cluster, "east", forestall.NodeID(node)), "succeeded", r.pass)
+			r.setPower(node, false)
+			r.pass(5 * time.Second)
+			r.setPower(node, true)
+			r.pass(10 * time.Second)
+			Call(r.Cluster, r.API.LiftHold, &pb.LiftHoldRequest{Mode: "maintenance", Scope: "node", Name: node})
+		}
+		if len(r.down) > 0 {
+			t.Errorf("downtime: %v", r.down)
+		}
 	})
 }

@@ -1,10 +1,13 @@
 package bulkmove
 
 import (
+	"maps"
 	"slices"
+	"strings"
 
 	"github.com/forestall/forestall"
 	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/scheduler"
 )
 
 // drainScope returns the scope of a drain. No destination may be in maintenance, so concurrent
@@ -50,4 +53,47 @@ func (p *planner) rollBackSuspended(op forestall.Operation) []fsm.Command {
 		return nil
 	}
 	return []fsm.Command{undo}
+}
+
+// removeReplaced returns the step that stops and removes a stateless instance which the drain has
+// replaced, so that it ends gracefully and frees its slot. It returns done if none can be removed.
+func (p *planner) removeReplaced(g forestall.Group, done Step) Step {
+	if !p.job.Drain || done.State != Moved || !stateless(g.Spec) {
+		return done
+	}
+	var replaced []forestall.ResourceID
+	for op := range p.State.History(g.Spec.ID) {
+		switch {
+		case !p.job.Tried(op):
+		case op.Kind == forestall.Switchover && op.State == forestall.Succeeded:
+			replaced = append(replaced, op.Source)
+		case op.Kind == forestall.Deprovision && op.State.Final():
+			replaced = slices.DeleteFunc(replaced, func(id forestall.ResourceID) bool { return id == op.Destination })
+		}
+	}
+	running, _ := p.State.Operation(g.Operation)
+	for _, id := range replaced {
+		r, exists := p.State.Resource(id)
+		if !exists || !p.View.Nodes[r.Node].Connected && p.Now.Sub(p.View.Since) >= warmUp {
+			continue
+		}
+		step := Step{State: Moving, Method: p.job.Planned, To: done.To, Detail: "removing " + string(id)}
+		if running.State == forestall.Running && (running.Kind == forestall.Deprovision || running.Kind == forestall.PreProvision) {
+			return step
+		}
+		if next, refused := (mover{planner: p, g: g}).check(scheduler.Request{Kind: forestall.Deprovision, Destination: id}); refused == nil {
+			p.State, step.Operation, step.Commands = next.after, next.op, next.commands
+			return step
+		}
+	}
+	return done
+}
+
+// stateless reports whether the instances of a group are processes that keep no data.
+func stateless(spec forestall.GroupSpec) bool {
+	if spec.Process == nil || spec.WriterPolicy != forestall.Multi || !fsm.FreshStart(spec) {
+		return false
+	}
+	values := slices.AppendSeq(slices.Clone(spec.Process.Command), maps.Values(spec.Process.Env))
+	return !slices.ContainsFunc(values, func(v string) bool { return strings.Contains(v, "${data}") })
 }

@@ -317,19 +317,14 @@ func (m mover) check(a scheduler.Request) (option, *refusal) {
 	if why := cmp.Or(m.checkNotTried(a), m.checkReady(a, d), vetoes(d)); why != nil {
 		return option{}, why
 	}
-	if !m.job.Admits(d.Environment, d.Node) || a.Environment != "" && d.Environment != a.Environment {
-		return option{}, refuse("no destination is available %s; add a node or a standby there, or end its maintenance", m.job.Destination)
+	if a.Kind != forestall.Deprovision && !m.job.Admits(d.Environment, d.Node) || a.Environment != "" && d.Environment != a.Environment {
+		return option{}, refuse("no destination is available %s; free a slot, add a node or a standby there, or end its maintenance", m.job.Destination)
 	}
 	op := scheduler.StartRequested(d, a, forestall.OperationID(fmt.Sprintf("%s-%s-m%d", m.g.Spec.ID, d.Operation, m.index)), m.State)
 	op.Step, op.StepSince, op.Restore = operation.FirstStep(a.Kind), m.Now, operation.RouteBeforeRestart(m.State, m.g)
 	next := option{op: op, commands: []fsm.Command{fsm.RecordDecision{Decision: d}, fsm.StartOperation{Operation: op}}}
-	trial := next.commands
-	if _, exists := m.State.Resource(op.Destination); !exists && op.Kind == forestall.PreProvision { // the operation's first step will take the slot
-		slot := forestall.Resource{ID: op.Destination, Group: op.Group, Node: op.Node, Environment: op.Environment, Tier: op.Tier}
-		trial = append(slices.Clone(trial), fsm.AddResource{Resource: slot, Claim: op.ID})
-	}
 	var err error
-	if next.after, err = m.try(a.By, trial...); err != nil {
+	if next.after, err = m.try(a.By, slices.Concat(next.commands, m.slotFor(op))...); err != nil {
 		return option{}, refuse("%v", err)
 	}
 	for _, g := range d.Guards {
@@ -338,6 +333,15 @@ func (m mover) check(a scheduler.Request) (option, *refusal) {
 		}
 	}
 	return next, nil
+}
+
+// slotFor returns the command with which the first step of op will take a slot, or nil.
+func (in Input) slotFor(op forestall.Operation) []fsm.Command {
+	if _, exists := in.State.Resource(op.Destination); exists || op.Kind != forestall.PreProvision {
+		return nil
+	}
+	slot := forestall.Resource{ID: op.Destination, Group: op.Group, Node: op.Node, Environment: op.Environment, Tier: op.Tier}
+	return []fsm.Command{fsm.AddResource{Resource: slot, Claim: op.ID}}
 }
 
 // try returns the state that would result from the commands, without committing them.

@@ -105,6 +105,11 @@ func Plan(in Input, job Job, also []forestall.GroupID) []Step {
 		if node := p.transferFrom(op); node != "" {
 			p.transfers[node]++
 		}
+		if slot := p.slotFor(op); slot != nil && op.State == forestall.Running {
+			if after, err := p.try(op.RequestedBy, slot...); err == nil {
+				p.State = after
+			}
+		}
 	}
 	included := map[forestall.GroupID]bool{}
 	for _, id := range also {
@@ -199,7 +204,7 @@ func (p *planner) plan(g forestall.Group) Step {
 			return step
 		}
 	case source.ID == "":
-		return p.completedStep(g)
+		return p.removeReplaced(g, p.completedStep(g))
 	case !warm:
 		step.Detail = "waiting for the agents to report to the new leader"
 		return step
@@ -231,7 +236,7 @@ func (p *planner) completedStep(g forestall.Group) Step {
 	for _, r := range p.State.ResourcesOf(g.Spec.ID) {
 		if r.IsActive() {
 			nodes = append(nodes, string(r.Node))
-			step = Step{State: Moved, To: r.Environment, Detail: "active on " + strings.Join(nodes, ", ")}
+			step = Step{State: Moved, To: r.Environment, Detail: "active on " + strings.Join(slices.Compact(slices.Sorted(slices.Values(nodes))), ", ")}
 		}
 	}
 	return step

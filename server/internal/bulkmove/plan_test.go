@@ -1,0 +1,32 @@
+package bulkmove
+
+import (
+	"testing"
+	"time"
+
+	"github.com/forestall/forestall"
+	"github.com/forestall/forestall/server/fsm"
+	"github.com/forestall/forestall/server/internal/statetest"
+	"github.com/forestall/forestall/server/scheduler"
+)
+
+func TestPlanCountsSlotThatRunningOperationWillTake(t *testing.T) {
+	placing := statetest.Provisioning(forestall.Running, statetest.Noon)
+	placing.Operation.ID, placing.Operation.Group, placing.Operation.Destination, placing.Operation.Node = "op2", "blog", "blog-1", "n2"
+	up := scheduler.NodeObservation{Connected: true, Alive: true}
+	for slots, want := range map[int]string{1: Blocked, 2: Pending} {
+		in := Input{
+			Now:  statetest.Noon.Add(time.Minute),
+			View: scheduler.View{Since: statetest.Noon, Nodes: map[forestall.NodeID]scheduler.NodeObservation{"n1": up, "n2": up}},
+			State: statetest.Build(t, statetest.Serving(
+				fsm.PutNode{Node: forestall.Node{ID: "n2", Environment: "east", Address: "10.0.0.2", Slots: slots, InstanceID: "i2"}},
+				fsm.PutGroup{Spec: forestall.GroupSpec{ID: "blog", Kind: forestall.Service, Driver: "fake", Home: "east", WriterPolicy: forestall.Multi}},
+				placing,
+			)...),
+		}
+		drain := fsm.Move{MoveRequest: fsm.MoveRequest{ID: "drain-1", Kind: fsm.MoveDrain, Environment: "east", Node: "n1", RequestedBy: "operator", Reason: "test"}}
+		if steps := Plan(in, jobOf(in, drain), nil); len(steps) != 1 || steps[0].State != want {
+			t.Errorf("%d slots: got %+v, want one %s step", slots, steps, want)
+		}
+	}
+}
